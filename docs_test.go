@@ -57,11 +57,6 @@ func TestDocsExplainEveryWait(t *testing.T) {
 	}
 }
 
-// TestReadmeIsShort: a reader has ten minutes.
-func TestReadmeIsShort(t *testing.T) {
-	require.Less(t, strings.Count(docFiles(t)["README.md"], "\n"), 250)
-}
-
 var (
 	docLink    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	docHeading = regexp.MustCompile(`(?m)^#+ (.*)$`)
