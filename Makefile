@@ -20,7 +20,9 @@ PROVIDERS := $(patsubst %/go.mod,%,$(shell grep -l 'contrib/sshboot v' contrib/*
 # Runs a tool from any module. internal/tools/go.mod pins the versions.
 TOOL     = $(GO) tool -modfile=$(CURDIR)/internal/tools/go.mod
 # The files that make cover checks.
-COVERED := identity.go shape.go backoff.go observation.go state.go fold.go decide.go pass.go driver.go executor.go
+COVERED := identity.go shape.go shape_desired.go shape_template.go backoff.go instant.go observation.go effect.go \
+           state.go state_json.go node.go fold.go decide.go config.go executor.go usercode.go pass.go \
+           driver.go driver_events.go driver_status.go driver_update.go
 
 .PHONY: help
 help: ## list the targets

@@ -1,6 +1,7 @@
 package provisioning
 
 import (
+	"context"
 	"fmt"
 	"reflect"
 	"slices"
@@ -51,3 +52,15 @@ func (d *ClusterDriver) FoldEach(now time.Time, but int, look func(*ClusterState
 
 // StartOver is startOver.
 func (d *ClusterDriver) StartOver() { d.startOver() }
+
+func (d *ClusterDriver) foldOnly(now time.Time) error {
+	return d.foldOnlyAt(context.Background(), &now)
+}
+
+func (b inbox) len() int {
+	n := 0
+	for _, block := range b {
+		n += len(block)
+	}
+	return n
+}

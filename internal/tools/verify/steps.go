@@ -45,9 +45,9 @@ var steps = []step{
 	mutants("fold.go", 0),
 	mutants("identity.go", 0),
 	mutants("backoff.go", 0),
-	mutants("executor.go", 100),
-	mutants("pass.go", 100),
-	mutants("driver.go", 100),
+	mutants("executor.go effect.go usercode.go observation.go", 100),
+	mutants("pass.go node.go", 100),
+	mutants("driver.go driver_events.go driver_status.go driver_update.go config.go instant.go", 100),
 	fuzz(".", "FuzzShapeJSON"),
 	fuzz(".", "FuzzShapeValidate"),
 	fuzz(".", "FuzzStateJSON"),
@@ -61,10 +61,11 @@ func names(tests string) []string { return strings.Fields(tests) }
 
 // mutants returns a step that tests draw mutants of a file of the root package.
 // 0 means all.
-func mutants(file string, draw int) step {
-	return step{name: "mutants of " + file, dir: "internal/tools", timeout: 2 * time.Hour, program: []string{"./mutate", "-root", "../..", "-draw", strconv.Itoa(draw),
+func mutants(list string, draw int) step {
+	files := names(list)
+	return step{name: "mutants of " + files[0], dir: "internal/tools", timeout: 2 * time.Hour, program: append([]string{"./mutate", "-root", "../..", "-draw", strconv.Itoa(draw),
 		"-also", "internal/scenario internal/trouble internal/proof", "-slow", slowTests, "-args", "-rapid.seed=1 -rapid.shrinktime=1ns -rapid.nofailfile",
-		"-known", "mutate/known.txt", file}}
+		"-known", "mutate/known.txt"}, files...)}
 }
 
 // slowTests run only for mutants that no other test has noticed.
