@@ -130,6 +130,14 @@ cover: ## check that the central files have FLOOR (default 95) % statement cover
 api: ## write the exported API to testdata/api
 	$(GO) test ./internal/api -update
 
+.PHONY: compat
+compat: ## compare with the releases (needs git history; ONLY="api stores etcd labels routes metrics flags")
+	@internal/compat/check.sh $(ONLY)
+
+.PHONY: compat-planted
+compat-planted: ## check that make compat finds planted breaks
+	@internal/compat/planted.sh
+
 # go vet also checks the types of the tests. With a single analyzer it takes a quarter
 # of the time.
 .PHONY: cross

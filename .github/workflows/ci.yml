@@ -9,6 +9,8 @@ jobs:
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # make compat builds the releases
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod

@@ -1,0 +1,166 @@
+#!/usr/bin/env bash
+# Compares the checkout with each release. Usage: check.sh [PART...]; see README.md.
+set -euo pipefail
+shopt -s inherit_errexit
+export GOWORK=off LC_ALL=C
+export GOFLAGS="$(go env GOFLAGS) -trimpath -buildvcs=false" # so that all trees share the build cache
+
+here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+checkout=$(cd "$here/../.." && pwd)
+module=github.com/swactor/provisioning
+caches=${COMPAT_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/provisioning-compat}
+all_parts=(api stores etcd labels routes metrics flags)
+
+fail() { echo "compat: $*" >&2; exit 1; }
+
+# cached FILE COMMAND... runs COMMAND with the path to write as its last argument, unless
+# FILE exists. FILE appears whole or not at all, so checkouts can share the cache.
+cached() {
+	[ ! -e "$1" ] || return 0
+	"${@:2}" "$work/partial"
+	mv "$work/partial" "$1"
+}
+
+# kept OLD NEW fails unless NEW has every line of OLD.
+kept() {
+	[ -s "$1" ] || fail "found nothing to compare in the release"
+	comm -23 <(sort -u "$1") <(sort -u "$2") >"$work/gone"
+	sed 's/^/gone or changed: /' "$work/gone"
+	[ ! -s "$work/gone" ]
+}
+
+# modules TREE prints the directories of the modules that users can import.
+modules() { (cd "$1" && find . -name go.mod -not -path '*/internal/*' -not -path '*/testdata/*' | sed 's|/go.mod$||' | sort); }
+
+# export_api TREE DIR FILE
+export_api() { (cd "$1/$2" && "$apidiff" -m -w "$3" "$module${2#.}"); }
+
+# importable DIR drops the main packages of the examples from apidiff's report on a module.
+importable() {
+	awk -v dir="$1" '
+		!sub(/^- /, "") { next }
+		dir == "." && /^(package [^ ]*|\.)\/examples\// { next }
+		dir ~ /^\.\/examples\// && !/^package |^\.\// { next }
+		{ print dir ": " $0 }'
+}
+
+check_api() {
+	local apidiff dir file
+	apidiff=$(go -C "$checkout/internal/tools" tool -n apidiff)
+	for dir in $(modules "$released"); do
+		file=$cache/api${dir//\//-}
+		cached "$file" export_api "$released" "$dir"
+		export_api "$checkout" "$dir" "$work/api"
+		"$apidiff" -m -incompatible "$file" "$work/api" 2>"$work/log" | importable "$dir" || fail "$(cat "$work/log")"
+	done | tee "$work/broken"
+	[ ! -s "$work/broken" ] # apidiff exits with 0 whatever it finds
+}
+
+# build_program TREE FILE builds testdata/program as the module of a user.
+build_program() (
+	cd "$(mktemp -d "$work/program.XXXXXX")"
+	cp "$here"/testdata/program/*.go .
+	{ echo "module compat"; grep '^go ' "$1/go.mod"; } >go.mod
+	for dir in $(modules "$1"); do
+		echo "replace $module${dir#.} => \"$1${dir#.}\"" >>go.mod
+		if grep -qF "\"$module${dir#.}\"" ./*.go; then echo "require $module${dir#.} v0.0.0" >>go.mod; fi
+		if [ -e "$1/$dir/go.sum" ]; then cat "$1/$dir/go.sum" >>go.sum; fi
+	done
+	go test -mod=mod -vet=off -ldflags=-w -c -o "$2" .
+)
+
+# hand_over SUBJECT WRITER READER [FLAG] runs TestWriteSUBJECT in one build of the program
+# and TestReadSUBJECT in the other.
+hand_over() (
+	cd "$(mktemp -d "$work/files.XXXXXX")"
+	"$2" -test.timeout 5m -test.parallel 8 -test.run "^TestWrite$1\$" >log 2>&1 || fail "$2 cannot write: $(cat log)"
+	"$3" -test.timeout 5m -test.parallel 8 -test.run "^TestRead$1\$" -test.v "${@:4}" >log 2>&1 ||
+		fail "$3 ${*:4}"$'\n'"$(awk '/^=== / { name = $3; next } !/^ *--- |^FAIL$/ { print name ":" $0 }' log)"
+	grep -q "^--- PASS: TestRead$1 " log || fail "TestRead$1 did not run"
+	sed -n 's/.* note: /note: /p' log | sort -u
+)
+
+upgrade() {
+	cached "$cache/program" build_program "$released"
+	[ -e "$work/built" ] || build_program "$checkout" "$bin/program"
+	touch "$work/built"
+	hand_over "$1" "$cache/program" "$bin/program"
+}
+
+rollback() { hand_over "$1" "$bin/program" "$cache/program" -rollback; }
+
+check_stores() { upgrade States; rollback States; }
+check_etcd() { upgrade Etcd; rollback Etcd; }
+check_labels() { upgrade Texts; }
+check_routes() { upgrade Routes; }
+
+# list_metrics FILE prints each metric with its type, its unit and each of its labels.
+list_metrics() { awk '{ for (i = 2; i <= NF; i++) print $1, $i }' "$1"; }
+
+check_metrics() {
+	local dir
+	for dir in contrib/prometheus contrib/otel; do
+		# The module's tests compare metrics.txt with what it exports.
+		go -C "$checkout/$dir" test -run '^TestMetric' . >"$work/log" 2>&1 || fail "$(cat "$work/log")"
+		list_metrics "$released/$dir/testdata/metrics.txt" >"$work/old"
+		list_metrics "$checkout/$dir/testdata/metrics.txt" >"$work/new"
+		kept "$work/old" "$work/new"
+	done
+}
+
+# usage PROGRAM [COMMAND] prints the help. Some examples fail on -h, as on any argument.
+usage() { "$@" -h 2>&1 </dev/null || true; }
+
+# flags_in_usage PREFIX prints PREFIX, then each flag and whether it takes a value.
+flags_in_usage() {
+	echo "$1"
+	awk -F '\t' -v prefix="$1" '/^  -/ { n = split($1, word, " "); print prefix, word[1] (n > 1 ? " VALUE" : "") }'
+}
+
+# list_flags TREE BIN FILE lists the commands and flags of the examples that the release has.
+list_flags() {
+	local main name command
+	for main in "$released"/examples/*/main.go; do
+		name=$(basename "$(dirname "$main")")
+		go -C "$1/examples/$name" build -ldflags=-w -o "$2/$name" .
+		usage "$2/$name" | flags_in_usage "$name"
+		for command in $(usage "$2/$name" | awk '/^usage: .* COMMAND/ { listed = 1 } listed && /^  [a-z]/ { print $1 }'); do
+			usage "$2/$name" "$command" | flags_in_usage "$name $command"
+		done
+	done >"$3"
+}
+
+check_flags() {
+	cached "$cache/flags" list_flags "$released" "$work/examples"
+	list_flags "$checkout" "$bin" "$work/flags"
+	kept "$cache/flags" "$work/flags"
+}
+
+[ $# -gt 0 ] || set -- "${all_parts[@]}"
+for part; do
+	declare -F "check_$part" >/dev/null || fail "unknown part $part; there are: ${all_parts[*]}"
+done
+
+bin=$checkout/bin/compat # go does not link a program again that is up to date
+mkdir -p "$caches" "$bin"
+work=$(mktemp -d "$caches/work.XXXXXX")
+trap 'rm -rf "$work"' EXIT
+inputs=$({ go version; cat "$here/check.sh" "$here"/testdata/program/*.go "$checkout/internal/tools/go.mod"; } | git hash-object --stdin)
+releases=$(grep '^[^#]' "$here/releases") || fail "no release is listed"
+
+status=0
+for release in $releases; do
+	commit=$(git -C "$checkout" rev-parse -q --verify "$release^{commit}") || fail "this clone lacks $release: run git fetch --unshallow --tags"
+	released=$work/$commit cache=$caches/${commit:0:12}-${inputs:0:12}
+	mkdir -p "$released" "$cache"
+	git -C "$checkout" archive "$commit" | tar -x -C "$released"
+	for part; do
+		began=$SECONDS result=ok
+		set +e # in a condition, bash would ignore set -e throughout the check
+		(set -e; "check_$part")
+		[ $? -eq 0 ] || result=FAIL status=1
+		set -e
+		echo "$result $part against $release ($((SECONDS - began)) s)"
+	done
+done
+exit "$status"

@@ -1,0 +1,252 @@
+// Package compat uses only the public API of the release. check.sh builds it twice. The
+// tests TestWrite* of one build fill the current directory, and the tests TestRead* of the
+// other build continue from there. It is a test binary because time is virtual in those.
+package compat
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/contrib/boltstore"
+)
+
+var rollback = flag.Bool("rollback", false, "the writer is the later build, so a format may be refused by its version number")
+
+// notes is what the writer read back from its own files.
+type notes struct {
+	At           time.Time
+	Opened       any // shape, state and bill of the store
+	Billed       any // by the journal
+	JournalLines int
+}
+
+type service struct {
+	*p.Controller
+	t       *testing.T
+	ctx     context.Context
+	cloud   *cloud
+	running bool
+}
+
+func open(t *testing.T, dir string, c *cloud) *service {
+	store, err := boltstore.Open(filepath.Join(dir, "fleet.db"))
+	must(t, err)
+	journal, err := os.OpenFile(filepath.Join(dir, "journal.jsonl"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	must(t, err)
+	t.Cleanup(func() { store.Close(); journal.Close() })
+	controller, err := p.NewController(p.ControllerConfig{Shape: shape(), Backend: c, Store: store, Journal: journal})
+	must(t, err)
+	t.Cleanup(func() { controller.Close(context.Background()) })
+	return &service{Controller: controller, t: t, ctx: t.Context(), cloud: c}
+}
+
+func (s *service) opened() any {
+	return plain(s.t, map[string]any{"shape": s.Shape(), "state": s.Snapshot(), "billed": s.Billed()})
+}
+
+func (s *service) wait(d time.Duration) {
+	if !s.running {
+		s.running = true
+		go s.Run(s.ctx)
+	}
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+func (s *service) must(err error) { s.t.Helper(); must(s.t, err) }
+func (s *service) update(f func(*p.ClusterShape)) {
+	s.must(s.Update(s.ctx, f))
+	s.wait(10 * time.Second)
+}
+func (s *service) count(n int) { s.update(func(c *p.ClusterShape) { c.Group("w").Count = n }) }
+func (s *service) image(name string) {
+	s.update(func(c *p.ClusterShape) { c.Group("w").Shape.Image = name })
+}
+
+func (s *service) vanish(slot string) {
+	defer s.cloud.lock()()
+	maps.DeleteFunc(s.cloud.Machines, func(_ p.ProviderLeaseID, m machine) bool { return m.Slot == slot })
+}
+
+func (s *service) expect(d time.Duration, want string) {
+	s.t.Helper()
+	s.wait(d)
+	if got := s.cloud.changes(); got != want {
+		s.t.Fatalf("%s; want: %s", got, want)
+	}
+}
+
+func (s *service) expectPause(afterResume string) {
+	s.t.Helper()
+	s.expect(2*time.Hour, nothing)
+	s.must(s.Resume(s.ctx))
+	s.expect(time.Hour, afterResume)
+}
+
+// expectRestOfRollout expects that only the old machines are replaced, and that the one of
+// the surge goes.
+func (s *service) expectRestOfRollout(image string) {
+	s.t.Helper()
+	want := cloud{destroyed: []string{"w-3:" + image}}
+	for _, m := range s.cloud.Machines {
+		if m.Image == "v1" {
+			want.rented, want.destroyed = append(want.rented, m.Slot+":"+image), append(want.destroyed, m.Slot+":v1")
+		}
+	}
+	if n := len(want.rented); n == 0 || n == 3 {
+		s.t.Fatalf("the rollout is not half done: %v", s.cloud.Machines)
+	}
+	s.expect(2*time.Hour, want.changes())
+}
+
+func TestWriteStates(t *testing.T) {
+	for _, state := range states {
+		virtual(t, state.name, func(t *testing.T) {
+			live := t.TempDir()
+			s := open(t, live, newCloud())
+			s.expect(11*time.Minute, "rented [Plain é-1-1: w-0:v1 w-1:v1 w-2:v1], destroyed []")
+			state.before(s)
+			must(t, os.CopyFS(state.name, os.DirFS(live))) // all goroutines wait, so this is what kill -9 leaves
+			save(t, state.name+"/cloud.json", s.cloud)
+			save(t, state.name+"/state.json", s.Snapshot())
+			journal := read(t, state.name+"/journal.jsonl")
+			billed, err := p.BilledInJournal(bytes.NewReader(journal))
+			must(t, err)
+			report, err := p.Replay(bytes.NewReader(journal))
+			must(t, errors.Join(err, report.Difference))
+			save(t, state.name+"/notes.json", notes{time.Now(), open(t, copyOf(t, live), newCloud()).opened(), billed, report.Lines})
+		})
+	}
+}
+
+func TestReadStates(t *testing.T) {
+	for _, state := range states {
+		var n notes
+		load(t, state.name+"/notes.json", &n)
+		virtual(t, state.name+":store-is-whole", func(t *testing.T) {
+			time.Sleep(time.Until(n.At))
+			same(t, "", n.Opened, open(t, copyOf(t, state.name), newCloud()).opened())
+		})
+		virtual(t, state.name+":continues", func(t *testing.T) {
+			time.Sleep(time.Until(n.At) + time.Minute)
+			c := newCloud()
+			load(t, state.name+"/cloud.json", c)
+			s := open(t, copyOf(t, state.name), c)
+			state.after(s)
+			s.expect(time.Hour, nothing)
+			if now := s.Status(); !now.Converged || now.Billed != len(c.Machines) || now.Ready != len(c.Machines) {
+				t.Fatalf("the provider has %d machines, and the cluster says: %v", len(c.Machines), s.ExplainCluster())
+			}
+		})
+		t.Run(state.name+":state-json", func(t *testing.T) {
+			var want map[string]any
+			load(t, state.name+"/state.json", &want)
+			var got p.ClusterState
+			err := json.Unmarshal(read(t, state.name+"/state.json"), &got)
+			if *rollback && errors.Is(err, p.ErrInvalidState) && strings.Contains(err.Error(), fmt.Sprint("schema ", want["schema"])) {
+				t.Skip("note: no rollback:", err)
+			}
+			must(t, err)
+			same(t, "", want, plain(t, &got))
+		})
+		t.Run(state.name+":journal", func(t *testing.T) {
+			journal := read(t, state.name+"/journal.jsonl")
+			billed, err := p.BilledInJournal(bytes.NewReader(journal))
+			must(t, err)
+			same(t, "billed", n.Billed, plain(t, billed))
+			report, err := p.Replay(bytes.NewReader(journal))
+			must(t, err)
+			if report.Difference != nil { // docs/guarantees.md allows it
+				t.Log("note: the replay decides differently:", report.Difference)
+			} else if report.Lines != n.JournalLines {
+				t.Fatalf("%d lines are replayed, want %d", report.Lines, n.JournalLines)
+			}
+		})
+	}
+}
+
+// same compares two JSON values. That of the later build may have more keys.
+func same(t *testing.T, path string, written, got any) {
+	t.Helper()
+	switch w := written.(type) {
+	case map[string]any:
+		if g, ok := got.(map[string]any); ok {
+			older := w
+			if *rollback {
+				older = g
+			}
+			for _, key := range slices.Sorted(maps.Keys(older)) {
+				if key != "schema" {
+					same(t, path+"."+key, w[key], g[key])
+				}
+			}
+			return
+		}
+	case []any:
+		if g, ok := got.([]any); ok && len(g) == len(w) {
+			for i := range w {
+				same(t, fmt.Sprintf("%s[%d]", path, i), w[i], g[i])
+			}
+			return
+		}
+	default:
+		if written == got {
+			return
+		}
+	}
+	t.Fatalf("%s is %.200q, the writer had %.200q", path, fmt.Sprint(got), fmt.Sprint(written))
+}
+
+func virtual(t *testing.T, name string, f func(*testing.T)) {
+	t.Run(name, func(t *testing.T) { synctest.Test(t, f) })
+}
+
+// must fails on an error, unless the release refuses a later format by its version.
+func must(t *testing.T, err error) {
+	t.Helper()
+	if *rollback && (errors.Is(err, p.ErrStoreVersion) || errors.Is(err, p.ErrJournalSchema)) {
+		t.Skip("note: no rollback:", err)
+	} else if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func copyOf(t *testing.T, dir string) string {
+	to := t.TempDir()
+	must(t, os.CopyFS(to, os.DirFS(dir)))
+	return to
+}
+
+func plain(t *testing.T, v any) (out any) {
+	text, err := json.Marshal(v)
+	must(t, err)
+	must(t, json.Unmarshal(text, &out))
+	return out
+}
+
+func save(t *testing.T, name string, v any) {
+	text, err := json.Marshal(v)
+	must(t, err)
+	must(t, os.WriteFile(name, text, 0o600))
+}
+
+func read(t *testing.T, name string) []byte {
+	text, err := os.ReadFile(name)
+	must(t, err)
+	return text
+}
+
+func load(t *testing.T, name string, v any) { t.Helper(); must(t, json.Unmarshal(read(t, name), v)) }
