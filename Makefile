@@ -138,6 +138,14 @@ compat: ## compare with the releases (needs git history; ONLY="api stores etcd l
 compat-planted: ## check that make compat finds planted breaks
 	@internal/compat/planted.sh
 
+.PHONY: release
+release: ## set the versions of all modules, commit and tag; pushes nothing (VERSION=v0.1.0)
+	@$(GO) -C internal/tools run ./release -root "$(CURDIR)" tag "$(VERSION)"
+
+.PHONY: pin
+pin: ## make the modules require each other at COMMIT (default main)
+	@$(GO) -C internal/tools run ./release -root "$(CURDIR)" pin "$(or $(COMMIT),main)"
+
 # go vet also checks the types of the tests. With a single analyzer it takes a quarter
 # of the time.
 .PHONY: cross

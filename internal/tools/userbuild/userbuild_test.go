@@ -21,30 +21,43 @@ const (
 	released   = "v0.1.0" // the version under which the modules of contrib are served
 )
 
-// TestUserBuild builds the example of each module under contrib in a module that
-// requires it, and runs it unless it needs an account. That module has no replace directives. It gets the modules of this
-// repository from a proxy that serves the working tree.
+// TestUserBuild releases the working tree in a scratch repository and uses the release
+// without replace directives, from module zips and from git. It builds the example of
+// each module under contrib, and runs it unless it needs an account.
 func TestUserBuild(t *testing.T) {
-	files, err := filepath.Glob(root + "/contrib/*/go.mod")
+	dir, proxy := scratch(t), t.TempDir()
+	run(t, dir, nil, "make", "release", "VERSION="+released)
+	for _, tag := range strings.Fields(run(t, dir, nil, "git", "tag")) {
+		serve(t, proxy, dir, module.Version{Path: strings.TrimSuffix(repository+"/"+tag, "/"+released), Version: released})
+	}
+	files, err := filepath.Glob(dir + "/contrib/*/go.mod")
 	if err != nil || len(files) == 0 {
 		t.Fatal("no modules under contrib", err)
 	}
-	proxy := t.TempDir()
-	for _, file := range files {
-		mod := read(t, file)
-		serve(t, proxy, module.Version{Path: mod.Module.Mod.Path, Version: released})
-		for _, r := range mod.Require {
-			if strings.HasPrefix(r.Mod.Path, repository) {
-				serve(t, proxy, r.Mod)
-			}
-		}
+	t.Run("git", func(t *testing.T) {
+		env := userEnv(t, t.TempDir(), repository)
+		runReadme(t, env)
+		build(t, env, dir+"/contrib/hetzner") // requires a sibling too
+	})
+	env := userEnv(t, proxy, "none")
+	t.Run("README", func(t *testing.T) { runReadme(t, env) })
+	for _, name := range []string{"processes", "localfleet", "sshfleet", "runners"} {
+		t.Run(name, func(t *testing.T) { copyOut(t, env, dir+"/examples/"+name) })
 	}
 	for _, file := range files {
-		t.Run(filepath.Base(filepath.Dir(file)), func(t *testing.T) { build(t, proxy, filepath.Dir(file)) })
+		t.Run(filepath.Base(filepath.Dir(file)), func(t *testing.T) { build(t, env, filepath.Dir(file)) })
 	}
 }
 
-// TestRequiredVersion checks that the modules under contrib require a version of the
+// userEnv returns the environment of a user with an empty module cache. Modules that match
+// the pattern fromGit come from git, and all others from proxy or from our module cache.
+func userEnv(t *testing.T, proxy, fromGit string) []string {
+	cache := strings.TrimSpace(run(t, root, nil, "go", "env", "GOMODCACHE"))
+	return []string{"GOPROXY=file://" + proxy + ",file://" + cache + "/cache/download", "GONOPROXY=" + fromGit, "GOSUMDB=off", "GOWORK=off",
+		"GOMODCACHE=" + t.TempDir(), "GOFLAGS=-mod=mod -modcacherw -trimpath -ldflags=-w -vet=off"} // -trimpath, or the build cache would not know the packages again
+}
+
+// TestRequiredVersion checks that the modules under contrib and examples require a version of the
 // root module that exists. Replace directives hide a version that does not.
 func TestRequiredVersion(t *testing.T) {
 	if out, err := exec.Command("git", "rev-parse", "--is-shallow-repository").Output(); err != nil || string(out) != "false\n" {
@@ -52,25 +65,28 @@ func TestRequiredVersion(t *testing.T) {
 	}
 	commits := strings.Fields(run(t, root, []string{"TZ=UTC"}, "git", "log", "--abbrev=12", "--date=format-local:%Y%m%d%H%M%S", "--format=%cd-%h"))
 	versions := append(commits, strings.Fields(run(t, root, nil, "git", "tag", "--merged"))...)
-	files, err := filepath.Glob(root + "/contrib/*/go.mod")
+	files, err := filepath.Glob(root + "/*/*/go.mod")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, file := range files {
+		if strings.HasPrefix(file, root+"/internal/") {
+			continue
+		}
 		for _, r := range read(t, file).Require {
 			version := r.Mod.Version
 			if module.IsPseudoVersion(version) {
 				version = version[len(version)-len(commits[0]):]
 			}
 			if r.Mod.Path == repository && !slices.Contains(versions, version) {
-				t.Errorf("%s requires %s, which is no tag or commit of this branch. The last commit is v0.0.0-%s.", file, r.Mod, commits[0])
+				t.Errorf("%s requires %s, which is no tag or commit of this branch. Run make pin.", file, r.Mod)
 			}
 		}
 	}
 }
 
 // build tests a service that consists of the example in dir.
-func build(t *testing.T, proxy, dir string) {
+func build(t *testing.T, env []string, dir string) {
 	mod := read(t, filepath.Join(dir, "go.mod"))
 	path, service := mod.Module.Mod.Path, t.TempDir()
 	example := string(readFile(t, filepath.Join(dir, "example_test.go")))
@@ -78,9 +94,6 @@ func build(t *testing.T, proxy, dir string) {
 	write(t, filepath.Join(service, "go.mod"), fmt.Sprintf("module example.com/service\n\ngo %s\n\nrequire %s %s\n", mod.Go.Version, path, released))
 
 	run(t, dir, nil, "go", "mod", "download") // other modules come from the module cache
-	cache := strings.TrimSpace(run(t, dir, nil, "go", "env", "GOMODCACHE"))
-	env := []string{"GOPROXY=file://" + proxy + ",file://" + cache + "/cache/download", "GONOPROXY=none", "GOSUMDB=off", "GOWORK=off",
-		"GOMODCACHE=" + t.TempDir(), "GOFLAGS=-mod=mod -modcacherw -trimpath"} // -trimpath, or the build cache would not know the packages again
 	if out := run(t, service, env, "go", "test", "-v", "."); strings.Contains(example, "// Output:") && !strings.Contains(out, "--- PASS: Example") {
 		t.Errorf("no example ran:\n%s", out)
 	}
@@ -110,8 +123,8 @@ func build(t *testing.T, proxy, dir string) {
 
 // serve adds a module of this repository to the proxy, in the layout of
 // https://go.dev/ref/mod#goproxy-protocol.
-func serve(t *testing.T, proxy string, m module.Version) {
-	dir := root + strings.TrimPrefix(m.Path, repository)
+func serve(t *testing.T, proxy, checkout string, m module.Version) {
+	dir := checkout + strings.TrimPrefix(m.Path, repository)
 	base := filepath.Join(proxy, m.Path, "@v", m.Version)
 	if err := os.MkdirAll(filepath.Dir(base), 0o777); err != nil {
 		t.Fatal(err)
