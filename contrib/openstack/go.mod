@@ -5,8 +5,8 @@ go 1.26.0
 require (
 	github.com/gophercloud/gophercloud/v2 v2.16.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261225051019-ae6013bd1f1d
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261225051019-ae6013bd1f1d
+	github.com/swactor/provisioning v0.0.0-20261225051320-bb5aa7b0b533
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261225051320-bb5aa7b0b533
 )
 
 require (

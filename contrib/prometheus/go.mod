@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261225051019-ae6013bd1f1d
+	github.com/swactor/provisioning v0.0.0-20261225051320-bb5aa7b0b533
 	golang.org/x/time v0.16.0
 )
 

@@ -17,12 +17,12 @@ replace github.com/swactor/provisioning/contrib/alerttest => ../../contrib/alert
 require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261225051019-ae6013bd1f1d
-	github.com/swactor/provisioning/contrib/alerttest v0.0.0-20261225051019-ae6013bd1f1d
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261225051019-ae6013bd1f1d
-	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20261225051019-ae6013bd1f1d
-	github.com/swactor/provisioning/contrib/replicas v0.0.0-20261225051019-ae6013bd1f1d
-	github.com/swactor/provisioning/contrib/replicas/etcdtest v0.0.0-20261225051019-ae6013bd1f1d
+	github.com/swactor/provisioning v0.0.0-20261225051320-bb5aa7b0b533
+	github.com/swactor/provisioning/contrib/alerttest v0.0.0-20261225051320-bb5aa7b0b533
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261225051320-bb5aa7b0b533
+	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20261225051320-bb5aa7b0b533
+	github.com/swactor/provisioning/contrib/replicas v0.0.0-20261225051320-bb5aa7b0b533
+	github.com/swactor/provisioning/contrib/replicas/etcdtest v0.0.0-20261225051320-bb5aa7b0b533
 	go.etcd.io/etcd/client/v3 v3.7.4
 )
 

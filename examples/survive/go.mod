@@ -8,8 +8,8 @@ replace github.com/swactor/provisioning/contrib/boltstore => ../../contrib/bolts
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261225051019-ae6013bd1f1d
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261225051019-ae6013bd1f1d
+	github.com/swactor/provisioning v0.0.0-20261225051320-bb5aa7b0b533
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261225051320-bb5aa7b0b533
 )
 
 require (

@@ -7,7 +7,7 @@ replace github.com/swactor/provisioning => ../..
 require (
 	github.com/anishathalye/porcupine v1.3.1
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261225051019-ae6013bd1f1d
+	github.com/swactor/provisioning v0.0.0-20261225051320-bb5aa7b0b533
 )
 
 require go.yaml.in/yaml/v3 v3.0.5 // indirect
