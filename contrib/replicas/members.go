@@ -93,7 +93,11 @@ func (r *Replica) assign(ctx context.Context, l *lease, driving *sync.WaitGroup)
 	r.forget(false) // first, because the keys of runs that end later may be read below
 	var gets []clientv3.Op
 	for _, kind := range []string{"members", "owners", "runs", "requests", "refused"} {
-		gets = append(gets, clientv3.OpGet(r.key(kind, ""), clientv3.WithPrefix(), clientv3.WithKeysOnly()))
+		options := []clientv3.OpOption{clientv3.WithPrefix()}
+		if kind != "owners" { // with this option, etcd 3.7 also leaves out the leases
+			options = append(options, clientv3.WithKeysOnly())
+		}
+		gets = append(gets, clientv3.OpGet(r.key(kind, ""), options...))
 	}
 	now, err := r.transact(l, nil, gets, nil)
 	if err != nil {
@@ -112,10 +116,13 @@ func (r *Replica) assign(ctx context.Context, l *lease, driving *sync.WaitGroup)
 		_, name := r.parse(kv)
 		failed[name] = true
 	}
-	owners := make(map[string]clientv3.LeaseID)
+	owned := make(map[string]bool)
 	for _, kv := range found(now, 1) {
 		_, id := r.parse(kv)
-		owners[id] = clientv3.LeaseID(kv.Lease)
+		owned[id] = true
+		if err := r.dropStrayClaim(l, provisioning.RunID(id), kv); err != nil {
+			return 0, err
+		}
 	}
 	for _, kv := range found(now, 3) { // no watch has shown those that came between two
 		_, name := r.parse(kv)
@@ -127,11 +134,10 @@ func (r *Replica) assign(ctx context.Context, l *lease, driving *sync.WaitGroup)
 		_, name := r.parse(kv)
 		id := provisioning.RunID(name)
 		o, mine := r.runs[id], chosen(id, members, failed) == r.name
-		owner, owned := owners[name]
 		switch {
 		case o != nil && !mine:
 			o.leave()
-		case o == nil && (mine && !owned || owner == l.id): // the answer to a claim was lost if it is owned
+		case o == nil && mine && !owned[name]:
 			o = &run{Replica: r, id: id, lease: l}
 			o.ctx, o.leave = context.WithCancel(ctx)
 			r.runs[id] = o
@@ -139,6 +145,20 @@ func (r *Replica) assign(ctx context.Context, l *lease, driving *sync.WaitGroup)
 		}
 	}
 	return now.Header.Revision, nil
+}
+
+// dropStrayClaim deletes the owner key of a run if it names this replica, but nothing here
+// drives the run. A claim that was canceled on its way leaves such a key.
+func (r *Replica) dropStrayClaim(l *lease, id provisioning.RunID, owner *mvccpb.KeyValue) error {
+	r.mu.Lock()
+	o := r.runs[id]
+	r.mu.Unlock()
+	if o != nil || clientv3.LeaseID(owner.Lease) != l.id {
+		return nil
+	}
+	same := clientv3.Compare(clientv3.CreateRevision(string(owner.Key)), "=", owner.CreateRevision)
+	_, err := r.transact(l, []clientv3.Cmp{same}, []clientv3.Op{clientv3.OpDelete(string(owner.Key))}, nil)
+	return err
 }
 
 var errNoMember = errors.New("replicas: the key of this replica is gone from etcd")

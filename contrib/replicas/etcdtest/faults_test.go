@@ -2,6 +2,7 @@ package etcdtest_test
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -68,6 +70,40 @@ func TestAnswerToAClaimIsLost(t *testing.T) {
 	require.NoError(t, p.Submit(t.Context(), shape("a", 1, 1)))
 	p.awaitStatus("a", ready(1))
 	require.EqualValues(t, 3, lost.Load(), "the claim is sent again")
+}
+
+// The claims of a replica take effect, but it gets no answers. Then another replica joins,
+// so the first cancels the claims of those runs that move.
+func TestProcessJoinsDuringAClaim(t *testing.T) {
+	const runs = 24
+	id := func(i int) provisioning.RunID { return provisioning.RunID(fmt.Sprint("run", i)) }
+	s := newService(t, fakebackend.Config{})
+	before := s.start()
+	for i := range runs {
+		require.NoError(t, before.Submit(t.Context(), shape(id(i), 1, 1)))
+	}
+	before.stop()
+	var answered atomic.Bool
+	first := s.start(onTransaction("owners", func(_ *etcdserverpb.TxnRequest, send func() error) error {
+		if err := send(); answered.Load() {
+			return err
+		}
+		return errAnswerLost
+	}))
+	require.Eventually(t, func() bool {
+		owners, err := first.client.Get(t.Context(), "provisioning/owners/", clientv3.WithPrefix())
+		return err == nil && owners.Count == runs
+	}, time.Minute, 20*time.Millisecond)
+	second := s.start()
+	second.await(replicas.Claimed, 1)
+	answered.Store(true)
+	for i := range runs {
+		require.Eventually(t, func() bool {
+			_, here := first.Controller(id(i))
+			_, there := second.Controller(id(i))
+			return here || there
+		}, time.Minute, 20*time.Millisecond, "no replica drives %s", id(i))
+	}
 }
 
 // etcd refuses the answer to a request, and the status of a run that is ready.
