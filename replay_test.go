@@ -53,19 +53,24 @@ func TestJournalOfAnEarlierVersion(t *testing.T) {
 	require.ErrorContains(t, err, "it is 1, and this version reads 3")
 
 	billed, err := provisioning.BilledInJournal(bytes.NewReader(journal))
-	jrRequire(t, err, 1, provisioning.ErrJournalSchema)
-	require.Empty(t, billed)
+	require.NoError(t, err)
+	var attempts []provisioning.NodeAttemptID
+	for _, slot := range billed {
+		attempts = append(attempts, slot.Key.Attempt)
+	}
+	require.ElementsMatch(t, []provisioning.NodeAttemptID{5, 6, 7}, attempts)
+	earlier := billed
 
 	// The service was upgraded and appends to the same file
 	both := append(bytes.Clone(journal), jnLife(t)...)
 	billed, err = provisioning.BilledInJournal(bytes.NewReader(both))
-	jrRequire(t, err, 1, provisioning.ErrJournalSchema)
-	require.Len(t, billed, 2)
+	require.NoError(t, err)
 	report, err = provisioning.Replay(bytes.NewReader(both))
 	jrRequire(t, err, 1, provisioning.ErrJournalSchema)
 	report, err = provisioning.Replay(report.Next)
 	require.NoError(t, err)
-	require.Equal(t, billed, report.Driver.Billed())
+	require.Len(t, report.Driver.Billed(), 2)
+	require.ElementsMatch(t, billed, append(earlier, report.Driver.Billed()...))
 }
 
 // A later schema may have changed everything except its number.

@@ -28,7 +28,10 @@ JOURNAL is the file that a driver wrote to its Config.Journal. Without flags,
 replay prints the timeline of every slot. Times count from the first pass.
 
 -billed lists the machines that may still be billed after a crash. It covers all
-drivers that wrote to the file, and journals of other versions with the same schema.
+drivers that wrote to the file, and journals of earlier releases.
+
+If this version cannot repeat a journal, the timeline shows it as recorded. An
+intact journal of schema 1 has exit status 0.
 
 -scenario writes nothing if a scenario cannot express the journal. The error
 contains the line.
@@ -104,11 +107,21 @@ func run(args []string, stdout, stderr io.Writer) int {
 
 	line := newTimeline()
 	report, err := provisioning.Replay(bytes.NewReader(journal), provisioning.ReplayOptions{OnEvent: line.add})
-	if report.Driver == nil {
+	var recorded *recording // replaces the timeline of a journal that cannot be repeated
+	if !given["at"] && *scenario == "" && *test == "" && (report.Difference != nil || errors.Is(err, provisioning.ErrJournalSchema)) {
+		if r, problem := readRecording(journal); r.schema != 0 {
+			recorded, err = r, problem
+		}
+	}
+	if report.Driver == nil && recorded == nil {
 		return refuse(err)
 	}
 	node := provisioning.LogicalNodeID(*slot)
 	switch {
+	case recorded != nil:
+		if !recorded.show(stdout, node) {
+			return refuse(fmt.Sprintf("no events of slot %s", node))
+		}
 	case report.Passes == 0 && (given["scenario"] || given["at"]):
 		why := "no pass has ended"
 		if err != nil {
@@ -149,7 +162,6 @@ func run(args []string, stdout, stderr io.Writer) int {
 		for line := range strings.SplitSeq(report.Difference.Error(), "\n") {
 			fmt.Fprintln(stderr, printable(line))
 		}
-		return 1
 	}
 	if err != nil {
 		fmt.Fprintln(stderr, printable(err.Error()))
@@ -158,7 +170,10 @@ func run(args []string, stdout, stderr io.Writer) int {
 		}
 		return 1
 	}
-	if *test == "" && *scenario == "" {
+	if report.Difference != nil {
+		return 1
+	}
+	if *test == "" && *scenario == "" && recorded == nil {
 		fmt.Fprintf(stdout, "%d lines, %d passes in %v, repeated without a difference.\n",
 			report.Lines, report.Passes, report.Last.Sub(report.First))
 	}

@@ -214,9 +214,9 @@ func TestBilled(t *testing.T) {
 		require.Regexp(t, "has only 2 drivers|not be negative|excludes all other", stderr)
 	}
 
-	code, _, stderr = play("-billed", filepath.Join("..", "..", "testdata", "journal-of-an-earlier-version.jsonl"))
-	require.Equal(t, 1, code)
-	require.Contains(t, stderr, "it is 1, and this version reads 3")
+	code, stdout, stderr = play("-billed", filepath.Join("..", "..", "testdata", "journal-of-an-earlier-version.jsonl"))
+	require.Zero(t, code, stderr)
+	require.Equal(t, 3, strings.Count(stdout, "holds lease"))
 }
 
 // Texts of providers are escaped, because they could control the terminal. If
@@ -244,7 +244,7 @@ func TestWhatIsPrinted(t *testing.T) {
 	require.NoError(t, os.WriteFile(name, resealed(strings.Replace(string(text), `"nodes":0`, `"nodes":1`, 1)), 0o644))
 	code, stdout, stderr = play(name)
 	require.Equal(t, 1, code)
-	require.Contains(t, stdout, "Ignored")
+	require.Contains(t, stdout, "Delivered")
 	require.NotContains(t, stdout, "without a difference")
 	require.Regexp(t, `^line 4 differs\nexpected .*"nodes":1.*\nfound .*"nodes":0.*\n$`, stderr)
 }
