@@ -11,6 +11,8 @@ FLOOR    ?= 95
 SHORT    ?=
 # -short is a smoke test, -write writes internal/bench/RESULTS.md
 BENCHFLAGS ?=
+# The seed of every rapid property. make verify draws its own.
+export RAPID_SEED ?= 1
 
 # The other modules of this repository. Code of internal/bench/peers that takes
 # long to build has the tag peers, which only bench-peers sets.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -18,6 +19,7 @@ import (
 func chaos(c *cli.Command, args []string) (err error) {
 	lasting := c.Flags.Duration("for", time.Minute, "duration")
 	every := c.Flags.Duration("every", time.Second, "average time between two faults")
+	seed := c.Flags.Uint64("seed", 0, "seed of the faults; 0 draws one")
 	if _, err := c.Parse(args, 0); err != nil {
 		return err
 	}
@@ -35,6 +37,7 @@ func chaos(c *cli.Command, args []string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, b.Close()) }()
+	random := rand.New(rand.NewPCG(cmp.Or(*seed, rand.Uint64()), 0))
 	for end := time.Now().Add(*lasting); ctx.Err() == nil && time.Now().Before(end); {
 		machines, err := b.Machines()
 		if err != nil {
@@ -42,9 +45,9 @@ func chaos(c *cli.Command, args []string) (err error) {
 		}
 		machines = slices.DeleteFunc(machines, func(m backend.Machine) bool { return m.State != backend.Running })
 		if len(machines) > 0 {
-			m := machines[rand.IntN(len(machines))]
+			m := machines[random.IntN(len(machines))]
 			what, pid := "machine", -m.PID // with all its processes
-			if agent, ok := m.Agent(); ok && rand.IntN(2) == 0 {
+			if agent, ok := m.Agent(); ok && random.IntN(2) == 0 {
 				what, pid = "agent", agent
 			}
 			if err := syscall.Kill(pid, syscall.SIGKILL); err != nil && !errors.Is(err, syscall.ESRCH) {
@@ -54,7 +57,7 @@ func chaos(c *cli.Command, args []string) (err error) {
 		}
 		// Wait between 0 and twice the average, so that faults can overlap.
 		select {
-		case <-time.After(min(rand.N(2**every), time.Until(end))):
+		case <-time.After(min(time.Duration(random.Int64N(int64(2**every))), time.Until(end))):
 		case <-ctx.Done():
 		}
 	}

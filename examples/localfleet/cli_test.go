@@ -653,7 +653,7 @@ func TestChaosHeals(t *testing.T) {
 	p := newPlace(t, update(workers(nodes, "v1")))
 	c := p.up()
 	c.converged(1, nodes)
-	out := p.ok("chaos", "-for", lasting.String(), "-every", "500ms")
+	out := p.ok("chaos", "-for", lasting.String(), "-every", "500ms", "-seed", "1")
 	t.Log(out)
 	require.Contains(t, out, "killed the ")
 	// The status may not show the last faults yet, so count the processes too.

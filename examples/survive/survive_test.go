@@ -102,6 +102,7 @@ func TestCrash(t *testing.T) {
 		require.NoError(t, err)
 		return [2]int{running, rented}
 	}
+	random := rand.New(rand.NewPCG(verify.Seed(), 0))
 	kills, atWork, replaced, most := 0, 0, 0, 0 // most: how many machines may have been rented so far
 	exact := true                               // the last shape was reached, so all of them have to be rented
 	for run := 0; kills < verify.Target(1000, 60); run++ {
@@ -119,12 +120,12 @@ func TestCrash(t *testing.T) {
 
 			reached := false
 			for life := 1; !reached; life++ {
-				if life > 1 && len(groups) > 0 && rand.IntN(8) == 0 {
+				if life > 1 && len(groups) > 0 && random.IntN(8) == 0 {
 					replaced++
 					break
 				}
 				before := count()
-				ctx, cancel := context.WithTimeout(t.Context(), rand.N(time.Duration(life)*60*time.Millisecond))
+				ctx, cancel := context.WithTimeout(t.Context(), time.Duration(random.IntN(life*60_000))*time.Microsecond)
 				killed, err := live(ctx, dir, func(line string) bool {
 					reached = reached || line == done
 					return reached

@@ -115,6 +115,9 @@ func validate(s step, output string, took time.Duration, err error) ([]row, erro
 	if s.fuzz > 0 && err == nil {
 		output += fuzzFigure(s, output)
 	}
+	if s.suite && err == nil {
+		output += figure(step{tests: names("all")}, "properties", strings.Count(output, "[rapid] OK"), 1)
+	}
 	if s.cases > 0 && err == nil {
 		passed := strings.Count(output, "\n    --- PASS: "+s.tests[0]+"/")
 		output += figure(s, "cases", passed, s.cases)
@@ -211,11 +214,15 @@ func goTest(out io.Writer, root string, s step, seed uint64) error {
 	defer stop()
 	c := exec.CommandContext(ctx, "go", arguments(s, seed)...)
 	c.Dir = filepath.Join(root, filepath.FromSlash(s.dir))
+	c.Env = append(c.Environ(), "RAPID_SEED="+strconv.FormatUint(seed, 10))
 	c.Stdout, c.Stderr = out, out
 	return c.Run()
 }
 
 func arguments(s step, seed uint64) []string {
+	if s.suite {
+		return append([]string{"test", "-tags", "proof", "-v", "-count=1", "-timeout", s.timeout.String()}, s.pkg)
+	}
 	if s.program != nil {
 		return append([]string{"run", s.program[0], "-seed", strconv.FormatUint(seed, 10)}, s.program[1:]...)
 	}
