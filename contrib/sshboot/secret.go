@@ -1,12 +1,15 @@
 package sshboot
 
 import (
+	"bytes"
 	"crypto/ed25519"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/pem"
 	"fmt"
+	"os"
 	"strings"
+	"unicode/utf8"
 
 	"golang.org/x/crypto/ssh"
 
@@ -23,6 +26,30 @@ import (
 type Secret []byte
 
 const minSecret = 32
+
+// ReadSecret reads a secret from a file. It drops the line ending after a text, so a file
+// and an environment variable with the same text are the same secret. The error is
+// [ErrConfig].
+func ReadSecret(file string) (Secret, error) {
+	secret, err := os.ReadFile(file)
+	if err != nil {
+		return nil, fmt.Errorf("%w: cannot read the secret: %w", ErrConfig, err)
+	}
+	if utf8.Valid(secret) {
+		secret = bytes.TrimRight(secret, "\r\n")
+	}
+	if len(secret) < minSecret {
+		return nil, fmt.Errorf("%w: the secret in %s must have at least %d bytes", ErrConfig, file, minSecret)
+	}
+	return secret, nil
+}
+
+// Seeder is an optional interface of a [Provider] that has its own copy of the secret.
+// With it, [New] refuses a provider whose machines it could not log in to.
+type Seeder interface {
+	// SeedsWith reports whether new machines get the keys of this secret.
+	SeedsWith(Secret) bool
+}
 
 // HostKey returns the host key of the machine of an attempt.
 func (s Secret) HostKey(key provisioning.ExternalKey) ssh.Signer {

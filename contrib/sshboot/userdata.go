@@ -1,0 +1,84 @@
+// This file merges the user data of a service with the seed.
+
+package sshboot
+
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/swactor/provisioning"
+)
+
+// mergeType makes cloud-init join the lists and maps of two cloud-configs. By default
+// the later one replaces them.
+const mergeType = "list(append)+dict(recurse_array,no_replace)+str()"
+
+// The beginnings of the formats that cloud-init reads.
+var (
+	textFormat = regexp.MustCompile(`^(?i:#!|#cloud-config|#cloud-boothook|#include|#part-handler|## template: ?jinja)`)
+	mimeFormat = regexp.MustCompile(`^(?i:content-type|mime-version):`)
+)
+
+const gzipFormat = "\x1f\x8b"
+
+// UserData returns user data for cloud-init that has the given parts and then
+// [Secret.CloudConfig]. A part is a cloud-config, a script that begins with "#!", or has
+// another of cloud-init's formats. Empty parts are left out.
+//
+// Lists of the cloud-configs, such as runcmd and ssh_authorized_keys, are joined. Of two
+// other values the first one holds, so do not set an Ed25519 host key, and set
+// disable_root only if the shape has an SSHUser.
+//
+// Without parts the result is CloudConfig. A single part that has the host key of the
+// attempt is a seed already, and is returned as it is. Equal arguments give equal
+// results (B2). The error is [ErrConfig] if cloud-init would ignore a part.
+func (s Secret) UserData(key provisioning.ExternalKey, parts ...string) (string, error) {
+	parts = slices.DeleteFunc(slices.Clone(parts), func(part string) bool { return strings.TrimSpace(part) == "" })
+	switch {
+	case len(parts) == 0:
+		return s.CloudConfig(key), nil
+	case len(parts) == 1 && s.isSeed(key, parts[0]):
+		return parts[0], nil
+	}
+	parts = append(parts, s.CloudConfig(key))
+	boundary := fmt.Sprintf("%.12x", sha256.Sum256([]byte(strings.Join(parts, "")))) // occurs in no part
+	var b strings.Builder
+	fmt.Fprintf(&b, "Content-Type: multipart/mixed; boundary=%q\nMIME-Version: 1.0\n", boundary)
+	for _, part := range parts {
+		entity, err := mimeEntity(strings.TrimLeft(part, "\ufeff \t\r\n"))
+		if err != nil {
+			return "", err
+		}
+		fmt.Fprintf(&b, "\n--%s\n%s", boundary, entity)
+	}
+	fmt.Fprintf(&b, "\n--%s--\n", boundary)
+	return b.String(), nil
+}
+
+// isSeed reports whether a text has the host key of an attempt, however it is indented.
+func (s Secret) isSeed(key provisioning.ExternalKey, text string) bool {
+	return !slices.ContainsFunc(strings.Fields(s.HostKeyFile(key)), func(line string) bool { return !strings.Contains(text, line) })
+}
+
+// mimeEntity returns a part of user data with its headers.
+func mimeEntity(part string) (string, error) {
+	contentType := "text/plain; charset=utf-8" // cloud-init tells the format by the first line
+	switch {
+	case mimeFormat.MatchString(part):
+		return part, nil
+	case strings.HasPrefix(part, gzipFormat):
+		contentType = "application/gzip"
+	case !textFormat.MatchString(part):
+		return "", fmt.Errorf(`%w: user data must begin with "#cloud-config", "#!" or another header that cloud-init knows`, ErrConfig)
+	}
+	headers := "Content-Type: " + contentType + "\nMerge-Type: " + mergeType + "\n"
+	if strings.ContainsFunc(part, func(r rune) bool { return r > unicode.MaxASCII }) { // Python's MIME parser would garble it
+		return headers + "Content-Transfer-Encoding: base64\n\n" + base64.StdEncoding.EncodeToString([]byte(part)), nil
+	}
+	return headers + "\n" + part, nil
+}

@@ -1,0 +1,71 @@
+package sshboot
+
+import (
+	"encoding/base64"
+	"io"
+	"mime"
+	"mime/multipart"
+	"net/mail"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"github.com/swactor/provisioning"
+)
+
+func TestProp_UserDataKeepsEveryPart(t *testing.T) {
+	secret, key := make(Secret, minSecret), provisioning.ExternalKey{Run: "r", Node: "w-0", Attempt: 1}
+	rapid.Check(t, func(t *rapid.T) {
+		parts := rapid.SliceOfN(rapid.StringMatching(`(#cloud-config|#!/bin/sh)\n(.|\n--)*`), 1, 3).Draw(t, "parts")
+		text, err := secret.UserData(key, parts...)
+		require.NoError(t, err)
+		again, err := secret.UserData(key, append(parts, "\n")...)
+		require.NoError(t, err)
+		require.Equal(t, text, again)
+
+		message, err := mail.ReadMessage(strings.NewReader(text))
+		require.NoError(t, err)
+		_, params, err := mime.ParseMediaType(message.Header.Get("Content-Type"))
+		require.NoError(t, err)
+		reader := multipart.NewReader(message.Body, params["boundary"])
+		for _, want := range append(parts, secret.CloudConfig(key)) {
+			part, err := reader.NextPart()
+			require.NoError(t, err)
+			var body io.Reader = part
+			if part.Header.Get("Content-Transfer-Encoding") == "base64" {
+				body = base64.NewDecoder(base64.StdEncoding, part)
+			}
+			got, err := io.ReadAll(body)
+			require.NoError(t, err)
+			require.Equal(t, want, string(got))
+		}
+	})
+}
+
+func TestUserDataThatIsNotMerged(t *testing.T) {
+	secret, key := make(Secret, minSecret), provisioning.ExternalKey{Run: "r", Node: "w-0", Attempt: 1}
+	own := secret.CloudConfig(key) + "runcmd: [reboot]\n"
+	for part, want := range map[string]string{"": secret.CloudConfig(key), own: own, secret.Shell(key): secret.Shell(key)} {
+		got, err := secret.UserData(key, part)
+		require.NoError(t, err)
+		require.Equal(t, want, got)
+	}
+	_, err := secret.UserData(key, "packages: [git]")
+	require.ErrorIs(t, err, ErrConfig)
+}
+
+func TestReadSecret(t *testing.T) {
+	file, text := filepath.Join(t.TempDir(), "secret"), strings.Repeat("s", minSecret)
+	_, err := ReadSecret(file)
+	require.ErrorIs(t, err, os.ErrNotExist)
+	for content, want := range map[string]string{text: text, text + "\n": text, text + "\r\n": text, text + "\xff\n": text + "\xff\n", text[1:] + "\n": ""} {
+		require.NoError(t, os.WriteFile(file, []byte(content), 0o600))
+		got, err := ReadSecret(file)
+		require.Equal(t, want, string(got))
+		require.Equal(t, want == "", err != nil)
+	}
+}
