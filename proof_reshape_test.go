@@ -88,6 +88,7 @@ func rsShapes() []rsShape {
 		{"provider", func(g *provisioning.NodeGroupSpec) { g.Provider = "other" }},
 		{"image", func(g *provisioning.NodeGroupSpec) { g.Shape.Image = "v2" }},
 		{"instance type", func(g *provisioning.NodeGroupSpec) { g.Shape.InstanceType = "large" }},
+		{"zone", func(g *provisioning.NodeGroupSpec) { g.Shape.Zone = "eu-a" }},
 		{"region", func(g *provisioning.NodeGroupSpec) { g.Shape.Region = "eu" }},
 		{"spot", func(g *provisioning.NodeGroupSpec) { g.Shape.Interruptible = true }},
 		{"price", func(g *provisioning.NodeGroupSpec) { g.Shape.MaxPricePerHour = number(0.1) }},

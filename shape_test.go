@@ -429,6 +429,7 @@ func TestNeighboursDoNotRunTogether(t *testing.T) {
 		"reliability 0":     func(g *NodeGroupSpec) { g.Shape.MinReliability = &zero },
 		"price 0":           func(g *NodeGroupSpec) { g.Shape.MaxPricePerHour = &zero },
 		"type a":            func(g *NodeGroupSpec) { g.Shape.InstanceType = "a" },
+		"zone a":            func(g *NodeGroupSpec) { g.Shape.Zone = "a" },
 		"region a":          func(g *NodeGroupSpec) { g.Shape.Region = "a" },
 		"interruptible":     func(g *NodeGroupSpec) { g.Shape.Interruptible = true },
 		"mount":             func(g *NodeGroupSpec) { g.Boot.Mounts = []Mount{{Source: "a", Target: "b"}} },
