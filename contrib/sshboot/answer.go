@@ -2,6 +2,7 @@ package sshboot
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,7 +10,9 @@ import (
 	"net"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
+	"unicode"
 
 	"github.com/swactor/provisioning"
 )
@@ -35,11 +38,24 @@ func SettlingCreate(settle time.Duration, req *provisioning.CreateLeaseRequest) 
 	return err
 }
 
+// UserAgent names this library in the requests of the providers.
+const UserAgent = "swactor-provisioning"
+
+var errToken = errors.New("sshboot: the token has a control character, such as a newline")
+
 // Call sends one request to an API with a bearer token. It does not retry. body
 // is sent as JSON, unless it is nil. Call returns the answer with its body,
 // whatever the status is. The answer is nil if there was none. The error is
 // NotStarted if the request was not sent.
 func Call(ctx context.Context, method, url, token string, body any) (answer *http.Response, text []byte, err error) {
+	return CallWith(ctx, nil, method, url, token, body)
+}
+
+// CallWith is like [Call] with an HTTP client. Nil means [http.DefaultClient].
+func CallWith(ctx context.Context, client *http.Client, method, url, token string, body any) (answer *http.Response, text []byte, err error) {
+	if strings.ContainsFunc(token, unicode.IsControl) {
+		return nil, nil, provisioning.NotStarted(errToken)
+	}
 	var data bytes.Buffer
 	if body != nil {
 		if err := json.NewEncoder(&data).Encode(body); err != nil {
@@ -52,13 +68,36 @@ func Call(ctx context.Context, method, url, token string, body any) (answer *htt
 	}
 	req.Header.Set("Authorization", "Bearer "+token)
 	req.Header.Set("Content-Type", "application/json")
-	answer, err = http.DefaultClient.Do(req)
+	req.Header.Set("User-Agent", UserAgent)
+	answer, err = cmp.Or(client, http.DefaultClient).Do(req)
 	if err != nil {
 		return nil, nil, CreateError(false, nil, err)
 	}
 	defer answer.Body.Close()
 	text, err = io.ReadAll(answer.Body)
 	return answer, text, err
+}
+
+// RetryPage calls read, which reads one page of a list, and repeats it for up to a
+// minute while its error is [provisioning.Throttled]. Under a tight rate limit, a list
+// that started over after each refusal would never reach its last page.
+func RetryPage(ctx context.Context, read func() error) error {
+	giveUpAt := time.Now().Add(time.Minute)
+	for pause := time.Second; ; pause += time.Second {
+		err := read()
+		if !errors.Is(err, provisioning.ErrThrottled) {
+			return err
+		}
+		wait := max(pause, provisioning.Effect{Kind: provisioning.LookupEndpoint}.Failed(err).RetryAfter)
+		if wait > time.Until(giveUpAt) {
+			return err
+		}
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return err
+		}
+	}
 }
 
 // CreateError gives the error of a create over HTTP its class. answer is nil if there

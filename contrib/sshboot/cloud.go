@@ -70,10 +70,13 @@ func (c *Cloud) CreateLease(ctx context.Context, req provisioning.CreateLeaseReq
 
 // DestroyLease destroys all machines of the attempt. Its success waits for the
 // settle time if another machine may still appear.
+//
+// The machine of req.Lease is destroyed even if Find fails, for example because
+// somebody has edited its labels.
 func (c *Cloud) DestroyLease(ctx context.Context, req provisioning.DestroyLeaseRequest) error {
-	found, err := c.Find(ctx, req.Key)
-	if err != nil {
-		return err
+	found, findErr := c.Find(ctx, req.Key)
+	if findErr != nil {
+		found = nil
 	}
 	if req.Lease != "" && !slices.ContainsFunc(found, func(f Found) bool { return f.Lease == req.Lease }) {
 		found = append(found, Found{Lease: req.Lease}) // Find may not show it yet, or it is a surplus machine
@@ -88,6 +91,9 @@ func (c *Cloud) DestroyLease(ctx context.Context, req provisioning.DestroyLeaseR
 	}
 	if destroyed && req.CreatesSent == 1 { // there is no other
 		return nil
+	}
+	if findErr != nil {
+		return findErr
 	}
 	return Settling(c.Settle, req.CreatesSent, req.LastCreateAt, req.Now)
 }

@@ -95,6 +95,14 @@ func TestCloudDestroys(t *testing.T) {
 	require.NoError(t, cloud.DestroyLease(t.Context(), req))
 	m.err = errors.New("no list")
 	require.ErrorIs(t, cloud.DestroyLease(t.Context(), req), m.err)
+
+	m.machines = []Found{{Lease: "7"}}
+	require.ErrorIs(t, cloud.DestroyLease(t.Context(), req), m.err, "the other create may have made a machine")
+	require.Empty(t, m.machines, "the lease is on record")
+	m.machines, req.CreatesSent = []Found{{Lease: "7"}}, 1
+	require.NoError(t, cloud.DestroyLease(t.Context(), req))
+	require.Empty(t, m.machines)
+	require.ErrorIs(t, cloud.DestroyLease(t.Context(), req), m.err, "with a wrong key, all machines may look gone")
 }
 
 func TestNotFound(t *testing.T) {

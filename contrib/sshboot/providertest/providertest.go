@@ -200,7 +200,7 @@ func Fleet[ID comparable](t *testing.T, config provisioning.ControllerConfig, gr
 
 // values has a value for each field of a shape that some providers do not support.
 var values = map[string]any{
-	"instanceType": "small", "region": "eu", "interruptible": true, "maxPricePerHour": 1, "diskGB": 1, "gpuName": "A100", "minGPURAMMB": 1,
+	"instanceType": "small", "region": "eu", "zone": "eu-a", "interruptible": true, "maxPricePerHour": 1, "diskGB": 1, "gpuName": "A100", "minGPURAMMB": 1,
 	"minDownMbps": 1, "minUpMbps": 1, "minReliability": 1, "requireVerified": true, "providerLabels": map[string]string{"a": "b"},
 }
 

@@ -1,0 +1,86 @@
+// This file passes on when a provider will take its machines back.
+
+package sshboot
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+// Notifier is an optional interface of a [Provider] that knows when leases end. The
+// Backend reports each end as [provisioning.LeaseEnds], so that the node is drained in time.
+type Notifier interface {
+	// LeaseEnds returns when the provider will take the machines of these attempts. It
+	// leaves out those without a known end. It is called every 10 s while any agent is
+	// expected or has joined, so answer from memory what rarely changes.
+	//
+	// The result counts even if there is an error. The first error in a row is logged
+	// to [slog.Default].
+	LeaseEnds(context.Context, []Attempt) (map[provisioning.ProviderLeaseID]time.Time, error)
+}
+
+const (
+	noticeInterval = 10 * time.Second // leaves most of the two minutes of a spot notice
+	noticeTimeout  = time.Minute
+)
+
+// leaseEnds has the end of each lease that has one.
+type leaseEnds = map[provisioning.ProviderLeaseID]time.Time
+
+// watchNotices reports new and changed ends of leases until the backend is closed.
+func (b *Backend) watchNotices(notifier Notifier) {
+	var reported leaseEnds
+	failing := false
+	for {
+		select {
+		case <-time.After(noticeInterval):
+		case <-b.ctx.Done():
+			return
+		}
+		var err error
+		reported, err = b.reportNotices(notifier, reported)
+		if err != nil && !failing && b.ctx.Err() == nil {
+			slog.Warn("sshboot: cannot find out when leases end", "error", err)
+		}
+		failing = err != nil
+	}
+}
+
+// reportNotices asks the provider once. It reports the ends that differ from the known
+// ones, and returns all.
+func (b *Backend) reportNotices(notifier Notifier, known leaseEnds) (leaseEnds, error) {
+	var attempts []Attempt
+	sinks := make(map[provisioning.ProviderLeaseID]provisioning.BootstrapSink)
+	b.mu.Lock()
+	for _, n := range b.nodes {
+		attempts, sinks[n.Lease] = append(attempts, n.Attempt), n.sink
+	}
+	b.mu.Unlock()
+	if len(attempts) == 0 {
+		return nil, nil
+	}
+	slices.SortFunc(attempts, func(a, b Attempt) int { return strings.Compare(string(a.Lease), string(b.Lease)) })
+	ctx, cancel := context.WithTimeout(b.ctx, noticeTimeout)
+	defer cancel()
+	ends, err := notifier.LeaseEnds(ctx, attempts)
+	reported := make(leaseEnds)
+	for _, a := range attempts {
+		end, last := ends[a.Lease], known[a.Lease]
+		// An incomplete answer may lack the earliest end, so it puts none off.
+		if end.IsZero() || err != nil && !last.IsZero() && end.After(last) {
+			end = last
+		}
+		if !end.Equal(last) {
+			if sink := sinks[a.Lease]; sink.Deliver != nil {
+				sink.Deliver(provisioning.Observation{Kind: provisioning.LeaseEnds, Node: sink.Node, Attempt: sink.Attempt, At: end})
+			}
+		}
+		reported[a.Lease] = end
+	}
+	return reported, err
+}
