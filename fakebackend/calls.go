@@ -224,7 +224,7 @@ func (b *Backend) conclude(c *call, o Outcome) answer {
 	}
 	a := c.account
 	if o.word == lost {
-		a.removeAll()
+		a.removeAll(JobLost)
 		a.voidLandings()
 		if c.kind == provisioning.DestroyLease && b.settling(a) {
 			return answer{err: provisioning.Ambiguous(errNotSettled)} // B3
@@ -269,7 +269,7 @@ func (b *Backend) create(c *call, o Outcome) answer {
 		a.voidLandings()
 	}
 	if o.word == lost {
-		a.removeAll()
+		a.removeAll(JobLost)
 		a.voidLandings()
 		if unsettled {
 			return answer{err: provisioning.Ambiguous(errNotSettled)} // B3
@@ -313,6 +313,7 @@ func (b *Backend) create(c *call, o Outcome) answer {
 	}
 	if o.word == dead {
 		m.Dead = true
+		a.endJobs(m.Lease, JobLost)
 	}
 	if m.Dead {
 		return answer{err: provisioning.LeaseLostWith(m.Lease, errDead)} // B11
@@ -404,6 +405,11 @@ func (b *Backend) effect(c *call) answer {
 		if s := a.live(); s != nil && s.id == c.session {
 			s.closed = s.joined
 		}
+	case provisioning.DrainNode:
+		a.drained = c.lease
+		if len(a.jobsOn(c.lease)) > 0 {
+			return answer{err: provisioning.ErrStillWorking}
+		}
 	case provisioning.CancelBootstrap:
 		for _, other := range b.namedBy(string(c.session)) {
 			if other != a && slices.Contains(other.sessions, c.session) {
@@ -412,6 +418,7 @@ func (b *Backend) effect(c *call) answer {
 		}
 		if s := a.live(); s != nil && s.id == c.session {
 			s.ended = true
+			a.endJobs(s.lease, JobKilled)
 		}
 	case provisioning.DestroyLease:
 		for _, other := range b.namedBy(string(c.lease)) {
@@ -422,11 +429,11 @@ func (b *Backend) effect(c *call) answer {
 				return definitely("%v: lease %q belongs to another key", c.kind, c.lease) // B8
 			}
 			if m := other.machine(c.lease); m != nil {
-				other.remove(m)
+				other.remove(m, JobKilled)
 				other.destroyed++
 			}
 		}
-		a.destroyed += a.removeAll()
+		a.destroyed += a.removeAll(JobKilled)
 		if s := a.live(); s != nil {
 			s.ended = true // B6
 		}

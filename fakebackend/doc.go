@@ -24,6 +24,9 @@
 // deal with those that [Backend.Add] leaks. Use Drainer{fake} to also let nodes
 // finish their work before they are destroyed.
 //
+// To find out whether your service loses work, run its jobs with [Backend.StartJob].
+// [Backend.Jobs] then tells which of them a destroy has killed.
+//
 // Use [Check] in a test of your own backend.
 //
 // # Test a service

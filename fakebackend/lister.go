@@ -87,6 +87,7 @@ func (b *Backend) Kill(node provisioning.LogicalNodeID) int {
 	for _, a := range b.accountsOf(node) {
 		for _, m := range a.machines {
 			m.Dead = true
+			a.endJobs(m.Lease, JobLost)
 			n++
 		}
 		if a.session != nil {

@@ -200,7 +200,7 @@ func (o Outcome) blocks() bool {
 // effective reports whether a call that returns at once has its effect.
 func (o Outcome) effective() bool {
 	switch o.word {
-	case ok, okNoEndpoint, notReady, doneAmbiguous, doneError, donePanics, dead, vanish, spotLoss, noJoin:
+	case ok, okNoEndpoint, notReady, doneAmbiguous, doneError, donePanics, dead, vanish, spotLoss, busy, noJoin:
 		return true
 	}
 	return false

@@ -71,6 +71,7 @@ type session struct {
 	joined  bool                       // the join was reported
 	closed  bool                       // it ended well, after the join
 	ended   bool                       // it was cancelled, or its machine is gone
+	jobs    []*Job                     // that run
 }
 
 // account holds what the provider knows about one key. It is never removed,
@@ -82,6 +83,7 @@ type account struct {
 	leases    []provisioning.ProviderLeaseID    // of all machines ever made
 	sessions  []provisioning.BootstrapSessionID // all ever started
 	landings  []*event                          // late creates that have not taken effect
+	drained   provisioning.ProviderLeaseID      // of the machine that takes no more jobs
 	destroyed int
 	running   atomic.Int32 // calls that have not returned
 	// lastBuy is the time of the last create that may have made a machine. The
@@ -137,8 +139,9 @@ func (b *Backend) buy(a *account, isLate bool) *Machine {
 	return m
 }
 
-// remove deletes a machine and ends its session.
-func (a *account) remove(m *Machine) {
+// remove deletes a machine and ends its session. Its jobs end in the given state.
+func (a *account) remove(m *Machine, jobs JobState) {
+	a.endJobs(m.Lease, jobs)
 	a.machines = slices.DeleteFunc(a.machines, func(other *Machine) bool { return other == m })
 	if a.session != nil && a.session.lease == m.Lease {
 		a.session.ended = true
@@ -146,10 +149,10 @@ func (a *account) remove(m *Machine) {
 }
 
 // removeAll deletes every machine of the key and returns their number.
-func (a *account) removeAll() int {
+func (a *account) removeAll(jobs JobState) int {
 	n := len(a.machines)
 	for _, m := range slices.Clone(a.machines) {
-		a.remove(m)
+		a.remove(m, jobs)
 	}
 	return n
 }
@@ -183,7 +186,7 @@ func (b *Backend) adopt(a *account) *Machine {
 		return nil
 	}
 	for _, m := range found[1:] {
-		a.remove(m)
+		a.remove(m, JobKilled)
 		a.destroyed++
 	}
 	return found[0]
@@ -257,7 +260,7 @@ func (b *Backend) loseLater(a *account, m *Machine, d time.Duration, announced b
 		if !slices.Contains(a.machines, m) {
 			return
 		}
-		a.remove(m)
+		a.remove(m, JobLost)
 		if s := a.session; announced && s != nil && s.lease == m.Lease {
 			sink := s.sink
 			b.outbox = append(b.outbox, func() { sink.NodeLost("fakebackend: the spot machine was taken back") })
