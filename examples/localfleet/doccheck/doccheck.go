@@ -39,14 +39,15 @@ func ShapeFields(t *testing.T) {
 }
 
 // Backend checks that a backend can be read as a tutorial. Its methods are in its
-// backend.go or in that of sshboot. Each is shorter than 60 lines, and the comments
+// backend.go or in sshboot. Each is shorter than 60 lines, and the comments
 // name every rule of the contract.
 func Backend(t *testing.T) {
 	const tooLong = 60
 	fset := token.NewFileSet()
 	lines := make(map[string]int)
 	comments := ""
-	for _, name := range []string{"../../../../contrib/sshboot/backend.go", "backend.go"} {
+	const sshboot = "../../../../contrib/sshboot/"
+	for _, name := range []string{sshboot + "backend.go", sshboot + "endpoint.go", sshboot + "permit.go", "backend.go"} {
 		file, err := parser.ParseFile(fset, name, nil, parser.ParseComments)
 		require.NoError(t, err)
 		for _, d := range file.Decls {
