@@ -542,7 +542,7 @@ func TestReentrantPass(t *testing.T) {
 	x.retire = func(NodeAttemptID) { again("Retire") }
 	d = dtDriver(t, Config{OnEvent: func(Event) { again("OnEvent") }}, dtGroup("w", 1, "v1"))
 	dtDrive(t, d, dtStart, x)
-	d.config.OnEvent, d.events.hook = nil, nil // the event of an update comes outside of a pass
+	d.config.OnEvent, d.events.hooks = nil, nil // the event of an update comes outside of a pass
 	require.NoError(t, d.UpdateDesired(context.Background(), dtShape(2)))
 	dtDrive(t, d, dtStart.Add(DefaultOperationTimeout), x)
 	require.Zero(t, d.Snapshot().Len())

@@ -396,7 +396,7 @@ func TestListingThatHangs(t *testing.T) {
 		var failed atomic.Int32
 		c, err := provisioning.NewController(provisioning.ControllerConfig{Shape: ltShape(1, 2), Backend: backend, Store: &fakebackend.Store{},
 			OnEvent: func(e provisioning.Event) {
-				if e.Kind == provisioning.EventListFailed && errors.Is(e.Err, context.Canceled) {
+				if e.Kind == provisioning.EventListFailed && errors.Is(e.Err, context.DeadlineExceeded) {
 					failed.Add(1)
 				}
 			}})

@@ -52,6 +52,10 @@ type Snapshot struct {
 	ListsFailed    uint64 `json:"listsFailed,omitzero"`
 	RolloutsHalted uint64 `json:"rolloutsHalted,omitzero"`
 	RolloutsDone   uint64 `json:"rolloutsDone,omitzero"`
+	// FollowsFailed counts the failed calls of a [provisioning.Follower], and
+	// CommitsFailed the events of the kind [provisioning.EventStoreFailed].
+	FollowsFailed uint64 `json:"followsFailed,omitzero"`
+	CommitsFailed uint64 `json:"commitsFailed,omitzero"`
 	// Ignored counts the observations that changed nothing, by reason.
 	Ignored map[string]uint64 `json:"ignored,omitzero"`
 	// Faults counts the slots that the driver could not continue with. It counts
@@ -163,6 +167,10 @@ func (c *Collector) OnEvent(e provisioning.Event) {
 		s.Orphans++
 	case provisioning.EventListFailed:
 		s.ListsFailed++
+	case provisioning.EventFollowFailed:
+		s.FollowsFailed++
+	case provisioning.EventStoreFailed:
+		s.CommitsFailed++
 	}
 }
 

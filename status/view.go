@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/swactor/provisioning"
 )
@@ -63,9 +62,6 @@ func (h *handler) view() view {
 	return v
 }
 
-// slowCommit is longer than a commit takes.
-const slowCommit = 10 * time.Second
-
 // concernsOf returns what needs attention, the most urgent first.
 func concernsOf(s provisioning.Status, cluster provisioning.ClusterExplanation) []concern {
 	all := []concern{}
@@ -78,10 +74,9 @@ func concernsOf(s provisioning.Status, cluster provisioning.ClusterExplanation) 
 	if s.NotInForce != nil {
 		add(2, "The shape that the process was started with is not in force: %v", s.NotInForce)
 	}
-	if d := &s.Driver; d.StoreError != "" {
-		add(2, "The store fails, so no machine is rented, replaced or given back: %s", d.StoreError)
-	} else if !d.StoreSince.IsZero() && s.Now.Sub(d.StoreSince) > slowCommit {
-		add(2, "The store does not answer, so no machine is rented, replaced or given back")
+	if err := s.StoreErr(); err != nil {
+		text := err.Error()
+		add(2, "%s%s", strings.ToUpper(text[:1]), text[1:])
 	}
 	if s.PauseReason != "" {
 		add(2, "The cluster is paused, because %s", s.PauseReason)
