@@ -1,0 +1,106 @@
+// This file lets another package give work to the nodes of a group, and keep records in the store of the run.
+
+package provisioning
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+)
+
+// Tenant gives work to the nodes of a group; see [ControllerConfig.Tenants]. Package
+// pool has one.
+type Tenant interface {
+	// Serve is called on a goroutine of its own whenever Run or Teardown starts the
+	// loop of c. ctx ends with that loop or with [ControllerConfig.Context]. The loop
+	// waits for Serve when it ends, so Serve must not call Close.
+	Serve(ctx context.Context, c *Controller)
+	// DrainNode may be called before Serve. That of the backend is called only after
+	// this one has returned nil, because an agent that drains would refuse work that
+	// the tenant has just assigned to it.
+	Drainer
+}
+
+// tenants are those of a controller.
+type tenants struct {
+	byGroup map[NodeGroupID]Tenant
+	owns    context.Context // ControllerConfig.Context; may be nil
+}
+
+func (t tenants) faults() (faults []error) {
+	for _, group := range slices.Sorted(maps.Keys(t.byGroup)) {
+		if isNil(t.byGroup[group]) {
+			faults = append(faults, fmt.Errorf("%w: the tenant of group %q is nil", ErrInvalidConfig, group))
+		}
+	}
+	return faults
+}
+
+// serve starts the tenants. end stops them and waits for them.
+func (t tenants) serve(ctx context.Context, c *Controller) (end func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var serving sync.WaitGroup
+	for _, tenant := range t.byGroup {
+		serving.Go(func() {
+			if t.owns != nil {
+				defer context.AfterFunc(t.owns, cancel)()
+			}
+			tenant.Serve(ctx, c)
+		})
+	}
+	return func() { cancel(); serving.Wait() }
+}
+
+// before returns the backend for the executor. It hides all optional interfaces but Drainer.
+func (t tenants) before(backend EffectBackend) EffectBackend {
+	if len(t.byGroup) == 0 {
+		return backend
+	}
+	return tenantsFirst{backend, t}
+}
+
+type tenantsFirst struct {
+	EffectBackend
+	tenants tenants
+}
+
+func (b tenantsFirst) DrainNode(ctx context.Context, req DrainNodeRequest) error {
+	group, _, _ := req.Key.Node.split() // the Spec of an orphan does not name its group
+	if tenant := b.tenants.byGroup[group]; tenant != nil {
+		if err := tenant.DrainNode(ctx, req); err != nil {
+			return err
+		}
+	}
+	return drain(ctx, b.EffectBackend, req)
+}
+
+// Tenant returns the tenant of a group, or nil.
+func (c *Controller) Tenant(group NodeGroupID) Tenant { return c.tenants.byGroup[group] }
+
+// Memos returns copies of the memos whose keys have the prefix, in the order of their
+// keys. It includes changes that wait for their commit; see [Controller.SetMemos].
+func (c *Controller) Memos(prefix string) []Record { return c.driver.findMemos(prefix) }
+
+// SetMemos keeps small records of the caller in the [Store] of the run. A nil Value
+// deletes one. Memos are also held in memory, and a new run deletes them.
+//
+// SetMemos returns nil once these changes and all earlier ones are stored. They are stored
+// after all nodes that the caller has seen. Each memo is atomic, but a crash may store only
+// some of them. SetMemos needs a running loop, so do not call it from OnEvent.
+//
+// A key has 1 to 1,024 bytes of UTF-8 without control characters, and a value at most
+// 512 KiB. Otherwise the error is [ErrInvalidConfig], and nothing changes. After
+// [ErrControllerClosed] or the cause of ctx, the changes may still be stored.
+func (c *Controller) SetMemos(ctx context.Context, changes ...Record) error {
+	if c.closed.Load() {
+		return ErrControllerClosed
+	}
+	version, err := c.driver.setMemos(changes)
+	if err != nil {
+		return err
+	}
+	c.rouse()
+	return c.await(ctx, func() (bool, error) { return c.driver.hasMemos(version), nil })
+}
