@@ -919,7 +919,7 @@ func TestShare(t *testing.T) {
 			require.Equal(t, c.share, read)
 		}
 	}
-	for _, text := range []string{`"some"`, `1.5`, `"10 %"`, `""`, `true`, `"1073741825"`} {
+	for _, text := range []string{`"some"`, `1.5`, `"1 0%"`, `""`, `true`, `"1073741825"`} {
 		require.Error(t, json.Unmarshal([]byte(text), new(Share)), text)
 	}
 	require.JSONEq(t, `{"surge": "1", "haltAfter": 3}`, mustJSON(t, Rollout{Surge: 1, HaltAfter: 3}))

@@ -438,7 +438,7 @@ func TestBadEditKeepsTheShape(t *testing.T) {
 	c.converged(1, 2)
 	p.write(update("- {groupId: worker, cuont: 9}\n"))
 	s := c.status("complaining", func(f driving.Fleet) bool { return f.FileProblem != "" })
-	require.Equal(t, p.shape+":2: groups[0].cuont: is not a known field\n"+p.shape+":2: groups[0].count: is missing; write 0 for an empty group", s.FileProblem)
+	require.Equal(t, p.shape+":2: groups[0].cuont: is not a known field; did you mean \"count\"?\n"+p.shape+":2: groups[0].count: is missing; write 0 for an empty group", s.FileProblem)
 	c.await("the shape file is refused, the previous shape stays in effect")
 	require.Contains(t, p.ok("status"), "groups[0].cuont: is not a known field")
 	c.converged(1, 2)

@@ -7,10 +7,8 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	_ "embed"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -52,7 +50,7 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 	}
 	var kept io.Writer
 	if *journal != "" {
-		file, err := os.OpenFile(*journal, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+		file, err := os.OpenFile(*journal, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 		if err != nil {
 			return err
 		}
@@ -90,9 +88,7 @@ func readShape(name string) (shape provisioning.ClusterShape, err error) {
 			return shape, err
 		}
 	}
-	decoder := json.NewDecoder(bytes.NewReader(text))
-	decoder.DisallowUnknownFields()
-	if err = decoder.Decode(&shape); err == nil && len(shape.Groups) == 0 {
+	if shape, err = provisioning.ParseShape(text); err == nil && len(shape.Groups) == 0 {
 		err = errors.New("the shape has no group")
 	}
 	return shape, err

@@ -73,9 +73,9 @@ func TestTroublesAreOutcomes(t *testing.T) {
 func TestBadShape(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "shape.json")
 	for text, want := range map[string]string{
-		"": "EOF",
-		`{"runId": "r", "generation": 1, "groups": [{"groupId": "w", "cuont": 1}]}`:  `unknown field "cuont"`,
-		`{"runId": "r", "generation": 1}`:                                            "no group",
+		"": "is empty",
+		`{"runId": "r", "generation": 1, "groups": [{"groupId": "w", "cuont": 1}]}`:  `did you mean "count"`,
+		`{"runId": "r", "groups": []}`:                                               "no group",
 		`{"runId": "r", "generation": 1, "groups": [{"groupId": "w", "count": -1}]}`: "must not be negative",
 	} {
 		require.NoError(t, os.WriteFile(name, []byte(text), 0o600))
@@ -88,7 +88,7 @@ func TestBadShape(t *testing.T) {
 // A group without a rollout policy replaces its nodes at once.
 func TestYourOwnFleet(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "shape.json")
-	require.NoError(t, os.WriteFile(name, []byte(`{"runId": "r", "generation": 3, "groups": [{"groupId": "a", "count": 2}, {"groupId": "b"}]}`), 0o600))
+	require.NoError(t, os.WriteFile(name, []byte(`{"runId": "r", "generation": 3, "groups": [{"groupId": "a", "count": 2}, {"groupId": "b", "count": 0}]}`), 0o600))
 	out := play(t, name)
 	require.Regexp(t, `== scale up took .*, 4 machines`, out)
 	require.NotContains(t, out, "bad image")

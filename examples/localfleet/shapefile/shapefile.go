@@ -10,14 +10,17 @@ package shapefile
 import (
 	"bytes"
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"math"
 	"os"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"go.yaml.in/yaml/v3"
 
@@ -109,6 +112,7 @@ func Parse(name string, text []byte) ([]provisioning.NodeGroupSpec, error) {
 	if len(d.faults) == 0 {
 		d.validate(doc.Groups)
 	}
+	d.askLibrary(doc)
 	if err := d.Err(); err != nil {
 		return nil, err
 	}
@@ -120,13 +124,18 @@ func Parse(name string, text []byte) ([]provisioning.NodeGroupSpec, error) {
 // other faults are in [Document.Err], to which the caller can add its own.
 func Decode(name string, text []byte, into any) (*Document, error) {
 	root, err := parse(text)
+	if _, isShape := into.(*document); isShape && err == errEmpty {
+		err = fmt.Errorf("%w; write groups: [] for a fleet without nodes", err)
+	}
 	if err != nil {
 		return nil, &Error{Name: name, Faults: []Fault{{Problem: err.Error()}}}
 	}
-	d := &Document{name: name, lines: make(map[string]int)}
+	d := &Document{name: name, root: root, lines: make(map[string]int)}
 	d.decode(root, reflect.ValueOf(into).Elem(), "")
 	return d, nil
 }
+
+var errEmpty = errors.New("the file is empty")
 
 // parse returns the tree of a file, which must contain exactly one document.
 func parse(text []byte) (*yaml.Node, error) {
@@ -134,7 +143,7 @@ func parse(text []byte) (*yaml.Node, error) {
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	err := decoder.Decode(&doc)
 	if errors.Is(err, io.EOF) {
-		return nil, errors.New("the file is empty; write groups: [] for a fleet without nodes")
+		return nil, errEmpty
 	}
 	if err != nil {
 		return nil, err
@@ -161,17 +170,57 @@ func (d *Document) validate(groups []provisioning.NodeGroupSpec) {
 		return
 	}
 	for _, f := range refused.Faults {
-		field := f.Field
-		if f.Position >= 0 {
-			field = fmt.Sprintf("groups[%d].%s", f.Position, f.Field)
-		}
-		d.Fault(field, f.Problem)
+		d.Fault(fieldOf(f), f.Problem)
 	}
+}
+
+func fieldOf(f provisioning.ShapeFault) string {
+	if f.Position < 0 {
+		return f.Field
+	}
+	return fmt.Sprintf("groups[%d].%s", f.Position, f.Field)
+}
+
+const unknownField = "is not a known field"
+
+// askLibrary adds what [provisioning.ParseShape] finds: values out of range, or else the
+// nearest right key for each unknown one.
+func (d *Document) askLibrary(doc document) {
+	if len(d.faults) == 0 {
+		for _, f := range libraryFaults(doc) {
+			d.Fault(fieldOf(f), f.Problem)
+		}
+		return
+	}
+	var typed any
+	if d.root.Decode(&typed) != nil { // the faults say why
+		return
+	}
+	for _, f := range libraryFaults(typed) {
+		if i := slices.IndexFunc(d.faults, func(own Fault) bool { return own.Field == fieldOf(f) && own.Problem == unknownField }); i >= 0 {
+			if _, advice, ok := strings.Cut(f.Problem, "; "); ok {
+				d.faults[i].Problem += "; " + advice
+			}
+		}
+	}
+}
+
+func libraryFaults(shape any) []provisioning.ShapeFault {
+	text, err := json.Marshal(shape)
+	if err != nil {
+		return []provisioning.ShapeFault{{Position: -1, Problem: err.Error()}}
+	}
+	_, err = provisioning.ParseShape(text)
+	if refused, ok := errors.AsType[*provisioning.ShapeError](err); ok {
+		return refused.Faults
+	}
+	return nil
 }
 
 // Document is a decoded file with its faults.
 type Document struct {
 	name   string
+	root   *yaml.Node
 	faults []Fault
 	lines  map[string]int // line of every field in the file
 }
@@ -223,6 +272,9 @@ func join(parent, name string) string {
 	return parent + "." + name
 }
 
+// leadingZero matches a number that has another value in octal.
+var leadingZero = regexp.MustCompile(`^[-+]?0+[1-9][0-9]+$`)
+
 // decode decodes a tree into a value. Its depth is limited by the type of the
 // value, so it ends even if an alias refers to itself.
 func (d *Document) decode(n *yaml.Node, into reflect.Value, field string) {
@@ -237,6 +289,10 @@ func (d *Document) decode(n *yaml.Node, into reflect.Value, field string) {
 		}
 		return
 	}
+	if (into.CanInt() || into.CanFloat()) && leadingZero.MatchString(n.Value) {
+		mismatch("a number without a leading zero, which means octal in YAML")
+		return
+	}
 	switch into.Kind() {
 	case reflect.Struct:
 		if n.Kind != yaml.MappingNode {
@@ -247,7 +303,7 @@ func (d *Document) decode(n *yaml.Node, into reflect.Value, field string) {
 		d.pairs(n, field, func(key, value *yaml.Node) {
 			index, known := fields[key.Value]
 			if !known {
-				d.fault(key.Line, join(field, key.Value), "is not a known field")
+				d.fault(key.Line, join(field, key.Value), unknownField)
 				return
 			}
 			d.decode(value, into.Field(index), join(field, key.Value))
@@ -288,7 +344,9 @@ func (d *Document) decode(n *yaml.Node, into reflect.Value, field string) {
 			mismatch("true or false")
 		}
 	case reflect.Int, reflect.Int64:
-		if n.Tag != "!!int" || n.Decode(into.Addr().Interface()) != nil {
+		if length, err := time.ParseDuration(n.Value); err == nil && length%time.Second == 0 && strings.HasSuffix(field, "Seconds") {
+			into.SetInt(int64(length / time.Second))
+		} else if n.Tag != "!!int" || n.Decode(into.Addr().Interface()) != nil {
 			mismatch("a whole number of at most 64 bits")
 		}
 	case reflect.Float64:
@@ -307,6 +365,8 @@ func (d *Document) pairs(n *yaml.Node, field string, yield func(key, value *yaml
 		key, value := n.Content[i], n.Content[i+1]
 		first, twice := seen[key.Value]
 		switch {
+		case key.Tag == "!!merge":
+			d.fault(key.Line, field, "merging with << is not supported; write the fields, or use an alias for a whole value")
 		case key.Kind != yaml.ScalarNode || key.Tag != "!!str":
 			d.fault(key.Line, field, fmt.Sprintf("a key is %s, must be a text", describe(key)))
 		case twice:

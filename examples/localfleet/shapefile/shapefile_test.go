@@ -23,6 +23,7 @@ groups:
       image: 1.10
       diskGB: 200
       gpuName: A100
+      zone: b
       minGPURAMMB: 40960
       minDownMbps: 200.5
       minUpMbps: 1e2
@@ -60,7 +61,7 @@ func TestEveryFieldIsRead(t *testing.T) {
 	require.Equal(t, []provisioning.NodeGroupSpec{{
 		GroupID: "gpu", Role: "trainer", Count: 2, Except: []int{0}, Provider: "process",
 		Shape: provisioning.NodeShape{
-			Image: "1.10", DiskGB: 200, GPUName: "A100", MinGPURAMMB: number(40960), MinDownMbps: number(200.5),
+			Image: "1.10", DiskGB: 200, GPUName: "A100", Zone: "b", MinGPURAMMB: number(40960), MinDownMbps: number(200.5),
 			MinUpMbps: number(100), MinReliability: number(0.95), RequireVerified: true,
 			InstanceType: "large", Region: "eu", Interruptible: true, MaxPricePerHour: number(0.25),
 			ProviderLabels: map[string]string{"zone": "007", "spot": "true"},
@@ -91,8 +92,8 @@ func requireAllSet(t *testing.T, v reflect.Value, name string, except map[string
 func TestFaultsNameTheirLine(t *testing.T) {
 	for _, c := range []struct{ name, text, want string }{
 		// Common mistakes.
-		{"f.yaml", "groups:\n- groupId: a\n  Count: 2\n", "f.yaml:2: groups[0].count: is missing; write 0 for an empty group\nf.yaml:3: groups[0].Count: is not a known field"},
-		{"f.yaml", "groups:\n- groupId: a\n  count: 1\n  shape: {img: x}\n", "f.yaml:4: groups[0].shape.img: is not a known field"},
+		{"f.yaml", "groups:\n- groupId: a\n  Count: 2\n", "f.yaml:2: groups[0].count: is missing; write 0 for an empty group\nf.yaml:3: groups[0].Count: is not a known field; did you mean \"count\"?"},
+		{"f.yaml", "groups:\n- groupId: a\n  count: 1\n  shape: {img: x}\n", "f.yaml:4: groups[0].shape.img: is not a known field; did you mean \"image\"?"},
 		{"f.yaml", "groups:\n- groupId: a\n  count: 2\n  count: 3\n", "f.yaml:4: groups[0].count: is a duplicate; the first is in line 3"},
 		{"f.yaml", "groups:\n- groupId: a\n  count: 1\n  boot: {env: {a: b, a: c}}\n", "f.yaml:4: groups[0].boot.env.a: is a duplicate; the first is in line 4"},
 		{"f.yaml", "groups:\n- count: 1\n", "f.yaml:2: groups[0].groupId: is missing"},
@@ -103,6 +104,9 @@ func TestFaultsNameTheirLine(t *testing.T) {
 		{"f.yaml", "groups:\n- groupId: a\n  count: 99999999999999999999\n", "f.yaml:3: groups[0].count: is \"99999999999999999999\", must be a whole number of at most 64 bits"},
 		{"f.yaml", "groups:\n- groupId: a\n  count: -1\n", "f.yaml:3: groups[0].count: is -1, must not be negative"},
 		{"f.yaml", "groups:\n- groupId: a\n  count: 1000000000\n", "f.yaml:1: groups: hold more than 256 slots in all"},
+		{"f.yaml", "groups:\n- groupId: a\n  count: 010\n", "f.yaml:3: groups[0].count: is \"010\", must be a number without a leading zero, which means octal in YAML"},
+		{"f.yaml", "groups:\n- groupId: a\n  count: 1\n  shape: {minReliability: 95}\n", "f.yaml:4: groups[0].shape.minReliability: is 95, must be 0 to 1"},
+		{"f.yaml", "groups:\n- groupId: a\n  count: 1\n  rollout: {surge: 25 %, minReadySeconds: -2m}\n", "f.yaml:4: groups[0].rollout.minReadySeconds: is -120, must be 0 to 2147483647"},
 		// An empty file is probably an accident, not a fleet without nodes.
 		{"f.yaml", "", "f.yaml: the file is empty; write groups: [] for a fleet without nodes"},
 		{"f.yaml", "# nothing\n", "f.yaml: the file is empty; write groups: [] for a fleet without nodes"},
@@ -115,7 +119,7 @@ func TestFaultsNameTheirLine(t *testing.T) {
 		{"f.yaml", "groups:\n- groupId: a\n\tcount: 1\n", "f.yaml: yaml: line 2: found a tab character that violates indentation"},
 		{"f.yaml", "groups: 'x\n", "f.yaml: yaml: line 2: found unexpected end of stream"},
 		{"f.yaml", "groups: &x [*x]\n", "f.yaml:1: groups[0]: is a list, must be a mapping\nf.yaml:1: groups[0].groupId: is missing\nf.yaml:1: groups[0].count: is missing; write 0 for an empty group"},
-		{"f.yaml", "groups:\n- &g {groupId: a, count: 1}\n- {<<: *g}\n", "f.yaml:3: groups[1]: a key is \"<<\", must be a text\nf.yaml:3: groups[1].groupId: is missing\nf.yaml:3: groups[1].count: is missing; write 0 for an empty group"},
+		{"f.yaml", "groups:\n- &g {groupId: a, count: 1}\n- {<<: *g}\n", "f.yaml:3: groups[1]: merging with << is not supported; write the fields, or use an alias for a whole value\nf.yaml:3: groups[1].groupId: is missing\nf.yaml:3: groups[1].count: is missing; write 0 for an empty group"},
 		{"f.yaml", "groups:\n- groupId: a\n  count: 1\n  shape: {image: }\n", "f.yaml:4: groups[0].shape.image: is null, must be a text"},
 		{"f.yaml", "groups:\n- groupId: a\n  count: 1\n  shape: {requireVerified: maybe, minUpMbps: fast, diskGB: [1], providerLabels: x}\n",
 			"f.yaml:4: groups[0].shape.requireVerified: is \"maybe\", must be true or false\nf.yaml:4: groups[0].shape.minUpMbps: is \"fast\", must be a finite number\nf.yaml:4: groups[0].shape.diskGB: is a list, must be a whole number of at most 64 bits\nf.yaml:4: groups[0].shape.providerLabels: is \"x\", must be a mapping"},

@@ -52,6 +52,7 @@ var steps = []step{
 	mutants("executor.go effect.go usercode.go observation.go", 100),
 	mutants("pass.go node.go", 100),
 	mutants("driver.go driver_events.go driver_status.go driver_update.go config.go instant.go", 100),
+	fuzz(".", "FuzzParseShape"),
 	fuzz(".", "FuzzShapeJSON"),
 	fuzz(".", "FuzzShapeValidate"),
 	fuzz(".", "FuzzStateJSON"),

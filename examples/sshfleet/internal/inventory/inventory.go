@@ -98,6 +98,9 @@ func Read(path string) ([]*Host, error) {
 				fault(required[0], "is missing")
 			}
 		}
+		if _, _, err := net.SplitHostPort(entry.Host); err == nil {
+			fault("host", "must not have a port; use the field port")
+		}
 		port := cmp.Or(entry.Port, DefaultPort)
 		if port != int(uint16(port)) {
 			fault("port", "must be from 1 to 65535")

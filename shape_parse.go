@@ -1,0 +1,97 @@
+// This file reads shapes and retry policies that people have typed.
+
+package provisioning
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+
+	"github.com/swactor/provisioning/internal/strictjson"
+)
+
+// ParseShape reads a shape from JSON of at most 4 MiB. Use it for everything that people
+// type: json.Unmarshal reads a misspelled "groups" as a cluster without machines.
+//
+// It refuses keys that are unknown, repeated or null, a missing "groups" or "count", a
+// negative price or requirement, a minReliability above 1, and what
+// [ClusterShape.Validate] refuses, except an empty RunID. The error is a [*ShapeError]
+// with up to 20 faults. Each names its place and, for a wrong key, the nearest right one.
+//
+// A key that ends in "Seconds" also takes a duration such as "6h". The text may begin
+// with a byte order mark. To read YAML, convert it to JSON first; see docs/shapes.md.
+func ParseShape(text []byte) (ClusterShape, error) {
+	var shape ClusterShape
+	doc := strictjson.Read(text, &shape, shapeRules)
+	if len(doc.Faults) == 0 {
+		named := shape
+		for _, g := range shape.Groups {
+			named.RunID = cmp.Or(named.RunID, g.RunID)
+		}
+		named.RunID = cmp.Or(named.RunID, "any") // the controller chooses it
+		if invalid, ok := errors.AsType[*ShapeError](named.Validate()); ok {
+			for _, f := range invalid.Faults {
+				if f.Position >= 0 {
+					f.Field = fmt.Sprintf(groupPath, f.Position) + f.Field
+				}
+				doc.Fault(f.Field, cutText(f.Problem))
+			}
+		}
+	}
+	if len(doc.Faults) == 0 {
+		return shape, nil
+	}
+	refused := new(ShapeError)
+	for _, f := range doc.Faults {
+		fault := ShapeFault{Position: -1, Field: f.Path, Problem: f.Problem}
+		var i uint
+		if _, err := fmt.Sscanf(f.Path, groupPath, &i); err == nil && i < uint(len(shape.Groups)) {
+			_, fault.Field, _ = strings.Cut(f.Path, ".")
+			fault.Position, fault.Group = int(i), copyID(shape.Groups[i].GroupID)
+		}
+		refused.Faults = append(refused.Faults, fault)
+	}
+	return ClusterShape{}, refused
+}
+
+// groupPath is the beginning of the path of a key within a group.
+const groupPath = "groups[%d]."
+
+// shapeRules are stricter than Validate, which has to accept every shape that is stored.
+var shapeRules = strictjson.Rules{
+	Required: map[reflect.Type][]string{
+		reflect.TypeFor[ClusterShape]():  {"groups"},
+		reflect.TypeFor[NodeGroupSpec](): {"count"},
+	},
+	Range: func(path string, number float64) string {
+		switch {
+		case strings.HasSuffix(path, ".minReliability") && (number < 0 || number > 1):
+			return "0 to 1"
+		case number < 0:
+			return "0 or more"
+		}
+		return ""
+	},
+}
+
+// ParseRetryPolicy reads a policy from JSON as strictly as [ParseShape], and validates
+// it. Durations are texts such as "6h". It refuses a number without a unit, which
+// json.Unmarshal reads as nanoseconds. The error is [ErrInvalidPolicy].
+func ParseRetryPolicy(text []byte) (RetryPolicy, error) {
+	// This is no UnmarshalJSON, because a struct that embeds a RetryPolicy would inherit
+	// that method and lose its other fields.
+	var policy RetryPolicy
+	var faults []string
+	for _, f := range strictjson.Read(text, &policy, strictjson.Rules{}).Faults {
+		faults = append(faults, f.Path+": "+f.Problem)
+	}
+	if faults != nil {
+		return RetryPolicy{}, fmt.Errorf("%w: %s", ErrInvalidPolicy, strings.Join(faults, "; "))
+	}
+	if err := policy.Validate(); err != nil {
+		return RetryPolicy{}, err
+	}
+	return policy, nil
+}
