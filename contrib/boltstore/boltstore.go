@@ -70,11 +70,9 @@ func OpenWait(ctx context.Context, path string) (*Store, error) {
 }
 
 func open(ctx context.Context, path string) (*Store, error) {
-	info, err := os.Stat(path)
+	err := checkRegular(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = create(path, func(name string) error { return initialize(name, nil) })
-	} else if err == nil && !info.Mode().IsRegular() {
-		err = fmt.Errorf("%w: %s is no regular file", provisioning.ErrStoreCorrupt, path)
 	}
 	if err != nil {
 		return nil, err
@@ -113,9 +111,26 @@ func open(ctx context.Context, path string) (*Store, error) {
 	return &Store{path: path, file: file, db: db}, nil
 }
 
+// checkRegular refuses a directory or a pipe, which could block its reader forever.
+func checkRegular(path string) error {
+	info, err := os.Stat(path)
+	if err == nil && !info.Mode().IsRegular() {
+		return fmt.Errorf("%w: %s is no regular file", provisioning.ErrStoreCorrupt, path)
+	}
+	return err
+}
+
 // create makes a store at path, unless another process does so first. The file
 // appears there when it is complete. So a file without contents was damaged later.
-func create(path string, write func(name string) error) (err error) {
+func create(path string, write func(name string) error) error {
+	if err := createNew(path, write); !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return nil
+}
+
+// createNew is like create, but a file at path is an error.
+func createNew(path string, write func(name string) error) (err error) {
 	file, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".new-*") // has mode 0600
 	if err != nil {
 		return err
@@ -127,10 +142,7 @@ func create(path string, write func(name string) error) (err error) {
 	if err := write(file.Name()); err != nil {
 		return fmt.Errorf("create %s: %w", path, err)
 	}
-	if err := os.Link(file.Name(), path); !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-	return nil
+	return os.Link(file.Name(), path)
 }
 
 // initialize writes an empty store to an empty file.
@@ -153,8 +165,12 @@ func initialize(path string, options *bbolt.Options) error {
 // keys. So the loop may call the other methods. After ctx is done, Load stops
 // reading.
 func (s *Store) Load(ctx context.Context) iter.Seq2[provisioning.Record, error] {
+	return yieldAll(ctx, s.records)
+}
+
+func yieldAll(ctx context.Context, all func(context.Context) ([]provisioning.Record, error)) iter.Seq2[provisioning.Record, error] {
 	return func(yield func(provisioning.Record, error) bool) {
-		records, err := s.records(ctx)
+		records, err := all(ctx)
 		if err != nil {
 			yield(provisioning.Record{}, err)
 			return
@@ -173,8 +189,12 @@ func (s *Store) records(ctx context.Context) ([]provisioning.Record, error) {
 	if s.file == nil {
 		return nil, s.closed()
 	}
+	return readRecords(ctx, s.file)
+}
+
+func readRecords(ctx context.Context, file *os.File) ([]provisioning.Record, error) {
 	var records []provisioning.Record
-	err := read(ctx, s.file, func(key, value []byte) {
+	err := read(ctx, file, func(key, value []byte) {
 		records = append(records, provisioning.Record{Key: string(key), Value: value})
 	})
 	return records, err
