@@ -123,6 +123,7 @@ func (r *Recorder) Observe(status func() provisioning.Status) error {
 	running := gauge("call.running", "{call}", "Backend calls that have not returned.")
 	overrunning := gauge("call.overrunning", "{call}", "Backend calls that have not returned by their deadline.")
 	blocks := gauge("hook.blocks", "s", "Time since the current call of OnEvent began. No pass runs until it returns.")
+	storeFailing := gauge("store.failing", "1", "1 while the store fails or does not answer, else 0.")
 	// These have values only for groups whose rollout is in progress or halted.
 	rolloutDesired := gauge("rollout.desired", "{slot}", "Slots of a group with a rollout in progress.")
 	rolloutDone := gauge("rollout.done", "{slot}", "Slots that are up with the new spec.")
@@ -162,9 +163,10 @@ func (r *Recorder) Observe(status func() provisioning.Status) error {
 		}
 		o.ObserveInt64(running, int64(s.Executor.Running))
 		o.ObserveInt64(overrunning, int64(s.Executor.RunningExpired))
+		o.ObserveInt64(storeFailing, map[bool]int64{true: 1}[s.StoreErr() != nil])
 		o.ObserveInt64(blocks, int64(s.Driver.HookTook.Seconds()))
 		return nil
-	}, desired, ready, billed, surplus, notReady, running, overrunning, blocks, rolloutDesired, rolloutDone, rolloutUp, rolloutHalted, rolloutAge, pace, awaiting, throttled)
+	}, desired, ready, billed, surplus, notReady, running, overrunning, blocks, storeFailing, rolloutDesired, rolloutDone, rolloutUp, rolloutHalted, rolloutAge, pace, awaiting, throttled)
 	r.mu.Lock()
 	r.gauges = gauges
 	r.mu.Unlock()
