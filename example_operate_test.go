@@ -259,3 +259,11 @@ func ExampleReplay() {
 	// 4 passes
 	// worker-0: waiting 1s more to restart after 1 failure: CreateLease: fakebackend: out of capacity [R3 await-restart]
 }
+
+func ExampleParseShape() {
+	_, err := provisioning.ParseShape([]byte(`{"groups": [{"groupId": "w", "count": 5, "rollout": {"maxSurge": "25%"}}]}`))
+	fmt.Println(err)
+
+	// Output:
+	// provisioning: invalid shape: group "w" (groups[0]) rollout.maxSurge: is not a known key; did you mean "surge"?
+}

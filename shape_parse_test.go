@@ -2,7 +2,6 @@ package provisioning_test
 
 import (
 	"encoding/json"
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -128,12 +127,4 @@ func TestParseRetryPolicy(t *testing.T) {
 
 func TestShareAcceptsNull(t *testing.T) {
 	require.NoError(t, json.Unmarshal([]byte(`{"surge":1,"haltAfter":null,"maxUnavailable":null}`), new(provisioning.Rollout)))
-}
-
-func ExampleParseShape() {
-	_, err := provisioning.ParseShape([]byte(`{"groups": [{"groupId": "w", "count": 5, "rollout": {"maxSurge": "25%"}}]}`))
-	fmt.Println(err)
-
-	// Output:
-	// provisioning: invalid shape: group "w" (groups[0]) rollout.maxSurge: is not a known key; did you mean "surge"?
 }
