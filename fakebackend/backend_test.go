@@ -166,6 +166,7 @@ func TestOutcomes(t *testing.T) {
 		{outcome: "definite", class: "Rejected"},
 		{outcome: "capacity", class: "Rejected", cause: provisioning.ErrCapacity},
 		{outcome: "quota", class: "Rejected", cause: provisioning.ErrQuota},
+		{outcome: "invalid-spec", class: "Rejected", cause: provisioning.ErrInvalidSpec},
 		{outcome: "retry-after=30s", class: "Rejected"},
 		{outcome: "error", class: "unclassified"},
 		{outcome: "done-error", class: "unclassified", effect: true},
@@ -195,7 +196,7 @@ func TestOutcomes(t *testing.T) {
 					}
 					err := c.call(kind)
 					require.Equal(t, want, class(kind, err))
-					for _, cause := range []error{provisioning.ErrCapacity, provisioning.ErrQuota} {
+					for _, cause := range []error{provisioning.ErrCapacity, provisioning.ErrQuota, provisioning.ErrInvalidSpec} {
 						require.Equal(t, cause == test.cause, errors.Is(err, cause), cause)
 					}
 				}

@@ -332,6 +332,7 @@ var (
 	errDefinite     = errors.New("fakebackend: scripted rejection")
 	errCapacity     = fmt.Errorf("fakebackend: %w", provisioning.ErrCapacity)
 	errQuota        = fmt.Errorf("fakebackend: %w", provisioning.ErrQuota)
+	errInvalidSpec  = fmt.Errorf("fakebackend: %w", provisioning.ErrInvalidSpec)
 	errThrottled    = errors.New("fakebackend: scripted throttling")
 	errUnclassified = errors.New("fakebackend: scripted error of no class")
 	errAmbiguous    = errors.New("fakebackend: scripted loss of the answer")
@@ -342,7 +343,7 @@ var (
 
 // refuses reports whether the outcome is a Rejected answer.
 func (o Outcome) refuses() bool {
-	return o.word == definite || o.word == capacity || o.word == quota || o.word == retryAfter
+	return o.word == definite || o.word == capacity || o.word == quota || o.word == invalidSpec || o.word == retryAfter
 }
 
 // failure returns the answer of an outcome that fails regardless of its effect.
@@ -354,6 +355,8 @@ func failure(o Outcome) (answer, bool) {
 		return answer{err: provisioning.Rejected(errCapacity)}, true
 	case quota:
 		return answer{err: provisioning.Rejected(errQuota)}, true
+	case invalidSpec:
+		return answer{err: provisioning.Rejected(errInvalidSpec)}, true
 	case retryAfter:
 		return answer{err: provisioning.RetryAfter(provisioning.Rejected(errThrottled), o.after)}, true
 	case unclassified, doneError:

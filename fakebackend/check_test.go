@@ -650,6 +650,10 @@ func (r *reference) DrainNode(_ context.Context, req provisioning.DrainNodeReque
 			return errors.New("no such machine")
 		}
 		return provisioning.LeaseLost(errReset)
+	case r.flaw == "a drain needs an agent" && req.Swactor == "":
+		return errors.New("no such agent")
+	case r.flaw == "work is found by agent" && req.Swactor == "", r.flaw == "work is found by spec" && req.Spec.Node != req.Key.Node:
+		return nil
 	case r.flaw == "a drain takes the machine along":
 		m.lives, m.spent = false, true
 	case r.flaw == "a drain succeeds only once" && m.draining:
@@ -871,7 +875,7 @@ func TestCheckWaitsForThrottledCreates(t *testing.T) {
 
 func TestCheckPassesReference(t *testing.T) {
 	surplus := []string{"destroy-surplus", "node-lost"}
-	optional := []string{"destroy-surplus", "list-whole", "list-own-run", "list-gone", "drain-idle", "drain-busy"}
+	optional := []string{"destroy-surplus", "list-whole", "list-own-run", "list-gone", "drain-idle", "drain-busy", "drain-unjoined", "drain-orphan"}
 	for name, c := range map[string]struct {
 		change  func(*Subject, *reference)
 		skipped []string
@@ -893,6 +897,21 @@ func TestCheckPassesReference(t *testing.T) {
 				require.Empty(t, got.String())
 				require.Equal(t, c.skipped, got.skipped())
 			})
+		})
+	}
+}
+
+func TestCheckStrict(t *testing.T) {
+	for flaw, name := range map[string]string{
+		"a drain needs an agent": "drain-unjoined",
+		"work is found by agent": "drain-orphan",
+		"work is found by spec":  "drain-orphan",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			require.Equal(t, []string{name}, report(flaw, func(s *Subject, _ *reference) { s.Strict = true }, name).broken(), flaw)
+			lenient := report(flaw, nil)
+			require.Empty(t, lenient.broken(), flaw)
+			require.Contains(t, lenient.skipped(), name, flaw)
 		})
 	}
 }
@@ -963,7 +982,7 @@ func fakeReport(class Class, script func(*Backend, provisioning.LogicalNodeID)) 
 			}
 		}
 		return Subject{
-			Backend: Drainer{b}, Classes: []Class{Token, Name, Label},
+			Backend: Drainer{b}, Classes: []Class{Token, Name, Label}, Strict: true,
 			Live:    func(key provisioning.ExternalKey) (int, error) { return b.LiveKey(key), nil },
 			Agents:  b.agents,
 			Kill:    func(key provisioning.ExternalKey) error { b.Kill(key.Node); return nil },
@@ -972,11 +991,8 @@ func fakeReport(class Class, script func(*Backend, provisioning.LogicalNodeID)) 
 				b.Script(key.Node, kind, DoneError())
 			},
 			Work: func(key provisioning.ExternalKey) (func(), error) {
-				if b.Calls(key.Node, provisioning.DrainNode) > 0 {
-					return nil, errors.New("it finishes its work")
-				}
-				b.Script(key.Node, provisioning.DrainNode, Repeat(1000, Busy())...)
-				return b.ClearScripts, nil
+				job, err := b.StartJob(key, 0)
+				return job.Finish, err
 			},
 		}, b.Close
 	})

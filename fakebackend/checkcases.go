@@ -130,4 +130,10 @@ var checkCases = []checkCase{
 	{rule: contract, name: "drain-busy", machines: 1, needDrain: true, needWork: true, run: checkDrainBusy,
 		why:    "the machine is destroyed after nil, and its work with it",
 		lesson: "stop new work first, then look for work that remains, and return ErrStillWorking until there is none"},
+	{rule: contract, name: "drain-unjoined", extends: "drain-idle", machines: 2, needDrain: true, run: checkDrainUnjoined,
+		why:    "a node is also drained if its agent may have joined unseen; if that call fails, the machine is billed for the whole DrainTimeout",
+		lesson: "accept a DrainNode without a Swactor, and return nil if no agent runs or the agent has no work"},
+	{rule: contract, name: "drain-orphan", extends: "drain-busy", machines: 1, needDrain: true, needWork: true, run: checkDrainOrphan,
+		why:    "after a restore from a backup, machines work that no slot remembers; a list tells only their key, lease, provider and region",
+		lesson: "find the machine and its work by Key, Lease or Endpoint: in LookupEndpoint and DrainNode, rely neither on Swactor nor on the rest of Spec"},
 }

@@ -56,6 +56,39 @@ func checkDrainBusy(k *kit) {
 	if _, ok := a.joins(); !ok {
 		return
 	}
+	a.finishesWork()
+}
+
+func checkDrainUnjoined(k *kit) {
+	unstarted, booting := k.attempt("", 0, 1), k.attempt("", 1, 2)
+	booting.unheard = true
+	if unstarted.reach() && unstarted.idles() && booting.boot() {
+		booting.idles()
+	}
+}
+
+func checkDrainOrphan(k *kit) {
+	a := k.attempt("", 0, 1)
+	if !a.boot() {
+		return
+	}
+	if _, ok := a.joins(); !ok {
+		return
+	}
+	whole := a.spec
+	defer func() { a.spec = whole }()
+	const orphans = "/orphans" // the group that the driver puts them in
+	a.spec = provisioning.LogicalNodeSpec{RunID: whole.RunID, GroupID: orphans, Node: provisioning.NewLogicalNodeID(orphans, 0),
+		Provider: whole.Provider, Shape: provisioning.NodeShape{Region: whole.Shape.Region}}
+	a.unheard, a.endpoint = true, nil
+	if a.located() {
+		a.finishesWork()
+	}
+}
+
+// finishesWork gives the node work, and expects a drain to wait for it.
+func (a *attempt) finishesWork() {
+	k := a.k
 	end, err := k.subject.Work(a.key)
 	if err != nil {
 		k.failAs(contract, "fix Subject.Work: the case needs a node that works", "Subject.Work failed: %v", err)

@@ -26,6 +26,7 @@ type attempt struct {
 	endpoint     *provisioning.SSHEndpoint
 	session      provisioning.BootstrapSessionID
 	seen         *eventLog
+	unheard      bool // the driver has missed its join
 
 	over bool // nothing of it exists at the provider
 	busy bool // a call has not returned

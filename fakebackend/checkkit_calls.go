@@ -297,7 +297,7 @@ func (a *attempt) beginDestroy(cut time.Duration) *pendingCall {
 // LeaseLost.
 func (a *attempt) drain() (outcome, bool) {
 	req := provisioning.DrainNodeRequest{Key: a.key, Spec: a.spec, Lease: a.lease, Endpoint: *a.endpoint}
-	if joined, place := a.seen.first(joined); place >= 0 {
+	if joined, place := a.seen.first(joined); place >= 0 && !a.unheard {
 		req.Swactor = joined.Swactor
 	}
 	return a.k.repeat(func() outcome {

@@ -80,10 +80,10 @@ func (k *kit) rentAll(attempts ...*attempt) (rented []*attempt) {
 }
 
 // reach creates the machine and waits for its endpoint.
-func (a *attempt) reach() bool {
-	if !a.rent() {
-		return false
-	}
+func (a *attempt) reach() bool { return a.rent() && a.located() }
+
+// located waits for the endpoint of a machine.
+func (a *attempt) located() bool {
 	if a.endpoint != nil {
 		return true
 	}

@@ -47,6 +47,7 @@ const (
 	busy
 	noJoin
 	throttled
+	invalidSpec
 )
 
 // words describes every outcome.
@@ -82,6 +83,7 @@ var words = [...]struct {
 	busy:          {text: "busy", only: provisioning.DrainNode},
 	noJoin:        {text: "no-join", only: provisioning.StartBootstrap},
 	throttled:     {text: "throttled"},
+	invalidSpec:   {text: "invalid-spec"},
 }
 
 // OK makes the call succeed. A create returns the lease and the endpoint.
@@ -102,6 +104,9 @@ func OutOfCapacity() Outcome { return Outcome{word: capacity} }
 
 // Quota is like [Rejected], with [provisioning.ErrQuota].
 func Quota() Outcome { return Outcome{word: quota} }
+
+// InvalidSpec is like [Rejected], with [provisioning.ErrInvalidSpec].
+func InvalidSpec() Outcome { return Outcome{word: invalidSpec} }
 
 // Throttled refuses the call because the provider gets too many. It has no effect.
 func Throttled() Outcome { return Outcome{word: throttled} }
@@ -215,7 +220,7 @@ var ErrOutcome = errors.New("fakebackend: not an outcome")
 // ParseOutcome parses an outcome. The suffix "*N" repeats it N times.
 //
 //	ok ok-no-endpoint not-ready
-//	definite capacity quota retry-after=30s error ambiguous done-ambiguous done-error
+//	definite capacity quota invalid-spec retry-after=30s error ambiguous done-ambiguous done-error
 //	hang done-hang slow=40s done-slow=40s late=180s
 //	panic done-panic lost dead vanish=5s spot-loss=1h refuse busy no-join throttled
 //
