@@ -292,7 +292,7 @@ func TestCancelOvertakesStart(t *testing.T) {
 	t.Parallel()
 	home := t.TempDir()
 	s := newSession(t, "touch started")
-	for _, script := range []string{s.script("cancel", nil), s.script("start", variables{"token": "t", "run": s.run()})} {
+	for _, script := range []string{s.script("cancel", nil), s.script("start", s.startVariables())} {
 		require.Equal(t, "cancelled\n", runShell(t, home, remote.Shell, script))
 	}
 	require.NoFileExists(t, home+"/started")
@@ -303,7 +303,7 @@ func TestCancelSparesTheSessionOfTheServer(t *testing.T) {
 	t.Parallel()
 	home := t.TempDir()
 	s := newSession(t, "sleep 67890")
-	require.NoError(t, os.WriteFile(home+"/start", []byte(remote.Input(s.script("start", variables{"token": "t", "run": s.run()}))), 0o600))
+	require.NoError(t, os.WriteFile(home+"/start", []byte(remote.Input(s.script("start", s.startVariables()))), 0o600))
 	require.NoError(t, os.WriteFile(home+"/cancel", []byte(remote.Input(s.script("cancel", nil))+strings.Repeat("\n", 1000)), 0o600))
 	// With set -m, each command has a process group of its own.
 	require.NoError(t, os.WriteFile(home+"/server", []byte(`set -m; sleep 78901 & other=$!

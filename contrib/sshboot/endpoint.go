@@ -77,8 +77,13 @@ func (b *Backend) LookupEndpoint(ctx context.Context, req provisioning.LookupEnd
 		}
 	}
 	machine, err := b.machine(Attempt{Key: req.Key, Spec: req.Spec, Lease: req.Lease, Endpoint: result.Endpoint})
-	if err != nil || machine.probe && !remote.Answers(ctx, *result.Endpoint) {
+	if err != nil {
 		return provisioning.LookupEndpointResult{}, err
+	}
+	if machine.probe {
+		if err := remote.Probe(ctx, b.config.SSH, *result.Endpoint); err != nil {
+			return provisioning.LookupEndpointResult{Reason: err.Error()}, nil
+		}
 	}
 	b.addresses.forget(req.Key)
 	return result, nil

@@ -74,7 +74,7 @@ func (m *Machine) script(key provisioning.ExternalKey, name string, set variable
 	if place == "" {
 		place = fmt.Sprintf("d=$PWD/.swactor/%[1]s work=$PWD mark=SWACTOR_SESSION=%[1]s\nheld() { mkdir -p \"$d\"; }\n", Session(key))
 	}
-	return Script(set, place+file(name))
+	return Script(set, place+file("agent")+file(name))
 }
 
 func (s *session) script(name string, set variables) string {
@@ -90,17 +90,28 @@ func (s *session) environment() variables {
 		RunVariable: string(key.Run), NodeVariable: string(key.Node), AttemptVariable: strconv.FormatUint(uint64(key.Attempt), 10),
 		AddressVariable: cmp.Or(s.attempt.Spec.SwarmJoin.OrchSwactorAddr, s.backend.config.Address),
 	})
+	delete(env, TokenVariable) // run.sh sets it
 	return env
 }
 
-// run returns the script that runs the agent and waits for it.
-func (s *session) run() string {
-	command := cmp.Or(s.attempt.Spec.Boot.StartSwactorCommand, s.machine.Command) // one simple command in shell syntax
-	for _, argument := range s.attempt.Spec.Boot.Args {
-		command += " " + remote.Quote(argument)
+// commandVariables returns the variables of a script that runs a command of the user.
+func (s *session) commandVariables(command string) variables {
+	set := variables{"command": command, "environment": s.environment().assign("export "), "mask": "077"}
+	if s.backend.config.LoginUmask {
+		set["mask"] = ""
 	}
-	return fmt.Sprintf("swactor() {\n%sexport %s=\"$d/token\"\nexec %s\n}\n%s",
-		s.environment().assign("export "), TokenVariable, command, file("run"))
+	return set
+}
+
+// startVariables returns the variables of start.sh.
+func (s *session) startVariables() variables {
+	boot := s.attempt.Spec.Boot
+	set := s.commandVariables(startCommand(cmp.Or(boot.StartSwactorCommand, s.machine.Command)).script(boot.Args))
+	maps.Copy(set, variables{"token": string(s.token), "run": Script(nil, file("run")), "log": file("log"), "refused": strconv.Itoa(ExitRefused), "unit": ""})
+	if s.backend.config.Systemd {
+		set["unit"] = fmt.Sprintf("swactor-%s.service", s.id())
+	}
+	return set
 }
 
 // sources returns the commands that print the new content of the other files.

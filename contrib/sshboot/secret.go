@@ -22,7 +22,7 @@ import (
 // the address of a dead one is recognized.
 //
 // Use at least 32 random bytes and keep them for as long as the machines live. A
-// controller with another secret cannot log in to them.
+// controller with another secret cannot log in to them; see [Config].OldSecrets.
 type Secret []byte
 
 const minSecret = 32

@@ -1,13 +1,12 @@
 package sshboot
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -39,8 +38,12 @@ type session struct {
 	token   []byte // join token
 	sink    provisioning.BootstrapSink
 
+	lookup   provisioning.LookupEndpointRequest // as of openedAt
+	openedAt time.Time
+
 	conn    *remote.Conn
-	release func()
+	release func() // may be called again
+	started bool   // the agent is known to be started, and conn has not changed since
 
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -54,70 +57,26 @@ func (s *session) stage(stage provisioning.BootstrapStage) {
 	s.sink.Progress(s.id(), stage, s.lines[0].Load(), s.lines[1].Load())
 }
 
-// open connects to the machine and starts the agent, unless it was started
-// before. If the error is NotStarted, nothing was run. If it is Rejected, the
-// machine cannot be used. If it is LeaseLost, the session's place on the machine
-// is gone. Otherwise the agent may be running.
-func (s *session) open(ctx context.Context) (err error) {
-	s.stage(provisioning.BootstrapStageCreated)
+func (s *session) connect(ctx context.Context) error {
+	s.started = false
 	s.stage(provisioning.BootstrapStageSSHConnecting)
-	s.conn, s.release, err = s.machine.Connect(ctx)
-	switch {
-	case errors.Is(err, remote.ErrHostKey), errors.Is(err, remote.ErrLogin):
-		return provisioning.Rejected(err)
-	case err != nil:
-		return provisioning.NotStarted(err)
-	}
-	s.stage(provisioning.BootstrapStageSSHReady)
-	if err := s.start(ctx); err != nil {
-		s.release()
+	conn, release, err := s.machine.Connect(ctx)
+	if err != nil {
 		return err
 	}
-	s.stage(provisioning.BootstrapStageStdoutStreaming)
-	s.stage(provisioning.BootstrapStageWaitingForSwactorJoin)
+	s.conn, s.release = conn, sync.OnceFunc(release)
+	s.stage(provisioning.BootstrapStageSSHReady)
 	return nil
 }
 
-func (s *session) start(ctx context.Context) error {
-	state, err := "new", error(nil)
-	if checks := s.attempt.Spec.Boot.VerifyCommands; len(checks) > 0 {
-		state, err = s.conn.Script(ctx, s.script("state", nil), nil)
-		if err != nil {
-			return provisioning.NotStarted(fmt.Errorf("sshboot: cannot look at the machine: %w", err))
-		}
-	}
-	if state == "new" {
-		s.stage(provisioning.BootstrapStageBootChecking)
-		for i, command := range s.attempt.Spec.Boot.VerifyCommands {
-			set := variables{"command": command, "environment": s.environment().assign("export ")}
-			if _, err := s.conn.Script(ctx, s.script("verify", set), nil); err != nil {
-				return failed(fmt.Errorf("sshboot: verify command %d: %w", i+1, err))
-			}
-		}
-		s.stage(provisioning.BootstrapStageSwactorStarting)
-		state, err = s.conn.Script(ctx, s.script("start", variables{"token": string(s.token), "run": s.run()}), nil)
-		if err != nil {
-			return failed(fmt.Errorf("sshboot: cannot start the agent: %w", err))
-		}
-	}
-	switch state {
-	case "started":
-		return nil
-	case "lost":
-		return provisioning.LeaseLost(ErrLost)
-	case "cancelled":
-		return provisioning.Rejected(errors.New("sshboot: the session was cancelled"))
-	}
-	return provisioning.Ambiguous(fmt.Errorf("sshboot: the state of the agent is %q", state))
-}
-
-// failed returns Rejected if a script failed, and Ambiguous if its result is
-// unknown.
-func failed(err error) error {
-	if _, exited := errors.AsType[*remote.ExitError](err); exited {
-		return provisioning.Rejected(err)
-	}
-	return provisioning.Ambiguous(err)
+// gone returns a LeaseLost if the provider confirms the loss of the machine. A new machine
+// may still be missing in its answers (B3).
+func (s *session) gone(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, remote.DefaultConnectTimeout)
+	defer cancel()
+	req := s.lookup
+	req.Now = req.Now.Add(time.Since(s.openedAt))
+	return s.backend.gone(ctx, req)
 }
 
 // follow starts to follow the agent of an open session.
@@ -146,15 +105,13 @@ func (s *session) over() bool {
 	}
 }
 
-// report reports line numbers until the session is closed, the agent ends or the
-// connection is cut. The last two are failures of the bootstrap (B10).
+// report reports line numbers until the session is closed or the bootstrap fails.
 func (s *session) report(ctx context.Context) {
 	defer close(s.done)
-	defer s.release()
 	defer s.cancel()
 	changed := make(chan struct{}, 1)
 	ended := make(chan string, 1)
-	go func() { ended <- s.read(ctx, changed) }()
+	go func() { ended <- s.persist(ctx, changed) }()
 	// Report at most once per period, and only changes.
 	ticker := time.NewTicker(s.backend.config.Progress)
 	defer ticker.Stop()
@@ -168,7 +125,9 @@ func (s *session) report(ctx context.Context) {
 			}
 		case reason := <-ended:
 			if ctx.Err() == nil {
-				s.stage(provisioning.BootstrapStageWaitingForSwactorJoin)
+				if s.started {
+					s.stage(provisioning.BootstrapStageWaitingForSwactorJoin)
+				}
 				s.sink.Failed(s.id(), reason)
 			}
 			return
@@ -176,8 +135,56 @@ func (s *session) report(ctx context.Context) {
 	}
 }
 
-// read reads the output of the agent and returns the reason of its end.
+// persist completes the start and reads the output of the agent. The agent outlives a
+// connection, so persist connects again until the session is closed. It returns why the
+// bootstrap has failed.
+func (s *session) persist(ctx context.Context, changed chan<- struct{}) string {
+	defer func() { s.release() }()
+	for ctx.Err() == nil {
+		var err error
+		if !s.started {
+			err = s.start(ctx)
+		}
+		if err == nil {
+			if reason := s.read(ctx, changed); reason != "" {
+				return reason
+			}
+		}
+		if !final(err) {
+			err = s.reconnect(ctx)
+		}
+		if errors.Is(err, provisioning.ErrLeaseLost) {
+			s.backend.lose(s.node, err.Error())
+		}
+		if err != nil {
+			return fmt.Sprintf("%v: %v", provisioning.BootstrapStageStartFailed, err)
+		}
+	}
+	return ""
+}
+
+// reconnect replaces the connection. The error is a LeaseLost, or that of ctx.
+func (s *session) reconnect(ctx context.Context) error {
+	const step, longest = 250 * time.Millisecond, 5 * time.Second
+	s.release()
+	for try := 1; sleep(ctx, min(time.Duration(try)*step, longest)); try++ {
+		if s.connect(ctx) == nil {
+			return nil
+		}
+		if try&(try-1) == 0 { // at powers of two, because a cut hits all machines at once
+			if err := s.gone(ctx); err != nil {
+				return err
+			}
+		}
+	}
+	return ctx.Err()
+}
+
+// read reads the output of the agent and returns the reason of its end, or "" if the
+// connection was cut.
 func (s *session) read(ctx context.Context, changed chan<- struct{}) string {
+	s.lines[0].Store(0)
+	s.lines[1].Store(0)
 	line := func(i int) func(string) {
 		return func(text string) {
 			if ctx.Err() != nil {
@@ -201,15 +208,15 @@ func (s *session) read(ctx context.Context, changed chan<- struct{}) string {
 	}
 	err := s.conn.Poll(ctx, s.script("follow", variables{"sources": s.sources()}), s.backend.config.Progress, line(0), line(1))
 	exit, exited := errors.AsType[*remote.ExitError](err)
-	if exited && exit.Status != exitEnded {
+	if !exited || !final(failed(err)) {
+		return ""
+	}
+	if exit.Status != exitEnded {
 		return fmt.Sprintf("%v: the agent has vanished", provisioning.BootstrapStageStartFailed)
 	}
-	status := ""
-	if exited {
-		status, err = s.conn.Script(ctx, s.script("status", nil), nil)
-	}
-	if !exited || err != nil {
-		return fmt.Sprintf("%v: the connection was cut: %v", provisioning.BootstrapStageStreamError, cmp.Or(err, io.EOF))
+	status, err := s.conn.Script(ctx, s.script("status", nil), nil)
+	if err != nil {
+		return ""
 	}
 	stage := provisioning.BootstrapStageStartFailed
 	if status == strconv.Itoa(ExitRefused) {

@@ -25,9 +25,10 @@ func TestValidateGroup(t *testing.T) {
 	backend, err := sshboot.New(plain{}, sshboot.Config{Secret: make(sshboot.Secret, 32)})
 	require.NoError(t, err)
 	t.Cleanup(backend.Close)
-	group := provisioning.NodeGroupSpec{GroupID: "vm", Count: 1, Shape: provisioning.NodeShape{Image: "debian", ProviderLabels: map[string]string{}}}
+	group := provisioning.NodeGroupSpec{GroupID: "vm", Count: 1, Boot: provisioning.BootSpec{StartSwactorCommand: "agent"},
+		Shape: provisioning.NodeShape{Image: "debian", ProviderLabels: map[string]string{}}}
 	providertest.Refuses(t, backend, group, map[string]any{
-		"groupId": strings.Repeat("g", 220), "boot.env": map[string]string{"a-b": "c"}, "boot": provisioning.BootSpec{Args: []string{"\x00"}},
+		"groupId": strings.Repeat("g", 220), "boot.env": map[string]string{"a-b": "c"}, "boot": provisioning.BootSpec{StartSwactorCommand: "agent", Args: []string{"\x00"}},
 		"boot.mounts": make([]provisioning.Mount, 1), "boot.stdoutSources": make([]string, 6),
 	}, "instanceType", "region", "interruptible", "maxPricePerHour", "diskGB", "gpuName", "minGPURAMMB", "minDownMbps", "minUpMbps", "minReliability",
 		"requireVerified", "providerLabels")

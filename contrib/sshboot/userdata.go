@@ -3,9 +3,11 @@
 package sshboot
 
 import (
+	"compress/gzip"
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
+	"io"
 	"regexp"
 	"slices"
 	"strings"
@@ -24,11 +26,10 @@ var (
 	mimeFormat = regexp.MustCompile(`^(?i:content-type|mime-version):`)
 )
 
-const gzipFormat = "\x1f\x8b"
-
 // UserData returns user data for cloud-init that has the given parts and then
 // [Secret.CloudConfig]. A part is a cloud-config, a script that begins with "#!", or has
-// another of cloud-init's formats. Empty parts are left out.
+// another of cloud-init's formats. Empty parts are left out, compressed ones are
+// unpacked, and MIME messages come first. A nil Secret adds no seed.
 //
 // Lists of the cloud-configs, such as runcmd and ssh_authorized_keys, are joined. Of two
 // other values the first one holds, so do not set an Ed25519 host key, and set
@@ -38,19 +39,36 @@ const gzipFormat = "\x1f\x8b"
 // attempt is a seed already, and is returned as it is. Equal arguments give equal
 // results (B2). The error is [ErrConfig] if cloud-init would ignore a part.
 func (s Secret) UserData(key provisioning.ExternalKey, parts ...string) (string, error) {
-	parts = slices.DeleteFunc(slices.Clone(parts), func(part string) bool { return strings.TrimSpace(part) == "" })
+	given := slices.DeleteFunc(slices.Clone(parts), func(part string) bool { return strings.TrimSpace(part) == "" })
+	var messages, texts []string
+	for _, part := range given {
+		text, err := unzip(part)
+		if err != nil {
+			return "", fmt.Errorf("%w: user data: %w", ErrConfig, err)
+		}
+		if text = strings.TrimLeft(text, "\ufeff \t\r\n"); mimeFormat.MatchString(text) {
+			messages = append(messages, text)
+		} else {
+			texts = append(texts, text)
+		}
+	}
+	parts = slices.Concat(messages, texts) // the parts of a message may lack mergeType, and replace earlier ones
 	switch {
+	case s == nil && len(parts) == 0:
+		return "", nil
 	case len(parts) == 0:
 		return s.CloudConfig(key), nil
 	case len(parts) == 1 && s.isSeed(key, parts[0]):
-		return parts[0], nil
+		return given[0], nil
 	}
-	parts = append(parts, s.CloudConfig(key))
+	if s != nil {
+		parts = append(parts, s.CloudConfig(key))
+	}
 	boundary := fmt.Sprintf("%.12x", sha256.Sum256([]byte(strings.Join(parts, "")))) // occurs in no part
 	var b strings.Builder
 	fmt.Fprintf(&b, "Content-Type: multipart/mixed; boundary=%q\nMIME-Version: 1.0\n", boundary)
 	for _, part := range parts {
-		entity, err := mimeEntity(strings.TrimLeft(part, "\ufeff \t\r\n"))
+		entity, err := mimeEntity(part)
 		if err != nil {
 			return "", err
 		}
@@ -60,6 +78,20 @@ func (s Secret) UserData(key provisioning.ExternalKey, parts ...string) (string,
 	return b.String(), nil
 }
 
+// unzip decompresses a part if it has gzip's header. cloud-init would do that too, but
+// would drop mergeType.
+func unzip(part string) (string, error) {
+	if !strings.HasPrefix(part, "\x1f\x8b") {
+		return part, nil
+	}
+	reader, err := gzip.NewReader(strings.NewReader(part))
+	if err != nil {
+		return "", err
+	}
+	text, err := io.ReadAll(reader)
+	return string(text), err
+}
+
 // isSeed reports whether a text has the host key of an attempt, however it is indented.
 func (s Secret) isSeed(key provisioning.ExternalKey, text string) bool {
 	return !slices.ContainsFunc(strings.Fields(s.HostKeyFile(key)), func(line string) bool { return !strings.Contains(text, line) })
@@ -67,12 +99,10 @@ func (s Secret) isSeed(key provisioning.ExternalKey, text string) bool {
 
 // mimeEntity returns a part of user data with its headers.
 func mimeEntity(part string) (string, error) {
-	contentType := "text/plain; charset=utf-8" // cloud-init tells the format by the first line
+	const contentType = "text/plain; charset=utf-8" // cloud-init tells the format by the first line
 	switch {
 	case mimeFormat.MatchString(part):
 		return part, nil
-	case strings.HasPrefix(part, gzipFormat):
-		contentType = "application/gzip"
 	case !textFormat.MatchString(part):
 		return "", fmt.Errorf(`%w: user data must begin with "#cloud-config", "#!" or another header that cloud-init knows`, ErrConfig)
 	}

@@ -54,7 +54,11 @@ func TestUserDataThatIsNotMerged(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want, got)
 	}
-	_, err := secret.UserData(key, "packages: [git]")
+	got, err := Secret(nil).UserData(key, "#!/bin/sh\nagent")
+	require.NoError(t, err)
+	require.Contains(t, got, "agent")
+	require.NotContains(t, got, "ssh")
+	_, err = secret.UserData(key, "packages: [git]")
 	require.ErrorIs(t, err, ErrConfig)
 }
 

@@ -34,6 +34,8 @@ type Config struct {
 	// KeepAlive is the interval between keep-alive requests. If a machine has
 	// not answered by the next one, the connection is cut. Default 5 s.
 	KeepAlive time.Duration
+	// Dialer opens the TCP connections. Nil means a direct connection.
+	Dialer Dialer
 }
 
 // Target is the machine of one attempt.
@@ -42,6 +44,9 @@ type Target struct {
 	User     string
 	// HostKeys are the accepted host keys. At least one is required.
 	HostKeys []ssh.PublicKey
+	// KeyFor returns the key of the login for a machine that has shown HostKeys[i].
+	// Nil means the Key of the Config.
+	KeyFor func(i int) ssh.Signer
 }
 
 // Errors of [Dial].
@@ -71,29 +76,34 @@ func Dial(ctx context.Context, config Config, target Target) (*Conn, error) {
 		return nil, fmt.Errorf("%w: its key is not known", ErrHostKey)
 	}
 	address := target.Endpoint.String()
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	conn, err := config.dial(ctx, address)
 	if err != nil {
 		return nil, err
 	}
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
-	wrongKey := false
+	wrongKey, shown := false, 0
 	var algorithms []string // makes a server with several keys show an expected one
 	for _, key := range target.HostKeys {
 		algorithms = append(algorithms, algorithmsOf(key.Type())...)
 	}
 	transport, channels, requests, err := ssh.NewClientConn(conn, address, &ssh.ClientConfig{
 		User: target.User,
-		Auth: []ssh.AuthMethod{ssh.PublicKeys(config.Key)},
+		Auth: []ssh.AuthMethod{ssh.PublicKeysCallback(func() ([]ssh.Signer, error) {
+			if target.KeyFor != nil {
+				return []ssh.Signer{target.KeyFor(shown)}, nil
+			}
+			return []ssh.Signer{config.Key}, nil
+		})},
 		HostKeyCallback: func(_ string, _ net.Addr, key ssh.PublicKey) error {
-			wrongKey = !slices.ContainsFunc(target.HostKeys, func(known ssh.PublicKey) bool {
+			shown = slices.IndexFunc(target.HostKeys, func(known ssh.PublicKey) bool {
 				return bytes.Equal(key.Marshal(), known.Marshal())
 			})
-			if wrongKey {
+			if wrongKey = shown < 0; wrongKey {
 				return fmt.Errorf("%w: its key is %s, not %s", ErrHostKey, ssh.FingerprintSHA256(key), ssh.FingerprintSHA256(target.HostKeys[0]))
 			}
 			return nil
 		},
-		HostKeyAlgorithms: algorithms,
+		HostKeyAlgorithms: slices.Compact(algorithms),
 	})
 	inTime := stop()
 	switch {
@@ -248,15 +258,27 @@ func (c *Conn) session(ctx context.Context, command string, stdin io.Reader, std
 // Answers reports whether an SSH server answers at an endpoint within 10 seconds. The
 // port may be open long before, for example that of a virtual machine that boots.
 func Answers(ctx context.Context, endpoint provisioning.SSHEndpoint) bool {
-	ctx, cancel := context.WithTimeout(ctx, DefaultConnectTimeout)
+	return Probe(ctx, Config{}, endpoint) == nil
+}
+
+// Probe is like [Answers], with the Dialer and the ConnectTimeout of a Config. It returns
+// why no SSH server answers, or nil.
+func Probe(ctx context.Context, config Config, endpoint provisioning.SSHEndpoint) error {
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(config.ConnectTimeout, DefaultConnectTimeout))
 	defer cancel()
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", endpoint.String())
+	conn, err := config.dial(ctx, endpoint.String())
 	if err != nil {
-		return false
+		return err
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	const longest = 255 // RFC 4253, 4.2
 	line, err := bufio.NewReaderSize(conn, longest).ReadSlice('\n')
-	return err == nil && strings.HasPrefix(string(line), "SSH-2.0-")
+	if err != nil {
+		return fmt.Errorf("remote: no SSH from %s: %w", endpoint, cmp.Or(ctx.Err(), err))
+	}
+	if !strings.HasPrefix(string(line), "SSH-2.0-") {
+		return fmt.Errorf("remote: no SSH from %s: it says %q", endpoint, line)
+	}
+	return nil
 }

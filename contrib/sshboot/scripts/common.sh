@@ -9,13 +9,17 @@
 #
 #   lock/          the agent was started, or must not be started
 #   token run      the join token, and the script that runs the agent
+#   env agent      the environment of commands, and the start command with it
+#   unit service   the name and the text of the agent's systemd unit, if it has one
+#   verify.*/      a verify command that was started; verified.N says that it has passed
 #   groups         what identifies the processes of the session, see note
 #   pid exit       process ID of the agent, and its exit status after its end
-#   stdout stderr  the output of the agent
-#   jobs/          a file for each running job
+#   stdout stderr  the output of the agent, see log.sh
+#   jobs/          a file for each running job, which names its boot
 #   draining       no new job begins
 #   cancelled      the session was canceled
 set -u
+login_umask=$(umask)
 umask 077
 # Without this, SIGPIPE would kill the script in the middle of a step when it
 # prints after its caller has gone. The signal is caught, not ignored, because child
@@ -138,11 +142,20 @@ runs() {
 	return 1
 }
 
+# as_root runs a command as root.
+as_root() {
+	[ "$(id -u)" = 0 ] || set -- sudo -n "$@"
+	"$@" </dev/null
+}
+
 # stop ends the processes of the bootstrap, with SIGKILL after 100 ticks. It has to
 # find none twice in a row, because a process shows no environment during an exec.
 # A process that was found once stays in $seen, even if its parent or group has
 # gone.
 stop() {
+	if [ -s "$d/unit" ] && unit_file=/etc/systemd/system/$(cat "$d/unit") && [ -e "$unit_file" ]; then
+		as_root systemctl --quiet disable --now "${unit_file##*/}" && as_root rm -f "$unit_file" || exit
+	fi
 	know_boot
 	ticks=0 nothing=0
 	while [ "$nothing" -lt 2 ]; do

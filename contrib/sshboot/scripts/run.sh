@@ -1,12 +1,20 @@
-# Runs the agent and waits for it. This is a script of its own. The function swactor
-# becomes the agent.
+# Runs the agent and waits for it. This is a script of its own, after common.sh.
 d=$1 work=$2
-cd "$work" || exit
-mkdir "$d/lock" 2>/dev/null || exit 0 # the agent was started or canceled already
-: >"$d/stdout"
-: >"$d/stderr"
-swactor </dev/null >>"$d/stdout" 2>>"$d/stderr" &
+cd "$d" || exit
+if ! mkdir lock 2>/dev/null; then # the agent was started or canceled already
+	[ -e unit ] && [ ! -e cancelled ] || exit 0
+	rm -f pid exit stdout.pipe stderr.pipe # systemd starts it again
+fi
+[ ! -e unit ] || note || exit
+mkfifo stdout.pipe stderr.pipe || exit
+for stream in stdout stderr; do
+	[ -e $stream.1 ] || { : >$stream.1 && ln -s $stream.1 $stream; } || exit
+	env -i PATH="$PATH" sh ./log $stream <$stream.pipe &
+done
+(cd "$work" && SWACTOR_JOIN_TOKEN_FILE=$d/token exec sh "$d/agent") </dev/null >stdout.pipe 2>stderr.pipe &
 pid=$!
-echo "$pid" >"$d/pid.new" && mv "$d/pid.new" "$d/pid"
+echo "$pid" >pid.new && mv pid.new pid
 wait "$pid"
-echo $? >"$d/exit.new" && mv "$d/exit.new" "$d/exit"
+status=$?
+echo "$status" >exit.new && mv exit.new exit
+exit "$status"

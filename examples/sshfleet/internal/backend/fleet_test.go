@@ -143,21 +143,6 @@ func (f *fleet) settled() []string {
 	return tokens
 }
 
-// failed waits for a failed attempt whose reason contains the text.
-func (f *fleet) failed(reason string) provisioning.Event {
-	f.t.Helper()
-	for ctx := soon(f.t); ; {
-		select {
-		case e := <-f.events:
-			if strings.Contains(e.Reason, reason) {
-				return e
-			}
-		case <-ctx.Done():
-			require.Fail(f.t, "no attempt has failed", reason)
-		}
-	}
-}
-
 func (p *place) group(count int) provisioning.NodeGroupSpec {
 	return provisioning.NodeGroupSpec{Count: count, Shape: provisioning.NodeShape{Image: "v1", ProviderLabels: map[string]string{"disk": "fast"}},
 		Boot: provisioning.BootSpec{StartSwactorCommand: agentCommand(p.t)}}
@@ -585,21 +570,23 @@ func TestHostHangs(t *testing.T) {
 	require.Empty(t, p.claims())
 }
 
-// If the connection is cut while the output of the agent is followed, the attempt
-// fails (B10). The next attempt gets the host after the cleanup.
+// If the connection is cut while the output of the agent is followed, the backend
+// connects again and reads it from the first line.
 func TestConnectionCutDuringTheStream(t *testing.T) {
 	t.Parallel()
 	p := newPlace(t, 1)
 	group := p.group(1)
-	group.Boot.StartSwactorCommand = fmt.Sprintf("sh -c 'if mkdir ~/once; then echo one; exec sleep 300; fi; exec %s'", agentCommand(t))
+	group.Boot.StartSwactorCommand = fmt.Sprintf("sh -c 'echo one; until [ -e ~/go ]; do sleep 0.1; done; exec %s'", agentCommand(t))
 	config := p.config()
 	lines := make(chan sshboot.Line, 100)
 	config.OnLine = func(l sshboot.Line) { lines <- l }
 	f := p.fleet(config, runOf(t), group)
 	require.Equal(t, "one", (<-lines).Text)
 	p.servers[0].Signal(syscall.SIGKILL)
-	f.failed("StreamError")
+	require.Equal(t, "one", (<-lines).Text)
+	require.NoError(t, os.WriteFile(filepath.Join(p.servers[0].Home(), "go"), nil, 0o600))
 	require.Len(t, f.converged(), 1)
+	require.Empty(t, f.events)
 }
 
 // The answer to a create is lost, and the host is unreachable when the create is

@@ -1,0 +1,47 @@
+// This file has the calls to a node that is ready: jobs, checks and the drain.
+
+package sshboot
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+
+	"github.com/swactor/provisioning"
+)
+
+// DrainNode keeps new jobs from the node and then reports whether one still runs.
+// It does not wait for the jobs of a machine that has rebooted or is gone, nor, without
+// [Config].Systemd, for those of an agent that has ended.
+func (b *Backend) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest) error {
+	ctx, leave, err := b.enter(ctx, b.ends)
+	if err != nil {
+		return err
+	}
+	defer leave()
+	said, err := b.run(ctx, Attempt{Key: req.Key, Spec: req.Spec, Lease: req.Lease, Endpoint: &req.Endpoint}, "drain", nil, "idle", "working")
+	if said.word == "working" {
+		return provisioning.ErrStillWorking
+	}
+	return err
+}
+
+// Work starts a job on the node of an attempt, whose Spec may be empty. The job is a
+// shell command that runs in the background, with the user and the environment of the
+// agent. The error is [ErrDraining] if the node takes no more jobs, and [ErrNoAgent] if
+// its agent does not run.
+func (b *Backend) Work(ctx context.Context, attempt Attempt, command string) error {
+	ctx, leave, err := b.enter(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer leave()
+	said, err := b.run(ctx, attempt, "work", variables{"id": rand.Text(), "job": command}, "started", "draining", "gone")
+	switch said.word {
+	case "draining":
+		return ErrDraining
+	case "gone":
+		return fmt.Errorf("%w: %s", ErrNoAgent, said.details)
+	}
+	return err
+}
