@@ -16,7 +16,7 @@ export RAPID_SEED ?= 1
 
 # The other modules of this repository. Code of internal/bench/peers that takes
 # long to build has the tag peers, which only bench-peers sets.
-NESTED  := internal/tools internal/bench/peers internal/histories contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard contrib/*/go.mod examples/*/go.mod))
+NESTED  := internal/tools internal/bench/peers internal/histories internal/guest contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard contrib/*/go.mod examples/*/go.mod))
 # Those that rent machines.
 PROVIDERS := $(patsubst %/go.mod,%,$(shell grep -l 'contrib/sshboot v' contrib/*/go.mod))
 # Runs a tool from any module. internal/tools/go.mod pins the versions.
@@ -53,11 +53,15 @@ race: ## run the fast suite under the race detector (needs a C compiler)
 # servers and a browser.
 .PHONY: examples
 examples: ## test the other modules, except the providers and the two fleets (needs OpenSSH)
-	@printf '%s\n' $(filter-out $(PROVIDERS) examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test ./...' # most of them wait
+	@printf '%s\n' $(filter-out $(PROVIDERS) internal/guest examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test ./...' # most of them wait
 
 .PHONY: providers-test
 providers-test: ## test the providers against real servers (needs root, OpenSSH and contrib/libvirt/testdata/packages)
 	@printf '%s\n' $(PROVIDERS) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test -tags nova -parallel 8 -timeout 30m $(SHORT) ./...'
+
+.PHONY: guest-test
+guest-test: ## test on Debian with cloud-init, systemd and OpenSSH (needs root, git history and internal/guest/packages)
+	cd internal/guest && tree=$$(./debian.sh) && GUEST_TREE=$$tree $(GO) test -parallel 8 -timeout 20m ./...
 
 .PHONY: crash-test
 crash-test: ## kill a controller again and again: 20,000 simulated and 1,000 real crashes

@@ -1,0 +1,26 @@
+# Boots the machine $1 with the address $2, and again after each reboot. The input is its
+# user data. This script has its own mounts and cgroup.
+set -eu
+mount -t tmpfs tmpfs /run
+mkdir /run/disk /run/root
+mount -t tmpfs -o size=64m tmpfs /run/disk
+mkdir /run/disk/upper /run/disk/work
+mount -t overlay -o "lowerdir=$GUEST_TREE,upperdir=/run/disk/upper,workdir=/run/disk/work" overlay /run/root
+cd /run/root
+mkdir -p var/lib/cloud/seed/nocloud
+cat >var/lib/cloud/seed/nocloud/user-data
+echo "instance-id: $1" >var/lib/cloud/seed/nocloud/meta-data
+printf 'network: {config: disabled}\nresize_rootfs: false\ngrowpart: {mode: "off"}\nssh_genkeytypes: [ed25519]\n' >etc/cloud/cloud.cfg.d/99-container.cfg
+printf '[Match]\nName=host0\n[Network]\nAddress=%s/24\nLinkLocalAddressing=no\n' "$2" >etc/systemd/network/10-host0.network
+rm -rf var/log/journal # the journal stays in memory
+mount -t sysfs sysfs /sys
+mount -t cgroup2 cgroup2 /sys/fs/cgroup
+
+rebooted=133 status=133 boot=0
+while [ "$status" = "$rebooted" ]; do
+	status=0 boot=$((boot + 1))
+	mkdir /sys/fs/cgroup/$boot
+	echo $$ >/sys/fs/cgroup/$boot/cgroup.procs
+	systemd-nspawn --quiet --boot --directory=/run/root --machine="$1" --register=no --keep-unit \
+		--network-bridge=guests --resolv-conf=off --link-journal=no --console=read-only || status=$?
+done

@@ -1,0 +1,19 @@
+module github.com/swactor/provisioning/internal/guest
+
+go 1.26.0
+
+require (
+	github.com/stretchr/testify v1.12.1
+	github.com/swactor/provisioning v0.0.0-20261225051320-bb5aa7b0b533
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261225051320-bb5aa7b0b533
+	golang.org/x/crypto v0.59.0
+)
+
+require (
+	go.yaml.in/yaml/v3 v3.0.5 // indirect
+	golang.org/x/sys v0.50.0 // indirect
+)
+
+replace github.com/swactor/provisioning => ../..
+
+replace github.com/swactor/provisioning/contrib/sshboot => ../../contrib/sshboot
