@@ -26,6 +26,7 @@ type follows struct {
 type following struct {
 	req      FollowRequest
 	failures uint32
+	suspects bool      // an earlier call has said that the machine is lost
 	at       time.Time // of the next try
 }
 
@@ -44,7 +45,8 @@ func (c *Controller) follow(now time.Time) time.Time {
 	c.mu.Unlock()
 	for _, f := range due {
 		key := f.req.Key
-		if n, ok := c.driver.Node(key.Node); !ok || n.Attempt != key.Attempt || !n.Record.Ready {
+		if n, ok := c.driver.Node(key.Node); !ok || n.Attempt != key.Attempt || !n.Record.Ready && n.Retry.DrainBy.IsZero() {
+			f.suspects = false
 			c.followed(f, sideResult{})
 			c.rouse() // its place is free
 			continue
@@ -81,7 +83,10 @@ func (s *follows) take(now time.Time) (due []*following, next time.Time) {
 // followed takes the result of a call of Follow.
 func (c *Controller) followed(f *following, r sideResult) {
 	if errors.Is(r.err, ErrLeaseLost) {
-		f.req.Sink.report(Observation{Kind: NodeSuspected, Reason: r.text}) // and ask again, in case that is wrong
+		f.suspects = true
+		f.req.Sink.Suspected(r.text) // and ask again, in case that is wrong
+	} else if r.err == nil && f.suspects {
+		f.req.Sink.Alive()
 	}
 	throttled := r.asked > 0 && errors.Is(r.err, ErrThrottled)
 	c.mu.Lock()

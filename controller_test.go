@@ -1903,7 +1903,7 @@ func TestFold_ReplaceRequested(t *testing.T) {
 	require.Equal(t, ProviderLeaseID("l"), n.lease, "the machine lives and is to be destroyed")
 	require.Equal(t, at.plus(p.delay("r", 7, 6)), n.restartAt)
 	require.Equal(t, AlreadyFailed, say(n, 7))
-	n.beginDelete(&p, at)
+	n.beginDelete(leavesUndesired, &p, at)
 	require.Equal(t, AlreadyDeleting, say(n, 7))
 
 	n = build(func(n *node) {

@@ -34,7 +34,7 @@ func ftOf(edits ...func(*ManagedNode)) *ManagedNode {
 // ftActions repeats the action of each rule.
 var ftActions = map[string]ActionKind{
 	"insert": Insert, "reap": Reap, "restart": Restart, "begin-delete": BeginDelete, "mark-destroyed": MarkDestroyed,
-	"resolve-ambiguous": Dispatch, "drain-node": Dispatch, "cancel-bootstrap": Dispatch, "destroy-lease": Dispatch, "create-lease": Dispatch,
+	"resolve-ambiguous": Dispatch, "find-machine": Dispatch, "drain-node": Dispatch, "cancel-bootstrap": Dispatch, "destroy-lease": Dispatch, "create-lease": Dispatch,
 	"lookup-endpoint": Dispatch, "observe-convergence": Dispatch, "start-bootstrap": Dispatch,
 	"await-restart": NoAction, "await-operation": NoAction, "await-backoff": NoAction, "await-bootstrap": NoAction, "steady": NoAction,
 	"check-machine": Dispatch, "await-losses": NoAction, "unmatched": Fail,
@@ -168,6 +168,19 @@ func TestRule_ResolveAmbiguous(t *testing.T) {
 	plan := Decide(ftState(t, ftNode(ftRequested, ftDeleting, ftAmbiguous(CreateLease))), mustExpand(t, shapeOf(4)), ftNow)
 	require.Equal(t, []Action{{Node: "w-0", Group: "w", Rule: ruleNumbered(6).Rule, Kind: Dispatch, Attempt: ftAttempt, Operation: CreateLease,
 		OperationID: OperationID{Attempt: ftAttempt, Sequence: ftNextSequence}, Resolving: true}}, plan.Actions)
+}
+
+func TestRule_FindMachine(t *testing.T) {
+	drains := func(m *ManagedNode) { m.Retry.DrainSince, m.Retry.DrainBy = ftNow, ftAfter(time.Hour) }
+	unlisted := func(m *ManagedNode) { m.Record.Loss.AbsentSince = ftNow }
+	ftRule(t,
+		ftRow{why: "an orphan has no address", node: ftOf(ftLeased, ftDeleting, drains), rule: "find-machine", operation: LookupEndpoint},
+		ftRow{why: "a list lacks the machine", node: ftOf(ftReady, ftDeleting, drains, unlisted), rule: "find-machine", operation: LookupEndpoint},
+		ftRow{why: "it has no work", node: ftOf(ftLeased, ftDeleting), rule: "destroy-lease", operation: DestroyLease},
+		ftRow{why: "not being deleted", node: ftOf(ftReady, drains, unlisted), want: ftWanted, rule: "steady"},
+		ftRow{why: "an ambiguous operation is resolved first", node: ftOf(ftReachable, ftDeleting, ftAmbiguous(StartBootstrap), drains, unlisted), rule: "resolve-ambiguous", operation: StartBootstrap},
+	)
+	ftRule(t, ftGated("find-machine", LookupEndpoint, ftLeased, ftDeleting, drains)...)
 }
 
 func TestRule_DrainNode(t *testing.T) {
@@ -344,6 +357,9 @@ func ftOracle(m *ManagedNode, want *LogicalNodeSpec, now time.Time) int {
 	case deleting && m.Retry.Ambiguous != NoOperation:
 		return gated(6)
 	case deleting && !m.Retry.DrainBy.IsZero() && (ahead(m.Retry.DrainBy) || m.Retry.DrainSince.IsZero()):
+		if r.Connection == nil || !r.Loss.AbsentSince.IsZero() {
+			return gated(21)
+		}
 		return gated(18)
 	case deleting && hasSession:
 		return gated(7)
@@ -407,7 +423,7 @@ func TestLadderIsTotal(t *testing.T) {
 			check(&m, ftImport(t, m), i)
 		}
 	}
-	for _, edits := range [][]func(*ManagedNode){{ftReady}, {ftReady, ftDeleting}, {ftRunning, ftDeleting}} {
+	for _, edits := range [][]func(*ManagedNode){{ftReady}, {ftReady, ftDeleting}, {ftRunning, ftDeleting}, {ftLeased, ftDeleting}} {
 		m := ftNode(edits...)
 		m.Retry.DrainBy = ftAfter(1)
 		check(&m, ftImport(t, m), 0)
@@ -462,7 +478,7 @@ func TestLadderIsTotal(t *testing.T) {
 	for _, r := range ladder {
 		require.Positive(t, reached[r.Number], "%s is reached", r)
 	}
-	for bit := condition(1); bit <= draining; bit <<= 1 {
+	for bit := condition(1); bit <= located; bit <<= 1 {
 		seen := 0
 		for c := range looked {
 			if c&bit != 0 {

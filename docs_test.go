@@ -35,7 +35,7 @@ func TestDocs(t *testing.T) {
 		ladders += strings.Count(was, ladderBegin)
 		examples += strings.Count(was, "<!-- example: ")
 		outputs += strings.Count(was, "<!-- output: ")
-		is := docOutputs(t, docExamples(t, docLadder(t, was)))
+		is := docOutputs(t, docExamples(t, docLadder(t, docExits(was))))
 		if *updateGolden {
 			require.NoError(t, os.WriteFile(name, []byte(is), 0o644))
 			continue
@@ -43,6 +43,7 @@ func TestDocs(t *testing.T) {
 		require.True(t, is == was, "%s differs from the code; run this test with -update", name) // the texts are long
 	}
 	require.Equal(t, 1, ladders)
+	require.Contains(t, docFiles(t)["docs/leaving.md"], "<!-- exits -->\n")
 	require.Positive(t, examples)
 	require.Positive(t, outputs)
 }
@@ -110,6 +111,19 @@ func docLadder(t *testing.T, text string) string {
 		table += fmt.Sprintf("| %d | `%s` | %s | %s |\n", ladder[i].Number, ladder[i].Name, docAction(&ladder[i]), ladder[i].Why)
 	}
 	return before + ladderBegin + table + ladderEnd + after
+}
+
+// docExits writes the reasons to leave after the line "<!-- exits -->".
+func docExits(text string) string {
+	turns := map[turnRule]string{atOnce: "at once", inBudget: "in the budget, after a stand-in", atBrake: "at the brake",
+		atBrakeInOutage: "at once; at the brake if a look-up found it in an outage", afterSlot: "when its slot is up"}
+	blames := map[blameRule]string{noFailure: "no", interruption: "no", blamedOnTrial: "within MinReadySeconds", blamedIfYoung: "if young"}
+	kept := map[bool]string{false: "goes", true: "stays"}
+	table := "<!-- exits -->\n| reason | when | it goes | counts for HaltAfter | Pause | PauseAll |\n|---|---|---|---|---|---|\n"
+	for _, e := range exits {
+		table += fmt.Sprintf("| `%s` | %s | %s | %s | %s | %s |\n", e.why, e.when, turns[e.turn], blames[e.blame], kept[pauseGrowth.keeps(&e)], kept[pauseAll.keeps(&e)])
+	}
+	return regexp.MustCompile(`(?m)^<!-- exits -->\n(\|.*\n)*`).ReplaceAllLiteralString(text, table)
 }
 
 func docAction(r *rule) string {

@@ -149,8 +149,26 @@ func ftBacksOff(text string) func(*ManagedNode) {
 }
 
 // ftFails ends the attempt.
-func ftFails(reason string) func(*ManagedNode) {
+func ftFails(reason string) func(*ManagedNode) { return ftFailsAs(leavesFailed, reason) }
+
+// ftLoses ends the attempt because its machine is lost.
+func ftLoses(reason string) func(*ManagedNode) { return ftFailsAs(leavesLost, reason) }
+
+// ftDrains begins the drain of a node that may have work.
+func ftDrains(m *ManagedNode) {
+	m.Record.Leaving.HadWork, m.Record.Leaving.DrainTimeout, m.Retry.DrainBy = true, time.Hour, ftAfter(time.Hour)
+}
+
+// ftHasJoined reports whether a join is on record, or held until its session is.
+func ftHasJoined(m *ManagedNode) bool {
+	return m.Record.Swactor.ID != "" || slices.ContainsFunc(m.Early, func(o Observation) bool { return o.Kind == SwactorJoined })
+}
+
+func ftFailsAs(why LeaveReason, reason string) func(*ManagedNode) {
 	return func(m *ManagedNode) {
+		if m.Record.Leaving.Reason = why; why != leavesLost && ftHasJoined(m) {
+			ftDrains(m)
+		}
 		m.Retry.ConsecutiveFailures++
 		m.Record.Stage, m.Record.Ready = StageFailed, false
 		m.Record.FailedReason, m.Record.FailedCause, m.Record.FailedAt, m.Retry.LastError = reason, OtherCause, ftNow, reason
@@ -209,29 +227,29 @@ func TestFold_CreateLease(t *testing.T) {
 			then: ftAll(ftCreatedNow, doubt, ftBacksOff("CreateLease: the success names no lease"))},
 		ftFold{why: "a success without a lease, Failed", from: ftAlreadyFailed(kind, ftRequested), see: ftDone(kind, ClassNone), then: ftAll(ftCreatedNow, doubt)},
 
-		ftFold{why: "Rejected, Active", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassRejected), then: ftAll(ftCreatedNow, ftBacksOff(failed))},
-		ftFold{why: "Rejected, Active: the outcome is known", from: ftActive(kind, ftRequested, doubt), see: ftDone(kind, ClassRejected), then: ftAll(ftCreatedNow, ftForgotten, ftBacksOff(failed))},
+		ftFold{why: "Rejected, Active", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassRejected), then: ftAll(ftBacksOff(failed))},
+		ftFold{why: "Rejected, Active: the outcome is known", from: ftActive(kind, ftRequested, doubt), see: ftDone(kind, ClassRejected), then: ftAll(ftForgotten, ftBacksOff(failed))},
 		ftFold{why: "Rejected, Deleting: nothing is there, and nothing to wait for", from: ftGivenUpOn(kind, ftRequested, doubt), see: ftDone(kind, ClassRejected, ftAsking(time.Hour)),
-			then: ftAll(ftCreatedNow, ftForgotten, ftCleanupReset)},
-		ftFold{why: "Rejected, Failed: the first failure stands", from: ftAlreadyFailed(kind, ftRequested, doubt), see: ftDone(kind, ClassRejected), then: ftAll(ftCreatedNow, ftForgotten)},
+			then: ftAll(ftForgotten, ftCleanupReset)},
+		ftFold{why: "Rejected, Failed: the first failure stands", from: ftAlreadyFailed(kind, ftRequested, doubt), see: ftDone(kind, ClassRejected), then: ftAll(ftForgotten)},
 
 		ftFold{why: "out of capacity, Active: only a new attempt may choose another zone", from: ftActive(kind, ftRequested, doubt),
-			see: ftDone(kind, ClassRejected, ftBecause(OutOfCapacity)), then: ftAll(ftCreatedNow, ftForgotten, outOfCapacity)},
+			see: ftDone(kind, ClassRejected, ftBecause(OutOfCapacity)), then: ftAll(ftForgotten, outOfCapacity)},
 		ftFold{why: "out of capacity, Active: and the provider names a time", from: ftActive(kind, ftRequested),
 			see:  ftDone(kind, ClassRejected, ftBecause(OutOfCapacity), ftAsking(10*time.Minute)),
-			then: ftAll(ftCreatedNow, outOfCapacity, ftRestartIn(10*time.Minute), ftNotBefore(10*time.Minute))},
+			then: ftAll(outOfCapacity, ftRestartIn(10*time.Minute), ftNotBefore(10*time.Minute))},
 		ftFold{why: "out of capacity, Deleting: nothing to wait for", from: ftGivenUpOn(kind, ftRequested, doubt),
-			see: ftDone(kind, ClassRejected, ftBecause(OutOfCapacity)), then: ftAll(ftCreatedNow, ftForgotten, ftCleanupReset)},
+			see: ftDone(kind, ClassRejected, ftBecause(OutOfCapacity)), then: ftAll(ftForgotten, ftCleanupReset)},
 		ftFold{why: "out of capacity, Failed: the first failure stands", from: ftAlreadyFailed(kind, ftRequested, doubt),
-			see: ftDone(kind, ClassRejected, ftBecause(OutOfCapacity)), then: ftAll(ftCreatedNow, ftForgotten)},
+			see: ftDone(kind, ClassRejected, ftBecause(OutOfCapacity)), then: ftAll(ftForgotten)},
 		ftFold{why: "out of capacity, or not: still ambiguous", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassAmbiguous, ftBecause(OutOfCapacity)),
 			then: ftAll(ftCreatedNow, doubt, ftBacksOff("CreateLease: out of capacity: no luck"))},
 		ftFold{why: "never started, and out of capacity: the attempt goes on", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassNotStarted, ftBecause(OutOfCapacity)),
 			then: ftAll(ftCreatedNow, ftBacksOff("CreateLease: out of capacity: no luck"))},
 		ftFold{why: "the quota is reached: another attempt would meet it too", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassRejected, ftBecause(QuotaReached)),
-			then: ftAll(ftCreatedNow, ftBacksOff("CreateLease: quota reached: no luck"))},
+			then: ftAll(ftBacksOff("CreateLease: quota reached: no luck"))},
 		ftFold{why: "a cause that does not exist is none", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassRejected, ftBecause(failureCauses)),
-			then: ftAll(ftCreatedNow, ftBacksOff(failed))},
+			then: ftAll(ftBacksOff(failed))},
 
 		ftFold{why: "Ambiguous, Active", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassAmbiguous), then: ftAll(ftCreatedNow, doubt, ftBacksOff(failed))},
 		ftFold{why: "Ambiguous, Deleting", from: ftGivenUpOn(kind, ftRequested), see: ftDone(kind, ClassAmbiguous), then: ftAll(ftCreatedNow, doubt, ftBacksOff(failed))},
@@ -247,9 +265,9 @@ func TestFold_CreateLease(t *testing.T) {
 		ftFold{why: "NotStarted, Failed", from: ftAlreadyFailed(kind, ftRequested, doubt), see: ftDone(kind, ClassNotStarted), then: ftCreatedNow},
 
 		ftFold{why: "LeaseLost, Active: the key cannot be used again", from: ftActive(kind, ftRequested, doubt), see: ftDone(kind, ClassLeaseLost),
-			then: ftAll(ftCreatedNow, ftForgotten, ftFails(failed), func(m *ManagedNode) { m.Retry.FailedMachines = 1 })},
+			then: ftAll(ftCreatedNow, ftForgotten, ftLoses(failed), func(m *ManagedNode) { m.Retry.FailedMachines = 1 })},
 		ftFold{why: "LeaseLost, Active: the dead machine is still billed (B11)", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassLeaseLost, ftWithLease),
-			then: ftAll(ftCreatedNow, ftLeaseIs, ftFails(failed))},
+			then: ftAll(ftCreatedNow, ftLeaseIs, ftLoses(failed))},
 		ftFold{why: "LeaseLost, Deleting: no wait", from: ftGivenUpOn(kind, ftRequested, doubt), see: ftDone(kind, ClassLeaseLost), then: ftAll(ftCreatedNow, ftForgotten, ftCleanupReset)},
 		ftFold{why: "LeaseLost, Deleting: the dead machine is destroyed (B11)", from: ftNode(ftRequested, ftFailures(2, 1), ftDeleting, ftPending(kind), ftResolving), see: ftDone(kind, ClassLeaseLost, ftWithLease),
 			then: ftAll(ftLeaseIs, ftForgotten, ftCleanupReset)},
@@ -295,10 +313,10 @@ func TestFold_LookupEndpoint(t *testing.T) {
 			policy: ftPolicy(func(p *RetryPolicy) { p.EndpointProbeInterval = 7 }), then: ftBackingOff(7)},
 		ftFold{why: "not yet, Deleting: no wait", from: ftGivenUpOn(kind, ftLeased), see: ftDone(kind, ClassNone)},
 		ftFold{why: "not yet, Failed: no wait", from: ftAlreadyFailed(kind, ftLeased), see: ftDone(kind, ClassNone)},
-		ftFold{why: "LeaseLost, Active: the machine is destroyed all the same", from: ftActive(kind, ftLeased), see: ftDone(kind, ClassLeaseLost), then: ftFails(failed)},
+		ftFold{why: "LeaseLost, Active: the machine is destroyed all the same", from: ftActive(kind, ftLeased), see: ftDone(kind, ClassLeaseLost), then: ftLoses(failed)},
 		ftFold{why: "LeaseLost, Active: out of capacity after the create was accepted; no machine has failed", from: ftActive(kind, ftLeased),
 			see:  ftDone(kind, ClassLeaseLost, ftBecause(OutOfCapacity)),
-			then: ftAll(ftFails("LookupEndpoint: out of capacity: no luck"), func(m *ManagedNode) { m.Record.FailedCause, m.Retry.FailedMachines = OutOfCapacity, 0 })},
+			then: ftAll(ftLoses("LookupEndpoint: out of capacity: no luck"), func(m *ManagedNode) { m.Record.FailedCause, m.Retry.FailedMachines = OutOfCapacity, 0 })},
 		ftFold{why: "LeaseLost, Deleting: no wait, the lease is destroyed", from: ftGivenUpOn(kind, ftLeased), see: ftDone(kind, ClassLeaseLost)},
 		ftFold{why: "LeaseLost, Failed", from: ftAlreadyFailed(kind, ftLeased), see: ftDone(kind, ClassLeaseLost)},
 	)
@@ -362,10 +380,10 @@ func TestFold_StartBootstrap(t *testing.T) {
 
 		ftFold{why: "NotStarted, Active: still ambiguous", from: ftActive(kind, ftReachable, doubt), see: ftDone(kind, ClassNotStarted), then: ftBacksOff(failed)},
 		ftFold{why: "NotStarted, Active: not ambiguous", from: ftActive(kind, ftReachable), see: ftDone(kind, ClassNotStarted), then: ftBacksOff(failed)},
-		ftFold{why: "NotStarted, Deleting: not counted to the limit", from: resolving(cancels(4)), see: ftDone(kind, ClassNotStarted), then: ftBacksOff(failed)},
+		ftFold{why: "NotStarted, Deleting: counted to the limit", from: resolving(cancels(3)), see: ftDone(kind, ClassNotStarted), then: ftAll(ftBacksOff(failed), cancels(4))},
 		ftFold{why: "NotStarted, Failed: still ambiguous", from: ftAlreadyFailed(kind, ftReachable, doubt), see: ftDone(kind, ClassNotStarted)},
 
-		ftFold{why: "LeaseLost, Active", from: ftActive(kind, ftReachable, doubt), see: ftDone(kind, ClassLeaseLost), then: ftAll(ftForgotten, ftFails(failed))},
+		ftFold{why: "LeaseLost, Active", from: ftActive(kind, ftReachable, doubt), see: ftDone(kind, ClassLeaseLost), then: ftAll(ftForgotten, ftLoses(failed))},
 		ftFold{why: "LeaseLost, Deleting: no wait, the lease is destroyed", from: resolving(cancels(4)), see: ftDone(kind, ClassLeaseLost), then: ftAll(ftForgotten, ftCleanupReset)},
 		ftFold{why: "LeaseLost, Failed", from: ftAlreadyFailed(kind, ftReachable, doubt), see: ftDone(kind, ClassLeaseLost), then: ftForgotten},
 	)
@@ -373,7 +391,7 @@ func TestFold_StartBootstrap(t *testing.T) {
 
 func TestFold_BootstrapConvergenceObserved(t *testing.T) {
 	const kind, failed = BootstrapConvergenceObserved, "BootstrapConvergenceObserved: no luck"
-	lost := ftFails("the node was lost: no luck")
+	lost := ftLoses("the node was lost: no luck")
 	ftFolds(t,
 		ftFold{why: "success, Active: hand off", from: ftActive(kind, ftJoined, ftBackingOff(time.Hour), func(m *ManagedNode) { m.Retry.LastError = "earlier" }), see: ftDone(kind, ClassNone), then: ftHandsOff},
 		ftFold{why: "success, Deleting: nothing more", from: ftGivenUpOn(kind, ftJoined), see: ftDone(kind, ClassNone)},
@@ -383,7 +401,7 @@ func TestFold_BootstrapConvergenceObserved(t *testing.T) {
 		ftFold{why: "Rejected, Active: the attempt is over", from: ftActive(kind, ftJoined), see: ftDone(kind, ClassRejected), then: ftFails(failed)},
 		ftFold{why: "Ambiguous, Active: repeated after a delay", from: ftActive(kind, ftJoined), see: ftDone(kind, ClassAmbiguous), then: ftBacksOff(failed)},
 		ftFold{why: "NotStarted, Active: repeated after a delay", from: ftActive(kind, ftJoined), see: ftDone(kind, ClassNotStarted), then: ftBacksOff(failed)},
-		ftFold{why: "LeaseLost, Active: the attempt is over", from: ftActive(kind, ftJoined), see: ftDone(kind, ClassLeaseLost), then: ftFails(failed)},
+		ftFold{why: "LeaseLost, Active: the attempt is over", from: ftActive(kind, ftJoined), see: ftDone(kind, ClassLeaseLost), then: ftLoses(failed)},
 
 		ftFold{why: "LeaseLost, handed off already: the node is lost, soon after it became ready", see: ftDone(kind, ClassLeaseLost),
 			from: ftNode(ftReady, ftPending(kind), func(m *ManagedNode) { m.Retry.FailuresBeforeReady = 4 }), then: ftAll(ftFailures(4, 0), lost)},
@@ -516,7 +534,7 @@ func TestFold_RetryAfter(t *testing.T) {
 	} {
 		ftFolds(t,
 			ftFold{why: row.why, policy: row.policy, from: ftActive(CreateLease, ftRequested), see: ftDone(CreateLease, ClassRejected, ftAsking(row.ask)),
-				then: ftAll(ftCreatedNow, ftBacksOff(failed), ftBackingOff(row.wait))},
+				then: ftAll(ftBacksOff(failed), ftBackingOff(row.wait))},
 			ftFold{why: row.why + ", RestartAt", policy: row.policy, from: ftActive(StartBootstrap, ftReachable), see: ftDone(StartBootstrap, ClassRejected, ftAsking(row.ask)),
 				then: ftAll(ftFails("StartBootstrap: no luck"), ftRestartIn(row.wait), ftNotBefore(min(max(row.ask, 0), row.policy.MaxRetryAfter)))},
 		)
@@ -580,7 +598,7 @@ func TestFold_ReplaceDrains(t *testing.T) {
 		n := ftImport(t, c.from)
 		require.Empty(t, n.fold(&replace, c.policy, nearestInstant(ftNow)))
 		require.Equal(t, c.want, n.drainBy.time())
-		n.beginDelete(c.policy, nearestInstant(ftAfter(time.Second)))
+		n.beginDelete(leavesUndesired, c.policy, nearestInstant(ftAfter(time.Second)))
 		require.Equal(t, c.want, n.drainBy.time())
 	}
 }
@@ -875,7 +893,7 @@ func TestFold_CancelledStage(t *testing.T) {
 
 func TestFold_NodeLost(t *testing.T) {
 	see := Observation{Kind: NodeLost, Node: "w-0", Attempt: ftAttempt, Reason: "spot"}
-	lost := ftFails("the node was lost: spot")
+	lost := ftLoses("the node was lost: spot")
 	doubt := ftAmbiguous(StartBootstrap)
 	ftFolds(t,
 		ftFold{why: "no machine, nothing lost", from: ftNode(ftRequested, ftAmbiguous(CreateLease)), see: see, reason: NoLease},
@@ -889,7 +907,7 @@ func TestFold_NodeLost(t *testing.T) {
 		ftFold{why: "reachable, while the start runs", from: ftActive(StartBootstrap, ftReachable), see: see, then: lost},
 		ftFold{why: "running, with any session", from: ftNode(ftRunning, ftFailures(2, 0)), see: ftSays(NodeLost, func(o *Observation) { o.Session, o.Reason = "another", "spot" }), then: ftAll(ftNoSession, lost)},
 		ftFold{why: "joined", from: ftNode(ftJoined, ftFailures(2, 0)), see: see, then: ftAll(ftNoSession, lost)},
-		ftFold{why: "without a reason", from: ftNode(ftJoined), see: ftSays(NodeLost), then: ftAll(ftNoSession, ftFails("the node was lost"))},
+		ftFold{why: "without a reason", from: ftNode(ftJoined), see: ftSays(NodeLost), then: ftAll(ftNoSession, ftLoses("the node was lost"))},
 
 		ftFold{why: "Deleting: the session is gone with it; no count, and no reason to hurry", from: ftNode(ftRunning, ftDeleting, ftFailures(2, 1), ftBackingOff(time.Hour)), see: see, then: ftNoSession},
 		ftFold{why: "Deleting, a start ambiguous", from: ftNode(ftReachable, ftDeleting, ftFailures(2, 1), doubt), see: see, then: ftForgotten},
@@ -972,7 +990,7 @@ func TestFold_EarlyUntilTheSessionIsOnRecord(t *testing.T) {
 		ftFold{why: "a report that names no session", from: ftStarting(), see: ftSays(BootstrapClosed, func(o *Observation) { o.Session = "" }), reason: DeadSession},
 		ftFold{why: "a session that no start can return", from: ftStarting(), see: ftSays(BootstrapClosed, func(o *Observation) { o.Session = BootstrapSessionID(strings.Repeat("s", maxText+1)) }), reason: DeadSession},
 		ftFold{why: "without what is not of the stream", from: ftStarting(), see: func() Observation { o := join; o.Completion.Message = "a long text"; return o }(), reason: BeforeSession, then: hold(join)},
-		ftFold{why: "the loss of the machine is folded at once", from: ftStarting(hold(join)), see: ftSays(NodeLost), then: ftFails("the node was lost")},
+		ftFold{why: "the loss of the machine is folded at once", from: ftStarting(hold(join)), see: ftSays(NodeLost), then: ftLoses("the node was lost")},
 		ftFold{why: "of another attempt", from: ftStarting(), see: ftSays(SwactorJoined, func(o *Observation) { o.Attempt-- }), reason: StaleAttempt},
 
 		ftFold{why: "folded when the session is on record", from: ftStarting(hold(join)), see: started,
@@ -980,7 +998,7 @@ func TestFold_EarlyUntilTheSessionIsOnRecord(t *testing.T) {
 		ftFold{why: "in order: a close after the join hands off", from: ftStarting(hold(join, ftSays(BootstrapClosed))), see: started,
 			then: ftAll(ftEarlyDropped, ftSessionBegins, joined, ftLastStage(BootstrapStageClosed), ftHandsOff)},
 		ftFold{why: "in order: a close before the join is an end", from: ftStarting(hold(ftSays(BootstrapClosed), join)), see: started,
-			then: ftAll(ftEarlyDropped, ftSessionBegins, ftNoSession, ftLastStage(BootstrapStageClosed), ftFails("the bootstrap session closed before the agent joined"))},
+			then: ftAll(ftEarlyDropped, ftSessionBegins, ftNoSession, ftLastStage(BootstrapStageClosed), ftFails("the bootstrap session closed before the agent joined"), ftDrains)},
 		ftFold{why: "converged, then joined", from: ftStarting(hold(converged, join)), see: started,
 			then: ftAll(ftEarlyDropped, ftSessionBegins, joined, ftLastStage(BootstrapStageConverged), ftHeardLines(3, 4), ftHandsOff)},
 		ftFold{why: "a failure", from: ftStarting(hold(join, ftBreaks("no disk"))), see: started,
@@ -995,13 +1013,13 @@ func TestFold_EarlyUntilTheSessionIsOnRecord(t *testing.T) {
 		ftFold{why: "kept through a start ambiguous", from: ftStarting(hold(join)), see: ftDone(StartBootstrap, ClassAmbiguous), then: ftAll(ftAmbiguous(StartBootstrap), ftBacksOff("StartBootstrap: no luck"))},
 		ftFold{why: "kept while an earlier start is ambiguous", from: ftStarting(ftAmbiguous(StartBootstrap), hold(join)), see: ftDone(StartBootstrap, ClassNotStarted), then: ftBacksOff("StartBootstrap: no luck")},
 		ftFold{why: "dropped when no start is pending or ambiguous", from: ftStarting(hold(join)), see: ftDone(StartBootstrap, ClassNotStarted), then: ftAll(ftEarlyDropped, ftBacksOff("StartBootstrap: no luck"))},
-		ftFold{why: "dropped when the start was refused", from: ftStarting(hold(join)), see: ftDone(StartBootstrap, ClassRejected), then: ftAll(ftEarlyDropped, ftFails("StartBootstrap: no luck"))},
+		ftFold{why: "dropped when the start was refused", from: ftStarting(hold(join)), see: ftDone(StartBootstrap, ClassRejected), then: ftAll(ftEarlyDropped, ftFails("StartBootstrap: no luck"), ftDrains)},
 		ftFold{why: "dropped with the machine, when the start is only remembered", from: ftNode(ftReachable, ftAmbiguous(StartBootstrap), hold(join)), see: ftSays(NodeLost),
-			then: ftAll(ftEarlyDropped, ftForgotten, ftFails("the node was lost"))},
+			then: ftAll(ftEarlyDropped, ftForgotten, ftLoses("the node was lost"))},
 	)
 
 	n := ftImport(t, ftStarting(hold(join)))
-	n.beginDelete(ftPolicy(), nearestInstant(ftNow))
+	n.beginDelete(leavesUndesired, ftPolicy(), nearestInstant(ftNow))
 	require.Empty(t, n.early, "beginDelete drops early observations")
 	n = ftImport(t, ftNode(ftDestroyed, hold(join)))
 	n.restart(n.template, 8)
@@ -1256,6 +1274,9 @@ func TestProp_FoldsKeepTheInvariants(t *testing.T) {
 				if reason != "" {
 					if reason == BeforeSession {
 						after.Early, before.Early = nil, nil
+						if o.Kind == SwactorJoined && before.Record.Leaving.Reason != stays { // the drain does not wait for the session
+							before.Record.Leaving, before.Retry.DrainBy = after.Record.Leaving, after.Retry.DrainBy
+						}
 					}
 					require.Equal(t, before, after, "%s: not applied means no change", reason)
 				}
@@ -1275,7 +1296,7 @@ func TestProp_FoldsKeepTheInvariants(t *testing.T) {
 				require.NoError(t, d.fault)
 				switch d.action {
 				case BeginDelete:
-					n.beginDelete(p, now)
+					n.beginDelete(leavesUndesired, p, now)
 				case MarkDestroyed:
 					n.markDestroyed(now)
 				case Restart:
@@ -1366,18 +1387,23 @@ func TestBeginDelete(t *testing.T) {
 		"counts of no cleanup are old": ftNode(ftRunning, ftFailures(2, 3), func(m *ManagedNode) { m.Retry.CancelsFailed = 4 }),
 	} {
 		policy, now := ftPolicy(), nearestInstant(ftNow)
-		ftTransition(t, why, from, func(n *node) { n.beginDelete(policy, now) }, func(m *ManagedNode) {
-			if begun(m); from.Record.Ready {
-				m.Retry.DrainBy = ftAfter(time.Hour)
+		begun := func(m *ManagedNode) {
+			if begun(m); from.Record.Stage != StageFailed {
+				m.Record.Leaving = Leaving{Reason: leavesUndesired, HadWork: ftHasJoined(&from)}
+			}
+		}
+		ftTransition(t, why, from, func(n *node) { n.beginDelete(leavesUndesired, policy, now) }, func(m *ManagedNode) {
+			if begun(m); ftHasJoined(&from) {
+				ftDrains(m)
 			}
 		})
 		policy.DrainTimeout = -1
-		ftTransition(t, why+", without a Drainer", from, func(n *node) { n.beginDelete(policy, now) }, begun)
+		ftTransition(t, why+", without a Drainer", from, func(n *node) { n.beginDelete(leavesUndesired, policy, now) }, begun)
 	}
 	ftTransition(t, "the provider calls the machine lost", ftNode(ftReady, func(m *ManagedNode) { m.Record.Loss.State = LossConfirmed }),
-		func(n *node) { n.beginDelete(ftPolicy(), nearestInstant(ftNow)) }, func(m *ManagedNode) {
+		func(n *node) { n.beginDelete(leavesLost, ftPolicy(), nearestInstant(ftNow)) }, func(m *ManagedNode) {
+			ftLoses("the node was lost")(m)
 			begun(m)
-			ftGone(m)
 			m.Record.Loss = NodeRecord{}.Loss
 		})
 }

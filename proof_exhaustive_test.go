@@ -506,6 +506,12 @@ func (s *exSearch) reclaims(w *exWorld) string {
 		}
 		now = now.Add(exConfig.SettleTime)
 	}
+	if len(d.awaited.Entries) > 0 { // its slot is not up
+		now = now.Add(slotPatience)
+		if _, err := d.DriveUntilBlocked(now, x); err != nil {
+			return err.Error()
+		}
+	}
 	i := slices.IndexFunc(x.submitted, func(e Effect) bool { return e.Kind == DestroyLease && e.Lease == left.Lease && e.Orphan == left.Key })
 	if i < 0 {
 		return "a machine that was left behind is not destroyed"

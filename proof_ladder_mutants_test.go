@@ -153,7 +153,7 @@ func TestLadderMutants(t *testing.T) {
 		}
 	}
 	for _, r := range ladder[1 : len(ladder)-1] { // the comparison can find differences; without R0 decide panics
-		if r.operation == DrainNode {
+		if r.all&draining != 0 {
 			continue // the worlds have no Drainer
 		}
 		name := fmt.Sprintf("%v is dropped", r.Rule)

@@ -565,7 +565,7 @@ func TestStateSharesNothingMutable(t *testing.T) {
 		n := a.find("w-0")
 		n.early[0].Swactor = "spoilt" // in place, as keepEarly does in a full list
 		n.keepEarly(Observation{Kind: BootstrapFailed, Session: ftSession})
-		n.beginDelete(ftPolicy(), 1)
+		n.beginDelete(leavesUndesired, ftPolicy(), 1)
 		n.record(CancelBootstrap, false, ftPolicy(), 1)
 		n.markDestroyed(9)
 		n.givenUp, n.group.rank = CancelBootstrap, 9

@@ -243,7 +243,7 @@ func (l *timeline) add(e provisioning.Event) {
 	}
 	text := e.String()
 	if o := e.Observation; o != nil {
-		if why := cmp.Or(o.Reason, o.Completion.Message); why != "" {
+		if why := cmp.Or(o.Reason, o.Completion.Message); !strings.HasSuffix(text, why) {
 			text += ": " + why
 		}
 	}

@@ -64,12 +64,20 @@ func HeldBack(action provisioning.ActionKind, node *provisioning.ManagedNode, wa
 	case provisioning.Insert, provisioning.Restart:
 		return true
 	case provisioning.Dispatch:
-		works := node.Record.Stage == provisioning.StageDormant && node.Retry.DrainSince.IsZero()
+		works := node.Record.Leaving.HadWork && slices.Contains(keptByPauseAll, node.Record.Leaving.Reason) && node.Retry.DrainSince.IsZero()
 		return node.Intent == provisioning.Active && !node.Record.Ready || node.Record.Orphan != nil || all && node.Intent == provisioning.Deleting && works
 	case provisioning.BeginDelete:
-		return node.Record.Ready && (wanted || all) && node.Record.Loss.State != provisioning.LossConfirmed
+		return mayWork(node) && node.Record.Leaving.Reason == "" && (wanted || all) && node.Record.Loss.State != provisioning.LossConfirmed
 	}
 	return false
+}
+
+var keptByPauseAll = []provisioning.LeaveReason{"orphan", "undesired", "suspected", "noticed", "outdated"}
+
+// mayWork reports whether the agent of a node has joined, or may have.
+func mayWork(node *provisioning.ManagedNode) bool {
+	isJoin := func(o provisioning.Observation) bool { return o.Kind == provisioning.SwactorJoined }
+	return node.Record.Ready || node.Record.Swactor.ID != "" || node.Record.Leaving.Unheard || slices.ContainsFunc(node.Early, isJoin)
 }
 
 // AwaitsTurn reports whether a node that was lost with most of its group may wait
@@ -91,7 +99,7 @@ func IsHeld(node *provisioning.ManagedNode, want *provisioning.LogicalNodeSpec, 
 // operation and of a loss count. WakeOf returns the zero time if there is none.
 func WakeOf(node *provisioning.ManagedNode, want *provisioning.LogicalNodeSpec, paused, capped bool, now time.Time) time.Time {
 	loss := &node.Record.Loss
-	moments := []time.Time{loss.LeaseEndsAt}
+	moments := []time.Time{loss.LeaseEndsAt, node.Record.Leaving.LastCall, node.Record.Leaving.UnheardUntil}
 	if loss.State == provisioning.LossReported {
 		moments = append(moments, loss.Since.Add(time.Minute)) // others may follow
 	}

@@ -55,7 +55,7 @@ func (w *World) checkKept(state *provisioning.ClusterState) error {
 		same := func(a, b time.Time) bool { return a.IsZero() || b.IsZero() || a.Equal(b) }
 		spec := w.working.specs[now.Record.Node]
 		g := w.working.group(now.Record.Group)
-		surge := now.Record.Index >= g.Count && now.Record.Index < g.Count+int(g.Rollout.Surge) // such a slot is desired during a rollout
+		surge := now.Record.Index >= g.Count && g.Rollout.Surge > 0 // such a slot may be desired during a rollout
 		cut := now.Retry.RestartAt.Before(was.Retry.RestartAt) && (surge || spec != nil && (!spec.Equal(now.Record.Spec) || w.steers(now.Record.Group)))
 		idle := was.Pending == nil && was.NextSequence == now.NextSequence // no operation ended in between
 		err := errors.Join(
@@ -83,11 +83,15 @@ func (w *World) checkWaits(was, now *provisioning.ManagedNode, clock time.Time) 
 	spread := max(cmp.Or(p.EndpointProbeInterval, provisioning.DefaultEndpointProbeInterval),
 		min(w.watch.asked[now.Attempt], cmp.Or(p.MaxRetryAfter, provisioning.DefaultMaxRetryAfter)))
 	longest := max(cmp.Or(p.MaxDelay, provisioning.DefaultMaxDelay), time.Duration(float64(spread)*(1+jitter)))
+	check := longest
+	if now.Record.Ready && !now.Record.Leaving.SuspectedAt.IsZero() { // its machine runs
+		check = max(longest, 5*time.Minute)
+	}
 	for _, stored := range []struct {
 		before, at time.Time
 		longest    time.Duration
 	}{
-		{was.Retry.NextEffectAt, now.Retry.NextEffectAt, longest},
+		{was.Retry.NextEffectAt, now.Retry.NextEffectAt, check},
 		{was.Retry.RestartAt, now.Retry.RestartAt, max(longest, p.MaxRestartDelay)},
 	} {
 		if !stored.at.Equal(stored.before) && stored.at.Sub(clock) > stored.longest {
@@ -347,7 +351,8 @@ func (w *World) checkAtRest() error {
 	plan.Actions = slices.DeleteFunc(plan.Actions, func(a provisioning.Action) bool {
 		node, _ := w.Driver.Node(a.Node)
 		wanted := w.target.specs[a.Node] != nil
-		return w.halted && invariant.HeldBack(a.Kind, &node, wanted, false) || a.Kind == provisioning.BeginDelete && invariant.AwaitsTurn(&node, wanted)
+		return node.Record.Leaving.AwaitsSlot || w.halted && invariant.HeldBack(a.Kind, &node, wanted, false) ||
+			a.Kind == provisioning.BeginDelete && invariant.AwaitsTurn(&node, wanted || w.steers(a.Group))
 	})
 	if err := invariant.NothingLeft(plan, w.config.MaxInFlight); err != nil {
 		return err

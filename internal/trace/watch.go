@@ -166,7 +166,8 @@ func (w *World) holdEffect(what string, node provisioning.ManagedNode, e provisi
 		}
 		return
 	case provisioning.LookupEndpoint, provisioning.BootstrapConvergenceObserved:
-		if deleting {
+		finds := e.Kind == provisioning.LookupEndpoint && !node.Retry.DrainBy.IsZero() && (r.Connection == nil || !r.Loss.AbsentSince.IsZero()) // R21
+		if deleting && !finds {
 			w.problem("R6 to R9: %s on the way down", what)
 		}
 	case provisioning.StartBootstrap:
@@ -178,10 +179,13 @@ func (w *World) holdEffect(what string, node provisioning.ManagedNode, e provisi
 			w.problem("G6: %s of %q with session %q and %v remembered", what, e.Session, node.ActiveBootstrap, node.Retry.Ambiguous)
 		}
 	case provisioning.DrainNode:
-		if !deleting || !w.watch.wasReady[node.Attempt] || !node.Retry.DrainBy.After(e.DispatchedAt) || e.Deadline.After(node.Retry.DrainBy) {
+		if !deleting || !r.Leaving.HadWork || !node.Retry.DrainBy.After(e.DispatchedAt) || e.Deadline.After(node.Retry.DrainBy) {
 			w.problem("R18: %s until %v, the node may work until %v", what, e.Deadline, node.Retry.DrainBy)
 		}
 	case provisioning.DestroyLease:
+		if w.watch.wasReady[node.Attempt] && !r.Leaving.HadWork && !w.watch.doomed[node.Attempt] {
+			w.problem("G16: %s, which was ready, without a drain", what)
+		}
 		if node.Retry.DrainBy.After(e.DispatchedAt) {
 			w.problem("R18: %s while the node may work until %v", what, node.Retry.DrainBy)
 		}
@@ -261,7 +265,8 @@ func (b watchedBackend) CreateLease(ctx context.Context, r provisioning.CreateLe
 
 func (b watchedBackend) LookupEndpoint(ctx context.Context, r provisioning.LookupEndpointRequest) (provisioning.LookupEndpointResult, error) {
 	defer b.enter(ctx, provisioning.LookupEndpoint, r.Key, r.Operation)()
-	b.knowsCreates(r.Operation, false, r.CreatesSent, r.LastCreateAt, r.Now)
+	orphan := r.Operation.Attempt != r.Key.Attempt
+	b.knowsCreates(r.Operation, orphan, r.CreatesSent, r.LastCreateAt, r.Now)
 	return b.w.Fake.LookupEndpoint(ctx, r)
 }
 
@@ -396,6 +401,7 @@ func (w *World) deleting(e provisioning.Event) {
 		if up := w.up(group); gradual(group.Rollout) && up < group.enough() {
 			w.problem("L1: %s#%d is torn down for a rollout, and %d of %d nodes are up", e.Node, e.Attempt, up, group.Count)
 		}
+	case node.Record.Lease == "" && !node.Retry.LastFailureAt.IsZero() && w.steers(group.ID): // it was refused, and gives way
 	case node.Record.FailedReason == "":
 		w.problem("G8: %s#%d is being deleted without a reason", e.Node, e.Attempt)
 	case w.watch.wasReady[e.Attempt] && !w.watch.doomed[e.Attempt]:
