@@ -79,4 +79,8 @@
 //
 // Inline (ExecutorConfig.Go calls its argument, and Config.Inline is set):
 // calls must not block. [Backend.Script] panics if an outcome would.
+//
+// # Stores
+//
+// [Store] keeps the state of a driver in memory. [CheckStore] tests a store of your own.
 package fakebackend
