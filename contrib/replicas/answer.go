@@ -14,13 +14,31 @@ type answer struct {
 	Faults []provisioning.ShapeFault `json:"faults,omitempty"`
 }
 
+// The limits of an answer, which must fit into etcd. An error may quote the whole request.
+const (
+	maxAnswerText = 8 << 10 // bytes
+	maxFaultText  = 512
+	maxFaults     = 100
+)
+
+// shorten leaves out the middle of a text that has more than limit bytes.
+func shorten[T ~string](text T, limit int) T {
+	if len(text) <= limit {
+		return text
+	}
+	return T(strings.ToValidUTF8(string(text[:limit/2]+"..."+text[len(text)-limit/2:]), ""))
+}
+
 func newAnswer(err error) *answer {
 	a := &answer{}
 	if invalid, ok := errors.AsType[*provisioning.ShapeError](err); ok {
-		a.Faults = invalid.Faults
+		for _, f := range invalid.Faults[:min(len(invalid.Faults), maxFaults)] {
+			f.Group, f.Field, f.Problem = shorten(f.Group, maxFaultText), shorten(f.Field, maxFaultText), shorten(f.Problem, maxFaultText)
+			a.Faults = append(a.Faults, f)
+		}
 	}
 	if err != nil {
-		a.Text = err.Error()
+		a.Text = shorten(err.Error(), maxAnswerText)
 	}
 	return a
 }
@@ -35,7 +53,8 @@ func (a *answer) err() error {
 	}
 	for _, sentinel := range []error{
 		provisioning.ErrTeardown, provisioning.ErrRunChanged, provisioning.ErrGenerationRegressed, provisioning.ErrGenerationReused,
-		provisioning.ErrGuard, provisioning.ErrUnknownSlot, provisioning.ErrUnknownGroup, provisioning.ErrForgottenMachines, provisioning.ErrStore, ErrUnknownRun} {
+		provisioning.ErrGuard, provisioning.ErrUnknownSlot, provisioning.ErrUnknownGroup, provisioning.ErrForgottenMachines, provisioning.ErrStore, ErrUnknownRun,
+		ErrVersion, provisioning.ErrInvalidShape} {
 		if before, after, ok := strings.Cut(a.Text, sentinel.Error()); ok {
 			return fmt.Errorf("%s%w%s", before, sentinel, after)
 		}

@@ -81,6 +81,12 @@ func isAnswer(err error) bool {
 	return true
 }
 
+// isTooLarge reports whether etcd or its client has refused a call for its size.
+func isTooLarge(err error) bool {
+	return errors.Is(err, rpctypes.ErrTooManyOps) || errors.Is(err, rpctypes.ErrRequestTooLarge) ||
+		status.Code(err) == codes.ResourceExhausted && strings.Contains(err.Error(), "larger than max")
+}
+
 func (r *Replica) transact(ctx context.Context, conditions []clientv3.Cmp, then, otherwise []clientv3.Op) (*clientv3.TxnResponse, error) {
 	return persist(ctx, r.config.Etcd, func(ctx context.Context) (*clientv3.TxnResponse, error) {
 		return r.config.Etcd.Txn(ctx).If(conditions...).Then(then...).Else(otherwise...).Commit()

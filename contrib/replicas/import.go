@@ -1,7 +1,6 @@
 package replicas
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"iter"
@@ -42,7 +41,7 @@ func (r *Replica) Import(ctx context.Context, id provisioning.RunID, from provis
 		if err != nil {
 			return err
 		}
-		records = append(records, provisioning.Record{Key: record.Key, Value: bytes.Clone(record.Value)})
+		records = append(records, provisioning.Record{Key: record.Key, Value: append([]byte{}, record.Value...)}) // nil would delete it
 	}
 	if len(records) == 0 {
 		return fmt.Errorf("%w: the store of %q is empty", ErrUnknownRun, id)

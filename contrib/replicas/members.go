@@ -91,8 +91,11 @@ func (r *Replica) forget(all bool) {
 // the revision at which it has looked at them.
 func (r *Replica) assign(ctx context.Context, l *lease, driving *sync.WaitGroup) (revision int64, err error) {
 	r.forget(false) // first, because the keys of runs that end later may be read below
+	r.mu.Lock()
+	claims := maps.Clone(r.claims)
+	r.mu.Unlock()
 	var gets []clientv3.Op
-	for _, kind := range []string{"members", "owners", "runs", "requests", "refused"} {
+	for _, kind := range []string{"members", "owners", "runs", "requests", "refused", "head"} {
 		options := []clientv3.OpOption{clientv3.WithPrefix()}
 		if kind != "owners" { // with this option, etcd 3.7 also leaves out the leases
 			options = append(options, clientv3.WithKeysOnly())
@@ -116,17 +119,23 @@ func (r *Replica) assign(ctx context.Context, l *lease, driving *sync.WaitGroup)
 		_, name := r.parse(kv)
 		failed[name] = true
 	}
-	owned := make(map[string]bool)
-	for _, kv := range found(now, 1) {
-		_, id := r.parse(kv)
-		owned[id] = true
-		if err := r.dropStrayClaim(l, provisioning.RunID(id), kv); err != nil {
+	owners := r.byRun(found(now, 1))
+	if err := r.checkClaims(l, claims, owners, r.byRun(found(now, 5))); err != nil {
+		return 0, err
+	}
+	for id, kv := range owners {
+		if err := r.dropStrayClaim(l, id, kv); err != nil {
 			return 0, err
 		}
 	}
-	for _, kv := range found(now, 3) { // no watch has shown those that came between two
-		_, name := r.parse(kv)
-		r.serve(name)
+	// No watch has shown the requests that came between two watches. After a restore of
+	// etcd, new requests may also have revisions that were served before.
+	asked := make(map[provisioning.RunID]bool)
+	for _, kv := range found(now, 3) {
+		asked[r.runOf(kv)] = true
+	}
+	for id := range asked {
+		r.serve(id, allRequests)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -137,28 +146,14 @@ func (r *Replica) assign(ctx context.Context, l *lease, driving *sync.WaitGroup)
 		switch {
 		case o != nil && !mine:
 			o.leave()
-		case o == nil && mine && !owned[name]:
-			o = &run{Replica: r, id: id, lease: l}
-			o.ctx, o.leave = context.WithCancel(ctx)
+		case o == nil && mine && owners[id] == nil:
+			o = &run{Replica: r, id: id, lease: l, taken: make(map[string]bool)}
+			o.ctx, o.leaveBecause = context.WithCancelCause(ctx)
 			r.runs[id] = o
 			driving.Go(o.drive)
 		}
 	}
 	return now.Header.Revision, nil
-}
-
-// dropStrayClaim deletes the owner key of a run if it names this replica, but nothing here
-// drives the run. A claim that was canceled on its way leaves such a key.
-func (r *Replica) dropStrayClaim(l *lease, id provisioning.RunID, owner *mvccpb.KeyValue) error {
-	r.mu.Lock()
-	o := r.runs[id]
-	r.mu.Unlock()
-	if o != nil || clientv3.LeaseID(owner.Lease) != l.id {
-		return nil
-	}
-	same := clientv3.Compare(clientv3.CreateRevision(string(owner.Key)), "=", owner.CreateRevision)
-	_, err := r.transact(l, []clientv3.Cmp{same}, []clientv3.Op{clientv3.OpDelete(string(owner.Key))}, nil)
-	return err
 }
 
 var errNoMember = errors.New("replicas: the key of this replica is gone from etcd")
@@ -199,9 +194,9 @@ func (r *Replica) await(ctx context.Context, l *lease, revision int64) {
 			}
 			moves := false
 			for _, e := range change.Events {
-				kind, name := r.parse(e.Kv)
+				kind, _ := r.parse(e.Kv)
 				if kind == "requests" && e.IsCreate() {
-					r.serve(name)
+					r.serve(r.runOf(e.Kv), newRequests)
 				}
 				moves = moves || kind == "members" || (kind == "runs" || kind == "refused") && e.IsCreate() || kind == "owners" && e.Type == clientv3.EventTypeDelete
 			}
@@ -216,4 +211,11 @@ func (r *Replica) await(ctx context.Context, l *lease, revision int64) {
 func (r *Replica) parse(kv *mvccpb.KeyValue) (kind, name string) {
 	kind, name, _ = strings.Cut(strings.TrimPrefix(string(kv.Key), r.config.Prefix), "/")
 	return kind, name
+}
+
+// runOf returns the run of a request.
+func (r *Replica) runOf(request *mvccpb.KeyValue) provisioning.RunID {
+	_, name := r.parse(request)
+	id, _, _ := strings.Cut(name, "/")
+	return provisioning.RunID(id)
 }

@@ -6,11 +6,14 @@ package replicas
 import (
 	"cmp"
 	"crypto/rand"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -33,10 +36,14 @@ type Config struct {
 	// environment, arguments and commands of the nodes in clear text.
 	Prefix string
 	// Address is the HOST:PORT at which the other processes reach the HTTP server of
-	// this one. Only StatusPage needs it. [Status.Owner] shows it.
+	// this one. Only Forward and StatusPage need it. [Status.Owner] shows it.
 	Address string
+	// TLS, if not nil, is the client configuration with which requests are forwarded
+	// over HTTPS. Nil means plain HTTP.
+	TLS *tls.Config
 	// Controller returns the configuration of a run that this replica takes over.
-	// It need not set Shape, Store, Overlap and Context.
+	// It need not set Shape, Store, Overlap and Context. A StoreProbeInterval of 0
+	// means never, because the replica checks all its runs with one read.
 	Controller func(run provisioning.RunID) (provisioning.ControllerConfig, error)
 	// Lease is how long the runs of a silent replica wait for another one. 0 means
 	// [DefaultLease]. A replica that cannot renew its lease in time stops its calls
@@ -76,8 +83,13 @@ type Replica struct {
 	wake    chan struct{} // has Run look at all runs again
 	places  chan struct{} // limits the runs that use etcd at once
 
-	mu   sync.Mutex
-	runs map[provisioning.RunID]*run
+	transport http.RoundTripper // to other replicas; nil means the default
+	updates   updateQueues
+	alarm     atomic.Pointer[alarm]
+
+	mu     sync.Mutex
+	runs   map[provisioning.RunID]*run
+	claims confirmedHeads
 }
 
 // New returns a replica. Call Run to have it drive its share of the runs.
@@ -98,7 +110,11 @@ func New(config Config) (*Replica, error) {
 		return nil, errors.Join(faults...)
 	}
 	host, _ := os.Hostname() // only makes the name readable
-	return &Replica{config: config, name: host + "-" + strings.ToLower(rand.Text()[:8]),
+	var transport http.RoundTripper
+	if config.TLS != nil {
+		transport = &http.Transport{TLSClientConfig: config.TLS.Clone(), TLSHandshakeTimeout: 10 * time.Second, IdleConnTimeout: time.Minute}
+	}
+	return &Replica{config: config, name: host + "-" + strings.ToLower(rand.Text()[:8]), transport: transport, claims: make(confirmedHeads),
 		wake: make(chan struct{}, 1), places: make(chan struct{}, maxPlaces), runs: make(map[provisioning.RunID]*run)}, nil
 }
 
@@ -106,13 +122,21 @@ func New(config Config) (*Replica, error) {
 // explain what it does. Do not close it. To change something, use the methods of Replica:
 // the run may move at any time.
 func (r *Replica) Controller(run provisioning.RunID) (*provisioning.Controller, bool) {
+	if o := r.driving(run); o != nil {
+		return o.controller, true
+	}
+	return nil, false
+}
+
+// driving returns a run if it has a controller here, and otherwise nil.
+func (r *Replica) driving(run provisioning.RunID) *run {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	o := r.runs[run]
 	if o == nil || o.ended || o.controller == nil {
-		return nil, false
+		return nil
 	}
-	return o.controller, true
+	return o
 }
 
 func (r *Replica) tell(kind EventKind, run provisioning.RunID, err error) {

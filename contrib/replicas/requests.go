@@ -23,10 +23,23 @@ type request struct {
 	Attempt provisioning.NodeAttemptID `json:"attempt,omitempty"`
 	Reason  string                     `json:"reason,omitempty"`
 	Group   provisioning.NodeGroupID   `json:"group,omitempty"`
-	Begun   bool                       `json:"begun,omitempty"` // the shape may be in force
+	Begun   bool                       `json:"begun,omitempty"`  // the shape may be in force
+	Strict  bool                       `json:"strict,omitempty"` // the caller of a read refuses fields that it does not know
 	Answer  *answer                    `json:"answer,omitempty"`
 
-	key string
+	key        string
+	unreadable error // why the request is refused without being carried out
+}
+
+// refusal returns the error for the caller if etcd does not store a request.
+func (q request) refusal(err error) error {
+	switch {
+	case err == nil || !isAnswer(err):
+		return err
+	case q.Shape != nil && isTooLarge(err):
+		return fmt.Errorf("%w: it is too large for etcd: %w", provisioning.ErrInvalidShape, err)
+	}
+	return fmt.Errorf("%w: %w", provisioning.ErrStore, err)
 }
 
 // The kinds of requests.
@@ -56,16 +69,21 @@ func (r *Replica) Submit(ctx context.Context, shape provisioning.ClusterShape) e
 }
 
 // Update is like [provisioning.Controller.Update], from any replica. It passes a copy of
-// the desired state to change and submits the result. If another update comes first, it
-// calls change again with a copy of the new desired state.
+// the desired state to change and submits the result. The updates of a run in one process
+// take turns, so change must not call Update. If another process comes first, Update calls
+// change again with a copy of the new desired state.
 //
 // If there is no such run, change gets a shape without groups. If it adds some, Update
 // starts the run, and otherwise it returns [ErrUnknownRun].
 //
 // If ctx is done first, it is unknown whether the change is accepted.
 func (r *Replica) Update(ctx context.Context, run provisioning.RunID, change func(*provisioning.ClusterShape)) error {
+	return r.updates.inTurn(ctx, run, func() error { return r.updateShape(ctx, run, change) })
+}
+
+func (r *Replica) updateShape(ctx context.Context, run provisioning.RunID, change func(*provisioning.ClusterShape)) error {
 	for {
-		current := &request{Kind: read}
+		current := &request{Kind: read, Strict: true}
 		unknown := r.ask(ctx, run, current)
 		if errors.Is(unknown, ErrUnknownRun) {
 			current.Shape = &provisioning.ClusterShape{RunID: run}
@@ -142,19 +160,19 @@ func (r *Replica) ask(ctx context.Context, run provisioning.RunID, q *request) e
 		return r.config.Etcd.Grant(ctx, requestLease)
 	})
 	if err != nil {
-		return err
+		return q.refusal(err)
 	}
 	defer func() {
 		if q.Kind != teardown || ctx.Err() == nil {
 			r.revoke(ctx, lease.ID)
 		}
 	}()
-	text, err := json.Marshal(q)
+	text, err := q.encode()
 	if err != nil {
 		return err
 	}
 	key, exist := fmt.Sprintf("%s/%x", r.key("requests", run), lease.ID), r.key("runs", run)
-	put := []clientv3.Op{clientv3.OpPut(key, string(text), clientv3.WithLease(lease.ID))}
+	put := []clientv3.Op{clientv3.OpPut(key, text, clientv3.WithLease(lease.ID))}
 	is := []clientv3.Cmp{missing(key), exists(exist)}
 	if q.Shape != nil {
 		put = append(put, clientv3.OpTxn([]clientv3.Cmp{missing(exist)}, []clientv3.Op{clientv3.OpPut(exist, "")}, nil))
@@ -163,7 +181,7 @@ func (r *Replica) ask(ctx context.Context, run provisioning.RunID, q *request) e
 	done, err := r.transact(ctx, is, put, []clientv3.Op{clientv3.OpGet(key), clientv3.OpGet(r.key("gone", run)), clientv3.OpGet(r.key("imports", run))})
 	switch {
 	case err != nil:
-		return err
+		return q.refusal(err)
 	case done.Succeeded || len(found(done, 0)) > 0: // by an earlier try whose answer was lost
 	case len(found(done, 1)) > 0:
 		return fmt.Errorf("%w: %s", provisioning.ErrTeardown, run)
@@ -177,14 +195,15 @@ func (r *Replica) ask(ctx context.Context, run provisioning.RunID, q *request) e
 		if err == nil && len(now) == 0 {
 			err = errors.New("replicas: the request has expired, so its outcome is unknown")
 		}
-		if err == nil {
-			err = json.Unmarshal(now[0].Value, q)
-		}
 		if err != nil {
 			return err
 		}
-		if q.Answer != nil {
-			return q.Answer.err()
+		if answered := decodeRequest(key, now[0].Value); answered.Answer != nil {
+			if err := answered.Answer.err(); err != nil || q.Kind != read {
+				return err
+			}
+			q.Shape = answered.Shape
+			return answered.unreadable
 		}
 		r.awaitChange(ctx, key, revision)
 	}

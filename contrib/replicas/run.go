@@ -27,19 +27,21 @@ const (
 // run is a cluster that this replica drives, or is about to.
 type run struct {
 	*Replica
-	id    provisioning.RunID
-	lease *lease
-	ctx   context.Context // done when the run is to be handed over
-	leave context.CancelFunc
-	calls sync.WaitGroup // of the backend
-	epoch int64          // the create revision of the owner key
-	keep  time.Duration  // how long the run is driven after its teardown
+	id           provisioning.RunID
+	lease        *lease
+	ctx          context.Context // done when the run is to be handed over
+	leaveBecause context.CancelCauseFunc
+	calls        sync.WaitGroup // of the backend
+	epoch        int64          // the create revision of the owner key
+	keep         time.Duration  // how long the run is driven after its teardown
 
 	serving sync.Mutex
-	served  int64 // the revision up to which requests are carried out; guarded by serving
+	served  int64           // the revision up to which requests are carried out; guarded by serving
+	taken   map[string]bool // keys of the requests that are being carried out; guarded by serving
 
-	writing  sync.Mutex  // held while the status is written
-	outdated atomic.Bool // the status is to be written
+	writing   sync.Mutex  // held while the status is written
+	outdated  atomic.Bool // the status is to be written
+	unwritten atomic.Bool // etcd has refused the last status
 
 	// Replica.mu guards the rest.
 	controller *provisioning.Controller // nil until the run is claimed
@@ -51,6 +53,9 @@ type run struct {
 	ended      bool
 	retryAt    time.Time // if the run could not be driven
 }
+
+// leave has the run handed over.
+func (o *run) leave() { o.leaveBecause(nil) }
 
 // drive claims the run, drives it until its ctx is done, and hands it over.
 func (o *run) drive() {
@@ -68,20 +73,21 @@ func (o *run) drive() {
 	if o.controller != nil {
 		o.tell(Claimed, o.id, nil)
 		err = o.controller.Run(o.ctx)
-		if o.lease.Err() != nil || errors.Is(err, provisioning.ErrFenced) {
+		if o.lease.Err() != nil || errors.Is(cmp.Or(err, context.Cause(o.ctx)), provisioning.ErrFenced) {
 			event = Lost
 		}
 		err = errors.Join(err, o.close())
 	}
+	wanted := o.ctx.Err() == nil && event != Lost // read first, because the release may end ctx
 	if store != nil || err != nil {
-		err = errors.Join(err, o.release(err != nil && o.ctx.Err() == nil && event != Lost))
+		err = errors.Join(err, o.release(err != nil && wanted))
 	}
 	o.mu.Lock()
 	o.ended = true
 	if o.gone != nil {
 		o.gone.Stop()
 	}
-	if err != nil && o.ctx.Err() == nil && event != Lost {
+	if err != nil && wanted {
 		event, o.retryAt = Failed, time.Now().Add(retryFailed)
 	}
 	o.mu.Unlock()
@@ -128,6 +134,9 @@ func (o *run) claim() (*store, error) {
 	for _, kv := range found(answer, 1) {
 		s.head = kv.ModRevision
 	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.claims[o] = s.head
 	return s, nil
 }
 
@@ -148,6 +157,8 @@ func (o *run) open(s *store, config provisioning.ControllerConfig) error {
 	// Machines may still appear after a teardown. Listings find them.
 	o.keep = cmp.Or(config.SettleTime, provisioning.DefaultSettleTime) + 3*max(0, cmp.Or(config.InventoryInterval, provisioning.DefaultInventoryInterval))
 	config.Store, config.Context, config.Overlap = s, o.lease, o.config.Lease
+	// checkClaims and alarmText watch over idle runs, without a write for each of them.
+	config.StoreProbeInterval = cmp.Or(config.StoreProbeInterval, -1)
 	config.Shape = provisioning.ClusterShape{RunID: o.id} // the shape on record stays in force
 	if s.head != 0 {
 		return o.begin(config)
@@ -161,7 +172,7 @@ func (o *run) open(s *store, config provisioning.ControllerConfig) error {
 		if first < 0 {
 			for _, q := range requests {
 				if q.Answer == nil {
-					err = errors.Join(err, o.answer(q, fmt.Errorf("%w: %s", ErrUnknownRun, o.id)))
+					err = errors.Join(err, o.answer(q, cmp.Or(q.unreadable, fmt.Errorf("%w: %s", ErrUnknownRun, o.id))))
 				}
 			}
 			o.remove(revision, clientv3.OpDelete(o.key("runs", o.id)))
@@ -169,10 +180,10 @@ func (o *run) open(s *store, config provisioning.ControllerConfig) error {
 		}
 		config.Shape = *requests[first].Shape
 		requests[first].Begun = true
-		if err := o.update(requests[first]); err != nil {
-			return err
+		if err = o.update(requests[first]); err == nil {
+			err = o.begin(config)
 		}
-		if err := o.begin(config); !errors.Is(err, provisioning.ErrInvalidShape) {
+		if !errors.Is(err, provisioning.ErrInvalidShape) {
 			return err
 		} else if err := o.answer(requests[first], err); err != nil {
 			return err
@@ -194,7 +205,7 @@ func (o *run) begin(config provisioning.ControllerConfig) error {
 
 // passed is called for each event of the controller.
 func (o *run) passed(e provisioning.Event) {
-	if e.Kind != provisioning.EventPass {
+	if e.Kind != provisioning.EventPass && e.Kind != provisioning.EventStoreFailed {
 		return
 	}
 	o.mu.Lock()
@@ -202,7 +213,7 @@ func (o *run) passed(e provisioning.Event) {
 	o.driven = true
 	o.mu.Unlock()
 	if first { // not before, because a Teardown would run the passes itself
-		go o.serveNew()
+		go o.serveRequests(allRequests)
 	}
 	o.publish(publishEvery)
 }

@@ -1,9 +1,8 @@
 package replicas
 
 import (
-	"encoding/json"
+	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -17,47 +16,62 @@ func (o *run) requests(after int64) (all []request, revision int64, err error) {
 	kvs, revision, err := o.get(o.ctx, o.key("requests", o.id)+"/", clientv3.WithPrefix(), clientv3.WithMinCreateRev(after+1),
 		clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend))
 	for _, kv := range kvs {
-		q := request{key: string(kv.Key)}
-		if err := json.Unmarshal(kv.Value, &q); err != nil {
-			return nil, 0, fmt.Errorf("%s: %w", kv.Key, err)
-		}
-		all = append(all, q)
+		all = append(all, decodeRequest(string(kv.Key), kv.Value))
 	}
 	return all, revision, err
 }
 
 // update changes a request, unless its caller has gone or the run has another owner.
 func (o *run) update(q request) error {
-	text, err := json.Marshal(q)
+	text, err := q.encode()
 	if err != nil {
 		return err
 	}
-	put := clientv3.OpPut(q.key, string(text), clientv3.WithIgnoreLease())
-	return o.write(clientv3.OpTxn([]clientv3.Cmp{exists(q.key)}, []clientv3.Op{put}, nil))
+	put := clientv3.OpPut(q.key, text, clientv3.WithIgnoreLease())
+	return q.refusal(o.write(clientv3.OpTxn([]clientv3.Cmp{exists(q.key)}, []clientv3.Op{put}, nil)))
 }
 
-func (o *run) answer(q request, err error) error {
-	q.Answer = newAnswer(err)
-	return o.update(q)
+// answer replaces a request with its result. It leaves out what the caller has sent,
+// because both together may be too large for etcd.
+func (o *run) answer(q request, result error) error {
+	answered := request{key: q.key, Kind: shorten(q.Kind, maxFaultText), Answer: newAnswer(result)}
+	if q.Kind == read && result == nil {
+		answered.Shape = q.Shape
+	}
+	err := o.update(answered)
+	if errors.Is(err, provisioning.ErrInvalidShape) { // the shape in force is too large
+		return o.answer(q, err)
+	}
+	return err
 }
 
-// serve has a request carried out if this replica drives the run. name is RUN/ID.
-func (r *Replica) serve(name string) {
-	id, _, _ := strings.Cut(name, "/")
+// requestScope says which requests of a run the owner looks at.
+type requestScope int
+
+const (
+	newRequests requestScope = iota // those that have come since the last look
+	allRequests
+)
+
+// serve has requests carried out if this replica drives the run.
+func (r *Replica) serve(id provisioning.RunID, scope requestScope) {
 	r.mu.Lock()
-	o := r.runs[provisioning.RunID(id)]
+	o := r.runs[id]
 	driven := o != nil && o.driven && !o.ended
 	r.mu.Unlock()
-	if driven { // otherwise the owner finds it after its first pass
-		go o.serveNew()
+	if driven { // otherwise the owner finds them after its first pass
+		go o.serveRequests(scope)
 	}
 }
 
-// serveNew carries out the requests that have come since the last call. If the run gets
-// another owner before the answer is on record, that one carries them out again.
-func (o *run) serveNew() {
+// serveRequests carries out the requests that wait. If the run gets another owner before
+// the answer is on record, that one carries them out again.
+func (o *run) serveRequests(scope requestScope) {
 	o.serving.Lock()
 	defer o.serving.Unlock()
+	if scope == allRequests {
+		o.served = 0
+	}
 	requests, revision, err := o.requests(o.served)
 	if err != nil {
 		o.report(err)
@@ -65,23 +79,38 @@ func (o *run) serveNew() {
 	}
 	o.served = revision
 	for _, q := range requests {
-		carryOut := func() {
-			result := o.carryOut(&q)
-			for o.ctx.Err() == nil { // the caller waits for it
-				err := o.answer(q, result)
-				if err == nil {
-					return
-				}
-				o.report(err)
-				pause(o.ctx, time.Second)
-			}
-		}
 		switch {
-		case q.Answer != nil || o.ctx.Err() != nil:
+		case q.Answer != nil || o.taken[q.key] || o.ctx.Err() != nil:
 		case q.Kind == update: // one by one, so that at most one has begun and has no answer
-			carryOut()
+			o.serveOne(q)
 		default:
-			go carryOut()
+			o.taken[q.key] = true
+			go func() {
+				o.serveOne(q)
+				o.serving.Lock()
+				defer o.serving.Unlock()
+				delete(o.taken, q.key)
+			}()
+		}
+	}
+}
+
+// serveOne carries out a request and answers it. If etcd refuses the answer, it tries again
+// for as long as the caller waits.
+func (o *run) serveOne(q request) {
+	result := o.carryOut(&q)
+	if errors.Is(result, provisioning.ErrFenced) { // the next owner carries it out
+		o.leaveBecause(result)
+	}
+	for o.ctx.Err() == nil {
+		err := o.answer(q, result)
+		if err == nil {
+			return
+		}
+		o.report(err)
+		pause(o.ctx, time.Second)
+		if waiting, _, err := o.get(o.ctx, q.key, clientv3.WithKeysOnly()); err == nil && len(waiting) == 0 {
+			return
 		}
 	}
 }
@@ -94,6 +123,9 @@ func (o *run) report(err error) {
 }
 
 func (o *run) carryOut(q *request) error {
+	if q.unreadable != nil {
+		return q.unreadable
+	}
 	ctx, c := o.ctx, o.controller
 	switch q.Kind {
 	case submit:
@@ -102,6 +134,9 @@ func (o *run) carryOut(q *request) error {
 		q.Shape = new(c.Shape())
 		if c.Status().TearingDown { // checked last, because a teardown empties the shape
 			return provisioning.ErrTeardown
+		}
+		if !q.Strict && hasLaterFields(q.Shape) {
+			return errors.New("replicas: the shape has fields that the release of the caller would drop")
 		}
 		return nil
 	case update:
@@ -137,5 +172,5 @@ func (o *run) carryOut(q *request) error {
 		c.Deliver(provisioning.Observation{Kind: provisioning.ReplaceRequested, Node: q.Slot, Attempt: q.Attempt, Reason: q.Reason})
 		return nil
 	}
-	return fmt.Errorf("replicas: this release does not know the request %q", q.Kind)
+	return fmt.Errorf("%w %q", ErrVersion, q.Kind)
 }

@@ -28,11 +28,19 @@ type service struct {
 	etcd   *etcdtest.Cluster
 	fake   *fakebackend.Backend
 	config provisioning.ControllerConfig // of every run
+	lease  time.Duration
 }
 
 func newService(t *testing.T, config fakebackend.Config) *service {
+	return newServiceOn(t, startEtcd(t), config)
+}
+
+// startEtcd starts a process instead if the build tag proof is set.
+var startEtcd = func(t *testing.T) *etcdtest.Cluster { return etcdtest.Start(t, 1) }
+
+func newServiceOn(t *testing.T, etcd *etcdtest.Cluster, config fakebackend.Config) *service {
 	config.Start = time.Now()
-	s := &service{t: t, etcd: etcdtest.Start(t, 1), fake: fakebackend.New(config)}
+	s := &service{t: t, etcd: etcd, lease: replicas.MinLease, fake: fakebackend.New(config)}
 	s.config.Backend = s.fake
 	go s.fake.Run(t.Context())
 	return s
@@ -57,7 +65,7 @@ func (s *service) start(options ...grpc.DialOption) *process {
 	p.web = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { p.StatusPage("a").ServeHTTP(w, r) }))
 	s.t.Cleanup(p.web.Close)
 	var err error
-	p.Replica, err = replicas.New(replicas.Config{Etcd: p.client, Lease: replicas.MinLease, Address: p.web.Listener.Addr().String(),
+	p.Replica, err = replicas.New(replicas.Config{Etcd: p.client, Lease: s.lease, Address: p.web.Listener.Addr().String(),
 		OnEvent: func(e replicas.Event) {
 			p.mu.Lock()
 			defer p.mu.Unlock()
@@ -256,6 +264,7 @@ func TestUpdateAtOnce(t *testing.T) {
 	}
 	done.Wait()
 	require.Greater(t, int(calls.Load()), updates, "some began with an old shape")
+	require.LessOrEqual(t, int(calls.Load()), updates*len(members), "each process tries one update at a time")
 	require.NoError(t, members[0].Update(ctx, "a", func(s *provisioning.ClusterShape) { s.Generation = 99 }))
 	status := members[0].awaitStatus("a", ready(updates))
 	require.EqualValues(t, updates, status.Cluster.Generation, "an update without a change has no generation")

@@ -262,3 +262,16 @@ func TestNextClockIsAhead(t *testing.T) {
 		require.Equal(t, 1, s.fake.Created(slot))
 	}
 }
+
+// An idle run makes no commit that could show that it has lost its claim.
+func TestIdleRunLosesItsClaim(t *testing.T) {
+	p := newService(t, fakebackend.Config{}).start()
+	require.NoError(t, p.Submit(t.Context(), shape("a", 1, 1)))
+	p.awaitStatus("a", ready(1))
+	_, err := p.client.Delete(t.Context(), "provisioning/owners/a")
+	require.NoError(t, err)
+	p.await(replicas.Claimed, 2)
+	p.awaitStatus("a", func(s replicas.Status) bool { return s.Cluster.Running })
+	p.stop()
+	p.awaitStatus("a", func(s replicas.Status) bool { return !s.Cluster.Running })
+}

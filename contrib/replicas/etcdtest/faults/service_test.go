@@ -24,6 +24,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/contrib/replicas"
 	"github.com/swactor/provisioning/contrib/replicas/etcdtest"
+	"github.com/swactor/provisioning/contrib/replicas/internal/etcdprocess"
 )
 
 var classes = []string{"token", "name", "label"}
@@ -56,8 +57,17 @@ type process struct {
 	toCloud *wire // to the provider
 }
 
+// startEtcd starts a single member as a process. Several run in this process, where a test
+// can stop their leader.
+func startEtcd(t testing.TB, members int) *etcdtest.Cluster {
+	if members == 1 {
+		return &etcdtest.Cluster{Endpoints: []string{etcdprocess.Start(t).Endpoint}}
+	}
+	return etcdtest.Start(t, members)
+}
+
 func newService(t testing.TB, members int) *service {
-	s := &service{t: t, lease: replicas.MinLease, bell: new(bell), cluster: etcdtest.Start(t, members), shapes: make(map[provisioning.RunID]provisioning.ClusterShape)}
+	s := &service{t: t, lease: replicas.MinLease, bell: new(bell), cluster: startEtcd(t, members), shapes: make(map[provisioning.RunID]provisioning.ClusterShape)}
 	s.provider, s.etcd = newProvider(t, s.bell), s.cluster.Client(t)
 	var err error
 	s.client, err = replicas.New(replicas.Config{Etcd: s.etcd, Controller: func(provisioning.RunID) (provisioning.ControllerConfig, error) {
