@@ -6,7 +6,7 @@ SHELL := bash
 GO       ?= go
 FUZZTIME ?= 10s
 FLOOR    ?= 95
-# -short makes race, providers-test, crash-test, replicas-test, fleet-test, ssh-test and
+# -short makes race, providers-test, crash-test, replicas-test, pgstore-test, fleet-test, ssh-test and
 # cross shorter, as in .ci/run
 SHORT    ?=
 # -short is a smoke test, -write writes internal/bench/RESULTS.md
@@ -52,11 +52,11 @@ race: ## run the fast suite under the race detector (needs a C compiler)
 	cd internal/histories && $(GO) test -race $(SHORT) ./...
 	$(if $(SHORT),,cd contrib/replicas/etcdtest && $(GO) test -race .)
 
-# The providers and the two fleets have their own targets, because their tests need
+# The providers, pgstore and the two fleets have their own targets, because their tests need
 # servers and a browser.
 .PHONY: examples
-examples: ## test the other modules, except the providers and the two fleets (needs OpenSSH)
-	@printf '%s\n' $(filter-out $(PROVIDERS) internal/guest examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test ./...' # most of them wait
+examples: ## test the other modules, except the providers, pgstore and the two fleets (needs OpenSSH)
+	@printf '%s\n' $(filter-out $(PROVIDERS) contrib/pgstore internal/guest examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test ./...' # most of them wait
 
 .PHONY: providers-test
 providers-test: ## test the providers against real servers (needs root, OpenSSH and contrib/libvirt/testdata/packages)
@@ -74,6 +74,11 @@ crash-test: ## kill a controller again and again: 20,000 simulated and 1,000 rea
 .PHONY: replicas-test
 replicas-test: ## kill, stop and cut off replicas that share clusters over etcd
 	cd contrib/replicas/etcdtest && $(GO) test -tags proof -parallel 16 -timeout 20m $(SHORT) ./faults
+	cd contrib/replicas/etcdtest && $(GO) test -tags proof -parallel 16 $(if $(SHORT),-run 'TestServer|Claim|Contract') . ..
+
+.PHONY: pgstore-test
+pgstore-test: ## test contrib/pgstore through faults (needs postgresql and pgbouncer)
+	cd contrib/pgstore && $(GO) test -parallel 16 -timeout 20m $(SHORT) ./...
 
 .PHONY: fleet-test
 fleet-test: ## test examples/localfleet (needs chromium)
@@ -115,6 +120,10 @@ bench-pace: ## measure how long clusters take at providers that limit their call
 .PHONY: bench-replicas
 bench-replicas: ## measure three replicas over etcd: takeovers, commits and memory
 	cd contrib/replicas/etcdtest && $(GO) test -tags proof -run '^$$' -bench . -benchtime 1x -v ./faults
+
+.PHONY: bench-pgstore
+bench-pgstore: ## compare pgstore with boltstore (needs postgresql and pgbouncer)
+	cd contrib/pgstore && $(GO) test -run '^$$' -bench . -benchtime 5x
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (default 10s)

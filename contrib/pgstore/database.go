@@ -1,0 +1,157 @@
+// This file runs statements on the connections of a store.
+
+package pgstore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/swactor/provisioning"
+)
+
+const (
+	connections = 2           // for a commit and a renewal
+	bulkTimeout = time.Minute // of a statement that reads or writes a whole store
+
+	// durable makes the server confirm a statement only once it is on the disk and on
+	// the synchronous standbys, whatever the default of the service is.
+	durable = `CASE WHEN current_setting('synchronous_commit') IN ('off', 'local') THEN set_config('synchronous_commit', 'on', true) END`
+)
+
+// database runs statements. Each of them keeps three rules:
+//
+//   - It leaves nothing in its session, because a pooler passes that to other clients.
+//   - It is a transaction of its own. A process that stood still after a BEGIN would keep
+//     its row lock, and no standby would get in.
+//   - It is safe to repeat, because its answer may be lost.
+type database struct {
+	pool         *pgxpool.Pool
+	discarding   sync.WaitGroup
+	closeTimeout time.Duration
+}
+
+// connect returns a database for a validated configuration. It connects at the first
+// statement.
+func connect(config Config) (*database, error) {
+	settings := config.Pool.Config()
+	settings.MaxConns, settings.MinConns, settings.MinIdleConns = connections, 0, 0
+	settings.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false } // run tries again instead
+	conn := settings.ConnConfig
+	conn.DefaultQueryExecMode = pgx.QueryExecModeExec // it prepares nothing
+	conn.ConnectTimeout = min(cmp.Or(conn.ConnectTimeout, config.renewEvery()), config.renewEvery())
+	// The other handler of pgx waits for the answer to a canceled statement. The server
+	// reports success there even if its synchronous standby lacks the commit.
+	conn.BuildContextWatcherHandler = func(c *pgconn.PgConn) ctxwatch.Handler {
+		return &pgconn.DeadlineContextWatcherHandler{Conn: c.Conn()}
+	}
+	pool, err := pgxpool.NewWithConfig(context.Background(), settings)
+	return &database{pool: pool, closeTimeout: config.renewEvery()}, err
+}
+
+// withDatabase calls use with a database, and closes it.
+func withDatabase(config Config, use func(*database) error) error {
+	config, err := config.validated()
+	if err != nil {
+		return err
+	}
+	db, err := connect(config)
+	if err != nil {
+		return err
+	}
+	defer db.close()
+	return use(db)
+}
+
+// row runs a statement and scans its row. It returns [pgx.ErrNoRows] if there is none.
+func (db *database) row(ctx context.Context, timeout time.Duration, sql string, args []any, into ...any) error {
+	return db.run(ctx, timeout, func(ctx context.Context, conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, sql, args...).Scan(into...)
+	})
+}
+
+// statement sends one statement and reads its answer.
+type statement func(context.Context, *pgx.Conn) error
+
+// run runs a statement. Once it has begun, only the timeout or the deadline of ctx ends it.
+// pgx sends a cancel request when it gives up, and PgBouncer 1.18 crashes if the process
+// then exits, as it does after SIGTERM (https://github.com/pgbouncer/pgbouncer/issues/801).
+func (db *database) run(ctx context.Context, timeout time.Duration, send statement) (err error) {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = min(timeout, time.Until(deadline))
+	}
+	limited, stop := context.WithTimeout(context.WithoutCancel(ctx), timeout)
+	defer stop()
+	for range connections + 1 { // after a restart of the server, all idle connections are dead
+		var conn *pgxpool.Conn
+		if conn, err = db.pool.Acquire(limited); err != nil {
+			break
+		}
+		if err = send(limited, conn.Conn()); err == nil || errors.Is(err, pgx.ErrNoRows) {
+			conn.Release()
+			return err
+		}
+		db.discard(conn)
+		if limited.Err() != nil || ctx.Err() != nil || isFinal(classify(err)) {
+			break
+		}
+	}
+	return classify(err)
+}
+
+// discard closes a connection after an error: it may lead to a server that is no longer the
+// primary. The pool would keep its place for up to 15 seconds, which is longer than a lease.
+func (db *database) discard(pooled *pgxpool.Conn) {
+	db.discarding.Add(1) // before the pool can be closed
+	conn := pooled.Hijack().PgConn()
+	go func() {
+		defer db.discarding.Done()
+		ctx, stop := context.WithTimeout(context.Background(), db.closeTimeout)
+		defer stop()
+		conn.Close(ctx) // the socket is closed even if this fails
+		<-conn.CleanupDone()
+	}()
+}
+
+// close waits for the connections and their cancel requests, unless the server is silent.
+func (db *database) close() {
+	closed := make(chan struct{})
+	go func() {
+		db.pool.Close()
+		db.discarding.Wait()
+		close(closed)
+	}()
+	select {
+	case <-closed:
+	case <-time.After(db.closeTimeout):
+	}
+}
+
+// classify marks the errors that need a change of the configuration.
+func classify(err error) error {
+	if refusal, ok := errors.AsType[*pgconn.PgError](err); ok {
+		switch refusal.Code {
+		case "42P01": // undefined_table
+			return fmt.Errorf("%w: %w", errNoTables, err)
+		case "28000", "28P01", "3D000", "3F000", "42501": // the user, password, database, schema or a privilege
+			return fmt.Errorf("%w: %w", provisioning.ErrInvalidConfig, err)
+		}
+	}
+	return err
+}
+
+// isFinal reports whether waiting cannot help.
+func isFinal(err error) bool {
+	return errors.Is(err, provisioning.ErrInvalidConfig) || errors.Is(err, provisioning.ErrStoreVersion)
+}

@@ -1,0 +1,25 @@
+module github.com/swactor/provisioning/contrib/pgstore
+
+go 1.26.0
+
+require (
+	github.com/jackc/pgx/v5 v5.13.0
+	github.com/stretchr/testify v1.12.1
+	github.com/swactor/provisioning v0.0.0-20261225051320-bb5aa7b0b533
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261225051320-bb5aa7b0b533
+)
+
+require (
+	github.com/jackc/pgpassfile v1.0.0 // indirect
+	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
+	github.com/jackc/puddle/v2 v2.2.3 // indirect
+	go.etcd.io/bbolt v1.5.1 // indirect
+	go.yaml.in/yaml/v3 v3.0.5 // indirect
+	golang.org/x/sync v0.22.0 // indirect
+	golang.org/x/sys v0.49.0 // indirect
+	golang.org/x/text v0.41.0 // indirect
+)
+
+replace github.com/swactor/provisioning => ../..
+
+replace github.com/swactor/provisioning/contrib/boltstore => ../boltstore
