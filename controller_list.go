@@ -49,7 +49,7 @@ func (c *Controller) startList(i *inventory, failures uint32, now time.Time) {
 		done: func(r sideResult) {
 			if r.err == nil {
 				// A fixed order lets the journal recognize a list that has not changed.
-				slices.SortStableFunc(listing.Machines, func(a, b Machine) int {
+				slices.SortFunc(listing.Machines, func(a, b Machine) int {
 					return cmp.Or(cmp.Compare(a.Key.Attempt, b.Key.Attempt), cmp.Compare(a.Lease, b.Lease))
 				})
 				c.Deliver(Observation{Kind: MachinesListed, Listing: listing})

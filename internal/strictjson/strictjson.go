@@ -171,11 +171,11 @@ func problemOf(err error) string {
 func expected(v reflect.Value) string {
 	switch {
 	case v.CanInt():
-		return fmt.Sprintf("a whole number of at most %d bits", v.Type().Bits())
+		return fmt.Sprintf("a whole number of at most %d bits, without quotes or a point", v.Type().Bits())
 	case v.CanUint():
-		return fmt.Sprintf("a whole number from 0, of at most %d bits", v.Type().Bits())
+		return fmt.Sprintf("a whole number from 0, of at most %d bits, without quotes or a point", v.Type().Bits())
 	case v.CanFloat():
-		return "a finite number"
+		return "a finite number without quotes"
 	case v.Kind() == reflect.Bool:
 		return "true or false"
 	case v.Kind() == reflect.String:
