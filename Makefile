@@ -117,6 +117,10 @@ bench-peers: ## compare with other libraries (takes minutes to build)
 bench-pace: ## measure how long clusters take at providers that limit their calls
 	$(GO) test ./internal/bench/pace -run 'TestTable|TestDrawn' -bench . -benchtime 1x -v -timeout 0 -seeds 8 -drawn 200
 
+.PHONY: bench-pool
+bench-pool: ## measure the waits, cost and CPU time of a pool (TRACES=directory of CSV files; default: invented jobs)
+	$(GO) test ./pool -run TestMeasure -count 1 -v -timeout 0 -measure -traces "$(abspath $(TRACES))"
+
 .PHONY: bench-replicas
 bench-replicas: ## measure three replicas over etcd: takeovers, commits and memory
 	cd contrib/replicas/etcdtest && $(GO) test -tags proof -run '^$$' -bench . -benchtime 1x -v ./faults

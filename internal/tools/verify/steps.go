@@ -38,6 +38,7 @@ var steps = []step{
 	{name: "random traces", pkg: ".", tests: names("TestProp_RandomTraces"), checks: 20_000, timeout: 180 * time.Minute},
 	{name: "planted bugs", pkg: "./internal/proof/planted", tests: names("TestNoBugNothingFound TestPlantedBugsAreFound TestRolloutBugsAreFound"), timeout: 120 * time.Minute},
 	{name: "simulated crashes", pkg: "./internal/proof/crash", tests: names("TestCrashesCostNothing TestCrashesInTrouble TestCrashesWithAnInventory TestCrashesWhileStarting"), timeout: 30 * time.Minute},
+	{name: "jobs of a pool", pkg: "./pool", tests: names("TestKills"), timeout: 30 * time.Minute},
 	{name: "real crashes", dir: "examples/survive", pkg: ".", tests: names("TestCrash"), timeout: 30 * time.Minute},
 	{name: "histories", dir: "internal/histories", pkg: ".", tests: names("TestExecutorIsARegisterWrittenOnce TestExecutorHistoriesCanFail TestDriverHasOneOrder TestDriverHistoriesCanFail"), race: true, timeout: 20 * time.Minute},
 	{name: "mutants of the ladder", pkg: ".", tests: names("TestLadderMutants"), timeout: 10 * time.Minute},

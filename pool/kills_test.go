@@ -1,0 +1,100 @@
+package pool
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/verify"
+)
+
+// P2, P3, P4 and P8 hold through kills at any point. world.job has most of the checks.
+// A seed fixes the configuration, but not the order of the goroutines.
+func TestKills(t *testing.T) {
+	var jobs, kills, cut, lost, machines int
+	runs := 12
+	if verify.Full() {
+		runs = 300
+	}
+	for seed := range runs {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, Config{Max: 4 + seed%7, Warm: seed % 4, JobsPerMachine: 1 + seed/4%2*2, MaxUses: []int{0, 1, 4}[seed%3],
+					IdleTime: 2 * time.Minute, ZeroAfter: 20 * time.Minute, MaxJobTime: 2 * time.Hour, RenewWithin: time.Duration(seed%5) * 2 * time.Minute}, uint64(seed))
+				w.flaky, w.commit = true, 200*time.Millisecond
+				w.start()
+				ctx, calm := context.WithCancel(t.Context())
+				var trouble, work sync.WaitGroup
+				trouble.Go(func() { w.crashes(ctx, 150, 20*time.Minute, 30*time.Second) })
+				trouble.Go(func() {
+					for sleep(ctx, w.upTo(10*time.Minute)) {
+						w.disturb()
+					}
+				})
+				for i := range 100 {
+					if w.n(4) == 0 {
+						time.Sleep(w.upTo(20 * time.Minute))
+					}
+					work.Go(func() { w.job(fmt.Sprint(i), w.upTo(15*time.Minute), habit(w.n(20))) })
+				}
+				work.Wait()
+				calm()
+				trouble.Wait()
+				time.Sleep(3 * time.Hour)
+				synctest.Wait()
+				s := w.now.Load()
+				require.LessOrEqual(t, w.most, w.config.Max+1, "too many machines")
+				require.Zero(t, w.fake.LiveTotal(), "machines are left: %v", s.c.ExplainCluster())
+				stats := s.pool.Stats()
+				require.Equal(t, Stats{Group: "w", Serving: true, Waits: stats.Waits}, stats)
+				require.Len(t, s.c.Memos(""), 1)
+				require.Empty(t, s.pool.term.machines)
+				require.Empty(t, s.pool.term.slots.byIndex)
+				jobs, kills, cut, lost, machines = jobs+len(w.waits), kills+w.kills, cut+w.cut, lost+w.lost, machines+len(w.hosts)
+			})
+		})
+	}
+	verify.Exactly(t, "jobs", jobs, 100*runs)
+	verify.Note(t, "machines", machines)
+	verify.Note(t, "kills", kills)
+	verify.AtLeast(t, "kills inside a commit", cut, runs)
+	verify.AtLeast(t, "jobs that heard of a real loss", lost, runs)
+}
+
+// disturb does what operators and providers do. Its calls fail if the process is down.
+func (w *world) disturb() {
+	s, all := w.now.Load(), w.fake.Machines()
+	if len(all) == 0 {
+		return
+	}
+	key := all[w.n(len(all))].Key
+	switch w.n(9) {
+	case 0:
+		w.image(fmt.Sprint("v", w.n(4)))
+	case 1:
+		s.c.Replace(key.Node, "test")
+	case 2:
+		s.c.Retire(s.ctx, key, "test")
+	case 3:
+		w.take(key)
+		s.c.Lost(key.Token(), "test")
+	case 4:
+		w.take(key)
+	case 5:
+		s.c.LeaseEnds(key.Token(), 2*time.Minute)
+		time.Sleep(119 * time.Second)
+		w.take(key)
+	case 6:
+		s.c.Update(s.ctx, func(s *p.ClusterShape) { s.Release(key.Node) })
+	case 7:
+		s.c.Update(s.ctx, func(s *p.ClusterShape) { s.Group("w").Count, s.Group("w").Except = 0, nil })
+	case 8:
+		w.soldOut.Store(!w.soldOut.Load())
+	}
+}

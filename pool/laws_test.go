@@ -1,0 +1,227 @@
+package pool
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/fakebackend"
+)
+
+// story starts a service in virtual time.
+func story(t *testing.T, config Config, tell func(*testing.T, *world, *process)) {
+	synctest.Test(t, func(t *testing.T) {
+		config.MaxJobTime = 6 * time.Hour
+		w := newWorld(t, config, 1)
+		tell(t, w, w.start())
+	})
+}
+
+func within(t *testing.T, d time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func claimed(t *testing.T, s *process) (jobs []string) {
+	claims, err := s.pool.Claims(within(t, time.Minute))
+	require.NoError(t, err)
+	for _, c := range claims {
+		jobs = append(jobs, c.Job)
+	}
+	return jobs
+}
+
+func TestP1_NothingSucceedsWithoutTheStore(t *testing.T) {
+	for failure, want := range map[error]error{assert.AnError: context.DeadlineExceeded, p.ErrFenced: ErrStopped} {
+		story(t, Config{Max: 2, Warm: 2}, func(t *testing.T, w *world, s *process) {
+			c := w.acquire("a")
+			w.store.Fail(failure)
+			_, err := s.pool.Acquire(within(t, time.Minute), "b")
+			require.ErrorIs(t, err, want)
+			require.ErrorIs(t, c.Done(within(t, time.Minute)), want)
+			s.kill()
+			w.store.Fail(nil)
+			require.Equal(t, []string{"a"}, claimed(t, w.start()))
+		})
+	}
+}
+
+func TestP1_NoClaimIsStoredBeforeItsNode(t *testing.T) {
+	for records := range 6 {
+		story(t, Config{Max: 1}, func(t *testing.T, w *world, s *process) {
+			go s.pool.Acquire(s.ctx, "a")
+			time.Sleep(31 * time.Second)
+			w.down.Store(true)
+			n, _ := s.c.Driver().Node("w-0")
+			sink := p.BootstrapSink{Node: "w-0", Attempt: n.Attempt, Deliver: s.c.Deliver}
+			sink.Joined(n.ActiveBootstrap, "agent")
+			sink.Closed(n.ActiveBootstrap)
+			time.Sleep(surveyInterval)
+			require.Equal(t, 1, s.pool.Stats().Claims, "the pool has seen the node")
+			s.fuse.Store(int64(1 + records))
+			w.down.Store(false)
+			sleep(s.ctx, 5*time.Minute)
+			w.start()
+			require.NoError(t, w.acquire("a").Renew())
+		})
+	}
+}
+
+func TestP2_ALostClaimStaysUntilDone(t *testing.T) {
+	story(t, Config{Max: 2}, func(t *testing.T, w *world, s *process) {
+		c := w.acquire("a")
+		began := time.Now()
+		s.c.LeaseEnds(c.Key.Token(), 2*time.Minute)
+		<-c.Leaving()
+		require.Less(t, time.Since(began), time.Second)
+		<-c.Context().Done()
+		require.InDelta(t, 120, time.Since(began).Seconds(), 1)
+		time.Sleep(time.Minute)
+		w.start()
+		again := w.acquire("a")
+		require.Equal(t, c.Key, again.Key)
+		require.Equal(t, ErrLost, again.Renew())
+		require.NoError(t, again.Done(t.Context()))
+		require.NotEqual(t, c.Key, w.acquire("a").Key)
+	})
+}
+
+func TestP2_ALossInADrainReachesTheJob(t *testing.T) {
+	story(t, Config{Max: 1}, func(t *testing.T, w *world, s *process) {
+		require.NoError(t, s.c.Retire(t.Context(), w.acquire("a").Key, "test"))
+		w.start()
+		c := w.acquire("a")
+		<-c.Leaving()
+		w.take(c.Key)
+		time.Sleep(30 * time.Minute)
+		require.Equal(t, ErrLost, c.Renew())
+	})
+}
+
+func TestP3_ATeardownWaitsForJobs(t *testing.T) {
+	story(t, Config{Max: 1}, func(t *testing.T, w *world, s *process) {
+		go w.job("a", 5*time.Hour, plain)
+		time.Sleep(time.Hour)
+		refused := make(chan error, 1)
+		go func() { _, err := s.pool.Acquire(t.Context(), "b"); refused <- err }()
+		require.NoError(t, s.c.Teardown(t.Context()))
+		require.Len(t, w.fake.Jobs(fakebackend.JobFinished), 1)
+		require.ErrorIs(t, <-refused, p.ErrTeardown)
+	})
+}
+
+func TestP3_ADrainWinsOverAnOlderReading(t *testing.T) {
+	story(t, Config{Max: 1, Warm: 1}, func(t *testing.T, w *world, s *process) {
+		time.Sleep(5 * time.Minute)
+		key := w.fake.Machines()[0].Key
+		require.NoError(t, s.c.Tenant("w").DrainNode(t.Context(), p.DrainNodeRequest{Key: key}))
+		require.NotEqual(t, key, w.acquire("a").Key)
+	})
+}
+
+func TestP4_UsesSurviveRestarts(t *testing.T) {
+	story(t, Config{Max: 1, MaxUses: 3}, func(t *testing.T, w *world, _ *process) {
+		for range 9 {
+			w.job("a", time.Minute, plain)
+			w.start()
+		}
+		require.Equal(t, 3, w.rented())
+	})
+}
+
+func TestP5_JobsAreServedInOrder(t *testing.T) {
+	story(t, Config{Max: 1}, func(t *testing.T, w *world, _ *process) {
+		order := make(chan int, 20)
+		for i := range 20 {
+			go func() { c := w.acquire(fmt.Sprint(i)); order <- i; c.Done(t.Context()) }()
+			time.Sleep(time.Second)
+		}
+		for i := range 20 {
+			require.Equal(t, i, <-order)
+		}
+	})
+}
+
+func TestP5_ANewProcessKeepsIdleMachinesForAMinute(t *testing.T) {
+	story(t, Config{Max: 1}, func(t *testing.T, w *world, s *process) {
+		w.job("a", time.Minute, plain)
+		s.kill()
+		time.Sleep(time.Hour)
+		s = w.start()
+		time.Sleep(59 * time.Second)
+		require.Equal(t, 1, s.pool.Stats().Idle)
+		time.Sleep(30 * time.Second)
+		require.Zero(t, w.fake.LiveTotal())
+	})
+}
+
+func TestP6_RestartsExtendNoClaim(t *testing.T) {
+	story(t, Config{Max: 1, RenewWithin: time.Hour}, func(t *testing.T, w *world, _ *process) {
+		w.acquire("a")
+		began := time.Now()
+		w.crashes(within(t, 330*time.Minute), 1e9, 10*time.Minute, 10*time.Minute)
+		c := w.acquire("a")
+		<-c.Context().Done()
+		require.Equal(t, ErrExpired, c.Renew())
+		require.WithinDuration(t, began.Add(6*time.Hour), time.Now(), time.Second)
+	})
+}
+
+func TestP6_AnExpiryEndsTheMachine(t *testing.T) {
+	story(t, Config{Max: 1, RenewWithin: time.Minute}, func(t *testing.T, w *world, _ *process) {
+		c := w.acquire("a")
+		for range 5 {
+			time.Sleep(59 * time.Second)
+			require.NoError(t, c.Renew())
+		}
+		time.Sleep(61 * time.Second)
+		require.Equal(t, ErrExpired, c.Renew())
+		require.NoError(t, c.Done(t.Context()))
+		require.NotEqual(t, c.Key, w.acquire("b").Key)
+	})
+}
+
+func TestP7_ACanceledAcquireLeavesNoClaim(t *testing.T) {
+	story(t, Config{Max: 1, Warm: 1, MaxUses: 1}, func(t *testing.T, w *world, s *process) {
+		for _, job := range []string{"in the queue", "in the commit"} {
+			_, err := s.pool.Acquire(within(t, w.commit/2), job)
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+			time.Sleep(5 * time.Minute)
+		}
+		require.Empty(t, claimed(t, w.start()))
+		w.acquire("a")
+		require.Equal(t, 1, w.rented(), "the machine was still new")
+	})
+}
+
+func TestP7_ARepeatedDoneEndsNoLaterClaim(t *testing.T) {
+	story(t, Config{Max: 1}, func(t *testing.T, w *world, _ *process) {
+		first := w.acquire("a")
+		require.NoError(t, first.Done(t.Context()))
+		second := w.acquire("a")
+		require.NoError(t, first.Discard(t.Context()))
+		require.Equal(t, ErrDone, first.Renew())
+		require.NoError(t, second.Renew())
+	})
+}
+
+func TestP8_AQuietPoolGoesToZero(t *testing.T) {
+	story(t, Config{Max: 5, Warm: 2, ZeroAfter: time.Hour}, func(t *testing.T, w *world, _ *process) {
+		time.Sleep(5 * time.Minute)
+		require.Equal(t, 2, w.fake.LiveTotal(), "a new pool is warm")
+		w.job("a", time.Minute, plain)
+		time.Sleep(58 * time.Minute)
+		require.Equal(t, 2, w.fake.LiveTotal())
+		s := w.start()
+		time.Sleep(3 * time.Minute)
+		require.Zero(t, w.fake.LiveTotal())
+		require.Len(t, s.c.Memos(""), 1, "only the time of the last job")
+	})
+}
