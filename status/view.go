@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/pool"
 )
 
 const (
@@ -26,6 +27,7 @@ type view struct {
 	Counts    counts               `json:"counts"` // now
 	History   []point              `json:"history"`
 	Events    []event              `json:"events"` // the latest first
+	Pools     []pool.Stats         `json:"pools,omitempty"`
 }
 
 // concern is something that keeps the cluster from its desired state.
@@ -48,6 +50,7 @@ func (h *handler) view() view {
 	v.Status.Driver.HookPanic = "" // the stack is too long, and EventPanic has the text
 	cluster := h.controller.ExplainCluster()
 	v.Attention = concernsOf(v.Status, cluster)
+	v.addPools(h.controller)
 	for stage := provisioning.StageNew; stage <= provisioning.StageDestroyed; stage++ {
 		v.Stages = append(v.Stages, stage)
 	}

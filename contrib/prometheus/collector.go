@@ -103,6 +103,14 @@ var (
 	hookBlocks = describe("hook_blocks_seconds", "Time since the current call of OnEvent began. No pass runs until it returns.")
 )
 
+func histogramOf(desc *prometheus.Desc, h metrics.Histogram, labels ...string) prometheus.Metric {
+	buckets := make(map[float64]uint64)
+	for i, bound := range metrics.Bounds() {
+		buckets[bound.Seconds()] = h.Buckets[i]
+	}
+	return prometheus.MustNewConstHistogram(desc, h.Count, h.Sum.Seconds(), buckets, labels...)
+}
+
 // Describe implements prometheus.Collector.
 func (c *collector) Describe(to chan<- *prometheus.Desc) {
 	for _, desc := range descs {
@@ -119,11 +127,7 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 		to <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(value), labels...)
 	}
 	histogram := func(desc *prometheus.Desc, h metrics.Histogram, labels ...string) {
-		buckets := make(map[float64]uint64)
-		for i, bound := range metrics.Bounds() {
-			buckets[bound.Seconds()] = h.Buckets[i]
-		}
-		to <- prometheus.MustNewConstHistogram(desc, h.Count, h.Sum.Seconds(), buckets, labels...)
+		to <- histogramOf(desc, h, labels...)
 	}
 
 	status, counts := c.status(), c.counts.Snapshot()
