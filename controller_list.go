@@ -53,6 +53,7 @@ func (c *Controller) startList(i *inventory, failures uint32, now time.Time) {
 					return cmp.Or(cmp.Compare(a.Key.Attempt, b.Key.Attempt), cmp.Compare(a.Lease, b.Lease))
 				})
 				c.Deliver(Observation{Kind: MachinesListed, Listing: listing})
+				c.suspectSilent(listing.Machines)
 			}
 			c.mu.Lock()
 			defer c.mu.Unlock()
@@ -61,4 +62,16 @@ func (c *Controller) startList(i *inventory, failures uint32, now time.Time) {
 				i.since, i.wait = r.at, max(min(r.backoff, c.interval), r.asked)
 			}
 		}})
+}
+
+// suspectSilent reports the nodes whose machines a list shows as silent.
+func (c *Controller) suspectSilent(machines []Machine) {
+	for _, m := range machines {
+		if !m.Silent {
+			continue
+		}
+		if n, ok := c.driver.Node(m.Key.Node); ok && n.Record.Lease == m.Lease { // a second machine has the same key
+			c.Deliver(Observation{Kind: NodeSuspected, Node: m.Key.Node, Attempt: m.Key.Attempt, Reason: "the provider has lost contact with the machine"})
+		}
+	}
 }
