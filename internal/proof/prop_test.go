@@ -190,7 +190,8 @@ func TestProp_G3NothingUnrecorded(t *testing.T) {
 //   - n continues from the creates to the look-ups and starts again with the
 //     destroys.
 //   - A look-up without an endpoint is no failure. The next one follows after
-//     EndpointProbeInterval, made longer by jitter, and n does not change.
+//     EndpointProbeInterval, made longer by jitter, and n does not change. After
+//     the tenth call the interval grows with the calls and the age of the machine.
 //
 // A healthy slot beside it is ready at once.
 func TestProp_G4GapsFollowTheDelayTable(t *testing.T) {
@@ -234,7 +235,9 @@ func TestProp_G4GapsFollowTheDelayTable(t *testing.T) {
 			jitter := max(policy.Jitter, 0)
 			longer := func(d time.Duration) time.Duration { return time.Duration(float64(d) * (1 + jitter)) }
 			for i, m := range made {
-				least, most := probe, longer(probe)
+				calls, age := time.Duration(len(creates)+2+i), dispatched[i]-dispatched[0]
+				least := max(probe, min(probe*calls/10, age/10, policy.MaxDelay/2))
+				most := longer(least)
 				if m.outcome != fakebackend.NotReady() {
 					most = policy.MaxDelay
 					if exact := float64(policy.InitialDelay) * math.Pow(2, float64(failures)); exact < float64(most) {

@@ -1,6 +1,7 @@
 package pace
 
 import (
+	"cmp"
 	"container/heap"
 	"errors"
 	"math/rand/v2"
@@ -26,6 +27,7 @@ type provider struct {
 
 	createTakes time.Duration
 	boots       time.Duration // from the end of the create until there is an endpoint
+	exact       bool          // all machines boot equally long
 	looksUp     bool          // the create does not return the endpoint, so each node needs a look-up
 
 	outage [2]time.Duration // when calls fail, since the start
@@ -122,13 +124,18 @@ func workers(id provisioning.NodeGroupID, provider provisioning.ProviderKind, co
 // converge lets time pass until the cluster has its desired state. It returns how
 // long that took, or false if it takes longer than limit.
 func (s *simulation) converge(limit time.Duration) (time.Duration, bool, error) {
+	return s.until(limit, func() bool { return s.driver.Converged(s.driver.Generation()) })
+}
+
+// until is like converge for any condition.
+func (s *simulation) until(limit time.Duration, done func() bool) (time.Duration, bool, error) {
 	began := s.now
 	for {
 		if _, err := s.driver.DriveUntilBlocked(s.now, s); err != nil {
 			return 0, false, err
 		}
 		took := s.now.Sub(began)
-		if s.driver.Converged(s.driver.Generation()) {
+		if done() {
 			return took, true, nil
 		}
 		if took > limit {
@@ -175,9 +182,14 @@ func (s *simulation) Submit(e provisioning.Effect) (bool, error) {
 	case provisioning.BootstrapConvergenceObserved, provisioning.CancelBootstrap:
 		s.after(50*time.Millisecond, func() { s.succeed(c, provisioning.Completion{}) })
 	default:
-		s.after(20*time.Millisecond, func() { s.receive(s.apis[e.Spec().Provider], c) })
+		s.after(20*time.Millisecond, func() { s.receive(s.apiOf(e.Spec()), c) })
 	}
 	return false, nil
+}
+
+// apiOf returns the API of a region if there is one of that name, or else that of the provider.
+func (s *simulation) apiOf(spec provisioning.LogicalNodeSpec) *api {
+	return cmp.Or(s.apis[provisioning.ProviderKind(spec.Shape.Region)], s.apis[spec.Provider])
 }
 
 // receive is called when a call reaches the provider.
@@ -257,6 +269,9 @@ func (s *simulation) accept(a *api, c *call) {
 		if m.made.IsZero() {
 			m.made = s.now.Add(s.about(a.createTakes))
 			m.up = m.made.Add(s.about(a.boots))
+			if a.exact {
+				m.up = m.made.Add(a.boots)
+			}
 			a.creating++
 			s.at(m.made, func() { a.creating-- })
 		}

@@ -68,6 +68,7 @@ func cases() []testCase {
 		with("20 creates at once, 30 s each, 400 nodes", 400, func(p *provider) { p.rate, p.atOnce, p.createTakes = 0, 20, 30*time.Second }),
 		with("7 creates at once, 60 s each, 150 nodes", 150, func(p *provider) { p.rate, p.atOnce, p.createTakes = 0, 7, time.Minute }),
 		with("behind RateLimited, 3,000 nodes", 3000, func(p *provider) { p.queues = true }),
+		with("no limit, look-ups", 1000, func(p *provider) { p.rate, p.looksUp = 0, true }),
 		with("no limit", 1000, func(p *provider) { p.rate = 0 }),
 	}
 }
