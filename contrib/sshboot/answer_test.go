@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -77,4 +78,25 @@ func TestSettling(t *testing.T) {
 	require.Equal(t, 40*time.Second, provisioning.Effect{}.Failed(SettlingCreate(time.Minute, &create)).RetryAfter)
 	create.LastCreateAt = now.Add(-time.Minute)
 	require.NoError(t, SettlingCreate(time.Minute, &create))
+}
+
+func TestCallSendsNoTokenWithANewline(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the request was sent") }))
+	defer server.Close()
+	_, _, err := Call(t.Context(), http.MethodPost, server.URL, "token\n", nil)
+	require.ErrorIs(t, err, provisioning.ErrNotStarted)
+}
+
+func TestRetryPage(t *testing.T) {
+	for failure, want := range map[error]int{
+		nil: 1, errors.New("forbidden"): 1, provisioning.ErrThrottled: 11,
+		provisioning.RetryAfter(provisioning.ErrThrottled, 25*time.Second): 3,
+		provisioning.RetryAfter(provisioning.ErrThrottled, time.Hour):      1,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			reads := 0
+			require.Equal(t, failure, RetryPage(t.Context(), func() error { reads++; return failure }))
+			require.Equal(t, want, reads)
+		})
+	}
 }

@@ -71,15 +71,18 @@ func (c *Cloud) CreateLease(ctx context.Context, req provisioning.CreateLeaseReq
 // DestroyLease destroys all machines of the attempt. Its success waits for the
 // settle time if another machine may still appear.
 //
-// The machine of req.Lease is destroyed even if Find fails, for example because
-// somebody has edited its labels.
+// The machine of req.Lease goes first, so it is destroyed even if Find fails, for example
+// because somebody has edited its labels, or if the rate limit leaves room for only one request.
 func (c *Cloud) DestroyLease(ctx context.Context, req provisioning.DestroyLeaseRequest) error {
-	found, findErr := c.Find(ctx, req.Key)
-	if findErr != nil {
-		found = nil
+	only := req.CreatesSent == 1 // there is at most one machine
+	if req.Lease != "" {
+		if existed, err := c.Destroy(ctx, req.Lease); err != nil || existed && only {
+			return err
+		}
 	}
-	if req.Lease != "" && !slices.ContainsFunc(found, func(f Found) bool { return f.Lease == req.Lease }) {
-		found = append(found, Found{Lease: req.Lease}) // Find may not show it yet, or it is a surplus machine
+	found, err := c.Find(ctx, req.Key)
+	if err != nil {
+		return err
 	}
 	destroyed := false
 	for _, machine := range found {
@@ -89,11 +92,8 @@ func (c *Cloud) DestroyLease(ctx context.Context, req provisioning.DestroyLeaseR
 		}
 		destroyed = destroyed || existed
 	}
-	if destroyed && req.CreatesSent == 1 { // there is no other
+	if destroyed && only {
 		return nil
-	}
-	if findErr != nil {
-		return findErr
 	}
 	return Settling(c.Settle, req.CreatesSent, req.LastCreateAt, req.Now)
 }

@@ -76,9 +76,7 @@ func (b *Backend) reportNotices(notifier Notifier, known leaseEnds) (leaseEnds, 
 			end = last
 		}
 		if !end.Equal(last) {
-			if sink := sinks[a.Lease]; sink.Deliver != nil {
-				sink.Deliver(provisioning.Observation{Kind: provisioning.LeaseEnds, Node: sink.Node, Attempt: sink.Attempt, At: end})
-			}
+			sinks[a.Lease].LeaseEnds(time.Until(end))
 		}
 		reported[a.Lease] = end
 	}

@@ -51,10 +51,12 @@ const (
 // passes only if the provider then neither lists nor finds any of them.
 func CheckAccount(t *testing.T, account Account) {
 	t.Helper()
-	if account.Secret != nil {
-		_, limited := t.Deadline()
-		require.True(t, testing.Verbose() && !limited, "pass -v to see what is rented, and -timeout 0 so that nothing cuts off the cleanup")
+	if account.Secret == nil {
+		require.NoError(t, checkAccount(t.Context(), t, account))
+		return
 	}
+	_, limited := t.Deadline()
+	require.True(t, testing.Verbose() && !limited, "pass -v to see what is rented, and -timeout 0 so that nothing cuts off the cleanup")
 	ctx, stop := signal.NotifyContext(t.Context(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second Ctrl-C ends the process
@@ -244,6 +246,8 @@ func (c *accountCheck) cleanUp(controller *provisioning.Controller) error {
 		}
 	}
 	if err != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), cleanupTimeout) // the teardown may have used up its time
+		defer cancel()
 		err = errors.Join(err, provisioning.Reclaim(ctx, c, c.run))
 		return fmt.Errorf("machines whose labels contain %s may still be billed: %w", provisioning.RunToken(c.run), err)
 	}

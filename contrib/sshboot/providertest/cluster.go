@@ -4,6 +4,9 @@ package providertest
 
 import (
 	"context"
+	"errors"
+	"io"
+	"net"
 	"sync"
 	"testing"
 	"time"
@@ -13,6 +16,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/contrib/sshboot"
+	"github.com/swactor/provisioning/contrib/sshboot/remote"
 )
 
 // Cluster is a running controller whose backend is sshboot with simulated machines. It
@@ -83,7 +87,15 @@ type simulated struct {
 }
 
 func simulate(t *testing.T, provider sshboot.Provider, boot time.Duration) *simulated {
-	backend, err := sshboot.New(provider, sshboot.Config{Secret: make(sshboot.Secret, 32)})
+	// Hide the optional interfaces that are about logging in.
+	var renter sshboot.Provider = struct{ sshboot.Provider }{provider}
+	if notifier, ok := provider.(sshboot.Notifier); ok {
+		renter = struct {
+			sshboot.Provider
+			sshboot.Notifier
+		}{provider, notifier}
+	}
+	backend, err := sshboot.New(renter, sshboot.Config{Secret: make(sshboot.Secret, 32), SSH: remote.Config{Dialer: greeter{}}})
 	require.NoError(t, err)
 	t.Cleanup(backend.Close)
 	return &simulated{Booted: Booted{backend}, backend: backend, provider: provider, boot: boot}
@@ -98,14 +110,27 @@ func (s *simulated) CreateLease(ctx context.Context, req provisioning.CreateLeas
 }
 
 func (s *simulated) LookupEndpoint(ctx context.Context, req provisioning.LookupEndpointRequest) (provisioning.LookupEndpointResult, error) {
-	result, err := s.provider.LookupEndpoint(ctx, req)
-	if err != nil && provisioning.LookupEndpoint.Classify(err) != provisioning.ClassLeaseLost {
-		err = provisioning.NotStarted(err)
+	upAt, _ := s.upAt.Load(req.Key)
+	return s.backend.LookupEndpoint(context.WithValue(ctx, upAtKey{}, upAt), req)
+}
+
+// upAtKey is the context key of the time from which a machine answers. The machines of a
+// test server may all have the same address.
+type upAtKey struct{}
+
+// greeter is a [remote.Dialer] whose machines only greet like an SSH server.
+type greeter struct{}
+
+func (greeter) DialContext(ctx context.Context, _, _ string) (net.Conn, error) {
+	if upAt, _ := ctx.Value(upAtKey{}).(time.Time); time.Now().Before(upAt) {
+		return nil, errors.New("providertest: the machine still boots")
 	}
-	if at, made := s.upAt.Load(req.Key); made && time.Now().Before(at.(time.Time)) {
-		result.Endpoint = nil
-	}
-	return result, err
+	client, server := net.Pipe()
+	go func() {
+		defer server.Close()
+		io.WriteString(server, "SSH-2.0-simulated\r\n") // fails only if the client has gone
+	}()
+	return client, nil
 }
 
 func (s *simulated) StartBootstrap(ctx context.Context, req provisioning.StartBootstrapRequest) (provisioning.StartBootstrapResult, error) {
