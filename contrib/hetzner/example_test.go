@@ -13,7 +13,10 @@ import (
 
 // Keep two servers until Ctrl-C, and give them back.
 func Example() {
-	secret := sshboot.Secret(os.Getenv("FLEET_SECRET"))
+	secret, err := sshboot.ReadSecret("secret")
+	if err != nil {
+		log.Fatal(err)
+	}
 	provider, err := hetznerprovisioning.New(hetznerprovisioning.Config{
 		Token: os.Getenv("HCLOUD_TOKEN"), SSHKey: os.Getenv("HCLOUD_SSH_KEY"), Secret: secret,
 	})
@@ -37,10 +40,10 @@ func Example() {
 		log.Fatal(err)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
 	if err := controller.Run(ctx); err != nil {
 		log.Print(err)
 	}
+	stop() // a second Ctrl-C ends the program
 	if err := controller.Teardown(context.Background()); err != nil {
 		log.Fatal(err) // it names the servers that are still billed
 	}

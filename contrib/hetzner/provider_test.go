@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"maps"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -42,8 +44,10 @@ func newProject(t *testing.T) *project {
 
 func (p *project) open(t *testing.T, config Config) *Provider {
 	config.Token, config.Secret, config.SSHKey, config.URL = token, make(sshboot.Secret, 32), "fleet", p.url
+	config.HTTPClient = providertest.Loopback()
 	provider, err := New(config)
 	require.NoError(t, err)
+	provider.actions.Gap = 10 * time.Millisecond
 	return provider
 }
 
@@ -187,7 +191,10 @@ func TestLateCreate(t *testing.T) {
 // After a create was accepted, an error does not mean that it had no effect.
 func TestErrorAfterCreate(t *testing.T) {
 	p := newProject(t)
-	p.Fail("GET", "rate_limit_exceeded")
+	p.proxy.Each(calls(http.MethodGet), func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+		w.Header().Set("Retry-After", "600")
+		w.WriteHeader(http.StatusTooManyRequests)
+	})
 	_, err := p.open(t, Config{}).CreateLease(t.Context(), providertest.Request(group.Shape))
 	providertest.Failed(t, err, provisioning.ClassAmbiguous, provisioning.ErrThrottled)
 	require.Len(t, p.Live(""), 1)
@@ -338,6 +345,8 @@ func TestConfigIsChecked(t *testing.T) {
 	secret := make(sshboot.Secret, 32)
 	for _, config := range []Config{
 		{Secret: secret, SSHKey: "k"}, {Token: token, SSHKey: "k"}, {Token: token, Secret: secret}, {Token: token, Secret: secret, SSHKey: "k", Settle: -1},
+		{Token: "two\nlines", Secret: secret, SSHKey: "k"}, {Token: token, Secret: secret, SSHKey: "k", Address: "ipv5"},
+		{Token: token, Secret: secret, SSHKey: "k", UserData: "apt-get install agent"},
 	} {
 		_, err := New(config)
 		require.ErrorIs(t, err, ErrConfig)
@@ -349,8 +358,71 @@ func TestValidateGroup(t *testing.T) {
 	good.Shape.ProviderLabels = map[string]string{"example.com/team": "a", "empty": ""}
 	providertest.Refuses(t, newProject(t).open(t, Config{}), good,
 		map[string]any{"shape.image": "", "shape.instanceType": "", "shape.providerLabels": map[string]string{"team": "a b"}},
-		"interruptible", "maxPricePerHour", "diskGB", "gpuName", "minGPURAMMB", "minDownMbps", "minUpMbps", "minReliability", "requireVerified")
+		"zone", "interruptible", "maxPricePerHour", "diskGB", "gpuName", "minGPURAMMB", "minDownMbps", "minUpMbps", "minReliability", "requireVerified")
 }
 
 // The program in the README is the example.
 func TestReadme(t *testing.T) { providertest.Readme(t) }
+
+func TestRecordedLeaseIsDestroyed(t *testing.T) {
+	p := newProject(t)
+	provider, billed := p.open(t, Config{}), func() int { return len(p.Live("")) }
+	providertest.DestroysRecorded(t, provider, group.Shape, func(provisioning.ProviderLeaseID) { clear(p.Live("")[0].Labels) }, billed)
+	providertest.DestroysRecorded(t, provider, group.Shape, func(provisioning.ProviderLeaseID) {
+		p.SetStatus(p.Live("")[0].ID, "moving")
+		listed := maps.Collect(provider.ListMachines(t.Context(), "r"))
+		require.Len(t, listed, 1)
+		for m, err := range listed {
+			require.NoError(t, err)
+			require.False(t, m.Dead)
+		}
+	}, billed)
+	providertest.DestroysRecorded(t, provider, group.Shape, func(provisioning.ProviderLeaseID) {
+		p.proxy.Each(calls(http.MethodDelete), func(w http.ResponseWriter, r *http.Request, server http.Handler) {
+			server.ServeHTTP(httptest.NewRecorder(), r)
+			w.Write([]byte("{}")) // the action is optional
+		})
+	}, billed)
+}
+
+// A failed backup is no reason to give up a server.
+func TestAdoptionIgnoresOtherActions(t *testing.T) {
+	p := newProject(t)
+	provider, req := p.open(t, Config{}), providertest.Request(group.Shape)
+	made, err := provider.CreateLease(t.Context(), req)
+	require.NoError(t, err)
+	listed := p.proxy.Next(func(r *http.Request) bool { return strings.HasSuffix(r.URL.Path, "/actions") }, faulty.Answer(http.StatusOK,
+		`{"actions": [{"id": 1, "command": "create_server", "status": "success"}, {"id": 2, "command": "create_image", "status": "error"}]}`))
+	adopted, err := provider.CreateLease(t.Context(), providertest.Again(req, time.Second))
+	require.NoError(t, err)
+	require.Equal(t, made, adopted)
+	<-listed
+}
+
+func TestAddressIsChosen(t *testing.T) {
+	lookUp := func(kind sshboot.AddressKind, networks ...int) (provisioning.LookupEndpointResult, error) {
+		p := newProject(t)
+		p.PrivateIP = "10.0.0.2"
+		provider := p.open(t, Config{Address: kind, Server: adds(map[string]any{"networks": networks})})
+		made, err := provider.CreateLease(t.Context(), providertest.Request(group.Shape))
+		require.NoError(t, err)
+		return provider.LookupEndpoint(t.Context(), provisioning.LookupEndpointRequest{Lease: made.Lease})
+	}
+	for kind, host := range map[sshboot.AddressKind]string{sshboot.PublicAddress: "127.0.0.1", sshboot.PrivateAddress: "10.0.0.2", sshboot.IPv6Address: "2001:db8::1"} {
+		found, err := lookUp(kind, 7)
+		require.NoError(t, err)
+		require.Equal(t, host, found.Endpoint.Host)
+	}
+	found, err := lookUp(sshboot.PrivateAddress)
+	require.NoError(t, err)
+	require.Equal(t, provisioning.LookupEndpointResult{Reason: "the server has no private address"}, found)
+}
+
+func TestSecretsFromFiles(t *testing.T) {
+	p, secret := newProject(t), strings.Repeat("s", 32)
+	provider, err := New(Config{Token: token + "\r\n", SSHKey: "fleet", Secret: sshboot.Secret(secret + "\n"), URL: p.url})
+	require.NoError(t, err)
+	require.Empty(t, maps.Collect(provider.ListMachines(t.Context(), "r")))
+	_, err = sshboot.New(provider, sshboot.Config{Secret: sshboot.Secret(secret)})
+	require.ErrorIs(t, err, sshboot.ErrConfig)
+}

@@ -47,6 +47,7 @@ type Server struct {
 	Images    []string // each exists for x86 and for arm, with two IDs
 	SSHKeys   []string // the names; the IDs count from 1
 	IPv4      string   // the address of every server
+	PrivateIP string   // its address in each network; default IPv4
 
 	// CreateTime, StartTime and DeleteTime are how long the actions create_server,
 	// start_server and delete_server run. An action that takes no time has
@@ -391,7 +392,7 @@ func (s *Server) create(r *http.Request) (int, any) { // docs, Create a Server
 		public["firewalls"] = append(public["firewalls"].([]object), object{"id": f.Firewall, "status": "applied"})
 	}
 	for _, n := range c.Networks {
-		private = append(private, object{"network": n, "ip": s.IPv4})
+		private = append(private, object{"network": n, "ip": cmp.Or(s.PrivateIP, s.IPv4)})
 	}
 	m.row = object{
 		"created": stamp(s.now()), "server_type": typ, "location": find(rows(s.Locations), ref(m.Location)), "image": image,

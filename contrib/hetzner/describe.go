@@ -1,0 +1,63 @@
+// This file merges the shape and the configuration into the body of a create.
+
+package hetznerprovisioning
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+
+	"github.com/swactor/provisioning"
+)
+
+// merged has the fields of Config.Server that are merged with ours.
+type merged struct {
+	Labels   map[string]string `json:"labels"`
+	UserData string            `json:"user_data"`
+}
+
+// describe returns the server of an attempt. The error is ErrConfig.
+func (p *Provider) describe(req provisioning.CreateLeaseRequest) (map[string]any, error) {
+	shape, fields := &req.Spec.Shape, make(map[string]any)
+	if p.config.SSHKey != "" {
+		fields["ssh_keys"] = []string{p.config.SSHKey}
+	}
+	if p.config.Server != nil {
+		maps.Copy(fields, p.config.Server(req))
+	}
+	var own merged
+	text, err := json.Marshal(fields) // their Go types are the user's choice
+	if err == nil {
+		err = json.Unmarshal(text, &own)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: Server: %w", ErrConfig, err)
+	}
+	if fields["user_data"], err = p.userData(req, own.UserData); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
+	}
+	fallback := fields["location"] != nil && req.LastFailure == provisioning.OutOfCapacity
+	if shape.Region != "" && !fallback {
+		fields["location"] = shape.Region
+	}
+	labels := make(map[string]string)
+	maps.Copy(labels, own.Labels)
+	maps.Copy(labels, shape.ProviderLabels)
+	maps.Copy(labels, labelsOf(req.Key))
+	fields["name"], fields["labels"] = req.Key.Name(63), labels
+	fields["image"], fields["server_type"] = shape.Image, shape.InstanceType
+	return fields, nil
+}
+
+// userData merges the user data from Config.Server with the rest.
+func (p *Provider) userData(req provisioning.CreateLeaseRequest, own string) (string, error) {
+	var script string
+	if p.config.Script != nil {
+		script = p.config.Script(req)
+	}
+	data, err := p.config.Secret.UserData(req.Key, own, p.config.UserData, script)
+	if err != nil && p.config.UserData == "" && script == "" {
+		return own, nil // it is not for cloud-init, but for Ignition or the like, and brings its own keys
+	}
+	return data, err
+}
