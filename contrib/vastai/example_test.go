@@ -5,6 +5,7 @@ import (
 	"log"
 	"os"
 	"os/signal"
+	"time"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/contrib/sshboot"
@@ -13,7 +14,10 @@ import (
 
 // Keep two machines until Ctrl-C, and give them back.
 func Example() {
-	secret := sshboot.Secret(os.Getenv("FLEET_SECRET"))
+	secret, err := sshboot.ReadSecret("secret")
+	if err != nil {
+		log.Fatal(err)
+	}
 	provider, err := vastprovisioning.New(vastprovisioning.Config{APIKey: os.Getenv("VAST_API_KEY"), Secret: secret})
 	if err != nil {
 		log.Fatal(err)
@@ -25,6 +29,7 @@ func Example() {
 	dollars := 0.40 // per hour and machine
 	controller, err := provisioning.NewController(provisioning.ControllerConfig{
 		Backend: backend,
+		Retry:   provisioning.RetryPolicy{EndpointTimeout: time.Hour}, // a host may take that long to pull the image
 		Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{
 			GroupID: "gpu", Count: 2,
 			Shape: provisioning.NodeShape{Image: "vastai/base-image:@vastai-automatic-tag", GPUName: "RTX 3090", MaxPricePerHour: &dollars},
@@ -36,10 +41,10 @@ func Example() {
 		log.Fatal(err)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
 	if err := controller.Run(ctx); err != nil {
 		log.Print(err)
 	}
+	stop() // a second Ctrl-C ends the program
 	if err := controller.Teardown(context.Background()); err != nil {
 		log.Fatal(err) // it names the machines that are still billed
 	}

@@ -32,13 +32,19 @@ type market struct {
 	url   string
 }
 
-func newMarket(t *testing.T, offers int) *market {
+// newServer returns a server with the documented rate limits.
+func newServer(offers int) *vasttest.Server {
 	var all []vasttest.Offer
 	for i := range offers {
 		all = append(all, vasttest.Offer{ID: int64(i + 1), GPUName: "RTX 4090", GPURAM: 24576, DiskSpace: 100, InetDown: 500, InetUp: 500,
 			Reliability: 0.99, Price: 0.3 + float64(i)/1000, MinBid: 0.1, Verified: true})
 	}
-	m := &market{Server: vasttest.New(apiKey, all...)}
+	return vasttest.New(apiKey, all...)
+}
+
+func newMarket(t *testing.T, offers int) *market {
+	m := &market{Server: newServer(offers)}
+	m.SetLimited(false)
 	server := httptest.NewServer(m)
 	t.Cleanup(server.Close)
 	m.proxy, m.url = providertest.Proxy(t, server.URL)
@@ -46,7 +52,7 @@ func newMarket(t *testing.T, offers int) *market {
 }
 
 func (m *market) open(t *testing.T, settle time.Duration) *Provider {
-	p, err := New(Config{APIKey: apiKey, Secret: make(sshboot.Secret, 32), Settle: settle, URL: m.url})
+	p, err := New(Config{APIKey: apiKey, Secret: make(sshboot.Secret, 32), Settle: settle, URL: m.url, HTTPClient: providertest.Loopback()})
 	require.NoError(t, err)
 	return p
 }
@@ -169,7 +175,7 @@ func TestErrors(t *testing.T) {
 		{http.MethodPut, http.StatusOK, `{"success": false}`, nil, provisioning.ClassAmbiguous},
 		{http.MethodPost, http.StatusOK, `{"offers": []}`, provisioning.ErrCapacity, provisioning.ClassRejected},
 		{http.MethodPost, http.StatusOK, `{"success": false}`, errNoList, provisioning.ClassNotStarted},
-		{http.MethodGet, http.StatusTooManyRequests, vasttest.TooFrequent, provisioning.ErrThrottled, provisioning.ClassNotStarted},
+		{http.MethodPost, http.StatusTooManyRequests, vasttest.TooFrequent, provisioning.ErrThrottled, provisioning.ClassNotStarted},
 		{http.MethodGet, http.StatusNotFound, "", nil, provisioning.ClassNotStarted},
 	} {
 		m := newMarket(t, 1)
@@ -181,7 +187,7 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// A wrong API key and an unknown status must not look like machines that are gone.
+// A wrong API key must not look like machines that are gone.
 func TestListIsWholeOrAnError(t *testing.T) {
 	m := newMarket(t, 1)
 	p := m.open(t, DefaultSettle)
@@ -198,14 +204,14 @@ func TestListIsWholeOrAnError(t *testing.T) {
 	p.config.APIKey = "wrong"
 	fails()
 	require.Error(t, p.DestroyLease(t.Context(), provisioning.DestroyLeaseRequest{Key: keyOf("w-0")}))
-	p.config.APIKey = apiKey
-	m.SetStatus(m.Instances()[0].ID, "moving")
+	m.proxy.Each(func(*http.Request) bool { return true }, faulty.Answer(http.StatusNotFound, ""))
 	fails()
+	require.Error(t, p.DestroyLease(t.Context(), provisioning.DestroyLeaseRequest{Key: keyOf("w-0"), Lease: "1001", CreatesSent: 1}))
 }
 
 func TestConfigIsChecked(t *testing.T) {
 	secret := make(sshboot.Secret, 32)
-	for _, config := range []Config{{APIKey: apiKey}, {Secret: secret}, {APIKey: apiKey, Secret: secret, Settle: -1}} {
+	for _, config := range []Config{{APIKey: apiKey}, {Secret: secret}, {APIKey: "two\nlines", Secret: secret}, {APIKey: apiKey, Secret: secret, Settle: -1}} {
 		_, err := New(config)
 		require.ErrorIs(t, err, ErrConfig)
 	}
@@ -214,7 +220,7 @@ func TestConfigIsChecked(t *testing.T) {
 func TestValidateGroup(t *testing.T) {
 	providertest.Refuses(t, newMarket(t, 0).open(t, DefaultSettle), group, map[string]any{
 		"groupId": strings.Repeat("g", 220), "shape.image": "", "shape.maxPricePerHour": nil, "shape.diskGB": 7, "boot.sshUser": "ubuntu",
-	}, "instanceType", "region", "providerLabels")
+	}, "instanceType", "region", "zone", "providerLabels")
 }
 
 // The program in the README is the example.

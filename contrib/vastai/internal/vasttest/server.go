@@ -35,6 +35,7 @@ type Offer struct {
 	InetDown, InetUp, Reliability float64
 	Price, MinBid                 float64
 	Verified                      bool
+	EndDate                       int64 // in seconds since 1970; 0 is never
 }
 
 // Instance is a rented machine. It is billed while it exists, whatever its status.
@@ -58,11 +59,13 @@ type Server struct {
 	host                 string
 	port                 int
 	bootAfter, listAfter int
+	unlimited            bool
+	full                 map[string]time.Time // when the rate limit of a method has recovered
 }
 
 // New returns a server with offers. Requests must have key as their bearer token.
 func New(key string, offers ...Offer) *Server {
-	s := &Server{key: key, offers: offers, lastID: 1000, host: "127.0.0.1", port: 22}
+	s := &Server{key: key, offers: offers, lastID: 1000, host: "127.0.0.1", port: 22, full: map[string]time.Time{}}
 	s.taken, s.instances, s.faults = map[int64]bool{}, map[int64]*instance{}, map[string][]http.HandlerFunc{}
 	s.mux.HandleFunc("POST /api/v0/bundles/{$}", handler(s.search))
 	s.mux.HandleFunc("PUT /api/v0/asks/{id}/{$}", handler(s.create))
@@ -79,12 +82,44 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch faults := s.faults[r.Method]; {
 	case r.Header.Get("Authorization") != "Bearer "+s.key:
 		respond(http.StatusUnauthorized, `{"success": false, "error": "auth_error"}`)(w, r) // docs, authentication
+	case !s.unlimited && !s.spend(r.Method):
+		respond(http.StatusTooManyRequests, TooFrequent)(w, r)
 	case len(faults) > 0:
 		s.faults[r.Method] = faults[1:]
 		faults[0](w, r)
 	default:
 		s.mux.ServeHTTP(w, r)
 	}
+}
+
+// rates has the limit of each method (openapi, x-rate-limit). A threshold is the least time
+// between two requests (docs, rate-limits-and-errors). The penalty of a create is left out.
+var rates = map[string]struct {
+	each  time.Duration
+	burst int
+}{"GET": {time.Second, 1}, "POST": {6 * time.Second, 10}, "PUT": {4500 * time.Millisecond, 1}, "DELETE": {3 * time.Second, 1}}
+
+// spend takes a request from the rate limit and reports whether there was one.
+func (s *Server) spend(method string) bool {
+	rate := rates[method]
+	used := max(0, time.Until(s.full[method])) + rate.each
+	if used > time.Duration(rate.burst)*rate.each {
+		return false
+	}
+	s.full[method] = time.Now().Add(used)
+	return true
+}
+
+// SetLimited turns the rate limits on or off. They are on by default.
+func (s *Server) SetLimited(limited bool) { s.do(func() { s.unlimited = !limited }) }
+
+// SetField sets a field in the API's description of an instance, such as end_date or label.
+func (s *Server) SetField(id int64, field string, value any) {
+	s.do(func() {
+		in := s.instances[id]
+		in.row[field] = value
+		in.Label, _ = in.row["label"].(string)
+	})
 }
 
 // Fail answers the next request of method with status and body, and does not
@@ -198,12 +233,13 @@ func (s *Server) rented(offer int64) (yes bool) {
 	return yes
 }
 
-// search ignores limit and order: it returns all matches in the order of New.
+// search ignores order: it returns the matches in the order of New.
 func (s *Server) search(r *http.Request, _ int64) (int, object) { // openapi search_offers
 	filters, offers := object{"verified": object{"eq": true}, "rentable": object{"eq": true}}, []object{}
 	if err := json.NewDecoder(r.Body).Decode(&filters); err != nil {
 		return refuse(http.StatusBadRequest, "bad_request", err.Error())
 	}
+	limit, limited := filters["limit"].(float64)
 	bid := filters["type"] == "bid"
 	for _, key := range []string{"limit", "type", "order", "allocated_storage", "rented"} {
 		delete(filters, key) // the API, too, ignores the filter rented
@@ -213,9 +249,9 @@ func (s *Server) search(r *http.Request, _ int64) (int, object) { // openapi sea
 			"id": float64(o.ID), "gpu_name": o.GPUName, "num_gpus": 1.0, "gpu_ram": o.GPURAM, "disk_space": o.DiskSpace,
 			"inet_down": o.InetDown, "inet_up": o.InetUp, "reliability": o.Reliability, "reliability2": o.Reliability,
 			"direct_port_count": 100.0, "external": false, "min_bid": o.MinBid, "dph_total": map[bool]float64{false: o.Price, true: o.MinBid}[bid],
-			"verified": o.Verified, "rentable": !s.taken[o.ID] && !s.rented(o.ID), "rented": s.rented(o.ID),
+			"end_date": o.EndDate, "verified": o.Verified, "rentable": !s.taken[o.ID] && !s.rented(o.ID), "rented": s.rented(o.ID),
 		}
-		if match(row, filters) {
+		if match(row, filters) && (!limited || len(offers) < int(limit)) {
 			delete(row, "verified") // only a filter
 			row["verification"] = map[bool]string{true: "verified", false: "unverified"}[o.Verified]
 			offers = append(offers, row)
@@ -270,7 +306,7 @@ func (s *Server) create(r *http.Request, ask int64) (int, object) { // openapi c
 	}
 	in.row = object{ // docs, show-instances-v1
 		"id": in.ID, "label": in.Label, "actual_status": "running", "cur_state": "running", "intended_status": "running",
-		"gpu_name": o.GPUName, "num_gpus": 1, "dph_total": in.Price, "is_bid": in.Bid > 0,
+		"gpu_name": o.GPUName, "num_gpus": 1, "dph_total": in.Price, "is_bid": in.Bid > 0, "end_date": o.EndDate,
 		"start_date": float64(time.Now().UnixMilli()) / 1000, "ssh_host": s.host, "ssh_port": s.port, "ports": ports,
 		"public_ipaddr": s.host + " ", // CLI, vastai/api/instances.py trims all strings
 	}

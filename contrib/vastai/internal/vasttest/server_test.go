@@ -14,6 +14,7 @@ import (
 // start returns a server and a function that returns its answer to a request.
 func start() (*Server, func(method, path, body string) string) {
 	s := New("key", Offer{ID: 1, GPUName: "RTX 4090", Price: 0.4, Verified: true}, Offer{ID: 2, Price: 0.2, MinBid: 0.1, Verified: true}, Offer{ID: 3})
+	s.SetLimited(false)
 	return s, func(method, path, body string) string {
 		r, w := httptest.NewRequest(method, "/api/"+path, strings.NewReader(body)), httptest.NewRecorder()
 		r.Header.Set("Authorization", "Bearer key")
