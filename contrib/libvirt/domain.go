@@ -5,12 +5,14 @@ import (
 	"encoding/xml"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
 	"golang.org/x/crypto/ssh"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/contrib/sshboot"
 )
 
 // Domain has what a template needs to describe a machine. Name, UUID and Metadata must be
@@ -20,7 +22,8 @@ type Domain struct {
 	// Metadata is the element metadata, by which the machine is found.
 	Metadata string
 	// Seed is the element sysinfo. It has the SSH keys of the machine as a credential
-	// of systemd, which needs version 252 or later in the guest.
+	// of systemd, which needs version 252 or later in the guest. With a [Config].Pool it is
+	// an empty element, and the disk vdz is added to the devices.
 	Seed string
 	// CPUs and MemoryMB come from the InstanceType, such as "2x4096".
 	CPUs, MemoryMB int
@@ -55,18 +58,30 @@ const DefaultTemplate = `<domain type='kvm'>
   </devices>
 </domain>`
 
+// panicDevice tells libvirt of a kernel panic. Without it, on_crash does nothing.
+const panicDevice = "<panic/>"
+
+// addDevice adds a device to the XML of a domain.
+func addDevice(domain, device string) string {
+	return strings.Replace(domain, "</devices>", device+"</devices>", 1)
+}
+
 // describe returns the XML of the domain of an attempt.
 func (p *Provider) describe(key provisioning.ExternalKey, spec provisioning.LogicalNodeSpec) (string, error) {
 	cpus, memory, err := size(spec.Shape.InstanceType)
 	if err != nil {
 		return "", err
 	}
+	seed := "<sysinfo type='smbios'/>"
+	if p.config.Pool == "" {
+		seed = fmt.Sprintf("<sysinfo type='smbios'><oemStrings><entry>io.systemd.credential.binary:tmpfiles.extra=%s</entry></oemStrings></sysinfo>",
+			encode(p.files(key)))
+	}
 	var text strings.Builder
 	err = p.template.Execute(&text, Domain{
 		Name: key.Name(63), UUID: key.UUID(), CPUs: cpus, MemoryMB: memory, Spec: spec,
 		Metadata: metadata(key),
-		Seed: fmt.Sprintf("<sysinfo type='smbios'><oemStrings><entry>io.systemd.credential.binary:tmpfiles.extra=%s</entry></oemStrings></sysinfo>",
-			encode(p.files(key))),
+		Seed:     seed,
 	})
 	return text.String(), err
 }
@@ -113,7 +128,8 @@ func size(instanceType string) (cpus, memoryMB int, err error) {
 	return cpus, memoryMB, nil
 }
 
-// ValidateGroup refuses groups that libvirt would refuse.
+// ValidateGroup refuses groups that libvirt would refuse, and warns of fields that have no
+// effect.
 func (p *Provider) ValidateGroup(group provisioning.NodeGroupSpec) (faults []provisioning.ShapeFault) {
 	if _, _, err := size(group.Shape.InstanceType); err != nil {
 		faults = append(faults, provisioning.ShapeFault{Field: "shape.instanceType", Problem: err.Error()})
@@ -121,5 +137,13 @@ func (p *Provider) ValidateGroup(group provisioning.NodeGroupSpec) (faults []pro
 	if !filepath.IsAbs(group.Shape.Image) {
 		faults = append(faults, provisioning.ShapeFault{Field: "shape.image", Problem: "is not the path of a file on the host"})
 	}
+	var ignored sshboot.Faults
+	ignored.Unsupported(group.Shape, "is ignored, because the template does not read it", "image", "instanceType")
+	ignored = slices.DeleteFunc(ignored, func(f provisioning.ShapeFault) bool { // "shape.diskGB" is ".DiskGB" there
+		return strings.Contains(strings.ToLower(p.config.Template), strings.ToLower(strings.TrimPrefix(f.Field, "shape")))
+	})
+	user := group.Boot.SSHUser
+	ignored.Check(p.config.Pool == "" && user != "" && user != "root", "boot.sshUser", "gets no key: without a Pool the seed has one for root only")
+	p.warnings.Log(group.GroupID, ignored)
 	return faults
 }

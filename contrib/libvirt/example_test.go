@@ -14,13 +14,15 @@ import (
 // Run a cluster on the virtual machines of a host.
 func Example() {
 	secret := sshboot.Secret("at least 32 random bytes, from a file")
-	host, err := url.Parse("qemu+ssh://root@host/system")
+	host, err := url.Parse("qemu:///system")
 	if err != nil {
 		log.Fatal(err)
 	}
 	provider, err := libvirtprovisioning.New(libvirtprovisioning.Config{
-		Connect: func() (*libvirt.Libvirt, error) { return libvirt.ConnectToURI(host) },
-		Secret:  secret,
+		Connect:  func() (*libvirt.Libvirt, error) { return libvirt.ConnectToURI(host) },
+		Secret:   secret,
+		Pool:     "default", // for images with cloud-init
+		UserData: "#cloud-config\npackages: [git]\n",
 	})
 	if err != nil {
 		log.Fatal(err)

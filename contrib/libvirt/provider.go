@@ -4,12 +4,16 @@
 package libvirtprovisioning
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"encoding/hex"
 	"encoding/xml"
 	"errors"
 	"fmt"
 	"iter"
+	"log/slog"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -26,15 +30,31 @@ import (
 // calls cannot be canceled.
 const DefaultSettle = 30 * time.Second
 
-// Config configures a [Provider]. Connect and Secret are required.
+// Config configures a [Provider]. Connect is required, and so is Secret or Script.
 type Config struct {
 	// Connect connects to libvirt, for example with libvirt.ConnectToURI. It is
 	// called again when the connection has been lost.
 	Connect func() (*libvirt.Libvirt, error)
 	// Secret makes the keys of the machines. Use the same one for sshboot.
 	Secret sshboot.Secret
-	// Template describes a machine. The default is [DefaultTemplate].
+	// Pool names a storage pool of the type dir, best the one with the images. Set it
+	// for images with cloud-init: the seed is then a disk, which passes through the pool.
+	// Without it, the seed is a credential of systemd.
+	Pool string
+	// UserData is merged with the seed; see [sshboot.Secret.UserData]. It needs Pool.
+	UserData string
+	// Script returns a sh script that the machine runs once as root. It must return the
+	// same text for each create of an attempt. It needs Pool.
+	Script func(provisioning.CreateLeaseRequest) string
+	// Template describes a machine. The default is [DefaultTemplate] with a panic device,
+	// which ends a machine whose kernel has panicked.
 	Template string
+	// Address chooses among the addresses of a machine. By default it is the first IPv4
+	// address.
+	Address sshboot.AddressKind
+	// Logger gets a warning for each field of a group that is ignored. Nil means
+	// [slog.Default].
+	Logger *slog.Logger
 	// Settle is the settle time. Default 30 s.
 	Settle time.Duration
 }
@@ -45,6 +65,7 @@ type Config struct {
 type Provider struct {
 	config   Config
 	template *template.Template
+	warnings sshboot.Warnings
 
 	mu   sync.Mutex
 	conn *libvirt.Libvirt // nil before the first call
@@ -57,20 +78,29 @@ var errGone = errors.New("libvirtprovisioning: the domain is not there or does n
 
 // New returns a provider. It connects to libvirt at the first call.
 func New(config Config) (*Provider, error) {
-	if config.Connect == nil || config.Secret == nil || config.Settle < 0 {
-		return nil, fmt.Errorf("%w: Connect and Secret are required, and Settle must not be negative", ErrConfig)
+	if config.Connect == nil || config.Secret == nil && config.Script == nil || config.Settle < 0 {
+		return nil, fmt.Errorf("%w: Connect and Secret or Script are required, and Settle must not be negative", ErrConfig)
+	}
+	if config.Pool == "" && (config.UserData != "" || config.Script != nil) {
+		return nil, fmt.Errorf("%w: UserData and Script need a Pool", ErrConfig)
+	}
+	if !config.Address.Valid() {
+		return nil, fmt.Errorf("%w: %q is no kind of address", ErrConfig, config.Address)
+	}
+	if _, err := config.Secret.UserData(provisioning.ExternalKey{}, config.UserData); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
 	if config.Settle == 0 {
 		config.Settle = DefaultSettle
 	}
 	if config.Template == "" {
-		config.Template = DefaultTemplate
+		config.Template = addDevice(DefaultTemplate, panicDevice)
 	}
 	t, err := template.New("domain").Funcs(template.FuncMap{"xml": escape}).Parse(config.Template)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	p := &Provider{config: config, template: t}
+	p := &Provider{config: config, template: t, warnings: sshboot.Warnings{Logger: config.Logger}}
 	key := provisioning.ExternalKey{Run: "r", Node: "w-0", Attempt: 1}
 	text, err := p.describe(key, provisioning.LogicalNodeSpec{})
 	if err != nil {
@@ -83,6 +113,9 @@ func New(config Config) (*Provider, error) {
 	}
 	return p, nil
 }
+
+// SeedsWith implements [sshboot.Seeder].
+func (p *Provider) SeedsWith(secret sshboot.Secret) bool { return bytes.Equal(secret, p.config.Secret) }
 
 // Close closes the connection to libvirt. The machines keep running.
 func (p *Provider) Close() error {
@@ -153,6 +186,9 @@ func domainOf(key provisioning.ExternalKey) libvirt.Domain {
 	return d
 }
 
+// ended has the states of a domain that does no more work. An unknown state is none of them.
+var ended = []libvirt.DomainState{libvirt.DomainShutdown, libvirt.DomainShutoff, libvirt.DomainCrashed, libvirt.DomainPmsuspended}
+
 // runs reports whether the domain of an attempt runs. The error is ErrNoDomain if there
 // is none.
 func (p *Provider) runs(ctx context.Context, key provisioning.ExternalKey) (bool, error) {
@@ -160,12 +196,15 @@ func (p *Provider) runs(ctx context.Context, key provisioning.ExternalKey) (bool
 		state, _, err := conn.DomainGetState(domainOf(key), 0)
 		return state, err
 	})
-	return slices.Contains([]libvirt.DomainState{libvirt.DomainRunning, libvirt.DomainBlocked, libvirt.DomainPaused}, libvirt.DomainState(state)), err
+	return err == nil && !slices.Contains(ended, libvirt.DomainState(state)), err
 }
 
 // CreateLease starts the domain of the attempt, or adopts it.
 func (p *Provider) CreateLease(ctx context.Context, req provisioning.CreateLeaseRequest) (provisioning.CreateLeaseResult, error) {
 	none, lease := provisioning.CreateLeaseResult{}, provisioning.ProviderLeaseID(req.Key.Name(63))
+	if err := p.removeSeed(ctx, req.Key); err != nil { // of a create that was cut off
+		return none, provisioning.NotStarted(err)
+	}
 	runs, err := p.runs(ctx, req.Key)
 	switch {
 	case runs:
@@ -182,21 +221,71 @@ func (p *Provider) CreateLease(ctx context.Context, req provisioning.CreateLease
 		}
 		return none, provisioning.ErrNothingToAdopt
 	}
-	text, err := p.describe(req.Key, req.Spec)
-	if err != nil {
-		return none, provisioning.NotStarted(err)
+	err = p.start(ctx, req)
+	if left := p.removeSeed(ctx, req.Key); left != nil { // the next call removes it
+		return none, provisioning.Ambiguous(fmt.Errorf("libvirtprovisioning: the seed is still in the pool: %v", errors.Join(left, err)))
 	}
-	_, err = call(ctx, p, func(conn *libvirt.Libvirt) (libvirt.Domain, error) { return conn.DomainCreateXML(text, 0) })
 	if err == nil {
 		return provisioning.CreateLeaseResult{Lease: lease}, nil
 	}
-	if _, refused := errors.AsType[libvirt.Error](err); refused && settling == nil && !isCode(err, libvirt.ErrDomExist, libvirt.ErrOperationInvalid) {
-		err = provisioning.Rejected(err) // otherwise an earlier create may have won
+	if _, refused := errors.AsType[libvirt.Error](err); refused && settling == nil && !isCode(err, libvirt.ErrDomExist, libvirt.ErrOperationInvalid, libvirt.ErrStorageVolExist) {
+		err = provisioning.Rejected(withCause(err, req.Spec.Shape)) // otherwise an earlier create may have won
 	}
 	return none, err
 }
 
-// LookupEndpoint returns the first IPv4 address of the machine that libvirt's DHCP
+// start starts the domain of an attempt. With a pool, it leaves the seed there.
+func (p *Provider) start(ctx context.Context, req provisioning.CreateLeaseRequest) error {
+	var seed *bytes.Buffer
+	text, err := p.describe(req.Key, req.Spec)
+	if err == nil && p.config.Pool != "" {
+		seed, err = p.seedImage(req)
+	}
+	if err != nil {
+		return provisioning.NotStarted(err)
+	}
+	if seed != nil {
+		disk, err := call(ctx, p, func(conn *libvirt.Libvirt) (string, error) { return p.uploadSeed(conn, req.Key, seed) })
+		if err != nil {
+			return err
+		}
+		text = addDevice(text, disk)
+	}
+	_, err = call(ctx, p, func(conn *libvirt.Libvirt) (libvirt.Domain, error) { return conn.DomainCreateXML(text, 0) })
+	return err
+}
+
+// withCause adds its cause to the refusal of a create. libvirt has no code for a missing
+// image or for a lack of memory.
+func withCause(err error, shape provisioning.NodeShape) error {
+	switch text := err.Error(); {
+	case isCode(err, libvirt.ErrConfigUnsupported), strings.Contains(text, "'"+shape.Image+"'") && strings.Contains(text, "No such file"):
+		return fmt.Errorf("%w: %w", provisioning.ErrInvalidSpec, err)
+	case strings.Contains(text, "Cannot allocate memory"):
+		return fmt.Errorf("%w: %w", provisioning.ErrCapacity, err)
+	}
+	return err
+}
+
+// fits reports whether an address is of a kind.
+func fits(kind sshboot.AddressKind, address string) bool {
+	ip, err := netip.ParseAddr(address)
+	switch {
+	case err != nil || ip.IsLoopback():
+		return false
+	case kind == "":
+		return ip.Is4()
+	case !ip.IsGlobalUnicast():
+		return false
+	case ip.Is6():
+		return kind == sshboot.IPv6Address
+	case ip.IsPrivate():
+		return kind == sshboot.PrivateAddress
+	}
+	return kind == sshboot.PublicAddress
+}
+
+// LookupEndpoint returns the first fitting address of the machine that libvirt's DHCP
 // server or the guest agent knows.
 func (p *Provider) LookupEndpoint(ctx context.Context, req provisioning.LookupEndpointRequest) (provisioning.LookupEndpointResult, error) {
 	none := provisioning.LookupEndpointResult{}
@@ -216,7 +305,7 @@ func (p *Provider) LookupEndpoint(ctx context.Context, req provisioning.LookupEn
 		} // a source refuses a domain that it does not know, or not yet
 		for _, i := range interfaces {
 			for _, address := range i.Addrs {
-				if address.Type == int32(libvirt.IPAddrTypeIpv4) && !strings.HasPrefix(address.Addr, "127.") {
+				if fits(p.config.Address, address.Addr) {
 					return provisioning.LookupEndpointResult{Endpoint: &provisioning.SSHEndpoint{Host: address.Addr, Port: 22}}, nil
 				}
 			}
@@ -225,12 +314,15 @@ func (p *Provider) LookupEndpoint(ctx context.Context, req provisioning.LookupEn
 	return none, nil
 }
 
-// DestroyLease ends the domain. Nothing is left of a transient domain.
+// DestroyLease ends the domain, and deletes what is left of it in the pool.
 func (p *Provider) DestroyLease(ctx context.Context, req provisioning.DestroyLeaseRequest) error {
 	_, err := call(ctx, p, func(conn *libvirt.Libvirt) (struct{}, error) {
 		return struct{}{}, conn.DomainDestroyFlags(domainOf(req.Key), libvirt.DomainDestroyDefault)
 	})
 	if err != nil && !isCode(err, libvirt.ErrNoDomain) {
+		return err
+	}
+	if err := p.removeFiles(ctx, req.Key); err != nil {
 		return err
 	}
 	if req.CreatesSent < 2 { // the only create was answered
@@ -273,7 +365,8 @@ func (p *Provider) ListMachines(ctx context.Context, run provisioning.RunID) ite
 }
 
 // Watch reports domains that end, until ctx is done or the connection is lost. Pass
-// it the method Lost of your [provisioning.Controller].
+// it the method Lost of your [provisioning.Controller]. The error is never nil. The next
+// call connects again.
 func (p *Provider) Watch(ctx context.Context, lost func(token, reason string) bool) error {
 	conn, err := p.connection()
 	if err != nil {
@@ -288,5 +381,5 @@ func (p *Provider) Watch(ctx context.Context, lost func(token, reason string) bo
 			lost(e.Dom.Name[max(0, len(e.Dom.Name)-provisioning.TokenLength):], fmt.Sprintf("libvirt: the domain %s has ended", e.Dom.Name))
 		}
 	}
-	return context.Cause(ctx)
+	return cmp.Or(context.Cause(ctx), errors.New("libvirtprovisioning: the connection was lost"))
 }

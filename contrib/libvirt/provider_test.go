@@ -3,11 +3,14 @@ package libvirtprovisioning
 import (
 	"bytes"
 	"context"
+	"flag"
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -27,6 +30,9 @@ import (
 var daemon string
 
 func TestMain(m *testing.M) {
+	if flag.Parse(); *rent {
+		os.Exit(m.Run())
+	}
 	os.Exit(func() int {
 		dir, err := os.MkdirTemp("", "libvirt")
 		if err == nil {
@@ -106,7 +112,7 @@ func TestCheck(t *testing.T) {
 // expects.
 func TestWatch(t *testing.T) {
 	live := keep(t)
-	p, _ := open(t)
+	p, w := open(t)
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan string, 10)
 	watched := make(chan error, 1)
@@ -124,8 +130,11 @@ func TestWatch(t *testing.T) {
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
+	require.NoError(t, w.Close())
+	require.ErrorContains(t, <-watched, "the connection was lost")
+	<-p.conn.Disconnected()
 	stop()
-	require.ErrorIs(t, <-watched, context.Canceled)
+	require.ErrorIs(t, p.Watch(ctx, nil), context.Canceled)
 }
 
 // systemd writes the keys where the SSH server looks for them.
@@ -153,6 +162,8 @@ func TestConfigIsChecked(t *testing.T) {
 	secret := make(sshboot.Secret, 32)
 	for _, config := range []Config{
 		{Connect: connect}, {Secret: secret}, {Connect: connect, Secret: secret, Settle: -1},
+		{Connect: connect, Secret: secret, UserData: "#!/bin/sh"}, {Connect: connect, Secret: secret, Pool: "p", UserData: "runcmd:"},
+		{Connect: connect, Secret: secret, Address: "near"},
 		{Connect: connect, Secret: secret, Template: "{{"}, {Connect: connect, Secret: secret, Template: "{{.Name}} {{.UUID}}"},
 	} {
 		_, err := New(config)
@@ -169,4 +180,42 @@ func TestValidateGroup(t *testing.T) {
 	for _, instanceType := range []string{"2", "x", "0x512", "2x-1", "small"} {
 		providertest.Refuses(t, p, group, map[string]any{"shape.image": "debian", "shape.instanceType": instanceType})
 	}
+}
+
+func TestIgnoredFieldsCauseAWarning(t *testing.T) {
+	p, _ := open(t)
+	var log bytes.Buffer
+	p.warnings.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	p.config.Template += "{{.Spec.Shape.GPUName}}"
+	group := group
+	group.Shape.DiskGB, group.Shape.GPUName, group.Boot.SSHUser = 50, "A10", "debian"
+	require.Empty(t, p.ValidateGroup(group))
+	require.Regexp(t, `^.*shape.diskGB.*\n.*boot.sshUser.*\n$`, log.String())
+}
+
+func TestKindsOfAddresses(t *testing.T) {
+	addresses := []string{"127.0.0.1", "::1", "fe80::1", "2001:db8::1", "10.0.0.1", "203.0.113.1"}
+	for kind, want := range map[sshboot.AddressKind][]string{
+		"": addresses[4:], sshboot.IPv6Address: addresses[3:4], sshboot.PrivateAddress: addresses[4:5], sshboot.PublicAddress: addresses[5:],
+	} {
+		require.Equal(t, want, slices.DeleteFunc(slices.Clone(addresses), func(a string) bool { return !fits(kind, a) }))
+	}
+}
+
+func TestEditedDomainIsDestroyed(t *testing.T) {
+	live := keep(t)
+	p, _ := open(t)
+	var domain libvirt.Domain
+	providertest.DestroysRecorded(t, p, group.Shape, func(lease provisioning.ProviderLeaseID) {
+		var err error
+		domain, err = live.DomainLookupByName(string(lease))
+		require.NoError(t, err)
+		require.NoError(t, live.DomainSetMetadata(domain, int32(libvirt.DomainMetadataElement), nil, nil, libvirt.OptString{namespace}, 0))
+		require.NoError(t, live.DomainSuspend(domain))
+	}, func() int {
+		if _, err := live.DomainLookupByUUID(domain.UUID); libvirt.IsNotFound(err) {
+			return 0
+		}
+		return 1
+	})
 }

@@ -14,7 +14,7 @@ type step struct {
 	tests   []string      // all of them must run and pass
 	fuzz    time.Duration // if positive, the only test is a fuzz target and runs for this long
 	program []string      // a package and arguments for go run, instead of go test; -seed is added
-	cases   int           // if positive, the only test is fakebackend.Check, and at least so many of its cases must pass
+	cases   int           // if positive, there is one test, such as fakebackend.Check, and at least so many of its cases must pass
 	suite   bool          // run the short form of all tests, so that every rapid property gets the new seed
 	race    bool
 	checks  int // number of checks of each rapid property; 0: none of them draws
@@ -43,6 +43,7 @@ var steps = []step{
 	{name: "histories", dir: "internal/histories", pkg: ".", tests: names("TestExecutorIsARegisterWrittenOnce TestExecutorHistoriesCanFail TestDriverHasOneOrder TestDriverHistoriesCanFail"), race: true, timeout: 20 * time.Minute},
 	{name: "mutants of the ladder", pkg: ".", tests: names("TestLadderMutants"), timeout: 10 * time.Minute},
 	{name: "contract on QEMU", dir: "contrib/libvirt", pkg: "./internal/qemu", tests: names("TestCheck"), cases: 39, timeout: 60 * time.Minute},
+	{name: "Debian on QEMU", dir: "contrib/libvirt", pkg: "./internal/qemu", tests: names("TestDebian"), cases: 4, timeout: 30 * time.Minute},
 	{name: "contract on Nova", dir: "contrib/openstack", pkg: ".", tests: names("TestCheck"), cases: 37, timeout: 60 * time.Minute},
 	{name: "properties of the root module", dir: ".", pkg: "./...", suite: true, timeout: 30 * time.Minute},
 	{name: "properties of boltstore", dir: "contrib/boltstore", pkg: "./...", suite: true, timeout: 30 * time.Minute},

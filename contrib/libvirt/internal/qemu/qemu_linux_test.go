@@ -40,6 +40,10 @@ var guest = os.Getenv("GUEST")
 func TestMain(m *testing.M) {
 	switch dir := os.Getenv("SERVICE"); {
 	case guest == "":
+		if err := findDebian(); err != nil {
+			fmt.Println(err)
+			os.Exit(1)
+		}
 		fmt.Println(syscall.Exec("testdata/host.sh", append([]string{""}, os.Args...), os.Environ()))
 		os.Exit(1)
 	case dir != "":
