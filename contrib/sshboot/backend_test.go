@@ -324,3 +324,20 @@ func runShell(t *testing.T, home, command, script string) string {
 	require.NoError(t, err, string(out))
 	return string(out)
 }
+
+// lastExpectation is a Swarm.
+type lastExpectation struct{ Expectation }
+
+func (l *lastExpectation) Expect(e Expectation)          { l.Expectation = e }
+func (*lastExpectation) Forget(provisioning.ExternalKey) {}
+
+func TestSwarmReportsSilence(t *testing.T) {
+	var swarm lastExpectation
+	var kinds []provisioning.ObservationKind
+	require.NoError(t, newCloud(t).open(Config{Swarm: &swarm}).Follow(t.Context(), provisioning.FollowRequest{Key: keyOf(t), Swactor: "a",
+		Sink: provisioning.BootstrapSink{Deliver: func(o provisioning.Observation) { kinds = append(kinds, o.Kind) }}}))
+	swarm.Suspected("no heartbeat")
+	swarm.Alive()
+	swarm.LeaseEnds(time.Minute)
+	require.Equal(t, []provisioning.ObservationKind{provisioning.NodeSuspected, provisioning.NodeAlive, provisioning.LeaseEnds}, kinds)
+}

@@ -4,7 +4,6 @@ package remote
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 )
@@ -21,10 +20,6 @@ func (c Config) dial(ctx context.Context, address string) (net.Conn, error) {
 	}
 	return c.Dialer.DialContext(ctx, "tcp", address)
 }
-
-// ErrBastion means that a [Bastion] has no connection to its server. It says nothing
-// about the machine behind it.
-var ErrBastion = errors.New("remote: cannot log in to the bastion")
 
 // Bastion is a [Dialer] that connects through an SSH server, like ssh -J. All its
 // connections share one login, which is renewed after it has ended. Its methods are safe
@@ -46,7 +41,7 @@ func NewBastion(config Config, target Target) *Bastion {
 func (b *Bastion) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	login, err := b.connect(ctx)
 	if err != nil { // not wrapped, because ErrHostKey and ErrLogin would blame the machine
-		return nil, fmt.Errorf("%w %s: %v", ErrBastion, b.target.Endpoint, err)
+		return nil, fmt.Errorf("remote: cannot log in to the bastion %s: %v", b.target.Endpoint, err)
 	}
 	conn, err := login.client.DialContext(ctx, network, address)
 	if err != nil {
