@@ -151,7 +151,7 @@ func TestDebian(t *testing.T) {
 	node, _ := controller.Snapshot().Node(key.Node)
 
 	t.Run("the user data has installed the agent", func(t *testing.T) {
-		require.EqualValues(t, key.Name(63), node.Record.Swactor)
+		require.EqualValues(t, key.Name(63), node.Record.Swactor.ID)
 	})
 	t.Run("the agent and the keys survive a reboot", func(t *testing.T) {
 		require.NoError(t, backend.Work(t.Context(), sshboot.Attempt{Key: key}, "sleep 10; sudo reboot -f"))
