@@ -3,7 +3,6 @@
 package provisioning
 
 import (
-	"cmp"
 	"container/heap"
 	"context"
 	"errors"
@@ -15,7 +14,7 @@ const maxFollowCalls = 64
 
 // follows is the state of all calls of Follow. Controller.mu guards it.
 type follows struct {
-	waiting     followQueue
+	waiting     dueQueue[*following]
 	running     int
 	failing     int                        // nodes whose last call failed
 	lastError   string                     // of any node
@@ -29,6 +28,8 @@ type following struct {
 	suspects bool      // an earlier call has said that the machine is lost
 	at       time.Time // of the next try
 }
+
+func (f *following) due() (time.Time, NodeAttemptID) { return f.at, f.req.Key.Attempt }
 
 // follow calls Follow for the nodes that need it, and returns when the next try is
 // due, or zero. Only the loop calls it.
@@ -105,22 +106,4 @@ func (c *Controller) followed(f *following, r sideResult) {
 	if until := r.at.Add(r.asked); throttled && until.After(s.closedUntil[f.req.Spec.Provider]) {
 		s.closedUntil[f.req.Spec.Provider] = until
 	}
-}
-
-// followQueue is a [heap.Interface] with the earliest try first.
-type followQueue []*following
-
-func (q followQueue) Len() int      { return len(q) }
-func (q followQueue) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
-func (q *followQueue) Push(f any)   { *q = append(*q, f.(*following)) }
-
-func (q followQueue) Less(i, j int) bool {
-	return cmp.Or(q[i].at.Compare(q[j].at), cmp.Compare(q[i].req.Key.Attempt, q[j].req.Key.Attempt)) < 0
-}
-
-func (q *followQueue) Pop() any {
-	last := len(*q) - 1
-	f := (*q)[last]
-	(*q)[last], *q = nil, (*q)[:last]
-	return f
 }

@@ -37,7 +37,7 @@ var ftActions = map[string]ActionKind{
 	"resolve-ambiguous": Dispatch, "find-machine": Dispatch, "drain-node": Dispatch, "cancel-bootstrap": Dispatch, "destroy-lease": Dispatch, "create-lease": Dispatch,
 	"lookup-endpoint": Dispatch, "observe-convergence": Dispatch, "start-bootstrap": Dispatch,
 	"await-restart": NoAction, "await-operation": NoAction, "await-backoff": NoAction, "await-bootstrap": NoAction, "steady": NoAction,
-	"check-machine": Dispatch, "await-losses": NoAction, "unmatched": Fail,
+	"check-machine": Dispatch, "await-losses": NoAction, "keep-machine": NoAction, "unmatched": Fail,
 }
 
 func ftRule(t *testing.T, rows ...ftRow) {
@@ -181,6 +181,17 @@ func TestRule_FindMachine(t *testing.T) {
 		ftRow{why: "an ambiguous operation is resolved first", node: ftOf(ftReachable, ftDeleting, ftAmbiguous(StartBootstrap), drains, unlisted), rule: "resolve-ambiguous", operation: StartBootstrap},
 	)
 	ftRule(t, ftGated("find-machine", LookupEndpoint, ftLeased, ftDeleting, drains)...)
+}
+
+func ftKept(m *ManagedNode) { m.Record.Leaving.KeptUntil = ftAfter(time.Hour) }
+
+func TestRule_KeepMachine(t *testing.T) {
+	drains := func(m *ManagedNode) { m.Retry.DrainBy = ftAfter(time.Minute) }
+	ftRule(t,
+		ftRow{why: "its session stays, too", node: ftOf(ftRunning, ftDeleting, ftKept), rule: "keep-machine", until: ftAfter(time.Hour)},
+		ftRow{why: "it is drained first", node: ftOf(ftReady, ftDeleting, ftKept, drains), rule: "drain-node", operation: DrainNode},
+		ftRow{why: "not being deleted", node: ftOf(ftReady, ftKept), want: ftWanted, rule: "steady"},
+	)
 }
 
 func TestRule_DrainNode(t *testing.T) {
@@ -361,6 +372,8 @@ func ftOracle(m *ManagedNode, want *LogicalNodeSpec, now time.Time) int {
 			return gated(21)
 		}
 		return gated(18)
+	case deleting && !r.Leaving.KeptUntil.IsZero():
+		return 22
 	case deleting && hasSession:
 		return gated(7)
 	case deleting && hasLease:
@@ -424,6 +437,8 @@ func TestLadderIsTotal(t *testing.T) {
 		}
 	}
 	for _, edits := range [][]func(*ManagedNode){{ftReady}, {ftReady, ftDeleting}, {ftRunning, ftDeleting}, {ftLeased, ftDeleting}} {
+		kept := ftNode(append(edits, ftKept)...)
+		check(&kept, ftImport(t, kept), 0)
 		m := ftNode(edits...)
 		m.Retry.DrainBy = ftAfter(1)
 		check(&m, ftImport(t, m), 0)
@@ -478,7 +493,7 @@ func TestLadderIsTotal(t *testing.T) {
 	for _, r := range ladder {
 		require.Positive(t, reached[r.Number], "%s is reached", r)
 	}
-	for bit := condition(1); bit <= located; bit <<= 1 {
+	for bit := condition(1); bit <= keptMachine; bit <<= 1 {
 		seen := 0
 		for c := range looked {
 			if c&bit != 0 {

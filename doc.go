@@ -47,7 +47,7 @@
 //
 // # Numbered rules
 //
-// Code and tests refer to rules by number: the decision rules R0 to R20
+// Code and tests refer to rules by number: the decision rules R0 to R22
 // (decide.go), the rules of a backend B1 to B14 ([EffectBackend]), the
 // invariants of the state S1 to S9 ([ClusterState.Check]) and the guarantees G1
 // to G13 (docs/guarantees.md).

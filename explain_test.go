@@ -269,6 +269,13 @@ func TestExplainSaysTheTruth(t *testing.T) {
 			s.ready()
 			s.d.state.find("w-0").ofItsOwn().loss = loss{state: LossUnchecked, reason: notListed}
 		}, "w-0: the provider will be asked about the machine; the machine seems lost: the provider does not list it any more [R19 check-machine]"},
+		{"a failed machine that is kept", Config{}, func(s *dtStory) {
+			keeping := w
+			keeping.Health.KeepFailedSeconds = 3600
+			s.update(keeping)
+			s.climb(StartBootstrap)
+			s.end(StartBootstrap, ClassRejected)
+		}, "w-0: the machine l-1 at 10.0.0.1 port 22 is kept for inspection and billed, 1h0m0s more; the last attempt ended: StartBootstrap: boom [R22 keep-machine]"},
 		{"what should not be", Config{}, func(s *dtStory) {
 			s.climb(StartBootstrap)
 			s.back(StartBootstrap)
@@ -1037,6 +1044,9 @@ func TestProp_GroupStatus(t *testing.T) {
 				}
 				if n != nil && desired.role(n, d.clock.tick).up {
 					s.Up++
+				}
+				if n != nil && n.loss.state != NoLoss {
+					s.Suspected++
 				}
 				if n != nil && n.costsMoney() {
 					s.Billed++

@@ -124,7 +124,7 @@ func (b *brake) review(n *node, at instant) {
 	case n.lingers() && at >= n.drainSince.plus(silentTime): // or each dead agent would wait for the whole drain of the last
 		b.lent++
 		b.free(n)
-	case n.busy, n.cleanupFailures > 0 && n.drainBy == 0, successor && n.lastFailureAt != 0: // others must not wait for this slot
+	case n.busy, n.isKept(), n.cleanupFailures > 0 && n.drainBy == 0, successor && n.lastFailureAt != 0: // others must not wait for this slot
 		b.free(n)
 	}
 }

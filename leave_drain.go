@@ -175,6 +175,9 @@ func (n *node) endDrain(now instant) {
 
 // loseMachine has a lost machine destroyed at once, even during a PauseAll.
 func (n *node) loseMachine(now instant) {
+	if n.isKept() {
+		n.leaving.keptUntil = 0
+	}
 	n.endDrain(now)
 	if n.stillWorks() {
 		n.ofItsOwn().drainSince = now

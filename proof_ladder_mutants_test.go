@@ -153,8 +153,8 @@ func TestLadderMutants(t *testing.T) {
 		}
 	}
 	for _, r := range ladder[1 : len(ladder)-1] { // the comparison can find differences; without R0 decide panics
-		if r.all&draining != 0 {
-			continue // the worlds have no Drainer
+		if r.all&(draining|keptMachine) != 0 {
+			continue // the worlds have no Drainer and no Health
 		}
 		name := fmt.Sprintf("%v is dropped", r.Rule)
 		require.NotEmpty(t, worlds.difference(mutants[name]), name)

@@ -478,7 +478,8 @@ func TestEveryFieldIsDrift(t *testing.T) {
 			next, err = accepted.succeed(shape, DefaultMaxNodes)
 			require.NoError(t, err)
 			drift := !sameTemplate(accepted.groups[0].template, next.groups[0].template)
-			require.Equal(t, path != "group.Count" && !strings.HasPrefix(path, "group.Except") && !strings.HasPrefix(path, "group.Rollout."), drift, path)
+			require.Equal(t, path != "group.Count" && !strings.HasPrefix(path, "group.Except") && !strings.HasPrefix(path, "group.Rollout.") &&
+				!strings.HasPrefix(path, "group.Health."), drift, path)
 		})
 		require.Greater(t, visited, 40)
 	})
@@ -509,6 +510,9 @@ func filled[T any](t *testing.T) T {
 }
 
 func fill(t *testing.T, v reflect.Value) {
+	if v.Type() == reflect.TypeFor[Health]() {
+		defer v.FieldByName("MaxAgeSeconds").SetInt(60) // well above MinReadySeconds
+	}
 	switch v.Kind() {
 	case reflect.String:
 		v.SetString("text")
