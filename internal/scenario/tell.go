@@ -230,7 +230,7 @@ func (t *teller) tellItem(i int, it item, attempts map[provisioning.LogicalNodeI
 		t.line("replace %s", o.Node)
 		return true, nil
 	}
-	needsSession := o.Kind != provisioning.NodeLost && o.Kind != provisioning.NodeSuspected && o.Kind != provisioning.LeaseEnds
+	needsSession := o.Kind < provisioning.NodeLost
 	stranger := needsSession && o.Session != t.session(o.Attempt, i)
 	if stranger && (o.Session == "" || o.Kind == provisioning.SwactorJoined || !namePattern.MatchString(string(o.Session))) {
 		return unsayable("a %v of %s under session %q, which is not that of its bootstrap", o.Kind, o.Node, o.Session)
@@ -253,8 +253,16 @@ func (t *teller) tellItem(i int, it item, attempts map[provisioning.LogicalNodeI
 		words = append(words, "lost")
 	case provisioning.NodeSuspected:
 		words = append(words, "suspected")
+	case provisioning.NodeAlive:
+		words = append(words, "alive")
+	case provisioning.RetireRequested:
+		words = append(words, "retired")
 	case provisioning.LeaseEnds:
-		words = append(words, fmt.Sprintf("ends=%v", o.At.Sub(t.batches[i].at)))
+		left := o.In
+		if !o.At.IsZero() {
+			left = o.At.Sub(t.batches[i].at)
+		}
+		words = append(words, fmt.Sprintf("ends=%v", left))
 	case provisioning.BootstrapProgress:
 		if o.Stage == provisioning.NoBootstrapStage {
 			t.line("# %s reported progress without a stage", o.Node)

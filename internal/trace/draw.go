@@ -486,7 +486,7 @@ var (
 )
 
 func (p *palette) drawEvent(t *rapid.T) EventWord {
-	words := []string{"join", "join", "join", "stage", "end", "end", "lost", "another", "close", "failure", "suspected", "ends"}
+	words := []string{"join", "join", "join", "stage", "end", "end", "lost", "another", "close", "failure", "suspected", "alive", "retired", "ends"}
 	if p.harmless {
 		words = []string{"join", "stage"}
 	}
@@ -506,6 +506,10 @@ func (p *palette) drawEvent(t *rapid.T) EventWord {
 		return EventWord{Kind: provisioning.NodeLost}
 	case "suspected":
 		return EventWord{Kind: provisioning.NodeSuspected}
+	case "alive":
+		return EventWord{Kind: provisioning.NodeAlive}
+	case "retired":
+		return EventWord{Kind: provisioning.RetireRequested}
 	case "ends":
 		return EventWord{Kind: provisioning.LeaseEnds}
 	case "end":

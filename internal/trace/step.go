@@ -160,7 +160,7 @@ func bootstrapping(n provisioning.ManagedNode) bool {
 func (w *World) observation(s Step) provisioning.Observation {
 	fits := bootstrapping
 	switch s.Event.Kind {
-	case provisioning.NodeLost, provisioning.NodeSuspected, provisioning.LeaseEnds:
+	case provisioning.NodeLost, provisioning.NodeSuspected, provisioning.NodeAlive, provisioning.RetireRequested, provisioning.LeaseEnds:
 		fits = anyNode
 	}
 	slot := w.present(s.Slot, fits)
@@ -179,7 +179,7 @@ func (w *World) observation(s Step) provisioning.Observation {
 		if w.Fake.SessionLive(key) {
 			w.told[joinOf(o)] = true
 		}
-	case provisioning.NodeLost, provisioning.NodeSuspected:
+	case provisioning.NodeLost, provisioning.NodeSuspected, provisioning.NodeAlive, provisioning.RetireRequested:
 		o.Session = ""
 	case provisioning.LeaseEnds:
 		o.Session, o.At = "", w.Now().Add(s.D)

@@ -231,6 +231,10 @@ func (e EventWord) String() string {
 		return "lost"
 	case provisioning.NodeSuspected:
 		return "suspected"
+	case provisioning.NodeAlive:
+		return "alive"
+	case provisioning.RetireRequested:
+		return "retired"
 	case provisioning.LeaseEnds:
 		return "ends"
 	}

@@ -18,7 +18,7 @@ type watch struct {
 	problems []error
 	attempts map[provisioning.LogicalNodeID][]provisioning.NodeAttemptID // of a slot, oldest first
 	newest   provisioning.NodeAttemptID
-	failures map[provisioning.LogicalNodeID]int  // failed attempts
+	failures map[provisioning.LogicalNodeID]int  // failed or retired attempts
 	spares   map[provisioning.LogicalNodeID]int  // attempts above the count of the group
 	over     map[provisioning.NodeAttemptID]bool // destroyed
 	running  map[provisioning.OperationID]call   // calls that have not returned
@@ -334,6 +334,9 @@ func (w *World) onEvent(e provisioning.Event) {
 		switch o.Kind {
 		case provisioning.NodeLost, provisioning.NodeSuspected, provisioning.LeaseEnds, provisioning.ReplaceRequested:
 			w.watch.doomed[e.Attempt] = true
+		case provisioning.RetireRequested:
+			w.watch.failures[e.Node]++
+			w.watch.doomed[e.Attempt] = true
 		case provisioning.OperationCompleted:
 			w.watch.doomed[e.Attempt] = w.watch.doomed[e.Attempt] || o.Completion.Class == provisioning.ClassLeaseLost
 		}
@@ -390,6 +393,7 @@ func (w *World) deleting(e provisioning.Event) {
 	}
 	group := w.working.group(node.Record.Group)
 	switch {
+	case e.Leaving == "retired" && w.watch.doomed[e.Attempt]:
 	case node.Record.Index >= group.Count: // scaled down: the highest indices go first
 	case node.Record.Spec.Shape.Image != group.Image: // drift
 		if !w.watch.wasReady[e.Attempt] || node.Record.FailedReason != "" {
