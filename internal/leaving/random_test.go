@@ -16,7 +16,11 @@ import (
 
 // Whatever happens, a job that is shorter than DrainTimeout ends, and the group comes to rest.
 func TestLeavingAtRandom(t *testing.T) {
-	for seed := range uint64(200) {
+	runs := uint64(200)
+	if testing.Short() {
+		runs = 20
+	}
+	for seed := range runs {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 1))
 			policy := provisioning.Rollout{Surge: provisioning.Share(r.IntN(3)), MaxUnavailable: provisioning.Share(r.IntN(2))}

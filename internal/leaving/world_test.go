@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	_ "pgregory.net/rapid" // the proofs pass its flags to every package
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"

@@ -27,6 +27,7 @@ var steps = []step{
 	{name: "exhaustive search, one slot", pkg: ".", tests: names("TestExhaustiveOneSlot TestExhaustiveFormLosesNothing TestExhaustiveCanFail TestExhaustiveWaysAreReal"), timeout: 60 * time.Minute},
 	{name: "exhaustive search, two slots", pkg: ".", tests: names("TestExhaustiveTwoSlots"), timeout: 120 * time.Minute},
 	{name: "exhaustive search, with lists", pkg: ".", tests: names("TestExhaustiveWithLists"), timeout: 30 * time.Minute},
+	{name: "exhaustive search, drains", pkg: ".", tests: names("TestExhaustiveLeaving"), timeout: 30 * time.Minute},
 	{name: "the driver and its oracle", pkg: ".", tests: names("TestProp_G1OnlyDirtySlotsMatter"), checks: 25_000, timeout: 60 * time.Minute},
 	{name: "rollouts", pkg: ".", tests: names("TestProp_Rollout TestProp_RolloutMachines TestProp_RolloutHalt TestProp_RolloutHaltsHalfway TestProp_RolloutTakenBack TestProp_RolloutCounts"),
 		checks: 10_000, timeout: 60 * time.Minute},
@@ -36,8 +37,8 @@ var steps = []step{
 	{name: "soak", pkg: "./internal/proof", tests: names("TestSoak"), race: true, timeout: 30 * time.Minute},
 	{name: "perturbations", pkg: ".", tests: names("TestPerturbedAtEveryPass TestProp_G7PerturbedRunsEndAlike"), checks: 20_000, timeout: 60 * time.Minute},
 	{name: "random traces", pkg: ".", tests: names("TestProp_RandomTraces"), checks: 20_000, timeout: 180 * time.Minute},
-	{name: "planted bugs", pkg: "./internal/proof/planted", tests: names("TestNoBugNothingFound TestPlantedBugsAreFound TestRolloutBugsAreFound"), timeout: 120 * time.Minute},
-	{name: "simulated crashes", pkg: "./internal/proof/crash", tests: names("TestCrashesCostNothing TestCrashesInTrouble TestCrashesWithAnInventory TestCrashesWhileStarting"), timeout: 30 * time.Minute},
+	{name: "planted bugs", pkg: "./internal/proof/planted", tests: names("TestNoBugNothingFound TestPlantedBugsAreFound TestRolloutBugsAreFound TestLeavingBugsAreFound"), timeout: 120 * time.Minute},
+	{name: "simulated crashes", pkg: "./internal/proof/crash", tests: names("TestCrashesCostNothing TestCrashesInTrouble TestCrashesEndNoJob TestCrashesWithAnInventory TestCrashesWhileStarting"), timeout: 30 * time.Minute},
 	{name: "jobs of a pool", pkg: "./pool", tests: names("TestKills"), timeout: 30 * time.Minute},
 	{name: "real crashes", dir: "examples/survive", pkg: ".", tests: names("TestCrash"), timeout: 30 * time.Minute},
 	{name: "histories", dir: "internal/histories", pkg: ".", tests: names("TestExecutorIsARegisterWrittenOnce TestExecutorHistoriesCanFail TestDriverHasOneOrder TestDriverHistoriesCanFail"), race: true, timeout: 20 * time.Minute},
@@ -53,6 +54,9 @@ var steps = []step{
 	mutants("backoff.go", 0),
 	mutants("executor.go effect.go usercode.go observation.go", 100),
 	mutants("pass.go node.go", 100),
+	mutants("leave.go leave_brake.go leave_drain.go leave_notice.go leave_record.go node_loss.go pass_brake.go pass_leave.go pass_orphan.go", 100),
+	mutants("rollout.go rollout_course.go rollout_role.go pass_rollout.go pass_fallback.go", 50),
+	mutants("pass_gate.go pass_inventory.go store_records.go driver_store.go", 50),
 	mutants("driver.go driver_events.go driver_status.go driver_update.go config.go instant.go", 100),
 	fuzz(".", "FuzzParseShape"),
 	fuzz(".", "FuzzShapeJSON"),
@@ -71,7 +75,7 @@ func names(tests string) []string { return strings.Fields(tests) }
 func mutants(list string, draw int) step {
 	files := names(list)
 	return step{name: "mutants of " + files[0], dir: "internal/tools", timeout: 2 * time.Hour, program: append([]string{"./mutate", "-root", "../..", "-draw", strconv.Itoa(draw),
-		"-also", "internal/scenario internal/trouble internal/proof", "-slow", slowTests, "-args", "-rapid.seed=1 -rapid.shrinktime=1ns -rapid.nofailfile",
+		"-also", "internal/leaving internal/scenario internal/trouble internal/proof", "-slow", slowTests, "-args", "-rapid.seed=1 -rapid.shrinktime=1ns -rapid.nofailfile",
 		"-known", "mutate/known.txt"}, files...)}
 }
 

@@ -1,0 +1,185 @@
+package provisioning
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/internal/codec"
+)
+
+// lvNode returns a node that has been ready for some time, in a group with a trial of 20
+// minutes. StableAfter is 10 minutes.
+func lvNode(t *testing.T, readyFor time.Duration) (*node, *desiredGroup, instant) {
+	n, now := ftImport(t, ftNode(ftReady)), nearestInstant(ftNow)
+	n.readyAt, n.group = now-instant(readyFor), &nodeGroup{id: "w", pages: [][]*node{{n}}}
+	d := &n.group.desired
+	d.policy, d.want = ftPolicy(), desiredGroup{count: 1, size: 1, template: n.template, rollout: Rollout{Surge: 1, MinReadySeconds: 1200}}
+	return n, &d.want, now
+}
+
+// Each reason is added to those before it, and is more urgent.
+func TestFirstExitDecides(t *testing.T) {
+	n, g, now := lvNode(t, 24*time.Hour)
+	wanted := true
+	for _, row := range []struct {
+		why LeaveReason
+		add func()
+	}{
+		{stays, func() {}},
+		{leavesOutdated, func() { g.template = newTemplate("run", dtGroup("w", 1, "another")) }},
+		{leavesNoticed, func() { n.loss.leaseEndsAt = now.plus(time.Hour) }},
+		{leavesSuspected, func() { n.loss.state, n.loss.reportedAt = LossUnchecked, now }},
+		{leavesUndesired, func() { wanted = false }},
+		{leavesEnding, func() { n.leaving.lastCall = now }},
+		{leavesLost, func() { n.loss.state = LossConfirmed }},
+		{leavesRetired, func() { n.leaveFor(leavesRetired, ftPolicy(), now) }}, // a stored reason stays
+	} {
+		row.add()
+		require.Equal(t, row.why, g.exitOf(n, wanted, now).why)
+	}
+	require.Zero(t, n.drainBy, "its machine is lost")
+
+	n.leaving.why = "of a later release"
+	require.Equal(t, leavesUndesired, n.exitTaken().why)
+	n.failedAt = now
+	require.Equal(t, leavesFailed, n.exitTaken().why)
+}
+
+// The slot has one failure on record.
+func TestWhatCountsForHaltAfter(t *testing.T) {
+	for _, row := range []struct {
+		why      LeaveReason
+		readyFor time.Duration
+		f        failure
+		count    uint32
+		cause    FailureCause
+	}{
+		{leavesLost, 20*time.Minute - 1, failure{}, 2, OtherCause},
+		{leavesLost, 20 * time.Minute, failure{}, 0, OtherCause},
+		{leavesLost, 0, failure{cause: Interrupted}, 1, Interrupted},
+		{leavesSuspected, 0, failure{}, 2, OtherCause},
+		{leavesFailed, 0, failure{cause: InvalidSpec}, 2, InvalidSpec},
+		{leavesFailed, 0, failure{cause: QuotaReached}, 1, QuotaReached},
+		{leavesFailed, 0, failure{untested: true}, 1, OtherCause},
+		{leavesReplaced, 0, failure{}, 2, OtherCause},
+		{leavesNoticed, 0, failure{}, 1, Interrupted},
+		{leavesEnding, 0, failure{}, 1, Interrupted},
+		{leavesRetired, 0, failure{}, 1, NoCause},
+		{leavesRetired, time.Hour, failure{}, 0, NoCause},
+	} {
+		n, _, now := lvNode(t, row.readyFor)
+		n.failedAttempts, row.f.machine = 1, true
+		n.leave(row.why, row.f, ftPolicy(), now)
+		require.Equal(t, row.count, n.failedAttempts, "%+v", row)
+		require.Equal(t, row.cause, n.failedCause, "%+v", row)
+		require.Equal(t, row.cause != NoCause && row.cause != Interrupted, n.failedMachines == 1, "%+v", row)
+		require.Equal(t, row.why != leavesLost, n.drainBy != 0, "%+v", row)
+	}
+}
+
+// A call is sent every ten minutes.
+func TestLimitsOfADrain(t *testing.T) {
+	busy, failed, unsent := Completion{Working: true}, Completion{Class: ClassAmbiguous}, Completion{Class: ClassNotStarted}
+	for why, row := range map[string]struct {
+		answers []Completion
+		minutes time.Duration
+	}{
+		"silent":                    {[]Completion{failed, failed}, 60},
+		"busy":                      {[]Completion{busy, busy, unsent}, 60},
+		"busy after a silence":      {[]Completion{failed, failed, busy}, 80},
+		"doubled once":              {[]Completion{unsent, unsent}, 120},
+		"busy after it was doubled": {[]Completion{unsent, busy}, 70},
+		"behind a call that hangs":  {[]Completion{{Class: ClassNotStarted, Behind: true}}, 60},
+	} {
+		for _, firstRelease := range []bool{false, true} {
+			n, _, began := lvNode(t, 0)
+			if n.beginDelete(leavesUndesired, ftPolicy(), began); firstRelease {
+				n.leaving, n.drainTimeout, row.minutes = leaving{}, 0, 60
+			}
+			for i, c := range row.answers {
+				now := began.plus(time.Duration(i) * 10 * time.Minute)
+				n.record(DrainNode, false, ftPolicy(), now)
+				c.Operation, c.Kind = n.pendingID(), DrainNode
+				require.Empty(t, n.foldCompletion(&c, ftPolicy(), now.plus(time.Second)))
+			}
+			require.InDelta(t, row.minutes*time.Minute, time.Duration(n.drainEnd()-began), float64(time.Second), why)
+
+			n.resume(began, began.plus(24*time.Hour), 0)
+			require.Equal(t, firstRelease, n.drainEnd() == n.drainBy, "a drain of the first release ends when it would have")
+		}
+	}
+}
+
+func TestWhenANodeIsNoticed(t *testing.T) {
+	for why, row := range map[string]struct{ readyFor, drainTimeout, noticed time.Duration }{
+		"an hour before the last call":        {24 * time.Hour, time.Hour, time.Hour},
+		"in the last quarter of a short life": {0, time.Hour, 90 * time.Minute},
+		"without a Drainer, in its last hour": {0, -1, 2 * time.Hour},
+	} {
+		n, g, now := lvNode(t, row.readyFor)
+		policy := ftPolicy(func(p *RetryPolicy) { p.DrainTimeout = row.drainTimeout })
+		require.Equal(t, UnknownObservation, n.foldLeaseEnds(&Observation{}, policy, now))
+		require.Empty(t, n.foldLeaseEnds(&Observation{In: 3 * time.Hour}, policy, now))
+		at := now.plus(row.noticed)
+		require.Equal(t, at, g.noticedAt(n), why)
+		require.Equal(t, row.drainTimeout < 0, g.role(n, at).doomed, why)
+		require.Equal(t, row.drainTimeout < 0, g.role(n, at).rank == 0, why)
+	}
+}
+
+func TestWhatFreesAPlaceAtTheBrake(t *testing.T) {
+	succeeded := func(readyFor time.Duration) func(*node, instant) {
+		return func(n *node, now instant) { n.attempt, n.ready, n.readyAt = n.attempt+1, true, now-instant(readyFor) }
+	}
+	silent := func(d time.Duration) func(*node, instant) {
+		return func(n *node, now instant) { n.drainSince, n.cleanupFailures = now-instant(d), 1 }
+	}
+	for why, row := range map[string]struct {
+		happen       func(*node, instant)
+		free, outage int // places that are free afterwards
+	}{
+		"a ready successor":  {succeeded(steadyTime - 1), 2, 0},
+		"a steady successor": {succeeded(steadyTime), 2, 2},
+		"a short silence":    {silent(silentTime - 1), 0, 0},
+		"a long silence":     {silent(silentTime), 2, 0},
+		"a busy node":        {func(n *node, _ instant) { n.busy = true }, 1, 0},
+		"a failed destroy":   {func(n *node, _ instant) { n.drainBy, n.cleanupFailures = 0, 1 }, 1, 0},
+		"a failed successor": {func(n *node, _ instant) { n.attempt++ }, 1, 0},
+		"a reaped slot":      {func(n *node, _ instant) { n.group.pages = nil }, 1, 1},
+	} {
+		for outage, want := range map[bool]int{false: row.free, true: row.outage} {
+			n, _, now := lvNode(t, time.Hour)
+			b := &n.group.desired.brake
+			if b.take(n, suspectedLane); outage {
+				b.tighten()
+			}
+			require.True(t, b.admits(new(node), lostLane), "lost nodes never wait for suspected ones")
+			n.beginDelete(leavesSuspected, ftPolicy(), now)
+			row.happen(n, now)
+			b.follow(n, now)
+			require.Equal(t, want, 1+b.earned+b.lent-b.taken[suspectedLane], "%s, outage: %v", why, outage)
+			b.tighten()
+			require.Zero(t, b.lent)
+		}
+	}
+}
+
+// The first release reads fields 35 and 48, and cannot write a later cause to its journal.
+func TestLaterCausesAreStoredAsOther(t *testing.T) {
+	n, _, now := lvNode(t, 0)
+	n.lastFailure, n.failedCause = InvalidSpec, Interrupted
+	var written codec.Fields
+	n.fields(&written, now)
+	f, err := readFields(written.Bytes)
+	require.NoError(t, err)
+	for _, id := range []uint64{35, 48} {
+		var cause FailureCause
+		codec.Number(f, id, &cause)
+		require.Equal(t, OtherCause, cause)
+	}
+	back := newNode(n.id, 0, n.template, 0)
+	back.fields(f, now)
+	require.Equal(t, n.export(), back.export())
+}
