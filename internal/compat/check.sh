@@ -3,6 +3,8 @@
 set -euo pipefail
 shopt -s inherit_errexit
 export GOWORK=off LC_ALL=C
+unset "${!AWS_@}" # no test may use a real account
+export AWS_EC2_METADATA_DISABLED=true AWS_CONFIG_FILE=/dev/null AWS_SHARED_CREDENTIALS_FILE=/dev/null
 export GOFLAGS="$(go env GOFLAGS) -trimpath -buildvcs=false" # so that all trees share the build cache
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)

@@ -54,6 +54,7 @@ func TestUserBuild(t *testing.T) {
 func userEnv(t *testing.T, proxy, fromGit string) []string {
 	cache := strings.TrimSpace(run(t, root, nil, "go", "env", "GOMODCACHE"))
 	return []string{"GOPROXY=file://" + proxy + ",file://" + cache + "/cache/download", "GONOPROXY=" + fromGit, "GOSUMDB=off", "GOWORK=off",
+		"AWS_EC2_METADATA_DISABLED=true", "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test", // no example may find a real account
 		"GOMODCACHE=" + t.TempDir(), "GOFLAGS=-mod=mod -modcacherw -trimpath -ldflags=-w -vet=off"} // -trimpath, or the build cache would not know the packages again
 }
 
