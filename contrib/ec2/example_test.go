@@ -15,11 +15,15 @@ import (
 
 // Keep two machines until Ctrl-C, and give them back.
 func Example() {
-	secret := sshboot.Secret(os.Getenv("FLEET_SECRET"))
+	secret, err := sshboot.ReadSecret("secret")
+	if err != nil {
+		log.Fatal(err)
+	}
 	provider, err := ec2provisioning.New(ec2provisioning.Config{
-		Region: os.Getenv("AWS_REGION"), Secret: secret, Lifetime: 24 * time.Hour,
+		Region: os.Getenv("AWS_REGION"), Secret: secret, DeleteDisks: true,
+		Lifetime: 24 * time.Hour, FixedLifetime: true,
 		Launch: func(provisioning.CreateLeaseRequest) url.Values {
-			return url.Values{"SecurityGroupId.1": {os.Getenv("FLEET_GROUP")}}
+			return url.Values{"SecurityGroupId.1": {os.Getenv("FLEET_GROUP")}, "MetadataOptions.HttpTokens": {"required"}}
 		},
 	})
 	if err != nil {
@@ -46,10 +50,10 @@ func Example() {
 		log.Fatal(err)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
 	if err := controller.Run(ctx); err != nil {
 		log.Print(err)
 	}
+	stop() // a second Ctrl-C ends the program
 	if err := controller.Teardown(context.Background()); err != nil {
 		log.Fatal(err) // it names the machines that are still billed
 	}

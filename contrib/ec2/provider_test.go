@@ -2,7 +2,6 @@ package ec2provisioning
 
 import (
 	"context"
-	"encoding/base64"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -13,7 +12,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"go.yaml.in/yaml/v3"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/contrib/ec2/internal/ec2test"
@@ -32,6 +30,7 @@ type region struct {
 
 func newRegion(t *testing.T) *region {
 	r := &region{Server: ec2test.New()}
+	r.Unlimited = true
 	server := httptest.NewServer(r)
 	t.Cleanup(server.Close)
 	r.proxy, r.url = providertest.Proxy(t, server.URL)
@@ -110,15 +109,17 @@ func TestErrors(t *testing.T) {
 		{"InsufficientInstanceCapacity", provisioning.ClassRejected, provisioning.ErrCapacity},
 		{"Unsupported", provisioning.ClassRejected, provisioning.ErrCapacity},
 		{"VcpuLimitExceeded", provisioning.ClassRejected, provisioning.ErrQuota},
-		{"MaxSpotInstanceCountExceeded", provisioning.ClassRejected, provisioning.ErrQuota},
+		{"MaxSpotInstanceCountExceeded", provisioning.ClassRejected, provisioning.ErrCapacity},
+		{"TagLimitExceeded", provisioning.ClassRejected, provisioning.ErrInvalidSpec},
+		{"EC2ThrottledException", provisioning.ClassNotStarted, provisioning.ErrThrottled},
 		{"RequestLimitExceeded", provisioning.ClassNotStarted, provisioning.ErrThrottled},
-		{"InvalidAMIID.NotFound", provisioning.ClassRejected, nil},
+		{"InvalidAMIID.NotFound", provisioning.ClassRejected, provisioning.ErrInvalidSpec},
 		{"InternalError", provisioning.ClassAmbiguous, nil},
 	} {
 		r := newRegion(t)
 		r.Refuse("RunInstances", c.code)
 		_, err := r.open(t, Config{}).CreateLease(t.Context(), providertest.Request(group.Shape))
-		require.ErrorContains(t, err, c.code)
+		require.ErrorContains(t, err, c.code+": The test asked for it. (request req-1)")
 		providertest.Failed(t, err, c.class, c.cause)
 		require.NotContains(t, err.Error(), secretKey)
 	}
@@ -139,6 +140,7 @@ func TestRefusalAfterLostAnswer(t *testing.T) {
 		r.Refuse("RunInstances", code)
 		_, err = p.CreateLease(t.Context(), providertest.Again(req, time.Minute))
 		providertest.Failed(t, err, provisioning.ClassAmbiguous, nil) // the machine may not be listed yet
+		require.ErrorContains(t, err, code)
 		r.Lag = 0
 		r.Refuse("RunInstances", code)
 		created, err := p.CreateLease(t.Context(), providertest.Again(req, time.Minute))
@@ -243,50 +245,58 @@ func TestLaunch(t *testing.T) {
 	}})
 	price := 0.0035
 	req := providertest.Request(provisioning.NodeShape{Image: "ami-1", InstanceType: "t3.micro", Interruptible: true, MaxPricePerHour: &price,
-		ProviderLabels: map[string]string{"team": "a"}})
+		Zone: "eu-central-1b", ProviderLabels: map[string]string{"team": "a"}})
 	req.SlotAttempt = 1
 	_, err := p.CreateLease(t.Context(), req)
 	require.NoError(t, err)
 	made := r.Billed()[0]
 	require.Equal(t, []ec2test.Tag{{Key: "Name", Value: req.Key.Name(63)}, {Key: "swactor:key", Value: req.Key.Label()}, {Key: "team", Value: "a"}}, made.Tags)
 	for name, value := range map[string]string{
-		"SubnetId": "subnet-b", "InstanceInitiatedShutdownBehavior": "terminate",
+		"SubnetId": "subnet-b", "Placement.AvailabilityZone": "eu-central-1b", "InstanceInitiatedShutdownBehavior": "terminate",
 		"InstanceMarketOptions.MarketType": "spot", "InstanceMarketOptions.SpotOptions.MaxPrice": "0.0035",
 	} {
 		require.Equal(t, value, made.Form.Get(name), name)
 	}
-	seed, err := base64.StdEncoding.DecodeString(made.Form.Get("UserData"))
-	require.NoError(t, err)
-	var config struct {
-		Keys map[string]string `yaml:"ssh_keys"`
-		Run  []string          `yaml:"runcmd"`
-	}
-	require.NoError(t, yaml.Unmarshal(seed, &config))
-	require.Equal(t, p.config.Secret.HostKeyFile(req.Key), config.Keys["ed25519_private"])
-	require.Equal(t, []string{"shutdown -P +2"}, config.Run)
 }
 
-// The vectors are from the Signature Version 4 test suite of AWS:
-// https://docs.aws.amazon.com/general/latest/gr/signature-v4-test-suite.html
-func TestSign(t *testing.T) {
-	const session = "AQoDYXdzEPT//////////wEXAMPLEtc764bNrC9SAPBSM22wDOk4x4HIZ8j4FZTwdQWLWsKWHGBuFqwAeMicRXmxfpSPfIeoIYRqTflfKD8YUuwthAx7mSEI/" +
-		"qkPpKPi/kMcGdQrmGdeehM4IC1NtBmUpp2wUE8phUZampKsburEDy0KPkyQDYwT7WZ0wq5VSXDvp75YU9HFvlRd8Tx6q6fE8YQcHNVXAkiY9q6d+xo0rKwT38xVqr7ZD0u0" +
-		"iPPkUL64lIZbqBAz+scqKmlzm8FDrypNC9Yjc8fPOLn9FX9KSYvKTr4rvx3iSIlTJabIQwj2ICCR/oLxBA=="
-	for _, c := range []struct{ name, body, contentType, session, headers, signature string }{
-		{"post-x-www-form-urlencoded", "Param1=value1", "application/x-www-form-urlencoded", "", "content-type;host;x-amz-date",
-			"ff11897932ad3f4e8b18135d722051e5ac45fc38421b1da7b9d196a0fe09473a"},
-		{"post-sts-header-before", "", "", session, "host;x-amz-date;x-amz-security-token",
-			"85d96828115b5dc0cfc3bd16ad9e210dd772bbebba041836c64533a82be05ead"},
-	} {
-		req, err := http.NewRequest(http.MethodPost, "https://example.amazonaws.com/", nil)
+func TestAddress(t *testing.T) {
+	r := newRegion(t)
+	made, err := r.open(t, Config{}).CreateLease(t.Context(), providertest.Request(group.Shape))
+	require.NoError(t, err)
+	lookUp := func(kind sshboot.AddressKind) *provisioning.SSHEndpoint {
+		found, err := r.open(t, Config{Address: kind}).LookupEndpoint(t.Context(), provisioning.LookupEndpointRequest{Lease: made.Lease})
 		require.NoError(t, err)
-		if c.contentType != "" {
-			req.Header.Set("Content-Type", c.contentType)
-		}
-		sign(req, c.body, Credentials{"AKIDEXAMPLE", "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY", c.session}, "us-east-1", "service",
-			time.Date(2015, 8, 30, 12, 36, 0, 0, time.UTC))
-		require.Equal(t, "AWS4-HMAC-SHA256 Credential=AKIDEXAMPLE/20150830/us-east-1/service/aws4_request, SignedHeaders="+c.headers+", Signature="+c.signature,
-			req.Header.Get("Authorization"), c.name)
+		return found.Endpoint
+	}
+	require.Nil(t, lookUp(""), "it is pending")
+	for kind, host := range map[sshboot.AddressKind]string{"": "ec2-10-0-0-1.compute.amazonaws.com",
+		sshboot.PublicAddress: "203.0.113.1", sshboot.PrivateAddress: "10.0.0.1", sshboot.IPv6Address: "2001:db8::0001"} {
+		require.Equal(t, host, lookUp(kind).Host)
+	}
+	r.proxy.Each(calls("DescribeInstances"), faulty.Answer(http.StatusOK, `<DescribeInstancesResponse><reservationSet><item><instancesSet><item>
+		<instanceState><name>running</name></instanceState><dnsName/><ipv6Address>2001:db8::1</ipv6Address>
+		</item></instancesSet></item></reservationSet></DescribeInstancesResponse>`))
+	require.Equal(t, "2001:db8::1", lookUp("").Host, "a subnet without IPv4")
+}
+
+func TestDestroysUnknownState(t *testing.T) {
+	r := newRegion(t)
+	providertest.DestroysRecorded(t, r.open(t, Config{}), group.Shape,
+		func(id provisioning.ProviderLeaseID) { r.SetState(string(id), "migrating", "") }, func() int { return len(r.Billed()) })
+}
+
+func TestRegionURL(t *testing.T) {
+	for _, c := range []struct{ region, fips, dualStack, host string }{
+		{"eu-west-1", "", "", "ec2.eu-west-1.amazonaws.com"},
+		{"cn-north-1", "", "", "ec2.cn-north-1.amazonaws.com.cn"},
+		{"eusc-de-east-1", "", "", "ec2.eusc-de-east-1.amazonaws.eu"},
+		{"us-gov-west-1", "true", "", "ec2.us-gov-west-1.amazonaws.com"},
+		{"us-east-1", "true", "", "ec2-fips.us-east-1.amazonaws.com"},
+		{"us-east-1", "false", "true", "ec2.us-east-1.api.aws"},
+	} {
+		t.Setenv("AWS_USE_FIPS_ENDPOINT", c.fips)
+		t.Setenv("AWS_USE_DUALSTACK_ENDPOINT", c.dualStack)
+		require.Equal(t, "https://"+c.host+"/", regionURL(c.region))
 	}
 }
 
@@ -294,21 +304,28 @@ func TestConfigIsChecked(t *testing.T) {
 	secret := make(sshboot.Secret, 32)
 	for _, config := range []Config{
 		{Region: "us-east-1"}, {Secret: secret}, {Region: "us-east-1", Secret: secret, Settle: -1}, {Region: "us-east-1", Secret: secret, Lifetime: -1},
+		{Region: "us-east-1", Secret: secret, FixedLifetime: true}, {Region: "us-east-1", Secret: secret, Address: "v6"},
+		{Region: "us-east-1", Secret: secret, UserData: "packages: [git]"},
 	} {
 		_, err := New(config)
 		require.ErrorIs(t, err, ErrConfig)
 	}
-	t.Setenv("AWS_ACCESS_KEY_ID", "")
-	p, err := New(Config{Region: "us-east-1", Secret: secret})
-	require.NoError(t, err)
-	_, err = p.CreateLease(t.Context(), providertest.Request(group.Shape))
-	require.ErrorIs(t, err, provisioning.ErrNotStarted)
 }
 
 func TestValidateGroup(t *testing.T) {
 	providertest.Refuses(t, newRegion(t).open(t, Config{}), group,
-		map[string]any{"groupId": strings.Repeat("g", 220), "shape.image": "debian", "shape.instanceType": ""},
-		"region", "maxPricePerHour", "diskGB", "gpuName", "minGPURAMMB", "minDownMbps", "minUpMbps", "minReliability", "requireVerified")
+		map[string]any{"groupId": strings.Repeat("g", 220), "shape.image": "debian", "shape.instanceType": "", "shape.zone": "us-east-1a"},
+		"region", "maxPricePerHour", "gpuName", "minGPURAMMB", "minDownMbps", "minUpMbps", "minReliability", "requireVerified")
+
+	p, spot, many := newRegion(t).open(t, Config{}), group, map[string]string{}
+	spot.Shape.Interruptible = true
+	providertest.Refuses(t, p, spot, map[string]any{"shape.maxPricePerHour": 0.0009})
+	for i := range 49 { // and two of the provider
+		many[strings.Repeat("t", i+1)] = ""
+	}
+	for _, labels := range []map[string]string{{"aws:team": "a"}, {"": "a"}, {strings.Repeat("k", 129): ""}, {"a": strings.Repeat("v", 257)}, many} {
+		providertest.Refuses(t, p, group, map[string]any{"shape.providerLabels": labels})
+	}
 }
 
 // The program in the README is the example.

@@ -24,13 +24,15 @@ type Instance struct {
 	DNS      string    `xml:"dnsName"`
 	Public   string    `xml:"ipAddress,omitempty"`
 	Private  string    `xml:"privateIpAddress"`
+	IPv6     string    `xml:"ipv6Address,omitempty"`
 	Token    string    `xml:"clientToken"`
 	Launched time.Time `xml:"launchTime"`
 	Tags     []Tag     `xml:"tagSet>item"`
 
-	Form  url.Values `xml:"-"` // the parameters of its create
-	ended time.Time
-	seen  bool
+	Form   url.Values `xml:"-"` // the parameters of its create
+	ended  time.Time
+	marked time.Time // when its interruption was announced
+	seen   bool
 }
 
 // Tag is a tag of an instance.
@@ -39,22 +41,25 @@ type Tag struct {
 	Value string `xml:"value"`
 }
 
-// Server is the API of one region. It has no limits, except those set with Refuse.
+// Server is the API of one region.
 type Server struct {
 	// Lag is how long a new instance is unknown to other calls.
 	Lag time.Duration
 	// Page is the most instances on a page of a list.
 	Page int
+	// Unlimited turns the rate limits off, for tests in real time.
+	Unlimited bool
 
 	mu        sync.Mutex
 	instances []*Instance          // oldest first
 	tokens    map[string]*Instance // by client token and subnet
 	refusals  map[string][]string  // codes, by action
+	buckets   map[string]*bucket   // by action
 }
 
 // New returns a server.
 func New() *Server {
-	return &Server{Page: 1000, tokens: make(map[string]*Instance), refusals: make(map[string][]string)}
+	return &Server{Page: 1000, tokens: make(map[string]*Instance), refusals: make(map[string][]string), buckets: newBuckets()}
 }
 
 // Refuse makes the next call of an action fail with a code, such as
@@ -113,17 +118,27 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// Terminated instances stay in lists for up to an hour:
 	// https://docs.aws.amazon.com/AWSEC2/latest/APIReference/API_DescribeInstances.html
 	s.instances = slices.DeleteFunc(s.instances, func(i *Instance) bool { return !i.ended.IsZero() && time.Since(i.ended) > time.Hour })
+	for _, i := range s.instances {
+		if !i.marked.IsZero() && i.ended.IsZero() && time.Since(i.marked) >= 2*time.Minute {
+			i.set("terminated", "Server.SpotInstanceTermination")
+		}
+	}
 	if codes := s.refusals[action]; len(codes) > 0 {
 		s.refusals[action] = codes[1:]
 		refuse(w, fault{codes[0], "The test asked for it."})
 		return
 	}
-	do := map[string]func(url.Values) (any, *fault){"RunInstances": s.run, "DescribeInstances": s.describe, "TerminateInstances": s.terminate}[action]
+	do := map[string]func(url.Values) (any, *fault){
+		"RunInstances": s.run, "DescribeInstances": s.describe, "TerminateInstances": s.terminate,
+		"DescribeImages": describeImages, "DescribeSpotInstanceRequests": s.describeSpot,
+	}[action]
 	switch {
 	case !strings.HasPrefix(r.Header.Get("Authorization"), "AWS4-HMAC-SHA256 "):
 		refuse(w, fault{"MissingAuthenticationToken", "The request is not signed."})
 	case do == nil:
 		refuse(w, fault{"InvalidAction", action})
+	case !s.Unlimited && !s.buckets[action].take():
+		refuse(w, fault{"RequestLimitExceeded", "Request limit exceeded."})
 	default:
 		answer, f := do(r.PostForm)
 		if f != nil {
@@ -155,10 +170,11 @@ func refuse(w http.ResponseWriter, f fault) {
 		status = http.StatusInternalServerError
 	}
 	write(w, status, struct {
-		XMLName struct{} `xml:"Response"`
-		Code    string   `xml:"Errors>Error>Code"`
-		Message string   `xml:"Errors>Error>Message"`
-	}{Code: f.code, Message: f.message})
+		XMLName   struct{} `xml:"Response"`
+		Code      string   `xml:"Errors>Error>Code"`
+		Message   string   `xml:"Errors>Error>Message"`
+		RequestID string
+	}{RequestID: "req-1", Code: f.code, Message: f.message})
 }
 
 // run makes an instance:
@@ -171,6 +187,12 @@ func (s *Server) run(form url.Values) (any, *fault) {
 			return nil, &fault{"MissingParameter", name}
 		}
 	}
+	if _, f := findImage(form.Get("ImageId")); f != nil {
+		return nil, f
+	}
+	if name := form.Get("InstanceType"); !strings.Contains(name, ".") {
+		return nil, &fault{"InvalidParameterValue", "Invalid value '" + name + "' for InstanceType."}
+	}
 	var tags []Tag
 	for n := 1; form.Has(fmt.Sprintf("TagSpecification.1.Tag.%d.Key", n)); n++ {
 		tag := Tag{form.Get(fmt.Sprintf("TagSpecification.1.Tag.%d.Key", n)), form.Get(fmt.Sprintf("TagSpecification.1.Tag.%d.Value", n))}
@@ -179,6 +201,9 @@ func (s *Server) run(form url.Values) (any, *fault) {
 			return nil, &fault{"InvalidParameterValue", "The tag " + tag.Key + " is not valid."}
 		}
 		tags = append(tags, tag)
+	}
+	if len(tags) > 50 {
+		return nil, &fault{"TagLimitExceeded", "A resource may have 50 tags."}
 	}
 	// User data has at most 16 KB before it is encoded:
 	// https://docs.aws.amazon.com/AWSEC2/latest/UserGuide/instancedata-add-user-data.html
@@ -191,7 +216,7 @@ func (s *Server) run(form url.Values) (any, *fault) {
 	if len(token) > 64 {
 		return nil, &fault{"InvalidParameterValue", "The client token is too long."}
 	}
-	scope := token + " " + form.Get("SubnetId") // in another zone, a token makes another instance
+	scope := token + " " + form.Get("SubnetId") + form.Get("Placement.AvailabilityZone") // in another zone, a token makes another instance
 	i := s.tokens[scope]
 	switch {
 	case i == nil:
@@ -240,6 +265,9 @@ func (s *Server) describe(form url.Values) (any, *fault) {
 	if f != nil {
 		return nil, f
 	}
+	if form.Has("Filter.1.Value.201") {
+		return nil, &fault{"FilterLimitExceeded", "A call may have 200 filter values."}
+	}
 	if !form.Has("InstanceId.1") {
 		for _, i := range s.instances {
 			if time.Since(i.Launched) >= s.Lag && i.matches(form) {
@@ -272,6 +300,7 @@ func (s *Server) describe(form url.Values) (any, *fault) {
 // boot gives the instance its public address.
 func (i *Instance) boot() {
 	i.State, i.Public = "running", "203.0.113"+i.Private[strings.LastIndexByte(i.Private, '.'):]
+	i.IPv6 = "2001:db8::" + i.ID[len(i.ID)-4:]
 	i.DNS = "ec2-" + strings.ReplaceAll(i.Private, ".", "-") + ".compute.amazonaws.com"
 }
 
@@ -280,6 +309,10 @@ func (i *Instance) boot() {
 func (i *Instance) matches(form url.Values) bool {
 	values := []string{}
 	switch name := form.Get("Filter.1.Name"); {
+	case name == "instance-id":
+		values = append(values, i.ID)
+	case name == "status-code":
+		values = append(values, i.spotStatus())
 	case name == "client-token":
 		values = append(values, i.Token)
 	case strings.HasPrefix(name, "tag:"):
@@ -289,8 +322,13 @@ func (i *Instance) matches(form url.Values) bool {
 			}
 		}
 	}
-	want, any := strings.CutSuffix(form.Get("Filter.1.Value.1"), "*")
-	return slices.ContainsFunc(values, func(value string) bool { return value == want || any && strings.HasPrefix(value, want) })
+	for n := 1; form.Has(fmt.Sprint("Filter.1.Value.", n)); n++ {
+		want, any := strings.CutSuffix(form.Get(fmt.Sprint("Filter.1.Value.", n)), "*")
+		if slices.ContainsFunc(values, func(value string) bool { return value == want || any && strings.HasPrefix(value, want) }) {
+			return true
+		}
+	}
+	return false
 }
 
 // terminate ends instances. It may be repeated:

@@ -1,0 +1,95 @@
+// This file sets the size and the fate of a machine's volumes.
+
+package ec2provisioning
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/swactor/provisioning"
+)
+
+// image is an AMI as EC2 describes it.
+type image struct {
+	RootDevice string `xml:"rootDeviceName"`
+	RootType   string `xml:"rootDeviceType"`
+	Devices    []struct {
+		Name string `xml:"deviceName"`
+		EBS  *struct {
+			Size string `xml:"volumeSize"`
+		} `xml:"ebs"` // nil for instance store
+	} `xml:"blockDeviceMapping>item"`
+}
+
+// image describes an AMI. Its devices never change, so the answer is kept.
+func (p *Provider) image(ctx context.Context, id string) (image, error) {
+	if known, ok := p.images.Load(id); ok {
+		return known.(image), nil
+	}
+	found, err := p.call(ctx, "DescribeImages", url.Values{"ImageId.1": {id}})
+	if err != nil {
+		return image{}, err
+	}
+	if len(found.Images) == 0 { // it was deregistered a short time ago
+		return image{}, &refusal{status: http.StatusBadRequest, code: "InvalidAMIID.NotFound", message: "DescribeImages does not show " + id}
+	}
+	p.images.Store(id, found.Images[0])
+	return found.Images[0], nil
+}
+
+var volumeParameter = regexp.MustCompile(`^BlockDeviceMapping\.\d+\.Ebs\.`)
+
+// addDisks adds what DiskGB and Config.DeleteDisks ask for. If they ask for anything, it
+// reports whether the form then describes a volume.
+func (p *Provider) addDisks(ctx context.Context, form url.Values, shape provisioning.NodeShape) (hasVolumes bool, err error) {
+	if shape.DiskGB == 0 && !p.config.DeleteDisks {
+		return false, nil
+	}
+	ami, err := p.image(ctx, shape.Image)
+	if err != nil {
+		return false, err
+	}
+	if ami.RootType == "instance-store" { // such a machine always terminates, and EC2 may refuse the parameter
+		form.Del("InstanceInitiatedShutdownBehavior")
+	}
+	if shape.DiskGB != 0 {
+		form.Set(mapping(form, ami.RootDevice)+"Ebs.VolumeSize", strconv.FormatInt(shape.DiskGB, 10))
+	}
+	for _, device := range ami.Devices { // EC2 deletes the other volumes of a create by default
+		if device.EBS == nil || !p.config.DeleteDisks {
+			continue
+		}
+		m := mapping(form, device.Name)
+		if form.Has(m+"Ebs.DeleteOnTermination") || form.Has(m+"NoDevice") || form.Has(m+"VirtualName") {
+			continue
+		}
+		form.Set(m+"Ebs.DeleteOnTermination", "true")
+		if device.EBS.Size != "" && !form.Has(m+"Ebs.VolumeSize") && !form.Has(m+"Ebs.SnapshotId") { // the reference asks for one of them
+			form.Set(m+"Ebs.VolumeSize", device.EBS.Size)
+		}
+	}
+	return slices.ContainsFunc(slices.Collect(maps.Keys(form)), volumeParameter.MatchString), nil
+}
+
+// mapping returns the prefix of the parameters of a device. It adds a device that the
+// form lacks.
+func mapping(form url.Values, device string) string {
+	for _, name := range slices.Sorted(maps.Keys(form)) {
+		if prefix, ok := strings.CutSuffix(name, "DeviceName"); ok && form.Get(name) == device {
+			return prefix
+		}
+	}
+	for n := 1; ; n++ {
+		if prefix := fmt.Sprintf("BlockDeviceMapping.%d.", n); !form.Has(prefix + "DeviceName") {
+			form.Set(prefix+"DeviceName", device)
+			return prefix
+		}
+	}
+}

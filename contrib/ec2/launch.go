@@ -1,0 +1,106 @@
+// This file makes the parameters of a create.
+
+package ec2provisioning
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+
+	"github.com/swactor/provisioning"
+)
+
+// launch returns the parameters of a create. They are the same in every create of an
+// attempt.
+func (p *Provider) launch(ctx context.Context, req provisioning.CreateLeaseRequest) (url.Values, error) {
+	req = provisioning.CreateLeaseRequest{Key: req.Key, Spec: req.Spec, SlotAttempt: req.SlotAttempt, LastFailure: req.LastFailure}
+	form, shape := make(url.Values), req.Spec.Shape
+	if p.config.Launch != nil {
+		maps.Copy(form, p.config.Launch(req))
+	}
+	form.Set("ImageId", shape.Image)
+	form.Set("InstanceType", shape.InstanceType)
+	form.Set("MinCount", "1")
+	form.Set("MaxCount", "1")
+	form.Set("ClientToken", req.Key.Token())
+	form.Set("InstanceInitiatedShutdownBehavior", "terminate")
+	if shape.Zone != "" {
+		form.Set("Placement.AvailabilityZone", shape.Zone)
+	}
+	if shape.Interruptible {
+		form.Set("InstanceMarketOptions.MarketType", "spot")
+		if shape.MaxPricePerHour != nil {
+			form.Set("InstanceMarketOptions.SpotOptions.MaxPrice", strconv.FormatFloat(*shape.MaxPricePerHour, 'f', -1, 64))
+		}
+	}
+	if err := p.addUserData(form, req); err != nil {
+		return nil, err
+	}
+	hasVolumes, err := p.addDisks(ctx, form, shape)
+	if err != nil {
+		return nil, err
+	}
+	byResource := takeTags(form)
+	byResource["instance"] = p.tags(req.Key, shape, byResource["instance"])
+	if hasVolumes && p.config.DeleteDisks {
+		byResource["volume"] = p.tags(req.Key, shape, byResource["volume"])
+	}
+	putTags(form, byResource)
+	return form, nil
+}
+
+// Tags of a machine.
+const (
+	tagKey      = "swactor:key"      // the label of the attempt
+	tagLifetime = "swactor:lifetime" // a fixed lifetime, as a Go duration
+	tagName     = "Name"             // what the console shows
+)
+
+// tagSet has the tags of one resource.
+type tagSet map[string]string
+
+// tags merges the tags of Config.Launch with those of the shape and the provider.
+func (p *Provider) tags(key provisioning.ExternalKey, shape provisioning.NodeShape, launch tagSet) tagSet {
+	tags := tagSet{tagName: key.Name(63)}
+	maps.Copy(tags, launch)
+	maps.Copy(tags, shape.ProviderLabels)
+	tags[tagKey] = key.Label()
+	if p.config.FixedLifetime {
+		tags[tagLifetime] = p.config.Lifetime.String()
+	}
+	return tags
+}
+
+var tagParameter = regexp.MustCompile(`^(TagSpecification\.\d+\.)(?:ResourceType|(Tag\.\d+\.)(Key|Value))$`)
+
+// takeTags removes the tags from a form and returns them by the type of their resource.
+func takeTags(form url.Values) map[string]tagSet {
+	byResource := make(map[string]tagSet)
+	for _, name := range slices.Sorted(maps.Keys(form)) {
+		if m := tagParameter.FindStringSubmatch(name); m != nil && m[3] == "Key" {
+			resource := cmp.Or(form.Get(m[1]+"ResourceType"), "instance")
+			if byResource[resource] == nil {
+				byResource[resource] = make(tagSet)
+			}
+			byResource[resource][form.Get(name)] = form.Get(m[1] + m[2] + "Value")
+		}
+	}
+	maps.DeleteFunc(form, func(name string, _ []string) bool { return tagParameter.MatchString(name) })
+	return byResource
+}
+
+func putTags(form url.Values, byResource map[string]tagSet) {
+	for i, resource := range slices.Sorted(maps.Keys(byResource)) {
+		form.Set(fmt.Sprintf("TagSpecification.%d.ResourceType", i+1), resource)
+		for j, name := range slices.Sorted(maps.Keys(byResource[resource])) {
+			tag := fmt.Sprintf("TagSpecification.%d.Tag.%d.", i+1, j+1)
+			form.Set(tag+"Key", name)
+			form.Set(tag+"Value", byResource[resource][name])
+		}
+	}
+}
