@@ -18,7 +18,6 @@ import (
 // Keep two servers until Ctrl-C, and give them back.
 func Example() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
 	login, err := openstack.AuthOptionsFromEnv()
 	if err != nil {
 		log.Fatal(err)
@@ -32,7 +31,10 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	secret := sshboot.Secret(os.Getenv("FLEET_SECRET"))
+	secret, err := sshboot.ReadSecret("secret")
+	if err != nil {
+		log.Fatal(err)
+	}
 	provider, err := openstackprovisioning.New(openstackprovisioning.Config{
 		Compute: compute, Secret: secret,
 		Server: servers.CreateOpts{
@@ -62,6 +64,7 @@ func Example() {
 	if err := controller.Run(ctx); err != nil {
 		log.Print(err)
 	}
+	stop() // a second Ctrl-C ends the program
 	if err := controller.Teardown(context.Background()); err != nil {
 		log.Fatal(err) // it names the servers that are still billed
 	}

@@ -2,13 +2,10 @@ package openstackprovisioning
 
 import (
 	"bytes"
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
-	"maps"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -35,19 +32,25 @@ const softDeleted = "SOFT_DELETED"
 // itself. A server that was accepted can fail later, for example because no
 // host has room for it.
 func lost(server *servers.Server) error {
-	if !slices.Contains([]string{"ERROR", "SHUTOFF", "DELETED", softDeleted}, server.Status) {
+	if !slices.Contains([]string{"ERROR", "SHUTOFF", "SUSPENDED", "SHELVED", "SHELVED_OFFLOADED", "DELETED", softDeleted}, server.Status) {
 		return nil
 	}
 	return withCause(server.Fault.Message, fmt.Errorf("openstackprovisioning: the server has status %s: %s", server.Status, server.Fault.Message))
 }
 
+// invalidSpec matches what Nova says about an image or a flavor that it will never take.
+var invalidSpec = regexp.MustCompile(`(Image|Flavor) .* could not be found|Can not find requested image|failed to get image|Invalid (imageRef|flavorRef)|` +
+	`too small for requested image|smaller than the minimum size|Only volume-backed servers`)
+
 // withCause adds the cause that a text of Nova names.
 func withCause(text string, err error) error {
 	switch {
-	case strings.Contains(text, "No valid host"):
+	case strings.Contains(text, "No valid host"), strings.Contains(text, "availability zone is not available"):
 		return fmt.Errorf("%w: %w", provisioning.ErrCapacity, err)
 	case strings.Contains(text, "Quota exceeded"):
 		return fmt.Errorf("%w: %w", provisioning.ErrQuota, err)
+	case invalidSpec.MatchString(text):
+		return fmt.Errorf("%w: %w", provisioning.ErrInvalidSpec, err)
 	}
 	return err
 }
@@ -58,6 +61,10 @@ var userData = regexp.MustCompile(`[\w+/=\\]{100,}`)
 
 // classify gives an error of a call its class. created says that the call was a create.
 func classify(created bool, err error) error {
+	if login, failed := errors.AsType[*gophercloud.ErrUnableToReauthenticate](err); failed {
+		return sshboot.CreateError(created, &http.Response{StatusCode: http.StatusUnauthorized},
+			fmt.Errorf("openstackprovisioning: cannot log in again: %w", login.ErrReauth))
+	}
 	refusal, refused := errors.AsType[gophercloud.ErrUnexpectedResponseCode](err)
 	if !refused {
 		return sshboot.CreateError(created, nil, err)
@@ -76,24 +83,36 @@ func absent(err error) bool {
 var errNoList = errors.New("openstackprovisioning: the answer holds no list")
 
 // list yields the servers whose name matches a regular expression, or an error at the end.
+// Without one, it yields those with Config.Tag. It repeats throttled pages after the first.
 // The pager of gophercloud takes the answer {} for an empty list.
 func (p *Provider) list(ctx context.Context, name string) iter.Seq2[servers.Server, error] {
 	return func(yield func(servers.Server, error) bool) {
 		query := make(url.Values)
 		if name != "" {
 			query.Set("name", name)
+		} else if p.config.Tag != "" {
+			query.Set("tags", p.config.Tag)
 		}
 		for {
 			var page struct {
 				Servers []servers.Server
 				Links   []gophercloud.Link `json:"servers_links"` // to the next page
 			}
-			_, err := p.config.Compute.Get(ctx, p.config.Compute.ServiceURL("servers", "detail")+"?"+query.Encode(), &page, nil)
+			read := func() error {
+				_, err := p.config.Compute.Get(ctx, p.config.Compute.ServiceURL("servers", "detail")+"?"+query.Encode(), &page, nil)
+				return classify(false, err)
+			}
+			var err error
+			if query.Has("marker") {
+				err = sshboot.RetryPage(ctx, read)
+			} else {
+				err = read()
+			}
 			if err == nil && page.Servers == nil {
 				err = errNoList
 			}
 			if err != nil {
-				yield(servers.Server{}, classify(false, err))
+				yield(servers.Server{}, err)
 				return
 			}
 			for _, server := range page.Servers {
@@ -122,28 +141,6 @@ func (p *Provider) find(ctx context.Context, key provisioning.ExternalKey) (foun
 	return found, nil
 }
 
-// address returns an address of a server, or "" if it has none yet. Of several it prefers
-// a floating one, and then IPv4.
-func address(server *servers.Server) (string, error) {
-	type address struct {
-		Text    string `json:"addr"`
-		Version int
-		Type    string `json:"OS-EXT-IPS:type"` // fixed or floating
-	}
-	var networks map[string][]address
-	text, err := json.Marshal(server.Addresses)
-	if err == nil {
-		err = json.Unmarshal(text, &networks)
-	}
-	all := slices.Concat(slices.Collect(maps.Values(networks))...)
-	if err != nil || len(all) == 0 {
-		return "", err
-	}
-	return slices.MinFunc(all, func(a, b address) int {
-		return cmp.Or(strings.Compare(b.Type, a.Type), cmp.Compare(a.Version, b.Version), strings.Compare(a.Text, b.Text))
-	}).Text, nil
-}
-
 var uuid = regexp.MustCompile(`^[0-9a-fA-F-]{36}$`)
 
 // maxLabel is the longest value of metadata.
@@ -155,6 +152,6 @@ func (p *Provider) ValidateGroup(group provisioning.NodeGroupSpec) []provisionin
 	faults.Check(sshboot.LabelLength(group) > maxLabel, "groupId", "is too long for the metadata of a server")
 	faults.Check(!uuid.MatchString(group.Shape.Image), "shape.image", "must be the ID of an image")
 	faults.Check(group.Shape.InstanceType == "", "shape.instanceType", "must be the ID of a flavor")
-	faults.Unsupported(group.Shape, "is not supported", "image", "instanceType")
+	faults.Unsupported(group.Shape, "is not supported", "image", "instanceType", "zone", "diskGB")
 	return faults
 }

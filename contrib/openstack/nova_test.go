@@ -25,9 +25,6 @@ import (
 	"github.com/swactor/provisioning/fakebackend/faulty"
 )
 
-// nova is the URL of OpenStack's own server. Its machines run nothing.
-var nova string
-
 func TestMain(m *testing.M) {
 	os.Exit(func() int {
 		dir, err := os.MkdirTemp("", "nova")
@@ -147,7 +144,8 @@ func TestFleet(t *testing.T) {
 		}
 		return ids
 	}
-	config := provisioning.ControllerConfig{Backend: providertest.Booted{Provider: p}, SettleTime: time.Second, InventoryInterval: 500 * time.Millisecond}
+	config := provisioning.ControllerConfig{Backend: providertest.Booted{Provider: p},
+		Clock: providertest.Clock(10), SettleTime: 10 * time.Second, InventoryInterval: 10 * time.Second}
 	providertest.Fleet(t, config, group, billed,
 		func(id string) { require.NoError(t, servers.Stop(ctx, admin, id).ExtractErr()) },
 		func(id string) {
@@ -200,4 +198,51 @@ func TestSeed(t *testing.T) {
 	require.ErrorIs(t, err, provisioning.ErrRejected)
 	require.ErrorContains(t, err, "user_data")
 	require.NotContains(t, err.Error(), (*server.Userdata)[:50])
+}
+
+func TestDestroysEditedServer(t *testing.T) {
+	p := open(t, nova, settle)
+	providertest.DestroysRecorded(t, p, group.Shape, func(id provisioning.ProviderLeaseID) {
+		require.NoError(t, servers.WaitForStatus(t.Context(), p.config.Compute, string(id), "ACTIVE"))
+		require.NoError(t, servers.ResetMetadata(t.Context(), p.config.Compute, string(id), servers.MetadataOpts{"team": "a"}).Err)
+	}, func() int { return len(listed(t, p)) })
+}
+
+func listed(t *testing.T, p *Provider) (all []servers.Server) {
+	for server, err := range p.list(t.Context(), "") {
+		require.NoError(t, err)
+		all = append(all, server)
+	}
+	return all
+}
+
+// Nova takes a zone, a root volume and a tag, and lists by that tag.
+func TestOptions(t *testing.T) {
+	p, req := open(t, nova, settle), providertest.Request(group.Shape)
+	p.config.Compute.Type, p.config.Compute.Microversion, p.config.Server.Networks, p.config.Tag = "compute", "2.52", "none", "fleet"
+	req.Spec.Shape.Zone = "nowhere"
+	_, err := p.CreateLease(t.Context(), req)
+	providertest.Failed(t, err, provisioning.ClassRejected, provisioning.ErrCapacity)
+	req.Spec.Shape.Zone, req.Spec.Shape.DiskGB = "nova", 5
+	made, err := p.CreateLease(t.Context(), req)
+	require.NoError(t, err)
+	found := listed(t, p)
+	require.Len(t, found, 1)
+	require.Empty(t, found[0].Image, "it boots from a volume")
+	p.config.Tag = "other"
+	require.Empty(t, listed(t, p))
+	require.NoError(t, p.DestroyLease(t.Context(), provisioning.DestroyLeaseRequest{Key: req.Key, Lease: made.Lease}))
+}
+
+func TestMistakes(t *testing.T) {
+	const unknown = "00000000-0000-0000-0000-000000000001"
+	for message, shape := range map[string]provisioning.NodeShape{
+		"Can not find requested image":      {Image: unknown, InstanceType: "1"},
+		"failed to get image":               {Image: unknown, InstanceType: "1", DiskGB: 5},
+		"Flavor m1.tiny could not be found": {Image: group.Shape.Image, InstanceType: "m1.tiny"},
+	} {
+		t.Run(message, func(t *testing.T) {
+			providertest.Mistake(t, open(t, nova, DefaultSettle), provisioning.NodeGroupSpec{GroupID: "vm", Shape: shape}, message, provisioning.InvalidSpec)
+		})
+	}
 }

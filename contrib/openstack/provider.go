@@ -2,12 +2,12 @@
 package openstackprovisioning
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
-	"maps"
 	"time"
 
 	"github.com/gophercloud/gophercloud/v2"
@@ -21,17 +21,35 @@ import (
 // cloud. Nova's own calls time out after 1 min by default.
 const DefaultSettle = 2 * time.Minute
 
-// Config configures a [Provider]. Compute and Secret are required.
+// Config configures a [Provider]. Compute is required, and so is Secret or Script.
 type Config struct {
 	// Compute is a client for Nova. It must be able to log in again, because tokens
 	// expire: set AllowReauth when you make it. It must have no RetryFunc, because a
-	// create that is sent twice makes two servers.
+	// create that is sent twice makes two servers. Its HTTPClient sends the requests.
 	Compute *gophercloud.ServiceClient
 	// Secret makes the keys of the machines. Use the same one for sshboot.
 	Secret sshboot.Secret
 	// Server has what all servers share, such as Networks and SecurityGroups. The
-	// provider sets Name, ImageRef, FlavorRef and UserData, and adds to Metadata.
+	// provider sets Name and what the shape has, also the image of a root volume. It adds
+	// to Metadata and UserData.
 	Server servers.CreateOpts
+	// Create may change a copy of Server and add scheduler hints, before the provider sets
+	// its fields. For example, it may choose a zone by SlotAttempt. It may be nil.
+	Create func(provisioning.CreateLeaseRequest, *servers.CreateOpts, *servers.SchedulerHintOpts)
+	// UserData is a cloud-config or a script for every machine; see [sshboot.Secret.UserData].
+	UserData string
+	// Script returns a sh script that the machine runs once as root. It must return the
+	// same text for each create of an attempt.
+	Script func(provisioning.CreateLeaseRequest) string
+	// Address chooses the address that the controller connects to. A floating address
+	// counts as public, and comes before a fixed one.
+	Address sshboot.AddressKind
+	// Network is the name of the network of that address. Empty means any.
+	Network string
+	// Tag is given to each server, and lists read only the servers that have it. So tag
+	// existing servers first. It needs a Compute.Microversion of 2.52 or later. Empty means
+	// that lists read all servers of the project.
+	Tag string
 	// Settle is the settle time. Default 2 min.
 	Settle time.Duration
 }
@@ -40,8 +58,9 @@ type Config struct {
 // recognize a repeated create, so the provider looks for the label of the attempt, waits
 // for the settle time, and only then creates again.
 type Provider struct {
-	config Config
-	cloud  sshboot.Cloud
+	config   Config
+	cloud    sshboot.Cloud
+	warnings sshboot.Warnings
 }
 
 // ErrConfig: a [Config] is not valid.
@@ -49,34 +68,29 @@ var ErrConfig = errors.New("openstackprovisioning: invalid configuration")
 
 // New returns a provider. It makes no calls.
 func New(config Config) (*Provider, error) {
-	if config.Compute == nil || config.Secret == nil || config.Settle < 0 {
-		return nil, fmt.Errorf("%w: Compute and Secret are required, and Settle must not be negative", ErrConfig)
+	if config.Compute == nil || config.Secret == nil && config.Script == nil || config.Settle < 0 {
+		return nil, fmt.Errorf("%w: Compute and a Secret or Script are required, and Settle must not be negative", ErrConfig)
 	}
 	if config.Compute.ReauthFunc == nil || config.Compute.RetryFunc != nil {
 		return nil, fmt.Errorf("%w: the client needs AllowReauth and must have no RetryFunc", ErrConfig)
 	}
-	if config.Server.Min != 0 || config.Server.Max != 0 {
-		return nil, fmt.Errorf("%w: each create must make one server", ErrConfig)
+	if !config.Address.Valid() {
+		return nil, fmt.Errorf("%w: unknown Address %q", ErrConfig, config.Address)
 	}
 	config.Settle = cmp.Or(config.Settle, DefaultSettle)
 	p := &Provider{config: config}
 	p.cloud = sshboot.Cloud{Settle: config.Settle, Find: p.find, Create: p.create, Destroy: p.destroy}
-	if _, err := p.describe(provisioning.ExternalKey{}, &provisioning.NodeShape{}).ToServerCreateMap(); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
+	if err := checkServer(config.Server, servers.SchedulerHintOpts{}); err != nil {
+		return nil, err
+	}
+	if _, err := p.userData(provisioning.ExternalKey{}, "", ""); err != nil {
+		return nil, err
 	}
 	return p, nil
 }
 
-// describe returns the server of an attempt.
-func (p *Provider) describe(key provisioning.ExternalKey, shape *provisioning.NodeShape) servers.CreateOpts {
-	server := p.config.Server
-	server.Name, server.ImageRef, server.FlavorRef = key.Name(63), shape.Image, shape.InstanceType
-	server.UserData = []byte(p.config.Secret.CloudConfig(key))
-	server.Metadata = make(map[string]string)
-	maps.Copy(server.Metadata, p.config.Server.Metadata)
-	server.Metadata[labelKey] = key.Label()
-	return server
-}
+// SeedsWith implements [sshboot.Seeder].
+func (p *Provider) SeedsWith(secret sshboot.Secret) bool { return bytes.Equal(secret, p.config.Secret) }
 
 // CreateLease creates a server for the attempt, or adopts it.
 func (p *Provider) CreateLease(ctx context.Context, req provisioning.CreateLeaseRequest) (provisioning.CreateLeaseResult, error) {
@@ -89,7 +103,11 @@ func (p *Provider) DestroyLease(ctx context.Context, req provisioning.DestroyLea
 }
 
 func (p *Provider) create(ctx context.Context, req provisioning.CreateLeaseRequest) (provisioning.ProviderLeaseID, error) {
-	made, err := servers.Create(ctx, p.config.Compute, p.describe(req.Key, &req.Spec.Shape), nil).Extract()
+	server, hints, err := p.describe(req)
+	if err != nil {
+		return "", provisioning.Rejected(err)
+	}
+	made, err := servers.Create(ctx, p.config.Compute, server, hints).Extract()
 	if err == nil && made.ID == "" {
 		err = errors.New("openstackprovisioning: the answer to a create names no server")
 	}
@@ -111,19 +129,19 @@ func (p *Provider) LookupEndpoint(ctx context.Context, req provisioning.LookupEn
 	case lost(server) != nil:
 		return none, provisioning.LeaseLost(lost(server))
 	case server.Status != "ACTIVE":
-		return none, nil
+		return provisioning.LookupEndpointResult{Reason: "the server has status " + server.Status}, nil
 	}
-	host, err := address(server)
-	if host == "" || err != nil {
-		return none, err
-	}
-	return provisioning.LookupEndpointResult{Endpoint: &provisioning.SSHEndpoint{Host: host, Port: 22}}, nil
+	return p.endpoint(server)
 }
+
+// maxPause is the longest time between two looks at a server that is being deleted.
+const maxPause = 5 * time.Second
 
 // destroy deletes a server, waits until it is gone, and reports whether there was one.
 func (p *Provider) destroy(ctx context.Context, lease provisioning.ProviderLeaseID) (existed bool, err error) {
 	err = servers.Delete(ctx, p.config.Compute, string(lease)).ExtractErr() // success only means that Nova will do it
-	for wait := 100 * time.Millisecond; err == nil; wait *= 2 {
+	for wait := 100 * time.Millisecond; err == nil; wait = min(2*wait, maxPause) {
+		sshboot.ReleasePermit(ctx)
 		existed = true
 		select {
 		case <-time.After(wait):
