@@ -16,7 +16,10 @@ import (
 
 // Keep two machines until Ctrl-C, and give them back.
 func Example() {
-	secret := sshboot.Secret(os.Getenv("FLEET_SECRET"))
+	secret, err := sshboot.ReadSecret("secret")
+	if err != nil {
+		log.Fatal(err)
+	}
 	vcenter := &url.URL{Scheme: "https", Host: "vcenter.example.com", Path: "/sdk",
 		User: url.UserPassword(os.Getenv("VCENTER_USER"), os.Getenv("VCENTER_PASSWORD"))}
 	provider, err := vsphereprovisioning.New(vsphereprovisioning.Config{
@@ -45,10 +48,10 @@ func Example() {
 		log.Fatal(err)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
 	if err := controller.Run(ctx); err != nil {
 		log.Print(err)
 	}
+	stop() // a second Ctrl-C ends the program
 	if err := controller.Teardown(context.Background()); err != nil {
 		log.Fatal(err) // it names the machines that are left
 	}

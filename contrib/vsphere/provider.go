@@ -3,9 +3,9 @@
 package vsphereprovisioning
 
 import (
+	"bytes"
 	"cmp"
 	"context"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"iter"
@@ -27,10 +27,12 @@ import (
 // on with a clone after the client has gone.
 const DefaultSettle = 10 * time.Minute
 
-// Config configures a [Provider]. Connect, Secret, Folder and Pool are required.
+// Config configures a [Provider]. Connect, Folder and Pool are required, and so is Secret
+// or Script.
 type Config struct {
 	// Connect logs in to vCenter, for example with govmomi.NewClient. It is called
-	// again when the session has ended.
+	// again when the session has ended. For an HTTP client of your own, build the result
+	// from a soap.Client.
 	Connect func(context.Context) (*govmomi.Client, error)
 	// Secret makes the keys of the machines. Use the same one for sshboot.
 	Secret sshboot.Secret
@@ -41,8 +43,19 @@ type Config struct {
 	// "/Datacenter/host/Cluster/Resources".
 	Pool string
 	// Clone may change how the template is cloned, for example the datastore or the
-	// networks. Nil means a full copy in the datastore of the template.
+	// networks. Nil means a full copy in the datastore of the template. Its notes and its
+	// guestinfo.userdata are merged with those of the provider.
 	Clone func(provisioning.CreateLeaseRequest, *types.VirtualMachineCloneSpec)
+	// UserData is a cloud-config or a script for every machine; see [sshboot.Secret.UserData].
+	UserData string
+	// Script returns a sh script that the machine runs once as root. It must return the
+	// same text for each create of an attempt.
+	Script func(provisioning.CreateLeaseRequest) string
+	// Address chooses among the addresses of the machine's network cards. The default
+	// prefers the primary address of the guest.
+	Address sshboot.AddressKind
+	// Network is the name of the network of that address. Empty means any.
+	Network string
 	// Settle is the settle time. It must cover the longest clone. Default 10 min.
 	Settle time.Duration
 }
@@ -65,8 +78,14 @@ var (
 
 // New returns a provider. It logs in at the first call.
 func New(config Config) (*Provider, error) {
-	if config.Connect == nil || config.Secret == nil || config.Folder == "" || config.Pool == "" || config.Settle < 0 {
-		return nil, fmt.Errorf("%w: Connect, Secret, Folder and Pool are required, and Settle must not be negative", ErrConfig)
+	if config.Connect == nil || config.Secret == nil && config.Script == nil || config.Folder == "" || config.Pool == "" || config.Settle < 0 {
+		return nil, fmt.Errorf("%w: Connect, Folder, Pool and a Secret or Script are required, and Settle must not be negative", ErrConfig)
+	}
+	if !config.Address.Valid() {
+		return nil, fmt.Errorf("%w: unknown Address %q", ErrConfig, config.Address)
+	}
+	if _, err := config.Secret.UserData(provisioning.ExternalKey{}, config.UserData); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
 	config.Settle = cmp.Or(config.Settle, DefaultSettle)
 	p := &Provider{config: config, current: make(chan *session, 1)}
@@ -74,14 +93,13 @@ func New(config Config) (*Provider, error) {
 	return p, nil
 }
 
+// SeedsWith implements [sshboot.Seeder].
+func (p *Provider) SeedsWith(secret sshboot.Secret) bool { return bytes.Equal(secret, p.config.Secret) }
+
 // CreateLease clones a machine for the attempt, or adopts it.
 func (p *Provider) CreateLease(ctx context.Context, req provisioning.CreateLeaseRequest) (provisioning.CreateLeaseResult, error) {
 	none, lease := provisioning.CreateLeaseResult{}, provisioning.ProviderLeaseID(req.Key.Name(63))
-	s, err := p.login(ctx)
-	if err != nil {
-		return none, provisioning.NotStarted(err)
-	}
-	vm, err := s.find(ctx, req.Key)
+	s, vm, err := p.find(ctx, req.Key, "")
 	if err != nil {
 		return none, provisioning.NotStarted(err)
 	}
@@ -98,6 +116,9 @@ func (p *Provider) CreateLease(ctx context.Context, req provisioning.CreateLease
 			return none, err
 		}
 	}
+	// A clone keeps its permit: more copies at once only slow each other down, until their
+	// calls time out and are repeated.
+	sshboot.ReleasePermit(ctx)
 	if vm.Runtime.PowerState != types.VirtualMachinePowerStatePoweredOn && !req.AdoptOnly {
 		_, err = s.run(ctx, object.NewVirtualMachine(s.client, vm.Self).PowerOn)
 		if errors.Is(err, provisioning.ErrCapacity) || errors.Is(err, provisioning.ErrQuota) {
@@ -110,40 +131,10 @@ func (p *Provider) CreateLease(ctx context.Context, req provisioning.CreateLease
 	return provisioning.CreateLeaseResult{Lease: lease}, nil
 }
 
-// clone makes the machine of an attempt. It is powered off.
-func (p *Provider) clone(ctx context.Context, s *session, req provisioning.CreateLeaseRequest) (*mo.VirtualMachine, error) {
-	template, err := s.at(ctx, req.Spec.Shape.Image)
-	if err != nil {
-		return nil, provisioning.NotStarted(err)
-	}
-	spec := types.VirtualMachineCloneSpec{
-		Location: types.VirtualMachineRelocateSpec{Pool: new(s.pool)},
-		Config: &types.VirtualMachineConfigSpec{
-			Annotation: req.Key.Label(),
-			ExtraConfig: []types.BaseOptionValue{ // cloud-init reads them
-				&types.OptionValue{Key: "guestinfo.userdata", Value: base64.StdEncoding.EncodeToString([]byte(p.config.Secret.CloudConfig(req.Key)))},
-				&types.OptionValue{Key: "guestinfo.userdata.encoding", Value: "base64"},
-			},
-		},
-	}
-	if p.config.Clone != nil {
-		p.config.Clone(req, &spec)
-	}
-	vm := new(mo.VirtualMachine)
-	vm.Self, err = s.run(ctx, func(ctx context.Context) (*object.Task, error) {
-		return object.NewVirtualMachine(s.client, template).Clone(ctx, object.NewFolder(s.client, s.folder), req.Key.Name(63), spec)
-	})
-	return vm, err
-}
-
 // LookupEndpoint returns the address of the machine once VMware Tools reports it.
 func (p *Provider) LookupEndpoint(ctx context.Context, req provisioning.LookupEndpointRequest) (provisioning.LookupEndpointResult, error) {
 	none := provisioning.LookupEndpointResult{}
-	s, err := p.login(ctx)
-	if err != nil {
-		return none, err
-	}
-	vm, err := s.find(ctx, req.Key)
+	_, vm, err := p.find(ctx, req.Key, req.Lease)
 	switch {
 	case err != nil:
 		return none, err
@@ -151,23 +142,22 @@ func (p *Provider) LookupEndpoint(ctx context.Context, req provisioning.LookupEn
 		return none, provisioning.LeaseLost(errGone)
 	case off(vm):
 		return none, provisioning.LeaseLost(errOff)
-	case vm.Guest == nil || vm.Guest.IpAddress == "":
-		return none, nil
+	case silent(vm):
+		return none, fmt.Errorf("vsphereprovisioning: the machine is %s", vm.Runtime.ConnectionState)
+	case vm.Guest == nil || p.host(vm.Guest) == "":
+		return provisioning.LookupEndpointResult{Reason: "VMware Tools reports no address that matches Config.Address and Config.Network"}, nil
 	}
-	return provisioning.LookupEndpointResult{Endpoint: &provisioning.SSHEndpoint{Host: vm.Guest.IpAddress, Port: 22}}, nil
+	return provisioning.LookupEndpointResult{Endpoint: &provisioning.SSHEndpoint{Host: p.host(vm.Guest), Port: 22}}, nil
 }
 
 // DestroyLease powers the machine off and destroys it, with all its disks.
 func (p *Provider) DestroyLease(ctx context.Context, req provisioning.DestroyLeaseRequest) error {
-	s, err := p.login(ctx)
-	if err != nil {
-		return err
-	}
-	vm, err := s.find(ctx, req.Key)
+	s, vm, err := p.find(ctx, req.Key, req.Lease)
 	if err != nil {
 		return err
 	}
 	if vm != nil {
+		sshboot.ReleasePermit(ctx)
 		machine := object.NewVirtualMachine(s.client, vm.Self)
 		if !off(vm) {
 			if _, err := s.run(ctx, machine.PowerOff); err != nil {
@@ -188,10 +178,10 @@ func (p *Provider) DestroyLease(ctx context.Context, req provisioning.DestroyLea
 func (p *Provider) ListMachines(ctx context.Context, run provisioning.RunID) iter.Seq2[provisioning.Machine, error] {
 	return func(yield func(provisioning.Machine, error) bool) {
 		var found []mo.VirtualMachine
-		s, err := p.login(ctx)
-		if err == nil {
+		err := p.read(ctx, func(s *session) (err error) {
 			found, err = s.list(ctx)
-		}
+			return err
+		})
 		if err != nil {
 			yield(provisioning.Machine{}, err)
 			return
@@ -199,11 +189,9 @@ func (p *Provider) ListMachines(ctx context.Context, run provisioning.RunID) ite
 		for _, vm := range found {
 			m := provisioning.Machine{Lease: provisioning.ProviderLeaseID(vm.Name)}
 			if vm.Config != nil { // otherwise vCenter cannot read whose machine it is
-				key, ours := run.ParseLabel(vm.Config.Annotation)
-				if !ours {
+				if m.Key = keyInNotes(run, vm.Name, vm.Config.Annotation); m.Key == (provisioning.ExternalKey{}) {
 					continue
 				}
-				m.Key = key
 				if vm.Config.CreateDate != nil {
 					m.CreatedAt = *vm.Config.CreateDate
 				}
@@ -218,7 +206,7 @@ func (p *Provider) ListMachines(ctx context.Context, run provisioning.RunID) ite
 
 // Watch reports machines that are powered off, until ctx is done or the connection is
 // lost. Pass it the method Lost of your [provisioning.Controller]. vCenter destroys only
-// machines that are powered off.
+// machines that are powered off. Call Watch again after an error; it logs in again if needed.
 func (p *Provider) Watch(ctx context.Context, lost func(token, reason string) bool) error {
 	s, err := p.login(ctx)
 	if err != nil {
@@ -243,10 +231,6 @@ func (p *Provider) Watch(ctx context.Context, lost func(token, reason string) bo
 		return false
 	})
 	return cmp.Or(context.Cause(ctx), err)
-}
-
-func off(vm *mo.VirtualMachine) bool {
-	return vm.Runtime.PowerState == types.VirtualMachinePowerStatePoweredOff
 }
 
 // ValidateGroup refuses groups that ask for more than an image. The template decides about

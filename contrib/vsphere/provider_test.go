@@ -41,9 +41,10 @@ const (
 // address, so vcenter sets both.
 type vcenter struct {
 	types.ManagedObjectReference
-	url    *url.URL
-	client *vim25.Client       // not through a proxy
-	all    *view.ContainerView // the virtual machines
+	url     *url.URL
+	objects *simulator.Registry
+	client  *vim25.Client       // not through a proxy
+	all     *view.ContainerView // the virtual machines
 
 	mu          sync.Mutex
 	annotations map[string]string // by the name of a machine
@@ -62,7 +63,7 @@ func newVCenter(t *testing.T) *vcenter {
 	model.Map().Put(&searchIndex{model.Map().Get(*model.ServiceContent.SearchIndex).(*simulator.SearchIndex)})
 	server := model.Service.NewServer()
 	t.Cleanup(server.Close)
-	v.url = server.URL
+	v.url, v.objects = server.URL, model.Map()
 
 	client, err := govmomi.NewClient(t.Context(), v.url, true)
 	require.NoError(t, err)
@@ -272,18 +273,79 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// If vCenter has ended the session, one call fails, and the next logs in again.
+// If vCenter has ended the session, a call logs in again. A fleet at rest only lists, and
+// the end then shows in each property: https://github.com/evoila/meho/issues/3776
 func TestSessionEnds(t *testing.T) {
 	v := newVCenter(t)
 	p, req := v.open(t, v.url, time.Minute), providertest.Request(group.Shape)
-	s, err := p.login(t.Context())
+	logOut := func() {
+		s, err := p.login(t.Context())
+		require.NoError(t, err)
+		_, err = methods.Logout(t.Context(), s.client, &types.Logout{This: *s.client.ServiceContent.SessionManager})
+		require.NoError(t, err)
+	}
+	logOut()
+	_, err := p.CreateLease(t.Context(), req)
 	require.NoError(t, err)
-	_, err = methods.Logout(t.Context(), s.client, &types.Logout{This: *s.client.ServiceContent.SessionManager})
+	logOut()
+	require.Len(t, listed(t, p), 1)
+}
+
+func listed(t *testing.T, p *Provider) (all []provisioning.Machine) {
+	for m, err := range p.ListMachines(t.Context(), "r") {
+		require.NoError(t, err)
+		all = append(all, m)
+	}
+	return all
+}
+
+// annotate replaces the notes of the only machine.
+func (v *vcenter) annotate(t *testing.T, notes string) {
+	v.mu.Lock()
+	clear(v.annotations)
+	v.mu.Unlock()
+	finish(t, func(ctx context.Context) (*object.Task, error) {
+		return object.NewVirtualMachine(v.client, v.machines(t)[0].Self).Reconfigure(ctx, types.VirtualMachineConfigSpec{Annotation: notes})
+	})
+}
+
+// Backup programs write into the notes: https://github.com/OpenNebula/one/issues/2079
+func TestEditedNotes(t *testing.T) {
+	v := newVCenter(t)
+	p, key := v.open(t, v.url, time.Minute), providertest.Request(group.Shape).Key
+	for notes, shown := range map[string]int{key.Label() + "\nLast backup: yesterday": 1, "Backup: ok " + key.Label(): 1, "replaced": 0} {
+		providertest.DestroysRecorded(t, p, group.Shape, func(lease provisioning.ProviderLeaseID) {
+			v.annotate(t, notes)
+			require.Len(t, listed(t, p), shown)
+			_, err := p.LookupEndpoint(t.Context(), provisioning.LookupEndpointRequest{Key: key, Lease: lease})
+			require.NoError(t, err)
+		}, func() int { return len(v.machines(t)) })
+	}
+}
+
+// A machine whose host does not answer may still work.
+func TestSilentHost(t *testing.T) {
+	v := newVCenter(t)
+	p, req := v.open(t, v.url, 1), providertest.Request(group.Shape)
+	made, err := p.CreateLease(t.Context(), req)
 	require.NoError(t, err)
-	_, err = p.CreateLease(t.Context(), req)
-	require.ErrorIs(t, err, provisioning.ErrNotStarted)
-	_, err = p.CreateLease(t.Context(), req)
-	require.NoError(t, err)
+	vm := v.objects.Get(v.machines(t)[0].Self).(*simulator.VirtualMachine)
+	vm.Runtime.ConnectionState, vm.Runtime.PowerState = types.VirtualMachineConnectionStateDisconnected, types.VirtualMachinePowerStatePoweredOff
+	require.False(t, listed(t, p)[0].Dead)
+	_, err = p.LookupEndpoint(t.Context(), provisioning.LookupEndpointRequest{Key: req.Key, Lease: made.Lease})
+	require.ErrorContains(t, err, "disconnected")
+	require.NotErrorIs(t, err, provisioning.ErrLeaseLost)
+}
+
+func TestMistakes(t *testing.T) {
+	v := newVCenter(t)
+	for _, path := range []string{"/DC0/vm/debain", folder} {
+		providertest.Mistake(t, v.open(t, v.url, 0), provisioning.NodeGroupSpec{GroupID: "vm", Shape: provisioning.NodeShape{Image: path}},
+			"no template at "+path, provisioning.InvalidSpec)
+	}
+	wrong := *v.url
+	wrong.User = url.UserPassword("user", "")
+	providertest.Mistake(t, v.open(t, &wrong, 0), group, "Login failure", provisioning.NoCause)
 }
 
 // A wrong path is no reason to think that machines are gone.
@@ -307,15 +369,13 @@ func TestRefusalInDoubt(t *testing.T) {
 	providertest.Failed(t, err, provisioning.ClassAmbiguous, provisioning.ErrCapacity)
 }
 
-// A machine with the right name and other notes is left alone.
+// A machine with the right name and other notes is left alone, unless it is on record.
 func TestForeignMachine(t *testing.T) {
 	v := newVCenter(t)
 	p, req := v.open(t, v.url, time.Minute), providertest.Request(group.Shape)
-	p.config.Clone = func(_ provisioning.CreateLeaseRequest, spec *types.VirtualMachineCloneSpec) {
-		spec.Config.Annotation = "mine"
-	}
 	_, err := p.CreateLease(t.Context(), req)
 	require.NoError(t, err)
+	v.annotate(t, "mine")
 	_, err = p.CreateLease(t.Context(), req)
 	require.ErrorContains(t, err, "notes")
 	require.ErrorContains(t, p.DestroyLease(t.Context(), provisioning.DestroyLeaseRequest{Key: req.Key}), "notes")
@@ -371,6 +431,7 @@ func TestConfigIsChecked(t *testing.T) {
 	for _, spoil := range []func(*Config){
 		func(c *Config) { c.Connect = nil }, func(c *Config) { c.Secret = nil }, func(c *Config) { c.Folder = "" },
 		func(c *Config) { c.Pool = "" }, func(c *Config) { c.Settle = -1 },
+		func(c *Config) { c.Address = "v6" }, func(c *Config) { c.UserData = "packages: [git]" },
 	} {
 		config := good
 		spoil(&config)
@@ -386,7 +447,7 @@ func TestConfigIsChecked(t *testing.T) {
 
 func TestValidateGroup(t *testing.T) {
 	providertest.Refuses(t, new(vcenter).open(t, nil, 0), group, map[string]any{"shape.image": "debian"},
-		"instanceType", "region", "interruptible", "maxPricePerHour", "diskGB", "gpuName", "minGPURAMMB", "minDownMbps", "minUpMbps", "minReliability",
+		"instanceType", "region", "zone", "interruptible", "maxPricePerHour", "diskGB", "gpuName", "minGPURAMMB", "minDownMbps", "minUpMbps", "minReliability",
 		"requireVerified", "providerLabels")
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/vmware/govmomi/property"
 	"github.com/vmware/govmomi/task"
 	"github.com/vmware/govmomi/vim25"
+	"github.com/vmware/govmomi/vim25/methods"
 	"github.com/vmware/govmomi/vim25/mo"
 	"github.com/vmware/govmomi/vim25/soap"
 	"github.com/vmware/govmomi/vim25/types"
@@ -59,10 +61,41 @@ func (p *Provider) login(ctx context.Context) (*session, error) {
 // RoundTrip makes a call to vCenter and notices when the session has ended.
 func (s *session) RoundTrip(ctx context.Context, req, res soap.HasFault) error {
 	err := s.RoundTripper.RoundTrip(ctx, req, res)
-	if fault.Is(err, &types.NotAuthenticated{}) {
+	if fault.Is(err, &types.NotAuthenticated{}) || deniesProperty(res) {
 		s.ended.Store(true)
 	}
 	return err
+}
+
+// deniesProperty reports whether an answer says that the session has ended. The property
+// collector says so for each property, and not as a fault of the call.
+func deniesProperty(res soap.HasFault) bool {
+	body, ok := res.(*methods.RetrievePropertiesExBody)
+	if !ok || body.Res == nil || body.Res.Returnval == nil {
+		return false
+	}
+	for _, content := range body.Res.Returnval.Objects {
+		for _, missing := range content.MissingSet {
+			if _, denied := missing.Fault.Fault.(*types.NotAuthenticated); denied {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// read calls a function that changes nothing. If the session has ended, it logs in and
+// calls it once more.
+func (p *Provider) read(ctx context.Context, call func(*session) error) error {
+	for first := true; ; first = false {
+		s, err := p.login(ctx)
+		if err != nil {
+			return err
+		}
+		if err := call(s); !first || !s.ended.Load() {
+			return err
+		}
+	}
 }
 
 // at returns the object at an inventory path.
@@ -135,7 +168,7 @@ func (s *session) machines() types.PropertyFilterSpec {
 
 // properties are those that the provider reads. Each configuration has a UUID, so Config is
 // nil only if vCenter cannot read the configuration.
-var properties = []string{"name", "config.uuid", "config.annotation", "config.createDate", "runtime.powerState", "guest.ipAddress"}
+var properties = []string{"name", "config.uuid", "config.annotation", "config.createDate", "runtime.powerState", "runtime.connectionState"}
 
 // list returns all virtual machines in the folder.
 func (s *session) list(ctx context.Context) (found []mo.VirtualMachine, err error) {
@@ -147,22 +180,34 @@ func (s *session) list(ctx context.Context) (found []mo.VirtualMachine, err erro
 	return found, err
 }
 
-// find returns the machine of an attempt, or nil if there is none.
-func (s *session) find(ctx context.Context, key provisioning.ExternalKey) (*mo.VirtualMachine, error) {
+// find returns a session, and the machine of an attempt or nil. Unless the machine is the
+// lease on record, its notes must have the label.
+func (p *Provider) find(ctx context.Context, key provisioning.ExternalKey, lease provisioning.ProviderLeaseID) (s *session, vm *mo.VirtualMachine, err error) {
 	name := key.Name(63)
+	err = p.read(ctx, func(current *session) (err error) {
+		s = current
+		vm, err = s.named(ctx, name)
+		return err
+	})
+	if vm != nil && string(lease) != name && (vm.Config == nil || !strings.Contains(vm.Config.Annotation, key.Label())) {
+		return nil, nil, fmt.Errorf("vsphereprovisioning: the notes of the machine %s lack %q", name, key.Label())
+	}
+	return s, vm, err
+}
+
+// named returns a machine in the folder, or nil if there is none.
+func (s *session) named(ctx context.Context, name string) (*mo.VirtualMachine, error) {
 	found, err := object.NewSearchIndex(s.client).FindChild(ctx, s.folder, name)
 	if err != nil || found == nil {
 		return nil, err
 	}
 	vm := new(mo.VirtualMachine)
-	err = property.DefaultCollector(s.client).RetrieveOne(ctx, found.Reference(), properties, vm)
+	err = property.DefaultCollector(s.client).RetrieveOne(ctx, found.Reference(), append([]string{"guest.ipAddress", "guest.net"}, properties...), vm)
 	switch {
 	case fault.Is(err, &types.ManagedObjectNotFound{}): // it was destroyed between the calls
 		return nil, nil
 	case err != nil:
 		return nil, err
-	case vm.Config == nil || vm.Config.Annotation != key.Label():
-		return nil, fmt.Errorf("vsphereprovisioning: the notes of the machine %s are not %q", name, key.Label())
 	}
 	return vm, nil
 }
