@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -89,8 +90,13 @@ func TestCheck(t *testing.T) {
 		return providertest.Subject{
 			Provider: p, Proxy: proxy, Creates: calls(http.MethodPost), Destroys: calls(http.MethodDelete),
 			Live: func(key provisioning.ExternalKey) (int, error) {
-				found, err := direct.find(t.Context(), key)
-				return len(found), err
+				// A server that is deleted while it is scheduled can show again for a moment.
+				for ; ; time.Sleep(settle / 10) {
+					found := listed(t, direct, "^"+key.Name(63)+"$")
+					if !slices.ContainsFunc(found, func(s servers.Server) bool { return s.TaskState == "scheduling" }) {
+						return len(found), nil
+					}
+				}
 			},
 			Kill: func(key provisioning.ExternalKey) error {
 				found, err := direct.find(t.Context(), key)
@@ -205,11 +211,11 @@ func TestDestroysEditedServer(t *testing.T) {
 	providertest.DestroysRecorded(t, p, group.Shape, func(id provisioning.ProviderLeaseID) {
 		require.NoError(t, servers.WaitForStatus(t.Context(), p.config.Compute, string(id), "ACTIVE"))
 		require.NoError(t, servers.ResetMetadata(t.Context(), p.config.Compute, string(id), servers.MetadataOpts{"team": "a"}).Err)
-	}, func() int { return len(listed(t, p)) })
+	}, func() int { return len(listed(t, p, "")) })
 }
 
-func listed(t *testing.T, p *Provider) (all []servers.Server) {
-	for server, err := range p.list(t.Context(), "") {
+func listed(t *testing.T, p *Provider, name string) (all []servers.Server) {
+	for server, err := range p.list(t.Context(), name) {
 		require.NoError(t, err)
 		all = append(all, server)
 	}
@@ -226,11 +232,11 @@ func TestOptions(t *testing.T) {
 	req.Spec.Shape.Zone, req.Spec.Shape.DiskGB = "nova", 5
 	made, err := p.CreateLease(t.Context(), req)
 	require.NoError(t, err)
-	found := listed(t, p)
+	found := listed(t, p, "")
 	require.Len(t, found, 1)
 	require.Empty(t, found[0].Image, "it boots from a volume")
 	p.config.Tag = "other"
-	require.Empty(t, listed(t, p))
+	require.Empty(t, listed(t, p, ""))
 	require.NoError(t, p.DestroyLease(t.Context(), provisioning.DestroyLeaseRequest{Key: req.Key, Lease: made.Lease}))
 }
 
