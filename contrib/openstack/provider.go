@@ -165,7 +165,8 @@ func (p *Provider) ListMachines(ctx context.Context, run provisioning.RunID) ite
 	return func(yield func(provisioning.Machine, error) bool) {
 		for server, err := range p.list(ctx, "") {
 			key, ours := run.ParseLabel(server.Metadata[labelKey])
-			if (ours || err != nil) && !yield(provisioning.Machine{Lease: provisioning.ProviderLeaseID(server.ID), Key: key, Dead: lost(&server) != nil}, err) {
+			m := provisioning.Machine{Lease: provisioning.ProviderLeaseID(server.ID), Key: key, Dead: lost(&server) != nil, Silent: server.Status == "UNKNOWN"}
+			if (ours || err != nil) && !yield(m, err) {
 				return
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -210,6 +211,14 @@ func TestSlowDeletes(t *testing.T) {
 		providertest.Within(t, "down", c.Down(), deleting, 1.25)
 		require.Len(t, goneAt, made)
 	})
+}
+
+// Nova says UNKNOWN if it has lost contact with the host.
+func TestListedStatus(t *testing.T) {
+	for status, want := range map[string]provisioning.Machine{"MIGRATING": {Key: key}, "UNKNOWN": {Key: key, Silent: true}, "SHELVED": {Key: key, Dead: true}} {
+		p := answers(t, 0, map[string]string{http.MethodGet: fmt.Sprintf(`{"servers": [{"status": %q, "metadata": {"swactor": %q}}]}`, status, key.Label())})
+		require.Equal(t, map[provisioning.Machine]error{want: nil}, maps.Collect(p.ListMachines(t.Context(), key.Run)))
+	}
 }
 
 // A cloud may keep a deleted server for a while, in case somebody wants it back.

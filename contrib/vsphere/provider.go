@@ -187,7 +187,7 @@ func (p *Provider) ListMachines(ctx context.Context, run provisioning.RunID) ite
 			return
 		}
 		for _, vm := range found {
-			m := provisioning.Machine{Lease: provisioning.ProviderLeaseID(vm.Name)}
+			m := provisioning.Machine{Lease: provisioning.ProviderLeaseID(vm.Name), Silent: silent(&vm)}
 			if vm.Config != nil { // otherwise vCenter cannot read whose machine it is
 				if m.Key = keyInNotes(run, vm.Name, vm.Config.Annotation); m.Key == (provisioning.ExternalKey{}) {
 					continue

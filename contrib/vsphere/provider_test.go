@@ -332,6 +332,7 @@ func TestSilentHost(t *testing.T) {
 	vm := v.objects.Get(v.machines(t)[0].Self).(*simulator.VirtualMachine)
 	vm.Runtime.ConnectionState, vm.Runtime.PowerState = types.VirtualMachineConnectionStateDisconnected, types.VirtualMachinePowerStatePoweredOff
 	require.False(t, listed(t, p)[0].Dead)
+	require.True(t, listed(t, p)[0].Silent)
 	_, err = p.LookupEndpoint(t.Context(), provisioning.LookupEndpointRequest{Key: req.Key, Lease: made.Lease})
 	require.ErrorContains(t, err, "disconnected")
 	require.NotErrorIs(t, err, provisioning.ErrLeaseLost)
