@@ -1,6 +1,7 @@
 package sshboot_test
 
 import (
+	"log/slog"
 	"strings"
 	"testing"
 
@@ -32,4 +33,16 @@ func TestValidateGroup(t *testing.T) {
 		"boot.mounts": make([]provisioning.Mount, 1), "boot.stdoutSources": make([]string, 6),
 	}, "instanceType", "region", "interruptible", "maxPricePerHour", "diskGB", "gpuName", "minGPURAMMB", "minDownMbps", "minUpMbps", "minReliability",
 		"requireVerified", "providerLabels")
+}
+
+func TestWarningsAreLoggedOnce(t *testing.T) {
+	var log strings.Builder
+	warnings := sshboot.Warnings{Logger: slog.New(slog.NewTextHandler(&log, nil))}
+	var ignored sshboot.Faults
+	ignored.Unsupported(provisioning.NodeShape{Image: "debian", DiskGB: 1}, "is ignored", "image")
+	for _, group := range []provisioning.NodeGroupID{"a", "b", "a"} {
+		warnings.Log(group, ignored)
+	}
+	require.Equal(t, 2, strings.Count(log.String(), "\n"))
+	require.Contains(t, log.String(), `level=WARN msg="shape.diskGB is ignored" group=b`)
 }
