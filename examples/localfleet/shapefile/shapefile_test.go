@@ -31,7 +31,6 @@ groups:
       requireVerified: true
       instanceType: large
       region: eu
-      zone: eu-a
       interruptible: true
       maxPricePerHour: 0.25
       providerLabels: {zone: 007, spot: true}
@@ -64,7 +63,7 @@ func TestEveryFieldIsRead(t *testing.T) {
 		Shape: provisioning.NodeShape{
 			Image: "1.10", DiskGB: 200, GPUName: "A100", Zone: "b", MinGPURAMMB: number(40960), MinDownMbps: number(200.5),
 			MinUpMbps: number(100), MinReliability: number(0.95), RequireVerified: true,
-			InstanceType: "large", Region: "eu", Zone: "eu-a", Interruptible: true, MaxPricePerHour: number(0.25),
+			InstanceType: "large", Region: "eu", Interruptible: true, MaxPricePerHour: number(0.25),
 			ProviderLabels: map[string]string{"zone": "007", "spot": "true"},
 		},
 		Boot: provisioning.BootSpec{
