@@ -51,6 +51,7 @@ const (
 	pauseRun = "pause"
 	resume   = "resume"
 	replace  = "replace"
+	retire   = "retire"
 	retry    = "retry"
 )
 
@@ -139,6 +140,11 @@ func (r *Replica) Resume(ctx context.Context, run provisioning.RunID) error {
 // Replace is like [provisioning.Controller.Replace], from any replica.
 func (r *Replica) Replace(ctx context.Context, run provisioning.RunID, slot provisioning.LogicalNodeID, reason string) error {
 	return r.ask(ctx, run, &request{Kind: replace, Slot: slot, Reason: reason})
+}
+
+// Retire is like [provisioning.Controller.Retire], from any replica.
+func (r *Replica) Retire(ctx context.Context, key provisioning.ExternalKey, reason string) error {
+	return r.ask(ctx, key.Run, &request{Kind: retire, Slot: key.Node, Attempt: key.Attempt, Reason: reason})
 }
 
 // Retry is like [provisioning.Controller.Retry], from any replica.

@@ -156,6 +156,8 @@ func (o *run) carryOut(q *request) error {
 		return c.Pause(ctx)
 	case resume:
 		return c.Resume(ctx)
+	case retire:
+		return c.Retire(ctx, provisioning.ExternalKey{Run: o.id, Node: q.Slot, Attempt: q.Attempt}, q.Reason)
 	case retry:
 		return c.Retry(q.Group)
 	case replace:

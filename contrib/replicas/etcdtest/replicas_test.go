@@ -174,6 +174,8 @@ func TestEveryMethodWorksFromAnyReplica(t *testing.T) {
 	watcher.awaitStatus("a", func(s replicas.Status) bool { return !s.Cluster.Paused })
 	require.NoError(t, other.Replace(ctx, "a", "a-0", "broken"))
 	watcher.awaitStatus("a", func(s replicas.Status) bool { return ready(3)(s) && s.Cluster.Driver.Attempts == 4 })
+	require.NoError(t, other.Retire(ctx, provisioning.ExternalKey{Run: "a", Node: "a-0", Attempt: 4}, "used up"))
+	watcher.awaitStatus("a", func(s replicas.Status) bool { return ready(3)(s) && s.Cluster.Driver.Attempts == 5 })
 	require.NoError(t, other.Retry(ctx, "a", "a"))
 
 	require.NoError(t, other.Teardown(ctx, "a"))
