@@ -1,0 +1,229 @@
+//go:build proof
+
+// This file answers the calls of the library.
+
+package judge
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+const (
+	latency      = time.Second      // from the effect of a call to its answer
+	listLag      = 20 * time.Second // until the provider finds a new machine by its label
+	addressAfter = 5 * time.Second
+)
+
+var (
+	errDown      = errors.New("the process has ended")
+	errNoRoute   = errors.New("no route to host")
+	errExpired   = errors.New("the credentials have expired")
+	errNoImage   = errors.New("no such image")
+	errUnsettled = provisioning.RetryAfter(provisioning.ErrAmbiguous, listLag)
+)
+
+var classes = map[provisioning.FailureClass]func(error) error{
+	provisioning.ClassNotStarted: provisioning.NotStarted,
+	provisioning.ClassAmbiguous:  provisioning.Ambiguous,
+	provisioning.ClassRejected:   provisioning.Rejected,
+}
+
+// backend keeps the contract at a provider that has labels but no request tokens.
+type backend struct {
+	*world
+	caller *process
+}
+
+// callProvider makes a call of the provider's API.
+func (b backend) callProvider(effect func() error) error {
+	if b.caller.dead {
+		return errDown
+	}
+	defer b.sleep(latency)
+	defer b.caller.burn()
+	switch {
+	case b.during(lockedOut):
+		return classes[b.expired](errExpired)
+	case b.during(throttling) && b.now < b.admittedAt+20*time.Second:
+		return provisioning.ErrThrottled
+	}
+	b.admittedAt = b.now
+	err := effect()
+	if b.during(losingAnswers) && b.random.IntN(2) == 0 {
+		return provisioning.ErrAmbiguous
+	}
+	return err
+}
+
+// callNode makes a call over the network. It cannot tell why a node is silent.
+func (b backend) callNode(lease provisioning.ProviderLeaseID, effect func(*machine) error) error {
+	if b.caller.dead {
+		return errDown
+	}
+	m := b.leases[lease]
+	if !b.reachable(m) {
+		b.noteBadLuck(m)
+		b.sleep(b.dialTimeout)
+		return classes[b.unreachable](errNoRoute)
+	}
+	defer b.sleep(latency)
+	defer b.caller.burn()
+	return effect(m)
+}
+
+func (b backend) listed(m *machine) bool { return b.now >= m.createdAt+listLag }
+
+func (b backend) CreateLease(_ context.Context, req provisioning.CreateLeaseRequest) (result provisioning.CreateLeaseResult, err error) {
+	found := slices.IndexFunc(b.machines, func(m *machine) bool { return m.key == req.Key && b.listed(m) })
+	exists := slices.ContainsFunc(b.machines, func(m *machine) bool { return m.key == req.Key })
+	image := b.images[req.Spec.Shape.Image]
+	err = b.callProvider(func() error {
+		switch {
+		case found >= 0:
+			result.Lease = b.machines[found].lease
+		case exists && req.CreatesSent > 0 && req.Now.Sub(req.LastCreateAt) < listLag:
+			return errUnsettled // B3
+		case req.AdoptOnly:
+			return provisioning.ErrNothingToAdopt
+		case image.flaw == invalid:
+			b.group(req.Spec.GroupID).changedAt = b.now
+			return provisioning.Rejected(fmt.Errorf("%w: %w", errNoImage, provisioning.ErrInvalidSpec))
+		case image.flaw == refused:
+			return provisioning.Rejected(errNoImage)
+		case b.during(soldOut):
+			return provisioning.Rejected(provisioning.ErrCapacity)
+		default:
+			result.Lease = b.rent(req, image).lease
+		}
+		return nil
+	})
+	if exists && errors.Is(err, errExpired) && errors.Is(err, provisioning.ErrRejected) {
+		err = provisioning.Ambiguous(err) // Rejected would promise that nothing exists
+	}
+	return result, err
+}
+
+func (w *world) rent(req provisioning.CreateLeaseRequest, image *image) *machine {
+	m := &machine{key: req.Key, lease: provisioning.ProviderLeaseID(fmt.Sprint("m", len(w.leases))),
+		group: w.group(req.Spec.GroupID), index: req.Spec.Index, image: image, createdAt: w.now, health: running,
+		random: rand.New(rand.NewPCG(w.seed, uint64(req.Spec.Index)<<32+uint64(w.now/time.Hour)))}
+	w.logf("%v is rented", m)
+	w.judgeRent(m)
+	w.leases[m.lease], w.machines, m.group.rented = m, append(w.machines, m), append(m.group.rented, m)
+	return m
+}
+
+func (b backend) LookupEndpoint(_ context.Context, req provisioning.LookupEndpointRequest) (result provisioning.LookupEndpointResult, err error) {
+	m := b.leases[req.Lease]
+	err = b.callProvider(func() error {
+		if m.health == dead || m.health == gone {
+			return provisioning.ErrLeaseLost
+		}
+		if b.now >= m.createdAt+addressAfter {
+			result.Endpoint = &provisioning.SSHEndpoint{Host: string(m.lease) + ".test", Port: 22}
+		}
+		return nil
+	})
+	return result, err
+}
+
+func (b backend) StartBootstrap(_ context.Context, req provisioning.StartBootstrapRequest) (result provisioning.StartBootstrapResult, err error) {
+	err = b.callNode(req.Lease, func(m *machine) error {
+		m.sink, result.Session = req.Sink, m.session()
+		if !m.started {
+			m.started = true
+			b.after(m.between(20*time.Second, 4*time.Minute), func() { b.join(m) })
+		}
+		if m.joined {
+			b.reportJoin(m) // B12
+		}
+		return nil
+	})
+	return result, err
+}
+
+func (b backend) BootstrapConvergenceObserved(_ context.Context, req provisioning.BootstrapConvergenceObservedRequest) error {
+	return b.callNode(req.Lease, func(m *machine) error {
+		if m.readyAt == 0 {
+			m.readyAt = b.uptime
+		}
+		return nil
+	})
+}
+
+func (b backend) Follow(_ context.Context, req provisioning.FollowRequest) error {
+	return b.callNode(req.Lease, func(*machine) error { return nil })
+}
+
+func (b backend) DrainNode(_ context.Context, req provisioning.DrainNodeRequest) error {
+	if !b.caller.dead {
+		b.judgeLeaving(b.leases[req.Lease])
+	}
+	return b.callNode(req.Lease, func(m *machine) error {
+		if m.draining = true; b.busy(m) {
+			return provisioning.ErrStillWorking
+		}
+		return nil
+	})
+}
+
+func (b backend) CancelBootstrap(_ context.Context, req provisioning.CancelBootstrapRequest) error {
+	return b.callNode(req.Lease, func(m *machine) error {
+		b.stop(m, provisioning.CancelBootstrap)
+		return nil
+	})
+}
+
+func (b backend) DestroyLease(_ context.Context, req provisioning.DestroyLeaseRequest) error {
+	return b.callProvider(func() error {
+		for _, m := range slices.Clone(b.machines) {
+			if m.key == req.Key || m.lease == req.Lease {
+				b.stop(m, provisioning.DestroyLease)
+				b.setHealth(m, gone)
+			}
+		}
+		return nil
+	})
+}
+
+// stop ends an agent on the library's order.
+func (w *world) stop(m *machine, by provisioning.OperationKind) {
+	w.judgeLeaving(m)
+	w.logf("%v: %v", m, by)
+	if w.busy(m) {
+		w.charge(killedJob, "%v ends a job on %v", by, m)
+	}
+	m.stopped, m.group.changedAt = true, w.now
+}
+
+func (b backend) ListMachines(context.Context, provisioning.RunID) iter.Seq2[provisioning.Machine, error] {
+	return func(yield func(provisioning.Machine, error) bool) {
+		var list []provisioning.Machine
+		err := b.callProvider(func() error {
+			for _, m := range b.machines {
+				if b.listed(m) {
+					list = append(list, provisioning.Machine{Lease: m.lease, Key: m.key, Dead: m.health == dead, CreatedAt: epoch.Add(m.createdAt)})
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			yield(provisioning.Machine{}, err)
+			return
+		}
+		b.noteList()
+		for _, m := range list {
+			if !yield(m, nil) {
+				return
+			}
+		}
+	}
+}

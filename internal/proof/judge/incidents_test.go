@@ -1,0 +1,188 @@
+//go:build proof
+
+// This file lists what operators, providers and networks do to a cluster.
+
+package judge
+
+import (
+	"maps"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning"
+)
+
+type incident string
+
+// incidents has all that a story can draw. Each one reports whether it took place.
+var incidents = map[incident]func(*world, step) bool{
+	"deploy":  (*world).deploy,
+	"kill":    (*world).kill,
+	"restore": (*world).restore,
+
+	"good image":             rollOut(sound),
+	"invalid image":          rollOut(invalid),
+	"refused image":          rollOut(refused),
+	"image that never joins": rollOut(neverJoins),
+	"image that crashes":     rollOut(crashes),
+	"image that freezes":     rollOut(freezes),
+
+	"count":     (*world).resize,
+	"release":   onMachine((*world).release),
+	"retire":    onMachine((*world).retire),
+	"pause":     begin(paused),
+	"pause all": begin(pausedAll),
+
+	"sold out":            begin(soldOut),
+	"throttling":          begin(throttling),
+	"expired credentials": begin(lockedOut),
+	"lost answers":        begin(losingAnswers),
+	"store failure":       begin(storeFailing),
+	"network cut":         (*world).cutNetwork,
+
+	"notice":      onMachine((*world).notice),
+	"silent loss": onMachine((*world).loseSilently),
+	"hang":        onMachine(func(w *world, m *machine, _ step) bool { return w.fail(m, hung) }),
+}
+
+// A spell is a condition that ends by itself.
+type spell int
+
+const (
+	paused spell = iota
+	pausedAll
+	soldOut
+	throttling
+	lockedOut
+	losingAnswers
+	storeFailing
+	networkCut
+	spells
+)
+
+func (w *world) during(s spell) bool { return w.now < w.until[s] }
+
+func begin(what spell) func(*world, step) bool {
+	return func(w *world, s step) bool {
+		w.until[what] = max(w.until[what], w.now+s.lasts)
+		return true
+	}
+}
+
+// onMachine lets an incident hit a machine that runs. Low picks are the most common
+// ones, and choose the newest machines.
+func onMachine(hit func(*world, *machine, step) bool) func(*world, step) bool {
+	return func(w *world, s step) bool {
+		if len(w.machines) == 0 {
+			return false
+		}
+		m := w.machines[len(w.machines)-1-s.pick%len(w.machines)]
+		return m.health == running && hit(w, m, s)
+	}
+}
+
+func (w *world) deploy(s step) bool {
+	p := w.process
+	if p == nil {
+		return false
+	}
+	p.close(s.lasts)
+	return true
+}
+
+// kill ends the process within its next few records and calls.
+func (w *world) kill(s step) bool {
+	if w.process == nil {
+		return false
+	}
+	w.process.fuse, w.process.downtime = 1+s.pick%24, s.lasts
+	return true
+}
+
+// restore takes a backup, and later starts the service from it.
+func (w *world) restore(s step) bool {
+	backup, takenAt := maps.Clone(w.records), w.now
+	w.after(s.lasts, func() {
+		if w.operator.tearsDown {
+			return
+		}
+		w.logf("the store is back at %v", takenAt)
+		if w.process != nil {
+			w.process.die(3 * time.Minute)
+		}
+		w.records, w.operator.restored = backup, true
+		w.noteRestore(takenAt)
+	})
+	return true
+}
+
+func rollOut(f flaw) func(*world, step) bool {
+	return func(w *world, s step) bool {
+		g := w.groups[s.pick%len(w.groups)]
+		if f != sound && g.spec.Rollout.HaltAfter == 0 {
+			return false
+		}
+		w.newImage(g, f)
+		return true
+	}
+}
+
+func (w *world) resize(s step) bool {
+	g := w.groups[s.pick%len(w.groups)]
+	g.spec.Count, g.spec.Except = 1+s.pick/2%maxCount, nil
+	w.reshaped(g)
+	return true
+}
+
+func (w *world) release(m *machine, _ step) bool {
+	if !m.desired() || m.group.size() == 1 {
+		return false
+	}
+	require.NoError(w.t, w.operator.shape.Release(m.key.Node))
+	w.reshaped(m.group)
+	return true
+}
+
+func (w *world) retire(m *machine, _ step) bool {
+	p := w.process
+	if p == nil || m.forgotten || w.during(storeFailing) {
+		return false
+	}
+	m.dismissed = true
+	p.request(func() error { return p.controller.Retire(p.ctx, m.key, "used up") })
+	return true
+}
+
+// cutNetwork cuts the service off from all nodes or from every second one. Two cuts
+// count as one unless the service has run for a while between them.
+func (w *world) cutNetwork(s step) bool {
+	if w.during(networkCut) || w.uptime-w.cut.uptime < 10*time.Minute {
+		return false
+	}
+	w.until[networkCut], w.cut.stride = w.now+min(s.lasts, longestCut), 1+s.pick%3/2
+	return true
+}
+
+// notice announces the end of a machine. The provider repeats it until then.
+func (w *world) notice(m *machine, s step) bool {
+	if m.endsAt != 0 {
+		return false
+	}
+	m.endsAt, m.dismissed = w.now+s.lasts, true
+	w.announce(m)
+	w.after(s.lasts, func() { w.fail(m, gone) })
+	return true
+}
+
+func (w *world) announce(m *machine) {
+	if w.report(m, provisioning.Observation{Kind: provisioning.LeaseEnds, At: epoch.Add(m.endsAt)}) && m.joined {
+		m.announced = true
+	}
+}
+
+// loseSilently ends a machine in a way that only the provider's answers show.
+func (w *world) loseSilently(m *machine, s step) bool {
+	m.unwatched = true
+	return w.fail(m, []health{gone, dead}[s.pick/2%2])
+}

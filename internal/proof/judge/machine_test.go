@@ -1,0 +1,188 @@
+//go:build proof
+
+// This file simulates machines, their agents and their jobs.
+
+package judge
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+// A flaw is what an image does wrong.
+type flaw string
+
+const (
+	sound      flaw = "good"
+	invalid    flaw = "invalid" // creates fail with ErrInvalidSpec
+	refused    flaw = "refused" // creates fail without a cause
+	neverJoins flaw = "mute"
+	crashes    flaw = "crashing" // machines die minutes after the join
+	freezes    flaw = "freezing" // machines hang minutes after the join
+)
+
+type image struct {
+	name    string
+	flaw    flaw
+	unlucky int // machines that had trouble from outside while they were new
+}
+
+type health string
+
+const (
+	running health = "running"
+	hung    health = "hung" // the provider says that it runs
+	dead    health = "dead" // listed as dead, and billed
+	gone    health = "gone"
+)
+
+type machine struct {
+	key       provisioning.ExternalKey
+	lease     provisioning.ProviderLeaseID
+	group     *group
+	index     int
+	image     *image
+	random    *rand.Rand
+	createdAt time.Duration
+	endsAt    time.Duration // by a notice, or 0
+	health    health
+	agent
+	watch
+	standing
+}
+
+type agent struct {
+	started, joined, draining, stopped bool
+	busyUntil                          time.Duration
+}
+
+// watch is what the service knows about an agent.
+type watch struct {
+	sink      provisioning.BootstrapSink // of the newest start
+	silence   int                        // in heartbeats
+	heard     bool                       // its join was reported
+	unwatched bool                       // the service does not notice its silence
+	announced bool                       // the service has passed on a notice
+}
+
+func (m *machine) String() string {
+	return fmt.Sprintf("%s#%d (%s)", m.key.Node, m.key.Attempt, m.image.name)
+}
+
+func (m *machine) session() provisioning.BootstrapSessionID {
+	return provisioning.BootstrapSessionID(m.lease)
+}
+
+func (m *machine) desired() bool {
+	return m.index < m.group.spec.Count && !slices.Contains(m.group.spec.Except, m.index)
+}
+
+func (m *machine) takesJobs() bool {
+	return m.health == running && m.joined && !m.draining && !m.stopped
+}
+
+func (m *machine) between(least, most time.Duration) time.Duration {
+	return least + time.Duration(m.random.Int64N(int64(most-least))).Truncate(time.Second)
+}
+
+func (w *world) busy(m *machine) bool {
+	return m.health == running && !m.stopped && w.now < m.busyUntil
+}
+
+func (w *world) reachable(m *machine) bool {
+	return m.health == running && !(w.during(networkCut) && m.index%w.cut.stride == 0)
+}
+
+// join lets an agent join as soon as it has a network, whether the service listens
+// or not.
+func (w *world) join(m *machine) {
+	switch {
+	case m.health != running || m.stopped || m.image.flaw == neverJoins:
+		return
+	case !w.reachable(m) && !w.joinsUnseen:
+		w.after(w.until[networkCut]-w.now, func() { w.join(m) })
+		return
+	}
+	w.logf("%v joins", m)
+	m.joined = true
+	w.reportJoin(m)
+	w.takeJob(m)
+	switch lifetime := m.between(time.Minute, 6*time.Minute); m.image.flaw {
+	case crashes:
+		w.after(lifetime, func() { w.fail(m, dead) })
+	case freezes:
+		w.after(lifetime, func() { w.fail(m, hung) })
+	}
+}
+
+func (w *world) reportJoin(m *machine) {
+	if w.reachable(m) {
+		m.heard = true
+		m.sink.Joined(m.session(), provisioning.SwactorID(m.lease))
+	} else if m.health == running {
+		w.after(w.until[networkCut]-w.now, func() { w.reportJoin(m) })
+	}
+}
+
+// takeJob keeps an agent busy for most of the time, also behind a network cut.
+func (w *world) takeJob(m *machine) {
+	if !m.takesJobs() {
+		return
+	}
+	w.verdict.seen["job"]++
+	length := m.between(time.Minute, longestJob)
+	m.busyUntil = w.now + length
+	w.after(length+m.between(0, 10*time.Minute), func() { w.takeJob(m) })
+}
+
+// fail ends the work of a machine through no fault of the library.
+func (w *world) fail(m *machine, h health) bool {
+	if m.health == gone {
+		return false
+	}
+	w.logf("%v is %s", m, h)
+	if !m.announced {
+		w.noteBadLuck(m)
+	}
+	w.setHealth(m, h)
+	return true
+}
+
+func (w *world) setHealth(m *machine, h health) {
+	if m.health = h; h == gone {
+		w.machines = slices.DeleteFunc(w.machines, func(other *machine) bool { return other == m })
+	}
+}
+
+// listen reports a silent agent after a minute, and again every five minutes. An
+// agent exits when it has drained.
+func (w *world) listen(m *machine) {
+	switch {
+	case !m.heard || m.unwatched:
+	case m.health == dead:
+		w.report(m, provisioning.Observation{Kind: provisioning.NodeLost, Reason: "it crashed"})
+	case !w.reachable(m) || !m.takesJobs() && !w.busy(m):
+		if m.silence++; m.silence%5 == 2 {
+			m.dismissed = true
+			w.report(m, provisioning.Observation{Kind: provisioning.NodeSuspected, Reason: "no heartbeat"})
+		}
+	case m.silence > 0:
+		if m.silence = 0; w.saysAlive {
+			w.report(m, provisioning.Observation{Kind: provisioning.NodeAlive})
+		}
+	}
+}
+
+// report delivers an observation about a machine. It returns false if the service is down.
+func (w *world) report(m *machine, o provisioning.Observation) bool {
+	if w.process == nil {
+		return false
+	}
+	o.Node, o.Attempt = m.key.Node, m.key.Attempt
+	w.process.controller.Deliver(o)
+	return true
+}

@@ -1,0 +1,97 @@
+//go:build proof
+
+// This file passes the operator's wishes on to the service.
+
+package judge
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+type operator struct {
+	shape     provisioning.ClusterShape
+	revision  int  // of the shape
+	restored  bool // the library may have paused itself
+	tearsDown bool
+	tornDown  bool // Teardown has returned
+}
+
+// orders is what a process was told.
+type orders struct {
+	revision int
+	pace     pace
+	teardown bool
+}
+
+type pace string
+
+const (
+	resume   pace = "Resume"
+	pause    pace = "Pause"
+	pauseAll pace = "PauseAll"
+)
+
+func (w *world) newImage(g *group, f flaw) {
+	g.image = &image{name: fmt.Sprint(f, len(w.images)), flaw: f}
+	g.spec.Shape.Image, w.images[g.image.name] = g.image.name, g.image
+	w.reshaped(g)
+}
+
+func (w *world) reshaped(g *group) {
+	w.logf("%s is to have %d except %v with %s", g.spec.GroupID, g.spec.Count, g.spec.Except, g.image.name)
+	w.operator.revision++
+	g.shapes = append(g.shapes, pastShape{count: g.spec.Count, except: slices.Clone(g.spec.Except), from: w.uptime})
+	for _, m := range w.machines {
+		m.dismissed = m.dismissed || !m.desired() && !m.standIn
+		m.standIn = m.standIn && !m.desired()
+	}
+}
+
+// operate tells the process what it does not know yet.
+func (w *world) operate() {
+	p, o := w.process, &w.operator
+	if p == nil || w.during(storeFailing) {
+		return
+	}
+	c := p.controller
+	want, set := resume, c.Resume
+	if w.during(pausedAll) {
+		want, set = pauseAll, c.PauseAll
+	} else if w.during(paused) {
+		want, set = pause, c.Pause
+	}
+	if p.told.pace != want || o.restored && w.now%(20*time.Minute) == 0 {
+		p.told.pace = want
+		p.request(func() error { return set(p.ctx) })
+	}
+	switch {
+	case !o.tearsDown && p.told.revision != o.revision:
+		p.told.revision = o.revision
+		p.request(func() error { return c.UpdateDesired(p.ctx, o.shape) })
+	case o.tearsDown && !p.told.teardown && p.nap != nil:
+		p.told.teardown = true
+		p.request(func() error {
+			err := c.Teardown(p.ctx)
+			if o.restored && errors.Is(err, provisioning.ErrForgottenMachines) { // the next lists make them orphans
+				p.told.teardown = false
+				return nil
+			}
+			o.tornDown = w.process == p
+			return err
+		})
+	}
+}
+
+// retry ends the halt of a good image that had enough bad luck to deserve one.
+func (w *world) retry() {
+	for _, g := range w.groups {
+		if p := w.process; p != nil && g.image.flaw == sound && g.image.unlucky >= haltAfter {
+			p.request(func() error { return p.controller.Retry(g.spec.GroupID) })
+		}
+	}
+}

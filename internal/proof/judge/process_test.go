@@ -1,0 +1,171 @@
+//go:build proof
+
+// This file runs one process of the service, and is its clock and its store.
+
+package judge
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"maps"
+	"slices"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning"
+)
+
+type process struct {
+	world      *world
+	controller *provisioning.Controller
+	ctx        context.Context
+	cancel     context.CancelFunc
+	nap        *nap // nil unless the loop sleeps
+	told       orders
+
+	fuse     int           // records and calls until the process is killed; 0 means never
+	downtime time.Duration // after that
+	dead     bool          // nothing that it does has an effect
+}
+
+// A nap is one sleep of the loop.
+type nap struct {
+	until time.Duration
+	wake  <-chan struct{}
+	over  chan struct{}
+}
+
+func (w *world) start() {
+	if w.over {
+		return
+	}
+	w.logf("the service starts")
+	p := &process{world: w}
+	p.ctx, p.cancel = context.WithCancel(w.t.Context())
+	config := provisioning.ControllerConfig{
+		Shape: provisioning.ClusterShape{RunID: "run"}, Backend: backend{w, p}, Store: p, Clock: p, MaxInFlight: w.maxInFlight,
+		StoreProbeInterval: -1,
+		Tick:               time.Hour, // a short one would hide a deadline that wakes nobody
+		Go:                 func(call func()) { w.after(0, func() { spawn(call) }) },
+	}
+	if w.log != nil {
+		config.OnEvent = p.logEvent
+	}
+	var err error
+	p.controller, err = provisioning.NewController(config)
+	if errors.Is(err, errDiskFull) {
+		p.die(time.Minute)
+		return
+	}
+	require.NoError(w.t, err)
+	w.process = p
+	w.operate()
+	p.request(func() error { return p.controller.Run(p.ctx) })
+}
+
+// request calls a method of the controller that may wait for the loop.
+func (p *process) request(call func() error) {
+	spawn(func() {
+		if err := call(); err != nil && p.world.process == p && !errors.Is(err, errDiskFull) {
+			p.world.charge(failedRequest, "%v", err)
+		}
+	})
+}
+
+// close ends the process in good order, or kills it after ten seconds.
+func (p *process) close(downtime time.Duration) {
+	p.world.process = nil
+	p.request(func() error {
+		_, err := p.controller.Close(p.ctx)
+		return err
+	})
+	p.world.after(10*time.Second, func() { p.die(downtime) })
+}
+
+func (p *process) die(downtime time.Duration) {
+	if p.dead {
+		return
+	}
+	w := p.world
+	w.logf("the service is down for %v", downtime)
+	p.dead, w.process = true, nil
+	w.after(0, func() { spawn(p.cancel) })
+	w.after(downtime, w.start)
+}
+
+// burn marks a point at which the process can be killed.
+func (p *process) burn() {
+	if p.fuse--; p.fuse == 0 {
+		p.die(p.downtime)
+	}
+}
+
+func (p *process) Now() time.Time { return epoch.Add(p.world.now) }
+
+func (p *process) Sleep(ctx context.Context, until time.Time, wake <-chan struct{}) {
+	p.nap = &nap{until.Sub(epoch), wake, make(chan struct{})}
+	select {
+	case <-p.nap.over:
+	case <-ctx.Done():
+	}
+	p.nap = nil
+}
+
+// rouse lets the loop run if it has a reason to, and reports whether it had.
+func (n *nap) rouse(now time.Duration) bool {
+	select {
+	case <-n.wake:
+	default:
+		if now < n.until {
+			return false
+		}
+	}
+	close(n.over)
+	synctest.Wait()
+	return true
+}
+
+func (p *process) Load(context.Context) iter.Seq2[provisioning.Record, error] {
+	return func(yield func(provisioning.Record, error) bool) {
+		for _, key := range slices.Sorted(maps.Keys(p.world.records)) {
+			if !yield(provisioning.Record{Key: key, Value: p.world.records[key]}, nil) {
+				return
+			}
+		}
+	}
+}
+
+var errDiskFull = errors.New("the disk is full")
+
+// Commit stores only the first changes if the process is killed meanwhile.
+func (p *process) Commit(_ context.Context, changes []provisioning.Record) error {
+	if p.world.during(storeFailing) {
+		return errDiskFull
+	}
+	for _, c := range changes {
+		switch {
+		case p.dead:
+			return errDown
+		case c.Value == nil:
+			delete(p.world.records, c.Key)
+		default:
+			p.world.records[c.Key] = slices.Clone(c.Value)
+		}
+		p.burn()
+	}
+	return nil
+}
+
+// logEvent adds the library's view to the log. No verdict depends on it.
+func (p *process) logEvent(e provisioning.Event) {
+	switch e.Kind {
+	case provisioning.EventPass, provisioning.EventStage, provisioning.EventDispatch, provisioning.EventFollowFailed:
+	default:
+		if !p.dead {
+			p.world.logf("    | %v", e)
+		}
+	}
+}

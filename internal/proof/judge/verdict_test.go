@@ -1,0 +1,214 @@
+//go:build proof
+
+// This file says what a user would not accept.
+
+package judge
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+type offence string
+
+const (
+	killedJob     offence = "jobs killed"
+	leakedMachine offence = "machines leaked"
+	rentedTwice   offence = "machines rented twice"
+	needlessEnd   offence = "machines taken without a reason"
+	neverHalted   offence = "bad images that never halted"
+	belowBudget   offence = "minutes below the budget"
+	notConverged  offence = "failures to converge"
+	failedRequest offence = "requests that failed"
+)
+
+var offences = []offence{killedJob, leakedMachine, rentedTwice, needlessEnd, neverHalted, belowBudget, notConverged, failedRequest}
+
+type verdict struct {
+	counts map[offence]int
+	first  map[offence]string
+	seen   map[incident]int
+}
+
+func newVerdict() verdict {
+	return verdict{map[offence]int{}, map[offence]string{}, map[incident]int{}}
+}
+
+func (w *world) charge(o offence, format string, args ...any) {
+	if w.verdict.counts[o]++; w.verdict.counts[o] == 1 {
+		w.verdict.first[o] = fmt.Sprintf("at %v %s", w.now.Truncate(time.Second), fmt.Sprintf(format, args...))
+		w.logf("!! %s: %s", o, w.verdict.first[o])
+	}
+}
+
+type group struct {
+	spec      *provisioning.NodeGroupSpec // in the operator's shape
+	image     *image                      // the desired one
+	shapes    []pastShape                 // the last one is in force
+	rented    []*machine                  // including those that are gone
+	changedAt time.Duration               // when a machine last came or went, or an invalid image was tried
+	overdrawn bool                        // the library took it below its budget, and it has not recovered
+}
+
+type pastShape struct {
+	count  int
+	except []int
+	from   time.Duration // in uptime
+}
+
+// standing is what the verdict needs to know about a machine. Its times are in uptime.
+type standing struct {
+	standIn   bool // its slot has never been desired
+	dismissed bool // the service has given a reason to end it
+	forgotten bool // a restore has erased its record
+	unlucky   bool
+	leaving   bool // the library has begun to end it
+	chosen    bool // and nothing forced it to
+	readyAt   time.Duration
+	missedAt  time.Duration // since when the library can know that it takes no jobs
+}
+
+func (g *group) size() int { return g.spec.Count - len(g.spec.Except) }
+
+// budget returns how many nodes have to work in a group of this size.
+func (g *group) budget(size int) int {
+	if g.spec.Rollout == (provisioning.Rollout{}) {
+		return 0
+	}
+	return size - int(g.spec.Rollout.MaxUnavailable)
+}
+
+func (g *group) count(is func(*machine) bool) (n int) {
+	for _, m := range g.rented {
+		if is(m) {
+			n++
+		}
+	}
+	return n
+}
+
+// recent reports whether a call that arrives now may have been decided before an
+// instant of uptime. The provider sees calls, not decisions.
+func (w *world) recent(uptime time.Duration) bool {
+	if w.maxInFlight > 0 {
+		return w.uptime-uptime <= 10*time.Minute
+	}
+	return w.uptime-uptime <= 2*time.Minute
+}
+
+// recentShapes returns the shapes under which a call may have been decided.
+func (w *world) recentShapes(g *group) []pastShape {
+	i := len(g.shapes) - 1
+	for i > 0 && w.recent(g.shapes[i].from) {
+		i--
+	}
+	return g.shapes[i:]
+}
+
+// noteBadLuck records trouble that the library cannot tell from a flaw of the image.
+func (w *world) noteBadLuck(m *machine) {
+	if !m.unlucky && (m.readyAt == 0 || w.uptime-m.readyAt <= provisioning.DefaultStableAfter+time.Minute) {
+		m.unlucky = true
+		m.image.unlucky++
+	}
+}
+
+// noteList records that a list has shown the library which machines have ended.
+func (w *world) noteList() {
+	for _, g := range w.groups {
+		for _, m := range g.rented {
+			if m.missedAt == 0 && (m.health == dead || m.health == gone || !m.takesJobs() && m.silence >= 2) {
+				m.missedAt = w.uptime
+			}
+		}
+	}
+}
+
+// noteRestore records that the library has lost all that it learned since a backup.
+func (w *world) noteRestore(takenAt time.Duration) {
+	for _, g := range w.groups {
+		for _, m := range g.rented {
+			m.forgotten = m.forgotten || m.createdAt >= takenAt
+			if m.health != gone {
+				m.chosen, m.missedAt, m.silence = false, 0, 0
+			}
+		}
+	}
+}
+
+// judgeRent allows one machine in each slot, up to Count + Surge.
+func (w *world) judgeRent(m *machine) {
+	g := m.group
+	g.changedAt, m.standIn = w.now, !m.desired()
+	billed := func(other *machine) bool { return other.health != gone && !other.forgotten }
+	if g.count(func(other *machine) bool { return billed(other) && other.index == m.index }) > 0 {
+		w.charge(rentedTwice, "%v is the second machine of its slot", m)
+	}
+	largest := slices.MaxFunc(g.shapes, func(a, b pastShape) int { return a.count - b.count })
+	if m.index >= largest.count+int(g.spec.Rollout.Surge) {
+		w.charge(rentedTwice, "%v is beyond the Surge", m)
+	}
+}
+
+// judgeLeaving judges the first call that is meant to end a machine.
+func (w *world) judgeLeaving(m *machine) {
+	if m.leaving || w.operator.tearsDown {
+		return
+	}
+	w.logf("%v leaves", m)
+	g := m.group
+	m.leaving, g.changedAt = true, w.now
+	if m.missedAt == 0 {
+		m.missedAt = w.uptime
+	}
+	m.chosen = m.takesJobs() && m.readyAt != 0 && !w.recent(m.readyAt) && !m.dismissed && !m.forgotten
+	if !m.chosen {
+		return
+	}
+	w.verdict.seen["turn"]++
+	if m.image == g.image && !m.standIn {
+		w.charge(needlessEnd, "%v works, and is as desired", m)
+	}
+	size := g.size()
+	for _, s := range w.recentShapes(g) {
+		size = min(size, s.count-len(s.except))
+	}
+	left := g.count(func(m *machine) bool { return m.joined && !m.chosen && (m.missedAt == 0 || w.recent(m.missedAt)) })
+	if left < g.budget(size) {
+		g.overdrawn = true
+		w.charge(belowBudget, "%v leaves %d of %d nodes", m, left, size)
+	}
+}
+
+func (w *world) judgeMinute(g *group) {
+	if g.overdrawn = g.overdrawn && !w.operator.tearsDown && g.count((*machine).takesJobs) < g.budget(g.size()); g.overdrawn {
+		w.charge(belowBudget, "%s has not recovered", g.spec.GroupID)
+	}
+}
+
+// unrest returns what is wrong with a group whose trouble is over, or "".
+func (w *world) unrest(g *group) offence {
+	billed := g.count(func(m *machine) bool { return m.health != gone })
+	working := g.count(func(m *machine) bool { return m.takesJobs() && m.image.flaw == sound })
+	exact := g.count(func(m *machine) bool { return m.takesJobs() && m.desired() && m.image == g.image })
+	rests := w.now-g.changedAt >= restTime
+	least, most := g.size(), g.size()
+	if g.image.flaw == refused { // it never halts, because expired credentials look the same
+		least, most = g.budget(g.size()), g.size()+int(g.spec.Rollout.Surge)
+		if g.spec.Rollout.Surge == 0 {
+			least = 0 // every repair is a canary
+		}
+	}
+	switch {
+	case !rests && g.image.flaw != sound:
+		return neverHalted
+	case !rests, working < least, g.image.flaw == sound && exact < g.size():
+		return notConverged
+	case billed > min(working, most):
+		return leakedMachine
+	}
+	return ""
+}

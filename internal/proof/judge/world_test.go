@@ -1,0 +1,173 @@
+//go:build proof
+
+// This file plays a story from the first machine to the teardown.
+
+package judge
+
+import (
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+const (
+	warmUp       = time.Hour      // proves the first image
+	aftermath    = 2 * time.Hour  // outlasts every incident
+	restTime     = time.Hour      // without a change, after which a group has converged
+	convergeTime = 24 * time.Hour // limits the wait for that
+	teardownTime = aftermath + 5*time.Hour
+)
+
+// world is the truth of one run.
+type world struct {
+	timeline
+	setting
+	t       *testing.T
+	log     io.Writer // may be nil
+	random  *rand.Rand
+	verdict verdict
+	over    bool
+
+	groups     []*group
+	images     map[string]*image
+	machines   []*machine // that are billed, oldest first
+	leases     map[provisioning.ProviderLeaseID]*machine
+	admittedAt time.Duration // of the last call that was not throttled
+	until      [spells]time.Duration
+	cut        cut
+
+	operator operator
+	process  *process // nil while the service is down
+	records  map[string][]byte
+	uptime   time.Duration // in which the service ran, and its store worked
+}
+
+// cut is the latest network cut.
+type cut struct {
+	stride int           // between the slots that it hits
+	uptime time.Duration // at its end
+}
+
+func play(t *testing.T, s story, log io.Writer) verdict {
+	w := &world{setting: s.setting, log: log, random: rand.New(rand.NewPCG(s.seed, 0)), verdict: newVerdict(),
+		images: map[string]*image{}, leases: map[provisioning.ProviderLeaseID]*machine{}, records: map[string][]byte{}}
+	w.operator.shape = provisioning.ClusterShape{RunID: "run", Groups: slices.Clone(s.groups)}
+	for i := range s.groups {
+		w.groups = append(w.groups, &group{spec: &w.operator.shape.Groups[i]})
+		w.newImage(w.groups[i], sound)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		w.t = t
+		defer w.end()
+		w.start()
+		w.everyMinute()
+		w.run(warmUp)
+		for _, step := range s.steps {
+			w.run(step.wait)
+			if incidents[step.incident](w, step) {
+				w.logf("== %s (%v)", step.incident, step.lasts)
+				w.verdict.seen[step.incident]++
+				w.operate()
+			}
+		}
+		if !s.abrupt {
+			w.converge()
+		}
+		w.tearDown()
+	})
+	return w.verdict
+}
+
+func (w *world) run(d time.Duration) {
+	for end := w.now + d; w.now < end; {
+		limit := end
+		if p := w.process; p != nil && p.nap != nil {
+			if p.nap.rouse(w.now) {
+				continue
+			}
+			limit = min(limit, p.nap.until)
+		}
+		w.advance(limit)
+	}
+}
+
+func (w *world) everyMinute() {
+	if w.over {
+		return
+	}
+	w.after(time.Minute, w.everyMinute)
+	if w.process != nil && !w.during(storeFailing) {
+		w.uptime += time.Minute
+	}
+	if w.during(networkCut) {
+		w.cut.uptime = w.uptime
+	}
+	w.operate()
+	for _, m := range w.machines {
+		if !w.reachable(m) {
+			w.noteBadLuck(m)
+		}
+		if m.endsAt != 0 {
+			w.announce(m)
+		}
+		if w.process != nil {
+			w.listen(m)
+		}
+	}
+	for _, g := range w.groups {
+		w.judgeMinute(g)
+	}
+}
+
+func (w *world) converge() {
+	w.run(aftermath)
+	unsettled := func(g *group) bool { return w.unrest(g) != "" }
+	for end := w.now + convergeTime; w.now < end && slices.ContainsFunc(w.groups, unsettled); {
+		w.retry()
+		w.run(30 * time.Minute)
+	}
+	for _, g := range w.groups {
+		if offence := w.unrest(g); offence != "" {
+			w.charge(offence, "%s does not come to rest with %s: %v", g.spec.GroupID, g.image.name, w.machines)
+		}
+	}
+}
+
+func (w *world) tearDown() {
+	w.logf("== teardown")
+	w.operator.tearsDown = true
+	for end := w.now + teardownTime; w.now < end && !w.operator.tornDown; {
+		w.run(time.Minute)
+	}
+	if !w.operator.tornDown {
+		w.charge(notConverged, "Teardown does not return")
+	}
+	for _, m := range w.machines {
+		w.charge(leakedMachine, "%v is left after the teardown", m)
+	}
+}
+
+// end lets all goroutines return.
+func (w *world) end() {
+	w.over, w.log = true, nil
+	if w.process != nil {
+		w.process.die(0)
+	}
+	w.run(w.dialTimeout + time.Minute)
+}
+
+func (w *world) group(id provisioning.NodeGroupID) *group {
+	return w.groups[slices.IndexFunc(w.groups, func(g *group) bool { return g.spec.GroupID == id })]
+}
+
+func (w *world) logf(format string, args ...any) {
+	if w.log != nil {
+		fmt.Fprintf(w.log, "%v %s\n", w.now.Truncate(time.Second), fmt.Sprintf(format, args...))
+	}
+}
