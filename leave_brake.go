@@ -120,6 +120,8 @@ func (b *brake) review(n *node, at instant) {
 	case works && p.tried != n.attempt:
 		p.tried = n.attempt
 		b.places[n], b.steady = p, append(b.steady, trial{n, endsAt})
+	case successor && n.wasRefused() && n.group.rollout.fallsBack(n.template): // it may ask for a mistyped spec for ever
+		b.free(n)
 	case p.strict:
 	case n.lingers() && at >= n.drainSince.plus(silentTime): // or each dead agent would wait for the whole drain of the last
 		b.lent++

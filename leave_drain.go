@@ -71,6 +71,18 @@ func (n *node) drainLateJoin(p *RetryPolicy, now instant) {
 	}
 }
 
+// doubtRecord lets a node of an earlier process count as working although it has no join on
+// record. The record may be from a backup, and nothing tells that from a restart.
+func (n *node) doubtRecord(p *RetryPolicy, now instant) {
+	switch {
+	case p.DrainTimeout < 0:
+	case !n.hasLeft():
+		n.ofItsOwn().leaving.unheard = true
+	case !n.leaving.hadWork:
+		n.beginDrain(p, now)
+	}
+}
+
 // stillWorks reports whether a node may work although its deletion has begun: its machine
 // is not lost, and nobody has asked it to finish. A record of the first release has only
 // its stage to say that it had work.
@@ -131,6 +143,10 @@ func (n *node) foldAddress(c *Completion, p *RetryPolicy, now instant) {
 	if c.Class == ClassNone && c.Endpoint != nil {
 		n.endpoint = c.Endpoint
 		n.cleanedUp()
+		return
+	}
+	if c.Class == ClassNone && n.orphan == nil { // it never had one, so no bootstrap has started
+		n.endDrain(now)
 		return
 	}
 	if c.Class == ClassNone {
