@@ -23,7 +23,7 @@ func (g *desiredGroup) course(r *rollout, t *tally) course {
 		return course{worked: r.worked}
 	}
 	rolls := !r.over && r.worked != nil || t.waits > 0
-	standsIn := t.leaves > 0 || t.taken > 0 || t.spare > 0 && t.done < g.size // until the slot is up again
+	standsIn := t.leaves > 0 || t.taken > 0 || t.helps > 0 && t.done < g.size // until the slot is up again
 	if g.surge() == 0 || !rolls && !standsIn {
 		return course{}
 	}

@@ -105,3 +105,23 @@ func TestNodeThatHungInADowntimeProvesNothing(t *testing.T) {
 	w.run(3 * time.Hour)
 	require.Equal(t, 1, w.serving("v1"))
 }
+
+func TestOrphanOutlastsExpiredCredentials(t *testing.T) {
+	w := newWorld(t, group("w", 1, recommended)).up()
+	backup := w.backup()
+	w.setCount("w", 2)
+	w.run(time.Hour)
+	w.store = backup
+	w.restart(time.Minute)
+	w.run(20 * time.Minute)
+	orphan := w.job("w-1", 150*time.Minute)
+	w.FailLists(provisioning.ErrRejected)
+	w.onCall = func(fakebackend.Call) fakebackend.Outcome { return fakebackend.Rejected() }
+	require.NoError(t, w.c.Resume(t.Context()))
+	w.run(2 * time.Hour)
+	w.FailLists(nil)
+	w.onCall = nil
+	w.run(time.Hour)
+	require.False(t, w.exists(orphan))
+	w.expectNoJobKilled()
+}

@@ -141,7 +141,7 @@ func (w *world) takeJob(m *machine) {
 
 // fail ends the work of a machine through no fault of the library.
 func (w *world) fail(m *machine, h health) bool {
-	if m.health == gone {
+	if m.health == gone || m.health == dead && h == hung {
 		return false
 	}
 	w.logf("%v is %s", m, h)

@@ -132,6 +132,9 @@ func (w *world) noteRestore(takenAt time.Duration) {
 	for _, g := range w.groups {
 		for _, m := range g.rented {
 			m.forgotten = m.forgotten || m.createdAt >= takenAt
+			if m.leaving && !m.forgotten && m.createdAt+time.Hour > takenAt { // on record it is new, and then it is lost
+				m.image.unlucky++
+			}
 			if m.health != gone {
 				m.chosen, m.missedAt, m.silence = false, 0, 0
 			}
