@@ -163,6 +163,15 @@ func (b backend) Follow(_ context.Context, req provisioning.FollowRequest) error
 	return b.callNode(req.Lease, func(*machine) error { return nil })
 }
 
+func (b backend) CheckNode(_ context.Context, req provisioning.CheckNodeRequest) error {
+	m := b.leases[req.Lease]
+	if m.suspected = !b.reachable(m) || !b.agentRuns(m); m.suspected {
+		m.dismissed = true
+		return errNoRoute
+	}
+	return nil
+}
+
 func (b backend) DrainNode(_ context.Context, req provisioning.DrainNodeRequest) error {
 	if !b.caller.dead {
 		b.judgeLeaving(b.leases[req.Lease])

@@ -43,6 +43,7 @@ var incidents = map[incident]func(*world, step) bool{
 
 	"notice":      onMachine((*world).notice),
 	"silent loss": onMachine((*world).loseSilently),
+	"dead agent":  onMachine((*world).killAgent),
 	"hang":        onMachine(func(w *world, m *machine, _ step) bool { return w.fail(m, hung) }),
 }
 
@@ -179,6 +180,17 @@ func (w *world) announce(m *machine) {
 	if w.report(m, provisioning.Observation{Kind: provisioning.LeaseEnds, At: epoch.Add(m.endsAt)}) && m.joined {
 		m.announced = true
 	}
+}
+
+// killAgent ends an agent on a machine that still answers.
+func (w *world) killAgent(m *machine, _ step) bool {
+	if m.readyAt == 0 {
+		return false
+	}
+	w.logf("the agent of %v dies", m)
+	w.noteBadLuck(m)
+	m.stopped = true
+	return true
 }
 
 // loseSilently ends a machine in a way that only the provider's answers show.

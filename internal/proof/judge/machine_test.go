@@ -93,6 +93,9 @@ func (w *world) busy(m *machine) bool {
 	return m.health == running && !m.stopped && w.now < m.busyUntil
 }
 
+// agentRuns is false for an agent that has drained, because it exits then.
+func (w *world) agentRuns(m *machine) bool { return m.takesJobs() || w.busy(m) }
+
 func (w *world) reachable(m *machine) bool {
 	return m.health == running && !(w.during(networkCut) && m.index%w.cut.stride == 0)
 }
@@ -158,20 +161,20 @@ func (w *world) setHealth(m *machine, h health) {
 	}
 }
 
-// listen reports a silent agent after a minute, and again every five minutes. An
-// agent exits when it has drained.
+// listen reports a silent agent after a minute, and again every five minutes.
 func (w *world) listen(m *machine) {
 	switch {
 	case !m.heard || m.unwatched:
 	case m.health == dead:
 		w.report(m, provisioning.Observation{Kind: provisioning.NodeLost, Reason: "it crashed"})
-	case !w.reachable(m) || !m.takesJobs() && !w.busy(m):
+	case w.checks:
+	case !w.reachable(m) || !w.agentRuns(m):
 		if m.silence++; m.silence%5 == 2 {
-			m.dismissed = true
+			m.dismissed, m.suspected = true, true
 			w.report(m, provisioning.Observation{Kind: provisioning.NodeSuspected, Reason: "no heartbeat"})
 		}
 	case m.silence > 0:
-		if m.silence = 0; w.saysAlive {
+		if m.silence, m.suspected = 0, false; w.saysAlive {
 			w.report(m, provisioning.Observation{Kind: provisioning.NodeAlive})
 		}
 	}

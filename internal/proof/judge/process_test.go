@@ -47,9 +47,9 @@ func (w *world) start() {
 	p.ctx, p.cancel = context.WithCancel(w.t.Context())
 	config := provisioning.ControllerConfig{
 		Shape: provisioning.ClusterShape{RunID: "run"}, Backend: backend{w, p}, Store: p, Clock: p, MaxInFlight: w.maxInFlight,
-		StoreProbeInterval: -1,
-		Tick:               time.Hour, // a short one would hide a deadline that wakes nobody
-		Go:                 func(call func()) { w.after(0, func() { spawn(call) }) },
+		StoreProbeInterval: -1, CheckInterval: 2 * time.Minute,
+		Tick: time.Hour, // a short one would hide a deadline that wakes nobody
+		Go:   func(call func()) { w.after(0, func() { spawn(call) }) },
 	}
 	if w.log != nil {
 		config.OnEvent = p.logEvent

@@ -19,6 +19,7 @@ import (
 const (
 	haltAfter  = 3
 	maxCount   = 8
+	maxAge     = 2 * time.Hour
 	longestCut = 45 * time.Minute
 	longestJob = 55 * time.Minute // DrainTimeout is an hour
 )
@@ -38,6 +39,7 @@ type setting struct {
 	dialTimeout time.Duration             // how long such a call takes
 	expired     provisioning.FailureClass // of a call with expired credentials
 	saysAlive   bool                      // the service withdraws its suspicions
+	checks      bool                      // the library checks the agents, and the service has no heartbeats
 	joinsUnseen bool                      // agents join a swarm that a network cut does not hide from them
 	abrupt      bool                      // the teardown begins right after the last step
 }
@@ -59,14 +61,20 @@ var stories = rapid.Custom(func(t *rapid.T) story {
 		expired:     oneOf(t, provisioning.ClassRejected, provisioning.ClassNotStarted),
 		saysAlive:   rapid.Bool().Draw(t, "saysAlive"),
 		abrupt:      oneOf(t, false, false, false, true),
+		joinsUnseen: rapid.Bool().Draw(t, "joinsUnseen"),
+		checks:      oneOf(t, false, false, false, true),
 	}}
-	s.joinsUnseen = s.seed%2 == 0
 	for _, id := range []provisioning.NodeGroupID{"w", "x"}[:oneOf(t, 1, 1, 2)] {
 		r := provisioning.Rollout{Surge: oneOf[provisioning.Share](t, 1, 0, 2, 4), MaxUnavailable: oneOf[provisioning.Share](t, 0, 1, 2)}
+		h := provisioning.Health{KeepFailedSeconds: oneOf(t, 0, 0, 1800)}
+		if s.checks {
+			h.ToleranceSeconds = 600
+		}
 		if r != (provisioning.Rollout{}) {
 			r.HaltAfter, r.MinReadySeconds = haltAfter, oneOf(t, 0, 60, 300)
+			h.MaxAgeSeconds = oneOf(t, 0, 0, int(maxAge.Seconds()))
 		}
-		s.groups = append(s.groups, provisioning.NodeGroupSpec{GroupID: id, Count: oneOf(t, 4, 1, 2, 3, 6, maxCount), Rollout: r})
+		s.groups = append(s.groups, provisioning.NodeGroupSpec{GroupID: id, Count: oneOf(t, 4, 1, 2, 3, 6, maxCount), Rollout: r, Health: h})
 	}
 	// Each story has only some of the incidents, so that these meet often.
 	all := slices.Sorted(maps.Keys(incidents))
@@ -112,7 +120,7 @@ func (s story) String() string {
 	fmt.Fprintf(&b, "unreachable: %v after %v, expired: %v, MaxInFlight: %d, says alive: %t, joins unseen: %t, abrupt: %t\n",
 		s.unreachable, s.dialTimeout, s.expired, s.maxInFlight, s.saysAlive, s.joinsUnseen, s.abrupt)
 	for _, g := range s.groups {
-		fmt.Fprintf(&b, "%s: %d %+v\n", g.GroupID, g.Count, g.Rollout)
+		fmt.Fprintf(&b, "%s: %d %+v %+v\n", g.GroupID, g.Count, g.Rollout, g.Health)
 	}
 	at := warmUp
 	for _, step := range s.steps {

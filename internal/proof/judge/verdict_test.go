@@ -50,6 +50,7 @@ type group struct {
 	shapes    []pastShape                 // the last one is in force
 	rented    []*machine                  // including those that are gone
 	changedAt time.Duration               // when a machine last came or went, or an invalid image was tried
+	ages      bool                        // it has had a maximum age
 	overdrawn bool                        // the library took it below its budget, and it has not recovered
 }
 
@@ -64,6 +65,7 @@ type standing struct {
 	standIn   bool // its slot has never been desired
 	dismissed bool // the service has given a reason to end it
 	forgotten bool // a restore has erased its record
+	suspected bool // the last report about its agent was bad
 	unlucky   bool
 	leaving   bool // the library has begun to end it
 	chosen    bool // and nothing forced it to
@@ -120,7 +122,7 @@ func (w *world) noteBadLuck(m *machine) {
 func (w *world) noteList() {
 	for _, g := range w.groups {
 		for _, m := range g.rented {
-			if m.missedAt == 0 && (m.health == dead || m.health == gone || !m.takesJobs() && m.silence >= 2) {
+			if m.missedAt == 0 && (m.health == dead || m.health == gone || !m.takesJobs() && m.suspected) {
 				m.missedAt = w.uptime
 			}
 		}
@@ -136,7 +138,7 @@ func (w *world) noteRestore(takenAt time.Duration) {
 				m.image.unlucky++
 			}
 			if m.health != gone {
-				m.chosen, m.missedAt, m.silence = false, 0, 0
+				m.chosen, m.missedAt, m.suspected = false, 0, false
 			}
 		}
 	}
@@ -172,7 +174,11 @@ func (w *world) judgeLeaving(m *machine) {
 		return
 	}
 	w.verdict.seen["turn"]++
-	if m.image == g.image && !m.standIn {
+	switch {
+	case m.image != g.image, m.standIn:
+	case g.ages && w.now-m.createdAt >= maxAge*9/10:
+		w.verdict.seen["old age"]++
+	default:
 		w.charge(needlessEnd, "%v works, and is as desired", m)
 	}
 	size := g.size()

@@ -59,7 +59,7 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 		images: map[string]*image{}, leases: map[provisioning.ProviderLeaseID]*machine{}, records: map[string][]byte{}}
 	w.operator.shape = provisioning.ClusterShape{RunID: "run", Groups: slices.Clone(s.groups)}
 	for i := range s.groups {
-		w.groups = append(w.groups, &group{spec: &w.operator.shape.Groups[i]})
+		w.groups = append(w.groups, &group{spec: &w.operator.shape.Groups[i], ages: s.groups[i].Health.MaxAgeSeconds > 0})
 		w.newImage(w.groups[i], sound)
 	}
 	synctest.Test(t, func(t *testing.T) {
@@ -127,6 +127,10 @@ func (w *world) everyMinute() {
 
 func (w *world) converge() {
 	w.run(aftermath)
+	for _, g := range w.groups {
+		g.spec.Health.MaxAgeSeconds = 0 // or it would never rest
+		w.reshaped(g)
+	}
 	unsettled := func(g *group) bool { return w.unrest(g) != "" }
 	for end := w.now + convergeTime; w.now < end && slices.ContainsFunc(w.groups, unsettled); {
 		w.retry()
