@@ -22,7 +22,7 @@
 // Use Lister{fake} to let a provisioning.Controller list the machines. Only then
 // does it replace those that [Backend.Remove] and [Backend.Kill] end silently, and
 // deal with those that [Backend.Add] leaks. Use Drainer{fake} to also let nodes
-// finish their work before they are destroyed.
+// finish their work before they are destroyed, and [Checker] to let it find dead agents.
 //
 // To find out whether your service loses work, run its jobs with [Backend.StartJob].
 // [Backend.Jobs] then tells which of them a destroy has killed.

@@ -27,7 +27,7 @@ const (
 	JobRunning  JobState = "running"
 	JobFinished JobState = "finished" // it ran to its end
 	JobKilled   JobState = "killed"   // a DestroyLease or CancelBootstrap ended it
-	JobLost     JobState = "lost"     // its machine died, or the provider took it
+	JobLost     JobState = "lost"     // its agent or machine died, or the provider took the machine
 )
 
 // Job is work on a machine; see [Backend.StartJob]. It is safe for concurrent use.
@@ -54,7 +54,7 @@ func (b *Backend) StartJob(key provisioning.ExternalKey, d time.Duration) (*Job,
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	a := find(b.accountsOf(key.Node), key)
-	if a == nil || a.live() == nil || !a.session.joined && !b.config.ManualBootstrap || a.machine(a.session.lease).Dead {
+	if !b.agentRuns(a) {
 		return nil, fmt.Errorf("%w: %s attempt %d", ErrNoAgent, key.Node, key.Attempt)
 	}
 	if a.drained == a.session.lease {
