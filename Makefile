@@ -65,7 +65,7 @@ providers-test: ## test the providers against real servers (needs root, OpenSSH,
 
 .PHONY: guest-test
 guest-test: ## test on Debian with cloud-init, systemd and OpenSSH (needs root, git history and internal/guest/packages)
-	cd internal/guest && tree=$$(./debian.sh) && GUEST_TREE=$$tree $(GO) test -parallel 8 -timeout 20m ./...
+	cd internal/guest && tree=$$(./debian.sh) && GUEST_TREE=$$tree $(GO) test -parallel 32 -timeout 20m ./...
 
 .PHONY: crash-test
 crash-test: ## kill a controller again and again: 20,000 simulated and 1,000 real crashes

@@ -214,7 +214,10 @@ func TestDrainOfADeadAgent(t *testing.T) {
 	require.NoError(t, b.Work(t.Context(), Attempt{Key: req.Key, Endpoint: &req.Endpoint}, "exec sleep 23401"))
 	drain := provisioning.DrainNodeRequest{Key: req.Key, Endpoint: req.Endpoint}
 	require.ErrorIs(t, b.DrainNode(t.Context(), drain), provisioning.ErrStillWorking)
+	check := provisioning.CheckNodeRequest{Key: req.Key, Endpoint: req.Endpoint}
+	require.NoError(t, b.CheckNode(t.Context(), check))
 	runShell(t, c.find(req.Key).home, "kill -9 $(cat .swactor/*/pid); while [ ! -e .swactor/*/exit ]; do sleep 0.01; done", "")
+	require.ErrorIs(t, b.CheckNode(t.Context(), check), ErrNoAgent)
 	require.NoError(t, b.DrainNode(t.Context(), drain))
 }
 

@@ -10,6 +10,25 @@ import (
 	"github.com/swactor/provisioning"
 )
 
+// CheckNode logs in to a machine. It fails if the disk with the agent's files is full, and
+// with [ErrNoAgent] if the agent does not run. It does not call the provider about a silent
+// machine, because a network cut would cause a call for each node.
+func (b *Backend) CheckNode(ctx context.Context, req provisioning.CheckNodeRequest) error {
+	ctx, leave, err := b.enter(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer leave()
+	said, err := b.ask(ctx, Attempt{Key: req.Key, Spec: req.Spec, Lease: req.Lease, Endpoint: &req.Endpoint}, "check", nil, "well", "gone", "unwritable")
+	switch said.word {
+	case "gone":
+		return fmt.Errorf("%w: %s", ErrNoAgent, said.details)
+	case "unwritable":
+		return fmt.Errorf("sshboot: cannot write to the disk of the machine: %s", said.details)
+	}
+	return err
+}
+
 // DrainNode keeps new jobs from the node and then reports whether one still runs.
 // It does not wait for the jobs of a machine that has rebooted or is gone, nor, without
 // [Config].Systemd, for those of an agent that has ended.

@@ -3,6 +3,8 @@ package overssh
 import (
 	"bytes"
 	"compress/gzip"
+	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -107,13 +109,29 @@ func TestSecretIsRotated(t *testing.T) {
 	})
 }
 
-// The service has lost its store, so it does not know which user runs the job.
+// The service has lost its store, so it does not know which user runs the job. The agent is
+// that of the README.
 func TestOrphanIsDrained(t *testing.T) {
 	s := newService(t, "debian")
+	readme, err := os.ReadFile("../../../contrib/sshboot/README.md")
+	require.NoError(t, err)
+	s.userData = regexp.MustCompile("#cloud-config[^`]*").FindAllString(string(readme), 1)
 	s.start()
 	s.ready()
 	s.stop()
 	s.open()
 	s.startJob()
-	require.ErrorIs(t, s.backend.DrainNode(t.Context(), provisioning.DrainNodeRequest{Key: first}), provisioning.ErrStillWorking)
+	s.config.Store, s.config.FirstAttempt, s.group.Count = nil, 100, 0
+	s.config.InventoryInterval, s.config.SettleTime = time.Second, time.Second
+	s.start()
+	s.drains()
+}
+
+// A reboot repeats only the verify command that it has cut off.
+func TestRebootDuringVerify(t *testing.T) {
+	s := newService(t, "root")
+	s.group.Boot.VerifyCommands = []string{"echo one >>/opt/runs", "echo two >>/opt/runs; if mkdir /opt/once; then " + reboot + "; sleep 600; fi"}
+	s.start()
+	s.ready()
+	require.Equal(t, "one\ntwo\ntwo", s.run("cat /opt/runs"))
 }

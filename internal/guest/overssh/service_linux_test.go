@@ -4,7 +4,11 @@ package overssh
 import (
 	"context"
 	"fmt"
+	"log"
+	"os"
+	"os/exec"
 	"regexp"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -18,7 +22,18 @@ import (
 	"github.com/swactor/provisioning/internal/guest"
 )
 
-func TestMain(m *testing.M) { guest.Main(m) }
+func TestMain(m *testing.M) {
+	if os.Getenv("GUEST_RELEASE") == "" { // the build may need the network, which the tests lack
+		build := exec.Command("testdata/release.sh")
+		build.Stderr = os.Stderr
+		program, err := build.Output()
+		if err != nil {
+			log.Fatal(err)
+		}
+		os.Setenv("GUEST_RELEASE", strings.TrimSpace(string(program)))
+	}
+	guest.Main(m)
+}
 
 // patience bounds each wait. It is far below DrainTimeout.
 const patience = 4 * time.Minute
@@ -58,8 +73,14 @@ type service struct {
 	events strings.Builder
 }
 
+// booting limits the stories whose first machine boots. After that they mostly wait.
+var booting = make(chan struct{}, 2*runtime.NumCPU())
+
 func newService(t *testing.T, user string) *service {
 	t.Parallel()
+	booting <- struct{}{}
+	booted := sync.OnceFunc(func() { <-booting })
+	t.Cleanup(booted)
 	s := &service{
 		t: t, userData: []string{install}, ssh: sshboot.Config{Secret: newSecret("first")},
 		group: provisioning.NodeGroupSpec{GroupID: "w", Count: 1, Boot: provisioning.BootSpec{SSHUser: user, StartSwactorCommand: "agent"}},
@@ -72,6 +93,9 @@ func newService(t *testing.T, user string) *service {
 		OnEvent: func(e provisioning.Event) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
+			if e.To >= provisioning.StageBootstrapRunning {
+				booted()
+			}
 			if e.Kind != provisioning.EventPass {
 				fmt.Fprintln(&s.events, e)
 			}
