@@ -122,7 +122,7 @@ func TestOrphanIsDrained(t *testing.T) {
 	s.open()
 	s.startJob()
 	s.config.Store, s.config.FirstAttempt, s.group.Count = nil, 100, 0
-	s.config.InventoryInterval, s.config.SettleTime = time.Second, time.Second
+	s.config.InventoryInterval, s.config.SettleTime, s.config.Orphans = time.Second, time.Second, provisioning.OrphansDestroyed
 	s.start()
 	s.drains()
 }
