@@ -12,7 +12,7 @@ if [ ! -d "$tree" ]; then
 	rm -rf --one-file-system "$tree.new"
 	unshare --mount mmdebstrap --quiet --mode=root --variant=apt --dpkgopt=force-unsafe-io \
 		--dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/man/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
-		--include=systemd-sysv,udev,dbus,libpam-systemd,cloud-init,openssh-server,sudo,iproute2,netplan.io,procps \
+		--include=systemd-sysv,udev,dbus,libpam-systemd,cloud-init,openssh-server,sudo,iproute2,netplan.io,procps,curl \
 		--include=linux-image-cloud-amd64,grub-pc-bin,e2fsprogs,zstd \
 		bookworm "$tree.new"
 	cd "$tree.new"

@@ -1,0 +1,101 @@
+// Package phonehome boots machines that take no inbound connections. A script in the user
+// data of each machine reports to the service over HTTPS, and starts and stops the agent:
+//
+//	home := phonehome.Config{URL: "https://fleet.example.com/home", Secret: secret}
+//	provider, err := ec2provisioning.New(ec2provisioning.Config{Region: region, Script: home.Script})
+//	backend, err := phonehome.New(provider, home)
+//	http.Handle("/home", backend)
+//
+// docs/phonehome.md is the manual, and has the protocol and the laws F1 to F6.
+package phonehome
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+// Config configures a [Backend] and its script. URL and Secret are required.
+type Config struct {
+	// URL is where machines reach the Backend of the process that drives the run. It
+	// must use HTTPS, unless its host is a loopback address.
+	URL string
+	// Secret has at least 32 random bytes, and is the same in all processes. Machines
+	// never see it.
+	Secret []byte
+	// OldSecrets are still accepted. Keep one until its machines are gone.
+	OldSecrets [][]byte
+	// CA has certificates in PEM, if the image does not trust that of URL.
+	CA string
+	// Interval is the time between two reports of a machine, from 10 ms to 30 s. 0
+	// means 10 s. A machine keeps the interval that it was made with.
+	Interval time.Duration
+}
+
+const minSecret = 32
+
+func (c Config) interval() time.Duration { return cmp.Or(c.Interval, 10*time.Second) }
+
+// Provider rents machines that run [Config.Script]. Every sshboot.Provider is one.
+type Provider interface {
+	CreateLease(context.Context, provisioning.CreateLeaseRequest) (provisioning.CreateLeaseResult, error)
+	LookupEndpoint(context.Context, provisioning.LookupEndpointRequest) (provisioning.LookupEndpointResult, error)
+	DestroyLease(context.Context, provisioning.DestroyLeaseRequest) error
+	provisioning.Lister
+}
+
+// Backend is a [provisioning.EffectBackend] with all optional interfaces, and the
+// http.Handler that machines report to. It stores nothing and starts no goroutine. It is
+// safe for concurrent use.
+type Backend struct {
+	provider Provider
+	config   Config
+	secrets  [][]byte
+
+	mu    sync.Mutex
+	nodes map[string]*node // by the token of the key; only calls of the controller add one (F2)
+}
+
+// New returns a backend. The error wraps [provisioning.ErrInvalidConfig].
+func New(provider Provider, config Config) (*Backend, error) {
+	b := &Backend{provider: provider, config: config, nodes: make(map[string]*node)}
+	for _, secret := range append([][]byte{config.Secret}, config.OldSecrets...) {
+		b.secrets = append(b.secrets, bytes.Clone(secret))
+	}
+	var faults []error
+	check := func(ok bool, problem string) {
+		if !ok {
+			faults = append(faults, fmt.Errorf("%w: phonehome: %s", provisioning.ErrInvalidConfig, problem))
+		}
+	}
+	check(provider != nil, "the provider is nil")
+	check(isSecure(config.URL), "URL must begin with https:// and a host")
+	check(!slices.ContainsFunc(b.secrets, func(s []byte) bool { return len(s) < minSecret }), "Secret and all OldSecrets must have at least 32 bytes")
+	check(config.CA == "" || x509.NewCertPool().AppendCertsFromPEM([]byte(config.CA)), "CA must have a certificate in PEM")
+	check(!strings.Contains(config.CA, "PRIVATE KEY"), "CA must not contain a private key, because every machine gets it")
+	check(config.interval() >= 10*time.Millisecond && config.interval() <= 30*time.Second, "Interval must be 10 ms to 30 s")
+	if faults != nil {
+		return nil, errors.Join(faults...)
+	}
+	return b, nil
+}
+
+func isSecure(address string) bool {
+	u, err := url.Parse(address)
+	if err != nil {
+		return false
+	}
+	host := u.Hostname()
+	return u.Scheme == "https" && host != "" || u.Scheme == "http" && (host == "localhost" || net.ParseIP(host).IsLoopback())
+}
