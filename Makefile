@@ -34,10 +34,11 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: demo
-demo: ## run the three examples that show what the library does
+demo: ## run the four examples that show what the library does
 	$(GO) run ./examples/quickstart
 	$(GO) run ./examples/processes
 	cd examples/survive && $(GO) run .
+	GO=$(GO) examples/runners/demo.sh
 
 # Slow tests have the build tag proof: the exhaustive search, random traces, planted
 # bugs and others. Without the tag, go test ./... runs the fast suite; use it after

@@ -15,6 +15,7 @@ replace github.com/swactor/provisioning/contrib/prometheus => ../../contrib/prom
 replace github.com/swactor/provisioning/contrib/alerttest => ../../contrib/alerttest
 
 require (
+	github.com/jackc/pgx/v5 v5.13.0
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
 	github.com/swactor/provisioning v0.0.0-20261225051320-bb5aa7b0b533
@@ -24,6 +25,13 @@ require (
 	github.com/swactor/provisioning/contrib/replicas v0.0.0-20261225051320-bb5aa7b0b533
 	github.com/swactor/provisioning/contrib/replicas/etcdtest v0.0.0-20261225051320-bb5aa7b0b533
 	go.etcd.io/etcd/client/v3 v3.7.4
+)
+
+require (
+	github.com/jackc/pgpassfile v1.0.0 // indirect
+	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
+	github.com/jackc/puddle/v2 v2.2.3 // indirect
+	golang.org/x/sync v0.24.0 // indirect
 )
 
 tool go.etcd.io/etcd/server/v3
@@ -61,6 +69,7 @@ require (
 	github.com/soheilhy/cmux v0.1.5 // indirect
 	github.com/spf13/cobra v1.10.2 // indirect
 	github.com/spf13/pflag v1.0.10 // indirect
+	github.com/swactor/provisioning/contrib/pgstore v0.0.0-20261225051320-bb5aa7b0b533
 	github.com/tmc/grpc-websocket-proxy v0.0.0-20220101234140-673ab2c3ae75 // indirect
 	github.com/xiang90/probing v0.0.0-20221125231312-a49e3df8f510 // indirect
 	go.etcd.io/bbolt v1.5.1 // indirect
@@ -97,3 +106,5 @@ require (
 	k8s.io/utils v0.0.0-20260626114624-be93311217bd // indirect
 	sigs.k8s.io/yaml v1.6.0 // indirect
 )
+
+replace github.com/swactor/provisioning/contrib/pgstore => ../../contrib/pgstore

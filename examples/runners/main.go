@@ -1,14 +1,15 @@
-// Command runners keeps machines up that work on jobs, such as the runners of a CI
-// system. README.md says how to use it.
+// Command runners runs jobs on machines that it rents for them, like a CI system.
+// README.md says how to use it.
 package main
 
 import (
+	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"os"
 	"os/signal"
@@ -16,135 +17,119 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
-	clientv3 "go.etcd.io/etcd/client/v3"
-
-	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/contrib/boltstore"
-	promprovisioning "github.com/swactor/provisioning/contrib/prometheus"
-	"github.com/swactor/provisioning/contrib/replicas"
-	"github.com/swactor/provisioning/fakebackend"
-	"github.com/swactor/provisioning/status"
 )
 
+// options are the flags and the environment.
+type options struct {
+	config, listen, etcd, postgres, token string
+	teardown                              bool
+}
+
 func main() {
-	file := flag.String("config", "runners.json", "configuration `file`")
-	listen := flag.String("listen", "127.0.0.1:8089", "`address` of the API")
-	etcd := flag.String("etcd", "", "`addresses` of etcd, to share the cluster with other processes")
-	teardown := flag.Bool("teardown", false, "give all machines back and exit")
+	o := options{token: os.Getenv("RUNNERS_TOKEN")}
+	flag.StringVar(&o.config, "config", "runners.json", "configuration `file`")
+	flag.StringVar(&o.listen, "listen", "127.0.0.1:8089", "`address` of the API; beyond loopback, also set $RUNNERS_TOKEN")
+	flag.StringVar(&o.etcd, "etcd", "", "`addresses` of etcd, to share the cluster with other processes")
+	flag.StringVar(&o.postgres, "postgres", "", "`URL` of PostgreSQL, to use it as the store; further processes stand by")
+	flag.BoolVar(&o.teardown, "teardown", false, "give all machines back and exit")
 	flag.Parse()
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, *file, *listen, *etcd, *teardown, log); err != nil {
+	if err := run(ctx, o, log); err != nil {
 		log.Error("the service has failed", "err", err)
 		os.Exit(1)
 	}
 }
 
-func run(ctx context.Context, file, listen, etcd string, teardown bool, log *slog.Logger) error {
+func run(ctx context.Context, o options, log *slog.Logger) error {
+	config, err := readConfig(o.config)
+	if err != nil && !(o.teardown && errors.Is(err, errNoGroups)) {
+		return fmt.Errorf("%s: %w", o.config, err)
+	}
+	s, err := NewService(config.Groups, log)
+	if err != nil {
+		return fmt.Errorf("%s: %w", o.config, err)
+	}
+	var file *boltstore.Store
+	machines := config.Store + ".machines" // a store must not find the machines of another one
+	switch {
+	case o.etcd != "" && o.postgres != "":
+		return errors.New("choose either -etcd or -postgres")
+	case o.etcd != "":
+		machines += "-etcd"
+	case o.postgres != "":
+		machines += "-postgres"
+	default:
+		if file, err = boltstore.OpenWait(ctx, config.Store); err != nil { // until the process before has ended
+			return err
+		}
+		defer file.Close()
+	}
+	listener, err := net.Listen("tcp", o.listen)
+	if err != nil && o.teardown { // another process serves there
+		listener, err = net.Listen("tcp", "127.0.0.1:0")
+	}
+	if err != nil {
+		return err
+	}
+	defer listener.Close()
+	address := listener.Addr().(*net.TCPAddr)
+	s.access = access{token: o.token, public: !address.IP.IsLoopback()}
+	if err := s.rentLocally(machines, address); err != nil { // set s.backend with your provider instead
+		return err
+	}
+	switch {
+	case o.etcd != "":
+		err = s.Share(config.Run, strings.Split(o.etcd, ","), address.String())
+	case o.postgres != "":
+		err = s.Lead(config.Run, o.postgres)
+	default:
+		err = s.Own(config.Run, file)
+	}
+	if err != nil {
+		return err
+	}
+	return s.serve(ctx, listener, o.teardown)
+}
+
+func readConfig(file string) (Config, error) {
 	config := Config{Run: "runners", Store: "runners.db"}
 	text, err := os.ReadFile(file)
 	if err != nil {
-		return err
+		return config, err
 	}
-	if err := decode(json.NewDecoder(strings.NewReader(string(text))), &config); err != nil {
-		return fmt.Errorf("%s: %w", file, err)
+	if err := decode(bytes.NewReader(text), &config); err != nil {
+		return config, err
 	}
-	if err := config.Validate(); err != nil {
-		return fmt.Errorf("%s: %w", file, err)
-	}
-	s := NewService(config.Groups, log)
-	if etcd == "" {
-		store, err := boltstore.OpenWait(ctx, config.Store) // until the process before has ended
-		if err != nil {
-			return err
-		}
-		defer store.Close()
-		backend := fakebackend.New(fakebackend.Config{Start: time.Now(), JoinAfter: 5 * time.Second}) // use your provider here
-		go backend.Run(context.WithoutCancel(ctx))
-		c, err := provisioning.NewController(s.Configure(provisioning.ControllerConfig{
-			Shape: provisioning.ClusterShape{RunID: config.Run}, Backend: fakebackend.Drainer{Backend: backend}, Store: store}))
-		if err != nil {
-			return err
-		}
-		s.Cluster = Cluster{c.Run, c.Teardown, c.Update, c.Status, status.Handler(c)}
-	} else if err := s.Share(config.Run, strings.Split(etcd, ","), listen); err != nil {
-		return err
-	}
-	if teardown && etcd == "" {
-		return s.Teardown(ctx) // only that of a replica needs Run
-	}
+	return config, config.Validate()
+}
+
+// serve drives the cluster and answers requests. A teardown needs both too, because
+// machines report the end of their jobs.
+func (s *Service) serve(ctx context.Context, listener net.Listener, teardown bool) (err error) {
+	s.access.warn(s.log)
 	ctx, stop := context.WithCancel(ctx)
-	running := make(chan error, 1)
-	go func() { running <- s.Run(ctx); stop() }() // the machines live on when it returns
+	defer stop()
+	server := &http.Server{Handler: s.Handler(), MaxHeaderBytes: 64 << 10,
+		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: 30 * time.Second, WriteTimeout: 2 * time.Minute, IdleTimeout: 2 * time.Minute}
+	running, serving := make(chan error, 1), make(chan error, 1)
+	go func() { running <- s.Run(ctx); stop() }()
+	go func() { serving <- server.Serve(listener); stop() }()
 	if teardown {
 		err = s.Teardown(ctx)
 	} else if err = s.Start(ctx); err == nil {
-		server := &http.Server{Addr: listen, Handler: s.Handler()}
-		context.AfterFunc(ctx, func() { server.Close() })
-		if err = server.ListenAndServe(); errors.Is(err, http.ErrServerClosed) {
-			err = nil
-		}
+		s.log.Info("serving", "page", "http://"+listener.Addr().String()+"/fleet/")
+		<-ctx.Done()
+		s.log.Info("stopping; the machines and their jobs go on until -teardown")
+	} else if ctx.Err() != nil { // a standby was stopped
+		err = nil
 	}
 	stop()
-	return errors.Join(err, <-running)
-}
-
-// Share lets several processes drive the cluster. The others reach the API at address.
-func (s *Service) Share(run provisioning.RunID, endpoints []string, address string) error {
-	etcd, err := clientv3.New(clientv3.Config{Endpoints: endpoints, DialKeepAliveTime: 10 * time.Second, DialKeepAliveTimeout: 3 * time.Second})
-	if err != nil {
-		return err
+	err = errors.Join(err, <-running, server.Close())
+	if failure := <-serving; !errors.Is(failure, http.ErrServerClosed) {
+		err = errors.Join(err, failure)
 	}
-	r, err := replicas.New(replicas.Config{Etcd: etcd, Prefix: "runners/", Address: address,
-		OnEvent: func(e replicas.Event) { s.log.Info("replica", "run", e.Run, "event", e.Kind, "err", e.Err) },
-		Controller: func(provisioning.RunID) (provisioning.ControllerConfig, error) {
-			backend, err := newCloud(context.Background(), etcd) // use your provider here
-			return s.Configure(provisioning.ControllerConfig{Backend: backend}), err
-		}})
-	if err != nil {
-		return err
-	}
-	s.Cluster = Cluster{
-		Run:      func(ctx context.Context) error { defer etcd.Close(); return r.Run(ctx) },
-		Teardown: func(ctx context.Context) error { return r.Teardown(ctx, run) },
-		Update:   func(ctx context.Context, f func(*provisioning.ClusterShape)) error { return r.Update(ctx, run, f) },
-		Status:   func() provisioning.Status { now, _ := r.Status(context.Background(), run); return now.Cluster }, // Run reports errors
-		Page:     r.StatusPage(run),
-	}
-	return nil
-}
-
-func decode(from *json.Decoder, to any) error {
-	from.DisallowUnknownFields()
-	return from.Decode(to)
-}
-
-// Handler serves the API, the metrics and the status page.
-func (s *Service) Handler() http.Handler {
-	registry := prometheus.NewRegistry()
-	registry.MustRegister(promprovisioning.NewCollector(&s.counts, s.Status))
-	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{Timeout: 5 * time.Second, MaxRequestsInFlight: 5}))
-	mux.Handle("/fleet/", s.Page)
-	mux.HandleFunc("PATCH /groups/{group}", func(w http.ResponseWriter, r *http.Request) {
-		var change Change
-		err := decode(json.NewDecoder(r.Body), &change)
-		if err == nil {
-			err = s.Change(r.Context(), provisioning.NodeGroupID(r.PathValue("group")), change)
-		}
-		switch {
-		case err == nil:
-			w.WriteHeader(http.StatusAccepted)
-		case errors.Is(err, errNoGroup):
-			http.Error(w, err.Error(), http.StatusNotFound)
-		case errors.Is(err, provisioning.ErrTeardown), errors.Is(err, provisioning.ErrStore):
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		default:
-			http.Error(w, err.Error(), http.StatusBadRequest)
-		}
-	})
-	return mux
+	return err
 }

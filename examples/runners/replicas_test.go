@@ -1,68 +1,26 @@
+//go:build unix
+
 package main
 
 import (
 	"context"
-	"io"
-	"log/slog"
 	"net/http"
-	"net/http/httptest"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/contrib/replicas"
 	"github.com/swactor/provisioning/contrib/replicas/etcdtest"
 )
 
-// process is one of several services that share a cluster.
-type process struct {
-	t    *testing.T
-	web  *httptest.Server
-	stop func()
-}
-
-func startProcess(t *testing.T, endpoints []string) *process {
-	s := NewService(map[provisioning.NodeGroupID]Group{"cpu": {Image: "v1", Min: 2, Max: 10, JobsPerRunner: 4}}, slog.New(slog.DiscardHandler))
-	p := &process{t: t, web: httptest.NewUnstartedServer(nil)}
-	require.NoError(t, s.Share("runners", endpoints, p.web.Listener.Addr().String()))
-	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan error, 1)
-	go func() { ended <- s.Run(ctx) }()
-	p.stop = sync.OnceFunc(func() {
-		p.web.Close()
-		cancel()
-		require.NoError(t, <-ended)
-	})
-	t.Cleanup(p.stop)
-	require.NoError(t, s.Start(t.Context()))
-	p.web.Config.Handler = s.Handler()
-	p.web.Start()
-	return p
-}
-
-// call returns the answer to a request, which must have this status.
-func (p *process) call(status int, method, path, body string) string {
-	p.t.Helper()
-	request, err := http.NewRequestWithContext(p.t.Context(), method, p.web.URL+path, strings.NewReader(body))
-	require.NoError(p.t, err)
-	response, err := http.DefaultClient.Do(request)
-	require.NoError(p.t, err)
-	defer response.Body.Close()
-	text, err := io.ReadAll(response.Body)
-	require.NoError(p.t, err)
-	require.Equal(p.t, status, response.StatusCode, "%s", text)
-	return string(text)
-}
-
 // Every process answers, whichever of them drives the cluster. When that one ends, another
 // one continues with the same machines.
 func TestThreeProcesses(t *testing.T) {
+	t.Parallel()
 	etcd := etcdtest.Start(t, 1)
 	client := etcd.Client(t)
 	observer, err := replicas.New(replicas.Config{Etcd: client, Prefix: "runners/", Controller: func(provisioning.RunID) (provisioning.ControllerConfig, error) {
@@ -83,19 +41,14 @@ func TestThreeProcesses(t *testing.T) {
 		require.Fail(t, "the runners did not come up", "%+v", last)
 		return ""
 	}
-	rented := func() (names []string) {
-		found, err := client.Get(t.Context(), machines, clientv3.WithPrefix())
-		require.NoError(t, err)
-		for _, kv := range found.Kvs {
-			names = append(names, string(kv.Key))
-		}
-		return names
-	}
+	site := newSite(t, `"cpu": {"image": "v1", "min": 2, "max": 10, "jobsPerRunner": 4}`)
+	site.etcd = strings.Join(etcd.Endpoints, ",")
+	rented := site.machines
 
 	processes := make(map[string]*process)
 	for range 3 {
-		p := startProcess(t, etcd.Endpoints)
-		processes[p.web.Listener.Addr().String()] = p
+		p := site.start()
+		processes[p.address] = p
 	}
 	owner := await(2, "")
 	for address, p := range processes {
@@ -125,4 +78,17 @@ func TestThreeProcesses(t *testing.T) {
 	}
 	require.NoError(t, observer.Teardown(t.Context(), "runners"))
 	require.Empty(t, rented())
+}
+
+// A job is sent to a process that does not drive the cluster, and outlives the one that does.
+func TestAJobOutlivesItsOwner(t *testing.T) {
+	t.Parallel()
+	site := newSite(t, batch)
+	site.etcd = strings.Join(etcdtest.Start(t, 1).Endpoints, ",")
+	owner := site.start()
+	owner.call(http.StatusNotFound, "GET", "/groups/batch/jobs/a", "")
+	other := site.start()
+	finish := other.longJob("a")
+	owner.stop()
+	require.Contains(t, finish(), `"exit":0,"output":"started\n"`)
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/swactor/provisioning/contrib/alerttest"
 	promprovisioning "github.com/swactor/provisioning/contrib/prometheus"
 	"github.com/swactor/provisioning/fakebackend"
-	"github.com/swactor/provisioning/status"
+	"github.com/swactor/provisioning/phonehome"
 )
 
 var evening = time.Date(2026, 1, 1, 18, 0, 0, 0, time.UTC)
@@ -50,13 +50,14 @@ func newNight(t *testing.T) *night {
 func (n *night) deploy() {
 	work := n.fake.NewWork()
 	groups := map[provisioning.NodeGroupID]Group{"cpu": {Image: "v1", Min: 1, Max: 10, JobsPerRunner: 4}}
-	n.Service = NewService(groups, slog.New(slog.DiscardHandler))
-	n.now = n.fake.Now
 	var err error
+	n.Service, err = NewService(groups, slog.New(slog.DiscardHandler))
+	require.NoError(n.t, err)
+	n.now, n.backend = n.fake.Now, new(phonehome.Backend) // no machine reports
 	n.Controller, err = provisioning.NewController(n.Configure(provisioning.ControllerConfig{
 		Backend: fakebackend.Drainer{Backend: n.fake}, Store: &n.store, Clock: work.Clock(nil), Go: work.Go}))
 	require.NoError(n.t, err)
-	n.Cluster = Cluster{n.Controller.Run, n.Teardown, n.Controller.Update, n.Status, status.Handler(n.Controller)}
+	n.Cluster = clusterOf(n.Controller)
 	require.NoError(n.t, n.Start(n.t.Context()))
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(promprovisioning.NewCollector(&n.counts, n.Status))
@@ -190,11 +191,14 @@ func TestAPI(t *testing.T) {
 		{"PATCH", "/groups/cpu", `{"size": 11}`, http.StatusBadRequest, "1 to 10"},
 		{"PATCH", "/groups/cpu", `{"sise": 3}`, http.StatusBadRequest, "sise"},
 		{"PATCH", "/groups/gpu", `{"size": 3}`, http.StatusNotFound, "gpu"},
+		{"PATCH", "/groups/cpu", `{"image": ""}`, http.StatusBadRequest, "image"},
+		{"PATCH", "/groups/cpu", `{"jobs": -1}`, http.StatusBadRequest, "negative"},
+		{"PATCH", "/groups/cpu", `{"image": "` + strings.Repeat("x", maxBody) + `"}`, http.StatusRequestEntityTooLarge, ""},
 		{"GET", "/metrics", "", http.StatusOK, "provisioning_slots_ready"},
 		{"GET", "/fleet/", "", http.StatusOK, "<html"},
 	} {
 		answer := httptest.NewRecorder()
-		handler.ServeHTTP(answer, httptest.NewRequest(test.method, test.path, strings.NewReader(test.body)))
+		handler.ServeHTTP(answer, httptest.NewRequest(test.method, "http://localhost"+test.path, strings.NewReader(test.body)))
 		require.Equal(t, test.status, answer.Code, "%v %s", test, answer.Body)
 		require.Contains(t, answer.Body.String(), test.answer)
 	}

@@ -1,0 +1,204 @@
+// This file answers the requests of users and agents.
+
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/swactor/provisioning"
+	promprovisioning "github.com/swactor/provisioning/contrib/prometheus"
+	"github.com/swactor/provisioning/pool"
+)
+
+const maxBody = 16 << 10 // agent.sh cuts the output of a job to this size
+
+var errNoAgent = errors.New("unknown machine")
+
+// Handler serves the API, the metrics and the status page.
+func (s *Service) Handler() http.Handler {
+	var pools []*pool.Pool
+	for _, q := range s.queues {
+		pools = append(pools, q.pool)
+	}
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(promprovisioning.NewCollector(&s.counts, s.Status), promprovisioning.NewPoolCollector(pools...))
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", s.access.guard(promhttp.HandlerFor(registry, promhttp.HandlerOpts{Timeout: 5 * time.Second, MaxRequestsInFlight: 5})))
+	mux.Handle("/fleet/", s.access.guard(s.Page))
+	mux.Handle("PATCH /groups/{group}", s.access.guardChanges(endpoint(s.patchGroup)))
+	mux.Handle("PUT /groups/{group}/jobs/{job}", s.access.guardJobs(withoutWriteTimeout(s.AtOwner(endpoint(s.putJob)))))
+	mux.Handle("GET /groups/{group}/jobs/{job}", s.access.guardJobs(s.AtOwner(endpoint(s.getJob))))
+	// Machines have credentials of their own.
+	mux.Handle("POST /home", s.AtOwner(s.backend))
+	mux.Handle("GET /home/jobs", s.AtOwner(endpoint(s.listTickets)))
+	mux.Handle("GET /home/jobs/{ticket}", s.AtOwner(endpoint(s.getCommand)))
+	mux.Handle("POST /home/jobs/{ticket}", s.AtOwner(endpoint(s.postResult)))
+	return http.MaxBytesHandler(mux, maxBody)
+}
+
+// endpoint is a handler whose error chooses the status code.
+type endpoint func(http.ResponseWriter, *http.Request) error
+
+func (e endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	err, code := e(w, r), http.StatusBadRequest
+	switch _, tooLarge := errors.AsType[*http.MaxBytesError](err); {
+	case err == nil:
+		return
+	case tooLarge:
+		code = http.StatusRequestEntityTooLarge
+	case errors.Is(err, errNoAgent):
+		code = http.StatusUnauthorized
+	case errors.Is(err, errNoGroup), errors.Is(err, errNoJob):
+		code = http.StatusNotFound
+	case errors.Is(err, errOtherCommand):
+		code = http.StatusConflict
+	case errors.Is(err, errFull):
+		code = http.StatusTooManyRequests
+	case errors.Is(err, provisioning.ErrTeardown), errors.Is(err, provisioning.ErrStore), errors.Is(err, provisioning.ErrControllerClosed),
+		errors.Is(err, pool.ErrStopped), errors.Is(err, context.DeadlineExceeded):
+		code = http.StatusServiceUnavailable
+	}
+	http.Error(w, err.Error(), code)
+}
+
+// withoutWriteTimeout lets an answer take as long as a job.
+func withoutWriteTimeout(next http.Handler) http.Handler {
+	return endpoint(func(w http.ResponseWriter, r *http.Request) error {
+		err := http.NewResponseController(w).SetWriteDeadline(time.Time{})
+		if err == nil {
+			next.ServeHTTP(w, r)
+		}
+		return err
+	})
+}
+
+func decode(from io.Reader, to any) error {
+	d := json.NewDecoder(from)
+	d.DisallowUnknownFields()
+	return d.Decode(to)
+}
+
+func (s *Service) patchGroup(w http.ResponseWriter, r *http.Request) error {
+	var change Change
+	if err := decode(r.Body, &change); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), 30*time.Second) // longer than a takeover
+	defer cancel()
+	if err := s.Change(ctx, provisioning.NodeGroupID(r.PathValue("group")), change); err != nil {
+		return err
+	}
+	w.WriteHeader(http.StatusAccepted)
+	return nil
+}
+
+func (s *Service) shiftOf(r *http.Request) (*shift, error) {
+	q := s.queues[provisioning.NodeGroupID(r.PathValue("group"))]
+	if q == nil {
+		return nil, fmt.Errorf("%w with a pool: %s", errNoGroup, r.PathValue("group"))
+	}
+	if sh := q.shift.Load(); sh != nil {
+		return sh, nil
+	}
+	return nil, pool.ErrStopped
+}
+
+// putJob answers when the job has ended. A client may repeat the request.
+func (s *Service) putJob(w http.ResponseWriter, r *http.Request) error {
+	command, err := io.ReadAll(r.Body)
+	if err != nil {
+		return err
+	}
+	sh, err := s.shiftOf(r)
+	if err != nil {
+		return err
+	}
+	if err := sh.submit(r.Context(), r.PathValue("job"), string(command)); err != nil {
+		return err
+	}
+	return s.getJob(w, r)
+}
+
+func (s *Service) getJob(w http.ResponseWriter, r *http.Request) error {
+	sh, err := s.shiftOf(r)
+	if err != nil {
+		return err
+	}
+	progress, err := sh.progress(r.PathValue("job"))
+	if err != nil {
+		return err
+	}
+	w.Header().Set("Content-Type", "application/json")
+	return json.NewEncoder(w).Encode(progress)
+}
+
+// tasksOf returns what the machine that sent a request has to run.
+func (s *Service) tasksOf(r *http.Request) (tasks []task, err error) {
+	key, ok := s.backend.Authenticate(r)
+	if !ok {
+		return nil, errNoAgent
+	}
+	for _, q := range s.queues {
+		if sh := q.shift.Load(); sh != nil {
+			tasks = append(tasks, sh.tasksOf(key)...)
+		}
+	}
+	return tasks, nil
+}
+
+func (s *Service) taskOf(r *http.Request) (task, error) {
+	tasks, err := s.tasksOf(r)
+	for _, t := range tasks {
+		if t.ticket == r.PathValue("ticket") {
+			return t, nil
+		}
+	}
+	return task{}, errors.Join(err, errNoJob)
+}
+
+func (s *Service) listTickets(w http.ResponseWriter, r *http.Request) error {
+	tasks, err := s.tasksOf(r)
+	for _, t := range tasks {
+		fmt.Fprintln(w, t.ticket)
+	}
+	return err
+}
+
+func (s *Service) getCommand(w http.ResponseWriter, r *http.Request) error {
+	t, err := s.taskOf(r)
+	if err == nil {
+		_, err = io.WriteString(w, t.command)
+	}
+	return err
+}
+
+// postResult promises nothing: the agent repeats it for as long as its ticket is listed.
+func (s *Service) postResult(_ http.ResponseWriter, r *http.Request) error {
+	t, err := s.taskOf(r)
+	if err != nil {
+		return err
+	}
+	exit, err := strconv.Atoi(r.URL.Query().Get("exit"))
+	if err != nil {
+		return err
+	}
+	output, err := io.ReadAll(r.Body)
+	if err != nil {
+		return err
+	}
+	select {
+	case t.result <- Result{exit, string(output)}:
+	default: // a repetition
+	}
+	return nil
+}

@@ -1,0 +1,192 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+const batch = `"batch": {"image": "v1", "max": 3, "jobsPerRunner": 1, "pool": {"maxUses": 1, "maxJobSeconds": 600}}`
+
+// site is a directory with a configuration. Its machines end with it.
+type site struct {
+	options
+	t   *testing.T
+	dir string
+}
+
+func newSite(t *testing.T, groups string) *site {
+	s := &site{t: t, dir: t.TempDir()}
+	s.config, s.listen = s.dir+"/runners.json", "127.0.0.1:0"
+	require.NoError(t, os.WriteFile(s.config, fmt.Appendf(nil, `{"store": %q, "groups": {%s}}`, s.dir+"/db", groups), 0o600))
+	return s
+}
+
+func (s *site) machines() []string {
+	found, err := filepath.Glob(s.dir + "/db.machines*/*/boot")
+	require.NoError(s.t, err)
+	return found
+}
+
+func (s *site) await(f func() bool) {
+	s.t.Helper()
+	require.Eventually(s.t, f, time.Minute, 50*time.Millisecond)
+}
+
+// process is a service that runs as in main.
+type process struct {
+	*site
+	address string
+	stop    func()
+}
+
+func (s *site) start() *process {
+	log, err := os.CreateTemp(s.dir, "log")
+	require.NoError(s.t, err)
+	ctx, cancel := context.WithCancel(context.Background())
+	ended := make(chan error, 1)
+	go func() { ended <- run(ctx, s.options, slog.New(slog.NewTextHandler(log, nil))) }()
+	p := &process{site: s, stop: sync.OnceFunc(func() {
+		cancel()
+		require.NoError(s.t, <-ended)
+		require.NoError(s.t, log.Close())
+	})}
+	s.t.Cleanup(p.stop)
+	s.await(func() bool {
+		text, err := os.ReadFile(log.Name())
+		if found := regexp.MustCompile(`page=http://(.*)/fleet/`).FindSubmatch(text); err == nil && found != nil {
+			p.address = string(found[1])
+		}
+		return p.address != ""
+	})
+	return p
+}
+
+// send repeats a request during a takeover, as curl --retry does.
+func (p *process) send(method, path, body string) (status int, answer string) {
+	ctx, cancel := context.WithTimeout(p.t.Context(), 2*time.Minute)
+	defer cancel()
+	for ; ; time.Sleep(100 * time.Millisecond) {
+		request, err := http.NewRequestWithContext(ctx, method, "http://"+p.address+path, strings.NewReader(body))
+		if err != nil {
+			return 0, err.Error()
+		}
+		request.Header.Set("Authorization", "Bearer "+p.token)
+		response, err := http.DefaultClient.Do(request)
+		if err != nil {
+			return 0, err.Error()
+		}
+		text, err := io.ReadAll(response.Body)
+		if response.Body.Close(); err == nil && response.StatusCode < 502 {
+			return response.StatusCode, string(text)
+		}
+	}
+}
+
+// call returns the answer to a request, which must have this status.
+func (p *process) call(status int, method, path, body string) string {
+	p.t.Helper()
+	got, answer := p.send(method, path, body)
+	require.Equal(p.t, status, got, answer)
+	return answer
+}
+
+// longJob returns once a job runs. Its output has a line for each of its starts.
+func (p *process) longJob(name string) (finish func() string) {
+	command := fmt.Sprintf("cd %q; echo started >>starts; until [ -e go ]; do sleep 0.2; done; cat starts", p.dir)
+	go p.send("PUT", "/groups/batch/jobs/"+name, command)
+	p.await(func() bool { _, err := os.Stat(p.dir + "/starts"); return err == nil })
+	return func() string {
+		require.NoError(p.t, os.WriteFile(p.dir+"/go", nil, 0o600))
+		return p.call(http.StatusOK, "PUT", "/groups/batch/jobs/"+name, command)
+	}
+}
+
+func TestJobs(t *testing.T) {
+	t.Parallel()
+	site := newSite(t, batch)
+	site.token = "sesame"
+	p := site.start()
+	const job, command = "/groups/batch/jobs/a", `echo "<b>"; exit 3`
+	result := p.call(http.StatusOK, "PUT", job, command)
+	require.JSONEq(t, `{"state": "finished", "machine": "batch-0", "image": "v1", "exit": 3, "output": "<b>\n"}`, result)
+	p.call(http.StatusConflict, "PUT", job, "true")
+	p.call(http.StatusBadRequest, "PUT", job, "")
+	p.call(http.StatusBadRequest, "PUT", job+"%20b", "true")
+	p.call(http.StatusRequestEntityTooLarge, "PUT", job+"b", strings.Repeat("x", maxBody+1))
+	p.call(http.StatusNotFound, "GET", job+"b", "")
+	p.call(http.StatusNotFound, "PUT", "/groups/gpu/jobs/a", "true")
+	p.call(http.StatusBadRequest, "PATCH", "/groups/batch", `{"size": 2}`)
+	p.call(http.StatusUnauthorized, "GET", "/home/jobs", "")
+	require.Contains(t, p.call(http.StatusOK, "GET", "/metrics", ""), `provisioning_pool_wait_seconds_count{group="batch"} 1`)
+	require.Contains(t, p.call(http.StatusOK, "GET", "/fleet/status.json", ""), `"serving":true`)
+	p.stop()
+	require.Equal(t, result, site.start().call(http.StatusOK, "GET", job, ""))
+	site.await(func() bool { return len(site.machines()) == 0 })
+}
+
+func TestAJobWhoseMachineIsLostRunsAgain(t *testing.T) {
+	t.Parallel()
+	site := newSite(t, batch)
+	p := site.start()
+	finish := p.longJob("a")
+	p.stop()
+	require.NoError(t, os.Remove(site.machines()[0]))
+	time.Sleep(3 * time.Second) // it notices within half a second
+	*p = *site.start()
+	site.await(func() bool { text, _ := os.ReadFile(site.dir + "/starts"); return string(text) == "started\nstarted\n" })
+	require.Contains(t, finish(), `"state":"finished"`)
+}
+
+func TestAJobThatTakesTooLongLosesItsMachine(t *testing.T) {
+	t.Parallel()
+	site := newSite(t, strings.Replace(batch, "600", "1", 1))
+	require.Contains(t, site.start().call(http.StatusOK, "PUT", "/groups/batch/jobs/a", "sleep 1000"), "expired")
+	site.await(func() bool { return len(site.machines()) == 0 })
+}
+
+func TestAConfigurationNeedsGroups(t *testing.T) {
+	site := newSite(t, "")
+	require.ErrorIs(t, run(t.Context(), site.options, slog.New(slog.DiscardHandler)), errNoGroups)
+	require.NoFileExists(t, site.dir+"/db")
+}
+
+func TestAccess(t *testing.T) {
+	for _, test := range []struct {
+		access
+		host, sent    string
+		changes, jobs int
+	}{
+		{access{}, "localhost:8089", "", 200, 200},
+		{access{}, "other.example", "", 403, 403},
+		{access{public: true}, "other.example", "", 200, 403},
+		{access{token: "t", public: true}, "other.example", "t", 200, 200},
+		{access{token: "t"}, "localhost", "", 401, 401},
+		{access{token: "t"}, "localhost", "u", 401, 401},
+	} {
+		code := func(guard func(http.Handler) http.Handler) int {
+			w, r := httptest.NewRecorder(), httptest.NewRequest("PUT", "http://"+test.host, nil)
+			r.SetBasicAuth("", test.sent)
+			guard(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})).ServeHTTP(w, r)
+			return w.Code
+		}
+		require.Equal(t, []int{test.changes, test.jobs}, []int{code(test.guardChanges), code(test.guardJobs)}, "%+v", test)
+		var log strings.Builder
+		test.warn(slog.New(slog.NewTextHandler(&log, nil)))
+		require.Equal(t, test.access == access{public: true}, strings.Contains(log.String(), "WARN"))
+	}
+}
