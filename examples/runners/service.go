@@ -110,6 +110,7 @@ func NewService(groups map[provisioning.NodeGroupID]Group, log *slog.Logger) (*S
 func (s *Service) Configure(config provisioning.ControllerConfig) provisioning.ControllerConfig {
 	events := provisioning.LogEvents(s.log)
 	config.Retry.DrainTimeout = 6 * time.Hour // no job takes longer
+	config.CheckInterval = 2 * time.Second    // a check of phonehome makes no request
 	config.OnEvent = func(e provisioning.Event) {
 		s.counts.OnEvent(e)
 		events(e)
@@ -142,7 +143,7 @@ func (s *Service) Start(ctx context.Context) error {
 			spec.Boot = provisioning.BootSpec{StartSwactorCommand: "sh -c", Args: []string{agent}} // a new agent is rolled out like an image
 			if g.Pool != nil {
 				spec.Health.ToleranceSeconds = 600 // a silent machine gets no job, and is replaced after that
-			} else if len(spec.Except) > 0 {                                             // it had a pool
+			} else if len(spec.Except) > 0 { // it had a pool
 				spec.Count, spec.Except = g.Min, nil
 			}
 		}
