@@ -1,6 +1,7 @@
 package provisioning
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -79,24 +80,24 @@ func TestWhatCountsForHaltAfter(t *testing.T) {
 	}
 }
 
-// A call is sent every ten minutes.
+// A call is sent every ten minutes, and takes a second.
 func TestLimitsOfADrain(t *testing.T) {
 	busy, failed, unsent := Completion{Working: true}, Completion{Class: ClassAmbiguous}, Completion{Class: ClassNotStarted}
 	for why, row := range map[string]struct {
 		answers []Completion
-		minutes time.Duration
+		ends    time.Duration
 	}{
-		"silent":                    {[]Completion{failed, failed}, 60},
-		"busy":                      {[]Completion{busy, busy, unsent}, 60},
-		"busy after a silence":      {[]Completion{failed, failed, busy}, 80},
-		"doubled once":              {[]Completion{unsent, unsent}, 120},
-		"busy after it was doubled": {[]Completion{unsent, busy}, 70},
-		"behind a call that hangs":  {[]Completion{{Class: ClassNotStarted, Behind: true}}, 60},
+		"silent":                    {[]Completion{failed, failed}, time.Hour},
+		"busy":                      {[]Completion{busy, busy, unsent}, time.Hour},
+		"busy after a silence":      {[]Completion{failed, failed, busy}, 80*time.Minute + time.Second},
+		"doubled once":              {[]Completion{unsent, unsent}, 2 * time.Hour},
+		"busy after it was doubled": {[]Completion{unsent, busy}, 70*time.Minute + time.Second},
+		"behind a call that hangs":  {[]Completion{{Class: ClassNotStarted, Behind: true}}, time.Hour},
 	} {
 		for _, firstRelease := range []bool{false, true} {
 			n, _, began := lvNode(t, 0)
 			if n.beginDelete(leavesUndesired, ftPolicy(), began); firstRelease {
-				n.leaving, n.drainTimeout, row.minutes = leaving{}, 0, 60
+				n.leaving, n.drainTimeout, row.ends = leaving{}, 0, time.Hour
 			}
 			for i, c := range row.answers {
 				now := began.plus(time.Duration(i) * 10 * time.Minute)
@@ -104,7 +105,7 @@ func TestLimitsOfADrain(t *testing.T) {
 				c.Operation, c.Kind = n.pendingID(), DrainNode
 				require.Empty(t, n.foldCompletion(&c, ftPolicy(), now.plus(time.Second)))
 			}
-			require.InDelta(t, row.minutes*time.Minute, time.Duration(n.drainEnd()-began), float64(time.Second), why)
+			require.Equal(t, row.ends, time.Duration(n.drainEnd()-began), why)
 
 			n.resume(began, began.plus(24*time.Hour), 0)
 			require.Equal(t, firstRelease, n.drainEnd() == n.drainBy, "a drain of the first release ends when it would have")
@@ -182,4 +183,35 @@ func TestLaterCausesAreStoredAsOther(t *testing.T) {
 	back := newNode(n.id, 0, n.template, 0)
 	back.fields(f, now)
 	require.Equal(t, n.export(), back.export())
+}
+
+// After a restart a node may have work until its adopted session has had time to report a join.
+func TestDoubtAboutAJoinEnds(t *testing.T) {
+	n, now := ftImport(t, ftNode(ftRunning)), nearestInstant(ftNow)
+	require.False(t, n.mayWork())
+	n.repeatStart()
+	require.True(t, n.mayWork())
+	require.Zero(t, n.wakeAt(now))
+	unadopted := n.clone()
+	n.foldStart(&Completion{Session: ftSession}, false, ftPolicy(), now)
+	require.Equal(t, now.plus(rejoinTime), n.wakeAt(now))
+	for _, n := range []*node{n, unadopted} {
+		n.leaving.heard()
+		require.Zero(t, n.leaving)
+	}
+}
+
+func TestStateJSONKeepsThePlaceOfTheSurge(t *testing.T) {
+	g := dtGroup("w", 2, "v1")
+	g.Rollout.Surge = 1
+	w := &itWorld{dtStory: dtTell(t, Config{}, g)}
+	w.bringUp()
+	g.Count = 1
+	w.update(g)
+	w.drive()
+	text, back := dtJSON(t, w.d.Snapshot()), new(ClusterState)
+	require.Contains(t, text, `"surgeAt":2`)
+	require.NoError(t, back.UnmarshalJSON([]byte(text)))
+	require.Equal(t, text, dtJSON(t, back))
+	require.ErrorIs(t, back.UnmarshalJSON([]byte(strings.Replace(text, `"surgeAt":2`, `"surgeAt":-2`, 1))), ErrInvalidState)
 }
