@@ -252,7 +252,10 @@ func TestLoginIsRefused(t *testing.T) {
 	key := keyOf(t)
 	_, err := b.CreateLease(t.Context(), provisioning.CreateLeaseRequest{Key: key})
 	require.NoError(t, err)
-	c.find(key).config.PublicKeyCallback = func(ssh.ConnMetadata, ssh.PublicKey) (*ssh.Permissions, error) { return nil, errGone }
+	m := c.find(key)
+	m.mu.Lock()
+	m.config.PublicKeyCallback = func(ssh.ConnMetadata, ssh.PublicKey) (*ssh.Permissions, error) { return nil, errGone }
+	m.mu.Unlock()
 	_, err = b.StartBootstrap(t.Context(), provisioning.StartBootstrapRequest{Key: key, Endpoint: *c.find(key).endpoint()})
 	require.ErrorIs(t, err, remote.ErrLogin)
 	require.Equal(t, provisioning.ClassRejected, provisioning.StartBootstrap.Classify(err))

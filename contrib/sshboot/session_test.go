@@ -95,10 +95,11 @@ func TestHangingVerify(t *testing.T) {
 	l.sees("Destroyed w-0#1")
 }
 
-// A machine that stops answering during its start is destroyed after BootstrapTimeout.
+// A machine that stops answering during its start is destroyed after BootstrapTimeout and
+// DrainTimeout. Its agent may have joined unheard.
 func TestSilentDuringStart(t *testing.T) {
 	l := live(t, provisioning.BootSpec{VerifyCommands: []string{"echo x >begun; sleep 600"}, StartSwactorCommand: agent},
-		provisioning.RetryPolicy{BootstrapTimeout: 5 * time.Second})
+		provisioning.RetryPolicy{BootstrapTimeout: 5 * time.Second, DrainTimeout: time.Second})
 	l.file("begun")
 	l.machine().listener.Close()
 	l.cut()

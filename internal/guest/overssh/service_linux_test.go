@@ -211,6 +211,5 @@ func (s *service) drains() {
 	require.NoError(s.t, s.UpdateDesired(s.t.Context(), s.shape()))
 	s.sees("DrainNode .* still working")
 	s.finishJob()
-	s.sees("Destroyed w-0#1")
-	require.NotContains(s.t, s.cloud.Machines(), first)
+	require.Eventually(s.t, func() bool { return len(s.cloud.Machines()) == 0 }, patience, 250*time.Millisecond)
 }
