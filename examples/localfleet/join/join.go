@@ -31,6 +31,9 @@ const (
 	maxRequest = 8 << 10
 	// timeout bounds a heartbeat.
 	timeout = 5 * time.Second
+	// repeatAfter is the time between reports of a silence. In an outage, a suspicion
+	// lapses unless it is repeated.
+	repeatAfter = 5 * time.Minute
 )
 
 // beat is a heartbeat. Its proof is sent beside it.
@@ -113,7 +116,7 @@ func (a *Agent) Beat(ctx context.Context) (next time.Duration, err error) {
 // Config configures a [Server]. Zero fields mean the defaults.
 type Config struct {
 	// Heartbeat is the interval between heartbeats of an agent. Default 1 s. A
-	// node counts as lost after Silence without a heartbeat. Default 5 s.
+	// node is suspected after Silence without a heartbeat. Default 5 s.
 	Heartbeat, Silence time.Duration
 }
 
@@ -124,6 +127,8 @@ type Server struct {
 	http     *http.Server
 	serving  sync.WaitGroup
 	err      error // why serving has ended
+
+	reporting sync.Mutex // keeps a suspicion from overtaking its withdrawal; taken before mu
 
 	mu      sync.Mutex
 	members map[provisioning.ExternalKey]*member
@@ -136,6 +141,7 @@ type member struct {
 	heardAt time.Time
 	alarm   *time.Timer // running since the join
 	lost    bool
+	doubted bool // the controller may suspect it
 }
 
 // Listen starts a server at a TCP address.
@@ -185,6 +191,7 @@ func (s *Server) Expect(e sshboot.Expectation) {
 	if joined != "" {
 		m.Swactor = joined
 	} else if e.Swactor != "" { // it has joined an earlier server
+		m.doubted = true
 		s.heard(m)
 	}
 	s.mu.Unlock()
@@ -193,7 +200,7 @@ func (s *Server) Expect(e sshboot.Expectation) {
 	}
 }
 
-// Forget ends an attempt. Later events do not call Joined or Lost.
+// Forget ends an attempt. Later events are not reported.
 func (s *Server) Forget(key provisioning.ExternalKey) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -207,16 +214,18 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "invalid heartbeat", http.StatusBadRequest)
 		return
 	}
-	status, nonce, joined := s.admit(q)
-	if joined != nil {
-		joined(q.Beat.Swactor)
+	s.reporting.Lock()
+	status, nonce, report := s.admit(q)
+	if report != nil {
+		report()
 	}
+	s.reporting.Unlock()
 	w.WriteHeader(status)
 	json.NewEncoder(w).Encode(answer{Nonce: nonce, Every: s.config.Heartbeat}) // fails only if the agent has gone
 }
 
-// admit records a heartbeat. joined is set if it is the first one.
-func (s *Server) admit(q request) (status int, nonce string, joined func(provisioning.SwactorID)) {
+// admit records a heartbeat. report is set if it is the first one, or ends a silence.
+func (s *Server) admit(q request) (status int, nonce string, report func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	m := s.members[q.Beat.Key]
@@ -231,10 +240,13 @@ func (s *Server) admit(q request) (status int, nonce string, joined func(provisi
 	}
 	m.nonce = rand.Text()
 	if m.Swactor == "" {
-		m.Swactor, joined = q.Beat.Swactor, m.Joined
+		joined := m.Joined
+		m.Swactor, report = q.Beat.Swactor, func() { joined(q.Beat.Swactor) }
+	} else if m.doubted {
+		m.doubted, report = false, m.Alive
 	}
 	s.heard(m)
-	return http.StatusOK, m.nonce, joined
+	return http.StatusOK, m.nonce, report
 }
 
 // heard starts to wait for the next heartbeat. The caller holds mu.
@@ -246,16 +258,24 @@ func (s *Server) heard(m *member) {
 	m.alarm.Reset(s.config.Silence)
 }
 
-// silent is called by the alarm of a member.
+// silent is called by the alarm of a member. Silence is only a suspicion, because the agent
+// may work on behind a network cut. It is a loss for an Expectation without Suspected.
 func (s *Server) silent(m *member) {
+	s.reporting.Lock()
+	defer s.reporting.Unlock()
 	s.mu.Lock()
 	silence := time.Since(m.heardAt)
 	if s.members[m.Key] != m || silence < s.config.Silence { // forgotten, or heard in the meantime
 		s.mu.Unlock()
 		return
 	}
-	m.lost = true
-	lost := m.Lost
+	report := m.Suspected
+	if report == nil {
+		m.lost, report = true, m.Lost
+	} else {
+		m.doubted = true
+		m.alarm.Reset(repeatAfter)
+	}
 	s.mu.Unlock()
-	lost(fmt.Sprintf("no heartbeat of %s for %v", m.Swactor, silence.Round(time.Millisecond)))
+	report(fmt.Sprintf("no heartbeat of %s for %v", m.Swactor, silence.Round(time.Millisecond)))
 }

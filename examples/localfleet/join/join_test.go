@@ -59,7 +59,23 @@ func beatFor(t *testing.T, a *Agent, d time.Duration) {
 	}
 }
 
-// A node is lost after Silence without a heartbeat. This is reported once.
+func TestSilenceIsASuspicion(t *testing.T) {
+	play(t, func(t *testing.T, s *Server, _ *log) {
+		reports := make(chan string, 10)
+		s.Expect(sshboot.Expectation{Key: key, Token: []byte("token"), Swactor: "a",
+			Suspected: func(reason string) { reports <- reason }, Alive: func() { reports <- "alive" }})
+		a := newAgent(s, "a")
+		beatFor(t, a, time.Minute)
+		require.Equal(t, "alive", <-reports, "an earlier server may have suspected it")
+		require.Equal(t, "no heartbeat of a for 5s", <-reports)
+		require.Equal(t, "no heartbeat of a for 5m5s", <-reports)
+		beatFor(t, a, time.Hour)
+		require.Equal(t, "alive", <-reports)
+		require.Empty(t, reports)
+	})
+}
+
+// Without Suspected, a node is lost after Silence without a heartbeat. This is reported once.
 func TestSilenceIsALoss(t *testing.T) {
 	play(t, func(t *testing.T, s *Server, l *log) {
 		a := newAgent(s, "a")

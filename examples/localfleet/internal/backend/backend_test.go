@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -91,6 +92,7 @@ func TestBackend(t *testing.T) {
 		t.Parallel()
 		b := open(t, Config{Dir: t.TempDir(), BootDelay: 20 * time.Millisecond})
 		return fakebackend.Subject{
+			Strict:  true,
 			Backend: b, Live: live, Agents: agents, Settle: SettleTime, Patience: patience,
 			Group: provisioning.NodeGroupSpec{Provider: Kind, SwarmJoin: provisioning.SwarmJoinTemplate{JoinTokenRef: join.DefaultTokenRef}},
 			Work: func(key provisioning.ExternalKey) (func(), error) {
@@ -132,6 +134,7 @@ func TestKilledAtAnyStage(t *testing.T) {
 	}
 	run := newKey().Run
 	hit := make(map[provisioning.LogicalNodeID]provisioning.ExternalKey)
+	var suspected atomic.Bool
 	failed := make(chan provisioning.LogicalNodeID, 100)
 	controller, err := provisioning.NewController(provisioning.ControllerConfig{
 		Backend: b, Retry: provisioning.RetryPolicy{InitialDelay: 20 * time.Millisecond, EndpointProbeInterval: 10 * time.Millisecond},
@@ -143,6 +146,9 @@ func TestKilledAtAnyStage(t *testing.T) {
 			switch {
 			case e.Kind == provisioning.EventAttemptFailed && done && e.Attempt == key.Attempt:
 				failed <- e.Node
+			case e.Kind == provisioning.EventSuspected && done && blow.signal == syscall.SIGSTOP:
+				suspected.Store(true)
+				b.Lost(key, "an operator gives it up") // or it would be drained for an hour
 			case e.Kind == provisioning.EventStage && aimed && !done && e.To >= blow.at && e.To <= provisioning.StageDormant:
 				hit[e.Node] = provisioning.ExternalKey{Run: run, Node: e.Node, Attempt: e.Attempt}
 				m, err := b.provider.find(hit[e.Node])
@@ -166,6 +172,7 @@ func TestKilledAtAnyStage(t *testing.T) {
 		}
 	}
 	require.NoError(t, controller.WaitConverged(ctx, 1))
+	require.True(t, suspected.Load(), "a machine that hangs is not known to be lost")
 	for _, key := range hit {
 		n, err := live(key)
 		require.NoError(t, err)

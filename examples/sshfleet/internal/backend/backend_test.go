@@ -185,6 +185,7 @@ func (p *place) subject() fakebackend.Subject {
 		return provisioning.ProviderLeaseID(key.Token() + "@" + p.claims()[key.Token()])
 	}
 	return fakebackend.Subject{
+		Strict:  true,
 		Backend: b, Live: p.live, LoseAnswer: p.loseAnswer, Settle: 200 * time.Millisecond,
 		Agents: func(key provisioning.ExternalKey) (int, error) {
 			agents, _ := marked(p.t)
