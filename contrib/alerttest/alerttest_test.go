@@ -3,6 +3,9 @@ package alerttest
 import (
 	"context"
 	"errors"
+	"os"
+	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -74,6 +77,12 @@ var stories = map[string]struct {
 		w.store.Fail(full)
 		require.ErrorIs(w.t, w.controller.Update(context.Background(), func(s *provisioning.ClusterShape) { s.Groups[0].Count = 2 }), full)
 	}, []string{"ProvisioningStoreFailing"}},
+	"one agent falls silent and is replaced": {trouble: func(w *world) { w.suspect("worker-0") }},
+	"the network is cut for half an hour": {func(w *world) {
+		for minute := range 30 {
+			w.fake.At(w.fake.Now().Add(time.Duration(minute+1)*time.Minute), func() { w.suspect("worker-0", "worker-1", "worker-2") })
+		}
+	}, []string{"ProvisioningNodesSuspected"}},
 	"lists fail": {func(w *world) { w.fake.FailLists(errors.New("status 503")) }, []string{"ProvisioningListsFail"}},
 	"a log blocks": {func(w *world) {
 		w.onEvent = func(provisioning.Event) {
@@ -158,4 +167,22 @@ func (w *world) fails(kind provisioning.OperationKind, o fakebackend.Outcome) {
 
 func (w *world) update(change func(*provisioning.NodeGroupSpec)) {
 	require.NoError(w.t, w.controller.Update(context.Background(), func(s *provisioning.ClusterShape) { change(&s.Groups[0]) }))
+}
+
+func (w *world) suspect(ids ...provisioning.LogicalNodeID) {
+	for _, id := range ids {
+		n, ok := w.controller.Driver().Node(id)
+		require.True(w.t, ok)
+		w.controller.Deliver(provisioning.Observation{Kind: provisioning.NodeSuspected, Node: id, Attempt: n.Attempt, Reason: "no heartbeat"})
+	}
+}
+
+func TestEachAlertHasARunbook(t *testing.T) {
+	for _, rule := range strings.Split(string(promprovisioning.Alerts), "- alert: ")[1:] {
+		link := regexp.MustCompile(`runbook: (\S+)#(\S+)`).FindStringSubmatch(rule)
+		require.NotNil(t, link, rule)
+		page, err := os.ReadFile("../../" + link[1])
+		require.NoError(t, err)
+		require.Regexp(t, `(?im)^#+ `+strings.ReplaceAll(link[2], "-", "[ -]")+`\??$`, string(page))
+	}
 }

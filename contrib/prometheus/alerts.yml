@@ -2,7 +2,7 @@
 # provider and your images. A rule with severity "page" means that somebody has to act
 # now, because machines are paid for in vain or the cluster stands still. If your nodes
 # finish their work before they go, let ProvisioningNotReady wait for longer than that may
-# take.
+# take. A runbook is a section of the library's documentation.
 groups:
   - name: provisioning
     rules:
@@ -12,32 +12,45 @@ groups:
         labels: {severity: page}
         annotations:
           summary: '{{ $value }} machines of group {{ $labels.group }} are billed and not wanted'
-          description: Destroying them takes longer than 30 minutes. Controller.ExplainCluster says why.
+          description: Destroying them takes longer than 30 minutes. The status page says why.
+          runbook: docs/operating.md#why-is-this-slot-stuck
       - alert: ProvisioningUnknownMachines
         expr: provisioning_machines_unknown > 0
         for: 10m
         labels: {severity: page}
         annotations:
           summary: '{{ $value }} machines are billed that no slot uses'
-          description: The controller does not destroy them, because it cannot prove that they are its own. ClusterDriver.Strangers lists them.
+          description: The controller does not destroy them, because it cannot prove that they are its own. The status page lists them.
+          runbook: docs/operating.md#lost-and-forgotten-machines
       - alert: ProvisioningPaused
         expr: provisioning_paused{reason!=""} == 1
         labels: {severity: page}
         annotations:
           summary: 'nothing is rented: {{ $labels.reason }}'
-          description: The store was lost or restored. The documentation of ErrStoreRolledBack says what to do before Resume.
+          description: The store was lost or restored. Read the runbook before you resume, because that can destroy working machines.
+          runbook: docs/operating.md#lost-and-forgotten-machines
       - alert: ProvisioningNotReady
         expr: provisioning_slots_not_ready_seconds > 2700
         labels: {severity: ticket}
         annotations:
           summary: 'a slot of group {{ $labels.group }} has not been ready for {{ $value | humanizeDuration }}'
-          description: The time counts over all attempts. Controller.Slots says which slot it is, and what went wrong.
+          description: The time counts over all attempts. The status page says which slot it is, and what went wrong.
+          runbook: docs/operating.md#why-is-this-slot-stuck
+      - alert: ProvisioningNodesSuspected
+        expr: provisioning_slots_seem_lost > 0
+        for: 15m
+        labels: {severity: page}
+        annotations:
+          summary: '{{ $value }} nodes seem lost and are not replaced yet'
+          description: The usual reasons are a network cut, a broken health check or a pause. Search the status page for "suspected".
+          runbook: docs/leaving.md#suspicion-and-the-brake
       - alert: ProvisioningAttemptsFail
         expr: increase(provisioning_attempts_failed_total[1h]) > 2 and increase(provisioning_attempts_failed_total[1h]) > increase(provisioning_attempts_ready_total[1h])
         labels: {severity: page}
         annotations:
           summary: more attempts fail than become ready
-          description: Each attempt buys a machine. The image does not boot, or the machines die. Controller.ExplainCluster has the errors.
+          description: Each attempt buys a machine. The image does not boot, or the machines die. The status page has the errors.
+          runbook: docs/health.md#keeping-a-failed-machine
       - alert: ProvisioningOutOfCapacity
         expr: sum without (operation) (increase(provisioning_operations_out_of_capacity_total[30m])) > 0 and provisioning_slots_ready < provisioning_slots_desired
         for: 15m
@@ -45,24 +58,28 @@ groups:
         annotations:
           summary: the provider has no machines left
           description: Allow another zone or machine type.
+          runbook: docs/status-page.md#read-it
       - alert: ProvisioningQuotaReached
         expr: sum without (operation) (increase(provisioning_operations_quota_reached_total[30m])) > 0
         labels: {severity: ticket}
         annotations:
           summary: the quota of the account is reached
           description: Ask the provider for a higher quota.
+          runbook: docs/operating.md#why-is-this-slot-stuck
       - alert: ProvisioningRolloutHalted
         expr: provisioning_rollout_halted == 1
         labels: {severity: ticket}
         annotations:
           summary: 'the new spec of group {{ $labels.group }} does not work'
-          description: The group runs with the old spec until you offer a corrected one, or call Retry.
+          description: The group runs with the old spec until you offer a corrected one, roll back or retry. The status page has the last failure.
+          runbook: docs/rollouts.md#when-it-is-halted
       - alert: ProvisioningRolloutSlow
         expr: provisioning_rollout_age_seconds > 7200 unless provisioning_rollout_halted == 1
         labels: {severity: ticket}
         annotations:
           summary: 'the rollout of group {{ $labels.group }} has taken {{ $value | humanizeDuration }}'
-          description: Controller.ExplainCluster says what it waits for.
+          description: The status page says what it waits for.
+          runbook: docs/rollouts.md#what-explain-says
       - alert: ProvisioningStoreFailing
         expr: provisioning_store_failing == 1
         for: 5m
@@ -70,18 +87,21 @@ groups:
         annotations:
           summary: the store does not confirm commits
           description: Nothing is rented or given back meanwhile. The log has StoreFailed events with the error.
+          runbook: docs/stores.md#when-the-store-fails
       - alert: ProvisioningListsFail
         expr: increase(provisioning_lists_failed_total[30m]) > 2
         labels: {severity: ticket}
         annotations:
           summary: the machines cannot be listed
           description: The controller does not notice lost and leaked machines meanwhile. The log has ListFailed events with the error.
+          runbook: docs/operating.md#lost-and-forgotten-machines
       - alert: ProvisioningOnEventBlocks
         expr: provisioning_hook_blocks_seconds > 60
         labels: {severity: page}
         annotations:
           summary: 'OnEvent has not returned for {{ $value | humanizeDuration }}'
           description: The whole cluster waits for it. A logger or an exporter hangs.
+          runbook: docs/operating.md#watch-it
       - alert: ProvisioningCallsOverrun
         expr: provisioning_calls_overrunning > 0
         for: 10m
@@ -89,9 +109,11 @@ groups:
         annotations:
           summary: '{{ $value }} backend calls ignore their deadline'
           description: The backend must return when its context ends. The slots of these calls wait meanwhile.
+          runbook: docs/operating.md#why-is-this-slot-stuck
       - alert: ProvisioningPanics
         expr: increase(provisioning_call_panics_total[10m]) > 0
         labels: {severity: ticket}
         annotations:
           summary: a backend call panicked
           description: The controller treats the result as unknown and continues. The log has a Panic event with the stack.
+          runbook: docs/operating.md#watch-it
