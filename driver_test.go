@@ -2319,7 +2319,7 @@ func TestExcept(t *testing.T) {
 		}
 	}
 	offer(5, 1, 3)
-	require.Equal(t, map[LogicalNodeID]string{"w-1": "it is in Except", "w-3": "it is in Except"}, reasons)
+	require.Equal(t, map[LogicalNodeID]string{"w-1": "it was released", "w-3": "it was released"}, reasons)
 	_, known := d.Explain("w-1", dtStart)
 	require.False(t, known)
 	require.Equal(t, "generation 2: 3 of 3 ready, converged", d.ExplainCluster(dtStart).String())

@@ -356,7 +356,7 @@ func TestExplainOfNoSlot(t *testing.T) {
 	d := dtDriver(t, Config{}, g)
 	for id, want := range map[LogicalNodeID]string{
 		"w-3": "w-3: there is no such slot: the count of its group is 3",
-		"w-1": "w-1: there is no such slot: it is in Except",
+		"w-1": "w-1: there is no such slot: it was released",
 		"x-0": "x-0: there is no such slot: the desired state has no such group",
 		"w":   "w: there is no such slot: a slot is named like w-0",
 	} {

@@ -26,9 +26,12 @@ func TestPools(t *testing.T) {
 		go c.Run(t.Context())
 		time.Sleep(time.Minute)
 
-		body, _, err := newHandler(c, false).read()
+		body, _, err := newHandler(c, 0).read()
 		require.NoError(t, err)
 		require.Contains(t, string(body), `"pools":[{"group":"w","serving":true,"waiting":2,"claims":1,"busy":1,"idle":0,`)
 		require.Contains(t, string(body), `"waits":{"count":1,"sum":7000000000,`)
+		for _, path := range []string{"/resize?id=w&count=0", "/release?id=w-0"} {
+			require.Contains(t, ask(HandlerWith(c, Resize|Release), "POST", path).Body.String(), "set by its pool")
+		}
 	})
 }

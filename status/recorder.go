@@ -86,10 +86,10 @@ func importance(kind provisioning.EventKind) (shown, bad bool) {
 	switch kind {
 	case provisioning.EventAttemptFailed, provisioning.EventGivenUp, provisioning.EventLeaseRefused, provisioning.EventUpdateRefused,
 		provisioning.EventFault, provisioning.EventPanic, provisioning.EventJournalFailed, provisioning.EventStoreFailed,
-		provisioning.EventOrphan, provisioning.EventListFailed, provisioning.EventRolloutHalted:
+		provisioning.EventOrphan, provisioning.EventListFailed, provisioning.EventRolloutHalted, provisioning.EventSuspected, provisioning.EventKept:
 		return true, true
 	case provisioning.EventReady, provisioning.EventDeleting, provisioning.EventReaped, provisioning.EventUpdateAccepted,
-		provisioning.EventPaused, provisioning.EventResumed, provisioning.EventRolloutDone:
+		provisioning.EventPaused, provisioning.EventResumed, provisioning.EventRolloutDone, provisioning.EventSuspicionEnded:
 		return true, false
 	}
 	return false, false

@@ -16,7 +16,8 @@ import (
 func TestStagesOfSlots(t *testing.T) {
 	var slots []provisioning.Explanation
 	add := func(group provisioning.NodeGroupID, index int, stage provisioning.Stage, intent provisioning.Intent) {
-		slots = append(slots, provisioning.Explanation{Node: provisioning.NewLogicalNodeID(group, index), Group: group, Stage: stage, Intent: intent})
+		slots = append(slots, provisioning.Explanation{Node: provisioning.NewLogicalNodeID(group, index), Group: group, Stage: stage, Intent: intent,
+			Ready: stage == provisioning.StageDormant})
 	}
 	require.Equal(t, []cells{}, cellsOf(nil))
 	add("a-1", 2, provisioning.StageNew, provisioning.Active)
@@ -25,7 +26,7 @@ func TestStagesOfSlots(t *testing.T) {
 	}
 	add("b", 100, provisioning.StageDormant, provisioning.Deleting)
 	add("b", 110, provisioning.StageDestroyed, provisioning.Active)
-	require.Equal(t, []cells{{"a-1", "-2a"}, {"b", "h100H-9j"}}, cellsOf(slots))
+	require.Equal(t, []cells{{"a-1", "-2a", "-2c"}, {"b", "h100H-9j", "a100j-9c"}}, cellsOf(slots))
 }
 
 // What somebody has to act on comes first, then failures, then work in progress.

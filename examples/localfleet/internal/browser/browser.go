@@ -62,6 +62,12 @@ func (b *Tab) Go(url string) {
 	in(b, chromedp.Navigate(url))
 }
 
+// Resize sets the size of the viewport in CSS pixels.
+func (b *Tab) Resize(width, height int64) {
+	b.t.Helper()
+	in(b, chromedp.EmulateViewport(width, height))
+}
+
 // in runs an action in the page.
 func in[T any](b *Tab, action chromedp.Action[T]) T {
 	b.t.Helper()

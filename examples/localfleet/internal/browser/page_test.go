@@ -24,8 +24,12 @@ import (
 
 // start runs a cluster with a fake provider until the test ends.
 func start(t *testing.T, fake *fakebackend.Backend, page func(*provisioning.Controller) http.Handler, groups ...provisioning.NodeGroupSpec) (*provisioning.Controller, *httptest.Server) {
-	controller, err := provisioning.NewController(provisioning.ControllerConfig{
+	return startWith(t, fake, page, provisioning.ControllerConfig{
 		Backend: fake, Shape: provisioning.ClusterShape{RunID: "test", Generation: 1, Groups: groups}})
+}
+
+func startWith(t *testing.T, fake *fakebackend.Backend, page func(*provisioning.Controller) http.Handler, config provisioning.ControllerConfig) (*provisioning.Controller, *httptest.Server) {
+	controller, err := provisioning.NewController(config)
 	require.NoError(t, err)
 	server := httptest.NewServer(page(controller))
 	ctx, stop := context.WithCancel(context.Background())
@@ -52,7 +56,8 @@ func lose(t *testing.T, c *provisioning.Controller, id provisioning.LogicalNodeI
 }
 
 func group(id provisioning.NodeGroupID, count int) provisioning.NodeGroupSpec {
-	return provisioning.NodeGroupSpec{GroupID: id, Count: count, Shape: provisioning.NodeShape{Image: "worker:v1"}}
+	return provisioning.NodeGroupSpec{GroupID: id, Count: count, Provider: "cloud",
+		Shape: provisioning.NodeShape{Image: "worker:v1", InstanceType: "m7.large", Zone: "north-1a"}}
 }
 
 // cells returns a JavaScript expression for the number of cells that match.
@@ -69,7 +74,7 @@ func TestPageShowsTenThousandSlots(t *testing.T) {
 	controller, server := start(t, fake, status.Handler, group("big", 9_000), group("small", 1_000))
 	require.NoError(t, controller.WaitConverged(t.Context(), 1))
 	b := Open(t, server.URL)
-	b.Sees(cells(".Dormant") + " === 10000")
+	b.Sees(cells(".ready") + " === 10000")
 	b.Sees(stateIs + "'converged'")
 	t.Logf("the first view took %s ms", b.Text("Math.round(performance.getEntriesByName('shown')[0].startTime)"))
 
@@ -79,17 +84,17 @@ func TestPageShowsTenThousandSlots(t *testing.T) {
 	b.Sees(`document.getElementById('slot-text').textContent.startsWith('small-7: ready')`)
 	b.Sees(cells(":not(.other)") + " === 111") // small-7, small-70 to 79, and small-700 to 799
 	lose(t, controller, "small-7", "killed by the test")
-	b.Sees(cells(".LeaseRequested.chosen") + " === 1")
+	b.Sees(cells(".renting.chosen") + " === 1")
 	b.Sees(`document.getElementById('slot-text').textContent.includes('more at most for CreateLease')`)
 	b.Sees(`document.getElementById('events').textContent.includes('killed by the test')`)
 	b.Sees(`document.getElementById('attention').textContent.includes('small-7: waiting')`)
 	require.NoError(t, fake.Release("small-7", provisioning.CreateLease, fakebackend.OK()))
-	b.Sees(cells(".Dormant") + " === 10000")
+	b.Sees(cells(".ready") + " === 10000")
 	b.Text(`document.getElementById('search').value = '', ` + strings.Replace(cells(""), ".length", "[8999].click()", 1))
 	b.Sees(`document.getElementById('slot-text').textContent.startsWith('big-8999: ready')`)
 
 	require.NoError(t, controller.Update(t.Context(), func(s *provisioning.ClusterShape) { s.Group("small").Count = 500 }))
-	b.Sees(cells(".Dormant") + " === 9500")
+	b.Sees(cells(".ready") + " === 9500")
 	largest, err := strconv.Atoi(b.Text(`Math.max(...performance.getEntriesByType('resource').filter(e => e.name.endsWith('status.json')).map(e => e.encodedBodySize))`))
 	require.NoError(t, err)
 	t.Logf("the largest update had %d bytes", largest)
@@ -127,25 +132,19 @@ func TestPageShowsMarkupAsText(t *testing.T) {
 	})()`))
 }
 
-// The buttons change the cluster after a second click.
+// The buttons change the cluster after a confirmation.
 func TestPageWithActions(t *testing.T) {
 	fake := fakebackend.New(fakebackend.Config{})
 	_, server := start(t, fake, status.HandlerWithActions, group("w", 2))
 	b := Open(t, server.URL)
-	click := func(button string) {
-		t.Helper()
-		b.Sees(fmt.Sprintf("!document.getElementById(%q).hidden", button))
-		b.Text(fmt.Sprintf("document.getElementById(%q).click()", button))
-		b.Sees(fmt.Sprintf("document.getElementById(%q).textContent === 'Click again to confirm'", button))
-		b.Text(fmt.Sprintf("document.getElementById(%q).click()", button))
-	}
 	b.Sees(stateIs + "'converged'")
-	click("pause")
+	b.Sees("byId('pause-all').hidden")
+	act(b, "pause", "no machine")
 	b.Sees(stateIs + "'paused'")
-	click("resume")
+	act(b, "resume", "no machine")
 	b.Sees(stateIs + "'converged'")
 	b.Text("document.querySelectorAll('.cells i')[1].click()")
-	click("replace")
+	act(b, "replace", "w-1.test")
 	b.Sees(`document.getElementById('events').textContent.includes('requested on the status page')`)
 	require.Eventually(t, func() bool { return fake.Created("w-1") == 2 }, 20*time.Second, time.Millisecond)
 	require.Equal(t, 1, fake.Created("w-0"))
@@ -171,7 +170,7 @@ func TestPageSurvivesALostConnection(t *testing.T) {
 	b.Sees(stateIs + "'converged'")
 }
 
-// The page shows a rollout while some nodes fail. This is the picture in the README:
+// The page shows a rollout while some nodes fail. This is the picture in the docs:
 // make screenshot.
 func TestPageShowsARollout(t *testing.T) {
 	worker, trainer, gpu := group("worker", 400), group("trainer", 240), group("gpu", 60)
@@ -181,23 +180,26 @@ func TestPageShowsARollout(t *testing.T) {
 		fake.Script(provisioning.NewLogicalNodeID("gpu", 51+i), provisioning.CreateLease, fakebackend.Repeat(100, fakebackend.OutOfCapacity())...)
 	}
 	b := Open(t, "about:blank")
-	controller, server := start(t, fake, status.Handler, worker, trainer, gpu)
+	controller, server := start(t, fake, allActions, worker, trainer, gpu)
 	b.Go(server.URL)
 	for _, count := range []int{700, 1100} { // the chart shows each step
 		ready := controller.Shape().Group("worker").Count + 291
 		b.Sees(fmt.Sprintf("data.history.some(p => p[4] === %d)", ready))
 		require.NoError(t, controller.Update(t.Context(), func(s *provisioning.ClusterShape) { s.Group("worker").Count = count }))
 	}
-	b.Sees(cells(".Dormant") + " === 1391")
+	b.Sees(cells(".ready") + " === 1391")
 	for i := range 1130 {
 		if i%13 == 0 {
 			fake.Script(provisioning.NewLogicalNodeID("worker", i), provisioning.CreateLease, fakebackend.Hang())
 		}
 	}
 	require.NoError(t, controller.Update(t.Context(), func(s *provisioning.ClusterShape) { s.Group("worker").Shape.Image = "worker:v2" }))
-	b.Sees(cells(".LeaseRequested") + " >= 30")
+	b.Sees(cells(".renting") + " >= 30")
 	b.Sees(`document.getElementById('groups').textContent.includes('rollout for')`)
 	b.Sees(`document.getElementById('attention').textContent.includes('out of capacity')`)
 	b.Sees("(([time, desired, billed, up, ready]) => up > ready)(data.history.at(-1))")
+	find(b, "worker-700.test", "worker-700")
+	b.Text("byId('search').value = '', search()")
+	b.Sees(cells(".other") + " === 0")
 	b.Picture("status")
 }

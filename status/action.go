@@ -1,0 +1,176 @@
+// This file serves the actions that a service allows, and their previews.
+
+package status
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+// Actions is a set of changes that an operator may make on the page. Join them with |.
+type Actions uint32
+
+// The actions. docs/status-page.md has their routes.
+const (
+	Pause    Actions = 1 << iota // see [provisioning.Controller.Pause]
+	PauseAll                     // see [provisioning.Controller.PauseAll]
+	Resume                       // ends either pause
+	Replace                      // ends the attempt of a slot as a failure
+	Retry                        // ends the halt of a rollout
+	Retire                       // gives a machine back after its work; its slot gets another one
+	RollBack                     // gives a group the spec of [provisioning.Controller.Fallback]
+	Release                      // removes one slot from its group
+	Resize                       // sets the number of nodes of a group
+	EndDrain                     // reports a draining node as lost, which destroys it with its work
+)
+
+// routes has the path of each action, and the function that prepares it.
+var routes = []struct {
+	name    string
+	action  Actions
+	prepare func(request) (change, error)
+}{
+	{"pause", Pause, request.pause},
+	{"pause-all", PauseAll, request.pauseAll},
+	{"resume", Resume, request.resume},
+	{"replace", Replace, request.replace},
+	{"retry", Retry, request.retry},
+	{"retire", Retire, request.retire},
+	{"roll-back", RollBack, request.rollBack},
+	{"release", Release, request.release},
+	{"resize", Resize, request.resize},
+	{"end-drain", EndDrain, request.endDrain},
+}
+
+func (a Actions) names() []string {
+	names := []string{}
+	for _, route := range routes {
+		if a&route.action != 0 {
+			names = append(names, route.name)
+		}
+	}
+	return names
+}
+
+// request has the arguments of an action.
+type request struct {
+	controller *provisioning.Controller
+	id         string // of a slot or a group
+	count      string
+}
+
+// change is an action that is prepared and has had no effect yet.
+type change struct {
+	text  string
+	ends  func(*provisioning.Explanation) bool // selects the slots whose machines go; nil if none does
+	apply func(context.Context) error
+	// basis is what must stay the same between the preview and the action. If it is nil,
+	// that is the text and the machines.
+	basis any
+}
+
+// preview is the content of preview.json.
+type preview struct {
+	Text     string  `json:"text"`
+	Destroys int     `json:"destroys"` // number of machines
+	Entries  []entry `json:"entries"`  // the first of them
+	Confirm  string  `json:"confirm"`  // with it, the action is refused if the preview no longer holds
+}
+
+var errStale = refuse(http.StatusConflict, "nothing was done, because the cluster has changed since the preview")
+
+func (h *handler) prepare(name string, args url.Values) (change, error) {
+	for _, route := range routes {
+		if route.name == name && h.actions&route.action != 0 {
+			return route.prepare(request{h.controller, args.Get("id"), args.Get("count")})
+		}
+	}
+	return change{}, refuse(http.StatusNotFound, "the action %q does not exist or is turned off", name)
+}
+
+func (h *handler) preview(args url.Values) (preview, error) {
+	c, err := h.prepare(args.Get("action"), args)
+	if err != nil {
+		return preview{}, err
+	}
+	return h.previewOf(c)
+}
+
+func (h *handler) previewOf(c change) (preview, error) {
+	var doomed []entry
+	facts := []string{c.text}
+	if c.ends != nil {
+		slots := h.controller.Slots()
+		for i := range slots {
+			if !c.ends(&slots[i]) {
+				continue
+			}
+			if line := entryOf(&slots[i], h.controller.Driver()); line.Machine.ID != "" {
+				doomed, facts = append(doomed, line), append(facts, fmt.Sprint(line.Node, " ", slots[i].Attempt))
+			}
+		}
+	}
+	if c.basis == nil {
+		c.basis = facts
+	}
+	digest := hmac.New(sha256.New, h.key) // a plain hash would let a reader guess the secrets of a spec
+	err := json.NewEncoder(digest).Encode(c.basis)
+	return preview{c.text, len(doomed), listed(doomed), hex.EncodeToString(digest.Sum(nil)[:12])}, err
+}
+
+// act changes the cluster.
+func (h *handler) act(ctx context.Context, name string, args url.Values) error {
+	c, err := h.prepare(name, args)
+	if err != nil {
+		return err
+	}
+	if args.Has("confirm") {
+		now, err := h.previewOf(c)
+		if err != nil {
+			return err
+		}
+		if now.Confirm != args.Get("confirm") {
+			return errStale
+		}
+	}
+	err = c.apply(ctx)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.readAt = time.Time{} // also after an error: a pause holds even if it is not stored
+	return err
+}
+
+// refusal is an error with its HTTP status.
+type refusal struct {
+	error
+	code int
+}
+
+func refuse(code int, format string, args ...any) error {
+	return refusal{fmt.Errorf(format, args...), code}
+}
+
+func codeOf(err error) int {
+	var r refusal
+	switch {
+	case errors.As(err, &r):
+		return r.code
+	case errors.Is(err, provisioning.ErrUnknownSlot), errors.Is(err, provisioning.ErrUnknownGroup):
+		return http.StatusNotFound
+	case errors.Is(err, provisioning.ErrInvalidShape):
+		return http.StatusBadRequest
+	case errors.Is(err, provisioning.ErrGuard), errors.Is(err, provisioning.ErrNotDesired), errors.Is(err, provisioning.ErrTeardown):
+		return http.StatusConflict
+	}
+	return http.StatusServiceUnavailable
+}

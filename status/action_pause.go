@@ -1,0 +1,74 @@
+// This file prepares the actions that hold the cluster back or let it go on.
+
+package status
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/swactor/provisioning"
+)
+
+func (r request) pause() (change, error) {
+	c := change{apply: r.controller.Pause,
+		text: "No machine is rented and no working node is replaced until you resume. Nodes that fail or are not desired still go."}
+	if r.controller.Status().PausedAll { // this pause is weaker
+		c.ends = func(e *provisioning.Explanation) bool { return e.Leaving == "undesired" }
+	}
+	return c, nil
+}
+
+func (r request) pauseAll() (change, error) {
+	return change{apply: r.controller.PauseAll,
+		text: "No machine is rented until you resume, and working nodes stay even if they are not desired. " +
+			"Nodes that are lost, retired or replaced still go, and so do those that finish a drain."}, nil
+}
+
+func (r request) resume() (change, error) {
+	s := r.controller.Status()
+	if !s.Paused {
+		return change{apply: r.controller.Resume, text: "The cluster is not paused."}, nil
+	}
+	halted := haltedGroups(s)
+	c := change{apply: r.controller.Resume, text: "Machines are rented again, and the nodes that the pause has kept leave.",
+		ends: func(e *provisioning.Explanation) bool {
+			if e.Intent == provisioning.Deleting {
+				return e.Group == orphanGroup || s.PausedAll // else it goes anyway
+			}
+			return e.Leaving != "" && (e.Paused || !halted[e.Group] || !awaitsRollout(e))
+		}}
+	if s.PauseReason != "" {
+		c.text += " Orphans go even if they work. The cluster is paused, because " + s.PauseReason + "."
+	}
+	return c, nil
+}
+
+func (r request) retry() (change, error) {
+	s, group := r.controller.Status(), provisioning.NodeGroupID(r.id)
+	known := slices.ContainsFunc(s.Groups, func(g provisioning.GroupStatus) bool { return g.Group == group })
+	if !known && r.controller.Shape().Group(group) == nil {
+		return change{}, fmt.Errorf("%w: %s", provisioning.ErrUnknownGroup, group)
+	}
+	halted := haltedGroups(s)[group]
+	return change{
+		text: fmt.Sprintf("Group %s tries its desired spec again. If that works, its outdated nodes are replaced in turn.", group),
+		ends: func(e *provisioning.Explanation) bool {
+			return e.Group == group && (halted && awaitsRollout(e) || stateOf(e) == kept)
+		},
+		apply: func(context.Context) error { return r.controller.Retry(group) },
+	}, nil
+}
+
+// awaitsRollout reports whether a node has a reason to leave that a halt suspends.
+func awaitsRollout(e *provisioning.Explanation) bool {
+	return e.Intent == provisioning.Active && (e.Leaving == "outdated" || e.Leaving == "aged")
+}
+
+func haltedGroups(s provisioning.Status) map[provisioning.NodeGroupID]bool {
+	halted := make(map[provisioning.NodeGroupID]bool)
+	for _, g := range s.Groups {
+		halted[g.Group] = g.Halted > 0
+	}
+	return halted
+}

@@ -1,0 +1,130 @@
+// This file prepares the actions that change a group of the shape.
+
+package status
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/swactor/provisioning"
+)
+
+func (r request) rollBack() (change, error) {
+	id := provisioning.NodeGroupID(r.id)
+	var from, to provisioning.NodeGroupSpec
+	c, plan, err := r.editGroup(id, func(s provisioning.ClusterShape) error {
+		worked, ok := r.controller.Fallback(id)
+		if !ok {
+			return refuse(http.StatusConflict, "group %s has no earlier spec that worked", id)
+		}
+		from, to = *s.Group(id), worked
+		to.Count, to.Except = from.Count, from.Except
+		*s.Group(id) = to
+		return nil
+	})
+	if err != nil {
+		return change{}, err
+	}
+	pace := "in turn"
+	if plan.ReadyLost > plan.InTurn {
+		pace = "all at once"
+	}
+	c.text = fmt.Sprintf("Group %s goes back to the spec that worked, with the image %q. Nodes with another spec are replaced %s, "+
+		"including those that start before you confirm. %s", id, to.Shape.Image, pace, c.text)
+	planned, count := c.ends, to.Count
+	c.ends = func(e *provisioning.Explanation) bool { // a plan omits the surge
+		return planned(e) || e.Group == id && e.Intent == provisioning.Active && indexOf(e) >= count
+	}
+	// A rollout or a pool changes the machines faster than a person can confirm them.
+	from.Count, from.Except, to.Count, to.Except = 0, nil, 0, nil
+	c.basis = []provisioning.NodeGroupSpec{from, to}
+	return c, nil
+}
+
+func (r request) release() (change, error) {
+	e, ok := r.controller.Explain(provisioning.LogicalNodeID(r.id))
+	if !ok {
+		return change{}, fmt.Errorf("%w: %s", provisioning.ErrUnknownSlot, r.id)
+	}
+	return r.editSize(e.Group, func(s provisioning.ClusterShape) error { return s.Release(e.Node) })
+}
+
+func (r request) resize() (change, error) {
+	count, err := strconv.ParseUint(strings.TrimSpace(r.count), 10, 30)
+	if err != nil {
+		return change{}, refuse(http.StatusBadRequest, "count must be a number of nodes, not %q", r.count)
+	}
+	id, size := provisioning.NodeGroupID(r.id), int(count)
+	return r.editSize(id, func(s provisioning.ClusterShape) error {
+		g := s.Group(id)
+		for sizeOf(g) > size { // the highest slots go, and released ones stay empty
+			g.Count--
+			below, _ := slices.BinarySearch(g.Except, g.Count)
+			g.Except = g.Except[:below]
+		}
+		return s.Grow(id, size-sizeOf(g))
+	})
+}
+
+func sizeOf(g *provisioning.NodeGroupSpec) int { return g.Count - len(g.Except) }
+
+// editSize is editGroup for an edit that changes the number of nodes.
+func (r request) editSize(id provisioning.NodeGroupID, edit func(provisioning.ClusterShape) error) (change, error) {
+	if r.controller.Tenant(id) != nil {
+		return change{}, refuse(http.StatusConflict, "the size of group %s is set by its pool", id)
+	}
+	var from, to int
+	c, _, err := r.editGroup(id, func(s provisioning.ClusterShape) error {
+		from = sizeOf(s.Group(id))
+		err := edit(s)
+		to = sizeOf(s.Group(id))
+		return err
+	})
+	c.text = fmt.Sprintf("The size of group %s goes from %d to %d. %s", id, from, to, c.text)
+	return c, err
+}
+
+// editGroup prepares an update of one group. It is refused if another one changes that
+// group first.
+func (r request) editGroup(id provisioning.NodeGroupID, edit func(provisioning.ClusterShape) error) (change, provisioning.UpdatePlan, error) {
+	shape := r.controller.Shape()
+	group := shape.Group(id)
+	if group == nil {
+		return change{}, provisioning.UpdatePlan{}, fmt.Errorf("%w: %s", provisioning.ErrUnknownGroup, id)
+	}
+	before := *group
+	if err := edit(shape); err != nil {
+		return change{}, provisioning.UpdatePlan{}, err
+	}
+	shape.Generation = 0
+	plan, err := r.controller.PlanUpdate(shape)
+	planned := make(map[provisioning.LogicalNodeID]bool)
+	for _, slot := range slices.Concat(plan.Replaces, plan.Deletes) {
+		planned[slot.Node] = slot.Group == id
+	}
+	c := change{
+		text: drainNote,
+		ends: func(e *provisioning.Explanation) bool { return planned[e.Node] && e.Intent == provisioning.Active },
+		apply: func(ctx context.Context) error {
+			stale := false
+			err := r.controller.Update(ctx, func(s *provisioning.ClusterShape) {
+				if stale = !reflect.DeepEqual(s.Group(id), &before); !stale {
+					*s.Group(id) = *group
+				}
+			})
+			if err == nil && stale {
+				return errStale
+			}
+			return err
+		},
+	}
+	if plan.Paused {
+		c.text += " The cluster is paused, so some of this may wait until you resume."
+	}
+	return c, plan, err
+}

@@ -1,0 +1,131 @@
+// This file lists what needs attention.
+
+package status
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/swactor/provisioning"
+)
+
+// concern is something that keeps the cluster from its desired state.
+type concern struct {
+	Urgency int                        `json:"urgency"`         // 2: somebody has to act; 1: something failed; 0: work in progress
+	Slots   int                        `json:"slots,omitempty"` // number of slots that do the same
+	Node    provisioning.LogicalNodeID `json:"node,omitempty"`  // the first of them
+	Text    string                     `json:"text"`
+	State   state                      `json:"state,omitempty"`   // of the slots
+	Summary string                     `json:"summary,omitempty"` // the part of Text that State does not say
+}
+
+// concernsOf returns what needs attention, the most urgent first.
+func concernsOf(s provisioning.Status, cluster provisioning.ClusterExplanation) []concern {
+	all := []concern{}
+	add := func(urgency int, format string, args ...any) {
+		all = append(all, concern{Urgency: urgency, Text: cut(fmt.Sprintf(format, args...))})
+	}
+	if err := health(s); err != nil {
+		add(2, "%v", err)
+	}
+	if s.NotInForce != nil {
+		add(2, "The shape that the process was started with is not in force: %v", s.NotInForce)
+	}
+	if err := s.StoreErr(); err != nil {
+		text := err.Error()
+		add(2, "%s%s", strings.ToUpper(text[:1]), text[1:])
+	}
+	if s.PauseReason != "" {
+		add(2, "The cluster is paused, because %s", s.PauseReason)
+	} else if s.PausedAll {
+		add(2, "Everything is paused: no machine is rented, and nodes that are not desired stay")
+	} else if s.Paused {
+		add(2, "The cluster is paused: no machine is rented, so nothing is repaired")
+	}
+	for _, g := range s.Groups {
+		if g.Halted > 0 {
+			add(2, "The rollout of %s is halted. The last failure: %s", g.Group, g.HaltReason)
+		}
+	}
+	if s.SeemLost > 0 {
+		add(1, "Slots whose machine seems lost: %d", s.SeemLost)
+	}
+	if s.Strangers > 0 {
+		add(1, "Machines of this run that no slot remembers: %d", s.Strangers)
+	}
+	if len(cluster.StillRunning) > 0 {
+		call := cluster.StillRunning[0]
+		add(1, "Calls that outlived their deadline: %d. The first is %s of %s", len(cluster.StillRunning), call.Kind, call.Node)
+	}
+	for _, e := range cluster.Rules {
+		if !isCalm(&e) {
+			all = append(all, concern{Urgency: urgencyOf(&e), Slots: e.Slots, Node: e.Node, Text: cut(e.String()), State: stateOf(&e), Summary: cut(summaryOf(&e))})
+		}
+	}
+	slices.SortStableFunc(all, func(a, b concern) int {
+		return cmp.Or(cmp.Compare(b.Urgency, a.Urgency), cmp.Compare(b.Slots, a.Slots))
+	})
+	return all[:min(len(all), maxConcerns)]
+}
+
+// alike returns the first of all slots that look the same to an operator, with their
+// number. A rule is too coarse for that: sold-out and crashed slots wait under the same one.
+func alike(slots []provisioning.Explanation) []provisioning.Explanation {
+	type look struct {
+		state   state
+		urgency int
+		held    bool
+	}
+	var firsts []provisioning.Explanation
+	places := make(map[look]int)
+	for i := range slots {
+		e := &slots[i]
+		if isCalm(e) {
+			continue
+		}
+		key := look{stateOf(e), urgencyOf(e), isHeld(e)}
+		if _, ok := places[key]; !ok {
+			places[key], firsts = len(firsts), append(firsts, *e)
+		}
+		firsts[places[key]].Slots++
+	}
+	return firsts
+}
+
+func isCalm(e *provisioning.Explanation) bool {
+	return e.Decision.Rule.Name == "steady" && stateOf(e) != suspected
+}
+
+// isHeld reports whether the slot has a next step that no pass has taken.
+func isHeld(e *provisioning.Explanation) bool {
+	return e.Paused || e.Decision.Action != provisioning.NoAction
+}
+
+func urgencyOf(e *provisioning.Explanation) int {
+	switch s := stateOf(e); {
+	case e.Decision.Err != nil:
+		return 2
+	case e.LastError != "", e.FailedReason != "", e.GivenUp != provisioning.NoOperation, s == suspected, s == soldOut:
+		return 1
+	}
+	return 0
+}
+
+// summaryOf returns what an operator has to know besides the state of a slot.
+func summaryOf(e *provisioning.Explanation) string {
+	switch s := stateOf(e); {
+	case isHeld(e), e.Decision.Err != nil:
+	case e.FailedReason != "" && (s == soldOut || s == failed):
+		return e.FailedReason
+	case e.Cause == provisioning.NoCause && (s == renting || s == booting):
+		return e.LastError
+	}
+	return strings.TrimPrefix(withoutRule(e), string(e.Node)+": ")
+}
+
+// withoutRule returns the sentence of a slot without the name of its rule.
+func withoutRule(e *provisioning.Explanation) string {
+	return strings.TrimSuffix(e.String(), fmt.Sprintf(" [%s]", e.Decision.Rule))
+}

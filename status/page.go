@@ -1,0 +1,23 @@
+// This file joins the parts of the page into one document.
+
+package status
+
+import (
+	_ "embed"
+	"strings"
+)
+
+var (
+	//go:embed page.html
+	markup string
+	//go:embed page.css
+	style string
+	//go:embed page.js
+	clusterScript string
+	//go:embed page_slot.js
+	slotScript string
+	//go:embed page_action.js
+	actionScript string
+
+	page = []byte(strings.NewReplacer("/* style */", style, "/* scripts */", clusterScript+slotScript+actionScript).Replace(markup))
+)

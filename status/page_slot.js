@@ -1,0 +1,94 @@
+// This file searches for slots and shows the chosen one.
+
+/**
+ * @typedef {{provider?: string, id?: string, address?: string, type?: string, region?: string, zone?: string,
+ *   rentedAt?: string, rentedFor?: string}} Machine
+ * @typedef {{node?: string, state: string, leaving?: string, machine?: Machine}} Entry
+ * @typedef {[string, string | number | undefined]} Fact
+ */
+
+/** @type {(m?: Machine) => Fact[]} */
+const factsOf = (m = {}) => [["provider", m.provider], ["ID", m.id], ["address", m.address], ["type", m.type], ["region", m.region],
+  ["zone", m.zone], ["age", m.rentedAt && ago(m.rentedAt)], ["rented for", m.rentedFor]];
+
+/** @type {(list: HTMLElement, entries: Entry[], total: number) => void} */
+function showEntries(list, entries, total) {
+  showList(list, entries, (li, e) => {
+    make("i", li, undefined, "swatch " + classOf(e.state));
+    make("b", li, (e.node || e.machine.id) + " ");
+    li.append(e.state + (e.leaving && e.leaving !== e.state ? ` (${e.leaving})` : ""));
+    make("div", li, factsOf(e.machine).filter(([, value]) => value).map(fact => fact.join(" ")).join(" · "), "soft");
+  }, total > entries.length && `and ${count(total - entries.length)} more`);
+}
+
+/** @type {(list: HTMLElement, facts: Fact[]) => void} */
+function showFacts(list, facts) {
+  redraw(list, next => {
+    for (const [name, value] of facts.filter(([, value]) => value)) {
+      make("dt", next, name);
+      make("dd", next, value);
+    }
+  });
+}
+
+/** Lists the matches, dims all other cells, and returns the first match. @type {() => Promise<Entry | undefined>} */
+async function search() {
+  const text = byId("search").value.trim();
+  const answer = text ? await ask("search.json", { q: text }) : {};
+  if (text !== byId("search").value.trim()) return;
+  matching = answer.cells && new Map(Object.entries(answer.cells).map(([group, runs]) => [group, new Map(lettersOf(runs))]));
+  byId("found").textContent = answer.refused || (text && count(answer.found) + " found");
+  showEntries(byId("matches"), answer.entries || [], answer.found);
+  drawCells();
+  return answer.entries?.[0];
+}
+
+/** @type {(id: string) => void} */
+function choose(id) {
+  chosen = id;
+  explain().then(() => byId("slot").scrollIntoView({ block: "nearest" })).catch(lost);
+}
+
+/** @type {() => Promise<void>} */
+async function explain() {
+  if (chosen === null) return;
+  const id = chosen, e = await ask("slot.json", { id });
+  if (id !== chosen) return;
+  byId("slot").hidden = false;
+  byId("slot-name").textContent = id;
+  byId("slot-state").textContent = e.state || "";
+  redraw(byId("slot-text"), next => next.append(e.refused || e.summary));
+  showFacts(byId("slot-facts"), [...factsOf(e.machine), ["image", e.image], ["leaves because", e.deleteReason || e.leaving],
+    ["not ready for", e.notReadySince && ago(e.notReadySince)], ["last error", e.lastError], ["failed because", e.failedReason]]);
+  showFacts(byId("slot-details"), [["stage", e.stage], ["rule", e.sentence?.slice(e.summary.length + 2, -1)],
+    ["attempt", e.attempt], ["waits for", e.waitingFor]]);
+  const endable = e.attempt && (e.intent === "Active" || e.state === "kept");
+  offer(byId("retire"), "retire", id, endable);
+  offer(byId("replace"), "replace", id, endable);
+  offer(byId("release"), "release", id, e.state && e.state !== "orphan" && e.leaving !== "undesired" && !poolOf(e.group));
+  offer(byId("end-drain"), "end-drain", id, e.state === "draining");
+  drawCells();
+}
+
+let typing = 0; // the timer of the next search
+byId("search").value = new URLSearchParams(location.search).get("q") || "";
+byId("search").oninput = () => {
+  clearTimeout(typing);
+  typing = setTimeout(() => search().catch(lost), 200);
+};
+byId("search").onkeydown = e => {
+  if (e.key === "Enter") search().then(first => { if (first?.node) choose(first.node); }).catch(lost);
+};
+byId("legend").onclick = e => {
+  const state = e.target.closest("button")?.dataset.state;
+  if (!state) return;
+  byId("search").value = byId("search").value === state ? "" : state;
+  search().catch(lost);
+};
+byId("close").onclick = () => { chosen = null; byId("slot").hidden = true; drawCells(); };
+byId("groups").onclick = e => { if (e.target.index !== undefined) choose(nameOf(e.target)); };
+byId("groups").onmouseover = e => { if (e.target.index !== undefined) e.target.title = nameOf(e.target) + ": " + e.target.state; };
+for (const list of ["attention", "events", "matches", "forgotten"]) byId(list).onclick = byId(list).onkeydown = e => {
+  const li = e.target.closest("li[data-node]");
+  if (li && (e.type === "click" || e.key === "Enter")) choose(li.dataset.node);
+};

@@ -1,0 +1,116 @@
+// This file finds slots and strangers by what the page shows about them.
+
+package status
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+const maxQuery = 500 // bytes
+
+// matches is the content of search.json.
+type matches struct {
+	Found   int     `json:"found"`
+	Entries []entry `json:"entries"` // the first ones; an exact name, ID or address comes first
+	// Cells has the slots of each group as in status.json: "y" matches, and "n" does not.
+	Cells map[provisioning.NodeGroupID]string `json:"cells"`
+}
+
+// query is a search. Its texts are in lower case.
+type query struct {
+	text   string
+	words  []string
+	bounds []func(*machine) bool
+}
+
+var boundPattern = regexp.MustCompile(`^(age)([<>])(.*)$`)
+
+func parseQuery(text string, now time.Time) (query, error) {
+	if len(text) > maxQuery {
+		return query{}, refuse(http.StatusBadRequest, "a search has at most %d bytes", maxQuery)
+	}
+	q := query{text: strings.ToLower(strings.TrimSpace(text))}
+	for word := range strings.FieldsSeq(q.text) {
+		parts := boundPattern.FindStringSubmatch(word)
+		if parts == nil {
+			q.words = append(q.words, word)
+			continue
+		}
+		above := parts[2] == ">"
+		limit, err := time.ParseDuration(parts[3])
+		if err != nil {
+			return query{}, refuse(http.StatusBadRequest, "%q needs a duration, such as 90m or 48h", word)
+		}
+		q.bounds = append(q.bounds, func(m *machine) bool { return !m.RentedAt.IsZero() && beyond(now.Sub(m.RentedAt), limit, above) })
+	}
+	return q, nil
+}
+
+func beyond[T time.Duration | float64](value, limit T, above bool) bool {
+	return above && value > limit || !above && value < limit
+}
+
+// finds reports whether an entry is within all bounds, and it or its details have all words.
+func (q *query) finds(e *entry, details ...string) bool {
+	if slices.Contains(states, state(q.text)) { // or "ready" would find "already"
+		return e.State == state(q.text) || string(e.Leaving) == q.text
+	}
+	m := &e.Machine
+	text := strings.ToLower(fmt.Sprintln(e.Node, e.State, e.Leaving, m.Provider, m.ID, m.Address, m.Type, m.Region, m.Zone, m.RentedFor, strings.Join(details, " ")))
+	return !slices.ContainsFunc(q.words, func(word string) bool { return !strings.Contains(text, word) }) &&
+		!slices.ContainsFunc(q.bounds, func(within func(*machine) bool) bool { return !within(m) })
+}
+
+// names reports whether the search is the whole name, ID or address of an entry.
+func (q *query) names(e *entry) bool {
+	is := func(name string) bool { return name != "" && strings.EqualFold(name, q.text) }
+	host, _, err := net.SplitHostPort(e.Machine.Address)
+	return is(string(e.Node)) || is(string(e.Machine.ID)) || is(e.Machine.Address) || err == nil && is(host)
+}
+
+func (h *handler) search(text string) (matches, error) {
+	cluster := h.controller.ExplainCluster()
+	q, err := parseQuery(text, cluster.Now)
+	if err != nil {
+		return matches{}, err
+	}
+	var slots []provisioning.Explanation
+	var nodes nodeSource = h.controller.Driver()
+	if isDrawn(cluster) {
+		slots, nodes = h.controller.Slots(), h.controller.Snapshot()
+	} else if e, ok := h.controller.Explain(provisioning.LogicalNodeID(strings.TrimSpace(text))); ok {
+		slots = append(slots, e)
+	}
+	result := matches{Cells: make(map[provisioning.NodeGroupID]string)}
+	var exact, others []entry
+	try := func(line entry, details ...string) byte {
+		switch {
+		case !q.finds(&line, details...):
+			return 'n'
+		case q.names(&line):
+			exact = append(exact, line)
+		case len(others) < maxListed:
+			others = append(others, line)
+		}
+		result.Found++
+		return 'y'
+	}
+	for group := range byGroup(slots) {
+		result.Cells[group[0].Group] = runsOf(group, func(e *provisioning.Explanation) byte {
+			return try(entryOf(e, nodes), e.Image, e.Stage.String(), e.DeleteReason, e.FailedReason, e.LastError)
+		})
+	}
+	for _, line := range h.strangers() {
+		try(line)
+	}
+	result.Entries = listed(append(exact, others...))
+	return result, nil
+}
