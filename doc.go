@@ -8,6 +8,9 @@
 // desired state and the time, not on the event that caused it. Events may be
 // lost, repeated or reordered.
 //
+// docs/production.md has the configuration to start from, and README.md lists the
+// other pages of the manual.
+//
 // # Components
 //
 //   - [Controller] runs the reconcile loop. Most programs need only this type.
@@ -50,5 +53,5 @@
 // Code and tests refer to rules by number: the decision rules R0 to R22
 // (decide.go), the rules of a backend B1 to B14 ([EffectBackend]), the
 // invariants of the state S1 to S9 ([ClusterState.Check]) and the guarantees G1
-// to G13 (docs/guarantees.md).
+// to G16 (docs/guarantees.md).
 package provisioning

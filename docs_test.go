@@ -35,7 +35,7 @@ func TestDocs(t *testing.T) {
 		ladders += strings.Count(was, ladderBegin)
 		examples += strings.Count(was, "<!-- example: ")
 		outputs += strings.Count(was, "<!-- output: ")
-		is := docOutputs(t, docExamples(t, docLadder(t, docExits(was))))
+		is := docOutputs(t, docExamples(t, docLadder(t, docExits(docFuncs(t, was)))))
 		if *updateGolden {
 			require.NoError(t, os.WriteFile(name, []byte(is), 0o644))
 			continue
@@ -46,6 +46,15 @@ func TestDocs(t *testing.T) {
 	require.Contains(t, docFiles(t)["docs/leaving.md"], "<!-- exits -->\n")
 	require.Positive(t, examples)
 	require.Positive(t, outputs)
+}
+
+func TestDocsAreListedInTheReadme(t *testing.T) {
+	files := docFiles(t)
+	_, table, _ := strings.Cut(files["README.md"], "\n## Manual\n")
+	delete(files, "README.md")
+	for name := range files {
+		require.True(t, strings.Contains(table, "("+filepath.ToSlash(name)+")"), "the table in README.md lacks %s", name)
+	}
 }
 
 // TestDocsExplainEveryWait: docs/operating.md has a row for each rule that waits.
@@ -150,6 +159,20 @@ func docExamples(t *testing.T, text string) string {
 		body, ok := bodies[name]
 		require.True(t, ok, "there is no %s in this package", name)
 		return "<!-- example: " + name + " -->\n```go\n" + body + "\n```\n"
+	})
+}
+
+// docFuncs writes a whole function after each line "<!-- func: file name -->".
+func docFuncs(t *testing.T, text string) string {
+	place := regexp.MustCompile("(?m)^(<!-- func: (\\S+) (\\w+) -->\n)(```go\n(?s:.*?)\n```\n)?")
+	return place.ReplaceAllStringFunc(text, func(found string) string {
+		match := place.FindStringSubmatch(found)
+		mark, file, name := match[1], match[2], match[3]
+		source, err := os.ReadFile(file)
+		require.NoError(t, err)
+		code := regexp.MustCompile(`(?ms)^func ` + name + `\(.*?^}\n`).Find(source)
+		require.NotEmpty(t, code, "there is no %s in %s", name, file)
+		return mark + "```go\n" + string(code) + "```\n"
 	})
 }
 

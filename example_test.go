@@ -51,10 +51,8 @@ func ExampleController() {
 	ctx := context.Background()
 	controller, err := provisioning.NewController(provisioning.ControllerConfig{
 		Backend: fakebackend.New(fakebackend.Config{}), // your provider
-		Retry:   provisioning.RetryPolicy{MaxRestartDelay: time.Hour},
 		Shape: provisioning.ClusterShape{
-			Groups: []provisioning.NodeGroupSpec{{GroupID: "worker", Count: 3, Shape: provisioning.NodeShape{Image: "v1"},
-				Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3}}}, // a new image replaces one node after another
+			Groups: []provisioning.NodeGroupSpec{{GroupID: "worker", Count: 3, Shape: provisioning.NodeShape{Image: "v1"}}},
 		},
 	})
 	if err != nil {

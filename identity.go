@@ -16,9 +16,10 @@ import (
 // The identifiers are distinct string types, so that a lease cannot be passed
 // as a session. The library parses only LogicalNodeID.
 type (
-	// RunID names the life of one driver. Two runs never share resources. Do
-	// not reuse a RunID unless [Config.FirstAttempt] is above every attempt of
-	// the earlier life.
+	// RunID names a cluster from its first shape to its teardown. Two runs never
+	// share resources. With a [Store], each process continues under the same RunID.
+	// Without one, do not reuse a RunID unless [Config.FirstAttempt] is above every
+	// earlier attempt.
 	RunID string
 	// NodeGroupID names a group of equal slots within a run.
 	NodeGroupID string
@@ -181,8 +182,8 @@ func (k ExternalKey) Label() string {
 	return RunToken(k.Run) + "-" + strconv.FormatUint(uint64(k.Attempt), 10) + "-" + string(k.Node)
 }
 
-// ParseLabel returns the key that Label has made a text of. It returns false if the
-// text is none of this run.
+// ParseLabel is the inverse of [ExternalKey.Label]. It returns false if label
+// does not belong to this run.
 func (run RunID) ParseLabel(label string) (ExternalKey, bool) {
 	rest, ours := strings.CutPrefix(label, RunToken(run)+"-")
 	digits, node, _ := strings.Cut(rest, "-")

@@ -35,7 +35,7 @@ func runReadme(t *testing.T, env []string) {
 	}
 	service := t.TempDir()
 	write(t, service+"/readme_test.go", `package service
-import ("context"; "fmt"; "log"; "time"; "`+repository+`"; "`+repository+`/fakebackend")
+import ("context"; "fmt"; "log"; "`+repository+`"; "`+repository+`/fakebackend")
 func Example() {
 `+string(block[1])+"}\n")
 	run(t, service, env, "go", "mod", "init", "example.com/service")
