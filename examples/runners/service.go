@@ -110,6 +110,7 @@ func NewService(groups map[provisioning.NodeGroupID]Group, log *slog.Logger) (*S
 func (s *Service) Configure(config provisioning.ControllerConfig) provisioning.ControllerConfig {
 	events := provisioning.LogEvents(s.log)
 	config.Retry.DrainTimeout = 6 * time.Hour // no job takes longer
+	config.Retry.MaxRestartDelay = time.Hour  // see docs/production.md
 	config.CheckInterval = 2 * time.Second    // a check of phonehome makes no request
 	config.OnEvent = func(e provisioning.Event) {
 		s.counts.OnEvent(e)
@@ -175,7 +176,8 @@ func (s *Service) Change(ctx context.Context, id provisioning.NodeGroupID, c Cha
 	case c.Size != nil && (*c.Size < group.Min || *c.Size > group.Max):
 		return fmt.Errorf("group %s may have %d to %d runners", id, group.Min, group.Max)
 	}
-	err := s.Update(ctx, func(shape *provisioning.ClusterShape) {
+	var spare bool
+	err := s.Update(ctx, func(shape *provisioning.ClusterShape) { // may be called again
 		g := shape.Group(id)
 		if ok = g != nil; !ok { // another process has a newer configuration
 			return
@@ -184,7 +186,7 @@ func (s *Service) Change(ctx context.Context, id provisioning.NodeGroupID, c Cha
 			g.Count = *c.Size
 		}
 		if c.Jobs != nil {
-			g.Count = s.size(id, g.Count, *c.Jobs)
+			g.Count, spare = s.size(id, g.Count, *c.Jobs)
 		}
 		if c.Image != nil {
 			g.Shape.Image = *c.Image
@@ -193,26 +195,33 @@ func (s *Service) Change(ctx context.Context, id provisioning.NodeGroupID, c Cha
 	if err == nil && !ok {
 		err = fmt.Errorf("%w: %s", errNoGroup, id)
 	}
+	if err == nil && c.Jobs != nil {
+		s.noteIdle(id, spare)
+	}
 	return err
 }
 
-// size returns how many runners a queue needs. Runners go only after idleFor.
-func (s *Service) size(id provisioning.NodeGroupID, current, jobs int) int {
+// size returns how many runners a queue gets, and whether some of them are spare.
+// Runners go only after idleFor.
+func (s *Service) size(id provisioning.NodeGroupID, current, jobs int) (count int, spare bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g, now := s.groups[id], s.now()
 	jobs = min(jobs, g.Max*g.JobsPerRunner) // or the sum could overflow
 	needed := min(max((jobs+g.JobsPerRunner-1)/g.JobsPerRunner, g.Min), g.Max)
-	if needed >= current {
+	if since, idle := s.idle[id]; needed >= current || idle && now.Sub(since) >= idleFor {
+		return needed, false
+	}
+	return current, true
+}
+
+// noteIdle starts or stops the idle timer of a group.
+func (s *Service) noteIdle(id provisioning.NodeGroupID, spare bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !spare {
 		delete(s.idle, id)
-		return needed
+	} else if s.idle[id].IsZero() {
+		s.idle[id] = s.now()
 	}
-	if s.idle[id].IsZero() {
-		s.idle[id] = now
-	}
-	if now.Sub(s.idle[id]) < idleFor {
-		return current
-	}
-	delete(s.idle, id)
-	return needed
 }

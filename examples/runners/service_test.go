@@ -99,6 +99,22 @@ func TestScaleWithTheQueue(t *testing.T) {
 	require.Empty(t, n.alerts.Fired())
 }
 
+// Update calls its function again if another update comes first.
+func TestScaleDownSurvivesARepeatedChange(t *testing.T) {
+	n := newNight(t)
+	n.Cluster.Update = func(ctx context.Context, change func(*provisioning.ClusterShape)) error {
+		discarded := n.Shape()
+		change(&discarded)
+		return n.Controller.Update(ctx, change)
+	}
+	n.jobs = 17
+	n.runFor(10 * time.Minute)
+	n.requireRunners(5)
+	n.jobs = 0
+	n.runFor(14 * time.Minute)
+	n.requireRunners(1)
+}
+
 func TestRunnersFinishTheirJobs(t *testing.T) {
 	n := newNight(t)
 	n.jobs = 8
