@@ -124,6 +124,8 @@ func (r *Recorder) Observe(status func() provisioning.Status) error {
 	overrunning := gauge("call.overrunning", "{call}", "Backend calls that have not returned by their deadline.")
 	blocks := gauge("hook.blocks", "s", "Time since the current call of OnEvent began. No pass runs until it returns.")
 	storeFailing := gauge("store.failing", "1", "1 while the store fails or does not answer, else 0.")
+	paused := gauge("paused", "1", "1 while the cluster is paused, else 0.")
+	strangers := gauge("machine.strangers", "{machine}", "Billed machines of the run that no slot remembers, and that are not destroyed.")
 	// These have values only for groups whose rollout is in progress or halted.
 	rolloutDesired := gauge("rollout.desired", "{slot}", "Slots of a group with a rollout in progress.")
 	rolloutDone := gauge("rollout.done", "{slot}", "Slots that are up with the new spec.")
@@ -164,9 +166,12 @@ func (r *Recorder) Observe(status func() provisioning.Status) error {
 		o.ObserveInt64(running, int64(s.Executor.Running))
 		o.ObserveInt64(overrunning, int64(s.Executor.RunningExpired))
 		o.ObserveInt64(storeFailing, map[bool]int64{true: 1}[s.StoreErr() != nil])
+		o.ObserveInt64(paused, map[bool]int64{true: 1}[s.Paused])
+		o.ObserveInt64(strangers, int64(s.Strangers))
 		o.ObserveInt64(blocks, int64(s.Driver.HookTook.Seconds()))
 		return nil
-	}, desired, ready, billed, surplus, notReady, running, overrunning, blocks, storeFailing, rolloutDesired, rolloutDone, rolloutUp, rolloutHalted, rolloutAge, pace, awaiting, throttled)
+	}, desired, ready, billed, surplus, notReady, running, overrunning, blocks, storeFailing, paused, strangers,
+		rolloutDesired, rolloutDone, rolloutUp, rolloutHalted, rolloutAge, pace, awaiting, throttled)
 	r.mu.Lock()
 	r.gauges = gauges
 	r.mu.Unlock()

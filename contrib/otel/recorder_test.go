@@ -318,6 +318,21 @@ func TestRollout(t *testing.T) {
 	require.Equal(t, []string{"ended result=done 1", "ended result=halted 1"}, values())
 }
 
+func TestGaugesOfARestoredStore(t *testing.T) {
+	c := &cluster{t: t, metrics: sdkmetric.NewManualReader()}
+	recorder, err := otelprovisioning.NewRecorder(sdktrace.NewTracerProvider(), sdkmetric.NewMeterProvider(sdkmetric.WithReader(c.metrics)))
+	require.NoError(t, err)
+	var status provisioning.Status
+	require.NoError(t, recorder.Observe(func() provisioning.Status { return status }))
+	values := func() []string {
+		all := c.collect()
+		return append(points(t, all["provisioning.paused"]), points(t, all["provisioning.machine.strangers"])...)
+	}
+	require.Equal(t, []string{"0", "0"}, values())
+	status.Paused, status.Strangers = true, 3
+	require.Equal(t, []string{"1", "3"}, values())
+}
+
 // TestCardinality: 150 nodes have the same series as 3, and no attribute names a
 // node.
 func TestCardinality(t *testing.T) {

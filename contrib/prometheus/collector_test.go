@@ -215,6 +215,7 @@ func TestMetrics(t *testing.T) {
 	c.until(time.Hour)
 	c.rollOut(2, 2, "v2")
 	c.until(time.Hour + time.Minute)
+	require.NoError(t, c.controller.Pause(t.Context())) // one gauge exists only during a pause
 	families, err := c.registry.Gather()
 	require.NoError(t, err)
 	readme, err := os.ReadFile("README.md")

@@ -23,7 +23,7 @@ const (
 	day      = 24 * time.Hour
 )
 
-// recommended is the policy of the README.
+// recommended is the policy of docs/production.md.
 var recommended = provisioning.Rollout{Surge: 1, HaltAfter: 3}
 
 // failures has an outcome for each way in which a call can fail while its machine lives.
