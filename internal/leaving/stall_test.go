@@ -1,0 +1,93 @@
+package leaving_test
+
+import (
+	"bytes"
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/fakebackend"
+)
+
+// slowStore has an outage, in which each commit takes some time and then returns err.
+type slowStore struct {
+	*fakebackend.Store
+	w     *world
+	until time.Time
+	takes time.Duration
+	err   error
+	hit   bool
+}
+
+func (s *slowStore) Commit(ctx context.Context, changes []provisioning.Record) error {
+	if s.w.Now().Before(s.until) {
+		s.hit = true
+		s.w.AdvanceTo(s.w.Now().Add(s.takes))
+		if s.err != nil {
+			return s.err
+		}
+	}
+	return s.Store.Commit(ctx, changes)
+}
+
+const storeOutage = 3 * time.Hour
+
+// inStoreOutages runs a test for each way in which a store can be away. begin starts the outage.
+func inStoreOutages(t *testing.T, test func(t *testing.T, w *world, begin func())) {
+	for name, s := range map[string]*slowStore{
+		"commits fail":        {err: context.DeadlineExceeded},
+		"commits fail slowly": {takes: 8 * time.Second, err: context.DeadlineExceeded},
+		"commits time out":    {takes: time.Minute, err: context.DeadlineExceeded},
+		"one commit is stuck": {takes: storeOutage},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, group("w", 1, provisioning.Rollout{Surge: 1, HaltAfter: 1}))
+			var journal bytes.Buffer
+			s.Store, s.w = w.store, w
+			w.config.Store, w.config.Journal = s, &journal
+			var err error
+			w.c, err = provisioning.NewController(w.config)
+			require.NoError(t, err)
+			w.run(time.Hour)
+			test(t, w, func() { s.until = w.Now().Add(storeOutage) })
+			require.True(t, s.hit)
+			report, err := provisioning.Replay(&journal)
+			require.NoError(t, err)
+			require.NoError(t, report.Difference)
+		})
+	}
+}
+
+// G16. The node has not heard of its drain, and cannot be asked again without a commit.
+func TestDrainStandsStillWhileTheStoreIsAway(t *testing.T) {
+	inStoreOutages(t, func(t *testing.T, w *world, begin func()) {
+		w.onCall = failing(provisioning.DrainNode, "", fakebackend.Error())
+		w.setCount("w", 0)
+		w.run(50 * time.Minute)
+		w.onCall = nil
+		begin()
+		w.after(storeOutage-time.Minute, func() { w.job("w-0", 20*time.Minute) })
+		w.run(storeOutage + time.Hour)
+		w.expectNoJobKilled()
+		require.Zero(t, w.LiveTotal())
+	})
+}
+
+func TestStoreThatIsAwayHaltsNoRollout(t *testing.T) {
+	inStoreOutages(t, func(t *testing.T, w *world, begin func()) {
+		w.onCall = func(c fakebackend.Call) fakebackend.Outcome {
+			if c.Kind == provisioning.CreateLease {
+				w.onCall = nil
+				begin()
+			}
+			return c.Outcome
+		}
+		w.setImage("v2")
+		w.run(storeOutage + time.Hour)
+		require.True(t, w.c.Status().Converged, w.c.ExplainCluster().String())
+		require.Equal(t, 2, w.rented("v2"))
+	})
+}
