@@ -15,8 +15,9 @@ type Checker interface {
 	// return them if the node was never asked, but not if it cannot be reached.
 	//
 	// Each ready node is checked once in a [ControllerConfig.CheckInterval], and ctx
-	// ends after half of it. At most 64 calls run at a time. A call may overlap with
-	// any other call for the node, including Follow.
+	// ends after half of it. Return then: at most 64 calls run at a time, so calls that
+	// hang stop the checks of other nodes. A call may overlap with any other call for
+	// the node, including Follow.
 	CheckNode(ctx context.Context, req CheckNodeRequest) error
 }
 

@@ -14,7 +14,7 @@ import (
 
 const (
 	maxCheckCalls = 64
-	// maxCheckInterval lets a suspicion be repeated before it lapses.
+	// maxCheckInterval lets a check repeat the suspicion of a service before it lapses.
 	maxCheckInterval = lapseTime / 2
 	// goodChecks is how many checks in a row withdraw a suspicion.
 	goodChecks = 2

@@ -54,9 +54,10 @@ func (c *cluster) settleHealth(n *node) {
 	}
 }
 
-// keep keeps the machine of a node that has just failed, if its group has room for it.
+// keep keeps the machine of a node that has just failed, if its group has room for it. In an
+// outage, all other repairs wait for the successor in a slot that holds a place at the brake.
 func (c *cluster) keep(n *node, at instant) {
-	if d := &n.group.desired; d.kept == nil && d.want.mayKeep(n) {
+	if d := &n.group.desired; d.kept == nil && d.want.mayKeep(n) && !d.brake.places[n].strict {
 		d.kept, n.leaving.keptUntil = n, at.plus(d.want.health.keepTime())
 	}
 }
@@ -77,6 +78,15 @@ func (c *cluster) followKeeping(n *node, was bool, at instant) {
 // endKeeping has a kept machine given back.
 func (c *cluster) endKeeping(n *node, at instant) {
 	c.change(n, at, func() { n.endKeeping(n.group.desired.policy, at) })
+}
+
+// yieldKept gives up a kept machine whose slot needs a stand-in, which a halt does not rent.
+func (c *cluster) yieldKept(g *nodeGroup, at instant) {
+	d := &g.desired
+	if n := d.kept; n != nil && n.role.leaves && g.rollout.halted > 0 && d.want.surge() > 0 {
+		c.endKeeping(n, at)
+		c.countRole(n, at)
+	}
 }
 
 // timeHealth ends what the policy of its group no longer asks of a node.

@@ -51,3 +51,16 @@ func TestNewMaximumAgeIsPlannedAndPaused(t *testing.T) {
 	w.run(20 * time.Minute)
 	require.Equal(t, 8, w.rented("v1"))
 }
+
+// A round takes longer than the maximum age, so the first slots are old again before the last
+// have had their turn.
+func TestOldestNodeGoesFirst(t *testing.T) {
+	g := group("w", 40, recommended)
+	g.Health.MaxAgeSeconds = 3600
+	w := newWorld(t, g)
+	w.start()
+	w.run(3 * time.Hour)
+	for i := range 41 {
+		require.Greater(t, w.Created(slot(i)), 1, slot(i))
+	}
+}

@@ -265,3 +265,23 @@ func TestInvalidHealthIsRefused(t *testing.T) {
 	_, err := provisioning.NewController(w.config)
 	require.ErrorIs(t, err, provisioning.ErrInvalidConfig)
 }
+
+// If thousands of machines hang, a round of checks takes longer than a suspicion needs to lapse.
+func TestRareChecksStillRepairAnOutage(t *testing.T) {
+	w := newCheckedWorld(t, 3, recommended)
+	w.up()
+	dead := []*machine{w.in("w-0"), w.in("w-1"), w.in("w-2")}
+	answer := func(err error, d time.Duration) {
+		for _, m := range dead {
+			w.answers[m] = err
+		}
+		w.run(d)
+	}
+	for range 10 {
+		answer(errNoAgent, time.Minute)
+		answer(errQueued, 17*time.Minute)
+	}
+	for _, m := range dead {
+		require.False(t, w.exists(m), w.explain(m.key.Node))
+	}
+}

@@ -93,3 +93,33 @@ func TestKeptAgentThatWakesUpIsDrained(t *testing.T) {
 	require.False(t, w.exists(m))
 	w.expectNoJobKilled()
 }
+
+// Its slot would hold the only place of the brake.
+func TestKeepingDelaysNoRepairOfAnOutage(t *testing.T) {
+	w := newCheckedWorld(t, 6, recommended)
+	w.config.Shape.Groups[0].Health.KeepFailedSeconds = int(day.Seconds())
+	w.up()
+	for i := range 6 {
+		w.answers[w.in(slot(i))] = errNoAgent
+	}
+	w.run(4 * time.Hour)
+	require.Zero(t, w.c.Status().Groups[0].Suspected)
+	require.Equal(t, 6, w.c.Status().Up)
+}
+
+// A halted rollout rents no stand-in.
+func TestKeptMachineGivesWayToTheFallback(t *testing.T) {
+	w := newCheckedWorld(t, 1, recommended)
+	w.config.Shape.Groups[0].Health.KeepFailedSeconds = int(day.Seconds())
+	w.config.Retry.StableAfter = 10 * time.Minute
+	w.up()
+	w.onReady = func(m *machine) {
+		if m.image == "v2" {
+			w.after(4*time.Minute, func() { w.answers[m] = errNoAgent })
+		}
+	}
+	w.setImage("v2")
+	w.run(4 * time.Hour)
+	require.True(t, w.halted(), w.c.ExplainCluster().String())
+	require.Equal(t, 1, w.serving("v1"), w.explain("w-0"))
+}
