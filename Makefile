@@ -120,6 +120,10 @@ bench-pace: ## measure how long clusters take at providers that limit their call
 	$(GO) test ./internal/bench/pace -run 'TestTable|TestDrawn|TestShare' -bench . -benchtime 1x -v -timeout 0 -seeds 8 -drawn 200
 	for provider in ec2 hetzner vastai; do $(GO) -C contrib/$$provider test -run TestPace -v -count 1 . || exit; done
 
+.PHONY: bench-capacity
+bench-capacity: ## replay spot markets against a Controller (TRACES=directory of trace files; default: invented markets)
+	$(GO) test ./internal/bench/capacity -run TestTable -count 1 -v -timeout 0 -measure -traces "$(abspath $(TRACES))"
+
 .PHONY: bench-pool
 bench-pool: ## measure the waits, cost and CPU time of a pool (TRACES=directory of CSV files; default: invented jobs)
 	$(GO) test ./pool -run TestMeasure -count 1 -v -timeout 0 -measure -traces "$(abspath $(TRACES))"

@@ -1803,7 +1803,7 @@ func TestEveryDriftIsNamed(t *testing.T) {
 	walkLeaves(t, reflect.ValueOf(&group).Elem(), "group", func(path string) {
 		changed := newTemplate("r", group)
 		if path == "group.Count" || path == "group.RunID" || path == "group.GroupID" ||
-			strings.HasPrefix(path, "group.Except") || strings.HasPrefix(path, "group.Rollout.") || strings.HasPrefix(path, "group.Health.") {
+			strings.HasPrefix(path, "group.Except") || strings.HasPrefix(path, "group.Rollout.") || strings.HasPrefix(path, "group.Health.") || strings.HasPrefix(path, "group.Capacity.") {
 			require.Empty(t, base.differs(changed), path)
 			return
 		}

@@ -49,7 +49,7 @@ func (g *desiredGroup) agedAt(n *node) instant {
 // mayKeep reports whether a node that has left has a machine that is worth a look.
 func (g *desiredGroup) mayKeep(n *node) bool {
 	return g.health.KeepFailedSeconds > 0 && n.exitTaken().inspected && n.lease != "" && n.failedCause != OutOfCapacity &&
-		g.uses(int(n.index)) && sameTemplate(n.template, g.template)
+		g.uses(int(n.index)) && n.fits(g.template)
 }
 
 func (t *trouble) isKept() bool { return t.leaving.keptUntil != 0 }

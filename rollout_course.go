@@ -11,11 +11,12 @@ import (
 
 // course is what a rollout lets the slots of a group have now.
 type course struct {
-	worked *template // during a halt: the fallback, for slots whose node has no work
-	safe   *template // until a canary is up: the fallback, for repairs and added slots
-	yields int       // refused attempts below this slot give way to safe
-	surges bool      // nodes above the count stay
-	extra  int       // the number of surge slots that are desired
+	worked  *template // during a halt: the fallback, for slots whose node has no work
+	safe    *template // until a canary is up: the fallback, for repairs and added slots
+	yields  int       // refused attempts below this slot give way to safe
+	surges  bool      // nodes above the count stay
+	extra   int       // the number of surge slots that are desired
+	returns returns
 }
 
 func (g *desiredGroup) course(r *rollout, t *tally) course {
@@ -65,11 +66,11 @@ func (g *desiredGroup) now(c *course, index int, n *node) *template {
 		return g.wants(index)
 	case !g.uses(index):
 		return nil
-	case n != nil && n.mayWork() && (index < g.count || halted || c.surges):
+	case n != nil && n.mayWork() && (g.isBase(index) || halted || c.surges):
 		return n.template
-	case index < g.count:
+	case g.isBase(index):
 		return g.repair(c, index, n)
-	case index < g.top()+c.extra, n != nil && n.growing() && c.surges:
+	case g.seat(index) < g.top()+c.extra, n != nil && n.growing() && c.surges:
 		return g.template
 	}
 	return nil
@@ -77,7 +78,7 @@ func (g *desiredGroup) now(c *course, index int, n *node) *template {
 
 // repair returns the template for a desired slot that has no working node.
 func (g *desiredGroup) repair(c *course, index int, n *node) *template {
-	fits := n != nil && sameTemplate(n.template, g.template)
+	fits := n != nil && n.fits(g.template)
 	underWay := n != nil && n.growing() && (n.costsMoney() || !n.wasRefused())
 	hadTurn := n != nil && n.leaving.why == leavesOutdated
 	switch {
@@ -92,7 +93,7 @@ func (g *desiredGroup) repair(c *course, index int, n *node) *template {
 
 // atTurn returns a template for which the ladder deletes a node whose turn has come.
 func (g *desiredGroup) atTurn(n *node) *template {
-	if want := g.wants(int(n.index)); !sameTemplate(n.template, want) {
+	if want := g.wants(int(n.index)); !n.fits(want) {
 		return want
 	}
 	return nil
@@ -102,8 +103,8 @@ func (g *desiredGroup) atTurn(n *node) *template {
 func (g *desiredGroup) exitNow(c *course, n *node, turned bool, at instant) *exit {
 	index := int(n.index)
 	want := g.now(c, index, n)
-	e := g.exitOf(n, want != nil && !(turned && index >= g.count), at)
-	if e == &noExit && !sameTemplate(n.template, want) { // it gives way to the fallback
+	e := g.exitOf(n, want != nil && !(turned && !g.isBase(index)), at)
+	if e == &noExit && !n.fits(want) { // it gives way to the fallback
 		return &exits[leavesOutdated.row()]
 	}
 	return e
@@ -132,8 +133,8 @@ func (g *desiredGroup) turns(c *course, t *tally, nodes *nodeGroup, waiting iter
 // standIns yields the ready nodes in surge slots, the highest first.
 func (g *desiredGroup) standIns(nodes *nodeGroup) iter.Seq[*node] {
 	return func(yield func(*node) bool) {
-		for index := min(nodes.end(), g.top()+g.surge()) - 1; index >= g.top(); index-- {
-			if n := nodes.at(index); n != nil && n.ready && !yield(n) {
+		for n := range g.spares(nodes) {
+			if n.ready && !yield(n) {
 				return
 			}
 		}

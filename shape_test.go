@@ -479,7 +479,7 @@ func TestEveryFieldIsDrift(t *testing.T) {
 			require.NoError(t, err)
 			drift := !sameTemplate(accepted.groups[0].template, next.groups[0].template)
 			require.Equal(t, path != "group.Count" && !strings.HasPrefix(path, "group.Except") && !strings.HasPrefix(path, "group.Rollout.") &&
-				!strings.HasPrefix(path, "group.Health."), drift, path)
+				!strings.HasPrefix(path, "group.Health.") && !strings.HasPrefix(path, "group.Capacity."), drift, path)
 		})
 		require.Greater(t, visited, 40)
 	})
@@ -510,6 +510,9 @@ func filled[T any](t *testing.T) T {
 }
 
 func fill(t *testing.T, v reflect.Value) {
+	if v.Type() == reflect.TypeFor[[]Alternative]() { // these tests are about one spec; internal/capacity tests lists
+		return
+	}
 	if v.Type() == reflect.TypeFor[Health]() {
 		defer v.FieldByName("MaxAgeSeconds").SetInt(60) // well above MinReadySeconds
 	}
@@ -553,6 +556,9 @@ func fill(t *testing.T, v reflect.Value) {
 // walkLeaves changes one field of v at a time, calls visit, and restores the
 // field. All fields of v must be set.
 func walkLeaves(t *testing.T, v reflect.Value, path string, visit func(path string)) {
+	if v.Type() == reflect.TypeFor[[]Alternative]() { // see fill
+		return
+	}
 	change := func(to reflect.Value, path string) {
 		old := reflect.New(v.Type()).Elem()
 		old.Set(v)

@@ -43,6 +43,15 @@ func TestFormatRisesBeforeALaterFieldIsStored(t *testing.T) {
 	require.Equal(t, numberRecord(formatKey, 2), fresh[0])
 }
 
+func TestAlternativesAndCapNeedFormat2(t *testing.T) {
+	for _, shape := range []ClusterShape{{MaxSpendPerHour: 1}, {Groups: []NodeGroupSpec{{GroupID: "w", Capacity: Capacity{Alternatives: []Alternative{{Name: "a"}}}}}}} {
+		var log changeLog
+		_, err := NewClusterDriver(shape, Config{Store: &log})
+		require.NoError(t, err)
+		require.Equal(t, numberRecord(formatKey, 2), log[0])
+	}
+}
+
 func TestLaterFormatIsNotCorruptInAnyOrder(t *testing.T) {
 	_, err := BilledInStore(t.Context(), &changeLog{{Key: clockKey, Value: []byte("later")}, numberRecord(formatKey, storeFormat+1)})
 	require.ErrorIs(t, err, ErrStoreVersion)

@@ -137,8 +137,11 @@ func (p *Provider) ValidateGroup(group provisioning.NodeGroupSpec) (faults []pro
 	if !filepath.IsAbs(group.Shape.Image) {
 		faults = append(faults, provisioning.ShapeFault{Field: "shape.image", Problem: "is not the path of a file on the host"})
 	}
+	if group.Shape.Zone != "" && !strings.Contains(p.config.Template, ".Zone") {
+		faults = append(faults, provisioning.ShapeFault{Field: "shape.zone", Problem: "is not supported, because the template does not read it"})
+	}
 	var ignored sshboot.Faults
-	ignored.Unsupported(group.Shape, "is ignored, because the template does not read it", "image", "instanceType")
+	ignored.Unsupported(group.Shape, "is ignored, because the template does not read it", "image", "instanceType", "zone")
 	ignored = slices.DeleteFunc(ignored, func(f provisioning.ShapeFault) bool { // "shape.diskGB" is ".DiskGB" there
 		return strings.Contains(strings.ToLower(p.config.Template), strings.ToLower(strings.TrimPrefix(f.Field, "shape")))
 	})

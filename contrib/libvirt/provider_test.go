@@ -178,7 +178,7 @@ func TestConfigIsChecked(t *testing.T) {
 func TestValidateGroup(t *testing.T) {
 	p, _ := open(t)
 	for _, instanceType := range []string{"2", "x", "0x512", "2x-1", "small"} {
-		providertest.Refuses(t, p, group, map[string]any{"shape.image": "debian", "shape.instanceType": instanceType})
+		providertest.Refuses(t, p, group, map[string]any{"shape.image": "debian", "shape.instanceType": instanceType}, "zone")
 	}
 }
 

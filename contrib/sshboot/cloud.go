@@ -34,6 +34,8 @@ type Cloud struct {
 type Found struct {
 	Lease provisioning.ProviderLeaseID
 	Lost  error // why the machine has ended, or nil
+	// PricePerHour is that of [provisioning.CreateLeaseResult].
+	PricePerHour float64
 }
 
 // CreateLease adopts the machine of the attempt. If there is none, it waits for
@@ -55,7 +57,7 @@ func (c *Cloud) CreateLease(ctx context.Context, req provisioning.CreateLeaseReq
 		if found[0].Lost != nil {
 			return result, provisioning.LeaseLostWith(found[0].Lease, found[0].Lost)
 		}
-		result.Lease = found[0].Lease
+		result.Lease, result.PricePerHour = found[0].Lease, found[0].PricePerHour
 		return result, nil
 	}
 	if settling := SettlingCreate(c.Settle, &req); settling != nil {

@@ -84,7 +84,7 @@ func (p *Provider) fetchByLabel(ctx context.Context, labels []string) (map[strin
 	found, seen := make(map[string][]sshboot.Found), make(map[int64]bool)
 	for _, i := range all {
 		if !seen[i.ID] { // a machine that is listed twice would be destroyed as its own surplus
-			found[i.Label] = append(found[i.Label], sshboot.Found{Lease: i.lease(), Lost: i.lost()})
+			found[i.Label] = append(found[i.Label], sshboot.Found{Lease: i.lease(), Lost: i.lost(), PricePerHour: i.Price})
 		}
 		seen[i.ID] = true
 	}

@@ -27,6 +27,22 @@ func TestTakenOfferCostsLittleTime(t *testing.T) {
 	}
 }
 
+func TestPriceIsReported(t *testing.T) {
+	for interruptible, price := range map[bool]float64{false: 0.3, true: 0.1 * bidMargin} {
+		synctest.Test(t, func(t *testing.T) {
+			server := vasttest.New(apiKey, vasttest.Offer{ID: 1, DiskSpace: 10, Price: 0.3, MinBid: 0.1, Verified: true})
+			p, req := wired(t, server, Config{}), provisioning.CreateLeaseRequest{Key: keyOf("w-0")}
+			req.Spec.Shape = provisioning.NodeShape{Image: "i", Interruptible: interruptible, MaxPricePerHour: new(1.0)}
+			for _, req.AdoptOnly = range []bool{false, true} {
+				result, err := p.CreateLease(t.Context(), req)
+				require.NoError(t, err)
+				require.InDelta(t, price, result.PricePerHour, 1e-9)
+				time.Sleep(time.Minute)
+			}
+		})
+	}
+}
+
 func TestOfferFitsShapeAndSearch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := vasttest.New(apiKey,

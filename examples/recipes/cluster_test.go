@@ -19,20 +19,13 @@ type cluster struct {
 }
 
 func newCluster(config fakebackend.Config, groups ...provisioning.NodeGroupSpec) *cluster {
-	return newClusterWith(config, func(provider *fakebackend.Backend) provisioning.EffectBackend {
-		return fakebackend.Drainer{Backend: provider}
-	}, groups...)
-}
-
-// newClusterWith returns a cluster whose calls go through a backend of its own.
-func newClusterWith(config fakebackend.Config, wrap func(*fakebackend.Backend) provisioning.EffectBackend, groups ...provisioning.NodeGroupSpec) *cluster {
 	config.Start, config.JoinAfter = clock("12:00"), 2*time.Minute
 	c := &cluster{provider: fakebackend.New(config)}
 	work := c.provider.NewWork()
 	var err error
 	c.Controller, err = provisioning.NewController(provisioning.ControllerConfig{
 		Shape:   provisioning.ClusterShape{RunID: "recipe", Groups: groups},
-		Backend: wrap(c.provider), Clock: work.Clock(nil), Go: work.Go,
+		Backend: fakebackend.Drainer{Backend: c.provider}, Clock: work.Clock(nil), Go: work.Go,
 		OnEvent: func(e provisioning.Event) {
 			if slices.Contains(c.print, e.Kind) {
 				c.say(e)

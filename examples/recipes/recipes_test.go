@@ -9,7 +9,6 @@ package recipes
 import (
 	"context"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -75,162 +74,38 @@ func Example_blueGreen() {
 	// 13:03:00 Reaped blue-2#3: the count of its group went from 3 to 0
 }
 
-// Use spot machines. For each that the provider does not have for five minutes, rent one
-// on demand until it has some again.
-func Example_spotOrOnDemand() {
-	spot := group("spot", 4, "v1")
-	spot.Shape.Interruptible = true
+// Use spot machines from either of two zones, and others while both are sold out. Never
+// spend more than 14 an hour.
+func Example_alternatives() {
+	gpu := group("gpu", 4, "v1")
+	gpu.Rollout.Surge = provisioning.Percent(100)
+	gpu.Capacity = provisioning.Capacity{
+		Alternatives: []provisioning.Alternative{
+			{Name: "spot-a", PricePerHour: 1, Shape: provisioning.NodeShape{Zone: "us-east-1a", Interruptible: true}},
+			{Name: "spot-b", PricePerHour: 1, Shape: provisioning.NodeShape{Zone: "us-east-1b", Interruptible: true}},
+			{Name: "on-demand", PricePerHour: 3, Rank: 1},
+		},
+		ReturnAfterSeconds: 600,
+		KeepStandIns:       true,
+	}
+	soldOut := map[string]bool{"us-east-1a": true, "us-east-1b": true}
 	c := newCluster(fakebackend.Config{OnCall: func(call fakebackend.Call) fakebackend.Outcome {
-		soldOut := call.Spec.Shape.Interruptible && call.StartedAt.Before(clock("14:00"))
-		if call.Kind == provisioning.CreateLease && soldOut && call.Key.Node != "spot-0" {
+		if call.Kind == provisioning.CreateLease && soldOut[call.Spec.Shape.Zone] {
 			return fakebackend.OutOfCapacity()
 		}
 		return call.Outcome
-	}}, spot, group("ondemand", 0, "v1"))
+	}}, gpu)
+	c.change(func(s *provisioning.ClusterShape) { s.MaxSpendPerHour = 14 })
 
-	c.every(time.Minute, func() {
-		missing := 0
-		for _, slot := range c.Slots() {
-			soldOut := slot.Group == "spot" && slot.Cause == provisioning.OutOfCapacity && !slot.NotReadySince.IsZero()
-			if soldOut && c.now().Sub(slot.NotReadySince) >= 5*time.Minute {
-				missing++
-			}
-		}
-		if missing != c.Shape().Group("ondemand").Count {
-			c.say("needs", missing, "machines on demand")
-			c.change(func(s *provisioning.ClusterShape) { s.Group("ondemand").Count = missing })
-		}
-	})
-	c.runUntil("15:00")
-	fmt.Println(c.group("spot").Ready, "spot machines,", c.group("ondemand").Billed, "on demand")
+	report := func() { c.say(c.Status().Ready, "ready for", c.Status().SpendPerHour, "an hour") }
+	c.at("12:30", report)
+	c.at("13:00", func() { soldOut["us-east-1b"] = false })
+	c.at("13:45", report)
+	c.runUntil("14:00")
 
 	// Output:
-	// 12:05:00 needs 3 machines on demand
-	// 14:03:00 needs 0 machines on demand
-	// 4 spot machines, 0 on demand
-}
-
-// Never pay for more than four machines at once. A slot that finds the budget used up
-// tries again about once a minute.
-func Example_budget() {
-	backend := &budget{limit: 4}
-	c := newClusterWith(fakebackend.Config{}, func(provider *fakebackend.Backend) provisioning.EffectBackend {
-		backend.Backend = provider
-		return backend
-	}, group("cpu", 3, "v1"), group("gpu", 2, "v1"))
-	backend.watch(c.Controller)
-
-	most := 0
-	c.every(time.Second, func() { most = max(most, c.provider.LiveTotal()) })
-	c.at("12:30", func() {
-		slot, _ := c.Explain("gpu-1")
-		c.say("gpu-1 waits:", slot.LastError)
-	})
-	c.at("13:00", func() { c.change(func(s *provisioning.ClusterShape) { s.Group("cpu").Count = 2 }) })
-	c.runUntil("14:00", provisioning.EventReady, provisioning.EventReaped)
-	fmt.Println("at most", most, "machines")
-
-	// Output:
-	// 12:02:00 Ready cpu-0#1
-	// 12:02:00 Ready cpu-1#2
-	// 12:02:00 Ready cpu-2#3
-	// 12:02:00 Ready gpu-0#4
-	// 12:30:00 gpu-1 waits: CreateLease: the budget is 4 machines: quota reached
-	// 13:00:00 Reaped cpu-2#3: the count of its group went from 3 to 2
-	// 13:02:22 Ready gpu-1#5
-	// at most 4 machines
-}
-
-// budget is a backend that refuses to rent more than limit machines. It does not count
-// the Strangers of the controller.
-//
-// Embed the type of your own backend in it, so that its optional interfaces, such as
-// Lister, stay visible.
-type budget struct {
-	*fakebackend.Backend
-	limit      int
-	controller *provisioning.Controller
-
-	mu      sync.Mutex
-	granted map[provisioning.ExternalKey]bool // that have a machine, or may have one
-}
-
-// watch must be called before the controller runs. With a Store, earlier processes may
-// have rented machines.
-func (b *budget) watch(controller *provisioning.Controller) {
-	b.controller, b.granted = controller, make(map[provisioning.ExternalKey]bool)
-	for _, slot := range controller.Billed() {
-		b.granted[slot.Key] = true
-	}
-}
-
-func (b *budget) CreateLease(ctx context.Context, req provisioning.CreateLeaseRequest) (provisioning.CreateLeaseResult, error) {
-	if !b.grant(req.Key) {
-		return provisioning.CreateLeaseResult{}, provisioning.Rejected(fmt.Errorf("the budget is %d machines: %w", b.limit, provisioning.ErrQuota))
-	}
-	return b.Backend.CreateLease(ctx, req)
-}
-
-// grant reports whether the attempt with this key may have a machine. Billed also lists
-// the creates that are running, even those that are refused here.
-func (b *budget) grant(key provisioning.ExternalKey) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	granted := make(map[provisioning.ExternalKey]bool)
-	for _, slot := range b.controller.Billed() {
-		if slot.Lease != "" || b.granted[slot.Key] {
-			granted[slot.Key] = true
-		}
-	}
-	if len(granted) < b.limit {
-		granted[key] = true
-	}
-	b.granted = granted
-	return granted[key]
-}
-
-// Spread nodes over three zones. Move those that do not come up in one zone to another.
-func Example_zoneSoldOut() {
-	var zones []provisioning.NodeGroupSpec
-	for _, zone := range []string{"a", "b", "c"} {
-		g := group(provisioning.NodeGroupID(zone), 2, "v1")
-		g.Shape.Region = "eu-1" + zone
-		zones = append(zones, g)
-	}
-	c := newCluster(fakebackend.Config{OnCall: func(call fakebackend.Call) fakebackend.Outcome {
-		if call.Kind == provisioning.CreateLease && call.Key.Node == "b-1" {
-			return fakebackend.OutOfCapacity()
-		}
-		return call.Outcome
-	}}, zones...)
-
-	c.every(time.Minute, func() {
-		for _, slot := range c.Slots() {
-			if slot.Cause != provisioning.OutOfCapacity || slot.NotReadySince.IsZero() || c.now().Sub(slot.NotReadySince) < 5*time.Minute {
-				continue
-			}
-			for _, other := range c.Status().Groups {
-				if other.Group != slot.Group && other.Ready == other.Desired {
-					c.say(slot.Node, "moves to zone", other.Group)
-					c.change(func(s *provisioning.ClusterShape) {
-						check(s.Release(slot.Node))
-						check(s.Grow(other.Group, 1))
-					})
-					return
-				}
-			}
-		}
-	})
-	c.runUntil("13:00")
-	for _, g := range c.Status().Groups {
-		fmt.Println(g.Group, g.Ready, "of", g.Desired)
-	}
-
-	// Output:
-	// 12:05:00 b-1 moves to zone a
-	// a 3 of 3
-	// b 1 of 1
-	// c 2 of 2
+	// 12:30:00 4 ready for 12 an hour
+	// 13:45:00 4 ready for 4 an hour
 }
 
 // Rent a node for every four jobs in a queue. A node that is not needed any more

@@ -48,6 +48,7 @@ groups:
       joinTokenRef: file:token
     rollout: {maxUnavailable: 10%, surge: 1, minReadySeconds: 30, haltAfter: 3}
     health: {toleranceSeconds: 600, maxAgeSeconds: 86400, keepFailedSeconds: 3600}
+    capacity: {alternatives: [{name: c, rank: 1, shape: {zone: c}}], spread: true, returnAfterSeconds: 10m, keepStandIns: true}
   - groupId: empty
     count: 0
 `
@@ -76,6 +77,8 @@ func TestEveryFieldIsRead(t *testing.T) {
 		SwarmJoin: provisioning.SwarmJoinTemplate{OrchSwactorAddr: "127.0.0.1:7000", JoinTokenRef: "file:token"},
 		Rollout:   provisioning.Rollout{MaxUnavailable: provisioning.Percent(10), Surge: 1, MinReadySeconds: 30, HaltAfter: 3},
 		Health:    provisioning.Health{ToleranceSeconds: 600, MaxAgeSeconds: 86400, KeepFailedSeconds: 3600},
+		Capacity: provisioning.Capacity{Alternatives: []provisioning.Alternative{{Name: "c", Rank: 1, Shape: provisioning.NodeShape{Zone: "c"}}},
+			Spread: true, ReturnAfterSeconds: 600, KeepStandIns: true},
 	}, {GroupID: "empty"}}, groups)
 	// New fields of the library must be added above.
 	requireAllSet(t, reflect.ValueOf(groups[0]), "group", map[string]bool{"group.RunID": true})

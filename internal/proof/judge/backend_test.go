@@ -98,7 +98,7 @@ func (b backend) CreateLease(_ context.Context, req provisioning.CreateLeaseRequ
 			return provisioning.Rejected(fmt.Errorf("%w: %w", errNoImage, provisioning.ErrInvalidSpec))
 		case image.flaw == refused:
 			return provisioning.Rejected(errNoImage)
-		case b.during(soldOut):
+		case b.during(soldOut), b.lacks(req.Spec.Shape.Zone):
 			return provisioning.Rejected(provisioning.ErrCapacity)
 		default:
 			result.Lease = b.rent(req, image).lease
@@ -115,6 +115,7 @@ func (w *world) rent(req provisioning.CreateLeaseRequest, image *image) *machine
 	m := &machine{key: req.Key, lease: provisioning.ProviderLeaseID(fmt.Sprint("m", len(w.leases))),
 		group: w.group(req.Spec.GroupID), index: req.Spec.Index, image: image, createdAt: w.now, health: running,
 		random: rand.New(rand.NewPCG(w.seed, uint64(req.Spec.Index)<<32+uint64(w.now/time.Hour)))}
+	m.dear = m.group.spec.Capacity.ReturnAfterSeconds > 0 && !req.Spec.Shape.Interruptible
 	w.logf("%v is rented", m)
 	w.judgeRent(m)
 	w.leases[m.lease], w.machines, m.group.rented = m, append(w.machines, m), append(m.group.rented, m)

@@ -55,6 +55,7 @@ func TestProp_G16NoWorkIsKilled(t *testing.T) {
 	verify.AtLeast(t, "jobs", total.seen["job"], 20*runs)
 	verify.AtLeast(t, "turns in a budget", total.seen["turn"], runs)
 	verify.AtLeast(t, "turns for old age", total.seen["old age"], runs/10)
+	verify.AtLeast(t, "returns to a better alternative", total.seen["return"], runs/10)
 	for what := range incidents {
 		require.Greater(t, total.seen[what], runs/10, "too rare: %s", what)
 	}

@@ -45,9 +45,11 @@ func (w *world) newImage(g *group, f flaw) {
 func (w *world) reshaped(g *group) {
 	w.logf("%s is to have %d except %v with %s", g.spec.GroupID, g.spec.Count, g.spec.Except, g.image.name)
 	w.operator.revision++
+	last := len(g.shapes) - 1
+	uncovers := g.floats() && last >= 0 && (g.spec.Count < g.shapes[last].count || len(g.spec.Except) > len(g.shapes[last].except))
 	g.shapes = append(g.shapes, pastShape{count: g.spec.Count, except: slices.Clone(g.spec.Except), from: w.uptime})
 	for _, m := range w.machines {
-		m.dismissed = m.dismissed || !m.desired() && !m.standIn
+		m.dismissed = m.dismissed || !m.desired() && (!m.standIn || uncovers && m.group == g)
 		m.standIn = m.standIn && !m.desired()
 	}
 }

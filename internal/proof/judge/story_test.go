@@ -92,6 +92,11 @@ var stories = rapid.Custom(func(t *rapid.T) story {
 			lasts:    oneOf[time.Duration](t, 3, 45, 20, 1, 8, 100) * time.Minute,
 		}
 	}), 12, 30).Draw(t, "steps")
+	for i := range s.groups {
+		if oneOf(t, false, true, false) {
+			withAlternatives(&s.groups[i], oneOf(t, true, false))
+		}
+	}
 	return s
 })
 
@@ -120,7 +125,7 @@ func (s story) String() string {
 	fmt.Fprintf(&b, "unreachable: %v after %v, expired: %v, MaxInFlight: %d, says alive: %t, joins unseen: %t, abrupt: %t\n",
 		s.unreachable, s.dialTimeout, s.expired, s.maxInFlight, s.saysAlive, s.joinsUnseen, s.abrupt)
 	for _, g := range s.groups {
-		fmt.Fprintf(&b, "%s: %d %+v %+v\n", g.GroupID, g.Count, g.Rollout, g.Health)
+		fmt.Fprintf(&b, "%s: %d %+v %+v, %d alternatives, keeps stand-ins: %t\n", g.GroupID, g.Count, g.Rollout, g.Health, len(g.Capacity.Alternatives), g.Capacity.KeepStandIns)
 	}
 	at := warmUp
 	for _, step := range s.steps {

@@ -63,6 +63,7 @@ type pastShape struct {
 // standing is what the verdict needs to know about a machine. Its times are in uptime.
 type standing struct {
 	standIn   bool // its slot has never been desired
+	dear      bool // its group may return to a better alternative
 	dismissed bool // the service has given a reason to end it
 	forgotten bool // a restore has erased its record
 	suspected bool // the last report about its agent was bad
@@ -176,6 +177,9 @@ func (w *world) judgeLeaving(m *machine) {
 	w.verdict.seen["turn"]++
 	switch {
 	case m.image != g.image, m.standIn:
+	case m.dear:
+		w.verdict.seen["return"]++
+	case g.floats() && g.count(func(m *machine) bool { return m.joined && (m.missedAt == 0 || w.recent(m.missedAt)) }) > g.size():
 	case g.ages && w.now-m.createdAt >= maxAge*9/10:
 		w.verdict.seen["old age"]++
 	default:
@@ -202,7 +206,7 @@ func (w *world) judgeMinute(g *group) {
 func (w *world) unrest(g *group) offence {
 	billed := g.count(func(m *machine) bool { return m.health != gone })
 	working := g.count(func(m *machine) bool { return m.takesJobs() && m.image.flaw == sound })
-	exact := g.count(func(m *machine) bool { return m.takesJobs() && m.desired() && m.image == g.image })
+	exact := g.count(func(m *machine) bool { return m.takesJobs() && (m.desired() || g.floats()) && m.image == g.image })
 	rests := w.now-g.changedAt >= restTime
 	least, most := g.size(), g.size()
 	if g.image.flaw == refused { // it never halts, because expired credentials look the same

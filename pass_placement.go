@@ -1,0 +1,227 @@
+// This file gives each new attempt an alternative within the cap, or lets its slot wait.
+
+package provisioning
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+)
+
+// market is what a cluster keeps about alternatives and prices.
+type market struct {
+	spend    money
+	priced   int          // billed nodes that have a price
+	watched  []*nodeGroup // in which slots wait for an alternative, or nodes for a return
+	wakesAt  instant      // when time may end such a wait
+	listedBy instant      // until then, a group waits for the first lists of all its providers
+}
+
+// chooses reports whether an attempt needs a choice. Under a cap even a single spec does,
+// because it may be a fallback from before the group had a list.
+func (c *cluster) chooses(want *template) bool { return want.isList() || c.working.maxSpend > 0 }
+
+// priceOf returns the price of an alternative. Under a cap, a fallback without one counts as
+// much as the dearest that is desired.
+func (c *cluster) priceOf(g *nodeGroup, a *alternative) money {
+	desired := g.desired.want.template
+	price := cmp.Or(desired.find(&a.template.digest), a).PricePerHour
+	if price == 0 && c.working.maxSpend > 0 && desired.isList() {
+		for i := range desired.alternatives {
+			price = max(price, desired.alternatives[i].PricePerHour)
+		}
+	}
+	return moneyOf(price)
+}
+
+func (c *cluster) affords(g *nodeGroup, a *alternative) bool {
+	return c.working.maxSpend == 0 || c.market.spend+c.priceOf(g, a) <= moneyOf(c.working.maxSpend)
+}
+
+// options returns the alternatives of a demand.
+func (d demand) options() []alternative {
+	if d.want.isList() {
+		return d.want.alternatives
+	}
+	return []alternative{{template: d.want}}
+}
+
+// choose returns the alternative for a new attempt, or nil if the slot has to wait.
+func (c *cluster) choose(g *nodeGroup, d demand, at instant) *alternative {
+	if c.market.listedBy.ahead(at) && anyCovers(c.unlisted, d.want) {
+		return nil
+	}
+	allowed := func(a *alternative) bool { return a.beats(d.below) && c.affords(g, a) && !c.awaitsListing(a.template) }
+	all, spread := g.desired.market.supplies, g.desired.want.capacity.spread
+	a, waits := all.choose(d.options(), allowed, spread, longestClosed, at)
+	if a == nil && d.below == noRank {
+		a, waits = all.choose(d.options(), allowed, spread, starvedClosed, at)
+	}
+	if waits {
+		return nil
+	}
+	return a
+}
+
+// demand returns what the slot asks for now.
+func (s slot) demand() demand {
+	d := &s.group.desired
+	return d.want.demand(&d.course, s.index, d.want.now(&d.course, s.index, s.group.at(s.index)))
+}
+
+// lacksChoice reports whether a slot has to wait before its next attempt.
+func (c *cluster) lacksChoice(s slot, at instant) bool {
+	d := s.demand()
+	return c.chooses(d.want) && c.choose(s.group, d, at) == nil
+}
+
+// awaitChoice has a slot decided again when its demand can be met.
+func (c *cluster) awaitChoice(s slot) {
+	if m, d := &s.group.desired.market, s.demand(); !slices.Contains(m.unmet, d) {
+		m.unmet = append(m.unmet, d)
+	}
+	c.watch(s.group)
+}
+
+// postpone takes the first slot from a missing range, and those that follow with the same demand.
+func (c *cluster) postpone(missing *slots) {
+	later, want := *missing, &missing.group.desired.want
+	c.awaitChoice(slot{later.group, later.from})
+	if want.covers != nil {
+		later.to = later.from + 1
+	} else if later.from < want.count {
+		later.to = min(later.to, want.count)
+	}
+	c.missing, missing.from = append(c.missing, later), later.to
+}
+
+// takeChoice returns the spec of the next attempt, which must begin in this slot.
+func (c *cluster) takeChoice(s slot, at instant) (*template, placement) {
+	d := s.demand()
+	if !c.chooses(d.want) {
+		return d.want, placement{}
+	}
+	// If the store is from a backup, the provider that cannot be listed may have a machine with
+	// the next key of this slot. No earlier process has counted as far as the clock.
+	if anyCovers(c.unlisted, d.want) {
+		c.state.NextAttemptID = max(c.state.NextAttemptID, NodeAttemptID(max(c.market.listedBy.time().UnixMilli(), 0)))
+	}
+	a := c.choose(s.group, d, at)
+	if supply := s.group.desired.market.supplies.of(a.template); supply.closedFor > 0 {
+		supply.probe, supply.probedAt = c.state.NextAttemptID, at
+	}
+	return a.template, placement{name: a.Name, price: c.priceOf(s.group, a)}
+}
+
+// restartOn begins the next attempt of a slot. Another alternative is no correction of the
+// spec, so the failures count on.
+func (n *node) restartOn(spec *template, p placement, attempt NodeAttemptID) {
+	failed, fits := n.failedAttempts, n.fits(n.want())
+	n.restart(spec, attempt)
+	n.place(p)
+	if n.rebuffed = n.rebuffed && fits; fits {
+		n.failedAttempts = failed
+	}
+}
+
+func (c *cluster) watch(g *nodeGroup) {
+	if m := &g.desired.market; !m.watched {
+		m.watched = true
+		c.market.watched = append(c.market.watched, g)
+	}
+}
+
+// outlookOf returns where the outranked nodes of a group could go.
+func (c *cluster) outlookOf(g *nodeGroup, at instant) (o outlook) {
+	if d := &g.desired; d.outranked > 0 && d.want.template.isList() {
+		list := d.want.template
+		listed := func(a *alternative) bool { return !c.awaitsListing(a.template) }
+		o.open, _ = d.market.supplies.choose(list.alternatives, listed, false, longestClosed, at)
+		o.affordable = c.choose(g, demand{list, noRank - 1}, at)
+	}
+	return o
+}
+
+// reviewMarket wakes the slots that can get an alternative now, and the groups whose outlook
+// has changed.
+func (c *cluster) reviewMarket(at instant) {
+	c.market.wakesAt = 0
+	c.market.watched = slices.DeleteFunc(c.market.watched, func(g *nodeGroup) bool {
+		m := &g.desired.market
+		if slices.ContainsFunc(m.unmet, func(d demand) bool { return c.choose(g, d, at) != nil }) {
+			c.retryChoices(g)
+		}
+		if o := c.outlookOf(g, at); o != m.outlook {
+			m.outlook = o
+			c.touch(g)
+		}
+		if m.watched = len(m.unmet) > 0 || g.desired.outranked > 0; m.watched {
+			c.market.wakesAt = firstAhead(at, c.market.wakesAt, m.supplies.changesAt(at), c.market.listedBy)
+		}
+		return !m.watched
+	})
+}
+
+// retryChoices has the waiting slots of a group ask again in the next pass.
+func (c *cluster) retryChoices(g *nodeGroup) {
+	if len(g.desired.market.unmet) == 0 {
+		return
+	}
+	g.desired.market.unmet, c.ownPassQueued = nil, true
+	c.reopened = true
+}
+
+// applyList gives the nodes of a group the names and prices of its new template, and forgets
+// the specs that are out of use.
+func (c *cluster) applyList(g *nodeGroup, at instant) {
+	want := g.desired.want.template
+	maps.DeleteFunc(g.desired.market.supplies, func(digest [32]byte, s *supply) bool {
+		return s.machines == 0 && want.find(&digest) == nil && g.rollout.worked.find(&digest) == nil
+	})
+	for n := range g.between(0, g.end()) {
+		var p placement
+		if a := want.find(&n.template.digest); a != nil {
+			p = placement{name: a.Name, price: moneyOf(a.PricePerHour)}
+		}
+		old := n.placed()
+		if old.reported {
+			p.price, p.reported = old.price, true
+		}
+		if p != old && n.fits(want) {
+			c.change(n, at, func() { n.place(p) })
+		}
+	}
+}
+
+// reseat lets the stand-ins of a group stay.
+func (c *cluster) reseat(g *nodeGroup, at instant) {
+	want := &g.desired.want
+	before := *want
+	if want.covers = want.nextCovers(g, at); want.covers == before.covers {
+		return
+	}
+	for _, index := range slices.Concat(before.covers.all(), want.covers.all()) {
+		if want.seat(index) != before.seat(index) {
+			c.wakeSlot(slot{g, index}, at)
+		}
+	}
+	c.ownPassQueued = true
+}
+
+// wakeSlot has a slot counted and decided again.
+func (c *cluster) wakeSlot(s slot, at instant) {
+	if n := s.group.at(s.index); n != nil {
+		c.markDirty(n)
+		c.countRole(n, at)
+	} else {
+		c.missing = append(c.missing, slots{s.group, s.index, s.index + 1, at})
+	}
+}
+
+// followMoves wakes the slots that a new course may affect besides those in the surge.
+func (c *cluster) followMoves(g *nodeGroup, at instant) {
+	for _, index := range g.desired.want.covers.all() {
+		c.wakeSlot(slot{g, index}, at)
+	}
+	c.ownPassQueued = true // the steps of this pass may be over
+}
