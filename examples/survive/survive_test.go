@@ -105,18 +105,23 @@ func TestCrash(t *testing.T) {
 	random := rand.New(rand.NewPCG(verify.Seed(), 0))
 	kills, atWork, replaced, most := 0, 0, 0, 0 // most: how many machines may have been rented so far
 	exact := true                               // the last shape was reached, so all of them have to be rented
+	lastImage := ""
 	for run := 0; kills < verify.Target(1000, 60); run++ {
 		for step, want := range []struct {
 			image    string
 			machines int
 			rented   int // how many the last shape did not have, and one for the rollout of each group
-		}{{"v1", 12, 12}, {"v1", 20, 8}, {"v1", 6, 0}, {"v2", 10, 12}, {"v2", 16, 6}, {"", 0, 0}} {
+			added    int // slots that may get the old image first, because the new one has no canary yet
+		}{{"v1", 12, 12, 0}, {"v1", 20, 8, 0}, {"v1", 6, 0, 0}, {"v2", 10, 12, 4}, {"v2", 16, 6, 6}, {"", 0, 0, 0}} {
 			var groups []provisioning.NodeGroupSpec // none: a teardown
 			if want.machines > 0 {
 				groups = append(groups, group("fast", want.machines/2, want.image, "0s"), group("slow", want.machines/2, want.image, "50ms"))
 			}
 			require.NoError(t, configure(dir, provisioning.RunID(fmt.Sprint("run-", run)), groups...))
-			most += want.rented
+			if exact && want.image == lastImage { // no rollout runs
+				want.added = 0
+			}
+			most, lastImage = most+want.rented+want.added, want.image
 
 			reached := false
 			for life := 1; !reached; life++ {
@@ -152,7 +157,7 @@ func TestCrash(t *testing.T) {
 			rented := count()[1]
 			require.LessOrEqual(t, rented, most, "run %d, step %d: machines were rented twice", run, step)
 			if exact {
-				require.Equal(t, most, rented, "run %d, step %d: machines were not replaced", run, step)
+				require.GreaterOrEqual(t, rented, most-want.added, "run %d, step %d: machines were not replaced", run, step)
 			}
 			most, exact = rented, true
 		}
