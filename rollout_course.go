@@ -114,13 +114,13 @@ func (g *desiredGroup) exitNow(c *course, n *node, turned bool, at instant) *exi
 // are above the count. waiting yields the nodes that wait, in the order of their ranks.
 // A halt only gives back the stand-ins that the group can do without.
 func (g *desiredGroup) turns(c *course, t *tally, nodes *nodeGroup, waiting iter.Seq[*node], at instant) (turns []*node) {
-	up, enough, doomed := t.up, g.enough(), t.doomed
+	up, enough := t.up, g.enough()
 	if c.worked != nil {
-		enough, doomed, waiting = g.size, 0, g.standIns(nodes)
+		enough, waiting = g.size, g.standIns(nodes)
 	}
 	for n := range waiting {
-		if g.isUp(n, at) { // doomed nodes use the budget first
-			up, doomed = up-1-doomed, 0
+		if g.isUp(n, at) {
+			up--
 		}
 		if up < enough {
 			break
