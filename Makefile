@@ -16,7 +16,7 @@ export RAPID_SEED ?= 1
 
 # The other modules of this repository. Code of internal/bench/peers that takes
 # long to build has the tag peers, which only bench-peers sets.
-NESTED  := internal/tools internal/bench/peers internal/histories internal/guest contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard contrib/*/go.mod examples/*/go.mod))
+NESTED  := internal/tools internal/bench/peers internal/histories internal/guest internal/clouds contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard contrib/*/go.mod examples/*/go.mod))
 # Those that rent machines.
 PROVIDERS := $(patsubst %/go.mod,%,$(shell grep -l 'contrib/sshboot v' contrib/*/go.mod))
 # Runs a tool from any module. internal/tools/go.mod pins the versions.

@@ -62,6 +62,11 @@ var stories = map[string]struct {
 		w.fails(provisioning.CreateLease, fakebackend.Quota())
 		w.update(func(g *provisioning.NodeGroupSpec) { g.Count = 4 })
 	}, []string{"ProvisioningNotReady", "ProvisioningQuotaReached"}},
+	"the cap is reached": {func(w *world) {
+		require.NoError(w.t, w.controller.Update(context.Background(), func(s *provisioning.ClusterShape) {
+			s.MaxSpendPerHour, s.Groups[0].Count, s.Groups[0].Capacity.Alternatives = 3, 4, []provisioning.Alternative{{Name: "a", PricePerHour: 1}}
+		}))
+	}, []string{"ProvisioningNotReady", "ProvisioningSpendCapped"}},
 	"a canary fails": {func(w *world) {
 		w.fails(provisioning.StartBootstrap, fakebackend.Rejected())
 		w.update(func(g *provisioning.NodeGroupSpec) {

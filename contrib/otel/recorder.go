@@ -136,8 +136,11 @@ func (r *Recorder) Observe(status func() provisioning.Status) error {
 	pace := gauge("call.pace", "{call}/min", "Calls that the provider seems to take.")
 	awaiting := gauge("call.awaiting_turn", "{node}", "Nodes that wait until the provider takes another call.")
 	throttled := gauge("call.throttled", "{call}", "Calls that the provider refused because they were too many, since the process began.")
+	capacity, err := newCapacityGauges(r.meter)
+	errs = append(errs, err)
 	gauges, err := r.meter.RegisterCallback(func(_ context.Context, o metric.Observer) error {
 		s := status()
+		capacity.observe(o, &s)
 		o.ObserveInt64(desired, int64(s.Desired))
 		o.ObserveInt64(ready, int64(s.Ready))
 		o.ObserveInt64(billed, int64(s.Billed))
@@ -170,8 +173,8 @@ func (r *Recorder) Observe(status func() provisioning.Status) error {
 		o.ObserveInt64(strangers, int64(s.Strangers))
 		o.ObserveInt64(blocks, int64(s.Driver.HookTook.Seconds()))
 		return nil
-	}, desired, ready, billed, surplus, notReady, running, overrunning, blocks, storeFailing, paused, strangers,
-		rolloutDesired, rolloutDone, rolloutUp, rolloutHalted, rolloutAge, pace, awaiting, throttled)
+	}, append(capacity.all, desired, ready, billed, surplus, notReady, running, overrunning, blocks, storeFailing, paused, strangers,
+		rolloutDesired, rolloutDone, rolloutUp, rolloutHalted, rolloutAge, pace, awaiting, throttled)...)
 	r.mu.Lock()
 	r.gauges = gauges
 	r.mu.Unlock()

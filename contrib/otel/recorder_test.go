@@ -414,3 +414,16 @@ func TestMetricNames(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, string(golden), list)
 }
+
+func TestSpend(t *testing.T) {
+	c := newCluster(t, 2)
+	c.until(time.Hour)
+	shape := workers(2, 3)
+	shape.MaxSpendPerHour, shape.Groups[0].Capacity.Alternatives = 0.6, []provisioning.Alternative{{Name: "a", PricePerHour: 0.25}}
+	require.NoError(t, c.controller.UpdateDesired(t.Context(), shape))
+	c.until(2 * time.Hour)
+	m := c.collect()
+	for name, want := range map[string]float64{"spend.rate": 0.5, "spend.limit": 0.6, "spend.capped": 1, "spend.unpriced": 0, "alternative.machines": 2, "alternative.closed": 0} {
+		require.Equal(t, want, m["provisioning."+name].Data.(metricdata.Gauge[float64]).DataPoints[0].Value, name)
+	}
+}

@@ -51,6 +51,14 @@ groups:
           summary: more attempts fail than become ready
           description: Each attempt buys a machine. The image does not boot, or the machines die. The status page has the errors.
           runbook: docs/health.md#keeping-a-failed-machine
+      - alert: ProvisioningSpendCapped
+        expr: provisioning_spend_capped == 1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'the spending cap holds back group {{ $labels.group }}'
+          description: It cannot grow, or move to a better alternative. Raise MaxSpendPerHour, or retire a dear node.
+          runbook: docs/capacity.md#spend-and-the-cap
       - alert: ProvisioningOutOfCapacity
         expr: sum without (operation) (increase(provisioning_operations_out_of_capacity_total[30m])) > 0 and provisioning_slots_ready < provisioning_slots_desired
         for: 15m

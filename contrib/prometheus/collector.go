@@ -35,7 +35,7 @@ type collector struct {
 var descs []*prometheus.Desc
 
 // describe defines a metric. The values of a label must come from a fixed set, or
-// be groups. Never use a slot, an attempt or an error text.
+// be groups or alternatives. Never use a slot, an attempt or an error text.
 func describe(name, help string, labels ...string) *prometheus.Desc {
 	desc := prometheus.NewDesc("provisioning_"+name, help, labels, nil)
 	descs = append(descs, desc)
@@ -149,6 +149,7 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 			gauge(rolloutAge, status.Now.Sub(g.RolloutSince).Seconds(), string(g.Group))
 		}
 	}
+	collectCapacity(&status, gauge)
 	gauge(converged, map[bool]float64{true: 1}[status.Converged])
 	if status.Paused {
 		gauge(paused, 1, status.PauseReason)

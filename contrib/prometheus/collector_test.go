@@ -275,3 +275,15 @@ func TestScrapeWhileHookBlocks(t *testing.T) {
 	require.NoError(t, <-done)
 	c.requireLines("provisioning_hook_blocks_seconds 0")
 }
+
+func TestSpend(t *testing.T) {
+	c := newCluster(t, 2)
+	c.until(time.Hour)
+	shape := workers(2, 3)
+	shape.MaxSpendPerHour, shape.Groups[0].Capacity.Alternatives = 0.6, []provisioning.Alternative{{Name: "a", PricePerHour: 0.25}}
+	require.NoError(t, c.controller.UpdateDesired(t.Context(), shape))
+	c.until(2 * time.Hour)
+	c.requireLines(`provisioning_spend_per_hour{group="worker"} 0.5`, "provisioning_spend_max_per_hour 0.6", `provisioning_spend_capped{group="worker"} 1`,
+		"provisioning_machines_unpriced 0", `provisioning_alternative_machines{alternative="a",group="worker"} 2`,
+		`provisioning_alternative_closed{alternative="a",group="worker"} 0`)
+}

@@ -77,6 +77,11 @@ func Within(t *testing.T, what string, took, bound time.Duration, limit float64)
 	}
 }
 
+// Simulated returns the backend of [Start], for a controller with several providers.
+func Simulated(t *testing.T, provider sshboot.Provider, boot time.Duration) provisioning.EffectBackend {
+	return simulate(t, provider, boot)
+}
+
 // simulated is sshboot with machines whose agents join at once and have no work.
 type simulated struct {
 	Booted
