@@ -204,21 +204,26 @@ func TestCallsAreBounded(t *testing.T) {
 	require.ErrorIs(t, err, ErrClosed)
 }
 
-// A drain waits for a job, but not for that of a dead agent.
+// A drain waits for a job that outlives its agent, but not for the record of a killed job.
 func TestDrainOfADeadAgent(t *testing.T) {
 	t.Parallel()
 	c := newCloud(t)
 	b := c.open(Config{})
 	req, seen := boot(t, c, b, agent)
 	await(t, seen, provisioning.SwactorJoined)
-	require.NoError(t, b.Work(t.Context(), Attempt{Key: req.Key, Endpoint: &req.Endpoint}, "exec sleep 23401"))
+	require.NoError(t, b.Work(t.Context(), Attempt{Key: req.Key, Endpoint: &req.Endpoint}, "echo $PPID $$ >job; exec sleep 23401"))
 	drain := provisioning.DrainNodeRequest{Key: req.Key, Endpoint: req.Endpoint}
 	require.ErrorIs(t, b.DrainNode(t.Context(), drain), provisioning.ErrStillWorking)
 	check := provisioning.CheckNodeRequest{Key: req.Key, Endpoint: req.Endpoint}
 	require.NoError(t, b.CheckNode(t.Context(), check))
 	runShell(t, c.find(req.Key).home, "kill -9 $(cat .swactor/*/pid); while [ ! -e .swactor/*/exit ]; do sleep 0.01; done", "")
 	require.ErrorIs(t, b.CheckNode(t.Context(), check), ErrNoAgent)
-	require.NoError(t, b.DrainNode(t.Context(), drain))
+	require.ErrorIs(t, b.DrainNode(t.Context(), drain), provisioning.ErrStillWorking)
+	runShell(t, c.find(req.Key).home, "for record in .swactor/*/jobs/*; do : >$record; done", "")
+	require.ErrorIs(t, b.DrainNode(t.Context(), drain), provisioning.ErrStillWorking, "earlier versions wrote empty records")
+	runShell(t, c.find(req.Key).home, "until [ -s job ]; do sleep 0.01; done; kill -9 $(cat job)", "")
+	require.Eventually(t, func() bool { return b.DrainNode(t.Context(), drain) == nil }, time.Minute, 100*time.Millisecond)
+	runShell(t, c.find(req.Key).home, "test -e .swactor/*/jobs/*", "")
 }
 
 // A machine that is gone has no agent to cancel and no work to wait for.

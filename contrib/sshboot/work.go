@@ -30,8 +30,8 @@ func (b *Backend) CheckNode(ctx context.Context, req provisioning.CheckNodeReque
 }
 
 // DrainNode keeps new jobs from the node and then reports whether one still runs.
-// It does not wait for the jobs of a machine that has rebooted or is gone, nor, without
-// [Config].Systemd, for those of an agent that has ended.
+// It waits for a job that has outlived its agent, but not for the jobs of a machine that
+// has rebooted or is gone.
 func (b *Backend) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest) error {
 	ctx, leave, err := b.enter(ctx, b.ends)
 	if err != nil {

@@ -1,15 +1,20 @@
 # Stops new jobs, and then looks for one that still runs. If the disk is too full for the
-# mark, it is too full for the record of a job. The jobs of an agent that has ended do not
-# count, unless systemd may start it again.
+# mark, it is too full for the record of a job.
+
+# deserted succeeds if the session has no process left. A job may outlive its agent, but
+# what has killed both has left the record behind. Without /proc, ours cannot see jobs.
+deserted() {
+	agent_gone >/dev/null && [ -r /proc/self/stat ] && found=$(ours) && [ -z "$found" ]
+}
+
 held && true >"$d/draining"
 know_boot
-if [ -e "$d/unit" ] || ! agent_gone >/dev/null; then
-	for record in "$d"/jobs/*; do
-		# An empty record is being written, or is from an earlier version.
-		if of=$(cat "$record" 2>/dev/null) && [ "${of:-$boot}" = "$boot" ]; then
-			echo working
-			exit
-		fi
-	done
-fi
-echo idle
+answer=idle
+for record in "$d"/jobs/*; do
+	# An empty record is being written, or is from an earlier version.
+	if of=$(cat "$record" 2>/dev/null) && [ "${of:-$boot}" = "$boot" ]; then
+		deserted && tick && deserted || answer=working # twice, as in stop
+		break
+	fi
+done
+echo "$answer"
