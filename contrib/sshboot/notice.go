@@ -52,13 +52,15 @@ func (b *Backend) watchNotices(notifier Notifier) {
 }
 
 // reportNotices asks the provider once. It reports the ends that differ from the known
-// ones, and returns all.
+// ones or have a new sink, and returns all.
 func (b *Backend) reportNotices(notifier Notifier, known leaseEnds) (leaseEnds, error) {
 	var attempts []Attempt
 	sinks := make(map[provisioning.ProviderLeaseID]provisioning.BootstrapSink)
+	newSinks := make(map[provisioning.ProviderLeaseID]bool)
 	b.mu.Lock()
 	for _, n := range b.nodes {
 		attempts, sinks[n.Lease] = append(attempts, n.Attempt), n.sink
+		newSinks[n.Lease], n.newSink = n.newSink, false
 	}
 	b.mu.Unlock()
 	if len(attempts) == 0 {
@@ -75,7 +77,7 @@ func (b *Backend) reportNotices(notifier Notifier, known leaseEnds) (leaseEnds, 
 		if end.IsZero() || err != nil && !last.IsZero() && end.After(last) {
 			end = last
 		}
-		if !end.Equal(last) {
+		if !end.Equal(last) || newSinks[a.Lease] && !end.IsZero() {
 			sinks[a.Lease].LeaseEnds(time.Until(end))
 		}
 		reported[a.Lease] = end
