@@ -48,6 +48,7 @@ type machine struct {
 }
 
 func newCloud(t *testing.T) *cloud {
+	t.TempDir() // the first call schedules the removal of all homes, which must follow the end of their agents
 	c := &cloud{t: t, machines: make(map[provisioning.ExternalKey]*machine)}
 	t.Cleanup(func() {
 		for _, m := range c.machines {
