@@ -32,6 +32,12 @@ func keyInNotes(run provisioning.RunID, name, notes string) provisioning.Externa
 	return guess // the machine was renamed
 }
 
+// clonedAs reports whether a machine was made with a name. Its files keep that name when it
+// is renamed. The notes cannot tell, because a copy of the machine has them too.
+func clonedAs(vm *mo.VirtualMachine, name string) bool {
+	return vm.Config != nil && strings.HasSuffix(vm.Config.Files.VmPathName, "] "+name+"/"+name+".vmx")
+}
+
 // silent reports whether vCenter cannot reach the host or the files of a machine. The
 // machine may still work, whatever its power state says.
 func silent(vm *mo.VirtualMachine) bool {

@@ -192,6 +192,9 @@ func (p *Provider) ListMachines(ctx context.Context, run provisioning.RunID) ite
 				if m.Key = keyInNotes(run, vm.Name, vm.Config.Annotation); m.Key == (provisioning.ExternalKey{}) {
 					continue
 				}
+				if name := m.Key.Name(63); clonedAs(&vm, name) {
+					m.Lease = provisioning.ProviderLeaseID(name)
+				}
 				if vm.Config.CreateDate != nil {
 					m.CreatedAt = *vm.Config.CreateDate
 				}

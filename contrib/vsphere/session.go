@@ -168,7 +168,8 @@ func (s *session) machines() types.PropertyFilterSpec {
 
 // properties are those that the provider reads. Each configuration has a UUID, so Config is
 // nil only if vCenter cannot read the configuration.
-var properties = []string{"name", "config.uuid", "config.annotation", "config.createDate", "runtime.powerState", "runtime.connectionState"}
+var properties = []string{"name", "config.uuid", "config.annotation", "config.createDate", "config.files.vmPathName",
+	"runtime.powerState", "runtime.connectionState"}
 
 // list returns all virtual machines in the folder.
 func (s *session) list(ctx context.Context) (found []mo.VirtualMachine, err error) {
@@ -187,6 +188,9 @@ func (p *Provider) find(ctx context.Context, key provisioning.ExternalKey, lease
 	err = p.read(ctx, func(current *session) (err error) {
 		s = current
 		vm, err = s.named(ctx, name)
+		if err == nil && vm == nil && string(lease) == name {
+			vm, err = s.renamed(ctx, name)
+		}
 		return err
 	})
 	if vm != nil && string(lease) != name && (vm.Config == nil || !strings.Contains(vm.Config.Annotation, key.Label())) {
@@ -201,8 +205,27 @@ func (s *session) named(ctx context.Context, name string) (*mo.VirtualMachine, e
 	if err != nil || found == nil {
 		return nil, err
 	}
+	return s.machine(ctx, found.Reference())
+}
+
+// renamed returns the machine in the folder that was cloned with a name, or nil.
+func (s *session) renamed(ctx context.Context, name string) (*mo.VirtualMachine, error) {
+	all, err := s.list(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, vm := range all {
+		if clonedAs(&vm, name) {
+			return s.machine(ctx, vm.Self)
+		}
+	}
+	return nil, nil
+}
+
+// machine returns a machine with its addresses, or nil if it is gone.
+func (s *session) machine(ctx context.Context, ref types.ManagedObjectReference) (*mo.VirtualMachine, error) {
 	vm := new(mo.VirtualMachine)
-	err = property.DefaultCollector(s.client).RetrieveOne(ctx, found.Reference(), append([]string{"guest.ipAddress", "guest.net"}, properties...), vm)
+	err := property.DefaultCollector(s.client).RetrieveOne(ctx, ref, append([]string{"guest.ipAddress", "guest.net"}, properties...), vm)
 	switch {
 	case fault.Is(err, &types.ManagedObjectNotFound{}): // it was destroyed between the calls
 		return nil, nil
