@@ -26,7 +26,9 @@ type Cloud struct {
 	// DestroyLease does not need it.
 	Create func(context.Context, provisioning.CreateLeaseRequest) (provisioning.ProviderLeaseID, error)
 	// Destroy destroys a machine, waits until it is gone, and reports whether
-	// there was one.
+	// there was one. It also gets a lease on record that Find does not show, and may get
+	// it again later. So a lease must never name another machine: if the provider
+	// reuses IDs, add the token of the attempt to the lease, and compare it here.
 	Destroy func(context.Context, provisioning.ProviderLeaseID) (existed bool, err error)
 }
 
