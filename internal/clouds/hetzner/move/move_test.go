@@ -54,7 +54,13 @@ func TestFromEC2ToHetznerAndBack(t *testing.T) {
 					{Name: "fixed", Rank: 1, Provider: "hetzner", Shape: p.NodeShape{Image: "debian-13", InstanceType: "cx23"}},
 				}}}}}})
 		require.NoError(t, err)
-		go func() { assert.NoError(t, c.Run(t.Context())) }()
+		ended := make(chan error)
+		go func() { ended <- c.Run(t.Context()) }()
+		t.Cleanup(func() {
+			assert.NoError(t, <-ended)
+			_, err := c.Close(context.Background())
+			assert.NoError(t, err)
+		})
 		expect := func(onEC2, onHetzner int) {
 			t.Helper()
 			time.Sleep(30 * time.Minute)
