@@ -44,11 +44,24 @@ func TestFormatRisesBeforeALaterFieldIsStored(t *testing.T) {
 }
 
 func TestAlternativesAndCapNeedFormat2(t *testing.T) {
-	for _, shape := range []ClusterShape{{MaxSpendPerHour: 1}, {Groups: []NodeGroupSpec{{GroupID: "w", Capacity: Capacity{Alternatives: []Alternative{{Name: "a"}}}}}}} {
+	for _, shape := range []ClusterShape{{Generation: 1, MaxSpendPerHour: 1}, {Groups: []NodeGroupSpec{{GroupID: "w", Capacity: Capacity{Alternatives: []Alternative{{Name: "a"}}}}}}} {
 		var log changeLog
 		_, err := NewClusterDriver(shape, Config{Store: &log})
 		require.NoError(t, err)
 		require.Equal(t, numberRecord(formatKey, 2), log[0])
+	}
+}
+
+func TestStartWithoutGroupsRefusesACap(t *testing.T) {
+	var log changeLog
+	for _, store := range []string{"new", "used"} {
+		written := len(log)
+		_, err := NewClusterDriver(ClusterShape{MaxSpendPerHour: 12}, Config{Store: &log})
+		require.ErrorIs(t, err, ErrInvalidShape, store)
+		require.ErrorContains(t, err, "maxSpendPerHour: must be set with Update", store)
+		require.Len(t, log, written, store)
+		_, err = NewClusterDriver(ClusterShape{}, Config{Store: &log})
+		require.NoError(t, err, store)
 	}
 }
 
