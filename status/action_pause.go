@@ -62,7 +62,7 @@ func (r request) retry() (change, error) {
 
 // awaitsRollout reports whether a node has a reason to leave that a halt suspends.
 func awaitsRollout(e *provisioning.Explanation) bool {
-	return e.Intent == provisioning.Active && (e.Leaving == "outdated" || e.Leaving == "aged")
+	return e.Intent == provisioning.Active && (e.Leaving == "outdated" || e.Leaving == "aged" || e.Leaving == "outranked")
 }
 
 func haltedGroups(s provisioning.Status) map[provisioning.NodeGroupID]bool {

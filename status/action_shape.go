@@ -3,6 +3,7 @@
 package status
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -30,15 +31,18 @@ func (r request) rollBack() (change, error) {
 	if err != nil {
 		return change{}, err
 	}
-	pace := "in turn"
+	pace, image := "in turn", ""
+	if to.Shape.Image != from.Shape.Image {
+		image = fmt.Sprintf(", with the image %q", to.Shape.Image)
+	}
 	if plan.ReadyLost > plan.InTurn {
 		pace = "all at once"
 	}
-	c.text = fmt.Sprintf("Group %s goes back to the spec that worked, with the image %q. Nodes with another spec are replaced %s, "+
-		"including those that start before you confirm. %s", id, to.Shape.Image, pace, c.text)
+	c.text = fmt.Sprintf("Group %s goes back to the spec that worked%s. Nodes with another spec are replaced %s, "+
+		"including those that start before you confirm. %s", id, image, pace, c.text)
 	planned, count := c.ends, to.Count
 	c.ends = func(e *provisioning.Explanation) bool { // a plan omits the surge
-		return planned(e) || e.Group == id && e.Intent == provisioning.Active && indexOf(e) >= count
+		return planned(e) || e.Group == id && e.Intent == provisioning.Active && indexOf(e) >= count && e.Covers == ""
 	}
 	// A rollout or a pool changes the machines faster than a person can confirm them.
 	from.Count, from.Except, to.Count, to.Except = 0, nil, 0, nil
@@ -51,7 +55,7 @@ func (r request) release() (change, error) {
 	if !ok {
 		return change{}, fmt.Errorf("%w: %s", provisioning.ErrUnknownSlot, r.id)
 	}
-	return r.editSize(e.Group, func(s provisioning.ClusterShape) error { return s.Release(e.Node) })
+	return r.editSize(e.Group, func(s provisioning.ClusterShape) error { return s.Release(cmp.Or(e.Covers, e.Node)) })
 }
 
 func (r request) resize() (change, error) {

@@ -48,6 +48,9 @@ func concernsOf(s provisioning.Status, cluster provisioning.ClusterExplanation) 
 		if g.Halted > 0 {
 			add(2, "The rollout of %s is halted. The last failure: %s", g.Group, g.HaltReason)
 		}
+		if g.Capped {
+			add(1, "The spending cap of %v an hour holds back group %s", s.MaxSpendPerHour, g.Group)
+		}
 	}
 	if s.SeemLost > 0 {
 		add(1, "Slots whose machine seems lost: %d", s.SeemLost)
@@ -107,7 +110,9 @@ func urgencyOf(e *provisioning.Explanation) int {
 	switch s := stateOf(e); {
 	case e.Decision.Err != nil:
 		return 2
-	case e.LastError != "", e.FailedReason != "", e.GivenUp != provisioning.NoOperation, s == suspected, s == soldOut:
+	case s == booting && e.Failures == 0: // LastError only says why there is no endpoint yet
+		return 0
+	case e.LastError != "", e.FailedReason != "", e.GivenUp != provisioning.NoOperation, s == suspected, s == soldOut, s == capped:
 		return 1
 	}
 	return 0

@@ -28,6 +28,9 @@ type machine struct {
 	RentedAt time.Time                    `json:"rentedAt,omitzero"`
 	// RentedFor is the slot that an orphan or a stranger once had.
 	RentedFor provisioning.LogicalNodeID `json:"rentedFor,omitempty"`
+
+	Alternative  string  `json:"alternative,omitempty"`
+	PricePerHour float64 `json:"pricePerHour,omitempty"`
 }
 
 // entry is a line in a list of machines.
@@ -60,6 +63,7 @@ func machineOf(n *provisioning.ManagedNode) machine {
 	if r.Lease == "" {
 		return m
 	}
+	m.Alternative, m.PricePerHour = r.Alternative, r.PricePerHour
 	if r.Orphan != nil {
 		m.RentedFor = r.Orphan.Node
 	} else {

@@ -143,7 +143,7 @@ func TestSearch(t *testing.T) {
 		} {
 			require.Equal(t, want, f.find(text), text)
 		}
-		for _, text := range []string{"age>old", strings.Repeat("x", maxQuery+1)} {
+		for _, text := range []string{"age>old", "price<low", strings.Repeat("x", maxQuery+1)} {
 			require.Equal(t, http.StatusBadRequest, ask(f.page, http.MethodGet, "/search.json?q="+text).Code)
 		}
 	})
@@ -268,4 +268,48 @@ func TestManualHasEveryStateAndAction(t *testing.T) {
 	for _, route := range routes {
 		require.Contains(t, string(manual), "| `"+route.name)
 	}
+}
+
+// offers returns alternatives whose names are their types, the best first.
+func offers(names ...string) (all []provisioning.Alternative) {
+	for rank, name := range names {
+		all = append(all, provisioning.Alternative{Name: name, Rank: rank, Shape: provisioning.NodeShape{InstanceType: name}, PricePerHour: 0.25})
+	}
+	return all
+}
+
+func TestPricesAndTheCap(t *testing.T) {
+	withFleet(t, func(t *testing.T, f *fleet) {
+		f.update(func(g *provisioning.NodeGroupSpec) { g.Capacity.Alternatives = offers("rare", "small") })
+		require.NoError(t, f.Update(t.Context(), func(s *provisioning.ClusterShape) { s.MaxSpendPerHour = 1 }))
+		f.do("resize", "id=w&count=5")
+		require.Equal(t, 0.25, get[slotView](f, "/slot.json?id=w-0").Machine.PricePerHour)
+		require.Equal(t, "w-0 w-1 w-2 w-3", f.find("small 0.25 price>0.2"))
+		require.Empty(t, f.find("price<0.25"))
+		require.Equal(t, "w-4", f.find("at the cap"))
+		require.Equal(t, badge{"needs attention", 1}, f.badge())
+	})
+}
+
+func TestActionsWithAlternatives(t *testing.T) {
+	withFleet(t, func(t *testing.T, f *fleet) {
+		plain := f.Shape().Groups[0]
+		capacity := provisioning.Capacity{Alternatives: offers("rare", "small"), Spread: true, KeepStandIns: true}
+		f.update(func(g *provisioning.NodeGroupSpec) { g.Capacity = capacity })
+		require.NotEmpty(t, f.do("roll-back", "id=w"))
+		require.Equal(t, plain.Shape, f.Shape().Groups[0].Shape)
+		require.Empty(t, f.Shape().Groups[0].Capacity.Alternatives)
+
+		f.update(func(g *provisioning.NodeGroupSpec) { g.Capacity = capacity })
+		time.Sleep(time.Hour)
+		require.True(t, f.LeaseEnds(f.Billed()[0].Key.Token(), 10*time.Minute))
+		time.Sleep(time.Hour)
+		standIn, _ := f.Explain("w-4")
+		require.NotEmpty(t, standIn.Covers)
+		f.update(func(g *provisioning.NodeGroupSpec) { g.Capacity.Alternatives = offers("rare") })
+		require.NotEmpty(t, f.find("sold out"))
+		require.Empty(t, f.do("roll-back", "id=w"))
+		require.Equal(t, capacity, f.Shape().Groups[0].Capacity)
+		require.Equal(t, "w-4", f.do("release", "id=w-4"))
+	})
 }

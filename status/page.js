@@ -26,6 +26,7 @@ function span(ms) {
   return Math.floor(s / 86400) + " days";
 }
 const ago = time => span(now() - Date.parse(time));
+const perHour = price => price.toLocaleString("en", { minimumFractionDigits: 2, maximumFractionDigits: 6 }) + "/h";
 const classOf = state => state.replaceAll(" ", "-");
 const poolOf = group => (data.pools || []).find(p => p.group === group);
 const clock = new Intl.DateTimeFormat("en-GB", { month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", second: "2-digit", timeZoneName: "short" });
@@ -116,12 +117,14 @@ function showGroups() {
       parts.retry = make("button", head, "Retry the rollout");
       parts.back = make("button", head, "Roll back");
       parts.resize = make("button", head, "Resize");
+      parts.alternatives = make("p", box, undefined, "soft");
       parts.pool = make("p", box);
       parts.cells = make("div", box, undefined, "cells");
       parts.cells.dataset.group = name;
       groups.set(name, parts);
     }
     parts.text.textContent = g ? aboutGroup(g) : "";
+    parts.alternatives.textContent = (data.status.alternatives || []).filter(a => a.group === name).map(aboutAlternative).join(" · ");
     const pool = poolOf(name);
     parts.pool.hidden = !pool;
     parts.pool.textContent = pool ? aboutPool(pool) : "";
@@ -147,12 +150,18 @@ function showGroups() {
 
 /**
  * Describes the cluster or a group. "0 of 1,200 ready" would make a rollout look like an outage.
- * @type {(s: {ready: number, up: number, desired: number, billed: number}) => string}
+ * @type {(s: {ready: number, up: number, desired: number, billed: number, spendPerHour?: number, maxSpendPerHour?: number, unpriced?: number}) => string}
  */
 function aboutCounts(s) {
   const working = s.up > s.ready ? `${count(s.up)} up, ${count(s.desired)} desired` : `${count(s.ready)} of ${count(s.desired)} ready`;
-  return `${working}, ${count(s.billed)} billed`;
+  let text = `${working}, ${count(s.billed)} billed`;
+  if (s.spendPerHour || s.maxSpendPerHour) text += `, spends ${perHour(s.spendPerHour || 0)}`;
+  if (s.maxSpendPerHour) text += ` of at most ${perHour(s.maxSpendPerHour)}`;
+  return text + (s.unpriced ? ` (${count(s.unpriced)} without a price)` : "");
 }
+
+/** @type {(a: {name: string, machines: number, reason?: string}) => string} */
+const aboutAlternative = a => `${a.name}: ${count(a.machines)}` + (a.reason ? ` (closed: ${a.reason})` : "");
 
 function aboutGroup(g) {
   let text = aboutCounts(g);

@@ -2,14 +2,15 @@
 
 /**
  * @typedef {{provider?: string, id?: string, address?: string, type?: string, region?: string, zone?: string,
- *   rentedAt?: string, rentedFor?: string}} Machine
+ *   rentedAt?: string, rentedFor?: string, alternative?: string, pricePerHour?: number}} Machine
  * @typedef {{node?: string, state: string, leaving?: string, machine?: Machine}} Entry
  * @typedef {[string, string | number | undefined]} Fact
  */
 
 /** @type {(m?: Machine) => Fact[]} */
 const factsOf = (m = {}) => [["provider", m.provider], ["ID", m.id], ["address", m.address], ["type", m.type], ["region", m.region],
-  ["zone", m.zone], ["age", m.rentedAt && ago(m.rentedAt)], ["rented for", m.rentedFor]];
+  ["zone", m.zone], ["age", m.rentedAt && ago(m.rentedAt)], ["rented for", m.rentedFor], ["alternative", m.alternative],
+  ["price", m.pricePerHour && perHour(m.pricePerHour)]];
 
 /** @type {(list: HTMLElement, entries: Entry[], total: number) => void} */
 function showEntries(list, entries, total) {
@@ -58,15 +59,15 @@ async function explain() {
   byId("slot-name").textContent = id;
   byId("slot-state").textContent = e.state || "";
   redraw(byId("slot-text"), next => next.append(e.refused || e.summary));
-  showFacts(byId("slot-facts"), [...factsOf(e.machine), ["image", e.image], ["leaves because", e.deleteReason || e.leaving],
+  showFacts(byId("slot-facts"), [...factsOf(e.machine), ["image", e.image], ["stands in for", e.covers], ["leaves because", e.deleteReason || e.leaving],
     ["not ready for", e.notReadySince && ago(e.notReadySince)], ["last error", e.lastError], ["failed because", e.failedReason]]);
   showFacts(byId("slot-details"), [["stage", e.stage], ["rule", e.sentence?.slice(e.summary.length + 2, -1)],
     ["attempt", e.attempt], ["waits for", e.waitingFor]]);
   const endable = e.attempt && (e.intent === "Active" || e.state === "kept");
-  offer(byId("retire"), "retire", id, endable);
-  offer(byId("replace"), "replace", id, endable);
+  offer(byId("retire"), "retire", e.node, endable);
+  offer(byId("replace"), "replace", e.node, endable);
   offer(byId("release"), "release", id, e.state && e.state !== "orphan" && e.leaving !== "undesired" && !poolOf(e.group));
-  offer(byId("end-drain"), "end-drain", id, e.state === "draining");
+  offer(byId("end-drain"), "end-drain", e.node, e.state === "draining");
   drawCells();
 }
 

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -31,7 +32,7 @@ type query struct {
 	bounds []func(*machine) bool
 }
 
-var boundPattern = regexp.MustCompile(`^(age)([<>])(.*)$`)
+var boundPattern = regexp.MustCompile(`^(age|price)([<>])(.*)$`)
 
 func parseQuery(text string, now time.Time) (query, error) {
 	if len(text) > maxQuery {
@@ -45,6 +46,14 @@ func parseQuery(text string, now time.Time) (query, error) {
 			continue
 		}
 		above := parts[2] == ">"
+		if parts[1] == "price" {
+			limit, err := strconv.ParseFloat(parts[3], 64)
+			if err != nil {
+				return query{}, refuse(http.StatusBadRequest, "%q needs a price, such as 0.25", word)
+			}
+			q.bounds = append(q.bounds, func(m *machine) bool { return m.PricePerHour > 0 && beyond(m.PricePerHour, limit, above) })
+			continue
+		}
 		limit, err := time.ParseDuration(parts[3])
 		if err != nil {
 			return query{}, refuse(http.StatusBadRequest, "%q needs a duration, such as 90m or 48h", word)
@@ -64,7 +73,10 @@ func (q *query) finds(e *entry, details ...string) bool {
 		return e.State == state(q.text) || string(e.Leaving) == q.text
 	}
 	m := &e.Machine
-	text := strings.ToLower(fmt.Sprintln(e.Node, e.State, e.Leaving, m.Provider, m.ID, m.Address, m.Type, m.Region, m.Zone, m.RentedFor, strings.Join(details, " ")))
+	if m.PricePerHour > 0 {
+		details = append(details, strconv.FormatFloat(m.PricePerHour, 'f', 6, 64))
+	}
+	text := strings.ToLower(fmt.Sprintln(e.Node, e.State, e.Leaving, m.Provider, m.ID, m.Address, m.Type, m.Region, m.Zone, m.RentedFor, m.Alternative, strings.Join(details, " ")))
 	return !slices.ContainsFunc(q.words, func(word string) bool { return !strings.Contains(text, word) }) &&
 		!slices.ContainsFunc(q.bounds, func(within func(*machine) bool) bool { return !within(m) })
 }
@@ -105,7 +117,7 @@ func (h *handler) search(text string) (matches, error) {
 	}
 	for group := range byGroup(slots) {
 		result.Cells[group[0].Group] = runsOf(group, func(e *provisioning.Explanation) byte {
-			return try(entryOf(e, nodes), e.Image, e.Stage.String(), e.DeleteReason, e.FailedReason, e.LastError)
+			return try(entryOf(e, nodes), string(e.Covers), e.Image, e.Stage.String(), e.DeleteReason, e.FailedReason, e.LastError)
 		})
 	}
 	for _, line := range h.strangers() {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/pool"
 	"github.com/swactor/provisioning/status"
 )
 
@@ -135,4 +136,21 @@ func TestPageOnCall(t *testing.T) {
 			shows(b, "state", "store fails")
 		})
 	}
+}
+
+func TestPageShowsJobsAndSpend(t *testing.T) {
+	jobs, err := pool.New(pool.Config{Group: "w", Max: 1, MaxJobTime: time.Hour})
+	require.NoError(t, err)
+	fake, g := fakebackend.New(fakebackend.Config{}), group("w", 0)
+	g.Capacity.Alternatives = []provisioning.Alternative{{Name: "on-demand", PricePerHour: 1.5}}
+	_, server := startWith(t, fake, allActions, jobs.Configure(provisioning.ControllerConfig{Backend: fake,
+		Shape: provisioning.ClusterShape{MaxSpendPerHour: 2, Groups: []provisioning.NodeGroupSpec{g}}}))
+	_, err = jobs.Acquire(t.Context(), "build")
+	require.NoError(t, err)
+	b := Open(t, server.URL)
+	shows(b, "groups", "Jobs: 1 running")
+	shows(b, "groups", "on-demand: 1")
+	shows(b, "counts", "spends 1.50/h of at most 2.00/h")
+	find(b, "price>1 1.50", "w-0")
+	shows(b, "slot-facts", "1.50/h")
 }

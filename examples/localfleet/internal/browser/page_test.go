@@ -175,6 +175,7 @@ func TestPageSurvivesALostConnection(t *testing.T) {
 func TestPageShowsARollout(t *testing.T) {
 	worker, trainer, gpu := group("worker", 400), group("trainer", 240), group("gpu", 60)
 	worker.Rollout = provisioning.Rollout{Surge: 30, HaltAfter: 50}
+	worker.Capacity.Alternatives = []provisioning.Alternative{{Name: "on-demand", PricePerHour: 0.12}}
 	fake := fakebackend.New(fakebackend.Config{})
 	for i := range 9 {
 		fake.Script(provisioning.NewLogicalNodeID("gpu", 51+i), provisioning.CreateLease, fakebackend.Repeat(100, fakebackend.OutOfCapacity())...)
