@@ -110,6 +110,8 @@ func urgencyOf(e *provisioning.Explanation) int {
 	switch s := stateOf(e); {
 	case e.Decision.Err != nil:
 		return 2
+	case s == booting && e.Cause == provisioning.OtherCause: // a slot whose boots time out is booting most of the time
+		return 1
 	case s == booting && e.Failures == 0: // LastError only says why there is no endpoint yet
 		return 0
 	case e.LastError != "", e.FailedReason != "", e.GivenUp != provisioning.NoOperation, s == suspected, s == soldOut, s == capped:

@@ -168,6 +168,17 @@ func TestBadgeShowsTrouble(t *testing.T) {
 	})
 }
 
+func TestBootThatKeepsFailingNeedsAttention(t *testing.T) {
+	withFleet(t, func(t *testing.T, f *fleet) {
+		f.fake.Script("w-4", provisioning.StartBootstrap, fakebackend.Repeat(2, fakebackend.NoJoin())...)
+		f.do("resize", "id=w&count=5")
+		require.Equal(t, badge{"converging", 0}, f.badge())
+		time.Sleep(30 * time.Minute)
+		require.Equal(t, "w-4", f.find("booting"))
+		require.Equal(t, badge{"needs attention", 1}, f.badge())
+	})
+}
+
 func TestForgottenMachinesAreListed(t *testing.T) {
 	withFleet(t, func(t *testing.T, f *fleet) {
 		foreign := f.fake.Add(provisioning.ExternalKey{})
@@ -282,6 +293,7 @@ func TestPricesAndTheCap(t *testing.T) {
 	withFleet(t, func(t *testing.T, f *fleet) {
 		f.update(func(g *provisioning.NodeGroupSpec) { g.Capacity.Alternatives = offers("rare", "small") })
 		require.NoError(t, f.Update(t.Context(), func(s *provisioning.ClusterShape) { s.MaxSpendPerHour = 1 }))
+		require.Equal(t, http.StatusBadRequest, f.post("/roll-back?id=w"), "the old spec has no price")
 		f.do("resize", "id=w&count=5")
 		require.Equal(t, 0.25, get[slotView](f, "/slot.json?id=w-0").Machine.PricePerHour)
 		require.Equal(t, "w-0 w-1 w-2 w-3", f.find("small 0.25 price>0.2"))

@@ -28,11 +28,11 @@ func TestPageOfARealFleet(t *testing.T) {
 	c := p.up("-http", "127.0.0.1:0")
 	text, _ := c.output()
 	b := browser.Open(t, regexp.MustCompile(`page at (http://\S+)`).FindStringSubmatch(text)[1])
-	b.Sees(`document.querySelectorAll('.cells i.EndpointKnown').length === 4`)
+	b.Sees(`document.querySelectorAll('.cells i.booting').length === 4`)
 	b.Sees(`document.getElementById('counts').textContent === '2 of 6 ready, 6 billed'`)
 	b.Picture("real-1-rising")
 	require.NoError(t, os.WriteFile(gate, nil, 0o600))
-	b.Sees(`document.querySelectorAll('.cells i.Dormant').length === 6`)
+	b.Sees(`document.querySelectorAll('.cells i.ready').length === 6`)
 	b.Sees(`document.getElementById('state').textContent === 'converged'`)
 	b.Picture("real-2-converged")
 
