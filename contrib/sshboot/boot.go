@@ -83,7 +83,7 @@ func (c startCommand) problem(args []string) string {
 	outline := c.outline()
 	code := strings.TrimRight(outline, "# \t\n")
 	switch {
-	case code == "":
+	case code == "" && len(args) == 0: // otherwise the first argument is the program
 		return "is required"
 	case unfinished.MatchString(code) && !nested.MatchString(string(c)):
 		return "has an open quote or ends in an operator"

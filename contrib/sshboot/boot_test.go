@@ -25,6 +25,7 @@ func TestStartCommandsAsPeopleTypeThem(t *testing.T) {
 		"continued":        "env \\\n  " + command,
 		"a script":         "#!/bin/sh\n# it's short\nset -e\nmkdir x; cd x\n" + command + "\n\n",
 		"a here document":  "cat >conf <<END\nit's\nEND\n" + command,
+		"only Args":        "",
 		"a helper":         "sleep 60 & " + command,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -32,6 +33,9 @@ func TestStartCommandsAsPeopleTypeThem(t *testing.T) {
 			cloud, key := newCloud(t), keyOf(t)
 			b := cloud.open(Config{})
 			boot := provisioning.BootSpec{StartSwactorCommand: typed, Args: []string{odd}, Env: map[string]string{"V": odd}}
+			if typed == "" {
+				boot.Args = []string{"sh", "-c", `echo "joined $1$V"; exec sleep 60`, "agent", odd}
+			}
 			require.Empty(t, b.ValidateGroup(provisioning.NodeGroupSpec{Boot: boot}))
 			_, err := b.CreateLease(t.Context(), provisioning.CreateLeaseRequest{Key: key})
 			require.NoError(t, err)
