@@ -17,7 +17,7 @@ import (
 // P2, P3, P4 and P8 hold through kills at any point. world.job has most of the checks.
 // A seed fixes the configuration, but not the order of the goroutines.
 func TestKills(t *testing.T) {
-	var jobs, kills, cut, lost, machines int
+	var jobs, kills, cut, lost, machines, fallbacks int
 	runs := 12
 	if verify.Full() {
 		runs = 300
@@ -28,6 +28,10 @@ func TestKills(t *testing.T) {
 				w := newWorld(t, Config{Max: 4 + seed%7, Warm: seed % 4, JobsPerMachine: 1 + seed/4%2*2, MaxUses: []int{0, 1, 4}[seed%3],
 					IdleTime: 2 * time.Minute, ZeroAfter: 20 * time.Minute, MaxJobTime: 2 * time.Hour, RenewWithin: time.Duration(seed%5) * 2 * time.Minute}, uint64(seed))
 				w.flaky, w.commit = true, 200*time.Millisecond
+				if variant := seed / 3 % 4; variant > 0 {
+					w.group.Capacity = p.Capacity{ReturnAfterSeconds: 300 * (variant - 1), KeepStandIns: variant == 3, Alternatives: []p.Alternative{
+						{Name: "spot", Shape: p.NodeShape{Interruptible: true}}, {Name: "on-demand", Rank: 1, Shape: p.NodeShape{InstanceType: "fallback"}}}}
+				}
 				w.start()
 				ctx, calm := context.WithCancel(t.Context())
 				var trouble, work sync.WaitGroup
@@ -56,12 +60,18 @@ func TestKills(t *testing.T) {
 				require.Len(t, s.c.Memos(""), 1)
 				require.Empty(t, s.pool.term.machines)
 				require.Empty(t, s.pool.term.slots.byIndex)
+				for _, h := range w.hosts {
+					if h.shape.InstanceType == "fallback" {
+						fallbacks += h.uses
+					}
+				}
 				jobs, kills, cut, lost, machines = jobs+len(w.waits), kills+w.kills, cut+w.cut, lost+w.lost, machines+len(w.hosts)
 			})
 		})
 	}
 	verify.Exactly(t, "jobs", jobs, 100*runs)
 	verify.Note(t, "machines", machines)
+	verify.AtLeast(t, "jobs on the second alternative", fallbacks, runs)
 	verify.Note(t, "kills", kills)
 	verify.AtLeast(t, "kills inside a commit", cut, runs)
 	verify.AtLeast(t, "jobs that heard of a real loss", lost, runs)
