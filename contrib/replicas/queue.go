@@ -5,6 +5,7 @@ package replicas
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/swactor/provisioning"
 )
@@ -21,8 +22,12 @@ type updateQueue struct {
 	callers int           // guarded by updateQueues.mu
 }
 
-// inTurn calls update once the earlier callers for the run have returned.
-func (u *updateQueues) inTurn(ctx context.Context, run provisioning.RunID, update func() error) error {
+// maxChangeTime is how long a change function may keep other updates waiting. It may
+// block, or make an update of its own.
+const maxChangeTime = time.Second
+
+// inTurn calls update once the earlier callers for the run have returned or ended their turns.
+func (u *updateQueues) inTurn(ctx context.Context, run provisioning.RunID, update func(endTurn func()) error) error {
 	u.mu.Lock()
 	if u.byRun == nil {
 		u.byRun = make(map[provisioning.RunID]*updateQueue)
@@ -43,8 +48,9 @@ func (u *updateQueues) inTurn(ctx context.Context, run provisioning.RunID, updat
 	}()
 	select {
 	case q.turn <- struct{}{}:
-		defer func() { <-q.turn }()
-		return update()
+		endTurn := sync.OnceFunc(func() { <-q.turn })
+		defer endTurn()
+		return update(endTurn)
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -71,15 +72,20 @@ func (r *Replica) Submit(ctx context.Context, shape provisioning.ClusterShape) e
 
 // Update is like [provisioning.Controller.Update], from any replica. It passes a copy of
 // the desired state to change and submits the result. The updates of a run in one process
-// take turns, so change must not call Update. If another process comes first, Update calls
-// change again with a copy of the new desired state.
+// take turns. If another update still comes first, Update calls change again with a copy
+// of the new desired state.
 //
 // If there is no such run, change gets a shape without groups. If it adds some, Update
 // starts the run, and otherwise it returns [ErrUnknownRun].
 //
 // If ctx is done first, it is unknown whether the change is accepted.
 func (r *Replica) Update(ctx context.Context, run provisioning.RunID, change func(*provisioning.ClusterShape)) error {
-	return r.updates.inTurn(ctx, run, func() error { return r.updateShape(ctx, run, change) })
+	return r.updates.inTurn(ctx, run, func(endTurn func()) error {
+		return r.updateShape(ctx, run, func(shape *provisioning.ClusterShape) {
+			defer time.AfterFunc(maxChangeTime, endTurn).Stop()
+			change(shape)
+		})
+	})
 }
 
 func (r *Replica) updateShape(ctx context.Context, run provisioning.RunID, change func(*provisioning.ClusterShape)) error {

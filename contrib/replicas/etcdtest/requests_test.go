@@ -147,3 +147,15 @@ func TestReadOnly(t *testing.T) {
 		require.ErrorIs(t, err, replicas.ErrUnknownRun)
 	}
 }
+
+func TestUpdateWithinAChange(t *testing.T) {
+	p, ctx := newService(t, fakebackend.Config{}).start(), withinAMinute(t)
+	require.NoError(t, p.Submit(ctx, shape("a", 1, 0)))
+	require.NoError(t, p.Update(ctx, "a", func(s *provisioning.ClusterShape) {
+		if s.Group("a").Count == 0 {
+			require.NoError(t, p.Update(ctx, "a", func(s *provisioning.ClusterShape) { s.Group("a").Count += 2 }))
+		}
+		s.Group("a").Count++
+	}))
+	p.awaitStatus("a", ready(3))
+}
