@@ -42,6 +42,16 @@ func TestProviderHasAnotherSecret(t *testing.T) {
 	require.ErrorIs(t, err, ErrConfig)
 }
 
+// A wrapper that logs in by itself inherits SeedsWith from the provider that it embeds.
+func TestInspectorNeedsNoSecret(t *testing.T) {
+	b, err := New(struct {
+		seeder
+		Inspector
+	}{}, Config{})
+	require.NoError(t, err)
+	b.Close()
+}
+
 // A machine without an agent takes no job and has none to wait for.
 func TestMachineWithoutAnAgent(t *testing.T) {
 	t.Parallel()

@@ -45,7 +45,8 @@ func ReadSecret(file string) (Secret, error) {
 }
 
 // Seeder is an optional interface of a [Provider] that has its own copy of the secret.
-// With it, [New] refuses a provider whose machines it could not log in to.
+// With it, [New] refuses a provider whose machines it could not log in to, unless it is
+// an [Inspector].
 type Seeder interface {
 	// SeedsWith reports whether new machines get the keys of this secret.
 	SeedsWith(Secret) bool
