@@ -50,7 +50,11 @@ func (p *Provider) endpoint(server *servers.Server) (result provisioning.LookupE
 			public = a.IP.String()
 		}
 	}
-	if host := p.config.Address.Choose(cmp.Or(floating, public), private, ipv6); host != "" {
+	host := p.config.Address.Choose(cmp.Or(floating, public), private, ipv6)
+	if p.config.Address == "" && public != "" && private != "" { // existing security groups rely on this order
+		host = cmp.Or(floating, min(public, private))
+	}
+	if host != "" {
 		result.Endpoint = &provisioning.SSHEndpoint{Host: host, Port: 22}
 	} else {
 		result.Reason = fmt.Sprintf("no address matches Config.Address and Config.Network: the server has %v", networks)

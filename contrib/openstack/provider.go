@@ -42,7 +42,8 @@ type Config struct {
 	// same text for each create of an attempt.
 	Script func(provisioning.CreateLeaseRequest) string
 	// Address chooses the address that the controller connects to. A floating address
-	// counts as public, and comes before a fixed one.
+	// counts as public, and comes before a fixed one. The default is a floating address,
+	// or else the first IPv4 address in text order, or else an IPv6 address.
 	Address sshboot.AddressKind
 	// Network is the name of the network of that address. Empty means any.
 	Network string

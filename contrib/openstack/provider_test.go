@@ -139,7 +139,7 @@ func TestAddress(t *testing.T) {
 		kind          sshboot.AddressKind
 		network, host string
 	}{
-		{"", "", "203.0.113.7"}, {sshboot.PrivateAddress, "", "10.0.0.7"}, {sshboot.IPv6Address, "", "2001:db8::7"},
+		{"", "", "10.0.0.7"}, {sshboot.PublicAddress, "", "203.0.113.7"}, {sshboot.PrivateAddress, "", "10.0.0.7"}, {sshboot.IPv6Address, "", "2001:db8::7"},
 		{"", "tenant", "192.168.0.7"}, {"", "mistyped", ""}, {sshboot.PublicAddress, "tenant", ""},
 	} {
 		p.config.Address, p.config.Network = c.kind, c.network
