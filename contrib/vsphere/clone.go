@@ -11,12 +11,14 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/vmware/govmomi/fault"
 	"github.com/vmware/govmomi/object"
 	"github.com/vmware/govmomi/property"
 	"github.com/vmware/govmomi/vim25/mo"
 	"github.com/vmware/govmomi/vim25/types"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/contrib/sshboot"
 )
 
 // The options that cloud-init reads:
@@ -39,10 +41,19 @@ func (p *Provider) clone(ctx context.Context, s *session, req provisioning.Creat
 	if err != nil {
 		return nil, provisioning.Rejected(err)
 	}
-	vm := new(mo.VirtualMachine)
-	vm.Self, err = s.run(ctx, func(ctx context.Context) (*object.Task, error) {
+	start := func(ctx context.Context) (*object.Task, error) {
 		return object.NewVirtualMachine(s.client, template.Self).Clone(ctx, object.NewFolder(s.client, s.folder), req.Key.Name(63), spec)
-	})
+	}
+	vm := new(mo.VirtualMachine)
+	vm.Self, err = s.run(ctx, start)
+	// Many templates read the seed despite their vApp settings, so the privilege is optional.
+	if spec.Config.VAppConfigRemoved != nil && errors.Is(err, provisioning.ErrRejected) && fault.Is(err, &types.NoPermission{}) {
+		spec.Config.VAppConfigRemoved = nil
+		if vm.Self, err = s.run(ctx, start); err == nil {
+			p.warnings.Log(req.Spec.GroupID, sshboot.Faults{{Field: "shape.image",
+				Problem: "keeps its vApp settings, so cloud-init may ignore the seed: grant VApp.ApplicationConfig"}})
+		}
+	}
 	return vm, err
 }
 

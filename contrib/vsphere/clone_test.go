@@ -1,10 +1,14 @@
 package vsphereprovisioning
 
 import (
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/vmware/govmomi/object"
+	"github.com/vmware/govmomi/simulator"
+	"github.com/vmware/govmomi/vim25/mo"
 	"github.com/vmware/govmomi/vim25/types"
 
 	"github.com/swactor/provisioning"
@@ -47,4 +51,23 @@ func TestCloneFollowsTemplate(t *testing.T) {
 	require.Equal(t, new(true), got.VAppConfigRemoved)
 	require.Empty(t, option(got.ExtraConfig, metadataOption), "the clone inherits it")
 	require.Nil(t, cloned(t, Config{}, types.VirtualMachineConfigSpec{VAppConfig: new(types.VmConfigSpec)}, ova).VAppConfigRemoved)
+}
+
+func TestCloneWithoutVAppPrivilege(t *testing.T) {
+	v := newVCenter(t)
+	for _, vm := range v.objects.All("VirtualMachine") {
+		vm.(*simulator.VirtualMachine).Config.VAppConfig = new(types.VmConfigInfo)
+	}
+	var denied atomic.Bool
+	v.objects.Handler = func(ctx *simulator.Context, method *simulator.Method) (mo.Reference, types.BaseMethodFault) {
+		if clone, ok := method.Body.(*types.CloneVM_Task); ok && clone.Spec.Config.VAppConfigRemoved != nil {
+			denied.Store(true)
+			return nil, &types.NoPermission{PrivilegeId: "VApp.ApplicationConfig"}
+		}
+		return v.handle(ctx, method)
+	}
+	_, err := v.open(t, v.url, time.Minute).CreateLease(t.Context(), providertest.Request(group.Shape))
+	require.NoError(t, err)
+	require.True(t, denied.Load())
+	require.Len(t, v.machines(t), 1)
 }

@@ -64,8 +64,9 @@ type Config struct {
 // machine follows from the attempt. vCenter refuses a second machine with the same name in
 // a folder, and its lists do not lag.
 type Provider struct {
-	config  Config
-	current chan *session // holds the session, or nil before the first call
+	config   Config
+	current  chan *session // holds the session, or nil before the first call
+	warnings sshboot.Warnings
 }
 
 // ErrConfig: a [Config] is not valid.
