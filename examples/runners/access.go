@@ -41,11 +41,13 @@ func (a access) guard(next http.Handler) http.Handler {
 	}))
 }
 
-// guardChanges also keeps out web pages whose name resolves to 127.0.0.1.
+// guardChanges also keeps out web pages whose name resolves to 127.0.0.1. A browser sends
+// an Origin with each PATCH, so one without it may come through a proxy of any name.
 func (a access) guardChanges(next http.Handler) http.Handler {
 	return a.guard(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host := (&url.URL{Host: r.Host}).Hostname()
-		if a.token == "" && !a.public && host != "localhost" && !net.ParseIP(host).IsLoopback() {
+		exempt := r.Method == http.MethodPatch && r.Header.Get("Origin") == ""
+		if !exempt && a.token == "" && !a.public && host != "localhost" && !net.ParseIP(host).IsLoopback() {
 			http.Error(w, "use the host localhost, or set $RUNNERS_TOKEN", http.StatusForbidden)
 			return
 		}

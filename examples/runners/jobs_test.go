@@ -190,3 +190,12 @@ func TestAccess(t *testing.T) {
 		require.Equal(t, test.access == access{public: true}, strings.Contains(log.String(), "WARN"))
 	}
 }
+
+func TestPatchThroughAProxy(t *testing.T) {
+	for origin, want := range map[string]int{"": 200, "http://other.example": 403} {
+		w, r := httptest.NewRecorder(), httptest.NewRequest("PATCH", "http://other.example", nil)
+		r.Header.Set("Origin", origin)
+		access{}.guardChanges(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})).ServeHTTP(w, r)
+		require.Equal(t, want, w.Code, origin)
+	}
+}
