@@ -120,7 +120,7 @@ func (b *brake) review(n *node, at instant) {
 	case works && p.tried != n.attempt:
 		p.tried = n.attempt
 		b.places[n], b.steady = p, append(b.steady, trial{n, endsAt})
-	case successor && n.wasRefused() && n.group.rollout.fallsBack(n.template): // it may ask for a mistyped spec for ever
+	case n.awaitsRefusedSpec(): // if that is mistyped, no successor ever comes
 		b.free(n)
 	case p.strict:
 	case n.lingers() && at >= n.drainSince.plus(silentTime): // or each dead agent would wait for the whole drain of the last
@@ -129,6 +129,16 @@ func (b *brake) review(n *node, at instant) {
 	case n.busy, n.isKept(), n.cleanupFailures > 0 && n.drainBy == 0, successor && n.lastFailureAt != 0: // others must not wait for this slot
 		b.free(n)
 	}
+}
+
+// awaitsRefusedSpec reports whether an empty slot is to get a new spec that the provider
+// refuses. With alternatives, other slots may make all the tries.
+func (n *node) awaitsRefusedSpec() bool {
+	if n.stage == StageDestroyed {
+		want := n.want()
+		return len(n.group.desired.refused) > 0 && want != nil && n.group.rollout.fallsBack(want)
+	}
+	return n.wasRefused() && n.group.rollout.fallsBack(n.template)
 }
 
 // tighten makes the suspicions that hold a place part of an outage.

@@ -6,6 +6,7 @@ package judge
 
 import (
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -101,13 +102,17 @@ func (w *world) kill(s step) bool {
 	return true
 }
 
-// restore takes a backup, and later starts the service from it.
+// restore takes a backup, and later starts the service from it. That voids the backups
+// in between, because their keys may be used again; see docs/leaving.md.
 func (w *world) restore(s step) bool {
 	backup, takenAt := maps.Clone(w.records), w.now
+	w.operator.backups = append(w.operator.backups, takenAt)
 	w.after(s.lasts, func() {
-		if w.operator.tearsDown {
+		i := slices.Index(w.operator.backups, takenAt)
+		if i < 0 || w.operator.tearsDown {
 			return
 		}
+		w.operator.backups = w.operator.backups[:i+1]
 		w.logf("the store is back at %v", takenAt)
 		if w.process != nil {
 			w.process.die(3 * time.Minute)

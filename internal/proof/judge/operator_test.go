@@ -15,8 +15,9 @@ import (
 
 type operator struct {
 	shape     provisioning.ClusterShape
-	revision  int  // of the shape
-	restored  bool // the library may have paused itself
+	revision  int             // of the shape
+	restored  bool            // the library may have paused itself
+	backups   []time.Duration // when those were taken that may be restored
 	tearsDown bool
 	tornDown  bool // Teardown has returned
 }
