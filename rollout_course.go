@@ -46,13 +46,14 @@ func (g *desiredGroup) course(r *rollout, t *tally) course {
 // highest always does, so the rollout goes on when the refusals end. So do as many desired
 // slots as the budget can miss, or their fallback would earn another turn, again and again.
 func (g *desiredGroup) lowestThatInsists(t *tally) int {
+	refused := g.seats(t.refused)
 	missable := t.spare + g.size - g.enough()
-	desired, _ := slices.BinarySearch(t.refused, int32(g.count))
+	desired, _ := slices.BinarySearch(refused, int32(g.count))
 	switch {
 	case missable == 0:
-		return int(t.refused[len(t.refused)-1])
+		return int(refused[len(refused)-1])
 	case missable <= desired:
-		return int(t.refused[desired-missable])
+		return int(refused[desired-missable])
 	}
 	return 0
 }
@@ -85,7 +86,7 @@ func (g *desiredGroup) repair(c *course, index int, n *node) *template {
 	case fits && underWay: // what has begun is finished
 	case c.worked != nil:
 		return c.worked
-	case c.safe != nil && (index < c.yields || !fits && !hadTurn):
+	case c.safe != nil && (g.seat(index) < c.yields || !fits && !hadTurn):
 		return c.safe
 	}
 	return g.template

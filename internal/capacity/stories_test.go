@@ -80,6 +80,27 @@ func TestHaltBringsBackTheWholeList(t *testing.T) {
 	require.Equal(t, 2, w.c.Status().Up)
 }
 
+func TestRefusedListNeitherHaltsNorChurns(t *testing.T) {
+	for taken := range 4 {
+		g := group(4, spotA, spotB)
+		g.Rollout.MaxUnavailable, g.Capacity.KeepStandIns = 1, true
+		w := newWorld(t, g).start().run(time.Hour)
+		w.interrupt(w.Machines()[taken].Key)
+		require.Len(t, w.run(time.Hour).c.Driver().Covers("w"), 1)
+		w.onCall = func(c fakebackend.Call) fakebackend.Outcome {
+			if c.Kind == p.CreateLease && c.Spec.Shape.Image == "v2" {
+				return fakebackend.Rejected()
+			}
+			return c.Outcome
+		}
+		machines := w.edit(func(g *p.NodeGroupSpec) { g.Shape.Image = "v2" }).run(30 * time.Minute).Machines()
+		require.Equal(t, machines, w.run(30*time.Minute).Machines())
+		require.Equal(t, 3, w.c.Status().Up)
+		w.onCall = nil
+		require.True(t, w.run(time.Hour).c.Status().Converged)
+	}
+}
+
 func TestCap(t *testing.T) {
 	w := newWorld(t, group(3, spotA, onDemand))
 	w.stock["a"], w.config.Shape.MaxSpendPerHour = 0, 1.4
