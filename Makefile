@@ -16,7 +16,7 @@ export RAPID_SEED ?= 1
 
 # The other modules of this repository. Code of internal/bench/peers that takes
 # long to build has the tag peers, which only bench-peers sets.
-NESTED  := internal/tools internal/bench/peers internal/histories internal/guest internal/clouds contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard contrib/*/go.mod examples/*/go.mod))
+NESTED  := internal/tools internal/bench/peers internal/bench/stack internal/histories internal/guest internal/clouds contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard contrib/*/go.mod examples/*/go.mod))
 # Those that rent machines.
 PROVIDERS := $(patsubst %/go.mod,%,$(shell grep -l 'contrib/sshboot v' contrib/*/go.mod))
 # Runs a tool from any module. internal/tools/go.mod pins the versions.
@@ -107,8 +107,12 @@ bench: ## run every benchmark
 	$(GO) test -run '^$$' -bench . -benchmem ./...
 
 .PHONY: bench-scale
-bench-scale: ## check the benchmarks against their targets, up to a million nodes
+bench-scale: bench-stack ## check the whole stack, and the driver up to a million nodes, against their targets
 	$(GO) run ./internal/bench $(BENCHFLAGS)
+
+.PHONY: bench-stack
+bench-stack: ## check that the whole stack's cost is linear from 1,000 to 10,000 nodes
+	$(GO) run ./internal/bench -stack $(BENCHFLAGS)
 
 .PHONY: bench-peers
 bench-peers: ## compare with other libraries (takes minutes to build)

@@ -162,22 +162,22 @@ func TestMustsOfMadeUpRounds(t *testing.T) {
 		r[point{"ExecutorPath/goroutines", n}] = metrics{perEvent: 540, "goroutines": float64(n + 5)}
 	}
 	r[point{"ChurnBounded", 0}] = metrics{"B/operation": 0.1}
-	r[point{"Store/event", 0}], r[point{"Store/restore", 0}] = metrics{perEvent: 900}, metrics{"ns/op": 7e8}
+	r[point{"Store/event", 0}], r[point{"Store/restore", 0}] = metrics{perEvent: 900}, metrics{"cpu-s": 0.7}
 	figures := map[string]float64{}
 	for _, v := range validate(scaleMusts(sizes), rounds{r, r}) {
 		require.True(t, v.passed(), "%s: %s is %v", v.benchmark, v.what, v.figure)
 		figures[v.benchmark+": "+v.what] = v.figure
 	}
 	for what, want := range map[string]float64{
-		"EventOneAtATime: ours / floor at 1000000":                                 3,
+		"ConvergeBatched: batched / one at a time at 1000000":                      1,
 		"EventOneAtATime: exponent of ns/event":                                    0,
-		"UpdateDesired: to zero, ours / floor at 1000000":                          3,
+		"UpdateDesired: to zero / ConvergeBatched at 1000000":                      1,
 		"SettledDrive: ns at 1000, without the Trigger":                            30,
 		"Snapshot: ms that events wait at a time at 1000000":                       4,
 		"BytesPerNode: peak RSS in GB at 1000000":                                  1.1,
 		"BytesPerNode: rich / small at 100000":                                     490.0 / 480,
 		"Store: ns an event on top at 1000":                                        600,
-		"Store: seconds to restore 100,000 nodes":                                  0.7,
+		"Store: CPU seconds to restore 100,000 nodes":                              0.7,
 		"ExecutorPath: inline, ns an operation on top at 100000":                   200.0 * 5 / 3,
 		"ExecutorPath: goroutines, ns an operation on top at 100000":               400,
 		"ExecutorPath: goroutines a node at 100000":                                1.00005,
@@ -204,6 +204,19 @@ func TestMustsOfMadeUpRounds(t *testing.T) {
 	require.True(t, slices.ContainsFunc(validate(peersMusts(sizes), peers), func(v verdict) bool {
 		return v.what == "digests of controller-runtime with priority that differ at 1000" && v.figure == 1 && !v.passed()
 	}))
+}
+
+func TestStackMustsFindAQuadraticCase(t *testing.T) {
+	r := round{}
+	for _, name := range stackCases {
+		r[point{"Stack/" + name, 100}] = metrics{"cpu-ms": 2, "live-MB": 1, "changes": 5}
+		r[point{"Stack/" + name, 1000}] = metrics{"cpu-ms": 20, "live-MB": 10, "changes": 50, "journal-MB/day": 1}
+	}
+	r[point{"Stack/restart", 1000}]["cpu-ms"] = 200
+	missed := slices.DeleteFunc(validate(stackMusts(100), rounds{r}), verdict.passed)
+	require.Len(t, missed, 1)
+	require.Equal(t, "Stack/restart", missed[0].benchmark)
+	require.Equal(t, 100.0, missed[0].figure)
 }
 
 // TestPlan checks that every pattern is valid at each level, and that values

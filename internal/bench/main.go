@@ -1,6 +1,6 @@
 // Command bench runs the benchmarks of the library and compares the results with
-// their limits. `make bench-scale` and `make bench-peers` call it from the root of
-// the repository.
+// their limits. `make bench-scale`, `make bench-stack` and `make bench-peers` call it
+// from the root of the repository.
 //
 // It runs every subject in its own process on one core, for several rounds. It
 // measures CPU time. Shared machines change their speed, so absolute times are
@@ -23,6 +23,7 @@ func main() {
 	flag.IntVar(&c.rounds, "rounds", 5, "how often each subject runs")
 	flag.BoolVar(&c.short, "short", false, "few nodes and two rounds, to check that everything runs")
 	flag.BoolVar(&c.peers, "peers", false, "compare with the peers in internal/bench/peers instead")
+	flag.BoolVar(&c.stack, "stack", false, "measure the whole stack in internal/bench/stack instead")
 	flag.BoolVar(&c.write, "write", false, "write the results to internal/bench/RESULTS.md")
 	flag.Parse()
 	if err := run(c); err != nil {
@@ -32,8 +33,8 @@ func main() {
 }
 
 type config struct {
-	rounds              int
-	short, peers, write bool
+	rounds                     int
+	short, peers, stack, write bool
 }
 
 const resultsFile = "internal/bench/RESULTS.md"
@@ -45,9 +46,12 @@ func run(c config) error {
 	if c.short && c.write {
 		return fmt.Errorf("-write cannot be used with -short")
 	}
-	sizes, rounds := []int{1_000, 10_000, 100_000, 1_000_000}, c.rounds
+	if c.peers && c.stack {
+		return fmt.Errorf("-peers cannot be used with -stack")
+	}
+	sizes, stackSize, rounds := []int{1_000, 10_000, 100_000, 1_000_000}, 1_000, c.rounds
 	if c.short {
-		sizes, rounds = sizes[:2], 2
+		sizes, stackSize, rounds = sizes[:2], 100, 2
 	}
 	dir, err := os.MkdirTemp("", "bench")
 	if err != nil {
@@ -60,6 +64,10 @@ func run(c config) error {
 	if c.peers {
 		title = "bench-peers"
 		plan, musts = peersPlan(sizes), peersMusts(sizes)
+	}
+	if c.stack {
+		title = "bench-stack"
+		plan, musts = stackPlan(stackSize), stackMusts(stackSize)
 	}
 	began := time.Now()
 	measured, err := measureAll(plan, rounds, &builder{dir: dir})

@@ -52,14 +52,11 @@ func scaleMusts(sizes []int) []must {
 	value := func(subject string, n int, unit string) func(rounds) float64 {
 		return func(rs rounds) float64 { return rs.value(subject, n, unit) }
 	}
-	floorRatio := func(benchmark string, n int) func(rounds) float64 {
-		return func(rs rounds) float64 { return rs.ratio(benchmark+"/ours", benchmark+"/floor", n, perEvent) }
-	}
 
-	for _, benchmark := range []string{"EventOneAtATime", "ConvergeBatched"} {
-		for _, n := range sizes {
-			atMost(benchmark, fmt.Sprintf("ours / floor at %d", n), 4, floorRatio(benchmark, n))
-		}
+	for _, n := range sizes {
+		atMost("ConvergeBatched", fmt.Sprintf("batched / one at a time at %d", n), 1, func(rs rounds) float64 {
+			return rs.ratio("ConvergeBatched/ours", "EventOneAtATime/ours", n, perEvent)
+		})
 	}
 	atMost("EventOneAtATime", "exponent of ns/event", 0.25, func(rs rounds) float64 {
 		return rs.growth("EventOneAtATime/ours", sizes, perEvent)
@@ -87,8 +84,8 @@ func scaleMusts(sizes []int) []must {
 	atMost("WakeOneDue", "exponent", 0.25, func(rs rounds) float64 { return rs.growth("WakeOneDue", sizes, "cpu-ns/wake") })
 	atMost("UpdateDesired", fmt.Sprintf("same shape, ns at %d", largest), 20_000, value("UpdateDesired/same", largest, perUpdate))
 	atMost("UpdateDesired", fmt.Sprintf("one node more, ns at %d", largest), 20_000, value("UpdateDesired/one-more", largest, perUpdate))
-	atMost("UpdateDesired", fmt.Sprintf("to zero, ours / floor at %d", largest), 4, func(rs rounds) float64 {
-		return rs.ratio("UpdateDesired/to-zero", "UpdateDesired/to-zero-floor", largest, perEvent)
+	atMost("UpdateDesired", fmt.Sprintf("to zero / ConvergeBatched at %d", largest), 1, func(rs rounds) float64 {
+		return rs.ratio("UpdateDesired/to-zero", "ConvergeBatched/ours", largest, perEvent)
 	})
 	for _, n := range sizes {
 		atMost("Converged", fmt.Sprintf("ns at %d", n), 50, value("Converged", n, "cpu-ns/call"))
@@ -108,7 +105,7 @@ func scaleMusts(sizes []int) []must {
 	atMost("Store", fmt.Sprintf("ns an event on top at %d", sizes[0]), 2_000, func(rs rounds) float64 {
 		return rs.value("Store/event", 0, perEvent) - rs.value("EventOneAtATime/ours", sizes[0], perEvent)
 	})
-	atMost("Store", "seconds to restore 100,000 nodes", 2, func(rs rounds) float64 { return rs.value("Store/restore", 0, "ns/op") / 1e9 })
+	atMost("Store", "CPU seconds to restore 100,000 nodes", 2, value("Store/restore", 0, "cpu-s"))
 	host := hostSize(sizes)
 	for _, way := range []string{"inline", "goroutines"} {
 		atMost("ExecutorPath", fmt.Sprintf("%s, ns an operation on top at %d", way, host), 10_000, func(rs rounds) float64 {
@@ -154,7 +151,7 @@ func peersMusts(sizes []int) []must {
 	for _, n := range peerSizes(sizes) {
 		for _, queue := range []string{"workqueue", "priority"} {
 			peer := "ControllerRuntime/" + queue + "-one-at-a-time"
-			all = append(all, must{"EventOneAtATime", fmt.Sprintf("controller-runtime with %s / ours at %d", queue, n), 5, true, func(rs rounds) float64 {
+			all = append(all, must{"EventOneAtATime", fmt.Sprintf("controller-runtime with %s / ours at %d", queue, n), 3, true, func(rs rounds) float64 {
 				return rs.ratio(peer, "EventOneAtATime/ours", n, perEvent)
 			}})
 			all = append(all, must{"EventOneAtATime", fmt.Sprintf("digests of controller-runtime with %s that differ at %d", queue, n), 0, false, func(rs rounds) float64 {

@@ -155,6 +155,11 @@ func (r report) figures(p point) string {
 			texts = append(texts, figure(r.measured.value(p.subject, p.n, unit))+" "+unit)
 		}
 	}
+	if benchmark, ok := strings.CutSuffix(p.subject, "/ours"); ok {
+		if ratio := r.measured.ratio(p.subject, benchmark+"/floor", p.n, perEvent); !math.IsNaN(ratio) {
+			texts = append(texts, figure(ratio)+" times the floor")
+		}
+	}
 	return strings.Join(texts, ", ")
 }
 
