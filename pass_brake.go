@@ -93,6 +93,9 @@ func (c *cluster) easeBrakes(at instant) {
 	for _, n := range c.dirty {
 		c.queueAtBrake(n, at)
 	}
+	if len(c.braked) == 0 {
+		return
+	}
 	slices.SortFunc(c.braked, func(a, b *nodeGroup) int { return cmp.Compare(a.rank, b.rank) })
 	for _, g := range c.braked {
 		d := &g.desired
