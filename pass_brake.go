@@ -109,6 +109,9 @@ func (c *cluster) easeBrakes(at instant) {
 // settleBrakes asks for another pass if this one has freed a place that a node waits for.
 // A brake starts anew when the trouble is over.
 func (c *cluster) settleBrakes(at instant) {
+	if len(c.braked) == 0 {
+		return
+	}
 	c.braked = slices.DeleteFunc(c.braked, func(g *nodeGroup) bool {
 		d := &g.desired
 		if n, _ := c.nextAtBrake(g, at); n != nil {

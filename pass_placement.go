@@ -146,6 +146,9 @@ func (c *cluster) outlookOf(g *nodeGroup, at instant) (o outlook) {
 // has changed.
 func (c *cluster) reviewMarket(at instant) {
 	c.market.wakesAt = 0
+	if len(c.market.watched) == 0 {
+		return
+	}
 	c.market.watched = slices.DeleteFunc(c.market.watched, func(g *nodeGroup) bool {
 		m := &g.desired.market
 		if slices.ContainsFunc(m.unmet, func(d demand) bool { return c.choose(g, d, at) != nil }) {
