@@ -21,12 +21,15 @@ type market struct {
 // because it may be a fallback from before the group had a list.
 func (c *cluster) chooses(want *template) bool { return want.isList() || c.working.maxSpend > 0 }
 
-// priceOf returns the price of an alternative. Under a cap, a fallback without one counts as
-// much as the dearest that is desired.
 func (c *cluster) priceOf(g *nodeGroup, a *alternative) money {
-	desired := g.desired.want.template
+	return a.priceUnder(g.desired.want.template, c.working.maxSpend > 0)
+}
+
+// priceUnder returns the price of an alternative while a template is desired. Under a cap, a
+// fallback without one counts as much as the dearest that is desired.
+func (a *alternative) priceUnder(desired *template, capped bool) money {
 	price := cmp.Or(desired.find(&a.template.digest), a).PricePerHour
-	if price == 0 && c.working.maxSpend > 0 && desired.isList() {
+	if price == 0 && capped && desired.isList() {
 		for i := range desired.alternatives {
 			price = max(price, desired.alternatives[i].PricePerHour)
 		}
@@ -46,12 +49,19 @@ func (d demand) options() []alternative {
 	return []alternative{{template: d.want}}
 }
 
+// allows reports whether an alternative would meet a demand if it were open. A return takes no
+// silent one, where it would block the surge.
+func (c *cluster) allows(g *nodeGroup, d demand, a *alternative, at instant) bool {
+	return a.beats(d.below) && c.affords(g, a) && !c.awaitsListing(a.template) &&
+		(d.below == noRank || !g.desired.market.supplies.of(a.template).silentUntil.ahead(at))
+}
+
 // choose returns the alternative for a new attempt, or nil if the slot has to wait.
 func (c *cluster) choose(g *nodeGroup, d demand, at instant) *alternative {
 	if c.market.listedBy.ahead(at) && anyCovers(c.unlisted, d.want) {
 		return nil
 	}
-	allowed := func(a *alternative) bool { return a.beats(d.below) && c.affords(g, a) && !c.awaitsListing(a.template) }
+	allowed := func(a *alternative) bool { return c.allows(g, d, a, at) }
 	all, spread := g.desired.market.supplies, g.desired.want.capacity.spread
 	a, waits := all.choose(d.options(), allowed, spread, longestClosed, at)
 	if a == nil && d.below == noRank {
@@ -61,6 +71,26 @@ func (c *cluster) choose(g *nodeGroup, d demand, at instant) *alternative {
 		return nil
 	}
 	return a
+}
+
+// chooseFor is choose for a slot that need not wait. It avoids the setbacks of that slot. A failed
+// boot or a restart delay can outlast a closure, so the slot would never reach a worse rank (C5).
+func (c *cluster) chooseFor(s slot, d demand, at instant) *alternative {
+	var downSince instant
+	if n := s.group.at(s.index); n != nil {
+		downSince = n.downSince
+	}
+	all, spread := s.group.desired.market.supplies, s.group.desired.want.capacity.spread
+	setback := func(a *alternative) instant { return all.of(a.template).setback(downSince, at) }
+	best, options := c.choose(s.group, d, at), d.options()
+	for i := range options {
+		a := &options[i]
+		if c.allows(s.group, d, a, at) && !all.of(a.template).opensAt(longestClosed).ahead(at) &&
+			cmp.Or(cmp.Compare(setback(a), setback(best)), all.compare(a, best, spread)) < 0 {
+			best = a
+		}
+	}
+	return best
 }
 
 // demand returns what the slot asks for now.
@@ -106,7 +136,7 @@ func (c *cluster) takeChoice(s slot, at instant) (*template, placement) {
 	if anyCovers(c.unlisted, d.want) {
 		c.state.NextAttemptID = max(c.state.NextAttemptID, NodeAttemptID(max(c.market.listedBy.time().UnixMilli(), 0)))
 	}
-	a := c.choose(s.group, d, at)
+	a := c.chooseFor(s, d, at)
 	if supply := s.group.desired.market.supplies.of(a.template); supply.closedFor > 0 {
 		supply.probe, supply.probedAt = c.state.NextAttemptID, at
 	}
