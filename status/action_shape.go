@@ -40,14 +40,22 @@ func (r request) rollBack() (change, error) {
 	}
 	c.text = fmt.Sprintf("Group %s goes back to the spec that worked%s. Nodes with another spec are replaced %s, "+
 		"including those that start before you confirm. %s", id, image, pace, c.text)
-	planned, count := c.ends, to.Count
-	c.ends = func(e *provisioning.Explanation) bool { // a plan omits the surge
-		return planned(e) || e.Group == id && e.Intent == provisioning.Active && indexOf(e) >= count && e.Covers == ""
-	}
+	r.addSurge(&c, &from)
 	// A rollout or a pool changes the machines faster than a person can confirm them.
 	from.Count, from.Except, to.Count, to.Except = 0, nil, 0, nil
 	c.basis = []provisioning.NodeGroupSpec{from, to}
 	return c, nil
+}
+
+// addSurge adds the temporary nodes of a group to those that a change ends. A plan omits them.
+func (r request) addSurge(c *change, g *provisioning.NodeGroupSpec) {
+	planned, id, count, covered := c.ends, g.GroupID, g.Count, make(map[int]bool)
+	for _, cover := range r.controller.Driver().Covers(id) {
+		covered[cover.Slot] = true
+	}
+	c.ends = func(e *provisioning.Explanation) bool {
+		return planned(e) || e.Group == id && e.Intent == provisioning.Active && e.Covers == "" && (indexOf(e) >= count || covered[indexOf(e)])
+	}
 }
 
 func (r request) release() (change, error) {
@@ -82,14 +90,19 @@ func (r request) editSize(id provisioning.NodeGroupID, edit func(provisioning.Cl
 	if r.controller.Tenant(id) != nil {
 		return change{}, refuse(http.StatusConflict, "the size of group %s is set by its pool", id)
 	}
-	var from, to int
+	var from provisioning.NodeGroupSpec
+	var to int
 	c, _, err := r.editGroup(id, func(s provisioning.ClusterShape) error {
-		from = sizeOf(s.Group(id))
+		from = *s.Group(id)
 		err := edit(s)
 		to = sizeOf(s.Group(id))
 		return err
 	})
-	c.text = fmt.Sprintf("The size of group %s goes from %d to %d. %s", id, from, to, c.text)
+	c.text = fmt.Sprintf("The size of group %s goes from %d to %d. %s", id, sizeOf(&from), to, c.text)
+	if err == nil && to < sizeOf(&from) && from.Rollout.Surge != 0 {
+		r.addSurge(&c, &from)
+		c.text += " Stand-ins go once they are not needed, and nodes that wait for their turn to leave may get it sooner."
+	}
 	return c, err
 }
 

@@ -54,7 +54,7 @@ func TestSlotsAvoidAnAlternativeThatDoesNotAnswer(t *testing.T) {
 func TestRetryGetsPastABrokenAlternative(t *testing.T) {
 	w := newWorld(t, group(2, spotA, onDemand))
 	w.failIn(p.StartBootstrap, fakebackend.Rejected(), "a")
-	w.start().run(2*time.Hour).edit(func(g *p.NodeGroupSpec) { g.Shape.Image = "v2" }).run(3 * time.Hour)
+	w.start().run(2 * time.Hour).edit(func(g *p.NodeGroupSpec) { g.Shape.Image = "v2" }).run(3 * time.Hour)
 	require.Equal(t, 3, w.c.Status().Groups[0].Halted)
 	require.NoError(t, w.c.Retry("w"))
 	require.Equal(t, 2, w.run(time.Hour).c.Status().Ready)
