@@ -293,13 +293,14 @@ func TestPricesAndTheCap(t *testing.T) {
 	withFleet(t, func(t *testing.T, f *fleet) {
 		f.update(func(g *provisioning.NodeGroupSpec) { g.Capacity.Alternatives = offers("rare", "small") })
 		require.NoError(t, f.Update(t.Context(), func(s *provisioning.ClusterShape) { s.MaxSpendPerHour = 1 }))
-		require.Equal(t, http.StatusBadRequest, f.post("/roll-back?id=w"), "the old spec has no price")
 		f.do("resize", "id=w&count=5")
 		require.Equal(t, 0.25, get[slotView](f, "/slot.json?id=w-0").Machine.PricePerHour)
 		require.Equal(t, "w-0 w-1 w-2 w-3", f.find("small 0.25 price>0.2"))
 		require.Empty(t, f.find("price<0.25"))
 		require.Equal(t, "w-4", f.find("at the cap"))
 		require.Equal(t, badge{"needs attention", 1}, f.badge())
+		require.Equal(t, http.StatusNoContent, f.post("/roll-back?id=w"), "the old spec has no price")
+		require.Equal(t, []provisioning.Alternative{{Name: "fallback", PricePerHour: 0.25}}, f.Shape().Group("w").Capacity.Alternatives)
 	})
 }
 
