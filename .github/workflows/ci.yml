@@ -6,7 +6,7 @@ on:
 jobs:
   run:
     runs-on: ubuntu-latest
-    timeout-minutes: 30
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
         with:
@@ -14,4 +14,5 @@ jobs:
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod
-      - run: sudo --preserve-env=PATH,CI bash .ci/run
+      - uses: mamba-org/setup-micromamba@v2 # for moto
+      - run: sudo --preserve-env=CI env "PATH=$PATH" bash .ci/run
