@@ -186,9 +186,11 @@ func TestRule_FindMachine(t *testing.T) {
 func ftKept(m *ManagedNode) { m.Record.Leaving.KeptUntil = ftAfter(time.Hour) }
 
 func TestRule_KeepMachine(t *testing.T) {
+	backsOff := func(m *ManagedNode) { m.Retry.NextEffectAt = ftAfter(time.Second) }
 	drains := func(m *ManagedNode) { m.Retry.DrainBy = ftAfter(time.Minute) }
 	ftRule(t,
 		ftRow{why: "its session stays, too", node: ftOf(ftRunning, ftDeleting, ftKept), rule: "keep-machine", until: ftAfter(time.Hour)},
+		ftRow{why: "it makes no call, so a delay does not matter", node: ftOf(ftReady, ftDeleting, ftKept, backsOff), rule: "keep-machine", until: ftAfter(time.Hour)},
 		ftRow{why: "it is drained first", node: ftOf(ftReady, ftDeleting, ftKept, drains), rule: "drain-node", operation: DrainNode},
 		ftRow{why: "not being deleted", node: ftOf(ftReady, ftKept), want: ftWanted, rule: "steady"},
 	)
