@@ -64,13 +64,16 @@ func idleHour(s *service, n int) {
 	require.InEpsilon(s.t, 60*n, s.cloud.checks.Load()-checks, 0.02)
 }
 
-// restart opens the store again and follows every node.
+// restart opens the store again, and follows and checks every node. It takes a minute at
+// either size. If it ended with the last Follow, the larger cluster would run ten times as
+// long, and pay for a hundred times the checks.
 func restart(s *service, n int) {
 	s.start(1, n)
 	s.stop()
 	s.measure(n, func() {
 		s.start(1, n)
 		s.await(&s.cloud.follows, n)
+		s.await(&s.cloud.checks, n)
 	})
 	require.EqualValues(s.t, n, s.cloud.creates.Load())
 }
