@@ -104,3 +104,17 @@ func TestUnlistedProviderWithoutNodesDelaysNoFallback(t *testing.T) {
 		require.Equal(t, "v2", w.specs[m.Key].Shape.Image)
 	}
 }
+
+// While a failed stand-in is kept, the next one takes another slot.
+func TestFailuresInChangingSurgeSlotsHalt(t *testing.T) {
+	for _, keepStandIns := range []bool{false, true} {
+		g := group(1, spotA, onDemand)
+		g.Health.KeepFailedSeconds, g.Capacity.KeepStandIns = 600, keepStandIns
+		w := newWorld(t, g).start().run(time.Hour)
+		machines := w.Machines()
+		w.failIn(p.StartBootstrap, fakebackend.NoJoin(), "a", "d")
+		w.edit(func(g *p.NodeGroupSpec) { g.Shape.Image = "v2" }).run(3 * time.Hour)
+		require.Equal(t, 3, w.c.Status().Groups[0].Halted)
+		require.Equal(t, machines, w.Machines())
+	}
+}
