@@ -64,10 +64,14 @@ func (n *node) mayStillJoin() bool {
 }
 
 // drainLateJoin begins the drain of a node whose agent has joined after the node left, or
-// may have.
+// may have. A pending cancel expires: it may not have been sent yet, and would end the agent.
 func (n *node) drainLateJoin(p *RetryPolicy, now instant) {
-	if n.mayStillJoin() && p.DrainTimeout >= 0 {
-		n.beginDrain(p, now)
+	if !n.mayStillJoin() || p.DrainTimeout < 0 {
+		return
+	}
+	n.beginDrain(p, now)
+	if n.pending == CancelBootstrap {
+		n.pendingDeadline = min(n.pendingDeadline, now)
 	}
 }
 

@@ -125,3 +125,19 @@ func TestOrphanOutlastsExpiredCredentials(t *testing.T) {
 	require.False(t, w.exists(orphan))
 	w.expectNoJobKilled()
 }
+
+// The join arrives while a cancel waits behind a call that hangs. Sending it would end the agent.
+func TestJoinWithdrawsAQueuedCancel(t *testing.T) {
+	w := newWorld(t, group("w", 1, recommended))
+	var calls []provisioning.OperationKind
+	w.start()
+	w.run(bootTime - 40*time.Second)
+	w.onCall = func(c fakebackend.Call) fakebackend.Outcome {
+		if calls = append(calls, c.Kind); len(calls) == 1 {
+			return fakebackend.Slow(50 * time.Second)
+		}
+		return c.Outcome
+	}
+	w.tearDown(time.Hour)
+	require.Equal(t, []provisioning.OperationKind{provisioning.CancelBootstrap, provisioning.DrainNode}, calls[:2])
+}
