@@ -54,9 +54,15 @@ func withFleet(t *testing.T, test func(t *testing.T, f *fleet)) {
 		require.NoError(t, err)
 		f.page = HandlerWith(f.Controller, ^Actions(0))
 		defer f.run()()
-		time.Sleep(time.Hour)
+		elapse(time.Hour)
 		test(t, f)
 	})
+}
+
+// elapse lets time pass, and lets the controller finish what is due at its end.
+func elapse(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
 }
 
 func get[T any](f *fleet, path string) (value T) {
@@ -70,7 +76,7 @@ func get[T any](f *fleet, path string) (value T) {
 
 func (f *fleet) update(change func(*provisioning.NodeGroupSpec)) {
 	require.NoError(f.t, f.Update(f.t.Context(), func(s *provisioning.ClusterShape) { change(s.Group("w")) }))
-	time.Sleep(5 * time.Minute)
+	elapse(5 * time.Minute)
 }
 
 func (f *fleet) key(id provisioning.LogicalNodeID) provisioning.ExternalKey {
@@ -107,7 +113,7 @@ func (f *fleet) do(action, args string) string {
 	f.t.Helper()
 	before, p := f.Billed(), get[preview](f, "/preview.json?action="+action+"&"+args)
 	require.Equal(f.t, http.StatusNoContent, f.post("/"+action+"?confirm="+p.Confirm+"&"+args))
-	time.Sleep(10 * time.Minute)
+	elapse(10 * time.Minute)
 	for _, slot := range before {
 		shown := slices.ContainsFunc(p.Entries, func(e entry) bool { return e.Machine.ID == slot.Lease })
 		require.Equal(f.t, shown, f.fake.LiveKey(slot.Key) == 0, "%s: %v", action, slot)
@@ -134,9 +140,9 @@ func TestSearch(t *testing.T) {
 		rare := group("aw", 1)
 		rare.Shape.InstanceType = "rare"
 		require.NoError(t, f.Update(t.Context(), func(s *provisioning.ClusterShape) { s.Groups = append(s.Groups, rare) }))
-		time.Sleep(5 * time.Minute)
+		elapse(5 * time.Minute)
 		f.Deliver(provisioning.Observation{Kind: provisioning.NodeSuspected, Node: "w-2", Attempt: f.key("w-2").Attempt, Reason: "silent"})
-		time.Sleep(time.Second)
+		elapse(time.Second)
 		for text, want := range map[string]string{
 			string(f.Billed()[3].Lease): "w-3", " W-2.test ": "w-2", "w-0": "w-0 aw-0", "cloud m7 north-1a age>1h": "w-0 w-1 w-2 w-3", "age<10m": "w-4",
 			"retired": "w-1", "draining": "w-1", "suspected": "w-2", "sold out": "aw-0", "ready": "w-0 w-3 w-4", "south": "", ".*": "", secret: "",
@@ -161,10 +167,10 @@ func TestBadgeShowsTrouble(t *testing.T) {
 		require.Empty(t, f.do("roll-back", "id=w"))
 		require.Equal(t, badge{"converged", 0}, f.badge())
 		f.store.Fail(errors.New("disk full"))
-		time.Sleep(2 * time.Minute)
+		elapse(2 * time.Minute)
 		require.Equal(t, badge{"store fails", 2}, f.badge())
 		f.store.Fail(nil)
-		time.Sleep(5 * time.Minute)
+		elapse(5 * time.Minute)
 	})
 }
 
@@ -173,7 +179,7 @@ func TestBootThatKeepsFailingNeedsAttention(t *testing.T) {
 		f.fake.Script("w-4", provisioning.StartBootstrap, fakebackend.Repeat(2, fakebackend.NoJoin())...)
 		f.do("resize", "id=w&count=5")
 		require.Equal(t, badge{"converging", 0}, f.badge())
-		time.Sleep(30 * time.Minute)
+		elapse(30 * time.Minute)
 		require.Equal(t, "w-4", f.find("booting"))
 		require.Equal(t, badge{"needs attention", 1}, f.badge())
 	})
@@ -183,7 +189,7 @@ func TestForgottenMachinesAreListed(t *testing.T) {
 	withFleet(t, func(t *testing.T, f *fleet) {
 		foreign := f.fake.Add(provisioning.ExternalKey{})
 		late := f.fake.Add(provisioning.ExternalKey{Run: "run", Node: "w-9", Attempt: 99})
-		time.Sleep(time.Hour)
+		elapse(time.Hour)
 		all := get[struct{ Forgotten []entry }](f, "/status.json").Forgotten
 		require.Len(t, all, 2)
 		require.Equal(t, []any{stranger, foreign.Lease, orphan, late.Lease}, []any{all[0].State, all[0].Machine.ID, all[1].State, all[1].Machine.ID})
@@ -224,7 +230,7 @@ func TestOnlyEndDrainEndsWork(t *testing.T) {
 		f.update(func(g *provisioning.NodeGroupSpec) { g.Rollout = provisioning.Rollout{} })
 		job := f.startJob("w-0")
 		require.Equal(t, http.StatusNoContent, f.post("/retire?id=w-0"))
-		time.Sleep(10 * time.Minute)
+		elapse(10 * time.Minute)
 		require.Equal(t, 1, f.fake.LiveKey(job.Key()))
 		require.Equal(t, "w-0", f.do("end-drain", "id=w-0"))
 		require.Equal(t, fakebackend.JobKilled, job.State())
@@ -263,7 +269,7 @@ func TestRefusedActionsChangeNothing(t *testing.T) {
 			require.Equal(t, http.StatusForbidden, ask(f.page, http.MethodPost, path, "Sec-Fetch-Site", "cross-site").Code, path)
 			require.Equal(t, http.StatusForbidden, ask(f.page, http.MethodPost, path, "Origin", "https://other.test").Code, path)
 		}
-		time.Sleep(time.Minute)
+		elapse(time.Minute)
 		require.Equal(t, "w-0 w-1 w-2 w-3", f.find("age>1h"))
 		require.Equal(t, badge{"converged", 0}, f.badge())
 	})
@@ -314,9 +320,9 @@ func TestActionsWithAlternatives(t *testing.T) {
 		require.Empty(t, f.Shape().Groups[0].Capacity.Alternatives)
 
 		f.update(func(g *provisioning.NodeGroupSpec) { g.Capacity = capacity })
-		time.Sleep(time.Hour)
+		elapse(time.Hour)
 		require.True(t, f.LeaseEnds(f.Billed()[0].Key.Token(), 10*time.Minute))
-		time.Sleep(time.Hour)
+		elapse(time.Hour)
 		standIn, _ := f.Explain("w-4")
 		require.NotEmpty(t, standIn.Covers)
 		f.update(func(g *provisioning.NodeGroupSpec) { g.Capacity.Alternatives = offers("rare") })
