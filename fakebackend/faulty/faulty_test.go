@@ -34,7 +34,7 @@ type page struct {
 }
 
 type machine struct {
-	ID   int    `json:"id"`
+	ID   int64  `json:"id"`
 	Name string `json:"name"`
 }
 
@@ -56,7 +56,7 @@ func (c *cloud) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	from, _ := strconv.Atoi(r.URL.Query().Get("from"))
 	answer := page{}
 	for i := from; i < min(from+c.page, len(c.machines)); i++ {
-		answer.Machines = append(answer.Machines, machine{1<<60 + i, c.machines[i]})
+		answer.Machines = append(answer.Machines, machine{1<<60 + int64(i), c.machines[i]})
 	}
 	if from+c.page < len(c.machines) {
 		answer.Next = from + c.page
@@ -116,7 +116,7 @@ func (c *client) list() (names []string, err error) {
 			return names, err
 		}
 		for _, m := range found.Machines {
-			require.GreaterOrEqual(c.t, m.ID, 1<<60) // no digit is lost
+			require.GreaterOrEqual(c.t, m.ID, int64(1<<60)) // no digit is lost
 			names = append(names, m.Name)
 		}
 		if from = found.Next; from == 0 {
