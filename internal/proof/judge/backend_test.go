@@ -185,7 +185,10 @@ func (b backend) DrainNode(_ context.Context, req provisioning.DrainNodeRequest)
 	})
 }
 
-func (b backend) CancelBootstrap(_ context.Context, req provisioning.CancelBootstrapRequest) error {
+func (b backend) CancelBootstrap(ctx context.Context, req provisioning.CancelBootstrapRequest) error {
+	if err := ctx.Err(); err != nil { // B7
+		return err
+	}
 	return b.callNode(req.Lease, func(m *machine) error {
 		b.stop(m, provisioning.CancelBootstrap)
 		return nil
