@@ -11,8 +11,8 @@ require (
 	github.com/prometheus/common v0.74.0
 	github.com/prometheus/prometheus v0.316.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261225051320-bb5aa7b0b533
-	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20261225051320-bb5aa7b0b533
+	github.com/swactor/provisioning v0.0.0-20261225071002-48b03cb8935d
+	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20261225071002-48b03cb8935d
 )
 
 require (

@@ -3,21 +3,21 @@ module github.com/swactor/provisioning/contrib
 
 go 1.26.0
 
-require github.com/swactor/provisioning v0.0.0-20261225051320-bb5aa7b0b533
+require github.com/swactor/provisioning v0.0.0-20261225071002-48b03cb8935d
 
 replace github.com/swactor/provisioning => ../..
 
-require github.com/swactor/provisioning/contrib/ec2 v0.0.0-20261225051320-bb5aa7b0b533
+require github.com/swactor/provisioning/contrib/ec2 v0.0.0-20261225071002-48b03cb8935d
 
 replace github.com/swactor/provisioning/contrib/ec2 => ../../contrib/ec2
 
-require github.com/swactor/provisioning/contrib/hetzner v0.0.0-20261225051320-bb5aa7b0b533
+require github.com/swactor/provisioning/contrib/hetzner v0.0.0-20261225071002-48b03cb8935d
 
 replace github.com/swactor/provisioning/contrib/hetzner => ../../contrib/hetzner
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261225051320-bb5aa7b0b533
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261225071002-48b03cb8935d
 )
 
 require (

@@ -9,8 +9,8 @@ replace (
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261225051320-bb5aa7b0b533
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261225051320-bb5aa7b0b533
+	github.com/swactor/provisioning v0.0.0-20261225071002-48b03cb8935d
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261225071002-48b03cb8935d
 )
 
 require (
