@@ -215,3 +215,72 @@ func TestStateJSONKeepsThePlaceOfTheSurge(t *testing.T) {
 	require.Equal(t, text, dtJSON(t, back))
 	require.ErrorIs(t, back.UnmarshalJSON([]byte(strings.Replace(text, `"surgeAt":2`, `"surgeAt":-2`, 1))), ErrInvalidState)
 }
+
+func TestHealthyNodeAboveTheCountLeavesAsUndesired(t *testing.T) {
+	w := itReady(t, Config{}, 2)
+	w.update(dtGroup("w", 1, "v1"))
+	w.drive()
+	require.Equal(t, leavesUndesired, dtNode(t, w.d, "w-1").Record.Leaving.Reason)
+}
+
+// Otherwise the first in the lane would wait for a place that is never freed.
+func TestSlotWithAPlaceComesFirstAtTheBrake(t *testing.T) {
+	var b brake
+	other, holder := newNode("w-0", 0, nil, 1), newNode("w-1", 1, nil, 2)
+	b.take(holder, suspectedLane)
+	for _, n := range []*node{other, holder} {
+		require.True(t, b.queue(n, &exits[leavesSuspected.row()]))
+	}
+	require.Same(t, holder, b.waiting[suspectedLane].min().node)
+}
+
+func TestEmptySlotFreesItsPlaceIfOthersAreRefused(t *testing.T) {
+	n, _, now := lvNode(t, time.Hour)
+	d := &n.group.desired
+	n.group.rollout.worked = newTemplate("run", dtGroup("w", 1, "earlier"))
+	d.brake.take(n, suspectedLane)
+	d.brake.tighten()
+	n.intent, n.stage, n.ready, n.lease = Deleting, StageDestroyed, false, ""
+	d.brake.follow(n, now)
+	require.False(t, d.brake.admits(new(node), suspectedLane))
+	d.refused = []int32{1}
+	d.brake.follow(n, now)
+	require.True(t, d.brake.admits(new(node), suspectedLane))
+}
+
+func TestDrainingNodeIsWatchedAtItsAddress(t *testing.T) {
+	n := ftImport(t, ftNode(ftReady, ftDeleting, ftDrains))
+	require.True(t, n.isWatched())
+	n.endpoint = nil
+	require.False(t, n.isWatched())
+}
+
+// The lease ends at minute 60, so the last call is at minute 30. Another notice comes at minute 20.
+func TestRepeatedNoticeMovesTheLastCallWithTheEnd(t *testing.T) {
+	for later, lastCall := range map[time.Duration]time.Duration{0: 30 * time.Minute, noticeSlack: 35 * time.Minute, 6 * time.Minute: 43 * time.Minute} {
+		n, _, now := lvNode(t, 0)
+		require.Empty(t, n.foldLeaseEnds(&Observation{In: time.Hour}, ftPolicy(), now))
+		require.Empty(t, n.foldLeaseEnds(&Observation{In: 40*time.Minute + later}, ftPolicy(), now.plus(20*time.Minute)))
+		require.Equal(t, lastCall, time.Duration(n.leaving.lastCall-now))
+	}
+}
+
+func TestDrainEndsWithTheLease(t *testing.T) {
+	w := itReady(t, Config{Drains: true}, 1)
+	w.say(Observation{Kind: LeaseEnds, In: time.Minute})
+	w.say(Observation{Kind: RetireRequested})
+	dtLast(t, w.x, DrainNode)
+	w.now = w.now.Add(time.Minute)
+	w.drive()
+	require.Zero(t, dtNode(t, w.d, "w-0").Retry.DrainBy)
+}
+
+func TestThrottledLookUpsNeverEndAnAttempt(t *testing.T) {
+	for _, throttled := range []bool{false, true} {
+		w := dtTell(t, Config{}, dtGroup("w", 1, "v1"))
+		w.climb(LookupEndpoint)
+		n := w.d.state.at("w", 0)
+		n.foldLook(&Completion{Class: ClassNotStarted, Throttled: throttled}, n.stageDeadline.plus(lossPatience))
+		require.Equal(t, throttled, n.growing())
+	}
+}

@@ -86,3 +86,46 @@ func TestFailedSlotHintsAtAnOutage(t *testing.T) {
 		require.Equal(t, outage, w.d.state.at("w", 1).ready)
 	}
 }
+
+// Lists have lacked the machine for an hour.
+func TestWhichFailedLookUpsRaiseASuspicion(t *testing.T) {
+	for answer, stands := range map[Completion]bool{
+		{Class: ClassAmbiguous}:                          true,
+		{Class: ClassNotStarted, Behind: true}:           true,
+		{Class: ClassNotStarted}:                         false,
+		{Class: ClassAmbiguous, RetryAfter: time.Minute}: false,
+	} {
+		n := ftImport(t, ftNode(ftReady, ftSeemsLost(LossUnchecked, false)))
+		n.foldCheck(&answer, ftPolicy(), n.loss.since.plus(lossPatience))
+		require.Equal(t, stands, n.loss.suspicionStands(), "%+v", answer)
+	}
+}
+
+func TestLookUpConfirmsTheLossOfASuspectedNode(t *testing.T) {
+	n := ftImport(t, ftNode(ftReady, ftSeemsLost(LossUnchecked, true)))
+	n.foldCheck(&Completion{Class: ClassLeaseLost}, ftPolicy(), nearestInstant(ftNow))
+	require.Equal(t, leavesLost, n.leaving.why)
+}
+
+func TestOutageAcrossGroupsOfOne(t *testing.T) {
+	w := &itWorld{dtStory: dtTell(t, Config{}, dtGroup("a", 1, "v1"), dtGroup("b", 1, "v1"))}
+	w.bringUp()
+	for n := range w.d.state.inOrder() {
+		w.d.Deliver(Observation{Kind: NodeSuspected, Node: n.id, Attempt: n.attempt})
+	}
+	w.drive()
+	w.now = w.now.Add(lossWindow)
+	w.drive()
+	require.Equal(t, 2, w.countReady())
+	require.Equal(t, LossDoubtful, dtNode(t, w.d, "a-0").Record.Loss.State)
+}
+
+func TestLossIsNoEndOfASuspicion(t *testing.T) {
+	var events []EventKind
+	w := itReady(t, Config{OnEvent: func(e Event) { events = append(events, e.Kind) }}, 1)
+	w.say(Observation{Kind: NodeSuspected})
+	w.say(Observation{Kind: NodeLost})
+	require.Zero(t, w.countReady())
+	require.Contains(t, events, EventSuspected)
+	require.NotContains(t, events, EventSuspicionEnded)
+}

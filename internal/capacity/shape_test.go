@@ -69,3 +69,7 @@ func TestAlternativeInheritsEveryField(t *testing.T) {
 	want.Interruptible = false
 	require.Equal(t, want, slices.Collect(desired.All())[0].Shape)
 }
+
+func TestUnknownGroupHasNoCovers(t *testing.T) {
+	require.Empty(t, newWorld(t, group(1, spotA)).start().c.Driver().Covers("unknown"))
+}

@@ -170,3 +170,10 @@ func TestUnlistedProviderStopsNoOther(t *testing.T) {
 	require.Equal(t, zones{"d": 2}, w.run(20*time.Second).zones())
 	require.Greater(t, w.Machines()[0].Key.Attempt, p.NodeAttemptID(1e9), "the other provider may have the next numbers")
 }
+
+// A plain refusal would repeat the create in the same attempt, and so in the same alternative.
+func TestRefusedSlotsLeaveAClosedAlternative(t *testing.T) {
+	w := newWorld(t, group(4, spotA, onDemand))
+	w.failIn(p.CreateLease, fakebackend.Rejected(), "a")
+	require.Equal(t, zones{"d": 4}, w.start().run(time.Hour).zones())
+}

@@ -77,7 +77,7 @@ func names(tests string) []string { return strings.Fields(tests) }
 func mutants(list string, draw int) step {
 	files := names(list)
 	return step{name: "mutants of " + files[0], dir: "internal/tools", timeout: 2 * time.Hour, program: append([]string{"./mutate", "-root", "../..", "-draw", strconv.Itoa(draw),
-		"-also", "internal/leaving internal/scenario internal/trouble internal/proof", "-slow", slowTests, "-args", "-rapid.seed=1 -rapid.shrinktime=1ns -rapid.nofailfile",
+		"-also", "internal/leaving internal/capacity internal/scenario internal/trouble internal/proof internal/proof/judge", "-slow", slowTests, "-args", "-rapid.seed=1 -rapid.shrinktime=1ns -rapid.nofailfile",
 		"-known", "mutate/known.txt"}, files...)}
 }
 

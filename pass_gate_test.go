@@ -1,0 +1,39 @@
+package provisioning
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestCreateWaitsForTheListOfItsOwnAlternative(t *testing.T) {
+	g := dtGroup("w", 1, "v1")
+	g.Capacity.Alternatives = []Alternative{{Name: "a", Provider: "a"}, {Name: "b", Provider: "b", Rank: 1}}
+	w := dtTell(t, Config{}, g)
+	w.drive()
+	n, now := w.d.state.at("w", 0), nearestInstant(w.now)
+	n.endOperation() // as after a restart
+	for unlisted, by := range map[ProviderKind]holder{"a": byListing, "b": noHolder} {
+		w.d.unlisted = []providers{{unlisted}}
+		require.Equal(t, by, w.d.holderOf(n, decide(n, n.want(), now), now))
+	}
+}
+
+func TestQueuedCreateEarnsNoFurtherLookUp(t *testing.T) {
+	w := dtTell(t, Config{MaxInFlight: 1}, dtGroup("w", 2, "v1"))
+	w.drive()
+	n := w.d.state.at("w", 1)
+	require.Equal(t, byLimit, n.heldBy)
+	require.False(t, n.mustLook)
+}
+
+// Otherwise each pass of a pause would cost as much as there are nodes that wait.
+func TestStoppedNodesAreNotDecidedAgain(t *testing.T) {
+	w := dtTell(t, Config{}, dtGroup("w", 1, "v1"))
+	w.drive()
+	require.NoError(t, w.d.Pause(t.Context()))
+	w.end(CreateLease, ClassNone)
+	require.Len(t, w.d.stopped, 1)
+	w.d.retryStopped()
+	require.Empty(t, w.d.dirty)
+}
