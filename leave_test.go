@@ -284,3 +284,60 @@ func TestThrottledLookUpsNeverEndAnAttempt(t *testing.T) {
 		require.Equal(t, throttled, n.growing())
 	}
 }
+
+func TestRefusedSuccessorFreesItsPlaceInAnOutage(t *testing.T) {
+	n, _, now := lvNode(t, time.Hour)
+	b := &n.group.desired.brake
+	n.group.rollout.worked = newTemplate("run", dtGroup("w", 1, "earlier"))
+	b.take(n, suspectedLane)
+	b.tighten()
+	n.attempt, n.stage, n.ready, n.lease = n.attempt+1, StageLeaseRequested, false, ""
+	b.follow(n, now)
+	require.False(t, b.admits(new(node), suspectedLane))
+	n.backOff(&Completion{Kind: CreateLease, Class: ClassRejected}, ftPolicy(), now)
+	b.follow(n, now)
+	require.True(t, b.admits(new(node), suspectedLane))
+}
+
+func TestFreePlaceAtTheBrakeAsksForAnotherPass(t *testing.T) {
+	w := itReady(t, Config{}, 1)
+	n, now := w.d.state.at("w", 0), nearestInstant(w.now)
+	n.ofItsOwn().loss.state = LossConfirmed
+	w.d.queueAtBrake(n, now)
+	require.False(t, w.d.ownPassQueued)
+	w.d.settleBrakes(now)
+	require.True(t, w.d.ownPassQueued)
+}
+
+func TestNewDrainTimeoutOnlyLengthensADrainOfTheFirstRelease(t *testing.T) {
+	for timeout, lasts := range map[time.Duration]time.Duration{time.Minute: time.Hour, 2 * time.Hour: 2 * time.Hour} {
+		n, now := ftImport(t, ftNode(ftReady, ftDeleting)), nearestInstant(ftNow)
+		n.drainSince, n.drainBy = now, now.plus(time.Hour)
+		n.resumeDrain(ftPolicy(func(p *RetryPolicy) { p.DrainTimeout = timeout }), now, now)
+		require.Equal(t, now.plus(lasts), n.drainEnd())
+	}
+}
+
+func TestLeaseOfARetiredNodeEndsOnce(t *testing.T) {
+	n, _, now := lvNode(t, time.Hour)
+	noDrainer := ftPolicy(func(p *RetryPolicy) { p.DrainTimeout = -1 })
+	n.loss.leaseEndsAt = now
+	n.leaveFor(leavesRetired, noDrainer, now)
+	n.endLease(noDrainer, now)
+	require.Zero(t, n.loss.leaseEndsAt)
+}
+
+func TestPauseAllLeavesTheDrainOfAnEndingNodeAlone(t *testing.T) {
+	w := itReady(t, Config{Drains: true, Store: rtStore{}}, 1)
+	w.say(Observation{Kind: LeaseEnds, In: time.Hour})
+	w.now = w.now.Add(30 * time.Minute)
+	w.drive()
+	w.end(DrainNode, ClassAmbiguous)
+	require.NoError(t, w.d.PauseAll(t.Context()))
+	w.drive()
+	n := w.d.state.at("w", 0)
+	require.Equal(t, leavesEnding, n.leaving.why)
+	require.Zero(t, n.stoodSince)
+	w.d.timeLeaving(n, nearestInstant(w.now))
+	require.False(t, n.changed, "it is not stored again")
+}

@@ -74,7 +74,7 @@ func TestLeaseEndsDuringADowntime(t *testing.T) {
 // One of three slots is down. A suspicion in another one is an outage only for an hour.
 func TestFailedSlotHintsAtAnOutage(t *testing.T) {
 	for later, outage := range map[time.Duration]bool{58 * time.Minute: true, 59 * time.Minute: false} {
-		w := itReady(t, Config{}, 3)
+		w := itReady(t, Config{Retry: RetryPolicy{OperationTimeout: 2 * time.Hour}}, 3) // nothing wakes the failed slot
 		w.d.Deliver(Observation{Kind: NodeLost, Node: "w-0", Attempt: 1})
 		w.drive()
 		w.now = w.now.Add(later)
@@ -128,4 +128,14 @@ func TestLossIsNoEndOfASuspicion(t *testing.T) {
 	require.Zero(t, w.countReady())
 	require.Contains(t, events, EventSuspected)
 	require.NotContains(t, events, EventSuspicionEnded)
+}
+
+func TestOutageTakesInEarlierSuspicionsButNoAbsences(t *testing.T) {
+	w := itReady(t, Config{}, 2)
+	g, now := w.d.state.group("w"), nearestInstant(w.now)
+	g.at(0).ofItsOwn().loss = loss{state: LossUnchecked, reportedAt: now}
+	g.at(1).ofItsOwn().loss = loss{state: LossUnchecked, absentSince: now}
+	w.d.judgeOutage(g, now)
+	require.Equal(t, LossDoubtful, w.state(0))
+	require.Equal(t, LossUnchecked, w.state(1))
 }
