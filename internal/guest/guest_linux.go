@@ -101,9 +101,11 @@ func (m *Machine) Destroy() {
 // Run runs a script as root, without SSH, and returns its output. It fails while systemd
 // does not run.
 func (m *Machine) Run(script string) (string, error) {
+	// A shell forks the script. nsenter would stop when a reboot stops its child, and nothing
+	// in the machine can continue it.
 	out, err := exec.Command("sh", "-c", `
 		systemd=$(cat "$0"/*/payload/init.scope/cgroup.procs | sort -n | head -n 1)
-		exec nsenter --target "${systemd:?}" --all --root --wd env -i PATH=/usr/sbin:/usr/bin sh -ec "$1"`, m.cgroup, script).CombinedOutput()
+		exec nsenter --target "${systemd:?}" --all --root --wd --no-fork env -i PATH=/usr/sbin:/usr/bin sh -c 'sh -ec "$0"; exit' "$1"`, m.cgroup, script).CombinedOutput()
 	if err != nil {
 		err = fmt.Errorf("%w: %s", err, out)
 	}
