@@ -77,6 +77,8 @@ type change struct {
 	// basis is what must stay the same between the preview and the action. If it is nil,
 	// that is the text and the machines.
 	basis any
+	// warning says what would hold the change back. It is no part of the basis.
+	warning string
 }
 
 // preview is the content of preview.json.
@@ -85,6 +87,7 @@ type preview struct {
 	Destroys int     `json:"destroys"` // number of machines
 	Entries  []entry `json:"entries"`  // the first of them
 	Confirm  string  `json:"confirm"`  // with it, the action is refused if the preview no longer holds
+	Warning  string  `json:"warning,omitempty"`
 }
 
 var errStale = refuse(http.StatusConflict, "nothing was done, because the cluster has changed since the preview")
@@ -125,7 +128,7 @@ func (h *handler) previewOf(c change) (preview, error) {
 	}
 	digest := hmac.New(sha256.New, h.key) // a plain hash would let a reader guess the secrets of a spec
 	err := json.NewEncoder(digest).Encode(c.basis)
-	return preview{c.text, len(doomed), listed(doomed), hex.EncodeToString(digest.Sum(nil)[:12])}, err
+	return preview{c.text, len(doomed), listed(doomed), hex.EncodeToString(digest.Sum(nil)[:12]), c.warning}, err
 }
 
 // act changes the cluster.

@@ -140,6 +140,7 @@ func (r request) editGroup(id provisioning.NodeGroupID, edit func(provisioning.C
 			return err
 		},
 	}
+	c.warning = capWarning(r.controller.Status(), group, plan)
 	if plan.Paused {
 		c.text += " The cluster is paused, so some of this may wait until you resume."
 	}

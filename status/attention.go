@@ -128,6 +128,8 @@ func summaryOf(e *provisioning.Explanation) string {
 		return e.FailedReason
 	case e.Cause == provisioning.NoCause && (s == renting || s == booting):
 		return e.LastError
+	case e.Cause == provisioning.OtherCause && s == booting && e.LastError == "" && e.LastFailure() != "": // the sentence has it last, where it is cut
+		return "the last attempt ended: " + e.LastFailure()
 	}
 	return strings.TrimPrefix(withoutRule(e), string(e.Node)+": ")
 }

@@ -106,11 +106,21 @@ type slotView struct {
 	State       state   `json:"state"`
 	Summary     string  `json:"summary"`
 	Machine     machine `json:"machine,omitzero"`
+	Failure     string  `json:"failure,omitempty"`
+}
+
+// failureOf returns the last failure of a slot. It may quote an agent's output, so a slot that
+// has recovered shows only the length of an event.
+func failureOf(e *provisioning.Explanation) string {
+	if e.Ready {
+		return cut(e.LastFailure())
+	}
+	return e.LastFailure()
 }
 
 func (h *handler) slotView(e provisioning.Explanation) slotView {
 	line := entryOf(&e, h.controller.Driver())
-	return slotView{e, line.State, withoutRule(&e), line.Machine}
+	return slotView{e, line.State, withoutRule(&e), line.Machine, failureOf(&e)}
 }
 
 // MarshalJSON joins two objects. Embedding would promote the explanation's MarshalJSON.

@@ -78,13 +78,21 @@ function show() {
   }, !data.attention.length && "Nothing");
   byId("forgotten").parentNode.hidden = !data.forgotten.length;
   showEntries(byId("forgotten"), data.forgotten, (s.strangers || 0) + (s.orphans || 0));
-  showList(byId("events"), data.events, (li, e) => {
+  byId("watched").textContent = `This process has watched since ${clock.format(new Date(data.since))}.`;
+  showEvents(byId("events"), data.events.filter(e => !e.restored));
+  showEvents(byId("restored"), data.events.filter(e => e.restored));
+  byId("earlier").hidden = !data.events.some(e => e.restored);
+  drawCells();
+}
+
+/** @type {(list: HTMLElement, events: {at: string, text: string, slots: number, bad?: boolean}[]) => void} */
+function showEvents(list, events) {
+  showList(list, events, (li, e) => {
     li.dataset.bad = e.bad ? 1 : 0;
     make("time", li, clock.format(new Date(e.at)) + " ");
     li.append(e.text.replace(/^\w+/, kind => kind.replace(/\B[A-Z]/g, letter => " " + letter.toLowerCase())));
     if (e.slots > 1) make("b", li, ` and ${count(e.slots - 1)} more`);
-  }, !data.events.length && "None since this process started");
-  drawCells();
+  }, !events.length && "None");
 }
 
 function showList(list, items, fill, note) {
@@ -118,13 +126,18 @@ function showGroups() {
       parts.back = make("button", head, "Roll back");
       parts.resize = make("button", head, "Resize");
       parts.alternatives = make("p", box, undefined, "soft");
+      parts.halt = make("pre", box);
       parts.pool = make("p", box);
       parts.cells = make("div", box, undefined, "cells");
       parts.cells.dataset.group = name;
       groups.set(name, parts);
     }
     parts.text.textContent = g ? aboutGroup(g) : "";
-    parts.alternatives.textContent = (data.status.alternatives || []).filter(a => a.group === name).map(aboutAlternative).join(" · ");
+    const alternatives = (data.status.alternatives || []).filter(a => a.group === name);
+    if (alternatives.length && data.unlisted[name]) alternatives.push({ name: "without an alternative", machines: data.unlisted[name] });
+    parts.alternatives.textContent = alternatives.map(aboutAlternative).join(" · ");
+    parts.halt.hidden = !g?.halted; // the slot that failed may be gone
+    redraw(parts.halt, next => next.append(g?.haltReason || ""));
     const pool = poolOf(name);
     parts.pool.hidden = !pool;
     parts.pool.textContent = pool ? aboutPool(pool) : "";
@@ -218,7 +231,7 @@ function drawCells() {
 
 function showChart() {
   const end = now(), points = [...data.history, [end, ...data.counts]];
-  const begin = Math.max(points[0][0], end - 24 * 3600e3), top = Math.max(1, ...points.flatMap(p => p.slice(1)));
+  const begin = Math.max(Date.parse(data.since), end - 24 * 3600e3), top = Math.max(1, ...points.flatMap(p => p.slice(1)));
   ["desired", "billed", "up", "ready"].forEach((name, i) => {
     let line = "";
     for (const p of points) {
@@ -228,7 +241,8 @@ function showChart() {
     byId("chart").querySelector("." + name).setAttribute("d", line);
   });
   byId("top").textContent = "top: " + count(top);
-  byId("since").textContent = "the last " + span(end - begin);
+  byId("since").textContent = `the last ${span(end - begin)}, since ${clock.format(begin)}` +
+    (begin <= Date.parse(data.since) ? ", when this process began to watch" : "");
 }
 
 function lost(e) {

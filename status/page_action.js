@@ -33,6 +33,7 @@ async function preview({ action, id }, refused = "") {
   }
   mine.confirm = p.confirm;
   byId("action-text").textContent = p.text;
+  byId("warning").textContent = p.warning || "";
   byId("destroys").textContent = `This destroys ${p.destroys ? count(p.destroys) : "no"} machine${p.destroys > 1 ? "s" : ""}.`;
   byId("action").dataset.destroys = p.destroys > 0;
   showEntries(byId("doomed"), p.entries, p.destroys);

@@ -32,6 +32,14 @@ function showFacts(list, facts) {
   });
 }
 
+/** @type {(slot: {failure?: string, failedReason?: string, cause?: string, ready?: boolean}) => void} */
+function showFailure({ failure, failedReason, cause, ready }) {
+  byId("failure").hidden = !failure;
+  byId("failure-name").textContent = failedReason ? "Failure" : "Failure of the previous attempt";
+  redraw(byId("failure-text"), next => next.append(failure || ""));
+  byId("failure-help").hidden = ready || cause !== "other"; // the other causes are the provider's
+}
+
 /** Lists the matches, dims all other cells, and returns the first match. @type {() => Promise<Entry | undefined>} */
 async function search() {
   const text = byId("search").value.trim();
@@ -58,9 +66,12 @@ async function explain() {
   byId("slot").hidden = false;
   byId("slot-name").textContent = id;
   byId("slot-state").textContent = e.state || "";
-  redraw(byId("slot-text"), next => next.append(e.refused || e.summary));
-  showFacts(byId("slot-facts"), [...factsOf(e.machine), ["image", e.image], ["stands in for", e.covers], ["leaves because", e.deleteReason || e.leaving],
-    ["not ready for", e.notReadySince && ago(e.notReadySince)], ["last error", e.lastError], ["failed because", e.failedReason]]);
+  // A failure may have many lines of output, so it stands only once.
+  const brief = text => e.failure ? text?.replace(": " + e.failure, ": see the failure") : text;
+  redraw(byId("slot-text"), next => next.append(e.refused || brief(e.summary)));
+  showFailure(e);
+  showFacts(byId("slot-facts"), [...factsOf(e.machine), ["image", e.image], ["stands in for", e.covers], ["leaves because", brief(e.deleteReason) || e.leaving],
+    ["not ready for", e.notReadySince && ago(e.notReadySince)], ["last error", e.lastError !== e.failure && e.lastError]]);
   showFacts(byId("slot-details"), [["stage", e.stage], ["rule", e.sentence?.slice(e.summary.length + 2, -1)],
     ["attempt", e.attempt], ["waits for", e.waitingFor]]);
   const endable = e.attempt && (e.intent === "Active" || e.state === "kept");
@@ -89,7 +100,7 @@ byId("legend").onclick = e => {
 byId("close").onclick = () => { chosen = null; byId("slot").hidden = true; drawCells(); };
 byId("groups").onclick = e => { if (e.target.index !== undefined) choose(nameOf(e.target)); };
 byId("groups").onmouseover = e => { if (e.target.index !== undefined) e.target.title = nameOf(e.target) + ": " + e.target.state; };
-for (const list of ["attention", "events", "matches", "forgotten"]) byId(list).onclick = byId(list).onkeydown = e => {
+for (const list of ["attention", "events", "restored", "matches", "forgotten"]) byId(list).onclick = byId(list).onkeydown = e => {
   const li = e.target.closest("li[data-node]");
   if (li && (e.type === "click" || e.key === "Enter")) choose(li.dataset.node);
 };

@@ -18,6 +18,7 @@ const (
 // time.
 type recorder struct {
 	controller *provisioning.Controller
+	since      time.Time // when it began to watch
 
 	mu     sync.Mutex
 	events []event // the oldest first
@@ -32,6 +33,8 @@ type event struct {
 	Node  provisioning.LogicalNodeID `json:"node,omitempty"`
 	Slots int                        `json:"slots"` // number of the events
 	Bad   bool                       `json:"bad,omitempty"`
+	// Restored is true if the event is from before the page watched, and known from the state.
+	Restored bool `json:"restored,omitempty"`
 
 	cause cause
 }
@@ -52,6 +55,15 @@ func countsOf(s provisioning.Status) counts {
 // point has a time in milliseconds since 1970 and the counts from then on.
 type point [1 + len(counts{})]int64
 
+// start begins to watch the controller.
+func (r *recorder) start() {
+	s := r.controller.Status()
+	r.since = s.Now
+	r.restore(s)
+	r.controller.OnEvent(r.onEvent)
+	r.sample()
+}
+
 // onEvent is called for each event of the controller.
 func (r *recorder) onEvent(e provisioning.Event) {
 	if e.Kind == provisioning.EventPass {
@@ -69,7 +81,7 @@ func (r *recorder) onEvent(e provisioning.Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i := range r.events { // a growing cluster has thousands of events each minute
-		if same := &r.events[i]; same.cause == why && e.At.Sub(same.At) < time.Minute {
+		if same := &r.events[i]; same.cause == why && !same.Restored && e.At.Sub(same.At) < time.Minute {
 			same.Slots++
 			return
 		}
@@ -111,6 +123,9 @@ func (r *recorder) sample() {
 	r.queued = false // before the counts are read, so that a later pass queues another sample
 	r.mu.Unlock()
 	s := r.controller.Status()
+	if s.Driver.Passes == 0 && s.Billed > 0 { // restored nodes are not counted as up yet, which would look like an outage
+		return
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.add(s.Now, countsOf(s))
@@ -140,5 +155,5 @@ func (r *recorder) read() ([]point, []event) {
 	defer r.mu.Unlock()
 	events := append([]event{}, r.events...)
 	slices.Reverse(events)
-	return slices.Clone(r.points), events
+	return append([]point{}, r.points...), events
 }

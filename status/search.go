@@ -117,7 +117,7 @@ func (h *handler) search(text string) (matches, error) {
 	}
 	for group := range byGroup(slots) {
 		result.Cells[group[0].Group] = runsOf(group, func(e *provisioning.Explanation) byte {
-			return try(entryOf(e, nodes), string(e.Covers), e.Image, e.Stage.String(), e.DeleteReason, e.FailedReason, e.LastError)
+			return try(entryOf(e, nodes), string(e.Covers), e.Image, e.Stage.String(), e.DeleteReason, failureOf(e), e.LastError)
 		})
 	}
 	for _, line := range h.strangers() {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/pool"
@@ -28,11 +29,13 @@ type view struct {
 	Events    []event              `json:"events"` // the latest first
 	Pools     []pool.Stats         `json:"pools,omitempty"`
 
-	Badge     badge                      `json:"badge"`
-	States    []state                    `json:"states"`
-	Forgotten []entry                    `json:"forgotten"`           // the first strangers and orphans
-	Allowed   []string                   `json:"allowed"`             // the routes of the actions
-	Fallbacks []provisioning.NodeGroupID `json:"fallbacks,omitempty"` // the groups that the page can roll back
+	Since     time.Time                        `json:"since"` // when the page began to record History and Events
+	Badge     badge                            `json:"badge"`
+	States    []state                          `json:"states"`
+	Forgotten []entry                          `json:"forgotten"`           // the first strangers and orphans
+	Allowed   []string                         `json:"allowed"`             // the routes of the actions
+	Fallbacks []provisioning.NodeGroupID       `json:"fallbacks,omitempty"` // the groups that the page can roll back
+	Unlisted  map[provisioning.NodeGroupID]int `json:"unlisted,omitempty"`
 }
 
 // cells has the stages of the slots of a group, as the package documentation says.
@@ -43,7 +46,7 @@ type cells struct {
 }
 
 func (h *handler) view() view {
-	v := view{Status: h.controller.Status(), Actions: h.actions != 0, Allowed: h.actions.names(), States: states}
+	v := view{Status: h.controller.Status(), Actions: h.actions != 0, Allowed: h.actions.names(), States: states, Since: h.recorder.since}
 	v.Counts = countsOf(v.Status)
 	v.Status.Driver.HookPanic = "" // the stack is too long, and EventPanic has the text
 	cluster := h.controller.ExplainCluster()
@@ -53,6 +56,7 @@ func (h *handler) view() view {
 		cluster.Rules = alike(slots)
 	}
 	v.Slots, v.Forgotten = cellsOf(slots), h.forgotten(slots)
+	v.Unlisted = unlisted(v.Status, slots)
 	v.Attention = concernsOf(v.Status, cluster)
 	v.addPools(h.controller)
 	v.Badge = badgeOf(v.Status, v.Attention)
@@ -68,6 +72,21 @@ func (h *handler) view() view {
 	}
 	v.History, v.Events = h.recorder.read()
 	return v
+}
+
+// unlisted counts the attempts without an alternative in each group that has alternatives.
+func unlisted(s provisioning.Status, slots []provisioning.Explanation) map[provisioning.NodeGroupID]int {
+	counts := make(map[provisioning.NodeGroupID]int)
+	for _, a := range s.Alternatives {
+		counts[a.Group] = 0
+	}
+	for i := range slots {
+		e := &slots[i]
+		if _, ok := counts[e.Group]; ok && e.Alternative == "" && e.Attempt != 0 && e.Stage != provisioning.StageDestroyed {
+			counts[e.Group]++
+		}
+	}
+	return counts
 }
 
 // isDrawn reports whether the cluster is small enough to look at each slot.
