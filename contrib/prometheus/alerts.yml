@@ -27,7 +27,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: 'nothing is rented: {{ $labels.reason }}'
-          description: The store was lost or restored. Read the runbook before you resume, because that can destroy working machines.
+          description: The store was lost or restored, or another service has the same RunID. Read the runbook before you resume, because that can destroy working machines.
           runbook: docs/operating.md#lost-and-forgotten-machines
       - alert: ProvisioningNotReady
         expr: provisioning_slots_not_ready_seconds > 2700
@@ -50,14 +50,14 @@ groups:
         annotations:
           summary: more attempts fail than become ready
           description: Each attempt buys a machine. The image does not boot, or the machines die. The status page has the errors.
-          runbook: docs/health.md#keeping-a-failed-machine
+          runbook: docs/operating.md#when-the-provider-or-the-backend-fails
       - alert: ProvisioningSpendCapped
         expr: provisioning_spend_capped == 1
         for: 15m
         labels: {severity: ticket}
         annotations:
           summary: 'the spending cap holds back group {{ $labels.group }}'
-          description: It cannot grow, or move to a better alternative. Raise MaxSpendPerHour, or retire a dear node.
+          description: It cannot grow, or move to a better alternative. Raise MaxSpendPerHour, or retire an expensive node.
           runbook: docs/capacity.md#spend-and-the-cap
       - alert: ProvisioningOutOfCapacity
         expr: sum without (operation) (increase(provisioning_operations_out_of_capacity_total[30m])) > 0 and provisioning_slots_ready < provisioning_slots_desired
@@ -66,14 +66,14 @@ groups:
         annotations:
           summary: the provider has no machines left
           description: Allow another zone or machine type.
-          runbook: docs/status-page.md#read-it
+          runbook: docs/operating.md#when-the-provider-or-the-backend-fails
       - alert: ProvisioningQuotaReached
         expr: sum without (operation) (increase(provisioning_operations_quota_reached_total[30m])) > 0
         labels: {severity: ticket}
         annotations:
           summary: the quota of the account is reached
           description: Ask the provider for a higher quota.
-          runbook: docs/operating.md#why-is-this-slot-stuck
+          runbook: docs/operating.md#when-the-provider-or-the-backend-fails
       - alert: ProvisioningRolloutHalted
         expr: provisioning_rollout_halted == 1
         labels: {severity: ticket}
@@ -102,7 +102,7 @@ groups:
         annotations:
           summary: the machines cannot be listed
           description: The controller does not notice lost and leaked machines meanwhile. The log has ListFailed events with the error.
-          runbook: docs/operating.md#lost-and-forgotten-machines
+          runbook: docs/operating.md#when-the-provider-or-the-backend-fails
       - alert: ProvisioningOnEventBlocks
         expr: provisioning_hook_blocks_seconds > 60
         labels: {severity: page}
@@ -124,4 +124,4 @@ groups:
         annotations:
           summary: a backend call panicked
           description: The controller treats the result as unknown and continues. The log has a Panic event with the stack.
-          runbook: docs/operating.md#watch-it
+          runbook: docs/operating.md#when-the-provider-or-the-backend-fails
