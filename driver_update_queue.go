@@ -3,6 +3,7 @@
 package provisioning
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,6 +28,7 @@ type queuedUpdate struct {
 	refusal error
 	line    *journalOffer
 	result  chan error // gets one value when the update leaves the queue
+	sent    bool       // a commit has included it; set only while it is queued
 }
 
 // maxTurn is how long an update may keep others waiting. Its change function or the guard
@@ -38,15 +40,34 @@ var errOutdated = errors.New("provisioning: another update came first")
 
 // update offers a changed copy of the latest shape, so that no concurrent change is lost.
 func (d *ClusterDriver) update(ctx context.Context, change func(*ClusterShape)) error {
+	sent := false
 	for {
 		u, err := d.queueUpdate(ctx, change)
 		if err == nil {
 			err = d.awaitUpdate(ctx, u)
+			sent = sent || err == errOutdated && u.sent
 		}
-		if err != errOutdated {
+		switch {
+		case err == errOutdated:
+		case sent && err != nil && !errors.Is(err, ErrStore):
+			return cmp.Or(d.retract(ctx), err)
+		default:
 			return err
 		}
 	}
+}
+
+// retract stores the accepted shape again if the store may have an earlier try of a refused
+// update. Otherwise a restart would put that update in force. The error is an [ErrStore].
+func (d *ClusterDriver) retract(ctx context.Context) error {
+	if err := d.lockShape(ctx); err != nil {
+		return err
+	}
+	defer d.unlockShape()
+	if d.closed.Load() {
+		return fmt.Errorf("%w: it may have the update: %w", ErrStore, ErrControllerClosed)
+	}
+	return d.commit(ctx, nil)
 }
 
 // latestShape returns the shape that the next update changes. The caller holds in.
@@ -157,10 +178,14 @@ func (d *ClusterDriver) commitUpdates(ctx context.Context, own *queuedUpdate) {
 	q := &d.updates
 	d.in.Lock()
 	batch, last := slices.Clone(q.waiting), d.latestShape()
-	d.in.Unlock()
 	if !slices.Contains(batch, own) {
+		d.in.Unlock()
 		return
 	}
+	for _, u := range batch {
+		u.sent = d.storage != nil && u.refusal == nil
+	}
+	d.in.Unlock()
 	var err error
 	if last != d.accepted { // else all are refused
 		err = d.commitShape(ctx, last)

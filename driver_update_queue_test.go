@@ -128,3 +128,42 @@ func TestWithdrawnUpdateLeavesTheStore(t *testing.T) {
 		require.Equal(t, 2, next.Shape().Group("w").Count)
 	})
 }
+
+// A commit stores an update, which starts again because the one before it gives up. Then the
+// guard refuses it, and the process ends before another pass.
+func TestRefusedRepetitionLeavesTheStore(t *testing.T) {
+	for _, want := range []error{provisioning.ErrGuard, provisioning.ErrStore} {
+		synctest.Test(t, func(t *testing.T) {
+			store := new(laggingStore)
+			config := farmConfig(farmProvider(t), store, 0)
+			config.Guard = func(plan provisioning.UpdatePlan) error {
+				if len(plan.Inserts) > 1 {
+					return errors.New("too many")
+				}
+				return nil
+			}
+			c, err := provisioning.NewController(config)
+			require.NoError(t, err)
+			short, cancel := context.WithTimeout(t.Context(), 15*time.Millisecond)
+			defer cancel()
+			errs := make([]error, 4)
+			var jobs sync.WaitGroup
+			for i, ctx := range []context.Context{t.Context(), t.Context(), short, t.Context()} {
+				jobs.Go(func() { errs[i] = c.Update(ctx, func(s *provisioning.ClusterShape) { s.Group("w").Count = i + 1 }) })
+				synctest.Wait()
+			}
+			time.Sleep(25 * time.Millisecond)
+			stored := 2
+			if want == provisioning.ErrStore {
+				store.Fail(errors.New("disk full"))
+				stored = 4
+			}
+			jobs.Wait()
+			require.ErrorIs(t, errs[3], want)
+			store.Fail(nil)
+			next, err := provisioning.NewController(config)
+			require.NoError(t, err)
+			require.Equal(t, stored, next.Shape().Group("w").Count)
+		})
+	}
+}
