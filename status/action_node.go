@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"time"
 
 	"github.com/swactor/provisioning"
 )
@@ -17,27 +18,16 @@ const (
 
 func (r request) replace() (change, error) {
 	return r.endAttempt("%s gets another machine after the restart delay. This counts as a failure. "+drainNote,
-		func(_ context.Context, key provisioning.ExternalKey) error {
-			_, err := r.controller.Replace(key.Node, reason)
-			return err
-		})
+		provisioning.ReplaceRequested)
 }
 
 func (r request) retire() (change, error) {
 	return r.endAttempt("%s gives its machine back and gets another one. This is no failure. "+drainNote,
-		func(ctx context.Context, key provisioning.ExternalKey) error {
-			return r.controller.Retire(ctx, key, reason)
-		})
+		provisioning.RetireRequested)
 }
 
 func (r request) endDrain() (change, error) {
-	c, err := r.endAttempt("%s is destroyed now. Work that still runs on it is lost.",
-		func(_ context.Context, key provisioning.ExternalKey) error {
-			if !r.controller.Lost(key.Token(), reason) {
-				return errStale
-			}
-			return nil
-		})
+	c, err := r.endAttempt("%s is destroyed now. Work that still runs on it is lost.", provisioning.NodeLost)
 	// The check comes second, so that c never names the successor of a node that drained.
 	if e, _ := r.controller.Explain(provisioning.LogicalNodeID(r.id)); err == nil && !drains(&e) {
 		return change{}, refuse(http.StatusConflict, "%s is not draining", r.id)
@@ -45,21 +35,40 @@ func (r request) endDrain() (change, error) {
 	return c, err
 }
 
-// endAttempt prepares a call about the current attempt of the slot. format takes its name.
-func (r request) endAttempt(format string, end func(context.Context, provisioning.ExternalKey) error) (change, error) {
-	n, ok := r.controller.Driver().Node(provisioning.LogicalNodeID(r.id))
-	if !ok {
+// endAttempt prepares an observation about the current attempt of the slot. format takes its name.
+func (r request) endAttempt(format string, kind provisioning.ObservationKind) (change, error) {
+	slot, _ := r.controller.Explain(provisioning.LogicalNodeID(r.id))
+	if slot.Attempt == 0 {
 		return change{}, fmt.Errorf("%w: %s", provisioning.ErrUnknownSlot, r.id)
 	}
-	s := r.controller.Status()
-	key := provisioning.ExternalKey{Run: s.RunID, Node: n.Record.Node, Attempt: n.Attempt}
-	text := fmt.Sprintf(format, key.Node)
+	s, text := r.controller.Status(), fmt.Sprintf(format, slot.Node)
+	if slot.Group == orphanGroup && s.Paused && !s.TearingDown {
+		return change{}, refuse(http.StatusConflict, "%s is an orphan, and orphans stay until you resume", r.id)
+	}
+	if g := r.controller.Shape().Group(slot.Group); g != nil && g.Rollout != (provisioning.Rollout{}) {
+		text += " Afterwards a stand-in, or nodes that wait for their turn, may leave as usual."
+	}
 	if s.Paused {
 		text += " The cluster is paused, so no machine is rented until you resume."
 	}
 	return change{
-		text:  text,
-		ends:  func(e *provisioning.Explanation) bool { return e.Node == key.Node && e.Attempt == key.Attempt },
-		apply: func(ctx context.Context) error { return end(ctx, key) },
+		text: text,
+		ends: func(e *provisioning.Explanation) bool { return e.Node == slot.Node && e.Attempt == slot.Attempt },
+		apply: func(ctx context.Context) error {
+			r.controller.Deliver(provisioning.Observation{Kind: kind, Node: slot.Node, Attempt: slot.Attempt, Reason: reason})
+			return r.waitStored(ctx)
+		},
 	}, nil
+}
+
+// storeTimeout limits the wait of an action for a pass. Passes retry a failing store for ever.
+const storeTimeout = 10 * time.Second
+
+var errUnstored = refuse(http.StatusServiceUnavailable, "the action is not stored yet; it may still take effect, but a restart may lose it")
+
+// waitStored returns nil once a restart cannot lose what the action has delivered.
+func (r request) waitStored(ctx context.Context) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, storeTimeout, errUnstored)
+	defer cancel()
+	return r.controller.WaitStored(ctx)
 }

@@ -34,10 +34,15 @@ func (r request) resume() (change, error) {
 	c := change{apply: r.controller.Resume, text: "Machines are rented again, and the nodes that the pause has kept leave.",
 		ends: func(e *provisioning.Explanation) bool {
 			if e.Intent == provisioning.Deleting {
-				return e.Group == orphanGroup || s.PausedAll // else it goes anyway
+				return e.Group == orphanGroup || s.PausedAll && (e.Paused || !ignoresPauses(e.Leaving))
 			}
 			return e.Leaving != "" && (e.Paused || !halted[e.Group] || !awaitsRollout(e))
 		}}
+	for _, g := range r.controller.Shape().Groups {
+		if g.Rollout.Surge != 0 { // its stand-ins go once their slots are up again
+			r.addSurge(&c, &g)
+		}
+	}
 	if s.PauseReason != "" {
 		c.text += " Orphans go even if they work. The cluster is paused, because " + s.PauseReason + "."
 	}
@@ -56,8 +61,18 @@ func (r request) retry() (change, error) {
 		ends: func(e *provisioning.Explanation) bool {
 			return e.Group == group && (halted && awaitsRollout(e) || stateOf(e) == kept)
 		},
-		apply: func(context.Context) error { return r.controller.Retry(group) },
+		apply: func(ctx context.Context) error {
+			if err := r.controller.Retry(group); err != nil {
+				return err
+			}
+			return r.waitStored(ctx)
+		},
 	}, nil
+}
+
+// ignoresPauses reports whether a node with this reason goes with or without a Resume.
+func ignoresPauses(why provisioning.LeaveReason) bool {
+	return slices.Contains([]provisioning.LeaveReason{"lost", "failed", "replaced", "retired", "ending"}, why)
 }
 
 // awaitsRollout reports whether a node has a reason to leave that a halt suspends.
