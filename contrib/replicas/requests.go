@@ -78,7 +78,8 @@ func (r *Replica) Submit(ctx context.Context, shape provisioning.ClusterShape) e
 // If there is no such run, change gets a shape without groups. If it adds some, Update
 // starts the run, and otherwise it returns [ErrUnknownRun].
 //
-// If ctx is done first, it is unknown whether the change is accepted.
+// If ctx is done first, or after [provisioning.ErrStore], it is unknown whether the change
+// is accepted.
 func (r *Replica) Update(ctx context.Context, run provisioning.RunID, change func(*provisioning.ClusterShape)) error {
 	return r.updates.inTurn(ctx, run, func(endTurn func()) error {
 		return r.updateShape(ctx, run, func(shape *provisioning.ClusterShape) {

@@ -140,16 +140,10 @@ func (o *run) carryOut(q *request) error {
 		}
 		return nil
 	case update:
-		if !q.Begun {
-			if c.Shape().Generation+1 != q.Shape.Generation {
-				return provisioning.ErrGenerationReused // the caller repeats its change
-			}
-			q.Begun = true
-			if err := o.update(*q); err != nil { // so that the next owner does not refuse it
-				return err
-			}
+		if q.Begun {
+			return o.finishUpdate(*q.Shape)
 		}
-		return c.UpdateDesired(ctx, *q.Shape)
+		return o.beginUpdate(q)
 	case teardown:
 		return c.Teardown(ctx)
 	case pauseRun:
@@ -175,4 +169,41 @@ func (o *run) carryOut(q *request) error {
 		return nil
 	}
 	return fmt.Errorf("%w %q", ErrVersion, q.Kind)
+}
+
+// beginUpdate puts the shape of a request in force if it follows the current one. Otherwise
+// the error makes the caller repeat its change.
+func (o *run) beginUpdate(q *request) error {
+	if o.controller.Shape().Generation+1 != q.Shape.Generation {
+		return provisioning.ErrGenerationReused
+	}
+	q.Begun = true
+	if err := o.update(*q); err != nil { // so that the next owner does not refuse it
+		return err
+	}
+	// The owner's process may have made an equal change meanwhile. UpdateDesired would take
+	// the request for a repetition of it.
+	follows := false
+	err := o.controller.Update(o.ctx, func(s *provisioning.ClusterShape) {
+		if follows = s.Generation+1 == q.Shape.Generation; follows {
+			*s = *q.Shape
+		}
+	})
+	if err == nil && !follows {
+		return provisioning.ErrGenerationReused
+	}
+	return err
+}
+
+// finishUpdate offers a shape that may have been in force already. If a later one is, the
+// caller must not repeat its change.
+func (o *run) finishUpdate(shape provisioning.ClusterShape) error {
+	err := o.controller.UpdateDesired(o.ctx, shape)
+	switch {
+	case !errors.Is(err, provisioning.ErrGenerationRegressed):
+		return err
+	case shape.Generation == 1: // it has started the run
+		return nil
+	}
+	return fmt.Errorf("%w: run %q has a new owner and a later shape, so the outcome of the update is unknown", provisioning.ErrStore, o.id)
 }

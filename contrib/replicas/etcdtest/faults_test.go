@@ -211,6 +211,57 @@ func TestOwnerEndsDuringAnUpdate(t *testing.T) {
 	require.EqualValues(t, 2, next.awaitStatus("a", ready(2)).Cluster.Generation)
 }
 
+// The owner's own controller, as a pool or the status page uses it, makes the same change
+// while a request is carried out.
+func TestLocalUpdateDuringARequest(t *testing.T) {
+	s, ctx := newService(t, fakebackend.Config{}), withinAMinute(t)
+	grow := func(s *provisioning.ClusterShape) { s.Group("a").Count++ }
+	begun, goOn := make(chan struct{}), make(chan struct{})
+	hold := sync.OnceFunc(func() { close(begun); <-goOn })
+	p := s.start(onTransaction("requests", func(txn *etcdserverpb.TxnRequest, send func() error) error {
+		err := send()
+		if request := written(txn, "requests"); strings.Contains(request, `"kind":"update"`) && strings.Contains(request, `"begun"`) {
+			hold()
+		}
+		return err
+	}))
+	require.NoError(t, p.Submit(ctx, shape("a", 1, 1)))
+	c, _ := p.Controller("a")
+	updated := make(chan error, 1)
+	go func() { updated <- p.Update(ctx, "a", grow) }()
+	<-begun
+	err := c.Update(ctx, grow)
+	close(goOn)
+	require.NoError(t, err)
+	require.NoError(t, <-updated)
+	require.Equal(t, 3, c.Shape().Group("a").Count)
+}
+
+// As in TestOwnerEndsDuringAnUpdate, but a later shape hides whether the update was made.
+func TestOwnerEndsAfterALaterUpdate(t *testing.T) {
+	s, ctx := newService(t, fakebackend.Config{}), withinAMinute(t)
+	grow := func(s *provisioning.ClusterShape) { s.Group("a").Count++ }
+	made := make(chan struct{})
+	seen := sync.OnceFunc(func() { close(made) })
+	first := s.start(onTransaction("requests", func(txn *etcdserverpb.TxnRequest, send func() error) error {
+		if request := written(txn, "requests"); strings.Contains(request, `"kind":"update"`) && strings.Contains(request, `"answer"`) {
+			seen()
+			return errAnswerLost
+		}
+		return send()
+	}))
+	require.NoError(t, first.Submit(ctx, shape("a", 1, 1)))
+	c, _ := first.Controller("a")
+	updated := make(chan error, 1)
+	go func() { updated <- first.Update(ctx, "a", grow) }()
+	<-made
+	require.NoError(t, c.Update(ctx, grow))
+	first.stop()
+	next := s.start()
+	require.ErrorIs(t, <-updated, provisioning.ErrStore)
+	require.EqualValues(t, 3, next.awaitStatus("a", ready(3)).Cluster.Generation)
+}
+
 // Trap 10: etcd accepts 128 operations in a transaction.
 func TestLargeCommit(t *testing.T) {
 	var most atomic.Int32
