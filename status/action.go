@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -146,7 +147,11 @@ func (h *handler) act(ctx context.Context, name string, args url.Values) error {
 			return errStale
 		}
 	}
-	err = c.apply(ctx)
+	what := strings.TrimSpace(name + " " + args.Get("id"))
+	h.recorder.note("Requested on this page: "+what, false)
+	if err = c.apply(ctx); err != nil {
+		h.recorder.note(fmt.Sprintf("Error in %s: %v", what, err), true)
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.readAt = time.Time{} // also after an error: a pause holds even if it is not stored

@@ -15,6 +15,8 @@ import (
 	"github.com/swactor/provisioning"
 )
 
+const standInNote = " The list includes stand-ins, which may stay for as long as they are needed."
+
 func (r request) rollBack() (change, error) {
 	id := provisioning.NodeGroupID(r.id)
 	var from, to provisioning.NodeGroupSpec
@@ -41,6 +43,9 @@ func (r request) rollBack() (change, error) {
 	c.text = fmt.Sprintf("Group %s goes back to the spec that worked%s. Nodes with another spec are replaced %s, "+
 		"including those that start before you confirm. %s", id, image, pace, c.text)
 	r.addSurge(&c, &from)
+	if from.Rollout.Surge != 0 {
+		c.text += standInNote
+	}
 	// A rollout or a pool changes the machines faster than a person can confirm them.
 	from.Count, from.Except, to.Count, to.Except = 0, nil, 0, nil
 	c.basis = []provisioning.NodeGroupSpec{from, to}
@@ -101,7 +106,10 @@ func (r request) editSize(id provisioning.NodeGroupID, edit func(provisioning.Cl
 	c.text = fmt.Sprintf("The size of group %s goes from %d to %d. %s", id, sizeOf(&from), to, c.text)
 	if err == nil && to < sizeOf(&from) && from.Rollout.Surge != 0 {
 		r.addSurge(&c, &from)
-		c.text += " Stand-ins go once they are not needed, and nodes that wait for their turn to leave may get it sooner."
+		c.text += standInNote
+	}
+	if err == nil && to < sizeOf(&from) && from.Rollout != (provisioning.Rollout{}) {
+		c.text += " Nodes that wait for their turn to leave may get it sooner."
 	}
 	return c, err
 }

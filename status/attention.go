@@ -21,8 +21,8 @@ type concern struct {
 	Summary string                     `json:"summary,omitempty"` // the part of Text that State does not say
 }
 
-// concernsOf returns what needs attention, the most urgent first.
-func concernsOf(s provisioning.Status, cluster provisioning.ClusterExplanation) []concern {
+// concernsOf returns what needs attention, the most urgent first. slots is empty if they are not drawn.
+func concernsOf(s provisioning.Status, cluster provisioning.ClusterExplanation, slots []provisioning.Explanation, shape provisioning.ClusterShape) []concern {
 	all := []concern{}
 	add := func(urgency int, format string, args ...any) {
 		all = append(all, concern{Urgency: urgency, Text: cut(fmt.Sprintf(format, args...))})
@@ -44,15 +44,35 @@ func concernsOf(s provisioning.Status, cluster provisioning.ClusterExplanation) 
 	} else if s.Paused {
 		add(2, "The cluster is paused: no machine is rented, so nothing is repaired")
 	}
+	rolling := make(map[provisioning.NodeGroupID]bool)
 	for _, g := range s.Groups {
+		rolling[g.Group] = !g.RolloutSince.IsZero() && g.Halted == 0 && !s.Paused
 		if g.Halted > 0 {
-			add(2, "The rollout of %s is halted. The last failure: %s", g.Group, g.HaltReason)
+			image := ""
+			if spec := shape.Group(g.Group); spec != nil && spec.Shape.Image != "" {
+				image = fmt.Sprintf(" Its image is %q.", spec.Shape.Image)
+			}
+			add(2, "The rollout of %s is halted.%s The last failure: %s", g.Group, image, g.HaltReason)
 		}
 		if g.Capped {
 			add(1, "The spending cap of %v an hour holds back group %s", s.MaxSpendPerHour, g.Group)
 		}
 	}
-	if s.SeemLost > 0 {
+	for group := range byGroup(slots) {
+		if rolling[group[0].Group] {
+			all = append(all, rolloutWait(group))
+		}
+	}
+	if text := cluster.ListError(); text != "" {
+		add(1, "The provider's machines cannot be listed, so lost and forgotten ones may go unnoticed: %s", text)
+	}
+	shown := 0 // in the lines about slots
+	for _, e := range cluster.Rules {
+		if e.Suspected() {
+			shown += e.Slots
+		}
+	}
+	if s.SeemLost > shown {
 		add(1, "Slots whose machine seems lost: %d", s.SeemLost)
 	}
 	if s.Strangers > 0 {
@@ -71,6 +91,20 @@ func concernsOf(s provisioning.Status, cluster provisioning.ClusterExplanation) 
 		return cmp.Or(cmp.Compare(b.Urgency, a.Urgency), cmp.Compare(b.Slots, a.Slots))
 	})
 	return all[:min(len(all), maxConcerns)]
+}
+
+// rolloutWait names a slot that the rollout of a group waits for. A drain comes first, because
+// it takes longest.
+func rolloutWait(group []provisioning.Explanation) concern {
+	i := slices.IndexFunc(group, func(e provisioning.Explanation) bool { return drains(&e) })
+	if i < 0 {
+		i = slices.IndexFunc(group, func(e provisioning.Explanation) bool { return !isCalm(&e) })
+	}
+	if i < 0 {
+		return concern{Text: cut(fmt.Sprintf("The rollout of %s waits until its new nodes count as up", group[0].Group))}
+	}
+	e := &group[i]
+	return concern{Node: e.Node, Text: cut(fmt.Sprintf("The rollout of %s waits for %s (%s)", e.Group, e.Node, stateOf(e)))}
 }
 
 // alike returns the first of all slots that look the same to an operator, with their

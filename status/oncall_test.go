@@ -145,6 +145,7 @@ func TestSearch(t *testing.T) {
 		elapse(time.Second)
 		for text, want := range map[string]string{
 			string(f.Billed()[3].Lease): "w-3", " W-2.test ": "w-2", "w-0": "w-0 aw-0", "cloud m7 north-1a age>1h": "w-0 w-1 w-2 w-3", "age<10m": "w-4",
+			"w-2#3": "w-2", "age < 10m": "w-4", "age>2d": "", "age>0.04d": "w-0 w-1 w-2 w-3",
 			"retired": "w-1", "draining": "w-1", "suspected": "w-2", "sold out": "aw-0", "ready": "w-0 w-3 w-4", "south": "", ".*": "", secret: "",
 		} {
 			require.Equal(t, want, f.find(text), text)

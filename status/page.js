@@ -20,10 +20,10 @@ const count = n => n.toLocaleString("en");
 const now = () => Date.now() + ahead;
 function span(ms) {
   const s = Math.max(0, Math.round(ms / 1000));
-  if (s < 60) return s + " s";
-  if (s < 3600) return Math.floor(s / 60) + " min";
-  if (s < 86400) return Math.floor(s / 3600) + " h " + Math.floor(s % 3600 / 60) + " min";
-  return Math.floor(s / 86400) + " days";
+  if (s < 60) return s + "\u00a0s";
+  if (s < 3600) return Math.floor(s / 60) + "\u00a0min";
+  if (s < 86400) return Math.floor(s / 3600) + "\u00a0h " + Math.floor(s % 3600 / 60) + "\u00a0min";
+  return Math.floor(s / 86400) + "\u00a0days";
 }
 const ago = time => span(now() - Date.parse(time));
 const perHour = price => price.toLocaleString("en", { minimumFractionDigits: 2, maximumFractionDigits: 6 }) + "/h";

@@ -36,7 +36,8 @@ type event struct {
 	// Restored is true if the event is from before the page watched, and known from the state.
 	Restored bool `json:"restored,omitempty"`
 
-	cause cause
+	cause   cause
+	divides bool // later events are counted neither in this line nor in earlier ones
 }
 
 type cause struct {
@@ -80,16 +81,34 @@ func (r *recorder) onEvent(e provisioning.Event) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for i := range r.events { // a growing cluster has thousands of events each minute
-		if same := &r.events[i]; same.cause == why && !same.Restored && e.At.Sub(same.At) < time.Minute {
-			same.Slots++
+	divides := e.Kind == provisioning.EventPaused || e.Kind == provisioning.EventResumed || e.Kind == provisioning.EventUpdateAccepted
+	for i := len(r.events) - 1; i >= 0 && !r.events[i].divides && !r.events[i].Restored; i-- {
+		old := &r.events[i]
+		if old.cause == why && e.At.Sub(old.At) < time.Minute { // a growing cluster has thousands of events each minute
+			old.Slots++
 			return
 		}
+		if e.Kind == provisioning.EventReady && old.Node == e.Node { // or the slot would seem to be still down
+			break
+		}
 	}
+	r.push(event{At: e.At, Text: cut(e.String()), Node: e.Node, Slots: 1, Bad: bad, cause: why, divides: divides})
+}
+
+// note records a line about an action.
+func (r *recorder) note(text string, bad bool) {
+	now := r.controller.Status().Now
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.push(event{At: now, Text: cut(text), Slots: 1, Bad: bad, divides: true})
+}
+
+// push adds a line. The caller holds mu.
+func (r *recorder) push(e event) {
 	if len(r.events) == maxEvents {
 		r.events = slices.Delete(r.events, 0, 1)
 	}
-	r.events = append(r.events, event{At: e.At, Text: cut(e.String()), Node: e.Node, Slots: 1, Bad: bad, cause: why})
+	r.events = append(r.events, e)
 }
 
 // importance reports whether the page shows a kind of event, and whether it is bad

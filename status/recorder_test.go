@@ -69,3 +69,17 @@ func TestEventsAreGrouped(t *testing.T) {
 	}
 	require.Len(t, r.events, maxEvents)
 }
+
+func TestEventsKeepTheOrderOfActions(t *testing.T) {
+	withFleet(t, func(t *testing.T, f *fleet) {
+		for _, path := range []string{"/retire?id=w-0", "/pause", "/resume", "/retire?id=w-3", "/pause", "/resume", "/resize?id=w&count=0"} {
+			f.post(path)
+			elapse(5 * time.Second)
+		}
+		story := ""
+		for _, e := range read(t, f.page).Events {
+			story = e.Text + "\n" + story
+		}
+		require.Regexp(t, `(?s)retire w-0.*Deleting w-0.*Ready w-0.*Paused.*Resumed.*retire w-3.*Deleting w-3.*Ready w-3.*Paused.*Resumed.*Error in resize w`, story)
+	})
+}

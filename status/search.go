@@ -32,14 +32,28 @@ type query struct {
 	bounds []func(*machine) bool
 }
 
-var boundPattern = regexp.MustCompile(`^(age|price)([<>])(.*)$`)
+var (
+	boundPattern  = regexp.MustCompile(`^(age|price)([<>])(.*)$`)
+	spacedBound   = regexp.MustCompile(`(^|\s)(age|price)\s*([<>])\s*`)
+	attemptSuffix = regexp.MustCompile(`(-\d+)#\d+\b`) // events and logs write "worker-2#3"
+	daysPattern   = regexp.MustCompile(`^(\d{1,5}(?:\.\d+)?)d$`)
+)
+
+// parseAge is like time.ParseDuration, but also takes days.
+func parseAge(text string) (time.Duration, error) {
+	if days := daysPattern.FindStringSubmatch(text); days != nil {
+		hours, err := time.ParseDuration(days[1] + "h")
+		return 24 * hours, err
+	}
+	return time.ParseDuration(text)
+}
 
 func parseQuery(text string, now time.Time) (query, error) {
 	if len(text) > maxQuery {
 		return query{}, refuse(http.StatusBadRequest, "a search has at most %d bytes", maxQuery)
 	}
-	q := query{text: strings.ToLower(strings.TrimSpace(text))}
-	for word := range strings.FieldsSeq(q.text) {
+	q := query{text: attemptSuffix.ReplaceAllString(strings.ToLower(strings.TrimSpace(text)), "$1")}
+	for word := range strings.FieldsSeq(spacedBound.ReplaceAllString(q.text, "$1$2$3")) {
 		parts := boundPattern.FindStringSubmatch(word)
 		if parts == nil {
 			q.words = append(q.words, word)
@@ -54,9 +68,9 @@ func parseQuery(text string, now time.Time) (query, error) {
 			q.bounds = append(q.bounds, func(m *machine) bool { return m.PricePerHour > 0 && beyond(m.PricePerHour, limit, above) })
 			continue
 		}
-		limit, err := time.ParseDuration(parts[3])
+		limit, err := parseAge(parts[3])
 		if err != nil {
-			return query{}, refuse(http.StatusBadRequest, "%q needs a duration, such as 90m or 48h", word)
+			return query{}, refuse(http.StatusBadRequest, "%q needs a duration, such as 90m, 12h or 2d", word)
 		}
 		q.bounds = append(q.bounds, func(m *machine) bool { return !m.RentedAt.IsZero() && beyond(now.Sub(m.RentedAt), limit, above) })
 	}

@@ -57,6 +57,7 @@ func TestPreviewWarnsThatARollBackWaitsAtTheCap(t *testing.T) {
 		elapse(time.Hour)
 		require.Equal(t, "w-0 w-1 w-2 w-3", f.find("outdated"))
 		require.Equal(t, badge{"needs attention", 1}, f.badge())
+		require.Contains(t, f.attention(), "waits for w-4 (at the cap)")
 		f.setCap(1.25)
 		require.True(t, f.Status().Converged)
 	})

@@ -57,7 +57,7 @@ func (h *handler) view() view {
 	}
 	v.Slots, v.Forgotten = cellsOf(slots), h.forgotten(slots)
 	v.Unlisted = unlisted(v.Status, slots)
-	v.Attention = concernsOf(v.Status, cluster)
+	v.Attention = concernsOf(v.Status, cluster, slots, h.controller.Shape())
 	v.addPools(h.controller)
 	v.Badge = badgeOf(v.Status, v.Attention)
 	for stage := provisioning.StageNew; stage <= provisioning.StageDestroyed; stage++ {

@@ -41,7 +41,7 @@ func TestPageOfARealFleet(t *testing.T) {
 	died := fmt.Sprintf("process %d of the machine is gone", pid)
 	b.Sees(`document.getElementById('events').textContent.includes(` + strconv.Quote(died) + `)`)
 	b.Picture("real-3-healing")
-	b.Sees(`data.events.some(e => e.text.startsWith('Ready') && e.slots === 7)`)
+	b.Sees(`data.events.some(e => e.text.startsWith('Ready') && e.text.endsWith('#7'))`)
 	b.Sees(`document.getElementById('state').textContent === 'converged'`)
 	require.NotContains(t, p.machines(), pid)
 	require.Len(t, p.machines(), 6)

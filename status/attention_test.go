@@ -1,0 +1,54 @@
+package status
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning"
+)
+
+func (f *fleet) attention() string {
+	var lines []string
+	for _, c := range read(f.t, f.page).Attention {
+		lines = append(lines, c.Text)
+	}
+	return strings.Join(lines, "\n")
+}
+
+func TestAttentionSaysWhatARolloutWaitsFor(t *testing.T) {
+	withFleet(t, func(t *testing.T, f *fleet) {
+		f.startJob("w-1")
+		require.Equal(t, http.StatusNoContent, f.post("/retire?id=w-1"))
+		elapse(5 * time.Minute)
+		f.update(func(g *provisioning.NodeGroupSpec) { g.Shape.Image = "bad" })
+		require.Contains(t, f.attention(), "The rollout of w waits for w-1 (draining)")
+		elapse(2 * time.Hour)
+		require.Contains(t, f.attention(), `halted. Its image is "bad"`)
+		f.update(func(g *provisioning.NodeGroupSpec) { g.Shape.Image, g.Rollout.MinReadySeconds = "v2", 1000 })
+		require.Contains(t, f.attention(), "waits until its new nodes count as up")
+	})
+}
+
+func TestFailingListsNeedAttention(t *testing.T) {
+	withFleet(t, func(t *testing.T, f *fleet) {
+		f.fake.FailLists(errors.New("token expired"))
+		elapse(time.Hour)
+		require.Contains(t, f.attention(), "token expired")
+		f.fake.FailLists(nil)
+		elapse(10 * time.Minute)
+		require.Empty(t, f.attention())
+	})
+}
+
+func TestSuspectedNodeIsListedOnce(t *testing.T) {
+	withFleet(t, func(t *testing.T, f *fleet) {
+		f.Deliver(provisioning.Observation{Kind: provisioning.NodeSuspected, Node: "w-2", Attempt: f.key("w-2").Attempt, Reason: "silent"})
+		elapse(time.Second)
+		require.Len(t, read(t, f.page).Attention, 1)
+	})
+}
