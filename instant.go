@@ -62,12 +62,18 @@ func (i instant) due(now instant) bool { return i != 0 && i <= now }
 // ahead reports whether a deadline is set and has not passed.
 func (i instant) ahead(now instant) bool { return i > now }
 
+// ifAhead returns the deadline if it is ahead, or 0.
+func (i instant) ifAhead(now instant) instant {
+	if i.ahead(now) {
+		return i
+	}
+	return 0
+}
+
 // firstAhead returns the earliest of the deadlines that are ahead, or 0.
 func firstAhead(now instant, deadlines ...instant) (first instant) {
 	for _, at := range deadlines {
-		if at.ahead(now) {
-			first = earliest(first, at)
-		}
+		first = earliest(first, at.ifAhead(now))
 	}
 	return first
 }

@@ -51,12 +51,12 @@ func TestLeaseIndexIsBounded(t *testing.T) {
 		lease := n.lease
 		n.lease = ""
 		leases.drop(n, lease)
-		require.Len(t, leases.holders.Entries, len(nodes)-1-i)
+		require.Len(t, leases.of(of.spec.Provider).Entries, len(nodes)-1-i)
 	}
 	other := newNode("w-1", 1, of, 9)
 	other.lease = "l-0"
 	require.Same(t, nodes[0], leases.add(other))
-	require.Same(t, nodes[0], leases.holders.Entries[other.leaseKey()], "the first one keeps it")
+	require.Same(t, nodes[0], leases.holder(other.leaseKey()), "the first one keeps it")
 }
 
 // A driver that starts from a state knows the leases in it.

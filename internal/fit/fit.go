@@ -37,6 +37,8 @@ func (m *Map[K, V]) Set(key K, value V) {
 func (m *Map[K, V]) Delete(key K) {
 	delete(m.Entries, key)
 	if m.deleted++; m.deleted > spare/4+len(m.Entries) {
-		*m = Map[K, V]{Entries: maps.Collect(maps.All(m.Entries))}
+		rest := make(map[K]V, len(m.Entries))
+		maps.Copy(rest, m.Entries)
+		*m = Map[K, V]{Entries: rest}
 	}
 }
