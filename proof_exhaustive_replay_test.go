@@ -17,7 +17,7 @@ import (
 func TestExhaustiveWaysAreReal(t *testing.T) {
 	faults, n := uint8(1), 100
 	if verify.Full() {
-		faults, n = 2, 900
+		faults, n = 3, 900
 	}
 	played := 0
 	for i, text := range provisioning.ExhaustiveScenarios(faults, n) {

@@ -808,6 +808,9 @@ func (y *exStory) tell(w *exWorld, step *exStep, rest []exEvent) {
 		if p.session > 1 || n.session == exOlder || exAge(e.arg>>4) == exOlder {
 			y.cannot("an attempt has one session")
 		}
+		if n.pending == StartBootstrap && p.call == exSent && y.atOnce && !is.prov.live {
+			y.cannot("the session ends before the start takes effect")
+		}
 		report([...]string{exJoin: "joined", exConverged: "stage=Converged", exClosed: "closed", exBroken: "failed", exCancelled: "stage=Cancelled"}[e.arg&15])
 	case exFallsSilent:
 	case exLoses:
