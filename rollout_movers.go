@@ -1,0 +1,127 @@
+// This file counts the nodes that a return or a kept stand-in depends on, so that planning
+// the surge need not look at the whole group.
+
+package provisioning
+
+import (
+	"cmp"
+	"math/bits"
+	"slices"
+)
+
+// mover is what a node counts for in a group whose nodes move.
+type mover struct {
+	stays     bool // it is up, and has no reason to leave except a return
+	outranked bool // it waits for a return
+	standsIn  bool // it boots or works in a surge seat, and has no notice
+	blocks    bool // its surge seat cannot have another stand-in soon
+	seat      int32
+	rank      rank
+}
+
+// mover returns what a node counts for. n may be nil.
+func (g *desiredGroup) mover(n *node, at instant) mover {
+	if n == nil || !g.uses(int(n.index)) {
+		return mover{}
+	}
+	spare := !g.isBase(int(n.index))
+	m := mover{seat: int32(g.seat(int(n.index))), rank: g.rankOf(n)}
+	m.blocks = spare && (!n.hasLeft() || n.lingers() || n.isKept() || n.cleanupFailures > 0)
+	if r := g.role(n, at); !n.hasLeft() && !r.doomed && r.rank == 0 {
+		m.stays, m.outranked, m.standsIn = r.up, r.outranked, spare
+	}
+	return m
+}
+
+// movers is the sum of the movers of a group.
+type movers struct {
+	staying int
+	blocked slotSet       // seats
+	ranks   []rankMovers  // the worst first; none is empty
+	counted map[int]mover // by slot; only follow uses it
+}
+
+// rankMovers are the movers of one rank.
+type rankMovers struct {
+	rank                rank
+	outranked, standIns int
+	outrankedSlots      slotSet
+	upStandInSlots      slotSet
+}
+
+// follow counts that a slot has another mover.
+func (m *movers) follow(index int, now mover) {
+	was := m.counted[index]
+	if was == now {
+		return
+	}
+	m.count(index, was, -1)
+	m.count(index, now, 1)
+	if m.counted == nil {
+		m.counted = make(map[int]mover)
+	}
+	if m.counted[index] = now; now == (mover{}) {
+		delete(m.counted, index)
+	}
+}
+
+// count adds a mover, or with a sign of -1 takes it out.
+func (m *movers) count(index int, v mover, sign int) {
+	if v.stays {
+		m.staying += sign
+	}
+	if v.blocks {
+		m.blocked.flip(int(v.seat)) // so two nodes that swap seats may be counted in either order
+	}
+	if !v.outranked && !v.standsIn {
+		return
+	}
+	i, found := slices.BinarySearchFunc(m.ranks, v.rank, func(r rankMovers, of rank) int { return cmp.Compare(of, r.rank) })
+	if !found {
+		m.ranks = slices.Insert(m.ranks, i, rankMovers{rank: v.rank})
+	}
+	r := &m.ranks[i]
+	if v.outranked {
+		r.outranked += sign
+		r.outrankedSlots.flip(index)
+	} else if r.standIns += sign; v.stays {
+		r.upStandInSlots.flip(index)
+	}
+	if r.outranked == 0 && r.standIns == 0 {
+		m.ranks = slices.Delete(m.ranks, i, i+1)
+	}
+}
+
+// worst returns the slots of outranked nodes and of stand-ins that are up, at most limit of
+// each. The worst rank comes first, and then the lowest slot.
+func (m *movers) worst(limit int) (outranked, standIns []int) {
+	fill := func(list []int, from slotSet) []int {
+		for index := range from.differences(nil) {
+			if len(list) == limit {
+				break
+			}
+			list = append(list, index)
+		}
+		return list
+	}
+	for _, r := range m.ranks {
+		outranked, standIns = fill(outranked, r.outrankedSlots), fill(standIns, r.upStandInSlots)
+	}
+	return outranked, standIns
+}
+
+// flip adds a slot that the set lacks, and removes one that it has.
+func (s *slotSet) flip(index int) {
+	if missing := index/64 + 1 - len(*s); missing > 0 {
+		*s = append(*s, make(slotSet, missing)...)
+	}
+	(*s)[index/64] ^= 1 << (index % 64)
+}
+
+// nextAbsent returns the first slot from index on that the set lacks.
+func (s slotSet) nextAbsent(index int) int {
+	for s.has(index) {
+		index += bits.TrailingZeros64(^(s[index/64] >> (index % 64)))
+	}
+	return index
+}

@@ -1,0 +1,120 @@
+package provisioning
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"github.com/swactor/provisioning/internal/bench/measure"
+)
+
+func movingShape(count int, image string, c Capacity, best int) ClusterShape {
+	shape := benchShape(0, count)
+	c.Alternatives = []Alternative{{Name: "a", Rank: best}, {Name: "b", Rank: 1 - best, Provider: "b"}}
+	g := &shape.Groups[0]
+	g.Shape.Image, g.Rollout, g.Capacity = image, Rollout{Surge: Percent(10)}, c
+	return shape
+}
+
+func (m *movers) describe() string {
+	list := func(s slotSet) []int { return slices.Collect(s.differences(nil)) }
+	text := fmt.Sprintln(m.staying, list(m.blocked))
+	for _, r := range m.ranks {
+		text += fmt.Sprintln(r.rank, r.outranked, r.standIns, list(r.outrankedSlots), list(r.upStandInSlots))
+	}
+	return text
+}
+
+// What a driver counts from changed nodes is what a look at the whole group finds.
+func TestMoversFollowTheNodes(t *testing.T) {
+	var returning, covered int
+	for seed := range uint64(20) {
+		random, now := rand.New(rand.NewPCG(seed, 1)), benchNow
+		draw := func() ClusterShape {
+			c := Capacity{ReturnAfterSeconds: 60 * random.IntN(3), KeepStandIns: random.IntN(3) > 0}
+			shape := movingShape(10+random.IntN(15), fmt.Sprint("v", random.IntN(5)/4), c, random.IntN(2))
+			shape.Groups[0].Except = []int{random.IntN(9)}
+			return shape
+		}
+		d := newBenchDriver(t, draw())
+		for step := range 1500 {
+			switch n := d.state.at("w", random.IntN(28)); {
+			case random.IntN(150) == 0:
+				require.NoError(t, d.UpdateDesired(context.Background(), draw()))
+			case random.IntN(40) == 0 && n != nil:
+				d.Deliver(Observation{Kind: NodeLost, Node: n.id, Attempt: n.attempt})
+			case d.provider.calls.len() > 0:
+				benchAnswer(d.provider.calls.take(), d.Deliver)
+			default:
+				now = now.Add(30 * time.Second)
+			}
+			_, err := d.DriveUntilBlocked(now, &d.provider)
+			require.NoError(t, err)
+
+			g, whole := d.state.group("w"), movers{}
+			for n := range g.between(0, g.end()) {
+				if g.desired.want.moves() {
+					whole.count(int(n.index), g.desired.want.mover(n, d.clock.tick), 1)
+				}
+			}
+			require.Equal(t, whole.describe(), g.desired.movers.describe(), "seed %d, step %d", seed, step)
+			returning, covered = returning+g.desired.outranked, covered+len(g.desired.want.covers.all())
+		}
+	}
+	require.Positive(t, returning)
+	require.Positive(t, covered)
+}
+
+func TestProp_NextAbsentSkipsARun(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		from, length := rapid.IntRange(0, 200).Draw(t, "from"), rapid.IntRange(0, 200).Draw(t, "length")
+		var s slotSet
+		for i := range length + 5 {
+			s.flip(from + i)
+		}
+		s.flip(from + length)
+		require.Equal(t, from+length, s.nextAbsent(from))
+		require.Equal(t, from+length+5, s.nextAbsent(from+length+1))
+	})
+}
+
+// BenchmarkMoves replaces every node of a group with alternatives, one event at a time.
+func BenchmarkMoves(b *testing.B) {
+	for _, c := range []struct {
+		name, image string
+		best        int
+		capacity    Capacity
+	}{
+		{"rollout", "v2", 0, Capacity{ReturnAfterSeconds: 60}},
+		{"return", "v1", 1, Capacity{ReturnAfterSeconds: 60}},
+		{"keep-stand-ins", "v2", 0, Capacity{KeepStandIns: true}},
+	} {
+		for _, n := range benchSizes[:2] {
+			b.Run(fmt.Sprintf("%s/N=%d", c.name, n), func(b *testing.B) {
+				var used time.Duration
+				for b.Loop() {
+					first := movingShape(n, "v1", c.capacity, 0)
+					first.Generation = 1
+					d := climb(b, first, false)
+					drive := func() {
+						_, err := d.DriveUntilBlocked(benchNow.Add(time.Hour), &d.provider)
+						require.NoError(b, err)
+					}
+					start := measure.CPUTime()
+					require.NoError(b, d.UpdateDesired(context.Background(), movingShape(n, c.image, c.capacity, c.best)))
+					drive()
+					benchRun(&d.provider.calls, d.Deliver, drive, true)
+					used += measure.CPUTime() - start
+					require.GreaterOrEqual(b, int(d.Stats().Attempts), 2*n)
+				}
+				b.ReportMetric(float64(used)/float64(b.N*n), "cpu-ns/node")
+			})
+		}
+	}
+}
