@@ -341,3 +341,29 @@ func TestPauseAllLeavesTheDrainOfAnEndingNodeAlone(t *testing.T) {
 	w.d.timeLeaving(n, nearestInstant(w.now))
 	require.False(t, n.changed, "it is not stored again")
 }
+
+// The slot itself does not change when another one is refused.
+func TestEmptySlotFreesItsPlaceWhenRefusalsBegin(t *testing.T) {
+	shape := benchShape(1, 2)
+	shape.Groups[0].Rollout = Rollout{MaxUnavailable: 1}
+	d := climb(t, shape, false)
+	n := d.state.find("w-0")
+	d.Deliver(Observation{Kind: NodeLost, Node: n.id, Attempt: n.attempt})
+	d.drive(t)
+	benchRun(&d.provider.calls, d.Deliver, func() { d.drive(t) }, true)
+	require.Equal(t, StageDestroyed, n.stage)
+	brake := &n.group.desired.brake
+	brake.queue(n, &exits[leavesLost.row()])
+	brake.take(n, lostLane)
+
+	shape.Generation, shape.Groups[0].Count, shape.Groups[0].Shape.Image = 2, 3, "mistyped"
+	require.NoError(t, d.UpdateDesired(t.Context(), shape))
+	d.drive(t)
+	require.Len(t, brake.places, 1)
+	create := d.provider.calls.take()
+	d.Deliver(Observation{Kind: OperationCompleted, Node: "w-2", Attempt: create.operation.Attempt,
+		Completion: Completion{Operation: create.operation, Kind: CreateLease, Class: ClassRejected, Message: "no such image"}})
+	d.drive(t)
+	require.Equal(t, []int32{2}, n.group.desired.refused)
+	require.Empty(t, brake.places)
+}

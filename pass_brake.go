@@ -4,6 +4,7 @@ package provisioning
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 )
 
@@ -73,6 +74,23 @@ func (c *cluster) queueAtBrake(n *node, at instant) {
 	}
 	if d.brake.queue(n, e) {
 		c.touchBrake(n.group)
+	}
+}
+
+// reviewRefusal frees the place of a slot that waits for a refused spec. That can begin
+// without a change of its node.
+func (c *cluster) reviewRefusal(n *node) {
+	b := &n.group.desired.brake
+	if _, holds := b.places[n]; holds && n.awaitsRefusedSpec() {
+		b.free(n)
+		c.touchBrake(n.group)
+	}
+}
+
+// wakePlaces has the pass look at the slots that hold a place.
+func (c *cluster) wakePlaces(g *nodeGroup) {
+	for _, n := range slices.SortedFunc(maps.Keys(g.desired.brake.places), compareNodes) {
+		c.markDirty(n)
 	}
 }
 
