@@ -313,3 +313,17 @@ func TestAPanickingHookChangesNothing(t *testing.T) {
 	require.Equal(t, calm.Log(), broken.Log())
 	require.NotZero(t, broken.Driver.Stats().HookPanics)
 }
+
+// A create that lands after its repetition makes a second machine, which lists find.
+func TestSecondMachineOfAWorkingAttemptIsGivenBack(t *testing.T) {
+	w, err := trace.Play(trace.Trace{Config: trace.Config{Class: fakebackend.Label, Silent: true}, First: []trace.Group{oneNode}, Steps: []trace.Step{
+		{Kind: trace.Script, Slot: "w-0", Operation: provisioning.CreateLease, Outcome: fakebackend.Late(5 * time.Second), N: 1},
+		{Kind: trace.Through, D: time.Minute},
+	}}, nil)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, w.Close()) })
+	require.Equal(t, 2, w.Fake.LiveTotal())
+	require.NoError(t, w.Calm())
+	require.Equal(t, 1, w.Fake.LiveTotal())
+	require.Len(t, w.Attempts("w-0"), 1)
+}

@@ -250,6 +250,13 @@ func compareOperations(a, b provisioning.OperationID) int {
 	return cmp.Or(cmp.Compare(a.Attempt, b.Attempt), cmp.Compare(a.Sequence, b.Sequence))
 }
 
+// isOfOrphan reports whether a call is about a machine whose create is not on record. The
+// second machine of a working attempt has the key of the slot that stands for it.
+func (b watchedBackend) isOfOrphan(id provisioning.OperationID, key provisioning.ExternalKey) bool {
+	node, _ := b.w.Driver.Node(key.Node)
+	return id.Attempt != key.Attempt || node.Record.Orphan != nil
+}
+
 // knowsCreates checks what a request says about the creates before it (B3).
 func (b watchedBackend) knowsCreates(id provisioning.OperationID, first bool, sent uint32, last, now time.Time) {
 	if last.After(now) || last.IsZero() != first || (sent == 0) != first {
@@ -265,8 +272,7 @@ func (b watchedBackend) CreateLease(ctx context.Context, r provisioning.CreateLe
 
 func (b watchedBackend) LookupEndpoint(ctx context.Context, r provisioning.LookupEndpointRequest) (provisioning.LookupEndpointResult, error) {
 	defer b.enter(ctx, provisioning.LookupEndpoint, r.Key, r.Operation)()
-	orphan := r.Operation.Attempt != r.Key.Attempt
-	b.knowsCreates(r.Operation, orphan, r.CreatesSent, r.LastCreateAt, r.Now)
+	b.knowsCreates(r.Operation, b.isOfOrphan(r.Operation, r.Key), r.CreatesSent, r.LastCreateAt, r.Now)
 	return b.w.Fake.LookupEndpoint(ctx, r)
 }
 
@@ -291,8 +297,7 @@ func (b watchedBackend) CancelBootstrap(ctx context.Context, r provisioning.Canc
 
 func (b watchedBackend) DestroyLease(ctx context.Context, r provisioning.DestroyLeaseRequest) error {
 	defer b.enter(ctx, provisioning.DestroyLease, r.Key, r.Operation)()
-	orphan := r.Operation.Attempt != r.Key.Attempt // its create is not on record any more
-	b.knowsCreates(r.Operation, orphan, r.CreatesSent, r.LastCreateAt, r.Now)
+	b.knowsCreates(r.Operation, b.isOfOrphan(r.Operation, r.Key), r.CreatesSent, r.LastCreateAt, r.Now)
 	return b.w.Fake.DestroyLease(ctx, r)
 }
 
