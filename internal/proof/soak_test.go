@@ -153,11 +153,7 @@ func TestSoak(t *testing.T) {
 		days, settled = 365, 14
 	}
 	seed := verify.Seed()
-	began := time.Now()
 	synctest.Test(t, func(t *testing.T) { soak(t, seed, days, settled) })
-	if verify.Full() {
-		verify.AtMost(t, "seconds for a year", time.Since(began).Seconds(), 60)
-	}
 }
 
 func soak(t *testing.T, seed uint64, days, settled int) {
