@@ -152,7 +152,7 @@ fuzz: ## run every fuzz target for FUZZTIME (default 10s)
 	done
 
 .PHONY: verify
-verify: ## run the full form of all tests and print their figures (an hour, two steps at a time; SEED=n ONLY=text)
+verify: ## run the full form of all tests and print their figures (hours, two steps at a time; SEED=n ONLY=text)
 	@$(GO) -C internal/tools run ./verify -root $(CURDIR) -seed "$(or $(SEED),0)" -only "$(ONLY)"
 
 .PHONY: cover

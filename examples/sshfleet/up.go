@@ -20,8 +20,8 @@ import (
 	"github.com/swactor/provisioning/examples/sshfleet/internal/inventory"
 )
 
-// commandTimeout bounds the verify commands of a host, all together, and its
-// clean-up command.
+// commandTimeout bounds the start of a host's bootstrap, and its clean-up command.
+// The whole bootstrap, with its verify commands, may take twice as long.
 const commandTimeout = 10 * time.Minute
 
 // listEvery is the interval between two lists of the claims. A list runs a script
