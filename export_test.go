@@ -34,6 +34,9 @@ func (d *ClusterDriver) FoldEach(now time.Time, but int, look func(*ClusterState
 	}
 	state, at := d.state.Clone(), d.tickAt(now)
 	for _, o := range waiting {
+		if o.Kind == MachinesListed { // only a cluster can fold it, and later folds depend on it
+			return nil
+		}
 		n := state.find(o.Node)
 		if n == nil {
 			continue

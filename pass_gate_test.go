@@ -2,6 +2,7 @@ package provisioning
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -36,4 +37,25 @@ func TestStoppedNodesAreNotDecidedAgain(t *testing.T) {
 	require.Len(t, w.d.stopped, 1)
 	w.d.retryStopped()
 	require.Empty(t, w.d.dirty)
+}
+
+// A pass may look at a waiting node at any time, here because the rollout policy changes.
+func TestStageOutlivesTheWaitForAPermit(t *testing.T) {
+	shape := benchShape(1, 2)
+	driver, err := NewClusterDriver(shape, Config{MaxInFlight: 2, Retry: RetryPolicy{OperationTimeout: time.Hour, BootstrapTimeout: time.Minute}})
+	require.NoError(t, err)
+	d := &benchDriver{ClusterDriver: driver}
+	d.drive(t)
+	d.capacity.limit = 1 // the create of w-1 keeps the only permit
+	benchAnswer(d.provider.calls.take(), d.Deliver)
+	d.drive(t)
+	n := d.state.find("w-0")
+	require.Equal(t, byLimit, n.heldBy)
+
+	shape.Generation, shape.Groups[0].Rollout = 2, Rollout{MaxUnavailable: 1}
+	require.NoError(t, d.UpdateDesired(t.Context(), shape))
+	_, err = d.DriveUntilBlocked(benchNow.Add(2*time.Minute), &d.provider)
+	require.NoError(t, err)
+	require.Equal(t, StageEndpointKnown, n.stage)
+	require.True(t, n.stageOverdue(d.clock.tick))
 }

@@ -93,6 +93,7 @@ func (w *World) loseSilently() error {
 	if !there {
 		return nil
 	}
+	w.countFromHere() // this is a new fault
 	w.Fake.Remove(before.Record.Node)
 	w.config.Silent = true
 	if err := w.Settle(); err != nil {

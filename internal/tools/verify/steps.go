@@ -37,7 +37,7 @@ var steps = []step{
 	{name: "soak", pkg: "./internal/proof", tests: names("TestSoak"), race: true, timeout: 30 * time.Minute},
 	{name: "perturbations", pkg: ".", tests: names("TestPerturbedAtEveryPass TestProp_G7PerturbedRunsEndAlike"), checks: 20_000, timeout: 60 * time.Minute},
 	{name: "random traces", pkg: ".", tests: names("TestProp_RandomTraces"), checks: 20_000, timeout: 180 * time.Minute},
-	{name: "planted bugs", pkg: "./internal/proof/planted", tests: names("TestNoBugNothingFound TestPlantedBugsAreFound TestRolloutBugsAreFound TestLeavingBugsAreFound"), timeout: 120 * time.Minute},
+	{name: "planted bugs", pkg: "./internal/proof/planted", tests: names("TestNoBugNothingFound TestPlantedBugsAreFound TestRolloutBugsAreFound TestLeavingBugsAreFound TestRareBugsAreFound"), timeout: 120 * time.Minute},
 	{name: "the judge", pkg: "./internal/proof/judge", tests: names("TestProp_G16NoWorkIsKilled"), timeout: 30 * time.Minute},
 	{name: "simulated crashes", pkg: "./internal/proof/crash", tests: names("TestCrashesCostNothing TestCrashesInTrouble TestCrashesEndNoJob TestCrashesWithAnInventory TestCrashesWhileStarting"), timeout: 30 * time.Minute},
 	{name: "jobs of a pool", pkg: "./pool", tests: names("TestKills"), timeout: 30 * time.Minute},
