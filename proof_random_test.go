@@ -73,6 +73,13 @@ var rtImpossible = []struct {
 		why:    "there is a session from the answer of the start, which a node that is given up takes in EndpointKnown, to the hand-off"},
 }
 
+// rtOnlyInADrain reports whether a cell is an exception to rtImpossible: a node that drains
+// before it was ready is looked up if a list lacks it (R21). No step aims at these cells.
+func rtOnlyInADrain(c trace.Cell) bool {
+	return c.Operation == provisioning.LookupEndpoint && c.Intent == provisioning.Deleting &&
+		c.Stage >= provisioning.StageEndpointKnown && c.Stage <= provisioning.StageSwactorJoined
+}
+
 // rtWhyNot returns why a cell is impossible, or an empty string.
 func rtWhyNot(c trace.Cell) string {
 	for _, row := range rtImpossible {
@@ -280,7 +287,7 @@ func (s *rtSeen) reportCells(t *testing.T, least int, wanted func(trace.Cell) bo
 	for _, c := range rtAllCells() {
 		why, hits := rtWhyNot(c), s.cells[c]
 		if why != "" {
-			if hits > 0 {
+			if hits > 0 && !rtOnlyInADrain(c) {
 				t.Errorf("%v was hit, which is impossible: %s", c, why)
 			}
 			continue
@@ -303,7 +310,7 @@ func (s *rtSeen) reportCells(t *testing.T, least int, wanted func(trace.Cell) bo
 		return
 	}
 	verify.Exactly(t, fmt.Sprintf("possible cells of operation, result, stage and intent with %d hits", least), reached, possible)
-	verify.Note(t, "cells that are impossible, none of them hit", len(rtAllCells())-len(rtCells()))
+	verify.Note(t, "cells that are impossible outside a drain", len(rtAllCells())-len(rtCells()))
 	verify.AtLeast(t, "hits of the rarest, "+fewest.String(), s.cells[fewest], least)
 }
 
