@@ -110,7 +110,7 @@ func (m *movers) worst(limit int) (outranked, standIns []int) {
 	return outranked, standIns
 }
 
-// flip adds a slot that the set lacks, and removes one that it has.
+// flip toggles the bit of a slot.
 func (s *slotSet) flip(index int) {
 	if missing := index/64 + 1 - len(*s); missing > 0 {
 		*s = append(*s, make(slotSet, missing)...)
