@@ -51,7 +51,7 @@ test: ## run the fast suite and the short form of the slow tests
 
 .PHONY: race
 race: ## run the fast suite under the race detector (needs a C compiler)
-	$(GO) test -race $(SHORT) $(if $(SHORT),. ./fakebackend ./internal/trouble ./examples/processes,./...)
+	$(GO) test -race $(SHORT) $(if $(SHORT),. ./fakebackend ./internal/blackbox ./internal/trouble ./examples/processes,./...)
 	cd internal/histories && $(GO) test -race $(SHORT) ./...
 	$(if $(SHORT),,cd contrib/replicas/etcdtest && $(GO) test -race .)
 

@@ -60,7 +60,7 @@ var steps = []step{
 	mutants("rollout.go rollout_course.go rollout_role.go pass_rollout.go pass_fallback.go", 50),
 	mutants("pass_gate.go pass_inventory.go store_records.go driver_store.go driver_stall.go", 50),
 	mutants("driver.go driver_events.go driver_status.go driver_update.go config.go instant.go", 100),
-	fuzz(".", "FuzzParseShape"),
+	fuzz("./internal/blackbox", "FuzzParseShape"),
 	fuzz(".", "FuzzShapeJSON"),
 	fuzz(".", "FuzzShapeValidate"),
 	fuzz(".", "FuzzStateJSON"),
@@ -77,7 +77,7 @@ func names(tests string) []string { return strings.Fields(tests) }
 func mutants(list string, draw int) step {
 	files := names(list)
 	return step{name: "mutants of " + files[0], dir: "internal/tools", timeout: 2 * time.Hour, program: append([]string{"./mutate", "-root", "../..", "-draw", strconv.Itoa(draw),
-		"-also", "internal/leaving internal/capacity internal/scenario internal/trouble internal/proof internal/proof/judge", "-slow", slowTests, "-args", "-rapid.seed=1 -rapid.shrinktime=1ns -rapid.nofailfile",
+		"-also", "internal/blackbox internal/leaving internal/capacity internal/scenario internal/trouble internal/proof internal/proof/judge", "-slow", slowTests, "-args", "-rapid.seed=1 -rapid.shrinktime=1ns -rapid.nofailfile",
 		"-known", "mutate/known.txt"}, files...)}
 }
 

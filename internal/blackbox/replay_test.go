@@ -1,4 +1,4 @@
-package provisioning_test
+package blackbox_test
 
 import (
 	"bytes"
@@ -45,7 +45,7 @@ func jrRequire(t *testing.T, err error, line int, kinds ...error) {
 // rules, the result named the attempts 1 to 3, but the machines belonged to the
 // attempts 5 to 7.
 func TestJournalOfAnEarlierVersion(t *testing.T) {
-	journal, err := os.ReadFile("testdata/journal-of-an-earlier-version.jsonl")
+	journal, err := os.ReadFile("../../testdata/journal-of-an-earlier-version.jsonl")
 	require.NoError(t, err)
 	report, err := provisioning.Replay(bytes.NewReader(journal))
 	jrRequire(t, err, 1, provisioning.ErrJournalSchema)

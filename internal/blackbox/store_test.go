@@ -1,4 +1,4 @@
-package provisioning_test
+package blackbox_test
 
 import (
 	"bytes"
@@ -609,7 +609,7 @@ func TestNewRunID(t *testing.T) {
 
 // stGolden has the records of a cluster as the release wrote them. Add a file for
 // each release, and never change one.
-const stGolden = "testdata/store-format-1.json"
+const stGolden = "../../testdata/store-format-1.json"
 
 var stUpdate = flag.Bool("update-store", false, "write "+stGolden+" again: only before the release of its format")
 
@@ -648,7 +648,7 @@ func TestGoldenStore(t *testing.T) {
 
 // stRich has the records of a cluster in which much goes on, and the state that a driver
 // reads from them.
-const stRich = "testdata/store-format-1-rich.json"
+const stRich = "../../testdata/store-format-1-rich.json"
 
 // Each field of a record keeps its number.
 func TestGoldenStoreOfABusyCluster(t *testing.T) {
@@ -730,7 +730,7 @@ func stBusyCluster(t *testing.T) (records []provisioning.Record) {
 // The first stores do not say since when a slot has not been ready. It counts from the
 // start of the process that reads them.
 func TestNotReadySinceOfAnOldStore(t *testing.T) {
-	text, err := os.ReadFile("testdata/store-format-1-unready.json")
+	text, err := os.ReadFile("../../testdata/store-format-1-unready.json")
 	require.NoError(t, err)
 	var records []provisioning.Record
 	require.NoError(t, json.Unmarshal(text, &records))

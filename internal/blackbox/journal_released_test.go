@@ -1,4 +1,4 @@
-package provisioning_test
+package blackbox_test
 
 import (
 	"bytes"
@@ -16,9 +16,9 @@ import (
 // After each pass, the journal of a release yields what its driver reported then.
 func TestJournalsOfReleases(t *testing.T) {
 	for _, commit := range []string{"cfb7741", "537c920"} {
-		journal, err := os.ReadFile("testdata/journals/" + commit + ".jsonl")
+		journal, err := os.ReadFile("../../testdata/journals/" + commit + ".jsonl")
 		require.NoError(t, err)
-		reported, err := os.ReadFile("testdata/journals/" + commit + ".billed")
+		reported, err := os.ReadFile("../../testdata/journals/" + commit + ".billed")
 		require.NoError(t, err)
 		require.Equal(t, 50, bytes.Count(reported, []byte("\n")))
 		for line := range strings.Lines(string(reported)) {
@@ -39,7 +39,7 @@ func TestJournalsOfReleases(t *testing.T) {
 }
 
 func TestJournalOfSchema1WithoutItsCreates(t *testing.T) {
-	journal, err := os.ReadFile("testdata/journal-of-an-earlier-version.jsonl")
+	journal, err := os.ReadFile("../../testdata/journal-of-an-earlier-version.jsonl")
 	require.NoError(t, err)
 	want, err := provisioning.BilledInJournal(bytes.NewReader(journal))
 	require.NoError(t, err)

@@ -1,4 +1,4 @@
-package provisioning_test
+package blackbox_test
 
 import (
 	"context"
@@ -242,8 +242,8 @@ func TestRateLimitedUnderAnExecutor(t *testing.T) {
 	require.NoError(t, err)
 	for attempt := range provisioning.NodeAttemptID(2) {
 		id := provisioning.OperationID{Attempt: attempt + 1, Sequence: 1}
-		_, err = executor.Submit(provisioning.NewEffect(id, provisioning.CreateLease,
-			provisioning.ExternalKey{Run: "demo", Node: "w-0", Attempt: attempt + 1}, opSpec("p")))
+		_, err = executor.Submit(provisioning.Effect{Operation: id, Kind: provisioning.CreateLease,
+			Key: provisioning.ExternalKey{Run: "demo", Node: "w-0", Attempt: attempt + 1}})
 		require.NoError(t, err)
 		<-waiting
 	}
@@ -628,8 +628,8 @@ func newRLCalls(t *testing.T, limiter interface{ Wait(context.Context) error }) 
 
 func (c *rlCalls) submit(t *testing.T, from, to provisioning.NodeAttemptID) {
 	for attempt := from; attempt <= to; attempt++ {
-		_, err := c.executor.Submit(provisioning.NewEffect(provisioning.OperationID{Attempt: attempt, Sequence: 1}, provisioning.DestroyLease,
-			provisioning.ExternalKey{Run: "demo", Node: "w-0", Attempt: attempt}, opSpec("p")))
+		_, err := c.executor.Submit(provisioning.Effect{Operation: provisioning.OperationID{Attempt: attempt, Sequence: 1}, Kind: provisioning.DestroyLease,
+			Key: provisioning.ExternalKey{Run: "demo", Node: "w-0", Attempt: attempt}})
 		require.NoError(t, err)
 		synctest.Wait()
 	}

@@ -1,4 +1,4 @@
-package provisioning
+package api
 
 import (
 	"fmt"
@@ -34,6 +34,7 @@ var typeImports = map[string]string{
 }
 
 func TestPureRooms(t *testing.T) {
+	t.Chdir(root)
 	for _, room := range pureRooms(t) {
 		t.Run(room, func(t *testing.T) {
 			source, err := os.ReadFile(room)
@@ -172,6 +173,7 @@ const modulePath = "github.com/swactor/provisioning"
 
 // The library imports only the standard library.
 func TestOnlyTheStandardLibrary(t *testing.T) {
+	t.Chdir(root)
 	for _, dir := range []string{".", "fakebackend"} {
 		found, err := foreignImports(os.DirFS("."), dir)
 		require.NoError(t, err)

@@ -1,4 +1,4 @@
-package provisioning_test
+package blackbox_test
 
 import (
 	"context"
