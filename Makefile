@@ -21,6 +21,11 @@ NESTED  := internal/tools internal/bench/peers internal/bench/stack internal/his
 PROVIDERS := $(patsubst %/go.mod,%,$(shell grep -l 'contrib/sshboot v' contrib/*/go.mod))
 # Runs a tool from any module. internal/tools/go.mod pins the versions.
 TOOL     = $(GO) tool -modfile=$(CURDIR)/internal/tools/go.mod
+# The packages that drive a cluster from outside. They are tested with the build tag audit,
+# which checks the invariants in pass_audit.go after each pass. Benchmarks, tests of memory and
+# the exhaustive search are in other packages, because the audit would distort them.
+AUDITED := ./internal/blackbox ./internal/capacity ./internal/leaving ./internal/scenario ./internal/trace ./internal/trouble \
+           ./internal/proof/crash ./internal/proof/judge ./pool
 # The files that make cover checks.
 COVERED := identity.go shape.go shape_desired.go shape_template.go backoff.go instant.go observation.go effect.go \
            state.go state_json.go node.go fold.go decide.go config.go executor.go usercode.go pass.go \
@@ -47,7 +52,8 @@ demo: ## run the four examples that show what the library does
 # every edit. GOGC=400 saves time because the slow tests allocate much and keep little.
 .PHONY: test
 test: ## run the fast suite and the short form of the slow tests
-	GOGC=400 $(GO) test -p 3 -tags proof ./... # some packages only wait
+	GOGC=400 $(GO) test -p 3 -tags proof $$($(GO) list -tags proof ./... | grep -vxF "$$($(GO) list -tags proof $(AUDITED))") # some packages only wait
+	GOGC=400 $(GO) test -p 3 -tags proof,audit $(AUDITED)
 
 .PHONY: race
 race: ## run the fast suite under the race detector (needs a C compiler)
@@ -72,7 +78,7 @@ guest-test: ## test on Debian with cloud-init, systemd and OpenSSH (needs root, 
 
 .PHONY: crash-test
 crash-test: ## kill a controller again and again: 20,000 simulated and 1,000 real crashes
-	$(GO) test -tags proof ./internal/proof/crash $(if $(SHORT),,-verify) -timeout 30m
+	$(GO) test -tags proof,audit ./internal/proof/crash $(if $(SHORT),,-verify) -timeout 30m
 	cd examples/survive && $(GO) test -run TestCrash . $(if $(SHORT),,-verify) -timeout 30m
 
 .PHONY: replicas-test
@@ -103,6 +109,7 @@ lint: ## run gofmt, go mod tidy, go vet and staticcheck on every module
 	@unformatted=$$(gofmt -l .); if [ -n "$$unformatted" ]; then echo "not formatted:"; echo "$$unformatted"; exit 1; fi
 	@for dir in . $(NESTED); do echo "== $$dir"; \
 		(cd "$$dir" && $(GO) mod tidy -diff && $(GO) vet -tags proof,chromium,nova,moto ./... && $(TOOL) staticcheck -tags proof,chromium,nova,moto ./...); done
+	$(GO) vet -tags audit ./internal/audit && $(TOOL) staticcheck -tags audit ./internal/audit
 
 .PHONY: bench
 bench: ## run every benchmark
