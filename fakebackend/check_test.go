@@ -874,8 +874,8 @@ func TestCheckWaitsForThrottledCreates(t *testing.T) {
 }
 
 func TestCheckPassesReference(t *testing.T) {
-	surplus := []string{"destroy-surplus", "node-lost"}
-	optional := []string{"destroy-surplus", "list-whole", "list-own-run", "list-gone", "drain-idle", "drain-busy", "drain-unjoined", "drain-orphan"}
+	surplus := []string{"destroy-surplus", "destroy-unlisted", "node-lost"}
+	optional := []string{"destroy-surplus", "destroy-unlisted", "list-whole", "list-own-run", "list-gone", "drain-idle", "drain-busy", "drain-unjoined", "drain-orphan"}
 	for name, c := range map[string]struct {
 		change  func(*Subject, *reference)
 		skipped []string
@@ -885,8 +885,8 @@ func TestCheckPassesReference(t *testing.T) {
 		"in real time":            {inRealTime, surplus},
 		"in real time, slowly":    {func(s *Subject, r *reference) { inRealTime(s, r); s.Backend = slowDestroy{r} }, surplus},
 		"a dead machine is named": {func(s *Subject, r *reference) { r.flaw = "a dead machine is named" }, surplus},
-		"its class is known":      {func(s *Subject, r *reference) { s.Classes = []Class{Token} }, []string{"list-lag", "destroy-surplus", "name-conflict", "node-lost"}},
-		"it has two classes":      {func(s *Subject, r *reference) { s.Classes = []Class{Token, Name} }, []string{"list-lag", "destroy-surplus", "node-lost"}},
+		"its class is known":      {func(s *Subject, r *reference) { s.Classes = []Class{Token} }, []string{"list-lag", "destroy-surplus", "destroy-unlisted", "name-conflict", "node-lost"}},
+		"it has two classes":      {func(s *Subject, r *reference) { s.Classes = []Class{Token, Name} }, []string{"list-lag", "destroy-surplus", "destroy-unlisted", "node-lost"}},
 		"its list has no keys":    {func(s *Subject, r *reference) { r.flaw = "a list without keys" }, surplus},
 		"it has only the calls":   {callsOnly, optional},
 		"it has few hosts":        {func(s *Subject, r *reference) { r.hosts = 11 }, surplus},
