@@ -226,19 +226,38 @@ func (c *cluster) applyList(g *nodeGroup, at instant) {
 	}
 }
 
-// reseat lets the stand-ins of a group stay.
-func (c *cluster) reseat(g *nodeGroup, at instant) {
-	want := &g.desired.want
-	before := *want
-	if want.covers = want.nextCovers(g, at); want.covers == before.covers {
-		return
-	}
-	for _, index := range slices.Concat(before.covers.all(), want.covers.all()) {
-		if want.seat(index) != before.seat(index) {
-			c.wakeSlot(slot{g, index}, at)
+// followMovers counts what the dirty nodes are for their groups. A change of a node may also
+// end its pair.
+func (c *cluster) followMovers(at instant) {
+	for _, n := range c.dirty {
+		d, index := &n.group.desired, int(n.index)
+		if !d.want.moves() {
+			continue
+		}
+		if d.movers.follow(index, d.want.mover(n.group.at(index), at)) {
+			c.touch(n.group)
+		}
+		if _, over := d.want.isOver(d.want.covers, index, n.group); over {
+			d.ending = append(d.ending, index)
+			c.touch(n.group)
 		}
 	}
+}
+
+// reseat lets the stand-ins of a group stay, and ends the pairs that are over. It reports
+// whether a slot has another seat.
+func (c *cluster) reseat(g *nodeGroup, at instant) bool {
+	d := &g.desired
+	before, next := d.want.covers, d.want.withHeirs(&d.movers, g)
+	d.want.covers, d.ending = d.want.withoutEnded(next, slices.AppendSeq(d.ending, next.differences(before)), g)
+	if d.want.covers == before {
+		return false
+	}
+	for index := range d.want.covers.differences(before) {
+		c.wakeSlot(slot{g, index}, at)
+	}
 	c.ownPassQueued = true
+	return true
 }
 
 // wakeSlot has a slot counted and decided again.
@@ -251,10 +270,26 @@ func (c *cluster) wakeSlot(s slot, at instant) {
 	}
 }
 
-// followMoves wakes the slots that a new course may affect besides those in the surge.
-func (c *cluster) followMoves(g *nodeGroup, at instant) {
-	for _, index := range g.desired.want.covers.all() {
-		c.wakeSlot(slot{g, index}, at)
+// followMoves wakes the slots that a new course affects in a group whose nodes move. If only
+// the size of the surge has changed, that costs no more than the seats that are free, because
+// the size changes with each stand-in.
+func (c *cluster) followMoves(g *nodeGroup, before course, at instant) {
+	d := &g.desired
+	from, to := d.want.top()+min(before.extra, d.extra), d.want.top()+max(before.extra, d.extra)
+	before.extra, before.returns = d.extra, d.returns
+	onlyTheSize := before == d.course && d.surges
+	for seat := from; seat < to; seat++ {
+		if onlyTheSize {
+			seat = d.movers.occupied.nextAbsent(seat)
+		}
+		if seat < to {
+			c.wakeSlot(slot{g, d.want.seat(seat)}, at)
+		}
+	}
+	if !onlyTheSize {
+		for index := range d.want.covers.all() {
+			c.wakeSlot(slot{g, index}, at)
+		}
 	}
 	c.ownPassQueued = true // the steps of this pass may be over
 }

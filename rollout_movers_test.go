@@ -24,9 +24,9 @@ func movingShape(count int, image string, c Capacity, best int) ClusterShape {
 
 func (m *movers) describe() string {
 	list := func(s slotSet) []int { return slices.Collect(s.differences(nil)) }
-	text := fmt.Sprintln(m.staying, list(m.blocked))
+	text := fmt.Sprintln(m.staying, list(m.blocked), list(m.occupied), list(m.bootingSeats))
 	for _, r := range m.ranks {
-		text += fmt.Sprintln(r.rank, r.outranked, r.standIns, list(r.outrankedSlots), list(r.upStandInSlots))
+		text += fmt.Sprintln(r.rank, r.outranked, r.standIns, list(r.outrankedSlots), list(r.upStandInSlots), r.heirs, list(r.heirSeats))
 	}
 	return text
 }
@@ -64,7 +64,7 @@ func TestMoversFollowTheNodes(t *testing.T) {
 				}
 			}
 			require.Equal(t, whole.describe(), g.desired.movers.describe(), "seed %d, step %d", seed, step)
-			returning, covered = returning+g.desired.outranked, covered+len(g.desired.want.covers.all())
+			returning, covered = returning+g.desired.outranked, covered+len(g.desired.want.covers.export())
 		}
 	}
 	require.Positive(t, returning)
@@ -84,7 +84,27 @@ func TestProp_NextAbsentSkipsARun(t *testing.T) {
 	})
 }
 
-// BenchmarkMoves replaces every node of a group with alternatives, one event at a time.
+func TestProp_SlotSetCountsAndWalksBackward(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		slots := slices.Sorted(slices.Values(rapid.SliceOfDistinct(rapid.IntRange(0, 200), rapid.ID).Draw(t, "slots")))
+		from, count := rapid.IntRange(0, 300).Draw(t, "from"), rapid.IntRange(-1, 200).Draw(t, "count")
+		s, end := newSlotSet(slots), from
+		for left := count; left > 0; end++ {
+			if !s.has(end) {
+				left--
+			}
+		}
+		require.Equal(t, end, s.afterAbsent(from, count))
+
+		var backward []int
+		require.True(t, s.yieldBackward(func(index int) bool { backward = append(backward, index); return true }))
+		slices.Reverse(backward)
+		require.Equal(t, slots, backward)
+	})
+}
+
+// BenchmarkMoves replaces every node of a group with alternatives, one event at a time. The
+// calls end in random order, because real machines do not boot in step.
 func BenchmarkMoves(b *testing.B) {
 	for _, c := range []struct {
 		name, image string
@@ -109,7 +129,17 @@ func BenchmarkMoves(b *testing.B) {
 					start := measure.CPUTime()
 					require.NoError(b, d.UpdateDesired(context.Background(), movingShape(n, c.image, c.capacity, c.best)))
 					drive()
-					benchRun(&d.provider.calls, d.Deliver, drive, true)
+					random := rand.New(rand.NewPCG(1, 1))
+					var running []benchCall
+					for len(running)+d.provider.calls.len() > 0 {
+						for d.provider.calls.len() > 0 {
+							running = append(running, *d.provider.calls.take())
+						}
+						i, last := random.IntN(len(running)), len(running)-1
+						running[i], running[last] = running[last], running[i]
+						benchAnswer(&running[last], func(o Observation) { d.Deliver(o); drive() })
+						running = running[:last]
+					}
 					used += measure.CPUTime() - start
 					require.GreaterOrEqual(b, int(d.Stats().Attempts), 2*n)
 				}
