@@ -163,6 +163,8 @@ func TestMustsOfMadeUpRounds(t *testing.T) {
 	}
 	r[point{"ChurnBounded", 0}] = metrics{"B/operation": 0.1}
 	r[point{"Store/event", 0}], r[point{"Store/restore", 0}] = metrics{perEvent: 900}, metrics{"cpu-s": 0.7}
+	r[point{"Rollout/no-policy", 0}], r[point{"Rollout/tenth-stand-ins", 0}] = metrics{perEvent: 400}, metrics{perEvent: 500}
+	r[point{"Moves/keep-stand-ins", 1_000}], r[point{"Moves/keep-stand-ins", 10_000}] = metrics{perNode: 100}, metrics{perNode: 110}
 	figures := map[string]float64{}
 	for _, v := range validate(scaleMusts(sizes), rounds{r, r}) {
 		require.True(t, v.passed(), "%s: %s is %v", v.benchmark, v.what, v.figure)
@@ -171,15 +173,12 @@ func TestMustsOfMadeUpRounds(t *testing.T) {
 	for what, want := range map[string]float64{
 		"ConvergeBatched: batched / one at a time at 1000000":                      1,
 		"EventOneAtATime: exponent of ns/event":                                    0,
-		"UpdateDesired: to zero / ConvergeBatched at 1000000":                      1,
-		"SettledDrive: ns at 1000, without the Trigger":                            30,
-		"Snapshot: ms that events wait at a time at 1000000":                       4,
-		"BytesPerNode: peak RSS in GB at 1000000":                                  1.1,
+		"UpdateDesired: to zero / ConvergeBatched, for each node at 1000000":       0.2,
+		"SettledDrive: exponent":                                                   0,
+		"Rollout: an event with a surge / without a policy":                        1.25,
+		"Moves: a rollout with KeepStandIns at 10000 / at 1000":                    11,
 		"BytesPerNode: rich / small at 100000":                                     490.0 / 480,
-		"Store: ns an event on top at 1000":                                        600,
 		"Store: CPU seconds to restore 100,000 nodes":                              0.7,
-		"ExecutorPath: inline, ns an operation on top at 100000":                   200.0 * 5 / 3,
-		"ExecutorPath: goroutines, ns an operation on top at 100000":               400,
 		"ExecutorPath: goroutines a node at 100000":                                1.00005,
 		"EventOneAtATime: digests that differ from the floor's at 1000000":         0,
 		"SettledFullPass: allocations at the largest N less those at the smallest": 0,
@@ -217,6 +216,10 @@ func TestStackMustsFindAQuadraticCase(t *testing.T) {
 	require.Len(t, missed, 1)
 	require.Equal(t, "Stack/restart", missed[0].benchmark)
 	require.Equal(t, 100.0, missed[0].figure)
+
+	published := report{measured: rounds{r}, verdicts: missed}.published()
+	require.Contains(t, published, "100 times the CPU time at 100 |")
+	require.NotContains(t, published, "limit")
 }
 
 // TestPlan checks that every pattern is valid at each level, and that values

@@ -83,10 +83,9 @@ func run(c config) error {
 			return err
 		}
 	}
-	text := report.String()
-	fmt.Print(text)
+	fmt.Print(report)
 	if c.write {
-		if err := writeSection(resultsFile, title, text); err != nil {
+		if err := writeSection(resultsFile, title, report.published()); err != nil {
 			return err
 		}
 	}

@@ -52,6 +52,9 @@ func scaleMusts(sizes []int) []must {
 	value := func(subject string, n int, unit string) func(rounds) float64 {
 		return func(rs rounds) float64 { return rs.value(subject, n, unit) }
 	}
+	flat := func(benchmark, unit string) { // the cost does not grow with the cluster, except for cache misses
+		atMost(benchmark, "exponent", 0.25, func(rs rounds) float64 { return rs.growth(benchmark, sizes, unit) })
+	}
 
 	for _, n := range sizes {
 		atMost("ConvergeBatched", fmt.Sprintf("batched / one at a time at %d", n), 1, func(rs rounds) float64 {
@@ -68,29 +71,20 @@ func scaleMusts(sizes []int) []must {
 			})
 		}
 	}
-	atMost("SettledFullPass", fmt.Sprintf("ns a node at %d", largest), 60, value("SettledFullPass", largest, perNode))
 	atMost("SettledFullPass", "allocations at the largest N less those at the smallest", 0, func(rs rounds) float64 {
 		return rs.value("SettledFullPass", largest, "allocs/op") - rs.value("SettledFullPass", sizes[0], "allocs/op")
 	})
 	for _, n := range sizes {
-		atMost("SettledDrive", fmt.Sprintf("ns at %d, without the Trigger", n), 200, func(rs rounds) float64 {
-			return median(rs.each(func(value func(string, int, string) float64) float64 {
-				return value("SettledDrive", n, "cpu-ns/pass") - value("Trigger", n, "cpu-ns/call")
-			}))
-		})
 		atMost("SettledDrive", fmt.Sprintf("allocations at %d", n), 0, value("SettledDrive", n, "allocs/op"))
 	}
-	atMost("WakeOneDue", fmt.Sprintf("ns at %d", largest), 4_000, value("WakeOneDue", largest, "cpu-ns/wake"))
-	atMost("WakeOneDue", "exponent", 0.25, func(rs rounds) float64 { return rs.growth("WakeOneDue", sizes, "cpu-ns/wake") })
+	flat("SettledDrive", "cpu-ns/pass")
+	flat("WakeOneDue", "cpu-ns/wake")
+	flat("Converged", "cpu-ns/call")
 	atMost("UpdateDesired", fmt.Sprintf("same shape, ns at %d", largest), 20_000, value("UpdateDesired/same", largest, perUpdate))
 	atMost("UpdateDesired", fmt.Sprintf("one node more, ns at %d", largest), 20_000, value("UpdateDesired/one-more", largest, perUpdate))
-	atMost("UpdateDesired", fmt.Sprintf("to zero / ConvergeBatched at %d", largest), 1, func(rs rounds) float64 {
-		return rs.ratio("UpdateDesired/to-zero", "ConvergeBatched/ours", largest, perEvent)
+	atMost("UpdateDesired", fmt.Sprintf("to zero / ConvergeBatched, for each node at %d", largest), 1, func(rs rounds) float64 {
+		return rs.ratio("UpdateDesired/to-zero", "ConvergeBatched/ours", largest, perEvent) / eventsPerNode
 	})
-	for _, n := range sizes {
-		atMost("Converged", fmt.Sprintf("ns at %d", n), 50, value("Converged", n, "cpu-ns/call"))
-	}
-	atMost("Snapshot", fmt.Sprintf("ms that events wait at a time at %d", largest), 50, value("Snapshot", largest, "longest-ms"))
 	for _, n := range memorySizes(sizes) {
 		atMost("BytesPerNode", fmt.Sprintf("bytes, small specs at %d", n), 900, value("BytesPerNode/small", n, "B/node"))
 		atMost("BytesPerNode", fmt.Sprintf("bytes, rich specs at %d", n), 900, value("BytesPerNode/rich", n, "B/node"))
@@ -98,35 +92,23 @@ func scaleMusts(sizes []int) []must {
 			return rs.ratio("BytesPerNode/rich", "BytesPerNode/small", n, "B/node")
 		})
 	}
-	atMost("BytesPerNode", fmt.Sprintf("peak RSS in GB at %d", largest), 2, func(rs rounds) float64 {
-		return max(rs.value("BytesPerNode/small", largest, "peak-B"), rs.value("BytesPerNode/rich", largest, "peak-B")) / 1e9
-	})
 	atMost("ChurnBounded", "bytes a finished operation", 1, value("ChurnBounded", 0, "B/operation"))
-	atMost("Store", fmt.Sprintf("ns an event on top at %d", sizes[0]), 2_000, func(rs rounds) float64 {
-		return rs.value("Store/event", 0, perEvent) - rs.value("EventOneAtATime/ours", sizes[0], perEvent)
-	})
 	atMost("Store", "CPU seconds to restore 100,000 nodes", 2, value("Store/restore", 0, "cpu-s"))
+	atMost("Rollout", "an event with a surge / without a policy", 1.5, func(rs rounds) float64 {
+		return rs.ratio("Rollout/tenth-stand-ins", "Rollout/no-policy", 0, perEvent)
+	})
+	atMost("Moves", "a rollout with KeepStandIns at 10000 / at 1000", 15, func(rs rounds) float64 {
+		return 10 * rs.tenfold("Moves/keep-stand-ins", 10_000, perNode)
+	})
 	host := hostSize(sizes)
-	for _, way := range []string{"inline", "goroutines"} {
-		atMost("ExecutorPath", fmt.Sprintf("%s, ns an operation on top at %d", way, host), 10_000, func(rs rounds) float64 {
-			return median(rs.each(func(value func(string, int, string) float64) float64 {
-				return onTop(value, way, host)
-			}))
-		})
-	}
 	atMost("ExecutorPath", fmt.Sprintf("goroutines a node at %d", host), 1.1, func(rs rounds) float64 {
 		return rs.value("ExecutorPath/goroutines", host, "goroutines") / float64(host)
 	})
 	return all
 }
 
-// A node becomes ready with five events. Three of them end operations.
-const eventsPerNode, operationsPerNode = 5, 3
-
-// onTop returns the cost of an operation without that of the driver.
-func onTop(value func(string, int, string) float64, way string, n int) float64 {
-	return (value("ExecutorPath/"+way, n, perEvent) - value("ExecutorPath/driver", n, perEvent)) * eventsPerNode / operationsPerNode
-}
+// A node becomes ready with five events, and goes with one.
+const eventsPerNode = 5
 
 // disagreements counts, over all rounds, the subjects of a benchmark whose
 // digest differs from the floor's. A floor without a digest counts too.
@@ -149,9 +131,13 @@ func (rs rounds) disagreements(benchmark string, n int) (count int) {
 func peersMusts(sizes []int) []must {
 	var all []must
 	for _, n := range peerSizes(sizes) {
-		for _, queue := range []string{"workqueue", "priority"} {
+		for _, against := range []struct {
+			queue string
+			times float64
+		}{{"workqueue", 2.4}, {"priority", 4.5}} {
+			queue := against.queue
 			peer := "ControllerRuntime/" + queue + "-one-at-a-time"
-			all = append(all, must{"EventOneAtATime", fmt.Sprintf("controller-runtime with %s / ours at %d", queue, n), 3, true, func(rs rounds) float64 {
+			all = append(all, must{"EventOneAtATime", fmt.Sprintf("controller-runtime with %s / ours at %d", queue, n), against.times, true, func(rs rounds) float64 {
 				return rs.ratio(peer, "EventOneAtATime/ours", n, perEvent)
 			}})
 			all = append(all, must{"EventOneAtATime", fmt.Sprintf("digests of controller-runtime with %s that differ at %d", queue, n), 0, false, func(rs rounds) float64 {

@@ -56,8 +56,13 @@ func cpuModel() string {
 	return "unknown CPU"
 }
 
-// String returns the report as Markdown.
-func (r report) String() string {
+// String returns the whole report as Markdown.
+func (r report) String() string { return r.heading() + r.limits() + r.measurements() }
+
+// published returns the report without the limits, for RESULTS.md.
+func (r report) published() string { return r.heading() + r.measurements() }
+
+func (r report) heading() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "## %s\n\n%s, %s, %d cores, %s, %s", r.title, r.at.UTC().Format("2006-01-02"), r.machine.cpu, r.machine.cores, r.machine.system, r.machine.goes)
 	for _, version := range r.machine.versions {
@@ -67,6 +72,11 @@ func (r report) String() string {
 	if r.short {
 		b.WriteString("A short run only checks that everything runs. Misses are ignored.\n")
 	}
+	return b.String()
+}
+
+func (r report) limits() string {
+	var b strings.Builder
 	b.WriteString("\n| benchmark | must | limit | measured | |\n|---|---|---|---|---|\n")
 	for _, v := range r.verdicts {
 		sign, said := "≤", "pass"
@@ -82,7 +92,11 @@ func (r report) String() string {
 	}
 	missed, unmeasured := r.counts()
 	fmt.Fprintf(&b, "\n%d of %d reached.\n", len(r.verdicts)-missed-unmeasured, len(r.verdicts))
+	return b.String()
+}
 
+func (r report) measurements() string {
+	var b strings.Builder
 	b.WriteString("\n| median of | N | |\n|---|---|---|\n")
 	for _, p := range r.points() {
 		fmt.Fprintf(&b, "| %s | %s | %s |\n", p.subject, sizeText(p.n), r.figures(p))
@@ -155,12 +169,27 @@ func (r report) figures(p point) string {
 			texts = append(texts, figure(r.measured.value(p.subject, p.n, unit))+" "+unit)
 		}
 	}
-	if benchmark, ok := strings.CutSuffix(p.subject, "/ours"); ok {
-		if ratio := r.measured.ratio(p.subject, benchmark+"/floor", p.n, perEvent); !math.IsNaN(ratio) {
-			texts = append(texts, figure(ratio)+" times the floor")
-		}
+	if ratio, of := r.comparison(p); !math.IsNaN(ratio) {
+		texts = append(texts, figure(ratio)+" times "+of)
 	}
 	return strings.Join(texts, ", ")
+}
+
+// comparison returns the ratio of a point's CPU time to that of another in the same round, and
+// a name for the other. The ratio is NaN if there is nothing to compare it with.
+func (r report) comparison(p point) (ratio float64, of string) {
+	benchmark, subject, _ := strings.Cut(p.subject, "/")
+	switch {
+	case subject == "ours":
+		return r.measured.ratio(p.subject, benchmark+"/floor", p.n, perEvent), "the floor"
+	case strings.HasSuffix(subject, "-one-at-a-time"):
+		return r.measured.ratio(p.subject, "EventOneAtATime/ours", p.n, perEvent), "EventOneAtATime/ours"
+	case benchmark == "Rollout" && subject != "no-policy":
+		return r.measured.ratio(p.subject, "Rollout/no-policy", p.n, perEvent), "no-policy"
+	case benchmark == "Stack":
+		return r.measured.tenfold(p.subject, p.n, "cpu-ms"), "the CPU time at " + sizeText(p.n/10)
+	}
+	return math.NaN(), ""
 }
 
 // exponents returns how the cost of each subject grows. It skips subjects

@@ -6,7 +6,7 @@ import "fmt"
 
 var stack = binary{dir: "internal/bench/stack", pkg: "."}
 
-var stackCases = []string{"bring-up", "rollout", "idle-hour", "restart", "tenth-lost", "most-vanish", "updates", "releases"}
+var stackCases = []string{"bring-up", "rollout", "keep-stand-ins", "idle-hour", "restart", "tenth-lost", "most-vanish", "updates", "releases"}
 
 // stackPlan runs each case with n nodes and then with ten times as many.
 func stackPlan(n int) (plan []child) {
@@ -22,9 +22,7 @@ func stackPlan(n int) (plan []child) {
 func stackMusts(n int) (all []must) {
 	grows := func(subject, unit string) {
 		all = append(all, must{benchmark: subject, what: fmt.Sprintf("%s at %d / at %d", unit, 10*n, n), limit: 15, measure: func(rs rounds) float64 {
-			return median(rs.each(func(value func(string, int, string) float64) float64 {
-				return value(subject, 10*n, unit) / value(subject, n, unit)
-			}))
+			return rs.tenfold(subject, 10*n, unit)
 		}})
 	}
 	for _, name := range stackCases {

@@ -70,6 +70,13 @@ func (rs rounds) ratio(a, b string, n int, unit string) float64 {
 	return median(rs.each(func(value func(string, int, string) float64) float64 { return value(a, n, unit) / value(b, n, unit) }))
 }
 
+// tenfold returns the median of a value at n divided by that at a tenth of n.
+func (rs rounds) tenfold(subject string, n int, unit string) float64 {
+	return median(rs.each(func(value func(string, int, string) float64) float64 {
+		return value(subject, n, unit) / value(subject, n/10, unit)
+	}))
+}
+
 // growth returns the median exponent of a value over the sizes.
 func (rs rounds) growth(subject string, sizes []int, unit string) float64 {
 	return median(rs.each(func(value func(string, int, string) float64) float64 {

@@ -28,11 +28,12 @@ import (
 
 type service struct {
 	*p.Controller
-	t       *testing.T
-	path    string
-	cloud   cloud
-	journal byteCount
-	stop    func()
+	t        *testing.T
+	path     string
+	cloud    cloud
+	journal  byteCount
+	stop     func()
+	capacity p.Capacity // of each group
 
 	heapBefore int64
 	figures    string // pairs of value and unit
@@ -63,7 +64,7 @@ func (s *service) start(groups, count int) {
 	shape := p.ClusterShape{RunID: "run"}
 	for g := range groups {
 		shape.Groups = append(shape.Groups, p.NodeGroupSpec{GroupID: p.NodeGroupID(fmt.Sprint("g", g)), Count: count,
-			Rollout: p.Rollout{Surge: p.Percent(10), HaltAfter: 3}, Health: p.Health{ToleranceSeconds: 600}})
+			Rollout: p.Rollout{Surge: p.Percent(10), HaltAfter: 3}, Health: p.Health{ToleranceSeconds: 600}, Capacity: s.capacity})
 	}
 	store, err := boltstore.Open(s.path)
 	require.NoError(s.t, err)

@@ -27,7 +27,7 @@ func TestStack(t *testing.T) {
 		name string
 		run  func(s *service, n int)
 	}{
-		{"bring-up", bringUp}, {"rollout", rollout}, {"idle-hour", idleHour}, {"restart", restart},
+		{"bring-up", bringUp}, {"rollout", rollout}, {"keep-stand-ins", keepStandIns}, {"idle-hour", idleHour}, {"restart", restart},
 		{"tenth-lost", tenthLost}, {"most-vanish", mostVanish}, {"updates", updates}, {"releases", releases},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -51,6 +51,13 @@ func rollout(s *service, n int) {
 		require.NoError(s.t, s.Update(s.t.Context(), func(shape *p.ClusterShape) { shape.Groups[0].Shape.Image = "new" }))
 		s.await(&s.cloud.creates, 2*n)
 	})
+}
+
+// keepStandIns is a rollout in which each stand-in stays.
+func keepStandIns(s *service, n int) {
+	s.capacity.KeepStandIns = true
+	rollout(s, n)
+	require.EqualValues(s.t, 2*n, s.cloud.creates.Load(), "no stand-in is rented in vain")
 }
 
 // idleHour begins after the first list that has the machines.
