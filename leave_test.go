@@ -1,6 +1,7 @@
 package provisioning
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -366,4 +367,74 @@ func TestEmptySlotFreesItsPlaceWhenRefusalsBegin(t *testing.T) {
 	d.drive(t)
 	require.Equal(t, []int32{2}, n.group.desired.refused)
 	require.Empty(t, brake.places)
+}
+
+// The pass looks for a reason only where it expects one, so a row of another form would
+// silently do nothing.
+func TestEachExitIsActedOn(t *testing.T) {
+	for _, e := range exits {
+		found := e.holds != nil || e.dueAt != nil
+		require.False(t, e.dueAt != nil && e.troubled, "%s: dueAt is asked about every ready node", e.why)
+		require.False(t, found && !e.troubled && e.turn != inBudget, "%s: a sound node leaves only in the budget", e.why)
+		require.False(t, found && e.turn == atOnce && e.keptBy != noPause && e.why != leavesUndesired, "%s: timeLeaving knows no pause", e.why)
+		if found && !e.troubled && e.why != leavesNoticed && e.why != leavesOutranked {
+			require.NotEmpty(t, e.setting, "%s: a guard has to see it", e.why)
+		}
+		if found && e.why != leavesUndesired && e.why != leavesOutdated {
+			require.NotEmpty(t, e.text, e.why)
+		}
+	}
+}
+
+// The rows here treat Capacity.Spread as the switch of a new feature.
+func TestOneRowIsEnoughForAReason(t *testing.T) {
+	const text, setting = "it is worn out", "capacity.spread"
+	for name, row := range map[string]exit{
+		"by time": {dueAt: func(g *desiredGroup, n *node) instant {
+			if !g.capacity.spread || n.attempt > 4 {
+				return 0
+			}
+			return n.readyAt.plus(time.Duration(n.index) * time.Hour)
+		}},
+		"by state": {holds: func(c candidate) bool { return c.desired.capacity.spread && c.attempt <= 4 }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			row.why, row.text, row.setting, row.turn, row.keptBy = "worn", text, setting, inBudget, pauseGrowth
+			defer func(table []exit) { exits = table }(exits)
+			exits = append(slices.Clone(exits), row)
+
+			w := rtNew(t, 4, Rollout{MaxUnavailable: 1})
+			for w.step() {
+			}
+			var guarded UpdatePlan
+			var reasons []string
+			w.config.guard = func(plan UpdatePlan) error { guarded = plan; return nil }
+			w.config.OnEvent = func(e Event) {
+				if e.Kind == EventDeleting {
+					reasons = append(reasons, string(e.Leaving)+": "+e.Reason)
+				}
+			}
+			w.restart()
+
+			w.shape.Generation++
+			w.group().Capacity.Spread = true
+			plan, err := w.d.PlanUpdate(w.shape, w.now)
+			require.NoError(t, err)
+			require.NotEmpty(t, plan.Replaces)
+			require.Equal(t, []string{setting}, plan.Replaces[0].Differs)
+			require.Equal(t, len(plan.Replaces), plan.InTurn)
+			require.NoError(t, w.d.UpdateDesired(t.Context(), w.shape))
+			require.Equal(t, plan, guarded)
+
+			for up := 4; len(reasons) < 4; up, _ = w.look() {
+				require.GreaterOrEqual(t, up, 3, "the budget")
+				ran, err := w.d.DriveNext(w.now, w.x)
+				require.NoError(t, err)
+				if !ran {
+					require.True(t, w.advance(), "nothing wakes the nodes")
+				}
+			}
+			require.Equal(t, slices.Repeat([]string{"worn: " + text}, 4), reasons)
+		})
+	}
 }

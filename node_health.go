@@ -35,8 +35,6 @@ func (l *loss) takesReport(period time.Duration, now instant) bool {
 	return now >= max(l.since, l.reportedAt).plus(period) || l.awaitsCheck() && l.toleratedUntil().due(now)
 }
 
-const tooOld = "it has reached its maximum age"
-
 // agedAt returns when a ready node reaches its maximum age, or 0.
 func (g *desiredGroup) agedAt(n *node) instant {
 	if g.health.MaxAgeSeconds == 0 || !n.ready {
