@@ -25,28 +25,8 @@ func (c *cluster) priceOf(g *nodeGroup, a *alternative) money {
 	return a.priceUnder(g.desired.want.template, c.working.maxSpend > 0)
 }
 
-// priceUnder returns the price of an alternative while a template is desired. Under a cap, a
-// fallback without one counts as much as the dearest that is desired.
-func (a *alternative) priceUnder(desired *template, capped bool) money {
-	price := cmp.Or(desired.find(&a.template.digest), a).PricePerHour
-	if price == 0 && capped && desired.isList() {
-		for i := range desired.alternatives {
-			price = max(price, desired.alternatives[i].PricePerHour)
-		}
-	}
-	return moneyOf(price)
-}
-
 func (c *cluster) affords(g *nodeGroup, a *alternative) bool {
 	return c.working.maxSpend == 0 || c.market.spend+c.priceOf(g, a) <= moneyOf(c.working.maxSpend)
-}
-
-// options returns the alternatives of a demand.
-func (d demand) options() []alternative {
-	if d.want.isList() {
-		return d.want.alternatives
-	}
-	return []alternative{{template: d.want}}
 }
 
 // allows reports whether an alternative would meet a demand if it were open. A return takes no
@@ -212,15 +192,7 @@ func (c *cluster) applyList(g *nodeGroup, at instant) {
 		return s.machines == 0 && want.find(&digest) == nil && g.rollout.worked.find(&digest) == nil
 	})
 	for n := range g.between(0, g.end()) {
-		var p placement
-		if a := want.find(&n.template.digest); a != nil {
-			p = placement{name: a.Name, price: moneyOf(a.PricePerHour)}
-		}
-		old := n.placed()
-		if old.reported {
-			p.price, p.reported = old.price, true
-		}
-		if p != old && n.fits(want) {
+		if p := n.placementUnder(want); p != n.placed() {
 			c.change(n, at, func() { n.place(p) })
 		}
 	}
