@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Compares the checkout with each release. Usage: check.sh [PART...]; see README.md.
+# Compares the checkout with each release. Usage: check.sh [PART[/CHECK]...]; see README.md.
 set -euo pipefail
 shopt -s inherit_errexit
 export GOWORK=off LC_ALL=C
@@ -11,7 +11,19 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 checkout=$(cd "$here/../.." && pwd)
 module=github.com/swactor/provisioning
 caches=${COMPAT_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/provisioning-compat}
-all_parts=(api stores etcd labels routes metrics flags)
+
+# Each check has a name, the first release that has what it checks, and a command. That
+# release also names the directory of testdata/program that has the tests of the command.
+checks='
+api               537c920 check_api
+stores/format-1   537c920 both_ways States
+etcd              537c920 both_ways Etcd
+labels/providers  537c920 upgrade Texts
+labels/phonehome  3c5f824 upgrade Phonehome
+routes/page       537c920 upgrade Routes
+metrics/listed    537c920 check_metrics
+flags             537c920 check_flags
+'
 
 fail() { echo "compat: $*" >&2; exit 1; }
 
@@ -52,16 +64,19 @@ check_api() {
 	for dir in $(modules "$released"); do
 		file=$cache/api${dir//\//-}
 		cached "$file" export_api "$released" "$dir"
-		export_api "$checkout" "$dir" "$work/api"
-		"$apidiff" -m -incompatible "$file" "$work/api" 2>"$work/log" | importable "$dir" || fail "$(cat "$work/log")"
+		cached "$work/${file##*/}" export_api "$checkout" "$dir"
+		"$apidiff" -m -incompatible "$file" "$work/${file##*/}" 2>"$work/log" | importable "$dir" || fail "$(cat "$work/log")"
 	done | tee "$work/broken"
 	[ ! -s "$work/broken" ] # apidiff exits with 0 whatever it finds
 }
 
-# build_program TREE FILE builds testdata/program as the module of a user.
+# program_files prints the files of the program of the current check.
+program_files() { printf '%s\n' "$here"/testdata/program/*.go "$here/testdata/program/$since"/*.*; }
+
+# build_program TREE FILE builds the program of the current check as the module of a user.
 build_program() (
 	cd "$(mktemp -d "$work/program.XXXXXX")"
-	cp "$here"/testdata/program/*.go .
+	program_files | while read -r file; do cp "$file" .; done
 	{ echo "module compat"; grep '^go ' "$1/go.mod"; } >go.mod
 	for dir in $(modules "$1"); do
 		echo "replace $module${dir#.} => \"$1${dir#.}\"" >>go.mod
@@ -71,30 +86,34 @@ build_program() (
 	go test -mod=mod -vet=off -ldflags=-w -c -o "$2" .
 )
 
+# build_programs sets old and new to the builds against the release and against the checkout.
+build_programs() {
+	local digest
+	digest=$(program_files | git hash-object --stdin-paths | git hash-object --stdin)
+	old=$cache/program-${digest:0:12} new=$bin/program-$since
+	cached "$old" build_program "$released"
+	[ -e "$work/built-$since" ] || build_program "$checkout" "$new"
+	touch "$work/built-$since"
+}
+
+# run_test PROGRAM TEST [FLAG...] runs one test in the current directory, and prints its notes.
+run_test() {
+	"$1" -test.timeout 5m -test.parallel 8 -test.run "^$2\$" -test.v "${@:3}" >log 2>&1 ||
+		fail "$1 ${*:3}"$'\n'"$(awk '/^=== / { name = $3; next } !/^ *--- |^FAIL$/ { print name ":" $0 }' log)"
+	grep -Eq "^--- (PASS: $2|SKIP: TestRead.*) " log || fail "$2 did not run"
+	sed -n 's/.* note: /note: /p' log | sort -u
+}
+
 # hand_over SUBJECT WRITER READER [FLAG] runs TestWriteSUBJECT in one build of the program
 # and TestReadSUBJECT in the other.
 hand_over() (
 	cd "$(mktemp -d "$work/files.XXXXXX")"
-	"$2" -test.timeout 5m -test.parallel 8 -test.run "^TestWrite$1\$" >log 2>&1 || fail "$2 cannot write: $(cat log)"
-	"$3" -test.timeout 5m -test.parallel 8 -test.run "^TestRead$1\$" -test.v "${@:4}" >log 2>&1 ||
-		fail "$3 ${*:4}"$'\n'"$(awk '/^=== / { name = $3; next } !/^ *--- |^FAIL$/ { print name ":" $0 }' log)"
-	grep -q "^--- PASS: TestRead$1 " log || fail "TestRead$1 did not run"
-	sed -n 's/.* note: /note: /p' log | sort -u
+	run_test "$2" "TestWrite$1"
+	run_test "$3" "TestRead$1" -writer "$2" "${@:4}"
 )
 
-upgrade() {
-	cached "$cache/program" build_program "$released"
-	[ -e "$work/built" ] || build_program "$checkout" "$bin/program"
-	touch "$work/built"
-	hand_over "$1" "$cache/program" "$bin/program"
-}
-
-rollback() { hand_over "$1" "$bin/program" "$cache/program" -rollback; }
-
-check_stores() { upgrade States; rollback States; }
-check_etcd() { upgrade Etcd; rollback Etcd; }
-check_labels() { upgrade Texts; }
-check_routes() { upgrade Routes; }
+upgrade() { build_programs; hand_over "$1" "$old" "$new"; }
+both_ways() { upgrade "$1"; hand_over "$1" "$new" "$old" -rollback; }
 
 # list_metrics FILE prints each metric with its type, its unit and each of its labels.
 list_metrics() { awk '{ for (i = 2; i <= NF; i++) print $1, $i }' "$1"; }
@@ -138,17 +157,19 @@ check_flags() {
 	kept "$cache/flags" "$work/flags"
 }
 
-[ $# -gt 0 ] || set -- "${all_parts[@]}"
+# is_chosen NAME [PART...] succeeds if the check belongs to one of the parts, or there are none.
+is_chosen() { [[ $# -eq 1 || " ${*:2} " == *" $1 "* || " ${*:2} " == *" ${1%/*} "* ]]; }
+
 for part; do
-	declare -F "check_$part" >/dev/null || fail "unknown part $part; there are: ${all_parts[*]}"
+	grep -q "^$part[ /]" <<<"$checks" || fail "unknown part $part; there are:$(awk 'NF { printf " %s", $1 }' <<<"$checks")"
 done
 
 bin=$checkout/bin/compat # go does not link a program again that is up to date
 mkdir -p "$caches" "$bin"
 work=$(mktemp -d "$caches/work.XXXXXX")
 trap 'rm -rf "$work"' EXIT
-inputs=$({ go version; cat "$here/check.sh" "$here"/testdata/program/*.go "$checkout/internal/tools/go.mod"; } | git hash-object --stdin)
-releases=$(grep '^[^#]' "$here/releases") || fail "no release is listed"
+inputs=$({ go version; cat "$here/check.sh" "$checkout/internal/tools/go.mod"; } | git hash-object --stdin)
+releases=${COMPAT_RELEASES:-$(grep '^[^#]' "$here/releases")} || fail "no release is listed"
 
 status=0
 for release in $releases; do
@@ -156,13 +177,16 @@ for release in $releases; do
 	released=$work/$commit cache=$caches/${commit:0:12}-${inputs:0:12}
 	mkdir -p "$released" "$cache"
 	git -C "$checkout" archive "$commit" | tar -x -C "$released"
-	for part; do
+	while read -r -u 3 name since command; do
+		[ -n "$name" ] && is_chosen "$name" "$@" || continue
+		first=$(git -C "$checkout" merge-base "$since" "$commit")
+		[ "$first" = "$(git -C "$checkout" rev-parse "$since^{commit}")" ] || continue # the release is too old
 		began=$SECONDS result=ok
 		set +e # in a condition, bash would ignore set -e throughout the check
-		(set -e; "check_$part")
+		(set -e; $command)
 		[ $? -eq 0 ] || result=FAIL status=1
 		set -e
-		echo "$result $part against $release ($((SECONDS - began)) s)"
-	done
+		echo "$result $name against $release ($((SECONDS - began)) s)"
+	done 3<<<"$checks"
 done
 exit "$status"

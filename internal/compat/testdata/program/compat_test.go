@@ -1,6 +1,9 @@
-// Package compat uses only the public API of the release. check.sh builds it twice. The
+// Package compat uses only the public API of a release. check.sh builds it twice. The
 // tests TestWrite* of one build fill the current directory, and the tests TestRead* of the
 // other build continue from there. It is a test binary because time is virtual in those.
+//
+// A program consists of the files of this directory, which use the API of the oldest
+// release, and those of one directory below it, which use the API of the release in its name.
 package compat
 
 import (
@@ -23,7 +26,10 @@ import (
 	"github.com/swactor/provisioning/contrib/boltstore"
 )
 
-var rollback = flag.Bool("rollback", false, "the writer is the later build, so a format may be refused by its version number")
+var (
+	rollback = flag.Bool("rollback", false, "the writer is the later build, so a format may be refused by its version number")
+	writer   = flag.String("writer", "", "the other build, for tests that run both at once")
+)
 
 // notes is what the writer read back from its own files.
 type notes struct {
