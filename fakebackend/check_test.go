@@ -1546,3 +1546,38 @@ func TestCheckSeesACancelThatEndsNothing(t *testing.T) {
 		})
 	}
 }
+
+// drainingCancel is a fake whose cancel first drains the node.
+type drainingCancel struct{ Drainer }
+
+func (d drainingCancel) CancelBootstrap(ctx context.Context, req provisioning.CancelBootstrapRequest) error {
+	if err := d.DrainNode(ctx, provisioning.DrainNodeRequest{Key: req.Key, Operation: req.Operation, Spec: req.Spec, Lease: req.Lease}); err != nil {
+		return err
+	}
+	return d.Drainer.CancelBootstrap(ctx, req)
+}
+
+func TestCheckSeesACancelThatEndsWork(t *testing.T) {
+	for _, c := range []struct {
+		takesWork, drains bool
+		want              []string
+	}{{false, false, nil}, {true, false, []string{contract}}, {true, true, nil}} {
+		synctest.Test(t, func(t *testing.T) {
+			got := run(func() (Subject, func()) {
+				b := New(Config{JoinAfter: time.Second})
+				s := Subject{Backend: Drainer{b}, TakesWork: c.takesWork,
+					Live:    func(key provisioning.ExternalKey) (int, error) { return b.LiveKey(key), nil },
+					Advance: func(d time.Duration) { b.AdvanceTo(b.Now().Add(d)) },
+					Work: func(key provisioning.ExternalKey) (func(), error) {
+						job, err := b.StartJob(key, 0)
+						return job.Finish, err
+					}}
+				if c.drains {
+					s.Backend = drainingCancel{Drainer{b}}
+				}
+				return s, b.Close
+			}, "cancel-ends-session")
+			require.Equal(t, c.want, got.rules(), "%+v: %v", c, got)
+		})
+	}
+}

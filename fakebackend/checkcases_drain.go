@@ -86,12 +86,20 @@ func checkDrainOrphan(k *kit) {
 	}
 }
 
+// work gives the node work, and returns the function that ends it.
+func (a *attempt) work() (end func(), ok bool) {
+	end, err := a.k.subject.Work(a.key)
+	if err != nil {
+		a.k.failAs(contract, "fix Subject.Work: the case needs a node that works", "Subject.Work failed: %v", err)
+	}
+	return end, err == nil
+}
+
 // finishesWork gives the node work, and expects a drain to wait for it.
 func (a *attempt) finishesWork() {
 	k := a.k
-	end, err := k.subject.Work(a.key)
-	if err != nil {
-		k.failAs(contract, "fix Subject.Work: the case needs a node that works", "Subject.Work failed: %v", err)
+	end, ok := a.work()
+	if !ok {
 		return
 	}
 	for range 2 {
