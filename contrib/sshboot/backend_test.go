@@ -28,7 +28,7 @@ func TestCheck(t *testing.T) {
 		c.boots = 50 * time.Millisecond
 		b := c.open(Config{})
 		return fakebackend.Subject{
-			Backend: b, Settle: 100 * time.Millisecond, Patience: 30 * time.Second, Classes: []fakebackend.Class{fakebackend.Token},
+			Backend: b, TakesWork: true, Settle: 100 * time.Millisecond, Patience: 30 * time.Second, Classes: []fakebackend.Class{fakebackend.Token},
 			Group: provisioning.NodeGroupSpec{Boot: provisioning.BootSpec{
 				VerifyCommands:      []string{`test -n "$PROVISIONING_CHECK_SECRET"`},
 				StartSwactorCommand: agent,
@@ -224,6 +224,27 @@ func TestDrainOfADeadAgent(t *testing.T) {
 	runShell(t, c.find(req.Key).home, "until [ -s job ]; do sleep 0.01; done; kill -9 $(cat job)", "")
 	require.Eventually(t, func() bool { return b.DrainNode(t.Context(), drain) == nil }, time.Minute, 100*time.Millisecond)
 	runShell(t, c.find(req.Key).home, "test -e .swactor/*/jobs/*", "")
+}
+
+// A job may begin before the driver hears of the join. Only the cancel after a drain ends it.
+func TestCancelSparesAJobUntilTheDrainIsOver(t *testing.T) {
+	t.Parallel()
+	c := newCloud(t)
+	b := c.open(Config{})
+	req, seen := boot(t, c, b, "sh -c 'echo joined a; exec sleep 56789'")
+	await(t, seen, provisioning.SwactorJoined)
+	attempt, home := Attempt{Key: req.Key, Endpoint: &req.Endpoint}, c.find(req.Key).home
+	require.NoError(t, b.Work(t.Context(), attempt, "echo $$ >job; exec sleep 56790"))
+	cancel := provisioning.CancelBootstrapRequest{Key: req.Key, Endpoint: &req.Endpoint, Session: Session(req.Key)}
+	require.ErrorIs(t, b.CancelBootstrap(t.Context(), cancel), provisioning.ErrStillWorking)
+	require.ErrorIs(t, b.Work(t.Context(), attempt, "true"), ErrDraining)
+	runShell(t, home, "until [ -s job ]; do sleep 0.01; done; kill -0 $(cat job)", "")
+
+	drain := provisioning.DrainNodeRequest{Key: req.Key, Endpoint: req.Endpoint}
+	require.ErrorIs(t, b.DrainNode(t.Context(), drain), provisioning.ErrStillWorking)
+	require.NoError(t, b.CancelBootstrap(t.Context(), cancel))
+	// The agent counts as running until init has reaped it.
+	require.Eventually(t, func() bool { return b.DrainNode(t.Context(), drain) == nil }, time.Minute, 100*time.Millisecond)
 }
 
 // A machine that is gone has no agent to cancel and no work to wait for.

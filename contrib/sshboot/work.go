@@ -38,7 +38,15 @@ func (b *Backend) DrainNode(ctx context.Context, req provisioning.DrainNodeReque
 		return err
 	}
 	defer leave()
-	said, err := b.run(ctx, Attempt{Key: req.Key, Spec: req.Spec, Lease: req.Lease, Endpoint: &req.Endpoint}, "drain", nil, "idle", "working")
+	if n := b.node(req.Key); n != nil {
+		n.drained.Store(true)
+	}
+	return b.drain(ctx, Attempt{Key: req.Key, Spec: req.Spec, Lease: req.Lease, Endpoint: &req.Endpoint})
+}
+
+// drain keeps new jobs from a machine, and returns ErrStillWorking while one runs.
+func (b *Backend) drain(ctx context.Context, attempt Attempt) error {
+	said, err := b.run(ctx, attempt, "drain", nil, "idle", "working")
 	if said.word == "working" {
 		return provisioning.ErrStillWorking
 	}
