@@ -1,0 +1,145 @@
+// These tests follow a machine from its create to its join or cancel, in virtual time. They
+// play the script. The agent gets its jobs from another server, as a CI runner or slurmd does,
+// so it may have a job before the service has heard "ready".
+
+package phonehome
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/fakebackend"
+)
+
+// farm is a service with the production configuration, and its first machine.
+type farm struct {
+	*p.Controller
+	t       *testing.T
+	cloud   *fakebackend.Backend
+	store   fakebackend.Store
+	backend *Backend
+	retry   p.RetryPolicy
+	key     p.ExternalKey
+}
+
+// inFarm runs a test from a minute after the create.
+func inFarm(t *testing.T, retry p.RetryPolicy, test func(*farm)) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &farm{t: t, cloud: fakebackend.New(fakebackend.Config{}), retry: retry}
+		f.start()
+		defer f.stop()
+		time.Sleep(time.Minute)
+		f.key = f.cloud.Machines()[0].Key
+		test(f)
+	})
+}
+
+func (f *farm) start() {
+	var err error
+	f.backend, err = New(fakebackend.Lister{Backend: f.cloud}, config)
+	require.NoError(f.t, err)
+	f.Controller, err = p.NewController(p.ControllerConfig{Backend: f.backend, Store: &f.store, Retry: f.retry,
+		Shape: p.ClusterShape{RunID: "farm", Groups: []p.NodeGroupSpec{{
+			GroupID: "w", Count: 1, Shape: p.NodeShape{Image: "v1"}, Boot: p.BootSpec{StartSwactorCommand: "agent"},
+			Rollout: p.Rollout{Surge: 1, HaltAfter: 3}, Health: p.Health{ToleranceSeconds: 600},
+		}}}})
+	require.NoError(f.t, err)
+	go f.Run(f.t.Context())
+}
+
+func (f *farm) stop() {
+	_, err := f.Close(context.Background())
+	require.NoError(f.t, err)
+}
+
+func (f *farm) report(state string) (order string) {
+	_, order = send(f.backend, request(config.Credential(f.key), "agent=a&state="+state))
+	return order
+}
+
+func (f *farm) change(change func(*p.NodeGroupSpec)) {
+	require.NoError(f.t, f.Update(f.t.Context(), func(s *p.ClusterShape) { change(s.Group("w")) }))
+}
+
+func (f *farm) billed() bool { return f.cloud.LiveKey(f.key) > 0 }
+
+func lowerCount(g *p.NodeGroupSpec) { g.Count = 0 }
+
+// The script sees the file "ready" up to a second after the agent has made it. The node
+// leaves in that second.
+func TestF5_AnAgentThatIsReadyTooLateFinishesItsJob(t *testing.T) {
+	for name, change := range map[string]func(*p.NodeGroupSpec){
+		"lower count": lowerCount,
+		"new image":   func(g *p.NodeGroupSpec) { g.Shape.Image = "v2" },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inFarm(t, p.RetryPolicy{}, func(f *farm) {
+				require.Equal(f.t, "run", f.report("starting"))
+				f.change(change)
+				time.Sleep(time.Second)
+				require.Equal(f.t, "drain", f.report("ready"))
+				for range 6 * 20 { // the cancel alone would have been given up by now
+					time.Sleep(10 * time.Second)
+					require.Equal(f.t, "drain", f.report("draining"))
+				}
+				require.True(f.t, f.billed())
+				f.report("ended")
+				time.Sleep(2 * time.Minute)
+				require.False(f.t, f.billed())
+			})
+		})
+	}
+}
+
+// G16. The machine still reaches its CI server, but after "run" it does not reach the service.
+func TestF5_ACutAfterRunEndsNoJob(t *testing.T) {
+	for name, meanwhile := range map[string]func(*farm){
+		"the boot times out":   func(*farm) {},
+		"the count falls":      func(f *farm) { f.change(lowerCount) },
+		"ready has arrived":    func(f *farm) { f.report("ready"); time.Sleep(time.Second); f.change(lowerCount) },
+		"the service restarts": func(f *farm) { f.stop(); f.start() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inFarm(t, p.RetryPolicy{DrainTimeout: 2 * time.Hour, BootstrapTimeout: 5 * time.Minute}, func(f *farm) {
+				require.Equal(f.t, "run", f.report("starting"))
+				meanwhile(f)
+				time.Sleep(2*time.Hour - time.Minute)
+				require.True(f.t, f.billed())
+				time.Sleep(20 * time.Minute)
+				require.False(f.t, f.billed())
+			})
+		})
+	}
+}
+
+func TestF5_AnEmptyMachineGoesAtOnce(t *testing.T) {
+	for name, leave := range map[string]func(*farm){
+		"it has never reported": func(f *farm) { f.change(lowerCount) },
+		"its agent ends": func(f *farm) {
+			f.report("starting")
+			f.change(lowerCount)
+			time.Sleep(time.Second)
+			require.Equal(f.t, "drain", f.report("starting"))
+			f.report("ended")
+		},
+		"the provider has lost it": func(f *farm) {
+			f.report("starting")
+			time.Sleep(30 * time.Second)
+			f.cloud.Kill(f.key.Node)
+			f.change(lowerCount)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inFarm(t, p.RetryPolicy{}, func(f *farm) {
+				leave(f)
+				time.Sleep(time.Second)
+				require.Empty(f.t, f.Billed())
+			})
+		})
+	}
+}
