@@ -29,15 +29,19 @@ const (
 // When ctx is done, Lead gives running calls five seconds, stores their results, hands the
 // store over and returns nil. The machines keep running. Lead also returns nil after serve
 // has closed the controller. It returns an error if waiting cannot help: see [Open] and
-// [provisioning.NewController]. Other errors go to Config.OnError.
+// [provisioning.NewController]. Other errors go to Config.OnError. So does a refused login
+// after an earlier one has succeeded, as during the rotation of a password.
 func Lead(ctx context.Context, config Config, controller provisioning.ControllerConfig, serve func(context.Context, *provisioning.Controller)) error {
 	config, err := config.validated()
 	controller.Overlap = max(controller.Overlap, config.Lease)
 	if err := errors.Join(err, checkController(controller)); err != nil {
 		return err
 	}
-	for {
-		s, err := OpenWait(ctx, config)
+	for hasLed := false; ; hasLed = true {
+		s, err := open(ctx, config, func(s *Store, ctx context.Context) error {
+			s.db.admitted.Store(hasLed)
+			return s.awaitClaim(ctx)
+		})
 		if err != nil {
 			if isFinal(err) {
 				return err

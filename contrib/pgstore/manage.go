@@ -111,7 +111,11 @@ func byKey(s snapshot) snapshot {
 // Delete returns [ErrBilled] if the store has machines, [provisioning.ErrStoreCorrupt] if it
 // cannot tell, and the errors of [Open].
 func Delete(ctx context.Context, pool *pgxpool.Pool, name string) (err error) {
-	s, err := Open(ctx, Config{Pool: pool, Name: name})
+	config := Config{Pool: pool, Name: name}
+	if err := withDatabase(config, func(db *database) error { return db.checkSchema(ctx) }); err != nil { // Open would not wait for a server that wakes up
+		return err
+	}
+	s, err := Open(ctx, config)
 	if err != nil {
 		return err
 	}

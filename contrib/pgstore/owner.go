@@ -15,8 +15,13 @@ import (
 
 const (
 	// A standby polls with heldSQL, because a claim that fails would still lock the row.
-	heldSQL = `SELECT (` + versionSQL + `), pg_is_in_recovery(),
+	heldSQL = `SELECT (` + versionSQL + `), pg_is_in_recovery(), ` + privilegedSQL + `,
 		EXISTS (SELECT FROM provisioning_stores WHERE name = $1 AND owner <> $2 AND expires > clock_timestamp())`
+
+	// privilegedSQL tells a standby whether it could take over. Otherwise it would find out
+	// only after a deploy has stopped the owner.
+	privilegedSQL = `has_table_privilege('provisioning_records', 'DELETE') AND (SELECT bool_and(has_any_column_privilege(t, p))
+		FROM unnest('{provisioning_stores,provisioning_records}'::text[]) t, unnest('{SELECT,INSERT,UPDATE}'::text[]) p)`
 
 	claimSQL = `INSERT INTO provisioning_stores AS s (name, owner, epoch, expires) VALUES ($1, $2, 1, clock_timestamp() + $3::interval)
 		ON CONFLICT (name) DO UPDATE SET owner = $2, epoch = s.epoch + (s.owner <> $2)::integer, expires = clock_timestamp() + $3::interval
@@ -30,6 +35,8 @@ const (
 	headSQL    = `SELECT head,` + owned + `FROM provisioning_stores WHERE name = $1`
 	releaseSQL = `UPDATE provisioning_stores SET owner = DEFAULT, expires = DEFAULT WHERE` + owned + `RETURNING head`
 )
+
+var errPrivileges = errors.New("the user needs SELECT, INSERT, UPDATE and DELETE on provisioning_stores and provisioning_records")
 
 // args returns the arguments of owned, and more.
 func (s *Store) args(more ...any) []any {
@@ -45,13 +52,18 @@ func (s *Store) claim(ctx context.Context) (err error) {
 		}
 	}()
 	var version int
-	var replica, held bool
-	if err := s.db.row(ctx, s.config.statementTimeout(), heldSQL, []any{s.config.Name, s.owner}, &version, &replica, &held); err != nil {
+	var replica, privileged, held bool
+	if err := s.db.row(ctx, s.config.statementTimeout(), heldSQL, []any{s.config.Name, s.owner}, &version, &replica, &privileged, &held); err != nil {
 		return err
 	}
-	switch err := checkVersion(version); {
-	case err != nil:
+	if err := checkVersion(version); err != nil {
 		return err
+	}
+	if !privileged {
+		return s.db.refused(errPrivileges)
+	}
+	s.db.admitted.Store(true)
+	switch {
 	case replica: // say so now, not when the owner has died
 		s.db.pool.Reset()
 		return errors.New("the server is not the primary")

@@ -33,7 +33,8 @@ const (
 type Config struct {
 	// Pool gives the settings with which the store opens two connections of its own, so
 	// that a busy service cannot delay a renewal. It may lead to PgBouncer in transaction
-	// mode.
+	// mode. PgBouncer has one queue for each user and database, so give the store a user
+	// or a database entry of its own there.
 	Pool *pgxpool.Pool
 	// Name is that of the store, which holds one run. It is text of at most 255 bytes.
 	Name string
@@ -108,7 +109,8 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 }
 
 // OpenWait is like [Open], but waits until ctx is done while the store is in use or the
-// database cannot be reached.
+// database cannot be reached. Once the server has accepted its login and its privileges, it
+// also waits while the server refuses them.
 func OpenWait(ctx context.Context, config Config) (*Store, error) {
 	return open(ctx, config, (*Store).awaitClaim)
 }
@@ -118,7 +120,7 @@ func open(ctx context.Context, config Config, claim func(*Store, context.Context
 	if err != nil {
 		return nil, err
 	}
-	db, err := connect(config)
+	db, err := connect(config, config.renewEvery()) // a host that is dead must not use up the lease
 	if err != nil {
 		return nil, err
 	}

@@ -137,10 +137,11 @@ func (s *server) stop(signal syscall.Signal) {
 func (s *server) bounce(to string) string {
 	port := freePort(s.t)
 	require.NoError(s.t, os.WriteFile(filepath.Join(s.dir, "pgbouncer.ini"), fmt.Appendf(nil, `[databases]
-postgres = host=127.0.0.1 port=%s user=test
+postgres = host=127.0.0.1 port=%[1]s user=test
+service = host=127.0.0.1 port=%[1]s user=test dbname=postgres
 [pgbouncer]
 listen_addr = 127.0.0.1
-listen_port = %s
+listen_port = %[2]s
 unix_socket_dir =
 auth_type = any
 pool_mode = transaction
