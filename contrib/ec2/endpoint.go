@@ -1,12 +1,55 @@
-// This file finds the address of the API in a region.
+// This file finds the address of the API, and the certificates to trust there.
 
 package ec2provisioning
 
 import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net/http"
 	"os"
 	"slices"
 	"strings"
 )
+
+// defaultURL returns the address that the variables of the SDK name, or else that of the region.
+// A trial against an emulator must not rent real machines.
+func defaultURL(region string) string {
+	if isSet("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS") {
+		return regionURL(region)
+	}
+	return cmp.Or(os.Getenv("AWS_ENDPOINT_URL_EC2"), os.Getenv("AWS_ENDPOINT_URL"), regionURL(region))
+}
+
+func isSet(variable string) bool { return strings.EqualFold(os.Getenv(variable), "true") }
+
+// bundleClient returns a copy of [http.DefaultClient] that also trusts the certificates in
+// AWS_CA_BUNDLE. It returns nil without that variable, or if the program has replaced the transport
+// with one of another type.
+func bundleClient() (*http.Client, error) {
+	file, client := os.Getenv("AWS_CA_BUNDLE"), *http.DefaultClient
+	transport, ok := cmp.Or(client.Transport, http.DefaultTransport).(*http.Transport)
+	if file == "" || !ok {
+		return nil, nil
+	}
+	bundle, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	transport = transport.Clone()
+	config := cmp.Or(transport.TLSClientConfig, new(tls.Config))
+	if config.RootCAs != nil {
+		config.RootCAs = config.RootCAs.Clone()
+	} else if config.RootCAs, err = x509.SystemCertPool(); err != nil {
+		return nil, err
+	}
+	if !config.RootCAs.AppendCertsFromPEM(bundle) {
+		return nil, fmt.Errorf("%s has no certificate in PEM", file)
+	}
+	transport.TLSClientConfig, client.Transport = config, transport
+	return &client, nil
+}
 
 // partition is a set of regions with domains of their own.
 type partition struct{ regionPrefix, domain, dualStackDomain string }
@@ -24,8 +67,8 @@ var partitions = []partition{
 
 func regionURL(region string) string {
 	in := partitions[slices.IndexFunc(partitions, func(p partition) bool { return strings.HasPrefix(region, p.regionPrefix) })]
-	dualStack := strings.EqualFold(os.Getenv("AWS_USE_DUALSTACK_ENDPOINT"), "true")
-	fips := strings.EqualFold(os.Getenv("AWS_USE_FIPS_ENDPOINT"), "true")
+	dualStack := isSet("AWS_USE_DUALSTACK_ENDPOINT")
+	fips := isSet("AWS_USE_FIPS_ENDPOINT")
 	service, domain := "ec2", in.domain
 	if dualStack {
 		domain = in.dualStackDomain

@@ -10,7 +10,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/url"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -18,7 +17,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"go.yaml.in/yaml/v3"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/contrib/sshboot/providertest"
@@ -106,7 +104,7 @@ func TestUserDataIsMerged(t *testing.T) {
 		}
 		text, err := io.ReadAll(data)
 		require.NoError(t, err)
-		for _, part := range []string{"packages: [git]", config.UserData, "echo vm-0", lifetimeConfig(time.Hour), "ed25519_private"} {
+		for _, part := range []string{"packages: [git]", config.UserData, "echo vm-0", lifetimeHook(time.Hour), "ed25519_private"} {
 			require.Contains(t, string(text), part)
 		}
 	}
@@ -149,21 +147,15 @@ func TestBadUserData(t *testing.T) {
 
 // The script runs with an empty PATH and with functions in place of its commands.
 func TestLifetimeSurvivesReboots(t *testing.T) {
-	var config struct {
-		Files []struct{ Path, Content string } `yaml:"write_files"`
-	}
-	require.NoError(t, yaml.Unmarshal([]byte(lifetimeConfig(time.Hour)), &config))
+	require.NotContains(t, unneeded.ReplaceAllString(lifetimeScript, ""), "'", "the boothook quotes it")
 	file := filepath.Join(t.TempDir(), "lifetime")
 	boot := func(at int) string {
-		cmd := exec.Command("sh", "-c", `date() { echo "$at"; }; sync() { :; }; shutdown() { printf %s "$*"; }; `+
-			strings.ReplaceAll(config.Files[1].Content, config.Files[0].Path, file))
+		cmd := exec.Command("sh", "-c", `date() { echo "$at"; }; sync() { :; }; shutdown() { printf %s "$*"; }; `+lifetimeScript, "sh", file, "3600")
 		cmd.Env = []string{"PATH=" + t.TempDir(), fmt.Sprint("at=", at)}
 		out, err := cmd.CombinedOutput()
 		require.NoError(t, err, "%s", out)
 		return string(out)
 	}
-	require.Empty(t, boot(1000), "another instance")
-	require.NoError(t, os.WriteFile(file, []byte(config.Files[0].Content), 0o600))
 	require.Equal(t, "-P +60", boot(1000))
 	require.Equal(t, "-P +50", boot(1600))
 	require.Equal(t, "-P +1", boot(4599))

@@ -11,7 +11,7 @@ import (
 	"fmt"
 	"math"
 	"net/url"
-	"strings"
+	"regexp"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -21,22 +21,25 @@ import (
 // maxUserData is the limit of EC2 in bytes, before base64.
 const maxUserData = 16 << 10
 
-//go:embed lifetime.sh
-var lifetimeScript string
+var (
+	//go:embed lifetime.sh
+	lifetimeScript string // has no single quote
+	//go:embed boothook.sh
+	boothookScript string
 
-// lifetimeConfig returns a cloud-config that shuts the machine down, or "" for no limit.
-func lifetimeConfig(lifetime time.Duration) string {
+	// unneeded matches comments, for which user data has no room, and the line ends of Windows.
+	unneeded = regexp.MustCompile(`(?m)^#.*\n|\r`)
+)
+
+// lifetimeHook returns a part of user data that shuts the machine down, or "" for no limit.
+// It is a boothook, because the limit of the bill must not depend on other parts. A cloud-config
+// would be merged with theirs, where one failing entry of write_files ends the whole list.
+func lifetimeHook(lifetime time.Duration) string {
 	if lifetime == 0 {
 		return ""
 	}
-	return fmt.Sprintf(`#cloud-config
-write_files:
-  - path: /var/lib/cloud/instance/swactor-lifetime
-    content: "%.0f 0\n"
-  - path: /var/lib/cloud/scripts/per-boot/swactor-lifetime
-    permissions: "0755"
-    content: %q
-`, math.Ceil(lifetime.Seconds()), strings.ReplaceAll(lifetimeScript, "\r", ""))
+	return fmt.Sprintf("#cloud-boothook\n#!/bin/sh\nlifetime=%.0f script='%s'\n%s",
+		math.Ceil(lifetime.Seconds()), unneeded.ReplaceAllString(lifetimeScript, ""), unneeded.ReplaceAllString(boothookScript, ""))
 }
 
 // addUserData merges the user data of a form with that of the configuration and the seed.
@@ -64,7 +67,7 @@ func (p *Provider) addUserData(form url.Values, req provisioning.CreateLeaseRequ
 // userData returns all parts as one message, compressed if it is too long otherwise. The
 // error is ErrConfig.
 func (p *Provider) userData(key provisioning.ExternalKey, launch, script string) ([]byte, error) {
-	text, err := p.config.Secret.UserData(key, launch, p.config.UserData, script, lifetimeConfig(p.config.Lifetime))
+	text, err := p.config.Secret.UserData(key, launch, p.config.UserData, script, lifetimeHook(p.config.Lifetime))
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
