@@ -26,6 +26,13 @@ var (
 	mimeFormat = regexp.MustCompile(`^(?i:content-type|mime-version):`)
 )
 
+// emptySeedKey matches a key of the seed that has no entries, or only those of a template, which
+// may render none. cloud-init keeps such a null, and drops all that is merged into it.
+var emptySeedKey = regexp.MustCompile(`(?m)^["']?ssh_(authorized_)?keys["']? *:(\s|#.*$)*(\z|^[^\s#-]|null|Null|NULL|~|\{[%{])`)
+
+// seedKeys goes before such a part. Its values come first, so the null is ignored instead.
+const seedKeys = "#cloud-config\nssh_authorized_keys: []\nssh_keys: {}\n"
+
 // UserData returns user data for cloud-init that has the given parts and then
 // [Secret.CloudConfig]. A part is a cloud-config, a script that begins with "#!", or has
 // another of cloud-init's formats. Empty parts are left out, compressed ones are
@@ -33,7 +40,8 @@ var (
 //
 // Lists of the cloud-configs, such as runcmd and ssh_authorized_keys, are joined. Of two
 // other values the first one holds, so do not set an Ed25519 host key, and set
-// disable_root only if the shape has an SSHUser.
+// disable_root only if the shape has an SSHUser. In a MIME message of your own, leave
+// ssh_authorized_keys out if it has no entries, because it would drop the key of the seed.
 //
 // Without parts the result is CloudConfig. A single part that has the host key of the
 // attempt is a seed already, and is returned as it is. Equal arguments give equal
@@ -51,6 +59,9 @@ func (s Secret) UserData(key provisioning.ExternalKey, parts ...string) (string,
 		} else {
 			texts = append(texts, text)
 		}
+	}
+	if s != nil && slices.ContainsFunc(texts, func(text string) bool { return emptySeedKey.MatchString(text) && !s.isSeed(key, text) }) {
+		texts = slices.Insert(texts, 0, seedKeys)
 	}
 	parts = slices.Concat(messages, texts) // the parts of a message may lack mergeType, and replace earlier ones
 	switch {

@@ -73,3 +73,22 @@ func TestReadSecret(t *testing.T) {
 		require.Equal(t, want == "", err != nil)
 	}
 }
+
+// Other user data stays the same, because a provider may compare a repeated create with the first.
+func TestOnlyAnEmptyKeyOfTheSeedIsPreset(t *testing.T) {
+	for part, empty := range map[string]bool{
+		"ssh_authorized_keys:":                                  true,
+		"ssh_authorized_keys: # none yet\r\n\r\nruncmd: []\r\n": true,
+		"ssh_authorized_keys: ~\n":                              true,
+		"ssh_authorized_keys:\n  {% for key in keys %}\n":       true,
+		"ssh_keys:\n#  rsa_private: x\n":                        true,
+		"ssh_authorized_keys: []\n":                             false,
+		"ssh_authorized_keys: # not null\n- ssh-rsa A\n":        false,
+		"ssh_authorized_keys:\n  - ssh-rsa A\n":                 false,
+		"users:\n- name: a\n  ssh_authorized_keys:\n":           false,
+	} {
+		text, err := make(Secret, minSecret).UserData(provisioning.ExternalKey{}, "#cloud-config\n"+part)
+		require.NoError(t, err)
+		require.Equal(t, empty, strings.Contains(text, seedKeys), part)
+	}
+}

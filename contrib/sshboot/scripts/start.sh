@@ -6,11 +6,21 @@ unit_word() {
 	printf '"%s"' "$(printf '%s\n' "$1" | sed 's/[\\"]/\\&/g; s/%/%%/g')"
 }
 
+# spare_units keeps needrestart from restarting agents and jobs after an update of a library,
+# as it does unasked on Ubuntu 24.04.
+spare_units() {
+	[ -d /etc/needrestart/conf.d ] || return 0
+	put_file needrestart '$nrconf{override_rc}{qr(^(job-)?swactor-)} = 0;' &&
+		as_root install -m 644 "$d/needrestart" /etc/needrestart/conf.d/swactor.conf
+}
+
 start_unit() {
 	if [ ! -d /run/systemd/system ]; then
 		echo "this machine does not run systemd" >&2
 		return 1
 	fi
+	spare_units || echo "needrestart may restart the agent" >&2
+	# With the default OOMPolicy, one child that runs out of memory would end the whole unit.
 	as_root true && put_file unit "$unit" && put_file service "[Unit]
 Description=Swactor agent
 Wants=network-online.target
@@ -26,6 +36,7 @@ Restart=on-failure
 RestartSec=5
 RestartPreventExitStatus=$refused
 TimeoutStopSec=10
+OOMPolicy=continue
 [Install]
 WantedBy=multi-user.target" &&
 		as_root install -m 644 "$d/service" "/etc/systemd/system/$unit" &&

@@ -16,7 +16,9 @@ put_file "job.$id" "$(cat "$d/env" 2>/dev/null)
 $job" && put_file job 'sh "$1"; rm -f "$1" "$2"' && cd "$work" || exit
 set -- env "$mark" sh "$d/job" "$d/job.$id" "$d/jobs/$id"
 if [ -e "$d/unit" ]; then # logind may end the processes of a login
-	as_root systemd-run --quiet --collect --same-dir --uid="$(id -un)" --setenv=PATH="$PATH" \
+	# See start.sh for OOMPolicy and the name. systemd before 243 would refuse the setting.
+	[ -z "$(systemctl show -p DefaultOOMPolicy)" ] || set -- -p OOMPolicy=continue "$@"
+	as_root systemd-run --quiet --unit="job-swactor-$id" --collect --same-dir --uid="$(id -un)" --setenv=PATH="$PATH" \
 		-p KillMode=process -p StandardOutput=null -p StandardError=null "$@" || exit
 else
 	"$@" </dev/null >/dev/null 2>&1 &
