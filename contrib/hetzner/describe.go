@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"slices"
 
 	"github.com/swactor/provisioning"
 )
@@ -14,7 +15,17 @@ import (
 type merged struct {
 	Labels   map[string]string `json:"labels"`
 	UserData string            `json:"user_data"`
+	SSHKeys  []json.RawMessage `json:"ssh_keys"`
 }
+
+// Hetzner gives a server without SSH keys a root password that has expired. Then sudo fails even
+// for root, and so do packages that add a user. These two parts of user data end the expiry.
+const (
+	// noExpiry takes effect before packages are installed.
+	noExpiry = "#cloud-config\nchpasswd: {expire: false}\n"
+	// endExpiry runs before all other scripts, however the password was made to expire.
+	endExpiry = "#!/bin/sh\nchage -d \"$(date -u +%F)\" root\n"
+)
 
 // describe returns the server of an attempt. The error is ErrConfig.
 func (p *Provider) describe(req provisioning.CreateLeaseRequest) (map[string]any, error) {
@@ -33,7 +44,7 @@ func (p *Provider) describe(req provisioning.CreateLeaseRequest) (map[string]any
 	if err != nil {
 		return nil, fmt.Errorf("%w: Server: %w", ErrConfig, err)
 	}
-	if fields["user_data"], err = p.userData(req, own.UserData); err != nil {
+	if fields["user_data"], err = p.userData(req, own); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
 	fallback := fields["location"] != nil && req.LastFailure == provisioning.OutOfCapacity
@@ -50,14 +61,18 @@ func (p *Provider) describe(req provisioning.CreateLeaseRequest) (map[string]any
 }
 
 // userData merges the user data from Config.Server with the rest.
-func (p *Provider) userData(req provisioning.CreateLeaseRequest, own string) (string, error) {
+func (p *Provider) userData(req provisioning.CreateLeaseRequest, own merged) (string, error) {
 	var script string
 	if p.config.Script != nil {
 		script = p.config.Script(req)
 	}
-	data, err := p.config.Secret.UserData(req.Key, own, p.config.UserData, script)
+	parts := []string{own.UserData, p.config.UserData, script}
+	if len(own.SSHKeys) == 0 {
+		parts = slices.Concat([]string{endExpiry}, parts, []string{noExpiry})
+	}
+	data, err := p.config.Secret.UserData(req.Key, parts...)
 	if err != nil && p.config.UserData == "" && script == "" {
-		return own, nil // it is not for cloud-init, but for Ignition or the like, and brings its own keys
+		return own.UserData, nil // it is not for cloud-init, but for Ignition or the like, and brings its own keys
 	}
 	return data, err
 }

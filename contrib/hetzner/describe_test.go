@@ -65,3 +65,19 @@ func TestLocationFallsBack(t *testing.T) {
 	require.Equal(t, "nbg1", created(t, config, req).Location)
 	require.Equal(t, "hel1", created(t, Config{}, req).Location)
 }
+
+// https://github.com/kubermatic/machine-controller/issues/191
+func TestRootPasswordDoesNotExpire(t *testing.T) {
+	userData := func(config Config) any {
+		config.Token, config.Script = token, script
+		provider, err := New(config)
+		require.NoError(t, err)
+		fields, err := provider.describe(providertest.Request(group.Shape))
+		require.NoError(t, err)
+		return fields["user_data"]
+	}
+	require.Regexp(t, `(?s)chage -d .*echo script.*expire: false`, userData(Config{}))
+	for _, config := range []Config{{SSHKey: "key"}, {Server: adds(map[string]any{"ssh_keys": []int{7}})}} {
+		require.NotRegexp(t, "chage|chpasswd", userData(config), "there is no password")
+	}
+}

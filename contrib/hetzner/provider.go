@@ -35,8 +35,8 @@ type Config struct {
 	// Secret makes the keys of the machines. Use the same one for sshboot.
 	Secret sshboot.Secret
 	// SSHKey is the name of an SSH key in the project. It may log in to all machines.
-	// Without one, Hetzner sets a root password that has to be changed at the first
-	// login, and no agent could be started.
+	// Without one, Hetzner sets a root password and mails it for each server. The password
+	// has expired, which breaks sudo, so the provider adds user data that ends the expiry.
 	SSHKey string
 	// Server returns further fields of the create, such as networks or firewalls; see
 	// https://docs.hetzner.cloud/reference/cloud#tag/servers/create_server. It may be
