@@ -145,15 +145,17 @@ func parse(text []byte) (*yaml.Node, error) {
 	if errors.Is(err, io.EOF) {
 		return nil, errEmpty
 	}
-	if err != nil {
-		return nil, err
+	if err == nil {
+		if err = decoder.Decode(&more); err == nil {
+			return nil, fmt.Errorf("has a second document in line %d", more.Line)
+		} else if errors.Is(err, io.EOF) {
+			return doc.Content[0], nil
+		}
 	}
-	if err := decoder.Decode(&more); err == nil {
-		return nil, errors.New("has a second document")
-	} else if !errors.Is(err, io.EOF) {
-		return nil, err
+	if strings.Contains(err.Error(), "unknown anchor") { // its name may be a password
+		return nil, errors.New("has an alias without an anchor; quote a text that begins with *")
 	}
-	return doc.Content[0], nil
+	return nil, err
 }
 
 // validate validates the groups with the library and adds the lines to its
@@ -282,7 +284,7 @@ func (d *Document) decode(n *yaml.Node, into reflect.Value, field string) {
 		n = n.Alias
 	}
 	d.lines[field] = n.Line
-	mismatch := func(want string) { d.fault(n.Line, field, fmt.Sprintf("is %s, must be %s", describe(n), want)) }
+	mismatch := func(want string) { d.fault(n.Line, field, fmt.Sprintf("is %s, must be %s", describe(n, field), want)) }
 	if share, ok := into.Addr().Interface().(*provisioning.Share); ok {
 		if n.Kind != yaml.ScalarNode || share.UnmarshalText([]byte(n.Value)) != nil {
 			mismatch("a whole number or a percentage such as 10%")
@@ -334,7 +336,7 @@ func (d *Document) decode(n *yaml.Node, into reflect.Value, field string) {
 		d.decode(n, into.Elem(), field)
 	case reflect.String:
 		// Keep scalars as written: the image tag 1.10 is not 1.1.
-		if n.Kind != yaml.ScalarNode || n.Tag == "!!null" || n.Tag == "!!binary" {
+		if n.Kind != yaml.ScalarNode || n.Tag == "!!null" || n.Style&yaml.TaggedStyle != 0 && n.Tag != "!!str" {
 			mismatch("a text")
 			return
 		}
@@ -358,27 +360,59 @@ func (d *Document) decode(n *yaml.Node, into reflect.Value, field string) {
 	}
 }
 
-// pairs calls yield for each entry of a mapping. Keys must be unique strings.
+// pairs calls yield for each entry of a mapping. Keys must be unique strings. The mapping's
+// own entries override those that it merges with <<, and of two merged ones the first holds.
 func (d *Document) pairs(n *yaml.Node, field string, yield func(key, value *yaml.Node)) {
+	taken, visited := make(map[string]bool), make(map[*yaml.Node]bool)
+	var visit func(n *yaml.Node)
+	visit = func(n *yaml.Node) {
+		visited[n] = true
+		for _, merged := range d.ownPairs(n, field, func(key, value *yaml.Node) {
+			if !taken[key.Value] {
+				taken[key.Value] = true
+				yield(key, value)
+			}
+		}) {
+			if source := cmp.Or(merged.Alias, merged); source.Kind != yaml.MappingNode {
+				d.fault(merged.Line, field, "<< needs a mapping, or a list of mappings")
+			} else if !visited[source] {
+				visit(source)
+			}
+		}
+	}
+	visit(n)
+}
+
+// ownPairs calls yield for each entry that is written in a mapping, and returns what it merges.
+func (d *Document) ownPairs(n *yaml.Node, field string, yield func(key, value *yaml.Node)) (merged []*yaml.Node) {
 	seen := make(map[string]int)
 	for i := 0; i < len(n.Content); i += 2 {
 		key, value := n.Content[i], n.Content[i+1]
 		first, twice := seen[key.Value]
+		seen[key.Value] = cmp.Or(first, key.Line)
 		switch {
-		case key.Tag == "!!merge":
-			d.fault(key.Line, field, "merging with << is not supported; write the fields, or use an alias for a whole value")
-		case key.Kind != yaml.ScalarNode || key.Tag != "!!str":
-			d.fault(key.Line, field, fmt.Sprintf("a key is %s, must be a text", describe(key)))
+		case key.Kind != yaml.ScalarNode || key.Tag != "!!str" && key.Tag != "!!merge":
+			d.fault(key.Line, field, fmt.Sprintf("a key is %s, must be a text", describe(key, field)))
+		case isSecret(field) && strings.ContainsAny(key.Value, "=:") && value.Tag == "!!null":
+			d.fault(key.Line, field, "a key has no value; write NAME: value")
 		case twice:
 			d.fault(key.Line, join(field, key.Value), fmt.Sprintf("is a duplicate; the first is in line %d", first))
-		default:
-			seen[key.Value] = key.Line
+		case key.Tag != "!!merge":
 			yield(key, value)
+		case value.Kind == yaml.SequenceNode:
+			merged = value.Content
+		default:
+			merged = []*yaml.Node{value}
 		}
 	}
+	return merged
 }
 
-func describe(n *yaml.Node) string {
+// isSecret reports whether a field may hold a secret, such as env and args. Faults are logged,
+// so they do not repeat its value.
+func isSecret(field string) bool { return strings.Contains(field, ".boot") }
+
+func describe(n *yaml.Node, field string) string {
 	switch n.Kind {
 	case yaml.MappingNode:
 		return "a mapping"
@@ -387,8 +421,13 @@ func describe(n *yaml.Node) string {
 	case yaml.AliasNode:
 		return "an alias"
 	}
-	if n.Tag == "!!null" {
+	switch {
+	case n.Tag == "!!null":
 		return "null"
+	case n.Style&yaml.TaggedStyle != 0:
+		return "a value with a tag"
+	case isSecret(field):
+		return "a single value"
 	}
 	return fmt.Sprintf("%q", n.Value)
 }

@@ -118,13 +118,20 @@ func TestFaultsNameTheirLine(t *testing.T) {
 		{"f.yaml", "groups:\n", "f.yaml:1: groups: is null, must be a list"},
 		{"f.yaml", "{}\n", "f.yaml:1: groups: is missing; write [] for none"},
 		{"f.yaml", "null\n", "f.yaml:1: is null, must be a mapping\nf.yaml:1: groups: is missing; write [] for none"},
-		{"f.yaml", "groups: []\n---\ngroups: []\n", "f.yaml: has a second document"},
+		{"f.yaml", "groups: []\n---\ngroups: []\n", "f.yaml: has a second document in line 2"},
 		{"f.yaml", "groups: []\nrunId: x\n", "f.yaml:2: runId: is not a known field"},
 		{"f.yaml", "groups:\n- groupId: a\n  count: 1\n  runId: x\n", "f.yaml:4: groups[0].runId: must not be set; the program chooses the run"},
 		{"f.yaml", "groups:\n- groupId: a\n\tcount: 1\n", "f.yaml: yaml: line 2: found a tab character that violates indentation"},
 		{"f.yaml", "groups: 'x\n", "f.yaml: yaml: line 2: found unexpected end of stream"},
 		{"f.yaml", "groups: &x [*x]\n", "f.yaml:1: groups[0]: is a list, must be a mapping\nf.yaml:1: groups[0].groupId: is missing\nf.yaml:1: groups[0].count: is missing; write 0 for an empty group"},
-		{"f.yaml", "groups:\n- &g {groupId: a, count: 1}\n- {<<: *g}\n", "f.yaml:3: groups[1]: merging with << is not supported; write the fields, or use an alias for a whole value\nf.yaml:3: groups[1].groupId: is missing\nf.yaml:3: groups[1].count: is missing; write 0 for an empty group"},
+		{"f.yaml", "groups:\n- &g {groupId: a, count: 1}\n- {<<: *g}\n", "f.yaml:2: groups[1].groupId: is also the name of groups[0]"},
+		{"f.yaml", "groups:\n- {groupId: a, count: 1,\n  <<: base}\n", "f.yaml:3: groups[0]: << needs a mapping, or a list of mappings"},
+		// No fault repeats a value of env or args.
+		{"f.yaml", "groups:\n- groupId: a\n  count: 1\n  boot: {env: TOKEN=hunter2, args: --token hunter2}\n",
+			"f.yaml:4: groups[0].boot.env: is a single value, must be a mapping\nf.yaml:4: groups[0].boot.args: is a single value, must be a list"},
+		{"f.yaml", "groups:\n- groupId: a\n  count: 1\n  boot: {env: {TOKEN=hunter2}}\n", "f.yaml:4: groups[0].boot.env: a key has no value; write NAME: value"},
+		{"f.yaml", "groups:\n- groupId: a\n  count: 1\n  boot: {env: {TOKEN: !hunter2 }}\n", "f.yaml:4: groups[0].boot.env.TOKEN: is a value with a tag, must be a text"},
+		{"f.yaml", "groups:\n- groupId: a\n  count: 1\n  boot: {args: [*hunter2]}\n", "f.yaml: has an alias without an anchor; quote a text that begins with *"},
 		{"f.yaml", "groups:\n- groupId: a\n  count: 1\n  shape: {image: }\n", "f.yaml:4: groups[0].shape.image: is null, must be a text"},
 		{"f.yaml", "groups:\n- groupId: a\n  count: 1\n  shape: {requireVerified: maybe, minUpMbps: fast, diskGB: [1], providerLabels: x}\n",
 			"f.yaml:4: groups[0].shape.requireVerified: is \"maybe\", must be true or false\nf.yaml:4: groups[0].shape.minUpMbps: is \"fast\", must be a finite number\nf.yaml:4: groups[0].shape.diskGB: is a list, must be a whole number of at most 64 bits\nf.yaml:4: groups[0].shape.providerLabels: is \"x\", must be a mapping"},
@@ -138,6 +145,18 @@ func TestFaultsNameTheirLine(t *testing.T) {
 		require.EqualError(t, err, c.want, "%s %q", c.name, c.text)
 		require.Nil(t, groups)
 	}
+}
+
+func TestMerges(t *testing.T) {
+	groups, err := Parse("f.yaml", []byte("\ufeff"+`groups:
+- &a {groupId: a, count: 1, role: first, boot: {env: {N: four, ON: yes}}}
+- &b {groupId: b, <<: [{count: 2}, *a, *b]}
+- {<<: *b, groupId: c, role: last}
+`))
+	require.NoError(t, err)
+	boot := provisioning.BootSpec{Env: map[string]string{"N": "four", "ON": "yes"}}
+	require.Equal(t, []provisioning.NodeGroupSpec{{GroupID: "a", Count: 1, Role: "first", Boot: boot},
+		{GroupID: "b", Count: 2, Role: "first", Boot: boot}, {GroupID: "c", Count: 2, Role: "last", Boot: boot}}, groups)
 }
 
 func FuzzParse(f *testing.F) {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/crypto/ssh/knownhosts"
@@ -98,8 +99,8 @@ func Read(path string) ([]*Host, error) {
 				fault(required[0], "is missing")
 			}
 		}
-		if _, _, err := net.SplitHostPort(entry.Host); err == nil {
-			fault("host", "must not have a port; use the field port")
+		if problem := hostProblem(entry.Host); problem != "" {
+			fault("host", problem)
 		}
 		port := cmp.Or(entry.Port, DefaultPort)
 		if port != int(uint16(port)) {
@@ -143,6 +144,20 @@ func Read(path string) ([]*Host, error) {
 	}
 	slices.SortFunc(hosts, func(a, b *Host) int { return cmp.Compare(a.Name, b.Name) })
 	return hosts, nil
+}
+
+// hostProblem says why a text cannot be the name or the address of a host, or returns "".
+func hostProblem(host string) string {
+	_, _, err := net.SplitHostPort(host)
+	switch {
+	case strings.Contains(host, "@"):
+		return "must not have a user; use the field user"
+	case strings.ContainsAny(host, "/,* \t\r\n"):
+		return "must be one name or address"
+	case err == nil:
+		return "must not have a port; use the field port"
+	}
+	return ""
 }
 
 // readKey reads a private key. Errors never contain any part of it.
