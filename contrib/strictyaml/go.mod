@@ -1,0 +1,11 @@
+module github.com/swactor/provisioning/contrib/strictyaml
+
+go 1.26.0
+
+require (
+	github.com/stretchr/testify v1.12.1
+	github.com/swactor/provisioning v0.0.0-20261225071002-48b03cb8935d
+	go.yaml.in/yaml/v3 v3.0.5
+)
+
+replace github.com/swactor/provisioning => ../..

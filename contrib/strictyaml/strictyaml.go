@@ -1,0 +1,90 @@
+// Package strictyaml converts YAML that people type to JSON, for provisioning.ParseShape and
+// provisioning.ParseRetryPolicy. The usual converters read only the first document of a file,
+// and a shape that has lost a group gives the machines of that group back.
+package strictyaml
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"strconv"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// maxSize limits a file and its JSON, in bytes. It is the limit of ParseShape.
+const maxSize = 4 << 20
+
+// ErrInvalid is the error of [ToJSON].
+var ErrInvalid = errors.New("strictyaml: invalid file")
+
+// ToJSON converts a file of at most 4 MiB. Each value stays in its line, so the lines in the
+// errors of ParseShape are those of the YAML file.
+//
+// Anchors, aliases and merges with << are expanded. Keys are kept as they are written, and so
+// are values that JSON has no spelling for: 010, 0x1F and 2026-01-01 become texts.
+//
+// ToJSON refuses a second document, text after the end of the first, a repeated key and tags
+// such as !secret. The error is [ErrInvalid]. It names the line and repeats no value.
+func ToJSON(file []byte) ([]byte, error) {
+	if len(file) > maxSize {
+		return nil, fmt.Errorf("%w: it has %d bytes, at most %d are allowed", ErrInvalid, len(file), maxSize)
+	}
+	root, err := parse(file)
+	if err != nil {
+		return nil, err
+	}
+	w := writer{line: 1, open: make(map[*yaml.Node]bool)}
+	w.moveTo(root.Line)
+	if err := w.value(root); err != nil {
+		return nil, err
+	}
+	return w.text, nil
+}
+
+func faultAt(line int, problem string) error {
+	return fmt.Errorf("%w: line %d: %s", ErrInvalid, line, problem)
+}
+
+// parse returns the only document of a file. Empty ones, as after a final ---, do not count.
+func parse(file []byte) (root *yaml.Node, err error) {
+	for in := yaml.NewDecoder(bytes.NewReader(file)); ; {
+		var document yaml.Node
+		switch err := in.Decode(&document); {
+		case errors.Is(err, io.EOF) && root == nil:
+			return nil, fmt.Errorf("%w: it is empty", ErrInvalid)
+		case errors.Is(err, io.EOF):
+			return root, nil
+		case err != nil:
+			return nil, syntaxError(file, err)
+		}
+		switch content := document.Content[0]; {
+		case content.ShortTag() == "!!null" && content.Value == "":
+		case root != nil:
+			return nil, faultAt(document.Line, "a second document begins; join it with the first")
+		default:
+			root = content
+		}
+	}
+}
+
+// The parser has no types for its errors.
+var (
+	unknownAnchor = regexp.MustCompile(`unknown anchor '(.*)' referenced`)
+	textAfterEnd  = regexp.MustCompile(`(?:line (\d+): )?did not find expected <document start>`)
+)
+
+// syntaxError rewrites the two errors of the parser that would mislead or leak.
+func syntaxError(file []byte, err error) error {
+	if m := unknownAnchor.FindStringSubmatch(err.Error()); m != nil { // the name may be a password that begins with *
+		before, _, _ := bytes.Cut(file, []byte("*"+m[1]))
+		return faultAt(1+bytes.Count(before, []byte("\n")), "an alias has no anchor; quote a text that begins with *")
+	}
+	if m := textAfterEnd.FindStringSubmatch(err.Error()); m != nil {
+		before, _ := strconv.Atoi(m[1]) // it counts from 0 here, and leaves the 0 out
+		return faultAt(before+1, "text follows the end of the document; check the indentation and the brackets")
+	}
+	return fmt.Errorf("%w: %w", ErrInvalid, err)
+}
