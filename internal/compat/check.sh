@@ -17,11 +17,18 @@ caches=${COMPAT_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/provisioning-compat}
 checks='
 api               537c920 check_api
 stores/format-1   537c920 both_ways States
+stores/format-2   3c5f824 both_ways Format2
+stores/pools      3c5f824 both_ways Pools
+stores/postgres   3c5f824 check_postgres
+stores/runners    3c5f824 check_runners
 etcd              537c920 both_ways Etcd
 labels/providers  537c920 upgrade Texts
 labels/phonehome  3c5f824 upgrade Phonehome
 routes/page       537c920 upgrade Routes
+routes/actions    3c5f824 upgrade Actions
 metrics/listed    537c920 check_metrics
+metrics/scraped   3c5f824 upgrade Metrics
+shapes            3c5f824 upgrade Shapes
 flags             537c920 check_flags
 '
 
@@ -115,6 +122,37 @@ hand_over() (
 upgrade() { build_programs; hand_over "$1" "$old" "$new"; }
 both_ways() { upgrade "$1"; hand_over "$1" "$new" "$old" -rollback; }
 
+# check_postgres hands over through a server of its own, which listens only on a socket file.
+check_postgres() {
+	local as=() dir
+	PATH=$(printf '%s:' /usr/lib/postgresql/*/bin)$PATH
+	command -v initdb >/dev/null || fail "initdb is missing: install Debian's package postgresql"
+	build_programs
+	unset "${!PG@}"
+	dir=$(mktemp -d) # another user may be unable to enter $work
+	if [ "$EUID" -eq 0 ]; then # PostgreSQL refuses to run as root
+		chown nobody "$dir"
+		as=(setpriv --reuid nobody --regid "$(id -g nobody)" --clear-groups)
+	fi
+	cd "$dir"
+	trap "${as[*]} pg_ctl stop -s -D data -m immediate; rm -rf ${dir@Q}" EXIT
+	"${as[@]}" initdb -D data -U test -A trust -E UTF8 --no-locale --no-sync >/dev/null
+	"${as[@]}" pg_ctl start -s -w -D data -l log -o "-c listen_addresses= -c fsync=off -k '$dir'" || fail "$(cat log)"
+	export COMPAT_POSTGRES="host='$dir' user=test"
+	both_ways Postgres
+}
+
+# build_example TREE NAME FILE
+build_example() { go -C "$1/examples/$2" build -ldflags=-w -o "$3" .; }
+
+check_runners() {
+	build_programs
+	cached "$cache/runners" build_example "$released" runners
+	build_example "$checkout" runners "$bin/runners"
+	cd "$(mktemp -d "$work/files.XXXXXX")"
+	run_test "$new" TestRunners -old-runners "$cache/runners" -new-runners "$bin/runners"
+}
+
 # list_metrics FILE prints each metric with its type, its unit and each of its labels.
 list_metrics() { awk '{ for (i = 2; i <= NF; i++) print $1, $i }' "$1"; }
 
@@ -143,7 +181,7 @@ list_flags() {
 	local main name command
 	for main in "$released"/examples/*/main.go; do
 		name=$(basename "$(dirname "$main")")
-		go -C "$1/examples/$name" build -ldflags=-w -o "$2/$name" .
+		build_example "$1" "$name" "$2/$name"
 		usage "$2/$name" | flags_in_usage "$name"
 		for command in $(usage "$2/$name" | awk '/^usage: .* COMMAND/ { listed = 1 } listed && /^  [a-z]/ { print $1 }'); do
 			usage "$2/$name" "$command" | flags_in_usage "$name $command"

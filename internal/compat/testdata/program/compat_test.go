@@ -45,18 +45,36 @@ type service struct {
 	ctx     context.Context
 	cloud   *cloud
 	running bool
+	pool    any // a *pool.Pool, which the oldest release lacks
 }
 
-func open(t *testing.T, dir string, c *cloud) *service {
+// suite is a service and the states in which one build hands its store to the other.
+type suite struct {
+	configure func(*service) p.ControllerConfig // the same at each start
+	begin     func(*service)                    // leads to the start of every state
+	states    []state
+}
+
+// One build runs before and is cut off. The other build starts a minute later and runs
+// after. Then the cluster must have converged.
+type state struct {
+	name          string
+	before, after func(*service)
+}
+
+func (u suite) open(t *testing.T, dir string, c *cloud) *service {
 	store, err := boltstore.Open(filepath.Join(dir, "fleet.db"))
 	must(t, err)
 	journal, err := os.OpenFile(filepath.Join(dir, "journal.jsonl"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	must(t, err)
 	t.Cleanup(func() { store.Close(); journal.Close() })
-	controller, err := p.NewController(p.ControllerConfig{Shape: shape(), Backend: c, Store: store, Journal: journal})
+	s := &service{t: t, ctx: t.Context(), cloud: c}
+	config := u.configure(s)
+	config.Store, config.Journal = store, journal
+	s.Controller, err = p.NewController(config)
 	must(t, err)
-	t.Cleanup(func() { controller.Close(context.Background()) })
-	return &service{Controller: controller, t: t, ctx: t.Context(), cloud: c}
+	t.Cleanup(func() { s.Close(context.Background()) })
+	return s
 }
 
 func (s *service) opened() any {
@@ -118,12 +136,13 @@ func (s *service) expectRestOfRollout(image string) {
 	s.expect(2*time.Hour, want.changes())
 }
 
-func TestWriteStates(t *testing.T) {
-	for _, state := range states {
+// write fills a directory for each state.
+func (u suite) write(t *testing.T) {
+	for _, state := range u.states {
 		virtual(t, state.name, func(t *testing.T) {
 			live := t.TempDir()
-			s := open(t, live, newCloud())
-			s.expect(11*time.Minute, "rented [Plain é-1-1: w-0:v1 w-1:v1 w-2:v1], destroyed []")
+			s := u.open(t, live, newCloud())
+			u.begin(s)
 			state.before(s)
 			must(t, os.CopyFS(state.name, os.DirFS(live))) // all goroutines wait, so this is what kill -9 leaves
 			save(t, state.name+"/cloud.json", s.cloud)
@@ -133,24 +152,25 @@ func TestWriteStates(t *testing.T) {
 			must(t, err)
 			report, err := p.Replay(bytes.NewReader(journal))
 			must(t, errors.Join(err, report.Difference))
-			save(t, state.name+"/notes.json", notes{time.Now(), open(t, copyOf(t, live), newCloud()).opened(), billed, report.Lines})
+			save(t, state.name+"/notes.json", notes{time.Now(), u.open(t, copyOf(t, live), newCloud()).opened(), billed, report.Lines})
 		})
 	}
 }
 
-func TestReadStates(t *testing.T) {
-	for _, state := range states {
+// read continues from the directories of write.
+func (u suite) read(t *testing.T) {
+	for _, state := range u.states {
 		var n notes
 		load(t, state.name+"/notes.json", &n)
 		virtual(t, state.name+":store-is-whole", func(t *testing.T) {
 			time.Sleep(time.Until(n.At))
-			same(t, "", n.Opened, open(t, copyOf(t, state.name), newCloud()).opened())
+			same(t, "", n.Opened, u.open(t, copyOf(t, state.name), newCloud()).opened())
 		})
 		virtual(t, state.name+":continues", func(t *testing.T) {
 			time.Sleep(time.Until(n.At) + time.Minute)
 			c := newCloud()
 			load(t, state.name+"/cloud.json", c)
-			s := open(t, copyOf(t, state.name), c)
+			s := u.open(t, copyOf(t, state.name), c)
 			state.after(s)
 			s.expect(time.Hour, nothing)
 			if now := s.Status(); !now.Converged || now.Billed != len(c.Machines) || now.Ready != len(c.Machines) {

@@ -3,6 +3,7 @@
 package compat
 
 import (
+	"testing"
 	"time"
 
 	p "github.com/swactor/provisioning"
@@ -24,12 +25,18 @@ func shape() p.ClusterShape {
 
 const nothing = "rented [], destroyed []"
 
-// A state begins with a cluster that is ready. One build runs before and is cut off. The
-// other build starts a minute later and runs after. Then the cluster must have converged.
-var states = []struct {
-	name          string
-	before, after func(*service)
-}{
+var format1 = suite{
+	configure: func(s *service) p.ControllerConfig { return p.ControllerConfig{Shape: shape(), Backend: s.cloud} },
+	begin: func(s *service) {
+		s.expect(11*time.Minute, "rented [Plain é-1-1: w-0:v1 w-1:v1 w-2:v1], destroyed []")
+	},
+	states: states,
+}
+
+func TestWriteStates(t *testing.T) { format1.write(t) }
+func TestReadStates(t *testing.T)  { format1.read(t) }
+
+var states = []state{
 	{"ready", func(*service) {}, func(s *service) { s.expect(2*time.Hour, nothing) }},
 	{"scaled-by-update", func(s *service) { s.count(6) }, func(s *service) { s.expect(2*time.Hour, nothing) }},
 	{"except",
