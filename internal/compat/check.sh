@@ -114,7 +114,11 @@ run_test() {
 # hand_over SUBJECT WRITER READER [FLAG] runs TestWriteSUBJECT in one build of the program
 # and TestReadSUBJECT in the other.
 hand_over() (
-	cd "$(mktemp -d "$work/files.XXXXXX")"
+	# Bolt waits for the disk at each commit. In memory the states take a fifth of the time.
+	TMPDIR=$(mktemp -d -p /dev/shm 2>/dev/null || mktemp -d)
+	export TMPDIR
+	trap 'rm -rf "$TMPDIR"' EXIT
+	cd "$TMPDIR"
 	run_test "$2" "TestWrite$1"
 	run_test "$3" "TestRead$1" -writer "$2" "${@:4}"
 )
