@@ -128,7 +128,7 @@ func (k ExternalKey) TokenFor(purpose string) string {
 }
 
 // UUID returns the key as an RFC 9562 version 8 UUID, for providers that
-// require one (GCE requestId). It is derived from the same hash as Token.
+// require one, such as libvirt. It is derived from the same hash as Token.
 func (k ExternalKey) UUID() string {
 	sum := k.hash(purposeKey, "")
 	sum[6] = sum[6]&0x0f | 0x80 // version 8: custom bits

@@ -79,6 +79,9 @@ func TestCheck(t *testing.T) {
 			Provider: p.open(t, Config{Settle: settle}), Proxy: p.proxy, Creates: calls(http.MethodPost), Destroys: calls(http.MethodDelete), Fault: late,
 			Live: func(key provisioning.ExternalKey) (int, error) { return len(p.Live(key.Name(63))), nil },
 			Kill: func(key provisioning.ExternalKey) error { p.SetStatus(p.Live(key.Name(63))[0].ID, "off"); return nil },
+
+			Strict: true,
+			Unlist: func(key provisioning.ExternalKey) error { clear(p.Live(key.Name(63))[0].Labels); return nil },
 		}
 	})
 }

@@ -30,6 +30,28 @@ type Cloud struct {
 	// it again later. So a lease must never name another machine: if the provider
 	// reuses IDs, add the token of the attempt to the lease, and compare it here.
 	Destroy func(context.Context, provisioning.ProviderLeaseID) (existed bool, err error)
+
+	// FindAttempt and DestroyAttempt take the place of Find and Destroy if they are set. Use
+	// them if the API needs more than a key or a lease, such as the zone of the shape or
+	// the run. The Attempt has the Key and Spec of the request. For DestroyAttempt it also
+	// has the Lease to destroy. The Spec of an orphan has little more than the provider and
+	// the region, so put all that a destroy depends on into the lease.
+	FindAttempt    func(context.Context, Attempt) ([]Found, error)
+	DestroyAttempt func(context.Context, Attempt) (existed bool, err error)
+}
+
+func (c *Cloud) find(ctx context.Context, key provisioning.ExternalKey, spec provisioning.LogicalNodeSpec) ([]Found, error) {
+	if c.FindAttempt != nil {
+		return c.FindAttempt(ctx, Attempt{Key: key, Spec: spec})
+	}
+	return c.Find(ctx, key)
+}
+
+func (c *Cloud) destroy(ctx context.Context, a Attempt) (existed bool, err error) {
+	if c.DestroyAttempt != nil {
+		return c.DestroyAttempt(ctx, a)
+	}
+	return c.Destroy(ctx, a.Lease)
 }
 
 // Found is a machine that [Cloud].Find returns.
@@ -43,7 +65,7 @@ type Found struct {
 // CreateLease adopts the machine of the attempt. If there is none, it waits for
 // the settle time, and only then creates one.
 func (c *Cloud) CreateLease(ctx context.Context, req provisioning.CreateLeaseRequest) (result provisioning.CreateLeaseResult, err error) {
-	found, err := c.Find(ctx, req.Key)
+	found, err := c.find(ctx, req.Key, req.Spec)
 	if err != nil {
 		return result, provisioning.NotStarted(err)
 	}
@@ -52,7 +74,7 @@ func (c *Cloud) CreateLease(ctx context.Context, req provisioning.CreateLeaseReq
 			return cmp.Or(cmp.Compare(len(a.Lease), len(b.Lease)), strings.Compare(string(a.Lease), string(b.Lease)))
 		})
 		for _, surplus := range found[1:] { // B8
-			if _, err := c.Destroy(ctx, surplus.Lease); err != nil {
+			if _, err := c.destroy(ctx, Attempt{Key: req.Key, Spec: req.Spec, Lease: surplus.Lease}); err != nil {
 				return result, err
 			}
 		}
@@ -80,17 +102,17 @@ func (c *Cloud) CreateLease(ctx context.Context, req provisioning.CreateLeaseReq
 func (c *Cloud) DestroyLease(ctx context.Context, req provisioning.DestroyLeaseRequest) error {
 	only := req.CreatesSent == 1 // there is at most one machine
 	if req.Lease != "" {
-		if existed, err := c.Destroy(ctx, req.Lease); err != nil || existed && only {
+		if existed, err := c.destroy(ctx, Attempt{Key: req.Key, Spec: req.Spec, Lease: req.Lease}); err != nil || existed && only {
 			return err
 		}
 	}
-	found, err := c.Find(ctx, req.Key)
+	found, err := c.find(ctx, req.Key, req.Spec)
 	if err != nil {
 		return err
 	}
 	destroyed := false
 	for _, machine := range found {
-		existed, err := c.Destroy(ctx, machine.Lease)
+		existed, err := c.destroy(ctx, Attempt{Key: req.Key, Spec: req.Spec, Lease: machine.Lease})
 		if err != nil {
 			return err
 		}

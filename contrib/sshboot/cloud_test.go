@@ -113,3 +113,24 @@ func TestNotFound(t *testing.T) {
 	_, err = NotFound(time.Minute-time.Second, req)
 	require.ErrorIs(t, err, provisioning.ErrLeaseLost)
 }
+
+func TestCloudPassesTheAttempt(t *testing.T) {
+	key := provisioning.ExternalKey{Run: "r", Node: "vm-0", Attempt: 1}
+	spec := provisioning.LogicalNodeSpec{Shape: provisioning.NodeShape{Zone: "eu-a"}}
+	var destroyed []provisioning.ProviderLeaseID
+	cloud := Cloud{
+		FindAttempt: func(_ context.Context, a Attempt) ([]Found, error) {
+			require.Equal(t, Attempt{Key: key, Spec: spec}, a)
+			return []Found{{Lease: "1"}, {Lease: "2"}}, nil
+		},
+		DestroyAttempt: func(_ context.Context, a Attempt) (bool, error) {
+			require.Equal(t, Attempt{Key: key, Spec: spec, Lease: a.Lease}, a)
+			destroyed = append(destroyed, a.Lease)
+			return true, nil
+		},
+	}
+	_, err := cloud.CreateLease(t.Context(), provisioning.CreateLeaseRequest{Key: key, Spec: spec})
+	require.NoError(t, err)
+	require.NoError(t, cloud.DestroyLease(t.Context(), provisioning.DestroyLeaseRequest{Key: key, Spec: spec, Lease: "3"}))
+	require.Equal(t, []provisioning.ProviderLeaseID{"2", "3", "1", "2"}, destroyed)
+}

@@ -137,7 +137,7 @@ func (v *vcenter) behind(t *testing.T) (*faulty.Proxy, *url.URL) {
 
 // machines returns all clones, wherever they are.
 func (v *vcenter) machines(t *testing.T) (found []mo.VirtualMachine) {
-	require.NoError(t, v.all.Retrieve(t.Context(), []string{"VirtualMachine"}, []string{"config.annotation", "runtime.powerState"}, &found))
+	require.NoError(t, v.all.Retrieve(t.Context(), []string{"VirtualMachine"}, []string{"name", "config.annotation", "runtime.powerState"}, &found))
 	return slices.DeleteFunc(found, func(vm mo.VirtualMachine) bool { return vm.Config == nil || vm.Config.Annotation == "" })
 }
 
@@ -168,13 +168,23 @@ func TestCheck(t *testing.T) {
 	providertest.Check(t, group, fakebackend.Name, settle, func(t *testing.T) providertest.Subject {
 		proxy, address := v.behind(t)
 		of := func(key provisioning.ExternalKey) []mo.VirtualMachine {
-			return slices.DeleteFunc(v.machines(t), func(vm mo.VirtualMachine) bool { return vm.Config.Annotation != key.Label() })
+			return slices.DeleteFunc(v.machines(t), func(vm mo.VirtualMachine) bool { return vm.Name != key.Name(63) })
 		}
 		return providertest.Subject{
 			Provider: v.open(t, address, settle), Proxy: proxy, Creates: call("CloneVM_Task"), Destroys: call("Destroy_Task"),
 			Live: func(key provisioning.ExternalKey) (int, error) { return len(of(key)), nil },
 			Kill: func(key provisioning.ExternalKey) error {
 				finish(t, object.NewVirtualMachine(v.client, of(key)[0].Self).PowerOff)
+				return nil
+			},
+			Strict: true,
+			Unlist: func(key provisioning.ExternalKey) error {
+				v.mu.Lock()
+				delete(v.annotations, key.Name(63))
+				v.mu.Unlock()
+				finish(t, func(ctx context.Context) (*object.Task, error) {
+					return object.NewVirtualMachine(v.client, of(key)[0].Self).Reconfigure(ctx, types.VirtualMachineConfigSpec{Annotation: "replaced"})
+				})
 				return nil
 			},
 		}

@@ -83,6 +83,14 @@ type Subject struct {
 	Live              func(provisioning.ExternalKey) (int, error) // as in [fakebackend.Subject]
 	Kill              func(provisioning.ExternalKey) error        // as in [fakebackend.Subject]
 	Fault             faulty.Fault                                // what all creates meet, such as Late; may be nil
+
+	// LoseAnswer is for a provider that does not speak HTTP, such as one that runs a program.
+	// It is as in [fakebackend.Subject]. With it, Proxy, Creates, Destroys and Fault are not used.
+	LoseAnswer func(provisioning.ExternalKey, provisioning.OperationKind)
+	// Strict and Unlist are as in [fakebackend.Subject]. Set Strict for every new provider, and
+	// Unlist unless its class is Label.
+	Strict bool
+	Unlist func(provisioning.ExternalKey) error
 }
 
 // Check runs [fakebackend.Check] for a provider, without the case about agents
@@ -90,29 +98,38 @@ type Subject struct {
 func Check(t *testing.T, group provisioning.NodeGroupSpec, class fakebackend.Class, settle time.Duration, open func(*testing.T) Subject, skip ...string) {
 	fakebackend.Check(t, func(t *testing.T) fakebackend.Subject {
 		t.Parallel()
-		s, stop := open(t), func() {}
-		if s.Fault != nil {
-			stop = s.Proxy.Each(s.Creates, s.Fault)
+		s := open(t)
+		if s.LoseAnswer == nil {
+			s.LoseAnswer = s.useProxy(t)
 		}
 		return fakebackend.Subject{
-			Backend: Booted{s.Provider}, Group: group, Settle: settle, Classes: []fakebackend.Class{class}, Live: s.Live, Kill: s.Kill,
-			LoseAnswer: func(_ provisioning.ExternalKey, kind provisioning.OperationKind) {
-				stop()
-				requests := s.Creates
-				if kind == provisioning.DestroyLease {
-					requests = s.Destroys
-				}
-				lost := s.Proxy.Next(requests, faulty.Lose)
-				t.Cleanup(func() {
-					select {
-					case <-lost:
-					default:
-						t.Errorf("no request matched for %v", kind)
-					}
-				})
-			},
+			Backend: Booted{s.Provider}, Group: group, Settle: settle, Classes: []fakebackend.Class{class},
+			Live: s.Live, Kill: s.Kill, LoseAnswer: s.LoseAnswer, Strict: s.Strict, Unlist: s.Unlist,
 		}
 	}, append(skip, "agents")...)
+}
+
+// useProxy lets the creates meet s.Fault, and returns a function that loses an answer.
+func (s *Subject) useProxy(t *testing.T) func(provisioning.ExternalKey, provisioning.OperationKind) {
+	stop := func() {}
+	if s.Fault != nil {
+		stop = s.Proxy.Each(s.Creates, s.Fault)
+	}
+	return func(_ provisioning.ExternalKey, kind provisioning.OperationKind) {
+		stop()
+		requests := s.Creates
+		if kind == provisioning.DestroyLease {
+			requests = s.Destroys
+		}
+		lost := s.Proxy.Next(requests, faulty.Lose)
+		t.Cleanup(func() {
+			select {
+			case <-lost:
+			default:
+				t.Errorf("no request matched for %v", kind)
+			}
+		})
+	}
 }
 
 // Request returns the first create of an attempt.
