@@ -7,6 +7,7 @@ import (
 	"go/token"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -171,14 +172,23 @@ func TestImpuritiesAreFound(t *testing.T) {
 
 const modulePath = "github.com/swactor/provisioning"
 
-// The library imports only the standard library.
+// The public packages of the root module import only the standard library.
 func TestOnlyTheStandardLibrary(t *testing.T) {
 	t.Chdir(root)
-	for _, dir := range []string{".", "fakebackend"} {
+	listed, err := exec.Command("go", "list", "./...").Output()
+	require.NoError(t, err)
+	var checked []string
+	for _, pkg := range strings.Fields(string(listed)) {
+		dir := path.Join(".", strings.TrimPrefix(pkg, modulePath))
+		if parts := strings.Split(dir, "/"); parts[0] == "examples" || slices.Contains(parts, "internal") {
+			continue
+		}
 		found, err := foreignImports(os.DirFS("."), dir)
 		require.NoError(t, err)
-		require.Empty(t, found)
+		require.Empty(t, found, dir)
+		checked = append(checked, dir)
 	}
+	require.Subset(t, checked, []string{".", "fakebackend/faulty", "pool"})
 }
 
 // foreignImports lists the imports of the package in dir that are neither standard nor

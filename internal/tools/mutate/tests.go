@@ -72,7 +72,11 @@ func build(o options, s *source, work string) (*binaries, error) {
 	var last []testRun
 	for i, pkg := range append([]string{"."}, strings.Fields(o.also)...) {
 		binary := filepath.Join(work, fmt.Sprintf("tests%d", i))
-		c := exec.Command("go", "test", "-tags", "proof", "-c", "-overlay", overlayFile, "-o", binary, "./"+pkg)
+		tags := "proof,audit"
+		if i == 0 { // the root has the exhaustive search and the tests of allocations
+			tags = "proof"
+		}
+		c := exec.Command("go", "test", "-tags", tags, "-c", "-overlay", overlayFile, "-o", binary, "./"+pkg)
 		c.Dir, c.Stderr = root, os.Stderr
 		if err := c.Run(); err != nil {
 			return nil, fmt.Errorf("compiling the mutants: %w", err)
