@@ -524,19 +524,46 @@ func TestProp_ExplainUntil(t *testing.T) {
 			require.NotContains(t, e.String(), "out of time:")
 			fork, err := newDriverFrom(w.real.Snapshot(), w.shape, Config{Retry: w.config.Retry, GroupRetry: w.config.GroupRetry, Drains: w.config.Drains})
 			require.NoError(t, err)
+			forked := func() ManagedNode {
+				n := dtNode(t, fork, id)
+				if e.stands { // the fork has no pause and no lists, so there the time of the drain runs on
+					n.Retry.DrainBy, n.Record.Leaving.StoodSince = m.Retry.DrainBy, m.Record.Leaving.StoodSince
+				}
+				return n
+			}
 			x := &dtExecutor{}
 			dtDrive(t, fork, moment.Add(-1), x)
-			require.Equal(t, m, dtNode(t, fork, id), "%v", e)
+			require.Equal(t, m, forked(), "%v", e)
 			later, _ := fork.Explain(id, moment)
 			if !e.EndsAt.IsZero() && !e.EndsAt.After(moment) || e.Pending != NoOperation {
 				require.Contains(t, later.String(), "has passed: the next pass ends it")
 			}
 			dtDrive(t, fork, moment, x)
 			if later, _ = fork.Explain(id, moment); !errors.Is(later.Decision.Err, ErrAttemptsExhausted) {
-				require.NotEqual(t, m, dtNode(t, fork, id), "%v", e)
+				require.NotEqual(t, m, forked(), "%v", e)
 			}
 		}
 	})
+}
+
+// The time of a drain stands still while its provider answers neither look-ups nor lists. Until
+// is still when the next look-up is made, and nothing changes before.
+func TestExplainUntilWhileADrainStandsStill(t *testing.T) {
+	w := itReady(t, Config{Drains: true, listed: []providers{nil}}, 0)
+	require.True(t, w.d.condemn(&Machine{Lease: "old", Key: ExternalKey{Run: "run", Node: "w-0", Attempt: 99}}, nearestInstant(w.now)))
+	w.d.Trigger()
+	w.drive()
+	w.end(LookupEndpoint, ClassAmbiguous)
+	id := NewLogicalNodeID(orphanGroup, 0)
+	e, _ := w.d.Explain(id, w.now)
+	require.Contains(t, e.String(), "but that time stands still")
+
+	before := dtNode(t, w.d, id)
+	w.d.Trigger()
+	dtDrive(t, w.d, e.Decision.Until.Add(-1), w.x)
+	require.Equal(t, before, dtNode(t, w.d, id))
+	dtDrive(t, w.d, e.Decision.Until, w.x)
+	require.Equal(t, LookupEndpoint, w.d.state.find(id).pending)
 }
 
 // TestExplainNamesTheCallThatIsWaitedFor: a cancel never returns. The next
