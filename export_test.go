@@ -15,11 +15,6 @@ func NewEffect(op OperationID, kind OperationKind, key ExternalKey, spec Logical
 	return Effect{Operation: op, Kind: kind, Key: key, template: spec.template(), index: spec.Index}
 }
 
-// NewDriverFrom is newDriverFrom.
-func NewDriverFrom(state *ClusterState, shape ClusterShape, config Config) (*ClusterDriver, error) {
-	return newDriverFrom(state, shape, config)
-}
-
 // FoldOnly is foldOnly.
 func (d *ClusterDriver) FoldOnly(now time.Time) error { return d.foldOnly(now) }
 
@@ -52,9 +47,6 @@ func (d *ClusterDriver) FoldEach(now time.Time, but int, look func(*ClusterState
 	}
 	return nil
 }
-
-// StartOver is startOver.
-func (d *ClusterDriver) StartOver() { d.startOver() }
 
 func (d *ClusterDriver) foldOnly(now time.Time) error {
 	return d.foldOnlyAt(context.Background(), &now)

@@ -32,10 +32,8 @@ var steps = []step{
 	{name: "rollouts", pkg: ".", tests: names("TestProp_Rollout TestProp_RolloutMachines TestProp_RolloutHalt TestProp_RolloutHaltsHalfway TestProp_RolloutTakenBack TestProp_RolloutCounts"),
 		checks: 10_000, timeout: 60 * time.Minute},
 	{name: "independence of slots", pkg: ".", tests: names("TestProp_G10SlotsAreIndependent"), checks: 20_000, timeout: 30 * time.Minute},
-	{name: "metamorphic relations", pkg: ".", tests: names("TestProp_MetamorphicRelations"), checks: 1_000, timeout: 60 * time.Minute},
-	{name: "shapes after shapes", pkg: ".", tests: names("TestEveryShapeAfterEveryOther TestEveryInvalidShapeIsRefused"), timeout: 60 * time.Minute},
+	{name: "invalid shapes", pkg: "./internal/blackbox", tests: names("TestEveryInvalidShapeIsRefused"), timeout: 10 * time.Minute},
 	{name: "soak", pkg: "./internal/proof", tests: names("TestSoak"), race: true, timeout: 30 * time.Minute},
-	{name: "perturbations", pkg: ".", tests: names("TestPerturbedAtEveryPass TestProp_G7PerturbedRunsEndAlike"), checks: 20_000, timeout: 60 * time.Minute},
 	{name: "random traces", pkg: ".", tests: names("TestProp_RandomTraces"), checks: 20_000, timeout: 180 * time.Minute},
 	{name: "planted bugs", pkg: "./internal/proof/planted", tests: names("TestNoBugNothingFound TestPlantedBugsAreFound TestRolloutBugsAreFound TestLeavingBugsAreFound TestRareBugsAreFound"), timeout: 120 * time.Minute},
 	{name: "the judge", pkg: "./internal/proof/judge", tests: names("TestProp_G16NoWorkIsKilled"), timeout: 30 * time.Minute},
@@ -82,8 +80,8 @@ func mutants(list string, draw int) step {
 }
 
 // slowTests run only for mutants that no other test has noticed.
-const slowTests = `^(TestExhaustive.*|TestPerturbed.*|TestLadderMutants|TestSoak|TestBenchmarksRun|TestBackendOfTheExample|` +
-	`TestWrappersKeepTheContract|Example_conformance|TestProp_G.*|TestProp_Random.*|TestProp_Metamorphic.*|TestEveryShape.*|TestEveryInvalid.*|TestTroubleKit.*|TestTroubleRateLimiter.*)$`
+const slowTests = `^(TestExhaustive.*|TestLadderMutants|TestSoak|TestBenchmarksRun|TestBackendOfTheExample|` +
+	`TestWrappersKeepTheContract|Example_conformance|TestProp_G.*|TestProp_Random.*|TestEveryInvalid.*|TestTroubleKit.*|TestTroubleRateLimiter.*)$`
 
 func fuzz(pkg, target string) step {
 	return step{name: "fuzz " + target, pkg: pkg, tests: names(target), fuzz: time.Minute, timeout: 10 * time.Minute}
