@@ -268,7 +268,7 @@ func TestMissingSlotIsInsertedOnce(t *testing.T) {
 	x.expire = nil
 	require.NoError(t, d.UpdateDesired(context.Background(), dtShape(4, dtGroup("b", 1, "v3"), dtGroup("w", 1, "v1"))))
 	dtDrive(t, d, due, x)
-	dtCheckLaw(t, d)
+	dtAudit(t, d)
 	keys := map[LogicalNodeID]int{}
 	for _, e := range x.submitted {
 		keys[e.Key.Node]++
@@ -1222,7 +1222,7 @@ func TestAnswersBeforeAPanicCount(t *testing.T) {
 	require.NotNil(t, dtNode(t, d, "w-1").Pending)
 	require.NotNil(t, dtNode(t, d, "w-2").Pending, "its outcome is unknown")
 	require.Equal(t, []string{"w-3 CreateLease", "w-4 CreateLease"}, dtKinds(x))
-	dtCheckLaw(t, d)
+	dtAudit(t, d)
 	at, ok := d.RequeueAt()
 	require.True(t, ok)
 	require.Equal(t, dtStart.Add(DefaultInitialDelay), at, "w-0 backs off")
@@ -1353,7 +1353,7 @@ func TestRefusalIsReadWithNoLock(t *testing.T) {
 	dtDrive(t, d, dtStart, x)
 	require.Nil(t, dtNode(t, d, "w-0").Pending, "it was answered before")
 	require.NotNil(t, dtNode(t, d, "w-1").Pending, "until its deadline")
-	dtCheckLaw(t, d)
+	dtAudit(t, d)
 }
 
 // TestPanickingExecutor: the caller gets the panic and the driver stays
@@ -1395,7 +1395,7 @@ func TestPanickingExecutor(t *testing.T) {
 			x.submit = nil
 			dtDrive(t, d, dtStart, x)
 			require.Equal(t, []string{"w-2 CreateLease"}, dtKinds(x))
-			dtCheckLaw(t, d)
+			dtAudit(t, d)
 			at, ok := d.RequeueAt()
 			require.True(t, ok)
 			require.Equal(t, dtStart.Add(DefaultOperationTimeout), at)
@@ -1409,7 +1409,7 @@ func TestPanickingExecutor(t *testing.T) {
 			blow(at)
 			x.expire = nil
 			dtDrive(t, d, at, x)
-			dtCheckLaw(t, d)
+			dtAudit(t, d)
 			for m := range d.Snapshot().All() {
 				require.Nil(t, m.Pending)
 				require.EqualValues(t, 1, m.Retry.ConsecutiveFailures)
@@ -1431,7 +1431,7 @@ func TestPanickingExecutor(t *testing.T) {
 				dtDrive(t, d, at, x)
 			}
 			require.Zero(t, d.Snapshot().Len())
-			dtCheckLaw(t, d)
+			dtAudit(t, d)
 		})
 	}
 }
@@ -1469,7 +1469,7 @@ func TestSpentSequence(t *testing.T) {
 	require.Equal(t, LogicalNodeID("w-0"), faults[0].Node)
 	require.Equal(t, "lookup-endpoint", faults[0].Rule.Name)
 	require.Equal(t, StageFailed, dtNode(t, d, "w-0").Record.Stage)
-	dtCheckLaw(t, d)
+	dtAudit(t, d)
 	dtDrive(t, d, dtStart, x)
 	destroy := dtLast(t, x, DestroyLease)
 	require.Equal(t, OperationID{1, math.MaxUint64 - cleanupSequences}, destroy.Operation)
@@ -1497,7 +1497,7 @@ func TestSpentSequence(t *testing.T) {
 	dtDrive(t, d, at, x)
 	require.Len(t, faults, 2, "it is still there")
 	require.ErrorIs(t, d.Plan(at).Faults[0].Err, ErrSequenceExhausted)
-	dtCheckLaw(t, d)
+	dtAudit(t, d)
 }
 
 // TestSpentAllocator: an exhausted allocator stops only new attempts.
@@ -1515,7 +1515,7 @@ func TestSpentAllocator(t *testing.T) {
 	require.Equal(t, LogicalNodeID("w-2"), faults[0].Node)
 	require.ErrorIs(t, faults[0].Err, ErrAttemptsExhausted)
 	require.Equal(t, "insert", faults[0].Rule.Name)
-	dtCheckLaw(t, d)
+	dtAudit(t, d)
 
 	require.NoError(t, d.UpdateDesired(context.Background(), dtShape(2, dtGroup("w", 1, "v2"))))
 	x.submit = func(e Effect) (bool, error) {
@@ -1533,7 +1533,7 @@ func TestSpentAllocator(t *testing.T) {
 	require.NoError(t, d.UpdateDesired(context.Background(), dtShape(3)))
 	dtDrive(t, d, dtStart.Add(3*DefaultOperationTimeout), x)
 	require.True(t, d.Converged(3))
-	dtCheckLaw(t, d)
+	dtAudit(t, d)
 }
 
 // TestRestartCarriesFailures: the failure count is carried over only from an
@@ -1594,7 +1594,7 @@ func TestIdleGroupsGoTogether(t *testing.T) {
 		require.True(t, d.Converged(generation))
 		require.Len(t, d.state.groups, step.left)
 		require.Equal(t, len(step.desired), d.Snapshot().Len())
-		dtCheckLaw(t, d)
+		dtAudit(t, d)
 	}
 }
 
@@ -1631,7 +1631,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 		require.Zero(t, d.capacity.byAge.Len())
 		require.Zero(t, d.capacity.taken)
 		require.Empty(t, d.dirty)
-		dtCheckLaw(t, d)
+		dtAudit(t, d)
 	}
 	require.Len(t, x.retired, 5*200, "the executor was told of every attempt that is over")
 }
@@ -1647,7 +1647,7 @@ func TestGroupComesBackWhileItGoes(t *testing.T) {
 	dtDrive(t, d, dtStart, x)
 	require.NoError(t, d.UpdateDesired(context.Background(), dtShape(3, dtGroup("a", 1, "v1"), dtGroup("b", 3, "v1"))))
 	dtDrive(t, d, dtStart, x)
-	dtCheckLaw(t, d)
+	dtAudit(t, d)
 	require.Equal(t, Deleting, dtNode(t, d, "b-0").Intent, "what is being given up stays given up")
 	require.Equal(t, Active, dtNode(t, d, "b-2").Intent)
 	for _, e := range x.submitted {
@@ -1775,7 +1775,7 @@ func TestFoldOnly(t *testing.T) {
 	require.Len(t, x.submitted, 1)
 	require.Equal(t, 1, dtDrive(t, d, dtStart, x), "the next pass continues from there")
 	dtLast(t, x, LookupEndpoint)
-	dtCheckLaw(t, d)
+	dtAudit(t, d)
 }
 
 // dtRisen returns a cluster that has converged.
@@ -1798,7 +1798,7 @@ func TestFoldOnlyOfMany(t *testing.T) {
 	ready, desired := d.Progress()
 	require.Equal(t, []int{1, 4}, []int{ready, desired})
 	require.False(t, d.Converged(1))
-	dtCheckLaw(t, d)
+	dtAudit(t, d)
 }
 
 // TestFiftyHostsAtOnce: many goroutines that run passes and inputs at once have
@@ -1843,7 +1843,7 @@ func TestFiftyHostsAtOnce(t *testing.T) {
 	require.EqualValues(t, 1, s.Attempts)
 	require.EqualValues(t, 1, s.Dispatched)
 	require.EqualValues(t, 50, s.Ignored)
-	dtCheckLaw(t, d)
+	dtAudit(t, d)
 }
 
 // TestSnapshotIsACopy: a snapshot shows one moment. Changing it does not change
@@ -1889,7 +1889,7 @@ func TestDriverGoesOnFromAState(t *testing.T) {
 	require.Equal(t, []string{"w-3 CreateLease"}, dtKinds(x), "the others back off")
 	dtDrive(t, d, dtStart.Add(DefaultOperationTimeout+time.Second), x)
 	require.Equal(t, []string{"v-0 CreateLease"}, dtKinds(x), "the old create is resolved first")
-	dtCheckLaw(t, d)
+	dtAudit(t, d)
 }
 
 // An OnEvent that receives a loss may call Converged. If that still returned
@@ -2302,7 +2302,7 @@ func TestExcept(t *testing.T) {
 		clear(reasons)
 		require.NoError(t, d.UpdateDesired(context.Background(), shape))
 		dtDrive(t, d, dtStart, x)
-		dtCheckLaw(t, d)
+		dtAudit(t, d)
 		require.True(t, d.Converged(shape.Generation))
 		ready, desired := d.Progress()
 		require.Equal(t, []int{count - len(except), count - len(except)}, []int{ready, desired})

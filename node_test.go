@@ -72,7 +72,7 @@ func TestDriverFromAStateKnowsTheLeases(t *testing.T) {
 	m := dtNode(t, d, "w-1")
 	require.Empty(t, m.Record.Lease)
 	require.Equal(t, "CreateLease: slot w-0 holds the lease lease-7", m.Retry.LastError)
-	dtCheckLaw(t, d)
+	dtAudit(t, d)
 }
 
 // Only a fault of the driver can break S9: newClusterState refuses such a

@@ -59,3 +59,29 @@ func TestStageOutlivesTheWaitForAPermit(t *testing.T) {
 	require.Equal(t, StageEndpointKnown, n.stage)
 	require.True(t, n.stageOverdue(d.clock.tick))
 }
+
+// The machine of an outdated node vanishes while the turns of its group are held back. The
+// provider is asked about it nevertheless, and again after a failure.
+func TestHeldTurnDelaysNoCheckOfTheMachine(t *testing.T) {
+	w := itReady(t, Config{}, 3)
+	w.d.state.group("w").desired.unchecked = true
+	g := dtGroup("w", 3, "v2")
+	g.Rollout.MaxUnavailable = 1
+	w.update(g)
+	for range 4 {
+		w.list(5*time.Minute, w.machines[1:]...)
+	}
+	n := w.d.state.at("w", 0)
+	require.Equal(t, LookupEndpoint, n.pending)
+
+	w.answer(ClassAmbiguous)
+	require.Equal(t, byCheck, n.heldBy)
+	dtAudit(t, w.d)
+	w.now = n.nextEffectAt.time()
+	w.drive()
+	require.Equal(t, LookupEndpoint, n.pending)
+
+	w.answer(ClassLeaseLost)
+	require.Equal(t, DestroyLease, n.pending)
+	require.Equal(t, 2, w.countReady(), "the others still wait")
+}

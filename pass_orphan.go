@@ -18,11 +18,9 @@ func (c *cluster) keepsOrphans() bool { return c.halted && !c.working.teardown }
 // up during a pause, so the time begins anew after one.
 func (c *cluster) timeOrphan(n *node, at instant) {
 	l, slot := &n.leaving, n.orphan.Node
-	heir := c.state.find(slot)
-	needed := c.working.find(slot) != nil && (heir == nil || !heir.group.desired.want.isUp(heir, at))
 	waiting := slices.DeleteFunc(c.awaited.Entries[slot], func(other *node) bool { return other == n })
 	switch {
-	case !n.stillWorks(), !c.keepsOrphans() && (!needed || l.lastCall.due(at)):
+	case !n.stillWorks(), !c.keepsOrphans() && (!c.needsOrphan(n, at) || l.lastCall.due(at)):
 		c.change(n, at, func() { l.awaitsSlot, l.lastCall = false, 0 })
 	case c.keepsOrphans() && l.lastCall != 0:
 		c.change(n, at, func() { l.lastCall = 0 })
@@ -35,6 +33,12 @@ func (c *cluster) timeOrphan(n *node, at instant) {
 	if c.awaited.Set(slot, waiting); len(waiting) == 0 {
 		c.awaited.Delete(slot)
 	}
+}
+
+// needsOrphan reports whether the slot whose work an orphan may do is desired and not up.
+func (c *cluster) needsOrphan(n *node, at instant) bool {
+	heir := c.state.find(n.orphan.Node)
+	return c.working.find(n.orphan.Node) != nil && (heir == nil || !heir.group.desired.want.isUp(heir, at))
 }
 
 // wakeOrphans has the pass look at the orphans whose slot has changed.

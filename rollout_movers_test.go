@@ -22,15 +22,6 @@ func movingShape(count int, image string, c Capacity, best int) ClusterShape {
 	return shape
 }
 
-func (m *movers) describe() string {
-	list := func(s slotSet) []int { return slices.Collect(s.differences(nil)) }
-	text := fmt.Sprintln(m.staying, list(m.blocked), list(m.occupied), list(m.bootingSeats))
-	for _, r := range m.ranks {
-		text += fmt.Sprintln(r.rank, r.outranked, r.standIns, list(r.outrankedSlots), list(r.upStandInSlots), r.heirs, list(r.heirSeats))
-	}
-	return text
-}
-
 // What a driver counts from changed nodes is what a look at the whole group finds.
 func TestMoversFollowTheNodes(t *testing.T) {
 	var returning, covered int
@@ -56,14 +47,8 @@ func TestMoversFollowTheNodes(t *testing.T) {
 			}
 			_, err := d.DriveUntilBlocked(now, &d.provider)
 			require.NoError(t, err)
-
-			g, whole := d.state.group("w"), movers{}
-			for n := range g.between(0, g.end()) {
-				if g.desired.want.moves() {
-					whole.count(int(n.index), g.desired.want.mover(n, d.clock.tick), 1)
-				}
-			}
-			require.Equal(t, whole.describe(), g.desired.movers.describe(), "seed %d, step %d", seed, step)
+			require.NoError(t, d.audit(d.clock.tick, false), "seed %d, step %d", seed, step)
+			g := d.state.group("w")
 			returning, covered = returning+g.desired.outranked, covered+len(g.desired.want.covers.export())
 		}
 	}

@@ -1,0 +1,51 @@
+package provisioning
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// Each row spoils one derived value of a cluster at rest. In it w-0 is a canary, and the rollout
+// has taken down w-1. An orphan waits for w-1, and x-0 for a permit.
+func TestAuditFindsASpoiltValue(t *testing.T) {
+	for broken, spoil := range map[string]func(c *cluster, g *nodeGroup){
+		"I1 sums: the cluster":            func(c *cluster, _ *nodeGroup) { c.billed++ },
+		"I1 sums: w":                      func(_ *cluster, g *nodeGroup) { g.desired.census.down++ },
+		"I1 permits":                      func(c *cluster, _ *nodeGroup) { c.capacity.taken++ },
+		"I1 places of the brake":          func(_ *cluster, g *nodeGroup) { g.desired.brake.taken[lostLane]++ },
+		"I2 a lease is in the index":      func(c *cluster, g *nodeGroup) { c.leases.drop(g.at(0), g.at(0).lease) },
+		"I2 a held node is among":         func(c *cluster, _ *nodeGroup) { clear(c.stopped) },
+		"I2 a node that waits for a":      func(c *cluster, _ *nodeGroup) { c.capacity.forget(c.state.at("x", 0)) },
+		"I3 role":                         func(_ *cluster, g *nodeGroup) { g.at(0).role.up = false },
+		"I3 tally":                        func(_ *cluster, g *nodeGroup) { g.desired.helps++ },
+		"I3 course":                       func(_ *cluster, g *nodeGroup) { g.desired.surges = true },
+		"I3 outlook":                      func(_ *cluster, g *nodeGroup) { g.desired.market.outlook.open = &alternative{} },
+		"I4 a node wakes in time":         func(c *cluster, g *nodeGroup) { c.deadlines.remove(g.at(1)) },
+		"I4 a spec is proven in time":     func(c *cluster, _ *nodeGroup) { c.provenAt = 0 },
+		"I4 no node waits while a permit": func(c *cluster, _ *nodeGroup) { c.capacity.limit++ },
+		"I4 an orphan wakes with its":     func(c *cluster, _ *nodeGroup) { c.awaited.Delete("w-1") },
+		"I4 an empty slot":                func(c *cluster, _ *nodeGroup) { c.state.group("x").desired.want.count++ },
+	} {
+		w := itReady(t, Config{Drains: true, MaxInFlight: 1}, 2)
+		g := dtGroup("w", 2, "v2")
+		g.Rollout = Rollout{MaxUnavailable: 1, HaltAfter: 1}
+		w.update(g)
+		w.drive()
+		for _, kind := range []OperationKind{DrainNode, DestroyLease} {
+			w.end(kind, ClassNone)
+		}
+		w.ready()
+		w.update(g, dtGroup("x", 1, "v1"))
+		w.drive()
+		now := nearestInstant(w.now)
+		require.True(t, w.d.condemn(&Machine{Lease: "old", Key: ExternalKey{Run: "run", Node: "w-1", Attempt: 99}}, now))
+		w.d.Trigger()
+		w.drive()
+		dtAudit(t, w.d)
+
+		spoil(&w.d.cluster, w.d.state.group("w"))
+		require.ErrorContains(t, w.d.audit(now, false), broken, broken)
+		require.Panics(t, func() { w.d.mustPassAudit(now) })
+	}
+}
