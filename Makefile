@@ -52,8 +52,9 @@ demo: ## run the four examples that show what the library does
 # every edit. GOGC=400 saves time because the slow tests allocate much and keep little.
 .PHONY: test
 test: ## run the fast suite and the short form of the slow tests
-	GOGC=400 $(GO) test -p 3 -tags proof $$($(GO) list -tags proof ./... | grep -vxF "$$($(GO) list -tags proof $(AUDITED))") # some packages only wait
+	GOGC=400 $(GO) test -p 3 -tags proof -skip '^TestProp_RandomTraces$$' $$($(GO) list -tags proof ./... | grep -vxF "$$($(GO) list -tags proof $(AUDITED))") # some packages only wait
 	GOGC=400 $(GO) test -p 3 -tags proof,audit $(AUDITED)
+	GOGC=400 $(GO) test -tags proof,audit -run '^TestProp_RandomTraces$$' .
 
 .PHONY: race
 race: ## run the fast suite under the race detector (needs a C compiler)
