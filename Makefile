@@ -174,12 +174,12 @@ api: ## write the exported API to testdata/api
 	$(GO) test ./internal/api -update
 
 .PHONY: compat
-compat: ## compare with the releases (needs git history; ONLY="api stores etcd labels routes metrics flags")
+compat: ## compare with the releases (needs git history and PostgreSQL; ONLY="api stores/pools etcd labels routes metrics shapes flags")
 	@internal/compat/check.sh $(ONLY)
 
 .PHONY: compat-planted
-compat-planted: ## check that make compat finds planted breaks
-	@internal/compat/planted.sh
+compat-planted: ## check that make compat finds planted breaks (ONLY="memos api" chooses patches)
+	@internal/compat/planted.sh $(ONLY)
 
 .PHONY: release
 release: ## set the versions of all modules, commit and tag; pushes nothing (VERSION=v0.1.0)
