@@ -69,9 +69,10 @@ examples: ## test the other modules, except the providers, pgstore and the two f
 	@printf '%s\n' $(filter-out $(PROVIDERS) contrib/pgstore internal/guest examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test ./...' # most of them wait
 
 .PHONY: providers-test
-providers-test: ## test the providers against real servers (needs root, OpenSSH, moto and contrib/libvirt/testdata/packages)
+providers-test: ## test the providers against real servers (needs root, OpenSSH, moto and contrib/{libvirt,command}/testdata/packages)
 	@command -v moto_server >/dev/null || { echo "moto_server is missing: run micromamba create -p DIR -c conda-forge moto=5.1.22, and add DIR/bin to the PATH"; exit 1; }
 	@printf '%s\n' $(PROVIDERS) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test -tags nova,moto -parallel 8 -timeout 30m $(SHORT) ./...'
+	cd internal/clouds && $(GO) test -tags hcloud -parallel 8 $(SHORT) ./hetzner/hcloud
 
 .PHONY: guest-test
 guest-test: ## test on Debian with cloud-init, systemd and OpenSSH (needs root, git history and internal/guest/packages)
@@ -109,7 +110,7 @@ ssh-test: ## test examples/sshfleet (needs OpenSSH's server)
 lint: ## run gofmt, go mod tidy, go vet and staticcheck on every module
 	@unformatted=$$(gofmt -l .); if [ -n "$$unformatted" ]; then echo "not formatted:"; echo "$$unformatted"; exit 1; fi
 	@for dir in . $(NESTED); do echo "== $$dir"; \
-		(cd "$$dir" && $(GO) mod tidy -diff && $(GO) vet -tags proof,chromium,nova,moto ./... && $(TOOL) staticcheck -tags proof,chromium,nova,moto ./...); done
+		(cd "$$dir" && $(GO) mod tidy -diff && $(GO) vet -tags proof,chromium,nova,moto,hcloud ./... && $(TOOL) staticcheck -tags proof,chromium,nova,moto,hcloud ./...); done
 	$(GO) vet -tags audit ./internal/audit && $(TOOL) staticcheck -tags audit ./internal/audit
 
 .PHONY: bench
@@ -200,3 +201,5 @@ cross: ## test on 32 bits, build for macOS and Windows
 	GOOS=windows GOARCH=amd64 $(GO) build . ./fakebackend
 	$(if $(SHORT),,cd contrib/boltstore && GOOS=darwin GOARCH=arm64 $(GO) vet -bool .)
 	cd contrib/boltstore && GOOS=windows GOARCH=amd64 $(GO) vet -bool .
+	$(if $(SHORT),,cd contrib/command && GOOS=darwin GOARCH=arm64 $(GO) vet -bool ./...)
+	cd contrib/command && GOOS=windows GOARCH=amd64 $(GO) build $(if $(SHORT),./internal/program,./...)

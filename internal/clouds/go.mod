@@ -52,3 +52,7 @@ require (
 )
 
 replace github.com/swactor/provisioning/contrib/sshboot => ../../contrib/sshboot
+
+require github.com/swactor/provisioning/contrib/command v0.0.0-20261225071002-48b03cb8935d
+
+replace github.com/swactor/provisioning/contrib/command => ../../contrib/command

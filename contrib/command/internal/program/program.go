@@ -1,0 +1,157 @@
+// Package program runs the user's program and reads its answers. The provider and the check
+// of a program share it, so that both apply the same rules.
+package program
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+// A Verb is the last argument of the program.
+type Verb string
+
+// The verbs.
+const (
+	Create  Verb = "create"
+	List    Verb = "list"
+	Get     Verb = "get"
+	Destroy Verb = "destroy"
+)
+
+// defaultMaxOutput holds a list of about 100,000 machines.
+const defaultMaxOutput = 16 << 20
+
+// outputDelay is how long the output may stay open after the program has ended.
+const outputDelay = 2 * time.Second
+
+// Program is a command with its settings. Its methods are safe for concurrent use.
+type Program struct {
+	Command   []string
+	Env       []string
+	MaxOutput int // in bytes; 0 means 16 MiB
+}
+
+// Create rents a machine. Its error has the class that the exit status gives it.
+func (p Program) Create(ctx context.Context, key provisioning.ExternalKey, shape provisioning.NodeShape, userData string) (ID, error) {
+	whole, err := json.Marshal(shape)
+	if err != nil {
+		return "", provisioning.NotStarted(err)
+	}
+	out, err := p.run(ctx, call{verb: Create, run: key.Run, stdin: userData, inputs: inputs{
+		name: key.Name(63), label: key.Label(), uuid: key.UUID(),
+		image: shape.Image, instanceType: shape.InstanceType, region: shape.Region, zone: shape.Zone,
+		spot: strconv.FormatBool(shape.Interruptible), shape: string(whole),
+	}})
+	if err != nil {
+		return "", err
+	}
+	id := ID(bytes.TrimSpace(out))
+	if !id.valid() { // the error has no class, so the next call looks for the machine
+		return "", fmt.Errorf("commandprovisioning: create must print the ID of the machine and nothing else, but printed %q", p.message(string(out), userData))
+	}
+	return id, nil
+}
+
+// List returns the machines of a run, and any others that the program prints.
+func (p Program) List(ctx context.Context, run provisioning.RunID) (Machines, error) {
+	return p.read(ctx, call{verb: List, run: run})
+}
+
+// Get returns the machine with an ID, or none.
+func (p Program) Get(ctx context.Context, run provisioning.RunID, id ID) (Machines, error) {
+	machines, err := p.read(ctx, call{verb: Get, run: run, inputs: inputs{id: string(id)}})
+	if _, found := machines[id]; err == nil && len(machines) > 0 && !found {
+		return nil, fmt.Errorf("commandprovisioning: get must print the machine with the ID %s, or [], but printed another ID", id)
+	}
+	return machines, err
+}
+
+func (p Program) read(ctx context.Context, c call) (Machines, error) {
+	out, err := p.run(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	machines, err := parse(out)
+	if err != nil {
+		return nil, fmt.Errorf("commandprovisioning: %s must print one JSON array of machines and nothing else: %s", c.verb, p.message(err.Error(), ""))
+	}
+	return machines, nil
+}
+
+// Destroy destroys a machine.
+func (p Program) Destroy(ctx context.Context, run provisioning.RunID, id ID) error {
+	_, err := p.run(ctx, call{verb: Destroy, run: run, inputs: inputs{id: string(id)}})
+	return err
+}
+
+// call is one run of the program.
+type call struct {
+	verb   Verb
+	run    provisioning.RunID
+	inputs inputs
+	stdin  string
+}
+
+// inputs are the values that depend on the verb.
+type inputs struct{ id, name, label, uuid, image, instanceType, region, zone, spot, shape string }
+
+// environment returns the variables of the call. It sets those of other verbs to the empty
+// string, so that the program inherits none of them from the service.
+func (c call) environment() (env []string) {
+	in := c.inputs
+	values := map[string]string{
+		"RUN": provisioning.RunToken(c.run), "ID": in.id, "NAME": in.name, "LABEL": in.label, "UUID": in.uuid,
+		"IMAGE": in.image, "TYPE": in.instanceType, "REGION": in.region, "ZONE": in.zone, "SPOT": in.spot, "SHAPE": in.shape,
+	}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		env = append(env, "MACHINE_"+name+"="+values[name])
+	}
+	return env
+}
+
+// run returns the output of the program if it succeeds.
+func (p Program) run(ctx context.Context, c call) ([]byte, error) {
+	wrap := func(err error) error { return fmt.Errorf("commandprovisioning: %s: %w", c.verb, err) }
+	group, err := newGroup()
+	if err != nil {
+		return nil, provisioning.NotStarted(wrap(err))
+	}
+	defer group.close()
+
+	stdout, stderr := &head{limit: cmp.Or(p.MaxOutput, defaultMaxOutput), overflow: group.kill}, new(tail)
+	cmd := exec.CommandContext(ctx, p.Command[0], slices.Concat(p.Command[1:], []string{string(c.verb)})...)
+	cmd.Env = slices.Concat(os.Environ(), p.Env, c.environment())
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(c.stdin), stdout, stderr
+	cmd.Cancel, cmd.WaitDelay = group.kill, outputDelay
+	if err := group.start(cmd); err != nil {
+		return nil, provisioning.NotStarted(wrap(err))
+	}
+	switch err := cmd.Wait(); {
+	case stdout.overflowed:
+		return nil, wrap(fmt.Errorf("the output is longer than Config.MaxOutput, %d bytes", stdout.limit))
+	case err == nil:
+		return stdout.text, nil
+	case ctx.Err() != nil:
+		return nil, provisioning.Ambiguous(wrap(ctx.Err()))
+	case errors.Is(err, exec.ErrWaitDelay):
+		return nil, wrap(errors.New("the program has left a process that keeps its output open; redirect stdout and stderr of that process"))
+	default:
+		if message := p.message(stderr.String(), c.stdin); message != "" {
+			err = fmt.Errorf("%s (%w)", message, err)
+		}
+		return nil, classify(c.verb, cmd.ProcessState.ExitCode(), wrap(err))
+	}
+}
