@@ -184,14 +184,14 @@ func (c *Controller) reportCheck(n *checking, err error, now time.Time) {
 		return
 	}
 	n.leaveRound()
-	suspected, needsReport := c.driver.suspicion(n.key, now)
-	if n.good++; err != nil || !suspected {
+	s := c.driver.suspicion(n.key, now)
+	if n.good++; err != nil || !s.suspected {
 		n.good = 0
 	}
 	switch {
-	case err != nil && needsReport:
+	case err != nil && s.needsReport:
 		c.Deliver(Observation{Kind: NodeSuspected, Node: n.key.Node, Attempt: n.key.Attempt, Checked: true, Reason: "its check failed: " + err.Error()})
-	case n.good == goodChecks:
+	case n.good >= goodChecks && !s.insisted:
 		n.good = 0
 		c.Deliver(Observation{Kind: NodeAlive, Node: n.key.Node, Attempt: n.key.Attempt})
 	}

@@ -60,7 +60,7 @@ func (n *node) beginDrain(p *RetryPolicy, now instant) {
 // still run.
 func (n *node) mayStillJoin() bool {
 	l := &n.leaving
-	return l.why != stays && l.why != leavesLost && !l.hadWork && (n.session != "" || n.startOpen())
+	return l.why != stays && !n.exitTaken().over && !l.hadWork && (n.session != "" || n.startOpen())
 }
 
 // drainLateJoin begins the drain of a node whose agent has joined after the node left, or

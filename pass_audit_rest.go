@@ -43,6 +43,7 @@ func (a *auditor) checkRollout(g *nodeGroup) {
 
 	v := d.want.view(g, a.at)
 	expectSame(a, g.id, "I3 course", d.course, v.course)
+	expectSame(a, g.id, "I3 the group has the failures of the slots that it has given up", g.rollout.failed, v.rollout.failed)
 	for _, n := range nodes {
 		if v.turned[n] {
 			expect(a, n.id, "I3 a turn is taken or held back", a.halted || a.holdsTurn(n))

@@ -17,6 +17,7 @@ func TestAuditFindsASpoiltValue(t *testing.T) {
 		"I2 a lease is in the index":      func(c *cluster, g *nodeGroup) { c.leases.drop(g.at(0), g.at(0).lease) },
 		"I2 a held node is among":         func(c *cluster, _ *nodeGroup) { clear(c.stopped) },
 		"I2 a node that waits for a":      func(c *cluster, _ *nodeGroup) { c.capacity.forget(c.state.at("x", 0)) },
+		"I2 a slot that oversleeps":       func(_ *cluster, g *nodeGroup) { g.desired.sleepers.Set(g.at(0), struct{}{}) },
 		"I3 role":                         func(_ *cluster, g *nodeGroup) { g.at(0).role.up = false },
 		"I3 tally":                        func(_ *cluster, g *nodeGroup) { g.desired.helps++ },
 		"I3 course":                       func(_ *cluster, g *nodeGroup) { g.desired.surges = true },

@@ -72,7 +72,7 @@ func (r request) retry() (change, error) {
 
 // ignoresPauses reports whether a node with this reason goes with or without a Resume.
 func ignoresPauses(why provisioning.LeaveReason) bool {
-	return slices.Contains([]provisioning.LeaveReason{"lost", "failed", "replaced", "retired", "ending"}, why)
+	return slices.Contains([]provisioning.LeaveReason{"lost", "failed", "replaced", "retired", "finished", "ending"}, why)
 }
 
 // awaitsRollout reports whether a node has a reason to leave that a halt suspends.

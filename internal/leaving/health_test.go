@@ -131,6 +131,22 @@ func TestTwoGoodChecksWithdrawASuspicionAfterARestart(t *testing.T) {
 	require.NoError(t, err)
 }
 
+// The service may see a fault that the checks do not.
+func TestGoodChecksWithdrawOnlyASuspicionThatIsNotRepeated(t *testing.T) {
+	for _, seconds := range []int{180, 600} {
+		w := newCheckedWorld(t, 6, recommended)
+		w.up().setHealth(provisioning.Health{ToleranceSeconds: seconds})
+		once, always := w.in("w-0"), w.in("w-1")
+		w.suspect(once)
+		for range seconds/10 + 6 {
+			w.suspect(always)
+			w.run(10 * time.Second)
+		}
+		require.False(t, once.drained, seconds)
+		require.True(t, always.drained, seconds)
+	}
+}
+
 func TestTimeAloneConfirmsNoFailedCheck(t *testing.T) {
 	for name, pass := range map[string]func(*checkedWorld, *machine){
 		"the clock jumps":        func(w *checkedWorld, _ *machine) { w.skew += time.Hour },
