@@ -26,6 +26,8 @@ TOOL     = $(GO) tool -modfile=$(CURDIR)/internal/tools/go.mod
 # the exhaustive search are in other packages, because the audit would distort them.
 AUDITED := ./internal/blackbox ./internal/capacity ./internal/leaving ./internal/scenario ./internal/trace ./internal/trouble \
            ./internal/proof/crash ./internal/proof/judge ./pool
+# The shell files that make lint checks.
+SHELLCHECKED := $(wildcard phonehome/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh
 # The files that make cover checks.
 COVERED := identity.go shape.go shape_desired.go shape_template.go backoff.go instant.go observation.go effect.go \
            state.go state_json.go node.go fold.go decide.go config.go executor.go usercode.go pass.go \
@@ -107,7 +109,8 @@ ssh-test: ## test examples/sshfleet (needs OpenSSH's server)
 	cd examples/sshfleet && $(GO) test -timeout 20m $(SHORT) ./...
 
 .PHONY: lint
-lint: ## run gofmt, go mod tidy, go vet and staticcheck on every module
+lint: ## run gofmt, go mod tidy, go vet and staticcheck on every module, and shellcheck
+	shellcheck $(SHELLCHECKED)
 	@unformatted=$$(gofmt -l .); if [ -n "$$unformatted" ]; then echo "not formatted:"; echo "$$unformatted"; exit 1; fi
 	@for dir in . $(NESTED); do echo "== $$dir"; \
 		(cd "$$dir" && $(GO) mod tidy -diff && $(GO) vet -tags proof,chromium,nova,moto,hcloud ./... && $(TOOL) staticcheck -tags proof,chromium,nova,moto,hcloud ./...); done
@@ -197,8 +200,8 @@ cross: ## test on 32 bits, build for macOS and Windows
 	@mkdir -p bin && printf 'package main\n\nfunc main() {}\n' > bin/nothing.go
 	@if GOARCH=386 CGO_ENABLED=0 $(GO) run bin/nothing.go 2> /dev/null; then GOARCH=386 CGO_ENABLED=0 $(GO) test ./...; \
 	else echo "this kernel cannot run 32-bit programs: no tests"; GOARCH=386 CGO_ENABLED=0 $(GO) build . ./fakebackend ./metrics; fi
-	$(if $(SHORT),,GOOS=darwin GOARCH=arm64 $(GO) build . ./fakebackend)
-	GOOS=windows GOARCH=amd64 $(GO) build . ./fakebackend
+	$(if $(SHORT),,GOOS=darwin GOARCH=arm64 $(GO) build . ./fakebackend ./phonehome/...)
+	GOOS=windows GOARCH=amd64 $(GO) build . ./fakebackend ./phonehome/...
 	$(if $(SHORT),,cd contrib/boltstore && GOOS=darwin GOARCH=arm64 $(GO) vet -bool .)
 	cd contrib/boltstore && GOOS=windows GOARCH=amd64 $(GO) vet -bool .
 	$(if $(SHORT),,cd contrib/command && GOOS=darwin GOARCH=arm64 $(GO) vet -bool ./...)

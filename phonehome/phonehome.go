@@ -2,10 +2,11 @@
 // data of each machine reports to the service over HTTPS, and starts and stops the agent:
 //
 //	home := phonehome.Config{URL: "https://fleet.example.com/home", Secret: secret}
-//	provider, err := ec2provisioning.New(ec2provisioning.Config{Region: region, Script: home.Script})
+//	provider, err := ec2provisioning.New(ec2provisioning.Config{Region: region, Script: home.Script, DeleteDisks: true})
 //	backend, err := phonehome.New(provider, home)
 //	http.Handle("/home", backend)
 //
+// Package localmachine is a provider for trying this without a cloud.
 // docs/phonehome.md is the manual, and has the protocol and the laws F1 to F6.
 package phonehome
 

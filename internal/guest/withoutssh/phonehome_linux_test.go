@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"testing"
 	"time"
 
@@ -31,30 +32,37 @@ bootcmd:
 
 const agent = `say() { curl -fsS --cacert ca -H @header -d "$1" "$PHONEHOME_URL/say"; }
 trap 'say bye; exit' TERM
-cloud-init status --wait
 say "$GREETING"
 touch ready
 while sleep 0.2; do :; done`
 
-// cloud-init runs the script as the providers send it, and the agent outlives cloud-init.
-func TestPhoneHome(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-	defer cancel()
+// serve returns a cloud whose machines have this user data beside the script, and the backend
+// that they report to.
+func serve(t *testing.T, mux *http.ServeMux, userData ...string) (*guest.Cloud, *phonehome.Backend) {
 	listener, err := net.Listen("tcp", guest.Host+":0")
 	require.NoError(t, err)
-	mux := http.NewServeMux()
 	web := &httptest.Server{Listener: listener, Config: &http.Server{Handler: mux}}
 	web.StartTLS()
-	defer web.Close()
+	t.Cleanup(web.Close)
 	home := phonehome.Config{URL: fmt.Sprintf("https://example.com:%d/home", listener.Addr().(*net.TCPAddr).Port), Secret: make([]byte, 32),
-		Interval: time.Second, CA: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: web.Certificate().Raw}))}
+		Interval: 2 * time.Second, CA: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: web.Certificate().Raw}))}
 	cloud := &guest.Cloud{T: t, UserData: func(req provisioning.CreateLeaseRequest) (string, error) {
-		return sshboot.Secret(nil).UserData(req.Key, setup, home.Script(req))
+		return sshboot.Secret(nil).UserData(req.Key, slices.Concat([]string{setup}, userData, []string{home.Script(req)})...) // as all providers do
 	}}
 	backend, err := phonehome.New(cloud, home)
 	require.NoError(t, err)
-	said := make(chan string, 10)
 	mux.Handle("/home", backend)
+	return cloud, backend
+}
+
+// cloud-init runs the script as the providers send it, and the agent outlives cloud-init.
+func TestPhoneHome(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	mux := http.NewServeMux()
+	cloud, backend := serve(t, mux)
+	said := make(chan string, 10)
 	mux.HandleFunc("/home/say", func(_ http.ResponseWriter, r *http.Request) {
 		key, _ := backend.Authenticate(r)
 		text, _ := io.ReadAll(r.Body)

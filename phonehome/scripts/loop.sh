@@ -1,0 +1,110 @@
+# shellcheck shell=sh disable=SC2154
+# This part reports to the service and follows its orders. docs/phonehome.md has the protocol.
+
+agent_id=$(od -An -N8 -tx1 /dev/urandom | tr -d ' ')
+state=starting # then ready, draining and ended
+started=       # set once the agent was started
+stopped=       # set by the order stop
+status=        # the exit status: at the end, or earlier if the agent has exited unasked
+waits=         # what the start waits for
+ends=          # the Unix time at which the provider takes the machine
+
+max_log=8000000
+
+# continue_drain signals what is left of the agent, and notes when nothing is.
+continue_drain() {
+	find_processes || return
+	if [ -z "$processes" ]; then
+		state=ended status=${status:-$(print_status)}
+	elif [ -n "$stopped" ]; then
+		kill_all
+	else
+		terminate_next
+	fi
+}
+
+# begin_drain takes two steps, so that the next report of an idle agent already says "ended".
+begin_drain() {
+	if [ -z "$started" ]; then
+		state=ended waits=
+		return
+	fi
+	state=draining
+	continue_drain
+	[ "$state" = ended ] || { sleep "$step" && continue_drain; }
+}
+
+# read_notice skips what is no Unix time in seconds, because a wrong end would end the lease.
+read_notice() {
+	ends=
+	[ ! -s ends ] || ends=$(grep -Exm1 '[1-3][0-9]{9}' ends)
+}
+
+observe() {
+	read_notice
+	if [ "$state" = ended ]; then
+		return
+	elif [ "$state" = draining ]; then
+		continue_drain
+	elif [ -z "$started" ]; then
+		waits=
+		! cloud_init_runs || waits=cloud-init
+	elif first_has_ended; then
+		status=$(print_status)
+		begin_drain
+	elif [ -e ready ]; then
+		state=ready
+	fi
+}
+
+send_report() {
+	report="agent=$agent_id&state=$state&status=$status${waits:+&waits=$waits}"
+	[ -z "$ends" ] || report="$report&ends=$((ends - $(date +%s)))"
+	post -d "$report"
+}
+
+# obey ORDER ignores anything that is no order, such as the page of a proxy.
+obey() {
+	case $1:$state in
+	run:starting)
+		[ -z "$started$waits" ] || return
+		started=yes
+		start_agent || status=$? state=ended
+		;;
+	drain:starting | drain:ready)
+		begin_drain
+		;;
+	stop:starting | stop:ready | stop:draining)
+		stopped=yes
+		begin_drain
+		;;
+	esac
+}
+
+# cut_log keeps the second half in log.1. The log is not renamed, because the agent has it open.
+cut_log() {
+	if [ "$(wc -c <log)" -ge "$max_log" ]; then
+		tail -c $((max_log / 2)) log >log.1
+		true >log
+	fi
+}
+
+# await_change NEWS returns after an interval, or earlier once there is other news.
+await_change() {
+	for _ in 1 2 3 4 5 6 7 8 9 10; do
+		[ "$state$waits$ends" = "$1" ] || return
+		sleep "$step"
+		observe
+	done
+}
+
+observe
+while :; do
+	news=$state$waits$ends
+	send_report && obey "$answer"
+	case $started:$state in
+	yes:starting | yes:ready) find_processes ;; # so that a job is known before it loses its parent
+	esac
+	cut_log
+	await_change "$news"
+done
