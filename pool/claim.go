@@ -17,7 +17,8 @@ import (
 
 // The causes of [Claim.Context].
 var (
-	// ErrLost: the machine is gone. Call Done, and then Acquire for another one.
+	// ErrLost: the machine is gone. Call Done, and then Acquire for another one. If its agent
+	// has exited with 0 after the last of MaxUses, the result gets a minute to arrive first.
 	ErrLost = errors.New("pool: the machine is lost")
 	// ErrExpired: MaxJobTime or RenewWithin has passed. The machine is given back.
 	ErrExpired = errors.New("pool: the claim has expired")
@@ -30,6 +31,9 @@ var (
 
 // ErrInvalidJob is the error of Acquire for an ID that cannot be stored.
 var ErrInvalidJob = errors.New("pool: the ID of a job must have 1 to 253 bytes of UTF-8")
+
+// ErrQueueFull is the error of Acquire for a new job while [Config.MaxWaiting] others wait.
+var ErrQueueFull = errors.New("pool: too many jobs wait")
 
 // Claim is the place of a job on a machine. It is safe for concurrent use. Its fields
 // are read-only.
@@ -64,8 +68,9 @@ type Claim struct {
 // a place, behind the jobs that asked earlier. It also waits while the pool does not serve.
 // Until the claim ends, every call for this job returns the same machine, in any process.
 //
-// ctx limits only the wait. If it ends first, no new claim is left, and the error wraps
-// its cause and [Stats.Err]. The other errors are [ErrInvalidJob], [ErrStopped] and
+// ctx limits only the wait. If it ends first, no new claim is left, and the error is a
+// [*WaitError] that says why the job waited. If ctx has ended before the call, the error is its
+// cause. The other errors are [ErrInvalidJob], [ErrQueueFull], [ErrStopped] and
 // [provisioning.ErrTeardown].
 func (p *Pool) Acquire(ctx context.Context, job string) (*Claim, error) {
 	if job == "" || len(job) > provisioning.MaxIDLength || !utf8.ValidString(job) {
@@ -76,24 +81,30 @@ func (p *Pool) Acquire(ctx context.Context, job string) (*Claim, error) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	c := p.claimOf(job)
-	for ; c.ending; c = p.claimOf(job) { // the store must never have two claims of a job
-		if err := p.await(ctx, c.ended); err != nil {
-			return nil, err
+	for c := p.claims[job]; c != nil && c.ending; c = p.claims[job] { // the store must never have two claims of a job
+		if !p.await(ctx, c.ended) {
+			return nil, p.gaveUp(ctx, false)
 		}
 		if c.aborted != nil {
 			return nil, c.aborted
 		}
 	}
+	if p.claims[job] == nil && p.queueIsFull() {
+		return nil, ErrQueueFull
+	}
+	c := p.claimOf(job)
 	c.callers++
-	err := p.await(ctx, c.granted)
+	granted := p.await(ctx, c.granted)
 	c.callers--
 	switch {
 	case c.aborted != nil:
 		return nil, c.aborted
-	case err == nil:
+	case granted:
 		c.renew()
 		return c, nil
+	}
+	err := p.gaveUp(ctx, c.machine == nil)
+	switch {
 	case c.callers > 0: // they still want it
 	case c.machine == nil:
 		c.abort(err)
@@ -115,10 +126,10 @@ func (p *Pool) claimOf(job string) *Claim {
 	return c
 }
 
-// await releases mu until s fires or ctx is done.
-func (p *Pool) await(ctx context.Context, s signal) error {
+// await releases mu until s fires or ctx is done. It reports whether s has fired.
+func (p *Pool) await(ctx context.Context, s signal) bool {
 	if s.fired() {
-		return nil
+		return true
 	}
 	p.mu.Unlock()
 	select {
@@ -126,15 +137,7 @@ func (p *Pool) await(ctx context.Context, s signal) error {
 	case <-ctx.Done():
 	}
 	p.mu.Lock()
-	switch {
-	case s.fired():
-		return nil
-	case p.err != nil:
-		return fmt.Errorf("%w: %w", context.Cause(ctx), p.err)
-	case p.term == nil:
-		return fmt.Errorf("%w: no controller with the configuration of this pool runs in this process", context.Cause(ctx))
-	}
-	return context.Cause(ctx)
+	return s.fired()
 }
 
 // Find returns the claim of a job, or nil. It makes none and does not wait. The error is
@@ -157,8 +160,8 @@ func (p *Pool) Claims(ctx context.Context) ([]*Claim, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for p.term == nil {
-		if err := p.await(ctx, p.serving); err != nil {
-			return nil, err
+		if !p.await(ctx, p.serving) {
+			return nil, p.gaveUp(ctx, false)
 		}
 	}
 	var claims []*Claim
@@ -200,10 +203,13 @@ func (c *Claim) done(ctx context.Context, discard bool) error {
 	c.pool.mu.Lock()
 	defer c.pool.mu.Unlock()
 	c.end(ErrDone, discard)
-	if err := c.pool.await(ctx, c.ended); err != nil {
-		return err
+	switch {
+	case c.pool.await(ctx, c.ended):
+		return c.aborted
+	case c.pool.err != nil:
+		return fmt.Errorf("%w: %w", context.Cause(ctx), c.pool.err)
 	}
-	return c.aborted
+	return context.Cause(ctx)
 }
 
 // bind moves the claim from the queue to a machine, for at most the time that is left.

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	p "github.com/swactor/provisioning"
@@ -27,6 +28,9 @@ func TestKills(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, Config{Max: 4 + seed%7, Warm: seed % 4, JobsPerMachine: 1 + seed/4%2*2, MaxUses: []int{0, 1, 4}[seed%3],
 					IdleTime: 2 * time.Minute, ZeroAfter: 20 * time.Minute, MaxJobTime: 2 * time.Hour, RenewWithin: time.Duration(seed%5) * 2 * time.Minute}, uint64(seed))
+				if seed%5 == 4 {
+					w.config.IdleTime, w.config.BilledPer = 0, time.Hour
+				}
 				w.flaky, w.commit = true, 200*time.Millisecond
 				if variant := seed / 3 % 4; variant > 0 {
 					w.group.Capacity = p.Capacity{ReturnAfterSeconds: 300 * (variant - 1), KeepStandIns: variant == 3, Alternatives: []p.Alternative{
@@ -56,10 +60,10 @@ func TestKills(t *testing.T) {
 				require.LessOrEqual(t, w.most, w.config.Max+1, "too many machines")
 				require.Zero(t, w.fake.LiveTotal(), "machines are left: %v", s.c.ExplainCluster())
 				stats := s.pool.Stats()
-				require.Equal(t, Stats{Group: "w", Serving: true, Waits: stats.Waits}, stats)
+				require.Equal(t, Stats{Group: "w", Serving: true, Max: stats.Max, Warm: stats.Warm, Waits: stats.Waits}, stats)
 				require.Len(t, s.c.Memos(""), 1)
 				require.Empty(t, s.pool.term.machines)
-				require.Empty(t, s.pool.term.slots.byIndex)
+				require.Empty(t, s.pool.term.group.Slots())
 				for _, h := range w.hosts {
 					if h.shape.InstanceType == "fallback" {
 						fallbacks += h.uses
@@ -84,7 +88,7 @@ func (w *world) disturb() {
 		return
 	}
 	key := all[w.n(len(all))].Key
-	switch w.n(9) {
+	switch w.n(10) {
 	case 0:
 		w.image(fmt.Sprint("v", w.n(4)))
 	case 1:
@@ -106,5 +110,7 @@ func (w *world) disturb() {
 		s.c.Update(s.ctx, func(s *p.ClusterShape) { s.Group("w").Count, s.Group("w").Except = 0, nil })
 	case 8:
 		w.soldOut.Store(!w.soldOut.Load())
+	case 9:
+		assert.NoError(w.t, s.pool.Resize(Size{Max: 1 + w.n(w.config.Max), Warm: w.n(2)}))
 	}
 }

@@ -174,6 +174,22 @@ func TestP6_RestartsExtendNoClaim(t *testing.T) {
 	})
 }
 
+// The service is down while a claim reaches MaxJobTime. It can only report the failure if it hears of the job.
+// https://github.com/skypilot-org/skypilot/issues/6133
+func TestP6_TheNextProcessHearsOfAnExpiry(t *testing.T) {
+	story(t, Config{Max: 4}, func(t *testing.T, w *world, s *process) {
+		w.acquire("a")
+		time.Sleep(350 * time.Minute)
+		s.kill()
+		time.Sleep(15 * time.Minute)
+		require.Equal(t, []string{"a"}, claimed(t, w.start()))
+		c := w.acquire("a")
+		require.True(t, c.Resumed)
+		time.Sleep(61 * time.Second)
+		require.Equal(t, ErrExpired, c.Renew())
+	})
+}
+
 func TestP6_AnExpiryEndsTheMachine(t *testing.T) {
 	story(t, Config{Max: 1, RenewWithin: time.Minute}, func(t *testing.T, w *world, _ *process) {
 		c := w.acquire("a")

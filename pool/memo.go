@@ -24,8 +24,9 @@ type usage struct {
 	Endpoint provisioning.SSHEndpoint     `json:"endpoint"`
 	Jobs     map[string]time.Time         `json:"jobs,omitempty"` // when each claim expires
 	Uses     int                          `json:"uses"`
-	Spent    bool                         `json:"spent,omitempty"` // by Discard or an expiry
-	UsedAt   time.Time                    `json:"usedAt"`          // the end of the last job, or when it got ready
+	Spent    bool                         `json:"spent,omitempty"`    // by Discard or an expiry
+	Finished bool                         `json:"finished,omitempty"` // its agent has exited after its last job
+	UsedAt   time.Time                    `json:"usedAt"`             // the end of the last job, or when it got ready
 }
 
 // stored is the content of all memos of a pool.

@@ -18,8 +18,8 @@ import (
 
 const createTime, bootTime, destroyTime = 2 * time.Second, 90 * time.Second, 10 * time.Second
 
-// world outlives the processes of a service. Its provider knows where jobs really run,
-// and is no Drainer, so only the pool protects them.
+// world outlives the processes of a service. Its provider knows where jobs really run.
+// Unless checked is set it is no Drainer, so only the pool protects them.
 type world struct {
 	t         *testing.T
 	config    Config
@@ -30,7 +30,10 @@ type world struct {
 	store     fakebackend.Store
 	commit    time.Duration
 	flaky     bool // some commits lose their answer
+	checked   bool // agents answer checks and drains; see agents
+	maxSpend  float64
 	commits   atomic.Int64
+	isolated  atomic.Bool // no agent can reach the service
 	down      atomic.Bool // the store
 	soldOut   atomic.Bool // spot machines
 	now       atomic.Pointer[process]
@@ -39,15 +42,20 @@ type world struct {
 	rand                   *rand.Rand
 	hosts                  map[p.ExternalKey]*host
 	waits                  []time.Duration
-	billed                 time.Duration
+	events                 []p.Event                             // of a checked world
+	onCreate               func(p.NodeShape) fakebackend.Outcome // for a key without a machine
+	broken                 func(p.NodeShape) bool                // its agent never joins
+	hanging                string                                // a region whose creates never return
+	limit                  *rateLimit                            // of creates and destroys
 	lost, kills, cut, most int
 }
 
 type host struct {
 	shape                 p.NodeShape
-	since                 time.Time
+	since, until          time.Time // it is billed
 	running, uses         int
 	dead, gone, discarded bool
+	silent, working       bool // its agent does not answer, or has work that the pool does not know
 }
 
 func newWorld(t *testing.T, config Config, seed uint64) *world {
@@ -56,11 +64,17 @@ func newWorld(t *testing.T, config Config, seed uint64) *world {
 		commit: 2 * time.Millisecond, scheduled: make(chan struct{}, 1),
 		group: p.NodeGroupSpec{GroupID: "w", Shape: p.NodeShape{Image: "v1"}, Rollout: p.Rollout{Surge: 1, HaltAfter: 3}}}
 	w.fake = fakebackend.New(fakebackend.Config{JoinAfter: bootTime, OnCall: func(c fakebackend.Call) fakebackend.Outcome {
+		w.mu.Lock()
+		shape, onCreate, broken := c.Spec.Shape, w.onCreate, w.broken
+		w.mu.Unlock()
 		switch {
-		case c.Kind == p.StartBootstrap && c.Spec.Shape.Image == "bad":
+		case c.Kind == p.StartBootstrap && (shape.Image == "bad" || w.isolated.Load() || broken != nil && broken(shape)):
 			return fakebackend.NoJoin()
-		case c.Kind == p.CreateLease && c.Spec.Shape.Interruptible && w.soldOut.Load() && w.fake.CreatedKey(c.Key) == 0:
+		case c.Kind != p.CreateLease || w.fake.CreatedKey(c.Key) > 0:
+		case shape.Interruptible && w.soldOut.Load():
 			return fakebackend.OutOfCapacity()
+		case onCreate != nil:
+			return onCreate(shape)
 		}
 		return c.Outcome
 	}})
@@ -148,6 +162,13 @@ func (s *process) CreateLease(ctx context.Context, req p.CreateLeaseRequest) (r 
 	if s.dies() {
 		return r, p.ErrAmbiguous
 	}
+	if s.w.hangs(req.Spec.Shape) {
+		<-ctx.Done()
+		return r, ctx.Err()
+	}
+	if err := s.w.throttle(); err != nil {
+		return r, err
+	}
 	s.AdvanceTo(time.Now())
 	r, err = s.Lister.CreateLease(context.WithoutCancel(ctx), req)
 	s.w.with(func() {
@@ -177,9 +198,12 @@ func (s *process) DestroyLease(ctx context.Context, req p.DestroyLeaseRequest) e
 	if s.dies() {
 		return p.ErrAmbiguous
 	}
+	if err := s.w.throttle(); err != nil {
+		return err
+	}
 	s.w.with(func() {
 		if h := s.w.hosts[req.Key]; h != nil && !h.gone {
-			h.gone, s.w.billed = true, s.w.billed+time.Since(h.since)+destroyTime
+			h.gone, h.until = true, time.Now().Add(destroyTime)
 			assert.True(s.w.t, h.dead || h.running == 0, "%v is destroyed under a job", req.Key)
 		}
 	})
@@ -200,9 +224,13 @@ func (w *world) start() *process {
 	var err error
 	s.pool, err = New(w.config)
 	require.NoError(w.t, err)
-	s.c, err = p.NewController(s.pool.Configure(p.ControllerConfig{Backend: p.ByProvider{"": s}, Store: s, Context: s.ctx, Guard: w.guard,
+	config := p.ControllerConfig{Backend: p.ByProvider{"": s}, Store: s, Context: s.ctx, Guard: w.guard,
 		Retry: p.RetryPolicy{MaxRestartDelay: time.Hour, BootstrapTimeout: 5 * time.Minute},
-		Shape: p.ClusterShape{RunID: "r", Groups: []p.NodeGroupSpec{w.group}}}))
+		Shape: p.ClusterShape{RunID: "r", MaxSpendPerHour: w.maxSpend, Groups: []p.NodeGroupSpec{w.group}}}
+	if w.checked {
+		config.Backend, config.OnEvent = agents{s}, w.record
+	}
+	s.c, err = p.NewController(s.pool.Configure(config))
 	require.NoError(w.t, err)
 	w.now.Store(s)
 	go s.c.Run(s.ctx)

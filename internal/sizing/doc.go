@@ -1,0 +1,42 @@
+// Package sizing decides which slots an elastic group has. Its user, such as package pool,
+// knows the jobs: how many wait, and how many each machine runs. This package turns that
+// into the Count and Except of the group, in a way that works together with rollouts,
+// alternatives and health checks. It stores nothing.
+//
+// A [Group] makes the decisions. It reads no clock and makes no calls, so its user can keep
+// it under a mutex. A [Link] makes the calls of the controller. One round goes like this:
+//
+//  1. Read the nodes that may have changed, and describe each with [NodeOf].
+//  2. Read the rest with [Link.Read], and pass it to [Group.SetView].
+//  3. Pass each node to [Group.See], and each other change of work to [Group.SetLoad].
+//  4. Call [Group.Plan], and carry the result out with [Link.Apply].
+//
+// The user has these duties:
+//
+//   - Run a round that is a sweep every [SweepInterval].
+//   - Show every slot of [Group.Slots] at least once a minute, even if its node is gone.
+//     The timers of a slot advance only then.
+//   - Plan only while the jobs are known. A plan may report a silent machine as lost because
+//     it has no job, and that machine is destroyed without a drain.
+//   - Do not plan with a reading that is older than a call of DrainNode. The draining node
+//     would look used up, and its slot would go without a successor.
+//
+// All times are in the driver's clock. docs/pool.md describes the rules as a user sees them.
+package sizing
+
+import "time"
+
+const (
+	// SweepInterval is how often a plan should look for spare slots.
+	SweepInterval = 10 * time.Second
+	// DefaultIdleTime is the usual [Config.IdleTime].
+	DefaultIdleTime = 10 * time.Minute
+)
+
+// Config has the limits of a group.
+type Config struct {
+	Max       int           // machines, without the surge
+	Places    int           // for jobs on a new machine
+	IdleTime  time.Duration // how long a spare machine stays at least
+	BilledPer time.Duration // 0 for billing by the second, or at least MinBilledPer
+}

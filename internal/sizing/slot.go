@@ -1,0 +1,76 @@
+// This file follows one slot: its node, its work, and for how long it has been that way.
+
+package sizing
+
+import "time"
+
+// overdueAfter is how long a create, a drain or a cleanup may go without an answer.
+const overdueAfter = 5 * time.Minute
+
+// Load is the work of a machine. The zero value is a slot that has no machine for jobs.
+type Load struct {
+	Jobs      int
+	Free      int       // places without a job
+	Spent     bool      // it gets no other job, even if it has free places
+	IdleSince time.Time // when its last job ended, or when it got ready
+}
+
+// slot is a slot that is desired or has a node.
+type slot struct {
+	Node
+	Load
+	index int
+
+	silentSince time.Time // since then it has had neither an answer nor a job
+	overdue     bool
+	bareSince   time.Time // since then it has had no machine and no first create; zero if it has
+	hadRoom     bool      // its last machine had a free place
+
+	counted tally // its part of Group.total
+}
+
+// see takes the latest state of the node.
+func (s *slot) see(n Node, now time.Time) {
+	stillSilent := n.unanswered && s.unanswered && n.key == s.key && n.answers == s.answers && s.Jobs == 0
+	if !stillSilent {
+		s.silentSince = now
+	}
+	// The next call of a drain may be far off, so it takes a failed one to show silence.
+	s.overdue = now.Sub(s.silentSince) >= overdueAfter && (n.state != draining || n.failedAt.After(s.silentSince))
+	switch {
+	case n.rented || n.firstCall:
+		s.bareSince = time.Time{}
+	case s.bareSince.IsZero():
+		s.bareSince = now
+	}
+	s.Node = n
+}
+
+func (s *slot) setLoad(load Load) {
+	if s.Load = load; load != (Load{}) {
+		s.hadRoom = load.Free > 0
+	}
+}
+
+// use returns what the slot is good for, given its work.
+func (s *slot) use() state {
+	switch {
+	case s.state == starting && s.Jobs > 0: // its first DrainNode is about to come
+		return draining
+	case s.state == starting && s.overdue:
+		return doubtful
+	case s.Spent && (s.state == open || s.condemned):
+		return spent
+	}
+	return s.state
+}
+
+// isEmpty reports whether the slot has no machine that is worth keeping for IdleTime.
+//
+// A new slot has no machine for a moment, so it is empty only after a sweep. A slot whose last
+// machine had room stands for that spare machine. If it went at once, a rollout would discard
+// one idle machine after the other, and never learn whether the new spec boots.
+func (s *slot) isEmpty(now time.Time) bool {
+	bare := !s.bareSince.IsZero() && now.Sub(s.bareSince) >= SweepInterval
+	return s.condemned || (s.ended || bare) && !s.hadRoom
+}

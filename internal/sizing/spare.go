@@ -1,0 +1,94 @@
+// This file decides when a slot goes that no job needs.
+
+package sizing
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+const (
+	// lastMinutes is the end of a billed period, in which a spare machine goes.
+	lastMinutes = 2 * time.Minute
+	// tooLate is the very end of the period. A destroy would not finish before the next one begins.
+	tooLate = 10 * time.Second
+	// MinBilledPer is the shortest [Config.BilledPer].
+	MinBilledPer = 2 * lastMinutes
+)
+
+// releaseSpare releases the slots that are not needed and have stayed long enough, and any above Max.
+func (p *planner) releaseSpare() {
+	for _, s := range p.candidates() {
+		before := p.have
+		p.have.add(-1, s.counted)
+		p.have.taken = before.taken // its machine is still there
+		if before.kept > p.config.Max || s.Jobs == 0 && !p.misses(s) && !p.lingers(s) {
+			p.release(s)
+		} else {
+			p.have = before
+		}
+	}
+}
+
+// candidates returns the slots that could be released, the least useful first. So a ready machine
+// never goes in favor of one that boots. A silent machine stays for its tolerance.
+func (p *planner) candidates() (found []*slot) {
+	for _, s := range p.all {
+		if s.counted.kept > 0 && (s.Jobs == 0 && !s.tolerated || p.have.kept > p.config.Max) {
+			found = append(found, s)
+		}
+	}
+	slices.SortFunc(found, func(a, b *slot) int {
+		return cmp.Or(a.Jobs-b.Jobs, cmp.Compare(a.use(), b.use()), one(b.isEmpty(p.now))-one(a.isEmpty(p.now)),
+			p.neededAt(a).Compare(p.neededAt(b)), b.index-a.index)
+	})
+	return found
+}
+
+// misses reports whether the jobs would miss a slot. p.have is the group without it.
+func (p *planner) misses(s *slot) bool {
+	switch s.use() {
+	case starting:
+		return p.have.Starting < p.startsWanted()
+	case open:
+		return p.need() > 0
+	case doubtful:
+		// It stays while a machine is needed, because its successor would probably fare no better.
+		// A successor would if another machine has booted meanwhile, or if there is no room for it.
+		overtaken := s.counted.inDoubt > 0 && s.silentSince.Before(p.bootedAt)
+		blocks := s.condemned && p.have.taken >= p.config.Max && p.demand.Waiting > p.have.Starting*p.config.Places
+		return p.have.doubtful < (p.view.tries+1)*p.need() && !overtaken && !blocks
+	}
+	return false
+}
+
+// lingers reports whether a spare slot stays a while longer, in case a job comes.
+func (p *planner) lingers(s *slot) bool {
+	idle := p.now.Sub(p.neededAt(s))
+	switch {
+	case s.isEmpty(p.now):
+		return false
+	case s.rented && !s.ended && s.use() != doubtful:
+		return idle < p.config.IdleTime || p.config.isPaid(p.now.Sub(s.rentedAt))
+	}
+	// IdleTime may be 0 with BilledPer, but no billed period keeps this slot instead.
+	return idle < cmp.Or(p.config.IdleTime, DefaultIdleTime)
+}
+
+// neededAt returns when a slot was last needed.
+func (p *planner) neededAt(s *slot) time.Time {
+	if s.use() == starting || s.IdleSince.IsZero() {
+		return p.wantedAt
+	}
+	return s.IdleSince
+}
+
+// isPaid reports whether it costs nothing to keep a machine of that age until the next sweep.
+func (c *Config) isPaid(age time.Duration) bool {
+	if c.BilledPer == 0 {
+		return false
+	}
+	left := c.BilledPer - age%c.BilledPer
+	return left > lastMinutes || left < tooLate
+}

@@ -1,0 +1,134 @@
+// This file finds out why jobs wait.
+
+package sizing
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+// Reason says why jobs wait. Package pool exports these values, and describes them.
+type Reason string
+
+// The reasons.
+const (
+	Booting  Reason = "booting"
+	SoldOut  Reason = "sold-out"
+	Quota    Reason = "quota"
+	Provider Reason = "provider"
+	Failing  Reason = "failing"
+	Halted   Reason = "halted"
+	Cap      Reason = "cap"
+	Max      Reason = "max"
+	Paused   Reason = "paused"
+)
+
+// Wait says why jobs wait. It is zero if none does.
+type Wait struct {
+	Reason Reason
+	Detail string // for people, such as the error of the provider
+}
+
+// setback is why an attempt has given no working machine. It is zero if there is none.
+type setback struct {
+	Wait
+	at time.Time
+}
+
+func (s *setback) isRefusal() bool { return s.Reason != "" && s.Reason != Failing }
+
+func setbackOf(n *provisioning.ManagedNode) setback {
+	r := &n.Record
+	failed := func(reason Reason) setback { return setback{Wait{reason, r.FailedReason}, r.FailedAt} }
+	switch r.FailedCause {
+	case provisioning.OutOfCapacity:
+		return failed(SoldOut)
+	case provisioning.QuotaReached:
+		return failed(Quota)
+	case provisioning.InvalidSpec:
+		return failed(Failing)
+	case provisioning.OtherCause:
+		// One lost machine that had worked says nothing about the next.
+		if n.Retry.FailedMachines > uint32(one(!r.ReadyAt.IsZero())) {
+			return failed(Failing)
+		}
+	case provisioning.NoCause:
+		if r.Lease != "" || n.Retry.LastError == "" {
+			break
+		}
+		// The attempt repeats its create. Only the text of the error has the cause.
+		reason := Provider
+		if strings.Contains(n.Retry.LastError, provisioning.QuotaReached.String()) {
+			reason = Quota
+		}
+		return setback{Wait{reason, n.Retry.LastError}, n.Retry.LastFailureAt}
+	}
+	return setback{}
+}
+
+// remember keeps the latest setbacks in the group. A slot forgets them with its next attempt, and
+// goes when its job gives up, but the next job meets the same trouble.
+func (g *Group) remember(s *slot) {
+	if s.readyAt.After(g.bootedAt) {
+		g.bootedAt = s.readyAt
+	}
+	news, last := s.setback, &g.refusal
+	switch {
+	case news.Reason == Failing:
+		last = &g.failure
+	case news.Reason == "" && s.overdue && !s.rented:
+		news = setback{Wait{Provider, "the provider throttles the creates, or does not answer"}, s.silentSince.Add(overdueAfter)}
+	}
+	if news.at.After(last.at) {
+		*last = news
+	}
+}
+
+// outlook is why jobs wait, as far as the nodes show it.
+type outlook struct {
+	Wait
+	lacksMachine bool // a slot has none yet, which may be because of the cap
+	lacksStandIn bool // a slot drains, and the cap or a halt may hold its stand-in back
+}
+
+// outlook names what keeps the queue from getting shorter. So the reason is Booting only if
+// nothing else stands in the way of any waiting job.
+func (g *Group) outlook(waiting int) outlook {
+	have, places := &g.total, g.config.Places
+	short := (have.Starting-have.unrented)*places < waiting
+	refused := short && (have.refused > 0 || have.unrented > 0 && g.refusal.at.After(g.bootedAt))
+	failing := have.Starting+have.doubtful > 0 && g.failure.at.After(g.bootedAt)
+	o := outlook{lacksMachine: short && have.unrented > 0, lacksStandIn: short && len(g.draining) > 0}
+	switch {
+	case g.view.paused:
+		return outlook{Wait: Wait{Paused, "the cluster is paused"}}
+	case refused && !(failing && g.failure.at.After(g.refusal.at)):
+		o.Wait = g.refusal.Wait
+	case failing:
+		o.Wait = g.failure.Wait
+	case have.taken >= g.config.Max && have.Starting*places < waiting:
+		o.Wait = Wait{Max, fmt.Sprintf("all machines are in use, and Max is %d", g.config.Max)}
+	default:
+		o.Wait = Wait{Booting, "machines are on their way"}
+	}
+	return o
+}
+
+// needsStatus reports whether the status of the group may know better.
+func (o *outlook) needsStatus() bool { return o.lacksMachine || o.lacksStandIn || o.Reason == Failing }
+
+// with adds what only the status of the group shows.
+func (o *outlook) with(s provisioning.GroupStatus) Wait {
+	switch {
+	case s.Capped && (o.lacksMachine || o.lacksStandIn):
+		return Wait{Cap, "another machine would exceed MaxSpendPerHour"}
+	case s.Halted > 0 && o.Reason == Failing:
+		return Wait{Halted, "the rollout is halted, and no machine has booted since this failure: " + o.Detail}
+	case s.Halted > 0 && o.Reason == Max && o.lacksStandIn:
+		return Wait{Halted, "the rollout is halted, so a machine that drains gets no stand-in: " + s.HaltReason}
+	}
+	return o.Wait
+}
