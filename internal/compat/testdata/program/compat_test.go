@@ -204,6 +204,15 @@ func (u suite) read(t *testing.T) {
 	}
 }
 
+// sameAsSaved compares each value in a file of the writer with that in got, as a subtest.
+func sameAsSaved[V any](t *testing.T, file string, got map[string]V) {
+	var written map[string]any
+	load(t, file, &written)
+	for _, key := range slices.Sorted(maps.Keys(written)) {
+		t.Run(key, func(t *testing.T) { same(t, key, written[key], plain(t, got[key])) })
+	}
+}
+
 // same compares two JSON values. That of the later build may have more keys.
 func same(t *testing.T, path string, written, got any) {
 	t.Helper()

@@ -7,8 +7,6 @@ import (
 	"embed"
 	"encoding/binary"
 	"io/fs"
-	"maps"
-	"slices"
 	"strings"
 	"testing"
 	"unicode/utf16"
@@ -54,12 +52,4 @@ func parsed(t *testing.T) map[string]any {
 }
 
 func TestWriteShapes(t *testing.T) { save(t, "parsed.json", parsed(t)) }
-
-func TestReadShapes(t *testing.T) {
-	var written map[string]any
-	load(t, "parsed.json", &written)
-	got := parsed(t)
-	for _, key := range slices.Sorted(maps.Keys(written)) {
-		same(t, key, written[key], plain(t, got[key]))
-	}
-}
+func TestReadShapes(t *testing.T)  { sameAsSaved(t, "parsed.json", parsed(t)) }

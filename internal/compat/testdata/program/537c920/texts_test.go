@@ -7,11 +7,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"maps"
 	"math"
 	"net/http"
 	"net/http/httptest"
-	"slices"
 	"strings"
 	"testing"
 
@@ -93,12 +91,4 @@ func texts(t *testing.T) map[string][]any {
 }
 
 func TestWriteTexts(t *testing.T) { save(t, "texts.json", texts(t)) }
-
-func TestReadTexts(t *testing.T) {
-	var written map[string]any
-	load(t, "texts.json", &written)
-	got := texts(t)
-	for _, kind := range slices.Sorted(maps.Keys(written)) {
-		t.Run(kind, func(t *testing.T) { same(t, kind, written[kind], plain(t, got[kind])) })
-	}
-}
+func TestReadTexts(t *testing.T)  { sameAsSaved(t, "texts.json", texts(t)) }
