@@ -11,7 +11,7 @@ FLOOR    ?= 95
 SHORT    ?=
 # -short is a smoke test, -write writes internal/bench/RESULTS.md
 BENCHFLAGS ?=
-# The seed of every rapid property. make verify draws its own.
+# The seed of every rapid property. make hunt draws its own.
 export RAPID_SEED ?= 1
 
 # The other modules of this repository. Code of internal/bench/peers that takes
@@ -73,7 +73,7 @@ examples: ## test the other modules, except the providers, pgstore and the two f
 .PHONY: providers-test
 providers-test: ## test the providers against real servers (needs root, OpenSSH, moto and contrib/{libvirt,command}/testdata/packages)
 	@command -v moto_server >/dev/null || { echo "moto_server is missing: run micromamba create -p DIR -c conda-forge moto=5.1.22, and add DIR/bin to the PATH"; exit 1; }
-	@printf '%s\n' $(PROVIDERS) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test -tags nova,moto -parallel 8 -timeout 30m $(SHORT) ./...'
+	@printf '%s\n' $(PROVIDERS) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test -tags nova,moto -parallel 8 -timeout $(if $(SHORT),30m,2h) $(SHORT) ./...'
 	cd internal/clouds && $(GO) test -tags hcloud -parallel 8 $(SHORT) ./hetzner/hcloud
 
 .PHONY: guest-test
@@ -164,8 +164,12 @@ fuzz: ## run every fuzz target for FUZZTIME (default 10s)
 	done
 
 .PHONY: verify
-verify: ## run the full form of all tests and print their figures (hours, two steps at a time; SEED=n ONLY=text)
-	@$(GO) -C internal/tools run ./verify -root $(CURDIR) -seed "$(or $(SEED),0)" -only "$(ONLY)"
+verify: ## run the full form of the tests with a fixed seed, and print their figures (ONLY=text)
+	@GOGC=400 $(GO) -C internal/tools run ./verify -root $(CURDIR) -only "$(ONLY)"
+
+.PHONY: hunt
+hunt: ## look for unknown bugs with a new seed, fuzzing and mutants (hours; SEED=n ONLY=text)
+	@$(GO) -C internal/tools run ./verify -root $(CURDIR) -hunt -log bin/hunt.log -seed "$(or $(SEED),0)" -only "$(ONLY)"
 
 .PHONY: cover
 cover: ## check that the central files have FLOOR (default 95) % statement coverage

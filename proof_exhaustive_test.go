@@ -131,7 +131,7 @@ func TestExhaustiveWithLists(t *testing.T) {
 // shape and an allocator. It takes minutes.
 func TestExhaustiveTwoSlots(t *testing.T) {
 	if !verify.Full() {
-		t.Skip("only in the full form, see make verify")
+		t.Skip("only in the full form, see make hunt")
 	}
 	s := exNewSearch(exTwoSlots())
 	exGolden(t, map[string]string{s.title(): exSearchAll(t, s)})

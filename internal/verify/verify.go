@@ -20,7 +20,7 @@ var seed = flag.Uint64("verify.seed", 1, "seed of the tests that use internal/ve
 // Full reports whether to run the full form of a test.
 func Full() bool { return *full }
 
-// Seed returns the seed for tests that draw without rapid. Only `make verify`
+// Seed returns the seed for tests that draw without rapid. Only `make hunt`
 // changes it.
 func Seed() uint64 { return *seed }
 

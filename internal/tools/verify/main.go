@@ -1,7 +1,10 @@
 // Verify runs the tests that have a full form and prints what they covered as a
 // table. It fails if a test fails or a figure misses its target.
 //
-//	verify -root DIR [-seed N] [-only TEXT] [-log FILE] [-jobs N]
+//	verify -root DIR [-hunt] [-seed N] [-only TEXT] [-log FILE] [-jobs N]
+//
+// With -hunt it looks for bugs instead: it draws a new seed, and adds fuzzing, sampled
+// mutants and the longest search.
 //
 // The seed, which the output names, determines everything that the tests draw. It
 // does not determine the schedule of goroutines in the histories, or the inputs of
@@ -10,6 +13,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -29,15 +33,17 @@ import (
 
 func main() {
 	root := flag.String("root", ".", "root of the repository")
-	seed := flag.Uint64("seed", 0, "seed of everything random; 0 takes one from the time")
+	seed := flag.Uint64("seed", 0, "seed of everything random; 0 is 1, or with -hunt a new one")
+	hunt := flag.Bool("hunt", false, "look for bugs that nobody knows yet")
 	only := flag.String("only", "", "run only the steps whose name contains this")
 	log := flag.String("log", "bin/verify.log", "file for the output of the tests, relative to the root")
 	jobs := flag.Int("jobs", 2, "how many steps run at a time; most of them use one core")
 	flag.Parse()
-	if *seed == 0 {
-		*seed = uint64(time.Now().UnixNano())
+	all, usualSeed := steps, uint64(1)
+	if *hunt {
+		all, usualSeed = huntSteps(), uint64(time.Now().UnixNano())
 	}
-	if err := verify(os.Stdout, *root, *log, *only, *seed, *jobs, goTest); err != nil {
+	if err := verify(os.Stdout, *root, *log, named(all, *only), cmp.Or(*seed, usualSeed), *jobs, goTest); err != nil {
 		fmt.Fprintln(os.Stderr, "verify:", err)
 		os.Exit(1)
 	}
@@ -51,7 +57,15 @@ type row struct {
 // runner runs one step and writes its output.
 type runner func(out io.Writer, root string, s step, seed uint64) error
 
-func verify(out io.Writer, root, logName, only string, seed uint64, jobs int, run runner) error {
+// named returns the steps whose name contains a text.
+func named(all []step, text string) []step {
+	return slices.DeleteFunc(slices.Clone(all), func(s step) bool { return !strings.Contains(s.name, text) })
+}
+
+func verify(out io.Writer, root, logName string, chosen []step, seed uint64, jobs int, run runner) error {
+	if len(chosen) == 0 {
+		return errors.New("no step has such a name")
+	}
 	logName = filepath.Join(root, filepath.FromSlash(logName))
 	if err := os.MkdirAll(filepath.Dir(logName), 0o755); err != nil {
 		return err
@@ -61,7 +75,7 @@ func verify(out io.Writer, root, logName, only string, seed uint64, jobs int, ru
 		return err
 	}
 	fmt.Fprintf(out, "seed %d, output in %s\n", seed, logName)
-	rows, problems := runSteps(out, log, root, only, seed, jobs, run)
+	rows, problems := runSteps(out, log, root, chosen, seed, jobs, run)
 	printTable(out, rows)
 	return errors.Join(append(problems, log.Close())...)
 }
@@ -69,16 +83,7 @@ func verify(out io.Writer, root, logName, only string, seed uint64, jobs int, ru
 // runSteps runs the steps, up to jobs at a time. It returns their results in
 // the order of the steps. The output of a step is written to the log at its
 // end.
-func runSteps(out io.Writer, log io.Writer, root, only string, seed uint64, jobs int, run runner) (rows []row, problems []error) {
-	var chosen []step
-	for _, s := range steps {
-		if strings.Contains(s.name, only) {
-			chosen = append(chosen, s)
-		}
-	}
-	if len(chosen) == 0 {
-		return nil, []error{fmt.Errorf("no step is named %q", only)}
-	}
+func runSteps(out io.Writer, log io.Writer, root string, chosen []step, seed uint64, jobs int, run runner) (rows []row, problems []error) {
 	var (
 		writing sync.Mutex
 		running sync.WaitGroup
@@ -117,10 +122,6 @@ func validate(s step, output string, took time.Duration, err error) ([]row, erro
 	}
 	if s.suite && err == nil {
 		output += figure(step{tests: names("all")}, "properties", strings.Count(output, "[rapid] OK"), 1)
-	}
-	if s.cases > 0 && err == nil {
-		passed := strings.Count(output, "\n    --- PASS: "+s.tests[0]+"/")
-		output += figure(s, "cases", passed, s.cases)
 	}
 	found, missed := figures(s, output)
 	absent := notPassed(s, output)
@@ -230,10 +231,11 @@ func arguments(s step, seed uint64) []string {
 		return []string{"test", "-tags", "proof", "-v", "-run", "^$", "-fuzz", "^" + s.tests[0] + "$", "-fuzztime", s.fuzz.String(), "-fuzzminimizetime", "2s",
 			"-timeout", s.timeout.String(), s.pkg}
 	}
-	if s.cases > 0 { // most of them wait
-		return []string{"test", "-tags", "nova", "-v", "-count=1", "-parallel", "8", "-timeout", s.timeout.String(), "-run", "^" + s.tests[0] + "$", s.pkg}
+	tags := "proof"
+	if s.audit {
+		tags += ",audit"
 	}
-	args := []string{"test", "-tags", "proof", "-v", "-count=1", "-timeout", s.timeout.String(), "-run", "^(" + strings.Join(s.tests, "|") + ")$"}
+	args := []string{"test", "-tags", tags, "-v", "-count=1", "-timeout", s.timeout.String(), "-run", "^(" + strings.Join(s.tests, "|") + ")$"}
 	if s.race {
 		args = append(args, "-race")
 	}

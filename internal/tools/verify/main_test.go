@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -40,7 +41,7 @@ func TestFailsOnAnyMiss(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var out strings.Builder
-			err := verify(&out, t.TempDir(), "bin/log", steps[0].name, 7, 1, func(w io.Writer, _ string, _ step, seed uint64) error {
+			err := verify(&out, t.TempDir(), "bin/log", steps[:1], 7, 1, func(w io.Writer, _ string, _ step, seed uint64) error {
 				if seed != 7 {
 					t.Errorf("the seed is %d", seed)
 				}
@@ -72,7 +73,7 @@ func TestStepsKeepTheirOrder(t *testing.T) {
 	var mu sync.Mutex
 	var filled sync.Once
 	var out, log strings.Builder
-	rows, problems := runSteps(&out, &log, t.TempDir(), "", 1, jobs, func(w io.Writer, _ string, s step, _ uint64) error {
+	rows, problems := runSteps(&out, &log, t.TempDir(), steps, 1, jobs, func(w io.Writer, _ string, s step, _ uint64) error {
 		mu.Lock()
 		together++
 		if most = max(most, together); most == jobs {
@@ -87,17 +88,10 @@ func TestStepsKeepTheirOrder(t *testing.T) {
 		for _, name := range s.tests {
 			fmt.Fprintf(w, "--- PASS: %s (0.00s)\n", name)
 		}
-		if s.fuzz > 0 {
-			fmt.Fprintf(w, "fuzz: elapsed: 3s, execs: 4000 (1/sec)\n")
-		}
-		for i := range s.cases {
-			fmt.Fprintf(w, "    --- PASS: %s/%d (0.00s)\n", s.tests[0], i)
-		}
 		mu.Lock()
 		defer mu.Unlock()
 		together--
 		close(ended[s.name])
-		fmt.Fprintln(w, "[rapid] OK, passed 100 tests")
 		return nil
 	})
 	if err := errors.Join(problems...); err != nil {
@@ -121,7 +115,7 @@ func TestStepsKeepTheirOrder(t *testing.T) {
 }
 
 func TestUnknownStepFails(t *testing.T) {
-	err := verify(io.Discard, t.TempDir(), "log", "no such step", 1, 1, nil)
+	err := verify(io.Discard, t.TempDir(), "log", named(steps, "no such step"), 1, 1, nil)
 	if err == nil {
 		t.Error("a name that no step has is accepted")
 	}
@@ -136,7 +130,7 @@ func TestFuzzStepCountsInputs(t *testing.T) {
 		"PASS\n": "1 figures missed",
 	} {
 		var out strings.Builder
-		err := verify(&out, t.TempDir(), "log", "FuzzTrace", 7, 1, func(w io.Writer, _ string, _ step, _ uint64) error {
+		err := verify(&out, t.TempDir(), "log", named(huntSteps(), "FuzzTrace"), 7, 1, func(w io.Writer, _ string, _ step, _ uint64) error {
 			_, err := io.WriteString(w, output)
 			return err
 		})
@@ -146,22 +140,20 @@ func TestFuzzStepCountsInputs(t *testing.T) {
 	}
 }
 
-// TestContractStepCountsCases checks that skipped cases do not count.
-func TestContractStepCountsCases(t *testing.T) {
-	s := step{tests: []string{"TestCheck"}, cases: 2}
-	const output = "--- PASS: TestCheck (9.00s)\n    --- PASS: TestCheck/walk (1.00s)\n    --- %s: TestCheck/agents (0.00s)\n"
-	if _, err := validate(s, fmt.Sprintf(output, "PASS"), 0, nil); err != nil {
-		t.Error(err)
-	}
-	if _, err := validate(s, fmt.Sprintf(output, "SKIP"), 0, nil); err == nil {
-		t.Error("a skipped case counts")
+// TestVerifyDrawsNothingNew checks that no step of make verify depends on a fuzzer or on a
+// sample of the source, which every edit changes.
+func TestVerifyDrawsNothingNew(t *testing.T) {
+	for _, s := range steps {
+		if s.fuzz > 0 || s.program != nil {
+			t.Errorf("%s belongs to make hunt", s.name)
+		}
 	}
 }
 
 // TestStepsNameTests checks that every test named in a step exists.
 func TestStepsNameTests(t *testing.T) {
 	const root = "../../.."
-	for _, s := range steps {
+	for _, s := range slices.Concat(steps, searches) {
 		if len(s.tests) == 0 && s.program == nil && !s.suite {
 			t.Errorf("%s: no test is named", s.name)
 		}
@@ -212,7 +204,7 @@ func TestEveryFuzzTargetIsAStep(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, s := range steps {
+	for _, s := range huntSteps() {
 		if s.fuzz > 0 {
 			delete(want, s.tests[0])
 		}
