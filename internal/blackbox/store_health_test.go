@@ -1,0 +1,73 @@
+package blackbox_test
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/fakebackend"
+)
+
+// crampedStore takes only small commits, as a bolt file on a full disk does in its free pages.
+type crampedStore struct {
+	fakebackend.Store
+	room atomic.Int32 // in records
+}
+
+func (s *crampedStore) Commit(ctx context.Context, changes []provisioning.Record) error {
+	if len(changes) > int(s.room.Load()) {
+		return errors.New("no space left on device")
+	}
+	return s.Store.Commit(ctx, changes)
+}
+
+func startOnCrampedStore(t *testing.T) (*provisioning.Controller, *crampedStore) {
+	store := new(crampedStore)
+	store.room.Store(10)
+	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: fakebackend.New(fakebackend.Config{}), Store: store,
+		Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{GroupID: "w", Count: 1}}}})
+	require.NoError(t, err)
+	go c.Run(t.Context())
+	t.Cleanup(func() { c.Close(context.Background()) })
+	require.NoError(t, c.WaitConverged(t.Context(), 0))
+	return c, store
+}
+
+// An autoscaler changes the count once a minute. The alert needs five minutes without a break.
+func TestStoreKeepsFailingWhileOnlyUpdatesAreStored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, store := startOnCrampedStore(t)
+		for minute := range 60 {
+			require.NoError(t, c.Update(t.Context(), func(s *provisioning.ClusterShape) { s.Group("w").Count = 20 + minute%2 }))
+			for range 4 {
+				time.Sleep(15 * time.Second)
+				require.ErrorContains(t, c.Status().StoreErr(), "no space left")
+			}
+		}
+		require.Equal(t, 1, c.Status().Ready, "nothing was rented")
+		store.room.Store(1000)
+		require.NoError(t, c.WaitConverged(t.Context(), 0))
+		require.NoError(t, c.Status().StoreErr())
+	})
+}
+
+// The pass that failed had only the shape to store, and another commit has stored that meanwhile.
+func TestStoreErrorEndsWithAPassThatHasNothingLeftToStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, store := startOnCrampedStore(t)
+		store.room.Store(0)
+		time.Sleep(65 * time.Second) // a probe fails, and then the passes do
+		store.room.Store(10)
+		require.NoError(t, c.Resume(t.Context()))
+		require.Error(t, c.Status().StoreErr())
+		store.room.Store(0) // no further commit can help
+		time.Sleep(30 * time.Second)
+		require.NoError(t, c.Status().StoreErr())
+	})
+}
