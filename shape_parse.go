@@ -19,9 +19,10 @@ import (
 // negative price or requirement, a minReliability above 1, and what
 // [ClusterShape.Validate] refuses, except an empty RunID. The error is a [*ShapeError]
 // with up to 20 faults. Each names its place and, for a wrong key, the nearest right one.
+// No fault repeats a value within "boot", such as one of "env" or "args".
 //
 // A key that ends in "Seconds" also takes a duration such as "6h". The text may begin
-// with a byte order mark. To read YAML, convert it to JSON first; see docs/shapes.md.
+// with a byte order mark. To read YAML, convert it with contrib/strictyaml first.
 func ParseShape(text []byte) (ClusterShape, error) {
 	var shape ClusterShape
 	doc := strictjson.Read(text, &shape, shapeRules)
@@ -65,6 +66,8 @@ var shapeRules = strictjson.Rules{
 		reflect.TypeFor[ClusterShape]():  {"groups"},
 		reflect.TypeFor[NodeGroupSpec](): {"count"},
 	},
+	// Errors are logged, and env, args and commands may hold tokens.
+	Secret: func(path string) bool { return strings.Contains(path, ".boot") },
 	Range: func(path string, number float64) string {
 		switch {
 		case strings.HasSuffix(path, ".minReliability") && (number < 0 || number > 1):

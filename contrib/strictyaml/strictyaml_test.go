@@ -66,6 +66,8 @@ var typingErrors = []struct{ right, wrong, want string }{
 	{"four", "!hunter2 ", "line 8: tags are not supported"},
 	{"four", "!!int hunter2", "line 8: tags are not supported"},
 	{"four", "@hunter2", "line 8"},
+	{"N: four", "TOKEN=hunter2", "is null, must have a value (line 8)"},
+	{"- |", "--token hunter2", "args: is a text, must be a list (line 9)"},
 }
 
 func TestErrorsNameTheLine(t *testing.T) {

@@ -58,6 +58,12 @@ var typingErrors = []struct{ right, wrong, want string }{
 	{`0.95`, `95`, `shape.minReliability: is 95, must be 0 to 1 (line 5)`},
 	{`"minReliability": 0.95`, `"maxPricePerHour": -1`, `must be 0 or more`},
 	{`"A": "1"`, `"A": "1", "A": "2"`, `boot.env.A: is repeated`},
+	{`{"A": "1"}`, `"TOKEN=hunter2"`, `boot.env: is a text, must be an object (line 6)`},
+	{`"A": "1"`, `"TOKEN=hunter2": null`, `boot.env.TOKEN=...: is null`},
+	{`"A": "1"`, `"PIN": 4711`, `boot.env.PIN: is a number, must be a text`},
+	{`"env": {"A": "1"}`, `"args": "--token hunter2"`, `boot.args: is a text, must be a list`},
+	{`"env": {"A": "1"}`, `"args": ["--pin", 4711]`, `boot.args[1]: is a number`},
+	{`"groups": [`, `"groups": [{"groupId": "w", "count": 1}, `, `is also the name of groups[0] (line 3)`},
 	{`"v1"`, `1.10`, `is 1.10, must be a text`},
 	{`"v1"`, "\"\xe9\"", `must be UTF-8 (line 5)`},
 	{typedShape, `{}`, `groups: is missing`},
@@ -71,6 +77,7 @@ func TestParseShapeNamesTheFault(t *testing.T) {
 		shape, err := provisioning.ParseShape([]byte(strings.Replace(typedShape, c.right, c.wrong, 1)))
 		require.ErrorIs(t, err, provisioning.ErrInvalidShape, c.wrong)
 		require.ErrorContains(t, err, c.want)
+		require.NotRegexp(t, "hunter2|4711", err.Error(), "a secret is repeated")
 		require.Zero(t, shape)
 	}
 }

@@ -36,6 +36,8 @@ type Rules struct {
 	Required map[reflect.Type][]string // the keys that a struct must have
 	// Range, if not nil, returns what a floating-point number must be, or "" if it is that.
 	Range func(path string, number float64) string
+	// Secret, if not nil, reports whether faults must not repeat the value at a path.
+	Secret func(path string) bool
 }
 
 // Document is a text that was read, with its faults.
@@ -123,8 +125,27 @@ func (v value) String() string {
 	return fmt.Sprintf("%.64s", string(v.text))
 }
 
+// kind describes a value without its content.
+func (v value) kind() string {
+	switch v.text[0] {
+	case '{', '[':
+		return v.String()
+	case '"':
+		return "a text"
+	case 't', 'f':
+		return "true or false"
+	}
+	return "a number"
+}
+
+func (d *Document) isSecret(v value) bool { return d.rules.Secret != nil && d.rules.Secret(v.path) }
+
 func (d *Document) mismatch(v value, want string) {
-	d.faultAt(v.offset, v.path, fmt.Sprintf("is %v, must be %s", v, want))
+	is := v.String()
+	if d.isSecret(v) {
+		is = v.kind()
+	}
+	d.faultAt(v.offset, v.path, fmt.Sprintf("is %s, must be %s", is, want))
 }
 
 func (d *Document) read(v value, into reflect.Value) {
@@ -244,7 +265,11 @@ func (d *Document) members(v value, visit func(key string, member value)) {
 		}
 		member.offset = v.offset + int(in.InputOffset()) - len(member.text)
 		name, keyed := key.(string)
-		if member.path = join(v.path, name); !keyed {
+		shown := name
+		if end := strings.IndexAny(name, "=:"); end >= 0 && d.isSecret(v) { // NAME=value has become a key
+			shown = name[:end+1] + "..."
+		}
+		if member.path = join(v.path, shown); !keyed {
 			member.path = fmt.Sprintf("%s[%d]", v.path, i)
 		}
 		if seen[name] {
