@@ -7,7 +7,8 @@
 //	created := collector.Snapshot().Operations[provisioning.CreateLease].Dispatched
 //
 // The module contrib/prometheus exports a Collector to Prometheus. The module
-// contrib/otel records the same events with OpenTelemetry.
+// contrib/otel records the same events with OpenTelemetry. In a process that may stand by,
+// both get their status from a [Monitor].
 package metrics
 
 import (
@@ -20,7 +21,7 @@ import (
 	"github.com/swactor/provisioning"
 )
 
-// Collector counts the events of one driver. The zero value is ready to use. Its
+// Collector counts the events of one driver at a time. The zero value is ready to use. Its
 // methods are safe for concurrent use. Its size does not depend on the number of
 // nodes.
 type Collector struct {
@@ -127,6 +128,10 @@ func (c *Collector) OnEvent(e provisioning.Event) {
 	defer c.mu.Unlock()
 	s := &c.counts
 	switch e.Kind {
+	case provisioning.EventStarted: // the operations of an earlier controller get no end
+		for i := range s.Operations {
+			s.Operations[i].InFlight = 0
+		}
 	case provisioning.EventDispatch:
 		s.Operations[e.Operation].Dispatched++
 		s.Operations[e.Operation].InFlight++

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/prometheus/common/model"
 	"github.com/prometheus/prometheus/model/labels"
 	"github.com/prometheus/prometheus/model/rulefmt"
+	"github.com/prometheus/prometheus/model/value"
 	"github.com/prometheus/prometheus/promql"
 	"github.com/prometheus/prometheus/promql/parser"
 	"github.com/prometheus/prometheus/storage"
@@ -27,11 +29,15 @@ type Prometheus struct {
 	rules    []rulefmt.Rule
 	engine   *promql.Engine
 	series   map[string]*series
-	since    map[string]time.Time // of the alerts that are pending or firing
+	pending  map[int]alertTimes // by the index of the rule
 	fired    map[string]bool
 }
 
+// alertTimes says since when each alert of a rule is pending or firing, by its labels.
+type alertTimes map[string]time.Time
+
 type series struct {
+	seenAt  time.Time // zero once the series is marked as stale
 	labels  labels.Labels
 	samples *chunkenc.XORChunk
 	add     chunkenc.Appender
@@ -39,7 +45,7 @@ type series struct {
 
 // New parses rules, in the form of a file for Prometheus.
 func New(rules string, gatherer prometheus.Gatherer) (*Prometheus, error) {
-	p := &Prometheus{gatherer: gatherer, series: make(map[string]*series), since: make(map[string]time.Time), fired: make(map[string]bool)}
+	p := &Prometheus{gatherer: gatherer, series: make(map[string]*series), pending: make(map[int]alertTimes), fired: make(map[string]bool)}
 	language := parser.NewParser(parser.Options{})
 	groups, errs := rulefmt.Parse([]byte(rules), false, model.UTF8Validation, language, slog.New(slog.DiscardHandler))
 	if len(errs) > 0 {
@@ -64,7 +70,7 @@ func (p *Prometheus) Rules() (names []string) {
 func (p *Prometheus) Fired() []string { return slices.Sorted(maps.Keys(p.fired)) }
 
 // Scrape stores the gauges and counters of the registry and evaluates the rules. Call
-// it once a minute.
+// it once a minute. As in Prometheus, a series that the registry no longer has ends at once.
 func (p *Prometheus) Scrape(now time.Time) error {
 	families, err := p.gatherer.Gather()
 	if err != nil {
@@ -88,9 +94,16 @@ func (p *Prometheus) Scrape(now time.Time) error {
 				p.series[s.labels.String()] = s
 			}
 			s.add.Append(0, now.UnixMilli(), m.GetGauge().GetValue()+m.GetCounter().GetValue())
+			s.seenAt = now
 		}
 	}
-	for _, rule := range p.rules {
+	for _, s := range p.series {
+		if !s.seenAt.IsZero() && s.seenAt.Before(now) {
+			s.add.Append(0, now.UnixMilli(), math.Float64frombits(value.StaleNaN))
+			s.seenAt = time.Time{}
+		}
+	}
+	for i, rule := range p.rules {
 		query, err := p.engine.NewInstantQuery(context.Background(), &storage.MockQueryable{MockQuerier: &storage.MockQuerier{SelectMockFunction: p.find}}, nil, rule.Expr, now)
 		if err != nil {
 			return err
@@ -99,16 +112,18 @@ func (p *Prometheus) Scrape(now time.Time) error {
 		if err != nil {
 			return err
 		}
-		if len(alerts) == 0 {
-			delete(p.since, rule.Alert)
-			continue
+		pending := make(alertTimes)
+		for _, alert := range alerts {
+			key := labels.NewBuilder(alert.Metric).Del(model.MetricNameLabel).Labels().String()
+			since, ok := p.pending[i][key]
+			if !ok {
+				since = now
+			}
+			if pending[key] = since; now.Sub(since) >= time.Duration(rule.For) {
+				p.fired[rule.Alert] = true
+			}
 		}
-		if _, pending := p.since[rule.Alert]; !pending {
-			p.since[rule.Alert] = now
-		}
-		if now.Sub(p.since[rule.Alert]) >= time.Duration(rule.For) {
-			p.fired[rule.Alert] = true
-		}
+		p.pending[i] = pending
 	}
 	return nil
 }

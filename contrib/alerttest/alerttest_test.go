@@ -107,7 +107,10 @@ var stories = map[string]struct {
 }
 
 func TestAlerts(t *testing.T) {
-	var tested []string
+	tested := []string{"ProvisioningJobWaits"} // see TestJobThatWaits
+	for _, story := range serviceStories {
+		tested = append(tested, story.alerts...)
+	}
 	for name, story := range stories {
 		tested = append(tested, story.alerts...)
 		t.Run(name, func(t *testing.T) {

@@ -107,7 +107,8 @@ func NewRecorder(traces trace.TracerProvider, meters metric.MeterProvider) (*Rec
 }
 
 // Observe adds the gauges. Status is the Status method of the controller. It is
-// called at each collection until Close.
+// called at each collection until Close. In a process that may stand by, it is that of
+// a [metrics.Monitor], or the StatusFunc of a replica.
 func (r *Recorder) Observe(status func() provisioning.Status) error {
 	var errs []error
 	gauge := func(name, unit, description string) metric.Int64ObservableGauge {
@@ -115,6 +116,8 @@ func (r *Recorder) Observe(status func() provisioning.Status) error {
 		errs = append(errs, err)
 		return g
 	}
+	driven := gauge("running", "1", "1 while a controller drives the run, else 0. A standby records 0.")
+	tornDown := gauge("torn_down", "1", "1 once a teardown is complete, else 0.")
 	desired := gauge("slot.desired", "{slot}", "Slots in the desired state.")
 	ready := gauge("slot.ready", "{slot}", "Desired slots that are ready with the exact spec.")
 	billed := gauge("slot.billed", "{slot}", "Slots that have a machine, or may have one, and so are billed.")
@@ -140,6 +143,13 @@ func (r *Recorder) Observe(status func() provisioning.Status) error {
 	errs = append(errs, err)
 	gauges, err := r.meter.RegisterCallback(func(_ context.Context, o metric.Observer) error {
 		s := status()
+		one := map[bool]int64{true: 1}
+		o.ObserveInt64(driven, one[s.Running])
+		o.ObserveInt64(tornDown, one[s.TearingDown && s.Converged])
+		o.ObserveInt64(storeFailing, one[s.StoreErr() != nil])
+		if s.Standby { // it knows no other gauge, and 0 would say that nothing is billed
+			return nil
+		}
 		capacity.observe(o, &s)
 		o.ObserveInt64(desired, int64(s.Desired))
 		o.ObserveInt64(ready, int64(s.Ready))
@@ -168,12 +178,11 @@ func (r *Recorder) Observe(status func() provisioning.Status) error {
 		}
 		o.ObserveInt64(running, int64(s.Executor.Running))
 		o.ObserveInt64(overrunning, int64(s.Executor.RunningExpired))
-		o.ObserveInt64(storeFailing, map[bool]int64{true: 1}[s.StoreErr() != nil])
-		o.ObserveInt64(paused, map[bool]int64{true: 1}[s.Paused])
+		o.ObserveInt64(paused, one[s.Paused])
 		o.ObserveInt64(strangers, int64(s.Strangers))
 		o.ObserveInt64(blocks, int64(s.Driver.HookTook.Seconds()))
 		return nil
-	}, append(capacity.all, desired, ready, billed, surplus, notReady, running, overrunning, blocks, storeFailing, paused, strangers,
+	}, append(capacity.all, driven, tornDown, desired, ready, billed, surplus, notReady, running, overrunning, blocks, storeFailing, paused, strangers,
 		rolloutDesired, rolloutDone, rolloutUp, rolloutHalted, rolloutAge, pace, awaiting, throttled)...)
 	r.mu.Lock()
 	r.gauges = gauges

@@ -427,3 +427,23 @@ func TestSpend(t *testing.T) {
 		require.Equal(t, want, m["provisioning."+name].Data.(metricdata.Gauge[float64]).DataPoints[0].Value, name)
 	}
 }
+
+func TestStandbyRecordsOnlyWhatItKnows(t *testing.T) {
+	c, monitor := newCluster(t, 2), new(metrics.Monitor)
+	require.NoError(t, c.recorder.Close())
+	require.NoError(t, c.recorder.Observe(monitor.Status))
+	gauges := func() map[string]string {
+		values := make(map[string]string)
+		for name, m := range c.collect() {
+			if _, ok := m.Data.(metricdata.Gauge[int64]); ok {
+				values[strings.TrimPrefix(name, "provisioning.")] = strings.Join(points(t, m), ",")
+			}
+		}
+		return values
+	}
+	monitor.Lead(c.controller)
+	c.fake.At(noon.Add(time.Minute), func() { require.Subset(t, gauges(), map[string]string{"running": "1", "slot.billed": "2"}) })
+	c.until(time.Hour)
+	monitor.StandBy(os.ErrDeadlineExceeded)
+	require.Equal(t, map[string]string{"running": "0", "torn_down": "0", "store.failing": "1"}, gauges())
+}

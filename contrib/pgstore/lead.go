@@ -52,7 +52,9 @@ func Lead(ctx context.Context, config Config, controller provisioning.Controller
 		if isFinal(err) || !errors.Is(err, provisioning.ErrFenced) && !errors.Is(err, provisioning.ErrStore) {
 			return err
 		}
-		config.report(fmt.Errorf("pgstore: no longer leading %q: %w", config.Name, err))
+		err = fmt.Errorf("pgstore: no longer leading %q: %w", config.Name, err)
+		config.Monitor.StandBy(err) // until a claim shows that the database works
+		config.report(err)
 		pause(ctx, 2*config.retryDelay()) // a standby may do better
 	}
 }
@@ -75,6 +77,7 @@ func (s *Store) lead(ctx context.Context, config provisioning.ControllerConfig, 
 	if err != nil {
 		return errors.Join(err, s.Close())
 	}
+	s.config.Monitor.Lead(c)
 	term, stop := context.WithCancel(ctx)
 	defer context.AfterFunc(s.lease, stop)() // an idle controller makes no commit that could fail
 	var serving sync.WaitGroup

@@ -90,7 +90,10 @@ func (s *Store) awaitClaim(ctx context.Context) error {
 		if err == nil || isFinal(err) {
 			return err
 		}
-		if ctx.Err() == nil && !errors.Is(err, provisioning.ErrInUse) {
+		if errors.Is(err, provisioning.ErrInUse) {
+			s.config.Monitor.StandBy(nil)
+		} else if ctx.Err() == nil {
+			s.config.Monitor.StandBy(err)
 			s.config.report(err)
 		}
 		if !pause(ctx, s.config.retryDelay()) {

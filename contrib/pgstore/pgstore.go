@@ -19,6 +19,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/metrics"
 )
 
 // DefaultLease is the default of [Config.Lease].
@@ -46,6 +47,10 @@ type Config struct {
 	// cannot connect otherwise looks like one that waits. It must not block. One store
 	// never calls it concurrently.
 	OnError func(error)
+	// Monitor, if not nil, is kept current by [Lead]. Give its Status method to your
+	// exporter, so that the metrics show whether this process leads, stands by, or cannot
+	// reach the database.
+	Monitor *metrics.Monitor
 }
 
 // validated returns the configuration with its defaults.

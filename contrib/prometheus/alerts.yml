@@ -3,9 +3,20 @@
 # now, because machines are paid for in vain or the cluster stands still. If your nodes
 # finish their work before they go, let ProvisioningNotReady wait for longer than that may
 # take. A runbook is a section of the library's documentation.
+#
+# Three rules compare the processes of a run. They take those with the same labels "job"
+# and "run" to be one service. If other labels tell your runs apart, add them there.
 groups:
   - name: provisioning
     rules:
+      - alert: ProvisioningNotRunning
+        expr: max by (job, run) (provisioning_running + provisioning_torn_down) == 0 or absent(provisioning_running)
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: no process drives the run
+          description: Machines stay billed, but none is rented, repaired or given back, and the other alerts are blind. All processes stand by or have ended.
+          runbook: docs/stores.md#when-nobody-drives-the-run
       - alert: ProvisioningSurplus
         expr: provisioning_slots_surplus > 0
         for: 30m
@@ -89,13 +100,28 @@ groups:
           description: The status page says what it waits for.
           runbook: docs/rollouts.md#what-explain-says
       - alert: ProvisioningStoreFailing
-        expr: provisioning_store_failing == 1
+        expr: provisioning_store_failing == 1 unless (provisioning_running == 0 and on (job, run) provisioning_running == 1)
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: the store does not confirm commits
-          description: Nothing is rented or given back meanwhile. The log has StoreFailed events with the error.
+          summary: the store does not confirm commits, or cannot be reached
+          description: Nothing is rented or given back meanwhile. The log has the error.
           runbook: docs/stores.md#when-the-store-fails
+      - alert: ProvisioningStandbyCutOff
+        expr: provisioning_store_failing == 1 and provisioning_running == 0 and on (job, run) provisioning_running == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'the standby {{ $labels.instance }} cannot reach the store'
+          description: Another process drives the run, but this one could not take over. Its log has the error.
+          runbook: docs/stores.md#when-nobody-drives-the-run
+      - alert: ProvisioningJobWaits
+        expr: provisioning_pool_queue_age_seconds > 1800
+        labels: {severity: page}
+        annotations:
+          summary: 'a job of pool {{ $labels.group }} has waited for {{ $value | humanizeDuration }}'
+          description: The pool is full, or it gets no machines. The status page shows the pool and its group.
+          runbook: docs/operating.md#a-job-waits-too-long
       - alert: ProvisioningListsFail
         expr: increase(provisioning_lists_failed_total[30m]) > 2
         labels: {severity: ticket}

@@ -14,10 +14,11 @@ import (
 
 // NewCollector returns a collector for one controller. Set counts.OnEvent as the
 // OnEvent of the controller, or call it from there. Status is the controller's
-// Status method.
+// Status method. In a process that may stand by, it is that of a [metrics.Monitor], or
+// the StatusFunc of a replica.
 //
 // To register the collectors of several controllers, give each its own label with
-// [prometheus.WrapRegistererWith].
+// [prometheus.WrapRegistererWith]. The alerts expect it to be named "run".
 func NewCollector(counts *metrics.Collector, status func() provisioning.Status) prometheus.Collector {
 	return &collector{counts, status}
 }
@@ -43,6 +44,9 @@ func describe(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
+	running  = describe("running", "1 while a controller drives the run, else 0. A standby exports 0.")
+	tornDown = describe("torn_down", "1 once a teardown is complete, else 0.")
+
 	slotsDesired       = describe("slots_desired", "Slots in the desired state.")
 	slotsReady         = describe("slots_ready", "Desired slots that are ready with the exact spec.")
 	slotsBilled        = describe("slots_billed", "Slots that have a machine, or may have one, and so are billed.")
@@ -97,7 +101,7 @@ var (
 	listsFailed   = describe("lists_failed_total", "Failed lists of machines.")
 	followsFailed = describe("follows_failed_total", "Failed calls of Follow.")
 	commitsFailed = describe("commits_failed_total", "Failed commits of passes and probes.")
-	storeFailing  = describe("store_failing", "1 while the store does not confirm a commit, otherwise 0. Nothing is rented or given back meanwhile.")
+	storeFailing  = describe("store_failing", "1 while the store does not confirm a commit, or a standby cannot reach it, otherwise 0.")
 
 	hookPanics = describe("hook_panics_total", "Panics of OnEvent.")
 	hookBlocks = describe("hook_blocks_seconds", "Time since the current call of OnEvent began. No pass runs until it returns.")
@@ -131,6 +135,13 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	}
 
 	status, counts := c.status(), c.counts.Snapshot()
+	one := map[bool]float64{true: 1}
+	gauge(running, one[status.Running])
+	gauge(tornDown, one[status.TearingDown && status.Converged])
+	gauge(storeFailing, one[status.StoreErr() != nil])
+	if status.Standby { // it knows no other gauge, and 0 would say that nothing is billed
+		gauge = func(*prometheus.Desc, float64, ...string) {}
+	}
 	gauge(slotsDesired, float64(status.Desired))
 	gauge(slotsReady, float64(status.Ready))
 	gauge(slotsBilled, float64(status.Billed))
@@ -150,7 +161,7 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 		}
 	}
 	collectCapacity(&status, gauge)
-	gauge(converged, map[bool]float64{true: 1}[status.Converged])
+	gauge(converged, one[status.Converged])
 	if status.Paused {
 		gauge(paused, 1, status.PauseReason)
 	}
@@ -212,7 +223,6 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	counter(listsFailed, counts.ListsFailed)
 	counter(followsFailed, counts.FollowsFailed)
 	counter(commitsFailed, counts.CommitsFailed)
-	gauge(storeFailing, map[bool]float64{true: 1}[status.StoreErr() != nil])
 	counter(hookPanics, status.Driver.HookPanics)
 	gauge(hookBlocks, status.Driver.HookTook.Seconds())
 }

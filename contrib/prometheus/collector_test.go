@@ -287,3 +287,18 @@ func TestSpend(t *testing.T) {
 		"provisioning_machines_unpriced 0", `provisioning_alternative_machines{alternative="a",group="worker"} 2`,
 		`provisioning_alternative_closed{alternative="a",group="worker"} 0`)
 }
+
+func TestStandbyExportsOnlyWhatItKnows(t *testing.T) {
+	registry, monitor := prometheus.NewPedanticRegistry(), new(metrics.Monitor)
+	require.NoError(t, registry.Register(promprovisioning.NewCollector(new(metrics.Collector), monitor.Status)))
+	monitor.StandBy(os.ErrDeadlineExceeded)
+	families, err := registry.Gather()
+	require.NoError(t, err)
+	gauges := make(map[string]float64)
+	for _, family := range families {
+		if gauge := family.Metric[0].Gauge; gauge != nil {
+			gauges[family.GetName()] = gauge.GetValue()
+		}
+	}
+	require.Equal(t, map[string]float64{"provisioning_running": 0, "provisioning_torn_down": 0, "provisioning_store_failing": 1}, gauges)
+}
