@@ -74,9 +74,10 @@ func parse(file []byte) (root *yaml.Node, err error) {
 var (
 	unknownAnchor = regexp.MustCompile(`unknown anchor '(.*)' referenced`)
 	textAfterEnd  = regexp.MustCompile(`(?:line (\d+): )?did not find expected <document start>`)
+	badCharacter  = regexp.MustCompile(`(?:line (\d+): )?found character that cannot start any token`)
 )
 
-// syntaxError rewrites the two errors of the parser that would mislead or leak.
+// syntaxError rewrites the errors of the parser that would puzzle, mislead or leak.
 func syntaxError(file []byte, err error) error {
 	if m := unknownAnchor.FindStringSubmatch(err.Error()); m != nil { // the name may be a password that begins with *
 		before, _, _ := bytes.Cut(file, []byte("*"+m[1]))
@@ -85,6 +86,10 @@ func syntaxError(file []byte, err error) error {
 	if m := textAfterEnd.FindStringSubmatch(err.Error()); m != nil {
 		before, _ := strconv.Atoi(m[1]) // it counts from 0 here, and leaves the 0 out
 		return faultAt(before+1, "text follows the end of the document; check the indentation and the brackets")
+	}
+	if m := badCharacter.FindStringSubmatch(err.Error()); m != nil {
+		line, _ := strconv.Atoi(m[1]) // it leaves the first line out
+		return faultAt(max(line, 1), "indent with spaces instead of tabs, and quote a text that begins with @, % or `")
 	}
 	return fmt.Errorf("%w: %w", ErrInvalid, err)
 }

@@ -65,7 +65,8 @@ var typingErrors = []struct{ right, wrong, want string }{
 	{"four", "*hunter2", "line 8: an alias has no anchor"},
 	{"four", "!hunter2 ", "line 8: tags are not supported"},
 	{"four", "!!int hunter2", "line 8: tags are not supported"},
-	{"four", "@hunter2", "line 8"},
+	{"four", "@hunter2", "line 8: indent with spaces instead of tabs, and quote"},
+	{"# two groups", "```yaml", "line 1: indent with spaces"},
 	{"N: four", "TOKEN=hunter2", "is null, must have a value (line 8)"},
 	{"- |", "--token hunter2", "args: is a text, must be a list (line 9)"},
 }

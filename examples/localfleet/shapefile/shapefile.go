@@ -152,6 +152,11 @@ func parse(text []byte) (*yaml.Node, error) {
 			return doc.Content[0], nil
 		}
 	}
+	if strings.HasSuffix(err.Error(), "did not find expected <document start>") {
+		var before int // the parser counts from 0 here, and leaves the 0 out
+		fmt.Sscanf(err.Error(), "yaml: line %d", &before)
+		return nil, fmt.Errorf("has text after the end of the document in line %d", before+1)
+	}
 	if strings.Contains(err.Error(), "unknown anchor") { // its name may be a password
 		return nil, errors.New("has an alias without an anchor; quote a text that begins with *")
 	}

@@ -119,6 +119,7 @@ func TestFaultsNameTheirLine(t *testing.T) {
 		{"f.yaml", "{}\n", "f.yaml:1: groups: is missing; write [] for none"},
 		{"f.yaml", "null\n", "f.yaml:1: is null, must be a mapping\nf.yaml:1: groups: is missing; write [] for none"},
 		{"f.yaml", "groups: []\n---\ngroups: []\n", "f.yaml: has a second document in line 2"},
+		{"f.yaml", "  groups:\n  - {groupId: a, count: 2}\n- {groupId: b, count: 3}\n", "f.yaml: has text after the end of the document in line 3"},
 		{"f.yaml", "groups: []\nrunId: x\n", "f.yaml:2: runId: is not a known field"},
 		{"f.yaml", "groups:\n- groupId: a\n  count: 1\n  runId: x\n", "f.yaml:4: groups[0].runId: must not be set; the program chooses the run"},
 		{"f.yaml", "groups:\n- groupId: a\n\tcount: 1\n", "f.yaml: yaml: line 2: found a tab character that violates indentation"},
