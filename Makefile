@@ -16,7 +16,7 @@ export RAPID_SEED ?= 1
 
 # The other modules of this repository. Code of internal/bench/peers that takes
 # long to build has the tag peers, which only bench-peers sets.
-NESTED  := internal/tools internal/bench/peers internal/bench/stack internal/histories internal/guest internal/clouds contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard contrib/*/go.mod examples/*/go.mod))
+NESTED  := internal/tools internal/bench/peers internal/bench/stack internal/histories internal/guest internal/clouds internal/outage contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard contrib/*/go.mod examples/*/go.mod))
 # Those that rent machines.
 PROVIDERS := $(patsubst %/go.mod,%,$(shell grep -l 'contrib/sshboot v' contrib/*/go.mod))
 # Runs a tool from any module. internal/tools/go.mod pins the versions.
@@ -68,7 +68,7 @@ race: ## run the fast suite under the race detector (needs a C compiler)
 # servers and a browser.
 .PHONY: examples
 examples: ## test the other modules, except the providers, pgstore and the two fleets (needs OpenSSH)
-	@printf '%s\n' $(filter-out $(PROVIDERS) contrib/pgstore internal/guest examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test ./...' # most of them wait
+	@printf '%s\n' $(filter-out $(PROVIDERS) contrib/pgstore internal/outage internal/guest examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test ./...' # most of them wait
 
 .PHONY: providers-test
 providers-test: ## test the providers against real servers (needs root, OpenSSH, moto and contrib/{libvirt,command}/testdata/packages)
@@ -91,8 +91,9 @@ replicas-test: ## kill, stop and cut off replicas that share clusters over etcd
 	cd contrib/replicas/etcdtest && $(GO) test -tags proof -parallel 16 $(if $(SHORT),-run 'TestServer|Claim|Contract') . ..
 
 .PHONY: pgstore-test
-pgstore-test: ## test contrib/pgstore through faults (needs postgresql and pgbouncer)
+pgstore-test: ## test contrib/pgstore through faults, and the alerts in outages (needs postgresql and pgbouncer)
 	cd contrib/pgstore && $(GO) test -parallel 16 -timeout 20m $(SHORT) ./...
+	cd internal/outage && $(GO) test -parallel 4 .
 
 .PHONY: fleet-test
 fleet-test: ## test examples/localfleet (needs chromium)
