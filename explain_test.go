@@ -456,7 +456,7 @@ func TestGivenUpCancelIsVisible(t *testing.T) {
 		s.end(kind, ClassAmbiguous)
 
 		destroy := dtLast(t, s.x, DestroyLease)
-		require.Equal(t, []string{fmt.Sprintf("GivenUp w-0#1 %[1]s: it failed as often as CancelLimit allows; the machine is destroyed without it. The last failure: %[1]s: boom", kind)}, events)
+		require.Equal(t, []string{fmt.Sprintf("GivenUp w-0#1 %[1]s: it failed as often as CancelLimit allows; the cleanup goes on without it, and drains a node that may have work. The last failure: %[1]s: boom", kind)}, events)
 		visible := func() {
 			e, ok := s.d.Explain("w-0", s.now)
 			require.True(t, ok)

@@ -146,7 +146,7 @@ func urgencyOf(e *provisioning.Explanation) int {
 		return 2
 	case s == booting && e.Cause == provisioning.OtherCause: // a slot whose boots time out is booting most of the time
 		return 1
-	case s == booting && e.Failures == 0: // LastError only says why there is no endpoint yet
+	case s == booting && e.Failures == 0: // LastError only says why there is no endpoint or no join yet
 		return 0
 	case e.LastError != "", e.FailedReason != "", e.GivenUp != provisioning.NoOperation, s == suspected, s == soldOut, s == capped:
 		return 1
@@ -162,7 +162,8 @@ func summaryOf(e *provisioning.Explanation) string {
 		return e.FailedReason
 	case e.Cause == provisioning.NoCause && (s == renting || s == booting):
 		return e.LastError
-	case e.Cause == provisioning.OtherCause && s == booting && e.LastError == "" && e.LastFailure() != "": // the sentence has it last, where it is cut
+	case e.Cause == provisioning.OtherCause && s == booting && (e.LastError == "" || e.Decision.Rule.Name == "await-bootstrap") && e.LastFailure() != "":
+		// The sentence has it last, where it is cut.
 		return "the last attempt ended: " + e.LastFailure()
 	}
 	return strings.TrimPrefix(withoutRule(e), string(e.Node)+": ")
