@@ -6,6 +6,8 @@ package phonehome
 
 import (
 	"context"
+	"net/http/httptest"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,6 +16,7 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/status"
 )
 
 // farm is a service with the production configuration, and its first machine.
@@ -25,6 +28,7 @@ type farm struct {
 	backend *Backend
 	retry   p.RetryPolicy
 	key     p.ExternalKey
+	failure atomic.Value // of the first attempt
 }
 
 // inFarm runs a test from a minute after the create.
@@ -43,13 +47,22 @@ func (f *farm) start() {
 	var err error
 	f.backend, err = New(fakebackend.Lister{Backend: f.cloud}, config)
 	require.NoError(f.t, err)
-	f.Controller, err = p.NewController(p.ControllerConfig{Backend: f.backend, Store: &f.store, Retry: f.retry,
+	f.Controller, err = p.NewController(p.ControllerConfig{Backend: f.backend, Store: &f.store, Retry: f.retry, OnEvent: noteFailure(&f.failure),
 		Shape: p.ClusterShape{RunID: "farm", Groups: []p.NodeGroupSpec{{
 			GroupID: "w", Count: 1, Shape: p.NodeShape{Image: "v1"}, Boot: p.BootSpec{StartSwactorCommand: "agent"},
 			Rollout: p.Rollout{Surge: 1, HaltAfter: 3}, Health: p.Health{ToleranceSeconds: 600},
 		}}}})
 	require.NoError(f.t, err)
 	go f.Run(f.t.Context())
+}
+
+// noteFailure stores why the first attempt has failed.
+func noteFailure(to *atomic.Value) func(p.Event) {
+	return func(e p.Event) {
+		if e.Kind == p.EventAttemptFailed {
+			to.CompareAndSwap(nil, e.Reason)
+		}
+	}
 }
 
 func (f *farm) stop() {
@@ -140,6 +153,68 @@ func TestF5_AnEmptyMachineGoesAtOnce(t *testing.T) {
 				time.Sleep(time.Second)
 				require.Empty(f.t, f.Billed())
 			})
+		})
+	}
+}
+
+func (f *farm) page() string {
+	_, text := send(status.Handler(f.Controller), httptest.NewRequest("GET", "/status.json", nil))
+	return text
+}
+
+// The only log of such a machine is on a disk that nobody can read, and that is then destroyed.
+func TestAMachineThatIsNeverReadyIsExplained(t *testing.T) {
+	for name, c := range map[string]struct {
+		state   string
+		reports int
+		reason  string
+		billed  time.Duration
+	}{
+		"no report":            {"", 0, "the machine has not reported", 30 * time.Minute},
+		"cloud-init hangs":     {"starting&waits=cloud-init", 1000, "the machine waits for cloud-init", 30 * time.Minute},
+		"the agent hangs":      {"starting", 1000, "the agent has not created the file ready", 30 * time.Minute},
+		"it then falls silent": {"starting", 3, "the agent has not created the file ready", 90 * time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inFarm(t, p.RetryPolicy{}, func(f *farm) {
+				rented, state := time.Now().Add(-time.Minute), c.state
+				for i := 0; f.billed(); i++ {
+					for i < c.reports && f.report(state) == "drain" && state != "ended" {
+						state = "ended"
+					}
+					time.Sleep(10 * time.Second)
+					if i == 10 {
+						why, _ := f.Explain(f.key.Node)
+						require.Contains(f.t, why.String(), "to report a join: "+c.reason)
+						require.Contains(f.t, f.page(), c.reason)
+					}
+				}
+				require.Equal(f.t, "the bootstrap did not finish in time: "+c.reason, f.failure.Load())
+				require.InDelta(f.t, c.billed.Minutes(), time.Since(rented).Minutes(), 2)
+			})
+		})
+	}
+}
+
+// Otherwise a slot whose agent crashes at once would mostly say that its next machine has not reported.
+func TestThePageKeepsTheLastFailureWhileTheNextMachineBoots(t *testing.T) {
+	inFarm(t, p.RetryPolicy{}, func(f *farm) {
+		f.report("ended&status=127")
+		time.Sleep(time.Minute)
+		require.Contains(f.t, f.page(), `:"the last attempt ended: the node was lost: the agent has exited with status 127`)
+	})
+}
+
+func TestF4_OnlyAGoodExitAfterTheLastJobIsNoFailure(t *testing.T) {
+	for exit, fails := range map[string]bool{"0": false, "1": true, "": true} {
+		inFarm(t, p.RetryPolicy{}, func(f *farm) {
+			f.report("ready")
+			f.Deliver(p.Observation{Kind: p.EndExpected, Node: f.key.Node, Attempt: f.key.Attempt})
+			time.Sleep(time.Second)
+			f.report("ended&status=" + exit)
+			time.Sleep(time.Second)
+			require.False(f.t, f.billed())
+			require.Equal(f.t, fails, f.failure.Load() != nil, exit)
 		})
 	}
 }
