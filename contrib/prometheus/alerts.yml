@@ -120,8 +120,8 @@ groups:
         labels: {severity: page}
         annotations:
           summary: 'a job of pool {{ $labels.group }} has waited for {{ $value | humanizeDuration }}'
-          description: The pool is full, or it gets no machines. The status page shows the pool and its group.
-          runbook: docs/operating.md#a-job-waits-too-long
+          description: The pool is full, or it gets no machines. The pool's Stats name the job and the reason.
+          runbook: docs/pool.md#why-a-job-waits
       - alert: ProvisioningListsFail
         expr: increase(provisioning_lists_failed_total[30m]) > 2
         labels: {severity: ticket}
