@@ -194,6 +194,9 @@ func (u suite) read(t *testing.T) {
 			must(t, err)
 			same(t, "billed", n.Billed, plain(t, billed))
 			report, err := p.Replay(bytes.NewReader(journal))
+			if *rollback && errors.Is(err, p.ErrJournalCorrupt) && strings.Contains(err.Error(), "unknown observation") {
+				t.Skip("note: no replay after a rollback:", err) // docs/compatibility.md allows it
+			}
 			must(t, err)
 			if report.Difference != nil { // docs/guarantees.md allows it
 				t.Log("note: the replay decides differently:", report.Difference)
