@@ -52,8 +52,7 @@ func (p *purse) choose(g *desiredGroup, d demand, machines supplies) *alternativ
 func (p *purse) pays(step ActionKind, n *node, v *view, d demand, machines *supplies) bool {
 	switch {
 	case p.limit == 0:
-	case step == MarkDestroyed:
-		p.spend -= n.placementUnder(v.template).price
+	case step == MarkDestroyed: // only the next pass may spend its price
 		machines.edit(n.template).machines--
 	case step == Insert, step == Restart:
 		a := p.choose(v.desiredGroup, d, *machines)

@@ -10,7 +10,10 @@ import (
 
 // market is what a cluster keeps about alternatives and prices.
 type market struct {
-	spend    money
+	spend money
+	// freed is the price of the machines that the running pass has given back. Only the next
+	// pass may spend it, or a later slot would get it before those that wait.
+	freed    money
 	priced   int          // billed nodes that have a price
 	watched  []*nodeGroup // in which slots wait for an alternative, or nodes for a return
 	wakesAt  instant      // when time may end such a wait
@@ -26,7 +29,7 @@ func (c *cluster) priceOf(g *nodeGroup, a *alternative) money {
 }
 
 func (c *cluster) affords(g *nodeGroup, a *alternative) bool {
-	return c.working.maxSpend == 0 || c.market.spend+c.priceOf(g, a) <= moneyOf(c.working.maxSpend)
+	return c.working.maxSpend == 0 || c.market.spend+c.market.freed+c.priceOf(g, a) <= moneyOf(c.working.maxSpend)
 }
 
 // allows reports whether an alternative would meet a demand if it were open. A return takes no
@@ -152,6 +155,16 @@ func (c *cluster) outlookOf(g *nodeGroup, at instant) (o outlook) {
 	return o
 }
 
+// retryUnmet wakes the slots that can get an alternative now. A pass does so before its first
+// step, so that they get their part of the cap in slot order.
+func (c *cluster) retryUnmet(at instant) {
+	for _, g := range c.market.watched {
+		if slices.ContainsFunc(g.desired.market.unmet, func(d demand) bool { return c.choose(g, d, at) != nil }) {
+			c.retryChoices(g)
+		}
+	}
+}
+
 // reviewMarket wakes the slots that can get an alternative now, and the groups whose outlook
 // has changed.
 func (c *cluster) reviewMarket(at instant) {
@@ -159,11 +172,9 @@ func (c *cluster) reviewMarket(at instant) {
 	if len(c.market.watched) == 0 {
 		return
 	}
+	c.retryUnmet(at)
 	c.market.watched = slices.DeleteFunc(c.market.watched, func(g *nodeGroup) bool {
 		m := &g.desired.market
-		if slices.ContainsFunc(m.unmet, func(d demand) bool { return c.choose(g, d, at) != nil }) {
-			c.retryChoices(g)
-		}
 		if o := c.outlookOf(g, at); o != m.outlook {
 			m.outlook = o
 			c.touch(g)
