@@ -202,7 +202,7 @@ type rtSeen struct {
 	kinds                  map[trace.Kind]int
 	words                  map[string]int // of events and outcomes
 	cells                  map[trace.Cell]int
-	bought                 int
+	bought, agreed         int
 	events                 map[string]int // texts of rtEvents, by the events that have them
 }
 
@@ -217,6 +217,7 @@ func rtNewSeen() rtSeen {
 func (s *rtSeen) add(tr trace.Trace, w *trace.World) {
 	s.traces++
 	s.folds += w.Folds()
+	s.agreed += w.Agreed()
 	s.steps += len(tr.Steps)
 	s.longest = max(s.longest, len(tr.Steps))
 	if tr.Config.FoldOnly != nil {
@@ -267,6 +268,7 @@ func (s *rtSeen) report(t *testing.T) {
 	verify.AtLeast(t, "single folds that were looked at", s.folds, verify.Target(250_000, 50_000))
 	verify.AtLeast(t, "traces that fold outside of passes too", s.alone, verify.Target(1250, 250))
 	verify.AtLeast(t, "traces compared with themselves without trouble", s.harmless, verify.Target(500, 100))
+	verify.AtLeast(t, "steps that a pass took as Decide had planned them", s.agreed, verify.Target(50_000, 10_000))
 	verify.Note(t, "machines bought, and given back", s.bought)
 	for _, text := range rtEvents {
 		verify.AtLeast(t, "events with: "+strings.TrimSpace(text), s.events[text], verify.Target(250, 10))
@@ -277,8 +279,8 @@ func (s *rtSeen) report(t *testing.T) {
 
 // rtWords is the number of words: 24 outcomes of the fake, 15 stages that a
 // bootstrap reports, and the events joined (two ways), closed, failed, lost,
-// suspected and ends.
-const rtWords = 24 + 15 + 7
+// suspected, alive, retired, ends, expected and exited (four ways).
+const rtWords = 24 + 15 + 14
 
 // reportCells requires at least that many hits of each wanted possible cell and
 // no hit of an impossible one.

@@ -33,7 +33,7 @@ func (w *World) checkState(state *provisioning.ClusterState) error {
 // checkKept compares each attempt with its state at the last check. Facts that
 // were given up or lost must not come back. A stored wait must end as planned
 // and must not be longer than allowed (G4). Only the wait for a new attempt
-// with another spec may become shorter.
+// with another spec, or with one that has just booted elsewhere, may become shorter.
 func (w *World) checkKept(state *provisioning.ClusterState) error {
 	clock := w.Driver.Clock(w.Now())
 	seen := make(map[provisioning.NodeAttemptID]provisioning.ManagedNode, state.Len())
@@ -53,10 +53,12 @@ func (w *World) checkKept(state *provisioning.ClusterState) error {
 			return invariant.Wrong(fmt.Sprintf("%s of %s#%d to stay %v", what, now.Record.Node, now.Attempt, before), fmt.Sprint(after))
 		}
 		same := func(a, b time.Time) bool { return a.IsZero() || b.IsZero() || a.Equal(b) }
-		spec := w.working.specs[now.Record.Node]
+		spec := w.working.specOf(&now)
 		g := w.working.group(now.Record.Group)
 		surge := now.Record.Index >= g.Count && g.Rollout.Surge > 0 // such a slot may be desired during a rollout
 		cut := now.Retry.RestartAt.Before(was.Retry.RestartAt) && (surge || spec != nil && (!spec.Equal(now.Record.Spec) || w.steers(now.Record.Group)))
+		cut = cut || now.Retry.RestartAt.Before(was.Retry.RestartAt) && (now.Retry.Overtaken && !was.Retry.Overtaken ||
+			now.Record.Alternative != "" && now.Retry.RestartAt.Equal(now.Record.FailedAt)) // its alternative waits instead
 		idle := was.Pending == nil && was.NextSequence == now.NextSequence // no operation ended in between
 		err := errors.Join(
 			kept("intent", was.Intent <= now.Intent, was.Intent, now.Intent),
@@ -225,8 +227,10 @@ func (w *World) checkAttempts(*provisioning.ClusterState) error {
 			going++
 		}
 	}
+	going += w.watch.moves
 	for _, slot := range Slots {
 		began, most := len(w.watch.attempts[slot]), w.watch.failures[slot]+int(w.target.shape.Generation)+w.retries+min(going, w.watch.spares[slot])
+		most += w.watch.moved[slot]
 		if began > most {
 			return invariant.Wrong(fmt.Sprintf("at most %d attempts of %s", most, slot), fmt.Sprint(began))
 		}
@@ -291,12 +295,14 @@ func (w *World) checkAfterPass() error {
 	if holds {
 		want = time.Time{}
 		for node := range state.All() {
-			want = invariant.Earliest(want, invariant.WakeOf(&node, w.working.specs[node.Record.Node], w.halted, capped, clock))
+			want = invariant.Earliest(want, invariant.WakeOf(&node, w.working.specOf(&node), w.halted, capped, clock))
 		}
 	}
 	at, stored := w.Driver.RequeueAt()
 	steers := holds && slices.ContainsFunc(w.working.groups, func(g Group) bool { return w.steers(g.ID) }) // what a node waits for depends on the others
-	if found, expected := moment(at.Sub(now), stored), moment(want.Sub(clock), !want.IsZero()); found != expected && !steers {
+	chooses := slices.ContainsFunc(w.working.groups, func(g Group) bool { return g.Market.Alternatives > 0 })
+	earlier := chooses && stored && (want.IsZero() || at.Sub(now) < want.Sub(clock)) // an alternative may open
+	if found, expected := moment(at.Sub(now), stored), moment(want.Sub(clock), !want.IsZero()); found != expected && !steers && !earlier {
 		return invariant.Wrong("RequeueAt "+expected, found)
 	}
 	if stored && !at.After(now) {
@@ -311,8 +317,8 @@ func (w *World) checkConverged(state *provisioning.ClusterState) error {
 	wanted, ready, fulfilled := 0, 0, 0
 	for spec := range w.working.desired.All() {
 		wanted++
-		node, there := state.Node(spec.Node)
-		if there && node.Record.Ready && node.Record.Loss.State == provisioning.NoLoss && reflect.DeepEqual(node.Record.Spec, spec) {
+		node, there := state.Node(w.serving(&spec))
+		if there && node.Record.Ready && node.Record.Loss.State == provisioning.NoLoss && w.working.group(spec.GroupID).admits(&node.Record.Spec) {
 			ready++
 			if node.Pending == nil {
 				fulfilled++
@@ -350,9 +356,7 @@ func (w *World) checkAtRest() error {
 	plan := w.Driver.Plan(w.Now())
 	plan.Actions = slices.DeleteFunc(plan.Actions, func(a provisioning.Action) bool {
 		node, _ := w.Driver.Node(a.Node)
-		wanted := w.target.specs[a.Node] != nil
-		return node.Record.Leaving.AwaitsSlot || w.halted && invariant.HeldBack(a.Kind, &node, wanted, false) ||
-			a.Kind == provisioning.BeginDelete && invariant.AwaitsTurn(&node, wanted || w.steers(a.Group))
+		return w.mayHold(a, &node)
 	})
 	if err := invariant.NothingLeft(plan, w.config.MaxInFlight); err != nil {
 		return err

@@ -180,6 +180,7 @@ type palette struct {
 	// operations are those that may get a fault.
 	operations []provisioning.OperationKind
 	rollouts   bool // groups may have a policy
+	policies   bool // and a Health and a Capacity
 	harmless   bool
 	aims       []Cell
 	config     *Config
@@ -210,6 +211,7 @@ func drawTrace(t *rapid.T, o Options) Trace {
 		}
 		if p.rollouts = !o.Harmless && !o.Stream && rapid.Bool().Draw(t, "rollouts"); p.rollouts {
 			p.kinds = append(p.kinds, rollouts...)
+			p.policies = rapid.Bool().Draw(t, "health and capacity")
 		}
 	}
 	if o.Aims != nil && !o.Harmless && tr.Config.Order != AtOnce && rapid.Bool().Draw(t, "aims") {
@@ -359,6 +361,9 @@ func (p *palette) drawGroups(t *rapid.T) []Group {
 				images = append(images, BrokenImage)
 			}
 		}
+		if p.policies {
+			g.Health, g.Market = drawHealth(t, g.Rollout), drawMarket(t, g.Rollout)
+		}
 		g.Image = rapid.SampledFrom(images).Draw(t, "image")
 		groups = append(groups, g)
 	}
@@ -486,7 +491,8 @@ var (
 )
 
 func (p *palette) drawEvent(t *rapid.T) EventWord {
-	words := []string{"join", "join", "join", "stage", "end", "end", "lost", "another", "close", "failure", "suspected", "alive", "retired", "ends"}
+	words := []string{"join", "join", "join", "stage", "end", "end", "lost", "another", "close", "failure", "suspected", "alive", "retired", "ends",
+		"expected", "exited", "exited"}
 	if p.harmless {
 		words = []string{"join", "stage"}
 	}
@@ -504,6 +510,10 @@ func (p *palette) drawEvent(t *rapid.T) EventWord {
 		return EventWord{Kind: provisioning.BootstrapFailed}
 	case "lost":
 		return EventWord{Kind: provisioning.NodeLost}
+	case "expected":
+		return EventWord{Kind: provisioning.EndExpected}
+	case "exited":
+		return EventWord{Kind: provisioning.NodeLost, Exit: rapid.SampledFrom([]string{"0", "1"}).Draw(t, "status"), Last: rapid.Bool().Draw(t, "last job")}
 	case "suspected":
 		return EventWord{Kind: provisioning.NodeSuspected}
 	case "alive":

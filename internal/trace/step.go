@@ -53,7 +53,11 @@ func (w *World) play(s Step) error {
 	case List:
 		return w.list(s.D, s.N)
 	case Event:
-		return w.deliver(w.observation(s))
+		o := w.observation(s)
+		if s.Event.Last {
+			return w.deliver(provisioning.Observation{Kind: provisioning.EndExpected, Node: o.Node, Attempt: o.Attempt}, o)
+		}
+		return w.deliver(o)
 	case Redeliver:
 		past := w.Delivered(w.present(s.Slot, busy))
 		return w.deliver(past[max(0, len(past)-s.N):]...)
@@ -160,13 +164,14 @@ func bootstrapping(n provisioning.ManagedNode) bool {
 func (w *World) observation(s Step) provisioning.Observation {
 	fits := bootstrapping
 	switch s.Event.Kind {
-	case provisioning.NodeLost, provisioning.NodeSuspected, provisioning.NodeAlive, provisioning.RetireRequested, provisioning.LeaseEnds:
+	case provisioning.NodeLost, provisioning.NodeSuspected, provisioning.NodeAlive, provisioning.RetireRequested, provisioning.LeaseEnds,
+		provisioning.EndExpected:
 		fits = anyNode
 	}
 	slot := w.present(s.Slot, fits)
 	attempt := w.watch.attemptOf(slot, s.Age)
 	key := provisioning.ExternalKey{Run: Run, Node: slot, Attempt: attempt}
-	o := provisioning.Observation{Kind: s.Event.Kind, Node: slot, Attempt: attempt, Session: w.Fake.SessionID(key), Stage: s.Event.Stage}
+	o := provisioning.Observation{Kind: s.Event.Kind, Node: slot, Attempt: attempt, Session: w.Fake.SessionID(key), Stage: s.Event.Stage, Exit: s.Event.Exit}
 	if s.DeadSession {
 		o.Session = "session/that/never/was"
 	}
@@ -179,7 +184,7 @@ func (w *World) observation(s Step) provisioning.Observation {
 		if w.Fake.SessionLive(key) {
 			w.told[joinOf(o)] = true
 		}
-	case provisioning.NodeLost, provisioning.NodeSuspected, provisioning.NodeAlive, provisioning.RetireRequested:
+	case provisioning.NodeLost, provisioning.NodeSuspected, provisioning.NodeAlive, provisioning.RetireRequested, provisioning.EndExpected:
 		o.Session = ""
 	case provisioning.LeaseEnds:
 		o.Session, o.At = "", w.Now().Add(s.D)
@@ -212,6 +217,7 @@ func (w *World) Refuse(r Refusal, groups []Group) error {
 	case SameGeneration:
 		shape.Generation = w.target.shape.Generation
 		shape.Groups = append(shape.Groups, provisioning.NodeGroupSpec{GroupID: "another", Count: 1})
+		shape.MaxSpendPerHour = 0 // that group has no price
 	}
 	before := w.known()
 	err := w.Driver.UpdateDesired(context.Background(), shape)

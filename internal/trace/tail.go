@@ -14,7 +14,7 @@ import (
 
 // Tail ends the trace without faults. It drops all scripts, lets hanging calls
 // return and late effects happen, moves the clock only forward, repairs broken
-// images, and ends a pause and the halts of rollouts. The provider lists its
+// images, and ends a pause, the halts of rollouts, the cap and the maximum age. The provider lists its
 // machines every five minutes, and reports once what it has not reported before.
 // The cluster must then reach the desired state within Bound, with few attempts per
 // slot, and stay there without a call. A machine that then vanishes must be replaced,
@@ -121,6 +121,9 @@ func (w *World) Settle() error { return w.settle(w.Fake.Now().Add(w.Bound())) }
 
 // settle is Settle with a time limit. A zero time means no limit.
 func (w *World) settle(until time.Time) error {
+	if err := w.liftLimits(); err != nil {
+		return err
+	}
 	listAt, changedAt := w.Fake.Now(), w.Fake.Now()
 	for range maxRounds {
 		if err := w.release(); err != nil {
@@ -266,12 +269,15 @@ func (w *World) Stay(d time.Duration) error {
 // with the attempt.
 func (w *World) CheckMachines() error {
 	state := w.Driver.Snapshot()
-	owned := make(map[provisioning.LogicalNodeID]int)
+	owned, serving := make(map[provisioning.LogicalNodeID]int), make(map[provisioning.LogicalNodeID]bool)
+	for spec := range w.target.desired.All() {
+		serving[w.serving(&spec)] = true
+	}
 	for _, m := range w.Fake.Machines() {
 		node, ok := state.Node(m.Key.Node)
 		switch {
 		case m.Key.Run != Run: // of others
-		case !ok || node.Attempt != m.Key.Attempt || w.target.specs[m.Key.Node] == nil:
+		case !ok || node.Attempt != m.Key.Attempt || !serving[m.Key.Node]:
 			return invariant.Wrong("only machines of desired slots' attempts", fmt.Sprintf("%+v", m))
 		case node.Record.Lease == m.Lease && !m.Dead:
 			owned[m.Key.Node]++
@@ -280,8 +286,8 @@ func (w *World) CheckMachines() error {
 		}
 	}
 	for spec := range w.target.desired.All() {
-		if owned[spec.Node] != 1 {
-			return invariant.Wrong("one machine of "+string(spec.Node), fmt.Sprint(owned[spec.Node]))
+		if owned[w.serving(&spec)] != 1 {
+			return invariant.Wrong("one machine of "+string(spec.Node), fmt.Sprint(owned[w.serving(&spec)]))
 		}
 	}
 	return nil

@@ -111,6 +111,8 @@ type Group struct {
 	Count   int
 	Image   string
 	Rollout provisioning.Rollout
+	Health  provisioning.Health
+	Market  Market
 }
 
 // BrokenImage is an image that never boots. The tail repairs it.
@@ -122,8 +124,10 @@ func Shape(generation uint64, groups ...Group) provisioning.ClusterShape {
 	for _, g := range groups {
 		shape.Groups = append(shape.Groups, provisioning.NodeGroupSpec{
 			GroupID: g.ID, Role: "worker", Provider: "fake", Count: g.Count, Shape: provisioning.NodeShape{Image: g.Image}, Rollout: g.Rollout,
+			Health: g.Health, Capacity: g.Market.capacity(),
 		})
 	}
+	shape.MaxSpendPerHour = spendingCap(groups)
 	return shape
 }
 
@@ -214,6 +218,8 @@ type EventWord struct {
 	Kind  provisioning.ObservationKind
 	Stage provisioning.BootstrapStage // for BootstrapProgress
 	Agent provisioning.SwactorID      // for SwactorJoined; empty: the right agent
+	Exit  string                      // for NodeLost: the status with which the agent has exited
+	Last  bool                        // an EndExpected comes first
 }
 
 func (e EventWord) String() string {
@@ -228,7 +234,14 @@ func (e EventWord) String() string {
 	case provisioning.BootstrapFailed:
 		return "failed"
 	case provisioning.NodeLost:
+		if e.Last {
+			return "exited=" + e.Exit + " after its last job"
+		} else if e.Exit != "" {
+			return "exited=" + e.Exit
+		}
 		return "lost"
+	case provisioning.EndExpected:
+		return "expected"
 	case provisioning.NodeSuspected:
 		return "suspected"
 	case provisioning.NodeAlive:
@@ -337,6 +350,9 @@ func rolloutWords(groups []Group) string {
 	for _, g := range groups {
 		if r := g.Rollout; r != (provisioning.Rollout{}) {
 			fmt.Fprintf(&b, "rollout %s unavailable=%d surge=%d min-ready=%ds halt-after=%d\n", g.ID, r.MaxUnavailable, r.Surge, r.MinReadySeconds, r.HaltAfter)
+		}
+		if g.Health != (provisioning.Health{}) || g.Market != (Market{}) {
+			fmt.Fprintf(&b, "# %s: %+v %+v\n", g.ID, g.Health, g.Market)
 		}
 	}
 	return b.String()

@@ -18,8 +18,11 @@ type watch struct {
 	problems []error
 	attempts map[provisioning.LogicalNodeID][]provisioning.NodeAttemptID // of a slot, oldest first
 	newest   provisioning.NodeAttemptID
-	failures map[provisioning.LogicalNodeID]int  // failed or retired attempts
+	failures map[provisioning.LogicalNodeID]int  // failed, retired or finished attempts
 	spares   map[provisioning.LogicalNodeID]int  // attempts above the count of the group
+	moved    map[provisioning.LogicalNodeID]int  // attempts that left for their age or rank, or were stand-ins for such moves
+	moves    int                                 // their sum
+	wary     map[provisioning.NodeGroupID]bool   // an alternative has been closed or in doubt
 	over     map[provisioning.NodeAttemptID]bool // destroyed
 	running  map[provisioning.OperationID]call   // calls that have not returned
 	calls    map[provisioning.NodeAttemptID][]provisioning.OperationKind
@@ -49,6 +52,7 @@ func newWatch() watch {
 		failures: make(map[provisioning.LogicalNodeID]int), cells: make(map[Cell]int), at: make(map[provisioning.NodeAttemptID]place),
 		attempts: make(map[provisioning.LogicalNodeID][]provisioning.NodeAttemptID), spares: make(map[provisioning.LogicalNodeID]int),
 		over: make(map[provisioning.NodeAttemptID]bool), running: make(map[provisioning.OperationID]call),
+		moved: make(map[provisioning.LogicalNodeID]int), wary: make(map[provisioning.NodeGroupID]bool),
 		calls:    make(map[provisioning.NodeAttemptID][]provisioning.OperationKind),
 		asked:    make(map[provisioning.NodeAttemptID]time.Duration),
 		wasReady: make(map[provisioning.NodeAttemptID]bool), doomed: make(map[provisioning.NodeAttemptID]bool),
@@ -343,11 +347,21 @@ func (w *World) onEvent(e provisioning.Event) {
 			w.watch.failures[e.Node]++
 			w.watch.doomed[e.Attempt] = true
 		case provisioning.OperationCompleted:
+			w.watch.noteDoubt(&e)
 			w.watch.doomed[e.Attempt] = w.watch.doomed[e.Attempt] || o.Completion.Class == provisioning.ClassLeaseLost
 		}
 	case provisioning.EventReady:
 		w.watch.wasReady[e.Attempt] = true
+	case provisioning.EventAlternativeClosed:
+		w.watch.wary[e.Group] = true
 	case provisioning.EventDeleting:
+		if e.Leaving == "aged" || e.Leaving == "outranked" || e.Leaving == "undesired" && w.working.moves() {
+			w.watch.moved[e.Node]++
+			w.watch.moves++
+		}
+		if e.Leaving == "finished" {
+			w.watch.failures[e.Node]++
+		}
 		w.deleting(e)
 	case provisioning.EventDestroyed:
 		w.watch.over[e.Attempt] = true
@@ -398,9 +412,14 @@ func (w *World) deleting(e provisioning.Event) {
 	}
 	group := w.working.group(node.Record.Group)
 	switch {
+	case e.Leaving == "finished":
+		if l := &node.Record.Leaving; !l.Expected || !l.Exited || node.Record.FailedReason != "" || !node.Retry.DrainBy.IsZero() || node.Retry.FailedAttempts > 0 {
+			w.problem("%s#%d has finished, but was not expected to, has failed or drains: %s", e.Node, e.Attempt, JSON(node))
+		}
 	case e.Leaving == "retired" && w.watch.doomed[e.Attempt]:
 	case node.Record.Index >= group.Count: // scaled down: the highest indices go first
-	case node.Record.Spec.Shape.Image != group.Image: // drift
+	case e.Leaving == "undesired" && group.Market.KeepStandIns: // a stand-in has its seat
+	case !group.admits(&node.Record.Spec), e.Leaving == "aged" && group.Health.MaxAgeSeconds > 0, e.Leaving == "outranked" && node.Record.Alternative == "c":
 		if !w.watch.wasReady[e.Attempt] || node.Record.FailedReason != "" {
 			return
 		}

@@ -37,6 +37,8 @@ type World struct {
 	working  target // the one that the last pass started with
 	halted   bool   // whether the current or last pass was paused
 	inPass   bool
+	listed   bool      // a list was delivered since the last pass
+	agreed   int       // steps that a pass took as Decide had planned them
 	folds    int       // number of folds checked
 	breaking int       // the executor panics at this call, counted from now; 0: never
 	during   [][]Group // updates to make from within Submit
@@ -168,6 +170,9 @@ func (w *World) Effects(slot provisioning.LogicalNodeID) []Effects {
 
 // Folds returns the number of folds that were checked.
 func (w *World) Folds() int { return w.folds }
+
+// Agreed returns the number of steps that were compared with a plan of Decide.
+func (w *World) Agreed() int { return w.agreed }
 
 // CallCount returns the number of calls that have started.
 func (w *World) CallCount() int { return w.watch.started }
@@ -301,6 +306,7 @@ func (w *World) checkFolds(but int) error {
 // Deliver delivers an observation directly, not through the inbox.
 func (w *World) Deliver(o provisioning.Observation) {
 	w.Driver.Deliver(o)
+	w.listed = w.listed || o.Kind == provisioning.MachinesListed
 	w.watch.asks(o.Attempt, o.Completion)
 	if o.Kind == provisioning.LeaseEnds { // its time means another one once the clock was set back
 		return
@@ -387,6 +393,7 @@ func (w *World) pass() (bool, error) {
 	w.working = w.target
 	before := w.halted
 	w.halted = w.Driver.Paused()
+	planned := w.planPass()
 	ran, broken, err := w.driveNext()
 	switch {
 	case err != nil || !ran:
@@ -396,7 +403,7 @@ func (w *World) pass() (bool, error) {
 		w.held.unsure = true
 		return true, w.check()
 	}
-	return true, w.checkAfterPass()
+	return true, errors.Join(w.checkSteps(planned), w.checkAfterPass())
 }
 
 // errBroken is what the executor panics with.
