@@ -85,6 +85,13 @@ func (b backend) CreateLease(_ context.Context, req provisioning.CreateLeaseRequ
 	found := slices.IndexFunc(b.machines, func(m *machine) bool { return m.key == req.Key && b.listed(m) })
 	exists := slices.ContainsFunc(b.machines, func(m *machine) bool { return m.key == req.Key })
 	image := b.images[req.Spec.Shape.Image]
+	if !b.caller.dead {
+		defer func() { b.noteCreate(req, err) }()
+		if b.during(silentZone) && req.Spec.Shape.Zone == "a" {
+			b.sleep(b.dialTimeout)
+			return result, provisioning.Ambiguous(errNoRoute)
+		}
+	}
 	err = b.callProvider(func() error {
 		switch {
 		case found >= 0:
@@ -100,6 +107,8 @@ func (b backend) CreateLease(_ context.Context, req provisioning.CreateLeaseRequ
 			return provisioning.Rejected(errNoImage)
 		case b.during(soldOut), b.lacks(req.Spec.Shape.Zone):
 			return provisioning.Rejected(provisioning.ErrCapacity)
+		case b.during(atQuota) && len(b.machines) >= b.quota:
+			return provisioning.Rejected(provisioning.ErrQuota)
 		default:
 			result.Lease = b.rent(req, image).lease
 		}
@@ -116,9 +125,15 @@ func (w *world) rent(req provisioning.CreateLeaseRequest, image *image) *machine
 		group: w.group(req.Spec.GroupID), index: req.Spec.Index, image: image, createdAt: w.now, health: running,
 		random: rand.New(rand.NewPCG(w.seed, uint64(req.Spec.Index)<<32+uint64(w.now/time.Hour)))}
 	m.dear = m.group.spec.Capacity.ReturnAfterSeconds > 0 && !req.Spec.Shape.Interruptible
+	m.price = priceOf(req.Spec.Shape)
+	if w.phonesHome {
+		w.after(m.between(10*time.Second, 40*time.Second), func() { w.runScript(m) })
+	}
+	w.noteSilence(m)
 	w.logf("%v is rented", m)
 	w.judgeRent(m)
 	w.leases[m.lease], w.machines, m.group.rented = m, append(w.machines, m), append(m.group.rented, m)
+	w.held = append(w.held, m)
 	return m
 }
 
@@ -153,9 +168,7 @@ func (b backend) StartBootstrap(_ context.Context, req provisioning.StartBootstr
 
 func (b backend) BootstrapConvergenceObserved(_ context.Context, req provisioning.BootstrapConvergenceObservedRequest) error {
 	return b.callNode(req.Lease, func(m *machine) error {
-		if m.readyAt == 0 {
-			m.readyAt = b.uptime
-		}
+		b.noteReady(m)
 		return nil
 	})
 }
@@ -196,7 +209,11 @@ func (b backend) CancelBootstrap(ctx context.Context, req provisioning.CancelBoo
 }
 
 func (b backend) DestroyLease(_ context.Context, req provisioning.DestroyLeaseRequest) error {
+	if m := b.leases[req.Lease]; m != nil && b.pool != nil && !b.caller.dead {
+		b.judgeLeaving(m) // it gets no more jobs, even if the provider refuses
+	}
 	return b.callProvider(func() error {
+		b.noteDestroy(req.Key)
 		for _, m := range slices.Clone(b.machines) {
 			if m.key == req.Key || m.lease == req.Lease {
 				b.stop(m, provisioning.DestroyLease)

@@ -22,6 +22,22 @@ func withAlternatives(g *provisioning.NodeGroupSpec, keepStandIns bool) {
 	}
 }
 
+const spotPrice, onDemandPrice = 1, 3
+
+// withPrices prepares the alternatives of a group for a cap.
+func withPrices(g *provisioning.NodeGroupSpec) {
+	for i, a := range g.Capacity.Alternatives {
+		g.Capacity.Alternatives[i].PricePerHour = priceOf(a.Shape)
+	}
+}
+
+func priceOf(shape provisioning.NodeShape) float64 {
+	if shape.Interruptible {
+		return spotPrice
+	}
+	return onDemandPrice
+}
+
 // lacks reports whether a spot zone is sold out. Each is so half of the time.
 func (w *world) lacks(zone string) bool {
 	period := map[string]time.Duration{"a": 70 * time.Minute, "b": 110 * time.Minute}[zone]

@@ -16,11 +16,37 @@ import (
 
 type incident string
 
-// incidents has all that a story can draw. Each one reports whether it took place.
-var incidents = map[incident]func(*world, step) bool{
-	"deploy":  (*world).deploy,
-	"kill":    (*world).kill,
+// incidents are what a story can draw. Each one reports whether it took place.
+type incidents map[incident]func(*world, step) bool
+
+// groupIncidents hit groups whose count the operator sets.
+var groupIncidents = withCommonIncidents(incidents{
 	"restore": (*world).restore,
+	"count":   (*world).resize,
+	"release": onMachine((*world).release),
+})
+
+// poolIncidents hit a job service. There is no restore, because a backup knows no claims.
+var poolIncidents = withCommonIncidents(incidents{
+	"image whose agent dies": rollOut(quits),
+
+	"burst":        (*world).burst,
+	"lull":         beginLong(lull),
+	"cancel all":   (*world).cancelAll,
+	"quota":        (*world).lowerQuota,
+	"silent zone":  (*world).silenceZone,
+	"short cut":    func(w *world, s step) bool { return w.cutFor(s, 20*time.Second+s.lasts/30) },
+	"cut of hours": func(w *world, s step) bool { return w.cutFor(s, time.Hour+2*s.lasts) },
+})
+
+func withCommonIncidents(own incidents) incidents {
+	maps.Copy(own, commonIncidents)
+	return own
+}
+
+var commonIncidents = incidents{
+	"deploy": (*world).deploy,
+	"kill":   (*world).kill,
 
 	"good image":             rollOut(sound),
 	"invalid image":          rollOut(invalid),
@@ -29,8 +55,6 @@ var incidents = map[incident]func(*world, step) bool{
 	"image that crashes":     rollOut(crashes),
 	"image that freezes":     rollOut(freezes),
 
-	"count":     (*world).resize,
-	"release":   onMachine((*world).release),
 	"retire":    onMachine((*world).retire),
 	"pause":     begin(paused),
 	"pause all": begin(pausedAll),
@@ -40,7 +64,7 @@ var incidents = map[incident]func(*world, step) bool{
 	"expired credentials": begin(lockedOut),
 	"lost answers":        begin(losingAnswers),
 	"store failure":       begin(storeFailing),
-	"network cut":         (*world).cutNetwork,
+	"network cut":         func(w *world, s step) bool { return w.cutFor(s, min(s.lasts, longestCut)) },
 
 	"notice":      onMachine((*world).notice),
 	"silent loss": onMachine((*world).loseSilently),
@@ -60,6 +84,9 @@ const (
 	losingAnswers
 	storeFailing
 	networkCut
+	atQuota
+	silentZone // creates in zone "a" get no answer
+	lull       // no jobs arrive
 	spells
 )
 
@@ -69,6 +96,14 @@ func begin(what spell) func(*world, step) bool {
 	return func(w *world, s step) bool {
 		w.until[what] = max(w.until[what], w.now+s.lasts)
 		return true
+	}
+}
+
+// beginLong begins a spell that lasts up to five hours.
+func beginLong(what spell) func(*world, step) bool {
+	return func(w *world, s step) bool {
+		s.lasts *= 3
+		return begin(what)(w, s)
 	}
 }
 
@@ -155,18 +190,51 @@ func (w *world) retire(m *machine, _ step) bool {
 	if p == nil || m.forgotten || w.during(storeFailing) {
 		return false
 	}
-	m.dismissed = true
+	m.dismissed, m.retired = true, true
 	p.request(func() error { return p.controller.Retire(p.ctx, m.key, "used up") })
 	return true
 }
 
-// cutNetwork cuts the service off from all nodes or from every second one. Two cuts
+// burst submits up to twice as many jobs as the pool has places.
+func (w *world) burst(s step) bool {
+	for range 2 + s.pick%(2*w.pool.Max*w.pool.places()) {
+		w.submit()
+	}
+	return true
+}
+
+// cancelAll cancels the jobs that wait, and sometimes those that run.
+func (w *world) cancelAll(s step) (canceled bool) {
+	for _, j := range slices.Clone(w.jobs.open) {
+		if j.on == nil || s.pick%2 == 0 {
+			w.cancel(j)
+			canceled = true
+		}
+	}
+	return canceled
+}
+
+func (w *world) lowerQuota(s step) bool {
+	w.quota = s.pick % w.pool.Max
+	return beginLong(atQuota)(w, s)
+}
+
+func (w *world) silenceZone(s step) bool {
+	return len(w.groups[0].spec.Capacity.Alternatives) > 0 && beginLong(silentZone)(w, s)
+}
+
+// cutFor cuts the service off from all nodes or from every second one. Two cuts
 // count as one unless the service has run for a while between them.
-func (w *world) cutNetwork(s step) bool {
+func (w *world) cutFor(s step, lasts time.Duration) bool {
 	if w.during(networkCut) || w.uptime-w.cut.uptime < 10*time.Minute {
 		return false
 	}
-	w.until[networkCut], w.cut.stride = w.now+min(s.lasts, longestCut), 1+s.pick%3/2
+	w.until[networkCut], w.cut.stride = w.now+lasts, 1+s.pick%3/2
+	for _, m := range w.machines {
+		if !w.reachable(m) {
+			w.noteSilence(m)
+		}
+	}
 	return true
 }
 
@@ -182,6 +250,10 @@ func (w *world) notice(m *machine, s step) bool {
 }
 
 func (w *world) announce(m *machine) {
+	if w.phonesHome {
+		w.phone(m)
+		return
+	}
 	if w.report(m, provisioning.Observation{Kind: provisioning.LeaseEnds, At: epoch.Add(m.endsAt)}) && m.joined {
 		m.announced = true
 	}
@@ -192,9 +264,8 @@ func (w *world) killAgent(m *machine, _ step) bool {
 	if m.readyAt == 0 {
 		return false
 	}
-	w.logf("the agent of %v dies", m)
 	w.noteBadLuck(m)
-	m.stopped = true
+	w.exit(m, 137)
 	return true
 }
 

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -23,12 +24,14 @@ const (
 	neverJoins flaw = "mute"
 	crashes    flaw = "crashing" // machines die minutes after the join
 	freezes    flaw = "freezing" // machines hang minutes after the join
+	quits      flaw = "quitting" // agents die minutes after the join
 )
 
 type image struct {
 	name    string
 	flaw    flaw
 	unlucky int // machines that had trouble from outside while they were new
+	trial
 }
 
 type health string
@@ -52,7 +55,10 @@ type machine struct {
 	health    health
 	agent
 	watch
+	script
+	work
 	standing
+	poolStanding
 }
 
 type agent struct {
@@ -86,11 +92,15 @@ func (m *machine) takesJobs() bool {
 }
 
 func (m *machine) between(least, most time.Duration) time.Duration {
-	return least + time.Duration(m.random.Int64N(int64(most-least))).Truncate(time.Second)
+	return between(m.random, least, most)
+}
+
+func between(random *rand.Rand, least, most time.Duration) time.Duration {
+	return least + time.Duration(random.Int64N(int64(most-least))).Truncate(time.Second)
 }
 
 func (w *world) busy(m *machine) bool {
-	return m.health == running && !m.stopped && w.now < m.busyUntil
+	return m.health == running && !m.stopped && (w.now < m.busyUntil || m.running > 0)
 }
 
 // agentRuns is false for an agent that has drained, because it exits then.
@@ -104,14 +114,14 @@ func (w *world) reachable(m *machine) bool {
 // or not.
 func (w *world) join(m *machine) {
 	switch {
-	case m.health != running || m.stopped || m.image.flaw == neverJoins:
+	case m.health != running || m.stopped || m.draining && w.phonesHome || m.image.flaw == neverJoins:
 		return
 	case !w.reachable(m) && !w.joinsUnseen:
 		w.after(w.until[networkCut]-w.now, func() { w.join(m) })
 		return
 	}
 	w.logf("%v joins", m)
-	m.joined = true
+	m.joined, m.idleAt = true, w.now
 	w.reportJoin(m)
 	w.takeJob(m)
 	switch lifetime := m.between(time.Minute, 6*time.Minute); m.image.flaw {
@@ -119,27 +129,50 @@ func (w *world) join(m *machine) {
 		w.after(lifetime, func() { w.fail(m, dead) })
 	case freezes:
 		w.after(lifetime, func() { w.fail(m, hung) })
+	case quits:
+		w.after(lifetime, func() { w.exit(m, 1) })
 	}
 }
 
 func (w *world) reportJoin(m *machine) {
-	if w.reachable(m) {
+	switch {
+	case w.phonesHome:
+		w.phone(m)
+	case w.reachable(m):
 		m.heard = true
 		m.sink.Joined(m.session(), provisioning.SwactorID(m.lease))
-	} else if m.health == running {
+	case m.health == running:
 		w.after(w.until[networkCut]-w.now, func() { w.reportJoin(m) })
 	}
 }
 
-// takeJob keeps an agent busy for most of the time, also behind a network cut.
+// takeJob keeps an agent busy for most of the time, also behind a network cut. Under a
+// pool, the service hands out the jobs instead.
 func (w *world) takeJob(m *machine) {
-	if !m.takesJobs() {
+	if !m.takesJobs() || w.pool != nil {
+		return
+	}
+	if w.now < m.busyUntil {
+		w.after(m.busyUntil-w.now, func() { w.takeJob(m) })
 		return
 	}
 	w.verdict.seen["job"]++
 	length := m.between(time.Minute, longestJob)
 	m.busyUntil = w.now + length
 	w.after(length+m.between(0, 10*time.Minute), func() { w.takeJob(m) })
+}
+
+// exit ends an agent that nobody has asked to.
+func (w *world) exit(m *machine, status int) {
+	if m.health != running || m.stopped {
+		return
+	}
+	w.logf("the agent of %v exits with %d", m, status)
+	m.stopped, m.exitStatus = true, strconv.Itoa(status)
+	if status != 0 {
+		w.noteFailure(m)
+	}
+	w.phone(m)
 }
 
 // fail ends the work of a machine through no fault of the library.
@@ -151,12 +184,14 @@ func (w *world) fail(m *machine, h health) bool {
 	if !m.announced {
 		w.noteBadLuck(m)
 	}
+	w.noteFailure(m)
 	w.setHealth(m, h)
 	return true
 }
 
 func (w *world) setHealth(m *machine, h health) {
 	if m.health = h; h == gone {
+		m.goneAt = w.now
 		w.machines = slices.DeleteFunc(w.machines, func(other *machine) bool { return other == m })
 	}
 }

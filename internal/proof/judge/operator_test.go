@@ -38,7 +38,7 @@ const (
 )
 
 func (w *world) newImage(g *group, f flaw) {
-	g.image = &image{name: fmt.Sprint(f, len(w.images)), flaw: f}
+	g.image = &image{name: fmt.Sprint(f, len(w.images)), flaw: f, trial: trial{setAt: w.now}}
 	g.spec.Shape.Image, w.images[g.image.name] = g.image.name, g.image
 	w.reshaped(g)
 }
@@ -75,7 +75,11 @@ func (w *world) operate() {
 	switch {
 	case !o.tearsDown && p.told.revision != o.revision:
 		p.told.revision = o.revision
-		p.request(func() error { return c.UpdateDesired(p.ctx, o.shape) })
+		if w.pool != nil {
+			p.request(func() error { return p.setGroup(o.shape) })
+		} else {
+			p.request(func() error { return c.UpdateDesired(p.ctx, o.shape) })
+		}
 	case o.tearsDown && !p.told.teardown && p.nap != nil:
 		p.told.teardown = true
 		p.request(func() error {

@@ -16,11 +16,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/phonehome"
+	"github.com/swactor/provisioning/pool"
 )
 
 type process struct {
 	world      *world
 	controller *provisioning.Controller
+	pool       *pool.Pool         // or nil
+	home       *phonehome.Backend // or nil
+	hasClaims  bool               // it has taken up the jobs of the process before
 	ctx        context.Context
 	cancel     context.CancelFunc
 	nap        *nap // nil unless the loop sleeps
@@ -51,8 +56,14 @@ func (w *world) start() {
 		Tick: time.Hour, // a short one would hide a deadline that wakes nobody
 		Go:   func(call func()) { w.after(0, func() { spawn(call) }) },
 	}
-	if w.log != nil {
-		config.OnEvent = p.logEvent
+	if w.log != nil || w.pool != nil {
+		config.OnEvent = p.onEvent
+	}
+	if w.phonesHome {
+		config.Backend = p.newHomeBackend()
+	}
+	if w.pool != nil {
+		config = p.withPool(config)
 	}
 	var err error
 	p.controller, err = provisioning.NewController(config)
@@ -64,6 +75,9 @@ func (w *world) start() {
 	w.process = p
 	w.operate()
 	p.request(func() error { return p.controller.Run(p.ctx) })
+	if w.pool != nil {
+		p.takeUpJobs()
+	}
 }
 
 // request calls a method of the controller that may wait for the loop.
@@ -142,6 +156,9 @@ var errDiskFull = errors.New("the disk is full")
 
 // Commit stores only the first changes if the process is killed meanwhile.
 func (p *process) Commit(_ context.Context, changes []provisioning.Record) error {
+	if p.world.pool != nil && !p.dead {
+		p.world.noteDemand()
+	}
 	if p.world.during(storeFailing) {
 		return errDiskFull
 	}
@@ -159,12 +176,16 @@ func (p *process) Commit(_ context.Context, changes []provisioning.Record) error
 	return nil
 }
 
-// logEvent adds the library's view to the log. No verdict depends on it.
-func (p *process) logEvent(e provisioning.Event) {
+// onEvent adds the library's view to the log, and notes halts for a figure. No verdict
+// depends on it.
+func (p *process) onEvent(e provisioning.Event) {
+	if e.Kind == provisioning.EventRolloutHalted && p.world.pool != nil && !p.dead {
+		p.world.groups[0].image.halted = true
+	}
 	switch e.Kind {
 	case provisioning.EventPass, provisioning.EventStage, provisioning.EventDispatch, provisioning.EventFollowFailed:
 	default:
-		if !p.dead {
+		if !p.dead && p.world.log != nil {
 			p.world.logf("    | %v", e)
 		}
 	}

@@ -14,12 +14,14 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/pool"
 )
 
 const (
 	haltAfter  = 3
 	maxCount   = 8
 	maxAge     = 2 * time.Hour
+	tolerance  = 10 * time.Minute
 	longestCut = 45 * time.Minute
 	longestJob = 55 * time.Minute // DrainTimeout is an hour
 )
@@ -27,8 +29,9 @@ const (
 // A story decides a whole run.
 type story struct {
 	setting
-	groups []provisioning.NodeGroupSpec
-	steps  []step
+	incidents incidents
+	groups    []provisioning.NodeGroupSpec
+	steps     []step
 }
 
 // setting describes the service and its backend.
@@ -42,6 +45,9 @@ type setting struct {
 	checks      bool                      // the library checks the agents, and the service has no heartbeats
 	joinsUnseen bool                      // agents join a swarm that a network cut does not hide from them
 	abrupt      bool                      // the teardown begins right after the last step
+	phonesHome  bool                      // the backend is phonehome
+	takesEarly  bool                      // agents take a job before they are ready
+	pool        *poolSetting              // nil unless a pool sizes the group
 }
 
 // A step is one incident.
@@ -52,8 +58,50 @@ type step struct {
 	lasts    time.Duration
 }
 
-var stories = rapid.Custom(func(t *rapid.T) story {
-	s := story{setting: setting{
+// groupStories have groups of a fixed size, whose agents find their own jobs.
+var groupStories = rapid.Custom(func(t *rapid.T) story { return drawGroupStory(t, drawSetting(t)) })
+
+// homeStories have such groups behind phonehome.
+var homeStories = rapid.Custom(func(t *rapid.T) story {
+	s := drawSetting(t)
+	s.phonesHome, s.checks, s.takesEarly = true, true, oneOf(t, true, true, false)
+	return drawGroupStory(t, s)
+})
+
+// poolStories have one group, which a pool sizes for its jobs.
+var poolStories = rapid.Custom(func(t *rapid.T) story {
+	s := story{setting: drawSetting(t), incidents: poolIncidents}
+	s.phonesHome, s.saysAlive = oneOf(t, true, false), true
+	s.checks = s.phonesHome || oneOf(t, true, false)
+	p := &poolSetting{
+		Config: pool.Config{Group: "w", MaxJobTime: 2 * time.Hour, Max: oneOf(t, 6, 4, maxCount, 2, 1),
+			JobsPerMachine: oneOf(t, 1, 2, 1, 4), MaxUses: oneOf(t, 0, 1, 0, 3),
+			IdleTime: oneOf[time.Duration](t, 10, 1, 30) * time.Minute, ZeroAfter: oneOf(t, 0, 15*time.Minute)},
+		retry:    provisioning.RetryPolicy{BootstrapTimeout: oneOf[time.Duration](t, 5, 10) * time.Minute, MaxRestartDelay: oneOf(t, time.Hour, time.Minute)},
+		jobGap:   oneOf[time.Duration](t, 8, 4, 30) * time.Minute,
+		longJobs: oneOf(t, 1, 4, 0),
+	}
+	p.Warm = min(oneOf(t, 2, 0, 1, 4), p.Max*p.places())
+	p.agentsExit = s.phonesHome && p.MaxUses == 1 && oneOf(t, true, true, false)
+	s.pool = p
+
+	g := drawGroup(t, p.Group, true)
+	g.Count = p.Max
+	if p.MaxUses > 0 { // docs/pool.md: a canary that is used up earlier would never count as up
+		g.Rollout.MinReadySeconds = 0
+	}
+	if oneOf(t, true, false) {
+		withAlternatives(&g, oneOf(t, true, false))
+		withPrices(&g)
+		p.spendCap = oneOf(t, 0, float64(max(onDemandPrice, 2*p.Max)))
+	}
+	s.groups = append(s.groups, g)
+	s.drawSteps(t, "good image", "burst")
+	return s
+})
+
+func drawSetting(t *rapid.T) setting {
+	return setting{
 		seed:        rapid.Uint64().Draw(t, "seed"),
 		maxInFlight: oneOf(t, 0, 0, 0, 4),
 		unreachable: oneOf(t, provisioning.ClassNotStarted, provisioning.ClassAmbiguous, provisioning.ClassRejected),
@@ -63,23 +111,41 @@ var stories = rapid.Custom(func(t *rapid.T) story {
 		abrupt:      oneOf(t, false, false, false, true),
 		joinsUnseen: rapid.Bool().Draw(t, "joinsUnseen"),
 		checks:      oneOf(t, false, false, false, true),
-	}}
-	for _, id := range []provisioning.NodeGroupID{"w", "x"}[:oneOf(t, 1, 1, 2)] {
-		r := provisioning.Rollout{Surge: oneOf[provisioning.Share](t, 1, 0, 2, 4), MaxUnavailable: oneOf[provisioning.Share](t, 0, 1, 2)}
-		h := provisioning.Health{KeepFailedSeconds: oneOf(t, 0, 0, 1800)}
-		if s.checks {
-			h.ToleranceSeconds = 600
-		}
-		if r != (provisioning.Rollout{}) {
-			r.HaltAfter, r.MinReadySeconds = haltAfter, oneOf(t, 0, 60, 300)
-			h.MaxAgeSeconds = oneOf(t, 0, 0, int(maxAge.Seconds()))
-		}
-		s.groups = append(s.groups, provisioning.NodeGroupSpec{GroupID: id, Count: oneOf(t, 4, 1, 2, 3, 6, maxCount), Rollout: r, Health: h})
 	}
-	// Each story has only some of the incidents, so that these meet often.
-	all := slices.Sorted(maps.Keys(incidents))
+}
+
+func drawGroupStory(t *rapid.T, setting setting) story {
+	s := story{setting: setting, incidents: groupIncidents}
+	for _, id := range []provisioning.NodeGroupID{"w", "x"}[:oneOf(t, 1, 1, 2)] {
+		s.groups = append(s.groups, drawGroup(t, id, s.checks))
+	}
+	s.drawSteps(t, "good image")
+	for i := range s.groups {
+		if oneOf(t, false, true, false) {
+			withAlternatives(&s.groups[i], oneOf(t, true, false))
+		}
+	}
+	return s
+}
+
+func drawGroup(t *rapid.T, id provisioning.NodeGroupID, tolerates bool) provisioning.NodeGroupSpec {
+	r := provisioning.Rollout{Surge: oneOf[provisioning.Share](t, 1, 0, 2, 4), MaxUnavailable: oneOf[provisioning.Share](t, 0, 1, 2)}
+	h := provisioning.Health{KeepFailedSeconds: oneOf(t, 0, 0, 1800)}
+	if tolerates {
+		h.ToleranceSeconds = int(tolerance.Seconds())
+	}
+	if r != (provisioning.Rollout{}) {
+		r.HaltAfter, r.MinReadySeconds = haltAfter, oneOf(t, 0, 60, 300)
+		h.MaxAgeSeconds = oneOf(t, 0, 0, int(maxAge.Seconds()))
+	}
+	return provisioning.NodeGroupSpec{GroupID: id, Count: oneOf(t, 4, 1, 2, 3, 6, maxCount), Rollout: r, Health: h,
+		Boot: provisioning.BootSpec{StartSwactorCommand: "agent"}}
+}
+
+// drawSteps adds only a few incidents to those that are given, so that they meet often.
+func (s *story) drawSteps(t *rapid.T, some ...incident) {
+	all := slices.Sorted(maps.Keys(s.incidents))
 	theme := rapid.IntRange(0, len(all)-1).Draw(t, "theme") + int(s.seed%1000)
-	some := []incident{"good image"}
 	for range oneOf(t, 6, 3, 12) {
 		theme += rapid.IntRange(1, len(all)).Draw(t, "incident")
 		some = slices.Insert(some, 0, all[theme%len(all)])
@@ -92,13 +158,7 @@ var stories = rapid.Custom(func(t *rapid.T) story {
 			lasts:    oneOf[time.Duration](t, 3, 45, 20, 1, 8, 100) * time.Minute,
 		}
 	}), 12, 30).Draw(t, "steps")
-	for i := range s.groups {
-		if oneOf(t, false, true, false) {
-			withAlternatives(&s.groups[i], oneOf(t, true, false))
-		}
-	}
-	return s
-})
+}
 
 func oneOf[T any](t *rapid.T, values ...T) T { return rapid.SampledFrom(values).Draw(t, "choice") }
 
@@ -124,6 +184,7 @@ func (s story) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "unreachable: %v after %v, expired: %v, MaxInFlight: %d, says alive: %t, joins unseen: %t, abrupt: %t\n",
 		s.unreachable, s.dialTimeout, s.expired, s.maxInFlight, s.saysAlive, s.joinsUnseen, s.abrupt)
+	fmt.Fprintf(&b, "checks: %t, phonehome: %t, jobs before ready: %t, pool: %+v\n", s.checks, s.phonesHome, s.takesEarly, s.pool)
 	for _, g := range s.groups {
 		fmt.Fprintf(&b, "%s: %d %+v %+v, %d alternatives, keeps stand-ins: %t\n", g.GroupID, g.Count, g.Rollout, g.Health, len(g.Capacity.Alternatives), g.Capacity.KeepStandIns)
 	}

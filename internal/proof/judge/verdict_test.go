@@ -23,9 +23,21 @@ const (
 	belowBudget   offence = "minutes below the budget"
 	notConverged  offence = "failures to converge"
 	failedRequest offence = "requests that failed"
+
+	repeatedJob  offence = "jobs run again without a reason"
+	misplacedJob offence = "jobs given a machine that is full or closed"
+	aboveLimit   offence = "rents above Max or the cap"
+	starvation   offence = "minutes in which jobs wait although a machine could be had"
+	overBudget   offence = "machines closed to jobs beyond the budget"
+	hastyEnd     offence = "warm machines given up before their tolerance"
+	purposeless  offence = "machines billed without a purpose"
 )
 
-var offences = []offence{killedJob, leakedMachine, rentedTwice, needlessEnd, neverHalted, belowBudget, notConverged, failedRequest}
+var (
+	groupOffences = []offence{killedJob, leakedMachine, rentedTwice, needlessEnd, neverHalted, belowBudget, notConverged, failedRequest}
+	poolOffences  = []offence{killedJob, leakedMachine, rentedTwice, needlessEnd, neverHalted, overBudget, notConverged, failedRequest,
+		repeatedJob, misplacedJob, aboveLimit, starvation, hastyEnd, purposeless}
+)
 
 type verdict struct {
 	counts map[offence]int
@@ -116,6 +128,14 @@ func (w *world) noteBadLuck(m *machine) {
 	if !m.unlucky && (m.readyAt == 0 || w.uptime-m.readyAt <= provisioning.DefaultStableAfter+time.Minute) {
 		m.unlucky = true
 		m.image.unlucky++
+		m.image.cutOff = m.image.cutOff || m.health == running && !w.reachable(m) && !m.image.halted
+	}
+}
+
+// noteReady records that the library has seen the join of a machine.
+func (w *world) noteReady(m *machine) {
+	if m.readyAt == 0 {
+		m.readyAt, m.bootedAt = w.uptime, w.now
 	}
 }
 
@@ -157,6 +177,9 @@ func (w *world) judgeRent(m *machine) {
 	if m.index >= largest.count+int(g.spec.Rollout.Surge) {
 		w.charge(rentedTwice, "%v is beyond the Surge", m)
 	}
+	if w.pool != nil {
+		w.judgePoolRent(m)
+	}
 }
 
 // judgeLeaving judges the first call that is meant to end a machine.
@@ -169,6 +192,10 @@ func (w *world) judgeLeaving(m *machine) {
 	m.leaving, g.changedAt = true, w.now
 	if m.missedAt == 0 {
 		m.missedAt = w.uptime
+	}
+	if w.pool != nil {
+		w.judgePoolLeaving(m)
+		return
 	}
 	m.chosen = m.takesJobs() && m.readyAt != 0 && !w.recent(m.readyAt) && !m.dismissed && !m.forgotten
 	if !m.chosen {
@@ -204,6 +231,9 @@ func (w *world) judgeMinute(g *group) {
 
 // unrest returns what is wrong with a group whose trouble is over, or "".
 func (w *world) unrest(g *group) offence {
+	if w.pool != nil {
+		return w.poolUnrest(g)
+	}
 	billed := g.count(func(m *machine) bool { return m.health != gone })
 	working := g.count(func(m *machine) bool { return m.takesJobs() && m.image.flaw == sound })
 	exact := g.count(func(m *machine) bool { return m.takesJobs() && (m.desired() || g.floats()) && m.image == g.image })

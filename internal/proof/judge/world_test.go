@@ -18,7 +18,7 @@ import (
 
 const (
 	warmUp       = time.Hour      // proves the first image
-	aftermath    = 2 * time.Hour  // outlasts every incident
+	aftermath    = 2 * time.Hour  // outlasts every incident but the longest spells
 	restTime     = time.Hour      // without a change, after which a group has converged
 	convergeTime = 24 * time.Hour // limits the wait for that
 	teardownTime = aftermath + 5*time.Hour
@@ -41,6 +41,9 @@ type world struct {
 	admittedAt time.Duration // of the last call that was not throttled
 	until      [spells]time.Duration
 	cut        cut
+	quota      int // during atQuota
+	jobs       jobs
+	ledger
 
 	operator operator
 	process  *process // nil while the service is down
@@ -64,13 +67,17 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		w.t = t
+		w.open()
 		defer w.end()
+		if w.pool != nil {
+			w.openService()
+		}
 		w.start()
 		w.everyMinute()
 		w.run(warmUp)
 		for _, step := range s.steps {
 			w.run(step.wait)
-			if incidents[step.incident](w, step) {
+			if s.incidents[step.incident](w, step) {
 				w.logf("== %s (%v)", step.incident, step.lasts)
 				w.verdict.seen[step.incident]++
 				w.operate()
@@ -80,8 +87,17 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 			w.converge()
 		}
 		w.tearDown()
+		w.countHalts()
 	})
 	return w.verdict
+}
+
+// openService begins with one job, because an image that has never worked is no fallback.
+func (w *world) openService() {
+	w.operator.shape.MaxSpendPerHour = w.pool.spendCap
+	w.doubts = map[provisioning.ExternalKey]float64{}
+	w.jobs = jobs{random: rand.New(rand.NewPCG(w.seed, 1)), open: []*job{{id: "first", length: 40 * time.Minute}}}
+	w.arrive()
 }
 
 func (w *world) run(d time.Duration) {
@@ -113,6 +129,7 @@ func (w *world) everyMinute() {
 		if !w.reachable(m) {
 			w.noteBadLuck(m)
 		}
+		w.noteSilence(m)
 		if m.endsAt != 0 {
 			w.announce(m)
 		}
@@ -120,13 +137,19 @@ func (w *world) everyMinute() {
 			w.listen(m)
 		}
 	}
+	if w.pool != nil {
+		w.attendAll()
+		w.judgePoolMinute()
+		return
+	}
 	for _, g := range w.groups {
 		w.judgeMinute(g)
 	}
 }
 
 func (w *world) converge() {
-	w.run(aftermath)
+	w.run(max(aftermath, slices.Max(w.until[:])-w.now))
+	w.jobs.stopped, w.operator.shape.MaxSpendPerHour = true, 0 // a cap may hold a rollout up for ever
 	for _, g := range w.groups {
 		g.spec.Health.MaxAgeSeconds = 0 // or it would never rest
 		w.reshaped(g)
@@ -145,8 +168,8 @@ func (w *world) converge() {
 
 func (w *world) tearDown() {
 	w.logf("== teardown")
-	w.operator.tearsDown = true
-	for end := w.now + teardownTime; w.now < end && !w.operator.tornDown; {
+	w.operator.tearsDown, w.jobs.stopped = true, true
+	for end := max(w.now, slices.Max(w.until[:])) + teardownTime; w.now < end && !w.operator.tornDown; {
 		w.run(time.Minute)
 	}
 	if !w.operator.tornDown {
@@ -163,7 +186,7 @@ func (w *world) end() {
 	if w.process != nil {
 		w.process.die(0)
 	}
-	w.run(w.dialTimeout + time.Minute)
+	w.run(w.dialTimeout + 5*time.Minute)
 }
 
 func (w *world) group(id provisioning.NodeGroupID) *group {

@@ -1,0 +1,246 @@
+//go:build proof
+
+// This file keeps the facts about a job service from which its verdict is made.
+
+package judge
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+// ledger is what the verdict needs to know about a job service.
+type ledger struct {
+	held         []*machine                           // that the library has not destroyed, including those that have vanished
+	doubts       map[provisioning.ExternalKey]float64 // creates whose result the library does not know, and their prices
+	askedAt      time.Duration                        // the last create
+	unansweredAt time.Duration                        // the last one that was neither carried out nor refused, or 0
+	needs        []need                               // the recent ones
+	shortAt      time.Duration                        // when a job last waited, or a place was missing
+	besideRoom   time.Duration                        // for so long, jobs have waited beside a free place
+	withoutRent  time.Duration                        // and for a machine that could be rented
+}
+
+// A need says how many rents the jobs justified at an instant of uptime.
+type need struct {
+	at     time.Duration
+	places int // that were missing, plus those of all machines that had been rented until then
+}
+
+// poolStanding is what the verdict needs to know about a machine of a pool.
+type poolStanding struct {
+	price      float64
+	drained    bool // the library has asked for a drain, so it did not take it for lost
+	retired    bool
+	failed     bool          // it or its agent died before the library began to end it
+	relieved   bool          // it had its turn with a job on it, so it gets a successor
+	inOutage   bool          // it was silent together with another machine
+	bootedAt   time.Duration // when the library saw its join
+	closedAt   time.Duration // when it was relieved although it was fit, or 0
+	goneAt     time.Duration
+	silentAt   time.Duration // since when the library may suspect it, or 0
+	heardFor   time.Duration // since it was last silent
+	spareAt    time.Duration // the last instant of uptime at which the pool could give it back, or 0
+	uselessFor time.Duration // it has been billed without a purpose
+}
+
+// trial is what the machines of a pool have shown about an image.
+type trial struct {
+	setAt    time.Duration
+	failures int  // through its flaw, since one of its machines was given back in good health
+	proven   bool // one has outlived its last job, late enough to make the image the fallback
+	cutOff   bool // a network cut has hit a new machine
+	halted   bool
+}
+
+// withdrawalTime is how long a suspicion can outlast the silence. It takes a report and
+// two good checks.
+const withdrawalTime = 6 * time.Minute
+
+// noteSilence is called once a minute, and when a cut begins.
+func (w *world) noteSilence(m *machine) {
+	switch {
+	case !w.reachable(m) || m.stopped:
+		m.fallSilent(w.now)
+	case m.silentAt != 0 && w.serves():
+		if m.heardFor += time.Minute; m.heardFor > withdrawalTime {
+			if m.silentAt = 0; m.claims == 0 && m.readyAt != 0 && !m.leaving {
+				w.verdict.seen["silence that a warm machine outlasted"]++
+			}
+		}
+	}
+}
+
+func (m *machine) fallSilent(now time.Duration) {
+	if m.heardFor = 0; m.silentAt == 0 {
+		m.silentAt, m.uselessFor = now, min(m.uselessFor, 0)
+	}
+}
+
+func (w *world) noteFailure(m *machine) {
+	m.fallSilent(w.now)
+	m.failed = m.failed || !m.leaving
+}
+
+// noteCreate records the answer to a create.
+func (w *world) noteCreate(req provisioning.CreateLeaseRequest, err error) {
+	if w.pool == nil {
+		return
+	}
+	w.askedAt = w.now
+	switch {
+	case errors.Is(err, provisioning.ErrAmbiguous):
+		w.doubts[req.Key], w.unansweredAt = priceOf(req.Spec.Shape), w.now
+	case err == nil, errors.Is(err, provisioning.ErrRejected):
+		delete(w.doubts, req.Key)
+	default:
+		w.unansweredAt = w.now
+	}
+}
+
+func (w *world) noteDestroy(key provisioning.ExternalKey) {
+	delete(w.doubts, key)
+	w.held = slices.DeleteFunc(w.held, func(m *machine) bool { return m.key == key })
+}
+
+// noteDemand records which rents and releases the jobs justify. A call may come minutes after
+// its decision, but each decision is committed at once. So this is called at each commit.
+func (w *world) noteDemand() {
+	if len(w.jobs.open) > 0 {
+		w.jobs.activeAt = w.now
+	}
+	w.needs = slices.DeleteFunc(w.needs, func(n need) bool { return !w.recent(n.at) })
+	missing := w.missingPlaces()
+	if missing > 0 || w.waitingJobs() > 0 {
+		w.shortAt = w.now
+	}
+	if n := (need{w.uptime, missing + len(w.groups[0].rented)*w.pool.places()}); !slices.Contains(w.needs, n) {
+		w.needs = append(w.needs, n)
+	}
+	wanted, _ := w.wanted()
+	free := 0
+	for _, m := range w.machines {
+		if m.readyAt != 0 && !m.leaving {
+			free += w.room(m) + m.ending
+		}
+	}
+	for _, m := range w.machines {
+		if m.claims == 0 && m.readyAt != 0 && w.now-m.idleAt >= w.pool.IdleTime && free-w.room(m) >= wanted {
+			m.spareAt = w.uptime
+		}
+	}
+}
+
+// missingPlaces returns for how many more places the pool may rent machines.
+func (w *world) missingPlaces() int {
+	g, places := w.groups[0], w.pool.places()
+	_, wanted := w.wanted()
+	// Beside a create that gets no answer, the pool asks for one more machine for each other
+	// alternative, and at least for one. All of them may arrive in the end.
+	if w.unansweredAt != 0 && w.now-w.unansweredAt < 2*overdueTime {
+		wanted = (wanted + places - 1) / places * places * max(2, len(g.spec.Capacity.Alternatives))
+	}
+	missing := wanted - w.roomOn(func(m *machine) bool {
+		return !m.standIn && !w.due(m) && (w.fit(m) || w.boots(m) && m.silentAt == 0)
+	})
+	for _, m := range w.held {
+		if m.relieved { // the rollout waits for its successor, even if no job does
+			missing = max(missing, 0) + places
+		}
+	}
+	if g.floats() { // any machine may be a stand-in, and those come on top
+		missing += g.surge() * places
+	}
+	return missing
+}
+
+// wanted returns how many places should be free. Near the end of ZeroAfter that is a range.
+func (w *world) wanted() (least, most int) {
+	least = w.waitingJobs() + w.pool.Warm
+	most = least
+	if quiet := w.now - w.jobs.activeAt; w.pool.ZeroAfter > 0 {
+		if quiet >= w.pool.ZeroAfter-time.Minute {
+			least -= w.pool.Warm
+		}
+		if quiet >= w.pool.ZeroAfter+time.Minute {
+			most -= w.pool.Warm
+		}
+	}
+	return least, most
+}
+
+// serves reports whether the service can act.
+func (w *world) serves() bool { return w.process != nil && !w.during(storeFailing) }
+
+// usedUp reports whether a machine takes no more jobs because of those that it had.
+func (w *world) usedUp(m *machine) bool {
+	return m.spent || w.pool.MaxUses > 0 && m.uses >= w.pool.MaxUses
+}
+
+// fit reports whether a machine is ready, and gives no reason to end it but those of due.
+func (w *world) fit(m *machine) bool {
+	return m.takesJobs() && m.readyAt != 0 && m.silentAt == 0 && m.endsAt == 0 && !m.retired && !w.usedUp(m)
+}
+
+// due reports whether a machine may have its turn in the budget of a rollout.
+func (w *world) due(m *machine) bool {
+	return m.image != m.group.image || m.dear || m.endsAt != 0 || m.group.ages && w.now-m.createdAt >= maxAge*9/10
+}
+
+// boots reports whether a machine still has time to get ready.
+func (w *world) boots(m *machine) bool {
+	return m.readyAt == 0 && !m.leaving && w.now-m.createdAt < w.pool.retry.BootstrapTimeout
+}
+
+// drainsAfterTurn reports whether a job keeps a machine that was closed by choice.
+func (m *machine) drainsAfterTurn() bool {
+	return m.closedAt != 0 && m.claims > 0 && m.health == running
+}
+
+// room returns how many more jobs fit on a machine, whatever its health.
+func (w *world) room(m *machine) int {
+	switch {
+	case m.leaving, m.spent:
+		return 0
+	case w.pool.MaxUses > 0:
+		return min(w.pool.JobsPerMachine-m.claims, w.pool.MaxUses-m.uses)
+	}
+	return w.pool.JobsPerMachine - m.claims
+}
+
+// roomOn adds up the room on some of the machines.
+func (w *world) roomOn(is func(*machine) bool) (places int) {
+	for _, m := range w.machines {
+		if is(m) {
+			places += w.room(m)
+		}
+	}
+	return places
+}
+
+// moves reports whether a group may need a stand-in: a machine is to be replaced, a slot asks
+// for one, or the cap may keep it from asking.
+func (w *world) moves(g *group) bool {
+	replaced := func(m *machine) bool { return w.due(m) || m.leaving || !w.fit(m) && !w.usedUp(m) }
+	return g.surge() > 0 && (slices.ContainsFunc(w.machines, replaced) || w.now-w.askedAt < probeTime || w.operator.shape.MaxSpendPerHour > 0)
+}
+
+// hasGoodFallback reports whether a halt surely brings back a good image.
+func (w *world) hasGoodFallback() bool {
+	for _, image := range w.images {
+		if image.flaw != sound && image.proven {
+			return false
+		}
+	}
+	return true
+}
+
+func (g *group) surge() int { return int(g.spec.Rollout.Surge) }
+
+// keepTime returns how long a failed machine may stay for inspection.
+func (g *group) keepTime() time.Duration {
+	return time.Duration(g.spec.Health.KeepFailedSeconds) * time.Second
+}

@@ -1,0 +1,170 @@
+//go:build proof
+
+// This file puts the real phonehome between the controller and the provider, and lets the
+// machines speak its protocol as its script does.
+
+package judge
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"math"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/phonehome"
+)
+
+// home has the longest Interval, because reports are most of the cost of a run. Requests go
+// straight to the handler, so nothing connects to the URL.
+var home = phonehome.Config{URL: "https://judge.invalid/home", Secret: bytes.Repeat([]byte{1}, 32), Interval: 30 * time.Second}
+
+// script is the state of the loop on a machine.
+type script struct {
+	header     http.Header // nil until the loop runs
+	exitStatus string
+}
+
+// homeBackend is phonehome, with notes of what the verdict has to know.
+type homeBackend struct {
+	*phonehome.Backend
+	caller *process
+}
+
+func (p *process) newHomeBackend() homeBackend {
+	var err error
+	p.home, err = phonehome.New(homeProvider{backend{p.world, p}}, home)
+	require.NoError(p.world.t, err)
+	return homeBackend{p.home, p}
+}
+
+func (b homeBackend) BootstrapConvergenceObserved(ctx context.Context, req provisioning.BootstrapConvergenceObservedRequest) error {
+	if w := b.caller.world; !b.caller.dead {
+		w.noteReady(w.leases[req.Lease])
+	}
+	return b.Backend.BootstrapConvergenceObserved(ctx, req)
+}
+
+func (b homeBackend) CheckNode(ctx context.Context, req provisioning.CheckNodeRequest) error {
+	m := b.caller.world.leases[req.Lease]
+	err := b.Backend.CheckNode(ctx, req)
+	m.suspected = err != nil
+	m.dismissed = m.dismissed || m.suspected && m.silentAt != 0
+	return err
+}
+
+func (b homeBackend) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest) error {
+	defer b.ends(req.Lease)()
+	return b.Backend.DrainNode(ctx, req)
+}
+
+func (b homeBackend) CancelBootstrap(ctx context.Context, req provisioning.CancelBootstrapRequest) error {
+	defer b.ends(req.Lease)()
+	return b.Backend.CancelBootstrap(ctx, req)
+}
+
+// ends notes a call that is to end an agent. Such a call waits for a report or a timer, so
+// it has to take its turn before it returns.
+func (b homeBackend) ends(lease provisioning.ProviderLeaseID) (takeTurn func()) {
+	w := b.caller.world
+	if !b.caller.dead {
+		w.judgeLeaving(w.leases[lease])
+	}
+	return func() { w.takeTurn(string(lease)) }
+}
+
+// homeProvider is the provider as phonehome calls it.
+type homeProvider struct{ backend }
+
+// LookupEndpoint is also called when the wait of a drain has run out.
+func (b homeProvider) LookupEndpoint(ctx context.Context, req provisioning.LookupEndpointRequest) (provisioning.LookupEndpointResult, error) {
+	b.takeTurn(string(req.Lease))
+	return b.backend.LookupEndpoint(ctx, req)
+}
+
+// runScript reports once in each interval, for as long as the machine runs.
+func (w *world) runScript(m *machine) {
+	if m.health != running || w.over {
+		return
+	}
+	if m.header == nil {
+		m.header = http.Header{"Authorization": {"Bearer " + home.Credential(m.key)}}
+	}
+	w.after(home.Interval, func() { w.runScript(m) })
+	w.phone(m)
+}
+
+// state returns what the script has to say about its agent.
+func (w *world) state(m *machine) string {
+	switch {
+	case m.stopped, m.draining && !w.busy(m):
+		return "ended"
+	case m.draining:
+		return "draining"
+	case m.joined:
+		return "ready"
+	}
+	return "starting"
+}
+
+// phone sends a report and obeys the answer. The script reports again after a change.
+func (w *world) phone(m *machine) {
+	if m.header == nil || w.process == nil || !w.reachable(m) {
+		return
+	}
+	state := w.state(m)
+	body := "agent=" + string(m.lease) + "&state=" + state + "&status=" + m.exitStatus
+	if m.endsAt != 0 {
+		body += fmt.Sprintf("&ends=%.0f", math.Ceil((m.endsAt - w.now).Seconds()))
+		m.announced = m.announced || m.joined
+	}
+	answer := httptest.NewRecorder()
+	w.process.home.ServeHTTP(answer, &http.Request{Method: http.MethodPost, Header: m.header, Body: io.NopCloser(strings.NewReader(body))})
+	synctest.Wait()
+	if answer.Code != http.StatusOK {
+		w.charge(failedRequest, "%v reports %q, and gets %q", m, body, answer.Body)
+	}
+	switch order := strings.TrimSpace(answer.Body.String()); {
+	case state == "ended":
+		if order == "run" && m.missedAt == 0 { // the library knows of the exit
+			m.missedAt = w.uptime
+		}
+	case order == "run" && !m.started:
+		w.startAgent(m)
+	case order == "drain" && !m.draining:
+		if m.draining = true; !m.joined && w.busy(m) {
+			w.verdict.seen["drain of a job before ready"]++
+		}
+	case order == "stop":
+		w.stop(m, provisioning.CancelBootstrap)
+	}
+	if w.state(m) != state {
+		w.after(time.Second, func() { w.phone(m) })
+	}
+}
+
+// startAgent starts an agent, which may register with its scheduler and get a job well
+// before it creates the file "ready".
+func (w *world) startAgent(m *machine) {
+	m.started = true
+	boot := m.between(20*time.Second, 3*time.Minute)
+	w.after(boot, func() { w.join(m) })
+	if !w.takesEarly {
+		return
+	}
+	w.after(m.between(0, boot), func() {
+		if w.reachable(m) && !m.draining && !m.stopped {
+			w.logf("%v takes a job before it is ready", m)
+			w.verdict.seen["job before ready"]++
+			m.busyUntil = w.now + m.between(time.Minute, longestJob)
+		}
+	})
+}

@@ -1,0 +1,111 @@
+//go:build proof
+
+// This file gives a process a pool, and lets the pool take turns with everything else.
+
+package judge
+
+import (
+	"context"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/pool"
+)
+
+// poolSetting describes a job service.
+type poolSetting struct {
+	pool.Config
+	retry      provisioning.RetryPolicy
+	spendCap   float64       // 0 means none
+	jobGap     time.Duration // the mean time between two jobs
+	longJobs   int           // in ten
+	agentsExit bool          // after the last job of their machine
+}
+
+// places returns how many jobs a new machine takes at once.
+func (s *poolSetting) places() int {
+	if s.MaxUses > 0 {
+		return min(s.JobsPerMachine, s.MaxUses)
+	}
+	return s.JobsPerMachine
+}
+
+// withPool makes the pool of a process, and returns the configuration for its controller.
+func (p *process) withPool(config provisioning.ControllerConfig) provisioning.ControllerConfig {
+	s := p.world.pool
+	var err error
+	p.pool, err = pool.New(s.Config)
+	require.NoError(p.world.t, err)
+	config.Retry = s.retry
+	config = p.pool.Configure(config)
+	config.Tenants[s.Group] = tenant{config.Tenants[s.Group], p}
+	return config
+}
+
+// setGroup passes the operator's group and cap on, and leaves the size to the pool.
+func (p *process) setGroup(shape provisioning.ClusterShape) error {
+	return p.pool.SetGroup(p.ctx, func(ctx context.Context, change func(*provisioning.ClusterShape)) error {
+		return p.controller.Update(ctx, func(next *provisioning.ClusterShape) {
+			change(next)
+			next.MaxSpendPerHour = shape.MaxSpendPerHour
+		})
+	}, shape.Groups[0])
+}
+
+// tenant is the pool, as the controller sees it.
+type tenant struct {
+	provisioning.Tenant
+	caller *process
+}
+
+func (t tenant) Serve(ctx context.Context, c *provisioning.Controller) {
+	turns := &turnContext{Context: ctx, timeline: &t.caller.world.timeline}
+	turns.wait()
+	t.Tenant.Serve(turns, c)
+}
+
+// DrainNode shows when a machine is closed to jobs. The call reaches the backend only after
+// the last of them.
+func (t tenant) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest) error {
+	w := t.caller.world
+	if !t.caller.dead {
+		m := w.leases[req.Lease]
+		m.drained = true
+		w.judgeLeaving(m)
+	}
+	defer w.takeTurn(req.Key.Token())
+	return t.Tenant.DrainNode(ctx, req)
+}
+
+// turnContext makes the goroutine of the pool wait for its turn. A pass or a timer wakes
+// that goroutine at any time, and it looks at its context before it acts.
+type turnContext struct {
+	context.Context
+	timeline *timeline
+	hasTurn  bool
+}
+
+func (c *turnContext) Done() <-chan struct{} {
+	c.wait()
+	return c.Context.Done()
+}
+
+func (c *turnContext) Err() error {
+	c.wait()
+	return c.Context.Err()
+}
+
+func (c *turnContext) wait() {
+	if c.hasTurn {
+		return
+	}
+	over := make(chan struct{})
+	c.timeline.post("pool", func() {
+		c.hasTurn = true
+		resumer(over)()
+		c.hasTurn = false
+	})
+	<-over
+}

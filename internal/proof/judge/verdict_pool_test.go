@@ -1,0 +1,180 @@
+//go:build proof
+
+// This file says what the users of a job service would not accept of a claim, a rent and the
+// end of a machine. Each exception is a limit that docs/pool.md or docs/rollouts.md names.
+
+package judge
+
+import (
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+const (
+	// provingTime is how long an image has to be set before one finished machine makes it the fallback.
+	provingTime = 30 * time.Minute
+	// checkTime is how long a dead agent can pass for a working one: three reports and a check.
+	checkTime = 4 * time.Minute
+)
+
+// judgeClaim judges the machine that a job has got (P3, P4).
+func (w *world) judgeClaim(j *job, resumed bool) {
+	m := j.on
+	sharing := m.claims - m.ending // the answer to a Done may come after the next claim
+	if sharing > w.pool.JobsPerMachine || w.pool.MaxUses > 0 && m.uses > w.pool.MaxUses || m.draining && !resumed {
+		w.charge(misplacedJob, "%s gets %v, which has %d jobs and %d uses, and drains: %t", j.id, m, sharing, m.uses, m.draining)
+	}
+	if sharing > 1 {
+		w.verdict.seen["shared machine"]++
+	}
+	if m.uses == w.pool.MaxUses {
+		w.verdict.seen["used-up machine"]++
+	}
+}
+
+// judgeLoss judges an ErrLost, after which the service starts the job again.
+func (w *world) judgeLoss(j *job) {
+	switch {
+	case j.run == nil:
+	case j.run.succeeded && j.on.exitStatus == "0" && j.on.endsAt == 0:
+		w.charge(repeatedJob, "%s has succeeded on %v, and its result is on the way", j.id, j.on)
+	case !j.run.ended && w.busy(j.on):
+		w.charge(killedJob, "%s loses %v, which works", j.id, j.on)
+	}
+}
+
+// judgePoolRent judges a new machine by the limits (P4, C7), its image and the demand.
+func (w *world) judgePoolRent(m *machine) {
+	g, spend := m.group, m.price
+	for _, other := range w.machines {
+		spend += other.price
+	}
+	if limit := w.operator.shape.MaxSpendPerHour; len(w.machines) >= w.pool.Max+g.surge() || limit > 0 && spend > limit {
+		w.charge(aboveLimit, "%v is rented beside %v, for %v in all", m, w.machines, spend)
+	}
+	// All machines that were rented before the halt fail, too.
+	if m.image.failures >= haltAfter+g.spec.Count+g.surge() && w.hasGoodFallback() {
+		w.charge(neverHalted, "%v is rented after %d failures", m, m.image.failures)
+	}
+	w.noteDemand()
+	needed := slices.ContainsFunc(w.needs, func(n need) bool { return n.places > len(g.rented)*w.pool.places() })
+	if !needed && !m.standIn && !w.refills(m) && !w.operator.tearsDown {
+		w.charge(purposeless, "%v is rented for %d waiting jobs, beside %v", m, w.waitingJobs(), w.machines)
+	}
+}
+
+// refills reports whether a machine follows another one in a slot that the pool still keeps.
+// The controller refills such a slot. If its machine had room, the slot goes only once the pool
+// has lacked no place for IdleTime, or a rollout in an idle pool would never try its image.
+func (w *world) refills(m *machine) bool {
+	for _, other := range slices.Backward(m.group.rented) {
+		if other.index != m.index {
+			continue
+		}
+		neededAt := other.goneAt
+		if other.readyAt != 0 && !w.usedUp(other) && (w.due(other) || other.failed) {
+			neededAt = max(neededAt, w.shortAt)
+		}
+		return w.now-neededAt < w.pool.IdleTime+reactionTime
+	}
+	return false
+}
+
+// judgePoolLeaving judges the first call that is meant to end a machine of a pool.
+func (w *world) judgePoolLeaving(m *machine) {
+	m.uselessFor, m.relieved = 0, m.claims > 0 && w.due(m)
+	w.noteTrial(m)
+	switch silentFor := w.now - m.silentAt; {
+	case !m.takesJobs(), m.readyAt == 0, m.endsAt != 0, m.retired, w.usedUp(m), m.standIn:
+	case m.uses == 0 && w.recent(m.readyAt) && m.silentAt == 0: // it may have been released while it booted
+	case m.silentAt != 0 && silentFor >= tolerance:
+	case w.due(m):
+		if m.claims > 0 && m.silentAt == 0 {
+			w.judgeTurn(m)
+		}
+	case m.group.floats() && w.moves(m.group): // it may be a stand-in
+	case m.spareAt != 0 && w.recent(m.spareAt):
+		if w.pool.Warm > 0 && len(w.jobs.open) == 0 && len(w.machines) == 1 {
+			w.verdict.seen["scale to zero"]++
+		}
+	case m.silentAt != 0:
+		w.charge(hastyEnd, "%v has been silent for only %v", m, silentFor)
+	default:
+		w.charge(needlessEnd, "%v works, is as desired, and is not spare", m)
+	}
+}
+
+// noteTrial records what a machine that leaves has shown about a bad image. One that is
+// given back before the flaw shows makes the image look good, to the library and to its users.
+func (w *world) noteTrial(m *machine) {
+	switch image := m.image; {
+	case image.flaw == sound:
+	case m.takesJobs(), m.exitStatus == "0", m.drained && m.readyAt != 0 && w.now-m.silentAt < checkTime:
+		image.failures = 0
+		image.proven = image.proven || image == m.group.image && m.uses == w.pool.MaxUses && w.now-image.setAt >= provingTime
+	case m.health == dead && m.price == spotPrice: // the provider seems to have taken it back
+	case m.failed, w.now-m.createdAt >= w.pool.retry.BootstrapTimeout:
+		image.failures++
+	}
+}
+
+// judgeTurn judges a busy machine that is closed to jobs for its spec, its age or its price.
+// The budget lets Surge plus MaxUnavailable machines go, and one more for each that boots.
+func (w *world) judgeTurn(m *machine) {
+	g, r := m.group, m.group.spec.Rollout
+	m.closedAt = w.now
+	w.verdict.seen["turn"]++
+	if r == (provisioning.Rollout{}) { // without a policy, all go at once
+		return
+	}
+	for _, first := range w.machines {
+		if !first.drainsAfterTurn() {
+			continue
+		}
+		closed := g.count(func(m *machine) bool { return m.drainsAfterTurn() && m.closedAt >= first.closedAt })
+		booted := g.count(func(m *machine) bool { return m.bootedAt >= first.closedAt })
+		if closed > int(r.Surge+r.MaxUnavailable)+booted {
+			w.charge(overBudget, "with %v, %d machines were closed since %v, and %d have booted", m, closed, first.closedAt.Truncate(time.Second), booted)
+			return
+		}
+	}
+}
+
+// poolUnrest returns what is wrong with a pool that gets no more jobs, or "". It has to finish
+// those that it has, and end with its warm machines on the desired image, if that is good.
+func (w *world) poolUnrest(g *group) offence {
+	wanted, _ := w.wanted()
+	exact := func(m *machine) bool { return w.fit(m) && m.image == g.image }
+	switch {
+	case len(w.jobs.open) > 0:
+		return notConverged
+	case g.image.flaw == refused, !w.hasGoodFallback(): // it never halts, or a halt does not help
+	case w.now-g.changedAt < restTime, w.roomOn(w.fit) < wanted && len(w.machines) < w.pool.Max, g.image.flaw == sound && g.count(exact) < len(w.machines):
+		return notConverged
+	}
+	return ""
+}
+
+// countHalts notes how often a good image was halted. That is no offence, because the library
+// cannot tell bad luck from a bad image. Only a halt without enough of it is one, and shows as a
+// failure to converge; see retry.
+func (w *world) countHalts() {
+	seen := w.verdict.seen
+	for _, image := range w.images {
+		if image.flaw != sound || image.setAt == 0 || w.groups[0].spec.Rollout.HaltAfter == 0 {
+			continue
+		}
+		seen["good image that can halt"]++
+		if image.cutOff {
+			seen["good image in a cut"]++
+		}
+		switch {
+		case image.halted && image.cutOff:
+			seen["halt by a cut"]++
+		case image.halted:
+			seen["halt by other bad luck"]++
+		}
+	}
+}
