@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/pool"
 )
 
 type incident string
@@ -31,6 +32,7 @@ var poolIncidents = withCommonIncidents(incidents{
 	"image whose agent dies": rollOut(quits),
 
 	"burst":        (*world).burst,
+	"resize":       (*world).resizePool,
 	"lull":         beginLong(lull),
 	"cancel all":   (*world).cancelAll,
 	"quota":        (*world).lowerQuota,
@@ -212,6 +214,19 @@ func (w *world) cancelAll(s step) (canceled bool) {
 		}
 	}
 	return canceled
+}
+
+// resizePool changes Max and Warm. A process that starts later has them in its configuration.
+func (w *world) resizePool(s step) bool {
+	size := pool.Size{Max: 1 + s.pick%maxCount}
+	size.Warm = min(s.pick/maxCount%5, size.Max*w.pool.places())
+	w.logf("the pool is to have %+v", size)
+	w.noteResize(size)
+	w.pool.Max, w.pool.Warm = size.Max, size.Warm
+	if p := w.process; p != nil {
+		p.request(func() error { return p.pool.Resize(size) })
+	}
+	return true
 }
 
 func (w *world) lowerQuota(s step) bool {

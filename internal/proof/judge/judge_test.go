@@ -52,7 +52,7 @@ func TestProp_JobService(t *testing.T) {
 	verify.AtLeast(t, "jobs", seen["job"], 30*runs)
 	verify.AtLeast(t, "busy machines that had their turn", seen["turn"], runs/2)
 	for _, what := range []incident{"canceled job", "lost job", "expired job", "resumed claim", "agent that exits",
-		"shared machine", "used-up machine", "scale to zero", "minute at the cap", "silence that a warm machine outlasted"} {
+		"shared machine", "used-up machine", "scale to zero", "end of a paid hour", "minute at the cap", "silence that a warm machine outlasted"} {
 		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/30)
 	}
 	verify.Note(t, "good images set in a group with HaltAfter", seen["good image that can halt"])

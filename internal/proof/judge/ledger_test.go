@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/pool"
 )
 
 // ledger is what the verdict needs to know about a job service.
@@ -20,6 +21,9 @@ type ledger struct {
 	unansweredAt time.Duration                        // the last one that was neither carried out nor refused, or 0
 	needs        []need                               // the recent ones
 	shortAt      time.Duration                        // when a job last waited, or a place was missing
+	warmedAt     time.Duration                        // when Warm was last raised
+	resizedAt    time.Duration                        // in uptime; when Max was last lowered, or raised beyond all earlier values
+	maxBefore    int                                  // the Max in force until then
 	besideRoom   time.Duration                        // for so long, jobs have waited beside a free place
 	withoutRent  time.Duration                        // and for a machine that could be rented
 }
@@ -36,8 +40,10 @@ type poolStanding struct {
 	drained    bool // the library has asked for a drain, so it did not take it for lost
 	retired    bool
 	failed     bool          // it or its agent died before the library began to end it
+	resized    bool          // it is from before ledger.resizedAt
 	relieved   bool          // it had its turn with a job on it, so it gets a successor
 	inOutage   bool          // it was silent together with another machine
+	answeredAt time.Duration // its last create, from which its billed periods count
 	bootedAt   time.Duration // when the library saw its join
 	closedAt   time.Duration // when it was relieved although it was fit, or 0
 	goneAt     time.Duration
@@ -96,9 +102,47 @@ func (w *world) noteCreate(req provisioning.CreateLeaseRequest, err error) {
 		w.doubts[req.Key], w.unansweredAt = priceOf(req.Spec.Shape), w.now
 	case err == nil, errors.Is(err, provisioning.ErrRejected):
 		delete(w.doubts, req.Key)
+		for _, m := range w.machines {
+			if m.key == req.Key {
+				m.answeredAt = w.now
+			}
+		}
 	default:
 		w.unansweredAt = w.now
 	}
+}
+
+// noteResize is called before Max and Warm change.
+func (w *world) noteResize(size pool.Size) {
+	g := w.groups[0]
+	if size.Warm > w.pool.Warm { // ZeroAfter begins anew, but only in a process that serves
+		w.warmedAt = w.now
+	}
+	if size.Max < w.pool.Max || size.Max > g.spec.Count {
+		w.resizedAt, w.maxBefore = w.uptime, w.maxInForce()
+		for _, m := range w.held {
+			m.resized = true
+		}
+	}
+	if size.Max > g.spec.Count { // the surge slots move
+		g.spec.Count = size.Max
+		g.shapes = append(g.shapes, pastShape{count: size.Max, from: w.uptime})
+	}
+}
+
+// maxInForce returns the Max by which rents are judged. A lower one ends no job, so it holds
+// only once the machines from before it are gone.
+func (w *world) maxInForce() int {
+	if w.recent(w.resizedAt) || slices.ContainsFunc(w.held, func(m *machine) bool { return m.resized }) {
+		return max(w.pool.Max, w.maxBefore)
+	}
+	return w.pool.Max
+}
+
+// isPaid reports whether the period of a machine has so long to run that the pool keeps it.
+func (w *world) isPaid(m *machine) bool {
+	period := w.pool.BilledPer
+	return period > 0 && period-(w.now-m.answeredAt)%period > 2*time.Minute
 }
 
 func (w *world) noteDestroy(key provisioning.ExternalKey) {
@@ -128,7 +172,7 @@ func (w *world) noteDemand() {
 		}
 	}
 	for _, m := range w.machines {
-		if m.claims == 0 && m.readyAt != 0 && w.now-m.idleAt >= w.pool.IdleTime && free-w.room(m) >= wanted {
+		if m.claims == 0 && m.readyAt != 0 && w.now-m.idleAt >= w.pool.IdleTime && !w.isPaid(m) && free-w.room(m) >= wanted {
 			m.spareAt = w.uptime
 		}
 	}
@@ -165,7 +209,7 @@ func (w *world) wanted() (least, most int) {
 		if quiet >= w.pool.ZeroAfter-time.Minute {
 			least -= w.pool.Warm
 		}
-		if quiet >= w.pool.ZeroAfter+time.Minute {
+		if min(quiet, w.now-w.warmedAt) >= w.pool.ZeroAfter+time.Minute {
 			most -= w.pool.Warm
 		}
 	}

@@ -76,7 +76,8 @@ var poolStories = rapid.Custom(func(t *rapid.T) story {
 	p := &poolSetting{
 		Config: pool.Config{Group: "w", MaxJobTime: 2 * time.Hour, Max: oneOf(t, 6, 4, maxCount, 2, 1),
 			JobsPerMachine: oneOf(t, 1, 2, 1, 4), MaxUses: oneOf(t, 0, 1, 0, 3),
-			IdleTime: oneOf[time.Duration](t, 10, 1, 30) * time.Minute, ZeroAfter: oneOf(t, 0, 15*time.Minute)},
+			IdleTime: oneOf[time.Duration](t, 10, 1, 30) * time.Minute, ZeroAfter: oneOf(t, 0, 15*time.Minute),
+			BilledPer: oneOf(t, 0, 0, 0, time.Hour)},
 		retry:    provisioning.RetryPolicy{BootstrapTimeout: oneOf[time.Duration](t, 5, 10) * time.Minute, MaxRestartDelay: oneOf(t, time.Hour, time.Minute)},
 		jobGap:   oneOf[time.Duration](t, 8, 4, 30) * time.Minute,
 		longJobs: oneOf(t, 1, 4, 0),

@@ -51,7 +51,7 @@ func (w *world) judgePoolRent(m *machine) {
 	for _, other := range w.machines {
 		spend += other.price
 	}
-	if limit := w.operator.shape.MaxSpendPerHour; len(w.machines) >= w.pool.Max+g.surge() || limit > 0 && spend > limit {
+	if limit := w.operator.shape.MaxSpendPerHour; len(w.machines) >= w.maxInForce()+g.surge() || limit > 0 && spend > limit {
 		w.charge(aboveLimit, "%v is rented beside %v, for %v in all", m, w.machines, spend)
 	}
 	// All machines that were rented before the halt fail, too.
@@ -89,6 +89,7 @@ func (w *world) judgePoolLeaving(m *machine) {
 	switch silentFor := w.now - m.silentAt; {
 	case !m.takesJobs(), m.readyAt == 0, m.endsAt != 0, m.retired, w.usedUp(m), m.standIn:
 	case m.uses == 0 && w.recent(m.readyAt) && m.silentAt == 0: // it may have been released while it booted
+	case m.resized && w.recent(w.resizedAt):
 	case m.silentAt != 0 && silentFor >= tolerance:
 	case w.due(m):
 		if m.claims > 0 && m.silentAt == 0 {
@@ -96,6 +97,9 @@ func (w *world) judgePoolLeaving(m *machine) {
 		}
 	case m.group.floats() && w.moves(m.group): // it may be a stand-in
 	case m.spareAt != 0 && w.recent(m.spareAt):
+		if w.pool.BilledPer > 0 {
+			w.verdict.seen["end of a paid hour"]++
+		}
 		if w.pool.Warm > 0 && len(w.jobs.open) == 0 && len(w.machines) == 1 {
 			w.verdict.seen["scale to zero"]++
 		}

@@ -48,6 +48,9 @@ func lasts(d *time.Duration, holds bool, limit time.Duration) bool {
 // that nobody rents.
 func (w *world) judgeWaiting() {
 	waiting, free := w.waitingJobs(), w.roomOn(w.fit)
+	if w.during(pausedAll) && w.maxInForce() > w.pool.Max { // the pause keeps machines above Max, but they get no job
+		free = 0
+	}
 	if lasts(&w.besideRoom, w.serves() && waiting > 0 && free > 0, 2*time.Minute) {
 		w.charge(starvation, "%d jobs wait beside %d free places", waiting, free)
 	}
@@ -200,5 +203,5 @@ func (w *world) purpose(m *machine) (needed bool, stay time.Duration) {
 	if g.floats() && w.moves(g) { // any of them may be a stand-in
 		others -= g.surge() * w.pool.places()
 	}
-	return others < wanted || m.standIn && w.moves(g), w.pool.IdleTime
+	return others < wanted || m.standIn && w.moves(g), w.pool.IdleTime + w.pool.BilledPer
 }

@@ -94,6 +94,7 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 
 // openService begins with one job, because an image that has never worked is no fallback.
 func (w *world) openService() {
+	w.pool = new(*w.pool) // incidents change it
 	w.operator.shape.MaxSpendPerHour = w.pool.spendCap
 	w.doubts = map[provisioning.ExternalKey]float64{}
 	w.jobs = jobs{random: rand.New(rand.NewPCG(w.seed, 1)), open: []*job{{id: "first", length: 40 * time.Minute}}}
