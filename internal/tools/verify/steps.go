@@ -39,6 +39,8 @@ var steps = []step{
 	{name: "random traces", pkg: ".", tests: names("TestProp_RandomTraces"), checks: 5_000, audit: true, timeout: 60 * time.Minute},
 	{name: "planted bugs", pkg: "./internal/proof/planted", tests: names("TestNoBugNothingFound TestPlantedBugsAreFound TestRolloutBugsAreFound TestLeavingBugsAreFound TestAuditFindsForgottenWakeUps TestRareBugsAreFound"), timeout: 120 * time.Minute},
 	{name: "the judge", pkg: "./internal/proof/judge", tests: names("TestProp_G16NoWorkIsKilled"), audit: true, timeout: 30 * time.Minute},
+	{name: "the judge, over phonehome", pkg: "./internal/proof/judge", tests: names("TestProp_G16OverPhonehome"), audit: true, timeout: 30 * time.Minute},
+	{name: "the judge, with a job service", pkg: "./internal/proof/judge", tests: names("TestProp_JobService"), audit: true, timeout: 30 * time.Minute},
 	{name: "simulated crashes", pkg: "./internal/proof/crash", tests: names("TestCrashesCostNothing TestCrashesInTrouble TestCrashesEndNoJob TestCrashesWithAnInventory TestCrashesWhileStarting"), audit: true, timeout: 30 * time.Minute},
 	{name: "jobs of a pool", pkg: "./pool", tests: names("TestKills"), audit: true, timeout: 30 * time.Minute},
 	{name: "real crashes", dir: "examples/survive", pkg: ".", tests: names("TestCrash"), timeout: 30 * time.Minute},
