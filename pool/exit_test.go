@@ -39,6 +39,21 @@ func TestAgentsThatFinishCostNothing(t *testing.T) {
 	})
 }
 
+// The agents that finish while the service is down all report that in its first seconds.
+func TestAgentsThatFinishAroundARestartRentNothing(t *testing.T) {
+	play(t, singleUse(10), func(t *testing.T, w *world) {
+		w.start()
+		claims := w.claims(5)
+		w.start()
+		time.Sleep(5 * time.Second)
+		for _, c := range claims {
+			w.exit(c.Key, "0")
+		}
+		time.Sleep(time.Hour)
+		assert.Equal(t, 5, w.rented())
+	})
+}
+
 func TestTheResultOfAFinishedAgentHasAMinuteToArrive(t *testing.T) {
 	for _, restart := range []string{"before the exit", "after the exit"} {
 		play(t, singleUse(1), func(t *testing.T, w *world) {

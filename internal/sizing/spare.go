@@ -67,6 +67,8 @@ func (p *planner) misses(s *slot) bool {
 func (p *planner) lingers(s *slot) bool {
 	idle := p.now.Sub(p.neededAt(s))
 	switch {
+	case p.now.Sub(p.beganAt) < startGrace && !s.isFinished():
+		return true
 	case s.isEmpty(p.now):
 		return false
 	case s.rented && !s.ended && s.use() != doubtful:
