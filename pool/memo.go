@@ -12,7 +12,7 @@ import (
 
 // The memos of the pool of group G are JSON, with times in the driver's clock:
 //
-//	pool/G/       when the last job ended, if ZeroAfter is set
+//	pool/G/       when the last job ended or Warm was raised, if ZeroAfter is set
 //	pool/G/TOKEN  the usage of the machine whose key has this token
 func memoPrefix(group provisioning.NodeGroupID) string { return "pool/" + string(group) + "/" }
 

@@ -85,6 +85,31 @@ func TestAHigherWarmWakesAQuietPool(t *testing.T) {
 	})
 }
 
+func TestAHigherWarmOutlastsARestart(t *testing.T) {
+	story(t, Config{Max: 5, Warm: 1, ZeroAfter: time.Hour}, func(t *testing.T, w *world, s *process) {
+		time.Sleep(2 * time.Hour)
+		require.NoError(t, s.pool.Resize(Size{Max: 5, Warm: 3}))
+		time.Sleep(10 * time.Minute)
+		w.config.Warm = 3
+		w.start()
+		time.Sleep(45 * time.Minute)
+		require.Len(t, w.living(), 3)
+		time.Sleep(10 * time.Minute)
+		require.Empty(t, w.living())
+	})
+}
+
+// The jobs that waited have not asked again yet, so only the machines above Max may go (P5).
+func TestALowerMaxAtTheStartSparesTheOtherMachines(t *testing.T) {
+	story(t, Config{Max: 4, Warm: 4}, func(t *testing.T, w *world, _ *process) {
+		time.Sleep(time.Hour)
+		w.config.Max, w.config.Warm = 3, 0
+		w.start()
+		time.Sleep(50 * time.Second)
+		require.Len(t, w.living(), 3)
+	})
+}
+
 func TestAFullQueueRefusesNewJobs(t *testing.T) {
 	story(t, Config{Max: 5, Warm: 5, MaxWaiting: 2}, func(t *testing.T, w *world, s *process) {
 		time.Sleep(5 * time.Minute)
