@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -80,15 +81,22 @@ type change struct {
 	basis any
 	// warning says what would hold the change back. It is no part of the basis.
 	warning string
+	// endsJobs is true if the machines go without a drain.
+	endsJobs bool
 }
 
 // preview is the content of preview.json.
 type preview struct {
 	Text     string  `json:"text"`
 	Destroys int     `json:"destroys"` // number of machines
-	Entries  []entry `json:"entries"`  // the first of them
+	Entries  []entry `json:"entries"`  // the first of them, busy ones first
 	Confirm  string  `json:"confirm"`  // with it, the action is refused if the preview no longer holds
 	Warning  string  `json:"warning,omitempty"`
+	// Jobs counts the jobs on all these machines. They finish first, unless EndsJobs is true.
+	Jobs     int  `json:"jobs,omitempty"`
+	EndsJobs bool `json:"endsJobs,omitempty"`
+	// JobsUnknown is true if a tenant does not say what runs on some of the machines.
+	JobsUnknown bool `json:"jobsUnknown,omitempty"`
 }
 
 var errStale = refuse(http.StatusConflict, "nothing was done, because the cluster has changed since the preview")
@@ -112,15 +120,22 @@ func (h *handler) preview(args url.Values) (preview, error) {
 
 func (h *handler) previewOf(c change) (preview, error) {
 	var doomed []entry
-	facts := []string{c.text}
+	p, facts := preview{Text: c.text, Warning: c.warning, EndsJobs: c.endsJobs}, []string{c.text}
 	if c.ends != nil {
-		slots := h.controller.Slots()
+		slots, load := h.controller.Slots(), newWorkload(h.controller)
 		for i := range slots {
-			if !c.ends(&slots[i]) {
+			e := &slots[i]
+			if !c.ends(e) {
 				continue
 			}
-			if line := entryOf(&slots[i], h.controller.Driver()); line.Machine.ID != "" {
-				doomed, facts = append(doomed, line), append(facts, fmt.Sprint(line.Node, " ", slots[i].Attempt))
+			line := entryOf(e, h.controller.Driver(), load.of(e))
+			if line.Machine.ID == "" {
+				continue
+			}
+			doomed, facts = append(doomed, line), append(facts, fmt.Sprint(line.Node, " ", e.Attempt))
+			p.Jobs, p.JobsUnknown = p.Jobs+line.count(), p.JobsUnknown || load.lacks(e.Group)
+			if c.endsJobs { // nobody confirms the end of a job that the preview has not shown
+				facts = append(append(facts, string(line.Activity)), line.Jobs...)
 			}
 		}
 	}
@@ -129,7 +144,9 @@ func (h *handler) previewOf(c change) (preview, error) {
 	}
 	digest := hmac.New(sha256.New, h.key) // a plain hash would let a reader guess the secrets of a spec
 	err := json.NewEncoder(digest).Encode(c.basis)
-	return preview{c.text, len(doomed), listed(doomed), hex.EncodeToString(digest.Sum(nil)[:12]), c.warning}, err
+	slices.SortStableFunc(doomed, func(a, b entry) int { return min(b.count(), 1) - min(a.count(), 1) })
+	p.Destroys, p.Entries, p.Confirm = len(doomed), listed(doomed), hex.EncodeToString(digest.Sum(nil)[:12])
+	return p, err
 }
 
 // act changes the cluster.

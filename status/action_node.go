@@ -11,19 +11,22 @@ import (
 	"github.com/swactor/provisioning"
 )
 
-const (
-	reason    = "requested on the status page"
-	drainNote = "Running work finishes first only if the backend drains nodes."
-)
+const reason = "requested on the status page"
+
+// drainNote says what becomes of the work of a node that leaves a group.
+func (r request) drainNote(group provisioning.NodeGroupID) string {
+	if r.controller.Tenant(group) != nil { // every tenant is a Drainer
+		return "Running jobs finish first, unless the drain times out."
+	}
+	return "Running work finishes first only if the backend drains nodes."
+}
 
 func (r request) replace() (change, error) {
-	return r.endAttempt("%s gets another machine after the restart delay. This counts as a failure. "+drainNote,
-		provisioning.ReplaceRequested)
+	return r.endAttempt("%s gets another machine after the restart delay. This counts as a failure.", provisioning.ReplaceRequested)
 }
 
 func (r request) retire() (change, error) {
-	return r.endAttempt("%s gives its machine back and gets another one. This is no failure. "+drainNote,
-		provisioning.RetireRequested)
+	return r.endAttempt("%s gives its machine back and gets another one. This is no failure.", provisioning.RetireRequested)
 }
 
 func (r request) endDrain() (change, error) {
@@ -32,6 +35,7 @@ func (r request) endDrain() (change, error) {
 	if e, _ := r.controller.Explain(provisioning.LogicalNodeID(r.id)); err == nil && !drains(&e) {
 		return change{}, refuse(http.StatusConflict, "%s is not draining", r.id)
 	}
+	c.endsJobs = true
 	return c, err
 }
 
@@ -44,6 +48,9 @@ func (r request) endAttempt(format string, kind provisioning.ObservationKind) (c
 	s, text := r.controller.Status(), fmt.Sprintf(format, slot.Node)
 	if slot.Group == orphanGroup && s.Paused && !s.TearingDown {
 		return change{}, refuse(http.StatusConflict, "%s is an orphan, and orphans stay until you resume", r.id)
+	}
+	if kind != provisioning.NodeLost {
+		text += " " + r.drainNote(slot.Group)
 	}
 	if g := r.controller.Shape().Group(slot.Group); g != nil && g.Rollout != (provisioning.Rollout{}) {
 		text += " Afterwards a stand-in, or nodes that wait for their turn, may leave as usual."

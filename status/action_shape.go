@@ -5,6 +5,7 @@ package status
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"reflect"
@@ -126,14 +127,13 @@ func (r request) editGroup(id provisioning.NodeGroupID, edit func(provisioning.C
 	if err := edit(shape); err != nil {
 		return change{}, provisioning.UpdatePlan{}, err
 	}
-	shape.Generation = 0
-	plan, err := r.controller.PlanUpdate(shape)
+	plan, err := r.plan(shape, &before)
 	planned := make(map[provisioning.LogicalNodeID]bool)
 	for _, slot := range slices.Concat(plan.Replaces, plan.Deletes) {
 		planned[slot.Node] = slot.Group == id
 	}
 	c := change{
-		text: drainNote,
+		text: r.drainNote(id),
 		ends: func(e *provisioning.Explanation) bool { return planned[e.Node] && e.Intent == provisioning.Active },
 		apply: func(ctx context.Context) error {
 			stale := false
@@ -153,4 +153,25 @@ func (r request) editGroup(id provisioning.NodeGroupID, edit func(provisioning.C
 		c.text += " The cluster is paused, so some of this may wait until you resume."
 	}
 	return c, plan, err
+}
+
+// plan returns the plan for the current shape with one edited group. Of the slots that are only
+// added it lists just one. A million of them would take half a gigabyte, and the page asks for a
+// preview at each key.
+func (r request) plan(shape provisioning.ClusterShape, before *provisioning.NodeGroupSpec) (provisioning.UpdatePlan, error) {
+	g, reach := *shape.Group(before.GroupID), before.Count+1
+	for _, n := range r.controller.Driver().NodesOf(g.GroupID) { // a surge has nodes above the count
+		reach = max(reach, n.Record.Index+2)
+	}
+	if g.Count > reach {
+		// Only the controller knows its MaxNodes. It validates a changed shape that still has the
+		// current generation, and then refuses it without making a plan.
+		if _, err := r.controller.PlanUpdate(shape); errors.Is(err, provisioning.ErrInvalidShape) {
+			return provisioning.UpdatePlan{}, err
+		}
+		g.Count, shape.Groups = reach, slices.Clone(shape.Groups)
+		*shape.Group(g.GroupID) = g
+	}
+	shape.Generation = 0
+	return r.controller.PlanUpdate(shape)
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/swactor/provisioning"
 )
@@ -19,6 +20,7 @@ type concern struct {
 	Text    string                     `json:"text"`
 	State   state                      `json:"state,omitempty"`   // of the slots
 	Summary string                     `json:"summary,omitempty"` // the part of Text that State does not say
+	Since   time.Time                  `json:"since,omitzero"`    // when a job began to wait
 }
 
 // concernsOf returns what needs attention, the most urgent first. slots is empty if they are not drawn.
@@ -47,6 +49,9 @@ func concernsOf(s provisioning.Status, cluster provisioning.ClusterExplanation, 
 	rolling := make(map[provisioning.NodeGroupID]bool)
 	for _, g := range s.Groups {
 		rolling[g.Group] = !g.RolloutSince.IsZero() && g.Halted == 0 && !s.Paused
+		if g.Stalled != "" { // it is not cut, because it ends with what to change
+			all = append(all, concern{Urgency: 1, Text: fmt.Sprintf("The rollout of %s is stalled: %s", g.Group, g.Stalled)})
+		}
 		if g.Halted > 0 {
 			image := ""
 			if spec := shape.Group(g.Group); spec != nil && spec.Shape.Image != "" {
@@ -87,9 +92,13 @@ func concernsOf(s provisioning.Status, cluster provisioning.ClusterExplanation, 
 			all = append(all, concern{Urgency: urgencyOf(&e), Slots: e.Slots, Node: e.Node, Text: cut(e.String()), State: stateOf(&e), Summary: cut(summaryOf(&e))})
 		}
 	}
-	slices.SortStableFunc(all, func(a, b concern) int {
-		return cmp.Or(cmp.Compare(b.Urgency, a.Urgency), cmp.Compare(b.Slots, a.Slots))
-	})
+	slices.SortStableFunc(all, func(a, b concern) int { return cmp.Compare(b.Slots, a.Slots) })
+	return mostUrgent(all)
+}
+
+// mostUrgent returns the concerns that the page has room for. Equally urgent ones keep their order.
+func mostUrgent(all []concern) []concern {
+	slices.SortStableFunc(all, func(a, b concern) int { return cmp.Compare(b.Urgency, a.Urgency) })
 	return all[:min(len(all), maxConcerns)]
 }
 

@@ -52,3 +52,17 @@ func TestSuspectedNodeIsListedOnce(t *testing.T) {
 		require.Len(t, read(t, f.page).Attention, 1)
 	})
 }
+
+func TestStalledRolloutSaysWhatToChange(t *testing.T) {
+	withConfig(t, func() provisioning.ControllerConfig {
+		g := group("w", 2)
+		g.Rollout.Surge, g.Capacity.Alternatives = 1, []provisioning.Alternative{{Name: "on-demand", PricePerHour: 1}}
+		return provisioning.ControllerConfig{Shape: provisioning.ClusterShape{MaxSpendPerHour: 2, Groups: []provisioning.NodeGroupSpec{g}}}
+	}, func(t *testing.T, f *fleet) {
+		elapse(time.Hour)
+		f.update(func(g *provisioning.NodeGroupSpec) { g.Shape.Image = "v2" })
+		stalled := f.Status().Groups[0].Stalled
+		require.Contains(t, stalled, "MaxUnavailable")
+		require.Contains(t, read(t, f.page).Attention, concern{Urgency: 1, Text: "The rollout of w is stalled: " + stalled})
+	})
+}

@@ -39,6 +39,7 @@ type entry struct {
 	State   state                      `json:"state"`
 	Leaving provisioning.LeaveReason   `json:"leaving,omitempty"`
 	Machine machine                    `json:"machine,omitzero"`
+	work
 }
 
 // stranger is the state of a machine that has no slot and is not destroyed.
@@ -49,8 +50,8 @@ type nodeSource interface {
 	Node(provisioning.LogicalNodeID) (provisioning.ManagedNode, bool)
 }
 
-func entryOf(e *provisioning.Explanation, nodes nodeSource) entry {
-	line := entry{Node: e.Node, State: stateOf(e), Leaving: e.Leaving}
+func entryOf(e *provisioning.Explanation, nodes nodeSource, w work) entry {
+	line := entry{Node: e.Node, State: stateOf(e), Leaving: e.Leaving, work: w}
 	if n, ok := nodes.Node(e.Node); ok && n.Attempt == e.Attempt { // a pass may have run since e
 		line.Machine = machineOf(&n)
 	}
@@ -91,14 +92,20 @@ func (h *handler) forgotten(slots []provisioning.Explanation) []entry {
 	all := h.strangers()
 	for i := range slots {
 		if slots[i].Group == orphanGroup && len(all) < maxListed {
-			all = append(all, entryOf(&slots[i], h.controller.Driver()))
+			all = append(all, entryOf(&slots[i], h.controller.Driver(), work{}))
 		}
 	}
 	return listed(all)
 }
 
 // listed returns the entries that an answer has room for. It never returns nil.
-func listed(all []entry) []entry { return append([]entry{}, all[:min(len(all), maxListed)]...) }
+func listed(all []entry) []entry {
+	first := append([]entry{}, all[:min(len(all), maxListed)]...)
+	for i := range first {
+		first[i].work = first[i].brief()
+	}
+	return first
+}
 
 // slotView is the content of slot.json: an explanation with more fields.
 type slotView struct {
@@ -107,6 +114,7 @@ type slotView struct {
 	Summary     string  `json:"summary"`
 	Machine     machine `json:"machine,omitzero"`
 	Failure     string  `json:"failure,omitempty"`
+	work
 }
 
 // failureOf returns the last failure of a slot. It may quote an agent's output, so a slot that
@@ -119,8 +127,8 @@ func failureOf(e *provisioning.Explanation) string {
 }
 
 func (h *handler) slotView(e provisioning.Explanation) slotView {
-	line := entryOf(&e, h.controller.Driver())
-	return slotView{e, line.State, withoutRule(&e), line.Machine, failureOf(&e)}
+	line := entryOf(&e, h.controller.Driver(), newWorkload(h.controller).of(&e))
+	return slotView{e, line.State, withoutRule(&e), line.Machine, failureOf(&e), line.work}
 }
 
 // MarshalJSON joins two objects. Embedding would promote the explanation's MarshalJSON.

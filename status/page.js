@@ -28,14 +28,22 @@ function span(ms) {
 const ago = time => span(now() - Date.parse(time));
 const perHour = price => price.toLocaleString("en", { minimumFractionDigits: 2, maximumFractionDigits: 6 }) + "/h";
 const classOf = state => state.replaceAll(" ", "-");
+/** @type {(slot: {state: string, activity?: string}) => string} */
+const lookOf = slot => classOf(slot.state) + (slot.activity ? " " + slot.activity : "");
 const poolOf = group => (data.pools || []).find(p => p.group === group);
 const clock = new Intl.DateTimeFormat("en-GB", { month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", second: "2-digit", timeZoneName: "short" });
 
 /** Returns the JSON of an answer, or {refused: its text}. @type {(path: string, args: Object, method?: string) => Promise<Object>} */
 async function ask(path, args, method = "GET") {
   const r = await fetch(path + "?" + new URLSearchParams(args), { method, signal: AbortSignal.timeout(20000) });
-  if (!r.ok) return { refused: (await r.text()).trim() || "status " + r.status };
+  if (!r.ok) return { refused: await reasonOf(r) };
   return r.status === 204 ? {} : r.json();
+}
+
+/** Returns why a request was refused. A proxy may answer with a whole web page instead. @type {(r: Response) => Promise<string>} */
+async function reasonOf(r) {
+  const text = r.headers.get("Content-Type")?.startsWith("text/plain") ? (await r.text()).trim() : "";
+  return text.slice(0, 2000) || `status ${r.status} ${r.statusText}`.trim();
 }
 
 /**
@@ -72,6 +80,7 @@ function show() {
   showGroups();
   showList(byId("attention"), data.attention, (li, c) => {
     li.dataset.bad = c.urgency;
+    if (c.since) make("b", li, `For ${ago(c.since)} `);
     if (!c.state) return li.append(c.text);
     make("b", li, `${count(c.slots)} ${c.state} `);
     li.append((c.slots > 1 ? "such as " : "") + c.node + (c.summary ? ": " + c.summary : ""));
@@ -138,13 +147,13 @@ function showGroups() {
     parts.alternatives.textContent = alternatives.map(aboutAlternative).join(" · ");
     parts.halt.hidden = !g?.halted; // the slot that failed may be gone
     redraw(parts.halt, next => next.append(g?.haltReason || ""));
+    showCells(parts, states.get(name) || "", data.activity?.[name] || "", totals);
     const pool = poolOf(name);
     parts.pool.hidden = !pool;
-    parts.pool.textContent = pool ? aboutPool(pool) : "";
+    parts.pool.textContent = pool ? `${aboutJobs(pool)}\n${aboutMachines(pool, parts.slots)}` : "";
     offer(parts.retry, "retry", name, g?.halted);
     offer(parts.back, "roll-back", name, data.fallbacks?.includes(name));
     offer(parts.resize, "resize", name, g && !pool && name !== "/orphans", g?.desired);
-    showCells(parts, states.get(name) || "", totals);
   }
   for (const [name, parts] of groups) {
     if (seen.has(name)) continue;
@@ -152,10 +161,10 @@ function showGroups() {
     groups.delete(name);
   }
   redraw(byId("legend"), next => {
-    for (const state of data.states.filter(state => totals.has(state))) {
+    for (const state of [...data.states, "busy", "idle"].filter(state => totals.has(state))) {
       const key = make("button", next);
       key.dataset.state = state;
-      make("i", key, undefined, "swatch " + classOf(state));
+      make("i", key, undefined, "swatch " + (state === "busy" || state === "idle" ? "ready " : "") + classOf(state));
       key.append(`${state} ${count(totals.get(state))}`);
     }
   });
@@ -182,15 +191,35 @@ function aboutGroup(g) {
   if (g.suspected) text += `; ${count(g.suspected)} suspected`;
   if (g.notReadySince) text += `; incomplete for ${ago(g.notReadySince)}`;
   if (g.halted) text += `; rollout halted ${ago(g.rolloutSince)} ago`;
-  else if (g.rolloutSince) text += `; rollout for ${ago(g.rolloutSince)}`;
+  else if (g.rolloutSince) text += `; rollout for ${ago(g.rolloutSince)}` + (g.stalled ? " and stalled" : "");
   return text + (g.rolloutSince ? `, ${count(g.ready)} with the new spec` : "");
 }
 
-function aboutPool(p) {
+/**
+ * @typedef {{serving: boolean, claims: number, waiting: number, waitingSince?: string, reason?: string,
+ *   waits: {count: number, sum: number}, busy: number, idle: number, starting: number, max: number, warm: number}} Pool
+ */
+
+/** @type {(p: Pool) => string} */
+function aboutJobs(p) {
+  if (!p.serving) return "The jobs are not known at the moment.";
   let text = `Jobs: ${count(p.claims)} running, ${count(p.waiting)} waiting`;
-  if (p.waitingSince) text += `, the first for ${ago(p.waitingSince)}`;
-  if (p.waits.count) text += `; mean wait ${span(p.waits.sum / p.waits.count / 1e6)}`;
-  return text + `. Machines: ${count(p.busy)} busy, ${count(p.idle)} idle, ${count(p.starting)} starting.`;
+  if (p.waitingSince) text += `, the oldest for ${ago(p.waitingSince)}`;
+  if (p.reason) text += ` (${p.reason})`;
+  // The mean is that of the jobs that got a machine, so it says nothing about a queue that is stuck.
+  if (p.waits.count && !p.waiting) text += `; mean wait so far ${span(p.waits.sum / p.waits.count / 1e6)}`;
+  return text + ".";
+}
+
+/** A pool also counts a slot as starting if it gets no machine. Its cell knows better. @type {(p: Pool, cells: {state: string}[]) => string} */
+function aboutMachines(p, cells) {
+  if (!p.serving) return "";
+  const inState = state => cells.filter(cell => cell.state === state).length;
+  const starting = cells.length ? inState("renting") + inState("booting") : p.starting;
+  let text = `Machines: ${count(p.busy)} busy, ${count(p.idle)} idle, ${count(starting)} starting`;
+  for (const state of ["waiting", "sold out", "at the cap", "failed"]) if (inState(state)) text += `, ${count(inState(state))} ${state}`;
+  if (p.max) text += `; Max is ${count(p.max)}`;
+  return text + (p.warm ? `, Warm is ${count(p.warm)}.` : ".");
 }
 
 /** Yields the index and the letter of each slot. @type {(runs: string) => Iterable<[number, string]>} */
@@ -203,14 +232,16 @@ function* lettersOf(runs) {
   }
 }
 
-// showCells sets the index and the state of each cell. Then drawCells draws them.
-function showCells(parts, runs, totals) {
+// showCells sets the index, the state and the activity of each cell. Then drawCells draws them.
+function showCells(parts, runs, activityRuns, totals) {
+  const activities = new Map(lettersOf(activityRuns));
   let at = 0;
   for (const [index, letter] of lettersOf(runs)) {
     const cell = parts.slots[at++] ??= make("i", parts.cells);
     cell.index = index;
     cell.state = data.states[letter.charCodeAt(0) - 97];
-    totals.set(cell.state, (totals.get(cell.state) || 0) + 1);
+    cell.activity = { b: "busy", i: "idle" }[activities.get(index)];
+    for (const key of [cell.state, cell.activity]) if (key) totals.set(key, (totals.get(key) || 0) + 1);
   }
   for (const cell of parts.slots.splice(at)) cell.remove();
   parts.cells.classList.toggle("few", data.status.desired <= 200);
@@ -223,7 +254,7 @@ function drawCells() {
   for (const [name, parts] of groups) {
     for (const cell of parts.slots) {
       const matches = !matching || matching.get(name)?.get(cell.index) === "y";
-      const look = classOf(cell.state) + (matches ? "" : " other") + (name + "-" + cell.index === chosen ? " chosen" : "");
+      const look = lookOf(cell) + (matches ? "" : " other") + (name + "-" + cell.index === chosen ? " chosen" : "");
       if (cell.look !== look) cell.className = cell.look = look;
     }
   }
@@ -245,10 +276,22 @@ function showChart() {
     (begin <= Date.parse(data.since) ? ", when this process began to watch" : "");
 }
 
+/** The server has answered, but not with the status. The message is its reason. */
+class Unavailable extends Error {}
+
+let heardAt = 0; // when the server last sent or confirmed the status
+
 function lost(e) {
   console.warn(e);
+  const answered = e instanceof Unavailable;
   document.body.dataset.lost = true;
-  showBadge({ text: "connection lost", urgency: 2 });
+  document.body.toggleAttribute("data-empty", !data);
+  showBadge({ text: answered ? "unavailable" : "connection lost", urgency: 2 });
+  byId("lost").hidden = false;
+  redraw(byId("lost"), next => {
+    make("b", next, answered ? "The server says: " + e.message : "The server does not answer.");
+    next.append((heardAt ? `Everything below is from ${clock.format(heardAt)}. ` : "") + "The page keeps trying.");
+  });
 }
 
 // Each answer is complete, so a lost connection needs no special care.
@@ -260,9 +303,12 @@ async function update() {
       data = await r.json();
       tag = r.headers.get("ETag");
       ahead = Date.parse(data.status.now) - Date.now();
-    } else if (r.status !== 304) throw new Error("status " + r.status);
+    } else if (r.status !== 304) throw new Unavailable(await reasonOf(r));
+    heardAt = now();
     show(); // also without news, because ages grow
     delete document.body.dataset.lost;
+    delete document.body.dataset.empty;
+    byId("lost").hidden = true;
     showChart();
     if (!performance.getEntriesByName("shown").length) performance.mark("shown");
     await explain();

@@ -36,8 +36,18 @@ async function preview({ action, id }, refused = "") {
   byId("warning").textContent = p.warning || "";
   byId("destroys").textContent = `This destroys ${p.destroys ? count(p.destroys) : "no"} machine${p.destroys > 1 ? "s" : ""}.`;
   byId("action").dataset.destroys = p.destroys > 0;
+  byId("ends").textContent = aboutDoomedJobs(p);
+  byId("action").dataset.ends = Boolean(p.endsJobs);
   showEntries(byId("doomed"), p.entries, p.destroys);
   byId("confirm").disabled = byId("preview").hidden = false;
+}
+
+/** @type {(p: {jobs?: number, endsJobs?: boolean, jobsUnknown?: boolean}) => string} */
+function aboutDoomedJobs({ jobs, endsJobs, jobsUnknown }) {
+  const unknown = jobsUnknown ? "Jobs may run there that are not listed." : "";
+  if (!jobs) return unknown;
+  const number = `${count(jobs)} job${jobs > 1 ? "s" : ""}`;
+  return `${endsJobs ? `It ends ${number}.` : `It waits for ${number}.`} ${unknown}`.trim();
 }
 
 byId("size").oninput = () => preview(proposed);

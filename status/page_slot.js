@@ -3,7 +3,7 @@
 /**
  * @typedef {{provider?: string, id?: string, address?: string, type?: string, region?: string, zone?: string,
  *   rentedAt?: string, rentedFor?: string, alternative?: string, pricePerHour?: number}} Machine
- * @typedef {{node?: string, state: string, leaving?: string, machine?: Machine}} Entry
+ * @typedef {{node?: string, state: string, leaving?: string, machine?: Machine, activity?: string, jobs?: string[], moreJobs?: number}} Entry
  * @typedef {[string, string | number | undefined]} Fact
  */
 
@@ -15,9 +15,14 @@ const factsOf = (m = {}) => [["provider", m.provider], ["ID", m.id], ["address",
 /** @type {(list: HTMLElement, entries: Entry[], total: number) => void} */
 function showEntries(list, entries, total) {
   showList(list, entries, (li, e) => {
-    make("i", li, undefined, "swatch " + classOf(e.state));
+    make("i", li, undefined, "swatch " + lookOf(e));
     make("b", li, (e.node || e.machine.id) + " ");
-    li.append(e.state + (e.leaving && e.leaving !== e.state ? ` (${e.leaving})` : ""));
+    li.append(e.state + (e.leaving && e.leaving !== e.state ? ` (${e.leaving})` : "") + (e.activity ? ", " + e.activity : ""));
+    for (const [i, job] of (e.jobs || []).entries()) {
+      li.append(i ? ", " : " with ");
+      make("span", li, job, "job");
+    }
+    if (e.moreJobs) li.append(` and ${count(e.moreJobs)} more`);
     make("div", li, factsOf(e.machine).filter(([, value]) => value).map(fact => fact.join(" ")).join(" · "), "soft");
   }, total > entries.length && `and ${count(total - entries.length)} more`);
 }
@@ -47,6 +52,7 @@ async function search() {
   if (text !== byId("search").value.trim()) return;
   matching = answer.cells && new Map(Object.entries(answer.cells).map(([group, runs]) => [group, new Map(lettersOf(runs))]));
   byId("found").textContent = answer.refused || (text && count(answer.found) + " found");
+  if (answer.found === 0 && data?.pools?.some(p => p.waiting)) byId("found").append(" (a job that waits has no machine yet)");
   showEntries(byId("matches"), answer.entries || [], answer.found);
   drawCells();
   return answer.entries?.[0];
@@ -65,7 +71,11 @@ async function explain() {
   if (id !== chosen) return;
   byId("slot").hidden = false;
   byId("slot-name").textContent = id;
-  byId("slot-state").textContent = e.state || "";
+  byId("slot-state").textContent = [e.state, e.activity].filter(Boolean).join(", ");
+  showList(byId("slot-jobs"), e.jobs || [], (li, job) => {
+    make("span", li, "job ", "soft");
+    make("span", li, job, "job");
+  });
   // A failure may have many lines of output, so it stands only once.
   const brief = text => e.failure ? text?.replace(": " + e.failure, ": see the failure") : text;
   redraw(byId("slot-text"), next => next.append(e.refused || brief(e.summary)));
@@ -99,7 +109,7 @@ byId("legend").onclick = e => {
 };
 byId("close").onclick = () => { chosen = null; byId("slot").hidden = true; drawCells(); };
 byId("groups").onclick = e => { if (e.target.index !== undefined) choose(nameOf(e.target)); };
-byId("groups").onmouseover = e => { if (e.target.index !== undefined) e.target.title = nameOf(e.target) + ": " + e.target.state; };
+byId("groups").onmouseover = e => { if (e.target.index !== undefined) e.target.title = nameOf(e.target) + ": " + [e.target.state, e.target.activity].filter(Boolean).join(", "); };
 for (const list of ["attention", "events", "restored", "matches", "forgotten"]) byId(list).onclick = byId(list).onkeydown = e => {
   const li = e.target.closest("li[data-node]");
   if (li && (e.type === "click" || e.key === "Enter")) choose(li.dataset.node);

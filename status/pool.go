@@ -1,25 +1,70 @@
-// This file adds the jobs of pools to the page.
+// This file adds the figures of pools to the page, and the jobs that wait.
 
 package status
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
+	"time"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/pool"
 )
 
-// addPools shows each tenant that has the method Stats of a pool.
-func (v *view) addPools(c *provisioning.Controller) {
-	for _, g := range v.Status.Groups {
-		tenant, ok := c.Tenant(g.Group).(interface{ Stats() pool.Stats })
-		if !ok {
-			continue
-		}
-		stats := tenant.Stats()
-		v.Pools = append(v.Pools, stats)
-		if stats.Err != nil && !v.Status.TearingDown {
-			v.Attention = slices.Insert(v.Attention, 0, concern{Urgency: 2, Text: cut("The pool of " + string(g.Group) + " cannot size its group: " + stats.Err.Error())})
+const (
+	// maxQueues limits the queues among the concerns, so that many pools leave room for the rest.
+	maxQueues = 5
+	// longWait is when a job has waited too long even for a boot or a full pool. The alert
+	// ProvisioningJobWaits has the same limit.
+	longWait = 30 * time.Minute
+)
+
+// poolsOf returns the figures of each tenant that has the method Stats of a pool.
+func poolsOf(c *provisioning.Controller, s provisioning.Status) (pools []pool.Stats) {
+	for _, g := range s.Groups {
+		if tenant, ok := c.Tenant(g.Group).(interface{ Stats() pool.Stats }); ok {
+			pools = append(pools, tenant.Stats())
 		}
 	}
+	return pools
+}
+
+// poolConcerns returns the errors of the pools, and the queues that need attention most.
+func poolConcerns(pools []pool.Stats) []concern {
+	var errs, queues []concern
+	for _, p := range pools {
+		if p.Err != nil {
+			errs = append(errs, concern{Urgency: 2, Text: cut(fmt.Sprintf("The pool of %s fails: %v", p.Group, p.Err))})
+		}
+		if p.Waiting > 0 {
+			queues = append(queues, queueConcern(&p))
+		}
+	}
+	slices.SortStableFunc(queues, func(a, b concern) int {
+		return cmp.Or(cmp.Compare(b.Urgency, a.Urgency), a.Since.Compare(b.Since))
+	})
+	return append(errs, queues[:min(len(queues), maxQueues)]...)
+}
+
+// queueConcern names the oldest waiting job of a pool, and why it waits.
+func queueConcern(p *pool.Stats) concern {
+	c := concern{Text: fmt.Sprintf("A job waits in %s", p.Group), Since: p.WaitingSince}
+	if p.OldestJob != "" { // not every tenant knows it
+		c.Text = fmt.Sprintf("Job %q waits in %s", cut(p.OldestJob), p.Group)
+	}
+	if p.Waiting > 1 {
+		c.Text += fmt.Sprintf(" with %d more behind it", p.Waiting-1)
+	}
+	if p.Reason != "" {
+		c.Text += fmt.Sprintf(" (%s)", p.Reason)
+	}
+	if p.Detail != "" {
+		c.Text += ": " + cut(p.Detail)
+	}
+	routine := p.Reason == "" || p.Reason == pool.WaitBooting || p.Reason == pool.WaitMax
+	if !routine || p.QueueAge > longWait {
+		c.Urgency = 1
+	}
+	return c
 }

@@ -9,9 +9,10 @@ import (
 )
 
 const (
-	maxEvents = 60
-	maxPoints = 300
-	day       = 24 * time.Hour
+	maxEvents   = 60
+	maxFailures = maxEvents / 2 // lines that good news does not push out
+	maxPoints   = 300
+	day         = 24 * time.Hour
 )
 
 // recorder keeps what a controller does not: the latest events, and the counts over
@@ -75,6 +76,11 @@ func (r *recorder) onEvent(e provisioning.Event) {
 	if !shown {
 		return
 	}
+	if e.Kind == provisioning.EventUpdateAccepted && e.Reason != "" {
+		if e.Reason = r.withoutResizes(e.Reason); e.Reason == "" {
+			return
+		}
+	}
 	why := cause{e.Kind, e.Generation, e.Reason}
 	if e.Err != nil {
 		why.reason += e.Err.Error()
@@ -106,9 +112,24 @@ func (r *recorder) note(text string, bad bool) {
 // push adds a line. The caller holds mu.
 func (r *recorder) push(e event) {
 	if len(r.events) == maxEvents {
-		r.events = slices.Delete(r.events, 0, 1)
+		i := r.expendable(e.At)
+		r.events = slices.Delete(r.events, i, i+1)
 	}
 	r.events = append(r.events, e)
+}
+
+// expendable returns the index of the line that makes room for a new one. That is the oldest
+// line, but the latest failures stay for a day: a busy cluster has lines of good news every minute.
+func (r *recorder) expendable(now time.Time) int {
+	oldest, failures := 0, 0
+	for i, e := range slices.Backward(r.events) {
+		if e.Bad && failures < maxFailures && now.Sub(e.At) < day {
+			failures++
+		} else {
+			oldest = i
+		}
+	}
+	return oldest
 }
 
 // importance reports whether the page shows a kind of event, and whether it is bad

@@ -83,3 +83,26 @@ func TestEventsKeepTheOrderOfActions(t *testing.T) {
 		require.Regexp(t, `(?s)retire w-0.*Deleting w-0.*Ready w-0.*Paused.*Resumed.*retire w-3.*Deleting w-3.*Ready w-3.*Paused.*Resumed.*Error in resize w`, story)
 	})
 }
+
+func TestGoodNewsDoesNotPushFailuresOut(t *testing.T) {
+	var r recorder
+	at := time.Now()
+	// tell adds lines, a minute apart, and returns how many of all lines are failures.
+	tell := func(lines int, kind provisioning.EventKind) (failures int) {
+		for range lines {
+			at = at.Add(time.Minute)
+			r.onEvent(provisioning.Event{Kind: kind, Node: "w-0", At: at})
+		}
+		for _, e := range r.events {
+			if e.Bad {
+				failures++
+			}
+		}
+		return failures
+	}
+	require.Equal(t, maxEvents, tell(100, provisioning.EventAttemptFailed))
+	last := at
+	require.Equal(t, maxFailures, tell(100, provisioning.EventReady), "half of the lines are for what happens now")
+	require.Equal(t, last, r.events[maxFailures-1].At, "the latest failures stay")
+	require.Zero(t, tell(24*60, provisioning.EventReady), "but only for a day")
+}

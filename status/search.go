@@ -20,13 +20,14 @@ const maxQuery = 500 // bytes
 // matches is the content of search.json.
 type matches struct {
 	Found   int     `json:"found"`
-	Entries []entry `json:"entries"` // the first ones; an exact name, ID or address comes first
+	Entries []entry `json:"entries"` // the first ones; an exact name, ID, address or job comes first
 	// Cells has the slots of each group as in status.json: "y" matches, and "n" does not.
 	Cells map[provisioning.NodeGroupID]string `json:"cells"`
 }
 
-// query is a search. Its texts are in lower case.
+// query is a search. Its text and words are in lower case.
 type query struct {
+	typed  string // as it was typed, because the name of a job may look like any other search
 	text   string
 	words  []string
 	bounds []func(*machine) bool
@@ -52,7 +53,7 @@ func parseQuery(text string, now time.Time) (query, error) {
 	if len(text) > maxQuery {
 		return query{}, refuse(http.StatusBadRequest, "a search has at most %d bytes", maxQuery)
 	}
-	q := query{text: attemptSuffix.ReplaceAllString(strings.ToLower(strings.TrimSpace(text)), "$1")}
+	q := query{typed: strings.TrimSpace(text), text: attemptSuffix.ReplaceAllString(strings.ToLower(strings.TrimSpace(text)), "$1")}
 	for word := range strings.FieldsSeq(spacedBound.ReplaceAllString(q.text, "$1$2$3")) {
 		parts := boundPattern.FindStringSubmatch(word)
 		if parts == nil {
@@ -83,10 +84,17 @@ func beyond[T time.Duration | float64](value, limit T, above bool) bool {
 
 // finds reports whether an entry is within all bounds, and it or its details have all words.
 func (q *query) finds(e *entry, details ...string) bool {
+	if slices.Contains(e.Jobs, q.typed) {
+		return true
+	}
+	if wanted := activity(q.text); wanted == busy || wanted == idle { // or "busy" would find the image "busybox"
+		return e.Activity == wanted
+	}
 	if slices.Contains(states, state(q.text)) { // or "ready" would find "already"
 		return e.State == state(q.text) || string(e.Leaving) == q.text
 	}
 	m := &e.Machine
+	details = append(append(details, string(e.Activity)), e.Jobs...)
 	if m.PricePerHour > 0 {
 		details = append(details, strconv.FormatFloat(m.PricePerHour, 'f', 6, 64))
 	}
@@ -95,11 +103,11 @@ func (q *query) finds(e *entry, details ...string) bool {
 		!slices.ContainsFunc(q.bounds, func(within func(*machine) bool) bool { return !within(m) })
 }
 
-// names reports whether the search is the whole name, ID or address of an entry.
+// names reports whether the search is the whole name, ID or address of an entry, or of one of its jobs.
 func (q *query) names(e *entry) bool {
 	is := func(name string) bool { return name != "" && strings.EqualFold(name, q.text) }
 	host, _, err := net.SplitHostPort(e.Machine.Address)
-	return is(string(e.Node)) || is(string(e.Machine.ID)) || is(e.Machine.Address) || err == nil && is(host)
+	return is(string(e.Node)) || is(string(e.Machine.ID)) || is(e.Machine.Address) || err == nil && is(host) || slices.Contains(e.Jobs, q.typed)
 }
 
 func (h *handler) search(text string) (matches, error) {
@@ -129,9 +137,10 @@ func (h *handler) search(text string) (matches, error) {
 		result.Found++
 		return 'y'
 	}
+	load := newWorkload(h.controller)
 	for group := range byGroup(slots) {
 		result.Cells[group[0].Group] = runsOf(group, func(e *provisioning.Explanation) byte {
-			return try(entryOf(e, nodes), string(e.Covers), e.Image, e.Stage.String(), e.DeleteReason, failureOf(e), e.LastError)
+			return try(entryOf(e, nodes, load.of(e)), string(e.Covers), e.Image, e.Stage.String(), e.DeleteReason, failureOf(e), e.LastError)
 		})
 	}
 	for _, line := range h.strangers() {

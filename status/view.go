@@ -29,13 +29,23 @@ type view struct {
 	Events    []event              `json:"events"` // the latest first
 	Pools     []pool.Stats         `json:"pools,omitempty"`
 
-	Since     time.Time                        `json:"since"` // when the page began to record History and Events
-	Badge     badge                            `json:"badge"`
-	States    []state                          `json:"states"`
-	Forgotten []entry                          `json:"forgotten"`           // the first strangers and orphans
-	Allowed   []string                         `json:"allowed"`             // the routes of the actions
-	Fallbacks []provisioning.NodeGroupID       `json:"fallbacks,omitempty"` // the groups that the page can roll back
-	Unlisted  map[provisioning.NodeGroupID]int `json:"unlisted,omitempty"`
+	Since     time.Time                           `json:"since"` // when the page began to record History and Events
+	Badge     badge                               `json:"badge"`
+	States    []state                             `json:"states"`
+	Forgotten []entry                             `json:"forgotten"`           // the first strangers and orphans
+	Allowed   []string                            `json:"allowed"`             // the routes of the actions
+	Fallbacks []provisioning.NodeGroupID          `json:"fallbacks,omitempty"` // the groups that the page can roll back
+	Unlisted  map[provisioning.NodeGroupID]int    `json:"unlisted,omitempty"`
+	Activity  map[provisioning.NodeGroupID]string `json:"activity,omitempty"`
+}
+
+// timeless returns a copy without the fields that time alone changes.
+func (v view) timeless() view {
+	v.Status.Now, v.Pools = time.Time{}, slices.Clone(v.Pools)
+	for i := range v.Pools {
+		v.Pools[i].QueueAge = 0
+	}
+	return v
 }
 
 // cells has the stages of the slots of a group, as the package documentation says.
@@ -58,7 +68,10 @@ func (h *handler) view() view {
 	v.Slots, v.Forgotten = cellsOf(slots), h.forgotten(slots)
 	v.Unlisted = unlisted(v.Status, slots)
 	v.Attention = concernsOf(v.Status, cluster, slots, h.controller.Shape())
-	v.addPools(h.controller)
+	v.Pools, v.Activity = poolsOf(h.controller, v.Status), newWorkload(h.controller).cells(slots)
+	if !v.Status.TearingDown {
+		v.Attention = mostUrgent(slices.Insert(v.Attention, 0, poolConcerns(v.Pools)...))
+	}
 	v.Badge = badgeOf(v.Status, v.Attention)
 	for stage := provisioning.StageNew; stage <= provisioning.StageDestroyed; stage++ {
 		v.Stages = append(v.Stages, stage)

@@ -1,0 +1,112 @@
+// This file finds out which jobs run on a machine.
+
+package status
+
+import (
+	"slices"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/pool"
+)
+
+// jobKeeper is a tenant that knows the jobs of its machines. The package documentation describes it.
+type jobKeeper interface {
+	Stats() pool.Stats
+	Jobs() map[provisioning.ExternalKey][]string
+}
+
+// activity says whether a machine has a job. It is empty if that is unknown, or if the machine
+// has none and is not ready.
+type activity string
+
+const (
+	busy activity = "busy"
+	idle activity = "idle"
+)
+
+// work is what a machine does for its tenant.
+type work struct {
+	Activity activity `json:"activity,omitempty"`
+	Jobs     []string `json:"jobs,omitempty"`     // may be empty for a busy machine, if its tenant knows no names
+	MoreJobs int      `json:"moreJobs,omitempty"` // number of the names that a list has no room for
+}
+
+// maxNames is the number of jobs that a machine names in a list. It may have 256.
+const maxNames = 16
+
+// brief returns the work with the names that a list has room for.
+func (w work) brief() work {
+	shown := min(len(w.Jobs), maxNames)
+	return work{w.Activity, w.Jobs[:shown], len(w.Jobs) - shown}
+}
+
+// count returns the least number of jobs on the machine.
+func (w work) count() int {
+	if w.Activity != busy {
+		return 0
+	}
+	return max(1, len(w.Jobs))
+}
+
+// attempt names a machine within a run.
+type attempt struct {
+	node provisioning.LogicalNodeID
+	id   provisioning.NodeAttemptID
+}
+
+// workload has the jobs for one answer. It asks each tenant at most once.
+type workload struct {
+	controller *provisioning.Controller
+	groups     map[provisioning.NodeGroupID]map[attempt][]string // nil for a group whose jobs are unknown
+}
+
+func newWorkload(c *provisioning.Controller) workload {
+	return workload{c, make(map[provisioning.NodeGroupID]map[attempt][]string)}
+}
+
+// jobsOf returns the jobs of each busy machine of a group, or nil if they are unknown.
+func (l workload) jobsOf(group provisioning.NodeGroupID) map[attempt][]string {
+	jobs, asked := l.groups[group]
+	if asked {
+		return jobs
+	}
+	if tenant, ok := l.controller.Tenant(group).(jobKeeper); ok && tenant.Stats().Serving {
+		jobs = make(map[attempt][]string)
+		for key, names := range tenant.Jobs() {
+			slices.Sort(names)
+			jobs[attempt{key.Node, key.Attempt}] = names
+		}
+	}
+	l.groups[group] = jobs
+	return jobs
+}
+
+// lacks reports whether a group has a tenant whose jobs are unknown.
+func (l workload) lacks(group provisioning.NodeGroupID) bool {
+	return l.controller.Tenant(group) != nil && l.jobsOf(group) == nil
+}
+
+// of returns the work of the machine of a slot.
+func (l workload) of(e *provisioning.Explanation) work {
+	jobs := l.jobsOf(e.Group)
+	if names, ok := jobs[attempt{e.Node, e.Attempt}]; ok {
+		return work{Activity: busy, Jobs: names}
+	}
+	if jobs != nil && (stateOf(e) == ready || stateOf(e) == outdated) {
+		return work{Activity: idle}
+	}
+	return work{}
+}
+
+// cells returns the activities of the slots of each group whose jobs are known, as the package
+// documentation says.
+func (l workload) cells(slots []provisioning.Explanation) map[provisioning.NodeGroupID]string {
+	letters := map[activity]byte{busy: 'b', idle: 'i', "": 'n'}
+	all := make(map[provisioning.NodeGroupID]string)
+	for group := range byGroup(slots) {
+		if id := group[0].Group; l.jobsOf(id) != nil {
+			all[id] = runsOf(group, func(e *provisioning.Explanation) byte { return letters[l.of(e).Activity] })
+		}
+	}
+	return all
+}
