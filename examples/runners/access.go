@@ -20,8 +20,11 @@ type access struct {
 func (a access) open() bool { return a.public && a.token == "" }
 
 func (a access) warn(log *slog.Logger) {
-	if a.open() {
+	switch {
+	case a.open():
 		log.Warn("listening beyond loopback without $RUNNERS_TOKEN: anyone can change images and sizes, and jobs are refused")
+	case a.token == "":
+		log.Warn("$RUNNERS_TOKEN is not set: every account on this computer can run commands through this service")
 	}
 }
 
@@ -41,18 +44,31 @@ func (a access) guard(next http.Handler) http.Handler {
 	}))
 }
 
-// guardChanges also keeps out web pages whose name resolves to 127.0.0.1. A browser sends
-// an Origin with each PATCH, so one without it may come through a proxy of any name.
-func (a access) guardChanges(next http.Handler) http.Handler {
+// guardHost also keeps out web pages whose name resolves to 127.0.0.1. Their requests look like
+// those through a proxy with another name, so suspect chooses the ones that need a local name.
+func (a access) guardHost(next http.Handler, suspect func(*http.Request) bool) http.Handler {
 	return a.guard(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host := (&url.URL{Host: r.Host}).Hostname()
-		exempt := r.Method == http.MethodPatch && r.Header.Get("Origin") == ""
-		if !exempt && a.token == "" && !a.public && host != "localhost" && !net.ParseIP(host).IsLoopback() {
+		if a.token == "" && !a.public && host != "localhost" && !net.ParseIP(host).IsLoopback() && suspect(r) {
 			http.Error(w, "use the host localhost, or set $RUNNERS_TOKEN", http.StatusForbidden)
 			return
 		}
 		next.ServeHTTP(w, r)
 	}))
+}
+
+// guardReads suspects browsers on plain HTTP, and so lets Prometheus and proxies with TLS pass.
+// A browser always sends Accept-Language. It sends Sec-Fetch-Mode only with TLS or to a local
+// name, and a page cannot set that header.
+func (a access) guardReads(next http.Handler) http.Handler {
+	return a.guardHost(next, func(r *http.Request) bool {
+		return r.Header["Accept-Language"] != nil && r.Header["Sec-Fetch-Mode"] == nil
+	})
+}
+
+// guardChanges suspects all browsers, which send an Origin with each PATCH.
+func (a access) guardChanges(next http.Handler) http.Handler {
+	return a.guardHost(next, func(r *http.Request) bool { return r.Method != http.MethodPatch || r.Header.Get("Origin") != "" })
 }
 
 // guardJobs never lets strangers in, because a job is a shell command.
@@ -64,3 +80,22 @@ func (a access) guardJobs(next http.Handler) http.Handler {
 		http.Error(w, "jobs need $RUNNERS_TOKEN, because the service listens beyond loopback", http.StatusForbidden)
 	})
 }
+
+// onlyStatus reveals nothing of an answer but its status code. The reason for a failed health
+// check, for example, may name the database and its user.
+func onlyStatus(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		answer := statusRecorder{code: http.StatusOK, header: make(http.Header)}
+		next.ServeHTTP(&answer, r)
+		http.Error(w, strings.ToLower(http.StatusText(answer.code)), answer.code)
+	})
+}
+
+type statusRecorder struct {
+	code   int
+	header http.Header
+}
+
+func (s *statusRecorder) Header() http.Header            { return s.header }
+func (s *statusRecorder) WriteHeader(code int)           { s.code = code }
+func (s *statusRecorder) Write(body []byte) (int, error) { return len(body), nil }

@@ -121,6 +121,27 @@ func TestTheFilesOfAJobGoButItDoesNotRunAgain(t *testing.T) {
 	require.Eventually(t, func() bool { _, err := os.Stat(d.dir + "/results/A"); return os.IsNotExist(err) }, time.Minute, 50*time.Millisecond)
 }
 
+func TestTheOutputOfARunningJobIsLimitedOnDisk(t *testing.T) {
+	d := newDesk(t, startAgent)
+	result := d.run("A", `head -c 30000000 /dev/zero; until [ $(du -k ../output | cut -f1) -lt 9000 ]; do sleep 0.2; done; echo end`)
+	require.Regexp(t, "^0 \x00*end\n$", result)
+}
+
+func TestACanceledJobThatIgnoresSIGTERMIsKilled(t *testing.T) {
+	d := newDesk(t, startAgent)
+	go func() {
+		for ; t.Context().Err() == nil; time.Sleep(50 * time.Millisecond) {
+			if _, err := os.Stat(d.dir + "/jobs/A/work/began"); err == nil {
+				d.mu.Lock()
+				defer d.mu.Unlock()
+				d.listed["stop:A"] = ""
+				return
+			}
+		}
+	}()
+	require.Equal(t, "137 ", d.run("A", "trap '' TERM; touch began; sleep 1000"))
+}
+
 func TestJobsEndOnAFullDisk(t *testing.T) {
 	if exec.Command("unshare", "--mount", "true").Run() != nil {
 		t.Skip("needs root, to mount a small disk")

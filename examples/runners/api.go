@@ -33,11 +33,14 @@ func (s *Service) Handler() http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(promprovisioning.NewCollector(&s.counts, s.Status), promprovisioning.NewPoolCollector(pools...))
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", s.access.guard(promhttp.HandlerFor(registry, promhttp.HandlerOpts{Timeout: 5 * time.Second, MaxRequestsInFlight: 5})))
-	mux.Handle("/fleet/", s.access.guard(s.Page))
+	mux.Handle("GET /metrics", s.access.guardReads(promhttp.HandlerFor(registry, promhttp.HandlerOpts{Timeout: 5 * time.Second, MaxRequestsInFlight: 5})))
+	mux.Handle("/fleet/", s.access.guardReads(s.Page))
+	mux.Handle("GET /fleet/healthz", onlyStatus(s.Page)) // load balancers have no token
 	mux.Handle("PATCH /groups/{group}", s.access.guardChanges(endpoint(s.patchGroup)))
 	mux.Handle("PUT /groups/{group}/jobs/{job}", s.access.guardJobs(withoutWriteTimeout(s.AtOwner(endpoint(s.putJob)))))
 	mux.Handle("GET /groups/{group}/jobs/{job}", s.access.guardJobs(s.AtOwner(endpoint(s.getJob))))
+	mux.Handle("DELETE /groups/{group}/jobs/{job}", s.access.guardJobs(s.AtOwner(endpoint(s.deleteJob))))
+	mux.Handle("GET /groups/{group}/jobs", s.access.guardJobs(s.AtOwner(endpoint(s.listJobs))))
 	// Machines have credentials of their own.
 	mux.Handle("POST /home", s.AtOwner(s.backend))
 	mux.Handle("GET /home/jobs", s.AtOwner(endpoint(s.listTickets)))
@@ -65,7 +68,7 @@ func (e endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case errors.Is(err, errFull):
 		code = http.StatusTooManyRequests
 	case errors.Is(err, provisioning.ErrTeardown), errors.Is(err, provisioning.ErrStore), errors.Is(err, provisioning.ErrControllerClosed),
-		errors.Is(err, pool.ErrStopped), errors.Is(err, context.DeadlineExceeded):
+		errors.Is(err, errNotStored), errors.Is(err, pool.ErrStopped), errors.Is(err, context.DeadlineExceeded):
 		code = http.StatusServiceUnavailable
 	}
 	http.Error(w, err.Error(), code)
@@ -82,15 +85,13 @@ func withoutWriteTimeout(next http.Handler) http.Handler {
 	})
 }
 
-func decode(from io.Reader, to any) error {
-	d := json.NewDecoder(from)
-	d.DisallowUnknownFields()
-	return d.Decode(to)
-}
-
 func (s *Service) patchGroup(w http.ResponseWriter, r *http.Request) error {
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		return err
+	}
 	var change Change
-	if err := decode(r.Body, &change); err != nil {
+	if err := decode(body, &change); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), 30*time.Second) // longer than a takeover
@@ -138,8 +139,34 @@ func (s *Service) getJob(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	return answer(w, progress)
+}
+
+// deleteJob cancels a job, and answers when it has ended. A client may repeat the request.
+func (s *Service) deleteJob(w http.ResponseWriter, r *http.Request) error {
+	sh, err := s.shiftOf(r)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), 2*stopTimeout) // the store may be away
+	defer cancel()
+	if err := sh.cancel(ctx, r.PathValue("job")); err != nil {
+		return err
+	}
+	return s.getJob(w, r)
+}
+
+func (s *Service) listJobs(w http.ResponseWriter, r *http.Request) error {
+	sh, err := s.shiftOf(r)
+	if err != nil {
+		return err
+	}
+	return answer(w, sh.list())
+}
+
+func answer(w http.ResponseWriter, body any) error {
 	w.Header().Set("Content-Type", "application/json")
-	return json.NewEncoder(w).Encode(progress)
+	return json.NewEncoder(w).Encode(body)
 }
 
 // tasksOf returns what the machine that sent a request has to run.
@@ -159,7 +186,7 @@ func (s *Service) tasksOf(r *http.Request) (tasks []task, err error) {
 func (s *Service) taskOf(r *http.Request) (task, error) {
 	tasks, err := s.tasksOf(r)
 	for _, t := range tasks {
-		if t.ticket == r.PathValue("ticket") {
+		if t.Ticket == r.PathValue("ticket") {
 			return t, nil
 		}
 	}
@@ -169,16 +196,24 @@ func (s *Service) taskOf(r *http.Request) (task, error) {
 func (s *Service) listTickets(w http.ResponseWriter, r *http.Request) error {
 	tasks, err := s.tasksOf(r)
 	for _, t := range tasks {
-		fmt.Fprintln(w, t.ticket)
+		fmt.Fprintln(w, t.Ticket)
+		if t.canceled() {
+			fmt.Fprintln(w, "stop:"+t.Ticket)
+		}
 	}
 	return err
 }
 
 func (s *Service) getCommand(w http.ResponseWriter, r *http.Request) error {
 	t, err := s.taskOf(r)
-	if err == nil {
-		_, err = io.WriteString(w, t.command)
+	if err != nil {
+		return err
 	}
+	command := t.Command
+	if t.canceled() { // before it has started; the agent still has to confirm its end
+		command = "exit 143"
+	}
+	_, err = io.WriteString(w, command)
 	return err
 }
 

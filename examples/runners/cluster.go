@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"sync/atomic"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/contrib/pgstore"
 	"github.com/swactor/provisioning/contrib/replicas"
+	"github.com/swactor/provisioning/metrics"
 	"github.com/swactor/provisioning/status"
 )
 
@@ -72,7 +74,7 @@ func (s *Service) Share(run provisioning.RunID, endpoints []string, address stri
 		Run:      func(ctx context.Context) error { defer etcd.Close(); return r.Run(ctx) },
 		Teardown: func(ctx context.Context) error { return r.Teardown(ctx, run) },
 		Update:   func(ctx context.Context, f func(*provisioning.ClusterShape)) error { return r.Update(ctx, run, f) },
-		Status:   func() provisioning.Status { now, _ := r.Status(context.Background(), run); return now.Cluster }, // Run reports errors
+		Status:   r.StatusFunc(run),
 		Page:     r.StatusPage(run),
 		AtOwner:  func(h http.Handler) http.Handler { return r.Forward(run, h) },
 	}
@@ -86,13 +88,13 @@ func (s *Service) Lead(run provisioning.RunID, url string) error {
 	if err != nil {
 		return err
 	}
-	store := pgstore.Config{Pool: db, Name: string(run), OnError: func(err error) { s.log.Warn("postgres", "err", err) }}
-	config := s.Configure(provisioning.ControllerConfig{Shape: provisioning.ClusterShape{RunID: run}, Backend: s.backend})
 	var l leader
+	store := pgstore.Config{Pool: db, Name: string(run), Monitor: &l.monitor, OnError: func(err error) { s.log.Warn("postgres", "err", err) }}
+	config := s.Configure(provisioning.ControllerConfig{Shape: provisioning.ClusterShape{RunID: run}, Backend: s.backend})
 	s.Cluster = Cluster{
 		Run: func(ctx context.Context) error {
 			defer db.Close()
-			if err := pgstore.Migrate(ctx, db); err != nil {
+			if err := migrate(ctx, store); err != nil || ctx.Err() != nil {
 				return err
 			}
 			s.log.Info("standing by until this process owns the store")
@@ -102,15 +104,35 @@ func (s *Service) Lead(run provisioning.RunID, url string) error {
 		Update: func(ctx context.Context, f func(*provisioning.ClusterShape)) error {
 			return l.do(ctx, func(c *Cluster) error { return c.Update(ctx, f) })
 		},
-		Status:  l.status,
+		Status:  l.monitor.Status,
 		Page:    l.handler(func(c *Cluster) http.Handler { return c.Page }),
 		AtOwner: func(h http.Handler) http.Handler { return l.handler(func(*Cluster) http.Handler { return h }) },
 	}
 	return nil
 }
 
+// migrate creates the tables. It waits for a database that is down, as a running process does.
+func migrate(ctx context.Context, store pgstore.Config) error {
+	for ctx.Err() == nil {
+		err := pgstore.Migrate(ctx, store.Pool)
+		store.Monitor.StandBy(err)
+		if err == nil || errors.Is(err, provisioning.ErrInvalidConfig) || errors.Is(err, provisioning.ErrStoreVersion) {
+			return err
+		}
+		store.OnError(err)
+		select {
+		case <-time.After(time.Second):
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}
+
 // leader has the cluster while this process owns the store, and nil while it stands by.
-type leader struct{ atomic.Pointer[Cluster] }
+type leader struct {
+	atomic.Pointer[Cluster]
+	monitor metrics.Monitor // has a status in both cases, so that an outage shows in the metrics
+}
 
 func (l *leader) serve(ctx context.Context, c *provisioning.Controller) {
 	l.Store(new(clusterOf(c)))
@@ -126,16 +148,17 @@ func (l *leader) do(ctx context.Context, f func(*Cluster) error) error {
 		select {
 		case <-time.After(100 * time.Millisecond):
 		case <-ctx.Done():
-			return context.Cause(ctx)
+			return errors.Join(context.Cause(ctx), l.standby())
 		}
 	}
 }
 
-func (l *leader) status() provisioning.Status {
-	if c := l.Load(); c != nil {
-		return c.Status()
+// standby says why this process has no cluster.
+func (l *leader) standby() error {
+	if err := l.monitor.Status().StoreErr(); err != nil {
+		return fmt.Errorf("this process stands by: %w", err)
 	}
-	return provisioning.Status{}
+	return errors.New("this process stands by")
 }
 
 func (l *leader) handler(of func(*Cluster) http.Handler) http.Handler {
@@ -143,7 +166,7 @@ func (l *leader) handler(of func(*Cluster) http.Handler) http.Handler {
 		if c := l.Load(); c != nil {
 			of(c).ServeHTTP(w, r)
 		} else {
-			http.Error(w, "this process stands by", http.StatusServiceUnavailable)
+			http.Error(w, l.standby().Error(), http.StatusServiceUnavailable)
 		}
 	})
 }

@@ -1,47 +1,38 @@
-// This file runs the jobs of a group. The pool remembers which job has which machine, and
-// memos remember commands and results. A service with a database of jobs needs only place.
+// This file takes a job through its life. The pool remembers which job has which machine, and
+// memos remember commands and results. Each step is stored before it has an effect, so the
+// next process can continue after any of them.
 
 package main
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"log/slog"
-	"regexp"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
-	"unicode/utf8"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/pool"
 )
 
 const (
-	maxJobs     = 1000 // of a group, including those whose result is kept
 	keepResults = time.Hour
-	maxMachines = 3 // that a job may lose in one process
+	maxMachines = 3                // that a job may lose in one process
+	stopTimeout = 30 * time.Second // for the agent to end a canceled job; then its machine is given back
 )
 
-var (
-	errNoJob        = errors.New("no such job")
-	errOtherCommand = errors.New("a job with this name has another command")
-	errFull         = fmt.Errorf("the group has %d jobs and results already", maxJobs)
-	jobName         = regexp.MustCompile(`^[\w.-]{1,100}$`)
-)
+var errCanceled = errors.New("the job was canceled")
 
 // State says how far a job is.
 type State string
 
 const (
+	unstored State = "" // never reported
 	waiting  State = "waiting"
 	running  State = "running"
 	finished State = "finished" // with any exit status
 	failed   State = "failed"   // without a result
+	canceled State = "canceled" // with a result if its machine has confirmed the end
 )
 
 // Result is what a command left behind.
@@ -56,10 +47,20 @@ type Progress struct {
 	Machine provisioning.LogicalNodeID `json:"machine,omitzero"`
 	Image   string                     `json:"image,omitzero"`
 	Error   string                     `json:"error,omitzero"`
+	Reason  pool.WaitReason            `json:"reason,omitzero"` // why it waits
+	Detail  string                     `json:"detail,omitzero"`
 	*Result
 }
 
-// job is one memo. Only its goroutine writes it, under shift.mu.
+// explained adds why a job waits. All jobs of a pool have the same reason.
+func (p Progress) explained(stats pool.Stats) Progress {
+	if p.State == waiting {
+		p.Reason, p.Detail = stats.Reason, stats.Detail
+	}
+	return p
+}
+
+// job is one memo. Only its goroutine writes it, under shift.mu, and only with what is stored.
 type job struct {
 	Name     string    `json:"name"`
 	Ticket   string    `json:"ticket"` // its ID for the pool and the agent, because a name may come again
@@ -67,117 +68,32 @@ type job struct {
 	Progress Progress  `json:"progress"`
 	EndedAt  time.Time `json:"endedAt,omitzero"`
 
-	ended chan struct{}
+	wanted context.Context // ends with the shift, or with errCanceled
+	cancel context.CancelCauseFunc
+	ended  chan struct{}
 }
 
-// task is a job as its machine sees it.
+// task is a job on a machine.
 type task struct {
-	ticket, command string
-	result          chan Result
-}
-
-// queue wraps the tenant of a pool, so that it works whenever the pool serves.
-type queue struct {
-	provisioning.Tenant
-	pool   *pool.Pool
-	prefix string // of its memos
-	log    *slog.Logger
-	shift  atomic.Pointer[shift] // nil while another process drives the cluster
-}
-
-func newQueue(id provisioning.NodeGroupID, g Group, log *slog.Logger) (*queue, error) {
-	p, err := pool.New(pool.Config{Group: id, Max: g.Max, JobsPerMachine: g.JobsPerRunner, IdleTime: idleFor,
-		Warm: g.Pool.Warm, MaxUses: g.Pool.MaxUses, MaxJobTime: time.Duration(g.Pool.MaxJobSeconds) * time.Second})
-	if err != nil {
-		return nil, fmt.Errorf("group %q: %w", id, err)
-	}
-	return &queue{Tenant: p.Configure(provisioning.ControllerConfig{}).Tenants[id], pool: p, prefix: "jobs/" + string(id) + "/", log: log}, nil
-}
-
-// Stats lets the status page show the pool.
-func (q *queue) Stats() pool.Stats { return q.pool.Stats() }
-
-// Serve takes up the jobs of the process before.
-func (q *queue) Serve(ctx context.Context, c *provisioning.Controller) {
-	sh := &shift{queue: q, ctx: ctx, controller: c, jobs: make(map[string]*job), tasks: make(map[provisioning.ExternalKey][]task)}
-	sh.mu.Lock()
-	for _, memo := range c.Memos(q.prefix) {
-		var j job
-		if err := json.Unmarshal(memo.Value, &j); err != nil {
-			q.log.Error("a stored job cannot be read", "memo", memo.Key, "err", err)
-			continue
-		}
-		sh.start(&j)
-	}
-	sh.mu.Unlock()
-	q.shift.Store(sh)
-	defer q.shift.CompareAndSwap(sh, nil)
-	q.Tenant.Serve(ctx, c)
-}
-
-// shift has the jobs of a queue while this process drives the cluster.
-type shift struct {
-	*queue
-	ctx        context.Context
-	controller *provisioning.Controller
-
-	mu    sync.Mutex
-	jobs  map[string]*job
-	tasks map[provisioning.ExternalKey][]task
-}
-
-// submit adds a job unless it exists, and waits for its end. ctx limits only the wait.
-func (sh *shift) submit(ctx context.Context, name, command string) error {
-	if !jobName.MatchString(name) || command == "" || !utf8.ValidString(command) {
-		return errors.New("a job needs a name of up to 100 letters, digits, dots or dashes, and a shell command in UTF-8 as the body")
-	}
-	sh.mu.Lock()
-	if sh.jobs[name] == nil && len(sh.jobs) < maxJobs {
-		sh.start(&job{Name: name, Ticket: rand.Text(), Command: command, Progress: Progress{State: waiting}})
-	}
-	j := sh.jobs[name]
-	sh.mu.Unlock()
-	if j == nil {
-		return errFull
-	} else if j.Command != command {
-		return errOtherCommand
-	}
-	select {
-	case <-j.ended:
-		return nil
-	case <-sh.ctx.Done():
-		return pool.ErrStopped
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
-
-func (sh *shift) progress(name string) (Progress, error) {
-	sh.mu.Lock()
-	defer sh.mu.Unlock()
-	if j := sh.jobs[name]; j != nil {
-		return j.Progress, nil
-	}
-	return Progress{}, errNoJob
-}
-
-func (sh *shift) tasksOf(machine provisioning.ExternalKey) []task {
-	sh.mu.Lock()
-	defer sh.mu.Unlock()
-	return slices.Clone(sh.tasks[machine])
+	*job
+	result chan Result
 }
 
 // start gives a job its goroutine. The caller holds mu.
 func (sh *shift) start(j *job) {
 	sh.jobs[j.Name], j.ended = j, make(chan struct{})
+	j.wanted, j.cancel = context.WithCancelCause(sh.ctx)
 	go func() {
+		defer j.cancel(nil)
 		if err := sh.follow(j); err != nil && sh.ctx.Err() == nil {
 			sh.log.Error("a job is left to the next process", "job", j.Name, "err", err)
 		}
 	}()
 }
 
-// follow takes a job through its life. The next process can continue after each step.
+func (j *job) canceled() bool { return errors.Is(context.Cause(j.wanted), errCanceled) }
+
+// follow runs a job, frees its machine and later forgets the result.
 func (sh *shift) follow(j *job) error {
 	if j.EndedAt.IsZero() {
 		if err := sh.run(j); err != nil {
@@ -185,11 +101,7 @@ func (sh *shift) follow(j *job) error {
 		}
 	}
 	close(j.ended)
-	claims, err := sh.pool.Claims(sh.ctx) // only now: without its claim and its result, the job would run again
-	if i := slices.IndexFunc(claims, func(c *pool.Claim) bool { return c.Job == j.Ticket }); i >= 0 {
-		err = claims[i].Done(sh.ctx)
-	}
-	if err != nil {
+	if err := sh.release(j); err != nil { // only now, or a crash would lose the result
 		return err
 	}
 	select {
@@ -197,48 +109,61 @@ func (sh *shift) follow(j *job) error {
 	case <-sh.ctx.Done():
 		return nil
 	}
-	err = sh.controller.SetMemos(sh.ctx, provisioning.Record{Key: sh.prefix + j.Name})
+	err := sh.controller.SetMemos(sh.ctx, provisioning.Record{Key: sh.prefix + j.Name})
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	delete(sh.jobs, j.Name)
 	return err
 }
 
-// run stores a job, runs it and stores how it ended.
+// run stores a new job, runs it and stores how it ended.
 func (sh *shift) run(j *job) error {
-	if err := sh.store(*j); err != nil {
-		return err
+	if j.Progress.State == unstored {
+		if err := sh.store(j, Progress{State: waiting}); err != nil {
+			return err
+		}
 	}
 	result, err := sh.place(j)
 	if errors.Is(err, pool.ErrStopped) || sh.ctx.Err() != nil {
 		return pool.ErrStopped // the job goes on
 	}
-	end := *j
-	end.EndedAt, end.Progress.State, end.Progress.Result = time.Now(), finished, result
+	end := j.Progress
+	end.State, end.Result = finished, result
 	if err != nil {
-		end.Progress.State, end.Progress.Error = failed, err.Error()
+		end.State, end.Error = failed, err.Error()
 	}
-	if err := sh.store(end); err != nil {
+	if j.canceled() {
+		end.State = canceled
+	}
+	return sh.store(j, end)
+}
+
+// store stores the progress of a job, and then lets clients see it.
+func (sh *shift) store(j *job, progress Progress) error {
+	if progress == j.Progress { // a resumed job must not wait for the store, because its claim may expire
+		return nil
+	}
+	next := *j
+	if next.Progress = progress; progress.State != waiting && progress.State != running {
+		next.EndedAt = time.Now()
+	}
+	text, err := json.Marshal(next)
+	if err != nil {
+		return err
+	}
+	if err := sh.controller.SetMemos(sh.ctx, provisioning.Record{Key: sh.prefix + j.Name, Value: text}); err != nil {
 		return err
 	}
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	j.EndedAt, j.Progress = end.EndedAt, end.Progress
+	j.Progress, j.EndedAt = next.Progress, next.EndedAt
 	return nil
-}
-
-func (sh *shift) store(j job) error {
-	text, err := json.Marshal(j)
-	if err != nil {
-		return err
-	}
-	return sh.controller.SetMemos(sh.ctx, provisioning.Record{Key: sh.prefix + j.Name, Value: text})
 }
 
 // place runs a job on a machine of the pool, and on another one if that is lost.
 func (sh *shift) place(j *job) (*Result, error) {
 	for machines := 1; ; machines++ {
-		claim, err := sh.pool.Acquire(sh.ctx, j.Ticket)
+		claim, err := sh.acquire(j)
 		if err != nil {
 			return nil, err
 		}
@@ -246,34 +171,74 @@ func (sh *shift) place(j *job) (*Result, error) {
 		if !errors.Is(err, pool.ErrLost) || machines == maxMachines {
 			return result, err
 		}
+		if err := sh.store(j, Progress{State: waiting}); err != nil { // before Done, or a crash would fail the job
+			return nil, err
+		}
 		if err := claim.Done(sh.ctx); err != nil {
 			return nil, err
 		}
 	}
 }
 
+// acquire returns the claim of a job. Only a waiting job may get a new one: a running job
+// without a claim has expired, and may well have done its work.
+func (sh *shift) acquire(j *job) (*pool.Claim, error) {
+	if j.Progress.State == waiting {
+		return sh.pool.Acquire(j.wanted, j.Ticket)
+	}
+	claim, err := sh.claimOf(j)
+	if claim == nil && err == nil {
+		err = pool.ErrExpired
+	}
+	return claim, err
+}
+
+// release ends the claim of a job that has ended. Without a result the job may still run, so
+// its machine is given back.
+func (sh *shift) release(j *job) error {
+	switch claim, err := sh.claimOf(j); {
+	case claim == nil:
+		return err
+	case j.Progress.Result == nil:
+		return claim.Discard(sh.ctx)
+	default:
+		return claim.Done(sh.ctx)
+	}
+}
+
+// claimOf returns the claim of a job, or nil. Unlike Find, it waits until the pool serves.
+func (sh *shift) claimOf(j *job) (*pool.Claim, error) {
+	claims, err := sh.pool.Claims(sh.ctx)
+	if i := slices.IndexFunc(claims, func(c *pool.Claim) bool { return c.Job == j.Ticket }); i >= 0 {
+		return claims[i], nil
+	}
+	return nil, err
+}
+
 // offer lists a job for its machine until the result arrives or the claim ends. That is
 // safe to repeat, because the agent starts each ticket once.
-func (sh *shift) offer(j *job, claim *pool.Claim) (result *Result, err error) {
-	t := task{j.Ticket, j.Command, make(chan Result, 1)}
+func (sh *shift) offer(j *job, claim *pool.Claim) (*Result, error) {
 	node, _ := sh.controller.Driver().Node(claim.Key.Node) // empty if the machine is lost
-	sh.mu.Lock()
-	j.Progress = Progress{State: running, Machine: claim.Key.Node, Image: node.Record.Spec.Shape.Image}
-	sh.tasks[claim.Key] = append(sh.tasks[claim.Key], t)
-	sh.mu.Unlock()
-	select {
-	case r := <-t.result:
-		result = &r
-	case <-claim.Context().Done():
-		err = context.Cause(claim.Context())
+	if err := sh.store(j, Progress{State: running, Machine: claim.Key.Node, Image: node.Record.Spec.Shape.Image}); err != nil {
+		return nil, err
 	}
-	sh.mu.Lock()
-	defer sh.mu.Unlock()
-	if errors.Is(err, pool.ErrLost) {
-		j.Progress = Progress{State: waiting}
+	if err := context.Cause(claim.Context()); err != nil { // the store was away for too long
+		return nil, err
 	}
-	if sh.tasks[claim.Key] = slices.DeleteFunc(sh.tasks[claim.Key], func(other task) bool { return other == t }); len(sh.tasks[claim.Key]) == 0 {
-		delete(sh.tasks, claim.Key)
+	t := task{j, make(chan Result, 1)}
+	sh.assign(claim.Key, t)
+	defer sh.withdraw(claim.Key, t)
+	var gaveUp <-chan time.Time
+	for unwanted := j.wanted.Done(); ; {
+		select {
+		case result := <-t.result:
+			return &result, nil
+		case <-claim.Context().Done():
+			return nil, context.Cause(claim.Context())
+		case <-unwanted: // the agent now gets the order to stop it
+			unwanted, gaveUp = nil, time.After(stopTimeout)
+		case <-gaveUp:
+			return nil, errors.New("the machine has not confirmed the end of the job")
+		}
 	}
-	return result, err
 }

@@ -54,7 +54,10 @@ type process struct {
 	stop    func()
 }
 
-func (s *site) start() *process {
+func (s *site) start() *process { return s.startUntil(`page=http://(.*)/fleet/`) }
+
+// startUntil returns once the log matches a pattern, which captures the address.
+func (s *site) startUntil(pattern string) *process {
 	log, err := os.CreateTemp(s.dir, "log")
 	require.NoError(s.t, err)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -68,7 +71,7 @@ func (s *site) start() *process {
 	s.t.Cleanup(p.stop)
 	s.await(func() bool {
 		text, err := os.ReadFile(log.Name())
-		if found := regexp.MustCompile(`page=http://(.*)/fleet/`).FindSubmatch(text); err == nil && found != nil {
+		if found := regexp.MustCompile(pattern).FindSubmatch(text); err == nil && found != nil {
 			p.address = string(found[1])
 		}
 		return p.address != ""
@@ -139,6 +142,52 @@ func TestJobs(t *testing.T) {
 	site.await(func() bool { return len(site.machines()) == 0 })
 }
 
+// ask sends one GET without the token.
+func (p *process) ask(path string) string {
+	response, err := http.Get("http://" + p.address + path)
+	require.NoError(p.t, err)
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	require.NoError(p.t, err)
+	return fmt.Sprint(response.StatusCode, " ", string(text))
+}
+
+func TestOnlyHealthzNeedsNoToken(t *testing.T) {
+	t.Parallel()
+	site := newSite(t, batch)
+	site.token = "sesame"
+	p := site.start()
+	site.await(func() bool { return p.ask("/fleet/healthz") == "200 ok\n" })
+	for _, path := range []string{"/fleet/", "/fleet/status.json", "/fleet/healthz/", "/metrics", "/groups/batch/jobs"} {
+		require.Regexp(t, "^401 ", p.ask(path), path)
+	}
+}
+
+func TestACanceledJobEndsButItsNeighborGoesOn(t *testing.T) {
+	t.Parallel()
+	site := newSite(t, `"batch": {"image": "v1", "max": 1, "jobsPerRunner": 2, "pool": {"maxJobSeconds": 600}}`)
+	p := site.start()
+	finish := p.longJob("neighbor")
+	const job = "/groups/batch/jobs/a"
+	answered := make(chan string, 1)
+	go func() {
+		_, answer := p.send("PUT", job, fmt.Sprintf("trap 'echo cleaning up; exit 9' TERM; sleep 1000 & touch %q; wait", site.dir+"/began"))
+		answered <- answer
+	}()
+	site.await(func() bool { _, err := os.Stat(site.dir + "/began"); return err == nil })
+	result := p.call(http.StatusOK, "DELETE", job, "")
+	require.JSONEq(t, `{"state": "canceled", "machine": "batch-0", "image": "v1", "exit": 9, "output": "cleaning up\n"}`, result)
+	require.Equal(t, result, <-answered)
+	require.Equal(t, result, p.call(http.StatusOK, "DELETE", job, ""))
+	p.call(http.StatusNotFound, "DELETE", job+"b", "")
+	require.JSONEq(t, `[{"name": "a", "state": "canceled", "machine": "batch-0", "image": "v1", "exit": 9},
+		{"name": "neighbor", "state": "running", "machine": "batch-0", "image": "v1"}]`, p.call(http.StatusOK, "GET", "/groups/batch/jobs", ""))
+	require.Contains(t, p.call(http.StatusOK, "PUT", job+"b", "true"), `"exit":0`, "its place is free")
+	result = finish()
+	require.Contains(t, result, `"exit":0,"output":"started\n"`)
+	require.Equal(t, result, p.call(http.StatusOK, "DELETE", "/groups/batch/jobs/neighbor", ""), "it is too late")
+}
+
 func TestAJobWhoseMachineIsLostRunsAgain(t *testing.T) {
 	t.Parallel()
 	site := newSite(t, batch)
@@ -187,7 +236,8 @@ func TestAccess(t *testing.T) {
 		require.Equal(t, []int{test.changes, test.jobs}, []int{code(test.guardChanges), code(test.guardJobs)}, "%+v", test)
 		var log strings.Builder
 		test.warn(slog.New(slog.NewTextHandler(&log, nil)))
-		require.Equal(t, test.access == access{public: true}, strings.Contains(log.String(), "WARN"))
+		require.Equal(t, test.token == "", strings.Contains(log.String(), "WARN"))
+		require.Equal(t, test.access == access{}, strings.Contains(log.String(), "every account"))
 	}
 }
 
@@ -197,5 +247,27 @@ func TestPatchThroughAProxy(t *testing.T) {
 		r.Header.Set("Origin", origin)
 		access{}.guardChanges(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})).ServeHTTP(w, r)
 		require.Equal(t, want, w.Code, origin)
+	}
+}
+
+func TestAPageWhoseNameResolvesToLoopbackReadsNothing(t *testing.T) {
+	handler := newNight(t).Handler()
+	for _, test := range []struct {
+		client, host string
+		header       http.Header
+		want         int
+	}{
+		{"such a page", "other.example", http.Header{"Accept-Language": {"en"}}, 403},
+		{"one that empties the header", "other.example", http.Header{"Accept-Language": {""}}, 403},
+		{"a browser", "localhost", http.Header{"Accept-Language": {"en"}}, 200},
+		{"a browser behind a proxy with TLS", "other.example", http.Header{"Accept-Language": {"en"}, "Sec-Fetch-Mode": {"navigate"}}, 200},
+		{"Prometheus behind a proxy", "other.example", http.Header{}, 200},
+	} {
+		for _, path := range []string{"/fleet/status.json", "/metrics"} {
+			w, r := httptest.NewRecorder(), httptest.NewRequest("GET", "http://"+test.host+path, nil)
+			r.Header = test.header
+			handler.ServeHTTP(w, r)
+			require.Equal(t, test.want, w.Code, "%s gets %s", test.client, path)
+		}
 	}
 }

@@ -3,7 +3,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"flag"
@@ -29,7 +28,7 @@ type options struct {
 func main() {
 	o := options{token: os.Getenv("RUNNERS_TOKEN")}
 	flag.StringVar(&o.config, "config", "runners.json", "configuration `file`")
-	flag.StringVar(&o.listen, "listen", "127.0.0.1:8089", "`address` of the API; beyond loopback, also set $RUNNERS_TOKEN")
+	flag.StringVar(&o.listen, "listen", "127.0.0.1:8089", "`address` of the API; set $RUNNERS_TOKEN to keep others out")
 	flag.StringVar(&o.etcd, "etcd", "", "`addresses` of etcd, to share the cluster with other processes")
 	flag.StringVar(&o.postgres, "postgres", "", "`URL` of PostgreSQL, to use it as the store; further processes stand by")
 	flag.BoolVar(&o.teardown, "teardown", false, "give all machines back and exit")
@@ -94,21 +93,10 @@ func run(ctx context.Context, o options, log *slog.Logger) error {
 	return s.serve(ctx, listener, o.teardown)
 }
 
-func readConfig(file string) (Config, error) {
-	config := Config{Run: "runners", Store: "runners.db"}
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return config, err
-	}
-	if err := decode(bytes.NewReader(text), &config); err != nil {
-		return config, err
-	}
-	return config, config.Validate()
-}
-
 // serve drives the cluster and answers requests. A teardown needs both too, because
 // machines report the end of their jobs.
 func (s *Service) serve(ctx context.Context, listener net.Listener, teardown bool) (err error) {
+	s.log.Info("listening", "address", listener.Addr())
 	s.access.warn(s.log)
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()

@@ -15,51 +15,6 @@ import (
 	"github.com/swactor/provisioning/metrics"
 )
 
-// Group is a set of runners, which work on the jobs of one queue.
-type Group struct {
-	Image         string `json:"image"` // of a new group; later, change it with Service.Change
-	InstanceType  string `json:"instanceType"`
-	Min           int    `json:"min"`
-	Max           int    `json:"max"`
-	JobsPerRunner int    `json:"jobsPerRunner"`
-	// Pool, if set, lets the group take jobs and size itself. Otherwise its queue is
-	// elsewhere, and Service.Change sizes it.
-	Pool *Pool `json:"pool"`
-}
-
-// Pool has fields of pool.Config.
-type Pool struct {
-	Warm          int   `json:"warm"`
-	MaxUses       int   `json:"maxUses"`
-	MaxJobSeconds int32 `json:"maxJobSeconds"`
-}
-
-// Config is the configuration file.
-type Config struct {
-	Run    provisioning.RunID                 `json:"run"`   // after a teardown, choose another name
-	Store  string                             `json:"store"` // file that remembers the machines
-	Groups map[provisioning.NodeGroupID]Group `json:"groups"`
-}
-
-var errNoGroups = errors.New("there are no groups; to give all machines back, use -teardown")
-
-// Validate returns everything that is wrong with the groups.
-func (c Config) Validate() error {
-	if len(c.Groups) == 0 {
-		return errNoGroups
-	}
-	var errs []error
-	for id, g := range c.Groups {
-		if g.Image == "" || g.Min < 0 || g.Max < g.Min || g.JobsPerRunner <= 0 {
-			errs = append(errs, fmt.Errorf("group %q needs an image, 0 <= min <= max and jobsPerRunner > 0", id))
-		}
-		if g.Pool != nil && (g.Min != 0 || g.Pool.MaxJobSeconds <= 0) {
-			errs = append(errs, fmt.Errorf("group %q has a pool, so it needs pool.maxJobSeconds, and pool.warm instead of min", id))
-		}
-	}
-	return errors.Join(errs...)
-}
-
 // Backend is what the service needs of a *phonehome.Backend.
 type Backend interface {
 	provisioning.EffectBackend
@@ -131,21 +86,27 @@ func (s *Service) Configure(config provisioning.ControllerConfig) provisioning.C
 	return config
 }
 
-// Start continues with the groups that exist, and adds the others with their smallest size.
+// Start applies the configuration. A group that exists keeps what requests can change: its
+// image, and its size as far as min and max allow. A new group starts with its smallest size.
 func (s *Service) Start(ctx context.Context) error {
 	return s.Update(ctx, func(shape *provisioning.ClusterShape) {
 		shape.Groups = slices.DeleteFunc(shape.Groups, func(g provisioning.NodeGroupSpec) bool { _, kept := s.groups[g.GroupID]; return !kept })
 		for id, g := range s.groups {
 			if shape.Group(id) == nil {
-				shape.Groups = append(shape.Groups, provisioning.NodeGroupSpec{GroupID: id, Count: g.Min,
-					Shape: provisioning.NodeShape{Image: g.Image, InstanceType: g.InstanceType}, Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3}})
+				shape.Groups = append(shape.Groups, provisioning.NodeGroupSpec{GroupID: id,
+					Shape: provisioning.NodeShape{Image: g.Image}, Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3}})
 			}
 			spec := shape.Group(id)
-			spec.Boot = provisioning.BootSpec{StartSwactorCommand: "sh -c", Args: []string{agent}} // a new agent is rolled out like an image
-			if g.Pool != nil {
-				spec.Health.ToleranceSeconds = 600 // a silent machine gets no job, and is replaced after that
-			} else if len(spec.Except) > 0 { // it had a pool
+			// A new agent or instance type is rolled out like an image.
+			spec.Boot = provisioning.BootSpec{StartSwactorCommand: "sh -c", Args: []string{agent}}
+			spec.Shape.InstanceType = g.InstanceType
+			spec.Health.ToleranceSeconds = 600 // a silent machine is replaced after that
+			switch {
+			case g.Pool != nil: // it chooses the size
+			case len(spec.Except) > 0: // it had a pool
 				spec.Count, spec.Except = g.Min, nil
+			default:
+				spec.Count = min(max(spec.Count, g.Min), g.Max)
 			}
 		}
 	})

@@ -206,6 +206,7 @@ func TestAPI(t *testing.T) {
 		{"PATCH", "/groups/cpu", `{"size": 3}`, http.StatusAccepted, ""},
 		{"PATCH", "/groups/cpu", `{"size": 11}`, http.StatusBadRequest, "1 to 10"},
 		{"PATCH", "/groups/cpu", `{"sise": 3}`, http.StatusBadRequest, "sise"},
+		{"PATCH", "/groups/cpu", `{"size": 4}, "image": "v2"}`, http.StatusBadRequest, "after top-level value"},
 		{"PATCH", "/groups/gpu", `{"size": 3}`, http.StatusNotFound, "gpu"},
 		{"PATCH", "/groups/cpu", `{"image": ""}`, http.StatusBadRequest, "image"},
 		{"PATCH", "/groups/cpu", `{"jobs": -1}`, http.StatusBadRequest, "negative"},
