@@ -73,6 +73,14 @@ type Claim struct {
 // cause. The other errors are [ErrInvalidJob], [ErrQueueFull], [ErrStopped] and
 // [provisioning.ErrTeardown].
 func (p *Pool) Acquire(ctx context.Context, job string) (*Claim, error) {
+	return p.AcquireSince(ctx, job, time.Time{})
+}
+
+// AcquireSince is like [Pool.Acquire] for a job that has waited since arrivedAt. The pool does
+// not store its queue, so store that time with the job. After a restart the job then waits ahead
+// of those that arrived later, and [Stats] and the alerts count its whole wait. A time that is
+// zero or in the future means now. The time is ignored if the job waits already or has a claim.
+func (p *Pool) AcquireSince(ctx context.Context, job string, arrivedAt time.Time) (*Claim, error) {
 	if job == "" || len(job) > provisioning.MaxIDLength || !utf8.ValidString(job) {
 		return nil, ErrInvalidJob
 	}
@@ -92,7 +100,7 @@ func (p *Pool) Acquire(ctx context.Context, job string) (*Claim, error) {
 	if p.claims[job] == nil && p.queueIsFull() {
 		return nil, ErrQueueFull
 	}
-	c := p.claimOf(job)
+	c := p.claimOf(job, arrivedAt)
 	c.callers++
 	granted := p.await(ctx, c.granted)
 	c.callers--
@@ -114,16 +122,29 @@ func (p *Pool) Acquire(ctx context.Context, job string) (*Claim, error) {
 	return nil, err
 }
 
-// claimOf returns the claim of a job. A new one joins the queue.
-func (p *Pool) claimOf(job string) *Claim {
+// claimOf returns the claim of a job. A new one joins the queue as if it had asked at arrivedAt.
+func (p *Pool) claimOf(job string, arrivedAt time.Time) *Claim {
 	c := p.claims[job]
 	if c == nil {
 		c = &Claim{Job: job, pool: p, askedAt: time.Now(), granted: make(signal), ended: make(signal)}
+		if !arrivedAt.IsZero() && arrivedAt.Before(c.askedAt) {
+			c.askedAt = arrivedAt
+		}
 		c.ctx, c.cancel = context.WithCancelCause(context.Background())
-		p.claims[job], c.queued = c, p.queue.PushBack(c)
+		p.claims[job], c.queued = c, p.enqueue(c)
 		p.rouse()
 	}
 	return c
+}
+
+// enqueue puts a claim behind those that did not ask later. For a new job that is the end.
+func (p *Pool) enqueue(c *Claim) *list.Element {
+	for e := p.queue.Back(); e != nil; e = e.Prev() {
+		if !e.Value.(*Claim).askedAt.After(c.askedAt) {
+			return p.queue.InsertAfter(c, e)
+		}
+	}
+	return p.queue.PushFront(c)
 }
 
 // await releases mu until s fires or ctx is done. It reports whether s has fired.

@@ -80,7 +80,7 @@ function show() {
   showGroups();
   showList(byId("attention"), data.attention, (li, c) => {
     li.dataset.bad = c.urgency;
-    if (c.since) make("b", li, `For ${ago(c.since)} `);
+    if (c.since) make("b", li, `${ago(c.since)} in the queue `);
     if (!c.state) return li.append(c.text);
     make("b", li, `${count(c.slots)} ${c.state} `);
     li.append((c.slots > 1 ? "such as " : "") + c.node + (c.summary ? ": " + c.summary : ""));

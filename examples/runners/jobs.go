@@ -67,6 +67,8 @@ type job struct {
 	Command  string    `json:"command"`
 	Progress Progress  `json:"progress"`
 	EndedAt  time.Time `json:"endedAt,omitzero"`
+	// ArrivedAt keeps the place of a waiting job through a restart. Earlier releases did not store it.
+	ArrivedAt time.Time `json:"arrivedAt,omitzero"`
 
 	wanted context.Context // ends with the shift, or with errCanceled
 	cancel context.CancelCauseFunc
@@ -184,7 +186,7 @@ func (sh *shift) place(j *job) (*Result, error) {
 // without a claim has expired, and may well have done its work.
 func (sh *shift) acquire(j *job) (*pool.Claim, error) {
 	if j.Progress.State == waiting {
-		return sh.pool.Acquire(j.wanted, j.Ticket)
+		return sh.pool.AcquireSince(j.wanted, j.Ticket, j.ArrivedAt)
 	}
 	claim, err := sh.claimOf(j)
 	if claim == nil && err == nil {

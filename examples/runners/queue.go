@@ -115,7 +115,7 @@ func (sh *shift) submit(ctx context.Context, name, command string) error {
 	}
 	sh.mu.Lock()
 	if sh.jobs[name] == nil && len(sh.jobs) < maxJobs {
-		sh.start(&job{Name: name, Ticket: rand.Text(), Command: command})
+		sh.start(&job{Name: name, Ticket: rand.Text(), Command: command, ArrivedAt: time.Now()})
 	}
 	j := sh.jobs[name]
 	sh.mu.Unlock()
