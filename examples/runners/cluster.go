@@ -105,8 +105,8 @@ func (s *Service) Lead(run provisioning.RunID, url string) error {
 			return l.do(ctx, func(c *Cluster) error { return c.Update(ctx, f) })
 		},
 		Status:  l.monitor.Status,
-		Page:    l.handler(func(c *Cluster) http.Handler { return c.Page }),
-		AtOwner: func(h http.Handler) http.Handler { return l.handler(func(*Cluster) http.Handler { return h }) },
+		Page:    http.HandlerFunc(l.page),
+		AtOwner: l.atOwner,
 	}
 	return nil
 }
@@ -161,10 +161,18 @@ func (l *leader) standby() error {
 	return errors.New("this process stands by")
 }
 
-func (l *leader) handler(of func(*Cluster) http.Handler) http.Handler {
+func (l *leader) page(w http.ResponseWriter, r *http.Request) {
+	if c := l.Load(); c != nil {
+		c.Page.ServeHTTP(w, r)
+	} else {
+		status.StandbyHandler(l.monitor.Status).ServeHTTP(w, r)
+	}
+}
+
+func (l *leader) atOwner(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if c := l.Load(); c != nil {
-			of(c).ServeHTTP(w, r)
+		if l.Load() != nil {
+			next.ServeHTTP(w, r)
 		} else {
 			http.Error(w, l.standby().Error(), http.StatusServiceUnavailable)
 		}

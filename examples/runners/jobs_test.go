@@ -175,6 +175,7 @@ func TestACanceledJobEndsButItsNeighborGoesOn(t *testing.T) {
 		answered <- answer
 	}()
 	site.await(func() bool { _, err := os.Stat(site.dir + "/began"); return err == nil })
+	site.await(func() bool { return strings.Contains(p.ask("/fleet/search.json?q=neighbor"), "batch-0") })
 	result := p.call(http.StatusOK, "DELETE", job, "")
 	require.JSONEq(t, `{"state": "canceled", "machine": "batch-0", "image": "v1", "exit": 9, "output": "cleaning up\n"}`, result)
 	require.Equal(t, result, <-answered)

@@ -55,6 +55,7 @@ func TestAnOutageOfPostgresShowsEverywhere(t *testing.T) {
 			return strings.HasPrefix(answer, "503 this process stands by: ") && strings.Contains(answer, "failed to connect")
 		})
 		require.Regexp(t, "(?s)^503 .*failed to connect", p.ask("/fleet/status.json"))
+		require.Regexp(t, "(?s)^503 .*<html", p.ask("/fleet/"))
 		require.Equal(t, "503 service unavailable\n", p.ask("/fleet/healthz"))
 		require.Contains(t, p.ask("/metrics"), "\nprovisioning_store_failing 1\n")
 		require.Contains(t, p.ask("/metrics"), "\nprovisioning_running 0\n")
