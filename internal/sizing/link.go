@@ -105,6 +105,13 @@ func (l *Link) Apply(ctx context.Context, p Plan) (err error) {
 	}))
 }
 
+// TakeLost removes the machines from the plan that it would report as lost, and returns them. It
+// is for a user that does not assign the jobs, and so has to keep new ones from them first.
+func (p *Plan) TakeLost() (lost []provisioning.ExternalKey) {
+	lost, p.lost = p.lost, nil
+	return lost
+}
+
 // Why returns why the jobs waited when a plan was made.
 func (l *Link) Why(p Plan, now time.Time) Wait {
 	if !p.outlook.needsStatus() {

@@ -1,0 +1,113 @@
+// This file limits the calls of the job system, and holds them back while it throttles.
+
+package agents
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+const (
+	callTimeout = time.Minute
+	// throttleDelay is the pause after a throttled call that names no time.
+	throttleDelay = 30 * time.Second
+	// maxRetryAfter keeps a wrong header from stopping the scaler for good. GitHub's limits
+	// start anew each hour.
+	maxRetryAfter = time.Hour
+)
+
+// gate makes the calls of a System. Its errors name the call.
+type gate struct {
+	system System
+
+	mu        sync.Mutex
+	notBefore time.Time
+	refusal   error // that has set notBefore
+}
+
+func (g *gate) survey(ctx context.Context) (survey Survey, err error) {
+	err = g.call(ctx, "survey the job system", func(ctx context.Context) (err error) {
+		survey, err = g.system.Survey(ctx)
+		return err
+	})
+	return survey, err
+}
+
+func (g *gate) enroll(ctx context.Context, name string) (variables map[string]string, err error) {
+	err = g.call(ctx, "enroll "+name, func(ctx context.Context) (err error) {
+		variables, err = g.system.Enroll(ctx, name)
+		return err
+	})
+	return variables, err
+}
+
+func (g *gate) drain(ctx context.Context, name string) error {
+	return g.call(ctx, "drain "+name, func(ctx context.Context) error { return g.system.Drain(ctx, name) })
+}
+
+func (g *gate) remove(ctx context.Context, name string) error {
+	return g.call(ctx, "remove "+name, func(ctx context.Context) error { return g.system.Remove(ctx, name) })
+}
+
+// forget deletes a registration, unless its agent has a job.
+func (g *gate) forget(ctx context.Context, name string) error {
+	if err := g.drain(ctx, name); err != nil {
+		return err
+	}
+	return g.remove(ctx, name)
+}
+
+func (g *gate) call(ctx context.Context, action string, call func(context.Context) error) error {
+	g.mu.Lock()
+	notBefore, refusal := g.notBefore, g.refusal
+	g.mu.Unlock()
+	if time.Now().Before(notBefore) {
+		return refusal
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	err := call(ctx)
+	if err == nil || errors.Is(err, provisioning.ErrStillWorking) {
+		return err
+	}
+	err = fmt.Errorf("agents: cannot %s: %w", action, err)
+	if delay := delayOf(err); delay > 0 {
+		err = fmt.Errorf("%w; the job system gets no call for %v", err, delay)
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if until := time.Now().Add(delay); until.After(g.notBefore) {
+			g.notBefore, g.refusal = until, err
+		}
+	}
+	return err
+}
+
+// retryAfter is an error of [provisioning.RetryAfter].
+type retryAfter interface {
+	error
+	RetryAfter() time.Duration
+}
+
+// delayOf returns how long the job system asks to be left alone, or 0.
+func delayOf(err error) time.Duration {
+	if asked, ok := errors.AsType[retryAfter](err); ok && asked.RetryAfter() > 0 {
+		return min(asked.RetryAfter(), maxRetryAfter)
+	}
+	if errors.Is(err, provisioning.ErrThrottled) {
+		return throttleDelay
+	}
+	return 0
+}
+
+// faultOf returns the error of a drain or a removal, unless it only says that a job runs.
+func faultOf(err error) error {
+	if errors.Is(err, provisioning.ErrStillWorking) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,377 @@
+package agents_test
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/pool"
+)
+
+func inBothModes(t *testing.T, config agents.Config, test func(*world)) {
+	for name, singleUse := range map[string]bool{"reused": false, "single-use": true} {
+		config.SingleUse = singleUse
+		t.Run(name, func(t *testing.T) { inWorld(t, config, test) })
+	}
+}
+
+func TestA1_ARolloutAndRestartsEndNoJob(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 3}, func(w *world) {
+		w.submit(9, 20*time.Minute)
+		for i := range 12 {
+			w.run(317 * time.Second)
+			w.restart()
+			w.setImage(fmt.Sprint("v", i/3))
+			require.LessOrEqual(w.t, len(w.live()), 4)
+		}
+		w.run(time.Hour)
+		require.Equal(w.t, 9, w.done)
+		w.requireEmpty()
+	})
+}
+
+func TestA1_AnAgentThatIsAboutToRegisterIsNotStopped(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1}, func(w *world) {
+		w.submit(1, 10*time.Minute)
+		for len(w.live()) == 0 || !w.live()[0].started {
+			w.run(time.Second)
+		}
+		require.Empty(w.t, w.runners)
+		require.NoError(w.t, w.controller.Retire(w.t.Context(), w.hosts[0].key, "at the worst time"))
+		w.run(5 * time.Minute)
+		require.Len(w.t, w.hosts[0].jobs, 1)
+		w.run(10 * time.Minute)
+		require.Equal(w.t, 1, w.done)
+	})
+}
+
+func TestA1_TheProbeHasAVeto(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 2}, func(w *world) {
+		w.useProbe()
+		w.change(func() {
+			w.careless, w.lists = true, func(s agents.State) agents.State { return min(s, agents.Idle) }
+		})
+		w.submit(2, time.Hour)
+		w.run(20 * time.Minute)
+		require.Equal(w.t, 2, w.stats().Busy)
+		w.setImage("v2")
+		w.run(10 * time.Minute)
+		w.restart()
+		w.run(time.Hour)
+		require.Equal(w.t, 2, w.done)
+		w.requireEmpty()
+	})
+}
+
+func TestA2_AMachineGetsItsSecretOnce(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 1}, func(w *world) {
+		w.submit(1, 10*time.Minute)
+		w.run(3 * time.Minute)
+		for range 2 { // a job asks in the name of its machine
+			require.Equal(w.t, "wait 10\n# end\n", w.post(w.hosts[0], "/home/agents", "state=waiting"))
+			w.restart()
+			w.run(time.Second)
+		}
+		require.Equal(w.t, 1, w.calls["enroll"])
+		for record, err := range w.store.Load(w.t.Context()) {
+			require.NoError(w.t, err)
+			require.NotContains(w.t, string(record.Value), secret)
+		}
+		w.run(30 * time.Minute)
+		require.Equal(w.t, 1, w.done)
+		require.Contains(w.t, w.journal.String(), "w-0")
+		require.NotContains(w.t, w.journal.String(), secret)
+	})
+}
+
+func TestA2_AMachineWhoseAnswerIsLostIsReplacedWithoutBlame(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 1}, func(w *world) {
+		w.loseSecret = 4
+		w.submit(1, time.Minute)
+		w.run(12 * time.Minute)
+		require.Equal(w.t, 1, w.done)
+		require.Len(w.t, w.hosts, 5)
+		for _, h := range w.hosts {
+			require.Equal(w.t, 1, h.secrets)
+		}
+		require.Zero(w.t, w.controller.Status().Groups[0].Halted)
+		w.run(15 * time.Minute)
+		w.requireEmpty()
+	})
+}
+
+func TestA2_EnrollBacksOffForTheWholeGroup(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 8}, func(w *world) {
+		w.fail(errDown, "enroll")
+		w.submit(8, time.Minute)
+		w.run(20 * time.Minute)
+		w.restart()
+		w.run(20 * time.Minute)
+		require.Less(w.t, w.calls["enroll"], 50)
+		require.ErrorIs(w.t, w.stats().Err, errDown)
+		require.Equal(w.t, pool.WaitFailing, w.stats().Reason)
+		w.fail(nil)
+		w.run(5 * time.Minute)
+		require.Equal(w.t, 8, w.done)
+		require.Len(w.t, w.hosts, 8)
+		require.NoError(w.t, w.stats().Err)
+	})
+}
+
+func TestA2_ARefusalStopsTheRenting(t *testing.T) {
+	inWorld(t, agents.Config{Max: 8, SingleUse: true}, func(w *world) {
+		w.fail(p.Rejected(errors.New("no such runner group")), "enroll")
+		w.submit(2, time.Minute)
+		w.run(3 * time.Minute)
+		w.submit(6, time.Minute)
+		w.run(time.Hour)
+		require.Len(w.t, w.hosts, 2)
+		require.Len(w.t, w.live(), 1)
+		require.ErrorContains(w.t, w.stats().Err, "no such runner group")
+		w.fail(nil)
+		w.run(6 * time.Minute)
+		require.Equal(w.t, 8, w.done)
+	})
+}
+
+// A boot takes a minute and a job three, so four slots have time for 120 jobs in two hours.
+func TestA3_SingleUseMachinesRunAtTheSpeedOfTheirBoot(t *testing.T) {
+	inWorld(t, agents.Config{Max: 4, SingleUse: true}, func(w *world) {
+		w.submit(200, 3*time.Minute)
+		w.run(2 * time.Minute)
+		w.setImage("v2")
+		w.run(118 * time.Minute)
+		require.GreaterOrEqual(w.t, w.done, 108)
+		require.Zero(w.t, w.controller.Status().Groups[0].Halted)
+		_, onTrial := w.controller.Fallback("w")
+		require.False(w.t, onTrial)
+	})
+}
+
+func TestA3_AJobBetweenTwoSurveysIsNoFailure(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2, SingleUse: true}, func(w *world) {
+		w.submit(20, time.Second)
+		w.run(30 * time.Minute)
+		require.Equal(w.t, 20, w.done)
+		require.Len(w.t, w.hosts, 20)
+		require.Zero(w.t, w.controller.Status().Groups[0].Halted)
+		w.requireEmpty()
+	})
+}
+
+func TestA3_ABadImageIsHalted(t *testing.T) {
+	for image, reason := range map[string]string{"exits 0": "status 0", "exits 1": "status 1", "mute": "has not connected"} {
+		t.Run(image, func(t *testing.T) {
+			inBothModes(t, agents.Config{Max: 2, IdleTime: time.Minute}, func(w *world) {
+				w.submit(1, 35*time.Minute)
+				w.run(45 * time.Minute)
+				w.setImage(image)
+				w.submit(2, time.Minute)
+				if w.run(8 * time.Minute); image == "mute" {
+					w.run(20 * time.Minute)
+				}
+				require.Contains(w.t, w.controller.Status().Groups[0].HaltReason, reason)
+				require.Equal(w.t, 3, w.done, "the jobs run on the fallback")
+				require.LessOrEqual(w.t, len(w.hosts), 8)
+				w.run(15 * time.Minute)
+				w.requireEmpty()
+			})
+		})
+	}
+}
+
+func TestA3_WithoutAFallbackABadImageKeepsItsRestartDelay(t *testing.T) {
+	inWorld(t, agents.Config{Max: 4, SingleUse: true}, func(w *world) {
+		w.setImage("exits 0")
+		w.submit(1, time.Minute)
+		w.run(3 * time.Hour)
+		require.Less(w.t, len(w.hosts), 18)
+	})
+}
+
+func TestA4_OnlyOurRegistrationsWithoutAMachineAreRemoved(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1, Warm: 1}, func(w *world) {
+		w.run(2 * time.Minute)
+		name := w.hosts[0].name
+		require.Regexp(w.t, `^w-0-\d+-[a-z2-7]{9}x$`, name)
+		w.change(func() { w.runners["w-7-99"+name[len(name)-11:]], w.runners["w-7-99-otherrunxx"] = &runner{}, &runner{} })
+		w.run(time.Minute)
+		require.Len(w.t, w.runners, 2)
+		require.Contains(w.t, w.runners, name)
+		require.Contains(w.t, w.runners, "w-7-99-otherrunxx")
+	})
+}
+
+func TestA4_ATeardownWaitsForJobsAndLeavesNoRegistration(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 3, Warm: 1, Interval: time.Minute}, func(w *world) {
+		w.submit(2, 2*time.Hour)
+		w.run(5 * time.Minute)
+		ended := make(chan error, 1)
+		go func() {
+			err := w.controller.Teardown(w.t.Context())
+			_, closing := w.controller.Close(w.t.Context())
+			ended <- errors.Join(err, closing)
+		}()
+		w.run(125 * time.Minute)
+		require.NoError(w.t, <-ended)
+		require.Equal(w.t, 2, w.done)
+		require.Empty(w.t, w.runners)
+		require.NoError(w.t, w.stats().Err)
+	})
+}
+
+func TestA5_MachinesAreRentedForPlaces(t *testing.T) {
+	inWorld(t, agents.Config{Max: 5, JobsPerMachine: 4}, func(w *world) {
+		w.submit(6, 30*time.Minute)
+		w.run(30 * time.Second)
+		require.Equal(w.t, pool.Stats{Group: "w", Serving: true, Max: 5, Waiting: 6, Starting: 2, Reason: pool.WaitBooting,
+			Detail: "machines are on their way", WaitingSince: w.stats().WaitingSince, QueueAge: w.stats().QueueAge}, w.stats())
+		w.run(2 * time.Minute)
+		w.submit(2, 20*time.Minute)
+		w.run(2 * time.Minute)
+		require.Equal(w.t, pool.Stats{Group: "w", Serving: true, Max: 5, Claims: 8, Busy: 2}, w.stats())
+		w.run(30 * time.Minute)
+		require.Equal(w.t, 2, w.stats().Idle)
+		w.run(10 * time.Minute)
+		require.Len(w.t, w.hosts, 2)
+		w.requireEmpty()
+	})
+}
+
+func TestA5_AHeldAgentStaysAndIsNoSupply(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2}, func(w *world) {
+		w.submit(1, time.Minute)
+		w.run(3 * time.Minute)
+		w.change(func() { w.runners[w.hosts[0].name].held = true })
+		w.submit(1, time.Minute)
+		w.run(time.Hour)
+		require.Equal(w.t, 2, w.done)
+		require.Equal(w.t, w.hosts[:1], w.live())
+	})
+}
+
+// The script and the shim still report, so every check is good. The agent ignores SIGTERM.
+func TestA6_AHungAgentLeavesAlthoughItsMachineReports(t *testing.T) {
+	for _, machines := range []int{1, 3} {
+		inWorld(t, agents.Config{Max: machines, Warm: machines}, func(w *world) {
+			w.run(3 * time.Minute)
+			hung := w.hosts[0]
+			w.change(func() { hung.hung = true })
+			w.run(4 * time.Minute)
+			require.Contains(w.t, w.live(), hung)
+			w.run(4 * time.Minute)
+			require.NotContains(w.t, w.live(), hung)
+			require.NotContains(w.t, w.runners, hung.name)
+			require.Equal(w.t, machines, w.stats().Idle)
+		})
+	}
+}
+
+func TestA6_ALieAboutAllAgentsCostsNoMachine(t *testing.T) {
+	for _, lie := range []agents.State{agents.Offline, agents.Absent} {
+		inBothModes(t, agents.Config{Max: 8, Warm: 2}, func(w *world) {
+			w.submit(2, 4*time.Hour)
+			w.run(5 * time.Minute)
+			w.change(func() { w.careless, w.lists = true, func(agents.State) agents.State { return lie } })
+			w.run(time.Hour)
+			w.restart()
+			w.run(time.Hour)
+			require.ErrorContains(w.t, w.stats().Err, "lists no agent as online")
+			w.change(func() { w.careless, w.lists = false, nil })
+			w.run(time.Minute)
+			require.NoError(w.t, w.stats().Err)
+			require.Len(w.t, w.hosts, 4)
+			require.Len(w.t, w.live(), 4)
+		})
+	}
+}
+
+func TestA6_IfAllAgentsReallyHangANewOneShowsIt(t *testing.T) {
+	for most, wait := range map[int]time.Duration{3: 3 * time.Minute, 2: 65 * time.Minute} {
+		inWorld(t, agents.Config{Max: most, Warm: 2}, func(w *world) {
+			w.run(3 * time.Minute)
+			w.change(func() { w.hosts[0].hung, w.hosts[1].hung = true, true })
+			w.submit(1, time.Second)
+			w.run(wait)
+			require.Equal(w.t, 1, w.done)
+			w.run(10 * time.Minute)
+			require.Equal(w.t, 2, w.stats().Idle)
+			require.Len(w.t, w.runners, 2)
+		})
+	}
+}
+
+// The machine reaches the job system, but not the service.
+func TestA6_ASilentMachineIsDrainedInTheJobSystemBeforeItIsGivenUp(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1, IdleTime: time.Hour}, func(w *world) {
+		w.submit(1, time.Second)
+		w.run(3 * time.Minute)
+		w.hosts[0].cut = true
+		w.fail(errDown, "drain")
+		w.run(30 * time.Minute)
+		require.Len(w.t, w.live(), 1)
+		require.ErrorIs(w.t, w.stats().Err, errDown)
+		w.fail(nil)
+		w.run(15 * time.Minute)
+		w.requireEmpty()
+	})
+}
+
+func TestA7_AnOutageCostsNoMachine(t *testing.T) {
+	inWorld(t, agents.Config{Max: 6, Warm: 1}, func(w *world) {
+		w.submit(1, 3*time.Hour)
+		w.submit(2, time.Minute)
+		w.run(5 * time.Minute)
+		w.fail(errDown)
+		w.setImage("v2")
+		w.run(time.Hour)
+		w.restart()
+		w.run(time.Hour)
+		require.Subset(w.t, w.live(), w.hosts[:4])
+		require.ErrorIs(w.t, w.stats().Err, errDown)
+		w.fail(nil)
+		w.run(2 * time.Hour)
+		require.Equal(w.t, 3, w.done)
+		require.Len(w.t, w.live(), 1)
+		require.NoError(w.t, w.stats().Err)
+	})
+}
+
+func TestA7_UsedMachinesGoDuringAnOutage(t *testing.T) {
+	inWorld(t, agents.Config{Max: 3, SingleUse: true}, func(w *world) {
+		w.submit(3, 10*time.Minute)
+		w.run(3 * time.Minute)
+		w.fail(errDown)
+		w.run(time.Minute)
+		w.restart() // it forgets that the machines had a job
+		w.run(10 * time.Minute)
+		require.Empty(w.t, w.live())
+		require.Len(w.t, w.hosts, 3)
+		w.fail(nil)
+		w.run(time.Minute)
+		w.requireEmpty()
+	})
+}
+
+func TestA7_AThrottledSystemGetsNoCall(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2, Warm: 2}, func(w *world) {
+		w.run(3 * time.Minute)
+		before := w.calls["survey"]
+		w.fail(p.RetryAfter(p.Throttled(errors.New("rate limit")), 40*time.Minute))
+		w.run(time.Minute)
+		w.setImage("v2")
+		w.run(35 * time.Minute)
+		require.Equal(w.t, map[string]int{"survey": before + 1, "enroll": 2}, w.calls)
+		require.ErrorIs(w.t, w.stats().Err, p.ErrThrottled)
+		require.Subset(w.t, w.live(), w.hosts[:2])
+		w.fail(nil)
+		w.run(20 * time.Minute)
+		require.NoError(w.t, w.stats().Err)
+		require.Equal(w.t, 2, w.stats().Idle)
+	})
+}

@@ -1,0 +1,59 @@
+// This file names the agents, and defines what a scaler stores about them.
+
+package agents
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"github.com/swactor/provisioning"
+)
+
+// agentName is the name under which an agent registers, such as w-3-17-k5xq2mfd7x. Job systems
+// and memos keep it, so its form must not change.
+type agentName = string
+
+func nameOf(key provisioning.ExternalKey) agentName {
+	return fmt.Sprintf("%s-%d%s", key.Node, uint64(key.Attempt), tagOf(key.Run, groupOf(key.Node)))
+}
+
+// tagOf returns the end of the names of a group. Its last letter keeps Slurm from reading the
+// name as part of a numbered range.
+func tagOf(run provisioning.RunID, group provisioning.NodeGroupID) string {
+	return "-" + provisioning.RunToken(run + "/" + provisioning.RunID(group))[:9] + "x"
+}
+
+// The memo agents/GROUP/NAME is the JSON of an enrollment.
+func memoPrefix(group provisioning.NodeGroupID) string { return "agents/" + string(group) + "/" }
+
+// enrollment is stored before the first call of Enroll, and until the registration is removed.
+type enrollment struct {
+	Key       provisioning.ExternalKey `json:"key"`
+	Handed    bool                     `json:"handed,omitempty"`    // the machine may have its variables
+	Probed    bool                     `json:"probed,omitempty"`    // its shim has a probe
+	Connected bool                     `json:"connected,omitempty"` // a survey has shown its agent online
+}
+
+func (e enrollment) memoKey() string { return memoPrefix(groupOf(e.Key.Node)) + nameOf(e.Key) }
+
+func (e enrollment) memo() provisioning.Record {
+	text, err := json.Marshal(e)
+	if err != nil { // it has only strings, numbers and booleans
+		panic(fmt.Sprintf("agents: no JSON for memo %q: %v", e.memoKey(), err))
+	}
+	return provisioning.Record{Key: e.memoKey(), Value: text}
+}
+
+func readMemos(memos []provisioning.Record) ([]enrollment, error) {
+	all := make([]enrollment, len(memos))
+	for i, r := range memos {
+		err := json.Unmarshal(r.Value, &all[i])
+		if err == nil && r.Key != all[i].memoKey() {
+			err = fmt.Errorf("it describes another machine: %v", all[i].Key)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%w: memo %q: %w", provisioning.ErrStoreCorrupt, r.Key, err)
+		}
+	}
+	return all, nil
+}

@@ -1,0 +1,233 @@
+// This file starts the shim on a machine, and speaks its protocol.
+
+package agents
+
+import (
+	"crypto/sha256"
+	_ "embed"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+// Variables for the Env of the BootSpec that [Boot] returns.
+const (
+	// ProbeVariable has a shell command that exits with 0 while the machine runs a job, and with 1
+	// otherwise, such as "pgrep -x Runner.Worker". A machine whose probe sees a job is not
+	// drained, whatever the job system says. It is optional.
+	ProbeVariable = "AGENTS_PROBE"
+	// URLVariable has the URL of the [Handler]. With phonehome, the default is its URL followed by
+	// "/agents". With sshboot, it is required.
+	URLVariable = "AGENTS_URL"
+)
+
+//go:embed shim.sh
+var shimSource string
+
+// shim has no comments and no indentation, because vast.ai takes only 4,048 characters of script.
+var shim = regexp.MustCompile(`(?m)^\t*(#.*)?\n|^\t+| # .*$`).ReplaceAllString(shimSource, "")
+
+// Boot returns a BootSpec for phonehome or sshboot that runs an agent under a small shell script,
+// the shim. The shim fetches the variables of [System.Enroll] from the [Handler], adds AGENT_NAME,
+// and runs the command with them. The command has to stay in the foreground.
+//
+// The Env of the result is empty and not nil, so add your variables to it.
+func Boot(command string, args ...string) provisioning.BootSpec {
+	return provisioning.BootSpec{StartSwactorCommand: "sh", Args: append([]string{"-c", shim, "shim", command}, args...), Env: map[string]string{}}
+}
+
+// phase is how far a machine has come. It never goes back.
+type phase uint8
+
+const (
+	unheard phase = iota
+	waiting       // for its variables
+	running
+	exited
+)
+
+var phases = map[string]phase{"waiting": waiting, "running": running, "exited": exited}
+
+// exitStatus is that of an agent or a probe.
+type exitStatus int
+
+const (
+	noStatus  exitStatus = -1
+	probeBusy exitStatus = 0
+	probeIdle exitStatus = 1
+)
+
+// report is what a shim says.
+type report struct {
+	phase  phase
+	status exitStatus // of the agent, once it has exited
+	probe  exitStatus
+}
+
+// order is the first word of an answer.
+type order string
+
+const (
+	orderWait order = "wait" // carry on, and report again
+	orderRun  order = "run"  // start the agent
+	orderStop order = "stop" // send it SIGTERM
+	orderExit order = "exit" // exit with its status
+)
+
+// answer is what a shim gets for a report.
+type answer struct {
+	order     order
+	pause     time.Duration // until the next report
+	variables map[string]string
+}
+
+func (a answer) text() string {
+	var text strings.Builder
+	fmt.Fprintf(&text, "%s %s\n", a.order, strconv.FormatFloat(a.pause.Seconds(), 'f', -1, 64))
+	for _, name := range slices.Sorted(maps.Keys(a.variables)) {
+		fmt.Fprintf(&text, "export %s='%s'\n", name, strings.ReplaceAll(a.variables[name], "'", `'\''`))
+	}
+	return text.String() + "# end\n"
+}
+
+var variablePattern = regexp.MustCompile(`^[A-Za-z_]\w*$`)
+
+// checkVariables refuses what a shell cannot export. The error has no value, which may be a secret.
+func checkVariables(variables map[string]string) error {
+	for _, name := range slices.Sorted(maps.Keys(variables)) {
+		if !variablePattern.MatchString(name) {
+			return provisioning.Rejected(errors.New("agents: Enroll has returned a variable whose name is not valid in a shell"))
+		}
+		if strings.ContainsRune(variables[name], 0) {
+			return provisioning.Rejected(fmt.Errorf("agents: Enroll has returned a NUL byte in %s", name))
+		}
+	}
+	return nil
+}
+
+const maxReport = 1 << 10
+
+// Handler returns the route on which the shims of these scalers report and fetch their variables.
+// Machines must reach it at [URLVariable], over HTTPS, and it must lead to the owner of the run.
+// A request may take two minutes. Rate limits are left to the server.
+//
+// With phonehome, authenticate is the method Authenticate of the backend. With sshboot it is nil:
+// the shim then draws a credential, and proves it through the ID with which it joins.
+func Handler(authenticate func(*http.Request) (provisioning.ExternalKey, bool), scalers ...*Scaler) http.Handler {
+	h := handler{authenticate: authenticate, scalers: make(map[provisioning.NodeGroupID]*Scaler)}
+	for _, s := range scalers {
+		h.scalers[s.config.Group] = s
+	}
+	if authenticate == nil {
+		h.authenticate = h.authenticateByJoin
+	}
+	return h
+}
+
+type handler struct {
+	authenticate func(*http.Request) (provisioning.ExternalKey, bool)
+	scalers      map[provisioning.NodeGroupID]*Scaler
+}
+
+func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	key, ok := h.authenticate(r)
+	if !ok {
+		w.Header().Set("WWW-Authenticate", "Bearer")
+		http.Error(w, "wrong credential, or this process does not own the run", http.StatusUnauthorized)
+		return
+	}
+	if r.Method != http.MethodPost {
+		w.Header().Set("Allow", http.MethodPost)
+		http.Error(w, "post a report", http.StatusMethodNotAllowed)
+		return
+	}
+	r.Body = http.MaxBytesReader(w, r.Body, maxReport)
+	news, err := readReport(r)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	t := h.termOf(key.Node)
+	if t == nil || t.run != key.Run {
+		http.Error(w, "no scaler of this process serves the group", http.StatusServiceUnavailable)
+		return
+	}
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	w.Header().Set("Cache-Control", "no-store")
+	fmt.Fprint(w, t.answer(r.Context(), key, news).text()) // a shim that gets no answer reports again
+}
+
+func readReport(r *http.Request) (report, error) {
+	if r.ParseForm() != nil {
+		return report{}, fmt.Errorf("a report is a form of at most %d bytes", maxReport)
+	}
+	news := report{phase: phases[r.PostForm.Get("state")]}
+	var statusOK, probeOK bool
+	news.status, statusOK = parseStatus(r.PostForm.Get("status"))
+	news.probe, probeOK = parseStatus(r.PostForm.Get("probe"))
+	switch {
+	case news.phase == unheard:
+		return report{}, errors.New("state must be waiting, running or exited")
+	case !statusOK || !probeOK:
+		return report{}, errors.New("status and probe must be exit statuses")
+	case news.phase == exited && news.status == noStatus:
+		return report{}, errors.New("the state exited needs a status")
+	}
+	return news, nil
+}
+
+func parseStatus(text string) (status exitStatus, ok bool) {
+	if text == "" {
+		return noStatus, true
+	}
+	number, err := strconv.ParseUint(text, 10, 16) // ksh adds 256 to the number of a signal
+	return exitStatus(number), err == nil
+}
+
+// termOf returns the term that serves the group of a node, or nil.
+func (h handler) termOf(node provisioning.LogicalNodeID) *term {
+	s := h.scalers[groupOf(node)]
+	if s == nil {
+		return nil
+	}
+	return s.serving()
+}
+
+func groupOf(node provisioning.LogicalNodeID) provisioning.NodeGroupID {
+	return provisioning.NodeGroupID(node[:max(0, strings.LastIndexByte(string(node), '-'))])
+}
+
+// joinPrefix begins the ID with which a shim joins over SSH. The hash of its credential follows.
+const joinPrefix = "shim-"
+
+func joinedOverSSH(id provisioning.SwactorID) bool { return strings.HasPrefix(string(id), joinPrefix) }
+
+// authenticateByJoin takes the credential NODE.SECRET. The hash is public, so the comparison
+// need not take constant time.
+func (h handler) authenticateByJoin(r *http.Request) (provisioning.ExternalKey, bool) {
+	credential, isBearer := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
+	node, secret, _ := strings.Cut(credential, ".")
+	t := h.termOf(provisioning.LogicalNodeID(node))
+	if !isBearer || secret == "" || t == nil {
+		return provisioning.ExternalKey{}, false
+	}
+	n, exists := t.controller.Driver().Node(provisioning.LogicalNodeID(node))
+	hash := sha256.Sum256([]byte(secret))
+	if !exists || string(n.Record.Swactor.ID) != joinPrefix+hex.EncodeToString(hash[:]) {
+		return provisioning.ExternalKey{}, false
+	}
+	return keyOf(&n), true
+}
+
+func keyOf(n *provisioning.ManagedNode) provisioning.ExternalKey {
+	return provisioning.ExternalKey{Run: n.Record.Spec.RunID, Node: n.Record.Node, Attempt: n.Attempt}
+}

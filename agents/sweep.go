@@ -1,0 +1,88 @@
+// This file removes the registrations that have no machine (A4).
+
+package agents
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/swactor/provisioning"
+)
+
+// sweep removes the leftovers, and then their memos.
+func (l *link) sweep(ctx context.Context) {
+	removed, err := l.removeLeftovers(ctx)
+	var memos []provisioning.Record
+	l.mu.Lock()
+	l.sweepErr = faultOf(err)
+	for _, name := range removed {
+		if m := l.machines[name]; m != nil && m.stored != (enrollment{}) {
+			memos = append(memos, provisioning.Record{Key: m.memoKey()})
+		}
+		delete(l.machines, name)
+	}
+	l.mu.Unlock()
+	if len(memos) > 0 {
+		_ = l.controller.SetMemos(ctx, memos...) // it fails only if the loop ends, and the next term sweeps again
+	}
+}
+
+// lastSweep removes the agents of the last machines of a teardown, because no round follows it.
+func (l *link) lastSweep(ctx context.Context) error {
+	if !errors.Is(l.sizing.Read(false).Err, provisioning.ErrTeardown) {
+		return nil
+	}
+	if _, err := l.removeLeftovers(context.WithoutCancel(ctx)); err != nil {
+		return fmt.Errorf("agents: the teardown has left registrations whose names end in %s: %w", tagOf(l.run, l.config.Group), err)
+	}
+	return nil
+}
+
+// removeLeftovers returns the names that are no longer registered, and an error if some are left.
+func (l *link) removeLeftovers(ctx context.Context) (removed []agentName, err error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	left := l.leftovers()
+	for _, name := range slices.Sorted(maps.Keys(left)) {
+		var failure error
+		if left[name] {
+			failure = ctx.Err()
+			if failure == nil {
+				failure = l.system.forget(ctx, name)
+			}
+		}
+		if failure == nil {
+			removed = append(removed, name)
+		}
+		err = cmp.Or(faultOf(err), failure, err)
+	}
+	return removed, err
+}
+
+// leftovers returns the names of this run and group that have no machine, and for each whether it
+// may be registered. The survey adds those that have registered late, or that a restored store
+// does not know.
+func (l *link) leftovers() map[agentName]bool {
+	left, tag := make(map[agentName]bool), tagOf(l.run, l.config.Group)
+	l.mu.Lock()
+	for name, m := range l.machines {
+		if !m.enrolling {
+			left[name] = m.Handed || m.stored != enrollment{}
+		}
+	}
+	for name, state := range l.survey.Agents {
+		if state != Absent && strings.HasSuffix(name, tag) {
+			left[name] = true
+		}
+	}
+	l.mu.Unlock()
+	for _, slot := range l.controller.Billed() { // after the names, or a new machine would be missing
+		delete(left, nameOf(slot.Key))
+	}
+	return left
+}

@@ -1,0 +1,81 @@
+// This file defines what a scaler needs from a job system.
+
+package agents
+
+import (
+	"context"
+	"strconv"
+)
+
+// System is a job system, such as a CI server or a batch scheduler, as one group of machines
+// sees it. Its methods must be safe for concurrent use, and return when ctx ends. They follow
+// four rules, which agentstest.Check tests:
+//
+//   - S1. Survey lists all agents or fails. It never returns a part of the list. If the list
+//     comes in pages, a deletion between two pages can hide an agent, so confirm an absence by
+//     name. Waiting may lag, and the agents may be half a minute old. Read the agents before the
+//     queue, so that no job counts twice.
+//   - S2. Drain keeps new jobs from the agent and then looks for one that runs. It may delete
+//     the registration of an idle agent. If the system cannot keep jobs from an agent, the
+//     agent has to finish its job at SIGTERM.
+//   - S3. Drain and Remove succeed for an unknown name. Remove deletes every registration of
+//     the name, and no other.
+//   - S4. With [Config.SingleUse], Enroll makes the registration itself, and the system deletes
+//     it after the job. So an agent that has exited and is still registered has failed.
+//
+// Errors appear in [Scaler.Stats], so they must not contain a secret. If the system throttles,
+// return [provisioning.Throttled], in a [provisioning.RetryAfter] if it names a time. The scaler
+// then makes no call until that time.
+type System interface {
+	// Survey returns the queue and the agents. It may list the agents of other groups too.
+	Survey(ctx context.Context) (Survey, error)
+	// Enroll returns environment variables for a new agent, such as its secret. The agent must
+	// register under the given name, which is also a valid host name. After a failure, the scaler
+	// calls Remove before it tries again. Return [provisioning.Rejected] for a refusal that will
+	// not pass by itself, such as a missing permission: the scaler then stops renting.
+	Enroll(ctx context.Context, name string) (map[string]string, error)
+	// Drain returns [provisioning.ErrStillWorking] while the agent has a job. After nil, its
+	// machine may be destroyed.
+	Drain(ctx context.Context, name string) error
+	// Remove deletes the registration. It may return [provisioning.ErrStillWorking] if the
+	// agent has a job.
+	Remove(ctx context.Context, name string) error
+}
+
+// Survey is the queue and the agents of a [System]. The scaler does not modify its maps, and the
+// system must not modify them after it has returned them.
+//
+// Work is counted in places, of which a machine has [Config.JobsPerMachine]. A job usually takes
+// one. A job that needs two whole machines of four places each takes eight.
+type Survey struct {
+	// Waiting is the number of places that the jobs in the queue need. Leave out the jobs that a
+	// new machine of this group could not start, such as those that wait for another job.
+	Waiting int
+	// Agents has the state of each agent, by its name.
+	Agents map[string]State
+	// Free has the free places of Busy agents, and may be nil. Leave out places that the waiting
+	// jobs cannot use, or the scaler will rent too little for them.
+	Free map[string]int
+}
+
+// State is what a [System] knows about an agent.
+type State uint8
+
+// The states. An agent with a job is Busy even if it drains or is held.
+const (
+	Absent  State = iota // it is not registered
+	Offline              // it is not connected, or Drain has closed it
+	Idle                 // it has no job, and would take one
+	Busy                 // it has a job
+	Held                 // an administrator has closed it, so its machine is neither supply nor spare
+)
+
+// String returns the name of the state in lower case.
+func (s State) String() string {
+	if s > Held {
+		return "State(" + strconv.Itoa(int(s)) + ")"
+	}
+	return [...]string{"absent", "offline", "idle", "busy", "held"}[s]
+}
+
+func (s State) isOnline() bool { return s >= Idle }
