@@ -25,9 +25,9 @@ TOOL     = $(GO) tool -modfile=$(CURDIR)/internal/tools/go.mod
 # which checks the invariants in pass_audit.go after each pass. Benchmarks, tests of memory and
 # the exhaustive search are in other packages, because the audit would distort them.
 AUDITED := ./internal/blackbox ./internal/capacity ./internal/leaving ./internal/scenario ./internal/trace ./internal/trouble \
-           ./internal/proof/crash ./internal/proof/judge ./pool
+           ./internal/proof/crash ./internal/proof/judge ./pool ./agents
 # The shell files that make lint checks.
-SHELLCHECKED := $(wildcard phonehome/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh
+SHELLCHECKED := $(wildcard phonehome/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh
 # The files that make cover checks.
 COVERED := identity.go shape.go shape_desired.go shape_template.go backoff.go instant.go observation.go effect.go \
            state.go state_json.go node.go fold.go decide.go config.go executor.go usercode.go pass.go \
