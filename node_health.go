@@ -46,17 +46,23 @@ func (g *desiredGroup) agedAt(n *node) instant {
 
 // mayKeep reports whether a node that has left has a machine that is worth a look.
 func (g *desiredGroup) mayKeep(n *node) bool {
-	return g.health.KeepFailedSeconds > 0 && n.exitTaken().inspected && n.lease != "" && n.failedCause != OutOfCapacity &&
-		g.uses(int(n.index)) && n.fits(g.template)
+	return g.health.KeepFailedSeconds > 0 && (n.exitTaken().inspected || n.exitedAtBoot()) && n.lease != "" &&
+		n.failedCause != OutOfCapacity && g.uses(int(n.index)) && n.fits(g.template)
+}
+
+// exitedAtBoot reports whether the agent has exited before the node was ready. The node counts
+// as lost, but its machine still exists and has failed to boot.
+func (n *node) exitedAtBoot() bool {
+	return n.leaving.why == leavesLost && n.leaving.exited && n.readyAt == 0
 }
 
 func (t *trouble) isKept() bool { return t.leaving.keptUntil != 0 }
 
 // endKeeping lets the cleanup of a kept machine go on. Its agent may have woken up and
-// taken work meanwhile, so it is drained again.
+// taken work meanwhile, so it is drained again unless it has exited.
 func (n *node) endKeeping(p *RetryPolicy, now instant) {
 	n.leaving.keptUntil = 0
-	if n.leaving.hadWork && !n.mayFinish(now) {
+	if n.leaving.hadWork && !n.leaving.exited && !n.mayFinish(now) {
 		n.endDrain(now)
 		n.drainClock = drainClock{}
 		n.beginDrain(p, now)

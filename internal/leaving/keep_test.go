@@ -80,6 +80,36 @@ func TestHaltKeepsTheFailedCanary(t *testing.T) {
 	w.tearDown(time.Minute)
 }
 
+// The log on such a machine is the only place that says why its agent has exited.
+func TestMachineIsKeptIfItsAgentExitsBeforeItIsReady(t *testing.T) {
+	for name, exitAfter := range map[string]time.Duration{"at boot": 10 * time.Minute, "while it is kept": time.Hour} {
+		t.Run(name, func(t *testing.T) {
+			w := keepingWorld(t, provisioning.Rollout{Surge: 1, HaltAfter: 1})
+			w.onCall = failing(provisioning.StartBootstrap, "v2", fakebackend.NoJoin())
+			w.setImage("v2")
+			w.run(exitAfter)
+			m := w.in("w-5")
+			for range 2 { // a backend may repeat the report to the next process
+				w.sink(m).Exited("127")
+				w.run(time.Hour)
+				require.True(t, w.halted())
+				require.Contains(t, w.explain("w-5"), "[R22 keep-machine]")
+				w.restart(time.Second)
+			}
+			w.run(keepTime)
+			require.False(t, w.exists(m))
+		})
+	}
+}
+
+func TestMachineIsNotKeptIfItsAgentExitsAfterItWasReady(t *testing.T) {
+	w := keepingWorld(t, recommended)
+	m := w.in("w-0")
+	w.sink(m).Exited("1")
+	w.run(time.Minute)
+	require.False(t, w.exists(m))
+}
+
 // G16.
 func TestKeptAgentThatWakesUpIsDrained(t *testing.T) {
 	w := keepingWorld(t, recommended)
