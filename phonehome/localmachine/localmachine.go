@@ -63,9 +63,13 @@ func New(config Config) (*Provider, error) {
 	case config.Dir == "" || config.Script == nil:
 		return nil, fmt.Errorf("%w: localmachine: Dir and Script are required", provisioning.ErrInvalidConfig)
 	}
+	mode := fs.FileMode(0o700)
+	if os.Geteuid() == 0 { // only root can start an agent as another user, who must reach its directory
+		mode = 0o711
+	}
 	dir, err := filepath.Abs(config.Dir)
 	if err == nil {
-		err = os.MkdirAll(dir, 0o700)
+		err = os.MkdirAll(dir, mode)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("localmachine: %w", err)

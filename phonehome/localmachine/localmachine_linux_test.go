@@ -55,6 +55,19 @@ func until(t *testing.T, f func() bool) {
 	require.Eventually(t, f, time.Minute, 50*time.Millisecond)
 }
 
+func TestAnotherUserCanEnterANewDirOnlyUnderRoot(t *testing.T) {
+	defer syscall.Umask(syscall.Umask(0o022))
+	dir := t.TempDir() + "/machines"
+	open(t, dir, "")
+	info, err := os.Stat(dir)
+	require.NoError(t, err)
+	want := os.FileMode(0o700)
+	if os.Geteuid() == 0 {
+		want = 0o711
+	}
+	require.Equal(t, want, info.Mode().Perm())
+}
+
 // words waits until a file has this many words.
 func words(t *testing.T, file string, count int) (found []string) {
 	until(t, func() bool {
