@@ -175,3 +175,26 @@ func TestShortJobsProveAnImage(t *testing.T) {
 		})
 	}
 }
+
+// The pool wants two machines from its first minute, but the cap pays for only one. So there is
+// never a moment in which all slots are up.
+func TestAPoolThatIsAlwaysShortGetsAFallback(t *testing.T) {
+	for name, takes := range map[string]time.Duration{"short jobs": time.Minute, "a long job": time.Hour} {
+		t.Run(name, func(t *testing.T) {
+			play(t, Config{Max: 2, Warm: 2, MaxUses: 1}, func(t *testing.T, w *world) {
+				w.group.Capacity.Alternatives = []p.Alternative{{Name: "only", PricePerHour: 1}}
+				if takes == time.Hour {
+					w.group.Health.ToleranceSeconds = 0 // only its age speaks for the machine
+				}
+				w.maxSpend = 1
+				w.start()
+				require.True(t, w.run(task{patience: 5 * time.Minute, takes: takes}).served)
+				time.Sleep(30 * time.Second)
+				require.Zero(t, w.status().Up)
+				w.image("bad")
+				assert.True(t, w.run(task{patience: time.Hour}).served)
+				assert.Equal(t, 1, w.saw(p.EventRolloutHalted))
+			})
+		})
+	}
+}
