@@ -189,3 +189,18 @@ func startPools(t *testing.T, n int, each Config) (last *Pool) {
 	time.Sleep(65 * time.Second)
 	return last
 }
+
+// The machines above a lower Max drain for hours. The others still go one at a time.
+func TestARolloutKeepsItsBudgetAfterMaxWasLowered(t *testing.T) {
+	play(t, Config{Max: 8}, func(t *testing.T, w *world) {
+		s := w.start()
+		long := w.claims(8)
+		time.Sleep(time.Hour)
+		require.NoError(t, s.pool.Resize(Size{Max: 4}))
+		time.Sleep(time.Minute)
+		require.Equal(t, 4, count(long, isLeaving))
+		w.image("v2")
+		time.Sleep(100 * time.Second)
+		assert.Equal(t, 5, count(long, isLeaving), "one new machine has booted")
+	})
+}
