@@ -3,6 +3,7 @@
 package pool
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -119,5 +120,26 @@ func TestIdleMachinesServeDuringPauseAll(t *testing.T) {
 		time.Sleep(15 * time.Minute)
 		require.Len(t, w.living(), 4)
 		assert.Equal(t, 4, count(w.stream(4, 0, task{patience: time.Second, takes: time.Minute}), served))
+	})
+}
+
+// The controller sees an outage when the tolerance of the first silent machine is over. That
+// does not shorten the tolerance of the others.
+func TestEachWarmMachineHasItsOwnTolerance(t *testing.T) {
+	play(t, Config{Max: 4, Warm: 4}, func(t *testing.T, w *world) {
+		w.start()
+		time.Sleep(time.Hour)
+		busy := w.acquire("a")
+		warm := slices.DeleteFunc(w.living(), func(key p.ExternalKey) bool { return key == busy.Key })
+		w.silence(busy.Key)
+		time.Sleep(7 * time.Minute)
+		w.isolated.Store(true)
+		time.Sleep(2 * time.Minute)
+		w.enqueue(3) // so that the pool wants room
+		time.Sleep(6 * time.Minute)
+		require.Len(t, warm, 3)
+		assert.Subset(t, w.living(), warm)
+		time.Sleep(5 * time.Minute)
+		assert.NotSubset(t, w.living(), warm)
 	})
 }

@@ -43,6 +43,10 @@ func (s *slot) see(n Node, now time.Time) {
 	case s.bareSince.IsZero():
 		s.bareSince = now
 	}
+	// In an outage the controller judges all suspicions at once, including the newest.
+	if !n.toleratedUntil.IsZero() && !now.Before(n.toleratedUntil) {
+		n.tolerated, n.condemned = false, true
+	}
 	s.Node = n
 }
 
