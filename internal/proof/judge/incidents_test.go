@@ -219,6 +219,9 @@ func (w *world) cancelAll(s step) (canceled bool) {
 // resizePool changes Max and Warm. A process that starts later has them in its configuration.
 func (w *world) resizePool(s step) bool {
 	size := pool.Size{Max: 1 + s.pick%maxCount}
+	if size.Max > w.groups[0].spec.Count && (!w.serves() || !w.process.hasClaims) || w.now == w.sizeSetAt {
+		return false // the pool might miss it, and then its surge slots would not be where the verdict expects them
+	}
 	size.Warm = min(s.pick/maxCount%5, size.Max*w.pool.places())
 	w.logf("the pool is to have %+v", size)
 	w.noteResize(size)

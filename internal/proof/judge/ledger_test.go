@@ -21,6 +21,7 @@ type ledger struct {
 	unansweredAt time.Duration                        // the last one that was neither carried out nor refused, or 0
 	needs        []need                               // the recent ones
 	shortAt      time.Duration                        // when a job last waited, or a place was missing
+	sizeSetAt    time.Duration                        // the last Resize
 	warmedAt     time.Duration                        // when Warm was last raised
 	resizedAt    time.Duration                        // in uptime; when Max was last lowered, or raised beyond all earlier values
 	maxBefore    int                                  // the Max in force until then
@@ -46,7 +47,7 @@ type poolStanding struct {
 	answeredAt time.Duration // its last create, from which its billed periods count
 	bootedAt   time.Duration // when the library saw its join
 	closedAt   time.Duration // when it was relieved although it was fit, or 0
-	goneAt     time.Duration
+	goneAt     time.Duration // when it vanished, and then when the library destroyed it
 	silentAt   time.Duration // since when the library may suspect it, or 0
 	heardFor   time.Duration // since it was last silent
 	spareAt    time.Duration // the last instant of uptime at which the pool could give it back, or 0
@@ -115,6 +116,7 @@ func (w *world) noteCreate(req provisioning.CreateLeaseRequest, err error) {
 // noteResize is called before Max and Warm change.
 func (w *world) noteResize(size pool.Size) {
 	g := w.groups[0]
+	w.sizeSetAt = w.now
 	if size.Warm > w.pool.Warm { // ZeroAfter begins anew, but only in a process that serves
 		w.warmedAt = w.now
 	}
@@ -147,7 +149,10 @@ func (w *world) isPaid(m *machine) bool {
 
 func (w *world) noteDestroy(key provisioning.ExternalKey) {
 	delete(w.doubts, key)
-	w.held = slices.DeleteFunc(w.held, func(m *machine) bool { return m.key == key })
+	if i := slices.IndexFunc(w.held, func(m *machine) bool { return m.key == key }); i >= 0 {
+		w.held[i].goneAt = w.now
+		w.held = slices.Delete(w.held, i, i+1)
+	}
 }
 
 // noteDemand records which rents and releases the jobs justify. A call may come minutes after
@@ -155,6 +160,12 @@ func (w *world) noteDestroy(key provisioning.ExternalKey) {
 func (w *world) noteDemand() {
 	if len(w.jobs.open) > 0 {
 		w.jobs.activeAt = w.now
+	}
+	if w.during(storeFailing) { // no create is sent, so none is answered
+		w.unansweredAt = w.now
+	}
+	if w.during(pausedAll) && w.recent(w.resizedAt) { // the machines above Max go after the pause
+		w.resizedAt = w.uptime
 	}
 	w.needs = slices.DeleteFunc(w.needs, func(n need) bool { return !w.recent(n.at) })
 	missing := w.missingPlaces()

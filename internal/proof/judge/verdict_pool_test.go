@@ -118,6 +118,7 @@ func (w *world) noteTrial(m *machine) {
 	case m.takesJobs(), m.exitStatus == "0", m.drained && m.readyAt != 0 && w.now-m.silentAt < checkTime:
 		image.failures = 0
 		image.proven = image.proven || image == m.group.image && m.uses == w.pool.MaxUses && w.now-image.setAt >= provingTime
+	case m.retired, m.standIn && m.drained: // it has left for a reason that does not count
 	case m.health == dead && m.price == spotPrice: // the provider seems to have taken it back
 	case m.failed, w.now-m.createdAt >= w.pool.retry.BootstrapTimeout:
 		image.failures++

@@ -159,9 +159,12 @@ func (w *world) restartDelay(index int) (last *machine, delay time.Duration) {
 func (w *world) judgeBill(m *machine) {
 	canGo := w.serves() && w.mayCallProvider() && (w.reachable(m) || m.health != running)
 	needed, stay := w.purpose(m)
-	if lasts(&m.uselessFor, canGo && !needed, stay+reactionTime) {
+	if stay += reactionTime; w.maxInFlight > 0 { // its calls may queue behind some that hang
+		stay += 2 * reactionTime
+	}
+	if lasts(&m.uselessFor, canGo && !needed, stay) {
 		m.uselessFor = -convergeTime // so that it counts once
-		w.charge(purposeless, "%v has had no purpose for %v", m, stay+reactionTime)
+		w.charge(purposeless, "%v has had no purpose for %v", m, stay)
 	}
 }
 
