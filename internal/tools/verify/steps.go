@@ -25,22 +25,22 @@ type step struct {
 
 // steps are those of make verify. They pass with its fixed seed, so a failure means that a
 // change has broken something. A step also fails if one of its tests does not run, or if it
-// reports no figure.
+// reports no figure. The steps that fail most easily come first.
 var steps = []step{
-	{name: "exhaustive search, one slot", pkg: ".", tests: names("TestExhaustiveOneSlot TestExhaustiveFormLosesNothing TestExhaustiveCanFail TestExhaustiveWaysAreReal"), exhaustive: true, timeout: 60 * time.Minute},
-	{name: "exhaustive search, with lists", pkg: ".", tests: names("TestExhaustiveWithLists"), exhaustive: true, timeout: 30 * time.Minute},
-	{name: "exhaustive search, drains", pkg: ".", tests: names("TestExhaustiveLeaving"), exhaustive: true, timeout: 30 * time.Minute},
+	{name: "planted bugs", pkg: "./internal/proof/planted", tests: names("TestNoBugNothingFound TestPlantedBugsAreFound TestRolloutBugsAreFound TestLeavingBugsAreFound TestAuditFindsForgottenWakeUps TestRareBugsAreFound"), timeout: 120 * time.Minute},
+	{name: "random traces", pkg: ".", tests: names("TestProp_RandomTraces"), checks: 5_000, audit: true, timeout: 60 * time.Minute},
 	{name: "the driver and its oracle", pkg: ".", tests: names("TestProp_G1OnlyDirtySlotsMatter"), checks: 25_000, timeout: 60 * time.Minute},
 	{name: "rollouts", pkg: ".", tests: names("TestProp_Rollout TestProp_RolloutMachines TestProp_RolloutHalt TestProp_RolloutHaltsHalfway TestProp_RolloutTakenBack TestProp_RolloutCounts"),
 		checks: 10_000, timeout: 60 * time.Minute},
 	{name: "independence of slots", pkg: ".", tests: names("TestProp_G10SlotsAreIndependent"), checks: 20_000, timeout: 30 * time.Minute},
 	{name: "invalid shapes", pkg: "./internal/blackbox", tests: names("TestEveryInvalidShapeIsRefused"), audit: true, exhaustive: true, timeout: 10 * time.Minute},
 	{name: "soak", pkg: "./internal/proof", tests: names("TestSoak"), race: true, timeout: 30 * time.Minute},
-	{name: "random traces", pkg: ".", tests: names("TestProp_RandomTraces"), checks: 5_000, audit: true, timeout: 60 * time.Minute},
-	{name: "planted bugs", pkg: "./internal/proof/planted", tests: names("TestNoBugNothingFound TestPlantedBugsAreFound TestRolloutBugsAreFound TestLeavingBugsAreFound TestAuditFindsForgottenWakeUps TestRareBugsAreFound"), timeout: 120 * time.Minute},
 	{name: "the judge", pkg: "./internal/proof/judge", tests: names("TestProp_G16NoWorkIsKilled"), audit: true, timeout: 30 * time.Minute},
 	{name: "the judge, over phonehome", pkg: "./internal/proof/judge", tests: names("TestProp_G16OverPhonehome"), audit: true, timeout: 30 * time.Minute},
 	{name: "the judge, with a job service", pkg: "./internal/proof/judge", tests: names("TestProp_JobService"), audit: true, timeout: 30 * time.Minute},
+	{name: "exhaustive search, one slot", pkg: ".", tests: names("TestExhaustiveOneSlot TestExhaustiveFormLosesNothing TestExhaustiveCanFail TestExhaustiveWaysAreReal"), exhaustive: true, timeout: 60 * time.Minute},
+	{name: "exhaustive search, with lists", pkg: ".", tests: names("TestExhaustiveWithLists"), exhaustive: true, timeout: 30 * time.Minute},
+	{name: "exhaustive search, drains", pkg: ".", tests: names("TestExhaustiveLeaving"), exhaustive: true, timeout: 30 * time.Minute},
 	{name: "simulated crashes", pkg: "./internal/proof/crash", tests: names("TestCrashesCostNothing TestCrashesInTrouble TestCrashesEndNoJob TestCrashesWithAnInventory TestCrashesWhileStarting"), audit: true, timeout: 30 * time.Minute},
 	{name: "jobs of a pool", pkg: "./pool", tests: names("TestKills"), audit: true, timeout: 30 * time.Minute},
 	{name: "real crashes", dir: "examples/survive", pkg: ".", tests: names("TestCrash"), timeout: 30 * time.Minute},
