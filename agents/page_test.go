@@ -1,0 +1,32 @@
+package agents_test
+
+import (
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/status"
+)
+
+func TestTheStatusPageShowsTheWork(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2, Warm: 2}, func(w *world) {
+		page := status.Handler(w.controller)
+		showsAfter := func(d time.Duration, pattern string) {
+			w.run(d)
+			answer := httptest.NewRecorder()
+			page.ServeHTTP(answer, httptest.NewRequest("GET", "/status.json", nil))
+			require.Regexp(w.t, pattern, answer.Body.String())
+			require.NotContains(w.t, answer.Body.String(), "except differs")
+		}
+		showsAfter(3*time.Minute, `"activity":\{"w":"i2"\}`)
+		w.submit(1, time.Hour)
+		showsAfter(time.Minute, `"activity":\{"w":"(bi|ib)"\}`)
+		w.submit(3, time.Hour)
+		showsAfter(time.Minute, `A job waits in w with 1 more behind it \(max\)`)
+		w.fail(errDown)
+		showsAfter(time.Minute, `"urgency":2,"text":"The pool of w fails: [^"]*connection refused`)
+	})
+}
