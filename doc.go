@@ -4,12 +4,13 @@
 // Describe the cluster in a [ClusterShape]: groups of equal nodes, each with a
 // count, an image and boot parameters. The library compares this desired state
 // with what it has observed, and takes the next safe step for every node until
-// both match. It is level-triggered: a pass depends on the observed state, the
-// desired state and the time, not on the event that caused it. Events may be
-// lost, repeated or reordered.
+// both match. It is level-triggered: a pass acts on what the library knows at that
+// time, not on the event that caused it. Events may be lost, repeated or reordered.
 //
-// docs/production.md has the configuration to start from, and README.md lists the
-// other pages of the manual.
+// For a fleet whose size you set, start from docs/production.md. Two packages size
+// a group for you: pool, if your service hands out its own jobs, and agents, if a
+// CI server or a scheduler assigns them. README.md lists the other pages of the
+// manual, and docs/glossary.md defines the terms.
 //
 // # Components
 //
@@ -18,7 +19,9 @@
 //     and records every operation before it submits it.
 //   - [Executor] calls the [EffectBackend] that you implement. It never runs the
 //     same operation twice.
-//   - [Decide] and [DecideNode] choose the next step. They are pure functions.
+//   - [Decide] and [DecideNode] preview the next steps for a snapshot of the state.
+//     They are pure functions. A pass applies the same rules, but may hold a step
+//     back, for example during a pause or while a zone is sold out.
 //
 // # Writing your own loop
 //
