@@ -236,6 +236,9 @@ func arguments(s step, seed uint64) []string {
 		tags += ",audit"
 	}
 	args := []string{"test", "-tags", tags, "-v", "-count=1", "-timeout", s.timeout.String(), "-run", "^(" + strings.Join(s.tests, "|") + ")$"}
+	if s.skip != "" {
+		args = append(args, "-skip", s.skip)
+	}
 	if s.race {
 		args = append(args, "-race")
 	}

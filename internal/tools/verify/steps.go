@@ -13,6 +13,7 @@ type step struct {
 	dir        string // directory of the module, relative to the root
 	pkg        string
 	tests      []string      // all of them must run and pass
+	skip       string        // a pattern of subtests that are left out
 	fuzz       time.Duration // if positive, the only test is a fuzz target and runs for this long
 	program    []string      // a package and arguments for go run, instead of go test; -seed is added
 	suite      bool          // run the short form of all tests, so that every rapid property gets the new seed
@@ -38,7 +39,8 @@ var steps = []step{
 	{name: "the judge", pkg: "./internal/proof/judge", tests: names("TestProp_G16NoWorkIsKilled"), audit: true, timeout: 30 * time.Minute},
 	{name: "the judge, over phonehome", pkg: "./internal/proof/judge", tests: names("TestProp_G16OverPhonehome"), audit: true, timeout: 30 * time.Minute},
 	{name: "the judge, with a job service", pkg: "./internal/proof/judge", tests: names("TestProp_JobService"), audit: true, timeout: 30 * time.Minute},
-	{name: "exhaustive search, one slot", pkg: ".", tests: names("TestExhaustiveOneSlot TestExhaustiveFormLosesNothing TestExhaustiveCanFail TestExhaustiveWaysAreReal"), exhaustive: true, timeout: 60 * time.Minute},
+	{name: "exhaustive search, one slot", pkg: ".", tests: names("TestExhaustiveOneSlot TestExhaustiveFormLosesNothing TestExhaustiveCanFail TestExhaustiveWaysAreReal"),
+		skip: "TestExhaustiveOneSlot/class/(name|hasty)", exhaustive: true, timeout: 60 * time.Minute},
 	{name: "exhaustive search, with lists", pkg: ".", tests: names("TestExhaustiveWithLists"), exhaustive: true, timeout: 30 * time.Minute},
 	{name: "exhaustive search, drains", pkg: ".", tests: names("TestExhaustiveLeaving"), exhaustive: true, timeout: 30 * time.Minute},
 	{name: "simulated crashes", pkg: "./internal/proof/crash", tests: names("TestCrashesCostNothing TestCrashesInTrouble TestCrashesEndNoJob TestCrashesWithAnInventory TestCrashesWhileStarting"), audit: true, timeout: 30 * time.Minute},
@@ -51,6 +53,9 @@ var steps = []step{
 // searches are the steps that only make hunt runs. They take hours or differ from run to run,
 // and what they find may have been there for a long time.
 var searches = []step{
+	// These two kinds of provider have four fifths of the states. make test searches them with fewer faults.
+	{name: "exhaustive search, one slot, name and hasty providers", pkg: ".", tests: names("TestExhaustiveOneSlot"),
+		skip: "TestExhaustiveOneSlot/class/^(token|label)", timeout: 60 * time.Minute},
 	{name: "exhaustive search, two slots", pkg: ".", tests: names("TestExhaustiveTwoSlots"), timeout: 120 * time.Minute},
 	{name: "properties of the root module", dir: ".", pkg: "./...", suite: true, timeout: 30 * time.Minute},
 	{name: "properties of boltstore", dir: "contrib/boltstore", pkg: "./...", suite: true, timeout: 30 * time.Minute},
