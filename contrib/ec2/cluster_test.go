@@ -40,7 +40,7 @@ func refusing(s *ec2test.Server, parameter, value, code string) http.HandlerFunc
 	}
 }
 
-// The bounds are those of a client that names one machine in each request.
+// The reference times are those of a client that names one machine in each request.
 func TestPace(t *testing.T) {
 	for count, boot := range map[int]time.Duration{10: 40 * time.Second, 100: 40 * time.Second, 300: 2 * time.Minute, 1000: 40 * time.Second} {
 		if count > 100 && testing.Short() {

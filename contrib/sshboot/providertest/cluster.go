@@ -66,14 +66,16 @@ func (c *Cluster) measure(wait func(context.Context) error) time.Duration {
 	return time.Since(began)
 }
 
-// Within logs the ratio of a time to the provider's lower bound. The test fails if the ratio
-// is above limit, unless the time is within 5 s of the bound.
-func Within(t *testing.T, what string, took, bound time.Duration, limit float64) {
+// Within logs the ratio of a time to a reference, such as the time that a client would need
+// if it sent one request for each machine at the provider's rate limit. That is no lower bound:
+// a client that names many machines in one request can be faster. The test fails if the ratio
+// is above limit, unless the time is within 5 s of the reference.
+func Within(t *testing.T, what string, took, reference time.Duration, limit float64) {
 	t.Helper()
-	ratio := took.Seconds() / bound.Seconds()
-	t.Logf("%s: %.0f s, %.2f times the bound", what, took.Seconds(), ratio)
-	if ratio > limit && took > bound+5*time.Second {
-		t.Errorf("%s may take at most %v times the bound", what, limit)
+	ratio := took.Seconds() / reference.Seconds()
+	t.Logf("%s: %.0f s, %.2f times the reference", what, took.Seconds(), ratio)
+	if ratio > limit && took > reference+5*time.Second {
+		t.Errorf("%s may take at most %v times the reference", what, limit)
 	}
 }
 
