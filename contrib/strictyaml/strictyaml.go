@@ -9,7 +9,9 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"sort"
 	"strconv"
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -75,6 +77,7 @@ var (
 	unknownAnchor = regexp.MustCompile(`unknown anchor '(.*)' referenced`)
 	textAfterEnd  = regexp.MustCompile(`(?:line (\d+): )?did not find expected <document start>`)
 	badCharacter  = regexp.MustCompile(`(?:line (\d+): )?found character that cannot start any token`)
+	badIndent     = regexp.MustCompile(`did not find expected (?:key|'-' indicator)|found a tab character`)
 )
 
 // syntaxError rewrites the errors of the parser that would puzzle, mislead or leak.
@@ -91,5 +94,20 @@ func syntaxError(file []byte, err error) error {
 		line, _ := strconv.Atoi(m[1]) // it leaves the first line out
 		return faultAt(max(line, 1), "indent with spaces instead of tabs, and quote a text that begins with @, % or `")
 	}
+	if badIndent.MatchString(err.Error()) && utf8.Valid(file) { // it names the start of the block, which may be far above
+		return faultAt(firstLineWith(file, err), "the line does not fit below those above; check the quotes, and indent with spaces")
+	}
 	return fmt.Errorf("%w: %w", ErrInvalid, err)
+}
+
+// firstLineWith returns how many lines of a file the parser needs to fail with err.
+func firstLineWith(file []byte, err error) int {
+	lines := bytes.SplitAfter(file, []byte("\n"))
+	return sort.Search(len(lines), func(n int) bool {
+		for in := yaml.NewDecoder(bytes.NewReader(bytes.Join(lines[:n], nil))); ; {
+			if found := in.Decode(new(yaml.Node)); found != nil {
+				return found.Error() == err.Error()
+			}
+		}
+	})
 }
