@@ -69,7 +69,12 @@ func TestAccount(t *testing.T) {
 		Shape: provisioning.NodeShape{Image: *imageFlag, InstanceType: *typeFlag, Region: *regionFlag, Zone: *zoneFlag},
 	}
 	commandtest.CheckProgram(t, commandtest.Program{Config: config, Group: group, Tool: *toolFlag})
-	if t.Failed() || !*sshFlag {
+	if t.Failed() {
+		return
+	}
+	if !*sshFlag {
+		t.Log("The program keeps the rules. Without SSH, nothing has shown whether the user data arrives. " +
+			"If your machines do not report, pass stdin of create to the cloud, and use an image with cloud-init or set Config.Shell.")
 		return
 	}
 	t.Log("The program keeps the rules. Three more machines show whether the user data arrives. " +
