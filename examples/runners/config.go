@@ -45,8 +45,14 @@ func (c Config) Validate() error {
 	}
 	var errs []error
 	for id, g := range c.Groups {
-		if g.Image == "" || g.Min < 0 || g.Max < g.Min || g.JobsPerRunner <= 0 {
-			errs = append(errs, fmt.Errorf("group %q needs an image, 0 <= min <= max and jobsPerRunner > 0", id))
+		if g.Image == "" {
+			errs = append(errs, fmt.Errorf("group %q has an empty image", id))
+		}
+		if g.Min < 0 || g.Max < g.Min {
+			errs = append(errs, fmt.Errorf("group %q has min %d and max %d, but needs 0 <= min <= max", id, g.Min, g.Max))
+		}
+		if g.JobsPerRunner <= 0 {
+			errs = append(errs, fmt.Errorf("group %q has jobsPerRunner %d, but needs at least 1", id, g.JobsPerRunner))
 		}
 		if g.Pool != nil && (g.Min != 0 || g.Pool.MaxJobSeconds <= 0) {
 			errs = append(errs, fmt.Errorf("group %q has a pool, so it needs pool.maxJobSeconds, and pool.warm instead of min", id))

@@ -48,6 +48,17 @@ func TestMistakesInTheFileAreRefusedWithTheirLine(t *testing.T) {
 	}
 }
 
+func TestAWrongValueIsNamed(t *testing.T) {
+	for _, test := range []struct{ old, new, want string }{
+		{`"v1"`, `""`, `group "cpu" has an empty image`},
+		{`"max": 4`, `"min": 30, "max": 4`, `group "cpu" has min 30 and max 4, but needs 0 <= min <= max`},
+		{`1},`, `0},`, `group "cpu" has jobsPerRunner 0, but needs at least 1`},
+	} {
+		_, err := readEdited(t, test.old, test.new)
+		require.EqualError(t, err, test.want)
+	}
+}
+
 func TestOtherSpellingsOfTheFileMeanTheSame(t *testing.T) {
 	want := Config{Run: "runners", Store: "runners.db", Groups: map[provisioning.NodeGroupID]Group{
 		"cpu": {Image: "v1", Max: 4, JobsPerRunner: 1}, "gpu": {Image: "v2", JobsPerRunner: 1}}}

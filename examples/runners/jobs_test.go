@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -207,6 +208,22 @@ func TestAJobThatTakesTooLongLosesItsMachine(t *testing.T) {
 	site := newSite(t, strings.Replace(batch, "600", "1", 1))
 	require.Contains(t, site.start().call(http.StatusOK, "PUT", "/groups/batch/jobs/a", "sleep 1000"), "expired")
 	site.await(func() bool { return len(site.machines()) == 0 })
+}
+
+func TestASecondProcessSaysWhatItWaitsFor(t *testing.T) {
+	t.Parallel()
+	site := newSite(t, `"cpu": {"image": "v1", "max": 1, "jobsPerRunner": 1}`)
+	first := site.start()
+	second := site.startUntil(`waiting until the other process .* store=(.*)`)
+	require.Equal(t, site.dir+"/db", second.address)
+	first.stop()
+	site.await(func() bool { // each process has a log
+		logs, _ := filepath.Glob(site.dir + "/log*")
+		return !slices.ContainsFunc(logs, func(log string) bool {
+			text, _ := os.ReadFile(log)
+			return !strings.Contains(string(text), "msg=serving")
+		})
+	})
 }
 
 func TestAConfigurationNeedsGroups(t *testing.T) {

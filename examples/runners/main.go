@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/contrib/boltstore"
 )
 
@@ -61,7 +62,11 @@ func run(ctx context.Context, o options, log *slog.Logger) error {
 	case o.postgres != "":
 		machines += "-postgres"
 	default:
-		if file, err = boltstore.OpenWait(ctx, config.Store); err != nil { // until the process before has ended
+		if file, err = boltstore.Open(config.Store); errors.Is(err, provisioning.ErrInUse) {
+			log.Info("waiting until the other process that uses the store has ended", "store", config.Store)
+			file, err = boltstore.OpenWait(ctx, config.Store)
+		}
+		if err != nil {
 			return err
 		}
 		defer file.Close()
