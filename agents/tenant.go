@@ -56,27 +56,18 @@ func (s tenant) Serve(ctx context.Context, c *provisioning.Controller) {
 		s.hooked = c
 		c.OnEvent(s.onEvent)
 	}
-	if c.SetMemos(ctx) != nil { // it waits for memos that an earlier Run has left queued
-		return // the loop ends
-	}
+	loopEnds := c.SetMemos(ctx) != nil // it waits for memos that an earlier Run has left queued
 	t, err := s.begin(ctx, c)
-	if s.setTerm(t, err); err != nil {
-		return
-	}
-	l := &link{term: t, sizing: sizing.NewLink(c, s.config.Group)}
-	surveys := time.NewTicker(s.config.Interval)
-	defer surveys.Stop()
-	for survey := true; ctx.Err() == nil; {
-		l.round(ctx, survey)
-		select {
-		case <-s.wake:
-			survey = false
-		case <-surveys.C:
-			survey = true
-		case <-ctx.Done():
+	if err == nil {
+		l := &link{term: t, sizing: sizing.NewLink(c, s.config.Group)}
+		if !loopEnds {
+			s.setTerm(t, nil)
+			l.loop(ctx)
+			s.setTerm(nil, nil)
 		}
+		err = l.lastSweep(ctx)
 	}
-	s.setTerm(nil, l.lastSweep(ctx))
+	s.setTerm(nil, err)
 }
 
 // begin returns a term with the stored enrollments.
@@ -112,6 +103,26 @@ func (s *Scaler) serving() *term {
 type link struct {
 	*term
 	sizing *sizing.Link
+}
+
+// loop runs a round with a survey in each interval, and one without after each event.
+func (l *link) loop(ctx context.Context) {
+	for surveyAt := time.Now(); ctx.Err() == nil; {
+		survey := !time.Now().Before(surveyAt)
+		if survey {
+			surveyAt = time.Now().Add(l.config.Interval)
+		}
+		select {
+		case <-l.wake: // this round sees its cause
+		default:
+		}
+		l.round(ctx, survey)
+		select {
+		case <-l.wake:
+		case <-time.After(time.Until(surveyAt)):
+		case <-ctx.Done():
+		}
+	}
 }
 
 // round sizes the group. With a new survey, it also gives machines up and removes registrations.

@@ -140,6 +140,8 @@ func (w *world) endRun(r *jobRun, m *machine) {
 func (w *world) attend(j *job) {
 	p := w.process
 	switch {
+	case w.scheduler != nil:
+		w.dispatch(j)
 	case p == nil, !p.hasClaims, j.call != nil:
 	case j.on == nil && j.over:
 		w.jobs.open = slices.DeleteFunc(w.jobs.open, func(other *job) bool { return other == j })

@@ -57,6 +57,7 @@ type machine struct {
 	watch
 	script
 	work
+	shim
 	standing
 	poolStanding
 }
@@ -124,6 +125,9 @@ func (w *world) join(m *machine) {
 	m.joined, m.idleAt = true, w.now
 	w.reportJoin(m)
 	w.takeJob(m)
+	if w.scheduler != nil {
+		w.startShim(m)
+	}
 	switch lifetime := m.between(time.Minute, 6*time.Minute); m.image.flaw {
 	case crashes:
 		w.after(lifetime, func() { w.fail(m, dead) })

@@ -46,7 +46,11 @@ func (p *process) withPool(config provisioning.ControllerConfig) provisioning.Co
 
 // setGroup passes the operator's group and cap on, and leaves the size to the pool.
 func (p *process) setGroup(shape provisioning.ClusterShape) error {
-	return p.pool.SetGroup(p.ctx, func(ctx context.Context, change func(*provisioning.ClusterShape)) error {
+	set := p.pool.SetGroup
+	if p.scaler != nil {
+		set = p.scaler.SetGroup
+	}
+	return set(p.ctx, func(ctx context.Context, change func(*provisioning.ClusterShape)) error {
 		return p.controller.Update(ctx, func(next *provisioning.ClusterShape) {
 			change(next)
 			next.MaxSpendPerHour = shape.MaxSpendPerHour

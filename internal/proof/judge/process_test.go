@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/phonehome"
 	"github.com/swactor/provisioning/pool"
 )
@@ -24,6 +25,7 @@ type process struct {
 	world      *world
 	controller *provisioning.Controller
 	pool       *pool.Pool         // or nil
+	scaler     *agents.Scaler     // or nil
 	home       *phonehome.Backend // or nil
 	hasClaims  bool               // it has taken up the jobs of the process before
 	ctx        context.Context
@@ -62,7 +64,9 @@ func (w *world) start() {
 	if w.phonesHome {
 		config.Backend = p.newHomeBackend()
 	}
-	if w.pool != nil {
+	if w.scheduler != nil {
+		config = p.withScaler(config)
+	} else if w.pool != nil {
 		config = p.withPool(config)
 	}
 	var err error
@@ -75,7 +79,7 @@ func (w *world) start() {
 	w.process = p
 	w.operate()
 	p.request(func() error { return p.controller.Run(p.ctx) })
-	if w.pool != nil {
+	if p.pool != nil {
 		p.takeUpJobs()
 	}
 }

@@ -47,6 +47,7 @@ type setting struct {
 	abrupt      bool                      // the teardown begins right after the last step
 	phonesHome  bool                      // the backend is phonehome
 	takesEarly  bool                      // agents take a job before they are ready
+	scheduler   *schedulerSetting         // nil unless a job system assigns the jobs, and a scaler stands for the pool
 	pool        *poolSetting              // nil unless a pool sizes the group
 }
 
@@ -186,6 +187,9 @@ func (s story) String() string {
 	fmt.Fprintf(&b, "unreachable: %v after %v, expired: %v, MaxInFlight: %d, says alive: %t, joins unseen: %t, abrupt: %t\n",
 		s.unreachable, s.dialTimeout, s.expired, s.maxInFlight, s.saysAlive, s.joinsUnseen, s.abrupt)
 	fmt.Fprintf(&b, "checks: %t, phonehome: %t, jobs before ready: %t, pool: %+v\n", s.checks, s.phonesHome, s.takesEarly, s.pool)
+	if s.scheduler != nil {
+		fmt.Fprintf(&b, "job system: %+v\n", *s.scheduler)
+	}
 	for _, g := range s.groups {
 		fmt.Fprintf(&b, "%s: %d %+v %+v, %d alternatives, keeps stand-ins: %t\n", g.GroupID, g.Count, g.Rollout, g.Health, len(g.Capacity.Alternatives), g.Capacity.KeepStandIns)
 	}

@@ -177,7 +177,9 @@ func (w *world) judgeRent(m *machine) {
 	if m.index >= largest.count+int(g.spec.Rollout.Surge) {
 		w.charge(rentedTwice, "%v is beyond the Surge", m)
 	}
-	if w.pool != nil {
+	if w.scheduler != nil {
+		w.judgeScalerRent(m)
+	} else if w.pool != nil {
 		w.judgePoolRent(m)
 	}
 }
@@ -192,6 +194,10 @@ func (w *world) judgeLeaving(m *machine) {
 	m.leaving, g.changedAt = true, w.now
 	if m.missedAt == 0 {
 		m.missedAt = w.uptime
+	}
+	if w.scheduler != nil {
+		w.judgeScalerLeaving(m)
+		return
 	}
 	if w.pool != nil {
 		w.judgePoolLeaving(m)

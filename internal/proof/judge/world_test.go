@@ -44,6 +44,7 @@ type world struct {
 	quota      int // during atQuota
 	jobs       jobs
 	ledger
+	system jobSystem
 
 	operator operator
 	process  *process // nil while the service is down
@@ -87,6 +88,9 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 			w.converge()
 		}
 		w.tearDown()
+		if w.scheduler != nil {
+			w.judgeRegistrations()
+		}
 		w.countHalts()
 	})
 	return w.verdict
@@ -140,7 +144,11 @@ func (w *world) everyMinute() {
 	}
 	if w.pool != nil {
 		w.attendAll()
-		w.judgePoolMinute()
+		if w.scheduler != nil {
+			w.judgeScalerMinute()
+		} else {
+			w.judgePoolMinute()
+		}
 		return
 	}
 	for _, g := range w.groups {

@@ -1,0 +1,138 @@
+//go:build proof
+
+// This file draws the stories of package agents. They are those of a job service, but a job
+// system assigns the jobs, and has trouble of its own.
+
+package judge
+
+import (
+	"maps"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/internal/verify"
+)
+
+func TestProp_JobSystem(t *testing.T) {
+	seen, runs := judge(t, scalerStories, verify.Target(500, 20), scalerOffences)
+	requireIncidents(t, scalerIncidents, seen, runs/25)
+	verify.AtLeast(t, "jobs", seen["job"], 30*runs)
+	for _, what := range []incident{"stale survey", "lost answer of the job system", "lost variables", "drain of a busy agent",
+		"job on a machine that leaves", "job on a silent machine", "shared machine", "agent that exits"} {
+		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/20)
+	}
+}
+
+// The queue is full for six hours, and a new image arrives in the second.
+func TestSingleUseMachinesRunAtTheSpeedOfTheirBoot(t *testing.T) {
+	const slots, hours = 4, 6
+	s := scalerStories.Example(0)
+	s.setting = setting{seed: 1, phonesHome: true, checks: true, abrupt: true, scheduler: &schedulerSetting{drain: deletes, probes: true},
+		pool: &poolSetting{jobGap: time.Hour, retry: provisioning.RetryPolicy{MaxRestartDelay: time.Hour}}}
+	s.pool.Group, s.pool.Max, s.pool.MaxJobTime, s.pool.IdleTime, s.pool.JobsPerMachine, s.pool.MaxUses = "w", slots, time.Hour, 10*time.Minute, 1, 1
+	s.groups = []provisioning.NodeGroupSpec{{GroupID: "w", Count: slots, Boot: s.scheduler.boot(),
+		Rollout: provisioning.Rollout{Surge: 1, HaltAfter: haltAfter}, Health: provisioning.Health{ToleranceSeconds: int(tolerance.Seconds())}}}
+	var useful time.Duration // that the machines have spent on their boot and their job
+	s.incidents = withCommonIncidents(incidents{
+		"full queue": func(w *world, _ step) bool {
+			for w.waitingJobs() < 60 {
+				w.submit()
+			}
+			return true
+		},
+		"count": func(w *world, _ step) bool {
+			for _, m := range w.groups[0].rented {
+				if m.createdAt >= warmUp && m.index < slots {
+					useful += m.usefulFor
+				}
+			}
+			return w.cancelAll(step{})
+		},
+	})
+	s.steps = []step{{incident: "full queue"}, {wait: time.Hour, incident: "good image"}, {incident: "full queue"}}
+	for range hours - 1 {
+		s.steps = append(s.steps, step{wait: time.Hour, incident: "full queue"})
+	}
+	s.steps = append(s.steps, step{incident: "count"})
+	require.Empty(t, play(t, s, nil).first)
+	verify.AtLeast(t, "percent of the slots' time that boots and jobs take", int(100*useful/(slots*hours*time.Hour)), 90)
+}
+
+// scalerStories have one group behind phonehome, which a scaler sizes. The poolSetting has its limits.
+var scalerStories = rapid.Custom(func(t *rapid.T) story {
+	s := poolStories.Draw(t, "job service")
+	s.incidents, s.phonesHome, s.checks = scalerIncidents, true, true
+	s.scheduler = &schedulerSetting{drain: oneOf(t, closes, deletes, onlyLooks), probes: oneOf(t, false, true), lags: oneOf(t, true, false)}
+	p, g := s.pool, &s.groups[0]
+	p.MaxUses, p.ZeroAfter, p.BilledPer, p.agentsExit = 0, 0, 0, false
+	if s.scheduler.drain != closes {
+		p.MaxUses, p.JobsPerMachine, g.Rollout.MinReadySeconds = 1, 1, 0
+	}
+	p.Warm, g.Boot = min(p.Warm, p.Max*p.places()), s.scheduler.boot()
+	s.drawSteps(t, "good image", "burst")
+	return s
+})
+
+var scalerIncidents = func() incidents {
+	all := maps.Clone(poolIncidents)
+	delete(all, "resize")
+	maps.Copy(all, incidents{
+		"job system is down":       trouble(systemDown),
+		"job system throttles":     trouble(systemThrottles),
+		"job system loses answers": trouble(systemLosesAnswers),
+		"job system lists offline": trouble(listsAllOffline),
+		"job system lists nobody":  trouble(listsNobody),
+
+		"hung agent":                       onMachine((*world).hangAgent),
+		"image whose agent never connects": rollOut(neverConnects),
+	})
+	return all
+}()
+
+// neverConnects is an image whose machines get ready, and whose agents never reach the job system.
+const neverConnects flaw = "unconnected"
+
+// schedulerSetting describes a job system.
+type schedulerSetting struct {
+	drain  drainKind
+	probes bool // the machines have a probe
+	lags   bool // its surveys are 20 seconds old
+}
+
+// drainKind says what Drain does with an idle agent.
+type drainKind string
+
+const (
+	closes    drainKind = "closes"     // as Slurm does; agents are reused, and SIGTERM ends their jobs
+	deletes   drainKind = "deletes"    // as GitHub does; agents have one job, which SIGTERM ends
+	onlyLooks drainKind = "only looks" // as Gitea does; agents have one job, and finish it at SIGTERM
+)
+
+const offlineTime = 5 * time.Minute
+
+func (s *schedulerSetting) boot() provisioning.BootSpec {
+	boot := provisioning.BootSpec{StartSwactorCommand: "shim"} // the script of agents.Boot would only slow the store down
+	if s.probes {
+		boot.Env = map[string]string{agents.ProbeVariable: "probe"}
+	}
+	return boot
+}
+
+// withScaler makes the scaler of a process, and returns the configuration for its controller.
+func (p *process) withScaler(config provisioning.ControllerConfig) provisioning.ControllerConfig {
+	s := p.world.pool
+	var err error
+	p.scaler, err = agents.New(agents.Config{Group: s.Group, System: systemClient{p.world, p}, Max: s.Max, Warm: s.Warm,
+		JobsPerMachine: s.JobsPerMachine, SingleUse: s.MaxUses == 1, MaxJobTime: s.MaxJobTime, IdleTime: s.IdleTime,
+		OfflineTime: offlineTime, Interval: home.Interval})
+	require.NoError(p.world.t, err)
+	config.Retry = s.retry
+	config = p.scaler.Configure(config)
+	config.Tenants[s.Group] = tenant{config.Tenants[s.Group], p}
+	return config
+}

@@ -1,0 +1,139 @@
+//go:build proof
+
+// This file lets the machines speak the protocol of the shim of package agents.
+
+package judge
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/swactor/provisioning/agents"
+)
+
+// shim is the state of the shim on a machine, and of the agent under it.
+type shim struct {
+	agentName   string // empty until it has its variables
+	agentExited bool   // after its job
+	hangs       bool
+	secrets     int // answers with variables, including lost ones
+	reports     int // that have begun; only the last has a successor
+	connectedAt time.Duration
+
+	bootFor   time.Duration // from the create until the agent has connected, without the wait for the variables
+	usefulFor time.Duration // that, and its last job
+}
+
+func (w *world) startShim(m *machine) {
+	m.bootFor = w.now - m.createdAt
+	w.reportAgent(m)
+}
+
+var answerPattern = regexp.MustCompile(`^(\w+) (\d+)\n(?:export AGENT_NAME='(.*)'\n)?# end\n$`)
+
+// reportAgent sends a report, obeys the answer, and repeats that until the shim ends.
+func (w *world) reportAgent(m *machine) {
+	if m.draining && w.busy(m) && w.scheduler.drain != onlyLooks {
+		w.charge(killedJob, "SIGTERM ends a job on %v", m)
+	}
+	if w.over || m.health != running || m.stopped || m.draining && !w.busy(m) {
+		return
+	}
+	m.reports++
+	this, p := m.reports, w.process
+	again := func(pause time.Duration) {
+		w.after(pause, func() {
+			if m.reports == this {
+				w.reportAgent(m)
+			}
+		})
+	}
+	if p == nil || !w.reachable(m) {
+		again(home.Interval)
+		return
+	}
+	request := &http.Request{Method: http.MethodPost, Header: m.header.Clone(), Body: io.NopCloser(strings.NewReader(w.agentReport(m)))}
+	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	spawn(func() {
+		answer := httptest.NewRecorder()
+		agents.Handler(p.home.Authenticate, p.scaler).ServeHTTP(answer, request)
+		w.post("shim "+string(m.lease), func() { again(w.obey(m, answer.Body.String(), p.dead)) })
+	})
+}
+
+func (w *world) agentReport(m *machine) string {
+	report := "state=running"
+	switch {
+	case m.agentName == "":
+		return "state=waiting"
+	case m.agentExited:
+		report = "state=exited&status=0"
+	}
+	switch {
+	case !w.scheduler.probes:
+		return report
+	case w.busy(m):
+		return report + "&probe=0"
+	}
+	return report + "&probe=1"
+}
+
+// obey returns the pause until the next report.
+func (w *world) obey(m *machine, answer string, lost bool) time.Duration {
+	parts := answerPattern.FindStringSubmatch(answer)
+	if parts == nil { // the process does not serve yet, or no longer
+		return home.Interval
+	}
+	order, lost := parts[1], lost || w.suffers(systemLosesAnswers) && w.random.IntN(2) == 0
+	if order == "run" {
+		if m.secrets++; m.secrets > 1 {
+			w.charge(secondSecret, "%v gets its variables again", m)
+		}
+		if m.spent = lost; lost {
+			w.verdict.seen["lost variables"]++
+		}
+	}
+	switch {
+	case lost:
+	case order == "run":
+		m.agentName = parts[3]
+		delay := m.between(time.Second, 40*time.Second)
+		m.bootFor += delay
+		w.after(delay, func() { w.connect(m) })
+		return 0
+	case order == "exit":
+		w.exit(m, 0)
+	}
+	pause, _ := time.ParseDuration(parts[2] + "s") // the pattern has checked it
+	return max(pause, 5*time.Second)               // which is faster to simulate
+}
+
+// connect registers an agent, or connects it to the registration that Enroll has made.
+func (w *world) connect(m *machine) {
+	switch r := w.system.registrations[m.agentName]; {
+	case !m.takesJobs(), m.image.flaw == neverConnects, r == nil && w.pool.MaxUses == 1:
+		return
+	case r == nil:
+		w.register(m.agentName, &registration{machine: m})
+	default:
+		r.machine = m
+	}
+	w.logf("%v connects", m)
+	m.connectedAt, m.idleAt = w.now, w.now
+	w.attendAll()
+}
+
+// hangAgent stops an idle agent, whose script and shim go on reporting.
+func (w *world) hangAgent(m *machine, _ step) bool {
+	if !w.isConnected(m) || m.claims > 0 {
+		return false
+	}
+	w.logf("the agent of %v hangs", m)
+	w.noteBadLuck(m)
+	m.hangs = true
+	return true
+}

@@ -1,0 +1,238 @@
+//go:build proof
+
+// This file simulates a job system that assigns its own jobs. A network cut hides a machine from
+// the service, but not from the job system.
+
+package judge
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+)
+
+// surveyAge is that of a stale survey.
+const surveyAge = 20 * time.Second
+
+// jobSystem is the state of the server.
+type jobSystem struct {
+	registrations map[string]*registration
+	until         [troubles]time.Duration
+	troubledAt    time.Duration // when the present trouble began
+	stale         agents.Survey
+	staleAt       time.Duration
+}
+
+type registration struct {
+	machine *machine // nil until its agent has connected
+	closed  bool
+}
+
+// A systemTrouble ends by itself, like a spell.
+type systemTrouble int
+
+const (
+	systemDown systemTrouble = iota
+	systemThrottles
+	systemLosesAnswers // and so does the network between the shims and the service
+	listsAllOffline
+	listsNobody
+	troubles
+)
+
+func trouble(what systemTrouble) func(*world, step) bool {
+	return func(w *world, s step) bool {
+		if w.systemWorks() {
+			w.system.troubledAt = w.now
+		}
+		w.system.until[what] = max(w.system.until[what], w.now+s.lasts)
+		return true
+	}
+}
+
+func (w *world) suffers(what systemTrouble) bool { return w.now < w.system.until[what] }
+
+func (w *world) systemWorks() bool { return w.now >= slices.Max(w.system.until[:]) }
+
+func (w *world) register(name string, r *registration) {
+	if w.system.registrations == nil {
+		w.system.registrations = map[string]*registration{}
+	}
+	w.system.registrations[name] = r
+}
+
+// isConnected reports whether the agent of a machine talks to the job system.
+func (w *world) isConnected(m *machine) bool {
+	r := w.system.registrations[m.agentName]
+	return r != nil && r.machine == m && m.takesJobs() && !m.hangs && !m.agentExited
+}
+
+// freePlaces returns how many more jobs the job system would give to a machine.
+func (w *world) freePlaces(m *machine) int {
+	if !w.isConnected(m) || w.system.registrations[m.agentName].closed || w.usedUp(m) {
+		return 0
+	}
+	return w.pool.JobsPerMachine - m.claims
+}
+
+// dispatch takes the next step for a job, if there is one.
+func (w *world) dispatch(j *job) {
+	if m := j.on; m != nil && (j.ending || !w.busy(m)) {
+		if !j.run.ended { // its machine has died
+			w.endRun(j.run, m)
+		}
+		j.over, m.idleAt = true, w.now
+		w.vacate(j)
+		w.afterJob(m)
+		w.after(0, w.attendAll)
+	}
+	switch {
+	case j.on != nil:
+	case j.over:
+		w.jobs.open = slices.DeleteFunc(w.jobs.open, func(other *job) bool { return other == j })
+	case !w.suffers(systemDown):
+		if i := slices.IndexFunc(w.machines, func(m *machine) bool { return w.freePlaces(m) > 0 }); i >= 0 {
+			w.assign(j, w.machines[i])
+		}
+	}
+}
+
+func (w *world) assign(j *job, m *machine) {
+	w.logf("%s gets %v", j.id, m)
+	run := new(jobRun)
+	j.on, j.run = m, run
+	m.claims, m.running, m.uses, m.uselessFor = m.claims+1, m.running+1, m.uses+1, 0
+	for what, seen := range map[incident]bool{"job": true, "shared machine": m.claims > 1,
+		"job on a machine that leaves": m.leaving, "job on a silent machine": !w.reachable(m)} {
+		if seen {
+			w.verdict.seen[what]++
+		}
+	}
+	w.after(j.length, func() {
+		if !run.ended {
+			m.usefulFor = m.bootFor + j.length
+			w.endClaim(j, true)
+		}
+	})
+}
+
+// afterJob ends the registration and the agent of a single-use machine.
+func (w *world) afterJob(m *machine) {
+	if w.usedUp(m) {
+		w.verdict.seen["agent that exits"]++
+		delete(w.system.registrations, m.agentName)
+		m.agentExited = true
+		w.after(time.Second, func() { w.reportAgent(m) })
+	}
+}
+
+func (w *world) takeSurvey() agents.Survey {
+	s := agents.Survey{Waiting: w.waitingJobs(), Agents: map[string]agents.State{}, Free: map[string]int{}}
+	for name, r := range w.system.registrations {
+		switch m := r.machine; {
+		case w.suffers(listsNobody):
+		case m == nil, w.suffers(listsAllOffline):
+			s.Agents[name] = agents.Offline
+		case m.claims > 0:
+			s.Agents[name], s.Free[name] = agents.Busy, w.freePlaces(m)
+		case w.freePlaces(m) > 0:
+			s.Agents[name] = agents.Idle
+		default:
+			s.Agents[name] = agents.Offline
+		}
+	}
+	return s
+}
+
+// systemClient is the agents.System of a process.
+type systemClient struct {
+	*world
+	caller *process
+}
+
+var errSystem = errors.New("the job system does not answer")
+
+func (c systemClient) call(name string, effect func() error) error {
+	if c.takeTurn("system " + name); c.caller.dead {
+		return errDown
+	}
+	defer c.sleep(latency)
+	defer c.caller.burn()
+	switch {
+	case c.suffers(systemDown):
+		return errSystem
+	case c.suffers(systemThrottles):
+		return provisioning.RetryAfter(provisioning.ErrThrottled, c.system.until[systemThrottles]-c.now)
+	}
+	err := effect()
+	if c.suffers(systemLosesAnswers) && c.random.IntN(2) == 0 {
+		c.verdict.seen["lost answer of the job system"]++
+		return errSystem
+	}
+	return err
+}
+
+func (c systemClient) Survey(context.Context) (survey agents.Survey, err error) {
+	err = c.call("", func() error {
+		s := &c.system
+		if survey = c.takeSurvey(); !c.scheduler.lags {
+			return nil
+		}
+		if s.staleAt != 0 && c.now-s.staleAt <= surveyAge {
+			c.verdict.seen["stale survey"]++
+			survey = s.stale
+		}
+		c.after(home.Interval-surveyAge, func() { s.stale, s.staleAt = c.takeSurvey(), c.now })
+		return nil
+	})
+	return survey, err
+}
+
+func (c systemClient) Enroll(_ context.Context, name string) (map[string]string, error) {
+	return nil, c.call(name, func() error {
+		if c.system.registrations[name] != nil {
+			c.charge(secondSecret, "%s is enrolled, but is registered already", name)
+		}
+		if c.pool.MaxUses == 1 {
+			c.register(name, &registration{})
+		}
+		return nil
+	})
+}
+
+func (r *registration) hasJob() bool { return r != nil && r.machine != nil && r.machine.claims > 0 }
+
+func (c systemClient) Drain(_ context.Context, name string) error {
+	return c.call(name, func() error {
+		r := c.system.registrations[name]
+		if r != nil && c.scheduler.drain == closes {
+			r.closed = true
+		}
+		if r.hasJob() {
+			c.verdict.seen["drain of a busy agent"]++
+			return provisioning.ErrStillWorking
+		}
+		if c.scheduler.drain == deletes {
+			delete(c.system.registrations, name)
+		}
+		return nil
+	})
+}
+
+func (c systemClient) Remove(_ context.Context, name string) error {
+	return c.call(name, func() error {
+		switch r := c.system.registrations[name]; {
+		case !r.hasJob():
+		case c.scheduler.drain == onlyLooks: // the job has come since the drain
+			return provisioning.ErrStillWorking
+		case c.busy(r.machine):
+			c.charge(killedJob, "%v is removed with its job", r.machine)
+		}
+		delete(c.system.registrations, name)
+		return nil
+	})
+}

@@ -1,0 +1,117 @@
+//go:build proof
+
+// This file says what the users of a job system would not accept. Each exception is a limit that
+// docs/agents.md names.
+
+package judge
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+const (
+	leftRegistration offence = "registrations without a machine"
+	secondSecret     offence = "machines enrolled twice"
+	lostToTrouble    offence = "machines given up for trouble of the job system"
+)
+
+var scalerOffences = []offence{killedJob, leakedMachine, leftRegistration, secondSecret, rentedTwice, lostToTrouble, neverHalted,
+	notConverged, failedRequest, aboveLimit, starvation, purposeless}
+
+func (w *world) judgeScalerRent(m *machine) {
+	g, spend := m.group, m.price
+	for _, other := range w.machines {
+		spend += other.price
+	}
+	if limit := w.operator.shape.MaxSpendPerHour; len(w.machines) >= w.pool.Max+g.surge() || limit > 0 && spend > limit {
+		w.charge(aboveLimit, "%v is rented beside %v, for %v in all", m, w.machines, spend)
+	}
+	if m.image.failures >= haltAfter+g.spec.Count+g.surge() && w.hasGoodFallback() {
+		w.charge(neverHalted, "%v is rented after %d failures", m, m.image.failures)
+	}
+}
+
+// judgeScalerLeaving judges the first call that is meant to end a machine.
+func (w *world) judgeScalerLeaving(m *machine) {
+	m.uselessFor = 0
+	if m.image.flaw == neverConnects && m.agentName != "" && w.uptime-m.readyAt >= offlineTime && !m.drained {
+		m.image.failures++
+	} else {
+		w.noteTrial(m)
+	}
+	lies := w.suffers(listsAllOffline) || w.suffers(listsNobody)
+	if lies && m.connectedAt != 0 {
+		w.noteBadLuck(m)
+	}
+	// The scaler believes a system that lists a single agent as offline, and it tests a lie of an hour.
+	witnesses := m.group.count(w.isWitness)
+	troubledFor := w.now - w.system.troubledAt
+	blind := w.suffers(systemDown) || w.suffers(systemThrottles) || lies && witnesses >= 2 && troubledFor < time.Hour
+	if blind && troubledFor > 10*time.Minute && w.isWitness(m) && w.fit(m) && !w.due(m) && !m.standIn && !m.group.floats() {
+		w.charge(lostToTrouble, "%v works, and is as desired", m)
+	}
+}
+
+// isWitness reports whether the scaler can know that an agent has been online and still runs.
+func (w *world) isWitness(m *machine) bool {
+	return m.connectedAt != 0 && m.connectedAt+2*time.Minute < w.system.troubledAt && m.takesJobs() && m.silentAt == 0 && !m.hangs && !m.agentExited
+}
+
+func (w *world) judgeScalerMinute() {
+	if w.operator.tearsDown {
+		return
+	}
+	for _, m := range w.machines { // a new machine cannot show in a lie that it works
+		if m.connectedAt > w.system.troubledAt-2*time.Minute && (w.suffers(listsAllOffline) || w.suffers(listsNobody)) {
+			w.noteBadLuck(m)
+		}
+	}
+	w.judgeQueue()
+	for _, m := range w.machines {
+		w.judgeAgentBill(m)
+	}
+}
+
+// judgeQueue looks for jobs that wait for a machine that nobody rents.
+func (w *world) judgeQueue() {
+	waiting := w.waitingJobs()
+	short := waiting > 0 && w.serves() && w.systemWorks() && w.machinesAreToBeHad()
+	if short {
+		stuck := w.sleepingSlots() + w.refusedSlots()
+		connects := func(m *machine) bool {
+			return w.boots(m) || m.readyAt != 0 && m.connectedAt == 0 && m.uselessFor < 2*offlineTime
+		}
+		short = waiting > w.roomOn(connects)+stuck*w.pool.places() && w.limitsAllowRent(stuck)
+	}
+	if lasts(&w.withoutRent, short, probeTime) {
+		w.charge(starvation, "%d jobs wait, and too few machines boot: %v", waiting, w.machines)
+	}
+}
+
+// judgeAgentBill looks for a machine that stays although no job needs it.
+func (w *world) judgeAgentBill(m *machine) {
+	canGo := w.serves() && w.systemWorks() && w.mayCallProvider() && (w.reachable(m) || m.health != running)
+	needed, stay := w.purpose(m)
+	if m.readyAt != 0 && m.claims == 0 && m.silentAt == 0 && !w.isConnected(m) {
+		needed, stay = false, m.group.keepTime()
+	}
+	if m.group.count(func(m *machine) bool { return m.hangs && m.health == running }) >= 2 { // that looks like a lie
+		stay += w.pool.MaxJobTime
+	}
+	if stay += offlineTime + reactionTime; lasts(&m.uselessFor, canGo && !needed, stay) {
+		m.uselessFor = -convergeTime // so that it counts once
+		w.charge(purposeless, "%v has had no purpose for %v", m, stay)
+	}
+}
+
+// judgeRegistrations looks at the job system after the teardown, once the service could reach it.
+func (w *world) judgeRegistrations() {
+	for able := time.Duration(0); !lasts(&able, w.serves() && w.systemWorks(), reactionTime); {
+		w.run(time.Minute)
+	}
+	for _, name := range slices.Sorted(maps.Keys(w.system.registrations)) {
+		w.charge(leftRegistration, "%s is left after the teardown", name)
+	}
+}
