@@ -4,6 +4,7 @@ package agents
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -11,58 +12,75 @@ import (
 
 // DrainNode returns nil once neither the machine nor the job system knows of a job (A1).
 //
-// If the job system fails, the answer is ErrStillWorking, and Stats has the error. A failed call
-// would look like a silent machine, which is given up after a few minutes.
+// While the job system cannot be asked, the error is NotStarted. The agent may still get jobs
+// then, so the time in which they have to finish must not begin, as it would with ErrStillWorking.
 func (s tenant) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest) error {
 	t := s.serving()
-	if t == nil || t.run != req.Key.Run || !t.drain(ctx, req) {
-		return provisioning.ErrStillWorking
+	if t == nil || t.run != req.Key.Run {
+		return provisioning.NotStarted(errors.New("agents: the scaler does not serve"))
 	}
-	return nil
-}
-
-func (t *term) drain(ctx context.Context, req provisioning.DrainNodeRequest) (over bool) {
-	c := t.config
 	t.mu.Lock()
 	m := t.machineOf(req.Key, time.Now())
 	m.closed, m.overSSH = true, joinedOverSSH(req.Swactor)
 	// These two need no job system, so their machines go while it is down too.
-	m.drained = m.drained || m.isDone(c) || m.awaitsVariables() && !m.enrolling
+	m.drained = m.drained || m.isDone(t.config) || m.awaitsVariables() && !m.enrolling
 	drained := m.drained
 	t.mu.Unlock()
 
-	if !drained && !t.drainInSystem(ctx, m) {
-		return false
+	if !drained {
+		if err := t.drainInSystem(ctx, m); err != nil {
+			return err
+		}
 	}
-	// sshboot kills the agent without a drain of its own, so the shim stops it first. That lets
-	// it finish a job that the job system could not keep from it.
+	return t.awaitStop(ctx, m)
+}
+
+// drainInSystem returns nil once the job system has confirmed the drain.
+//
+// The machine has a veto, because job systems have been seen to list a busy agent as idle, and to
+// delete it. But a reused agent has to be closed while it works, or a full queue would keep it
+// busy for ever. That is safe if the job system sees the job too.
+func (t *term) drainInSystem(ctx context.Context, m *machine) error {
+	c := t.config
+	fresh := t.awaitReport(ctx, m, func() bool { return m.Probed && !m.seesJob() && !m.isSilent(c, time.Now()) })
+	t.mu.Lock()
+	vetoed := !fresh || m.vetoes(c, time.Now())
+	doubted := t.doubt.holds() && m.Handed
+	waits := m.mayRegister(c) || vetoed && (c.SingleUse || m.state != Busy)
+	t.mu.Unlock()
+	switch {
+	case doubted:
+		return provisioning.NotStarted(errors.New("agents: the job system lists no agent as online"))
+	case waits:
+		return provisioning.ErrStillWorking
+	}
+	err := t.system.drain(ctx, m.name)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch m.drained, m.fault = err == nil && !vetoed, faultOf(err); {
+	case m.drained:
+		return nil
+	case m.fault != nil: // only its text, because a throttled job system must not slow the provider's calls
+		return provisioning.NotStarted(errors.New(m.fault.Error()))
+	}
+	return provisioning.ErrStillWorking
+}
+
+// awaitStop returns nil unless a shim has yet to stop its agent. sshboot would kill the agent, so
+// the shim sends SIGTERM first. That lets it finish a job that the job system could not keep from it.
+func (t *term) awaitStop(ctx context.Context, m *machine) error {
 	stops := func() bool {
-		return m.overSSH && m.Handed && !m.lostVariables() && m.last.phase != exited && !m.isSilent(c, time.Now())
+		return m.overSSH && m.Handed && !m.lostVariables() && m.last.phase != exited && !m.isSilent(t.config, time.Now())
 	}
 	for range 2 { // one report fetches the order, and the next says that the agent has exited
 		t.awaitReport(ctx, m, stops)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return !stops()
-}
-
-// drainInSystem reports whether the job system has confirmed the drain. The machine has a veto,
-// because job systems have been seen to list busy agents as idle and to delete them.
-func (t *term) drainInSystem(ctx context.Context, m *machine) bool {
-	c := t.config
-	fresh := t.awaitReport(ctx, m, func() bool { return m.Probed && !m.seesJob() && !m.isSilent(c, time.Now()) })
-	t.mu.Lock()
-	held := !fresh || m.vetoes(c, time.Now()) || m.mayRegister(c) || t.doubt.holds() && m.Handed
-	t.mu.Unlock()
-	if held {
-		return false
+	if stops() {
+		return provisioning.ErrStillWorking
 	}
-	err := t.system.drain(ctx, m.name)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	m.drained, m.fault = err == nil, faultOf(err)
-	return m.drained
+	return nil
 }
 
 // awaitReport waits for the next report of a machine if needed says so, which it calls under the

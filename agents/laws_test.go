@@ -68,6 +68,34 @@ func TestA1_TheProbeHasAVeto(t *testing.T) {
 	})
 }
 
+func TestA1_AProbeDoesNotKeepAReusedAgentOpen(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1}, func(w *world) {
+		w.useProbe()
+		w.submit(9, 10*time.Minute)
+		w.run(5 * time.Minute)
+		require.NoError(w.t, w.controller.Retire(w.t.Context(), w.hosts[0].key, "under a full queue"))
+		w.run(10 * time.Minute)
+		require.NotContains(w.t, w.live(), w.hosts[0])
+	})
+}
+
+// The agent cannot be closed for an hour, and starts another job meanwhile.
+func TestA1_TheTimeForAJobBeginsWhenItsAgentIsClosed(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1, MaxJobTime: time.Hour}, func(w *world) {
+		w.group.Rollout = p.Rollout{}
+		w.setImage("v1")
+		w.submit(2, 55*time.Minute)
+		w.run(5 * time.Minute)
+		w.fail(errDown, "drain")
+		require.NoError(w.t, w.controller.Retire(w.t.Context(), w.hosts[0].key, "in an outage"))
+		w.run(time.Hour)
+		w.fail(nil)
+		w.run(time.Hour)
+		require.Equal(w.t, 2, w.done)
+		require.Len(w.t, w.hosts, 1)
+	})
+}
+
 func TestA2_AMachineGetsItsSecretOnce(t *testing.T) {
 	inBothModes(t, agents.Config{Max: 1}, func(w *world) {
 		w.submit(1, 10*time.Minute)

@@ -77,8 +77,9 @@ func (s *Scaler) begin(ctx context.Context, c *provisioning.Controller) (*term, 
 	if err != nil {
 		return nil, err
 	}
+	limits := sizing.Config{Max: config.Max, Places: config.JobsPerMachine, IdleTime: config.IdleTime, KnowsQueue: true}
 	t := &term{Scaler: s, config: config, ctx: ctx, controller: c, run: c.Driver().ShapeOf(config.Group).RunID, machines: make(map[agentName]*machine),
-		group: sizing.New(sizing.Config{Max: config.Max, Places: config.JobsPerMachine, IdleTime: config.IdleTime}, c.Driver().Clock(now))}
+		group: sizing.New(limits, c.Driver().Clock(now))}
 	for _, e := range stored {
 		m := t.machineOf(e.Key, now)
 		m.enrollment, m.stored = e, e

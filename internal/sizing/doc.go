@@ -39,4 +39,7 @@ type Config struct {
 	Places    int           // for jobs on a new machine
 	IdleTime  time.Duration // how long a spare machine stays at least
 	BilledPer time.Duration // 0 for billing by the second, or at least MinBilledPer
+	// KnowsQueue says that a new process sees all waiting jobs at once. Otherwise it keeps spare
+	// slots for a minute, in which the jobs can ask again.
+	KnowsQueue bool
 }

@@ -67,7 +67,7 @@ func (p *planner) misses(s *slot) bool {
 func (p *planner) lingers(s *slot) bool {
 	idle := p.now.Sub(p.neededAt(s))
 	switch {
-	case p.now.Sub(p.beganAt) < startGrace && !s.isFinished():
+	case !p.config.KnowsQueue && p.now.Sub(p.beganAt) < startGrace && !s.isFinished():
 		return true
 	case s.isEmpty(p.now):
 		return false
