@@ -123,7 +123,7 @@ func (w *world) connect(m *machine) {
 		r.machine = m
 	}
 	w.logf("%v connects", m)
-	m.connectedAt, m.idleAt = w.now, w.now
+	m.connectedAt, m.idleAt, m.uselessFor = w.now, w.now, 0
 	w.attendAll()
 }
 
@@ -134,6 +134,6 @@ func (w *world) hangAgent(m *machine, _ step) bool {
 	}
 	w.logf("the agent of %v hangs", m)
 	w.noteBadLuck(m)
-	m.hangs = true
+	m.hangs, m.uselessFor = true, 0
 	return true
 }

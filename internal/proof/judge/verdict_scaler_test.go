@@ -67,6 +67,10 @@ func (w *world) judgeScalerMinute() {
 		if m.connectedAt > w.system.troubledAt-2*time.Minute && (w.suffers(listsAllOffline) || w.suffers(listsNobody)) {
 			w.noteBadLuck(m)
 		}
+		// An outage or a pause has kept it, and to the controller it has been ready all the time.
+		if m.image.flaw == neverConnects && m.readyAt != 0 && w.now-m.bootedAt >= provingTime-time.Minute {
+			m.image.proven = true
+		}
 	}
 	w.judgeQueue()
 	for _, m := range w.machines {
@@ -94,8 +98,12 @@ func (w *world) judgeQueue() {
 func (w *world) judgeAgentBill(m *machine) {
 	canGo := w.serves() && w.systemWorks() && w.mayCallProvider() && (w.reachable(m) || m.health != running)
 	needed, stay := w.purpose(m)
-	if m.readyAt != 0 && m.claims == 0 && m.silentAt == 0 && !w.isConnected(m) {
+	switch {
+	case m.readyAt == 0, m.claims > 0, m.silentAt != 0:
+	case !w.isConnected(m):
 		needed, stay = false, m.group.keepTime()
+	case !m.leaving && slices.ContainsFunc(w.machines, w.wasClosedInVain): // the free places of that one are lost
+		needed = true
 	}
 	if m.group.count(func(m *machine) bool { return m.hangs && m.health == running }) >= 2 { // that looks like a lie
 		stay += w.pool.MaxJobTime
@@ -104,6 +112,12 @@ func (w *world) judgeAgentBill(m *machine) {
 		m.uselessFor = -convergeTime // so that it counts once
 		w.charge(purposeless, "%v has had no purpose for %v", m, stay)
 	}
+}
+
+// wasClosedInVain reports whether a lie has made the scaler drain an agent that has a job.
+func (w *world) wasClosedInVain(m *machine) bool {
+	r := w.system.registrations[m.agentName]
+	return r.hasJob() && r.closed && !m.leaving
 }
 
 // judgeRegistrations looks at the job system after the teardown, once the service could reach it.
