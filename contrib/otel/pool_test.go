@@ -44,6 +44,6 @@ func TestObservePool(t *testing.T) {
 			}
 		}
 		require.Equal(t, map[string]float64{"jobs:waiting": 2, "jobs:running": 1, "machines:busy": 1, "machines:idle": 0, "machines:starting": 0,
-			"queue_age:": 67, "served:": 1, "waited:": 7}, values)
+			"queue_age:": 67, "error:": 0, "served:": 1, "waited:": 7}, values)
 	})
 }
