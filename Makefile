@@ -137,7 +137,7 @@ bench-peers: ## compare with other libraries (takes minutes to build)
 .PHONY: bench-pace
 bench-pace: ## measure how long clusters take at providers that limit their calls
 	$(GO) test ./internal/bench/pace -run 'TestTable|TestDrawn|TestShare' -bench . -benchtime 1x -v -timeout 0 -seeds 8 -drawn 200
-	for provider in ec2 gce hetzner vastai; do $(GO) -C contrib/$$provider test -run TestPace -v -count 1 . || exit; done
+	for provider in azure ec2 gce hetzner vastai; do $(GO) -C contrib/$$provider test -run TestPace -v -count 1 . || exit; done
 
 .PHONY: bench-capacity
 bench-capacity: ## replay spot markets against a Controller (TRACES=directory of trace files; default: invented markets)

@@ -1,0 +1,60 @@
+package azureprovisioning_test
+
+import (
+	"context"
+	"log"
+	"os"
+	"os/signal"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/azidentity"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/contrib/azure"
+	"github.com/swactor/provisioning/contrib/sshboot"
+)
+
+// Keep two VMs until Ctrl-C, and give them back.
+func Example() {
+	secret, err := sshboot.ReadSecret("secret")
+	if err != nil {
+		log.Fatal(err)
+	}
+	credential, err := azidentity.NewAzureCLICredential(nil) // in a service, use its managed identity
+	if err != nil {
+		log.Fatal(err)
+	}
+	provider, err := azureprovisioning.New(azureprovisioning.Config{
+		Credential: credential, Subscription: os.Getenv("AZURE_SUBSCRIPTION_ID"), ResourceGroup: os.Getenv("AZURE_RESOURCE_GROUP"),
+		Location: os.Getenv("AZURE_LOCATION"), Subnet: os.Getenv("AZURE_SUBNET"), Secret: secret,
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	backend, err := sshboot.New(provider, sshboot.Config{Secret: secret})
+	if err != nil {
+		log.Fatal(err)
+	}
+	controller, err := provisioning.NewController(provisioning.ControllerConfig{
+		Backend: backend,
+		Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{
+			GroupID: "vm", Count: 2,
+			Shape: provisioning.NodeShape{Image: "Canonical:ubuntu-24_04-lts:server:latest", InstanceType: "Standard_B2s"},
+			Boot: provisioning.BootSpec{
+				SSHUser:             "azureuser",
+				StartSwactorCommand: `sh -c 'echo "joined $(hostname)"; exec sleep infinity'`, // your agent
+			},
+		}}},
+		OnEvent: func(e provisioning.Event) { log.Print(e) },
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	if err := controller.Run(ctx); err != nil {
+		log.Print(err)
+	}
+	stop() // a second Ctrl-C ends the program
+	if err := controller.Teardown(context.Background()); err != nil {
+		log.Fatal(err) // it names the VMs that are still billed
+	}
+}
