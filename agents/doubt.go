@@ -19,7 +19,8 @@ const (
 // more likely in the job system, and their successors would fare no better.
 //
 // The doubt begins when no agent is online, although at least two were and their shims still
-// report. It ends with the first agent that is online again, which may be a new one.
+// report. It ends with the first agent that is online again, which may be a new one. Agents
+// that Drain has closed do not count, because they are all offline after a job that they shared.
 type doubt struct {
 	since   time.Time // zero if there is none
 	triedAt time.Time // when it began, or last gave a machine up
@@ -34,7 +35,7 @@ type census struct {
 }
 
 func (count *census) addOffline(m *machine, c *Config, now time.Time) {
-	if !m.Handed || m.drained || m.last.phase == exited || m.isSilent(c, now) {
+	if !m.Handed || m.drained || m.Drain.explains(m.state) || m.last.phase == exited || m.isSilent(c, now) {
 		return
 	}
 	count.missing++

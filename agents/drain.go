@@ -5,6 +5,7 @@ package agents
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -45,16 +46,18 @@ func (t *term) drainInSystem(ctx context.Context, m *machine) error {
 	fresh := t.awaitReport(ctx, m, func() bool { return m.Probed && !m.seesJob() && !m.isSilent(c, time.Now()) })
 	t.mu.Lock()
 	vetoed := !fresh || m.vetoes(c, time.Now())
-	doubted := t.doubt.holds() && m.Handed
+	blind, doubted := !t.hasSurvey(), t.doubt.holds() && m.Handed
 	waits := m.mayRegister(c) || vetoed && (c.SingleUse || m.state != Busy)
 	t.mu.Unlock()
 	switch {
+	case blind: // only a survey shows a job system that has forgotten its agents, and confirms every drain
+		return provisioning.NotStarted(errors.New("agents: the drain waits for a survey of the job system"))
 	case doubted:
 		return provisioning.NotStarted(errors.New("agents: the job system lists no agent as online"))
 	case waits:
 		return provisioning.ErrStillWorking
 	}
-	err := t.system.drain(ctx, m.name)
+	err := t.closeAgent(ctx, m)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch m.drained, m.fault = err == nil && !vetoed, faultOf(err); {
@@ -64,6 +67,31 @@ func (t *term) drainInSystem(ctx context.Context, m *machine) error {
 		return provisioning.NotStarted(errors.New(m.fault.Error()))
 	}
 	return provisioning.ErrStillWorking
+}
+
+// closeAgent calls Drain. It stores that first, or the next process would take the agents that this
+// one has closed for a fault of the job system, and keep their machines; see [doubt].
+func (t *term) closeAgent(ctx context.Context, m *machine) error {
+	var memos []provisioning.Record
+	t.mu.Lock()
+	if m.Handed && m.Drain == "" && t.machines[m.name] == m { // a sweep may have deleted its memo
+		m.Drain = drainAsked
+		memos = append(memos, m.memo())
+	}
+	t.mu.Unlock()
+	if err := t.controller.SetMemos(ctx, memos...); err != nil { // it also waits for that of an earlier call
+		return fmt.Errorf("agents: cannot store the drain of %s: %w", m.name, err)
+	}
+	err := t.system.drain(ctx, m.name)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch {
+	case err == nil:
+		m.Drain = drainAsked
+	case errors.Is(err, provisioning.ErrStillWorking):
+		m.Drain = drainWorking
+	}
+	return err
 }
 
 // awaitStop returns nil unless a shim has yet to stop its agent. sshboot would kill the agent, so

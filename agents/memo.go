@@ -32,6 +32,20 @@ type enrollment struct {
 	Handed    bool                     `json:"handed,omitempty"`    // the machine may have its variables
 	Probed    bool                     `json:"probed,omitempty"`    // its shim has a probe
 	Connected bool                     `json:"connected,omitempty"` // a survey has shown its agent online
+	Drain     drainStage               `json:"drain,omitempty"`
+}
+
+// drainStage says what [System.Drain] may have done to an agent. It is empty before the first call.
+type drainStage string
+
+const (
+	drainAsked   drainStage = "asked"   // it may have closed the agent, or deleted it
+	drainWorking drainStage = "working" // it has closed the agent, and its last answer was ErrStillWorking
+)
+
+// explains reports whether the scaler's own drain may be why an agent is in this state.
+func (d drainStage) explains(s State) bool {
+	return d == drainAsked || d == drainWorking && s == Offline
 }
 
 func (e enrollment) memoKey() string { return memoPrefix(groupOf(e.Key.Node)) + nameOf(e.Key) }

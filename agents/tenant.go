@@ -201,7 +201,10 @@ func (l *link) giveUp(ctx context.Context, losses []loss) {
 			return
 		}
 		m := lost.machine
-		err := l.system.forget(ctx, m.name)
+		err := l.closeAgent(ctx, m)
+		if err == nil {
+			err = l.system.remove(ctx, m.name)
+		}
 		l.mu.Lock()
 		key := m.Key
 		m.closed, m.fault = m.closed || err == nil, faultOf(err)

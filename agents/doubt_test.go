@@ -1,0 +1,112 @@
+package agents_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+)
+
+// retireAll drains every machine.
+func (w *world) retireAll() {
+	for _, h := range w.live() {
+		require.NoError(w.t, w.controller.Retire(w.t.Context(), h.key, "for the test"))
+	}
+}
+
+// An agent that Drain has closed is offline once its job ends. If that happens to all agents at
+// once, as after a job over two machines, the job system has not lied.
+func TestA6_ClosedAgentsThatFinishTogetherAreNoLie(t *testing.T) {
+	for name, restarts := range map[string]bool{"one process": false, "restart": true} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, agents.Config{Max: 2}, func(w *world) {
+				w.submit(2, 30*time.Minute)
+				w.run(5 * time.Minute)
+				w.retireAll()
+				w.run(20 * time.Minute)
+				w.fail(errDown, "drain") // so that a survey is the first to see the end
+				w.run(10 * time.Minute)
+				require.Equal(w.t, 2, w.done)
+				if restarts {
+					w.restart()
+				}
+				w.run(time.Minute)
+				w.fail(nil)
+				w.run(30 * time.Minute)
+				require.NoError(w.t, w.stats().Err)
+				w.requireEmpty()
+			})
+		})
+	}
+}
+
+func TestA6_ATeardownEndsAfterAJobOverAllMachines(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2}, func(w *world) {
+		w.submit(2, 10*time.Minute)
+		w.run(5 * time.Minute)
+		ended := make(chan error, 1)
+		go func() { ended <- w.controller.Teardown(w.t.Context()) }()
+		w.run(15 * time.Minute)
+		require.Empty(w.t, w.live())
+		require.NoError(w.t, <-ended)
+		require.Equal(w.t, 2, w.done)
+	})
+}
+
+// Drain closes the agents, but its answers are lost, and then the process ends.
+func TestA6_DrainsWithoutAnAnswerAreNoLie(t *testing.T) {
+	for name, deletes := range map[string]bool{"Drain closes": false, "Drain deletes": true} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, agents.Config{Max: 2}, func(w *world) {
+				w.submit(2, time.Minute)
+				w.run(5 * time.Minute)
+				w.fail(errDown, "drain")
+				w.retireAll()
+				w.run(time.Second)
+				require.GreaterOrEqual(w.t, w.calls["drain"], 2)
+				w.change(func() {
+					for name, r := range w.runners {
+						if r.drained = true; deletes {
+							delete(w.runners, name)
+						}
+					}
+				})
+				w.restart()
+				w.run(time.Minute)
+				w.fail(nil)
+				w.run(20 * time.Minute)
+				w.requireEmpty()
+			})
+		})
+	}
+}
+
+// Drain succeeds for an unknown name, so a job system that has forgotten its agents confirms
+// every drain. A new process must not believe that before its first survey.
+func TestA6_ALieEndsNoDrainAfterARestart(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 2}, func(w *world) {
+		w.group.Rollout = p.Rollout{} // the agent of a stand-in would end the doubt
+		w.setImage("v1")
+		w.submit(2, time.Hour)
+		w.run(5 * time.Minute)
+		w.retireAll()
+		w.run(time.Minute)
+		w.fail(errDown)
+		w.run(time.Minute)
+		w.change(func() { w.careless, w.lists = true, func(agents.State) agents.State { return agents.Absent } })
+		w.restart()
+		w.fail(errDown, "survey")
+		w.run(10 * time.Minute)
+		w.fail(nil)
+		w.run(10 * time.Minute)
+		require.Len(w.t, w.live(), 2)
+		require.ErrorContains(w.t, w.stats().Err, "lists no agent as online")
+		w.change(func() { w.careless, w.lists = false, nil })
+		w.run(time.Hour)
+		require.Equal(w.t, 2, w.done)
+		w.requireEmpty()
+	})
+}
