@@ -106,7 +106,7 @@ func (t *term) takeSurvey(survey Survey, probedBusy map[agentName]bool, nodes []
 		case m.state.isOnline():
 			count.online++
 			m.offlineFor = 0
-		case m.awaitsVariables() && !m.isSilent(c, now): // it is not to blame for a failing Enroll
+		case m.enrolling, m.awaitsVariables() && !m.isSilent(c, now): // it is not to blame for Enroll or the store
 		default:
 			offline = append(offline, m)
 			count.addOffline(m, c, now)

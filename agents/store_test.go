@@ -1,0 +1,29 @@
+package agents_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/agents"
+)
+
+// The request for the variables waits for the store, so the shim makes no other report meanwhile.
+func TestA2_AMachineIsNotBlamedForAStoreThatFails(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 1}, func(w *world) {
+		w.fail(errDown, "enroll")
+		w.submit(1, time.Minute)
+		w.run(2 * time.Minute)
+		w.store.Fail(errors.New("the disk is full"))
+		w.fail(nil)
+		w.run(time.Hour)
+		require.Error(w.t, w.controller.Status().StoreErr())
+		require.Zero(w.t, w.hosts[0].secrets)
+		w.store.Fail(nil)
+		w.run(5 * time.Minute)
+		require.Equal(w.t, 1, w.done)
+		require.Len(w.t, w.hosts, 1)
+	})
+}
