@@ -10,13 +10,17 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/swactor/provisioning"
 )
 
+// lastSweepRetries is how long the last sweep may try again. The controller waits for it.
+const lastSweepRetries = 10 * time.Second
+
 // sweep removes the leftovers, and then their memos.
 func (l *link) sweep(ctx context.Context) {
-	removed, err := l.removeLeftovers(ctx)
+	removed, err := l.remove(ctx, l.leftovers())
 	var memos []provisioning.Record
 	l.mu.Lock()
 	l.sweepErr = faultOf(err)
@@ -33,21 +37,31 @@ func (l *link) sweep(ctx context.Context) {
 }
 
 // lastSweep removes the agents of the last machines of a teardown, because no round follows it.
+// For the same reason it repeats the calls that fail, for some seconds.
 func (l *link) lastSweep(ctx context.Context) error {
 	if !errors.Is(l.sizing.Read(false).Err, provisioning.ErrTeardown) {
 		return nil
 	}
-	if _, err := l.removeLeftovers(context.WithoutCancel(ctx)); err != nil {
-		return fmt.Errorf("agents: the teardown has left registrations whose names end in %s: %w", tagOf(l.run, l.config.Group), err)
+	left, began := l.leftovers(), time.Now()
+	for pause := shortPause; ; pause *= 2 {
+		removed, err := l.remove(context.WithoutCancel(ctx), left)
+		if err == nil {
+			return nil
+		}
+		if time.Since(began)+pause > lastSweepRetries {
+			return fmt.Errorf("agents: the teardown has left registrations whose names end in %s, so call Teardown again: %w", tagOf(l.run, l.config.Group), err)
+		}
+		for _, name := range removed {
+			delete(left, name)
+		}
+		time.Sleep(pause)
 	}
-	return nil
 }
 
-// removeLeftovers returns the names that are no longer registered, and an error if some are left.
-func (l *link) removeLeftovers(ctx context.Context) (removed []agentName, err error) {
+// remove returns the leftovers that are no longer registered, and an error if some are left.
+func (l *link) remove(ctx context.Context, left map[agentName]bool) (removed []agentName, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	left := l.leftovers()
 	for _, name := range slices.Sorted(maps.Keys(left)) {
 		var failure error
 		if left[name] {

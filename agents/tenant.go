@@ -46,12 +46,10 @@ func (s tenant) onEvent(e provisioning.Event) {
 }
 
 func (s tenant) Serve(ctx context.Context, c *provisioning.Controller) {
-	select {
-	case s.turn <- struct{}{}: // the last controller may still be stopping
-		defer func() { <-s.turn }()
-	case <-ctx.Done():
+	if !s.awaitTurn(ctx) {
 		return
 	}
+	defer func() { <-s.turn }()
 	if s.hooked != c {
 		s.hooked = c
 		c.OnEvent(s.onEvent)
@@ -68,6 +66,22 @@ func (s tenant) Serve(ctx context.Context, c *provisioning.Controller) {
 		err = l.lastSweep(ctx)
 	}
 	s.setTerm(nil, err)
+}
+
+// awaitTurn waits for the last controller, which may still be stopping. It takes a free turn even
+// if ctx is done: a teardown without machines ends at once, and still needs its last sweep.
+func (s *Scaler) awaitTurn(ctx context.Context) bool {
+	select {
+	case s.turn <- struct{}{}:
+		return true
+	default:
+	}
+	select {
+	case s.turn <- struct{}{}:
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }
 
 // begin returns a term with the stored enrollments.
