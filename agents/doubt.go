@@ -35,7 +35,7 @@ type census struct {
 }
 
 func (count *census) addOffline(m *machine, c *Config, now time.Time) {
-	if !m.Handed || m.drained || m.Drain.explains(m.state) || m.last.phase == exited || m.isSilent(c, now) {
+	if !m.Handed || m.lostVariables() || m.drained || m.Drain.explains(m.state) || m.last.phase == exited || m.isSilent(c, now) {
 		return
 	}
 	count.missing++

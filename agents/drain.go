@@ -46,16 +46,19 @@ func (t *term) drainInSystem(ctx context.Context, m *machine) error {
 	fresh := t.awaitReport(ctx, m, func() bool { return m.Probed && !m.seesJob() && !m.isSilent(c, time.Now()) })
 	t.mu.Lock()
 	vetoed := !fresh || m.vetoes(c, time.Now())
-	blind, doubted := !t.hasSurvey(), t.doubt.holds() && m.Handed
+	blind, doubted := !t.hasSurvey(), t.doubt.holds() && m.Handed && !m.lostVariables()
 	waits := m.mayRegister(c) || vetoed && (c.SingleUse || m.state != Busy)
+	takesNoJob := m.Drain == drainWorking || c.SingleUse && m.seesJob()
 	t.mu.Unlock()
 	switch {
 	case blind: // only a survey shows a job system that has forgotten its agents, and confirms every drain
 		return provisioning.NotStarted(errors.New("agents: the drain waits for a survey of the job system"))
 	case doubted:
 		return provisioning.NotStarted(errors.New("agents: the job system lists no agent as online"))
-	case waits:
+	case waits && takesNoJob:
 		return provisioning.ErrStillWorking
+	case waits:
+		return provisioning.NotStarted(errors.New("agents: the agent cannot be closed yet, because it may be about to register or may have a job"))
 	}
 	err := t.closeAgent(ctx, m)
 	t.mu.Lock()

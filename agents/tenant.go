@@ -159,7 +159,7 @@ func (l *link) round(ctx context.Context, survey bool) {
 	// The sizing gives silent machines up. But their agents may still reach the job system, and
 	// get a job at any time.
 	for _, key := range plan.TakeLost() {
-		if m := l.machineOf(key, now); informed && !l.doubt.holds() && !m.vetoes(l.config, now) {
+		if m := l.machineOf(key, now); informed && !l.doubt.holds() && !m.vetoes(l.config, now) && !m.mayRegister(l.config) {
 			losses = append(losses, loss{m, "it has no job, and does not answer", noStatus})
 		}
 	}
