@@ -43,7 +43,9 @@ func (s tenant) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest
 // busy for ever. That is safe if the job system sees the job too.
 func (t *term) drainInSystem(ctx context.Context, m *machine) error {
 	c := t.config
-	fresh := t.awaitReport(ctx, m, func() bool { return m.Probed && !m.seesJob() && !m.isSilent(c, time.Now()) })
+	seemsIdle := func() bool { return m.Probed && !m.seesJob() && !m.isSilent(c, time.Now()) }
+	defer t.hurry(m)()
+	fresh := t.awaitReport(ctx, m, seemsIdle)
 	t.mu.Lock()
 	vetoed := !fresh || m.vetoes(c, time.Now())
 	blind, doubted := !t.hasSurvey(), t.doubt.holds() && m.Handed && !m.lostVariables()
@@ -61,8 +63,16 @@ func (t *term) drainInSystem(ctx context.Context, m *machine) error {
 		return provisioning.NotStarted(errors.New("agents: the agent cannot be closed yet, because it may be about to register or may have a job"))
 	}
 	err := t.closeAgent(ctx, m)
+	// A job may have started since the last probe. The next report may be on its way already, so
+	// only the one after it is sure to see that job.
+	for range 2 {
+		if err == nil && !vetoed {
+			vetoed = !t.awaitReport(ctx, m, func() bool { return m.last.phase == running && seemsIdle() })
+		}
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	vetoed = vetoed || m.vetoes(c, time.Now())
 	switch m.drained, m.fault = err == nil && !vetoed, faultOf(err); {
 	case m.drained:
 		return nil
@@ -70,6 +80,18 @@ func (t *term) drainInSystem(ctx context.Context, m *machine) error {
 		return provisioning.NotStarted(errors.New(m.fault.Error()))
 	}
 	return provisioning.ErrStillWorking
+}
+
+// hurry makes the shim report at short pauses until end is called.
+func (t *term) hurry(m *machine) (end func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	m.awaited++
+	return func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		m.awaited--
+	}
 }
 
 // closeAgent calls Drain. It stores that first, or the next process would take the agents that this

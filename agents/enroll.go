@@ -80,7 +80,7 @@ func (t *term) answer(request context.Context, key provisioning.ExternalKey, new
 		t.rouse()
 	case is.last.phase == running && is.overSSH && is.drained:
 		return answer{order: orderStop, pause: c.Interval}
-	case is.last.phase == exited && is.verdict == undecided:
+	case is.last.phase == running && is.awaited > 0, is.last.phase == exited && is.verdict == undecided:
 		return soon
 	case is.last.phase == exited:
 		return answer{order: t.conclude(&is), pause: c.Interval}

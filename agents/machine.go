@@ -38,6 +38,7 @@ type machine struct {
 	// From the drain.
 	closed  bool  // DrainNode was called, so it gets no variables
 	drained bool  // the job system has confirmed that it has no job
+	awaited int   // calls of DrainNode that wait for its reports
 	fault   error // of the last Drain or Remove
 }
 
