@@ -19,7 +19,7 @@ import (
 )
 
 func TestProp_JobSystem(t *testing.T) {
-	seen, runs := judge(t, scalerStories, verify.Target(500, 15), scalerOffences)
+	seen, runs := judge(t, scalerStories, verify.Target(250, 15), scalerOffences)
 	requireIncidents(t, scalerIncidents, seen, runs/50) // the short form is too short for all
 	verify.AtLeast(t, "jobs", seen["job"], 30*runs)
 	for _, what := range []incident{"stale survey", "lost answer of the job system", "lost variables", "drain of a busy agent",

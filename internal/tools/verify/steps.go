@@ -39,6 +39,7 @@ var steps = []step{
 	{name: "the judge", pkg: "./internal/proof/judge", tests: names("TestProp_G16NoWorkIsKilled"), audit: true, timeout: 30 * time.Minute},
 	{name: "the judge, over phonehome", pkg: "./internal/proof/judge", tests: names("TestProp_G16OverPhonehome"), audit: true, timeout: 30 * time.Minute},
 	{name: "the judge, with a job service", pkg: "./internal/proof/judge", tests: names("TestProp_JobService"), audit: true, timeout: 30 * time.Minute},
+	{name: "the judge, with a job system", pkg: "./internal/proof/judge", tests: names("TestProp_JobSystem TestSingleUseMachinesRunAtTheSpeedOfTheirBoot"), audit: true, timeout: 30 * time.Minute},
 	{name: "exhaustive search, one slot", pkg: ".", tests: names("TestExhaustiveOneSlot TestExhaustiveFormLosesNothing TestExhaustiveCanFail TestExhaustiveWaysAreReal"),
 		skip: "TestExhaustiveOneSlot/class/(name|hasty)", exhaustive: true, timeout: 60 * time.Minute},
 	{name: "exhaustive search, with lists", pkg: ".", tests: names("TestExhaustiveWithLists"), exhaustive: true, timeout: 30 * time.Minute},
