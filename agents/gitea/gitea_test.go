@@ -1,0 +1,105 @@
+package gitea_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/agents/gitea"
+)
+
+// These tests have what the real server of make agents-test does not do on request.
+
+func open(t *testing.T, handler http.HandlerFunc) *gitea.System {
+	server := httptest.NewServer(handler)
+	t.Cleanup(server.Close)
+	system, err := gitea.New(gitea.Config{URL: server.URL + "/", Token: "secret", Labels: []string{"linux"}, Client: server.Client()})
+	require.NoError(t, err)
+	return system
+}
+
+// pagedRunners serves six runners in pages of two. change edits the list after each request.
+func pagedRunners(change func(request int, ids []int) []int) http.HandlerFunc {
+	ids, requests := []int{1, 2, 3, 4, 5, 6}, 0
+	return func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "/jobs") {
+			fmt.Fprint(w, `{"total_count": 0}`)
+			return
+		}
+		page, _ := strconv.Atoi(r.FormValue("page"))
+		var runners []map[string]any
+		for _, id := range ids[min(2*page-2, len(ids)):min(2*page, len(ids))] {
+			runners = append(runners, map[string]any{"id": id, "name": fmt.Sprint("r", id), "status": "online"})
+		}
+		json.NewEncoder(w).Encode(map[string]any{"total_count": len(ids), "runners": runners})
+		requests++
+		ids = change(requests, ids)
+	}
+}
+
+func TestNoRunnerSlipsBetweenPages(t *testing.T) {
+	for name, after := range map[string][]int{
+		"a deletion":                    {2, 3, 4, 5, 6},
+		"a deletion and a registration": {2, 3, 4, 5, 6, 7},
+		"a contact":                     {3, 1, 2, 4, 5, 6},
+	} {
+		survey, err := open(t, pagedRunners(func(int, []int) []int { return after })).Survey(t.Context())
+		require.NoError(t, err, name)
+		assert.Equal(t, agents.Idle, survey.Agents["r3"], name)
+	}
+}
+
+func TestAListThatNeverShowsARunnerIsAnError(t *testing.T) {
+	_, err := open(t, pagedRunners(func(request int, ids []int) []int {
+		if request%3 != 2 { // runner 6 is always on another page
+			slices.Reverse(ids)
+		}
+		return ids
+	})).Survey(t.Context())
+	assert.ErrorContains(t, err, "MAX_RESPONSE_ITEMS")
+}
+
+func TestAnAnswerThatIsNoListIsNoEmptySurvey(t *testing.T) {
+	for _, body := range []string{"", "{}", "<html>Sign in"} {
+		system := open(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, body) })
+		_, err := system.Survey(t.Context())
+		assert.Error(t, err, body)
+		assert.Error(t, system.Drain(t.Context(), "a"), body)
+		_, err = system.Enroll(t.Context(), "a")
+		assert.Error(t, err, body)
+	}
+}
+
+func TestAProxyThrottles(t *testing.T) {
+	_, err := open(t, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Retry-After", "90")
+		http.Error(w, "too many for the token secret", http.StatusTooManyRequests)
+	}).Survey(t.Context())
+	require.ErrorIs(t, err, provisioning.ErrThrottled)
+	var asked interface{ RetryAfter() time.Duration }
+	require.ErrorAs(t, err, &asked)
+	assert.Equal(t, 90*time.Second, asked.RetryAfter())
+	assert.NotContains(t, err.Error(), "secret")
+}
+
+func TestNewRefusesABadConfig(t *testing.T) {
+	for _, config := range []gitea.Config{
+		{URL: "git.example.com", Token: "t", Labels: []string{"a"}},
+		{URL: "https://user:password@git.example.com", Token: "t", Labels: []string{"a"}},
+		{URL: "https://git.example.com", Labels: []string{"a"}},
+		{URL: "https://git.example.com", Token: "t"},
+	} {
+		_, err := gitea.New(config)
+		assert.ErrorIs(t, err, provisioning.ErrInvalidConfig, config)
+	}
+}

@@ -1,0 +1,92 @@
+//go:build unix
+
+package slurm_test
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/agents/slurm"
+)
+
+// These tests have more states and queues than those of make agents-test, which run the real Slurm.
+
+// open returns a system with nodes of four CPUs, whose scontrol and squeue are the given scripts.
+func open(t *testing.T, scontrol, squeue string) *slurm.System {
+	dir := t.TempDir()
+	for name, script := range map[string]string{"scontrol": scontrol, "squeue": squeue} {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+script), 0o700))
+	}
+	t.Setenv("PATH", dir)
+	system, err := slurm.New(slurm.Config{Partition: "p", CPUs: 4, MaxNodes: 5})
+	require.NoError(t, err)
+	return system
+}
+
+func prints(text string) string { return "printf '" + text + "'" }
+
+func TestStatesOfANode(t *testing.T) {
+	const at = "@2026-01-01T00:00:00]"
+	for fields, want := range map[string]agents.State{
+		"State=IDLE+DYNAMIC_NORM Partitions=q,p":                                 agents.Idle,
+		"State=IDLE+PLANNED Partitions=p Comment=was State=DOWN":                 agents.Idle,
+		"State=IDLE Partitions=q":                                                agents.Offline,
+		"State=IDLE+NOT_RESPONDING Partitions=p":                                 agents.Offline,
+		"State=DOWN Partitions=p Reason=Not responding [slurm" + at:              agents.Offline,
+		"State=IDLE+DRAIN Partitions=p Reason=its machine is given back [x" + at: agents.Offline,
+		"State=IDLE+DRAIN Partitions=p Reason=disk [sda] State=IDLE [root" + at:  agents.Held,
+		"State=DOWN Partitions=p Reason=repair [root" + at:                       agents.Held,
+		"State=MIXED+DRAIN Partitions=p Reason=repair [root" + at:                agents.Busy,
+		"State=IDLE+COMPLETING Partitions=p":                                     agents.Busy,
+		"State=ALLOCATED+NOT_RESPONDING Partitions=q":                            agents.Busy,
+	} {
+		survey, err := open(t, prints("NodeName=n CPUAlloc=0 CPUEfctv=4 "+fields), "").Survey(t.Context())
+		require.NoError(t, err, fields)
+		assert.Equal(t, want, survey.Agents["n"], fields)
+	}
+}
+
+func TestWhatAQueueNeeds(t *testing.T) {
+	// A line has the nodes, the CPUs, the CPUs on one node, the sharing and the reason of a job.
+	for _, c := range []struct {
+		why, queue    string
+		waiting, free int
+	}{
+		{"no job", "", 0, 3},
+		{"a new job may fit on the busy node", "1 2 2 OK None\n", 2, 3},
+		{"it did not, for example for lack of memory", "1 2 2 OK Resources\n1 1 1 OK Priority\n", 3, 0},
+		{"an exclusive job takes whole nodes", "2 2 1 NO PartitionConfig\n", 8, 0},
+		{"three nodes, with room for the other job", "3 3 1 OK PartitionNodeLimit\n1 1 1 OK Priority\n", 9, 0},
+		{"all nodes drain", "1 1 1 OK ReqNodeNotAvail, UnavailableNodes:n\n1 1 1 OK Nodes required for job are DOWN\n", 2, 0},
+		{"no node would help", "1 1 1 OK Dependency\n1 1 1 OK QOSMaxJobsPerUserLimit\n1 1 1 OK launch failed requeued held\n", 0, 3},
+		{"too large for a node or the group", "1 5 5 OK PartitionConfig\n6 6 1 OK PartitionConfig\n1 21 1 OK PartitionConfig\n", 0, 3},
+	} {
+		survey, err := open(t, prints("NodeName=n CPUAlloc=1 CPUEfctv=4 State=MIXED Partitions=p"), prints(c.queue)).Survey(t.Context())
+		require.NoError(t, err, c.why)
+		assert.Equal(t, c.waiting, survey.Waiting, c.why)
+		assert.Equal(t, c.free, survey.Free["n"], c.why)
+	}
+}
+
+func TestAFailureIsNoEmptyCluster(t *testing.T) {
+	const down = "echo Unable to contact slurm controller >&2; exit 1"
+	for _, scripts := range [][2]string{{down, ""}, {"", down}, {prints("NodeName=n"), ""}, {"", prints("one job")}} {
+		_, err := open(t, scripts[0], scripts[1]).Survey(t.Context())
+		assert.Error(t, err, scripts)
+	}
+	system := open(t, down, down)
+	assert.ErrorContains(t, system.Drain(t.Context(), "n"), "Unable to contact")
+	assert.ErrorContains(t, system.Remove(t.Context(), "n"), "Unable to contact")
+}
+
+func TestNewRefusesABadConfig(t *testing.T) {
+	for _, config := range []slurm.Config{{}, {Partition: "p,q"}, {Partition: "p", CPUs: -1}, {Partition: "p", MaxNodes: -1}} {
+		_, err := slurm.New(config)
+		assert.ErrorIs(t, err, provisioning.ErrInvalidConfig, config)
+	}
+}

@@ -1,0 +1,164 @@
+// This file has the service under test, which is a process of its own so that it can be killed.
+
+package jobsystems
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"log"
+	"log/slog"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/agents/gitea"
+	"github.com/swactor/provisioning/agents/slurm"
+	"github.com/swactor/provisioning/contrib/boltstore"
+	"github.com/swactor/provisioning/phonehome"
+	"github.com/swactor/provisioning/phonehome/localmachine"
+)
+
+const (
+	maxMachines = 6
+	idleTime    = 4 * time.Second
+	offlineTime = 40 * time.Second
+)
+
+// group is a group of the service. It has either Slurm or Gitea.
+type group struct {
+	ID    provisioning.NodeGroupID
+	Agent []string
+	Slurm *slurm.Config
+	Gitea *gitea.Config
+}
+
+type serviceConfig struct {
+	Secret, Image string
+	Groups        []group
+}
+
+type service struct {
+	t      *testing.T
+	config serviceConfig
+	kill   func()
+}
+
+func startService(t *testing.T, groups ...group) *service {
+	run(t, "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=test",
+		"-addext", "subjectAltName=IP:"+host, "-keyout", path("key"), "-out", path("cert"))
+	require.NoError(t, os.Mkdir(path("machines"), 0o700))
+	s := &service{t: t, config: serviceConfig{Secret: rand.Text() + rand.Text(), Groups: groups}, kill: func() {}}
+	s.restart("v0")
+	return s
+}
+
+// restart kills the service with SIGKILL, and starts it with an image.
+func (s *service) restart(image string) {
+	s.kill()
+	s.config.Image = image
+	config, err := json.Marshal(s.config)
+	require.NoError(s.t, err)
+	before := s.starts()
+	s.kill = start(s.t, "service", []string{"SERVICE=" + string(config)}, os.Args[0], "service")
+	await(s.t, "the service runs with the image "+image, func() bool { return s.starts() > before })
+}
+
+const startedLine = "the groups are set"
+
+func (s *service) starts() int { return strings.Count(s.log(), startedLine) }
+
+func (s *service) log() string {
+	text, err := os.ReadFile(path("service.log"))
+	if !os.IsNotExist(err) {
+		require.NoError(s.t, err)
+	}
+	return string(text)
+}
+
+// machines returns the machines that the provider has.
+func (s *service) machines() []string {
+	entries, err := os.ReadDir(path("machines"))
+	require.NoError(s.t, err)
+	var names []string
+	for _, entry := range entries {
+		names = append(names, entry.Name())
+	}
+	return names
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		log.Panic(err)
+	}
+	return value
+}
+
+func (g group) scaler() *agents.Scaler {
+	config := agents.Config{Group: g.ID, Max: maxMachines, IdleTime: idleTime, OfflineTime: offlineTime, Interval: 2 * time.Second}
+	if g.Slurm != nil {
+		config.System, config.JobsPerMachine = must(slurm.New(*g.Slurm)), g.Slurm.CPUs
+	} else {
+		config.System, config.SingleUse = must(gitea.New(*g.Gitea)), true
+	}
+	return must(agents.New(config))
+}
+
+func serve() error {
+	ctx := context.Background()
+	var settings serviceConfig
+	if err := json.Unmarshal([]byte(os.Getenv("SERVICE")), &settings); err != nil {
+		return err
+	}
+	home := phonehome.Config{URL: "https://" + host + ":8443/home", Secret: []byte(settings.Secret),
+		CA: string(must(os.ReadFile(path("cert")))), Interval: 3 * time.Second}
+	backend := must(phonehome.New(must(localmachine.New(localmachine.Config{Dir: path("machines"),
+		Env: []string{"DIR=" + path(), "HOST=" + host, "SLURM_CONF=" + os.Getenv("SLURM_CONF")},
+		Script: func(req provisioning.CreateLeaseRequest) string {
+			return fmt.Sprintf("cat >script <<'END_OF_SCRIPT'\n%s\nEND_OF_SCRIPT\nexec machine %d %s sh script\n",
+				home.Script(req), uint64(req.Key.Attempt), req.Spec.Shape.Image)
+		}})), home))
+
+	config := provisioning.ControllerConfig{Backend: backend, Store: must(boltstore.OpenWait(ctx, path("store"))),
+		Shape: provisioning.ClusterShape{RunID: "farm"}, OnEvent: provisioning.LogEvents(slog.Default()),
+		Retry:         provisioning.RetryPolicy{MaxDelay: 2 * time.Second}, // also between the calls of a drain
+		CheckInterval: 5 * time.Second, InventoryInterval: 10 * time.Second}
+	var scalers []*agents.Scaler
+	for _, g := range settings.Groups {
+		scaler := g.scaler()
+		config, scalers = scaler.Configure(config), append(scalers, scaler)
+	}
+	controller := must(provisioning.NewController(config))
+	http.Handle("POST /home", backend)
+	http.Handle("POST /home/agents", agents.Handler(backend.Authenticate, scalers...))
+
+	failed := make(chan error)
+	go func() { failed <- http.ListenAndServeTLS(host+":8443", path("cert"), path("key"), nil) }()
+	go func() { failed <- controller.Run(ctx) }()
+	for i, g := range settings.Groups {
+		if err := scalers[i].SetGroup(ctx, controller.Update, provisioning.NodeGroupSpec{GroupID: g.ID,
+			Shape: provisioning.NodeShape{Image: settings.Image}, Boot: agents.Boot("agent", g.Agent...),
+			Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3}, Health: provisioning.Health{ToleranceSeconds: 120}}); err != nil {
+			return err
+		}
+	}
+	log.Print(startedLine)
+	for tick := time.Tick(2 * time.Second); ; {
+		select {
+		case err := <-failed:
+			return err
+		case <-tick:
+			for _, scaler := range scalers {
+				if err := scaler.Stats().Err; err != nil {
+					log.Print(err)
+				}
+			}
+		}
+	}
+}
