@@ -1,0 +1,179 @@
+// Command github autoscales GitHub Actions with runners that take one job each. It has never run
+// against GitHub: read README.md first.
+//
+//	github -org acme -repos app,site -labels self-hosted,linux COMMAND [ARGUMENT...]
+//
+// COMMAND starts the runner on a machine. The environment has GITHUB_TOKEN, WEBHOOK_SECRET and
+// PHONEHOME_SECRET.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/google/go-github/v93/github"
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/contrib/boltstore"
+	"github.com/swactor/provisioning/phonehome"
+	"github.com/swactor/provisioning/phonehome/localmachine"
+)
+
+const group = "runner"
+
+// probe lets a machine refuse its drain, whatever GitHub says: the runner starts Runner.Worker for
+// a job. It looks only at its own session, because local machines see each other's processes.
+const probe = "pgrep -s 0 -x Runner.Worker"
+
+type options struct {
+	scope         scope
+	command       []string
+	listen, dir   string
+	max           int
+	interval      time.Duration
+	teardown      bool
+	token         string
+	webhookSecret []byte
+	homeSecret    []byte
+}
+
+func parseOptions(args []string, getenv func(string) string) (options, error) {
+	o := options{token: getenv("GITHUB_TOKEN"), webhookSecret: []byte(getenv("WEBHOOK_SECRET")), homeSecret: []byte(getenv("PHONEHOME_SECRET"))}
+	flags := flag.NewFlagSet("github", flag.ExitOnError)
+	flags.StringVar(&o.scope.org, "org", "", "the `organization`")
+	repos := flags.String("repos", "", "the `repositories` whose jobs count, separated by commas")
+	labels := flags.String("labels", "self-hosted", "all `labels` of a runner, separated by commas")
+	flags.Int64Var(&o.scope.runnerGroup, "runner-group", 1, "the `ID` of the runner group")
+	flags.StringVar(&o.listen, "listen", "127.0.0.1:8080", "the loopback `address` for the webhook and the machines")
+	flags.StringVar(&o.dir, "dir", "github-runners", "the `directory` of the store and the machines")
+	flags.IntVar(&o.max, "max", 4, "the largest `number` of machines")
+	flags.DurationVar(&o.interval, "interval", 10*time.Second, "the `time` between two lists of the runners, and two reports of a machine")
+	flags.BoolVar(&o.teardown, "teardown", false, "wait for the jobs, give all machines back, and exit")
+	if err := flags.Parse(args); err != nil {
+		return o, err
+	}
+	o.scope.repos, o.scope.labels, o.command = strings.Split(*repos, ","), strings.Split(*labels, ","), flags.Args()
+	switch {
+	case o.scope.org == "" || slices.Contains(o.scope.repos, "") || slices.Contains(o.scope.labels, "") || len(o.command) == 0:
+		return o, errors.New("-org, -repos, -labels and the command of the runner must not be empty")
+	case o.token == "" || len(o.webhookSecret) == 0 || len(o.homeSecret) == 0:
+		return o, errors.New("set GITHUB_TOKEN, WEBHOOK_SECRET and PHONEHOME_SECRET")
+	}
+	return o, nil
+}
+
+func main() {
+	o, err := parseOptions(os.Args[1:], os.Getenv)
+	if err != nil {
+		log.Fatal(err)
+	}
+	client, err := github.NewClient(github.WithAuthToken(o.token), github.WithTimeout(30*time.Second))
+	if err != nil {
+		log.Fatal(err)
+	}
+	listener, err := net.Listen("tcp", o.listen)
+	if err != nil {
+		log.Fatal(err)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := serve(ctx, o, client, listener); err != nil && !errors.Is(err, context.Canceled) {
+		log.Fatal(err)
+	}
+}
+
+// newBackend is the place to put your provider. docs/phonehome.md has the lines for EC2.
+func newBackend(o options, address net.Addr) (*phonehome.Backend, error) {
+	home := phonehome.Config{URL: fmt.Sprint("http://", address, "/home"), Secret: o.homeSecret, Interval: o.interval}
+	provider, err := localmachine.New(localmachine.Config{Dir: filepath.Join(o.dir, "machines"), Script: home.Script})
+	if err != nil {
+		return nil, err
+	}
+	return phonehome.New(provider, home)
+}
+
+func groupSpec(command []string) provisioning.NodeGroupSpec {
+	boot := agents.Boot(command[0], command[1:]...)
+	boot.Env[agents.ProbeVariable] = probe
+	return provisioning.NodeGroupSpec{GroupID: group, Boot: boot,
+		Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3}, Health: provisioning.Health{ToleranceSeconds: 600}}
+}
+
+// serve runs the service until ctx ends. The machines keep running, and the next process finds them.
+func serve(ctx context.Context, o options, client *github.Client, listener net.Listener) (err error) {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	backend, err := newBackend(o, listener.Addr())
+	if err != nil {
+		return err
+	}
+	jobs := newQueue()
+	scaler, err := agents.New(agents.Config{Group: group, System: newSystem(client, o.scope, jobs), Max: o.max, SingleUse: true, Interval: o.interval})
+	if err != nil {
+		return err
+	}
+	store, err := boltstore.OpenWait(ctx, filepath.Join(o.dir, "store.db"))
+	if err != nil {
+		return err
+	}
+	defer store.Close()
+	controller, err := provisioning.NewController(scaler.Configure(provisioning.ControllerConfig{
+		Backend: backend, Store: store, Shape: provisioning.ClusterShape{RunID: "github"},
+		Retry:         provisioning.RetryPolicy{MaxRestartDelay: time.Hour},
+		CheckInterval: 30 * time.Second, InventoryInterval: 5 * time.Minute,
+		OnEvent: provisioning.LogEvents(slog.Default()),
+	}))
+	if err != nil {
+		return err
+	}
+	defer func() {
+		_, closeErr := controller.Close(context.Background())
+		err = errors.Join(err, closeErr, scaler.Stats().Err) // such as a registration that a teardown has left
+	}()
+
+	routes := http.NewServeMux()
+	routes.Handle("POST /webhook", webhook{scope: o.scope, secret: o.webhookSecret, queue: jobs})
+	routes.Handle("POST /home", backend)
+	routes.Handle("POST /home/agents", agents.Handler(backend.Authenticate, scaler))
+	server := &http.Server{Handler: routes, ReadTimeout: 30 * time.Second}
+	defer server.Close()
+	go func() { fail(server.Serve(listener)) }()
+	go (&poller{client: client, scope: o.scope, queue: jobs}).run(ctx)
+	go logTrouble(ctx, scaler)
+	if o.teardown {
+		return controller.Teardown(ctx)
+	}
+	go func() { fail(controller.Run(ctx)) }()
+	if err := scaler.SetGroup(ctx, controller.Update, groupSpec(o.command)); err != nil {
+		return err
+	}
+	<-ctx.Done()
+	return context.Cause(ctx)
+}
+
+// logTrouble logs what keeps the scaler from working, such as a token without the permission.
+func logTrouble(ctx context.Context, scaler *agents.Scaler) {
+	for tick := time.Tick(30 * time.Second); ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick:
+			if err := scaler.Stats().Err; err != nil {
+				log.Print(err)
+			}
+		}
+	}
+}
