@@ -16,12 +16,13 @@ type job struct {
 	reason      string // the first word of why it is pending
 }
 
-// notYetSeen is the reason of a job that the scheduler has not looked at.
-const notYetSeen = "None"
+// untried has the reasons of a job for which the scheduler may not have looked for room yet. A new
+// job has Priority as soon as any other is ahead of it, even a job that can never run.
+var untried = []string{"None", "Priority"}
 
 // lacksNodes has the reasons that a new node can end. In an empty partition the reason is
 // PartitionConfig. "Nodes" begins "Nodes required for job are DOWN, DRAINED or reserved".
-var lacksNodes = []string{notYetSeen, "Resources", "Priority", "PartitionConfig", "PartitionNodeLimit", "ReqNodeNotAvail", "NodeDown", "Nodes"}
+var lacksNodes = []string{"None", "Resources", "Priority", "PartitionConfig", "PartitionNodeLimit", "ReqNodeNotAvail", "NodeDown", "Nodes"}
 
 func listPending(ctx context.Context, partition string) ([]job, error) {
 	out, err := run(ctx, "squeue", "--all", "--noheader", "--array", "--states=PENDING", "--partition="+partition, "--format=%D %C %c %h %r")
@@ -62,7 +63,7 @@ func (c Config) demandOf(jobs []job) demand {
 			need.places += j.cpus
 		}
 		widest = max(widest, nodes)
-		need.passedOver = need.passedOver || j.reason != notYetSeen
+		need.passedOver = need.passedOver || !slices.Contains(untried, j.reason)
 	}
 	// A job with one CPU on each of three nodes needs three machines, however large they are.
 	need.places = max(need.places, (widest-1)*c.CPUs+1)

@@ -59,6 +59,7 @@ func TestWhatAQueueNeeds(t *testing.T) {
 	}{
 		{"no job", "", 0, 3},
 		{"a new job may fit on the busy node", "1 2 2 OK None\n", 2, 3},
+		{"also behind a job that cannot run", "1 5 5 OK PartitionConfig\n1 1 1 OK Priority\n", 1, 3},
 		{"it did not, for example for lack of memory", "1 2 2 OK Resources\n1 1 1 OK Priority\n", 3, 0},
 		{"an exclusive job takes whole nodes", "2 2 1 NO PartitionConfig\n", 8, 0},
 		{"three nodes, with room for the other job", "3 3 1 OK PartitionNodeLimit\n1 1 1 OK Priority\n", 9, 0},
