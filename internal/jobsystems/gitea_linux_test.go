@@ -27,10 +27,9 @@ var giteaToken = regexp.MustCompile(`\b[0-9a-f]{40}\b`)
 type object = map[string]any
 
 type giteaServer struct {
-	t      *testing.T
-	token  string
-	config gitea.Config
-	jobs   map[string]string // the names of the test, by those in the workflows
+	t     *testing.T
+	token string
+	jobs  map[string]string // the names of the test, by those in the workflows
 }
 
 func startGitea(t *testing.T) *giteaServer {
@@ -40,7 +39,6 @@ func startGitea(t *testing.T) *giteaServer {
 	s := &giteaServer{t: t, jobs: map[string]string{}}
 	s.token = giteaToken.FindString(run(t, "gitea", "admin", "user", "create", "--admin", "--username", "ci", "--random-password",
 		"--email", "ci@example.invalid", "--must-change-password=false", "--access-token"))
-	s.config = gitea.Config{URL: giteaURL, Labels: []string{label, "linux"}, Token: s.token}
 	start(t, "gitea", nil, "gitea", "web")
 	await(t, "Gitea answers", func() bool { return request("GET", giteaURL+"/api/v1/version", http.Header{}, nil, nil) == nil })
 
@@ -51,6 +49,10 @@ func startGitea(t *testing.T) *giteaServer {
 	s.call("POST", "/user/repos", object{"name": "repo", "auto_init": true, "default_branch": "main"}, nil)
 	s.call("POST", "/repos/ci/repo/contents", object{"files": append(files, workflow("foreign", label+", gpu"))}, nil)
 	return s
+}
+
+func giteaSystem(token string) *gitea.System {
+	return must(gitea.New(gitea.Config{URL: giteaURL, Token: token, Labels: []string{label, "linux"}}))
 }
 
 func workflow(name, labels string) object {
@@ -104,7 +106,7 @@ func (s *giteaServer) registered() (names []string) {
 func TestGiteaStory(t *testing.T) {
 	isolated(t, func(t *testing.T) {
 		srv := startGitea(t)
-		playStory(t, srv, group{ID: "ci", Agent: []string{os.Args[0], "runner"}, Gitea: &srv.config})
+		playStory(t, srv, group{ID: "ci", Agent: []string{os.Args[0], "runner"}, GiteaToken: srv.token})
 	})
 }
 
@@ -112,15 +114,13 @@ func TestGiteaStory(t *testing.T) {
 func TestGiteaFollowsTheRules(t *testing.T) {
 	isolated(t, func(t *testing.T) {
 		ctx, srv := t.Context(), startGitea(t)
-		srv.config.Token = giteaToken.FindString(run(t, "gitea", "admin", "user", "generate-access-token",
+		token := giteaToken.FindString(run(t, "gitea", "admin", "user", "generate-access-token",
 			"--username", "ci", "--token-name", "scaler", "--scopes", "write:admin")) // what Config asks for
-		system := must(gitea.New(srv.config))
+		system := giteaSystem(token)
 		check(t, srv, agentstest.Subject{System: system, SingleUse: true}, os.Args[0], "runner")
 
 		// A wrong token will not get better.
-		wrong := srv.config
-		wrong.Token = "wrong"
-		_, err := must(gitea.New(wrong)).Enroll(ctx, "refused")
+		_, err := giteaSystem("wrong").Enroll(ctx, "refused")
 		assert.ErrorIs(t, err, provisioning.ErrRejected)
 
 		// Both lists have several pages.
@@ -129,7 +129,7 @@ func TestGiteaFollowsTheRules(t *testing.T) {
 		for i := range 7 {
 			name := fmt.Sprint("runner-", i)
 			vars := must(system.Enroll(ctx, name))
-			assert.NotContains(t, fmt.Sprint(vars), srv.config.Token)
+			assert.NotContains(t, fmt.Sprint(vars), token)
 			want.Agents[name] = agents.Offline
 			if i < 3 {
 				srv.submit(name)

@@ -18,7 +18,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
-	"github.com/swactor/provisioning/agents/gitea"
 	"github.com/swactor/provisioning/agents/slurm"
 	"github.com/swactor/provisioning/contrib/boltstore"
 	"github.com/swactor/provisioning/phonehome"
@@ -31,12 +30,12 @@ const (
 	offlineTime = 40 * time.Second
 )
 
-// group is a group of the service. It has either Slurm or Gitea.
+// group is a group of the service. It has either Slurm or GiteaToken.
 type group struct {
-	ID    provisioning.NodeGroupID
-	Agent []string
-	Slurm *slurm.Config
-	Gitea *gitea.Config
+	ID         provisioning.NodeGroupID
+	Agent      []string
+	Slurm      *slurm.Config
+	GiteaToken string
 }
 
 type serviceConfig struct {
@@ -105,7 +104,7 @@ func (g group) scaler() *agents.Scaler {
 	if g.Slurm != nil {
 		config.System, config.JobsPerMachine = must(slurm.New(*g.Slurm)), g.Slurm.CPUs
 	} else {
-		config.System, config.SingleUse = must(gitea.New(*g.Gitea)), true
+		config.System, config.SingleUse = giteaSystem(g.GiteaToken), true
 	}
 	return must(agents.New(config))
 }
