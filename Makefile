@@ -6,8 +6,8 @@ SHELL := bash
 GO       ?= go
 FUZZTIME ?= 10s
 FLOOR    ?= 95
-# -short makes race, providers-test, crash-test, replicas-test, pgstore-test, fleet-test, ssh-test and
-# cross shorter, as in .ci/run
+# -short makes race, providers-test, agents-test, crash-test, replicas-test, pgstore-test, fleet-test,
+# ssh-test and cross shorter, as in .ci/run
 SHORT    ?=
 # -short is a smoke test, -write writes internal/bench/RESULTS.md
 BENCHFLAGS ?=
@@ -16,7 +16,7 @@ export RAPID_SEED ?= 1
 
 # The other modules of this repository. Code of internal/bench/peers that takes
 # long to build has the tag peers, which only bench-peers sets.
-NESTED  := internal/tools internal/bench/peers internal/bench/stack internal/histories internal/guest internal/clouds internal/outage contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard contrib/*/go.mod examples/*/go.mod))
+NESTED  := internal/tools internal/bench/peers internal/bench/stack internal/histories internal/guest internal/jobsystems internal/clouds internal/outage contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard contrib/*/go.mod examples/*/go.mod))
 # Those that rent machines.
 PROVIDERS := $(patsubst %/go.mod,%,$(shell grep -l 'contrib/sshboot v' contrib/*/go.mod))
 # Runs a tool from any module. internal/tools/go.mod pins the versions.
@@ -27,7 +27,8 @@ TOOL     = $(GO) tool -modfile=$(CURDIR)/internal/tools/go.mod
 AUDITED := ./internal/blackbox ./internal/capacity ./internal/leaving ./internal/scenario ./internal/trace ./internal/trouble \
            ./internal/proof/crash ./internal/proof/judge ./pool ./agents
 # The shell files that make lint checks.
-SHELLCHECKED := $(wildcard phonehome/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh
+SHELLCHECKED := $(wildcard phonehome/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh \
+                $(wildcard internal/jobsystems/testdata/bin/*)
 # The files that make cover checks.
 COVERED := identity.go shape.go shape_desired.go shape_template.go backoff.go instant.go observation.go effect.go \
            state.go state_json.go node.go fold.go decide.go config.go executor.go usercode.go pass.go \
@@ -68,7 +69,7 @@ race: ## run the fast suite under the race detector (needs a C compiler)
 # servers and a browser.
 .PHONY: examples
 examples: ## test the other modules, except the providers, pgstore and the two fleets (needs OpenSSH)
-	@printf '%s\n' $(filter-out $(PROVIDERS) contrib/pgstore internal/outage internal/guest examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test ./...' # most of them wait
+	@printf '%s\n' $(filter-out $(PROVIDERS) contrib/pgstore internal/outage internal/guest internal/jobsystems examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test ./...' # most of them wait
 
 .PHONY: providers-test
 providers-test: ## test the providers against real servers (needs root, OpenSSH, moto and contrib/{libvirt,command}/testdata/packages)
@@ -79,6 +80,20 @@ providers-test: ## test the providers against real servers (needs root, OpenSSH,
 .PHONY: guest-test
 guest-test: ## test on Debian with cloud-init, systemd and OpenSSH (needs root, git history and internal/guest/packages)
 	cd internal/guest && tree=$$(./debian.sh) && GUEST_TREE=$$tree $(GO) test -parallel 32 -timeout 20m ./...
+
+# The full form also holds the test server of examples/github to GitHub's description of its API.
+.PHONY: agents-test
+agents-test: $(if $(SHORT),,bin/api.github.com.json) ## autoscale real Slurm and Gitea servers (needs root, gitea and internal/jobsystems/testdata/packages; the full form also npm)
+	@for program in slurmctld slurmd sbatch munged ip curl git openssl; do PATH=$$PATH:/usr/sbin command -v $$program >/dev/null || { \
+		echo "$$program is missing: install Debian's packages" $$(cat internal/jobsystems/testdata/packages) "(their services need not run)"; exit 1; }; done
+	@command -v gitea >/dev/null || { echo "gitea is missing: run micromamba create -p DIR -c conda-forge gitea=1.25.5, and add DIR/bin to the PATH"; exit 1; }
+	cd internal/jobsystems && $(GO) test -parallel 8 -timeout 20m $(SHORT) .
+	$(if $(SHORT),,cd examples/github && GITHUB_OPENAPI=$(CURDIR)/bin/api.github.com.json $(GO) test .)
+
+bin/api.github.com.json:
+	@command -v npm >/dev/null || { echo "npm is missing: install Debian's package npm"; exit 1; }
+	mkdir -p bin && cd bin && archive=$$(npm pack --silent --no-update-notifier @octokit/openapi@23.0.2) && \
+		tar -xzf "$$archive" --strip-components 2 package/generated/api.github.com.json && rm "$$archive"
 
 .PHONY: crash-test
 crash-test: ## kill a controller again and again: 20,000 simulated and 1,000 real crashes
