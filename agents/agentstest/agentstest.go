@@ -22,21 +22,26 @@ type Subject struct {
 	System agents.System
 	// SingleUse is that of [agents.Config].
 	SingleUse bool
+	// CannotClose says that the system cannot keep jobs from an agent, so its agents finish their
+	// job at SIGTERM instead; see S2. Check then accepts that a drained agent takes a job.
+	CannotClose bool
 	// Start runs an agent with the variables of Enroll and AGENT_NAME. It need not wait until the
 	// agent has connected. stop kills the agent, which may have exited already.
 	Start func(ctx context.Context, name string, variables map[string]string) (stop func(), err error)
 	// Submit queues a job that needs one place. The job runs until finish is called. If it still
 	// waits then, finish cancels it.
 	Submit func(ctx context.Context) (finish func(), err error)
-	// Timeout is how long a change may take to show in a survey. 0 means a minute.
+	// Timeout is how long a change may take to show in a survey. 0 means a minute. Check watches
+	// a drained agent for a twentieth of it, to see that it gets no job.
 	Timeout time.Duration
 }
 
-// Check takes two agents and one job through their lives, and removes them again. Its error
+// Check takes two agents and two jobs through their lives, and removes them again. Its error
 // begins with the first rule that the system breaks, such as "agentstest: S2: ", and says what
 // was expected. It wraps the error of the system, if there was one.
 //
 // Check cannot see what happens only under load or in a failure, such as a list that lacks a page.
+// It does not wait until a killed agent is offline either, because that takes minutes in many systems.
 func Check(ctx context.Context, s Subject) error {
 	if s.System == nil || s.Start == nil || s.Submit == nil || s.Timeout < 0 {
 		return fmt.Errorf("%w: agentstest: a Subject needs System, Start and Submit, and no negative Timeout", provisioning.ErrInvalidConfig)
@@ -45,7 +50,7 @@ func Check(ctx context.Context, s Subject) error {
 	// One name begins with the other, which finds a Remove that matches a part of a name.
 	worker := "check-" + strings.ToLower(rand.Text()[:8]) + "x"
 	c := &check{Subject: s, worker: worker, spare: worker + "-2x"}
-	for _, step := range []func(context.Context) error{c.unknownName, c.failedEnrollment, c.queue, c.busyAgent, c.endOfJob, c.removal} {
+	for _, step := range []func(context.Context) error{c.unknownName, c.failedEnrollment, c.queue, c.busyAgent, c.endOfJob, c.removal, c.closedAgent} {
 		if err := step(ctx); err != nil {
 			return errors.Join(err, c.cleanUp(ctx))
 		}
@@ -142,6 +147,10 @@ func (c *check) endOfJob(ctx context.Context) error {
 		if err := c.awaitState(ctx, singleUse, "the registration must end with its job", c.worker, agents.Absent); err != nil {
 			return err
 		}
+	} else if !c.CannotClose { // otherwise the next job would come before the next Drain, again and again
+		if err := c.awaitState(ctx, drains, "Drain must close a busy agent, so that it is offline after its job", c.worker, agents.Offline, agents.Absent); err != nil {
+			return err
+		}
 	}
 	return c.drain(ctx, c.worker)
 }
@@ -152,14 +161,43 @@ func (c *check) removal(ctx context.Context) error {
 	if err := c.remove(ctx, c.worker); err != nil {
 		return err
 	}
-	if err := c.awaitState(ctx, removes, "Drain and Remove must leave other agents alone", c.spare, agents.Idle); err != nil {
-		return err
-	}
+	return c.awaitState(ctx, removes, "Drain and Remove must leave other agents alone", c.spare, agents.Idle)
+}
+
+// closedAgent drains the only agent, and offers it a job.
+func (c *check) closedAgent(ctx context.Context) error {
 	if err := c.drain(ctx, c.spare); err != nil {
 		return err
 	}
+	if !c.CannotClose {
+		if err := c.awaitState(ctx, drains, "an agent that Drain has closed must be offline", c.spare, agents.Offline, agents.Absent); err != nil {
+			return err
+		}
+		if err := c.offerJob(ctx); err != nil {
+			return err
+		}
+	}
 	c.stopAll()
 	return c.remove(ctx, c.spare)
+}
+
+// offerJob watches the drained agent while a job waits. A sound system always costs the whole
+// time, so that is much shorter than Timeout.
+func (c *check) offerJob(ctx context.Context) error {
+	finish, err := c.Submit(ctx)
+	if err != nil {
+		return fmt.Errorf("agentstest: Submit: %w", err)
+	}
+	defer finish()
+	brief := *c
+	brief.Timeout /= 20
+	switch err := brief.awaitState(ctx, drains, "", c.spare, agents.Busy); {
+	case err == nil:
+		return drains.broken("a drained agent must get no job, unless the Subject has CannotClose", nil)
+	case !errors.Is(err, errNotSeen):
+		return err
+	}
+	return nil
 }
 
 func (c *check) enroll(ctx context.Context, name string) (map[string]string, error) {

@@ -20,6 +20,7 @@ type server struct {
 	flaw      string
 	singleUse bool
 	agents    map[string]agents.State
+	closed    map[string]bool
 	queued    int
 }
 
@@ -31,6 +32,8 @@ func (s *server) Survey(context.Context) (agents.Survey, error) {
 			survey.Agents[name] = agents.Idle
 		case state == agents.Busy && s.flaw == "counts a job that runs":
 			survey.Waiting++
+		case state == agents.Idle && s.closed[name] && s.flaw != "lists a closed agent as idle" && s.flaw != "cannot close":
+			survey.Agents[name] = agents.Offline
 		}
 	}
 	if s.flaw == "overlooks the queue" {
@@ -47,6 +50,9 @@ func (s *server) Enroll(_ context.Context, name string) (map[string]string, erro
 }
 
 func (s *server) Drain(_ context.Context, name string) error {
+	if state := s.agents[name]; state == agents.Idle || state == agents.Busy && s.flaw != "closes only an idle agent" {
+		s.closed[name] = true
+	}
 	switch state := s.agents[name]; {
 	case state == agents.Absent && s.flaw == "refuses an unknown name":
 		return errors.New("404")
@@ -70,6 +76,17 @@ func (s *server) start(_ context.Context, name string, _ map[string]string) (fun
 	return func() {}, nil
 }
 
+func (s *server) submit(context.Context) (func(), error) {
+	s.queued++
+	for name, state := range s.agents {
+		if state == agents.Idle && (!s.closed[name] || s.flaw == "gives jobs to a closed agent" || s.flaw == "cannot close") {
+			s.agents[name], s.queued = agents.Busy, 0
+			break
+		}
+	}
+	return s.finish, nil
+}
+
 func (s *server) finish() {
 	s.queued = 0
 	for name, state := range s.agents {
@@ -82,16 +99,16 @@ func (s *server) finish() {
 }
 
 func check(t *testing.T, s *server) (err error) {
-	s.agents = map[string]agents.State{}
+	s.agents, s.closed = map[string]agents.State{}, map[string]bool{}
 	synctest.Test(t, func(t *testing.T) {
 		err = agentstest.Check(t.Context(), agentstest.Subject{System: s, SingleUse: s.singleUse, Start: s.start,
-			Submit: func(context.Context) (func(), error) { s.queued++; return s.finish, nil }})
+			Submit: s.submit, CannotClose: s.flaw == "cannot close"})
 	})
 	return err
 }
 
 func TestASoundSystemPasses(t *testing.T) {
-	for _, s := range []*server{{}, {singleUse: true}} {
+	for _, s := range []*server{{}, {singleUse: true}, {flaw: "cannot close"}, {flaw: "cannot close", singleUse: true}} {
 		require.NoError(t, check(t, s))
 		require.Empty(t, s.agents)
 	}
@@ -114,6 +131,23 @@ func TestCheckNamesTheRule(t *testing.T) {
 		require.ErrorContains(t, check(t, s), "agentstest: "+rule+": ", flaw)
 		require.Zero(t, s.queued, flaw)
 		require.True(t, len(s.agents) == 0 || flaw == "removes nothing", flaw)
+	}
+}
+
+// A job that an agent takes after its drain is destroyed with the machine.
+func TestADrainMustCloseTheAgent(t *testing.T) {
+	for _, c := range []struct {
+		server
+		want string
+	}{
+		{server{flaw: "closes only an idle agent"}, "S2: Drain must close a busy agent"},
+		{server{flaw: "lists a closed agent as idle", singleUse: true}, "S2: an agent that Drain has closed must be offline"},
+		{server{flaw: "gives jobs to a closed agent"}, "S2: a drained agent must get no job"},
+		{server{flaw: "gives jobs to a closed agent", singleUse: true}, "S2: a drained agent must get no job"},
+	} {
+		require.ErrorContains(t, check(t, &c.server), c.want, c.flaw)
+		require.Zero(t, c.queued, c.flaw)
+		require.Empty(t, c.agents, c.flaw)
 	}
 }
 

@@ -117,7 +117,7 @@ func TestGiteaFollowsTheRules(t *testing.T) {
 		token := giteaToken.FindString(run(t, "gitea", "admin", "user", "generate-access-token",
 			"--username", "ci", "--token-name", "scaler", "--scopes", "write:admin")) // what Config asks for
 		system := giteaSystem(token)
-		check(t, srv, agentstest.Subject{System: system, SingleUse: true}, os.Args[0], "runner")
+		check(t, srv, agentstest.Subject{System: system, SingleUse: true, CannotClose: true}, os.Args[0], "runner")
 
 		// A wrong token will not get better.
 		_, err := giteaSystem("wrong").Enroll(ctx, "refused")
