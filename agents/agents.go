@@ -12,7 +12,7 @@
 // The scaler rents machines for the jobs that wait, gives each agent its own secret, drains an
 // agent in the job system before its machine goes, and deletes its registration afterwards. If
 // your service chooses the machine for each job, use package pool instead. docs/agents.md is the
-// manual, and has the laws A1 to A7.
+// manual, and has the guarantees A1 to A7.
 package agents
 
 import (

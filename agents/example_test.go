@@ -1,0 +1,54 @@
+package agents_test
+
+import (
+	"context"
+	"log"
+	"net/http"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/agents/slurm"
+	"github.com/swactor/provisioning/phonehome"
+)
+
+func scaleSlurm(ctx context.Context, backend *phonehome.Backend, store provisioning.Store, image string) error {
+	system, err := slurm.New(slurm.Config{Partition: "batch", CPUs: 8, MaxNodes: 50})
+	if err != nil {
+		return err
+	}
+	scaler, err := agents.New(agents.Config{Group: "batch", System: system, Max: 50, JobsPerMachine: 8, MaxJobTime: 48 * time.Hour})
+	if err != nil {
+		return err
+	}
+	http.Handle("POST /home", backend) // on a server that machines reach at phonehome's URL
+	http.Handle("POST /home/agents", agents.Handler(backend.Authenticate, scaler))
+
+	controller, err := provisioning.NewController(scaler.Configure(provisioning.ControllerConfig{
+		Backend: backend, Store: store, Shape: provisioning.ClusterShape{RunID: "slurm"},
+		Retry: provisioning.RetryPolicy{MaxRestartDelay: time.Hour},
+	}))
+	if err != nil {
+		return err
+	}
+	err = scaler.SetGroup(ctx, controller.Update, provisioning.NodeGroupSpec{
+		GroupID: "batch",
+		Shape:   provisioning.NodeShape{Image: image, InstanceType: "m7i.2xlarge"},
+		Boot:    agents.Boot("sh", "-c", `hostname "$AGENT_NAME" && exec slurmd -D -Z --conf Feature=rented`),
+		Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3, MinReadySeconds: 360},
+		Health:  provisioning.Health{ToleranceSeconds: 600},
+	})
+	if err != nil {
+		return err
+	}
+	return controller.Run(ctx) // until ctx ends; the machines and their jobs keep running
+}
+
+// This service sizes a Slurm partition. docs/agents.md explains it.
+func Example_slurm() {
+	var (
+		backend *phonehome.Backend // see docs/phonehome.md
+		store   provisioning.Store // see docs/stores.md
+	)
+	log.Fatal(scaleSlurm(context.Background(), backend, store, "an image with slurmd"))
+}
