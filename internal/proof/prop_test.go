@@ -358,7 +358,8 @@ func TestProp_G7ConvergesAfterStreamTrouble(t *testing.T) {
 
 // G8: scaling down removes only the highest indices and changes nothing else,
 // byte by byte. This holds for every state that faults have led to, once it has
-// settled, and also for a group that grows at the same time.
+// settled, and also for a group that grows at the same time. A stand-in that is
+// kept goes with the slot that it covers.
 func TestProp_G8ScaleDownRemovesTheHighestIndices(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		tr := trace.Draw(t, trace.Options{Chapters: 1})
@@ -369,8 +370,12 @@ func TestProp_G8ScaleDownRemovesTheHighestIndices(t *testing.T) {
 			}
 			before := w.Driver.Snapshot()
 			groups := w.Groups()
-			for i := range groups {
+			covered := make(map[provisioning.LogicalNodeID]int)
+			for i, g := range groups {
 				groups[i].Count = counts[i]
+				for _, c := range w.Driver.Covers(g.ID) {
+					covered[provisioning.NewLogicalNodeID(g.ID, c.StandIn)] = c.Slot
+				}
 			}
 			if err := errors.Join(w.Update(groups), w.Settle()); err != nil {
 				return err
@@ -379,7 +384,11 @@ func TestProp_G8ScaleDownRemovesTheHighestIndices(t *testing.T) {
 			for node := range before.All() {
 				i := slices.IndexFunc(groups, func(g trace.Group) bool { return g.ID == node.Record.Group })
 				now, there := after.Node(node.Record.Node)
-				switch stays := node.Record.Index < groups[i].Count; {
+				index, covers := covered[node.Record.Node]
+				if !covers {
+					index = node.Record.Index
+				}
+				switch stays := index < groups[i].Count; {
 				case there != stays:
 					return fmt.Errorf("%s exists: %v, desired: %v", node.Record.Node, there, stays)
 				case stays && trace.JSON(node) != trace.JSON(now):

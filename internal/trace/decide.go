@@ -16,14 +16,19 @@ import (
 // planned is the plan for the next pass, and what it was made from.
 type planned struct {
 	provisioning.Plan
-	state *provisioning.ClusterState
-	clock time.Time
-	folds uint64
+	state  *provisioning.ClusterState
+	clock  time.Time
+	folds  uint64
+	covers map[provisioning.NodeGroupID][]provisioning.Cover
 }
 
 func (w *World) planPass() planned {
 	p := planned{state: w.Driver.Snapshot(), clock: w.Driver.Clock(w.Now()), folds: w.foldCount()}
 	p.Plan = provisioning.Decide(p.state, w.working.desired, p.clock)
+	p.covers = make(map[provisioning.NodeGroupID][]provisioning.Cover)
+	for _, group := range groupNames {
+		p.covers[group] = w.Driver.Covers(group)
+	}
 	return p
 }
 
@@ -72,6 +77,9 @@ func (w *World) checkSteps(p planned) error {
 		return nil
 	}
 	folds := make(map[provisioning.NodeGroupID]bool)
+	for _, group := range groupNames { // a pass pairs stand-ins before it decides
+		folds[group] = !slices.Equal(p.covers[group], w.Driver.Covers(group))
+	}
 	for node := range p.state.All() {
 		folds[node.Record.Group] = folds[node.Record.Group] || w.foldsTime(&node, p.clock)
 	}
