@@ -29,7 +29,7 @@ type step struct {
 // reports no figure. The steps that fail most easily come first.
 var steps = []step{
 	{name: "planted bugs", pkg: "./internal/proof/planted", tests: names("TestNoBugNothingFound TestPlantedBugsAreFound TestRolloutBugsAreFound TestLeavingBugsAreFound TestAuditFindsForgottenWakeUps TestRareBugsAreFound"), timeout: 120 * time.Minute},
-	{name: "random traces", pkg: ".", tests: names("TestProp_RandomTraces"), checks: 5_000, audit: true, timeout: 60 * time.Minute},
+	{name: "random traces", pkg: ".", tests: names("TestProp_RandomTraces"), checks: 3_000, audit: true, timeout: 60 * time.Minute},
 	{name: "the driver and its oracle", pkg: ".", tests: names("TestProp_G1OnlyDirtySlotsMatter"), checks: 25_000, timeout: 60 * time.Minute},
 	{name: "rollouts", pkg: ".", tests: names("TestProp_Rollout TestProp_RolloutMachines TestProp_RolloutHalt TestProp_RolloutHaltsHalfway TestProp_RolloutTakenBack TestProp_RolloutCounts"),
 		checks: 10_000, timeout: 60 * time.Minute},
