@@ -169,39 +169,44 @@ func answer(w http.ResponseWriter, body any) error {
 	return json.NewEncoder(w).Encode(body)
 }
 
-// tasksOf returns what the machine that sent a request has to run.
-func (s *Service) tasksOf(r *http.Request) (tasks []task, err error) {
+// taskOf returns the task that a request names, if the machine that sent it has to run that.
+func (s *Service) taskOf(r *http.Request) (task, error) {
 	key, ok := s.backend.Authenticate(r)
 	if !ok {
-		return nil, errNoAgent
+		return task{}, errNoAgent
 	}
 	for _, q := range s.queues {
 		if sh := q.shift.Load(); sh != nil {
-			tasks = append(tasks, sh.tasksOf(key)...)
+			for _, t := range sh.tasksOf(key) {
+				if t.Ticket == r.PathValue("ticket") {
+					return t, nil
+				}
+			}
 		}
 	}
-	return tasks, nil
-}
-
-func (s *Service) taskOf(r *http.Request) (task, error) {
-	tasks, err := s.tasksOf(r)
-	for _, t := range tasks {
-		if t.Ticket == r.PathValue("ticket") {
-			return t, nil
-		}
-	}
-	return task{}, errors.Join(err, errNoJob)
+	return task{}, errNoJob
 }
 
 func (s *Service) listTickets(w http.ResponseWriter, r *http.Request) error {
-	tasks, err := s.tasksOf(r)
-	for _, t := range tasks {
-		fmt.Fprintln(w, t.Ticket)
-		if t.canceled() {
-			fmt.Fprintln(w, "stop:"+t.Ticket)
+	key, ok := s.backend.Authenticate(r)
+	if !ok {
+		return errNoAgent
+	}
+	for _, q := range s.queues {
+		sh := q.shift.Load()
+		if sh == nil {
+			continue
+		}
+		for _, ticket := range sh.ticketsOf(key.Node) {
+			fmt.Fprintln(w, ticket)
+		}
+		for _, t := range sh.tasksOf(key) {
+			if t.stop {
+				fmt.Fprintln(w, "stop:"+t.Ticket)
+			}
 		}
 	}
-	return err
+	return nil
 }
 
 func (s *Service) getCommand(w http.ResponseWriter, r *http.Request) error {
@@ -210,7 +215,7 @@ func (s *Service) getCommand(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	command := t.Command
-	if t.canceled() { // before it has started; the agent still has to confirm its end
+	if t.stop { // before it has started; the agent still has to confirm its end
 		command = "exit 143"
 	}
 	_, err = io.WriteString(w, command)

@@ -69,6 +69,9 @@ type job struct {
 	EndedAt  time.Time `json:"endedAt,omitzero"`
 	// ArrivedAt keeps the place of a waiting job through a restart. Earlier releases did not store it.
 	ArrivedAt time.Time `json:"arrivedAt,omitzero"`
+	// Stopping gives the agent the order to stop a canceled job. Without it, the next process
+	// would take the exit status of the stopped job for that of a finished one.
+	Stopping bool `json:"stopping,omitzero"`
 
 	wanted context.Context // ends with the shift, or with errCanceled
 	cancel context.CancelCauseFunc
@@ -79,12 +82,16 @@ type job struct {
 type task struct {
 	*job
 	result chan Result
+	stop   bool // Stopping, as tasksOf has read it
 }
 
 // start gives a job its goroutine. The caller holds mu.
 func (sh *shift) start(j *job) {
 	sh.jobs[j.Name], j.ended = j, make(chan struct{})
 	j.wanted, j.cancel = context.WithCancelCause(sh.ctx)
+	if j.Stopping {
+		j.cancel(errCanceled)
+	}
 	go func() {
 		defer j.cancel(nil)
 		if err := sh.follow(j); err != nil && sh.ctx.Err() == nil {
@@ -149,6 +156,21 @@ func (sh *shift) store(j *job, progress Progress) error {
 	if next.Progress = progress; progress.State != waiting && progress.State != running {
 		next.EndedAt = time.Now()
 	}
+	return sh.commit(j, next)
+}
+
+// storeStop stores the order to stop a job, and then lets its agent see it.
+func (sh *shift) storeStop(j *job) error {
+	if j.Stopping {
+		return nil
+	}
+	next := *j
+	next.Stopping = true
+	return sh.commit(j, next)
+}
+
+// commit stores the next version of a job, and then applies it.
+func (sh *shift) commit(j *job, next job) error {
 	text, err := json.Marshal(next)
 	if err != nil {
 		return err
@@ -158,7 +180,7 @@ func (sh *shift) store(j *job, progress Progress) error {
 	}
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	j.Progress, j.EndedAt = next.Progress, next.EndedAt
+	j.Progress, j.EndedAt, j.Stopping = next.Progress, next.EndedAt, next.Stopping
 	return nil
 }
 
@@ -227,7 +249,7 @@ func (sh *shift) offer(j *job, claim *pool.Claim) (*Result, error) {
 	if err := context.Cause(claim.Context()); err != nil { // the store was away for too long
 		return nil, err
 	}
-	t := task{j, make(chan Result, 1)}
+	t := task{job: j, result: make(chan Result, 1)}
 	sh.assign(claim.Key, t)
 	defer sh.withdraw(claim.Key, t)
 	var gaveUp <-chan time.Time
@@ -237,7 +259,13 @@ func (sh *shift) offer(j *job, claim *pool.Claim) (*Result, error) {
 			return &result, nil
 		case <-claim.Context().Done():
 			return nil, context.Cause(claim.Context())
-		case <-unwanted: // the agent now gets the order to stop it
+		case <-unwanted:
+			if !j.canceled() {
+				return nil, pool.ErrStopped
+			}
+			if err := sh.storeStop(j); err != nil {
+				return nil, err
+			}
 			unwanted, gaveUp = nil, time.After(stopTimeout)
 		case <-gaveUp:
 			return nil, errors.New("the machine has not confirmed the end of the job")

@@ -195,7 +195,27 @@ func (sh *shift) list() []Summary {
 func (sh *shift) tasksOf(machine provisioning.ExternalKey) []task {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	return slices.Clone(sh.tasks[machine])
+	tasks := slices.Clone(sh.tasks[machine])
+	for i := range tasks {
+		tasks[i].stop = tasks[i].Stopping
+	}
+	return tasks
+}
+
+// ticketsOf returns the tickets of the jobs that are stored as running in a slot. That includes
+// jobs that are no task because they wait for the store, to record their end or for the pool
+// to serve. The wait may take hours, and an agent that had forgotten them would run them again
+// after a crash. A ticket alone starts nothing, because only the machine of a task gets its command.
+func (sh *shift) ticketsOf(slot provisioning.LogicalNodeID) (tickets []string) {
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	for _, j := range sh.jobs {
+		if j.Progress.State == running && j.Progress.Machine == slot {
+			tickets = append(tickets, j.Ticket)
+		}
+	}
+	slices.Sort(tickets)
+	return tickets
 }
 
 func (sh *shift) assign(machine provisioning.ExternalKey, t task) {
