@@ -52,9 +52,10 @@ func TestScalerMoves(t *testing.T) {
 		go r.Run(ctx)
 		return scaler, r, client.Close
 	}
+	key := provisioning.ExternalKey{Run: "a", Node: "w-0"}
 	orders := func(scaler *agents.Scaler, order string) func() bool {
 		handler := agents.Handler(func(*http.Request) (provisioning.ExternalKey, bool) {
-			return provisioning.ExternalKey{Run: "a", Node: "w-0", Attempt: 1}, true
+			return key, true
 		}, scaler)
 		return func() bool {
 			report, answer := httptest.NewRequest("POST", "/", strings.NewReader("state=waiting")), httptest.NewRecorder()
@@ -71,6 +72,17 @@ func TestScalerMoves(t *testing.T) {
 	}
 	old, r, cut := start()
 	require.NoError(t, r.Submit(ctx, provisioning.ClusterShape{RunID: "a", Groups: []provisioning.NodeGroupSpec{{GroupID: "w"}}}))
+	// The scaler may raise the count before Submit has set it to 0, so the machine need not be the first.
+	require.Eventually(t, func() bool {
+		c, owns := r.Controller("a")
+		if !owns {
+			return false
+		}
+		status := c.Status()
+		node, _ := c.Driver().Node(key.Node)
+		key.Attempt = node.Attempt
+		return status.Converged && status.Ready == 1
+	}, time.Minute, 50*time.Millisecond)
 	require.Eventually(t, orders(old, "run "), time.Minute, 50*time.Millisecond)
 	cut()
 	next, _, _ := start()
