@@ -82,7 +82,9 @@ func TestOrderHasScriptAndLogin(t *testing.T) {
 }
 
 func TestMistakes(t *testing.T) {
-	long := func(provisioning.CreateLeaseRequest) string { return strings.Repeat("#", 4000) }
+	long := func(r provisioning.CreateLeaseRequest) string { // only for a real create, so that ValidateGroup cannot tell
+		return strings.Repeat("#", 4000*min(int(r.Operation.Sequence), 1))
+	}
 	for message, c := range map[string]struct {
 		config Config
 		cause  provisioning.FailureCause
