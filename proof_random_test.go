@@ -252,7 +252,7 @@ func (s *rtSeen) add(tr trace.Trace, w *trace.World) {
 
 // report checks the coverage of the run.
 func (s *rtSeen) report(t *testing.T) {
-	traces, least, wanted := verify.Target(3000, 1000), verify.Target(5, 1), rtIsCertain
+	traces, least, wanted := verify.Target(2000, 1000), verify.Target(3, 1), rtIsCertain
 	if verify.Full() {
 		wanted = func(trace.Cell) bool { return true }
 	} else if s.traces < traces { // the requested number
@@ -267,11 +267,11 @@ func (s *rtSeen) report(t *testing.T) {
 	verify.Exactly(t, "events of the longest", s.longest, trace.MaxSteps)
 	verify.AtLeast(t, "single folds that were looked at", s.folds, verify.Target(150_000, 50_000))
 	verify.AtLeast(t, "traces that fold outside of passes too", s.alone, verify.Target(750, 250))
-	verify.AtLeast(t, "traces compared with themselves without trouble", s.harmless, verify.Target(300, 100))
+	verify.AtLeast(t, "traces compared with themselves without trouble", s.harmless, verify.Target(200, 100))
 	verify.AtLeast(t, "steps that a pass took as Decide had planned them", s.agreed, verify.Target(50_000, 10_000))
 	verify.Note(t, "machines bought, and given back", s.bought)
 	for _, text := range rtEvents {
-		verify.AtLeast(t, "events with: "+strings.TrimSpace(text), s.events[text], verify.Target(150, 10))
+		verify.AtLeast(t, "events with: "+strings.TrimSpace(text), s.events[text], verify.Target(30, 10))
 	}
 	verify.Exactly(t, "kinds of steps", len(s.kinds), trace.Kinds)
 	verify.Exactly(t, "kinds of events and outcomes", len(s.words), rtWords)

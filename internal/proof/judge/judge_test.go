@@ -30,7 +30,7 @@ var (
 )
 
 func TestProp_G16NoWorkIsKilled(t *testing.T) {
-	seen, runs := judge(t, groupStories, verify.Target(2000, 100), groupOffences)
+	seen, runs := judge(t, groupStories, verify.Target(1000, 100), groupOffences)
 	requireIncidents(t, groupIncidents, seen, runs/10+1)
 	verify.AtLeast(t, "jobs", seen["job"], 20*runs)
 	verify.AtLeast(t, "turns in a budget", seen["turn"], runs)

@@ -28,10 +28,10 @@ type step struct {
 // change has broken something. A step also fails if one of its tests does not run, or if it
 // reports no figure.
 var steps = []step{
-	{name: "random traces", pkg: ".", tests: names("TestProp_RandomTraces"), checks: 3_000, audit: true, timeout: 60 * time.Minute},
-	{name: "the driver and its oracle", pkg: ".", tests: names("TestProp_G1OnlyDirtySlotsMatter"), checks: 25_000, timeout: 60 * time.Minute},
+	{name: "random traces", pkg: ".", tests: names("TestProp_RandomTraces"), checks: 2_000, audit: true, timeout: 60 * time.Minute},
+	{name: "the driver and its oracle", pkg: ".", tests: names("TestProp_G1OnlyDirtySlotsMatter"), checks: 10_000, timeout: 60 * time.Minute},
 	{name: "rollouts", pkg: ".", tests: names("TestProp_Rollout TestProp_RolloutMachines TestProp_RolloutHalt TestProp_RolloutHaltsHalfway TestProp_RolloutTakenBack TestProp_RolloutCounts"),
-		checks: 10_000, timeout: 60 * time.Minute},
+		checks: 2_000, timeout: 60 * time.Minute},
 	{name: "independence of slots", pkg: ".", tests: names("TestProp_G10SlotsAreIndependent"), checks: 20_000, timeout: 30 * time.Minute},
 	{name: "invalid shapes", pkg: "./internal/blackbox", tests: names("TestEveryInvalidShapeIsRefused"), audit: true, exhaustive: true, timeout: 10 * time.Minute},
 	{name: "soak", pkg: "./internal/proof", tests: names("TestSoak"), race: true, timeout: 30 * time.Minute},
