@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"reflect"
-	"slices"
 	"time"
 )
 
@@ -22,7 +21,7 @@ func (d *ClusterDriver) FoldOnly(now time.Time) error { return d.foldOnly(now) }
 // pass will. It leaves out the last ones, as many as but says. It calls look with the
 // copy after every fold that changed something.
 func (d *ClusterDriver) FoldEach(now time.Time, but int, look func(*ClusterState) error) error {
-	waiting := slices.Concat(d.inbox...)
+	waiting := d.inbox.list()
 	waiting = waiting[:max(0, len(waiting)-but)]
 	if len(waiting) == 0 {
 		return nil
@@ -52,10 +51,11 @@ func (d *ClusterDriver) foldOnly(now time.Time) error {
 	return d.foldOnlyAt(context.Background(), &now)
 }
 
-func (b inbox) len() int {
-	n := 0
-	for _, block := range b {
-		n += len(block)
+func (b *inbox) len() int { return len(b.list()) }
+
+func (b *inbox) list() (all []Observation) {
+	for o := range b.all() {
+		all = append(all, *o)
 	}
-	return n
+	return all
 }

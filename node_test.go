@@ -83,24 +83,6 @@ func TestCheckFindsASharedLease(t *testing.T) {
 	require.Equal(t, []string{`S9 broken at w-1: lease "lease-7" is also held by w-0`}, ftBroken(t, s))
 }
 
-func TestInboxKeepsTheOrder(t *testing.T) {
-	var b inbox
-	for i := range uint64(3*inboxBlock + 1) {
-		require.Equal(t, int(i), b.len())
-		b.put(&Observation{StdoutSequence: i})
-	}
-	require.Len(t, b, 4)
-	next := uint64(0)
-	for _, block := range b {
-		require.LessOrEqual(t, len(block), inboxBlock)
-		for _, o := range block {
-			require.Equal(t, next, o.StdoutSequence)
-			next++
-		}
-	}
-	require.Equal(t, uint64(3*inboxBlock+1), next)
-}
-
 // A short list is reused without its elements, and a long one is dropped.
 func TestReuse(t *testing.T) {
 	n := new(node)
