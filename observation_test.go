@@ -30,7 +30,7 @@ func TestNamesOfEnums(t *testing.T) {
 		"SSHConnectFailed", "BootCheckFailed", "StartFailed", "SwactorJoinFailed", "StreamError")
 	testNames[ObservationKind](t, "observation", "none", "OperationCompleted", "BootstrapProgress", "SwactorJoined",
 		"BootstrapFailed", "BootstrapClosed", "NodeLost", "ReplaceRequested", "NodeSuspected", "LeaseEnds", "MachinesListed", "RetryRequested",
-		"NodeAlive", "RetireRequested", "GroupChecked", "EndExpected")
+		"NodeAlive", "RetireRequested", "GroupChecked", "EndExpected", "NodeUnproven", "NodeProven")
 	testNames[LossState](t, "loss state", "none", "Reported", "Unchecked", "Doubtful", "Confirmed")
 
 	require.Len(t, operationNames, int(operationKinds))
