@@ -15,16 +15,17 @@ const (
 	trialAfter = time.Hour
 )
 
-// doubt is the brake of A6. One agent that is offline has probably hung. If all are, the fault is
-// more likely in the job system, and their successors would fare no better.
+// doubt is the brake of A6. An agent that is offline while others are online has probably hung. If
+// none is online, the fault may as well be in the job system, and the machines may have jobs.
 //
-// The doubt begins when no agent is online, although at least two were and their shims still
-// report. It ends with the first agent that is online again, which may be a new one. Agents
-// that Drain has closed do not count, because they are all offline after a job that they shared.
+// The doubt begins when no agent is online, although some were and their shims still report. It
+// ends with the first agent that is online again, which may be a new one. Agents that Drain has
+// closed do not count, because they are all offline after a job that they shared.
 type doubt struct {
 	since   time.Time // zero if there is none
 	triedAt time.Time // when it began, or last gave a machine up
 	lasting bool      // it is older than doubtGrace
+	broad   bool      // it has lasted for several agents, so it outlives them
 }
 
 // census counts the agents of one survey.
@@ -46,20 +47,31 @@ func (count *census) addOffline(m *machine, c *Config, now time.Time) {
 
 func (d *doubt) holds() bool { return !d.since.IsZero() }
 
-func (d *doubt) follow(c census, now time.Time) {
+// follow takes the census of a survey. With a Max of 1, no second agent can settle a doubt about
+// the only one, so the job system is believed.
+func (d *doubt) follow(count census, c *Config, now time.Time) {
+	several := count.dropped >= 2
+	suspect := several || count.dropped == 1 && c.Max > 1
 	switch {
-	case c.online > 0, c.missing == 0, c.dropped < 2 && !d.lasting:
+	case count.online > 0, count.missing == 0, !suspect && !d.broad:
 		*d = doubt{}
 	case !d.holds():
 		d.since, d.triedAt = now, now
 	default:
 		d.lasting = now.Sub(d.since) >= doubtGrace
+		d.broad = d.broad || d.lasting && several
 	}
 }
 
+// needsNewAgent reports whether a machine should be rented only to settle the doubt. If its agent
+// is listed as online, the others have really hung. A short disconnection rents nothing.
+func (d *doubt) needsNewAgent(c *Config, now time.Time) bool {
+	return d.holds() && now.Sub(d.since) >= c.OfflineTime
+}
+
 // allowsTrial reports whether one machine should be replaced in spite of the doubt. All agents
-// may really hang, and then only a new one can show that. So one goes for each hour in which the
-// queue stands still, or else for each MaxJobTime.
+// may really hang while Max leaves no room for a new one, or the new one may have hung too. So one
+// goes for each hour in which the queue stands still, or else for each MaxJobTime.
 func (d *doubt) allowsTrial(c *Config, waitingSince, now time.Time) bool {
 	limit := max(trialAfter, c.MaxJobTime)
 	if !waitingSince.IsZero() && now.Sub(waitingSince) >= trialAfter {

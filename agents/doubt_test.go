@@ -110,3 +110,47 @@ func TestA6_ALieEndsNoDrainAfterARestart(t *testing.T) {
 		w.requireEmpty()
 	})
 }
+
+// A pool that scales from zero often has a single agent. A second machine shows whether that
+// agent has hung or the job system is wrong.
+func TestA6_ALieAboutTheOnlyAgentCostsNoJob(t *testing.T) {
+	for _, lie := range []agents.State{agents.Offline, agents.Absent} {
+		inBothModes(t, agents.Config{Max: 4}, func(w *world) {
+			w.submit(1, 3*time.Hour)
+			w.run(5 * time.Minute)
+			w.change(func() { w.careless, w.lists = true, func(agents.State) agents.State { return lie } })
+			w.run(time.Hour)
+			w.restart()
+			w.run(time.Hour)
+			require.ErrorContains(w.t, w.stats().Err, "lists no agent as online")
+			require.Len(w.t, w.hosts, 2)
+			require.Len(w.t, w.live(), 2)
+			w.change(func() { w.careless, w.lists = false, nil })
+			w.run(90 * time.Minute)
+			require.Equal(w.t, 1, w.done)
+			w.requireEmpty()
+		})
+	}
+}
+
+func TestA6_HungAgentsLeaveAlthoughNoJobWaits(t *testing.T) {
+	for _, machines := range []int{1, 2} {
+		inWorld(t, agents.Config{Max: 4, Warm: machines}, func(w *world) {
+			w.run(3 * time.Minute)
+			hung := w.live()
+			w.change(func() {
+				for _, h := range hung {
+					h.hung = true
+				}
+			})
+			w.run(4 * time.Minute)
+			require.Len(w.t, w.hosts, machines, "a short disconnection rents nothing")
+			w.run(10 * time.Minute)
+			for _, h := range hung {
+				require.NotContains(w.t, w.live(), h)
+			}
+			require.Equal(w.t, machines, w.stats().Idle)
+			require.NoError(w.t, w.stats().Err)
+		})
+	}
+}

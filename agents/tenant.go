@@ -163,9 +163,12 @@ func (l *link) round(ctx context.Context, survey bool) {
 			losses = append(losses, loss{m, "it has no job, and does not answer", noStatus})
 		}
 	}
-	memos := l.takeMemos()
+	memos, proofs := l.takeMemos(), l.proofs(nodes)
 	l.mu.Unlock()
 
+	for _, o := range proofs {
+		l.controller.Deliver(o)
+	}
 	l.giveUp(ctx, losses) // before their slots are released, which would hide their failure
 	wait, err := l.sizing.Why(plan, clock), view.Err
 	if err == nil {

@@ -112,7 +112,7 @@ func (t *term) takeSurvey(survey Survey, probedBusy map[agentName]bool, nodes []
 			count.addOffline(m, c, now)
 		}
 	}
-	t.doubt.follow(count, now)
+	t.doubt.follow(count, c, now)
 	for _, m := range offline {
 		if !t.doubt.holds() || m.isSilent(c, now) {
 			m.offlineFor += elapsed
@@ -155,6 +155,26 @@ func (t *term) losses(nodes []provisioning.ManagedNode, now time.Time) (found []
 	return found
 }
 
+// proofs tells the controller which agents have yet to connect. To the controller a node is ready
+// once it has booted, and an outage or a pause can keep it for long enough to prove its image. A
+// halt would then bring back an image that has never worked.
+func (t *term) proofs(nodes []provisioning.ManagedNode) (news []provisioning.Observation) {
+	for i := range nodes {
+		n, m := &nodes[i], t.machines[nameOf(keyOf(&nodes[i]))]
+		o := provisioning.Observation{Node: n.Record.Node, Attempt: n.Attempt}
+		switch starting := m == nil || m.isStarting(); {
+		case n.Intent != provisioning.Active, n.Record.Lease == "", starting == n.Record.Unproven:
+			continue
+		case starting:
+			o.Kind = provisioning.NodeUnproven
+		default:
+			o.Kind = provisioning.NodeProven
+		}
+		news = append(news, o)
+	}
+	return news
+}
+
 // plan sizes the group (A5). clock is now in the driver's clock.
 func (t *term) plan(view sizing.View, nodes []provisioning.ManagedNode, sweep bool, now, clock time.Time) sizing.Plan {
 	trusted := t.hasSurvey() && !t.doubt.holds()
@@ -180,7 +200,7 @@ func (t *term) plan(view sizing.View, nodes []provisioning.ManagedNode, sweep bo
 		}
 	}
 	t.counts.Starting += t.group.Counts().Starting
-	return t.group.Plan(t.demand(), clock, sweep && trusted)
+	return t.group.Plan(t.demand(now), clock, sweep && trusted)
 }
 
 func (t *term) count(m *machine, ready bool) {
@@ -196,13 +216,16 @@ func (t *term) count(m *machine, ready bool) {
 	}
 }
 
-func (t *term) demand() sizing.Demand {
+func (t *term) demand(now time.Time) sizing.Demand {
 	d := sizing.Demand{Waiting: t.survey.Waiting, Warm: t.config.Warm}
 	switch {
 	case !t.hasSurvey(): // A7
 		return sizing.Demand{}
 	case t.doubt.holds(): // the warm machines are probably still there
 		d.Warm = 0
+		if d.Waiting == 0 && t.doubt.needsNewAgent(t.config, now) {
+			d.Warm = 1
+		}
 	}
 	if t.enrolls.isRefused() { // one machine is enough to find out when the refusal ends
 		most := t.counts.Idle*t.config.JobsPerMachine + 1

@@ -45,10 +45,9 @@ func (w *world) judgeScalerLeaving(m *machine) {
 	if lies && m.connectedAt != 0 {
 		w.noteBadLuck(m)
 	}
-	// The scaler believes a system that lists a single agent as offline, and it tests a lie of an hour.
-	witnesses := m.group.count(w.isWitness)
+	// The scaler tests a lie of an hour, and believes one if it may have only one machine.
 	troubledFor := w.now - w.system.troubledAt
-	blind := w.suffers(systemDown) || w.suffers(systemThrottles) || lies && witnesses >= 2 && troubledFor < time.Hour
+	blind := w.suffers(systemDown) || w.suffers(systemThrottles) || lies && w.pool.Max > 1 && troubledFor < time.Hour
 	if blind && troubledFor > 10*time.Minute && w.isWitness(m) && w.fit(m) && !w.due(m) && !m.standIn && !m.group.floats() {
 		w.charge(lostToTrouble, "%v works, and is as desired", m)
 	}
@@ -66,10 +65,6 @@ func (w *world) judgeScalerMinute() {
 	for _, m := range w.machines { // a new machine cannot show in a lie that it works
 		if m.connectedAt > w.system.troubledAt-2*time.Minute && (w.suffers(listsAllOffline) || w.suffers(listsNobody)) {
 			w.noteBadLuck(m)
-		}
-		// An outage or a pause has kept it, and to the controller it has been ready all the time.
-		if m.image.flaw == neverConnects && m.readyAt != 0 && w.now-m.bootedAt >= provingTime-time.Minute {
-			m.image.proven = true
 		}
 	}
 	w.judgeQueue()
