@@ -1010,7 +1010,11 @@ func TestProp_ExplainCluster(t *testing.T) {
 			}
 		}
 		for _, g := range w.real.accepted.groups {
-			for index := g.count; index < g.count+g.surge(); index++ {
+			top := g.count
+			if nodes := w.real.state.group(g.id); nodes != nil { // the surge stays where it was when the count falls
+				top = max(top, nodes.rollout.surgeAt)
+			}
+			for index := g.count; index < top+g.surge(); index++ {
 				id := NewLogicalNodeID(g.id, index)
 				_, begun := state.Node(id)
 				if _, desired := w.real.Explain(id, w.now); desired && !begun {
