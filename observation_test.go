@@ -147,7 +147,7 @@ func TestObservationJSON(t *testing.T) {
 		mustJSON(t, Observation{Kind: SwactorJoined, Node: "w-0", Attempt: 1, Session: "s", Swactor: "a"}))
 
 	_, err := json.Marshal(Observation{Kind: observationKinds})
-	require.ErrorContains(t, err, "provisioning: no name for value 16")
+	require.ErrorContains(t, err, "provisioning: no name for value 18")
 	require.ErrorContains(t, json.Unmarshal([]byte(`{"kind":"Nonsense"}`), new(Observation)), `provisioning: unknown observation "Nonsense"`)
 
 	// JSON preserves every field.

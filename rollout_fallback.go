@@ -45,9 +45,9 @@ func (r *rollout) accepts(n *node) bool {
 func (r *rollout) nextFallback(g *desiredGroup, nodes *nodeGroup, unlisted bool, at instant) *template {
 	switch {
 	case r.worked == nil:
-		return nodes.most(func(n *node) bool { return n.ready })
+		return nodes.most(func(n *node) bool { return n.ready && !n.unproven })
 	case g.rollout.HaltAfter == 0:
-		return cmp.Or(nodes.most(func(n *node) bool { return n.ready && r.accepts(n) }), r.worked)
+		return cmp.Or(nodes.most(func(n *node) bool { return n.ready && !n.unproven && r.accepts(n) }), r.worked)
 	case unlisted:
 		return r.worked
 	}
