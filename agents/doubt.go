@@ -26,13 +26,14 @@ type doubt struct {
 	triedAt time.Time // when it began, or last gave a machine up
 	lasting bool      // it is older than doubtGrace
 	broad   bool      // it has lasted for several agents, so it outlives them
+	dropped int       // of the last census
 }
 
 // census counts the agents of one survey.
 type census struct {
 	online  int
 	missing int // are not online, although their shims report that they run
-	dropped int // those of the missing that were online before
+	dropped int // those of the missing that were online in the last survey that was believed
 }
 
 func (count *census) addOffline(m *machine, c *Config, now time.Time) {
@@ -40,19 +41,19 @@ func (count *census) addOffline(m *machine, c *Config, now time.Time) {
 		return
 	}
 	count.missing++
-	if m.Connected {
+	if m.Connected && m.offlineFor == 0 {
 		count.dropped++
 	}
 }
 
 func (d *doubt) holds() bool { return !d.since.IsZero() }
 
-// follow takes the census of a survey. With a Max of 1, no second agent can settle a doubt about
-// the only one, so the job system is believed.
-func (d *doubt) follow(count census, c *Config, now time.Time) {
+// follow takes the census of a survey. mayGrow says whether the group can have a second machine.
+// If not, no new agent can settle a doubt about a lone one, so the job system is believed.
+func (d *doubt) follow(count census, mayGrow bool, now time.Time) {
 	several := count.dropped >= 2
-	suspect := several || count.dropped == 1 && c.Max > 1
-	switch {
+	suspect := several || count.dropped == 1 && mayGrow
+	switch d.dropped = count.dropped; {
 	case count.online > 0, count.missing == 0, !suspect && !d.broad:
 		*d = doubt{}
 	case !d.holds():
@@ -64,9 +65,10 @@ func (d *doubt) follow(count census, c *Config, now time.Time) {
 }
 
 // needsNewAgent reports whether a machine should be rented only to settle the doubt. If its agent
-// is listed as online, the others have really hung. A short disconnection rents nothing.
+// is listed as online, the others have really hung. A short disconnection rents nothing, and
+// neither does a doubt that has outlived its agents: a bad image would keep that alive for ever.
 func (d *doubt) needsNewAgent(c *Config, now time.Time) bool {
-	return d.holds() && now.Sub(d.since) >= c.OfflineTime
+	return d.holds() && d.dropped > 0 && now.Sub(d.since) >= c.OfflineTime
 }
 
 // allowsTrial reports whether one machine should be replaced in spite of the doubt. All agents

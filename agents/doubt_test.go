@@ -154,3 +154,66 @@ func TestA6_HungAgentsLeaveAlthoughNoJobWaits(t *testing.T) {
 		})
 	}
 }
+
+// Jobs wait for hours behind long ones, so the scaler tests its doubt. It must not do so with
+// the only agent that it knows to have worked.
+func TestA6_ATrialSparesTheAgentsThatWereOnline(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2}, func(w *world) {
+		w.submit(1, 5*time.Hour)
+		w.run(5 * time.Minute)
+		w.change(func() { w.careless, w.lists = true, func(agents.State) agents.State { return agents.Offline } })
+		w.submit(1, time.Minute)
+		for range 150 { // the new agents take no job, so the queue stands still
+			w.run(time.Minute)
+			w.change(func() { w.hosts[len(w.hosts)-1].hung = len(w.hosts) > 1 })
+		}
+		require.Contains(w.t, w.live(), w.hosts[0])
+		require.Len(w.t, w.hosts, 4, "one trial in each hour")
+		require.ErrorContains(w.t, w.stats().Err, "lists no agent as online")
+	})
+}
+
+func TestA6_ALieAboutABusyAgentIsReportedWithAMaxOfOne(t *testing.T) {
+	for _, probes := range []bool{false, true} {
+		inWorld(t, agents.Config{Max: 1}, func(w *world) {
+			if probes {
+				w.useProbe()
+			}
+			w.submit(1, time.Hour)
+			w.run(5 * time.Minute)
+			w.change(func() { w.lists = func(agents.State) agents.State { return agents.Offline } })
+			w.run(30 * time.Minute)
+			require.ErrorContains(w.t, w.stats().Err, "as offline, although it has a job")
+			w.change(func() { w.lists = nil })
+			w.run(time.Minute)
+			require.NoError(w.t, w.stats().Err)
+		})
+	}
+}
+
+// Once a new agent has shown that the list can be believed, the same offline agent starts no
+// second doubt. Or the scaler would rent a machine, give it back as idle, and rent the next.
+func TestA6_OneNewAgentSettlesADoubtForGood(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 4, IdleTime: 30 * time.Second}, func(w *world) {
+		w.submit(1, time.Hour)
+		w.run(5 * time.Minute)
+		w.change(func() { w.hosts[0].hung, w.hosts[0].jobs = true, nil })
+		w.run(20 * time.Minute)
+		require.Len(w.t, w.hosts, 2)
+		w.requireEmpty()
+	})
+}
+
+func TestA6_ATeardownDoesNotWaitForALoneHungAgent(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 4, Warm: 1}, func(w *world) {
+		w.run(5 * time.Minute)
+		w.change(func() { w.hosts[0].hung = true })
+		w.run(2 * time.Minute)
+		require.ErrorContains(w.t, w.stats().Err, "lists no agent as online")
+		ended := make(chan error, 1)
+		go func() { ended <- w.controller.Teardown(w.t.Context()) }()
+		w.run(15 * time.Minute)
+		require.Empty(w.t, w.live())
+		require.NoError(w.t, <-ended)
+	})
+}

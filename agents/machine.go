@@ -140,6 +140,20 @@ func (m *machine) isDone(c *Config) bool {
 // isStarting reports whether the agent has yet to connect.
 func (m *machine) isStarting() bool { return !m.Connected && !m.worked }
 
+// risk orders the machines for a trial, which takes the lowest. An agent that was never online is
+// the least likely to have a job. One whose job a drain has found already would only be spared again.
+func (m *machine) risk() int {
+	switch {
+	case m.Drain == drainWorking:
+		return 3
+	case m.worked:
+		return 2
+	case m.Connected:
+		return 1
+	}
+	return 0
+}
+
 // load returns the work of the machine. trusted says whether the last survey can be believed.
 // A machine that must be neither supply nor spare counts as full.
 func (m *machine) load(c *Config, trusted bool, now time.Time) sizing.Load {

@@ -61,3 +61,20 @@ func TestAnAgentThatConnectsProvesItsImage(t *testing.T) {
 		require.Equal(w.t, 1, w.stats().Idle)
 	})
 }
+
+func TestAnAgentThatNeverConnectsGivesNoFirstFallback(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 2}, func(w *world) {
+		w.setImage("mute")
+		w.submit(1, time.Minute)
+		w.run(3 * time.Minute)
+		w.setImage("v2")
+		w.run(2 * time.Hour)
+		require.Equal(w.t, 1, w.done)
+
+		w.setImage("exits 1")
+		w.submit(1, time.Minute)
+		w.run(2 * time.Hour)
+		require.Equal(w.t, 2, w.done)
+		require.Equal(w.t, "v2", w.hosts[len(w.hosts)-1].image)
+	})
+}

@@ -25,10 +25,11 @@ type term struct {
 	controller *provisioning.Controller
 	run        provisioning.RunID
 
-	group    *sizing.Group
-	machines map[agentName]*machine
-	enrolls  backoff
-	doubt    doubt
+	group     *sizing.Group
+	machines  map[agentName]*machine
+	enrolls   backoff
+	doubt     doubt
+	tearsDown bool
 
 	survey       Survey    // the last one that has succeeded
 	surveyedAt   time.Time // when it began; zero before the first
@@ -112,7 +113,7 @@ func (t *term) takeSurvey(survey Survey, probedBusy map[agentName]bool, nodes []
 			count.addOffline(m, c, now)
 		}
 	}
-	t.doubt.follow(count, c, now)
+	t.doubt.follow(count, c.Max > 1 && !t.tearsDown, now)
 	for _, m := range offline {
 		if !t.doubt.holds() || m.isSilent(c, now) {
 			m.offlineFor += elapsed
@@ -137,6 +138,7 @@ type loss struct {
 // agent has failed without a backend that reports it.
 func (t *term) losses(nodes []provisioning.ManagedNode, now time.Time) (found []loss) {
 	c := t.config
+	var trial *machine
 	for i := range nodes {
 		m := t.machines[nameOf(keyOf(&nodes[i]))]
 		if m == nil || !mayHaveJobs(&nodes[i]) || m.vetoes(c, now) && m.offlineFor < c.MaxJobTime {
@@ -147,10 +149,13 @@ func (t *term) losses(nodes []provisioning.ManagedNode, now time.Time) (found []
 			found = append(found, loss{machine: m, exit: m.last.status})
 		case m.offlineFor >= c.OfflineTime && (!t.doubt.holds() || m.isSilent(c, now)):
 			found = append(found, loss{m, m.whyOffline(), noStatus})
-		case m.Handed && t.doubt.allowsTrial(c, t.waitingSince, now):
-			t.doubt.triedAt = now
-			found = append(found, loss{m, m.whyOffline(), noStatus})
+		case m.Handed && (trial == nil || m.risk() < trial.risk()):
+			trial = m
 		}
+	}
+	if trial != nil && t.doubt.allowsTrial(c, t.waitingSince, now) {
+		t.doubt.triedAt = now
+		found = append(found, loss{trial, trial.whyOffline(), noStatus})
 	}
 	return found
 }
@@ -179,7 +184,7 @@ func (t *term) proofs(nodes []provisioning.ManagedNode) (news []provisioning.Obs
 func (t *term) plan(view sizing.View, nodes []provisioning.ManagedNode, sweep bool, now, clock time.Time) sizing.Plan {
 	trusted := t.hasSurvey() && !t.doubt.holds()
 	t.group.SetView(view, clock)
-	t.counts = pool.Stats{}
+	t.counts, t.tearsDown = pool.Stats{}, errors.Is(view.Err, provisioning.ErrTeardown)
 	hasNode := make(map[int]bool, len(nodes))
 	for i := range nodes {
 		n, load := &nodes[i], sizing.Load{}
@@ -251,7 +256,7 @@ func (t *term) stats(now time.Time) pool.Stats {
 	trouble := errors.Join(t.surveyErr, t.doubt.err(), t.enrolls.err)
 	s.Err = errors.Join(trouble, t.sizeErr)
 	if t.surveyErr == nil { // or they would only repeat it
-		s.Err = errors.Join(s.Err, t.sweepErr, t.machineErr())
+		s.Err = errors.Join(s.Err, t.sweepErr, t.machineErr(now))
 	}
 	if s.Waiting == 0 {
 		return s
@@ -269,11 +274,13 @@ func (t *term) stats(now time.Time) pool.Stats {
 }
 
 // machineErr returns the fault of the first machine that has one.
-func (t *term) machineErr() error {
+func (t *term) machineErr(now time.Time) error {
 	for _, m := range t.machinesInOrder() {
 		switch {
 		case m.fault != nil:
 			return m.fault
+		case m.offlineFor >= t.config.OfflineTime && (m.Drain == drainWorking || m.seesJob() && !m.isSilent(t.config, now)):
+			return fmt.Errorf("agents: the job system lists %s as %v, although it has a job", m.name, m.state)
 		case m.last.probe > probeIdle:
 			return fmt.Errorf("agents: the probe of %s has exited with status %d, so it protects no job", m.name, m.last.probe)
 		}

@@ -22,6 +22,7 @@ const surveyAge = 20 * time.Second
 type jobSystem struct {
 	registrations map[string]*registration
 	until         [troubles]time.Duration
+	doubted       bool          // it has lied, and no agent has been online since
 	troubledAt    time.Duration // when the present trouble began
 	stale         agents.Survey
 	staleAt       time.Duration

@@ -67,6 +67,8 @@ func (w *world) judgeScalerMinute() {
 			w.noteBadLuck(m)
 		}
 	}
+	lies := w.suffers(listsAllOffline) || w.suffers(listsNobody)
+	w.system.doubted = lies || w.system.doubted && len(w.machines) > 0 && !slices.ContainsFunc(w.machines, w.isConnected)
 	w.judgeQueue()
 	for _, m := range w.machines {
 		w.judgeAgentBill(m)
@@ -95,6 +97,8 @@ func (w *world) judgeAgentBill(m *machine) {
 	needed, stay := w.purpose(m)
 	switch {
 	case m.readyAt == 0, m.claims > 0, m.silentAt != 0:
+	case w.system.doubted && m.image.flaw == neverConnects: // to the scaler, the lie goes on
+		needed = true
 	case !w.isConnected(m):
 		needed, stay = false, m.group.keepTime()
 	case !m.leaving && slices.ContainsFunc(w.machines, w.wasClosedInVain): // the free places of that one are lost
