@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261225230208-da86e26a7d17
+	github.com/swactor/provisioning v0.0.0-20261226015457-237bcb3f3684
 	go.yaml.in/yaml/v3 v3.0.5
 )
 

@@ -8,8 +8,8 @@ replace github.com/swactor/provisioning/contrib/boltstore => ../../contrib/bolts
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261225230208-da86e26a7d17
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261225230208-da86e26a7d17
+	github.com/swactor/provisioning v0.0.0-20261226015457-237bcb3f3684
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261226015457-237bcb3f3684
 )
 
 require (
