@@ -492,7 +492,7 @@ var (
 
 func (p *palette) drawEvent(t *rapid.T) EventWord {
 	words := []string{"join", "join", "join", "stage", "end", "end", "lost", "another", "close", "failure", "suspected", "alive", "retired", "ends",
-		"expected", "exited", "exited"}
+		"expected", "exited", "exited", "unproven", "proven"}
 	if p.harmless {
 		words = []string{"join", "stage"}
 	}
@@ -512,6 +512,10 @@ func (p *palette) drawEvent(t *rapid.T) EventWord {
 		return EventWord{Kind: provisioning.NodeLost}
 	case "expected":
 		return EventWord{Kind: provisioning.EndExpected}
+	case "unproven":
+		return EventWord{Kind: provisioning.NodeUnproven}
+	case "proven":
+		return EventWord{Kind: provisioning.NodeProven}
 	case "exited":
 		return EventWord{Kind: provisioning.NodeLost, Exit: rapid.SampledFrom([]string{"0", "1"}).Draw(t, "status"), Last: rapid.Bool().Draw(t, "last job")}
 	case "suspected":

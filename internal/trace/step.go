@@ -165,7 +165,7 @@ func (w *World) observation(s Step) provisioning.Observation {
 	fits := bootstrapping
 	switch s.Event.Kind {
 	case provisioning.NodeLost, provisioning.NodeSuspected, provisioning.NodeAlive, provisioning.RetireRequested, provisioning.LeaseEnds,
-		provisioning.EndExpected:
+		provisioning.EndExpected, provisioning.NodeUnproven, provisioning.NodeProven:
 		fits = anyNode
 	}
 	slot := w.present(s.Slot, fits)
@@ -184,7 +184,8 @@ func (w *World) observation(s Step) provisioning.Observation {
 		if w.Fake.SessionLive(key) {
 			w.told[joinOf(o)] = true
 		}
-	case provisioning.NodeLost, provisioning.NodeSuspected, provisioning.NodeAlive, provisioning.RetireRequested, provisioning.EndExpected:
+	case provisioning.NodeLost, provisioning.NodeSuspected, provisioning.NodeAlive, provisioning.RetireRequested, provisioning.EndExpected,
+		provisioning.NodeUnproven, provisioning.NodeProven:
 		o.Session = ""
 	case provisioning.LeaseEnds:
 		o.Session, o.At = "", w.Now().Add(s.D)

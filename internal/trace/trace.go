@@ -242,6 +242,10 @@ func (e EventWord) String() string {
 		return "lost"
 	case provisioning.EndExpected:
 		return "expected"
+	case provisioning.NodeUnproven:
+		return "unproven"
+	case provisioning.NodeProven:
+		return "proven"
 	case provisioning.NodeSuspected:
 		return "suspected"
 	case provisioning.NodeAlive:
