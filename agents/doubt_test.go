@@ -111,6 +111,15 @@ func TestA6_ALieEndsNoDrainAfterARestart(t *testing.T) {
 	})
 }
 
+// lieThroughARestart lists all agents in one state for two hours, and lets Drain overlook their jobs.
+func (w *world) lieThroughARestart(lie agents.State) {
+	w.change(func() { w.careless, w.lists = true, func(agents.State) agents.State { return lie } })
+	w.run(time.Hour)
+	w.restart()
+	w.run(time.Hour)
+	require.ErrorContains(w.t, w.stats().Err, "lists no agent as online")
+}
+
 // A pool that scales from zero often has a single agent. A second machine shows whether that
 // agent has hung or the job system is wrong.
 func TestA6_ALieAboutTheOnlyAgentCostsNoJob(t *testing.T) {
@@ -118,11 +127,7 @@ func TestA6_ALieAboutTheOnlyAgentCostsNoJob(t *testing.T) {
 		inBothModes(t, agents.Config{Max: 4}, func(w *world) {
 			w.submit(1, 3*time.Hour)
 			w.run(5 * time.Minute)
-			w.change(func() { w.careless, w.lists = true, func(agents.State) agents.State { return lie } })
-			w.run(time.Hour)
-			w.restart()
-			w.run(time.Hour)
-			require.ErrorContains(w.t, w.stats().Err, "lists no agent as online")
+			w.lieThroughARestart(lie)
 			require.Len(w.t, w.hosts, 2)
 			require.Len(w.t, w.live(), 2)
 			w.change(func() { w.careless, w.lists = false, nil })

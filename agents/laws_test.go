@@ -167,6 +167,19 @@ func TestA2_ARefusalStopsTheRenting(t *testing.T) {
 	})
 }
 
+func TestARefusalIsNoErrorOnceNoJobWaits(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 2}, func(w *world) {
+		w.fail(p.Rejected(errDown), "enroll")
+		w.submit(1, time.Minute)
+		w.run(5 * time.Minute)
+		require.ErrorIs(w.t, w.stats().Err, errDown)
+		w.change(func() { w.queue = nil })
+		w.run(time.Hour)
+		w.requireEmpty()
+		require.NoError(w.t, w.stats().Err)
+	})
+}
+
 // A boot takes a minute and a job three, so four slots have time for 120 jobs in two hours.
 func TestA3_SingleUseMachinesRunAtTheSpeedOfTheirBoot(t *testing.T) {
 	inWorld(t, agents.Config{Max: 4, SingleUse: true}, func(w *world) {
@@ -305,11 +318,7 @@ func TestA6_ALieAboutAllAgentsCostsNoMachine(t *testing.T) {
 		inBothModes(t, agents.Config{Max: 8, Warm: 2}, func(w *world) {
 			w.submit(2, 4*time.Hour)
 			w.run(5 * time.Minute)
-			w.change(func() { w.careless, w.lists = true, func(agents.State) agents.State { return lie } })
-			w.run(time.Hour)
-			w.restart()
-			w.run(time.Hour)
-			require.ErrorContains(w.t, w.stats().Err, "lists no agent as online")
+			w.lieThroughARestart(lie)
 			w.change(func() { w.careless, w.lists = false, nil })
 			w.run(time.Minute)
 			require.NoError(w.t, w.stats().Err)

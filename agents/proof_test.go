@@ -64,9 +64,6 @@ func TestAnAgentThatConnectsProvesItsImage(t *testing.T) {
 
 func TestAnAgentThatNeverConnectsGivesNoFirstFallback(t *testing.T) {
 	inBothModes(t, agents.Config{Max: 2}, func(w *world) {
-		if !w.config.SingleUse {
-			w.t.Skip("known fault: with reused agents, the second job does not run in about a third of the runs")
-		}
 		w.setImage("mute")
 		w.submit(1, time.Minute)
 		w.run(3 * time.Minute)
@@ -79,5 +76,20 @@ func TestAnAgentThatNeverConnectsGivesNoFirstFallback(t *testing.T) {
 		w.run(2 * time.Hour)
 		require.Equal(w.t, 2, w.done)
 		require.Equal(w.t, "v2", w.hosts[len(w.hosts)-1].image)
+	})
+}
+
+// Containers and local processes are ready long before the next survey.
+func TestAMachineThatBootsAtOnceProvesNoImage(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 2, Interval: time.Minute}, func(w *world) {
+		w.bootTime = 0
+		w.setImage("mute")
+		w.submit(1, time.Minute)
+		w.run(3 * time.Minute)
+		require.NotEmpty(w.t, w.hosts[0].name, "the agent has not started")
+		w.setImage("v2")
+		w.run(time.Second)
+		fallback, has := w.controller.Fallback("w")
+		require.False(w.t, has, "the fallback is %s", fallback.Shape.Image)
 	})
 }

@@ -53,6 +53,7 @@ func (s tenant) Serve(ctx context.Context, c *provisioning.Controller) {
 	if s.hooked != c {
 		s.hooked = c
 		c.OnEvent(s.onEvent)
+		c.OnEvent(s.markNewNodes(c))
 	}
 	loopEnds := c.SetMemos(ctx) != nil // it waits for memos that an earlier Run has left queued
 	t, err := s.begin(ctx, c)
@@ -122,6 +123,7 @@ type link struct {
 
 // loop runs a round with a survey in each interval, and one without after each event.
 func (l *link) loop(ctx context.Context) {
+	l.deliverProofs(l.controller.Driver().NodesOf(l.config.Group)) // the first survey may take long
 	for surveyAt := time.Now(); ctx.Err() == nil; {
 		survey := !time.Now().Before(surveyAt)
 		if survey {
@@ -163,12 +165,10 @@ func (l *link) round(ctx context.Context, survey bool) {
 			losses = append(losses, loss{m, "it has no job, and does not answer", noStatus})
 		}
 	}
-	memos, proofs := l.takeMemos(), l.proofs(nodes)
+	memos := l.takeMemos()
 	l.mu.Unlock()
 
-	for _, o := range proofs {
-		l.controller.Deliver(o)
-	}
+	l.deliverProofs(nodes)
 	l.giveUp(ctx, losses) // before their slots are released, which would hide their failure
 	wait, err := l.sizing.Why(plan, clock), view.Err
 	if err == nil {

@@ -160,26 +160,6 @@ func (t *term) losses(nodes []provisioning.ManagedNode, now time.Time) (found []
 	return found
 }
 
-// proofs tells the controller which agents have yet to connect. To the controller a node is ready
-// once it has booted, and an outage or a pause can keep it for long enough to prove its image. A
-// halt would then bring back an image that has never worked.
-func (t *term) proofs(nodes []provisioning.ManagedNode) (news []provisioning.Observation) {
-	for i := range nodes {
-		n, m := &nodes[i], t.machines[nameOf(keyOf(&nodes[i]))]
-		o := provisioning.Observation{Node: n.Record.Node, Attempt: n.Attempt}
-		switch starting := m == nil || m.isStarting(); {
-		case n.Intent != provisioning.Active, n.Record.Lease == "", starting == n.Record.Unproven:
-			continue
-		case starting:
-			o.Kind = provisioning.NodeUnproven
-		default:
-			o.Kind = provisioning.NodeProven
-		}
-		news = append(news, o)
-	}
-	return news
-}
-
 // plan sizes the group (A5). clock is now in the driver's clock.
 func (t *term) plan(view sizing.View, nodes []provisioning.ManagedNode, sweep bool, now, clock time.Time) sizing.Plan {
 	trusted := t.hasSurvey() && !t.doubt.holds()
@@ -253,7 +233,10 @@ func (t *term) takeMemos() (memos []provisioning.Record) {
 func (t *term) stats(now time.Time) pool.Stats {
 	s := t.counts
 	s.Serving, s.Waiting = true, t.survey.Waiting
-	trouble := errors.Join(t.surveyErr, t.doubt.err(), t.enrolls.err)
+	trouble := errors.Join(t.surveyErr, t.doubt.err())
+	if s.Waiting+s.Starting > 0 { // otherwise no call of Enroll would ever clear its error
+		trouble = errors.Join(trouble, t.enrolls.err)
+	}
 	s.Err = errors.Join(trouble, t.sizeErr)
 	if t.surveyErr == nil { // or they would only repeat it
 		s.Err = errors.Join(s.Err, t.sweepErr, t.machineErr(now))

@@ -27,7 +27,7 @@ import (
 	"github.com/swactor/provisioning/pool"
 )
 
-const bootTime, connectTime = time.Minute, 2 * time.Second
+const connectTime = 2 * time.Second
 
 var home = phonehome.Config{URL: "https://service.invalid/home", Secret: []byte(strings.Repeat("s", 32))}
 
@@ -41,6 +41,8 @@ type world struct {
 	store   fakebackend.Store
 	journal lockedBuffer
 	process
+
+	bootTime time.Duration
 
 	mu      sync.Mutex
 	routes  http.Handler
@@ -102,7 +104,7 @@ func (b *lockedBuffer) String() string {
 // inWorld runs a test, and then demands that no job was killed.
 func inWorld(t *testing.T, config agents.Config, test func(*world)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, runners: map[string]*runner{}, calls: map[string]int{},
+		w := &world{t: t, bootTime: time.Minute, runners: map[string]*runner{}, calls: map[string]int{},
 			group: p.NodeGroupSpec{GroupID: "w", Shape: p.NodeShape{Image: "v1"}, Boot: agents.Boot("agent"),
 				Rollout: p.Rollout{Surge: 1, HaltAfter: 3}, Health: p.Health{ToleranceSeconds: 600}}}
 		config.Group, config.System = "w", w
@@ -183,7 +185,7 @@ func (w *world) run(d time.Duration) {
 		synctest.Wait()
 		w.change(w.schedule)
 		for _, h := range w.live() {
-			if !h.cut && time.Since(h.rentedAt) >= bootTime {
+			if !h.cut && time.Since(h.rentedAt) >= w.bootTime {
 				w.runShim(h)
 				w.runScript(h)
 			}

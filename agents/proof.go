@@ -1,0 +1,41 @@
+// This file tells the controller which agents have yet to connect. To the controller a node is
+// ready once it has booted, which could make its image the fallback of the group. A halt would
+// then bring back an image that has never worked.
+
+package agents
+
+import "github.com/swactor/provisioning"
+
+// markNewNodes returns a hook that marks each node as unproven when it gets its machine. The next
+// round would be too late, because a container is ready within a second.
+func (s tenant) markNewNodes(c *provisioning.Controller) func(provisioning.Event) {
+	return func(e provisioning.Event) {
+		rented := e.Kind == provisioning.EventStage && e.From == provisioning.StageLeaseRequested && e.To < provisioning.StageFailed
+		if rented && groupOf(e.Node) == s.config.Group {
+			c.Deliver(provisioning.Observation{Kind: provisioning.NodeUnproven, Node: e.Node, Attempt: e.Attempt})
+		}
+	}
+}
+
+// deliverProofs withdraws the marks of the agents that have connected. It also adds the marks
+// that a crash has lost.
+func (l *link) deliverProofs(nodes []provisioning.ManagedNode) {
+	for i := range nodes {
+		n := &nodes[i]
+		if n.Record.Lease == "" || n.Intent != provisioning.Active && !mayHaveJobs(n) {
+			continue
+		}
+		l.mu.Lock()
+		m := l.machines[nameOf(keyOf(n))]
+		starting := m == nil || m.isStarting()
+		l.mu.Unlock()
+		if starting == n.Record.Unproven {
+			continue
+		}
+		o := provisioning.Observation{Kind: provisioning.NodeProven, Node: n.Record.Node, Attempt: n.Attempt}
+		if starting {
+			o.Kind = provisioning.NodeUnproven
+		}
+		l.controller.Deliver(o)
+	}
+}
