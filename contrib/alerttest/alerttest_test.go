@@ -107,7 +107,7 @@ var stories = map[string]struct {
 }
 
 func TestAlerts(t *testing.T) {
-	tested := []string{"ProvisioningJobWaits"} // see TestJobThatWaits
+	tested := []string{"ProvisioningJobWaits", "ProvisioningPoolFails"} // see TestJobThatWaits and TestJobSystemThatIsDown
 	for _, story := range serviceStories {
 		tested = append(tested, story.alerts...)
 	}

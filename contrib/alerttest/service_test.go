@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
 	promprovisioning "github.com/swactor/provisioning/contrib/prometheus"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/metrics"
@@ -114,5 +115,23 @@ func TestJobThatWaits(t *testing.T) {
 		go jobs.Acquire(t.Context(), "next")
 		require.Empty(t, s.scrapeFor(29*time.Minute))
 		require.Equal(t, []string{"ProvisioningJobWaits"}, s.scrapeFor(2*time.Minute))
+	})
+}
+
+type jobSystemThatIsDown struct{ agents.System }
+
+func (jobSystemThatIsDown) Survey(context.Context) (agents.Survey, error) {
+	return agents.Survey{}, errAway
+}
+
+// Without a survey no job is seen to wait, so no other rule fires.
+func TestJobSystemThatIsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		scaler, err := agents.New(agents.Config{Group: "w", Max: 1, System: jobSystemThatIsDown{}})
+		require.NoError(t, err)
+		s := newService(t, scaler.Configure(provisioning.ControllerConfig{}))
+		s.registry.MustRegister(promprovisioning.NewAgentsCollector(scaler))
+		require.Empty(t, s.scrapeFor(9*time.Minute))
+		require.Equal(t, []string{"ProvisioningPoolFails"}, s.scrapeFor(3*time.Minute))
 	})
 }

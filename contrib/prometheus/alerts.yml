@@ -122,6 +122,14 @@ groups:
           summary: 'a job of pool {{ $labels.group }} has waited for {{ $value | humanizeDuration }}'
           description: The pool is full, or it gets no machines. The pool's Stats name the job and the reason.
           runbook: docs/pool.md#why-a-job-waits
+      - alert: ProvisioningPoolFails
+        expr: provisioning_pool_error == 1
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'the pool or scaler of group {{ $labels.group }} has an error'
+          description: Its job system fails, or it cannot size its group, as during a pool's teardown. The status page has the error.
+          runbook: docs/agents.md#when-something-fails
       - alert: ProvisioningListsFail
         expr: increase(provisioning_lists_failed_total[30m]) > 2
         labels: {severity: ticket}
