@@ -71,3 +71,35 @@ func TestStoreErrorEndsWithAPassThatHasNothingLeftToStore(t *testing.T) {
 		require.NoError(t, c.Status().StoreErr())
 	})
 }
+
+// The store is back, but the next try is still seconds away. After Close there would be none.
+func TestCloseDoesNotWaitForTheNextTryOfTheStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, store := startOnCrampedStore(t)
+		store.room.Store(0)
+		n, _ := c.Driver().Node("w-0")
+		c.Deliver(provisioning.Observation{Kind: provisioning.EndExpected, Node: "w-0", Attempt: n.Attempt})
+		time.Sleep(5 * time.Minute)
+		synctest.Wait()
+		require.Error(t, c.Status().StoreErr())
+		store.room.Store(10)
+		_, err := c.Close(t.Context())
+		require.NoError(t, err)
+
+		n, _ = stOpen(t, store, provisioning.ClusterShape{}).Node("w-0")
+		require.True(t, n.Record.Leaving.Expected)
+	})
+}
+
+// Run has reported the fence already, so Close has nothing to add.
+func TestCloseAfterAFence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := new(fakebackend.Store)
+		c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: fakebackend.New(fakebackend.Config{}), Store: store, Shape: stShape(1, 1, "a")})
+		require.NoError(t, err)
+		time.AfterFunc(time.Minute, func() { store.Fail(provisioning.ErrFenced) })
+		require.ErrorIs(t, c.Run(t.Context()), provisioning.ErrFenced)
+		_, err = c.Close(t.Context())
+		require.NoError(t, err)
+	})
+}
