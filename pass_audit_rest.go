@@ -138,11 +138,10 @@ func notAfter(wakesAt, deadline instant) bool { return earliest(wakesAt, deadlin
 // be too early, because proveSpecs computes them again.
 func (a *auditor) checkProof(g *nodeGroup) {
 	d := &g.desired
-	first := d.want.firstToLast(g, a.at)
-	if d.canary == 0 || first == 0 {
+	if d.canary == 0 {
 		return
 	}
-	expect(a, g.id, "I4 the oldest canary is noticed in time", notAfter(d.lastsAt, max(first, a.at)))
+	expect(a, g.id, "I4 the oldest canary is noticed in time", notAfter(d.lastsAt, max(d.want.firstToLast(g, a.at), a.at)))
 	expect(a, g.id, "I4 a spec is proven in time", a.awaitsProof(d) || notAfter(a.provenAt, g.provenAt()))
 }
 

@@ -21,7 +21,7 @@ func (g *desiredGroup) lastedAt(n *node) instant {
 // firstToLast returns when the oldest canary has proven the desired spec, or 0.
 func (g *desiredGroup) firstToLast(nodes *nodeGroup, at instant) (first instant) {
 	for n := range nodes.between(0, nodes.end()) {
-		if g.role(n, at).proves {
+		if g.role(n, at).canary {
 			first = earliest(first, g.lastedAt(n))
 		}
 	}
@@ -30,7 +30,7 @@ func (g *desiredGroup) firstToLast(nodes *nodeGroup, at instant) (first instant)
 
 // mostLasted returns the spec that most nodes have proven, or nil.
 func (g *desiredGroup) mostLasted(r *rollout, nodes *nodeGroup, at instant) *template {
-	return nodes.most(func(n *node) bool { return g.isUp(n, at) && !n.unproven && g.lastedAt(n).due(at) && r.accepts(n) })
+	return nodes.most(func(n *node) bool { return g.isUp(n, at) && g.lastedAt(n).due(at) && r.accepts(n) })
 }
 
 // accepts reports whether the spec of a node may replace the fallback. Nobody has accepted a

@@ -45,6 +45,8 @@ func TestAnUnprovenNodeReplacesNoFallback(t *testing.T) {
 	require.Equal(t, 1, w.serving("v2"))
 	require.Equal(t, "v1", w.fallback())
 
+	w.prove("w-1")
+	w.run(10 * time.Minute)
 	w.prove("w-0")
 	w.run(time.Hour)
 	w.setImage("v3")
@@ -80,4 +82,18 @@ func TestAnOutdatedNodeGivesTheFirstFallbackOnceItIsProven(t *testing.T) {
 	require.True(t, w.halted())
 	w.restart(time.Minute)
 	require.Equal(t, "v1", w.fallback())
+}
+
+func TestAnUnprovenCanaryIsNotUp(t *testing.T) {
+	w := unproven(t)
+	w.prove("w-0")
+	w.setImage("v2")
+	w.run(day)
+	require.Equal(t, 1, w.serving("v1"))
+	require.Equal(t, 1, w.c.Status().Groups[0].Up)
+	require.Contains(t, w.explain("w-1"), "has yet to show that it can work")
+
+	w.prove("w-1")
+	w.run(time.Minute)
+	require.Zero(t, w.serving("v1"))
 }
