@@ -23,7 +23,7 @@ func TestProp_JobSystem(t *testing.T) {
 	requireIncidents(t, scalerIncidents, seen, runs/50) // the short form is too short for all
 	verify.AtLeast(t, "jobs", seen["job"], 30*runs)
 	for _, what := range []incident{"stale survey", "lost answer of the job system", "lost variables", "drain of a busy agent",
-		"job on a machine that leaves", "job on a silent machine", "shared machine", "agent that exits"} {
+		"job on a machine that leaves", "job on a silent machine", "shared machine", "agent that exits", "turn of a busy agent"} {
 		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/20)
 	}
 }

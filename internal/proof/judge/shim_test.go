@@ -20,8 +20,9 @@ type shim struct {
 	agentName   string // empty until it has its variables
 	agentExited bool   // after its job
 	hangs       bool
-	secrets     int // answers with variables, including lost ones
-	reports     int // that have begun; only the last has a successor
+	superseded  bool // an agent with another image has been connected in its lifetime
+	secrets     int  // answers with variables, including lost ones
+	reports     int  // that have begun; only the last has a successor
 	connectedAt time.Duration
 
 	bootFor   time.Duration // from the create until the agent has connected, without the wait for the variables

@@ -210,6 +210,9 @@ func (r *registration) hasJob() bool { return r != nil && r.machine != nil && r.
 func (c systemClient) Drain(_ context.Context, name string) error {
 	return c.call(name, func() error {
 		r := c.system.registrations[name]
+		if r.hasJob() {
+			c.judgeBusyDrain(r.machine)
+		}
 		if r != nil && c.scheduler.drain == closes {
 			r.closed = true
 		}

@@ -15,10 +15,11 @@ const (
 	leftRegistration offence = "registrations without a machine"
 	secondSecret     offence = "machines enrolled twice"
 	lostToTrouble    offence = "machines given up for trouble of the job system"
+	withoutCanary    offence = "agents closed before a new one has connected"
 )
 
 var scalerOffences = []offence{killedJob, leakedMachine, leftRegistration, secondSecret, rentedTwice, lostToTrouble, neverHalted,
-	notConverged, failedRequest, aboveLimit, starvation, purposeless}
+	withoutCanary, notConverged, failedRequest, aboveLimit, starvation, purposeless}
 
 func (w *world) judgeScalerRent(m *machine) {
 	g, spend := m.group, m.price
@@ -53,6 +54,28 @@ func (w *world) judgeScalerLeaving(m *machine) {
 	}
 }
 
+// judgeBusyDrain judges the drain of an agent with a job. If the policy lets no node be missing, a
+// rollout may close it only after an agent with another image has connected.
+func (w *world) judgeBusyDrain(m *machine) {
+	w.noteCanaries()
+	g := m.group
+	hasOtherReason := m.dear || m.standIn || m.resized || g.ages || g.floats() || w.operator.tearsDown || w.system.doubted
+	if r := g.spec.Rollout; r.Surge == 0 || r.MaxUnavailable > 0 || m.image == g.image || hasOtherReason || !w.fit(m) || !w.isConnected(m) {
+		return
+	}
+	if w.verdict.seen["turn of a busy agent"]++; !m.superseded {
+		w.charge(withoutCanary, "%v works", m)
+	}
+}
+
+func (w *world) noteCanaries() {
+	for _, m := range w.machines {
+		m.superseded = m.superseded || slices.ContainsFunc(w.machines, func(other *machine) bool {
+			return other.image != m.image && other.connectedAt != 0
+		})
+	}
+}
+
 // isWitness reports whether the scaler can know that an agent has been online and still runs.
 func (w *world) isWitness(m *machine) bool {
 	return m.connectedAt != 0 && m.connectedAt+2*time.Minute < w.system.troubledAt && m.takesJobs() && m.silentAt == 0 && !m.hangs && !m.agentExited
@@ -69,6 +92,7 @@ func (w *world) judgeScalerMinute() {
 	}
 	lies := w.suffers(listsAllOffline) || w.suffers(listsNobody)
 	w.system.doubted = lies || w.system.doubted && len(w.machines) > 0 && !slices.ContainsFunc(w.machines, w.isConnected)
+	w.noteCanaries()
 	w.judgeQueue()
 	for _, m := range w.machines {
 		w.judgeAgentBill(m)
