@@ -222,3 +222,18 @@ func TestA6_ATeardownDoesNotWaitForALoneHungAgent(t *testing.T) {
 		require.NoError(w.t, <-ended)
 	})
 }
+
+func TestTheErrorOfADrainEndsWhenTheAgentIsBack(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 1, Warm: 1}, func(w *world) {
+		w.run(5 * time.Minute)
+		w.change(func() { w.lists = func(agents.State) agents.State { return agents.Offline } })
+		w.fail(errDown, "drain")
+		w.run(6 * time.Minute)
+		require.ErrorIs(w.t, w.stats().Err, errDown)
+		w.change(func() { w.lists = nil })
+		w.fail(nil)
+		w.run(time.Minute)
+		require.Equal(w.t, 1, w.stats().Idle)
+		require.NoError(w.t, w.stats().Err)
+	})
+}

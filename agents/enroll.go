@@ -83,7 +83,7 @@ func (t *term) answer(request context.Context, key provisioning.ExternalKey, new
 	case is.last.phase == running && is.awaited > 0, is.last.phase == exited && is.verdict == undecided:
 		return soon
 	case is.last.phase == exited:
-		return answer{order: t.conclude(&is), pause: c.Interval}
+		return answer{order: t.conclude(request, &is), pause: c.Interval}
 	}
 	return wait
 }
@@ -93,17 +93,31 @@ func (t *term) answer(request context.Context, key provisioning.ExternalKey, new
 // phonehome reports the exit of the shim, once no process of the agent is left. sshboot would see
 // it only in a check. There the scaler reports a finished agent here, and a failed one once the
 // job system has confirmed that it has no job.
-func (t *term) conclude(m *machine) order {
+func (t *term) conclude(request context.Context, m *machine) order {
 	if m.verdict == finished {
-		t.controller.Deliver(provisioning.Observation{Kind: provisioning.EndExpected, Node: m.Key.Node, Attempt: m.Key.Attempt})
+		t.tell(provisioning.NodeProven, m.Key) // its job may have been too short for a survey
+		t.tell(provisioning.EndExpected, m.Key)
 	}
-	if !m.overSSH {
-		return orderExit
+	switch {
+	case m.overSSH:
+		if m.isDone(t.config) {
+			t.sinkOf(m.Key).Exited("0")
+		}
+		return orderWait
+	case m.verdict == finished:
+		// A shim that has exited cannot tell the next process about its job, which would then count
+		// as a failure. So it waits for a memo, which is stored after the two observations.
+		ctx, cancel := context.WithTimeout(request, callTimeout)
+		defer cancel()
+		if t.controller.SetMemos(ctx, m.memo()) != nil { // the controller reports a store that fails
+			return orderWait
+		}
 	}
-	if m.isDone(t.config) {
-		t.sinkOf(m.Key).Exited("0")
-	}
-	return orderWait
+	return orderExit
+}
+
+func (t *term) tell(kind provisioning.ObservationKind, key provisioning.ExternalKey) {
+	t.controller.Deliver(provisioning.Observation{Kind: kind, Node: key.Node, Attempt: key.Attempt})
 }
 
 func (t *term) sinkOf(key provisioning.ExternalKey) provisioning.BootstrapSink {

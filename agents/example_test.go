@@ -35,7 +35,7 @@ func scaleSlurm(ctx context.Context, backend *phonehome.Backend, store provision
 		GroupID: "batch",
 		Shape:   provisioning.NodeShape{Image: image, InstanceType: "m7i.2xlarge"},
 		Boot:    agents.Boot("sh", "-c", `hostname "$AGENT_NAME" && exec slurmd -D -Z --conf Feature=rented`),
-		Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3, MinReadySeconds: 360},
+		Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3},
 		Health:  provisioning.Health{ToleranceSeconds: 600},
 	})
 	if err != nil {

@@ -167,7 +167,7 @@ func TestA2_ARefusalStopsTheRenting(t *testing.T) {
 	})
 }
 
-func TestARefusalIsNoErrorOnceNoJobWaits(t *testing.T) {
+func TestARefusalIsForgottenOnceNoJobWaits(t *testing.T) {
 	inBothModes(t, agents.Config{Max: 2}, func(w *world) {
 		w.fail(p.Rejected(errDown), "enroll")
 		w.submit(1, time.Minute)
@@ -177,6 +177,36 @@ func TestARefusalIsNoErrorOnceNoJobWaits(t *testing.T) {
 		w.run(time.Hour)
 		w.requireEmpty()
 		require.NoError(w.t, w.stats().Err)
+
+		w.fail(nil)
+		w.submit(2, time.Minute)
+		w.run(30 * time.Second)
+		require.NoError(w.t, w.stats().Err)
+		require.Len(w.t, w.live(), 2)
+	})
+}
+
+// The jobs end while the store fails, and the service stops before it is back.
+func TestA3_AFinishedJobIsNoFailureAfterARestart(t *testing.T) {
+	inWorld(t, agents.Config{Max: 3, SingleUse: true}, func(w *world) {
+		w.submit(1, time.Minute)
+		w.run(30 * time.Minute)
+		w.setImage("v2")
+		w.submit(3, 5*time.Minute)
+		w.run(3 * time.Minute)
+		w.store.Fail(errDown)
+		w.run(6 * time.Minute)
+		require.Equal(w.t, 4, w.done)
+		require.Error(w.t, w.controller.Status().StoreErr())
+		_, err := w.controller.Close(w.t.Context())
+		require.NoError(w.t, err)
+		w.controller = nil
+		w.store.Fail(nil)
+		w.restart()
+		w.submit(3, time.Minute)
+		w.run(20 * time.Minute)
+		require.Zero(w.t, w.controller.Status().Groups[0].Halted)
+		w.requireEmpty()
 	})
 }
 

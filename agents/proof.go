@@ -1,6 +1,6 @@
 // This file tells the controller which agents have yet to connect. To the controller a node is
-// ready once it has booted, which could make its image the fallback of the group. A halt would
-// then bring back an image that has never worked.
+// ready once it has booted. A rollout would then take working agents down in its favor, and its
+// image could become the fallback, although it has never worked.
 
 package agents
 
@@ -29,13 +29,11 @@ func (l *link) deliverProofs(nodes []provisioning.ManagedNode) {
 		m := l.machines[nameOf(keyOf(n))]
 		starting := m == nil || m.isStarting()
 		l.mu.Unlock()
-		if starting == n.Record.Unproven {
-			continue
+		switch {
+		case starting && !n.Record.Unproven:
+			l.tell(provisioning.NodeUnproven, keyOf(n))
+		case !starting && n.Record.Unproven:
+			l.tell(provisioning.NodeProven, keyOf(n))
 		}
-		o := provisioning.Observation{Kind: provisioning.NodeProven, Node: n.Record.Node, Attempt: n.Attempt}
-		if starting {
-			o.Kind = provisioning.NodeUnproven
-		}
-		l.controller.Deliver(o)
 	}
 }

@@ -6,7 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/pool"
 )
 
 // An outage or a pause keeps machines whose agent has not connected. They are ready for longer
@@ -55,8 +57,10 @@ func TestAnAgentThatConnectsProvesItsImage(t *testing.T) {
 		w.setImage("mute")
 		w.run(2 * time.Hour)
 		require.Len(w.t, w.live(), 1)
-		w.change(func() { w.hosts[1].exit("1") })
+		good := w.live()[0]
+		w.change(func() { good.exit("1") })
 		w.run(30 * time.Minute)
+		require.NotContains(w.t, w.live(), good)
 		require.Equal(w.t, "v2", w.hosts[len(w.hosts)-1].image)
 		require.Equal(w.t, 1, w.stats().Idle)
 	})
@@ -91,5 +95,66 @@ func TestAMachineThatBootsAtOnceProvesNoImage(t *testing.T) {
 		w.run(time.Second)
 		fallback, has := w.controller.Fallback("w")
 		require.False(w.t, has, "the fallback is %s", fallback.Shape.Image)
+	})
+}
+
+// The canary is ready, but no job can reach it. If it counted as up, an expired token and a
+// routine deploy would together remove every agent that works.
+func TestARolloutKeepsTheOldAgentsUntilANewOneConnects(t *testing.T) {
+	for name, trouble := range map[string]func(*world){
+		"bad image": func(w *world) { w.setImage("mute") },
+		"refusal":   func(w *world) { w.fail(p.Rejected(errDown), "enroll"); w.setImage("v2") },
+		"outage": func(w *world) {
+			w.setImage("mute")
+			w.run(30 * time.Second)
+			w.fail(errDown)
+			w.run(time.Hour)
+			w.fail(nil)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBothModes(t, agents.Config{Max: 2, Warm: 2}, func(w *world) {
+				w.run(5 * time.Minute)
+				old := w.live()
+				trouble(w)
+				w.run(time.Hour)
+				require.Greater(w.t, len(w.hosts), len(old), "there was no canary")
+				require.Subset(w.t, w.live(), old)
+				require.Equal(w.t, 2, w.stats().Idle)
+
+				w.fail(nil)
+				w.setImage("v2")
+				w.run(30 * time.Minute)
+				require.Len(w.t, w.live(), 2)
+				for _, h := range w.live() {
+					require.Equal(w.t, "v2", h.image)
+				}
+			})
+		})
+	}
+}
+
+// The node is ready for longer than StableAfter before the scaler gives its agent up.
+func TestAnAgentThatNeverConnectsHaltsHoweverLongItMayTake(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 1, Warm: 1, OfflineTime: 2 * p.DefaultStableAfter}, func(w *world) {
+		w.run(5 * time.Minute)
+		w.setImage("mute")
+		w.run(2 * time.Hour)
+		require.Equal(w.t, 3, w.controller.Status().Groups[0].Halted)
+	})
+}
+
+func TestAJobThatWaitsForAnAgentDoesNotBlameMax(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 1}, func(w *world) {
+		w.setImage("mute")
+		w.submit(1, time.Minute)
+		w.run(3 * time.Minute)
+		require.Equal(w.t, pool.WaitBooting, w.stats().Reason)
+		w.run(4 * time.Minute)
+		for range 20 {
+			w.run(time.Minute)
+			require.Equal(w.t, pool.WaitFailing, w.stats().Reason)
+			require.Contains(w.t, w.stats().Detail, "has not connected")
+		}
 	})
 }

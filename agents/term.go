@@ -107,6 +107,9 @@ func (t *term) takeSurvey(survey Survey, probedBusy map[agentName]bool, nodes []
 		case m.state.isOnline():
 			count.online++
 			m.offlineFor = 0
+			if !m.closed { // it stays after all, so no later drain would clear the error of the last one
+				m.fault = nil
+			}
 		case m.enrolling, m.awaitsVariables() && !m.isSilent(c, now): // it is not to blame for Enroll or the store
 		default:
 			offline = append(offline, m)
@@ -185,6 +188,9 @@ func (t *term) plan(view sizing.View, nodes []provisioning.ManagedNode, sweep bo
 		}
 	}
 	t.counts.Starting += t.group.Counts().Starting
+	if t.survey.Waiting+t.counts.Starting == 0 { // no call of Enroll would come to clear its error
+		t.enrolls = backoff{}
+	}
 	return t.group.Plan(t.demand(now), clock, sweep && trusted)
 }
 
@@ -233,10 +239,7 @@ func (t *term) takeMemos() (memos []provisioning.Record) {
 func (t *term) stats(now time.Time) pool.Stats {
 	s := t.counts
 	s.Serving, s.Waiting = true, t.survey.Waiting
-	trouble := errors.Join(t.surveyErr, t.doubt.err())
-	if s.Waiting+s.Starting > 0 { // otherwise no call of Enroll would ever clear its error
-		trouble = errors.Join(trouble, t.enrolls.err)
-	}
+	trouble := errors.Join(t.surveyErr, t.doubt.err(), t.enrolls.err)
 	s.Err = errors.Join(trouble, t.sizeErr)
 	if t.surveyErr == nil { // or they would only repeat it
 		s.Err = errors.Join(s.Err, t.sweepErr, t.machineErr(now))

@@ -110,11 +110,11 @@ func inWorld(t *testing.T, config agents.Config, test func(*world)) {
 		config.Group, config.System = "w", w
 		w.config = config
 		w.cloud = fakebackend.New(fakebackend.Config{OnCall: func(c fakebackend.Call) fakebackend.Outcome {
-			if c.Kind == p.CreateLease {
-				w.change(func() {
+			w.change(func() {
+				if c.Kind == p.CreateLease && !slices.ContainsFunc(w.hosts, func(h *host) bool { return h.key == c.Key }) {
 					w.hosts = append(w.hosts, &host{key: c.Key, image: c.Spec.Shape.Image, state: "starting", rentedAt: time.Now()})
-				})
-			}
+				}
+			})
 			return c.Outcome
 		}})
 		w.restart()

@@ -52,7 +52,7 @@ func setbackOf(n *provisioning.ManagedNode) setback {
 		return failed(Failing)
 	case provisioning.OtherCause:
 		// One lost machine that had worked says nothing about the next.
-		if n.Retry.FailedMachines > uint32(one(!r.ReadyAt.IsZero())) {
+		if n.Retry.FailedMachines > uint32(one(!r.ReadyAt.IsZero() && !r.Unproven)) {
 			return failed(Failing)
 		}
 	case provisioning.NoCause:
@@ -72,7 +72,7 @@ func setbackOf(n *provisioning.ManagedNode) setback {
 // remember keeps the latest setbacks in the group. A slot forgets them with its next attempt, and
 // goes when its job gives up, but the next job meets the same trouble.
 func (g *Group) remember(s *slot) {
-	if s.readyAt.After(g.bootedAt) {
+	if !s.unproven && s.readyAt.After(g.bootedAt) {
 		g.bootedAt = s.readyAt
 	}
 	news, last := s.setback, &g.refusal
@@ -98,9 +98,10 @@ type outlook struct {
 // nothing else stands in the way of any waiting job.
 func (g *Group) outlook(waiting int) outlook {
 	have, places := &g.total, g.config.Places
-	short := (have.Starting-have.unrented)*places < waiting
+	coming := have.Starting*places + have.promised
+	short := coming-have.unrented*places < waiting
 	refused := short && (have.refused > 0 || have.unrented > 0 && g.refusal.at.After(g.bootedAt))
-	failing := have.Starting+have.doubtful > 0 && g.failure.at.After(g.bootedAt)
+	failing := coming+have.doubtful > 0 && g.failure.at.After(g.bootedAt)
 	o := outlook{lacksMachine: short && have.unrented > 0, lacksStandIn: short && len(g.draining) > 0}
 	switch {
 	case g.view.paused:
@@ -109,7 +110,7 @@ func (g *Group) outlook(waiting int) outlook {
 		o.Wait = g.refusal.Wait
 	case failing:
 		o.Wait = g.failure.Wait
-	case have.taken >= g.config.Max && have.Starting*places < waiting:
+	case have.taken >= g.config.Max && coming < waiting:
 		o.Wait = Wait{Max, fmt.Sprintf("all machines are in use, and Max is %d", g.config.Max)}
 	default:
 		o.Wait = Wait{Booting, "machines are on their way"}
