@@ -158,3 +158,16 @@ func TestAJobThatWaitsForAnAgentDoesNotBlameMax(t *testing.T) {
 		}
 	})
 }
+
+// A job makes the group grow while new agents are refused. The agent that works has been idle for
+// longer when the group shrinks again, but it has to be the one that stays.
+func TestASpareMachineWithoutAnAgentGoesFirst(t *testing.T) {
+	inWorld(t, agents.Config{Max: 3, Warm: 1}, func(w *world) {
+		w.run(5 * time.Minute)
+		w.fail(p.Rejected(errDown), "enroll")
+		w.submit(1, 30*time.Second)
+		w.run(30 * time.Minute)
+		require.Len(w.t, w.hosts, 2)
+		require.Equal(w.t, w.hosts[:1], w.live())
+	})
+}
