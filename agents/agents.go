@@ -152,8 +152,8 @@ func (s *Scaler) SetGroup(ctx context.Context, update func(context.Context, func
 // Waiting and Claims are places that jobs wait for and use. A job system does not name its jobs,
 // so OldestJob and Waits are empty, and WaitingSince is when the queue last moved. Err says what
 // is wrong now: the job system fails, throttles, refuses new agents or lists all as offline, or
-// the group cannot be sized. An error of Enroll stays until a call succeeds, or until no job or
-// machine waits any more.
+// the group cannot be sized. An error of Enroll stays until a call succeeds, or for ten
+// minutes if no job or machine waits any more.
 func (s *Scaler) Stats() pool.Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()

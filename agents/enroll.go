@@ -16,6 +16,9 @@ const (
 	shortPause = time.Second
 	// maxEnrollDelay limits the backoff of Enroll.
 	maxEnrollDelay = 2 * time.Minute
+	// enrollMemory is how long an error of Enroll outlasts the last machine that has met it. That
+	// bridges the boot of the next stand-in.
+	enrollMemory = 10 * time.Minute
 )
 
 // backoff holds the calls of Enroll back for the whole group. While they fail, one machine at a
@@ -44,6 +47,13 @@ func (b *backoff) note(err error, now time.Time) {
 		b.delay, b.notBefore = shortPause, now.Add(shortPause)
 	}
 	b.err = err
+}
+
+// expire forgets an old error. It is for a group without demand, where no call would clear it.
+func (b *backoff) expire(now time.Time) {
+	if now.Sub(b.notBefore) >= enrollMemory {
+		*b = backoff{}
+	}
 }
 
 func (b *backoff) isRefused() bool { return errors.Is(b.err, provisioning.ErrRejected) }

@@ -186,27 +186,54 @@ func TestARefusalIsForgottenOnceNoJobWaits(t *testing.T) {
 	})
 }
 
-// The jobs end while the store fails, and the service stops before it is back.
-func TestA3_AFinishedJobIsNoFailureAfterARestart(t *testing.T) {
-	inWorld(t, agents.Config{Max: 3, SingleUse: true}, func(w *world) {
-		w.submit(1, time.Minute)
-		w.run(30 * time.Minute)
+// The jobs end while the store fails, and their shims wait for it for longer than OfflineTime.
+func TestA3_AFinishedJobIsNoFailureWhileTheStoreFails(t *testing.T) {
+	for name, restarts := range map[string]bool{"the service runs on": false, "the service stops meanwhile": true} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, agents.Config{Max: 3, SingleUse: true, OfflineTime: 2 * time.Minute}, func(w *world) {
+				w.submit(1, time.Minute)
+				w.run(30 * time.Minute)
+				w.group.Rollout.HaltAfter = 1
+				w.setImage("v2")
+				w.submit(1, 2*time.Minute)
+				w.run(2 * time.Minute)
+				w.store.Fail(errDown)
+				w.run(5 * time.Minute)
+				require.Equal(w.t, 2, w.done)
+				require.Error(w.t, w.controller.Status().StoreErr())
+				if restarts {
+					_, err := w.controller.Close(w.t.Context())
+					require.NoError(w.t, err)
+					w.store.Fail(nil)
+					w.controller = nil
+					w.restart()
+				} else {
+					w.store.Fail(nil)
+					time.Sleep(time.Minute) // the scaler acts before the next report
+				}
+				w.submit(3, time.Minute)
+				w.run(20 * time.Minute)
+				require.Zero(w.t, w.controller.Status().Groups[0].Halted)
+				w.requireEmpty()
+			})
+		})
+	}
+}
+
+// Each stand-in fails to enroll, and is replaced when it is old. The alert needs an error without a break.
+func TestARefusalOutlastsTheMachinesThatMeetIt(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2, Warm: 2}, func(w *world) {
+		w.group.Health.MaxAgeSeconds = 900
+		w.setImage("v1")
+		w.run(5 * time.Minute)
+		w.fail(p.Rejected(errDown), "enroll")
 		w.setImage("v2")
-		w.submit(3, 5*time.Minute)
-		w.run(3 * time.Minute)
-		w.store.Fail(errDown)
-		w.run(6 * time.Minute)
-		require.Equal(w.t, 4, w.done)
-		require.Error(w.t, w.controller.Status().StoreErr())
-		_, err := w.controller.Close(w.t.Context())
-		require.NoError(w.t, err)
-		w.controller = nil
-		w.store.Fail(nil)
-		w.restart()
-		w.submit(3, time.Minute)
-		w.run(20 * time.Minute)
-		require.Zero(w.t, w.controller.Status().Groups[0].Halted)
-		w.requireEmpty()
+		w.run(2 * time.Minute)
+		for range 120 {
+			w.run(30 * time.Second)
+			require.ErrorIs(w.t, w.stats().Err, errDown)
+		}
+		require.Greater(w.t, len(w.hosts), 3, "no stand-in was replaced")
 	})
 }
 

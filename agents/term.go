@@ -150,6 +150,8 @@ func (t *term) losses(nodes []provisioning.ManagedNode, now time.Time) (found []
 		switch {
 		case m.overSSH && m.verdict == failed && !t.doubt.holds():
 			found = append(found, loss{machine: m, exit: m.last.status})
+		case m.verdict == finished && !m.seesJob() && m.offlineFor >= c.OfflineTime: // its shim may wait for the store (A3)
+			found = append(found, loss{machine: m, exit: 0})
 		case m.offlineFor >= c.OfflineTime && (!t.doubt.holds() || m.isSilent(c, now)):
 			found = append(found, loss{m, m.whyOffline(), noStatus})
 		case m.Handed && (trial == nil || m.risk() < trial.risk()):
@@ -188,8 +190,8 @@ func (t *term) plan(view sizing.View, nodes []provisioning.ManagedNode, sweep bo
 		}
 	}
 	t.counts.Starting += t.group.Counts().Starting
-	if t.survey.Waiting+t.counts.Starting == 0 { // no call of Enroll would come to clear its error
-		t.enrolls = backoff{}
+	if t.survey.Waiting+t.counts.Starting == 0 {
+		t.enrolls.expire(now)
 	}
 	return t.group.Plan(t.demand(now), clock, sweep && trusted)
 }
