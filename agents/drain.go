@@ -25,9 +25,12 @@ func (s tenant) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest
 	m.closed, m.overSSH = true, joinedOverSSH(req.Swactor)
 	// These two need no job system, so their machines go while it is down too.
 	m.drained = m.drained || m.isDone(t.config) || m.awaitsVariables() && !m.enrolling
-	drained := m.drained
+	drained, unjudged := m.drained, m.isDone(t.config) && m.verdict == undecided && t.surveyErr == nil
 	t.mu.Unlock()
 
+	if unjudged { // its job may be the only proof of its image
+		return provisioning.NotStarted(errors.New("agents: the next survey shows whether the agent has had a job"))
+	}
 	if !drained {
 		if err := t.drainInSystem(ctx, m); err != nil {
 			return err

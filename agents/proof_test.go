@@ -171,3 +171,20 @@ func TestASpareMachineWithoutAnAgentGoesFirst(t *testing.T) {
 		require.Equal(w.t, w.hosts[:1], w.live())
 	})
 }
+
+// The first job begins and ends between two surveys, and a rollout takes its machine before the second.
+func TestAJobBetweenTwoSurveysGivesAFallback(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1, SingleUse: true, Interval: time.Minute}, func(w *world) {
+		w.bootTime, w.group.Rollout = 0, p.Rollout{MaxUnavailable: 1, HaltAfter: 3}
+		w.submit(1, 15*time.Second)
+		for i := 0; w.done == 0; i++ {
+			require.Less(w.t, i, 300)
+			w.run(time.Second)
+		}
+		w.run(2 * time.Second)
+		w.setImage("exits 1")
+		w.submit(1, time.Minute)
+		w.run(time.Hour)
+		require.Equal(w.t, 2, w.done)
+	})
+}
