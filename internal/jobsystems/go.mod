@@ -8,8 +8,8 @@ replace github.com/swactor/provisioning/contrib/boltstore => ../../contrib/bolts
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261226035503-0ee7190525b4
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261226035503-0ee7190525b4
+	github.com/swactor/provisioning v0.0.0-20261226041437-e798c6f37340
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261226041437-e798c6f37340
 )
 
 require (
