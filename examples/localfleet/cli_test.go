@@ -589,19 +589,33 @@ func TestRestoredBackup(t *testing.T) {
 	require.Equal(t, known, p.machines())
 }
 
+// killedTeardown returns a place whose teardown was killed while machines were left. The kill
+// races with the teardown, which takes only milliseconds, so that may need several tries.
+func killedTeardown(t *testing.T) (*place, provisioning.RunID) {
+	for range 5 {
+		p := newPlace(t, update(workers(6, "v1")))
+		c := p.up()
+		run := c.converged(1, 6).Status.RunID
+		c.kill()
+		c = p.start("teardown")
+		c.await("msg=Deleting")
+		if err := c.cmd.Process.Kill(); !errors.Is(err, os.ErrProcessDone) {
+			require.NoError(t, err)
+		}
+		c.end()
+		if len(p.machines()) > 0 {
+			return p, run
+		}
+	}
+	t.Fatal("each teardown was over before it was killed")
+	return nil, ""
+}
+
 // A killed teardown goes on at the next start of a controller, which then exits.
 // After that, a new run begins.
 func TestTeardownGoesOn(t *testing.T) {
-	p := newPlace(t, update(workers(6, "v1")))
+	p, run := killedTeardown(t)
 	c := p.up()
-	run := c.converged(1, 6).Status.RunID
-	c.kill()
-	c = p.start("teardown")
-	c.await("msg=Deleting")
-	c.kill()
-	require.NotEmpty(t, p.machines(), "the teardown was over before it was killed")
-
-	c = p.up()
 	require.Equal(t, cli.ExitOK, c.end())
 	c.await("No machines are left in " + p.dir)
 	require.Empty(t, p.machines())
