@@ -80,6 +80,9 @@ func (t tenant) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest
 		w.judgeLeaving(m)
 	}
 	defer w.takeTurn(req.Key.Token())
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(t.caller.ctx, cancel)() // nobody closes the controller of a killed process
 	return t.Tenant.DrainNode(ctx, req)
 }
 

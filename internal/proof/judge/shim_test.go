@@ -20,6 +20,7 @@ type shim struct {
 	agentName   string // empty until it has its variables
 	agentExited bool   // after its job
 	hangs       bool
+	hangsAlone  bool // no other agent was connected meanwhile
 	superseded  bool // an agent with another image has been connected in its lifetime
 	secrets     int  // answers with variables, including lost ones
 	reports     int  // that have begun; only the last has a successor

@@ -119,9 +119,12 @@ func (w *world) judgeQueue() {
 func (w *world) judgeAgentBill(m *machine) {
 	canGo := w.serves() && w.systemWorks() && w.mayCallProvider() && (w.reachable(m) || m.health != running)
 	needed, stay := w.purpose(m)
+	alone := m.hangs && w.pool.Max > 1 && !slices.ContainsFunc(w.machines, w.isConnected)
 	switch {
 	case m.readyAt == 0, m.claims > 0, m.silentAt != 0:
 	case w.system.doubted && m.image.flaw == neverConnects: // to the scaler, the lie goes on
+		needed = true
+	case alone && slices.ContainsFunc(w.machines, func(m *machine) bool { return m.image.flaw != sound }): // no new agent settles the doubt
 		needed = true
 	case !w.isConnected(m):
 		needed, stay = false, m.group.keepTime()
@@ -130,6 +133,9 @@ func (w *world) judgeAgentBill(m *machine) {
 	}
 	if m.group.count(func(m *machine) bool { return m.hangs && m.health == running }) >= 2 { // that looks like a lie
 		stay += w.pool.MaxJobTime
+	}
+	if m.hangsAlone = m.hangsAlone || alone; m.hangsAlone {
+		stay += 2 * offlineTime // until the scaler rents a machine to test the list, and for its boot
 	}
 	if stay += offlineTime + reactionTime; lasts(&m.uselessFor, canGo && !needed, stay) {
 		m.uselessFor = -convergeTime // so that it counts once
