@@ -65,9 +65,10 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 
 // Job systems and stores keep both, so a later release has to produce and read the same.
 func TestTheFormOfNamesAndMemos(t *testing.T) {
-	inWorld(t, agents.Config{Max: 1, Warm: 1}, func(w *world) {
+	inWorld(t, agents.Config{Max: 1}, func(w *world) {
 		t := w.t
-		w.useProbe()
+		w.useProbe() // before the first machine, or that would be replaced
+		w.submit(1, time.Minute)
 		w.run(2 * time.Minute)
 		memos := w.controller.Memos("")
 		require.Len(t, memos, 1)

@@ -41,7 +41,7 @@ func (count *census) addOffline(m *machine, c *Config, now time.Time) {
 		return
 	}
 	count.missing++
-	if m.Connected && m.offlineFor == 0 {
+	if m.Connected && !m.believed {
 		count.dropped++
 	}
 }

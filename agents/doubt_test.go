@@ -237,3 +237,19 @@ func TestTheErrorOfADrainEndsWhenTheAgentIsBack(t *testing.T) {
 		require.NoError(w.t, w.stats().Err)
 	})
 }
+
+// While the machine is silent, the list is all there is to go by. That must not outlast the silence.
+func TestA6_ALieThatBeginsInANetworkCutCostsNoMachine(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 2, Warm: 1}, func(w *world) {
+		w.run(5 * time.Minute)
+		h := w.live()[0]
+		h.cut = true
+		w.run(2 * time.Minute)
+		w.change(func() { w.lists = func(agents.State) agents.State { return agents.Absent } })
+		w.run(time.Minute)
+		h.cut = false
+		w.run(30 * time.Minute)
+		require.Contains(w.t, w.live(), h)
+		require.ErrorContains(w.t, w.stats().Err, "lists no agent as online")
+	})
+}

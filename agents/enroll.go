@@ -93,7 +93,7 @@ func (t *term) answer(request context.Context, key provisioning.ExternalKey, new
 	case is.last.phase == running && is.awaited > 0, is.last.phase == exited && is.verdict == undecided:
 		return soon
 	case is.last.phase == exited:
-		return answer{order: t.conclude(request, &is), pause: c.Interval}
+		return answer{order: t.conclude(&is), pause: c.Interval}
 	}
 	return wait
 }
@@ -103,7 +103,7 @@ func (t *term) answer(request context.Context, key provisioning.ExternalKey, new
 // phonehome reports the exit of the shim, once no process of the agent is left. sshboot would see
 // it only in a check. There the scaler reports a finished agent here, and a failed one once the
 // job system has confirmed that it has no job.
-func (t *term) conclude(request context.Context, m *machine) order {
+func (t *term) conclude(m *machine) order {
 	if m.verdict == finished {
 		t.tell(provisioning.NodeProven, m.Key) // its job may have been too short for a survey
 		t.tell(provisioning.EndExpected, m.Key)
@@ -117,7 +117,7 @@ func (t *term) conclude(request context.Context, m *machine) order {
 	case m.verdict == finished:
 		// A shim that has exited cannot tell the next process about its job, which would then count
 		// as a failure. So it waits for a memo, which is stored after the two observations.
-		ctx, cancel := context.WithTimeout(request, callTimeout)
+		ctx, cancel := context.WithTimeout(t.ctx, callTimeout)
 		defer cancel()
 		if t.controller.SetMemos(ctx, m.memo()) != nil { // the controller reports a store that fails
 			return orderWait

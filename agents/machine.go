@@ -33,6 +33,7 @@ type machine struct {
 	probedBusy bool // when the survey began
 	idleSince  time.Time
 	offlineFor time.Duration
+	believed   bool // some of that time has passed while its shim reported
 	verdict    verdict
 
 	// From the drain.

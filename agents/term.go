@@ -106,7 +106,7 @@ func (t *term) takeSurvey(survey Survey, probedBusy map[agentName]bool, nodes []
 		switch {
 		case m.state.isOnline():
 			count.online++
-			m.offlineFor = 0
+			m.offlineFor, m.believed = 0, false
 			if !m.closed { // it stays after all, so no later drain would clear the error of the last one
 				m.fault = nil
 			}
@@ -118,8 +118,11 @@ func (t *term) takeSurvey(survey Survey, probedBusy map[agentName]bool, nodes []
 	}
 	t.doubt.follow(count, c.Max > 1 && !t.tearsDown, now)
 	for _, m := range offline {
-		if !t.doubt.holds() || m.isSilent(c, now) {
+		switch {
+		case m.isSilent(c, now):
 			m.offlineFor += elapsed
+		case !t.doubt.holds() && elapsed > 0:
+			m.offlineFor, m.believed = m.offlineFor+elapsed, true
 		}
 	}
 	switch {
