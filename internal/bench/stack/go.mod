@@ -9,8 +9,8 @@ replace (
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261226041437-e798c6f37340
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261226041437-e798c6f37340
+	github.com/swactor/provisioning v0.0.0-20261226044337-5e56d7dd2f0e
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261226044337-5e56d7dd2f0e
 )
 
 require (
