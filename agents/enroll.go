@@ -105,8 +105,7 @@ func (t *term) answer(request context.Context, key provisioning.ExternalKey, new
 // job system has confirmed that it has no job.
 func (t *term) conclude(m *machine) order {
 	if m.verdict == finished {
-		t.tell(provisioning.NodeProven, m.Key) // its job may have been too short for a survey
-		t.tell(provisioning.EndExpected, m.Key)
+		t.tellFinished(m.Key)
 	}
 	switch {
 	case m.overSSH:
@@ -124,6 +123,13 @@ func (t *term) conclude(m *machine) order {
 		}
 	}
 	return orderExit
+}
+
+// tellFinished reports that a single-use agent has done its job. That also proves its node, which
+// no survey may have seen online.
+func (t *term) tellFinished(key provisioning.ExternalKey) {
+	t.tell(provisioning.NodeProven, key)
+	t.tell(provisioning.EndExpected, key)
 }
 
 func (t *term) tell(kind provisioning.ObservationKind, key provisioning.ExternalKey) {

@@ -220,6 +220,27 @@ func TestA3_AFinishedJobIsNoFailureWhileTheStoreFails(t *testing.T) {
 	}
 }
 
+// No survey sees the job, and the network is cut right after the shim has reported the exit.
+func TestA3_AFinishedJobIsNoFailureIfItsMachineFallsSilent(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1, SingleUse: true, Interval: time.Minute}, func(w *world) {
+		w.submit(1, time.Minute)
+		w.run(30 * time.Minute)
+		w.bootTime, w.group.Rollout.HaltAfter = 0, 1
+		w.setImage("v2")
+		w.submit(1, 15*time.Second)
+		for i := 0; w.done < 2; i++ {
+			require.Less(w.t, i, 300)
+			w.run(time.Second)
+		}
+		h := w.live()[0]
+		require.Equal(w.t, "ready", h.state, "the shim has exited already")
+		h.cut = true
+		w.run(20 * time.Minute)
+		require.Zero(w.t, w.controller.Status().Groups[0].Halted)
+		w.requireEmpty()
+	})
+}
+
 // Each stand-in fails to enroll, and is replaced when it is old. The alert needs an error without a break.
 func TestARefusalOutlastsTheMachinesThatMeetIt(t *testing.T) {
 	inWorld(t, agents.Config{Max: 2, Warm: 2}, func(w *world) {

@@ -223,11 +223,14 @@ func (l *link) giveUp(ctx context.Context, losses []loss) {
 			err = l.system.remove(ctx, m.name)
 		}
 		l.mu.Lock()
-		key := m.Key
+		key, done := m.Key, m.verdict == finished
 		m.closed, m.fault = m.closed || err == nil, faultOf(err)
 		l.mu.Unlock()
 		switch {
 		case err != nil:
+		case done: // no failure (A3): its shim has waited for the store, or was cut off
+			l.tellFinished(key)
+			l.sinkOf(key).Exited("0")
 		case lost.exit != noStatus:
 			l.sinkOf(key).Exited(strconv.Itoa(int(lost.exit)))
 		default:

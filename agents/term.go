@@ -153,8 +153,6 @@ func (t *term) losses(nodes []provisioning.ManagedNode, now time.Time) (found []
 		switch {
 		case m.overSSH && m.verdict == failed && !t.doubt.holds():
 			found = append(found, loss{machine: m, exit: m.last.status})
-		case m.verdict == finished && !m.seesJob() && m.offlineFor >= c.OfflineTime: // its shim may wait for the store (A3)
-			found = append(found, loss{machine: m, exit: 0})
 		case m.offlineFor >= c.OfflineTime && (!t.doubt.holds() || m.isSilent(c, now)):
 			found = append(found, loss{m, m.whyOffline(), noStatus})
 		case m.Handed && (trial == nil || m.risk() < trial.risk()):
