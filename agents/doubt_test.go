@@ -238,7 +238,7 @@ func TestTheErrorOfADrainEndsWhenTheAgentIsBack(t *testing.T) {
 	})
 }
 
-// While the machine is silent, the list is all there is to go by. That must not outlast the silence.
+// The scaler believes the list while the machine is silent. Once the shim reports again, it has to doubt it.
 func TestA6_ALieThatBeginsInANetworkCutCostsNoMachine(t *testing.T) {
 	inBothModes(t, agents.Config{Max: 2, Warm: 1}, func(w *world) {
 		w.run(5 * time.Minute)

@@ -33,7 +33,7 @@ type machine struct {
 	probedBusy bool // when the survey began
 	idleSince  time.Time
 	offlineFor time.Duration
-	believed   bool // some of that time has passed while its shim reported
+	believed   bool // it was listed as offline while its shim reported, and no doubt held
 	verdict    verdict
 
 	// From the drain.

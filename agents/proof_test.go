@@ -159,8 +159,8 @@ func TestAJobThatWaitsForAnAgentDoesNotBlameMax(t *testing.T) {
 	})
 }
 
-// A job makes the group grow while new agents are refused. The agent that works has been idle for
-// longer when the group shrinks again, but it has to be the one that stays.
+// A job makes the group grow while new agents are refused. When the group shrinks again, it must
+// keep the working agent, although that agent has been idle for longer than the new machine.
 func TestASpareMachineWithoutAnAgentGoesFirst(t *testing.T) {
 	inWorld(t, agents.Config{Max: 3, Warm: 1}, func(w *world) {
 		w.run(5 * time.Minute)

@@ -51,7 +51,8 @@ func (p *planner) misses(s *slot) bool {
 	switch s.use() {
 	case starting:
 		return p.have.Starting < p.startsWanted()
-	case open: // a machine that works does not go in favor of one that has yet to
+	case open:
+		// An unproven machine may never take a job, so its places cannot replace those of a working one.
 		return p.need() > 0 || !s.unproven && p.have.free-p.have.promised < p.wanted()
 	case doubtful:
 		// It stays while a machine is needed, because its successor would probably fare no better.
