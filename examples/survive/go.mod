@@ -8,8 +8,8 @@ replace github.com/swactor/provisioning/contrib/boltstore => ../../contrib/bolts
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261226044337-5e56d7dd2f0e
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261226044337-5e56d7dd2f0e
+	github.com/swactor/provisioning v0.0.0-20261226051904-38c4d6d9cc1a
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261226051904-38c4d6d9cc1a
 )
 
 require (

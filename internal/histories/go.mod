@@ -7,7 +7,7 @@ replace github.com/swactor/provisioning => ../..
 require (
 	github.com/anishathalye/porcupine v1.3.1
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261226044337-5e56d7dd2f0e
+	github.com/swactor/provisioning v0.0.0-20261226051904-38c4d6d9cc1a
 )
 
 require go.yaml.in/yaml/v3 v3.0.5 // indirect
