@@ -330,6 +330,26 @@ func TestCancelOvertakesStart(t *testing.T) {
 	require.NoFileExists(t, home+"/started")
 }
 
+// An agent may join at once, so its process ID has to be on record before it runs. The slow mv
+// stands for a busy disk.
+func TestAgentIsOnRecordBeforeItRuns(t *testing.T) {
+	t.Parallel()
+	home := t.TempDir()
+	mv, err := exec.LookPath("mv")
+	require.NoError(t, err)
+	slow := "#!/bin/sh\n[ \"$2\" != pid ] || { : >~/delayed; sleep 0.5; }\nexec " + mv + " \"$@\"\n"
+	require.NoError(t, os.WriteFile(home+"/slow", []byte(slow), 0o600))
+	runShell(t, home, "install slow mv", "")
+
+	s := newSession(t, `{ echo $$; cat ~/.swactor/*/pid; } >~/seen`)
+	require.Equal(t, "started\n", runShell(t, home, "PATH=$HOME:$PATH; "+remote.Shell, s.script("start", s.startVariables())))
+	runShell(t, home, "until [ -s .swactor/*/exit ] && [ ! -e .swactor/*/stdout.pipe ] && [ ! -e .swactor/*/stderr.pipe ]; do sleep 0.01; done", "")
+
+	require.FileExists(t, home+"/delayed")
+	seen := strings.Fields(runShell(t, home, "cat seen", ""))
+	require.Equal(t, []string{seen[0], seen[0]}, seen)
+}
+
 // Some SSH servers run all commands in one session. A cancel must not end the others.
 func TestCancelSparesTheSessionOfTheServer(t *testing.T) {
 	t.Parallel()

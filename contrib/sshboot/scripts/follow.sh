@@ -2,7 +2,7 @@
 # input ends. The exit status is 3 if the agent has ended, and 4 if it has ended
 # without an exit status.
 polls=0
-while [ ! -s "$d/pid" ]; do # starting, or killed while starting
+while [ ! -s "$d/pid" ] && [ ! -s "$d/exit" ]; do # starting, or killed while starting
 	[ ! -e "$d/cancelled" ] || exit 4
 	polls=$((polls + 1))
 	if [ "$polls" -ge 50 ]; then

@@ -11,10 +11,11 @@ for stream in stdout stderr; do
 	[ -e $stream.1 ] || { : >$stream.1 && ln -s $stream.1 $stream; } || exit
 	env -i PATH="$PATH" sh ./log $stream <$stream.pipe &
 done
-(cd "$work" && SWACTOR_JOIN_TOKEN_FILE=$d/token exec sh "$d/agent") </dev/null >stdout.pipe 2>stderr.pipe &
-pid=$!
-echo "$pid" >pid.new && mv pid.new pid
-wait "$pid"
+# The agent's own process records its ID. If this shell did, the agent could join, or outlive this
+# shell, without a record.
+SWACTOR_JOIN_TOKEN_FILE=$d/token sh -c 'echo $$ >pid.new && mv pid.new pid; cd "$1" && exec sh "$2"' \
+	sh "$work" "$d/agent" </dev/null >stdout.pipe 2>stderr.pipe &
+wait $!
 status=$?
 echo "$status" >exit.new && mv exit.new exit
 exit "$status"
