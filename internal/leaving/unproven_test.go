@@ -92,8 +92,10 @@ func TestAnUnprovenCanaryIsNotUp(t *testing.T) {
 	require.Equal(t, 1, w.serving("v1"))
 	require.Equal(t, 1, w.c.Status().Groups[0].Up)
 	require.Contains(t, w.explain("w-1"), "has yet to show that it can work")
+	require.Regexp(t, "; w-1[^;]* has yet to show that it can work", w.c.ExplainCluster().String())
 
 	w.prove("w-1")
 	w.run(time.Minute)
+	require.NotContains(t, w.c.ExplainCluster().String(), "has yet to show")
 	require.Zero(t, w.serving("v1"))
 }
