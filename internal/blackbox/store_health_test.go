@@ -91,6 +91,53 @@ func TestCloseDoesNotWaitForTheNextTryOfTheStore(t *testing.T) {
 	})
 }
 
+// The store fails while a create runs, so its result is never stored.
+func TestCloseWhileTheStoreIsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store, created := new(fakebackend.Store), make(chan struct{})
+		backend := fakebackend.New(fakebackend.Config{})
+		var failures atomic.Int32
+		config := provisioning.ControllerConfig{Backend: slowAnswer{backend, created}, Store: store, Shape: stShape(1, 1, "a"),
+			OnEvent: func(e provisioning.Event) {
+				if e.Kind == provisioning.EventStoreFailed {
+					failures.Add(1)
+				}
+			}}
+		c, err := provisioning.NewController(config)
+		require.NoError(t, err)
+		go c.Run(t.Context())
+		<-created
+		store.Fail(errors.New("connection refused"))
+		billed, err := c.Close(t.Context())
+		require.NoError(t, err)
+		require.Len(t, billed, 1)
+		require.EqualValues(t, 1, failures.Load())
+
+		store.Fail(nil)
+		config.Backend = backend
+		c, err = provisioning.NewController(config)
+		require.NoError(t, err)
+		go c.Run(t.Context())
+		require.NoError(t, c.WaitConverged(t.Context(), 0))
+		require.Equal(t, 1, backend.Created("w-0"))
+		_, err = c.Close(t.Context())
+		require.NoError(t, err)
+	})
+}
+
+// slowAnswer makes one machine, and answers only when the call is canceled.
+type slowAnswer struct {
+	*fakebackend.Backend
+	created chan struct{}
+}
+
+func (b slowAnswer) CreateLease(ctx context.Context, req provisioning.CreateLeaseRequest) (provisioning.CreateLeaseResult, error) {
+	result, err := b.Backend.CreateLease(ctx, req)
+	close(b.created)
+	<-ctx.Done()
+	return result, err
+}
+
 // Run has reported the fence already, so Close has nothing to add.
 func TestCloseAfterAFence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
