@@ -99,3 +99,13 @@ func TestAnUnprovenCanaryIsNotUp(t *testing.T) {
 	require.NotContains(t, w.c.ExplainCluster().String(), "has yet to show")
 	require.Zero(t, w.serving("v1"))
 }
+
+func TestAnUnprovenNodeSaysSoWithoutARollout(t *testing.T) {
+	w := unproven(t)
+	w.prove("w-0")
+	w.run(time.Hour)
+	w.setCount("w", 3)
+	w.run(time.Hour)
+	require.Contains(t, w.explain("w-2"), "has yet to show that it can work")
+	require.Regexp(t, "; 2 like w-1[^;]* has yet to show that it can work", w.c.ExplainCluster().String())
+}
