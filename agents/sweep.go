@@ -42,20 +42,34 @@ func (l *link) lastSweep(ctx context.Context) error {
 	if !errors.Is(l.sizing.Read(false).Err, provisioning.ErrTeardown) {
 		return nil
 	}
-	left, began := l.leftovers(), time.Now()
+	ctx = context.WithoutCancel(ctx)
+	gone, began := make(map[agentName]bool), time.Now()
 	for pause := shortPause; ; pause *= 2 {
-		removed, err := l.remove(context.WithoutCancel(ctx), left)
-		if err == nil {
+		blind := l.surveyOnce(ctx)
+		left := l.leftovers()
+		maps.DeleteFunc(left, func(name agentName, _ bool) bool { return gone[name] })
+		removed, err := l.remove(ctx, left)
+		if err = cmp.Or(err, blind); err == nil {
 			return nil
 		}
 		if time.Since(began)+pause > lastSweepRetries {
-			return fmt.Errorf("agents: the teardown has left registrations whose names end in %s, so call Teardown again: %w", tagOf(l.run, l.config.Group), err)
+			return fmt.Errorf("agents: the teardown may have left registrations whose names end in %s, so call Teardown again: %w", tagOf(l.run, l.config.Group), err)
 		}
 		for _, name := range removed {
-			delete(left, name)
+			gone[name] = true
 		}
 		time.Sleep(pause)
 	}
+}
+
+// surveyOnce reads a survey, unless the term has had one. A teardown without machines ends before
+// the first round, and its store may not be the one that has the names.
+func (l *link) surveyOnce(ctx context.Context) error {
+	if !l.surveyedAt.IsZero() { // only this goroutine writes it, and surveyErr
+		return nil
+	}
+	l.readSurvey(ctx)
+	return l.surveyErr
 }
 
 // remove returns the leftovers that are no longer registered, and an error if some are left.
