@@ -46,7 +46,8 @@ type Config struct {
 	JobsPerMachine int
 	// SingleUse says that an agent exits after one job; see rule S4 of [System].
 	SingleUse bool
-	// MaxJobTime is how long a drain waits for a job. 0 means a day, and the limit is a year.
+	// MaxJobTime is how long a drain waits for a job, plus a margin of ten minutes. 0 means a
+	// day, and the limit is a year.
 	MaxJobTime time.Duration
 	// IdleTime is how long a spare machine stays. 0 means 10 minutes.
 	IdleTime time.Duration

@@ -223,6 +223,23 @@ func TestA6_ATeardownDoesNotWaitForALoneHungAgent(t *testing.T) {
 	})
 }
 
+// Its drain cannot end by itself, because the agent might still register.
+func TestA6_APauseKeepsAMuteAgentOnlyUntilItHasToLeave(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1}, func(w *world) {
+		w.setImage("mute")
+		w.submit(1, time.Minute)
+		w.run(2 * time.Minute)
+		require.NoError(w.t, w.controller.Pause(w.t.Context()))
+		w.run(time.Hour)
+		require.Len(w.t, w.live(), 1)
+		ended := make(chan error, 1)
+		go func() { ended <- w.controller.Teardown(w.t.Context()) }()
+		w.run(10 * time.Minute)
+		require.Empty(w.t, w.live())
+		require.NoError(w.t, <-ended)
+	})
+}
+
 func TestTheErrorOfADrainEndsWhenTheAgentIsBack(t *testing.T) {
 	inBothModes(t, agents.Config{Max: 1, Warm: 1}, func(w *world) {
 		w.run(5 * time.Minute)

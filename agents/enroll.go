@@ -172,6 +172,7 @@ func (t *term) enroll(request context.Context, m *machine, probed bool) map[stri
 	}
 	m.enrollment, m.stored = record, record
 	m.last, m.heardAt, m.offlineFor = report{probe: noStatus}, time.Now(), 0
+	m.enrolledAt = m.heardAt
 	return variables
 }
 

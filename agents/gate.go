@@ -14,6 +14,9 @@ import (
 
 const (
 	callTimeout = time.Minute
+	// batchTime is how long a round begins calls for further agents. The calls for one agent are
+	// not cut short by it, or a slow Drain would never leave time for the Remove.
+	batchTime = time.Minute
 	// throttleDelay is the pause after a throttled call that names no time.
 	throttleDelay = 30 * time.Second
 	// maxRetryAfter keeps a wrong header from stopping the scaler for good. GitHub's limits

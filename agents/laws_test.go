@@ -133,6 +133,27 @@ func TestA2_AMachineWhoseAnswerIsLostIsReplacedWithoutBlame(t *testing.T) {
 	})
 }
 
+// The store fails for longer than OfflineTime, so the machine cannot be replaced at once.
+func TestA2_ALostAnswerIsNoFailureWhileTheStoreFails(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 1, IdleTime: time.Minute}, func(w *world) {
+		w.submit(1, time.Minute)
+		w.run(45 * time.Minute)
+		w.group.Rollout.HaltAfter, w.loseSecret = 1, 1
+		w.setImage("v2")
+		w.submit(1, time.Minute)
+		for w.loseSecret > 0 {
+			w.run(time.Second)
+		}
+		w.store.Fail(errDown)
+		w.run(20 * time.Minute)
+		require.Equal(w.t, 1, w.done)
+		w.store.Fail(nil)
+		w.run(20 * time.Minute)
+		require.Equal(w.t, 2, w.done)
+		require.Empty(w.t, w.controller.Status().Groups[0].HaltReason)
+	})
+}
+
 func TestA2_EnrollBacksOffForTheWholeGroup(t *testing.T) {
 	inBothModes(t, agents.Config{Max: 8}, func(w *world) {
 		w.fail(errDown, "enroll")

@@ -19,6 +19,8 @@ type machine struct {
 	stored    enrollment // the last memo; zero if there is none
 	enrolling bool       // a request is between its two memos
 	overSSH   bool
+	// enrolledAt is when it got its variables, or when this process first heard of it.
+	enrolledAt time.Time
 
 	// From the shim.
 	last     report
@@ -95,11 +97,13 @@ func (m *machine) see(survey Survey, probedBusy bool, c *Config, now time.Time) 
 func (m *machine) hasJob() bool { return m.state == Busy || m.probedBusy }
 
 // judgeExit decides about an agent that has exited with 0 before anybody saw a job. Start scripts
-// do that after errors too, so only the end of its registration shows that it had one (A3).
+// do that after errors too, so only the end of its registration shows that it had one (A3). A list
+// that may be older than the registration lacks it anyway, and shows nothing.
 func (m *machine) judgeExit(surveyedAt time.Time) {
+	recent := !surveyedAt.Before(m.exitedAt) && surveyedAt.Sub(m.enrolledAt) >= surveyLag
 	switch {
 	case m.last.phase != exited || m.verdict != undecided:
-	case m.worked, m.state == Absent && !surveyedAt.Before(m.exitedAt):
+	case m.worked, m.state == Absent && recent:
 		m.verdict, m.worked = finished, true
 	case surveyedAt.Sub(m.exitedAt) >= surveyLag:
 		m.verdict = failed

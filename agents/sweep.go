@@ -18,6 +18,8 @@ import (
 // lastSweepRetries is how long the last sweep may try again. The controller waits for it.
 const lastSweepRetries = 10 * time.Second
 
+var errSweepIsSlow = errors.New("agents: the job system is too slow to remove all registrations in one round")
+
 // sweep removes the leftovers, and then their memos.
 func (l *link) sweep(ctx context.Context) {
 	removed, err := l.remove(ctx, l.leftovers())
@@ -74,15 +76,17 @@ func (l *link) surveyOnce(ctx context.Context) error {
 
 // remove returns the leftovers that are no longer registered, and an error if some are left.
 func (l *link) remove(ctx context.Context, left map[agentName]bool) (removed []agentName, err error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
+	began := time.Now()
 	for _, name := range slices.Sorted(maps.Keys(left)) {
 		var failure error
-		if left[name] {
+		switch {
+		case !left[name]:
+		case ctx.Err() != nil:
 			failure = ctx.Err()
-			if failure == nil {
-				failure = l.system.forget(ctx, name)
-			}
+		case time.Since(began) >= batchTime:
+			failure = errSweepIsSlow
+		default:
+			failure = l.system.forget(ctx, name)
 		}
 		if failure == nil {
 			removed = append(removed, name)

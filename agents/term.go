@@ -46,7 +46,7 @@ func (t *term) machineOf(key provisioning.ExternalKey, now time.Time) *machine {
 	m := t.machines[name]
 	if m == nil {
 		m = &machine{enrollment: enrollment{Key: key}, name: name, last: report{probe: noStatus},
-			heardAt: now, idleSince: now, heard: make(chan struct{})}
+			enrolledAt: now, heardAt: now, idleSince: now, heard: make(chan struct{})}
 		t.machines[name] = m
 	}
 	return m
@@ -85,10 +85,12 @@ func (t *term) takeSurvey(survey Survey, probedBusy map[agentName]bool, nodes []
 	c := t.config
 	survey.Waiting = min(max(0, survey.Waiting), math.MaxInt32/2)
 	moved := survey.Waiting < t.survey.Waiting
-	// An outage of the job system does not count as time offline, because nobody saw the agents.
 	elapsed := min(began.Sub(t.surveyedAt), missedReports*c.Interval)
-	if !t.hasSurvey() {
+	switch {
+	case t.surveyedAt.IsZero():
 		elapsed = 0
+	case t.surveyErr != nil: // an outage does not count as time offline, because nobody saw the agents
+		elapsed = min(elapsed, c.Interval)
 	}
 	t.survey, t.surveyedAt, t.surveyErr = survey, began, nil
 
@@ -110,7 +112,7 @@ func (t *term) takeSurvey(survey Survey, probedBusy map[agentName]bool, nodes []
 			if !m.closed { // it stays after all, so no later drain would clear the error of the last one
 				m.fault = nil
 			}
-		case m.enrolling, m.awaitsVariables() && !m.isSilent(c, now): // it is not to blame for Enroll or the store
+		case m.enrolling, m.last.phase == waiting && !m.isSilent(c, now): // it is not to blame for Enroll, the store or a lost answer
 		default:
 			offline = append(offline, m)
 			count.addOffline(m, c, now)

@@ -1,0 +1,114 @@
+// This file tests job systems that keep their rules, but are slow, late or unreliable.
+
+package agents_test
+
+import (
+	"context"
+	"maps"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/agents"
+)
+
+// lateList lists a registration only after a delay, as S1 allows.
+type lateList struct {
+	*world
+	delay    time.Duration
+	listedAt map[string]time.Time
+	hidden   int // how often a survey has lacked a registration
+}
+
+func (l *lateList) Enroll(ctx context.Context, name string) (map[string]string, error) {
+	l.change(func() { l.listedAt[name] = time.Now().Add(l.delay) })
+	return l.world.Enroll(ctx, name)
+}
+
+func (l *lateList) Survey(ctx context.Context) (agents.Survey, error) {
+	s, err := l.world.Survey(ctx)
+	l.change(func() {
+		all := len(s.Agents)
+		maps.DeleteFunc(s.Agents, func(name string, _ agents.State) bool { return time.Now().Before(l.listedAt[name]) })
+		l.hidden += all - len(s.Agents)
+	})
+	return s, err
+}
+
+// The agent exits before the list has its registration, which looks like the end of a job.
+func TestA3_ALateListProvesNoImage(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2, SingleUse: true}, func(w *world) {
+		list := &lateList{world: w, delay: 29 * time.Second, listedAt: map[string]time.Time{}}
+		w.config.System = list
+		w.restart()
+		w.submit(1, time.Minute)
+		w.run(45 * time.Minute)
+		w.change(func() { list.hidden = 0 })
+		w.setImage("exits 0")
+		w.submit(1, time.Minute)
+		w.run(20 * time.Minute)
+		require.Positive(w.t, list.hidden)
+		require.Contains(w.t, w.controller.Status().Groups[0].HaltReason, "status 0")
+		require.Equal(w.t, 2, w.done, "the job runs on the fallback")
+	})
+}
+
+// slowCalls takes most of the time limit for each Drain and Remove.
+type slowCalls struct{ *world }
+
+func (slowCalls) wait(ctx context.Context) error {
+	select {
+	case <-time.After(50 * time.Second):
+	case <-ctx.Done():
+	}
+	return ctx.Err()
+}
+
+func (s slowCalls) Drain(ctx context.Context, name string) error {
+	if err := s.wait(ctx); err != nil {
+		return err
+	}
+	return s.world.Drain(ctx, name)
+}
+
+func (s slowCalls) Remove(ctx context.Context, name string) error {
+	if err := s.wait(ctx); err != nil {
+		return err
+	}
+	return s.world.Remove(ctx, name)
+}
+
+func TestA4_SlowCallsReplaceAHungAgentAndLeaveNoRegistration(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1}, func(w *world) {
+		w.config.System = slowCalls{w}
+		w.restart()
+		w.submit(1, time.Minute)
+		w.run(5 * time.Minute)
+		w.change(func() { w.hosts[0].hung = true })
+		w.submit(1, time.Minute)
+		w.run(time.Hour)
+		require.Equal(w.t, 2, w.done)
+		require.Len(w.t, w.hosts, 2)
+		w.requireEmpty()
+	})
+}
+
+func TestA6_AHungAgentLeavesAlthoughEverySecondSurveyFails(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1, Warm: 1}, func(w *world) {
+		w.run(5 * time.Minute)
+		w.change(func() {
+			w.hosts[0].hung = true
+			w.fails = func(call string) error {
+				if call == "survey" && w.calls[call]%2 == 0 {
+					return errDown
+				}
+				return nil
+			}
+		})
+		w.submit(1, time.Minute)
+		w.run(20 * time.Minute)
+		require.Equal(w.t, 1, w.done)
+		require.Len(w.t, w.hosts, 2)
+	})
+}
