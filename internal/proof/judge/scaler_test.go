@@ -90,12 +90,18 @@ var scalerIncidents = func() incidents {
 
 		"hung agent":                       onMachine((*world).hangAgent),
 		"image whose agent never connects": rollOut(neverConnects),
+		"image whose agent does nothing":   rollOut(doesNothing),
 	})
 	return all
 }()
 
-// neverConnects is an image whose machines get ready, and whose agents never reach the job system.
-const neverConnects flaw = "unconnected"
+// The machines of these images get ready, and their agents never reach the job system.
+const (
+	neverConnects flaw = "unconnected" // the agent runs on
+	doesNothing   flaw = "idle"        // it exits with 0 at once, like one that has done a short job
+)
+
+func (f flaw) connects() bool { return f != neverConnects && f != doesNothing }
 
 // schedulerSetting describes a job system.
 type schedulerSetting struct {

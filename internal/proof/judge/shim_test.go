@@ -18,7 +18,7 @@ import (
 // shim is the state of the shim on a machine, and of the agent under it.
 type shim struct {
 	agentName   string // empty until it has its variables
-	agentExited bool   // after its job
+	agentExited bool   // after its job, or at once if its image is bad
 	hangs       bool
 	hangsAlone  bool // no other agent was connected meanwhile
 	superseded  bool // an agent with another image has been connected in its lifetime
@@ -101,6 +101,9 @@ func (w *world) obey(m *machine, answer string, lost bool) time.Duration {
 	}
 	switch {
 	case lost:
+	case order == "run" && m.image.flaw == doesNothing:
+		m.agentName, m.agentExited = parts[3], true
+		return 0
 	case order == "run":
 		m.agentName = parts[3]
 		delay := m.between(time.Second, 40*time.Second)

@@ -133,6 +133,11 @@ func (w *world) afterJob(m *machine) {
 
 func (w *world) takeSurvey() agents.Survey {
 	s := agents.Survey{Waiting: w.waitingJobs(), Agents: map[string]agents.State{}, Free: map[string]int{}}
+	for _, m := range w.machines { // an agent that has exited with 0 and is not listed counts as having had a job
+		if m.image.flaw == doesNothing && m.agentExited && w.pool.MaxUses == 1 && w.suffers(listsNobody) {
+			m.image.proven = true
+		}
+	}
 	for name, r := range w.system.registrations {
 		switch m := r.machine; {
 		case w.suffers(listsNobody):

@@ -9,6 +9,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/swactor/provisioning"
 )
 
 const (
@@ -37,9 +39,13 @@ func (w *world) judgeScalerRent(m *machine) {
 // judgeScalerLeaving judges the first call that is meant to end a machine.
 func (w *world) judgeScalerLeaving(m *machine) {
 	m.uselessFor = 0
-	if m.image.flaw == neverConnects && m.agentName != "" && w.uptime-m.readyAt >= offlineTime && !m.drained {
+	switch flaw := m.image.flaw; {
+	case flaw == neverConnects && m.agentName != "" && w.uptime-m.readyAt >= offlineTime && !m.drained,
+		flaw == doesNothing && m.exitStatus == "0" && !m.drained:
 		m.image.failures++
-	} else {
+	case flaw != sound && m.failed && w.agedInDowntime(m): // it seems stable, which clears the failures of its slot
+		m.image.failures = max(0, m.image.failures-(haltAfter-1))
+	default:
 		w.noteTrial(m)
 	}
 	lies := w.suffers(listsAllOffline) || w.suffers(listsNobody)
@@ -52,6 +58,13 @@ func (w *world) judgeScalerLeaving(m *machine) {
 	if blind && troubledFor > 10*time.Minute && w.isWitness(m) && w.fit(m) && !w.due(m) && !m.standIn && !m.group.floats() {
 		w.charge(lostToTrouble, "%v works, and is as desired", m)
 	}
+}
+
+// agedInDowntime reports whether the service was down while a machine was ready, and the machine
+// is no longer young. To the library, that time counts as the machine's uptime.
+func (w *world) agedInDowntime(m *machine) bool {
+	age := w.now - m.bootedAt
+	return m.readyAt != 0 && age >= provisioning.DefaultStableAfter && age > w.uptime-m.readyAt+time.Minute
 }
 
 // judgeBusyDrain judges the drain of an agent with a job. If the policy lets no node be missing, a
@@ -122,7 +135,7 @@ func (w *world) judgeAgentBill(m *machine) {
 	alone := m.hangs && w.pool.Max > 1 && !slices.ContainsFunc(w.machines, w.isConnected)
 	switch {
 	case m.readyAt == 0, m.claims > 0, m.silentAt != 0:
-	case w.system.doubted && m.image.flaw == neverConnects: // to the scaler, the lie goes on
+	case w.system.doubted && !m.image.flaw.connects(): // to the scaler, the lie goes on
 		needed = true
 	case alone && slices.ContainsFunc(w.machines, func(m *machine) bool { return m.image.flaw != sound }): // no new agent settles the doubt
 		needed = true
