@@ -25,6 +25,8 @@ type shim struct {
 	secrets     int  // answers with variables, including lost ones
 	reports     int  // that have begun; only the last has a successor
 	connectedAt time.Duration
+	busySince   time.Duration // when it last got a job while it had none
+	seemedIdle  bool          // its drain began before a survey could show its job
 
 	bootFor   time.Duration // from the create until the agent has connected, without the wait for the variables
 	usefulFor time.Duration // that, and its last job

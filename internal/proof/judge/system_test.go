@@ -106,6 +106,9 @@ func (w *world) assign(j *job, m *machine) {
 	w.logf("%s gets %v", j.id, m)
 	run := new(jobRun)
 	j.on, j.run = m, run
+	if m.claims == 0 {
+		m.busySince = w.now
+	}
 	m.claims, m.running, m.uses, m.uselessFor = m.claims+1, m.running+1, m.uses+1, 0
 	for what, seen := range map[incident]bool{"job": true, "shared machine": m.claims > 1,
 		"job on a machine that leaves": m.leaving, "job on a silent machine": !w.reachable(m)} {

@@ -38,7 +38,7 @@ func (w *world) judgeScalerRent(m *machine) {
 
 // judgeScalerLeaving judges the first call that is meant to end a machine.
 func (w *world) judgeScalerLeaving(m *machine) {
-	m.uselessFor = 0
+	m.uselessFor, m.seemedIdle = 0, m.claims > 0 && w.now-m.busySince <= surveyAge+latency
 	switch flaw := m.image.flaw; {
 	case flaw == neverConnects && m.agentName != "" && w.uptime-m.readyAt >= offlineTime && !m.drained,
 		flaw == doesNothing && m.exitStatus == "0" && !m.drained:
@@ -72,7 +72,7 @@ func (w *world) agedInDowntime(m *machine) bool {
 func (w *world) judgeBusyDrain(m *machine) {
 	w.noteCanaries()
 	g := m.group
-	hasOtherReason := m.dear || m.standIn || m.resized || g.ages || g.floats() || w.operator.tearsDown || w.system.doubted
+	hasOtherReason := m.seemedIdle || m.dear || m.standIn || m.resized || g.ages || g.floats() || w.operator.tearsDown || w.system.doubted
 	if r := g.spec.Rollout; r.Surge == 0 || r.MaxUnavailable > 0 || m.image == g.image || hasOtherReason || !w.fit(m) || !w.isConnected(m) {
 		return
 	}
