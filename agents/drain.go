@@ -46,9 +46,8 @@ func (s tenant) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest
 // busy for ever. That is safe if the job system sees the job too.
 func (t *term) drainInSystem(ctx context.Context, m *machine) error {
 	c := t.config
-	seemsIdle := func() bool { return m.Probed && !m.seesJob() && !m.isSilent(c, time.Now()) }
 	defer t.hurry(m)()
-	fresh := t.awaitReport(ctx, m, seemsIdle)
+	fresh := t.awaitReport(ctx, m, func() bool { return m.seemsIdle(c, time.Now()) })
 	t.mu.Lock()
 	vetoed := !fresh || m.vetoes(c, time.Now())
 	blind, doubted := !t.hasSurvey(), t.doubt.holds() && m.Handed && !m.lostVariables()
@@ -66,12 +65,8 @@ func (t *term) drainInSystem(ctx context.Context, m *machine) error {
 		return provisioning.NotStarted(errors.New("agents: the agent cannot be closed yet, because it may be about to register or may have a job"))
 	}
 	err := t.closeAgent(ctx, m)
-	// A job may have started since the last probe. The next report may be on its way already, so
-	// only the one after it is sure to see that job.
-	for range 2 {
-		if err == nil && !vetoed {
-			vetoed = !t.awaitReport(ctx, m, func() bool { return m.last.phase == running && seemsIdle() })
-		}
+	if err == nil && !vetoed {
+		vetoed = !t.awaitProbe(ctx, m)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -83,6 +78,19 @@ func (t *term) drainInSystem(ctx context.Context, m *machine) error {
 		return provisioning.NotStarted(errors.New(m.fault.Error()))
 	}
 	return provisioning.ErrStillWorking
+}
+
+// awaitProbe waits until the probe of a machine would show a job that has started just now. The
+// next report may be on its way already, so only the one after it is sure to. It returns false if
+// those reports have not come in time.
+func (t *term) awaitProbe(ctx context.Context, m *machine) bool {
+	mayMissJob := func() bool { return m.last.phase == running && m.seemsIdle(t.config, time.Now()) }
+	for range 2 {
+		if !t.awaitReport(ctx, m, mayMissJob) {
+			return false
+		}
+	}
+	return true
 }
 
 // hurry makes the shim report at short pauses until end is called.

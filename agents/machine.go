@@ -41,7 +41,7 @@ type machine struct {
 	// From the drain.
 	closed  bool  // DrainNode was called, so it gets no variables
 	drained bool  // the job system has confirmed that it has no job
-	awaited int   // calls of DrainNode that wait for its reports
+	awaited int   // drains and losses that wait for its reports
 	fault   error // of the last Drain or Remove
 }
 
@@ -125,6 +125,17 @@ func (m *machine) vetoes(c *Config, now time.Time) bool {
 	return m.Probed && now.Sub(m.heardAt) < c.OfflineTime && (unsure || m.seesJob())
 }
 
+// isProtected reports whether the veto keeps a machine whose agent is offline. It ends after
+// MaxJobTime, because a hung agent may have a process that its probe takes for a job.
+func (m *machine) isProtected(c *Config, now time.Time) bool {
+	return m.vetoes(c, now) && m.offlineFor < c.MaxJobTime
+}
+
+// seemsIdle reports whether the machine has a probe, still reports, and has not seen a job.
+func (m *machine) seemsIdle(c *Config, now time.Time) bool {
+	return m.Probed && !m.seesJob() && !m.isSilent(c, now)
+}
+
 // awaitsVariables reports whether the shim asks for variables that it can still get.
 func (m *machine) awaitsVariables() bool { return m.enrolling || !m.Handed && m.last.phase == waiting }
 
@@ -166,6 +177,8 @@ func (m *machine) load(c *Config, trusted bool, now time.Time) sizing.Load {
 	switch {
 	case m.lostVariables(), !trusted && m.isDone(c) && m.verdict == undecided:
 		return sizing.Load{Spent: true}
+	case !trusted && m.overSSH && m.verdict == failed: // it is not given up until the list is believed
+		return full
 	case m.last.phase == exited && m.verdict != finished:
 		// Its slot stays as it is until the failure has counted, and so keeps its restart delay.
 		return sizing.Load{Free: c.JobsPerMachine, IdleSince: now}

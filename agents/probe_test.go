@@ -31,3 +31,50 @@ func TestA1_TheProbeHasAVetoAfterTheDrainToo(t *testing.T) {
 		require.NotContains(w.t, w.live(), h)
 	})
 }
+
+// The list is wrong, so the only machine is given up. Its job starts during one of the two calls.
+func TestA1_TheProbeHasAVetoWhileAMachineIsGivenUp(t *testing.T) {
+	for _, during := range []string{"drain", "remove"} {
+		t.Run(during, func(t *testing.T) {
+			inWorld(t, agents.Config{Max: 1, Warm: 1}, func(w *world) {
+				w.useProbe()
+				w.run(15 * time.Minute)
+				h := w.live()[0]
+				w.change(func() {
+					w.careless, w.lists = true, func(agents.State) agents.State { return agents.Absent }
+					w.fails = func(call string) error {
+						if call == during && w.done == 0 && len(h.jobs) == 0 {
+							h.jobs = []time.Time{time.Now().Add(10 * time.Minute)}
+							if call == "remove" { // so the job starts just after the removal
+								delete(w.runners, h.name)
+							}
+						}
+						return nil
+					}
+				})
+				w.run(10 * time.Minute)
+				require.Len(w.t, h.jobs, 1)
+				w.run(15 * time.Minute)
+				require.Equal(w.t, 1, w.done)
+				require.NotContains(w.t, w.live(), h)
+			})
+		})
+	}
+}
+
+// Under PauseAll a drain has no time limit, even if only the probe knows of the job.
+func TestA1_PauseAllKeepsAJobBeyondMaxJobTime(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1, MaxJobTime: time.Hour}, func(w *world) {
+		w.useProbe()
+		w.submit(1, 2*time.Hour)
+		w.run(5 * time.Minute)
+		ended := make(chan error, 1)
+		go func() { ended <- w.controller.Teardown(w.t.Context()) }()
+		w.run(time.Minute)
+		require.NoError(w.t, w.controller.PauseAll(w.t.Context()))
+		w.change(func() { w.careless, w.lists = true, func(agents.State) agents.State { return agents.Absent } })
+		w.run(130 * time.Minute)
+		require.Equal(w.t, 1, w.done)
+		require.NoError(w.t, <-ended)
+	})
+}

@@ -54,12 +54,15 @@ func TestA3_ALateListProvesNoImage(t *testing.T) {
 	})
 }
 
-// slowCalls takes most of the time limit for each Drain and Remove.
-type slowCalls struct{ *world }
+// slowCalls takes some time for each Drain and Remove.
+type slowCalls struct {
+	*world
+	each time.Duration
+}
 
-func (slowCalls) wait(ctx context.Context) error {
+func (s slowCalls) wait(ctx context.Context) error {
 	select {
-	case <-time.After(50 * time.Second):
+	case <-time.After(s.each):
 	case <-ctx.Done():
 	}
 	return ctx.Err()
@@ -81,7 +84,7 @@ func (s slowCalls) Remove(ctx context.Context, name string) error {
 
 func TestA4_SlowCallsReplaceAHungAgentAndLeaveNoRegistration(t *testing.T) {
 	inWorld(t, agents.Config{Max: 1}, func(w *world) {
-		w.config.System = slowCalls{w}
+		w.config.System = slowCalls{w, 50 * time.Second} // the limit of a call is a minute
 		w.restart()
 		w.submit(1, time.Minute)
 		w.run(5 * time.Minute)
@@ -91,6 +94,18 @@ func TestA4_SlowCallsReplaceAHungAgentAndLeaveNoRegistration(t *testing.T) {
 		require.Equal(w.t, 2, w.done)
 		require.Len(w.t, w.hosts, 2)
 		w.requireEmpty()
+	})
+}
+
+func TestA4_TheLastSweepGoesOnWhileItMakesProgress(t *testing.T) {
+	inWorld(t, agents.Config{Max: 40, Warm: 40}, func(w *world) {
+		w.config.System = slowCalls{w, 2 * time.Second}
+		w.restart()
+		w.run(5 * time.Minute)
+		require.Len(w.t, w.runners, 40)
+		w.tearDown()
+		require.Empty(w.t, w.runners)
+		require.NoError(w.t, w.stats().Err)
 	})
 }
 

@@ -15,7 +15,8 @@ import (
 	"github.com/swactor/provisioning"
 )
 
-// lastSweepRetries is how long the last sweep may try again. The controller waits for it.
+// lastSweepRetries is how long the last sweep may try again without progress. The controller
+// waits for it.
 const lastSweepRetries = 10 * time.Second
 
 var errSweepIsSlow = errors.New("agents: the job system is too slow to remove all registrations in one round")
@@ -53,6 +54,9 @@ func (l *link) lastSweep(ctx context.Context) error {
 		removed, err := l.remove(ctx, left)
 		if err = cmp.Or(err, blind); err == nil {
 			return nil
+		}
+		if len(removed) > 0 {
+			began, pause = time.Now(), shortPause
 		}
 		if time.Since(began)+pause > lastSweepRetries {
 			return fmt.Errorf("agents: the teardown may have left registrations whose names end in %s, so call Teardown again: %w", tagOf(l.run, l.config.Group), err)

@@ -6,7 +6,6 @@ package agents
 import (
 	"context"
 	"errors"
-	"strconv"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -206,54 +205,4 @@ func (l *link) readSurvey(ctx context.Context) {
 		return
 	}
 	l.takeSurvey(survey, probedBusy, nodes, began, time.Now())
-}
-
-// giveUp reports machines as lost, so that they are destroyed without waiting for a drain. First
-// the job system has to confirm that the agent has no job, and to delete it.
-func (l *link) giveUp(ctx context.Context, losses []loss) {
-	began := time.Now()
-	for _, lost := range losses {
-		if ctx.Err() != nil || time.Since(began) >= batchTime {
-			return
-		}
-		m := lost.machine
-		if l.isKeptByPause(m) {
-			continue
-		}
-		err := l.deregister(ctx, m)
-		l.mu.Lock()
-		key, done := m.Key, m.verdict == finished
-		m.closed, m.fault = m.closed || err == nil, faultOf(err)
-		l.mu.Unlock()
-		switch {
-		case err != nil:
-		case done: // no failure (A3): its shim has waited for the store, or was cut off
-			l.tellFinished(key)
-			l.sinkOf(key).Exited("0")
-		case lost.exit != noStatus:
-			l.sinkOf(key).Exited(strconv.Itoa(int(lost.exit)))
-		default:
-			l.controller.Lost(key.Token(), lost.reason)
-		}
-	}
-}
-
-// isKeptByPause reports whether a pause keeps a machine that would be given up. It does not keep
-// one that is being drained, because that drain may have no other end; see mayRegister.
-func (l *link) isKeptByPause(m *machine) bool {
-	l.mu.Lock()
-	leaves := m.closed && !l.doubt.holds()
-	l.mu.Unlock()
-	return !leaves && l.controller.Driver().Paused()
-}
-
-// deregister closes an agent and deletes it. Only its wait for the store needs a limit here,
-// because the gate limits each call.
-func (l *link) deregister(ctx context.Context, m *machine) error {
-	closing, cancel := context.WithTimeout(ctx, 2*callTimeout)
-	defer cancel()
-	if err := l.closeAgent(closing, m); err != nil {
-		return err
-	}
-	return l.system.remove(ctx, m.name)
 }

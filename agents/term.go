@@ -149,7 +149,7 @@ func (t *term) losses(nodes []provisioning.ManagedNode, now time.Time) (found []
 	var trial *machine
 	for i := range nodes {
 		m := t.machines[nameOf(keyOf(&nodes[i]))]
-		if m == nil || !mayHaveJobs(&nodes[i]) || m.vetoes(c, now) && m.offlineFor < c.MaxJobTime {
+		if m == nil || !mayHaveJobs(&nodes[i]) || m.isProtected(c, now) {
 			continue
 		}
 		switch {

@@ -43,6 +43,7 @@ type world struct {
 	process
 
 	bootTime time.Duration
+	joinsAs  string // with the prefix shim-, the scaler takes the backend for sshboot
 
 	mu      sync.Mutex
 	routes  http.Handler
@@ -104,7 +105,7 @@ func (b *lockedBuffer) String() string {
 // inWorld runs a test, and then demands that no job was killed.
 func inWorld(t *testing.T, config agents.Config, test func(*world)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, bootTime: time.Minute, runners: map[string]*runner{}, calls: map[string]int{},
+		w := &world{t: t, bootTime: time.Minute, joinsAs: "a", runners: map[string]*runner{}, calls: map[string]int{},
 			group: p.NodeGroupSpec{GroupID: "w", Shape: p.NodeShape{Image: "v1"}, Boot: agents.Boot("agent"),
 				Rollout: p.Rollout{Surge: 1, HaltAfter: 3}, Health: p.Health{ToleranceSeconds: 600}}}
 		config.Group, config.System = "w", w
@@ -208,7 +209,7 @@ func (w *world) runScript(h *host) {
 		return
 	}
 	h.told, h.toldAt = h.state, time.Now()
-	body := "agent=a&state=" + h.state
+	body := "agent=" + w.joinsAs + "&state=" + h.state
 	if h.state == "ended" {
 		body += "&status=" + h.status
 	}
