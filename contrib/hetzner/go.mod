@@ -5,8 +5,8 @@ go 1.26.0
 require (
 	github.com/hetznercloud/hcloud-go/v2 v2.52.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261226051904-38c4d6d9cc1a
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261226051904-38c4d6d9cc1a
+	github.com/swactor/provisioning v0.0.0-20261226071832-23630dde8cae
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261226071832-23630dde8cae
 )
 
 require (

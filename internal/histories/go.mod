@@ -7,7 +7,7 @@ replace github.com/swactor/provisioning => ../..
 require (
 	github.com/anishathalye/porcupine v1.3.1
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261226051904-38c4d6d9cc1a
+	github.com/swactor/provisioning v0.0.0-20261226071832-23630dde8cae
 )
 
 require go.yaml.in/yaml/v3 v3.0.5 // indirect

@@ -9,8 +9,8 @@ replace (
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261226051904-38c4d6d9cc1a
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261226051904-38c4d6d9cc1a
+	github.com/swactor/provisioning v0.0.0-20261226071832-23630dde8cae
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261226071832-23630dde8cae
 )
 
 require (
