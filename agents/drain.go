@@ -151,12 +151,13 @@ func (t *term) awaitStop(ctx context.Context, m *machine) error {
 // lock. It returns false if that report has not come in time.
 func (t *term) awaitReport(ctx context.Context, m *machine, needed func() bool) bool {
 	t.mu.Lock()
-	waits, heard := needed(), m.heard
+	waits, heard, heardAt := needed(), m.heard, m.heardAt
 	t.mu.Unlock()
 	if !waits {
 		return true
 	}
-	limit := t.config.Interval + 5*time.Second
+	// With a shorter wait, a machine whose probe is slow would never be in time, and would stay.
+	limit := time.Until(heardAt.Add(t.config.silence()))
 	if deadline, ok := ctx.Deadline(); ok { // a call that times out would count as silence
 		limit = min(limit, time.Until(deadline)/2)
 	}

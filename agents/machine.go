@@ -112,11 +112,14 @@ func (m *machine) judgeExit(surveyedAt time.Time) {
 
 func (m *machine) seesJob() bool { return m.last.probe == probeBusy }
 
-// isSilent reports whether the shim has missed several reports. A slow probe or request must not
-// look like that, so it takes at least a minute, or OfflineTime.
-func (m *machine) isSilent(c *Config, now time.Time) bool {
-	return now.Sub(m.heardAt) > max(missedReports*c.Interval, min(time.Minute, c.OfflineTime))
+// silence is how long a shim may take between two reports. A slow probe or request must not look
+// like a missed report, so it is at least a minute, or OfflineTime.
+func (c *Config) silence() time.Duration {
+	return max(missedReports*c.Interval, min(time.Minute, c.OfflineTime))
 }
+
+// isSilent reports whether the shim has missed several reports.
+func (m *machine) isSilent(c *Config, now time.Time) bool { return now.Sub(m.heardAt) > c.silence() }
 
 // vetoes reports whether the machine may have a job by its own word. It may until a fresh report
 // denies that, or until it has been silent for OfflineTime.

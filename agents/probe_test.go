@@ -78,3 +78,23 @@ func TestA1_PauseAllKeepsAJobBeyondMaxJobTime(t *testing.T) {
 		require.NoError(w.t, <-ended)
 	})
 }
+
+// The reports come further apart than an interval, but not so far that the machine is silent.
+func TestASlowProbeKeepsNoMachine(t *testing.T) {
+	for name, trouble := range map[string]func(*world){
+		"its agent hangs": func(w *world) { w.change(func() { w.hosts[len(w.hosts)-1].hung = true }) },
+		"it is retired":   (*world).retireAll,
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, agents.Config{Max: 1, Warm: 1}, func(w *world) {
+				w.probeTime = 20 * time.Second
+				w.useProbe()
+				w.run(15 * time.Minute)
+				h := w.live()[0]
+				trouble(w)
+				w.run(15 * time.Minute)
+				require.NotContains(w.t, w.live(), h)
+			})
+		})
+	}
+}

@@ -42,8 +42,9 @@ type world struct {
 	journal lockedBuffer
 	process
 
-	bootTime time.Duration
-	joinsAs  string // with the prefix shim-, the scaler takes the backend for sshboot
+	bootTime  time.Duration
+	probeTime time.Duration // which delays each report
+	joinsAs   string        // with the prefix shim-, the scaler takes the backend for sshboot
 
 	mu      sync.Mutex
 	routes  http.Handler
@@ -248,7 +249,7 @@ func (w *world) runShim(h *host) {
 	words := strings.Fields(answer)
 	seconds, _ := strconv.Atoi(words[1])
 	w.change(func() {
-		h.reportAt = time.Now().Add(time.Duration(seconds) * time.Second)
+		h.reportAt = time.Now().Add(time.Duration(seconds)*time.Second + w.probeTime)
 		switch words[0] {
 		case "run":
 			if h.secrets++; w.loseSecret > 0 {
