@@ -72,8 +72,10 @@ func (l *link) deregister(ctx context.Context, m *machine) error {
 
 // spares reports whether the probe or a pause keeps a machine that would be given up.
 //
-// A pause does not keep one whose agent has failed, nor one that is being drained: that drain may
-// have no other end; see [machine.mayRegister]. But in a pause, the veto has no time limit.
+// A pause keeps most machines, with two exceptions. A machine whose agent has failed is of no use
+// any more. And a machine that is being drained has to leave anyway: if its agent has never
+// connected, the drain would wait for days; see [machine.mayRegister]. Even these two stay while
+// the probe sees a job, for as long as the pause lasts.
 func (l *link) spares(m *machine) bool {
 	paused := l.controller.Driver().Paused()
 	l.mu.Lock()

@@ -69,7 +69,8 @@ func (l *link) lastSweep(ctx context.Context) error {
 }
 
 // surveyOnce reads a survey, unless the term has had one. A teardown without machines ends before
-// the first round, and its store may not be the one that has the names.
+// the first round. If the controller has a new store, or none, only a survey can tell it which
+// agents are still registered.
 func (l *link) surveyOnce(ctx context.Context) error {
 	if !l.surveyedAt.IsZero() { // only this goroutine writes it, and surveyErr
 		return nil

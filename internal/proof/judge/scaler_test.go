@@ -97,8 +97,8 @@ var scalerIncidents = func() incidents {
 
 // The machines of these images get ready, and their agents never reach the job system.
 const (
-	neverConnects flaw = "unconnected" // the agent runs on
-	doesNothing   flaw = "idle"        // it exits with 0 at once, like one that has done a short job
+	neverConnects flaw = "unconnected" // the agent keeps running
+	doesNothing   flaw = "idle"        // the agent exits with 0 at once, which looks like a very short job
 )
 
 func (f flaw) connects() bool { return f != neverConnects && f != doesNothing }
