@@ -7,7 +7,7 @@ replace github.com/swactor/provisioning => ../..
 require (
 	github.com/anishathalye/porcupine v1.3.1
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261226071832-23630dde8cae
+	github.com/swactor/provisioning v0.0.0-20261226082455-10700dcf89c5
 )
 
 require go.yaml.in/yaml/v3 v3.0.5 // indirect
