@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -46,8 +47,8 @@ func Start(t testing.TB, members int) *Cluster {
 	}
 	for i, config := range configs {
 		config.InitialCluster = strings.Join(initial, ",")
-		ports[2*i].Close()
-		ports[2*i+1].Close()
+		release(t, ports[2*i])
+		release(t, ports[2*i+1])
 		member, err := embed.StartEtcd(config)
 		require.NoError(t, err)
 		t.Cleanup(member.Close)
@@ -77,4 +78,17 @@ func listen(t testing.TB) net.Listener {
 			return l
 		}
 	}
+}
+
+// release closes a port, and waits until it is free. If another test is starting a program just
+// then, the child process keeps a copy of the socket open until its exec.
+func release(t testing.TB, port net.Listener) {
+	require.NoError(t, port.Close())
+	require.Eventually(t, func() bool {
+		conn, err := net.Dial("tcp", port.Addr().String())
+		if err == nil {
+			conn.Close()
+		}
+		return errors.Is(err, syscall.ECONNREFUSED)
+	}, time.Minute, time.Millisecond)
 }
