@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261226082455-10700dcf89c5
+	github.com/swactor/provisioning v0.0.0-20261226083932-18b80989fff4
 	golang.org/x/time v0.16.0
 )
 
