@@ -12,24 +12,40 @@ checkout=$(cd "$here/../.." && pwd)
 module=github.com/swactor/provisioning
 caches=${COMPAT_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/provisioning-compat}
 
-# Each check has a name, the first release that has what it checks, and a command. That
-# release also names the directory of testdata/program that has the tests of the command.
+# Each check has a name, the directories of testdata/program that make its program, and a
+# command. The last directory is named after the first release that has what it checks.
+#
+# gce and azure have programs of their own. Those get the same versions of the large SDKs
+# and their dependencies as the modules do, so go takes them from its build cache.
 checks='
-api               537c920 check_api
-stores/format-1   537c920 both_ways States
-stores/format-2   3c5f824 both_ways Format2
-stores/pools      3c5f824 both_ways Pools
-stores/postgres   3c5f824 check_postgres
-stores/runners    3c5f824 check_runners
-etcd              537c920 both_ways Etcd
-labels/providers  537c920 upgrade Texts
-labels/phonehome  3c5f824 upgrade Phonehome
-routes/page       537c920 upgrade Routes
-routes/actions    3c5f824 upgrade Actions
-metrics/listed    537c920 check_metrics
-metrics/scraped   3c5f824 upgrade Metrics
-shapes            3c5f824 upgrade Shapes
-flags             537c920 check_flags
+api               537c920          check_api
+stores/format-1   537c920          both_ways States
+stores/format-2   3c5f824          both_ways Format2
+stores/pools      3c5f824          both_ways Pools
+stores/nodes      3c5f824+8c8cad2  both_ways Nodes
+stores/postgres   3c5f824          check_postgres
+stores/runners    3c5f824          check_example runners Runners
+stores/queue      3c5f824+8c8cad2  check_example runners Queue
+stores/github     3c5f824+8c8cad2  check_example github GitHub
+agents/scaler     3c5f824+8c8cad2  both_ways Scaler
+agents/shim       3c5f824+8c8cad2  upgrade Shim
+agents/slurm      3c5f824+8c8cad2  both_ways Slurm
+etcd              537c920          both_ways Etcd
+labels/providers  537c920          upgrade Texts
+labels/phonehome  3c5f824          upgrade Phonehome
+labels/gce        8c8cad2/gce      both_ways GCE
+labels/azure      8c8cad2/azure    both_ways Azure
+labels/command    3c5f824+8c8cad2  both_ways Command
+routes/page       537c920          upgrade Routes
+routes/actions    3c5f824          upgrade Actions
+routes/jobs       3c5f824+8c8cad2  upgrade Jobs
+metrics/listed    537c920          check_metrics
+metrics/scraped   3c5f824          upgrade Metrics
+metrics/scaler    3c5f824+8c8cad2  upgrade ScalerMetrics
+shapes/json       3c5f824          upgrade Shapes
+shapes/yaml       3c5f824+8c8cad2  upgrade YAML
+flags/examples    537c920          check_flags
+flags/command     8c8cad2          check_account_flags
 '
 
 fail() { echo "compat: $*" >&2; exit 1; }
@@ -78,7 +94,10 @@ check_api() {
 }
 
 # program_files prints the files of the program of the current check.
-program_files() { printf '%s\n' "$here"/testdata/program/*.go "$here/testdata/program/$since"/*.*; }
+program_files() {
+	local dir
+	for dir in . ${program//+/ }; do printf '%s\n' "$here/testdata/program/$dir"/*.*; done
+}
 
 # build_program TREE FILE builds the program of the current check as the module of a user.
 build_program() (
@@ -97,10 +116,10 @@ build_program() (
 build_programs() {
 	local digest
 	digest=$(program_files | git hash-object --stdin-paths | git hash-object --stdin)
-	old=$cache/program-${digest:0:12} new=$bin/program-$since
+	old=$cache/program-${digest:0:12} new=$bin/program-${program//\//-}
 	cached "$old" build_program "$released"
-	[ -e "$work/built-$since" ] || build_program "$checkout" "$new"
-	touch "$work/built-$since"
+	[ -e "$work/built-$digest" ] || build_program "$checkout" "$new"
+	touch "$work/built-$digest"
 }
 
 # run_test PROGRAM TEST [FLAG...] runs one test in the current directory, and prints its notes.
@@ -149,12 +168,13 @@ check_postgres() {
 # build_example TREE NAME FILE
 build_example() { go -C "$1/examples/$2" build -ldflags=-w -o "$3" .; }
 
-check_runners() {
+# check_example NAME SUBJECT runs TestSUBJECT, which starts both builds of an example.
+check_example() {
 	build_programs
-	cached "$cache/runners" build_example "$released" runners
-	build_example "$checkout" runners "$bin/runners"
+	cached "$cache/$1" build_example "$released" "$1"
+	build_example "$checkout" "$1" "$bin/$1"
 	cd "$(mktemp -d "$work/files.XXXXXX")"
-	run_test "$new" TestRunners -old-runners "$cache/runners" -new-runners "$bin/runners"
+	run_test "$new" "Test$2" -old-example "$cache/$1" -new-example "$bin/$1"
 }
 
 # list_metrics FILE prints each metric with its type, its unit and each of its labels.
@@ -199,6 +219,18 @@ check_flags() {
 	kept "$cache/flags" "$work/flags"
 }
 
+# list_account_flags TREE FILE lists the flags with which users check their own program.
+list_account_flags() {
+	go -C "$1/contrib/command" test -vet=off -ldflags=-w -c -o "$work/command.test" .
+	usage "$work/command.test" | grep -v '^  -test\.' | flags_in_usage TestAccount >"$2"
+}
+
+check_account_flags() {
+	cached "$cache/account-flags" list_account_flags "$released"
+	list_account_flags "$checkout" "$work/flags"
+	kept "$cache/account-flags" "$work/flags"
+}
+
 # is_chosen NAME [PART...] succeeds if the check belongs to one of the parts, or there are none.
 is_chosen() { [[ $# -eq 1 || " ${*:2} " == *" $1 "* || " ${*:2} " == *" ${1%/*} "* ]]; }
 
@@ -219,8 +251,9 @@ for release in $releases; do
 	released=$work/$commit cache=$caches/${commit:0:12}-${inputs:0:12}
 	mkdir -p "$released" "$cache"
 	git -C "$checkout" archive "$commit" | tar -x -C "$released"
-	while read -r -u 3 name since command; do
+	while read -r -u 3 name program command; do
 		[ -n "$name" ] && is_chosen "$name" "$@" || continue
+		since=${program##*+} since=${since%/*}
 		first=$(git -C "$checkout" merge-base "$since" "$commit")
 		[ "$first" = "$(git -C "$checkout" rev-parse "$since^{commit}")" ] || continue # the release is too old
 		began=$SECONDS result=ok

@@ -3,7 +3,7 @@
 // other build continue from there. It is a test binary because time is virtual in those.
 //
 // A program consists of the files of this directory, which use the API of the oldest
-// release, and those of one directory below it, which use the API of the release in its name.
+// release, and those of some directories below it, which use the API of the release in their name.
 package compat
 
 import (
@@ -45,7 +45,7 @@ type service struct {
 	ctx     context.Context
 	cloud   *cloud
 	running bool
-	pool    any // a *pool.Pool, which the oldest release lacks
+	pool    any // a *pool.Pool or a *farm, which the oldest release lacks
 }
 
 // suite is a service and the states in which one build hands its store to the other.

@@ -4,6 +4,7 @@ package compat
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
@@ -22,6 +23,7 @@ type machine struct{ Token, Label, Slot, Image string }
 type cloud struct {
 	Machines map[p.ProviderLeaseID]machine
 	Made     int
+	World    json.RawMessage `json:",omitempty"` // what else outlives the service, such as a job system
 
 	mu                sync.Mutex
 	fault             string // see the calls of has

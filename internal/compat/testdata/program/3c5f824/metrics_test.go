@@ -37,31 +37,35 @@ func scraped(t *testing.T) facts {
 		s.OnEvent(counts.OnEvent)
 		s.OnEvent(recorder.OnEvent)
 		s.runShort()
-
-		families, err := registry.Gather()
-		must(t, err)
-		for _, family := range families {
-			name := fmt.Sprint(family.GetName(), " ", family.GetType())
-			f[name] = true
-			for _, series := range family.Metric {
-				for _, label := range series.Label {
-					f.addLabel(name, label.GetName(), label.GetValue())
-				}
-			}
-		}
-		var collected metricdata.ResourceMetrics
-		must(t, reader.Collect(t.Context(), &collected))
-		for _, scope := range collected.ScopeMetrics {
-			for _, m := range scope.Metrics {
-				name := fmt.Sprintf("%s %T %s", m.Name, m.Data, m.Unit)
-				f[name] = true
-				for _, a := range attributesOf(t, m.Data) {
-					f.addLabel(name, string(a.Key), a.Value.Emit())
-				}
-			}
-		}
+		f.addMetrics(t, registry, reader)
 	})
 	return f
+}
+
+// addMetrics adds the name, type, unit and labels of each metric.
+func (f facts) addMetrics(t *testing.T, registry *prometheus.Registry, reader sdkmetric.Reader) {
+	families, err := registry.Gather()
+	must(t, err)
+	for _, family := range families {
+		name := fmt.Sprint(family.GetName(), " ", family.GetType())
+		f[name] = true
+		for _, series := range family.Metric {
+			for _, label := range series.Label {
+				f.addLabel(name, label.GetName(), label.GetValue())
+			}
+		}
+	}
+	var collected metricdata.ResourceMetrics
+	must(t, reader.Collect(t.Context(), &collected))
+	for _, scope := range collected.ScopeMetrics {
+		for _, m := range scope.Metrics {
+			name := fmt.Sprintf("%s %T %s", m.Name, m.Data, m.Unit)
+			f[name] = true
+			for _, a := range attributesOf(t, m.Data) {
+				f.addLabel(name, string(a.Key), a.Value.Emit())
+			}
+		}
+	}
 }
 
 // addLabel also keeps the values of the label "state", because queries select by them.

@@ -4,9 +4,11 @@
 package compat
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -41,6 +43,7 @@ const onstartLimit = 4048
 // homeNotes is what a release leaves on machines and at providers, and what it accepts.
 type homeNotes struct {
 	Credential, Script string
+	Fetched            string // what Script fetches if it is a loader, and otherwise empty
 	Create             string // the form that EC2 has received
 	// The sizes of the largest groups that ValidateGroup and vast.ai accept; see paddedBoot.
 	ValidPadding, OnstartPadding int
@@ -61,6 +64,22 @@ func scriptOf(boot p.BootSpec) string {
 	return home.Script(p.CreateLeaseRequest{Key: homeKey, Spec: p.LogicalNodeSpec{Boot: boot}})
 }
 
+const fetchRequest = "script=1"
+
+// fetchedScript returns what a loader gets, or "" in a release without one.
+func fetchedScript(t *testing.T) string {
+	backend, err := phonehome.New(newCloud(), home)
+	must(t, err)
+	_, err = backend.CreateLease(t.Context(), p.CreateLeaseRequest{Key: homeKey, Spec: agentSpec})
+	must(t, err)
+	request, answer := httptest.NewRequest("POST", "/home", strings.NewReader(fetchRequest)), httptest.NewRecorder()
+	request.Header.Set("Authorization", "Bearer "+home.Credential(homeKey))
+	if backend.ServeHTTP(answer, request); answer.Code != http.StatusOK {
+		return ""
+	}
+	return answer.Body.String()
+}
+
 func TestWritePhonehome(t *testing.T) {
 	largest := func(fits func(p.BootSpec) bool) int {
 		return sort.Search(1<<16, func(n int) bool { return !fits(paddedBoot(n)) }) - 1
@@ -69,7 +88,7 @@ func TestWritePhonehome(t *testing.T) {
 	_, err := region.create(t, home, 0)
 	must(t, err)
 	save(t, "phonehome.json", homeNotes{
-		Credential: home.Credential(homeKey), Script: scriptOf(agentSpec.Boot), Create: region.forms[0],
+		Credential: home.Credential(homeKey), Script: scriptOf(agentSpec.Boot), Fetched: fetchedScript(t), Create: region.forms[0],
 		ValidPadding:   largest(func(b p.BootSpec) bool { return len(faultsOf(t, b)) == 0 }),
 		OnstartPadding: largest(func(b p.BootSpec) bool { return len(scriptOf(b)) <= onstartLimit }),
 	})
@@ -88,8 +107,16 @@ func TestReadPhonehome(t *testing.T) {
 			t.Errorf("a script that fitted vast.ai has grown to %d bytes, and the limit is %d", length, onstartLimit)
 		}
 	})
+	checkGuests(t, n.Script, "")
+	if n.Fetched != "" { // those loaders have got the script of this build, and these get that of the writer
+		t.Run("fetched-before", func(t *testing.T) { t.Parallel(); checkGuests(t, n.Script, n.Fetched) })
+	}
+}
+
+// checkGuests takes machines through their lives.
+func checkGuests(t *testing.T, script, fetched string) {
 	t.Run("job-notice-drain", func(t *testing.T) {
-		g := bootGuest(t, n.Script)
+		g := bootGuest(t, script, fetched)
 		g.restartService()
 		g.authenticate()
 		end := time.Now().Add(time.Hour)
@@ -107,7 +134,7 @@ func TestReadPhonehome(t *testing.T) {
 		}
 	})
 	t.Run("stop", func(t *testing.T) {
-		g := bootGuest(t, n.Script)
+		g := bootGuest(t, script, fetched)
 		g.beginDrain()
 		await(t, "the agent is killed", func() bool {
 			return g.backend.Load().CancelBootstrap(g.briefly(), p.CancelBootstrapRequest{Key: homeKey, Spec: agentSpec, Lease: g.lease, Session: g.session}) == nil &&
@@ -115,7 +142,7 @@ func TestReadPhonehome(t *testing.T) {
 		})
 	})
 	t.Run("exit", func(t *testing.T) {
-		g := bootGuest(t, n.Script)
+		g := bootGuest(t, script, fetched)
 		g.write("finish", "")
 		if loss := g.observed(p.NodeLost); !strings.Contains(loss.Reason, "7") {
 			t.Fatalf("the loss lacks the exit status 7: %s", loss.Reason)
@@ -140,13 +167,22 @@ type guest struct {
 	observations []p.Observation
 }
 
-// bootGuest returns a machine whose agent has joined.
-func bootGuest(t *testing.T, script string) *guest {
+// bootGuest returns a machine whose agent has joined. Its loader gets fetched, unless that is empty.
+func bootGuest(t *testing.T, script, fetched string) *guest {
 	t.Parallel()
 	g := &guest{t: t, dir: filepath.Join(t.TempDir(), "home"), cloud: newCloud()}
 	g.lease = g.cloud.rent(p.CreateLeaseRequest{Key: homeKey})
 	g.newBackend()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, err := io.ReadAll(r.Body)
+		if err != nil { // the machine was killed
+			return
+		}
+		if fetched != "" && string(body) == fetchRequest {
+			io.WriteString(w, fetched)
+			return
+		}
+		r.Body = io.NopCloser(bytes.NewReader(body))
 		g.backend.Load().ServeHTTP(w, r)
 		g.reports.Add(1)
 	}))

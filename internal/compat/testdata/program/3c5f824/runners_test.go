@@ -20,8 +20,8 @@ import (
 )
 
 var (
-	oldRunners = flag.String("old-runners", "", "examples/runners of the release")
-	newRunners = flag.String("new-runners", "", "examples/runners of the checkout")
+	oldExample = flag.String("old-example", "", "an example of the release")
+	newExample = flag.String("new-example", "", "the same example of the checkout")
 )
 
 // runnersConfig has every key. The pool has one place, so that a second job has to wait.
@@ -40,7 +40,7 @@ func TestRunners(t *testing.T) {
 	t.Cleanup(func() { must(t, os.RemoveAll("fleet.db.machines")) }) // this ends the machines that a failure leaves
 	commands := map[string]string{"ended": "echo early; exit 3", "running": fmt.Sprintf(longJob, dir), "waiting": "echo last"}
 
-	old := startRunners(t, *oldRunners, "127.0.0.1:0")
+	old := startRunners(t, *oldExample, "127.0.0.1:0")
 	ended := old.call("PUT", "/groups/batch/jobs/ended", commands["ended"], http.StatusOK)
 	old.submit("running", commands["running"])
 	await(t, "the job starts", func() bool { return readIfExists(t, "starts") != "" })
@@ -50,7 +50,7 @@ func TestRunners(t *testing.T) {
 	old.routes(commands).save(t) // the commits of its updates come after that of the last job
 	old.kill()
 
-	next := startRunners(t, *newRunners, old.address)
+	next := startRunners(t, *newExample, old.address)
 	for job, before := range map[string]string{"ended": ended, "running": running} {
 		next.awaitJob(job, before)
 	}
@@ -63,7 +63,7 @@ func TestRunners(t *testing.T) {
 	}
 	next.kill()
 
-	teardown := runnersCommand(t, *newRunners, "-listen", old.address, "-teardown")
+	teardown := runnersCommand(t, *newExample, "-listen", old.address, "-teardown")
 	if log, err := teardown.CombinedOutput(); err != nil {
 		t.Fatalf("the teardown has failed: %v\n%s", err, log)
 	}
