@@ -118,6 +118,9 @@ var markedStates = []state{
 			s.cloud.set("w-3 does not boot")
 			s.count(4)
 			s.count(3)
+			s.cloud.set("")
+			s.count(6) // so that the counts differ, or a swap would not show
+			s.count(3)
 			s.wait(time.Minute)
 		},
 		func(s *service) { s.settle("v2 v2 v2"); s.assert(!s.halted(), "the rollout is not halted") }},
