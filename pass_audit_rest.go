@@ -23,6 +23,7 @@ func (a *auditor) checkRest() {
 			}
 		}
 	}
+	expect(a, theCluster, "I3 the turn under the cap", a.market.turn == a.nextCapTurn(a.at))
 	a.checkQueues()
 	a.checkOrphans()
 }

@@ -279,8 +279,8 @@ func (s *rtSeen) report(t *testing.T) {
 
 // rtWords is the number of words: 24 outcomes of the fake, 15 stages that a
 // bootstrap reports, and the events joined (two ways), closed, failed, lost,
-// suspected, alive, retired, ends, expected, unproven, proven and exited (four ways).
-const rtWords = 24 + 15 + 16
+// suspected (three ways), alive, retired, ends, expected, unproven, proven, broken and exited (four ways).
+const rtWords = 24 + 15 + 19
 
 // reportCells requires at least that many hits of each wanted possible cell and
 // no hit of an impossible one.

@@ -492,7 +492,7 @@ var (
 
 func (p *palette) drawEvent(t *rapid.T) EventWord {
 	words := []string{"join", "join", "join", "stage", "end", "end", "lost", "another", "close", "failure", "suspected", "alive", "retired", "ends",
-		"expected", "exited", "exited", "unproven", "proven"}
+		"expected", "exited", "exited", "unproven", "proven", "broken"}
 	if p.harmless {
 		words = []string{"join", "stage"}
 	}
@@ -516,10 +516,12 @@ func (p *palette) drawEvent(t *rapid.T) EventWord {
 		return EventWord{Kind: provisioning.NodeUnproven}
 	case "proven":
 		return EventWord{Kind: provisioning.NodeProven}
+	case "broken":
+		return EventWord{Kind: provisioning.AgentFailed}
 	case "exited":
 		return EventWord{Kind: provisioning.NodeLost, Exit: rapid.SampledFrom([]string{"0", "1"}).Draw(t, "status"), Last: rapid.Bool().Draw(t, "last job")}
 	case "suspected":
-		return EventWord{Kind: provisioning.NodeSuspected}
+		return EventWord{Kind: provisioning.NodeSuspected, In: rapid.SampledFrom([]time.Duration{0, 5 * time.Second, maxFault}).Draw(t, "tolerance")}
 	case "alive":
 		return EventWord{Kind: provisioning.NodeAlive}
 	case "retired":

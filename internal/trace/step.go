@@ -165,7 +165,7 @@ func (w *World) observation(s Step) provisioning.Observation {
 	fits := bootstrapping
 	switch s.Event.Kind {
 	case provisioning.NodeLost, provisioning.NodeSuspected, provisioning.NodeAlive, provisioning.RetireRequested, provisioning.LeaseEnds,
-		provisioning.EndExpected, provisioning.NodeUnproven, provisioning.NodeProven:
+		provisioning.EndExpected, provisioning.NodeUnproven, provisioning.NodeProven, provisioning.AgentFailed:
 		fits = anyNode
 	}
 	slot := w.present(s.Slot, fits)
@@ -185,8 +185,8 @@ func (w *World) observation(s Step) provisioning.Observation {
 			w.told[joinOf(o)] = true
 		}
 	case provisioning.NodeLost, provisioning.NodeSuspected, provisioning.NodeAlive, provisioning.RetireRequested, provisioning.EndExpected,
-		provisioning.NodeUnproven, provisioning.NodeProven:
-		o.Session = ""
+		provisioning.NodeUnproven, provisioning.NodeProven, provisioning.AgentFailed:
+		o.Session, o.In = "", s.Event.In
 	case provisioning.LeaseEnds:
 		o.Session, o.At = "", w.Now().Add(s.D)
 	}

@@ -220,6 +220,7 @@ type EventWord struct {
 	Agent provisioning.SwactorID      // for SwactorJoined; empty: the right agent
 	Exit  string                      // for NodeLost: the status with which the agent has exited
 	Last  bool                        // an EndExpected comes first
+	In    time.Duration               // for NodeSuspected: its tolerance; 0: that of the group
 }
 
 func (e EventWord) String() string {
@@ -246,7 +247,12 @@ func (e EventWord) String() string {
 		return "unproven"
 	case provisioning.NodeProven:
 		return "proven"
+	case provisioning.AgentFailed:
+		return "broken"
 	case provisioning.NodeSuspected:
+		if e.In != 0 {
+			return "suspected for " + e.In.String()
+		}
 		return "suspected"
 	case provisioning.NodeAlive:
 		return "alive"
