@@ -30,3 +30,14 @@ func TestTheStatusPageShowsTheWork(t *testing.T) {
 		showsAfter(time.Minute, `"urgency":2,"text":"The pool of w fails: [^"]*connection refused`)
 	})
 }
+
+// The name is all that squeue or the page of a CI job says about a machine.
+func TestThePageFindsAMachineByTheNameOfItsAgent(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1, Warm: 1}, func(w *world) {
+		page := status.Handler(w.controller)
+		w.run(5 * time.Minute)
+		name := w.live()[0].name
+		require.Contains(w.t, fetch(page, "/search.json?q="+name), `"found":1`)
+		require.Contains(w.t, fetch(page, "/slot.json?id=w-0"), `"agent":"`+name+`"`)
+	})
+}

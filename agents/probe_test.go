@@ -87,7 +87,7 @@ func TestASlowProbeKeepsNoMachine(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, agents.Config{Max: 1, Warm: 1}, func(w *world) {
-				w.probeTime = 20 * time.Second
+				w.probeTime = 48 * time.Second // one call of DrainNode is too short for all the reports that it needs
 				w.useProbe()
 				w.run(15 * time.Minute)
 				h := w.live()[0]

@@ -188,3 +188,50 @@ func TestAJobBetweenTwoSurveysGivesAFallback(t *testing.T) {
 		require.Equal(w.t, 2, w.done)
 	})
 }
+
+func (w *world) proveV1() {
+	w.submit(1, time.Minute)
+	w.run(20 * time.Minute)
+	require.Equal(w.t, 1, w.done)
+}
+
+// hangAfter lets an agent hang, and puts its jobs back into the queue.
+func (w *world) hangAfter(d time.Duration) func(*host, int) {
+	return func(h *host, _ int) {
+		if h.started && !h.hung && time.Since(h.startedAt) >= d {
+			for range h.jobs {
+				w.queue = append(w.queue, 20*time.Minute)
+			}
+			h.hung, h.jobs = true, nil
+		}
+	}
+}
+
+func (w *world) requireFallback(image string) {
+	fallback, _ := w.controller.Fallback("w")
+	require.Equal(w.t, image, fallback.Shape.Image, "the fallback; empty means the desired image")
+}
+
+// Several agents that hang look like an outage, in which the controller would wait for an hour. A new image gets no such patience.
+func TestAnImageWhoseAgentsHangIsHalted(t *testing.T) {
+	inWorld(t, agents.Config{Max: 4}, func(w *world) {
+		w.proveV1()
+		w.setImage("hangs")
+		w.submit(4, 20*time.Minute)
+		w.runWith(3*time.Hour, "hangs", w.hangAfter(6*time.Minute))
+		require.Equal(w.t, 5, w.done, "jobs that are done after three hours and %d machines", len(w.hosts))
+		w.requireFallback("v1")
+	})
+}
+
+// The agent works for three minutes, and then nobody can ask the job system about it.
+func TestAHungAgentProvesNoImage(t *testing.T) {
+	inWorld(t, agents.Config{Max: 4, Warm: 1}, func(w *world) {
+		w.proveV1()
+		w.setImage("hangs")
+		w.runWith(6*time.Minute, "hangs", w.hangAfter(3*time.Minute))
+		w.fail(errDown)
+		w.run(45 * time.Minute)
+		w.requireFallback("v1")
+	})
+}

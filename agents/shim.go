@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/sizing"
 )
 
 // Variables for the Env of the BootSpec that [Boot] returns.
@@ -43,6 +44,19 @@ var shim = regexp.MustCompile(`(?m)^\t*(#.*)?\n|^\t+| # .*$`).ReplaceAllString(s
 // The Env of the result is empty and not nil, so add your variables to it.
 func Boot(command string, args ...string) provisioning.BootSpec {
 	return provisioning.BootSpec{StartSwactorCommand: "sh", Args: append([]string{"-c", shim, "shim", command}, args...), Env: map[string]string{}}
+}
+
+// shimMark is in the shim of every release. A rollback may bring an earlier one back.
+const shimMark = "report state=waiting"
+
+// checkBoot refuses a command that does not run the shim, because no agent would ever be enrolled.
+// The shim may be wrapped in another command. A test that plays the shim needs no command at all.
+func checkBoot(group provisioning.NodeGroupID, boot *provisioning.BootSpec) error {
+	isShim := func(word string) bool { return strings.Contains(word, shimMark) }
+	if boot.StartSwactorCommand == "" || isShim(boot.StartSwactorCommand) || slices.ContainsFunc(boot.Args, isShim) {
+		return nil
+	}
+	return fmt.Errorf("%w: agents: the Boot of group %q does not come from agents.Boot", provisioning.ErrInvalidConfig, group)
 }
 
 // phase is how far a machine has come. It never goes back.
@@ -203,7 +217,8 @@ func (h handler) termOf(node provisioning.LogicalNodeID) *term {
 }
 
 func groupOf(node provisioning.LogicalNodeID) provisioning.NodeGroupID {
-	return provisioning.NodeGroupID(node[:max(0, strings.LastIndexByte(string(node), '-'))])
+	group, _, _ := sizing.SlotOf(node)
+	return group
 }
 
 // joinPrefix begins the ID with which a shim joins over SSH. The hash of its credential follows.

@@ -1,7 +1,9 @@
 package agents_test
 
 import (
+	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -9,6 +11,8 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/phonehome"
 )
 
 // tearDown ends the run and the process.
@@ -84,5 +88,91 @@ func TestA4_ALaterTeardownNeedsNoStore(t *testing.T) {
 		w.fail(nil)
 		require.NoError(w.t, w.tearDownInNewProcess(nil))
 		require.Empty(w.t, w.runners)
+	})
+}
+
+type lossReporter struct{ *world }
+
+func (r lossReporter) ReportLoss(context.Context, string) error {
+	return r.call("loss", func() error { return nil })
+}
+
+func TestOnlyALostMachineIsReported(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2, IdleTime: 5 * time.Minute}, func(w *world) {
+		w.config.System = lossReporter{w}
+		w.restart()
+		w.submit(2, time.Minute)
+		w.run(4 * time.Minute)
+		w.controller.Lost(w.hosts[0].key.Token(), "the provider has taken it")
+		w.run(20 * time.Minute)
+		require.Equal(w.t, 1, w.calls["loss"])
+		w.requireEmpty()
+	})
+}
+
+// lateFence is the store of a leader that has been replaced. It learns that only when its database answers again.
+type lateFence struct {
+	fakebackend.Store
+	lost atomic.Bool
+}
+
+func (s *lateFence) Commit(ctx context.Context, changes []p.Record) error {
+	if s.lost.Load() {
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	return s.Store.Commit(ctx, changes)
+}
+
+// To a former leader, the agents of its successor look like leftovers.
+func TestAFormerLeaderRemovesNoAgent(t *testing.T) {
+	inWorld(t, agents.Config{Max: 4, Warm: 2}, func(w *world) {
+		old, store := w.config, new(lateFence)
+		old.Warm = 0
+		scaler, err := agents.New(old)
+		require.NoError(w.t, err)
+		backend, err := phonehome.New(fakebackend.Lister{Backend: fakebackend.New(fakebackend.Config{})}, home)
+		require.NoError(w.t, err)
+		former, err := p.NewController(scaler.Configure(p.ControllerConfig{Backend: backend, Store: store, Shape: p.ClusterShape{RunID: "farm"}}))
+		require.NoError(w.t, err)
+		defer former.Close(context.Background())
+		go former.Run(w.t.Context())
+		require.NoError(w.t, scaler.SetGroup(w.t.Context(), former.Update, w.group))
+		w.run(20 * time.Second)
+		store.lost.Store(true)
+		w.run(10 * time.Minute)
+		require.Zero(w.t, w.calls["remove"], "registrations were removed")
+		require.Equal(w.t, 2, w.stats().Idle)
+		store.lost.Store(false)
+	})
+}
+
+// The job system still lists the job of a machine that is gone, so Drain would never succeed.
+func TestA4_TheRegistrationOfADestroyedMachineIsRemoved(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2}, func(w *world) {
+		w.submit(1, time.Minute)
+		w.run(5 * time.Minute)
+		w.change(func() { w.lists = func(agents.State) agents.State { return agents.Busy } })
+		w.fail(p.ErrStillWorking, "drain")
+		w.run(time.Minute)
+		require.True(w.t, w.controller.Lost(w.hosts[0].key.Token(), "the provider has deleted it"))
+		w.run(time.Minute)
+		require.NotContains(w.t, w.runners, w.hosts[0].name)
+	})
+}
+
+// The jobs of a large matrix end together. The next stage must not wait until their registrations are removed.
+func TestRemovalsDoNotHoldUpTheSurveys(t *testing.T) {
+	inWorld(t, agents.Config{Max: 40, IdleTime: time.Second}, func(w *world) {
+		w.config.System = slowCalls{w, 5 * time.Second}
+		w.restart()
+		w.submit(20, time.Minute)
+		for w.calls["remove"] == 0 {
+			w.run(time.Second)
+		}
+		before := w.calls["survey"]
+		w.run(time.Minute)
+		require.NotEmpty(w.t, w.runners, "the removals are over already")
+		require.Equal(w.t, before+6, w.calls["survey"])
 	})
 }

@@ -12,6 +12,7 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/sizing"
 )
 
 // story starts a service in virtual time.
@@ -63,7 +64,7 @@ func TestP1_NoClaimIsStoredBeforeItsNode(t *testing.T) {
 			sink := p.BootstrapSink{Node: "w-0", Attempt: n.Attempt, Deliver: s.c.Deliver}
 			sink.Joined(n.ActiveBootstrap, "agent")
 			sink.Closed(n.ActiveBootstrap)
-			time.Sleep(surveyInterval)
+			time.Sleep(sizing.ReadAllInterval)
 			require.Equal(t, 1, s.pool.Stats().Claims, "the pool has seen the node")
 			s.fuse.Store(int64(1 + records))
 			w.down.Store(false)

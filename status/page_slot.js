@@ -80,7 +80,7 @@ async function explain() {
   const brief = text => e.failure ? text?.replace(": " + e.failure, ": see the failure") : text;
   redraw(byId("slot-text"), next => next.append(e.refused || brief(e.summary)));
   showFailure(e);
-  showFacts(byId("slot-facts"), [...factsOf(e.machine), ["image", e.image], ["stands in for", e.covers], ["leaves because", brief(e.deleteReason) || e.leaving],
+  showFacts(byId("slot-facts"), [...factsOf(e.machine), ["agent", e.agent], ["image", e.image], ["stands in for", e.covers], ["leaves because", brief(e.deleteReason) || e.leaving],
     ["not ready for", e.notReadySince && ago(e.notReadySince)], ["last error", e.lastError !== e.failure && e.lastError]]);
   showFacts(byId("slot-details"), [["stage", e.stage], ["rule", e.sentence?.slice(e.summary.length + 2, -1)],
     ["attempt", e.attempt], ["waits for", e.waitingFor]]);

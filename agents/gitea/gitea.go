@@ -1,5 +1,5 @@
 // Package gitea is an [agents.System] for Gitea Actions. Each machine gets an ephemeral runner,
-// which takes one job, so set SingleUse in the scaler's Config.
+// which takes one job, so the scaler uses each machine once.
 //
 // The package is tested with the real server of Gitea 1.25.5, but with a stand-in for its runner.
 // What follows about act_runner is read from its source, version 0.2.13, and has not been run.
@@ -57,6 +57,9 @@ func New(config Config) (*System, error) {
 	config.Client = cmp.Or(config.Client, http.DefaultClient)
 	return &System{config}, nil
 }
+
+// Describe says that a runner takes a single job.
+func (*System) Describe() (jobsPerMachine int, singleUse bool) { return 1, true }
 
 // Survey returns all runners of the server, and the number of queued jobs that fit the labels.
 func (s *System) Survey(ctx context.Context) (agents.Survey, error) {

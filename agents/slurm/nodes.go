@@ -80,3 +80,13 @@ func (n node) stateIn(partition string) agents.State {
 	}
 	return agents.Offline
 }
+
+// anyIn reports whether a partition has one of the nodes.
+func anyIn(nodes map[string]node, partition string) bool {
+	for _, n := range nodes {
+		if slices.Contains(n.partitions, partition) {
+			return true
+		}
+	}
+	return false
+}

@@ -3,9 +3,15 @@
 package slurm_test
 
 import (
+	"context"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -90,4 +96,24 @@ func TestNewRefusesABadConfig(t *testing.T) {
 		_, err := slurm.New(config)
 		assert.ErrorIs(t, err, provisioning.ErrInvalidConfig, config)
 	}
+}
+
+// A service beside the cluster may have a script in place of scontrol, such as ssh head scontrol "$@".
+func TestSurveyEndsWithItsContextBehindAWrapper(t *testing.T) {
+	sleep, err := exec.LookPath("sleep")
+	require.NoError(t, err)
+	file := filepath.Join(t.TempDir(), "pid")
+	system := open(t, sleep+" 300 & echo $! >"+file+"; wait", "")
+	ctx, cancel := context.WithCancel(t.Context())
+	var child int
+	go func() {
+		defer cancel()
+		for ; child == 0; time.Sleep(10 * time.Millisecond) {
+			text, _ := os.ReadFile(file) // it is empty until the script has started
+			child, _ = strconv.Atoi(strings.TrimSpace(string(text)))
+		}
+	}()
+	_, err = system.Survey(ctx)
+	require.ErrorIs(t, err, context.Canceled)
+	require.NoError(t, syscall.Kill(child, syscall.SIGKILL), "Survey has waited for the child")
 }

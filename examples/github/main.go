@@ -152,7 +152,6 @@ func serve(ctx context.Context, o options, client *github.Client, listener net.L
 	defer server.Close()
 	go func() { fail(server.Serve(listener)) }()
 	go (&poller{client: client, scope: o.scope, queue: jobs}).run(ctx)
-	go logTrouble(ctx, scaler)
 	if o.teardown {
 		return controller.Teardown(ctx)
 	}
@@ -162,18 +161,4 @@ func serve(ctx context.Context, o options, client *github.Client, listener net.L
 	}
 	<-ctx.Done()
 	return context.Cause(ctx)
-}
-
-// logTrouble logs what keeps the scaler from working, such as a token without the permission.
-func logTrouble(ctx context.Context, scaler *agents.Scaler) {
-	for tick := time.Tick(30 * time.Second); ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick:
-			if err := scaler.Stats().Err; err != nil {
-				log.Print(err)
-			}
-		}
-	}
 }

@@ -83,6 +83,9 @@ func (s *Service) Configure(config provisioning.ControllerConfig) provisioning.C
 		config = q.pool.Configure(config)
 		config.Tenants[id] = q
 	}
+	// Our agent finishes its jobs when it is drained. So a group whose pool has left the file needs no
+	// protection, and can give its idle machines back at once. Keep Sized if your agent does not.
+	config.Sized = nil
 	return config
 }
 

@@ -102,9 +102,9 @@ func must[T any](value T, err error) T {
 func (g group) scaler() *agents.Scaler {
 	config := agents.Config{Group: g.ID, Max: maxMachines, IdleTime: idleTime, OfflineTime: offlineTime, Interval: 2 * time.Second}
 	if g.Slurm != nil {
-		config.System, config.JobsPerMachine = must(slurm.New(*g.Slurm)), g.Slurm.CPUs
+		config.System = must(slurm.New(*g.Slurm))
 	} else {
-		config.System, config.SingleUse = giteaSystem(g.GiteaToken), true
+		config.System = giteaSystem(g.GiteaToken)
 	}
 	return must(agents.New(config))
 }

@@ -1,0 +1,134 @@
+// This file tests agents that exit, hang or linger while their machines run on.
+
+package agents_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+)
+
+func TestOnlyAnAgentThatWasNeverOnlineIsAFailedBoot(t *testing.T) {
+	for image, kept := range map[string]int{"mute": 1, "exits 0": 1, "v1": 0} {
+		inBothModes(t, agents.Config{Max: 1, Warm: 1}, func(w *world) {
+			w.group.Health.KeepFailedSeconds = 3600
+			w.setImage(image)
+			w.run(3 * time.Minute)
+			if image == "v1" {
+				w.live()[0].exit("1")
+			}
+			w.run(20 * time.Minute)
+			require.Equal(w.t, kept, w.controller.Status().Groups[0].Kept, image)
+		})
+	}
+}
+
+// A second push cancels all jobs of the first, and queues new ones. The job system deletes the
+// single-use agents, but they do not exit: Gitea's runner never hears of the cancel, and GitHub's
+// may keep trying to connect (https://github.com/actions/actions-runner-controller/issues/4307).
+// With a probe, each machine also confirms that it has no job.
+func TestJobsStartAfterAllRunningOnesWereCanceled(t *testing.T) {
+	for _, c := range []struct {
+		max   int
+		probe bool
+	}{{8, false}, {4, false}, {4, true}} { // the first is the control
+		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
+			inWorld(t, agents.Config{Max: c.max, SingleUse: true}, func(w *world) {
+				if c.probe {
+					w.useProbe()
+				}
+				w.submit(4, 3*time.Hour)
+				w.run(5 * time.Minute)
+				w.change(func() {
+					require.Len(t, w.runners, 4)
+					for name, r := range w.runners {
+						r.host.jobs, r.host.hung = nil, true
+						delete(w.runners, name)
+					}
+				})
+				w.submit(4, time.Minute)
+				began := time.Now()
+				for w.done < 4 && time.Since(began) < 3*time.Hour {
+					w.run(time.Minute)
+				}
+				require.LessOrEqual(t, time.Since(began), 15*time.Minute, "until four jobs of a minute are done")
+			})
+		})
+	}
+}
+
+// The jobs of a kubelet or a slurmd run on after it has crashed.
+func TestA1_AnAgentThatExitsIsDrainedBeforeItsMachineGoes(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2, JobsPerMachine: 4}, func(w *world) {
+		w.submit(4, 30*time.Minute)
+		w.run(5 * time.Minute)
+		crashed := w.hosts[0]
+		w.change(func() { crashed.status = "137" })
+		w.run(10 * time.Minute)
+		require.Positive(w.t, w.calls["drain"])
+		w.restart()
+		w.run(20 * time.Minute)
+		require.Equal(w.t, 4, w.done)
+		require.NotContains(w.t, w.live(), crashed)
+	})
+}
+
+// Nine of ten agents cannot reach the job system for some minutes, while their machines report.
+func TestA6_OneOnlineAgentDoesNotCondemnAllOthers(t *testing.T) {
+	inWorld(t, agents.Config{Max: 10, Warm: 10}, func(w *world) {
+		w.run(5 * time.Minute)
+		first := w.live()
+		for _, cut := range []bool{true, false} {
+			w.change(func() {
+				for _, h := range first[1:] {
+					h.hung = cut
+				}
+			})
+			w.run(8 * time.Minute)
+			require.Equal(w.t, cut, w.controller.Status().SeemLost == 9)
+		}
+		require.Equal(w.t, first, w.live())
+		require.Equal(w.t, 10, w.stats().Idle)
+	})
+}
+
+// No observation reaches an orphan, so its drain has to end by itself, also after OfflineTime.
+func TestAnOrphanWithALongJobIsDrained(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1}, func(w *world) {
+		w.submit(1, time.Minute)
+		w.run(30 * time.Minute)
+		w.requireEmpty()
+		old := w.hosts[0]
+		w.fail(p.ErrStillWorking, "drain")
+		w.cloud.Add(old.key)
+		w.run(time.Hour)
+		require.Equal(w.t, 1, w.controller.Status().Orphans)
+		w.fail(nil)
+		w.run(10 * time.Minute)
+		require.Zero(w.t, w.cloud.LiveTotal())
+	})
+}
+
+// No new agent can show that the list is right, so the next process has to know that these had their job.
+func TestAgentsThatLingerLeaveARemovedGroupAfterARestart(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2, SingleUse: true}, func(w *world) {
+		w.useProbe()
+		w.submit(2, 3*time.Hour)
+		w.run(5 * time.Minute)
+		require.NoError(w.t, w.controller.Update(w.t.Context(), func(s *p.ClusterShape) { s.Groups = nil }))
+		w.change(func() {
+			for name, r := range w.runners {
+				r.host.jobs, r.host.hung = nil, true
+				delete(w.runners, name)
+			}
+		})
+		w.start()
+		w.run(15 * time.Minute)
+		w.requireEmpty()
+	})
+}

@@ -1,0 +1,185 @@
+// This file tests how a group and its scaler come and go with the deploys of a service.
+
+package agents_test
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/phonehome"
+	"github.com/swactor/provisioning/status"
+)
+
+func TestAGroupIsRemovedBeforeItsScaler(t *testing.T) {
+	inWorld(t, agents.Config{Max: 3, Warm: 1}, func(w *world) {
+		w.submit(1, time.Hour)
+		w.run(5 * time.Minute)
+		require.NoError(w.t, w.controller.Update(w.t.Context(), func(s *p.ClusterShape) { s.Groups = nil }))
+		w.run(65 * time.Minute)
+		require.Equal(w.t, 1, w.done)
+		require.NoError(w.t, w.stats().Err)
+		w.requireEmpty()
+	})
+}
+
+func TestAReloadOfTheShapeKeepsTheSize(t *testing.T) {
+	inWorld(t, agents.Config{Max: 3, Warm: 2}, func(w *world) {
+		w.run(5 * time.Minute)
+		before := w.live()
+		require.NoError(w.t, w.controller.UpdateDesired(w.t.Context(), p.ClusterShape{Groups: []p.NodeGroupSpec{w.group}}))
+		w.run(5 * time.Minute)
+		require.Equal(w.t, before, w.live())
+	})
+}
+
+// deployWithoutScaler starts a process that has lost the scaler. It returns the status page and the log.
+func (w *world) deployWithoutScaler(groups ...p.NodeGroupSpec) (http.Handler, *lockedBuffer) {
+	_, err := w.controller.Close(w.t.Context())
+	require.NoError(w.t, err)
+	backend, err := phonehome.New(fakebackend.Lister{Backend: w.cloud}, home)
+	require.NoError(w.t, err)
+	log := new(lockedBuffer)
+	controller, err := p.NewController(p.ControllerConfig{Backend: backend, Store: &w.store, Shape: p.ClusterShape{RunID: "farm", Groups: groups},
+		OnEvent: p.LogEvents(slog.New(slog.NewTextHandler(log, nil)))})
+	require.NoError(w.t, err)
+	routes := http.NewServeMux()
+	routes.Handle("POST /home", backend)
+	routes.HandleFunc("POST /home/agents", func(w http.ResponseWriter, _ *http.Request) { w.Write([]byte("wait 10\n# end")) })
+	w.controller, w.routes = controller, routes
+	go w.controller.Run(w.t.Context())
+	return status.Handler(w.controller), log
+}
+
+func fetch(page http.Handler, path string) string {
+	answer := httptest.NewRecorder()
+	page.ServeHTTP(answer, httptest.NewRequest("GET", path, nil))
+	return answer.Body.String()
+}
+
+func TestDeletingAGroupWithItsScalerKillsNoJob(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2, MaxJobTime: time.Hour}, func(w *world) {
+		w.submit(1, time.Hour)
+		w.run(5 * time.Minute)
+		w.deployWithoutScaler()
+		w.run(time.Minute)
+		require.NoError(w.t, w.controller.Update(w.t.Context(), func(s *p.ClusterShape) { s.Groups = nil }))
+		w.run(time.Hour)
+		require.Equal(w.t, 1, w.done)
+		require.ErrorContains(w.t, w.controller.Status().NotInForce, "has lost its pool or scaler")
+		w.run(15 * time.Minute)
+		require.Empty(w.t, w.live())
+		require.NoError(w.t, w.controller.Status().NotInForce)
+	})
+}
+
+func TestAGroupThatHasLostItsScalerNeedsAttention(t *testing.T) {
+	for name, groups := range map[string][]p.NodeGroupSpec{
+		"no shape":        nil,
+		"renamed":         {{GroupID: "w2", Boot: agents.Boot("agent")}},
+		"forgot the call": {{GroupID: "w", Boot: agents.Boot("agent"), Shape: p.NodeShape{Image: "v2"}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, agents.Config{Max: 3}, func(w *world) {
+				w.submit(2, 30*time.Minute)
+				w.run(5 * time.Minute)
+				page, log := w.deployWithoutScaler(groups...)
+				w.run(10 * time.Minute)
+				require.Equal(w.t, w.hosts, w.live())
+				require.Len(w.t, w.hosts, 2)
+				require.Regexp(w.t, `"badge":\{[^}]*"urgency":2`, fetch(page, "/status.json"))
+				require.Contains(w.t, log.String(), "level=WARN msg=TenantFailed group=w")
+				require.Contains(w.t, w.controller.ExplainCluster().String(), "has lost its pool or scaler")
+
+				w.restart() // with the scaler
+				w.run(time.Hour)
+				require.NoError(w.t, w.controller.Status().NotInForce)
+				require.Equal(w.t, 2, w.done)
+				w.requireEmpty()
+			})
+		})
+	}
+}
+
+func TestARemovedGroupIsNoErrorWhileItDrainsAfterARestart(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2}, func(w *world) {
+		w.submit(1, time.Hour)
+		w.run(5 * time.Minute)
+		require.NoError(w.t, w.controller.Update(w.t.Context(), func(s *p.ClusterShape) { s.Groups = nil }))
+		w.start()
+		w.run(5 * time.Minute)
+		require.Len(w.t, w.live(), 1)
+		require.NoError(w.t, w.stats().Err)
+	})
+}
+
+func TestABootWithoutTheShim(t *testing.T) {
+	inWorld(t, agents.Config{Max: 5}, func(w *world) {
+		set := func(boot p.BootSpec) error {
+			return w.scaler.SetGroup(w.t.Context(), w.controller.Update, p.NodeGroupSpec{GroupID: "w", Boot: boot})
+		}
+		shim, wrong := agents.Boot("agent"), p.BootSpec{StartSwactorCommand: "agent", Args: []string{"--no-shim"}}
+		require.ErrorIs(w.t, set(wrong), p.ErrInvalidConfig)
+		require.NoError(w.t, w.scaler.SetGroup(w.t.Context(), func(context.Context, func(*p.ClusterShape)) error { return nil }, p.NodeGroupSpec{GroupID: "w"}),
+			"a test that plays the shim needs no command")
+		require.NoError(w.t, set(p.BootSpec{StartSwactorCommand: "nice", Args: append([]string{shim.StartSwactorCommand}, shim.Args...)}))
+
+		require.NoError(w.t, w.controller.UpdateDesired(w.t.Context(), p.ClusterShape{Groups: []p.NodeGroupSpec{{GroupID: "w", Boot: wrong}}}))
+		w.run(time.Minute)
+		require.ErrorContains(w.t, w.stats().Err, "does not come from agents.Boot")
+	})
+}
+
+func TestAJobSystemThatFailsReachesTheLog(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1}, func(w *world) {
+		var log lockedBuffer
+		w.controller.OnEvent(p.LogEvents(slog.New(slog.NewTextHandler(&log, nil))))
+		w.fail(errDown)
+		w.run(10 * time.Minute)
+		w.fail(p.Rejected(errDown), "enroll")
+		w.submit(1, time.Minute)
+		w.run(10 * time.Minute)
+		w.fail(nil)
+		w.run(10 * time.Minute)
+		require.Equal(w.t, 2, strings.Count(log.String(), "level=WARN msg=TenantFailed group=w"), log.String())
+		require.Equal(w.t, 2, strings.Count(log.String(), "msg=TenantRecovered group=w"))
+		require.Regexp(w.t, `(?s)cannot survey the job system: connection refused.*cannot enroll`, log.String())
+	})
+}
+
+// A teardown waits for jobs, so the service may well restart during one.
+func TestTheManualsServiceFinishesATeardown(t *testing.T) {
+	t.Setenv("PATH", t.TempDir()) // without Slurm's commands
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.DiscardHandler))
+	synctest.Test(t, func(t *testing.T) {
+		cloud, store := fakebackend.New(fakebackend.Config{}), new(fakebackend.Store)
+		backend, err := phonehome.New(fakebackend.Lister{Backend: cloud}, home)
+		require.NoError(t, err)
+		last, err := p.NewController(p.ControllerConfig{Backend: backend, Store: store,
+			Shape: p.ClusterShape{RunID: "slurm", Groups: []p.NodeGroupSpec{{GroupID: "other", Count: 1, Boot: agents.Boot("agent")}}}})
+		require.NoError(t, err)
+		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+		defer stop()
+		require.NoError(t, last.Run(ctx))
+		require.NoError(t, last.Driver().Teardown(t.Context()))
+		_, err = last.Close(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, 1, cloud.LiveTotal())
+
+		ctx, stop = context.WithTimeout(t.Context(), 3*time.Hour)
+		defer stop()
+		require.NoError(t, scaleSlurm(ctx, http.NewServeMux(), backend, store, "v1"))
+		require.Zero(t, cloud.LiveTotal())
+	})
+}

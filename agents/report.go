@@ -1,0 +1,76 @@
+// This file tells the controller what the stage of a machine means. The scaler only reports. When a
+// machine goes, and how many at a time, is up to the controller, as for any node (A6).
+
+package agents
+
+import (
+	"strings"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+// newsOf returns what the controller has yet to learn about a machine.
+func (t *term) newsOf(m *machine, f *facts) (news []provisioning.Observation) {
+	switch unproven := t.isUnproven(m, f); {
+	case unproven && !m.node.unproven:
+		news = append(news, observation(provisioning.NodeUnproven, m.key, ""))
+	case !unproven && m.node.unproven:
+		news = append(news, observation(provisioning.NodeProven, m.key, ""))
+	}
+	switch {
+	case !m.node.ready:
+	case m.stage == failed && (f.exited() || !t.paused && f.list != unknown):
+		return append(news, observation(provisioning.AgentFailed, m.key, f.why()))
+	case m.stage == finished && f.overdue: // no failure (A3): its shim has waited for the store, or was cut off
+		return append(news, observation(provisioning.EndExpected, m.key, ""), exit(m.key, "0", f.why()))
+	case f.list == unknown:
+	case m.stage == hung:
+		return append(news, t.suspicionOf(m, f)...)
+	case m.node.loss != provisioning.NoLoss && strings.HasPrefix(m.node.lossReason, listedAs):
+		return append(news, observation(provisioning.NodeAlive, m.key, ""))
+	}
+	return news
+}
+
+// isUnproven reports whether a node must not count as up. To the controller it is ready once it has
+// booted, which says nothing about its agent. While it is on trial, only time in which surveys show that
+// agent online may prove its image.
+func (t *term) isUnproven(m *machine, f *facts) bool {
+	switch {
+	case f.neverUp():
+		return true
+	case m.stage == finished, f.usedUp() && f.listed == Absent && f.list == believed:
+		return false
+	case !m.node.ready, f.exited(), t.surveyedAt.IsZero() && t.surveyErr == nil: // nothing new is known
+		return m.node.unproven && !f.listed.isOnline()
+	}
+	return f.onTrial && (f.list == unknown || !f.listed.isOnline())
+}
+
+// suspicionOf returns the report of a hung agent. It has been offline for long enough, so it gets only
+// the minute in which the controller waits for other losses. In a doubt it gets an hour.
+func (t *term) suspicionOf(m *machine, f *facts) []provisioning.Observation {
+	n, suspicion := &m.node, observation(provisioning.NodeSuspected, m.key, f.why())
+	if suspicion.In = patience; f.overdue {
+		suspicion.In = min(time.Minute, t.config.OfflineTime)
+	}
+	switch {
+	case n.loss == provisioning.LossReported && n.tolerance > suspicion.In: // a suspicion keeps its first tolerance
+		return []provisioning.Observation{observation(provisioning.NodeAlive, m.key, ""), suspicion}
+	case n.loss != provisioning.NoLoss && t.clock.Sub(n.suspectedAt) < time.Minute: // the controller needs no more repetitions
+		return nil
+	}
+	return []provisioning.Observation{suspicion}
+}
+
+func observation(kind provisioning.ObservationKind, key provisioning.ExternalKey, reason string) provisioning.Observation {
+	return provisioning.Observation{Kind: kind, Node: key.Node, Attempt: key.Attempt, Reason: reason}
+}
+
+// exit ends a machine without a drain. Unlike a plain loss, it lets a failed machine be kept.
+func exit(key provisioning.ExternalKey, status, reason string) provisioning.Observation {
+	o := observation(provisioning.NodeLost, key, reason)
+	o.Exit = status
+	return o
+}

@@ -1,0 +1,81 @@
+// This file tells the sizing what the machines offer, and what the jobs need (A5).
+
+package agents
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/swactor/provisioning/internal/sizing"
+)
+
+// loadOf says what a stage means for the size of the group. Nothing else connects the two.
+func (t *term) loadOf(m *machine, f *facts) sizing.Load {
+	places, trusted := t.config.JobsPerMachine, f.list == believed
+	switch s := m.stage; {
+	case s == spent, s == ending && !trusted:
+		return sizing.Load{Spent: true}
+	case s == failed && m.hasJob():
+		return sizing.Load{Jobs: 1}
+	case s == failed && f.wasOnline && !trusted: // its drain waits for the list, so its slot gets no successor yet
+		return sizing.Load{Jobs: 1}
+	case (s == enrolling || s == idle) && trusted:
+		return sizing.Load{Free: places, IdleSince: m.idleSince}
+	case s == enrolling, s == starting, s == ending, s == failed: // a failed slot keeps its restart delay
+		return sizing.Load{Free: places, Keep: true}
+	case s == busy && f.listed == Busy && trusted:
+		free := min(max(0, m.listed.free), places-1)
+		return sizing.Load{Jobs: places - free, Free: free}
+	case s == busy:
+		return sizing.Load{Jobs: places}
+	case s == unusable && trusted:
+		return sizing.Load{IdleSince: m.idleSince}
+	case (s == offline || s == hung) && trusted && (!m.node.ready || f.overdue && f.unreachable):
+		// It leaves anyway, or neither the job system nor the service hears it, like a silent machine of a pool.
+		return sizing.Load{IdleSince: m.node.readyAt}
+	}
+	return sizing.Load{Keep: true}
+}
+
+// countSupply counts the machines after a survey.
+func (t *term) countSupply(now time.Time) {
+	t.coming, t.idle = t.group.Counts().Starting, 0
+	for _, m := range t.bySlot {
+		t.coming, t.idle = t.coming+one(m.isComing()), t.idle+one(m.stage == idle)
+	}
+	if t.survey.Waiting+t.coming == 0 {
+		t.enrolls.expire(now)
+	}
+}
+
+// noteQuiet keeps the time since which no job has run or waited, for ZeroAfter.
+func (t *term) noteQuiet(d *decision, r sizing.Reading) {
+	active := t.survey.Waiting+t.group.Counts().Busy > 0
+	switch {
+	case r.ZeroAfter == 0, active && t.quietSince.IsZero():
+		return
+	case active:
+		t.quietSince = time.Time{}
+	case t.quietSince.IsZero(), r.Warmed:
+		t.quietSince = r.Now
+	default:
+		return
+	}
+	d.memos = append(d.memos, quietMemo(r.Group, t.quietSince))
+}
+
+func (t *term) demand(r sizing.Reading, now time.Time) sizing.Demand {
+	d := sizing.Demand{Waiting: t.survey.Waiting, Warm: r.WarmAfter(r.Now.Sub(cmp.Or(t.quietSince, r.Now)))}
+	switch t.trust() {
+	case unknown: // A7
+		return sizing.Demand{}
+	case doubted: // the warm machines are probably still there, and one new agent shows whether they are
+		d.Warm = one(d.Waiting == 0 && now.Sub(t.doubtSince) >= t.config.OfflineTime)
+	}
+	if t.enrolls.isRefused() { // one machine is enough to find out when the refusal ends
+		most := t.idle*t.config.JobsPerMachine + 1
+		d.Waiting = min(d.Waiting, most)
+		d.Warm = min(d.Warm, most-d.Waiting)
+	}
+	return d
+}

@@ -1,0 +1,74 @@
+// This file sums a term up for Stats.
+
+package agents
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/swactor/provisioning/pool"
+)
+
+func (t *term) stats(now time.Time) pool.Stats {
+	s := pool.Stats{Serving: true, Waiting: t.survey.Waiting, Starting: t.group.Counts().Starting}
+	for _, m := range t.bySlot {
+		switch {
+		case m.hasJob():
+			free := max(0, m.listed.free) * one(m.listed.state == Busy)
+			s.Busy, s.Claims = s.Busy+1, s.Claims+max(1, t.config.JobsPerMachine-free)
+		case m.isComing():
+			s.Starting++
+		case m.node.ready && (m.stage == idle || m.stage == unusable):
+			s.Idle++
+		}
+	}
+	trouble := errors.Join(t.surveyErr, t.doubtErr(now), t.enrolls.err, t.bootErr)
+	s.Err = errors.Join(trouble, t.sizeErr)
+	if t.surveyErr == nil { // or they would only repeat it
+		s.Err = errors.Join(s.Err, t.sweepErr, t.machineErr(now))
+	}
+	if s.Waiting == 0 {
+		return s
+	}
+	s.WaitingSince, s.QueueAge = t.waitingSince, now.Sub(t.waitingSince)
+	switch {
+	case trouble != nil:
+		s.Reason, s.Detail = pool.WaitFailing, trouble.Error()
+	case t.sizeErr != nil:
+		s.Reason, s.Detail = pool.WaitShape, t.sizeErr.Error()
+	default:
+		s.Reason, s.Detail = pool.WaitReason(t.wait.Reason), t.wait.Detail
+	}
+	return s
+}
+
+// doubtErr hides the moment in which single-use agents are deregistered and have not exited yet.
+func (t *term) doubtErr(now time.Time) error {
+	if t.doubtSince.IsZero() || now.Sub(t.doubtSince) < time.Minute {
+		return nil
+	}
+	return fmt.Errorf("agents: since %s the job system lists no agent as online, although their machines report that they run; the machines stay",
+		t.doubtSince.UTC().Format(time.RFC3339))
+}
+
+// machineErr returns the fault of the first machine that has one.
+func (t *term) machineErr(now time.Time) error {
+	for _, index := range t.group.Slots() {
+		m := t.bySlot[index]
+		if m == nil {
+			continue
+		}
+		probe := m.shim.last.probe
+		works := m.memo.Drain == drainWorking || probe == probeBusy && !m.shim.isSilent(t.config, now)
+		switch {
+		case m.drain.fault != nil:
+			return m.drain.fault
+		case works && m.listed.offlineFor >= t.config.OfflineTime:
+			return fmt.Errorf("agents: the job system lists %s as %v, although it has a job", m.name, m.listed.state)
+		case probe > probeIdle:
+			return fmt.Errorf("agents: the probe of %s has exited with status %d, so it protects no job", m.name, probe)
+		}
+	}
+	return nil
+}

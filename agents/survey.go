@@ -1,0 +1,112 @@
+// This file takes the surveys, and decides whether their list of agents is believed.
+//
+// An agent that is offline while others are online has probably hung. If none is online, the fault may as
+// well be in the job system, and the machines may have jobs. The controller cannot know that: it sees an
+// outage only in two or more nodes, and a group often has one.
+
+package agents
+
+import (
+	"math"
+	"time"
+)
+
+// surveys is what a term knows from the job system.
+type surveys struct {
+	arrived      *outcome  // that no round has taken yet
+	survey       Survey    // the last one that has succeeded
+	surveyedAt   time.Time // when it began; zero before the first
+	surveyErr    error     // of the last call
+	waitingSince time.Time // when the queue last moved; zero if it is empty
+	doubtSince   time.Time // zero unless the list is doubted
+}
+
+// outcome is that of one call of Survey.
+type outcome struct {
+	survey Survey
+	began  time.Time
+	err    error
+}
+
+func (s *surveys) trust() trust {
+	switch {
+	case s.surveyErr != nil || s.surveyedAt.IsZero():
+		return unknown
+	case !s.doubtSince.IsZero():
+		return doubted
+	}
+	return believed
+}
+
+// takeSurvey brings the machines up to date. mayGrow says whether the group can have a second machine.
+func (t *term) takeSurvey(news *outcome, mayGrow bool, now time.Time) {
+	if news.err != nil {
+		t.surveyErr = news.err
+		return
+	}
+	survey, elapsed := news.survey, t.timeSinceSurvey(news.began)
+	survey.Waiting = min(max(0, survey.Waiting), math.MaxInt32/2)
+	moved := survey.Waiting < t.survey.Waiting
+	for _, m := range t.bySlot {
+		was := m.listed
+		t.restage(m, now) // its shim may have reported an exit since the last round
+		m.see(survey, news.began)
+		gotJob := m.listed.state == Busy && (was.state != Busy || m.listed.free < was.free)
+		moved = moved || gotJob || m.shim.busySince.After(t.surveyedAt)
+	}
+	t.survey, t.surveyedAt, t.surveyErr = survey, news.began, nil
+	t.judgeList(mayGrow, now)
+	for _, m := range t.bySlot {
+		t.countOffline(m, elapsed, now)
+	}
+	switch {
+	case survey.Waiting == 0:
+		t.waitingSince = time.Time{}
+	case moved || t.waitingSince.IsZero():
+		t.waitingSince = now
+	}
+}
+
+// timeSinceSurvey returns for how long an agent that is offline now has been so since the last survey.
+// An outage or a sleep of the process does not count, because nobody saw the agents.
+func (t *term) timeSinceSurvey(began time.Time) time.Duration {
+	switch {
+	case t.surveyedAt.IsZero():
+		return 0
+	case t.surveyErr != nil:
+		return min(began.Sub(t.surveyedAt), t.config.Interval)
+	}
+	return min(began.Sub(t.surveyedAt), missedReports*t.config.Interval)
+}
+
+// judgeList begins or ends a doubt. It ends with the first agent that is online, which may be a new one,
+// and at the latest when every job from before must be over. If the group cannot have a second machine,
+// no new agent could settle a doubt about a lone one, so the list is believed.
+func (t *term) judgeList(mayGrow bool, now time.Time) {
+	online, against := 0, 0
+	for _, m := range t.bySlot {
+		online, against = online+one(m.listed.state.isOnline()), against+one(m.contradicts(t.config, now))
+	}
+	expired := !t.doubtSince.IsZero() && now.Sub(t.doubtSince) >= max(patience, t.config.MaxJobTime)
+	switch {
+	case online > 0, against == 0, against == 1 && !mayGrow, expired:
+		t.doubtSince = time.Time{}
+	case t.doubtSince.IsZero():
+		t.doubtSince = now
+	}
+}
+
+// countOffline adds up the time in which an agent is offline. In a doubt it counts only while the
+// machine is silent too.
+func (t *term) countOffline(m *machine, elapsed time.Duration, now time.Time) {
+	switch l, silent := &m.listed, m.shim.isSilent(t.config, now); {
+	case l.state.isOnline():
+		l.offlineFor, l.admitted = 0, false
+		if m.drain.stage == staying { // no later drain would clear the error of the last one
+			m.drain.fault = nil
+		}
+	case m.memo.underWay, m.shim.last.phase == waiting && !silent: // it is not to blame for Enroll, the store or a lost answer
+	case t.doubtSince.IsZero(), silent:
+		l.offlineFor, l.admitted = l.offlineFor+elapsed, l.admitted || !silent && elapsed > 0
+	}
+}

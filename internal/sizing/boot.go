@@ -1,0 +1,121 @@
+// This file keeps one bad boot from holding a job up until BootstrapTimeout.
+//
+// That limit is long, by default half an hour, because some machines really take that long. So a boot is
+// compared with those of the same spec instead. One that takes twice as long is late: it no longer counts
+// as supply, and the job gets another machine. The late one may still come up. It is ended only if it is
+// also silent, and jobs need its place under Max.
+
+package sizing
+
+import (
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+// maxBootKinds bounds the memory of a service that gets new images for years.
+const maxBootKinds = 64
+
+// bootKind has the parts of a spec on which the time of a boot mostly depends.
+type bootKind struct {
+	provider            provisioning.ProviderKind
+	image, instanceType string
+}
+
+// boot is what the controller has said about the boot of a machine.
+type boot struct {
+	kind     bootKind
+	underWay bool // the machine is rented, and has neither got ready nor left
+	started  bool // its bootstrap runs, so silence is not the fault of the provider or the service
+	reports  bool // the backend is in touch with it
+}
+
+func bootOf(n *provisioning.ManagedNode) boot {
+	r := &n.Record
+	reached := func(stage provisioning.BootstrapStage) bool { return stage >= provisioning.BootstrapStageSSHReady }
+	b := boot{
+		kind:     bootKind{r.Spec.Provider, r.Spec.Shape.Image, r.Spec.Shape.InstanceType},
+		underWay: r.Lease != "" && r.ReadyAt.IsZero() && r.Leaving.Reason == "" && n.Intent == provisioning.Active,
+		started:  r.Stage == provisioning.StageBootstrapRunning,
+		reports:  reached(r.Bootstrap.LastStage) || r.Swactor.ID != "",
+	}
+	for i := range n.Early { // sshboot reports before its StartBootstrap has returned
+		b.reports = reached(n.Early[i].Stage)
+	}
+	return b
+}
+
+// bootWatch follows the boot in a slot. Its times begin anew with a process and after a pause, because
+// nobody has listened to the machine before.
+type bootWatch struct {
+	bootSince  time.Time
+	quietSince time.Time // when it was last known to report
+	late       bool
+}
+
+// bootTimes is what a group has learned about its boots. It is not stored.
+type bootTimes struct {
+	usual map[bootKind]time.Duration // near the longest of the last boots
+	// gaveUp says that a boot was ended, and no machine has got ready since. One is enough: if the
+	// next is silent too, the cause is a network cut or a slow image, and no successor would do better.
+	gaveUp bool
+}
+
+func (b *bootTimes) learn(kind bootKind, took time.Duration) {
+	if b.usual == nil || len(b.usual) >= maxBootKinds {
+		b.usual = make(map[bootKind]time.Duration)
+	}
+	b.usual[kind], b.gaveUp = max(took, b.usual[kind]*3/4), false
+}
+
+// followBoot takes the next state of a slot, before the slot does.
+func (g *Group) followBoot(s *slot, next *Node, now time.Time) {
+	if g.config.BootTime == 0 {
+		return
+	}
+	isNew := next.key != s.key
+	if !next.readyAt.IsZero() && (isNew || s.readyAt.IsZero()) {
+		g.boots.learn(next.boot.kind, next.readyAt.Sub(next.rentedAt))
+	}
+	if isNew || !s.boot.underWay || !next.boot.underWay || g.view.paused {
+		s.bootWatch = bootWatch{bootSince: now, quietSince: now}
+		return
+	}
+	if s.boot.reports || next.boot.reports {
+		s.quietSince = now
+	}
+	if usual, known := g.boots.usual[next.boot.kind]; known {
+		s.late = now.Sub(s.bootSince) >= max(g.config.BootTime, 2*usual)
+	} else { // a lone machine may be a bad boot, but many silent ones are just slow
+		s.late = g.isSilent(s, now) && (s.late || g.total.booting == 1)
+	}
+}
+
+func (g *Group) isSilent(s *slot, now time.Time) bool {
+	return now.Sub(s.quietSince) >= g.config.BootTime
+}
+
+// hasFailedToBoot reports whether a machine that is ended counts as a failure of its spec.
+func (p *planner) hasFailedToBoot(s *slot) bool {
+	_, known := p.boots.usual[s.boot.kind]
+	return s.late && known && s.boot.started && !s.boot.reports && p.isSilent(s, p.now)
+}
+
+// replaceDeadBoot ends a late and silent machine if jobs need its place under Max. Its slot then starts again.
+func (p *planner) replaceDeadBoot(added int) {
+	blocked := p.demand.Waiting > 0 && p.have.taken >= p.config.Max && p.need() > p.have.Starting+added
+	if !blocked || p.have.inDoubt == 0 || p.boots.gaveUp || p.view.paused {
+		return
+	}
+	for _, s := range p.all.inOrder() {
+		if !s.late || s.counted.kept == 0 || !p.isSilent(s, p.now) {
+			continue
+		}
+		if p.boots.gaveUp = true; p.hasFailedToBoot(s) {
+			p.plan.failed = append(p.plan.failed, s.key)
+		} else {
+			p.plan.retire = append(p.plan.retire, retirement{s.key, "the machine does not report, and jobs wait for its place"})
+		}
+		return
+	}
+}
