@@ -6,7 +6,7 @@ import "fmt"
 
 var stack = binary{dir: "internal/bench/stack", pkg: "."}
 
-var stackCases = []string{"bring-up", "rollout", "keep-stand-ins", "idle-hour", "restart", "tenth-lost", "most-vanish", "updates", "releases"}
+var stackCases = []string{"bring-up", "rollout", "keep-stand-ins", "idle-hour", "restart", "tenth-lost", "most-vanish", "updates", "releases", "scaler"}
 
 // stackPlan runs each case with n nodes and then with ten times as many.
 func stackPlan(n int) (plan []child) {

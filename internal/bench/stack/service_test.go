@@ -114,6 +114,11 @@ func (s *service) await(count *atomic.Int64, want int) {
 
 // measure reports the cost of f, and checks how many machines the provider has after it.
 func (s *service) measure(machines int, f func()) {
+	s.cost(f)
+	require.Equal(s.t, machines, len(s.cloud.all()))
+}
+
+func (s *service) cost(f func()) {
 	s.cloud.slow.Store(true)
 	runtime.GC()
 	var before, after runtime.MemStats
@@ -124,7 +129,6 @@ func (s *service) measure(machines int, f func()) {
 	runtime.ReadMemStats(&after)
 	s.report(float64(after.TotalAlloc-before.TotalAlloc)/1e6, "allocated-MB")
 	s.report(float64(measure.Heap()-s.heapBefore)/1e6, "live-MB")
-	require.Equal(s.t, machines, len(s.cloud.all()))
 }
 
 func (s *service) report(value float64, unit string) {

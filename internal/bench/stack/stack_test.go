@@ -29,6 +29,7 @@ func TestStack(t *testing.T) {
 	}{
 		{"bring-up", bringUp}, {"rollout", rollout}, {"keep-stand-ins", keepStandIns}, {"idle-hour", idleHour}, {"restart", restart},
 		{"tenth-lost", tenthLost}, {"most-vanish", mostVanish}, {"updates", updates}, {"releases", releases},
+		{"scaler", scaler},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
