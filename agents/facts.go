@@ -35,9 +35,10 @@ func (t *term) facts(m *machine, now time.Time) *facts {
 	}
 	if f.list == doubted {
 		f.doubtIsOld = now.Sub(t.doubtSince) >= c.OfflineTime
+		f.lateInDoubt = f.secret == handed && now.Sub(m.enrolledAt) >= c.OfflineTime
 		if !t.waitingSince.IsZero() {
 			waited := min(now.Sub(t.waitingSince), now.Sub(t.doubtSince), now.Sub(m.enrolledAt))
-			f.stuck, f.outwaited = t.coming == 0 && t.grows && waited >= c.silence(), waited >= patience
+			f.stuck, f.outwaited = t.coming == 0 && t.grows && t.group.IsFull() && waited >= c.silence(), waited >= patience
 		}
 	}
 	return f

@@ -132,3 +132,28 @@ func TestAgentsThatLingerLeaveARemovedGroupAfterARestart(t *testing.T) {
 		w.requireEmpty()
 	})
 }
+
+// The second push comes before a survey has seen one of the agents, so that one seems to be on its way for good.
+func TestACanceledAgentThatNoSurveySawStallsNoJob(t *testing.T) {
+	for _, most := range []int{2, 4} {
+		inWorld(t, agents.Config{Max: most, SingleUse: true, Interval: time.Minute}, func(w *world) {
+			w.submit(1, 3*time.Hour)
+			w.run(5 * time.Minute)
+			w.bootTime = 70 * time.Second
+			w.submit(1, 3*time.Hour)
+			for len(w.queue) > 0 {
+				w.run(time.Second)
+			}
+			require.Equal(w.t, 1, w.stats().Busy)
+			w.change(func() {
+				for name, r := range w.runners {
+					r.host.jobs, r.host.hung = nil, true
+					delete(w.runners, name)
+				}
+			})
+			w.submit(1, time.Minute)
+			w.run(15 * time.Minute)
+			require.Equal(w.t, 1, w.done, "Max %d", most)
+		})
+	}
+}

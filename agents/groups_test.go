@@ -132,6 +132,7 @@ func TestABootWithoutTheShim(t *testing.T) {
 		require.ErrorIs(w.t, set(wrong), p.ErrInvalidConfig)
 		require.NoError(w.t, w.scaler.SetGroup(w.t.Context(), func(context.Context, func(*p.ClusterShape)) error { return nil }, p.NodeGroupSpec{GroupID: "w"}),
 			"a test that plays the shim needs no command")
+		require.NoError(w.t, set(p.BootSpec{StartSwactorCommand: "shim"}), "phonehome demands one")
 		require.NoError(w.t, set(p.BootSpec{StartSwactorCommand: "nice", Args: append([]string{shim.StartSwactorCommand}, shim.Args...)}))
 
 		require.NoError(w.t, w.controller.UpdateDesired(w.t.Context(), p.ClusterShape{Groups: []p.NodeGroupSpec{{GroupID: "w", Boot: wrong}}}))

@@ -50,10 +50,12 @@ func Boot(command string, args ...string) provisioning.BootSpec {
 const shimMark = "report state=waiting"
 
 // checkBoot refuses a command that does not run the shim, because no agent would ever be enrolled.
-// The shim may be wrapped in another command. A test that plays the shim needs no command at all.
+// The shim may be wrapped in another command. A test that plays the shim needs no command, or the
+// placeholder "shim" if its backend demands one.
 func checkBoot(group provisioning.NodeGroupID, boot *provisioning.BootSpec) error {
 	isShim := func(word string) bool { return strings.Contains(word, shimMark) }
-	if boot.StartSwactorCommand == "" || isShim(boot.StartSwactorCommand) || slices.ContainsFunc(boot.Args, isShim) {
+	plays := boot.StartSwactorCommand == "" || boot.StartSwactorCommand == "shim"
+	if plays || isShim(boot.StartSwactorCommand) || slices.ContainsFunc(boot.Args, isShim) {
 		return nil
 	}
 	return fmt.Errorf("%w: agents: the Boot of group %q does not come from agents.Boot", provisioning.ErrInvalidConfig, group)

@@ -21,6 +21,8 @@ func (t *term) loadOf(m *machine, f *facts) sizing.Load {
 		return sizing.Load{Jobs: 1}
 	case (s == enrolling || s == idle) && trusted:
 		return sizing.Load{Free: places, IdleSince: m.idleSince}
+	case s == starting && f.lateInDoubt && t.survey.Waiting > 0: // if it works unseen, it is not for these jobs
+		return sizing.Load{Keep: true}
 	case s == enrolling, s == starting, s == ending, s == failed: // a failed slot keeps its restart delay
 		return sizing.Load{Free: places, Keep: true}
 	case s == busy && f.listed == Busy && trusted:
@@ -41,7 +43,7 @@ func (t *term) loadOf(m *machine, f *facts) sizing.Load {
 func (t *term) countSupply(now time.Time) {
 	t.coming, t.idle = t.group.Counts().Starting, 0
 	for _, m := range t.bySlot {
-		t.coming, t.idle = t.coming+one(m.isComing()), t.idle+one(m.stage == idle)
+		t.coming, t.idle = t.coming+one(m.isComing() && !t.facts(m, now).lateInDoubt), t.idle+one(m.stage == idle)
 	}
 	if t.survey.Waiting+t.coming == 0 {
 		t.enrolls.expire(now)
