@@ -27,7 +27,7 @@ func (t *term) facts(m *machine, now time.Time) *facts {
 		wasOnline: m.memo.Connected,
 		hadJob:    wasSurveyed(m.firstJobAt) || shim.last.phase == exited && !m.firstJobAt.IsZero(),
 
-		onTrial:     m.node.unproven || t.onTrial && t.clock.Sub(m.node.readyAt) < youth,
+		onTrial:     m.node.unproven || m.node.isNew && t.clock.Sub(m.node.readyAt) < youth,
 		probedBusy:  wasSurveyed(shim.busySince),
 		outlived:    t.surveyedAt.Sub(shim.exitedAt) >= surveyLag,
 		overdue:     m.listed.offlineFor >= c.OfflineTime,
@@ -38,7 +38,7 @@ func (t *term) facts(m *machine, now time.Time) *facts {
 		f.lateInDoubt = f.secret == handed && now.Sub(m.enrolledAt) >= c.OfflineTime
 		if !t.waitingSince.IsZero() {
 			waited := min(now.Sub(t.waitingSince), now.Sub(t.doubtSince), now.Sub(m.enrolledAt))
-			f.stuck, f.outwaited = t.coming == 0 && t.grows && t.group.IsFull() && waited >= c.silence(), waited >= patience
+			f.stuck, f.outwaited = t.coming == 0 && t.grows && (t.group.IsFull() || t.lacksMoney()) && waited >= c.silence(), waited >= patience
 		}
 	}
 	return f

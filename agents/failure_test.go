@@ -44,13 +44,8 @@ func TestJobsStartAfterAllRunningOnesWereCanceled(t *testing.T) {
 				}
 				w.submit(4, 3*time.Hour)
 				w.run(5 * time.Minute)
-				w.change(func() {
-					require.Len(t, w.runners, 4)
-					for name, r := range w.runners {
-						r.host.jobs, r.host.hung = nil, true
-						delete(w.runners, name)
-					}
-				})
+				require.Len(t, w.runners, 4)
+				w.cancelJobs()
 				w.submit(4, time.Minute)
 				began := time.Now()
 				for w.done < 4 && time.Since(began) < 3*time.Hour {
@@ -64,18 +59,22 @@ func TestJobsStartAfterAllRunningOnesWereCanceled(t *testing.T) {
 
 // The jobs of a kubelet or a slurmd run on after it has crashed.
 func TestA1_AnAgentThatExitsIsDrainedBeforeItsMachineGoes(t *testing.T) {
-	inWorld(t, agents.Config{Max: 2, JobsPerMachine: 4}, func(w *world) {
-		w.submit(4, 30*time.Minute)
-		w.run(5 * time.Minute)
-		crashed := w.hosts[0]
-		w.change(func() { crashed.status = "137" })
-		w.run(10 * time.Minute)
-		require.Positive(w.t, w.calls["drain"])
-		w.restart()
-		w.run(20 * time.Minute)
-		require.Equal(w.t, 4, w.done)
-		require.NotContains(w.t, w.live(), crashed)
-	})
+	for name, script := range map[string]string{"the shim reports it": "ready", "the shim is killed too": "ended"} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, agents.Config{Max: 2, JobsPerMachine: 4}, func(w *world) {
+				w.submit(4, 30*time.Minute)
+				w.run(5 * time.Minute)
+				crashed := w.hosts[0]
+				w.change(func() { crashed.status, crashed.state = "137", script })
+				w.run(10 * time.Minute)
+				require.Positive(w.t, w.calls["drain"])
+				w.restart()
+				w.run(20 * time.Minute)
+				require.Equal(w.t, 4, w.done)
+				require.NotContains(w.t, w.live(), crashed)
+			})
+		})
+	}
 }
 
 // Nine of ten agents cannot reach the job system for some minutes, while their machines report.
@@ -121,12 +120,7 @@ func TestAgentsThatLingerLeaveARemovedGroupAfterARestart(t *testing.T) {
 		w.submit(2, 3*time.Hour)
 		w.run(5 * time.Minute)
 		require.NoError(w.t, w.controller.Update(w.t.Context(), func(s *p.ClusterShape) { s.Groups = nil }))
-		w.change(func() {
-			for name, r := range w.runners {
-				r.host.jobs, r.host.hung = nil, true
-				delete(w.runners, name)
-			}
-		})
+		w.cancelJobs()
 		w.start()
 		w.run(15 * time.Minute)
 		w.requireEmpty()
@@ -145,15 +139,36 @@ func TestACanceledAgentThatNoSurveySawStallsNoJob(t *testing.T) {
 				w.run(time.Second)
 			}
 			require.Equal(w.t, 1, w.stats().Busy)
-			w.change(func() {
-				for name, r := range w.runners {
-					r.host.jobs, r.host.hung = nil, true
-					delete(w.runners, name)
-				}
-			})
+			w.cancelJobs()
 			w.submit(1, time.Minute)
 			w.run(15 * time.Minute)
 			require.Equal(w.t, 1, w.done, "Max %d", most)
 		})
 	}
+}
+
+func TestAgentsThatLingerDoNotKeepTheSpendingCap(t *testing.T) {
+	inWorld(t, agents.Config{Max: 6, SingleUse: true}, func(w *world) {
+		w.group.Capacity.Alternatives = []p.Alternative{{Name: "only", PricePerHour: 1}}
+		w.setImage("v1")
+		require.NoError(w.t, w.controller.Update(w.t.Context(), func(s *p.ClusterShape) { s.MaxSpendPerHour = 2 }))
+		w.submit(2, 3*time.Hour)
+		w.run(5 * time.Minute)
+		w.cancelJobs()
+		w.submit(2, time.Minute)
+		w.run(3 * time.Minute)
+		require.True(w.t, w.controller.Status().Groups[0].Capped)
+		w.run(12 * time.Minute)
+		require.Equal(w.t, 2, w.done)
+	})
+}
+
+// cancelJobs deletes all single-use agents, which do not exit.
+func (w *world) cancelJobs() {
+	w.change(func() {
+		for name, r := range w.runners {
+			r.host.jobs, r.host.hung = nil, true
+			delete(w.runners, name)
+		}
+	})
 }

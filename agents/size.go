@@ -42,6 +42,9 @@ func (t *term) loadOf(m *machine, f *facts) sizing.Load {
 // countSupply counts the machines after a survey.
 func (t *term) countSupply(now time.Time) {
 	t.coming, t.idle = t.group.Counts().Starting, 0
+	if t.lacksMoney() {
+		t.coming -= t.group.Unrented()
+	}
 	for _, m := range t.bySlot {
 		t.coming, t.idle = t.coming+one(m.isComing() && !t.facts(m, now).lateInDoubt), t.idle+one(m.stage == idle)
 	}
@@ -49,6 +52,10 @@ func (t *term) countSupply(now time.Time) {
 		t.enrolls.expire(now)
 	}
 }
+
+// lacksMoney reports whether jobs wait for the spending cap or a quota. Like Max, that ends only when a
+// machine goes.
+func (t *term) lacksMoney() bool { return t.wait.Reason == sizing.Cap || t.wait.Reason == sizing.Quota }
 
 // noteQuiet keeps the time since which no job has run or waited, for ZeroAfter.
 func (t *term) noteQuiet(d *decision, r sizing.Reading) {

@@ -8,13 +8,17 @@
 package sizing
 
 import (
+	"slices"
 	"time"
 
 	"github.com/swactor/provisioning"
 )
 
-// maxBootKinds bounds the memory of a service that gets new images for years.
-const maxBootKinds = 64
+const (
+	bootsKept = 8 // of each kind
+	// maxBootKinds bounds the memory of a service that gets new images for years.
+	maxBootKinds = 64
+)
 
 // bootKind has the parts of a spec on which the time of a boot mostly depends.
 type bootKind struct {
@@ -55,17 +59,27 @@ type bootWatch struct {
 
 // bootTimes is what a group has learned about its boots. It is not stored.
 type bootTimes struct {
-	usual map[bootKind]time.Duration // near the longest of the last boots
+	last map[bootKind][]time.Duration // oldest first
 	// gaveUp says that a boot was ended, and no machine has got ready since. One is enough: if the
 	// next is silent too, the cause is a network cut or a slow image, and no successor would do better.
 	gaveUp bool
 }
 
 func (b *bootTimes) learn(kind bootKind, took time.Duration) {
-	if b.usual == nil || len(b.usual) >= maxBootKinds {
-		b.usual = make(map[bootKind]time.Duration)
+	if b.last == nil || len(b.last) >= maxBootKinds {
+		b.last = make(map[bootKind][]time.Duration)
 	}
-	b.usual[kind], b.gaveUp = max(took, b.usual[kind]*3/4), false
+	last := append(b.last[kind], took)
+	b.last[kind] = last[max(0, len(last)-bootsKept):]
+}
+
+// usual returns the second longest of the last boots. The longest may have met a network cut.
+func (b *bootTimes) usual(kind bootKind) (took time.Duration, known bool) {
+	last := slices.Sorted(slices.Values(b.last[kind]))
+	if len(last) == 0 {
+		return 0, false
+	}
+	return last[max(0, len(last)-2)], true
 }
 
 // followBoot takes the next state of a slot, before the slot does.
@@ -75,7 +89,10 @@ func (g *Group) followBoot(s *slot, next *Node, now time.Time) {
 	}
 	isNew := next.key != s.key
 	if !next.readyAt.IsZero() && (isNew || s.readyAt.IsZero()) {
-		g.boots.learn(next.boot.kind, next.readyAt.Sub(next.rentedAt))
+		g.boots.gaveUp = false
+		if spansDowntime := next.rentedAt.Before(g.beganAt) && !next.readyAt.Before(g.beganAt); !spansDowntime {
+			g.boots.learn(next.boot.kind, next.readyAt.Sub(next.rentedAt))
+		}
 	}
 	if isNew || !s.boot.underWay || !next.boot.underWay || g.view.paused {
 		s.bootWatch = bootWatch{bootSince: now, quietSince: now}
@@ -84,7 +101,7 @@ func (g *Group) followBoot(s *slot, next *Node, now time.Time) {
 	if s.boot.reports || next.boot.reports {
 		s.quietSince = now
 	}
-	if usual, known := g.boots.usual[next.boot.kind]; known {
+	if usual, known := g.boots.usual(next.boot.kind); known {
 		s.late = now.Sub(s.bootSince) >= max(g.config.BootTime, 2*usual)
 	} else { // a lone machine may be a bad boot, but many silent ones are just slow
 		s.late = g.isSilent(s, now) && (s.late || g.total.booting == 1)
@@ -97,7 +114,7 @@ func (g *Group) isSilent(s *slot, now time.Time) bool {
 
 // hasFailedToBoot reports whether a machine that is ended counts as a failure of its spec.
 func (p *planner) hasFailedToBoot(s *slot) bool {
-	_, known := p.boots.usual[s.boot.kind]
+	_, known := p.boots.usual(s.boot.kind)
 	return s.late && known && s.boot.started && !s.boot.reports && p.isSilent(s, p.now)
 }
 
