@@ -81,6 +81,13 @@ importable() {
 		{ print dir ": " $0 }'
 }
 
+# unmoved drops what apidiff says about a type that has moved to another package and left an alias, which
+# breaks no program. The file moved lists those lines, and the programs check the fields of these types.
+# apidiff also reports each use of such a type, as a change between two texts that are the same.
+unmoved() {
+	sed -E '/: changed from (.*) to \1$/d' | { grep -vxFf "$here/moved" || true; }
+}
+
 check_api() {
 	local apidiff dir file
 	apidiff=$(go -C "$checkout/internal/tools" tool -n apidiff)
@@ -88,7 +95,7 @@ check_api() {
 		file=$cache/api${dir//\//-}
 		cached "$file" export_api "$released" "$dir"
 		cached "$work/${file##*/}" export_api "$checkout" "$dir"
-		"$apidiff" -m -incompatible "$file" "$work/${file##*/}" 2>"$work/log" | importable "$dir" || fail "$(cat "$work/log")"
+		"$apidiff" -m -incompatible "$file" "$work/${file##*/}" 2>"$work/log" | importable "$dir" | unmoved || fail "$(cat "$work/log")"
 	done | tee "$work/broken"
 	[ ! -s "$work/broken" ] # apidiff exits with 0 whatever it finds
 }

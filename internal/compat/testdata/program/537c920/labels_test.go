@@ -108,3 +108,8 @@ func serveLibvirt(conn net.Conn, domains chan<- []byte) {
 		}
 	}
 }
+
+// The type has moved, so apidiff no longer compares its fields.
+var _ = func(a sshboot.Attempt) (p.ExternalKey, p.LogicalNodeSpec, p.ProviderLeaseID, *p.SSHEndpoint) {
+	return a.Key, a.Spec, a.Lease, a.Endpoint
+}
