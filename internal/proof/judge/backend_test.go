@@ -44,7 +44,7 @@ type backend struct {
 
 // callProvider makes a call of the provider's API.
 func (b backend) callProvider(effect func() error) error {
-	if b.caller.dead {
+	if !b.caller.reaches() {
 		return errDown
 	}
 	defer b.sleep(latency)
@@ -134,6 +134,12 @@ func (w *world) rent(req provisioning.CreateLeaseRequest, image *image) *machine
 	w.judgeRent(m)
 	w.leases[m.lease], w.machines, m.group.rented = m, append(w.machines, m), append(m.group.rented, m)
 	w.held = append(w.held, m)
+	w.system.partition.largest = max(w.system.partition.largest, len(w.machines))
+	m.wasUnwanted = w.isUnwanted(m)
+	if w.spoilsBoot {
+		w.spoilsBoot, m.neverBoots = false, true
+		w.fail(m, hung)
+	}
 	return m
 }
 
@@ -209,7 +215,7 @@ func (b backend) CancelBootstrap(ctx context.Context, req provisioning.CancelBoo
 }
 
 func (b backend) DestroyLease(_ context.Context, req provisioning.DestroyLeaseRequest) error {
-	if m := b.leases[req.Lease]; m != nil && b.pool != nil && !b.caller.dead {
+	if m := b.leases[req.Lease]; m != nil && b.pool != nil && b.caller.leads() {
 		b.judgeLeaving(m) // it gets no more jobs, even if the provider refuses
 	}
 	return b.callProvider(func() error {
@@ -231,7 +237,7 @@ func (w *world) stop(m *machine, by provisioning.OperationKind) {
 	if w.busy(m) {
 		w.charge(killedJob, "%v ends a job on %v", by, m)
 	}
-	m.stopped, m.group.changedAt = true, w.now
+	m.stopped, m.leftJobs, m.group.changedAt = true, false, w.now
 }
 
 func (b backend) ListMachines(context.Context, provisioning.RunID) iter.Seq2[provisioning.Machine, error] {

@@ -89,6 +89,9 @@ const (
 	atQuota
 	silentZone // creates in zone "a" get no answer
 	lull       // no jobs arrive
+	slowCalls  // of the job system
+	slowProbes
+	groupRemoved
 	spells
 )
 
@@ -163,7 +166,7 @@ func (w *world) restore(s step) bool {
 func rollOut(f flaw) func(*world, step) bool {
 	return func(w *world, s step) bool {
 		g := w.groups[s.pick%len(w.groups)]
-		if f != sound && g.spec.Rollout.HaltAfter == 0 {
+		if f != sound && (g.spec.Rollout.HaltAfter == 0 || g.lacksFallback) {
 			return false
 		}
 		w.newImage(g, f)

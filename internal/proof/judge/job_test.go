@@ -172,6 +172,7 @@ func (w *world) startJob(j *job) {
 		case !w.reachable(m):
 			w.after(w.until[networkCut]-w.now, finish)
 		default:
+			w.verdict.seen[finishedJob]++
 			r.succeeded = true
 			w.endRun(r, m)
 			w.after(resultLag, func() { w.endClaim(j, true) })

@@ -27,6 +27,8 @@ import (
 var (
 	onlyStory  = flag.Int("story", 0, "play only this story, and shrink it if it fails")
 	storyCount = flag.Int("stories", 0, "play so many stories in each test")
+	firstStory = flag.Int("from", 0, "begin with this story instead of the first one of the seed")
+	shrinks    = flag.Bool("shrink", true, "with -story: leave out the steps that the offence does not need")
 )
 
 func TestProp_G16NoWorkIsKilled(t *testing.T) {
@@ -73,18 +75,22 @@ func judge(t *testing.T, stories *rapid.Generator[story], runs int, offences []o
 	}
 	total := newVerdict()
 	for i := range runs {
-		number := int(verify.Seed()%10_000)*100_000 + i + 1
+		number := cmp.Or(*firstStory, int(verify.Seed()%10_000)*100_000+1) + i
 		v := play(t, stories.Example(number), nil)
 		for _, o := range slices.Sorted(maps.Keys(v.counts)) {
 			require.Contains(t, offences, o)
 			total.counts[o] += v.counts[o]
 			t.Logf("-story %d: %s: %s", number, o, v.first[o])
 		}
+		if *storyCount > 0 && v.seen[machineMinute] > 0 {
+			t.Logf("costs of %d: %s", number, v.costs())
+		}
 		for what, n := range v.seen {
 			total.seen[what] += n
 		}
 	}
 	verify.Note(t, "runs", runs)
+	total.noteCosts(t)
 	for _, o := range offences {
 		verify.Exactly(t, string(o), total.counts[o], 0)
 	}
@@ -102,14 +108,16 @@ func explain(t *testing.T, s story, offences []offence) {
 	v := play(t, s, nil)
 	for _, o := range offences {
 		if v.counts[o] > 0 {
-			s = s.shrink(func(s story) bool { return play(t, s, nil).counts[o] > 0 })
+			if *shrinks {
+				s = s.shrink(func(s story) bool { return play(t, s, nil).counts[o] > 0 })
+			}
 			t.Fatalf("%s: %s\n%v", o, play(t, s, t.Output()).first[o], s)
 		}
 	}
 }
 
 func TestProp_StoriesRepeat(t *testing.T) {
-	for stories, runs := range map[*rapid.Generator[story]]int{groupStories: 5, homeStories: 1, poolStories: 2, scalerStories: 1} {
+	for stories, runs := range map[*rapid.Generator[story]]int{groupStories: 5, homeStories: 1, poolStories: 2, agentStories: 1} {
 		for number := range cmp.Or(*storyCount, runs) {
 			var first, second strings.Builder
 			play(t, stories.Example(number), &first)

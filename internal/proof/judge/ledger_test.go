@@ -27,6 +27,7 @@ type ledger struct {
 	maxBefore    int                                  // the Max in force until then
 	besideRoom   time.Duration                        // for so long, jobs have waited beside a free place
 	withoutRent  time.Duration                        // and for a machine that could be rented
+	calmFor      time.Duration                        // for so long, nothing has kept a scaler from renting
 }
 
 // A need says how many rents the jobs justified at an instant of uptime.
@@ -37,21 +38,23 @@ type need struct {
 
 // poolStanding is what the verdict needs to know about a machine of a pool.
 type poolStanding struct {
-	price      float64
-	drained    bool // the library has asked for a drain, so it did not take it for lost
-	retired    bool
-	failed     bool          // it or its agent died before the library began to end it
-	resized    bool          // it is from before ledger.resizedAt
-	relieved   bool          // it had its turn with a job on it, so it gets a successor
-	inOutage   bool          // it was silent together with another machine
-	answeredAt time.Duration // its last create, from which its billed periods count
-	bootedAt   time.Duration // when the library saw its join
-	closedAt   time.Duration // when it was relieved although it was fit, or 0
-	goneAt     time.Duration // when it vanished, and then when the library destroyed it
-	silentAt   time.Duration // since when the library may suspect it, or 0
-	heardFor   time.Duration // since it was last silent
-	spareAt    time.Duration // the last instant of uptime at which the pool could give it back, or 0
-	uselessFor time.Duration // it has been billed without a purpose
+	price       float64
+	drained     bool // the library has asked for a drain, so it did not take it for lost
+	retired     bool
+	wasUnwanted bool          // its group has been removed or renamed in its lifetime
+	failed      bool          // it or its agent died before the library began to end it
+	resized     bool          // it is from before ledger.resizedAt
+	relieved    bool          // it had its turn with a job on it, so it gets a successor
+	inOutage    bool          // it was silent together with another machine
+	answeredAt  time.Duration // its last create, from which its billed periods count
+	bootedAt    time.Duration // when the library saw its join
+	leftAt      time.Duration // when the library began to end it
+	closedAt    time.Duration // when it was relieved although it was fit, or 0
+	goneAt      time.Duration // when it vanished, and then when the library destroyed it
+	silentAt    time.Duration // since when the library may suspect it, or 0
+	heardFor    time.Duration // since it was last silent
+	spareAt     time.Duration // the last instant of uptime at which the pool could give it back, or 0
+	uselessFor  time.Duration // it has been billed without a purpose
 }
 
 // trial is what the machines of a pool have shown about an image.
@@ -237,7 +240,7 @@ func (w *world) usedUp(m *machine) bool {
 
 // fit reports whether a machine is ready, and gives no reason to end it but those of due.
 func (w *world) fit(m *machine) bool {
-	return m.takesJobs() && m.readyAt != 0 && m.silentAt == 0 && m.endsAt == 0 && !m.retired && !w.usedUp(m)
+	return m.takesJobs() && m.readyAt != 0 && m.silentAt == 0 && m.endsAt == 0 && !m.retired && !w.usedUp(m) && !w.isUnwanted(m)
 }
 
 // due reports whether a machine may have its turn in the budget of a rollout.

@@ -44,20 +44,22 @@ const (
 )
 
 type machine struct {
-	key       provisioning.ExternalKey
-	lease     provisioning.ProviderLeaseID
-	group     *group
-	index     int
-	image     *image
-	random    *rand.Rand
-	createdAt time.Duration
-	endsAt    time.Duration // by a notice, or 0
-	health    health
+	key        provisioning.ExternalKey
+	lease      provisioning.ProviderLeaseID
+	group      *group
+	index      int
+	image      *image
+	random     *rand.Rand
+	createdAt  time.Duration
+	endsAt     time.Duration // by a notice, or 0
+	health     health
+	neverBoots bool
 	agent
 	watch
 	script
 	work
 	shim
+	ailment
 	standing
 	poolStanding
 }
@@ -88,6 +90,8 @@ func (m *machine) desired() bool {
 	return m.index < m.group.spec.Count && !slices.Contains(m.group.spec.Except, m.index)
 }
 
+func (m *machine) isBilled() bool { return m.health != gone }
+
 func (m *machine) takesJobs() bool {
 	return m.health == running && m.joined && !m.draining && !m.stopped
 }
@@ -101,7 +105,7 @@ func between(random *rand.Rand, least, most time.Duration) time.Duration {
 }
 
 func (w *world) busy(m *machine) bool {
-	return m.health == running && !m.stopped && (w.now < m.busyUntil || m.running > 0)
+	return m.health == running && (!m.stopped || m.leftJobs) && (w.now < m.busyUntil || m.running > 0)
 }
 
 // agentRuns is false for an agent that has drained, because it exits then.

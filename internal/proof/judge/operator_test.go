@@ -62,6 +62,7 @@ func (w *world) operate() {
 		return
 	}
 	c := p.controller
+	w.heedStatus(p)
 	want, set := resume, c.Resume
 	if w.during(pausedAll) {
 		want, set = pauseAll, c.PauseAll

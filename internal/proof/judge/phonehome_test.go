@@ -47,7 +47,7 @@ func (p *process) newHomeBackend() homeBackend {
 }
 
 func (b homeBackend) BootstrapConvergenceObserved(ctx context.Context, req provisioning.BootstrapConvergenceObservedRequest) error {
-	if w := b.caller.world; !b.caller.dead {
+	if w := b.caller.world; b.caller.leads() {
 		w.noteReady(w.leases[req.Lease])
 	}
 	return b.Backend.BootstrapConvergenceObserved(ctx, req)
@@ -75,7 +75,7 @@ func (b homeBackend) CancelBootstrap(ctx context.Context, req provisioning.Cance
 // it has to take its turn before it returns.
 func (b homeBackend) ends(lease provisioning.ProviderLeaseID) (takeTurn func()) {
 	w := b.caller.world
-	if !b.caller.dead {
+	if b.caller.leads() {
 		w.judgeLeaving(w.leases[lease])
 	}
 	return func() { w.takeTurn(string(lease)) }

@@ -6,6 +6,7 @@ package judge
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -17,11 +18,12 @@ import (
 // poolSetting describes a job service.
 type poolSetting struct {
 	pool.Config
-	retry      provisioning.RetryPolicy
-	spendCap   float64       // 0 means none
-	jobGap     time.Duration // the mean time between two jobs
-	longJobs   int           // in ten
-	agentsExit bool          // after the last job of their machine
+	retry       provisioning.RetryPolicy
+	spendCap    float64       // 0 means none
+	jobGap      time.Duration // the mean time between two jobs
+	longJobs    int           // in ten
+	defaultBoot bool          // the service sets no BootstrapTimeout, and retry has the longest that may result
+	agentsExit  bool          // after the last job of their machine
 }
 
 // places returns how many jobs a new machine takes at once.
@@ -40,32 +42,35 @@ func (p *process) withPool(config provisioning.ControllerConfig) provisioning.Co
 	require.NoError(p.world.t, err)
 	config.Retry = s.retry
 	config = p.pool.Configure(config)
-	config.Tenants[s.Group] = tenant{config.Tenants[s.Group], p}
+	config.Tenants[s.Group] = tenant{config.Tenants[s.Group], s.Group, p}
 	return config
 }
 
 // setGroup passes the operator's group and cap on, and leaves the size to the pool.
 func (p *process) setGroup(shape provisioning.ClusterShape) error {
-	set := p.pool.SetGroup
-	if p.scaler != nil {
-		set = p.scaler.SetGroup
-	}
-	return set(p.ctx, func(ctx context.Context, change func(*provisioning.ClusterShape)) error {
+	removed := p.world.removedGroups()
+	update := func(ctx context.Context, change func(*provisioning.ClusterShape)) error {
 		return p.controller.Update(ctx, func(next *provisioning.ClusterShape) {
 			change(next)
 			next.MaxSpendPerHour = shape.MaxSpendPerHour
+			next.Groups = slices.DeleteFunc(next.Groups, func(g provisioning.NodeGroupSpec) bool { return slices.Contains(removed, g.GroupID) })
 		})
-	}, shape.Groups[0])
+	}
+	if p.scalers != nil {
+		return p.scalers[0].SetGroup(p.ctx, update, shape.Groups[0])
+	}
+	return p.pool.SetGroup(p.ctx, update, shape.Groups[0])
 }
 
 // tenant is the pool, as the controller sees it.
 type tenant struct {
 	provisioning.Tenant
+	group  provisioning.NodeGroupID
 	caller *process
 }
 
 func (t tenant) Serve(ctx context.Context, c *provisioning.Controller) {
-	turns := &turnContext{Context: ctx, timeline: &t.caller.world.timeline}
+	turns := &turnContext{Context: ctx, timeline: &t.caller.world.timeline, sender: "pool " + string(t.group)}
 	turns.wait()
 	t.Tenant.Serve(turns, c)
 }
@@ -74,7 +79,7 @@ func (t tenant) Serve(ctx context.Context, c *provisioning.Controller) {
 // the last of them.
 func (t tenant) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest) error {
 	w := t.caller.world
-	if !t.caller.dead {
+	if t.caller.leads() {
 		m := w.leases[req.Lease]
 		m.drained = true
 		w.judgeLeaving(m)
@@ -91,6 +96,7 @@ func (t tenant) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest
 type turnContext struct {
 	context.Context
 	timeline *timeline
+	sender   string
 	hasTurn  bool
 }
 
@@ -109,7 +115,7 @@ func (c *turnContext) wait() {
 		return
 	}
 	over := make(chan struct{})
-	c.timeline.post("pool", func() {
+	c.timeline.post(c.sender, func() {
 		c.hasTurn = true
 		resumer(over)()
 		c.hasTurn = false

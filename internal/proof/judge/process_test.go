@@ -25,7 +25,7 @@ type process struct {
 	world      *world
 	controller *provisioning.Controller
 	pool       *pool.Pool         // or nil
-	scaler     *agents.Scaler     // or nil
+	scalers    []*agents.Scaler   // the first is that of the present group
 	home       *phonehome.Backend // or nil
 	hasClaims  bool               // it has taken up the jobs of the process before
 	ctx        context.Context
@@ -36,6 +36,7 @@ type process struct {
 	fuse     int           // records and calls until the process is killed; 0 means never
 	downtime time.Duration // after that
 	dead     bool          // nothing that it does has an effect
+	deposed  *deposal      // nil unless another process has taken over
 }
 
 // A nap is one sleep of the loop.
@@ -65,7 +66,7 @@ func (w *world) start() {
 		config.Backend = p.newHomeBackend()
 	}
 	if w.scheduler != nil {
-		config = p.withScaler(config)
+		config = p.withScalers(config)
 	} else if w.pool != nil {
 		config = p.withPool(config)
 	}
@@ -159,7 +160,10 @@ func (p *process) Load(context.Context) iter.Seq2[provisioning.Record, error] {
 var errDiskFull = errors.New("the disk is full")
 
 // Commit stores only the first changes if the process is killed meanwhile.
-func (p *process) Commit(_ context.Context, changes []provisioning.Record) error {
+func (p *process) Commit(ctx context.Context, changes []provisioning.Record) error {
+	if p.deposed != nil {
+		return p.commitTooLate(ctx)
+	}
 	if p.world.pool != nil && !p.dead {
 		p.world.noteDemand()
 	}
@@ -183,13 +187,13 @@ func (p *process) Commit(_ context.Context, changes []provisioning.Record) error
 // onEvent adds the library's view to the log, and notes halts for a figure. No verdict
 // depends on it.
 func (p *process) onEvent(e provisioning.Event) {
-	if e.Kind == provisioning.EventRolloutHalted && p.world.pool != nil && !p.dead {
+	if e.Kind == provisioning.EventRolloutHalted && p.world.pool != nil && p.leads() {
 		p.world.groups[0].image.halted = true
 	}
 	switch e.Kind {
 	case provisioning.EventPass, provisioning.EventStage, provisioning.EventDispatch, provisioning.EventFollowFailed:
 	default:
-		if !p.dead && p.world.log != nil {
+		if p.leads() && p.world.log != nil {
 			p.world.logf("    | %v", e)
 		}
 	}

@@ -7,6 +7,7 @@ package judge
 
 import (
 	"maps"
+	"slices"
 	"testing"
 	"time"
 
@@ -19,11 +20,21 @@ import (
 )
 
 func TestProp_JobSystem(t *testing.T) {
-	seen, runs := judge(t, scalerStories, verify.Target(250, 15), scalerOffences)
+	seen, runs := judge(t, scalerStories, verify.Target(250, 6), scalerOffences)
 	requireIncidents(t, scalerIncidents, seen, runs/50) // the short form is too short for all
 	verify.AtLeast(t, "jobs", seen["job"], 30*runs)
 	for _, what := range []incident{"stale survey", "lost answer of the job system", "lost variables", "drain of a busy agent",
 		"job on a machine that leaves", "job on a silent machine", "shared machine", "agent that exits", "turn of a busy agent"} {
+		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/20)
+	}
+}
+
+func TestProp_FailingAgents(t *testing.T) {
+	seen, runs := judge(t, agentStories, verify.Target(1000, 8), scalerOffences)
+	requireIncidents(t, agentIncidents, seen, runs/100)
+	verify.AtLeast(t, "jobs", seen["job"], 30*runs)
+	for _, what := range []incident{"slow call", "slow probe", "survey of a former leader", "job in a group that is removed",
+		"minute in which the brake must hold", "minute in which a job waits for a bad boot"} {
 		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/20)
 	}
 }
@@ -95,6 +106,44 @@ var scalerIncidents = func() incidents {
 	return all
 }()
 
+// agentStories add failing agents, former leaders and removed groups to the stories of a scaler. They
+// have a generator of their own, because another list of incidents gives each number another story.
+var agentStories = rapid.Custom(func(t *rapid.T) story {
+	s := scalerStories.Draw(t, "job system")
+	s.incidents = agentIncidents
+	if s.pool.defaultBoot = oneOf(t, true, false); s.pool.defaultBoot {
+		s.pool.retry.BootstrapTimeout = provisioning.DefaultBootstrapTimeout
+	}
+	own := slices.Sorted(maps.Keys(ownAgentIncidents))
+	some := []incident{"good image", "burst"}
+	for i := range 3 { // rapid prefers small numbers, so the seed spreads them
+		some = append(some, own[(rapid.IntRange(0, len(own)).Draw(t, "incident")+int(s.seed%1009)*(i+1))%len(own)])
+	}
+	s.drawSteps(t, some...)
+	return s
+})
+
+var ownAgentIncidents = incidents{
+	"jobs that outlive their agent": (*world).leaveJobs,
+	"most agents offline":           (*world).disconnectMost,
+	"agents that linger":            (*world).pushAgain,
+	"machine that never boots":      (*world).spoilNextBoot,
+	"image whose agents hang":       rollOut(agentsHang),
+
+	"slow calls":    begin(slowCalls),
+	"slow probes":   begin(slowProbes),
+	"former leader": (*world).freezeLeader,
+
+	"removed group": (*world).removeGroup,
+	"renamed group": (*world).renameGroup,
+}
+
+var agentIncidents = func() incidents {
+	all := maps.Clone(scalerIncidents)
+	maps.Copy(all, ownAgentIncidents)
+	return all
+}()
+
 // The machines of these images get ready, and their agents never reach the job system.
 const (
 	neverConnects flaw = "unconnected" // the agent keeps running
@@ -129,16 +178,19 @@ func (s *schedulerSetting) boot() provisioning.BootSpec {
 	return boot
 }
 
-// withScaler makes the scaler of a process, and returns the configuration for its controller.
-func (p *process) withScaler(config provisioning.ControllerConfig) provisioning.ControllerConfig {
+// withScalers makes the scalers of a process, and returns the configuration for its controller.
+func (p *process) withScalers(config provisioning.ControllerConfig) provisioning.ControllerConfig {
 	s := p.world.pool
-	var err error
-	p.scaler, err = agents.New(agents.Config{Group: s.Group, System: systemClient{p.world, p}, Max: s.Max, Warm: s.Warm,
-		JobsPerMachine: s.JobsPerMachine, SingleUse: s.MaxUses == 1, MaxJobTime: s.MaxJobTime, IdleTime: s.IdleTime,
-		OfflineTime: offlineTime, Interval: home.Interval})
-	require.NoError(p.world.t, err)
-	config.Retry = s.retry
-	config = p.scaler.Configure(config)
-	config.Tenants[s.Group] = tenant{config.Tenants[s.Group], p}
+	if config.Retry = s.retry; s.defaultBoot {
+		config.Retry.BootstrapTimeout = 0
+	}
+	for _, id := range p.world.scaledGroups() {
+		scaler, err := agents.New(agents.Config{Group: id, System: systemClient{p.world, p, id}, Max: s.Max, Warm: s.Warm,
+			JobsPerMachine: s.JobsPerMachine, SingleUse: s.MaxUses == 1, MaxJobTime: s.MaxJobTime, IdleTime: s.IdleTime,
+			OfflineTime: offlineTime, Interval: home.Interval})
+		require.NoError(p.world.t, err)
+		p.scalers, config = append(p.scalers, scaler), scaler.Configure(config)
+		config.Tenants[id] = tenant{config.Tenants[id], id, p}
+	}
 	return config
 }

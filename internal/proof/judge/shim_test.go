@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"regexp"
+	"strconv"
 	"strings"
 	"time"
 
@@ -27,6 +28,7 @@ type shim struct {
 	connectedAt time.Duration
 	busySince   time.Duration // when it last got a job while it had none
 	seemedIdle  bool          // its drain began before a survey could show its job
+	jobListed   bool          // a survey has shown its job
 
 	bootFor   time.Duration // from the create until the agent has connected, without the wait for the variables
 	usefulFor time.Duration // that, and its last job
@@ -41,31 +43,44 @@ var answerPattern = regexp.MustCompile(`^(\w+) (\d+)\n(?:export AGENT_NAME='(.*)
 
 // reportAgent sends a report, obeys the answer, and repeats that until the shim ends.
 func (w *world) reportAgent(m *machine) {
-	if m.draining && w.busy(m) && w.scheduler.drain != onlyLooks {
+	if m.draining && m.leftJobs { // SIGTERM ends the shim, and no agent waits for the jobs
+		w.exit(m, m.agentStatus)
+	} else if m.draining && w.busy(m) && w.scheduler.drain != onlyLooks {
 		w.charge(killedJob, "SIGTERM ends a job on %v", m)
 	}
 	if w.over || m.health != running || m.stopped || m.draining && !w.busy(m) {
 		return
 	}
 	m.reports++
-	this, p := m.reports, w.process
-	again := func(pause time.Duration) {
+	this, report := m.reports, w.agentReport(m)
+	unlessSuperseded := func(pause time.Duration, do func()) {
 		w.after(pause, func() {
 			if m.reports == this {
-				w.reportAgent(m)
+				do()
 			}
 		})
 	}
+	again := func(pause time.Duration) { unlessSuperseded(pause, func() { w.reportAgent(m) }) }
+	if w.during(slowProbes) && w.scheduler.probes && m.agentName != "" { // its result is that old when it arrives
+		w.verdict.seen["slow probe"]++
+		unlessSuperseded(m.between(10*time.Second, 50*time.Second), func() { w.sendReport(m, report, again) })
+		return
+	}
+	w.sendReport(m, report, again)
+}
+
+func (w *world) sendReport(m *machine, report string, again func(pause time.Duration)) {
+	p := w.process
 	if p == nil || !w.reachable(m) {
 		again(home.Interval)
 		return
 	}
-	request := &http.Request{Method: http.MethodPost, Header: m.header.Clone(), Body: io.NopCloser(strings.NewReader(w.agentReport(m)))}
+	request := &http.Request{Method: http.MethodPost, Header: m.header.Clone(), Body: io.NopCloser(strings.NewReader(report))}
 	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	spawn(func() {
 		answer := httptest.NewRecorder()
-		agents.Handler(p.home.Authenticate, p.scaler).ServeHTTP(answer, request)
-		w.post("shim "+string(m.lease), func() { again(w.obey(m, answer.Body.String(), p.dead)) })
+		agents.Handler(p.home.Authenticate, p.scalers...).ServeHTTP(answer, request)
+		w.post("shim "+string(m.lease), func() { again(w.obey(m, answer.Body.String(), !p.leads())) })
 	})
 }
 
@@ -75,7 +90,7 @@ func (w *world) agentReport(m *machine) string {
 	case m.agentName == "":
 		return "state=waiting"
 	case m.agentExited:
-		report = "state=exited&status=0"
+		report = "state=exited&status=" + strconv.Itoa(m.agentStatus)
 	}
 	switch {
 	case !w.scheduler.probes:
@@ -113,7 +128,7 @@ func (w *world) obey(m *machine, answer string, lost bool) time.Duration {
 		w.after(delay, func() { w.connect(m) })
 		return 0
 	case order == "exit":
-		w.exit(m, 0)
+		w.exit(m, m.agentStatus)
 	}
 	pause, _ := time.ParseDuration(parts[2] + "s") // the pattern has checked it
 	return max(pause, 5*time.Second)               // which is faster to simulate
@@ -131,16 +146,8 @@ func (w *world) connect(m *machine) {
 	}
 	w.logf("%v connects", m)
 	m.connectedAt, m.idleAt, m.uselessFor = w.now, w.now, 0
-	w.attendAll()
-}
-
-// hangAgent stops an idle agent, whose script and shim go on reporting.
-func (w *world) hangAgent(m *machine, _ step) bool {
-	if !w.isConnected(m) || m.claims > 0 {
-		return false
+	if m.image.flaw == agentsHang {
+		w.after(m.between(2*time.Minute, 8*time.Minute), func() { w.hang(m) })
 	}
-	w.logf("the agent of %v hangs", m)
-	w.noteBadLuck(m)
-	m.hangs, m.uselessFor = true, 0
-	return true
+	w.attendAll()
 }

@@ -26,6 +26,7 @@ type jobSystem struct {
 	troubledAt    time.Duration // when the present trouble began
 	stale         agents.Survey
 	staleAt       time.Duration
+	partition     partition // the latest
 }
 
 type registration struct {
@@ -69,12 +70,12 @@ func (w *world) register(name string, r *registration) {
 // isConnected reports whether the agent of a machine talks to the job system.
 func (w *world) isConnected(m *machine) bool {
 	r := w.system.registrations[m.agentName]
-	return r != nil && r.machine == m && m.takesJobs() && !m.hangs && !m.agentExited
+	return r != nil && r.machine == m && m.takesJobs() && !m.hangs && !m.agentExited && !w.isCutOff(m)
 }
 
 // freePlaces returns how many more jobs the job system would give to a machine.
 func (w *world) freePlaces(m *machine) int {
-	if !w.isConnected(m) || w.system.registrations[m.agentName].closed || w.usedUp(m) {
+	if !w.isConnected(m) || w.system.registrations[m.agentName].closed || w.usedUp(m) || m.group.hasLostScaler() {
 		return 0
 	}
 	return w.pool.JobsPerMachine - m.claims
@@ -118,6 +119,7 @@ func (w *world) assign(j *job, m *machine) {
 	}
 	w.after(j.length, func() {
 		if !run.ended {
+			w.verdict.seen[finishedJob]++
 			m.usefulFor = m.bootFor + j.length
 			w.endClaim(j, true)
 		}
@@ -126,9 +128,12 @@ func (w *world) assign(j *job, m *machine) {
 
 // afterJob ends the registration and the agent of a single-use machine.
 func (w *world) afterJob(m *machine) {
-	if w.usedUp(m) {
+	if !w.usedUp(m) {
+		return
+	}
+	delete(w.system.registrations, m.agentName)
+	if !m.lingers {
 		w.verdict.seen["agent that exits"]++
-		delete(w.system.registrations, m.agentName)
 		m.agentExited = true
 		w.after(time.Second, func() { w.reportAgent(m) })
 	}
@@ -144,7 +149,7 @@ func (w *world) takeSurvey() agents.Survey {
 	for name, r := range w.system.registrations {
 		switch m := r.machine; {
 		case w.suffers(listsNobody):
-		case m == nil, w.suffers(listsAllOffline):
+		case m == nil, w.suffers(listsAllOffline), w.isCutOff(m):
 			s.Agents[name] = agents.Offline
 		case m.claims > 0:
 			s.Agents[name], s.Free[name] = agents.Busy, w.freePlaces(m)
@@ -161,12 +166,22 @@ func (w *world) takeSurvey() agents.Survey {
 type systemClient struct {
 	*world
 	caller *process
+	group  provisioning.NodeGroupID
 }
 
 var errSystem = errors.New("the job system does not answer")
 
-func (c systemClient) call(name string, effect func() error) error {
-	if c.takeTurn("system " + name); c.caller.dead {
+func (c systemClient) call(ctx context.Context, name string, effect func() error) error {
+	if c.takeTurn("system " + name); c.during(slowCalls) && !c.caller.dead {
+		c.verdict.seen["slow call"]++
+		delay := between(c.random, 5*time.Second, 40*time.Second)
+		if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= delay {
+			c.sleep(max(0, time.Until(deadline)))
+			return context.DeadlineExceeded
+		}
+		c.sleep(delay)
+	}
+	if !c.caller.reaches() {
 		return errDown
 	}
 	defer c.sleep(latency)
@@ -185,8 +200,8 @@ func (c systemClient) call(name string, effect func() error) error {
 	return err
 }
 
-func (c systemClient) Survey(context.Context) (survey agents.Survey, err error) {
-	err = c.call("", func() error {
+func (c systemClient) Survey(ctx context.Context) (survey agents.Survey, err error) {
+	err = c.call(ctx, " "+string(c.group), func() error {
 		s := &c.system
 		if survey = c.takeSurvey(); !c.scheduler.lags {
 			return nil
@@ -198,11 +213,17 @@ func (c systemClient) Survey(context.Context) (survey agents.Survey, err error) 
 		c.after(home.Interval-surveyAge, func() { s.stale, s.staleAt = c.takeSurvey(), c.now })
 		return nil
 	})
+	for _, m := range c.machines {
+		m.jobListed = m.jobListed || err == nil && c.caller.leads() && survey.Agents[m.agentName] == agents.Busy
+	}
+	if c.caller.deposed != nil && err == nil {
+		c.verdict.seen["survey of a former leader"]++
+	}
 	return survey, err
 }
 
-func (c systemClient) Enroll(_ context.Context, name string) (map[string]string, error) {
-	return nil, c.call(name, func() error {
+func (c systemClient) Enroll(ctx context.Context, name string) (map[string]string, error) {
+	return nil, c.call(ctx, name, func() error {
 		if c.system.registrations[name] != nil {
 			c.charge(secondSecret, "%s is enrolled, but is registered already", name)
 		}
@@ -215,10 +236,11 @@ func (c systemClient) Enroll(_ context.Context, name string) (map[string]string,
 
 func (r *registration) hasJob() bool { return r != nil && r.machine != nil && r.machine.claims > 0 }
 
-func (c systemClient) Drain(_ context.Context, name string) error {
-	return c.call(name, func() error {
+func (c systemClient) Drain(ctx context.Context, name string) error {
+	return c.call(ctx, name, func() error {
 		r := c.system.registrations[name]
-		if r.hasJob() {
+		c.judgeCaller("drains", r)
+		if r.hasJob() && c.caller.leads() {
 			c.judgeBusyDrain(r.machine)
 		}
 		if r != nil && c.scheduler.drain == closes {
@@ -235,9 +257,11 @@ func (c systemClient) Drain(_ context.Context, name string) error {
 	})
 }
 
-func (c systemClient) Remove(_ context.Context, name string) error {
-	return c.call(name, func() error {
-		switch r := c.system.registrations[name]; {
+func (c systemClient) Remove(ctx context.Context, name string) error {
+	return c.call(ctx, name, func() error {
+		r := c.system.registrations[name]
+		c.judgeCaller("removes", r)
+		switch {
 		case !r.hasJob():
 		case c.scheduler.drain == onlyLooks: // the job has come since the drain
 			return provisioning.ErrStillWorking

@@ -18,17 +18,23 @@ const (
 	secondSecret     offence = "machines enrolled twice"
 	lostToTrouble    offence = "machines given up for trouble of the job system"
 	withoutCanary    offence = "agents closed before a new one has connected"
+	pastTheBrake     offence = "machines given up while most agents were offline"
+	byFormerLeader   offence = "agents closed or removed by a former leader"
+	heldByBadBoot    offence = "minutes in which a bad boot holds a job after its first ten"
 )
 
+// drainMargin is what a drain adds to MaxJobTime.
+const drainMargin = 10 * time.Minute
+
 var scalerOffences = []offence{killedJob, leakedMachine, leftRegistration, secondSecret, rentedTwice, lostToTrouble, neverHalted,
-	withoutCanary, notConverged, failedRequest, aboveLimit, starvation, purposeless}
+	pastTheBrake, byFormerLeader, withoutCanary, heldByBadBoot, notConverged, failedRequest, aboveLimit, starvation, purposeless}
 
 func (w *world) judgeScalerRent(m *machine) {
 	g, spend := m.group, m.price
 	for _, other := range w.machines {
 		spend += other.price
 	}
-	if limit := w.operator.shape.MaxSpendPerHour; len(w.machines) >= w.pool.Max+g.surge() || limit > 0 && spend > limit {
+	if limit := w.operator.shape.MaxSpendPerHour; g.count((*machine).isBilled) >= w.pool.Max+g.surge() || limit > 0 && spend > limit {
 		w.charge(aboveLimit, "%v is rented beside %v, for %v in all", m, w.machines, spend)
 	}
 	if m.image.failures >= haltAfter+g.spec.Count+g.surge() && w.hasGoodFallback() {
@@ -39,7 +45,11 @@ func (w *world) judgeScalerRent(m *machine) {
 // judgeScalerLeaving judges the first call that is meant to end a machine.
 func (w *world) judgeScalerLeaving(m *machine) {
 	m.uselessFor, m.seemedIdle = 0, m.claims > 0 && w.now-m.busySince <= surveyAge+latency
+	m.seemedIdle = m.seemedIdle || w.wasCutOff(m)
+	w.judgeBrake(m)
 	switch flaw := m.image.flaw; {
+	case flaw == agentsHang && m.hangs && m.uses*w.pool.MaxUses == 0:
+		m.image.failures++
 	case flaw == neverConnects && m.agentName != "" && w.uptime-m.readyAt >= offlineTime && !m.drained,
 		flaw == doesNothing && m.exitStatus == "0" && !m.drained:
 		m.image.failures++
@@ -55,7 +65,7 @@ func (w *world) judgeScalerLeaving(m *machine) {
 	// The scaler tests a lie of an hour, and believes one if it may have only one machine.
 	troubledFor := w.now - w.system.troubledAt
 	blind := w.suffers(systemDown) || w.suffers(systemThrottles) || lies && w.pool.Max > 1 && troubledFor < time.Hour
-	if blind && troubledFor > 10*time.Minute && w.isWitness(m) && w.fit(m) && !w.due(m) && !m.standIn && !m.group.floats() {
+	if blind && troubledFor > 10*time.Minute && w.isWitness(m) && w.fit(m) && !w.due(m) && !m.standIn && !m.group.floats() && !m.wasUnwanted {
 		w.charge(lostToTrouble, "%v works, and is as desired", m)
 	}
 }
@@ -72,7 +82,7 @@ func (w *world) agedInDowntime(m *machine) bool {
 func (w *world) judgeBusyDrain(m *machine) {
 	w.noteCanaries()
 	g := m.group
-	hasOtherReason := m.seemedIdle || m.dear || m.standIn || m.resized || g.ages || g.floats() || w.operator.tearsDown || w.system.doubted
+	hasOtherReason := m.seemedIdle || m.dear || m.standIn || m.resized || m.wasUnwanted || g.ages || g.floats() || w.operator.tearsDown || w.system.doubted
 	if r := g.spec.Rollout; r.Surge == 0 || r.MaxUnavailable > 0 || m.image == g.image || hasOtherReason || !w.fit(m) || !w.isConnected(m) {
 		return
 	}
@@ -91,7 +101,46 @@ func (w *world) noteCanaries() {
 
 // isWitness reports whether the scaler can know that an agent has been online and still runs.
 func (w *world) isWitness(m *machine) bool {
-	return m.connectedAt != 0 && m.connectedAt+2*time.Minute < w.system.troubledAt && m.takesJobs() && m.silentAt == 0 && !m.hangs && !m.agentExited
+	return m.connectedAt != 0 && m.connectedAt+2*time.Minute < w.system.troubledAt && m.takesJobs() && m.silentAt == 0 &&
+		!m.hangs && !m.agentExited && (m.offlineUntil == 0 || m.offlineUntil+2*time.Minute < w.system.troubledAt)
+}
+
+// wasCutOff reports whether the scaler may not know yet that an agent is connected again.
+func (w *world) wasCutOff(m *machine) bool {
+	return m.offlineUntil != 0 && w.now < m.offlineUntil+reactionTime
+}
+
+// judgeBrake judges a machine that leaves while its agent is cut off from the job system.
+func (w *world) judgeBrake(m *machine) {
+	if w.isCutOff(m) && w.brakeMustHold() && slices.Contains(w.system.partition.machines, m) && w.isSettled(m) {
+		w.charge(pastTheBrake, "%v is one of %d", m, len(w.system.partition.machines))
+	}
+}
+
+// brakeMustHold reports whether two or more agents are cut off, and are over half of their group.
+// They have probably not all hung at once, and their successors would fare no better.
+func (w *world) brakeMustHold() bool {
+	p, n := &w.system.partition, 0
+	for _, m := range p.machines {
+		if w.isCutOff(m) && w.isSettled(m) && (!m.leaving || m.leftAt == w.now) {
+			n++
+		}
+	}
+	return n >= 2 && 2*n > p.largest
+}
+
+// isSettled reports whether the job system alone speaks against a machine. A young one with a new
+// image is not, because its trouble may be the flaw of that image.
+func (w *world) isSettled(m *machine) bool {
+	isProven := m.image.setAt == 0 || w.now-m.connectedAt > provingTime+longestPartition
+	return isProven && w.fit(m) && !w.due(m) && !m.standIn && !m.group.floats() && !m.wasUnwanted && !m.agentExited
+}
+
+// judgeCaller judges a call that takes an agent out of service.
+func (c systemClient) judgeCaller(does string, r *registration) {
+	if c.caller.deposed != nil && r != nil && r.machine != nil && r.machine.takesJobs() && !r.machine.leaving {
+		c.charge(byFormerLeader, "it %s %v", does, r.machine)
+	}
 }
 
 func (w *world) judgeScalerMinute() {
@@ -107,6 +156,10 @@ func (w *world) judgeScalerMinute() {
 	w.system.doubted = lies || w.system.doubted && len(w.machines) > 0 && !slices.ContainsFunc(w.machines, w.isConnected)
 	w.noteCanaries()
 	w.judgeQueue()
+	w.judgeBadBoots()
+	if w.brakeMustHold() {
+		w.verdict.seen["minute in which the brake must hold"]++
+	}
 	for _, m := range w.machines {
 		w.judgeAgentBill(m)
 	}
@@ -128,12 +181,38 @@ func (w *world) judgeQueue() {
 	}
 }
 
+// badBootTime is the most that a machine which never boots may cost a job, with the defaults of a scaler.
+const badBootTime = 10 * time.Minute
+
+// judgeBadBoots looks for a job that still waits for a machine that has never reported.
+func (w *world) judgeBadBoots() {
+	calm := w.serves() && w.systemWorks() && w.machinesAreToBeHad() && !w.during(slowCalls)
+	lasts(&w.calmFor, calm, 0)
+	coming := func(m *machine) bool { return !m.neverBoots && m.connectedAt == 0 && !m.leaving }
+	for _, m := range w.machines {
+		if !m.neverBoots || !w.pool.defaultBoot || m.standIn || m.wasUnwanted || w.waitingJobs() <= w.roomOn(coming) {
+			continue
+		}
+		w.verdict.seen["minute in which a job waits for a bad boot"]++
+		isKept := m.group.keepTime() > 0 && m.leaving
+		if age := w.now - m.createdAt; age > badBootTime && w.calmFor > badBootTime+time.Minute && !isKept {
+			w.charge(heldByBadBoot, "%v was rented %v ago", m, age.Truncate(time.Second))
+		}
+	}
+}
+
 // judgeAgentBill looks for a machine that stays although no job needs it.
 func (w *world) judgeAgentBill(m *machine) {
 	canGo := w.serves() && w.systemWorks() && w.mayCallProvider() && (w.reachable(m) || m.health != running)
 	needed, stay := w.purpose(m)
 	alone := m.hangs && w.pool.Max > 1 && !slices.ContainsFunc(w.machines, w.isConnected)
 	switch {
+	case m.group.hasLostScaler(): // nobody knows its jobs, so its drain takes as long as any may
+		needed, stay = false, w.pool.MaxJobTime+drainMargin+w.pool.retry.BootstrapTimeout+m.group.keepTime()
+	case w.isCutOff(m):
+		needed = true
+	case m.lingers && !w.scheduler.probes && w.waitingJobs() == 0 && !slices.ContainsFunc(w.machines, w.isConnected):
+		needed = true // the list may be wrong, and no job pays for the doubt
 	case m.readyAt == 0, m.claims > 0, m.silentAt != 0:
 	case w.system.doubted && !m.image.flaw.connects(): // to the scaler, the lie goes on
 		needed = true
@@ -168,6 +247,8 @@ func (w *world) judgeRegistrations() {
 		w.run(time.Minute)
 	}
 	for _, name := range slices.Sorted(maps.Keys(w.system.registrations)) {
-		w.charge(leftRegistration, "%s is left after the teardown", name)
+		if w.hasScaler(name) {
+			w.charge(leftRegistration, "%s is left after the teardown", name)
+		}
 	}
 }

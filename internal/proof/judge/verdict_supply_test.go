@@ -71,7 +71,8 @@ func (w *world) mayCallProvider() bool {
 
 // machinesAreToBeHad reports whether the provider would rent a machine that can join.
 func (w *world) machinesAreToBeHad() bool {
-	return w.mayCallProvider() && !w.during(soldOut) && !w.during(networkCut) && (!w.during(atQuota) || len(w.machines) < w.quota)
+	return w.mayCallProvider() && !w.during(soldOut) && !w.during(networkCut) && !w.during(groupRemoved) &&
+		(!w.during(atQuota) || len(w.machines) < w.quota)
 }
 
 // limitsAllowRent reports whether Max and the cap leave room for another machine, beside some
@@ -85,7 +86,7 @@ func (w *world) limitsAllowRent(emptySlots int) bool {
 	}
 	for _, m := range w.held {
 		isDead := m.readyAt != 0 && !m.takesJobs() && m.silentAt != 0 && w.now-m.silentAt > tolerance+g.keepTime()
-		if !isDead || m.claims > 0 || m.standIn || g.floats() { // or it has to make room
+		if !isDead || m.claims > 0 || m.standIn || g.floats() || m.group != g { // or it has to make room
 			taken, spend = taken+1, spend+m.price
 		}
 	}

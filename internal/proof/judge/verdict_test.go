@@ -64,6 +64,9 @@ type group struct {
 	changedAt time.Duration               // when a machine last came or went, or an invalid image was tried
 	ages      bool                        // it has had a maximum age
 	overdrawn bool                        // the library took it below its budget, and it has not recovered
+
+	lacksFallback bool     // it has been removed or renamed
+	farewell      farewell // empty unless this is the old name of a group
 }
 
 type pastShape struct {
@@ -191,7 +194,7 @@ func (w *world) judgeLeaving(m *machine) {
 	}
 	w.logf("%v leaves", m)
 	g := m.group
-	m.leaving, g.changedAt = true, w.now
+	m.leaving, m.leftAt, g.changedAt = true, w.now, w.now
 	if m.missedAt == 0 {
 		m.missedAt = w.uptime
 	}

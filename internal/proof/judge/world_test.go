@@ -35,19 +35,22 @@ type world struct {
 	over    bool
 
 	groups     []*group
+	renamed    []*group // what is left of groups under their old names
 	images     map[string]*image
 	machines   []*machine // that are billed, oldest first
 	leases     map[provisioning.ProviderLeaseID]*machine
 	admittedAt time.Duration // of the last call that was not throttled
 	until      [spells]time.Duration
 	cut        cut
-	quota      int // during atQuota
+	quota      int  // during atQuota
+	spoilsBoot bool // the next machine never boots
 	jobs       jobs
 	ledger
 	system jobSystem
 
 	operator operator
 	process  *process // nil while the service is down
+	former   *process // a leader that has lost the run and still lives, or nil
 	records  map[string][]byte
 	uptime   time.Duration // in which the service ran, and its store worked
 }
@@ -92,6 +95,7 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 			w.judgeRegistrations()
 		}
 		w.countHalts()
+		w.attributeCosts()
 	})
 	return w.verdict
 }
@@ -108,13 +112,17 @@ func (w *world) openService() {
 func (w *world) run(d time.Duration) {
 	for end := w.now + d; w.now < end; {
 		limit := end
-		if p := w.process; p != nil && p.nap != nil {
-			if p.nap.rouse(w.now) {
+		roused := false
+		for _, p := range [...]*process{w.process, w.former} {
+			if roused || p == nil || p.nap == nil || p.isFrozen() {
 				continue
 			}
 			limit = min(limit, p.nap.until)
+			roused = p.nap.rouse(w.now)
 		}
-		w.advance(limit)
+		if !roused {
+			w.advance(limit)
+		}
 	}
 }
 
@@ -144,6 +152,7 @@ func (w *world) everyMinute() {
 	}
 	if w.pool != nil {
 		w.attendAll()
+		w.countCosts()
 		if w.scheduler != nil {
 			w.judgeScalerMinute()
 		} else {
@@ -176,6 +185,7 @@ func (w *world) converge() {
 }
 
 func (w *world) tearDown() {
+	w.awaitUnguardedJobs()
 	w.logf("== teardown")
 	w.operator.tearsDown, w.jobs.stopped = true, true
 	for end := max(w.now, slices.Max(w.until[:])) + teardownTime; w.now < end && !w.operator.tornDown; {
@@ -195,11 +205,15 @@ func (w *world) end() {
 	if w.process != nil {
 		w.process.die(0)
 	}
+	if w.former != nil {
+		w.killFormer()
+	}
 	w.run(w.dialTimeout + 5*time.Minute)
 }
 
 func (w *world) group(id provisioning.NodeGroupID) *group {
-	return w.groups[slices.IndexFunc(w.groups, func(g *group) bool { return g.spec.GroupID == id })]
+	all := slices.Concat(w.groups, w.renamed)
+	return all[slices.IndexFunc(all, func(g *group) bool { return g.spec.GroupID == id })]
 }
 
 func (w *world) logf(format string, args ...any) {
