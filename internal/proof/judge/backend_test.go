@@ -82,8 +82,9 @@ func (b backend) callNode(lease provisioning.ProviderLeaseID, effect func(*machi
 func (b backend) listed(m *machine) bool { return b.now >= m.createdAt+listLag }
 
 func (b backend) CreateLease(_ context.Context, req provisioning.CreateLeaseRequest) (result provisioning.CreateLeaseResult, err error) {
-	found := slices.IndexFunc(b.machines, func(m *machine) bool { return m.key == req.Key && b.listed(m) })
-	exists := slices.ContainsFunc(b.machines, func(m *machine) bool { return m.key == req.Key })
+	billed := b.billed()
+	found := slices.IndexFunc(billed, func(m *machine) bool { return m.key == req.Key && b.listed(m) })
+	exists := slices.ContainsFunc(billed, func(m *machine) bool { return m.key == req.Key })
 	image := b.images[req.Spec.Shape.Image]
 	if !b.caller.dead {
 		defer func() { b.noteCreate(req, err) }()
@@ -95,7 +96,7 @@ func (b backend) CreateLease(_ context.Context, req provisioning.CreateLeaseRequ
 	err = b.callProvider(func() error {
 		switch {
 		case found >= 0:
-			result.Lease = b.machines[found].lease
+			result.Lease = billed[found].lease
 		case exists && req.CreatesSent > 0 && req.Now.Sub(req.LastCreateAt) < listLag:
 			return errUnsettled // B3
 		case req.AdoptOnly:
@@ -132,8 +133,12 @@ func (w *world) rent(req provisioning.CreateLeaseRequest, image *image) *machine
 	w.noteSilence(m)
 	w.logf("%v is rented", m)
 	w.judgeRent(m)
-	w.leases[m.lease], w.machines, m.group.rented = m, append(w.machines, m), append(m.group.rented, m)
-	w.held = append(w.held, m)
+	w.leases[m.lease], m.group.rented = m, append(m.group.rented, m)
+	if w.isNeighbor(m) {
+		w.neighbor.machines = append(w.neighbor.machines, m)
+		return m
+	}
+	w.machines, w.held = append(w.machines, m), append(w.held, m)
 	w.system.partition.largest = max(w.system.partition.largest, len(w.machines))
 	m.wasUnwanted = w.isUnwanted(m)
 	if w.spoilsBoot {
@@ -220,7 +225,7 @@ func (b backend) DestroyLease(_ context.Context, req provisioning.DestroyLeaseRe
 	}
 	return b.callProvider(func() error {
 		b.noteDestroy(req.Key)
-		for _, m := range slices.Clone(b.machines) {
+		for _, m := range slices.Clone(b.billed()) {
 			if m.key == req.Key || m.lease == req.Lease {
 				b.stop(m, provisioning.DestroyLease)
 				b.setHealth(m, gone)
@@ -244,7 +249,7 @@ func (b backend) ListMachines(context.Context, provisioning.RunID) iter.Seq2[pro
 	return func(yield func(provisioning.Machine, error) bool) {
 		var list []provisioning.Machine
 		err := b.callProvider(func() error {
-			for _, m := range b.machines {
+			for _, m := range b.billed() {
 				if b.listed(m) {
 					list = append(list, provisioning.Machine{Lease: m.lease, Key: m.key, Dead: m.health == dead, CreatedAt: epoch.Add(m.createdAt)})
 				}

@@ -14,18 +14,22 @@ import (
 
 // These are counted in verdict.seen.
 const (
-	finishedJob   incident = "finished job"
-	waitingMinute incident = "minute that a job waits"
-	machineMinute incident = "minute that a machine is billed"
+	finishedJob     incident = "finished job"
+	waitingMinute   incident = "minute that a job waits"
+	avoidableMinute incident = "minute that a job waits although Max has room"
+	machineMinute   incident = "minute that a machine is billed"
 
 	withHangs incident = ", in a story with an image whose agents hang"
 )
 
 // countCosts is called once a minute. Machines count only while jobs arrive, because that time is
-// the same for each version.
+// the same for each version. Most waiting is due to a burst that exceeds Max, which no library could
+// shorten, so the rest is also counted by itself.
 func (w *world) countCosts() {
 	if !w.operator.tearsDown {
 		w.verdict.seen[waitingMinute] += w.waitingJobs()
+		running := len(w.jobs.open) - w.waitingJobs()
+		w.verdict.seen[avoidableMinute] += max(0, min(w.waitingJobs(), w.pool.Max*w.pool.places()-running))
 	}
 	if !w.jobs.stopped {
 		w.verdict.seen[machineMinute] += len(w.machines)
@@ -36,15 +40,15 @@ func (w *world) countCosts() {
 func (w *world) attributeCosts() {
 	if seen := w.verdict.seen; seen["image whose agents hang"] > 0 {
 		seen[withHangs] = 1
-		for _, cost := range []incident{finishedJob, waitingMinute, machineMinute} {
+		for _, cost := range []incident{finishedJob, waitingMinute, avoidableMinute, machineMinute} {
 			seen[cost+withHangs] = seen[cost]
 		}
 	}
 }
 
 func (v verdict) costs() string {
-	return fmt.Sprintf("%d jobs finished, %d minutes of waiting, %d machine-hours, agents hang: %t",
-		v.seen[finishedJob], v.seen[waitingMinute], v.seen[machineMinute]/60, v.seen[withHangs] > 0)
+	return fmt.Sprintf("%d jobs finished, %d minutes of waiting, %d of them below Max, %d machine-hours, agents hang: %t",
+		v.seen[finishedJob], v.seen[waitingMinute], v.seen[avoidableMinute], v.seen[machineMinute]/60, v.seen[withHangs] > 0)
 }
 
 func (v verdict) noteCosts(t *testing.T) {
@@ -52,8 +56,12 @@ func (v verdict) noteCosts(t *testing.T) {
 		if v.seen[machineMinute+suffix] > 0 {
 			verify.Note(t, "jobs finished"+where, v.seen[finishedJob+suffix])
 			verify.Note(t, "hours that jobs waited"+where, v.seen[waitingMinute+suffix]/60)
+			verify.Note(t, "hours that jobs waited although Max had room"+where, v.seen[avoidableMinute+suffix]/60)
 			verify.Note(t, "machine-hours"+where, v.seen[machineMinute+suffix]/60)
 		}
+	}
+	if v.longestTurnWait > 0 {
+		verify.Note(t, "longest wait of a group for its turn", v.longestTurnWait)
 	}
 	note("", "")
 	note(withHangs, fmt.Sprintf(" in the %d runs with an image whose agents hang", v.seen[withHangs]))

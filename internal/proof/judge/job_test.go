@@ -60,6 +60,7 @@ type work struct {
 	uses            int
 	spent           bool          // by a Discard or an expiry
 	idleAt          time.Duration // when Done was last called for it, or when it joined
+	usefulFor       time.Duration // its boot and its last job, if that was finished
 }
 
 func (w *world) waitingJobs() (n int) {
@@ -88,6 +89,9 @@ func (w *world) submit() {
 	j := &job{id: fmt.Sprintf("job-%04d", w.jobs.total), length: between(random, 20*time.Second, 10*time.Minute), discards: random.IntN(20) == 0}
 	if random.IntN(10) < w.pool.longJobs {
 		j.length = between(random, 30*time.Minute, w.pool.MaxJobTime*3/4)
+	}
+	if w.pool.shortJobs {
+		j.length = between(random, time.Minute, longestShortJob)
 	}
 	if random.IntN(5) == 0 {
 		w.cancelIfWaiting(j, between(random, time.Minute, 20*time.Minute))
@@ -173,7 +177,7 @@ func (w *world) startJob(j *job) {
 			w.after(w.until[networkCut]-w.now, finish)
 		default:
 			w.verdict.seen[finishedJob]++
-			r.succeeded = true
+			r.succeeded, m.usefulFor = true, m.bootedAt-m.createdAt+j.length
 			w.endRun(r, m)
 			w.after(resultLag, func() { w.endClaim(j, true) })
 		}

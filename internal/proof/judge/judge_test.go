@@ -85,6 +85,7 @@ func judge(t *testing.T, stories *rapid.Generator[story], runs int, offences []o
 		if *storyCount > 0 && v.seen[machineMinute] > 0 {
 			t.Logf("costs of %d: %s", number, v.costs())
 		}
+		total.longestTurnWait = max(total.longestTurnWait, v.longestTurnWait)
 		for what, n := range v.seen {
 			total.seen[what] += n
 		}
@@ -117,7 +118,7 @@ func explain(t *testing.T, s story, offences []offence) {
 }
 
 func TestProp_StoriesRepeat(t *testing.T) {
-	for stories, runs := range map[*rapid.Generator[story]]int{groupStories: 5, homeStories: 1, poolStories: 2, agentStories: 1} {
+	for stories, runs := range map[*rapid.Generator[story]]int{groupStories: 5, homeStories: 1, poolStories: 2, agentStories: 1, capStories: 1} {
 		for number := range cmp.Or(*storyCount, runs) {
 			var first, second strings.Builder
 			play(t, stories.Example(number), &first)

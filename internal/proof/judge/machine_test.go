@@ -129,7 +129,7 @@ func (w *world) join(m *machine) {
 	m.joined, m.idleAt = true, w.now
 	w.reportJoin(m)
 	w.takeJob(m)
-	if w.scheduler != nil {
+	if w.scheduler != nil && !w.isNeighbor(m) {
 		w.startShim(m)
 	}
 	switch lifetime := m.between(time.Minute, 6*time.Minute); m.image.flaw {
@@ -200,7 +200,11 @@ func (w *world) fail(m *machine, h health) bool {
 func (w *world) setHealth(m *machine, h health) {
 	if m.health = h; h == gone {
 		m.goneAt = w.now
-		w.machines = slices.DeleteFunc(w.machines, func(other *machine) bool { return other == m })
+		list := &w.machines
+		if w.isNeighbor(m) {
+			list = &w.neighbor.machines
+		}
+		*list = slices.DeleteFunc(*list, func(other *machine) bool { return other == m })
 	}
 }
 

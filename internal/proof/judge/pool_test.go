@@ -22,6 +22,7 @@ type poolSetting struct {
 	spendCap    float64       // 0 means none
 	jobGap      time.Duration // the mean time between two jobs
 	longJobs    int           // in ten
+	shortJobs   bool          // all but the first take one to three minutes
 	defaultBoot bool          // the service sets no BootstrapTimeout, and retry has the longest that may result
 	agentsExit  bool          // after the last job of their machine
 }

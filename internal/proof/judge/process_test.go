@@ -26,6 +26,7 @@ type process struct {
 	controller *provisioning.Controller
 	pool       *pool.Pool         // or nil
 	scalers    []*agents.Scaler   // the first is that of the present group
+	neighbor   *pool.Pool         // or nil
 	home       *phonehome.Backend // or nil
 	hasClaims  bool               // it has taken up the jobs of the process before
 	ctx        context.Context
@@ -70,6 +71,9 @@ func (w *world) start() {
 	} else if w.pool != nil {
 		config = p.withPool(config)
 	}
+	if w.neighbor != nil {
+		config = p.withNeighbor(config)
+	}
 	var err error
 	p.controller, err = provisioning.NewController(config)
 	if errors.Is(err, errDiskFull) {
@@ -82,6 +86,9 @@ func (w *world) start() {
 	p.request(func() error { return p.controller.Run(p.ctx) })
 	if p.pool != nil {
 		p.takeUpJobs()
+	}
+	if p.neighbor != nil {
+		p.serveNeighbor()
 	}
 }
 

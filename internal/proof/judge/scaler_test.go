@@ -119,6 +119,10 @@ var agentStories = rapid.Custom(func(t *rapid.T) story {
 	for i := range 3 { // rapid prefers small numbers, so the seed spreads them
 		some = append(some, own[(rapid.IntRange(0, len(own)).Draw(t, "incident")+int(s.seed%1009)*(i+1))%len(own)])
 	}
+	if p := s.pool; slices.Contains(some, "most agents offline") && oneOf(t, true, true, false) { // that takes a fleet
+		p.Max = max(p.Max, 4)
+		p.Warm, p.jobGap, s.groups[0].Count = p.Max*p.places(), 30*time.Minute, p.Max
+	}
 	s.drawSteps(t, some...)
 	return s
 })

@@ -29,9 +29,7 @@ type shim struct {
 	busySince   time.Duration // when it last got a job while it had none
 	seemedIdle  bool          // its drain began before a survey could show its job
 	jobListed   bool          // a survey has shown its job
-
-	bootFor   time.Duration // from the create until the agent has connected, without the wait for the variables
-	usefulFor time.Duration // that, and its last job
+	bootFor     time.Duration // from the create until the agent has connected, without the wait for the variables
 }
 
 func (w *world) startShim(m *machine) {

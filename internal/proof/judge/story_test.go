@@ -36,19 +36,21 @@ type story struct {
 
 // setting describes the service and its backend.
 type setting struct {
-	seed        uint64 // of boot times and jobs
-	maxInFlight int
-	unreachable provisioning.FailureClass // of a call that does not reach its node
-	dialTimeout time.Duration             // how long such a call takes
-	expired     provisioning.FailureClass // of a call with expired credentials
-	saysAlive   bool                      // the service withdraws its suspicions
-	checks      bool                      // the library checks the agents, and the service has no heartbeats
-	joinsUnseen bool                      // agents join a swarm that a network cut does not hide from them
-	abrupt      bool                      // the teardown begins right after the last step
-	phonesHome  bool                      // the backend is phonehome
-	takesEarly  bool                      // agents take a job before they are ready
-	scheduler   *schedulerSetting         // nil unless a job system assigns the jobs, and a scaler stands for the pool
-	pool        *poolSetting              // nil unless a pool sizes the group
+	seed         uint64 // of boot times and jobs
+	maxInFlight  int
+	unreachable  provisioning.FailureClass // of a call that does not reach its node
+	dialTimeout  time.Duration             // how long such a call takes
+	expired      provisioning.FailureClass // of a call with expired credentials
+	saysAlive    bool                      // the service withdraws its suspicions
+	checks       bool                      // the library checks the agents, and the service has no heartbeats
+	joinsUnseen  bool                      // agents join a swarm that a network cut does not hide from them
+	abrupt       bool                      // the teardown begins right after the last step
+	phonesHome   bool                      // the backend is phonehome
+	takesEarly   bool                      // agents take a job before they are ready
+	scheduler    *schedulerSetting         // nil unless a job system assigns the jobs, and a scaler stands for the pool
+	pool         *poolSetting              // nil unless a pool sizes the group
+	paced        bool                      // the queue is always full, and the finished jobs are counted
+	neighborName provisioning.NodeGroupID  // of a second pool under the same cap, or empty
 }
 
 // A step is one incident.

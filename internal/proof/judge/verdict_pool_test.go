@@ -47,12 +47,10 @@ func (w *world) judgeLoss(j *job) {
 
 // judgePoolRent judges a new machine by the limits (P4, C7), its image and the demand.
 func (w *world) judgePoolRent(m *machine) {
-	g, spend := m.group, m.price
-	for _, other := range w.machines {
-		spend += other.price
-	}
-	if limit := w.operator.shape.MaxSpendPerHour; len(w.machines) >= w.maxInForce()+g.surge() || limit > 0 && spend > limit {
-		w.charge(aboveLimit, "%v is rented beside %v, for %v in all", m, w.machines, spend)
+	g := m.group
+	w.judgeSpend(m)
+	if len(w.machines) >= w.maxInForce()+g.surge() {
+		w.charge(aboveLimit, "%v is rented beside %v", m, w.machines)
 	}
 	// All machines that were rented before the halt fail, too.
 	if m.image.failures >= haltAfter+g.spec.Count+g.surge() && w.hasGoodFallback() {
@@ -62,6 +60,17 @@ func (w *world) judgePoolRent(m *machine) {
 	needed := slices.ContainsFunc(w.needs, func(n need) bool { return n.places > len(g.rented)*w.pool.places() })
 	if !needed && !m.standIn && !w.refills(m) && !w.operator.tearsDown {
 		w.charge(purposeless, "%v is rented for %d waiting jobs, beside %v", m, w.waitingJobs(), w.machines)
+	}
+}
+
+// judgeSpend judges a new machine by the cap.
+func (w *world) judgeSpend(m *machine) {
+	spend := m.price
+	for _, other := range w.billed() {
+		spend += other.price
+	}
+	if limit := w.operator.shape.MaxSpendPerHour; limit > 0 && spend > limit {
+		w.charge(aboveLimit, "%v is rented beside %v, for %v in all", m, w.billed(), spend)
 	}
 }
 

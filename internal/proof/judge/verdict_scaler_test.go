@@ -30,12 +30,10 @@ var scalerOffences = []offence{killedJob, leakedMachine, leftRegistration, secon
 	pastTheBrake, byFormerLeader, withoutCanary, heldByBadBoot, notConverged, failedRequest, aboveLimit, starvation, purposeless}
 
 func (w *world) judgeScalerRent(m *machine) {
-	g, spend := m.group, m.price
-	for _, other := range w.machines {
-		spend += other.price
-	}
-	if limit := w.operator.shape.MaxSpendPerHour; g.count((*machine).isBilled) >= w.pool.Max+g.surge() || limit > 0 && spend > limit {
-		w.charge(aboveLimit, "%v is rented beside %v, for %v in all", m, w.machines, spend)
+	g := m.group
+	w.judgeSpend(m)
+	if g.count((*machine).isBilled) >= w.pool.Max+g.surge() {
+		w.charge(aboveLimit, "%v is rented beside %v", m, w.machines)
 	}
 	if m.image.failures >= haltAfter+g.spec.Count+g.surge() && w.hasGoodFallback() {
 		w.charge(neverHalted, "%v is rented after %d failures", m, m.image.failures)
@@ -132,7 +130,9 @@ func (w *world) brakeMustHold() bool {
 // isSettled reports whether the job system alone speaks against a machine. A young one with a new
 // image is not, because its trouble may be the flaw of that image.
 func (w *world) isSettled(m *machine) bool {
-	isProven := m.image.setAt == 0 || w.now-m.connectedAt > provingTime+longestPartition
+	isProven := m.image.setAt == 0 || slices.ContainsFunc(w.machines, func(other *machine) bool {
+		return other.image == m.image && other.connectedAt != 0 && w.now-other.connectedAt > provingTime+longestPartition
+	})
 	return isProven && w.fit(m) && !w.due(m) && !m.standIn && !m.group.floats() && !m.wasUnwanted && !m.agentExited
 }
 
@@ -216,6 +216,8 @@ func (w *world) judgeAgentBill(m *machine) {
 	case m.readyAt == 0, m.claims > 0, m.silentAt != 0:
 	case w.system.doubted && !m.image.flaw.connects(): // to the scaler, the lie goes on
 		needed = true
+	case !m.image.flaw.connects() && slices.ContainsFunc(w.machines, w.isMissing) && !slices.ContainsFunc(w.machines, w.isConnected):
+		needed = true // that looks like a lie
 	case alone && slices.ContainsFunc(w.machines, func(m *machine) bool { return m.image.flaw != sound }): // no new agent settles the doubt
 		needed = true
 	case !w.isConnected(m):
@@ -229,10 +231,18 @@ func (w *world) judgeAgentBill(m *machine) {
 	if m.hangsAlone = m.hangsAlone || alone; m.hangsAlone {
 		stay += 2 * offlineTime // until the scaler rents a machine to test the list, and for its boot
 	}
+	if w.now < max(w.until[slowCalls], w.until[slowProbes])+reactionTime { // a drain takes several calls and reports
+		stay += reactionTime
+	}
 	if stay += offlineTime + reactionTime; lasts(&m.uselessFor, canGo && !needed, stay) {
 		m.uselessFor = -convergeTime // so that it counts once
 		w.charge(purposeless, "%v has had no purpose for %v", m, stay)
 	}
+}
+
+// isMissing reports whether an agent has lost its connection to the job system, and its machine says that it runs.
+func (w *world) isMissing(m *machine) bool {
+	return m.health == running && (m.image.flaw == agentsHang && m.hangs || m.lingers || w.isCutOff(m))
 }
 
 // wasClosedInVain reports whether a lie has made the scaler drain an agent that has a job.

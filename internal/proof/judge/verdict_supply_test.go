@@ -80,7 +80,7 @@ func (w *world) machinesAreToBeHad() bool {
 // a machine that has vanished, because lists can lag.
 func (w *world) limitsAllowRent(emptySlots int) bool {
 	g := w.groups[0]
-	taken, spend := emptySlots+len(w.doubts), 0.0
+	taken, spend := emptySlots+len(w.doubts), w.neighborSpend()
 	for _, price := range w.doubts {
 		spend += price
 	}

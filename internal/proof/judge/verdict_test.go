@@ -43,10 +43,12 @@ type verdict struct {
 	counts map[offence]int
 	first  map[offence]string
 	seen   map[incident]int
+
+	longestTurnWait time.Duration // of a group under a shared cap
 }
 
 func newVerdict() verdict {
-	return verdict{map[offence]int{}, map[offence]string{}, map[incident]int{}}
+	return verdict{counts: map[offence]int{}, first: map[offence]string{}, seen: map[incident]int{}}
 }
 
 func (w *world) charge(o offence, format string, args ...any) {
@@ -65,8 +67,9 @@ type group struct {
 	ages      bool                        // it has had a maximum age
 	overdrawn bool                        // the library took it below its budget, and it has not recovered
 
-	lacksFallback bool     // it has been removed or renamed
-	farewell      farewell // empty unless this is the old name of a group
+	withoutTurn   time.Duration // since its last rent, it has needed another for so long
+	lacksFallback bool          // it has been removed or renamed
+	farewell      farewell      // empty unless this is the old name of a group
 }
 
 type pastShape struct {
@@ -171,7 +174,11 @@ func (w *world) noteRestore(takenAt time.Duration) {
 // judgeRent allows one machine in each slot, up to Count + Surge.
 func (w *world) judgeRent(m *machine) {
 	g := m.group
-	g.changedAt, m.standIn = w.now, !m.desired()
+	g.changedAt, g.withoutTurn, m.standIn = w.now, 0, !m.desired()
+	if w.isNeighbor(m) {
+		w.judgeSpend(m)
+		return
+	}
 	billed := func(other *machine) bool { return other.health != gone && !other.forgotten }
 	if g.count(func(other *machine) bool { return billed(other) && other.index == m.index }) > 0 {
 		w.charge(rentedTwice, "%v is the second machine of its slot", m)
@@ -197,6 +204,9 @@ func (w *world) judgeLeaving(m *machine) {
 	m.leaving, m.leftAt, g.changedAt = true, w.now, w.now
 	if m.missedAt == 0 {
 		m.missedAt = w.uptime
+	}
+	if w.isNeighbor(m) {
+		return
 	}
 	if w.scheduler != nil {
 		w.judgeScalerLeaving(m)

@@ -46,7 +46,8 @@ type world struct {
 	spoilsBoot bool // the next machine never boots
 	jobs       jobs
 	ledger
-	system jobSystem
+	system   jobSystem
+	neighbor *neighbor // or nil
 
 	operator operator
 	process  *process // nil while the service is down
@@ -87,6 +88,9 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 				w.operate()
 			}
 		}
+		if s.paced {
+			w.judgePace()
+		}
 		if !s.abrupt {
 			w.converge()
 		}
@@ -107,6 +111,9 @@ func (w *world) openService() {
 	w.doubts = map[provisioning.ExternalKey]float64{}
 	w.jobs = jobs{random: rand.New(rand.NewPCG(w.seed, 1)), open: []*job{{id: "first", length: 40 * time.Minute}}}
 	w.arrive()
+	if w.neighborName != "" {
+		w.openNeighbor()
+	}
 }
 
 func (w *world) run(d time.Duration) {
@@ -153,6 +160,9 @@ func (w *world) everyMinute() {
 	if w.pool != nil {
 		w.attendAll()
 		w.countCosts()
+		if w.neighbor != nil {
+			w.judgeTurns()
+		}
 		if w.scheduler != nil {
 			w.judgeScalerMinute()
 		} else {
@@ -194,7 +204,7 @@ func (w *world) tearDown() {
 	if !w.operator.tornDown {
 		w.charge(notConverged, "Teardown does not return")
 	}
-	for _, m := range w.machines {
+	for _, m := range w.billed() {
 		w.charge(leakedMachine, "%v is left after the teardown", m)
 	}
 }
@@ -212,6 +222,9 @@ func (w *world) end() {
 }
 
 func (w *world) group(id provisioning.NodeGroupID) *group {
+	if w.neighbor != nil && id == w.neighborName {
+		return w.neighbor.group
+	}
 	all := slices.Concat(w.groups, w.renamed)
 	return all[slices.IndexFunc(all, func(g *group) bool { return g.spec.GroupID == id })]
 }
