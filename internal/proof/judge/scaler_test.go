@@ -175,7 +175,7 @@ const (
 const offlineTime = 5 * time.Minute
 
 func (s *schedulerSetting) boot() provisioning.BootSpec {
-	boot := provisioning.BootSpec{StartSwactorCommand: "shim"} // the script of agents.Boot would only slow the store down
+	boot := agents.Boot("agent")
 	if s.probes {
 		boot.Env = map[string]string{agents.ProbeVariable: "probe"}
 	}

@@ -225,7 +225,11 @@ func (w *world) judgeAgentBill(m *machine) {
 	case !m.leaving && slices.ContainsFunc(w.machines, w.wasClosedInVain): // the free places of that one are lost
 		needed = true
 	}
-	if m.group.count(func(m *machine) bool { return m.hangs && m.health == running }) >= 2 { // that looks like a lie
+	// Two hung agents look like a lie. If they are over half of their group, they go through the brake
+	// one by one, so the last stays although it is alone by then.
+	hanging := m.group.count(func(m *machine) bool { return m.hangs && m.health == running })
+	ready := m.group.count(func(m *machine) bool { return m.isBilled() && m.readyAt != 0 && !m.leaving })
+	if m.inOutage = m.inOutage || m.hangs && hanging >= 2 && 2*hanging > ready; hanging >= 2 || m.inOutage {
 		stay += w.pool.MaxJobTime
 	}
 	if m.hangsAlone = m.hangsAlone || alone; m.hangsAlone {
