@@ -8,6 +8,11 @@
 // the shortest form of a story that fails, with its log, name its test and run
 //
 //	go test -tags proof ./internal/proof/judge -run JobService -story N
+//
+// To compare two versions of the library, play the same stories with each. This prints
+// how long the jobs of 100 stories waited, and how many hours their machines were billed:
+//
+//	go test -tags proof ./internal/proof/judge -run FailingAgents -v -verify -stories 100 -from 100001
 package judge
 
 import (

@@ -194,7 +194,7 @@ func (w *world) judgeBadBoots() {
 			continue
 		}
 		w.verdict.seen["minute in which a job waits for a bad boot"]++
-		isKept := m.group.keepTime() > 0 && m.leaving
+		isKept := m.group.keepTime() > 0 && !w.limitsAllowRent(w.sleepingSlots()) // for inspection, in the only place that is left
 		if age := w.now - m.createdAt; age > badBootTime && w.calmFor > badBootTime+time.Minute && !isKept {
 			w.charge(heldByBadBoot, "%v was rented %v ago", m, age.Truncate(time.Second))
 		}
