@@ -33,7 +33,7 @@ func (w *world) hangAgent(m *machine, _ step) bool {
 	if !w.isConnected(m) || m.claims > 0 {
 		return false
 	}
-	w.noteBadLuck(m)
+	w.noteBadLuckWithin(m, provingTime)
 	w.hang(m)
 	return true
 }
@@ -112,7 +112,7 @@ func (w *world) disconnectMost(s step) bool {
 			continue
 		}
 		w.logf("the agent of %v is cut off", m)
-		w.noteBadLuck(m)
+		w.noteBadLuckWithin(m, provingTime)
 		if m.offlineUntil = w.now + lasts; !w.scheduler.probes || m.claims == 0 {
 			w.system.partition.machines = append(w.system.partition.machines, m)
 		}

@@ -142,6 +142,7 @@ func (w *world) rent(req provisioning.CreateLeaseRequest, image *image) *machine
 	w.system.partition.largest = max(w.system.partition.largest, len(w.machines))
 	m.wasUnwanted = w.isUnwanted(m)
 	if w.spoilsBoot {
+		m.isLoneBadBoot = !slices.ContainsFunc(m.group.rented, m.group.lastsAsBadBoot)
 		w.spoilsBoot, m.neverBoots = false, true
 		w.fail(m, hung)
 	}

@@ -38,23 +38,25 @@ type need struct {
 
 // poolStanding is what the verdict needs to know about a machine of a pool.
 type poolStanding struct {
-	price       float64
-	drained     bool // the library has asked for a drain, so it did not take it for lost
-	retired     bool
-	wasUnwanted bool          // its group has been removed or renamed in its lifetime
-	failed      bool          // it or its agent died before the library began to end it
-	resized     bool          // it is from before ledger.resizedAt
-	relieved    bool          // it had its turn with a job on it, so it gets a successor
-	inOutage    bool          // it was silent together with another machine
-	answeredAt  time.Duration // its last create, from which its billed periods count
-	bootedAt    time.Duration // when the library saw its join
-	leftAt      time.Duration // when the library began to end it
-	closedAt    time.Duration // when it was relieved although it was fit, or 0
-	goneAt      time.Duration // when it vanished, and then when the library destroyed it
-	silentAt    time.Duration // since when the library may suspect it, or 0
-	heardFor    time.Duration // since it was last silent
-	spareAt     time.Duration // the last instant of uptime at which the pool could give it back, or 0
-	uselessFor  time.Duration // it has been billed without a purpose
+	price         float64
+	drained       bool // the library has asked for a drain, so it did not take it for lost
+	retired       bool
+	wasUnwanted   bool          // its group has been removed or renamed in its lifetime
+	isLoneBadBoot bool          // it never boots, and the machine before it did
+	idleInPause   bool          // it had no job at some time in PauseAll, which is not long over
+	failed        bool          // it or its agent died before the library began to end it
+	resized       bool          // it is from before ledger.resizedAt
+	relieved      bool          // it had its turn with a job on it, so it gets a successor
+	inOutage      bool          // it was silent together with another machine
+	answeredAt    time.Duration // its last create, from which its billed periods count
+	bootedAt      time.Duration // when the library saw its join
+	leftAt        time.Duration // when the library began to end it
+	closedAt      time.Duration // when it was relieved although it was fit, or 0
+	goneAt        time.Duration // when it vanished, and then when the library destroyed it
+	silentAt      time.Duration // since when the library may suspect it, or 0
+	heardFor      time.Duration // since it was last silent
+	spareAt       time.Duration // the last instant of uptime at which the pool could give it back, or 0
+	uselessFor    time.Duration // it has been billed without a purpose
 }
 
 // trial is what the machines of a pool have shown about an image.

@@ -43,7 +43,7 @@ func (w *world) judgeScalerRent(m *machine) {
 // judgeScalerLeaving judges the first call that is meant to end a machine.
 func (w *world) judgeScalerLeaving(m *machine) {
 	m.uselessFor, m.seemedIdle = 0, m.claims > 0 && w.now-m.busySince <= surveyAge+latency
-	m.seemedIdle = m.seemedIdle || w.wasCutOff(m)
+	m.seemedIdle = m.seemedIdle || w.wasCutOff(m) || m.idleInPause // the pause has delayed its release
 	w.judgeBrake(m)
 	switch flaw := m.image.flaw; {
 	case flaw == agentsHang && m.hangs && m.uses*w.pool.MaxUses == 0:
@@ -161,6 +161,7 @@ func (w *world) judgeScalerMinute() {
 		w.verdict.seen["minute in which the brake must hold"]++
 	}
 	for _, m := range w.machines {
+		m.idleInPause = w.during(pausedAll) && m.claims == 0 || m.idleInPause && (w.now < w.until[pausedAll]+reactionTime || !w.serves())
 		w.judgeAgentBill(m)
 	}
 }
@@ -190,7 +191,7 @@ func (w *world) judgeBadBoots() {
 	lasts(&w.calmFor, calm, 0)
 	coming := func(m *machine) bool { return !m.neverBoots && m.connectedAt == 0 && !m.leaving }
 	for _, m := range w.machines {
-		if !m.neverBoots || !w.pool.defaultBoot || m.standIn || m.wasUnwanted || w.waitingJobs() <= w.roomOn(coming) {
+		if !m.isLoneBadBoot || !w.pool.defaultBoot || m.standIn || m.wasUnwanted || w.waitingJobs() <= w.roomOn(coming) {
 			continue
 		}
 		w.verdict.seen["minute in which a job waits for a bad boot"]++
@@ -199,6 +200,12 @@ func (w *world) judgeBadBoots() {
 			w.charge(heldByBadBoot, "%v was rented %v ago", m, age.Truncate(time.Second))
 		}
 	}
+}
+
+// lastsAsBadBoot reports whether a machine has never booted, and no other has since it went. A second
+// such machine looks like a network cut or a slow image, and a successor would not help with those.
+func (g *group) lastsAsBadBoot(m *machine) bool {
+	return m.neverBoots && (m.isBilled() || !slices.ContainsFunc(g.rented, func(other *machine) bool { return other.bootedAt > m.goneAt }))
 }
 
 // judgeAgentBill looks for a machine that stays although no job needs it.
@@ -211,8 +218,9 @@ func (w *world) judgeAgentBill(m *machine) {
 		needed, stay = false, w.pool.MaxJobTime+drainMargin+w.pool.retry.BootstrapTimeout+m.group.keepTime()
 	case w.isCutOff(m):
 		needed = true
-	case m.lingers && !w.scheduler.probes && w.waitingJobs() == 0 && !slices.ContainsFunc(w.machines, w.isConnected):
-		needed = true // the list may be wrong, and no job pays for the doubt
+	case m.lingers && !w.scheduler.probes && !slices.ContainsFunc(w.machines, w.isConnected) &&
+		(w.waitingJobs() == 0 || slices.ContainsFunc(w.machines, w.boots)):
+		needed = true // the list may be wrong, and either no job waits or a new agent is about to settle that
 	case m.readyAt == 0, m.claims > 0, m.silentAt != 0:
 	case w.system.doubted && !m.image.flaw.connects(): // to the scaler, the lie goes on
 		needed = true

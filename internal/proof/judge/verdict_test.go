@@ -130,8 +130,11 @@ func (w *world) recentShapes(g *group) []pastShape {
 }
 
 // noteBadLuck records trouble that the library cannot tell from a flaw of the image.
-func (w *world) noteBadLuck(m *machine) {
-	if !m.unlucky && (m.readyAt == 0 || w.uptime-m.readyAt <= provisioning.DefaultStableAfter+time.Minute) {
+func (w *world) noteBadLuck(m *machine) { w.noteBadLuckWithin(m, provisioning.DefaultStableAfter) }
+
+// noteBadLuckWithin does so for trouble that counts against the image until a machine has a given age.
+func (w *world) noteBadLuckWithin(m *machine, age time.Duration) {
+	if !m.unlucky && (m.readyAt == 0 || w.uptime-m.readyAt <= age+time.Minute) {
 		m.unlucky = true
 		m.image.unlucky++
 		m.image.cutOff = m.image.cutOff || m.health == running && !w.reachable(m) && !m.image.halted
