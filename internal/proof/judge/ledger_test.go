@@ -27,7 +27,6 @@ type ledger struct {
 	maxBefore    int                                  // the Max in force until then
 	besideRoom   time.Duration                        // for so long, jobs have waited beside a free place
 	withoutRent  time.Duration                        // and for a machine that could be rented
-	calmFor      time.Duration                        // for so long, nothing has kept a scaler from renting
 }
 
 // A need says how many rents the jobs justified at an instant of uptime.
@@ -56,6 +55,7 @@ type poolStanding struct {
 	silentAt      time.Duration // since when the library may suspect it, or 0
 	heardFor      time.Duration // since it was last silent
 	spareAt       time.Duration // the last instant of uptime at which the pool could give it back, or 0
+	heldJobsFor   time.Duration // jobs have waited for its boot, which will never end
 	uselessFor    time.Duration // it has been billed without a purpose
 }
 

@@ -188,16 +188,18 @@ const badBootTime = 10 * time.Minute
 // judgeBadBoots looks for a job that still waits for a machine that has never reported.
 func (w *world) judgeBadBoots() {
 	calm := w.serves() && w.systemWorks() && w.machinesAreToBeHad() && !w.during(slowCalls)
-	lasts(&w.calmFor, calm, 0)
 	coming := func(m *machine) bool { return !m.neverBoots && m.connectedAt == 0 && !m.leaving }
 	for _, m := range w.machines {
-		if !m.isLoneBadBoot || !w.pool.defaultBoot || m.standIn || m.wasUnwanted || w.waitingJobs() <= w.roomOn(coming) {
+		if !m.isLoneBadBoot || !w.pool.defaultBoot || m.standIn || m.wasUnwanted {
 			continue
 		}
-		w.verdict.seen["minute in which a job waits for a bad boot"]++
 		isKept := m.group.keepTime() > 0 && !w.limitsAllowRent(w.sleepingSlots()) // for inspection, in the only place that is left
-		if age := w.now - m.createdAt; age > badBootTime && w.calmFor > badBootTime+time.Minute && !isKept {
-			w.charge(heldByBadBoot, "%v was rented %v ago", m, age.Truncate(time.Second))
+		holds := calm && !isKept && w.waitingJobs() > w.roomOn(coming)
+		if holds {
+			w.verdict.seen["minute in which a job waits for a bad boot"]++
+		}
+		if lasts(&m.heldJobsFor, holds, badBootTime) {
+			w.charge(heldByBadBoot, "%v was rented %v ago", m, (w.now - m.createdAt).Truncate(time.Second))
 		}
 	}
 }
