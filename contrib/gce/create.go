@@ -70,7 +70,7 @@ func (p *Provider) insert(ctx context.Context, req provisioning.CreateLeaseReque
 		return nil
 	case isConflict(err): // another insert came first
 		result, lookErr = p.lookBack(ctx, req, lease)
-	case errors.Is(err, errFailed) && isRefusal(err): // the instance may not have vanished yet
+	case errors.Is(err, errFailed): // whatever its code is, the operation is over, and the instance shows what it has left
 		result.refusal = err
 		result.instance, lookErr = p.find(ctx, lease, req.Key)
 	}
@@ -87,6 +87,9 @@ func (p *Provider) insert(ctx context.Context, req provisioning.CreateLeaseReque
 
 // reject returns a refusal as Rejected, unless an earlier create may still take effect (B3).
 func (p *Provider) reject(req provisioning.CreateLeaseRequest, refusal error) error {
+	if e, ok := errors.AsType[*apiError](refusal); ok && e.throttles() {
+		return provisioning.Throttled(refusal)
+	}
 	if settling := sshboot.SettlingCreate(p.config.Settle, &req); settling != nil {
 		return fmt.Errorf("%s; %w", refusal.Error(), settling) // only the text: the refusal is not final
 	}

@@ -49,8 +49,9 @@ func TestErrors(t *testing.T) {
 		{soldOut, true, provisioning.ClassRejected, provisioning.ErrCapacity},
 		{failure(503, "RESOURCE_POOL_EXHAUSTED", "none left"), true, provisioning.ClassRejected, provisioning.ErrCapacity},
 		{noQuota, true, provisioning.ClassRejected, provisioning.ErrQuota},
-		{failure(400, "IP_SPACE_EXHAUSTED", "IP space is exhausted."), true, provisioning.ClassRejected, nil},
-		{internalError, true, provisioning.ClassAmbiguous, nil},
+		{failure(400, "IP_SPACE_EXHAUSTED", "IP space is exhausted."), true, provisioning.ClassRejected, provisioning.ErrQuota},
+		{failure(403, "RESOURCE_OPERATION_RATE_EXCEEDED", "Operation rate exceeded for resource"), true, provisioning.ClassNotStarted, provisioning.ErrThrottled},
+		{internalError, true, provisioning.ClassRejected, nil},
 	} {
 		inProject(t, func(t *testing.T, p *project) {
 			if c.later {
@@ -220,9 +221,7 @@ func TestFailedInsertLeavesAnInstance(t *testing.T) {
 		req := first()
 		req.Key.Attempt++
 		p.FailOperation(gcetest.Insert, internalError, "RUNNING")
-		_, err = provider.CreateLease(t.Context(), req)
-		providertest.Failed(t, err, provisioning.ClassAmbiguous, nil)
-		p.rent(provider, providertest.Again(req, time.Second))
+		p.rent(provider, req)
 		require.Equal(t, 2, p.Calls(gcetest.Insert))
 	})
 }

@@ -3,8 +3,10 @@
 package gceprovisioning
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"time"
 
@@ -12,15 +14,6 @@ import (
 
 	"github.com/swactor/provisioning"
 )
-
-// keepHostKeys is user data for Google's guest agent. By default the agent replaces the host
-// keys at the first boot, and the controller would then refuse to log in.
-const keepHostKeys = `#cloud-config
-write_files:
-  - path: /etc/default/instance_configs.cfg
-    append: true
-    content: "\n[InstanceSetup]\nset_host_keys = false\n"
-`
 
 // describe returns the instance of an attempt. The error is ErrConfig.
 //
@@ -45,7 +38,7 @@ func (p *Provider) describe(req provisioning.CreateLeaseRequest) (*compute.Insta
 	if wanted.DeletionProtection {
 		return nil, fmt.Errorf("%w: Instance sets DeletionProtection, so the machine could not be given back", ErrConfig)
 	}
-	userData, err := p.userData(req, (*instance)(wanted).entry(entryUserData))
+	entry, text, err := p.bootEntry(req, (*instance)(wanted))
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
@@ -53,21 +46,26 @@ func (p *Provider) describe(req provisioning.CreateLeaseRequest) (*compute.Insta
 	wanted.Name = nameOf(req.Key)
 	wanted.Labels = mergeLabels(wanted.Labels, shape.ProviderLabels, ours)
 	wanted.Disks = ownDisks(wanted.Disks, mergeLabels(shape.ProviderLabels, ours))
-	wanted.Metadata = withEntry(withEntry(wanted.Metadata, entryKey, req.Key.Label()), entryUserData, userData)
+	wanted.Metadata = withEntry(withEntry(wanted.Metadata, entryKey, req.Key.Label()), entry, text)
 	wanted.Scheduling = schedule(wanted.Scheduling, shape.Interruptible, p.config.Lifetime)
+	if wanted.Scheduling.OnHostMaintenance == "" && cannotMigrate(wanted) {
+		// A restarted instance would run without its agent. One that stays off is replaced.
+		wanted.Scheduling.OnHostMaintenance = "TERMINATE"
+		wanted.Scheduling.AutomaticRestart = cmp.Or(wanted.Scheduling.AutomaticRestart, new(false))
+	}
 	return wanted, nil
 }
 
-// userData merges the user data from Config.Instance with the rest.
-func (p *Provider) userData(req provisioning.CreateLeaseRequest, own string) (string, error) {
-	var guestAgent, script string
-	if p.config.Secret != nil {
-		guestAgent = keepHostKeys
-	}
-	if p.config.Script != nil {
-		script = p.config.Script(req)
-	}
-	return p.config.Secret.UserData(req.Key, guestAgent, own, p.config.UserData, script)
+// gpuType matches the machine types that come with GPUs, such as a2-highgpu-1g, a4x-highgpu-4g
+// and g2-standard-4. g1-small has none.
+var gpuType = regexp.MustCompile(`^[ag][2-9]x?-`)
+
+// cannotMigrate reports whether an instance has a GPU. Google moves other instances to another
+// host before a maintenance, and refuses one with a GPU unless the request says to stop it
+// instead. That cannot be the default for all, because E2 refuses it. See
+// https://cloud.google.com/compute/docs/gpus/gpu-host-maintenance.
+func cannotMigrate(in *compute.Instance) bool {
+	return len(in.GuestAccelerators) > 0 || gpuType.MatchString(lastSegment(in.MachineType))
 }
 
 // mergeLabels returns a new map. Of two values for a key, the later one holds.

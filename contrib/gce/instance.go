@@ -30,6 +30,8 @@ const (
 	entryKey = "swactor-key"
 	// entryUserData is the metadata entry that cloud-init reads.
 	entryUserData = "user-data"
+	// entryStartup is the metadata entry that Google's guest environment runs at each boot.
+	entryStartup = "startup-script"
 )
 
 func nameOf(key provisioning.ExternalKey) string { return key.Name(63) }

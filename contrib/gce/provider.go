@@ -53,6 +53,11 @@ type Config struct {
 	// Script returns a sh script that the machine runs once as root, such as
 	// phonehome.Config.Script. It must return the same text for each create of an attempt.
 	Script func(provisioning.CreateLeaseRequest) string
+	// NoCloudInit says that your own images lack cloud-init, for example because they are built
+	// on Google's Debian. UserData and Script then run once as the "startup-script". That needs
+	// a nil Secret, and UserData must be a script. Google's public images of Debian and
+	// Enterprise Linux are recognized without this field.
+	NoCloudInit bool
 	// Lifetime limits the bill if your service never comes back: Google deletes each
 	// instance after it has run for this long. With sshboot, its node is drained and
 	// replaced before that. It is 30 s to 120 days, or zero for no limit.
@@ -96,6 +101,9 @@ func New(config Config) (*Provider, error) {
 	}
 	if _, err := config.Secret.UserData(provisioning.ExternalKey{}, config.UserData); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
+	}
+	if config.NoCloudInit && config.needsCloudInit() != "" {
+		return nil, fmt.Errorf("%w: NoCloudInit is set, but %s needs cloud-init", ErrConfig, config.needsCloudInit())
 	}
 	config.Settle = cmp.Or(config.Settle, DefaultSettle)
 	p := &Provider{config: config}
@@ -211,6 +219,9 @@ func (p *Provider) ValidateGroup(group provisioning.NodeGroupSpec) []provisionin
 	}
 	faults.Check(!valid, "shape.providerLabels", "must be at most 60 labels of up to 63 lower-case letters, digits, '-' and '_', whose keys begin with a letter")
 	faults.Check(!strings.Contains(shape.Image, "global/images/"), "shape.image", "must be the path of an image, such as projects/PROJECT/global/images/family/FAMILY")
+	// Config.Instance may choose another image, or install cloud-init with a startup script.
+	faults.Check(withoutCloudInit.MatchString(shape.Image) && p.config.needsCloudInit() != "" && p.config.Instance == nil, "shape.image",
+		"has no cloud-init, which "+p.config.needsCloudInit()+" needs: use Ubuntu, or phonehome with scripts only")
 	faults.Check(!resourceName.MatchString(shape.InstanceType), "shape.instanceType", "must be the name of a machine type, such as e2-small")
 	faults.Check(!resourceName.MatchString(shape.Zone), "shape.zone", "must be the name of a zone, such as us-central1-a")
 	faults.Check(shape.Region != "" && shape.Zone != "" && shape.Region != regionOf(shape.Zone), "shape.region", "must be the region of the zone, or empty")

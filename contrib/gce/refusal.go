@@ -29,17 +29,41 @@ type apiError struct {
 
 func (e *apiError) Error() string { return fmt.Sprintf("gce: %s: %s", e.code, e.message) }
 
-// aboutShape matches a message about the zone, the machine type, the image or the size of the
-// boot disk. An unknown network or service account has the same codes.
-var aboutShape = regexp.MustCompile(`field '(zone|resource\.machineType|resource\.disks\[0\]\.initializeParams\.(sourceImage|diskSizeGb))'` +
-	`|/global/images/[^']*' was not found|^Permission denied on 'locations/`)
+// aboutShape matches a message about the zone, the machine type, the image or the boot disk, or
+// about two of them that do not go together. An unknown network or service account has the
+// same codes, so only the text tells them apart.
+var aboutShape = regexp.MustCompile(strings.Join([]string{
+	`field '(zone|resource\.machineType|resource\.disks\[0\]\.initializeParams\.(sourceImage|diskSizeGb|diskType))'`,
+	`/global/images/[^']*' was not found`,
+	`^Permission denied on 'locations/`,
+	`is not found or access is unauthorized`,      // a zone that the project may not use; from SkyPilot
+	`'compute\.images\.useReadOnly' permission`,   // github.com/skypilot-org/skypilot/issues/4329
+	`boot disk architecture .* is not compatible`, // github.com/related-sciences/gce-github-runner/issues/46
+	`features are not compatible|disk type cannot be used`,
+	`not support live migration`, // see cannotMigrate
+}, "|"))
 
-// Unwrap returns ErrCapacity, ErrQuota, ErrInvalidSpec or nil.
+// has reports whether the code contains a word in upper case. An answer spells a code as
+// "quotaExceeded" and an operation as "QUOTA_EXCEEDED". An operation may have several codes.
+func (e *apiError) has(word string) bool {
+	return strings.Contains(strings.ToUpper(strings.ReplaceAll(e.code, "_", "")), strings.ReplaceAll(word, "_", ""))
+}
+
+// throttles reports whether a rate quota is used up. Google says so with the status 403. The
+// codes are rateLimitExceeded and userRateLimitExceeded in an answer. An operation has
+// RESOURCE_OPERATION_RATE_EXCEEDED if, for example, too many disks are made from one image.
+func (e *apiError) throttles() bool { return e.has("RATE_LIMIT_EXCEEDED") || e.has("RATE_EXCEEDED") }
+
+// Unwrap returns ErrCapacity, ErrQuota, ErrInvalidSpec or nil. The discovery document lists no
+// codes. These are the ones that two clients of Google handle: the cluster autoscaler of
+// Kubernetes in cloudprovider/gce/autoscaling_gce_client.go, and SkyPilot in its _gcp_handler.
 func (e *apiError) Unwrap() error {
 	switch {
-	case strings.Contains(e.code, "RESOURCE_POOL_EXHAUSTED"): // also with ZONE_ and _WITH_DETAILS
+	case e.has("RESOURCE_POOL_EXHAUSTED"), e.has("INSUFFICIENT_CAPACITY"): // the first also with ZONE_ and _WITH_DETAILS
 		return provisioning.ErrCapacity
-	case strings.Contains(strings.ToUpper(e.code), "QUOTA"):
+	case strings.Contains(e.message, "due to preemption"): // its code, UNSUPPORTED_OPERATION, says too little
+		return provisioning.ErrCapacity
+	case e.has("QUOTA"), e.has("IP_SPACE_EXHAUSTED"): // a full subnetwork has room again when an instance goes
 		return provisioning.ErrQuota
 	case e.status/100 == 4 && aboutShape.MatchString(e.message):
 		return provisioning.ErrInvalidSpec
@@ -61,7 +85,7 @@ func callError(err error) error {
 		if len(answer.Errors) > 0 {
 			e.code = cmp.Or(answer.Errors[0].Reason, e.code)
 		}
-		if err = e; e.code == "rateLimitExceeded" || e.code == "userRateLimitExceeded" { // with the status 403
+		if err = e; e.throttles() {
 			return provisioning.Throttled(err)
 		}
 	}
@@ -89,7 +113,7 @@ var refusals = []int{
 	http.StatusPreconditionFailed, http.StatusRequestEntityTooLarge,
 }
 
-// isRefusal reports whether err proves that an insert has made no working instance.
+// isRefusal reports whether the answer to an insert proves that it has started no operation.
 func isRefusal(err error) bool {
 	if e, ok := errors.AsType[*apiError](err); ok {
 		return !errors.Is(err, provisioning.ErrThrottled) && (e.Unwrap() != nil || slices.Contains(refusals, e.status))
