@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"regexp"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -62,6 +63,7 @@ func (p *Provider) describe(req provisioning.CreateLeaseRequest) (*armcompute.Vi
 		vm.Properties.EvictionPolicy = new(armcompute.VirtualMachineEvictionPolicyTypesDelete)
 		vm.Properties.BillingProfile = &armcompute.BillingProfile{MaxPrice: new(*cmp.Or(shape.MaxPricePerHour, new(-1.0)))} // -1 is the regular price
 	}
+	p.config.apply(vm, shape.Image)
 	if p.config.VM != nil {
 		p.config.VM(req, vm)
 	}
@@ -71,6 +73,54 @@ func (p *Provider) describe(req provisioning.CreateLeaseRequest) (*armcompute.Vi
 	vm.Tags = tagsOf(req, vm.Tags)
 	tieParts(vm)
 	return vm, p.mergeCustomData(req, vm.Properties.OSProfile)
+}
+
+// osDiskTypes are the types that the SDK knows, without the two that only a data disk can have.
+var osDiskTypes = slices.DeleteFunc(armcompute.PossibleStorageAccountTypesValues(), func(t armcompute.StorageAccountTypes) bool {
+	return t == armcompute.StorageAccountTypesUltraSSDLRS || t == armcompute.StorageAccountTypesPremiumV2LRS
+})
+
+// apply adds the optional fields to a VM. One that is not set leaves the request as it is.
+func (c *Config) apply(vm *armcompute.VirtualMachine, image string) {
+	if c.TrustedLaunch {
+		vm.Properties.SecurityProfile = &armcompute.SecurityProfile{
+			SecurityType: new(armcompute.SecurityTypesTrustedLaunch),
+			UefiSettings: &armcompute.UefiSettings{SecureBootEnabled: new(true), VTpmEnabled: new(true)},
+		}
+	}
+	if c.DiskType != "" {
+		vm.Properties.StorageProfile.OSDisk.ManagedDisk = &armcompute.ManagedDiskParameters{StorageAccountType: new(armcompute.StorageAccountTypes(c.DiskType))}
+	}
+	if len(c.Identities) > 0 {
+		vm.Identity = &armcompute.VirtualMachineIdentity{
+			Type: new(armcompute.ResourceIdentityTypeUserAssigned), UserAssignedIdentities: make(map[string]*armcompute.UserAssignedIdentitiesValue),
+		}
+		for _, id := range c.Identities {
+			vm.Identity.UserAssignedIdentities[id] = new(armcompute.UserAssignedIdentitiesValue)
+		}
+	}
+	if c.BootDiagnostics {
+		vm.Properties.DiagnosticsProfile = &armcompute.DiagnosticsProfile{BootDiagnostics: &armcompute.BootDiagnostics{Enabled: new(true)}}
+	}
+	if plan, ok := c.planOf(image); ok {
+		vm.Plan = &armcompute.Plan{Publisher: &plan.Publisher, Product: &plan.Product, Name: &plan.Name}
+	}
+}
+
+// imageVersion matches the end of "publisher:offer:sku:1.2.3" and of a gallery's ".../versions/1.2.3".
+var imageVersion = regexp.MustCompile(`(?i)(:|/versions/)[^:/]*$`)
+
+// planOf returns the plan of an image, or else that for all its versions. Azure ignores the case
+// of an image.
+func (c *Config) planOf(image string) (Plan, bool) {
+	for _, name := range []string{image, imageVersion.ReplaceAllString(image, "")} {
+		for _, key := range slices.Sorted(maps.Keys(c.Plans)) {
+			if strings.EqualFold(key, name) {
+				return c.Plans[key], true
+			}
+		}
+	}
+	return Plan{}, false
 }
 
 // imageOf returns the image of a shape, or nil if the text names none.

@@ -157,3 +157,54 @@ func TestConfig(t *testing.T) {
 		require.ErrorContains(t, err, text)
 	}
 }
+
+// A file can hold the fields of the first day. Without them the request has none of their parts.
+func TestPlainFields(t *testing.T) {
+	const identity = groupPath + "/providers/Microsoft.ManagedIdentity/userAssignedIdentities/agent"
+	var config Config
+	require.NoError(t, json.Unmarshal([]byte(`{"trustedLaunch": true, "diskType": "Premium_LRS", "identities": ["`+identity+`"], "bootDiagnostics": true,
+		"plans": {"canonical:ubuntu-24_04-lts:server": {"publisher": "canonical", "product": "pro", "name": "server"}}}`), &config))
+	parts := func(config Config) (text []byte) {
+		simulate(t, config, func(t *testing.T, s *subscription, p *Provider) {
+			s.edit(string(rent(t, p, group.Shape)), func(m *machine) {
+				var err error
+				vm := m.order.Properties
+				text, err = json.Marshal([]any{vm.SecurityProfile, vm.StorageProfile.OSDisk.ManagedDisk, m.order.Identity, vm.DiagnosticsProfile, m.order.Plan})
+				require.NoError(t, err)
+			})
+		})
+		return text
+	}
+	require.JSONEq(t, `[null, null, null, null, null]`, string(parts(Config{})))
+	require.JSONEq(t, `[
+		{"securityType": "TrustedLaunch", "uefiSettings": {"secureBootEnabled": true, "vTpmEnabled": true}},
+		{"storageAccountType": "Premium_LRS"},
+		{"type": "UserAssigned", "userAssignedIdentities": {"`+identity+`": {}}},
+		{"bootDiagnostics": {"enabled": true}},
+		{"publisher": "canonical", "product": "pro", "name": "server"}]`, string(parts(config)))
+}
+
+func TestPlanOfAnImage(t *testing.T) {
+	const gallery = groupPath + "/providers/Microsoft.Compute/galleries/g/images/agent"
+	config := Config{Plans: map[string]Plan{"a:b:c": {Name: "any"}, "a:b:c:2": {Name: "second"}, gallery: {Name: "own"}}}
+	for image, want := range map[string]string{
+		"A:b:c:latest": "any", "a:b:c:2": "second", "a:b:cd:1": "", gallery: "own", gallery + "/versions/1.0.0": "own", gallery + "-2": "",
+	} {
+		plan, _ := config.planOf(image)
+		require.Equal(t, want, plan.Name, image)
+	}
+}
+
+func TestBadPlainFields(t *testing.T) {
+	for want, config := range map[string]Config{
+		`not "premium"`:               {DiskType: "premium"},
+		`not "UltraSSD_LRS"`:          {DiskType: "UltraSSD_LRS"},
+		"of a user-assigned identity": {Identities: []string{"agent"}},
+		"needs a Publisher":           {Plans: map[string]Plan{"a:b:c": {Name: "c"}}},
+		`"rocky" in Plans`:            {Plans: map[string]Plan{"rocky": {"a", "b", "c"}}},
+	} {
+		_, err := New(complete(config, newSubscription().url, providertest.Loopback()))
+		require.ErrorIs(t, err, ErrConfig)
+		require.ErrorContains(t, err, want)
+	}
+}

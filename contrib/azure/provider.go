@@ -8,8 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"log/slog"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
@@ -46,6 +50,23 @@ type Config struct {
 	// Address is the kind of address that the controller connects to. It must not be IPv6.
 	Address sshboot.AddressKind
 
+	// TrustedLaunch gives the VMs secure boot and a virtual TPM. Some gallery images require it.
+	// The image and the size must be of generation 2.
+	TrustedLaunch bool
+	// DiskType is the type of the OS disk, such as "Premium_LRS" or "StandardSSD_LRS". Empty
+	// leaves the choice to Azure.
+	DiskType string
+	// Identities are the resource IDs of user-assigned managed identities for the VMs. Each
+	// process on a VM can use them.
+	Identities []string
+	// BootDiagnostics keeps the console log of each VM, in storage that Azure manages. Without it,
+	// nothing shows why a VM does not boot or does not report.
+	BootDiagnostics bool
+	// Plans has the purchase plans of marketplace images, and of images built from them. Azure
+	// refuses such an image without its plan, and any other image with one. A key is the Image of a
+	// shape, with or without its version, such as "publisher:offer:sku".
+	Plans map[string]Plan
+
 	// Secret makes the keys of the machines. Use the same one for sshboot.
 	Secret sshboot.Secret
 	// SSHKey is a public key, as a line of authorized_keys. It may log in to all machines as
@@ -56,9 +77,10 @@ type Config struct {
 	// Script returns a sh script that the machine runs once as root, such as
 	// phonehome.Config.Script. It must return the same text for each create of an attempt.
 	Script func(provisioning.CreateLeaseRequest) string
-	// VM edits a VM before it is created, for example to add a disk or an identity. It may be
-	// nil. It must make the same changes for each create of an attempt. Afterwards the provider
-	// adds its tags, and merges the CustomData that VM has set with the other user data.
+	// VM edits a VM before it is created, for example to add a disk, and sees the fields above
+	// applied. It may be nil. It must make the same changes for each create of an attempt.
+	// Afterwards the provider adds its tags, and merges the CustomData that VM has set with the
+	// other user data.
 	VM func(provisioning.CreateLeaseRequest, *armcompute.VirtualMachine)
 
 	// Settle is the settle time. Default 2 min.
@@ -68,6 +90,10 @@ type Config struct {
 	ClientOptions arm.ClientOptions
 }
 
+// Plan is the purchase plan of a marketplace image, as "az vm image show" prints it. All fields
+// are required.
+type Plan struct{ Publisher, Product, Name string }
+
 // Provider is a [sshboot.Provider] and a [provisioning.GroupValidator]. The name of a VM
 // follows from the attempt, and is unique in its resource group.
 type Provider struct {
@@ -76,6 +102,8 @@ type Provider struct {
 	arm     *arm.Client // reads resources by their IDs
 	pollGap time.Duration
 	cloud   sshboot.Cloud // destroys VMs
+
+	statesRefused sync.Once // warns
 }
 
 // ErrConfig: a [Config] is not valid.
@@ -101,6 +129,21 @@ func (c *Config) validate() error {
 		return errors.New("the settle time must not be negative")
 	case !c.Address.Valid(), c.Address == sshboot.IPv6Address, c.Address == sshboot.PublicAddress && c.NoPublicAddress:
 		return fmt.Errorf("the VMs have no address of the kind %q", c.Address)
+	case c.DiskType != "" && !slices.Contains(osDiskTypes, armcompute.StorageAccountTypes(c.DiskType)):
+		return fmt.Errorf("DiskType must be one of %v, not %q", osDiskTypes, c.DiskType)
+	}
+	for _, id := range c.Identities {
+		if !isID(id, "Microsoft.ManagedIdentity/userAssignedIdentities") {
+			return fmt.Errorf("%q is not the resource ID of a user-assigned identity", id)
+		}
+	}
+	for _, image := range slices.Sorted(maps.Keys(c.Plans)) {
+		if plan := c.Plans[image]; plan.Publisher == "" || plan.Product == "" || plan.Name == "" {
+			return fmt.Errorf("the plan of %q needs a Publisher, a Product and a Name", image)
+		}
+		if imageOf(image) == nil && imageOf(image+":latest") == nil {
+			return fmt.Errorf("%q in Plans is neither publisher:offer:sku nor an image", image)
+		}
 	}
 	_, err := c.customData(provisioning.ExternalKey{}, c.UserData)
 	return err
@@ -119,6 +162,7 @@ func New(config Config) (*Provider, error) {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
 	config.Settle = cmp.Or(config.Settle, DefaultSettle)
+	config.Identities, config.Plans = slices.Clone(config.Identities), maps.Clone(config.Plans)
 
 	options, signer := config.ClientOptions, credential{config.Credential}
 	options.Retry = policy.RetryOptions{MaxRetries: -1} // the driver has to know of each create
@@ -151,7 +195,7 @@ func (p *Provider) CreateLease(ctx context.Context, req provisioning.CreateLease
 		// Without the condition, the same request would update a VM that exists.
 		poller, err := p.vms.BeginCreateOrUpdate(ctx, ref.group, ref.name, *vm, &armcompute.VirtualMachinesClientBeginCreateOrUpdateOptions{IfNoneMatch: new("*")})
 		if err == nil {
-			return created(ref, await(ctx, poller, p.pollGap))
+			return created(ref, req.Spec.Shape, await(ctx, poller, p.pollGap))
 		}
 		err = interpret(err)
 		switch r := refusalIn(err); {
@@ -171,7 +215,7 @@ func (p *Provider) CreateLease(ctx context.Context, req provisioning.CreateLease
 	case err != nil:
 		return none, provisioning.Ambiguous(err)
 	case vm != nil:
-		return created(ref, p.awaitProvisioned(ctx, ref, vm))
+		return created(ref, req.Spec.Shape, p.awaitProvisioned(ctx, ref, vm))
 	case settling != nil && !req.AdoptOnly:
 		return none, fmt.Errorf("%s; %w", answer.Error(), settling) // only the text: the refusal is not final
 	case settling != nil:
@@ -181,8 +225,10 @@ func (p *Provider) CreateLease(ctx context.Context, req provisioning.CreateLease
 }
 
 // created returns the answer to a create whose VM exists. err is the result of the wait for it.
-func created(ref vmRef, err error) (provisioning.CreateLeaseResult, error) {
+func created(ref vmRef, shape provisioning.NodeShape, err error) (provisioning.CreateLeaseResult, error) {
 	switch {
+	case shape.Interruptible && evicted(err): // with the lease, so that the VM is deleted even if a read has only lagged
+		return provisioning.CreateLeaseResult{}, provisioning.LeaseLostWith(ref.lease(), fmt.Errorf("%w: %w", provisioning.ErrCapacity, err))
 	case errors.Is(err, errFailed): // a VM stays even if Azure has found no host for it
 		return provisioning.CreateLeaseResult{}, provisioning.LeaseLostWith(ref.lease(), err)
 	case err != nil:
@@ -251,13 +297,18 @@ func (p *Provider) destroy(ctx context.Context, lease provisioning.ProviderLease
 }
 
 // ListMachines yields the VMs of a run. It takes two lists, because that of the resource
-// group lacks the power states, and that with the power states lacks the tags.
+// group lacks the power states, and that with the power states lacks the tags. If the
+// credential may not read the second, it logs a warning once, and yields no VM as dead.
 func (p *Provider) ListMachines(ctx context.Context, run provisioning.RunID) iter.Seq2[provisioning.Machine, error] {
 	return func(yield func(provisioning.Machine, error) bool) {
 		var states map[vmRef]state
 		machines, err := p.listRun(ctx, run)
 		if len(machines) > 0 {
 			states, err = p.listStates(ctx)
+			if r := refusalIn(err); r != nil && r.status == http.StatusForbidden { // the first list still shows which VMs are gone
+				p.statesRefused.Do(func() { slog.Warn("azureprovisioning: the inventory cannot find stopped VMs", "err", err) })
+				err = nil
+			}
 		}
 		if err != nil {
 			yield(provisioning.Machine{}, err)

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore/policy"
@@ -65,32 +66,66 @@ func (r *refusal) Error() string {
 	return text
 }
 
+// causes has the codes that tell the cause by themselves, in lower case, because Azure's
+// documents and its answers differ in case. The SDK lists no codes. These are from Microsoft's
+// article on common error messages of VMs, and from pkg/errors/consts.go of
+// Azure/azure-sdk-for-go-extensions, which Karpenter uses.
+var causes = map[string]error{
+	"allocationfailed":                      provisioning.ErrCapacity,
+	"zonalallocationfailed":                 provisioning.ErrCapacity,
+	"overconstrainedallocationrequest":      provisioning.ErrCapacity,
+	"overconstrainedzonalallocationrequest": provisioning.ErrCapacity,
+	"skunotavailable":                       provisioning.ErrCapacity,
+	"spotpricegreaterthanprovidedmaxprice":  provisioning.ErrCapacity,
+
+	"quotaexceeded":          provisioning.ErrQuota,
+	"subnetisfull":           provisioning.ErrQuota, // it has room again when a VM goes
+	"insufficientsubnetsize": provisioning.ErrQuota,
+
+	"platformimagenotfound":                provisioning.ErrInvalidSpec,
+	"galleryimagenotfound":                 provisioning.ErrInvalidSpec,
+	"imagenotfound":                        provisioning.ErrInvalidSpec,
+	"subscriptionnotauthorizedforimage":    provisioning.ErrInvalidSpec,
+	"vmmarketplaceinvalidinput":            provisioning.ErrInvalidSpec, // the plan is missing or wrong
+	"marketplacepurchaseeligibilityfailed": provisioning.ErrInvalidSpec, // the terms of the image are not accepted
+}
+
+// Other codes, such as OperationNotAllowed, InvalidParameter and BadRequest, have many causes. A
+// wrong key or subnet has them too, so the target or the text has to tell.
 var (
 	aboutQuota = regexp.MustCompile(`(?i)\bquota\b`)
-	aboutShape = regexp.MustCompile(`(?i)^(imageReference|vmSize|osDisk\.diskSizeGB)\b`)
+	shapeField = regexp.MustCompile(`(?i)^(imageReference|vmSize|osDisk\.diskSizeGB)\b`)
+	aboutShape = regexp.MustCompile(`(?i)smaller than the size .* image|the image .* cannot be found|requested VM size .* is not available in the current region|` +
+		`cannot boot|TrustedLaunch`) // the image has another generation, disk controller or security type than the size
 )
 
-// Unwrap returns ErrCapacity, ErrQuota, ErrInvalidSpec or nil. The codes for a failed allocation,
-// and the text of a quota, are those that Karpenter for Azure looks for.
+// Unwrap returns ErrCapacity, ErrQuota, ErrInvalidSpec or nil.
 func (r *refusal) Unwrap() error {
-	switch r.Code {
-	case "AllocationFailed", "ZonalAllocationFailed", "OverconstrainedAllocationRequest", "OverconstrainedZonalAllocationRequest",
-		"SkuNotAvailable", "SpotPriceGreaterThanProvidedMaxPrice":
-		return provisioning.ErrCapacity
-	case "QuotaExceeded", "PublicIPCountLimitReached":
+	switch code := strings.ToLower(r.Code); {
+	case r.status == http.StatusTooManyRequests: // its text speaks of a quota too
+		return nil
+	case causes[code] != nil:
+		return causes[code]
+	case strings.HasSuffix(code, "publicipcountlimitreached"), // also for static addresses alone
+		code == "operationnotallowed" && aboutQuota.MatchString(r.Message):
 		return provisioning.ErrQuota
-	case "OperationNotAllowed":
-		if aboutQuota.MatchString(r.Message) && r.status != http.StatusTooManyRequests { // throttling has this code too
-			return provisioning.ErrQuota
-		}
-	case "PlatformImageNotFound", "GalleryImageNotFound", "ImageNotFound":
+	case r.status/100 != 5 && (shapeField.MatchString(r.Target) || aboutShape.MatchString(r.Message)):
 		return provisioning.ErrInvalidSpec
-	case "InvalidParameter", "NotFound": // a wrong key or subnet has the same codes
-		if aboutShape.MatchString(r.Target) {
-			return provisioning.ErrInvalidSpec
+	}
+	for i := range r.Details { // the failure of a part, such as the network interface
+		if cause := r.Details[i].Unwrap(); cause != nil {
+			return cause
 		}
 	}
 	return nil
+}
+
+// evicted reports whether the error of a create says that Azure has taken its VM away, if that
+// is a Spot VM. The eviction is a delete, which preempts the operation of the create. A later call
+// sees only that the VM ends or is gone.
+func evicted(err error) bool {
+	r := refusalIn(err)
+	return errors.Is(err, errEnded) || errors.Is(err, errVanished) || r != nil && strings.EqualFold(r.Code, "OperationPreempted")
 }
 
 // final reports whether Azure has looked at the request and turned it down.
