@@ -36,7 +36,8 @@ type Program struct {
 }
 
 // CheckProgram checks a program against the rules in the README of the provider. Each failure
-// says what the program did and what to change.
+// says what the program did and what to change. With -v you see it at once, and also what the
+// check waits for.
 //
 // It rents up to three machines, which costs money, and connects to none. It gives them back
 // at its end and after Ctrl-C, so run it with -timeout 0. It sees only what the program prints:
@@ -59,6 +60,8 @@ type check struct {
 	run      provisioning.RunID
 	logf     func(format string, args ...any)
 	rentals  []*rental
+
+	interrupted func() error // not nil after Ctrl-C
 }
 
 // rental is an attempt that may have a machine.
@@ -70,9 +73,14 @@ type rental struct {
 	gone      bool
 }
 
-// finding returns the error for a broken rule.
-func finding(instead, format string, args ...any) error {
-	return fmt.Errorf(format+"\n    instead: %s", append(args, instead)...)
+// finding returns the error for a broken rule. It also logs it at once, because the cleanup that
+// follows can take minutes. A call that Ctrl-C has cut off has broken no rule.
+func (c *check) finding(instead, format string, args ...any) error {
+	err := fmt.Errorf(format+"\n    instead: %s", append(args, instead)...)
+	if c.interrupted() == nil {
+		c.logf("Found: %v", err)
+	}
+	return err
 }
 
 func checkProgram(ctx context.Context, p Program, dir string, logf func(string, ...any)) error {
@@ -88,7 +96,7 @@ func checkProgram(ctx context.Context, p Program, dir string, logf func(string, 
 	}
 	p.Patience = cmp.Or(p.Patience, 10*time.Minute)
 	p.Config.Settle = cmp.Or(p.Config.Settle, commandprovisioning.DefaultSettle)
-	c := &check{Program: p, provider: provider, run: provisioning.NewRunID(), logf: logf,
+	c := &check{Program: p, provider: provider, run: provisioning.NewRunID(), logf: logf, interrupted: ctx.Err,
 		program: program.Program{Command: p.Config.Command, Env: p.Config.Env, MaxOutput: p.Config.MaxOutput}}
 	if _, err := c.list(ctx); err != nil { // the cleanup will need a list
 		return errors.Join(err, errors.New("nothing was rented"))
@@ -126,13 +134,19 @@ func call(ctx context.Context, do func(context.Context) error) error {
 	})
 }
 
-// await repeats look until it returns true or an error. It returns false after the timeout.
-func await(ctx context.Context, timeout time.Duration, look func() (bool, error)) (bool, error) {
+// await repeats look until it returns true or an error. It returns false after the timeout. If it
+// has to wait, it says for what, and repeats that once a minute.
+func (c *check) await(ctx context.Context, timeout time.Duration, what string, look func() (bool, error)) (bool, error) {
 	end := time.Now().Add(timeout)
+	var saidAt time.Time
 	for pause := 50 * time.Millisecond; ; pause = min(2*pause, 5*time.Second) {
 		last := !time.Now().Before(end)
 		if done, err := look(); done || err != nil || last {
 			return done, err
+		}
+		if time.Since(saidAt) >= time.Minute {
+			saidAt = time.Now()
+			c.logf("Waiting up to %v %s.", max(time.Until(end).Round(time.Second), time.Second), what)
 		}
 		select {
 		case <-time.After(min(pause, time.Until(end))):
@@ -156,7 +170,7 @@ func (c *check) cleanUp() error {
 		c.logf("Making sure that no machine has the label %s. This can take the settle time, %v.", r.key.Label(), c.Config.Settle)
 		var failure error
 		refusals := 0
-		gone, err := await(ctx, c.Config.Settle+c.Patience, func() (bool, error) {
+		gone, err := c.await(ctx, c.Config.Settle+c.Patience, "until the machine is surely gone", func() (bool, error) {
 			failure = call(ctx, func(ctx context.Context) error {
 				return c.provider.DestroyLease(ctx, provisioning.DestroyLeaseRequest{ // a program may have sent two creates
 					Key: r.key, Lease: r.lease, CreatesSent: 2, LastCreateAt: r.createdAt, Now: time.Now()})

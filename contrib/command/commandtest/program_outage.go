@@ -57,13 +57,13 @@ func (c *check) checkOutage(ctx context.Context, dir string) error {
 	const mustFail = `fail if the tool fails: begin a bash script with "set -euo pipefail", and turn no error into an empty result`
 	var findings []error
 	if call(ctx, func(ctx context.Context) error { _, err := o.broken.List(ctx, c.run); return err }) == nil {
-		findings = append(findings, finding(mustFail, "list succeeds although %s fails, so an outage would read as the loss of all machines", c.Tool))
+		findings = append(findings, o.finding(mustFail, "list succeeds although %s fails, so an outage would read as the loss of all machines", c.Tool))
 	}
 	if !o.exists("calls") { // a create would reach the cloud
-		return finding("name the command that the program calls, and let the program find it on the PATH", "list does not run %s", c.Tool)
+		return o.finding("name the command that the program calls, and let the program find it on the PATH", "list does not run %s", c.Tool)
 	}
 	if c.Config.Get && call(ctx, func(ctx context.Context) error { _, err := o.broken.Get(ctx, c.run, "1"); return err }) == nil {
-		findings = append(findings, finding("print [] only if the cloud says that there is no such machine, and fail after any other error",
+		findings = append(findings, o.finding("print [] only if the cloud says that there is no such machine, and fail after any other error",
 			"get succeeds although %s fails, so an outage would read as the loss of a machine", c.Tool))
 	}
 	return errors.Join(append(findings, o.checkFailedCreate(ctx, mustFail), o.checkCutCreate(ctx))...)
@@ -100,13 +100,13 @@ func (o *outage) checkFailedCreate(ctx context.Context, mustFail string) error {
 	var findings []error
 	switch err := o.create(ctx, o.newRental(), shape); provisioning.CreateLease.Classify(err) {
 	case provisioning.ClassNone:
-		findings = append(findings, finding(mustFail, "create succeeds although %s fails", o.Tool))
+		findings = append(findings, o.finding(mustFail, "create succeeds although %s fails", o.Tool))
 	case provisioning.ClassRejected, provisioning.ClassNotStarted:
-		findings = append(findings, finding("exit with 110 to 114 only if the message of the cloud proves that no machine exists, and with 1 otherwise",
+		findings = append(findings, o.finding("exit with 110 to 114 only if the message of the cloud proves that no machine exists, and with 1 otherwise",
 			"create promises that no machine exists after an unknown error of %s: %w", o.Tool, err))
 	}
 	if o.exists("evaluated") {
-		findings = append(findings, finding(`pass each value as an argument, such as "$MACHINE_IMAGE", and never to eval or sh -c`,
+		findings = append(findings, o.finding(`pass each value as an argument, such as "$MACHINE_IMAGE", and never to eval or sh -c`,
 			"create runs a value of the shape as shell text"))
 	}
 
@@ -134,18 +134,18 @@ func (o *outage) checkCutCreate(ctx context.Context) error {
 	defer cut()
 	ended := make(chan error, 1)
 	go func() { ended <- o.create(running, r, o.Group.Shape) }()
-	_, err := await(ctx, provisioning.DefaultOperationTimeout, func() (bool, error) { return o.exists("calls") || len(ended) > 0, nil })
+	_, err := o.await(ctx, provisioning.DefaultOperationTimeout, "until create runs "+o.Tool, func() (bool, error) { return o.exists("calls") || len(ended) > 0, nil })
 	cut()
 	outcome := <-ended
 	if err := errors.Join(err, os.Remove(o.file("hold"))); err != nil {
 		return err
 	}
 	if !o.exists("calls") {
-		return finding("name the command that the program calls, and let the program find it on the PATH", "create does not run %s; its error is %v", o.Tool, outcome)
+		return o.finding("name the command that the program calls, and let the program find it on the PATH", "create does not run %s; its error is %v", o.Tool, outcome)
 	}
-	survived, err := await(ctx, time.Second, func() (bool, error) { return o.exists("survived"), nil })
+	survived, err := o.await(ctx, time.Second, "to see whether "+o.Tool+" outlives the create", func() (bool, error) { return o.exists("survived"), nil })
 	if survived {
-		return finding(`keep the tool in the process group of the program: use "timeout --foreground", and neither setsid nor "set -m"`,
+		return o.finding(`keep the tool in the process group of the program: use "timeout --foreground", and neither setsid nor "set -m"`,
 			"%s outlives a create that is killed, so it could rent a machine that nobody looks for", o.Tool)
 	}
 	return err

@@ -28,7 +28,7 @@ func checkWith(ctx context.Context, t *testing.T, mistake string, logged func(st
 		Env:     []string{"CLOUD=" + cloud, "BIN=" + bin, "PATH=" + bin + ":" + os.Getenv("PATH")},
 		Get:     true, Secret: make(sshboot.Secret, 32), Settle: 200 * time.Millisecond, ListGap: time.Millisecond,
 	}}, t.TempDir(), func(format string, args ...any) { logged(fmt.Sprintf(format, args...)) })
-	machines, _ := filepath.Glob(cloud + "/*")
+	machines, _ := filepath.Glob(cloud + "/[^.]*")
 	return len(machines), err
 }
 
@@ -36,8 +36,8 @@ func TestCheckProgram(t *testing.T) {
 	// rewrite passes the list through sed.
 	rewrite := func(script string) string { return `list) cloud show | sed '` + script + `'; exit ;;` }
 	for name, c := range map[string]struct {
-		mistake, finding, instead, warning string
-		left                               int
+		mistake, finding, instead, warning, waits string
+		left                                      int
 	}{
 		"none":               {},
 		"JSON lines":         {mistake: rewrite(`s/[][]//g`), finding: "it printed nothing", instead: "print one array"},
@@ -58,6 +58,9 @@ func TestCheckProgram(t *testing.T) {
 		"last page":          {mistake: rewrite(`s/{.*},//`), finding: "list lacks", instead: "print all machines"},
 		"dead at first":      {mistake: rewrite(`s/false/true/g`), finding: "as dead", instead: "still starts"},
 		"no address":         {mistake: rewrite(`s/127.0.0.1//g`), finding: "no address", instead: `"address"`},
+		"placeholder":        {mistake: rewrite(`s/127.0.0.1/0.0.0.0/g`), finding: "no address", instead: `"address"`, waits: "until list prints an address"},
+		"deleted as dead": {mistake: `destroy) touch "$CLOUD/.off"; exit ;; list) [ ! -e "$CLOUD/.off" ] || { cloud show | sed s/false/true/g; exit; } ;;`,
+			finding: "after its destroy", instead: "leave deleted machines out", waits: "leave it out of the list", left: 2},
 		"get finds nothing":  {mistake: `get) MACHINE_ID=0 ;;`, finding: "get does not print", instead: "as list does"},
 		"destroys all":       {mistake: `destroy) rm "$CLOUD"/*; exit ;;`, finding: "has also removed", instead: "only the machine"},
 		"destroys none":      {mistake: `destroy) exit ;;`, finding: "after its destroy", instead: "do not only stop", left: 2},
@@ -70,9 +73,9 @@ func TestCheckProgram(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			var warnings string
+			var warnings, log string
 			left, err := checkWith(t.Context(), t, c.mistake, func(line string) {
-				if strings.HasPrefix(line, "Warning") {
+				if log += line + "\n"; strings.HasPrefix(line, "Warning") {
 					warnings += line
 				}
 			})
@@ -84,6 +87,9 @@ func TestCheckProgram(t *testing.T) {
 				return
 			}
 			require.ErrorContains(t, err, c.finding)
+			beforeCleanup, _, _ := strings.Cut(log, "Making sure")
+			require.Contains(t, beforeCleanup, c.finding)
+			require.Contains(t, beforeCleanup, c.waits)
 			_, advice, _ := strings.Cut(err.Error(), "instead: ")
 			require.Contains(t, advice, c.instead)
 			require.Equal(t, c.left, strings.Count(err.Error(), "may still be billed"), "%v", err)

@@ -7,6 +7,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -14,14 +16,14 @@ import (
 
 // Machine is an element of the array that list and get print.
 type Machine struct {
-	ID        ID        `json:"id"`
-	Label     Label     `json:"label"`
-	Address   string    `json:"address"`
-	Port      uint16    `json:"port"`
-	Dead      bool      `json:"dead"`
-	Silent    bool      `json:"silent"`
-	CreatedAt time.Time `json:"createdAt"`
-	Status    string    `json:"status"` // only for messages
+	ID        ID
+	Label     Label
+	Address   string // empty while it has none
+	Port      uint16
+	Dead      bool
+	Silent    bool
+	CreatedAt time.Time
+	Status    string // only for messages
 }
 
 // Machines is the answer of list or get.
@@ -59,8 +61,9 @@ type Label struct {
 
 // UnmarshalJSON implements [json.Unmarshaler].
 func (l *Label) UnmarshalJSON(text []byte) error {
-	l.present = true
-	return json.Unmarshal(text, &l.Text)
+	err := json.Unmarshal(text, &l.Text)
+	l.Text, l.present = strings.TrimSpace(l.Text), true // one that a script has read from a file ends in a newline
+	return err
 }
 
 // parse takes only one whole array. It takes no JSON lines: a pipeline whose first command
@@ -69,9 +72,8 @@ func parse(out []byte) (Machines, error) {
 	if len(bytes.TrimSpace(out)) == 0 {
 		return nil, errors.New("it printed nothing; print [] if there is no machine")
 	}
-	var all []Machine
+	var all []json.RawMessage
 	decoder := json.NewDecoder(bytes.NewReader(out))
-	decoder.DisallowUnknownFields() // a misspelled "dead" would keep dead machines
 	switch err := decoder.Decode(&all); {
 	case err != nil:
 		return nil, err
@@ -82,22 +84,55 @@ func parse(out []byte) (Machines, error) {
 	}
 	// Pages that shift show a machine twice. The copy must not count as a surplus machine.
 	machines := make(Machines, len(all))
-	for i, m := range all {
+	for i, element := range all {
+		m, err := parseMachine(element)
+		if err != nil {
+			return nil, fmt.Errorf("element %d: %w", i, err)
+		}
 		earlier, again := machines[m.ID]
-		switch {
-		case m.ID == "" || !m.Label.present:
-			return nil, fmt.Errorf(`element %d lacks "id" or "label"`, i)
-		case !m.Label.ofAttempt(): // a machine of somebody else may have any ID
-		case !m.ID.valid():
-			return nil, fmt.Errorf("the ID %q is not one word of at most %d bytes, or begins with a hyphen, a quote or a bracket", m.ID, maxID)
-		case !isWord(m.Address):
-			return nil, fmt.Errorf("the address %q of machine %s is not one word", m.Address, m.ID)
-		case again && earlier.Label.ofAttempt() && earlier.Label != m.Label:
-			return nil, fmt.Errorf("two machines have the ID %s", m.ID)
+		if again && m.Label.ofAttempt() && earlier.Label.ofAttempt() && earlier.Label != m.Label {
+			return nil, fmt.Errorf(`element %d: "id": two machines have the ID %s`, i, m.ID)
 		}
 		if !again || m.Label.ofAttempt() {
 			machines[m.ID] = m
 		}
 	}
 	return machines, nil
+}
+
+// parseMachine reads one element. Its error names the field. Like package json, it ignores the
+// case of a name.
+func parseMachine(element json.RawMessage) (m Machine, err error) {
+	var values map[string]json.RawMessage
+	if err := json.Unmarshal(element, &values); err != nil {
+		return m, fmt.Errorf("%.100s is no object", element)
+	}
+	var createdAt json.RawMessage
+	fields := map[string]any{
+		"id": &m.ID, "label": &m.Label, "address": &m.Address, "port": &m.Port,
+		"dead": &m.Dead, "silent": &m.Silent, "createdat": &createdAt, "status": &m.Status,
+	}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		field, known := fields[strings.ToLower(name)]
+		if !known { // a misspelled "dead" would keep dead machines
+			return m, fmt.Errorf("unknown field %q", name)
+		}
+		if err := json.Unmarshal(values[name], field); err != nil {
+			return m, fmt.Errorf("%q cannot be %.100s: %w", name, values[name], err)
+		}
+	}
+	m.ID, m.Address = ID(strings.TrimSpace(string(m.ID))), readAddress(m.Address)
+	m.CreatedAt, err = readTime(createdAt)
+	switch {
+	case m.ID == "" || !m.Label.present:
+		return m, errors.New(`it lacks "id" or "label"`)
+	case !m.Label.ofAttempt(): // a machine of somebody else may have any ID, address and time
+	case !m.ID.valid():
+		return m, fmt.Errorf(`"id": the ID %q is not one word of at most %d bytes, or begins with a hyphen, a quote or a bracket`, m.ID, maxID)
+	case !isWord(m.Address):
+		return m, fmt.Errorf(`"address": %q of machine %s is not one word`, m.Address, m.ID)
+	case err != nil:
+		return m, fmt.Errorf(`"createdAt" of machine %s: %w`, m.ID, err)
+	}
+	return m, nil
 }
