@@ -698,7 +698,7 @@ func TestExplanationsAsJSON(t *testing.T) {
 		"sentence":"w-0: waiting 2m0s more at most for CreateLease 1/2; the outcome of an earlier CreateLease is unknown; CreateLease 1/1 outlived its deadline and is still running after 1s, since 2030-01-02T03:04:05Z [R5 await-operation]",
 		"waitingFor":"the return of CreateLease 1/1, or the deadline",
 		"rule":{"number":5,"name":"await-operation","why":"a node has one operation at a time; at its deadline the driver ends it"},
-		"until":"2030-01-02T03:06:06Z","now":"2030-01-02T03:04:06Z","since":"2030-01-02T03:04:06Z","notReadySince":"2030-01-02T03:04:05Z",
+		"until":"2030-01-02T03:06:06Z","now":"2030-01-02T03:04:06Z","since":"2030-01-02T03:04:06Z","notReadySince":"2030-01-02T03:04:05Z","endsAt":"2030-01-02T03:34:05Z",
 		"pending":"CreateLease","pendingId":{"attempt":1,"sequence":2},"failures":1,"lastError":"CreateLease: boom","unresolved":"CreateLease",
 		"stillRunning":{"operation":{"attempt":1,"sequence":1},"kind":"CreateLease","node":"w-0","since":"2030-01-02T03:04:05Z","expired":true}}`, string(text))
 

@@ -118,6 +118,9 @@ func ftEndpointIs(m *ManagedNode) { m.Record.Connection = &SSHEndpoint{Host: "19
 func ftCreatedNow(m *ManagedNode) {
 	m.Retry.CreatesSent, m.Retry.LastCreateAt = m.Retry.CreatesSent+1, ftNow
 }
+func ftInDoubt(m *ManagedNode) {
+	m.Retry.Ambiguous, m.Retry.StageDeadline = CreateLease, ftAfter(DefaultAmbiguousCreateTimeout)
+}
 func ftForgotten(m *ManagedNode) { m.Retry.Ambiguous = NoOperation }
 func ftNoSession(m *ManagedNode) { m.ActiveBootstrap = "" }
 func ftEarlyDropped(m *ManagedNode) {
@@ -222,7 +225,7 @@ func TestFold_CreateLease(t *testing.T) {
 			then: ftAll(ftCreatedNow, ftLeaseIs, ftForgotten)},
 
 		ftFold{why: "a success without a lease, Active: a machine may exist", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassNone, ftWithEndpoint),
-			then: ftAll(ftCreatedNow, doubt, ftBacksOff("CreateLease: the success names no lease"))},
+			then: ftAll(ftCreatedNow, ftInDoubt, ftBacksOff("CreateLease: the success names no lease"))},
 		ftFold{why: "a success without a lease, Deleting", from: ftGivenUpOn(kind, ftRequested), see: ftDone(kind, ClassNone),
 			then: ftAll(ftCreatedNow, doubt, ftBacksOff("CreateLease: the success names no lease"))},
 		ftFold{why: "a success without a lease, Failed", from: ftAlreadyFailed(kind, ftRequested), see: ftDone(kind, ClassNone), then: ftAll(ftCreatedNow, doubt)},
@@ -243,7 +246,7 @@ func TestFold_CreateLease(t *testing.T) {
 		ftFold{why: "out of capacity, Failed: the first failure stands", from: ftAlreadyFailed(kind, ftRequested, doubt),
 			see: ftDone(kind, ClassRejected, ftBecause(OutOfCapacity)), then: ftAll(ftForgotten)},
 		ftFold{why: "out of capacity, or not: still ambiguous", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassAmbiguous, ftBecause(OutOfCapacity)),
-			then: ftAll(ftCreatedNow, doubt, ftBacksOff("CreateLease: out of capacity: no luck"))},
+			then: ftAll(ftCreatedNow, ftInDoubt, ftBacksOff("CreateLease: out of capacity: no luck"))},
 		ftFold{why: "never started, and out of capacity: the attempt goes on", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassNotStarted, ftBecause(OutOfCapacity)),
 			then: ftAll(ftCreatedNow, ftBacksOff("CreateLease: out of capacity: no luck"))},
 		ftFold{why: "the quota is reached: another attempt would meet it too", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassRejected, ftBecause(QuotaReached)),
@@ -251,13 +254,13 @@ func TestFold_CreateLease(t *testing.T) {
 		ftFold{why: "a cause that does not exist is none", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassRejected, ftBecause(failureCauses)),
 			then: ftAll(ftBacksOff(failed))},
 
-		ftFold{why: "Ambiguous, Active", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassAmbiguous), then: ftAll(ftCreatedNow, doubt, ftBacksOff(failed))},
+		ftFold{why: "Ambiguous, Active", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassAmbiguous), then: ftAll(ftCreatedNow, ftInDoubt, ftBacksOff(failed))},
 		ftFold{why: "Ambiguous, Deleting", from: ftGivenUpOn(kind, ftRequested), see: ftDone(kind, ClassAmbiguous), then: ftAll(ftCreatedNow, doubt, ftBacksOff(failed))},
 		ftFold{why: "Ambiguous, Deleting: asked, still ambiguous, and counted to no limit", from: ftNode(ftRequested, ftFailures(2, 1), ftDeleting, ftPending(kind), ftResolving),
 			see: ftDone(kind, ClassAmbiguous), then: ftBacksOff(failed)},
 		ftFold{why: "Ambiguous, Failed", from: ftAlreadyFailed(kind, ftRequested), see: ftDone(kind, ClassAmbiguous), then: ftAll(ftCreatedNow, doubt)},
 		ftFold{why: "Ambiguous without a word", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassAmbiguous, func(c *Completion) { c.Message = "" }),
-			then: ftAll(ftCreatedNow, doubt, ftBacksOff("CreateLease: Ambiguous"))},
+			then: ftAll(ftCreatedNow, ftInDoubt, ftBacksOff("CreateLease: Ambiguous"))},
 
 		ftFold{why: "NotStarted, Active", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassNotStarted), then: ftAll(ftCreatedNow, ftBacksOff(failed))},
 		ftFold{why: "NotStarted, Active: an earlier create is still ambiguous", from: ftActive(kind, ftRequested, doubt), see: ftDone(kind, ClassNotStarted), then: ftAll(ftCreatedNow, ftBacksOff(failed))},
@@ -291,9 +294,9 @@ func TestFold_UnusableAnswers(t *testing.T) {
 	tooLong := func(what string) string { return what + " ID has more than 1024 bytes" }
 	ftFolds(t,
 		ftFold{why: "a lease that cannot be kept", from: ftNode(ftRequested, ftPending(CreateLease)), see: ftDone(CreateLease, ClassNone, func(c *Completion) { c.Lease = ProviderLeaseID(long) }),
-			then: ftAll(ftCreatedNow, ftAmbiguous(CreateLease), ftBacksOff(tooLong("CreateLease: the lease")))},
+			then: ftAll(ftCreatedNow, ftInDoubt, ftBacksOff(tooLong("CreateLease: the lease")))},
 		ftFold{why: "a dead machine that cannot be named is not taken for nothing", from: ftNode(ftRequested, ftPending(CreateLease)), see: ftDone(CreateLease, ClassLeaseLost, func(c *Completion) { c.Lease = ProviderLeaseID(long) }),
-			then: ftAll(ftCreatedNow, ftAmbiguous(CreateLease), ftBacksOff(tooLong("CreateLease: the lease")))},
+			then: ftAll(ftCreatedNow, ftInDoubt, ftBacksOff(tooLong("CreateLease: the lease")))},
 		ftFold{why: "a session that cannot be kept", from: ftStarting(), see: ftDone(StartBootstrap, ClassNone, func(c *Completion) { c.Session = BootstrapSessionID(long) }),
 			then: ftAll(ftAmbiguous(StartBootstrap), ftBacksOff(tooLong("StartBootstrap: the session")))},
 		ftFold{why: "the longest that is allowed", from: ftNode(ftRequested, ftPending(CreateLease)), see: ftDone(CreateLease, ClassNone, func(c *Completion) { c.Lease = ProviderLeaseID(long[1:]) }),
@@ -506,7 +509,7 @@ func TestFold_AmbiguityIsSticky(t *testing.T) {
 // An unknown class counts as Ambiguous.
 func TestFold_UnknownClass(t *testing.T) {
 	ftFolds(t,
-		ftFold{why: "create", from: ftActive(CreateLease, ftRequested), see: ftDone(CreateLease, failureClasses), then: ftAll(ftCreatedNow, ftAmbiguous(CreateLease), ftBacksOff("CreateLease: no luck"))},
+		ftFold{why: "create", from: ftActive(CreateLease, ftRequested), see: ftDone(CreateLease, failureClasses), then: ftAll(ftCreatedNow, ftInDoubt, ftBacksOff("CreateLease: no luck"))},
 		ftFold{why: "start", from: ftActive(StartBootstrap, ftReachable), see: ftDone(StartBootstrap, math.MaxUint8), then: ftAll(ftAmbiguous(StartBootstrap), ftBacksOff("StartBootstrap: no luck"))},
 		ftFold{why: "destroy", from: ftGivenUpOn(DestroyLease, ftReachable), see: ftDone(DestroyLease, failureClasses), then: ftBacksOff("DestroyLease: no luck")},
 	)
@@ -1178,7 +1181,11 @@ func TestFold_StageDeadline(t *testing.T) {
 	}
 	deadline := func() time.Time { return n.stageDeadline.time() }
 	complete(0, CreateLease, ClassAmbiguous)
-	require.Zero(t, n.stageDeadline, "creates have no limit")
+	complete(10*time.Second, CreateLease, ClassAmbiguous)
+	require.Equal(t, ftAfter(30*time.Minute), deadline(), "the first unknown result counts")
+	complete(20*time.Second, CreateLease, ClassRejected)
+	require.Zero(t, n.stageDeadline, "refused creates have no limit")
+	complete(30*time.Second, CreateLease, ClassAmbiguous)
 	complete(time.Minute, CreateLease, ClassNone, ftWithLease)
 	require.Equal(t, ftAfter(11*time.Minute), deadline())
 	complete(2*time.Minute, LookupEndpoint, ClassNone)
@@ -1339,7 +1346,9 @@ func ftNothingGoesBack(t require.TestingT, before, after ManagedNode) {
 		require.Equal(t, before.Retry.RestartAt, after.Retry.RestartAt)
 		require.Equal(t, before.Record.FailedReason, after.Record.FailedReason, "the first failure stands")
 	}
-	if before.Record.Stage == after.Record.Stage && !before.Retry.StageDeadline.IsZero() {
+	if before.Retry.Ambiguous == CreateLease && after.Retry.Ambiguous != CreateLease && after.Record.Stage == StageLeaseRequested {
+		require.Zero(t, after.Retry.StageDeadline, "a refusal ends the doubt, and its limit")
+	} else if before.Record.Stage == after.Record.Stage && !before.Retry.StageDeadline.IsZero() {
 		require.Equal(t, before.Retry.StageDeadline, after.Retry.StageDeadline, "never pushed out")
 	}
 	if before.Pending == nil {

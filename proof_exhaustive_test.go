@@ -718,7 +718,7 @@ func (m *exModel) scenario(events []exEvent) (text, draft string) {
 	if m.slots > 1 {
 		y.cannot("it shows one slot")
 	}
-	y.line("config class=%s bootstrap=manual drive=manual timeout=30s initial=1m max=1m probe=1m endpoint-timeout=100h bootstrap-timeout=100h cancel-limit=%d",
+	y.line("config class=%s bootstrap=manual drive=manual timeout=30s initial=1m max=1m probe=1m ambiguous-timeout=-1s endpoint-timeout=100h bootstrap-timeout=100h cancel-limit=%d",
 		class, exCancelLimit)
 	w := exWorld{count: uint8(m.slots)}
 	y.shape(1)

@@ -320,9 +320,9 @@ func drawConfig(t *rapid.T, o Options) Config {
 		c.FoldOnly = o.FoldOnly
 	}
 	if o.Harmless { // otherwise a long delay ends the attempt
-		c.Retry.EndpointTimeout, c.Retry.BootstrapTimeout = -1, -1
+		c.Retry.AmbiguousCreateTimeout, c.Retry.EndpointTimeout, c.Retry.BootstrapTimeout = -1, -1, -1
 		for group, policy := range c.GroupRetry {
-			policy.EndpointTimeout, policy.BootstrapTimeout = -1, -1
+			policy.AmbiguousCreateTimeout, policy.EndpointTimeout, policy.BootstrapTimeout = -1, -1, -1
 			c.GroupRetry[group] = policy
 		}
 	}
@@ -344,6 +344,8 @@ func drawPolicy(t *rapid.T) provisioning.RetryPolicy {
 		CancelLimit:           rapid.SampledFrom([]int{5, 1, -1}).Draw(t, "cancel limit"),
 		MaxRetryAfter:         pick("max retry after", time.Hour, 50*time.Second),
 		DrainTimeout:          pick("drain timeout", 10*time.Minute, 20*time.Second),
+
+		AmbiguousCreateTimeout: pick("ambiguous timeout", 0, 40*time.Second),
 	}
 }
 

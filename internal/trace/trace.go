@@ -101,8 +101,9 @@ func (c Config) String() string {
 }
 
 func policyWords(p provisioning.RetryPolicy) string {
-	return fmt.Sprintf("initial=%v max=%v max-restart=%v jitter=%v timeout=%v probe=%v endpoint-timeout=%v bootstrap-timeout=%v stable-after=%v cancel-limit=%d",
-		p.InitialDelay, p.MaxDelay, cmp.Or(p.MaxRestartDelay, p.MaxDelay), p.Jitter, p.OperationTimeout, p.EndpointProbeInterval, p.EndpointTimeout, p.BootstrapTimeout, p.StableAfter, p.CancelLimit)
+	return fmt.Sprintf("initial=%v max=%v max-restart=%v jitter=%v timeout=%v probe=%v ambiguous-timeout=%v endpoint-timeout=%v bootstrap-timeout=%v stable-after=%v cancel-limit=%d",
+		p.InitialDelay, p.MaxDelay, cmp.Or(p.MaxRestartDelay, p.MaxDelay), p.Jitter, p.OperationTimeout, p.EndpointProbeInterval,
+		cmp.Or(p.AmbiguousCreateTimeout, provisioning.DefaultAmbiguousCreateTimeout), p.EndpointTimeout, p.BootstrapTimeout, p.StableAfter, p.CancelLimit)
 }
 
 // Group is the part of a group that differs between shapes.
