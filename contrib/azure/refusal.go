@@ -90,8 +90,9 @@ var causes = map[string]error{
 	"marketplacepurchaseeligibilityfailed": provisioning.ErrInvalidSpec, // the terms of the image are not accepted
 }
 
-// Other codes, such as OperationNotAllowed, InvalidParameter and BadRequest, have many causes. A
-// wrong key or subnet has them too, so the target or the text has to tell.
+// vagueCodes have many causes. A wrong key or subnet has them too, so the target or the text has to tell.
+var vagueCodes = []string{"operationnotallowed", "invalidparameter", "badrequest", "notfound"}
+
 var (
 	aboutQuota = regexp.MustCompile(`(?i)\bquota\b`)
 	shapeField = regexp.MustCompile(`(?i)^(imageReference|vmSize|osDisk\.diskSizeGB)\b`)
@@ -109,7 +110,7 @@ func (r *refusal) Unwrap() error {
 	case strings.HasSuffix(code, "publicipcountlimitreached"), // also for static addresses alone
 		code == "operationnotallowed" && aboutQuota.MatchString(r.Message):
 		return provisioning.ErrQuota
-	case r.status/100 != 5 && (shapeField.MatchString(r.Target) || aboutShape.MatchString(r.Message)):
+	case slices.Contains(vagueCodes, code) && (shapeField.MatchString(r.Target) || aboutShape.MatchString(r.Message)):
 		return provisioning.ErrInvalidSpec
 	}
 	for i := range r.Details { // the failure of a part, such as the network interface

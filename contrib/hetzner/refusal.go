@@ -47,12 +47,14 @@ func (r *refusal) Error() string { return fmt.Sprintf("hetzner: %s: %s", r.code,
 // has the same codes.
 var aboutShape = regexp.MustCompile(`(?i)\b(image|server[ _]type|(datacenter|location) not found)\b|field 'location'`)
 
-// Unwrap returns ErrCapacity, ErrQuota, ErrInvalidSpec or nil.
+// Unwrap returns ErrCapacity, ErrQuota, ErrInvalidSpec or nil. The codes and their meanings are
+// from hcloud/error.go of Hetzner's SDK.
 func (r *refusal) Unwrap() error {
 	switch r.code {
-	case hcloud.ErrorCodeResourceUnavailable, hcloud.ErrorCodePlacementError: // in one location
+	case hcloud.ErrorCodeResourceUnavailable, hcloud.ErrorCodePlacementError,
+		hcloud.ErrorCodeNoSpaceLeftInLocation, hcloud.ErrorCodeMaintenance: // in one location
 		return provisioning.ErrCapacity
-	case hcloud.ErrorCodeResourceLimitExceeded:
+	case hcloud.ErrorCodeResourceLimitExceeded, hcloud.ErrorCodeNoSubnetAvailable: // a full network has room again when a server goes
 		return provisioning.ErrQuota
 	case hcloud.ErrorCodeInvalidServerType:
 		return provisioning.ErrInvalidSpec
@@ -70,10 +72,12 @@ func refused(err error) bool {
 	switch {
 	case !answered:
 		return false
+	case r.Unwrap() != nil, r.code == hcloud.ErrorCodeResourceLocked: // by Hetzner's support, and not by a running action
+		return true
 	case r.status == http.StatusConflict, r.status == http.StatusLocked, r.status == http.StatusTooManyRequests:
 		return false
 	}
-	return r.Unwrap() != nil || r.status/100 == 4
+	return r.status/100 == 4
 }
 
 func isCode(err error, code hcloud.ErrorCode) bool {

@@ -228,10 +228,17 @@ func (p *Provider) CreateLease(ctx context.Context, req provisioning.CreateLease
 	if err == nil {
 		return provisioning.CreateLeaseResult{Lease: lease}, nil
 	}
-	if _, refused := errors.AsType[libvirt.Error](err); refused && settling == nil && !isCode(err, libvirt.ErrDomExist, libvirt.ErrOperationInvalid, libvirt.ErrStorageVolExist) {
-		err = provisioning.Rejected(withCause(err, req.Spec.Shape)) // otherwise an earlier create may have won
+	if _, refused := errors.AsType[libvirt.Error](err); !refused || settling != nil || isCode(err, libvirt.ErrDomExist, libvirt.ErrStorageVolExist) {
+		return none, err // an earlier create may have won
 	}
-	return none, err
+	// "Operation invalid" is the code for a domain that runs already, but also for a network that is
+	// not active and for a device that another domain has.
+	if isCode(err, libvirt.ErrOperationInvalid) {
+		if _, absent := p.runs(ctx, req.Key); !isCode(absent, libvirt.ErrNoDomain) {
+			return none, err
+		}
+	}
+	return none, provisioning.Rejected(withCause(err, req.Spec.Shape))
 }
 
 // start starts the domain of an attempt. With a pool, it leaves the seed there.
@@ -255,13 +262,15 @@ func (p *Provider) start(ctx context.Context, req provisioning.CreateLeaseReques
 	return err
 }
 
-// withCause adds its cause to the refusal of a create. libvirt has no code for a missing
-// image or for a lack of memory.
+// withCause adds its cause to the refusal of a create. The codes are those of virErrorNumber in
+// libvirt's API. It has none for a missing image or for a full host, so the text has to tell.
+// libvirt has no quotas, and does not throttle.
 func withCause(err error, shape provisioning.NodeShape) error {
 	switch text := err.Error(); {
 	case isCode(err, libvirt.ErrConfigUnsupported), strings.Contains(text, "'"+shape.Image+"'") && strings.Contains(text, "No such file"):
 		return fmt.Errorf("%w: %w", provisioning.ErrInvalidSpec, err)
-	case strings.Contains(text, "Cannot allocate memory"):
+	case strings.Contains(text, "Cannot allocate memory"), strings.Contains(text, "No space left on device"),
+		strings.Contains(text, "is in use by driver"): // a device of the host, such as a GPU
 		return fmt.Errorf("%w: %w", provisioning.ErrCapacity, err)
 	}
 	return err

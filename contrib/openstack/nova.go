@@ -40,14 +40,19 @@ func lost(server *servers.Server) error {
 
 // invalidSpec matches what Nova says about an image or a flavor that it will never take.
 var invalidSpec = regexp.MustCompile(`(Image|Flavor) .* could not be found|Can not find requested image|failed to get image|Invalid (imageRef|flavorRef)|` +
-	`too small for requested image|smaller than the minimum size|Only volume-backed servers`)
+	`Image .* is not active|too small for requested image|smaller than the minimum size|Only volume-backed servers`)
 
-// withCause adds the cause that a text of Nova names.
+// overQuota matches the limits of Nova, and those of Neutron and Cinder that it passes on. A full
+// network has room again when a server goes.
+var overQuota = regexp.MustCompile(`(?i)quota exceeded|exceeds allowed .*quota|Maximum number of (ports|volumes allowed .*) exceeded|No fixed IP addresses available`)
+
+// withCause adds the cause that a text of Nova names. Its API has no codes, so the texts are
+// those of nova/exception.py and cinder/exception.py.
 func withCause(text string, err error) error {
 	switch {
 	case strings.Contains(text, "No valid host"), strings.Contains(text, "availability zone is not available"):
 		return fmt.Errorf("%w: %w", provisioning.ErrCapacity, err)
-	case strings.Contains(text, "Quota exceeded"):
+	case overQuota.MatchString(text):
 		return fmt.Errorf("%w: %w", provisioning.ErrQuota, err)
 	case invalidSpec.MatchString(text):
 		return fmt.Errorf("%w: %w", provisioning.ErrInvalidSpec, err)

@@ -122,7 +122,7 @@ func (p *Provider) CreateLease(ctx context.Context, req provisioning.CreateLease
 	sshboot.ReleasePermit(ctx)
 	if vm.Runtime.PowerState != types.VirtualMachinePowerStatePoweredOn && !req.AdoptOnly {
 		_, err = s.run(ctx, object.NewVirtualMachine(s.client, vm.Self).PowerOn)
-		if errors.Is(err, provisioning.ErrCapacity) || errors.Is(err, provisioning.ErrQuota) {
+		if errors.Is(err, provisioning.ErrCapacity) || errors.Is(err, provisioning.ErrQuota) || errors.Is(err, provisioning.ErrInvalidSpec) {
 			return none, provisioning.LeaseLostWith(lease, err)
 		}
 		if err != nil {

@@ -49,6 +49,7 @@ type vcenter struct {
 	mu          sync.Mutex
 	annotations map[string]string // by the name of a machine
 	faults      map[string]types.BaseMethodFault
+	lasting     bool // a fault is not used up
 }
 
 func newVCenter(t *testing.T) *vcenter {
@@ -85,7 +86,9 @@ func (v *vcenter) handle(_ *simulator.Context, method *simulator.Method) (mo.Ref
 		v.annotations[clone.Name] = clone.Spec.Config.Annotation
 	}
 	fault := v.faults[method.Name]
-	delete(v.faults, method.Name)
+	if !v.lasting {
+		delete(v.faults, method.Name)
+	}
 	return nil, fault
 }
 
@@ -115,6 +118,17 @@ func (v *vcenter) fail(method string, fault types.BaseMethodFault) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.faults[method] = fault
+}
+
+// failEach makes all calls of a method fail, until stop is called.
+func (v *vcenter) failEach(method string, fault types.BaseMethodFault) (stop func()) {
+	set := func(faults map[string]types.BaseMethodFault) {
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		v.faults, v.lasting = faults, len(faults) > 0
+	}
+	set(map[string]types.BaseMethodFault{method: fault})
+	return func() { set(map[string]types.BaseMethodFault{}) }
 }
 
 // open returns a provider that connects to a URL.

@@ -139,22 +139,26 @@ func (s *session) run(ctx context.Context, start func(context.Context) (*object.
 	}
 }
 
-// refused gives the error of a task its class and cause.
+// refused gives the error of a task its class and cause. The families of faults are those of the
+// vSphere API, as package vim25/types of govmomi declares them. vCenter does not throttle.
 func refused(err error) error {
-	var (
-		answer    types.BaseMethodFault
-		resources types.BaseInsufficientResourcesFault
-		licenses  types.BaseNotEnoughLicenses
-	)
-	if _, answered := fault.As(err, &answer); !answered {
+	switch {
+	case !hasFault[types.BaseMethodFault](err):
 		return err
-	}
-	if _, full := fault.As(err, &resources); full || fault.Is(err, &types.NoDiskSpace{}) {
+	case hasFault[types.BaseInsufficientResourcesFault](err), hasFault[types.BaseNoCompatibleHost](err), fault.Is(err, &types.NoDiskSpace{}):
 		err = fmt.Errorf("%w: %w", provisioning.ErrCapacity, err)
-	} else if _, limited := fault.As(err, &licenses); limited || fault.Is(err, &types.LimitExceeded{}) {
+	case hasFault[types.BaseNotEnoughLicenses](err), fault.Is(err, &types.LimitExceeded{}):
 		err = fmt.Errorf("%w: %w", provisioning.ErrQuota, err)
+	case hasFault[types.BaseInvalidVmConfig](err), hasFault[types.BaseVirtualHardwareCompatibilityIssue](err): // the template does not fit the hosts
+		err = fmt.Errorf("%w: %w", provisioning.ErrInvalidSpec, err)
 	}
 	return provisioning.Rejected(err)
+}
+
+// hasFault reports whether err has a fault of a family.
+func hasFault[Family any](err error) bool {
+	_, found := fault.As(err, new(Family))
+	return found
 }
 
 // machines selects the virtual machines in the folder.
