@@ -5,6 +5,7 @@ import (
 	"flag"
 	"net/http"
 	"os"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,11 +26,7 @@ var (
 
 // With -rent it checks your own account, and otherwise the test server.
 func TestAccount(t *testing.T) {
-	launch := []string{"SecurityGroupId.1=" + os.Getenv("FLEET_GROUP"), "MetadataOptions.HttpTokens=required"}
-	if *subnetFlag != "" {
-		launch = append(launch, "SubnetId="+*subnetFlag)
-	}
-	config := Config{Lifetime: time.Hour, DeleteDisks: true, Launch: parameters(launch...)}
+	config := Config{Lifetime: time.Hour, DeleteDisks: true, Subnet: *subnetFlag, SecurityGroups: strings.Fields(os.Getenv("FLEET_GROUP")), RequireIMDSv2: true}
 	account := providertest.Account{Settle: DefaultSettle, Group: group}
 	account.Group.Shape.InstanceType, account.Group.Boot.SSHUser = *typeFlag, *userFlag
 	if !*rentFlag {

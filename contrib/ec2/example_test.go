@@ -3,7 +3,6 @@ package ec2provisioning_test
 import (
 	"context"
 	"log"
-	"net/url"
 	"os"
 	"os/signal"
 	"time"
@@ -22,9 +21,7 @@ func Example() {
 	provider, err := ec2provisioning.New(ec2provisioning.Config{
 		Region: os.Getenv("AWS_REGION"), Secret: secret, DeleteDisks: true,
 		Lifetime: 24 * time.Hour, FixedLifetime: true,
-		Launch: func(provisioning.CreateLeaseRequest) url.Values {
-			return url.Values{"SecurityGroupId.1": {os.Getenv("FLEET_GROUP")}, "MetadataOptions.HttpTokens": {"required"}}
-		},
+		SecurityGroups: []string{os.Getenv("FLEET_GROUP")}, RequireIMDSv2: true,
 	})
 	if err != nil {
 		log.Fatal(err)

@@ -23,6 +23,7 @@ func (p *Provider) launch(ctx context.Context, req provisioning.CreateLeaseReque
 	if p.config.Launch != nil {
 		maps.Copy(form, p.config.Launch(req))
 	}
+	p.config.addAccess(form, shape.Zone)
 	form.Set("ImageId", shape.Image)
 	form.Set("InstanceType", shape.InstanceType)
 	form.Set("MinCount", "1")

@@ -132,6 +132,7 @@ func TestMoto(t *testing.T) {
 	m := startMoto(t)
 	t.Run("fleet", m.testFleet)
 	t.Run("shape", m.testShape)
+	t.Run("network and role", m.testAccess)
 	t.Run("edited tags", m.testEditedTags)
 	t.Run("check", m.testCheck)
 	t.Run("signature", m.testSignature) // it turns authentication on
@@ -186,6 +187,23 @@ func (m *moto) testShape(t *testing.T) {
 		_, err = p.CreateLease(t.Context(), providertest.Request(shape))
 		providertest.Failed(t, err, provisioning.ClassRejected, provisioning.ErrInvalidSpec)
 	}
+}
+
+// moto shows a field only if its parameter has the right name.
+func (m *moto) testAccess(t *testing.T) {
+	vpc := elements(m.call("ec2", "Action=CreateVpc&CidrBlock=10.0.0.0/16"), "vpcId")[0]
+	subnet := elements(m.call("ec2", "Action=CreateSubnet&CidrBlock=10.0.1.0/24&AvailabilityZone=eu-central-1b&VpcId="+vpc), "subnetId")[0]
+	security := elements(m.call("ec2", "Action=CreateSecurityGroup&GroupName=fleet&GroupDescription=fleet&VpcId="+vpc), "groupId")[0]
+	profile := elements(m.call("iam", "Action=CreateInstanceProfile&InstanceProfileName=agent"), "Arn")[0]
+	p := (&region{url: m.bare}).open(t, Config{
+		ZoneSubnets: map[string]string{"eu-central-1b": subnet}, SecurityGroups: []string{security}, InstanceProfile: "agent", RequireIMDSv2: true})
+	made, err := p.CreateLease(t.Context(), providertest.Request(provisioning.NodeShape{Image: "ami-1", InstanceType: "t3.micro", Zone: "eu-central-1b"}))
+	require.NoError(t, err)
+	text := m.call("ec2", "Action=DescribeInstances&InstanceId.1="+string(made.Lease))
+	for name, want := range map[string]string{"subnetId": subnet, "groupId": security, "arn": profile, "httpTokens": "required"} {
+		require.Contains(t, elements(text, name), want, name)
+	}
+	require.NoError(t, p.DestroyLease(t.Context(), provisioning.DestroyLeaseRequest{Lease: made.Lease}))
 }
 
 func (m *moto) testEditedTags(t *testing.T) {

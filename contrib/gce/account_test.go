@@ -36,11 +36,9 @@ func TestAccount(t *testing.T) {
 		Shape: provisioning.NodeShape{Image: *imageFlag, InstanceType: *typeFlag, Zone: *zoneFlag, Interruptible: *spotFlag}}}
 	var keys sync.Map // of all inserts
 	config := Config{
-		Lifetime: 6 * time.Hour, // in case the test is killed
-		Instance: func(req provisioning.CreateLeaseRequest, in *compute.Instance) {
-			keys.Store(req.Key, nil)
-			in.NetworkInterfaces[0].Subnetwork = *subnetFlag
-		},
+		Lifetime:   6 * time.Hour, // in case the test is killed
+		Subnetwork: *subnetFlag,
+		Instance:   func(req provisioning.CreateLeaseRequest, _ *compute.Instance) { keys.Store(req.Key, nil) },
 	}
 	check := func(t *testing.T, provider *Provider) {
 		account.Provider = provider

@@ -32,6 +32,7 @@ func (p *Provider) describe(req provisioning.CreateLeaseRequest) (*compute.Insta
 		Metadata:          new(compute.Metadata),
 		Scheduling:        new(compute.Scheduling),
 	}
+	p.config.apply(wanted, shape.Zone)
 	if p.config.Instance != nil {
 		p.config.Instance(req, wanted)
 	}
@@ -54,6 +55,26 @@ func (p *Provider) describe(req provisioning.CreateLeaseRequest) (*compute.Insta
 		wanted.Scheduling.AutomaticRestart = cmp.Or(wanted.Scheduling.AutomaticRestart, new(false))
 	}
 	return wanted, nil
+}
+
+// apply adds the optional fields to a new instance. One that is not set leaves the request as it is.
+func (c *Config) apply(in *compute.Instance, zone string) {
+	nic := in.NetworkInterfaces[0]
+	if nic.Subnetwork = c.Subnetwork; resourceName.MatchString(c.Subnetwork) { // Google finds its network
+		nic.Subnetwork = "regions/" + regionOf(zone) + "/subnetworks/" + c.Subnetwork
+	}
+	if c.NoPublicAddress {
+		nic.AccessConfigs = nil
+	}
+	if len(c.Tags) > 0 {
+		in.Tags = &compute.Tags{Items: slices.Clone(c.Tags)}
+	}
+	if c.ServiceAccount != "" {
+		in.ServiceAccounts = []*compute.ServiceAccount{{Email: c.ServiceAccount, Scopes: []string{compute.CloudPlatformScope}}}
+	}
+	if c.DiskType != "" {
+		in.Disks[0].InitializeParams.DiskType = "zones/" + zone + "/diskTypes/" + c.DiskType
+	}
 }
 
 // gpuType matches the machine types that come with GPUs, such as a2-highgpu-1g, a4x-highgpu-4g

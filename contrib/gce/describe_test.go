@@ -2,6 +2,7 @@ package gceprovisioning
 
 import (
 	"context"
+	"encoding/json"
 	"maps"
 	"net/http"
 	"net/http/httptest"
@@ -31,12 +32,48 @@ func TestDefaultInstance(t *testing.T) {
 		made := p.only()
 		require.EqualValues(t, 50, made.Disks[0].DiskSizeGb)
 		require.Empty(t, made.ServiceAccounts)
+		require.Nil(t, made.Tags)
+		require.Empty(t, made.NetworkInterfaces[0].Subnetwork)
 		require.Equal(t, new(compute.Scheduling), made.Scheduling)
 		require.Contains(t, made.entry("user-data"), secret.CloudConfig(req.Key))
 		require.Contains(t, made.entry("user-data"), "set_host_keys = false")
 		// Later releases have to find these.
 		require.Equal(t, req.Key.Labels("swactor-"), made.Labels)
 		require.Equal(t, req.Key.Label(), made.entry("swactor-key"))
+	})
+}
+
+// A file can hold the fields of the first day. The server checks them against the discovery document.
+func TestPlainFields(t *testing.T) {
+	inProject(t, func(t *testing.T, p *project) {
+		var config Config
+		require.NoError(t, json.Unmarshal([]byte(`{"subnetwork": "fleet", "noPublicAddress": true, "tags": ["ssh"],
+			"serviceAccount": "agent@fleet.iam.gserviceaccount.com", "diskType": "pd-balanced"}`), &config))
+		provider, req := p.open(config), first()
+		req.Spec.Shape.Zone = gcetest.OtherZone
+		lease, made := p.rent(provider, req).Lease, p.only()
+		require.Equal(t, "regions/europe-west4/subnetworks/fleet", made.NetworkInterfaces[0].Subnetwork)
+		require.Equal(t, []string{"ssh"}, made.Tags.Items)
+		require.Equal(t, []*compute.ServiceAccount{{Email: config.ServiceAccount, Scopes: []string{"https://www.googleapis.com/auth/cloud-platform"}}}, made.ServiceAccounts)
+		require.Empty(t, made.NetworkInterfaces[0].AccessConfigs)
+		found, err := provider.LookupEndpoint(t.Context(), provisioning.LookupEndpointRequest{Key: req.Key, Lease: lease})
+		require.NoError(t, err)
+		require.Equal(t, made.NetworkInterfaces[0].NetworkIP, found.Endpoint.Host)
+		wanted, err := provider.describe(req) // an instance does not show the type of its disk
+		require.NoError(t, err)
+		require.Equal(t, "zones/europe-west4-b/diskTypes/pd-balanced", wanted.Disks[0].InitializeParams.DiskType)
+	})
+}
+
+func TestSubnetworkOfASharedVPC(t *testing.T) {
+	const path = "projects/host/regions/us-central1/subnetworks/fleet"
+	inProject(t, func(t *testing.T, p *project) {
+		provider, far := p.open(Config{Subnetwork: path}), group
+		require.Empty(t, provider.ValidateGroup(group))
+		p.rent(provider, first())
+		require.Equal(t, path, p.only().NetworkInterfaces[0].Subnetwork)
+		far.Shape.Zone = gcetest.OtherZone
+		require.Equal(t, []provisioning.ShapeFault{{Field: "shape.zone", Problem: "must be in the region of the subnetwork, us-central1"}}, provider.ValidateGroup(far))
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -38,10 +39,27 @@ type Config struct {
 	Project string
 	// Secret makes the keys of the machines. Use the same one for sshboot.
 	Secret sshboot.Secret
-	// Instance edits an instance before it is created, for example to choose a subnetwork
-	// or to add a GPU, a disk or a service account. It may be nil, and is called
-	// concurrently. The instance has the machine type, the boot disk and one network
-	// interface with an ephemeral address in the default network.
+
+	// Subnetwork is the name of a subnetwork, which must exist in the region of each zone that you
+	// use. For one of a shared VPC, give its path: projects/HOST/regions/REGION/subnetworks/NAME.
+	// Empty means the default network.
+	Subnetwork string
+	// NoPublicAddress rents instances without an external address. They need Cloud NAT to reach
+	// the internet.
+	NoPublicAddress bool
+	// Tags are the network tags of the instances, by which firewall rules select them.
+	Tags []string
+	// ServiceAccount is the e-mail address of the account as which the instances act. Each
+	// process on them can use it. It gets the scope cloud-platform, so its roles alone limit it.
+	// Empty means none.
+	ServiceAccount string
+	// DiskType is the type of the boot disk, such as "pd-balanced" or "hyperdisk-balanced". Empty
+	// leaves the choice to Google, which gives E2, N1 and N2 the slow pd-standard.
+	DiskType string
+
+	// Instance edits an instance before it is created, for example to add a GPU or a disk. It
+	// may be nil, and is called concurrently. The instance has the machine type, the boot disk
+	// and one network interface, with the fields above applied.
 	//
 	// Afterwards the provider sets the name, applies Interruptible and Lifetime, and merges
 	// the labels and the metadata entry "user-data" with the others. It labels each new disk
@@ -98,6 +116,16 @@ func New(config Config) (*Provider, error) {
 		return nil, fmt.Errorf("%w: Settle must not be negative", ErrConfig)
 	case !config.Address.Valid():
 		return nil, fmt.Errorf("%w: %q is no kind of address", ErrConfig, config.Address)
+	case config.NoPublicAddress && config.Address == sshboot.PublicAddress:
+		return nil, fmt.Errorf("%w: with NoPublicAddress, Address cannot be %q", ErrConfig, config.Address)
+	case config.Subnetwork != "" && !resourceName.MatchString(config.Subnetwork) && !subnetworkPath.MatchString(config.Subnetwork):
+		return nil, fmt.Errorf("%w: Subnetwork must be a name, or a path that ends in regions/REGION/subnetworks/NAME, not %q", ErrConfig, config.Subnetwork)
+	case len(config.Tags) > maxTags || slices.ContainsFunc(config.Tags, func(tag string) bool { return !resourceName.MatchString(tag) }):
+		return nil, fmt.Errorf("%w: Tags must be at most %d names of lower-case letters, digits and '-', not %q", ErrConfig, maxTags, config.Tags)
+	case config.ServiceAccount != "" && !serviceAccount.MatchString(config.ServiceAccount): // it may be a key, so do not show it
+		return nil, fmt.Errorf("%w: ServiceAccount must be the e-mail address of a service account", ErrConfig)
+	case config.DiskType != "" && !resourceName.MatchString(config.DiskType):
+		return nil, fmt.Errorf("%w: DiskType must be a name such as pd-balanced, not %q", ErrConfig, config.DiskType)
 	}
 	if _, err := config.Secret.UserData(provisioning.ExternalKey{}, config.UserData); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
@@ -105,7 +133,7 @@ func New(config Config) (*Provider, error) {
 	if config.NoCloudInit && config.needsCloudInit() != "" {
 		return nil, fmt.Errorf("%w: NoCloudInit is set, but %s needs cloud-init", ErrConfig, config.needsCloudInit())
 	}
-	config.Settle = cmp.Or(config.Settle, DefaultSettle)
+	config.Settle, config.Tags = cmp.Or(config.Settle, DefaultSettle), slices.Clone(config.Tags)
 	p := &Provider{config: config}
 	p.cloud = sshboot.Cloud{Settle: config.Settle, FindAttempt: p.findLease, Destroy: p.destroy}
 	return p, nil
@@ -202,10 +230,14 @@ var (
 	resourceName = regexp.MustCompile(`^[a-z]([-a-z0-9]{0,61}[a-z0-9])?$`)
 	labelKey     = regexp.MustCompile(`^[\p{Ll}\p{Lo}][-_\p{Ll}\p{Lo}\p{N}]{0,62}$`)
 	labelValue   = regexp.MustCompile(`^[-_\p{Ll}\p{Lo}\p{N}]{0,63}$`)
+
+	subnetworkPath = regexp.MustCompile(`(?:^|/)regions/([-a-z0-9]+)/subnetworks/[-a-z0-9]+$`)
+	serviceAccount = regexp.MustCompile(`^(default|[-.\w]+@[-.\w]+)$`)
 )
 
 const (
 	maxLabels = 60 // an instance may have 64, and four are ours
+	maxTags   = 64
 	minDiskGB = 10
 )
 
@@ -225,6 +257,9 @@ func (p *Provider) ValidateGroup(group provisioning.NodeGroupSpec) []provisionin
 	faults.Check(!resourceName.MatchString(shape.InstanceType), "shape.instanceType", "must be the name of a machine type, such as e2-small")
 	faults.Check(!resourceName.MatchString(shape.Zone), "shape.zone", "must be the name of a zone, such as us-central1-a")
 	faults.Check(shape.Region != "" && shape.Zone != "" && shape.Region != regionOf(shape.Zone), "shape.region", "must be the region of the zone, or empty")
+	if subnetwork := subnetworkPath.FindStringSubmatch(p.config.Subnetwork); subnetwork != nil && p.config.Instance == nil {
+		faults.Check(shape.Zone != "" && regionOf(shape.Zone) != subnetwork[1], "shape.zone", "must be in the region of the subnetwork, "+subnetwork[1])
+	}
 	faults.Check(shape.DiskGB > 0 && shape.DiskGB < minDiskGB, "shape.diskGB", "must be at least 10")
 	faults.Unsupported(shape, "is not supported by Compute Engine", "image", "instanceType", "region", "zone", "interruptible", "diskGB", "providerLabels")
 	return faults

@@ -295,6 +295,11 @@ func TestConfigIsChecked(t *testing.T) {
 		func(c *Config) { c.Lifetime = time.Second },
 		func(c *Config) { c.Lifetime = 121 * 24 * time.Hour },
 		func(c *Config) { c.Address = "ipv5" },
+		func(c *Config) { c.Address, c.NoPublicAddress = sshboot.PublicAddress, true },
+		func(c *Config) { c.Subnetwork = "global/networks/fleet" },
+		func(c *Config) { c.Tags = []string{"ssh, agent"} },
+		func(c *Config) { c.ServiceAccount = `{"client_email": "agent@fleet.iam.gserviceaccount.com"}` },
+		func(c *Config) { c.DiskType = "SSD" },
 		func(c *Config) { c.UserData = "apt-get install agent" },
 	} {
 		config := Config{Service: new(compute.Service), Project: "example.com:fleet", Secret: secret}
