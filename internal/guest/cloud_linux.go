@@ -13,10 +13,11 @@ import (
 	"github.com/swactor/provisioning"
 )
 
-// Cloud has the four methods of a provider. Set both fields.
+// Cloud has the four methods of a provider. Set T and UserData.
 type Cloud struct {
 	T        *testing.T
 	UserData func(provisioning.CreateLeaseRequest) (string, error)
+	Boot     func(*testing.T, string) (*Machine, error) // nil means [Boot]
 
 	mu       sync.Mutex
 	machines map[provisioning.ExternalKey]*Machine
@@ -45,7 +46,11 @@ func (c *Cloud) CreateLease(_ context.Context, req provisioning.CreateLeaseReque
 		if err != nil {
 			return none, provisioning.Rejected(err)
 		}
-		m, err := Boot(c.T, userData)
+		boot := c.Boot
+		if boot == nil {
+			boot = Boot
+		}
+		m, err := boot(c.T, userData)
 		if err != nil {
 			return none, provisioning.Rejected(err)
 		}

@@ -63,7 +63,15 @@ var booted atomic.Int32
 
 // Boot starts a machine with user data for cloud-init. It does not wait for the boot, and
 // may be called from any goroutine.
-func Boot(t *testing.T, userData string) (*Machine, error) {
+func Boot(t *testing.T, userData string) (*Machine, error) { return boot(t, "user-data", userData) }
+
+// BootWithoutCloudInit is like [Boot] for an image such as Google's Debian. It has no cloud-init,
+// and a unit runs the script at each boot.
+func BootWithoutCloudInit(t *testing.T, script string) (*Machine, error) {
+	return boot(t, "startup-script", script)
+}
+
+func boot(t *testing.T, kind, input string) (*Machine, error) {
 	number := booted.Add(1) + 1
 	m := &Machine{Address: fmt.Sprint(network, number), t: t, name: fmt.Sprint("guest", number)}
 	m.cgroup = filepath.Join(os.Getenv("GUEST_CGROUP"), m.name)
@@ -75,8 +83,8 @@ func Boot(t *testing.T, userData string) (*Machine, error) {
 		return nil, err
 	}
 	defer cgroup.Close()
-	m.process = exec.Command("unshare", "--cgroup", "--mount", "--pid", "--fork", "--mount-proc", "sh", "-c", bootScript, "boot", m.name, m.Address)
-	m.process.Stdin, m.process.Stdout, m.process.Stderr = strings.NewReader(userData), &m.console, &m.console
+	m.process = exec.Command("unshare", "--cgroup", "--mount", "--pid", "--fork", "--mount-proc", "sh", "-c", bootScript, "boot", m.name, m.Address, kind)
+	m.process.Stdin, m.process.Stdout, m.process.Stderr = strings.NewReader(input), &m.console, &m.console
 	m.process.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: int(cgroup.Fd())}
 	if err := m.process.Start(); err != nil {
 		return nil, err
