@@ -126,7 +126,7 @@ func docLadder(t *testing.T, text string) string {
 func docExits(text string) string {
 	turns := map[turnRule]string{atOnce: "at once", inBudget: "in the budget, after a stand-in", atBrake: "at the brake",
 		atBrakeInOutage: "at once; at the brake if a look-up found it in an outage", afterSlot: "when its slot is up"}
-	blames := map[blameRule]string{noFailure: "no", success: "no; it clears the count of its slot", interruption: "no", blamedOnTrial: "within MinReadySeconds", blamedIfYoung: "if young"}
+	blames := map[blameRule]string{noFailure: "no", success: "no; its spec has worked", interruption: "no", blamedOnTrial: "within MinReadySeconds", blamedIfYoung: "if young"}
 	kept := map[bool]string{false: "goes", true: "stays"}
 	table := "<!-- exits -->\n| reason | when | it goes | counts for HaltAfter | Pause | PauseAll |\n|---|---|---|---|---|---|\n"
 	for _, e := range exits {

@@ -44,8 +44,9 @@ func (a *auditor) checkRollout(g *nodeGroup) {
 
 	v := d.want.view(g, a.at)
 	expectSame(a, g.id, "I3 course", d.course, v.course)
-	expectSame(a, g.id, "I3 the group has the failures of the slots that it has given up", g.rollout.failed, v.rollout.failed)
+	expectSame(a, g.id, "I3 a count that has reached its limit has halted the rollout", g.rollout.halted, v.rollout.halted)
 	for _, n := range nodes {
+		expect(a, n.id, "I3 only a ready node makes up for failures", n.failedAttempts == 0 || n.ready)
 		if v.turned[n] {
 			expect(a, n.id, "I3 a turn is taken or held back", a.halted || a.holdsTurn(n))
 		}

@@ -235,3 +235,48 @@ func TestAHungAgentProvesNoImage(t *testing.T) {
 		w.requireFallback("v1")
 	})
 }
+
+// The group is empty when the image comes, so no old node is left to take the jobs.
+func TestJobsRunWhileANewImageDoesNotBoot(t *testing.T) {
+	inWorld(t, agents.Config{Max: 10, SingleUse: true}, func(w *world) {
+		w.proveV1()
+		w.setImage("dark")
+		w.submit(8, time.Minute)
+		w.runWith(25*time.Minute, "dark", func(h *host, _ int) { h.cut = true })
+		require.Equal(w.t, 9, w.done, "jobs that are done after 25 minutes")
+	})
+}
+
+// The one machine that works lasts for more than half an hour.
+func TestAnImageThatFailsTwoBootsInThreeIsNoFallback(t *testing.T) {
+	inWorld(t, agents.Config{Max: 4}, func(w *world) {
+		w.proveV1()
+		w.setImage("flaky")
+		w.submit(1, 50*time.Minute)
+		w.runWith(time.Hour, "flaky", func(h *host, nth int) {
+			if nth%3 != 2 {
+				h.status = "1"
+			}
+		})
+		w.requireFallback("v1")
+	})
+}
+
+// The canary is faster than the machines that began with the fallback. Their jobs must not wait for a second boot.
+func TestAGoodImageDelaysNoJobOfAnEmptyGroup(t *testing.T) {
+	inWorld(t, agents.Config{Max: 10, SingleUse: true}, func(w *world) {
+		w.proveV1()
+		w.setImage("v2")
+		w.submit(8, 10*time.Minute)
+		w.runWith(2*time.Minute+30*time.Second, "v1", func(h *host, _ int) { h.slow = 2 * time.Minute })
+		require.Empty(w.t, w.queue)
+		require.LessOrEqual(w.t, len(w.hosts), 1+8+2, "the canary and the first turn come on top")
+		w.run(30 * time.Minute)
+		w.submit(8, time.Minute)
+		w.run(time.Minute)
+		require.Len(w.t, w.live(), 8)
+		for _, h := range w.live() {
+			require.Equal(w.t, "v2", h.image)
+		}
+	})
+}

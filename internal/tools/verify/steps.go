@@ -70,7 +70,7 @@ var searches = []step{
 	mutants("pass.go node.go", 100),
 	mutants("leave.go leave_brake.go leave_drain.go leave_notice.go leave_record.go node_loss.go pass_brake.go pass_leave.go pass_orphan.go", 100),
 	mutants("node_health.go pass_health.go", 30),
-	mutants("rollout.go rollout_course.go rollout_fallback.go rollout_role.go pass_rollout.go pass_memory.go pass_fallback.go", 50),
+	mutants("rollout.go rollout_course.go rollout_fallback.go rollout_verdict.go rollout_role.go pass_rollout.go pass_memory.go pass_fallback.go", 50),
 	mutants("pass_gate.go pass_inventory.go store_records.go driver_store.go driver_stall.go", 50),
 	mutants("driver.go driver_events.go driver_status.go driver_update.go config.go instant.go", 100),
 	mutants("node_placement.go pass_placement.go pass_supply.go shape_capacity.go shape_list.go rollout_cover.go rollout_seats.go rollout_movers.go rollout_return.go", 100),

@@ -1,0 +1,101 @@
+// This file says what a machine shows about its spec, and keeps the one count that halts a rollout. The
+// count belongs to the group, because slots come and go, and change their spec.
+
+package provisioning
+
+import "time"
+
+// trialTime is how long a node has to be up to have worked.
+const trialTime = 30 * time.Minute
+
+// verdict is what a machine says about its spec.
+type verdict uint8
+
+const (
+	saysNothing verdict = iota
+	hasWorked
+	hasFailed
+)
+
+// lastedAt returns when a node that stays up has worked.
+func (g *desiredGroup) lastedAt(n *node) instant {
+	return max(n.readyAt, g.countsFrom(n)).plus(trialTime)
+}
+
+// judge is the only place that says what a machine has shown. Its node is about to leave by e and with
+// f, or e is noExit.
+func (g *desiredGroup) judge(n *node, e *exit, f failure, at instant) verdict {
+	troubleAt := n.troubleSince(at)
+	// A pool gives a used-up machine back itself. Only a check can say that its agent still ran.
+	outlivedJob := e.blame == success ||
+		e.why == leavesUndesired && n.leaving.expected && n.ready && n.tolerance() > 0 && n.loss.state == NoLoss
+	excused := f.untested || f.cause != NoCause && (f.cause != InvalidSpec || n.othersMayAccept())
+	switch {
+	case outlivedJob, e == &noExit && g.isUp(n, at) && g.lastedAt(n).due(at):
+		return hasWorked
+	case excused:
+		return saysNothing
+	case e.blame == blamedIfYoung && (!n.wasStable(n.group.desired.policy, at) || g.lastedAt(n).ahead(troubleAt)),
+		e.blame == blamedOnTrial && g.countsFrom(n).ahead(troubleAt):
+		return hasFailed
+	}
+	return saysNothing
+}
+
+// othersMayAccept reports whether the desired list has another alternative that has not called the
+// spec invalid. One zone may simply lack the machine type.
+func (n *node) othersMayAccept() bool {
+	d := &n.group.desired
+	return d.want.template.isList() && d.want.template.anySpec(func(t *template) bool {
+		s := d.market.supplies.of(t)
+		return !n.fits(t) && (s.closedFor == 0 || s.why.cause != InvalidSpec)
+	})
+}
+
+// cameUp reports whether a node has got ready and is proven, and has not failed since.
+func (n *node) cameUp() bool { return n.readyAt != 0 && !n.unproven && n.failedAt == 0 }
+
+// isTried reports whether enough machines have come up to show that the desired spec boots.
+func (r *rollout) isTried(g *desiredGroup) bool { return int64(r.boots) >= int64(g.rollout.HaltAfter) }
+
+// mustHalt reports whether the count halts the rollout. A small group may be complete with one lucky
+// machine, so it halts even a rollout that is done, until the spec is tried. After that, boots that fail
+// are more likely an outage.
+func (r *rollout) mustHalt(g *desiredGroup) bool {
+	return r.canHalt(g) && int64(r.failed) >= int64(g.rollout.HaltAfter) && (!r.over || !r.isTried(g))
+}
+
+// addFailures raises the count. It stops at HaltAfter, so that an outage leaves no long debt.
+func (r *rollout) addFailures(g *desiredGroup, failures uint32) {
+	r.failed = uint32(min(int64(r.failed)+int64(failures), int64(g.rollout.HaltAfter)))
+}
+
+// madeUpBy returns how many failures a node takes off the count when it comes up. boots includes it.
+//
+// That is usually one, so an image that stops working at the 41st node costs as few machines as one
+// that never worked. Until the spec is tried, only the retry of a failed slot takes one off. And the
+// node that completes the group takes all, because no other boot would follow. But a pool is complete
+// with every lucky machine, so there that needs a spec that is tried.
+func (r *rollout) madeUpBy(g *desiredGroup, n *node) uint32 {
+	tried, retries := r.isTried(g), n.lastFailure == OtherCause || n.lastFailure == InvalidSpec
+	switch {
+	case r.failed == 0, !tried && !retries:
+		return 0
+	case r.over && !g.isBase(int(n.index)): // such a stand-in may leave too soon to show anything
+		return 0
+	case r.failed > 1 && (tried || !r.sized) && g.allCameUp(n.group):
+		return r.failed
+	}
+	return 1
+}
+
+// allCameUp reports whether each desired slot has a node with the desired spec that has come up.
+func (g *desiredGroup) allCameUp(nodes *nodeGroup) bool {
+	up := 0
+	for n := range nodes.between(0, nodes.end()) {
+		if n.ready && n.cameUp() && g.isBase(int(n.index)) && n.fits(g.template) {
+			up++
+		}
+	}
+	return up >= g.size
+}
