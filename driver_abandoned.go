@@ -3,15 +3,15 @@
 package provisioning
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 )
 
 // withAbandoned adds the groups that an earlier process has sized with a tenant and that have none
 // now. Their drains keep the time that their jobs need. A group without slots and nodes is
-// forgotten, and so is one that has a size of its own, in the store or in the offered shape.
+// forgotten, and so is one that has a size of its own and no node that still leaves.
 func (r *restored) withAbandoned(c Config, offered ClusterShape) Config {
 	stored := &r.storage.shape
 	for _, g := range stored.Sized {
@@ -19,10 +19,14 @@ func (r *restored) withAbandoned(c Config, offered ClusterShape) Config {
 		count, slots := sizeOf(stored.Shape.Group(g.Group))
 		_, offeredSlots := sizeOf(offered.Group(g.Group))
 		unused := slots == 0 && (nodes == nil || nodes.idle())
-		if unused || stored.Teardown || slices.Contains(c.tenanted, g.Group) || offeredSlots > 0 || g.isFixed(count, slots) {
+		settled := g.isFixed(count, slots) && !hasLeavers(nodes)
+		if unused || settled || stored.Teardown || slices.Contains(c.tenanted, g.Group) {
 			continue
 		}
-		if !g.Abandoned && slots == count {
+		switch {
+		case offeredSlots > 0:
+			g.Full = 0
+		case !g.Abandoned && slots == count:
 			g.Full = count
 		}
 		g.Abandoned = true
@@ -37,19 +41,34 @@ func (r *restored) withAbandoned(c Config, offered ClusterShape) Config {
 	return c
 }
 
+func hasLeavers(nodes *nodeGroup) bool {
+	if nodes == nil {
+		return false
+	}
+	for n := range nodes.between(0, nodes.end()) {
+		if n.hasLeft() {
+			return true
+		}
+	}
+	return false
+}
+
 // resumeSized has the next commit store the sized groups of this process, and warns of those that
 // have lost their tenant.
-func (d *ClusterDriver) resumeSized() {
+func (d *ClusterDriver) resumeSized(offered ClusterShape) {
 	if s, sized := d.storage, d.config.sizedGroups(); !slices.Equal(sized, s.shape.Sized) {
 		s.shape.Sized, s.shapeOpen = sized, true
 	}
 	for _, g := range d.config.abandoned {
-		d.reportFailure(Event{Kind: EventTenantFailed, Group: g.Group}, errAbandoned(g.Group))
+		if _, slots := sizeOf(offered.Group(g.Group)); slots == 0 {
+			d.reportFailure(Event{Kind: EventTenantFailed, Group: g.Group}, abandonedError{g.Group})
+		}
 	}
 }
 
 // abandonedErr names the groups that have lost their tenant, and still have its slots or machines.
-func (c *Config) abandonedErr(accepted *Desired, groups []GroupStatus) (err error) {
+func (c *Config) abandonedErr(accepted *Desired, groups []GroupStatus) error {
+	var lost abandonedError
 	for _, g := range c.abandoned {
 		var count, slots int
 		if want := accepted.group(g.Group); want != nil {
@@ -57,13 +76,25 @@ func (c *Config) abandonedErr(accepted *Desired, groups []GroupStatus) (err erro
 		}
 		billed := slices.ContainsFunc(groups, func(s GroupStatus) bool { return s.Group == g.Group && s.Billed > 0 })
 		if (slots > 0 || billed) && !g.isFixed(count, slots) {
-			err = errors.Join(err, errAbandoned(g.Group))
+			lost = append(lost, g.Group)
 		}
 	}
-	return err
+	if lost == nil {
+		return nil
+	}
+	return lost
 }
 
-func errAbandoned(group NodeGroupID) error {
-	return fmt.Errorf("provisioning: the group %q has lost its pool or scaler, so nobody knows its jobs and its machines stay; "+
-		"configure that again, and to remove the group, delete it with Update and wait until its machines are gone", group)
+// abandonedError names groups that have lost their tenant.
+type abandonedError []NodeGroupID
+
+func (e abandonedError) Error() string { return "provisioning: " + e.Advice() }
+
+// Advice is the text for people. Package status shows it in place of a shape that is not in force.
+func (e abandonedError) Advice() string {
+	var texts []string
+	for _, group := range e {
+		texts = append(texts, fmt.Sprintf("the group %q has lost its pool or scaler", group))
+	}
+	return strings.Join(texts, ", ") + ", so its machines stay; bring that back, and delete the group with Update before you drop it"
 }

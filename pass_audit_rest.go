@@ -129,7 +129,7 @@ func (a *auditor) checkMarket(g *nodeGroup) {
 	expectSame(a, g.id, "I3 outlook", m.outlook, a.outlookOf(g, a.at))
 	if len(m.unmet) > 0 || g.desired.outranked > 0 {
 		expect(a, g.id, "I4 a group that waits for an alternative is watched", slices.Contains(a.market.watched, g))
-		expect(a, g.id, "I4 the market wakes in time", notAfter(a.market.wakesAt, firstAhead(a.at, m.supplies.changesAt(a.at), a.market.listedBy)))
+		expect(a, g.id, "I4 the market wakes in time", notAfter(a.market.wakesAt, firstAhead(a.at, m.supplies.changesAt(a.at), a.market.listedBy, a.market.turn.savesUntil)))
 	}
 }
 

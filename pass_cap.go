@@ -6,12 +6,20 @@
 
 package provisioning
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
+
+// savingTime is how long a turn saves money up after the last machine was given back. If none follows, the
+// rest is probably in machines that stay, such as warm ones, and the others would wait in vain.
+const savingTime = 15 * time.Minute
 
 // capTurn sets money aside for the next machine of a sized group. It is zero if none waits.
 type capTurn struct {
-	group *nodeGroup
-	price money
+	group      *nodeGroup
+	price      money
+	savesUntil instant // 0 once it only comes first if the unspent money is enough
 }
 
 func (c *cluster) affords(g *nodeGroup, a *alternative) bool {
@@ -26,12 +34,22 @@ func (c *cluster) affords(g *nodeGroup, a *alternative) bool {
 	return c.priceOf(g, a) <= left
 }
 
-// yieldsTurn reports whether a group has to leave the money of the turn alone. It need not if all
-// its own machines and the unspent money together would not pay for the turn, because it would
-// then wait in vain.
+// yieldsTurn reports whether a group has to leave the money of the turn alone. It saves up only if
+// its own machines and the unspent money together could pay for the turn.
 func (c *cluster) yieldsTurn(g *nodeGroup, unspent money) bool {
 	turn := c.market.turn
-	return turn.group != nil && turn.group != g && unspent+g.desired.market.spend >= turn.price && slices.Contains(c.config.sized, g.id)
+	if turn.savesUntil != 0 {
+		unspent += g.desired.market.spend
+	}
+	return turn.group != nil && turn.group != g && unspent >= turn.price && slices.Contains(c.config.sized, g.id)
+}
+
+// endSpending lets the next pass spend what this one has given back.
+func (c *cluster) endSpending(at instant) {
+	if c.market.freed > 0 {
+		c.market.savesUntil = at.plus(savingTime)
+	}
+	c.market.freed, c.market.turn = 0, c.nextCapTurn(at)
 }
 
 // nextCapTurn returns the turn of the waiting sized group that was served longest ago. A group gets
@@ -52,7 +70,7 @@ func (c *cluster) nextCapTurn(at instant) (turn capTurn) {
 			continue
 		}
 		if a, waits := m.supplies.choose(m.unmet[i].options(), listed, false, longestClosed, at); a != nil && !waits {
-			turn = capTurn{g, c.priceOf(g, a)}
+			turn = capTurn{g, c.priceOf(g, a), c.market.savesUntil.ifAhead(at)}
 		}
 	}
 	return turn

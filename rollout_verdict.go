@@ -62,12 +62,16 @@ func (r *rollout) isTried(g *desiredGroup) bool { return int64(r.boots) >= int64
 // machine, so it halts even a rollout that is done, until the spec is tried. After that, boots that fail
 // are more likely an outage.
 func (r *rollout) mustHalt(g *desiredGroup) bool {
-	return r.canHalt(g) && int64(r.failed) >= int64(g.rollout.HaltAfter) && (!r.over || !r.isTried(g))
+	return r.canHalt(g) && int64(r.failed) >= int64(g.rollout.HaltAfter) && !(r.over && r.isTried(g))
 }
 
-// addFailures raises the count. It stops at HaltAfter, so that an outage leaves no long debt.
+// addFailures raises the count. While it cannot halt, it stops at 1, so that an outage leaves no debt.
 func (r *rollout) addFailures(g *desiredGroup, failures uint32) {
-	r.failed = uint32(min(int64(r.failed)+int64(failures), int64(g.rollout.HaltAfter)))
+	limit := int64(g.rollout.HaltAfter)
+	if r.over && r.isTried(g) {
+		limit = 1
+	}
+	r.failed = max(r.failed, uint32(min(int64(r.failed)+int64(failures), limit)))
 }
 
 // madeUpBy returns how many failures a node takes off the count when it comes up. boots includes it.

@@ -21,11 +21,12 @@ func (t *term) facts(m *machine, now time.Time) *facts {
 		silent: shim.isSilent(c, now),
 		probe:  t.probeOf(m, now),
 
-		list:      t.trust(),
-		listed:    m.listed.state,
-		noRoom:    m.listed.free == 0 && t.survey.Waiting > 0,
-		wasOnline: m.memo.Connected,
-		hadJob:    wasSurveyed(m.firstJobAt) || shim.last.phase == exited && !m.firstJobAt.IsZero(),
+		list:           t.trust(),
+		listed:         m.listed.state,
+		noRoom:         m.listed.free == 0 && t.survey.Waiting > 0,
+		goneWithOthers: t.absentFor[m.listed.offlineFor] > 1,
+		wasOnline:      m.memo.Connected,
+		hadJob:         wasSurveyed(m.firstJobAt) || shim.last.phase == exited && !m.firstJobAt.IsZero(),
 
 		onTrial:     m.node.unproven || m.node.isNew && min(t.clock.Sub(m.node.readyAt), now.Sub(m.onlineAt)) < youth,
 		probedBusy:  wasSurveyed(shim.busySince),

@@ -4,6 +4,7 @@ package agents_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -171,4 +172,41 @@ func (w *world) cancelJobs() {
 			delete(w.runners, name)
 		}
 	})
+}
+
+func TestAnAlternativeWhoseAgentsFailIsLeft(t *testing.T) {
+	for _, bad := range []string{"mute", "exits 1"} {
+		inWorld(t, agents.Config{Max: 4}, func(w *world) {
+			w.group.Capacity.Alternatives = []p.Alternative{{Name: "first", Shape: p.NodeShape{Image: bad}}, {Name: "second", Rank: 1}}
+			w.setImage("v1")
+			w.submit(1, time.Minute)
+			w.run(30 * time.Minute)
+			require.Equal(w.t, bad, w.hosts[0].image)
+			require.Equal(w.t, 1, w.done, bad)
+		})
+	}
+}
+
+// Agents that go from the list one by one have hung. Those that go together were canceled.
+func TestOnlyAgentsThatVanishAloneHaltANewImage(t *testing.T) {
+	for _, together := range []bool{false, true} {
+		inWorld(t, agents.Config{Max: 8, Warm: 1, SingleUse: true}, func(w *world) {
+			w.proveV1()
+			w.setImage("v2")
+			w.run(5 * time.Minute)
+			w.submit(3, time.Hour)
+			w.run(3 * time.Minute)
+			busy := slices.DeleteFunc(w.live(), func(h *host) bool { return len(h.jobs) == 0 })
+			require.Len(w.t, busy, 3)
+			for _, h := range busy {
+				w.change(func() { h.jobs, h.hung = nil, true; delete(w.runners, h.name) })
+				if !together {
+					w.run(time.Minute)
+				}
+			}
+			w.run(10 * time.Minute)
+			require.NotContains(w.t, w.live(), busy[2])
+			require.Equal(w.t, !together, w.controller.Status().Groups[0].Halted > 0)
+		})
+	}
 }

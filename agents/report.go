@@ -40,7 +40,7 @@ func (t *term) isUnproven(m *machine, f *facts) bool {
 	switch {
 	case f.neverUp():
 		return true
-	case m.stage == finished, f.usedUp() && f.listed == Absent && f.list == believed:
+	case m.stage == finished, f.usedUp() && f.listed == Absent && m.listed.offlineFor < t.config.silence(): // it is about to exit
 		return false
 	case !m.node.ready, f.exited(), t.surveyedAt.IsZero() && t.surveyErr == nil: // nothing new is known
 		return m.node.unproven && !f.listed.isOnline()

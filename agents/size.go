@@ -27,9 +27,9 @@ func (t *term) loadOf(m *machine, f *facts) sizing.Load {
 		return sizing.Load{Free: places, Keep: true}
 	case s == busy && f.listed == Busy && trusted:
 		free := min(max(0, m.listed.free), places-1)
-		return sizing.Load{Jobs: places - free, Free: free}
+		return sizing.Load{Jobs: places - free, Free: free, Last: f.singleUse}
 	case s == busy:
-		return sizing.Load{Jobs: places}
+		return sizing.Load{Jobs: places, Last: f.singleUse}
 	case s == unusable && trusted:
 		return sizing.Load{IdleSince: m.idleSince}
 	case (s == offline || s == hung) && trusted && (!m.node.ready || f.overdue && f.unreachable):

@@ -18,7 +18,9 @@ type surveys struct {
 	surveyedAt   time.Time // when it began; zero before the first
 	surveyErr    error     // of the last call
 	waitingSince time.Time // when the queue last moved; zero if it is empty
-	doubtSince   time.Time // zero unless the list is doubted
+	// absentFor counts the single-use agents that run on after their job, by how long the list has lacked them.
+	absentFor  map[time.Duration]int
+	doubtSince time.Time // zero unless the list is doubted
 }
 
 // outcome is that of one call of Survey.
@@ -56,8 +58,11 @@ func (t *term) takeSurvey(news *outcome, mayGrow bool, now time.Time) {
 	}
 	t.survey, t.surveyedAt, t.surveyErr = survey, news.began, nil
 	t.judgeList(mayGrow, now)
+	t.absentFor = make(map[time.Duration]int)
 	for _, m := range t.bySlot {
-		t.countOffline(m, elapsed, now)
+		if t.countOffline(m, elapsed, now); m.memo.Used && m.listed.state == Absent && m.shim.last.phase != exited {
+			t.absentFor[m.listed.offlineFor]++
+		}
 	}
 	switch {
 	case survey.Waiting == 0:

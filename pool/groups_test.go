@@ -153,6 +153,8 @@ func TestAGroupThatHasLostItsPoolMayGetASizeOfItsOwn(t *testing.T) {
 		cloud, deploy := abandoned(t)
 		c, _ := deploy()
 		require.NoError(t, c.Update(t.Context(), func(s *provisioning.ClusterShape) { s.Group("gpu").Count, s.Group("gpu").Except = 1, nil }))
+		time.Sleep(time.Minute)
+		c, _ = deploy() // while two machines drain
 		time.Sleep(2 * time.Hour)
 		require.NoError(t, c.Status().NotInForce)
 		require.Equal(t, 1, cloud.LiveTotal())

@@ -70,3 +70,38 @@ func requireUsualPace(t *testing.T, image string, after time.Duration) {
 	require.GreaterOrEqual(t, pace(image, after), usual*9/10)
 	require.Equal(t, image == "bad", c.Status().Groups[0].Halted > 0)
 }
+
+// The empty pool begins with its fallback, which is the very image that the deploy is to repair.
+func TestAFixIsNotHeldUpByAFallbackThatNoLongerBoots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer func() { cancel(); time.Sleep(time.Hour) }()
+		var broken atomic.Bool
+		var hung atomic.Int64
+		cloud := fakebackend.New(fakebackend.Config{JoinAfter: 90 * time.Second, OnCall: func(c fakebackend.Call) fakebackend.Outcome {
+			if broken.Load() && c.Kind == provisioning.StartBootstrap && c.Spec.Shape.Image == "v1" {
+				hung.Add(1)
+				return fakebackend.NoJoin()
+			}
+			return c.Outcome
+		}})
+		go cloud.Run(ctx)
+		machines, err := pool.New(pool.Config{Group: "w", Max: 10, MaxJobTime: time.Hour})
+		require.NoError(t, err)
+		group := provisioning.NodeGroupSpec{GroupID: "w", Shape: provisioning.NodeShape{Image: "v1"}, Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3}}
+		c, err := provisioning.NewController(machines.Configure(provisioning.ControllerConfig{Backend: cloud,
+			Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{group}}}))
+		require.NoError(t, err)
+		go c.Run(ctx)
+		submit(ctx, machines, 1)
+		time.Sleep(time.Hour)
+
+		broken.Store(true)
+		group.Shape.Image = "v2"
+		require.NoError(t, machines.SetGroup(ctx, c.Update, group))
+		done := submit(ctx, machines, 10)
+		time.Sleep(19 * time.Minute)
+		require.Positive(t, hung.Load())
+		require.EqualValues(t, 10, done.Load())
+	})
+}

@@ -32,7 +32,9 @@ func concernsOf(s provisioning.Status, cluster provisioning.ClusterExplanation, 
 	if err := health(s); err != nil {
 		add(2, "%v", err)
 	}
-	if s.NotInForce != nil {
+	if lost, ok := s.NotInForce.(interface{ Advice() string }); ok {
+		add(2, "Nobody knows the jobs: %s", lost.Advice())
+	} else if s.NotInForce != nil {
 		add(2, "The shape that the process was started with is not in force: %v", s.NotInForce)
 	}
 	if err := s.StoreErr(); err != nil {
