@@ -33,13 +33,24 @@ func (g *desiredGroup) judge(n *node, e *exit, f failure, at instant) verdict {
 	switch {
 	case outlivedJob, e == &noExit && g.isUp(n, at) && g.lastedAt(n).due(at):
 		return hasWorked
-	case excused:
+	case excused, n.sharesOutage(troubleAt):
 		return saysNothing
 	case e.blame == blamedIfYoung && (!n.wasStable(n.group.desired.policy, at) || g.lastedAt(n).ahead(troubleAt)),
 		e.blame == blamedOnTrial && g.countsFrom(n).ahead(troubleAt):
 		return hasFailed
 	}
 	return saysNothing
+}
+
+// sameOutage is how long after one failure the trouble of another machine may have the same cause.
+const sameOutage = 2 * time.Minute
+
+// sharesOutage reports whether a node had run well for StableAfter, and a failure has been counted since
+// about the time that its trouble began. A network cut takes many machines at once, and counts once. A bad
+// image goes on to take their successors.
+func (n *node) sharesOutage(troubleAt instant) bool {
+	ranWell := n.ready && (!n.unproven || n.lapsed) && n.readyAt.plus(n.group.desired.policy.StableAfter).due(troubleAt)
+	return ranWell && n.group.rollout.failed > 0 && n.group.rollout.trialAt.plus(sameOutage).ahead(troubleAt)
 }
 
 // othersMayAccept reports whether the desired list has another alternative that has not called the
