@@ -127,6 +127,7 @@ func (w *world) rent(req provisioning.CreateLeaseRequest, image *image) *machine
 		random: rand.New(rand.NewPCG(w.seed, uint64(req.Spec.Index)<<32+uint64(w.now/time.Hour)))}
 	m.dear = m.group.spec.Capacity.ReturnAfterSeconds > 0 && !req.Spec.Shape.Interruptible
 	m.price = priceOf(req.Spec.Shape)
+	m.failsToJoin = image.flaw == neverJoins || image.flaw == flaky && image.random.IntN(3) > 0
 	if w.phonesHome {
 		w.after(m.between(10*time.Second, 40*time.Second), func() { w.runScript(m) })
 	}

@@ -28,12 +28,17 @@ const (
 func (w *world) countCosts() {
 	if !w.operator.tearsDown {
 		w.verdict.seen[waitingMinute] += w.waitingJobs()
-		running := len(w.jobs.open) - w.waitingJobs()
-		w.verdict.seen[avoidableMinute] += max(0, min(w.waitingJobs(), w.pool.Max*w.pool.places()-running))
+		w.verdict.seen[avoidableMinute] += w.waitingBelowMax()
 	}
 	if !w.jobs.stopped {
 		w.verdict.seen[machineMinute] += len(w.machines)
 	}
+}
+
+// waitingBelowMax returns how many of the waiting jobs could run if the pool had all its machines.
+func (w *world) waitingBelowMax() int {
+	running := len(w.jobs.open) - w.waitingJobs()
+	return max(0, min(w.waitingJobs(), w.pool.Max*w.pool.places()-running))
 }
 
 // attributeCosts counts the costs once more if the story had an image whose agents hang.

@@ -87,7 +87,9 @@ func judge(t *testing.T, stories *rapid.Generator[story], runs int, offences []o
 			total.counts[o] += v.counts[o]
 			t.Logf("-story %d: %s: %s", number, o, v.first[o])
 		}
-		if *storyCount > 0 && v.seen[machineMinute] > 0 {
+		if *storyCount > 0 && v.seen[imageUnderTest] > 0 {
+			t.Logf("image of %d: %s", number, v.imageCosts())
+		} else if *storyCount > 0 && v.seen[machineMinute] > 0 {
 			t.Logf("costs of %d: %s", number, v.costs())
 		}
 		total.longestTurnWait = max(total.longestTurnWait, v.longestTurnWait)
@@ -96,7 +98,9 @@ func judge(t *testing.T, stories *rapid.Generator[story], runs int, offences []o
 		}
 	}
 	verify.Note(t, "runs", runs)
-	total.noteCosts(t)
+	if total.seen[imageUnderTest] == 0 {
+		total.noteCosts(t)
+	}
 	for _, o := range offences {
 		verify.Exactly(t, string(o), total.counts[o], 0)
 	}

@@ -28,9 +28,11 @@ const (
 )
 
 type image struct {
-	name    string
-	flaw    flaw
-	unlucky int // machines that had trouble from outside while they were new
+	name     string
+	flaw     flaw
+	unlucky  int           // machines that had trouble from outside while they were new
+	random   *rand.Rand    // decides which boots of a flaky image fail
+	lifetime time.Duration // of its machines, if they die late
 	trial
 }
 
@@ -44,16 +46,17 @@ const (
 )
 
 type machine struct {
-	key        provisioning.ExternalKey
-	lease      provisioning.ProviderLeaseID
-	group      *group
-	index      int
-	image      *image
-	random     *rand.Rand
-	createdAt  time.Duration
-	endsAt     time.Duration // by a notice, or 0
-	health     health
-	neverBoots bool
+	key         provisioning.ExternalKey
+	lease       provisioning.ProviderLeaseID
+	group       *group
+	index       int
+	image       *image
+	random      *rand.Rand
+	createdAt   time.Duration
+	endsAt      time.Duration // by a notice, or 0
+	health      health
+	neverBoots  bool
+	failsToJoin bool // because of its image
 	agent
 	watch
 	script
@@ -119,7 +122,7 @@ func (w *world) reachable(m *machine) bool {
 // or not.
 func (w *world) join(m *machine) {
 	switch {
-	case m.health != running || m.stopped || m.draining && w.phonesHome || m.image.flaw == neverJoins:
+	case m.health != running || m.stopped || m.draining && w.phonesHome || m.failsToJoin:
 		return
 	case !w.reachable(m) && !w.joinsUnseen:
 		w.after(w.until[networkCut]-w.now, func() { w.join(m) })
@@ -134,11 +137,17 @@ func (w *world) join(m *machine) {
 	}
 	switch lifetime := m.between(time.Minute, 6*time.Minute); m.image.flaw {
 	case crashes:
-		w.after(lifetime, func() { w.fail(m, dead) })
+		w.strikeAfter(lifetime, m, func() { w.fail(m, dead) })
 	case freezes:
-		w.after(lifetime, func() { w.fail(m, hung) })
+		w.strikeAfter(lifetime, m, func() { w.fail(m, hung) })
 	case quits:
-		w.after(lifetime, func() { w.exit(m, 1) })
+		w.strikeAfter(lifetime, m, func() { w.exit(m, 1) })
+	case diesLate:
+		if w.seed%2 == 0 {
+			w.strikeAfter(m.image.lifetime, m, func() { w.exit(m, 1) })
+		} else {
+			w.strikeAfter(m.image.lifetime, m, func() { w.fail(m, dead) })
+		}
 	}
 }
 

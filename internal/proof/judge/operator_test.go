@@ -7,6 +7,7 @@ package judge
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -38,7 +39,9 @@ const (
 )
 
 func (w *world) newImage(g *group, f flaw) {
-	g.image = &image{name: fmt.Sprint(f, len(w.images)), flaw: f, trial: trial{setAt: w.now}}
+	random := rand.New(rand.NewPCG(w.seed, uint64(len(w.images))<<48))
+	g.image = &image{name: fmt.Sprint(f, len(w.images)), flaw: f, trial: trial{setAt: w.now},
+		random: random, lifetime: between(random, 5*time.Minute, 29*time.Minute)}
 	g.spec.Shape.Image, w.images[g.image.name] = g.image.name, g.image
 	w.reshaped(g)
 }

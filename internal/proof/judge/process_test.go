@@ -57,11 +57,9 @@ func (w *world) start() {
 	config := provisioning.ControllerConfig{
 		Shape: provisioning.ClusterShape{RunID: "run"}, Backend: backend{w, p}, Store: p, Clock: p, MaxInFlight: w.maxInFlight,
 		StoreProbeInterval: -1, CheckInterval: 2 * time.Minute,
-		Tick: time.Hour, // a short one would hide a deadline that wakes nobody
-		Go:   func(call func()) { w.after(0, func() { spawn(call) }) },
-	}
-	if w.log != nil || w.pool != nil {
-		config.OnEvent = p.onEvent
+		Tick:    time.Hour, // a short one would hide a deadline that wakes nobody
+		OnEvent: p.onEvent,
+		Go:      func(call func()) { w.after(0, func() { spawn(call) }) },
 	}
 	if w.phonesHome {
 		config.Backend = p.newHomeBackend()
@@ -194,7 +192,7 @@ func (p *process) Commit(ctx context.Context, changes []provisioning.Record) err
 // onEvent adds the library's view to the log, and notes halts for a figure. No verdict
 // depends on it.
 func (p *process) onEvent(e provisioning.Event) {
-	if e.Kind == provisioning.EventRolloutHalted && p.world.pool != nil && p.leads() {
+	if e.Kind == provisioning.EventRolloutHalted && len(p.world.groups) == 1 && p.leads() {
 		p.world.groups[0].image.halted = true
 	}
 	switch e.Kind {

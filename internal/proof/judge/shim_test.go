@@ -145,7 +145,7 @@ func (w *world) connect(m *machine) {
 	w.logf("%v connects", m)
 	m.connectedAt, m.idleAt, m.uselessFor = w.now, w.now, 0
 	if m.image.flaw == agentsHang {
-		w.after(m.between(2*time.Minute, 8*time.Minute), func() { w.hang(m) })
+		w.strikeAfter(m.between(2*time.Minute, 8*time.Minute), m, func() { w.hang(m) })
 	}
 	w.attendAll()
 }

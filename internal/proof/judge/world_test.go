@@ -37,6 +37,7 @@ type world struct {
 	groups     []*group
 	renamed    []*group // what is left of groups under their old names
 	images     map[string]*image
+	tested     *image     // whose costs are counted, or nil
 	machines   []*machine // that are billed, oldest first
 	leases     map[provisioning.ProviderLeaseID]*machine
 	admittedAt time.Duration // of the last call that was not throttled
@@ -100,6 +101,9 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 		}
 		w.countHalts()
 		w.attributeCosts()
+		if w.tested != nil {
+			w.countImage()
+		}
 	})
 	return w.verdict
 }
@@ -156,6 +160,9 @@ func (w *world) everyMinute() {
 		if w.process != nil {
 			w.listen(m)
 		}
+	}
+	if w.tested != nil {
+		w.watchImage()
 	}
 	if w.pool != nil {
 		w.attendAll()
