@@ -34,6 +34,7 @@ var (
 	storyCount = flag.Int("stories", 0, "play so many stories in each test")
 	firstStory = flag.Int("from", 0, "begin with this story instead of the first one of the seed")
 	shrinks    = flag.Bool("shrink", true, "with -story: leave out the steps that the offence does not need")
+	logs       = flag.Bool("log", false, "with -story and -v: print the log even if the story has no offence")
 )
 
 func TestProp_G16NoWorkIsKilled(t *testing.T) {
@@ -123,6 +124,10 @@ func explain(t *testing.T, s story, offences []offence) {
 			}
 			t.Fatalf("%s: %s\n%v", o, play(t, s, t.Output()).first[o], s)
 		}
+	}
+	if *logs {
+		play(t, s, t.Output())
+		t.Log(s)
 	}
 }
 
