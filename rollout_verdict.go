@@ -54,9 +54,13 @@ func (n *node) sharesOutage(troubleAt instant) bool {
 }
 
 // othersMayAccept reports whether the desired list has another alternative that has not called the
-// spec invalid. One zone may simply lack the machine type.
+// spec invalid. One zone may simply lack the machine type. But the others may be sold out or too dear, so
+// that excuse ends when this one has refused for a long time and no machine has come up anywhere.
 func (n *node) othersMayAccept() bool {
 	d := &n.group.desired
+	if d.market.supplies.of(n.template).closedFor >= longestClosed && n.group.rollout.boots == 0 && d.canary == 0 {
+		return false
+	}
 	return d.want.template.isList() && d.want.template.anySpec(func(t *template) bool {
 		s := d.market.supplies.of(t)
 		return !n.fits(t) && (s.closedFor == 0 || s.why.cause != InvalidSpec)
@@ -65,6 +69,8 @@ func (n *node) othersMayAccept() bool {
 
 // cameUp reports whether a node has got ready and is proven, and has not failed since.
 func (n *node) cameUp() bool { return n.readyAt != 0 && !n.unproven && n.failedAt == 0 }
+
+func (r *rollout) forgetTrial() { r.failed, r.boots, r.trialAt, r.died = 0, 0, 0, false }
 
 // isTried reports whether enough machines have come up to show that the desired spec boots.
 func (r *rollout) isTried(g *desiredGroup) bool { return int64(r.boots) >= int64(g.rollout.HaltAfter) }

@@ -191,6 +191,7 @@ func TestAnAlternativeWhoseAgentsFailIsLeft(t *testing.T) {
 func TestOnlyAgentsThatVanishAloneHaltANewImage(t *testing.T) {
 	for _, together := range []bool{false, true} {
 		inWorld(t, agents.Config{Max: 8, Warm: 1, SingleUse: true}, func(w *world) {
+			w.group.Rollout.HaltAfter = 1
 			w.proveV1()
 			w.setImage("v2")
 			w.run(5 * time.Minute)
@@ -209,4 +210,44 @@ func TestOnlyAgentsThatVanishAloneHaltANewImage(t *testing.T) {
 			require.Equal(w.t, !together, w.controller.Status().Groups[0].Halted > 0)
 		})
 	}
+}
+
+// Spot machines go without a notice, and their agents are given up before an inventory tells why.
+func TestMachinesThatHadRunWellAndGoTogetherCountOnce(t *testing.T) {
+	for age, halts := range map[time.Duration]bool{3 * time.Minute: true, 20 * time.Minute: false} {
+		inWorld(t, agents.Config{Max: 6, Warm: 4}, func(w *world) {
+			w.group.Rollout.Surge = 4
+			w.run(40 * time.Minute)
+			w.setImage("v2")
+			w.run(2 * time.Minute)
+			w.run(age)
+			victims := w.live()[:3]
+			for _, h := range victims {
+				require.Equal(w.t, "v2", h.image)
+				w.change(func() { h.exit("143") })
+			}
+			w.run(40 * time.Minute)
+			require.NotContains(w.t, w.live(), victims[2])
+			require.Equal(w.t, halts, w.controller.Status().Groups[0].Halted > 0, age)
+			if !halts {
+				w.requireFallback("")
+			}
+		})
+	}
+}
+
+func TestTheTrialOfAnImageBeginsWithItsFirstMachine(t *testing.T) {
+	inWorld(t, agents.Config{Max: 8, SingleUse: true}, func(w *world) {
+		w.proveV1()
+		w.setImage("v2")
+		w.run(time.Hour)
+		w.submit(12, 3*time.Minute)
+		w.run(25 * time.Minute)
+		require.Equal(w.t, 13, w.done)
+		w.requireFallback("v1")
+		w.run(10 * time.Minute)
+		w.submit(1, time.Minute)
+		w.run(5 * time.Minute)
+		w.requireFallback("")
+	})
 }

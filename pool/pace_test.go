@@ -105,3 +105,41 @@ func TestAFixIsNotHeldUpByAFallbackThatNoLongerBoots(t *testing.T) {
 		require.EqualValues(t, 10, done.Load())
 	})
 }
+
+// The zone that is sold out never says whether it would take the image.
+func TestAMistypedImageIsHaltedAlthoughAnotherZoneIsSoldOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer func() { cancel(); time.Sleep(time.Hour) }()
+		cloud := fakebackend.New(fakebackend.Config{JoinAfter: 90 * time.Second, OnCall: func(c fakebackend.Call) fakebackend.Outcome {
+			switch {
+			case c.Kind != provisioning.CreateLease:
+			case c.Spec.Shape.Region == "y":
+				return fakebackend.OutOfCapacity()
+			case c.Spec.Shape.Image == "typo":
+				return fakebackend.InvalidSpec()
+			}
+			return c.Outcome
+		}})
+		go cloud.Run(ctx)
+		machines, err := pool.New(pool.Config{Group: "w", Max: 10, MaxJobTime: time.Hour})
+		require.NoError(t, err)
+		group := provisioning.NodeGroupSpec{GroupID: "w", Shape: provisioning.NodeShape{Image: "v1"}, Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3}}
+		for _, zone := range []string{"x", "y"} {
+			group.Capacity.Alternatives = append(group.Capacity.Alternatives, provisioning.Alternative{Name: zone, Shape: provisioning.NodeShape{Region: zone}})
+		}
+		c, err := provisioning.NewController(machines.Configure(provisioning.ControllerConfig{Backend: cloud,
+			Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{group}}}))
+		require.NoError(t, err)
+		go c.Run(ctx)
+		submit(ctx, machines, 1)
+		time.Sleep(time.Hour)
+
+		group.Shape.Image = "typo"
+		require.NoError(t, machines.SetGroup(ctx, c.Update, group))
+		done := submit(ctx, machines, 1)
+		time.Sleep(30 * time.Minute)
+		require.Positive(t, c.Status().Groups[0].Halted)
+		require.EqualValues(t, 1, done.Load())
+	})
+}
