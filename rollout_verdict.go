@@ -33,7 +33,7 @@ func (g *desiredGroup) judge(n *node, e *exit, f failure, at instant) verdict {
 	switch {
 	case outlivedJob, e == &noExit && g.isUp(n, at) && g.lastedAt(n).due(at):
 		return hasWorked
-	case excused, n.sharesOutage(troubleAt):
+	case excused, n.sharesOutage(troubleAt), n.group.desired.oldFailsToo():
 		return saysNothing
 	case e.blame == blamedIfYoung && (!n.wasStable(n.group.desired.policy, at) || g.lastedAt(n).ahead(troubleAt)),
 		e.blame == blamedOnTrial && g.countsFrom(n).ahead(troubleAt):
@@ -53,6 +53,10 @@ func (n *node) sharesOutage(troubleAt instant) bool {
 	return ranWell && n.group.rollout.failed > 0 && n.group.rollout.trialAt.plus(sameOutage).ahead(troubleAt)
 }
 
+// oldFailsToo reports whether most nodes with an older spec seem lost. Then the trouble is not the new
+// spec's, and going back would not help.
+func (t *tally) oldFailsToo() bool { return 2*t.oldDown > t.waits }
+
 // othersMayAccept reports whether the desired list has another alternative that has not called the
 // spec invalid. One zone may simply lack the machine type. But the others may be sold out or too dear, so
 // that excuse ends when this one has refused for a long time and no machine has come up anywhere.
@@ -70,7 +74,7 @@ func (n *node) othersMayAccept() bool {
 // cameUp reports whether a node has got ready and is proven, and has not failed since.
 func (n *node) cameUp() bool { return n.readyAt != 0 && !n.unproven && n.failedAt == 0 }
 
-func (r *rollout) forgetTrial() { r.failed, r.boots, r.trialAt, r.died = 0, 0, 0, false }
+func (r *rollout) forgetTrial() { r.failed, r.boots, r.trialAt = 0, 0, 0 }
 
 // isTried reports whether enough machines have come up to show that the desired spec boots.
 func (r *rollout) isTried(g *desiredGroup) bool { return int64(r.boots) >= int64(g.rollout.HaltAfter) }
