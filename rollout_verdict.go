@@ -79,17 +79,19 @@ func (r *rollout) forgetTrial() { r.failed, r.boots, r.trialAt = 0, 0, 0 }
 // isTried reports whether enough machines have come up to show that the desired spec boots.
 func (r *rollout) isTried(g *desiredGroup) bool { return int64(r.boots) >= int64(g.rollout.HaltAfter) }
 
-// mustHalt reports whether the count halts the rollout. A small group may be complete with one lucky
-// machine, so it halts even a rollout that is done, until the spec is tried. After that, boots that fail
-// are more likely an outage.
+// suspectsOutage reports whether boots that fail are more likely an outage than the fault of the spec. It is
+// not enough that the rollout is done, because a small group may be complete with one lucky machine.
+func (r *rollout) suspectsOutage(g *desiredGroup) bool { return r.over && r.isTried(g) }
+
+// mustHalt reports whether the count halts the rollout.
 func (r *rollout) mustHalt(g *desiredGroup) bool {
-	return r.canHalt(g) && int64(r.failed) >= int64(g.rollout.HaltAfter) && !(r.over && r.isTried(g))
+	return r.canHalt(g) && int64(r.failed) >= int64(g.rollout.HaltAfter) && !r.suspectsOutage(g)
 }
 
 // addFailures raises the count. While it cannot halt, it stops at 1, so that an outage leaves no debt.
 func (r *rollout) addFailures(g *desiredGroup, failures uint32) {
 	limit := int64(g.rollout.HaltAfter)
-	if r.over && r.isTried(g) {
+	if r.suspectsOutage(g) {
 		limit = 1
 	}
 	r.failed = max(r.failed, uint32(min(int64(r.failed)+int64(failures), limit)))
