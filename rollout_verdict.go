@@ -33,7 +33,7 @@ func (g *desiredGroup) judge(n *node, e *exit, f failure, at instant) verdict {
 	switch {
 	case outlivedJob, e == &noExit && g.isUp(n, at) && g.lastedAt(n).due(at):
 		return hasWorked
-	case excused, n.sharesOutage(troubleAt), n.group.desired.oldFailsToo():
+	case e == &noExit, excused, n.sharesOutage(troubleAt), n.group.desired.oldFailsToo():
 		return saysNothing
 	case e.blame == blamedIfYoung && (!n.wasStable(n.group.desired.policy, at) || g.lastedAt(n).ahead(troubleAt)),
 		e.blame == blamedOnTrial && g.countsFrom(n).ahead(troubleAt):
