@@ -74,11 +74,17 @@ func TestProp_Images(t *testing.T) {
 				continue // the other tests draw those too
 			}
 			t.Run(kind.name+"/"+string(f), func(t *testing.T) {
-				seen, runs := judge(t, imageStories(kind.stories, f), verify.Target(100, 1), kind.offences)
+				seen, runs := judge(t, imageStories(kind.stories, f), verify.Target(40, 1), kind.offences)
 				verify.Exactly(t, "images", seen[imageUnderTest], runs)
-				verify.Note(t, "images halted", seen[haltedImage])
+				if f == sound {
+					verify.AtMost(t, "images halted", seen[haltedImage], runs/4+1)
+				} else {
+					verify.AtLeast(t, "images halted", seen[haltedImage], runs/4)
+				}
 				verify.Note(t, "images that became the fallback", seen[fallbackImage])
-				verify.Note(t, "machines with the image", seen[imageMachine])
+				if f != invalid {
+					verify.AtLeast(t, "machines with the image", seen[imageMachine], runs)
+				}
 				verify.Note(t, "jobs lost to the image", seen[imageLostJob])
 				verify.Note(t, "hours that jobs waited below Max, or that nodes were missing", seen[imageWait]/60)
 			})

@@ -52,14 +52,37 @@ func (w *world) judgePoolRent(m *machine) {
 	if len(w.machines) >= w.maxInForce()+g.surge() {
 		w.charge(aboveLimit, "%v is rented beside %v", m, w.machines)
 	}
-	// All machines that were rented before the halt fail, too.
-	if m.image.failures >= haltAfter+g.spec.Count+g.surge() && w.hasGoodFallback() {
+	if w.mustHaveHalted(m.image, g) {
 		w.charge(neverHalted, "%v is rented after %d failures", m, m.image.failures)
 	}
 	w.noteDemand()
 	needed := slices.ContainsFunc(w.needs, func(n need) bool { return n.places > len(g.rented)*w.pool.places() })
 	if !needed && !m.standIn && !w.refills(m) && !w.operator.tearsDown {
 		w.charge(purposeless, "%v is rented for %d waiting jobs, beside %v", m, w.waitingJobs(), w.machines)
+	}
+}
+
+// mustHaveHalted reports whether an image has failed so often that no further machine may get it.
+func (w *world) mustHaveHalted(image *image, g *group) bool {
+	limit := haltAfter + g.spec.Count + g.surge() // all machines that were rented before the halt fail, too
+	if image.flaw == flaky {
+		// Each machine that comes up takes a failure off. After HaltAfter of them, boots that fail look like an outage.
+		lucky := g.count(func(m *machine) bool { return m.image == image && m.readyAt != 0 })
+		if limit += lucky; lucky >= haltAfter {
+			return false
+		}
+	}
+	return image.failures >= limit && w.hasGoodFallback()
+}
+
+// noteSurvivors records that a machine with an image that may last seems to have been up for half an
+// hour. That proves the image, and the library cannot know of a death in the last minutes.
+func (w *world) noteSurvivors() {
+	for _, m := range w.machines {
+		mayLast := m.image.flaw == flaky || m.image.flaw == diesLate
+		if mayLast && m.readyAt != 0 && !m.leaving && w.now-m.bootedAt >= provingTime-time.Minute && (m.silentAt == 0 || w.now-m.silentAt < checkTime) {
+			m.image.proven = true
+		}
 	}
 }
 

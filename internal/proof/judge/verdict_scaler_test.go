@@ -35,7 +35,7 @@ func (w *world) judgeScalerRent(m *machine) {
 	if g.count((*machine).isBilled) >= w.pool.Max+g.surge() {
 		w.charge(aboveLimit, "%v is rented beside %v", m, w.machines)
 	}
-	if m.image.failures >= haltAfter+g.spec.Count+g.surge() && w.hasGoodFallback() {
+	if w.mustHaveHalted(m.image, g) {
 		w.charge(neverHalted, "%v is rented after %d failures", m, m.image.failures)
 	}
 }

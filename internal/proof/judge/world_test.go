@@ -167,6 +167,7 @@ func (w *world) everyMinute() {
 	if w.pool != nil {
 		w.attendAll()
 		w.countCosts()
+		w.noteSurvivors()
 		if w.neighbor != nil {
 			w.judgeTurns()
 		}
