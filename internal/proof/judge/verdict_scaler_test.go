@@ -42,7 +42,7 @@ func (w *world) judgeScalerRent(m *machine) {
 
 // judgeScalerLeaving judges the first call that is meant to end a machine.
 func (w *world) judgeScalerLeaving(m *machine) {
-	m.uselessFor, m.seemedIdle = 0, m.claims > 0 && w.now-m.busySince <= surveyAge+latency
+	m.uselessFor, m.seemedIdle = 0, m.claims == 0 || w.now-m.busySince <= surveyAge+latency
 	m.seemedIdle = m.seemedIdle || w.wasCutOff(m) || m.idleInPause // the pause has delayed its release
 	w.judgeBrake(m)
 	switch flaw := m.image.flaw; {
