@@ -33,7 +33,7 @@ func (g *desiredGroup) judge(n *node, e *exit, f failure, at instant) verdict {
 	switch {
 	case outlivedJob, e == &noExit && g.isUp(n, at) && g.lastedAt(n).due(at):
 		return hasWorked
-	case e == &noExit, excused, n.sharesOutage(troubleAt), n.group.desired.oldFailsToo():
+	case e == &noExit, excused, n.sharesOutage(troubleAt):
 		return saysNothing
 	case e.blame == blamedIfYoung && (!n.wasStable(n.group.desired.policy, at) || g.lastedAt(n).ahead(troubleAt)),
 		e.blame == blamedOnTrial && g.countsFrom(n).ahead(troubleAt):
@@ -52,10 +52,6 @@ func (n *node) sharesOutage(troubleAt instant) bool {
 	ranWell := n.ready && (!n.unproven || n.lapsed) && n.readyAt.plus(n.group.desired.policy.StableAfter).due(troubleAt)
 	return ranWell && n.group.rollout.failed > 0 && n.group.rollout.trialAt.plus(sameOutage).ahead(troubleAt)
 }
-
-// oldFailsToo reports whether most nodes with an older spec seem lost. Then the trouble is not the new
-// spec's, and going back would not help.
-func (t *tally) oldFailsToo() bool { return 2*t.oldDown > t.waits }
 
 // othersMayAccept reports whether the desired list has another alternative that has not called the
 // spec invalid. One zone may simply lack the machine type. But the others may be sold out or too dear, so
