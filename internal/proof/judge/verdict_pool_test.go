@@ -65,6 +65,9 @@ func (w *world) judgePoolRent(m *machine) {
 // mustHaveHalted reports whether an image has failed so often that no further machine may get it.
 func (w *world) mustHaveHalted(image *image, g *group) bool {
 	limit := haltAfter + g.spec.Count + g.surge() // all machines that were rented before the halt fail, too
+	if image.flaw == diesLate { // machines that had run well and die together count as one
+		limit = max(limit, haltAfter*(g.spec.Count+g.surge()))
+	}
 	if image.flaw == flaky {
 		// Each machine that comes up takes a failure off. After HaltAfter of them, boots that fail look like an outage.
 		lucky := g.count(func(m *machine) bool { return m.image == image && m.readyAt != 0 })
