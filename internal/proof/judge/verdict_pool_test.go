@@ -65,7 +65,7 @@ func (w *world) judgePoolRent(m *machine) {
 // mustHaveHalted reports whether an image has failed so often that no further machine may get it.
 func (w *world) mustHaveHalted(image *image, g *group) bool {
 	limit := haltAfter + g.spec.Count + g.surge() // all machines that were rented before the halt fail, too
-	if image.flaw == diesLate { // machines that had run well and die together count as one
+	if image.flaw == diesLate {                   // machines that had run well and die together count as one
 		limit = max(limit, haltAfter*(g.spec.Count+g.surge()))
 	}
 	if image.flaw == flaky {
