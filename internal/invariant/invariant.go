@@ -3,6 +3,7 @@
 package invariant
 
 import (
+	"cmp"
 	"fmt"
 	"runtime"
 	"slices"
@@ -101,7 +102,7 @@ func WakeOf(node *provisioning.ManagedNode, want *provisioning.LogicalNodeSpec, 
 	loss := &node.Record.Loss
 	moments := []time.Time{loss.LeaseEndsAt, node.Record.Leaving.LastCall, node.Record.Leaving.UnheardUntil}
 	if loss.State == provisioning.LossReported {
-		moments = append(moments, loss.Since.Add(time.Minute)) // others may follow
+		moments = append(moments, loss.Since.Add(cmp.Or(node.Record.Leaving.Tolerance, time.Minute))) // others may follow
 	}
 	switch {
 	case !IsHeld(node, want, paused, capped, now):

@@ -341,7 +341,7 @@ func (w *World) onEvent(e provisioning.Event) {
 		o := e.Observation
 		w.watch.asks(e.Attempt, o.Completion)
 		switch o.Kind {
-		case provisioning.NodeLost, provisioning.NodeSuspected, provisioning.LeaseEnds, provisioning.ReplaceRequested:
+		case provisioning.NodeLost, provisioning.NodeSuspected, provisioning.LeaseEnds, provisioning.ReplaceRequested, provisioning.AgentFailed:
 			w.watch.doomed[e.Attempt] = true
 		case provisioning.RetireRequested:
 			w.watch.failures[e.Node]++
