@@ -8,8 +8,8 @@ replace github.com/swactor/provisioning/contrib/boltstore => ../../contrib/bolts
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261226083932-18b80989fff4
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261226083932-18b80989fff4
+	github.com/swactor/provisioning v0.0.0-20261226135135-a1c0588a10ea
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261226135135-a1c0588a10ea
 )
 
 require (
