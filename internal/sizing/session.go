@@ -34,7 +34,7 @@ type Reading struct {
 	Sweep  bool
 	Warmed bool // Warm was raised since the last reading
 
-	removed  bool // the group was there in this session, and the shape has it no more
+	removed  bool // the shape has had the group since Serve began, and has it no more
 	slots    []sighting
 	complete bool // no other slot has a node
 }
