@@ -14,7 +14,7 @@ import (
 // surveys is what a term knows from the job system.
 type surveys struct {
 	arrived      *outcome  // that no round has taken yet
-	survey       Survey    // the last one that has succeeded
+	survey       Survey    // the last successful survey
 	surveyedAt   time.Time // when it began; zero before the first
 	surveyErr    error     // of the last call
 	waitingSince time.Time // when the queue last moved; zero if it is empty

@@ -80,7 +80,7 @@ var osDiskTypes = slices.DeleteFunc(armcompute.PossibleStorageAccountTypesValues
 	return t == armcompute.StorageAccountTypesUltraSSDLRS || t == armcompute.StorageAccountTypesPremiumV2LRS
 })
 
-// apply adds the optional fields to a VM. One that is not set leaves the request as it is.
+// apply adds the optional fields to a VM. An unset field leaves the request as it is.
 func (c *Config) apply(vm *armcompute.VirtualMachine, image string) {
 	if c.TrustedLaunch {
 		vm.Properties.SecurityProfile = &armcompute.SecurityProfile{

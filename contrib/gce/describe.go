@@ -50,7 +50,7 @@ func (p *Provider) describe(req provisioning.CreateLeaseRequest) (*compute.Insta
 	wanted.Metadata = withEntry(withEntry(wanted.Metadata, entryKey, req.Key.Label()), entry, text)
 	wanted.Scheduling = schedule(wanted.Scheduling, shape.Interruptible, p.config.Lifetime)
 	if wanted.Scheduling.OnHostMaintenance == "" && cannotMigrate(wanted) {
-		// A restarted instance would run without its agent. One that stays off is replaced.
+		// A restarted instance would run without its agent. An instance that stays off is replaced.
 		wanted.Scheduling.OnHostMaintenance = "TERMINATE"
 		wanted.Scheduling.AutomaticRestart = cmp.Or(wanted.Scheduling.AutomaticRestart, new(false))
 	}

@@ -62,7 +62,7 @@ type Label struct {
 // UnmarshalJSON implements [json.Unmarshaler].
 func (l *Label) UnmarshalJSON(text []byte) error {
 	err := json.Unmarshal(text, &l.Text)
-	l.Text, l.present = strings.TrimSpace(l.Text), true // one that a script has read from a file ends in a newline
+	l.Text, l.present = strings.TrimSpace(l.Text), true // a label that a script has read from a file ends in a newline
 	return err
 }
 
