@@ -25,6 +25,7 @@ func (t *term) facts(m *machine, now time.Time) *facts {
 		listed:         m.listed.state,
 		noRoom:         m.listed.free == 0 && t.survey.Waiting > 0,
 		goneWithOthers: t.absentFor[m.listed.offlineFor] > 1,
+		dismissed:      m.listed.dismissed,
 		wasOnline:      m.memo.Connected,
 		hadJob:         wasSurveyed(m.firstJobAt) || shim.last.phase == exited && !m.firstJobAt.IsZero(),
 

@@ -3,6 +3,7 @@
 package agents
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -26,7 +27,7 @@ func (t *term) stats(now time.Time) pool.Stats {
 	trouble := errors.Join(t.surveyErr, t.doubtErr(now), t.enrolls.err, t.bootErr)
 	s.Err = errors.Join(trouble, t.sizeErr)
 	if t.surveyErr == nil { // or they would only repeat it
-		s.Err = errors.Join(s.Err, t.sweepErr, t.machineErr(now))
+		s.Err = errors.Join(s.Err, t.sweepErr, t.machineErr(now), t.namelessErr(now))
 	}
 	if s.Waiting == 0 {
 		return s
@@ -65,7 +66,7 @@ func (t *term) machineErr(now time.Time) error {
 		case m.drain.fault != nil:
 			return m.drain.fault
 		case works && m.listed.offlineFor >= t.config.OfflineTime:
-			return fmt.Errorf("agents: the job system lists %s as %v, although it has a job", m.name, m.listed.state)
+			return fmt.Errorf("agents: the job system lists %s as %v, although it has a job", cmp.Or(m.memo.Name, m.name), m.listed.state)
 		case probe > probeIdle:
 			return fmt.Errorf("agents: the probe of %s has exited with status %d, so it protects no job", m.name, probe)
 		}

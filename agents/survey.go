@@ -52,7 +52,7 @@ func (t *term) takeSurvey(news *outcome, mayGrow bool, now time.Time) {
 	for _, m := range t.bySlot {
 		was := m.listed
 		t.restage(m, now) // its shim may have reported an exit since the last round
-		m.see(survey, news.began)
+		m.see(survey, t.agent(m), news.began)
 		gotJob := m.listed.state == Busy && (was.state != Busy || m.listed.free < was.free)
 		moved = moved || gotJob || m.shim.busySince.After(t.surveyedAt)
 	}

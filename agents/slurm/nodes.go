@@ -1,4 +1,4 @@
-// This file reads the nodes of the cluster.
+// This file reads the nodes of the cluster, and says what their states mean.
 
 package slurm
 
@@ -9,8 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/swactor/provisioning/agents"
 )
 
 const (
@@ -18,22 +16,32 @@ const (
 	slurmUser   = "slurm"
 )
 
+// faults begin the reasons with which Slurm closes a node. The user of a reason is not enough to tell, because
+// slurmstepd runs as root, like an administrator.
+var faults = []string{"Not responding", "ResumeTimeout", "Node unexpectedly rebooted", "Prolog error", "Epilog error", "Job env setup error",
+	"Kill task failed", "SlurmdSpoolDir is full", "batch job complete failure", "Batch job missing", "Duplicate jobid"}
+
+// cluster has the nodes by their names.
+type cluster map[string]node
+
 type node struct {
-	states     []string // such as IDLE and DRAIN
-	partitions []string
-	freeCPUs   int
-	held       bool // an administrator has closed it
+	fields       map[string]string // as scontrol prints them
+	states       []string          // such as IDLE and DRAIN
+	partitions   []string
+	freeCPUs     int
+	reason, user string // why it is closed, and who has said so
+	use
 }
 
 var reasonPattern = regexp.MustCompile(` Reason=(.*?) \[([^\[\]@]+)@[^\[\]]*\]`)
 
 // listNodes uses scontrol, because sinfo leaves out a node that has joined no partition.
-func listNodes(ctx context.Context) (map[string]node, error) {
+func listNodes(ctx context.Context) (cluster, error) {
 	out, err := run(ctx, "scontrol", "--all", "--oneliner", "show", "nodes")
 	if err != nil {
 		return nil, err
 	}
-	nodes := map[string]node{}
+	nodes := cluster{}
 	for line := range strings.Lines(out) {
 		if !strings.HasPrefix(line, "NodeName=") {
 			continue // "No nodes in the system", or a further line of a reason
@@ -48,13 +56,16 @@ func listNodes(ctx context.Context) (map[string]node, error) {
 		if err1 != nil || err2 != nil || fields["State"] == "" {
 			return nil, fmt.Errorf("slurm: scontrol has printed a node without State, CPUEfctv or CPUAlloc: %.200q", line)
 		}
-		reason := reasonPattern.FindStringSubmatch(line)
-		nodes[fields["NodeName"]] = node{
-			states:     strings.Split(fields["State"], "+"),
+		n := node{
+			fields:     fields,
+			states:     strings.Split(strings.ReplaceAll(fields["State"], "*", "+NOT_RESPONDING"), "+"),
 			partitions: strings.Split(fields["Partitions"], ","),
 			freeCPUs:   usable - used,
-			held:       reason != nil && reason[1] != leaveReason && reason[2] != slurmUser,
 		}
+		if reason := reasonPattern.FindStringSubmatch(line); reason != nil {
+			n.reason, n.user = reason[1], reason[2]
+		}
+		nodes[fields["NodeName"]] = n
 	}
 	return nodes, nil
 }
@@ -63,26 +74,46 @@ func (n node) is(states ...string) bool {
 	return slices.ContainsFunc(n.states, func(state string) bool { return slices.Contains(states, state) })
 }
 
-func (n node) isBusy() bool { return n.is("ALLOCATED", "MIXED", "COMPLETING") }
-
-func (n node) takesJobsOf(partition string) bool {
-	return n.is("IDLE", "MIXED") && !n.is("DRAIN", "FAIL", "NOT_RESPONDING", "INVALID_REG") && slices.Contains(n.partitions, partition)
+// isUp reports whether a slurmd has registered since the node was last powered down.
+func (n node) isUp() bool {
+	return n.states != nil && !n.is("POWERED_DOWN", "POWERING_UP", "POWERING_DOWN")
 }
 
-func (n node) stateIn(partition string) agents.State {
+// hasJob asks the jobs too, because a node whose jobs are suspended is IDLE. A job on a node that Slurm
+// has refused never began, although Slurm 22.05 lists it as completing for ever.
+func (n node) hasJob() bool {
+	return n.started || n.isUp() && !n.is("INVALID_REG") && (n.is("ALLOCATED", "MIXED", "COMPLETING") || n.awaited)
+}
+
+// closer is who keeps new jobs from a node.
+type closer uint8
+
+const (
+	nobody closer = iota
+	scaler
+	slurmItself // for a fault of the machine
+	administrator
+)
+
+func (n node) closedBy() closer {
+	begins := func(prefix string) bool { return strings.HasPrefix(n.reason, prefix) }
 	switch {
-	case n.isBusy():
-		return agents.Busy
-	case n.takesJobsOf(partition):
-		return agents.Idle
-	case n.held:
-		return agents.Held
+	case !n.is("DOWN", "DRAIN", "FAIL", "INVALID_REG"):
+		return nobody
+	case begins(keptMark):
+		return administrator
+	case n.reason == leaveReason, begins(scalerMark):
+		return scaler
+	case n.user == slurmUser, n.is("INVALID_REG"), slices.ContainsFunc(faults, begins):
+		return slurmItself
 	}
-	return agents.Offline
+	return administrator
 }
+
+func (n node) isOpen() bool { return n.closedBy() == nobody }
 
 // anyIn reports whether a partition has one of the nodes.
-func anyIn(nodes map[string]node, partition string) bool {
+func anyIn(nodes cluster, partition string) bool {
 	for _, n := range nodes {
 		if slices.Contains(n.partitions, partition) {
 			return true

@@ -4,11 +4,13 @@ package slurm_test
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -22,13 +24,18 @@ import (
 
 // These tests have more states and queues than those of make agents-test, which run the real Slurm.
 
-// open returns a system with nodes of four CPUs, whose scontrol and squeue are the given scripts.
-func open(t *testing.T, scontrol, squeue string) *slurm.System {
+// play replaces scontrol and squeue by the given scripts.
+func play(t *testing.T, scontrol, squeue string) {
 	dir := t.TempDir()
 	for name, script := range map[string]string{"scontrol": scontrol, "squeue": squeue} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+script), 0o700))
 	}
 	t.Setenv("PATH", dir)
+}
+
+// open returns a system with nodes of four CPUs. The script pending answers for the pending jobs, and there are no others.
+func open(t *testing.T, scontrol, pending string) *slurm.System {
+	play(t, scontrol, `case "$*" in *=PENDING*) ;; *) exit ;; esac`+"\n"+pending)
 	system, err := slurm.New(slurm.Config{Partition: "p", CPUs: 4, MaxNodes: 5})
 	require.NoError(t, err)
 	return system
@@ -39,17 +46,20 @@ func prints(text string) string { return "printf '" + text + "'" }
 func TestStatesOfANode(t *testing.T) {
 	const at = "@2026-01-01T00:00:00]"
 	for fields, want := range map[string]agents.State{
-		"State=IDLE+DYNAMIC_NORM Partitions=q,p":                                 agents.Idle,
-		"State=IDLE+PLANNED Partitions=p Comment=was State=DOWN":                 agents.Idle,
-		"State=IDLE Partitions=q":                                                agents.Offline,
-		"State=IDLE+NOT_RESPONDING Partitions=p":                                 agents.Offline,
-		"State=DOWN Partitions=p Reason=Not responding [slurm" + at:              agents.Offline,
-		"State=IDLE+DRAIN Partitions=p Reason=its machine is given back [x" + at: agents.Offline,
-		"State=IDLE+DRAIN Partitions=p Reason=disk [sda] State=IDLE [root" + at:  agents.Held,
-		"State=DOWN Partitions=p Reason=repair [root" + at:                       agents.Held,
-		"State=MIXED+DRAIN Partitions=p Reason=repair [root" + at:                agents.Busy,
-		"State=IDLE+COMPLETING Partitions=p":                                     agents.Busy,
-		"State=ALLOCATED+NOT_RESPONDING Partitions=q":                            agents.Busy,
+		"State=IDLE+DYNAMIC_NORM Partitions=q,p":                                     agents.Idle,
+		"State=IDLE+PLANNED Partitions=p Comment=was State=DOWN":                     agents.Idle,
+		"State=IDLE Partitions=q":                                                    agents.Offline,
+		"State=IDLE+NOT_RESPONDING Partitions=p":                                     agents.Offline,
+		"State=DOWN Partitions=p Reason=Not responding [slurm" + at:                  agents.Offline,
+		"State=IDLE+DRAIN Partitions=p Reason=its machine is given back [x" + at:     agents.Offline,
+		"State=IDLE+DRAIN Partitions=p Reason=disk [sda] State=IDLE [root" + at:      agents.Held,
+		"State=DOWN Partitions=p Reason=repair [root" + at:                           agents.Held,
+		"State=MIXED+DRAIN Partitions=p Reason=repair [root" + at:                    agents.Busy,
+		"State=IDLE+DRAIN Partitions=p Reason=SlurmdSpoolDir is full [root" + at:     agents.Offline,
+		"State=IDLE+DRAIN Partitions=p Reason=Kill task failed (JobId=7) [root" + at: agents.Offline,
+		"State=IDLE+DYNAMIC_NORM+POWERED_DOWN Partitions=p":                          agents.Offline,
+		"State=IDLE+COMPLETING Partitions=p":                                         agents.Busy,
+		"State=ALLOCATED+NOT_RESPONDING Partitions=q":                                agents.Busy,
 	} {
 		survey, err := open(t, prints("NodeName=n CPUAlloc=0 CPUEfctv=4 "+fields), "").Survey(t.Context())
 		require.NoError(t, err, fields)
@@ -116,4 +126,36 @@ func TestSurveyEndsWithItsContextBehindAWrapper(t *testing.T) {
 	_, err = system.Survey(ctx)
 	require.ErrorIs(t, err, context.Canceled)
 	require.NoError(t, syscall.Kill(child, syscall.SIGKILL), "Survey has waited for the child")
+}
+
+// A job that may not use the reservation needs another machine. The reserved one still goes when it is idle.
+func TestAReservedNodeIsNoSupply(t *testing.T) {
+	survey, err := open(t, prints("NodeName=n CPUAlloc=0 CPUEfctv=4 State=IDLE+DYNAMIC_NORM+RESERVED Partitions=p"), "").Survey(t.Context())
+	require.NoError(t, err)
+	assert.Equal(t, agents.Idle, survey.Agents["n"])
+	assert.Equal(t, map[string]int{"n": 0}, survey.Free)
+}
+
+// The controller repeats the drain of each busy node every minute.
+func TestDrainsDoNotEachReadTheWholeCluster(t *testing.T) {
+	const nodes = 100
+	calls := filepath.Join(t.TempDir(), "calls")
+	system := open(t, fmt.Sprintf(`
+case "$*" in *show*) ;; *) exit ;; esac
+i=0
+while [ $i -lt %d ]; do
+	case "$*" in *" n$i" | *"=n$i" | *node | *nodes | *" n"*[,[]*)
+		echo "NodeName=n$i CPUAlloc=4 CPUEfctv=4 State=ALLOCATED+DRAIN+DYNAMIC_NORM Partitions=p"
+		printf . >>%s ;;
+	esac
+	i=$((i + 1))
+done`, nodes, calls), "")
+	var drains sync.WaitGroup
+	for i := range nodes {
+		drains.Go(func() { assert.ErrorIs(t, system.Drain(t.Context(), fmt.Sprint("n", i)), provisioning.ErrStillWorking) })
+	}
+	drains.Wait()
+	sent, err := os.ReadFile(calls)
+	require.NoError(t, err)
+	assert.LessOrEqual(t, len(sent), 20*nodes, "records of nodes that were read for one drain of each")
 }

@@ -80,6 +80,9 @@ func (r *Reading) ShapeErr(waiting int) error {
 	return r.View.Err
 }
 
+// Ends reports whether the group is removed or torn down. A group that has yet to be set is neither.
+func (r *Reading) Ends() bool { return r.removed || r.View.Err == provisioning.ErrTeardown }
+
 // Slots yields the slots to pass to [Group.See]. The node of an empty slot is nil.
 func (r *Reading) Slots(g *Group) iter.Seq2[int, *provisioning.ManagedNode] {
 	return func(yield func(int, *provisioning.ManagedNode) bool) {

@@ -1,0 +1,234 @@
+// This file lends the names of a Namer to machines, and tells it what has become of them.
+//
+// A name is not a slot. A surge slot would have no name, and a slot that came and went with its name would
+// lose its restart delay. So the group is sized as for any job system, and a machine gets its name only
+// when it has booted. After a failed boot, the next machine simply takes the same name.
+
+package agents
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/sizing"
+)
+
+// Namer is an optional interface of a [System] that has a fixed set of names for its agents, and decides
+// itself which of them it wants. The scaler then predicts nothing. It rents a machine for each name in
+// [Survey.Wanted], and lends it the name when it has booted. Enroll, Drain and AGENT_NAME have that name.
+// Settle takes the place of Remove and ReportLoss, which are not called. There are three more rules:
+//
+//   - S5. Survey lists only the names of this group, as they are during the call. A name in Wanted or
+//     Spare is Absent. Once Enroll has succeeded, the name is Wanted until its agent connects.
+//   - S6. An agent that was online, and is now Absent and not Wanted, is dismissed. Its machine goes,
+//     which is no failure.
+//   - S7. Settle is safe to repeat, and needs no memory of an earlier call. It closes the agents that have no
+//     holder, and lets their jobs finish. It starts the jobs of a holder that is Lost or Gone again, or fails
+//     them. It reopens the name of a holder that is Gone.
+//
+// In return, the scaler never lends a name to two machines. It stores the loan before Enroll, and ends it
+// only after the machine is destroyed and Settle has succeeded with that news.
+type Namer interface {
+	System
+	// Names returns how many names there are, which is the scaler's Max.
+	Names() int
+	// Settle follows a survey that has succeeded, and is not called again before it has returned.
+	Settle(ctx context.Context, supply Supply) error
+}
+
+// Supply is what a scaler has for a [Namer].
+type Supply struct {
+	// Holders has the names that are lent, and what has become of their machines.
+	Holders map[string]Fate
+	// Coming is the number of machines that are rented and have no name yet.
+	Coming int
+	// Shortage says why no further machine is on its way for the wanted names, such as "sold-out". It is
+	// empty if nothing stands in the way. If it lasts, the jobs should look elsewhere.
+	Shortage string
+	// Final says that no machine will come at all, because the group is removed or torn down. The names
+	// without a holder should then close until a call without it.
+	Final bool
+}
+
+// Fate says whether the machine that has a name can still run jobs.
+type Fate uint8
+
+// The fates.
+const (
+	Alive Fate = iota // it may have jobs
+	Lost              // it has no job any more, but it may still exist, so its name has to stay closed
+	Gone              // it is destroyed, and its name is free once Settle has succeeded
+)
+
+// reopenTime is how long a Namer may need to want a name again after its machine has gone.
+const reopenTime = time.Minute
+
+// loans is what a term knows about the names of a Namer, besides the memos.
+type loans struct {
+	returningAt time.Time // when a machine with a name was last seen to leave
+	ends        bool      // the group is removed or torn down
+}
+
+// agent returns the name that the job system knows. With a Namer it is empty until the machine has a loan.
+func (t *term) agent(m *machine) string {
+	if t.system.namer != nil {
+		return m.memo.Name
+	}
+	return m.name
+}
+
+// unlent returns those of the names that no machine has.
+func (t *term) unlent(names ...string) []string {
+	lent := make(map[string]bool, len(t.machines))
+	for _, m := range t.machines {
+		lent[m.memo.Name] = true
+	}
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return lent[name] })
+}
+
+// nameFor returns the loan for a machine that has booted, and false if it has to wait for one.
+func (t *term) nameFor(m *machine) (string, bool) {
+	if t.system.namer == nil || m.memo.Name != "" {
+		return m.memo.Name, true
+	}
+	if free := t.freeNames(); len(free) > 0 && t.trust() != unknown {
+		return free[0], true
+	}
+	return "", false
+}
+
+// freeNames returns the names that a machine could get now, the most urgent first.
+func (t *term) freeNames() []string {
+	return t.unlent(slices.Concat(t.survey.Wanted, t.survey.Spare)...)
+}
+
+// strangers returns the agents of a Namer that are in one of the states, and whose name no machine is
+// known to have. After a store was restored, such an agent may run on any machine without a name.
+func (t *term) strangers(states ...State) []string {
+	var names []string
+	for name, state := range t.survey.Agents {
+		if slices.Contains(states, state) {
+			names = append(names, name)
+		}
+	}
+	return t.unlent(names...)
+}
+
+// namedDemand returns what a Namer needs: a machine for each wanted name that has no working one.
+func (t *term) namedDemand(warm int, now time.Time) sizing.Demand {
+	served, free := make(map[string]bool, len(t.bySlot)), 0
+	for index, m := range t.bySlot {
+		if m.memo.Name != "" && m.node.ready && m.stage != failed && m.stage != spent {
+			served[m.memo.Name] = true
+			free += one(t.group.Role(index) == sizing.Regular && (m.isComing() || m.stage == idle))
+		}
+	}
+	d := sizing.Demand{Warm: warm}
+	for _, name := range t.survey.Wanted {
+		d.Waiting += one(!served[name])
+	}
+	// A free machine that has a name counts for Warm, but it is no supply for another name: the job system
+	// has seen it, and wants that name all the same.
+	if d.Waiting > 0 {
+		d.Warm = max(d.Warm, free)
+	}
+	// Without a spare name, the job system cannot ask for the successor of a machine that leaves.
+	for _, m := range t.machines {
+		if m.memo.Name != "" && !served[m.memo.Name] {
+			t.returningAt = now
+		}
+	}
+	d.Hidden = t.survey.Waiting > 0 && now.Sub(t.returningAt) < reopenTime && len(t.unlent(t.survey.Spare...)) == 0
+	return d
+}
+
+// whyJobsWait completes the reason of a plan, which knows only of wanted names that lack a machine.
+func (t *term) whyJobsWait(planned sizing.Wait) sizing.Wait {
+	switch {
+	case t.system.namer == nil, planned.Reason != "", t.survey.Waiting == 0:
+		return planned
+	case t.coming > 0 && len(t.survey.Wanted) > 0, len(t.unlent(t.survey.Spare...)) > 0:
+		return sizing.Wait{Reason: sizing.Booting, Detail: "machines are on their way"}
+	case t.group.IsFull():
+		return sizing.Wait{Reason: sizing.Max, Detail: fmt.Sprintf("all %d names are in use", t.config.Max)}
+	case t.wait.Reason != "" && t.wait.Reason != sizing.Booting && t.wait.Reason != sizing.Max: // the names are closed because of it
+		return t.wait
+	}
+	return sizing.Wait{Reason: sizing.Unassigned, Detail: "the job system has closed the names that have no machine"}
+}
+
+// namelessErr reports a rollout that cannot begin. Its stand-in waits for a name, and no machine will give
+// one back before that stand-in is up.
+func (t *term) namelessErr(now time.Time) error {
+	if t.system.namer == nil || now.Sub(t.returningAt) < reopenTime || len(t.freeNames()) > 0 {
+		return nil
+	}
+	for index, m := range t.bySlot {
+		if m.stage == enrolling && t.group.Role(index) == sizing.Surge && now.Sub(m.enrolledAt) >= t.config.OfflineTime {
+			return fmt.Errorf("agents: the rollout waits, because none of the %d names is free for a new machine; "+
+				"set Rollout.MaxUnavailable to 1 or more, so that an old machine leaves first", t.config.Max)
+		}
+	}
+	return nil
+}
+
+// supply returns what Settle has to learn. left has the machines that are no longer billed.
+func (l *link) supply(left map[agentName]leftover) Supply {
+	nodes := l.controller.Driver().NodesOf(l.config.Group) // before the loans, or a new one would be missing
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s := Supply{Holders: make(map[string]Fate), Final: l.ends}
+	if l.wait.Reason != sizing.Booting {
+		s.Shortage = string(l.wait.Reason)
+	}
+	lost := make(map[agentName]bool)
+	for i := range nodes {
+		n, name := &nodes[i], nameOf(keyOf(&nodes[i]))
+		leaves := n.Record.Leaving.Reason != "" || n.Intent == provisioning.Deleting
+		lost[name] = leaves && !mayHaveJobs(n)
+		m := l.machines[name]
+		s.Coming += one(n.Record.Lease != "" && !leaves && n.Record.FailedAt.IsZero() && (m == nil || m.memo.Name == ""))
+	}
+	for name, m := range l.machines {
+		fate := Alive
+		switch _, gone := left[name]; {
+		case m.memo.Name == "", slices.Contains(l.removed, name): // the next round may lend it again
+			continue
+		case gone:
+			fate = Gone
+		case lost[name]:
+			fate = Lost
+		}
+		// A crash can leave the memo of a machine that is gone beside that of the next holder.
+		if other, twice := s.Holders[m.memo.Name]; twice {
+			fate = min(fate, other)
+		}
+		s.Holders[m.memo.Name] = fate
+	}
+	return s
+}
+
+// settle is the sweep of a Namer. It returns the machines whose loan has ended.
+func (l *link) settle(ctx context.Context, supply Supply, left map[agentName]leftover) (removed []agentName, err error) {
+	err = l.system.call(ctx, "settle the names", func(ctx context.Context) error { return l.system.namer.Settle(ctx, supply) })
+	if err != nil {
+		return nil, err
+	}
+	return slices.Sorted(maps.Keys(left)), nil
+}
+
+// takesAway reports whether Settle may close an agent or end a job.
+func (l *link) takesAway(s Supply) bool {
+	for _, fate := range s.Holders {
+		if fate != Alive {
+			return true
+		}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return s.Final || s.Shortage != "" && len(l.unlent(l.survey.Wanted...)) > 0 || len(l.strangers(Offline, Idle, Busy, Held, Broken)) > 0
+}

@@ -1,0 +1,259 @@
+package agents_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/pool"
+)
+
+// namer wants a name for each job in the queue of its world.
+type namer struct {
+	*world
+	forced   map[string]agents.State // what the survey says instead
+	enrolled map[string]bool
+	supply   agents.Supply // the last one
+}
+
+func (n *namer) Names() int { return n.config.Max }
+
+func (n *namer) Survey(ctx context.Context) (agents.Survey, error) {
+	s, err := n.world.Survey(ctx)
+	s.Free = nil
+	n.change(func() {
+		for i := 0; i < n.Names() && err == nil; i++ {
+			name := fmt.Sprint("n", i)
+			state, forced := n.forced[name]
+			switch _, known := s.Agents[name]; {
+			case forced && known:
+				s.Agents[name] = state
+			case known:
+			case len(s.Wanted) < s.Waiting, n.enrolled[name]:
+				s.Wanted = append(s.Wanted, name)
+			default:
+				s.Spare = append(s.Spare, name)
+			}
+		}
+	})
+	return s, err
+}
+
+func (n *namer) Enroll(ctx context.Context, name string) (map[string]string, error) {
+	variables, err := n.world.Enroll(ctx, name)
+	n.change(func() { n.enrolled[name] = err == nil })
+	return variables, err
+}
+
+func (n *namer) Remove(_ context.Context, name string) error {
+	assert.Fail(n.t, "Remove is called for a Namer", name)
+	return nil
+}
+
+func (n *namer) Settle(_ context.Context, supply agents.Supply) error {
+	return n.call("settle", func() error {
+		n.supply = supply
+		for i := range n.Names() {
+			name := fmt.Sprint("n", i)
+			fate, held := supply.Holders[name]
+			switch r := n.runners[name]; {
+			case held && fate == agents.Gone, !held && !r.isBusy():
+				delete(n.runners, name)
+				delete(n.enrolled, name)
+				delete(n.forced, name)
+			case !held:
+				r.drained = true
+			}
+		}
+		return nil
+	})
+}
+
+func withNames(t *testing.T, config agents.Config, test func(*namer)) {
+	inWorld(t, config, func(w *world) {
+		n := &namer{world: w, forced: map[string]agents.State{}, enrolled: map[string]bool{}}
+		w.config.System = n
+		w.restart()
+		test(n)
+	})
+}
+
+func TestANameHasOneMachineAtATime(t *testing.T) {
+	for seed := range uint64(3) {
+		withNames(t, agents.Config{Max: 6, Warm: 1, IdleTime: time.Minute}, func(w *namer) {
+			random, jobs := rand.New(rand.NewPCG(seed, 0)), 0
+			for step := range 200 {
+				switch random.IntN(12) {
+				case 0:
+					w.restart()
+				case 1:
+					w.setImage([]string{fmt.Sprint("v", step), "exits 1"}[random.IntN(2)*min(1, w.done)])
+				case 2:
+					w.fail(errDown, []string{"settle", "enroll", "survey", "drain"}[random.IntN(4)])
+				case 3, 4:
+					w.fail(nil)
+				case 5:
+					w.change(func() { w.loseSecret++ })
+				case 6:
+					n := random.IntN(8)
+					jobs += n
+					w.submit(n, time.Duration(random.IntN(300))*time.Second)
+				}
+				w.run(15 * time.Second)
+				holders := map[string]bool{}
+				for _, h := range w.live() {
+					require.False(t, h.started && holders[h.name], "two machines are %s", h.name)
+					holders[h.name] = holders[h.name] || h.started
+				}
+			}
+			w.fail(nil)
+			w.setImage("good")
+			w.run(2 * time.Hour)
+			assert.Equal(t, jobs, w.done)
+			assert.Len(t, w.live(), 1)
+		})
+	}
+}
+
+func TestEachWantedNameGetsOneMachine(t *testing.T) {
+	withNames(t, agents.Config{Max: 9, Warm: 1}, func(w *namer) {
+		w.run(5 * time.Minute)
+		require.Len(t, w.hosts, 1, "a warm machine is wanted while it starts, which must not rent another")
+		w.change(func() { w.hosts[0].unfit = true })
+		w.submit(3, time.Hour)
+		w.run(40 * time.Second)
+		assert.Equal(t, 3, w.stats().Waiting)
+		assert.Equal(t, pool.WaitBooting, w.stats().Reason)
+		assert.Equal(t, agents.Supply{Holders: map[string]agents.Fate{"n0": agents.Alive}, Coming: 3}, w.supply)
+		w.run(5 * time.Minute)
+		assert.Equal(t, 3, w.stats().Busy)
+		assert.Len(t, w.hosts, 4)
+	})
+}
+
+func TestADismissedAgentGoesAtOnceAndIsNoFailure(t *testing.T) {
+	for state, failures := range map[agents.State]bool{agents.Absent: false, agents.Broken: true} {
+		withNames(t, agents.Config{Max: 3, IdleTime: time.Hour}, func(w *namer) {
+			w.submit(3, 2*time.Minute)
+			w.run(5 * time.Minute)
+			old := w.live()
+			require.Len(t, old, 3)
+			w.change(func() { w.forced = map[string]agents.State{"n0": state, "n1": state, "n2": state} })
+			w.run(time.Minute)
+			assert.False(t, slices.ContainsFunc(old, func(h *host) bool { return w.cloud.LiveKey(h.key) > 0 }), state)
+			if failures {
+				assert.Contains(t, w.journal.String(), "lists the agent as broken")
+			} else {
+				assert.NotContains(t, w.journal.String(), "AgentFailed")
+				w.requireEmpty()
+			}
+		})
+	}
+}
+
+func TestAJobSurvivesTheLossOfTheStoreThatHadItsName(t *testing.T) {
+	withNames(t, agents.Config{Max: 3}, func(w *namer) {
+		w.submit(2, 3*time.Hour)
+		w.run(5 * time.Minute)
+		_, err := w.controller.Close(w.t.Context())
+		require.NoError(t, err)
+		w.controller, w.store = nil, fakebackend.Store{}
+		w.restart()
+		w.run(30 * time.Minute)
+		require.NoError(t, w.controller.Resume(w.t.Context()))
+		w.run(2 * time.Hour)
+		assert.Len(t, w.live(), 2)
+		w.run(2 * time.Hour)
+		assert.Equal(t, 2, w.done)
+		w.requireEmpty()
+	})
+}
+
+func TestMaxIsTheNumberOfNames(t *testing.T) {
+	system := &namer{world: &world{config: agents.Config{Max: 3}}}
+	scaler, err := agents.New(agents.Config{Group: "w", System: system})
+	require.NoError(t, err)
+	assert.Equal(t, 3, scaler.Stats().Max)
+	assert.ErrorIs(t, scaler.Resize(pool.Size{Max: 2}), p.ErrInvalidConfig)
+	for _, config := range []agents.Config{{Max: 4}, {JobsPerMachine: 2}, {SingleUse: true}} {
+		config.Group, config.System = "w", system
+		_, err := agents.New(config)
+		assert.ErrorIs(t, err, p.ErrInvalidConfig, config)
+	}
+}
+
+// withFullGroup has six names in use, and a queue that lasts for hours.
+func withFullGroup(t *testing.T, policy p.Rollout, test func(w *namer, old []*host)) {
+	withNames(t, agents.Config{Max: 6}, func(w *namer) {
+		w.group.Rollout = policy
+		w.setImage("v1")
+		w.submit(5000, 45*time.Second)
+		w.run(10 * time.Minute)
+		require.Len(t, w.live(), 6)
+		assert.Equal(t, pool.WaitMax, w.stats().Reason)
+		test(w, w.live())
+	})
+}
+
+// The slot of an old node must not go when its job ends, or the smaller group would allow the next turn.
+func TestABadImageTakesOneNodeOfAFullGroup(t *testing.T) {
+	withFullGroup(t, p.Rollout{Surge: 1, MaxUnavailable: 1, HaltAfter: 3}, func(w *namer, old []*host) {
+		w.setImage("exits 1")
+		w.run(time.Hour)
+		assert.NotZero(t, w.controller.Driver().StatusOf("w").Halted)
+		assert.Len(t, slices.DeleteFunc(old, func(h *host) bool { return w.cloud.LiveKey(h.key) == 0 }), 5)
+		assert.Len(t, w.live(), 6)
+	})
+}
+
+func TestAFullGroupRollsOut(t *testing.T) {
+	withFullGroup(t, p.Rollout{Surge: 1, MaxUnavailable: 1, HaltAfter: 3}, func(w *namer, _ []*host) {
+		w.setImage("v2")
+		for range 180 {
+			w.run(10 * time.Second)
+			require.GreaterOrEqual(t, w.stats().Busy, 4)
+			require.NoError(t, w.stats().Err)
+		}
+		assert.Equal(t, 6, w.stats().Busy)
+		assert.False(t, slices.ContainsFunc(w.live(), func(h *host) bool { return h.image != "v2" }))
+		assert.LessOrEqual(t, len(w.hosts), 6+8, "the stand-in, and one machine that finds its name taken by the stand-in, come on top")
+	})
+}
+
+func TestARolloutWithoutAFreeNameSaysWhatToSet(t *testing.T) {
+	withFullGroup(t, p.Rollout{Surge: 1, HaltAfter: 3}, func(w *namer, _ []*host) {
+		w.setImage("v2")
+		w.run(10 * time.Minute)
+		assert.ErrorContains(t, w.stats().Err, "set Rollout.MaxUnavailable")
+		w.group.Rollout.MaxUnavailable = 1
+		w.setImage("v2")
+		w.run(30 * time.Minute)
+		assert.NoError(t, w.stats().Err)
+		assert.False(t, slices.ContainsFunc(w.live(), func(h *host) bool { return h.image != "v2" }))
+	})
+}
+
+// The next process must not take the machines for lost, because it has read no node yet.
+func TestATeardownThatIsCutShortEndsNoJob(t *testing.T) {
+	withNames(t, agents.Config{Max: 2}, func(w *namer) {
+		w.submit(1, time.Hour)
+		w.run(5 * time.Minute)
+		ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
+		defer cancel()
+		require.Error(t, w.controller.Teardown(ctx))
+		w.start()
+		assert.Equal(t, agents.Supply{Holders: map[string]agents.Fate{"n0": agents.Alive}, Final: true}, w.supply)
+		w.run(2 * time.Hour)
+		assert.Equal(t, 1, w.done)
+		assert.Empty(t, w.live())
+	})
+}

@@ -1,0 +1,190 @@
+// This file prints and checks the lines of slurm.conf for a Cloud.
+
+package slurm
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+// CloudConfig configures a [Cloud]. Prefix, Count and Node are required.
+type CloudConfig struct {
+	// Prefix and Count name the nodes: "cpu" and 50 are cpu[0-49]. The prefix is a host name of lower-case
+	// letters, digits and hyphens that does not end in a digit. Count is at most 5,000.
+	Prefix string
+	Count  int
+	// Node describes the smallest machine of the group in the words of slurm.conf, such as
+	// "CPUs=8 RealMemory=31000 Gres=gpu:1". Slurm refuses a machine that has less.
+	Node string
+	// Patience is how long a node may wait for a machine that is sold out, or is not coming for another
+	// reason, before its jobs are requeued. 0 means a minute.
+	Patience time.Duration
+	// Pause is how long the nodes without a machine then stay closed. 0 means 5 minutes.
+	Pause time.Duration
+}
+
+const (
+	defaultPatience = time.Minute
+	defaultPause    = 5 * time.Minute
+	// maxCount and the length of a prefix keep a list of all names within the 128 kB that Linux allows
+	// for one argument.
+	maxCount = 5000
+)
+
+var (
+	prefixPattern = regexp.MustCompile(`^[a-z]([a-z0-9-]{0,18}[a-z-])?$`)
+	nodePattern   = regexp.MustCompile(`^ *(\w+=[^\s=#]+( +|$))+$`)
+	// ownSettings are those of a node that Line or Slurm's power saving set.
+	ownSettings = regexp.MustCompile(`(?i)\b(NodeName|NodeAddr|NodeHostname|State)=`)
+)
+
+func (c CloudConfig) validate() error {
+	var wrong []error
+	check := func(ok bool, field string, value any, must string) {
+		if !ok {
+			wrong = append(wrong, fmt.Errorf("%w: slurm: %s is %v, must %s", provisioning.ErrInvalidConfig, field, value, must))
+		}
+	}
+	check(prefixPattern.MatchString(c.Prefix), "Prefix", fmt.Sprintf("%.64q", c.Prefix),
+		"have at most 20 lower-case letters, digits and hyphens, with a letter first and no digit last")
+	check(c.Count >= 1 && c.Count <= maxCount, "Count", c.Count, fmt.Sprint("be 1 to ", maxCount))
+	check(nodePattern.MatchString(c.Node) && !ownSettings.MatchString(c.Node), "Node", fmt.Sprintf("%.64q", c.Node),
+		`describe a machine without its name, address and state, such as "CPUs=8 RealMemory=31000"`)
+	check(c.Patience >= 0, "Patience", c.Patience, "not be negative")
+	check(c.Pause >= 0, "Pause", c.Pause, "not be negative")
+	return errors.Join(wrong...)
+}
+
+// PowerSaving has the lines of slurm.conf that all clouds share. The two programs do nothing, because the scaler
+// reads what Slurm wants. SuspendTime only turns power saving on: the scaler's IdleTime says when a node goes.
+const PowerSaving = `ResumeProgram=/bin/true
+SuspendProgram=/bin/true
+SuspendTime=315360000
+SuspendTimeout=1
+ResumeTimeout=1800
+ResumeRate=0
+SuspendRate=0
+SlurmctldParameters=cloud_reg_addrs
+PrivateData=cloud
+TreeWidth=65533
+`
+
+// Line returns the line of slurm.conf that declares the nodes. Add them to any partitions.
+func (c *Cloud) Line() string {
+	return fmt.Sprintf("NodeName=%s %s State=CLOUD\n", c.hostlist(), strings.Join(strings.Fields(c.config.Node), " "))
+}
+
+func (c *Cloud) hostlist() string {
+	if c.config.Count == 1 {
+		return c.names[0]
+	}
+	return fmt.Sprintf("%s[0-%d]", c.config.Prefix, c.config.Count-1)
+}
+
+// Check compares the running slurmctld with the configuration. Call it at the start, to learn of a mistake at
+// once. After a mismatch, the error wraps [provisioning.ErrInvalidConfig] and has the lines that are needed.
+func (c *Cloud) Check(ctx context.Context) error {
+	settings, err := run(ctx, "scontrol", "show", "config")
+	if err != nil {
+		return err
+	}
+	nodes, err := listNodes(ctx)
+	if err != nil {
+		return err
+	}
+	nodesErr := c.findNodes(nodes)
+	if nodesErr == nil {
+		nodesErr = c.compareNodes(nodes)
+	}
+	if err := errors.Join(c.compareSettings(settings), nodesErr); err != nil {
+		return c.mismatch(err)
+	}
+	return nil
+}
+
+func (c *Cloud) mismatch(err error) error {
+	return fmt.Errorf("%w: slurm: %w\nslurm.conf needs these lines, a partition with the nodes, and then a restart of slurmctld:\n%s%s",
+		provisioning.ErrInvalidConfig, err, PowerSaving, strings.TrimSpace(c.Line()))
+}
+
+var settingPattern = regexp.MustCompile(`(?m)^(\w+) += (.*)$`)
+
+func (c *Cloud) compareSettings(text string) error {
+	has := make(map[string]string)
+	for _, setting := range settingPattern.FindAllStringSubmatch(text, -1) {
+		has[setting[1]] = setting[2]
+	}
+	var wrong []error
+	check := func(ok bool, key, must string) {
+		if !ok {
+			wrong = append(wrong, fmt.Errorf("%s is %q, must %s", key, has[key], must))
+		}
+	}
+	number := func(key string) int {
+		digits, _, _ := strings.Cut(has[key], " ")
+		n, _ := strconv.Atoi(digits) // INFINITE and NONE are 0
+		return n
+	}
+	parameters, learnsAddresses := strings.ToLower(has["SlurmctldParameters"]), has["SLURM_VERSION"] >= "23.11"
+	check(strings.HasPrefix(has["ResumeProgram"], "/"), "ResumeProgram", "be set")
+	check(strings.HasPrefix(has["SuspendProgram"], "/"), "SuspendProgram", "be set")
+	check(number("SuspendTime") > 0, "SuspendTime", "be set")
+	check(number("ResumeTimeout") > 60, "ResumeTimeout", "allow for several boots")
+	check(learnsAddresses || strings.Contains(parameters, "cloud_reg_addrs"), "SlurmctldParameters", "have cloud_reg_addrs")
+	check(learnsAddresses || number("TreeWidth") >= c.config.Count, "TreeWidth", "be above the number of nodes, which do not know each other's addresses")
+	check(!strings.Contains(parameters, "idle_on_node_suspend"), "SlurmctldParameters", "not have idle_on_node_suspend, which opens nodes that get no machine")
+	return errors.Join(wrong...)
+}
+
+func (c *Cloud) findNodes(nodes cluster) error {
+	for _, name := range c.names {
+		if !nodes[name].is("CLOUD") {
+			return fmt.Errorf("there is no node %s with State=CLOUD, or Slurm hides it for lack of PrivateData=cloud", name)
+		}
+	}
+	return nil
+}
+
+// shownAs has the settings of a node that Check compares, and their names in scontrol.
+var shownAs = map[string]string{"cpus": "CPUTot", "realmemory": "RealMemory", "gres": "Gres", "feature": "AvailableFeatures",
+	"features": "AvailableFeatures", "threadspercore": "ThreadsPerCore", "weight": "Weight"}
+
+// socketsPattern matches what Slurm adds to the GPUs of a node that has registered, as in gpu:2(S:0-1).
+var socketsPattern = regexp.MustCompile(`\([^)]*\)`)
+
+func (c *Cloud) compareNodes(nodes cluster) error {
+	if beyond := fmt.Sprint(c.config.Prefix, c.config.Count); nodes[beyond].is("CLOUD") {
+		return fmt.Errorf("there is a node %s, but only %s would get machines", beyond, c.hostlist())
+	}
+	for _, name := range c.names {
+		n := nodes[name]
+		if slices.Contains([]string{"", "(null)"}, n.fields["Partitions"]) {
+			return fmt.Errorf("the node %s is in no partition", name)
+		}
+		if !n.is("POWERED_DOWN") { // it shows what its machine has reported, and that must not stop the surveys
+			continue
+		}
+		for word := range strings.FieldsSeq(c.config.Node) {
+			key, want, _ := strings.Cut(word, "=")
+			field := shownAs[strings.ToLower(key)]
+			if has := socketsPattern.ReplaceAllString(n.fields[field], ""); field != "" && !isSameSet(has, want) {
+				return fmt.Errorf("the node %s has %s=%s, must have %s", name, key, has, want)
+			}
+		}
+	}
+	return nil
+}
+
+// isSameSet compares two lists with commas, in any order.
+func isSameSet(a, b string) bool {
+	sorted := func(list string) []string { return slices.Sorted(strings.SplitSeq(strings.Trim(list, `"`), ",")) }
+	return slices.Equal(sorted(a), sorted(b))
+}
