@@ -70,6 +70,7 @@ const reopenTime = time.Minute
 // loans is what a term knows about the names of a Namer, besides the memos.
 type loans struct {
 	returningAt time.Time // when a machine with a name was last seen to leave
+	settledAt   time.Time // when Settle last took the news that a machine is gone
 	ends        bool      // the group is removed or torn down
 }
 
@@ -91,14 +92,18 @@ func (t *term) unlent(names ...string) []string {
 }
 
 // nameFor returns the loan for a machine that has booted, and false if it has to wait for one.
-func (t *term) nameFor(m *machine) (string, bool) {
+func (t *term) nameFor(m *machine, index int) (string, bool) {
 	if t.system.namer == nil || m.memo.Name != "" {
 		return m.memo.Name, true
 	}
-	if free := t.freeNames(); len(free) > 0 && t.trust() != unknown {
-		return free[0], true
+	free := t.freeNames()
+	switch {
+	case len(free) == 0, t.trust() == unknown:
+		return "", false
+	case t.group.Role(index) == sizing.Surge: // a canary may fail, so it leaves the urgent names to the machines that were rented for them
+		return free[len(free)-1], true
 	}
-	return "", false
+	return free[0], true
 }
 
 // freeNames returns the names that a machine could get now, the most urgent first.
@@ -118,7 +123,8 @@ func (t *term) strangers(states ...State) []string {
 	return t.unlent(names...)
 }
 
-// namedDemand returns what a Namer needs: a machine for each wanted name that has no working one.
+// namedDemand returns what a Namer needs: a machine for each wanted name that is not lent. A machine that has
+// failed with its name needs no demand, because its slot stays for the next attempt.
 func (t *term) namedDemand(warm int, now time.Time) sizing.Demand {
 	served, free := make(map[string]bool, len(t.bySlot)), 0
 	for index, m := range t.bySlot {
@@ -127,10 +133,7 @@ func (t *term) namedDemand(warm int, now time.Time) sizing.Demand {
 			free += one(t.group.Role(index) == sizing.Regular && (m.isComing() || m.stage == idle))
 		}
 	}
-	d := sizing.Demand{Warm: warm}
-	for _, name := range t.survey.Wanted {
-		d.Waiting += one(!served[name])
-	}
+	d := sizing.Demand{Waiting: len(t.unlent(t.survey.Wanted...)), Warm: warm}
 	// A free machine that has a name counts for Warm, but it is no supply for another name: the job system
 	// has seen it, and wants that name all the same.
 	if d.Waiting > 0 {
@@ -217,6 +220,11 @@ func (l *link) settle(ctx context.Context, supply Supply, left map[agentName]lef
 	err = l.system.call(ctx, "settle the names", func(ctx context.Context) error { return l.system.namer.Settle(ctx, supply) })
 	if err != nil {
 		return nil, err
+	}
+	if len(left) > 0 {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.settledAt = time.Now()
 	}
 	return slices.Sorted(maps.Keys(left)), nil
 }

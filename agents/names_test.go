@@ -23,6 +23,8 @@ type namer struct {
 	forced   map[string]agents.State // what the survey says instead
 	enrolled map[string]bool
 	supply   agents.Supply // the last one
+
+	enrollTime time.Duration
 }
 
 func (n *namer) Names() int { return n.config.Max }
@@ -49,6 +51,7 @@ func (n *namer) Survey(ctx context.Context) (agents.Survey, error) {
 }
 
 func (n *namer) Enroll(ctx context.Context, name string) (map[string]string, error) {
+	time.Sleep(n.enrollTime)
 	variables, err := n.world.Enroll(ctx, name)
 	n.change(func() { n.enrolled[name] = err == nil })
 	return variables, err
@@ -137,6 +140,32 @@ func TestEachWantedNameGetsOneMachine(t *testing.T) {
 		w.run(5 * time.Minute)
 		assert.Equal(t, 3, w.stats().Busy)
 		assert.Len(t, w.hosts, 4)
+	})
+}
+
+// The machine has waited for longer than IdleTime when it gets its name, and that name then needs no other.
+func TestAMachineIsNotSpareWhileItIsEnrolled(t *testing.T) {
+	withNames(t, agents.Config{Max: 3, IdleTime: 20 * time.Second}, func(w *namer) {
+		w.fail(errDown, "enroll")
+		w.submit(1, time.Hour)
+		w.run(2 * time.Minute)
+		w.fail(nil)
+		w.enrollTime = 25 * time.Second
+		w.run(5 * time.Minute)
+		assert.Equal(t, 1, w.stats().Busy)
+		assert.Len(t, w.hosts, 1)
+	})
+}
+
+// Its name is wanted only because the canary has it.
+func TestAFailedCanaryRentsNoOtherMachine(t *testing.T) {
+	withNames(t, agents.Config{Max: 3}, func(w *namer) {
+		w.submit(1, 2*time.Hour)
+		w.run(5 * time.Minute)
+		w.setImage("exits 1")
+		w.run(time.Hour)
+		assert.NotZero(t, w.controller.Driver().StatusOf("w").Halted)
+		assert.Len(t, w.hosts, 1+3)
 	})
 }
 

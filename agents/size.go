@@ -19,7 +19,7 @@ func (t *term) loadOf(m *machine, f *facts) sizing.Load {
 		return sizing.Load{Jobs: 1}
 	case s == failed && f.wasOnline && !trusted: // its drain waits for the list, so its slot gets no successor yet
 		return sizing.Load{Jobs: 1}
-	case (s == enrolling || s == idle) && trusted:
+	case (s == enrolling && m.memo.Name == "" || s == idle) && trusted: // once it has a name, a job may wait for it
 		return sizing.Load{Free: places, IdleSince: m.idleSince}
 	case s == starting && f.lateInDoubt && t.survey.Waiting > 0: // if it works unseen, it is not for these jobs
 		return sizing.Load{Keep: true}

@@ -17,7 +17,9 @@ func run(ctx context.Context, command string, args ...string) (string, error) {
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, command, args...)
 	cmd.Stderr = &stderr
-	cmd.WaitDelay = time.Second // the command may be a script, whose children keep its output open
+	// The command may be a script, whose children keep its output open. The delay also applies after a normal
+	// exit, so it has to allow for a busy computer.
+	cmd.WaitDelay = 3 * time.Second
 	// A variable such as SQUEUE_USERS would hide jobs.
 	cmd.Env = slices.DeleteFunc(cmd.Environ(), func(variable string) bool { return strings.HasPrefix(variable, "SQUEUE_") })
 	out, err := cmd.Output()

@@ -69,6 +69,18 @@ func isolated(t *testing.T, body func(*testing.T)) {
 // path returns the path of a file in the directory of the test.
 func path(names ...string) string { return filepath.Join(os.Getenv("DIR"), filepath.Join(names...)) }
 
+func write(t *testing.T, name, text string) {
+	require.NoError(t, os.WriteFile(path(name), []byte(text), 0o755))
+}
+
+func read(t *testing.T, name string) string {
+	text, err := os.ReadFile(path(name))
+	require.NoError(t, err)
+	return string(text)
+}
+
+func exists(name string) bool { _, err := os.Stat(path(name)); return err == nil }
+
 // expand copies a file of testdata, and replaces its variables.
 func expand(t *testing.T, from, to string) {
 	text, err := os.ReadFile("testdata/" + from)

@@ -3,14 +3,18 @@
 package jobsystems
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log"
 	"log/slog"
 	"net/http"
 	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -30,12 +34,17 @@ const (
 	offlineTime = 40 * time.Second
 )
 
-// group is a group of the service. It has either Slurm or GiteaToken.
+// group is a group of the service. It has one of Slurm, Cloud and GiteaToken.
 type group struct {
 	ID         provisioning.NodeGroupID
 	Agent      []string
 	Slurm      *slurm.Config
 	GiteaToken string
+
+	Cloud    *slurm.CloudConfig // its machines have slurm.Boot, unless Agent is set
+	Warm     int
+	IdleTime time.Duration
+	Rollout  provisioning.Rollout
 }
 
 type serviceConfig struct {
@@ -73,6 +82,17 @@ const startedLine = "the groups are set"
 
 func (s *service) starts() int { return strings.Count(s.log(), startedLine) }
 
+// turns returns how many nodes have had their turn in a rollout.
+func (s *service) turns() int { return strings.Count(s.log(), "it is outdated") }
+
+// machinesWith returns the machines that have an image.
+func (s *service) machinesWith(image string) []string {
+	return slices.DeleteFunc(s.machines(), func(machine string) bool { return read(s.t, "rented-"+machine) != image })
+}
+
+// rented returns how many machines the service has ever had.
+func (s *service) rented() int { return len(must(filepath.Glob(path("rented-*")))) }
+
 func (s *service) log() string {
 	text, err := os.ReadFile(path("service.log"))
 	if !os.IsNotExist(err) {
@@ -100,13 +120,50 @@ func must[T any](value T, err error) T {
 }
 
 func (g group) scaler() *agents.Scaler {
-	config := agents.Config{Group: g.ID, Max: maxMachines, IdleTime: idleTime, OfflineTime: offlineTime, Interval: 2 * time.Second}
-	if g.Slurm != nil {
+	config := agents.Config{Group: g.ID, Max: maxMachines, Warm: g.Warm, IdleTime: cmp.Or(g.IdleTime, idleTime), OfflineTime: offlineTime, Interval: 2 * time.Second}
+	if g.Cloud != nil {
+		config.System, config.Max = must(slurm.NewCloud(*g.Cloud)), 0
+	} else if g.Slurm != nil {
 		config.System = must(slurm.New(*g.Slurm))
 	} else {
 		config.System = giteaSystem(g.GiteaToken)
 	}
 	return must(agents.New(config))
+}
+
+func (g group) boot() provisioning.BootSpec {
+	if g.Cloud == nil {
+		return agents.Boot("agent", g.Agent...)
+	}
+	boot := slurm.Boot()
+	if g.Agent != nil {
+		boot.Args = agents.Boot("agent", g.Agent...).Args
+	} else {
+		boot.Args = slices.Insert(boot.Args, slices.Index(boot.Args, "shim")+1, "agent")
+	}
+	return boot
+}
+
+// troubled is a provider that fails while the test has made a file.
+type troubled struct{ *localmachine.Provider }
+
+func (p troubled) CreateLease(ctx context.Context, req provisioning.CreateLeaseRequest) (provisioning.CreateLeaseResult, error) {
+	if group, _, _ := strings.Cut(string(req.Key.Node), "-"); exists("sold-out-"+group) && !req.AdoptOnly {
+		return provisioning.CreateLeaseResult{}, provisioning.Rejected(provisioning.ErrCapacity)
+	}
+	if !req.AdoptOnly { // first, because the service may be killed in the call
+		if err := os.WriteFile(path("rented-"+req.Key.Label()), []byte(req.Spec.Shape.Image), 0o600); err != nil {
+			return provisioning.CreateLeaseResult{}, err
+		}
+	}
+	return p.Provider.CreateLease(ctx, req)
+}
+
+func (p troubled) DestroyLease(ctx context.Context, req provisioning.DestroyLeaseRequest) error {
+	if exists("cannot-destroy") {
+		return errors.New("the API is down")
+	}
+	return p.Provider.DestroyLease(ctx, req)
 }
 
 func serve() error {
@@ -117,12 +174,12 @@ func serve() error {
 	}
 	home := phonehome.Config{URL: "https://" + host + ":8443/home", Secret: []byte(settings.Secret),
 		CA: string(must(os.ReadFile(path("cert")))), Interval: 3 * time.Second}
-	backend := must(phonehome.New(must(localmachine.New(localmachine.Config{Dir: path("machines"),
+	backend := must(phonehome.New(troubled{must(localmachine.New(localmachine.Config{Dir: path("machines"),
 		Env: []string{"DIR=" + path(), "HOST=" + host, "SLURM_CONF=" + os.Getenv("SLURM_CONF")},
 		Script: func(req provisioning.CreateLeaseRequest) string {
 			return fmt.Sprintf("cat >script <<'END_OF_SCRIPT'\n%s\nEND_OF_SCRIPT\nexec machine %d %s sh script\n",
 				home.Script(req), uint64(req.Key.Attempt), req.Spec.Shape.Image)
-		}})), home))
+		}}))}, home))
 
 	config := provisioning.ControllerConfig{Backend: backend, Store: must(boltstore.OpenWait(ctx, path("store"))),
 		Shape: provisioning.ClusterShape{RunID: "farm"}, OnEvent: provisioning.LogEvents(slog.Default()),
@@ -142,8 +199,8 @@ func serve() error {
 	go func() { failed <- controller.Run(ctx) }()
 	for i, g := range settings.Groups {
 		if err := scalers[i].SetGroup(ctx, controller.Update, provisioning.NodeGroupSpec{GroupID: g.ID,
-			Shape: provisioning.NodeShape{Image: settings.Image}, Boot: agents.Boot("agent", g.Agent...),
-			Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3}, Health: provisioning.Health{ToleranceSeconds: 120}}); err != nil {
+			Shape: provisioning.NodeShape{Image: settings.Image}, Boot: g.boot(),
+			Rollout: cmp.Or(g.Rollout, provisioning.Rollout{Surge: 1, HaltAfter: 3}), Health: provisioning.Health{ToleranceSeconds: 120}}); err != nil {
 			return err
 		}
 	}
@@ -153,6 +210,11 @@ func serve() error {
 		case err := <-failed:
 			return err
 		case <-tick:
+			if exists("tear-down") {
+				err := controller.Teardown(ctx)
+				_, closeErr := controller.Close(ctx)
+				return fmt.Errorf("torn down: %v", errors.Join(err, closeErr, scalers[0].Stats().Err))
+			}
 			for _, scaler := range scalers {
 				if err := scaler.Stats().Err; err != nil {
 					log.Print(err)

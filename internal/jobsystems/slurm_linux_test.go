@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -20,18 +21,38 @@ import (
 	"github.com/swactor/provisioning/agents/slurm"
 )
 
-type slurmServer struct{ t *testing.T }
+type slurmServer struct {
+	t    *testing.T
+	kill func() // slurmctld
+}
 
-func startSlurm(t *testing.T) slurmServer {
+// startSlurm starts a cluster for dynamic nodes. The lines come last in slurm.conf.
+func startSlurm(t *testing.T, lines ...string) *slurmServer {
+	return startSlurmWith(t, append([]string{string(must(os.ReadFile("testdata/dynamic.conf")))}, lines...)...)
+}
+
+// startSlurmWith starts a cluster that has only the given nodes and partitions.
+func startSlurmWith(t *testing.T, lines ...string) *slurmServer {
 	expand(t, "slurm.conf", path("slurm.conf"))
+	write(t, "slurm.conf", read(t, "slurm.conf")+strings.Join(lines, "\n")+"\n")
+	if !strings.Contains(run(t, "slurmd", "-V"), " 22.") { // a newer slurmd wants cgroups otherwise
+		write(t, "cgroup.conf", "CgroupPlugin=disabled\n")
+	}
 	run(t, "install", "-d", "-o", "slurm", path("slurm"))
 	require.NoError(t, os.WriteFile(path("munge.key"), []byte(rand.Text()+rand.Text()), 0o600))
 	start(t, "munged", nil, "munged", "--foreground", "--force", "--key-file", path("munge.key"), "--socket", path("munge.sock"),
 		"--pid-file", path("munge.pid"), "--seed-file", path("munge.seed"))
 	await(t, "munged answers", func() bool { return exec.Command("munge", "-n", "-S", path("munge.sock")).Run() == nil })
-	start(t, "slurmctld", nil, "slurmctld", "-D")
-	await(t, "slurmctld answers", func() bool { return exec.Command("squeue").Run() == nil })
-	return slurmServer{t}
+	s := &slurmServer{t: t, kill: func() {}}
+	s.restart()
+	return s
+}
+
+// restart kills slurmctld with SIGKILL, and starts it again.
+func (s *slurmServer) restart() {
+	s.kill()
+	s.kill = start(s.t, "slurmctld", nil, "slurmctld", "-D")
+	await(s.t, "slurmctld answers", func() bool { return exec.Command("squeue").Run() == nil })
 }
 
 func slurmd(partition string, cpus int) []string {
@@ -43,15 +64,15 @@ func slurmGroup(partition string, cpus int) group {
 		Slurm: &slurm.Config{Partition: partition, CPUs: cpus, MaxNodes: maxMachines}}
 }
 
-func (s slurmServer) submit(name string) { s.sbatch(name, "job "+name) }
+func (s *slurmServer) submit(name string) { s.sbatch(name, "job "+name) }
 
-func (s slurmServer) sbatch(name, command string, options ...string) {
+func (s *slurmServer) sbatch(name, command string, options ...string) {
 	run(s.t, append([]string{"sbatch", "--job-name", name, "--chdir", path(), "--output", path("job-%x.log"), "--wrap", command}, options...)...)
 }
 
 var slurmRecord = regexp.MustCompile(` Name=(\S+) JobState=(\S+) `)
 
-func (s slurmServer) results() map[string]bool {
+func (s *slurmServer) results() map[string]bool {
 	text, err := os.ReadFile(path("slurm", "jobs"))
 	require.NoError(s.t, err)
 	results := map[string]bool{}
@@ -61,8 +82,14 @@ func (s slurmServer) results() map[string]bool {
 	return results
 }
 
-func (s slurmServer) registered() []string {
-	return strings.Fields(run(s.t, "sinfo", "--noheader", "--Node", "--format=%N"))
+// registered leaves out the nodes that are powered down, or on their way up or down.
+func (s *slurmServer) registered() (names []string) {
+	for line := range strings.Lines(run(s.t, "sinfo", "--noheader", "--Node", "--Format=NodeList:0 ,StateComplete:0")) {
+		if name, state, _ := strings.Cut(line, " "); !strings.Contains(state, "powered") && !strings.Contains(state, "powering") {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // startAgent starts an agent without a service, on a machine with a number that no other has.
@@ -86,7 +113,14 @@ func check(t *testing.T, srv server, subject agentstest.Subject, agent ...string
 		jobs++
 		name := fmt.Sprint("check-", jobs)
 		srv.submit(name)
-		return func() { finish(t, name) }, nil
+		return func() {
+			if finish(t, name); subject.SingleUse {
+				return
+			}
+			for _, state := range []string{"PENDING", "CONFIGURING"} {
+				run(t, "scancel", "--name="+name, "--state="+state)
+			}
+		}, nil
 	}
 	require.NoError(t, agentstest.Check(t.Context(), subject))
 	assert.Empty(t, srv.registered())
@@ -162,8 +196,7 @@ func TestSlurmKeepsANodeThatAnAdministratorHasDrained(t *testing.T) {
 
 func TestSlurmNodesThatCannotWorkAreOffline(t *testing.T) {
 	isolated(t, func(t *testing.T) {
-		t.Setenv("PROLOG", "Prolog=/bin/false")
-		srv, system := startSlurm(t), must(slurm.New(slurm.Config{Partition: "small"}))
+		srv, system := startSlurm(t, "Prolog=/bin/false"), must(slurm.New(slurm.Config{Partition: "small"}))
 		startAgent(t, 1, "astray", nil, slurmd("misspelled", 1)...)
 		startAgent(t, 2, "broken", nil, slurmd("small", 1)...)
 		states := func() map[string]agents.State { return must(system.Survey(t.Context())).Agents }
@@ -174,5 +207,75 @@ func TestSlurmNodesThatCannotWorkAreOffline(t *testing.T) {
 			return run(t, "sinfo", "--noheader", "--Node", "--format=%N %T %E") == "broken drained Prolog error"
 		})
 		assert.Equal(t, agents.Offline, states()["broken"])
+	})
+}
+
+// Slurm lists such a node as idle, and its deletion would crash slurmctld 22.05.
+func TestSlurmKeepsTheMachineOfASuspendedJob(t *testing.T) {
+	isolated(t, func(t *testing.T) {
+		srv := startSlurm(t)
+		keepsASuspendedJob(t, srv, startService(t, slurmGroup("small", 1)))
+	})
+}
+
+func keepsASuspendedJob(t *testing.T, srv *slurmServer, svc *service) {
+	srv.submit("work")
+	awaitBegin(t, "work")
+	node, machine := placesOf(t, "work")[0].agent, svc.machines()[0]
+	run(t, "scontrol", "suspend", "1")
+	time.Sleep(3 * idleTime)
+	require.NotContains(t, stateOf(t, node), "DRAIN")
+	svc.restart("v1") // so that it has to leave
+	await(t, "the node drains", func() bool { return strings.Contains(stateOf(t, node), "DRAIN") })
+	time.Sleep(2 * idleTime)
+	require.Contains(t, svc.machines(), machine)
+	run(t, "scontrol", "resume", "1")
+	finish(t, "work")
+	awaitZero(t, srv, svc)
+	assert.Equal(t, map[string]bool{"work": true}, srv.results())
+}
+
+func TestSlurmRequeuesTheJobOfAMachineThatWasTaken(t *testing.T) {
+	isolated(t, func(t *testing.T) {
+		srv := startSlurm(t, "SlurmdTimeout=300", "JobRequeue=1")
+		requeuesALostJob(t, srv, startService(t, slurmGroup("small", 1)), true)
+	})
+}
+
+// requeuesALostJob ends a machine under its job. The provider announces that, or only lists it as dead afterwards.
+// Slurm would find that out only after five minutes, which is longer than the test waits.
+func requeuesALostJob(t *testing.T, srv *slurmServer, svc *service, announced bool) {
+	srv.submit("lost")
+	awaitBegin(t, "lost")
+	machine := svc.machines()[0]
+	if announced {
+		end := time.Now().Add(10 * time.Second)
+		write(t, "machines/"+machine+"/home/ends", fmt.Sprintln(end.Unix()))
+		await(t, "the node drains", func() bool { return strings.Contains(svc.log(), "Deleting") })
+		time.Sleep(time.Until(end))
+	} else {
+		run(t, "ip", "link", "set", "link1", "down")
+	}
+	require.NoError(t, os.RemoveAll(path("machines", machine, "boot"))) // localmachine then switches it off
+	await(t, "the job is requeued", func() bool { return strings.Contains(run(t, "scontrol", "show", "job", "1"), "Restarts=1") })
+	assert.NotContains(t, svc.log(), "Suspected", "the service has waited for the tolerance")
+	awaitStarts(t, "lost", 2)
+	finish(t, "lost")
+	awaitZero(t, srv, svc)
+	assert.True(t, srv.results()["lost"])
+}
+
+// The names that Slurm does not know must not keep it from draining the others of the batch.
+func TestSlurmDrainsKnownAndUnknownNodesTogether(t *testing.T) {
+	isolated(t, func(t *testing.T) {
+		srv, system := startSlurm(t), must(slurm.New(slurm.Config{Partition: "small"}))
+		startAgent(t, 1, "known", nil, slurmd("small", 1)...)
+		await(t, "the node has joined", func() bool { return srv.registered() != nil })
+		var drains sync.WaitGroup
+		for _, name := range []string{"absent", "known", "unknown"} {
+			drains.Go(func() { assert.NoError(t, system.Drain(t.Context(), name)) })
+		}
+		drains.Wait()
+		assert.Contains(t, stateOf(t, "known"), "DRAIN")
 	})
 }

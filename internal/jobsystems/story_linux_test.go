@@ -52,6 +52,11 @@ func awaitBegin(t *testing.T, jobs ...string) {
 	})
 }
 
+func awaitStarts(t *testing.T, job string, times int) {
+	t.Helper()
+	await(t, fmt.Sprint(job, " has begun ", times, " times"), func() bool { return len(placesOf(t, job)) >= times })
+}
+
 func finish(t *testing.T, jobs ...string) {
 	for _, job := range jobs {
 		require.NoError(t, os.WriteFile(path("finish", job), nil, 0o600))
@@ -89,20 +94,27 @@ func playStory(t *testing.T, srv server, g group) {
 	}
 	for i := range rollouts {
 		oldImage, newImage := fmt.Sprint("v", i), fmt.Sprint("v", i+1)
-		short, long, victim, later := "short-"+oldImage, "long-"+oldImage, "victim-"+oldImage, "later-"+oldImage
+		short, long, victim, during, later := "short-"+oldImage, "long-"+oldImage, "victim-"+oldImage, "during-"+oldImage, "later-"+oldImage
 		require.Empty(t, svc.machines())
 		submit(short, long, victim)
 		awaitBegin(t, short, long, victim)
+		old, turns := svc.machines(), svc.turns()
 		require.NoError(t, syscall.Kill(placesOf(t, victim)[0].agentPID, syscall.SIGKILL))
 		want[victim] = false
 
-		old := svc.machines()
 		svc.restart(newImage)
-		submit(later)
+		// This job may get either image. Its machine has the fallback while no canary is up, and races with the canary.
+		submit(during)
 		await(t, "a new machine is rented", func() bool {
 			return slices.ContainsFunc(svc.machines(), func(machine string) bool { return !slices.Contains(old, machine) })
 		})
 		svc.restart(newImage) // during its boot
+		awaitBegin(t, during)
+		finish(t, during)
+		await(t, "the canary is up, and no old machine could take a job", func() bool {
+			return svc.turns() > turns && !slices.ContainsFunc(svc.machinesWith(oldImage), func(machine string) bool { return !slices.Contains(old, machine) })
+		})
+		submit(later)
 		awaitBegin(t, later)
 		assert.Equal(t, oldImage, placesOf(t, long)[0].image)
 		assert.Equal(t, newImage, placesOf(t, later)[0].image)
@@ -112,7 +124,8 @@ func playStory(t *testing.T, srv server, g group) {
 		svc.restart(newImage) // while the machine of that job leaves
 		await(t, "its agent is deregistered", func() bool { return !slices.Contains(srv.registered(), placesOf(t, short)[0].agent) })
 		finish(t, long, later)
-		awaitEnd(t, srv, long, later, victim)
+		awaitEnd(t, srv, long, during, later, victim)
+		finish(t, victim) // its process may have outlived the agent, and a probe would keep its machine
 		awaitZero(t, srv, svc)
 	}
 
