@@ -1,4 +1,5 @@
-// Package agentstest checks that an [agents.System] follows the rules S1 to S4.
+// Package agentstest checks that an [agents.System] follows the rules S1 to S4, and an [agents.Namer]
+// also S5 to S7.
 package agentstest
 
 import (
@@ -29,7 +30,8 @@ type Subject struct {
 	// agent has connected. stop kills the agent, which may have exited already.
 	Start func(ctx context.Context, name string, variables map[string]string) (stop func(), err error)
 	// Submit queues a job that needs one place. The job runs until finish is called. If it still
-	// waits then, finish cancels it.
+	// waits then, finish cancels it. With an [agents.Namer] the job has to fill an agent, and
+	// finish also cancels or ends a job that Settle has started again.
 	Submit func(ctx context.Context) (finish func(), err error)
 	// Timeout is how long a change may take to show in a survey. 0 means a minute. Check watches
 	// a drained agent for a twentieth of it, to see that it gets no job.
@@ -40,6 +42,9 @@ type Subject struct {
 // begins with the first rule that the system breaks, such as "agentstest: S2: ", and says what
 // was expected. It wraps the error of the system, if there was one.
 //
+// An [agents.Namer] needs at least two names, which no scaler may use meanwhile. Check plays the
+// scaler for five jobs, loses two of them with their agents, and leaves every name spare.
+//
 // Check cannot see what happens only under load or in a failure, such as a list that lacks a page.
 // It does not wait until a killed agent is offline either, because that takes minutes in many systems.
 func Check(ctx context.Context, s Subject) error {
@@ -47,6 +52,9 @@ func Check(ctx context.Context, s Subject) error {
 		return fmt.Errorf("%w: agentstest: a Subject needs System, Start and Submit, and no negative Timeout", provisioning.ErrInvalidConfig)
 	}
 	s.Timeout = cmp.Or(s.Timeout, time.Minute)
+	if namer, ok := s.System.(agents.Namer); ok {
+		return checkNamer(ctx, s, namer)
+	}
 	// One name begins with the other, which finds a Remove that matches a part of a name.
 	worker := "check-" + strings.ToLower(rand.Text()[:8]) + "x"
 	c := &check{Subject: s, worker: worker, spare: worker + "-2x"}
