@@ -11,7 +11,7 @@ import (
 )
 
 func (t *term) stats(now time.Time) pool.Stats {
-	s := pool.Stats{Serving: true, Waiting: t.survey.Waiting, Starting: t.group.Counts().Starting}
+	s := pool.Stats{Serving: true, Waiting: t.survey.Waiting, Starting: t.group.Counts().Starting, Unmatched: t.unmatched}
 	for _, m := range t.bySlot {
 		switch {
 		case m.hasJob():

@@ -1,0 +1,40 @@
+// This file tells a router of package ci what the group can do for waiting jobs.
+
+package agents
+
+import (
+	"time"
+
+	"github.com/swactor/provisioning/internal/routing"
+)
+
+// routed is a term as a router sees it.
+type routed struct{ *term }
+
+func (t routed) Serves() bool { return t.ctx.Err() == nil }
+
+// Supply goes by the router's survey, because the last one of the term is older. An agent that has
+// taken a job since then would otherwise count as free for a second job.
+func (t routed) Supply(stateOf func(agent string) (online, idle bool)) routing.Supply {
+	if !t.Serves() {
+		return routing.Supply{}
+	}
+	now := t.controller.Driver().Clock(time.Now())
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	refused := t.enrolls.isRefused()
+	free, room := t.group.Offer(now, func(index int) bool {
+		m := t.bySlot[index]
+		if m == nil || m.shim.last.phase == exited || !m.shim.busySince.IsZero() || t.config.SingleUse && !m.firstJobAt.IsZero() {
+			return false
+		}
+		if online, idle := stateOf(m.name); online {
+			return idle
+		}
+		return m.isComing() && !(refused && m.stage == enrolling) && !t.facts(m, time.Now()).lateInDoubt
+	})
+	if refused || t.sizeErr != nil || t.bootErr != nil {
+		room = 0
+	}
+	return routing.Supply{Free: free * t.config.JobsPerMachine, Room: room * t.config.JobsPerMachine}
+}
