@@ -18,6 +18,7 @@ type surveys struct {
 	surveyedAt   time.Time // when it began; zero before the first
 	surveyErr    error     // of the last call
 	unmatched    string    // the jobs that fit no group of its router
+	warning      error     // from that router
 	waitingSince time.Time // when the queue last moved; zero if it is empty
 	// absentFor counts the single-use agents that run on after their job, by how long the list has lacked them.
 	absentFor  map[time.Duration]int

@@ -44,7 +44,18 @@ func poolConcerns(pools []pool.Stats) []concern {
 	slices.SortStableFunc(queues, func(a, b concern) int {
 		return cmp.Or(cmp.Compare(b.Urgency, a.Urgency), a.Since.Compare(b.Since))
 	})
-	return append(errs, queues[:min(len(queues), maxQueues)]...)
+	return slices.Concat(errs, queues[:min(len(queues), maxQueues)], unmatchedConcerns(pools))
+}
+
+// unmatchedConcerns names the jobs that fit no group, once for each CI server. They may be meant for
+// runners that the service does not know, so they are no error.
+func unmatchedConcerns(pools []pool.Stats) (found []concern) {
+	for i, p := range pools {
+		if p.Unmatched != "" && !slices.ContainsFunc(pools[:i], func(other pool.Stats) bool { return other.Unmatched == p.Unmatched }) {
+			found = append(found, concern{Urgency: 1, Text: cut("Jobs wait for labels that fit no group: " + p.Unmatched)})
+		}
+	}
+	return found
 }
 
 // queueConcern names the oldest waiting job of a pool, and why it waits.

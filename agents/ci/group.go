@@ -67,7 +67,7 @@ func checkGroup(server Server, g Group) (checkedGroup, error) {
 			return c, err
 		}
 		if slices.Contains(c.Labels, label) {
-			return c, fmt.Errorf("Labels has %q twice", label)
+			return c, fmt.Errorf("the label %q is given twice", label)
 		}
 		c.Labels, c.typed = append(c.Labels, label), append(c.typed, strings.TrimSpace(typed))
 	}
@@ -77,7 +77,7 @@ func checkGroup(server Server, g Group) (checkedGroup, error) {
 			return c, err
 		}
 		if !slices.Contains(c.Labels, label) {
-			return c, fmt.Errorf("Requires has %q and Labels does not, so no job would fit", label)
+			return c, fmt.Errorf("%q is in Requires but not in Labels, so no job would fit", label)
 		}
 		c.Requires = append(c.Requires, label)
 	}
@@ -90,6 +90,8 @@ func labelOf(server Server, typed string) (label string, err error) {
 		err = errors.New("it is empty")
 	case strings.Contains(trimmed, ","):
 		err = errors.New("it has a comma; give each label an element of its own")
+	case strings.HasPrefix(trimmed, "["), strings.HasSuffix(trimmed, "]"):
+		err = errors.New("it has a bracket of a YAML list")
 	case strings.ContainsFunc(trimmed, unicode.IsControl), !utf8.ValidString(trimmed):
 		err = errors.New("it is not one line of text")
 	default:

@@ -8,6 +8,7 @@ package ci
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -59,8 +60,14 @@ type round struct {
 
 // share returns a survey that the scaler has not had yet.
 func (r *Router) share(ctx context.Context, id provisioning.NodeGroupID, call *routing.Call) (result, error) {
+	if call.Group != id {
+		return result{}, fmt.Errorf("%w: ci: the scaler of group %q has the System of group %q", provisioning.ErrInvalidConfig, call.Group, id)
+	}
 	for {
-		current, leads := r.enter(id, call.Scaler)
+		current, leads, err := r.enter(id, call.Scaler)
+		if err != nil {
+			return result{}, err
+		}
 		if leads {
 			r.lead(ctx, current)
 		}
@@ -70,17 +77,20 @@ func (r *Router) share(ctx context.Context, id provisioning.NodeGroupID, call *r
 			return result{}, ctx.Err()
 		}
 		if leads || !current.abandoned {
-			call.BeganAt, call.Outdated, call.Unmatched = current.beganAt, current.outdated, current.summary
+			call.BeganAt, call.Outdated, call.Unmatched, call.Warning = current.beganAt, current.outdated, current.summary, current.Warning
 			return current.result, current.err
 		}
 	}
 }
 
 // enter returns the round for a scaler, and whether the round is new.
-func (r *Router) enter(id provisioning.NodeGroupID, scaler routing.Scaler) (current *round, isNew bool) {
+func (r *Router) enter(id provisioning.NodeGroupID, scaler routing.Scaler) (current *round, isNew bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now, joins := time.Now(), r.scalers[id] != scaler
+	if other := r.scalers[id]; joins && other != nil && other.Serves() { // both would rent for each job
+		return nil, false, fmt.Errorf("%w: ci: another scaler serves the group %q", provisioning.ErrInvalidConfig, id)
+	}
 	if joins {
 		close(r.joined)
 		r.scalers[id], r.joinedAt, r.joined = scaler, now, make(chan struct{})
@@ -95,7 +105,7 @@ func (r *Router) enter(id provisioning.NodeGroupID, scaler routing.Scaler) (curr
 		}
 	}
 	r.latest.takers[id] = true
-	return r.latest, r.latest != last
+	return r.latest, r.latest != last, nil
 }
 
 // lead surveys the server, and routes its jobs.

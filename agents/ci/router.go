@@ -29,7 +29,7 @@ type Router struct {
 	throttle throttle
 	warnings warnings
 
-	// mu is never held during a call of the server or of a scaler.
+	// mu is never held during a call of the server, or while a scaler counts its supply.
 	mu       sync.Mutex
 	groups   []checkedGroup                              // in their order; replaced, and never modified
 	known    map[provisioning.NodeGroupID]checkedGroup   // also those that were removed
@@ -73,7 +73,9 @@ func (r *Router) SetGroups(groups []Group) error {
 }
 
 // System returns the System for the scaler of a group. You may wrap it, if you pass the contexts on.
-// Until the router has had a group of that ID, its surveys fail with [provisioning.ErrUnknownGroup].
+//
+// Its surveys fail with [provisioning.ErrUnknownGroup] until the router has had a group of that ID. They fail
+// with [provisioning.ErrInvalidConfig] for the scaler of another group, and for a second scaler of this one.
 func (r *Router) System(group provisioning.NodeGroupID) agents.System { return system{r, group} }
 
 // wakeGap is the least time between two wake-ups. A push may queue a hundred jobs, each with its webhook.

@@ -50,6 +50,9 @@ type Survey struct {
 	Labels map[string][]string
 	// Waiting has the jobs that an agent could start now, whatever their labels are.
 	Waiting []Job
+	// Warning is a fault that leaves the rest of the survey true, such as one repository of ten whose
+	// jobs cannot be read. It appears in the Stats().Err of each scaler, which goes on as usual.
+	Warning error
 }
 
 // Job is a job that waits for an agent.

@@ -9,6 +9,8 @@ package routing
 import (
 	"context"
 	"time"
+
+	"github.com/swactor/provisioning"
 )
 
 // Supply is what a group can do for waiting jobs. It has the fields of ci.Supply.
@@ -16,22 +18,26 @@ type Supply struct{ Free, Room int }
 
 // Scaler is a scaler while it serves one controller. The value is comparable, and each term has its own.
 type Scaler interface {
-	// Serves returns false once the term is over.
+	// Serves returns false once the term is over. It takes no lock.
 	Serves() bool
 	// Supply takes the state of each agent from a survey that the scaler has yet to see.
 	Supply(stateOf func(agent string) (online, idle bool)) Supply
 }
 
-// Call is one call of Survey. The scaler sets the first field, and a router the others.
+// Call is one call of Survey. The scaler sets the first two fields, and a router the others.
 type Call struct {
 	Scaler Scaler
+	Group  provisioning.NodeGroupID
 
-	// BeganAt is when the server was asked, which another scaler may have done before this call.
+	// BeganAt is when the server was asked, which another scaler may have done before this call. The
+	// scaler presets it, for a system without a router.
 	BeganAt time.Time
 	// Outdated is closed when the scaler should not wait for its interval to survey again.
 	Outdated <-chan struct{}
 	// Unmatched describes the waiting jobs that fit no group.
 	Unmatched string
+	// Warning is that of the server.
+	Warning error
 }
 
 type contextKey struct{}
