@@ -27,7 +27,7 @@ TOOL     = $(GO) tool -modfile=$(CURDIR)/internal/tools/go.mod
 AUDITED := ./internal/blackbox ./internal/capacity ./internal/leaving ./internal/scenario ./internal/trace ./internal/trouble \
            ./internal/proof/crash ./internal/proof/judge ./pool ./agents
 # The shell files that make lint checks.
-SHELLCHECKED := $(wildcard phonehome/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh \
+SHELLCHECKED := $(wildcard phonehome/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh agents/gitea/start.sh \
                 $(wildcard internal/jobsystems/testdata/bin/*)
 # The files that make cover checks.
 COVERED := identity.go shape.go shape_desired.go shape_template.go backoff.go instant.go observation.go effect.go \

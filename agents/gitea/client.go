@@ -18,11 +18,7 @@ import (
 	"github.com/swactor/provisioning"
 )
 
-const (
-	runnersPath  = "/api/v1/admin/actions/runners"
-	jobsPath     = "/api/v1/admin/actions/jobs"
-	registerPath = "/api/actions/runner.v1.RunnerService/Register"
-)
+const registerPath = "/api/actions/runner.v1.RunnerService/Register"
 
 // The statuses of runners and jobs.
 const (
@@ -34,6 +30,7 @@ const (
 type runner struct {
 	ID           int64
 	Name, Status string
+	Labels       []struct{ Name string }
 }
 
 type job struct {
@@ -57,12 +54,12 @@ type page struct {
 	Jobs    []job
 }
 
-func (s *System) runners(ctx context.Context) ([]runner, error) {
-	return list(ctx, s, runnersPath, url.Values{}, func(p page) []runner { return p.Runners }, func(r runner) int64 { return r.ID })
+func (s *Server) runners(ctx context.Context) ([]runner, error) {
+	return list(ctx, s, s.actions+"/runners", url.Values{}, func(p page) []runner { return p.Runners }, func(r runner) int64 { return r.ID })
 }
 
-func (s *System) jobs(ctx context.Context, statuses ...string) ([]job, error) {
-	return list(ctx, s, jobsPath, url.Values{"status": statuses}, func(p page) []job { return p.Jobs }, func(j job) int64 { return j.ID })
+func (s *Server) jobs(ctx context.Context, statuses ...string) ([]job, error) {
+	return list(ctx, s, s.actions+"/jobs", url.Values{"status": statuses}, func(p page) []job { return p.Jobs }, func(j job) int64 { return j.ID })
 }
 
 const (
@@ -73,7 +70,7 @@ const (
 // list returns all entries of a list, in the order of their IDs. An entry can slip between two
 // pages: others are deleted meanwhile, and runners are sorted by their last contact. So a list of
 // several pages is read at least twice, and until as many entries were seen as Gitea counts.
-func list[T any](ctx context.Context, s *System, path string, query url.Values, entriesOf func(page) []T, idOf func(T) int64) ([]T, error) {
+func list[T any](ctx context.Context, s *Server, path string, query url.Values, entriesOf func(page) []T, idOf func(T) int64) ([]T, error) {
 	seen := map[int64]T{}
 	query.Set("limit", pageSize)
 	for reading := 1; reading <= maxReadings; reading++ {
@@ -82,7 +79,9 @@ func list[T any](ctx context.Context, s *System, path string, query url.Values, 
 			pages++
 			query.Set("page", strconv.Itoa(pages))
 			var p page
-			if err := s.call(ctx, http.MethodGet, path+"?"+query.Encode(), nil, &p); err != nil {
+			if err := s.call(ctx, http.MethodGet, path+"?"+query.Encode(), nil, &p); errors.Is(err, errNotFound) {
+				return nil, fmt.Errorf("%w; check the URL and the Scope, whose organization cannot be a user, and that Gitea is 1.25 or later", err)
+			} else if err != nil {
 				return nil, err
 			} else if p.Total == nil {
 				return nil, fmt.Errorf("gitea: GET %s: the answer is no list", path)
@@ -109,7 +108,7 @@ var errNotFound = errors.New("404 Not Found")
 
 // call sends in and decodes the answer into out. Either may be nil. Errors leave out the body of
 // the answer, which could repeat a token.
-func (s *System) call(ctx context.Context, method, path string, in, out any) error {
+func (s *Server) call(ctx context.Context, method, path string, in, out any) error {
 	var body bytes.Buffer
 	if in != nil {
 		if err := json.NewEncoder(&body).Encode(in); err != nil {

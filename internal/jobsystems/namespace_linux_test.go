@@ -29,9 +29,9 @@ func TestMain(m *testing.M) {
 	case "service":
 		log.Fatal(serve())
 	case "runner":
-		if err := runOneJob(); err != nil {
-			log.Fatal(err)
-		}
+		runOneJob(registration{Address: os.Getenv("GITEA_INSTANCE_URL"), UUID: os.Getenv("GITEA_RUNNER_UUID"), Token: os.Getenv("GITEA_RUNNER_TOKEN")})
+	case "daemon":
+		runOneJob(declareFromFile())
 	default:
 		os.Exit(m.Run())
 	}

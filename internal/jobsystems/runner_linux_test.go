@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 )
@@ -36,10 +37,31 @@ func request(method, url string, header http.Header, in, out any) error {
 	return json.Unmarshal(body, out)
 }
 
-// callAsRunner reports whether the call has succeeded.
-func callAsRunner(method string, in, out any) bool {
-	err := request("POST", os.Getenv("GITEA_INSTANCE_URL")+"/api/actions/runner.v1.RunnerService/"+method,
-		http.Header{"X-Runner-Uuid": {os.Getenv("GITEA_RUNNER_UUID")}, "X-Runner-Token": {os.Getenv("GITEA_RUNNER_TOKEN")}}, in, out)
+// registration is the runner's file .runner.
+type registration struct {
+	Address, UUID, Token string
+	Labels               []string
+}
+
+// declareFromFile starts as the real runner does, which tells the server the names of its labels.
+func declareFromFile() (r registration) {
+	if err := json.Unmarshal(must(os.ReadFile(".runner")), &r); err != nil {
+		log.Fatal(err)
+	}
+	var names []string
+	for _, label := range r.Labels {
+		names = append(names, label[:strings.Index(label, ":")])
+	}
+	if !r.call("Declare", object{"version": "stand-in", "labels": names}, nil) {
+		os.Exit(1)
+	}
+	return r
+}
+
+// call reports whether the call has succeeded.
+func (r registration) call(method string, in, out any) bool {
+	err := request("POST", r.Address+"/api/actions/runner.v1.RunnerService/"+method,
+		http.Header{"X-Runner-Uuid": {r.UUID}, "X-Runner-Token": {r.Token}}, in, out)
 	if err != nil {
 		log.Print(err)
 	}
@@ -47,28 +69,34 @@ func callAsRunner(method string, in, out any) bool {
 }
 
 // runOneJob is an ephemeral runner. It takes one job, and finishes it even after SIGTERM. It does
-// not read the workflow: the job is testdata/bin/job with the input "name".
-func runOneJob() error {
+// not read the workflow: the job is testdata/bin/job with the input "name", or with the message of a push.
+//
+// When a job is canceled, Gitea deletes its runner. The real one then goes on running, and so does this one.
+func runOneJob(r registration) {
 	asked, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	var fetched struct {
 		Task struct {
 			ID      string
 			Context struct {
-				Event struct{ Inputs struct{ Name string } }
+				Event struct {
+					Inputs struct{ Name string }
+					Push   struct{ Message string } `json:"head_commit"`
+				}
 			}
 		}
 	}
-	for !callAsRunner("FetchTask", object{}, &fetched) || fetched.Task.ID == "" {
+	for !r.call("FetchTask", object{}, &fetched) || fetched.Task.ID == "" {
 		if time.Sleep(time.Second); asked.Err() != nil {
-			return nil
+			return
 		}
 	}
 	report := func(result string) bool {
-		return callAsRunner("UpdateTask", object{"state": object{"id": fetched.Task.ID, "result": result}}, nil)
+		return r.call("UpdateTask", object{"state": object{"id": fetched.Task.ID, "result": result}}, nil)
 	}
 	ended := make(chan error)
-	go func() { ended <- exec.Command("job", fetched.Task.Context.Event.Inputs.Name).Run() }()
+	event := fetched.Task.Context.Event
+	go func() { ended <- exec.Command("job", event.Inputs.Name+strings.TrimSpace(event.Push.Message)).Run() }()
 	for {
 		select {
 		case <-time.After(2 * time.Second):
@@ -80,11 +108,14 @@ func runOneJob() error {
 			}
 			for range 5 {
 				if report(result) {
-					return nil
+					return
 				}
 				time.Sleep(time.Second)
 			}
-			return fmt.Errorf("the server has refused %s", result)
+			log.Print("the server has refused ", result)
+			must(os.Create(path("lingers"))).Close()
+			<-asked.Done()
+			return
 		}
 	}
 }

@@ -3,6 +3,7 @@
 package jobsystems
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -18,6 +19,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/agents/ci"
+	"github.com/swactor/provisioning/agents/gitea"
 	"github.com/swactor/provisioning/agents/slurm"
 	"github.com/swactor/provisioning/contrib/boltstore"
 	"github.com/swactor/provisioning/phonehome"
@@ -30,17 +33,21 @@ const (
 	offlineTime = 40 * time.Second
 )
 
-// group is a group of the service. It has either Slurm or GiteaToken.
+// group is a group of the service. It has Slurm, GiteaToken, or Labels for a router.
 type group struct {
 	ID         provisioning.NodeGroupID
 	Agent      []string
 	Slurm      *slurm.Config
 	GiteaToken string
+
+	Labels, Requires []string
+	Max              int
 }
 
 type serviceConfig struct {
 	Secret, Image string
 	Groups        []group
+	Routed        *routedServer
 }
 
 type service struct {
@@ -49,11 +56,13 @@ type service struct {
 	kill   func()
 }
 
-func startService(t *testing.T, groups ...group) *service {
+func startService(t *testing.T, groups ...group) *service { return startServiceFor(t, nil, groups...) }
+
+func startServiceFor(t *testing.T, routed *routedServer, groups ...group) *service {
 	run(t, "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=test",
 		"-addext", "subjectAltName=IP:"+host, "-keyout", path("key"), "-out", path("cert"))
 	require.NoError(t, os.Mkdir(path("machines"), 0o700))
-	s := &service{t: t, config: serviceConfig{Secret: rand.Text() + rand.Text(), Groups: groups}, kill: func() {}}
+	s := &service{t: t, config: serviceConfig{Secret: rand.Text() + rand.Text(), Groups: groups, Routed: routed}, kill: func() {}}
 	s.restart("v0")
 	return s
 }
@@ -99,14 +108,25 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-func (g group) scaler() *agents.Scaler {
-	config := agents.Config{Group: g.ID, Max: maxMachines, IdleTime: idleTime, OfflineTime: offlineTime, Interval: 2 * time.Second}
+func (g group) scaler(router *ci.Router) *agents.Scaler {
+	config := agents.Config{Group: g.ID, Max: cmp.Or(g.Max, maxMachines), IdleTime: idleTime, OfflineTime: offlineTime, Interval: 2 * time.Second}
 	if g.Slurm != nil {
 		config.System = must(slurm.New(*g.Slurm))
+	} else if g.Labels != nil {
+		config.System = router.System(g.ID)
 	} else {
 		config.System = giteaSystem(g.GiteaToken)
 	}
 	return must(agents.New(config))
+}
+
+func (g group) boot() provisioning.BootSpec {
+	if g.Labels == nil {
+		return agents.Boot("agent", g.Agent...)
+	}
+	boot := gitea.Boot()
+	boot.Env["TEST_PROGRAM"] = must(os.Executable())
+	return boot
 }
 
 func serve() error {
@@ -120,17 +140,21 @@ func serve() error {
 	backend := must(phonehome.New(must(localmachine.New(localmachine.Config{Dir: path("machines"),
 		Env: []string{"DIR=" + path(), "HOST=" + host, "SLURM_CONF=" + os.Getenv("SLURM_CONF")},
 		Script: func(req provisioning.CreateLeaseRequest) string {
-			return fmt.Sprintf("cat >script <<'END_OF_SCRIPT'\n%s\nEND_OF_SCRIPT\nexec machine %d %s sh script\n",
-				home.Script(req), uint64(req.Key.Attempt), req.Spec.Shape.Image)
+			return fmt.Sprintf("echo %s >>\"$DIR/rented\"\ncat >script <<'END_OF_SCRIPT'\n%s\nEND_OF_SCRIPT\nexec machine %d %s sh script\n",
+				req.Spec.GroupID, home.Script(req), uint64(req.Key.Attempt), req.Spec.Shape.Image)
 		}})), home))
 
 	config := provisioning.ControllerConfig{Backend: backend, Store: must(boltstore.OpenWait(ctx, path("store"))),
 		Shape: provisioning.ClusterShape{RunID: "farm"}, OnEvent: provisioning.LogEvents(slog.Default()),
 		Retry:         provisioning.RetryPolicy{MaxDelay: 2 * time.Second}, // also between the calls of a drain
 		CheckInterval: 5 * time.Second, InventoryInterval: 10 * time.Second}
+	var router *ci.Router
+	if settings.Routed != nil {
+		router = settings.newRouter()
+	}
 	var scalers []*agents.Scaler
 	for _, g := range settings.Groups {
-		scaler := g.scaler()
+		scaler := g.scaler(router)
 		config, scalers = scaler.Configure(config), append(scalers, scaler)
 	}
 	controller := must(provisioning.NewController(config))
@@ -142,7 +166,7 @@ func serve() error {
 	go func() { failed <- controller.Run(ctx) }()
 	for i, g := range settings.Groups {
 		if err := scalers[i].SetGroup(ctx, controller.Update, provisioning.NodeGroupSpec{GroupID: g.ID,
-			Shape: provisioning.NodeShape{Image: settings.Image}, Boot: agents.Boot("agent", g.Agent...),
+			Shape: provisioning.NodeShape{Image: settings.Image}, Boot: g.boot(),
 			Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3}, Health: provisioning.Health{ToleranceSeconds: 120}}); err != nil {
 			return err
 		}
