@@ -106,7 +106,7 @@ func (b backend) CreateLease(_ context.Context, req provisioning.CreateLeaseRequ
 			return provisioning.Rejected(fmt.Errorf("%w: %w", errNoImage, provisioning.ErrInvalidSpec))
 		case image.flaw == refused:
 			return provisioning.Rejected(errNoImage)
-		case b.during(soldOut), b.lacks(req.Spec.Shape.Zone):
+		case b.during(soldOut), b.isSoldOut(req.Spec.GroupID), b.lacks(req.Spec.Shape.Zone):
 			return provisioning.Rejected(provisioning.ErrCapacity)
 		case b.during(atQuota) && len(b.machines) >= b.quota:
 			return provisioning.Rejected(provisioning.ErrQuota)

@@ -33,6 +33,7 @@ type jobs struct {
 
 type job struct {
 	id       string
+	kind     jobKind
 	length   time.Duration
 	losses   int
 	discards bool     // it leaves its machine in a mess
@@ -97,6 +98,7 @@ func (w *world) submit() {
 		w.cancelIfWaiting(j, between(random, time.Minute, 20*time.Minute))
 	}
 	w.cancelIfWaiting(j, longestWait)
+	w.labelJob(j)
 	w.jobs.open = append(w.jobs.open, j)
 	w.attend(j)
 }

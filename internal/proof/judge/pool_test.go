@@ -58,7 +58,12 @@ func (p *process) setGroup(shape provisioning.ClusterShape) error {
 		})
 	}
 	if p.scalers != nil {
-		return p.scalers[0].SetGroup(p.ctx, update, shape.Groups[0])
+		for i, g := range shape.Groups {
+			if err := p.scalers[i].SetGroup(p.ctx, update, g); err != nil {
+				return err
+			}
+		}
+		return nil
 	}
 	return p.pool.SetGroup(p.ctx, update, shape.Groups[0])
 }

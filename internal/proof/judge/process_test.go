@@ -17,6 +17,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/agents/ci"
 	"github.com/swactor/provisioning/phonehome"
 	"github.com/swactor/provisioning/pool"
 )
@@ -26,6 +27,7 @@ type process struct {
 	controller *provisioning.Controller
 	pool       *pool.Pool         // or nil
 	scalers    []*agents.Scaler   // the first is that of the present group
+	router     *ci.Router         // or nil
 	neighbor   *pool.Pool         // or nil
 	home       *phonehome.Backend // or nil
 	hasClaims  bool               // it has taken up the jobs of the process before

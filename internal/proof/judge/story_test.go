@@ -48,6 +48,7 @@ type setting struct {
 	phonesHome   bool                      // the backend is phonehome
 	takesEarly   bool                      // agents take a job before they are ready
 	scheduler    *schedulerSetting         // nil unless a job system assigns the jobs, and a scaler stands for the pool
+	router       *routerSetting            // nil unless several groups share that job system
 	pool         *poolSetting              // nil unless a pool sizes the group
 	paced        bool                      // the queue is always full, and the finished jobs are counted
 	neighborName provisioning.NodeGroupID  // of a second pool under the same cap, or empty
@@ -191,6 +192,9 @@ func (s story) String() string {
 	fmt.Fprintf(&b, "checks: %t, phonehome: %t, jobs before ready: %t, pool: %+v\n", s.checks, s.phonesHome, s.takesEarly, s.pool)
 	if s.scheduler != nil {
 		fmt.Fprintf(&b, "job system: %+v\n", *s.scheduler)
+	}
+	if s.router != nil {
+		fmt.Fprintf(&b, "router: %+v\n", *s.router)
 	}
 	for _, g := range s.groups {
 		fmt.Fprintf(&b, "%s: %d %+v %+v, %d alternatives, keeps stand-ins: %t\n", g.GroupID, g.Count, g.Rollout, g.Health, len(g.Capacity.Alternatives), g.Capacity.KeepStandIns)

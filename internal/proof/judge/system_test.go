@@ -97,7 +97,7 @@ func (w *world) dispatch(j *job) {
 	case j.over:
 		w.jobs.open = slices.DeleteFunc(w.jobs.open, func(other *job) bool { return other == j })
 	case !w.suffers(systemDown):
-		if i := slices.IndexFunc(w.machines, func(m *machine) bool { return w.freePlaces(m) > 0 }); i >= 0 {
+		if i := slices.IndexFunc(w.machines, func(m *machine) bool { return w.freePlaces(m) > 0 && j.kind.fits(m) }); i >= 0 {
 			w.assign(j, w.machines[i])
 		}
 	}
@@ -167,6 +167,8 @@ type systemClient struct {
 	*world
 	caller *process
 	group  provisioning.NodeGroupID
+
+	onSurvey func() // or nil
 }
 
 var errSystem = errors.New("the job system does not answer")
@@ -202,6 +204,9 @@ func (c systemClient) call(ctx context.Context, name string, effect func() error
 
 func (c systemClient) Survey(ctx context.Context) (survey agents.Survey, err error) {
 	err = c.call(ctx, " "+string(c.group), func() error {
+		if c.onSurvey != nil {
+			c.onSurvey()
+		}
 		s := &c.system
 		if survey = c.takeSurvey(); !c.scheduler.lags {
 			return nil

@@ -32,6 +32,9 @@ var scalerOffences = []offence{killedJob, leakedMachine, leftRegistration, secon
 func (w *world) judgeScalerRent(m *machine) {
 	g := m.group
 	w.judgeSpend(m)
+	if w.router != nil {
+		w.judgeRoutedRent(m)
+	}
 	if g.count((*machine).isBilled) >= w.pool.Max+g.surge() {
 		w.charge(aboveLimit, "%v is rented beside %v", m, w.machines)
 	}
@@ -168,6 +171,10 @@ func (w *world) judgeScalerMinute() {
 
 // judgeQueue looks for jobs that wait for a machine that nobody rents.
 func (w *world) judgeQueue() {
+	if w.router != nil {
+		w.judgeRoutedQueue()
+		return
+	}
 	waiting := w.waitingJobs()
 	short := waiting > 0 && w.serves() && w.systemWorks() && w.machinesAreToBeHad()
 	if short {

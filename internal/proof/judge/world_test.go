@@ -48,6 +48,7 @@ type world struct {
 	jobs       jobs
 	ledger
 	system   jobSystem
+	routed   routedLedger
 	neighbor *neighbor // or nil
 
 	operator operator
@@ -69,6 +70,7 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 	w.operator.shape = provisioning.ClusterShape{RunID: "run", Groups: slices.Clone(s.groups)}
 	for i := range s.groups {
 		w.groups = append(w.groups, &group{spec: &w.operator.shape.Groups[i], ages: s.groups[i].Health.MaxAgeSeconds > 0})
+		w.groups[i].lacksFallback = i > 0 && w.router != nil // the first job proves only the image of the first group
 		w.newImage(w.groups[i], sound)
 	}
 	synctest.Test(t, func(t *testing.T) {
