@@ -27,7 +27,7 @@ TOOL     = $(GO) tool -modfile=$(CURDIR)/internal/tools/go.mod
 AUDITED := ./internal/blackbox ./internal/capacity ./internal/leaving ./internal/scenario ./internal/trace ./internal/trouble \
            ./internal/proof/crash ./internal/proof/judge ./pool ./agents
 # The shell files that make lint checks.
-SHELLCHECKED := $(wildcard phonehome/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh agents/gitea/start.sh \
+SHELLCHECKED := $(wildcard phonehome/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh contrib/github/start.sh agents/gitea/start.sh \
                 $(wildcard internal/jobsystems/testdata/bin/*)
 # The files that make cover checks.
 COVERED := identity.go shape.go shape_desired.go shape_template.go backoff.go instant.go observation.go effect.go \
@@ -81,14 +81,14 @@ providers-test: ## test the providers against real servers (needs root, OpenSSH,
 guest-test: ## test on Debian with cloud-init, systemd and OpenSSH (needs root, git history and internal/guest/packages)
 	cd internal/guest && tree=$$(./debian.sh) && GUEST_TREE=$$tree $(GO) test -parallel 32 -timeout 20m ./...
 
-# The full form also holds the test server of examples/github to GitHub's description of its API.
+# The full form also holds the test server of contrib/github to GitHub's description of its API.
 .PHONY: agents-test
 agents-test: $(if $(SHORT),,bin/api.github.com.json) ## autoscale real Slurm and Gitea servers (needs root, gitea and internal/jobsystems/testdata/packages; the full form also npm)
 	@for program in slurmctld slurmd sbatch munged ip curl git openssl; do PATH=$$PATH:/usr/sbin command -v $$program >/dev/null || { \
 		echo "$$program is missing: install Debian's packages" $$(cat internal/jobsystems/testdata/packages) "(their services need not run)"; exit 1; }; done
 	@command -v gitea >/dev/null || { echo "gitea is missing: run micromamba create -p DIR -c conda-forge gitea=1.25.5, and add DIR/bin to the PATH"; exit 1; }
 	cd internal/jobsystems && $(GO) test -parallel 8 -timeout 20m $(SHORT) .
-	$(if $(SHORT),,cd examples/github && GITHUB_OPENAPI=$(CURDIR)/bin/api.github.com.json $(GO) test .)
+	$(if $(SHORT),,cd contrib/github && GITHUB_OPENAPI=$(CURDIR)/bin/api.github.com.json $(GO) test .)
 
 bin/api.github.com.json:
 	@command -v npm >/dev/null || { echo "npm is missing: install Debian's package npm"; exit 1; }
