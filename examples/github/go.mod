@@ -6,22 +6,19 @@ replace github.com/swactor/provisioning => ../..
 
 replace github.com/swactor/provisioning/contrib/boltstore => ../../contrib/boltstore
 
+replace github.com/swactor/provisioning/contrib/github => ../../contrib/github
+
 require (
-	github.com/getkin/kin-openapi v0.153.0
-	github.com/google/go-github/v93 v93.0.0
 	github.com/stretchr/testify v1.12.1
 	github.com/swactor/provisioning v0.0.0-20261226135135-a1c0588a10ea
 	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261226135135-a1c0588a10ea
+	github.com/swactor/provisioning/contrib/github v0.0.0-20261226135135-a1c0588a10ea
 )
 
 require (
-	github.com/go-openapi/jsonpointer v0.22.5 // indirect
-	github.com/go-openapi/swag/jsonname v0.25.5 // indirect
+	github.com/google/go-github/v93 v93.0.0 // indirect
 	github.com/google/go-querystring v1.2.0 // indirect
-	github.com/santhosh-tekuri/jsonschema/v6 v6.0.3 // indirect
 	go.etcd.io/bbolt v1.5.1 // indirect
 	go.yaml.in/yaml/v3 v3.0.5 // indirect
-	go.yaml.in/yaml/v4 v4.0.0 // indirect
 	golang.org/x/sys v0.49.0 // indirect
-	golang.org/x/text v0.14.0 // indirect
 )

@@ -19,57 +19,52 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
 
-	"github.com/google/go-github/v93/github"
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/agents/ci"
 	"github.com/swactor/provisioning/contrib/boltstore"
+	"github.com/swactor/provisioning/contrib/github"
 	"github.com/swactor/provisioning/phonehome"
 	"github.com/swactor/provisioning/phonehome/localmachine"
 )
 
 const group = "runner"
 
-// probe lets a machine refuse its drain, whatever GitHub says: the runner starts Runner.Worker for
-// a job. It looks only at its own session, because local machines see each other's processes.
-const probe = "pgrep -s 0 -x Runner.Worker"
-
 type options struct {
-	scope         scope
-	command       []string
-	listen, dir   string
-	max           int
-	interval      time.Duration
-	teardown      bool
-	token         string
-	webhookSecret []byte
-	homeSecret    []byte
+	github      githubprovisioning.Config
+	command     []string
+	listen, dir string
+	max         int
+	interval    time.Duration
+	teardown    bool
+	homeSecret  []byte
 }
 
 func parseOptions(args []string, getenv func(string) string) (options, error) {
-	o := options{token: getenv("GITHUB_TOKEN"), webhookSecret: []byte(getenv("WEBHOOK_SECRET")), homeSecret: []byte(getenv("PHONEHOME_SECRET"))}
+	o := options{github: githubprovisioning.Config{Token: getenv("GITHUB_TOKEN"), WebhookSecret: getenv("WEBHOOK_SECRET")}, homeSecret: []byte(getenv("PHONEHOME_SECRET"))}
 	flags := flag.NewFlagSet("github", flag.ExitOnError)
-	flags.StringVar(&o.scope.org, "org", "", "the `organization`")
+	flags.StringVar(&o.github.Organization, "org", "", "the `organization`")
 	repos := flags.String("repos", "", "the `repositories` whose jobs count, separated by commas")
 	labels := flags.String("labels", "self-hosted", "all `labels` of a runner, separated by commas")
-	flags.Int64Var(&o.scope.runnerGroup, "runner-group", 1, "the `ID` of the runner group")
+	flags.Int64Var(&o.github.RunnerGroup, "runner-group", 1, "the `ID` of the runner group")
 	flags.StringVar(&o.listen, "listen", "127.0.0.1:8080", "the loopback `address` for the webhook and the machines")
 	flags.StringVar(&o.dir, "dir", "github-runners", "the `directory` of the store and the machines")
 	flags.IntVar(&o.max, "max", 4, "the largest `number` of machines")
-	flags.DurationVar(&o.interval, "interval", 10*time.Second, "the `time` between two lists of the runners, and two reports of a machine")
+	flags.DurationVar(&o.interval, "interval", 10*time.Second, "the `time` between two surveys, and two reports of a machine")
 	flags.BoolVar(&o.teardown, "teardown", false, "wait for the jobs, give all machines back, and exit")
 	if err := flags.Parse(args); err != nil {
 		return o, err
 	}
-	o.scope.repos, o.scope.labels, o.command = strings.Split(*repos, ","), strings.Split(*labels, ","), flags.Args()
+	o.github.Repositories, o.command = strings.Split(*repos, ","), flags.Args()
+	o.github.Groups = []ci.Group{{ID: group, Labels: strings.Split(*labels, ",")}}
 	switch {
-	case o.scope.org == "" || slices.Contains(o.scope.repos, "") || slices.Contains(o.scope.labels, "") || len(o.command) == 0:
+	case o.github.Organization == "" || *repos == "" || *labels == "" || len(o.command) == 0:
 		return o, errors.New("-org, -repos, -labels and the command of the runner must not be empty")
-	case o.token == "" || len(o.webhookSecret) == 0 || len(o.homeSecret) == 0:
+	case o.github.Token == "" || o.github.WebhookSecret == "" || len(o.homeSecret) == 0:
 		return o, errors.New("set GITHUB_TOKEN, WEBHOOK_SECRET and PHONEHOME_SECRET")
 	}
 	return o, nil
@@ -80,17 +75,13 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	client, err := github.NewClient(github.WithAuthToken(o.token), github.WithTimeout(30*time.Second))
-	if err != nil {
-		log.Fatal(err)
-	}
 	listener, err := net.Listen("tcp", o.listen)
 	if err != nil {
 		log.Fatal(err)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := serve(ctx, o, client, listener); err != nil && !errors.Is(err, context.Canceled) {
+	if err := serve(ctx, o, listener); err != nil && !errors.Is(err, context.Canceled) {
 		log.Fatal(err)
 	}
 }
@@ -107,21 +98,25 @@ func newBackend(o options, address net.Addr) (*phonehome.Backend, error) {
 
 func groupSpec(command []string) provisioning.NodeGroupSpec {
 	boot := agents.Boot(command[0], command[1:]...)
-	boot.Env[agents.ProbeVariable] = probe
+	boot.Env[agents.ProbeVariable] = githubprovisioning.Probe
 	return provisioning.NodeGroupSpec{GroupID: group, Boot: boot,
 		Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3}, Health: provisioning.Health{ToleranceSeconds: 600}}
 }
 
 // serve runs the service until ctx ends. The machines keep running, and the next process finds them.
-func serve(ctx context.Context, o options, client *github.Client, listener net.Listener) (err error) {
+func serve(ctx context.Context, o options, listener net.Listener) (err error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
+	github, err := githubprovisioning.New(o.github)
+	if err != nil {
+		return err
+	}
+	defer github.Close()
 	backend, err := newBackend(o, listener.Addr())
 	if err != nil {
 		return err
 	}
-	jobs := newQueue()
-	scaler, err := agents.New(agents.Config{Group: group, System: newSystem(client, o.scope, jobs), Max: o.max, SingleUse: true, Interval: o.interval})
+	scaler, err := agents.New(agents.Config{Group: group, System: github.Router().System(group), Max: o.max, Interval: o.interval})
 	if err != nil {
 		return err
 	}
@@ -130,8 +125,10 @@ func serve(ctx context.Context, o options, client *github.Client, listener net.L
 		return err
 	}
 	defer store.Close()
+	// The shape has no RunID, so a new store draws one and an existing store keeps its own. The names of
+	// the runners follow from it, which keeps two services on one organization apart.
 	controller, err := provisioning.NewController(scaler.Configure(provisioning.ControllerConfig{
-		Backend: backend, Store: store, Shape: provisioning.ClusterShape{RunID: "github"},
+		Backend: backend, Store: store,
 		Retry:         provisioning.RetryPolicy{MaxRestartDelay: time.Hour},
 		CheckInterval: 30 * time.Second, InventoryInterval: 5 * time.Minute,
 		OnEvent: provisioning.LogEvents(slog.Default()),
@@ -145,13 +142,12 @@ func serve(ctx context.Context, o options, client *github.Client, listener net.L
 	}()
 
 	routes := http.NewServeMux()
-	routes.Handle("POST /webhook", webhook{scope: o.scope, secret: o.webhookSecret, queue: jobs})
+	routes.Handle("POST /webhook", github.Webhook())
 	routes.Handle("POST /home", backend)
 	routes.Handle("POST /home/agents", agents.Handler(backend.Authenticate, scaler))
 	server := &http.Server{Handler: routes, ReadTimeout: 30 * time.Second}
 	defer server.Close()
 	go func() { fail(server.Serve(listener)) }()
-	go (&poller{client: client, scope: o.scope, queue: jobs}).run(ctx)
 	if o.teardown {
 		return controller.Teardown(ctx)
 	}

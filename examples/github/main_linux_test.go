@@ -1,92 +1,234 @@
+// This file runs the service with local machines. contrib/github has the tests of its use of GitHub.
+
 package main
 
 import (
 	"context"
-	"crypto/rand"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/json"
 	"fmt"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
-	"github.com/google/go-github/v93/github"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/contrib/boltstore"
+	"github.com/swactor/provisioning/contrib/github"
 )
 
-// loopback dials nothing but this computer.
-var loopback = &http.Transport{DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-	if host, _, _ := net.SplitHostPort(address); !net.ParseIP(host).IsLoopback() {
-		return nil, fmt.Errorf("%s is no loopback address", address)
-	}
-	return new(net.Dialer).DialContext(ctx, network, address)
-}}
+type object = map[string]any
 
-func TestTheServiceRunsAJobOnALocalMachine(t *testing.T) {
-	s := newServer(t)
-	s.routes.HandleFunc("/work", func(w http.ResponseWriter, r *http.Request) { // for the stand-in of the runner
-		s.locked(func() {
-			runner := s.runner(r.FormValue("config"))
-			if runner != nil {
-				runner.online = true
-			}
-			if runner == nil || s.assign(runner) == nil {
-				w.WriteHeader(http.StatusNotFound)
-				return
-			}
-			s.complete(runner)
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+var environment = map[string]string{"GITHUB_TOKEN": "token", "WEBHOOK_SECRET": "hook", "PHONEHOME_SECRET": "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJ"}
+
+// organization is as much of GitHub as these tests need. The ID and the configuration of a runner are its
+// position in names, from 1. Jobs come only through the webhook.
+type organization struct {
+	*httptest.Server
+	mu      sync.Mutex
+	names   []string
+	runners map[string]object // those that are registered, by name
+}
+
+func newOrganization(t *testing.T) *organization {
+	o, routes := &organization{runners: map[string]object{}}, http.NewServeMux()
+	handle := func(route string, answer func(*http.Request) any) {
+		routes.HandleFunc(route, func(w http.ResponseWriter, r *http.Request) {
+			o.mu.Lock()
+			defer o.mu.Unlock()
+			assert.NoError(t, json.NewEncoder(w).Encode(answer(r)))
 		})
-	})
-	web := httptest.NewServer(&s.routes)
-	defer web.Close()
-	client := must(github.NewClient(github.WithTransport(loopback), github.WithURLs(new(web.URL+"/"), new(web.URL+"/"))))
-	env := map[string]string{"GITHUB_TOKEN": "token", "WEBHOOK_SECRET": string(secret), "PHONEHOME_SECRET": rand.Text() + rand.Text()}
-	o := must(parseOptions([]string{"-org", "acme", "-repos", "app", "-labels", "self-hosted,big", "-interval", "1s", "-dir", t.TempDir(),
-		"sh", "-c", `until curl -fs -d "config=$ACTIONS_RUNNER_INPUT_JITCONFIG" "$0"; do sleep 1; done`, web.URL + "/work"},
-		func(name string) string { return env[name] }))
-	listener := must(net.Listen("tcp", "127.0.0.1:0"))
-	ctx, stop := context.WithCancel(t.Context())
-	ended := make(chan error)
-	go func() { ended <- serve(ctx, o, client, listener) }()
-
-	var j *fakeJob
-	var event []byte
-	s.locked(func() { j = s.addJob("app", queued); event = j.event() })
-	post := func() {
-		answer := must(loopback.RoundTrip(delivery("http://"+listener.Addr().String()+"/webhook", "workflow_job", event, secret)))
-		defer answer.Body.Close()
-		require.Equal(t, 200, answer.StatusCode)
 	}
-	post()
-	require.Eventually(t, func() (done bool) {
-		s.locked(func() { done, event = j.status == completed, j.event() })
-		return done
-	}, 2*time.Minute, 100*time.Millisecond)
-	post()
-	assert.Eventually(t, func() bool { return len(must(os.ReadDir(o.dir+"/machines"))) == 0 }, 2*time.Minute, 100*time.Millisecond)
+	nameOf := func(r *http.Request) string {
+		var id int
+		must(fmt.Sscan(r.PathValue("id"), &id))
+		return o.names[id-1]
+	}
+	handle("GET /api/v3/repos/acme/", func(*http.Request) any { return object{} })
+	handle("GET /api/v3/orgs/acme/actions/runners", func(*http.Request) any {
+		return object{"runners": slices.AppendSeq([]object{}, maps.Values(o.runners))}
+	})
+	handle("POST /api/v3/orgs/acme/actions/runners/generate-jitconfig", func(r *http.Request) any {
+		var in struct{ Name string }
+		assert.NoError(t, json.NewDecoder(r.Body).Decode(&in))
+		o.names = append(o.names, in.Name)
+		o.runners[in.Name] = object{"id": len(o.names), "name": in.Name}
+		return object{"encoded_jit_config": fmt.Sprint(len(o.names))}
+	})
+	handle("DELETE /api/v3/orgs/acme/actions/runners/{id}", func(r *http.Request) any { delete(o.runners, nameOf(r)); return nil })
+	handle("GET /connect/{id}", func(r *http.Request) any {
+		runner, registered := o.runners[nameOf(r)]
+		if registered {
+			runner["status"] = "online"
+		}
+		return registered
+	})
+	o.Server = httptest.NewServer(routes)
+	t.Cleanup(o.Close)
+	return o
+}
 
-	// A job that no runner gets leaves an idle machine for the teardown.
-	event = (&fakeJob{id: 1000, repo: "app", status: queued, labels: []string{"big"}}).event()
-	post()
-	assert.Eventually(t, func() (idle bool) {
-		s.locked(func() { idle = len(s.runners) == 1 && s.runners[0].online })
-		return idle
-	}, 2*time.Minute, 100*time.Millisecond)
-	stop()
-	assert.ErrorIs(t, <-ended, context.Canceled)
+// online returns the names of the runners that are connected.
+func (o *organization) online() (names []string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, name := range o.names {
+		if o.runners[name]["status"] == "online" {
+			names = append(names, name)
+		}
+	}
+	return names
+}
 
+// service is one directory and port, which several processes may use in turn.
+type service struct {
+	t *testing.T
+	options
+}
+
+// newService returns one whose runners exit with 0 once they are no longer registered.
+func newService(t *testing.T, org *organization, flags ...string) *service {
+	o := must(parseOptions(slices.Concat([]string{"-org", "acme", "-repos", "app", "-interval", "1s", "-listen", "127.0.0.1:0", "-dir", t.TempDir()}, flags,
+		[]string{"sh", "-c", `while [ "$(curl -fs --noproxy '*' "$0/connect/$ACTIONS_RUNNER_INPUT_JITCONFIG")" = true ]; do sleep 1; done`, org.URL}),
+		func(name string) string { return environment[name] }))
+	o.github.URL = org.URL
+	return &service{t, o}
+}
+
+func (s *service) listener() net.Listener {
+	listener := must(net.Listen("tcp", s.listen))
+	s.listen = listener.Addr().String()
+	return listener
+}
+
+// start returns when the service answers. The machines end when their directory is removed.
+func (s *service) start() (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	listener, ended := s.listener(), make(chan error)
+	go func() { ended <- serve(ctx, s.options, listener) }()
+	stop = sync.OnceFunc(func() { cancel(); assert.ErrorIs(s.t, <-ended, context.Canceled) })
+	s.t.Cleanup(stop)
+	s.post("ping", []byte("{}"))
+	return stop
+}
+
+func (s *service) post(kind string, event []byte) {
+	mac := hmac.New(sha256.New, []byte(environment["WEBHOOK_SECRET"]))
+	mac.Write(event)
+	request := must(http.NewRequest("POST", "http://"+s.listen+"/webhook", strings.NewReader(string(event))))
+	request.Header.Set("X-GitHub-Event", kind)
+	request.Header.Set("X-Hub-Signature-256", fmt.Sprintf("sha256=%x", mac.Sum(nil)))
+	answer := must((&http.Transport{DisableKeepAlives: true, ResponseHeaderTimeout: time.Minute}).RoundTrip(request))
+	defer answer.Body.Close()
+	require.Equal(s.t, 200, answer.StatusCode)
+}
+
+func (s *service) announce(id int, status, runner string, labels ...string) {
+	s.post("workflow_job", must(json.Marshal(object{"repository": object{"name": "app", "owner": object{"login": "acme"}},
+		"workflow_job": object{"id": id, "run_id": id, "status": status, "runner_name": runner, "labels": labels}})))
+}
+
+func (s *service) machines() int { return len(must(os.ReadDir(filepath.Join(s.dir, "machines")))) }
+
+func (s *service) tearDown() {
+	o := s.options
 	o.teardown = true
-	ctx, stop = context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, stop := context.WithTimeout(s.t.Context(), 2*time.Minute)
 	defer stop()
-	assert.NoError(t, serve(ctx, o, client, must(net.Listen("tcp", listener.Addr().String()))))
-	assert.Empty(t, must(os.ReadDir(o.dir+"/machines")))
-	s.locked(func() { assert.Empty(t, s.runners) })
+	require.NoError(s.t, serve(ctx, o, s.listener()))
+	assert.Zero(s.t, s.machines())
+}
+
+func await(t *testing.T, what string, holds func() bool) {
+	require.Eventually(t, holds, 2*time.Minute, 100*time.Millisecond, what)
+}
+
+// People put a blank after a comma, as in "runs-on: [self-hosted, big]", and GitHub shows a repository as OWNER/NAME.
+func TestTheServiceRunsAJobOnALocalMachine(t *testing.T) {
+	t.Parallel()
+	org := newOrganization(t)
+	s := newService(t, org, "-labels", "self-hosted, big", "-repos", "site, acme/app")
+	s.start()
+	s.announce(1, "queued", "", "self-hosted", "big")
+	await(t, "a runner connects", func() bool { return len(org.online()) == 1 })
+	name := org.online()[0]
+	s.announce(1, "in_progress", name, "self-hosted", "big")
+	s.announce(2, "queued", "", "big")
+	await(t, "the first is busy, so the next job gets another", func() bool { return len(org.online()) == 2 })
+
+	org.mu.Lock()
+	delete(org.runners, name)
+	org.mu.Unlock()
+	s.announce(1, "completed", name, "self-hosted", "big")
+	await(t, "the first machine goes", func() bool { return s.machines() == 1 })
+}
+
+// A teardown ends with a sweep of all runners that its service takes for its own.
+func TestTwoServicesOfOneOrganizationLeaveEachOtherAlone(t *testing.T) {
+	t.Parallel()
+	org := newOrganization(t)
+	first, second := newService(t, org, "-labels", "self-hosted,big"), newService(t, org, "-labels", "self-hosted,gpu")
+	first.start()
+	first.announce(1, "queued", "", "big")
+	await(t, "the first has a runner", func() bool { return len(org.online()) == 1 })
+	its := org.online()
+
+	stop := second.start()
+	second.announce(2, "queued", "", "gpu")
+	await(t, "each has a runner", func() bool { return len(org.online()) == 2 })
+	stop()
+	second.tearDown()
+	assert.Equal(t, its, org.online())
+}
+
+// Earlier versions named the run "github", and stores have a digest of the group's spec.
+func TestAnExistingStoreKeepsItsRunAndItsSpec(t *testing.T) {
+	t.Parallel()
+	s := newService(t, newOrganization(t))
+	boot := agents.Boot(s.command[0], s.command[1:]...)
+	boot.Env[agents.ProbeVariable] = "pgrep -s 0 -x Runner.Worker"
+	old := provisioning.ClusterShape{RunID: "github", Groups: []provisioning.NodeGroupSpec{{GroupID: "runner", Boot: boot,
+		Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3}, Health: provisioning.Health{ToleranceSeconds: 600}}}}
+	open := func(shape provisioning.ClusterShape) provisioning.ClusterShape {
+		backend := must(newBackend(s.options, &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1})) // it rents nothing
+		store := must(boltstore.Open(filepath.Join(s.dir, "store.db")))
+		defer store.Close()
+		controller := must(provisioning.NewController(provisioning.ControllerConfig{Backend: backend, Store: store, Shape: shape, CheckInterval: time.Minute}))
+		defer controller.Close(t.Context())
+		return controller.Shape()
+	}
+	assert.Equal(t, old.Groups[0], groupSpec(s.command))
+	open(old)
+	s.start()()
+	assert.Equal(t, old.RunID, open(provisioning.ClusterShape{}).RunID)
+}
+
+func TestLabelsInTheBracketsOfAWorkflowAreRefused(t *testing.T) {
+	_, err := githubprovisioning.New(newService(t, newOrganization(t), "-labels", "[self-hosted, big]").github)
+	assert.ErrorContains(t, err, "bracket")
 }
 
 func TestTheServiceNeedsItsSecrets(t *testing.T) {
-	for _, missing := range []string{"GITHUB_TOKEN", "WEBHOOK_SECRET", "PHONEHOME_SECRET"} {
+	for missing := range environment {
 		_, err := parseOptions([]string{"-org", "acme", "-repos", "app", "run.sh"}, func(name string) string {
 			return map[bool]string{true: "set"}[name != missing]
 		})
