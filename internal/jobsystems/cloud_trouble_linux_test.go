@@ -123,7 +123,7 @@ func TestCloudRollsOutInAFullGroup(t *testing.T) {
 		assert.Equal(t, 1, draining())
 		finish(t, "old")
 		await(t, "no old machine is left", func() bool { return len(svc.machinesWith("v0")) == 0 })
-		await(t, "a job has had the new image", func() bool { return exists("images") && strings.Contains(read(t, "images"), "v1") })
+		await(t, "a job has had the new image", func() bool { return exists(path("images")) && strings.Contains(read(t, "images"), "v1") })
 		assert.NotContains(t, read(t, "slurm/jobs"), "NODE_FAIL")
 	})
 }

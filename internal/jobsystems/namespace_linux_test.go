@@ -29,9 +29,9 @@ func TestMain(m *testing.M) {
 	case "service":
 		log.Fatal(serve())
 	case "runner":
-		if err := runOneJob(); err != nil {
-			log.Fatal(err)
-		}
+		runOneJob(registration{Address: os.Getenv("GITEA_INSTANCE_URL"), UUID: os.Getenv("GITEA_RUNNER_UUID"), Token: os.Getenv("GITEA_RUNNER_TOKEN")})
+	case "daemon":
+		runOneJob(declareFromFile())
 	default:
 		os.Exit(m.Run())
 	}
@@ -78,8 +78,6 @@ func read(t *testing.T, name string) string {
 	require.NoError(t, err)
 	return string(text)
 }
-
-func exists(name string) bool { _, err := os.Stat(path(name)); return err == nil }
 
 // expand copies a file of testdata, and replaces its variables.
 func expand(t *testing.T, from, to string) {

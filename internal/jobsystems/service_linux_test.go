@@ -22,6 +22,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/agents/ci"
+	"github.com/swactor/provisioning/agents/gitea"
 	"github.com/swactor/provisioning/agents/slurm"
 	"github.com/swactor/provisioning/contrib/boltstore"
 	"github.com/swactor/provisioning/phonehome"
@@ -34,7 +36,7 @@ const (
 	offlineTime = 40 * time.Second
 )
 
-// group is a group of the service. It has one of Slurm, Cloud and GiteaToken.
+// group is a group of the service. It has Slurm, Cloud, GiteaToken, or Labels for a router.
 type group struct {
 	ID         provisioning.NodeGroupID
 	Agent      []string
@@ -45,11 +47,15 @@ type group struct {
 	Warm     int
 	IdleTime time.Duration
 	Rollout  provisioning.Rollout
+
+	Labels, Requires []string
+	Max              int
 }
 
 type serviceConfig struct {
 	Secret, Image string
 	Groups        []group
+	Routed        *routedServer
 }
 
 type service struct {
@@ -58,11 +64,13 @@ type service struct {
 	kill   func()
 }
 
-func startService(t *testing.T, groups ...group) *service {
+func startService(t *testing.T, groups ...group) *service { return startServiceFor(t, nil, groups...) }
+
+func startServiceFor(t *testing.T, routed *routedServer, groups ...group) *service {
 	run(t, "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=test",
 		"-addext", "subjectAltName=IP:"+host, "-keyout", path("key"), "-out", path("cert"))
 	require.NoError(t, os.Mkdir(path("machines"), 0o700))
-	s := &service{t: t, config: serviceConfig{Secret: rand.Text() + rand.Text(), Groups: groups}, kill: func() {}}
+	s := &service{t: t, config: serviceConfig{Secret: rand.Text() + rand.Text(), Groups: groups, Routed: routed}, kill: func() {}}
 	s.restart("v0")
 	return s
 }
@@ -119,12 +127,14 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-func (g group) scaler() *agents.Scaler {
-	config := agents.Config{Group: g.ID, Max: maxMachines, Warm: g.Warm, IdleTime: cmp.Or(g.IdleTime, idleTime), OfflineTime: offlineTime, Interval: 2 * time.Second}
+func (g group) scaler(router *ci.Router) *agents.Scaler {
+	config := agents.Config{Group: g.ID, Max: cmp.Or(g.Max, maxMachines), Warm: g.Warm, IdleTime: cmp.Or(g.IdleTime, idleTime), OfflineTime: offlineTime, Interval: 2 * time.Second}
 	if g.Cloud != nil {
 		config.System, config.Max = must(slurm.NewCloud(*g.Cloud)), 0
 	} else if g.Slurm != nil {
 		config.System = must(slurm.New(*g.Slurm))
+	} else if g.Labels != nil {
+		config.System = router.System(g.ID)
 	} else {
 		config.System = giteaSystem(g.GiteaToken)
 	}
@@ -132,6 +142,11 @@ func (g group) scaler() *agents.Scaler {
 }
 
 func (g group) boot() provisioning.BootSpec {
+	if g.Labels != nil {
+		boot := gitea.Boot()
+		boot.Env["TEST_PROGRAM"] = must(os.Executable())
+		return boot
+	}
 	if g.Cloud == nil {
 		return agents.Boot("agent", g.Agent...)
 	}
@@ -148,7 +163,7 @@ func (g group) boot() provisioning.BootSpec {
 type troubled struct{ *localmachine.Provider }
 
 func (p troubled) CreateLease(ctx context.Context, req provisioning.CreateLeaseRequest) (provisioning.CreateLeaseResult, error) {
-	if group, _, _ := strings.Cut(string(req.Key.Node), "-"); exists("sold-out-"+group) && !req.AdoptOnly {
+	if group, _, _ := strings.Cut(string(req.Key.Node), "-"); exists(path("sold-out-"+group)) && !req.AdoptOnly {
 		return provisioning.CreateLeaseResult{}, provisioning.Rejected(provisioning.ErrCapacity)
 	}
 	if !req.AdoptOnly { // first, because the service may be killed in the call
@@ -160,7 +175,7 @@ func (p troubled) CreateLease(ctx context.Context, req provisioning.CreateLeaseR
 }
 
 func (p troubled) DestroyLease(ctx context.Context, req provisioning.DestroyLeaseRequest) error {
-	if exists("cannot-destroy") {
+	if exists(path("cannot-destroy")) {
 		return errors.New("the API is down")
 	}
 	return p.Provider.DestroyLease(ctx, req)
@@ -177,17 +192,21 @@ func serve() error {
 	backend := must(phonehome.New(troubled{must(localmachine.New(localmachine.Config{Dir: path("machines"),
 		Env: []string{"DIR=" + path(), "HOST=" + host, "SLURM_CONF=" + os.Getenv("SLURM_CONF")},
 		Script: func(req provisioning.CreateLeaseRequest) string {
-			return fmt.Sprintf("cat >script <<'END_OF_SCRIPT'\n%s\nEND_OF_SCRIPT\nexec machine %d %s sh script\n",
-				home.Script(req), uint64(req.Key.Attempt), req.Spec.Shape.Image)
+			return fmt.Sprintf("echo %s >>\"$DIR/rented\"\ncat >script <<'END_OF_SCRIPT'\n%s\nEND_OF_SCRIPT\nexec machine %d %s sh script\n",
+				req.Spec.GroupID, home.Script(req), uint64(req.Key.Attempt), req.Spec.Shape.Image)
 		}}))}, home))
 
 	config := provisioning.ControllerConfig{Backend: backend, Store: must(boltstore.OpenWait(ctx, path("store"))),
 		Shape: provisioning.ClusterShape{RunID: "farm"}, OnEvent: provisioning.LogEvents(slog.Default()),
 		Retry:         provisioning.RetryPolicy{MaxDelay: 2 * time.Second}, // also between the calls of a drain
 		CheckInterval: 5 * time.Second, InventoryInterval: 10 * time.Second}
+	var router *ci.Router
+	if settings.Routed != nil {
+		router = settings.newRouter()
+	}
 	var scalers []*agents.Scaler
 	for _, g := range settings.Groups {
-		scaler := g.scaler()
+		scaler := g.scaler(router)
 		config, scalers = scaler.Configure(config), append(scalers, scaler)
 	}
 	controller := must(provisioning.NewController(config))
@@ -210,7 +229,7 @@ func serve() error {
 		case err := <-failed:
 			return err
 		case <-tick:
-			if exists("tear-down") {
+			if exists(path("tear-down")) {
 				err := controller.Teardown(ctx)
 				_, closeErr := controller.Close(ctx)
 				return fmt.Errorf("torn down: %v", errors.Join(err, closeErr, scalers[0].Stats().Err))

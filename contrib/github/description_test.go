@@ -1,7 +1,7 @@
 // This file holds the test server and the client to GitHub's description of its API. It does so
 // if GITHUB_OPENAPI names the file api.github.com.json of the npm package @octokit/openapi.
 
-package main
+package githubprovisioning
 
 import (
 	"bytes"
@@ -28,6 +28,12 @@ var description = sync.OnceValue(func() *openapi3.T {
 	}
 	return nil
 })
+
+// TestMain loads the description outside of virtual time.
+func TestMain(m *testing.M) {
+	description()
+	m.Run()
+}
 
 // complete adds the fields of one of GitHub's examples that an object lacks.
 func complete(example string, fields object) object {

@@ -1,6 +1,6 @@
 // This file runs the real controller and scaler against the test server, in virtual time.
 
-package main
+package githubprovisioning
 
 import (
 	"cmp"
@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
-	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/fakebackend"
@@ -34,16 +33,17 @@ type story struct {
 	name        string
 	lost        float64       // the share of the events that never arrive
 	trouble     bool          // events are up to 90 s late, jobs are canceled, and the service restarts with new images
-	staleBusy   bool          // see server
+	staleBusy   bool          // see fakeGitHub
 	noProbe     bool          // the machines cannot refuse a drain
+	app         bool          // the service is a GitHub App
 	limited     bool          // other programs use the rate limit up
 	longestWait time.Duration // of a job
 }
 
 func TestStories(t *testing.T) {
-	description() // outside of virtual time
 	for _, st := range []story{
 		{name: "plain", longestWait: 2 * time.Minute},
+		{name: "as an App, whose tokens end", app: true, longestWait: 2 * time.Minute},
 		{name: "no event arrives", lost: 1, longestWait: 5 * time.Minute},
 		{name: "trouble", lost: .2, trouble: true, longestWait: 10 * time.Minute},
 		{name: "trouble, and GitHub deletes busy runners", lost: .2, trouble: true, staleBusy: true, longestWait: 10 * time.Minute},
@@ -70,33 +70,48 @@ type world struct {
 	story
 	t        *testing.T
 	random   *rand.Rand
-	github   *server
+	github   *fakeGitHub
 	cloud    *fakebackend.Backend
-	store    fakebackend.Store
-	scope    scope
+	store    provisioning.Store
+	config   Config
+	max      int // machines in each group
+	idleTime time.Duration
+	jobTime  func() time.Duration
 	machines map[provisioning.ExternalKey]*machine
 	mail     []mail
 	queuedAt map[*fakeJob]time.Time
 
 	// the process of the service
 	controller *provisioning.Controller
-	scaler     *agents.Scaler
-	webhook    webhook
-	stopPolls  context.CancelFunc
+	scalers    []*agents.Scaler
+	server     *Server
 
-	starts, done, canceled, lostEvents int
-	waited                             time.Duration
+	starts, done, canceled, lostEvents, rented int
+	waited                                     time.Duration
+}
+
+func newWorld(t *testing.T, st story) *world {
+	w := &world{story: st, t: t, random: rand.New(rand.NewPCG(1, 2)), github: newGitHub(t), max: 20,
+		cloud:    fakebackend.New(fakebackend.Config{JoinAfter: time.Minute}),
+		machines: map[provisioning.ExternalKey]*machine{}, queuedAt: map[*fakeJob]time.Time{}}
+	w.config, w.github.staleBusy = w.github.config(), st.staleBusy
+	w.jobTime = func() time.Duration { return []time.Duration{20, 3, 3, 3}[w.random.IntN(4)] * time.Minute }
+	go w.cloud.Run(t.Context())
+	return w
 }
 
 func (st story) play(t *testing.T) {
-	w := &world{story: st, t: t, random: rand.New(rand.NewPCG(1, 2)), github: newServer(t), scope: acme,
-		cloud:    fakebackend.New(fakebackend.Config{JoinAfter: time.Minute}),
-		machines: map[provisioning.ExternalKey]*machine{}, queuedAt: map[*fakeJob]time.Time{}}
-	w.github.staleBusy, w.scope.repos = st.staleBusy, strings.Fields("a b c d e f g h i j")
-	go w.cloud.Run(t.Context())
+	w := newWorld(t, st)
+	w.config.Repositories, w.idleTime = strings.Fields("a b c d e f g h i j"), 2*time.Minute
+	if st.trouble {
+		w.store = new(fakebackend.Store)
+	}
+	if st.app {
+		asApp(&w.config)
+	}
 	w.start()
 	defer w.stop()
-	for elapsed := step; elapsed < storyTime; elapsed += step {
+	for elapsed := step; elapsed < storyTime && !w.isOver(); elapsed += step {
 		time.Sleep(step)
 		synctest.Wait()
 		if st.trouble && len(w.queuedAt) < storyJobs && elapsed%(5*time.Minute) == 0 {
@@ -108,14 +123,12 @@ func (st story) play(t *testing.T) {
 		}
 		w.github.locked(w.changeJobs)
 		w.runMachines()
-		w.mail = slices.DeleteFunc(w.mail, func(m mail) bool {
-			return !m.dueAt.After(time.Now()) && deliver(w.webhook, delivery("/", "workflow_job", m.event, secret)) == 200
-		})
+		w.deliverMail()
 	}
 
 	w.github.locked(func() {
 		t.Logf("%d jobs done, %d canceled; longest wait %v; %d machines; %d requests in the worst hour",
-			w.done, w.canceled, w.waited, len(w.machines), w.github.mostUsed)
+			w.done, w.canceled, w.waited, w.rented, w.github.mostUsed)
 		assert.Equal(t, st.noProbe, w.github.killed > 0, "%d jobs were killed", w.github.killed)
 		assert.Equal(t, storyJobs, w.done+w.canceled+w.github.killed)
 		assert.LessOrEqual(t, w.waited, st.longestWait)
@@ -128,29 +141,38 @@ func (st story) play(t *testing.T) {
 	})
 }
 
+// isOver reports whether all jobs have ended, and no machine, runner or event is left.
+func (w *world) isOver() (over bool) {
+	w.github.locked(func() { over = w.done+w.canceled+w.github.killed == storyJobs && len(w.github.runners) == 0 })
+	return over && len(w.mail) == 0 && w.cloud.LiveTotal() == 0 && len(w.controller.Billed()) == 0
+}
+
 func (w *world) start() {
-	client, jobs := w.github.client(), newQueue()
-	w.webhook = webhook{w.scope, secret, jobs}
-	w.scaler = must(agents.New(agents.Config{Group: group, System: newSystem(client, w.scope, jobs), Max: 20, SingleUse: true, IdleTime: 2 * time.Minute}))
-	w.controller = must(provisioning.NewController(w.scaler.Configure(provisioning.ControllerConfig{
-		Backend: fakebackend.Drainer{Backend: w.cloud}, Store: &w.store, Shape: provisioning.ClusterShape{RunID: "github"}})))
-	var polls context.Context
-	polls, w.stopPolls = context.WithCancel(w.t.Context())
-	go (&poller{client: client, scope: w.scope, queue: jobs}).run(polls)
-	go w.controller.Run(w.t.Context())
-	spec := groupSpec([]string{"run.sh"})
-	spec.Shape.Image, spec.Health = fmt.Sprint("v", w.starts/2), provisioning.Health{} // this backend has no checks
-	if w.noProbe {
-		delete(spec.Boot.Env, agents.ProbeVariable)
+	w.server, w.scalers = must(New(w.config)), nil
+	config := provisioning.ControllerConfig{Backend: fakebackend.Drainer{Backend: w.cloud}, Store: w.store}
+	for _, g := range w.config.Groups {
+		scaler := must(agents.New(agents.Config{Group: g.ID, System: w.server.Router().System(g.ID), Max: w.max, IdleTime: w.idleTime}))
+		spec := provisioning.NodeGroupSpec{GroupID: g.ID, Shape: provisioning.NodeShape{Image: fmt.Sprint("v", w.starts/2)}, Boot: Boot(""),
+			Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3}}
+		if w.noProbe {
+			delete(spec.Boot.Env, agents.ProbeVariable)
+		}
+		config.Shape.Groups = append(config.Shape.Groups, spec)
+		w.scalers, config = append(w.scalers, scaler), scaler.Configure(config)
 	}
-	require.NoError(w.t, w.scaler.SetGroup(w.t.Context(), w.controller.Update, spec))
+	w.controller = must(provisioning.NewController(config))
+	go w.controller.Run(w.t.Context())
 	w.starts++
 }
 
 func (w *world) stop() {
-	w.stopPolls()
 	_, err := w.controller.Close(context.Background())
 	assert.NoError(w.t, err)
+	w.server.Close()
+}
+
+func (w *world) deliverMail() {
+	w.mail = slices.DeleteFunc(w.mail, func(m mail) bool { return !m.dueAt.After(time.Now()) && announce(w.server, m.event) == 200 })
 }
 
 func (w *world) announce(j *fakeJob) {
@@ -167,7 +189,7 @@ func (w *world) announce(j *fakeJob) {
 
 func (w *world) changeJobs() {
 	if len(w.queuedAt) < storyJobs && w.random.IntN(18) == 0 {
-		j := w.github.addJob(w.scope.repos[w.random.IntN(len(w.scope.repos))], queued)
+		j := w.github.addJob(w.config.Repositories[w.random.IntN(len(w.config.Repositories))], queued)
 		w.queuedAt[j] = time.Now()
 		w.announce(j)
 	}
@@ -182,7 +204,10 @@ func (w *world) changeJobs() {
 
 func (w *world) runMachines() {
 	for _, slot := range w.controller.Billed() {
-		w.machines[slot.Key] = cmp.Or(w.machines[slot.Key], &machine{})
+		if w.machines[slot.Key] == nil && w.cloud.DestroyedKey(slot.Key) == 0 {
+			w.machines[slot.Key] = &machine{}
+			w.rented++
+		}
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(w.machines), func(a, b provisioning.ExternalKey) int { return cmp.Compare(a.Attempt, b.Attempt) }) {
 		m, lives := w.machines[key], w.cloud.LiveKey(key) > 0
@@ -191,6 +216,8 @@ func (w *world) runMachines() {
 		}
 		if lives {
 			w.runShim(key, m)
+		} else if w.cloud.DestroyedKey(key) > 0 {
+			delete(w.machines, key)
 		}
 	}
 }
@@ -210,7 +237,7 @@ func (w *world) runRunner(m *machine, lives bool) {
 		w.github.complete(r)
 		w.announce(r.job)
 	case w.github.assign(r) != nil:
-		m.jobEnds = time.Now().Add([]time.Duration{20, 3, 3, 3}[w.random.IntN(4)] * time.Minute)
+		m.jobEnds = time.Now().Add(w.jobTime())
 		w.waited = max(w.waited, time.Since(w.queuedAt[r.job]))
 		w.announce(r.job)
 	}
@@ -229,9 +256,9 @@ func (w *world) runShim(key provisioning.ExternalKey, m *machine) {
 	if w.noProbe {
 		form, _, _ = strings.Cut(form, "&probe")
 	}
-	request, answer := httptest.NewRequest("POST", "/", strings.NewReader(form)), httptest.NewRecorder()
+	request, answer := must(http.NewRequest("POST", "/", strings.NewReader(form))), httptest.NewRecorder()
 	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	agents.Handler(func(*http.Request) (provisioning.ExternalKey, bool) { return key, true }, w.scaler).ServeHTTP(answer, request)
+	agents.Handler(func(*http.Request) (provisioning.ExternalKey, bool) { return key, true }, w.scalers...).ServeHTTP(answer, request)
 	if _, rest, ok := strings.Cut(answer.Body.String(), "ACTIONS_RUNNER_INPUT_JITCONFIG='"); ok {
 		config, _, _ := strings.Cut(rest, "'")
 		w.github.locked(func() { m.runner = w.github.runner(config) })
