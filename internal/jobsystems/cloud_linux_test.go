@@ -216,6 +216,7 @@ func TestCloudRunsUnevenJobsInOneBoot(t *testing.T) {
 }
 
 func TestCloudFollowsTheRules(t *testing.T) {
+	long(t)
 	isolated(t, func(t *testing.T) {
 		g := cloudGroup("cpu", 3, oneJob)
 		check(t, startCloud(t, []group{g}), agentstest.Subject{System: must(slurm.NewCloud(*g.Cloud))}, "slurmd", "-D", "-b")
