@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/bootlog"
 	"github.com/swactor/provisioning/internal/sizing"
 )
 
@@ -134,14 +135,14 @@ const maxReport = 1 << 10
 
 // Handler returns the route on which the shims of these scalers report and fetch their variables.
 // Machines must reach it at [URLVariable], over HTTPS, and it must lead to the owner of the run.
-// A request may take two minutes. Rate limits are left to the server.
+// The scalers may belong to different runs. A request may take two minutes. Rate limits are left to the server.
 //
 // With phonehome, authenticate is the method Authenticate of the backend. With sshboot it is nil:
 // the shim then draws a credential, and proves it through the ID with which it joins.
 func Handler(authenticate func(*http.Request) (provisioning.ExternalKey, bool), scalers ...*Scaler) http.Handler {
-	h := handler{authenticate: authenticate, scalers: make(map[provisioning.NodeGroupID]*Scaler)}
+	h := handler{authenticate: authenticate, scalers: make(map[provisioning.NodeGroupID][]*Scaler)}
 	for _, s := range scalers {
-		h.scalers[s.config.Group] = s
+		h.scalers[s.config.Group] = append(h.scalers[s.config.Group], s)
 	}
 	if authenticate == nil {
 		h.authenticate = h.authenticateByJoin
@@ -151,10 +152,12 @@ func Handler(authenticate func(*http.Request) (provisioning.ExternalKey, bool), 
 
 type handler struct {
 	authenticate func(*http.Request) (provisioning.ExternalKey, bool)
-	scalers      map[provisioning.NodeGroupID]*Scaler
+	scalers      map[provisioning.NodeGroupID][]*Scaler // several if they belong to different runs
 }
 
 func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	var call bootlog.Call
+	r = r.WithContext(bootlog.With(r.Context(), &call))
 	key, ok := h.authenticate(r)
 	if !ok {
 		w.Header().Set("WWW-Authenticate", "Bearer")
@@ -172,14 +175,15 @@ func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	t := h.termOf(key.Node)
-	if t == nil || t.run != key.Run {
+	terms := h.termsOf(key.Node)
+	i := slices.IndexFunc(terms, func(t *term) bool { return t.run == key.Run })
+	if i < 0 {
 		http.Error(w, "no scaler of this process serves the group", http.StatusServiceUnavailable)
 		return
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")
-	fmt.Fprint(w, t.answer(r.Context(), key, news).text()) // a shim that gets no answer reports again
+	fmt.Fprint(w, terms[i].answer(r.Context(), key, news, call.Log).text()) // a shim that gets no answer reports again
 }
 
 func readReport(r *http.Request) (report, error) {
@@ -209,13 +213,14 @@ func parseStatus(text string) (status exitStatus, ok bool) {
 	return exitStatus(number), err == nil
 }
 
-// termOf returns the term that serves the group of a node, or nil.
-func (h handler) termOf(node provisioning.LogicalNodeID) *term {
-	s := h.scalers[groupOf(node)]
-	if s == nil {
-		return nil
+// termsOf returns the terms that serve the group of a node, one for each run.
+func (h handler) termsOf(node provisioning.LogicalNodeID) (terms []*term) {
+	for _, s := range h.scalers[groupOf(node)] {
+		if t := s.serving(); t != nil {
+			terms = append(terms, t)
+		}
 	}
-	return s.serving()
+	return terms
 }
 
 func groupOf(node provisioning.LogicalNodeID) provisioning.NodeGroupID {
@@ -233,16 +238,17 @@ func joinedOverSSH(id provisioning.SwactorID) bool { return strings.HasPrefix(st
 func (h handler) authenticateByJoin(r *http.Request) (provisioning.ExternalKey, bool) {
 	credential, isBearer := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 	node, secret, _ := strings.Cut(credential, ".")
-	t := h.termOf(provisioning.LogicalNodeID(node))
-	if !isBearer || secret == "" || t == nil {
+	if !isBearer || secret == "" {
 		return provisioning.ExternalKey{}, false
 	}
-	n, exists := t.controller.Driver().Node(provisioning.LogicalNodeID(node))
 	hash := sha256.Sum256([]byte(secret))
-	if !exists || string(n.Record.Swactor.ID) != joinPrefix+hex.EncodeToString(hash[:]) {
-		return provisioning.ExternalKey{}, false
+	for _, t := range h.termsOf(provisioning.LogicalNodeID(node)) {
+		n, exists := t.controller.Driver().Node(provisioning.LogicalNodeID(node))
+		if exists && string(n.Record.Swactor.ID) == joinPrefix+hex.EncodeToString(hash[:]) {
+			return keyOf(&n), true
+		}
 	}
-	return keyOf(&n), true
+	return provisioning.ExternalKey{}, false
 }
 
 func keyOf(n *provisioning.ManagedNode) provisioning.ExternalKey {

@@ -8,6 +8,7 @@ stopped=       # set by the order stop
 status=        # the exit status: at the end, or earlier if the agent has exited unasked
 waits=         # what the start waits for
 ends=          # the Unix time at which the provider takes the machine
+log_size=      # in bytes
 
 max_log=8000000
 
@@ -60,7 +61,17 @@ observe() {
 send_report() {
 	report="agent=$agent_id&state=$state&status=$status${waits:+&waits=$waits}"
 	[ -z "$ends" ] || report="$report&ends=$((ends - $(date +%s)))"
+	report="$report&log=${log_size##* }"
+	post -d "$report" || return
+	[ "$answer" = log ] || return 0
+	send_log
 	post -d "$report"
+}
+
+# send_log uses a pipe, because the disk may be full, and everybody can read a command line. The
+# standard input of curl is taken by the credential.
+send_log() {
+	tail -c 4096 log | post -H 'Content-Type: application/x-phonehome-log' --data-binary @/dev/fd/3 3<&0
 }
 
 # obey ORDER ignores anything that is no order, such as the page of a proxy.
@@ -83,7 +94,8 @@ obey() {
 
 # cut_log keeps the second half in log.1. The log is not renamed, because the agent has it open.
 cut_log() {
-	if [ "$(wc -c <log)" -ge "$max_log" ]; then
+	log_size=$(wc -c <log)
+	if [ "$log_size" -ge "$max_log" ]; then
 		tail -c $((max_log / 2)) log >log.1
 		true >log
 	fi
@@ -101,10 +113,10 @@ await_change() {
 observe
 while :; do
 	news=$state$waits$ends
+	cut_log
 	send_report && obey "$answer"
 	case $started:$state in
 	yes:starting | yes:ready) find_processes ;; # so that a job is known before it loses its parent
 	esac
-	cut_log
 	await_change "$news"
 done

@@ -1,0 +1,103 @@
+// Package bootlog holds the end of an agent's log while its machine boots, and makes it fit to be shown.
+//
+// Package phonehome fetches the log. But under package agents only the scaler knows whether the agent
+// has come up, and which secrets it has got. Neither package imports the other, so the scaler's handler
+// puts a [Call] into the context of a request, and the backend that authenticates the request fills it in.
+package bootlog
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// MaxSize is the number of bytes that a machine sends, and the limit of [Log.Text].
+const MaxSize = 4 << 10
+
+// Log belongs to one machine. It is safe for concurrent use. All methods accept nil, which stands for
+// a machine whose log is not collected.
+type Log struct {
+	mu         sync.Mutex
+	booted     bool
+	supervised bool              // a scaler says whether the machine has booted
+	secrets    map[string]string // the name of each value
+	text       string
+	size       int64 // of the whole log when the text was sent
+}
+
+// Ready notes that the agent has created the file ready. That ends the boot, unless it is supervised.
+func (l *Log) Ready() {
+	l.change(func() { l.booted = l.booted || !l.supervised })
+}
+
+// Supervise says whether the machine has booted. It overrules Ready, which a shim causes before it starts the agent.
+func (l *Log) Supervise(booted bool) {
+	l.change(func() { l.supervised, l.booted = true, booted })
+}
+
+// Hide adds variables whose values must not be shown. Call it before the machine gets them.
+func (l *Log) Hide(variables map[string]string) {
+	l.change(func() {
+		if l.secrets == nil {
+			l.secrets = make(map[string]string)
+		}
+		for _, name := range slices.Sorted(maps.Keys(variables)) {
+			l.secrets[variables[name]] = name
+		}
+	})
+}
+
+// Lacks reports whether to fetch the end of a log that has the given size now.
+func (l *Log) Lacks(size int64) (lacks bool) {
+	l.change(func() { lacks = !l.booted && size > 0 && size != l.size })
+	return lacks
+}
+
+// Take keeps the end of a log of the given size.
+func (l *Log) Take(end string, size int64) {
+	l.change(func() { l.text, l.size = lastBytes(blank(plain(end), l.secrets), MaxSize), size })
+}
+
+// Text returns the end of the log, or "" once the machine has booted.
+func (l *Log) Text() (text string) {
+	l.change(func() { text = l.text })
+	return text
+}
+
+// change calls f under the lock. It then drops the text of a machine that has booted, because from
+// there on its log may have the output of jobs.
+func (l *Log) change(f func()) {
+	if l == nil {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if f(); l.booted {
+		l.text, l.size = "", 0
+	}
+}
+
+func lastBytes(text string, n int) string {
+	return strings.ToValidUTF8(text[max(0, len(text)-n):], "")
+}
+
+// Call is one authentication of a machine's request.
+type Call struct {
+	Log *Log // set by the backend; nil if it collects none
+}
+
+type contextKey struct{}
+
+// With returns a context that carries the call.
+func With(ctx context.Context, call *Call) context.Context {
+	return context.WithValue(ctx, contextKey{}, call)
+}
+
+// Offer gives the log to the call of a context, if that has one.
+func Offer(ctx context.Context, log *Log) {
+	if call, ok := ctx.Value(contextKey{}).(*Call); ok {
+		call.Log = log
+	}
+}

@@ -1,0 +1,51 @@
+// This file fills in the settings that a fleet in production should not be without.
+
+package service
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+// Safe returns a copy of config in which these settings are filled in if they are unset:
+//
+//   - OnEvent logs to [log/slog.Default].
+//   - Retry.MaxRestartDelay is an hour, so a slot that keeps failing rents less and less often.
+//   - Each group of Shape has the settings of [SafeGroup].
+//
+// Three settings have no safe default, so choose them yourself: the Store, the RunID, and a DrainTimeout
+// above your longest job. Pools and scalers set the last from their MaxJobTime.
+func Safe(config provisioning.ControllerConfig) provisioning.ControllerConfig {
+	if config.OnEvent == nil {
+		config.OnEvent = provisioning.LogEvents(nil)
+	}
+	retry := &config.Retry
+	retry.MaxRestartDelay = cmp.Or(retry.MaxRestartDelay, max(time.Hour, retry.MaxDelay, retry.InitialDelay))
+	config.Shape.Groups = slices.Clone(config.Shape.Groups)
+	for i, group := range config.Shape.Groups {
+		config.Shape.Groups[i] = SafeGroup(group)
+	}
+	return config
+}
+
+// SafeGroup returns a copy of group in which these settings are filled in if they are unset. Use it for
+// a group that you add or replace later. None of them is part of the spec, so none replaces a machine.
+//
+//   - Rollout.Surge is 1 unless MaxUnavailable is set, so a new image reaches one node at a time.
+//   - Rollout.HaltAfter is 3, so a bad image is rolled back.
+//   - Health.ToleranceSeconds is 600, so a node that fails its checks for ten minutes is replaced. With
+//     a CheckInterval above 200 seconds, choose a longer one.
+//
+// A job system with a fixed number of names, such as Slurm with cloud nodes, may have no name left for
+// the additional machine. Give such a group a Surge and a MaxUnavailable of 1.
+func SafeGroup(group provisioning.NodeGroupSpec) provisioning.NodeGroupSpec {
+	if group.Rollout.Surge == 0 && group.Rollout.MaxUnavailable == 0 {
+		group.Rollout.Surge = 1
+	}
+	group.Rollout.HaltAfter = cmp.Or(group.Rollout.HaltAfter, 3)
+	group.Health.ToleranceSeconds = cmp.Or(group.Health.ToleranceSeconds, 600)
+	return group
+}
