@@ -165,9 +165,9 @@ func (h *handler) act(ctx context.Context, name string, args url.Values) error {
 		}
 	}
 	what := strings.TrimSpace(name + " " + args.Get("id"))
-	h.recorder.note("Requested on this page: "+what, false)
+	h.recorder.note(h.controller.Status().Now, "Requested on this page: "+what, false)
 	if err = c.apply(ctx); err != nil {
-		h.recorder.note(fmt.Sprintf("Error in %s: %v", what, err), true)
+		h.recorder.note(h.controller.Status().Now, fmt.Sprintf("Error in %s: %v", what, err), true)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -126,9 +126,19 @@ func failureOf(e *provisioning.Explanation) string {
 	return e.LastFailure()
 }
 
-func (h *handler) slotView(e provisioning.Explanation) slotView {
-	line := entryOf(&e, h.controller.Driver(), newWorkload(h.controller).of(&e))
-	return slotView{e, line.State, withoutRule(&e), line.Machine, failureOf(&e), line.work}
+func slotViewOf(e *provisioning.Explanation, nodes nodeSource, load workload) slotView {
+	line := entryOf(e, nodes, load.of(e))
+	return slotView{*e, line.State, withoutRule(e), line.Machine, failureOf(e), line.work}
+}
+
+// slotViews returns the content of slots.json, in slot order.
+func (h *handler) slotViews() []slotView {
+	slots, nodes, load := h.controller.Slots(), h.controller.Snapshot(), newWorkload(h.controller)
+	all := make([]slotView, len(slots))
+	for i := range slots {
+		all[i] = slotViewOf(&slots[i], nodes, load)
+	}
+	return all
 }
 
 // MarshalJSON joins two objects. Embedding would promote the explanation's MarshalJSON.

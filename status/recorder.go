@@ -18,13 +18,13 @@ const (
 // recorder keeps what a controller does not: the latest events, and the counts over
 // time.
 type recorder struct {
-	controller *provisioning.Controller
-	since      time.Time // when it began to watch
+	since time.Time // when it began to watch the first controller
 
-	mu     sync.Mutex
-	events []event // the oldest first
-	points []point
-	queued bool // a sample will be taken
+	mu         sync.Mutex
+	controller *provisioning.Controller // whose counts are sampled; nil between two of them
+	events     []event                  // the oldest first
+	points     []point
+	queued     bool // a sample will be taken
 }
 
 // event stands for events of the same kind with the same reason within a minute.
@@ -57,16 +57,36 @@ func countsOf(s provisioning.Status) counts {
 // point has a time in milliseconds since 1970 and the counts from then on.
 type point [1 + len(counts{})]int64
 
-// start begins to watch the controller.
-func (r *recorder) start() {
-	s := r.controller.Status()
-	r.since = s.Now
-	r.restore(s)
-	r.controller.OnEvent(r.onEvent)
+// watch begins to record a controller. Calls of watch and leave must take turns.
+func (r *recorder) watch(c *provisioning.Controller) {
+	if s := c.Status(); r.since.IsZero() {
+		r.since = s.Now
+		r.restore(c, s)
+	} else {
+		r.note(s.Now, "This process goes on with a new controller", false)
+	}
+	r.mu.Lock()
+	r.controller = c
+	r.mu.Unlock()
+	c.OnEvent(func(e provisioning.Event) {
+		if e.Kind == provisioning.EventUpdateAccepted && e.Reason != "" {
+			if e.Reason = withoutResizes(c, e.Reason); e.Reason == "" {
+				return
+			}
+		}
+		r.onEvent(e)
+	})
 	r.sample()
 }
 
-// onEvent is called for each event of the controller.
+// leave ends the samples of the controller. Its last events are still recorded.
+func (r *recorder) leave() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.controller = nil
+}
+
+// onEvent is called for each event of a controller.
 func (r *recorder) onEvent(e provisioning.Event) {
 	if e.Kind == provisioning.EventPass {
 		r.queueSample()
@@ -75,11 +95,6 @@ func (r *recorder) onEvent(e provisioning.Event) {
 	shown, bad := importance(e.Kind)
 	if !shown {
 		return
-	}
-	if e.Kind == provisioning.EventUpdateAccepted && e.Reason != "" {
-		if e.Reason = r.withoutResizes(e.Reason); e.Reason == "" {
-			return
-		}
 	}
 	why := cause{e.Kind, e.Generation, e.Reason}
 	if e.Err != nil {
@@ -101,9 +116,8 @@ func (r *recorder) onEvent(e provisioning.Event) {
 	r.push(event{At: e.At, Text: cut(e.String()), Node: e.Node, Slots: 1, Bad: bad, cause: why, divides: divides})
 }
 
-// note records a line about an action.
-func (r *recorder) note(text string, bad bool) {
-	now := r.controller.Status().Now
+// note records a line that is no event of a controller, such as an action.
+func (r *recorder) note(now time.Time, text string, bad bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.push(event{At: now, Text: cut(text), Slots: 1, Bad: bad, divides: true})
@@ -161,14 +175,20 @@ func (r *recorder) queueSample() {
 func (r *recorder) sample() {
 	r.mu.Lock()
 	r.queued = false // before the counts are read, so that a later pass queues another sample
+	c := r.controller
 	r.mu.Unlock()
-	s := r.controller.Status()
+	if c == nil {
+		return
+	}
+	s := c.Status()
 	if s.Driver.Passes == 0 && s.Billed > 0 { // restored nodes are not counted as up yet, which would look like an outage
 		return
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.add(s.Now, countsOf(s))
+	if r.controller == c {
+		r.add(s.Now, countsOf(s))
+	}
 }
 
 // add adds a point if the counts have changed. If there are too many points, it drops

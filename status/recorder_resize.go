@@ -14,11 +14,11 @@ var countChange = regexp.MustCompile(`^count (\d+) -> (\d+)$`)
 
 // withoutResizes takes the reason of an accepted update, such as "a: except differs; b: count 1 -> 2",
 // and leaves out what tenants change to size their groups. A pool does that for each job.
-func (r *recorder) withoutResizes(changes string) string {
+func withoutResizes(c *provisioning.Controller, changes string) string {
 	var rest []string
 	for change := range strings.SplitSeq(changes, "; ") {
 		group, fields, _ := strings.Cut(change, ": ")
-		if r.controller.Tenant(provisioning.NodeGroupID(group)) == nil {
+		if c.Tenant(provisioning.NodeGroupID(group)) == nil {
 			rest = append(rest, change)
 		} else if fields = poolChanges(fields); fields != "" {
 			rest = append(rest, group+": "+fields)

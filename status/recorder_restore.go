@@ -11,12 +11,12 @@ import (
 )
 
 // restore records the events from before a status. Nothing else may use the recorder yet.
-func (r *recorder) restore(s provisioning.Status) {
+func (r *recorder) restore(c *provisioning.Controller, s provisioning.Status) {
 	if max(s.Desired, s.Billed) > maxCells {
 		return
 	}
 	var past []provisioning.Event
-	for n := range r.controller.Snapshot().All() {
+	for n := range c.Snapshot().All() {
 		add := func(kind provisioning.EventKind, at time.Time, reason string) {
 			if !at.IsZero() {
 				past = append(past, provisioning.Event{Kind: kind, At: at, Node: n.Record.Node, Attempt: n.Attempt, Reason: reason})

@@ -22,11 +22,16 @@ var errStandby = errors.New("this process stands by and does not drive the run")
 // serves the path again. The text may name the database, so put authentication in front.
 func StandbyHandler(status func() provisioning.Status) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		setHeaders(w.Header())
-		if _, name := path.Split(r.URL.Path); name == "" && r.Method == http.MethodGet {
-			sendPage(w, http.StatusServiceUnavailable)
-			return
-		}
-		http.Error(w, cmp.Or(status().StoreErr(), errStandby).Error(), http.StatusServiceUnavailable)
+		sendUnavailable(w, r, cmp.Or(status().StoreErr(), errStandby))
 	})
+}
+
+// sendUnavailable answers 503, with the page for a browser and with the reason for all else.
+func sendUnavailable(w http.ResponseWriter, r *http.Request, why error) {
+	setHeaders(w.Header())
+	if _, name := path.Split(r.URL.Path); name == "" && r.Method == http.MethodGet {
+		sendPage(w, http.StatusServiceUnavailable)
+		return
+	}
+	http.Error(w, why.Error(), http.StatusServiceUnavailable)
 }
