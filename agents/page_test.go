@@ -27,7 +27,7 @@ func TestTheStatusPageShowsTheWork(t *testing.T) {
 		w.submit(3, time.Hour)
 		showsAfter(time.Minute, `A job waits in w with 1 more behind it \(max\)`)
 		w.fail(errDown)
-		showsAfter(time.Minute, `"urgency":2,"text":"The pool of w fails: [^"]*connection refused`)
+		showsAfter(time.Minute, `"urgency":2,"text":"The scaler of w fails: [^"]*connection refused`)
 	})
 }
 
@@ -39,5 +39,38 @@ func TestThePageFindsAMachineByTheNameOfItsAgent(t *testing.T) {
 		name := w.live()[0].name
 		require.Contains(w.t, fetch(page, "/search.json?q="+name), `"found":1`)
 		require.Contains(w.t, fetch(page, "/slot.json?id=w-0"), `"agent":"`+name+`"`)
+	})
+}
+
+// A job system such as Slurm lends a machine its name only after the boot.
+func TestThePageFollowsTheNameOfAMachine(t *testing.T) {
+	withNames(t, agents.Config{Max: 2}, func(w *namer) {
+		page := status.Handler(w.controller)
+		slot := func() string { return fetch(page, "/slot.json?id=w-0") }
+		w.submit(1, time.Hour)
+		w.run(30 * time.Second)
+		require.Contains(w.t, slot(), `"state":"booting"`)
+		require.NotContains(w.t, slot(), `"agent"`)
+
+		w.run(2 * time.Minute)
+		require.Contains(w.t, slot(), `"activity":"busy","agent":"n0"`)
+		for _, text := range []string{"n0", "N0", "busy+n0"} {
+			require.Contains(w.t, fetch(page, "/search.json?q="+text), `"found":1`, text)
+		}
+	})
+}
+
+// To the controller a node is ready once it has booted.
+func TestAMachineWhoseAgentIsNotOnlineIsNotIdle(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1, JobsPerMachine: 4}, func(w *world) {
+		page := status.Handler(w.controller)
+		w.setImage("mute")
+		w.submit(3, time.Hour)
+		w.run(2 * time.Minute)
+		require.Contains(w.t, fetch(page, "/search.json?q=agent+not+online"), `"node":"w-0","state":"ready"`)
+		for _, text := range []string{`"activity":{"w":"n"}`, `"name":"mute","desired":true,"working":0`,
+			`Jobs wait for 3 places in w`, `"sinceMoved":true`} {
+			require.Contains(w.t, fetch(page, "/status.json"), text)
+		}
 	})
 }

@@ -21,6 +21,8 @@ type concern struct {
 	State   state                      `json:"state,omitempty"`   // of the slots
 	Summary string                     `json:"summary,omitempty"` // the part of Text that State does not say
 	Since   time.Time                  `json:"since,omitzero"`    // when a job began to wait
+	// SinceMoved says that Since is when the queue last moved. Its oldest job may have waited far longer.
+	SinceMoved bool `json:"sinceMoved,omitempty"`
 }
 
 // concernsOf returns what needs attention, the most urgent first. slots is empty if they are not drawn.

@@ -14,10 +14,12 @@ var (
 	style string
 	//go:embed page.js
 	clusterScript string
+	//go:embed page_chart.js
+	chartScript string
 	//go:embed page_slot.js
 	slotScript string
 	//go:embed page_action.js
 	actionScript string
 
-	page = []byte(strings.NewReplacer("/* style */", style, "/* scripts */", clusterScript+slotScript+actionScript).Replace(markup))
+	page = []byte(strings.NewReplacer("/* style */", style, "/* scripts */", clusterScript+chartScript+slotScript+actionScript).Replace(markup))
 )

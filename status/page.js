@@ -28,9 +28,15 @@ function span(ms) {
 const ago = time => span(now() - Date.parse(time));
 const perHour = price => price.toLocaleString("en", { minimumFractionDigits: 2, maximumFractionDigits: 6 }) + "/h";
 const classOf = state => state.replaceAll(" ", "-");
-/** @type {(slot: {state: string, activity?: string}) => string} */
-const lookOf = slot => classOf(slot.state) + (slot.activity ? " " + slot.activity : "");
+/** @type {(slot: {state: string, activity?: string, awaitsAgent?: boolean}) => string} */
+const lookOf = slot => classOf(slot.state) + (slot.activity ? " " + slot.activity : "") + (slot.awaitsAgent ? " no-agent" : "");
+/** @type {(slot: {activity?: string, awaitsAgent?: boolean}) => string | undefined} */
+const activityOf = slot => slot.awaitsAgent ? "agent not online" : slot.activity;
 const poolOf = group => (data.pools || []).find(p => p.group === group);
+/** A group may be called "constructor", which every object inherits. @type {(byGroup: Object | undefined, group: string) => any} */
+const entryOf = (byGroup, group) => byGroup && Object.hasOwn(byGroup, group) ? byGroup[group] : undefined;
+/** @type {(p: Pool) => boolean} */
+const countsPlaces = p => entryOf(data.scalers, p.group)?.places > 1;
 const clock = new Intl.DateTimeFormat("en-GB", { month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", second: "2-digit", timeZoneName: "short" });
 
 /** Returns the JSON of an answer, or {refused: its text}. @type {(path: string, args: Object, method?: string) => Promise<Object>} */
@@ -73,6 +79,8 @@ function show() {
   byId("run").textContent = s.runId;
   showBadge(data.badge);
   byId("counts").textContent = aboutCounts(s);
+  byId("spend").hidden = !s.maxSpendPerHour;
+  byId("spend").value = s.maxSpendPerHour ? (s.spendPerHour || 0) / s.maxSpendPerHour : 0;
   byId("generation").textContent = "generation " + s.generation;
   offer(byId("pause"), "pause", "", !s.paused);
   offer(byId("pause-all"), "pause-all", "", !s.pausedAll);
@@ -80,7 +88,7 @@ function show() {
   showGroups();
   showList(byId("attention"), data.attention, (li, c) => {
     li.dataset.bad = c.urgency;
-    if (c.since) make("b", li, `${ago(c.since)} in the queue `);
+    if (c.since) make("b", li, c.sinceMoved ? `The queue has not moved for ${ago(c.since)}. ` : `${ago(c.since)} in the queue `);
     if (!c.state) return li.append(c.text);
     make("b", li, `${count(c.slots)} ${c.state} `);
     li.append((c.slots > 1 ? "such as " : "") + c.node + (c.summary ? ": " + c.summary : ""));
@@ -134,6 +142,7 @@ function showGroups() {
       parts.retry = make("button", head, "Retry the rollout");
       parts.back = make("button", head, "Roll back");
       parts.resize = make("button", head, "Resize");
+      parts.images = make("p", box, undefined, "images");
       parts.alternatives = make("p", box, undefined, "soft");
       parts.halt = make("pre", box);
       parts.pool = make("p", box);
@@ -142,12 +151,13 @@ function showGroups() {
       groups.set(name, parts);
     }
     parts.text.textContent = g ? aboutGroup(g) : "";
+    showImages(parts.images, entryOf(data.images, name) || [], g?.halted);
     const alternatives = (data.status.alternatives || []).filter(a => a.group === name);
     if (alternatives.length && data.unlisted[name]) alternatives.push({ name: "without an alternative", machines: data.unlisted[name] });
     parts.alternatives.textContent = alternatives.map(aboutAlternative).join(" · ");
     parts.halt.hidden = !g?.halted; // the slot that failed may be gone
     redraw(parts.halt, next => next.append(g?.haltReason || ""));
-    showCells(parts, states.get(name) || "", data.activity?.[name] || "", totals);
+    showCells(parts, states.get(name) || "", entryOf(data.activity, name) || "", totals);
     const pool = poolOf(name);
     parts.pool.hidden = !pool;
     parts.pool.textContent = pool ? `${aboutJobs(pool)}\n${aboutMachines(pool, parts.slots)}` : "";
@@ -161,10 +171,11 @@ function showGroups() {
     groups.delete(name);
   }
   redraw(byId("legend"), next => {
-    for (const state of [...data.states, "busy", "idle"].filter(state => totals.has(state))) {
+    const activities = new Map([["busy", "ready busy"], ["idle", "ready idle"], ["agent not online", "ready no-agent"]]);
+    for (const state of [...data.states, ...activities.keys()].filter(state => totals.has(state))) {
       const key = make("button", next);
       key.dataset.state = state;
-      make("i", key, undefined, "swatch " + (state === "busy" || state === "idle" ? "ready " : "") + classOf(state));
+      make("i", key, undefined, "swatch " + (activities.get(state) || classOf(state)));
       key.append(`${state} ${count(totals.get(state))}`);
     }
   });
@@ -182,6 +193,19 @@ function aboutCounts(s) {
   return text + (s.unpriced ? ` (${count(s.unpriced)} without a price)` : "");
 }
 
+/** @type {(line: HTMLElement, images: {name: string, desired?: boolean, fallback?: boolean, working: number}[], halted: unknown) => void} */
+function showImages(line, images, halted) {
+  const alone = images.length === 1 && images[0].desired;
+  line.hidden = !images.length;
+  redraw(line, next => images.forEach((image, i) => {
+    next.append(i ? " · " : images.length > 1 ? "Images: " : "Image: ");
+    make("span", next, image.name || "(none)", "name");
+    if (alone) return;
+    const role = image.desired ? (halted && !image.fallback ? "desired, halted" : "desired") : image.fallback ? "fallback" : "old";
+    next.append(` (${role})` + (data.slots.length ? ` works on ${count(image.working)}` : ""));
+  }));
+}
+
 /** @type {(a: {name: string, machines: number, reason?: string}) => string} */
 const aboutAlternative = a => `${a.name}: ${count(a.machines)}` + (a.reason ? ` (closed: ${a.reason})` : "");
 
@@ -196,13 +220,14 @@ function aboutGroup(g) {
 }
 
 /**
- * @typedef {{serving: boolean, claims: number, waiting: number, waitingSince?: string, reason?: string,
+ * @typedef {{group: string, serving: boolean, claims: number, waiting: number, waitingSince?: string, reason?: string,
  *   waits: {count: number, sum: number}, busy: number, idle: number, starting: number, max: number, warm: number}} Pool
  */
 
 /** @type {(p: Pool) => string} */
 function aboutJobs(p) {
   if (!p.serving) return "The jobs are not known at the moment.";
+  if (entryOf(data.scalers, p.group)) return aboutQueue(p);
   let text = `Jobs: ${count(p.claims)} running, ${count(p.waiting)} waiting`;
   if (p.waitingSince) text += `, the oldest for ${ago(p.waitingSince)}`;
   if (p.reason) text += ` (${p.reason})`;
@@ -211,11 +236,18 @@ function aboutJobs(p) {
   return text + ".";
 }
 
-/** A pool also counts a slot as starting if it gets no machine. Its cell knows better. @type {(p: Pool, cells: {state: string}[]) => string} */
+/** A scaler knows neither how many jobs run nor when one arrived, but only when its queue last moved. @type {(p: Pool) => string} */
+function aboutQueue(p) {
+  if (!p.waiting) return "Queue: empty.";
+  const unit = (countsPlaces(p) ? "place" : "job") + (p.waiting > 1 ? "s" : "");
+  return `Queue: ${count(p.waiting)} ${unit}${p.reason ? ` (${p.reason})` : ""}; it has not moved for ${ago(p.waitingSince)}.`;
+}
+
+/** A pool also counts a slot as starting if it gets no machine. Its cell knows better. @type {(p: Pool, cells: {state: string, awaitsAgent: boolean}[]) => string} */
 function aboutMachines(p, cells) {
   if (!p.serving) return "";
   const inState = state => cells.filter(cell => cell.state === state).length;
-  const starting = cells.length ? inState("renting") + inState("booting") : p.starting;
+  const starting = cells.length ? inState("renting") + inState("booting") + cells.filter(cell => cell.awaitsAgent).length : p.starting;
   let text = `Machines: ${count(p.busy)} busy, ${count(p.idle)} idle, ${count(starting)} starting`;
   for (const state of ["waiting", "sold out", "at the cap", "failed"]) if (inState(state)) text += `, ${count(inState(state))} ${state}`;
   if (p.max) text += `; Max is ${count(p.max)}`;
@@ -241,7 +273,8 @@ function showCells(parts, runs, activityRuns, totals) {
     cell.index = index;
     cell.state = data.states[letter.charCodeAt(0) - 97];
     cell.activity = { b: "busy", i: "idle" }[activities.get(index)];
-    for (const key of [cell.state, cell.activity]) if (key) totals.set(key, (totals.get(key) || 0) + 1);
+    cell.awaitsAgent = activities.get(index) === "n" && (cell.state === "ready" || cell.state === "outdated"); // or it would be idle
+    for (const key of [cell.state, activityOf(cell)]) if (key) totals.set(key, (totals.get(key) || 0) + 1);
   }
   for (const cell of parts.slots.splice(at)) cell.remove();
   parts.cells.classList.toggle("few", data.status.desired <= 200);
@@ -258,22 +291,6 @@ function drawCells() {
       if (cell.look !== look) cell.className = cell.look = look;
     }
   }
-}
-
-function showChart() {
-  const end = now(), points = [...data.history, [end, ...data.counts]];
-  const begin = Math.max(Date.parse(data.since), end - 24 * 3600e3), top = Math.max(1, ...points.flatMap(p => p.slice(1)));
-  ["desired", "billed", "up", "ready"].forEach((name, i) => {
-    let line = "";
-    for (const p of points) {
-      const x = 1000 * (Math.max(p[0], begin) - begin) / Math.max(1, end - begin), y = 118 - 114 * p[i + 1] / top;
-      line += (line ? "H" : "M") + x.toFixed(1) + (line ? "V" : " ") + y.toFixed(1);
-    }
-    byId("chart").querySelector("." + name).setAttribute("d", line);
-  });
-  byId("top").textContent = "top: " + count(top);
-  byId("since").textContent = `the last ${span(end - begin)}, since ${clock.format(begin)}` +
-    (begin <= Date.parse(data.since) ? ", when this process began to watch" : "");
 }
 
 /** The server has answered, but not with the status. The message is its reason. */

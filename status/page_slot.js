@@ -3,7 +3,8 @@
 /**
  * @typedef {{provider?: string, id?: string, address?: string, type?: string, region?: string, zone?: string,
  *   rentedAt?: string, rentedFor?: string, alternative?: string, pricePerHour?: number}} Machine
- * @typedef {{node?: string, state: string, leaving?: string, machine?: Machine, activity?: string, jobs?: string[], moreJobs?: number}} Entry
+ * @typedef {{node?: string, state: string, leaving?: string, machine?: Machine, activity?: string, jobs?: string[], moreJobs?: number,
+ *   agent?: string, awaitsAgent?: boolean}} Entry
  * @typedef {[string, string | number | undefined]} Fact
  */
 
@@ -17,12 +18,13 @@ function showEntries(list, entries, total) {
   showList(list, entries, (li, e) => {
     make("i", li, undefined, "swatch " + lookOf(e));
     make("b", li, (e.node || e.machine.id) + " ");
-    li.append(e.state + (e.leaving && e.leaving !== e.state ? ` (${e.leaving})` : "") + (e.activity ? ", " + e.activity : ""));
+    li.append(e.state + (e.leaving && e.leaving !== e.state ? ` (${e.leaving})` : "") + (activityOf(e) ? ", " + activityOf(e) : ""));
     for (const [i, job] of (e.jobs || []).entries()) {
       li.append(i ? ", " : " with ");
       make("span", li, job, "job");
     }
     if (e.moreJobs) li.append(` and ${count(e.moreJobs)} more`);
+    if (e.agent) make("span", make("div", li, "agent "), e.agent, "name");
     make("div", li, factsOf(e.machine).filter(([, value]) => value).map(fact => fact.join(" ")).join(" · "), "soft");
   }, total > entries.length && `and ${count(total - entries.length)} more`);
 }
@@ -64,6 +66,13 @@ function choose(id) {
   explain().then(() => byId("slot").scrollIntoView({ block: "nearest" })).catch(lost);
 }
 
+/** Slurm's nodes have fixed names, which are lent to machines. @type {(slot: Entry & {group: string}) => string | undefined} */
+function lackOfName(slot) {
+  if (!entryOf(data?.scalers, slot.group) || !poolOf(slot.group)?.serving) return;
+  if (slot.awaitsAgent) return "no name yet; the machine waits for one";
+  if (slot.state === "renting" || slot.state === "booting") return "no name yet; the machine gets one after its boot";
+}
+
 /** @type {() => Promise<void>} */
 async function explain() {
   if (chosen === null) return;
@@ -71,7 +80,7 @@ async function explain() {
   if (id !== chosen) return;
   byId("slot").hidden = false;
   byId("slot-name").textContent = id;
-  byId("slot-state").textContent = [e.state, e.activity].filter(Boolean).join(", ");
+  byId("slot-state").textContent = [e.state, activityOf(e)].filter(Boolean).join(", ");
   showList(byId("slot-jobs"), e.jobs || [], (li, job) => {
     make("span", li, "job ", "soft");
     make("span", li, job, "job");
@@ -80,7 +89,7 @@ async function explain() {
   const brief = text => e.failure ? text?.replace(": " + e.failure, ": see the failure") : text;
   redraw(byId("slot-text"), next => next.append(e.refused || brief(e.summary)));
   showFailure(e);
-  showFacts(byId("slot-facts"), [...factsOf(e.machine), ["agent", e.agent], ["image", e.image], ["stands in for", e.covers], ["leaves because", brief(e.deleteReason) || e.leaving],
+  showFacts(byId("slot-facts"), [["agent", e.agent || lackOfName(e)], ...factsOf(e.machine), ["image", e.image], ["stands in for", e.covers], ["leaves because", brief(e.deleteReason) || e.leaving],
     ["not ready for", e.notReadySince && ago(e.notReadySince)], ["last error", e.lastError !== e.failure && e.lastError]]);
   showFacts(byId("slot-details"), [["stage", e.stage], ["rule", e.sentence?.slice(e.summary.length + 2, -1)],
     ["attempt", e.attempt], ["waits for", e.waitingFor]]);
@@ -109,7 +118,7 @@ byId("legend").onclick = e => {
 };
 byId("close").onclick = () => { chosen = null; byId("slot").hidden = true; drawCells(); };
 byId("groups").onclick = e => { if (e.target.index !== undefined) choose(nameOf(e.target)); };
-byId("groups").onmouseover = e => { if (e.target.index !== undefined) e.target.title = nameOf(e.target) + ": " + [e.target.state, e.target.activity].filter(Boolean).join(", "); };
+byId("groups").onmouseover = e => { if (e.target.index !== undefined) e.target.title = nameOf(e.target) + ": " + [e.target.state, activityOf(e.target)].filter(Boolean).join(", "); };
 for (const list of ["attention", "events", "restored", "matches", "forgotten"]) byId(list).onclick = byId(list).onkeydown = e => {
   const li = e.target.closest("li[data-node]");
   if (li && (e.type === "click" || e.key === "Enter")) choose(li.dataset.node);

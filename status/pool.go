@@ -30,15 +30,37 @@ func poolsOf(c *provisioning.Controller, s provisioning.Status) (pools []pool.St
 	return pools
 }
 
+// scalers has the groups that a scaler of package agents sizes. Their figures look like those of a
+// pool, but count places, and WaitingSince is when the queue last moved.
+type scalers map[provisioning.NodeGroupID]scalerFacts
+
+type scalerFacts struct {
+	Places int `json:"places"` // of a machine; if it is 1, a place is a job
+}
+
+func scalersOf(c *provisioning.Controller, s provisioning.Status) scalers {
+	all := make(scalers)
+	for _, g := range s.Groups {
+		if tenant, ok := c.Tenant(g.Group).(scaler); ok {
+			all[g.Group] = scalerFacts{Places: tenant.Places()}
+		}
+	}
+	return all
+}
+
 // poolConcerns returns the errors of the pools, and the queues that need attention most.
-func poolConcerns(pools []pool.Stats) []concern {
+func poolConcerns(pools []pool.Stats, scaled scalers) []concern {
 	var errs, queues []concern
 	for _, p := range pools {
+		kind := "pool"
+		if _, ok := scaled[p.Group]; ok {
+			kind = "scaler"
+		}
 		if p.Err != nil {
-			errs = append(errs, concern{Urgency: 2, Text: cut(fmt.Sprintf("The pool of %s fails: %v", p.Group, p.Err))})
+			errs = append(errs, concern{Urgency: 2, Text: cut(fmt.Sprintf("The %s of %s fails: %v", kind, p.Group, p.Err))})
 		}
 		if p.Waiting > 0 {
-			queues = append(queues, queueConcern(&p))
+			queues = append(queues, queueConcern(&p, scaled))
 		}
 	}
 	slices.SortStableFunc(queues, func(a, b concern) int {
@@ -59,12 +81,15 @@ func unmatchedConcerns(pools []pool.Stats) (found []concern) {
 }
 
 // queueConcern names the oldest waiting job of a pool, and why it waits.
-func queueConcern(p *pool.Stats) concern {
-	c := concern{Text: fmt.Sprintf("A job waits in %s", p.Group), Since: p.WaitingSince}
+func queueConcern(p *pool.Stats, scaled scalers) concern {
+	facts, isScaler := scaled[p.Group]
+	c := concern{Text: fmt.Sprintf("A job waits in %s", p.Group), Since: p.WaitingSince, SinceMoved: isScaler}
 	if p.OldestJob != "" { // not every tenant knows it
 		c.Text = fmt.Sprintf("Job %q waits in %s", cut(p.OldestJob), p.Group)
 	}
-	if p.Waiting > 1 {
+	if p.Waiting > 1 && facts.Places > 1 { // that may be one job that needs many CPUs
+		c.Text = fmt.Sprintf("Jobs wait for %d places in %s", p.Waiting, p.Group)
+	} else if p.Waiting > 1 {
 		c.Text += fmt.Sprintf(" with %d more behind it", p.Waiting-1)
 	}
 	if p.Reason != "" {

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -11,20 +12,21 @@ import (
 const (
 	maxEvents   = 60
 	maxFailures = maxEvents / 2 // lines that good news does not push out
-	maxPoints   = 300
 	day         = 24 * time.Hour
 )
 
 // recorder keeps what a controller does not: the latest events, and the counts over
 // time.
 type recorder struct {
-	since time.Time // when it began to watch the first controller
+	since  time.Time // when it began to watch the first controller
+	leftAt time.Time // when it left the last one
 
 	mu         sync.Mutex
 	controller *provisioning.Controller // whose counts are sampled; nil between two of them
 	events     []event                  // the oldest first
-	points     []point
-	queued     bool // a sample will be taken
+	chart      chart
+	queued     bool        // a sample will be taken
+	idle       *time.Timer // queues one if no pass does
 }
 
 // event stands for events of the same kind with the same reason within a minute.
@@ -47,26 +49,25 @@ type cause struct {
 	reason     string
 }
 
-// counts are the slots that are desired, billed, up with any spec, and ready.
-type counts [4]int64
-
-func countsOf(s provisioning.Status) counts {
-	return counts{int64(s.Desired), int64(s.Billed), int64(s.Up), int64(s.Ready)}
-}
-
-// point has a time in milliseconds since 1970 and the counts from then on.
-type point [1 + len(counts{})]int64
-
 // watch begins to record a controller. Calls of watch and leave must take turns.
 func (r *recorder) watch(c *provisioning.Controller) {
-	if s := c.Status(); r.since.IsZero() {
+	s := c.Status()
+	away := s.Now.Sub(r.leftAt)
+	missed := !r.since.IsZero() && away > reloadTimeout
+	switch {
+	case r.since.IsZero():
 		r.since = s.Now
 		r.restore(c, s)
-	} else {
-		r.note(s.Now, "This process goes on with a new controller", false)
+	case missed:
+		r.note(s.Now, fmt.Sprintf("This process had no controller for %v, so it knows no events of that time", away.Round(time.Second)), false)
+	default:
+		r.note(s.Now, "This process goes on with a new controller, as after a reload", false)
 	}
 	r.mu.Lock()
 	r.controller = c
+	if missed {
+		r.chart.addGap(r.leftAt, s.Now)
+	}
 	r.mu.Unlock()
 	c.OnEvent(func(e provisioning.Event) {
 		if e.Kind == provisioning.EventUpdateAccepted && e.Reason != "" {
@@ -81,6 +82,7 @@ func (r *recorder) watch(c *provisioning.Controller) {
 
 // leave ends the samples of the controller. Its last events are still recorded.
 func (r *recorder) leave() {
+	r.leftAt = r.controller.Status().Now
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.controller = nil
@@ -161,59 +163,11 @@ func importance(kind provisioning.EventKind) (shown, bad bool) {
 	return false, false
 }
 
-// queueSample has the counts read within a second, unless that is queued already. So
-// the last counts of a busy time are never missed.
-func (r *recorder) queueSample() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.queued {
-		r.queued = true
-		time.AfterFunc(time.Second, r.sample)
-	}
-}
-
-func (r *recorder) sample() {
-	r.mu.Lock()
-	r.queued = false // before the counts are read, so that a later pass queues another sample
-	c := r.controller
-	r.mu.Unlock()
-	if c == nil {
-		return
-	}
-	s := c.Status()
-	if s.Driver.Passes == 0 && s.Billed > 0 { // restored nodes are not counted as up yet, which would look like an outage
-		return
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.controller == c {
-		r.add(s.Now, countsOf(s))
-	}
-}
-
-// add adds a point if the counts have changed. If there are too many points, it drops
-// every second one, so the older a time is, the fewer points it has.
-func (r *recorder) add(now time.Time, c counts) {
-	if n := len(r.points); n > 0 && counts(r.points[n-1][1:]) == c {
-		return
-	}
-	for len(r.points) > 1 && now.UnixMilli()-r.points[1][0] > day.Milliseconds() {
-		r.points = slices.Delete(r.points, 0, 1)
-	}
-	if len(r.points) == maxPoints {
-		for i := range maxPoints / 2 {
-			r.points[i] = r.points[2*i]
-		}
-		r.points = r.points[:maxPoints/2]
-	}
-	r.points = append(r.points, point{now.UnixMilli(), c[0], c[1], c[2], c[3]})
-}
-
-// read returns copies of the points and of the events, the latest first.
-func (r *recorder) read() ([]point, []event) {
+// read returns copies of the chart and of the events, the latest first.
+func (r *recorder) read() (chart, []event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	events := append([]event{}, r.events...)
 	slices.Reverse(events)
-	return append([]point{}, r.points...), events
+	return r.chart.clone(), events
 }

@@ -27,17 +27,17 @@ func TestHistory(t *testing.T) {
 }
 
 func TestHistoryIsBounded(t *testing.T) {
-	var r recorder
+	var r chart
 	for i := range 10 * maxPoints {
 		r.add(time.Unix(int64(i), 0), counts{int64(i)})
-		require.LessOrEqual(t, len(r.points), maxPoints)
-		require.Equal(t, int64(i), r.points[len(r.points)-1][1])
-		require.Zero(t, r.points[0][0], "the beginning is kept")
+		require.LessOrEqual(t, len(r.History), maxPoints)
+		require.Equal(t, int64(i), r.History[len(r.History)-1][1])
+		require.Zero(t, r.History[0][0], "the beginning is kept")
 	}
 	r.add(time.Unix(10_000, 0), counts{10*maxPoints - 1})
-	require.Equal(t, int64(10*maxPoints-1)*1000, r.points[len(r.points)-1][0], "nothing has changed")
+	require.Equal(t, int64(10*maxPoints-1)*1000, r.History[len(r.History)-1][0], "nothing has changed")
 	r.add(time.Unix(0, 0).Add(2*day), counts{})
-	require.Len(t, r.points, 2, "one point before the last 24 hours says how it began")
+	require.Len(t, r.History, 2, "one point before the last 24 hours says how it began")
 }
 
 func TestEventsAreGrouped(t *testing.T) {

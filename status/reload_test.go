@@ -65,6 +65,7 @@ func TestReloadKeepsTheHistory(t *testing.T) {
 
 		after := read(t, s)
 		require.Equal(t, before.History, after.History, "a reload is no outage")
+		require.Empty(t, get[chart](&s.fleet, "/status.json").Gaps)
 		require.Equal(t, before.Events, after.Events[1:])
 		require.Contains(t, after.Events[0].Text, "new controller")
 
@@ -88,13 +89,18 @@ func TestPageWithoutAControllerSaysWhy(t *testing.T) {
 	says(t, NewPage(0, nil), "starting, reloading or stopping")
 	withService(t, func(t *testing.T, s *service) {
 		s.stop()
+		left := time.Now()
 		says(t, s, "starting, reloading or stopping")
 		s.monitor.StandBy(nil)
 		says(t, s, "stands by")
 		s.monitor.StandBy(errors.New("connection refused"))
 		says(t, s, "connection refused")
+		elapse(time.Minute)
 		s.start()
-		require.Equal(t, 2, read(t, s).Status.Billed)
+		after := read(t, s)
+		require.Equal(t, 2, after.Status.Billed)
+		require.Contains(t, after.Events[0].Text, "had no controller for 1m5s")
+		require.Equal(t, []gap{{left.UnixMilli(), time.Now().UnixMilli()}}, get[chart](&s.fleet, "/status.json").Gaps)
 	})
 }
 

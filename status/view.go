@@ -25,9 +25,9 @@ type view struct {
 	Stages    []provisioning.Stage `json:"stages"`
 	Slots     []cells              `json:"slots"`  // empty if there are more than maxCells
 	Counts    counts               `json:"counts"` // now
-	History   []point              `json:"history"`
 	Events    []event              `json:"events"` // the latest first
 	Pools     []pool.Stats         `json:"pools,omitempty"`
+	chart
 
 	Since     time.Time                           `json:"since"` // when the page began to record History and Events
 	Badge     badge                               `json:"badge"`
@@ -37,6 +37,9 @@ type view struct {
 	Fallbacks []provisioning.NodeGroupID          `json:"fallbacks,omitempty"` // the groups that the page can roll back
 	Unlisted  map[provisioning.NodeGroupID]int    `json:"unlisted,omitempty"`
 	Activity  map[provisioning.NodeGroupID]string `json:"activity,omitempty"`
+
+	Images  map[provisioning.NodeGroupID]groupImages `json:"images,omitempty"`
+	Scalers scalers                                  `json:"scalers,omitempty"`
 }
 
 // timeless returns a copy without the fields that time alone changes.
@@ -67,10 +70,12 @@ func (h *handler) view() view {
 	}
 	v.Slots, v.Forgotten = cellsOf(slots), h.forgotten(slots)
 	v.Unlisted = unlisted(v.Status, slots)
-	v.Attention = concernsOf(v.Status, cluster, slots, h.controller.Shape())
-	v.Pools, v.Activity = poolsOf(h.controller, v.Status), newWorkload(h.controller).cells(slots)
+	shape, load := h.controller.Shape(), newWorkload(h.controller)
+	v.Attention = concernsOf(v.Status, cluster, slots, shape)
+	v.Pools, v.Scalers = poolsOf(h.controller, v.Status), scalersOf(h.controller, v.Status)
+	v.Activity, v.Images = load.cells(slots), imagesOf(h.controller, shape, slots, load)
 	if !v.Status.TearingDown {
-		v.Attention = mostUrgent(slices.Insert(v.Attention, 0, poolConcerns(v.Pools)...))
+		v.Attention = mostUrgent(slices.Insert(v.Attention, 0, poolConcerns(v.Pools, v.Scalers)...))
 	}
 	v.Badge = badgeOf(v.Status, v.Attention)
 	for stage := provisioning.StageNew; stage <= provisioning.StageDestroyed; stage++ {
@@ -83,7 +88,7 @@ func (h *handler) view() view {
 			}
 		}
 	}
-	v.History, v.Events = h.recorder.read()
+	v.chart, v.Events = h.recorder.read()
 	return v
 }
 
