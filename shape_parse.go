@@ -46,7 +46,7 @@ func ParseShape(text []byte) (ClusterShape, error) {
 	}
 	refused := new(ShapeError)
 	for _, f := range doc.Faults {
-		fault := ShapeFault{Position: -1, Field: f.Path, Problem: f.Problem}
+		fault := ShapeFault{Position: -1, Field: f.Place(), Problem: doc.WithLine(f)}
 		var i uint
 		if _, err := fmt.Sscanf(f.Path, groupPath, &i); err == nil && i < uint(len(shape.Groups)) {
 			_, fault.Field, _ = strings.Cut(f.Path, ".")
@@ -87,8 +87,9 @@ func ParseRetryPolicy(text []byte) (RetryPolicy, error) {
 	// that method and lose its other fields.
 	var policy RetryPolicy
 	var faults []string
-	for _, f := range strictjson.Read(text, &policy, strictjson.Rules{}).Faults {
-		faults = append(faults, f.Path+": "+f.Problem)
+	doc := strictjson.Read(text, &policy, strictjson.Rules{})
+	for _, f := range doc.Faults {
+		faults = append(faults, f.Place()+": "+doc.WithLine(f))
 	}
 	if faults != nil {
 		return RetryPolicy{}, fmt.Errorf("%w: %s", ErrInvalidPolicy, strings.Join(faults, "; "))

@@ -5,12 +5,14 @@ package strictjson
 
 import (
 	"bytes"
+	"cmp"
 	"encoding"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf16"
@@ -22,14 +24,18 @@ const (
 	// maxFaults is the number of faults after which reading stops.
 	maxFaults = 20
 	// wholePath is the path of the whole text.
-	wholePath = "text"
+	wholePath = ""
 )
 
 // Fault is one fault of a text.
 type Fault struct {
-	Path    string // such as groups[0].count
-	Problem string // ends with the line, if the text has several
+	Path    string // such as groups[0].count; empty for the whole text
+	Problem string
+	Line    int // from 1
 }
+
+// Place returns the path, or "text" for a fault of the whole text.
+func (f Fault) Place() string { return cmp.Or(f.Path, "text") }
 
 // Rules are what the types do not say.
 type Rules struct {
@@ -46,14 +52,15 @@ type Document struct {
 
 	rules   Rules
 	text    []byte
-	offsets map[string]int // of the values of keys and of the objects, by path
+	offsets map[string]int      // of the values, by path
+	keys    map[string][]string // of the objects, by path
 }
 
 // Read fills the struct that into points to. Do not use it if there are faults.
 //
 // A time.Duration is a text such as "6h". An integer whose key ends in "Seconds" may be one.
 func Read(text []byte, into any, rules Rules) *Document {
-	d := &Document{rules: rules, offsets: make(map[string]int)}
+	d := &Document{rules: rules, offsets: make(map[string]int), keys: make(map[string][]string)}
 	if len(text) > maxSize {
 		d.Fault(wholePath, fmt.Sprintf("has %d bytes, at most %d are allowed", len(text), maxSize))
 		return d
@@ -90,23 +97,39 @@ func fromUTF16(text []byte) []byte {
 }
 
 // Fault adds a fault. If the text lacks the key, the line is that of its object.
-func (d *Document) Fault(path, problem string) {
-	offset, ok := d.offsets[path]
-	if !ok {
-		offset = d.offsets[path[:max(strings.LastIndexByte(path, '.'), 0)]]
-	}
-	d.faultAt(offset, path, problem)
-}
+func (d *Document) Fault(path, problem string) { d.faultAt(d.offsetOf(path), path, problem) }
 
 func (d *Document) faultAt(offset int, path, problem string) {
-	if len(d.Faults) == maxFaults {
-		return
+	if len(d.Faults) < maxFaults {
+		d.Faults = append(d.Faults, Fault{path, problem, d.lineAt(offset)})
 	}
-	if bytes.ContainsRune(bytes.TrimSpace(d.text), '\n') {
-		problem += fmt.Sprintf(" (line %d)", 1+bytes.Count(d.text[:offset], []byte("\n")))
-	}
-	d.Faults = append(d.Faults, Fault{path, problem})
 }
+
+// WithLine returns the problem of a fault, followed by its line if the text has several.
+func (d *Document) WithLine(f Fault) string {
+	if !bytes.ContainsRune(bytes.TrimSpace(d.text), '\n') {
+		return f.Problem
+	}
+	return fmt.Sprintf("%s (line %d)", f.Problem, f.Line)
+}
+
+// Line returns the line of the value at a path, or else that of the nearest value around it.
+func (d *Document) Line(path string) int { return d.lineAt(d.offsetOf(path)) }
+
+// Keys returns the keys of the object at a path, in the order of the text. "" is the whole text.
+func (d *Document) Keys(path string) []string { return slices.Clone(d.keys[path]) }
+
+func (d *Document) offsetOf(path string) int {
+	for path != "" {
+		if offset, ok := d.offsets[path]; ok {
+			return offset
+		}
+		path = path[:max(strings.LastIndexAny(path, ".["), 0)]
+	}
+	return 0
+}
+
+func (d *Document) lineAt(offset int) int { return 1 + bytes.Count(d.text[:offset], []byte("\n")) }
 
 // value is a part of the text. It is valid JSON.
 type value struct {
@@ -217,11 +240,10 @@ func (d *Document) duration(v value, into reflect.Value, unit time.Duration, wan
 }
 
 func (d *Document) object(v value, into reflect.Value) {
-	d.offsets[v.path] = v.offset
 	keys := keysOf(into.Type())
 	found := make(map[string]bool)
 	d.members(v, func(name string, member value) {
-		d.offsets[member.path], found[name] = member.offset, true
+		found[name] = true
 		if index, known := keys[name]; known {
 			d.read(member, into.FieldByIndex(index))
 		} else {
@@ -276,7 +298,10 @@ func (d *Document) members(v value, visit func(key string, member value)) {
 			d.faultAt(member.offset, member.path, "is repeated")
 			continue
 		}
-		seen[name] = keyed
+		seen[name], d.offsets[member.path] = keyed, member.offset
+		if keyed {
+			d.keys[v.path] = append(d.keys[v.path], name)
+		}
 		visit(name, member)
 	}
 	if err != nil {
