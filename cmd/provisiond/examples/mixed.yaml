@@ -1,0 +1,44 @@
+# Slurm, two sizes of CI runners and a fixed group, on two providers and under a spending cap.
+run: lab
+home: {url: "https://fleet.example.com:8443"}
+page: {listen: "127.0.0.1:8480", passwordFile: page-password}
+maxSpendPerHour: 12.5
+providers:
+  aws:
+    ec2: {region: eu-west-1}
+  hz:
+    hetzner: {tokenFile: hcloud-token}
+systems:
+  cluster: {slurm: {}}
+  git:
+    gitea: {url: "https://git.example.com", scope: acme, tokenFile: gitea-token, webhookSecretFile: webhook-secret}
+groups:
+  gpu:
+    provider: aws
+    shape: {image: ami-0a1b2c3d, instanceType: g6.2xlarge}
+    capacity:
+      alternatives: [{name: g6, pricePerHour: 1.1}]
+    jobs: {system: cluster, node: "CPUs=8 RealMemory=30000 Gres=gpu:1", max: 8, maxJobTime: 48h}
+  small: # a job goes to the first group that fits, so the cheapest comes first
+    capacity:
+      alternatives:
+        - {name: hz, provider: hz, shape: {image: "123456", instanceType: cx33}, pricePerHour: 0.02}
+        - {name: aws, provider: aws, rank: 1, shape: {image: ami-0e4f5a6b, instanceType: m7i.xlarge}, pricePerHour: 0.23}
+    jobs: {system: git, labels: [linux], max: 20, warm: 1, zeroAfter: 12h}
+    secretFiles: {REGISTRY_PASSWORD: registry-password}
+  large:
+    provider: aws
+    shape: {image: ami-0e4f5a6b, instanceType: m7i.4xlarge}
+    capacity:
+      alternatives: [{name: m7i, pricePerHour: 0.9}]
+    rollout: {surge: 25%, haltAfter: 2}
+    jobs: {system: git, labels: [linux, large], requires: [large], max: 4}
+  cache:
+    provider: hz
+    shape: {image: debian-12, instanceType: cx23}
+    capacity:
+      alternatives: [{name: cx23, pricePerHour: 0.01}]
+    userDataFile: install-cache.yaml
+    command: [cache-server, --port, "8080"]
+    env: {CACHE_SIZE: 20G}
+    count: 2

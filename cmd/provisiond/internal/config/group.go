@@ -1,0 +1,213 @@
+// This file reads the groups.
+
+package config
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/agents/gitea"
+	"github.com/swactor/provisioning/agents/slurm"
+	githubprovisioning "github.com/swactor/provisioning/contrib/github"
+	"github.com/swactor/provisioning/phonehome"
+)
+
+// Group is one kind of machine, with a fixed count or with jobs.
+type Group struct {
+	// Spec has the group's ID, Provider and Boot. Its Rollout and Health are as they are written, without
+	// defaults. With Jobs, its Count is 0.
+	Spec provisioning.NodeGroupSpec
+	Jobs *Jobs // nil for a fixed group
+	// Secrets are further variables for the agent, by their names. Only a group with Jobs has any.
+	Secrets map[string]Secret
+	Key     string // its path, for [File.Errorf]
+
+	userData userData
+}
+
+type groupKeys struct {
+	Provider     string                 `json:"provider"`
+	Shape        provisioning.NodeShape `json:"shape"`
+	Rollout      provisioning.Rollout   `json:"rollout"`
+	Health       provisioning.Health    `json:"health"`
+	Capacity     provisioning.Capacity  `json:"capacity"`
+	Count        int                    `json:"count"`
+	Jobs         jobsKeys               `json:"jobs"`
+	Command      []string               `json:"command"`
+	Env          map[string]string      `json:"env"`
+	SecretFiles  map[string]string      `json:"secretFiles"`
+	UserDataFile string                 `json:"userDataFile"`
+}
+
+// Providers returns the names of the providers that the group may rent from, in order.
+func (g *Group) Providers() []provisioning.ProviderKind {
+	var names []provisioning.ProviderKind
+	for _, a := range g.Spec.Capacity.Alternatives {
+		names = append(names, cmp.Or(a.Provider, g.Spec.Provider))
+	}
+	if names == nil {
+		names = append(names, g.Spec.Provider)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// ReadSecrets returns the contents of Secrets.
+func (g *Group) ReadSecrets() (map[string]string, error) {
+	values := make(map[string]string)
+	var faults []error
+	for _, name := range slices.Sorted(maps.Keys(g.Secrets)) {
+		value, err := g.Secrets[name].Read()
+		values[name], faults = value, append(faults, err)
+	}
+	if err := errors.Join(faults...); err != nil {
+		return nil, err
+	}
+	return values, nil
+}
+
+func (r *reader) groups(f *File, all map[string]groupKeys) {
+	if !r.has("groups") { // a file that has lost its end must not give all machines back
+		r.fault("groups", `is missing; add a group, or write "groups: {}" to give all machines back`)
+	}
+	for _, name := range r.doc.Keys("groups") {
+		keys, key := all[name], join("groups", name)
+		g := &Group{Key: key, userData: r.userData(key, keys.UserDataFile), Spec: provisioning.NodeGroupSpec{
+			GroupID: provisioning.NodeGroupID(name), Count: keys.Count,
+			Shape: keys.Shape, Rollout: keys.Rollout, Health: keys.Health, Capacity: keys.Capacity,
+		}}
+		r.checkName(key, name)
+		r.place(f, g, keys.Provider)
+		switch hasJobs := r.has(key + ".jobs"); {
+		case hasJobs:
+			r.refuse(key, "is set together with jobs, which choose the count; remove it, and use jobs.max and jobs.warm", "count")
+			g.Jobs = r.jobs(f, g, keys.Jobs)
+		case r.hasFaults(key + ".jobs"): // misspelled
+		case !r.has(key + ".count"):
+			r.fault(key+".count", "is missing; set it for a fixed group, or add jobs to scale with a job system")
+		default:
+			r.require(key+".command", strings.Join(keys.Command, ""), "what each machine runs in the foreground, such as [my-agent, --verbose]")
+			r.refuse(key, "needs jobs, because secrets travel with the enrollment of an agent; let the command fetch them instead", "secretFiles")
+		}
+		r.checkCommand(key+".command", keys.Command)
+		g.Spec.Boot = bootOf(g, keys.Command)
+		r.variables(g, keys)
+		f.Groups = append(f.Groups, g)
+	}
+}
+
+// place sets the provider of a group, and checks those of its alternatives.
+func (r *reader) place(f *File, g *Group, named string) {
+	alternatives := g.Spec.Capacity.Alternatives
+	needsOwn := len(alternatives) == 0
+	for i, a := range alternatives {
+		if needsOwn = needsOwn || a.Provider == ""; a.Provider != "" {
+			r.refer(fmt.Sprintf("%s.capacity.alternatives[%d].provider", g.Key, i), string(a.Provider), "providers")
+		}
+	}
+	if needsOwn || named != "" {
+		g.Spec.Provider = provisioning.ProviderKind(r.refer(g.Key+".provider", named, "providers"))
+	}
+	for _, name := range g.Providers() {
+		p := f.Providers[name]
+		if p == nil {
+			continue
+		}
+		p.groups = append(p.groups, g)
+	}
+}
+
+func (r *reader) checkCommand(key string, command []string) {
+	switch {
+	case !r.has(key):
+	case len(command) == 0 || command[0] == "":
+		r.fault(key, "has no program; write one such as [my-agent, --verbose]")
+	case len(command) == 1 && strings.Contains(command[0], " "):
+		r.fault(key, `is one word with blanks, and no shell splits it; write [my-agent, --verbose], or [sh, -c, "a script"]`)
+	}
+}
+
+// bootOf returns a BootSpec with an Env that is not nil. A change of what it returns for the same
+// file replaces all machines of the users who upgrade.
+func bootOf(g *Group, command []string) provisioning.BootSpec {
+	if g.Jobs == nil || g.Jobs.System == nil {
+		// A shell reads StartSwactorCommand, but not Args.
+		return provisioning.BootSpec{StartSwactorCommand: "env", Args: command, Env: map[string]string{}}
+	}
+	var boot provisioning.BootSpec
+	switch g.Jobs.System.Kind {
+	case Slurm:
+		boot = slurm.Boot()
+	case GitHub:
+		boot = githubprovisioning.Boot("")
+		boot.Env[phonehome.UserVariable] = "runner" // the runner refuses root
+	default:
+		boot = gitea.Boot()
+	}
+	if len(command) == 0 {
+		return boot
+	}
+	own := agents.Boot(command[0], command[1:]...)
+	if probe, ok := boot.Env[agents.ProbeVariable]; ok { // it protects jobs, whatever has started the agent
+		own.Env[agents.ProbeVariable] = probe
+	}
+	return own
+}
+
+var variablePattern = regexp.MustCompile(`^[A-Za-z_]\w*$`)
+
+// variables reads env and secretFiles.
+func (r *reader) variables(g *Group, keys groupKeys) {
+	const badName = "is not the name of a variable; write NAME: VALUE, with letters, digits and underscores in the name"
+	for _, name := range r.doc.Keys(g.Key + ".env") {
+		switch key := join(g.Key+".env", name); {
+		case !variablePattern.MatchString(name):
+			r.fault(g.Key+".env", "has a key that %s", badName) // without the key, which may be NAME=SECRET
+			continue
+		case secretVariable.MatchString(name):
+			r.fault(key, "looks like a secret, and env is kept in the store and the user data; name its file in secretFiles")
+		}
+		g.Spec.Boot.Env[name] = keys.Env[name]
+	}
+	g.Secrets = make(map[string]Secret)
+	for _, name := range r.doc.Keys(g.Key + ".secretFiles") {
+		key := join(g.Key+".secretFiles", name)
+		if !variablePattern.MatchString(name) {
+			r.fault(g.Key+".secretFiles", "has a key that %s", badName)
+			continue
+		}
+		if _, twice := keys.Env[name]; twice {
+			r.fault(key, "is also in env; remove one of them")
+		}
+		g.Secrets[name] = r.secret(key, keys.SecretFiles[name])
+	}
+}
+
+// checkShape lets the library validate the groups.
+func (r *reader) checkShape(f *File) {
+	shape := f.Shape()
+	for i := range shape.Groups {
+		// The service gives a surge to a group that has no budget for rollouts, and other settings need one.
+		if rollout := &shape.Groups[i].Rollout; rollout.Surge == 0 && rollout.MaxUnavailable == 0 {
+			rollout.Surge = 1
+		}
+	}
+	refused, ok := errors.AsType[*provisioning.ShapeError](shape.Validate())
+	if !ok {
+		return
+	}
+	for _, fault := range refused.Faults {
+		problem := strings.Replace(fault.Problem, "the shape has", "the file has", 1)
+		if strings.HasPrefix(problem, "needs an entry with a pricePerHour") {
+			problem += "; add capacity: {alternatives: [{name: main, pricePerHour: 0.5}]} with the price of a machine"
+		}
+		r.fault(keyOf(fault), "%s", problem)
+	}
+}

@@ -1,0 +1,137 @@
+// This file reads how a group scales with its job system.
+
+package config
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/agents/ci"
+	"github.com/swactor/provisioning/agents/slurm"
+)
+
+// Jobs says how a group scales. The fields mean what they mean in [agents.Config], also when they are 0.
+type Jobs struct {
+	System           *System
+	Labels, Requires []string // for Gitea and GitHub
+	Node, Prefix     string   // for Slurm
+
+	Max                                                     int
+	IdleTime, MaxJobTime, OfflineTime, BilledPer, ZeroAfter time.Duration
+
+	warm     []period
+	interval time.Duration
+}
+
+type jobsKeys struct {
+	System      string          `json:"system"`
+	Labels      []string        `json:"labels"`
+	Requires    []string        `json:"requires"`
+	Node        string          `json:"node"`
+	Prefix      string          `json:"prefix"`
+	Max         int             `json:"max"`
+	Warm        json.RawMessage `json:"warm"` // a number, or a list of periodKeys
+	IdleTime    time.Duration   `json:"idleTime"`
+	MaxJobTime  time.Duration   `json:"maxJobTime"`
+	OfflineTime time.Duration   `json:"offlineTime"`
+	BilledPer   time.Duration   `json:"billedPer"`
+	ZeroAfter   time.Duration   `json:"zeroAfter"`
+}
+
+// ScalerConfig returns the configuration of the scaler of a group with Jobs, with the Warm of a time.
+func (g *Group) ScalerConfig(system agents.System, now time.Time) agents.Config {
+	j := g.Jobs
+	return agents.Config{Group: g.Spec.GroupID, System: system, Max: j.Max, Warm: j.WarmAt(now), Interval: j.interval,
+		IdleTime: j.IdleTime, MaxJobTime: j.MaxJobTime, OfflineTime: j.OfflineTime, BilledPer: j.BilledPer, ZeroAfter: j.ZeroAfter}
+}
+
+// Cloud returns a new cloud for the nodes of a group whose system is Slurm. It does not call Slurm.
+func (g *Group) Cloud() (*slurm.Cloud, error) {
+	if g.Jobs == nil || g.Jobs.System.Kind != Slurm {
+		return nil, errors.New(g.Key + " is not a group of Slurm")
+	}
+	return slurm.NewCloud(slurm.CloudConfig{Prefix: g.Jobs.Prefix, Count: g.Jobs.Max, Node: g.Jobs.Node})
+}
+
+func (r *reader) jobs(f *File, g *Group, keys jobsKeys) *Jobs {
+	key := g.Key + ".jobs"
+	j := &Jobs{System: f.Systems[SystemName(r.refer(key+".system", keys.System, "systems"))],
+		Labels: keys.Labels, Requires: keys.Requires, Node: keys.Node, Max: keys.Max, interval: f.Home.Interval,
+		IdleTime: keys.IdleTime, MaxJobTime: keys.MaxJobTime, OfflineTime: keys.OfflineTime, BilledPer: keys.BilledPer, ZeroAfter: keys.ZeroAfter}
+	if j.Max < 1 || j.Max > provisioning.DefaultMaxNodes {
+		r.fault(key+".max", "must limit the machines of the group; set it to a number from 1 to %d", provisioning.DefaultMaxNodes)
+	}
+	j.warm = r.warm(key+".warm", keys.Warm, j.Max)
+	r.checkTimes(key, j)
+	switch {
+	case j.System == nil:
+	case j.System.Kind == Slurm:
+		j.Prefix = cmp.Or(keys.Prefix, string(g.Spec.GroupID))
+		r.refuse(key, "is for Gitea and GitHub, but this group has Slurm; remove it, and describe the machine in node", "labels", "requires")
+		r.checkNodes(f, key, j)
+	case j.System.Kind != "":
+		r.refuse(key, "is for Slurm, but this group has "+string(j.System.Kind)+"; remove it, and route jobs with labels", "node", "prefix")
+		r.addToRouter(key, g.Spec.GroupID, j)
+	}
+	return j
+}
+
+// checkTimes lets the library check each duration alone, to find its line.
+func (r *reader) checkTimes(key string, j *Jobs) {
+	check := func(name string, config agents.Config) {
+		config.Group, config.Max, config.System = "any", 1, struct{ agents.System }{}
+		if _, err := agents.New(config); err != nil {
+			_, problem, _ := strings.Cut(inOurWords(err), " ") // after the name of the field
+			r.fault(key+"."+name, "%s", strings.Replace(problem, "the Interval", "home.interval", 1))
+		}
+	}
+	check("idleTime", agents.Config{IdleTime: j.IdleTime})
+	check("maxJobTime", agents.Config{MaxJobTime: j.MaxJobTime})
+	check("billedPer", agents.Config{BilledPer: j.BilledPer})
+	check("zeroAfter", agents.Config{ZeroAfter: j.ZeroAfter})
+	if !r.hasFaults("home.interval") {
+		check("offlineTime", agents.Config{OfflineTime: j.OfflineTime, Interval: j.interval})
+	}
+}
+
+func (r *reader) checkNodes(f *File, key string, j *Jobs) {
+	accepts := func(config slurm.CloudConfig) bool {
+		_, err := slurm.NewCloud(config)
+		return err == nil
+	}
+	if !accepts(slurm.CloudConfig{Prefix: "any", Count: 1, Node: j.Node}) {
+		r.fault(key+".node", `must describe a machine as slurm.conf does, without its name, address and state; write one such as "CPUs=8 RealMemory=31000"`)
+	}
+	if !accepts(slurm.CloudConfig{Prefix: j.Prefix, Count: 1, Node: "CPUs=1"}) {
+		r.fault(key+".prefix", "%.40q cannot begin the names of nodes; set prefix to at most 20 lower-case letters, digits and hyphens, with a letter first and no digit last", j.Prefix)
+	}
+	if !accepts(slurm.CloudConfig{Prefix: "any", Count: j.Max, Node: "CPUs=1"}) {
+		r.fault(key+".max", "is more than a range of Slurm can have; use at most 5000, and add another group")
+	}
+	for _, other := range f.Groups {
+		if other.Jobs != nil && other.Jobs.Prefix == j.Prefix {
+			r.fault(key+".prefix", "%.40q is also the prefix of the group %s, and each would close the other's nodes; choose another", j.Prefix, other.Spec.GroupID)
+		}
+	}
+}
+
+func (r *reader) addToRouter(key string, id provisioning.NodeGroupID, j *Jobs) {
+	r.require(key+".labels", strings.Join(j.Labels, ""), "the labels that jobs name in runs-on, such as [linux]")
+	check := func(name string, group ci.Group) {
+		if r.hasFaults(j.System.Key) || r.hasFaults(key+".labels") || id == "" {
+			return
+		}
+		if err := j.System.try([]ci.Group{group}); err != nil {
+			r.fault(key+"."+name, "%s", inOurWords(err))
+		}
+	}
+	group := ci.Group{ID: id, Labels: j.Labels, Requires: j.Requires}
+	check("labels", ci.Group{ID: id, Labels: j.Labels})
+	check("requires", group)
+	j.System.Groups = append(j.System.Groups, group)
+}

@@ -1,0 +1,146 @@
+// This file reads the providers, and opens them.
+
+package config
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/providers"
+	"github.com/swactor/provisioning/phonehome"
+)
+
+// Site is what the service gives a provider.
+type Site = providers.Site
+
+// Provider is an account or a host that machines are rented from.
+type Provider struct {
+	Name provisioning.ProviderKind
+	Kind providers.Kind
+	// Place begins with the Kind, as in "ec2, region eu-west-1". It must not change while the provider
+	// has machines, because they would look gone and stay billed.
+	Place string
+	Key   string // its path, for [File.Errorf]
+
+	source   *source
+	settings providers.Settings
+	secrets  map[string]Secret // by their keys within the settings
+	userData userData
+	groups   []*Group // those that may rent from it
+}
+
+type providerKeys struct {
+	providers.Choice
+	UserDataFile string `json:"userDataFile"`
+}
+
+func (r *reader) providers(all map[string]providerKeys) map[provisioning.ProviderKind]*Provider {
+	read := make(map[provisioning.ProviderKind]*Provider)
+	for _, name := range r.doc.Keys("providers") {
+		keys, key := all[name], join("providers", name)
+		p := &Provider{Name: provisioning.ProviderKind(name), Key: key, source: r.source, secrets: make(map[string]Secret),
+			userData: r.userData(key, keys.UserDataFile)}
+		read[p.Name] = p
+		chosen := keys.Chosen()
+		set := slices.DeleteFunc(r.doc.Keys(key), func(kind string) bool { return chosen[providers.Kind(kind)] == nil })
+		p.Kind = providers.Kind(r.kindOf(key, set, "{ec2: {region: eu-west-1}} or {local: {}}"))
+		r.checkName(key, name)
+		if p.settings = chosen[p.Kind]; p.settings == nil {
+			continue
+		}
+		p.settings.Check(settingsChecker{r, p})
+		p.Place = string(p.Kind) + ", " + p.settings.Place()
+		if !providers.IsBuilt(p.settings) {
+			r.fault(key+"."+string(p.Kind), providers.NotBuilt)
+		}
+	}
+	return read
+}
+
+// settingsChecker is the [providers.Checker] of one provider.
+type settingsChecker struct {
+	r *reader
+	p *Provider
+}
+
+func (c settingsChecker) path(key string) string { return c.p.Key + "." + string(c.p.Kind) + "." + key }
+
+func (c settingsChecker) Fault(key, problem string)       { c.r.fault(c.path(key), "%s", problem) }
+func (c settingsChecker) Require(key, value, what string) { c.r.require(c.path(key), value, what) }
+func (c settingsChecker) Secret(key, file string)         { c.p.secrets[key] = c.r.secret(c.path(key), file) }
+
+func (c settingsChecker) URL(key, value string, schemes ...string) {
+	c.r.url(c.path(key), value, schemes...)
+}
+
+// Open reads the provider's secrets, its user data and that of its groups, and returns the provider.
+// It rents nothing. The error has the line.
+func (p *Provider) Open(ctx context.Context, site Site) (phonehome.Provider, error) {
+	in, err := p.inputs()
+	if err != nil {
+		return nil, err
+	}
+	in.Site = site
+	provider, err := providers.Open(ctx, p.settings, in)
+	if err != nil {
+		return nil, p.source.errorf(p.Key, "%w", err)
+	}
+	return provider, nil
+}
+
+func (p *Provider) inputs() (providers.Inputs, error) {
+	in := providers.Inputs{FileDir: p.source.dir, Secrets: make(map[string]string), GroupData: make(map[provisioning.NodeGroupID]string)}
+	var faults []error
+	keep := func(text string, err error) string {
+		faults = append(faults, err)
+		return text
+	}
+	for _, key := range slices.Sorted(maps.Keys(p.secrets)) {
+		in.Secrets[key] = keep(p.secrets[key].Read())
+	}
+	in.UserData = keep(p.readUserData(p.userData, false))
+	for _, g := range p.groups {
+		if text := keep(p.readUserData(g.userData, true)); text != "" {
+			in.GroupData[g.Spec.GroupID] = text
+		}
+	}
+	return in, errors.Join(faults...)
+}
+
+// userData is the name of a file with user data, or empty, and the key that has it.
+type userData struct{ key, name string }
+
+func (r *reader) userData(object, name string) userData {
+	key := object + ".userDataFile"
+	if strings.HasPrefix(name, "#") || strings.Contains(name, "\n") {
+		r.fault(key, "looks like the user data itself; put that into a file of its own, and write the name of the file here")
+	}
+	r.checkPath(key, name)
+	return userData{key, name}
+}
+
+func (p *Provider) readUserData(file userData, ofGroup bool) (string, error) {
+	if file.name == "" {
+		return "", nil
+	}
+	content, err := readAtMost(beside(p.source.dir, file.name), MaxSize+1)
+	if err != nil {
+		return "", p.source.errorf(file.key, "%w; name a file that the user of the service can read", err)
+	}
+	if len(content) > MaxSize {
+		return "", p.source.errorf(file.key, "the file has more than 1 MiB; put large things into the image")
+	}
+	// A machine cannot run a script whose first line ends as on Windows.
+	text := strings.TrimLeft(string(content), "\ufeff \t\r\n")
+	if strings.HasPrefix(text, "#") {
+		text = strings.ReplaceAll(text, "\r\n", "\n")
+	}
+	if err := providers.CheckUserData(p.settings, text, ofGroup); err != nil {
+		return "", p.source.errorf(file.key, "%w", err)
+	}
+	return text, nil
+}

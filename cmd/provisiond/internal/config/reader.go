@@ -1,0 +1,230 @@
+// This file decodes the text, and collects the mistakes of all parts.
+
+package config
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/contrib/strictyaml"
+)
+
+const (
+	// maxDecodeFaults is the number of faults at which ParseDocument stops reading.
+	maxDecodeFaults = 20
+	maxFaults       = 50
+	// maxEntries limits the providers, the systems and the groups, because some checks compare all pairs.
+	maxEntries = 500
+)
+
+// reader turns the keys of a file into a File.
+type reader struct {
+	*source
+	faults []Fault
+	// explained has the keys whose mistake is known. What follows from it is not reported: a file with
+	// "regoin" is not also told that "region" is missing.
+	explained []string
+}
+
+func (r *reader) err() error { return sorted(r.faults) }
+
+var (
+	yamlError  = regexp.MustCompile(`(?s)^strictyaml: invalid file: (?:yaml: )?(?:line (\d+): )?(.*)`)
+	suggestion = regexp.MustCompile(`did you mean "(\w+)"\?$|it belongs in "(\w+)"$`)
+)
+
+// decode reports whether it has read the whole text. The keys may still have had mistakes.
+func (r *reader) decode(text []byte, keys *fileKeys) bool {
+	refuse := func(line int, problem string) bool {
+		r.faults = append(r.faults, Fault{File: r.path, Line: line, Problem: problem})
+		return false
+	}
+	if len(text) > MaxSize {
+		return refuse(1, "the file has more than 1 MiB; put long texts into files of their own, as with userDataFile")
+	}
+	converted, err := strictyaml.ToJSON(text)
+	switch {
+	case err != nil && strings.Contains(err.Error(), "the file expands to"), len(converted) > MaxSize:
+		return refuse(1, "the file expands to more than 1 MiB; use fewer aliases")
+	case err != nil:
+		return refuse(explainYAML(err))
+	}
+	var faults []provisioning.DocumentFault
+	r.doc, faults = provisioning.ParseDocument(converted, keys)
+	if len(faults) > 0 && faults[0].Path == "" {
+		return refuse(faults[0].Line, `the file has no keys; write lines such as "run: lab", or start from "provisiond init"`)
+	}
+	r.addDecodeFaults(faults)
+	for _, key := range []string{"providers", "systems", "groups"} {
+		if n := len(r.doc.Keys(key)); n > maxEntries {
+			r.fault(key, "has %d entries; at most %d are allowed", n, maxEntries)
+			return false
+		}
+	}
+	return len(faults) < maxDecodeFaults
+}
+
+func explainYAML(err error) (line int, problem string) {
+	parts := yamlError.FindStringSubmatch(err.Error())
+	if parts == nil {
+		return 1, err.Error()
+	}
+	line, _ = strconv.Atoi(parts[1]) // the parser names no line for a fault in the first
+	switch problem = parts[2]; {
+	case problem == "it is empty":
+		problem = `the file is empty; "provisiond init" writes one`
+	case strings.Contains(problem, "UTF-8"), strings.Contains(problem, "control characters"):
+		problem += "; save the file as plain text in UTF-8"
+	case !strings.Contains(problem, ";"):
+		problem += "; check the indentation, the brackets and the quotes here"
+	}
+	return max(line, 1), problem
+}
+
+func (r *reader) addDecodeFaults(faults []provisioning.DocumentFault) {
+	for _, f := range faults {
+		parent, name := split(f.Path)
+		r.explained = append(r.explained, f.Path)
+		meant := suggestion.FindStringSubmatch(f.Problem)
+		switch {
+		case meant != nil && meant[1] != "":
+			r.explained = append(r.explained, parent+meant[1])
+		case meant != nil:
+			r.explained = append(r.explained, parent+meant[2]+"."+name)
+		}
+		switch isUnknown := strings.HasPrefix(f.Problem, "is not a known key"); {
+		case isUnknown && secretKey.MatchString(name):
+			f.Problem = secretRemedy(f.Problem)
+		case strings.HasPrefix(f.Problem, "is null"):
+			f.Problem = "has no value; write one after a colon and a blank, {} for no settings, or remove the key"
+		}
+		r.faults = append(r.faults, Fault{r.path, f.Line, f.Path, f.Problem})
+	}
+}
+
+// split returns the path before the last key, with its final dot, and that key.
+func split(path string) (parent, name string) {
+	i := strings.LastIndexByte(path, '.') + 1
+	return path[:i], path[i:]
+}
+
+// isWithin reports whether a key is outer, or a part of it.
+func isWithin(key, outer string) bool {
+	rest, ok := strings.CutPrefix(key, outer)
+	return ok && (rest == "" || rest[0] == '.' || rest[0] == '[')
+}
+
+// fault reports a mistake, unless it follows from one that is known.
+func (r *reader) fault(key, format string, args ...any) {
+	r.faultAt(r.doc.Line(key), key, fmt.Sprintf(format, args...))
+}
+
+func (r *reader) faultAt(line int, key, problem string) {
+	follows := func(known string) bool { return isWithin(key, known) }
+	isSame := func(f Fault) bool { return f.Key == key }
+	if len(r.faults) < maxFaults && !slices.ContainsFunc(r.explained, follows) && !slices.ContainsFunc(r.faults, isSame) {
+		r.faults = append(r.faults, Fault{r.path, line, key, problem})
+	}
+}
+
+// hasFaults reports whether a key or one of its parts has a known mistake.
+func (r *reader) hasFaults(key string) bool {
+	return slices.ContainsFunc(r.explained, func(known string) bool { return isWithin(known, key) || isWithin(key, known) }) ||
+		slices.ContainsFunc(r.faults, func(f Fault) bool { return isWithin(f.Key, key) })
+}
+
+// has reports whether the file has a key.
+func (r *reader) has(key string) bool {
+	parent, name := split(key)
+	return slices.Contains(r.doc.Keys(strings.TrimSuffix(parent, ".")), name)
+}
+
+func (r *reader) require(key, value, what string) {
+	if strings.TrimSpace(value) == "" {
+		r.fault(key, "is missing; set it to %s", what)
+	}
+}
+
+// refuse reports each of the named keys that an object has.
+func (r *reader) refuse(object, problem string, names ...string) {
+	for _, name := range names {
+		if r.has(object + "." + name) {
+			r.fault(object+"."+name, "%s", problem)
+		}
+	}
+}
+
+// namePattern is for providers and systems, whose names are also used for directories and in URLs.
+var namePattern = regexp.MustCompile(`^[a-z][a-z0-9-]{0,19}$`)
+
+func (r *reader) checkName(key, name string) {
+	if !namePattern.MatchString(name) {
+		r.fault(key, "is not a valid name; use at most 20 lower-case letters, digits and hyphens, with a letter first")
+	}
+}
+
+// refer returns the entry of a section, such as "providers", that a key names. If the key is left out
+// and the section has one entry, it returns that. After a mistake it returns "".
+func (r *reader) refer(key, name, section string) string {
+	names := r.doc.Keys(section)
+	switch {
+	case slices.Contains(names, name):
+		return name
+	case name == "" && len(names) == 1:
+		return names[0]
+	case slices.Contains(r.explained, section):
+	case len(names) == 0:
+		r.fault(key, "the file has no %s; add one below the key %q", section, section)
+	case name == "":
+		r.fault(key, "is missing, and the file has several %s; set it to one of %s", section, listOf(names))
+	default:
+		r.fault(key, "%.40q is not among the %s of the file; use one of %s", name, section, listOf(names))
+	}
+	return ""
+}
+
+func listOf(names []string) string { return fmt.Sprintf("%.300s", strings.Join(names, ", ")) }
+
+// kindOf returns the only one of the kinds that an entry has set, or "".
+func (r *reader) kindOf(key string, set []string, example string) string {
+	switch {
+	case len(set) == 1:
+		return set[0]
+	case len(set) > 1:
+		r.fault(key, "has the kinds %s; keep one, and give each other its own entry", listOf(set))
+	case !r.hasFaults(key):
+		r.fault(key, "has no kind; write one with its settings, such as %s", example)
+	}
+	return ""
+}
+
+// url returns a valid address, or nil. Without schemes, any will do. No fault repeats the address,
+// which may have a password.
+func (r *reader) url(key, text string, schemes ...string) *url.URL {
+	if text == "" {
+		return nil
+	}
+	u, err := url.Parse(text)
+	if err != nil || u.Scheme == "" || len(schemes) > 0 && (!slices.Contains(schemes, u.Scheme) || u.Hostname() == "") {
+		r.fault(key, "is not an address; write it as %s://HOST, with a port and a path if it needs them", cmp.Or(append(schemes, "SCHEME")...))
+		return nil
+	}
+	if _, hasPassword := u.User.Password(); hasPassword || u.User != nil && len(schemes) > 0 {
+		r.fault(key, "has a user or a password; remove it, because no secret may be in this file")
+		return nil
+	}
+	return u
+}
+
+// checkPath refuses the name of a file that only a shell would understand.
+func (r *reader) checkPath(key, name string) {
+	if strings.HasPrefix(name, "~") || strings.HasPrefix(name, "$") || strings.Contains(name, "${") {
+		r.fault(key, "has a ~ or a variable, which are not expanded; write the full path")
+	}
+}

@@ -1,0 +1,121 @@
+// Package providers has the settings of each kind of provider, as the configuration file spells
+// them, and opens a provider from them.
+//
+// Azure, Compute Engine, libvirt, OpenStack and vSphere have large SDKs, so only a build with the
+// tag "all" can open them. Every build knows their settings.
+package providers
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/phonehome"
+)
+
+// Kind is the key of a kind of provider in the file, such as "ec2".
+type Kind string
+
+// Choice has a field for each kind. A provider of the file sets exactly one.
+type Choice struct {
+	Local     *Local     `json:"local"`
+	Command   *Command   `json:"command"`
+	EC2       *EC2       `json:"ec2"`
+	Hetzner   *Hetzner   `json:"hetzner"`
+	VastAI    *VastAI    `json:"vastai"`
+	Azure     *Azure     `json:"azure"`
+	GCE       *GCE       `json:"gce"`
+	Libvirt   *Libvirt   `json:"libvirt"`
+	OpenStack *OpenStack `json:"openstack"`
+	VSphere   *VSphere   `json:"vsphere"`
+}
+
+// Chosen returns the settings of the kinds that are set.
+func (c Choice) Chosen() map[Kind]Settings {
+	chosen := make(map[Kind]Settings)
+	add := func(kind Kind, isSet bool, settings Settings) {
+		if isSet {
+			chosen[kind] = settings
+		}
+	}
+	add("local", c.Local != nil, c.Local)
+	add("command", c.Command != nil, c.Command)
+	add("ec2", c.EC2 != nil, c.EC2)
+	add("hetzner", c.Hetzner != nil, c.Hetzner)
+	add("vastai", c.VastAI != nil, c.VastAI)
+	add("azure", c.Azure != nil, c.Azure)
+	add("gce", c.GCE != nil, c.GCE)
+	add("libvirt", c.Libvirt != nil, c.Libvirt)
+	add("openstack", c.OpenStack != nil, c.OpenStack)
+	add("vsphere", c.VSphere != nil, c.VSphere)
+	return chosen
+}
+
+// Settings are those of one provider.
+type Settings interface {
+	// Check reports the mistakes that it can find without a file or a call.
+	Check(Checker)
+	// Place says where the machines are. With another place they would look gone, and stay billed.
+	Place() string
+}
+
+// Checker takes the findings of [Settings.Check]. A key is relative to the settings.
+type Checker interface {
+	// Fault reports a mistake, as "what is wrong; the remedy".
+	Fault(key, problem string)
+	// Require reports a missing key if value is empty. what describes the value, with an example.
+	Require(key, value, what string)
+	// URL checks an address, which must have one of the schemes and no password.
+	URL(key, value string, schemes ...string)
+	// Secret declares the file of a secret, whose content [Inputs] then has under the key.
+	Secret(key, file string)
+}
+
+// Site is what the service gives a provider.
+type Site struct {
+	// Dir is a directory of this provider alone. Local machines live in it.
+	Dir string
+	// Script returns the script that a new machine runs, such as [phonehome.Config.Script].
+	Script func(provisioning.CreateLeaseRequest) string
+}
+
+// Inputs are what a provider needs beside its settings.
+type Inputs struct {
+	Site
+	// FileDir is the directory of the configuration file.
+	FileDir string
+	// Secrets has the content of the files that Check has declared, by their keys.
+	Secrets map[string]string
+	// UserData is for all machines, and GroupData for those of one group.
+	UserData  string
+	GroupData map[provisioning.NodeGroupID]string
+}
+
+// opener is implemented by the settings whose provider is in this build.
+type opener interface {
+	open(context.Context, Inputs) (phonehome.Provider, error)
+}
+
+// NotBuilt is the problem of settings for which [IsBuilt] is false.
+const NotBuilt = `is not in this build of provisiond; install it with "go install -tags all"`
+
+// IsBuilt reports whether this build can open a provider with these settings.
+func IsBuilt(s Settings) bool {
+	_, ok := s.(opener)
+	return ok
+}
+
+// Open returns a provider. It rents nothing. Only OpenStack makes a call, to log in.
+func Open(ctx context.Context, s Settings, in Inputs) (phonehome.Provider, error) {
+	built, ok := s.(opener)
+	if !ok {
+		return nil, fmt.Errorf("this kind of provider %s", NotBuilt)
+	}
+	provider, err := built.open(ctx, in)
+	if err != nil {
+		return nil, err // not provider, which is a nil pointer in an interface
+	}
+	return provider, nil
+}
+
+type request = provisioning.CreateLeaseRequest

@@ -1,0 +1,169 @@
+// This file has the providers that are in every build.
+
+package providers
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"fmt"
+	"net/http"
+	"net/url"
+	"path/filepath"
+	"strings"
+
+	commandprovisioning "github.com/swactor/provisioning/contrib/command"
+	ec2provisioning "github.com/swactor/provisioning/contrib/ec2"
+	hetznerprovisioning "github.com/swactor/provisioning/contrib/hetzner"
+	vastprovisioning "github.com/swactor/provisioning/contrib/vastai"
+	"github.com/swactor/provisioning/phonehome"
+	"github.com/swactor/provisioning/phonehome/localmachine"
+)
+
+// Local makes machines that are processes of this host.
+type Local struct{}
+
+func (*Local) Check(Checker) {}
+func (*Local) Place() string { return "this host" }
+
+func (*Local) open(_ context.Context, in Inputs) (phonehome.Provider, error) {
+	return localmachine.New(localmachine.Config{Dir: in.Dir, Script: in.scriptAfter(in.UserData)})
+}
+
+// Command rents through a program of the user; see [commandprovisioning.Config].
+type Command struct {
+	Program []string `json:"program"`
+	Reads   []string `json:"reads"`
+	Get     bool     `json:"get"`
+	Shell   bool     `json:"shell"`
+}
+
+func (s *Command) Check(c Checker) {
+	c.Require("program", strings.Join(s.Program, ""), "the program and its first arguments, such as [./rent.sh]")
+}
+
+// Place has the arguments too, because they may choose an account or a region.
+func (s *Command) Place() string { return fmt.Sprintf("program %q", s.Program) }
+
+func (s *Command) open(_ context.Context, in Inputs) (phonehome.Provider, error) {
+	program := append([]string(nil), s.Program...)
+	if strings.Contains(program[0], "/") && !filepath.IsAbs(program[0]) {
+		program[0] = filepath.Join(in.FileDir, program[0])
+	}
+	return commandprovisioning.New(commandprovisioning.Config{Command: program, Reads: s.Reads, Get: s.Get, Shell: s.Shell,
+		UserData: in.UserData, Script: in.scriptAfter("")})
+}
+
+// EC2 rents from Amazon; see [ec2provisioning.Config]. The credentials and the address of the API
+// come from the usual environment of the SDK.
+type EC2 struct {
+	Region          string            `json:"region"`
+	Subnet          string            `json:"subnet"`
+	ZoneSubnets     map[string]string `json:"zoneSubnets"`
+	SecurityGroups  []string          `json:"securityGroups"`
+	InstanceProfile string            `json:"instanceProfile"`
+	SSHKey          string            `json:"sshKey"` // the name of a key pair
+}
+
+func (s *EC2) Check(c Checker) {
+	c.Require("region", s.Region, "the region of the machines, such as eu-west-1")
+	if s.Region == "" {
+		return
+	}
+	// New checks the forms of the names and IDs, and makes no call. Each is tried alone, to find its line.
+	accepts := func(key, remedy string, config ec2provisioning.Config) {
+		config.Region, config.URL = cmp.Or(config.Region, "eu-west-1"), "https://ec2.invalid"
+		config.Script = func(request) string { return "" }
+		config.HTTPClient = http.DefaultClient // or New would read AWS_CA_BUNDLE
+		if _, err := ec2provisioning.New(config); err != nil {
+			c.Fault(key, "is not valid; "+remedy)
+		}
+	}
+	accepts("region", "write a region such as eu-west-1", ec2provisioning.Config{Region: s.Region})
+	accepts("subnet", "write an ID such as subnet-0a1b2c3d", ec2provisioning.Config{Subnet: s.Subnet})
+	accepts("securityGroups", "write IDs such as [sg-0a1b2c3d]", ec2provisioning.Config{SecurityGroups: s.SecurityGroups})
+	if len(s.ZoneSubnets) > 0 {
+		accepts("zoneSubnets", "write zones of the region with IDs, such as {eu-west-1a: subnet-0a1b2c3d}",
+			ec2provisioning.Config{Region: s.Region, ZoneSubnets: s.ZoneSubnets})
+	}
+}
+
+func (s *EC2) Place() string { return "region " + s.Region }
+
+func (s *EC2) open(_ context.Context, in Inputs) (phonehome.Provider, error) {
+	return ec2provisioning.New(ec2provisioning.Config{
+		Region: s.Region, Subnet: s.Subnet, ZoneSubnets: s.ZoneSubnets, SecurityGroups: s.SecurityGroups, InstanceProfile: s.InstanceProfile,
+		RequireIMDSv2: true, // the user data has the machine's credential
+		DeleteDisks:   true, // a volume that its image keeps would stay billed
+		UserData:      in.UserData, Script: in.Script,
+		Launch: func(req request) url.Values {
+			launch := url.Values{}
+			if s.SSHKey != "" {
+				launch.Set("KeyName", s.SSHKey)
+			}
+			if text := in.GroupData[req.Spec.GroupID]; text != "" {
+				launch.Set("UserData", base64.StdEncoding.EncodeToString([]byte(text)))
+			}
+			return launch
+		},
+	})
+}
+
+// Hetzner rents from Hetzner Cloud; see [hetznerprovisioning.Config].
+type Hetzner struct {
+	TokenFile string  `json:"tokenFile"`
+	SSHKey    string  `json:"sshKey"`
+	Networks  []int64 `json:"networks"`
+	Firewalls []int64 `json:"firewalls"`
+	URL       string  `json:"url"`
+}
+
+func (s *Hetzner) Check(c Checker) {
+	c.Require("tokenFile", s.TokenFile, "the name of a file with an API token that may write")
+	c.Secret("tokenFile", s.TokenFile)
+	c.URL("url", s.URL, "https", "http")
+}
+
+// Place cannot name the project, which only the token knows.
+func (s *Hetzner) Place() string { return cmp.Or(s.URL, "https://api.hetzner.cloud/v1") }
+
+func (s *Hetzner) open(_ context.Context, in Inputs) (phonehome.Provider, error) {
+	return hetznerprovisioning.New(hetznerprovisioning.Config{
+		Token: in.Secrets["tokenFile"], SSHKey: s.SSHKey, URL: s.URL, UserData: in.UserData, Script: in.Script,
+		Server: func(req request) map[string]any {
+			server := make(map[string]any)
+			if len(s.Networks) > 0 {
+				server["networks"] = s.Networks
+			}
+			var firewalls []map[string]int64
+			for _, id := range s.Firewalls {
+				firewalls = append(firewalls, map[string]int64{"firewall": id})
+			}
+			if firewalls != nil {
+				server["firewalls"] = firewalls
+			}
+			if text := in.GroupData[req.Spec.GroupID]; text != "" {
+				server["user_data"] = text
+			}
+			return server
+		},
+	})
+}
+
+// VastAI rents containers from vast.ai; see [vastprovisioning.Config].
+type VastAI struct {
+	TokenFile string `json:"tokenFile"`
+	URL       string `json:"url"`
+}
+
+func (s *VastAI) Check(c Checker) {
+	c.Require("tokenFile", s.TokenFile, "the name of a file with an API key")
+	c.Secret("tokenFile", s.TokenFile)
+	c.URL("url", s.URL, "https", "http")
+}
+
+func (s *VastAI) Place() string { return cmp.Or(s.URL, "https://console.vast.ai") }
+
+func (s *VastAI) open(_ context.Context, in Inputs) (phonehome.Provider, error) {
+	return vastprovisioning.New(vastprovisioning.Config{APIKey: in.Secrets["tokenFile"], URL: s.URL, Script: in.scriptAfter(in.UserData)})
+}
