@@ -72,7 +72,7 @@ func (f *File) Locate(err error) error {
 	}
 	var faults []Fault
 	for _, fault := range refused.Faults {
-		faults = append(faults, f.source.faultOf(keyOf(fault), fault.Problem))
+		faults = append(faults, f.source.faultOf(keyOf(fault), strings.ReplaceAll(fault.Problem, "Config.Reads", "reads")))
 	}
 	return sorted(faults)
 }

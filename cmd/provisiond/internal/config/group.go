@@ -12,11 +12,6 @@ import (
 	"strings"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/agents"
-	"github.com/swactor/provisioning/agents/gitea"
-	"github.com/swactor/provisioning/agents/slurm"
-	githubprovisioning "github.com/swactor/provisioning/contrib/github"
-	"github.com/swactor/provisioning/phonehome"
 )
 
 // Group is one kind of machine, with a fixed count or with jobs.
@@ -41,6 +36,7 @@ type groupKeys struct {
 	Count        int                    `json:"count"`
 	Jobs         jobsKeys               `json:"jobs"`
 	Command      []string               `json:"command"`
+	ReadyCommand []string               `json:"readyCommand"`
 	Env          map[string]string      `json:"env"`
 	SecretFiles  map[string]string      `json:"secretFiles"`
 	UserDataFile string                 `json:"userDataFile"`
@@ -88,6 +84,7 @@ func (r *reader) groups(f *File, all map[string]groupKeys) {
 		switch hasJobs := r.has(key + ".jobs"); {
 		case hasJobs:
 			r.refuse(key, "is set together with jobs, which choose the count; remove it, and use jobs.max and jobs.warm", "count")
+			r.refuse(key, "is for a fixed group; remove it, because the job system says when an agent is ready", "readyCommand")
 			g.Jobs = r.jobs(f, g, keys.Jobs)
 		case r.hasFaults(key + ".jobs"): // misspelled
 		case !r.has(key + ".count"):
@@ -97,7 +94,12 @@ func (r *reader) groups(f *File, all map[string]groupKeys) {
 			r.refuse(key, "needs jobs, because secrets travel with the enrollment of an agent; let the command fetch them instead", "secretFiles")
 		}
 		r.checkCommand(key+".command", keys.Command)
-		g.Spec.Boot = bootOf(g, keys.Command)
+		r.checkCommand(key+".readyCommand", keys.ReadyCommand)
+		if g.Jobs != nil && g.Jobs.System != nil {
+			g.Spec.Boot = agentBoot(g.Jobs.System.Kind, keys.Command)
+		} else {
+			g.Spec.Boot = fixedBoot(keys.Command, keys.ReadyCommand)
+		}
 		r.variables(g, keys)
 		f.Groups = append(f.Groups, g)
 	}
@@ -116,11 +118,9 @@ func (r *reader) place(f *File, g *Group, named string) {
 		g.Spec.Provider = provisioning.ProviderKind(r.refer(g.Key+".provider", named, "providers"))
 	}
 	for _, name := range g.Providers() {
-		p := f.Providers[name]
-		if p == nil {
-			continue
+		if p := f.Providers[name]; p != nil {
+			p.groups = append(p.groups, g)
 		}
-		p.groups = append(p.groups, g)
 	}
 }
 
@@ -134,33 +134,6 @@ func (r *reader) checkCommand(key string, command []string) {
 	}
 }
 
-// bootOf returns a BootSpec with an Env that is not nil. A change of what it returns for the same
-// file replaces all machines of the users who upgrade.
-func bootOf(g *Group, command []string) provisioning.BootSpec {
-	if g.Jobs == nil || g.Jobs.System == nil {
-		// A shell reads StartSwactorCommand, but not Args.
-		return provisioning.BootSpec{StartSwactorCommand: "env", Args: command, Env: map[string]string{}}
-	}
-	var boot provisioning.BootSpec
-	switch g.Jobs.System.Kind {
-	case Slurm:
-		boot = slurm.Boot()
-	case GitHub:
-		boot = githubprovisioning.Boot("")
-		boot.Env[phonehome.UserVariable] = "runner" // the runner refuses root
-	default:
-		boot = gitea.Boot()
-	}
-	if len(command) == 0 {
-		return boot
-	}
-	own := agents.Boot(command[0], command[1:]...)
-	if probe, ok := boot.Env[agents.ProbeVariable]; ok { // it protects jobs, whatever has started the agent
-		own.Env[agents.ProbeVariable] = probe
-	}
-	return own
-}
-
 var variablePattern = regexp.MustCompile(`^[A-Za-z_]\w*$`)
 
 // variables reads env and secretFiles.
@@ -171,6 +144,8 @@ func (r *reader) variables(g *Group, keys groupKeys) {
 		case !variablePattern.MatchString(name):
 			r.fault(g.Key+".env", "has a key that %s", badName) // without the key, which may be NAME=SECRET
 			continue
+		case secretVariable.MatchString(name) && g.Jobs == nil:
+			r.fault(key, "looks like a secret, and env is kept in the store and the user data; let the command fetch it instead")
 		case secretVariable.MatchString(name):
 			r.fault(key, "looks like a secret, and env is kept in the store and the user data; name its file in secretFiles")
 		}
@@ -185,6 +160,9 @@ func (r *reader) variables(g *Group, keys groupKeys) {
 		}
 		if _, twice := keys.Env[name]; twice {
 			r.fault(key, "is also in env; remove one of them")
+		}
+		if name == "AGENT_NAME" {
+			r.fault(key, "is set by the service; choose another name")
 		}
 		g.Secrets[name] = r.secret(key, keys.SecretFiles[name])
 	}

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -74,6 +75,12 @@ func (r *reader) jobs(f *File, g *Group, keys jobsKeys) *Jobs {
 		j.Prefix = cmp.Or(keys.Prefix, string(g.Spec.GroupID))
 		r.refuse(key, "is for Gitea and GitHub, but this group has Slurm; remove it, and describe the machine in node", "labels", "requires")
 		r.checkNodes(f, key, j)
+		isLocal := func(name provisioning.ProviderKind) bool {
+			return f.Providers[name] != nil && f.Providers[name].Kind == "local"
+		}
+		if slices.ContainsFunc(g.Providers(), isLocal) && !r.has(g.Key+".command") {
+			r.fault(g.Key+".command", `is missing, and on local machines the start script of Slurm would rename this host; write one that runs slurmd -D -b -N "$AGENT_NAME"`)
+		}
 	case j.System.Kind != "":
 		r.refuse(key, "is for Slurm, but this group has "+string(j.System.Kind)+"; remove it, and route jobs with labels", "node", "prefix")
 		r.addToRouter(key, g.Spec.GroupID, j)

@@ -92,6 +92,16 @@ func (p *Provider) Open(ctx context.Context, site Site) (phonehome.Provider, err
 	return provider, nil
 }
 
+// Digest changes if Open would return another provider: with the settings, and with the contents of
+// the secrets and the user data. Do not show or store it, because it follows from the secrets.
+func (p *Provider) Digest() (Digest, error) {
+	in, err := p.inputs()
+	if err != nil {
+		return Digest{}, err
+	}
+	return digestOf(p.Kind, p.settings, in.Secrets, in.UserData, in.GroupData)
+}
+
 func (p *Provider) inputs() (providers.Inputs, error) {
 	in := providers.Inputs{FileDir: p.source.dir, Secrets: make(map[string]string), GroupData: make(map[provisioning.NodeGroupID]string)}
 	var faults []error

@@ -10,8 +10,11 @@ import (
 	"net/http"
 	"net/url"
 	"path/filepath"
+	"reflect"
+	"slices"
 	"strings"
 
+	"github.com/swactor/provisioning"
 	commandprovisioning "github.com/swactor/provisioning/contrib/command"
 	ec2provisioning "github.com/swactor/provisioning/contrib/ec2"
 	hetznerprovisioning "github.com/swactor/provisioning/contrib/hetzner"
@@ -40,13 +43,23 @@ type Command struct {
 
 func (s *Command) Check(c Checker) {
 	c.Require("program", strings.Join(s.Program, ""), "the program and its first arguments, such as [./rent.sh]")
+	var fields []string
+	for field := range reflect.TypeFor[provisioning.NodeShape]().Fields() {
+		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+		fields = append(fields, name)
+	}
+	for i, name := range s.Reads {
+		if !slices.Contains(fields, name) {
+			c.Fault(fmt.Sprintf("reads[%d]", i), "is not a key of a shape; use "+strings.Join(fields, ", "))
+		}
+	}
 }
 
 // Place has the arguments too, because they may choose an account or a region.
 func (s *Command) Place() string { return fmt.Sprintf("program %q", s.Program) }
 
 func (s *Command) open(_ context.Context, in Inputs) (phonehome.Provider, error) {
-	program := append([]string(nil), s.Program...)
+	program := slices.Clone(s.Program)
 	if strings.Contains(program[0], "/") && !filepath.IsAbs(program[0]) {
 		program[0] = filepath.Join(in.FileDir, program[0])
 	}
