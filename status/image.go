@@ -4,7 +4,10 @@ package status
 
 import (
 	"cmp"
+	"fmt"
+	"maps"
 	"slices"
+	"strings"
 
 	"github.com/swactor/provisioning"
 )
@@ -72,4 +75,24 @@ func imageNames(g *provisioning.NodeGroupSpec) (names []string) {
 		names = append(names, cmp.Or(a.Shape.Image, g.Shape.Image))
 	}
 	return names
+}
+
+// desiredImages returns the images that each group desires, as one text.
+func desiredImages(c *provisioning.Controller) map[provisioning.NodeGroupID]string {
+	images := make(map[provisioning.NodeGroupID]string)
+	for _, g := range c.Shape().Groups {
+		images[g.GroupID] = strings.Join(slices.Compact(slices.Sorted(slices.Values(imageNames(&g)))), ", ")
+	}
+	return images
+}
+
+// imageChanges describes the groups that two results of desiredImages both have, and in which they differ.
+func imageChanges(before, after map[provisioning.NodeGroupID]string) string {
+	var changes []string
+	for _, id := range slices.Sorted(maps.Keys(after)) {
+		if old, existed := before[id]; existed && old != after[id] {
+			changes = append(changes, fmt.Sprintf("The image of %s changes from %q to %q.", id, old, after[id]))
+		}
+	}
+	return strings.Join(changes, " ")
 }

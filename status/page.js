@@ -145,6 +145,7 @@ function showGroups() {
       parts.images = make("p", box, undefined, "images");
       parts.alternatives = make("p", box, undefined, "soft");
       parts.halt = make("pre", box);
+      parts.boot = make("p", box, undefined, "boot");
       parts.pool = make("p", box);
       parts.cells = make("div", box, undefined, "cells");
       parts.cells.dataset.group = name;
@@ -157,6 +158,7 @@ function showGroups() {
     parts.alternatives.textContent = alternatives.map(aboutAlternative).join(" · ");
     parts.halt.hidden = !g?.halted; // the slot that failed may be gone
     redraw(parts.halt, next => next.append(g?.haltReason || ""));
+    showFailedBoot(parts.boot, entryOf(data.failedBoots, name));
     showCells(parts, states.get(name) || "", entryOf(data.activity, name) || "", totals);
     const pool = poolOf(name);
     parts.pool.hidden = !pool;
@@ -204,6 +206,16 @@ function showImages(line, images, halted) {
     const role = image.desired ? (halted && !image.fallback ? "desired, halted" : "desired") : image.fallback ? "fallback" : "old";
     next.append(` (${role})` + (data.slots.length ? ` works on ${count(image.working)}` : ""));
   }));
+}
+
+/** @type {(line: HTMLElement, boot?: BootLog) => void} */
+function showFailedBoot(line, boot) {
+  line.hidden = !boot;
+  redraw(line, next => {
+    if (!boot) return;
+    next.append(`Last failed boot: ${boot.node}, ${ago(boot.failedAt)} ago. `);
+    make("button", next, "Show its log").dataset.node = boot.node;
+  });
 }
 
 /** @type {(a: {name: string, machines: number, reason?: string}) => string} */

@@ -5,6 +5,7 @@
  *   rentedAt?: string, rentedFor?: string, alternative?: string, pricePerHour?: number}} Machine
  * @typedef {{node?: string, state: string, leaving?: string, machine?: Machine, activity?: string, jobs?: string[], moreJobs?: number,
  *   agent?: string, awaitsAgent?: boolean}} Entry
+ * @typedef {{node: string, attempt: number, failedAt?: string, reason?: string, text?: string}} BootLog
  * @typedef {[string, string | number | undefined]} Fact
  */
 
@@ -47,6 +48,20 @@ function showFailure({ failure, failedReason, cause, ready }) {
   byId("failure-help").hidden = ready || cause !== "other"; // the other causes are the provider's
 }
 
+/** The reason is left out if the panel has it already. @type {(logs: BootLog[], failure?: string) => void} */
+function showLogs(logs, failure) {
+  const known = new Set(byId("logs").children);
+  redraw(byId("logs"), next => {
+    for (const log of logs) {
+      make("b", next, log.failedAt ? `End of the agent's log in attempt ${log.attempt}, which failed ${ago(log.failedAt)} ago` : "End of the agent's log so far");
+      if (log.reason && !failure?.startsWith(log.reason.replace(/…$/, ""))) make("div", next, log.reason);
+      make("pre", next, log.text);
+    }
+  });
+  for (const text of byId("logs").querySelectorAll("pre")) if (!known.has(text)) text.scrollTop = text.scrollHeight; // the last line says most
+  if (logs.length) byId("failure-help").hidden = true;
+}
+
 /** Lists the matches, dims all other cells, and returns the first match. @type {() => Promise<Entry | undefined>} */
 async function search() {
   const text = byId("search").value.trim();
@@ -76,7 +91,7 @@ function lackOfName(slot) {
 /** @type {() => Promise<void>} */
 async function explain() {
   if (chosen === null) return;
-  const id = chosen, e = await ask("slot.json", { id });
+  const id = chosen, [e, logs] = await Promise.all([ask("slot.json", { id }), ask("log.json", { id })]);
   if (id !== chosen) return;
   byId("slot").hidden = false;
   byId("slot-name").textContent = id;
@@ -89,6 +104,7 @@ async function explain() {
   const brief = text => e.failure ? text?.replace(": " + e.failure, ": see the failure") : text;
   redraw(byId("slot-text"), next => next.append(e.refused || brief(e.summary)));
   showFailure(e);
+  showLogs(logs.refused ? [] : logs, e.failure);
   showFacts(byId("slot-facts"), [["agent", e.agent || lackOfName(e)], ...factsOf(e.machine), ["image", e.image], ["stands in for", e.covers], ["leaves because", brief(e.deleteReason) || e.leaving],
     ["not ready for", e.notReadySince && ago(e.notReadySince)], ["last error", e.lastError !== e.failure && e.lastError]]);
   showFacts(byId("slot-details"), [["stage", e.stage], ["rule", e.sentence?.slice(e.summary.length + 2, -1)],
@@ -117,7 +133,10 @@ byId("legend").onclick = e => {
   search().catch(lost);
 };
 byId("close").onclick = () => { chosen = null; byId("slot").hidden = true; drawCells(); };
-byId("groups").onclick = e => { if (e.target.index !== undefined) choose(nameOf(e.target)); };
+byId("groups").onclick = e => {
+  if (e.target.index !== undefined) choose(nameOf(e.target));
+  else if (e.target.dataset.node) choose(e.target.dataset.node);
+};
 byId("groups").onmouseover = e => { if (e.target.index !== undefined) e.target.title = nameOf(e.target) + ": " + [e.target.state, activityOf(e.target)].filter(Boolean).join(", "); };
 for (const list of ["attention", "events", "restored", "matches", "forgotten"]) byId(list).onclick = byId(list).onkeydown = e => {
   const li = e.target.closest("li[data-node]");

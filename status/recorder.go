@@ -18,8 +18,10 @@ const (
 // recorder keeps what a controller does not: the latest events, and the counts over
 // time.
 type recorder struct {
-	since  time.Time // when it began to watch the first controller
-	leftAt time.Time // when it left the last one
+	since  time.Time                           // when it began to watch the first controller
+	leftAt time.Time                           // when it left the last one
+	images map[provisioning.NodeGroupID]string // which that one desired
+	logs   bootLogs
 
 	mu         sync.Mutex
 	controller *provisioning.Controller // whose counts are sampled; nil between two of them
@@ -63,6 +65,9 @@ func (r *recorder) watch(c *provisioning.Controller) {
 	default:
 		r.note(s.Now, "This process goes on with a new controller, as after a reload", false)
 	}
+	if changes := imageChanges(r.images, desiredImages(c)); changes != "" { // c has accepted its shape before it had any hook
+		r.note(s.Now, changes, false)
+	}
 	r.mu.Lock()
 	r.controller = c
 	if missed {
@@ -75,6 +80,9 @@ func (r *recorder) watch(c *provisioning.Controller) {
 				return
 			}
 		}
+		if e.Kind == provisioning.EventAttemptFailed {
+			r.logs.watch(e)
+		}
 		r.onEvent(e)
 	})
 	r.sample()
@@ -82,7 +90,9 @@ func (r *recorder) watch(c *provisioning.Controller) {
 
 // leave ends the samples of the controller. Its last events are still recorded.
 func (r *recorder) leave() {
-	r.leftAt = r.controller.Status().Now
+	s := r.controller.Status()
+	r.leftAt, r.images = s.Now, desiredImages(r.controller)
+	r.logs.collect(r.controller, s)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.controller = nil

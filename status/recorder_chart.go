@@ -123,6 +123,7 @@ func (r *recorder) sample() {
 	if s.Driver.Passes == 0 && s.Billed > 0 { // restored nodes are not counted as up yet, which would look like an outage
 		return
 	}
+	r.logs.collect(c, s)
 	var pools []pool.Stats
 	if s.Running { // the tenants of a controller that does not run know no jobs
 		pools = poolsOf(c, s)

@@ -19,6 +19,7 @@ type service struct {
 	fleet
 	*Page
 	monitor metrics.Monitor
+	backend *logger // each controller has its own
 }
 
 // withService runs a test an hour after the start of two nodes.
@@ -36,7 +37,8 @@ func withService(t *testing.T, test func(t *testing.T, s *service)) {
 }
 
 func (s *service) start() {
-	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: s.fake, Store: &s.store,
+	s.backend = &logger{Backend: s.fake}
+	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: s.backend, Store: &s.store,
 		Shape: provisioning.ClusterShape{RunID: "run", Groups: []provisioning.NodeGroupSpec{group("w", 2)}}})
 	require.NoError(s.t, err)
 	s.Controller = c

@@ -38,8 +38,9 @@ type view struct {
 	Unlisted  map[provisioning.NodeGroupID]int    `json:"unlisted,omitempty"`
 	Activity  map[provisioning.NodeGroupID]string `json:"activity,omitempty"`
 
-	Images  map[provisioning.NodeGroupID]groupImages `json:"images,omitempty"`
-	Scalers scalers                                  `json:"scalers,omitempty"`
+	Images      map[provisioning.NodeGroupID]groupImages `json:"images,omitempty"`
+	Scalers     scalers                                  `json:"scalers,omitempty"`
+	FailedBoots map[provisioning.NodeGroupID]bootLog     `json:"failedBoots,omitempty"`
 }
 
 // timeless returns a copy without the fields that time alone changes.
@@ -88,6 +89,7 @@ func (h *handler) view() view {
 			}
 		}
 	}
+	v.FailedBoots = h.lastFailedBoots(v.Status)
 	v.chart, v.Events = h.recorder.read()
 	return v
 }
