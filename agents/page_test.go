@@ -25,7 +25,7 @@ func TestTheStatusPageShowsTheWork(t *testing.T) {
 		w.submit(1, time.Hour)
 		showsAfter(time.Minute, `"activity":\{"w":"(bi|ib)"\}`)
 		w.submit(3, time.Hour)
-		showsAfter(time.Minute, `A job waits in w with 1 more behind it \(max\)`)
+		showsAfter(time.Minute, `2 jobs wait in w \(max\)`)
 		w.fail(errDown)
 		showsAfter(time.Minute, `"urgency":2,"text":"The scaler of w fails: [^"]*connection refused`)
 	})

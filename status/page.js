@@ -144,7 +144,7 @@ function showGroups() {
       parts.resize = make("button", head, "Resize");
       parts.images = make("p", box, undefined, "images");
       parts.alternatives = make("p", box, undefined, "soft");
-      parts.halt = make("pre", box);
+      parts.halt = make("pre", box, undefined, "halt");
       parts.boot = make("p", box, undefined, "boot");
       parts.pool = make("p", box);
       parts.cells = make("div", box, undefined, "cells");
@@ -204,7 +204,7 @@ function showImages(line, images, halted) {
     make("span", next, image.name || "(none)", "name");
     if (alone) return;
     const role = image.desired ? (halted && !image.fallback ? "desired, halted" : "desired") : image.fallback ? "fallback" : "old";
-    next.append(` (${role})` + (data.slots.length ? ` works on ${count(image.working)}` : ""));
+    next.append(` (${role})` + (data.slots.length ? `: ${count(image.working)} working` : ""));
   }));
 }
 

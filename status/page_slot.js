@@ -95,6 +95,8 @@ async function explain() {
   if (id !== chosen) return;
   byId("slot").hidden = false;
   byId("slot-name").textContent = id;
+  byId("slot-agent").hidden = !e.agent;
+  redraw(byId("slot-agent"), next => next.append(e.agent || ""));
   byId("slot-state").textContent = [e.state, activityOf(e)].filter(Boolean).join(", ");
   showList(byId("slot-jobs"), e.jobs || [], (li, job) => {
     make("span", li, "job ", "soft");
@@ -102,7 +104,8 @@ async function explain() {
   });
   // A failure may have many lines of output, so it stands only once.
   const brief = text => e.failure ? text?.replace(": " + e.failure, ": see the failure") : text;
-  redraw(byId("slot-text"), next => next.append(e.refused || brief(e.summary)));
+  redraw(byId("slot-text"), next => next.append(e.refused && logs.length ? "The slot is gone, but the log of its last failed boot is kept." : e.refused || brief(e.summary)));
+  byId("details").hidden = Boolean(e.refused);
   showFailure(e);
   showLogs(logs.refused ? [] : logs, e.failure);
   showFacts(byId("slot-facts"), [["agent", e.agent || lackOfName(e)], ...factsOf(e.machine), ["image", e.image], ["stands in for", e.covers], ["leaves because", brief(e.deleteReason) || e.leaving],

@@ -87,9 +87,13 @@ func queueConcern(p *pool.Stats, scaled scalers) concern {
 	if p.OldestJob != "" { // not every tenant knows it
 		c.Text = fmt.Sprintf("Job %q waits in %s", cut(p.OldestJob), p.Group)
 	}
-	if p.Waiting > 1 && facts.Places > 1 { // that may be one job that needs many CPUs
+	switch {
+	case p.Waiting == 1:
+	case facts.Places > 1: // that may be one job that needs many CPUs
 		c.Text = fmt.Sprintf("Jobs wait for %d places in %s", p.Waiting, p.Group)
-	} else if p.Waiting > 1 {
+	case isScaler:
+		c.Text = fmt.Sprintf("%d jobs wait in %s", p.Waiting, p.Group)
+	default:
 		c.Text += fmt.Sprintf(" with %d more behind it", p.Waiting-1)
 	}
 	if p.Reason != "" {

@@ -231,3 +231,21 @@ func TestAnyTenantCanShowItsWork(t *testing.T) {
 		require.False(t, get[preview](f, "/preview.json?action=retire&id=x-0").JobsUnknown)
 	})
 }
+
+// namingTenant lends each machine the name of the other one's slot.
+type namingTenant struct{ otherTenant }
+
+func (*namingTenant) AgentName(key provisioning.ExternalKey) string {
+	return map[provisioning.LogicalNodeID]string{"w-0": "W-1", "w-1": "W-0"}[key.Node]
+}
+
+// A person who types the name from a job system must not get the slot of that name, and retire it.
+func TestAgentComesBeforeASlotOfTheSameName(t *testing.T) {
+	withConfig(t, func() provisioning.ControllerConfig {
+		return provisioning.ControllerConfig{Tenants: map[provisioning.NodeGroupID]provisioning.Tenant{"w": new(namingTenant)},
+			Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{group("w", 2)}}}
+	}, func(t *testing.T, f *fleet) {
+		require.Equal(t, "w-1 w-0", f.find("W-0"))
+		require.Equal(t, "w-0 w-1", f.find("W-1"))
+	})
+}

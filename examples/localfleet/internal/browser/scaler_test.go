@@ -181,6 +181,7 @@ func TestPageOfAScalerThroughReloads(t *testing.T) {
 	server := httptest.NewServer(f.page)
 	defer server.Close()
 	b := Open(t, server.URL)
+	b.Text("later = setTimeout.bind(window), setTimeout = (f, ms) => later(f, ms / 4)") // the story has many steps
 	pictures := func(name string) {
 		for _, width := range []int64{390, 1280} {
 			b.Resize(width, 800)
@@ -205,7 +206,7 @@ func TestPageOfAScalerThroughReloads(t *testing.T) {
 
 	f.stop()
 	f.start("slurm-v2")
-	shows(b, "groups", "slurm-v2 (desired) works on 0 · slurm-v1 (fallback) works on 5")
+	shows(b, "groups", "slurm-v2 (desired): 0 working · slurm-v1 (fallback): 5 working")
 	shows(b, "events", `The image of gpu changes from "slurm-v1" to "slurm-v2"`)
 	b.Sees(cells(".booting") + " === 1")
 	b.Text("byId('search').value = '', search(), document.querySelector('.cells .booting').click()")
@@ -220,7 +221,7 @@ func TestPageOfAScalerThroughReloads(t *testing.T) {
 	pictures("offline")
 
 	close(f.crashes)
-	shows(b, "groups", "slurm-v2 (desired, halted) works on 0 · slurm-v1 (fallback) works on 5")
+	shows(b, "groups", "slurm-v2 (desired, halted): 0 working · slurm-v1 (fallback): 5 working")
 	shows(b, "logs", crashLog)
 	b.Text("byId('close').click()")
 	f.stop()
