@@ -1,0 +1,169 @@
+// This file has both ends of the socket through which commands reach the service.
+//
+// The socket serves the routes of the status page, so a command does just what the page's button does. The
+// commands that the page lacks stream text, and end with their error in a trailer.
+
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"syscall"
+	"unicode"
+
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+)
+
+// outcomeTrailer has a quoted error, or "" in quotes after a success.
+const outcomeTrailer = "Outcome"
+
+var errNotRunning = errors.New("the service does not run")
+
+func (s *daemon) controlHandler(p *ports) http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("/page/", s.page)
+	for _, kind := range []requestKind{planRequest, reloadRequest, teardownRequest} {
+		mux.HandleFunc("POST /"+string(kind), func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Trailer", outcomeTrailer)
+			w.WriteHeader(http.StatusOK)
+			err := s.ask(r.Context(), kind, w)
+			if err == nil && kind == teardownRequest {
+				err = s.followTeardown(r.Context(), flushing{w}, p)
+			}
+			outcome := ""
+			if err != nil {
+				outcome = cut(err.Error(), 3000) // a client takes 4 kB of trailers
+			}
+			w.Header().Set(outcomeTrailer, strconv.Quote(outcome))
+		})
+	}
+	return mux
+}
+
+func cut(text string, most int) string {
+	if len(text) > most {
+		return strings.ToValidUTF8(text[:most], "") + "… (the log has the rest)"
+	}
+	return text
+}
+
+// flushing sends each write at once.
+type flushing struct{ http.ResponseWriter }
+
+func (f flushing) Write(text []byte) (int, error) {
+	n, err := f.ResponseWriter.Write(text)
+	return n, errors.Join(err, http.NewResponseController(f.ResponseWriter).Flush())
+}
+
+// call sends a request to the service. It reads only the key "state" of the file, so it works while that is edited.
+func (in *invocation) call(ctx context.Context, method, path string) (*http.Response, error) {
+	dir, err := config.FindState(in.path)
+	if err != nil {
+		return nil, explainMissing(err, in.path)
+	}
+	request, err := http.NewRequestWithContext(ctx, method, "http://provisiond"+path, nil)
+	if err != nil {
+		return nil, err
+	}
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return dialSocket(ctx, dir) }
+	response, err := (&http.Transport{DialContext: dial, DisableKeepAlives: true}).RoundTrip(request)
+	switch {
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
+		return nil, fmt.Errorf("%w: nothing answers in %s; start it with \"provisiond run\", or check the key \"state\"", errNotRunning, dir)
+	case errors.Is(err, fs.ErrPermission):
+		return nil, fmt.Errorf("%w; run the command as root, or as the user of the service", err)
+	case err != nil:
+		return nil, err
+	case response.StatusCode >= http.StatusBadRequest:
+		defer response.Body.Close()
+		text, err := io.ReadAll(response.Body)
+		return nil, errors.Join(errors.New(strings.TrimSpace(string(text))), err)
+	}
+	return response, nil
+}
+
+// forward is the commands plan and reload, and the second half of teardown.
+func forward(ctx context.Context, in *invocation) error {
+	response, err := in.call(ctx, http.MethodPost, "/"+in.command)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	if _, err := io.Copy(in.out, response.Body); ctx.Err() != nil {
+		return errors.New("interrupted; the service goes on with the command")
+	} else if err != nil {
+		return fmt.Errorf("the service has ended before the command did: %w", err)
+	}
+	outcome, err := strconv.Unquote(response.Trailer.Get(outcomeTrailer))
+	if err == nil && outcome != "" {
+		return errors.New(outcome)
+	}
+	return err
+}
+
+// get reads a route of the page.
+func (in *invocation) get(ctx context.Context, route string, into any) error {
+	response, err := in.call(ctx, http.MethodGet, "/page/"+route)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	return json.NewDecoder(response.Body).Decode(into)
+}
+
+// press does what a button of the page does. It returns once that is stored.
+func (in *invocation) press(ctx context.Context, button, id, done string) error {
+	response, err := in.call(ctx, http.MethodPost, "/page/"+button+"?"+url.Values{"id": {id}}.Encode())
+	if err != nil {
+		return err
+	}
+	fmt.Fprintln(in.out, done)
+	return response.Body.Close()
+}
+
+func drain(ctx context.Context, in *invocation) error {
+	var slots []slotView
+	if err := in.get(ctx, "slots.json", &slots); err != nil {
+		return err
+	}
+	for _, slot := range slots {
+		if slot.Node == in.argument || slot.Agent != "" && slot.Agent == in.argument {
+			return in.press(ctx, "retire", slot.Node, "The machine of "+slot.Node+" goes after its jobs.")
+		}
+	}
+	return fmt.Errorf("there is no slot or agent %q; \"provisiond status\" lists them", in.argument)
+}
+
+func retry(ctx context.Context, in *invocation) error {
+	return in.press(ctx, "retry", in.argument, "If the rollout of "+in.argument+" was halted, it goes on.")
+}
+
+func pause(ctx context.Context, in *invocation) error {
+	if in.all {
+		return in.press(ctx, "pause-all", "", "Paused. Nothing is rented, and every machine that works stays, until \"provisiond resume\".")
+	}
+	return in.press(ctx, "pause", "", "Paused. Nothing is rented until \"provisiond resume\".")
+}
+
+func resume(ctx context.Context, in *invocation) error {
+	return in.press(ctx, "resume", "", "Resumed.")
+}
+
+// printable keeps the text of a provider or a job from sending commands to a terminal.
+func printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) && r != '\n' {
+			return ' '
+		}
+		return r
+	}, text)
+}

@@ -1,0 +1,217 @@
+// This file wires a file up: a backend for each provider, and a scaler for each group that has jobs.
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/http"
+	"net/url"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+	"github.com/swactor/provisioning/phonehome"
+	"github.com/swactor/provisioning/pool"
+	"github.com/swactor/provisioning/service"
+)
+
+// fleet is all that a controller needs. Making one rents nothing, and leaves the store alone.
+type fleet struct {
+	file     *config.File
+	access   *access
+	backends provisioning.ByProvider
+	servers  map[string]*config.Server // the CI servers, by their Place
+	scaled   []scaledGroup
+	handler  http.Handler // for machines and webhooks
+}
+
+// scaledGroup is a group whose size follows a job system.
+type scaledGroup struct {
+	*config.Group
+	system  agents.System
+	scaler  *agents.Scaler
+	leaving bool // it is no longer in the file
+}
+
+// adjustment may change the configuration of each scaler.
+type adjustment func(*agents.Config)
+
+// newFleet returns all faults that it finds.
+func newFleet(ctx context.Context, file *config.File, a *access, old carried, adjust adjustment) (*fleet, error) {
+	f := &fleet{file: file, access: a, backends: provisioning.ByProvider{}, servers: make(map[string]*config.Server)}
+	mux := http.NewServeMux()
+	var faults []error
+	for _, name := range slices.Sorted(maps.Keys(file.Providers)) {
+		faults = append(faults, f.addProvider(ctx, file.Providers[name]))
+	}
+	for _, p := range old.providers {
+		faults = append(faults, stillNeeded("the provider", string(p.Name), f.addProvider(ctx, p)))
+	}
+	for _, name := range slices.Sorted(maps.Keys(file.Systems)) {
+		faults = append(faults, f.addServer(file.Systems[name], mux))
+	}
+	for _, g := range file.Groups {
+		if g.Jobs != nil {
+			faults = append(faults, f.addScaler(scaledGroup{Group: g}, adjust))
+		}
+	}
+	for _, g := range old.groups {
+		faults = append(faults, stillNeeded("the group", string(g.Spec.GroupID), f.addScaler(scaledGroup{Group: g, leaving: true}, adjust)))
+	}
+	if err := errors.Join(faults...); err != nil {
+		f.close()
+		return nil, err
+	}
+	var backends phonehome.Backends
+	for _, name := range slices.Sorted(maps.Keys(f.backends)) {
+		backends = append(backends, f.backends[name].(*phonehome.Backend))
+	}
+	mux.Handle("/", service.Machines(backends, f.scalers()...))
+	f.handler = mux
+	return f, nil
+}
+
+// stillNeeded explains an error whose line is in an earlier file.
+func stillNeeded(kind, name string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%s %s has left the file, but its files are needed until its machines are gone; the earlier file said: %w", kind, name, err)
+}
+
+func (f *fleet) addProvider(ctx context.Context, p *config.Provider) error {
+	home := f.access.home
+	provider, err := p.Open(ctx, config.Site{Dir: filepath.Join(f.file.State, machinesName, string(p.Name)), Script: home.Script})
+	if err != nil {
+		return err
+	}
+	backend, err := phonehome.New(provider, home)
+	if err != nil {
+		return f.file.Errorf(p.Key, "%w", err)
+	}
+	f.backends[p.Name] = backend
+	return nil
+}
+
+// addServer serves its webhook at webhook/NAME below the URL of the machines.
+func (f *fleet) addServer(system *config.System, mux *http.ServeMux) error {
+	if system.Kind == config.Slurm {
+		return nil
+	}
+	server, err := system.Open(slog.Default())
+	if err != nil {
+		return err
+	}
+	f.servers[system.Place] = server
+	if server.Webhook == nil {
+		return nil
+	}
+	address, err := url.Parse(f.file.Home.URL)
+	if err == nil {
+		mux.Handle("POST "+address.JoinPath("/", "webhook", string(system.Name)).EscapedPath(), server.Webhook)
+	}
+	return err
+}
+
+func (f *fleet) addScaler(g scaledGroup, adjust adjustment) (err error) {
+	if g.system, err = f.systemOf(g); g.system == nil || err != nil {
+		return err
+	}
+	settings := g.ScalerConfig(g.system, time.Now())
+	if adjust != nil {
+		adjust(&settings)
+	}
+	if g.scaler, err = agents.New(settings); err != nil {
+		return f.file.Errorf(g.Key+".jobs", "%w", err)
+	}
+	f.scaled = append(f.scaled, g)
+	if g.leaving { // it enrolls no agent
+		return nil
+	}
+	secrets, err := g.ReadSecrets()
+	if err != nil {
+		return err
+	}
+	if err := g.scaler.SetSecrets(secrets); err != nil {
+		return f.file.Errorf(g.Key+".secretFiles", "%w", err)
+	}
+	return nil
+}
+
+// systemOf returns nil without an error if addServer has reported one.
+func (f *fleet) systemOf(g scaledGroup) (agents.System, error) {
+	system := g.Jobs.System
+	if system.Kind == config.Slurm {
+		return g.Cloud()
+	}
+	if f.servers[system.Place] == nil && g.leaving {
+		server, err := system.Open(slog.New(slog.DiscardHandler)) // all its jobs fit no group now
+		if err != nil {
+			return nil, err
+		}
+		f.servers[system.Place] = server
+		if err := server.Router.SetGroups(nil); err != nil {
+			return nil, err
+		}
+	}
+	if server := f.servers[system.Place]; server != nil {
+		return server.Router.System(g.Spec.GroupID), nil
+	}
+	return nil, nil
+}
+
+func (f *fleet) scalers() (all []*agents.Scaler) {
+	for _, g := range f.scaled {
+		all = append(all, g.scaler)
+	}
+	return all
+}
+
+// controllerConfig leaves the stored shape in force, so that a start can store its file before it applies it.
+func (f *fleet) controllerConfig(store provisioning.Store) provisioning.ControllerConfig {
+	c := provisioning.ControllerConfig{Backend: f.backends, Store: store, Shape: provisioning.ClusterShape{RunID: f.file.Run}}
+	for _, g := range f.scaled {
+		c = g.scaler.Configure(c)
+	}
+	return service.Safe(c)
+}
+
+// shape returns the groups of the file, with the safe settings.
+func (f *fleet) shape(run provisioning.RunID) provisioning.ClusterShape {
+	shape := f.file.Shape()
+	shape.RunID = run
+	for i, g := range f.file.Groups {
+		rollout := &shape.Groups[i].Rollout
+		// If all nodes are in use, a stand-in gets a name only after an old machine has left.
+		if g.Jobs != nil && g.Jobs.System.Kind == config.Slurm && rollout.Surge == 0 && rollout.MaxUnavailable == 0 {
+			rollout.Surge, rollout.MaxUnavailable = 1, 1
+		}
+		shape.Groups[i] = service.SafeGroup(shape.Groups[i])
+	}
+	return shape
+}
+
+// followHours gives each scaler the warm machines that the file has for this time.
+func (f *fleet) followHours(now time.Time) error {
+	var faults []error
+	for _, g := range f.scaled {
+		if size := (pool.Size{Max: g.Jobs.Max, Warm: g.Jobs.WarmAt(now)}); size.Warm != g.scaler.Stats().Warm {
+			faults = append(faults, g.scaler.Resize(size))
+		}
+	}
+	return errors.Join(faults...)
+}
+
+// close must follow the Close of the controller.
+func (f *fleet) close() {
+	for _, server := range f.servers {
+		server.Close()
+	}
+}

@@ -1,0 +1,36 @@
+# The fleet of one provisiond. After a change, run "provisiond plan" and "provisiond reload".
+# docs/provisiond-file.md has all keys.
+
+# The name of this fleet. It is in the labels of its machines, so no other service may use it.
+run: RUN
+
+# Where machines report. For a cloud, use an address of this host that they can reach.
+# TLS needs no set-up: the first start draws a CA, and each machine gets it.
+home: {url: "https://127.0.0.1:8443"}
+
+# The status page and the metrics. The first start draws their password, and says where it is.
+page: {listen: "127.0.0.1:8480"}
+
+# Send the end of the agent's log if a boot fails. A log may hold secrets, so this is off.
+# showBootLog: true
+
+providers:
+  here: {local: {}} # processes on this computer, which needs sh and curl
+  # aws: {ec2: {region: eu-west-1}}
+  # hz: {hetzner: {tokenFile: hcloud-token}}
+
+# systems:
+#   cluster: {slurm: {}}
+#   git: {gitea: {url: "https://git.example.com", scope: acme, tokenFile: gitea-token}}
+
+groups:
+  # A fixed number of machines, which each run a command.
+  worker:
+    count: 2
+    command: [sleep, "86400"]
+
+  # Machines for the jobs of a system. Their number follows the queue.
+  # linux:
+  #   provider: hz
+  #   shape: {image: debian-12, instanceType: cx33}
+  #   jobs: {system: git, labels: [linux], max: 20}

@@ -1,0 +1,217 @@
+// This file keeps a new file from killing a job or stranding a machine.
+//
+// A group that has left the file still needs its job system until its jobs have ended, and its provider until its
+// machines are gone. So the store keeps each file for as long as it is the last one that describes something in use.
+// That also holds across a restart, and for a standby that never saw the earlier file.
+
+package main
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+)
+
+// The memos of provisiond.
+const (
+	// filePrefix is followed by a number of 16 digits, which grows with each file. The value is a gzip stream of
+	// its text. It has no secret, because the file has none.
+	filePrefix = "provisiond/file/"
+	// identityMemo has the SHA-256 of phonehome's secret.
+	identityMemo = "provisiond/identity"
+)
+
+// past is what a store says about the earlier files and their machines.
+type past struct {
+	files       []storedFile // the newest first
+	identity    []byte
+	billed      int
+	tearingDown bool
+	desired     map[provisioning.NodeGroupID]bool
+	inUse       map[provisioning.NodeGroupID]bool  // groups that have a machine, or an agent to deregister
+	providers   map[provisioning.ProviderKind]bool // that have a machine
+}
+
+type storedFile struct {
+	*config.File
+	key string
+}
+
+// noBackend is for a controller that never runs. It claims every ability, so that it suits any stored shape.
+type noBackend struct {
+	provisioning.EffectBackend
+	provisioning.Checker
+	provisioning.Drainer
+}
+
+// readPast only reads the store. Relative names in the earlier files lie beside the present one.
+func readPast(ctx context.Context, view provisioning.Store, file *config.File) (*past, error) {
+	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: noBackend{}, Store: view, Context: ctx,
+		Shape: provisioning.ClusterShape{RunID: file.Run}})
+	if errors.Is(err, provisioning.ErrRunChanged) {
+		return nil, file.Errorf("run", "%w; keep the old name, or tear that run down first", err)
+	} else if err != nil {
+		return nil, err
+	}
+	p := &past{billed: len(c.Billed()), tearingDown: c.Status().TearingDown, desired: make(map[provisioning.NodeGroupID]bool),
+		inUse: make(map[provisioning.NodeGroupID]bool), providers: make(map[provisioning.ProviderKind]bool)}
+	for _, g := range c.Shape().Groups {
+		p.desired[g.GroupID] = true
+	}
+	for _, slot := range c.Billed() {
+		if n, ok := c.Driver().Node(slot.Key.Node); ok {
+			p.inUse[n.Record.Group], p.providers[n.Record.Spec.Provider] = true, true
+		}
+	}
+	for _, memo := range c.Memos(identityMemo) {
+		p.identity = memo.Value
+	}
+	for _, memo := range slices.Backward(c.Memos(filePrefix)) {
+		earlier, err := unpack(memo.Value, file.Path)
+		if err != nil {
+			return nil, fmt.Errorf("%w: memo %q: %w", provisioning.ErrStoreCorrupt, memo.Key, err)
+		}
+		p.files = append(p.files, storedFile{earlier, memo.Key})
+		for _, g := range earlier.Groups {
+			p.inUse[g.Spec.GroupID] = p.inUse[g.Spec.GroupID] || hasAgents(c, g.Spec.GroupID)
+		}
+	}
+	return p, nil
+}
+
+// hasAgents reports whether a scaler has a registration left to remove; see docs/compatibility.md.
+func hasAgents(c *provisioning.Controller, group provisioning.NodeGroupID) bool {
+	return len(c.Memos("agents/"+string(group)+"/")) > 0
+}
+
+func pack(text []byte) ([]byte, error) {
+	var packed bytes.Buffer
+	w := gzip.NewWriter(&packed)
+	_, err := w.Write(text)
+	err = errors.Join(err, w.Close())
+	return packed.Bytes(), err
+}
+
+func unpack(packed []byte, path string) (*config.File, error) {
+	r, err := gzip.NewReader(bytes.NewReader(packed))
+	if err != nil {
+		return nil, err
+	}
+	text, err := io.ReadAll(io.LimitReader(r, config.MaxSize+1))
+	if err != nil {
+		return nil, err
+	}
+	return config.Parse(text, path)
+}
+
+// carried is what a fleet takes over from earlier files.
+type carried struct {
+	groups    []*config.Group // that have a job system, and are not in the present file
+	providers []*config.Provider
+	files     map[string]bool // the keys of the memos that describe them
+}
+
+// carryOver returns what the fleet of a file needs from earlier ones. It refuses a file under which a
+// machine would be out of reach.
+func (p *past) carryOver(file *config.File) (carried, error) {
+	c := carried{files: make(map[string]bool)}
+	var faults []error
+	seenGroups, seenProviders := make(map[provisioning.NodeGroupID]bool), make(map[provisioning.ProviderKind]bool)
+	for _, earlier := range p.files {
+		for _, was := range earlier.Groups {
+			id := was.Spec.GroupID
+			if seenGroups[id] {
+				continue
+			}
+			seenGroups[id] = true
+			switch is := file.Group(id); {
+			case is != nil && p.inUse[id] && jobsPlace(is) != jobsPlace(was):
+				faults = append(faults, file.Errorf(is.Key, "has machines for %s, and their jobs could no longer be seen; "+
+					"give the new group another name, and the old one is drained", jobsPlace(was)))
+			case is == nil && was.Jobs != nil && (p.inUse[id] || p.desired[id]):
+				c.groups, c.files[earlier.key] = append(c.groups, was), true
+				faults = append(faults, checkNodesAreFree(file, was))
+			}
+		}
+		for _, name := range slices.Sorted(maps.Keys(earlier.Providers)) {
+			if seenProviders[name] || !p.providers[name] {
+				continue
+			}
+			seenProviders[name] = true
+			switch was, is := earlier.Providers[name], file.Providers[name]; {
+			case is == nil:
+				c.providers, c.files[earlier.key] = append(c.providers, was), true
+			case is.Place != was.Place:
+				faults = append(faults, file.Errorf(is.Key, "has machines at %q, which would stay billed; "+
+					"give the new provider another name, and they are replaced one by one", was.Place))
+			}
+		}
+	}
+	return c, errors.Join(faults...)
+}
+
+// jobsPlace says where the agents of a group are registered.
+func jobsPlace(g *config.Group) string {
+	switch {
+	case g.Jobs == nil:
+		return "a fixed count"
+	case g.Jobs.System.Kind == config.Slurm:
+		return "the nodes " + g.Jobs.Prefix + "* of Slurm"
+	}
+	return g.Jobs.System.Place
+}
+
+// checkNodesAreFree refuses a group that has the Slurm nodes of one that leaves. Each would close those of the other.
+func checkNodesAreFree(file *config.File, leaving *config.Group) error {
+	for _, g := range file.Groups {
+		if leaving.Jobs.System.Kind == config.Slurm && jobsPlace(g) == jobsPlace(leaving) {
+			return file.Errorf(g.Key+".jobs.prefix", "names the nodes of the group %s; choose another prefix, "+
+				"or remove that group first and wait until its machines are gone", leaving.Spec.GroupID)
+		}
+	}
+	return nil
+}
+
+func fingerprint(secret []byte) []byte {
+	sum := sha256.Sum256(secret)
+	return sum[:]
+}
+
+// checkIdentity refuses another secret than the one that the machines have. A standby that has drawn its own
+// would find them all silent, and replace them.
+func (p *past) checkIdentity(file *config.File, secret []byte) error {
+	if p.billed > 0 && p.identity != nil && !bytes.Equal(p.identity, fingerprint(secret)) {
+		return fmt.Errorf("%s/identity.pem is not the one that the %d machines of this run know; "+
+			"copy that file from the process that has rented them, or from its backup", file.State, p.billed)
+	}
+	return nil
+}
+
+// memos returns the changes that store a file, and then delete those that nothing needs any more.
+func (p *past) memos(file *config.File, secret []byte, keep map[string]bool) (add, remove []provisioning.Record, err error) {
+	add = []provisioning.Record{{Key: identityMemo, Value: fingerprint(secret)}}
+	var number uint64
+	for i, earlier := range p.files {
+		if i == 0 {
+			if number, err = strconv.ParseUint(strings.TrimPrefix(earlier.key, filePrefix), 10, 64); err != nil {
+				return nil, nil, fmt.Errorf("%w: memo %q: %w", provisioning.ErrStoreCorrupt, earlier.key, err)
+			}
+		}
+		if !keep[earlier.key] {
+			remove = append(remove, provisioning.Record{Key: earlier.key})
+		}
+	}
+	packed, err := pack(file.Text)
+	return append(add, provisioning.Record{Key: fmt.Sprintf("%s%016d", filePrefix, number+1), Value: packed}), remove, err
+}

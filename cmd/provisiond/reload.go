@@ -1,0 +1,206 @@
+// This file applies a changed file, or says why the old one stays.
+
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents/slurm"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+)
+
+var errStandby = errors.New("this process stands by; give the command on the host of the one that leads")
+
+func (s *daemon) answerAsStandby(ctx context.Context, kind requestKind) answer {
+	view := s.db.view()
+	if kind == teardownRequest || view == nil {
+		return answer{err: errStandby}
+	}
+	next, text, err := s.reread(ctx, view)
+	if err == nil {
+		next.close()
+	}
+	if kind == planRequest {
+		return answer{text, err}
+	}
+	if err == nil {
+		s.file, text = next.file, "This process stands by. It will apply the file when it leads.\n"
+		s.access.Store(next.access)
+	}
+	return reloaded(text, err)
+}
+
+// answerAsLeader returns the term that runs afterwards, or nil if none does.
+func (s *daemon) answerAsLeader(ctx context.Context, kind requestKind, t *term, store *ownership) (*term, answer) {
+	switch {
+	case kind == teardownRequest && !s.tearsDown.Load():
+		s.tearDown(t)
+		return t, answer{}
+	case kind == teardownRequest:
+		return t, answer{}
+	case s.tearsDown.Load():
+		return t, answer{err: errors.New("the run is being torn down, so its file cannot change")}
+	}
+	next, text, err := s.reread(ctx, store.view)
+	if kind == planRequest {
+		if err == nil {
+			next.close()
+		}
+		return t, answer{text, err}
+	}
+	if err == nil {
+		t, err = s.replace(ctx, t, next, store)
+	}
+	return t, reloaded(text+"The file is in force.\n", err)
+}
+
+func reloaded(text string, err error) answer {
+	if err != nil {
+		slog.Error("the file is not applied, and the old one stays", "error", err)
+		return answer{err: fmt.Errorf("the file is not applied, and the old one stays:\n%w", err)}
+	}
+	slog.Info("the file is reloaded")
+	return answer{text: text}
+}
+
+// reread returns the fleet of the file as it is now, and what that would change.
+func (s *daemon) reread(ctx context.Context, view provisioning.Store) (*candidate, string, error) {
+	file, err := readFile(s.file.Path)
+	if err != nil {
+		return nil, "", err
+	}
+	if err := needsRestart(s.file, file); err != nil {
+		return nil, "", err
+	}
+	next, err := s.prepare(ctx, file, view)
+	if err != nil {
+		return nil, "", err
+	}
+	if err := next.checkSlurm(ctx); err != nil {
+		next.close()
+		return nil, "", err
+	}
+	return next, describe(s.file, next), nil
+}
+
+func needsRestart(was, is *config.File) error {
+	var faults []error
+	same := func(key string, equal bool) {
+		if !equal {
+			faults = append(faults, is.Errorf(key, "cannot change in a reload; restart the service instead"))
+		}
+	}
+	same("run", was.Run == is.Run)
+	same("state", was.State == is.State)
+	same("store", was.Store.Postgres.Path() == is.Store.Postgres.Path())
+	same("home.url", was.Home.URL == is.Home.URL)
+	same("home.listen", was.Home.Listen == is.Home.Listen || was.Home.URL != is.Home.URL)
+	same("home.tls", was.Home.TLS == is.Home.TLS)
+	same("page.listen", was.Page.Listen == is.Page.Listen)
+	return errors.Join(faults...)
+}
+
+// checkSlurm refuses nodes that slurm.conf does not have. A slurmctld that is down is no reason to refuse a file.
+func (f *fleet) checkSlurm(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+	defer cancel()
+	for _, g := range f.scaled {
+		if cloud, is := g.system.(*slurm.Cloud); is && !g.leaving {
+			if err := cloud.Check(ctx); errors.Is(err, provisioning.ErrInvalidConfig) {
+				return f.file.Errorf(g.Key+".jobs", "%w", err)
+			}
+		}
+	}
+	return nil
+}
+
+// replace ends a term and begins one with the next fleet. After an error it goes back to the old fleet. It returns
+// the term that runs, or nil if none does.
+func (s *daemon) replace(ctx context.Context, old *term, next *candidate, store *ownership) (*term, error) {
+	next.close()
+	if err := s.end(old); err != nil { // its controller may still act, so no other may begin
+		old.close()
+		return nil, err
+	}
+	// The old controller may have rented a machine since the file was checked. Now the store stands still.
+	next, err := s.prepare(ctx, next.file, store.view)
+	if err == nil {
+		var t *term
+		if t, err = s.begin(ctx, next, store); err == nil {
+			s.file = next.file
+			old.close()
+			return t, nil
+		}
+		next.close()
+	}
+	// The old fleet is used again, because the files with its secrets may have changed.
+	p, backErr := readPast(ctx, store.view, old.file)
+	if backErr == nil {
+		var t *term
+		if t, backErr = s.begin(ctx, &candidate{fleet: old.fleet, past: p, carried: old.carried}, store); backErr == nil {
+			return t, err
+		}
+	}
+	old.close()
+	return nil, errors.Join(err, backErr)
+}
+
+// describe says what a file would change.
+func describe(was *config.File, next *candidate) string {
+	var text strings.Builder
+	is := next.file
+	for _, g := range is.Groups {
+		id := g.Spec.GroupID
+		switch old := was.Group(id); {
+		case old == nil:
+			fmt.Fprintf(&text, "%s is a new group.\n", id)
+		case old.Jobs != nil && g.Jobs != nil:
+			now := time.Now()
+			a, b := old.Jobs, g.Jobs
+			for _, c := range []struct {
+				key     string
+				was, is any
+			}{
+				{"max", a.Max, b.Max}, {"warm, at this hour,", a.WarmAt(now), b.WarmAt(now)}, {"labels", a.Labels, b.Labels},
+				{"requires", a.Requires, b.Requires}, {"node", a.Node, b.Node}, {"idleTime", a.IdleTime, b.IdleTime},
+				{"maxJobTime", a.MaxJobTime, b.MaxJobTime}, {"offlineTime", a.OfflineTime, b.OfflineTime},
+				{"billedPer", a.BilledPer, b.BilledPer}, {"zeroAfter", a.ZeroAfter, b.ZeroAfter},
+			} {
+				if from, to := setting(c.was), setting(c.is); from != to {
+					fmt.Fprintf(&text, "%s: %s changes from %s to %s.\n", id, c.key, from, to)
+				}
+			}
+		}
+	}
+	for _, g := range was.Groups {
+		if is.Group(g.Spec.GroupID) == nil {
+			fmt.Fprintf(&text, "%s leaves. Its machines are drained and given back.\n", g.Spec.GroupID)
+		}
+	}
+	if was.MaxSpendPerHour != is.MaxSpendPerHour {
+		fmt.Fprintf(&text, "maxSpendPerHour changes from %v to %v.\n", was.MaxSpendPerHour, is.MaxSpendPerHour)
+	}
+	switch plan := next.plan; {
+	case len(plan.Inserts)+len(plan.Replaces)+len(plan.Deletes) > 0:
+		fmt.Fprintln(&text, strings.TrimSpace(plan.String()))
+	case bytes.Equal(was.Text, is.Text):
+		text.WriteString("The file has not changed. A reload only reads its secrets again.\n")
+	default:
+		text.WriteString("No machine that exists now is replaced.\n")
+	}
+	return text.String()
+}
+
+func setting(value any) string {
+	if value == time.Duration(0) {
+		return "the default"
+	}
+	return fmt.Sprint(value)
+}

@@ -1,0 +1,243 @@
+// This file takes one machine through its life, for "check -rent".
+//
+// The trial is a service of its own, with one group of one machine. It has its own store and a random RunID, so it
+// cannot touch the machines of the real run. That store stays until the machine is gone, so after a crash the next
+// trial gives it back.
+
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+)
+
+const (
+	// failedCalls is after how many failed calls of the provider in a row a trial gives up.
+	failedCalls = 3
+	// silenceHint is when a trial says what to check about a machine that has not reported.
+	silenceHint = 3 * time.Minute
+)
+
+func rent(ctx context.Context, file *config.File, id provisioning.NodeGroupID, timeout time.Duration, out io.Writer) error {
+	group := file.Group(id)
+	if group == nil {
+		var ids []string
+		for _, g := range file.Groups {
+			ids = append(ids, string(g.Spec.GroupID))
+		}
+		return fmt.Errorf("the file has no group %q; its groups are: %s", id, strings.Join(ids, ", "))
+	}
+	if conn, err := dialSocket(ctx, file.State); err == nil {
+		return errors.Join(errors.New("the service runs, and a trial needs its port; stop it for these minutes, in which its machines keep running"), conn.Close())
+	}
+	narrow := narrowTo(file, group)
+	if err := checkFile(ctx, narrow, out); err != nil {
+		return err
+	}
+	narrow.Run = "" // that of the store, or a new one
+	path := filepath.Join(file.State, trialName)
+	if _, err := os.Stat(path); err == nil {
+		fmt.Fprintln(out, "An earlier trial was interrupted, so its machine is given back first.")
+		if err := newTrialDaemon(narrow, path).runTeardown(ctx, out); err != nil {
+			return err
+		}
+		if err := os.Remove(path); err != nil {
+			return err
+		}
+	}
+	t := &trial{daemon: newTrialDaemon(narrow, path), group: group, out: out, began: time.Now(), step: "rent a machine"}
+	t.onEvent = t.note
+	return t.try(ctx, path, timeout)
+}
+
+// narrowTo returns a file that has only one machine of one group, and what that needs.
+func narrowTo(file *config.File, group *config.Group) *config.File {
+	narrow, one := *file, *group
+	if one.Jobs == nil {
+		one.Spec.Count, one.Spec.Except = 1, nil
+	}
+	one.Spec.Health.KeepFailedSeconds = 0
+	narrow.Groups, narrow.Store, narrow.ShowBootLog = []*config.Group{&one}, config.Store{}, true
+	narrow.Providers, narrow.Systems = make(map[provisioning.ProviderKind]*config.Provider), nil
+	for _, name := range group.Providers() {
+		narrow.Providers[name] = file.Providers[name]
+	}
+	if group.Jobs != nil {
+		narrow.Systems = map[config.SystemName]*config.System{group.Jobs.System.Name: group.Jobs.System}
+	}
+	return &narrow
+}
+
+func newTrialDaemon(file *config.File, store string) *daemon {
+	s := newDaemon(file)
+	// Its identity is its own too. A missing one of the real run must not be drawn anew without a look at its store.
+	s.db, s.identityDir, s.adjust = boltFile(store), filepath.Join(file.State, "check"), oneWarmMachine
+	return s
+}
+
+// trial follows the machine.
+type trial struct {
+	*daemon
+	group *config.Group
+	out   io.Writer
+	began time.Time
+
+	mu     sync.Mutex
+	events []provisioning.Event // that watch has yet to see
+
+	// Only for the goroutine of try.
+	step              string // that is under way
+	key               provisioning.ExternalKey
+	rentedAt          time.Time
+	booted, hinted    bool
+	refusals, retries int
+}
+
+func (t *trial) note(e provisioning.Event) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if e.Kind == provisioning.EventObserved && e.Observation != nil && e.Class != provisioning.ClassNone {
+		e.Reason = cmp.Or(e.Observation.Reason, e.Reason, fmt.Sprint(e.Err))
+	}
+	e.Observation = nil // it is valid only during the call
+	t.events = append(t.events, e)
+}
+
+func (t *trial) say(format string, args ...any) {
+	fmt.Fprintf(t.out, "%6.1fs  %s\n", time.Since(t.began).Seconds(), printable(fmt.Sprintf(format, args...)))
+}
+
+// try gives the machine back in any case, also after an interrupt.
+func (t *trial) try(ctx context.Context, store string, timeout time.Duration) error {
+	ended := make(chan struct{})
+	var outcome error
+	go func() {
+		defer close(ended)
+		outcome = t.run(context.WithoutCancel(ctx))
+	}()
+	watching, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("it has taken longer than %v; -timeout sets that limit", timeout))
+	defer cancel()
+	failure := t.watch(watching, ended)
+
+	term := t.term.Load()
+	if term != nil {
+		t.say("giving the machine back; a second interrupt leaves that to the next trial")
+	}
+	select {
+	case t.requests <- request{teardownRequest, make(chan answer, 1)}:
+		t.showProgress(t.out, ended)
+	case <-ended:
+	}
+	if !errors.Is(outcome, errTornDown) {
+		return errors.Join(failure, outcome)
+	}
+	t.say("no machine is left")
+	if failure != nil {
+		failure = fmt.Errorf("the step \"%s\" has failed: %w", t.step, failure)
+		if log := bootLog(term, t.key); log != "" {
+			failure = fmt.Errorf("%w\nThe agent's log ends with:\n%s", failure, strings.TrimRight(log, "\n"))
+		}
+	}
+	return errors.Join(failure, os.Remove(store))
+}
+
+func bootLog(t *term, key provisioning.ExternalKey) string {
+	if t == nil {
+		return ""
+	}
+	return t.BootLog(key)
+}
+
+// watch returns nil once the agent is online, or the service has ended.
+func (t *trial) watch(ctx context.Context, ended <-chan struct{}) error {
+	for tick := time.Tick(100 * time.Millisecond); ; {
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-ended:
+			return nil
+		case <-tick:
+		}
+		term := t.term.Load()
+		if term == nil {
+			continue
+		}
+		t.mu.Lock()
+		events := t.events
+		t.events = nil
+		t.mu.Unlock()
+		for _, e := range events {
+			if err := t.see(term, e); err != nil {
+				return err
+			}
+		}
+		if t.isOnline(term) {
+			return nil
+		}
+		if !t.rentedAt.IsZero() && !t.booted && !t.hinted && time.Since(t.rentedAt) >= silenceHint {
+			t.hinted = true
+			t.say("it is not ready yet; its image needs cloud-init and curl, and it has to reach %s", term.file.Home.URL)
+		}
+	}
+}
+
+// see prints a step, or returns why it has failed.
+func (t *trial) see(term *term, e provisioning.Event) error {
+	switch {
+	case e.Kind == provisioning.EventTenantFailed:
+		return cmp.Or(e.Err, errors.New(e.Reason))
+	case e.Kind == provisioning.EventAttemptStarted:
+		t.key = provisioning.ExternalKey{Run: term.Status().RunID, Node: e.Node, Attempt: e.Attempt}
+		t.say("asking for a machine %s", e.Alternative)
+	case e.Kind == provisioning.EventStage && e.To > provisioning.StageLeaseRequested && e.To < provisioning.StageFailed && t.rentedAt.IsZero():
+		n, _ := term.Driver().Node(e.Node)
+		t.rentedAt, t.step, t.retries = time.Now(), "boot, and report to the service", 0
+		t.say("%s has made the machine %s", n.Record.Spec.Provider, n.Record.Lease)
+	case e.Kind == provisioning.EventReady:
+		t.booted, t.step = true, "start the agent"
+		t.say("it has booted, and reports to the service")
+	case e.Kind == provisioning.EventAttemptFailed && !t.rentedAt.IsZero():
+		return errors.New(e.Reason)
+	case e.Kind == provisioning.EventObserved && e.Class == provisioning.ClassRejected && e.Operation == provisioning.CreateLease:
+		if t.refusals++; t.refusals >= max(1, len(t.group.Spec.Capacity.Alternatives)) {
+			return errors.New(e.Reason)
+		}
+		t.say("refused: %s", e.Reason)
+	case e.Kind == provisioning.EventObserved && e.Class != provisioning.ClassNone && slices.Contains(bootCalls, e.Operation):
+		if t.retries++; t.retries >= failedCalls {
+			return errors.New(e.Reason)
+		}
+		t.say("%v has failed, and is tried again: %s", e.Operation, e.Reason)
+	}
+	return nil
+}
+
+var bootCalls = []provisioning.OperationKind{provisioning.CreateLease, provisioning.StartBootstrap}
+
+func (t *trial) isOnline(term *term) bool {
+	if !t.booted {
+		return false
+	}
+	if t.group.Jobs == nil {
+		t.say("its command runs")
+		return true
+	}
+	// The node is unproven from its create until a survey shows its agent online, or that has done a job.
+	if n, exists := term.Driver().Node(t.key.Node); !exists || n.Attempt != t.key.Attempt || n.Record.Unproven || !n.Record.FailedAt.IsZero() {
+		return false
+	}
+	t.say("its agent is online in %s", t.group.Jobs.System.Name)
+	return true
+}

@@ -1,0 +1,117 @@
+// This file opens the store, which is a bolt file or a PostgreSQL database.
+
+package main
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"iter"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+	"github.com/swactor/provisioning/contrib/boltstore"
+	"github.com/swactor/provisioning/contrib/pgstore"
+	"github.com/swactor/provisioning/metrics"
+)
+
+// The files in the state directory, besides phonehome's identity.pem.
+const (
+	storeName    = "store.db"
+	trialName    = "check.db" // while "check -rent" has a machine
+	socketName   = "socket"
+	passwordName = "page-password"
+	machinesName = "machines" // a directory for each provider, in which local machines live
+)
+
+// database is a store that this process may come to own.
+type database interface {
+	// own waits until no other process has the store.
+	own(context.Context) (*ownership, error)
+	// view returns the store for reading, or nil if only its owner can read it.
+	view() provisioning.Store
+	close()
+}
+
+// ownership is a store while this process owns it.
+type ownership struct {
+	provisioning.Store
+	view    provisioning.Store // may be read while a controller commits
+	lease   context.Context    // ends before another process can become the owner
+	overlap time.Duration      // for which the calls of the last owner may still arrive
+	release func() error
+}
+
+func openDatabase(ctx context.Context, file *config.File, monitor *metrics.Monitor) (database, error) {
+	if !file.Store.Postgres.IsSet() {
+		return boltFile(filepath.Join(file.State, storeName)), nil
+	}
+	address, err := file.Store.Postgres.Read()
+	if err != nil {
+		return nil, err
+	}
+	pool, err := pgxpool.New(ctx, address)
+	if err != nil { // its text may have the password
+		return nil, file.Errorf("store.postgresFile", "has no valid URL; write one such as postgres://USER:PASSWORD@HOST/DATABASE")
+	}
+	if err := pgstore.Migrate(ctx, pool); err != nil {
+		pool.Close()
+		return nil, file.Errorf("store.postgresFile", "%w", err)
+	}
+	return postgres{Pool: pool, Name: string(file.Run), Lease: pgstore.DefaultLease, Monitor: monitor,
+		OnError: func(err error) { slog.Warn("the database fails", "error", err) }}, nil
+}
+
+// boltFile is the path of a store for one process.
+type boltFile string
+
+func (path boltFile) own(ctx context.Context) (*ownership, error) {
+	if err := os.MkdirAll(filepath.Dir(string(path)), 0o700); err != nil {
+		return nil, err
+	}
+	store, err := boltstore.OpenWait(ctx, string(path))
+	if err != nil {
+		return nil, err
+	}
+	return &ownership{Store: store, view: readOnly{store}, lease: context.Background(), release: store.Close}, nil
+}
+
+func (boltFile) view() provisioning.Store { return nil }
+func (boltFile) close()                   {}
+
+// postgres is a store for any number of processes, of which one leads.
+//
+// It does not use pgstore.Lead, which gives the store up with its controller. A reload needs a new controller, and
+// a standby with an older file would take over in between.
+type postgres pgstore.Config
+
+func (p postgres) own(ctx context.Context) (*ownership, error) {
+	store, err := pgstore.OpenWait(ctx, pgstore.Config(p))
+	if err != nil {
+		return nil, err
+	}
+	return &ownership{Store: store, view: p.view(), lease: store.Context(), overlap: p.Lease, release: store.Close}, nil
+}
+
+func (p postgres) view() provisioning.Store { return readOnly{pgstore.ReadOnly(p.Pool, p.Name)} }
+func (p postgres) close()                   { p.Pool.Close() }
+
+// readOnly is a store for a controller that never runs, and only shows what is stored.
+type readOnly struct{ store provisioning.Store }
+
+func (r readOnly) Load(ctx context.Context) iter.Seq2[provisioning.Record, error] {
+	return func(yield func(provisioning.Record, error) bool) {
+		for record, err := range r.store.Load(ctx) {
+			if errors.Is(err, pgstore.ErrEmpty) || !yield(record, err) {
+				return
+			}
+		}
+	}
+}
+
+func (readOnly) Commit(context.Context, []provisioning.Record) error { return fs.ErrPermission }

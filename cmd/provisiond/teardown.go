@@ -1,0 +1,151 @@
+// This file gives all machines back.
+
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+// teardown asks the service. If none runs, this process serves until the machines are gone.
+func teardown(ctx context.Context, in *invocation) error {
+	var cluster statusView
+	err := in.get(ctx, "status.json", &cluster)
+	if err == nil {
+		if err := in.confirm(ctx, cluster.Status.RunID); err != nil {
+			return err
+		}
+		return forward(ctx, in)
+	} else if !errors.Is(err, errNotRunning) {
+		return err
+	}
+	file, err := readFile(in.path)
+	if err != nil {
+		return err
+	}
+	if err := in.confirm(ctx, string(file.Run)); err != nil {
+		return err
+	}
+	if err := newDaemon(file).runTeardown(ctx, in.out); err != nil {
+		return err
+	}
+	fmt.Fprintln(in.out, tornDown)
+	return nil
+}
+
+const tornDown = "All machines are given back. To start again, give the run another name in the file."
+
+func (in *invocation) confirm(ctx context.Context, run string) error {
+	if in.yes {
+		return nil
+	}
+	fmt.Fprintf(in.out, "This gives all machines of %s back after their jobs, and cannot be taken back.\nType its name to go on: ", run)
+	typed := make(chan string, 1)
+	go func() {
+		text, _ := bufio.NewReader(in.in).ReadString('\n') // without input, the name is missing
+		typed <- strings.TrimSpace(text)
+	}()
+	select {
+	case text := <-typed:
+		if text == run {
+			return nil
+		}
+	case <-ctx.Done():
+	}
+	return errors.New("nothing is torn down; in a script, pass -yes")
+}
+
+// runTeardown serves only until the machines are gone.
+func (s *daemon) runTeardown(ctx context.Context, out io.Writer) error {
+	s.tearsDown.Store(true)
+	s.onEvent = func(e provisioning.Event) {
+		if e.Kind == provisioning.EventTenantFailed || e.Kind == provisioning.EventStoreFailed {
+			fmt.Fprintln(out, printable(e.String()))
+		}
+	}
+	ended := make(chan struct{})
+	var err error
+	go func() {
+		defer close(ended)
+		err = s.run(ctx)
+	}()
+	s.showProgress(out, ended)
+	return teardownOutcome(err)
+}
+
+// followTeardown returns when the service has ended, or the client has gone.
+func (s *daemon) followTeardown(ctx context.Context, out io.Writer, p *ports) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		defer cancel()
+		select {
+		case <-p.closed:
+		case <-ctx.Done():
+		}
+	}()
+	s.showProgress(out, ctx.Done())
+	select {
+	case <-p.closed:
+	default:
+		return ctx.Err()
+	}
+	if err := teardownOutcome(p.outcome); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintln(out, tornDown)
+	return err
+}
+
+func teardownOutcome(err error) error {
+	switch {
+	case errors.Is(err, errTornDown):
+		return nil
+	case err == nil:
+		return errors.New("the teardown was interrupted, so machines may still be billed; give the command again to finish it")
+	}
+	return err
+}
+
+// showProgress prints a line whenever the teardown waits for something else.
+func (s *daemon) showProgress(out io.Writer, done <-chan struct{}) {
+	for last, tick := "", time.Tick(time.Second); ; {
+		if t := s.term.Load(); t != nil {
+			if line := t.progress(); line != last && line != "" {
+				last = line
+				fmt.Fprintln(out, line)
+			}
+		}
+		select {
+		case <-done:
+			return
+		case <-tick:
+		}
+	}
+}
+
+func (t *term) progress() string {
+	status, busy, trouble := t.Status(), 0, ""
+	for _, g := range t.scaled {
+		busy += g.scaler.Stats().Busy
+	}
+	for _, slot := range t.Slots() {
+		if slot.Failures > 0 && slot.LastError != "" {
+			trouble = fmt.Sprintf(" %s: %s", slot.Node, printable(slot.LastError))
+		}
+	}
+	switch {
+	case status.Billed == 0:
+		return ""
+	case status.PausedAll:
+		return machinesAre(status.Billed) + " left. The pause keeps them until \"provisiond resume\"."
+	}
+	return fmt.Sprintf("%s left, %d with a job.%s", machinesAre(status.Billed), busy, trouble)
+}

@@ -1,0 +1,208 @@
+// This file runs one controller with one fleet. A reload ends one term, and begins the next on the same store.
+//
+// Many changes could do without a new controller. But a restart has to be safe at any moment anyway, so one rule
+// serves for every change, and a reload cannot differ from a start.
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+	promprovisioning "github.com/swactor/provisioning/contrib/prometheus"
+	"github.com/swactor/provisioning/metrics"
+)
+
+const (
+	// callGrace is how long the calls of a provider get to end. The next controller finds out what the others did.
+	callGrace = 5 * time.Second
+	// closeTimeout also covers the last removals of agents after a teardown.
+	closeTimeout = 30 * time.Second
+	// prepareTimeout limits the calls that a fleet needs before it runs, such as a login.
+	prepareTimeout = time.Minute
+	pollDelay      = 20 * time.Millisecond
+)
+
+var errTornDown = errors.New("the run is torn down")
+
+// candidate is a fleet that the store admits.
+type candidate struct {
+	*fleet
+	past    *past
+	carried carried
+	plan    provisioning.UpdatePlan
+}
+
+// prepare wires a file up, and tries it on a controller that does not run. It changes nothing in the store.
+func (s *daemon) prepare(ctx context.Context, file *config.File, view provisioning.Store) (*candidate, error) {
+	ctx, cancel := context.WithTimeout(ctx, prepareTimeout)
+	defer cancel()
+	p, err := readPast(ctx, view, file)
+	if err != nil {
+		return nil, err
+	}
+	a, err := openAccess(file, s.identityDir, p.billed > 0)
+	if err != nil {
+		return nil, err
+	}
+	c := &candidate{past: p}
+	c.carried, err = p.carryOver(file)
+	if err := errors.Join(err, p.checkIdentity(file, a.home.Secret)); err != nil {
+		return nil, err
+	}
+	if c.fleet, err = newFleet(context.WithoutCancel(ctx), file, a, c.carried, s.adjust); err != nil { // a client may keep its context
+		return nil, err
+	}
+	settings := c.controllerConfig(view)
+	settings.Context, settings.OnEvent = ctx, nil
+	trial, err := provisioning.NewController(settings)
+	if err == nil && !p.tearingDown {
+		c.plan, err = trial.PlanUpdate(c.shape(trial.Status().RunID))
+	}
+	if err != nil {
+		c.close()
+		return nil, file.Locate(err)
+	}
+	return c, nil
+}
+
+// term is a controller that runs.
+type term struct {
+	*fleet
+	*provisioning.Controller
+	carried   carried
+	metrics   http.Handler
+	startedAt time.Time
+	ended     chan error // gets why the controller has stopped by itself, which may be errTornDown
+}
+
+// begin runs a controller, and returns once the file is in force. After an error, no controller runs.
+func (s *daemon) begin(ctx context.Context, c *candidate, store *ownership) (*term, error) {
+	settings, log := c.controllerConfig(store.Store), provisioning.LogEvents(slog.Default())
+	settings.Context, settings.Overlap = store.lease, store.overlap
+	settings.OnEvent = func(e provisioning.Event) {
+		s.counts.OnEvent(e)
+		if s.onEvent != nil {
+			s.onEvent(e)
+		} else {
+			log(e)
+		}
+	}
+	controller, err := provisioning.NewController(settings)
+	if err != nil {
+		return nil, err
+	}
+	t := &term{fleet: c.fleet, Controller: controller, carried: c.carried, startedAt: time.Now(), ended: make(chan error, 2),
+		metrics: metricsOf(&s.counts, &s.monitor, promprovisioning.NewAgentsCollector(c.scalers()...))}
+	tearsDown := s.tearsDown.Load() || controller.Status().TearingDown
+	if tearsDown { // before it runs, so that it rents nothing
+		if err := controller.Driver().Teardown(ctx); err != nil {
+			return nil, err
+		}
+	}
+	s.access.Store(c.access)
+	s.term.Store(t)
+	s.monitor.Lead(controller)
+	s.page.Show(controller)
+	go func() {
+		// A Teardown that comes first runs the passes itself.
+		if err := controller.Run(store.lease); err != nil && !errors.Is(err, provisioning.ErrControllerRunning) {
+			t.ended <- err
+		}
+	}()
+	if tearsDown {
+		s.tearDown(t)
+		return t, nil
+	}
+	if err := t.apply(ctx, c.past); err != nil {
+		return nil, errors.Join(err, s.end(t))
+	}
+	return t, nil
+}
+
+func metricsOf(counts *metrics.Collector, monitor *metrics.Monitor, more ...prometheus.Collector) http.Handler {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(append(more, promprovisioning.NewCollector(counts, monitor.Status))...)
+	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
+}
+
+// apply puts the file in force. The store has it before any of its machines exists, and loses an earlier one only
+// after the shape needs that no more.
+func (t *term) apply(ctx context.Context, p *past) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() { // a controller that has stopped would never answer
+		select {
+		case err := <-t.ended:
+			cancel(err)
+			t.ended <- err
+		case <-ctx.Done():
+		}
+	}()
+	add, remove, err := p.memos(t.file, t.access.home.Secret, t.carried.files)
+	if err == nil {
+		err = t.SetMemos(ctx, add...)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot store the file: %w", err)
+	}
+	// A scaler has to see its group before that is removed, or it would take it for one that was never set.
+	for _, g := range t.scaled {
+		for g.leaving && !g.scaler.Stats().Serving && g.scaler.Stats().Err == nil && ctx.Err() == nil {
+			time.Sleep(pollDelay)
+		}
+	}
+	if err := t.UpdateDesired(ctx, t.shape(t.Status().RunID)); err != nil {
+		return t.file.Locate(err)
+	}
+	return t.SetMemos(ctx, remove...)
+}
+
+// tearDown gives all machines back, and then ends the term.
+func (s *daemon) tearDown(t *term) {
+	s.tearsDown.Store(true)
+	go func() {
+		err := t.Teardown(context.Background()) // until Close
+		if err == nil {
+			err = errTornDown
+		}
+		t.ended <- err
+	}()
+}
+
+// end closes the controller. The machines keep running.
+func (s *daemon) end(t *term) error {
+	for deadline := time.Now().Add(callGrace); t.Status().Executor.Running > 0 && time.Now().Before(deadline); {
+		time.Sleep(pollDelay)
+	}
+	s.page.Show(nil)
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+	defer cancel()
+	_, err := t.Close(ctx)
+	s.term.Store(nil)
+	return err
+}
+
+// isDoneWithPast reports whether all that was carried over from earlier files is gone. A scaler gets a minute
+// in any case, in which it tells its job system that no machine will come.
+func (t *term) isDoneWithPast(now time.Time) bool {
+	if len(t.carried.files) == 0 || now.Sub(t.startedAt) < time.Minute {
+		return false
+	}
+	for _, slot := range t.Billed() {
+		n, _ := t.Driver().Node(slot.Key.Node)
+		if t.file.Providers[n.Record.Spec.Provider] == nil || t.file.Group(n.Record.Group) == nil {
+			return false
+		}
+	}
+	return !slices.ContainsFunc(t.carried.groups, func(g *config.Group) bool { return hasAgents(t.Controller, g.Spec.GroupID) })
+}
