@@ -109,7 +109,7 @@ func (t *trial) note(e provisioning.Event) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if e.Kind == provisioning.EventObserved && e.Observation != nil && e.Class != provisioning.ClassNone {
-		e.Reason = cmp.Or(e.Observation.Reason, e.Reason, fmt.Sprint(e.Err))
+		e.Reason = e.Observation.Completion.Message
 	}
 	e.Observation = nil // it is valid only during the call
 	t.events = append(t.events, e)

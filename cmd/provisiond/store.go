@@ -5,7 +5,6 @@ package main
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"iter"
 	"log/slog"
 	"os"
@@ -101,7 +100,8 @@ func (p postgres) own(ctx context.Context) (*ownership, error) {
 func (p postgres) view() provisioning.Store { return readOnly{pgstore.ReadOnly(p.Pool, p.Name)} }
 func (p postgres) close()                   { p.Pool.Close() }
 
-// readOnly is a store for a controller that never runs, and only shows what is stored.
+// readOnly is a store for a controller that never runs, and only shows what is stored. It drops the
+// commit with which each controller begins.
 type readOnly struct{ store provisioning.Store }
 
 func (r readOnly) Load(ctx context.Context) iter.Seq2[provisioning.Record, error] {
@@ -114,4 +114,4 @@ func (r readOnly) Load(ctx context.Context) iter.Seq2[provisioning.Record, error
 	}
 }
 
-func (readOnly) Commit(context.Context, []provisioning.Record) error { return fs.ErrPermission }
+func (readOnly) Commit(context.Context, []provisioning.Record) error { return nil }
