@@ -7,6 +7,7 @@
 package agents
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -49,8 +50,8 @@ type Supply struct {
 	// Shortage says why no further machine is on its way for the wanted names, such as "sold-out". It is
 	// empty if nothing stands in the way. If it lasts, the jobs should look elsewhere.
 	Shortage string
-	// Final says that no machine will come at all, because the group is removed or torn down. The names
-	// without a holder should then close until a call without it.
+	// Final says that no machine will come at all, because the group is not in the shape or is torn down. The
+	// names without a holder should then close until a call without it.
 	Final bool
 }
 
@@ -71,7 +72,36 @@ const reopenTime = time.Minute
 type loans struct {
 	returningAt time.Time // when a machine with a name was last seen to leave
 	settledAt   time.Time // when Settle last took the news that a machine is gone
+	movedAt     time.Time // when one was last seen that did not work, or would not stay
 	ends        bool      // the group is removed or torn down
+	unsetSince  time.Time // zero unless the shape lacks the group, and may be about to get it
+
+	// From the spec of the group.
+	minReady time.Duration
+	returns  bool
+}
+
+// setTime is how long a service may take to call SetGroup, before its group counts as removed.
+const setTime = time.Minute
+
+// noteShape decides, among other things, whether the group has ended. A new process cannot tell a group that
+// was removed earlier from one that has yet to be set. So it leaves the names as they are for a while, and then
+// closes them.
+func (l *loans) noteShape(r *sizing.Reading, now time.Time) {
+	l.minReady, l.returns = r.View.MinReady, r.View.Returns
+	if r.View.Err == nil || r.Ends() {
+		l.ends, l.unsetSince = r.Ends(), time.Time{}
+		return
+	}
+	l.unsetSince = cmp.Or(l.unsetSince, now)
+	l.ends = now.Sub(l.unsetSince) >= setTime
+}
+
+// awaitsGroup reports whether it is too early to say if the names should be open.
+func (l *link) awaitsGroup() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return !l.ends && !l.unsetSince.IsZero()
 }
 
 // agent returns the name that the job system knows. With a Namer it is empty until the machine has a loan.
@@ -101,6 +131,9 @@ func (t *term) nameFor(m *machine, index int) (string, bool) {
 	case len(free) == 0, t.trust() == unknown:
 		return "", false
 	case t.group.Role(index) == sizing.Surge: // a canary may fail, so it leaves the urgent names to the machines that were rented for them
+		if len(free) <= len(t.nameless()) { // it would only have to give the name back; see reclaimName
+			return "", false
+		}
 		return free[len(free)-1], true
 	}
 	return free[0], true
@@ -126,11 +159,13 @@ func (t *term) strangers(states ...State) []string {
 // namedDemand returns what a Namer needs: a machine for each wanted name that is not lent. A machine that has
 // failed with its name needs no demand, because its slot stays for the next attempt.
 func (t *term) namedDemand(warm int, now time.Time) sizing.Demand {
-	served, free := make(map[string]bool, len(t.bySlot)), 0
+	served, free, settled := make(map[string]bool, len(t.bySlot)), 0, 0
 	for index, m := range t.bySlot {
 		if m.memo.Name != "" && m.node.ready && m.stage != failed && m.stage != spent {
 			served[m.memo.Name] = true
-			free += one(t.group.Role(index) == sizing.Regular && (m.isComing() || m.stage == idle))
+			regular := t.group.Role(index) == sizing.Regular
+			free += one(regular && (m.isComing() || m.stage == idle))
+			settled += one(regular && m.listed.state.isOnline() && !m.node.unproven)
 		}
 	}
 	d := sizing.Demand{Waiting: len(t.unlent(t.survey.Wanted...)), Warm: warm}
@@ -140,10 +175,14 @@ func (t *term) namedDemand(warm int, now time.Time) sizing.Demand {
 		d.Warm = max(d.Warm, free)
 	}
 	// Without a spare name, the job system cannot ask for the successor of a machine that leaves.
+	lent := 0
 	for _, m := range t.machines {
-		if m.memo.Name != "" && !served[m.memo.Name] {
+		if lent += one(m.memo.Name != ""); m.memo.Name != "" && !served[m.memo.Name] {
 			t.returningAt = now
 		}
+	}
+	if settled < lent {
+		t.movedAt = now
 	}
 	d.Hidden = t.survey.Waiting > 0 && now.Sub(t.returningAt) < reopenTime && len(t.unlent(t.survey.Spare...)) == 0
 	return d
@@ -162,21 +201,6 @@ func (t *term) whyJobsWait(planned sizing.Wait) sizing.Wait {
 		return t.wait
 	}
 	return sizing.Wait{Reason: sizing.Unassigned, Detail: "the job system has closed the names that have no machine"}
-}
-
-// namelessErr reports a rollout that cannot begin. Its stand-in waits for a name, and no machine will give
-// one back before that stand-in is up.
-func (t *term) namelessErr(now time.Time) error {
-	if t.system.namer == nil || now.Sub(t.returningAt) < reopenTime || len(t.freeNames()) > 0 {
-		return nil
-	}
-	for index, m := range t.bySlot {
-		if m.stage == enrolling && t.group.Role(index) == sizing.Surge && now.Sub(m.enrolledAt) >= t.config.OfflineTime {
-			return fmt.Errorf("agents: the rollout waits, because none of the %d names is free for a new machine; "+
-				"set Rollout.MaxUnavailable to 1 or more, so that an old machine leaves first", t.config.Max)
-		}
-	}
-	return nil
 }
 
 // supply returns what Settle has to learn. left has the machines that are no longer billed.
@@ -217,6 +241,9 @@ func (l *link) supply(left map[agentName]leftover) Supply {
 
 // settle is the sweep of a Namer. It returns the machines whose loan has ended.
 func (l *link) settle(ctx context.Context, supply Supply, left map[agentName]leftover) (removed []agentName, err error) {
+	if l.awaitsGroup() {
+		return nil, nil
+	}
 	err = l.system.call(ctx, "settle the names", func(ctx context.Context) error { return l.system.namer.Settle(ctx, supply) })
 	if err != nil {
 		return nil, err

@@ -27,7 +27,7 @@ func (t *term) stats(now time.Time) pool.Stats {
 	trouble := errors.Join(t.surveyErr, t.doubtErr(now), t.enrolls.err, t.bootErr)
 	s.Err = errors.Join(trouble, t.sizeErr, t.warning)
 	if t.surveyErr == nil { // or they would only repeat it
-		s.Err = errors.Join(s.Err, t.sweepErr, t.machineErr(now), t.namelessErr(now))
+		s.Err = errors.Join(s.Err, t.sweepErr, t.machineErr(now), t.namelessErr())
 	}
 	if s.Waiting == 0 {
 		return s
