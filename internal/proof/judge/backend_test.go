@@ -224,6 +224,7 @@ func (b backend) CancelBootstrap(ctx context.Context, req provisioning.CancelBoo
 func (b backend) DestroyLease(_ context.Context, req provisioning.DestroyLeaseRequest) error {
 	if m := b.leases[req.Lease]; m != nil && b.pool != nil && b.caller.leads() {
 		b.judgeLeaving(m) // it gets no more jobs, even if the provider refuses
+		m.knownLost = true
 	}
 	return b.callProvider(func() error {
 		b.noteDestroy(req.Key)
@@ -263,6 +264,7 @@ func (b backend) ListMachines(context.Context, provisioning.RunID) iter.Seq2[pro
 			return
 		}
 		b.noteList()
+		b.noteDead(list)
 		for _, m := range list {
 			if !yield(m, nil) {
 				return

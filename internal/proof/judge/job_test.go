@@ -146,6 +146,8 @@ func (w *world) endRun(r *jobRun, m *machine) {
 func (w *world) attend(j *job) {
 	p := w.process
 	switch {
+	case w.namesAgents():
+		w.dispatchByName(j)
 	case w.scheduler != nil:
 		w.dispatch(j)
 	case p == nil, !p.hasClaims, j.call != nil:

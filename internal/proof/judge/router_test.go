@@ -143,6 +143,9 @@ func (w *world) labelJob(j *job) {
 // systemOf returns the System for the scaler of a group.
 func (p *process) systemOf(id provisioning.NodeGroupID) agents.System {
 	client := systemClient{world: p.world, caller: p, group: id}
+	if p.world.namesAgents() {
+		return &namerClient{systemClient: client, nameRange: p.world.rangeOf(id)}
+	}
 	if p.world.router == nil {
 		return client
 	}

@@ -159,8 +159,9 @@ func (f flaw) connects() bool { return f != neverConnects && f != doesNothing }
 // schedulerSetting describes a job system.
 type schedulerSetting struct {
 	drain  drainKind
-	probes bool // the machines have a probe
-	lags   bool // its surveys are 20 seconds old
+	probes bool          // the machines have a probe
+	lags   bool          // its surveys are 20 seconds old
+	names  *namesSetting // nil unless it names its agents
 }
 
 // drainKind says what Drain does with an idle agent.

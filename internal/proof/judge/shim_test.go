@@ -114,6 +114,9 @@ func (w *world) obey(m *machine, answer string, lost bool) time.Duration {
 			w.verdict.seen["lost variables"]++
 		}
 	}
+	if order == "run" && !lost && w.namesAgents() {
+		w.judgeLoan(m, parts[3])
+	}
 	switch {
 	case lost:
 	case order == "run" && m.image.flaw == doesNothing:
@@ -137,6 +140,10 @@ func (w *world) connect(m *machine) {
 	switch r := w.system.registrations[m.agentName]; {
 	case !m.takesJobs(), m.image.flaw == neverConnects, r == nil && w.pool.MaxUses == 1:
 		return
+	case w.namesAgents():
+		if !w.connectByName(m) {
+			return
+		}
 	case r == nil:
 		w.register(m.agentName, &registration{machine: m})
 	default:

@@ -196,6 +196,9 @@ func (s story) String() string {
 	if s.router != nil {
 		fmt.Fprintf(&b, "router: %+v\n", *s.router)
 	}
+	if s.scheduler != nil && s.scheduler.names != nil {
+		fmt.Fprintf(&b, "names: %+v\n", *s.scheduler.names)
+	}
 	for _, g := range s.groups {
 		fmt.Fprintf(&b, "%s: %d %+v %+v, %d alternatives, keeps stand-ins: %t\n", g.GroupID, g.Count, g.Rollout, g.Health, len(g.Capacity.Alternatives), g.Capacity.KeepStandIns)
 	}

@@ -26,7 +26,8 @@ type jobSystem struct {
 	troubledAt    time.Duration // when the present trouble began
 	stale         agents.Survey
 	staleAt       time.Duration
-	partition     partition // the latest
+	partition     partition    // the latest
+	ranges        []*nameRange // if it names its agents
 }
 
 type registration struct {

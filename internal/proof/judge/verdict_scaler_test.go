@@ -66,7 +66,7 @@ func (w *world) judgeScalerLeaving(m *machine) {
 	// The scaler tests a lie of an hour, and believes one if it may have only one machine.
 	troubledFor := w.now - w.system.troubledAt
 	blind := w.suffers(systemDown) || w.suffers(systemThrottles) || lies && w.pool.Max > 1 && troubledFor < time.Hour
-	if blind && troubledFor > 10*time.Minute && w.isWitness(m) && w.fit(m) && !w.due(m) && !m.standIn && !m.group.floats() && !m.wasUnwanted {
+	if blind && troubledFor > 10*time.Minute && w.isWitness(m) && w.fit(m) && !w.due(m) && !m.standIn && !m.group.floats() && !m.wasUnwanted && !m.idleInPause {
 		w.charge(lostToTrouble, "%v works, and is as desired", m)
 	}
 }
@@ -176,13 +176,16 @@ func (w *world) judgeQueue() {
 		return
 	}
 	waiting := w.waitingJobs()
-	short := waiting > 0 && w.serves() && w.systemWorks() && w.machinesAreToBeHad()
+	short := waiting > 0 && w.serves() && w.systemWorks() && w.machinesAreToBeHad() && !w.lacksNames()
 	if short {
 		stuck := w.sleepingSlots() + w.refusedSlots()
 		connects := func(m *machine) bool {
 			return w.boots(m) || m.readyAt != 0 && m.connectedAt == 0 && m.uselessFor < 2*offlineTime
 		}
 		short = waiting > w.roomOn(connects)+stuck*w.pool.places() && w.limitsAllowRent(stuck)
+	}
+	if short && w.namesPause() { // that time neither counts nor ends the wait
+		return
 	}
 	if lasts(&w.withoutRent, short, probeTime) {
 		w.charge(starvation, "%d jobs wait, and too few machines boot: %v", waiting, w.machines)
@@ -194,7 +197,7 @@ const badBootTime = 10 * time.Minute
 
 // judgeBadBoots looks for a job that still waits for a machine that has never reported.
 func (w *world) judgeBadBoots() {
-	calm := w.serves() && w.systemWorks() && w.machinesAreToBeHad() && !w.during(slowCalls)
+	calm := w.serves() && w.systemWorks() && w.machinesAreToBeHad() && !w.during(slowCalls) && !w.lacksNames()
 	coming := func(m *machine) bool { return !m.neverBoots && m.connectedAt == 0 && !m.leaving }
 	for _, m := range w.machines {
 		if !m.isLoneBadBoot || !w.pool.defaultBoot || m.standIn || m.wasUnwanted {
@@ -231,6 +234,8 @@ func (w *world) judgeAgentBill(m *machine) {
 		(w.waitingJobs() == 0 || slices.ContainsFunc(w.machines, w.boots)):
 		needed = true // the list may be wrong, and either no job waits or a new agent is about to settle that
 	case m.readyAt == 0, m.claims > 0, m.silentAt != 0:
+	case w.awaitsName(m), w.doubtLacksAgent():
+		needed = true
 	case w.system.doubted && !m.image.flaw.connects(): // to the scaler, the lie goes on
 		needed = true
 	case !m.image.flaw.connects() && slices.ContainsFunc(w.machines, w.isMissing) && !slices.ContainsFunc(w.machines, w.isConnected):
@@ -282,4 +287,5 @@ func (w *world) judgeRegistrations() {
 			w.charge(leftRegistration, "%s is left after the teardown", name)
 		}
 	}
+	w.judgeNamesAtTheEnd()
 }

@@ -85,6 +85,7 @@ type standing struct {
 	dismissed bool // the service has given a reason to end it
 	forgotten bool // a restore has erased its record
 	suspected bool // the last report about its agent was bad
+	knownLost bool // a list has shown it as dead, or the library has asked for its destroy
 	unlucky   bool
 	leaving   bool // the library has begun to end it
 	chosen    bool // and nothing forced it to

@@ -40,6 +40,7 @@ var steps = []step{
 	{name: "the judge, with a job service", pkg: "./internal/proof/judge", tests: names("TestProp_JobService"), audit: true, timeout: 30 * time.Minute},
 	{name: "the judge, with a job system", pkg: "./internal/proof/judge", tests: names("TestProp_JobSystem TestSingleUseMachinesRunAtTheSpeedOfTheirBoot"), audit: true, timeout: 30 * time.Minute},
 	{name: "the judge, with failing agents", pkg: "./internal/proof/judge", tests: names("TestProp_FailingAgents"), audit: true, timeout: 30 * time.Minute},
+	{name: "the judge, with named agents", pkg: "./internal/proof/judge", tests: names("TestProp_NamedAgents"), audit: true, timeout: 30 * time.Minute},
 	{name: "the judge, with a full queue", pkg: "./internal/proof/judge", tests: names("TestProp_FullQueue TestProp_SharedCap"), audit: true, timeout: 30 * time.Minute},
 	{name: "the judge, with new images", pkg: "./internal/proof/judge", tests: names("TestProp_Images"), audit: true, timeout: 30 * time.Minute},
 	{name: "planted bugs", pkg: "./internal/proof/planted", tests: names("TestPlantedBugsAreFound TestRolloutBugsAreFound TestLeavingBugsAreFound TestAuditFindsForgottenWakeUps TestRareBugsAreFound"), timeout: 120 * time.Minute},
