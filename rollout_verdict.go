@@ -17,9 +17,10 @@ const (
 	hasFailed
 )
 
-// lastedAt returns when a node that stays up has worked.
+// lastedAt returns when a node that stays up has worked. The time before its first proof does not count,
+// because its agent may not even have started.
 func (g *desiredGroup) lastedAt(n *node) instant {
-	return max(n.readyAt, g.countsFrom(n)).plus(trialTime)
+	return max(n.readyAt, n.provenAt, g.countsFrom(n)).plus(trialTime)
 }
 
 // judge is the only place that says what a machine has shown. Its node is about to leave by e and with

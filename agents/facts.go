@@ -28,7 +28,7 @@ func (t *term) facts(m *machine, now time.Time) *facts {
 		wasOnline:      m.memo.Connected,
 		hadJob:         wasSurveyed(m.firstJobAt) || shim.last.phase == exited && !m.firstJobAt.IsZero(),
 
-		onTrial:     m.node.unproven || m.node.isNew && min(t.clock.Sub(m.node.readyAt), now.Sub(m.onlineAt)) < youth,
+		onTrial:     m.node.unproven || m.node.isNew && min(t.clock.Sub(m.node.readyAt), t.clock.Sub(m.node.provenAt)) < youth,
 		probedBusy:  wasSurveyed(shim.busySince),
 		outlived:    t.surveyedAt.Sub(shim.exitedAt) >= surveyLag,
 		overdue:     m.listed.offlineFor >= c.OfflineTime,

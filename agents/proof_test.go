@@ -236,6 +236,24 @@ func TestAHungAgentProvesNoImage(t *testing.T) {
 	})
 }
 
+// The machine is ready for an hour before its agent gets its variables.
+func TestAWaitForTheJobSystemProvesNoImage(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1, Warm: 1}, func(w *world) {
+		w.group.Rollout = p.Rollout{MaxUnavailable: 1, HaltAfter: 3}
+		w.setImage("v1")
+		w.proveV1()
+		w.fail(errDown, "enroll")
+		w.setImage("hangs")
+		w.run(time.Hour)
+		require.Equal(w.t, "hangs", w.live()[0].image)
+		require.False(w.t, w.live()[0].started)
+		w.fail(nil)
+		w.runWith(2*time.Hour, "hangs", w.hangAfter(10*time.Minute))
+		w.requireFallback("v1")
+		require.Equal(w.t, "v1", w.live()[0].image)
+	})
+}
+
 // The group is empty when the image comes, so no old node is left to take the jobs.
 func TestJobsRunWhileANewImageDoesNotBoot(t *testing.T) {
 	inWorld(t, agents.Config{Max: 10, SingleUse: true}, func(w *world) {

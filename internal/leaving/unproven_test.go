@@ -54,6 +54,26 @@ func TestAnUnprovenNodeReplacesNoFallback(t *testing.T) {
 	require.Equal(t, "v2", w.fallback())
 }
 
+// The node waits for an hour, as when its job system is down. That shows nothing about its image.
+func TestTheHalfHourOfANodeBeginsWhenItIsFirstProven(t *testing.T) {
+	w := unproven(t)
+	w.prove("w-0")
+	w.setImage("v2")
+	w.run(5 * time.Minute)
+	w.prove("w-1")
+	w.run(time.Hour)
+	w.prove("w-0")
+	w.run(10 * time.Minute)
+	w.restart(time.Minute)
+	w.tell(provisioning.NodeUnproven, w.in("w-0"))
+	w.run(time.Minute)
+	w.prove("w-0")
+	w.run(15 * time.Minute)
+	require.Equal(t, "v1", w.fallback())
+	w.run(10 * time.Minute)
+	require.Empty(t, w.fallback(), "a second proof does not begin the half hour anew")
+}
+
 // The only node that has ever worked is given back before the rollout is done.
 func TestAProvenStandInGivesTheFirstFallback(t *testing.T) {
 	w := unproven(t)
