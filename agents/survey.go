@@ -86,7 +86,8 @@ func (t *term) timeSinceSurvey(began time.Time) time.Duration {
 
 // judgeList begins or ends a doubt. It ends with the first agent that is online, which may be a new one,
 // and at the latest when every job from before must be over. If the group cannot have a second machine,
-// no new agent could settle a doubt about a lone one, so the list is believed.
+// no new agent could settle a doubt. The list is then believed about a lone agent, and about several if it
+// shows an agent of another group online.
 func (t *term) judgeList(mayGrow bool, now time.Time) {
 	online, against := 0, 0
 	for _, m := range t.bySlot {
@@ -94,11 +95,20 @@ func (t *term) judgeList(mayGrow bool, now time.Time) {
 	}
 	expired := !t.doubtSince.IsZero() && now.Sub(t.doubtSince) >= max(patience, t.config.MaxJobTime)
 	switch {
-	case online > 0, against == 0, against == 1 && !mayGrow, expired:
+	case online > 0, against == 0, !mayGrow && (against == 1 || t.survey.hasOnlineAgent()), expired:
 		t.doubtSince = time.Time{}
 	case t.doubtSince.IsZero():
 		t.doubtSince = now
 	}
+}
+
+func (s *Survey) hasOnlineAgent() bool {
+	for _, state := range s.Agents {
+		if state.isOnline() {
+			return true
+		}
+	}
+	return false
 }
 
 // countOffline adds up the time in which an agent is offline. In a doubt it counts only while the
