@@ -194,7 +194,9 @@ func (w *world) judgeBadBoots() {
 			continue
 		}
 		isKept := m.group.keepTime() > 0 && !w.limitsAllowRent(w.sleepingSlots()) // for inspection, in the only place that is left
-		holds := calm && !isKept && w.waitingJobs() > w.roomOn(coming)
+		// No boot of such an image is known, so only a lone machine can be late.
+		isOneOfMany := m.image.flaw == neverJoins && m.group.count(func(o *machine) bool { return o.image == m.image && w.boots(o) }) > 1
+		holds := calm && !isKept && !isOneOfMany && w.waitingJobs() > w.roomOn(coming)+w.refusedSlots()*w.pool.places()
 		if holds {
 			w.verdict.seen["minute in which a job waits for a bad boot"]++
 		}
@@ -229,6 +231,8 @@ func (w *world) judgeAgentBill(m *machine) {
 	case !m.image.flaw.connects() && slices.ContainsFunc(w.machines, w.isMissing) && !slices.ContainsFunc(w.machines, w.isConnected):
 		needed = true // that looks like a lie
 	case alone && slices.ContainsFunc(w.machines, func(m *machine) bool { return m.image.flaw != sound }): // no new agent settles the doubt
+		needed = true
+	case alone && (w.during(soldOut) || w.refusedSlots() > 0): // the provider gives no machine for that
 		needed = true
 	case !w.isConnected(m):
 		needed, stay = false, m.group.keepTime()
