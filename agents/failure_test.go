@@ -58,6 +58,27 @@ func TestJobsStartAfterAllRunningOnesWereCanceled(t *testing.T) {
 	}
 }
 
+// The shim reports the exit, but the machine dies before phonehome can. The backend's drain would wait
+// for it until DrainTimeout.
+func TestADrainedMachineThatDiesAfterItsLastJobGoes(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1, SingleUse: true}, func(w *world) {
+		w.submit(1, time.Hour)
+		w.run(5 * time.Minute)
+		h := w.hosts[0]
+		w.group.Rollout = p.Rollout{} // so that the node leaves at once
+		w.setImage("v2")
+		w.run(time.Minute)
+		w.change(func() {
+			h.exit("0")
+			h.cut = true
+			delete(w.runners, h.name)
+		})
+		w.post(h, "/home/agents", "state=exited&status=0")
+		w.run(10 * time.Minute)
+		require.NotContains(w.t, w.live(), h)
+	})
+}
+
 // The jobs of a kubelet or a slurmd run on after it has crashed.
 func TestA1_AnAgentThatExitsIsDrainedBeforeItsMachineGoes(t *testing.T) {
 	for name, script := range map[string]string{"the shim reports it": "ready", "the shim is killed too": "ended"} {

@@ -19,11 +19,11 @@ func (t *term) newsOf(m *machine, f *facts) (news []provisioning.Observation) {
 		news = append(news, observation(provisioning.NodeProven, m.key, ""))
 	}
 	switch {
+	case m.stage == finished && f.overdue: // no failure (A3): its shim has waited for the store, or was cut off
+		return append(news, observation(provisioning.EndExpected, m.key, ""), exit(m.key, "0", f.why()))
 	case !m.node.ready:
 	case m.stage == failed && (f.exited() || !t.paused && f.list != unknown):
 		return append(news, observation(provisioning.AgentFailed, m.key, f.why()))
-	case m.stage == finished && f.overdue: // no failure (A3): its shim has waited for the store, or was cut off
-		return append(news, observation(provisioning.EndExpected, m.key, ""), exit(m.key, "0", f.why()))
 	case f.list == unknown:
 	case m.stage == hung:
 		return append(news, t.suspicionOf(m, f)...)
