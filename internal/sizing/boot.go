@@ -121,11 +121,11 @@ func (p *planner) hasFailedToBoot(s *slot) bool {
 // replaceDeadBoot ends a late and silent machine if jobs need its place under Max. Its slot then starts again.
 func (p *planner) replaceDeadBoot(added int) {
 	blocked := p.demand.Waiting > 0 && p.have.taken >= p.config.Max && p.need() > p.have.Starting+added
-	if !blocked || p.have.inDoubt == 0 || p.boots.gaveUp || p.view.paused {
+	if !blocked || p.boots.gaveUp || p.view.paused {
 		return
 	}
-	for _, s := range p.all.inOrder() {
-		if !s.late || s.counted.kept == 0 || !p.isSilent(s, p.now) {
+	for _, s := range p.late.inOrder() {
+		if s.boot.reports || !p.isSilent(s, p.now) {
 			continue
 		}
 		if p.boots.gaveUp = true; p.hasFailedToBoot(s) {
