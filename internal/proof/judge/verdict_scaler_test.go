@@ -217,14 +217,15 @@ func (w *world) judgeAgentBill(m *machine) {
 	canGo := w.serves() && w.systemWorks() && w.mayCallProvider() && (w.reachable(m) || m.health != running)
 	needed, stay := w.purpose(m)
 	alone := m.hangs && w.pool.Max > 1 && !slices.ContainsFunc(w.machines, w.isConnected)
+	getsNoMachine := w.during(soldOut) || w.refusedSlots() > 0
 	switch {
 	case m.group.hasLostScaler(): // nobody knows its jobs, so its drain takes as long as any may
 		needed, stay = false, w.pool.MaxJobTime+drainMargin+w.pool.retry.BootstrapTimeout+m.group.keepTime()
 	case w.isCutOff(m):
 		needed = true
 	case m.lingers && !w.scheduler.probes && !slices.ContainsFunc(w.machines, w.isConnected) &&
-		(w.waitingJobs() == 0 || slices.ContainsFunc(w.machines, w.boots)):
-		needed = true // the list may be wrong, and either no job waits or a new agent is about to settle that
+		(w.waitingJobs() == 0 || slices.ContainsFunc(w.machines, w.boots) || getsNoMachine):
+		needed = true // the list may be wrong, and either no job waits or only a new agent can settle that
 	case m.readyAt == 0, m.claims > 0, m.silentAt != 0:
 	case w.system.doubted && !m.image.flaw.connects(): // to the scaler, the lie goes on
 		needed = true
@@ -232,7 +233,7 @@ func (w *world) judgeAgentBill(m *machine) {
 		needed = true // that looks like a lie
 	case alone && slices.ContainsFunc(w.machines, func(m *machine) bool { return m.image.flaw != sound }): // no new agent settles the doubt
 		needed = true
-	case alone && (w.during(soldOut) || w.refusedSlots() > 0): // the provider gives no machine for that
+	case alone && getsNoMachine: // likewise
 		needed = true
 	case !w.isConnected(m):
 		needed, stay = false, m.group.keepTime()
