@@ -38,7 +38,7 @@ type Cloud struct {
 	batches *batcher
 
 	mu       sync.Mutex
-	surveyed cluster // by the last survey, so it is older than the Supply that follows
+	surveyed cluster // by the last survey
 	latest   cluster // by any call
 
 	settling sync.Mutex

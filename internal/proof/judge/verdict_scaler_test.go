@@ -204,7 +204,9 @@ func (w *world) judgeBadBoots() {
 			continue
 		}
 		isKept := m.group.keepTime() > 0 && !w.limitsAllowRent(w.sleepingSlots()) // for inspection, in the only place that is left
-		holds := calm && !isKept && w.waitingJobs() > w.roomOn(coming)
+		// No boot of such an image is known, so only a lone machine can be late.
+		isOneOfMany := m.image.flaw == neverJoins && m.group.count(func(o *machine) bool { return o.image == m.image && w.boots(o) }) > 1
+		holds := calm && !isKept && !isOneOfMany && w.waitingJobs() > w.roomOn(coming)+w.refusedSlots()*w.pool.places()
 		if holds {
 			w.verdict.seen["minute in which a job waits for a bad boot"]++
 		}
@@ -225,14 +227,15 @@ func (w *world) judgeAgentBill(m *machine) {
 	canGo := w.serves() && w.systemWorks() && w.mayCallProvider() && (w.reachable(m) || m.health != running)
 	needed, stay := w.purpose(m)
 	alone := m.hangs && w.pool.Max > 1 && !slices.ContainsFunc(w.machines, w.isConnected)
+	getsNoMachine := w.during(soldOut) || w.refusedSlots() > 0
 	switch {
 	case m.group.hasLostScaler(): // nobody knows its jobs, so its drain takes as long as any may
 		needed, stay = false, w.pool.MaxJobTime+drainMargin+w.pool.retry.BootstrapTimeout+m.group.keepTime()
 	case w.isCutOff(m):
 		needed = true
 	case m.lingers && !w.scheduler.probes && !slices.ContainsFunc(w.machines, w.isConnected) &&
-		(w.waitingJobs() == 0 || slices.ContainsFunc(w.machines, w.boots)):
-		needed = true // the list may be wrong, and either no job waits or a new agent is about to settle that
+		(w.waitingJobs() == 0 || slices.ContainsFunc(w.machines, w.boots) || getsNoMachine):
+		needed = true // the list may be wrong, and either no job waits or only a new agent can settle that
 	case m.readyAt == 0, m.claims > 0, m.silentAt != 0:
 	case w.awaitsName(m), w.doubtLacksAgent():
 		needed = true
@@ -241,6 +244,8 @@ func (w *world) judgeAgentBill(m *machine) {
 	case !m.image.flaw.connects() && slices.ContainsFunc(w.machines, w.isMissing) && !slices.ContainsFunc(w.machines, w.isConnected):
 		needed = true // that looks like a lie
 	case alone && slices.ContainsFunc(w.machines, func(m *machine) bool { return m.image.flaw != sound }): // no new agent settles the doubt
+		needed = true
+	case alone && getsNoMachine: // likewise
 		needed = true
 	case !w.isConnected(m):
 		needed, stay = false, m.group.keepTime()
