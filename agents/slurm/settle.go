@@ -96,7 +96,8 @@ func (c *Cloud) Settle(ctx context.Context, supply agents.Supply) error {
 		}
 		earlier := steps
 		steps = s.steps(fresh)
-		// The fresh list is newer than the supply, so a node that seems to have no holder may just have got one.
+		// The fresh list is newer than the supply, so a node that seems to have no holder may just have got one. The
+		// survey is at most a moment newer, which is too short for a machine to get a name and to register.
 		maps.DeleteFunc(steps, func(name string, next step) bool {
 			_, held := supply.Holders[name]
 			return !held && !supply.Final && next != earlier[name]

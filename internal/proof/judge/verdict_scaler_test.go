@@ -66,7 +66,7 @@ func (w *world) judgeScalerLeaving(m *machine) {
 	// The scaler tests a lie of an hour, and believes one if it may have only one machine.
 	troubledFor := w.now - w.system.troubledAt
 	blind := w.suffers(systemDown) || w.suffers(systemThrottles) || lies && w.pool.Max > 1 && troubledFor < time.Hour
-	if blind && troubledFor > 10*time.Minute && w.isWitness(m) && w.fit(m) && !w.due(m) && !m.standIn && !m.group.floats() && !m.wasUnwanted {
+	if blind && troubledFor > 10*time.Minute && w.isWitness(m) && w.fit(m) && !w.due(m) && !m.standIn && !m.group.floats() && !m.wasUnwanted && !m.idleInPause {
 		w.charge(lostToTrouble, "%v works, and is as desired", m)
 	}
 }
@@ -176,13 +176,16 @@ func (w *world) judgeQueue() {
 		return
 	}
 	waiting := w.waitingJobs()
-	short := waiting > 0 && w.serves() && w.systemWorks() && w.machinesAreToBeHad()
+	short := waiting > 0 && w.serves() && w.systemWorks() && w.machinesAreToBeHad() && !w.lacksNames()
 	if short {
 		stuck := w.sleepingSlots() + w.refusedSlots()
 		connects := func(m *machine) bool {
 			return w.boots(m) || m.readyAt != 0 && m.connectedAt == 0 && m.uselessFor < 2*offlineTime
 		}
 		short = waiting > w.roomOn(connects)+stuck*w.pool.places() && w.limitsAllowRent(stuck)
+	}
+	if short && w.namesPause() { // that time neither counts nor ends the wait
+		return
 	}
 	if lasts(&w.withoutRent, short, probeTime) {
 		w.charge(starvation, "%d jobs wait, and too few machines boot: %v", waiting, w.machines)
@@ -194,14 +197,16 @@ const badBootTime = 10 * time.Minute
 
 // judgeBadBoots looks for a job that still waits for a machine that has never reported.
 func (w *world) judgeBadBoots() {
-	calm := w.serves() && w.systemWorks() && w.machinesAreToBeHad() && !w.during(slowCalls)
+	calm := w.serves() && w.systemWorks() && w.machinesAreToBeHad() && !w.during(slowCalls) && !w.lacksNames()
 	coming := func(m *machine) bool { return !m.neverBoots && m.connectedAt == 0 && !m.leaving }
 	for _, m := range w.machines {
 		if !m.isLoneBadBoot || !w.pool.defaultBoot || m.standIn || m.wasUnwanted {
 			continue
 		}
 		isKept := m.group.keepTime() > 0 && !w.limitsAllowRent(w.sleepingSlots()) // for inspection, in the only place that is left
-		holds := calm && !isKept && w.waitingJobs() > w.roomOn(coming)
+		// No boot of such an image is known, so only a lone machine can be late.
+		isOneOfMany := m.image.flaw == neverJoins && m.group.count(func(o *machine) bool { return o.image == m.image && w.boots(o) }) > 1
+		holds := calm && !isKept && !isOneOfMany && w.waitingJobs() > w.roomOn(coming)+w.refusedSlots()*w.pool.places()
 		if holds {
 			w.verdict.seen["minute in which a job waits for a bad boot"]++
 		}
@@ -222,20 +227,25 @@ func (w *world) judgeAgentBill(m *machine) {
 	canGo := w.serves() && w.systemWorks() && w.mayCallProvider() && (w.reachable(m) || m.health != running)
 	needed, stay := w.purpose(m)
 	alone := m.hangs && w.pool.Max > 1 && !slices.ContainsFunc(w.machines, w.isConnected)
+	getsNoMachine := w.during(soldOut) || w.refusedSlots() > 0
 	switch {
 	case m.group.hasLostScaler(): // nobody knows its jobs, so its drain takes as long as any may
 		needed, stay = false, w.pool.MaxJobTime+drainMargin+w.pool.retry.BootstrapTimeout+m.group.keepTime()
 	case w.isCutOff(m):
 		needed = true
 	case m.lingers && !w.scheduler.probes && !slices.ContainsFunc(w.machines, w.isConnected) &&
-		(w.waitingJobs() == 0 || slices.ContainsFunc(w.machines, w.boots)):
-		needed = true // the list may be wrong, and either no job waits or a new agent is about to settle that
+		(w.waitingJobs() == 0 || slices.ContainsFunc(w.machines, w.boots) || getsNoMachine):
+		needed = true // the list may be wrong, and either no job waits or only a new agent can settle that
 	case m.readyAt == 0, m.claims > 0, m.silentAt != 0:
+	case w.awaitsName(m), w.doubtLacksAgent():
+		needed = true
 	case w.system.doubted && !m.image.flaw.connects(): // to the scaler, the lie goes on
 		needed = true
 	case !m.image.flaw.connects() && slices.ContainsFunc(w.machines, w.isMissing) && !slices.ContainsFunc(w.machines, w.isConnected):
 		needed = true // that looks like a lie
 	case alone && slices.ContainsFunc(w.machines, func(m *machine) bool { return m.image.flaw != sound }): // no new agent settles the doubt
+		needed = true
+	case alone && getsNoMachine: // likewise
 		needed = true
 	case !w.isConnected(m):
 		needed, stay = false, m.group.keepTime()
@@ -282,4 +292,5 @@ func (w *world) judgeRegistrations() {
 			w.charge(leftRegistration, "%s is left after the teardown", name)
 		}
 	}
+	w.judgeNamesAtTheEnd()
 }
