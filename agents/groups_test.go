@@ -9,15 +9,16 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/phonehome"
+	"github.com/swactor/provisioning/service"
 	"github.com/swactor/provisioning/status"
 )
 
@@ -163,24 +164,36 @@ func TestTheManualsServiceFinishesATeardown(t *testing.T) {
 	t.Setenv("PATH", t.TempDir()) // without Slurm's commands
 	defer slog.SetDefault(slog.Default())
 	slog.SetDefault(slog.New(slog.DiscardHandler))
-	synctest.Test(t, func(t *testing.T) {
-		cloud, store := fakebackend.New(fakebackend.Config{}), new(fakebackend.Store)
-		backend, err := phonehome.New(fakebackend.Lister{Backend: cloud}, home)
-		require.NoError(t, err)
-		last, err := p.NewController(p.ControllerConfig{Backend: backend, Store: store,
-			Shape: p.ClusterShape{RunID: "slurm", Groups: []p.NodeGroupSpec{{GroupID: "other", Count: 1, Boot: agents.Boot("agent")}}}})
-		require.NoError(t, err)
-		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	cloud, store := fakebackend.New(fakebackend.Config{}), new(fakebackend.Store)
+	backend, err := phonehome.New(fakebackend.Lister{Backend: cloud}, home)
+	require.NoError(t, err)
+	last, err := p.NewController(p.ControllerConfig{Backend: backend, Store: store,
+		Shape: p.ClusterShape{RunID: "slurm", Groups: []p.NodeGroupSpec{{GroupID: "other", Count: 1, Boot: agents.Boot("agent")}}}})
+	require.NoError(t, err)
+	// runUntil runs a process until done returns true.
+	runUntil := func(done func() bool, process func(context.Context) error) {
+		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
-		require.NoError(t, last.Run(ctx))
-		require.NoError(t, last.Driver().Teardown(t.Context()))
-		_, err = last.Close(t.Context())
-		require.NoError(t, err)
-		require.Equal(t, 1, cloud.LiveTotal())
+		ended := make(chan error, 1)
+		go func() { ended <- process(ctx) }()
+		assert.Eventually(t, done, time.Minute, 10*time.Millisecond)
+		stop()
+		require.NoError(t, <-ended)
+	}
+	runUntil(func() bool { return cloud.LiveTotal() == 1 }, last.Run)
+	require.NoError(t, last.Driver().Teardown(t.Context()))
+	_, err = last.Close(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, 1, cloud.LiveTotal())
 
-		ctx, stop = context.WithTimeout(t.Context(), 3*time.Hour)
-		defer stop()
-		require.NoError(t, scaleSlurm(ctx, http.NewServeMux(), backend, store, "v1"))
-		require.Zero(t, cloud.LiveTotal())
+	credential := home.Credential(cloud.Machines()[0].Key)
+	isGone := func() bool { // the machine's job is over, and it reports that
+		report := httptest.NewRequest("POST", "/home", strings.NewReader("agent=a&state=ended"))
+		report.Header.Set("Authorization", "Bearer "+credential)
+		backend.ServeHTTP(httptest.NewRecorder(), report)
+		return cloud.LiveTotal() == 0
+	}
+	runUntil(isGone, func(ctx context.Context) error {
+		return scaleSlurm(ctx, service.Server{Addr: "127.0.0.1:0"}, backend, store, "v1")
 	})
 }

@@ -45,8 +45,7 @@ func (b *Backend) BootLog(key provisioning.ExternalKey) string {
 // an earlier process send none, because only that one knew the secrets to hide. The caller holds mu.
 func (b *Backend) collectLog(n *node) {
 	if b.config.BootLogs && n.log == nil {
-		n.log = new(bootlog.Log)
-		n.log.Hide(map[string]string{"credential": b.config.Credential(n.key)[provisioning.TokenLength+1:]})
+		n.log = bootlog.New(b.config.Credential(n.key)[provisioning.TokenLength+1:]) // the token before it is public
 	}
 }
 

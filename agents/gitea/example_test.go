@@ -11,10 +11,12 @@ import (
 	"github.com/swactor/provisioning/agents/ci"
 	"github.com/swactor/provisioning/agents/gitea"
 	"github.com/swactor/provisioning/phonehome"
+	"github.com/swactor/provisioning/service"
+	"github.com/swactor/provisioning/status"
 )
 
-func scaleGitea(ctx context.Context, mux *http.ServeMux, backend *phonehome.Backend, store provisioning.Store, image string) error {
-	server, err := gitea.NewServer(gitea.ServerConfig{URL: os.Getenv("GITEA_URL"), Scope: "acme", Token: os.Getenv("GITEA_TOKEN")})
+func scaleGitea(ctx context.Context, server service.Server, backend *phonehome.Backend, store provisioning.Store, image string) error {
+	forge, err := gitea.NewServer(gitea.ServerConfig{URL: os.Getenv("GITEA_URL"), Scope: "acme", Token: os.Getenv("GITEA_TOKEN")})
 	if err != nil {
 		return err
 	}
@@ -24,13 +26,12 @@ func scaleGitea(ctx context.Context, mux *http.ServeMux, backend *phonehome.Back
 		{ID: "gpu", Labels: []string{"gpu:host"}},
 	}
 	types := map[provisioning.NodeGroupID]string{"small": "m7i.large", "large": "m7i.4xlarge", "gpu": "g6.xlarge"}
-	router, err := ci.New(ci.Config{Server: server, Groups: groups})
+	router, err := ci.New(ci.Config{Server: forge, Groups: groups})
 	if err != nil {
 		return err
 	}
 
-	config := provisioning.ControllerConfig{Shape: provisioning.ClusterShape{RunID: "acme-ci"}, Backend: backend, Store: store,
-		OnEvent: provisioning.LogEvents(nil), Retry: provisioning.RetryPolicy{MaxRestartDelay: time.Hour}}
+	config := provisioning.ControllerConfig{Shape: provisioning.ClusterShape{RunID: "acme-ci"}, Backend: backend, Store: store}
 	var scalers []*agents.Scaler
 	for _, g := range groups {
 		scaler, err := agents.New(agents.Config{Group: g.ID, System: router.System(g.ID), Max: 10, MaxJobTime: 3 * time.Hour})
@@ -40,10 +41,9 @@ func scaleGitea(ctx context.Context, mux *http.ServeMux, backend *phonehome.Back
 		config, scalers = scaler.Configure(config), append(scalers, scaler)
 		config.Shape.Groups = append(config.Shape.Groups, provisioning.NodeGroupSpec{
 			GroupID: g.ID, Shape: provisioning.NodeShape{Image: image, InstanceType: types[g.ID]}, Boot: gitea.Boot(),
-			Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3}, Health: provisioning.Health{ToleranceSeconds: 600},
 		})
 	}
-	controller, err := provisioning.NewController(config)
+	controller, err := provisioning.NewController(service.Safe(config))
 	if err != nil {
 		return err
 	}
@@ -52,8 +52,8 @@ func scaleGitea(ctx context.Context, mux *http.ServeMux, backend *phonehome.Back
 	if err != nil {
 		return err
 	}
-	mux.Handle("POST /webhook", webhook)
-	mux.Handle("POST /home", backend) // serve this mux at phonehome's URL
-	mux.Handle("POST /home/agents", agents.Handler(backend.Authenticate, scalers...))
-	return controller.Run(ctx)
+	routes := http.NewServeMux()
+	routes.Handle("POST /webhook", webhook)
+	routes.Handle("/", service.Machines(phonehome.Backends{backend}, scalers...))
+	return server.Run(ctx, controller, routes, status.Handler(controller))
 }

@@ -3,7 +3,6 @@ package gitea_test
 import (
 	"context"
 	"log/slog"
-	"net/http"
 	"strings"
 	"testing"
 
@@ -11,6 +10,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/phonehome"
+	"github.com/swactor/provisioning/service"
 )
 
 func TestTheManualsServiceRentsForAJob(t *testing.T) {
@@ -31,6 +31,6 @@ func TestTheManualsServiceRentsForAJob(t *testing.T) {
 	}})
 	backend, err := phonehome.New(fakebackend.Lister{Backend: cloud}, phonehome.Config{URL: "https://service.invalid/home", Secret: []byte(strings.Repeat("s", 32))})
 	require.NoError(t, err)
-	require.NoError(t, scaleGitea(ctx, http.NewServeMux(), backend, new(fakebackend.Store), "v1"))
+	require.NoError(t, scaleGitea(ctx, service.Server{Addr: "127.0.0.1:0"}, backend, new(fakebackend.Store), "v1"))
 	require.Equal(t, "m7i.4xlarge", <-rented)
 }

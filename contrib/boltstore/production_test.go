@@ -17,6 +17,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/contrib/boltstore"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/service"
 )
 
 func serve(ctx context.Context, backend provisioning.EffectBackend, file, image string, log *slog.Logger) error {
@@ -26,23 +27,18 @@ func serve(ctx context.Context, backend provisioning.EffectBackend, file, image 
 	}
 	defer store.Close()
 
-	controller, err := provisioning.NewController(provisioning.ControllerConfig{
+	controller, err := provisioning.NewController(service.Safe(provisioning.ControllerConfig{
 		Backend: backend,
 		Store:   store,
 		OnEvent: provisioning.LogEvents(log),
-		Retry: provisioning.RetryPolicy{
-			DrainTimeout:    2 * time.Hour, // longer than your longest job
-			MaxRestartDelay: time.Hour,     // a slot that keeps failing rents less and less often
-		},
+		Retry:   provisioning.RetryPolicy{DrainTimeout: 2 * time.Hour}, // longer than your longest job
 		Shape: provisioning.ClusterShape{RunID: "farm", Groups: []provisioning.NodeGroupSpec{{
 			GroupID: "worker",
 			Count:   3,
 			Shape:   provisioning.NodeShape{Image: image, InstanceType: "cx23"},
 			Boot:    provisioning.BootSpec{StartSwactorCommand: "/usr/local/bin/agent"},
-			Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3}, // one node at a time; stop after three failures
-			Health:  provisioning.Health{ToleranceSeconds: 600},   // replace a node that fails its checks for 10 minutes
 		}}},
-	})
+	}))
 	if err != nil {
 		return err
 	}

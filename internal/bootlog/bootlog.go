@@ -23,8 +23,14 @@ type Log struct {
 	booted     bool
 	supervised bool              // a scaler says whether the machine has booted
 	secrets    map[string]string // the name of each value
+	enrolled   bool              // secrets has the variables of the agent
 	text       string
 	size       int64 // of the whole log when the text was sent
+}
+
+// New returns a log that does not show the credential of its machine.
+func New(credential string) *Log {
+	return &Log{secrets: map[string]string{credential: "credential"}}
 }
 
 // Ready notes that the agent has created the file ready. That ends the boot, unless it is supervised.
@@ -32,17 +38,17 @@ func (l *Log) Ready() {
 	l.change(func() { l.booted = l.booted || !l.supervised })
 }
 
-// Supervise says whether the machine has booted. It overrules Ready, which a shim causes before it starts the agent.
-func (l *Log) Supervise(booted bool) {
-	l.change(func() { l.supervised, l.booted = true, booted })
+// Supervise says whether the machine has booted. It overrules Ready, which a shim causes before it starts
+// the agent. enrolled says that the agent has its variables. If it has them from another process, nobody
+// here can blank them, so the log is given up as after a good boot.
+func (l *Log) Supervise(booted, enrolled bool) {
+	l.change(func() { l.supervised, l.booted = true, booted || enrolled && !l.enrolled })
 }
 
-// Hide adds variables whose values must not be shown. Call it before the machine gets them.
+// Hide adds the variables of the agent, whose values must not be shown. Call it before the machine gets them.
 func (l *Log) Hide(variables map[string]string) {
 	l.change(func() {
-		if l.secrets == nil {
-			l.secrets = make(map[string]string)
-		}
+		l.enrolled = true
 		for _, name := range slices.Sorted(maps.Keys(variables)) {
 			l.secrets[variables[name]] = name
 		}

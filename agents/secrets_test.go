@@ -1,0 +1,97 @@
+package agents_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+)
+
+// overhear returns all that the service answers to its machines from now on.
+func (w *world) overhear() *lockedBuffer {
+	answers, routes := new(lockedBuffer), w.routes
+	w.routes = http.HandlerFunc(func(to http.ResponseWriter, r *http.Request) {
+		answer := httptest.NewRecorder()
+		routes.ServeHTTP(answer, r)
+		answers.Write(answer.Body.Bytes())
+		to.Write(answer.Body.Bytes())
+	})
+	return answers
+}
+
+func TestSecretsReachOnlyTheAgent(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2}, func(w *world) {
+		answers, secrets := w.overhear(), map[string]string{"MUNGE_KEY": "first-secret"}
+		require.NoError(t, w.scaler.SetSecrets(secrets))
+		secrets["MUNGE_KEY"] = "second-secret" // the scaler has a copy
+		for name, value := range map[string]string{"bad-secret": "", "AGENT_NAME": "bad-secret", "KEY": "bad-secret\x00"} {
+			err := w.scaler.SetSecrets(map[string]string{name: value})
+			require.ErrorIs(t, err, p.ErrInvalidConfig)
+			require.NotContains(t, err.Error(), "-secret")
+		}
+		w.submit(1, time.Hour)
+		w.run(3 * time.Minute)
+		require.NoError(t, w.scaler.SetSecrets(secrets))
+		w.submit(1, time.Hour)
+		w.run(3 * time.Minute)
+		require.Regexp(t, `(?s)export MUNGE_KEY='first-secret'.*export MUNGE_KEY='second-secret'`, answers.String())
+		require.Len(t, w.hosts, 2, "a new secret replaces no machine")
+		require.NotContains(t, w.journal.String(), "-secret")
+		for record, err := range w.store.Load(t.Context()) {
+			require.NoError(t, err)
+			require.NotContains(t, string(record.Value), "-secret")
+		}
+	})
+}
+
+func TestASecretDoesNotOverrideEnroll(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1}, func(w *world) {
+		require.NoError(t, w.scaler.SetSecrets(map[string]string{"TOKEN": "mine"}))
+		w.submit(1, time.Minute)
+		w.run(3 * time.Minute)
+		require.ErrorContains(t, w.stats().Err, "Enroll and SetSecrets both set TOKEN")
+		require.NoError(t, w.scaler.SetSecrets(nil))
+		w.run(10 * time.Minute)
+		require.Equal(t, 1, w.done)
+	})
+}
+
+func TestWhichAgentsLeaveALog(t *testing.T) {
+	for name, c := range map[string]struct {
+		image string
+		jobs  int
+		crash bool
+		want  bool
+	}{
+		"it exits at once":                {image: "exits 0", want: true},
+		"it never connects":               {image: "mute", want: true},
+		"it crashes before its first job": {image: "v1", crash: true, want: true},
+		"it crashes after a job":          {image: "v1", jobs: 1, crash: true},
+		"it works":                        {image: "v1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, agents.Config{Max: 1, Warm: 1}, func(w *world) {
+				w.bootLogs, w.group.Shape.Image = true, c.image
+				w.restart()
+				w.submit(c.jobs, 30*time.Second)
+				w.run(3 * time.Minute)
+				h := w.hosts[slices.IndexFunc(w.hosts, func(h *host) bool { return h.image == c.image })]
+				require.Equal(w.t, c.jobs, w.done)
+				if c.crash {
+					w.change(func() { h.exit("1") })
+					w.run(time.Minute)
+				}
+				require.NoError(w.t, w.controller.Driver().Teardown(w.t.Context()))
+				w.run(7 * time.Minute)
+				require.Zero(w.t, w.cloud.LiveKey(h.key))
+				require.Equal(w.t, map[bool]string{true: "cannot use [$TOKEN]"}[c.want], w.controller.BootLog(h.key))
+			})
+		})
+	}
+}
