@@ -1,0 +1,106 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+)
+
+const mixedFile = `run: lab
+home: {url: "https://10.0.0.5:8443"}
+providers:
+  aws: {ec2: {region: eu-west-1}}
+systems:
+  cluster: {slurm: {}}
+  git: {gitea: {url: "https://git.example.com", scope: acme, tokenFile: token}}
+groups:
+  cpu: {shape: {image: a, instanceType: b}, jobs: {system: cluster, node: CPUs=8, max: 5}}
+  ci: {shape: {image: a, instanceType: b}, jobs: {system: git, labels: [linux], max: 5}}
+`
+
+func parse(t *testing.T, edits ...string) *config.File {
+	file, err := config.Parse([]byte(strings.NewReplacer(edits...).Replace(mixedFile)), "/etc/p.yaml")
+	require.NoError(t, err)
+	return file
+}
+
+func TestWhatAFileTakesOverFromEarlierOnes(t *testing.T) {
+	for _, c := range []struct {
+		why     string
+		edits   []string
+		carried string // the groups and providers
+		refusal string // while there are machines
+	}{
+		{why: "a new image", edits: []string{"image: a", "image: c"}},
+		{why: "a renamed system", edits: []string{"git:", "forge:", "system: git", "system: forge"}},
+		{why: "a renamed group", edits: []string{"  ci:", "  linux:"}, carried: "ci"},
+		{why: "a renamed provider", edits: []string{"aws:", "ireland:"}, carried: "aws"},
+		{why: "other nodes", edits: []string{"cpu:", "big:"}, carried: "cpu"},
+		{why: "the same nodes", edits: []string{"cpu:", "big:", "CPUs=8", "CPUs=8, prefix: cpu"}, refusal: "p.yaml:9: groups.big.jobs.prefix: names the nodes of the group cpu"},
+		{why: "another region", edits: []string{"eu-west-1", "eu-north-1"}, refusal: "p.yaml:4: providers.aws: has machines at"},
+		{why: "another scope", edits: []string{"acme", "other"}, refusal: "p.yaml:10: groups.ci: has machines for gitea"},
+		{why: "another prefix", edits: []string{"CPUs=8", "CPUs=8, prefix: n"}, refusal: "groups.cpu: has machines for the nodes cpu*"},
+		{why: "a fixed count", edits: []string{"jobs: {system: git, labels: [linux], max: 5}", "count: 1, command: [x]"}, refusal: "groups.ci: has machines for gitea"},
+	} {
+		next := parse(t, c.edits...)
+		p := &past{files: []storedFile{{parse(t), filePrefix + "1"}}}
+		got, err := p.carryOver(next)
+		require.NoError(t, err, "%s, without machines", c.why)
+		assert.Empty(t, got.files, c.why)
+
+		p.inUse, p.providers = map[provisioning.NodeGroupID]bool{"cpu": true, "ci": true}, map[provisioning.ProviderKind]bool{"aws": true}
+		got, err = p.carryOver(next)
+		if c.refusal != "" {
+			assert.ErrorContains(t, err, c.refusal, c.why)
+			continue
+		}
+		require.NoError(t, err, c.why)
+		names := ""
+		for _, g := range got.groups {
+			names += string(g.Spec.GroupID)
+		}
+		for _, provider := range got.providers {
+			names += string(provider.Name)
+		}
+		assert.Equal(t, c.carried, names, c.why)
+	}
+}
+
+// The second file lacks the provider, so only the first can say where its machines are.
+func TestAFileIsKeptWhileItIsTheLastToDescribeAMachine(t *testing.T) {
+	p := &past{files: []storedFile{{parse(t, "aws:", "ireland:"), filePrefix + "0000000000000009"}, {parse(t), filePrefix + "0000000000000002"}},
+		providers: map[provisioning.ProviderKind]bool{"aws": true}}
+	_, err := p.carryOver(parse(t, "eu-west-1", "eu-north-1"))
+	assert.ErrorContains(t, err, "eu-west-1")
+
+	next := parse(t, "aws:", "third:")
+	c, err := p.carryOver(next)
+	require.NoError(t, err)
+	add, remove, err := p.memos(next, []byte("the secret"), c.files)
+	require.NoError(t, err)
+	assert.Equal(t, []provisioning.Record{{Key: filePrefix + "0000000000000009"}}, remove)
+	require.Len(t, add, 2)
+	assert.NotContains(t, string(add[0].Value), "the secret")
+	assert.Equal(t, "provisiond/file/0000000000000010", add[1].Key)
+	stored, err := unpack(add[1].Value, next.Path)
+	require.NoError(t, err)
+	assert.Equal(t, next.Text, stored.Text)
+}
+
+func TestCommandLines(t *testing.T) {
+	for line, want := range map[string]string{
+		"-config /f drain w-1": "", "drain w-1 -config /f": "", "check -rent w -config=/f": "", "status --json -config /f": "",
+		"": "a command is missing", "stats": `no command "stats"`, "drain": "needs one SLOT", "run now": "takes no argument", "run -yes": "not defined: -yes",
+	} {
+		in, err := parseArgs(strings.Fields(line))
+		if want != "" {
+			assert.ErrorContains(t, err, want, line)
+		} else if assert.NoError(t, err, line) {
+			assert.Equal(t, "/f", in.path, line)
+		}
+	}
+}
