@@ -10,12 +10,14 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
+	"path"
 	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/agents/ci"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 	"github.com/swactor/provisioning/phonehome"
 	"github.com/swactor/provisioning/pool"
@@ -115,7 +117,7 @@ func (f *fleet) addServer(system *config.System, mux *http.ServeMux) error {
 	}
 	address, err := url.Parse(f.file.Home.URL)
 	if err == nil {
-		mux.Handle("POST "+address.JoinPath("/", "webhook", string(system.Name)).EscapedPath(), server.Webhook)
+		mux.Handle("POST "+path.Join("/", address.EscapedPath(), "webhook", string(system.Name)), server.Webhook)
 	}
 	return err
 }
@@ -151,13 +153,8 @@ func (f *fleet) systemOf(g scaledGroup) (agents.System, error) {
 	if system.Kind == config.Slurm {
 		return g.Cloud()
 	}
-	if f.servers[system.Place] == nil && g.leaving {
-		server, err := system.Open(slog.New(slog.DiscardHandler)) // all its jobs fit no group now
-		if err != nil {
-			return nil, err
-		}
-		f.servers[system.Place] = server
-		if err := server.Router.SetGroups(nil); err != nil {
+	if g.leaving {
+		if err := f.keepServing(system); err != nil {
 			return nil, err
 		}
 	}
@@ -165,6 +162,26 @@ func (f *fleet) systemOf(g scaledGroup) (agents.System, error) {
 		return server.Router.System(g.Spec.GroupID), nil
 	}
 	return nil, nil
+}
+
+// keepServing lets the groups that a system had in an earlier file drain their agents. A router serves each group
+// that it has ever had, and gives jobs only to its present ones.
+func (f *fleet) keepServing(earlier *config.System) error {
+	if f.servers[earlier.Place] == nil {
+		server, err := earlier.Open(slog.New(slog.DiscardHandler)) // all its jobs fit no group now
+		if err != nil {
+			return err
+		}
+		f.servers[earlier.Place] = server
+	}
+	var present []ci.Group
+	for _, system := range f.file.Systems {
+		if system.Place == earlier.Place {
+			present = system.Groups
+		}
+	}
+	router := f.servers[earlier.Place].Router
+	return errors.Join(router.SetGroups(earlier.Groups), router.SetGroups(present))
 }
 
 func (f *fleet) scalers() (all []*agents.Scaler) {

@@ -132,6 +132,9 @@ func (t *trial) try(ctx context.Context, store string, timeout time.Duration) er
 	failure := t.watch(watching, ended)
 
 	term := t.term.Load()
+	if failure != nil {
+		t.say("FAILED: %v", failure)
+	}
 	if term != nil {
 		t.say("giving the machine back; a second interrupt leaves that to the next trial")
 	}
@@ -200,7 +203,7 @@ func (t *trial) see(term *term, e provisioning.Event) error {
 		return cmp.Or(e.Err, errors.New(e.Reason))
 	case e.Kind == provisioning.EventAttemptStarted:
 		t.key = provisioning.ExternalKey{Run: term.Status().RunID, Node: e.Node, Attempt: e.Attempt}
-		t.say("asking for a machine %s", e.Alternative)
+		t.say("%s", strings.TrimSuffix("asking for a machine: "+e.Alternative, ": "))
 	case e.Kind == provisioning.EventStage && e.To > provisioning.StageLeaseRequested && e.To < provisioning.StageFailed && t.rentedAt.IsZero():
 		n, _ := term.Driver().Node(e.Node)
 		t.rentedAt, t.step, t.retries = time.Now(), "boot, and report to the service", 0

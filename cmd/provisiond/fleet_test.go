@@ -1,0 +1,80 @@
+package main
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+)
+
+// giteaFiles returns a function that parses edits of a file whose Gitea has one job for linux in its queue.
+func giteaFiles(t *testing.T) func(edits ...string) *config.File {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "/jobs") && r.FormValue("page") == "1" {
+			io.WriteString(w, `{"total_count": 1, "jobs": [{"id": 1, "status": "queued", "labels": ["linux"]}]}`)
+			return
+		}
+		io.WriteString(w, `{"total_count": 0}`)
+	}))
+	t.Cleanup(server.Close)
+	dir := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "token"), []byte("secret"), 0o600))
+	return func(edits ...string) *config.File {
+		file, err := config.Parse([]byte(strings.NewReplacer(edits...).Replace(`run: lab
+home: {url: "https://127.0.0.1:8443/home"}
+providers: {here: {local: {}}}
+systems: {git: {gitea: {url: "`+server.URL+`", scope: acme, tokenFile: token, webhookSecretFile: token}}}
+groups:
+  old: {jobs: {labels: [linux], max: 5, warm: [{count: 2, days: mon-fri, from: "08:00", to: "19:00", zone: UTC}]}}
+`)), filepath.Join(dir, localFile))
+		require.NoError(t, err)
+		return file
+	}
+}
+
+func openFleet(t *testing.T, file *config.File, old carried) *fleet {
+	a, err := openAccess(file, file.State, false)
+	require.NoError(t, err)
+	f, err := newFleet(t.Context(), file, a, old, nil)
+	require.NoError(t, err)
+	t.Cleanup(f.close)
+	return f
+}
+
+// Without a survey, none of its machines could be drained.
+func TestAGroupThatLeavesStillSeesItsServerAndGetsNoJob(t *testing.T) {
+	parse := giteaFiles(t)
+	for why, next := range map[string]*config.File{"the same system": parse("old:", "new:"), "another system": parse("old:", "new:", "acme", "other")} {
+		waiting := map[bool]int{}
+		for _, g := range openFleet(t, next, carried{groups: parse().Groups}).scaled {
+			survey, err := g.system.Survey(t.Context())
+			require.NoError(t, err, why)
+			waiting[g.leaving] = survey.Waiting
+		}
+		assert.Equal(t, map[bool]int{false: 1, true: 0}, waiting, why)
+	}
+}
+
+func TestWarmMachinesFollowTheWorkingHours(t *testing.T) {
+	f := openFleet(t, giteaFiles(t)(), carried{})
+	for hour, warm := range map[int]int{7: 0, 8: 2, 18: 2, 19: 0} {
+		require.NoError(t, f.followHours(time.Date(2026, time.December, 28, hour, 0, 0, 0, time.UTC)))
+		assert.Equal(t, warm, f.scaled[0].scaler.Stats().Warm, hour)
+	}
+}
+
+func TestTheWebhookIsBelowTheAddressOfTheMachines(t *testing.T) {
+	parse := giteaFiles(t)
+	for path, file := range map[string]*config.File{"/home/webhook/git": parse(), "/webhook/git": parse("/home", "")} {
+		_, pattern := openFleet(t, file, carried{}).handler.(*http.ServeMux).Handler(httptest.NewRequest(http.MethodPost, path, nil))
+		assert.Equal(t, "POST "+path, pattern)
+	}
+}
