@@ -17,9 +17,9 @@ type Document struct{ read *strictjson.Document }
 
 // DocumentFault is one fault that [ParseDocument] has found.
 type DocumentFault struct {
-	Path    string
-	Line    int    // from 1
-	Problem string // such as `is not a known key; did you mean "surge"?`
+	Path    string `json:"path"`
+	Line    int    `json:"line"`    // from 1
+	Problem string `json:"problem"` // such as `is not a known key; did you mean "surge"?`
 }
 
 // ParseDocument fills your own type from JSON, as strictly as [ParseShape] reads a shape. Use it for

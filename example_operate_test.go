@@ -267,3 +267,21 @@ func ExampleParseShape() {
 	// Output:
 	// provisioning: invalid shape: group "w" (groups[0]) rollout.maxSurge: is not a known key; did you mean "surge"?
 }
+
+func ExampleParseDocument() {
+	var file struct {
+		Listen  string                          `json:"listen"`
+		Rollout map[string]provisioning.Rollout `json:"rollouts"`
+	}
+	_, faults := provisioning.ParseDocument([]byte(`{
+		"listn": ":8443",
+		"rollouts": {"gpu": {"maxSurge": 1}}
+	}`), &file)
+	for _, f := range faults {
+		fmt.Printf("line %d: %s %s\n", f.Line, f.Path, f.Problem)
+	}
+
+	// Output:
+	// line 2: listn is not a known key; did you mean "listen"?
+	// line 3: rollouts.gpu.maxSurge is not a known key; did you mean "surge"?
+}
