@@ -1,7 +1,6 @@
 package config
 
 import (
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -155,7 +154,6 @@ func TestHugeFilesAreRefused(t *testing.T) {
 	_, err = Parse([]byte(head+"groups:\n"+many.String()), "p.yaml")
 	require.EqualError(t, err, "p.yaml:4: groups: has 20000 entries; at most 500 are allowed")
 
-	_, err = Parse([]byte(head+"groups:\n  a:\n    count: 1\n    env:\n"+strings.NewReplacer("  g", "      -", "{}", "a").Replace(many.String())), "p.yaml")
-	refused, _ := errors.AsType[*Error](err)
-	require.Len(t, refused.Faults, 2) // the command, and the names
+	_, err = Parse([]byte(head+"groups:\n  a:\n    env:\n"+strings.NewReplacer("  g", "      V", "{}", "a").Replace(many.String())), "p.yaml")
+	require.EqualError(t, err, "p.yaml:6: groups.a.env: has 20000 entries; at most 500 are allowed")
 }

@@ -69,9 +69,11 @@ func (g *Group) ReadSecrets() (map[string]string, error) {
 	return values, nil
 }
 
+const noGroups = `is missing or empty; add a group, or write "groups: {}" to give all machines back`
+
 func (r *reader) groups(f *File, all map[string]groupKeys) {
 	if !r.has("groups") { // a file that has lost its end must not give all machines back
-		r.fault("groups", `is missing; add a group, or write "groups: {}" to give all machines back`)
+		r.fault("groups", noGroups)
 	}
 	for _, name := range r.doc.Keys("groups") {
 		keys, key := all[name], join("groups", name)

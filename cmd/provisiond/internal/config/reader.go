@@ -3,6 +3,7 @@
 package config
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"net/url"
@@ -10,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/contrib/strictyaml"
@@ -19,7 +21,7 @@ const (
 	// maxDecodeFaults is the number of faults at which ParseDocument stops reading.
 	maxDecodeFaults = 20
 	maxFaults       = 50
-	// maxEntries limits the providers, the systems and the groups, because some checks compare all pairs.
+	// maxEntries limits the providers, the systems, the groups and the variables of each, because some checks compare all pairs.
 	maxEntries = 500
 )
 
@@ -35,8 +37,9 @@ type reader struct {
 func (r *reader) err() error { return sorted(r.faults) }
 
 var (
-	yamlError  = regexp.MustCompile(`(?s)^strictyaml: invalid file: (?:yaml: )?(?:line (\d+): )?(.*)`)
-	suggestion = regexp.MustCompile(`did you mean "(\w+)"\?$|it belongs in "(\w+)"$`)
+	yamlError    = regexp.MustCompile(`(?s)^strictyaml: invalid file: (?:yaml: )?(?:line (\d+): )?(.*)`)
+	entryOfKinds = regexp.MustCompile(`^(providers|systems)\.[^.]*\.$`)
+	suggestion   = regexp.MustCompile(`did you mean "(\w+)"\?$|it belongs in "(\w+)"$`)
 )
 
 // decode reports whether it has read the whole text. The keys may still have had mistakes.
@@ -47,6 +50,9 @@ func (r *reader) decode(text []byte, keys *fileKeys) bool {
 	}
 	if len(text) > MaxSize {
 		return refuse(1, "the file has more than 1 MiB; put long texts into files of their own, as with userDataFile")
+	}
+	if line, problem := findPasted(text); problem != "" {
+		return refuse(line, problem)
 	}
 	converted, err := strictyaml.ToJSON(text)
 	switch {
@@ -61,13 +67,43 @@ func (r *reader) decode(text []byte, keys *fileKeys) bool {
 		return refuse(faults[0].Line, `the file has no keys; write lines such as "run: lab", or start from "provisiond init"`)
 	}
 	r.addDecodeFaults(faults)
-	for _, key := range []string{"providers", "systems", "groups"} {
+	lists := []string{"providers", "systems", "groups"}
+	for _, name := range r.doc.Keys("groups") {
+		lists = append(lists, join("groups", name)+".env", join("groups", name)+".secretFiles")
+	}
+	for _, key := range lists {
 		if n := len(r.doc.Keys(key)); n > maxEntries {
 			r.fault(key, "has %d entries; at most %d are allowed", n, maxEntries)
 			return false
 		}
 	}
 	return len(faults) < maxDecodeFaults
+}
+
+var (
+	comment     = regexp.MustCompile(`(^|\s)#.*`)
+	hiddenBlank = regexp.MustCompile(`[\x{a0}\x{2000}-\x{200b}\x{202f}\x{3000}]`)
+	curlyQuote  = regexp.MustCompile(`(^\s*-|:|[\[{])\s*[“”„‘’]`)
+)
+
+// findPasted finds what comes along when a file is copied from a web page or a chat. YAML would take
+// it as part of a value, or blame another line.
+func findPasted(text []byte) (line int, problem string) {
+	if !utf8.Valid(text) {
+		return 0, ""
+	}
+	for whole := range bytes.Lines(bytes.TrimPrefix(text, []byte("\ufeff"))) {
+		line++
+		switch code := comment.ReplaceAll(whole, nil); {
+		case bytes.HasPrefix(code, []byte("```")):
+			return line, "this is the fence of a Markdown block; remove the line"
+		case hiddenBlank.Match(code):
+			return line, "the line has a no-break space or another special blank; type its blanks again"
+		case curlyQuote.Match(code):
+			return line, `a value begins with a curly quote; use the straight one, "`
+		}
+	}
+	return 0, ""
 }
 
 func explainYAML(err error) (line int, problem string) {
@@ -81,28 +117,43 @@ func explainYAML(err error) (line int, problem string) {
 		problem = `the file is empty; "provisiond init" writes one`
 	case strings.Contains(problem, "UTF-8"), strings.Contains(problem, "control characters"):
 		problem += "; save the file as plain text in UTF-8"
-	case !strings.Contains(problem, ";"):
+	case strings.HasPrefix(problem, "a key is repeated"):
+		problem += ", so remove or rename one"
+	case !strings.Contains(problem, ";") && !strings.HasPrefix(problem, "indent"):
 		problem += "; check the indentation, the brackets and the quotes here"
 	}
 	return max(line, 1), problem
 }
 
+// addDecodeFaults adds the faults of the library's reader, with the remedies that only this file knows.
 func (r *reader) addDecodeFaults(faults []provisioning.DocumentFault) {
 	for _, f := range faults {
 		parent, name := split(f.Path)
 		r.explained = append(r.explained, f.Path)
-		meant := suggestion.FindStringSubmatch(f.Problem)
-		switch {
+		switch meant := suggestion.FindStringSubmatch(f.Problem); {
 		case meant != nil && meant[1] != "":
 			r.explained = append(r.explained, parent+meant[1])
 		case meant != nil:
 			r.explained = append(r.explained, parent+meant[2]+"."+name)
 		}
-		switch isUnknown := strings.HasPrefix(f.Problem, "is not a known key"); {
+		isUnknown, isNull := strings.HasPrefix(f.Problem, "is not a known key"), strings.HasPrefix(f.Problem, "is null")
+		switch {
+		case isUnknown && secretKey.MatchString(name) && takesNoSecret.MatchString(parent):
+			f.Problem = "no secret may be in this file; give the credentials to the service as the cloud's own tools get them, in its environment"
 		case isUnknown && secretKey.MatchString(name):
-			f.Problem = secretRemedy(f.Problem)
-		case strings.HasPrefix(f.Problem, "is null"):
+			instead := keyForSecret(f.Problem)
+			r.explained = append(r.explained, parent+instead)
+			f.Problem = "no secret may be in this file; put it into a file of its own, and name that with " + instead
+		case isUnknown && strings.Contains(f.Problem, "the keys here") && entryOfKinds.MatchString(parent):
+			f.Problem += ", and the settings of a kind go below its key"
+		case isNull && f.Path == "groups": // {} would be dangerous advice
+			f.Problem = noGroups
+		case isNull:
 			f.Problem = "has no value; write one after a colon and a blank, {} for no settings, or remove the key"
+		case strings.HasSuffix(f.Problem, "must be a list"):
+			f.Problem += "; write it as [one, two]"
+		case strings.HasSuffix(f.Problem, "must be an object"):
+			f.Problem += `; write it as {key: value}, or as indented lines "key: value" without a dash`
 		}
 		r.faults = append(r.faults, Fault{r.path, f.Line, f.Path, f.Problem})
 	}
@@ -122,13 +173,18 @@ func isWithin(key, outer string) bool {
 
 // fault reports a mistake, unless it follows from one that is known.
 func (r *reader) fault(key, format string, args ...any) {
-	r.faultAt(r.doc.Line(key), key, fmt.Sprintf(format, args...))
+	if !r.isFull() {
+		r.faultAt(r.doc.Line(key), key, fmt.Sprintf(format, args...))
+	}
 }
+
+// isFull reports whether there are so many faults that nobody would read more.
+func (r *reader) isFull() bool { return len(r.faults) >= maxFaults }
 
 func (r *reader) faultAt(line int, key, problem string) {
 	follows := func(known string) bool { return isWithin(key, known) }
 	isSame := func(f Fault) bool { return f.Key == key }
-	if len(r.faults) < maxFaults && !slices.ContainsFunc(r.explained, follows) && !slices.ContainsFunc(r.faults, isSame) {
+	if !r.isFull() && !slices.ContainsFunc(r.explained, follows) && !slices.ContainsFunc(r.faults, isSame) {
 		r.faults = append(r.faults, Fault{r.path, line, key, problem})
 	}
 }

@@ -76,19 +76,19 @@ var (
 	// secretText matches what is a secret rather than a file's name: a token of GitHub, a long word
 	// such as a token of Gitea or Hetzner, a key in PEM, or the URL of a database.
 	secretText = regexp.MustCompile(`^(gh[a-z]_|github_pat_)\w{20}|^[A-Za-z0-9]{32,}$|-----BEGIN|://|\n`)
-	fileKey    = regexp.MustCompile(`\w+Files?\b`)
+	// takesNoSecret matches the settings of the providers whose SDK finds the credentials.
+	takesNoSecret = regexp.MustCompile(`^providers\..*\.(ec2|gce|azure)\.$`)
+	fileKey       = regexp.MustCompile(`\w+Files?\b`)
 )
 
-// secretRemedy rewrites the fault of an unknown key that has a secret.
-func secretRemedy(problem string) string {
-	remedy := `a key that ends in "File"`
+// keyForSecret returns the key for a secret among those that the fault of an unknown key suggests.
+func keyForSecret(problem string) string {
 	for _, key := range fileKey.FindAllString(problem, -1) {
 		if key != "userDataFile" {
-			remedy = key
-			break
+			return key
 		}
 	}
-	return "no secret may be in this file; put it into a file of its own, and name that with " + remedy
+	return `the key that ends in "File"`
 }
 
 func (r *reader) secret(key, name string) Secret {

@@ -55,7 +55,7 @@ func (p period) contains(t time.Time) bool {
 const maxPeriods = 50
 
 func (r *reader) warm(key string, text json.RawMessage, most int) []period {
-	if text == nil {
+	if text == nil || r.isFull() {
 		return nil
 	}
 	checkCount := func(count int) string {

@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -78,27 +79,27 @@ type EC2 struct {
 	SSHKey          string            `json:"sshKey"` // the name of a key pair
 }
 
+var ec2Region = regexp.MustCompile(`^[a-z]+(-[a-z]+)+-\d+$`)
+
 func (s *EC2) Check(c Checker) {
 	c.Require("region", s.Region, "the region of the machines, such as eu-west-1")
-	if s.Region == "" {
+	if !ec2Region.MatchString(s.Region) {
+		c.Fault("region", "is not a region; write one such as eu-west-1, without the letter of a zone")
 		return
 	}
-	// New checks the forms of the names and IDs, and makes no call. Each is tried alone, to find its line.
+	// New checks the forms of the IDs, and makes no call. Each is tried alone, to find its line.
 	accepts := func(key, remedy string, config ec2provisioning.Config) {
-		config.Region, config.URL = cmp.Or(config.Region, "eu-west-1"), "https://ec2.invalid"
+		config.Region, config.URL = s.Region, "https://ec2.invalid"
 		config.Script = func(request) string { return "" }
 		config.HTTPClient = http.DefaultClient // or New would read AWS_CA_BUNDLE
 		if _, err := ec2provisioning.New(config); err != nil {
 			c.Fault(key, "is not valid; "+remedy)
 		}
 	}
-	accepts("region", "write a region such as eu-west-1", ec2provisioning.Config{Region: s.Region})
 	accepts("subnet", "write an ID such as subnet-0a1b2c3d", ec2provisioning.Config{Subnet: s.Subnet})
 	accepts("securityGroups", "write IDs such as [sg-0a1b2c3d]", ec2provisioning.Config{SecurityGroups: s.SecurityGroups})
-	if len(s.ZoneSubnets) > 0 {
-		accepts("zoneSubnets", "write zones of the region with IDs, such as {eu-west-1a: subnet-0a1b2c3d}",
-			ec2provisioning.Config{Region: s.Region, ZoneSubnets: s.ZoneSubnets})
-	}
+	accepts("zoneSubnets", "write zones of the region with IDs, such as {eu-west-1a: subnet-0a1b2c3d}",
+		ec2provisioning.Config{ZoneSubnets: s.ZoneSubnets})
 }
 
 func (s *EC2) Place() string { return "region " + s.Region }
