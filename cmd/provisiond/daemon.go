@@ -80,6 +80,9 @@ func serve(ctx context.Context, in *invocation) error {
 	if err != nil {
 		return err
 	}
+	if hasTrial(file.State) {
+		slog.Warn("a trial was interrupted, and its machine may still be billed; stop the service, and run \"provisiond check -rent\" again to give it back")
+	}
 	s := newDaemon(file)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

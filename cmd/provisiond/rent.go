@@ -48,18 +48,31 @@ func rent(ctx context.Context, file *config.File, id provisioning.NodeGroupID, t
 	}
 	narrow.Run = "" // that of the store, or a new one
 	path := filepath.Join(file.State, trialName)
-	if _, err := os.Stat(path); err == nil {
+	if hasTrial(file.State) {
 		fmt.Fprintln(out, "An earlier trial was interrupted, so its machine is given back first.")
-		if err := newTrialDaemon(narrow, path).runTeardown(ctx, out); err != nil {
-			return err
-		}
-		if err := os.Remove(path); err != nil {
+		if err := endTrial(ctx, *narrow, out); err != nil {
 			return err
 		}
 	}
 	t := &trial{daemon: newTrialDaemon(narrow, path), group: group, out: out, began: time.Now(), step: "rent a machine"}
 	t.onEvent = t.note
 	return t.try(ctx, path, timeout)
+}
+
+// hasTrial reports whether a state directory has the store of a trial, whose machine may be billed.
+func hasTrial(state string) bool {
+	_, err := os.Stat(filepath.Join(state, trialName))
+	return err == nil
+}
+
+// endTrial gives the machine of an interrupted trial back. Its store has the file that describes its group.
+func endTrial(ctx context.Context, file config.File, out io.Writer) error {
+	file.Run, file.Groups = "", nil
+	path := filepath.Join(file.State, trialName)
+	if err := newTrialDaemon(&file, path).runTeardown(ctx, out); err != nil {
+		return err
+	}
+	return os.Remove(path)
 }
 
 // narrowTo returns a file that has only one machine of one group, and what that needs.
@@ -138,11 +151,8 @@ func (t *trial) try(ctx context.Context, store string, timeout time.Duration) er
 	if term != nil {
 		t.say("giving the machine back; a second interrupt leaves that to the next trial")
 	}
-	select {
-	case t.requests <- request{teardownRequest, make(chan answer, 1)}:
-		t.showProgress(t.out, ended)
-	case <-ended:
-	}
+	t.askForTeardown(ended)
+	t.showProgress(t.out, ended)
 	if !errors.Is(outcome, errTornDown) {
 		return errors.Join(failure, outcome)
 	}
@@ -154,6 +164,21 @@ func (t *trial) try(ctx context.Context, store string, timeout time.Duration) er
 		}
 	}
 	return errors.Join(failure, os.Remove(store))
+}
+
+// askForTeardown returns once the teardown has begun, or the service has ended. That refuses until it has
+// opened its store, which an early interrupt does not wait for.
+func (t *trial) askForTeardown(ended <-chan struct{}) {
+	for answers := make(chan answer, 1); ; time.Sleep(pollDelay) {
+		select {
+		case t.requests <- request{teardownRequest, answers}:
+			if (<-answers).err == nil {
+				return
+			}
+		case <-ended:
+			return
+		}
+	}
 }
 
 func bootLog(t *term, key provisioning.ExternalKey) string {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 )
 
 // teardown asks the service. If none runs, this process serves until the machines are gone.
@@ -22,10 +23,35 @@ func teardown(ctx context.Context, in *invocation) error {
 		if err := in.confirm(ctx, cluster.Status.RunID); err != nil {
 			return err
 		}
-		return forward(ctx, in)
-	} else if !errors.Is(err, errNotRunning) {
+		err = forward(ctx, in)
+	} else if errors.Is(err, errNotRunning) {
+		err = in.tearDownAlone(ctx)
+	}
+	if err != nil {
 		return err
 	}
+	if err := in.endLeftTrial(ctx); err != nil {
+		return fmt.Errorf("the run is torn down, but the machine of a trial may be left: %w", err)
+	}
+	fmt.Fprintln(in.out, tornDown)
+	return nil
+}
+
+// endLeftTrial comes after the teardown of the run, because it needs the same port.
+func (in *invocation) endLeftTrial(ctx context.Context) error {
+	state, err := config.FindState(in.path)
+	if err != nil || !hasTrial(state) {
+		return err
+	}
+	file, err := readFile(in.path)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintln(in.out, "A trial was interrupted, so its machine is given back too.")
+	return endTrial(ctx, *file, in.out)
+}
+
+func (in *invocation) tearDownAlone(ctx context.Context) error {
 	file, err := readFile(in.path)
 	if err != nil {
 		return err
@@ -33,11 +59,7 @@ func teardown(ctx context.Context, in *invocation) error {
 	if err := in.confirm(ctx, string(file.Run)); err != nil {
 		return err
 	}
-	if err := newDaemon(file).runTeardown(ctx, in.out); err != nil {
-		return err
-	}
-	fmt.Fprintln(in.out, tornDown)
-	return nil
+	return newDaemon(file).runTeardown(ctx, in.out)
 }
 
 const tornDown = "All machines are given back. To start again, give the run another name in the file."
@@ -97,11 +119,7 @@ func (s *daemon) followTeardown(ctx context.Context, out io.Writer, p *ports) er
 	default:
 		return ctx.Err()
 	}
-	if err := teardownOutcome(p.outcome); err != nil {
-		return err
-	}
-	_, err := fmt.Fprintln(out, tornDown)
-	return err
+	return teardownOutcome(p.outcome)
 }
 
 func teardownOutcome(err error) error {
