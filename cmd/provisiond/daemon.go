@@ -4,6 +4,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -146,11 +147,17 @@ func (s *daemon) run(ctx context.Context) (err error) {
 		if releaseErr := store.release(); releaseErr != nil {
 			slog.Warn("cannot close the store", "error", releaseErr)
 		}
-		if errors.Is(err, errTornDown) || lost == nil && !errors.Is(err, provisioning.ErrFenced) {
+		// A database that restarts during a reload or a takeover would otherwise end one process after the other.
+		isOutage := s.db.view() != nil && errors.Is(err, provisioning.ErrStore)
+		if errors.Is(err, errTornDown) || lost == nil && !isOutage && !errors.Is(err, provisioning.ErrFenced) {
 			return unlessStopped(ctx, err)
 		}
 		slog.Warn("this process no longer leads", "error", errors.Join(lost, err))
-		s.monitor.StandBy(lost)
+		s.monitor.StandBy(cmp.Or(lost, err))
+		select {
+		case <-time.After(time.Second): // a standby may do better
+		case <-ctx.Done():
+		}
 	}
 	return nil
 }

@@ -41,12 +41,16 @@ func (s *daemon) answerAsStandby(ctx context.Context, kind requestKind) answer {
 func (s *daemon) answerAsLeader(ctx context.Context, kind requestKind, t *term, store *ownership) (*term, answer) {
 	switch {
 	case kind == teardownRequest && !s.tearsDown.Load():
+		// It is stored first. Otherwise only this process would know of it, and carry it out whenever it leads again.
+		if err := t.Driver().Teardown(ctx); err != nil {
+			return t, answer{err: fmt.Errorf("cannot store the teardown; give the command again once the store works: %w", err)}
+		}
 		s.tearDown(t)
 		return t, answer{}
 	case kind == teardownRequest:
 		return t, answer{}
 	case s.tearsDown.Load():
-		return t, answer{err: errors.New("the run is being torn down, so its file cannot change")}
+		return t, answer{err: errors.New("the run is being torn down, so its file cannot change; to read a secret again, restart the service")}
 	}
 	next, text, err := s.reread(ctx, store.view)
 	if kind == planRequest {
@@ -125,6 +129,9 @@ func (f *fleet) checkSlurm(ctx context.Context) error {
 // the term that runs, or nil if none does.
 func (s *daemon) replace(ctx context.Context, old *term, next *candidate, store *ownership) (*term, error) {
 	next.close()
+	if err := old.Status().StoreErr(); err != nil { // no other controller could begin, and neither could this one again
+		return old, err
+	}
 	if err := s.end(old); err != nil { // its controller may still act, so no other may begin
 		old.close()
 		return nil, err

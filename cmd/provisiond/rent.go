@@ -167,13 +167,15 @@ func (t *trial) try(ctx context.Context, store string, timeout time.Duration) er
 }
 
 // askForTeardown returns once the teardown has begun, or the service has ended. That refuses until it has
-// opened its store, which an early interrupt does not wait for.
+// opened its store, which an early interrupt does not wait for, and while that fails.
 func (t *trial) askForTeardown(ended <-chan struct{}) {
-	for answers := make(chan answer, 1); ; time.Sleep(pollDelay) {
+	for answers := make(chan answer, 1); ; time.Sleep(time.Second) {
 		select {
 		case t.requests <- request{teardownRequest, answers}:
-			if (<-answers).err == nil {
+			if err := (<-answers).err; err == nil {
 				return
+			} else if !errors.Is(err, errStandby) {
+				t.say("%v", err)
 			}
 		case <-ended:
 			return

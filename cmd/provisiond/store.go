@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"log/slog"
 	"os"
@@ -94,11 +95,30 @@ func (p postgres) own(ctx context.Context) (*ownership, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &ownership{Store: store, view: p.view(), lease: store.Context(), overlap: p.Lease, release: store.Close}, nil
+	return &ownership{Store: remote{store}, view: p.view(), lease: store.Context(), overlap: p.Lease, release: store.Close}, nil
 }
 
-func (p postgres) view() provisioning.Store { return readOnly{pgstore.ReadOnly(p.Pool, p.Name)} }
-func (p postgres) close()                   { p.Pool.Close() }
+func (p postgres) view() provisioning.Store {
+	return readOnly{remote{pgstore.ReadOnly(p.Pool, p.Name)}}
+}
+
+func (p postgres) close() { p.Pool.Close() }
+
+// remote is a store whose reads may fail for a while. It marks them with ErrStore, as the library does with commits.
+type remote struct{ provisioning.Store }
+
+func (r remote) Load(ctx context.Context) iter.Seq2[provisioning.Record, error] {
+	return func(yield func(provisioning.Record, error) bool) {
+		for record, err := range r.Store.Load(ctx) {
+			if err != nil {
+				err = fmt.Errorf("%w: %w", provisioning.ErrStore, err)
+			}
+			if !yield(record, err) {
+				return
+			}
+		}
+	}
+}
 
 // readOnly is a store for a controller that never runs, and only shows what is stored. It drops the
 // commit with which each controller begins.
