@@ -16,11 +16,15 @@ export RAPID_SEED ?= 1
 
 # The other modules of this repository. Code of internal/bench/peers that takes
 # long to build has the tag peers, which only bench-peers sets.
-NESTED  := internal/tools internal/bench/peers internal/bench/stack internal/histories internal/guest internal/jobsystems internal/clouds internal/outage contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard contrib/*/go.mod examples/*/go.mod))
+NESTED  := internal/tools internal/bench/peers internal/bench/stack internal/histories internal/guest internal/jobsystems internal/clouds internal/outage contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard cmd/*/go.mod contrib/*/go.mod examples/*/go.mod))
 # Those that rent machines.
 PROVIDERS := $(patsubst %/go.mod,%,$(shell grep -l 'contrib/sshboot v' contrib/*/go.mod))
-# Runs a tool from any module. internal/tools/go.mod pins the versions.
-TOOL     = $(GO) tool -modfile=$(CURDIR)/internal/tools/go.mod
+# The build tags that make lint sets. "all" is for the large providers of cmd/provisiond. Their SDKs cost
+# no more time as long as it has the same versions as the modules of those providers.
+LINTED  := proof,chromium,nova,moto,hcloud,all
+# What make dist builds.
+DISTARCHS ?= amd64 arm64
+DISTTAGS  ?= all
 # The packages that drive a cluster from outside. They are tested with the build tag audit,
 # which checks the invariants in pass_audit.go after each pass. Benchmarks, tests of memory and
 # the exhaustive search are in other packages, because the audit would distort them.
@@ -28,7 +32,7 @@ AUDITED := ./internal/blackbox ./internal/capacity ./internal/leaving ./internal
            ./internal/proof/crash ./internal/proof/judge ./pool ./agents
 # The shell files that make lint checks.
 SHELLCHECKED := $(wildcard phonehome/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh contrib/github/start.sh agents/gitea/start.sh \
-                $(wildcard internal/jobsystems/testdata/bin/*)
+                $(wildcard internal/jobsystems/testdata/bin/* internal/jobsystems/testdata/image/*) internal/tools/tidy.sh cmd/provisiond/demo.sh
 # The files that make cover checks.
 COVERED := identity.go shape.go shape_desired.go shape_template.go backoff.go instant.go observation.go effect.go \
            state.go state_json.go node.go fold.go decide.go config.go executor.go usercode.go pass.go \
@@ -44,11 +48,23 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: demo
-demo: ## run the four examples that show what the library does
+demo: ## show provisiond with local machines: init, run, status, a reload and a teardown
+	@GO=$(GO) cmd/provisiond/demo.sh
+
+.PHONY: demo-library
+demo-library: ## run the four examples that show what the library does
 	$(GO) run ./examples/quickstart
 	$(GO) run ./examples/processes
 	cd examples/survive && $(GO) run .
 	GO=$(GO) examples/runners/demo.sh
+
+.PHONY: dist
+dist: ## build provisiond for Linux into bin/dist, with its systemd unit and checksums (takes minutes)
+	rm -rf bin/dist && mkdir -p bin/dist
+	for arch in $(DISTARCHS); do CGO_ENABLED=0 GOOS=linux GOARCH=$$arch \
+		$(GO) -C cmd/provisiond build -tags '$(DISTTAGS)' -trimpath -ldflags='-s -w' -o "$(CURDIR)/bin/dist/provisiond-linux-$$arch" .; done
+	cp cmd/provisiond/provisiond.service LICENSE bin/dist
+	cd bin/dist && sums=$$(if command -v sha256sum >/dev/null; then sha256sum *; else shasum -a 256 *; fi) && echo "$$sums" >SHA256SUMS
 
 # Slow tests have the build tag proof: the exhaustive search, random traces, planted
 # bugs and others. Without the tag, go test ./... runs the fast suite; use it after
@@ -68,7 +84,7 @@ race: ## run the fast suite under the race detector (needs a C compiler)
 # The providers, pgstore and the two fleets have their own targets, because their tests need
 # servers and a browser.
 .PHONY: examples
-examples: ## test the other modules, except the providers, pgstore and the two fleets (needs OpenSSH)
+examples: ## test cmd/provisiond and the other modules, except the providers, pgstore and the two fleets (needs OpenSSH)
 	@printf '%s\n' $(filter-out $(PROVIDERS) contrib/pgstore internal/outage internal/guest internal/jobsystems examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test ./...' # most of them wait
 
 .PHONY: providers-test
@@ -82,12 +98,14 @@ guest-test: ## test on Debian with cloud-init, systemd and OpenSSH (needs root, 
 	cd internal/guest && tree=$$(./debian.sh) && GUEST_TREE=$$tree $(GO) test -parallel 32 -timeout 20m ./...
 
 # The full form also holds the test server of contrib/github to GitHub's description of its API.
+# Go would not notice a change of provisiond, which the tests build themselves, so no result is cached.
 .PHONY: agents-test
-agents-test: $(if $(SHORT),,bin/api.github.com.json) ## autoscale real Slurm and Gitea servers (needs root, gitea and internal/jobsystems/testdata/packages; the full form also npm)
+agents-test: $(if $(SHORT),,bin/api.github.com.json) ## autoscale real Slurm and Gitea servers, also with provisiond (needs root, gitea, moto, postgresql and internal/jobsystems/testdata/packages; the full form also npm)
 	@for program in slurmctld slurmd sbatch munged ip curl git openssl; do PATH=$$PATH:/usr/sbin command -v $$program >/dev/null || { \
 		echo "$$program is missing: install Debian's packages" $$(cat internal/jobsystems/testdata/packages) "(their services need not run)"; exit 1; }; done
 	@command -v gitea >/dev/null || { echo "gitea is missing: run micromamba create -p DIR -c conda-forge gitea=1.25.5, and add DIR/bin to the PATH"; exit 1; }
-	cd internal/jobsystems && $(GO) test -parallel 8 -timeout 20m $(SHORT) .
+	@command -v moto_server >/dev/null || { echo "moto_server is missing: run micromamba create -p DIR -c conda-forge moto=5.1.22, and add DIR/bin to the PATH"; exit 1; }
+	cd internal/jobsystems && $(GO) test -count 1 -parallel 12 -timeout 20m $(SHORT) .
 	$(if $(SHORT),,cd contrib/github && GITHUB_OPENAPI=$(CURDIR)/bin/api.github.com.json $(GO) test .)
 
 bin/api.github.com.json:
@@ -128,9 +146,13 @@ ssh-test: ## test examples/sshfleet (needs OpenSSH's server)
 lint: ## run gofmt, go mod tidy, go vet and staticcheck on every module, and shellcheck
 	shellcheck $(SHELLCHECKED)
 	@unformatted=$$(gofmt -l .); if [ -n "$$unformatted" ]; then echo "not formatted:"; echo "$$unformatted"; exit 1; fi
-	@for dir in . $(NESTED); do echo "== $$dir"; \
-		(cd "$$dir" && $(GO) mod tidy -diff && $(GO) vet -tags proof,chromium,nova,moto,hcloud ./... && $(TOOL) staticcheck -tags proof,chromium,nova,moto,hcloud ./...); done
-	$(GO) vet -tags audit ./internal/audit && $(TOOL) staticcheck -tags audit ./internal/audit
+	@staticcheck=$$($(GO) -C internal/tools tool -n staticcheck); for dir in . $(NESTED); do echo "== $$dir"; \
+		(cd "$$dir" && GO=$(GO) "$(CURDIR)/internal/tools/tidy.sh" -diff && $(GO) vet -tags $(LINTED) ./... && "$$staticcheck" -tags $(LINTED) ./...); done; \
+		$(GO) vet -tags audit ./internal/audit; "$$staticcheck" -tags audit ./internal/audit
+
+.PHONY: tidy
+tidy: ## run go mod tidy on every module; by itself it does not work in cmd/provisiond
+	@for dir in . $(NESTED); do (cd "$$dir" && GO=$(GO) "$(CURDIR)/internal/tools/tidy.sh"); done
 
 .PHONY: bench
 bench: ## run every benchmark
@@ -226,3 +248,5 @@ cross: ## test on 32 bits, build for macOS and Windows
 	cd contrib/boltstore && GOOS=windows GOARCH=amd64 $(GO) vet -bool .
 	$(if $(SHORT),,cd contrib/command && GOOS=darwin GOARCH=arm64 $(GO) vet -bool ./...)
 	cd contrib/command && GOOS=windows GOARCH=amd64 $(GO) build $(if $(SHORT),./internal/program,./...)
+	$(if $(SHORT),,cd cmd/provisiond && GOOS=darwin GOARCH=arm64 $(GO) vet -bool ./...)
+	$(if $(SHORT),,cd cmd/provisiond && GOOS=linux GOARCH=arm64 CGO_ENABLED=0 $(GO) vet -bool ./...)

@@ -20,6 +20,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 )
 
 const usage = `usage: provisiond COMMAND [-config FILE]
@@ -43,7 +45,7 @@ The file is ./provisiond.yaml if that exists, and otherwise /etc/provisiond/prov
 
 const (
 	localFile  = "provisiond.yaml"
-	systemFile = "/etc/provisiond/provisiond.yaml"
+	systemFile = config.SystemFile
 )
 
 // invocation is a command line.

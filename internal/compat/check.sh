@@ -67,7 +67,7 @@ kept() {
 }
 
 # modules TREE prints the directories of the modules that users can import.
-modules() { (cd "$1" && find . -name go.mod -not -path '*/internal/*' -not -path '*/testdata/*' | sed 's|/go.mod$||' | sort); }
+modules() { (cd "$1" && find . -name go.mod -not -path './cmd/*' -not -path '*/internal/*' -not -path '*/testdata/*' | sed 's|/go.mod$||' | sort); }
 
 # export_api TREE DIR FILE
 export_api() { (cd "$1/$2" && "$apidiff" -m -w "$3" "$module${2#.}"); }

@@ -135,6 +135,13 @@ func pin(r *repository, commit string) error {
 		}
 		versions[m.path()] = cmp.Or(tagged, module.PseudoVersion(semver.Major(base), base, committedAt, hash[:12]))
 	}
-	_, err = r.require(versions)
+	if _, err := r.require(versions); err != nil {
+		return err
+	}
+	// "go install" builds a command with the pinned modules, whereas every test uses those beside it.
+	newer, err := r.git("diff", "--name-only", hash, "HEAD", "--", "*.go", ":!*_test.go", ":!cmd", ":!examples")
+	if newer != "" {
+		log.Printf("%d Go files have changed since %s, so go install may fail for cmd/provisiond; merge them into main, and pin again", len(strings.Fields(newer)), commit)
+	}
 	return err
 }

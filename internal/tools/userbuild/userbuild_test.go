@@ -38,6 +38,7 @@ func TestUserBuild(t *testing.T) {
 		env := userEnv(t, t.TempDir(), repository)
 		runReadme(t, env)
 		build(t, env, dir+"/contrib/hetzner") // requires a sibling too
+		install(t, env, dir+"/cmd/provisiond")
 	})
 	env := userEnv(t, proxy, "none")
 	t.Run("README", func(t *testing.T) { runReadme(t, env) })
@@ -58,7 +59,7 @@ func userEnv(t *testing.T, proxy, fromGit string) []string {
 		"GOMODCACHE=" + t.TempDir(), "GOFLAGS=-mod=mod -modcacherw -trimpath -ldflags=-w -vet=off"} // -trimpath, or the build cache would not know the packages again
 }
 
-// TestRequiredVersion checks that the modules under contrib and examples require a version of the
+// TestRequiredVersion checks that the modules under cmd, contrib and examples require a version of the
 // root module that exists. Replace directives hide a version that does not.
 func TestRequiredVersion(t *testing.T) {
 	if out, err := exec.Command("git", "rev-parse", "--is-shallow-repository").Output(); err != nil || string(out) != "false\n" {
@@ -120,6 +121,15 @@ func build(t *testing.T, env []string, dir string) {
 			t.Errorf("%s imports %s", path, name)
 		}
 	}
+}
+
+// install installs provisiond as a user does, outside the checkout, and lets it write and check its first file.
+func install(t *testing.T, env []string, dir string) {
+	run(t, dir, nil, "go", "mod", "download") // other modules come from the module cache
+	home := t.TempDir()
+	run(t, home, append(env, "GOBIN="+home), "go", "install", repository+"/cmd/provisiond@"+released)
+	run(t, home, nil, home+"/provisiond", "init")
+	run(t, home, nil, home+"/provisiond", "check")
 }
 
 // serve adds a module of this repository to the proxy, in the layout of
