@@ -22,7 +22,7 @@ show() {
 edit() { sed -i.old "$1" provisiond.yaml; }
 await_ready() {
 	for _ in $(seq 600); do
-		[ "$(grep -c 'msg=.*Ready' log)" -lt "$1" ] || return 0
+		[ "$(grep -c ' Ready node=' log)" -lt "$1" ] || return 0
 		kill -0 "$service"
 		sleep 0.2
 	done

@@ -37,8 +37,9 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// isolated runs body in a new process with namespaces of its own, beside the other tests.
-func isolated(t *testing.T, body func(*testing.T)) {
+// isolated runs body in a new process with namespaces of its own, beside the other tests. The
+// preparations run before that, outside the namespaces.
+func isolated(t *testing.T, body func(*testing.T), preparations ...func(*testing.T)) {
 	if os.Getenv("ISOLATED_TEST") == t.Name() {
 		require.Empty(t, run(t, "ip", "route", "show", "default"))
 		require.NoError(t, os.Mkdir(path("began"), 0o755))
@@ -48,6 +49,9 @@ func isolated(t *testing.T, body func(*testing.T)) {
 		return
 	}
 	t.Parallel()
+	for _, prepare := range preparations {
+		prepare(t)
+	}
 	bin, err := filepath.Abs("testdata/bin")
 	require.NoError(t, err)
 	dir, err := os.MkdirTemp("", "jobs") // Slurm's user cannot enter a t.TempDir

@@ -1,0 +1,133 @@
+// This file has the stories of provisiond with Slurm and Gitea.
+
+package jobsystems
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// books has the jobs that a story has given to a server.
+type books struct {
+	server
+	want map[string]bool
+}
+
+func newBooks(srv server) books { return books{srv, map[string]bool{}} }
+
+func (b books) submit(name string) {
+	b.server.submit(name)
+	b.want[name] = true
+}
+
+// audit checks by the server's own records that each job has run once and succeeded, and that no agent is left.
+func (b books) audit(t *testing.T) {
+	t.Helper()
+	for job := range b.want {
+		awaitEnd(t, b, job)
+		assert.Len(t, placesOf(t, job), 1, "starts of the job %s", job)
+	}
+	assert.Equal(t, b.want, b.results())
+	assert.Empty(t, b.registered())
+}
+
+func TestProvisiondStory(t *testing.T) {
+	withBinary(t, func(t *testing.T) {
+		cluster, git := newBooks(startSlurmForFile(t)), newBooks(startGiteaForFile(t))
+		d := &daemon{t: t, name: "farm"}
+		writeImage := func(image string) {
+			d.write("run: farm", homeKey, providersKey, "systems:", slurmSystem, giteaKeys, "groups:", cpuGroup(image), ciGroup(image))
+		}
+		// begin gives each server a job, and returns their images once both run.
+		begin := func(name string) []string {
+			t.Helper()
+			cluster.submit("cpu-" + name)
+			git.submit("ci-" + name)
+			awaitBegin(t, "cpu-"+name, "ci-"+name)
+			return []string{placesOf(t, "cpu-"+name)[0].image, placesOf(t, "ci-"+name)[0].image}
+		}
+
+		t.Log("It scales from zero.")
+		writeImage("v0")
+		d.do("check")
+		d.run()
+		require.Empty(t, read(t, "rented"))
+		assert.Equal(t, []string{"v0", "v0"}, begin("first"))
+		d.awaitStatus(placesOf(t, "cpu-first")[0].agent + " +busy")
+		d.awaitStatus(placesOf(t, "ci-first")[0].agent + " +busy")
+
+		t.Log("A reload brings a new image while the jobs run.")
+		writeImage("v1")
+		d.do("reload")
+		assert.Subset(t, []string{"v0", "v1"}, begin("during"))
+		finish(t, "cpu-during", "ci-during")
+		d.service.awaitOutput(`node=cpu-.*it is outdated`)
+		d.service.awaitOutput(`node=ci-.*it is outdated`)
+		finish(t, "cpu-first", "ci-first")
+		await(t, "no machine has the old image", func() bool { return billed(t, "^v0 ") == nil })
+		assert.Equal(t, []string{"v1", "v1"}, begin("long"))
+
+		t.Log("A bad image halts its rollout, and new jobs get the last good one.")
+		writeImage("bad")
+		d.do("reload")
+		assert.Equal(t, []string{"v1", "v1"}, begin("despite"))
+		d.service.awaitOutput(`RolloutHalted.*group=cpu`)
+		d.service.awaitOutput(`RolloutHalted.*group=ci`)
+		finish(t, "cpu-despite", "ci-despite")
+		await(t, "no machine has the bad image", func() bool { return billed(t, "^bad ") == nil })
+
+		t.Log("The service is killed. Its next process knows the jobs and the last good image.")
+		d.service.kill()
+		d.run()
+		d.awaitStatus(`(?i)halted`)
+		assert.Equal(t, []string{"v1", "v1"}, begin("restarted"))
+		finish(t, "cpu-restarted", "ci-restarted")
+
+		t.Log("A group and its job system leave the file while a job runs.")
+		d.write("run: farm", homeKey, providersKey, "systems:", slurmSystem, "groups:", cpuGroup("v1"))
+		d.do("reload")
+		await(t, "only the runner with a job is left", func() bool { return len(billed(t, `\bci-`)) == 1 && len(git.registered()) == 1 })
+		d.awaitStatus(placesOf(t, "ci-long")[0].agent + " .*drain")
+		finish(t, "ci-long")
+		await(t, "the group is gone", func() bool { return billed(t, `\bci-`) == nil && git.registered() == nil })
+
+		t.Log("A teardown waits for the last job.")
+		d.tearDown(func(p *process) {
+			p.awaitOutput("1 machine is left, 1 with a job")
+			finish(t, "cpu-long")
+		})
+		assert.Empty(t, billed(t, ""))
+		cluster.audit(t)
+		git.audit(t)
+	})
+}
+
+// A trial leaves nothing behind, whether its agent comes online or fails.
+func TestProvisiondRentsOneMachine(t *testing.T) {
+	withBinary(t, func(t *testing.T) {
+		cluster, git := startSlurmForFile(t), startGiteaForFile(t)
+		d := &daemon{t: t, name: "farm"}
+		trials := []struct{ group, system, image string }{{"cpu", "cluster", "v0"}, {"ci", "git", "v0"}, {"ci", "git", "bad"}, {"cpu", "cluster", "bad"}}
+		for _, trial := range trials {
+			d.write("run: farm", homeKey, providersKey, "systems:", slurmSystem, giteaKeys, "groups:", cpuGroup(trial.image), ciGroup(trial.image))
+			before := len(read(t, "rented"))
+			p := d.start("check", "-rent", trial.group)
+			status := p.wait()
+			t.Log("\n" + p.output())
+			if trial.image == "bad" {
+				assert.Equal(t, 1, status)
+				assert.Regexp(t, `(?s)the step "start the agent" has failed.*log ends with:.*this image lacks a library`, p.output())
+			} else {
+				assert.Zero(t, status)
+				assert.Regexp(t, "(?s)has made the machine.*has booted.*its agent is online in "+trial.system, p.output())
+			}
+			assert.Contains(t, p.output(), "no machine is left")
+			assert.Regexp(t, "^"+trial.image+` \S+\n$`, read(t, "rented")[before:], "it rents one machine")
+			assert.Empty(t, billed(t, ""))
+			assert.Empty(t, cluster.registered())
+			assert.Empty(t, git.registered())
+		}
+	})
+}
