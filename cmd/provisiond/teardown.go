@@ -138,7 +138,7 @@ func (t *term) progress() string {
 	}
 	for _, slot := range t.Slots() {
 		if slot.Failures > 0 && slot.LastError != "" {
-			trouble = fmt.Sprintf(" %s: %s", slot.Node, printable(slot.LastError))
+			trouble = fmt.Sprintf(" %s: %s; \"provisiond status\" says what happens next.", slot.Node, printable(slot.LastError))
 		}
 	}
 	switch {

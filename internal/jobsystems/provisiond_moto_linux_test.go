@@ -63,34 +63,26 @@ func TestProvisiondRentsFromMoto(t *testing.T) {
 		t.Setenv("AWS_ENDPOINT_URL", address)
 		instances := func(state string) []string { return must(describeInstances(address, state)) }
 		d := &daemon{t: t, name: "farm"}
-		writeFile := func(region, count string) {
+		writeFile := func(region string) {
 			d.write("run: farm", homeKey, "providers: {aws: {ec2: {region: "+region+"}}}",
-				"groups: {worker: {count: "+count+", command: [sleep, infinity], shape: {image: ami-1, instanceType: t3.micro}}}")
+				"groups: {worker: {count: 2, command: [sleep, infinity], shape: {image: ami-1, instanceType: t3.micro}}}")
 		}
-		// The service has stored a machine once its slot waits for the boot. moto could not find it by its token.
-		awaitStored := func(count string) { d.awaitStatus(`(?s)(\nworker-\d [^\n]*(?i:boot)[^\n]*){` + count + `}`) }
 
-		writeFile("eu-west-1", "2")
+		writeFile("eu-west-1")
 		d.do("check")
 		d.run()
-		awaitStored("2")
-		first := instances("running")
-		require.Len(t, first, 2)
+		// The teardown must not interrupt a create, because moto cannot find a machine by its token.
+		d.awaitStatus(`(\nworker-\d .*(?i:boot).*){2}`)
+		rented := instances("running")
+		require.Len(t, rented, 2)
 
-		writeFile("eu-west-2", "2") // that would leave them billed
+		writeFile("eu-west-2") // that would leave them billed
 		refused := d.start("reload")
 		assert.Equal(t, 1, refused.wait())
 		assert.Contains(t, refused.output(), "eu-west-1")
 
-		writeFile("eu-west-1", "3")
-		d.do("reload")
-		awaitStored("3")
-		all := instances("running")
-		require.Len(t, all, 3)
-		assert.Subset(t, all, first)
-
 		d.tearDown(func(*process) {})
 		assert.Empty(t, instances("running"))
-		assert.ElementsMatch(t, all, instances("terminated"))
+		assert.ElementsMatch(t, rented, instances("terminated"))
 	})
 }

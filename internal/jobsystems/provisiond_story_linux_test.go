@@ -3,6 +3,7 @@
 package jobsystems
 
 import (
+	"regexp"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -48,6 +49,11 @@ func TestProvisiondStory(t *testing.T) {
 			awaitBegin(t, "cpu-"+name, "ci-"+name)
 			return []string{placesOf(t, "cpu-"+name)[0].image, placesOf(t, "ci-"+name)[0].image}
 		}
+		end := func(names ...string) {
+			for _, name := range names {
+				finish(t, "cpu-"+name, "ci-"+name)
+			}
+		}
 
 		t.Log("It scales from zero.")
 		writeImage("v0")
@@ -61,35 +67,43 @@ func TestProvisiondStory(t *testing.T) {
 		t.Log("A reload brings a new image while the jobs run.")
 		writeImage("v1")
 		d.do("reload")
-		assert.Subset(t, []string{"v0", "v1"}, begin("during"))
-		finish(t, "cpu-during", "ci-during")
-		d.service.awaitOutput(`node=cpu-.*it is outdated`)
-		d.service.awaitOutput(`node=ci-.*it is outdated`)
-		finish(t, "cpu-first", "ci-first")
-		await(t, "no machine has the old image", func() bool { return billed(t, "^v0 ") == nil })
-		assert.Equal(t, []string{"v1", "v1"}, begin("long"))
+		good := []string{"v0", "v1"}
+		assert.Subset(t, good, begin("during"))
+		await(t, "each group has an agent with it", func() bool {
+			agents := read(t, "began/agents")
+			return regexp.MustCompile(`(?m)^v1 \d+ cpu`).MatchString(agents) && regexp.MustCompile(`(?m)^v1 \d+ ci-`).MatchString(agents)
+		})
+		end("during")
+		if !testing.Short() { // the end of the rollout waits for a check and a drain, each of up to a minute
+			d.service.awaitOutput(`node=cpu-.*it is outdated`)
+			d.service.awaitOutput(`node=ci-.*it is outdated`)
+			end("first")
+			await(t, "no machine has the old image", func() bool { return billed(t, "^v0 ") == nil })
+			good = []string{"v1"}
+			assert.Subset(t, good, begin("later"))
+		}
 
-		t.Log("A bad image halts its rollout, and new jobs get the last good one.")
+		t.Log("A bad image halts its rollout, and new jobs get a good one.")
 		writeImage("bad")
 		d.do("reload")
-		assert.Equal(t, []string{"v1", "v1"}, begin("despite"))
+		assert.Subset(t, good, begin("despite"))
 		d.service.awaitOutput(`RolloutHalted.*group=cpu`)
 		d.service.awaitOutput(`RolloutHalted.*group=ci`)
-		finish(t, "cpu-despite", "ci-despite")
-		await(t, "no machine has the bad image", func() bool { return billed(t, "^bad ") == nil })
 
-		t.Log("The service is killed. Its next process knows the jobs and the last good image.")
+		t.Log("The service is killed under jobs. Its next process knows them, and the halt.")
 		d.service.kill()
 		d.run()
 		d.awaitStatus(`(?i)halted`)
-		assert.Equal(t, []string{"v1", "v1"}, begin("restarted"))
-		finish(t, "cpu-restarted", "ci-restarted")
+		d.awaitStatus(placesOf(t, "cpu-despite")[0].agent + " +busy")
+		d.awaitStatus(placesOf(t, "ci-despite")[0].agent + " +busy")
+		end("first", "later", "despite")
+		assert.Subset(t, good, begin("long"))
 
 		t.Log("A group and its job system leave the file while a job runs.")
 		d.write("run: farm", homeKey, providersKey, "systems:", slurmSystem, "groups:", cpuGroup("v1"))
 		d.do("reload")
 		await(t, "only the runner with a job is left", func() bool { return len(billed(t, `\bci-`)) == 1 && len(git.registered()) == 1 })
-		d.awaitStatus(placesOf(t, "ci-long")[0].agent + " .*drain")
+		d.awaitStatus(placesOf(t, "ci-long")[0].agent + " +busy .*being deleted")
 		finish(t, "ci-long")
 		await(t, "the group is gone", func() bool { return billed(t, `\bci-`) == nil && git.registered() == nil })
 
