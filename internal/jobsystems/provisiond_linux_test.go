@@ -8,7 +8,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -179,9 +178,9 @@ func ciGroup(image string) string {
 func billed(t *testing.T, pattern string) (machines []string) {
 	number := 0
 	for line := range strings.Lines(read(t, "rented")) {
-		if number++; exists(path("machines", fmt.Sprint(number))) {
+		if number++; exists(path("machines", fmt.Sprint(number))) && regexp.MustCompile(pattern).MatchString(line) {
 			machines = append(machines, strings.TrimSpace(line))
 		}
 	}
-	return slices.DeleteFunc(machines, func(machine string) bool { return !regexp.MustCompile(pattern).MatchString(machine) })
+	return machines
 }

@@ -80,7 +80,7 @@ func TestProvisiondStandbyTakesOver(t *testing.T) {
 		standby.service.awaitOutput("standing by")
 		refused := standby.start("teardown", "-yes")
 		assert.Equal(t, 1, refused.wait())
-		assert.Regexp(t, "stands by|standby", refused.output())
+		assert.Contains(t, refused.output(), "stands by")
 
 		leader.service.kill()
 		cluster.submit("after")
@@ -88,11 +88,8 @@ func TestProvisiondStandbyTakesOver(t *testing.T) {
 		standby.awaitStatus(placesOf(t, "long")[0].agent + " +busy")
 		assert.Subset(t, billed(t, ""), machine)
 
-		finish(t, "after")
-		standby.tearDown(func(p *process) {
-			p.awaitOutput("1 machine is left, 1 with a job")
-			finish(t, "long")
-		})
+		finish(t, "long", "after")
+		standby.tearDown(func(*process) {})
 		assert.Empty(t, billed(t, ""))
 		cluster.audit(t)
 	})

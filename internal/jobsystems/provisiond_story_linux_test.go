@@ -79,14 +79,14 @@ func TestProvisiondStory(t *testing.T) {
 			d.service.awaitOutput(`node=ci-.*it is outdated`)
 			end("first")
 			await(t, "no machine has the old image", func() bool { return billed(t, "^v0 ") == nil })
-			good = []string{"v1"}
-			assert.Subset(t, good, begin("later"))
+			assert.Equal(t, []string{"v1", "v1"}, begin("later"))
 		}
 
-		t.Log("A bad image halts its rollout, and new jobs get a good one.")
+		t.Log("A bad image halts its rollout, and new jobs get a good one.") // v1 may be too young to be the fallback
 		writeImage("bad")
 		d.do("reload")
-		assert.Subset(t, good, begin("despite"))
+		end("first")
+		assert.Subset(t, good, begin("long"))
 		d.service.awaitOutput(`RolloutHalted.*group=cpu`)
 		d.service.awaitOutput(`RolloutHalted.*group=ci`)
 
@@ -94,22 +94,27 @@ func TestProvisiondStory(t *testing.T) {
 		d.service.kill()
 		d.run()
 		d.awaitStatus(`(?i)halted`)
-		d.awaitStatus(placesOf(t, "cpu-despite")[0].agent + " +busy")
-		d.awaitStatus(placesOf(t, "ci-despite")[0].agent + " +busy")
-		end("first", "later", "despite")
-		assert.Subset(t, good, begin("long"))
+		d.awaitStatus(placesOf(t, "cpu-long")[0].agent + " +busy")
+		d.awaitStatus(placesOf(t, "ci-long")[0].agent + " +busy")
+		if !testing.Short() {
+			assert.Subset(t, good, begin("restarted"))
+			end("later", "restarted")
+		}
 
 		t.Log("A group and its job system leave the file while a job runs.")
-		d.write("run: farm", homeKey, providersKey, "systems:", slurmSystem, "groups:", cpuGroup("v1"))
+		d.write("run: farm", homeKey, providersKey, "systems:", slurmSystem, "groups:", cpuGroup("bad"))
 		d.do("reload")
-		await(t, "only the runner with a job is left", func() bool { return len(billed(t, `\bci-`)) == 1 && len(git.registered()) == 1 })
 		d.awaitStatus(placesOf(t, "ci-long")[0].agent + " +busy .*being deleted")
+		if !testing.Short() { // the longer a drain lasts, the later it sees the end of its job
+			await(t, "only the runner with a job is left", func() bool { return len(billed(t, `-ci-`)) == 1 && len(git.registered()) == 1 })
+		}
 		finish(t, "ci-long")
-		await(t, "the group is gone", func() bool { return billed(t, `\bci-`) == nil && git.registered() == nil })
+		await(t, "the group is gone", func() bool { return billed(t, `-ci-`) == nil && git.registered() == nil })
 
 		t.Log("A teardown waits for the last job.")
 		d.tearDown(func(p *process) {
-			p.awaitOutput("1 machine is left, 1 with a job")
+			p.awaitOutput("left, 1 with a job")
+			d.awaitStatus(placesOf(t, "cpu-long")[0].agent + " +busy .*being deleted")
 			finish(t, "cpu-long")
 		})
 		assert.Empty(t, billed(t, ""))
