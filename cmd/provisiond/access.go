@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"io/fs"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -59,6 +60,13 @@ func readCertificate(file *config.File) (*tls.Config, error) {
 	pair, err := tls.X509KeyPair([]byte(cert), []byte(key))
 	if err != nil {
 		return nil, file.Errorf("home.certFile", "%w; it needs the certificates in PEM, and keyFile their key", err)
+	}
+	address, err := url.Parse(file.Home.URL)
+	if err == nil {
+		err = pair.Leaf.VerifyHostname(address.Hostname())
+	}
+	if err != nil {
+		return nil, file.Errorf("home.certFile", "%w; machines would refuse it, so use one for the host of home.url", err)
 	}
 	return &tls.Config{Certificates: []tls.Certificate{pair}}, nil
 }

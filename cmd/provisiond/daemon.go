@@ -31,6 +31,7 @@ type daemon struct {
 	identityDir string
 	adjust      adjustment               // nil, except in a trial
 	onEvent     func(provisioning.Event) // in place of the log, likewise
+	force       bool                     // a teardown ends the jobs, and also destroys the machines that the store does not know
 	requests    chan request
 
 	counts  metrics.Collector
@@ -199,7 +200,10 @@ func (s *daemon) lead(ctx context.Context, store *ownership) error {
 	}
 	s.access.Store(c.access)
 	var t *term
-	if err = s.openPorts(); err == nil { // before anything is rented
+	if err = s.openPorts(); err == nil && s.force { // the ports are open before anything is rented
+		err = provisioning.Reclaim(ctx, c.backends, s.file.Run)
+	}
+	if err == nil {
 		t, err = s.begin(ctx, c, store)
 	}
 	if err != nil {
@@ -231,6 +235,10 @@ func (s *daemon) lead(ctx context.Context, store *ownership) error {
 func (s *daemon) finish(t *term, cause error) error {
 	defer t.close()
 	err := s.end(t)
+	if errors.Is(cause, provisioning.ErrForgottenMachines) {
+		cause = errors.New("the providers list machines of this run that the store does not know, and they stay billed; " +
+			"once their jobs are over, destroy them with \"provisiond teardown -force\"")
+	}
 	if !errors.Is(cause, errTornDown) {
 		return errors.Join(cause, err)
 	}

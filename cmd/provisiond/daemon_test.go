@@ -284,7 +284,7 @@ func TestAMistakeLeavesTheOldFileInForce(t *testing.T) {
 	before := s.machines()
 	for want, edit := range map[string][2]string{
 		`yaml:7: groups.worker.cuont: is not a known key; did you mean "count"?`: {"count", "cuont"},
-		"yaml:1: run: cannot change in a reload":                                 {"lab", "other"},
+		"yaml:1: run: cannot change while":                                       {"lab", "other"},
 		"yaml:5: providers.here: has machines at":                                {"local: {}", "command: {program: [/bin/false]}"},
 		"yaml:3: page.passwordFile":                                              {"page: {", "page: {passwordFile: missing, "},
 		"yaml:":                                                                  {"groups:", "groups: ["},
@@ -357,6 +357,38 @@ func TestMachinesNeedTheirIdentityAndTheirRun(t *testing.T) {
 
 	require.NoError(t, os.Rename(identity+".backup", identity))
 	assert.Contains(t, s.run("teardown", "-yes"), "All machines are given back", "while the service is stopped")
+	assert.Empty(t, s.machines())
+}
+
+func TestAForcedTeardownNeedsNeitherStoreNorIdentity(t *testing.T) {
+	s := newSite(t)
+	s.write(s.slowWorker())
+	for _, lost := range []string{"identity.pem", storeName} {
+		s.start()
+		s.awaitMachines(1)
+		assert.Contains(t, s.refuses("teardown", "-force", "-yes"), "stop it")
+		s.kill()
+		require.NoError(t, os.Remove(filepath.Join(s.dir, "provisiond.state", lost)))
+		assert.Contains(t, s.refuses("teardown", "-yes"), "teardown -force", lost)
+		require.Len(t, s.machines(), 1)
+		assert.Contains(t, s.run("teardown", "-force", "-yes"), "All machines are given back", lost)
+		assert.Empty(t, s.machines())
+		s.edit("run: lab", "run: lab2")
+	}
+}
+
+// The machine cannot reach the service, and the first trial is killed.
+func TestATrialGivesBackAMachineThatNeverReports(t *testing.T) {
+	s := newSite(t)
+	s.write(twoWorkers)
+	s.edit("interval:", fmt.Sprintf("listen: %q, interval:", strings.Split(s.home, ":")[0]+":"+strings.Split(s.page, ":")[1]))
+	s.edit(fmt.Sprintf("page: {listen: %q}", s.page), fmt.Sprintf("page: {listen: %q}", s.home))
+	s.service = s.command(t.Context(), "check", "-rent", "worker")
+	require.NoError(t, s.service.Start())
+	s.await("a machine is rented", func() bool { return len(s.machines()) == 1 })
+	time.Sleep(time.Second)
+	s.kill()
+	assert.Regexp(t, `(?s)An earlier trial.*longer than 3s.*has to reach https://`+s.home, s.refuses("check", "-rent", "worker", "-timeout", "3s"))
 	assert.Empty(t, s.machines())
 }
 

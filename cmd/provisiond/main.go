@@ -28,7 +28,8 @@ const usage = `usage: provisiond COMMAND [-config FILE]
 
   init               write a file that runs at once, with local machines
   check              test the file, the providers and the job systems; rents nothing
-  check -rent GROUP  rent one machine, show each step until its agent is online, and give it back
+  check -rent GROUP  rent one machine, show each step until its agent is online, and give it back;
+                     -timeout 15m limits the wait
   run                serve until SIGTERM; the machines keep running
 
   plan               say what a reload would change
@@ -39,6 +40,7 @@ const usage = `usage: provisiond COMMAND [-config FILE]
   pause [-all]       rent nothing more; with -all, also keep every machine that works
   resume             end a pause
   teardown [-yes]    give all machines back after their jobs, and end the service
+  teardown -force    destroy them at once, with their jobs; it needs neither the store nor identity.pem
 
 The file is ./provisiond.yaml if that exists, and otherwise /etc/provisiond/provisiond.yaml.
 `
@@ -54,7 +56,8 @@ type invocation struct {
 	path              string // of the file; absolute
 	rent              string
 	timeout           time.Duration
-	json, all, yes    bool
+	json, all         bool
+	yes, force        bool
 
 	in  io.Reader
 	out io.Writer
@@ -74,14 +77,17 @@ var commands = map[string]command{
 		f.StringVar(&in.rent, "rent", "", "")
 		f.DurationVar(&in.timeout, "timeout", 15*time.Minute, "")
 	}},
-	"plan":     {run: forward},
-	"reload":   {run: forward},
-	"status":   {run: showStatus, flags: func(f *flag.FlagSet, in *invocation) { f.BoolVar(&in.json, "json", false, "") }},
-	"drain":    {run: drain, argument: "SLOT"},
-	"retry":    {run: retry, argument: "GROUP"},
-	"pause":    {run: pause, flags: func(f *flag.FlagSet, in *invocation) { f.BoolVar(&in.all, "all", false, "") }},
-	"resume":   {run: resume},
-	"teardown": {run: teardown, flags: func(f *flag.FlagSet, in *invocation) { f.BoolVar(&in.yes, "yes", false, "") }},
+	"plan":   {run: forward},
+	"reload": {run: forward},
+	"status": {run: showStatus, flags: func(f *flag.FlagSet, in *invocation) { f.BoolVar(&in.json, "json", false, "") }},
+	"drain":  {run: drain, argument: "SLOT"},
+	"retry":  {run: retry, argument: "GROUP"},
+	"pause":  {run: pause, flags: func(f *flag.FlagSet, in *invocation) { f.BoolVar(&in.all, "all", false, "") }},
+	"resume": {run: resume},
+	"teardown": {run: teardown, flags: func(f *flag.FlagSet, in *invocation) {
+		f.BoolVar(&in.yes, "yes", false, "")
+		f.BoolVar(&in.force, "force", false, "")
+	}},
 }
 
 func main() {

@@ -101,7 +101,9 @@ func needsRestart(was, is *config.File) error {
 			faults = append(faults, is.Errorf(key, "cannot change in a reload; restart the service instead"))
 		}
 	}
-	same("run", was.Run == is.Run)
+	if was.Run != is.Run {
+		faults = append(faults, is.Errorf("run", "cannot change while that run exists; keep the name %s, or tear it down first", was.Run))
+	}
 	same("state", was.State == is.State)
 	same("store", was.Store.Postgres.Path() == is.Store.Postgres.Path())
 	same("home.url", was.Home.URL == is.Home.URL)

@@ -13,10 +13,12 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -42,6 +44,8 @@ func rent(ctx context.Context, file *config.File, id provisioning.NodeGroupID, t
 	if conn, err := dialSocket(ctx, file.State); err == nil {
 		return errors.Join(errors.New("the service runs, and a trial needs its port; stop it for these minutes, in which its machines keep running"), conn.Close())
 	}
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP) // as from a terminal that has lost its connection
+	defer stop()
 	narrow := narrowTo(file, group)
 	if err := checkFile(ctx, narrow, out); err != nil {
 		return err
@@ -149,7 +153,7 @@ func (t *trial) try(ctx context.Context, store string, timeout time.Duration) er
 		t.say("FAILED: %v", failure)
 	}
 	if term != nil {
-		t.say("giving the machine back; a second interrupt leaves that to the next trial")
+		t.say("giving the machine back")
 	}
 	t.askForTeardown(ended)
 	t.showProgress(t.out, ended)
@@ -161,6 +165,8 @@ func (t *trial) try(ctx context.Context, store string, timeout time.Duration) er
 		failure = fmt.Errorf("the step \"%s\" has failed: %w", t.step, failure)
 		if log := bootLog(term, t.key); log != "" {
 			failure = fmt.Errorf("%w\nThe agent's log ends with:\n%s", failure, strings.TrimRight(log, "\n"))
+		} else if !t.rentedAt.IsZero() && !t.booted {
+			failure = fmt.Errorf("%w\n%s", failure, t.bootAdvice(term))
 		}
 	}
 	return errors.Join(failure, os.Remove(store))
@@ -181,6 +187,17 @@ func (t *trial) askForTeardown(ended <-chan struct{}) {
 			return
 		}
 	}
+}
+
+func (t *trial) bootAdvice(term *term) string {
+	advice := "Its image needs cloud-init and curl. It has to reach " + term.file.Home.URL + " through every firewall"
+	if term.file.Home.TLS != config.TLSSelf {
+		advice += ", and to trust the certificate there"
+	}
+	if t.group.Jobs == nil {
+		advice += ". A readyCommand has to succeed"
+	}
+	return advice + "."
 }
 
 func bootLog(t *term, key provisioning.ExternalKey) string {
@@ -218,7 +235,7 @@ func (t *trial) watch(ctx context.Context, ended <-chan struct{}) error {
 		}
 		if !t.rentedAt.IsZero() && !t.booted && !t.hinted && time.Since(t.rentedAt) >= silenceHint {
 			t.hinted = true
-			t.say("it is not ready yet; its image needs cloud-init and curl, and it has to reach %s", term.file.Home.URL)
+			t.say("it is not ready yet. %s", t.bootAdvice(term))
 		}
 	}
 }

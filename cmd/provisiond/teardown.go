@@ -4,10 +4,12 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"time"
 
@@ -19,7 +21,9 @@ import (
 func teardown(ctx context.Context, in *invocation) error {
 	var cluster statusView
 	err := in.get(ctx, "status.json", &cluster)
-	if err == nil {
+	if err == nil && in.force {
+		return errors.New("the service runs; stop it, and then give this command again")
+	} else if err == nil {
 		if err := in.confirm(ctx, cluster.Status.RunID); err != nil {
 			return err
 		}
@@ -59,7 +63,14 @@ func (in *invocation) tearDownAlone(ctx context.Context) error {
 	if err := in.confirm(ctx, string(file.Run)); err != nil {
 		return err
 	}
-	return newDaemon(file).runTeardown(ctx, in.out)
+	s := newDaemon(file)
+	if s.force = in.force; s.force { // the identity may be lost
+		if s.identityDir, err = os.MkdirTemp("", "provisiond"); err != nil {
+			return err
+		}
+		defer os.RemoveAll(s.identityDir)
+	}
+	return s.runTeardown(ctx, in.out)
 }
 
 const tornDown = "All machines are given back. To start again, give the run another name in the file."
@@ -68,7 +79,11 @@ func (in *invocation) confirm(ctx context.Context, run string) error {
 	if in.yes {
 		return nil
 	}
-	fmt.Fprintf(in.out, "This gives all machines of %s back after their jobs, and cannot be taken back.\nType its name to go on: ", run)
+	what := "gives all machines of " + run + " back after their jobs"
+	if in.force {
+		what = "destroys all machines of " + run + " at once, which kills their jobs"
+	}
+	fmt.Fprintf(in.out, "This %s, and cannot be taken back.\nType its name to go on: ", what)
 	typed := make(chan string, 1)
 	go func() {
 		text, _ := bufio.NewReader(in.in).ReadString('\n') // without input, the name is missing
@@ -151,8 +166,12 @@ func (s *daemon) showProgress(out io.Writer, done <-chan struct{}) {
 
 func (t *term) progress() string {
 	status, busy, trouble := t.Status(), 0, ""
+	var blind error // the number of busy machines is old while a job system fails
 	for _, g := range t.scaled {
-		busy += g.scaler.Stats().Busy
+		stats := g.scaler.Stats()
+		if busy += stats.Busy; !errors.Is(stats.Err, provisioning.ErrTeardown) {
+			blind = cmp.Or(blind, stats.Err)
+		}
 	}
 	for _, slot := range t.Slots() {
 		if slot.Failures > 0 && slot.LastError != "" {
@@ -162,6 +181,8 @@ func (t *term) progress() string {
 	switch {
 	case status.Billed == 0:
 		return ""
+	case blind != nil:
+		return fmt.Sprintf("%s left, and may have jobs: %s", machinesAre(status.Billed), printable(blind.Error()))
 	case status.PausedAll:
 		return machinesAre(status.Billed) + " left. The pause keeps them until \"provisiond resume\"."
 	}

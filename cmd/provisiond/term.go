@@ -20,6 +20,7 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 	promprovisioning "github.com/swactor/provisioning/contrib/prometheus"
 	"github.com/swactor/provisioning/metrics"
+	"github.com/swactor/provisioning/phonehome"
 )
 
 const (
@@ -50,8 +51,13 @@ func (s *daemon) prepare(ctx context.Context, file *config.File, view provisioni
 	if err != nil {
 		return nil, err
 	}
+	if s.force { // no machine has to report any more
+		p.billed = 0
+	}
 	a, err := openAccess(file, s.identityDir, p.billed > 0)
-	if err != nil {
+	if errors.Is(err, phonehome.ErrIdentityLost) {
+		return nil, fmt.Errorf("%w; without a copy, \"provisiond teardown -force\" destroys the machines", err)
+	} else if err != nil {
 		return nil, err
 	}
 	c := &candidate{past: p}
@@ -170,6 +176,12 @@ func (t *term) apply(ctx context.Context, p *past) error {
 // tearDown gives all machines back, and then ends the term.
 func (s *daemon) tearDown(t *term) {
 	s.tearsDown.Store(true)
+	for _, slot := range t.Billed() {
+		// The machine of a trial has no job before it is ready. If it has never reported, its drain would last for hours.
+		if n, _ := t.Driver().Node(slot.Key.Node); s.force || s.adjust != nil && n.Record.ReadyAt.IsZero() {
+			t.Lost(slot.Key.Token(), "it is given back without a drain")
+		}
+	}
 	go func() {
 		err := t.Teardown(context.Background()) // until Close
 		if err == nil {
