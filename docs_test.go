@@ -48,6 +48,16 @@ func TestDocs(t *testing.T) {
 	require.Positive(t, outputs)
 }
 
+// An author leaves an empty block for -update to fill. That must not take the text up to the next block with it.
+func TestDocsKeepTheTextAfterAnEmptyBlock(t *testing.T) {
+	const rest = "\nSome text.\n\n```\noutput\n```\n"
+	for _, mark := range []string{"func: agents/example_test.go scaleSlurm", "example: ExampleController"} {
+		text := docExamples(t, docFuncs(t, "<!-- "+mark+" -->\n```go\n```\n"+rest))
+		require.Contains(t, text, "NewController", mark)
+		require.Contains(t, text, rest, mark)
+	}
+}
+
 func TestDocsAreListedInTheReadme(t *testing.T) {
 	files := docFiles(t)
 	_, table, _ := strings.Cut(files["README.md"], "\n## Manual\n")
@@ -153,7 +163,7 @@ func docAction(r *rule) string {
 // "<!-- example: Name -->".
 func docExamples(t *testing.T, text string) string {
 	bodies := exampleBodies(t)
-	place := regexp.MustCompile("(?m)^<!-- example: (\\w+) -->\n(```go\n(?s:.*?)\n```\n)?")
+	place := regexp.MustCompile("(?m)^<!-- example: (\\w+) -->\n(```go\n(?s:.*?)^```\n)?")
 	return place.ReplaceAllStringFunc(text, func(found string) string {
 		name := place.FindStringSubmatch(found)[1]
 		body, ok := bodies[name]
@@ -164,7 +174,7 @@ func docExamples(t *testing.T, text string) string {
 
 // docFuncs writes a whole function after each line "<!-- func: file name -->".
 func docFuncs(t *testing.T, text string) string {
-	place := regexp.MustCompile("(?m)^(<!-- func: (\\S+) (\\w+) -->\n)(```go\n(?s:.*?)\n```\n)?")
+	place := regexp.MustCompile("(?m)^(<!-- func: (\\S+) (\\w+) -->\n)(```go\n(?s:.*?)^```\n)?")
 	return place.ReplaceAllStringFunc(text, func(found string) string {
 		match := place.FindStringSubmatch(found)
 		mark, file, name := match[1], match[2], match[3]
