@@ -76,6 +76,10 @@ type loans struct {
 	ends        bool      // the group is removed or torn down
 	unsetSince  time.Time // zero unless the shape lacks the group, and may be about to get it
 
+	// shortage is why machines have last failed to come, until a name is open again. The job system closes
+	// the names because of it, and the plan then has no demand that would still show it.
+	shortage sizing.Wait
+
 	// From the spec of the group.
 	minReady time.Duration
 	returns  bool
@@ -190,15 +194,23 @@ func (t *term) namedDemand(warm int, now time.Time) sizing.Demand {
 
 // whyJobsWait completes the reason of a plan, which knows only of wanted names that lack a machine.
 func (t *term) whyJobsWait(planned sizing.Wait) sizing.Wait {
+	if t.system.namer == nil {
+		return planned
+	}
+	if planned.Reason != "" && planned.Reason != sizing.Booting && planned.Reason != sizing.Max {
+		t.shortage = planned
+	} else if t.shortage.Reason != "" && len(t.freeNames()) > 0 {
+		t.shortage = sizing.Wait{}
+	}
 	switch {
-	case t.system.namer == nil, planned.Reason != "", t.survey.Waiting == 0:
+	case planned.Reason != "", t.survey.Waiting == 0:
 		return planned
 	case t.coming > 0 && len(t.survey.Wanted) > 0, len(t.unlent(t.survey.Spare...)) > 0:
 		return sizing.Wait{Reason: sizing.Booting, Detail: "machines are on their way"}
 	case t.group.IsFull():
 		return sizing.Wait{Reason: sizing.Max, Detail: fmt.Sprintf("all %d names are in use", t.config.Max)}
-	case t.wait.Reason != "" && t.wait.Reason != sizing.Booting && t.wait.Reason != sizing.Max: // the names are closed because of it
-		return t.wait
+	case t.shortage.Reason != "":
+		return t.shortage
 	}
 	return sizing.Wait{Reason: sizing.Unassigned, Detail: "the job system has closed the names that have no machine"}
 }

@@ -25,6 +25,7 @@ type namer struct {
 	supply   agents.Supply // the last one
 
 	enrollTime time.Duration
+	closed     bool // the names that have no machine are neither wanted nor spare
 }
 
 func (n *namer) Names() int { return n.config.Max }
@@ -39,7 +40,7 @@ func (n *namer) Survey(ctx context.Context) (agents.Survey, error) {
 			switch _, known := s.Agents[name]; {
 			case forced && known:
 				s.Agents[name] = state
-			case known:
+			case known, n.closed:
 			case len(s.Wanted) < s.Waiting, n.enrolled[name]:
 				s.Wanted = append(s.Wanted, name)
 			default:
@@ -284,5 +285,41 @@ func TestATeardownThatIsCutShortEndsNoJob(t *testing.T) {
 		w.run(2 * time.Hour)
 		assert.Equal(t, 1, w.done)
 		assert.Empty(t, w.live())
+	})
+}
+
+type soldOut struct{ fakebackend.Lister }
+
+func (soldOut) CreateLease(context.Context, p.CreateLeaseRequest) (p.CreateLeaseResult, error) {
+	return p.CreateLeaseResult{}, p.Rejected(p.ErrCapacity)
+}
+
+// Slurm holds a job back for two minutes after a requeue, so for a part of the pause no job waits.
+func TestJobsWaitForTheShortageThatHasClosedTheNames(t *testing.T) {
+	withNames(t, agents.Config{Max: 2}, func(w *namer) {
+		w.provider = soldOut{fakebackend.Lister{Backend: w.cloud}}
+		w.restart()
+		after := func(closed bool, jobs int) pool.WaitReason {
+			w.change(func() { w.closed, w.queue = closed, nil })
+			w.submit(jobs, time.Hour)
+			w.run(2 * time.Minute)
+			return w.stats().Reason
+		}
+		require.Equal(t, pool.WaitSoldOut, after(false, 1))
+		require.Empty(t, after(true, 0))
+		assert.Equal(t, pool.WaitSoldOut, after(true, 1))
+
+		require.Empty(t, after(false, 0))
+		assert.Equal(t, pool.WaitUnassigned, after(true, 1), "the names were open in between, so they are closed for another reason")
+	})
+}
+
+func TestAMissingProbeIsReportedUnderTheNameOfItsAgent(t *testing.T) {
+	withNames(t, agents.Config{Max: 1, Warm: 1}, func(w *namer) {
+		w.useProbe()
+		w.run(15 * time.Minute)
+		w.post(w.live()[0], "/home/agents", "state=running&probe=127")
+		assert.ErrorContains(t, w.stats().Err, "the probe of n0 has exited with status 127")
+		assert.ErrorContains(t, w.stats().Err, "such as pgrep")
 	})
 }

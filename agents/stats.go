@@ -68,7 +68,8 @@ func (t *term) machineErr(now time.Time) error {
 		case works && m.listed.offlineFor >= t.config.OfflineTime:
 			return fmt.Errorf("agents: the job system lists %s as %v, although it has a job", cmp.Or(m.memo.Name, m.name), m.listed.state)
 		case probe > probeIdle:
-			return fmt.Errorf("agents: the probe of %s has exited with status %d, so it protects no job", m.name, probe)
+			return fmt.Errorf("agents: the probe of %s has exited with status %d, so it protects no job; check that the image has its commands, such as pgrep",
+				cmp.Or(m.memo.Name, m.name), probe)
 		}
 	}
 	return nil
