@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
@@ -117,17 +118,33 @@ func (c *Cloud) read(ctx context.Context, states jobStates) (cluster, []waiter, 
 	return nodes, waiters, nil
 }
 
-// Enroll returns once the node is powering up, because Slurm ignores a slurmd that starts earlier.
+// bootRounding is how much too early Slurm may date the start of a slurmd. It subtracts an uptime in whole
+// seconds from a clock in whole seconds. Without this wait:
+//
+//  1. A node begins to power up at 29.1 s, and its slurmd starts at 29.3 s.
+//  2. The uptime ticks, and slurmd registers at 29.7 s with an uptime of 1.
+//  3. Slurm takes that for a boot at 28 s, and goes on waiting. slurmd does not register again.
+const bootRounding = time.Second
+
+// Enroll returns a second after the node has begun to power up, because Slurm ignores a slurmd that starts earlier.
 func (c *Cloud) Enroll(ctx context.Context, name string) (map[string]string, error) {
-	for {
+	for listed := false; ; listed = true {
 		nodes, err := c.batches.join(ctx, requests{wake: []string{name}})
 		switch n := nodes[name]; {
+		case err != nil && listed && ctx.Err() != nil:
+			return nil, fmt.Errorf("slurm: the node does not power up: %w; see the log of slurmctld, "+
+				"which turns power saving off if it cannot run ResumeProgram or SuspendProgram", ctx.Err())
 		case err != nil:
 			return nil, err
 		case !n.isWanted() && !n.isSpare():
 			return nil, fmt.Errorf("slurm: the node cannot be powered up, because its state is %q", strings.Join(n.states, "+"))
 		case n.is("POWERING_UP"):
-			return nil, nil
+			select {
+			case <-time.After(bootRounding):
+				return nil, nil
+			case <-ctx.Done():
+				return nil, fmt.Errorf("slurm: %w", ctx.Err())
+			}
 		}
 	}
 }

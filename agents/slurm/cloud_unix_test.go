@@ -3,6 +3,7 @@
 package slurm_test
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -171,6 +172,43 @@ func TestAListThatLacksANodeDismissesNobody(t *testing.T) {
 	_, err = cloud.Survey(t.Context())
 	assert.ErrorIs(t, err, provisioning.ErrInvalidConfig)
 	assert.ErrorContains(t, err, "NodeName=n[0-1] Boards=1 State=CLOUD")
+}
+
+// The wait can only get longer on a slow computer.
+func TestSlurmdStartsASecondAfterItsNodePowersUp(t *testing.T) {
+	cloud, _ := openCloud(t, 1, "IDLE+POWERING_UP", "")
+	began := time.Now()
+	_, err := cloud.Enroll(t.Context(), "n0")
+	require.NoError(t, err)
+	assert.GreaterOrEqual(t, time.Since(began), time.Second)
+}
+
+// slurmctld turns power saving off if it cannot run one of the two programs. Its settings do not show that.
+func TestANodeThatNeverPowersUpNamesTheLikelyCause(t *testing.T) {
+	cloud, calls := openCloud(t, 1, "MIXED+POWERED_DOWN", configuring)
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error)
+	go func() { _, err := cloud.Enroll(ctx, "n0"); ended <- err }()
+	for made := 0; made < 3; made += len(calls()) { // the third call belongs to the second batch
+		time.Sleep(100 * time.Millisecond)
+	}
+	cancel()
+	err := <-ended
+	assert.ErrorIs(t, err, context.Canceled)
+	assert.ErrorContains(t, err, "ResumeProgram")
+
+	_, err = cloud.Enroll(ctx, "n0")
+	assert.ErrorContains(t, err, "no answer", "without a list, nothing is known about the node")
+}
+
+// Every user may list the nodes, so the first change is the first call that fails.
+func TestAUserWhoMayNotChangeNodesLearnsWhoMay(t *testing.T) {
+	cloud, _ := openCloud(t, 1, "IDLE", "")
+	play(t, `case "$1" in
+update) echo slurm_update error: Invalid user id >&2; exit 1 ;;
+*) echo NodeName=n0 CPUAlloc=0 CPUEfctv=1 State=IDLE+CLOUD ;;
+esac`, "")
+	assert.ErrorContains(t, cloud.Drain(t.Context(), "n0"), "Invalid user id; run the service as root or as the SlurmUser")
 }
 
 func TestNewCloudRefusesABadConfig(t *testing.T) {

@@ -35,6 +35,9 @@ func update(ctx context.Context, names []string, settings ...string) error {
 		return nil
 	}
 	_, err := run(ctx, "scontrol", append([]string{"update", "nodename=" + strings.Join(names, ",")}, settings...)...)
+	if says(err, "Invalid user id") {
+		return fmt.Errorf("%w; run the service as root or as the SlurmUser of slurm.conf", err)
+	}
 	return err
 }
 
