@@ -38,6 +38,7 @@ type job struct {
 	Status string
 	Labels []string
 	Runner string `json:"runner_name"`
+	Page   string `json:"html_url"`
 }
 
 type registration struct {
@@ -126,7 +127,7 @@ func (s *Server) call(ctx context.Context, method, path string, in, out any) err
 		return fmt.Errorf("gitea: %w", err)
 	}
 	defer answer.Body.Close()
-	if err = errorOf(answer); err == nil && out != nil {
+	if err = s.errorOf(answer); err == nil && out != nil {
 		err = json.NewDecoder(answer.Body).Decode(out)
 	}
 	if err != nil {
@@ -135,15 +136,17 @@ func (s *Server) call(ctx context.Context, method, path string, in, out any) err
 	return nil
 }
 
-func errorOf(answer *http.Response) error {
+func (s *Server) errorOf(answer *http.Response) error {
 	err := errors.New(answer.Status)
 	switch answer.StatusCode {
 	case http.StatusOK, http.StatusNoContent:
 		return nil
 	case http.StatusNotFound:
 		return errNotFound
-	case http.StatusUnauthorized, http.StatusForbidden:
-		return provisioning.Rejected(err)
+	case http.StatusUnauthorized:
+		return provisioning.Rejected(fmt.Errorf("%w; Gitea does not know the Token", err))
+	case http.StatusForbidden:
+		return provisioning.Rejected(fmt.Errorf("%w; the Token must be that of %s", err, s.holder))
 	case http.StatusTooManyRequests: // from a proxy
 		err = provisioning.Throttled(err)
 		if seconds, invalid := strconv.ParseUint(answer.Header.Get("Retry-After"), 10, 16); invalid == nil {

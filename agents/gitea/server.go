@@ -39,6 +39,7 @@ type ServerConfig struct {
 type Server struct {
 	config  ServerConfig
 	actions string // the path of the scope's API
+	holder  string // whose token that API needs, in words
 }
 
 // scopePattern has the characters that Gitea allows in names.
@@ -50,7 +51,7 @@ func NewServer(config ServerConfig) (*Server, error) {
 	if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Host == "" || u.User != nil { // machines get the URL
 		return nil, fmt.Errorf("%w: gitea: URL must begin with https:// or http:// and a host, without a user", provisioning.ErrInvalidConfig)
 	}
-	if config.Token == "" {
+	if config.Token = strings.TrimSpace(config.Token); config.Token == "" { // a token from a file ends in a newline
 		return nil, fmt.Errorf("%w: gitea: Token is required", provisioning.ErrInvalidConfig)
 	}
 	config.URL, config.Client = strings.TrimSuffix(config.URL, "/"), cmp.Or(config.Client, http.DefaultClient)
@@ -59,13 +60,13 @@ func NewServer(config ServerConfig) (*Server, error) {
 	scope := strings.TrimSuffix(strings.TrimPrefix(strings.TrimSpace(config.Scope), config.URL+"/"), "/")
 	switch {
 	case config.Scope == "":
-		return &Server{config, "/api/v1/admin/actions"}, nil
+		return &Server{config, "/api/v1/admin/actions", "an administrator, with write:admin, unless you set a Scope"}, nil
 	case !scopePattern.MatchString(scope): // the error leaves it out, because an address may have a password
 		return nil, fmt.Errorf("%w: gitea: Scope must be ORGANIZATION or OWNER/REPOSITORY", provisioning.ErrInvalidConfig)
 	case strings.Contains(scope, "/"):
-		return &Server{config, "/api/v1/repos/" + strings.TrimSuffix(scope, ".git") + "/actions"}, nil
+		return &Server{config, "/api/v1/repos/" + strings.TrimSuffix(scope, ".git") + "/actions", "an owner of the repository, with write:repository"}, nil
 	}
-	return &Server{config, "/api/v1/orgs/" + scope + "/actions"}, nil
+	return &Server{config, "/api/v1/orgs/" + scope + "/actions", "an owner of the organization, with write:organization"}, nil
 }
 
 // Describe says that a runner takes a single job.
@@ -116,7 +117,7 @@ func (s *Server) Survey(ctx context.Context) (ci.Survey, error) {
 		if j.Status == inProgress && j.Runner != "" { // the runner's own field "busy" is false until it reports on the job
 			survey.Agents[j.Runner] = agents.Busy
 		} else if j.Status == queued {
-			survey.Waiting = append(survey.Waiting, ci.Job{ID: strconv.FormatInt(j.ID, 10), Labels: j.Labels})
+			survey.Waiting = append(survey.Waiting, ci.Job{ID: cmp.Or(j.Page, strconv.FormatInt(j.ID, 10)), Labels: j.Labels})
 		}
 	}
 	return survey, nil

@@ -100,6 +100,41 @@ func TestScopesAsPeopleTypeThem(t *testing.T) {
 	assert.ErrorContains(t, err, "check the URL and the Scope")
 }
 
+func TestARefusalSaysWhichTokenIsNeeded(t *testing.T) {
+	gate := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Authorization") == "token known" {
+			w.WriteHeader(http.StatusForbidden)
+		} else {
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	}))
+	defer gate.Close()
+	for _, c := range []struct{ scope, token, advice string }{
+		{"acme", "unknown", "401 Unauthorized; Gitea does not know the Token"},
+		{"acme", "known", "403 Forbidden; the Token must be that of an owner of the organization, with write:organization"},
+		{"acme/app", "known\n", "write:repository"}, // as it comes from a file
+		{"", "known", "write:admin"},
+	} {
+		server, err := gitea.NewServer(gitea.ServerConfig{URL: gate.URL, Scope: c.scope, Token: c.token})
+		require.NoError(t, err)
+		_, err = server.Survey(t.Context())
+		assert.ErrorContains(t, err, c.advice)
+		_, err = server.Enroll(t.Context(), "a", []string{"linux"})
+		assert.ErrorContains(t, err, c.advice)
+		assert.ErrorIs(t, err, provisioning.ErrRejected)
+	}
+}
+
+// Gitea's pages do not show the number of a job, so a warning with only that leads nowhere.
+func TestAJobIsNamedByItsPage(t *testing.T) {
+	const page = "https://git.example.com/acme/app/actions/runs/1/jobs/0"
+	server, err := gitea.NewServer(gitea.ServerConfig{URL: serveQueue(t, adminActions, `["linx"], "html_url": "`+page+`"`), Token: "t"})
+	require.NoError(t, err)
+	survey, err := server.Survey(t.Context())
+	require.NoError(t, err)
+	assert.Equal(t, []ci.Job{{ID: page, Labels: []string{"linx"}}}, survey.Waiting)
+}
+
 func TestOnlyASignedEventOfAQueuedJobWakes(t *testing.T) {
 	const queued = `{"action": "queued"}`
 	for _, c := range []struct {
