@@ -62,6 +62,23 @@ func TestAWrongConfigIsRefusedWithTheReason(t *testing.T) {
 	}
 }
 
+// GitHub answers 404 for what a token may not see, so its own words do not say what is wrong.
+func TestARefusalNamesTheFieldsToCheck(t *testing.T) {
+	for advice, change := range map[string]func(*Config){
+		"check the Token":        func(c *Config) { c.Token = "expired" },
+		"check the Organization": func(c *Config) { c.Organization = "acne" },
+		"check the RunnerGroup":  func(c *Config) { c.RunnerGroup = 5 },
+	} {
+		system := newGitHub(t).connect(change).Router().System("big")
+		_, err := system.Survey(t.Context())
+		if err == nil {
+			_, err = system.Enroll(t.Context(), "a")
+			assert.ErrorIs(t, err, provisioning.ErrRejected)
+		}
+		assert.ErrorContains(t, err, advice)
+	}
+}
+
 func TestTheAddressOfTheAPI(t *testing.T) {
 	for typed, want := range map[string]string{
 		"":                                "https://api.github.com/",

@@ -8,6 +8,7 @@ package githubprovisioning
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"net/http"
 	"slices"
@@ -198,7 +199,7 @@ func (r *runners) list(ctx context.Context, p *pages[runner], name *string) ([]r
 			list, response, err = actions.ListRunners(ctx, r.scope.owner, r.scope.repos[0], options)
 		}
 		if err != nil {
-			return nil, response, err
+			return nil, response, withAdvice(err, "the Organization, or the repository that owns the runners")
 		}
 		if list == nil || list.Runners == nil { // as from a proxy; it must not pass for an empty list
 			return nil, response, errors.New("the answer is no list of runners")
@@ -208,6 +209,17 @@ func (r *runners) list(ctx context.Context, p *pages[runner], name *string) ([]r
 		}
 		return found, response, nil
 	})
+}
+
+// withAdvice adds to a refusal what the user has to check. GitHub also answers 404 for what a token may not see.
+func withAdvice(err error, fields string) error {
+	switch statusOf(err) {
+	case http.StatusUnauthorized:
+		return fmt.Errorf("%w; check the Token, which may have expired, or the AppID and AppKey", err)
+	case http.StatusForbidden, http.StatusNotFound:
+		return fmt.Errorf("%w; check %s, and the permission to write self-hosted runners", err, fields)
+	}
+	return err
 }
 
 func runnerOf(entry *github.Runner) runner {
@@ -249,7 +261,7 @@ func (r *runners) register(ctx context.Context, name string, labels []string) (s
 	delete(r.gone, name) // also after an error, because only the answer may be lost
 	switch statusOf(err) {
 	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound, http.StatusUnprocessableEntity:
-		return "", provisioning.Rejected(err) // a wrong token, runner group or label
+		return "", provisioning.Rejected(withAdvice(err, "the RunnerGroup")) // a wrong token, runner group or label
 	}
 	if err == nil && jit.GetEncodedJITConfig() == "" {
 		err = errors.New("the answer has no configuration for the runner")
