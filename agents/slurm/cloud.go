@@ -182,7 +182,8 @@ func (c *Cloud) work(ctx context.Context, r requests) (cluster, error) {
 // isWanted reports whether Slurm waits for the slurmd of a node.
 func (n node) isWanted() bool {
 	asked := n.is("POWERING_UP") || n.is("POWERED_DOWN") && n.is("ALLOCATED", "MIXED", "POWER_UP")
-	return asked && n.isOpen() && !n.is("POWERING_DOWN") && !n.started && (n.awaited || !n.is("POWER_DOWN"))
+	lastJob := n.is("POWERING_UP") && n.is("POWER_DOWN") && !n.is("DOWN") // power_down_asap drains a node, but leaves it its job
+	return asked && (n.isOpen() || lastJob) && !n.is("POWERING_DOWN") && !n.started && (n.awaited || !n.is("POWER_DOWN"))
 }
 
 // isSpare reports whether a node is powered down, and Slurm could choose it.

@@ -195,7 +195,11 @@ func (s *situation) stepWithout(name string, n node) step {
 		return closeNode(strangerReason)
 	case n.isUp() && !n.hasJob() && (n.is("DOWN") || !byAdministrator):
 		return giveBack(n, goneReason)
-	case n.isUp(), n.started, byAdministrator:
+	case n.isUp(), n.started:
+	case n.is("POWERING_UP") && n.is("POWER_DOWN") && n.is("IDLE") && !n.awaited:
+		// Slurm obeys an administrator's power_down only after the boot, for which it would wait until ResumeTimeout.
+		return step{state: "power_down_force"}
+	case byAdministrator && !n.isWanted():
 	case n.isWanted() && s.Final:
 		return giveBack(n, finalReason)
 	case n.isWanted() && s.overdue[name] && !n.pinned: // N3
