@@ -185,12 +185,15 @@ func (l *link) supply(left map[agentName]leftover) Supply {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := Supply{Holders: make(map[string]Fate), Final: l.ends}
-	if l.wait.Reason != sizing.Booting {
+	switch {
+	case l.cannotGrow():
+		s.Shortage = string(pool.WaitShape)
+	case l.wait.Reason != sizing.Booting:
 		s.Shortage = string(l.wait.Reason)
 	}
-	lost := make(map[agentName]bool)
+	lost, tag := make(map[agentName]bool), tagOf(l.run, l.config.Group)
 	for i := range nodes {
-		n, name := &nodes[i], nameOf(keyOf(&nodes[i]))
+		n, name := &nodes[i], nameWith(keyOf(&nodes[i]), tag)
 		leaves := n.Record.Leaving.Reason != "" || n.Intent == provisioning.Deleting
 		lost[name] = leaves && !mayHaveJobs(n)
 		m := l.machines[name]
