@@ -27,3 +27,22 @@ func TestA2_AMachineIsNotBlamedForAStoreThatFails(t *testing.T) {
 		require.Len(w.t, w.hosts, 1)
 	})
 }
+
+// No machine gets ready or is destroyed while the store fails, and that says nothing about the next one.
+func TestAStoreThatFailsRentsNoExtraMachine(t *testing.T) {
+	for what, before := range map[string]time.Duration{"a boot": 30 * time.Second, "a destroy": 2 * time.Minute} {
+		inWorld(t, agents.Config{Max: 5, SingleUse: true}, func(w *world) {
+			w.proveV1()
+			w.submit(1, 2*time.Minute)
+			w.run(before)
+			w.store.Fail(errors.New("the disk is full"))
+			w.submit(1, time.Minute)
+			w.run(20 * time.Minute)
+			require.Error(w.t, w.controller.Status().StoreErr())
+			w.store.Fail(nil)
+			w.run(10 * time.Minute)
+			require.Equal(w.t, 3, w.done, what)
+			require.Len(w.t, w.hosts, 3, what)
+		})
+	}
+}

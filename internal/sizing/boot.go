@@ -90,7 +90,8 @@ func (g *Group) followBoot(s *slot, next *Node, now time.Time) {
 	isNew := next.key != s.key
 	if !next.readyAt.IsZero() && (isNew || s.readyAt.IsZero()) {
 		g.boots.gaveUp = false
-		if spansDowntime := next.rentedAt.Before(g.beganAt) && !next.readyAt.Before(g.beganAt); !spansDowntime {
+		spansDowntime := next.rentedAt.Before(g.beganAt) && !next.readyAt.Before(g.beganAt)
+		if !spansDowntime && !next.rentedAt.Before(g.view.storeFailedAt) {
 			g.boots.learn(next.boot.kind, next.readyAt.Sub(next.rentedAt))
 		}
 	}
