@@ -98,3 +98,26 @@ func TestASlowProbeKeepsNoMachine(t *testing.T) {
 		})
 	}
 }
+
+// The last survey has the job as waiting, and only the probe has seen it run.
+func TestAJobBetweenTwoSurveysRentsOneMachine(t *testing.T) {
+	for offset := time.Duration(0); offset < time.Minute; offset += 20 * time.Second {
+		inWorld(t, agents.Config{Max: 5, SingleUse: true, Interval: time.Minute}, func(w *world) {
+			w.useProbe()
+			w.bootTime += offset
+			w.submit(1, 3*time.Second)
+			for range 5 * 60 {
+				w.run(time.Second)
+				w.change(func() {
+					for _, h := range w.hosts {
+						if len(h.jobs) > 0 {
+							h.reportAt = time.Time{} // so that a report falls into the job
+						}
+					}
+				})
+			}
+			require.Equal(w.t, 1, w.done)
+			require.Len(w.t, w.hosts, 1)
+		})
+	}
+}

@@ -74,7 +74,7 @@ func (t *term) noteQuiet(d *decision, r sizing.Reading) {
 }
 
 func (t *term) demand(r sizing.Reading, now time.Time) sizing.Demand {
-	d := sizing.Demand{Waiting: t.survey.Waiting, Warm: r.WarmAfter(r.Now.Sub(cmp.Or(t.quietSince, r.Now)))}
+	d := sizing.Demand{Waiting: max(0, t.survey.Waiting-len(t.ranUnseen)), Warm: r.WarmAfter(r.Now.Sub(cmp.Or(t.quietSince, r.Now)))}
 	if t.system.namer != nil {
 		d = t.namedDemand(d.Warm, now)
 	}

@@ -7,6 +7,7 @@
 package agents
 
 import (
+	"maps"
 	"math"
 	"time"
 )
@@ -23,6 +24,9 @@ type surveys struct {
 	// absentFor counts the single-use agents that run on after their job, by how long the list has lacked them.
 	absentFor  map[time.Duration]int
 	doubtSince time.Time // zero unless the list is doubted
+	// ranUnseen has the single-use agents that have got their job and exited since the survey began, with the
+	// start of that job. Their machines are no supply any more, but the queue may still have their jobs.
+	ranUnseen map[agentName]time.Time
 }
 
 // outcome is that of one call of Survey.
@@ -59,6 +63,7 @@ func (t *term) takeSurvey(news *outcome, mayGrow bool, now time.Time) {
 		moved = moved || gotJob || m.shim.busySince.After(t.surveyedAt)
 	}
 	t.survey, t.surveyedAt, t.surveyErr = survey, news.began, nil
+	maps.DeleteFunc(t.ranUnseen, func(_ agentName, jobAt time.Time) bool { return !jobAt.After(news.began) })
 	t.judgeList(mayGrow, now)
 	t.absentFor = make(map[time.Duration]int)
 	for _, m := range t.bySlot {
