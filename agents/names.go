@@ -15,6 +15,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/sizing"
+	"github.com/swactor/provisioning/pool"
 )
 
 // Namer is an optional interface of a [System] that has a fixed set of names for its agents, and decides
@@ -25,7 +26,7 @@ import (
 //   - S5. Survey lists only the names of this group, as they are during the call. A name in Wanted or
 //     Spare is Absent. Once Enroll has succeeded, the name is Wanted until its agent connects.
 //   - S6. An agent that was online, and is now Absent and not Wanted, is dismissed. Its machine goes,
-//     which is no failure.
+//     which is no failure. If it is Absent and Wanted, that takes half a minute in which its probe sees no job.
 //   - S7. Settle is safe to repeat, and needs no memory of an earlier call. It closes the agents that have no
 //     holder, and lets their jobs finish. It starts the jobs of a holder that is Lost or Gone again, or fails
 //     them. It reopens the name of a holder that is Gone.

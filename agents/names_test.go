@@ -286,3 +286,43 @@ func TestATeardownThatIsCutShortEndsNoJob(t *testing.T) {
 		assert.Empty(t, w.live())
 	})
 }
+
+// An administrator powers a node down, and the next job gets it before the machine has left. The old agent
+// still runs, but it will never register again.
+func TestADismissedAgentGoesAlthoughItsNameIsWantedAgain(t *testing.T) {
+	for _, seen := range []bool{true, false} { // whether a survey has shown the name as spare
+		withNames(t, agents.Config{Max: 2, IdleTime: time.Hour}, func(w *namer) {
+			w.useProbe()
+			w.submit(1, time.Minute)
+			w.run(5 * time.Minute)
+			require.Equal(w.t, 1, w.done)
+			w.fail(errDown, "drain")
+			w.change(func() { delete(w.runners, "n0"); delete(w.enrolled, "n0") })
+			if seen {
+				w.run(10 * time.Second)
+			}
+			w.submit(1, time.Hour)
+			w.run(10 * time.Second)
+			w.fail(nil)
+			w.run(3 * time.Minute)
+			assert.Empty(t, w.queue)
+			assert.NoError(t, w.stats().Err)
+			assert.Len(t, w.hosts, 2)
+			assert.Equal(t, w.hosts[1:], w.live())
+		})
+	}
+}
+
+// A new process cannot tell a group that was removed from one that has yet to be set.
+func TestAGroupThatIsNotInTheShapeIsAShortage(t *testing.T) {
+	withNames(t, agents.Config{Max: 2}, func(w *namer) {
+		require.NoError(w.t, w.controller.Update(w.t.Context(), func(s *p.ClusterShape) { s.Groups = nil }))
+		w.start()
+		w.submit(1, time.Minute)
+		w.run(time.Minute)
+		assert.Equal(t, string(pool.WaitShape), w.supply.Shortage)
+		w.setImage("v1")
+		w.run(20 * time.Second)
+		assert.Empty(t, w.supply.Shortage)
+	})
+}

@@ -4,8 +4,10 @@ package agents
 
 import (
 	"cmp"
+	"errors"
 	"time"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/sizing"
 )
 
@@ -56,6 +58,12 @@ func (t *term) countSupply(now time.Time) {
 // lacksMoney reports whether jobs wait for the spending cap or a quota. Like Max, that ends only when a
 // machine goes.
 func (t *term) lacksMoney() bool { return t.wait.Reason == sizing.Cap || t.wait.Reason == sizing.Quota }
+
+// cannotGrow reports whether the shape lacks the group, or has refused its new size. A store that fails
+// does not count. It stops the other groups too, so a job that moved would only end up on a dearer machine.
+func (t *term) cannotGrow() bool {
+	return t.sizeErr != nil && !errors.Is(t.sizeErr, provisioning.ErrStore)
+}
 
 // noteQuiet keeps the time since which no job has run or waited, for ZeroAfter.
 func (t *term) noteQuiet(d *decision, r sizing.Reading) {

@@ -266,3 +266,18 @@ func TestAReloadChangesTheGroups(t *testing.T) {
 		require.Equal(f.t, "1 for [small]", stats.Unmatched)
 	})
 }
+
+// The store fails for all groups alike, so the job would only be in a dearer one when it works again.
+func TestAStoreThatFailsPassesNoJobOn(t *testing.T) {
+	for _, lasts := range []time.Duration{15 * time.Second, 25 * time.Second, 35 * time.Second} {
+		inFarm(t, func(f *farm) {
+			f.start()
+			f.store.Fail(errors.New("the disk is full"))
+			f.submit("linux")
+			f.run(lasts)
+			require.Error(f.t, f.controller.Status().StoreErr())
+			f.store.Fail(nil)
+			f.requireServed(counts{"small": 1})
+		})
+	}
+}
