@@ -17,6 +17,8 @@ func (t *term) loadOf(m *machine, f *facts) sizing.Load {
 	switch s := m.stage; {
 	case s == spent, s == ending && !trusted:
 		return sizing.Load{Spent: true}
+	case s == finished && !m.node.ready: // it has no job for which its slot would need a stand-in
+		return sizing.Load{Spent: true}
 	case s == failed && m.hasJob():
 		return sizing.Load{Jobs: 1}
 	case s == failed && f.wasOnline && !trusted: // its drain waits for the list, so its slot gets no successor yet
