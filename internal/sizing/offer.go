@@ -77,12 +77,15 @@ func (g *Group) Offer(now time.Time, takesJob func(index int) bool) (free, room 
 	blocked := g.view.Err != nil || g.view.paused || g.total.inDoubt > g.view.tries ||
 		now.Sub(g.stalledAt) < retryStalledAfter || failing && now.Sub(g.failure.at) < retryFailedAfter
 	tried := false // an attempt is under way
+	vacant := 0    // slots that are about to be released, unless a job needs them
 	for _, s := range g.all {
 		comes := false
 		switch use := s.use(); {
 		case s.counted.kept == 0:
 		case use == open:
 			comes = takesJob(s.index)
+		case use == starting && s.isFinished(): // as a free machine, it would get the jobs of a cheaper group
+			vacant++
 		case use == starting:
 			comes = !blocked || !s.ended && (s.rented || s.unanswered || s.firstCall && !g.spins(s))
 		}
@@ -91,7 +94,7 @@ func (g *Group) Offer(now time.Time, takesJob func(index int) bool) (free, room 
 		// The next attempt in a slot that has failed would keep its job from a group that works.
 		free += one(comes && !(failing && s.failedBootAt.After(g.bootedAt)))
 	}
-	switch room = max(0, g.config.Max-g.total.taken); {
+	switch room = max(0, g.config.Max-g.total.taken+vacant); {
 	case blocked:
 		room = 0
 	case failing, now.Sub(g.stalledAt) < forgetStallAfter && g.stalledAt.After(rentedAt): // one attempt shows whether the trouble is over
