@@ -101,7 +101,6 @@ var routedStories = rapid.Custom(func(t *rapid.T) story {
 	return s
 })
 
-// calmIncidents lack "store failure", which makes boots seem late, so that a scaler rents for their jobs again.
 var calmIncidents = someOf(routedIncidents, "one group is sold out", "sold out", "quota", "burst", "lull", "cancel all",
 	"deploy", "kill", "job system is down", "job system throttles")
 
@@ -230,19 +229,13 @@ func (w *world) judgeRoutedRent(m *machine) {
 	}
 	allowed := func(is func(allowance) bool) bool { return slices.ContainsFunc(w.routed.allowances, is) }
 	switch {
-	case !w.router.calm, slices.ContainsFunc(g.rented, w.hadJobBetweenSurveys):
+	case !w.router.calm:
 	case !allowed(func(a allowance) bool { return a.all > len(w.leases) }):
 		w.charge(surplusRent, "%v is rented beside %v", m, w.machines)
 	case g == w.groups[1] && !allowed(func(a allowance) bool { return a.large > len(g.rented) }),
 		g == w.groups[2] && !allowed(func(a allowance) bool { return a.gpus > len(g.rented) }):
 		w.charge(dearRent, "%v is rented beside %v", m, w.machines)
 	}
-}
-
-// hadJobBetweenSurveys reports whether a probe has just shown the scaler the whole of a job that its last
-// survey has as waiting. Any scaler then rents for that job again, with or without a router.
-func (w *world) hadJobBetweenSurveys(m *machine) bool {
-	return w.scheduler.probes && m.agentExited && !m.jobListed && w.now-m.busySince <= home.Interval+2*latency
 }
 
 // judgeRoutedQueue looks for jobs that wait although a group that they fit could rent a machine.
