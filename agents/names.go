@@ -16,6 +16,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/sizing"
+	"github.com/swactor/provisioning/pool"
 )
 
 // Namer is an optional interface of a [System] that has a fixed set of names for its agents, and decides
@@ -26,7 +27,7 @@ import (
 //   - S5. Survey lists only the names of this group, as they are during the call. A name in Wanted or
 //     Spare is Absent. Once Enroll has succeeded, the name is Wanted until its agent connects.
 //   - S6. An agent that was online, and is now Absent and not Wanted, is dismissed. Its machine goes,
-//     which is no failure.
+//     which is no failure. If it is Absent and Wanted, that takes half a minute in which its probe sees no job.
 //   - S7. Settle is safe to repeat, and needs no memory of an earlier call. It closes the agents that have no
 //     holder, and lets their jobs finish. It starts the jobs of a holder that is Lost or Gone again, or fails
 //     them. It reopens the name of a holder that is Gone.
@@ -221,12 +222,15 @@ func (l *link) supply(left map[agentName]leftover) Supply {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := Supply{Holders: make(map[string]Fate), Final: l.ends}
-	if l.wait.Reason != sizing.Booting {
+	switch {
+	case l.cannotGrow():
+		s.Shortage = string(pool.WaitShape)
+	case l.wait.Reason != sizing.Booting:
 		s.Shortage = string(l.wait.Reason)
 	}
-	lost := make(map[agentName]bool)
+	lost, tag := make(map[agentName]bool), tagOf(l.run, l.config.Group)
 	for i := range nodes {
-		n, name := &nodes[i], nameOf(keyOf(&nodes[i]))
+		n, name := &nodes[i], nameWith(keyOf(&nodes[i]), tag)
 		leaves := n.Record.Leaving.Reason != "" || n.Intent == provisioning.Deleting
 		lost[name] = leaves && !mayHaveJobs(n)
 		m := l.machines[name]

@@ -4,8 +4,10 @@ package agents
 
 import (
 	"cmp"
+	"errors"
 	"time"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/sizing"
 )
 
@@ -14,6 +16,8 @@ func (t *term) loadOf(m *machine, f *facts) sizing.Load {
 	places, trusted := t.config.JobsPerMachine, f.list == believed
 	switch s := m.stage; {
 	case s == spent, s == ending && !trusted:
+		return sizing.Load{Spent: true}
+	case s == finished && !m.node.ready: // it has no job for which its slot would need a stand-in
 		return sizing.Load{Spent: true}
 	case s == failed && m.hasJob():
 		return sizing.Load{Jobs: 1}
@@ -57,6 +61,12 @@ func (t *term) countSupply(now time.Time) {
 // machine goes.
 func (t *term) lacksMoney() bool { return t.wait.Reason == sizing.Cap || t.wait.Reason == sizing.Quota }
 
+// cannotGrow reports whether the shape lacks the group, or has refused its new size. A store that fails
+// does not count. It stops the other groups too, so a job that moved would only end up on a dearer machine.
+func (t *term) cannotGrow() bool {
+	return t.sizeErr != nil && !errors.Is(t.sizeErr, provisioning.ErrStore)
+}
+
 // noteQuiet keeps the time since which no job has run or waited, for ZeroAfter.
 func (t *term) noteQuiet(d *decision, r sizing.Reading) {
 	active := t.survey.Waiting+t.group.Counts().Busy > 0
@@ -74,7 +84,7 @@ func (t *term) noteQuiet(d *decision, r sizing.Reading) {
 }
 
 func (t *term) demand(r sizing.Reading, now time.Time) sizing.Demand {
-	d := sizing.Demand{Waiting: t.survey.Waiting, Warm: r.WarmAfter(r.Now.Sub(cmp.Or(t.quietSince, r.Now)))}
+	d := sizing.Demand{Waiting: max(0, t.survey.Waiting-len(t.ranUnseen)), Warm: r.WarmAfter(r.Now.Sub(cmp.Or(t.quietSince, r.Now)))}
 	if t.system.namer != nil {
 		d = t.namedDemand(d.Warm, now)
 	}
