@@ -126,7 +126,7 @@ func showLogsOfFailure(t *testing.T) {
 	if !t.Failed() {
 		return
 	}
-	for _, pattern := range []string{"*.log", "machines/*/console", "machines/*/home/log"} {
+	for _, pattern := range []string{"*.log", "machines/*/console", "machines/*/home/log", "disk-*/phonehome-*/log"} {
 		files, _ := filepath.Glob(path(pattern)) // the patterns are valid
 		for _, file := range files {
 			text, err := os.ReadFile(file)

@@ -28,7 +28,7 @@ func startPostgres(t *testing.T) string {
 	// The server is killed with the test, and its shared memory must not stay behind.
 	run(t, "mount", "-t", "tmpfs", "none", "/dev/shm")
 	start(t, "postgres", nil, append([]string{"unshare", "--ipc"}, asNobody("postgres", "-D", path("postgres"), "-h", "127.0.0.1", "-k", "", "-F")...)...)
-	ready := asNobody("pg_isready", "-h", "127.0.0.1")
+	ready := asNobody("pg_isready", "-U", "postgres", "-h", "127.0.0.1")
 	await(t, "PostgreSQL answers", func() bool { return exec.Command(ready[0], ready[1:]...).Run() == nil })
 	return "postgres://postgres@127.0.0.1/postgres?sslmode=disable"
 }
