@@ -59,7 +59,7 @@ func isolated(t *testing.T, body func(*testing.T), preparations ...func(*testing
 	defer os.Remove(dir)
 	cmd := exec.Command("unshare", "--net", "--uts", "--pid", "--fork", "--mount-proc", "--kill-child", bin+"/isolate",
 		os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$", fmt.Sprint("-test.short=", testing.Short()))
-	cmd.Env = []string{"ISOLATED_TEST=" + t.Name(), "DIR=" + dir, "HOME=" + dir, "HOST=" + host,
+	cmd.Env = []string{"ISOLATED_TEST=" + t.Name(), "DIR=" + dir, "HOME=" + dir, "HOST=" + host, "PROVISIOND=" + os.Getenv("PROVISIOND"),
 		"SLURM_CONF=" + dir + "/slurm.conf", "PATH=" + bin + ":" + os.Getenv("PATH") + ":/usr/sbin"}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	runtime.LockOSThread() // the signal is sent when this thread ends

@@ -3,6 +3,7 @@
 package jobsystems
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"os/exec"
@@ -16,8 +17,12 @@ import (
 )
 
 var (
-	binary      = must(filepath.Abs("../../bin/provisiond"))
+	// $PROVISIOND can have the absolute path of a binary to test, such as one from make dist.
+	binary      = cmp.Or(os.Getenv("PROVISIOND"), must(filepath.Abs("../../bin/provisiond")))
 	buildBinary = sync.OnceValues(func() ([]byte, error) {
+		if os.Getenv("PROVISIOND") != "" {
+			return nil, nil
+		}
 		return exec.Command("go", "build", "-C", "../../cmd/provisiond", "-o", binary, ".").CombinedOutput()
 	})
 )

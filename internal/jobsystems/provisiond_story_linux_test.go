@@ -3,6 +3,7 @@
 package jobsystems
 
 import (
+	"fmt"
 	"regexp"
 	"testing"
 
@@ -31,7 +32,13 @@ func (b books) audit(t *testing.T) {
 		assert.Len(t, placesOf(t, job), 1, "starts of the job %s", job)
 	}
 	assert.Equal(t, b.want, b.results())
-	assert.Empty(t, b.registered())
+	awaitNoAgent(t, b)
+}
+
+// awaitNoAgent is for after the end of the service. Slurm takes a moment to power a closed node down.
+func awaitNoAgent(t *testing.T, srv server) {
+	t.Helper()
+	await(t, "no agent is left", func() bool { return srv.registered() == nil })
 }
 
 func TestProvisiondStory(t *testing.T) {
@@ -120,6 +127,9 @@ func TestProvisiondStory(t *testing.T) {
 		assert.Empty(t, billed(t, ""))
 		cluster.audit(t)
 		git.audit(t)
+		for i := range maxMachines { // or Slurm would give it a job for which no machine comes
+			assert.Contains(t, show(t, fmt.Sprint("cpu", i)), "Reason=scaler: ", "the node is closed")
+		}
 	})
 }
 
@@ -145,7 +155,7 @@ func TestProvisiondRentsOneMachine(t *testing.T) {
 			assert.Contains(t, p.output(), "no machine is left")
 			assert.Regexp(t, "^"+trial.image+` \S+\n$`, read(t, "rented")[before:], "it rents one machine")
 			assert.Empty(t, billed(t, ""))
-			assert.Empty(t, cluster.registered())
+			awaitNoAgent(t, cluster)
 			assert.Empty(t, git.registered())
 		}
 	})
