@@ -4,6 +4,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,6 +31,7 @@ type daemon struct {
 	identityDir string
 	adjust      adjustment               // nil, except in a trial
 	onEvent     func(provisioning.Event) // in place of the log, likewise
+	force       bool                     // a teardown ends the jobs, and also destroys the machines that the store does not know
 	requests    chan request
 
 	counts  metrics.Collector
@@ -79,6 +81,9 @@ func serve(ctx context.Context, in *invocation) error {
 	file, err := readFile(in.path)
 	if err != nil {
 		return err
+	}
+	if hasTrial(file.State) {
+		slog.Warn("a trial was interrupted, and its machine may still be billed; stop the service, and run \"provisiond check -rent\" again to give it back")
 	}
 	s := newDaemon(file)
 	ctx, cancel := context.WithCancel(ctx)
@@ -143,11 +148,17 @@ func (s *daemon) run(ctx context.Context) (err error) {
 		if releaseErr := store.release(); releaseErr != nil {
 			slog.Warn("cannot close the store", "error", releaseErr)
 		}
-		if errors.Is(err, errTornDown) || lost == nil && !errors.Is(err, provisioning.ErrFenced) {
+		// A database that restarts during a reload or a takeover would otherwise end one process after the other.
+		isOutage := s.db.view() != nil && errors.Is(err, provisioning.ErrStore)
+		if errors.Is(err, errTornDown) || lost == nil && !isOutage && !errors.Is(err, provisioning.ErrFenced) {
 			return unlessStopped(ctx, err)
 		}
 		slog.Warn("this process no longer leads", "error", errors.Join(lost, err))
-		s.monitor.StandBy(lost)
+		s.monitor.StandBy(cmp.Or(lost, err))
+		select {
+		case <-time.After(time.Second): // a standby may do better
+		case <-ctx.Done():
+		}
 	}
 	return nil
 }
@@ -189,7 +200,10 @@ func (s *daemon) lead(ctx context.Context, store *ownership) error {
 	}
 	s.access.Store(c.access)
 	var t *term
-	if err = s.openPorts(); err == nil { // before anything is rented
+	if err = s.openPorts(); err == nil && s.force { // the ports are open before anything is rented
+		err = provisioning.Reclaim(ctx, c.backends, s.file.Run)
+	}
+	if err == nil {
 		t, err = s.begin(ctx, c, store)
 	}
 	if err != nil {
@@ -221,6 +235,10 @@ func (s *daemon) lead(ctx context.Context, store *ownership) error {
 func (s *daemon) finish(t *term, cause error) error {
 	defer t.close()
 	err := s.end(t)
+	if errors.Is(cause, provisioning.ErrForgottenMachines) {
+		cause = errors.New("the providers list machines of this run that the store does not know, and they stay billed; " +
+			"once their jobs are over, destroy them with \"provisiond teardown -force\"")
+	}
 	if !errors.Is(cause, errTornDown) {
 		return errors.Join(cause, err)
 	}

@@ -13,10 +13,12 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -42,24 +44,39 @@ func rent(ctx context.Context, file *config.File, id provisioning.NodeGroupID, t
 	if conn, err := dialSocket(ctx, file.State); err == nil {
 		return errors.Join(errors.New("the service runs, and a trial needs its port; stop it for these minutes, in which its machines keep running"), conn.Close())
 	}
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP) // as from a terminal that has lost its connection
+	defer stop()
 	narrow := narrowTo(file, group)
 	if err := checkFile(ctx, narrow, out); err != nil {
 		return err
 	}
 	narrow.Run = "" // that of the store, or a new one
 	path := filepath.Join(file.State, trialName)
-	if _, err := os.Stat(path); err == nil {
+	if hasTrial(file.State) {
 		fmt.Fprintln(out, "An earlier trial was interrupted, so its machine is given back first.")
-		if err := newTrialDaemon(narrow, path).runTeardown(ctx, out); err != nil {
-			return err
-		}
-		if err := os.Remove(path); err != nil {
+		if err := endTrial(ctx, *narrow, out); err != nil {
 			return err
 		}
 	}
 	t := &trial{daemon: newTrialDaemon(narrow, path), group: group, out: out, began: time.Now(), step: "rent a machine"}
 	t.onEvent = t.note
 	return t.try(ctx, path, timeout)
+}
+
+// hasTrial reports whether a state directory has the store of a trial, whose machine may be billed.
+func hasTrial(state string) bool {
+	_, err := os.Stat(filepath.Join(state, trialName))
+	return err == nil
+}
+
+// endTrial gives the machine of an interrupted trial back. Its store has the file that describes its group.
+func endTrial(ctx context.Context, file config.File, out io.Writer) error {
+	file.Run, file.Groups = "", nil
+	path := filepath.Join(file.State, trialName)
+	if err := newTrialDaemon(&file, path).runTeardown(ctx, out); err != nil {
+		return err
+	}
+	return os.Remove(path)
 }
 
 // narrowTo returns a file that has only one machine of one group, and what that needs.
@@ -136,13 +153,10 @@ func (t *trial) try(ctx context.Context, store string, timeout time.Duration) er
 		t.say("FAILED: %v", failure)
 	}
 	if term != nil {
-		t.say("giving the machine back; a second interrupt leaves that to the next trial")
+		t.say("giving the machine back")
 	}
-	select {
-	case t.requests <- request{teardownRequest, make(chan answer, 1)}:
-		t.showProgress(t.out, ended)
-	case <-ended:
-	}
+	t.askForTeardown(ended)
+	t.showProgress(t.out, ended)
 	if !errors.Is(outcome, errTornDown) {
 		return errors.Join(failure, outcome)
 	}
@@ -151,9 +165,39 @@ func (t *trial) try(ctx context.Context, store string, timeout time.Duration) er
 		failure = fmt.Errorf("the step \"%s\" has failed: %w", t.step, failure)
 		if log := bootLog(term, t.key); log != "" {
 			failure = fmt.Errorf("%w\nThe agent's log ends with:\n%s", failure, strings.TrimRight(log, "\n"))
+		} else if !t.rentedAt.IsZero() && !t.booted {
+			failure = fmt.Errorf("%w\n%s", failure, t.bootAdvice(term))
 		}
 	}
 	return errors.Join(failure, os.Remove(store))
+}
+
+// askForTeardown returns once the teardown has begun, or the service has ended. That refuses until it has
+// opened its store, which an early interrupt does not wait for, and while that fails.
+func (t *trial) askForTeardown(ended <-chan struct{}) {
+	for answers := make(chan answer, 1); ; time.Sleep(time.Second) {
+		select {
+		case t.requests <- request{teardownRequest, answers}:
+			if err := (<-answers).err; err == nil {
+				return
+			} else if !errors.Is(err, errStandby) {
+				t.say("%v", err)
+			}
+		case <-ended:
+			return
+		}
+	}
+}
+
+func (t *trial) bootAdvice(term *term) string {
+	advice := "Its image needs cloud-init and curl. It has to reach " + term.file.Home.URL + " through every firewall"
+	if term.file.Home.TLS != config.TLSSelf {
+		advice += ", and to trust the certificate there"
+	}
+	if t.group.Jobs == nil {
+		advice += ". A readyCommand has to succeed"
+	}
+	return advice + "."
 }
 
 func bootLog(t *term, key provisioning.ExternalKey) string {
@@ -191,7 +235,7 @@ func (t *trial) watch(ctx context.Context, ended <-chan struct{}) error {
 		}
 		if !t.rentedAt.IsZero() && !t.booted && !t.hinted && time.Since(t.rentedAt) >= silenceHint {
 			t.hinted = true
-			t.say("it is not ready yet; its image needs cloud-init and curl, and it has to reach %s", term.file.Home.URL)
+			t.say("it is not ready yet. %s", t.bootAdvice(term))
 		}
 	}
 }
