@@ -94,8 +94,10 @@ func TestProvisiondStory(t *testing.T) {
 		d.do("reload")
 		end("first")
 		assert.Subset(t, good, begin("long"))
-		d.service.awaitOutput(`RolloutHalted.*group=cpu`)
 		d.service.awaitOutput(`RolloutHalted.*group=ci`)
+		if !testing.Short() { // Slurm's job may get an idle node, and the rollout then waits for a check
+			d.service.awaitOutput(`RolloutHalted.*group=cpu`)
+		}
 
 		t.Log("The service is killed under jobs. Its next process knows them, and the halt.")
 		d.service.kill()
