@@ -121,3 +121,18 @@ func TestAJobBetweenTwoSurveysRentsOneMachine(t *testing.T) {
 		})
 	}
 }
+
+// The shim has exited with its agent, so the next process gets no report from the probe.
+func TestARestartAfterTheDrainDoesNotWaitForTheProbe(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1, IdleTime: time.Minute}, func(w *world) {
+		w.useProbe()
+		w.submit(1, time.Minute)
+		for w.run(90 * time.Second); w.hosts[0].state != "ended"; w.run(time.Second) {
+			require.Less(w.t, time.Since(w.hosts[0].rentedAt), time.Hour)
+		}
+		require.Len(w.t, w.live(), 1)
+		w.restart()
+		w.run(90 * time.Second)
+		w.requireEmpty()
+	})
+}
