@@ -79,10 +79,11 @@ func Start(t testing.TB, flags ...string) *Server {
 	return s
 }
 
-// freeAddress returns an address whose port no outgoing connection takes during a restart.
+// freeAddress returns an address whose port no outgoing connection takes during a restart. Its host
+// is a random one on loopback, because another test may draw the same port before etcd has bound it.
 func freeAddress(t testing.TB) string {
 	for tries := 0; ; tries++ {
-		l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", 20_000+rand.IntN(10_000)))
+		l, err := net.Listen("tcp", fmt.Sprintf("127.%d.%d.1:%d", rand.IntN(255), rand.IntN(256), 20_000+rand.IntN(10_000)))
 		if err == nil || tries == 100 {
 			require.NoError(t, err)
 			require.NoError(t, l.Close())
