@@ -89,9 +89,9 @@ type loans struct {
 // setTime is how long a service may take to call SetGroup, before its group counts as removed.
 const setTime = time.Minute
 
-// noteShape decides, among other things, whether the group has ended. A new process cannot tell a group that
-// was removed earlier from one that has yet to be set. So it leaves the names as they are for a while, and then
-// closes them.
+// noteShape decides, among other things, whether the group has ended. If a new process finds no group in the
+// shape, either the group was removed or SetGroup is about to add it. So the process leaves the names as they
+// are for setTime, and then closes them.
 func (l *loans) noteShape(r *sizing.Reading, now time.Time) {
 	l.minReady, l.returns = r.View.MinReady, r.View.Returns
 	if r.View.Err == nil || r.Ends() {

@@ -354,7 +354,7 @@ func (c *namerCheck) throughout(ctx context.Context, r rule, what string, expect
 	return nil
 }
 
-// watch returns errNotSeen if no survey within the Timeout of limit is the one that it looks for.
+// watch makes rounds until found returns true. After limit.Timeout it returns errNotSeen.
 func (c *namerCheck) watch(ctx context.Context, limit check, found func() bool) error {
 	return limit.repeat(ctx, errNotSeen, func() error {
 		if err := c.round(ctx); err != nil || found() {

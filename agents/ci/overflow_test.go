@@ -44,7 +44,7 @@ func TestEachJobRentsOneMachine(t *testing.T) {
 	})
 }
 
-// The server gives a job to the first agent that comes, so the job that has overflowed may be the one that is left.
+// The server gives a job to the first agent that comes, so a job may run on a machine that was rented for another job.
 func TestAJobTakesOverTheMachineOfAnother(t *testing.T) {
 	inFarm(t, func(f *farm) {
 		f.sizes["small"] = agents.Config{Max: 1}

@@ -24,7 +24,7 @@ type Supply struct {
 //  1. As many jobs as possible count for Free machines, so that none is rented twice for a job. That
 //     is also why a job does not go back to an earlier group while its machine boots.
 //  2. The first group gets as many of the others as it has Room for, then the second, and so on. Jobs
-//     trade places if that helps: one that fits two groups leaves the first to one that fits no other.
+//     trade places if that helps. If job A fits small and large, and job B only small, B gets the last small machine.
 //  3. A job that is left counts for the first group that it fits, which then reports why it waits.
 //
 // Route needs no memory of earlier calls. It would not help, because the server decides which job an

@@ -45,7 +45,7 @@ func TestRoute(t *testing.T) {
 	}{
 		{"the first group that fits", jobsFor("linux", "large", "linux gpu"), supplies{"small": plenty, "large": plenty, "gpu": plenty}, counts{"small": 1, "large": 1, "gpu": 1}},
 		{"the next one if it is full", jobsFor("linux", "linux", "linux"), supplies{"small": {Room: 1}, "large": plenty}, counts{"small": 1, "large": 2}},
-		{"never one that requires another label", jobsFor("linux"), supplies{"gpu": {Free: 1, Room: 9}}, counts{"small": 1}},
+		{"a group that requires a label gets no job without it", jobsFor("linux"), supplies{"gpu": {Free: 1, Room: 9}}, counts{"small": 1}},
 		{"a machine that boots comes before a new one", jobsFor("linux"), supplies{"small": plenty, "large": {Free: 1}}, counts{"large": 1}},
 		{"that machine goes to the job that needs it", jobsFor("linux", "large"), supplies{"small": plenty, "large": {Free: 1, Room: 9}}, counts{"small": 1, "large": 1}},
 		{"so does the last room", jobsFor("linux", "small"), supplies{"small": {Room: 1}, "large": plenty}, counts{"small": 1, "large": 1}},

@@ -37,7 +37,7 @@ type Router struct {
 	joinedAt time.Time                                   // when a scaler was last added
 	joined   chan struct{}                               // closed and replaced at that time
 	latest   *round                                      // nil before the first survey
-	wakeAt   time.Time                                   // of the last wake-up, or of one that is due
+	wakeAt   time.Time                                   // of the latest wake-up, which may still be ahead
 }
 
 // New returns a router. The error wraps [provisioning.ErrInvalidConfig].

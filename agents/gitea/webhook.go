@@ -21,8 +21,8 @@ const maxEvent = 1 << 20
 // queued a job. In Gitea, add a webhook of the type Gitea with this secret, the content type
 // application/json and the event "Workflow Jobs".
 //
-// A request without the right signature gets 401. Nothing else is taken from an event, so one that is
-// lost or repeated does no harm. The error wraps [provisioning.ErrInvalidConfig].
+// A request without the right signature gets 401. An event only starts a survey, so a lost or repeated
+// event does no harm. The error wraps [provisioning.ErrInvalidConfig].
 func Webhook(secret string, wake func()) (http.Handler, error) {
 	if secret == "" || wake == nil {
 		return nil, fmt.Errorf("%w: gitea: a webhook needs a secret and a function", provisioning.ErrInvalidConfig)

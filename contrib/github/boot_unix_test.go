@@ -48,7 +48,7 @@ func TestValuesStayTextInTheStartScript(t *testing.T) {
 	for _, shell := range [][]string{{"sh"}, {"bash"}, {"busybox", "sh"}} {
 		t.Run(shell[0], func(t *testing.T) {
 			if _, err := exec.LookPath(shell[0]); err != nil && shell[0] != "sh" {
-				t.Skip(err)
+				t.Skipf("%s is not installed; .ci/run has it, and sh is always tested", shell[0])
 			}
 			work := t.TempDir()
 			dir := unpack(t, filepath.Join(work, "-"+text))
