@@ -3,21 +3,21 @@ module github.com/swactor/provisioning/contrib
 
 go 1.26.0
 
-require github.com/swactor/provisioning v0.0.0-20261226181222-2352ad95fc1e
+require github.com/swactor/provisioning v0.0.0-20261226182417-bb23336e1a37
 
 replace github.com/swactor/provisioning => ../..
 
-require github.com/swactor/provisioning/contrib/ec2 v0.0.0-20261226181222-2352ad95fc1e
+require github.com/swactor/provisioning/contrib/ec2 v0.0.0-20261226182417-bb23336e1a37
 
 replace github.com/swactor/provisioning/contrib/ec2 => ../../contrib/ec2
 
-require github.com/swactor/provisioning/contrib/hetzner v0.0.0-20261226181222-2352ad95fc1e
+require github.com/swactor/provisioning/contrib/hetzner v0.0.0-20261226182417-bb23336e1a37
 
 replace github.com/swactor/provisioning/contrib/hetzner => ../../contrib/hetzner
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261226181222-2352ad95fc1e
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261226182417-bb23336e1a37
 )
 
 require (
@@ -53,6 +53,6 @@ require (
 
 replace github.com/swactor/provisioning/contrib/sshboot => ../../contrib/sshboot
 
-require github.com/swactor/provisioning/contrib/command v0.0.0-20261226181222-2352ad95fc1e
+require github.com/swactor/provisioning/contrib/command v0.0.0-20261226182417-bb23336e1a37
 
 replace github.com/swactor/provisioning/contrib/command => ../../contrib/command
