@@ -15,6 +15,7 @@ func (t *term) facts(m *machine, now time.Time) *facts {
 		booted:    !m.node.readyAt.IsZero(),
 		secret:    m.memo.secret(),
 		closed:    m.memo.Drain == drainWorking,
+		power:     m.power.state,
 
 		phase:  shim.last.phase,
 		status: shim.last.status,

@@ -38,6 +38,8 @@ func (t *term) newsOf(m *machine, f *facts) (news []provisioning.Observation) {
 // agent online may prove its image.
 func (t *term) isUnproven(m *machine, f *facts) bool {
 	switch {
+	case m.stage == stopped: // another agent has proven its spec; see reserve.go
+		return false
 	case f.neverUp():
 		return true
 	case m.stage == finished, f.usedUp() && f.listed == Absent && m.listed.offlineFor < t.config.silence(): // it is about to exit

@@ -15,6 +15,10 @@ import (
 func (t *term) loadOf(m *machine, f *facts) sizing.Load {
 	places, trusted := t.config.JobsPerMachine, f.list == believed
 	switch s := m.stage; {
+	case s == stopped:
+		return sizing.Load{Free: places, IdleSince: m.node.readyAt}
+	case (s == enrolling || s == starting) && !t.isAdmitted(m):
+		return sizing.Load{Free: places, Keep: true, Unused: true, MayStop: s == enrolling && t.proven[m.power.spec]}
 	case s == spent, s == ending && !trusted:
 		return sizing.Load{Spent: true}
 	case s == finished && !m.node.ready: // it has no job for which its slot would need a stand-in
@@ -84,13 +88,16 @@ func (t *term) noteQuiet(d *decision, r sizing.Reading) {
 }
 
 func (t *term) demand(r sizing.Reading, now time.Time) sizing.Demand {
-	d := sizing.Demand{Waiting: max(0, t.survey.Waiting-len(t.ranUnseen)), Warm: r.WarmAfter(r.Now.Sub(cmp.Or(t.quietSince, r.Now)))}
+	d := r.Demand(max(0, t.survey.Waiting-len(t.ranUnseen)), r.Now.Sub(cmp.Or(t.quietSince, r.Now)))
+	if t.trust() != believed || t.enrolls.isRefused() { // the reserve stays as it is
+		d.Reserve = min(d.Reserve, t.group.Counts().Stopped)
+	}
 	if t.system.namer != nil {
 		d = t.namedDemand(d.Warm, now)
 	}
 	switch t.trust() {
 	case unknown: // A7
-		return sizing.Demand{}
+		return sizing.Demand{Reserve: d.Reserve}
 	case doubted: // the warm machines are probably still there, and one new agent shows whether they are
 		d.Warm = one(d.Waiting == 0 && now.Sub(t.doubtSince) >= t.config.OfflineTime)
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 func (t *term) stats(now time.Time) pool.Stats {
-	s := pool.Stats{Serving: true, Waiting: t.survey.Waiting, Starting: t.group.Counts().Starting, Unmatched: t.unmatched}
+	s := pool.Stats{Serving: true, Waiting: t.survey.Waiting, Starting: t.group.Counts().Starting, Stopped: t.group.Counts().Stopped, Unmatched: t.unmatched}
 	for _, m := range t.bySlot {
 		switch {
 		case m.hasJob():
@@ -25,7 +25,7 @@ func (t *term) stats(now time.Time) pool.Stats {
 		}
 	}
 	trouble := errors.Join(t.surveyErr, t.doubtErr(now), t.enrolls.err, t.bootErr)
-	s.Err = errors.Join(trouble, t.sizeErr, t.warning)
+	s.Err = errors.Join(trouble, t.sizeErr, t.warning, t.reserve.Err())
 	if t.surveyErr == nil { // or they would only repeat it
 		s.Err = errors.Join(s.Err, t.sweepErr, t.machineErr(now), t.namelessErr())
 	}

@@ -127,6 +127,7 @@ func (t *term) countOffline(m *machine, elapsed time.Duration, now time.Time) {
 		if m.drain.stage == staying { // no later drain would clear the error of the last one
 			m.drain.fault = nil
 		}
+	case m.stage == stopped:
 	case m.memo.underWay, m.shim.last.phase == waiting && !silent: // it is not to blame for Enroll, the store or a lost answer
 	case t.doubtSince.IsZero(), silent:
 		l.offlineFor, l.admitted = l.offlineFor+elapsed, l.admitted || !silent && elapsed > 0

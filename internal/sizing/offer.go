@@ -83,7 +83,7 @@ func (g *Group) Offer(now time.Time, takesJob func(index int) bool) (free, room 
 		switch use := s.use(); {
 		case s.counted.kept == 0:
 		case use == open:
-			comes = takesJob(s.index)
+			comes = !g.isSoldOut(s, now) && takesJob(s.index)
 		case use == starting && s.isFinished(): // as a free machine, it would get the jobs of a cheaper group
 			vacant++
 		case use == starting:

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/reserve"
 )
 
 // ReadAllInterval is how often a reading has all nodes of the group. Time alone brings the end of a
@@ -35,8 +36,9 @@ type Reading struct {
 	View   View
 	Now    time.Time // in the driver's clock
 	Sweep  bool
-	Warmed bool // Warm was raised since the last reading
+	Warmed bool // Warm or Reserve was raised since the last reading
 
+	reserve  *reserve.Term
 	removed  bool // the shape has had the group since Serve began, and has it no more
 	slots    []sighting
 	complete bool // no other slot has a node
@@ -55,6 +57,9 @@ func (s *Session) Next(sweep bool) Reading {
 	storeFailed := s.storeFails || t.storeFailed
 	t.news, t.warmed, t.storeFailed = map[int]struct{}{}, false, false
 	t.mu.Unlock()
+	if r.reserve = s.reserve; s.reserve.Suspended() {
+		r.Reserve = 0
+	}
 	r.Now, r.complete = driver.Clock(time.Now()), time.Since(s.readAllAt) >= ReadAllInterval
 	if r.complete {
 		s.readAllAt, named = time.Now(), nil
@@ -90,6 +95,13 @@ func (r *Reading) ShapeErr(waiting int) error {
 
 // Ends reports whether the group is removed or torn down. A group that has yet to be set is neither.
 func (r *Reading) Ends() bool { return r.removed || r.View.Err == provisioning.ErrTeardown }
+
+// NodeOf describes a node, and what the reserve has done to its machine.
+func (r *Reading) NodeOf(n *provisioning.ManagedNode) Node {
+	node := NodeOf(n)
+	node.power, node.alternative = r.reserve.Status(node.key), n.Record.Alternative
+	return node
+}
 
 // Slots yields the slots to pass to [Group.See]. The node of an empty slot is nil.
 func (r *Reading) Slots(g *Group) iter.Seq2[int, *provisioning.ManagedNode] {

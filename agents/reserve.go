@@ -1,0 +1,124 @@
+// This file decides which new machines may enroll in a group that has a reserve.
+//
+// A machine is stopped before Enroll, while its shim waits, so it has neither a registration nor a secret on its
+// disk. A shim therefore gets its variables only once a round has found that the reserve does not take its machine.
+//
+// A machine that is never enrolled cannot show that its agent works. So it is stopped only if another agent
+// with the same image and command has connected, and then it counts as proven too. If none has, one machine is
+// enrolled for that purpose, and the others wait for the result. Otherwise a rollout would never see the reserve
+// as up, or would replace it by machines whose agents cannot connect.
+
+package agents
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/reserve"
+	"github.com/swactor/provisioning/internal/sizing"
+)
+
+// agentSpec is a hash of the parts of a spec on which it depends whether an agent connects.
+type agentSpec [sha256.Size]byte
+
+func agentSpecOf(spec *provisioning.LogicalNodeSpec) agentSpec {
+	boot := &spec.Boot // fmt sorts the keys of a map
+	return sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %q", spec.Provider, spec.Shape.Image, boot.StartSwactorCommand, boot.Args, boot.Env))
+}
+
+// power is the part of a machine that concerns the reserve.
+type power struct {
+	state    reserve.State
+	spec     agentSpec // zero without a reserve
+	admitted bool      // it may enroll, so it is never stopped
+}
+
+// isOff reports whether no job can be waiting for the next report of the machine.
+func (p *power) isOff() bool { return p.state != reserve.Running && p.state != reserve.Starting }
+
+// intake is what a term knows about the machines that could go into the reserve.
+type intake struct {
+	undecided map[int]*machine // by slot; they are ready and run, and are not admitted
+	proven    map[agentSpec]bool
+}
+
+// isAdmitted reports whether the reserve lets a machine enroll. One with a memo may have a registration already.
+func (t *term) isAdmitted(m *machine) bool {
+	return m.power.state == reserve.Running && (t.config.Reserve == 0 || m.power.admitted || m.memo.Handed || m.memo.stored != enrollment{})
+}
+
+// seePower takes the state of the machine in a slot.
+func (t *term) seePower(m *machine, index int, spec *provisioning.LogicalNodeSpec, state reserve.State, now time.Time) {
+	if m.power.state != reserve.Running && state == reserve.Running { // it was not to blame for its silence
+		m.shim.heardAt, m.enrolledAt, m.listed.offlineFor = now, now, 0
+	}
+	if m.power.state = state; t.config.Reserve == 0 {
+		return
+	}
+	if m.power.spec == (agentSpec{}) {
+		m.power.spec = agentSpecOf(spec)
+	}
+	if m.node.ready && state == reserve.Running && !t.isAdmitted(m) {
+		t.undecided[index] = m
+	}
+}
+
+// noteProofs looks for proven specs in the slots that a round reviews. A stopped machine is proof, because only
+// proven ones are stopped. After a new proof, the round also has to review the machines that have waited for it.
+func (t *term) noteProofs(named []int) []int {
+	if t.config.Reserve == 0 {
+		return named
+	}
+	known := len(t.proven)
+	for _, index := range named {
+		if m := t.bySlot[index]; m != nil && (m.hasBooted() || m.power.state != reserve.Running) {
+			t.proven[m.power.spec] = true
+		}
+	}
+	if len(t.proven) > known {
+		named = slices.AppendSeq(named, maps.Keys(t.undecided))
+		slices.Sort(named)
+	}
+	return slices.Compact(named)
+}
+
+// admit lets the machines enroll that a plan has not put aside, and one for each spec that needs a proof.
+// Before the first survey, nobody knows how many jobs wait.
+func (t *term) admit(plan *sizing.Plan) {
+	if len(t.undecided) == 0 || t.surveyedAt.IsZero() && t.surveyErr == nil {
+		return
+	}
+	var aside []int
+	for _, index := range slices.Sorted(maps.Keys(t.undecided)) {
+		if plan.Reserves(index) {
+			aside = append(aside, index)
+		} else {
+			t.admitSlot(index)
+		}
+	}
+	for _, index := range aside {
+		if m := t.undecided[index]; m.stage == enrolling && !t.proven[m.power.spec] && !t.isTried(m.power.spec) {
+			t.admitSlot(index)
+		}
+	}
+}
+
+func (t *term) admitSlot(index int) {
+	t.undecided[index].power.admitted = true
+	delete(t.undecided, index)
+	t.tenant.Note(index) // its load has changed
+}
+
+// isTried reports whether an agent with the spec is about to connect.
+func (t *term) isTried(spec agentSpec) bool {
+	for _, m := range t.bySlot {
+		if m.power.spec == spec && m.isComing() && t.isAdmitted(m) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,186 @@
+// This file stops and starts machines. Each has a goroutine for the time of its stop or start.
+
+package reserve
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+const (
+	// callLimit is how long a stop or a start may take in all. No job waits that long for a start that
+	// hangs, because it also gets a new machine (R5).
+	callLimit = 10 * time.Minute
+	// The pauses between the calls. A job waits for a start, so that is asked about more often.
+	stopPause, startPause = 5 * time.Second, time.Second
+	// maxPause limits the backoff after errors.
+	maxPause = 30 * time.Second
+)
+
+// errLeaves ends the stop or start of a machine that the controller gives back anyway.
+var errLeaves = errors.New("reserve: the node is not ready any more")
+
+// Stop begins to stop a running machine, which must have no job and get none.
+func (t *Term) Stop(key provisioning.ExternalKey) { t.begin(key, Running, Stopping) }
+
+// Start begins to start a stopped machine.
+func (t *Term) Start(key provisioning.ExternalKey) { t.begin(key, Stopped, Starting) }
+
+func (t *Term) begin(key provisioning.ExternalKey, from, to State) {
+	req, ready := t.request(key)
+	now := t.now()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	m := cmp.Or(t.machines[key], &machine{lease: req.Lease})
+	if ready && m.State == from {
+		t.machines[key], m.State, m.Since = m, to, now
+		t.launch(key, m)
+	}
+	t.changed(key)
+}
+
+// request returns the request for a node that is still ready.
+func (t *Term) request(key provisioning.ExternalKey) (req provisioning.FollowRequest, ready bool) {
+	n, exists := t.controller.Driver().Node(key.Node)
+	r := &n.Record
+	if !exists || n.Attempt != key.Attempt || !r.Ready || r.Connection == nil {
+		return req, false
+	}
+	return provisioning.FollowRequest{Key: key, Spec: r.Spec, Lease: r.Lease, Endpoint: *r.Connection, Swactor: r.Swactor.ID}, true
+}
+
+// launch carries out the stop or the start that the state of a machine announces. The announcement is stored
+// before the first call, and the result before anybody sees it (R1). The caller holds mu.
+func (t *Term) launch(key provisioning.ExternalKey, m *machine) {
+	ctx, cancel := context.WithCancel(t.ctx)
+	m.cancel = cancel
+	announced, name := m.memo, t.prefix+key.Token()
+	go func() {
+		defer cancel()
+		if !t.store(ctx, provisioning.Record{Key: name, Value: announced.text()}) {
+			return
+		}
+		result, err := t.carryOut(ctx, key, announced)
+		if !t.store(ctx, provisioning.Record{Key: name, Value: result.text()}) {
+			return
+		}
+		_, ready := t.request(key)
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		switch m.memo = result; {
+		case !ready: // its destroy may have caused the error
+		case result.State == Stopped && err != nil:
+			m.refusals++
+			t.report(err)
+		default:
+			t.count(announced.State, err)
+		}
+		t.changed(key)
+	}()
+}
+
+// carryOut returns the memo of a machine after its stop or start.
+func (t *Term) carryOut(ctx context.Context, key provisioning.ExternalKey, m memo) (memo, error) {
+	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	defer cancel()
+	var err error
+	verb := "stop"
+	if m.State == Stopping {
+		m.State, err = Stopped, t.repeat(ctx, key, m.Endpoint, stopPause, leavesNoStopBehind, Stopper.StopMachine)
+	} else {
+		verb, m.State = "start", Running
+		if err = t.repeat(ctx, key, m.Endpoint, startPause, mayPass, Stopper.StartMachine); err == nil {
+			m.Endpoint, err = t.findEndpoint(ctx, key)
+		}
+	}
+	m.Since = t.now()
+	switch {
+	case err == nil:
+		return m, nil
+	case verb == "start" && isSoldOut(err):
+		m.State = Stopped
+		return m, fmt.Errorf("reserve: cannot start the machine of %s for now: %s", key.Node, err.Error())
+	}
+	m.State = Broken
+	// Only the text is passed on. The classes of a provider's errors mean other things in the Stats of a pool.
+	return m, fmt.Errorf("reserve: cannot %s the machine of %s, so it is given up: %s", verb, key.Node, err.Error())
+}
+
+// findEndpoint returns the address of a machine that has just started. It is repeated even after a
+// LeaseLost: the agent has reported, so a provider that still calls the machine stopped only lags.
+func (t *Term) findEndpoint(ctx context.Context, key provisioning.ExternalKey) (endpoint provisioning.SSHEndpoint, err error) {
+	always := func(error) bool { return true }
+	err = t.repeat(ctx, key, endpoint, startPause, always, func(s Stopper, ctx context.Context, req provisioning.FollowRequest) error {
+		found, err := s.LookupEndpoint(ctx, provisioning.LookupEndpointRequest{Key: key, Spec: req.Spec, Lease: req.Lease, Now: t.now()})
+		switch {
+		case err != nil:
+			return err
+		case found.Endpoint == nil:
+			return errors.New("it has no address")
+		}
+		endpoint = *found.Endpoint
+		return nil
+	})
+	return endpoint, err
+}
+
+// leavesNoStopBehind reports whether a call of StopMachine was answered or never sent (R2).
+func leavesNoStopBehind(err error) bool {
+	return errors.Is(err, provisioning.ErrStillWorking) || errors.Is(err, provisioning.ErrNotStarted) || errors.Is(err, provisioning.ErrThrottled)
+}
+
+// mayPass reports whether a start is worth another call. One that arrives late can only start a stopped machine, which R4 finds.
+func mayPass(err error) bool {
+	return errors.Is(err, provisioning.ErrThrottled) || !errors.Is(err, provisioning.ErrRejected) && !errors.Is(err, provisioning.ErrLeaseLost)
+}
+
+func isSoldOut(err error) bool {
+	return errors.Is(err, provisioning.ErrRejected) && (errors.Is(err, provisioning.ErrCapacity) || errors.Is(err, provisioning.ErrQuota))
+}
+
+// retryAfter is an error of [provisioning.RetryAfter].
+type retryAfter interface {
+	error
+	RetryAfter() time.Duration
+}
+
+// repeat makes a call until it succeeds, again says no to its error, or ctx ends. endpoint is the
+// address since the last start, or zero.
+func (t *Term) repeat(ctx context.Context, key provisioning.ExternalKey, endpoint provisioning.SSHEndpoint, pause time.Duration,
+	again func(error) bool, call func(Stopper, context.Context, provisioning.FollowRequest) error) error {
+	for backoff := pause; ; {
+		req, ready := t.request(key)
+		if !ready {
+			return errLeaves
+		}
+		stopper, ok := stopperOf(t.backend, req.Spec.Provider)
+		if !ok {
+			return errors.New(noStopper(req.Spec.Provider))
+		}
+		req.Endpoint = cmp.Or(endpoint, req.Endpoint)
+		err := call(stopper, ctx, req)
+		if err == nil || !again(err) {
+			return err
+		}
+		wait := pause
+		if !errors.Is(err, provisioning.ErrStillWorking) {
+			wait, backoff = backoff, min(2*backoff, maxPause)
+		}
+		if asked, ok := errors.AsType[retryAfter](err); ok {
+			wait = max(wait, asked.RetryAfter())
+		}
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+			if errors.Is(err, provisioning.ErrStillWorking) { // whose text speaks of jobs
+				return fmt.Errorf("it takes more than %v", callLimit)
+			}
+			return fmt.Errorf("it takes more than %v: %w", callLimit, err)
+		}
+	}
+}

@@ -1,0 +1,125 @@
+// This file keeps the controller from taking a stopped machine for a dead one.
+
+package reserve
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"strings"
+
+	"github.com/swactor/provisioning"
+)
+
+// hiding wraps a Stopper for one group. The wrappers of several groups nest.
+type hiding struct {
+	Stopper
+	keeper *Keeper
+}
+
+// owns reports whether a machine belongs to the group. The name of a node is that of its group, a hyphen and a number.
+func (h *hiding) owns(key provisioning.ExternalKey) bool {
+	dash := strings.LastIndexByte(string(key.Node), '-')
+	return dash >= 0 && provisioning.NodeGroupID(key.Node[:dash]) == h.keeper.group
+}
+
+// runs reports whether a machine is none of the reserve.
+func (h *hiding) runs(ctx context.Context, key provisioning.ExternalKey) (bool, error) {
+	if !h.owns(key) {
+		return true, nil
+	}
+	t, err := h.keeper.current(ctx)
+	return err == nil && t.Status(key).State == Running, err
+}
+
+// ListMachines does not call a machine dead that was stopped on purpose.
+func (h *hiding) ListMachines(ctx context.Context, run provisioning.RunID) iter.Seq2[provisioning.Machine, error] {
+	return func(yield func(provisioning.Machine, error) bool) {
+		t, err := h.keeper.current(ctx)
+		if err != nil {
+			yield(provisioning.Machine{}, err)
+			return
+		}
+		began := t.now()
+		for listed, err := range h.Stopper.ListMachines(ctx, run) {
+			if err == nil && t.explains(listed, began) {
+				listed.Dead, listed.Silent = false, false
+			}
+			if !yield(listed, err) {
+				return
+			}
+		}
+	}
+}
+
+var errOff = provisioning.NotStarted(errors.New("reserve: the machine is stopped"))
+
+// CheckNode has no news about a machine that does not run, or whose stop has begun during the check.
+func (h *hiding) CheckNode(ctx context.Context, req provisioning.CheckNodeRequest) error {
+	runs, err := h.runs(ctx, req.Key)
+	if runs {
+		result := h.Stopper.CheckNode(ctx, req)
+		if runs, err = h.runs(ctx, req.Key); runs {
+			return result
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return errOff
+}
+
+// DrainNode succeeds for a machine that does not run. It has got no job since its stop began.
+func (h *hiding) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest) error {
+	if runs, err := h.runs(ctx, req.Key); !runs {
+		return err
+	}
+	return h.Stopper.DrainNode(ctx, req)
+}
+
+// DestroyLease ends a stop or a start that is under way, and deletes the memo afterwards.
+func (h *hiding) DestroyLease(ctx context.Context, req provisioning.DestroyLeaseRequest) error {
+	h.keeper.mu.Lock()
+	t := h.keeper.term
+	h.keeper.mu.Unlock()
+	known := t != nil && t.interrupt(req.Key, req.Lease)
+	err := h.Stopper.DestroyLease(ctx, req)
+	if known && err == nil {
+		t.forget(ctx, req.Key)
+	}
+	return err
+}
+
+// ValidateGroup adds the reasons why the machines of the group cannot be stopped.
+func (h *hiding) ValidateGroup(group provisioning.NodeGroupSpec) (faults []provisioning.ShapeFault) {
+	if validator, ok := h.Stopper.(provisioning.GroupValidator); ok {
+		faults = append(faults, validator.ValidateGroup(group)...)
+	}
+	if group.GroupID == h.keeper.group {
+		faults = append(faults, h.ValidateStop(group)...)
+	}
+	return faults
+}
+
+// Follow calls the wrapped backend if that is a [provisioning.Follower].
+func (h *hiding) Follow(ctx context.Context, req provisioning.FollowRequest) error {
+	follower, ok := h.Stopper.(provisioning.Follower)
+	if !ok {
+		return nil
+	}
+	err := follower.Follow(ctx, req)
+	if errors.Is(err, provisioning.ErrLeaseLost) { // which would make a stopped machine suspected
+		if runs, unknown := h.runs(ctx, req.Key); !runs {
+			return unknown
+		}
+	}
+	return err
+}
+
+// BootLog calls the wrapped backend if that is a [provisioning.BootLogger].
+func (h *hiding) BootLog(key provisioning.ExternalKey) string {
+	if logger, ok := h.Stopper.(provisioning.BootLogger); ok {
+		return logger.BootLog(key)
+	}
+	return ""
+}
