@@ -390,6 +390,9 @@ func (b *Backend) effect(c *call) answer {
 		if m == nil {
 			return definitely("%v: key %s has no machine under lease %q", c.kind, c.key.Token(), c.lease)
 		}
+		if c.kind == provisioning.DrainNode && a.switchedOff(m.Lease) {
+			return answer{err: ErrNoAgent}
+		}
 		if m.Dead {
 			return answer{err: provisioning.LeaseLost(errDead)}
 		}

@@ -45,5 +45,6 @@ func (b *Backend) KillAgent(node provisioning.LogicalNodeID) int {
 
 // agentRuns reports whether the agent of a key has joined and lives. a may be nil.
 func (b *Backend) agentRuns(a *account) bool {
-	return a != nil && a.live() != nil && (a.session.joined || b.config.ManualBootstrap) && !a.machine(a.session.lease).Dead
+	return a != nil && a.live() != nil && (a.session.joined || b.config.ManualBootstrap) && !a.machine(a.session.lease).Dead &&
+		!a.switchedOff(a.session.lease)
 }

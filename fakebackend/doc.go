@@ -23,6 +23,7 @@
 // does it replace those that [Backend.Remove] and [Backend.Kill] end silently, and
 // deal with those that [Backend.Add] leaks. Use Drainer{fake} to also let nodes
 // finish their work before they are destroyed, and [Checker] to let it find dead agents.
+// A pool with a reserve of stopped machines needs a [Stopper].
 //
 // To find out whether your service loses work, run its jobs with [Backend.StartJob].
 // [Backend.Jobs] then tells which of them a destroy has killed.

@@ -13,7 +13,8 @@ import (
 
 // Errors of [Backend.StartJob].
 var (
-	// ErrNoAgent means that the agent of the key has not joined, or has ended.
+	// ErrNoAgent means that the agent of the key has not joined, has ended, or is
+	// on a machine that a [Stopper] has stopped.
 	ErrNoAgent = errors.New("fakebackend: no agent runs")
 	// ErrDraining means that a DrainNode has reached the machine.
 	ErrDraining = errors.New("fakebackend: the node drains")
@@ -26,7 +27,7 @@ type JobState string
 const (
 	JobRunning  JobState = "running"
 	JobFinished JobState = "finished" // it ran to its end
-	JobKilled   JobState = "killed"   // a DestroyLease or CancelBootstrap ended it
+	JobKilled   JobState = "killed"   // a DestroyLease, CancelBootstrap or StopMachine ended it
 	JobLost     JobState = "lost"     // its agent or machine died, or the provider took the machine
 )
 

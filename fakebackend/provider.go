@@ -72,6 +72,7 @@ type session struct {
 	closed  bool                       // it ended well, after the join
 	ended   bool                       // it was cancelled, or its machine is gone
 	jobs    []*Job                     // that run
+	power   power                      // changed by a Stopper only
 }
 
 // account holds what the provider knows about one key. It is never removed,
