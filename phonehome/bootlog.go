@@ -52,7 +52,7 @@ func (b *Backend) collectLog(n *node) {
 // asksForLog reports whether to answer a report with logAnswer. The machine then sends its log and
 // repeats the report. That one always gets its order, so a log that does not arrive holds nothing up.
 func (n *node) asksForLog(r report) bool {
-	if n.isTwin(r) {
+	if n.isStray(r) {
 		return false
 	}
 	if r.state == ready {

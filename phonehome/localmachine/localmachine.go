@@ -10,7 +10,8 @@
 //
 // A machine is a directory and the processes that its script has started. Like a real machine it
 // outlives the service, and the next process finds it again. It ends with DestroyLease, or
-// within a second after its directory is removed.
+// within a second after its directory is removed. A stopped machine keeps its directory and has
+// no processes.
 //
 // On Linux, the end of a machine also kills processes that have left its session, cleared their
 // environment or lost their parent. They are recognized by their limit on file locks, which
@@ -44,11 +45,11 @@ type Config struct {
 	// Its output goes to the file "console" in the directory of the machine.
 	Script func(provisioning.CreateLeaseRequest) string
 	// Env has further variables for the script, as NAME=VALUE. Without it the script gets only
-	// your PATH, and a HOME and a PHONEHOME inside the directory of the machine.
+	// your PATH, and a HOME, a PHONEHOME and a PHONEHOME_PER_BOOT inside the directory of the machine.
 	Env []string
 }
 
-// Provider is a phonehome.Provider. It is safe for concurrent use.
+// Provider is a phonehome.Provider and a phonehome.Switcher. It is safe for concurrent use.
 type Provider struct {
 	config Config
 	mu     sync.Mutex // a machine that is being made would look dead

@@ -21,9 +21,10 @@ var machineScript string
 
 // The files of a machine. Running machines depend on these names.
 const (
-	bootFile    = "boot"    // its script; the machine ends once this file is gone
-	markFile    = "mark"    // the number that its processes have as their limit on file locks
-	consoleFile = "console" // the output of the script
+	bootFile    = "boot"     // its script; the machine ends once this file is gone
+	markFile    = "mark"     // the number that its processes have as their limit on file locks
+	consoleFile = "console"  // the output of the script
+	perBootDir  = "per-boot" // the programs that run when the machine starts after a stop
 )
 
 // minMark is far above any limit that somebody would choose.
@@ -42,7 +43,7 @@ func (m machine) boot(script string, env []string) error {
 	}
 	defer dir.Close()
 	mark := strconv.Itoa(minMark + rand.IntN(minMark))
-	if err := errors.Join(lock(dir),
+	if err := errors.Join(lock(dir), os.MkdirAll(m.path(perBootDir), 0o700),
 		os.WriteFile(m.path(markFile), []byte(mark), 0o600), os.WriteFile(m.path(bootFile), []byte(script), 0o600)); err != nil {
 		return err
 	}
@@ -53,7 +54,8 @@ func (m machine) boot(script string, env []string) error {
 	defer console.Close()
 	first := exec.Command("sh", "-c", machineScript, "localmachine", "run", mark)
 	first.Dir, first.Stdout, first.Stderr, first.ExtraFiles, first.SysProcAttr = m.dir, console, console, []*os.File{dir}, ownSession()
-	first.Env = append([]string{"PATH=" + os.Getenv("PATH"), "HOME=" + m.dir, "PHONEHOME=" + m.path("home")}, env...)
+	first.Env = append([]string{"PATH=" + os.Getenv("PATH"), "HOME=" + m.dir, "PHONEHOME=" + m.path("home"),
+		"PHONEHOME_PER_BOOT=" + m.path(perBootDir)}, env...)
 	if err := first.Start(); err != nil {
 		return err
 	}

@@ -1,7 +1,8 @@
 # shellcheck shell=sh disable=SC2154
 # This part reports to the service and follows its orders. docs/phonehome.md has the protocol.
 
-agent_id=$(od -An -N8 -tx1 /dev/urandom | tr -d ' ')
+agent_id=${woken_agent:-$(od -An -N8 -tx1 /dev/urandom | tr -d ' ')}
+boot=${woken_boot:-1}
 state=starting # then ready, draining and ended
 started=       # set once the agent was started
 stopped=       # set by the order stop
@@ -9,8 +10,11 @@ status=        # the exit status: at the end, or earlier if the agent has exited
 waits=         # what the start waits for
 ends=          # the Unix time at which the provider takes the machine
 log_size=      # in bytes
+confirm=       # the word of the last order confirm
+hurried=0      # the rounds in which this boot has hurried
 
 max_log=8000000
+max_hurried=60
 
 # continue_drain signals what is left of the agent, and notes when nothing is.
 continue_drain() {
@@ -26,6 +30,7 @@ continue_drain() {
 
 # begin_drain takes two steps, so that the next report of an idle agent already says "ended".
 begin_drain() {
+	disarm_machine
 	if [ -z "$started" ]; then
 		state=ended waits=
 		return
@@ -43,7 +48,7 @@ read_notice() {
 
 observe() {
 	read_notice
-	if [ "$state" = ended ]; then
+	if [ "$state" = ended ] || [ "$arm" = 'done' ]; then # a shutdown must not look like an exit
 		return
 	elif [ "$state" = draining ]; then
 		continue_drain
@@ -61,7 +66,7 @@ observe() {
 send_report() {
 	report="agent=$agent_id&state=$state&status=$status${waits:+&waits=$waits}"
 	[ -z "$ends" ] || report="$report&ends=$((ends - $(date +%s)))"
-	report="$report&log=${log_size##* }"
+	report="$report&log=${log_size##* }&boot=$boot${arm:+&arm=$arm}${confirm:+&confirm=$confirm}"
 	post -d "$report" || return
 	[ "$answer" = log ] || return 0
 	send_log
@@ -82,6 +87,15 @@ obey() {
 		started=yes
 		start_agent || status=$? state=ended
 		;;
+	arm*'# end of the next boot:ready')
+		observe
+		[ "$state$arm" != ready ] || arm_machine "${1#arm?}"
+		;;
+	'confirm '*:ready)
+		case ${1#* } in *[!A-Za-z0-9]*) return ;; esac
+		confirm=${1#* }
+		observe
+		;;
 	drain:starting | drain:ready)
 		begin_drain
 		;;
@@ -101,18 +115,29 @@ cut_log() {
 	fi
 }
 
+# choose_pause sets $pause to a tenth of the time until the next report. A job waits for a machine
+# that wakes, and the network may not be up yet. So for a minute, or until its agent is ready, such a
+# machine reports at least once a second.
+choose_pause() {
+	pause=$step
+	if [ "$boot" -gt 1 ] && [ "$state" = starting ] && [ $((hurried += 1)) -le "$max_hurried" ]; then
+		case $interval in 0.*) ;; *) pause=0.1 ;; esac
+	fi
+}
+
 # await_change NEWS returns after an interval, or earlier once there is other news.
 await_change() {
+	choose_pause
 	for _ in 1 2 3 4 5 6 7 8 9 10; do
-		[ "$state$waits$ends" = "$1" ] || return
-		sleep "$step"
+		[ "$state$waits$ends$arm$confirm" = "$1" ] || return
+		sleep "$pause"
 		observe
 	done
 }
 
 observe
 while :; do
-	news=$state$waits$ends
+	news=$state$waits$ends$arm$confirm
 	cut_log
 	send_report && obey "$answer"
 	case $started:$state in

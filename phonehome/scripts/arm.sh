@@ -1,0 +1,62 @@
+# shellcheck shell=sh disable=SC2154,SC2034
+# This part installs the script for the next boot, because user data runs only at the first. It uses
+# the variables of loader.sh and loop.sh.
+
+arm=       # the result of the order arm: done, no-cloud-init or cannot-write
+wake_file= # the script for the next boot
+
+# find_per_boot sets $per_boot to a directory whose programs run at each boot, or fails. A provider
+# without cloud-init may name one in PHONEHOME_PER_BOOT. If it has only moved PHONEHOME, the machine
+# may be a mere process, and the cloud-init that it sees would be that of its host.
+find_per_boot() {
+	per_boot=$PHONEHOME_PER_BOOT
+	if [ -z "$per_boot" ]; then
+		[ "$PHONEHOME" = "/var/lib/phonehome-${credential%.*}" ] || return
+		[ -e /run/cloud-init/status.json ] && [ ! -e /etc/cloud/cloud-init.disabled ] || return
+		per_boot=/var/lib/cloud/scripts/per-boot
+	fi
+	[ -d "$per_boot" ]
+}
+
+# print_variable NAME VALUE prints an assignment.
+print_variable() {
+	printf "%s='%s'\n" "$1" "$(printf '%s\n' "$2" | sed "s/'/'\\\\''/g")"
+}
+
+# print_wake_script REST puts what only this machine knows before the part that the service has
+# sent. So the machine keeps its URL, credential and interval when the Config changes. wake.sh has
+# the list of these variables.
+print_wake_script() {
+	echo '#!/bin/sh' &&
+		print_variable PHONEHOME "$PHONEHOME" &&
+		print_variable PHONEHOME_URL "$PHONEHOME_URL" &&
+		print_variable credential "$credential" &&
+		print_variable ca "${ca:+yes}" &&
+		print_variable interval "$interval" &&
+		print_variable step "$step" &&
+		print_variable direct "$direct" &&
+		print_variable woken_instance "$(cat /var/lib/cloud/data/instance-id 2>/dev/null)" &&
+		print_variable woken_agent "$agent_id" &&
+		print_variable woken_boot $((boot + 1)) &&
+		printf '%s\n' "$1"
+}
+
+# arm_machine REST sets $arm. The file becomes a program only once it is whole.
+arm_machine() {
+	if ! find_per_boot; then
+		arm=no-cloud-init
+		return
+	fi
+	wake_file=$per_boot/phonehome-${credential%.*}
+	if (umask 077 && print_wake_script "$1" >"$wake_file") && chmod 700 "$wake_file" && sync "$wake_file" "$per_boot"; then
+		arm='done'
+	else
+		disarm_machine
+		arm=cannot-write
+	fi
+}
+
+disarm_machine() {
+	[ -z "$wake_file" ] || rm -f "$wake_file"
+	arm='' wake_file=''
+}

@@ -1,0 +1,232 @@
+// This file stops a ready machine and starts it again. The package comment has the protocol.
+
+package phonehome
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+// Switcher is an optional interface of a [Provider] that can stop a machine and start it again with
+// the same disk. A pool or a scaler needs it to keep a reserve. The requests have no Sink.
+type Switcher interface {
+	// ValidateSwitch returns why the machines of a group could not be stopped, for example because they
+	// are spot machines on EC2. It gets each alternative as a group of its own, and does no I/O.
+	ValidateSwitch(provisioning.NodeGroupSpec) []provisioning.ShapeFault
+	// SwitchOff returns nil once the machine has stopped, and [provisioning.ErrStillWorking] before.
+	// It is repeated after that, after a NotStarted and after a Throttled, so these errors promise that
+	// no request to stop is still unanswered. After any other error the machine is given up.
+	SwitchOff(context.Context, provisioning.FollowRequest) error
+	// SwitchOn returns nil once the provider has accepted the start and has the capacity for it, and also
+	// if the machine runs. While that is open, it returns [provisioning.ErrStillWorking]. A Rejected that
+	// wraps ErrCapacity or ErrQuota says that the machine stays stopped, and may be started later. After
+	// any other Rejected, and after a LeaseLost, the machine is given up. All other errors are retried.
+	SwitchOn(context.Context, provisioning.FollowRequest) error
+}
+
+// bootNumber counts the boots of a machine from 1. The scripts that cannot be armed report none, which is 0.
+type bootNumber int64
+
+// armResult is what a machine has made of the order arm. It is empty before that order.
+type armResult string
+
+const (
+	armed       armResult = "done"
+	noCloudInit armResult = "no-cloud-init"
+	cannotWrite armResult = "cannot-write"
+)
+
+// switching is the state of the stops and starts of a node.
+type switching struct {
+	nextBoot  string     // the script for the order arm, while a stop is wanted
+	stopsBoot bootNumber // the boot that this stop ends; 0 until the machine has reported
+	challenge string     // the word for the order confirm, while a start is wanted
+	confirmed bootNumber // the last boot that has repeated a challenge
+}
+
+var errNoSwitcher = errors.New("phonehome: the provider cannot stop machines")
+
+// isAsleep reports whether a machine is known to be between its arming and the end of its next start.
+// Its silence means nothing then, and the sink hears nothing about it.
+func (n *node) isAsleep() bool { return n.last.arm == armed || n.challenge != "" }
+
+// isAwake reports whether this process has proof that the agent is ready in the present boot.
+func (n *node) isAwake() bool {
+	return n.last.state == ready && n.last.arm != armed && n.confirmed != 0 && n.confirmed == n.last.boot
+}
+
+// takeConfirmation ends a start if the report has the word that it waits for.
+func (n *node) takeConfirmation(r report) {
+	if n.challenge != "" && r.confirms == n.challenge && r.state == ready && r.arm != armed {
+		n.challenge, n.confirmed = "", r.boot
+		n.announceChange()
+	}
+}
+
+// answerFor returns the order arm or confirm if a stop or a start needs it, and otherwise the given order.
+func (n *node) answerFor(o order) string {
+	if o == run && n.last.state == ready && n.last.boot != 0 {
+		if n.nextBoot != "" && n.stopsBoot == 0 {
+			n.stopsBoot = n.last.boot
+		}
+		switch {
+		case n.nextBoot != "" && n.last.boot == n.stopsBoot && n.last.arm == "":
+			return "arm\n" + n.nextBoot
+		case n.challenge != "" && n.last.arm != armed:
+			return "confirm " + n.challenge + "\n"
+		}
+	}
+	return orderNames[o] + "\n"
+}
+
+// cannotSwitch returns why a machine can be neither stopped nor started, or nil.
+func (n *node) cannotSwitch() error {
+	switch {
+	case n.order > run:
+		return errors.New("it was told to drain")
+	case n.last.state > ready && n.last.status != "":
+		return errors.New("its agent has exited with status " + n.last.status)
+	case n.last.state > ready:
+		return errors.New("its agent drains or has exited")
+	case n.last.state != unheard && n.last.boot == 0:
+		return errors.New("it runs the script of an earlier release")
+	}
+	return nil
+}
+
+// cannotStop returns why a stop has failed, or nil.
+func (n *node) cannotStop() error {
+	switch err := n.cannotSwitch(); {
+	case err != nil:
+		return err
+	case n.stopsBoot != 0 && n.last.boot != n.stopsBoot: // that boot has used up the script
+		return errors.New("it has booted again meanwhile")
+	case n.last.arm == noCloudInit:
+		return errors.New("it has no cloud-init that would run /var/lib/cloud/scripts/per-boot at its next boot")
+	case n.last.arm == cannotWrite:
+		return errors.New("it cannot write the script for its next boot; is its disk full?")
+	case n.last.arm != "" && n.last.arm != armed:
+		return errors.New("it has refused for a reason that this release does not know")
+	}
+	return nil
+}
+
+// ValidateStop returns why the machines of a group could not be stopped: the provider is no [Switcher],
+// or refuses the group. Whether the image has cloud-init shows only in [Backend.StopMachine].
+func (b *Backend) ValidateStop(group provisioning.NodeGroupSpec) []provisioning.ShapeFault {
+	if provider, can := b.provider.(Switcher); can {
+		return provider.ValidateSwitch(group)
+	}
+	return []provisioning.ShapeFault{{Field: "provider", Problem: "cannot stop machines"}}
+}
+
+// StopMachine arms a ready machine for its next boot, and then has the provider stop it. It does not wait:
+// repeat it while it returns [provisioning.ErrStillWorking]. It returns nil once the machine has stopped.
+// The agent ends with the shutdown, without a drain, and that is not reported as an exit.
+//
+// The error is a Rejected with the reason if the machine runs the script of an earlier release, has no
+// cloud-init or a full disk, was told to drain, or has lost its agent. The provider was not called then,
+// unless an earlier call had already found the machine armed. Other errors are those of [Switcher.SwitchOff].
+func (b *Backend) StopMachine(ctx context.Context, req provisioning.FollowRequest) error {
+	provider, can := b.provider.(Switcher)
+	if !can {
+		return provisioning.Rejected(errNoSwitcher)
+	}
+	var isArmed bool
+	var refusal error
+	if _, err := b.update(ctx, req.Key, func(n *node) {
+		n.expect(req.Swactor)
+		if refusal = n.cannotStop(); refusal != nil {
+			n.nextBoot = ""
+			return
+		}
+		if n.nextBoot == "" {
+			n.nextBoot = nextBootFor(req)
+		}
+		n.order, n.challenge, isArmed = run, "", n.last.arm == armed
+	}); err != nil {
+		return err
+	}
+	switch {
+	case refusal != nil:
+		return provisioning.Rejected(fmt.Errorf("phonehome: cannot stop the machine of %s: %w", req.Key.Node, refusal))
+	case !isArmed:
+		return fmt.Errorf("phonehome: the machine of %s has not reported that it is armed: %w", req.Key.Node, provisioning.ErrStillWorking)
+	}
+	return provider.SwitchOff(ctx, req)
+}
+
+// StartMachine has the provider start a machine that StopMachine has stopped, in this process or in an earlier
+// one. It returns nil once the agent is ready in the new boot, also if the machine was running already. It
+// needs no Follow before it.
+//
+// After three intervals it returns [provisioning.ErrStillWorking]. Repeat it then: that asks the provider again,
+// which may know by now that the machine is lost. The error is a Rejected with the reason if the agent exits or the
+// machine was told to drain. Other errors are those of ctx and of [Switcher.SwitchOn], and leave the machine startable.
+func (b *Backend) StartMachine(ctx context.Context, req provisioning.FollowRequest) error {
+	provider, can := b.provider.(Switcher)
+	if !can {
+		return provisioning.Rejected(errNoSwitcher)
+	}
+	n, err := b.update(ctx, req.Key, func(n *node) {
+		n.expect(req.Swactor)
+		n.order, n.nextBoot, n.stopsBoot = max(n.order, run), "", 0
+		if n.challenge == "" && !n.isAwake() && n.cannotSwitch() == nil {
+			n.challenge, n.heardAt = rand.Text(), time.Now()
+		}
+	})
+	if err != nil {
+		return err
+	}
+	changed, err := b.startResult(n)
+	if changed == nil {
+		return err
+	}
+	if err := provider.SwitchOn(ctx, req); err != nil {
+		return err
+	}
+	limit := time.NewTimer(silentAfter * b.config.interval())
+	defer limit.Stop()
+	for changed != nil {
+		select {
+		case <-changed:
+			changed, err = b.startResult(n)
+		case <-limit.C:
+			return fmt.Errorf("phonehome: the machine of %s is not ready, because %s: %w", req.Key.Node, b.startDelay(n), provisioning.ErrStillWorking)
+		case <-ctx.Done():
+			return fmt.Errorf("phonehome: the machine of %s is not ready, because %s: %w", req.Key.Node, b.startDelay(n), ctx.Err())
+		}
+	}
+	return err
+}
+
+// startResult returns the result of a start. While there is none, it returns a channel to wait on.
+func (b *Backend) startResult(n *node) (changed <-chan struct{}, err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if refusal := n.cannotSwitch(); refusal != nil {
+		return nil, provisioning.Rejected(fmt.Errorf("phonehome: cannot start the machine of %s: %w", n.key.Node, refusal))
+	}
+	if n.isAwake() {
+		return nil, nil
+	}
+	return n.changed, nil
+}
+
+// startDelay says how far a start has come.
+func (b *Backend) startDelay(n *node) string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch {
+	case n.refused > 0:
+		return "a request in its name had a wrong credential (has the Secret changed?)"
+	case n.last.state == starting:
+		return n.delay()
+	}
+	return "it has not reported from a new boot"
+}
