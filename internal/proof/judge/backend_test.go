@@ -126,7 +126,7 @@ func (w *world) rent(req provisioning.CreateLeaseRequest, image *image) *machine
 		group: w.group(req.Spec.GroupID), index: req.Spec.Index, image: image, createdAt: w.now, health: running,
 		random: rand.New(rand.NewPCG(w.seed, uint64(req.Spec.Index)<<32+uint64(w.now/time.Hour)))}
 	m.dear = m.group.spec.Capacity.ReturnAfterSeconds > 0 && !req.Spec.Shape.Interruptible
-	m.price = priceOf(req.Spec.Shape)
+	m.price, m.zone = priceOf(req.Spec.Shape), req.Spec.Shape.Zone
 	m.failsToJoin = image.flaw == neverJoins || image.flaw == flaky && image.random.IntN(3) > 0
 	if w.phonesHome {
 		w.after(m.between(10*time.Second, 40*time.Second), func() { w.runScript(m) })
@@ -153,11 +153,11 @@ func (w *world) rent(req provisioning.CreateLeaseRequest, image *image) *machine
 func (b backend) LookupEndpoint(_ context.Context, req provisioning.LookupEndpointRequest) (result provisioning.LookupEndpointResult, err error) {
 	m := b.leases[req.Lease]
 	err = b.callProvider(func() error {
-		if m.health == dead || m.health == gone {
+		if m.health == dead || m.health == gone || m.health == switchedOff {
 			return provisioning.ErrLeaseLost
 		}
 		if b.now >= m.createdAt+addressAfter {
-			result.Endpoint = &provisioning.SSHEndpoint{Host: string(m.lease) + ".test", Port: 22}
+			result.Endpoint = &provisioning.SSHEndpoint{Host: m.host(), Port: 22}
 		}
 		return nil
 	})
@@ -254,7 +254,7 @@ func (b backend) ListMachines(context.Context, provisioning.RunID) iter.Seq2[pro
 		err := b.callProvider(func() error {
 			for _, m := range b.billed() {
 				if b.listed(m) {
-					list = append(list, provisioning.Machine{Lease: m.lease, Key: m.key, Dead: m.health == dead, CreatedAt: epoch.Add(m.createdAt)})
+					list = append(list, provisioning.Machine{Lease: m.lease, Key: m.key, Dead: m.health == dead || m.health == switchedOff, CreatedAt: epoch.Add(m.createdAt)})
 				}
 			}
 			return nil

@@ -132,7 +132,7 @@ func testImage(f flaw) func(*world, step) bool {
 
 // strikeAfter lets the flaw of an image end a machine or its agent, and counts the jobs that end with it.
 func (w *world) strikeAfter(lifetime time.Duration, m *machine, strike func()) {
-	w.after(lifetime, func() {
+	w.inThisBoot(m, lifetime, func() {
 		before := w.runningJobs(m)
 		if strike(); m.image == w.tested {
 			w.verdict.seen[imageLostJob] += before - w.runningJobs(m)

@@ -92,6 +92,13 @@ const (
 	slowCalls  // of the job system
 	slowProbes
 	groupRemoved
+	refusingStops
+	refusingStarts
+	zoneWithoutStarts
+	lateSwitches // stops and starts
+	losingSwitchAnswers
+	failingArms
+	failingWakes
 	spells
 )
 
@@ -226,13 +233,23 @@ func (w *world) resizePool(s step) bool {
 		return false // the pool might miss it, and then its surge slots would not be where the verdict expects them
 	}
 	size.Warm = min(s.pick/maxCount%5, size.Max*w.pool.places())
+	size.Reserve = min(w.pool.Reserve, size.Max)
 	w.logf("the pool is to have %+v", size)
 	w.noteResize(size)
-	w.pool.Max, w.pool.Warm = size.Max, size.Warm
+	w.pool.Max, w.pool.Warm, w.pool.Reserve = size.Max, size.Warm, size.Reserve
 	if p := w.process; p != nil {
-		p.request(func() error { return p.pool.Resize(size) })
+		p.resize(size)
 	}
 	return true
+}
+
+func (p *process) resize(size pool.Size) {
+	if p.pool != nil {
+		p.request(func() error { return p.pool.Resize(size) })
+	}
+	for _, scaler := range p.scalers {
+		p.request(func() error { return scaler.Resize(size) })
+	}
 }
 
 func (w *world) lowerQuota(s step) bool {

@@ -249,6 +249,9 @@ func (p *process) hold(j *job, claim *pool.Claim) {
 		m.uses++
 		m.uselessFor = 0
 		w.judgeClaim(j, claim.Resumed)
+		if w.judgeHandout(m); claim.Endpoint.Host != m.host() {
+			w.charge(misplacedJob, "%s gets the address %s, but %v has %s", j.id, claim.Endpoint.Host, m, m.host())
+		}
 	}
 	j.claim = claim
 	context.AfterFunc(claim.Context(), func() {

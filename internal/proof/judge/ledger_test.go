@@ -15,18 +15,19 @@ import (
 
 // ledger is what the verdict needs to know about a job service.
 type ledger struct {
-	held         []*machine                           // that the library has not destroyed, including those that have vanished
-	doubts       map[provisioning.ExternalKey]float64 // creates whose result the library does not know, and their prices
-	askedAt      time.Duration                        // the last create
-	unansweredAt time.Duration                        // the last one that was neither carried out nor refused, or 0
-	needs        []need                               // the recent ones
-	shortAt      time.Duration                        // when a job last waited, or a place was missing
-	sizeSetAt    time.Duration                        // the last Resize
-	warmedAt     time.Duration                        // when Warm was last raised
-	resizedAt    time.Duration                        // in uptime; when Max was last lowered, or raised beyond all earlier values
-	maxBefore    int                                  // the Max in force until then
-	besideRoom   time.Duration                        // for so long, jobs have waited beside a free place
-	withoutRent  time.Duration                        // and for a machine that could be rented
+	held           []*machine                           // that the library has not destroyed, including those that have vanished
+	doubts         map[provisioning.ExternalKey]float64 // creates whose result the library does not know, and their prices
+	askedAt        time.Duration                        // the last create
+	unansweredAt   time.Duration                        // the last one that was neither carried out nor refused, or 0
+	needs          []need                               // the recent ones
+	shortAt        time.Duration                        // when a job last waited, or a place was missing
+	sizeSetAt      time.Duration                        // the last Resize
+	warmedAt       time.Duration                        // when Warm was last raised
+	resizedAt      time.Duration                        // in uptime; when Max was last lowered, or raised beyond all earlier values
+	maxBefore      int                                  // the Max in force until then
+	largestReserve int                                  // so far
+	besideRoom     time.Duration                        // for so long, jobs have waited beside a free place
+	withoutRent    time.Duration                        // and for a machine that could be rented
 }
 
 // A need says how many rents the jobs justified at an instant of uptime.
@@ -75,6 +76,8 @@ const withdrawalTime = 6 * time.Minute
 // noteSilence is called once a minute, and when a cut begins.
 func (w *world) noteSilence(m *machine) {
 	switch {
+	case m.errand != inService && !m.suspected: // nobody expects an answer
+		m.silentAt = 0
 	case !w.reachable(m) || m.stopped:
 		m.fallSilent(w.now)
 	case m.silentAt != 0 && w.serves():
@@ -122,7 +125,7 @@ func (w *world) noteCreate(req provisioning.CreateLeaseRequest, err error) {
 func (w *world) noteResize(size pool.Size) {
 	g := w.groups[0]
 	w.sizeSetAt = w.now
-	if size.Warm > w.pool.Warm { // ZeroAfter begins anew, but only in a process that serves
+	if size.Warm > w.pool.Warm || size.Reserve > w.pool.Reserve { // ZeroAfter begins anew, but only in a process that serves
 		w.warmedAt = w.now
 	}
 	if size.Max < w.pool.Max || size.Max > g.spec.Count {
@@ -172,6 +175,7 @@ func (w *world) noteDemand() {
 	if w.during(pausedAll) && w.recent(w.resizedAt) { // the machines above Max go after the pause
 		w.resizedAt = w.uptime
 	}
+	w.noteReserves()
 	w.needs = slices.DeleteFunc(w.needs, func(n need) bool { return !w.recent(n.at) })
 	missing := w.missingPlaces()
 	if missing > 0 || w.waitingJobs() > 0 {
@@ -197,15 +201,15 @@ func (w *world) noteDemand() {
 // missingPlaces returns for how many more places the pool may rent machines.
 func (w *world) missingPlaces() int {
 	g, places := w.groups[0], w.pool.places()
+	counts := func(m *machine) bool { return !m.standIn && !w.due(m) && (w.fit(m) || w.boots(m) && m.silentAt == 0) }
 	_, wanted := w.wanted()
+	wanted += w.placesForReserve(wanted, counts)
 	// Beside a create that gets no answer, the pool asks for one more machine for each other
 	// alternative, and at least for one. All of them may arrive in the end.
 	if w.unansweredAt != 0 && w.now-w.unansweredAt < 2*overdueTime {
 		wanted = (wanted + places - 1) / places * places * max(2, len(g.spec.Capacity.Alternatives))
 	}
-	missing := wanted - w.roomOn(func(m *machine) bool {
-		return !m.standIn && !w.due(m) && (w.fit(m) || w.boots(m) && m.silentAt == 0)
-	})
+	missing := wanted - w.roomOn(counts)
 	for _, m := range w.held {
 		if m.relieved { // the rollout waits for its successor, even if no job does
 			missing = max(missing, 0) + places
@@ -219,14 +223,19 @@ func (w *world) missingPlaces() int {
 
 // wanted returns how many places should be free. Near the end of ZeroAfter that is a range.
 func (w *world) wanted() (least, most int) {
-	least = w.waitingJobs() + w.pool.Warm
-	most = least
+	least, most = w.untilZero(w.pool.Warm)
+	return w.waitingJobs() + least, w.waitingJobs() + most
+}
+
+// untilZero returns what ZeroAfter leaves of Warm or Reserve.
+func (w *world) untilZero(n int) (least, most int) {
+	least, most = n, n
 	if quiet := w.now - w.jobs.activeAt; w.pool.ZeroAfter > 0 {
 		if quiet >= w.pool.ZeroAfter-time.Minute {
-			least -= w.pool.Warm
+			least = 0
 		}
 		if min(quiet, w.now-w.warmedAt) >= w.pool.ZeroAfter+time.Minute {
-			most -= w.pool.Warm
+			most = 0
 		}
 	}
 	return least, most
@@ -242,7 +251,7 @@ func (w *world) usedUp(m *machine) bool {
 
 // fit reports whether a machine is ready, and gives no reason to end it but those of due.
 func (w *world) fit(m *machine) bool {
-	return m.takesJobs() && m.readyAt != 0 && m.silentAt == 0 && m.endsAt == 0 && !m.retired && !w.usedUp(m) && !w.isUnwanted(m)
+	return m.takesJobs() && m.errand == inService && m.readyAt != 0 && m.silentAt == 0 && m.endsAt == 0 && !m.retired && !w.usedUp(m) && !w.isUnwanted(m)
 }
 
 // due reports whether a machine may have its turn in the budget of a rollout.
@@ -263,7 +272,7 @@ func (m *machine) drainsAfterTurn() bool {
 // room returns how many more jobs fit on a machine, whatever its health.
 func (w *world) room(m *machine) int {
 	switch {
-	case m.leaving, m.spent:
+	case m.leaving, m.spent, m.errand != inService:
 		return 0
 	case w.pool.MaxUses > 0:
 		return min(w.pool.JobsPerMachine-m.claims, w.pool.MaxUses-m.uses)
@@ -284,7 +293,7 @@ func (w *world) roomOn(is func(*machine) bool) (places int) {
 // moves reports whether a group may need a stand-in: a machine is to be replaced, a slot asks
 // for one, or the cap may keep it from asking.
 func (w *world) moves(g *group) bool {
-	replaced := func(m *machine) bool { return w.due(m) || m.leaving || !w.fit(m) && !w.usedUp(m) }
+	replaced := func(m *machine) bool { return w.due(m) || m.leaving || !w.fit(m) && !w.usedUp(m) && !m.isReserved() }
 	return g.surge() > 0 && (slices.ContainsFunc(w.machines, replaced) || w.now-w.askedAt < probeTime || w.operator.shape.MaxSpendPerHour > 0)
 }
 

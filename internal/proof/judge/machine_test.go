@@ -39,10 +39,11 @@ type image struct {
 type health string
 
 const (
-	running health = "running"
-	hung    health = "hung" // the provider says that it runs
-	dead    health = "dead" // listed as dead, and billed
-	gone    health = "gone"
+	running     health = "running"
+	hung        health = "hung" // the provider says that it runs
+	dead        health = "dead" // listed as dead, and billed
+	switchedOff health = "off"  // stopped, and listed as dead
+	gone        health = "gone"
 )
 
 type machine struct {
@@ -63,8 +64,10 @@ type machine struct {
 	work
 	shim
 	ailment
+	switches
 	standing
 	poolStanding
+	reserveStanding
 }
 
 type agent struct {
@@ -125,7 +128,7 @@ func (w *world) join(m *machine) {
 	case m.health != running || m.stopped || m.draining && w.phonesHome || m.failsToJoin:
 		return
 	case !w.reachable(m) && !w.joinsUnseen:
-		w.after(w.until[networkCut]-w.now, func() { w.join(m) })
+		w.inThisBoot(m, w.until[networkCut]-w.now, func() { w.join(m) })
 		return
 	}
 	w.logf("%v joins", m)
@@ -155,6 +158,7 @@ func (w *world) reportJoin(m *machine) {
 	switch {
 	case w.phonesHome:
 		w.phone(m)
+	case m.starts > 0: // StartMachine waits for that
 	case w.reachable(m):
 		m.heard = true
 		m.sink.Joined(m.session(), provisioning.SwactorID(m.lease))
@@ -220,7 +224,7 @@ func (w *world) setHealth(m *machine, h health) {
 // listen reports a silent agent after a minute, and again every five minutes.
 func (w *world) listen(m *machine) {
 	switch {
-	case !m.heard || m.unwatched:
+	case !m.heard || m.unwatched || m.errand != inService:
 	case m.health == dead:
 		w.report(m, provisioning.Observation{Kind: provisioning.NodeLost, Reason: "it crashed"})
 	case w.checks:

@@ -98,13 +98,15 @@ func (w *world) runScript(m *machine) {
 	if m.header == nil {
 		m.header = http.Header{"Authorization": {"Bearer " + home.Credential(m.key)}}
 	}
-	w.after(home.Interval, func() { w.runScript(m) })
+	w.inThisBoot(m, home.Interval, func() { w.runScript(m) })
 	w.phone(m)
 }
 
 // state returns what the script has to say about its agent.
 func (w *world) state(m *machine) string {
 	switch {
+	case m.isArmed(): // it no longer observes its agent
+		return "ready"
 	case m.stopped, m.draining && !w.busy(m):
 		return "ended"
 	case m.draining:
@@ -120,8 +122,11 @@ func (w *world) phone(m *machine) {
 	if m.header == nil || w.process == nil || !w.reachable(m) {
 		return
 	}
-	state := w.state(m)
+	state, switches := w.state(m), m.switchFields()
 	body := "agent=" + string(m.lease) + "&state=" + state + "&status=" + m.exitStatus
+	if w.hasReserve {
+		body += switches
+	}
 	if m.endsAt != 0 {
 		body += fmt.Sprintf("&ends=%.0f", math.Ceil((m.endsAt - w.now).Seconds()))
 		m.announced = m.announced || m.joined
@@ -132,7 +137,8 @@ func (w *world) phone(m *machine) {
 	if answer.Code != http.StatusOK {
 		w.charge(failedRequest, "%v reports %q, and gets %q", m, body, answer.Body)
 	}
-	switch order := strings.TrimSpace(answer.Body.String()); {
+	order := strings.TrimSpace(answer.Body.String())
+	switch w.obeySwitch(m, order); {
 	case state == "ended":
 		if order == "run" && m.missedAt == 0 { // the library knows of the exit
 			m.missedAt = w.uptime
@@ -146,7 +152,7 @@ func (w *world) phone(m *machine) {
 	case order == "stop":
 		w.stop(m, provisioning.CancelBootstrap)
 	}
-	if w.state(m) != state {
+	if w.state(m) != state || m.switchFields() != switches {
 		w.after(time.Second, func() { w.phone(m) })
 	}
 }
@@ -156,7 +162,10 @@ func (w *world) phone(m *machine) {
 func (w *world) startAgent(m *machine) {
 	m.started = true
 	boot := m.between(20*time.Second, 3*time.Minute)
-	w.after(boot, func() { w.join(m) })
+	if m.starts > 0 { // all is installed
+		boot /= 10
+	}
+	w.inThisBoot(m, boot, func() { w.join(m) })
 	if !w.takesEarly {
 		return
 	}

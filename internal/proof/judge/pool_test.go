@@ -6,7 +6,9 @@ package judge
 
 import (
 	"context"
+	"runtime"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -76,7 +78,7 @@ type tenant struct {
 }
 
 func (t tenant) Serve(ctx context.Context, c *provisioning.Controller) {
-	turns := &turnContext{Context: ctx, timeline: &t.caller.world.timeline, sender: "pool " + string(t.group)}
+	turns := &turnContext{Context: ctx, timeline: &t.caller.world.timeline, sender: "pool " + string(t.group), hasReserve: t.caller.world.hasReserve}
 	turns.wait()
 	t.Tenant.Serve(turns, c)
 }
@@ -104,6 +106,8 @@ type turnContext struct {
 	timeline *timeline
 	sender   string
 	hasTurn  bool
+
+	hasReserve bool
 }
 
 func (c *turnContext) Done() <-chan struct{} {
@@ -116,8 +120,17 @@ func (c *turnContext) Err() error {
 	return c.Context.Err()
 }
 
+// isBorrowed reports whether Done or Err was called by the reserve, or for a context that it derives. Those calls
+// come from other goroutines, and under a lock, with which a goroutine must not wait in a bubble.
+func isBorrowed() bool {
+	var callers [1]uintptr
+	runtime.Callers(4, callers[:]) // after itself, this function, wait, and Done or Err
+	frame, _ := runtime.CallersFrames(callers[:]).Next()
+	return strings.HasPrefix(frame.Function, "context.") || strings.Contains(frame.Function, "/internal/reserve.")
+}
+
 func (c *turnContext) wait() {
-	if c.hasTurn {
+	if c.hasTurn || c.hasReserve && isBorrowed() {
 		return
 	}
 	over := make(chan struct{})

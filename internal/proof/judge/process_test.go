@@ -23,18 +23,19 @@ import (
 )
 
 type process struct {
-	world      *world
-	controller *provisioning.Controller
-	pool       *pool.Pool         // or nil
-	scalers    []*agents.Scaler   // the first is that of the present group
-	router     *ci.Router         // or nil
-	neighbor   *pool.Pool         // or nil
-	home       *phonehome.Backend // or nil
-	hasClaims  bool               // it has taken up the jobs of the process before
-	ctx        context.Context
-	cancel     context.CancelFunc
-	nap        *nap // nil unless the loop sleeps
-	told       orders
+	world        *world
+	controller   *provisioning.Controller
+	pool         *pool.Pool         // or nil
+	scalers      []*agents.Scaler   // the first is that of the present group
+	router       *ci.Router         // or nil
+	neighbor     *pool.Pool         // or nil
+	home         *phonehome.Backend // or nil
+	hasClaims    bool               // it has taken up the jobs of the process before
+	keepsReserve bool               // its configuration has one
+	ctx          context.Context
+	cancel       context.CancelFunc
+	nap          *nap // nil unless the loop sleeps
+	told         orders
 
 	fuse     int           // records and calls until the process is killed; 0 means never
 	downtime time.Duration // after that
@@ -65,6 +66,10 @@ func (w *world) start() {
 	}
 	if w.phonesHome {
 		config.Backend = p.newHomeBackend()
+	}
+	if w.hasReserve {
+		config.Backend, p.keepsReserve = watchedStopper{config.Backend.(followingStopper), p}, w.pool.Reserve > 0
+		w.noteTakeover()
 	}
 	if w.scheduler != nil {
 		config = p.withScalers(config)

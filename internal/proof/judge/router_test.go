@@ -213,6 +213,11 @@ func (w *world) noteAllowance() {
 	if r.firstFailsAt != 0 && w.uptime-r.firstFailsAt <= recoveryTime {
 		overflow = plain
 	}
+	var refills [3]int
+	for i, g := range w.groups {
+		refills[i] = w.rentsForReserve(g)
+	}
+	plain, large, gpus = plain+refills[0], large+refills[1], gpus+refills[2]
 	r.allowances = append(slices.DeleteFunc(r.allowances, func(a allowance) bool { return !w.recent(a.at) }), allowance{at: w.uptime,
 		all: len(w.leases) + plain + large + gpus, large: len(w.groups[1].rented) + large + overflow, gpus: len(w.groups[2].rented) + gpus})
 }

@@ -190,7 +190,7 @@ func (p *process) withScalers(config provisioning.ControllerConfig) provisioning
 		config.Retry.BootstrapTimeout = 0
 	}
 	for _, id := range p.world.scaledGroups() {
-		scaler, err := agents.New(agents.Config{Group: id, System: p.systemOf(id), Max: s.Max, Warm: s.Warm,
+		scaler, err := agents.New(agents.Config{Group: id, System: p.systemOf(id), Max: s.Max, Warm: s.Warm, Reserve: s.Reserve,
 			JobsPerMachine: s.JobsPerMachine, SingleUse: s.MaxUses == 1, MaxJobTime: s.MaxJobTime, IdleTime: s.IdleTime,
 			OfflineTime: offlineTime, Interval: home.Interval})
 		require.NoError(p.world.t, err)

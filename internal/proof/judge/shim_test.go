@@ -46,7 +46,7 @@ func (w *world) reportAgent(m *machine) {
 	} else if m.draining && w.busy(m) && w.scheduler.drain != onlyLooks {
 		w.charge(killedJob, "SIGTERM ends a job on %v", m)
 	}
-	if w.over || m.health != running || m.stopped || m.draining && !w.busy(m) {
+	if w.over || m.health != running || !m.joined || m.stopped || m.draining && !w.busy(m) {
 		return
 	}
 	m.reports++
@@ -107,6 +107,7 @@ func (w *world) obey(m *machine, answer string, lost bool) time.Duration {
 	}
 	order, lost := parts[1], lost || w.suffers(systemLosesAnswers) && w.random.IntN(2) == 0
 	if order == "run" {
+		w.judgeHandout(m)
 		if m.secrets++; m.secrets > 1 {
 			w.charge(secondSecret, "%v gets its variables again", m)
 		}

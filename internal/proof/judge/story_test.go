@@ -50,6 +50,7 @@ type setting struct {
 	scheduler    *schedulerSetting         // nil unless a job system assigns the jobs, and a scaler stands for the pool
 	router       *routerSetting            // nil unless several groups share that job system
 	pool         *poolSetting              // nil unless a pool sizes the group
+	hasReserve   bool                      // at first; the poolSetting has its present size
 	paced        bool                      // the queue is always full, and the finished jobs are counted
 	neighborName provisioning.NodeGroupID  // of a second pool under the same cap, or empty
 }

@@ -208,6 +208,7 @@ func (c systemClient) Survey(ctx context.Context) (survey agents.Survey, err err
 		if c.onSurvey != nil {
 			c.onSurvey()
 		}
+		c.noteReserves()
 		s := &c.system
 		if survey = c.takeSurvey(); !c.scheduler.lags {
 			return nil
@@ -230,6 +231,7 @@ func (c systemClient) Survey(ctx context.Context) (survey agents.Survey, err err
 
 func (c systemClient) Enroll(ctx context.Context, name string) (map[string]string, error) {
 	return nil, c.call(ctx, name, func() error {
+		c.judgeEnroll(name)
 		if c.system.registrations[name] != nil {
 			c.charge(secondSecret, "%s is enrolled, but is registered already", name)
 		}

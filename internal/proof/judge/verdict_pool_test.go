@@ -122,7 +122,7 @@ func (w *world) judgePoolLeaving(m *machine) {
 	m.uselessFor, m.relieved = 0, m.claims > 0 && w.due(m)
 	w.noteTrial(m)
 	switch silentFor := w.now - m.silentAt; {
-	case !m.takesJobs(), m.readyAt == 0, m.endsAt != 0, m.retired, w.usedUp(m), m.standIn:
+	case !m.takesJobs(), m.readyAt == 0, m.endsAt != 0, m.retired, w.usedUp(m), m.standIn, m.mayBeLost:
 	case m.uses == 0 && w.recent(m.readyAt) && m.silentAt == 0: // it may have been released while it booted
 	case m.resized && w.recent(w.resizedAt):
 	case m.silentAt != 0 && silentFor >= tolerance:
@@ -186,12 +186,13 @@ func (w *world) judgeTurn(m *machine) {
 // those that it has, and end with its warm machines on the desired image, if that is good.
 func (w *world) poolUnrest(g *group) offence {
 	wanted, _ := w.wanted()
-	exact := func(m *machine) bool { return w.fit(m) && m.image == g.image }
+	exact := func(m *machine) bool { return (w.fit(m) || m.isReserved()) && m.image == g.image }
 	switch {
 	case len(w.jobs.open) > 0:
 		return notConverged
 	case g.image.flaw == refused, !w.hasGoodFallback(): // it never halts, or a halt does not help
-	case w.now-g.changedAt < restTime, w.roomOn(w.fit) < wanted && len(w.machines) < w.pool.Max, g.image.flaw == sound && g.count(exact) < len(w.machines):
+	case w.now-g.changedAt < restTime, w.roomOn(w.fit) < wanted && len(w.machines) < w.pool.Max, g.image.flaw == sound && g.count(exact) < g.count((*machine).isBilled),
+		!w.reserveRests(g):
 		return notConverged
 	}
 	return ""

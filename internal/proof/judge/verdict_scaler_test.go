@@ -236,7 +236,7 @@ func (w *world) judgeAgentBill(m *machine) {
 	case m.lingers && !w.scheduler.probes && !slices.ContainsFunc(w.machines, w.isConnected) &&
 		(w.waitingJobs() == 0 || slices.ContainsFunc(w.machines, w.boots) || getsNoMachine):
 		needed = true // the list may be wrong, and either no job waits or only a new agent can settle that
-	case m.readyAt == 0, m.claims > 0, m.silentAt != 0:
+	case m.readyAt == 0, m.claims > 0, m.silentAt != 0, m.errand != inService:
 	case w.awaitsName(m), w.doubtLacksAgent():
 		needed = true
 	case w.system.doubted && !m.image.flaw.connects(): // to the scaler, the lie goes on

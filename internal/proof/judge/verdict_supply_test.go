@@ -86,6 +86,9 @@ func (w *world) limitsAllowRent(emptySlots int) bool {
 	}
 	for _, m := range w.held {
 		isDead := m.readyAt != 0 && !m.takesJobs() && m.silentAt != 0 && w.now-m.silentAt > tolerance+g.keepTime()
+		if m.errand == inReserve && m.isReserved() && m.group == g { // it has to start, or to make room
+			continue
+		}
 		if !isDead || m.claims > 0 || m.standIn || g.floats() || m.group != g { // or it has to make room
 			taken, spend = taken+1, spend+m.price
 		}
@@ -186,6 +189,8 @@ func (w *world) purpose(m *machine) (needed bool, stay time.Duration) {
 	switch {
 	case m.claims > 0:
 		return true, 0
+	case m.errand != inService:
+		return w.purposeInReserve(m)
 	case m.readyAt == 0 && m.silentAt != 0:
 		return false, w.pool.retry.BootstrapTimeout + w.cancelTime() + overdueTime + g.keepTime()
 	case m.leaving && m.silentAt != 0:

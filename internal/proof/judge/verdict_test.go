@@ -67,6 +67,7 @@ type group struct {
 	ages      bool                        // it has had a maximum age
 	overdrawn bool                        // the library took it below its budget, and it has not recovered
 
+	reserveLedger
 	withoutTurn   time.Duration // since its last rent, it has needed another for so long
 	lacksFallback bool          // it has been removed or renamed
 	farewell      farewell      // empty unless this is the old name of a group
@@ -210,6 +211,10 @@ func (w *world) judgeLeaving(m *machine) {
 		m.missedAt = w.uptime
 	}
 	if w.isNeighbor(m) {
+		return
+	}
+	if m.errand != inService {
+		w.judgeReservedLeaving(m)
 		return
 	}
 	if w.scheduler != nil {

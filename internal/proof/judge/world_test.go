@@ -47,6 +47,7 @@ type world struct {
 	spoilsBoot bool // the next machine never boots
 	jobs       jobs
 	ledger
+	switchboard
 	system   jobSystem
 	routed   routedLedger
 	neighbor *neighbor // or nil
@@ -152,7 +153,7 @@ func (w *world) everyMinute() {
 	}
 	w.operate()
 	for _, m := range w.machines {
-		if !w.reachable(m) {
+		if !w.reachable(m) && m.errand == inService {
 			w.noteBadLuck(m)
 		}
 		w.noteSilence(m)
@@ -170,6 +171,7 @@ func (w *world) everyMinute() {
 		w.attendAll()
 		w.countCosts()
 		w.noteSurvivors()
+		w.judgeReserveMinute()
 		if w.neighbor != nil {
 			w.judgeTurns()
 		}
@@ -207,6 +209,7 @@ func (w *world) converge() {
 func (w *world) tearDown() {
 	w.awaitUnguardedJobs()
 	w.logf("== teardown")
+	w.verdict.seen[tornDownStopped] += len(w.stoppedMachines())
 	w.operator.tearsDown, w.jobs.stopped = true, true
 	for end := max(w.now, slices.Max(w.until[:])) + teardownTime; w.now < end && !w.operator.tornDown; {
 		w.run(time.Minute)
