@@ -76,10 +76,12 @@ func (w *world) powerOn(m *machine) {
 	wakes := m.isArmed() || !w.phonesHome
 	m.health, m.arm, m.confirm = running, "", ""
 	m.starts++
+	m.ranUnasked = m.ranUnasked || m.errand != toStart
 	switch delay := m.between(5*time.Second, 25*time.Second); {
 	case !wakes:
-		w.charge(unarmedStop, "%v has no script for this boot", m)
-		m.health = hung
+		if m.health = hung; !m.ranUnasked { // or that boot has used up its script
+			w.charge(unarmedStop, "%v has no script for this boot", m)
+		}
 	case w.during(failingWakes):
 		w.verdict.seen[failedWaking]++
 		m.health = hung

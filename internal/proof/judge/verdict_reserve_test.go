@@ -328,7 +328,7 @@ func (w *world) judgeReserveMinute() {
 	acts := w.serves() && w.systemWorks() && w.mayCallProvider()
 	for _, m := range w.machines {
 		runs := m.errand == inReserve && m.health != switchedOff && m.health != dead
-		if m.ranUnasked = m.ranUnasked || runs; lasts(&m.ranFor, acts && runs && !m.leaving, settleTime+reactionTime) {
+		if lasts(&m.ranFor, acts && runs && !m.leaving, settleTime+reactionTime) {
 			w.charge(unnoticedRunner, "%v has run for %v", m, m.ranFor)
 		}
 		if m.stops > 0 && m.image.flaw != sound && !m.leaving && w.now-m.bootedAt >= provingTime-time.Minute {
