@@ -59,7 +59,7 @@ type reserveStanding struct {
 	woke       bool          // StartMachine has succeeded, and the new address is still unknown
 	unstored   errand        // it had this errand until the last answer, which a crash may make the library forget
 	answerAt   time.Duration // of that answer, in uptime
-	mayBeLost  bool          // a process may have ended in its stop (R2)
+	mayBeLost  bool          // its stop or start is overdue, or a process may have ended in its stop (R2)
 	refusedAt  time.Duration // when its start last found no capacity
 	ranFor     time.Duration // although it is in the reserve
 	ranUnasked bool
@@ -102,7 +102,7 @@ func (w *world) setErrand(m *machine, next errand) {
 // noteErrand is called before each StopMachine and StartMachine.
 func (w *world) noteErrand(ctx context.Context, m *machine, what errand) {
 	g := m.group
-	if m.errand == what || m.leaving {
+	if m.errand == what || m.errand == abandoned || m.leaving {
 		return
 	}
 	w.noteReserves()
@@ -117,8 +117,8 @@ func (w *world) noteErrand(ctx context.Context, m *machine, what errand) {
 	this := m.errands
 	deadline, _ := ctx.Deadline()
 	w.after(min(time.Until(deadline), switchLimit), func() {
-		if m.errands == this && !m.leaving {
-			w.noteFailedErrand(m)
+		if m.errands == this && !m.leaving { // unless a call that is under way still succeeds
+			m.mayBeLost, g.total, g.lastAt = true, g.total+1, w.uptime
 		}
 	})
 }
@@ -281,7 +281,6 @@ func (w *world) judgeReservedLeaving(m *machine) {
 		w.verdict.seen[noticedRunner]++
 	case m.errand == abandoned, m.mayBeLost, m.health == gone, m.health == dead, m.endsAt != 0, m.retired, m.standIn, m.wasUnwanted:
 	case m.resized && w.recent(w.resizedAt), m.silentAt != 0, w.recent(g.surplusAt):
-	case m.errand == toStart && w.now-m.idleAt >= w.pool.IdleTime && w.waitingJobs() == 0: // it is a spare machine like any other
 	case w.lacksRoomRecently(m) && w.recent(g.lackedAt): // it makes room for a machine that can be had
 	case m.dear, g.ages && w.now-m.createdAt >= maxAge*9/10, g.floats() && w.moves(g):
 	case m.image == g.image:
