@@ -29,7 +29,7 @@ DISTTAGS  ?= all
 # which checks the invariants in pass_audit.go after each pass. Benchmarks, tests of memory and
 # the exhaustive search are in other packages, because the audit would distort them.
 AUDITED := ./internal/blackbox ./internal/capacity ./internal/leaving ./internal/scenario ./internal/trace ./internal/trouble \
-           ./internal/proof/crash ./internal/proof/judge ./pool ./agents
+           ./internal/proof/crash ./internal/proof/judge ./pool ./agents ./internal/reserve
 # The shell files that make lint checks.
 SHELLCHECKED := $(wildcard phonehome/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh contrib/github/start.sh agents/gitea/start.sh \
                 $(wildcard internal/jobsystems/testdata/bin/* internal/jobsystems/testdata/image/*) internal/tools/tidy.sh cmd/provisiond/demo.sh
@@ -181,8 +181,8 @@ bench-capacity: ## replay spot markets against a Controller (TRACES=directory of
 	$(GO) test ./internal/bench/capacity -run TestTable -count 1 -v -timeout 0 -measure -traces "$(abspath $(TRACES))"
 
 .PHONY: bench-pool
-bench-pool: ## measure the waits, cost and CPU time of a pool (TRACES=directory of CSV files; default: invented jobs)
-	$(GO) test ./pool -run TestMeasure -count 1 -v -timeout 0 -measure -traces "$(abspath $(TRACES))"
+bench-pool: ## measure the waits, cost and CPU time of a pool, a scaler and a reserve (TRACES=directory of CSV files; default: invented jobs)
+	$(GO) test ./pool ./internal/reserve -run TestMeasure -count 1 -v -timeout 0 -measure -traces "$(abspath $(TRACES))"
 
 .PHONY: bench-replicas
 bench-replicas: ## measure three replicas over etcd: takeovers, commits and memory

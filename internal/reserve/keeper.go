@@ -127,8 +127,6 @@ const attachWait = 5 * time.Second
 // current returns the term of the controller that runs. Nobody knows which machines are stopped before
 // that has read the memos, because another process may have had the run since the last term.
 func (k *Keeper) current(ctx context.Context) (*Term, error) {
-	ctx, cancel := context.WithTimeout(ctx, attachWait)
-	defer cancel()
 	for {
 		k.mu.Lock()
 		t, attached := k.term, k.attached
@@ -138,8 +136,10 @@ func (k *Keeper) current(ctx context.Context) (*Term, error) {
 		}
 		select {
 		case <-attached:
+			continue
 		case <-ctx.Done():
-			return nil, provisioning.NotStarted(fmt.Errorf("reserve: the pool or scaler of group %q does not serve, so its stopped machines are unknown", k.group))
+		case <-time.After(attachWait):
 		}
+		return nil, provisioning.NotStarted(fmt.Errorf("reserve: the pool or scaler of group %q does not serve, so its stopped machines are unknown", k.group))
 	}
 }

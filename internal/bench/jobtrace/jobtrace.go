@@ -1,0 +1,88 @@
+// Package jobtrace reads the traces of jobs that the benchmarks of pools and scalers replay.
+package jobtrace
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/swactor/provisioning/internal/sizing"
+)
+
+// Usage describes the argument of [Load], for a flag.
+const Usage = "a directory or a pattern of CSV files with a header and the columns arrival_s,duration_s"
+
+// Job arrives at some time after the start of its trace.
+type Job struct{ At, Took time.Duration }
+
+// Trace has jobs in the order of their arrival.
+type Trace struct {
+	Name string
+	Jobs []Job
+}
+
+// Load reads the files in a directory, or those that match a pattern. For "" it returns one invented trace.
+func Load(pattern string) (traces []Trace, err error) {
+	if pattern == "" {
+		return []Trace{{"invented arrivals", invent()}}, nil
+	}
+	if info, err := os.Stat(pattern); err == nil && info.IsDir() {
+		pattern = filepath.Join(pattern, "*.csv")
+	}
+	files, err := filepath.Glob(pattern)
+	if err != nil {
+		return nil, err
+	}
+	if len(files) == 0 {
+		return nil, fmt.Errorf("no file matches %s", pattern)
+	}
+	for _, file := range files {
+		jobs, err := read(file)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", file, err)
+		}
+		traces = append(traces, Trace{filepath.Base(file), jobs})
+	}
+	return traces, nil
+}
+
+// read takes times with fractions too.
+func read(file string) (jobs []Job, err error) {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
+	if len(lines) < 2 {
+		return nil, errors.New("it has no jobs")
+	}
+	seconds := func(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }
+	for _, line := range lines[1:] {
+		var at, took float64
+		if _, err := fmt.Sscanf(line, "%f,%f", &at, &took); err != nil {
+			return nil, fmt.Errorf("%q: %w", line, err)
+		}
+		if !(at >= 0 && took >= 0 && at+took < sizing.LongestJob.Seconds()) {
+			return nil, fmt.Errorf("%q is not within a year of the start", line)
+		}
+		jobs = append(jobs, Job{seconds(at), seconds(took)})
+	}
+	slices.SortStableFunc(jobs, func(a, b Job) int { return cmp.Compare(a.At, b.At) })
+	return jobs, nil
+}
+
+// invent returns a week of Poisson arrivals with log-normal durations.
+func invent() (jobs []Job) {
+	r := rand.New(rand.NewPCG(1, 1))
+	for at := time.Duration(0); at < 7*24*time.Hour; at += time.Duration(450*r.ExpFloat64()) * time.Second {
+		jobs = append(jobs, Job{at, min(time.Duration(1+1000*math.Exp(1.2*r.NormFloat64()))*time.Second, 5*time.Hour)})
+	}
+	return jobs
+}
