@@ -47,6 +47,7 @@ type switching struct {
 	stopsBoot bootNumber // the boot that this stop ends; 0 until the machine has reported
 	challenge string     // the word for the order confirm, while a start is wanted
 	confirmed bootNumber // the last boot that has repeated a challenge
+	stoppable bool       // by the provider; Follow sets it
 }
 
 var errNoSwitcher = errors.New("phonehome: the provider cannot stop machines")
@@ -54,6 +55,9 @@ var errNoSwitcher = errors.New("phonehome: the provider cannot stop machines")
 // isAsleep reports whether a machine is known to be between its arming and the end of its next start.
 // Its silence means nothing then, and the sink hears nothing about it.
 func (n *node) isAsleep() bool { return n.last.arm == armed || n.challenge != "" }
+
+// mayBeStopped is also true for a machine that an earlier process could have stopped, until it reports.
+func (n *node) mayBeStopped() bool { return n.isAsleep() || n.stoppable && n.last.state == unheard }
 
 // isAwake reports whether this process has proof that the agent is ready in the present boot.
 func (n *node) isAwake() bool {
@@ -123,6 +127,10 @@ func (b *Backend) ValidateStop(group provisioning.NodeGroupSpec) []provisioning.
 		return provider.ValidateSwitch(group)
 	}
 	return []provisioning.ShapeFault{{Field: "provider", Problem: "cannot stop machines"}}
+}
+
+func (b *Backend) canStop(spec provisioning.LogicalNodeSpec) bool {
+	return len(b.ValidateStop(provisioning.NodeGroupSpec{GroupID: spec.GroupID, Provider: spec.Provider, Shape: spec.Shape, Boot: spec.Boot})) == 0
 }
 
 // StopMachine arms a ready machine for its next boot, and then has the provider stop it. It does not wait:

@@ -2,6 +2,7 @@ package phonehome
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"strings"
 	"sync"
@@ -42,6 +43,25 @@ func (s *switchboard) SwitchOn(context.Context, p.FollowRequest) error {
 	defer s.mu.Unlock()
 	s.ons++
 	return s.startErr
+}
+
+// doomsayer is a Notifier that takes a second, and says that every machine ends now.
+type doomsayer struct {
+	*switchboard
+	asked [][]p.ProviderLeaseID // in each call
+}
+
+func (s *doomsayer) LeaseEnds(_ context.Context, attempts []Attempt) (map[p.ProviderLeaseID]time.Time, error) {
+	ends := make(map[p.ProviderLeaseID]time.Time)
+	var leases []p.ProviderLeaseID
+	for _, a := range attempts {
+		ends[a.Lease], leases = time.Now(), append(leases, a.Lease)
+	}
+	time.Sleep(time.Second)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.asked = append(s.asked, leases)
+	return ends, nil
 }
 
 // switched is a process that stops and starts the machine of key. It needs a synctest bubble.
@@ -275,4 +295,44 @@ func TestOnlyASwitcherCanStop(t *testing.T) {
 	s := newSwitched(t)
 	require.Empty(t, s.ValidateStop(p.NodeGroupSpec{}))
 	require.Len(t, s.ValidateStop(p.NodeGroupSpec{Shape: p.NodeShape{Interruptible: true}}), 1)
+}
+
+func TestNoNoticeEndsAStoppedMachine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSwitched(t)
+		notifier := &doomsayer{switchboard: s.provider}
+		s.Backend.provider = notifier
+		s.follow()
+		spot := p.FollowRequest{Key: p.ExternalKey{Run: "r", Node: "w-1", Attempt: 1}, Lease: "spot", Spec: p.LogicalNodeSpec{Shape: p.NodeShape{Interruptible: true}}}
+		require.NoError(t, s.Follow(t.Context(), spot))
+		poll := func() {
+			send(s, request(config.Credential(spot.Key), "agent=s&state=ready"))
+			time.Sleep(noticeInterval)
+		}
+		poll() // an earlier process may have stopped it
+		s.report("ready&boot=1")
+		time.Sleep(noticeInterval)
+		s.stopIn(1) // during a call
+		time.Sleep(noticeInterval)
+		poll()
+		require.Equal(t, [][]p.ProviderLeaseID{{"spot"}, {"spot"}, {"lease", "spot"}, {"spot"}}, notifier.asked)
+		require.Empty(t, s.told)
+
+		result := s.start()
+		s.confirm(2)
+		require.NoError(t, <-result)
+		time.Sleep(noticeInterval)
+		poll()
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		require.Equal(t, []p.ObservationKind{p.LeaseEnds}, s.told)
+	})
+}
+
+// A create must send the same script as one that an earlier release has sent (B2). The digest is that
+// of 8c8cad2, so every test of the script is also one of that release's loader with today's loop.
+func TestTheScriptOfTheUserDataStaysTheSame(t *testing.T) {
+	script := config.Script(p.CreateLeaseRequest{Key: key, Spec: p.LogicalNodeSpec{Boot: p.BootSpec{
+		StartSwactorCommand: "agent", Args: []string{"it's"}, Env: map[string]string{"HTTPS_PROXY": "p", "A": "b"}}}})
+	require.Equal(t, "c1b6874638e6de30596d6ea9f018d0bace2b8e60ad55ed067f1960f50d0b0b0b", fmt.Sprintf("%x", sha256.Sum256([]byte(script))))
 }

@@ -1,5 +1,5 @@
 # shellcheck shell=sh disable=SC2154,SC2034
-# This part starts the agent. It uses the variables of loader.sh and processes.sh.
+# This part starts the agent. It uses the variables of loader.sh, processes.sh and loop.sh.
 #
 # A keeper is the parent of the agent. It writes the exit status to the file .status. The agent's
 # process writes its ID to .pid. Both files are filled with blanks first and then written in place,
@@ -87,7 +87,7 @@ start_agent() {
 	(umask 077 && printf '%10s\n' '' >.pid && printf '%10s\n' '' >.status && touch log.1) || return "$cannot_write"
 	share_directory || return "$cannot_write"
 	detach keep_agent
-	until read_number .pid || read_number .status; do sleep "$step"; done
+	until read_number .pid || read_number .status; do sleep "$pause"; done
 	if read_number .pid; then
 		first=$number sessions=$number
 	fi

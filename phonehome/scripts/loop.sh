@@ -68,6 +68,7 @@ send_report() {
 	[ -z "$ends" ] || report="$report&ends=$((ends - $(date +%s)))"
 	report="$report&log=${log_size##* }&boot=$boot${arm:+&arm=$arm}${confirm:+&confirm=$confirm}"
 	post -d "$report" || return
+	[ -z "$confirm" ] || hurried=$max_hurried
 	[ "$answer" = log ] || return 0
 	send_log
 	post -d "$report"
@@ -116,18 +117,17 @@ cut_log() {
 }
 
 # choose_pause sets $pause to a tenth of the time until the next report. A job waits for a machine
-# that wakes, and the network may not be up yet. So for a minute, or until its agent is ready, such a
-# machine reports at least once a second.
+# that wakes, and the network may not be up yet. So for a minute, or until the service has its
+# confirmation, such a machine reports at least once a second.
 choose_pause() {
 	pause=$step
-	if [ "$boot" -gt 1 ] && [ "$state" = starting ] && [ $((hurried += 1)) -le "$max_hurried" ]; then
+	if [ "$boot" -gt 1 ] && [ $((hurried += 1)) -le "$max_hurried" ]; then
 		case $interval in 0.*) ;; *) pause=0.1 ;; esac
 	fi
 }
 
 # await_change NEWS returns after an interval, or earlier once there is other news.
 await_change() {
-	choose_pause
 	for _ in 1 2 3 4 5 6 7 8 9 10; do
 		[ "$state$waits$ends$arm$confirm" = "$1" ] || return
 		sleep "$pause"
@@ -138,6 +138,7 @@ await_change() {
 observe
 while :; do
 	news=$state$waits$ends$arm$confirm
+	choose_pause
 	cut_log
 	send_report && obey "$answer"
 	case $started:$state in
