@@ -1,5 +1,5 @@
-# Boots the machine $1 with the address $2, and again after each reboot. The input is its
-# user data, or its startup script if $3 says so. This script has its own mounts and cgroup.
+# Boots the machine $1 with the address $2, and again after each reboot or start. The input is
+# its user data, or its startup script if $3 says so. This script has its own mounts and cgroup.
 set -eu
 mount -t tmpfs tmpfs /run
 mkdir /run/disk /run/root
@@ -26,8 +26,12 @@ rm -rf var/log/journal # the journal stays in memory
 mount -t sysfs sysfs /sys
 mount -t cgroup2 cgroup2 /sys/fs/cgroup
 
-rebooted=133 status=133 boot=0
-while [ "$status" = "$rebooted" ]; do
+shut_down=0 rebooted=133 status=133 boot=0
+while [ "$status" = "$rebooted" ] || [ "$status" = "$shut_down" ]; do
+	if [ "$status" = "$shut_down" ]; then
+		mkdir /sys/fs/cgroup/off # the test sees this directory too, and removes it for a start
+		while [ -d /sys/fs/cgroup/off ]; do sleep 0.1; done
+	fi
 	status=0 boot=$((boot + 1))
 	mkdir /sys/fs/cgroup/$boot
 	echo $$ >/sys/fs/cgroup/$boot/cgroup.procs

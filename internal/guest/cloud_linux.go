@@ -13,7 +13,7 @@ import (
 	"github.com/swactor/provisioning"
 )
 
-// Cloud has the four methods of a provider. Set T and UserData.
+// Cloud has the four methods of a provider, and is a phonehome.Switcher. Set T and UserData.
 type Cloud struct {
 	T        *testing.T
 	UserData func(provisioning.CreateLeaseRequest) (string, error)

@@ -20,6 +20,7 @@ import (
 type oneNode struct {
 	*provisioning.Controller
 	cloud   *guest.Cloud
+	backend *phonehome.Backend
 	machine *guest.Machine
 	failure atomic.Value // of the first attempt
 }
@@ -28,7 +29,7 @@ type oneNode struct {
 func bootOne(t *testing.T, userData string, boot provisioning.BootSpec) *oneNode {
 	t.Parallel()
 	cloud, backend := serve(t, http.NewServeMux(), userData)
-	n := &oneNode{cloud: cloud}
+	n := &oneNode{cloud: cloud, backend: backend}
 	var err error
 	n.Controller, err = provisioning.NewController(provisioning.ControllerConfig{Backend: backend,
 		Retry: provisioning.RetryPolicy{MaxDelay: 2 * time.Second},
