@@ -5,8 +5,8 @@
 //
 // A machine that is never enrolled cannot show that its agent works. So it is stopped only if another agent
 // with the same image and command has connected, and then it counts as proven too. If none has, one machine is
-// enrolled for that purpose, and the others wait for the result. Otherwise a rollout would never see the reserve
-// as up, or would replace it by machines whose agents cannot connect.
+// enrolled for that purpose, and the others wait up to OfflineTime for the result. Otherwise a rollout would never see
+// the reserve as up, or would replace it by machines whose agents cannot connect.
 
 package agents
 
@@ -101,7 +101,9 @@ func (t *term) admit(plan *sizing.Plan) {
 		}
 	}
 	for _, index := range aside {
-		if m := t.undecided[index]; m.stage == enrolling && !t.proven[m.power.spec] && !t.isTried(m.power.spec) {
+		m := t.undecided[index]
+		outwaited := t.clock.Sub(m.node.readyAt) >= t.config.OfflineTime // or a bad image would be tried on one machine after the other
+		if m.stage == enrolling && !t.proven[m.power.spec] && (outwaited || !t.isTried(m.power.spec)) {
 			t.admitSlot(index)
 		}
 	}
