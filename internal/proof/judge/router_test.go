@@ -205,7 +205,8 @@ func (w *world) heldBy(g *group) int {
 // noteAllowance is called at each survey, because only a survey gives a scaler a reason to rent.
 func (w *world) noteAllowance() {
 	r, first := &w.routed, w.groups[0]
-	plain, large, gpus := w.unserved(func(*machine) bool { return true })
+	// With a reserve, a new machine of the second group is not meant for plain jobs.
+	plain, large, gpus := w.unserved(func(m *machine) bool { return !w.hasReserve || m.group != w.groups[1] || m.connectedAt != 0 })
 	if w.isSoldOut("w") || w.during(soldOut) || w.during(atQuota) || w.heldBy(first)+plain > w.pool.Max {
 		r.firstFailsAt = w.uptime
 	}

@@ -208,9 +208,14 @@ func (w *world) noteReserves() {
 		return
 	}
 	w.largestReserve = max(w.largestReserve, w.pool.Reserve)
+	if w.router != nil {
+		w.noteAllowance() // a gap in a reserve needs no survey
+	}
 	_, wanted := w.wanted()
 	for _, g := range slices.Concat(w.groups, w.renamed) {
-		works := func(m *machine) bool { return m.group == g && w.fit(m) && (w.scheduler == nil || w.freePlaces(m) > 0) }
+		works := func(m *machine) bool { // a scaler knows the places of an agent only if its survey and its probe agree
+			return m.group == g && w.fit(m) && (w.scheduler == nil || w.freePlaces(m) > 0 && m.claims == 0)
+		}
 		if w.waitingJobs() > 0 || w.roomOn(works) < wanted || w.system.doubted || !w.systemWorks() {
 			g.lackedAt = w.uptime
 		}

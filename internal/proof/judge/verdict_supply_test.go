@@ -86,7 +86,7 @@ func (w *world) limitsAllowRent(emptySlots int) bool {
 	}
 	for _, m := range w.held {
 		isDead := m.readyAt != 0 && !m.takesJobs() && m.silentAt != 0 && w.now-m.silentAt > tolerance+g.keepTime()
-		if m.errand == inReserve && m.isReserved() && m.group == g { // it has to start, or to make room
+		if m.errand == inReserve && m.isReserved() && m.group == g && w.refusedSlots() == 0 { // it has to start, or to make room
 			continue
 		}
 		if !isDead || m.claims > 0 || m.standIn || g.floats() || m.group != g { // or it has to make room
@@ -202,7 +202,7 @@ func (w *world) purpose(m *machine) (needed bool, stay time.Duration) {
 	case m.silentAt != 0:
 		down := func(m *machine) bool { return m.silentAt != 0 && (m.health != gone || w.now-m.goneAt < outageTime) }
 		if m.inOutage = m.inOutage || g.count(down) > 1; m.inOutage { // a successor would probably fare no better
-			return !m.standIn && (w.roomOn(w.fit) < wanted || w.rentsForReserve(g) > 0), tolerance + withdrawalTime + outageTime
+			return !m.standIn && w.roomOn(w.fit) < wanted, tolerance + withdrawalTime + outageTime
 		}
 		return false, tolerance + withdrawalTime
 	case !w.fit(m):
