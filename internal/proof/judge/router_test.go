@@ -210,7 +210,7 @@ func (w *world) noteAllowance() {
 	if w.isSoldOut("w") || w.during(soldOut) || w.during(atQuota) || w.heldBy(first)+plain > w.pool.Max {
 		r.firstFailsAt = w.uptime
 	}
-	overflow := 0
+	overflow := min(plain, w.groups[1].count((*machine).isReserved)) // a start is quicker than a rent in the first group
 	if r.firstFailsAt != 0 && w.uptime-r.firstFailsAt <= recoveryTime {
 		overflow = plain
 	}

@@ -186,12 +186,13 @@ func (w *world) judgeTurn(m *machine) {
 // those that it has, and end with its warm machines on the desired image, if that is good.
 func (w *world) poolUnrest(g *group) offence {
 	wanted, _ := w.wanted()
-	exact := func(m *machine) bool { return (w.fit(m) || m.isReserved()) && m.image == g.image }
+	isExact := func(m *machine) bool { return m.group == g && (w.fit(m) || m.isReserved()) && m.image == g.image }
+	isOdd := func(m *machine) bool { return !isExact(m) && (m.group == g || !m.isReserved()) }
 	switch {
 	case len(w.jobs.open) > 0:
 		return notConverged
 	case g.image.flaw == refused, !w.hasGoodFallback(): // it never halts, or a halt does not help
-	case w.now-g.changedAt < restTime, w.roomOn(w.fit) < wanted && len(w.machines) < w.pool.Max, g.image.flaw == sound && g.count(exact) < g.count((*machine).isBilled),
+	case w.now-g.changedAt < restTime, w.roomOn(w.fit) < wanted && len(w.machines) < w.pool.Max, g.image.flaw == sound && slices.ContainsFunc(w.machines, isOdd),
 		!w.reserveRests(g):
 		return notConverged
 	}

@@ -72,6 +72,7 @@ type reserveStanding struct {
 type reserveLedger struct {
 	failures
 	lackedAt  time.Duration // in uptime; when the running machines last lacked a place
+	crowdedAt time.Duration // in uptime; when Max or a cap last left too little room for the waiting jobs
 	surplusAt time.Duration // in uptime; when the reserve was last too large
 	passedFor time.Duration // jobs have waited beside a stopped machine
 	shortFor  time.Duration // the reserve has lacked a machine that could be had
@@ -219,6 +220,10 @@ func (w *world) noteReserves() {
 		if w.waitingJobs() > 0 || w.roomOn(works) < wanted || w.system.doubted || !w.systemWorks() {
 			g.lackedAt = w.uptime
 		}
+		machines := (w.waitingJobs() + w.pool.places() - 1) / w.pool.places()
+		if machines > 0 && (w.heldBy(g)+len(w.doubts)+machines > w.pool.Max || w.operator.shape.MaxSpendPerHour > 0) {
+			g.crowdedAt = w.uptime
+		}
 		if least, _ := w.wantedReserve(g); g.count((*machine).isReserved) > least {
 			g.surplusAt = w.uptime
 		}
@@ -286,7 +291,7 @@ func (w *world) judgeReservedLeaving(m *machine) {
 		w.verdict.seen[noticedRunner]++
 	case m.errand == abandoned, m.mayBeLost, m.health == gone, m.health == dead, m.endsAt != 0, m.retired, m.standIn, m.wasUnwanted:
 	case m.resized && w.recent(w.resizedAt), m.silentAt != 0, w.recent(g.surplusAt):
-	case w.lacksRoomRecently(m) && w.recent(g.lackedAt): // it makes room for a machine that can be had
+	case w.wasSoldOut(m) && w.recent(g.crowdedAt): // it makes room for a machine that can be had
 	case m.dear, g.ages && w.now-m.createdAt >= maxAge*9/10, g.floats() && w.moves(g):
 	case m.image == g.image:
 		w.charge(spoiledReserve, "%v is %q, and is as desired", m, m.errand)
@@ -297,8 +302,8 @@ func (w *world) judgeReservedLeaving(m *machine) {
 	}
 }
 
-// lacksRoomRecently reports whether a start in the zone of a machine has just been refused.
-func (w *world) lacksRoomRecently(m *machine) bool {
+// wasSoldOut reports whether a start in the zone of a machine has just been refused.
+func (w *world) wasSoldOut(m *machine) bool {
 	return slices.ContainsFunc(m.group.rented, func(other *machine) bool {
 		return other.zone == m.zone && other.refusedAt != 0 && w.now-other.refusedAt < 2*reactionTime
 	})
@@ -331,7 +336,7 @@ func (w *world) judgeReserveMinute() {
 	w.noteReserves()
 	acts := w.serves() && w.systemWorks() && w.mayCallProvider()
 	for _, m := range w.machines {
-		runs := m.errand == inReserve && m.health != switchedOff && m.health != dead
+		runs := m.errand == inReserve && m.health != switchedOff && m.health != dead && !m.group.hasLostScaler() // nobody knows its memo then
 		if lasts(&m.ranFor, acts && runs && !m.leaving, settleTime+reactionTime) {
 			w.charge(unnoticedRunner, "%v has run for %v", m, m.ranFor)
 		}

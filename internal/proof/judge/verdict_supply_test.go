@@ -84,16 +84,18 @@ func (w *world) limitsAllowRent(emptySlots int) bool {
 	for _, price := range w.doubts {
 		spend += price
 	}
+	hasSpot := !w.lacks("b") || !w.lacks("a") && !w.during(silentZone)
 	for _, m := range w.held {
 		isDead := m.readyAt != 0 && !m.takesJobs() && m.silentAt != 0 && w.now-m.silentAt > tolerance+g.keepTime()
-		if m.errand == inReserve && m.isReserved() && m.group == g && w.refusedSlots() == 0 { // it has to start, or to make room
+		// A stopped machine has to start, or to make room. It stays while creates are refused too.
+		if m.errand == inReserve && m.isReserved() && m.group == g && w.refusedSlots() == 0 && (hasSpot || w.pool.spendCap == 0) {
 			continue
 		}
 		if !isDead || m.claims > 0 || m.standIn || g.floats() || m.group != g { // or it has to make room
 			taken, spend = taken+1, spend+m.price
 		}
 	}
-	if !w.lacks("b") || !w.lacks("a") && !w.during(silentZone) {
+	if hasSpot {
 		spend += spotPrice
 	} else {
 		spend += onDemandPrice
