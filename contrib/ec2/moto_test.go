@@ -134,6 +134,7 @@ func TestMoto(t *testing.T) {
 	t.Run("shape", m.testShape)
 	t.Run("network and role", m.testAccess)
 	t.Run("edited tags", m.testEditedTags)
+	t.Run("stop and start", m.testSwitch)
 	t.Run("check", m.testCheck)
 	t.Run("signature", m.testSignature) // it turns authentication on
 }
@@ -206,6 +207,35 @@ func (m *moto) testAccess(t *testing.T) {
 	require.NoError(t, p.DestroyLease(t.Context(), provisioning.DestroyLeaseRequest{Lease: made.Lease}))
 }
 
+// A machine is stopped, started and stopped again, and its volume goes when it is destroyed.
+func (m *moto) testSwitch(t *testing.T) {
+	p, create := (&region{url: m.bare}).open(t, Config{DeleteDisks: true}), providertest.Request(group.Shape)
+	create.Key.Run = "switch"
+	made, err := p.CreateLease(t.Context(), create)
+	require.NoError(t, err)
+	req := provisioning.FollowRequest{Key: create.Key, Lease: made.Lease}
+	volumes := "Action=DescribeVolumes&" + filter("tag:"+tagKey, req.Key.Label()).Encode()
+	requireState := func(state string) {
+		t.Helper()
+		found, err := p.find(t.Context(), "instance-id", string(req.Lease))
+		require.NoError(t, err)
+		require.Equal(t, state, found[0].State)
+		require.Len(t, found[0].Attached, 1, "firstLaunch needs it")
+		require.Equal(t, state == "stopped", listedDead(t, p, req))
+	}
+	require.NoError(t, await(t, p.SwitchOff, req))
+	requireState("stopped")
+	require.NoError(t, await(t, p.SwitchOn, req))
+	requireState("running")
+	require.NoError(t, await(t, p.SwitchOff, req))
+	require.NotEmpty(t, elements(m.call("ec2", volumes), "size"))
+	require.NoError(t, p.DestroyLease(t.Context(), provisioning.DestroyLeaseRequest{Lease: req.Lease}))
+	require.Empty(t, elements(m.call("ec2", volumes), "size"))
+
+	req.Lease = "i-00000000000000000"
+	require.ErrorIs(t, p.SwitchOn(t.Context(), req), provisioning.ErrLeaseLost)
+}
+
 func (m *moto) testEditedTags(t *testing.T) {
 	providertest.DestroysRecorded(t, (&region{url: m.layer}).open(t, Config{}), group.Shape, func(id provisioning.ProviderLeaseID) {
 		m.call("ec2", "Action=DeleteTags&Tag.1.Key="+tagKey+"&ResourceId.1="+string(id))
@@ -216,7 +246,8 @@ func (m *moto) testEditedTags(t *testing.T) {
 func (m *moto) testSignature(t *testing.T) {
 	m.call("iam", "Action=CreateUser&UserName=fleet")
 	m.call("iam", "Action=PutUserPolicy&UserName=fleet&PolicyName=fleet&PolicyDocument="+url.QueryEscape(`{"Version": "2012-10-17", "Statement": [{"Effect": "Allow",
-		"Resource": "*", "Action": ["ec2:RunInstances", "ec2:CreateTags", "ec2:DescribeInstances", "ec2:TerminateInstances"]}]}`))
+		"Resource": "*", "Action": ["ec2:RunInstances", "ec2:CreateTags", "ec2:DescribeInstances", "ec2:TerminateInstances",
+		"ec2:StopInstances", "ec2:StartInstances"]}]}`))
 	text := m.call("iam", "Action=CreateAccessKey&UserName=fleet")
 	m.post("/moto-api/reset-auth", "", "0")
 	p, key := (&region{url: m.bare}).open(t, Config{}), Credentials{AccessKeyID: elements(text, "AccessKeyId")[0], SecretAccessKey: "mistyped"}
@@ -226,5 +257,7 @@ func (m *moto) testSignature(t *testing.T) {
 	key.SecretAccessKey = elements(text, "SecretAccessKey")[0]
 	made, err := p.CreateLease(t.Context(), providertest.Request(group.Shape))
 	require.NoError(t, err)
+	require.NoError(t, await(t, p.SwitchOff, provisioning.FollowRequest{Lease: made.Lease}))
+	require.NoError(t, await(t, p.SwitchOn, provisioning.FollowRequest{Lease: made.Lease}))
 	require.NoError(t, p.DestroyLease(t.Context(), provisioning.DestroyLeaseRequest{Lease: made.Lease}))
 }

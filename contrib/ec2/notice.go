@@ -103,7 +103,7 @@ func (p *Provider) readInterruptions(ctx context.Context) error {
 }
 
 // readLifetimes takes the lifetime from a tag, because the configuration may have changed
-// since the create. It counts from the launch, so it is over a little before the shutdown.
+// since the create. It counts from the first launch, so it is over a little before the shutdown.
 func (p *Provider) readLifetimes(ctx context.Context, ids []string) error {
 	for ids := range slices.Chunk(ids, maxFilterValues) {
 		found, err := p.find(ctx, "instance-id", ids...)
@@ -120,7 +120,7 @@ func (p *Provider) readLifetimes(ctx context.Context, ids []string) error {
 			}
 			n.lifetimeRead = true
 			if lifetime, err := time.ParseDuration(i.tag(tagLifetime)); err == nil { // otherwise it has no fixed one
-				n.endBy(i.Launched.Add(lifetime - p.skew.get()))
+				n.endBy(i.firstLaunch().Add(lifetime - p.skew.get()))
 			}
 		}
 	}

@@ -17,6 +17,8 @@ func newBuckets() map[string]*bucket {
 	return map[string]*bucket{
 		"RunInstances":                 {size: 5, perSecond: 2},
 		"TerminateInstances":           {size: 100, perSecond: 5},
+		"StartInstances":               {size: 5, perSecond: 2}, // assumed to be as tight as RunInstances
+		"StopInstances":                {size: 5, perSecond: 2}, // likewise
 		"DescribeInstances":            {size: 100, perSecond: 20},
 		"DescribeImages":               {size: 100, perSecond: 20},
 		"DescribeSpotInstanceRequests": {size: 100, perSecond: 20},

@@ -28,11 +28,17 @@ type Instance struct {
 	Token    string    `xml:"clientToken"`
 	Launched time.Time `xml:"launchTime"`
 	Tags     []Tag     `xml:"tagSet>item"`
+	Created  time.Time `xml:"networkInterfaceSet>item>attachment>attachTime"`
 
 	Form   url.Values `xml:"-"` // the parameters of its create
 	ended  time.Time
 	marked time.Time // when its interruption was announced
 	seen   bool
+
+	next        *transition // of a stop or a start that is under way
+	starts      int
+	beforeStart *Instance // what reads show until staleUntil
+	staleUntil  time.Time
 }
 
 // Tag is a tag of an instance.
@@ -49,17 +55,23 @@ type Server struct {
 	Page int
 	// Unlimited turns the rate limits off, for tests in real time.
 	Unlimited bool
+	// StopTime and StartTime are how long an instance is stopping, and pending after a start.
+	StopTime, StartTime time.Duration
 
 	mu        sync.Mutex
 	instances []*Instance          // oldest first
 	tokens    map[string]*Instance // by client token and subnet
 	refusals  map[string][]string  // codes, by action
 	buckets   map[string]*bucket   // by action
+	calls     map[string]int       // by action
+
+	startFailures []string // reasons
 }
 
 // New returns a server.
 func New() *Server {
-	return &Server{Page: 1000, tokens: make(map[string]*Instance), refusals: make(map[string][]string), buckets: newBuckets()}
+	return &Server{Page: 1000, tokens: make(map[string]*Instance), refusals: make(map[string][]string), buckets: newBuckets(),
+		calls: make(map[string]int)}
 }
 
 // Refuse makes the next call of an action fail with a code, such as
@@ -74,6 +86,7 @@ func (s *Server) Refuse(action, code string) {
 func (s *Server) Billed() (billed []Instance) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.finishTransitions()
 	for _, i := range s.instances {
 		if i.ended.IsZero() {
 			billed = append(billed, *i)
@@ -95,7 +108,7 @@ func (s *Server) SetState(id, state, reason string) {
 }
 
 func (i *Instance) set(state, reason string) {
-	i.State, i.Reason = state, reason
+	i.State, i.Reason, i.next = state, reason, nil
 	// Billing ends with the state shutting-down:
 	// https://docs.aws.amazon.com/AWSEC2/latest/UserGuide/ec2-instance-lifecycle.html
 	if i.ended.IsZero() && (state == "shutting-down" || state == "terminated") {
@@ -115,6 +128,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	action := r.PostForm.Get("Action")
+	s.calls[action]++
+	s.finishTransitions()
 	// Terminated instances stay in lists for up to an hour:
 	// https://docs.aws.amazon.com/AWSEC2/latest/APIReference/API_DescribeInstances.html
 	s.instances = slices.DeleteFunc(s.instances, func(i *Instance) bool { return !i.ended.IsZero() && time.Since(i.ended) > time.Hour })
@@ -130,7 +145,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	do := map[string]func(url.Values) (any, *fault){
 		"RunInstances": s.run, "DescribeInstances": s.describe, "TerminateInstances": s.terminate,
-		"DescribeImages": describeImages, "DescribeSpotInstanceRequests": s.describeSpot,
+		"DescribeImages": describeImages, "DescribeSpotInstanceRequests": s.describeSpot, "StopInstances": s.stop, "StartInstances": s.start,
 	}[action]
 	switch {
 	case !strings.HasPrefix(r.Header.Get("Authorization"), "AWS4-HMAC-SHA256 "):
@@ -223,6 +238,7 @@ func (s *Server) run(form url.Values) (any, *fault) {
 		n := len(s.tokens) + 1
 		i = &Instance{ID: fmt.Sprintf("i-%017x", n), State: "pending", Private: fmt.Sprintf("10.0.%d.%d", n>>8, n&255),
 			Token: token, Launched: time.Now().UTC(), Tags: tags, Form: form}
+		i.Created = i.Launched
 		s.tokens[scope] = i
 		s.instances = append(s.instances, i)
 	case form.Encode() != i.Form.Encode():
@@ -241,7 +257,7 @@ func (s *Server) run(form url.Values) (any, *fault) {
 func (s *Server) known(form url.Values) (known []*Instance, f *fault) {
 	for n := 1; form.Has(fmt.Sprintf("InstanceId.%d", n)); n++ {
 		id := form.Get(fmt.Sprintf("InstanceId.%d", n))
-		at := slices.IndexFunc(s.instances, func(i *Instance) bool { return i.ID == id && time.Since(i.Launched) >= s.Lag })
+		at := slices.IndexFunc(s.instances, func(i *Instance) bool { return i.ID == id && time.Since(i.Created) >= s.Lag })
 		if at < 0 {
 			return nil, &fault{"InvalidInstanceID.NotFound", "The instance ID '" + id + "' does not exist"}
 		}
@@ -270,7 +286,7 @@ func (s *Server) describe(form url.Values) (any, *fault) {
 	}
 	if !form.Has("InstanceId.1") {
 		for _, i := range s.instances {
-			if time.Since(i.Launched) >= s.Lag && i.matches(form) {
+			if time.Since(i.Created) >= s.Lag && i.matches(form) {
 				found = append(found, i)
 			}
 		}
@@ -288,11 +304,11 @@ func (s *Server) describe(form url.Values) (any, *fault) {
 		answer.Next = found[page-1].ID
 	}
 	for _, i := range found {
-		if i.seen && i.State == "pending" { // it runs when a second call looks at it
+		if i.seen && i.State == "pending" && i.next == nil { // it runs when a second call looks at it
 			i.boot()
 		}
 		i.seen = true
-		answer.Reservations = append(answer.Reservations, reservation{[]*Instance{i}})
+		answer.Reservations = append(answer.Reservations, reservation{[]*Instance{i.shown()}})
 	}
 	return answer, nil
 }
@@ -302,6 +318,9 @@ func (i *Instance) boot() {
 	i.State, i.Public = "running", "203.0.113"+i.Private[strings.LastIndexByte(i.Private, '.'):]
 	i.IPv6 = "2001:db8::" + i.ID[len(i.ID)-4:]
 	i.DNS = "ec2-" + strings.ReplaceAll(i.Private, ".", "-") + ".compute.amazonaws.com"
+	if i.starts > 0 { // the public address is a new one
+		i.Public, i.DNS = fmt.Sprint("198.51.100.", i.starts), fmt.Sprintf("start-%d.%s", i.starts, i.DNS)
+	}
 }
 
 // matches reports whether an instance matches the first filter. A * at the end of a
