@@ -65,6 +65,9 @@ type instance compute.Instance
 
 func (i *instance) runs() bool { return i.Status == "RUNNING" }
 
+// stopped reports whether the instance is off and would boot at a start.
+func (i *instance) stopped() bool { return i.Status == "TERMINATED" || i.Status == "STOPPED" }
+
 // ended returns an error if the instance is off. Its disks are still billed.
 func (i *instance) ended() error {
 	switch i.Status {

@@ -1,4 +1,5 @@
-// This file waits for the operations by which Google carries out an insert or a delete.
+// This file waits for the operations by which Google carries out an insert, a delete, a stop
+// or a start.
 
 package gceprovisioning
 
@@ -24,6 +25,8 @@ const (
 // errFailed: Google has accepted a call, but could not carry it out.
 var errFailed = errors.New("gceprovisioning: the operation failed")
 
+var errNoOperation = errors.New("gceprovisioning: the answer holds no operation")
+
 // wait returns when an operation is done. The error is errFailed if it is known to have
 // failed. Any other error leaves its outcome open.
 func (p *Provider) wait(ctx context.Context, zone string, operation *compute.Operation) error {
@@ -31,7 +34,7 @@ func (p *Provider) wait(ctx context.Context, zone string, operation *compute.Ope
 	for nextAt := time.Now(); ; {
 		switch {
 		case operation == nil || operation.Name == "":
-			return errors.New("gceprovisioning: the answer holds no operation")
+			return errNoOperation
 		case operation.Status == "DONE" && operation.Error == nil && operation.HttpErrorStatusCode < 400:
 			return nil
 		case operation.Status == "DONE":

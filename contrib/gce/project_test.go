@@ -66,6 +66,7 @@ func inProject(t *testing.T, test func(*testing.T, *project)) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newServer(t)
 		server.CreateTime, server.DeleteTime = 15*time.Second, 45*time.Second
+		server.StopTime, server.StartTime = 45*time.Second, 10*time.Second
 		test(t, &project{Server: server, t: t, wire: &providertest.Wire{Handler: server}, tokens: goodToken})
 	})
 }

@@ -1,4 +1,4 @@
-// This file has the operations, which carry out inserts and deletes.
+// This file has the operations, which carry out inserts, deletes, stops and starts.
 
 package gcetest
 
@@ -28,8 +28,8 @@ type opFault struct {
 	stays   string
 }
 
-// FailOperation makes the operation of the next Insert or Delete fail. stays is the status of
-// the instance afterwards, or "" if it is gone.
+// FailOperation makes the operation of the next call of a method fail. stays is the status of
+// the instance afterwards. After an Insert or a Delete it may be "", if the instance is gone.
 func (s *Server) FailOperation(name Method, failure Failure, stays string) {
 	defer s.enter()()
 	s.opFaults[name] = append(s.opFaults[name], opFault{&failure, stays})

@@ -39,6 +39,8 @@ const (
 	Insert         Method = "instances.insert"
 	Get            Method = "instances.get"
 	Delete         Method = "instances.delete"
+	Stop           Method = "instances.stop"
+	Start          Method = "instances.start"
 	List           Method = "instances.aggregatedList"
 	Wait           Method = "zoneOperations.wait"
 	ListOperations Method = "zoneOperations.list"
@@ -70,6 +72,7 @@ type Failure struct {
 // Set its fields while no request runs.
 type Server struct {
 	CreateTime, DeleteTime time.Duration // of an operation
+	StopTime, StartTime    time.Duration // likewise
 	Quota                  int           // of instances; 0 means no limit
 	SoldOut                string        // a zone
 	PageSize               int
@@ -106,6 +109,8 @@ func New(d *Discovery) *Server {
 	s.route(Insert, writes, s.insert)
 	s.route(Get, reads, s.get)
 	s.route(Delete, writes, s.delete)
+	s.route(Stop, writes, s.stopInstance)
+	s.route(Start, writes, s.startInstance)
 	s.route(List, heavy, s.list)
 	s.route(Wait, heavy, s.wait)
 	s.route(ListOperations, lists, s.listOperations)
