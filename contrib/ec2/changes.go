@@ -38,13 +38,8 @@ type change struct {
 	wasPending bool      // a read has shown that the start has begun
 }
 
-// started reports whether the change is a start that has succeeded.
-func (c *change) started() bool { return c.action == actionStart && c.latest.State == "running" }
-
-// changes has the last change of each machine. It is safe for concurrent use.
+// changes has the changes that are under way. It is safe for concurrent use.
 type changes struct {
-	keep time.Duration // after the last question about a machine
-
 	mu       sync.Mutex
 	machines map[provisioning.ProviderLeaseID]*change
 	readAt   time.Time
@@ -55,7 +50,7 @@ func (c *changes) begin(action powerAction, answered instance) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
-	maps.DeleteFunc(c.machines, func(_ provisioning.ProviderLeaseID, old *change) bool { return now.Sub(old.askedAt) > c.keep })
+	maps.DeleteFunc(c.machines, func(_ provisioning.ProviderLeaseID, old *change) bool { return now.Sub(old.askedAt) > forgetAfter })
 	c.machines[answered.lease()] = &change{action: action, acceptedAt: now, askedAt: now, latest: answered, readAt: now}
 }
 
@@ -98,7 +93,7 @@ func (c *changes) due() (leases []provisioning.ProviderLeaseID) {
 	}
 	c.readAt = time.Now()
 	for lease, last := range c.machines {
-		if !last.started() && time.Since(last.askedAt) < abandonAfter {
+		if time.Since(last.askedAt) < abandonAfter {
 			leases = append(leases, lease)
 		}
 	}
@@ -112,7 +107,7 @@ func (c *changes) update(found []instance, began time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, i := range found {
-		if last := c.machines[i.lease()]; last != nil && !last.started() && !began.Before(last.readAt) {
+		if last := c.machines[i.lease()]; last != nil && !began.Before(last.readAt) {
 			last.latest, last.readAt = i, began
 			last.wasPending = last.wasPending || i.State == "pending"
 		}

@@ -58,7 +58,8 @@ func (p *Provider) SwitchOn(ctx context.Context, req provisioning.FollowRequest)
 	case err != nil:
 		return err
 	case seen.latest.State == "running":
-		return nil // the change stays on record for stoppedForSure
+		p.changes.forget(req.Lease)
+		return nil
 	case seen.latest.State != "stopped":
 		return provisioning.ErrStillWorking
 	}
@@ -134,14 +135,6 @@ func (p *Provider) readChanges(ctx context.Context) error {
 		p.changes.update(found.Found, began)
 	}
 	return nil
-}
-
-// stoppedForSure reports whether a read shows a stopped machine and can be believed. Within the
-// settle time after a start it cannot: the machine may have a job by then, and would be
-// destroyed under it.
-func (p *Provider) stoppedForSure(i *instance) bool {
-	last := p.changes.get(i.lease())
-	return i.stopped() && (last.action != actionStart || time.Since(last.acceptedAt) >= p.config.Settle)
 }
 
 // instanceIDs returns the parameters that name machines.

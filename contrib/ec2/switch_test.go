@@ -101,9 +101,8 @@ func TestStopAndStart(t *testing.T) {
 		require.NoError(t, await(t, p.SwitchOn, req))
 		require.Equal(t, "running", s.Billed()[0].State)
 		require.NotContains(t, []string{"", req.Endpoint.Host}, hostOf(t, p, req))
-		require.NoError(t, p.SwitchOn(t.Context(), req))
 		require.Equal(t, []int{1, 1}, []int{s.Calls("StopInstances"), s.Calls("StartInstances")})
-		require.NoError(t, wired(t, s, Config{}).SwitchOn(t.Context(), req), "a new process repeats the start")
+		require.NoError(t, p.SwitchOn(t.Context(), req), "a start may be repeated")
 
 		require.ErrorIs(t, p.SwitchOff(t.Context(), req), provisioning.ErrStillWorking)
 		require.True(t, listedDead(t, p, req))
@@ -201,13 +200,7 @@ func TestReadsLagBehindAStart(t *testing.T) {
 		s.Rewind(string(req.Lease), 2*time.Minute)
 		require.NoError(t, await(t, p.SwitchOn, req))
 		require.Equal(t, 2, s.Calls("StartInstances"), "only the second answer has shown that it runs")
-		require.Empty(t, hostOf(t, p, req))
-		require.False(t, listedDead(t, p, req))
-		require.True(t, listedDead(t, wired(t, s, Config{}), req), "the list does lag")
-
-		time.Sleep(DefaultSettle)
-		s.SetState(string(req.Lease), "stopped", stoppedByCall)
-		require.True(t, listedDead(t, p, req))
+		require.True(t, listedDead(t, p, req), "reads still lag")
 	})
 }
 

@@ -93,7 +93,6 @@ type Provider struct {
 	config  Config
 	cloud   sshboot.Cloud // destroys instances
 	ends    sync.Map      // the end of each running instance by its lease; a zero time.Time if it has none
-	offAt   sync.Map      // when LeaseEnds last found an instance stopped, by its lease
 	changes sync.Map      // the change that is under way for an instance, by its lease
 }
 
@@ -166,7 +165,7 @@ func (p *Provider) LookupEndpoint(ctx context.Context, req provisioning.LookupEn
 
 // DestroyLease deletes the instance of the attempt, and waits until it is gone with its disks.
 func (p *Provider) DestroyLease(ctx context.Context, req provisioning.DestroyLeaseRequest) error {
-	defer p.forgetEnd(req.Lease)
+	defer p.ends.Delete(req.Lease)
 	defer p.changes.Delete(req.Lease)
 	return p.cloud.DestroyLease(ctx, req)
 }
@@ -217,25 +216,9 @@ func (p *Provider) LeaseEnds(ctx context.Context, attempts []sshboot.Attempt) (m
 	return ends, err
 }
 
-// rereadStoppedAfter is how long LeaseEnds leaves a stopped instance alone. A reserve would
-// otherwise cost a read for each of its instances every 10 s.
-const rereadStoppedAfter = 5 * time.Minute
-
-// forgetEnd makes the next LeaseEnds read an instance again.
-func (p *Provider) forgetEnd(lease provisioning.ProviderLeaseID) {
-	p.ends.Delete(lease)
-	p.offAt.Delete(lease)
-}
-
 // readEnd remembers the end of an instance if it runs. Google sets the end at the start.
 func (p *Provider) readEnd(ctx context.Context, lease provisioning.ProviderLeaseID) error {
-	if at, off := p.offAt.Load(lease); off && time.Since(at.(time.Time)) < rereadStoppedAfter {
-		return nil
-	}
 	found, err := p.get(ctx, lease)
-	if found != nil && found.stopped() {
-		p.offAt.Store(lease, time.Now())
-	}
 	if found == nil || !found.runs() {
 		return err
 	}

@@ -84,7 +84,7 @@ func (p *Provider) SwitchOff(ctx context.Context, req provisioning.FollowRequest
 // for up to 30 s, and then returns [provisioning.ErrStillWorking]. If the zone is sold out or a
 // quota is used up, the error is a [provisioning.Rejected] that wraps ErrCapacity or ErrQuota.
 func (p *Provider) SwitchOn(ctx context.Context, req provisioning.FollowRequest) error {
-	defer p.forgetEnd(req.Lease) // Google sets a new one at each start
+	defer p.ends.Delete(req.Lease) // Google sets a new one at each start
 	start, sent := p.resume(req.Lease, true)
 	if !sent {
 		found, err := p.findToSwitch(ctx, req)

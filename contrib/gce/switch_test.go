@@ -191,11 +191,7 @@ func TestLifetimeBeginsAnewAtAStart(t *testing.T) {
 			require.NoError(t, err)
 			return ends[req.Lease]
 		}
-		reads := p.Calls(gcetest.Get)
-		for range 3 {
-			require.Zero(t, end())
-		}
-		require.Equal(t, reads+1, p.Calls(gcetest.Get), "a stopped instance is not read at each poll")
+		require.Zero(t, end())
 		for range 2 {
 			require.NoError(t, provider.SwitchOn(t.Context(), req))
 			require.WithinDuration(t, time.Now().Add(time.Hour), end(), time.Second)

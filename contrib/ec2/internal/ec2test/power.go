@@ -22,6 +22,13 @@ func (s *Server) FailStart(reason string) {
 	s.startFailures = append(s.startFailures, reason)
 }
 
+// StartFailuresLeft returns how many failures of FailStart no start has met yet.
+func (s *Server) StartFailuresLeft() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.startFailures)
+}
+
 // Calls returns how often an action was called.
 func (s *Server) Calls(action string) int {
 	s.mu.Lock()
