@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -177,10 +178,9 @@ func (t *Term) repeat(ctx context.Context, key provisioning.ExternalKey, endpoin
 		select {
 		case <-time.After(wait):
 		case <-ctx.Done():
-			if errors.Is(err, provisioning.ErrStillWorking) { // whose text speaks of jobs
-				return fmt.Errorf("it takes more than %v", callLimit)
-			}
-			return fmt.Errorf("it takes more than %v: %w", callLimit, err)
+			// The text of ErrStillWorking speaks of jobs, so only what the backend has put before it is kept.
+			why := fmt.Sprintf("it takes more than %v: %v", callLimit, err)
+			return errors.New(strings.TrimSuffix(why, ": "+provisioning.ErrStillWorking.Error()))
 		}
 	}
 }
