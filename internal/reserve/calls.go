@@ -19,8 +19,9 @@ const (
 	callLimit = 10 * time.Minute
 	// The pauses between the calls. A job waits for a start, so that is asked about more often.
 	stopPause, startPause = 5 * time.Second, time.Second
-	// maxPause limits the backoff after errors.
-	maxPause = 30 * time.Second
+	// maxBackoff is how many times longer a pause gets after errors. It is small, because the starts of one burst
+	// come together, and a provider that throttles them admits only a few at each try.
+	maxBackoff = 4
 )
 
 // errLeaves ends the stop or start of a machine that the controller gives back anyway.
@@ -170,7 +171,7 @@ func (t *Term) repeat(ctx context.Context, key provisioning.ExternalKey, endpoin
 		}
 		wait := pause
 		if !errors.Is(err, provisioning.ErrStillWorking) {
-			wait, backoff = backoff, min(2*backoff, maxPause)
+			wait, backoff = backoff, min(2*backoff, maxBackoff*pause)
 		}
 		if asked, ok := errors.AsType[retryAfter](err); ok {
 			wait = max(wait, asked.RetryAfter())
