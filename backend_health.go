@@ -14,6 +14,10 @@ type Checker interface {
 	// two good checks in a row withdraw that. [NotStarted] and [Throttled] are no news:
 	// return them if the node was never asked, but not if it cannot be reached.
 	//
+	// A service may see a fault that the checks do not. So good checks withdraw its own
+	// [NodeSuspected] only after it has not repeated that for two minutes, or for half the
+	// tolerance if that is less.
+	//
 	// Each ready node is checked once in a [ControllerConfig.CheckInterval], and ctx
 	// ends after half of it. Return then: at most 64 calls run at a time, so calls that
 	// hang stop the checks of other nodes. A call may overlap with any other call for

@@ -11,7 +11,12 @@ const (
 
 // brake works like the slow start of TCP: it begins with one place, and each replacement
 // that goes well adds another. So a wrong health check costs one node, and a real mass
-// loss is repaired in logarithmic time. A brake is not stored.
+// loss is repaired in logarithmic time. A brake is not stored, and starts anew when the
+// trouble is over.
+//
+// A replacement that does not go well must not hold up the others. So outside an outage, a
+// drain that has had no answer for silentTime frees its place and adds another. A node that is
+// busy or kept, a destroy that fails and a successor that fails free the place, but add none.
 type brake struct {
 	waiting [brakeLanes]nodeHeap
 	places  map[*node]place // a node keeps its identity over the attempts of its slot

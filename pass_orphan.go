@@ -60,6 +60,9 @@ const lateCreateTime = time.Hour
 // twin notices another service with the same RunID, which rents again what this one
 // destroys. Each orphan uses up an attempt number, so the other service may never get
 // ahead of the allocator, and the test for a rolled-back store misses it.
+//
+// The sign is a new orphan for a slot whose last orphan was condemned, although this process
+// had rented nothing for lateCreateTime. From then on, a Teardown only reports new orphans.
 type twin struct {
 	quietSince instant                         // the last create of this process, or its start
 	condemned  map[LogicalNodeID]NodeAttemptID // orphans that no late create explains

@@ -11,7 +11,51 @@ import (
 )
 
 // Capacity lets a group take any of several kinds of machines. The zero value changes
-// nothing. docs/capacity.md has the details.
+// nothing. docs/capacity.md explains it with examples, and the exact rules follow here.
+//
+// # The choice
+//
+// Each attempt takes the lowest Rank that has an open alternative. Within that rank it takes
+// the one with the fewest machines if Spread is set, then the one whose last trouble is
+// oldest, and then the first in the list. The backend sees an ordinary spec, and a
+// [GroupValidator] is called for each alternative. No two may have the same spec.
+//
+// [ErrCapacity] closes an alternative for 3 minutes, then 6, then 12, or for longer with a
+// [RetryAfter]. If the group has other alternatives, so do these:
+//
+//   - [ErrQuota], [ErrInvalidSpec], or three Rejected or NotStarted creates in a row;
+//   - three attempts in a row that never get ready, or the third machine in a row of one
+//     slot that dies before [RetryPolicy.StableAfter];
+//   - a create whose result stays unknown for [RetryPolicy.AmbiguousCreateTimeout].
+//
+// The loss of an Interruptible machine, or its notice of up to an hour, closes its alternative
+// for 3 minutes. The exit of an agent is no such loss. Attempts that have chosen an alternative
+// and have no machine when it closes choose again, which does not count for [Rollout.HaltAfter].
+//
+// When the time is over, one attempt probes the alternative. It opens as soon as that machine
+// has an address, or gets ready if failed boots have closed it. Other slots wait up to 30 s for
+// a probe before they take a worse rank. If a probe has no answer after 3 minutes, another may
+// begin. A slot that finds every alternative closed may probe after one minute.
+//
+// A slow failure, such as a boot that times out, can outlast the time for which its alternative
+// is closed. So a slot first tries the alternatives that have not refused or failed since it
+// went down, whatever their rank.
+//
+// An attempt keeps its alternative while its create is unknown or throttled. To keep further
+// slots from getting stuck there, the alternative becomes a last resort after three [Ambiguous]
+// creates in a row, or after four minutes in which all creates were throttled. No node returns
+// to it then. That ends when it answers, or 12 minutes after the last such create.
+//
+// # Restarts and previews
+//
+// Which alternatives are closed is not stored. [Decide], Plan and Simulate do not know it
+// either, and take every alternative to be open. PlanUpdate and a Guard do not show returns,
+// which depend on the market, but Simulate does.
+//
+// After a start with a [Store], a group waits up to 30 s for the first inventory of each of its
+// providers, and then uses those that have answered. The silent provider may have machines that
+// a restored store lacks. To avoid their keys, attempt numbers then jump to the Unix time in
+// milliseconds.
 type Capacity struct {
 	// Alternatives are the machines that will do, at most 64. Adding, reordering, renaming
 	// or repricing them replaces no node. The nodes of a removed one are outdated.
@@ -25,6 +69,11 @@ type Capacity struct {
 	// left, so a move takes one new machine instead of two. The slot that it covers stays
 	// empty and counts as ready. Release that slot to give the stand-in back; see
 	// [ClusterDriver.Covers]. It needs a [Rollout.Surge].
+	//
+	// Empty slots serve as the surge of later moves, so a stand-in may cover another slot
+	// afterwards. If you turn the option off, the empty slots are filled, and then the
+	// stand-ins go. Those beyond the Surge begin to drain at once. A store keeps the stand-ins
+	// of a group in one record, with about 30 bytes for each, and writes it after each move.
 	KeepStandIns bool `json:"keepStandIns,omitempty"`
 }
 

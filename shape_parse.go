@@ -21,8 +21,14 @@ import (
 // with up to 20 faults. Each names its place and, for a wrong key, the nearest right one.
 // No fault repeats a value within "boot", such as one of "env" or "args".
 //
-// A key that ends in "Seconds" also takes a duration such as "6h". The text may begin
-// with a byte order mark. To read YAML, convert it with contrib/strictyaml first.
+// The keys are the JSON names of [NodeGroupSpec], with their exact case. Write "groups": []
+// for a cluster without nodes. Without "runId" and "generation", the controller chooses them.
+//
+// A [Share] is 3, "3", "25%" or "25 %", but not 0.25, "12.5%" or "125%". A key that ends in
+// "Seconds" takes 90, or a duration in whole seconds such as "90s" or "1h 30m", but not "2d".
+//
+// The text is UTF-8, or UTF-16 with a byte order mark. Comments, trailing commas and a second
+// value are refused. To read YAML, convert it with contrib/strictyaml first.
 func ParseShape(text []byte) (ClusterShape, error) {
 	var shape ClusterShape
 	doc := strictjson.Read(text, &shape, shapeRules)

@@ -23,7 +23,12 @@ type trace struct {
 
 func (t *trace) length() time.Duration { return time.Duration(len(t.pools[0])) * t.step }
 
-// readTrace reads a file in the format of docs/capacity.md.
+// readTrace reads a .txt file with these lines, and one pool for each zone:
+//
+//	step 300            seconds per sample
+//	count 4             desired nodes
+//	scale 1             a factor for the samples
+//	pool NAME 4x12 0x3  4 machines for 12 samples, then none for 3
 func readTrace(path string) *trace {
 	text, err := os.ReadFile(path)
 	check(err)
