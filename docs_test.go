@@ -43,7 +43,7 @@ func TestDocs(t *testing.T) {
 		require.True(t, is == was, "%s differs from the code; run this test with -update", name) // the texts are long
 	}
 	require.Equal(t, 1, ladders)
-	require.Contains(t, docFiles(t)["docs/leaving.md"], "<!-- exits -->\n")
+	require.Contains(t, docFiles(t)["docs/change.md"], "<!-- exits -->\n")
 	require.Positive(t, examples)
 	require.Positive(t, outputs)
 }

@@ -12,9 +12,9 @@ import (
 )
 
 // The page repeats two columns of the table of reasons. A test of the root package keeps
-// that table in docs/leaving.md equal to the code.
+// that table in docs/change.md equal to the code.
 func TestThePageKnowsEachReasonToLeave(t *testing.T) {
-	doc, err := os.ReadFile("../docs/leaving.md")
+	doc, err := os.ReadFile("../docs/change.md")
 	require.NoError(t, err)
 	rows := regexp.MustCompile("(?m)^\\| `(\\w+)` \\|.*\\| (.*) \\| (.*) \\| (?:goes|stays) \\| (goes|stays) \\|$").FindAllStringSubmatch(string(doc), -1)
 	require.GreaterOrEqual(t, len(rows), 12)

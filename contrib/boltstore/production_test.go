@@ -1,13 +1,18 @@
-// This file holds and tests the configuration that docs/production.md shows.
+// This file holds and tests the configuration that docs/start.md shows.
 
 package boltstore_test
 
 import (
 	"context"
 	"errors"
-	"log/slog"
+	"flag"
+	"io"
+	"log"
+	"os"
+	"os/signal"
 	"path/filepath"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,7 +25,7 @@ import (
 	"github.com/swactor/provisioning/service"
 )
 
-func serve(ctx context.Context, backend provisioning.EffectBackend, file, image string, log *slog.Logger) error {
+func serve(ctx context.Context, backend provisioning.EffectBackend, file, image string, teardown bool) error {
 	store, err := boltstore.OpenWait(ctx, file) // waits until the last process has ended
 	if err != nil {
 		return err
@@ -30,7 +35,6 @@ func serve(ctx context.Context, backend provisioning.EffectBackend, file, image 
 	controller, err := provisioning.NewController(service.Safe(provisioning.ControllerConfig{
 		Backend: backend,
 		Store:   store,
-		OnEvent: provisioning.LogEvents(log),
 		Retry:   provisioning.RetryPolicy{DrainTimeout: 2 * time.Hour}, // longer than your longest job
 		Shape: provisioning.ClusterShape{RunID: "farm", Groups: []provisioning.NodeGroupSpec{{
 			GroupID: "worker",
@@ -42,7 +46,11 @@ func serve(ctx context.Context, backend provisioning.EffectBackend, file, image 
 	if err != nil {
 		return err
 	}
-	runErr := controller.Run(ctx) // until ctx ends; the machines keep running
+	run := controller.Run // until ctx ends; the machines keep running
+	if teardown {
+		run = controller.Teardown // until all machines are given back
+	}
+	runErr := run(ctx)
 
 	closing, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
@@ -50,7 +58,31 @@ func serve(ctx context.Context, backend provisioning.EffectBackend, file, image 
 	return errors.Join(runErr, err)
 }
 
+func main() {
+	image := flag.String("image", "debian-12", "the image of the machines")
+	teardown := flag.Bool("teardown", false, "give all machines back")
+	flag.Parse()
+
+	backend, err := newBackend()
+	if err != nil {
+		log.Fatal(err)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := serve(ctx, backend, "fleet.db", *image, *teardown); err != nil {
+		log.Fatal(err)
+	}
+}
+
+// main is only compiled. The page takes its newBackend from contrib/hetzner, which this module does not require.
+var (
+	_          = main
+	newBackend func() (provisioning.EffectBackend, error)
+)
+
 func TestProductionConfiguration(t *testing.T) {
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(io.Discard) // service.Safe logs every event
 	synctest.Test(t, func(t *testing.T) {
 		var failedBoots atomic.Int32
 		provider := fakebackend.New(fakebackend.Config{JoinAfter: time.Minute, OnCall: func(c fakebackend.Call) fakebackend.Outcome {
@@ -67,7 +99,7 @@ func TestProductionConfiguration(t *testing.T) {
 		deploy := func(image string) []provisioning.BilledSlot {
 			ctx, stop := context.WithTimeout(t.Context(), 3*time.Hour)
 			defer stop()
-			require.NoError(t, serve(ctx, backend, file, image, slog.New(slog.DiscardHandler)))
+			require.NoError(t, serve(ctx, backend, file, image, false))
 			billed, err := provisioning.BilledInStore(t.Context(), boltstore.ReadOnly(file))
 			require.NoError(t, err)
 			require.Len(t, billed, 3)
@@ -99,5 +131,8 @@ func TestProductionConfiguration(t *testing.T) {
 		deploy("v2")
 		starts := provider.CallTimes("worker-1", provisioning.StartBootstrap)
 		require.Greater(t, starts[len(starts)-1].Sub(starts[len(starts)-2]), 15*time.Minute, "the restart delay grows")
+
+		require.NoError(t, serve(t.Context(), backend, file, "v2", true))
+		require.Zero(t, provider.LiveTotal())
 	})
 }

@@ -27,7 +27,7 @@ func TestDocsNameTestsThatExist(t *testing.T) {
 		return err
 	}))
 
-	for _, page := range []string{"docs/guarantees.md", "docs/CONTRIBUTING.md"} {
+	for _, page := range []string{"docs/promises.md", "docs/CONTRIBUTING.md"} {
 		text, err := fs.ReadFile(root, page)
 		require.NoError(t, err)
 		named := regexp.MustCompile("`(Test\\w+)`").FindAllStringSubmatch(string(text), -1)
