@@ -1,0 +1,125 @@
+// Package agents sizes a group for a job system that gives jobs to its agents by itself, such as
+// a CI server or a batch scheduler:
+//
+//	scaler, err := agents.New(agents.Config{Group: "w", System: system, Max: 50})
+//	machines := service.Machines(phonehome.Backends{backend}, scaler) // or Handler, on a route of yours
+//
+//	config.Shape.Groups = []provisioning.NodeGroupSpec{{GroupID: "w", Boot: agents.Boot("start-agent")}}
+//	controller, err := provisioning.NewController(service.Safe(scaler.Configure(config)))
+//	err = server.Run(ctx, controller, machines, status.Handler(controller)) // a service.Server
+//
+// The scaler rents machines for the jobs that wait, gives each agent its own secret, drains an
+// agent in the job system before its machine goes, and deletes its registration afterwards. If
+// your service chooses the machine for each job, use package pool instead. docs/jobs.md is the
+// manual. The rules of sizing are those of package pool.
+//
+// # The stages of a machine
+//
+// At any time a machine is in one stage, which follows from what its shim and the last survey say.
+// The table in life.go has the exact conditions. The scaler only reports the stage. The controller
+// decides when a machine goes, with the same brake, pauses and drains as for any node.
+//
+//   - A machine that is enrolling, starting or idle counts as supply. An idle one goes after IdleTime if
+//     no job needs it, and a busy one stays.
+//   - One that is held by an administrator, or offline for less than OfflineTime, stays and counts
+//     towards Max. It is no supply, so waiting jobs get other machines.
+//   - An idle machine that the waiting jobs cannot use goes after IdleTime. A waiting job gets one other
+//     machine, and no third, so a job that fits nowhere costs two machines.
+//   - A machine is given back without a failure if its only job is over, if a [Namer] has dismissed it,
+//     or if the answer with its secret was lost.
+//   - If an agent stays offline for OfflineTime, it has hung. Its node is suspected, and leaves a minute
+//     later, even if the agent comes back after that. During a pause it stays, unless it is being drained.
+//   - A machine has failed if its agent exits unasked, is [Broken], or has not connected within
+//     OfflineTime. Its node leaves at once, which counts for HaltAfter. KeepFailedSeconds keeps a machine
+//     whose agent was never online, until no job has needed its slot for IdleTime.
+//
+// # New images
+//
+// A node is ready once it has booted, which says nothing about its agent. So the scaler marks it as
+// unproven until its agent is online or has had a job. A machine is on trial in its first half hour
+// online, unless its image is the fallback or the group has none. It is then unproven again whenever the
+// last survey does not show its agent online, and a hang counts as a failure of the image. So does a
+// single-use agent on trial that runs on after its job, unless others have gone from the list with it.
+//
+// A single-use job may be too short for any survey to see. So an agent that exits with 0 and is no longer
+// registered counts as having had a job (rule S4 of [System]), which proves its image. Do not let a start
+// script unregister an agent that has failed. The list may be half a minute old, so a machine whose job
+// nobody has seen stays until half a minute after Enroll. If it is still registered half a minute after
+// its exit, it has failed. A job system that wrongly lists no agents at all makes every exit with 0 look
+// like a finished job, and so can prove a bad image. Without a survey, only a probe can show a job. That
+// matters for the first image, because a group cannot halt until one of its images is proven.
+//
+// # Late boots
+//
+// A boot is late once it has taken OfflineTime, at least five minutes, and twice as long as the last
+// boots of that image and instance type. Its job then gets another machine, but the late one stays and
+// may still come up. If Max leaves no room, a late machine is ended, but only if it has also been silent
+// for that time. After one such end, the next has to wait until a machine has booted, because in a network
+// cut no successor would do better. The times of boots are not stored. Until a process has seen one, only
+// a lone machine that is silent can be late. After a failure of the store, the time starts anew.
+//
+// # A list in doubt
+//
+// The list of agents is in doubt if it has no agent online, although some were online and their machines
+// report that they still run. The fault may then as well be in the job system, so the time in which an
+// agent is offline counts only while its machine is silent too. Waiting jobs get new machines as usual. If
+// no job waits, the scaler rents one extra machine after OfflineTime, within Max. Once any agent of the
+// group is online, the list is believed again, and the others have another OfflineTime to come back. A doubt
+// also ends after MaxJobTime, and at the earliest after an hour. While the provider is sold out or refuses
+// the image, no new agent comes, so a hung one keeps its machine until then. If jobs wait and there is
+// no room for another machine, the offline ones are given up after an hour.
+//
+// There is no doubt about agents that were never online, which look like a bad image, or about those that
+// the scaler has closed. Nor is there one about a lone agent that can have no second, because Max is 1 or
+// the group is being removed. If such a group has several agents, any other agent that is online settles
+// the doubt, such as one with the group's new name.
+//
+// # When a machine may go
+//
+// Whatever its reason to leave is, a machine that may have a job goes only after [System.Drain] has
+// confirmed that it has none, and its probe agrees. That includes a machine whose agent has crashed,
+// because jobs can outlive their agent. An agent that no longer answers gets no SIGTERM: its registration
+// is removed, and its machine is destroyed.
+//
+// Drain also succeeds for a name that the job system has forgotten, so it proves nothing without a good
+// list. A drain therefore waits while surveys fail. It also waits in a doubt, unless the machine can take
+// no job any more, its agent has been offline for OfflineTime, the probe of a closed agent sees no job, or
+// jobs have waited for an hour. The DrainTimeout of the group, which is at least MaxJobTime plus ten
+// minutes, limits that wait. A drain that never gets an answer ends after twice that time.
+//
+// # The protocol of the shim
+//
+// The shim posts forms to the [Handler]. Each answer begins with a line "ORDER SECONDS", which has the
+// pause until the next report, and ends with the line "# end". Any report may get the order wait. The
+// other orders are:
+//
+//	state=waiting          run, followed by a line export NAME='VALUE' for each variable
+//	state=running          stop: send the agent SIGTERM; only with sshboot
+//	state=exited&status=N  exit: exit with that status; only with phonehome, which then reports it
+//
+// A machine with a probe adds probe=STATUS to the last two reports. Unknown fields are ignored.
+//
+// To test a service in virtual time, play the shim by posting these forms. Give Handler a function that
+// returns the key of the machine that you play; [provisioning.Controller.Billed] has the keys. The group's
+// Boot has to come from [Boot], or have no command but "shim".
+//
+// # Guarantees
+//
+//   - A1. A machine that may have a job is drained. Only a ready node gets a secret. The drain in the
+//     job system comes first, and SIGTERM after it. An agent that is about to register counts as working,
+//     and so does a machine whose probe sees a job.
+//   - A2. Each machine gets its own secret, once, also across restarts, so a job cannot fetch another in
+//     its name. No secret reaches the user data, the store, the journal, a log or the status page. A job
+//     can still read its own agent's.
+//   - A3. A finished job is no failure. With a full queue, single-use machines spend at least 90% of their
+//     time on their boot and their job. That does not hold for jobs that are too short for a survey.
+//   - A4. No registration outlives its machine. The name is stored before Enroll. Each survey also removes
+//     the names of this run and group that have no machine, after a commit has shown that this process
+//     still owns the run. Other names are never touched.
+//   - A5. Free and starting places cover Waiting plus Warm, within Max.
+//   - A6. The job system judges the health of an agent, unless it lists all as offline, and the
+//     controller's brake limits how many go. A machine whose agent does not stop is destroyed once Drain
+//     and Remove have succeeded, so it does not wait for DrainTimeout.
+//   - A7. Without a survey, no agent is drained or given up, unless it has exited after its only job. A
+//     node that has to leave for another reason waits, up to the limit of its drain.
+package agents

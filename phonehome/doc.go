@@ -1,0 +1,78 @@
+// Package phonehome boots machines that take no inbound connections. A script in the user
+// data of each machine reports to the service over HTTPS, and starts and stops the agent:
+//
+//	home, tlsConfig, err := phonehome.OpenIdentity("state", "https://10.0.0.5:8443/home", billed)
+//	provider, err := ec2provisioning.New(ec2provisioning.Config{Region: region, Script: home.Script, DeleteDisks: true})
+//	backend, err := phonehome.New(provider, home)
+//	server := &http.Server{Addr: ":8443", TLSConfig: tlsConfig, Handler: backend}
+//
+// Package service has such a server, with timeouts and a second port for the status page.
+// Package localmachine is a provider for trying this without a cloud. docs/boot.md is the manual.
+//
+// # The start of the agent
+//
+// The script runs StartSwactorCommand once, with Args and Env. [Backend.ValidateGroup] refuses the
+// fields of a BootSpec that need SSH, and mounts. The user data may have 10 KiB. The script takes
+// 1.2 KiB of that, and the CA of [OpenIdentity] 570 characters.
+//
+// The agent has a session of its own and no ignored signal. It starts in $PHONEHOME, which is
+// /var/lib/phonehome-TOKEN. Besides Env, it gets HOME, USER, LOGNAME, PHONEHOME, PHONEHOME_URL,
+// SWACTOR_RUN, SWACTOR_NODE and SWACTOR_ATTEMPT.
+//
+// It runs as root, or as the user that [UserVariable] names. A command that begins with su, runuser,
+// sudo or setpriv works too. The script does not know the user then, so all users may create files
+// in the agent's directory, and only root can read the file "header".
+//
+// # The drain
+//
+// The processes of an agent are those in its session, their children, and the sessions of these. A
+// daemon that detaches between two reports is missed. SIGTERM goes to one process at a time, and to a
+// child only after its parent has ended. Of several children the youngest is first, and readers of a
+// pipe, such as tee, are last. su, runuser and sudo are skipped. If the agent exits unasked, its other
+// processes are drained in the same way.
+//
+// # The protocol
+//
+// A machine sends one request in each [Config.Interval], and after each change. The request has the
+// whole state of the machine, so the backend stores nothing:
+//
+//	curl -H "Authorization: Bearer $credential" -d "agent=$random&state=ready&ends=120" $url
+//
+// Only the first two fields are required, and unknown ones are ignored:
+//
+//	agent   an ID that the machine has drawn
+//	state   starting, ready, draining or ended; it never goes back
+//	ends    a notice: the seconds until the provider takes the machine
+//	status  the exit status of the agent; with draining, the agent has exited unasked
+//	waits   cloud-init, while that delays the start
+//	log     the size of the agent's log in bytes
+//
+// The answer is wait, run, drain (SIGTERM) or stop (SIGKILL). After any other answer, or none, the
+// machine carries on. With [Config.BootLogs], a report that has a log may get the answer log, but
+// never twice in a row. The machine then posts the end of its log with the Content-Type
+// application/x-phonehome-log, and repeats the report.
+//
+// The user data holds only scripts/loader.sh, with the agent's command and environment. The loader
+// posts script=1 to the same URL until the owner of the run answers with the other scripts, and runs
+// them only if they have arrived whole. A repeated create adopts the machine that has the first
+// user data, so a machine may have an earlier Config than its create.
+//
+// # Guarantees
+//
+//   - F1. A credential is the token of an attempt and its HMAC-SHA256. It is compared in constant
+//     time before the body is read. It speaks for one attempt, until the backend destroys its lease.
+//     The first agent ID wins.
+//   - F2. An unknown attempt gets wait, never stop, because the process may just have started. No
+//     request adds to the memory. A body has at most 4 KiB. Only the agent ID (letters, digits and
+//     "._-") and the exit status reach logs and pages, apart from [Backend.BootLog].
+//   - F3. Only changes reach the controller. A heartbeat causes no pass and no commit.
+//   - F4. Silence is never a loss, and never an empty machine. After three intervals the health check
+//     reports the node as suspected, and the next request withdraws that. An agent that exits unasked
+//     is a loss once all its processes have ended. Until then its node is suspected. The exit after an
+//     announced last job is no loss if its status is 0.
+//   - F5. A drain waits until the machine confirms the order or is silent. It succeeds only after the
+//     state ended. A machine that may have reported may have work, so the cancel of its bootstrap is
+//     a drain too. The cancel orders stop only after a drain, or if the machine has never reported.
+//   - F6. The backend passes fakebackend.Check. The script survives restarts of the service before
+//     the join, in a job and in a drain.
+package phonehome
