@@ -11,7 +11,8 @@
 // The scaler rents machines for the jobs that wait, gives each agent its own secret, drains an
 // agent in the job system before its machine goes, and deletes its registration afterwards. If
 // your service chooses the machine for each job, use package pool instead. docs/jobs.md is the
-// manual. The rules of sizing are those of package pool.
+// manual. The rules of sizing are those of package pool. Each change of the size stores the whole shape,
+// in which every group has its own copy of the shim, so a job costs more in a run with many groups.
 //
 // # The stages of a machine
 //
@@ -21,6 +22,7 @@
 //
 //   - A machine that is enrolling, starting or idle counts as supply. An idle one goes after IdleTime if
 //     no job needs it, and a busy one stays.
+//   - One that is stopped belongs to the reserve. It was never enrolled.
 //   - One that is held by an administrator, or offline for less than OfflineTime, stays and counts
 //     towards Max. It is no supply, so waiting jobs get other machines.
 //   - An idle machine that the waiting jobs cannot use goes after IdleTime. A waiting job gets one other

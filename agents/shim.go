@@ -138,7 +138,15 @@ const maxReport = 1 << 10
 // The scalers may belong to different runs. A request may take two minutes. Rate limits are left to the server.
 //
 // With phonehome, authenticate is the method Authenticate of the backend. With sshboot it is nil:
-// the shim then draws a credential, and proves it through the ID with which it joins.
+// the shim then draws a credential, and proves it through the ID with which it joins. That takes
+// four things:
+//
+//   - The Env of the group has the URL of this handler in [URLVariable].
+//   - The image has curl and sha256sum.
+//   - Joined and Swarm are unset in the Config of sshboot.
+//   - A start script ends with exec, because at a drain only the agent's first process gets SIGTERM.
+//
+// A process that does not own the run answers 401 or 503.
 func Handler(authenticate func(*http.Request) (provisioning.ExternalKey, bool), scalers ...*Scaler) http.Handler {
 	h := handler{authenticate: authenticate, scalers: make(map[provisioning.NodeGroupID][]*Scaler)}
 	for _, s := range scalers {

@@ -1,7 +1,7 @@
 # shellcheck shell=sh
 # The shim runs on each machine, with the agent's command as its arguments. It makes the node
-# ready, fetches the agent's variables, runs the agent, and reports on it. docs/agents.md has the
-# protocol. Boot removes comment lines and indentation, so no string may span lines.
+# ready, fetches the agent's variables, runs the agent, and reports on it. The package comment has
+# the protocol. Boot removes comment lines and indentation, so no string may span lines.
 #
 # The node is ready before the agent has its secret. So a machine that may have a job is drained.
 

@@ -28,6 +28,11 @@ type oldLog struct {
 // BootLog returns the end of the agent's log if the attempt still boots or has failed to; see
 // [Config.BootLogs]. Otherwise it returns "". The text has at most 4 KiB of UTF-8, and no control
 // characters but line feeds. The logs of the last 100 machines that are gone stay in memory.
+//
+// A boot is good, and its log dropped, once the agent has created the file "ready". Under a scaler the
+// agent has to come online, and a crash before its first job counts as a failed boot too. The machine's
+// credential and the variables that a scaler has handed out are blanked. That covers values of four bytes
+// or more, and any twelve bytes of a longer one.
 func (b *Backend) BootLog(key provisioning.ExternalKey) string {
 	token := key.Token()
 	b.mu.Lock()

@@ -62,7 +62,8 @@
 //
 // # Guarantees
 //
-// The tests of this package are named after these numbers.
+// The tests of this package are named after these numbers. Those of the reserve, R1 to R8, are in the
+// comment of internal/reserve.
 //
 //   - P1. Acquire and Done succeed only once their change is stored. An owner that is fenced makes and
 //     ends no claim.

@@ -1,5 +1,5 @@
 # shellcheck shell=sh disable=SC2154
-# This part reports to the service and follows its orders. docs/phonehome.md has the protocol.
+# This part reports to the service and follows its orders. The package comment has the protocol.
 
 agent_id=${woken_agent:-$(od -An -N8 -tx1 /dev/urandom | tr -d ' ')}
 boot=${woken_boot:-1}
