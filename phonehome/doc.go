@@ -41,7 +41,7 @@
 // Only the first two fields are required, and unknown ones are ignored:
 //
 //	agent   an ID that the machine has drawn
-//	state   starting, ready, draining or ended; it never goes back
+//	state   starting, ready, draining or ended; within a boot it never goes back
 //	ends    a notice: the seconds until the provider takes the machine
 //	status  the exit status of the agent; with draining, the agent has exited unasked
 //	waits   cloud-init, while that delays the start
