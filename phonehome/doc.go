@@ -1,0 +1,112 @@
+// Package phonehome boots machines that take no inbound connections. A script in the user
+// data of each machine reports to the service over HTTPS, and starts and stops the agent:
+//
+//	home, tlsConfig, err := phonehome.OpenIdentity("state", "https://10.0.0.5:8443/home", billed)
+//	provider, err := ec2provisioning.New(ec2provisioning.Config{Region: region, Script: home.Script, DeleteDisks: true})
+//	backend, err := phonehome.New(provider, home)
+//	server := &http.Server{Addr: ":8443", TLSConfig: tlsConfig, Handler: backend}
+//
+// Package service has such a server, with timeouts and a second port for the status page.
+// Package localmachine is a provider for trying this without a cloud. docs/boot.md is the manual.
+//
+// # The start of the agent
+//
+// The script runs StartSwactorCommand once in each boot, with Args and Env. [Backend.ValidateGroup] refuses the
+// fields of a BootSpec that need SSH, and mounts. The user data may have 10 KiB. The script takes
+// 1.2 KiB of that, and the CA of [OpenIdentity] 570 characters.
+//
+// The agent has a session of its own and no ignored signal. It starts in $PHONEHOME, which is
+// /var/lib/phonehome-TOKEN. Besides Env, it gets HOME, USER, LOGNAME, PHONEHOME, PHONEHOME_URL,
+// SWACTOR_RUN, SWACTOR_NODE and SWACTOR_ATTEMPT.
+//
+// It runs as root, or as the user that [UserVariable] names. A command that begins with su, runuser,
+// sudo or setpriv works too. The script does not know the user then, so all users may create files
+// in the agent's directory, and only root can read the file "header".
+//
+// # The drain
+//
+// The processes of an agent are those in its session, their children, and the sessions of these. A
+// daemon that detaches between two reports is missed. SIGTERM goes to one process at a time, and to a
+// child only after its parent has ended. Of several children the youngest is first, and readers of a
+// pipe, such as tee, are last. su, runuser and sudo are skipped. If the agent exits unasked, its other
+// processes are drained in the same way.
+//
+// # The protocol
+//
+// A machine sends one request in each [Config.Interval], and after each change. The request has the
+// whole state of the machine, so the backend stores nothing:
+//
+//	curl -H "Authorization: Bearer $credential" -d "agent=$random&state=ready&ends=120" $url
+//
+// Only the first two fields are required, and unknown ones are ignored:
+//
+//	agent   an ID that the machine has drawn
+//	state   starting, ready, draining or ended; within a boot it never goes back
+//	ends    a notice: the seconds until the provider takes the machine
+//	status  the exit status of the agent; with draining, the agent has exited unasked
+//	waits   cloud-init, while that delays the start
+//	log     the size of the agent's log in bytes
+//
+// The answer is wait, run, drain (SIGTERM) or stop (SIGKILL). After an answer that it does not know,
+// or none, the machine carries on. With [Config.BootLogs], a report that has a log may get the answer
+// log, but never twice in a row. The machine then posts the end of its log with the Content-Type
+// application/x-phonehome-log, and repeats the report.
+//
+// The user data holds only scripts/loader.sh, with the agent's command and environment. The loader
+// posts script=1 to the same URL until the owner of the run answers with the other scripts, and runs
+// them only if they have arrived whole. A repeated create adopts the machine that has the first
+// user data, so a machine may have an earlier Config than its create.
+//
+// # Stops and starts
+//
+// If the provider is a [Switcher], a pool or a scaler can keep a reserve of stopped machines. User data
+// runs only at the first boot, so a machine is first armed: it installs a script for its next boot. For
+// that, reports have three more fields, and there are two more orders. This is one cycle of a machine:
+//
+//	report                                       answer
+//	agent=a&state=ready&boot=1                   arm, and a script   StopMachine was called
+//	agent=a&state=ready&boot=1&arm=done          run                 the provider may stop it now
+//	agent=a&state=starting&boot=2                run                 the provider has started it
+//	agent=a&state=ready&boot=2                   confirm WORD
+//	agent=a&state=ready&boot=2&confirm=WORD      run                 StartMachine returns
+//
+// A machine follows these rules, and reports at once when one of the fields changes:
+//
+//  1. Each report has boot, which counts from 1. A machine without that field, such as one of an
+//     earlier release, gets neither order, and its stop is refused.
+//  2. The order arm is the line "arm" and a script, whose last line is "# end of the next boot". A machine
+//     obeys it only if it is ready and has not tried before in this boot. It writes the script to
+//     /var/lib/cloud/scripts/per-boot, with mode 700. From then on it reports arm=done, or the reason
+//     of its failure: arm=no-cloud-init or arm=cannot-write.
+//  3. An armed machine no longer observes its agent. It stays ready, so a shutdown does not look like an
+//     exit. At drain or stop it deletes the script, drops the field arm, and obeys as usual.
+//  4. At the next boot the script deletes itself. The machine keeps its agent ID and its credential,
+//     adds 1 to boot, and begins with starting, without arm and confirm. It starts its agent at run. For
+//     a minute, or until a report with confirm is answered, it reports every second. After a boot without
+//     the script, a machine never reports again.
+//  5. A ready machine answers "confirm WORD" by adding confirm=WORD to its reports. The word has letters
+//     and digits.
+//
+// The backend answers wait to a report from an earlier boot than the last that it has heard, and ignores
+// it. A new process does not know which boot was stopped, and could take a late report of that one for the
+// end of a start. So it draws a word for each start, and only a report with that word ends the start.
+//
+// # Guarantees
+//
+//   - F1. A credential is the token of an attempt and its HMAC-SHA256. It is compared in constant
+//     time before the body is read. It speaks for one attempt, until the backend destroys its lease.
+//     The first agent ID wins.
+//   - F2. An unknown attempt gets wait, never stop, because the process may just have started. No
+//     request adds to the memory. A body has at most 4 KiB. Only the agent ID (letters, digits and
+//     "._-") and the exit status reach logs and pages, apart from [Backend.BootLog].
+//   - F3. Only changes reach the controller. A heartbeat causes no pass and no commit.
+//   - F4. Silence is never a loss, and never an empty machine. After three intervals the health check
+//     reports the node as suspected, and the next request withdraws that. An agent that exits unasked
+//     is a loss once all its processes have ended. Until then its node is suspected. The exit after an
+//     announced last job is no loss if its status is 0.
+//   - F5. A drain waits until the machine confirms the order or is silent. It succeeds only after the
+//     state ended. A machine that may have reported may have work, so the cancel of its bootstrap is
+//     a drain too. The cancel orders stop only after a drain, or if the machine has never reported.
+//   - F6. The backend passes fakebackend.Check. The script survives restarts of the service before
+//     the join, in a job and in a drain.
+package phonehome
