@@ -242,23 +242,28 @@ func TestSlurmRequeuesTheJobOfAMachineThatWasTaken(t *testing.T) {
 	})
 }
 
+var firstDeletion = regexp.MustCompile(`Deleting node=\S+ attempt=1 .*\n`)
+
 // requeuesALostJob ends a machine under its job. The provider announces that, or only lists it as dead afterwards.
 // Slurm would find that out only after five minutes, which is longer than the test waits.
 func requeuesALostJob(t *testing.T, srv *slurmServer, svc *service, announced bool) {
 	srv.submit("lost")
 	awaitBegin(t, "lost")
-	machine := svc.machines()[0]
+	machine, why := svc.machines()[0], "the provider lists it as dead"
 	if announced {
+		why = "the provider (ends the lease soon|has ended the lease, as announced)" // a slow report comes after the end
 		end := time.Now().Add(10 * time.Second)
 		write(t, "machines/"+machine+"/home/ends", fmt.Sprintln(end.Unix()))
-		await(t, "the node drains", func() bool { return strings.Contains(svc.log(), "Deleting") })
+		await(t, "the node drains", func() bool { return firstDeletion.MatchString(svc.log()) })
 		time.Sleep(time.Until(end))
 	} else {
 		run(t, "ip", "link", "set", "link1", "down")
 	}
 	require.NoError(t, os.RemoveAll(path("machines", machine, "boot"))) // localmachine then switches it off
 	await(t, "the job is requeued", func() bool { return strings.Contains(run(t, "scontrol", "show", "job", "1"), "Restarts=1") })
-	assert.NotContains(t, svc.log(), "Suspected", "the service has waited for the tolerance")
+	// A check may suspect the silent machine before the inventory finds it dead. Only the reason shows which has ended it.
+	await(t, "the log says why the attempt has ended", func() bool { return firstDeletion.MatchString(svc.log()) })
+	assert.Regexp(t, why, firstDeletion.FindString(svc.log()), "the service must not wait for the tolerance")
 	awaitStarts(t, "lost", 2)
 	finish(t, "lost")
 	awaitZero(t, srv, svc)
