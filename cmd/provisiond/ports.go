@@ -20,7 +20,8 @@ import (
 
 // ports are open from before the first machine is rented until the process ends.
 type ports struct {
-	servers []*http.Server
+	servers []*http.Server // on TCP
+	control *http.Server   // nil without a socket
 	failed  chan error
 	closed  chan struct{}
 	outcome error // of the service, once closed is closed
@@ -36,7 +37,7 @@ func (s *daemon) openPorts() (err error) {
 	if err != nil {
 		return file.Errorf("home.listen", "%w; stop the program that has this port, which may be another provisiond, or choose another", err)
 	}
-	p.serve(s.withTLS(home, file), http.HandlerFunc(s.serveMachines))
+	p.servers = append(p.servers, p.serve(s.withTLS(home, file), http.HandlerFunc(s.serveMachines)))
 	if s.adjust != nil { // a trial needs no other port
 		return nil
 	}
@@ -53,13 +54,13 @@ func (s *daemon) openPorts() (err error) {
 	default: // its password must not cross a network in the clear
 		page, scheme = s.withTLS(page, file), "https"
 	}
-	p.serve(page, s.pageHandler())
+	p.servers = append(p.servers, p.serve(page, s.pageHandler()))
 
 	control, err := listenOnSocket(file.State)
 	if err != nil {
 		return err
 	}
-	p.serve(control, s.controlHandler(p))
+	p.control = p.serve(control, s.controlHandler(p))
 	slog.Info("listening", "machines", file.Home.URL, "page", fmt.Sprintf("%s://%s/", scheme, page.Addr()), "password", s.access.Load().passwordPath)
 	return nil
 }
@@ -72,24 +73,33 @@ func (s *daemon) withTLS(l net.Listener, file *config.File) net.Listener {
 	return tls.NewListener(l, &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return s.access.Load().tls, nil }})
 }
 
-func (p *ports) serve(l net.Listener, handler http.Handler) {
+func (p *ports) serve(l net.Listener, handler http.Handler) *http.Server {
 	// There is no WriteTimeout, because an enrollment may take two minutes, and a teardown hours.
 	server := &http.Server{Handler: handler, ReadHeaderTimeout: 10 * time.Second, ReadTimeout: time.Minute, IdleTimeout: time.Minute,
 		ErrorLog: slog.NewLogLogger(slog.Default().Handler(), slog.LevelDebug)} // every port scan would be a line
-	p.servers = append(p.servers, server)
 	go func() { p.failed <- server.Serve(l) }()
+	return server
 }
 
-// close lets the commands that wait for the end of the service give their answer.
+// close lets the commands that wait for the end of the service give their answer. It frees the TCP ports first,
+// because a teardown then opens one of them to give back the machine of an interrupted trial.
 func (p *ports) close(outcome error) {
 	if p == nil {
 		return
 	}
+	shutDown(time.Second, p.servers...)
 	p.outcome = outcome
 	close(p.closed)
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	if p.control != nil {
+		shutDown(5*time.Second, p.control) // without its answer, a teardown that has succeeded would report an error
+	}
+}
+
+// shutDown gives the requests that are under way some time to end.
+func shutDown(grace time.Duration, servers ...*http.Server) {
+	ctx, cancel := context.WithTimeout(context.Background(), grace)
 	defer cancel()
-	for _, server := range p.servers {
+	for _, server := range servers {
 		if server.Shutdown(ctx) != nil {
 			_ = server.Close() // it only fails for a listener, and Shutdown has closed that
 		}
