@@ -108,16 +108,20 @@ func TestCloudOfTheManual(t *testing.T) {
 
 		// Each of four nodes finds each other by its name, and srun on the server reaches them too.
 		write(t, "look-up", "#!/bin/sh\ngetent hosts $(scontrol show hostnames) >>"+path("addresses")+"\n")
-		srv.sbatch("wide", "srun "+path("look-up"), "--nodes=4")
-		awaitEnd(t, srv, "wide")
+		srv.sbatch("wide", "srun "+path("look-up")+" && job wide", "--nodes=4") // idle nodes would go, and lose their addresses
+		awaitBegin(t, "wide")
 		addresses := slices.Sorted(strings.Lines(read(t, "addresses")))
 		assert.Len(t, addresses, 16)
 		assert.Len(t, slices.Compact(slices.Clone(addresses)), 4)
-		for _, line := range addresses {
+		var names []string
+		for _, line := range slices.Compact(addresses) {
 			words := strings.Fields(line)
+			names = append(names, words[1])
 			assert.Contains(t, show(t, words[1]), " NodeAddr="+words[0]+" ")
 		}
-		assert.ElementsMatch(t, []string{"cpu0", "cpu1", "cpu2", "cpu3"}, strings.Fields(run(t, "srun", "--quiet", "--nodes=4", "--chdir=/", "hostname")))
+		finish(t, "wide")
+		// Without the list, Slurm would power other nodes up while these still complete their job.
+		assert.ElementsMatch(t, names, strings.Fields(run(t, "srun", "--quiet", "--nodes=4", "--nodelist="+strings.Join(names, ","), "--chdir=/", "hostname")))
 		awaitZero(t, srv, svc)
 		assert.Equal(t, map[string]bool{"twenty": true, "wide": true, "hostname": true}, srv.results())
 	})

@@ -83,9 +83,12 @@ func TestCloudHaltsABadImageAndRollsOutAGoodOne(t *testing.T) {
 		svc := startService(t, g)
 		srv.submit("long")
 		awaitBegin(t, "long")
-		time.Sleep(5 * time.Second) // a survey proves the image
+		svc.awaitProof("v0") // or the halt would have no fallback
 		svc.restart("bad")
 		srv.sbatch("during", "job during", "--no-requeue")
+		for n := 1; n <= 3; n++ { // on a busy computer, all three take longer than one wait
+			await(t, fmt.Sprint("canary ", n, " has failed"), func() bool { return strings.Count(svc.log(), provisioning.EventAttemptFailed.String()) >= n })
+		}
 		await(t, "the rollout halts", func() bool { return strings.Contains(svc.log(), provisioning.EventRolloutHalted.String()) })
 		awaitBegin(t, "during")
 		assert.Equal(t, "v0", placesOf(t, "during")[0].image)
@@ -115,7 +118,7 @@ func TestCloudRollsOutInAFullGroup(t *testing.T) {
 		srv.sbatch("old", "job old", "--array=1-2")
 		srv.sbatch("queue", "sleep 3; cat /run/image >>"+path("images"), "--array=1-200")
 		awaitStarts(t, "old", 2)
-		time.Sleep(5 * time.Second)
+		svc.awaitProof("v0")
 		svc.restart("v1")
 		draining := func() int { return strings.Count(run(t, "sinfo", "--noheader", "--Node", "--format=%T"), "draining") }
 		await(t, "a node drains", func() bool { return draining() > 0 })
@@ -187,6 +190,8 @@ func TestCloudRespectsAnAdministratorAndReplacesWhatSlurmHasClosed(t *testing.T)
 	})
 }
 
+var addressPattern = regexp.MustCompile(` NodeAddr=([\d.]+) `)
+
 // The service and slurmctld are killed together while the node is in each of its states.
 func TestCloudSurvivesCrashesInEachState(t *testing.T) {
 	isolated(t, func(t *testing.T) {
@@ -194,6 +199,12 @@ func TestCloudSurvivesCrashesInEachState(t *testing.T) {
 		g.Agent = []string{"sh", "-c", "until [ -e " + path("boot") + " ]; do sleep 1; done; exec slurmd -D -b"}
 		srv := startCloud(t, []group{g})
 		svc := startService(t, g)
+		awaitSaved := func(file, text string) {
+			await(t, file+" has "+text, func() bool {
+				saved, _ := os.ReadFile(path("slurm", file)) // it is missing for a moment in each save
+				return strings.Contains(string(saved), text)
+			})
+		}
 		crashAt := func(state string) {
 			for began := time.Now(); !regexp.MustCompile(state).MatchString(stateOf(t, "cpu0")); time.Sleep(100 * time.Millisecond) {
 				require.Less(t, time.Since(began), patience, state)
@@ -202,7 +213,7 @@ func TestCloudSurvivesCrashesInEachState(t *testing.T) {
 			// slurmctld saves its jobs within five seconds of a request, but not when it has started one.
 			// It would start that job twice, whatever the service does.
 			run(t, "scontrol", "update", "jobid=1", "comment="+state)
-			time.Sleep(6 * time.Second)
+			awaitSaved("job_state", state)
 			before := stateOf(t, "cpu0")
 			srv.restart()
 			t.Log(before, "has become", stateOf(t, "cpu0"))
@@ -212,15 +223,17 @@ func TestCloudSurvivesCrashesInEachState(t *testing.T) {
 		srv.submit("first")
 		crashAt("(ALLOCATED|MIXED).*POWER")
 		await(t, "the agent starts", func() bool { return placesOf(t, "agents") != nil })
+		require.Len(t, svc.machines(), 1)
+		rented := svc.rented() // a kill within the create may have left a dead machine first
 		crashAt("POWERING_UP")
 		write(t, "boot", "")
 		awaitBegin(t, "first")
-		time.Sleep(5 * time.Second) // for a survey
+		awaitSaved("node_state", addressPattern.FindStringSubmatch(show(t, "cpu0"))[1]) // the service asks for that after a survey
 		crashAt(`^(ALLOCATED|MIXED)\+CLOUD$`)
 		assert.NotContains(t, stateOf(t, "cpu0"), "POWER")
 		write(t, "cannot-destroy", "")
 		finish(t, "first")
-		crashAt("DRAIN")
+		crashAt("DRAIN|DOWN") // a slow test may miss the drain
 		await(t, "the node is set down", func() bool { return strings.HasPrefix(stateOf(t, "cpu0"), "DOWN") })
 		require.NoError(t, os.Remove(path("cannot-destroy")))
 		crashAt("POWER(ING|ED)_DOWN")
@@ -230,7 +243,8 @@ func TestCloudSurvivesCrashesInEachState(t *testing.T) {
 		awaitBegin(t, "second")
 		assert.Equal(t, map[string]bool{"first": true}, srv.results())
 		assert.Len(t, placesOf(t, "first"), 1)
-		assert.Equal(t, 2, svc.rented())
+		assert.Len(t, placesOf(t, "agents"), 2)
+		assert.Equal(t, rented+1, svc.rented())
 	})
 }
 

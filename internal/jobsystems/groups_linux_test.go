@@ -100,8 +100,12 @@ func TestGiteaWithThreeGroups(t *testing.T) {
 		assert.Equal(t, "gpu", groupOf(t, "train"))
 		assert.Equal(t, "large", groupOf(t, "link"))
 
+		// The last job has to last. If it began and ended during one survey, that could still rent a machine for it.
+		finish(t, "train", "link", "a", "b", "c")
+		awaitBegin(t, "d")
+		await(t, "only its machine is left", func() bool { return len(svc.machines()) == 1 })
+		finish(t, "d")
 		jobs := []string{"train", "link", "a", "b", "c", "d"}
-		finish(t, jobs...)
 		awaitEnd(t, srv, jobs...)
 		awaitZero(t, srv, svc)
 		rented := svc.rentedGroups()

@@ -61,7 +61,7 @@ func isolated(t *testing.T, body func(*testing.T), preparations ...func(*testing
 		os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$", fmt.Sprint("-test.short=", testing.Short()))
 	cmd.Env = []string{"ISOLATED_TEST=" + t.Name(), "DIR=" + dir, "HOME=" + dir, "HOST=" + host, "PROVISIOND=" + os.Getenv("PROVISIOND"),
 		"SLURM_CONF=" + dir + "/slurm.conf", "PATH=" + bin + ":" + os.Getenv("PATH") + ":/usr/sbin"}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setsid: true} // see start
 	runtime.LockOSThread() // the signal is sent when this thread ends
 	defer runtime.UnlockOSThread()
 	out, err := cmd.CombinedOutput()
@@ -99,12 +99,16 @@ func run(t *testing.T, command ...string) string {
 }
 
 // start starts a program that writes to NAME.log, and returns a function that kills it.
+//
+// The program gets a session of its own, because Linux may share the CPU equally among sessions (see autogroup in
+// sched(7)). Each machine has several, so the servers of all tests together would get no more than one agent.
 func start(t *testing.T, name string, env []string, command ...string) (kill func()) {
 	file, err := os.OpenFile(path(name+".log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	require.NoError(t, err)
 	defer file.Close()
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), env...), file, file
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	require.NoError(t, cmd.Start())
 	return func() {
 		cmd.Process.Kill() // it may have ended

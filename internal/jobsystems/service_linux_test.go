@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -89,6 +90,14 @@ func (s *service) restart(image string) {
 const startedLine = "the groups are set"
 
 func (s *service) starts() int { return strings.Count(s.log(), startedLine) }
+
+const provenLine = "an agent has proven the image "
+
+// awaitProof returns once the store knows that an image works. The job of its agent may begin before a survey shows that.
+func (s *service) awaitProof(image string) {
+	s.t.Helper()
+	await(s.t, provenLine+image, func() bool { return strings.Contains(s.log(), provenLine+image+"\n") })
+}
 
 // turns returns how many nodes have had their turn in a rollout.
 func (s *service) turns() int { return strings.Count(s.log(), "it is outdated") }
@@ -181,6 +190,37 @@ func (p troubled) DestroyLease(ctx context.Context, req provisioning.DestroyLeas
 	return p.Provider.DestroyLease(ctx, req)
 }
 
+// patient is a backend whose checks have to fail for a while. After a stall of this computer, every machine seems silent
+// until its next report. A job would then rightly get a second machine, and no test could count them.
+type patient struct {
+	*phonehome.Backend
+	failingSince sync.Map // by the key of the attempt
+}
+
+func (p *patient) CheckNode(ctx context.Context, req provisioning.CheckNodeRequest) error {
+	err := p.Backend.CheckNode(ctx, req)
+	if err == nil {
+		p.failingSince.Delete(req.Key)
+	} else if since, _ := p.failingSince.LoadOrStore(req.Key, time.Now()); time.Since(since.(time.Time)) < 20*time.Second {
+		return provisioning.NotStarted(err)
+	}
+	return err
+}
+
+// logProofs writes the lines for awaitProof. A memo is stored after all nodes that its writer has seen.
+func logProofs(ctx context.Context, controller *provisioning.Controller, id provisioning.NodeGroupID, logged map[string]bool) error {
+	for _, n := range controller.Driver().NodesOf(id) {
+		if image := n.Record.Spec.Shape.Image; !n.Record.ProvenAt.IsZero() && !logged[image] {
+			if err := controller.SetMemos(ctx, provisioning.Record{Key: "test/proof", Value: []byte(rand.Text())}); err != nil {
+				return err
+			}
+			logged[image] = true
+			log.Print(provenLine, image)
+		}
+	}
+	return nil
+}
+
 func serve() error {
 	ctx := context.Background()
 	var settings serviceConfig
@@ -196,7 +236,7 @@ func serve() error {
 				req.Spec.GroupID, home.Script(req), uint64(req.Key.Attempt), req.Spec.Shape.Image)
 		}}))}, home))
 
-	config := provisioning.ControllerConfig{Backend: backend, Store: must(boltstore.OpenWait(ctx, path("store"))),
+	config := provisioning.ControllerConfig{Backend: &patient{Backend: backend}, Store: must(boltstore.OpenWait(ctx, path("store"))),
 		Shape: provisioning.ClusterShape{RunID: "farm"}, OnEvent: provisioning.LogEvents(slog.Default()),
 		Retry:         provisioning.RetryPolicy{MaxDelay: 2 * time.Second}, // also between the calls of a drain
 		CheckInterval: 5 * time.Second, InventoryInterval: 10 * time.Second}
@@ -224,6 +264,7 @@ func serve() error {
 		}
 	}
 	log.Print(startedLine)
+	proven := map[string]bool{}
 	for tick := time.Tick(2 * time.Second); ; {
 		select {
 		case err := <-failed:
@@ -234,8 +275,8 @@ func serve() error {
 				_, closeErr := controller.Close(ctx)
 				return fmt.Errorf("torn down: %v", errors.Join(err, closeErr, scalers[0].Stats().Err))
 			}
-			for _, scaler := range scalers {
-				if err := scaler.Stats().Err; err != nil {
+			for i, scaler := range scalers {
+				if err := errors.Join(scaler.Stats().Err, logProofs(ctx, controller, settings.Groups[i].ID, proven)); err != nil {
 					log.Print(err)
 				}
 			}
