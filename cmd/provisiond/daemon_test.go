@@ -121,17 +121,18 @@ func (s *site) refuses(args ...string) string {
 	return out
 }
 
-func (s *site) launch() {
+// launch starts a command that writes to the log, and that kill ends.
+func (s *site) launch(args ...string) {
 	log, err := os.OpenFile(filepath.Join(s.dir, "log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	require.NoError(s.t, err)
 	defer log.Close()
-	s.service = s.command(context.Background(), "run")
+	s.service = s.command(context.Background(), args...)
 	s.service.Stdout, s.service.Stderr = log, log
 	require.NoError(s.t, s.service.Start())
 }
 
 func (s *site) start() {
-	s.launch()
+	s.launch("run")
 	s.await("the service answers", func() bool { _, err := s.try("status"); return err == nil })
 }
 
@@ -169,7 +170,8 @@ func (s *site) await(what string, holds func() bool) {
 func (s *site) awaitMachines(n int) {
 	s.t.Helper()
 	s.await(fmt.Sprint(n, " machines are ready"), func() bool {
-		return len(s.machines()) == n && strings.Count(s.run("status"), ": ready") == n
+		status, err := s.try("status") // it fails during a slow reload
+		return err == nil && len(s.machines()) == n && strings.Count(status, ": ready") == n
 	})
 }
 
@@ -191,10 +193,11 @@ groups:
   worker: {count: 2, command: [sleep, "600"]}
 `
 
-// slowWorker finishes its job at SIGTERM, once the test has made the file "finish".
+// slowWorker finishes its job at SIGTERM, once the test has made the file "finish". It is ready only once it
+// handles that signal.
 func (s *site) slowWorker() string {
-	script := fmt.Sprintf("trap 'echo >%[1]s/asked' TERM; until [ -e %[1]s/finish ]; do sleep 0.2; done; echo >%[1]s/finished", s.dir)
-	return fmt.Sprintf("providers:\n  here: {local: {}}\ngroups:\n  worker: {count: 1, command: [sh, -c, %q]}\n", script)
+	script := fmt.Sprintf("trap 'echo >%[1]s/asked' TERM; echo >traps; until [ -e %[1]s/finish ]; do sleep 0.2; done; echo >%[1]s/finished", s.dir)
+	return fmt.Sprintf("providers:\n  here: {local: {}}\ngroups:\n  worker: {count: 1, command: [sh, -c, %q], readyCommand: [test, -e, traps]}\n", script)
 }
 
 func (s *site) has(name string) bool {
@@ -293,7 +296,7 @@ func TestAMistakeLeavesTheOldFileInForce(t *testing.T) {
 		s.edit(edit[0], edit[1])
 		assert.Contains(t, s.refuses("plan"), want)
 		assert.Contains(t, s.refuses("reload"), want)
-		assert.Contains(t, s.run("status"), "converged")
+		s.await("the run is converged", func() bool { return strings.Contains(s.run("status"), "converged") })
 	}
 	assert.Equal(t, before, s.machines())
 }
@@ -383,18 +386,23 @@ func TestATrialGivesBackAMachineThatNeverReports(t *testing.T) {
 	s.write(twoWorkers)
 	s.edit("interval:", fmt.Sprintf("listen: %q, interval:", strings.Split(s.home, ":")[0]+":"+strings.Split(s.page, ":")[1]))
 	s.edit(fmt.Sprintf("page: {listen: %q}", s.page), fmt.Sprintf("page: {listen: %q}", s.home))
-	s.service = s.command(t.Context(), "check", "-rent", "worker")
-	require.NoError(t, s.service.Start())
-	s.await("a machine is rented", func() bool { return len(s.machines()) == 1 })
-	time.Sleep(time.Second)
+	rent := func(nth int) {
+		s.launch("check", "-rent", "worker")
+		s.await("a machine is rented", func() bool { return strings.Count(s.log(), "has made the machine") == nth })
+	}
+	rent(1)
 	s.kill()
-	assert.Regexp(t, `(?s)An earlier trial.*longer than 3s.*has to reach https://`+s.home, s.refuses("check", "-rent", "worker", "-timeout", "3s"))
+	rent(2)
+	require.NoError(t, s.service.Process.Signal(os.Interrupt)) // a -timeout could end the trial before it has a machine
+	s.await("the trial ends with advice", func() bool { return strings.Contains(s.log(), "has to reach") })
+	assert.EqualError(t, s.service.Wait(), "exit status 1")
+	assert.Regexp(t, `(?s)An earlier trial.*no machine is left.*has to reach https://`+s.home, s.log())
 	assert.Empty(t, s.machines())
 }
 
 func TestATrialShowsTheStepThatFailsAndTheLog(t *testing.T) {
 	s := newSite(t)
-	s.write(strings.Replace(twoWorkers, `[sleep, "600"]`, `[sh, -c, "printf 'no \\033[31mlicense\\n'; exit 3"]`, 1))
+	s.write(strings.Replace(twoWorkers, `[sleep, "600"]`, `[sh, -c, "printf 'no \\033[31mlicense\\n'; exit 3"], readyCommand: ["false"]`, 1))
 	assert.Contains(t, s.refuses("check", "-rent", "wroker"), "its groups are: worker")
 	out := s.refuses("check", "-rent", "worker")
 	assert.Regexp(t, `(?s)has made the machine.*no machine is left.*the step "boot.*status 3.*log ends with:.*no .*license`, out)

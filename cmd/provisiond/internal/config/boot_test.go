@@ -55,7 +55,7 @@ groups:
     count: 1
     userDataFile: group.sh
     command: [sh, -c, 'echo "$WORD" >>ORDER; exec sleep 600']
-    readyCommand: [sh, -c, "echo 'probe' >>ORDER; [ $(grep -c probe ORDER) = 2 ]"]
+    readyCommand: [sh, -c, "grep -q program ORDER && echo 'probe' >>ORDER && [ $(grep -c probe ORDER) = 2 ]"]
     env: {WORD: program}
 `, "ORDER", order)))
 	require.NoError(t, err)
