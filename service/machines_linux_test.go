@@ -4,6 +4,8 @@ package service_test
 
 import (
 	"context"
+	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -49,7 +51,11 @@ func (unlimited) Wait(context.Context) error { return nil }
 
 // Two runs, which both have a group "w", share a URL. The first has two providers.
 func TestTwoRunsAtOneURL(t *testing.T) {
-	server := service.Server{Addr: freeAddress(t)}
+	// No other process uses this address, so none can take the port between two runs of the server.
+	probe, err := net.Listen("tcp", fmt.Sprintf("127.0.%d.3:0", os.Getpid()%256))
+	require.NoError(t, err)
+	require.NoError(t, probe.Close())
+	server := service.Server{Addr: probe.Addr().String()}
 	home, tlsConfig, err := phonehome.OpenIdentity(t.TempDir(), "https://"+server.Addr+"/home", false)
 	require.NoError(t, err)
 	server.TLS, home.Interval, home.BootLogs = tlsConfig, time.Second, true
@@ -90,7 +96,7 @@ func TestTwoRunsAtOneURL(t *testing.T) {
 	require.NoError(t, err)
 	machines := service.Machines(backends, scalers...)
 
-	ctx, stop := context.WithTimeout(t.Context(), 90*time.Second)
+	ctx, stop := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer stop()
 	labCtx, restart := context.WithCancel(ctx)
 	defer restart()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -58,10 +59,11 @@ func listen(t *testing.T) net.Listener {
 	return listener
 }
 
-func freeAddress(t *testing.T) string {
-	listener := listen(t)
-	require.NoError(t, listener.Close())
-	return listener.Addr().String()
+// freeAddresses holds both ports at once, so they differ.
+func freeAddresses(t *testing.T) (first, second string) {
+	a, b := listen(t), listen(t)
+	require.NoError(t, errors.Join(a.Close(), b.Close()))
+	return a.Addr().String(), b.Addr().String()
 }
 
 func fleetOfOne(t *testing.T) (*p.Controller, *fakebackend.Backend) {
@@ -72,8 +74,9 @@ func fleetOfOne(t *testing.T) (*p.Controller, *fakebackend.Backend) {
 }
 
 func TestAServerThatCannotListenRentsNothing(t *testing.T) {
-	taken, free := listen(t), freeAddress(t)
+	taken := listen(t)
 	defer taken.Close()
+	free, _ := freeAddresses(t)
 	run := func(server service.Server) error {
 		controller, cloud := fleetOfOne(t)
 		defer func() { require.Zero(t, cloud.LiveTotal()) }()
@@ -90,7 +93,8 @@ func TestAServerThatCannotListenRentsNothing(t *testing.T) {
 }
 
 func TestThePageHasItsOwnPortAndAPassword(t *testing.T) {
-	server := service.Server{Addr: freeAddress(t), PageAddr: freeAddress(t), Password: "right"}
+	server := service.Server{Password: "right"}
+	server.Addr, server.PageAddr = freeAddresses(t)
 	home, tlsConfig, err := phonehome.OpenIdentity(t.TempDir(), "https://"+server.Addr, false)
 	require.NoError(t, err)
 	server.TLS = tlsConfig

@@ -205,6 +205,10 @@ func TestANodeThatNeverPowersUpNamesTheLikelyCause(t *testing.T) {
 
 	_, err = cloud.Enroll(ctx, "n0")
 	assert.ErrorContains(t, err, "no answer", "without a list, nothing is known about the node")
+
+	// The batch of that call runs all the same. It must not write into a directory that is being removed, or call the
+	// commands of the next test, so this waits for it.
+	assert.NoError(t, cloud.Drain(t.Context(), "n0"))
 }
 
 // Every user may list the nodes, so the first change is the first call that fails.

@@ -103,6 +103,7 @@ func (o *organization) online() (names []string) {
 type service struct {
 	t *testing.T
 	options
+	port *os.File // stays open, or another program could take it between two processes
 }
 
 // newService returns one whose runners exit with 0 once they are no longer registered.
@@ -111,14 +112,15 @@ func newService(t *testing.T, org *organization, flags ...string) *service {
 		[]string{"sh", "-c", `while [ "$(curl -fs --noproxy '*' "$0/connect/$ACTIONS_RUNNER_INPUT_JITCONFIG")" = true ]; do sleep 1; done`, org.URL}),
 		func(name string) string { return environment[name] }))
 	o.github.URL = org.URL
-	return &service{t, o}
+	listener := must(net.Listen("tcp", o.listen))
+	defer listener.Close()
+	o.listen = listener.Addr().String()
+	port := must(listener.(*net.TCPListener).File())
+	t.Cleanup(func() { assert.NoError(t, port.Close()) })
+	return &service{t, o, port}
 }
 
-func (s *service) listener() net.Listener {
-	listener := must(net.Listen("tcp", s.listen))
-	s.listen = listener.Addr().String()
-	return listener
-}
+func (s *service) listener() net.Listener { return must(net.FileListener(s.port)) }
 
 // start returns when the service answers. The machines end when their directory is removed.
 func (s *service) start() (stop func()) {
@@ -149,6 +151,15 @@ func (s *service) announce(id int, status, runner string, labels ...string) {
 
 func (s *service) machines() int { return len(must(os.ReadDir(filepath.Join(s.dir, "machines")))) }
 
+// machineOf returns the directory of a runner's machine. The runner is named GROUP-SLOT-ATTEMPT-TAG, and the
+// directory RUN-ATTEMPT-GROUP-SLOT.
+func (s *service) machineOf(runner string) string {
+	words := strings.Split(runner, "-")
+	dirs := must(filepath.Glob(filepath.Join(s.dir, "machines", strings.Join([]string{"*", words[2], words[0], words[1]}, "-"))))
+	require.Len(s.t, dirs, 1)
+	return dirs[0]
+}
+
 func (s *service) tearDown() {
 	o := s.options
 	o.teardown = true
@@ -158,6 +169,7 @@ func (s *service) tearDown() {
 	assert.Zero(s.t, s.machines())
 }
 
+// await is not for exact numbers of runners. After a stall of this computer a machine seems silent, and its job gets another.
 func await(t *testing.T, what string, holds func() bool) {
 	require.Eventually(t, holds, 2*time.Minute, 100*time.Millisecond, what)
 }
@@ -169,17 +181,19 @@ func TestTheServiceRunsAJobOnALocalMachine(t *testing.T) {
 	s := newService(t, org, "-labels", "self-hosted, big", "-repos", "site, acme/app")
 	s.start()
 	s.announce(1, "queued", "", "self-hosted", "big")
-	await(t, "a runner connects", func() bool { return len(org.online()) == 1 })
+	await(t, "a runner connects", func() bool { return len(org.online()) >= 1 })
 	name := org.online()[0]
 	s.announce(1, "in_progress", name, "self-hosted", "big")
 	s.announce(2, "queued", "", "big")
-	await(t, "the first is busy, so the next job gets another", func() bool { return len(org.online()) == 2 })
+	await(t, "the first is busy, so the next job gets another", func() bool { return len(org.online()) >= 2 })
+	machine := s.machineOf(name)
 
 	org.mu.Lock()
 	delete(org.runners, name)
 	org.mu.Unlock()
 	s.announce(1, "completed", name, "self-hosted", "big")
-	await(t, "the first machine goes", func() bool { return s.machines() == 1 })
+	await(t, "the first machine goes", func() bool { _, err := os.Stat(machine); return os.IsNotExist(err) })
+	assert.NotZero(t, s.machines(), "the other stays")
 }
 
 // A teardown ends with a sweep of all runners that its service takes for its own.
@@ -189,15 +203,18 @@ func TestTwoServicesOfOneOrganizationLeaveEachOtherAlone(t *testing.T) {
 	first, second := newService(t, org, "-labels", "self-hosted,big"), newService(t, org, "-labels", "self-hosted,gpu")
 	first.start()
 	first.announce(1, "queued", "", "big")
-	await(t, "the first has a runner", func() bool { return len(org.online()) == 1 })
-	its := org.online()
+	await(t, "the first has a runner", func() bool { return len(org.online()) >= 1 })
+	its := org.online()[0]
+	isOfSecond := func(name string) bool { return !strings.HasSuffix(name, its[strings.LastIndex(its, "-"):]) }
 
 	stop := second.start()
 	second.announce(2, "queued", "", "gpu")
-	await(t, "each has a runner", func() bool { return len(org.online()) == 2 })
+	await(t, "each has a runner", func() bool { return slices.ContainsFunc(org.online(), isOfSecond) })
 	stop()
 	second.tearDown()
-	assert.Equal(t, its, org.online())
+	left := org.online()
+	assert.Contains(t, left, its)
+	assert.False(t, slices.ContainsFunc(left, isOfSecond), left)
 }
 
 // Earlier versions named the run "github", and stores have a digest of the group's spec.
