@@ -61,7 +61,8 @@ func isolated(t *testing.T, body func(*testing.T), preparations ...func(*testing
 		os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$", fmt.Sprint("-test.short=", testing.Short()))
 	cmd.Env = []string{"ISOLATED_TEST=" + t.Name(), "DIR=" + dir, "HOME=" + dir, "HOST=" + host, "PROVISIOND=" + os.Getenv("PROVISIOND"),
 		"SLURM_CONF=" + dir + "/slurm.conf", "PATH=" + bin + ":" + os.Getenv("PATH") + ":/usr/sbin"}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setsid: true} // see start
+	// The test gets a session for the same reason as the programs of start.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setsid: true}
 	runtime.LockOSThread() // the signal is sent when this thread ends
 	defer runtime.UnlockOSThread()
 	out, err := cmd.CombinedOutput()
