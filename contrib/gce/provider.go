@@ -86,13 +86,14 @@ type Config struct {
 	Settle time.Duration
 }
 
-// Provider is a [sshboot.Provider], a [sshboot.Notifier] and a [provisioning.GroupValidator].
-// The name of an instance follows from the attempt. Google refuses a second instance with the
-// same name in a zone. A lease is "zone/name". The methods are safe for concurrent use.
+// Provider is a [sshboot.Provider], a [sshboot.Notifier], a [provisioning.GroupValidator] and a
+// phonehome.Switcher. The name of an instance follows from the attempt. Google refuses a second
+// instance with the same name in a zone. A lease is "zone/name". The methods are safe for concurrent use.
 type Provider struct {
-	config Config
-	cloud  sshboot.Cloud // destroys instances
-	ends   sync.Map      // the end of each running instance by its lease; a zero time.Time if it has none
+	config  Config
+	cloud   sshboot.Cloud // destroys instances
+	ends    sync.Map      // the end of each running instance by its lease; a zero time.Time if it has none
+	changes sync.Map      // the change that is under way for an instance, by its lease
 }
 
 // ErrConfig: a [Config] is not valid.
@@ -165,6 +166,7 @@ func (p *Provider) LookupEndpoint(ctx context.Context, req provisioning.LookupEn
 // DestroyLease deletes the instance of the attempt, and waits until it is gone with its disks.
 func (p *Provider) DestroyLease(ctx context.Context, req provisioning.DestroyLeaseRequest) error {
 	defer p.ends.Delete(req.Lease)
+	defer p.changes.Delete(req.Lease)
 	return p.cloud.DestroyLease(ctx, req)
 }
 
