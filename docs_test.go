@@ -58,18 +58,22 @@ func TestDocsKeepTheTextAfterAnEmptyBlock(t *testing.T) {
 	}
 }
 
-func TestDocsAreListedInTheReadme(t *testing.T) {
+func TestDocsAreListedInTheIndex(t *testing.T) {
 	files := docFiles(t)
-	_, table, _ := strings.Cut(files["README.md"], "\n## Manual\n")
+	index := files["docs/README.md"]
+	require.Contains(t, files["README.md"], "(docs/README.md)")
 	delete(files, "README.md")
+	delete(files, "docs/README.md")
 	for name := range files {
-		require.True(t, strings.Contains(table, "("+filepath.ToSlash(name)+")"), "the table in README.md lacks %s", name)
+		link, err := filepath.Rel("docs", name)
+		require.NoError(t, err)
+		require.True(t, strings.Contains(index, "("+filepath.ToSlash(link)+")"), "docs/README.md lacks %s", name)
 	}
 }
 
-// TestDocsExplainEveryWait: docs/operating.md has a row for each rule that waits.
+// TestDocsExplainEveryWait: docs/operate.md has a row for each rule that waits.
 func TestDocsExplainEveryWait(t *testing.T) {
-	text := docFiles(t)["docs/operating.md"]
+	text := docFiles(t)["docs/operate.md"]
 	for i := range ladder {
 		if ladder[i].until != nil {
 			require.Contains(t, text, "\n| `"+ladder[i].Name+"` |")

@@ -22,7 +22,7 @@ import (
 // Actions is a set of changes that an operator may make on the page. Join them with |.
 type Actions uint32
 
-// The actions. docs/status-page.md has their routes.
+// The actions. docs/operate.md has their routes.
 const (
 	Pause    Actions = 1 << iota // see [provisioning.Controller.Pause]
 	PauseAll                     // see [provisioning.Controller.PauseAll]

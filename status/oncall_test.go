@@ -277,7 +277,7 @@ func TestRefusedActionsChangeNothing(t *testing.T) {
 }
 
 func TestManualHasEveryStateAndAction(t *testing.T) {
-	manual, err := os.ReadFile("../docs/status-page.md")
+	manual, err := os.ReadFile("../docs/operate.md")
 	require.NoError(t, err)
 	for _, s := range states {
 		require.Contains(t, string(manual), "| "+string(s)+" |")

@@ -18,6 +18,8 @@ type Group struct {
 	// ID is the Group of its scaler.
 	ID provisioning.NodeGroupID
 	// Labels are those of its agents. A job fits if it has at least one label, and all are among them.
+	// Blanks around a label are ignored. A label with a comma, a bracket at an end or a line break is
+	// refused, because it is probably a list.
 	Labels []string
 	// Requires has those of the Labels that a job has to name, such as "gpu". The group rents no
 	// machine for other jobs. But the server knows nothing of this, and may still give them to an

@@ -91,6 +91,8 @@ func (c *Cloud) hostlist() string {
 
 // Check compares the running slurmctld with the configuration. Call it at the start, to learn of a mistake at
 // once. After a mismatch, the error wraps [provisioning.ErrInvalidConfig] and has the lines that are needed.
+// Surveys fail with the same error until it is mended. Of [CloudConfig.Node], Check compares CPUs, RealMemory,
+// ThreadsPerCore, Gres, Features and Weight.
 func (c *Cloud) Check(ctx context.Context) error {
 	settings, err := run(ctx, "scontrol", "show", "config")
 	if err != nil {

@@ -7,7 +7,7 @@
 //
 // Both need Slurm 22.05 or later. The service runs scontrol and squeue, as root or as Slurm's user. The image
 // needs slurmd, slurm.conf and a running munged with the cluster's key. The key is the same for all nodes, so
-// these machines get no secret of their own. docs/slurm.md is the manual, and has the guarantees N1 to N5.
+// these machines get no secret of their own. docs/slurm.md is the manual.
 //
 // # Closed nodes
 //
@@ -15,4 +15,25 @@
 // resumed or its machine has to leave for another reason, such as a rollout. A node that Slurm has closed itself,
 // for example after a failed prolog, is replaced. Slurm's own reasons are known by their text, or by the user
 // "slurm". So a node that a health check drains as root counts as held.
+//
+// # Guarantees
+//
+// These hold for a [Cloud]:
+//
+//   - N1. A name has one machine. The loan of a name is stored before Enroll, and ends only after the provider
+//     has confirmed the destroy.
+//   - N2. A drain succeeds only after a fresh list of the nodes and the jobs. A node whose job is suspended or
+//     still completes is busy.
+//   - N3. Jobs are requeued only if their machine is lost, or none is coming.
+//   - N4. The service and slurmctld may crash at any time. What has to last is in the store and in the reasons
+//     of the nodes.
+//   - N5. The calls of Slurm do not grow with the nodes. A survey takes two. All drains and enrollments share one
+//     batch a second, of at most six calls.
+//
+// Slurm cannot make an update depend on the state of a node, which leaves two races. A job or an administrator's
+// drain that comes in the milliseconds between our list and our update can be requeued or undone. So can a job
+// whose slurmd first registers in the seconds in which its machine is given up.
+//
+// A slurmctld that is killed may forget its last seconds. So the scaler makes it store each node that has come
+// up, and the probe of [Boot] keeps the machine of a job that it has forgotten.
 package slurm

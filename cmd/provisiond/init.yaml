@@ -1,5 +1,5 @@
 # The fleet of one provisiond. After a change, run "provisiond plan" and "provisiond reload".
-# docs/provisiond-file.md has all keys.
+# docs/provisiond.md has all keys.
 
 # The name of this fleet. It is in the labels of its machines, so no other service may use it.
 run: RUN

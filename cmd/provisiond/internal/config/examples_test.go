@@ -25,30 +25,45 @@ func TestExamples(t *testing.T) {
 	}
 }
 
-func reference(t *testing.T) string {
+func manualPage(t *testing.T, name string) string {
 	t.Helper()
-	text, err := os.ReadFile("../../../../docs/provisiond-file.md")
+	text, err := os.ReadFile("../../../../docs/" + name)
 	require.NoError(t, err)
 	return string(text)
 }
 
-// The first example of the reference is a whole file. The others replace its groups.
-func TestExamplesOfTheReference(t *testing.T) {
-	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(reference(t), -1)
-	require.Greater(t, len(blocks), 1)
-	first := blocks[0][1]
-	parsed(t, first)
-	before, _, _ := strings.Cut(first, "groups:")
-	for _, block := range blocks[1:] {
-		parsed(t, before+block[1])
+// yamlBlocks returns the examples of a page, without the indentation that they have in a list.
+func yamlBlocks(page string) (blocks []string) {
+	for _, found := range regexp.MustCompile("(?s)( *)```yaml\n(.*?) *```").FindAllStringSubmatch(page, -1) {
+		blocks = append(blocks, regexp.MustCompile("(?m)^"+found[1]).ReplaceAllString(found[2], ""))
 	}
-	_, err := Parse([]byte(strings.Replace(first, "billedPer", "billedPre", 1)), "provisiond.yaml")
+	return blocks
+}
+
+// An example is a whole file, or replaces the groups of the last whole file on its page.
+func TestExamplesOfTheManual(t *testing.T) {
+	for _, name := range []string{"provisiond.md", "slurm.md", "ci.md"} {
+		blocks, before := yamlBlocks(manualPage(t, name)), ""
+		require.Greater(t, len(blocks), 1, name)
+		for _, block := range blocks {
+			if strings.HasPrefix(block, "groups:") {
+				block = before + block
+			}
+			parsed(t, block)
+			before, _, _ = strings.Cut(block, "groups:")
+		}
+	}
+}
+
+func TestMistakeOfTheManual(t *testing.T) {
+	page := manualPage(t, "provisiond.md")
+	_, err := Parse([]byte(strings.Replace(yamlBlocks(page)[0], "billedPer", "billedPre", 1)), "provisiond.yaml")
 	require.Error(t, err)
-	require.Contains(t, reference(t), "\n"+err.Error()+"\n")
+	require.Contains(t, page, "\n"+err.Error()+"\n")
 }
 
 func TestReferenceHasEveryKey(t *testing.T) {
-	text := reference(t)
+	text := manualPage(t, "provisiond.md")
 	var walk func(reflect.Type)
 	walk = func(keys reflect.Type) {
 		if kind := keys.Kind(); kind == reflect.Pointer || kind == reflect.Map {
