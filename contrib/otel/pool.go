@@ -37,7 +37,7 @@ func observeStats(meters metric.MeterProvider, stats func() pool.Stats) (metric.
 	}
 	unit, about := metric.WithUnit, metric.WithDescription
 	jobs := keep(meter.Float64ObservableGauge("provisioning.pool.jobs", unit("{job}"), about("Jobs that wait for a machine, or have one.")))
-	machines := keep(meter.Float64ObservableGauge("provisioning.pool.machines", unit("{machine}"), about("Machines that are busy, idle or starting.")))
+	machines := keep(meter.Float64ObservableGauge("provisioning.pool.machines", unit("{machine}"), about("Machines that are busy, idle, starting or stopped.")))
 	queueAge := keep(meter.Float64ObservableGauge("provisioning.pool.queue_age", unit("s"), about("How long the first job in the queue has waited.")))
 	failing := keep(meter.Float64ObservableGauge("provisioning.pool.error", about("1 while the Stats of the pool or scaler have an error.")))
 	served := keep(meter.Float64ObservableCounter("provisioning.pool.served", unit("{job}"), about("Jobs that got a machine.")))
@@ -56,6 +56,9 @@ func observeStats(meters metric.MeterProvider, stats func() pool.Stats) (metric.
 		count(machines, "busy", s.Busy)
 		count(machines, "idle", s.Idle)
 		count(machines, "starting", s.Starting)
+		if s.Reserve > 0 || s.Stopped > 0 {
+			count(machines, "stopped", s.Stopped)
+		}
 		var age time.Duration
 		if s.Waiting > 0 {
 			age = time.Since(s.WaitingSince)
