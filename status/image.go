@@ -52,7 +52,11 @@ func imagesOf(c *provisioning.Controller, shape provisioning.ClusterShape, slots
 	for group := range byGroup(slots) {
 		all := groups[group[0].Group]
 		for i := range group {
-			if e := &group[i]; (e.Ready || drains(e)) && !load.awaitsAgent(e) {
+			switch e := &group[i]; {
+			case !e.Ready && !drains(e):
+			case load.powerOf(e) != "": // the group has this image, although the machine does not work
+				all.named(e.Image)
+			case !load.awaitsAgent(e):
 				all.named(e.Image).Working++
 			}
 		}

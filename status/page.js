@@ -28,10 +28,12 @@ function span(ms) {
 const ago = time => span(now() - Date.parse(time));
 const perHour = price => price.toLocaleString("en", { minimumFractionDigits: 2, maximumFractionDigits: 6 }) + "/h";
 const classOf = state => state.replaceAll(" ", "-");
-/** @type {(slot: {state: string, activity?: string, awaitsAgent?: boolean}) => string} */
-const lookOf = slot => classOf(slot.state) + (slot.activity ? " " + slot.activity : "") + (slot.awaitsAgent ? " no-agent" : "");
-/** @type {(slot: {activity?: string, awaitsAgent?: boolean}) => string | undefined} */
-const activityOf = slot => slot.awaitsAgent ? "agent not online" : slot.activity;
+/** @type {(slot: {state: string, activity?: string, awaitsAgent?: boolean, power?: string}) => string} */
+const lookOf = slot => [classOf(slot.state), slot.activity, slot.awaitsAgent && "no-agent", slot.power].filter(Boolean).join(" ");
+/** @type {(slot: {activity?: string, awaitsAgent?: boolean, power?: string}) => string | undefined} */
+const activityOf = slot => slot.awaitsAgent ? "agent not online" : slot.power || slot.activity;
+/** The states of the machines of a reserve, by their letters in status.json. */
+const powers = { p: "stopping", s: "stopped", t: "starting", x: "broken" };
 const poolOf = group => (data.pools || []).find(p => p.group === group);
 /** A group may be called "constructor", which every object inherits. @type {(byGroup: Object | undefined, group: string) => any} */
 const entryOf = (byGroup, group) => byGroup && Object.hasOwn(byGroup, group) ? byGroup[group] : undefined;
@@ -174,6 +176,7 @@ function showGroups() {
   }
   redraw(byId("legend"), next => {
     const activities = new Map([["busy", "ready busy"], ["idle", "ready idle"], ["agent not online", "ready no-agent"]]);
+    for (const power of Object.values(powers)) activities.set(power, "ready " + power);
     for (const state of [...data.states, ...activities.keys()].filter(state => totals.has(state))) {
       const key = make("button", next);
       key.dataset.state = state;
@@ -233,7 +236,8 @@ function aboutGroup(g) {
 
 /**
  * @typedef {{group: string, serving: boolean, claims: number, waiting: number, waitingSince?: string, reason?: string,
- *   waits: {count: number, sum: number}, busy: number, idle: number, starting: number, max: number, warm: number}} Pool
+ *   waits: {count: number, sum: number}, busy: number, idle: number, starting: number, stopped?: number,
+ *   max: number, warm: number, reserve?: number}} Pool
  */
 
 /** @type {(p: Pool) => string} */
@@ -255,15 +259,18 @@ function aboutQueue(p) {
   return `Queue: ${count(p.waiting)} ${unit}${p.reason ? ` (${p.reason})` : ""}; it has not moved for ${ago(p.waitingSince)}.`;
 }
 
-/** A pool also counts a slot as starting if it gets no machine. Its cell knows better. @type {(p: Pool, cells: {state: string, awaitsAgent: boolean}[]) => string} */
+/** A pool also counts a slot as starting if it gets no machine. Its cell knows better. @type {(p: Pool, cells: {state: string, awaitsAgent: boolean, power?: string}[]) => string} */
 function aboutMachines(p, cells) {
   if (!p.serving) return "";
   const inState = state => cells.filter(cell => cell.state === state).length;
-  const starting = cells.length ? inState("renting") + inState("booting") + cells.filter(cell => cell.awaitsAgent).length : p.starting;
+  const booted = cells.filter(cell => cell.awaitsAgent || cell.power === "starting").length;
+  const starting = cells.length ? inState("renting") + inState("booting") + booted : p.starting;
   let text = `Machines: ${count(p.busy)} busy, ${count(p.idle)} idle, ${count(starting)} starting`;
+  if (p.stopped || p.reserve) text += `, ${count(p.stopped || 0)} stopped`;
   for (const state of ["waiting", "sold out", "at the cap", "failed"]) if (inState(state)) text += `, ${count(inState(state))} ${state}`;
   if (p.max) text += `; Max is ${count(p.max)}`;
-  return text + (p.warm ? `, Warm is ${count(p.warm)}.` : ".");
+  if (p.warm) text += `, Warm is ${count(p.warm)}`;
+  return text + (p.reserve ? `, Reserve is ${count(p.reserve)}.` : ".");
 }
 
 /** Yields the index and the letter of each slot. @type {(runs: string) => Iterable<[number, string]>} */
@@ -285,6 +292,7 @@ function showCells(parts, runs, activityRuns, totals) {
     cell.index = index;
     cell.state = data.states[letter.charCodeAt(0) - 97];
     cell.activity = { b: "busy", i: "idle" }[activities.get(index)];
+    cell.power = powers[activities.get(index)];
     cell.awaitsAgent = activities.get(index) === "n" && (cell.state === "ready" || cell.state === "outdated"); // or it would be idle
     for (const key of [cell.state, activityOf(cell)]) if (key) totals.set(key, (totals.get(key) || 0) + 1);
   }

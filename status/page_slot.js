@@ -4,7 +4,7 @@
  * @typedef {{provider?: string, id?: string, address?: string, type?: string, region?: string, zone?: string,
  *   rentedAt?: string, rentedFor?: string, alternative?: string, pricePerHour?: number}} Machine
  * @typedef {{node?: string, state: string, leaving?: string, machine?: Machine, activity?: string, jobs?: string[], moreJobs?: number,
- *   agent?: string, awaitsAgent?: boolean}} Entry
+ *   agent?: string, awaitsAgent?: boolean, power?: string}} Entry
  * @typedef {{node: string, attempt: number, failedAt?: string, reason?: string, text?: string}} BootLog
  * @typedef {[string, string | number | undefined]} Fact
  */

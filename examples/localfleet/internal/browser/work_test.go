@@ -89,3 +89,23 @@ func TestPageShowsTheReasonOfAStandby(t *testing.T) {
 	b.Sees(stateIs + "'converged' && byId('lost').hidden")
 	shows(b, "groups", "1 of 1 ready")
 }
+
+// An operator tells the machines of a reserve from idle ones, and finds them.
+func TestPageShowsAReserve(t *testing.T) {
+	jobs, err := pool.New(pool.Config{Group: "ci", Max: 8, Warm: 2, Reserve: 4, MaxJobTime: time.Hour})
+	require.NoError(t, err)
+	fake := fakebackend.New(fakebackend.Config{})
+	_, server := startWith(t, fake, allActions, jobs.Configure(provisioning.ControllerConfig{
+		Backend: fakebackend.Stopper{Checker: fakebackend.Checker{Drainer: fakebackend.Drainer{Backend: fake}}},
+		Shape:   provisioning.ClusterShape{RunID: "test", Groups: []provisioning.NodeGroupSpec{group("ci", 0)}}}))
+	b := Open(t, server.URL)
+	b.Sees(cells(".stopped") + " === 4 && " + cells(".idle") + " === 2 && " + cells(".no-agent") + " === 0")
+	shows(b, "groups", "0 busy, 2 idle, 0 starting, 4 stopped; Max is 8, Warm is 2, Reserve is 4.")
+	shows(b, "legend", "stopped 4")
+	shows(b, "attention", "Nothing")
+
+	b.Go(server.URL + "/?q=stopped")
+	shows(b, "found", "4 found")
+	shows(b, "matches", "ready, stopped")
+	b.Picture("pool-reserve")
+}
