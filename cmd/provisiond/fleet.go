@@ -29,7 +29,8 @@ type fleet struct {
 	file     *config.File
 	access   *access
 	backends provisioning.ByProvider
-	servers  map[string]*config.Server // the CI servers, by their Place
+	canStop  map[provisioning.ProviderKind]bool // for each provider that is open
+	servers  map[string]*config.Server          // the CI servers, by their Place
 	scaled   []scaledGroup
 	handler  http.Handler // for machines and webhooks
 }
@@ -37,9 +38,10 @@ type fleet struct {
 // scaledGroup is a group whose size follows a job system.
 type scaledGroup struct {
 	*config.Group
-	system  agents.System
-	scaler  *agents.Scaler
-	leaving bool // it is no longer in the file
+	system         agents.System
+	scaler         *agents.Scaler
+	leaving        bool // it is no longer in the file
+	mayHaveStopped bool // machines, from the reserve of an earlier file
 }
 
 // adjustment may change the configuration of each scaler.
@@ -47,7 +49,8 @@ type adjustment func(*agents.Config)
 
 // newFleet returns all faults that it finds.
 func newFleet(ctx context.Context, file *config.File, a *access, old carried, adjust adjustment) (*fleet, error) {
-	f := &fleet{file: file, access: a, backends: provisioning.ByProvider{}, servers: make(map[string]*config.Server)}
+	f := &fleet{file: file, access: a, backends: provisioning.ByProvider{},
+		canStop: make(map[provisioning.ProviderKind]bool), servers: make(map[string]*config.Server)}
 	mux := http.NewServeMux()
 	var faults []error
 	for _, name := range slices.Sorted(maps.Keys(file.Providers)) {
@@ -61,7 +64,7 @@ func newFleet(ctx context.Context, file *config.File, a *access, old carried, ad
 	}
 	for _, g := range file.Groups {
 		if g.Jobs != nil {
-			faults = append(faults, f.addScaler(scaledGroup{Group: g}, adjust))
+			faults = append(faults, f.checkReserve(g), f.addScaler(scaledGroup{Group: g, mayHaveStopped: old.reserved[g.Spec.GroupID]}, adjust))
 		}
 	}
 	for _, g := range old.groups {
@@ -99,6 +102,19 @@ func (f *fleet) addProvider(ctx context.Context, p *config.Provider) error {
 		return f.file.Errorf(p.Key, "%w", err)
 	}
 	f.backends[p.Name] = backend
+	_, f.canStop[p.Name] = provider.(phonehome.Switcher)
+	return nil
+}
+
+// checkReserve refuses a reserve with a provider that cannot stop machines. The controller would refuse
+// the group too, but its message names neither the key of the file nor a remedy.
+func (f *fleet) checkReserve(g *config.Group) error {
+	for _, name := range g.Providers() {
+		if can, isOpen := f.canStop[name]; g.Jobs.Reserve > 0 && isOpen && !can {
+			return f.file.Errorf(g.Key+".jobs.reserve", "needs machines that can be stopped, and the provider %s (%s) cannot stop them; "+
+				"remove it, or rent this group only from ec2, gce or local", name, f.file.Providers[name].Kind)
+		}
+	}
 	return nil
 }
 
@@ -130,7 +146,7 @@ func (f *fleet) addScaler(g scaledGroup, adjust adjustment) (err error) {
 	if adjust != nil {
 		adjust(&settings)
 	}
-	if g.scaler, err = agents.New(settings); err != nil {
+	if g.scaler, err = newScaler(settings, g.mayHaveStopped); err != nil {
 		return f.file.Errorf(g.Key+".jobs", "%w", err)
 	}
 	f.scaled = append(f.scaled, g)
@@ -145,6 +161,20 @@ func (f *fleet) addScaler(g scaledGroup, adjust adjustment) (err error) {
 		return f.file.Errorf(g.Key+".secretFiles", "%w", err)
 	}
 	return nil
+}
+
+// newScaler lets a group whose reserve was removed give its stopped machines back in the ordinary way. A scaler
+// without a Reserve knows nothing of them, so the controller would find them dead, and count each as a failure.
+func newScaler(settings agents.Config, mayHaveStopped bool) (*agents.Scaler, error) {
+	if settings.Reserve > 0 || !mayHaveStopped {
+		return agents.New(settings)
+	}
+	settings.Reserve = 1
+	scaler, err := agents.New(settings)
+	if err != nil {
+		return nil, err
+	}
+	return scaler, scaler.Resize(pool.Size{Max: settings.Max, Warm: settings.Warm})
 }
 
 // systemOf returns nil without an error if addServer has reported one.
@@ -219,7 +249,7 @@ func (f *fleet) shape(run provisioning.RunID) provisioning.ClusterShape {
 func (f *fleet) followHours(now time.Time) error {
 	var faults []error
 	for _, g := range f.scaled {
-		if size := (pool.Size{Max: g.Jobs.Max, Warm: g.Jobs.WarmAt(now)}); size.Warm != g.scaler.Stats().Warm {
+		if size := (pool.Size{Max: g.Jobs.Max, Warm: g.Jobs.WarmAt(now), Reserve: g.Jobs.Reserve}); size.Warm != g.scaler.Stats().Warm {
 			faults = append(faults, g.scaler.Resize(size))
 		}
 	}

@@ -78,3 +78,48 @@ func TestTheWebhookIsBelowTheAddressOfTheMachines(t *testing.T) {
 		assert.Equal(t, "POST "+path, pattern)
 	}
 }
+
+// Resize replaces the whole size, so it would set a reserve that it is not given to 0.
+func TestTheReserveOutlastsTheWorkingHours(t *testing.T) {
+	f := openFleet(t, giteaFiles(t)("max: 5", "max: 5, reserve: 3"), carried{})
+	for _, hour := range []int{7, 8, 19} {
+		require.NoError(t, f.followHours(time.Date(2026, time.December, 28, hour, 0, 0, 0, time.UTC)))
+		assert.Equal(t, 3, f.scaled[0].scaler.Stats().Reserve, hour)
+	}
+}
+
+func TestATrialKeepsNoReserve(t *testing.T) {
+	file := giteaFiles(t)("max: 5", "max: 5, reserve: 3")
+	a, err := openAccess(file, file.State, false)
+	require.NoError(t, err)
+	f, err := newFleet(t.Context(), file, a, carried{}, oneWarmMachine)
+	require.NoError(t, err)
+	defer f.close()
+	assert.Zero(t, f.scaled[0].scaler.Stats().Reserve)
+}
+
+// Each file is refused before any provider is called.
+func TestCheckRefusesAReserveWhoseMachinesCannotStop(t *testing.T) {
+	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
+	t.Setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:0")
+	const (
+		hetzner = `hz: {hetzner: {tokenFile: token, url: "http://127.0.0.1:0"}}`
+		ec2     = "aws: {ec2: {region: eu-west-1}}"
+		shape   = "shape: {image: ami-0a1b2c3d, instanceType: small}"
+		cannot  = ":7: groups.old.jobs.reserve: needs machines that can be stopped, and the provider hz (hetzner) cannot stop them; remove it, or"
+	)
+	for name, c := range map[string]struct{ providers, group, want string }{
+		"a provider":     {hetzner, shape, cannot},
+		"an alternative": {"here: {local: {}}, " + hetzner, "capacity: {alternatives: [{name: a, provider: here}, {name: b, provider: hz, " + shape + "}]}", cannot},
+		"spot":           {ec2, "shape: {image: ami-0a1b2c3d, instanceType: small, interruptible: true}", ":6: groups.old.shape.interruptible: must be false"},
+		"a spot alternative": {ec2, shape + ", capacity: {alternatives: [{name: a}, {name: b, shape: {interruptible: true}}]}",
+			":6: groups.old.capacity.alternatives[1].shape.interruptible: must be false"},
+	} {
+		file := giteaFiles(t)("here: {local: {}}", c.providers, "{jobs: {", "{"+c.group+",\n    jobs: {reserve: 2, ")
+		err := checkFile(t.Context(), file, io.Discard)
+		assert.ErrorContains(t, err, c.want, name)
+		if c.providers == ec2 {
+			assert.ErrorContains(t, err, "use jobs.warm instead of jobs.reserve", name)
+		}
+	}
+}

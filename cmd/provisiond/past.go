@@ -41,6 +41,7 @@ type past struct {
 	desired     map[provisioning.NodeGroupID]bool
 	inUse       map[provisioning.NodeGroupID]bool  // groups that have a machine, or an agent to deregister
 	providers   map[provisioning.ProviderKind]bool // that have a machine
+	reserved    map[provisioning.NodeGroupID]bool  // groups with a machine that has been stopped
 }
 
 type storedFile struct {
@@ -65,9 +66,13 @@ func readPast(ctx context.Context, view provisioning.Store, file *config.File) (
 		return nil, err
 	}
 	p := &past{billed: len(c.Billed()), tearingDown: c.Status().TearingDown, desired: make(map[provisioning.NodeGroupID]bool),
-		inUse: make(map[provisioning.NodeGroupID]bool), providers: make(map[provisioning.ProviderKind]bool)}
+		inUse: make(map[provisioning.NodeGroupID]bool), providers: make(map[provisioning.ProviderKind]bool),
+		reserved: make(map[provisioning.NodeGroupID]bool)}
 	for _, g := range c.Shape().Groups {
 		p.desired[g.GroupID] = true
+		if len(c.Memos("reserve/"+string(g.GroupID)+"/")) > 0 {
+			p.reserved[g.GroupID] = true
+		}
 	}
 	for _, slot := range c.Billed() {
 		if n, ok := c.Driver().Node(slot.Key.Node); ok {
@@ -119,13 +124,14 @@ func unpack(packed []byte, path string) (*config.File, error) {
 type carried struct {
 	groups    []*config.Group // that have a job system, and are not in the present file
 	providers []*config.Provider
-	files     map[string]bool // the keys of the memos that describe them
+	files     map[string]bool                   // the keys of the memos that describe them
+	reserved  map[provisioning.NodeGroupID]bool // groups that may have stopped machines, whatever the present file says
 }
 
 // carryOver returns what the fleet of a file needs from earlier ones. It refuses a file under which a
 // machine would be out of reach.
 func (p *past) carryOver(file *config.File) (carried, error) {
-	c := carried{files: make(map[string]bool)}
+	c := carried{files: make(map[string]bool), reserved: p.reserved}
 	var faults []error
 	seenGroups, seenProviders := make(map[provisioning.NodeGroupID]bool), make(map[provisioning.ProviderKind]bool)
 	for _, earlier := range p.files {

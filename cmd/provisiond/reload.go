@@ -180,7 +180,7 @@ func describe(was *config.File, next *candidate) string {
 				{"max", a.Max, b.Max}, {"warm, at this hour,", a.WarmAt(now), b.WarmAt(now)}, {"labels", a.Labels, b.Labels},
 				{"requires", a.Requires, b.Requires}, {"node", a.Node, b.Node}, {"idleTime", a.IdleTime, b.IdleTime},
 				{"maxJobTime", a.MaxJobTime, b.MaxJobTime}, {"offlineTime", a.OfflineTime, b.OfflineTime},
-				{"billedPer", a.BilledPer, b.BilledPer}, {"zeroAfter", a.ZeroAfter, b.ZeroAfter},
+				{"billedPer", a.BilledPer, b.BilledPer}, {"zeroAfter", a.ZeroAfter, b.ZeroAfter}, {"reserve", a.Reserve, b.Reserve},
 			} {
 				if from, to := setting(c.was), setting(c.is); from != to {
 					fmt.Fprintf(&text, "%s: %s changes from %s to %s.\n", id, c.key, from, to)

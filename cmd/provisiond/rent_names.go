@@ -14,7 +14,7 @@ import (
 
 // oneWarmMachine makes a scaler rent one machine, whatever the queue needs.
 func oneWarmMachine(c *agents.Config) {
-	c.Max, c.Warm, c.ZeroAfter = 1, 1, 0
+	c.Max, c.Warm, c.Reserve, c.ZeroAfter = 1, 1, 0, 0
 	if namer, is := c.System.(agents.Namer); is {
 		c.System = &oneName{Namer: namer}
 	}

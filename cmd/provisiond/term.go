@@ -65,20 +65,33 @@ func (s *daemon) prepare(ctx context.Context, file *config.File, view provisioni
 	if err := errors.Join(err, p.checkIdentity(file, a.home.Secret)); err != nil {
 		return nil, err
 	}
-	if c.fleet, err = newFleet(context.WithoutCancel(ctx), file, a, c.carried, s.adjust); err != nil { // a client may keep its context
+	if err = s.wire(ctx, c, file, a, view); err != nil && len(c.carried.reserved) > 0 {
+		// A file may drop a reserve for something that rules one out, such as spot machines or billedPer. That is
+		// no mistake, so its stopped machines are given back as dead ones.
+		c.carried.reserved = nil
+		err = s.wire(ctx, c, file, a, view)
+	}
+	if err != nil {
 		return nil, err
+	}
+	return c, nil
+}
+
+// wire gives a candidate its fleet and its plan. After an error, that fleet is closed.
+func (s *daemon) wire(ctx context.Context, c *candidate, file *config.File, a *access, view provisioning.Store) (err error) {
+	if c.fleet, err = newFleet(context.WithoutCancel(ctx), file, a, c.carried, s.adjust); err != nil { // a client may keep its context
+		return err
 	}
 	settings := c.controllerConfig(view)
 	settings.Context, settings.OnEvent = ctx, nil
 	trial, err := provisioning.NewController(settings)
-	if err == nil && !p.tearingDown {
+	if err == nil && !c.past.tearingDown {
 		c.plan, err = trial.PlanUpdate(c.shape(trial.Status().RunID))
 	}
 	if err != nil {
 		c.close()
-		return nil, file.Locate(err)
 	}
-	return c, nil
+	return file.Locate(err)
 }
 
 // term is a controller that runs.

@@ -63,6 +63,9 @@ func (f *File) Errorf(key, format string, args ...any) error {
 	return f.source.errorf(key, format, args...)
 }
 
+// providerFields has the fields of the library that providers name in their remedies, and their keys in the file.
+var providerFields = strings.NewReplacer("Config.Reads", "reads", "Warm instead of Reserve", "jobs.warm instead of jobs.reserve")
+
 // Locate gives lines to the faults of a [provisioning.ShapeError], such as those that a controller gets
 // from its providers. It returns any other error as it is.
 func (f *File) Locate(err error) error {
@@ -72,7 +75,7 @@ func (f *File) Locate(err error) error {
 	}
 	var faults []Fault
 	for _, fault := range refused.Faults {
-		faults = append(faults, f.source.faultOf(keyOf(fault), strings.ReplaceAll(fault.Problem, "Config.Reads", "reads")))
+		faults = append(faults, f.source.faultOf(keyOf(fault), providerFields.Replace(fault.Problem)))
 	}
 	return sorted(faults)
 }

@@ -22,7 +22,7 @@ type Jobs struct {
 	Labels, Requires []string // for Gitea and GitHub
 	Node, Prefix     string   // for Slurm
 
-	Max                                                     int
+	Max, Reserve                                            int
 	IdleTime, MaxJobTime, OfflineTime, BilledPer, ZeroAfter time.Duration
 
 	warm     []period
@@ -37,6 +37,7 @@ type jobsKeys struct {
 	Prefix      string          `json:"prefix"`
 	Max         int             `json:"max"`
 	Warm        json.RawMessage `json:"warm"` // a number, or a list of periodKeys
+	Reserve     int             `json:"reserve"`
 	IdleTime    time.Duration   `json:"idleTime"`
 	MaxJobTime  time.Duration   `json:"maxJobTime"`
 	OfflineTime time.Duration   `json:"offlineTime"`
@@ -47,7 +48,7 @@ type jobsKeys struct {
 // ScalerConfig returns the configuration of the scaler of a group with Jobs, with the Warm of a time.
 func (g *Group) ScalerConfig(system agents.System, now time.Time) agents.Config {
 	j := g.Jobs
-	return agents.Config{Group: g.Spec.GroupID, System: system, Max: j.Max, Warm: j.WarmAt(now), Interval: j.interval,
+	return agents.Config{Group: g.Spec.GroupID, System: system, Max: j.Max, Warm: j.WarmAt(now), Reserve: j.Reserve, Interval: j.interval,
 		IdleTime: j.IdleTime, MaxJobTime: j.MaxJobTime, OfflineTime: j.OfflineTime, BilledPer: j.BilledPer, ZeroAfter: j.ZeroAfter}
 }
 
@@ -62,13 +63,14 @@ func (g *Group) Cloud() (*slurm.Cloud, error) {
 func (r *reader) jobs(f *File, g *Group, keys jobsKeys) *Jobs {
 	key := g.Key + ".jobs"
 	j := &Jobs{System: f.Systems[SystemName(r.refer(key+".system", keys.System, "systems"))],
-		Labels: keys.Labels, Requires: keys.Requires, Node: keys.Node, Max: keys.Max, interval: f.Home.Interval,
+		Labels: keys.Labels, Requires: keys.Requires, Node: keys.Node, Max: keys.Max, Reserve: keys.Reserve, interval: f.Home.Interval,
 		IdleTime: keys.IdleTime, MaxJobTime: keys.MaxJobTime, OfflineTime: keys.OfflineTime, BilledPer: keys.BilledPer, ZeroAfter: keys.ZeroAfter}
 	if j.Max < 1 || j.Max > provisioning.DefaultMaxNodes {
 		r.fault(key+".max", "must limit the machines of the group; set it to a number from 1 to %d", provisioning.DefaultMaxNodes)
 	}
 	j.warm = r.warm(key+".warm", keys.Warm, j.Max)
 	r.checkTimes(key, j)
+	r.checkReserve(key, j)
 	switch {
 	case j.System == nil:
 	case j.System.Kind == Slurm:
@@ -103,6 +105,22 @@ func (r *reader) checkTimes(key string, j *Jobs) {
 	check("zeroAfter", agents.Config{ZeroAfter: j.ZeroAfter})
 	if !r.hasFaults("home.interval") {
 		check("offlineTime", agents.Config{OfflineTime: j.OfflineTime, Interval: j.interval})
+	}
+}
+
+// checkReserve finds the mistakes that the text shows. Whether a machine can stop is known only to its open provider.
+func (r *reader) checkReserve(key string, j *Jobs) {
+	fault := func(format string, args ...any) { r.fault(key+".reserve", format, args...) }
+	switch {
+	case j.Reserve == 0:
+	case j.System != nil && j.System.Kind == Slurm:
+		fault("is not possible with Slurm, whose power saving chooses the nodes itself; remove it, and keep idle nodes with warm")
+	case j.BilledPer != 0:
+		fault("does not pay with billedPer, because each start would begin a new period; remove it, and keep idle machines with warm")
+	case j.Reserve < 0:
+		fault("is %d; write the number of machines to keep stopped, or remove it", j.Reserve)
+	case j.Reserve > j.Max && !r.hasFaults(key+".max"):
+		fault("is more than max, towards which stopped machines count; write at most %d, or raise max", j.Max)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning/cmd/provisiond/internal/providers"
+	"github.com/swactor/provisioning/phonehome"
 )
 
 // These providers take the settings, and make no call until they are used. The credentials are fake,
@@ -25,7 +26,10 @@ func TestLargeProvidersOpen(t *testing.T) {
 		t.Setenv(name, "fake")
 	}
 	for _, kind := range []providers.Kind{"azure", "gce", "libvirt", "vsphere"} {
-		require.NotNil(t, open(t, dir, string(kind)+": "+settingsOf[kind], "{}").Provider, kind)
+		provider := open(t, dir, string(kind)+": "+settingsOf[kind], "{}").Provider
+		require.NotNil(t, provider, kind)
+		_, canStop := provider.(phonehome.Switcher)
+		require.Equal(t, kind == "gce", canStop, kind)
 	}
 }
 
