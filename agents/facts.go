@@ -4,7 +4,7 @@ package agents
 
 import "time"
 
-// youth is how long a node has to be up to prove its spec; see docs/rollouts.md.
+// youth is how long a node has to be up to prove its spec; see docs/change.md.
 const youth = 30 * time.Minute
 
 func (t *term) facts(m *machine, now time.Time) *facts {

@@ -17,7 +17,7 @@ import (
 	"github.com/swactor/provisioning/pool"
 )
 
-// docs/production.md: NewController refuses a DrainTimeout unless the backend is a Drainer. A pool
+// docs/start.md: NewController refuses a DrainTimeout unless the backend is a Drainer. A pool
 // drains only its own group, so it must not turn that check off for the others.
 func TestAPoolDoesNotHideThatAnotherGroupCannotDrain(t *testing.T) {
 	config := provisioning.ControllerConfig{

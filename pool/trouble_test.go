@@ -21,7 +21,7 @@ import (
 	"github.com/swactor/provisioning/fakebackend"
 )
 
-// play tells a story with the settings that docs/pool.md recommends. The story starts the service.
+// play tells a story with the settings that docs/jobs.md recommends. The story starts the service.
 func play(t *testing.T, config Config, tell func(*testing.T, *world)) {
 	synctest.Test(t, func(t *testing.T) {
 		config.MaxJobTime = cmp.Or(config.MaxJobTime, 6*time.Hour)

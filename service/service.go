@@ -1,7 +1,7 @@
 // Package service has the wiring that every service on phonehome needs, whatever its provider and
 // its job system: the safe settings, one handler for all machines, and a server that keeps the status
 // page on another port and behind a login.
-// docs/production.md is the manual.
+// docs/start.md is the manual.
 package service
 
 import (

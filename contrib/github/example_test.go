@@ -54,7 +54,7 @@ func scaleGitHub(ctx context.Context, routes *http.ServeMux, backend *phonehome.
 	return controller.Run(ctx) // until ctx ends; the machines and their jobs keep running
 }
 
-// A service makes a backend and a store, as docs/phonehome.md and docs/stores.md show, and serves
+// A service makes a backend and a store, as docs/boot.md and docs/operate.md show, and serves
 // http.DefaultServeMux. This example needs an account, so it is compiled and not run.
 func Example() {
 	var backend *phonehome.Backend

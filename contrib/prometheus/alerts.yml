@@ -16,7 +16,7 @@ groups:
         annotations:
           summary: no process drives the run
           description: Machines stay billed, but none is rented, repaired or given back, and the other alerts are blind. All processes stand by or have ended.
-          runbook: docs/stores.md#when-nobody-drives-the-run
+          runbook: docs/operate.md#nobody-drives-the-run
       - alert: ProvisioningSurplus
         expr: provisioning_slots_surplus > 0
         for: 30m
@@ -24,7 +24,7 @@ groups:
         annotations:
           summary: '{{ $value }} machines of group {{ $labels.group }} are billed and not wanted'
           description: Destroying them takes longer than 30 minutes. The status page says why.
-          runbook: docs/operating.md#why-is-this-slot-stuck
+          runbook: docs/operate.md#a-slot-is-stuck
       - alert: ProvisioningUnknownMachines
         expr: provisioning_machines_unknown > 0
         for: 10m
@@ -32,21 +32,21 @@ groups:
         annotations:
           summary: '{{ $value }} machines are billed that no slot uses'
           description: The controller does not destroy them, because it cannot prove that they are its own. The status page lists them.
-          runbook: docs/operating.md#lost-and-forgotten-machines
+          runbook: docs/operate.md#there-are-machines-that-the-service-does-not-know
       - alert: ProvisioningPaused
         expr: provisioning_paused{reason!=""} == 1
         labels: {severity: page}
         annotations:
           summary: 'nothing is rented: {{ $labels.reason }}'
           description: The store was lost or restored, or another service has the same RunID. Read the runbook before you resume, because that can destroy working machines.
-          runbook: docs/operating.md#lost-and-forgotten-machines
+          runbook: docs/operate.md#there-are-machines-that-the-service-does-not-know
       - alert: ProvisioningNotReady
         expr: provisioning_slots_not_ready_seconds > 2700
         labels: {severity: ticket}
         annotations:
           summary: 'a slot of group {{ $labels.group }} has not been ready for {{ $value | humanizeDuration }}'
           description: The time counts over all attempts. The status page says which slot it is, and what went wrong.
-          runbook: docs/operating.md#why-is-this-slot-stuck
+          runbook: docs/operate.md#a-slot-is-stuck
       - alert: ProvisioningNodesSuspected
         expr: provisioning_slots_seem_lost > 0
         for: 15m
@@ -54,14 +54,14 @@ groups:
         annotations:
           summary: '{{ $value }} nodes seem lost and are not replaced yet'
           description: The usual reasons are a network cut, a broken health check or a pause. Search the status page for "suspected".
-          runbook: docs/leaving.md#suspicion-and-the-brake
+          runbook: docs/change.md#the-brake
       - alert: ProvisioningAttemptsFail
         expr: increase(provisioning_attempts_failed_total[1h]) > 2 and increase(provisioning_attempts_failed_total[1h]) > increase(provisioning_attempts_ready_total[1h])
         labels: {severity: page}
         annotations:
           summary: more attempts fail than become ready
           description: Each attempt buys a machine. The image does not boot, or the machines die. The status page has the errors.
-          runbook: docs/operating.md#when-the-provider-or-the-backend-fails
+          runbook: docs/operate.md#the-provider-says-no
       - alert: ProvisioningSpendCapped
         expr: provisioning_spend_capped == 1
         for: 15m
@@ -77,28 +77,28 @@ groups:
         annotations:
           summary: the provider has no machines left
           description: Allow another zone or machine type.
-          runbook: docs/operating.md#when-the-provider-or-the-backend-fails
+          runbook: docs/operate.md#the-provider-says-no
       - alert: ProvisioningQuotaReached
         expr: sum without (operation) (increase(provisioning_operations_quota_reached_total[30m])) > 0
         labels: {severity: ticket}
         annotations:
           summary: the quota of the account is reached
           description: Ask the provider for a higher quota.
-          runbook: docs/operating.md#when-the-provider-or-the-backend-fails
+          runbook: docs/operate.md#the-provider-says-no
       - alert: ProvisioningRolloutHalted
         expr: provisioning_rollout_halted == 1
         labels: {severity: ticket}
         annotations:
           summary: 'the new spec of group {{ $labels.group }} does not work'
           description: The group runs with the old spec until you offer a corrected one, roll back or retry. The status page has the last failure.
-          runbook: docs/rollouts.md#when-it-is-halted
+          runbook: docs/change.md#when-it-is-halted
       - alert: ProvisioningRolloutSlow
         expr: provisioning_rollout_age_seconds > 7200 unless provisioning_rollout_halted == 1
         labels: {severity: ticket}
         annotations:
           summary: 'the rollout of group {{ $labels.group }} has taken {{ $value | humanizeDuration }}'
           description: The status page says what it waits for.
-          runbook: docs/rollouts.md#what-explain-says
+          runbook: docs/change.md#why-does-my-rollout-not-begin
       - alert: ProvisioningStoreFailing
         expr: provisioning_store_failing == 1 unless (provisioning_running == 0 and on (job, run) provisioning_running == 1)
         for: 5m
@@ -106,7 +106,7 @@ groups:
         annotations:
           summary: the store does not confirm commits, or cannot be reached
           description: Nothing is rented or given back meanwhile. The log has the error.
-          runbook: docs/stores.md#when-the-store-fails
+          runbook: docs/operate.md#the-store-fails
       - alert: ProvisioningStandbyCutOff
         expr: provisioning_store_failing == 1 and provisioning_running == 0 and on (job, run) provisioning_running == 1
         for: 5m
@@ -114,14 +114,14 @@ groups:
         annotations:
           summary: 'the standby {{ $labels.instance }} cannot reach the store'
           description: Another process drives the run, but this one could not take over. Its log has the error.
-          runbook: docs/stores.md#when-nobody-drives-the-run
+          runbook: docs/operate.md#nobody-drives-the-run
       - alert: ProvisioningJobWaits
         expr: provisioning_pool_queue_age_seconds > 1800
         labels: {severity: page}
         annotations:
           summary: 'a job of pool {{ $labels.group }} has waited for {{ $value | humanizeDuration }}'
           description: The pool is full, or it gets no machines. The pool's Stats name the job and the reason.
-          runbook: docs/pool.md#why-a-job-waits
+          runbook: docs/jobs.md#why-a-job-waits
       - alert: ProvisioningPoolFails
         expr: provisioning_pool_error == 1
         for: 10m
@@ -129,21 +129,21 @@ groups:
         annotations:
           summary: 'the pool or scaler of group {{ $labels.group }} has an error'
           description: Its job system fails, or it cannot size its group, as during a pool's teardown. The status page has the error.
-          runbook: docs/agents.md#when-something-fails
+          runbook: docs/jobs.md#when-something-fails
       - alert: ProvisioningListsFail
         expr: increase(provisioning_lists_failed_total[30m]) > 2
         labels: {severity: ticket}
         annotations:
           summary: the machines cannot be listed
           description: The controller does not notice lost and leaked machines meanwhile. The log has ListFailed events with the error.
-          runbook: docs/operating.md#when-the-provider-or-the-backend-fails
+          runbook: docs/operate.md#the-provider-says-no
       - alert: ProvisioningOnEventBlocks
         expr: provisioning_hook_blocks_seconds > 60
         labels: {severity: page}
         annotations:
           summary: 'OnEvent has not returned for {{ $value | humanizeDuration }}'
           description: The whole cluster waits for it. A logger or an exporter hangs.
-          runbook: docs/operating.md#watch-it
+          runbook: docs/operate.md#logs-metrics-and-alerts
       - alert: ProvisioningCallsOverrun
         expr: provisioning_calls_overrunning > 0
         for: 10m
@@ -151,11 +151,11 @@ groups:
         annotations:
           summary: '{{ $value }} backend calls ignore their deadline'
           description: The backend must return when its context ends. The slots of these calls wait meanwhile.
-          runbook: docs/operating.md#why-is-this-slot-stuck
+          runbook: docs/operate.md#a-slot-is-stuck
       - alert: ProvisioningPanics
         expr: increase(provisioning_call_panics_total[10m]) > 0
         labels: {severity: ticket}
         annotations:
           summary: a backend call panicked
           description: The controller treats the result as unknown and continues. The log has a Panic event with the stack.
-          runbook: docs/operating.md#when-the-provider-or-the-backend-fails
+          runbook: docs/operate.md#the-provider-says-no

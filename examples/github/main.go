@@ -86,7 +86,7 @@ func main() {
 	}
 }
 
-// newBackend is the place to put your provider. docs/phonehome.md has the lines for EC2.
+// newBackend is the place to put your provider. docs/boot.md has the lines for EC2.
 func newBackend(o options, address net.Addr) (*phonehome.Backend, error) {
 	home := phonehome.Config{URL: fmt.Sprint("http://", address, "/home"), Secret: o.homeSecret, Interval: o.interval}
 	provider, err := localmachine.New(localmachine.Config{Dir: filepath.Join(o.dir, "machines"), Script: home.Script})

@@ -65,7 +65,7 @@ func NewService(groups map[provisioning.NodeGroupID]Group, log *slog.Logger) (*S
 func (s *Service) Configure(config provisioning.ControllerConfig) provisioning.ControllerConfig {
 	events := provisioning.LogEvents(s.log)
 	config.Retry.DrainTimeout = 6 * time.Hour // no job takes longer
-	config.Retry.MaxRestartDelay = time.Hour  // see docs/production.md
+	config.Retry.MaxRestartDelay = time.Hour  // see docs/start.md
 	config.CheckInterval = 2 * time.Second    // a check of phonehome makes no request
 	config.OnEvent = func(e provisioning.Event) {
 		s.counts.OnEvent(e)

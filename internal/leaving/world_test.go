@@ -1,4 +1,4 @@
-// The tests of this package check docs/leaving.md by what the provider and the jobs see. Many
+// The tests of this package check docs/promises.md by what the provider and the jobs see. Many
 // play public reports of people who operate similar systems. They use the public API and
 // virtual time.
 package leaving_test
@@ -23,7 +23,7 @@ const (
 	day      = 24 * time.Hour
 )
 
-// recommended is the policy of docs/production.md.
+// recommended is the policy of docs/start.md.
 var recommended = provisioning.Rollout{Surge: 1, HaltAfter: 3}
 
 // failures has an outcome for each way in which a call can fail while its machine lives.

@@ -143,7 +143,7 @@ func (w *world) kill(s step) bool {
 }
 
 // restore takes a backup, and later starts the service from it. That voids the backups
-// in between, because their keys may be used again; see docs/leaving.md.
+// in between, because their keys may be used again; see docs/promises.md.
 func (w *world) restore(s step) bool {
 	backup, takenAt := maps.Clone(w.records), w.now
 	w.operator.backups = append(w.operator.backups, takenAt)

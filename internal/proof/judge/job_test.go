@@ -1,6 +1,6 @@
 //go:build proof
 
-// This file runs jobs on the machines of a pool, as docs/pool.md tells a service to.
+// This file runs jobs on the machines of a pool, as docs/jobs.md tells a service to.
 
 package judge
 

@@ -92,7 +92,7 @@ var poolStories = rapid.Custom(func(t *rapid.T) story {
 
 	g := drawGroup(t, p.Group, true)
 	g.Count = p.Max
-	if p.MaxUses > 0 { // docs/pool.md: a canary that is used up earlier would never count as up
+	if p.MaxUses > 0 { // docs/jobs.md: a canary that is used up earlier would never count as up
 		g.Rollout.MinReadySeconds = 0
 	}
 	if oneOf(t, true, false) {

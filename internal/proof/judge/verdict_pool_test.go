@@ -1,7 +1,7 @@
 //go:build proof
 
 // This file says what the users of a job service would not accept of a claim, a rent and the
-// end of a machine. Each exception is a limit that docs/pool.md or docs/rollouts.md names.
+// end of a machine. Each exception is a limit that docs/jobs.md or docs/change.md names.
 
 package judge
 

@@ -1,7 +1,7 @@
 //go:build proof
 
 // This file says what the users of a job system would not accept. Each exception is a limit that
-// docs/agents.md names.
+// docs/jobs.md names.
 
 package judge
 

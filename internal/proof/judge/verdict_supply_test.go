@@ -16,12 +16,12 @@ const (
 	// reactionTime is enough for the service to notice something by a list or a check, and
 	// to repeat a call that has just failed.
 	reactionTime = 5 * time.Minute
-	// overdueTime is how long a pool waits for the answer to a create or a drain (docs/pool.md).
+	// overdueTime is how long a pool waits for the answer to a create or a drain (docs/jobs.md).
 	overdueTime = 5 * time.Minute
 	// probeTime is how long an alternative can stay closed after it has machines again, with
 	// the wait for the probe (docs/capacity.md).
 	probeTime = 15 * time.Minute
-	// outageTime is how long nobody leaves if most nodes are silent (docs/health.md).
+	// outageTime is how long nobody leaves if most nodes are silent (docs/change.md).
 	outageTime = time.Hour
 )
 
