@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"sync"
@@ -88,7 +89,8 @@ groups:
 	s.edit("max: 3", "max: 3, reserve: 1")
 	assert.Contains(t, s.run("reload"), "ci: reserve changes from 0 to 1.")
 	_, first := s.awaitWork(1, 1)
-	assert.Regexp(t, `STARTING +STOPPED +RESERVE +WARM.*\nci +0 +0 +1 +0 +1 +1 +1 +3 (?s:.*) stopped `, s.run("status"))
+	shown := regexp.MustCompile(`STARTING +STOPPED +RESERVE +WARM.*\nci +0 +0 +1 +0 +1 +1 +1 +3 (?s:.*) stopped `)
+	s.await("the status shows the reserve", func() bool { return shown.MatchString(s.run("status")) })
 
 	s.edit("reserve: 1", "reserve: 2")
 	s.run("reload")
