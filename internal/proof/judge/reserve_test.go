@@ -11,8 +11,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/verify"
 	"github.com/swactor/provisioning/pool"
 )
@@ -61,6 +63,20 @@ func TestProp_Reserve(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The machine is billed, is listed as running, and answers no drain.
+func TestADeployWithoutAReserveEndsAMachineThatNeverWoke(t *testing.T) {
+	s := story{incidents: reserveIncidents, setting: setting{seed: 1, phonesHome: true, checks: true, abrupt: true, hasReserve: true,
+		scheduler: &schedulerSetting{drain: deletes},
+		pool: &poolSetting{jobGap: 24 * time.Hour, retry: provisioning.RetryPolicy{BootstrapTimeout: 5 * time.Minute, MaxRestartDelay: time.Hour},
+			Config: pool.Config{Group: "w", Max: 3, Reserve: 1, JobsPerMachine: 1, MaxUses: 1, MaxJobTime: 2 * time.Hour, IdleTime: time.Minute}}}}
+	s.groups = []provisioning.NodeGroupSpec{{GroupID: "w", Count: s.pool.Max, Boot: s.scheduler.boot()}}
+	s.steps = []step{{incident: "machines that never wake", lasts: 2 * time.Minute},
+		{wait: 2 * time.Minute, incident: "deploy without reserve", lasts: time.Hour}, {wait: 30 * time.Minute, incident: "refused stops"}}
+	v := play(t, s, nil)
+	require.Equal(t, []int{1, 1}, []int{v.seen[failedWaking], min(1, v.seen[droppedStopped])})
+	require.Empty(t, v.first)
 }
 
 // withReserve draws the reserve and the steps after all else, so the other generators keep their stories.

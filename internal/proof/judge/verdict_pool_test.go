@@ -68,6 +68,7 @@ func (w *world) mustHaveHalted(image *image, g *group) bool {
 	if image.flaw == diesLate {                   // machines that had run well and die together count as one
 		limit = max(limit, haltAfter*(g.spec.Count+g.surge()))
 	}
+	limit += w.largestReserve // a stopped machine takes a failure off until it is started and fails too
 	if image.flaw == flaky {
 		// Each machine that comes up takes a failure off. After HaltAfter of them, boots that fail look like an outage.
 		lucky := g.count(func(m *machine) bool { return m.image == image && m.readyAt != 0 })

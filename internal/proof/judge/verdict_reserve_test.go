@@ -60,7 +60,7 @@ type reserveStanding struct {
 	unstored   errand        // it had this errand until the last answer, which a crash may make the library forget
 	answerAt   time.Duration // of that answer, in uptime
 	mayBeLost  bool          // its stop or start is overdue, or a process may have ended in its stop (R2)
-	refusedAt  time.Duration // when its start last found no capacity
+	refusedAt  time.Duration // in uptime; when its start last found no capacity
 	ranFor     time.Duration // although it is in the reserve
 	ranUnasked bool
 
@@ -139,7 +139,7 @@ func (w *world) noteAnswer(m *machine, err error) {
 	case is(provisioning.ErrStillWorking, provisioning.ErrNotStarted, provisioning.ErrThrottled):
 	case m.errand == toStart && is(provisioning.ErrCapacity, provisioning.ErrQuota):
 		w.setErrand(m, inReserve)
-		m.refusedAt = w.now
+		m.refusedAt = w.uptime
 	case m.errand == toStop, is(provisioning.ErrRejected, provisioning.ErrLeaseLost):
 		w.noteFailedErrand(m)
 	}
@@ -305,7 +305,7 @@ func (w *world) judgeReservedLeaving(m *machine) {
 // wasSoldOut reports whether a start in the zone of a machine has just been refused.
 func (w *world) wasSoldOut(m *machine) bool {
 	return slices.ContainsFunc(m.group.rented, func(other *machine) bool {
-		return other.zone == m.zone && other.refusedAt != 0 && w.now-other.refusedAt < 2*reactionTime
+		return other.zone == m.zone && other.refusedAt != 0 && w.uptime-other.refusedAt < 2*reactionTime
 	})
 }
 
