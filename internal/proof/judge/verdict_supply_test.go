@@ -85,10 +85,10 @@ func (w *world) limitsAllowRent(emptySlots int) bool {
 		spend += price
 	}
 	hasSpot := !w.lacks("b") || !w.lacks("a") && !w.during(silentZone)
+	createsFail := w.refusedSlots() > 0 || len(w.doubts) > 0 || !hasSpot && w.pool.spendCap > 0
 	for _, m := range w.held {
 		isDead := m.readyAt != 0 && !m.takesJobs() && m.silentAt != 0 && w.now-m.silentAt > tolerance+g.keepTime()
-		// A stopped machine has to start, or to make room. It stays while creates are refused too.
-		if m.errand == inReserve && m.isReserved() && m.group == g && w.refusedSlots() == 0 && (hasSpot || w.pool.spendCap == 0) {
+		if m.errand == inReserve && m.isReserved() && m.group == g && !createsFail { // it has to start, or to make room
 			continue
 		}
 		if !isDead || m.claims > 0 || m.standIn || g.floats() || m.group != g { // or it has to make room
