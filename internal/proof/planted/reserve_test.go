@@ -46,7 +46,7 @@ func TestReserveBugsAreFound(t *testing.T) {
 	for _, b := range reserveBugs {
 		if overlay := b.overlay(t); verify.Full() {
 			run := exec.Command("go", "test", "-tags", "proof", "-vet=off", "-overlay", overlay, "./internal/proof/judge",
-				"-run", "^TestProp_Reserve$/"+b.kind, "-stories", "60")
+				"-run", "^TestProp_Reserve$/"+b.kind, "-stories", "100")
 			run.Dir = root
 			out, err := run.CombinedOutput()
 			require.Error(t, err, "%s is not found", b.name)
