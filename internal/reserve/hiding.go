@@ -1,8 +1,10 @@
-// This file keeps the controller from taking a stopped machine for a dead one.
+// This file keeps the controller from taking a stopped machine for a dead one. It also puts the current address into
+// the calls for a machine that was started again, because its node keeps the first one.
 
 package reserve
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -23,13 +25,16 @@ func (h *hiding) owns(key provisioning.ExternalKey) bool {
 	return dash >= 0 && provisioning.NodeGroupID(key.Node[:dash]) == h.keeper.group
 }
 
-// runs reports whether a machine is none of the reserve.
-func (h *hiding) runs(ctx context.Context, key provisioning.ExternalKey) (bool, error) {
+// status returns the zero value, which is that of a running machine, for the machines of other groups.
+func (h *hiding) status(ctx context.Context, key provisioning.ExternalKey) (Status, error) {
 	if !h.owns(key) {
-		return true, nil
+		return Status{}, nil
 	}
 	t, err := h.keeper.current(ctx)
-	return err == nil && t.Status(key).State == Running, err
+	if err != nil {
+		return Status{}, err
+	}
+	return t.Status(key), nil
 }
 
 // ListMachines does not call a machine dead that was stopped on purpose.
@@ -52,28 +57,34 @@ func (h *hiding) ListMachines(ctx context.Context, run provisioning.RunID) iter.
 	}
 }
 
-var errOff = provisioning.NotStarted(errors.New("reserve: the machine is stopped"))
+var errOff = provisioning.NotStarted(errors.New("reserve: the machine does not run"))
 
-// CheckNode has no news about a machine that does not run, or whose stop has begun during the check.
+// CheckNode passes a stopped machine, because a rollout waits for the first check of each node after a restart.
+// It has no news about any other that does not run, or whose stop has begun during the check.
 func (h *hiding) CheckNode(ctx context.Context, req provisioning.CheckNodeRequest) error {
-	runs, err := h.runs(ctx, req.Key)
-	if runs {
-		result := h.Stopper.CheckNode(ctx, req)
-		if runs, err = h.runs(ctx, req.Key); runs {
-			return result
-		}
+	var result error
+	s, err := h.status(ctx, req.Key)
+	if err == nil && s.State == Running {
+		req.Endpoint = cmp.Or(s.Endpoint, req.Endpoint)
+		result = h.Stopper.CheckNode(ctx, req)
+		s, err = h.status(ctx, req.Key)
 	}
-	if err != nil {
+	switch {
+	case err != nil, s.State == Stopped:
 		return err
+	case s.State == Running:
+		return result
 	}
 	return errOff
 }
 
 // DrainNode succeeds for a machine that does not run. It has got no job since its stop began.
 func (h *hiding) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest) error {
-	if runs, err := h.runs(ctx, req.Key); !runs {
+	s, err := h.status(ctx, req.Key)
+	if err != nil || s.State != Running {
 		return err
 	}
+	req.Endpoint = cmp.Or(s.Endpoint, req.Endpoint)
 	return h.Stopper.DrainNode(ctx, req)
 }
 
@@ -107,9 +118,14 @@ func (h *hiding) Follow(ctx context.Context, req provisioning.FollowRequest) err
 	if !ok {
 		return nil
 	}
-	err := follower.Follow(ctx, req)
+	s, err := h.status(ctx, req.Key)
+	if err != nil {
+		return err
+	}
+	req.Endpoint = cmp.Or(s.Endpoint, req.Endpoint)
+	err = follower.Follow(ctx, req)
 	if errors.Is(err, provisioning.ErrLeaseLost) { // which would make a stopped machine suspected
-		if runs, unknown := h.runs(ctx, req.Key); !runs {
+		if s, unknown := h.status(ctx, req.Key); unknown != nil || s.State != Running {
 			return unknown
 		}
 	}

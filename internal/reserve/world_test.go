@@ -60,6 +60,8 @@ type world struct {
 	soldOut         string        // a region
 	lateStops       time.Duration // a stop whose process has died may arrive so much later
 	stops, starts   int
+	enrollErr       error
+	onAddress       func(call string, key p.ExternalKey, to p.SSHEndpoint) // of each check, drain and Follow
 }
 
 type host struct {

@@ -1,0 +1,84 @@
+// This file mixes the reserve with the other features of a controller.
+
+package reserve_test
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	p "github.com/swactor/provisioning"
+)
+
+func (w *world) noteAddress(call string, key p.ExternalKey, to p.SSHEndpoint) {
+	w.with(func() {
+		if w.onAddress != nil {
+			w.onAddress(call, key, to)
+		}
+	})
+}
+
+func (s *process) CheckNode(ctx context.Context, req p.CheckNodeRequest) error {
+	s.w.noteAddress("check", req.Key, req.Endpoint)
+	return s.Stopper.CheckNode(ctx, req)
+}
+
+func (s *process) DrainNode(ctx context.Context, req p.DrainNodeRequest) error {
+	s.w.noteAddress("drain", req.Key, req.Endpoint)
+	return s.Stopper.DrainNode(ctx, req)
+}
+
+func (s *process) Follow(_ context.Context, req p.FollowRequest) error {
+	s.w.noteAddress("follow", req.Key, req.Endpoint)
+	return nil
+}
+
+// The first address of a machine may belong to a stranger by now. A check that goes there would condemn a working machine.
+func TestTheBackendGetsTheAddressOfTheLastStart(t *testing.T) {
+	story(t, settings{max: 20, reserve: 1}, func(t *testing.T, w *world) {
+		machine, got := w.fake.Machines()[0], map[string]string{}
+		var job sync.WaitGroup
+		job.Go(func() { w.burst(1) })
+		time.Sleep(time.Minute)
+		w.with(func() {
+			w.onAddress = func(call string, key p.ExternalKey, to p.SSHEndpoint) {
+				if key == machine.Key {
+					got[call] = to.Host
+				}
+			}
+		})
+		w.restart()
+		time.Sleep(2 * time.Minute)
+		require.NoError(t, w.now.Load().c.Retire(t.Context(), machine.Key, "to see its drain"))
+		job.Wait()
+		time.Sleep(5 * time.Minute)
+		w.with(func() {
+			want := "start-1." + machine.Endpoint.Host
+			calls := []string{"check", "follow", "drain"}
+			if w.scaler && w.singleUse { // its agent has exited, so it needs no drain
+				calls = calls[:2]
+			}
+			for _, call := range calls {
+				assert.Equal(t, want, got[call], call)
+			}
+		})
+	})
+}
+
+// After a restart, a rollout waits until each node was checked, or else for the tolerance.
+func TestStoppedMachinesDoNotHoldUpARolloutAfterARestart(t *testing.T) {
+	story(t, settings{max: 20, reserve: 2}, func(t *testing.T, w *world) {
+		w.group.Shape.Image, w.group.Health.ToleranceSeconds = "v2", 7200
+		w.restart()
+		time.Sleep(20 * time.Minute)
+		w.requireCensus(0, 2)
+		_, stopped := w.census()
+		for _, h := range stopped {
+			assert.Equal(t, "v2", h.shape.Image)
+		}
+	})
+}
