@@ -82,3 +82,16 @@ func TestStoppedMachinesDoNotHoldUpARolloutAfterARestart(t *testing.T) {
 		}
 	})
 }
+
+func TestAPauseKeepsNoMachineRunningForTheReserve(t *testing.T) {
+	story(t, settings{max: 20, reserve: 3}, func(t *testing.T, w *world) {
+		c := w.now.Load().c
+		time.AfterFunc(30*time.Second, func() { assert.NoError(t, c.Pause(t.Context())) }) // while the successors boot
+		w.burst(3)
+		time.Sleep(10 * time.Minute)
+		w.requireCensus(0, 0)
+		require.NoError(t, c.Resume(t.Context()))
+		time.Sleep(10 * time.Minute)
+		w.requireCensus(0, 3)
+	})
+}

@@ -99,7 +99,7 @@ func (p *planner) fill(sweep bool) {
 		if !due || s.Free > spare() || p.have.Stopped >= p.demand.Reserve {
 			continue
 		}
-		if p.move(s, s.asStopped()); s.MayStop && !p.view.paused {
+		if p.move(s, s.asStopped()); s.MayStop {
 			p.plan.stop = append(p.plan.stop, s.key)
 		}
 	}
