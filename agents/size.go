@@ -89,6 +89,9 @@ func (t *term) noteQuiet(d *decision, r sizing.Reading) {
 
 func (t *term) demand(r sizing.Reading, now time.Time) sizing.Demand {
 	d := r.Demand(max(0, t.survey.Waiting-len(t.ranUnseen)), r.Now.Sub(cmp.Or(t.quietSince, r.Now)))
+	if d.Reserve > 0 && len(t.proven) == 0 { // no machine could be stopped yet; see reserve.go
+		d.Warm, d.Reserve = max(d.Warm, 1), 0
+	}
 	if t.trust() != believed || t.enrolls.isRefused() { // the reserve stays as it is
 		d.Reserve = min(d.Reserve, t.group.Counts().Stopped)
 	}

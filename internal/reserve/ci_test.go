@@ -95,6 +95,9 @@ func (s *ciServer) Survey(context.Context) (ci.Survey, error) {
 }
 
 func (s *ciServer) Enroll(_ context.Context, name string, _ []string) (map[string]string, error) {
+	if err := locked(s.w, func() error { return s.w.enrollErr }); err != nil {
+		return nil, err
+	}
 	s.w.with(func() { s.agents[name] = &agent{name: name, state: agents.Offline, exited: make(chan struct{})} })
 	return map[string]string{"TOKEN": "secret"}, nil
 }

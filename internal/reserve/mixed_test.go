@@ -4,8 +4,10 @@ package reserve_test
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -94,4 +96,20 @@ func TestAPauseKeepsNoMachineRunningForTheReserve(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		w.requireCensus(0, 3)
 	})
+}
+
+func TestAScalerThatCannotEnrollRentsOneMachineForItsReserve(t *testing.T) {
+	for _, fault := range []error{errors.New("bad gateway"), p.Rejected(errors.New("wrong token"))} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, settings{scaler: true, max: 20, reserve: 6}, 1)
+			w.enrollErr = fault
+			w.restart()
+			time.Sleep(30 * time.Minute)
+			require.ErrorIs(t, w.stats().Err, fault)
+			require.Equal(t, 1, w.rented())
+			w.with(func() { w.enrollErr = nil })
+			time.Sleep(10 * time.Minute)
+			w.requireCensus(0, 6)
+		})
+	}
 }
