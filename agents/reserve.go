@@ -54,6 +54,13 @@ func (t *term) isAdmitted(m *machine) bool {
 	return m.power.state == reserve.Running && (t.config.Reserve == 0 || m.power.admitted || m.memo.Handed || m.memo.stored != enrollment{})
 }
 
+// triesSpec reports whether the agent of a machine may be the first with its spec to connect. Until then the machine
+// holds a place in the reserve, although it is never stopped. A successor would only wait for the same proof, and
+// while Enroll fails, one machine after the other would go as a spare one and be rented again.
+func (t *term) triesSpec(m *machine) bool {
+	return t.config.Reserve > 0 && m.isComing() && !t.proven[m.power.spec]
+}
+
 // seePower takes the state of the machine in a slot.
 func (t *term) seePower(m *machine, index int, spec *provisioning.LogicalNodeSpec, state reserve.State, now time.Time) {
 	if m.power.state != reserve.Running && state == reserve.Running { // it was not to blame for its silence

@@ -28,11 +28,11 @@ func (t *term) loadOf(m *machine, f *facts) sizing.Load {
 	case s == failed && f.wasOnline && !trusted: // its drain waits for the list, so its slot gets no successor yet
 		return sizing.Load{Jobs: 1}
 	case (s == enrolling && m.memo.Name == "" || s == idle) && trusted: // once it has a name, a job may wait for it
-		return sizing.Load{Free: places, IdleSince: m.idleSince}
+		return sizing.Load{Free: places, IdleSince: m.idleSince, Unused: t.triesSpec(m)}
 	case s == starting && f.lateInDoubt && t.survey.Waiting > 0: // if it works unseen, it is not for these jobs
 		return sizing.Load{Keep: true}
 	case s == enrolling, s == starting, s == ending, s == failed: // a failed slot keeps its restart delay
-		return sizing.Load{Free: places, Keep: true}
+		return sizing.Load{Free: places, Keep: true, Unused: t.triesSpec(m)}
 	case s == busy && f.listed == Busy && trusted:
 		free := min(max(0, m.listed.free), places-1)
 		return sizing.Load{Jobs: places - free, Free: free, Last: f.singleUse}
@@ -92,7 +92,7 @@ func (t *term) demand(r sizing.Reading, now time.Time) sizing.Demand {
 	if d.Reserve > 0 && len(t.proven) == 0 { // no machine could be stopped yet; see reserve.go
 		d.Warm, d.Reserve = max(d.Warm, 1), 0
 	}
-	if t.trust() != believed || t.enrolls.isRefused() { // the reserve stays as it is
+	if t.trust() != believed { // the reserve stays as it is
 		d.Reserve = min(d.Reserve, t.group.Counts().Stopped)
 	}
 	if t.system.namer != nil {

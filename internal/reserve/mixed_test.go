@@ -98,8 +98,10 @@ func TestAPauseKeepsNoMachineRunningForTheReserve(t *testing.T) {
 	})
 }
 
+var enrollFaults = []error{errors.New("bad gateway"), p.Rejected(errors.New("wrong token"))}
+
 func TestAScalerThatCannotEnrollRentsOneMachineForItsReserve(t *testing.T) {
-	for _, fault := range []error{errors.New("bad gateway"), p.Rejected(errors.New("wrong token"))} {
+	for _, fault := range enrollFaults {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, settings{scaler: true, max: 20, reserve: 6}, 1)
 			w.enrollErr = fault
@@ -110,6 +112,28 @@ func TestAScalerThatCannotEnrollRentsOneMachineForItsReserve(t *testing.T) {
 			w.with(func() { w.enrollErr = nil })
 			time.Sleep(10 * time.Minute)
 			w.requireCensus(0, 6)
+		})
+	}
+}
+
+// If the machine with the new image went as a spare one, the group would shrink, and that would allow the next turn.
+func TestR7_ARolloutWaitsWhileAScalerCannotEnroll(t *testing.T) {
+	for _, fault := range enrollFaults {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, settings{scaler: true, max: 20, reserve: 4}, 1)
+			w.group.Rollout = p.Rollout{MaxUnavailable: 1, HaltAfter: 3}
+			w.restart()
+			time.Sleep(10 * time.Minute)
+			rented := w.rented()
+			w.with(func() { w.enrollErr = fault })
+			w.deploy("v2")
+			time.Sleep(30 * time.Minute)
+			require.ErrorIs(t, w.stats().Err, fault)
+			require.Equal(t, rented+1, w.rented())
+			w.requireCensus(1, 3)
+			w.with(func() { w.enrollErr = nil })
+			time.Sleep(20 * time.Minute)
+			w.requireCensus(0, 4)
 		})
 	}
 }
