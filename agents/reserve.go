@@ -7,9 +7,6 @@
 // with the same image and command has connected, and then it counts as proven too. If none has, one machine is
 // enrolled for that purpose, and the others wait for the result. Otherwise a rollout would never see the reserve
 // as up, or would replace it by machines whose agents cannot connect.
-//
-// Until any agent has connected, the group keeps one warm machine instead of its reserve. With a wrong token, for
-// example, all machines of the reserve would otherwise run, go as spare ones, and be rented again.
 
 package agents
 

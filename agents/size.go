@@ -89,7 +89,9 @@ func (t *term) noteQuiet(d *decision, r sizing.Reading) {
 
 func (t *term) demand(r sizing.Reading, now time.Time) sizing.Demand {
 	d := r.Demand(max(0, t.survey.Waiting-len(t.ranUnseen)), r.Now.Sub(cmp.Or(t.quietSince, r.Now)))
-	if d.Reserve > 0 && len(t.proven) == 0 { // no machine could be stopped yet; see reserve.go
+	// No machine can be stopped before an agent has connected, so one warm machine tries that first. With a wrong
+	// token, for example, the whole reserve would otherwise run and be billed.
+	if d.Reserve > 0 && len(t.proven) == 0 {
 		d.Warm, d.Reserve = max(d.Warm, 1), 0
 	}
 	if t.trust() != believed { // the reserve stays as it is
