@@ -205,14 +205,20 @@ func (w *world) heldBy(g *group) int {
 // noteAllowance is called at each survey, because only a survey gives a scaler a reason to rent.
 func (w *world) noteAllowance() {
 	r, first := &w.routed, w.groups[0]
-	plain, large, gpus := w.unserved(func(*machine) bool { return true })
+	// With a reserve, a new machine of the second group is not meant for plain jobs.
+	plain, large, gpus := w.unserved(func(m *machine) bool { return !w.hasReserve || m.group != w.groups[1] || m.connectedAt != 0 })
 	if w.isSoldOut("w") || w.during(soldOut) || w.during(atQuota) || w.heldBy(first)+plain > w.pool.Max {
 		r.firstFailsAt = w.uptime
 	}
-	overflow := 0
+	overflow := min(plain, w.groups[1].count((*machine).isReserved)) // a start is quicker than a rent in the first group
 	if r.firstFailsAt != 0 && w.uptime-r.firstFailsAt <= recoveryTime {
 		overflow = plain
 	}
+	var refills [3]int
+	for i, g := range w.groups {
+		refills[i] = w.rentsForReserve(g)
+	}
+	plain, large, gpus = plain+refills[0], large+refills[1], gpus+refills[2]
 	r.allowances = append(slices.DeleteFunc(r.allowances, func(a allowance) bool { return !w.recent(a.at) }), allowance{at: w.uptime,
 		all: len(w.leases) + plain + large + gpus, large: len(w.groups[1].rented) + large + overflow, gpus: len(w.groups[2].rented) + gpus})
 }

@@ -68,6 +68,7 @@ func (w *world) mustHaveHalted(image *image, g *group) bool {
 	if image.flaw == diesLate {                   // machines that had run well and die together count as one
 		limit = max(limit, haltAfter*(g.spec.Count+g.surge()))
 	}
+	limit += w.largestReserve // a stopped machine takes a failure off until it is started and fails too
 	if image.flaw == flaky {
 		// Each machine that comes up takes a failure off. After HaltAfter of them, boots that fail look like an outage.
 		lucky := g.count(func(m *machine) bool { return m.image == image && m.readyAt != 0 })
@@ -122,7 +123,7 @@ func (w *world) judgePoolLeaving(m *machine) {
 	m.uselessFor, m.relieved = 0, m.claims > 0 && w.due(m)
 	w.noteTrial(m)
 	switch silentFor := w.now - m.silentAt; {
-	case !m.takesJobs(), m.readyAt == 0, m.endsAt != 0, m.retired, w.usedUp(m), m.standIn:
+	case !m.takesJobs(), m.readyAt == 0, m.endsAt != 0, m.retired, w.usedUp(m), m.standIn, m.mayBeLost:
 	case m.uses == 0 && w.recent(m.readyAt) && m.silentAt == 0: // it may have been released while it booted
 	case m.resized && w.recent(w.resizedAt):
 	case m.silentAt != 0 && silentFor >= tolerance:
@@ -186,12 +187,14 @@ func (w *world) judgeTurn(m *machine) {
 // those that it has, and end with its warm machines on the desired image, if that is good.
 func (w *world) poolUnrest(g *group) offence {
 	wanted, _ := w.wanted()
-	exact := func(m *machine) bool { return w.fit(m) && m.image == g.image }
+	isExact := func(m *machine) bool { return m.group == g && (w.fit(m) || m.isReserved()) && m.image == g.image }
+	isOdd := func(m *machine) bool { return !isExact(m) && (m.group == g || !m.isReserved()) }
 	switch {
 	case len(w.jobs.open) > 0:
 		return notConverged
 	case g.image.flaw == refused, !w.hasGoodFallback(): // it never halts, or a halt does not help
-	case w.now-g.changedAt < restTime, w.roomOn(w.fit) < wanted && len(w.machines) < w.pool.Max, g.image.flaw == sound && g.count(exact) < len(w.machines):
+	case w.now-g.changedAt < restTime, w.roomOn(w.fit) < wanted && len(w.machines) < w.pool.Max, g.image.flaw == sound && slices.ContainsFunc(w.machines, isOdd),
+		!w.reserveRests(g):
 		return notConverged
 	}
 	return ""

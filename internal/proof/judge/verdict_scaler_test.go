@@ -236,7 +236,7 @@ func (w *world) judgeAgentBill(m *machine) {
 	case m.lingers && !w.scheduler.probes && !slices.ContainsFunc(w.machines, w.isConnected) &&
 		(w.waitingJobs() == 0 || slices.ContainsFunc(w.machines, w.boots) || getsNoMachine):
 		needed = true // the list may be wrong, and either no job waits or only a new agent can settle that
-	case m.readyAt == 0, m.claims > 0, m.silentAt != 0:
+	case m.readyAt == 0, m.claims > 0, m.silentAt != 0, m.errand != inService:
 	case w.awaitsName(m), w.doubtLacksAgent():
 		needed = true
 	case w.system.doubted && !m.image.flaw.connects(): // to the scaler, the lie goes on
@@ -261,6 +261,9 @@ func (w *world) judgeAgentBill(m *machine) {
 	}
 	if m.hangsAlone = m.hangsAlone || alone; m.hangsAlone {
 		stay += 2 * offlineTime // until the scaler rents a machine to test the list, and for its boot
+	}
+	if w.hasReserve && m.connectedAt == 0 && m.stops == 0 {
+		stay += offlineTime // it may have waited for another machine to prove its spec
 	}
 	if w.now < max(w.until[slowCalls], w.until[slowProbes])+reactionTime { // a drain takes several calls and reports
 		stay += reactionTime

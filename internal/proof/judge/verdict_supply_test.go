@@ -84,13 +84,18 @@ func (w *world) limitsAllowRent(emptySlots int) bool {
 	for _, price := range w.doubts {
 		spend += price
 	}
+	hasSpot := !w.lacks("b") || !w.lacks("a") && !w.during(silentZone)
+	createsFail := w.refusedSlots() > 0 || len(w.doubts) > 0 || !hasSpot && w.pool.spendCap > 0
 	for _, m := range w.held {
 		isDead := m.readyAt != 0 && !m.takesJobs() && m.silentAt != 0 && w.now-m.silentAt > tolerance+g.keepTime()
+		if m.errand == inReserve && m.isReserved() && m.group == g && !createsFail { // it has to start, or to make room
+			continue
+		}
 		if !isDead || m.claims > 0 || m.standIn || g.floats() || m.group != g { // or it has to make room
 			taken, spend = taken+1, spend+m.price
 		}
 	}
-	if !w.lacks("b") || !w.lacks("a") && !w.during(silentZone) {
+	if hasSpot {
 		spend += spotPrice
 	} else {
 		spend += onDemandPrice
@@ -186,6 +191,8 @@ func (w *world) purpose(m *machine) (needed bool, stay time.Duration) {
 	switch {
 	case m.claims > 0:
 		return true, 0
+	case m.errand != inService:
+		return w.purposeInReserve(m)
 	case m.readyAt == 0 && m.silentAt != 0:
 		return false, w.pool.retry.BootstrapTimeout + w.cancelTime() + overdueTime + g.keepTime()
 	case m.leaving && m.silentAt != 0:
