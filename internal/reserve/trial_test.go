@@ -14,8 +14,10 @@ import (
 func TestMachinesWaitForOnlyOneTrialOfTheirAgent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, settings{scaler: true, max: 5, reserve: 5}, 1)
-		w.group.Shape.Image = "mute"
+		w.group.Rollout.Surge, w.group.Rollout.MaxUnavailable = 0, 5
 		w.restart()
+		time.Sleep(10 * time.Minute)
+		w.deploy("mute")
 		time.Sleep(3 * time.Minute)
 		first, _ := w.census()
 		count := func(is func(*host) bool) int {
