@@ -137,3 +137,22 @@ func TestR7_ARolloutWaitsWhileAScalerCannotEnroll(t *testing.T) {
 		})
 	}
 }
+
+// A scaler cannot stop a stand-in that it keeps, because that is enrolled. In a full group it is the only machine with the new image.
+func TestARolloutThatKeepsItsStandInsEnds(t *testing.T) {
+	eachTenant(t, settings{max: 4, reserve: 4}, func(t *testing.T, s settings) {
+		w := newWorld(t, s, 1)
+		w.group.Capacity.KeepStandIns = true
+		w.restart()
+		time.Sleep(time.Hour)
+		rented := w.rented()
+		w.deploy("v2")
+		time.Sleep(80 * time.Minute)
+		w.requireCensus(0, 4)
+		_, stopped := w.census()
+		for _, h := range stopped {
+			assert.Equal(t, "v2", h.shape.Image)
+		}
+		assert.LessOrEqual(t, w.rented()-rented, 3*4)
+	})
+}
