@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	p "github.com/swactor/provisioning"
@@ -271,4 +272,16 @@ func count[T any](all []T, counts func(T) bool) (n int) {
 		}
 	}
 	return n
+}
+
+func TestATeardownIsNoFailureOfThePool(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, Config{Max: 1, MaxJobTime: time.Hour}, 1)
+		w.checked = true
+		s := w.start()
+		claim := w.acquire("job")
+		time.AfterFunc(time.Minute, func() { assert.NoError(t, claim.Done(t.Context())) })
+		require.NoError(t, s.c.Teardown(t.Context()))
+		assert.Zero(t, w.saw(p.EventTenantFailed))
+	})
 }

@@ -125,13 +125,13 @@ func (r *Reading) Slots(g *Group) iter.Seq2[int, *provisioning.ManagedNode] {
 
 // Report passes the error of the tenant on to the events of the controller, if it has changed.
 //
-// A service may call SetGroup only after Run, so a missing group is no news at first.
+// A service may call SetGroup only after Run, so a missing group is no news at first. Nor is a teardown a failure.
 func (s *Session) Report(err error) {
 	text := ""
 	if err != nil {
 		text = err.Error()
 	}
-	if text == s.reported || errors.Is(err, provisioning.ErrUnknownGroup) && time.Since(s.beganAt) < SweepInterval {
+	if text == s.reported || err == provisioning.ErrTeardown || errors.Is(err, provisioning.ErrUnknownGroup) && time.Since(s.beganAt) < SweepInterval {
 		return
 	}
 	s.reported = text
