@@ -156,3 +156,14 @@ func TestARolloutThatKeepsItsStandInsEnds(t *testing.T) {
 		assert.LessOrEqual(t, w.rented()-rented, 3*4)
 	})
 }
+
+// The jobs take the successors, so the machines that were started for them go back into the reserve.
+func TestAStartThatIsSlowerThanABootRentsNoThirdMachine(t *testing.T) {
+	story(t, settings{max: 20, reserve: 4, start: 2 * time.Minute}, func(t *testing.T, w *world) {
+		rented := w.rented()
+		w.requireWait(4, w.boot)
+		time.Sleep(10 * time.Minute)
+		w.requireCensus(0, 4)
+		assert.Equal(t, rented+4, w.rented())
+	})
+}

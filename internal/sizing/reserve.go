@@ -44,9 +44,13 @@ func (g *Group) soldOutSlots(now time.Time) []*slot {
 }
 
 // refill returns how many machines have to be rented for the reserve. A start may fail, so a job that waits
-// for one gets a new machine too, even if the reserve needs none (R5).
+// for one gets a new machine too, even if the reserve needs none (R5). If that machine is ready first, the one
+// that was started is going to return to the reserve.
 func (p *planner) refill() int {
-	return max(p.demand.Reserve-p.have.Stopped, min(p.have.Waking, (p.demand.Waiting+p.config.Places-1)/p.config.Places))
+	places := p.config.Places
+	returning := min(p.have.Waking, max(0, p.have.free-p.wanted())/places)
+	awaitStart := max(0, p.demand.Waiting-(p.have.free-p.have.waking))
+	return max(p.demand.Reserve-p.have.Stopped-returning, min(p.have.Waking, (awaitStart+places-1)/places))
 }
 
 // move changes what a slot counts for in the rest of this plan.
