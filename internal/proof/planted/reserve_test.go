@@ -36,7 +36,7 @@ var reserveBugs = []struct {
 		"return errors.Is(err, provisioning.ErrRejected) && (", "return errors.Is(err, provisioning.ErrLeaseLost) && ("},
 		"pool", "stopped machines given up without a reason"},
 	{bug{"an enrolled machine is stopped", "agents/size.go",
-		"sizing.Load{Free: places, IdleSince: m.idleSince}", "sizing.Load{Free: places, IdleSince: m.idleSince, MayStop: true}"},
+		"sizing.Load{Free: places, IdleSince: m.idleSince", "sizing.Load{Free: places, MayStop: true, IdleSince: m.idleSince"},
 		"scaler", "stopped machines with a secret or a registration"},
 }
 
