@@ -216,5 +216,8 @@ func (t *Term) forget(ctx context.Context, key provisioning.ExternalKey) {
 	t.mu.Lock()
 	delete(t.machines, key)
 	t.mu.Unlock()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(t.ctx, cancel)() // a destroy may outlast Run, and nothing is stored without that
 	t.store(ctx, provisioning.Record{Key: t.prefix + key.Token()})
 }
