@@ -215,7 +215,7 @@ func (w *world) noteReserves() {
 	_, wanted := w.wanted()
 	for _, g := range slices.Concat(w.groups, w.renamed) {
 		works := func(m *machine) bool { // a scaler knows the places of an agent only if its survey and its probe agree
-			return m.group == g && w.fit(m) && (w.scheduler == nil || w.freePlaces(m) > 0 && m.claims == 0)
+			return m.group == g && w.fit(m) && (w.scheduler == nil || w.freePlaces(m) > 0 && m.claims == 0 && w.now-m.idleAt > time.Minute)
 		}
 		if w.waitingJobs() > 0 || w.roomOn(works) < wanted || w.system.doubted || !w.systemWorks() {
 			g.lackedAt = w.uptime
@@ -326,6 +326,13 @@ func (w *world) purposeInReserve(m *machine) (needed bool, stay time.Duration) {
 	default:
 		return m.group.count((*machine).isReserved) <= most, w.pool.IdleTime
 	}
+}
+
+// triesImageAlone reports whether a machine has the only agent of a full group, and its image may still be on trial.
+// A successor for the reserve would get the fallback, and the rollout would begin anew.
+func (w *world) triesImageAlone(m *machine) bool {
+	onTrial := m.image.setAt != 0 && w.now-m.connectedAt < provingTime+reactionTime
+	return onTrial && w.isConnected(m) && m.group.count(w.isConnected) == 1 && w.heldBy(m.group) >= w.pool.Max
 }
 
 // judgeReserveMinute is called once a minute.

@@ -262,6 +262,9 @@ func (w *world) judgeAgentBill(m *machine) {
 	if m.hangsAlone = m.hangsAlone || alone; m.hangsAlone {
 		stay += 2 * offlineTime // until the scaler rents a machine to test the list, and for its boot
 	}
+	if w.hasReserve && w.triesImageAlone(m) {
+		needed = true
+	}
 	if w.hasReserve && m.connectedAt == 0 && m.stops == 0 {
 		stay += offlineTime // it may have waited for another machine to prove its spec
 	}
