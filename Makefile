@@ -34,14 +34,7 @@ AUDITED := ./internal/blackbox ./internal/capacity ./internal/leaving ./internal
 SHELLCHECKED := $(wildcard phonehome/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh contrib/github/start.sh agents/gitea/start.sh \
                 $(wildcard internal/jobsystems/testdata/bin/* internal/jobsystems/testdata/image/*) internal/tools/tidy.sh cmd/provisiond/demo.sh
 # The files that make cover checks.
-COVERED := identity.go shape.go shape_desired.go shape_template.go backoff.go instant.go observation.go effect.go \
-           state.go state_json.go node.go fold.go decide.go config.go executor.go usercode.go pass.go \
-           driver.go driver_events.go driver_status.go driver_update.go \
-           leave.go leave_brake.go leave_drain.go leave_notice.go leave_record.go node_loss.go pass_brake.go pass_leave.go pass_orphan.go \
-           rollout.go rollout_course.go rollout_fallback.go rollout_verdict.go rollout_role.go pass_rollout.go pass_memory.go pass_fallback.go pass_gate.go pass_inventory.go \
-           store_records.go driver_store.go driver_stall.go node_health.go pass_health.go \
-           shape_capacity.go shape_list.go node_placement.go pass_placement.go pass_supply.go rollout_cover.go rollout_movers.go rollout_return.go \
-           driver_capacity.go journal_lists.go
+COVERED := identity.go shape.go shape_desired.go backoff.go instant.go observation.go effect.go state.go node.go fold.go decide.go config.go executor.go pass.go driver.go driver_status.go driver_update.go leave.go node_health.go pass_leave.go pass_inventory.go rollout.go pass_rollout.go pass_gate.go store.go driver_store.go capacity.go pass_capacity.go rollout_standins.go journal.go
 
 .PHONY: help
 help: ## list the targets

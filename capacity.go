@@ -1,4 +1,5 @@
-// This file chooses the alternative of an attempt from what its group has learned about them.
+// This file chooses the alternative of an attempt, from what its group has learned about the
+// alternatives. pass_capacity.go does the learning, and keeps a running cluster within its spending cap.
 
 package provisioning
 
@@ -212,7 +213,7 @@ func (m *groupMarket) inherit(t *template) {
 	}
 }
 
-// This file lets Decide choose alternatives within the spending cap. A state does not show
+// This part lets Decide choose alternatives within the spending cap. A state does not show
 // which alternatives are closed, so all count as open.
 
 // purse follows the spend through the steps of a plan, as a pass does.

@@ -1,4 +1,6 @@
-// This file times, reports and paces the calls that are no steps of the ladder.
+// This file watches the machines while passes go on. It lists them, checks them and follows their agents.
+// These calls are no steps of the ladder, so they are timed, reported and paced here. Their findings
+// reach the driver as observations.
 
 package provisioning
 
@@ -121,7 +123,7 @@ func (q *dueQueue[Call]) Pop() any {
 	return call
 }
 
-// This file lists the machines of each provider at intervals.
+// This part lists the machines of each provider at intervals.
 
 // inventory is a Lister of a controller. Controller.mu guards the fields that change.
 type inventory struct {
@@ -190,7 +192,7 @@ func (c *Controller) suspectSilent(machines []Machine) {
 	}
 }
 
-// This file checks ready nodes, and delivers only what has changed.
+// This part checks ready nodes, and delivers only what has changed.
 
 const (
 	maxCheckCalls = 64
@@ -391,7 +393,7 @@ func (c *Controller) endRounds(at time.Time) (next time.Time) {
 	return next
 }
 
-// This file asks the backend to follow the nodes that an earlier process has started.
+// This part asks the backend to follow the nodes that an earlier process has started.
 
 // maxFollowCalls limits the running calls of Follow.
 const maxFollowCalls = 64

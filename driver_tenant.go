@@ -1,4 +1,5 @@
-// This file keeps the records of the user, and adds their changes to the commit of a pass.
+// This file has what a driver does for tenants. It keeps their memos, which any code of the user may
+// write, and notices a group whose tenant is gone.
 
 package provisioning
 
@@ -114,7 +115,7 @@ func (d *ClusterDriver) storedMemos() {
 	}
 }
 
-// This file notices the sized groups that have lost their tenant, as after a deploy that renames a pool.
+// This part notices the sized groups that have lost their tenant, as after a deploy that renames a pool.
 
 // withAbandoned adds the groups that an earlier process has sized with a tenant and that have none
 // now. Their drains keep the time that their jobs need. A group without slots and nodes is

@@ -1,4 +1,5 @@
-// This file gives each new attempt an alternative within the cap, or lets its slot wait.
+// This file applies capacity.go to a running cluster. It gives each new attempt an alternative within the
+// spending cap, or lets its slot wait, and learns from the attempt whether that alternative has machines.
 
 package provisioning
 
@@ -275,7 +276,7 @@ func (c *cluster) followMoves(g *nodeGroup, before course, at instant) {
 	c.ownPassQueued = true // the steps of this pass may be over
 }
 
-// This file learns from each attempt what it costs, and whether its alternative has machines.
+// This part learns from each attempt what it costs, and whether its alternative has machines.
 
 // countSpend adds a node to the sums, or with a sign of -1 takes it out.
 func (c *cluster) countSpend(n *node, sign int) {
@@ -434,7 +435,7 @@ func (c *cluster) giveUpClosed(n *node, at instant) {
 	}
 }
 
-// This file says which machines fit under the spending cap, and lets sized groups take turns there.
+// This part says which machines fit under the spending cap, and lets sized groups take turns there.
 //
 // Money that becomes free goes to the waiting slots in slot order. That is fair among fixed groups,
 // which stop asking once they are complete. But a pool with a long queue asks again for each machine

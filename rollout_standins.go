@@ -1,6 +1,8 @@
-// This file lets stand-ins stay. A stand-in and the slot that it covers swap their seats: the
-// rules of a rollout take the first for a desired slot, and the second for a surge slot. So a
-// group always has its whole surge, however many stand-ins it keeps.
+// This file lets stand-ins stay, and lets a group return to better alternatives.
+//
+// A stand-in that stays and the slot that it covers swap their seats: the rules of a rollout take the
+// first for a desired slot, and the second for a surge slot. So a group always has its whole surge,
+// however many stand-ins it keeps.
 
 package provisioning
 
@@ -138,8 +140,7 @@ func (s *ClusterState) placed(g *desiredGroup) *desiredGroup {
 	return new(g.placed(s.group(g.id)))
 }
 
-// This file holds the pairs of stand-ins and the slots that they cover. rollout_cover.go
-// has the rules that make and end a pair.
+// This part holds the pairs of stand-ins and the slots that they cover.
 
 // Cover has the indices of a desired slot and of the stand-in that works in its place.
 type Cover struct {
@@ -284,7 +285,7 @@ func importCovers(pairs []Cover) (c *covers, ok bool) {
 	return c, true
 }
 
-// This file plans the surge of a group that returns to better alternatives or keeps its
+// This part plans the surge of a group that returns to better alternatives or keeps its
 // stand-ins.
 
 // returnShare is the part of a group that returns at a time.
@@ -397,7 +398,7 @@ func (g *desiredGroup) returnTurns(c *course, t *tally, m *movers, nodes *nodeGr
 	return turns
 }
 
-// This file counts the nodes that a return or a kept stand-in depends on, so that planning
+// This part counts the nodes that a return or a kept stand-in depends on, so that planning
 // the surge need not look at the whole group.
 
 // mover is what a node counts for in a group whose nodes move.

@@ -1,4 +1,5 @@
-// This file reads shapes and retry policies that people have typed.
+// This file reads what people have typed: shapes, retry policies, and a service's own file that
+// contains parts of a shape.
 
 package provisioning
 
@@ -106,7 +107,7 @@ func ParseRetryPolicy(text []byte) (RetryPolicy, error) {
 	return policy, nil
 }
 
-// This file reads a service's own file, in which the parts of a shape stand between other settings.
+// This part reads a service's own file, in which the parts of a shape stand between other settings.
 
 // Document knows where the values of a text are. Use it to give a line to the faults that you find
 // yourself, such as those of [ClusterShape.Validate].

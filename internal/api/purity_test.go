@@ -25,13 +25,13 @@ import (
 func pureRooms(t *testing.T) []string {
 	all, err := filepath.Glob("*.go")
 	require.NoError(t, err)
-	others := regexp.MustCompile(`_test\.go$|^(backend|executor|usercode|config|store|journal|event_log|driver|explain|controller)`)
+	others := regexp.MustCompile(`_test\.go$|^(backend|executor|config|store|journal|event_log|driver|explain|controller)`)
 	return append(slices.DeleteFunc(all, others.MatchString), "internal/fit/fit.go", "internal/codec/codec.go", "internal/pacer/pacer.go")
 }
 
 // typeImports are the packages that a pure file imports only to name a type.
 var typeImports = map[string]string{
-	"state_json.go": "io", // the caller's Writer
+	"state.go": "io", // the caller's Writer
 }
 
 func TestPureRooms(t *testing.T) {
