@@ -9,14 +9,14 @@ FLOOR    ?= 95
 # -short makes race, providers-test, agents-test, crash-test, replicas-test, pgstore-test, fleet-test,
 # ssh-test and cross shorter, as in .ci/run
 SHORT    ?=
-# -short is a smoke test, -write writes internal/bench/RESULTS.md
+# -short is a smoke test, -write writes internal/test/bench/RESULTS.md
 BENCHFLAGS ?=
 # The seed of every rapid property. make hunt draws its own.
 export RAPID_SEED ?= 1
 
-# The other modules of this repository. Code of internal/bench/peers that takes
+# The other modules of this repository. Code of internal/test/bench/peers that takes
 # long to build has the tag peers, which only bench-peers sets.
-NESTED  := internal/tools internal/bench/peers internal/bench/stack internal/histories internal/guest internal/jobsystems internal/clouds internal/outage contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard cmd/*/go.mod contrib/*/go.mod examples/*/go.mod))
+NESTED  := internal/tools internal/test/bench/peers internal/test/bench/stack internal/test/sim/histories internal/test/e2e/guest internal/test/e2e/jobsystems internal/test/e2e/clouds internal/test/e2e/outage contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard cmd/*/go.mod contrib/*/go.mod examples/*/go.mod))
 # Those that rent machines.
 PROVIDERS := $(patsubst %/go.mod,%,$(shell grep -l 'contrib/sshboot v' contrib/*/go.mod))
 # The build tags that make lint sets. "all" is for the large providers of cmd/provisiond. Their SDKs cost
@@ -28,11 +28,11 @@ DISTTAGS  ?= all
 # The packages that drive a cluster from outside. They are tested with the build tag audit,
 # which checks the invariants in pass_audit.go after each pass. Benchmarks, tests of memory and
 # the exhaustive search are in other packages, because the audit would distort them.
-AUDITED := ./internal/blackbox ./internal/capacity ./internal/leaving ./internal/scenario ./internal/trace ./internal/trouble \
-           ./internal/proof/crash ./internal/proof/judge ./pool ./agents ./internal/reserve
+AUDITED := ./internal/test/blackbox ./internal/test/blackbox/capacity ./internal/test/blackbox/leaving ./internal/test/sim/scenario ./internal/test/sim/trace ./internal/test/blackbox/trouble \
+           ./internal/test/sim/crash ./internal/test/sim/judge ./pool ./agents ./internal/reserve
 # The shell files that make lint checks.
 SHELLCHECKED := $(wildcard phonehome/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh contrib/github/start.sh agents/gitea/start.sh \
-                $(wildcard internal/jobsystems/testdata/bin/* internal/jobsystems/testdata/image/*) internal/tools/tidy.sh cmd/provisiond/demo.sh
+                $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/*) internal/tools/tidy.sh cmd/provisiond/demo.sh
 # The files that make cover checks.
 COVERED := identity.go shape.go shape_desired.go backoff.go instant.go observation.go effect.go state.go node.go fold.go decide.go config.go executor.go pass.go driver.go driver_status.go driver_update.go leave.go node_health.go pass_leave.go pass_inventory.go rollout.go pass_rollout.go pass_gate.go store.go driver_store.go capacity.go pass_capacity.go rollout_standins.go journal.go
 
@@ -70,35 +70,35 @@ test: ## run the fast suite and the short form of the slow tests
 
 .PHONY: race
 race: ## run the fast suite under the race detector (needs a C compiler)
-	$(GO) test -race $(SHORT) $(if $(SHORT),. ./fakebackend ./internal/blackbox ./internal/trouble ./examples/processes,./...)
-	cd internal/histories && $(GO) test -race $(SHORT) ./...
+	$(GO) test -race $(SHORT) $(if $(SHORT),. ./fakebackend ./internal/test/blackbox ./internal/test/blackbox/trouble ./examples/processes,./...)
+	cd internal/test/sim/histories && $(GO) test -race $(SHORT) ./...
 	$(if $(SHORT),,cd contrib/replicas/etcdtest && $(GO) test -race .)
 
 # The providers, pgstore and the two fleets have their own targets, because their tests need
 # servers and a browser.
 .PHONY: examples
 examples: ## test cmd/provisiond and the other modules, except the providers, pgstore and the two fleets (needs OpenSSH)
-	@printf '%s\n' $(filter-out $(PROVIDERS) contrib/pgstore internal/outage internal/guest internal/jobsystems examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test ./...' # most of them wait
+	@printf '%s\n' $(filter-out $(PROVIDERS) contrib/pgstore internal/test/e2e/outage internal/test/e2e/guest internal/test/e2e/jobsystems examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test ./...' # most of them wait
 
 .PHONY: providers-test
 providers-test: ## test the providers against real servers (needs root, OpenSSH, moto and contrib/{libvirt,command}/testdata/packages)
 	@command -v moto_server >/dev/null || { echo "moto_server is missing: run micromamba create -p DIR -c conda-forge moto=5.1.22, and add DIR/bin to the PATH"; exit 1; }
 	@printf '%s\n' $(PROVIDERS) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test -tags nova,moto -parallel 8 -timeout $(if $(SHORT),30m,2h) $(SHORT) ./...'
-	cd internal/clouds && $(GO) test -tags hcloud -parallel 8 $(SHORT) ./hetzner/hcloud
+	cd internal/test/e2e/clouds && $(GO) test -tags hcloud -parallel 8 $(SHORT) ./hetzner/hcloud
 
 .PHONY: guest-test
-guest-test: ## test on Debian with cloud-init, systemd and OpenSSH (needs root, git history and internal/guest/packages)
-	cd internal/guest && tree=$$(./debian.sh) && GUEST_TREE=$$tree $(GO) test -parallel 32 -timeout 20m ./...
+guest-test: ## test on Debian with cloud-init, systemd and OpenSSH (needs root, git history and internal/test/e2e/guest/packages)
+	cd internal/test/e2e/guest && tree=$$(./debian.sh) && GUEST_TREE=$$tree $(GO) test -parallel 32 -timeout 20m ./...
 
 # The full form also holds the test server of contrib/github to GitHub's description of its API.
 # Go would not notice a change of provisiond, which the tests build themselves, so no result is cached.
 .PHONY: agents-test
-agents-test: $(if $(SHORT),,bin/api.github.com.json) ## autoscale real Slurm and Gitea servers, also with provisiond (needs root, gitea, moto, postgresql and internal/jobsystems/testdata/packages; the full form also npm)
+agents-test: $(if $(SHORT),,bin/api.github.com.json) ## autoscale real Slurm and Gitea servers, also with provisiond (needs root, gitea, moto, postgresql and internal/test/e2e/jobsystems/testdata/packages; the full form also npm)
 	@for program in slurmctld slurmd sbatch munged ip curl git openssl; do PATH=$$PATH:/usr/sbin command -v $$program >/dev/null || { \
-		echo "$$program is missing: install Debian's packages" $$(cat internal/jobsystems/testdata/packages) "(their services need not run)"; exit 1; }; done
+		echo "$$program is missing: install Debian's packages" $$(cat internal/test/e2e/jobsystems/testdata/packages) "(their services need not run)"; exit 1; }; done
 	@command -v gitea >/dev/null || { echo "gitea is missing: run micromamba create -p DIR -c conda-forge gitea=1.25.5, and add DIR/bin to the PATH"; exit 1; }
 	@command -v moto_server >/dev/null || { echo "moto_server is missing: run micromamba create -p DIR -c conda-forge moto=5.1.22, and add DIR/bin to the PATH"; exit 1; }
-	cd internal/jobsystems && $(GO) test -count 1 -parallel 12 -timeout 20m $(SHORT) .
+	cd internal/test/e2e/jobsystems && $(GO) test -count 1 -parallel 12 -timeout 20m $(SHORT) .
 	$(if $(SHORT),,cd contrib/github && GITHUB_OPENAPI=$(CURDIR)/bin/api.github.com.json $(GO) test .)
 
 bin/api.github.com.json:
@@ -108,7 +108,7 @@ bin/api.github.com.json:
 
 .PHONY: crash-test
 crash-test: ## kill a controller again and again: 20,000 simulated and 1,000 real crashes
-	$(GO) test -tags proof,audit ./internal/proof/crash $(if $(SHORT),,-verify) -timeout 30m
+	$(GO) test -tags proof,audit ./internal/test/sim/crash $(if $(SHORT),,-verify) -timeout 30m
 	cd examples/survive && $(GO) test -run TestCrash . $(if $(SHORT),,-verify) -timeout 30m
 
 .PHONY: replicas-test
@@ -119,7 +119,7 @@ replicas-test: ## kill, stop and cut off replicas that share clusters over etcd
 .PHONY: pgstore-test
 pgstore-test: ## test contrib/pgstore through faults, and the alerts in outages (needs postgresql and pgbouncer)
 	cd contrib/pgstore && $(GO) test -parallel 16 -timeout 20m $(SHORT) ./...
-	cd internal/outage && $(GO) test -parallel 4 .
+	cd internal/test/e2e/outage && $(GO) test -parallel 4 .
 
 .PHONY: fleet-test
 fleet-test: ## test examples/localfleet (needs chromium)
@@ -153,25 +153,25 @@ bench: ## run every benchmark
 
 .PHONY: bench-scale
 bench-scale: bench-stack ## check the whole stack, and the driver up to a million nodes, against their targets
-	$(GO) run ./internal/bench $(BENCHFLAGS)
+	$(GO) run ./internal/test/bench $(BENCHFLAGS)
 
 .PHONY: bench-stack
 bench-stack: ## check that the whole stack's cost is linear from 1,000 to 10,000 nodes
-	$(GO) run ./internal/bench -stack $(BENCHFLAGS)
+	$(GO) run ./internal/test/bench -stack $(BENCHFLAGS)
 
 .PHONY: bench-peers
 bench-peers: ## compare with other libraries (takes minutes to build)
-	cd internal/bench/peers && $(GO) vet -tags peers ./... && $(GO) test -tags peers ./...
-	$(GO) run ./internal/bench -peers $(BENCHFLAGS)
+	cd internal/test/bench/peers && $(GO) vet -tags peers ./... && $(GO) test -tags peers ./...
+	$(GO) run ./internal/test/bench -peers $(BENCHFLAGS)
 
 .PHONY: bench-pace
 bench-pace: ## measure how long clusters take at providers that limit their calls
-	$(GO) test ./internal/bench/pace -run 'TestTable|TestDrawn|TestShare' -bench . -benchtime 1x -v -timeout 0 -seeds 8 -drawn 200
+	$(GO) test ./internal/test/bench/pace -run 'TestTable|TestDrawn|TestShare' -bench . -benchtime 1x -v -timeout 0 -seeds 8 -drawn 200
 	for provider in azure ec2 gce hetzner vastai; do $(GO) -C contrib/$$provider test -run TestPace -v -count 1 . || exit; done
 
 .PHONY: bench-capacity
 bench-capacity: ## replay spot markets against a Controller (TRACES=directory of trace files; default: invented markets)
-	$(GO) test ./internal/bench/capacity -run TestTable -count 1 -v -timeout 0 -measure -traces "$(abspath $(TRACES))"
+	$(GO) test ./internal/test/bench/capacity -run TestTable -count 1 -v -timeout 0 -measure -traces "$(abspath $(TRACES))"
 
 .PHONY: bench-pool
 bench-pool: ## measure the waits, cost and CPU time of a pool, a scaler and a reserve (TRACES=directory of CSV files; default: invented jobs)
@@ -210,15 +210,15 @@ cover: ## check that the central files have FLOOR (default 95) % statement cover
 
 .PHONY: api
 api: ## write the exported API to testdata/api
-	$(GO) test ./internal/api -update
+	$(GO) test ./internal/test/api -update
 
 .PHONY: compat
 compat: ## compare with the releases (needs git history and PostgreSQL; ONLY="api stores/pools etcd labels routes metrics shapes flags")
-	@internal/compat/check.sh $(ONLY)
+	@internal/test/compat/check.sh $(ONLY)
 
 .PHONY: compat-planted
 compat-planted: ## check that make compat finds planted breaks (ONLY="memos api" chooses patches)
-	@internal/compat/planted.sh $(ONLY)
+	@internal/test/compat/planted.sh $(ONLY)
 
 .PHONY: release
 release: ## set the versions of all modules, commit and tag; pushes nothing (VERSION=v0.1.0)

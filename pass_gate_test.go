@@ -16,7 +16,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning/internal/pacer"
-	"github.com/swactor/provisioning/internal/verify"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 func ctExplain(t *testing.T, d *ClusterDriver, id LogicalNodeID, now time.Time) string {

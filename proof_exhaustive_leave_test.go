@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning/internal/codec"
-	"github.com/swactor/provisioning/internal/verify"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // This search proves G16 for one machine, from the start of its bootstrap to its destroy.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/swactor/provisioning/internal/verify"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // The exhaustive search visits every world that one slot can reach, or two slots

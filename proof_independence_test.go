@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/swactor/provisioning/internal/verify"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // Slots share only the allocator of attempts, the desired state and RequeueAt.

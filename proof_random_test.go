@@ -14,9 +14,9 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/scenario"
-	"github.com/swactor/provisioning/internal/trace"
-	"github.com/swactor/provisioning/internal/verify"
+	"github.com/swactor/provisioning/internal/test/sim/scenario"
+	"github.com/swactor/provisioning/internal/test/sim/trace"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // rtCells returns the cells of trace.Cell in which an operation can end.

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/swactor/provisioning/internal/bench/measure"
+	"github.com/swactor/provisioning/internal/test/bench/measure"
 )
 
 func movingShape(count int, image string, c Capacity, best int) ClusterShape {

@@ -510,7 +510,7 @@ func filled[T any](t *testing.T) T {
 }
 
 func fill(t *testing.T, v reflect.Value) {
-	if v.Type() == reflect.TypeFor[[]Alternative]() { // these tests are about one spec; internal/capacity tests lists
+	if v.Type() == reflect.TypeFor[[]Alternative]() { // these tests are about one spec; internal/test/blackbox/capacity tests lists
 		return
 	}
 	if v.Type() == reflect.TypeFor[Health]() {

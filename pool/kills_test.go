@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	p "github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/verify"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // P2, P3, P4 and P8 hold through kills at any point. world.job has most of the checks.

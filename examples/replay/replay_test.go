@@ -17,7 +17,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
-	"github.com/swactor/provisioning/internal/scenario"
+	"github.com/swactor/provisioning/internal/test/sim/scenario"
 )
 
 // play runs the program and returns its exit status and what it printed.

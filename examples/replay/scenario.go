@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/scenario"
+	"github.com/swactor/provisioning/internal/test/sim/scenario"
 )
 
 // writeScenario writes a scenario that repeats the journal up to its last

@@ -19,7 +19,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
-	"github.com/swactor/provisioning/internal/verify"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // TestMain lets the test binary play the service and its machines.

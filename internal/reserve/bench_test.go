@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	p "github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/bench/jobtrace"
+	"github.com/swactor/provisioning/internal/test/bench/jobtrace"
 )
 
 // This is a test and no benchmark, because synctest needs a testing.T.

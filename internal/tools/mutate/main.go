@@ -135,7 +135,7 @@ func readKnown(file string) (map[string]string, error) {
 	return known, nil
 }
 
-// validate prints the results as figures in the format of internal/verify.
+// validate prints the results as figures in the format of internal/test/verify.
 func validate(out io.Writer, o options, all, drawn, survivors []mutant, late int, known map[string]string) error {
 	var problems []string
 	equivalent := 0

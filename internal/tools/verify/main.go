@@ -139,7 +139,7 @@ func validate(s step, output string, took time.Duration, err error) ([]row, erro
 	return rows, nil
 }
 
-// figures finds the lines of internal/verify in the output of go test.
+// figures finds the lines of internal/test/verify in the output of go test.
 func figures(s step, output string) (rows []row, missed int) {
 	lines := bufio.NewScanner(strings.NewReader(output))
 	lines.Buffer(nil, 16<<20)
@@ -187,7 +187,7 @@ func fuzzFigure(s step, output string) string {
 	return figure(s, fmt.Sprintf("inputs in %v", s.fuzz), inputs, fewestInputs)
 }
 
-// figure returns a line as internal/verify writes it.
+// figure returns a line as internal/test/verify writes it.
 func figure(s step, what string, got, target int) string {
 	verdict := "ok"
 	if got < target {

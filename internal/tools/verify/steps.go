@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// step is one run of go test whose tests report figures (internal/verify).
+// step is one run of go test whose tests report figures (internal/test/verify).
 type step struct {
 	name       string
 	dir        string // directory of the module, relative to the root
@@ -33,26 +33,26 @@ var steps = []step{
 	{name: "rollouts", pkg: ".", tests: names("TestProp_Rollout TestProp_RolloutMachines TestProp_RolloutHalt TestProp_RolloutHaltsHalfway TestProp_RolloutTakenBack TestProp_RolloutCounts"),
 		checks: 2_000, timeout: 60 * time.Minute},
 	{name: "independence of slots", pkg: ".", tests: names("TestProp_G10SlotsAreIndependent"), checks: 20_000, timeout: 30 * time.Minute},
-	{name: "invalid shapes", pkg: "./internal/blackbox", tests: names("TestEveryInvalidShapeIsRefused"), audit: true, exhaustive: true, timeout: 10 * time.Minute},
-	{name: "soak", pkg: "./internal/proof", tests: names("TestSoak"), race: true, timeout: 30 * time.Minute},
-	{name: "the judge", pkg: "./internal/proof/judge", tests: names("TestProp_G16NoWorkIsKilled"), audit: true, timeout: 30 * time.Minute},
-	{name: "the judge, over phonehome", pkg: "./internal/proof/judge", tests: names("TestProp_G16OverPhonehome"), audit: true, timeout: 30 * time.Minute},
-	{name: "the judge, with a job service", pkg: "./internal/proof/judge", tests: names("TestProp_JobService"), audit: true, timeout: 30 * time.Minute},
-	{name: "the judge, with a job system", pkg: "./internal/proof/judge", tests: names("TestProp_JobSystem TestSingleUseMachinesRunAtTheSpeedOfTheirBoot"), audit: true, timeout: 30 * time.Minute},
-	{name: "the judge, with failing agents", pkg: "./internal/proof/judge", tests: names("TestProp_FailingAgents"), audit: true, timeout: 30 * time.Minute},
-	{name: "the judge, with named agents", pkg: "./internal/proof/judge", tests: names("TestProp_NamedAgents"), audit: true, timeout: 30 * time.Minute},
-	{name: "the judge, with a full queue", pkg: "./internal/proof/judge", tests: names("TestProp_FullQueue TestProp_SharedCap"), audit: true, timeout: 30 * time.Minute},
-	{name: "the judge, with new images", pkg: "./internal/proof/judge", tests: names("TestProp_Images"), audit: true, timeout: 30 * time.Minute},
-	{name: "the judge, with a reserve", pkg: "./internal/proof/judge", tests: names("TestProp_Reserve"), audit: true, timeout: 30 * time.Minute},
-	{name: "planted bugs", pkg: "./internal/proof/planted", tests: names("TestPlantedBugsAreFound TestRolloutBugsAreFound TestLeavingBugsAreFound TestAuditFindsForgottenWakeUps TestRareBugsAreFound TestReserveBugsAreFound"), timeout: 120 * time.Minute},
+	{name: "invalid shapes", pkg: "./internal/test/blackbox", tests: names("TestEveryInvalidShapeIsRefused"), audit: true, exhaustive: true, timeout: 10 * time.Minute},
+	{name: "soak", pkg: "./internal/test/sim", tests: names("TestSoak"), race: true, timeout: 30 * time.Minute},
+	{name: "the judge", pkg: "./internal/test/sim/judge", tests: names("TestProp_G16NoWorkIsKilled"), audit: true, timeout: 30 * time.Minute},
+	{name: "the judge, over phonehome", pkg: "./internal/test/sim/judge", tests: names("TestProp_G16OverPhonehome"), audit: true, timeout: 30 * time.Minute},
+	{name: "the judge, with a job service", pkg: "./internal/test/sim/judge", tests: names("TestProp_JobService"), audit: true, timeout: 30 * time.Minute},
+	{name: "the judge, with a job system", pkg: "./internal/test/sim/judge", tests: names("TestProp_JobSystem TestSingleUseMachinesRunAtTheSpeedOfTheirBoot"), audit: true, timeout: 30 * time.Minute},
+	{name: "the judge, with failing agents", pkg: "./internal/test/sim/judge", tests: names("TestProp_FailingAgents"), audit: true, timeout: 30 * time.Minute},
+	{name: "the judge, with named agents", pkg: "./internal/test/sim/judge", tests: names("TestProp_NamedAgents"), audit: true, timeout: 30 * time.Minute},
+	{name: "the judge, with a full queue", pkg: "./internal/test/sim/judge", tests: names("TestProp_FullQueue TestProp_SharedCap"), audit: true, timeout: 30 * time.Minute},
+	{name: "the judge, with new images", pkg: "./internal/test/sim/judge", tests: names("TestProp_Images"), audit: true, timeout: 30 * time.Minute},
+	{name: "the judge, with a reserve", pkg: "./internal/test/sim/judge", tests: names("TestProp_Reserve"), audit: true, timeout: 30 * time.Minute},
+	{name: "planted bugs", pkg: "./internal/test/sim/planted", tests: names("TestPlantedBugsAreFound TestRolloutBugsAreFound TestLeavingBugsAreFound TestAuditFindsForgottenWakeUps TestRareBugsAreFound TestReserveBugsAreFound"), timeout: 120 * time.Minute},
 	{name: "exhaustive search, one slot", pkg: ".", tests: names("TestExhaustiveOneSlot TestExhaustiveFormLosesNothing TestExhaustiveCanFail TestExhaustiveWaysAreReal"),
 		skip: "TestExhaustiveOneSlot/class/(name|hasty)", exhaustive: true, timeout: 60 * time.Minute},
 	{name: "exhaustive search, with lists", pkg: ".", tests: names("TestExhaustiveWithLists"), exhaustive: true, timeout: 30 * time.Minute},
 	{name: "exhaustive search, drains", pkg: ".", tests: names("TestExhaustiveLeaving"), exhaustive: true, timeout: 30 * time.Minute},
-	{name: "simulated crashes", pkg: "./internal/proof/crash", tests: names("TestCrashesCostNothing TestCrashesInTrouble TestCrashesEndNoJob TestCrashesWithAnInventory TestCrashesWhileStarting"), audit: true, timeout: 30 * time.Minute},
+	{name: "simulated crashes", pkg: "./internal/test/sim/crash", tests: names("TestCrashesCostNothing TestCrashesInTrouble TestCrashesEndNoJob TestCrashesWithAnInventory TestCrashesWhileStarting"), audit: true, timeout: 30 * time.Minute},
 	{name: "jobs of a pool", pkg: "./pool", tests: names("TestKills"), audit: true, timeout: 30 * time.Minute},
 	{name: "real crashes", dir: "examples/survive", pkg: ".", tests: names("TestCrash"), timeout: 30 * time.Minute},
-	{name: "histories", dir: "internal/histories", pkg: ".", tests: names("TestExecutorIsARegisterWrittenOnce TestExecutorHistoriesCanFail TestDriverHasOneOrder TestDriverHistoriesCanFail"), race: true, timeout: 20 * time.Minute},
+	{name: "histories", dir: "internal/test/sim/histories", pkg: ".", tests: names("TestExecutorIsARegisterWrittenOnce TestExecutorHistoriesCanFail TestDriverHasOneOrder TestDriverHistoriesCanFail"), race: true, timeout: 20 * time.Minute},
 	{name: "mutants of the ladder", pkg: ".", tests: names("TestLadderMutants"), exhaustive: true, timeout: 10 * time.Minute},
 }
 
@@ -77,14 +77,14 @@ var searches = []step{
 	mutants("pass_gate.go pass_inventory.go store.go driver_store.go", 50),
 	mutants("driver.go driver_status.go driver_update.go config.go instant.go", 100),
 	mutants("capacity.go pass_capacity.go shape.go shape_desired.go rollout_standins.go", 100),
-	fuzz("./internal/blackbox", "FuzzParseShape"),
+	fuzz("./internal/test/blackbox", "FuzzParseShape"),
 	fuzz(".", "FuzzShapeJSON"),
 	fuzz(".", "FuzzShapeValidate"),
 	fuzz(".", "FuzzStateJSON"),
 	fuzz(".", "FuzzKeyInjective"),
 	fuzz(".", "FuzzName"),
-	fuzz("./internal/scenario", "FuzzScenario"),
-	fuzz("./internal/trace", "FuzzTrace"),
+	fuzz("./internal/test/sim/scenario", "FuzzScenario"),
+	fuzz("./internal/test/sim/trace", "FuzzTrace"),
 }
 
 // huntSteps returns the steps of make hunt: those that a new seed changes, and the searches.
@@ -99,7 +99,7 @@ func names(tests string) []string { return strings.Fields(tests) }
 func mutants(list string, draw int) step {
 	files := names(list)
 	return step{name: "mutants of " + files[0], dir: "internal/tools", timeout: 2 * time.Hour, program: append([]string{"./mutate", "-root", "../..", "-draw", strconv.Itoa(draw),
-		"-also", "internal/blackbox internal/leaving internal/capacity internal/scenario internal/trouble internal/proof internal/proof/judge", "-slow", slowTests, "-args", "-rapid.seed=1 -rapid.shrinktime=1ns -rapid.nofailfile",
+		"-also", "internal/test/blackbox internal/test/blackbox/leaving internal/test/blackbox/capacity internal/test/sim/scenario internal/test/blackbox/trouble internal/test/sim internal/test/sim/judge", "-slow", slowTests, "-args", "-rapid.seed=1 -rapid.shrinktime=1ns -rapid.nofailfile",
 		"-known", "mutate/known.txt"}, files...)}
 }
 

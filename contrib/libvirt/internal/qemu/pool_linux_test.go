@@ -30,7 +30,7 @@ func findDebian() error {
 	if wanted, err := regexp.MatchString(pattern, "TestDebian"); !wanted || testing.Short() {
 		return err
 	}
-	build := exec.Command("../../../../internal/guest/debian.sh")
+	build := exec.Command("../../../../internal/test/e2e/guest/debian.sh")
 	build.Stderr = os.Stderr
 	tree, err := build.Output()
 	if err != nil {

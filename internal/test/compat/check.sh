@@ -1,0 +1,274 @@
+#!/usr/bin/env bash
+# Compares the checkout with each release. Usage: check.sh [PART[/CHECK]...]; see README.md.
+set -euo pipefail
+shopt -s inherit_errexit
+export GOWORK=off LC_ALL=C
+unset "${!AWS_@}" # no test may use a real account
+export AWS_EC2_METADATA_DISABLED=true AWS_CONFIG_FILE=/dev/null AWS_SHARED_CREDENTIALS_FILE=/dev/null
+export GOFLAGS="$(go env GOFLAGS) -trimpath -buildvcs=false" # so that all trees share the build cache
+
+here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+checkout=$(cd "$here/../../.." && pwd)
+module=github.com/swactor/provisioning
+caches=${COMPAT_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/provisioning-compat}
+
+# Each check has a name, the directories of testdata/program that make its program, and a
+# command. The last directory is named after the first release that has what it checks.
+#
+# gce and azure have programs of their own. Those get the same versions of the large SDKs
+# and their dependencies as the modules do, so go takes them from its build cache.
+checks='
+api               537c920          check_api
+stores/format-1   537c920          both_ways States
+stores/format-2   3c5f824          both_ways Format2
+stores/pools      3c5f824          both_ways Pools
+stores/nodes      3c5f824+8c8cad2  both_ways Nodes
+stores/postgres   3c5f824          check_postgres
+stores/runners    3c5f824          check_example runners Runners
+stores/queue      3c5f824+8c8cad2  check_example runners Queue
+stores/github     3c5f824+8c8cad2  check_example github GitHub
+agents/scaler     3c5f824+8c8cad2  both_ways Scaler
+agents/shim       3c5f824+8c8cad2  upgrade Shim
+agents/slurm      3c5f824+8c8cad2  both_ways Slurm
+etcd              537c920          both_ways Etcd
+labels/providers  537c920          upgrade Texts
+labels/phonehome  3c5f824          upgrade Phonehome
+labels/gce        8c8cad2/gce      both_ways GCE
+labels/azure      8c8cad2/azure    both_ways Azure
+labels/command    3c5f824+8c8cad2  both_ways Command
+routes/page       537c920          upgrade Routes
+routes/actions    3c5f824          upgrade Actions
+routes/jobs       3c5f824+8c8cad2  upgrade Jobs
+metrics/listed    537c920          check_metrics
+metrics/scraped   3c5f824          upgrade Metrics
+metrics/scaler    3c5f824+8c8cad2  upgrade ScalerMetrics
+shapes/json       3c5f824          upgrade Shapes
+shapes/yaml       3c5f824+8c8cad2  upgrade YAML
+flags/examples    537c920          check_flags
+flags/command     8c8cad2          check_account_flags
+'
+
+fail() { echo "compat: $*" >&2; exit 1; }
+
+# cached FILE COMMAND... runs COMMAND with the path to write as its last argument, unless
+# FILE exists. FILE appears whole or not at all, so checkouts can share the cache.
+cached() {
+	[ ! -e "$1" ] || return 0
+	"${@:2}" "$work/partial"
+	mv "$work/partial" "$1"
+}
+
+# kept OLD NEW fails unless NEW has every line of OLD.
+kept() {
+	[ -s "$1" ] || fail "found nothing to compare in the release"
+	comm -23 <(sort -u "$1") <(sort -u "$2") >"$work/gone"
+	sed 's/^/gone or changed: /' "$work/gone"
+	[ ! -s "$work/gone" ]
+}
+
+# modules TREE prints the directories of the modules that users can import.
+modules() { (cd "$1" && find . -name go.mod -not -path './cmd/*' -not -path '*/internal/*' -not -path '*/testdata/*' | sed 's|/go.mod$||' | sort); }
+
+# export_api TREE DIR FILE
+export_api() { (cd "$1/$2" && "$apidiff" -m -w "$3" "$module${2#.}"); }
+
+# importable DIR drops the main packages of the examples from apidiff's report on a module.
+importable() {
+	awk -v dir="$1" '
+		!sub(/^- /, "") { next }
+		dir == "." && /^(package [^ ]*|\.)\/examples\// { next }
+		dir ~ /^\.\/examples\// && !/^package |^\.\// { next }
+		{ print dir ": " $0 }'
+}
+
+# unmoved drops what apidiff says about a type that has moved to another package and left an alias, which
+# breaks no program. The file moved lists those lines, and the programs check the fields of these types.
+# apidiff also reports each use of such a type, as a change between two texts that are the same.
+unmoved() {
+	sed -E '/: changed from (.*) to \1$/d' | { grep -vxFf "$here/moved" || true; }
+}
+
+check_api() {
+	local apidiff dir file
+	apidiff=$(go -C "$checkout/internal/tools" tool -n apidiff)
+	for dir in $(modules "$released"); do
+		file=$cache/api${dir//\//-}
+		cached "$file" export_api "$released" "$dir"
+		cached "$work/${file##*/}" export_api "$checkout" "$dir"
+		"$apidiff" -m -incompatible "$file" "$work/${file##*/}" 2>"$work/log" | importable "$dir" | unmoved || fail "$(cat "$work/log")"
+	done | tee "$work/broken"
+	[ ! -s "$work/broken" ] # apidiff exits with 0 whatever it finds
+}
+
+# program_files prints the files of the program of the current check.
+program_files() {
+	local dir
+	for dir in . ${program//+/ }; do printf '%s\n' "$here/testdata/program/$dir"/*.*; done
+}
+
+# build_program TREE FILE builds the program of the current check as the module of a user.
+build_program() (
+	cd "$(mktemp -d "$work/program.XXXXXX")"
+	program_files | while read -r file; do cp "$file" .; done
+	{ echo "module compat"; grep '^go ' "$1/go.mod"; } >go.mod
+	for dir in $(modules "$1"); do
+		echo "replace $module${dir#.} => \"$1${dir#.}\"" >>go.mod
+		if grep -qF "\"$module${dir#.}\"" ./*.go; then echo "require $module${dir#.} v0.0.0" >>go.mod; fi
+		if [ -e "$1/$dir/go.sum" ]; then cat "$1/$dir/go.sum" >>go.sum; fi
+	done
+	go test -mod=mod -vet=off -ldflags=-w -c -o "$2" .
+)
+
+# build_programs sets old and new to the builds against the release and against the checkout.
+build_programs() {
+	local digest
+	digest=$(program_files | git hash-object --stdin-paths | git hash-object --stdin)
+	old=$cache/program-${digest:0:12} new=$bin/program-${program//\//-}
+	cached "$old" build_program "$released"
+	[ -e "$work/built-$digest" ] || build_program "$checkout" "$new"
+	touch "$work/built-$digest"
+}
+
+# run_test PROGRAM TEST [FLAG...] runs one test in the current directory, and prints its notes.
+run_test() {
+	"$1" -test.timeout 5m -test.parallel 8 -test.run "^$2\$" -test.v "${@:3}" >log 2>&1 ||
+		fail "$1 ${*:3}"$'\n'"$(awk '/^=== / { name = $3; next } !/^ *--- |^FAIL$/ { print name ":" $0 }' log)"
+	grep -Eq "^--- (PASS: $2|SKIP: TestRead.*) " log || fail "$2 did not run"
+	sed -n 's/.* note: /note: /p' log | sort -u
+}
+
+# hand_over SUBJECT WRITER READER [FLAG] runs TestWriteSUBJECT in one build of the program
+# and TestReadSUBJECT in the other.
+hand_over() (
+	# Bolt waits for the disk at each commit. In memory the states take a fifth of the time.
+	TMPDIR=$(mktemp -d -p /dev/shm 2>/dev/null || mktemp -d)
+	export TMPDIR
+	trap 'rm -rf "$TMPDIR"' EXIT
+	cd "$TMPDIR"
+	run_test "$2" "TestWrite$1"
+	run_test "$3" "TestRead$1" -writer "$2" "${@:4}"
+)
+
+upgrade() { build_programs; hand_over "$1" "$old" "$new"; }
+both_ways() { upgrade "$1"; hand_over "$1" "$new" "$old" -rollback; }
+
+# check_postgres hands over through a server of its own, which listens only on a socket file.
+check_postgres() {
+	local as=() dir
+	PATH=$(printf '%s:' /usr/lib/postgresql/*/bin)$PATH
+	command -v initdb >/dev/null || fail "initdb is missing: install Debian's package postgresql"
+	build_programs
+	unset "${!PG@}"
+	dir=$(mktemp -d) # another user may be unable to enter $work
+	if [ "$EUID" -eq 0 ]; then # PostgreSQL refuses to run as root
+		chown nobody "$dir"
+		as=(setpriv --reuid nobody --regid "$(id -g nobody)" --clear-groups)
+	fi
+	cd "$dir"
+	trap "${as[*]} pg_ctl stop -s -D data -m immediate; rm -rf ${dir@Q}" EXIT
+	"${as[@]}" initdb -D data -U test -A trust -E UTF8 --no-locale --no-sync >/dev/null
+	"${as[@]}" pg_ctl start -s -w -D data -l log -o "-c listen_addresses= -c fsync=off -k '$dir'" || fail "$(cat log)"
+	export COMPAT_POSTGRES="host='$dir' user=test"
+	both_ways Postgres
+}
+
+# build_example TREE NAME FILE
+build_example() { go -C "$1/examples/$2" build -ldflags=-w -o "$3" .; }
+
+# check_example NAME SUBJECT runs TestSUBJECT, which starts both builds of an example.
+check_example() {
+	build_programs
+	cached "$cache/$1" build_example "$released" "$1"
+	build_example "$checkout" "$1" "$bin/$1"
+	cd "$(mktemp -d "$work/files.XXXXXX")"
+	run_test "$new" "Test$2" -old-example "$cache/$1" -new-example "$bin/$1"
+}
+
+# list_metrics FILE prints each metric with its type, its unit and each of its labels.
+list_metrics() { awk '{ for (i = 2; i <= NF; i++) print $1, $i }' "$1"; }
+
+check_metrics() {
+	local dir
+	for dir in contrib/prometheus contrib/otel; do
+		# The module's tests compare metrics.txt with what it exports.
+		go -C "$checkout/$dir" test -run '^TestMetric' . >"$work/log" 2>&1 || fail "$(cat "$work/log")"
+		list_metrics "$released/$dir/testdata/metrics.txt" >"$work/old"
+		list_metrics "$checkout/$dir/testdata/metrics.txt" >"$work/new"
+		kept "$work/old" "$work/new"
+	done
+}
+
+# usage PROGRAM [COMMAND] prints the help. Some examples fail on -h, as on any argument.
+usage() { "$@" -h 2>&1 </dev/null || true; }
+
+# flags_in_usage PREFIX prints PREFIX, then each flag and whether it takes a value.
+flags_in_usage() {
+	echo "$1"
+	awk -F '\t' -v prefix="$1" '/^  -/ { n = split($1, word, " "); print prefix, word[1] (n > 1 ? " VALUE" : "") }'
+}
+
+# list_flags TREE BIN FILE lists the commands and flags of the examples that the release has.
+list_flags() {
+	local main name command
+	for main in "$released"/examples/*/main.go; do
+		name=$(basename "$(dirname "$main")")
+		build_example "$1" "$name" "$2/$name"
+		usage "$2/$name" | flags_in_usage "$name"
+		for command in $(usage "$2/$name" | awk '/^usage: .* COMMAND/ { listed = 1 } listed && /^  [a-z]/ { print $1 }'); do
+			usage "$2/$name" "$command" | flags_in_usage "$name $command"
+		done
+	done >"$3"
+}
+
+check_flags() {
+	cached "$cache/flags" list_flags "$released" "$work/examples"
+	list_flags "$checkout" "$bin" "$work/flags"
+	kept "$cache/flags" "$work/flags"
+}
+
+# list_account_flags TREE FILE lists the flags with which users check their own program.
+list_account_flags() {
+	go -C "$1/contrib/command" test -vet=off -ldflags=-w -c -o "$work/command.test" .
+	usage "$work/command.test" | grep -v '^  -test\.' | flags_in_usage TestAccount >"$2"
+}
+
+check_account_flags() {
+	cached "$cache/account-flags" list_account_flags "$released"
+	list_account_flags "$checkout" "$work/flags"
+	kept "$cache/account-flags" "$work/flags"
+}
+
+# is_chosen NAME [PART...] succeeds if the check belongs to one of the parts, or there are none.
+is_chosen() { [[ $# -eq 1 || " ${*:2} " == *" $1 "* || " ${*:2} " == *" ${1%/*} "* ]]; }
+
+for part; do
+	grep -q "^$part[ /]" <<<"$checks" || fail "unknown part $part; there are:$(awk 'NF { printf " %s", $1 }' <<<"$checks")"
+done
+
+bin=$checkout/bin/compat # go does not link a program again that is up to date
+mkdir -p "$caches" "$bin"
+work=$(mktemp -d "$caches/work.XXXXXX")
+trap 'rm -rf "$work"' EXIT
+inputs=$({ go version; cat "$here/check.sh" "$checkout/internal/tools/go.mod"; } | git hash-object --stdin)
+releases=${COMPAT_RELEASES:-$(grep '^[^#]' "$here/releases")} || fail "no release is listed"
+
+status=0
+for release in $releases; do
+	commit=$(git -C "$checkout" rev-parse -q --verify "$release^{commit}") || fail "this clone lacks $release: run git fetch --unshallow --tags"
+	released=$work/$commit cache=$caches/${commit:0:12}-${inputs:0:12}
+	mkdir -p "$released" "$cache"
+	git -C "$checkout" archive "$commit" | tar -x -C "$released"
+	while read -r -u 3 name program command; do
+		[ -n "$name" ] && is_chosen "$name" "$@" || continue
+		since=${program##*+} since=${since%/*}
+		first=$(git -C "$checkout" merge-base "$since" "$commit")
+		[ "$first" = "$(git -C "$checkout" rev-parse "$since^{commit}")" ] || continue # the release is too old
+		began=$SECONDS result=ok
+		set +e # in a condition, bash would ignore set -e throughout the check
+		(set -e; $command)
+		[ $? -eq 0 ] || result=FAIL status=1
+		set -e
+		echo "$result $name against $release ($((SECONDS - began)) s)"
+	done 3<<<"$checks"
+done
+exit "$status"

@@ -1,0 +1,30 @@
+#!/usr/bin/env bash
+# Tests check.sh: applies patches of testdata/planted to a clone of HEAD, and expects the
+# checks after "Fails:" to fail against the latest release and to print each text after
+# "Prints:". Usage: planted.sh [NAME...]; without a name it takes every patch.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+git clone -q . "$work/clone"
+cd "$work/clone"
+planted=internal/test/compat/testdata/planted
+COMPAT_RELEASES=$(grep '^[^#]' internal/test/compat/releases | tail -n 1)
+export COMPAT_RELEASES
+
+missed() { cat "$work/log"; echo "FAIL $name: $*"; exit 1; }
+
+[ $# -gt 0 ] || set -- "$planted"/*.patch
+for name; do
+	name=$(basename "$name" .patch)
+	patch=$planted/$name.patch
+	git apply --unidiff-zero "$patch"
+	read -ra parts < <(sed -n 's/^Fails: //p' "$patch")
+	if internal/test/compat/check.sh "${parts[@]}" >"$work/log" 2>&1; then missed "the check passes"; fi
+	! grep -qF '[build failed]' "$work/log" || missed "the patch does not compile"
+	while read -r text; do
+		grep -qF -- "$text" "$work/log" || missed "the output lacks: $text"
+	done < <(printf 'FAIL %s\n' "${parts[@]}"; sed -n 's/^Prints: //p' "$patch")
+	echo "found $name"
+	git reset -q --hard
+done

@@ -1,0 +1,144 @@
+//go:build proof
+
+// Package judge runs a service through random trouble, and judges the library only by
+// what the provider and the jobs saw. It uses the public API and reads none of the
+// library's records.
+//
+// A new kind of trouble is one entry in incidents. A new demand is an offence. To see
+// the shortest form of a story that fails, with its log, name its test and run
+//
+//	go test -tags proof ./internal/test/sim/judge -run JobService -story N
+//
+// To compare two versions of the library, play the same stories with each. This prints
+// how long the jobs of 100 stories waited, and how many hours their machines were billed:
+//
+//	go test -tags proof ./internal/test/sim/judge -run FailingAgents -v -verify -stories 100 -from 100001
+package judge
+
+import (
+	"cmp"
+	"flag"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"github.com/swactor/provisioning/internal/test/verify"
+)
+
+var (
+	onlyStory  = flag.Int("story", 0, "play only this story, and shrink it if it fails")
+	storyCount = flag.Int("stories", 0, "play so many stories in each test")
+	firstStory = flag.Int("from", 0, "begin with this story instead of the first one of the seed")
+	shrinks    = flag.Bool("shrink", true, "with -story: leave out the steps that the offence does not need")
+	logs       = flag.Bool("log", false, "with -story and -v: print the log even if the story has no offence")
+)
+
+func TestProp_G16NoWorkIsKilled(t *testing.T) {
+	seen, runs := judge(t, groupStories, verify.Target(1000, 100), groupOffences)
+	requireIncidents(t, groupIncidents, seen, runs/10+1)
+	verify.AtLeast(t, "jobs", seen["job"], 20*runs)
+	verify.AtLeast(t, "turns in a budget", seen["turn"], runs)
+	verify.AtLeast(t, "turns for old age", seen["old age"], runs/10)
+	verify.AtLeast(t, "returns to a better alternative", seen["return"], runs/10)
+}
+
+func TestProp_G16OverPhonehome(t *testing.T) {
+	seen, runs := judge(t, homeStories, verify.Target(1000, 15), groupOffences)
+	requireIncidents(t, groupIncidents, seen, runs/20) // the short form is too short for all
+	verify.AtLeast(t, "jobs", seen["job"], 20*runs)
+	verify.AtLeast(t, "jobs that began before their agent was ready", seen["job before ready"], runs)
+	verify.AtLeast(t, "such jobs whose node left before it was ready", seen["drain of a job before ready"], runs/5)
+}
+
+func TestProp_JobService(t *testing.T) {
+	seen, runs := judge(t, poolStories, verify.Target(1000, 30), poolOffences)
+	requireIncidents(t, poolIncidents, seen, runs/20)
+	verify.AtLeast(t, "jobs", seen["job"], 30*runs)
+	verify.AtLeast(t, "busy machines that had their turn", seen["turn"], runs/2)
+	for _, what := range []incident{"canceled job", "lost job", "expired job", "resumed claim", "agent that exits",
+		"shared machine", "used-up machine", "scale to zero", "end of a paid hour", "minute at the cap", "silence that a warm machine outlasted"} {
+		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/30)
+	}
+	verify.Note(t, "good images set in a group with HaltAfter", seen["good image that can halt"])
+	verify.Note(t, "those of them with a new machine behind a cut", seen["good image in a cut"])
+	verify.Note(t, "those of them that were halted", seen["halt by a cut"])
+	verify.Note(t, "good images halted by other bad luck", seen["halt by other bad luck"])
+}
+
+// judge plays stories, and demands that none has an offence. It returns how often each incident
+// was seen, and the number of runs.
+func judge(t *testing.T, stories *rapid.Generator[story], runs int, offences []offence) (map[incident]int, int) {
+	if *onlyStory != 0 {
+		explain(t, stories.Example(*onlyStory), offences)
+		t.Skip("the story has no offence")
+	}
+	if *storyCount > 0 {
+		runs = *storyCount
+	}
+	total := newVerdict()
+	for i := range runs {
+		number := cmp.Or(*firstStory, int(verify.Seed()%10_000)*100_000+1) + i
+		v := play(t, stories.Example(number), nil)
+		for _, o := range slices.Sorted(maps.Keys(v.counts)) {
+			require.Contains(t, offences, o)
+			total.counts[o] += v.counts[o]
+			t.Logf("-story %d: %s: %s", number, o, v.first[o])
+		}
+		if *storyCount > 0 && v.seen[imageUnderTest] > 0 {
+			t.Logf("image of %d: %s", number, v.imageCosts())
+		} else if *storyCount > 0 && v.seen[machineMinute] > 0 {
+			t.Logf("costs of %d: %s", number, v.costs())
+		}
+		total.longestTurnWait = max(total.longestTurnWait, v.longestTurnWait)
+		for what, n := range v.seen {
+			total.seen[what] += n
+		}
+	}
+	verify.Note(t, "runs", runs)
+	if total.seen[imageUnderTest] == 0 {
+		total.noteCosts(t)
+	}
+	for _, o := range offences {
+		verify.Exactly(t, string(o), total.counts[o], 0)
+	}
+	return total.seen, runs
+}
+
+func requireIncidents(t *testing.T, all incidents, seen map[incident]int, least int) {
+	for _, what := range slices.Sorted(maps.Keys(all)) {
+		require.GreaterOrEqual(t, seen[what], least, "too rare: %s", what)
+	}
+}
+
+// explain fails with the log of a story's worst offence, if it has one.
+func explain(t *testing.T, s story, offences []offence) {
+	v := play(t, s, nil)
+	for _, o := range offences {
+		if v.counts[o] > 0 {
+			if *shrinks {
+				s = s.shrink(func(s story) bool { return play(t, s, nil).counts[o] > 0 })
+			}
+			t.Fatalf("%s: %s\n%v", o, play(t, s, t.Output()).first[o], s)
+		}
+	}
+	if *logs {
+		play(t, s, t.Output())
+		t.Log(s)
+	}
+}
+
+func TestProp_StoriesRepeat(t *testing.T) {
+	for stories, runs := range map[*rapid.Generator[story]]int{groupStories: 5, homeStories: 1, poolStories: 2, agentStories: 1, capStories: 1, routedStories: 1,
+		namerStories: 1, imageStories(poolStories, flaky): 1, withReserve(poolStories): 1} {
+		for number := range cmp.Or(*storyCount, runs) {
+			var first, second strings.Builder
+			play(t, stories.Example(number), &first)
+			play(t, stories.Example(number), &second)
+			require.Equal(t, first.String(), second.String())
+		}
+	}
+}

@@ -1,0 +1,266 @@
+//go:build proof
+
+// This file serves the job system with three groups behind a router. Their labels overlap, so a plain
+// job fits two of them, and one group at a time is sold out.
+
+package judge
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/agents/ci"
+	"github.com/swactor/provisioning/internal/test/verify"
+)
+
+const (
+	surplusRent offence = "machines rented for a job that had one"
+	dearRent    offence = "machines rented in a group that no job needed"
+)
+
+// These are counted in verdict.seen.
+const (
+	overflowAtMax   incident = "rent for a plain job while its first group is full"
+	overflowSoldOut incident = "rent for a plain job while its first group is sold out"
+)
+
+func TestProp_SeveralGroups(t *testing.T) {
+	seen, runs := judge(t, routedStories, verify.Target(300, 4), slices.Concat(scalerOffences, []offence{surplusRent, dearRent}))
+	requireIncidents(t, routedIncidents, seen, runs/100)
+	verify.AtLeast(t, "jobs", seen["job"], 30*runs)
+	verify.AtLeast(t, "cases of "+string(overflowAtMax), seen[overflowAtMax], runs/4)
+	verify.AtLeast(t, "cases of "+string(overflowSoldOut), seen[overflowSoldOut], runs/4)
+}
+
+// A jobKind is the label that a job has besides "linux". The zero value fits every machine.
+type jobKind string
+
+const (
+	plainJob   jobKind = ""
+	largeJob   jobKind = "large"
+	gpuJob     jobKind = "gpu"
+	unknownJob jobKind = "typo"
+)
+
+// routedGroups are in the order of world.groups.
+var routedGroups = []ci.Group{
+	{ID: "w", Labels: []string{"linux"}},
+	{ID: "large", Labels: []string{"linux", "large"}},
+	{ID: "gpu", Labels: []string{"linux", "gpu"}, Requires: []string{"gpu"}},
+}
+
+// fits is the rule of the job system, which knows nothing of Requires.
+func (k jobKind) fits(m *machine) bool {
+	return k == plainJob || string(k) == string(m.group.spec.GroupID)
+}
+
+// routerSetting describes a service with several groups.
+type routerSetting struct {
+	wakes bool // each job sends a webhook
+	// calm says that no machine fails or is replaced. Each rent then has to be for a job.
+	calm bool
+}
+
+// routedLedger is what the verdict needs to know about such a service.
+type routedLedger struct {
+	soldOutUntil map[provisioning.NodeGroupID]time.Duration
+	allowances   []allowance   // the recent ones
+	firstFailsAt time.Duration // when the first group last was full or sold out, in uptime
+}
+
+// An allowance says how many machines the jobs justified at an instant of uptime, including all earlier ones.
+type allowance struct {
+	at               time.Duration
+	all, large, gpus int
+}
+
+var routedStories = rapid.Custom(func(t *rapid.T) story {
+	s := scalerStories.Draw(t, "job system")
+	s.router, s.incidents = &routerSetting{wakes: oneOf(t, true, false), calm: oneOf(t, true, false)}, routedIncidents
+	p, first := s.pool, s.groups[0]
+	p.Max, p.Warm, p.JobsPerMachine, p.spendCap = min(p.Max, 4), 0, 1, 0
+	first.Count, first.Capacity = p.Max, provisioning.Capacity{}
+	if s.router.calm {
+		s.incidents, s.scheduler.lags, first.Health.MaxAgeSeconds = calmIncidents, false, 0
+	}
+	s.groups = nil
+	for _, g := range routedGroups {
+		first.GroupID = g.ID
+		s.groups = append(s.groups, first)
+	}
+	s.drawSteps(t, "one group is sold out", "burst", "one group is sold out", "burst")
+	return s
+})
+
+var calmIncidents = someOf(routedIncidents, "one group is sold out", "sold out", "quota", "burst", "lull", "cancel all",
+	"deploy", "kill", "job system is down", "job system throttles")
+
+var routedIncidents = func() incidents {
+	all := maps.Clone(scalerIncidents)
+	delete(all, "silent zone") // the groups have no alternatives
+	all["one group is sold out"] = (*world).sellOutGroup
+	return all
+}()
+
+func someOf(all incidents, names ...incident) incidents {
+	some := incidents{}
+	for _, name := range names {
+		some[name] = all[name]
+	}
+	return some
+}
+
+func (w *world) sellOutGroup(s step) bool {
+	id := routedGroups[[]int{0, 0, 1, 2}[s.pick%4]].ID
+	w.logf("%s is sold out", id)
+	w.routed.soldOutUntil = map[provisioning.NodeGroupID]time.Duration{id: w.now + s.lasts}
+	return true
+}
+
+func (w *world) isSoldOut(id provisioning.NodeGroupID) bool { return w.now < w.routed.soldOutUntil[id] }
+
+// labelJob draws the kind of a new job, and sends its webhook.
+func (w *world) labelJob(j *job) {
+	if w.router == nil {
+		return
+	}
+	j.kind = []jobKind{plainJob, plainJob, plainJob, plainJob, plainJob, largeJob, largeJob, gpuJob, gpuJob, unknownJob}[w.jobs.random.IntN(10)]
+	if p := w.process; p != nil && w.router.wakes {
+		w.after(0, func() { spawn(p.router.Wake) })
+	}
+}
+
+// systemOf returns the System for the scaler of a group.
+func (p *process) systemOf(id provisioning.NodeGroupID) agents.System {
+	client := systemClient{world: p.world, caller: p, group: id}
+	if p.world.namesAgents() {
+		return &namerClient{systemClient: client, nameRange: p.world.rangeOf(id)}
+	}
+	if p.world.router == nil {
+		return client
+	}
+	if p.router == nil {
+		var err error
+		p.router, err = ci.New(ci.Config{Server: serverClient{client}, Groups: routedGroups, Log: slog.New(slog.DiscardHandler)})
+		require.NoError(p.world.t, err)
+	}
+	return p.router.System(id)
+}
+
+// serverClient is the ci.Server of a process.
+type serverClient struct{ systemClient }
+
+func (serverClient) Label(typed string) (string, error) { return typed, nil }
+
+// Survey has the queue of the instant at which the agents were read, or a later one if those are stale.
+func (c serverClient) Survey(ctx context.Context) (ci.Survey, error) {
+	var queue []ci.Job
+	client := c.systemClient
+	client.onSurvey = func() {
+		c.noteAllowance()
+		for _, j := range c.jobs.open {
+			if j.on == nil && !j.over {
+				queue = append(queue, ci.Job{ID: j.id, Labels: slices.DeleteFunc([]string{"linux", string(j.kind)}, func(s string) bool { return s == "" })})
+			}
+		}
+	}
+	survey, err := client.Survey(ctx)
+	return ci.Survey{Agents: survey.Agents, Waiting: queue}, err
+}
+
+func (c serverClient) Enroll(ctx context.Context, name string, _ []string) (map[string]string, error) {
+	return c.systemClient.Enroll(ctx, name)
+}
+
+// unserved returns the waiting jobs of each kind that no machine is left for.
+func (w *world) unserved(comes func(*machine) bool) (plain, large, gpus int) {
+	waiting, room := map[jobKind]int{}, map[provisioning.NodeGroupID]int{}
+	for _, j := range w.jobs.open {
+		if j.on == nil && !j.over {
+			waiting[j.kind]++
+		}
+	}
+	for _, m := range w.machines {
+		if comes(m) {
+			room[m.group.spec.GroupID] += w.room(m)
+		}
+	}
+	spareLarge := room["large"] - waiting[largeJob]
+	return max(0, waiting[plainJob]-room["w"]-max(0, spareLarge)), max(0, -spareLarge), max(0, waiting[gpuJob]-room["gpu"])
+}
+
+func (w *world) heldBy(g *group) int {
+	return len(slices.DeleteFunc(slices.Clone(w.held), func(m *machine) bool { return m.group != g }))
+}
+
+// noteAllowance is called at each survey, because only a survey gives a scaler a reason to rent.
+func (w *world) noteAllowance() {
+	r, first := &w.routed, w.groups[0]
+	// With a reserve, a new machine of the second group is not meant for plain jobs.
+	plain, large, gpus := w.unserved(func(m *machine) bool { return !w.hasReserve || m.group != w.groups[1] || m.connectedAt != 0 })
+	if w.isSoldOut("w") || w.during(soldOut) || w.during(atQuota) || w.heldBy(first)+plain > w.pool.Max {
+		r.firstFailsAt = w.uptime
+	}
+	overflow := min(plain, w.groups[1].count((*machine).isReserved)) // a start is quicker than a rent in the first group
+	if r.firstFailsAt != 0 && w.uptime-r.firstFailsAt <= recoveryTime {
+		overflow = plain
+	}
+	var refills [3]int
+	for i, g := range w.groups {
+		refills[i] = w.rentsForReserve(g)
+	}
+	plain, large, gpus = plain+refills[0], large+refills[1], gpus+refills[2]
+	r.allowances = append(slices.DeleteFunc(r.allowances, func(a allowance) bool { return !w.recent(a.at) }), allowance{at: w.uptime,
+		all: len(w.leases) + plain + large + gpus, large: len(w.groups[1].rented) + large + overflow, gpus: len(w.groups[2].rented) + gpus})
+}
+
+// recoveryTime is how long a group may get too few jobs after its trouble. It gets one after a minute, and all after five.
+const recoveryTime = 7 * time.Minute
+
+// judgeRoutedRent demands that a recent survey has shown a job for a new machine.
+func (w *world) judgeRoutedRent(m *machine) {
+	g := m.group
+	if plain, large, _ := w.unserved(func(*machine) bool { return true }); g == w.groups[1] && plain > 0 && large == 0 {
+		if w.isSoldOut("w") {
+			w.verdict.seen[overflowSoldOut]++
+		} else if w.heldBy(w.groups[0]) >= w.pool.Max {
+			w.verdict.seen[overflowAtMax]++
+		}
+	}
+	allowed := func(is func(allowance) bool) bool { return slices.ContainsFunc(w.routed.allowances, is) }
+	switch {
+	case !w.router.calm:
+	case !allowed(func(a allowance) bool { return a.all > len(w.leases) }):
+		w.charge(surplusRent, "%v is rented beside %v", m, w.machines)
+	case g == w.groups[1] && !allowed(func(a allowance) bool { return a.large > len(g.rented) }),
+		g == w.groups[2] && !allowed(func(a allowance) bool { return a.gpus > len(g.rented) }):
+		w.charge(dearRent, "%v is rented beside %v", m, w.machines)
+	}
+}
+
+// judgeRoutedQueue looks for jobs that wait although a group that they fit could rent a machine.
+func (w *world) judgeRoutedQueue() {
+	canRent := func(g *group) bool {
+		return !w.isSoldOut(g.spec.GroupID) && g.image.flaw == sound && g.image.unlucky < haltAfter && w.heldBy(g) < w.pool.Max
+	}
+	plain, large, gpus := w.unserved(func(m *machine) bool {
+		return w.boots(m) || m.readyAt != 0 && m.connectedAt == 0 && m.uselessFor < 2*offlineTime
+	})
+	short := plain > 0 && canRent(w.groups[0]) || plain+large > 0 && canRent(w.groups[1]) || gpus > 0 && canRent(w.groups[2])
+	limit := probeTime
+	if w.router.calm {
+		limit = reactionTime
+	}
+	if lasts(&w.withoutRent, short && w.serves() && w.systemWorks() && w.machinesAreToBeHad(), limit) {
+		w.charge(starvation, "%d plain, %d large and %d GPU jobs have no machine: %v", plain, large, gpus, w.machines)
+	}
+}

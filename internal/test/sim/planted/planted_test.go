@@ -1,0 +1,331 @@
+//go:build proof
+
+// Package planted adds bugs to the library, one at a time, and checks that the
+// random traces find each of them and shrink it to a short trace. The random tests of
+// rollouts find the bugs of rollouts.
+package planted
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/internal/test/verify"
+)
+
+const (
+	root = "../../../.."
+	// mostTraces is the number of traces within which a bug must be found.
+	// mostEvents is the maximum number of events of the shrunk trace.
+	mostTraces, mostEvents = 20_000, 12
+)
+
+// bug is a small change of a source file.
+type bug struct {
+	name, file, from, to string
+}
+
+var bugs = []bug{
+	{"each report of the bootstrap puts its deadline off", "fold.go",
+		"\tn.lastObservedAt = now\n\tn.stdoutSequence =",
+		"\tn.lastObservedAt = now\n\tif n.stageDeadline != 0 {\n\t\tn.stageDeadline = limit(now, p.BootstrapTimeout)\n\t}\n\tn.stdoutSequence ="},
+	{"the answer NotStarted clears what is remembered of a create", "fold.go",
+		"case ClassNotStarted:\n\t\tn.backOff(c, p, now)\n\tcase ClassLeaseLost:\n\t\tn.resolved(CreateLease)",
+		"case ClassNotStarted:\n\t\tn.resolved(CreateLease)\n\t\tn.backOff(c, p, now)\n\tcase ClassLeaseLost:\n\t\tn.resolved(CreateLease)"},
+	{"a destroy does not wait out its backoff", "decide.go",
+		"action: Dispatch, operation: DestroyLease, backsOff: true}",
+		"action: Dispatch, operation: DestroyLease}"},
+	{"an event of an old attempt counts", "fold.go",
+		"if o.Attempt != n.attempt { // G2",
+		"if o.Attempt > n.attempt { // G2"},
+	{"an operation number is used again after a refusal", "fold.go",
+		"\tcase ClassNotStarted:\n\t\tn.backOff(c, p, now)\n\t\tif resolving",
+		"\tcase ClassNotStarted:\n\t\tn.nextSequence--\n\t\tn.backOff(c, p, now)\n\t\tif resolving"},
+	{"a slot is reaped with its machine", "decide.go",
+		"all: destroyed | undesired, action: Reap}",
+		"all: deleting | undesired, none: pending | unresolved | inSession, action: Reap}"},
+	{"the jitter makes waits longer", "backoff.go",
+		"return max(d-cut, 1)",
+		"return d + cut"},
+	{"a slot whose wait is over is not looked at", "pass.go",
+		"\t\tc.markDirty(next.node)",
+		"\t\tif next.node.pending != NoOperation {\n\t\t\tc.markDirty(next.node)\n\t\t}"},
+	{"an operation that is out of time keeps its place", "pass.go",
+		"if n.pending == NoOperation {\n\t\tc.capacity.giveBack(n)",
+		"if n.pending == NoOperation && n.ambiguous == NoOperation {\n\t\tc.capacity.giveBack(n)"},
+	{"a join is dropped while the start is ambiguous", "fold.go",
+		"if n.session == \"\" && n.startOpen() && usableID(o.Session) {\n\t\tn.keepEarly(*o)",
+		"if n.session == \"\" && n.pending == StartBootstrap && usableID(o.Session) {\n\t\tn.keepEarly(*o)"},
+	{"the machine is given back before its bootstrap is cancelled", "decide.go",
+		"all: deleting | inSession, action: Dispatch",
+		"all: deleting | inSession, none: leased, action: Dispatch"},
+	{"a pause does not stop the deadline of what it holds back", "pass_gate.go",
+		"!(by.queues() && n.looksForEndpoint())",
+		"by.queues() && !n.looksForEndpoint()"},
+	{"an unknown outcome of a create ends the attempt", "fold.go",
+		"n.ambiguous = CreateLease\n\t\tn.backOff(c, p, now)",
+		"n.ambiguous = CreateLease\n\t\tn.backOff(c, p, now)\n\t\tn.failUnlessDeleting(c, p, now)"},
+	{"a create during cleanup makes a machine", "fold.go",
+		"e.AdoptOnly = n.resolving // B4",
+		"e.AdoptOnly = false"},
+	{"a call that is out of time counts as never made", "executor.go",
+		"outcome(ClassAmbiguous, \"no answer before the deadline\")",
+		"outcome(ClassNotStarted, \"no answer before the deadline\")"},
+	{"a rollout takes down a node too many", "rollout.go",
+		"if up < enough {",
+		"if up < enough-1 {"},
+}
+
+// rolloutBugs are found by the tests of the laws of rollouts.
+var rolloutBugs = []bug{
+	{"a rollout still counts the node that it takes down", "rollout.go",
+		"if g.isUp(n, at) {",
+		"if g.isUp(n, at) && up > enough {"},
+	{"a rollout is halted one failure late", "rollout.go",
+		"int64(r.failed) >= int64(g.rollout.HaltAfter)",
+		"int64(r.failed) > int64(g.rollout.HaltAfter)"},
+	{"an outdated machine boots to its end", "rollout.go",
+		"\tcase fits && underWay:",
+		"\tcase underWay && n.lease != \"\":\n\t\treturn n.template\n\tcase fits && underWay:"},
+	{"a restart forgets the failures of a rollout", "store.go",
+		"\tcodec.Number(f, 10, &r.failed)\n",
+		""},
+	{"a released node stays until the end of a rollout", "rollout.go",
+		"case !g.uses(index):",
+		"case !g.uses(index) && !(n != nil && n.ready && c.surges):"},
+}
+
+// leavingBugs are found by the exhaustive search of a machine that leaves.
+var leavingBugs = []bug{
+	{"only a ready node is drained", "leave.go",
+		"(n.mayWork() || why == leavesOrphan)",
+		"(n.ready || why == leavesOrphan)"},
+	{"a late answer leaves no time to finish", "leave.go",
+		"n.busy, n.drainBy = true, from.plus(n.drainTimeout)",
+		"n.busy, _ = true, from"},
+	{"each call that is NotStarted lengthens a drain", "leave.go",
+		" && !n.extended:",
+		":"},
+	{"a restart forgets that the time of a drain stands still", "store.go",
+		"\tcodec.Number(f, 76, &t.stoodSince)\n",
+		""},
+}
+
+// auditBugs are forgotten wake-ups. A slot then only sleeps until the next input, so the tests
+// of capacity pass unless they run with the audit.
+var auditBugs = []bug{
+	{"a new seat queues no pass", "pass_capacity.go",
+		"\tc.ownPassQueued = true\n\treturn true",
+		"\treturn true"},
+	{"a new course queues no pass", "pass_capacity.go",
+		"\tc.ownPassQueued = true // the steps of this pass may be over\n",
+		""},
+}
+
+// overlay writes the changed file and an overlay for the go command, which also hides some files.
+func (b bug) overlay(t *testing.T, hidden ...string) string {
+	t.Helper()
+	path, err := filepath.Abs(filepath.Join(root, b.file))
+	require.NoError(t, err)
+	text, err := os.ReadFile(path)
+	require.NoError(t, err)
+	require.Equal(t, 1, strings.Count(string(text), b.from), "%s: %s does not say exactly once: %s", b.name, b.file, b.from)
+	broken := filepath.Join(t.TempDir(), filepath.Base(b.file))
+	require.NoError(t, os.WriteFile(broken, []byte(strings.Replace(string(text), b.from, b.to, 1)), 0o600))
+	replace := map[string]string{path: broken}
+	for _, file := range hidden {
+		replace[file] = ""
+	}
+	overlay, err := json.Marshal(map[string]map[string]string{"Replace": replace})
+	require.NoError(t, err)
+	name := filepath.Join(t.TempDir(), "overlay.json")
+	require.NoError(t, os.WriteFile(name, overlay, 0o600))
+	return name
+}
+
+var (
+	failedAfter = regexp.MustCompile(`\[rapid\] failed after (\d+) tests: (.*)`)
+	aTraceOf    = regexp.MustCompile(`a trace of (\d+) events:`)
+)
+
+// build builds the random tests, with an overlay if it is not empty.
+func build(t *testing.T, overlay string) (tests string) {
+	t.Helper()
+	tests = filepath.Join(t.TempDir(), "tests")
+	build := exec.Command("go", "test", "-tags", "proof", "-c", "-vet=off", "-overlay", overlay, "-o", tests, ".")
+	build.Dir = root
+	out, err := build.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	return tests
+}
+
+// otherTests returns the test files that the random stories do not need. Compiling them for
+// each bug would take longer than finding it.
+func otherTests(t *testing.T) []string {
+	dir, err := filepath.Abs(root)
+	require.NoError(t, err)
+	all, err := filepath.Glob(filepath.Join(dir, "*_test.go"))
+	require.NoError(t, err)
+	return slices.DeleteFunc(all, regexp.MustCompile(`\b(main|export|proof_random\w*)_test\.go$`).MatchString)
+}
+
+// tell runs the random tests.
+func tell(t *testing.T, tests string, traces int, shrinkTime string) (out []byte, err error) {
+	run := exec.Command(tests, "-test.run", "^TestProp_RandomStories$", "-test.v", "-rapid.checks", strconv.Itoa(traces),
+		"-rapid.seed", strconv.FormatUint(verify.Seed(), 10), "-rapid.nofailfile", "-rapid.shrinktime", shrinkTime)
+	run.Dir = t.TempDir()
+	return run.CombinedOutput()
+}
+
+// hunt builds the random tests with the bug. It returns the number of the trace
+// that found it and the number of events after shrinking.
+func (b bug) hunt(t *testing.T) (number, events int) {
+	t.Helper()
+	tests := build(t, b.overlay(t, otherTests(t)...))
+	// Shrinking stops after this time, and a busy machine needs more of it.
+	for _, shrinkTime := range []string{"10s", "1m", "5m"} {
+		out, err := tell(t, tests, mostTraces, shrinkTime)
+		var failed *exec.ExitError
+		require.ErrorAs(t, err, &failed, "%s is not found", b.name)
+		found, told := failedAfter.FindSubmatch(out), aTraceOf.FindAllSubmatch(out, -1)
+		require.NotNil(t, found, "%s", out)
+		require.NotNil(t, told, "%s", out)
+		before, err1 := strconv.Atoi(string(found[1]))
+		n, err2 := strconv.Atoi(string(told[len(told)-1][1]))
+		require.NoError(t, errors.Join(err1, err2))
+		if number, events = before+1, n; events <= mostEvents {
+			t.Logf("trace %d, in %d events: %s\n%s", number, events, found[2], out)
+			break
+		}
+	}
+	return number, events
+}
+
+// TestRolloutBugsAreFound looks for all bugs of rollouts in its full form and for one in
+// its short form, like TestPlantedBugsAreFound.
+func TestRolloutBugsAreFound(t *testing.T) {
+	found := 0
+	for i, b := range rolloutBugs {
+		t.Run(strings.ReplaceAll(b.name, " ", "-"), func(t *testing.T) {
+			overlay := b.overlay(t)
+			if i > 0 && !verify.Full() {
+				return
+			}
+			run := exec.Command(build(t, overlay), "-test.run", "^TestProp_Rollout", "-test.failfast", "-rapid.checks", "500",
+				"-rapid.seed", strconv.FormatUint(verify.Seed(), 10), "-rapid.nofailfile", "-rapid.shrinktime", "1s")
+			run.Dir = t.TempDir()
+			out, err := run.CombinedOutput()
+			var failed *exec.ExitError
+			require.ErrorAs(t, err, &failed, "%s is not found", b.name)
+			require.Regexp(t, failedAfter, string(out))
+			found++
+		})
+	}
+	verify.Exactly(t, "planted bugs of rollouts that their tests find", found, verify.Target(len(rolloutBugs), 1))
+}
+
+// TestLeavingBugsAreFound only checks in its short form that the bugs apply to the source.
+func TestLeavingBugsAreFound(t *testing.T) {
+	found := 0
+	for _, b := range leavingBugs {
+		if overlay := b.overlay(t); verify.Full() {
+			out, err := exec.Command(build(t, overlay), "-test.run", "^TestExhaustiveLeaving$").CombinedOutput()
+			require.Error(t, err, "%s is not found", b.name)
+			require.Regexp(t, "ends a job|a drain takes more", string(out), b.name)
+			found++
+		}
+	}
+	verify.Exactly(t, "planted bugs of drains that the search finds", found, verify.Target(len(leavingBugs), 0))
+}
+
+// TestAuditFindsForgottenWakeUps only checks in its short form that the bugs apply to the source.
+func TestAuditFindsForgottenWakeUps(t *testing.T) {
+	found := 0
+	for _, b := range auditBugs {
+		if overlay := b.overlay(t); verify.Full() {
+			run := exec.Command("go", "test", "-tags", "proof,audit", "-vet=off", "-overlay", overlay, "./internal/test/blackbox/capacity", "-failfast",
+				"-rapid.seed", strconv.FormatUint(verify.Seed(), 10), "-rapid.nofailfile", "-rapid.shrinktime", "1ns")
+			run.Dir = root
+			out, err := run.CombinedOutput()
+			require.Error(t, err, "%s is not found", b.name)
+			require.Regexp(t, `provisioning: after pass \d+`, string(out), b.name)
+			found++
+		}
+	}
+	verify.Exactly(t, "planted bugs that the audit finds", found, verify.Target(len(auditBugs), 0))
+}
+
+// rareBugs are beyond the random tests. Their lists have no other run, their passes seldom look
+// at a node that waits, their machines seldom vanish while they boot, and their fallback seldom
+// has two specs to choose from. The key is the test that finds the bug.
+var rareBugs = map[string]bug{
+	"TestFallbackIsTheSpecOfMostNodes": {"a halt brings back the first spec and not the usual one", "rollout.go",
+		"return specs[slices.Index(counts, slices.Max(counts))]",
+		"return specs[0]"},
+	"TestSilentLossDuringTheBootstrap": {"a machine that vanishes during its bootstrap is not looked for", "node_health.go",
+		"n.found()\n\t\tn.repeatStart()",
+		"n.found()"},
+	"TestStageOutlivesTheWaitForAPermit": {"the deadline of what waits for a place goes on", "pass_gate.go",
+		"return n.heldBy != noHolder ||",
+		"return n.heldBy == byPause ||"},
+	"TestProp_Inventory": {"a machine of another run is destroyed", "pass_inventory.go",
+		"case keyed && m.Key.Run != c.working.run:",
+		"case keyed && m.Key.Run == \"\":"},
+}
+
+// TestRareBugsAreFound only checks in its short form that the bugs apply to the source.
+func TestRareBugsAreFound(t *testing.T) {
+	for test, b := range rareBugs {
+		if overlay := b.overlay(t); verify.Full() {
+			out, err := exec.Command(build(t, overlay), "-test.run", "^"+test+"$", "-rapid.seed", strconv.FormatUint(verify.Seed(), 10),
+				"-rapid.nofailfile", "-rapid.shrinktime", "1ns").CombinedOutput()
+			require.Error(t, err, "%s is not found", b.name)
+			require.Contains(t, string(out), "--- FAIL: "+test, b.name)
+		}
+	}
+}
+
+// TestPlantedBugsAreFound looks for all bugs in its full form and for one in
+// its short form. The short form also checks that all bugs still apply to the
+// source.
+func TestPlantedBugsAreFound(t *testing.T) {
+	found, longest, latest := 0, 0, 0
+	for i, b := range bugs {
+		t.Run(strings.ReplaceAll(b.name, " ", "-"), func(t *testing.T) {
+			if i > 0 && !verify.Full() {
+				b.overlay(t)
+				return
+			}
+			number, events := b.hunt(t)
+			verify.AtMost(t, "events to tell what trace "+strconv.Itoa(number)+" finds", events, mostEvents)
+			found++
+			longest, latest = max(longest, events), max(latest, number)
+		})
+	}
+	hunted := 1
+	if verify.Full() {
+		hunted = len(bugs)
+	}
+	verify.AtLeast(t, "bugs planted", hunted, verify.Target(8, 1))
+	verify.Exactly(t, "planted bugs that random traces find", found, hunted)
+	verify.AtMost(t, "events of the longest story", longest, mostEvents)
+	if !verify.Full() { // the short form of TestProp_RandomStories does the rest
+		return
+	}
+
+	// The same traces have to pass without a bug. Otherwise they might have found something else.
+	out, err := tell(t, build(t, ""), latest, "1ns")
+	require.NoError(t, err, "%s", out)
+	require.Contains(t, string(out), fmt.Sprintf("OK, passed %d tests", latest))
+	verify.Note(t, "stories without a bug that find nothing", latest)
+}
