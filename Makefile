@@ -16,7 +16,7 @@ export RAPID_SEED ?= 1
 
 # The other modules of this repository. Code of internal/test/bench/peers that takes
 # long to build has the tag peers, which only bench-peers sets.
-NESTED  := internal/tools internal/test/bench/peers internal/test/bench/stack internal/test/sim/histories internal/test/e2e/guest internal/test/e2e/jobsystems internal/test/e2e/clouds internal/test/e2e/outage contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard cmd/*/go.mod contrib/*/go.mod examples/*/go.mod))
+NESTED  := internal/tools internal/test/bench/peers internal/test/bench/stack internal/test/sim/histories internal/test/e2e/guest internal/test/e2e/jobsystems internal/test/e2e/clouds internal/test/e2e/outage internal/test/e2e/page contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard cmd/*/go.mod contrib/*/go.mod examples/*/go.mod))
 # Those that rent machines.
 PROVIDERS := $(patsubst %/go.mod,%,$(shell grep -l 'contrib/sshboot v' contrib/*/go.mod))
 # The build tags that make lint sets. "all" is for the large providers of cmd/provisiond. Their SDKs cost
@@ -78,7 +78,7 @@ race: ## run the fast suite under the race detector (needs a C compiler)
 # servers and a browser.
 .PHONY: examples
 examples: ## test cmd/provisiond and the other modules, except the providers, pgstore and the two fleets (needs OpenSSH)
-	@printf '%s\n' $(filter-out $(PROVIDERS) contrib/pgstore internal/test/e2e/outage internal/test/e2e/guest internal/test/e2e/jobsystems examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test ./...' # most of them wait
+	@printf '%s\n' $(filter-out $(PROVIDERS) contrib/pgstore internal/test/e2e/outage internal/test/e2e/guest internal/test/e2e/jobsystems internal/test/e2e/page examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test ./...' # most of them wait
 
 .PHONY: providers-test
 providers-test: ## test the providers against real servers (needs root, OpenSSH, moto and contrib/{libvirt,command}/testdata/packages)
@@ -124,11 +124,11 @@ pgstore-test: ## test contrib/pgstore through faults, and the alerts in outages 
 .PHONY: fleet-test
 fleet-test: ## test examples/localfleet (needs chromium)
 	@command -v chromium >/dev/null || { echo "chromium is missing: install Debian's package chromium"; exit 1; }
-	cd examples/localfleet && $(GO) test -tags chromium $(SHORT) ./...
+	@printf '%s\n' examples/localfleet internal/test/e2e/page | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test -tags chromium $(SHORT) ./...'
 
 .PHONY: screenshot
 screenshot: ## write docs/status.png (needs chromium)
-	cd examples/localfleet && SCREENSHOTS=$(CURDIR)/docs $(GO) test -tags chromium -count 1 -run '^TestPageShowsARollout$$' ./internal/browser
+	cd internal/test/e2e/page && SCREENSHOTS=$(CURDIR)/docs $(GO) test -tags chromium -count 1 -run '^TestPageShowsARollout$$' .
 
 .PHONY: ssh-test
 ssh-test: ## test examples/sshfleet (needs OpenSSH's server)

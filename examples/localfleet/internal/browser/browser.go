@@ -20,7 +20,7 @@ const patience = time.Minute
 
 // Tab is a tab of its own browser. Its methods fail the test on errors.
 type Tab struct {
-	t   *testing.T
+	T   *testing.T
 	ctx context.Context // of the browser
 }
 
@@ -51,36 +51,36 @@ func Open(t *testing.T, url string) *Tab {
 			t.Errorf("the page threw %+v", e.ExceptionDetails)
 		}
 	}))
-	b := &Tab{t: t, ctx: ctx}
+	b := &Tab{T: t, ctx: ctx}
 	b.Go(url)
 	return b
 }
 
 // Go loads another page.
 func (b *Tab) Go(url string) {
-	b.t.Helper()
+	b.T.Helper()
 	in(b, chromedp.Navigate(url))
 }
 
 // Resize sets the size of the viewport in CSS pixels.
 func (b *Tab) Resize(width, height int64) {
-	b.t.Helper()
+	b.T.Helper()
 	in(b, chromedp.EmulateViewport(width, height))
 }
 
 // in runs an action in the page.
 func in[T any](b *Tab, action chromedp.Action[T]) T {
-	b.t.Helper()
+	b.T.Helper()
 	ctx, cancel := context.WithTimeout(b.ctx, patience)
 	defer cancel()
 	value, err := chromedp.Run(ctx, action)
-	require.NoError(b.t, err)
+	require.NoError(b.T, err)
 	return value
 }
 
 // Text returns the value of a JavaScript expression as text.
 func (b *Tab) Text(expression string) string {
-	b.t.Helper()
+	b.T.Helper()
 	return in(b, chromedp.Evaluate[string]("String("+expression+")"))
 }
 
@@ -88,13 +88,13 @@ func (b *Tab) Text(expression string) string {
 // counts as false. Polling from outside works even if the page forbids other
 // scripts.
 func (b *Tab) Sees(expression string) {
-	b.t.Helper()
+	b.T.Helper()
 	for deadline := time.Now().Add(patience); ; {
 		if in(b, chromedp.Evaluate[bool]("(() => { try { return Boolean("+expression+") } catch { return false } })()")) {
 			return
 		}
 		if time.Now().After(deadline) {
-			require.Fail(b.t, "the page never shows "+expression, "but:\n%s", b.Text("document.body.innerText"))
+			require.Fail(b.T, "the page never shows "+expression, "but:\n%s", b.Text("document.body.innerText"))
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
@@ -102,8 +102,8 @@ func (b *Tab) Sees(expression string) {
 
 // Picture saves a screenshot if SCREENSHOTS names a directory.
 func (b *Tab) Picture(name string) {
-	b.t.Helper()
+	b.T.Helper()
 	if dir := os.Getenv("SCREENSHOTS"); dir != "" {
-		require.NoError(b.t, os.WriteFile(filepath.Join(dir, name+".png"), in(b, chromedp.FullScreenshot(100)), 0o600))
+		require.NoError(b.T, os.WriteFile(filepath.Join(dir, name+".png"), in(b, chromedp.FullScreenshot(100)), 0o600))
 	}
 }

@@ -1,6 +1,6 @@
 //go:build chromium
 
-package browser
+package page
 
 import (
 	"errors"
@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/examples/localfleet/internal/browser"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/pool"
 	"github.com/swactor/provisioning/status"
@@ -22,35 +23,35 @@ func allActions(c *provisioning.Controller) http.Handler {
 }
 
 // shows waits until an element has a visible text.
-func shows(b *Tab, id, text string) {
-	b.t.Helper()
+func shows(b *browser.Tab, id, text string) {
+	b.T.Helper()
 	b.Sees(fmt.Sprintf("byId(%q).checkVisibility() && byId(%[1]q).innerText.includes(%q)", id, text))
 }
 
 // propose opens the preview of an action, and waits for a text in it.
-func propose(b *Tab, action, text string) {
-	b.t.Helper()
+func propose(b *browser.Tab, action, text string) {
+	b.T.Helper()
 	button := fmt.Sprintf("document.querySelector('[data-action=%s]:not([hidden])')", action)
 	b.Sees(button)
 	b.Text(button + ".click()")
 	shows(b, "preview", text)
 }
 
-func confirm(b *Tab) {
-	b.t.Helper()
+func confirm(b *browser.Tab) {
+	b.T.Helper()
 	b.Text("byId('confirm').click()")
 	b.Sees("!byId('action').open")
 }
 
-func act(b *Tab, action, text string) {
-	b.t.Helper()
+func act(b *browser.Tab, action, text string) {
+	b.T.Helper()
 	propose(b, action, text)
 	confirm(b)
 }
 
 // find searches for a text and waits until the page shows a slot.
-func find(b *Tab, text, slot string) {
-	b.t.Helper()
+func find(b *browser.Tab, text, slot string) {
+	b.T.Helper()
 	b.Text(fmt.Sprintf("byId('search').value = %q, byId('search').dispatchEvent(new KeyboardEvent('keydown', {key: 'Enter'}))", text))
 	b.Sees(fmt.Sprintf("byId('slot-name').textContent === %q", slot))
 }
@@ -75,7 +76,7 @@ func TestPageOnCall(t *testing.T) {
 			c, server := startWith(t, fake, allActions, provisioning.ControllerConfig{Backend: fakebackend.Drainer{Backend: fake}, Store: store,
 				SettleTime: time.Second, InventoryInterval: time.Second, // a stranger is reported once it has settled
 				Shape: provisioning.ClusterShape{RunID: "test", Groups: []provisioning.NodeGroupSpec{worker, group("gpu", 4)}}})
-			b := Open(t, server.URL)
+			b := browser.Open(t, server.URL)
 			picture := func(name string) {
 				b.Sees("document.documentElement.scrollWidth <= innerWidth")
 				b.Picture(fmt.Sprint(name, "-", size))
@@ -147,7 +148,7 @@ func TestPageShowsJobsAndSpend(t *testing.T) {
 		Shape: provisioning.ClusterShape{MaxSpendPerHour: 2, Groups: []provisioning.NodeGroupSpec{g}}}))
 	_, err = jobs.Acquire(t.Context(), "build")
 	require.NoError(t, err)
-	b := Open(t, server.URL)
+	b := browser.Open(t, server.URL)
 	shows(b, "groups", "Jobs: 1 running")
 	shows(b, "groups", "on-demand: 1")
 	shows(b, "counts", "spends 1.50/h of at most 2.00/h")

@@ -1,6 +1,6 @@
 //go:build chromium
 
-package browser
+package page
 
 import (
 	"context"
@@ -16,11 +16,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/examples/localfleet/internal/browser"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/status"
 )
-
-// These are the tests of package status that need a browser.
 
 // start runs a cluster with a fake provider until the test ends.
 func start(t *testing.T, fake *fakebackend.Backend, page func(*provisioning.Controller) http.Handler, groups ...provisioning.NodeGroupSpec) (*provisioning.Controller, *httptest.Server) {
@@ -73,7 +72,7 @@ func TestPageShowsTenThousandSlots(t *testing.T) {
 	fake := fakebackend.New(fakebackend.Config{})
 	controller, server := start(t, fake, status.Handler, group("big", 9_000), group("small", 1_000))
 	require.NoError(t, controller.WaitConverged(t.Context(), 1))
-	b := Open(t, server.URL)
+	b := browser.Open(t, server.URL)
 	b.Sees(cells(".ready") + " === 10000")
 	b.Sees(stateIs + "'converged'")
 	t.Logf("the first view took %s ms", b.Text("Math.round(performance.getEntriesByName('shown')[0].startTime)"))
@@ -108,7 +107,7 @@ func TestPageShowsMarkupAsText(t *testing.T) {
 	g := group(name, 1)
 	g.Shape.Image = `"><svg onload=window.taken=1>`
 	controller, server := start(t, fakebackend.New(fakebackend.Config{}), status.Handler, g, group("__proto__", 1), group("constructor", 1))
-	b := Open(t, server.URL)
+	b := browser.Open(t, server.URL)
 	require.NoError(t, controller.WaitConverged(t.Context(), 1))
 	slot := provisioning.NewLogicalNodeID(name, 0)
 	lose(t, controller, slot, `<img src=x onerror=window.taken=1>`)
@@ -136,7 +135,7 @@ func TestPageShowsMarkupAsText(t *testing.T) {
 func TestPageWithActions(t *testing.T) {
 	fake := fakebackend.New(fakebackend.Config{})
 	_, server := start(t, fake, status.HandlerWithActions, group("w", 2))
-	b := Open(t, server.URL)
+	b := browser.Open(t, server.URL)
 	b.Sees(stateIs + "'converged'")
 	b.Sees("byId('pause-all').hidden")
 	act(b, "pause", "no machine")
@@ -162,7 +161,7 @@ func TestPageSurvivesALostConnection(t *testing.T) {
 			page.ServeHTTP(w, r)
 		})
 	}, group("w", 1))
-	b := Open(t, server.URL)
+	b := browser.Open(t, server.URL)
 	b.Sees(stateIs + "'converged'")
 	cut.Store(true)
 	b.Sees(stateIs + "'connection lost'")
@@ -180,7 +179,7 @@ func TestPageShowsARollout(t *testing.T) {
 	for i := range 9 {
 		fake.Script(provisioning.NewLogicalNodeID("gpu", 51+i), provisioning.CreateLease, fakebackend.Repeat(100, fakebackend.OutOfCapacity())...)
 	}
-	b := Open(t, "about:blank")
+	b := browser.Open(t, "about:blank")
 	controller, server := start(t, fake, allActions, worker, trainer, gpu)
 	b.Go(server.URL)
 	for _, count := range []int{700, 1100} { // the chart shows each step

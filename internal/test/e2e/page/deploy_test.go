@@ -1,6 +1,6 @@
 //go:build chromium
 
-package browser
+package page
 
 import (
 	"fmt"
@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/examples/localfleet/internal/browser"
 	"github.com/swactor/provisioning/fakebackend"
 )
 
@@ -31,7 +32,7 @@ func TestPageAfterADeploy(t *testing.T) {
 			require.NoError(t, old.Update(t.Context(), func(s *provisioning.ClusterShape) { s.MaxSpendPerHour = float64(size) }))
 			fake.Script("worker-3", provisioning.StartBootstrap, fakebackend.Repeat(2, fakebackend.NoJoin())...)
 			lose(t, old, "worker-3", output)
-			b := Open(t, server.URL)
+			b := browser.Open(t, server.URL)
 			shows(b, "attention", "1 booting")
 			_, err := old.Close(t.Context())
 			require.NoError(t, err)

@@ -1,6 +1,6 @@
 //go:build chromium
 
-package browser
+package page
 
 import (
 	"context"
@@ -16,6 +16,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/examples/localfleet/internal/browser"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/routing"
 	"github.com/swactor/provisioning/phonehome"
@@ -180,7 +181,7 @@ func TestPageOfAScalerThroughReloads(t *testing.T) {
 	f.start("slurm-v1")
 	server := httptest.NewServer(f.page)
 	defer server.Close()
-	b := Open(t, server.URL)
+	b := browser.Open(t, server.URL)
 	b.Text("later = setTimeout.bind(window), setTimeout = (f, ms) => later(f, ms / 4)") // the story has many steps
 	pictures := func(name string) {
 		for _, width := range []int64{390, 1280} {

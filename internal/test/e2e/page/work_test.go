@@ -1,6 +1,6 @@
 //go:build chromium
 
-package browser
+package page
 
 import (
 	"errors"
@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/examples/localfleet/internal/browser"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/metrics"
 	"github.com/swactor/provisioning/pool"
@@ -35,7 +36,7 @@ func TestPageShowsTheWorkOfAPool(t *testing.T) {
 		return last
 	}
 	claim := acquire(markup, "build-17")
-	b := Open(t, server.URL)
+	b := browser.Open(t, server.URL)
 	b.Sees(cells(".busy") + " === 1 && " + cells(".idle") + " === 2")
 	b.Picture("pool-idle")
 
@@ -75,7 +76,7 @@ func TestPageShowsTheReasonOfAStandby(t *testing.T) {
 			}
 		})
 	}, group("w", 1))
-	b := Open(t, server.URL)
+	b := browser.Open(t, server.URL)
 	shows(b, "attention", "Nothing")
 
 	monitor.StandBy(errors.New("connection refused"))
@@ -98,7 +99,7 @@ func TestPageShowsAReserve(t *testing.T) {
 	_, server := startWith(t, fake, allActions, jobs.Configure(provisioning.ControllerConfig{
 		Backend: fakebackend.Stopper{Checker: fakebackend.Checker{Drainer: fakebackend.Drainer{Backend: fake}}},
 		Shape:   provisioning.ClusterShape{RunID: "test", Groups: []provisioning.NodeGroupSpec{group("ci", 0)}}}))
-	b := Open(t, server.URL)
+	b := browser.Open(t, server.URL)
 	b.Sees(cells(".stopped") + " === 4 && " + cells(".idle") + " === 2 && " + cells(".no-agent") + " === 0")
 	shows(b, "groups", "0 busy, 2 idle, 0 starting, 4 stopped; Max is 8, Warm is 2, Reserve is 4.")
 	shows(b, "legend", "stopped 4")
