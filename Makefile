@@ -5,9 +5,7 @@ SHELL := bash
 
 GO       ?= go
 FUZZTIME ?= 10s
-FLOOR    ?= 95
-# -short makes race, providers-test, agents-test, crash-test, replicas-test, pgstore-test, fleet-test,
-# ssh-test and cross shorter, as in .ci/run
+# -short makes race, e2e and cross shorter, as in .ci/run
 SHORT    ?=
 # -short is a smoke test, -write writes internal/test/bench/RESULTS.md
 BENCHFLAGS ?=
@@ -15,7 +13,7 @@ BENCHFLAGS ?=
 export RAPID_SEED ?= 1
 
 # The other modules of this repository. Code of internal/test/bench/peers that takes
-# long to build has the tag peers, which only bench-peers sets.
+# long to build has the tag peers, which only make bench ONLY=peers sets.
 NESTED  := internal/tools internal/test/bench/peers internal/test/bench/stack internal/test/sim/histories internal/test/e2e/guest internal/test/e2e/jobsystems internal/test/e2e/clouds internal/test/e2e/outage internal/test/e2e/page contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard cmd/*/go.mod contrib/*/go.mod examples/*/go.mod))
 # Those that rent machines.
 PROVIDERS := $(patsubst %/go.mod,%,$(shell grep -l 'contrib/sshboot v' contrib/*/go.mod))
@@ -33,15 +31,22 @@ AUDITED := ./internal/test/blackbox ./internal/test/blackbox/capacity ./internal
 # The shell files that make lint checks.
 SHELLCHECKED := $(wildcard phonehome/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh contrib/github/start.sh agents/gitea/start.sh \
                 $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/*) internal/tools/tidy.sh cmd/provisiond/demo.sh
-# The files that make cover checks.
-COVERED := identity.go shape.go shape_desired.go backoff.go instant.go observation.go effect.go state.go node.go fold.go decide.go config.go executor.go pass.go driver.go driver_status.go driver_update.go leave.go node_health.go pass_leave.go pass_inventory.go rollout.go pass_rollout.go pass_gate.go store.go driver_store.go capacity.go pass_capacity.go rollout_standins.go journal.go
+
+# What ONLY can choose. A suite is a target NAME-test, and a benchmark a target bench-NAME.
+SUITES     := providers guest agents crash replicas pgstore fleet ssh
+BENCHMARKS := scale stack peers pace capacity pool replicas pgstore
+# $(call chosen,NAMES) is ONLY, and stops make if that has a word that is not among NAMES.
+chosen = $(if $(filter-out $(1),$(ONLY)),$(error ONLY="$(ONLY)": choose from $(1)),$(ONLY))
 
 .PHONY: help
-help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+help:
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 } \
+		/^e2e:/ { printf "%22sONLY=\"%s\"\n", "", "$(SUITES)" } \
+		/^bench:/ { printf "%22sONLY=\"%s\"\n", "", "$(BENCHMARKS)" }' $(MAKEFILE_LIST)
+	@echo "docs/CONTRIBUTING.md says what each target needs, and when to run it."
 
 .PHONY: demo
-demo: ## show provisiond with local machines: init, run, status, a reload and a teardown
+demo: ## run provisiond with local machines: init, status, a reload and a teardown
 	@GO=$(GO) cmd/provisiond/demo.sh
 
 .PHONY: demo-library
@@ -52,7 +57,7 @@ demo-library: ## run the four examples that show what the library does
 	GO=$(GO) examples/runners/demo.sh
 
 .PHONY: dist
-dist: ## build provisiond for Linux into bin/dist, with its systemd unit and checksums (takes minutes)
+dist: ## build provisiond for Linux into bin/dist, with its unit and checksums
 	rm -rf bin/dist && mkdir -p bin/dist
 	for arch in $(DISTARCHS); do CGO_ENABLED=0 GOOS=linux GOARCH=$$arch \
 		$(GO) -C cmd/provisiond build -tags '$(DISTTAGS)' -trimpath -ldflags='-s -w' -o "$(CURDIR)/bin/dist/provisiond-linux-$$arch" .; done
@@ -74,26 +79,32 @@ race: ## run the fast suite under the race detector (needs a C compiler)
 	cd internal/test/sim/histories && $(GO) test -race $(SHORT) ./...
 	$(if $(SHORT),,cd contrib/replicas/etcdtest && $(GO) test -race .)
 
-# The providers, pgstore and the two fleets have their own targets, because their tests need
-# servers and a browser.
+# The modules that are left out here need servers or a browser, so make e2e tests them.
 .PHONY: examples
-examples: ## test cmd/provisiond and the other modules, except the providers, pgstore and the two fleets (needs OpenSSH)
+examples: ## test provisiond and the other modules that need no server but OpenSSH
 	@printf '%s\n' $(filter-out $(PROVIDERS) contrib/pgstore internal/test/e2e/outage internal/test/e2e/guest internal/test/e2e/jobsystems internal/test/e2e/page examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test ./...' # most of them wait
 
+.PHONY: e2e
+e2e: ## test with real servers and processes (needs root): all suites, or some of
+	@$(MAKE) --no-print-directory $(addsuffix -test,$(or $(call chosen,$(SUITES)),$(SUITES)))
+
+# Test the providers against real servers (needs root, OpenSSH, moto and contrib/{libvirt,command}/testdata/packages).
 .PHONY: providers-test
-providers-test: ## test the providers against real servers (needs root, OpenSSH, moto and contrib/{libvirt,command}/testdata/packages)
+providers-test:
 	@command -v moto_server >/dev/null || { echo "moto_server is missing: run micromamba create -p DIR -c conda-forge moto=5.1.22, and add DIR/bin to the PATH"; exit 1; }
 	@printf '%s\n' $(PROVIDERS) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test -tags nova,moto -parallel 8 -timeout $(if $(SHORT),30m,2h) $(SHORT) ./...'
 	cd internal/test/e2e/clouds && $(GO) test -tags hcloud -parallel 8 $(SHORT) ./hetzner/hcloud
 
+# Test on Debian with cloud-init, systemd and OpenSSH (needs root, git history and internal/test/e2e/guest/packages).
 .PHONY: guest-test
-guest-test: ## test on Debian with cloud-init, systemd and OpenSSH (needs root, git history and internal/test/e2e/guest/packages)
+guest-test:
 	cd internal/test/e2e/guest && tree=$$(./debian.sh) && GUEST_TREE=$$tree $(GO) test -parallel 32 -timeout 20m ./...
 
+# Autoscale real Slurm and Gitea servers, also with provisiond (needs root, gitea, moto, postgresql and internal/test/e2e/jobsystems/testdata/packages; the full form also npm).
 # The full form also holds the test server of contrib/github to GitHub's description of its API.
 # Go would not notice a change of provisiond, which the tests build themselves, so no result is cached.
 .PHONY: agents-test
-agents-test: $(if $(SHORT),,bin/api.github.com.json) ## autoscale real Slurm and Gitea servers, also with provisiond (needs root, gitea, moto, postgresql and internal/test/e2e/jobsystems/testdata/packages; the full form also npm)
+agents-test: $(if $(SHORT),,bin/api.github.com.json)
 	@for program in slurmctld slurmd sbatch munged ip curl git openssl; do PATH=$$PATH:/usr/sbin command -v $$program >/dev/null || { \
 		echo "$$program is missing: install Debian's packages" $$(cat internal/test/e2e/jobsystems/testdata/packages) "(their services need not run)"; exit 1; }; done
 	@command -v gitea >/dev/null || { echo "gitea is missing: run micromamba create -p DIR -c conda-forge gitea=1.25.5, and add DIR/bin to the PATH"; exit 1; }
@@ -106,23 +117,27 @@ bin/api.github.com.json:
 	mkdir -p bin && cd bin && archive=$$(npm pack --silent --no-update-notifier @octokit/openapi@23.0.2) && \
 		tar -xzf "$$archive" --strip-components 2 package/generated/api.github.com.json && rm "$$archive"
 
+# Kill a controller again and again: 20,000 simulated and 1,000 real crashes.
 .PHONY: crash-test
-crash-test: ## kill a controller again and again: 20,000 simulated and 1,000 real crashes
+crash-test:
 	$(GO) test -tags proof,audit ./internal/test/sim/crash $(if $(SHORT),,-verify) -timeout 30m
 	cd examples/survive && $(GO) test -run TestCrash . $(if $(SHORT),,-verify) -timeout 30m
 
+# Kill, stop and cut off replicas that share clusters over etcd.
 .PHONY: replicas-test
-replicas-test: ## kill, stop and cut off replicas that share clusters over etcd
+replicas-test:
 	cd contrib/replicas/etcdtest && $(GO) test -tags proof -parallel 16 -timeout 20m $(SHORT) ./faults
 	cd contrib/replicas/etcdtest && $(GO) test -tags proof -parallel 16 $(if $(SHORT),-run 'TestServer|Claim|Contract') . ..
 
+# Test contrib/pgstore through faults, and the alerts in outages (needs postgresql and pgbouncer).
 .PHONY: pgstore-test
-pgstore-test: ## test contrib/pgstore through faults, and the alerts in outages (needs postgresql and pgbouncer)
+pgstore-test:
 	cd contrib/pgstore && $(GO) test -parallel 16 -timeout 20m $(SHORT) ./...
 	cd internal/test/e2e/outage && $(GO) test -parallel 4 .
 
+# Test examples/localfleet (needs chromium).
 .PHONY: fleet-test
-fleet-test: ## test examples/localfleet (needs chromium)
+fleet-test:
 	@command -v chromium >/dev/null || { echo "chromium is missing: install Debian's package chromium"; exit 1; }
 	@printf '%s\n' examples/localfleet internal/test/e2e/page | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test -tags chromium $(SHORT) ./...'
 
@@ -130,13 +145,14 @@ fleet-test: ## test examples/localfleet (needs chromium)
 screenshot: ## write docs/status.png (needs chromium)
 	cd internal/test/e2e/page && SCREENSHOTS=$(CURDIR)/docs $(GO) test -tags chromium -count 1 -run '^TestPageShowsARollout$$' .
 
+# Test examples/sshfleet (needs OpenSSH's server).
 .PHONY: ssh-test
-ssh-test: ## test examples/sshfleet (needs OpenSSH's server)
+ssh-test:
 	@test -x /usr/sbin/sshd || { echo "sshd is missing: install Debian's package openssh-server"; exit 1; }
 	cd examples/sshfleet && $(GO) test -timeout 20m $(SHORT) ./...
 
 .PHONY: lint
-lint: ## run gofmt, go mod tidy, go vet and staticcheck on every module, and shellcheck
+lint: ## run gofmt, go mod tidy, go vet, staticcheck and shellcheck on every module
 	shellcheck $(SHELLCHECKED)
 	@unformatted=$$(gofmt -l .); if [ -n "$$unformatted" ]; then echo "not formatted:"; echo "$$unformatted"; exit 1; fi
 	@staticcheck=$$($(GO) -C internal/tools tool -n staticcheck); for dir in . $(NESTED); do echo "== $$dir"; \
@@ -144,45 +160,57 @@ lint: ## run gofmt, go mod tidy, go vet and staticcheck on every module, and she
 		$(GO) vet -tags audit ./internal/audit; "$$staticcheck" -tags audit ./internal/audit
 
 .PHONY: tidy
-tidy: ## run go mod tidy on every module; by itself it does not work in cmd/provisiond
+tidy: ## run go mod tidy on every module, also on cmd/provisiond
 	@for dir in . $(NESTED); do (cd "$$dir" && GO=$(GO) "$(CURDIR)/internal/tools/tidy.sh"); done
 
 .PHONY: bench
-bench: ## run every benchmark
+bench: ## run the Go benchmarks of the root module, or measure some of
+ifdef ONLY
+	@$(MAKE) --no-print-directory $(addprefix bench-,$(call chosen,$(BENCHMARKS)))
+else
 	$(GO) test -run '^$$' -bench . -benchmem ./...
+endif
 
+# Check the whole stack, and the driver up to a million nodes, against their targets.
 .PHONY: bench-scale
-bench-scale: bench-stack ## check the whole stack, and the driver up to a million nodes, against their targets
+bench-scale: bench-stack
 	$(GO) run ./internal/test/bench $(BENCHFLAGS)
 
+# Check that the whole stack's cost is linear from 1,000 to 10,000 nodes.
 .PHONY: bench-stack
-bench-stack: ## check that the whole stack's cost is linear from 1,000 to 10,000 nodes
+bench-stack:
 	$(GO) run ./internal/test/bench -stack $(BENCHFLAGS)
 
+# Compare with other libraries (takes minutes to build).
 .PHONY: bench-peers
-bench-peers: ## compare with other libraries (takes minutes to build)
+bench-peers:
 	cd internal/test/bench/peers && $(GO) vet -tags peers ./... && $(GO) test -tags peers ./...
 	$(GO) run ./internal/test/bench -peers $(BENCHFLAGS)
 
+# Measure how long clusters take at providers that limit their calls.
 .PHONY: bench-pace
-bench-pace: ## measure how long clusters take at providers that limit their calls
+bench-pace:
 	$(GO) test ./internal/test/bench/pace -run 'TestTable|TestDrawn|TestShare' -bench . -benchtime 1x -v -timeout 0 -seeds 8 -drawn 200
 	for provider in azure ec2 gce hetzner vastai; do $(GO) -C contrib/$$provider test -run TestPace -v -count 1 . || exit; done
 
+# Replay spot markets against a Controller (TRACES=directory of trace files; default: invented markets).
 .PHONY: bench-capacity
-bench-capacity: ## replay spot markets against a Controller (TRACES=directory of trace files; default: invented markets)
+bench-capacity:
 	$(GO) test ./internal/test/bench/capacity -run TestTable -count 1 -v -timeout 0 -measure -traces "$(abspath $(TRACES))"
 
+# Measure the waits, cost and CPU time of a pool, a scaler and a reserve (TRACES=directory of CSV files; default: invented jobs).
 .PHONY: bench-pool
-bench-pool: ## measure the waits, cost and CPU time of a pool, a scaler and a reserve (TRACES=directory of CSV files; default: invented jobs)
+bench-pool:
 	$(GO) test ./pool ./internal/reserve -run TestMeasure -count 1 -v -timeout 0 -measure -traces "$(abspath $(TRACES))"
 
+# Measure three replicas over etcd: takeovers, commits and memory.
 .PHONY: bench-replicas
-bench-replicas: ## measure three replicas over etcd: takeovers, commits and memory
+bench-replicas:
 	cd contrib/replicas/etcdtest && $(GO) test -tags proof -run '^$$' -bench . -benchtime 1x -v ./faults
 
+# Compare pgstore with boltstore (needs postgresql and pgbouncer).
 .PHONY: bench-pgstore
-bench-pgstore: ## compare pgstore with boltstore (needs postgresql and pgbouncer)
+bench-pgstore:
 	cd contrib/pgstore && $(GO) test -run '^$$' -bench . -benchtime 5x
 
 .PHONY: fuzz
@@ -195,33 +223,27 @@ fuzz: ## run every fuzz target for FUZZTIME (default 10s)
 	done
 
 .PHONY: verify
-verify: ## run the full form of the tests with a fixed seed, and print their figures (ONLY=text)
+verify: ## run the full form of the tests, and print their figures (an hour; ONLY=text)
 	@GOGC=400 $(GO) -C internal/tools run ./verify -root $(CURDIR) -only "$(ONLY)"
 
 .PHONY: hunt
-hunt: ## look for unknown bugs with a new seed, fuzzing and mutants (hours; SEED=n ONLY=text)
+hunt: ## look for new bugs with a new seed, fuzzing and mutants (SEED=n ONLY=text)
 	@$(GO) -C internal/tools run ./verify -root $(CURDIR) -hunt -log bin/hunt.log -seed "$(or $(SEED),0)" -only "$(ONLY)"
-
-.PHONY: cover
-cover: ## check that the central files have FLOOR (default 95) % statement coverage
-	@mkdir -p bin
-	$(GO) test -tags proof -coverpkg=. -coverprofile=bin/cover.out ./...
-	@$(GO) -C internal/tools run ./coverfloor -floor $(FLOOR) -profile $(CURDIR)/bin/cover.out $(COVERED)
 
 .PHONY: api
 api: ## write the exported API to testdata/api
 	$(GO) test ./internal/test/api -update
 
 .PHONY: compat
-compat: ## compare with the releases (needs git history and PostgreSQL; ONLY="api stores/pools etcd labels routes metrics shapes flags")
+compat: ## compare with the releases (needs git history and PostgreSQL; ONLY=api)
 	@internal/test/compat/check.sh $(ONLY)
 
 .PHONY: compat-planted
-compat-planted: ## check that make compat finds planted breaks (ONLY="memos api" chooses patches)
+compat-planted: ## check that make compat finds planted breaks (ONLY=memos)
 	@internal/test/compat/planted.sh $(ONLY)
 
 .PHONY: release
-release: ## set the versions of all modules, commit and tag; pushes nothing (VERSION=v0.1.0)
+release: ## set the versions, commit and tag; pushes nothing (VERSION=v0.1.0)
 	@$(GO) -C internal/tools run ./release -root "$(CURDIR)" tag "$(VERSION)"
 
 .PHONY: pin

@@ -18,7 +18,7 @@ import (
 	"github.com/swactor/provisioning/agents/gitea"
 )
 
-// These tests have what the real server of make agents-test does not do on request.
+// These tests have what the real server of make e2e ONLY=agents does not do on request.
 
 func open(t *testing.T, handler http.HandlerFunc) *gitea.System {
 	server := httptest.NewServer(handler)

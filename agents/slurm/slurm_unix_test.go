@@ -22,7 +22,7 @@ import (
 	"github.com/swactor/provisioning/agents/slurm"
 )
 
-// These tests have more states and queues than those of make agents-test, which run the real Slurm.
+// These tests have more states and queues than those of make e2e ONLY=agents, which run the real Slurm.
 
 // play replaces scontrol and squeue by the given scripts.
 func play(t *testing.T, scontrol, squeue string) {

@@ -72,7 +72,7 @@ func checkExchange(route string, r *http.Request, code int, header http.Header, 
 
 func TestTheDescriptionRefusesWrongForms(t *testing.T) {
 	if description() == nil {
-		t.Skip("GITHUB_OPENAPI is not set; the full form of make agents-test sets it")
+		t.Skip("GITHUB_OPENAPI is not set; the full form of make e2e ONLY=agents sets it")
 	}
 	check := func(query, answer string) error {
 		r := httptest.NewRequest("GET", "/orgs/acme/actions/runners?"+query, nil)

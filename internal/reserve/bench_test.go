@@ -18,7 +18,7 @@ import (
 
 // This is a test and no benchmark, because synctest needs a testing.T.
 var (
-	measure = flag.Bool("measure", false, "run the tests of make bench-pool")
+	measure = flag.Bool("measure", false, "run the tests of make bench ONLY=pool")
 	traces  = flag.String("traces", "", jobtrace.Usage)
 )
 
@@ -34,7 +34,7 @@ type figures struct {
 
 func TestMeasureReserve(t *testing.T) {
 	if !*measure {
-		t.Skip("run make bench-pool")
+		t.Skip("run make bench ONLY=pool")
 	}
 	all, err := jobtrace.Load(*traces)
 	require.NoError(t, err)

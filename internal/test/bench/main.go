@@ -1,5 +1,5 @@
 // Command bench runs the benchmarks of the library and compares the results with
-// their limits. `make bench-scale`, `make bench-stack` and `make bench-peers` call it
+// their limits. `make bench ONLY=scale`, `make bench ONLY=stack` and `make bench ONLY=peers` call it
 // from the root of the repository.
 //
 // It runs every subject in its own process on one core, for several rounds. It

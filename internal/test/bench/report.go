@@ -237,7 +237,7 @@ func writeSection(path, title, text string) error {
 
 const resultsHead = `# Results
 
-Written by ` + "`make bench-scale BENCHFLAGS=-write`" + ` and ` + "`make bench-peers BENCHFLAGS=-write`" + `. CPU time, one core; ratios
+Written by ` + "`make bench ONLY=scale BENCHFLAGS=-write`" + ` and ` + "`make bench ONLY=peers BENCHFLAGS=-write`" + `. CPU time, one core; ratios
 and exponents are medians of those of single rounds.
 `
 

@@ -120,7 +120,7 @@ func TestMistakes(t *testing.T) {
 // One machine with cloud-init goes through all steps, because a boot takes a minute.
 func TestDebian(t *testing.T) {
 	if testing.Short() {
-		t.Skip("too slow for -short; make providers-test runs it")
+		t.Skip("too slow for -short; make e2e ONLY=providers runs it")
 	}
 	const patience = 10 * time.Minute
 	p := newPooled(t, libvirtprovisioning.Config{

@@ -250,7 +250,7 @@ func TestKilledService(t *testing.T) {
 // The backend keeps its contract on real machines.
 func TestCheck(t *testing.T) {
 	if testing.Short() {
-		t.Skip("too slow for -short: it takes 16 minutes; make providers-test runs it")
+		t.Skip("too slow for -short: it takes 16 minutes; make e2e ONLY=providers runs it")
 	}
 	fakebackend.Check(t, func(t *testing.T) fakebackend.Subject {
 		w := newWire()

@@ -21,7 +21,7 @@ import (
 )
 
 // BenchmarkRuns has three replicas drive many small clusters, and BenchmarkNodes one
-// large one. Run them with make bench-replicas.
+// large one. Run them with make bench ONLY=replicas.
 func BenchmarkRuns(b *testing.B)  { benchmark(b, 2000, 10) }
 func BenchmarkNodes(b *testing.B) { benchmark(b, 1, 20_000) }
 

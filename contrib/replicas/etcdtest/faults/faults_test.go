@@ -72,7 +72,7 @@ func TestStop(t *testing.T) {
 		}
 		t.Run(name, func(t *testing.T) {
 			if test.slow && testing.Short() {
-				t.Skip("too slow for -short; make replicas-test runs it")
+				t.Skip("too slow for -short; make e2e ONLY=replicas runs it")
 			}
 			s, victim, runs := newTrio(t)
 			run := runs[test.class]
@@ -109,7 +109,7 @@ func TestPartition(t *testing.T) {
 	for _, lingers := range []bool{true, false} {
 		t.Run(fmt.Sprintf("lingers=%v", lingers), func(t *testing.T) {
 			if !lingers && testing.Short() {
-				t.Skip("too slow for -short; make replicas-test runs it")
+				t.Skip("too slow for -short; make e2e ONLY=replicas runs it")
 			}
 			s, victim, runs := newTrio(t, func(with *settings) { with.Lingers = lingers })
 			victim.toCloud.cutBefore("POST /create/" + string(runs["label"]) + " ")

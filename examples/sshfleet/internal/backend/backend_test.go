@@ -170,7 +170,7 @@ func TestBackend(t *testing.T) {
 	fakebackend.Check(t, func(t *testing.T) fakebackend.Subject {
 		name := filepath.Base(t.Name())
 		if testing.Short() && (manyHosts[name] > 0 || len(name)%3 != 0) {
-			t.Skip("too slow for -short; make ssh-test runs it")
+			t.Skip("too slow for -short; make e2e ONLY=ssh runs it")
 		}
 		t.Parallel()
 		p := newPlace(t, max(2, manyHosts[name]))

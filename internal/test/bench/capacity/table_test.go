@@ -43,7 +43,7 @@ func TestInventedMarkets(t *testing.T) {
 
 func TestTable(t *testing.T) {
 	if !*measure {
-		t.Skip("run make bench-capacity")
+		t.Skip("run make bench ONLY=capacity")
 	}
 	traces := invented()
 	if *traceDir != "" {

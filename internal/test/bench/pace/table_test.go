@@ -150,7 +150,7 @@ func (s spread) String() string {
 
 func TestTable(t *testing.T) {
 	if *seeds == 0 {
-		t.Skip("a benchmark: make bench-pace runs it")
+		t.Skip("a benchmark: make bench ONLY=pace runs it")
 	}
 	pattern, chosen := regexp.MustCompile(*only), regexp.MustCompile(*which)
 	for _, c := range cases() {
@@ -192,7 +192,7 @@ func draw(random *rand.Rand) testCase {
 // so TestDrawn also compares with a bound that includes it.
 func TestDrawn(t *testing.T) {
 	if *drawn == 0 {
-		t.Skip("a benchmark: make bench-pace runs it")
+		t.Skip("a benchmark: make bench ONLY=pace runs it")
 	}
 	var ups, downs, lasts spread
 	for i := range *drawn {

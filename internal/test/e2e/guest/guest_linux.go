@@ -40,7 +40,7 @@ const Host = network + "1"
 func Main(m *testing.M) {
 	switch {
 	case os.Getenv("GUEST_TREE") == "":
-		log.Fatal("GUEST_TREE is not set: run make guest-test")
+		log.Fatal("GUEST_TREE is not set: run make e2e ONLY=guest")
 	case os.Getenv("GUEST_CGROUP") == "":
 		log.Fatal(syscall.Exec("/bin/sh", append([]string{"sh", "-c", hostScript, "host"}, os.Args...), append(os.Environ(), "GUEST_HOST="+Host)))
 	}

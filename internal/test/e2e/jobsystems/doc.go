@@ -1,5 +1,5 @@
 // Package jobsystems tests package agents against real servers of Slurm and Gitea. Run it with
-// make agents-test. It needs root, the Debian packages in testdata/packages, and gitea.
+// make e2e ONLY=agents. It needs root, the Debian packages in testdata/packages, and gitea.
 //
 // Each test runs in network, process, mount and host name namespaces of its own. They have no
 // route out, and all their processes end with the test. The server and the service listen on a

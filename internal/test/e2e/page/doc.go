@@ -1,3 +1,3 @@
 // Package page tests the status page in a headless Chromium. Its tests have the build tag
-// chromium, and make fleet-test runs them.
+// chromium, and make e2e ONLY=fleet runs them.
 package page

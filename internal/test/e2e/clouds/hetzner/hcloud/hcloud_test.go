@@ -83,7 +83,7 @@ func TestCreate(t *testing.T) {
 
 func TestCheck(t *testing.T) {
 	if testing.Short() {
-		t.Skip("too slow for -short; make providers-test runs it")
+		t.Skip("too slow for -short; make e2e ONLY=providers runs it")
 	}
 	commandtest.Check(t, config, group, fakebackend.Name, func(t *testing.T) commandtest.Subject {
 		project, env := newProject(t)
