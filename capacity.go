@@ -34,7 +34,7 @@ func (f *facts) placed() placement {
 	return *f.placement
 }
 
-func (f *facts) place(p placement) {
+func (f *facts) setPlacement(p placement) {
 	if f.placement = nil; p != (placement{}) {
 		f.placement = new(p)
 	}
@@ -284,7 +284,7 @@ func (p *purse) uninformed(g *nodeGroup, want *desiredGroup) *nodeGroup {
 	if want.capacity.returnAfter == 0 || !want.template.isList() {
 		return g
 	}
-	bare := &nodeGroup{id: g.id, pages: g.pages, rollout: g.rollout}
-	bare.desired.market.outlook = outlook{open: want.template.best(), affordable: p.choose(want, demand{want.template, noRank - 1}, nil)}
+	bare := &nodeGroup{id: g.id, pages: g.pages, rolloutState: g.rolloutState}
+	bare.tracker.market.outlook = outlook{open: want.template.best(), affordable: p.choose(want, demand{want.template, noRank - 1}, nil)}
 	return bare
 }

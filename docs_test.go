@@ -140,10 +140,10 @@ func docLadder(t *testing.T, text string) string {
 func docExits(text string) string {
 	turns := map[turnRule]string{atOnce: "at once", inBudget: "in the budget, after a stand-in", atBrake: "at the brake",
 		atBrakeInOutage: "at once; at the brake if a look-up found it in an outage", afterSlot: "when its slot is up"}
-	blames := map[blameRule]string{noFailure: "no", success: "no; its spec has worked", interruption: "no", blamedOnTrial: "within MinReadySeconds", blamedIfYoung: "if young"}
+	blames := map[blameRule]string{noFailure: "no", success: "no; its spec has worked", interruption: "no", blamedInMinReady: "within MinReadySeconds", blamedIfYoung: "if young"}
 	kept := map[bool]string{false: "goes", true: "stays"}
 	table := "<!-- exits -->\n| reason | when | it goes | counts for HaltAfter | Pause | PauseAll |\n|---|---|---|---|---|---|\n"
-	for _, e := range exits {
+	for _, e := range leaveRules {
 		table += fmt.Sprintf("| `%s` | %s | %s | %s | %s | %s |\n", e.why, e.when, turns[e.turn], blames[e.blame], kept[pauseGrowth.keeps(&e)], kept[pauseAll.keeps(&e)])
 	}
 	return regexp.MustCompile(`(?m)^<!-- exits -->\n(\|.*\n)*`).ReplaceAllLiteralString(text, table)

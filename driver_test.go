@@ -281,7 +281,7 @@ func TestMissingSlotIsInsertedOnce(t *testing.T) {
 // order, however the ranges were added.
 func TestMissingSlots(t *testing.T) {
 	group := func(rank, count int) *nodeGroup {
-		return &nodeGroup{rank: rank, desired: groupDesired{want: desiredGroup{count: count}}}
+		return &nodeGroup{rank: rank, tracker: groupTracker{want: desiredGroup{count: count}}}
 	}
 	a, gone, b := group(0, 10), group(0, 0), group(1, 3)
 	merged := mergeSlots([]slots{{b, 1, 3, 7}, {a, 4, 6, 7}, {gone, 0, 5, 7}, {a, 0, 2, 7}, {a, 8, 20, 9}, {b, 3, 7, 7}, {a, 2, 5, 7}, {a, 8, 9, 8}})
@@ -1628,8 +1628,8 @@ func TestNothingIsLeftBehind(t *testing.T) {
 		require.Len(t, d.state.groups, 1)
 		require.Equal(t, 1, d.state.Len())
 		require.Zero(t, d.deadlines.Len())
-		require.Zero(t, d.capacity.byAge.Len())
-		require.Zero(t, d.capacity.taken)
+		require.Zero(t, d.permits.byAge.Len())
+		require.Zero(t, d.permits.taken)
 		require.Empty(t, d.dirty)
 		dtAudit(t, d)
 	}
@@ -1881,7 +1881,7 @@ func TestDriverGoesOnFromAState(t *testing.T) {
 	require.Equal(t, dtStart, e.Since)
 	_, err = d.DriveNext(dtStart, x)
 	require.NoError(t, err)
-	require.Equal(t, 4, d.capacity.taken, "they are in flight even above the limit")
+	require.Equal(t, 4, d.permits.taken, "they are in flight even above the limit")
 	dtDrive(t, d, dtStart, x)
 	require.Empty(t, x.submitted)
 	dtDrive(t, d, dtStart.Add(DefaultOperationTimeout), x)

@@ -1012,7 +1012,7 @@ func TestProp_ExplainCluster(t *testing.T) {
 		for _, g := range w.real.accepted.groups {
 			top := g.count
 			if nodes := w.real.state.group(g.id); nodes != nil { // the surge stays where it was when the count falls
-				top = max(top, nodes.rollout.surgeAt)
+				top = max(top, nodes.rolloutState.surgeAt)
 			}
 			for index := g.count; index < top+g.surge(); index++ {
 				id := NewLogicalNodeID(g.id, index)
@@ -1073,7 +1073,7 @@ func TestProp_GroupStatus(t *testing.T) {
 				if n != nil && n.up(desired.wants(index)) {
 					s.Ready++
 				}
-				if n != nil && desired.role(n, d.clock.tick).up {
+				if n != nil && desired.rolloutRole(n, d.clock.tick).up {
 					s.Up++
 				}
 				if n != nil && n.loss.state != NoLoss {

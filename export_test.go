@@ -36,7 +36,7 @@ func (d *ClusterDriver) FoldEach(now time.Time, but int, look func(*ClusterState
 			continue
 		}
 		was := n.clone()
-		n.fold(&o, d.state.find(o.Node).group.desired.policy, at)
+		n.fold(&o, d.state.find(o.Node).group.tracker.policy, at)
 		if reflect.DeepEqual(was, n.clone()) {
 			continue
 		}

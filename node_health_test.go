@@ -62,7 +62,7 @@ func TestLeaseEndsDuringADowntime(t *testing.T) {
 		require.Empty(t, n.foldLeaseEnds(&Observation{In: time.Minute}, ftPolicy(), down))
 		now := down.plus(2 * time.Minute)
 		n.resume(down, now, 0)
-		require.Equal(t, stays, g.exitOf(n, true, now).why)
+		require.Equal(t, stays, g.leaveRuleOf(n, true, now).why)
 		require.Equal(t, LookupEndpoint, decide(n, n.template, now).operation)
 		n.foldCheck(&Completion{Class: answer}, ftPolicy(), now)
 		require.Equal(t, cause, n.failedCause)

@@ -29,7 +29,7 @@ func TestProp_NodeHeapKeepsTheEarliestFirst(t *testing.T) {
 			require.Equal(t, in[first.node], first.at)
 			for n, at := range in {
 				require.LessOrEqual(t, first.at, at)
-				require.Equal(t, heapEntry{at, n}, h.entries[n.places[h.kind]-1])
+				require.Equal(t, heapEntry{at, n}, h.entries[n.heapPositions[h.kind]-1])
 			}
 		}
 	})

@@ -30,14 +30,14 @@ type market struct {
 func (c *cluster) chooses(want *template) bool { return want.isList() || c.working.maxSpend > 0 }
 
 func (c *cluster) priceOf(g *nodeGroup, a *alternative) money {
-	return a.priceUnder(g.desired.want.template, c.working.maxSpend > 0)
+	return a.priceUnder(g.tracker.want.template, c.working.maxSpend > 0)
 }
 
 // allows reports whether an alternative would meet a demand if it were open. A return takes no
 // silent one, where it would block the surge.
 func (c *cluster) allows(g *nodeGroup, d demand, a *alternative, at instant) bool {
 	return a.beats(d.below) && c.affords(g, a) && !c.awaitsListing(a.template) &&
-		(d.below == noRank || !g.desired.market.supplies.of(a.template).silentUntil.ahead(at))
+		(d.below == noRank || !g.tracker.market.supplies.of(a.template).silentUntil.ahead(at))
 }
 
 // choose returns the alternative for a new attempt, or nil if the slot has to wait.
@@ -46,7 +46,7 @@ func (c *cluster) choose(g *nodeGroup, d demand, at instant) *alternative {
 		return nil
 	}
 	allowed := func(a *alternative) bool { return c.allows(g, d, a, at) }
-	all, spread := g.desired.market.supplies, g.desired.want.capacity.spread
+	all, spread := g.tracker.market.supplies, g.tracker.want.capacity.spread
 	a, waits := all.choose(d.options(), allowed, spread, longestClosed, at)
 	if a == nil && d.below == noRank {
 		a, waits = all.choose(d.options(), allowed, spread, starvedClosed, at)
@@ -64,7 +64,7 @@ func (c *cluster) chooseFor(s slot, d demand, at instant) *alternative {
 	if n := s.group.at(s.index); n != nil {
 		downSince = n.downSince
 	}
-	all, spread := s.group.desired.market.supplies, s.group.desired.want.capacity.spread
+	all, spread := s.group.tracker.market.supplies, s.group.tracker.want.capacity.spread
 	setback := func(a *alternative) instant { return all.of(a.template).setback(downSince, at) }
 	best, options := c.choose(s.group, d, at), d.options()
 	for i := range options {
@@ -79,7 +79,7 @@ func (c *cluster) chooseFor(s slot, d demand, at instant) *alternative {
 
 // demand returns what the slot asks for now.
 func (s slot) demand() demand {
-	d := &s.group.desired
+	d := &s.group.tracker
 	return d.want.demand(&d.course, s.index, d.want.now(&d.course, s.index, s.group.at(s.index)))
 }
 
@@ -91,7 +91,7 @@ func (c *cluster) lacksChoice(s slot, at instant) bool {
 
 // awaitChoice has a slot decided again when its demand can be met.
 func (c *cluster) awaitChoice(s slot) {
-	if m, d := &s.group.desired.market, s.demand(); !slices.Contains(m.unmet, d) {
+	if m, d := &s.group.tracker.market, s.demand(); !slices.Contains(m.unmet, d) {
 		m.unmet = append(m.unmet, d)
 	}
 	c.watch(s.group)
@@ -99,7 +99,7 @@ func (c *cluster) awaitChoice(s slot) {
 
 // postpone takes the first slot from a missing range, and those that follow with the same demand.
 func (c *cluster) postpone(missing *slots) {
-	later, want := *missing, &missing.group.desired.want
+	later, want := *missing, &missing.group.tracker.want
 	c.awaitChoice(slot{later.group, later.from})
 	if want.covers != nil {
 		later.to = later.from + 1
@@ -122,7 +122,7 @@ func (c *cluster) takeChoice(s slot, at instant) (*template, placement) {
 	}
 	a := c.chooseFor(s, d, at)
 	c.takeCapTurn(s.group)
-	if supply := s.group.desired.market.supplies.of(a.template); supply.closedFor > 0 {
+	if supply := s.group.tracker.market.supplies.of(a.template); supply.closedFor > 0 {
 		supply.probe, supply.probedAt = c.state.NextAttemptID, at
 	}
 	return a.template, placement{name: a.Name, price: c.priceOf(s.group, a)}
@@ -132,12 +132,12 @@ func (c *cluster) takeChoice(s slot, at instant) (*template, placement) {
 func (n *node) restartOn(spec *template, p placement, attempt NodeAttemptID) {
 	fits := n.fits(n.want())
 	n.restart(spec, attempt)
-	n.place(p)
+	n.setPlacement(p)
 	n.rebuffed = n.rebuffed && fits
 }
 
 func (c *cluster) watch(g *nodeGroup) {
-	if m := &g.desired.market; !m.watched {
+	if m := &g.tracker.market; !m.watched {
 		m.watched = true
 		c.market.watched = append(c.market.watched, g)
 	}
@@ -145,7 +145,7 @@ func (c *cluster) watch(g *nodeGroup) {
 
 // outlookOf returns where the outranked nodes of a group could go.
 func (c *cluster) outlookOf(g *nodeGroup, at instant) (o outlook) {
-	if d := &g.desired; d.outranked > 0 && d.want.template.isList() {
+	if d := &g.tracker; d.outranked > 0 && d.want.template.isList() {
 		list := d.want.template
 		listed := func(a *alternative) bool { return !c.awaitsListing(a.template) }
 		o.open, _ = d.market.supplies.choose(list.alternatives, listed, false, longestClosed, at)
@@ -158,7 +158,7 @@ func (c *cluster) outlookOf(g *nodeGroup, at instant) (o outlook) {
 // step, so that they get their part of the cap in slot order.
 func (c *cluster) retryUnmet(at instant) {
 	for _, g := range c.market.watched {
-		if slices.ContainsFunc(g.desired.market.unmet, func(d demand) bool { return c.choose(g, d, at) != nil }) {
+		if slices.ContainsFunc(g.tracker.market.unmet, func(d demand) bool { return c.choose(g, d, at) != nil }) {
 			c.retryChoices(g)
 		}
 	}
@@ -173,12 +173,12 @@ func (c *cluster) reviewMarket(at instant) {
 	}
 	c.retryUnmet(at)
 	c.market.watched = slices.DeleteFunc(c.market.watched, func(g *nodeGroup) bool {
-		m := &g.desired.market
+		m := &g.tracker.market
 		if o := c.outlookOf(g, at); o != m.outlook {
 			m.outlook = o
 			c.touch(g)
 		}
-		if m.watched = len(m.unmet) > 0 || g.desired.outranked > 0; m.watched {
+		if m.watched = len(m.unmet) > 0 || g.tracker.outranked > 0; m.watched {
 			c.market.wakesAt = firstAhead(at, c.market.wakesAt, m.supplies.changesAt(at), c.market.listedBy, c.market.turn.savesUntil)
 		}
 		return !m.watched
@@ -187,23 +187,23 @@ func (c *cluster) reviewMarket(at instant) {
 
 // retryChoices has the waiting slots of a group ask again in the next pass.
 func (c *cluster) retryChoices(g *nodeGroup) {
-	if len(g.desired.market.unmet) == 0 {
+	if len(g.tracker.market.unmet) == 0 {
 		return
 	}
-	g.desired.market.unmet, c.ownPassQueued = nil, true
+	g.tracker.market.unmet, c.ownPassQueued = nil, true
 	c.reopened = true
 }
 
 // applyList gives the nodes of a group the names and prices of its new template, and forgets
 // the specs that are out of use.
 func (c *cluster) applyList(g *nodeGroup, at instant) {
-	want := g.desired.want.template
-	maps.DeleteFunc(g.desired.market.supplies, func(digest [32]byte, s *supply) bool {
-		return s.machines == 0 && want.find(&digest) == nil && g.rollout.worked.find(&digest) == nil
+	want := g.tracker.want.template
+	maps.DeleteFunc(g.tracker.market.supplies, func(digest [32]byte, s *supply) bool {
+		return s.machines == 0 && want.find(&digest) == nil && g.rolloutState.fallback.find(&digest) == nil
 	})
 	for n := range g.between(0, g.end()) {
 		if p := n.placementUnder(want); p != n.placed() {
-			c.change(n, at, func() { n.place(p) })
+			c.change(n, at, func() { n.setPlacement(p) })
 		}
 	}
 }
@@ -212,7 +212,7 @@ func (c *cluster) applyList(g *nodeGroup, at instant) {
 // end its pair.
 func (c *cluster) followMovers(at instant) {
 	for _, n := range c.dirty {
-		d, index := &n.group.desired, int(n.index)
+		d, index := &n.group.tracker, int(n.index)
 		if !d.want.moves() {
 			continue
 		}
@@ -229,7 +229,7 @@ func (c *cluster) followMovers(at instant) {
 // reseat lets the stand-ins of a group stay, and ends the pairs that are over. It reports
 // whether a slot has another seat.
 func (c *cluster) reseat(g *nodeGroup, at instant) bool {
-	d := &g.desired
+	d := &g.tracker
 	before, next := d.want.covers, d.want.withHeirs(&d.movers, g)
 	d.want.covers, d.ending = d.want.withoutEnded(next, slices.AppendSeq(d.ending, next.differences(before)), g)
 	if d.want.covers == before {
@@ -256,7 +256,7 @@ func (c *cluster) wakeSlot(s slot, at instant) {
 // the size of the surge has changed, that costs no more than the seats that are free, because
 // the size changes with each stand-in.
 func (c *cluster) followMoves(g *nodeGroup, before course, at instant) {
-	d := &g.desired
+	d := &g.tracker
 	from, to := d.want.top()+min(before.extra, d.extra), d.want.top()+max(before.extra, d.extra)
 	before.extra, before.returns = d.extra, d.returns
 	onlyTheSize := before == d.course && d.surges
@@ -283,7 +283,7 @@ func (c *cluster) countSpend(n *node, sign int) {
 	if n.placement == nil || n.stage == StageDestroyed {
 		return
 	}
-	m, price := &n.group.desired.market, money(sign)*n.placement.price
+	m, price := &n.group.tracker.market, money(sign)*n.placement.price
 	c.market.spend, m.spend = c.market.spend+price, m.spend+price
 	m.supplies.edit(n.template).machines += sign
 	if price != 0 && n.costsMoney() {
@@ -302,8 +302,8 @@ func (n *node) milestones() milestones {
 
 // hasOthers reports whether the next attempt of the slot could take another alternative.
 func (n *node) hasOthers() bool {
-	d := &n.group.desired
-	for _, list := range [...]*template{d.want.template, d.worked, d.safe} {
+	d := &n.group.tracker
+	for _, list := range [...]*template{d.want.template, d.fallback, d.safe} {
 		if list.find(&n.template.digest) != nil {
 			return len(list.alternatives) > 1
 		}
@@ -314,17 +314,17 @@ func (n *node) hasOthers() bool {
 // followSupply learns from the change of a node. was is from before the change.
 func (c *cluster) followSupply(n *node, was milestones, at instant) {
 	n.rebuffed = n.rebuffed && n.lease == ""
-	if n.placement == nil && !n.group.desired.want.moves() {
+	if n.placement == nil && !n.group.tracker.want.moves() {
 		return
 	}
 	is := n.milestones()
-	if n.group.desired.want.moves() && (is != was || n.isReaped()) {
+	if n.group.tracker.want.moves() && (is != was || n.isReaped()) {
 		c.touch(n.group)
 	}
 	if is == was || n.placed().name == "" {
 		return
 	}
-	s := n.group.desired.market.supplies.edit(n.template)
+	s := n.group.tracker.market.supplies.edit(n.template)
 	switch {
 	case is.left && !was.left:
 		c.followEnd(n, s, was, at)
@@ -371,10 +371,10 @@ func (c *cluster) followEnd(n *node, s *supply, was milestones, at instant) {
 
 // foldCreated learns from a create that has not ended its attempt.
 func (c *cluster) foldCreated(n *node, o Completion, at instant) {
-	s := n.group.desired.market.supplies.edit(n.template)
+	s := n.group.tracker.market.supplies.edit(n.template)
 	switch {
 	case o.Throttled && o.Class != ClassAmbiguous:
-		nextTry := at.plus(min(max(o.RetryAfter, 0), n.group.desired.policy.MaxRetryAfter))
+		nextTry := at.plus(min(max(o.RetryAfter, 0), n.group.tracker.policy.MaxRetryAfter))
 		if s.throttledAt = cmp.Or(s.throttledAt, at); s.throttledAt.plus(throttledTime).due(nextTry) {
 			s.silentUntil = nextTry.plus(longestClosed)
 		}
@@ -392,7 +392,7 @@ func (c *cluster) foldCreated(n *node, o Completion, at instant) {
 	case o.Class == ClassRejected, o.Class == ClassNotStarted:
 		if s.refusals++; s.refusals >= maxStrikes || o.Cause == QuotaReached {
 			c.closeSupply(n, s, failure{text: o.describe(), cause: o.Cause}, at)
-			s.notBefore = at.plus(n.group.desired.policy.asked(n, n.failures, o.RetryAfter))
+			s.notBefore = at.plus(n.group.tracker.policy.asked(n, n.failures, o.RetryAfter))
 		}
 	}
 }
@@ -423,7 +423,7 @@ func (c *cluster) openSupply(n *node, s *supply, at instant) {
 // giveUpClosed ends an attempt whose alternative has closed since its choice, if it surely
 // has no machine (C2), or boots one that is about to be taken.
 func (c *cluster) giveUpClosed(n *node, at instant) {
-	d := &n.group.desired
+	d := &n.group.tracker
 	switch s := d.market.supplies.of(n.template); {
 	case s.closedFor == 0, n.attempt >= s.newsFrom, n.hasLeft(), n.placement.name == "":
 	case !n.costsMoney():
@@ -469,7 +469,7 @@ func (c *cluster) affords(g *nodeGroup, a *alternative) bool {
 func (c *cluster) yieldsTurn(g *nodeGroup, unspent money) bool {
 	turn := c.market.turn
 	if turn.savesUntil != 0 {
-		unspent += g.desired.market.spend
+		unspent += g.tracker.market.spend
 	}
 	return turn.group != nil && turn.group != g && unspent >= turn.price && slices.Contains(c.config.sized, g.id)
 }
@@ -491,10 +491,10 @@ func (c *cluster) nextCapTurn(at instant) (turn capTurn) {
 	listed := func(a *alternative) bool { return !c.awaitsListing(a.template) }
 	for _, id := range c.config.sized {
 		g := c.state.group(id)
-		if g == nil || turn.group != nil && turn.group.desired.market.served <= g.desired.market.served {
+		if g == nil || turn.group != nil && turn.group.tracker.market.served <= g.tracker.market.served {
 			continue
 		}
-		m := &g.desired.market
+		m := &g.tracker.market
 		i := slices.IndexFunc(m.unmet, func(d demand) bool { return d.below == noRank }) // a return can wait
 		if i < 0 {
 			continue
@@ -508,7 +508,7 @@ func (c *cluster) nextCapTurn(at instant) (turn capTurn) {
 
 // takeCapTurn notes that the next attempt begins in a group.
 func (c *cluster) takeCapTurn(g *nodeGroup) {
-	g.desired.market.served = c.state.NextAttemptID
+	g.tracker.market.served = c.state.NextAttemptID
 	if c.market.turn.group == g {
 		c.market.turn = capTurn{}
 	}

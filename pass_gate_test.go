@@ -403,7 +403,7 @@ func dtCrowd(t *testing.T, extra ...NodeGroupSpec) (*ClusterDriver, *dtExecutor)
 	x = &dtExecutor{}
 	dtDrive(t, d, dtStart.Add(time.Second), x)
 	require.Empty(t, x.submitted, "hog-0 has the place")
-	require.Equal(t, 3+dtSlots(extra), d.capacity.byAge.Len())
+	require.Equal(t, 3+dtSlots(extra), d.permits.byAge.Len())
 	dtAudit(t, d)
 	return d, x
 }
@@ -447,7 +447,7 @@ func TestPlacesInSlotOrder(t *testing.T) {
 		dtFree(t, d, now, x)
 	}
 	dtKinds(x)
-	d.capacity.limit = 7 // c-0 is first by class and last by slot; b-0 backs off
+	d.permits.limit = 7 // c-0 is first by class and last by slot; b-0 backs off
 	dtFree(t, d, now.Add(time.Hour), x)
 	require.Equal(t, []string{"a-0 CreateLease", "a2-0 CreateLease", "a2-1 CreateLease", "a2-2 CreateLease", "a2-3 CreateLease",
 		"a2-4 CreateLease", "c-0 DestroyLease"}, dtKinds(x))
@@ -481,8 +481,8 @@ func TestPlaceWithoutCrowdIsNotCounted(t *testing.T) {
 	d, x := dtDriver(t, Config{MaxInFlight: 6}, dtGroup("w", 6, "v1")), &dtExecutor{}
 	dtDrive(t, d, dtStart, x)
 	require.Len(t, x.submitted, 6)
-	require.Zero(t, d.capacity.given)
-	require.Zero(t, d.capacity.byAge.Len())
+	require.Zero(t, d.permits.given)
+	require.Zero(t, d.permits.byAge.Len())
 }
 
 // TestRefusedPlaceGoesOn: the permit of a refused operation goes to another node
@@ -497,7 +497,7 @@ func TestRefusedPlaceGoesOn(t *testing.T) {
 	}
 	dtDrive(t, d, dtStart, x)
 	require.Equal(t, []string{"w-0 CreateLease", "w-1 CreateLease", "w-2 CreateLease", "w-3 CreateLease", "w-4 CreateLease", "w-5 CreateLease"}, dtKinds(x))
-	require.Equal(t, 1, d.capacity.taken)
+	require.Equal(t, 1, d.permits.taken)
 	dtAudit(t, d)
 }
 
@@ -531,7 +531,7 @@ func TestQueuedTakesNoPlace(t *testing.T) {
 	dtDrive(t, d, dtStart, x)
 	require.Equal(t, []string{"w-0 CreateLease", "w-1 CreateLease", "w-2 CreateLease"}, dtKinds(x))
 	require.NotNil(t, dtNode(t, d, "w-0").Pending, "it is in flight all the same")
-	require.Equal(t, 1, d.capacity.taken)
+	require.Equal(t, 1, d.permits.taken)
 	e, _ := d.Explain("w-3", dtStart)
 	require.True(t, e.Queued)
 	e, _ = d.Explain("w-0", dtStart)
@@ -539,7 +539,7 @@ func TestQueuedTakesNoPlace(t *testing.T) {
 	d.Deliver(Observation{Kind: OperationCompleted, Node: "w-0", Attempt: 1,
 		Completion: Completion{Operation: OperationID{1, 1}, Kind: CreateLease, Lease: "l-1"}})
 	dtDrive(t, d, dtStart, x)
-	require.Equal(t, 1, d.capacity.taken, "it gives back no place that it had not")
+	require.Equal(t, 1, d.permits.taken, "it gives back no place that it had not")
 	dtAudit(t, d)
 }
 
@@ -561,15 +561,15 @@ func TestLeftOutChangesItsMind(t *testing.T) {
 	d, x := dtDriver(t, Config{MaxInFlight: 1}, dtGroup("v", 1, "v1"), dtGroup("w", 3, "v1")), &dtExecutor{}
 	dtDrive(t, d, dtStart, x)
 	require.Equal(t, []string{"v-0 CreateLease"}, dtKinds(x))
-	require.Equal(t, 3, d.capacity.byAge.Len())
+	require.Equal(t, 3, d.permits.byAge.Len())
 	require.NoError(t, d.UpdateDesired(context.Background(), dtShape(2, dtGroup("v", 1, "v1"), dtGroup("w", 1, "v1"))))
 	dtDrive(t, d, dtStart, x)
-	require.Equal(t, 1, d.capacity.byAge.Len(), "w-1 and w-2 never had anything and are gone")
+	require.Equal(t, 1, d.permits.byAge.Len(), "w-1 and w-2 never had anything and are gone")
 	require.Equal(t, 2, d.Snapshot().Len())
 	dtAudit(t, d)
 	require.NoError(t, d.UpdateDesired(context.Background(), dtShape(3, dtGroup("v", 1, "v1"))))
 	dtDrive(t, d, dtStart, x)
-	require.Zero(t, d.capacity.byAge.Len())
+	require.Zero(t, d.permits.byAge.Len())
 	require.Len(t, d.state.groups, 1)
 	dtAudit(t, d)
 }
@@ -581,13 +581,13 @@ func TestLeftOutIsNotDecidedAgain(t *testing.T) {
 	dtDrive(t, d, dtStart, x)
 	for pass := range 10 {
 		require.Empty(t, d.dirty)
-		before := d.capacity.byAge.Len()
+		before := d.permits.byAge.Len()
 		require.Equal(t, 999-pass, before)
 		e := dtLast(t, x, CreateLease)
 		d.Deliver(dtCompleted(e, dtFailed(e, ClassRejected)))
 		_, err := d.DriveNext(dtStart, x)
 		require.NoError(t, err)
-		require.Equal(t, before-1, d.capacity.byAge.Len())
+		require.Equal(t, before-1, d.permits.byAge.Len())
 	}
 }
 
@@ -597,7 +597,7 @@ func TestLeftOutIsNotDecidedAgain(t *testing.T) {
 func TestProp_G10NobodyStarves(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		limit := rapid.IntRange(1, 4).Draw(t, "limit")
-		c := newCapacity(limit)
+		c := newPermits(limit)
 		g := &nodeGroup{id: "w"}
 		nodes := make([]*node, rapid.IntRange(limit+1, 12).Draw(t, "nodes"))
 		waits := make([]int, len(nodes)) // permits granted since the node was queued
@@ -672,7 +672,7 @@ func TestCapWithHungCalls(t *testing.T) {
 	dtDrive(t, d, now.Add(1), x)
 	require.Equal(t, 1, x.Stats().Queued)
 	require.Len(t, held, 6)
-	require.Equal(t, 2, d.capacity.taken)
+	require.Equal(t, 2, d.permits.taken)
 	require.Equal(t, []string{"w-2 CreateLease", "w-3 CreateLease"}, b.told())
 	dtAudit(t, d)
 }
@@ -1602,7 +1602,7 @@ func TestStageOutlivesTheWaitForAPermit(t *testing.T) {
 	require.NoError(t, err)
 	d := &benchDriver{ClusterDriver: driver}
 	d.drive(t)
-	d.capacity.limit = 1 // the create of w-1 keeps the only permit
+	d.permits.limit = 1 // the create of w-1 keeps the only permit
 	benchAnswer(d.provider.calls.take(), d.Deliver)
 	d.drive(t)
 	n := d.state.find("w-0")
@@ -1620,7 +1620,7 @@ func TestStageOutlivesTheWaitForAPermit(t *testing.T) {
 // provider is asked about it nevertheless, and again after a failure.
 func TestHeldTurnDelaysNoCheckOfTheMachine(t *testing.T) {
 	w := itReady(t, Config{}, 3)
-	w.d.state.group("w").desired.unchecked = true
+	w.d.state.group("w").tracker.unchecked = true
 	g := dtGroup("w", 3, "v2")
 	g.Rollout.MaxUnavailable = 1
 	w.update(g)

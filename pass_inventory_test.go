@@ -401,10 +401,10 @@ func TestUndesiredNodeTakesNoTurn(t *testing.T) {
 	}
 	w.answer(ClassLeaseLost)
 	g := w.d.state.group("w")
-	require.Equal(t, 1, len(g.desired.brake.places))
+	require.Equal(t, 1, len(g.tracker.brake.replacements))
 	require.NoError(t, w.d.UpdateDesired(t.Context(), ClusterShape{RunID: w.d.runID(), Generation: 2, Groups: []NodeGroupSpec{dtGroup("w", 2, "v1")}}))
 	w.drive()
-	require.Equal(t, 1, len(g.desired.brake.places))
+	require.Equal(t, 1, len(g.tracker.brake.replacements))
 	require.Equal(t, 1, w.countReady(), "the second one waits")
 }
 

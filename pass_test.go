@@ -53,22 +53,22 @@ func TestInboxKeepsABurstWhole(t *testing.T) {
 func TestAuditFindsASpoiltValue(t *testing.T) {
 	for broken, spoil := range map[string]func(c *cluster, g *nodeGroup){
 		"I1 sums: the cluster":            func(c *cluster, _ *nodeGroup) { c.billed++ },
-		"I1 sums: w":                      func(_ *cluster, g *nodeGroup) { g.desired.census.down++ },
-		"I1 permits":                      func(c *cluster, _ *nodeGroup) { c.capacity.taken++ },
-		"I1 places of the brake":          func(_ *cluster, g *nodeGroup) { g.desired.brake.taken[lostLane]++ },
+		"I1 sums: w":                      func(_ *cluster, g *nodeGroup) { g.tracker.census.down++ },
+		"I1 permits":                      func(c *cluster, _ *nodeGroup) { c.permits.taken++ },
+		"I1 places of the brake":          func(_ *cluster, g *nodeGroup) { g.tracker.brake.taken[lostQueue]++ },
 		"I2 a lease is in the index":      func(c *cluster, g *nodeGroup) { c.leases.drop(g.at(0), g.at(0).lease) },
 		"I2 a held node is among":         func(c *cluster, _ *nodeGroup) { clear(c.stopped) },
-		"I2 a node that waits for a":      func(c *cluster, _ *nodeGroup) { c.capacity.forget(c.state.at("x", 0)) },
-		"I2 a slot that oversleeps":       func(_ *cluster, g *nodeGroup) { g.desired.sleepers.Set(g.at(0), struct{}{}) },
-		"I3 role":                         func(_ *cluster, g *nodeGroup) { g.at(0).role.up = false },
-		"I3 tally":                        func(_ *cluster, g *nodeGroup) { g.desired.helps++ },
-		"I3 course":                       func(_ *cluster, g *nodeGroup) { g.desired.surges = true },
-		"I3 outlook":                      func(_ *cluster, g *nodeGroup) { g.desired.market.outlook.open = &alternative{} },
+		"I2 a node that waits for a":      func(c *cluster, _ *nodeGroup) { c.permits.forget(c.state.at("x", 0)) },
+		"I2 a slot that oversleeps":       func(_ *cluster, g *nodeGroup) { g.tracker.sleepers.Set(g.at(0), struct{}{}) },
+		"I3 role":                         func(_ *cluster, g *nodeGroup) { g.at(0).rolloutRole.up = false },
+		"I3 tally":                        func(_ *cluster, g *nodeGroup) { g.tracker.helps++ },
+		"I3 course":                       func(_ *cluster, g *nodeGroup) { g.tracker.surges = true },
+		"I3 outlook":                      func(_ *cluster, g *nodeGroup) { g.tracker.market.outlook.open = &alternative{} },
 		"I4 a node wakes in time":         func(c *cluster, g *nodeGroup) { c.deadlines.remove(g.at(1)) },
 		"I4 a spec is proven in time":     func(c *cluster, _ *nodeGroup) { c.provenAt = 0 },
-		"I4 no node waits while a permit": func(c *cluster, _ *nodeGroup) { c.capacity.limit++ },
+		"I4 no node waits while a permit": func(c *cluster, _ *nodeGroup) { c.permits.limit++ },
 		"I4 an orphan wakes with its":     func(c *cluster, _ *nodeGroup) { c.awaited.Delete("w-1") },
-		"I4 an empty slot":                func(c *cluster, _ *nodeGroup) { c.state.group("x").desired.want.count++ },
+		"I4 an empty slot":                func(c *cluster, _ *nodeGroup) { c.state.group("x").tracker.want.count++ },
 	} {
 		w := itReady(t, Config{Drains: true, MaxInFlight: 1}, 2)
 		g := dtGroup("w", 2, "v2")

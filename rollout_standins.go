@@ -58,7 +58,7 @@ func (g *desiredGroup) allowed(c *covers) *covers {
 // the best one.
 func (g *desiredGroup) withHeirs(m *movers, nodes *nodeGroup) *covers {
 	next, seat := g.covers, -1
-	for heir := range g.heirs(m, &nodes.rollout) {
+	for heir := range g.heirs(m, &nodes.rolloutState) {
 		if seat = g.nextVacancy(seat+1, m, nodes); seat >= g.count {
 			break
 		}
@@ -81,7 +81,7 @@ func (g *desiredGroup) nextVacancy(seat int, m *movers, nodes *nodeGroup) int {
 // heirs yields the seats of the stand-ins that may stay, the best rank first, and then the
 // highest seat. A stand-in that boots may stay only outside a rollout, because a repair gets a
 // spec that has worked.
-func (g *desiredGroup) heirs(m *movers, r *rollout) iter.Seq[int] {
+func (g *desiredGroup) heirs(m *movers, r *rolloutState) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		if r.halted > 0 {
 			return
@@ -128,16 +128,16 @@ func (g *desiredGroup) yieldsSeat(n *node) bool {
 	if n == nil {
 		return true
 	}
-	_, braked := n.group.desired.brake.places[n]
+	_, braked := n.group.tracker.brake.replacements[n]
 	return n.hasLeft() && !braked
 }
 
-// placed returns a desired group with the seats that it has in the state. g may be nil.
-func (s *ClusterState) placed(g *desiredGroup) *desiredGroup {
+// withSurge returns a desired group with the seats that it has in the state. g may be nil.
+func (s *ClusterState) withSurge(g *desiredGroup) *desiredGroup {
 	if g == nil || s.group(g.id) == nil {
 		return g
 	}
-	return new(g.placed(s.group(g.id)))
+	return new(g.withSurge(s.group(g.id)))
 }
 
 // This part holds the pairs of stand-ins and the slots that they cover.
@@ -341,11 +341,11 @@ func (g *desiredGroup) spares(nodes *nodeGroup) iter.Seq[*node] {
 }
 
 // mayReturn reports whether no rollout or halt needs the surge.
-func (c *course) mayReturn(t *tally) bool { return c.worked == nil && c.safe == nil && t.waits == 0 }
+func (c *course) mayReturn(t *tally) bool { return c.fallback == nil && c.safe == nil && t.waits == 0 }
 
 // withMoves adds the stand-ins for returns to a course, after those that it has.
 func (g *desiredGroup) withMoves(c course, t *tally, m *movers, nodes *nodeGroup) course {
-	if !g.moves() || c.worked != nil || !c.surges && t.outranked == 0 && nodes.end() <= g.top() {
+	if !g.moves() || c.fallback != nil || !c.surges && t.outranked == 0 && nodes.end() <= g.top() {
 		return c
 	}
 	returning, worst := 0, rank(0)
@@ -354,7 +354,7 @@ func (g *desiredGroup) withMoves(c course, t *tally, m *movers, nodes *nodeGroup
 			if r.outranked > 0 {
 				worst = max(worst, r.rank)
 			}
-			if nodes.desired.market.outlook.affordable.beats(r.rank) {
+			if nodes.tracker.market.outlook.affordable.beats(r.rank) {
 				returning += r.outranked
 			}
 		}
@@ -389,7 +389,7 @@ func (g *desiredGroup) returnTurns(c *course, t *tally, m *movers, nodes *nodeGr
 		n := nodes.at(index)
 		if len(outranked) > 0 {
 			first := nodes.at(outranked[0])
-			if worst := g.rankOf(first); g.rankOf(n) < worst && (g.capacity.keepStandIns || nodes.desired.market.outlook.open.beats(worst)) {
+			if worst := g.rankOf(first); g.rankOf(n) < worst && (g.capacity.keepStandIns || nodes.tracker.market.outlook.open.beats(worst)) {
 				n, outranked = first, outranked[1:]
 			}
 		}
@@ -436,12 +436,12 @@ func (g *desiredGroup) mover(n *node, at instant) mover {
 	spare := !g.isBase(int(n.index))
 	m := mover{seat: int32(g.seat(int(n.index))), rank: g.rankOf(n)}
 	m.blocks = spare && (!n.hasLeft() || n.lingers() || n.isKept() || n.cleanupFailures > 0)
-	if r := g.role(n, at); !n.hasLeft() && !r.doomed && r.rank == 0 {
+	if r := g.rolloutRole(n, at); !n.hasLeft() && !r.doomed && r.rank == 0 {
 		m.stays, m.outranked, m.standsIn = r.up, r.outranked, spare
 	}
 	m.occupies = !n.hasLeft() || spare && n.growing()
 	switch {
-	case !spare || !g.capacity.keepStandIns || g.exitOf(n, true, at) != &noExit:
+	case !spare || !g.capacity.keepStandIns || g.leaveRuleOf(n, true, at) != &noLeaveRule:
 	case g.isUp(n, at):
 		m.heir = upHeir
 	case n.lease != "" && n.loss.state == NoLoss:

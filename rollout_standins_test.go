@@ -50,7 +50,7 @@ func TestMoversFollowTheNodes(t *testing.T) {
 			require.NoError(t, err)
 			require.NoError(t, d.audit(d.clock.tick, false), "seed %d, step %d", seed, step)
 			g := d.state.group("w")
-			returning, covered = returning+g.desired.outranked, covered+len(g.desired.want.covers.export())
+			returning, covered = returning+g.tracker.outranked, covered+len(g.tracker.want.covers.export())
 		}
 	}
 	require.Positive(t, returning)

@@ -42,7 +42,7 @@ func TestRolloutRecordOutOfRangeIsCorrupt(t *testing.T) {
 	w := rtNew(t, 1, Rollout{Surge: 1})
 	w.settle("start")
 	var f codec.Fields
-	w.d.state.group("w").rollout.fields(&f)
+	w.d.state.group("w").rolloutState.fields(&f)
 	codec.Number(&f, 5, new(uint64(1<<32))) // halted
 	w.store[rolloutKey+"w"] = sealedRecord(rolloutKey+"w", f.Bytes).Value
 	_, err := NewClusterDriver(w.shape, w.config)
