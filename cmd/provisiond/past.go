@@ -95,7 +95,7 @@ func readPast(ctx context.Context, view provisioning.Store, file *config.File) (
 	return p, nil
 }
 
-// hasAgents reports whether a scaler has a registration left to remove; see docs/promises.md.
+// hasAgents reports whether a scaler has a registration left to remove.
 func hasAgents(c *provisioning.Controller, group provisioning.NodeGroupID) bool {
 	return len(c.Memos("agents/"+string(group)+"/")) > 0
 }
