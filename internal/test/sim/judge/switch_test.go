@@ -283,3 +283,9 @@ func (b watchedStopper) ListMachines(ctx context.Context, run provisioning.RunID
 	b.caller.world.takeTurn("list")
 	return b.followingStopper.ListMachines(ctx, run)
 }
+
+// Follow, like a list, has waited until the tenant has read its memos.
+func (b watchedStopper) Follow(ctx context.Context, req provisioning.FollowRequest) error {
+	b.caller.world.takeTurn("follow " + string(req.Lease))
+	return b.followingStopper.Follow(ctx, req)
+}
