@@ -179,9 +179,9 @@ func (t *Term) repeat(ctx context.Context, key provisioning.ExternalKey, endpoin
 		select {
 		case <-time.After(wait):
 		case <-ctx.Done():
-			// The text of ErrStillWorking speaks of jobs, so only what the backend has put before it is kept.
+			// The text of ErrStillWorking speaks of jobs, so only what the backend has added to it is kept.
 			why := fmt.Sprintf("it takes more than %v: %v", callLimit, err)
-			return errors.New(strings.TrimSuffix(why, ": "+provisioning.ErrStillWorking.Error()))
+			return errors.New(strings.Replace(why, ": "+provisioning.ErrStillWorking.Error(), "", 1))
 		}
 	}
 }
