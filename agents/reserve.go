@@ -46,7 +46,7 @@ type intake struct {
 	proven    map[agentSpec]bool
 }
 
-// isAdmitted reports whether the reserve lets a machine enroll. One with a memo may have a registration already.
+// isAdmitted reports whether the reserve lets a machine enroll. A machine with a memo may have a registration already.
 func (t *term) isAdmitted(m *machine) bool {
 	return m.power.state == reserve.Running && (t.config.Reserve == 0 || m.power.admitted || m.memo.Handed || m.memo.stored != enrollment{})
 }

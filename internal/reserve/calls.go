@@ -136,7 +136,8 @@ func leavesNoStopBehind(err error) bool {
 	return errors.Is(err, provisioning.ErrStillWorking) || errors.Is(err, provisioning.ErrNotStarted) || errors.Is(err, provisioning.ErrThrottled)
 }
 
-// mayPass reports whether a start is worth another call. One that arrives late can only start a stopped machine, which R4 finds.
+// mayPass reports whether a start is worth another call. If an earlier call arrives late, it can only start a stopped
+// machine, and an inventory finds that (R4).
 func mayPass(err error) bool {
 	return errors.Is(err, provisioning.ErrThrottled) || !errors.Is(err, provisioning.ErrRejected) && !errors.Is(err, provisioning.ErrLeaseLost)
 }

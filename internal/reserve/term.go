@@ -53,7 +53,7 @@ type machine struct {
 	cancel   context.CancelFunc // ends its last stop or start; nil if this term has made none
 }
 
-// Status is what a tenant has to know about a machine. The zero value is one that has always run.
+// Status is what a tenant has to know about a machine. The zero value stands for a machine that was never stopped.
 type Status struct {
 	State    State
 	Endpoint provisioning.SSHEndpoint // zero unless the machine has been started again

@@ -88,7 +88,7 @@ func (s *slot) asWaking() tally {
 }
 
 // fill gives the running machines that no job needs to the reserve: a new one at once, and a used one after
-// IdleTime. One in the surge tries a new spec, so it is in neither set and its checks go on.
+// IdleTime. A machine in the surge is never stopped, because it tries a new spec and its checks have to go on.
 func (p *planner) fill(sweep bool) {
 	spare := func() int { return p.have.free - p.have.waking - p.wanted() }
 	if p.have.Stopped >= p.demand.Reserve || spare() <= 0 {
@@ -110,7 +110,7 @@ func (p *planner) fill(sweep bool) {
 }
 
 // Reserves reports whether the plan has put the machine of a slot aside for the reserve, or starts it. It must
-// get no job then. One that cannot be stopped yet is put aside anew by each plan, until a job needs it.
+// get no job then. If it cannot be stopped yet, each plan puts it aside anew, until a job needs it.
 func (p *Plan) Reserves(index int) bool { return p.moved[index] != nil }
 
 // makeRoom gives up a machine that cannot be started, if a job needs its place under Max or the spending cap. The
