@@ -191,6 +191,6 @@ func TestEachAlertHasARunbook(t *testing.T) {
 		require.NotNil(t, link, rule)
 		page, err := os.ReadFile("../../" + link[1])
 		require.NoError(t, err)
-		require.Regexp(t, `(?im)^#+ `+strings.ReplaceAll(link[2], "-", "[ -]")+`\??$`, string(page))
+		require.Regexp(t, `(?im)^#+ `+strings.ReplaceAll(link[2], "-", ",?[ -]")+`\??$`, string(page))
 	}
 }
