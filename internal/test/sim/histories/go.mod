@@ -7,7 +7,7 @@ replace github.com/swactor/provisioning => ../../../..
 require (
 	github.com/anishathalye/porcupine v1.3.1
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261226200147-06153a5cbf78
+	github.com/swactor/provisioning v0.0.0-20261226201348-0e5c028201a6
 )
 
 require go.yaml.in/yaml/v3 v3.0.5 // indirect
