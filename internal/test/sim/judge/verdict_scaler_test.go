@@ -66,6 +66,10 @@ func (w *world) judgeScalerLeaving(m *machine) {
 	// The scaler tests a lie of an hour, and believes one if it may have only one machine.
 	troubledFor := w.now - w.system.troubledAt
 	blind := w.suffers(systemDown) || w.suffers(systemThrottles) || lies && w.pool.Max > 1 && troubledFor < time.Hour
+	// An agent that is absent and wanted counts as dismissed once its probe sees no job (S6), and a lie looks the same.
+	if w.namesAgents() && w.scheduler.probes && w.suffers(listsNobody) && m.seemedIdle {
+		return
+	}
 	if blind && troubledFor > 10*time.Minute && w.isWitness(m) && w.fit(m) && !w.due(m) && !m.standIn && !m.group.floats() && !m.wasUnwanted && !m.idleInPause {
 		w.charge(lostToTrouble, "%v works, and is as desired", m)
 	}
@@ -256,7 +260,10 @@ func (w *world) judgeAgentBill(m *machine) {
 	// one by one, so the last stays although it is alone by then.
 	hanging := m.group.count(func(m *machine) bool { return m.hangs && m.health == running })
 	ready := m.group.count(func(m *machine) bool { return m.isBilled() && m.readyAt != 0 && !m.leaving })
-	if m.inOutage = m.inOutage || m.hangs && hanging >= 2 && 2*hanging > ready; hanging >= 2 || m.inOutage {
+	down := hanging + m.group.count(func(m *machine) bool { // the controller counts machines behind a network cut too
+		return !m.hangs && m.health == running && m.readyAt != 0 && !m.leaving && !w.reachable(m)
+	})
+	if m.inOutage = m.inOutage || m.hangs && down >= 2 && 2*down > ready; hanging >= 2 || m.inOutage {
 		stay += w.pool.MaxJobTime
 	}
 	if m.hangsAlone = m.hangsAlone || alone; m.hangsAlone {
