@@ -217,7 +217,10 @@ func (c systemClient) Survey(ctx context.Context) (survey agents.Survey, err err
 			c.verdict.seen["stale survey"]++
 			survey = s.stale
 		}
-		c.after(home.Interval-surveyAge, func() { s.stale, s.staleAt = c.takeSurvey(), c.now })
+		c.after(home.Interval-surveyAge, func() {
+			c.noteReserves() // the scaler will see this queue
+			s.stale, s.staleAt = c.takeSurvey(), c.now
+		})
 		return nil
 	})
 	for _, m := range c.machines {
