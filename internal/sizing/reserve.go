@@ -113,16 +113,33 @@ func (p *planner) fill(sweep bool) {
 // get no job then. If it cannot be stopped yet, each plan puts it aside anew, until a job needs it.
 func (p *Plan) Reserves(index int) bool { return p.moved[index] != nil }
 
+// carriesRollout reports whether a spare machine has to stay because it may be the only node with a new spec. That happens
+// to a stand-in that a full scaler keeps, and cannot stop. If it made room for a machine of the reserve, that machine would
+// get the fallback, and the rollout would begin anew. p.have is the group without the slot.
+func (p *planner) carriesRollout(s *slot) bool {
+	have := &p.have
+	if !p.view.onTrial || p.view.awaitsCanary || have.Stopped == 0 || have.Stopped >= p.demand.Reserve || have.taken < p.config.Max || have.inUse+have.Idle > 0 {
+		return false
+	}
+	for _, other := range p.stopped {
+		if other.rentedAt.After(s.readyAt) { // so it has the new spec too
+			return false
+		}
+	}
+	return true
+}
+
 // makeRoom gives up a machine that cannot be started, if a job needs its place under Max or the spending cap. The
 // new machine can come from another alternative. It takes one at a time, and none while creates are refused
-// too, so a zone that is sold out does not use up the reserve.
+// too, so a zone that is sold out does not use up the reserve. Under the cap, refusals do not show that: the
+// alternative that has machines may be the one for which the money is lacking.
 func (p *planner) makeRoom(added int) {
 	coming, full := p.have.Starting+added, p.have.taken+added >= p.config.Max
 	if p.view.capped {
 		coming -= p.have.unrented + added
 	}
 	blocked := p.demand.Waiting > p.have.free+coming*p.config.Places && (full || p.view.capped)
-	if !blocked || p.view.paused || p.have.refused > 0 || p.have.leavingOff > 0 {
+	if !blocked || p.view.paused || p.have.refused > 0 && !p.view.capped || p.have.leavingOff > 0 {
 		return
 	}
 	if soldOut := p.soldOutSlots(p.now); len(soldOut) > 0 {
