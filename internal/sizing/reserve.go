@@ -113,16 +113,16 @@ func (p *planner) fill(sweep bool) {
 // get no job then. If it cannot be stopped yet, each plan puts it aside anew, until a job needs it.
 func (p *Plan) Reserves(index int) bool { return p.moved[index] != nil }
 
-// carriesRollout reports whether a spare machine has to stay because it may be the only node with a new spec. That happens
+// carriesRollout reports whether a spare machine has to stay because it is the only node with a new spec. That happens
 // to a stand-in that a full scaler keeps, and cannot stop. If it made room for a machine of the reserve, that machine would
 // get the fallback, and the rollout would begin anew. p.have is the group without the slot.
 func (p *planner) carriesRollout(s *slot) bool {
 	have := &p.have
-	if !p.view.onTrial || p.view.awaitsCanary || have.Stopped == 0 || have.Stopped >= p.demand.Reserve || have.taken < p.config.Max || have.inUse+have.Idle > 0 {
+	if !p.view.onTrial || !s.hasNewSpec || have.Stopped == 0 || have.Stopped >= p.demand.Reserve || have.taken < p.config.Max || have.inUse+have.Idle > 0 {
 		return false
 	}
 	for _, other := range p.stopped {
-		if other.rentedAt.After(s.readyAt) { // so it has the new spec too
+		if other.hasNewSpec {
 			return false
 		}
 	}

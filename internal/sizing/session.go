@@ -100,6 +100,7 @@ func (r *Reading) Ends() bool { return r.removed || r.View.Err == provisioning.E
 func (r *Reading) NodeOf(n *provisioning.ManagedNode) Node {
 	node := NodeOf(n)
 	node.power, node.alternative = r.reserve.Status(node.key), n.Record.Alternative
+	node.hasNewSpec = r.Reserve > 0 && r.View.fallback != nil && r.View.differsFromFallback(&n.Record.Spec)
 	return node
 }
 
