@@ -22,8 +22,8 @@
 //
 //   - A machine that is enrolling, starting or idle counts as supply. An idle one goes after IdleTime if
 //     no job needs it, and a busy one stays.
-//   - One that is stopped belongs to the reserve. It was never enrolled.
-//   - One that is held by an administrator, or offline for less than OfflineTime, stays and counts
+//   - A stopped machine belongs to the reserve. It was never enrolled.
+//   - A machine whose agent is held by an administrator, or offline for less than OfflineTime, stays and counts
 //     towards Max. It is no supply, so waiting jobs get other machines.
 //   - An idle machine that the waiting jobs cannot use goes after IdleTime. A waiting job gets one other
 //     machine, and no third, so a job that fits nowhere costs two machines.

@@ -97,7 +97,7 @@ groups:
 	_, both := s.awaitWork(1, 2)
 	assert.Subset(t, both, first, "a reload keeps a stopped machine")
 
-	// The group is full, so the second warm machine can only be one that is started.
+	// The group is full, so it can get a second warm machine only by starting a stopped machine.
 	s.edit("warm: 1", "warm: 2")
 	s.run("reload")
 	idle, left := s.awaitWork(2, 1)

@@ -109,8 +109,8 @@ func (p *planner) fill(sweep bool) {
 	}
 }
 
-// Reserves reports whether the plan has put the machine of a slot aside for the reserve, or starts it. It must
-// get no job then. If it cannot be stopped yet, each plan puts it aside anew, until a job needs it.
+// Reserves reports whether the plan has put the machine of a slot aside for the reserve, or starts it. A scaler
+// must not enroll it then. If it cannot be stopped yet, each plan puts it aside anew, until a job needs it.
 func (p *Plan) Reserves(index int) bool { return p.moved[index] != nil }
 
 // carriesRollout reports whether a spare machine has to stay because it is the only node with a new spec. That happens
