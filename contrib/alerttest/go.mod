@@ -11,8 +11,8 @@ require (
 	github.com/prometheus/common v0.74.0
 	github.com/prometheus/prometheus v0.316.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261226212126-8077b1f08559
-	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20261226212126-8077b1f08559
+	github.com/swactor/provisioning v0.0.0-20261226213624-c4379706b277
+	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20261226213624-c4379706b277
 )
 
 require (
