@@ -1,6 +1,7 @@
 package status
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -24,6 +25,7 @@ func TestPools(t *testing.T) {
 		}
 		time.Sleep(7 * time.Second)
 		go c.Run(t.Context())
+		defer c.Close(context.Background())
 		time.Sleep(time.Minute)
 
 		body, _, err := newHandler(c, 0).read()

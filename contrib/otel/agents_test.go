@@ -30,6 +30,7 @@ func TestObserveAgents(t *testing.T) {
 		c, err := provisioning.NewController(scaler.Configure(provisioning.ControllerConfig{Backend: fakebackend.New(fakebackend.Config{})}))
 		require.NoError(t, err)
 		go c.Run(t.Context())
+		defer c.Close(context.Background())
 		synctest.Wait()
 
 		var collected metricdata.ResourceMetrics

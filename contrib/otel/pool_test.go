@@ -1,6 +1,7 @@
 package otelprovisioning
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -46,6 +47,7 @@ func TestObservePool(t *testing.T) {
 		}
 		time.Sleep(7 * time.Second)
 		go c.Run(t.Context())
+		defer c.Close(context.Background())
 		time.Sleep(time.Minute)
 
 		require.Equal(t, map[string]float64{"jobs:waiting": 2, "jobs:running": 1, "machines:busy": 1, "machines:idle": 0, "machines:starting": 0,
@@ -62,6 +64,7 @@ func TestObservePoolCountsStoppedMachines(t *testing.T) {
 			Shape:   provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{GroupID: "w"}}}}))
 		require.NoError(t, err)
 		go c.Run(t.Context())
+		defer c.Close(context.Background())
 		time.Sleep(time.Hour)
 
 		require.Subset(t, valuesOfPool(t, jobs), map[string]float64{"machines:stopped": 2, "machines:idle": 1, "error:": 0})

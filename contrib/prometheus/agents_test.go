@@ -40,6 +40,7 @@ func TestAgentsCollectorBesideThatOfAPool(t *testing.T) {
 			Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{GroupID: "w"}}}}))
 		require.NoError(t, err)
 		go c.Run(t.Context())
+		defer c.Close(context.Background())
 		time.Sleep(time.Minute)
 
 		registry, page := prometheus.NewPedanticRegistry(), httptest.NewRecorder()

@@ -2,6 +2,7 @@ package promprovisioning
 
 import (
 	"cmp"
+	"context"
 	"net/http/httptest"
 	"os"
 	"regexp"
@@ -31,6 +32,7 @@ func TestPoolCollector(t *testing.T) {
 		}
 		time.Sleep(7 * time.Second)
 		go c.Run(t.Context())
+		defer c.Close(context.Background())
 		time.Sleep(time.Minute)
 
 		registry, page := prometheus.NewPedanticRegistry(), httptest.NewRecorder()
@@ -55,6 +57,7 @@ func TestAStoppedMachineIsCountedAndFiresNoAlert(t *testing.T) {
 				Health: provisioning.Health{ToleranceSeconds: 600}}}}}))
 		require.NoError(t, err)
 		go c.Run(t.Context())
+		defer c.Close(context.Background())
 		time.Sleep(3 * time.Hour)
 
 		registry, page := prometheus.NewPedanticRegistry(), httptest.NewRecorder()

@@ -42,6 +42,7 @@ func TestReasonForNoEndpointIsShown(t *testing.T) {
 		})
 		require.NoError(t, err)
 		go c.Run(t.Context())
+		defer c.Close(context.Background())
 		time.Sleep(time.Minute)
 		for range 15 { // during probes and between them
 			why, _ := c.Explain("w-0")
