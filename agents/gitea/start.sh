@@ -3,7 +3,7 @@
 # credentials, so the shell only copies them. Boot removes the comment lines.
 set -e
 
-# phonehome starts its command below /run, which is too small for a job.
+# Jobs get a directory of their own, apart from the files that phonehome keeps in the working directory.
 dir=${GITEA_RUNNER_DIR:-$HOME}/$AGENT_NAME
 mkdir -p "$dir"
 cd "$dir"

@@ -7,7 +7,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"io/fs"
-	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -25,10 +24,11 @@ type access struct {
 }
 
 // openAccess draws what is missing in dir. It draws no identity if machines are billed, which could not report to it.
-func openAccess(file *config.File, dir string, billed bool) (*access, error) {
+// The service's own certificate also covers oldHosts.
+func openAccess(file *config.File, dir string, billed bool, oldHosts ...string) (*access, error) {
 	a := &access{}
 	var err error
-	if a.home, a.tls, err = phonehome.OpenIdentity(dir, file.Home.URL, billed); err != nil {
+	if a.home, a.tls, err = phonehome.OpenIdentity(dir, file.Home.URL, billed, oldHosts...); err != nil {
 		return nil, err
 	}
 	a.home.Interval, a.home.BootLogs = file.Home.Interval, file.ShowBootLog
@@ -61,11 +61,7 @@ func readCertificate(file *config.File) (*tls.Config, error) {
 	if err != nil {
 		return nil, file.Errorf("home.certFile", "%w; it needs the certificates in PEM, and keyFile their key", err)
 	}
-	address, err := url.Parse(file.Home.URL)
-	if err == nil {
-		err = pair.Leaf.VerifyHostname(address.Hostname())
-	}
-	if err != nil {
+	if err := pair.Leaf.VerifyHostname(file.Home.Host); err != nil {
 		return nil, file.Errorf("home.certFile", "%w; machines would refuse it, so use one for the host of home.url", err)
 	}
 	return &tls.Config{Certificates: []tls.Certificate{pair}}, nil

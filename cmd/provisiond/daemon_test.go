@@ -5,6 +5,8 @@ package main
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -423,4 +425,35 @@ func TestTheNextTrialGivesBackWhatAKilledOneHasLeft(t *testing.T) {
 	s.write(twoWorkers)
 	assert.Regexp(t, `(?s)An earlier trial was interrupted.*its command runs`, s.run("check", "-rent", "worker"))
 	assert.Empty(t, s.machines())
+}
+
+// The second start finds the new file as the last one in the store, so it needs the one before it too.
+func TestMachinesStillReportAfterTheHostHasChanged(t *testing.T) {
+	s := newSite(t)
+	s.write(twoWorkers)
+	s.start()
+	s.awaitMachines(2)
+	before := s.machines()
+	identity, err := os.ReadFile(filepath.Join(s.dir, "provisiond.state/identity.pem"))
+	require.NoError(t, err)
+	roots := x509.NewCertPool()
+	require.True(t, roots.AppendCertsFromPEM(identity))
+	oldHost, _, err := net.SplitHostPort(s.home)
+	require.NoError(t, err)
+	moved, err := net.Listen("tcp", "127.0.0.1:0") // no machine is rented, so none reports here
+	require.NoError(t, err)
+	defer moved.Close()
+
+	s.edit(fmt.Sprintf(`url: "https://%s"`, s.home), fmt.Sprintf(`url: "https://%s", listen: %q`, moved.Addr(), s.home))
+	for range 2 {
+		s.kill()
+		s.start()
+		s.run("reload") // it returns once the file is stored
+		for _, host := range []string{oldHost, "127.0.0.1"} {
+			conn, err := tls.Dial("tcp", s.home, &tls.Config{RootCAs: roots, ServerName: host})
+			require.NoError(t, err, host)
+			conn.Close()
+		}
+	}
+	assert.Equal(t, before, s.machines())
 }

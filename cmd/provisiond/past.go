@@ -124,6 +124,7 @@ func unpack(packed []byte, path string) (*config.File, error) {
 type carried struct {
 	groups    []*config.Group // that have a job system, and are not in the present file
 	providers []*config.Provider
+	hosts     []string                          // of earlier addresses of the service, to which machines may still report
 	files     map[string]bool                   // the keys of the memos that describe them
 	reserved  map[provisioning.NodeGroupID]bool // groups that may have stopped machines, whatever the present file says
 }
@@ -135,6 +136,10 @@ func (p *past) carryOver(file *config.File) (carried, error) {
 	var faults []error
 	seenGroups, seenProviders := make(map[provisioning.NodeGroupID]bool), make(map[provisioning.ProviderKind]bool)
 	for _, earlier := range p.files {
+		// The store does not say which machine has which address, so a host is kept until none is billed.
+		if host := earlier.Home.Host; p.billed > 0 && host != file.Home.Host && !slices.Contains(c.hosts, host) {
+			c.hosts, c.files[earlier.key] = append(c.hosts, host), true
+		}
 		for _, was := range earlier.Groups {
 			id := was.Spec.GroupID
 			if seenGroups[id] {

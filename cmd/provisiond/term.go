@@ -54,15 +54,15 @@ func (s *daemon) prepare(ctx context.Context, file *config.File, view provisioni
 	if s.force { // no machine has to report any more
 		p.billed = 0
 	}
-	a, err := openAccess(file, s.identityDir, p.billed > 0)
+	old, refusal := p.carryOver(file)
+	a, err := openAccess(file, s.identityDir, p.billed > 0, old.hosts...)
 	if errors.Is(err, phonehome.ErrIdentityLost) {
 		return nil, fmt.Errorf("%w; without a copy, \"provisiond teardown -force\" destroys the machines", err)
 	} else if err != nil {
 		return nil, err
 	}
-	c := &candidate{past: p}
-	c.carried, err = p.carryOver(file)
-	if err := errors.Join(err, p.checkIdentity(file, a.home.Secret)); err != nil {
+	c := &candidate{past: p, carried: old}
+	if err := errors.Join(refusal, p.checkIdentity(file, a.home.Secret)); err != nil {
 		return nil, err
 	}
 	if err = s.wire(ctx, c, file, a, view); err != nil && len(c.carried.reserved) > 0 {

@@ -23,6 +23,7 @@ const (
 // Home is where machines reach the service.
 type Home struct {
 	URL       string // without a final slash; it may have a path
+	Host      string // of URL, without the port
 	Listen    string
 	TLS       TLSMode
 	Cert, Key Secret        // in PEM, for TLSFiles
@@ -85,7 +86,7 @@ func (r *reader) home(keys homeKeys) Home {
 	r.checkListen("home.listen", keys.Listen)
 	if u != nil {
 		r.checkHomeURL(u, h.TLS)
-		h.Listen = cmp.Or(h.Listen, listenFor(u))
+		h.Host, h.Listen = u.Hostname(), cmp.Or(h.Listen, listenFor(u))
 	}
 	return h
 }
