@@ -94,6 +94,7 @@ providers-test:
 	@command -v moto_server >/dev/null || { echo "moto_server is missing: run micromamba create -p DIR -c conda-forge moto=5.1.22, and add DIR/bin to the PATH"; exit 1; }
 	@printf '%s\n' $(PROVIDERS) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test -tags nova,moto -parallel 8 -timeout $(if $(SHORT),30m,2h) $(SHORT) ./...'
 	cd internal/test/e2e/clouds && $(GO) test -tags hcloud -parallel 8 $(SHORT) ./hetzner/hcloud
+	cd cmd/provisiond && $(GO) test -tags all -run 'Large|GCE|OpenStack' ./internal/config # their SDKs are compiled by now
 
 # Test on Debian with cloud-init, systemd and OpenSSH (needs root, git history and internal/test/e2e/guest/packages).
 .PHONY: guest-test

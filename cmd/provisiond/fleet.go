@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"maps"
 	"net/http"
@@ -31,6 +32,7 @@ type fleet struct {
 	backends provisioning.ByProvider
 	canStop  map[provisioning.ProviderKind]bool // for each provider that is open
 	servers  map[string]*config.Server          // the CI servers, by their Place
+	clients  []io.Closer                        // the providers that keep a connection
 	scaled   []scaledGroup
 	handler  http.Handler // for machines and webhooks
 }
@@ -96,6 +98,9 @@ func (f *fleet) addProvider(ctx context.Context, p *config.Provider) error {
 	provider, err := p.Open(ctx, config.Site{Dir: filepath.Join(f.file.State, machinesName, string(p.Name)), Script: home.Script})
 	if err != nil {
 		return err
+	}
+	if client, is := provider.(io.Closer); is {
+		f.clients = append(f.clients, client)
 	}
 	backend, err := phonehome.New(provider, home)
 	if err != nil {
@@ -223,7 +228,11 @@ func (f *fleet) scalers() (all []*agents.Scaler) {
 
 // controllerConfig leaves the stored shape in force, so that a start can store its file before it applies it.
 func (f *fleet) controllerConfig(store provisioning.Store) provisioning.ControllerConfig {
-	c := provisioning.ControllerConfig{Backend: f.backends, Store: store, Shape: provisioning.ClusterShape{RunID: f.file.Run}}
+	c := provisioning.ControllerConfig{Backend: f.backends, Store: store, Shape: provisioning.ClusterShape{RunID: f.file.Run},
+		GroupRetry: make(map[provisioning.NodeGroupID]provisioning.RetryPolicy)}
+	for _, g := range f.file.Groups {
+		c.GroupRetry[g.Spec.GroupID] = f.file.RetryPolicy(g)
+	}
 	for _, g := range f.scaled {
 		c = g.scaler.Configure(c)
 	}
@@ -260,5 +269,10 @@ func (f *fleet) followHours(now time.Time) error {
 func (f *fleet) close() {
 	for _, server := range f.servers {
 		server.Close()
+	}
+	for _, client := range f.clients {
+		if err := client.Close(); err != nil {
+			slog.Warn("cannot close the connection to a provider", "error", err)
+		}
 	}
 }

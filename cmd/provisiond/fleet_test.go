@@ -29,7 +29,7 @@ func giteaFiles(t *testing.T) func(edits ...string) *config.File {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "token"), []byte("secret"), 0o600))
 	return func(edits ...string) *config.File {
 		file, err := config.Parse([]byte(strings.NewReplacer(edits...).Replace(`run: lab
-home: {url: "https://127.0.0.1:8443/home"}
+home: {url: "https://fleet.invalid:8443/home"}
 providers: {here: {local: {}}}
 systems: {git: {gitea: {url: "`+server.URL+`", scope: acme, tokenFile: token, webhookSecretFile: token}}}
 groups:
@@ -122,4 +122,13 @@ func TestCheckRefusesAReserveWhoseMachinesCannotStop(t *testing.T) {
 			assert.ErrorContains(t, err, "use jobs.warm instead of jobs.reserve", name)
 		}
 	}
+}
+
+func TestAGroupGetsTheTimeThatItsProviderNeeds(t *testing.T) {
+	file := giteaFiles(t)("here: {local: {}}", `here: {local: {}}, gpus: {vastai: {tokenFile: token, url: "http://127.0.0.1:0"}}`,
+		"  old: {jobs", "  near: {provider: here, count: 1, command: [a]}\n  old: {provider: gpus, jobs")
+	retry := openFleet(t, file, carried{}).controllerConfig(nil).GroupRetry
+	assert.Equal(t, time.Hour, retry["old"].EndpointTimeout)
+	assert.Greater(t, retry["old"].DrainTimeout, 24*time.Hour, "the scaler's own setting")
+	assert.Zero(t, retry["near"].EndpointTimeout)
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -103,4 +104,16 @@ func TestCommandLines(t *testing.T) {
 			assert.Equal(t, "/f", in.path, line)
 		}
 	}
+}
+
+// The service reloads to drop what is done. An earlier host is never done, so it would reload each minute.
+func TestAnEarlierHostCausesNoReload(t *testing.T) {
+	p := &past{files: []storedFile{{parse(t), filePrefix + "1"}}, billed: 1}
+	file := parse(t, "10.0.0.5", "10.0.0.6")
+	old, err := p.carryOver(file)
+	require.NoError(t, err)
+	require.Equal(t, []string{"10.0.0.5"}, old.hosts)
+	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: noBackend{}})
+	require.NoError(t, err)
+	assert.False(t, (&term{fleet: &fleet{file: file}, Controller: c, carried: old}).isDoneWithPast(time.Now()))
 }

@@ -79,7 +79,7 @@ func (s *daemon) prepare(ctx context.Context, file *config.File, view provisioni
 
 // wire gives a candidate its fleet and its plan. After an error, that fleet is closed.
 func (s *daemon) wire(ctx context.Context, c *candidate, file *config.File, a *access, view provisioning.Store) (err error) {
-	if c.fleet, err = newFleet(context.WithoutCancel(ctx), file, a, c.carried, s.adjust); err != nil { // a client may keep its context
+	if c.fleet, err = newFleet(ctx, file, a, c.carried, s.adjust); err != nil {
 		return err
 	}
 	settings := c.controllerConfig(view)
@@ -217,10 +217,10 @@ func (s *daemon) end(t *term) error {
 	return err
 }
 
-// isDoneWithPast reports whether all that was carried over from earlier files is gone. A scaler gets a minute
-// in any case, in which it tells its job system that no machine will come.
+// isDoneWithPast reports whether the groups and providers that were carried over from earlier files are gone. A scaler
+// gets a minute in any case, in which it tells its job system that no machine will come.
 func (t *term) isDoneWithPast(now time.Time) bool {
-	if len(t.carried.files) == 0 || now.Sub(t.startedAt) < time.Minute {
+	if len(t.carried.groups)+len(t.carried.providers) == 0 || now.Sub(t.startedAt) < time.Minute {
 		return false
 	}
 	for _, slot := range t.Billed() {

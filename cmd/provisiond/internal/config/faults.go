@@ -64,7 +64,8 @@ func (f *File) Errorf(key, format string, args ...any) error {
 }
 
 // providerFields has the fields of the library that providers name in their remedies, and their keys in the file.
-var providerFields = strings.NewReplacer("Config.Reads", "reads", "Warm instead of Reserve", "jobs.warm instead of jobs.reserve")
+var providerFields = strings.NewReplacer("Config.Reads", "reads", "Warm instead of Reserve", "jobs.warm instead of jobs.reserve",
+	"UserData that is no script", "user data other than a shell script", "phonehome with scripts only", "a shell script")
 
 // Locate gives lines to the faults of a [provisioning.ShapeError], such as those that a controller gets
 // from its providers. It returns any other error as it is.

@@ -7,11 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/providers"
 )
 
 // Group is one kind of machine, with a fixed count or with jobs.
@@ -119,11 +121,29 @@ func (r *reader) place(f *File, g *Group, named string) {
 	if needsOwn || named != "" {
 		g.Spec.Provider = provisioning.ProviderKind(r.refer(g.Key+".provider", named, "providers"))
 	}
-	for _, name := range g.Providers() {
-		if p := f.Providers[name]; p != nil {
-			p.groups = append(p.groups, g)
+	if len(alternatives) > 0 && g.Spec.Shape.Interruptible { // the group would rent on demand, at the price of spot
+		r.fault(g.Key+".shape.interruptible", "is not inherited by alternatives; move it into the shape of each spot alternative")
+	}
+	names := g.Providers()
+	for _, name := range slices.Sorted(maps.Keys(f.Providers)) {
+		p := f.Providers[name]
+		if !slices.Contains(names, name) {
+			p.others = append(p.others, g)
+			continue
+		}
+		p.groups = append(p.groups, g)
+		if len(p.groups) == 1 && isLoopback(f.Home.Host) && providers.IsRemote(p.settings) {
+			r.fault("home.url", "is on loopback, where the machines of the provider %s would find only themselves; write an address at which they reach this host", name)
 		}
 	}
+}
+
+// RetryPolicy returns the timeouts that the providers of a group need. Its other fields are zero.
+func (f *File) RetryPolicy(g *Group) (policy provisioning.RetryPolicy) {
+	for _, name := range g.Providers() {
+		providers.AllowTime(f.Providers[name].settings, &policy)
+	}
+	return policy
 }
 
 func (r *reader) checkCommand(key string, command []string) {
@@ -138,17 +158,41 @@ func (r *reader) checkCommand(key string, command []string) {
 
 var variablePattern = regexp.MustCompile(`^[A-Za-z_]\w*$`)
 
+// enrolled has the variables that the service gives each agent of a job system, besides AGENT_NAME.
+var enrolled = map[SystemKind][]string{
+	Gitea:  {"GITEA_INSTANCE_URL", "GITEA_RUNNER_JSON", "GITEA_RUNNER_TOKEN", "GITEA_RUNNER_UUID"},
+	GitHub: {"ACTIONS_RUNNER_INPUT_JITCONFIG"},
+}
+
+func (g *Group) isSetByService(variable string) bool {
+	return g.Jobs != nil && g.Jobs.System != nil && (variable == "AGENT_NAME" || slices.Contains(enrolled[g.Jobs.System.Kind], variable))
+}
+
+// looksSecret makes an exception for a proxy. A machine needs that for its first report, so its password
+// can travel only in the user data.
+func looksSecret(variable, value string) bool {
+	if address, err := url.Parse(value); err == nil && !strings.HasSuffix(strings.ToLower(variable), "_proxy") {
+		if _, hasPassword := address.User.Password(); hasPassword {
+			return true
+		}
+	}
+	return secretVariable.MatchString(variable)
+}
+
 // variables reads env and secretFiles.
 func (r *reader) variables(g *Group, keys groupKeys) {
 	const badName = "is not the name of a variable; write NAME: VALUE, with letters, digits and underscores in the name"
+	const taken = "is set by the service; remove it, or choose another name"
 	for _, name := range r.doc.Keys(g.Key + ".env") {
 		switch key := join(g.Key+".env", name); {
 		case !variablePattern.MatchString(name):
 			r.fault(g.Key+".env", "has a key that %s", badName) // without the key, which may be NAME=SECRET
 			continue
-		case secretVariable.MatchString(name) && g.Jobs == nil:
+		case g.isSetByService(name):
+			r.fault(key, taken)
+		case looksSecret(name, keys.Env[name]) && g.Jobs == nil:
 			r.fault(key, "looks like a secret, and env is kept in the store and the user data; let the command fetch it instead")
-		case secretVariable.MatchString(name):
+		case looksSecret(name, keys.Env[name]):
 			r.fault(key, "looks like a secret, and env is kept in the store and the user data; name its file in secretFiles")
 		}
 		g.Spec.Boot.Env[name] = keys.Env[name]
@@ -163,8 +207,8 @@ func (r *reader) variables(g *Group, keys groupKeys) {
 		if _, twice := keys.Env[name]; twice {
 			r.fault(key, "is also in env; remove one of them")
 		}
-		if name == "AGENT_NAME" {
-			r.fault(key, "is set by the service; choose another name")
+		if g.isSetByService(name) {
+			r.fault(key, taken)
 		}
 		g.Secrets[name] = r.secret(key, keys.SecretFiles[name])
 	}

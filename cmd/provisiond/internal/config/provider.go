@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/providers"
@@ -31,6 +32,7 @@ type Provider struct {
 	secrets  map[string]Secret // by their keys within the settings
 	userData userData
 	groups   []*Group // those that may rent from it
+	others   []*Group // the rest, which may have rented from it under an earlier file
 }
 
 type providerKeys struct {
@@ -78,28 +80,27 @@ func (c settingsChecker) URL(key, value string, schemes ...string) {
 }
 
 // Open reads the provider's secrets, its user data and that of its groups, and returns the provider.
-// It rents nothing. The error has the line.
+// It rents nothing, and ctx limits only a login. The error has the line.
 func (p *Provider) Open(ctx context.Context, site Site) (phonehome.Provider, error) {
 	in, err := p.inputs()
 	if err != nil {
 		return nil, err
 	}
 	in.Site = site
+	for _, g := range p.groups {
+		if err := providers.CheckSize(p.settings, in, g.Spec); err != nil {
+			key := g.userData.key
+			if g.userData.name == "" {
+				key = p.userData.key
+			}
+			return nil, p.source.errorf(key, "is too long for the provider %s: %w", p.Name, err)
+		}
+	}
 	provider, err := providers.Open(ctx, p.settings, in)
 	if err != nil {
 		return nil, p.source.errorf(p.Key, "%w", err)
 	}
 	return provider, nil
-}
-
-// Digest changes if Open would return another provider: with the settings, and with the contents of
-// the secrets and the user data. Do not show or store it, because it follows from the secrets.
-func (p *Provider) Digest() (Digest, error) {
-	in, err := p.inputs()
-	if err != nil {
-		return Digest{}, err
-	}
-	return digestOf(p.Kind, p.settings, in.Secrets, in.UserData, in.GroupData)
 }
 
 func (p *Provider) inputs() (providers.Inputs, error) {
@@ -115,6 +116,13 @@ func (p *Provider) inputs() (providers.Inputs, error) {
 	in.UserData = keep(p.readUserData(p.userData, false))
 	for _, g := range p.groups {
 		if text := keep(p.readUserData(g.userData, true)); text != "" {
+			in.GroupData[g.Spec.GroupID] = text
+		}
+	}
+	// A halted rollout goes back to the provider that a group has left. The providers that the group has now
+	// report the mistakes of its file, and what only this one cannot run is no mistake.
+	for _, g := range p.others {
+		if text, err := p.readUserData(g.userData, true); err == nil && text != "" {
 			in.GroupData[g.Spec.GroupID] = text
 		}
 	}
@@ -143,6 +151,9 @@ func (p *Provider) readUserData(file userData, ofGroup bool) (string, error) {
 	}
 	if len(content) > MaxSize {
 		return "", p.source.errorf(file.key, "the file has more than 1 MiB; put large things into the image")
+	}
+	if !utf8.Valid(content) { // some providers take it as a string of JSON
+		return "", p.source.errorf(file.key, "is not text in UTF-8; unpack the file, or convert it")
 	}
 	// A machine cannot run a script whose first line ends as on Windows.
 	text := strings.TrimLeft(string(content), "\ufeff \t\r\n")

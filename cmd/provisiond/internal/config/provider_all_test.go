@@ -11,16 +11,21 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/providers"
 	"github.com/swactor/provisioning/phonehome"
 )
+
+func fakeGoogle(t *testing.T, dir string) {
+	t.Setenv("GOOGLE_APPLICATION_CREDENTIALS", write(t, dir, "google.json", `{"type": "authorized_user", "client_id": "a", "client_secret": "b", "refresh_token": "c"}`))
+	t.Setenv("GCE_METADATA_HOST", "127.0.0.1:0")
+}
 
 // These providers take the settings, and make no call until they are used. The credentials are fake,
 // so that no SDK looks for others.
 func TestLargeProvidersOpen(t *testing.T) {
 	dir := t.TempDir()
-	t.Setenv("GOOGLE_APPLICATION_CREDENTIALS", write(t, dir, "google.json", `{"type": "authorized_user", "client_id": "a", "client_secret": "b", "refresh_token": "c"}`))
-	t.Setenv("GCE_METADATA_HOST", "127.0.0.1:0")
+	fakeGoogle(t, dir)
 	t.Setenv("AZURE_TOKEN_CREDENTIALS", "EnvironmentCredential")
 	for _, name := range []string{"AZURE_TENANT_ID", "AZURE_CLIENT_ID", "AZURE_CLIENT_SECRET"} {
 		t.Setenv(name, "fake")
@@ -68,4 +73,43 @@ func TestOpenStack(t *testing.T) {
 	require.JSONEq(t, `[{"uuid": "net"}]`, string(c.Networks))
 	require.JSONEq(t, `[{"name": "fleet"}]`, string(c.SecurityGroups))
 	requireUserData(t, decoded(t, c.UserData))
+}
+
+func TestGCERefusesWhatAnImageWithoutCloudInitCannotDo(t *testing.T) {
+	dir := t.TempDir()
+	fakeGoogle(t, dir)
+	write(t, dir, "script", "#!/bin/sh\n")
+	write(t, dir, "python", "#!/usr/bin/env python3\n")
+	write(t, dir, "config", "#cloud-config\n")
+	const debian, ubuntu = "projects/debian-cloud/global/images/family/debian-12", "projects/ubuntu-os-cloud/global/images/family/ubuntu-2204-lts"
+	for _, c := range []struct {
+		settings, all, group, image string
+		refusal                     string
+	}{
+		{"", "script", "script", debian, ""},
+		{"", "config", "config", ubuntu, ""},
+		{"", "config", "script", debian, "groups.g.shape.image: has no cloud-init, which user data other than a shell script needs: use Ubuntu, or a shell script"},
+		{"", "script", "config", debian, "has no cloud-init"},
+		{"", "script", "python", debian, "has no cloud-init"},
+		{", noCloudInit: true", "script", "config", ubuntu, "groups.g.userDataFile: must be a shell script"},
+		{", subnet: regions/europe-west1/subnetworks/a", "script", "config", ubuntu, "groups.g.shape.zone: must be in the region of the subnetwork"},
+	} {
+		f, err := Read(write(t, dir, "p.yaml", fmt.Sprintf("run: a\nhome: {url: \"https://10.0.0.5\"}\nproviders: {p: {gce: {project: p%s}, userDataFile: %s}}\n"+
+			"groups: {g: {count: 1, command: [a], userDataFile: %s, shape: {image: %s, instanceType: e2-small, zone: us-central1-a}}}", c.settings, c.all, c.group, c.image)))
+		require.NoError(t, err, c)
+		opened, err := f.Providers["p"].Open(t.Context(), shortScript)
+		if err == nil {
+			group := f.Groups[0].Spec
+			require.Equal(t, c.image == debian, len(opened.(phonehome.Switcher).ValidateSwitch(group)) > 0, "a reserve is refused: %v", c)
+			if faults := opened.(provisioning.GroupValidator).ValidateGroup(group); len(faults) > 0 {
+				faults[0].Group = group.GroupID // as the controller does
+				err = f.Locate(&provisioning.ShapeError{Faults: faults})
+			}
+		}
+		if c.refusal == "" {
+			require.NoError(t, err, c)
+		} else {
+			require.ErrorContains(t, err, c.refusal, c)
+		}
+	}
 }

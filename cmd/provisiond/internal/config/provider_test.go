@@ -107,6 +107,7 @@ func requireUserData(t *testing.T, data string) {
 	for _, want := range []string{"for-all", "for-group", "of-site"} {
 		require.Equal(t, 1, strings.Count(data, want), "%s in %s", want, data)
 	}
+	require.Regexp(t, `(?s)for-all.*for-group.*of-site`, data, "the order is the same with each provider")
 }
 
 func decoded(t *testing.T, text string) string {
@@ -210,12 +211,4 @@ groups: {g: {count: 1, command: [a], userDataFile: data}}`))
 	write(t, dir, "data", "packages: [curl]\n")
 	_, err = p.Open(t.Context(), Site{})
 	require.Regexp(t, `p.yaml:3: providers.p.hetzner.tokenFile: no such file.*\n.*p.yaml:4: groups.g.userDataFile: .*begin it with #cloud-config`, err)
-
-	seen := make(map[Digest]bool)
-	for _, contents := range [][2]string{{"a", "curl"}, {"a", "curl"}, {"b", "curl"}, {"a", "git"}} {
-		write(t, dir, "token", contents[0])
-		write(t, dir, "data", "#cloud-config\npackages: ["+contents[1]+"]\n")
-		seen[digest(t, p)] = true
-	}
-	require.Len(t, seen, 3)
 }

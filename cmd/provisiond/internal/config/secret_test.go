@@ -81,17 +81,5 @@ func TestOpenSystems(t *testing.T) {
 		server.Webhook.ServeHTTP(answer, httptest.NewRequest(http.MethodPost, "/", strings.NewReader("{}")))
 		require.Contains(t, []int{http.StatusUnauthorized, http.StatusForbidden}, answer.Code, "an event without a signature")
 		server.Close()
-
-		first := digest(t, read(""))
-		require.Equal(t, first, digest(t, read("")))
-		write(t, dir, "token", "second\n")
-		require.NotEqual(t, first, digest(t, read("")))
 	}
-}
-
-func digest(t *testing.T, part interface{ Digest() (Digest, error) }) Digest {
-	t.Helper()
-	d, err := part.Digest()
-	require.NoError(t, err)
-	return d
 }

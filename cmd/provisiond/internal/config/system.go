@@ -190,15 +190,6 @@ func (s *System) Open(log *slog.Logger) (*Server, error) {
 	return server, nil
 }
 
-// Digest is like [Provider.Digest]. It leaves out the Groups, which a router can change while it runs.
-func (s *System) Digest() (Digest, error) {
-	c, err := s.credentials()
-	if err != nil {
-		return Digest{}, err
-	}
-	return digestOf(s.keys, c.token, c.appKey, c.webhookSecret)
-}
-
 func (s *System) credentials() (c credentials, err error) {
 	var faults [3]error
 	c.token, faults[0] = s.token.Read()

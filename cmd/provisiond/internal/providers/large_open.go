@@ -5,6 +5,7 @@
 package providers
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"net/url"
@@ -20,6 +21,7 @@ import (
 	"github.com/vmware/govmomi/vim25/types"
 	"google.golang.org/api/compute/v1"
 
+	"github.com/swactor/provisioning"
 	azureprovisioning "github.com/swactor/provisioning/contrib/azure"
 	gceprovisioning "github.com/swactor/provisioning/contrib/gce"
 	libvirtprovisioning "github.com/swactor/provisioning/contrib/libvirt"
@@ -38,9 +40,9 @@ func (s *Azure) open(_ context.Context, in Inputs) (phonehome.Provider, error) {
 		Subnet: s.Subnet, SecurityGroup: s.SecurityGroup, NoPublicAddress: s.NoPublicAddress,
 		TrustedLaunch: s.TrustedLaunch, DiskType: s.DiskType, Identities: s.Identities, SSHKey: s.SSHKey,
 		BootDiagnostics: true, // nothing else shows why a VM does not report
-		UserData:        in.UserData, Script: in.Script,
+		UserData:        in.UserData, Script: in.scriptAfter(""),
 		VM: func(req request, vm *armcompute.VirtualMachine) {
-			if text := in.GroupData[req.Spec.GroupID]; text != "" {
+			if text := in.forCloudInit(req.Spec.GroupID); text != "" {
 				vm.Properties.OSProfile.CustomData = new(base64.StdEncoding.EncodeToString([]byte(text)))
 			}
 		},
@@ -52,17 +54,45 @@ func (s *GCE) open(ctx context.Context, in Inputs) (phonehome.Provider, error) {
 	if err != nil {
 		return nil, err
 	}
-	return gceprovisioning.New(gceprovisioning.Config{
+	config := gceprovisioning.Config{
 		Service: service, Project: s.Project, Subnetwork: s.Subnet, NoPublicAddress: s.NoPublicAddress, Tags: s.Tags,
 		ServiceAccount: s.ServiceAccount, DiskType: s.DiskType, NoCloudInit: s.NoCloudInit,
-		// A script goes with ours, so that it also runs on Google's images without cloud-init.
 		UserData: in.UserData, Script: in.scriptAfter(""),
-		Instance: func(req request, instance *compute.Instance) {
-			if text := in.GroupData[req.Spec.GroupID]; text != "" && !shebang.MatchString(text) {
-				instance.Metadata = &compute.Metadata{Items: []*compute.MetadataItems{{Key: "user-data", Value: &text}}}
-			}
-		},
-	})
+	}
+	hooked, demanding := config, config
+	hooked.Instance = func(req request, instance *compute.Instance) {
+		if text := in.forCloudInit(req.Spec.GroupID); text != "" {
+			instance.Metadata = &compute.Metadata{Items: []*compute.MetadataItems{{Key: "user-data", Value: &text}}}
+		}
+	}
+	demanding.UserData, demanding.NoCloudInit = "#cloud-config\n", false
+	p := &checkedGCE{in: in}
+	var faults [3]error
+	p.Provider, faults[0] = gceprovisioning.New(hooked)
+	p.plain, faults[1] = gceprovisioning.New(config)
+	p.needsCloudInit, faults[2] = gceprovisioning.New(demanding)
+	return p, cmp.Or(faults[:]...)
+}
+
+// checkedGCE rents with a hook for each instance, and validates groups without it. A provider with a hook
+// accepts any image and zone, because the hook might change them. Ours does not, so a cloud-config on
+// Google's Debian would give machines that are billed and never report.
+type checkedGCE struct {
+	*gceprovisioning.Provider
+	in Inputs
+	// These two only validate. The second is for a group whose own user data is no shell script.
+	plain, needsCloudInit *gceprovisioning.Provider
+}
+
+func (p *checkedGCE) ValidateGroup(group provisioning.NodeGroupSpec) []provisioning.ShapeFault {
+	if p.in.forCloudInit(group.GroupID) != "" {
+		return p.needsCloudInit.ValidateGroup(group)
+	}
+	return p.plain.ValidateGroup(group)
+}
+
+func (p *checkedGCE) ValidateSwitch(group provisioning.NodeGroupSpec) []provisioning.ShapeFault {
+	return p.plain.ValidateSwitch(group)
 }
 
 func (s *Libvirt) open(_ context.Context, in Inputs) (phonehome.Provider, error) {
@@ -75,7 +105,12 @@ func (s *Libvirt) open(_ context.Context, in Inputs) (phonehome.Provider, error)
 }
 
 func (s *OpenStack) open(ctx context.Context, in Inputs) (phonehome.Provider, error) {
-	cloud, err := openstack.AuthenticatedClient(ctx, gophercloud.AuthOptions{IdentityEndpoint: s.URL, AllowReauth: true,
+	cloud, err := openstack.NewClient(s.URL)
+	if err != nil {
+		return nil, err
+	}
+	cloud.HTTPClient.Timeout = provisioning.DefaultOperationTimeout // NewComputeV2 makes a request without a context
+	err = openstack.Authenticate(ctx, cloud, gophercloud.AuthOptions{IdentityEndpoint: s.URL, AllowReauth: true,
 		ApplicationCredentialID: s.CredentialID, ApplicationCredentialSecret: in.Secrets["secretFile"]})
 	if err != nil {
 		return nil, err
@@ -92,9 +127,9 @@ func (s *OpenStack) open(ctx context.Context, in Inputs) (phonehome.Provider, er
 	if networks != nil {
 		server.Networks = networks
 	}
-	return openstackprovisioning.New(openstackprovisioning.Config{Compute: nova, Server: server, UserData: in.UserData, Script: in.Script,
+	return openstackprovisioning.New(openstackprovisioning.Config{Compute: nova, Server: server, UserData: in.UserData, Script: in.scriptAfter(""),
 		Create: func(req request, server *servers.CreateOpts, _ *servers.SchedulerHintOpts) {
-			server.UserData = []byte(in.GroupData[req.Spec.GroupID])
+			server.UserData = []byte(in.forCloudInit(req.Spec.GroupID))
 		}})
 }
 
@@ -104,10 +139,10 @@ func (s *VSphere) open(_ context.Context, in Inputs) (phonehome.Provider, error)
 		return nil, err
 	}
 	vcenter.User = url.UserPassword(s.User, in.Secrets["passwordFile"])
-	return vsphereprovisioning.New(vsphereprovisioning.Config{Folder: s.Folder, Pool: s.Pool, UserData: in.UserData, Script: in.Script,
+	return vsphereprovisioning.New(vsphereprovisioning.Config{Folder: s.Folder, Pool: s.Pool, UserData: in.UserData, Script: in.scriptAfter(""),
 		Connect: func(ctx context.Context) (*govmomi.Client, error) { return govmomi.NewClient(ctx, vcenter, false) },
 		Clone: func(req request, spec *types.VirtualMachineCloneSpec) {
-			if text := in.GroupData[req.Spec.GroupID]; text != "" {
+			if text := in.forCloudInit(req.Spec.GroupID); text != "" {
 				spec.Config.ExtraConfig = append(spec.Config.ExtraConfig, &types.OptionValue{Key: "guestinfo.userdata", Value: text})
 			}
 		}})

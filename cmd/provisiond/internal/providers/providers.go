@@ -8,6 +8,7 @@ package providers
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/phonehome"
@@ -103,6 +104,26 @@ const NotBuilt = `is not in this build of provisiond; install it with "go instal
 func IsBuilt(s Settings) bool {
 	_, ok := s.(opener)
 	return ok
+}
+
+// IsRemote reports whether the machines are known to be other computers than this host. The program of
+// a [Command] may make containers that share its network.
+func IsRemote(s Settings) bool {
+	switch s.(type) {
+	case nil, *Local, *Command:
+		return false
+	}
+	return true
+}
+
+// AllowTime raises the timeouts whose defaults are too short for a provider.
+func AllowTime(s Settings, policy *provisioning.RetryPolicy) {
+	switch s.(type) {
+	case *VastAI: // a container has no address until its host has pulled the image
+		policy.EndpointTimeout = time.Hour
+	case *VSphere: // a clone goes on if its call is cut off, and the next call may start another
+		policy.OperationTimeouts = map[provisioning.OperationKind]time.Duration{provisioning.CreateLease: 10 * time.Minute}
+	}
 }
 
 // Open returns a provider. It rents nothing. Only OpenStack makes a call, to log in.

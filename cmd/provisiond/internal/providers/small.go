@@ -109,13 +109,13 @@ func (s *EC2) open(_ context.Context, in Inputs) (phonehome.Provider, error) {
 		Region: s.Region, Subnet: s.Subnet, ZoneSubnets: s.ZoneSubnets, SecurityGroups: s.SecurityGroups, InstanceProfile: s.InstanceProfile,
 		RequireIMDSv2: true, // the user data has the machine's credential
 		DeleteDisks:   true, // a volume that its image keeps would stay billed
-		UserData:      in.UserData, Script: in.Script,
+		UserData:      in.UserData, Script: in.scriptAfter(""),
 		Launch: func(req request) url.Values {
 			launch := url.Values{}
 			if s.SSHKey != "" {
 				launch.Set("KeyName", s.SSHKey)
 			}
-			if text := in.GroupData[req.Spec.GroupID]; text != "" {
+			if text := in.forCloudInit(req.Spec.GroupID); text != "" {
 				launch.Set("UserData", base64.StdEncoding.EncodeToString([]byte(text)))
 			}
 			return launch
@@ -143,7 +143,7 @@ func (s *Hetzner) Place() string { return cmp.Or(s.URL, "https://api.hetzner.clo
 
 func (s *Hetzner) open(_ context.Context, in Inputs) (phonehome.Provider, error) {
 	return hetznerprovisioning.New(hetznerprovisioning.Config{
-		Token: in.Secrets["tokenFile"], SSHKey: s.SSHKey, URL: s.URL, UserData: in.UserData, Script: in.Script,
+		Token: in.Secrets["tokenFile"], SSHKey: s.SSHKey, URL: s.URL, UserData: in.UserData, Script: in.scriptAfter(""),
 		Server: func(req request) map[string]any {
 			server := make(map[string]any)
 			if len(s.Networks) > 0 {
@@ -156,7 +156,7 @@ func (s *Hetzner) open(_ context.Context, in Inputs) (phonehome.Provider, error)
 			if firewalls != nil {
 				server["firewalls"] = firewalls
 			}
-			if text := in.GroupData[req.Spec.GroupID]; text != "" {
+			if text := in.forCloudInit(req.Spec.GroupID); text != "" {
 				server["user_data"] = text
 			}
 			return server

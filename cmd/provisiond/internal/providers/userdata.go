@@ -1,8 +1,13 @@
-// This file brings the user data of a group to providers that cannot merge it for cloud-init.
+// This file checks user data, and brings that of a group to its machines.
+//
+// The shell script of a group travels within the script of the site, so that it runs after the provider's
+// user data with every kind of provider. Other formats need cloud-init, and go into the create.
 
 package providers
 
 import (
+	"bytes"
+	"compress/gzip"
 	"errors"
 	"fmt"
 	"regexp"
@@ -35,13 +40,64 @@ func needsShell(s Settings, ofGroup bool) bool {
 		return true
 	case *Command:
 		return s.Shell || ofGroup
+	case *GCE:
+		return s.NoCloudInit
 	case *Libvirt:
 		return ofGroup
 	}
 	return false
 }
 
-// scriptAfter returns a script that runs first, then the user data of the machine's group, and then
+// addedByProvider is room for the parts that a provider adds itself, such as Hetzner's two for the password of root.
+const addedByProvider = 512
+
+// CheckSize returns an error if all user data of a group's machines is more than their provider takes. Each
+// create would fail then, and no rollout could go back, because user data is not part of a spec.
+func CheckSize(s Settings, in Inputs, group provisioning.NodeGroupSpec) error {
+	limitKiB, compresses := 0, false
+	switch s.(type) {
+	case *EC2:
+		limitKiB, compresses = 16, true
+	case *Hetzner:
+		limitKiB = 32
+	case *OpenStack:
+		limitKiB = 48 // 64 in base64
+	case *Azure:
+		limitKiB = 64
+	case *GCE:
+		limitKiB = 256
+	default: // vast.ai checks each group itself
+		return nil
+	}
+	req := request{Spec: provisioning.LogicalNodeSpec{GroupID: group.GroupID, Boot: group.Boot}}
+	text, err := sshboot.Secret(nil).UserData(req.Key, in.forCloudInit(group.GroupID), in.UserData, in.scriptAfter("")(req))
+	if err != nil {
+		return err
+	}
+	size, how := len(text), ""
+	if compresses {
+		var packed bytes.Buffer
+		w := gzip.NewWriter(&packed)
+		w.Write([]byte(text)) // a Buffer does not fail
+		w.Close()
+		size, how = packed.Len(), " after compression"
+	}
+	if size += addedByProvider; size > limitKiB<<10 {
+		return fmt.Errorf("a machine of %s would get about %d KiB of user data%s, and the limit is %d KiB; put large things into the image",
+			group.GroupID, (size+1023)>>10, how, limitKiB)
+	}
+	return nil
+}
+
+// forCloudInit returns the user data of a group if scriptAfter does not run it, and "" otherwise.
+func (in Inputs) forCloudInit(group provisioning.NodeGroupID) string {
+	if text := in.GroupData[group]; !shebang.MatchString(text) {
+		return text
+	}
+	return ""
+}
+
+// scriptAfter returns a script that runs first, then the shell script of the machine's group, and then
 // the script of the site. That one runs even after a failure, as it would under cloud-init, so that
 // the machine reports what is missing.
 func (in Inputs) scriptAfter(first string) func(request) string {
