@@ -136,6 +136,9 @@ func (s *daemon) run(ctx context.Context) (err error) {
 		if err := s.openPorts(); err != nil {
 			return err
 		}
+		if err := recordRun(s.file); err != nil {
+			return err
+		}
 		notifyReady()
 	}
 	for ctx.Err() == nil {
@@ -194,6 +197,13 @@ func (s *daemon) lead(ctx context.Context, store *ownership) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(store.lease, cancel)()
+	if s.ports == nil && s.adjust == nil { // it may have waited for a bolt file, and no reload reaches it without a socket
+		file, err := s.readAgain()
+		if err != nil {
+			return err
+		}
+		s.file = file
+	}
 	c, err := s.prepare(ctx, s.file, store.view)
 	if err != nil {
 		return err
@@ -201,7 +211,7 @@ func (s *daemon) lead(ctx context.Context, store *ownership) error {
 	s.access.Store(c.access)
 	var t *term
 	if err = s.openPorts(); err == nil && s.force { // the ports are open before anything is rented
-		err = provisioning.Reclaim(ctx, c.backends, s.file.Run)
+		err = c.reclaim(ctx)
 	}
 	if err == nil {
 		t, err = s.begin(ctx, c, store)
@@ -264,7 +274,11 @@ func (s *daemon) keepHouse(ctx context.Context, t *term, store *ownership, now t
 	}
 	slog.Info("the machines of what has left the file are gone")
 	t.startedAt = now // after an error, the next try waits for a minute
-	next, err := s.prepare(ctx, s.file, store.view)
+	var next *candidate
+	err := t.forgetAgents(ctx)
+	if err == nil {
+		next, err = s.prepare(ctx, s.file, store.view)
+	}
 	if err == nil {
 		t, err = s.replace(ctx, t, next, store)
 	}

@@ -271,8 +271,10 @@ func (f *fleet) close() {
 		server.Close()
 	}
 	for _, client := range f.clients {
-		if err := client.Close(); err != nil {
-			slog.Warn("cannot close the connection to a provider", "error", err)
-		}
+		go func() { // libvirt waits without a limit for a host that does not answer
+			if err := client.Close(); err != nil {
+				slog.Warn("cannot close the connection to a provider", "error", err)
+			}
+		}()
 	}
 }

@@ -96,3 +96,15 @@ func TestWhileTheStoreFailsTheControllerStays(t *testing.T) {
 	assert.Same(t, before, service.term.Load())
 	db.failCommits.Store(false)
 }
+
+// No commit has failed yet, as when a disk has just filled up.
+func TestAReloadFindsOutThatTheStoreFails(t *testing.T) {
+	s := newSite(t)
+	service, db := runOnFlakyDatabase(s)
+	before := service.term.Load()
+	db.failCommits.Store(true)
+	assert.ErrorContains(t, service.ask(t.Context(), reloadRequest, io.Discard), errDown.Error())
+	assert.Same(t, before, service.term.Load())
+	db.failCommits.Store(false)
+	s.await("a reload works", func() bool { return service.ask(t.Context(), reloadRequest, io.Discard) == nil })
+}

@@ -97,7 +97,11 @@ func readPast(ctx context.Context, view provisioning.Store, file *config.File) (
 
 // hasAgents reports whether a scaler has a registration left to remove.
 func hasAgents(c *provisioning.Controller, group provisioning.NodeGroupID) bool {
-	return len(c.Memos("agents/"+string(group)+"/")) > 0
+	return len(agentMemos(c, group)) > 0
+}
+
+func agentMemos(c *provisioning.Controller, group provisioning.NodeGroupID) []provisioning.Record {
+	return c.Memos("agents/" + string(group) + "/")
 }
 
 func pack(text []byte) ([]byte, error) {
@@ -162,7 +166,7 @@ func (p *past) carryOver(file *config.File) (carried, error) {
 			seenProviders[name] = true
 			switch was, is := earlier.Providers[name], file.Providers[name]; {
 			case is == nil:
-				c.providers, c.files[earlier.key] = append(c.providers, was), true
+				c.providers, c.files[earlier.key] = append(c.providers, was.Unused()), true
 			case is.Place != was.Place:
 				faults = append(faults, file.Errorf(is.Key, "has machines at %q, which would stay billed; "+
 					"give the new provider another name, and they are replaced one by one", was.Place))

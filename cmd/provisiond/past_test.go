@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+	"github.com/swactor/provisioning/fakebackend"
 )
 
 const mixedFile = `run: lab
@@ -116,4 +118,28 @@ func TestAnEarlierHostCausesNoReload(t *testing.T) {
 	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: noBackend{}})
 	require.NoError(t, err)
 	assert.False(t, (&term{fleet: &fleet{file: file}, Controller: c, carried: old}).isDoneWithPast(time.Now()))
+}
+
+// Its agents cannot be removed if their server is gone for good.
+func TestAGroupThatHasLeftIsForgottenAnHourAfterItsMachines(t *testing.T) {
+	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: fakebackend.New(fakebackend.Config{})})
+	require.NoError(t, err)
+	go c.Run(t.Context())
+	defer c.Close(context.Background())
+	require.NoError(t, c.SetMemos(t.Context(), provisioning.Record{Key: "agents/ci/a", Value: []byte("{}")}, provisioning.Record{Key: "agents/linux/a", Value: []byte("{}")}))
+	running, now := &term{fleet: &fleet{file: parse(t, "  ci:", "  linux:")}, Controller: c, carried: carried{groups: parse(t).Groups[1:]}}, time.Now()
+
+	assert.False(t, running.isDoneWithPast(now))
+	assert.False(t, running.isDoneWithPast(now.Add(59*time.Minute)))
+	require.True(t, running.isDoneWithPast(now.Add(time.Hour)))
+	require.NoError(t, running.forgetAgents(t.Context()))
+	assert.Equal(t, []bool{false, true}, []bool{hasAgents(c, "ci"), hasAgents(c, "linux")})
+}
+
+func TestAPlanSaysThatARolloutCannotGoBack(t *testing.T) {
+	plan := func(edits ...string) string {
+		return describe(parse(t), &candidate{fleet: &fleet{file: parse(t, edits...)}})
+	}
+	assert.Contains(t, plan("aws:", "ireland:"), "cpu: the provider aws leaves with its last machine, so a halted rollout cannot go back to it")
+	assert.NotContains(t, plan("image: a", "image: c"), "leaves")
 }

@@ -76,11 +76,8 @@ func reloaded(text string, err error) answer {
 
 // reread returns the fleet of the file as it is now, and what that would change.
 func (s *daemon) reread(ctx context.Context, view provisioning.Store) (*candidate, string, error) {
-	file, err := readFile(s.file.Path)
+	file, err := s.readAgain()
 	if err != nil {
-		return nil, "", err
-	}
-	if err := needsRestart(s.file, file); err != nil {
 		return nil, "", err
 	}
 	next, err := s.prepare(ctx, file, view)
@@ -92,6 +89,15 @@ func (s *daemon) reread(ctx context.Context, view provisioning.Store) (*candidat
 		return nil, "", err
 	}
 	return next, describe(s.file, next), nil
+}
+
+// readAgain returns the file as it is now, unless it has a change that needs a restart.
+func (s *daemon) readAgain() (*config.File, error) {
+	file, err := readFile(s.file.Path)
+	if err != nil {
+		return nil, err
+	}
+	return file, needsRestart(s.file, file)
 }
 
 func needsRestart(was, is *config.File) error {
@@ -131,7 +137,7 @@ func (f *fleet) checkSlurm(ctx context.Context) error {
 // the term that runs, or nil if none does.
 func (s *daemon) replace(ctx context.Context, old *term, next *candidate, store *ownership) (*term, error) {
 	next.close()
-	if err := old.Status().StoreErr(); err != nil { // no other controller could begin, and neither could this one again
+	if err := old.tryStore(ctx, next.past); err != nil { // no other controller could begin, and neither could this one again
 		return old, err
 	}
 	if err := s.end(old); err != nil { // its controller may still act, so no other may begin
@@ -159,6 +165,19 @@ func (s *daemon) replace(ctx context.Context, old *term, next *candidate, store 
 	}
 	old.close()
 	return nil, errors.Join(err, backErr)
+}
+
+// tryStore stores the file that is in force once more, because a disk may have filled up since the last commit.
+// The next term deletes the copy.
+func (t *term) tryStore(ctx context.Context, p *past) error {
+	if err := t.Status().StoreErr(); err != nil {
+		return err
+	}
+	add, _, err := p.memos(t.file, t.access.home.Secret, nil)
+	if err != nil {
+		return err
+	}
+	return t.setMemosOrFail(ctx, add...)
 }
 
 // describe says what a file would change.
@@ -191,6 +210,13 @@ func describe(was *config.File, next *candidate) string {
 	for _, g := range was.Groups {
 		if is.Group(g.Spec.GroupID) == nil {
 			fmt.Fprintf(&text, "%s leaves. Its machines are drained and given back.\n", g.Spec.GroupID)
+			continue
+		}
+		for _, name := range g.Providers() {
+			if is.Providers[name] == nil {
+				fmt.Fprintf(&text, "%s: the provider %s leaves with its last machine, so a halted rollout cannot go back to it. "+
+					"It is safer to keep it in the file until the new machines work.\n", g.Spec.GroupID, name)
+			}
 		}
 	}
 	if was.MaxSpendPerHour != is.MaxSpendPerHour {

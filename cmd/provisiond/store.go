@@ -3,15 +3,19 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"iter"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
@@ -24,6 +28,7 @@ import (
 const (
 	storeName    = "store.db"
 	trialName    = "check.db" // while "check -rent" has a machine
+	runName      = "run"      // with PostgreSQL: the name of the last run
 	socketName   = "socket"
 	passwordName = "page-password"
 	machinesName = "machines" // a directory for each provider, in which local machines live
@@ -51,20 +56,53 @@ func openDatabase(ctx context.Context, file *config.File, monitor *metrics.Monit
 	if !file.Store.Postgres.IsSet() {
 		return boltFile(filepath.Join(file.State, storeName)), nil
 	}
-	address, err := file.Store.Postgres.Read()
+	settings, err := poolConfig(file)
 	if err != nil {
 		return nil, err
 	}
-	pool, err := pgxpool.New(ctx, address)
-	if err != nil { // its text may have the password
-		return nil, file.Errorf("store.postgresFile", "has no valid URL; write one such as postgres://USER:PASSWORD@HOST/DATABASE")
+	pool, err := pgxpool.NewWithConfig(ctx, settings)
+	if err != nil {
+		return nil, file.Errorf("store.postgresFile", "%w", err)
 	}
 	if err := pgstore.Migrate(ctx, pool); err != nil {
 		pool.Close()
 		return nil, file.Errorf("store.postgresFile", "%w", err)
 	}
-	return postgres{Pool: pool, Name: string(file.Run), Lease: pgstore.DefaultLease, Monitor: monitor,
-		OnError: func(err error) { slog.Warn("the database fails", "error", err) }}, nil
+	db := postgres{Pool: pool, Name: string(file.Run), Lease: pgstore.DefaultLease, Monitor: monitor,
+		OnError: func(err error) { slog.Warn("the database fails", "error", err) }}
+	if err := db.checkLastRun(ctx, file); err != nil {
+		pool.Close()
+		return nil, err
+	}
+	return db, nil
+}
+
+// poolConfig reads the user and the password again for each connection, so that they can be rotated.
+func poolConfig(file *config.File) (*pgxpool.Config, error) {
+	read := func() (*pgxpool.Config, error) {
+		address, err := file.Store.Postgres.Read()
+		if err != nil {
+			return nil, err
+		}
+		settings, err := pgxpool.ParseConfig(address)
+		if err != nil { // its text may have the password
+			return nil, file.Errorf("store.postgresFile", "has no valid URL; write one such as postgres://USER:PASSWORD@HOST/DATABASE")
+		}
+		return settings, nil
+	}
+	settings, err := read()
+	if err != nil {
+		return nil, err
+	}
+	settings.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
+		if latest, err := read(); err != nil {
+			slog.Warn("the database gets the password that it had at the start", "error", err)
+		} else {
+			c.User, c.Password = latest.ConnConfig.User, latest.ConnConfig.Password
+		}
+		return nil
+	}
+	return settings, nil
 }
 
 // boltFile is the path of a store for one process.
@@ -103,6 +141,33 @@ func (p postgres) view() provisioning.Store {
 }
 
 func (p postgres) close() { p.Pool.Close() }
+
+// checkLastRun refuses a new name while the run that this state directory has served has machines. A bolt file
+// refuses that by itself. But a database keeps each run apart, so the new one would begin empty and rent a second fleet.
+func (p postgres) checkLastRun(ctx context.Context, file *config.File) error {
+	name, err := os.ReadFile(filepath.Join(file.State, runName))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	last := p
+	if last.Name = strings.TrimSpace(string(name)); last.Name == "" || last.Name == p.Name {
+		return nil
+	}
+	billed, err := provisioning.BilledInStore(ctx, last.view())
+	if len(billed) > 0 {
+		return file.Errorf("run", "has changed, but in the run %s %s billed; keep the old name, or tear that run down first", last.Name, machinesAre(len(billed)))
+	}
+	return err
+}
+
+// recordRun leaves the name of the run for the checkLastRun of the next process.
+func recordRun(file *config.File) error {
+	path, text := filepath.Join(file.State, runName), []byte(file.Run+"\n")
+	if last, err := os.ReadFile(path); err == nil && bytes.Equal(last, text) { // the disk may be full
+		return nil
+	}
+	return os.WriteFile(path, text, 0o600)
+}
 
 // remote is a store whose reads may fail for a while. It marks them with ErrStore, as the library does with commits.
 type remote struct{ provisioning.Store }

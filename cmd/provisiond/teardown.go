@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"strings"
 	"time"
@@ -103,7 +104,7 @@ func (in *invocation) confirm(ctx context.Context, run string) error {
 func (s *daemon) runTeardown(ctx context.Context, out io.Writer) error {
 	s.tearsDown.Store(true)
 	s.onEvent = func(e provisioning.Event) {
-		if e.Kind == provisioning.EventTenantFailed || e.Kind == provisioning.EventStoreFailed {
+		if e.Kind == provisioning.EventTenantFailed || e.Kind == provisioning.EventStoreFailed || e.Kind == provisioning.EventListFailed {
 			fmt.Fprintln(out, printable(e.String()))
 		}
 	}
@@ -115,6 +116,21 @@ func (s *daemon) runTeardown(ctx context.Context, out io.Writer) error {
 	}()
 	s.showProgress(out, ended)
 	return teardownOutcome(err)
+}
+
+// reclaim destroys the machines that the providers list. Reclaim tries again for ever and says why only
+// when it ends, so it is given longer and longer turns.
+func (f *fleet) reclaim(ctx context.Context) error {
+	for limit := 5 * time.Second; ; limit = min(2*limit, 10*time.Minute) {
+		turn, cancel := context.WithTimeout(ctx, limit)
+		err := provisioning.Reclaim(turn, f.backends, f.file.Run)
+		timedOut := turn.Err() != nil && ctx.Err() == nil
+		cancel()
+		if err == nil || !timedOut {
+			return err
+		}
+		slog.Warn("machines may still be left, so the teardown goes on", "error", err)
+	}
 }
 
 // followTeardown returns when the service has ended, or the client has gone.

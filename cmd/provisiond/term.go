@@ -6,6 +6,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,6 +32,8 @@ const (
 	// prepareTimeout limits the calls that a fleet needs before it runs, such as a login.
 	prepareTimeout = time.Minute
 	pollDelay      = 20 * time.Millisecond
+	// agentsGrace is how long the agents of a group that has left may outlast its machines. Their server may be gone for good.
+	agentsGrace = time.Hour
 )
 
 var errTornDown = errors.New("the run is torn down")
@@ -101,6 +104,7 @@ type term struct {
 	carried   carried
 	metrics   http.Handler
 	startedAt time.Time
+	emptiedAt time.Time  // when the last machine of what was carried over had gone, or zero
 	ended     chan error // gets why the controller has stopped by itself, which may be errTornDown
 }
 
@@ -229,5 +233,43 @@ func (t *term) isDoneWithPast(now time.Time) bool {
 			return false
 		}
 	}
-	return !slices.ContainsFunc(t.carried.groups, func(g *config.Group) bool { return hasAgents(t.Controller, g.Spec.GroupID) })
+	t.emptiedAt = cmp.Or(t.emptiedAt, now)
+	return now.Sub(t.emptiedAt) >= agentsGrace ||
+		!slices.ContainsFunc(t.carried.groups, func(g *config.Group) bool { return hasAgents(t.Controller, g.Spec.GroupID) })
+}
+
+// forgetAgents gives up the registrations that the groups of earlier files could not remove.
+func (t *term) forgetAgents(ctx context.Context) error {
+	var remove []provisioning.Record
+	for _, g := range t.carried.groups {
+		memos := agentMemos(t.Controller, g.Spec.GroupID)
+		if len(memos) > 0 {
+			slog.Warn("the job system may still list agents of a group that has left; remove them there", "group", g.Spec.GroupID, "system", jobsPlace(g))
+		}
+		for _, memo := range memos {
+			remove = append(remove, provisioning.Record{Key: memo.Key})
+		}
+	}
+	return t.setMemosOrFail(ctx, remove...)
+}
+
+// setMemosOrFail is SetMemos for the goroutine that takes the commands. It does not wait for a store that
+// fails. The changes are then stored once that works again.
+func (t *term) setMemosOrFail(ctx context.Context, changes ...provisioning.Record) error {
+	for {
+		try, cancel := context.WithTimeout(ctx, time.Second)
+		err := t.SetMemos(try, changes...)
+		cancel()
+		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
+			return err
+		}
+		status := t.Status()
+		if err := status.StoreErr(); err != nil {
+			return err
+		}
+		if !status.Running {
+			return errors.New("the controller has stopped")
+		}
+		changes = nil // SetMemos also waits for the earlier ones
+	}
 }

@@ -5,6 +5,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -33,4 +34,37 @@ func TestATeardownGivesBackWhatAKilledTrialHasLeft(t *testing.T) {
 	assert.Regexp(t, `(?s)A trial was interrupted.*All machines are given back`, s.run("teardown", "-yes"))
 	assert.Empty(t, s.machines())
 	assert.False(t, s.has("provisiond.state/"+trialName))
+}
+
+// It has no socket while it waits for the lock of the store, so no reload reaches it.
+func TestAStandbyOnTheSameDirectoryTakesOverWithThePresentFile(t *testing.T) {
+	s := newSite(t)
+	s.write(twoWorkers)
+	s.start()
+	leader := s.service
+	defer leader.Process.Kill()
+	s.launch("run")
+	s.await("the second process stands by", func() bool { return strings.Contains(s.log(), "standing by") })
+	s.edit("count: 2", "count: 1")
+	s.run("reload")
+	require.NoError(t, leader.Process.Kill())
+	require.Error(t, leader.Wait())
+	var plan string
+	s.await("it leads", func() bool {
+		var err error
+		plan, err = s.try("plan")
+		return err == nil
+	})
+	assert.Contains(t, plan, "The file has not changed")
+}
+
+func TestATeardownSaysThatAProviderCannotList(t *testing.T) {
+	for _, flags := range [][]string{{"-yes"}, {"-yes", "-force"}} {
+		t.Run(flags[len(flags)-1], func(t *testing.T) {
+			s := newSite(t)
+			s.write(`providers: {own: {command: {program: [sh, -c, "echo the token is revoked >&2; exit 1"]}}}` + "\ngroups: {}\n")
+			s.launch(append([]string{"teardown"}, flags...)...)
+			s.await("it names the cause", func() bool { return strings.Contains(s.log(), "the token is revoked") })
+		})
+	}
 }

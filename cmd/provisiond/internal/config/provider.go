@@ -103,6 +103,14 @@ func (p *Provider) Open(ctx context.Context, site Site) (phonehome.Provider, err
 	return provider, nil
 }
 
+// Unused returns a provider of an earlier file as if no group named it. The user data of its groups may
+// since have been changed for another provider, or deleted, and that must not keep it from opening.
+func (p *Provider) Unused() *Provider {
+	unused := *p
+	unused.groups, unused.others = nil, slices.Concat(p.groups, p.others)
+	return &unused
+}
+
 func (p *Provider) inputs() (providers.Inputs, error) {
 	in := providers.Inputs{FileDir: p.source.dir, Secrets: make(map[string]string), GroupData: make(map[provisioning.NodeGroupID]string)}
 	var faults []error

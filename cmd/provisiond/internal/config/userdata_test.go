@@ -67,3 +67,16 @@ groups:
 	require.NoError(t, err, "it cannot run a cloud-config, and need not")
 	require.Equal(t, map[provisioning.NodeGroupID]string{"moved": "#!/bin/sh\n"}, in.GroupData)
 }
+
+// The group has moved on, and its file now suits only its new provider.
+func TestAProviderThatHasLeftOpensWithoutTheUserDataOfItsGroups(t *testing.T) {
+	dir := t.TempDir()
+	write(t, dir, "data", "#cloud-config\n")
+	earlier, err := Read(write(t, dir, "p.yaml", "run: a\nhome: {url: \"https://10.0.0.5\"}\nproviders: {old: {local: {}}}\n"+
+		"groups: {g: {count: 1, command: [a], userDataFile: data}}"))
+	require.NoError(t, err)
+	_, err = earlier.Providers["old"].inputs()
+	require.ErrorContains(t, err, "must be a shell script")
+	_, err = earlier.Providers["old"].Unused().inputs()
+	require.NoError(t, err)
+}

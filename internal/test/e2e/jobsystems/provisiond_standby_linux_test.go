@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -85,6 +86,11 @@ func TestProvisiondStandbyTakesOver(t *testing.T) {
 		leader.service.kill()
 		cluster.submit("after")
 		awaitBegin(t, "after")
+		// Each run has its own rows, so the database alone would let a renamed run rent a second fleet.
+		write(t, "leader.yaml", strings.Replace(string(must(os.ReadFile(path("leader.yaml")))), "run: farm", "run: ranch", 1))
+		renamed := leader.start("run")
+		assert.Equal(t, 1, renamed.wait())
+		assert.Contains(t, renamed.output(), "tear that run down first")
 		standby.awaitStatus(placesOf(t, "long")[0].agent + " +busy")
 		assert.Subset(t, billed(t, ""), machine)
 
