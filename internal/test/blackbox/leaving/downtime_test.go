@@ -1,0 +1,94 @@
+// This file checks that drains and boots lose no time while no loop runs.
+
+package leaving_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/fakebackend"
+)
+
+// stoppedService runs a controller only during runFor, so no loop runs between two calls of that.
+type stoppedService struct {
+	*provisioning.Controller
+	t      *testing.T
+	fake   *fakebackend.Backend
+	config provisioning.ControllerConfig
+}
+
+func (s *stoppedService) open() {
+	c, err := provisioning.NewController(s.config)
+	require.NoError(s.t, err)
+	s.Controller = c
+}
+
+func (s *stoppedService) close() {
+	_, err := s.Close(context.Background())
+	require.NoError(s.t, err)
+}
+
+func (s *stoppedService) runFor(d time.Duration) {
+	ctx, cancel := context.WithTimeout(s.t.Context(), d)
+	defer cancel()
+	require.NoError(s.t, s.Run(ctx))
+}
+
+// eachDowntime gives a test one machine, which boots for a minute. down lets five hours pass without a loop.
+func eachDowntime(t *testing.T, test func(t *testing.T, s *stoppedService, down func())) {
+	const downtime = 5 * time.Hour
+	for _, way := range []struct {
+		name string
+		down func(*stoppedService)
+	}{
+		{"between two controllers", func(s *stoppedService) { s.close(); time.Sleep(downtime); s.open() }},
+		{"between two Runs", func(*stoppedService) { time.Sleep(downtime) }},
+		{"between Run and Close", func(s *stoppedService) { time.Sleep(downtime); s.close(); s.open() }},
+	} {
+		t.Run(way.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := &stoppedService{t: t, fake: fakebackend.New(fakebackend.Config{Start: time.Now(), JoinAfter: time.Minute})}
+				go s.fake.Run(t.Context())
+				s.config = provisioning.ControllerConfig{Backend: fakebackend.Drainer{Backend: s.fake}, Store: &fakebackend.Store{},
+					Shape: provisioning.ClusterShape{RunID: "r", Groups: []provisioning.NodeGroupSpec{{GroupID: "w", Count: 1}}}}
+				s.open()
+				defer s.close()
+				test(t, s, func() { way.down(s) })
+			})
+		})
+	}
+}
+
+func TestABootKeepsItsTimeWhileNoLoopRuns(t *testing.T) {
+	eachDowntime(t, func(t *testing.T, s *stoppedService, down func()) {
+		s.runFor(30 * time.Second)
+		require.Equal(t, 1, s.fake.Created("w-0"))
+		require.False(t, s.Status().Converged)
+		down()
+		s.runFor(5 * time.Minute)
+		assert.True(t, s.Status().Converged)
+		assert.Equal(t, 1, s.fake.Created("w-0"), "a machine that has booted in time is replaced")
+	})
+}
+
+func TestADrainKeepsItsTimeWhileNoLoopRuns(t *testing.T) {
+	eachDowntime(t, func(t *testing.T, s *stoppedService, down func()) {
+		s.runFor(5 * time.Minute)
+		job, err := s.fake.StartJob(s.fake.Machines()[0].Key, 0)
+		require.NoError(t, err)
+		_, err = s.Replace("w-0", "to see its drain")
+		require.NoError(t, err)
+		s.runFor(10 * time.Minute)
+		down()
+		s.runFor(45 * time.Minute)
+		assert.Equal(t, fakebackend.JobRunning, job.State(), "after 55 minutes of its hour")
+		s.runFor(10 * time.Minute)
+		assert.Equal(t, fakebackend.JobKilled, job.State(), "after 65 minutes")
+	})
+}
