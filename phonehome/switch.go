@@ -139,11 +139,15 @@ func (b *Backend) canStop(spec provisioning.LogicalNodeSpec) bool {
 //
 // The error is a Rejected with the reason if the machine runs the script of an earlier release, has no
 // cloud-init or a full disk, was told to drain, or has lost its agent. The provider was not called then,
-// unless an earlier call had already found the machine armed. Other errors are those of [Switcher.SwitchOff].
+// unless an earlier call had already found the machine armed. It is a NotStarted while a [Notifier] cannot say
+// when the lease ends. Other errors are those of [Switcher.SwitchOff].
 func (b *Backend) StopMachine(ctx context.Context, req provisioning.FollowRequest) error {
 	provider, can := b.provider.(Switcher)
 	if !can {
 		return provisioning.Rejected(errNoSwitcher)
+	}
+	if err := b.readEndBeforeStop(ctx, req); err != nil {
+		return err
 	}
 	var isArmed bool
 	var refusal error

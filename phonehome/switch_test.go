@@ -3,6 +3,7 @@ package phonehome
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -45,13 +46,17 @@ func (s *switchboard) SwitchOn(context.Context, p.FollowRequest) error {
 	return s.startErr
 }
 
-// doomsayer is a Notifier that takes a second, and says that every machine ends now.
+// doomsayer is a Notifier that takes a second, and says that every machine ends now. Only a stop's
+// own question about its machine finds no end.
 type doomsayer struct {
 	*switchboard
 	asked [][]p.ProviderLeaseID // in each call
 }
 
 func (s *doomsayer) LeaseEnds(_ context.Context, attempts []Attempt) (map[p.ProviderLeaseID]time.Time, error) {
+	if len(attempts) == 1 && attempts[0].Lease == switchRequest.Lease {
+		return nil, nil
+	}
 	ends := make(map[p.ProviderLeaseID]time.Time)
 	var leases []p.ProviderLeaseID
 	for _, a := range attempts {
@@ -325,6 +330,40 @@ func TestNoNoticeEndsAStoppedMachine(t *testing.T) {
 		poll()
 		s.mu.Lock()
 		defer s.mu.Unlock()
+		require.Equal(t, []p.ObservationKind{p.LeaseEnds}, s.told)
+	})
+}
+
+// lifetime is a Notifier that gives each machine a day, unless it fails.
+type lifetime struct {
+	*switchboard
+	err error
+}
+
+func (l *lifetime) LeaseEnds(_ context.Context, attempts []Attempt) (map[p.ProviderLeaseID]time.Time, error) {
+	if l.err != nil {
+		return nil, l.err
+	}
+	return map[p.ProviderLeaseID]time.Time{attempts[0].Lease: time.Now().Add(24 * time.Hour)}, nil
+}
+
+// Otherwise the machine could be started after its end, and the first poll would destroy it under its job.
+func TestAMachineIsStoppedOnlyOnceItsEndIsKnown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSwitched(t)
+		notifier := &lifetime{s.provider, p.Rejected(errors.New("the read fails"))}
+		s.Backend.provider = notifier
+		s.follow()
+		s.report("ready&boot=1")
+		err := s.stop()
+		require.ErrorContains(t, err, "the read fails")
+		require.ErrorIs(t, err, p.ErrNotStarted)
+		require.NotErrorIs(t, err, p.ErrRejected)
+		require.Equal(t, "run", s.report("ready&boot=1"), "it is not armed")
+		synctest.Wait()
+
+		notifier.err = nil
+		s.stopIn(1)
 		require.Equal(t, []p.ObservationKind{p.LeaseEnds}, s.told)
 	})
 }

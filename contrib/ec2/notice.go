@@ -5,6 +5,7 @@ package ec2provisioning
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -25,6 +26,8 @@ const (
 	// maxFilterValues is the limit of EC2 for one call.
 	maxFilterValues = 200
 )
+
+var errUnread = fmt.Errorf("ec2provisioning: EC2 throttles the read of lifetimes: %w", provisioning.ErrStillWorking)
 
 // spotRequest is the request behind a spot machine.
 type spotRequest struct {
@@ -54,7 +57,8 @@ func (n *notice) endBy(at time.Time) {
 
 // LeaseEnds implements [sshboot.Notifier]. It reports spot interruptions, which takes one
 // call of DescribeSpotInstanceRequests if any machine is interruptible. With
-// Config.FixedLifetime it also reports the ends of lifetimes.
+// Config.FixedLifetime it also reports the ends of lifetimes. The error is
+// [provisioning.ErrStillWorking] if EC2 has throttled their read.
 func (p *Provider) LeaseEnds(ctx context.Context, attempts []sshboot.Attempt) (map[provisioning.ProviderLeaseID]time.Time, error) {
 	p.notices.mu.Lock()
 	defer p.notices.mu.Unlock()
@@ -75,7 +79,9 @@ func (p *Provider) LeaseEnds(ctx context.Context, attempts []sshboot.Attempt) (m
 	if spot {
 		err = p.readInterruptions(ctx)
 	}
-	err = errors.Join(err, p.readLifetimes(ctx, unread))
+	if failure := p.readLifetimes(ctx, unread); failure != errUnread || err == nil { // or errUnread would keep err out of the log
+		err = errors.Join(err, failure)
+	}
 	ends := make(map[provisioning.ProviderLeaseID]time.Time)
 	for _, a := range attempts {
 		if at := machines[a.Lease].endsAt; !at.IsZero() {
@@ -108,7 +114,7 @@ func (p *Provider) readLifetimes(ctx context.Context, ids []string) error {
 	for ids := range slices.Chunk(ids, maxFilterValues) {
 		found, err := p.find(ctx, "instance-id", ids...)
 		if errors.Is(err, provisioning.ErrThrottled) { // by the look-ups of a growing cluster; the next poll is soon enough
-			return nil
+			return errUnread
 		}
 		if err != nil {
 			return err

@@ -50,6 +50,24 @@ func TestLeaseEnds(t *testing.T) {
 	})
 }
 
+// A caller must not take it for a machine without an end.
+func TestAThrottledLifetimeIsAnIncompleteAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := ec2test.New()
+		p := wired(t, s, Config{Lifetime: time.Hour, FixedLifetime: true})
+		made, err := p.CreateLease(t.Context(), providertest.Request(group.Shape))
+		require.NoError(t, err)
+		time.Sleep(time.Minute)
+		s.Refuse("DescribeInstances", "RequestLimitExceeded")
+		ends, err := p.LeaseEnds(t.Context(), []sshboot.Attempt{{Lease: made.Lease}})
+		require.ErrorIs(t, err, provisioning.ErrStillWorking)
+		require.Empty(t, ends)
+		ends, err = p.LeaseEnds(t.Context(), []sshboot.Attempt{{Lease: made.Lease}})
+		require.NoError(t, err)
+		require.Len(t, ends, 1)
+	})
+}
+
 // A node is drained and given back before EC2 ends its machine.
 func TestDrainsInTime(t *testing.T) {
 	for name, left := range map[string]time.Duration{"spot": 2 * time.Minute, "lifetime": 6 * time.Hour} {

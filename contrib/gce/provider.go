@@ -77,7 +77,7 @@ type Config struct {
 	// Enterprise Linux are recognized without this field.
 	NoCloudInit bool
 	// Lifetime limits the bill if your service never comes back: Google deletes each
-	// instance after it has run for this long. With sshboot, its node is drained and
+	// instance after it has run for this long. With sshboot or phonehome, its node is drained and
 	// replaced before that. It is 30 s to 120 days, or zero for no limit.
 	Lifetime time.Duration
 	// Address is the kind of address that the controller connects to.

@@ -4,6 +4,7 @@ package sshboot
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"strings"
@@ -20,7 +21,8 @@ type Notifier interface {
 	// expected or has joined, so answer from memory what rarely changes.
 	//
 	// The result counts even if there is an error. The first error in a row is logged
-	// to [slog.Default].
+	// to [slog.Default]. [provisioning.ErrStillWorking] is not logged: it says that some
+	// ends are not read yet, and that the next call may have them.
 	LeaseEnds(context.Context, []Attempt) (map[provisioning.ProviderLeaseID]time.Time, error)
 }
 
@@ -44,10 +46,11 @@ func (b *Backend) watchNotices(notifier Notifier) {
 		}
 		var err error
 		reported, err = b.reportNotices(notifier, reported)
-		if err != nil && !failing && b.ctx.Err() == nil {
+		failed := err != nil && !errors.Is(err, provisioning.ErrStillWorking)
+		if failed && !failing && b.ctx.Err() == nil {
 			slog.Warn("sshboot: cannot find out when leases end", "error", err)
 		}
-		failing = err != nil
+		failing = failed
 	}
 }
 
