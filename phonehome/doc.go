@@ -11,7 +11,8 @@
 //
 // # The start of the agent
 //
-// The script runs StartSwactorCommand once in each boot, with Args and Env. [Backend.ValidateGroup] refuses the
+// The script runs StartSwactorCommand with Args and Env at the first boot, and again when a machine of a
+// reserve is started. An ordinary reboot starts nothing. [Backend.ValidateGroup] refuses the
 // fields of a BootSpec that need SSH, and mounts. The user data may have 10 KiB. The script takes
 // 1.2 KiB of that, and the CA of [OpenIdentity] 570 characters.
 //
@@ -97,8 +98,9 @@
 //     time before the body is read. It speaks for one attempt, until the backend destroys its lease.
 //     The first agent ID wins.
 //   - F2. An unknown attempt gets wait, never stop, because the process may just have started. No
-//     request adds to the memory. A body has at most 4 KiB. Only the agent ID (letters, digits and
-//     "._-") and the exit status reach logs and pages, apart from [Backend.BootLog].
+//     request adds to the memory, apart from the boot log of a known machine with Config.BootLogs.
+//     A body has at most 4 KiB. Only the agent ID (letters, digits and "._-") and the exit status
+//     reach logs and pages, apart from [Backend.BootLog].
 //   - F3. Only changes reach the controller. A heartbeat causes no pass and no commit.
 //   - F4. Silence is never a loss, and never an empty machine. After three intervals the health check
 //     reports the node as suspected, and the next request withdraws that. An agent that exits unasked

@@ -64,7 +64,8 @@ type Config struct {
 	// Afterwards the provider sets the name, applies Interruptible and Lifetime, and merges
 	// the labels and the metadata entry "user-data" with the others. It labels each new disk
 	// and has it deleted with the instance, unless the disk has a DiskName: Google attaches
-	// an existing disk of that name, which may hold your data.
+	// an existing disk of that name, which may hold your data. An image without cloud-init
+	// never reads "user-data", so put what it has to run into UserData or Script.
 	Instance func(provisioning.CreateLeaseRequest, *compute.Instance)
 	// UserData is a cloud-config or a script for all instances; see [sshboot.Secret.UserData].
 	UserData string
