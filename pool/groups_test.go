@@ -60,7 +60,6 @@ func TestADeployOfAnotherGroupKeepsTheMachinesOfAPool(t *testing.T) {
 			require.NoError(t, err)
 			defer c.Close(context.Background())
 			go c.Run(t.Context())
-			defer c.Close(context.Background())
 			time.Sleep(5 * time.Minute)
 			for _, slot := range c.Billed() {
 				if slot.Key.Node != "web-0" {

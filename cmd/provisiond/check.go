@@ -95,21 +95,29 @@ func checkDatabase(ctx context.Context, file *config.File) (string, error) {
 }
 
 func (f *fleet) checkProvider(ctx context.Context, name provisioning.ProviderKind) (string, error) {
-	lister, lists := f.backends[name].(provisioning.Lister)
-	if !lists {
-		return "", errors.New("it cannot list its machines")
-	}
-	count := 0
-	for _, err := range lister.ListMachines(ctx, f.file.Run) {
-		if err != nil {
-			return "", f.file.Errorf(f.file.Providers[name].Key, "cannot list the machines: %w; check its credentials, their permissions, and that this host reaches it", err)
-		}
-		count++
+	count, err := f.countMachines(ctx, name)
+	if err != nil {
+		return "", f.file.Errorf(f.file.Providers[name].Key, "cannot list the machines: %w; check its credentials, their permissions, and that this host reaches it", err)
 	}
 	if f.file.Providers[name].Kind == "local" { // its directory is not the one of the service here
 		return "it needs no account", nil
 	}
 	return machinesAre(count) + " listed for this run", nil
+}
+
+// countMachines returns how many machines of the run a provider lists.
+func (f *fleet) countMachines(ctx context.Context, name provisioning.ProviderKind) (count int, err error) {
+	lister, lists := f.backends[name].(provisioning.Lister)
+	if !lists {
+		return 0, provisioning.ErrNoLister
+	}
+	for _, err := range lister.ListMachines(ctx, f.file.Run) {
+		if err != nil {
+			return 0, err
+		}
+		count++
+	}
+	return count, nil
 }
 
 func (f *fleet) checkSystem(ctx context.Context, g scaledGroup) (string, error) {

@@ -4,6 +4,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -197,14 +198,7 @@ func (s *daemon) lead(ctx context.Context, store *ownership) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(store.lease, cancel)()
-	if s.ports == nil && s.adjust == nil { // it may have waited for a bolt file, and no reload reaches it without a socket
-		file, err := s.readAgain()
-		if err != nil {
-			return err
-		}
-		s.file = file
-	}
-	c, err := s.prepare(ctx, s.file, store.view)
+	c, err := s.prepareToLead(ctx, store.view)
 	if err != nil {
 		return err
 	}
@@ -239,6 +233,30 @@ func (s *daemon) lead(ctx context.Context, store *ownership) error {
 		}
 	}
 	return err // a reload has failed, and so has the way back
+}
+
+// prepareToLead reads the file again if the process may have waited for a bolt file. It had no socket
+// meanwhile, so its own reading would undo every reload of the last leader. If the file has been edited into one
+// that is refused, it goes on with the one that was in force, as that leader would have.
+func (s *daemon) prepareToLead(ctx context.Context, view provisioning.Store) (*candidate, error) {
+	if s.ports != nil || s.adjust != nil {
+		return s.prepare(ctx, s.file, view)
+	}
+	file, refusal := s.readAgain()
+	if refusal == nil {
+		c, err := s.prepare(ctx, file, view)
+		if refusal = err; err == nil || bytes.Equal(file.Text, s.file.Text) {
+			s.file = file
+			return c, err
+		}
+	}
+	p, err := readPast(ctx, view, s.file)
+	if err != nil || len(p.files) == 0 || needsRestart(s.file, p.files[0].File) != nil {
+		return nil, errors.Join(refusal, err)
+	}
+	slog.Error("the file is not applied, and the old one stays", "error", refusal)
+	s.file = p.files[0].File
+	return s.prepare(ctx, s.file, view)
 }
 
 // finish ends the last term. cause is why.

@@ -95,7 +95,7 @@ func (s *site) command(ctx context.Context, args ...string) *exec.Cmd {
 	program, err := os.Executable()
 	require.NoError(s.t, err)
 	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Dir, cmd.Env = s.dir, []string{"BE_PROVISIOND=1", "PATH=" + os.Getenv("PATH"), "HOME=" + s.dir}
+	cmd.Dir, cmd.Env = s.dir, []string{"BE_PROVISIOND=1", "PATH=" + os.Getenv("PATH"), "HOME=" + s.dir, "TMPDIR=" + s.dir}
 	return cmd
 }
 

@@ -10,7 +10,9 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -118,19 +120,18 @@ func (s *daemon) runTeardown(ctx context.Context, out io.Writer) error {
 	return teardownOutcome(err)
 }
 
-// reclaim destroys the machines that the providers list. Reclaim tries again for ever and says why only
-// when it ends, so it is given longer and longer turns.
+// reclaim destroys the machines that the providers list. Reclaim tries again for ever and says why only when it
+// ends, so each provider is asked once before it.
 func (f *fleet) reclaim(ctx context.Context) error {
-	for limit := 5 * time.Second; ; limit = min(2*limit, 10*time.Minute) {
-		turn, cancel := context.WithTimeout(ctx, limit)
-		err := provisioning.Reclaim(turn, f.backends, f.file.Run)
-		timedOut := turn.Err() != nil && ctx.Err() == nil
+	for _, name := range slices.Sorted(maps.Keys(f.backends)) {
+		try, cancel := context.WithTimeout(ctx, checkTimeout)
+		_, err := f.countMachines(try, name)
 		cancel()
-		if err == nil || !timedOut {
-			return err
+		if err != nil {
+			slog.Warn("the teardown cannot end until this provider lists its machines", "provider", name, "error", err)
 		}
-		slog.Warn("machines may still be left, so the teardown goes on", "error", err)
 	}
+	return provisioning.Reclaim(ctx, f.backends, f.file.Run)
 }
 
 // followTeardown returns when the service has ended, or the client has gone.

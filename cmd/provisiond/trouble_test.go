@@ -37,25 +37,35 @@ func TestATeardownGivesBackWhatAKilledTrialHasLeft(t *testing.T) {
 }
 
 // It has no socket while it waits for the lock of the store, so no reload reaches it.
-func TestAStandbyOnTheSameDirectoryTakesOverWithThePresentFile(t *testing.T) {
-	s := newSite(t)
-	s.write(twoWorkers)
-	s.start()
-	leader := s.service
-	defer leader.Process.Kill()
-	s.launch("run")
-	s.await("the second process stands by", func() bool { return strings.Contains(s.log(), "standing by") })
-	s.edit("count: 2", "count: 1")
-	s.run("reload")
-	require.NoError(t, leader.Process.Kill())
-	require.Error(t, leader.Wait())
-	var plan string
-	s.await("it leads", func() bool {
-		var err error
-		plan, err = s.try("plan")
-		return err == nil
-	})
-	assert.Contains(t, plan, "The file has not changed")
+func TestAStandbyOnTheSameDirectoryKeepsTheReloadsOfTheLeader(t *testing.T) {
+	for name, later := range map[string][2]string{"no edit": {"run:", "run:"}, "a typo": {"count", "cuont"},
+		"a refused edit": {"local: {}", "command: {program: [/bin/false]}"}} {
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t)
+			s.write(twoWorkers)
+			s.start()
+			leader := s.service
+			defer leader.Process.Kill()
+			s.awaitMachines(2)
+			notices := strings.Count(s.log(), "standing by") // the leader has logged one if its disk was slow
+			s.launch("run")
+			s.await("the second process stands by", func() bool { return strings.Count(s.log(), "standing by") > notices })
+			s.edit("count: 2", "count: 1")
+			s.run("reload")
+			s.edit(later[0], later[1])
+			require.NoError(t, leader.Process.Kill())
+			require.Error(t, leader.Wait())
+			s.await("it leads", func() bool { return strings.Count(s.log(), "listening") == 2 })
+			s.edit(later[1], later[0])
+			var plan string
+			s.await("it answers", func() bool {
+				var err error
+				plan, err = s.try("plan")
+				return err == nil
+			})
+			assert.Contains(t, plan, "The file has not changed")
+		})
+	}
 }
 
 func TestATeardownSaysThatAProviderCannotList(t *testing.T) {
