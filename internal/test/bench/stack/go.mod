@@ -9,8 +9,8 @@ replace (
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261226213624-c4379706b277
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261226213624-c4379706b277
+	github.com/swactor/provisioning v0.0.0-20261226234515-59836579ba0e
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261226234515-59836579ba0e
 )
 
 require (

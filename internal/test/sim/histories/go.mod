@@ -7,7 +7,7 @@ replace github.com/swactor/provisioning => ../../../..
 require (
 	github.com/anishathalye/porcupine v1.3.1
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261226213624-c4379706b277
+	github.com/swactor/provisioning v0.0.0-20261226234515-59836579ba0e
 )
 
 require go.yaml.in/yaml/v3 v3.0.5 // indirect
