@@ -92,3 +92,28 @@ func TestADrainKeepsItsTimeWhileNoLoopRuns(t *testing.T) {
 		assert.Equal(t, fakebackend.JobKilled, job.State(), "after 65 minutes")
 	})
 }
+
+// The second Run has nothing to do until the deadline of the boot. That is time with a loop, although it has no pass.
+func TestAnIdleLoopIsNoDowntime(t *testing.T) {
+	for _, gap := range []time.Duration{0, time.Hour} {
+		t.Run(gap.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := &stoppedService{t: t, fake: fakebackend.New(fakebackend.Config{Start: time.Now()})}
+				s.fake.Script("w-0", provisioning.StartBootstrap, fakebackend.NoJoin())
+				go s.fake.Run(t.Context())
+				s.config = provisioning.ControllerConfig{Backend: struct{ provisioning.EffectBackend }{s.fake}, // without lists, which cause passes
+					Retry: provisioning.RetryPolicy{BootstrapTimeout: 30 * time.Minute},
+					Shape: provisioning.ClusterShape{RunID: "r", Groups: []provisioning.NodeGroupSpec{{GroupID: "w", Count: 1}}}}
+				s.open()
+				defer s.close()
+				s.runFor(time.Minute)
+				hung := s.fake.Machines()[0].Key
+				time.Sleep(gap)
+				s.runFor(28 * time.Minute)
+				require.Equal(t, 1, s.fake.LiveKey(hung), "after 29 minutes with a loop")
+				s.runFor(3 * time.Minute)
+				require.Zero(t, s.fake.LiveKey(hung), "after 32 minutes")
+			})
+		})
+	}
+}
