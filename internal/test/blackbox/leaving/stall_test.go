@@ -91,3 +91,35 @@ func TestStoreThatIsAwayHaltsNoRollout(t *testing.T) {
 		require.Equal(t, 2, w.rented("v2"))
 	})
 }
+
+// stallWithCanary gives the only node a new image, and lets the store go when that node has been up for 5 to 10 minutes.
+func stallWithCanary(w *world, begin func()) (canary *machine) {
+	w.setImage("v2")
+	w.run(10 * time.Minute)
+	require.True(w.t, w.c.Status().Converged)
+	canary = w.in("w-0")
+	begin()
+	w.c.LeaseEnds(canary.key.Token(), 30*day) // any news that has to be stored
+	return canary
+}
+
+// No pass can hear that the canary has hung until the store is back, and by then it has been ready for hours.
+func TestNodeThatHungWhileTheStoreWasAwayProvesNothing(t *testing.T) {
+	inStoreOutages(t, func(t *testing.T, w *world, begin func()) {
+		canary := stallWithCanary(w, begin)
+		w.after(storeOutage, func() { w.silent(canary) })
+		w.run(storeOutage + 20*time.Minute)
+		require.False(t, w.exists(canary))
+		require.Equal(t, "v1", w.fallback())
+	})
+}
+
+func TestTrialGoesOnWhenTheStoreIsBack(t *testing.T) {
+	inStoreOutages(t, func(t *testing.T, w *world, begin func()) {
+		stallWithCanary(w, begin)
+		w.run(storeOutage + 15*time.Minute)
+		require.Equal(t, "v1", w.fallback())
+		w.run(20 * time.Minute)
+		require.Empty(t, w.fallback(), "v2 has had its half hour")
+	})
+}
