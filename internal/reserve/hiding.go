@@ -47,7 +47,8 @@ func (h *hiding) ListMachines(ctx context.Context, run provisioning.RunID) iter.
 		}
 		began := t.now()
 		for listed, err := range h.Stopper.ListMachines(ctx, run) {
-			if err == nil && t.explains(listed, began) {
+			// A list may outlast its Run, and only the term of the next one knows the later stops.
+			if err == nil && h.keeper.latest().explains(listed, began) {
 				listed.Dead, listed.Silent = false, false
 			}
 			if !yield(listed, err) {
@@ -90,9 +91,7 @@ func (h *hiding) DrainNode(ctx context.Context, req provisioning.DrainNodeReques
 
 // DestroyLease ends a stop or a start that is under way, and deletes the memo afterwards.
 func (h *hiding) DestroyLease(ctx context.Context, req provisioning.DestroyLeaseRequest) error {
-	h.keeper.mu.Lock()
-	t := h.keeper.term
-	h.keeper.mu.Unlock()
+	t := h.keeper.latest()
 	known := t != nil && t.interrupt(req.Key, req.Lease)
 	err := h.Stopper.DestroyLease(ctx, req)
 	if known && err == nil {

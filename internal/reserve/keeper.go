@@ -121,6 +121,13 @@ func (r refusing) ValidateGroup(group provisioning.NodeGroupSpec) []provisioning
 	return r.keeper.Check(group)
 }
 
+// latest returns the last term, which may have ended. It is nil before the first Attach.
+func (k *Keeper) latest() *Term {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.term
+}
+
 // attachWait is how long a call of the controller waits for its tenant to begin, which takes a moment.
 const attachWait = 5 * time.Second
 
