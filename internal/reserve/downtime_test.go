@@ -4,6 +4,8 @@ package reserve_test
 
 import (
 	"context"
+	"errors"
+	"sync"
 	"testing"
 	"time"
 
@@ -11,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/fakebackend"
 )
 
 // The calls of a Run go on after it has returned, so its list may show a machine that the next Run has stopped.
@@ -35,5 +38,30 @@ func TestAListOfAnEarlierRunEndsNoStoppedMachine(t *testing.T) {
 		_, after := w.census()
 		assert.ElementsMatch(t, before, after)
 		w.tearDown()
+	})
+}
+
+// The machine would get a job, and be destroyed under it as soon as the backend reports its end again.
+func TestNoMachineIsStartedAfterTheEndOfItsLease(t *testing.T) {
+	const left = 20 * time.Minute
+	story(t, settings{max: 5, reserve: 1}, func(t *testing.T, w *world) {
+		_, stopped := w.census()
+		key, last, throttled := stopped[0].key, w.now.Load(), false
+		last.c.Deliver(p.Observation{Kind: p.LeaseEnds, Node: key.Node, Attempt: key.Attempt, In: left})
+		w.with(func() {
+			w.onStart = func(*host) error { throttled = true; return p.Throttled(errors.New("slow down")) }
+		})
+		var job sync.WaitGroup
+		job.Go(func() { w.burst(1) })
+		time.Sleep(15 * time.Second)
+		last.kill()
+		time.Sleep(left)
+		w.with(func() { w.onStart = nil; assert.True(t, throttled, "a start was under way") })
+
+		w.fake.Script(key.Node, p.LookupEndpoint, fakebackend.Slow(2*time.Second)) // so a start would arrive first
+		w.restart()
+		job.Wait()
+		assert.Equal(t, 1, locked(w, func() int { return stopped[0].boots }), "its boots")
+		assert.Zero(t, w.fake.LiveKey(key))
 	})
 }

@@ -83,6 +83,7 @@ func (t *Term) resume(memos []provisioning.Record, nodes []provisioning.ManagedN
 	for i := range nodes {
 		byToken[keyOf(&nodes[i]).Token()] = &nodes[i]
 	}
+	now := t.now()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var stale []provisioning.Record
@@ -96,7 +97,7 @@ func (t *Term) resume(memos []provisioning.Record, nodes []provisioning.ManagedN
 		if err != nil {
 			t.trouble = trouble{err: err, until: time.Now().Add(errorMemory)}
 		}
-		if t.backend == nil && stored.State != Running { // nobody could start it
+		if stored.State != Running && (t.backend == nil || leaseIsOver(n, now)) { // nobody could start it, or nobody should
 			stored.State = Broken
 		}
 		m := &machine{memo: stored, lease: n.Record.Lease}
@@ -107,6 +108,14 @@ func (t *Term) resume(memos []provisioning.Record, nodes []provisioning.ManagedN
 	if stale != nil {
 		go t.store(t.ctx, stale...)
 	}
+}
+
+// leaseIsOver reports whether the announced end of a machine has passed during a downtime. The controller
+// then asks the provider, and forgets the end if the machine lives. A start would make it seem so. The machine
+// would get a job, and be destroyed under it when the backend reports the same end again.
+func leaseIsOver(n *provisioning.ManagedNode, now time.Time) bool {
+	end := n.Record.Loss.LeaseEndsAt // the first pass replaces it by LeaseOver
+	return n.Record.Leaving.LeaseOver || !end.IsZero() && !now.Before(end)
 }
 
 func keyOf(n *provisioning.ManagedNode) provisioning.ExternalKey {
