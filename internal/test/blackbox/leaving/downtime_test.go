@@ -117,3 +117,41 @@ func TestAnIdleLoopIsNoDowntime(t *testing.T) {
 		})
 	}
 }
+
+// A machine may put its end off, and nobody has listened to it. So the provider is asked before the job is ended.
+func TestAnEndThatPassesWhileNoLoopRunsIsLookedUp(t *testing.T) {
+	eachDowntime(t, func(t *testing.T, s *stoppedService, down func()) {
+		s.runFor(5 * time.Minute)
+		key := s.fake.Machines()[0].Key
+		job, err := s.fake.StartJob(key, 0)
+		require.NoError(t, err)
+		s.LeaseEnds(key.Token(), 4*time.Hour)
+		s.runFor(time.Minute)
+		n, _ := s.Driver().Node(key.Node)
+		require.NotZero(t, n.Record.Loss.LeaseEndsAt)
+		down()
+		s.runFor(10 * time.Minute)
+		assert.Equal(t, fakebackend.JobRunning, job.State())
+	})
+}
+
+// The agent answers after two minutes of its ten. The drain beside it makes Close run a pass.
+func TestASuspicionKeepsItsToleranceWhileNoLoopRuns(t *testing.T) {
+	eachDowntime(t, func(t *testing.T, s *stoppedService, down func()) {
+		require.NoError(t, s.Update(t.Context(), func(shape *provisioning.ClusterShape) { shape.Group("w").Count = 2 }))
+		s.runFor(5 * time.Minute)
+		busy, silent := s.fake.Machines()[0].Key, s.fake.Machines()[1].Key
+		_, err := s.fake.StartJob(busy, 0)
+		require.NoError(t, err)
+		_, err = s.Replace(busy.Node, "to have a drain")
+		require.NoError(t, err)
+		s.Deliver(provisioning.Observation{Kind: provisioning.NodeSuspected, Node: silent.Node, Attempt: silent.Attempt, In: 10 * time.Minute})
+		s.runFor(time.Minute)
+		require.Equal(t, 1, s.Status().SeemLost)
+		down()
+		s.runFor(time.Minute)
+		s.Deliver(provisioning.Observation{Kind: provisioning.NodeAlive, Node: silent.Node, Attempt: silent.Attempt})
+		s.runFor(20 * time.Minute)
+		assert.Equal(t, 1, s.fake.Created(silent.Node))
+	})
+}

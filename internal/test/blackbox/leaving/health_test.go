@@ -149,7 +149,10 @@ func TestGoodChecksWithdrawOnlyASuspicionThatIsNotRepeated(t *testing.T) {
 
 func TestTimeAloneConfirmsNoFailedCheck(t *testing.T) {
 	for name, pass := range map[string]func(*checkedWorld, *machine){
-		"the clock jumps":        func(w *checkedWorld, _ *machine) { w.skew += time.Hour },
+		"the clock jumps": func(w *checkedWorld, m *machine) { // while Run runs, or the hour would be a downtime
+			w.after(time.Second, func() { w.skew, w.answers[m] = w.skew+time.Hour, errQueued })
+			w.run(2 * time.Second)
+		},
 		"checks wait in a queue": func(w *checkedWorld, m *machine) { w.answers[m] = errQueued; w.run(time.Hour) },
 	} {
 		t.Run(name, func(t *testing.T) {
