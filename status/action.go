@@ -165,7 +165,7 @@ func (h *handler) act(ctx context.Context, name string, args url.Values) error {
 		}
 	}
 	what := strings.TrimSpace(name + " " + args.Get("id"))
-	h.recorder.note(h.controller.Status().Now, "Requested on this page: "+what, false)
+	h.recorder.note(h.controller.Status().Now, "Requested by an operator: "+what, false)
 	if err = c.apply(ctx); err != nil {
 		h.recorder.note(h.controller.Status().Now, fmt.Sprintf("Error in %s: %v", what, err), true)
 	}

@@ -11,7 +11,8 @@ import (
 	"github.com/swactor/provisioning"
 )
 
-const reason = "requested on the status page"
+// reason does not name the page, because scripts and the commands of provisiond use the same routes.
+const reason = "requested by an operator"
 
 // drainNote says what becomes of the work of a node that leaves a group.
 func (r request) drainNote(group provisioning.NodeGroupID) string {

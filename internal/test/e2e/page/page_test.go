@@ -144,7 +144,7 @@ func TestPageWithActions(t *testing.T) {
 	b.Sees(stateIs + "'converged'")
 	b.Text("document.querySelectorAll('.cells i')[1].click()")
 	act(b, "replace", "w-1.test")
-	b.Sees(`document.getElementById('events').textContent.includes('requested on the status page')`)
+	b.Sees(`document.getElementById('events').textContent.includes('requested by an operator')`)
 	require.Eventually(t, func() bool { return fake.Created("w-1") == 2 }, 20*time.Second, time.Millisecond)
 	require.Equal(t, 1, fake.Created("w-0"))
 }
