@@ -3,6 +3,7 @@
 package reserve
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -96,8 +97,11 @@ func (t *Term) resume(memos []provisioning.Record, nodes []provisioning.ManagedN
 		if err != nil {
 			t.trouble = trouble{err: err, until: time.Now().Add(errorMemory)}
 		}
-		if t.backend == nil && stored.State != Running { // nobody could start it
+		if stored.State == Broken {
+			logGivenUp(keyOf(n), cmp.Or(err, errUnfinished))
+		} else if t.backend == nil && stored.State != Running { // nobody could start it
 			stored.State = Broken
+			logGivenUp(keyOf(n), errNoReserve)
 		}
 		m := &machine{memo: stored, lease: n.Record.Lease}
 		if t.machines[keyOf(n)] = m; m.State == Starting {
