@@ -231,6 +231,12 @@ func TestFromInitToTeardown(t *testing.T) {
 	s.run("pause")
 	s.run("drain", "worker-0")
 	s.awaitMachines(2)
+	s.await("the log has the drain", func() bool { return strings.Contains(s.log(), "it was retired") })
+	assert.Contains(t, s.log(), "it was retired: requested by an operator")
+	assert.Contains(t, s.run("status", "-json"), "Requested by an operator: retire worker-0")
+	s.edit("count: 3", "count: 4")
+	assert.Contains(t, s.run("plan"), "until provisiond resume no attempt begins")
+	s.edit("count: 4", "count: 3")
 	require.NoError(t, s.service.Process.Signal(syscall.SIGTERM))
 	require.NoError(t, s.service.Wait())
 	s.start()
@@ -248,7 +254,9 @@ func TestFromInitToTeardown(t *testing.T) {
 	assert.Contains(t, s.run("teardown", "-yes"), "All machines are given back")
 	assert.NoError(t, s.service.Wait())
 	assert.Empty(t, s.machines())
-	assert.Contains(t, s.run("run"), "give it another name")
+	again := s.run("run")
+	assert.Contains(t, again, "give it another name")
+	assert.NotContains(t, again, "RunID", "the log has the words of the file")
 	s.edit("run: run-", "run: next-")
 	s.start()
 	s.awaitMachines(3)
@@ -275,6 +283,11 @@ func TestThePageHasAPasswordAndKeepsItsEvents(t *testing.T) {
 	var page struct{ Events json.RawMessage }
 	require.NoError(t, json.Unmarshal([]byte(body), &page))
 	assert.Contains(t, string(page.Events), "worker-")
+	s.run("pause") // so that the next reload replaces nothing
+	s.edit(`"600"]`, `"601"], shape: {image: HaltAfter}`)
+	s.run("reload")
+	s.await("the page has the update", func() bool { _, body = s.get("/status.json", password); return strings.Contains(body, "should be") })
+	assert.Contains(t, body, "should be HaltAfter, command differs")
 	assert.NotContains(t, s.log(), password)
 	out, err := exec.Command("curl", "-sk", "--noproxy", "*", "-o", "/dev/null", "-w", "%{http_code}", "https://"+s.home+"/status.json").Output()
 	require.NoError(t, err)
@@ -288,11 +301,12 @@ func TestAMistakeLeavesTheOldFileInForce(t *testing.T) {
 	s.awaitMachines(2)
 	before := s.machines()
 	for want, edit := range map[string][2]string{
-		`yaml:7: groups.worker.cuont: is not a known key; did you mean "count"?`: {"count", "cuont"},
-		"yaml:1: run: cannot change while":                                       {"lab", "other"},
-		"yaml:5: providers.here: has machines at":                                {"local: {}", "command: {program: [/bin/false]}"},
-		"yaml:3: page.passwordFile":                                              {"page: {", "page: {passwordFile: missing, "},
-		"yaml:":                                                                  {"groups:", "groups: ["},
+		`yaml:7: groups.worker.cuont: is not a known key; did you mean "count"?`:  {"count", "cuont"},
+		"yaml:1: run: cannot change while":                                        {"lab", "other"},
+		"yaml:5: providers.here: has machines at":                                 {"local: {}", "command: {program: [/bin/false]}"},
+		"toleranceSeconds: is 5, must be at least three times the check interval": {"count: 2", "count: 2, health: {toleranceSeconds: 5}"},
+		"yaml:3: page.passwordFile":                                               {"page: {", "page: {passwordFile: missing, "},
+		"yaml:":                                                                   {"groups:", "groups: ["},
 	} {
 		s.write(twoWorkers)
 		s.edit(edit[0], edit[1])

@@ -63,10 +63,6 @@ func (f *File) Errorf(key, format string, args ...any) error {
 	return f.source.errorf(key, format, args...)
 }
 
-// providerFields has the fields of the library that providers name in their remedies, and their keys in the file.
-var providerFields = strings.NewReplacer("Config.Reads", "reads", "Warm instead of Reserve", "jobs.warm instead of jobs.reserve",
-	"UserData that is no script", "user data other than a shell script", "phonehome with scripts only", "a shell script")
-
 // Locate gives lines to the faults of a [provisioning.ShapeError], such as those that a controller gets
 // from its providers. It returns any other error as it is.
 func (f *File) Locate(err error) error {
@@ -76,7 +72,7 @@ func (f *File) Locate(err error) error {
 	}
 	var faults []Fault
 	for _, fault := range refused.Faults {
-		faults = append(faults, f.source.faultOf(keyOf(fault), providerFields.Replace(fault.Problem)))
+		faults = append(faults, f.source.faultOf(keyOf(fault), Reword(fault.Problem)))
 	}
 	return sorted(faults)
 }

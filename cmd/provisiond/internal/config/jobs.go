@@ -96,7 +96,7 @@ func (r *reader) checkTimes(key string, j *Jobs) {
 		config.Group, config.Max, config.System = "any", 1, struct{ agents.System }{}
 		if _, err := agents.New(config); err != nil {
 			_, problem, _ := strings.Cut(inOurWords(err), " ") // after the name of the field
-			r.fault(key+"."+name, "%s", strings.Replace(problem, "the Interval", "home.interval", 1))
+			r.fault(key+"."+name, "%s", problem)
 		}
 	}
 	check("idleTime", agents.Config{IdleTime: j.IdleTime})

@@ -185,7 +185,7 @@ func (s *System) Open(log *slog.Logger) (*Server, error) {
 	}
 	server, err := s.open(c, s.Groups, log)
 	if err != nil {
-		return nil, s.source.errorf(s.Key, "%w", err)
+		return nil, &Error{[]Fault{s.source.faultOf(s.Key, inOurWords(err))}}
 	}
 	return server, nil
 }
@@ -251,15 +251,4 @@ func openGitHub(keys *githubKeys, c credentials, groups []ci.Group, log *slog.Lo
 		server.Webhook = api.Webhook()
 	}
 	return server, nil
-}
-
-var (
-	libraryPrefix = regexp.MustCompile(`(?m)^provisioning: [^:]*: \w+: `)
-	libraryFields = strings.NewReplacer("URL", "url", "Organization", "scope", "Repositories", "repositories", "RunnerGroup", "runnerGroup",
-		"Labels", "labels", "Requires", "requires", "\n", "; ")
-)
-
-// inOurWords returns an error of the library with the keys of the file in place of its fields.
-func inOurWords(err error) string {
-	return libraryFields.Replace(libraryPrefix.ReplaceAllString(err.Error(), ""))
 }
