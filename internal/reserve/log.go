@@ -14,7 +14,7 @@ import (
 // The reasons for which a new term gives a machine up.
 var (
 	errUnfinished = errors.New("its stop was interrupted, or its stop or start has failed")
-	errNoReserve  = errors.New("the group has no reserve any more")
+	errUnwanted   = errors.New("its lease is over, or the group has no reserve any more")
 )
 
 func logOf(key provisioning.ExternalKey) *slog.Logger {
