@@ -3,6 +3,7 @@
 package reserve
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -97,8 +98,11 @@ func (t *Term) resume(memos []provisioning.Record, nodes []provisioning.ManagedN
 		if err != nil {
 			t.trouble = trouble{err: err, until: time.Now().Add(errorMemory)}
 		}
-		if stored.State != Running && (t.backend == nil || leaseIsOver(n, now)) { // nobody could start it, or nobody should
+		if stored.State == Broken {
+			logGivenUp(keyOf(n), cmp.Or(err, errUnfinished))
+		} else if stored.State != Running && (t.backend == nil || leaseIsOver(n, now)) { // nobody could start it, or nobody should
 			stored.State = Broken
+			logGivenUp(keyOf(n), errUnwanted)
 		}
 		m := &machine{memo: stored, lease: n.Record.Lease}
 		if t.machines[keyOf(n)] = m; m.State == Starting {
