@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -131,4 +132,30 @@ func TestAGroupGetsTheTimeThatItsProviderNeeds(t *testing.T) {
 	assert.Equal(t, time.Hour, retry["old"].EndpointTimeout)
 	assert.Greater(t, retry["old"].DrainTimeout, 24*time.Hour, "the scaler's own setting")
 	assert.Zero(t, retry["near"].EndpointTimeout)
+}
+
+// hungClient is a connection whose Close waits until its host answers, as that of libvirt does.
+type hungClient struct {
+	answer chan struct{}
+	closed bool
+}
+
+func (c *hungClient) Close() error {
+	<-c.answer
+	c.closed = true
+	return nil
+}
+
+func TestAHostThatDoesNotAnswerHoldsUpNoReload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // which fails if close waits for ever
+		hung, other := &hungClient{answer: make(chan struct{})}, &hungClient{answer: make(chan struct{})}
+		close(other.answer)
+		(&fleet{clients: []io.Closer{hung, other}}).close()
+		synctest.Wait()
+		assert.False(t, hung.closed)
+		assert.True(t, other.closed)
+		close(hung.answer)
+		synctest.Wait()
+		assert.True(t, hung.closed)
+	})
 }

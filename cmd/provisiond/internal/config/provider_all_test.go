@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -112,4 +113,38 @@ func TestGCERefusesWhatAnImageWithoutCloudInitCannotDo(t *testing.T) {
 			require.ErrorContains(t, err, c.refusal, c)
 		}
 	}
+}
+
+// silentNova is a cloud whose Keystone accepts the login, and whose Nova never answers.
+type silentNova struct{ asked bool }
+
+func (s *silentNova) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Method != http.MethodPost {
+		s.asked = true
+		<-r.Context().Done()
+		return nil, r.Context().Err()
+	}
+	w := httptest.NewRecorder()
+	w.Header().Set("X-Subject-Token", "session")
+	w.WriteHeader(http.StatusCreated)
+	fmt.Fprint(w, `{"token": {"catalog": [{"type": "compute", "endpoints": [{"interface": "public", "region": "one", "url": "http://127.0.0.1:0/compute"}]}]}}`)
+	return w.Result(), nil
+}
+
+// If its URL has no version, the SDK asks Nova without a context. Only the timeout of the client then ends that call.
+func TestOpenStackThatDoesNotAnswerHoldsNothingUp(t *testing.T) {
+	dir, cloud, transport := t.TempDir(), &silentNova{}, http.DefaultTransport
+	http.DefaultTransport = cloud
+	defer func() { http.DefaultTransport = transport }()
+	write(t, dir, "token", "the-token\n")
+	f, err := Read(write(t, dir, "p.yaml", `run: a
+home: {url: "https://10.0.0.5"}
+providers: {p: {openstack: {url: "http://127.0.0.1:0/v3", region: one, credentialId: id, secretFile: token}}}
+groups: {g: {count: 1, command: [a], shape: {image: 70a599e0-31e7-49b7-b260-868f441e862b, instanceType: small}}}`))
+	require.NoError(t, err)
+	synctest.Test(t, func(t *testing.T) { // which fails if Open waits for ever
+		_, err := f.Providers["p"].Open(t.Context(), shortScript)
+		require.ErrorContains(t, err, "Timeout exceeded")
+		require.True(t, cloud.asked)
+	})
 }
