@@ -18,7 +18,10 @@ package judge
 import (
 	"cmp"
 	"flag"
+	"io"
+	"log"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -36,6 +39,11 @@ var (
 	shrinks    = flag.Bool("shrink", true, "with -story: leave out the steps that the offence does not need")
 	logs       = flag.Bool("log", false, "with -story and -v: print the log even if the story has no offence")
 )
+
+func TestMain(m *testing.M) {
+	log.SetOutput(io.Discard) // a reserve logs each stop and start, and a story has its own log
+	os.Exit(m.Run())
+}
 
 func TestProp_G16NoWorkIsKilled(t *testing.T) {
 	seen, runs := judge(t, groupStories, verify.Target(1000, 100), groupOffences)
