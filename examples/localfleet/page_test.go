@@ -39,7 +39,9 @@ func TestPageOfARealFleet(t *testing.T) {
 	pid := slices.Min(slices.Collect(maps.Keys(p.machines())))
 	require.NoError(t, syscall.Kill(-pid, syscall.SIGKILL))
 	died := fmt.Sprintf("process %d of the machine is gone", pid)
-	b.Sees(`document.getElementById('events').textContent.includes(` + strconv.Quote(died) + `)`)
+	events := `document.getElementById('events').textContent`
+	// The next inventory may find the dead machine before its own watcher does.
+	b.Sees(events + `.includes(` + strconv.Quote(died) + `) || ` + events + `.includes('the provider lists it as dead')`)
 	b.Picture("real-3-healing")
 	b.Sees(`data.events.some(e => e.text.startsWith('Ready') && e.text.endsWith('#7'))`)
 	b.Sees(`document.getElementById('state').textContent === 'converged'`)
