@@ -62,7 +62,8 @@ func actions(t *testing.T) facts {
 		}
 		s.runShort()
 		get("status.json", "billed.json", "slot.json?id=w-0", "slot.json?id=w-3", "slot.json?id=ci-0", "search.json?q=w-1")
-		get("search.json?q=.invalid") // all hosts, because the creates run side by side, so any slot may get a given one
+		// This finds all hosts. The creates run side by side, so a given host may be that of any slot.
+		get("search.json?q=.invalid")
 		get("preview.json?action=resize&id=w&count=9") // with a warning
 		f.call(t, page, "POST", "resize?id=ci&count=1", http.StatusConflict)
 		f.call(t, page, "POST", "resize?id=w&count=many", http.StatusBadRequest)
