@@ -87,7 +87,8 @@ func (w *world) limitsAllowRent(emptySlots int) bool {
 	hasSpot := !w.lacks("b") || !w.lacks("a") && !w.during(silentZone)
 	createsFail := w.refusedSlots() > 0 || len(w.doubts) > 0 || !hasSpot && w.pool.spendCap > 0
 	for _, m := range w.held {
-		isDead := m.readyAt != 0 && !m.takesJobs() && m.silentAt != 0 && w.now-m.silentAt > tolerance+g.keepTime()
+		// A machine that boots in a network cut is silent long before it is ready, and its tolerance cannot begin then.
+		isDead := m.readyAt != 0 && !m.takesJobs() && m.silentAt != 0 && w.now-max(m.silentAt, m.bootedAt) > tolerance+g.keepTime()
 		if m.errand == inReserve && m.isReserved() && m.group == g && !createsFail { // it has to start, or to make room
 			continue
 		}
