@@ -123,3 +123,15 @@ func TestTrialGoesOnWhenTheStoreIsBack(t *testing.T) {
 		require.Empty(t, w.fallback(), "v2 has had its half hour")
 	})
 }
+
+// A tenant goes on through an outage of the store, and counts on the announced end. If that were forgotten because
+// the machine still exists, a reserve would start it for a job, and the next notice would end that job.
+func TestAnEndThatPassesWhileTheStoreIsAwayHolds(t *testing.T) {
+	inStoreOutages(t, func(t *testing.T, w *world, begin func()) {
+		m := w.in("w-0")
+		begin()
+		w.c.LeaseEnds(m.key.Token(), time.Hour)
+		w.run(storeOutage + 10*time.Minute)
+		require.False(t, w.exists(m))
+	})
+}
