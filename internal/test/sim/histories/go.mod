@@ -7,7 +7,7 @@ replace github.com/swactor/provisioning => ../../../..
 require (
 	github.com/anishathalye/porcupine v1.3.1
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261227060131-df562ca2707a
+	github.com/swactor/provisioning v0.0.0-20261227070248-6afe3756987e
 )
 
 require go.yaml.in/yaml/v3 v3.0.5 // indirect
