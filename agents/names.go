@@ -126,7 +126,8 @@ func (t *term) unlent(names ...string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return lent[name] })
 }
 
-// nameFor returns the loan for a machine that has booted, and false if it has to wait for one.
+// nameFor returns the loan for a machine that has booted, and false if it has to wait for one. It answers a report,
+// which can come before any round has seen that the node is ready.
 func (t *term) nameFor(m *machine, index int) (string, bool) {
 	if t.system.namer == nil || m.memo.Name != "" {
 		return m.memo.Name, true
@@ -135,7 +136,7 @@ func (t *term) nameFor(m *machine, index int) (string, bool) {
 	switch {
 	case len(free) == 0, t.trust() == unknown:
 		return "", false
-	case t.group.Role(index) == sizing.Surge: // a canary may fail, so it leaves the urgent names to the machines that were rented for them
+	case t.group.IsSurge(index): // a canary may fail, so it leaves the urgent names to the machines that were rented for them
 		if len(free) <= len(t.nameless()) { // it would only have to give the name back; see reclaimName
 			return "", false
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -222,6 +223,28 @@ func TestMaxIsTheNumberOfNames(t *testing.T) {
 }
 
 // withFullGroup has six names in use, and a queue that lasts for hours.
+// A shim reports as soon as its node is ready, which can be before the scaler has read that node.
+func TestACanaryThatReportsAtOnceLeavesTheUrgentNames(t *testing.T) {
+	withNames(t, agents.Config{Max: 3}, func(w *namer) {
+		var report sync.Once
+		var answer string
+		w.onEvent = func(e p.Event) {
+			if n, _ := w.controller.Driver().Node(e.Node); n.Record.Ready && n.Record.Spec.Shape.Image == "v2" {
+				report.Do(func() {
+					go func() { answer = w.post(w.live()[1], "/home/agents", "state=waiting") }()
+					time.Sleep(time.Millisecond)
+				})
+			}
+		}
+		w.restart()
+		w.submit(1, time.Hour)
+		w.run(5 * time.Minute)
+		w.setImage("v2")
+		w.run(2 * time.Minute)
+		assert.Contains(t, answer, "AGENT_NAME='n2'")
+	})
+}
+
 func withFullGroup(t *testing.T, policy p.Rollout, test func(w *namer, old []*host)) {
 	withNames(t, agents.Config{Max: 6}, func(w *namer) {
 		w.group.Rollout = policy
