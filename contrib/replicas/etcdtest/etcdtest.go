@@ -11,7 +11,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -29,15 +28,39 @@ type Cluster struct {
 // Start starts a cluster of so many members on this machine.
 func Start(t testing.TB, members int) *Cluster {
 	t.Helper()
-	c := &Cluster{Members: make([]*embed.Etcd, members)}
+	return startOn(t, members, listen)
+}
+
+// startOn starts a cluster on the ports that take finds. etcd accepts no listener, so a port has to be closed before
+// etcd can bind it. Another test may draw it in between, and a child process keeps a copy of the socket until its
+// exec. In both cases the cluster starts again on other ports.
+func startOn(t testing.TB, members int, take func(testing.TB) net.Listener) *Cluster {
+	t.Helper()
+	c, err := tryToStart(t, members, take)
+	for errors.Is(err, syscall.EADDRINUSE) {
+		c, err = tryToStart(t, members, take)
+	}
+	require.NoError(t, err)
+	for _, member := range c.Members {
+		t.Cleanup(member.Close)
+	}
+	for _, member := range c.Members {
+		<-member.Server.ReadyNotify()
+	}
+	return c
+}
+
+// tryToStart leaves nothing running if it fails.
+func tryToStart(t testing.TB, members int, take func(testing.TB) net.Listener) (*Cluster, error) {
+	c := &Cluster{}
 	var configs []*embed.Config
 	var initial []string
-	var ports []net.Listener // two of each member, which keep them free for it
+	var ports []net.Listener // two of each member, held so that none is drawn twice
 	for i := range members {
 		config := embed.NewConfig()
 		config.Name, config.Dir, config.LogLevel = fmt.Sprint("member", i), filepath.Join(t.TempDir(), "etcd"), "panic"
 		config.UnsafeNoFsync = true // a test does not cut the power
-		ports = append(ports, listen(t), listen(t))
+		ports = append(ports, take(t), take(t))
 		client := url.URL{Scheme: "http", Host: ports[2*i].Addr().String()}
 		peer := url.URL{Scheme: "http", Host: ports[2*i+1].Addr().String()}
 		config.ListenClientUrls, config.AdvertiseClientUrls = []url.URL{client}, []url.URL{client}
@@ -45,19 +68,22 @@ func Start(t testing.TB, members int) *Cluster {
 		configs, initial = append(configs, config), append(initial, config.Name+"="+peer.String())
 		c.Endpoints = append(c.Endpoints, client.Host)
 	}
-	for i, config := range configs {
+	for _, port := range ports {
+		require.NoError(t, port.Close())
+	}
+	for _, config := range configs {
 		config.InitialCluster = strings.Join(initial, ",")
-		release(t, ports[2*i])
-		release(t, ports[2*i+1])
 		member, err := embed.StartEtcd(config)
-		require.NoError(t, err)
-		t.Cleanup(member.Close)
-		c.Members[i] = member
+		if err != nil {
+			for _, started := range c.Members {
+				started.Server.HardStop() // or Close would wait for a quorum
+				started.Close()
+			}
+			return nil, err
+		}
+		c.Members = append(c.Members, member)
 	}
-	for _, member := range c.Members {
-		<-member.Server.ReadyNotify()
-	}
-	return c
+	return c, nil
 }
 
 // Client returns a client of the cluster. Use options to disturb its calls.
@@ -78,17 +104,4 @@ func listen(t testing.TB) net.Listener {
 			return l
 		}
 	}
-}
-
-// release closes a port, and waits until it is free. If another test is starting a program just
-// then, the child process keeps a copy of the socket open until its exec.
-func release(t testing.TB, port net.Listener) {
-	require.NoError(t, port.Close())
-	require.Eventually(t, func() bool {
-		conn, err := net.Dial("tcp", port.Addr().String())
-		if err == nil {
-			conn.Close()
-		}
-		return errors.Is(err, syscall.ECONNREFUSED)
-	}, time.Minute, time.Millisecond)
 }

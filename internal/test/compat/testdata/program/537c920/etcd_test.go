@@ -4,6 +4,7 @@ package compat
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"time"
 
@@ -99,11 +100,20 @@ func (r *replica) awaitReady(n int) {
 	r.await(func(s p.Status) bool { return s.Ready == n && s.Billed == n })
 }
 
+var startingEtcd sync.Mutex
+
+// startEtcd starts one server at a time. In the releases, two servers that start together can draw the same port.
+func startEtcd(t *testing.T) *clientv3.Client {
+	startingEtcd.Lock()
+	defer startingEtcd.Unlock()
+	return etcdtest.Start(t, 1).Client(t)
+}
+
 func TestWriteEtcd(t *testing.T) {
 	for _, state := range etcdStates {
 		t.Run(state.name, func(t *testing.T) {
 			t.Parallel()
-			etcd := etcdtest.Start(t, 1).Client(t)
+			etcd := startEtcd(t)
 			r := startReplica(t, etcd, newCloud())
 			must(t, r.Submit(r.ctx, shape()))
 			r.awaitReady(4)
@@ -127,7 +137,7 @@ func TestReadEtcd(t *testing.T) {
 	for _, state := range etcdStates {
 		t.Run(state.name, func(t *testing.T) {
 			t.Parallel()
-			etcd, c := etcdtest.Start(t, 1).Client(t), newCloud()
+			etcd, c := startEtcd(t), newCloud()
 			var keys map[string][]byte
 			load(t, state.name+"-keys.json", &keys)
 			load(t, state.name+"-cloud.json", c)
