@@ -191,6 +191,32 @@ func TestP6_TheNextProcessHearsOfAnExpiry(t *testing.T) {
 	})
 }
 
+// The job cannot begin before its claim is stored. The drain of its machine must not end sooner either (P3).
+func TestP6_TheWaitForTheStoreIsNoJobTime(t *testing.T) {
+	for _, outage := range []time.Duration{5 * time.Second, 30 * time.Minute, 7 * time.Hour} {
+		for _, restarts := range []bool{false, true} {
+			story(t, Config{Max: 1, Warm: 1}, func(t *testing.T, w *world, s *process) {
+				time.Sleep(5 * time.Minute)
+				askedAt := time.Now()
+				w.down.Store(true)
+				time.AfterFunc(outage, func() { w.down.Store(false) })
+				time.AfterFunc(time.Second, func() { s.c.Deliver(p.Observation{Kind: p.RetireRequested, Node: "w-0", Attempt: 1}) })
+				c := w.acquire("a")
+				began := time.Now()
+				require.GreaterOrEqual(t, began.Sub(askedAt), outage)
+				if time.Sleep(time.Minute); restarts {
+					w.start()
+					c = w.acquire("a")
+				}
+				<-c.Leaving()
+				<-c.Context().Done()
+				require.Equal(t, ErrExpired, c.Renew())
+				require.WithinDuration(t, began.Add(6*time.Hour), time.Now(), lateCommit)
+			})
+		}
+	}
+}
+
 func TestP6_AnExpiryEndsTheMachine(t *testing.T) {
 	story(t, Config{Max: 1, RenewWithin: time.Minute}, func(t *testing.T, w *world, _ *process) {
 		c := w.acquire("a")
