@@ -135,3 +135,23 @@ func TestAnEndThatPassesWhileTheStoreIsAwayHolds(t *testing.T) {
 		require.False(t, w.exists(m))
 	})
 }
+
+// The node of v2 is no canary any more, but the next deploy would make v2 the fallback if that node had lasted.
+func TestTrialOfASupersededImageStandsStill(t *testing.T) {
+	for watched, fallback := range map[time.Duration]string{10 * time.Minute: "v1", 30 * time.Minute: "v2"} {
+		t.Run(watched.String(), func(t *testing.T) {
+			inStoreOutages(t, func(t *testing.T, w *world, begin func()) {
+				superseded := stallWithCanary(w, func() {
+					w.onCall = failing(provisioning.CreateLease, "v3", fakebackend.OutOfCapacity())
+					w.setImage("v3")
+					begin()
+				})
+				w.run(storeOutage + watched)
+				require.True(t, w.exists(superseded))
+				w.setImage("v4")
+				w.run(time.Second)
+				require.Equal(t, fallback, w.fallback())
+			})
+		})
+	}
+}
