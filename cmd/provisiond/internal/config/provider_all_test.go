@@ -3,6 +3,7 @@
 package config
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -144,7 +145,7 @@ groups: {g: {count: 1, command: [a], shape: {image: 70a599e0-31e7-49b7-b260-868f
 	require.NoError(t, err)
 	synctest.Test(t, func(t *testing.T) { // which fails if Open waits for ever
 		_, err := f.Providers["p"].Open(t.Context(), shortScript)
-		require.ErrorContains(t, err, "Timeout exceeded")
+		require.ErrorContains(t, err, context.DeadlineExceeded.Error()) // the rest depends on which of two timers in net/http is first
 		require.True(t, cloud.asked)
 	})
 }
