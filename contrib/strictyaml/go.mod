@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261227070248-6afe3756987e
+	github.com/swactor/provisioning v0.0.0-20261227084835-e77db83324dc
 	go.yaml.in/yaml/v3 v3.0.5
 )
 
