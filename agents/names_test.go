@@ -222,7 +222,6 @@ func TestMaxIsTheNumberOfNames(t *testing.T) {
 	}
 }
 
-// withFullGroup has six names in use, and a queue that lasts for hours.
 // A shim reports as soon as its node is ready, which can be before the scaler has read that node.
 func TestACanaryThatReportsAtOnceLeavesTheUrgentNames(t *testing.T) {
 	withNames(t, agents.Config{Max: 3}, func(w *namer) {
@@ -245,6 +244,7 @@ func TestACanaryThatReportsAtOnceLeavesTheUrgentNames(t *testing.T) {
 	})
 }
 
+// withFullGroup has six names in use, and a queue that lasts for hours.
 func withFullGroup(t *testing.T, policy p.Rollout, test func(w *namer, old []*host)) {
 	withNames(t, agents.Config{Max: 6}, func(w *namer) {
 		w.group.Rollout = policy
