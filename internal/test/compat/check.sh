@@ -238,6 +238,9 @@ check_account_flags() {
 	kept "$cache/account-flags" "$work/flags"
 }
 
+# shellcheck source=internal/test/compat/outcomes.sh
+. "$here/outcomes.sh"
+
 # is_chosen NAME [PART...] succeeds if the check belongs to one of the parts, or there are none.
 is_chosen() { [[ $# -eq 1 || " ${*:2} " == *" $1 "* || " ${*:2} " == *" ${1%/*} "* ]]; }
 

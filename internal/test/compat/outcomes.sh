@@ -1,0 +1,1 @@
+# The part outcomes of check.sh, which reads this file.
