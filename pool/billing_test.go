@@ -1,6 +1,6 @@
 // This file tests BilledPer.
 
-package pool
+package pool_test
 
 import (
 	"testing"
@@ -8,6 +8,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	. "github.com/swactor/provisioning/pool"
 )
 
 func hourly(most int) Config { return Config{Max: most, BilledPer: time.Hour} }
@@ -43,7 +45,7 @@ func TestP9_ARestartMovesNoPeriod(t *testing.T) {
 	for down, hours := range map[time.Duration]float64{time.Second: 1, 25 * time.Minute: 1, 100 * time.Minute: 2} {
 		story(t, hourly(1), func(t *testing.T, w *world, s *process) {
 			w.job("a", 5*time.Minute, plain)
-			s.kill()
+			s.Kill()
 			time.Sleep(down)
 			w.start()
 			assert.InDelta(t, 60*hours-1, w.lifeOfOnlyMachine().Minutes(), 1, down)
@@ -55,9 +57,9 @@ func TestP9_ABurstGoesInTimeBehindARateLimit(t *testing.T) {
 	story(t, hourly(64), func(t *testing.T, w *world, _ *process) {
 		w.stream(64, 0, task{patience: time.Hour, takes: 10 * time.Minute})
 		limit := new(rateLimit)
-		w.with(func() { w.limit = limit })
+		w.Do(func() { w.limit = limit })
 		time.Sleep(3 * time.Hour)
-		w.with(func() { require.Positive(t, limit.refused) })
+		w.Do(func() { require.Positive(t, limit.refused) })
 		require.Empty(t, w.living())
 		assert.Equal(t, 64*time.Hour, w.bill(time.Hour))
 	})
@@ -74,8 +76,8 @@ func TestP9_APaidMachineTakesJobs(t *testing.T) {
 
 func TestP9_OnlySpareMachinesStay(t *testing.T) {
 	for name, end := range map[string]func(*world, *process, *Claim) error{
-		"used up":   func(w *world, s *process, _ *Claim) error { return w.acquire("b").Done(s.ctx) },
-		"discarded": func(_ *world, s *process, c *Claim) error { return c.Discard(s.ctx) },
+		"used up":   func(w *world, s *process, _ *Claim) error { return w.acquire("b").Done(s.Context) },
+		"discarded": func(_ *world, s *process, c *Claim) error { return c.Discard(s.Context) },
 		"expired":   func(*world, *process, *Claim) error { time.Sleep(10 * time.Minute); return nil },
 		"silent": func(w *world, _ *process, c *Claim) error {
 			w.silence(c.Key)
@@ -83,8 +85,11 @@ func TestP9_OnlySpareMachinesStay(t *testing.T) {
 			defer time.Sleep(15 * time.Minute)
 			return c.Done(w.t.Context())
 		},
-		"retired":  func(_ *world, s *process, c *Claim) error { return s.c.Retire(s.ctx, c.Key, "test") },
-		"teardown": func(_ *world, s *process, c *Claim) error { go c.Done(s.ctx); return s.c.Teardown(s.ctx) },
+		"retired": func(_ *world, s *process, c *Claim) error { return s.Controller.Retire(s.Context, c.Key, "test") },
+		"teardown": func(_ *world, s *process, c *Claim) error {
+			go c.Done(s.Context)
+			return s.Controller.Teardown(s.Context)
+		},
 	} {
 		play(t, Config{Max: 1, BilledPer: time.Hour, MaxUses: 2, JobsPerMachine: 2, MaxJobTime: 5 * time.Minute}, func(t *testing.T, w *world) {
 			s := w.start()
@@ -100,7 +105,7 @@ func TestP9_OnlySpareMachinesStay(t *testing.T) {
 func TestP9_MaxComesBeforeThePeriod(t *testing.T) {
 	story(t, hourly(3), func(t *testing.T, w *world, s *process) {
 		w.stream(3, 0, task{patience: time.Hour, takes: time.Minute})
-		require.NoError(t, s.pool.Resize(Size{Max: 1}))
+		require.NoError(t, s.Pool.Resize(Size{Max: 1}))
 		time.Sleep(time.Second)
 		assert.Len(t, w.living(), 1)
 	})

@@ -1,6 +1,6 @@
 // This file tests agents that exit after their last job.
 
-package pool
+package pool_test
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	p "github.com/swactor/provisioning"
+	. "github.com/swactor/provisioning/pool"
 )
 
 // https://github.com/actions/actions-runner-controller/issues/4136
@@ -27,7 +28,7 @@ func TestAgentsThatFinishHaltNoRollout(t *testing.T) {
 
 func TestAgentsThatFinishCostNothing(t *testing.T) {
 	play(t, singleUse(5), func(t *testing.T, w *world) {
-		w.group.Capacity.Alternatives = spotOrOnDemand
+		w.Group.Capacity.Alternatives = spotOrOnDemand
 		w.start()
 		began := time.Now()
 		jobs := w.stream(100, 0, task{patience: 24 * time.Hour, takes: 4 * time.Minute, last: w.exits("0")})
@@ -47,7 +48,7 @@ func TestAgentsThatFinishAroundARestartRentNothing(t *testing.T) {
 		w.start()
 		time.Sleep(5 * time.Second)
 		for _, c := range claims {
-			w.exit(c.Key, "0")
+			w.Exit(c.Key, "0")
 		}
 		time.Sleep(time.Hour)
 		assert.Equal(t, 5, w.rented())
@@ -63,7 +64,7 @@ func TestTheResultOfAFinishedAgentHasAMinuteToArrive(t *testing.T) {
 				w.start()
 			}
 			time.Sleep(time.Minute + time.Second)
-			w.exit(key, "0")
+			w.Exit(key, "0")
 			time.Sleep(30 * time.Second)
 			require.Empty(t, w.living())
 			if restart == "after the exit" {
@@ -84,10 +85,10 @@ func TestAnAgentMayFinishWhileItsMachineDrains(t *testing.T) {
 	play(t, singleUse(2), func(t *testing.T, w *world) {
 		s := w.start()
 		c := w.acquire("a")
-		require.NoError(t, s.c.Retire(t.Context(), c.Key, "test"))
+		require.NoError(t, s.Controller.Retire(t.Context(), c.Key, "test"))
 		time.Sleep(time.Minute + time.Second)
 		require.True(t, isLeaving(c))
-		w.exit(c.Key, "0")
+		w.Exit(c.Key, "0")
 		time.Sleep(55 * time.Second)
 		require.Empty(t, w.living())
 		assert.NoError(t, c.Renew())
@@ -98,8 +99,8 @@ func TestALostMachineOfOneJobIsReportedAtOnce(t *testing.T) {
 	play(t, singleUse(1), func(t *testing.T, w *world) {
 		s := w.start()
 		c := w.acquire("a")
-		w.take(c.Key)
-		s.c.Lost(c.Key.Token(), "test")
+		w.Take(c.Key)
+		s.Controller.Lost(c.Key.Token(), "test")
 		time.Sleep(time.Second)
 		assert.Equal(t, ErrLost, c.Renew())
 	})
@@ -110,7 +111,7 @@ func TestAResumedClaimAnnouncesItsEnd(t *testing.T) {
 	play(t, Config{Max: 1}, func(t *testing.T, w *world) {
 		w.start()
 		key := w.acquire("a").Key
-		w.config.MaxUses = 1
+		w.Pool.MaxUses = 1
 		w.start()
 		time.Sleep(time.Minute)
 		w.exits("0")(key)
@@ -121,7 +122,7 @@ func TestAResumedClaimAnnouncesItsEnd(t *testing.T) {
 
 func TestAnExitWithAnErrorCounts(t *testing.T) {
 	play(t, singleUse(5), func(t *testing.T, w *world) {
-		w.group.Capacity.Alternatives = spotOrOnDemand
+		w.Group.Capacity.Alternatives = spotOrOnDemand
 		w.start()
 		w.prove()
 		w.image("v2")
@@ -140,8 +141,8 @@ func TestAnExitBeforeAnyJobCounts(t *testing.T) {
 		for range 60 {
 			time.Sleep(time.Minute)
 			for _, key := range w.living() {
-				if h := w.host(key); h.shape.Image == "v2" && time.Since(h.since) > 2*time.Minute {
-					w.exit(key, "0")
+				if h := w.host(key); h.Image == "v2" && time.Since(h.RentedAt) > 2*time.Minute {
+					w.Exit(key, "0")
 				}
 			}
 		}

@@ -1,8 +1,9 @@
 // This file tests that a pool halts bad images and proves good ones, although its slots come and go.
 
-package pool
+package pool_test
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	p "github.com/swactor/provisioning"
+	. "github.com/swactor/provisioning/pool"
 )
 
 func TestFailuresOutlastReleasesAndRestarts(t *testing.T) {
@@ -81,14 +83,14 @@ func TestAPoolThatShrinksEndsNoHalt(t *testing.T) {
 		time.Sleep(30 * time.Minute)
 		require.Positive(t, w.status().Halted)
 		for _, c := range w.claims(4) {
-			if w.host(c.Key).shape.Image != "flaky" {
+			if w.host(c.Key).Image != "flaky" {
 				require.NoError(t, c.Done(t.Context()))
 			}
 		}
 		time.Sleep(3 * time.Hour)
 		require.NotEmpty(t, w.living())
 		for _, key := range w.living() {
-			require.Equal(t, "flaky", w.host(key).shape.Image)
+			require.Equal(t, "flaky", w.host(key).Image)
 		}
 		assert.Positive(t, w.status().Halted, "nobody has called Retry or changed the image")
 		assert.Equal(t, 3, count(w.stream(3, 0, task{patience: time.Hour, takes: 2 * time.Hour}), served))
@@ -115,27 +117,27 @@ func TestAHaltedImageIsNoFallback(t *testing.T) {
 // the tolerance is over.
 func TestAnImageThatDiesYoungHalts(t *testing.T) {
 	for name, c := range map[string]struct {
-		config  Config
-		discard bool
+		config Config
+		end    func(*Claim, context.Context) error
 	}{
-		"used once": {singleUse(50), false},
-		"discarded": {Config{Max: 50}, true},
-		"idle":      {Config{Max: 50, IdleTime: 5 * time.Minute}, false},
+		"used once": {singleUse(50), (*Claim).Done},
+		"discarded": {Config{Max: 50}, (*Claim).Discard},
+		"idle":      {Config{Max: 50, IdleTime: 5 * time.Minute}, (*Claim).Done},
 	} {
 		play(t, c.config, func(t *testing.T, w *world) {
 			s := w.start()
 			w.prove()
 			w.image("v2")
 			died := 0
-			for claim := w.claims(1)[0]; w.host(claim.Key).shape.Image == "v2"; claim = w.claims(1)[0] {
+			for claim := w.claims(1)[0]; w.host(claim.Key).Image == "v2"; claim = w.claims(1)[0] {
 				died++
 				require.LessOrEqual(t, died, 10, name)
 				time.Sleep(3 * time.Minute)
 				w.silence(claim.Key)
 				time.Sleep(3 * time.Minute)
-				e, _ := s.c.Explain(claim.Key.Node)
+				e, _ := s.Controller.Explain(claim.Key.Node)
 				require.True(t, e.Suspected(), "%s: %v", name, e)
-				require.NoError(t, claim.done(t.Context(), c.discard))
+				require.NoError(t, c.end(claim, t.Context()))
 			}
 			require.GreaterOrEqual(t, died, 3, name)
 		})
@@ -149,7 +151,7 @@ func TestAUsedMachineThatHasDiedCounts(t *testing.T) {
 		w.prove()
 		w.image("v2")
 		w.stream(4, 20*time.Minute, task{patience: time.Hour, takes: time.Minute, last: func(key p.ExternalKey) {
-			if w.host(key).shape.Image == "v2" {
+			if w.host(key).Image == "v2" {
 				w.silence(key)
 			}
 		}})
@@ -182,11 +184,11 @@ func TestAPoolThatIsAlwaysShortGetsAFallback(t *testing.T) {
 	for name, takes := range map[string]time.Duration{"short jobs": time.Minute, "a long job": time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			play(t, Config{Max: 2, Warm: 2, MaxUses: 1}, func(t *testing.T, w *world) {
-				w.group.Capacity.Alternatives = []p.Alternative{{Name: "only", PricePerHour: 1}}
+				w.Group.Capacity.Alternatives = []p.Alternative{{Name: "only", PricePerHour: 1}}
 				if takes == time.Hour {
-					w.group.Health.ToleranceSeconds = 0 // only its age speaks for the machine
+					w.Group.Health.ToleranceSeconds = 0 // only its age speaks for the machine
 				}
-				w.maxSpend = 1
+				w.Config.Shape.MaxSpendPerHour = 1
 				w.start()
 				require.True(t, w.run(task{patience: 5 * time.Minute, takes: takes}).served)
 				time.Sleep(30 * time.Second)

@@ -1,4 +1,4 @@
-package pool
+package pool_test
 
 import (
 	"context"
@@ -12,10 +12,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/test/jobworld"
 	"github.com/swactor/provisioning/internal/test/verify"
+	. "github.com/swactor/provisioning/pool"
 )
 
-// P2, P3, P4 and P8 hold through kills at any point. world.job has most of the checks.
+// P2, P3, P4 and P8 hold through kills at any point. RunClaim has most of the checks.
 // A seed fixes the configuration, but not the order of the goroutines.
 func TestKills(t *testing.T) {
 	var jobs, kills, cut, lost, machines, fallbacks int
@@ -29,47 +31,47 @@ func TestKills(t *testing.T) {
 				w := newWorld(t, Config{Max: 4 + seed%7, Warm: seed % 4, JobsPerMachine: 1 + seed/4%2*2, MaxUses: []int{0, 1, 4}[seed%3],
 					IdleTime: 2 * time.Minute, ZeroAfter: 20 * time.Minute, MaxJobTime: 2 * time.Hour, RenewWithin: time.Duration(seed%5) * 2 * time.Minute}, uint64(seed))
 				if seed%5 == 4 {
-					w.config.IdleTime, w.config.BilledPer = 0, time.Hour
+					w.Pool.IdleTime, w.Pool.BilledPer = 0, time.Hour
 				}
-				w.flaky, w.commit = true, 200*time.Millisecond
+				w.LosesCommits, w.CommitTime = true, 200*time.Millisecond
 				if variant := seed / 3 % 4; variant > 0 {
-					w.group.Capacity = p.Capacity{ReturnAfterSeconds: 300 * (variant - 1), KeepStandIns: variant == 3, Alternatives: []p.Alternative{
+					w.Group.Capacity = p.Capacity{ReturnAfterSeconds: 300 * (variant - 1), KeepStandIns: variant == 3, Alternatives: []p.Alternative{
 						{Name: "spot", Shape: p.NodeShape{Interruptible: true}}, {Name: "on-demand", Rank: 1, Shape: p.NodeShape{InstanceType: "fallback"}}}}
 				}
 				w.start()
 				ctx, calm := context.WithCancel(t.Context())
 				var trouble, work sync.WaitGroup
-				trouble.Go(func() { w.crashes(ctx, 150, 20*time.Minute, 30*time.Second) })
+				trouble.Go(func() { w.Crash(ctx, 150, 20*time.Minute, 30*time.Second) })
 				trouble.Go(func() {
-					for sleep(ctx, w.upTo(10*time.Minute)) {
+					for jobworld.Sleep(ctx, w.UpTo(10*time.Minute)) {
 						w.disturb()
 					}
 				})
 				for i := range 100 {
-					if w.n(4) == 0 {
-						time.Sleep(w.upTo(20 * time.Minute))
+					if w.IntN(4) == 0 {
+						time.Sleep(w.UpTo(20 * time.Minute))
 					}
-					work.Go(func() { w.job(fmt.Sprint(i), w.upTo(15*time.Minute), habit(w.n(20))) })
+					work.Go(func() { w.job(fmt.Sprint(i), w.UpTo(15*time.Minute), jobworld.Habit(w.IntN(20))) })
 				}
 				work.Wait()
 				calm()
 				trouble.Wait()
 				time.Sleep(3 * time.Hour)
 				synctest.Wait()
-				s := w.now.Load()
-				require.LessOrEqual(t, w.most, w.config.Max+1, "too many machines")
-				require.Zero(t, w.fake.LiveTotal(), "machines are left: %v", s.c.ExplainCluster())
-				stats := s.pool.Stats()
+				s := w.Process()
+				require.LessOrEqual(t, w.most, w.Pool.Max+1, "too many machines")
+				require.Zero(t, w.Cloud.LiveTotal(), "machines are left: %v", s.Controller.ExplainCluster())
+				stats := s.Pool.Stats()
 				require.Equal(t, Stats{Group: "w", Serving: true, Max: stats.Max, Warm: stats.Warm, Waits: stats.Waits}, stats)
-				require.Len(t, s.c.Memos(""), 1)
-				require.Empty(t, s.pool.term.machines)
-				require.Empty(t, s.pool.term.group.Slots())
-				for _, h := range w.hosts {
-					if h.shape.InstanceType == "fallback" {
-						fallbacks += h.uses
+				require.Len(t, s.Controller.Memos(""), 1)
+				require.Empty(t, s.Pool.Machines())
+				require.Empty(t, s.Pool.Slots())
+				for _, h := range w.Hosts {
+					if h.Spec.Shape.InstanceType == "fallback" {
+						fallbacks += h.Uses
 					}
 				}
-				jobs, kills, cut, lost, machines = jobs+len(w.waits), kills+w.kills, cut+w.cut, lost+w.lost, machines+len(w.hosts)
+				jobs, kills, cut, lost, machines = jobs+len(w.Waits), kills+w.Crashes, cut+w.TornCommits, lost+w.Lost, machines+len(w.Hosts)
 			})
 		})
 	}
@@ -83,34 +85,34 @@ func TestKills(t *testing.T) {
 
 // disturb does what operators and providers do. Its calls fail if the process is down.
 func (w *world) disturb() {
-	s, all := w.now.Load(), w.fake.Machines()
+	s, all := w.Process(), w.Cloud.Machines()
 	if len(all) == 0 {
 		return
 	}
-	key := all[w.n(len(all))].Key
-	switch w.n(10) {
+	key := all[w.IntN(len(all))].Key
+	switch w.IntN(10) {
 	case 0:
-		w.image(fmt.Sprint("v", w.n(4)))
+		w.image(fmt.Sprint("v", w.IntN(4)))
 	case 1:
-		s.c.Replace(key.Node, "test")
+		s.Controller.Replace(key.Node, "test")
 	case 2:
-		s.c.Retire(s.ctx, key, "test")
+		s.Controller.Retire(s.Context, key, "test")
 	case 3:
-		w.take(key)
-		s.c.Lost(key.Token(), "test")
+		w.Take(key)
+		s.Controller.Lost(key.Token(), "test")
 	case 4:
-		w.take(key)
+		w.Take(key)
 	case 5:
-		s.c.LeaseEnds(key.Token(), 2*time.Minute)
+		s.Controller.LeaseEnds(key.Token(), 2*time.Minute)
 		time.Sleep(119 * time.Second)
-		w.take(key)
+		w.Take(key)
 	case 6:
-		s.c.Update(s.ctx, func(s *p.ClusterShape) { s.Release(key.Node) })
+		s.Controller.Update(s.Context, func(s *p.ClusterShape) { s.Release(key.Node) })
 	case 7:
-		s.c.Update(s.ctx, func(s *p.ClusterShape) { s.Group("w").Count, s.Group("w").Except = 0, nil })
+		s.Controller.Update(s.Context, func(s *p.ClusterShape) { s.Group("w").Count, s.Group("w").Except = 0, nil })
 	case 8:
 		w.soldOut.Store(!w.soldOut.Load())
 	case 9:
-		assert.NoError(w.t, s.pool.Resize(Size{Max: 1 + w.n(w.config.Max), Warm: w.n(2)}))
+		assert.NoError(w.t, s.Pool.Resize(Size{Max: 1 + w.IntN(w.Pool.Max), Warm: w.IntN(2)}))
 	}
 }

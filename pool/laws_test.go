@@ -1,4 +1,4 @@
-package pool
+package pool_test
 
 import (
 	"context"
@@ -13,6 +13,8 @@ import (
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/sizing"
+	"github.com/swactor/provisioning/internal/test/jobworld"
+	. "github.com/swactor/provisioning/pool"
 )
 
 // story starts a service in virtual time.
@@ -31,7 +33,7 @@ func within(t *testing.T, d time.Duration) context.Context {
 }
 
 func claimed(t *testing.T, s *process) (jobs []string) {
-	claims, err := s.pool.Claims(within(t, time.Minute))
+	claims, err := s.Pool.Claims(within(t, time.Minute))
 	require.NoError(t, err)
 	for _, c := range claims {
 		jobs = append(jobs, c.Job)
@@ -43,12 +45,12 @@ func TestP1_NothingSucceedsWithoutTheStore(t *testing.T) {
 	for failure, want := range map[error]error{assert.AnError: context.DeadlineExceeded, p.ErrFenced: ErrStopped} {
 		story(t, Config{Max: 2, Warm: 2}, func(t *testing.T, w *world, s *process) {
 			c := w.acquire("a")
-			w.store.Fail(failure)
-			_, err := s.pool.Acquire(within(t, time.Minute), "b")
+			w.Store.Fail(failure)
+			_, err := s.Pool.Acquire(within(t, time.Minute), "b")
 			require.ErrorIs(t, err, want)
 			require.ErrorIs(t, c.Done(within(t, time.Minute)), want)
-			s.kill()
-			w.store.Fail(nil)
+			s.Kill()
+			w.Store.Fail(nil)
 			require.Equal(t, []string{"a"}, claimed(t, w.start()))
 		})
 	}
@@ -57,18 +59,18 @@ func TestP1_NothingSucceedsWithoutTheStore(t *testing.T) {
 func TestP1_NoClaimIsStoredBeforeItsNode(t *testing.T) {
 	for records := range 6 {
 		story(t, Config{Max: 1}, func(t *testing.T, w *world, s *process) {
-			go s.pool.Acquire(s.ctx, "a")
+			go s.Pool.Acquire(s.Context, "a")
 			time.Sleep(31 * time.Second)
-			w.down.Store(true)
-			n, _ := s.c.Driver().Node("w-0")
-			sink := p.BootstrapSink{Node: "w-0", Attempt: n.Attempt, Deliver: s.c.Deliver}
+			w.Store.Fail(errDown)
+			n, _ := s.Controller.Driver().Node("w-0")
+			sink := p.BootstrapSink{Node: "w-0", Attempt: n.Attempt, Deliver: s.Controller.Deliver}
 			sink.Joined(n.ActiveBootstrap, "agent")
 			sink.Closed(n.ActiveBootstrap)
 			time.Sleep(sizing.ReadAllInterval)
-			require.Equal(t, 1, s.pool.Stats().Claims, "the pool has seen the node")
-			s.fuse.Store(int64(1 + records))
-			w.down.Store(false)
-			sleep(s.ctx, 5*time.Minute)
+			require.Equal(t, 1, s.Pool.Stats().Claims, "the pool has seen the node")
+			s.KillAfter(1 + records)
+			w.Store.Fail(nil)
+			jobworld.Sleep(s.Context, 5*time.Minute)
 			w.start()
 			require.NoError(t, w.acquire("a").Renew())
 		})
@@ -79,7 +81,7 @@ func TestP2_ALostClaimStaysUntilDone(t *testing.T) {
 	story(t, Config{Max: 2}, func(t *testing.T, w *world, s *process) {
 		c := w.acquire("a")
 		began := time.Now()
-		s.c.LeaseEnds(c.Key.Token(), 2*time.Minute)
+		s.Controller.LeaseEnds(c.Key.Token(), 2*time.Minute)
 		<-c.Leaving()
 		require.Less(t, time.Since(began), time.Second)
 		<-c.Context().Done()
@@ -96,11 +98,11 @@ func TestP2_ALostClaimStaysUntilDone(t *testing.T) {
 
 func TestP2_ALossInADrainReachesTheJob(t *testing.T) {
 	story(t, Config{Max: 1}, func(t *testing.T, w *world, s *process) {
-		require.NoError(t, s.c.Retire(t.Context(), w.acquire("a").Key, "test"))
+		require.NoError(t, s.Controller.Retire(t.Context(), w.acquire("a").Key, "test"))
 		w.start()
 		c := w.acquire("a")
 		<-c.Leaving()
-		w.take(c.Key)
+		w.Take(c.Key)
 		time.Sleep(30 * time.Minute)
 		require.Equal(t, ErrLost, c.Renew())
 	})
@@ -111,9 +113,9 @@ func TestP3_ATeardownWaitsForJobs(t *testing.T) {
 		go w.job("a", 5*time.Hour, plain)
 		time.Sleep(time.Hour)
 		refused := make(chan error, 1)
-		go func() { _, err := s.pool.Acquire(t.Context(), "b"); refused <- err }()
-		require.NoError(t, s.c.Teardown(t.Context()))
-		require.Len(t, w.fake.Jobs(fakebackend.JobFinished), 1)
+		go func() { _, err := s.Pool.Acquire(t.Context(), "b"); refused <- err }()
+		require.NoError(t, s.Controller.Teardown(t.Context()))
+		require.Len(t, w.Cloud.Jobs(fakebackend.JobFinished), 1)
 		require.ErrorIs(t, <-refused, p.ErrTeardown)
 	})
 }
@@ -121,8 +123,8 @@ func TestP3_ATeardownWaitsForJobs(t *testing.T) {
 func TestP3_ADrainWinsOverAnOlderReading(t *testing.T) {
 	story(t, Config{Max: 1, Warm: 1}, func(t *testing.T, w *world, s *process) {
 		time.Sleep(5 * time.Minute)
-		key := w.fake.Machines()[0].Key
-		require.NoError(t, s.c.Tenant("w").DrainNode(t.Context(), p.DrainNodeRequest{Key: key}))
+		key := w.Cloud.Machines()[0].Key
+		require.NoError(t, s.Controller.Tenant("w").DrainNode(t.Context(), p.DrainNodeRequest{Key: key}))
 		require.NotEqual(t, key, w.acquire("a").Key)
 	})
 }
@@ -153,13 +155,13 @@ func TestP5_JobsAreServedInOrder(t *testing.T) {
 func TestP5_ANewProcessKeepsIdleMachinesForAMinute(t *testing.T) {
 	story(t, Config{Max: 1}, func(t *testing.T, w *world, s *process) {
 		w.job("a", time.Minute, plain)
-		s.kill()
+		s.Kill()
 		time.Sleep(time.Hour)
 		s = w.start()
 		time.Sleep(59 * time.Second)
-		require.Equal(t, 1, s.pool.Stats().Idle)
+		require.Equal(t, 1, s.Pool.Stats().Idle)
 		time.Sleep(30 * time.Second)
-		require.Zero(t, w.fake.LiveTotal())
+		require.Zero(t, w.Cloud.LiveTotal())
 	})
 }
 
@@ -167,7 +169,7 @@ func TestP6_RestartsExtendNoClaim(t *testing.T) {
 	story(t, Config{Max: 1, RenewWithin: time.Hour}, func(t *testing.T, w *world, _ *process) {
 		w.acquire("a")
 		began := time.Now()
-		w.crashes(within(t, 330*time.Minute), 1e9, 10*time.Minute, 10*time.Minute)
+		w.Crash(within(t, 330*time.Minute), 1e9, 10*time.Minute, 10*time.Minute)
 		c := w.acquire("a")
 		<-c.Context().Done()
 		require.Equal(t, ErrExpired, c.Renew())
@@ -181,7 +183,7 @@ func TestP6_TheNextProcessHearsOfAnExpiry(t *testing.T) {
 	story(t, Config{Max: 4}, func(t *testing.T, w *world, s *process) {
 		w.acquire("a")
 		time.Sleep(350 * time.Minute)
-		s.kill()
+		s.Kill()
 		time.Sleep(15 * time.Minute)
 		require.Equal(t, []string{"a"}, claimed(t, w.start()))
 		c := w.acquire("a")
@@ -198,9 +200,9 @@ func TestP6_TheWaitForTheStoreIsNoJobTime(t *testing.T) {
 			story(t, Config{Max: 1, Warm: 1}, func(t *testing.T, w *world, s *process) {
 				time.Sleep(5 * time.Minute)
 				askedAt := time.Now()
-				w.down.Store(true)
-				time.AfterFunc(outage, func() { w.down.Store(false) })
-				time.AfterFunc(time.Second, func() { s.c.Deliver(p.Observation{Kind: p.RetireRequested, Node: "w-0", Attempt: 1}) })
+				w.Store.Fail(errDown)
+				time.AfterFunc(outage, func() { w.Store.Fail(nil) })
+				time.AfterFunc(time.Second, func() { s.Controller.Deliver(p.Observation{Kind: p.RetireRequested, Node: "w-0", Attempt: 1}) })
 				c := w.acquire("a")
 				began := time.Now()
 				require.GreaterOrEqual(t, began.Sub(askedAt), outage)
@@ -211,7 +213,7 @@ func TestP6_TheWaitForTheStoreIsNoJobTime(t *testing.T) {
 				<-c.Leaving()
 				<-c.Context().Done()
 				require.Equal(t, ErrExpired, c.Renew())
-				require.WithinDuration(t, began.Add(6*time.Hour), time.Now(), lateCommit)
+				require.WithinDuration(t, began.Add(6*time.Hour), time.Now(), LateCommit)
 			})
 		}
 	}
@@ -234,7 +236,7 @@ func TestP6_AnExpiryEndsTheMachine(t *testing.T) {
 func TestP7_ACanceledAcquireLeavesNoClaim(t *testing.T) {
 	story(t, Config{Max: 1, Warm: 1, MaxUses: 1}, func(t *testing.T, w *world, s *process) {
 		for _, job := range []string{"in the queue", "in the commit"} {
-			_, err := s.pool.Acquire(within(t, w.commit/2), job)
+			_, err := s.Pool.Acquire(within(t, w.CommitTime/2), job)
 			require.ErrorIs(t, err, context.DeadlineExceeded)
 			time.Sleep(5 * time.Minute)
 		}
@@ -258,13 +260,13 @@ func TestP7_ARepeatedDoneEndsNoLaterClaim(t *testing.T) {
 func TestP8_AQuietPoolGoesToZero(t *testing.T) {
 	story(t, Config{Max: 5, Warm: 2, ZeroAfter: time.Hour}, func(t *testing.T, w *world, _ *process) {
 		time.Sleep(5 * time.Minute)
-		require.Equal(t, 2, w.fake.LiveTotal(), "a new pool is warm")
+		require.Equal(t, 2, w.Cloud.LiveTotal(), "a new pool is warm")
 		w.job("a", time.Minute, plain)
 		time.Sleep(58 * time.Minute)
-		require.Equal(t, 2, w.fake.LiveTotal())
+		require.Equal(t, 2, w.Cloud.LiveTotal())
 		s := w.start()
 		time.Sleep(3 * time.Minute)
-		require.Zero(t, w.fake.LiveTotal())
-		require.Len(t, s.c.Memos(""), 1, "only the time of the last job")
+		require.Zero(t, w.Cloud.LiveTotal())
+		require.Len(t, s.Controller.Memos(""), 1, "only the time of the last job")
 	})
 }

@@ -1,6 +1,6 @@
 // This file tests a pool whose machines fall silent, or whose cluster is paused.
 
-package pool
+package pool_test
 
 import (
 	"slices"
@@ -11,6 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/fakebackend"
+	. "github.com/swactor/provisioning/pool"
 )
 
 func TestWarmMachinesStayForTheirTolerance(t *testing.T) {
@@ -19,11 +21,11 @@ func TestWarmMachinesStayForTheirTolerance(t *testing.T) {
 		time.Sleep(time.Hour)
 		warm := w.living()
 		require.Len(t, warm, 10)
-		w.isolated.Store(true)
+		w.Isolated.Store(true)
 		time.Sleep(7 * time.Minute)
 		require.Equal(t, 10, w.status().Suspected)
 		assert.Subset(t, w.living(), warm)
-		w.isolated.Store(false)
+		w.Isolated.Store(false)
 		time.Sleep(time.Hour)
 		assert.Len(t, w.living(), 10)
 	})
@@ -32,7 +34,7 @@ func TestWarmMachinesStayForTheirTolerance(t *testing.T) {
 func TestASilentMachineWithoutAJobGoes(t *testing.T) {
 	for _, surge := range []p.Share{0, 1} {
 		play(t, Config{Max: 1}, func(t *testing.T, w *world) {
-			w.group.Rollout = p.Rollout{Surge: surge, MaxUnavailable: 1 - surge}
+			w.Group.Rollout = p.Rollout{Surge: surge, MaxUnavailable: 1 - surge}
 			w.start()
 			w.run(task{patience: time.Hour, takes: time.Hour, last: func(key p.ExternalKey) {
 				w.silence(key)
@@ -51,11 +53,11 @@ func TestASilentStandInWithoutAJobGoes(t *testing.T) {
 	play(t, Config{Max: 3}, func(t *testing.T, w *world) {
 		s := w.start()
 		long := w.claims(3)
-		require.NoError(t, s.c.Retire(t.Context(), long[0].Key, "test"))
+		require.NoError(t, s.Controller.Retire(t.Context(), long[0].Key, "test"))
 		time.Sleep(time.Hour)
-		n, _ := s.c.Driver().Node("w-3")
+		n, _ := s.Controller.Driver().Node("w-3")
 		require.True(t, n.Record.Ready)
-		w.isolated.Store(true)
+		w.Isolated.Store(true)
 		time.Sleep(15 * time.Minute)
 		assert.NotContains(t, w.living(), p.ExternalKey{Run: "r", Node: "w-3", Attempt: n.Attempt})
 		assert.Zero(t, count(long, func(c *Claim) bool { return c.Renew() != nil }))
@@ -67,15 +69,15 @@ func TestADrainThatAnswersAgainIsNotSilent(t *testing.T) {
 	play(t, Config{Max: 1}, func(t *testing.T, w *world) {
 		w.start()
 		c := w.acquire("a")
-		w.with(func() { w.hosts[c.Key].working = true })
+		w.Cloud.Script(c.Key.Node, p.DrainNode, slices.Repeat([]fakebackend.Outcome{fakebackend.Busy()}, 10_000)...)
 		require.NoError(t, c.Discard(t.Context()))
 		for range 5 {
 			time.Sleep(10 * time.Minute)
-			w.isolated.Store(true)
+			w.Isolated.Store(true)
 			time.Sleep(3 * time.Minute)
-			w.isolated.Store(false)
+			w.Isolated.Store(false)
 		}
-		n, _ := w.now.Load().c.Driver().Node(c.Key.Node)
+		n, _ := w.Controller().Driver().Node(c.Key.Node)
 		require.Positive(t, n.Retry.CleanupFailures)
 		require.Len(t, w.living(), 1)
 		w.silence(c.Key)
@@ -89,10 +91,10 @@ func TestACutEndsNoJob(t *testing.T) {
 		w.start()
 		c := w.acquire("long")
 		time.Sleep(time.Hour)
-		w.isolated.Store(true)
+		w.Isolated.Store(true)
 		time.Sleep(3 * time.Hour)
 		require.True(t, isLeaving(c) || w.status().Suspected > 0)
-		w.isolated.Store(false)
+		w.Isolated.Store(false)
 		time.Sleep(90 * time.Minute)
 		assert.NoError(t, c.Renew())
 	})
@@ -102,8 +104,8 @@ func TestAPauseKeepsSilentMachines(t *testing.T) {
 	play(t, Config{Max: 4, Warm: 2}, func(t *testing.T, w *world) {
 		s := w.start()
 		time.Sleep(time.Hour)
-		require.NoError(t, s.c.PauseAll(t.Context()))
-		w.isolated.Store(true)
+		require.NoError(t, s.Controller.PauseAll(t.Context()))
+		w.Isolated.Store(true)
 		time.Sleep(3 * time.Hour)
 		assert.Equal(t, 2, w.status().Suspected)
 		assert.Len(t, w.living(), 2)
@@ -116,7 +118,7 @@ func TestIdleMachinesServeDuringPauseAll(t *testing.T) {
 		for _, c := range w.claims(4) {
 			require.NoError(t, c.Done(t.Context()))
 		}
-		require.NoError(t, s.c.PauseAll(t.Context()))
+		require.NoError(t, s.Controller.PauseAll(t.Context()))
 		time.Sleep(15 * time.Minute)
 		require.Len(t, w.living(), 4)
 		assert.Equal(t, 4, count(w.stream(4, 0, task{patience: time.Second, takes: time.Minute}), served))
@@ -133,7 +135,7 @@ func TestEachWarmMachineHasItsOwnTolerance(t *testing.T) {
 		warm := slices.DeleteFunc(w.living(), func(key p.ExternalKey) bool { return key == busy.Key })
 		w.silence(busy.Key)
 		time.Sleep(7 * time.Minute)
-		w.isolated.Store(true)
+		w.Isolated.Store(true)
 		time.Sleep(2 * time.Minute)
 		w.enqueue(3) // so that the pool wants room
 		time.Sleep(6 * time.Minute)

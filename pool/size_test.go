@@ -1,4 +1,4 @@
-package pool
+package pool_test
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	. "github.com/swactor/provisioning/pool"
 )
 
 func TestResizeRefusesABadSize(t *testing.T) {
@@ -31,11 +32,11 @@ func TestResizeServesTheQueueAndEndsNoJob(t *testing.T) {
 		ended := make(chan []outcome)
 		go func() { ended <- w.stream(5, 0, task{patience: 15 * time.Minute, takes: time.Hour}) }()
 		time.Sleep(10 * time.Minute)
-		require.Equal(t, 3, s.pool.Stats().Waiting)
-		require.NoError(t, s.pool.Resize(Size{Max: 8, Warm: 2}))
+		require.Equal(t, 3, s.Pool.Stats().Waiting)
+		require.NoError(t, s.Pool.Resize(Size{Max: 8, Warm: 2}))
 		time.Sleep(2 * time.Minute)
 		require.Len(t, w.living(), 7)
-		require.NoError(t, s.pool.Resize(Size{Max: 1, Warm: 1}))
+		require.NoError(t, s.Pool.Resize(Size{Max: 1, Warm: 1}))
 		time.Sleep(time.Second)
 		require.Len(t, w.living(), 5, "the idle machines go at once")
 		require.Equal(t, 5, count(<-ended, served))
@@ -49,13 +50,13 @@ func TestResizeDuringARollout(t *testing.T) {
 	for _, keep := range []bool{false, true} {
 		for _, after := range []time.Duration{time.Minute, 2 * time.Minute, 10 * time.Minute} {
 			play(t, Config{Max: 3, Warm: 3}, func(t *testing.T, w *world) {
-				w.group.Capacity.KeepStandIns = keep
+				w.Group.Capacity.KeepStandIns = keep
 				s := w.start()
 				time.Sleep(time.Hour)
 				w.image("v2")
 				time.Sleep(after)
 				long := w.claims(2)
-				require.NoError(t, s.pool.Resize(Size{Max: 6, Warm: 6}))
+				require.NoError(t, s.Pool.Resize(Size{Max: 6, Warm: 6}))
 				time.Sleep(time.Hour)
 				require.Zero(t, count(long, func(c *Claim) bool { return c.Renew() != nil }))
 				for _, c := range long {
@@ -64,7 +65,7 @@ func TestResizeDuringARollout(t *testing.T) {
 				time.Sleep(time.Hour)
 				require.Len(t, w.living(), 6, "KeepStandIns %v, after %v", keep, after)
 				for _, c := range w.claims(6) {
-					require.Equal(t, "v2", w.host(c.Key).shape.Image)
+					require.Equal(t, "v2", w.host(c.Key).Image)
 				}
 			})
 		}
@@ -76,7 +77,7 @@ func TestAHigherWarmWakesAQuietPool(t *testing.T) {
 		time.Sleep(2 * time.Hour)
 		require.Empty(t, w.living())
 		for range 59 {
-			require.NoError(t, s.pool.Resize(Size{Max: 5, Warm: 3}))
+			require.NoError(t, s.Pool.Resize(Size{Max: 5, Warm: 3}))
 			time.Sleep(time.Minute)
 			require.Len(t, w.living(), 3)
 		}
@@ -88,9 +89,9 @@ func TestAHigherWarmWakesAQuietPool(t *testing.T) {
 func TestAHigherWarmOutlastsARestart(t *testing.T) {
 	story(t, Config{Max: 5, Warm: 1, ZeroAfter: time.Hour}, func(t *testing.T, w *world, s *process) {
 		time.Sleep(2 * time.Hour)
-		require.NoError(t, s.pool.Resize(Size{Max: 5, Warm: 3}))
+		require.NoError(t, s.Pool.Resize(Size{Max: 5, Warm: 3}))
 		time.Sleep(10 * time.Minute)
-		w.config.Warm = 3
+		w.Pool.Warm = 3
 		w.start()
 		time.Sleep(45 * time.Minute)
 		require.Len(t, w.living(), 3)
@@ -103,7 +104,7 @@ func TestAHigherWarmOutlastsARestart(t *testing.T) {
 func TestALowerMaxAtTheStartSparesTheOtherMachines(t *testing.T) {
 	story(t, Config{Max: 4, Warm: 4}, func(t *testing.T, w *world, _ *process) {
 		time.Sleep(time.Hour)
-		w.config.Max, w.config.Warm = 3, 0
+		w.Pool.Max, w.Pool.Warm = 3, 0
 		w.start()
 		time.Sleep(50 * time.Second)
 		require.Len(t, w.living(), 3)
@@ -115,20 +116,20 @@ func TestAFullQueueRefusesNewJobs(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		w.enqueue(6)
 		time.Sleep(time.Second)
-		require.Equal(t, 5, s.pool.Stats().Claims, "jobs that find a free place do not count")
+		require.Equal(t, 5, s.Pool.Stats().Claims, "jobs that find a free place do not count")
 		ctx, cancel := context.WithCancel(t.Context())
-		go s.pool.Acquire(ctx, "last")
+		go s.Pool.Acquire(ctx, "last")
 		synctest.Wait()
-		_, err := s.pool.Acquire(t.Context(), "one too many")
+		_, err := s.Pool.Acquire(t.Context(), "one too many")
 		require.Equal(t, ErrQueueFull, err)
 
-		_, err = s.pool.Acquire(t.Context(), claimed(t, s)[0])
+		_, err = s.Pool.Acquire(t.Context(), claimed(t, s)[0])
 		require.NoError(t, err, "a job with a claim")
-		_, err = s.pool.Acquire(within(t, time.Second), "last")
+		_, err = s.Pool.Acquire(within(t, time.Second), "last")
 		require.ErrorIs(t, err, context.DeadlineExceeded, "a job that waits already")
 		cancel()
 		synctest.Wait()
-		_, err = s.pool.Acquire(within(t, time.Second), "one too many")
+		_, err = s.Pool.Acquire(within(t, time.Second), "one too many")
 		require.ErrorIs(t, err, context.DeadlineExceeded, "a job has left the queue")
 	})
 }
@@ -196,7 +197,7 @@ func TestARolloutKeepsItsBudgetAfterMaxWasLowered(t *testing.T) {
 		s := w.start()
 		long := w.claims(8)
 		time.Sleep(time.Hour)
-		require.NoError(t, s.pool.Resize(Size{Max: 4}))
+		require.NoError(t, s.Pool.Resize(Size{Max: 4}))
 		time.Sleep(time.Minute)
 		require.Equal(t, 4, count(long, isLeaving))
 		w.image("v2")

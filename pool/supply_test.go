@@ -1,6 +1,6 @@
 // This file tests a pool whose provider refuses or does not answer, or whose machines do not boot.
 
-package pool
+package pool_test
 
 import (
 	"testing"
@@ -11,6 +11,7 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	. "github.com/swactor/provisioning/pool"
 )
 
 // No machine boots for hours. Then a new job comes, and its machine shows that boots work again.
@@ -18,31 +19,31 @@ import (
 func TestJobsDoNotWaitOutTheBackoffOfAnOutageThatIsOver(t *testing.T) {
 	for outage := 3 * time.Hour; outage < 5*time.Hour; outage += 12 * time.Minute {
 		play(t, singleUse(20), func(t *testing.T, w *world) {
-			w.isolated.Store(true)
+			w.Isolated.Store(true)
 			s := w.start()
 			w.enqueue(10)
 			time.Sleep(outage)
-			require.Equal(t, 10, s.pool.Stats().Waiting)
-			w.isolated.Store(false)
+			require.Equal(t, 10, s.Pool.Stats().Waiting)
+			w.Isolated.Store(false)
 			w.enqueue(1)
 			time.Sleep(10 * time.Minute)
-			assert.Zero(t, s.pool.Stats().Waiting, outage)
+			assert.Zero(t, s.Pool.Stats().Waiting, outage)
 		})
 	}
 }
 
 func TestTheQueueMovesOnceAMachineBootsAgain(t *testing.T) {
 	play(t, singleUse(50), func(t *testing.T, w *world) {
-		w.isolated.Store(true)
+		w.Isolated.Store(true)
 		s := w.start()
 		w.enqueue(8)
 		time.Sleep(3 * time.Hour)
-		w.isolated.Store(false)
-		for s.pool.Stats().Claims == 0 {
+		w.Isolated.Store(false)
+		for s.Pool.Stats().Claims == 0 {
 			time.Sleep(time.Second)
 		}
 		time.Sleep(10*time.Minute - time.Second)
-		assert.Zero(t, s.pool.Stats().Waiting)
+		assert.Zero(t, s.Pool.Stats().Waiting)
 	})
 }
 
@@ -52,8 +53,8 @@ func TestMachinesThatDieYoungKeepTheirDelay(t *testing.T) {
 		for range 24 * 60 {
 			time.Sleep(time.Minute)
 			for _, key := range w.living() {
-				if time.Since(w.host(key).since) > 3*time.Minute {
-					w.exit(key, "1")
+				if time.Since(w.host(key).RentedAt) > 3*time.Minute {
+					w.Exit(key, "1")
 				}
 			}
 		}
@@ -71,7 +72,7 @@ func TestJobsPassARegionThatDoesNotAnswer(t *testing.T) {
 	} {
 		for _, n := range []int{1, 5} {
 			play(t, singleUse(20), func(t *testing.T, w *world) {
-				w.group.Capacity.Alternatives = regions("east", "west")
+				w.Group.Capacity.Alternatives = regions("east", "west")
 				fail(w)
 				w.start()
 				jobs := w.stream(n, 0, task{patience: 30 * time.Minute, takes: 4 * time.Minute})
@@ -79,7 +80,7 @@ func TestJobsPassARegionThatDoesNotAnswer(t *testing.T) {
 				w.hang("")
 				w.answerCreates(fakebackend.OK())
 				time.Sleep(time.Hour)
-				assert.Zero(t, w.fake.LiveTotal(), name)
+				assert.Zero(t, w.Cloud.LiveTotal(), name)
 			})
 		}
 	}
@@ -88,7 +89,7 @@ func TestJobsPassARegionThatDoesNotAnswer(t *testing.T) {
 func TestAStreamOfJobsPassesARegionThatHangs(t *testing.T) {
 	for _, period := range []time.Duration{20 * time.Second, 70 * time.Second, 4 * time.Minute} {
 		play(t, singleUse(50), func(t *testing.T, w *world) {
-			w.group.Capacity.Alternatives = regions("east", "west")
+			w.Group.Capacity.Alternatives = regions("east", "west")
 			w.hang("east")
 			w.start()
 			jobs := w.stream(12, period, task{patience: 30 * time.Minute, takes: time.Minute})
@@ -99,7 +100,7 @@ func TestAStreamOfJobsPassesARegionThatHangs(t *testing.T) {
 
 func TestJobsPassTwoRegionsOfThree(t *testing.T) {
 	play(t, singleUse(20), func(t *testing.T, w *world) {
-		w.group.Capacity.Alternatives = regions("east", "north", "west")
+		w.Group.Capacity.Alternatives = regions("east", "north", "west")
 		w.answerCreates(fakebackend.Ambiguous(), "east", "north")
 		w.start()
 		jobs := w.stream(12, time.Hour, task{patience: 30 * time.Minute, takes: time.Minute})
@@ -145,7 +146,7 @@ func TestNothingIsRentedForCanceledJobs(t *testing.T) {
 
 func TestAJobThatWaitsKeepsOnlyItsOwnSlot(t *testing.T) {
 	play(t, singleUse(100), func(t *testing.T, w *world) {
-		w.group.Capacity.Alternatives = spotOrOnDemand
+		w.Group.Capacity.Alternatives = spotOrOnDemand
 		w.answerCreates(fakebackend.OutOfCapacity())
 		w.start()
 		w.enqueue(1)

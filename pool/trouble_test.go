@@ -1,14 +1,11 @@
-// This file gives the world what stories of trouble need: agents that fall silent or exit, a
-// provider that refuses, and jobs that give up.
+// This file has what stories of trouble need: agents that fall silent or exit, a provider that
+// refuses, and jobs that give up.
 
-package pool
+package pool_test
 
 import (
-	"cmp"
-	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"testing"
@@ -20,14 +17,16 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/jobworld"
+	. "github.com/swactor/provisioning/pool"
 )
 
 // play tells a story with the settings that docs/jobs.md recommends. The story starts the service.
 func play(t *testing.T, config Config, tell func(*testing.T, *world)) {
 	synctest.Test(t, func(t *testing.T) {
-		config.MaxJobTime = cmp.Or(config.MaxJobTime, 6*time.Hour)
 		w := newWorld(t, config, 1)
-		w.checked, w.group.Health.ToleranceSeconds = true, 600
+		w.check()
+		w.Group.Health.ToleranceSeconds = 600
 		tell(t, w)
 	})
 }
@@ -47,72 +46,30 @@ func regions(names ...string) (all []p.Alternative) {
 	return all
 }
 
-// agents is a backend that asks the agents of its machines.
-type agents struct{ *process }
-
-func (a agents) ask(key p.ExternalKey) (h host, err error) {
-	if h = a.w.host(key); h.silent || h.dead || a.w.isolated.Load() {
-		err = errors.New("the agent is silent")
-	}
-	return h, err
-}
-
-func (a agents) CheckNode(_ context.Context, req p.CheckNodeRequest) error {
-	_, err := a.ask(req.Key)
-	return err
-}
-
-func (a agents) DrainNode(_ context.Context, req p.DrainNodeRequest) error {
-	h, err := a.ask(req.Key)
-	if err == nil && h.working {
-		return p.ErrStillWorking
-	}
-	return err
-}
-
-func (w *world) host(key p.ExternalKey) (h host) {
-	w.with(func() { h = *w.hosts[key] })
-	return h
-}
-
-// living returns the keys of the machines that are billed.
-func (w *world) living() (keys []p.ExternalKey) {
-	w.with(func() {
-		keys = slices.DeleteFunc(slices.Collect(maps.Keys(w.hosts)), func(key p.ExternalKey) bool { return w.hosts[key].gone })
-	})
-	return keys
-}
-
 // bill returns the time that was paid for, in whole periods unless per is 0. All machines must be gone.
 func (w *world) bill(per time.Duration) (sum time.Duration) {
-	w.with(func() {
-		for _, h := range w.hosts {
-			sum += (h.until.Sub(h.since) + max(per-1, 0)).Truncate(per)
+	w.Do(func() {
+		for _, h := range w.Hosts {
+			sum += (h.GoneAt.Sub(h.RentedAt) + max(per-1, 0)).Truncate(per)
 		}
 	})
 	return sum
 }
 
-func (w *world) silence(key p.ExternalKey) { w.with(func() { w.hosts[key].silent = true }) }
-
-// exit ends the agent of a machine.
-func (w *world) exit(key p.ExternalKey, status string) {
-	w.with(func() { w.hosts[key].dead = true })
-	p.BootstrapSink{Node: key.Node, Attempt: key.Attempt, Deliver: w.now.Load().c.Deliver}.Exited(status)
-}
+func (w *world) silence(key p.ExternalKey) { h := w.Host(key); w.Do(func() { h.Cut = true }) }
 
 // exits ends a job as a runner in one-job mode does. The result takes another way, such as a
 // webhook, and reaches the service three seconds later.
 func (w *world) exits(status string) func(p.ExternalKey) {
 	return func(key p.ExternalKey) {
-		w.exit(key, status)
+		w.Exit(key, status)
 		time.Sleep(3 * time.Second)
 	}
 }
 
 // answerCreates lets creates end so from now on, in the given regions or in all.
 func (w *world) answerCreates(outcome fakebackend.Outcome, regions ...string) {
-	w.with(func() {
+	w.Do(func() {
 		w.onCreate = func(shape p.NodeShape) fakebackend.Outcome {
 			if len(regions) == 0 || slices.Contains(regions, shape.Region) {
 				return outcome
@@ -122,19 +79,14 @@ func (w *world) answerCreates(outcome fakebackend.Outcome, regions ...string) {
 	})
 }
 
-func (w *world) hang(region string) { w.with(func() { w.hanging = region }) }
-
-func (w *world) hangs(shape p.NodeShape) (is bool) {
-	w.with(func() { is = w.hanging != "" && w.hanging == shape.Region })
-	return is
-}
+func (w *world) hang(region string) { w.Do(func() { w.hanging = region }) }
 
 // breakBoots lets the boots of an image fail if fails returns true for their number, counted from 1.
 func (w *world) breakBoots(image string, fails func(boot int) bool) {
 	boots := 0
-	w.with(func() {
+	w.Do(func() {
 		w.broken = func(shape p.NodeShape) (is bool) {
-			w.with(func() {
+			w.Do(func() {
 				if shape.Image == image {
 					boots++
 					is = fails(boots)
@@ -152,7 +104,7 @@ type rateLimit struct {
 }
 
 func (w *world) throttle() (err error) {
-	w.with(func() {
+	w.Do(func() {
 		switch l := w.limit; {
 		case l == nil:
 		case time.Now().Before(l.nextAt):
@@ -165,20 +117,6 @@ func (w *world) throttle() (err error) {
 	return err
 }
 
-func (w *world) record(e p.Event) {
-	if e.Kind != p.EventPass {
-		w.with(func() { w.events = append(w.events, e) })
-	}
-}
-
-// saw returns the number of events of a kind, in all processes.
-func (w *world) saw(kind p.EventKind) (n int) {
-	w.with(func() { n = count(w.events, func(e p.Event) bool { return e.Kind == kind }) })
-	return n
-}
-
-func (w *world) status() p.GroupStatus { return w.now.Load().c.Driver().StatusOf("w") }
-
 // prove makes v1 the fallback, and lets the pool go to zero.
 func (w *world) prove() {
 	w.job("proves v1", 50*time.Minute, plain)
@@ -187,20 +125,20 @@ func (w *world) prove() {
 
 // enqueue lets n jobs wait for as long as it takes. They never end.
 func (w *world) enqueue(n int) {
-	s := w.now.Load()
+	s := w.Process()
 	for range n {
-		go s.pool.Acquire(s.ctx, w.newID())
+		go s.Pool.Acquire(s.Context, w.newID())
 	}
 	synctest.Wait()
 }
 
-func (w *world) newID() string { return fmt.Sprint("job-", w.upTo(1<<62)) }
+func (w *world) newID() string { return fmt.Sprint("job-", w.UpTo(1<<62)) }
 
 // claims returns the claims of n new jobs, one after the other. Each must come within ten minutes.
 func (w *world) claims(n int) (claims []*Claim) {
 	w.t.Helper()
 	for range n {
-		c, err := w.now.Load().pool.Acquire(within(w.t, 10*time.Minute), w.newID())
+		c, err := w.Process().Pool.Acquire(within(w.t, 10*time.Minute), w.newID())
 		require.NoError(w.t, err)
 		claims = append(claims, c)
 	}
@@ -209,7 +147,7 @@ func (w *world) claims(n int) (claims []*Claim) {
 
 // longJobOnEach fills the pool, and then leaves one job on each machine.
 func (w *world) longJobOnEach() (long []*Claim) {
-	for _, c := range w.claims(w.config.Max * w.config.JobsPerMachine) {
+	for _, c := range w.claims(w.Pool.Max * w.Pool.JobsPerMachine) {
 		if slices.ContainsFunc(long, func(other *Claim) bool { return other.Key == c.Key }) {
 			require.NoError(w.t, c.Done(w.t.Context()))
 		} else {
@@ -219,7 +157,14 @@ func (w *world) longJobOnEach() (long []*Claim) {
 	return long
 }
 
-func isLeaving(c *Claim) bool { return c.machine.leaving.fired() }
+func isLeaving(c *Claim) bool {
+	select {
+	case <-c.Leaving():
+		return true
+	default:
+		return false
+	}
+}
 
 // task is a job that may give up.
 type task struct {
@@ -238,17 +183,17 @@ func served(o outcome) bool { return o.served }
 
 func (w *world) run(job task) outcome {
 	began := time.Now()
-	c, err := w.now.Load().pool.Acquire(within(w.t, job.patience), w.newID())
+	c, err := w.Process().Pool.Acquire(within(w.t, job.patience), w.newID())
 	if err != nil {
 		return outcome{waited: time.Since(began)}
 	}
-	o := outcome{waited: time.Since(began), served: true, on: w.host(c.Key).shape}
-	w.with(func() { w.hosts[c.Key].running++ })
-	sleep(c.Context(), job.takes)
+	o := outcome{waited: time.Since(began), served: true, on: w.host(c.Key).Spec.Shape}
+	end := w.Occupy(c.Key)
+	jobworld.Sleep(c.Context(), job.takes)
 	if job.last != nil {
 		job.last(c.Key)
 	}
-	w.with(func() { w.hosts[c.Key].running-- })
+	end()
 	require.NoError(w.t, c.Done(w.t.Context()))
 	return o
 }
@@ -277,11 +222,11 @@ func count[T any](all []T, counts func(T) bool) (n int) {
 func TestATeardownIsNoFailureOfThePool(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, Config{Max: 1, MaxJobTime: time.Hour}, 1)
-		w.checked = true
+		w.check()
 		s := w.start()
 		claim := w.acquire("job")
 		time.AfterFunc(time.Minute, func() { assert.NoError(t, claim.Done(t.Context())) })
-		require.NoError(t, s.c.Teardown(t.Context()))
+		require.NoError(t, s.Controller.Teardown(t.Context()))
 		assert.Zero(t, w.saw(p.EventTenantFailed))
 	})
 }

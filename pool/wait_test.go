@@ -1,4 +1,4 @@
-package pool
+package pool_test
 
 import (
 	"context"
@@ -10,12 +10,13 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	. "github.com/swactor/provisioning/pool"
 )
 
 func TestAJobLearnsWhyItWaits(t *testing.T) {
 	creates := func(outcome fakebackend.Outcome, alternatives ...p.Alternative) func(*world) {
 		return func(w *world) {
-			w.group.Capacity.Alternatives = alternatives
+			w.Group.Capacity.Alternatives = alternatives
 			w.answerCreates(outcome)
 			w.start()
 		}
@@ -37,9 +38,9 @@ func TestAJobLearnsWhyItWaits(t *testing.T) {
 		"throttled":           {creates(fakebackend.Throttled()), 7 * time.Minute, WaitProvider, "throttles"},
 		"no boot":             {func(w *world) { w.start(); w.image("bad") }, 6 * time.Minute, WaitFailing, "did not finish"},
 		"full":                {func(w *world) { w.start(); w.claims(2) }, 0, WaitMax, "Max is 2"},
-		"paused":              {func(w *world) { require.NoError(w.t, w.start().c.Pause(w.t.Context())) }, 0, WaitPaused, "paused"},
+		"paused":              {func(w *world) { require.NoError(w.t, w.start().Controller.Pause(w.t.Context())) }, 0, WaitPaused, "paused"},
 		"capped": {func(w *world) {
-			w.group.Capacity.Alternatives, w.maxSpend = spotOrOnDemand, 1.5
+			w.Group.Capacity.Alternatives, w.Config.Shape.MaxSpendPerHour = spotOrOnDemand, 1.5
 			w.start()
 			w.claims(1)
 		}, 0, WaitCap, "MaxSpendPerHour"},
@@ -55,18 +56,18 @@ func TestAJobLearnsWhyItWaits(t *testing.T) {
 			time.Sleep(time.Hour)
 			w.image("bad")
 			time.Sleep(time.Hour)
-			require.NoError(w.t, s.c.Retire(s.ctx, long[0].Key, "test"))
+			require.NoError(w.t, s.Controller.Retire(s.Context, long[0].Key, "test"))
 		}, 0, WaitHalted, "no stand-in"},
-		"the store fails": {func(w *world) { w.start(); time.Sleep(time.Second); w.down.Store(true) }, time.Minute, WaitStore, "store"},
+		"the store fails": {func(w *world) { w.start(); time.Sleep(time.Second); w.Store.Fail(errDown) }, time.Minute, WaitStore, "store"},
 		"no group": {func(w *world) {
-			require.NoError(w.t, w.start().c.Update(w.t.Context(), func(s *p.ClusterShape) { s.Groups = nil }))
+			require.NoError(w.t, w.start().Controller.Update(w.t.Context(), func(s *p.ClusterShape) { s.Groups = nil }))
 		}, 0, WaitShape, "w"},
-		"standby": {func(w *world) { w.start().kill(); time.Sleep(time.Second) }, 0, WaitStandby, "no controller"},
+		"standby": {func(w *world) { w.start().Kill(); time.Sleep(time.Second) }, 0, WaitStandby, "no controller"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			play(t, Config{Max: 2}, func(t *testing.T, w *world) {
 				c.trouble(w)
-				jobs, gaveUp := w.now.Load().pool, make(chan error, 1)
+				jobs, gaveUp := w.Process().Pool, make(chan error, 1)
 				go func() { _, err := jobs.Acquire(within(t, time.Hour), "a"); gaveUp <- err }()
 				for waited := 17 * time.Second; waited < time.Hour; waited += 17 * time.Second {
 					time.Sleep(17 * time.Second)
@@ -93,7 +94,7 @@ func TestAJobLearnsWhyItWaits(t *testing.T) {
 
 func TestTroubleThatIsOverIsNoReason(t *testing.T) {
 	play(t, singleUse(5), func(t *testing.T, w *world) {
-		w.group.Capacity.Alternatives = spotOrOnDemand
+		w.Group.Capacity.Alternatives = spotOrOnDemand
 		w.soldOut.Store(true)
 		w.breakBoots("v1", func(boot int) bool { return boot == 1 })
 		s := w.start()
@@ -101,7 +102,7 @@ func TestTroubleThatIsOverIsNoReason(t *testing.T) {
 		require.GreaterOrEqual(t, w.saw(p.EventAttemptFailed), 2)
 		w.enqueue(1)
 		time.Sleep(time.Minute)
-		assert.Equal(t, WaitBooting, s.pool.Stats().Reason)
+		assert.Equal(t, WaitBooting, s.Pool.Stats().Reason)
 	})
 }
 
@@ -112,7 +113,7 @@ func TestABusyPoolNamesItsLimit(t *testing.T) {
 		go w.stream(20, 0, task{patience: 10 * time.Minute, takes: time.Minute})
 		for range 30 {
 			time.Sleep(17 * time.Second)
-			assert.Equal(t, WaitMax, s.pool.Stats().Reason)
+			assert.Equal(t, WaitMax, s.Pool.Stats().Reason)
 		}
 		time.Sleep(time.Hour)
 	})
@@ -122,7 +123,7 @@ func TestAWaitErrorWrapsTheErrorAndTheCauseOfItsContext(t *testing.T) {
 	story(t, Config{Max: 1}, func(t *testing.T, _ *world, s *process) {
 		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Minute, assert.AnError)
 		defer cancel()
-		_, err := s.pool.Acquire(ctx, "a")
+		_, err := s.Pool.Acquire(ctx, "a")
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.ErrorIs(t, err, assert.AnError)
 	})
