@@ -67,7 +67,7 @@ func replay(t *testing.T, s settings, scaler bool, jobs []jobtrace.Job) (f figur
 	s.scaler = scaler
 	synctest.Test(t, func(t *testing.T) {
 		w, began := newWorld(t, s, 1), time.Now()
-		w.group.Health = p.Health{} // checks would change nothing here, and take most of the time
+		w.Group.Health = p.Health{} // checks would change nothing here, and take most of the time
 		w.restart()
 		var running sync.WaitGroup
 		var work float64
@@ -78,13 +78,13 @@ func replay(t *testing.T, s settings, scaler bool, jobs []jobtrace.Job) (f figur
 		}
 		running.Wait()
 		w.tearDown()
-		slices.Sort(w.waits)
-		f.p95, f.machines = w.waits[(len(jobs)-1)*95/100].Seconds(), len(w.hosts)
-		for _, wait := range w.waits {
+		slices.Sort(w.Waits)
+		f.p95, f.machines = w.Waits[(len(jobs)-1)*95/100].Seconds(), len(w.Hosts)
+		for _, wait := range w.Waits {
 			f.mean += wait.Seconds() / float64(len(jobs))
 		}
-		for _, h := range w.hosts {
-			f.cost += (h.goneAt.Sub(h.rentedAt).Seconds() - (1-diskPrice)*h.offUntil(h.goneAt).Seconds()) / work
+		for _, h := range w.Hosts {
+			f.cost += (h.GoneAt.Sub(h.RentedAt).Seconds() - (1-diskPrice)*h.StoppedFor(h.GoneAt).Seconds()) / work
 		}
 	})
 	fmt.Printf("  %-6s boot %v, start %v, Reserve %2d, single use %-5t: wait mean %5.1f s, p95 %3.0f s; cost %.3f; %4d machines\n",

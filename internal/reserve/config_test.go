@@ -29,9 +29,9 @@ func TestAGroupThatCannotStopIsRefused(t *testing.T) {
 			"capacity.alternatives[1].shape.interruptible: a spot machine cannot be stopped": {Name: "b", Shape: p.NodeShape{Interruptible: true}},
 			`the backend for the provider "plain" cannot stop machines`:                      {Name: "b", Provider: "plain"},
 		} {
-			group, s := w.group, w.newProcess()
+			group, s := w.Group, w.NewProcess()
 			group.Capacity.Alternatives = []p.Alternative{{Name: "a"}, alternative}
-			config := p.ControllerConfig{Backend: p.ByProvider{"": s, "plain": fakebackend.Lister{Backend: w.fake}}}
+			config := p.ControllerConfig{Backend: p.ByProvider{"": s.Backend, "plain": fakebackend.Lister{Backend: w.Cloud}}}
 			c, err := p.NewController(s.Configure(config))
 			require.NoError(t, err)
 			bySetGroup := s.SetGroup(t.Context(), c.Update, group)
@@ -49,8 +49,8 @@ func TestAGroupThatCannotStopIsRefused(t *testing.T) {
 // Programs may rely on the type of their backend.
 func TestWithoutAReserveTheBackendStays(t *testing.T) {
 	eachTenant(t, settings{max: 5}, func(t *testing.T, s settings) {
-		process := newWorld(t, s, 1).newProcess()
-		assert.Same(t, process, process.Configure(p.ControllerConfig{Backend: process}).Backend)
+		process := newWorld(t, s, 1).NewProcess()
+		assert.Same(t, process.Backend, process.Configure(p.ControllerConfig{Backend: process.Backend}).Backend)
 	})
 }
 
@@ -62,16 +62,14 @@ func (noLimit) Wait(context.Context) error { return nil }
 func TestReservesShareARateLimitedBackend(t *testing.T) {
 	eachTenant(t, settings{max: 5, reserve: 2}, func(t *testing.T, settings settings) {
 		w := newWorld(t, settings, 1)
-		s := w.newProcess()
+		s := w.NewProcess()
 		other, err := pool.New(pool.Config{Group: "w-2", Max: 5, Reserve: 3, MaxJobTime: time.Hour})
 		require.NoError(t, err)
-		config := other.Configure(s.Configure(p.ControllerConfig{Backend: s, Shape: p.ClusterShape{Groups: []p.NodeGroupSpec{w.group, {GroupID: "w-2"},
+		config := other.Configure(s.Configure(p.ControllerConfig{Backend: s.Backend, Shape: p.ClusterShape{Groups: []p.NodeGroupSpec{w.Group, {GroupID: "w-2"},
 			{GroupID: "spot", Count: 1, Shape: p.NodeShape{Interruptible: true}}}}}))
 		config.Backend = p.RateLimited(config.Backend, noLimit{})
-		s.c, err = p.NewController(config)
-		require.NoError(t, err)
-		w.now.Store(s)
-		go s.c.Run(s.ctx)
+		s.Open(config)
+		go s.Controller.Run(s.Context)
 		time.Sleep(10 * time.Minute)
 		rented := w.rented()
 		time.Sleep(time.Hour)
@@ -82,7 +80,7 @@ func TestReservesShareARateLimitedBackend(t *testing.T) {
 
 func TestADamagedMemoCostsOneMachine(t *testing.T) {
 	story(t, settings{max: 5, reserve: 2}, func(t *testing.T, w *world) {
-		c, rented := w.now.Load().c, w.rented()
+		c, rented := w.Controller(), w.rented()
 		require.NoError(t, c.SetMemos(t.Context(), p.Record{Key: c.Memos("reserve/")[0].Key, Value: []byte("{")}))
 		w.restart()
 		time.Sleep(time.Minute)
@@ -97,11 +95,11 @@ func TestADamagedMemoCostsOneMachine(t *testing.T) {
 func TestTheMemo(t *testing.T) {
 	story(t, settings{max: 1, reserve: 1}, func(t *testing.T, w *world) {
 		_, stopped := w.census()
-		memos := w.now.Load().c.Memos("reserve/")
+		memos := w.Controller().Memos("reserve/")
 		require.Len(t, memos, 1)
-		assert.Equal(t, "reserve/w/"+stopped[0].key.Token(), memos[0].Key)
+		assert.Equal(t, "reserve/w/"+stopped[0].Key.Token(), memos[0].Key)
 		assert.Regexp(t, `^{"state":"stopped","since":"2000-01-01T00:[\d:.]+Z"}$`, string(memos[0].Value))
 		w.burst(1)
-		assert.Regexp(t, `^{"since":"[^"]+","endpoint":{"host":"start-1\.`, string(w.now.Load().c.Memos(memos[0].Key)[0].Value))
+		assert.Regexp(t, `^{"since":"[^"]+","endpoint":{"host":"start-1\.`, string(w.Controller().Memos(memos[0].Key)[0].Value))
 	})
 }

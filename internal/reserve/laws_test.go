@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/test/jobworld"
 	"github.com/swactor/provisioning/pool"
 )
 
@@ -46,17 +47,17 @@ func story(t *testing.T, s settings, tell func(*testing.T, *world)) {
 func (w *world) tearDown() {
 	ctx, cancel := context.WithTimeout(w.t.Context(), time.Hour)
 	defer cancel()
-	require.NoError(w.t, w.now.Load().c.Teardown(ctx))
-	assert.Zero(w.t, w.fake.LiveTotal())
+	require.NoError(w.t, w.Controller().Teardown(ctx))
+	assert.Zero(w.t, w.Cloud.LiveTotal())
 }
 
 // census returns the machines that are billed.
-func (w *world) census() (running, stopped []*host) {
+func (w *world) census() (running, stopped []*jobworld.Host) {
 	w.with(func() {
-		for _, h := range w.hosts {
+		for _, h := range w.Hosts {
 			switch {
-			case !h.goneAt.IsZero():
-			case h.stoppingSince.IsZero():
+			case !h.GoneAt.IsZero():
+			case h.StoppedAt.IsZero():
 				running = append(running, h)
 			default:
 				stopped = append(stopped, h)
@@ -73,31 +74,20 @@ func (w *world) requireCensus(running, stopped int) {
 	require.Equal(w.t, stopped, w.stats().Stopped)
 }
 
-func (w *world) stats() pool.Stats { return w.now.Load().Stats() }
-func (w *world) rented() int       { return locked(w, func() int { return len(w.hosts) }) }
-func (w *world) started() int      { return locked(w, func() int { return w.starts }) }
-func (w *world) failed() int       { return locked(w, func() int { return w.failures }) }
-
 // burst runs jobs of five minutes that arrive together, and returns the longest wait.
 func (w *world) burst(n int) time.Duration {
-	w.with(func() { w.waits = nil })
+	w.with(func() { w.Waits = nil })
 	var jobs sync.WaitGroup
 	for i := range n {
 		jobs.Go(func() { w.job(fmt.Sprint(time.Now().Unix(), "-", i), 5*time.Minute) })
 	}
 	jobs.Wait()
-	return slices.Max(w.waits)
+	return slices.Max(w.Waits)
 }
 
 func (w *world) requireWait(jobs int, want time.Duration) {
 	w.t.Helper()
 	require.InDelta(w.t, want.Seconds(), w.burst(jobs).Seconds(), slack.Seconds(), "the longest wait in seconds")
-}
-
-func (w *world) deploy(image string) {
-	for s := w.now.Load(); s.c.Update(s.ctx, func(s *p.ClusterShape) { s.Group("w").Shape.Image = image }) != nil; s = w.now.Load() {
-		time.Sleep(time.Second)
-	}
 }
 
 func TestAReserveLastsAndServesABurst(t *testing.T) {
@@ -113,13 +103,13 @@ func TestAReserveLastsAndServesABurst(t *testing.T) {
 		w.restart()
 		time.Sleep(time.Hour)
 		require.Equal(t, rented, w.rented(), "checks, lists and a restart replace no machine")
-		assert.True(t, w.now.Load().c.Status().Converged)
+		assert.True(t, w.Controller().Status().Converged)
 		for range 2 {
 			w.requireWait(5, w.start)
 			time.Sleep(10 * time.Minute)
 			w.requireCensus(0, 5)
 		}
-		assert.Len(t, w.now.Load().c.Memos("reserve/"), 5)
+		assert.Len(t, w.Controller().Memos("reserve/"), 5)
 		assert.Zero(t, w.failed())
 		assert.NoError(t, w.stats().Err)
 	})
@@ -184,14 +174,14 @@ func TestZeroAfterEndsTheReserve(t *testing.T) {
 func TestResize(t *testing.T) {
 	story(t, settings{max: 20, reserve: 3}, func(t *testing.T, w *world) {
 		for _, reserve := range []int{1, 6, 0} {
-			require.NoError(t, w.now.Load().Resize(pool.Size{Max: 20, Reserve: reserve}))
+			require.NoError(t, w.Process().Resize(pool.Size{Max: 20, Reserve: reserve}))
 			time.Sleep(10 * time.Minute)
 			w.requireCensus(0, reserve)
 			assert.Equal(t, reserve, w.stats().Reserve)
 		}
 		assert.Zero(t, w.started())
 		assert.Zero(t, w.failed())
-		assert.Empty(t, w.now.Load().c.Memos("reserve/"))
+		assert.Empty(t, w.Controller().Memos("reserve/"))
 	})
 }
 
@@ -206,14 +196,14 @@ func TestADeployRemovesTheReserve(t *testing.T) {
 			time.Sleep(10 * time.Minute)
 			w.requireCensus(0, 0)
 			assert.Equal(t, rented+1, w.rented())
-			assert.ErrorIs(t, w.now.Load().Resize(pool.Size{Max: 20, Reserve: 1}), p.ErrInvalidConfig)
+			assert.ErrorIs(t, w.Process().Resize(pool.Size{Max: 20, Reserve: 1}), p.ErrInvalidConfig)
 		})
 	}
 }
 
 func TestAPauseNeitherStopsNorStarts(t *testing.T) {
 	story(t, settings{max: 20, reserve: 2}, func(t *testing.T, w *world) {
-		c := w.now.Load().c
+		c := w.Controller()
 		require.NoError(t, c.PauseAll(t.Context()))
 		time.AfterFunc(time.Hour, func() {
 			assert.Equal(t, pool.WaitPaused, w.stats().Reason)
@@ -225,9 +215,9 @@ func TestAPauseNeitherStopsNorStarts(t *testing.T) {
 
 func TestR2_AStopWithoutAnAnswerGivesTheMachineUp(t *testing.T) {
 	story(t, settings{max: 20, reserve: 2}, func(t *testing.T, w *world) {
-		var doubted *host
+		var doubted *jobworld.Host
 		w.with(func() {
-			w.onStop = func(h *host) error {
+			w.OnStop = func(h *jobworld.Host) error {
 				if doubted == nil {
 					doubted = h
 					return p.ErrAmbiguous
@@ -240,7 +230,7 @@ func TestR2_AStopWithoutAnAnswerGivesTheMachineUp(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		w.requireCensus(0, 2)
 		require.NotNil(t, doubted)
-		assert.Zero(t, w.fake.LiveKey(doubted.key))
+		assert.Zero(t, w.Cloud.LiveKey(doubted.Key))
 		assert.Zero(t, w.failed())
 	})
 }
@@ -248,12 +238,12 @@ func TestR2_AStopWithoutAnAnswerGivesTheMachineUp(t *testing.T) {
 func TestR4_SomebodyStartsOrDeletesAMachine(t *testing.T) {
 	story(t, settings{max: 20, reserve: 5}, func(t *testing.T, w *world) {
 		_, stopped := w.census()
-		s, started := w.now.Load(), stopped[0].key
-		n, _ := s.c.Driver().Node(started.Node)
-		require.ErrorIs(t, s.StartMachine(t.Context(), p.FollowRequest{Key: started, Lease: n.Record.Lease}), p.ErrStillWorking)
-		w.fake.Remove(stopped[1].key.Node)
+		s, started := w.Process(), stopped[0].Key
+		n, _ := s.Controller.Driver().Node(started.Node)
+		require.ErrorIs(t, s.Backend.StartMachine(t.Context(), p.FollowRequest{Key: started, Lease: n.Record.Lease}), p.ErrStillWorking)
+		w.Cloud.Remove(stopped[1].Key.Node)
 		time.Sleep(6 * time.Minute)
-		assert.Zero(t, w.fake.LiveKey(started))
+		assert.Zero(t, w.Cloud.LiveKey(started))
 		time.Sleep(30 * time.Minute)
 		w.requireCensus(0, 5)
 		w.requireWait(5, w.start)
@@ -266,9 +256,9 @@ func TestR5_AStartThatFailsCostsNoMoreThanABoot(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			story(t, settings{max: 20, reserve: 2}, func(t *testing.T, w *world) {
 				refused := 0
-				w.with(func() { w.onStart = func(*host) error { refused++; return fault } })
+				w.with(func() { w.OnStart = func(*jobworld.Host) error { refused++; return fault } })
 				w.requireWait(2, w.boot)
-				w.with(func() { w.onStart = nil; assert.GreaterOrEqual(t, refused, 2) })
+				w.with(func() { w.OnStart = nil; assert.GreaterOrEqual(t, refused, 2) })
 				time.Sleep(30 * time.Minute)
 				w.requireCensus(0, 2)
 				assert.Zero(t, w.failed(), "it is no failure of the image")
@@ -301,7 +291,7 @@ func TestASoldOutMachineMakesRoomForAJob(t *testing.T) {
 			w.with(func() { w.soldOut = "a" })
 			assert.Less(t, w.burst(2), w.boot+90*time.Second)
 			_, after := w.census()
-			assert.Len(t, slices.DeleteFunc(after, func(h *host) bool { return !slices.Contains(before, h) }), 3)
+			assert.Len(t, slices.DeleteFunc(after, func(h *jobworld.Host) bool { return !slices.Contains(before, h) }), 3)
 		})
 	}
 }
@@ -309,7 +299,7 @@ func TestASoldOutMachineMakesRoomForAJob(t *testing.T) {
 func TestR6_MachinesThatCannotBeStopped(t *testing.T) {
 	eachTenant(t, settings{max: 20, reserve: 5}, func(t *testing.T, s settings) {
 		w := newWorld(t, s, 1)
-		w.onStop = func(*host) error { return p.Rejected(errors.New("no permission")) }
+		w.OnStop = func(*jobworld.Host) error { return p.Rejected(errors.New("no permission")) }
 		w.restart()
 		time.Sleep(10 * time.Minute)
 		w.requireCensus(0, 0)
@@ -318,7 +308,7 @@ func TestR6_MachinesThatCannotBeStopped(t *testing.T) {
 		w.requireWait(1, w.boot)
 		time.Sleep(5 * time.Hour)
 		require.LessOrEqual(t, w.rented(), 6*2*5)
-		w.with(func() { w.onStop = nil })
+		w.with(func() { w.OnStop = nil })
 		time.Sleep(70 * time.Minute)
 		w.requireCensus(0, 5)
 		assert.NoError(t, w.stats().Err)
@@ -328,7 +318,7 @@ func TestR6_MachinesThatCannotBeStopped(t *testing.T) {
 
 func TestR6_MachinesThatCannotBeStarted(t *testing.T) {
 	story(t, settings{max: 20, reserve: 10}, func(t *testing.T, w *world) {
-		w.with(func() { w.onStart = func(*host) error { return p.Rejected(errors.New("no permission")) } })
+		w.with(func() { w.OnStart = func(*jobworld.Host) error { return p.Rejected(errors.New("no permission")) } })
 		w.requireWait(1, w.boot)
 		time.Sleep(10 * time.Minute)
 		w.requireCensus(0, 0)
@@ -348,7 +338,7 @@ func TestR7_ANewImageReplacesTheReserve(t *testing.T) {
 			w.requireCensus(warm, 5)
 			running, stopped := w.census()
 			for _, h := range append(running, stopped...) {
-				assert.Equal(t, "v2", h.shape.Image)
+				assert.Equal(t, "v2", h.Image)
 			}
 			assert.Zero(t, w.started())
 			t.Log("rented", w.rented()-rented)
@@ -367,7 +357,7 @@ func TestR7_ABadImageLeavesTheReserve(t *testing.T) {
 				w.deploy("bad")
 			}
 			time.Sleep(2 * time.Hour)
-			require.Positive(t, w.now.Load().c.Driver().StatusOf("w").Halted)
+			require.Positive(t, w.Controller().Driver().StatusOf("w").Halted)
 			_, after := w.census()
 			assert.ElementsMatch(t, before, after)
 			w.requireWait(5, w.start)
@@ -378,11 +368,11 @@ func TestR7_ABadImageLeavesTheReserve(t *testing.T) {
 func TestAScalerStopsNoMachineWhoseAgentIsUnproven(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, settings{scaler: true, max: 20, reserve: 3}, 1)
-		w.group.Shape.Image = "mute"
+		w.Group.Shape.Image = "mute"
 		w.restart()
 		time.Sleep(time.Hour)
 		assert.Positive(t, w.failed())
-		assert.Zero(t, locked(w, func() int { return w.stops }))
+		assert.Zero(t, jobworld.Read(w.World, func() int { return w.Stops }))
 		w.deploy("v2")
 		time.Sleep(3 * time.Hour)
 		w.requireCensus(0, 3)
@@ -400,26 +390,17 @@ func TestR8_TheCapCountsAStoppedMachineInFull(t *testing.T) {
 func TestR1R2R3_KillsAtAnyPoint(t *testing.T) {
 	eachTenant(t, settings{max: 16, warm: 1, reserve: 4}, func(t *testing.T, s settings) {
 		w := newWorld(t, s, 1)
-		w.lateStops = 5 * time.Minute
+		w.LateStops = 5 * time.Minute
 		w.restart()
 		ctx, calm := context.WithCancel(t.Context())
 		var jobs, trouble sync.WaitGroup
-		trouble.Go(func() {
-			for ; ctx.Err() == nil; w.kills++ {
-				s := w.now.Load()
-				s.fuse.Store(int64(1 + w.upTo(300)))
-				sleep(s.ctx, w.upTo(10*time.Minute))
-				s.kill()
-				time.Sleep(w.upTo(18 * time.Second))
-				w.restart()
-			}
-		})
+		trouble.Go(func() { w.Crash(ctx, 300, 10*time.Minute, 18*time.Second) })
 		for i := range 40 {
-			if time.Sleep(w.upTo(10 * time.Minute)); i%15 == 14 {
+			if time.Sleep(w.UpTo(10 * time.Minute)); i%15 == 14 {
 				w.deploy(fmt.Sprint("v", i))
 			}
-			for j := range 1 + w.upTo(5) {
-				jobs.Go(func() { w.job(fmt.Sprint(i, "-", int(j)), w.upTo(5*time.Minute)) })
+			for j := range 1 + w.UpTo(5) {
+				jobs.Go(func() { w.job(fmt.Sprint(i, "-", int(j)), w.UpTo(5*time.Minute)) })
 			}
 		}
 		jobs.Wait()
@@ -428,7 +409,7 @@ func TestR1R2R3_KillsAtAnyPoint(t *testing.T) {
 		time.Sleep(2 * time.Hour)
 		w.requireCensus(1, 4)
 		w.tearDown()
-		t.Logf("%d kills, %d stops, %d starts", w.kills, w.stops, w.starts)
-		assert.Greater(t, min(w.kills, w.stops, w.starts), 20)
+		t.Logf("%d kills, %d stops, %d starts", w.Crashes, w.Stops, w.Starts)
+		assert.Greater(t, min(w.Crashes, w.Stops, w.Starts), 20)
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/test/jobworld"
 )
 
 func TestMain(m *testing.M) {
@@ -57,8 +58,8 @@ func TestStopsAndStartsAreLogged(t *testing.T) {
 		assert.Regexp(t, `INFO stopping a machine of the reserve node=w-\d+ attempt=\d+\n(?s:.*)INFO stopped a machine of the reserve node=w-\d+ attempt=\d+ took=3\d`, text)
 		assert.NotContains(t, text, "WARN")
 
-		refuse := func(*host) error { return p.Rejected(errors.New("no permission")) }
-		w.with(func() { w.onStart, w.onStop = refuse, refuse })
+		refuse := func(*jobworld.Host) error { return p.Rejected(errors.New("no permission")) }
+		w.with(func() { w.OnStart, w.OnStop = refuse, refuse })
 		w.burst(1)
 		time.Sleep(10 * time.Minute)
 		text = logged.take()
@@ -72,7 +73,7 @@ func TestAStopThatARestartInterruptsIsLogged(t *testing.T) {
 	eachTenant(t, settings{max: 20, reserve: 1}, func(t *testing.T, s settings) {
 		w, logged := newWorld(t, s, 1), newLogbook(t)
 		w.restart()
-		for locked(w, func() bool { return w.stops == 0 }) {
+		for jobworld.Read(w.World, func() bool { return w.Stops == 0 }) {
 			time.Sleep(time.Second)
 		}
 		w.restart()

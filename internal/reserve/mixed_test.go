@@ -3,7 +3,6 @@
 package reserve_test
 
 import (
-	"context"
 	"errors"
 	"sync"
 	"testing"
@@ -16,33 +15,10 @@ import (
 	p "github.com/swactor/provisioning"
 )
 
-func (w *world) noteAddress(call string, key p.ExternalKey, to p.SSHEndpoint) {
-	w.with(func() {
-		if w.onAddress != nil {
-			w.onAddress(call, key, to)
-		}
-	})
-}
-
-func (s *process) CheckNode(ctx context.Context, req p.CheckNodeRequest) error {
-	s.w.noteAddress("check", req.Key, req.Endpoint)
-	return s.Stopper.CheckNode(ctx, req)
-}
-
-func (s *process) DrainNode(ctx context.Context, req p.DrainNodeRequest) error {
-	s.w.noteAddress("drain", req.Key, req.Endpoint)
-	return s.Stopper.DrainNode(ctx, req)
-}
-
-func (s *process) Follow(_ context.Context, req p.FollowRequest) error {
-	s.w.noteAddress("follow", req.Key, req.Endpoint)
-	return nil
-}
-
 // The first address of a machine may belong to a stranger by now. A check that goes there would condemn a working machine.
 func TestTheBackendGetsTheAddressOfTheLastStart(t *testing.T) {
 	story(t, settings{max: 20, reserve: 1}, func(t *testing.T, w *world) {
-		machine, got := w.fake.Machines()[0], map[string]string{}
+		machine, got := w.Cloud.Machines()[0], map[string]string{}
 		var job sync.WaitGroup
 		job.Go(func() { w.burst(1) })
 		time.Sleep(time.Minute)
@@ -55,7 +31,7 @@ func TestTheBackendGetsTheAddressOfTheLastStart(t *testing.T) {
 		})
 		w.restart()
 		time.Sleep(2 * time.Minute)
-		require.NoError(t, w.now.Load().c.Retire(t.Context(), machine.Key, "to see its drain"))
+		require.NoError(t, w.Controller().Retire(t.Context(), machine.Key, "to see its drain"))
 		job.Wait()
 		time.Sleep(5 * time.Minute)
 		w.with(func() {
@@ -74,20 +50,20 @@ func TestTheBackendGetsTheAddressOfTheLastStart(t *testing.T) {
 // After a restart, a rollout waits until each node was checked, or else for the tolerance.
 func TestStoppedMachinesDoNotHoldUpARolloutAfterARestart(t *testing.T) {
 	story(t, settings{max: 20, reserve: 2}, func(t *testing.T, w *world) {
-		w.group.Shape.Image, w.group.Health.ToleranceSeconds = "v2", 7200
+		w.Group.Shape.Image, w.Group.Health.ToleranceSeconds = "v2", 7200
 		w.restart()
 		time.Sleep(20 * time.Minute)
 		w.requireCensus(0, 2)
 		_, stopped := w.census()
 		for _, h := range stopped {
-			assert.Equal(t, "v2", h.shape.Image)
+			assert.Equal(t, "v2", h.Image)
 		}
 	})
 }
 
 func TestAPauseKeepsNoMachineRunningForTheReserve(t *testing.T) {
 	story(t, settings{max: 20, reserve: 3}, func(t *testing.T, w *world) {
-		c := w.now.Load().c
+		c := w.Controller()
 		time.AfterFunc(30*time.Second, func() { assert.NoError(t, c.Pause(t.Context())) }) // while the successors boot
 		w.burst(3)
 		time.Sleep(10 * time.Minute)
@@ -104,12 +80,12 @@ func TestAScalerThatCannotEnrollRentsOneMachineForItsReserve(t *testing.T) {
 	for _, fault := range enrollFaults {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, settings{scaler: true, max: 20, reserve: 6}, 1)
-			w.enrollErr = fault
+			w.failEnroll(fault)
 			w.restart()
 			time.Sleep(30 * time.Minute)
 			require.ErrorIs(t, w.stats().Err, fault)
 			require.Equal(t, 1, w.rented())
-			w.with(func() { w.enrollErr = nil })
+			w.failEnroll(nil)
 			time.Sleep(10 * time.Minute)
 			w.requireCensus(0, 6)
 		})
@@ -121,17 +97,17 @@ func TestR7_ARolloutWaitsWhileAScalerCannotEnroll(t *testing.T) {
 	for _, fault := range enrollFaults {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, settings{scaler: true, max: 20, reserve: 4}, 1)
-			w.group.Rollout = p.Rollout{MaxUnavailable: 1, HaltAfter: 3}
+			w.Group.Rollout = p.Rollout{MaxUnavailable: 1, HaltAfter: 3}
 			w.restart()
 			time.Sleep(10 * time.Minute)
 			rented := w.rented()
-			w.with(func() { w.enrollErr = fault })
+			w.failEnroll(fault)
 			w.deploy("v2")
 			time.Sleep(30 * time.Minute)
 			require.ErrorIs(t, w.stats().Err, fault)
 			require.Equal(t, rented+1, w.rented())
 			w.requireCensus(1, 3)
-			w.with(func() { w.enrollErr = nil })
+			w.failEnroll(nil)
 			time.Sleep(20 * time.Minute)
 			w.requireCensus(0, 4)
 		})
@@ -142,7 +118,7 @@ func TestR7_ARolloutWaitsWhileAScalerCannotEnroll(t *testing.T) {
 func TestARolloutThatKeepsItsStandInsEnds(t *testing.T) {
 	eachTenant(t, settings{max: 4, reserve: 4}, func(t *testing.T, s settings) {
 		w := newWorld(t, s, 1)
-		w.group.Capacity.KeepStandIns = true
+		w.Group.Capacity.KeepStandIns = true
 		w.restart()
 		time.Sleep(time.Hour)
 		rented := w.rented()
@@ -151,7 +127,7 @@ func TestARolloutThatKeepsItsStandInsEnds(t *testing.T) {
 		w.requireCensus(0, 4)
 		_, stopped := w.census()
 		for _, h := range stopped {
-			assert.Equal(t, "v2", h.shape.Image)
+			assert.Equal(t, "v2", h.Image)
 		}
 		assert.LessOrEqual(t, w.rented()-rented, 3*4)
 	})
