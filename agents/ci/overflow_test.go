@@ -14,6 +14,7 @@ import (
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/agents/ci"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/jobworld"
 	"github.com/swactor/provisioning/pool"
 )
 
@@ -32,7 +33,7 @@ func (f *farm) requireServed(rented counts) {
 	f.t.Helper()
 	f.run(10 * time.Minute)
 	require.Equal(f.t, rented, f.rented())
-	require.Empty(f.t, f.queue)
+	require.Empty(f.t, f.System.Queue)
 }
 
 func TestEachJobRentsOneMachine(t *testing.T) {
@@ -51,7 +52,7 @@ func TestAJobTakesOverTheMachineOfAnother(t *testing.T) {
 		f.start()
 		f.submit("linux", "linux")
 		f.run(time.Minute)
-		f.hosts[slices.IndexFunc(f.hosts, func(h *host) bool { return h.spec.GroupID == "small" })].rentedAt = time.Now()
+		f.Hosts[slices.IndexFunc(f.Hosts, func(h *jobworld.Host) bool { return h.Spec.GroupID == "small" })].UpAt = time.Now().Add(bootTime)
 		f.requireServed(counts{"small": 1, "large": 1})
 	})
 }
@@ -64,7 +65,7 @@ func TestAGroupWithoutMachinesPassesItsJobsOn(t *testing.T) {
 				f.start()
 				f.submit("linux", "linux", "linux")
 				f.run(30 * time.Second)
-				require.Positive(f.t, read(f, func() int { return f.refusals }))
+				require.Positive(f.t, jobworld.Read(f.World, func() int { return f.refusals }))
 				require.Equal(f.t, counts{"large": 3}, f.rented())
 
 				f.refuse(fakebackend.OK()) // the jobs do not go back, even in a new process
@@ -80,7 +81,7 @@ func TestAGroupWithoutMachinesPassesItsJobsOn(t *testing.T) {
 
 func TestASoldOutGroupPassesItsJobsOnHoweverOftenItTries(t *testing.T) {
 	inFarm(t, func(f *farm) {
-		f.retry, f.createTime = provisioning.RetryPolicy{InitialDelay: time.Millisecond, MaxDelay: time.Millisecond}, 3*time.Second
+		f.Config.Retry, f.createTime = provisioning.RetryPolicy{InitialDelay: time.Millisecond, MaxDelay: time.Millisecond}, 3*time.Second
 		f.refuse(fakebackend.OutOfCapacity(), "small")
 		f.start()
 		f.submit("linux")
@@ -97,7 +98,7 @@ func TestAJobStaysWithACreateThatIsUnderWay(t *testing.T) {
 		f.submit("large", "linux")
 		f.run(10 * time.Minute)
 		creates := func() bool {
-			n, _ := f.controller.Driver().Node("small-0")
+			n, _ := f.Controller().Driver().Node("small-0")
 			return n.Pending != nil
 		}
 		for !creates() {
@@ -128,12 +129,12 @@ func TestAnAlternativeComesBeforeTheNextGroup(t *testing.T) {
 		f.start()
 		for range 20 {
 			f.router.Wake()
-			if f.run(500 * time.Millisecond); len(f.queue) < 6 {
+			if f.run(500 * time.Millisecond); len(f.System.Queue) < 6 {
 				f.submit("linux")
 			}
 		}
 		f.requireServed(counts{"small": 6})
-		require.Positive(f.t, read(f, func() int { return f.refusals }))
+		require.Positive(f.t, jobworld.Read(f.World, func() int { return f.refusals }))
 	})
 }
 
@@ -144,7 +145,7 @@ func TestAJobWaitsForWhicheverGroupRecoversFirst(t *testing.T) {
 			f.start()
 			f.submit(slices.Repeat([]string{"linux"}, 10)...)
 			f.run(20 * time.Minute)
-			require.Less(f.t, read(f, func() int { return f.refusals }), 700, "each slot keeps its backoff, or the jobs would swing between the groups")
+			require.Less(f.t, jobworld.Read(f.World, func() int { return f.refusals }), 700, "each slot keeps its backoff, or the jobs would swing between the groups")
 			require.Empty(f.t, f.rented())
 			f.refuse(fakebackend.OutOfCapacity(), c[1])
 			f.requireServed(counts{c[0]: 10})
@@ -169,11 +170,11 @@ func TestTheCapPassesAJobToACheaperGroup(t *testing.T) {
 
 func TestAGroupWhoseMachinesFailPassesItsJobsOn(t *testing.T) {
 	inFarm(t, func(f *farm) {
-		f.shape = func(s *provisioning.ClusterShape) { s.Groups[0].Shape.Image = "broken" }
+		f.shape = func(s *provisioning.ClusterShape) { s.Groups[0].Shape.Image = "exits 1" }
 		f.start()
 		f.submit("linux", "linux", "linux")
 		f.run(6 * time.Minute)
-		require.Empty(f.t, f.queue)
+		require.Empty(f.t, f.System.Queue)
 		require.Equal(f.t, 3, f.rented()["large"])
 
 		f.run(20 * time.Minute) // then it gets one job, to show whether it works again
@@ -182,13 +183,13 @@ func TestAGroupWhoseMachinesFailPassesItsJobsOn(t *testing.T) {
 		f.run(time.Minute)
 		require.Equal(f.t, counts{"small": before + 1, "large": 5}, f.rented())
 		f.run(6 * time.Minute)
-		require.Empty(f.t, f.queue)
+		require.Empty(f.t, f.System.Queue)
 	})
 }
 
 func TestAGroupWhoseAgentsAreRefusedPassesItsJobsOn(t *testing.T) {
 	inFarm(t, func(f *farm) {
-		f.fault = func(call string) error {
+		f.System.Fails = func(call string) error {
 			if call == "enroll [linux small]" {
 				return provisioning.Rejected(errors.New("no such label"))
 			}
@@ -254,8 +255,8 @@ func TestAReloadChangesTheGroups(t *testing.T) {
 		require.NoError(f.t, f.scalers["large"].Resize(pool.Size{Max: 3}))
 		f.submit("big")
 		f.run(4 * time.Minute)
-		require.Empty(f.t, f.queue)
-		require.Equal(f.t, 1, read(f, func() int { return f.calls["enroll [linux Big]"] }))
+		require.Empty(f.t, f.System.Queue)
+		require.Equal(f.t, 1, jobworld.Read(f.World, func() int { return f.System.Calls["enroll [linux Big]"] }))
 
 		f.submit("small")
 		f.run(time.Minute)
@@ -272,11 +273,11 @@ func TestAStoreThatFailsPassesNoJobOn(t *testing.T) {
 	for _, lasts := range []time.Duration{15 * time.Second, 25 * time.Second, 35 * time.Second} {
 		inFarm(t, func(f *farm) {
 			f.start()
-			f.store.Fail(errors.New("the disk is full"))
+			f.Store.Fail(errors.New("the disk is full"))
 			f.submit("linux")
 			f.run(lasts)
-			require.Error(f.t, f.controller.Status().StoreErr())
-			f.store.Fail(nil)
+			require.Error(f.t, f.Controller().Status().StoreErr())
+			f.Store.Fail(nil)
 			f.requireServed(counts{"small": 1})
 		})
 	}

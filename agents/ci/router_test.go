@@ -18,15 +18,16 @@ import (
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/agents/ci"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/jobworld"
 	"github.com/swactor/provisioning/phonehome"
 	"github.com/swactor/provisioning/status"
 )
 
 // surveysIn returns how many surveys the server gets in some time.
 func (f *farm) surveysIn(d time.Duration) (n int) {
-	f.change(func() { n = -f.calls["survey"] })
+	f.change(func() { n = -f.System.Calls["survey"] })
 	f.run(d)
-	f.change(func() { n += f.calls["survey"] })
+	f.change(func() { n += f.System.Calls["survey"] })
 	return n
 }
 
@@ -85,15 +86,15 @@ func TestAThrottledCallHoldsAllGroupsBack(t *testing.T) {
 	} {
 		inFarm(t, func(f *farm) {
 			f.start()
-			f.change(func() { f.fault = func(string) error { return refusal } })
+			f.change(func() { f.System.Fails = func(string) error { return refusal } })
 			require.ErrorIs(f.t, f.router.System("gpu").Drain(f.t.Context(), "a"), provisioning.ErrThrottled)
-			f.change(func() { f.fault, f.calls = nil, map[string]int{} })
+			f.change(func() { f.System.Fails, f.System.Calls = nil, map[string]int{} })
 			f.submit("linux")
 			f.router.Wake()
 			_, err := f.router.System("small").Enroll(f.t.Context(), "b")
 			require.ErrorIs(f.t, err, provisioning.ErrThrottled)
 			f.run(pause - time.Second)
-			require.Zero(f.t, read(f, func() int { return len(f.calls) }))
+			require.Zero(f.t, jobworld.Read(f.World, func() int { return len(f.System.Calls) }))
 			for _, scaler := range f.scalers {
 				require.ErrorIs(f.t, scaler.Stats().Err, provisioning.ErrThrottled)
 			}
@@ -107,14 +108,14 @@ func TestAThrottledCallHoldsAllGroupsBack(t *testing.T) {
 func TestTroubleOfTheServerReachesEachGroup(t *testing.T) {
 	inFarm(t, func(f *farm) {
 		down, unread := errors.New("connection refused"), errors.New("one repository cannot be read")
-		f.fault = func(string) error { return down }
+		f.System.Fails = func(string) error { return down }
 		f.start()
 		require.Equal(f.t, 6, f.surveysIn(time.Minute))
 		for _, scaler := range f.scalers {
 			require.ErrorIs(f.t, scaler.Stats().Err, down)
 		}
 
-		f.change(func() { f.fault, f.warning = nil, unread })
+		f.change(func() { f.System.Fails, f.warning = nil, unread })
 		f.submit("linux")
 		f.requireServed(counts{"small": 1})
 		for _, scaler := range f.scalers {
@@ -162,12 +163,12 @@ func TestAJobThatFitsNoGroupIsShown(t *testing.T) {
 			require.NoError(f.t, scaler.Stats().Err)
 		}
 		page := httptest.NewRecorder()
-		status.Handler(f.controller).ServeHTTP(page, httptest.NewRequest("GET", "/status.json", nil))
+		status.Handler(f.Controller()).ServeHTTP(page, httptest.NewRequest("GET", "/status.json", nil))
 		require.Equal(f.t, 1, strings.Count(page.Body.String(), "Jobs wait for labels that fit no group: "+text))
-		require.Equal(f.t, 3, strings.Count(read(f, f.log.String), "level=WARN"), read(f, f.log.String))
-		require.Contains(f.t, read(f, f.log.String), "job=0 labels=linx")
+		require.Equal(f.t, 3, strings.Count(f.log.String(), "level=WARN"), f.log.String())
+		require.Contains(f.t, f.log.String(), "job=0 labels=linx")
 
-		f.change(func() { f.queue = nil })
+		f.change(func() { f.System.Queue = nil })
 		f.run(time.Minute)
 		require.Empty(f.t, f.scalers["small"].Stats().Unmatched)
 
@@ -176,7 +177,7 @@ func TestAJobThatFitsNoGroupIsShown(t *testing.T) {
 		}
 		f.run(10 * time.Second)
 		require.Less(f.t, len(f.scalers["small"].Stats().Unmatched), 1200)
-		require.Equal(f.t, 1000, strings.Count(read(f, f.log.String), "level=WARN"))
+		require.Equal(f.t, 1000, strings.Count(f.log.String(), "level=WARN"))
 	})
 }
 
@@ -190,7 +191,7 @@ func TestAScalerWithTheWrongSystemRentsNothing(t *testing.T) {
 
 		second, err := agents.New(agents.Config{Group: "small", System: f.router.System("small"), Max: 1})
 		require.NoError(f.t, err)
-		backend, err := phonehome.New(fakebackend.Lister{Backend: f.cloud}, home)
+		backend, err := phonehome.New(fakebackend.Lister{Backend: f.Cloud}, jobworld.Home)
 		require.NoError(f.t, err)
 		controller, err := provisioning.NewController(second.Configure(provisioning.ControllerConfig{Backend: backend, Shape: provisioning.ClusterShape{RunID: "other"}}))
 		require.NoError(f.t, err)
@@ -199,7 +200,7 @@ func TestAScalerWithTheWrongSystemRentsNothing(t *testing.T) {
 		require.Equal(f.t, 6, f.surveysIn(time.Minute))
 		require.ErrorContains(f.t, second.Stats().Err, "another scaler serves the group")
 
-		f.stop()
+		f.Stop()
 		f.run(time.Minute)
 		require.NotErrorIs(f.t, second.Stats().Err, provisioning.ErrInvalidConfig)
 	})
@@ -216,14 +217,14 @@ func TestBadGroupsAreRefusedWithTheReason(t *testing.T) {
 		`"a" is given twice`:         {{ID: "w", Labels: []string{"a", "A"}}},
 		"no job would fit":           {{ID: "w", Labels: []string{"a"}, Requires: []string{"gpu"}}},
 	} {
-		_, err := ci.New(ci.Config{Server: new(farm), Groups: groups})
+		_, err := ci.New(ci.Config{Server: server{}, Groups: groups})
 		assert.ErrorIs(t, err, provisioning.ErrInvalidConfig, reason)
 		assert.ErrorContains(t, err, reason)
 	}
 	_, err := ci.New(ci.Config{})
 	assert.ErrorIs(t, err, provisioning.ErrInvalidConfig)
 
-	router, err := ci.New(ci.Config{Server: new(farm), Groups: threeGroups()})
+	router, err := ci.New(ci.Config{Server: server{}, Groups: threeGroups()})
 	require.NoError(t, err)
 	_, err = router.System("smal").Survey(t.Context())
 	assert.ErrorIs(t, err, provisioning.ErrUnknownGroup)
