@@ -12,6 +12,7 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/internal/test/jobworld"
 )
 
 func TestInvalidConfigs(t *testing.T) {
@@ -27,7 +28,7 @@ func TestInvalidConfigs(t *testing.T) {
 		"OfflineTime":    {func(c *agents.Config) { c.OfflineTime = 29 * time.Second }},
 	} {
 		for _, change := range changes {
-			config := agents.Config{Group: "w", System: &world{}, Max: 2}
+			config := agents.Config{Group: "w", System: &jobworld.System{}, Max: 2}
 			change(&config)
 			_, err := agents.New(config)
 			require.ErrorIs(t, err, p.ErrInvalidConfig)
@@ -40,11 +41,11 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 	inWorld(t, agents.Config{Max: 1, Warm: 1}, func(w *world) {
 		t := w.t
 		w.run(2 * time.Minute)
-		key := w.hosts[0].key
+		key := w.Hosts[0].Key
 		code := func(key p.ExternalKey, known bool, method, body string) int {
 			r, answer := httptest.NewRequest(method, "/", strings.NewReader(body)), httptest.NewRecorder()
 			r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-			agents.Handler(func(*http.Request) (p.ExternalKey, bool) { return key, known }, w.scaler).ServeHTTP(answer, r)
+			agents.Handler(func(*http.Request) (p.ExternalKey, bool) { return key, known }, w.Process().Scaler).ServeHTTP(answer, r)
 			require.NotContains(t, answer.Body.String(), secret)
 			return answer.Code
 		}
@@ -58,8 +59,8 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 		require.Equal(t, http.StatusOK, code(p.ExternalKey{Run: key.Run, Node: key.Node, Attempt: key.Attempt + 1}, true, "POST", "state=waiting"))
 		w.run(time.Minute)
 		require.Equal(t, 1, w.stats().Idle)
-		require.Equal(t, 1, w.calls["enroll"])
-		require.ErrorIs(t, w.scaler.SetGroup(t.Context(), w.controller.Update, p.NodeGroupSpec{GroupID: "x"}), p.ErrUnknownGroup)
+		require.Equal(t, 1, w.System.Calls["enroll"])
+		require.ErrorIs(t, w.Process().Scaler.SetGroup(t.Context(), w.Controller().Update, p.NodeGroupSpec{GroupID: "x"}), p.ErrUnknownGroup)
 	})
 }
 
@@ -70,12 +71,12 @@ func TestTheFormOfNamesAndMemos(t *testing.T) {
 		w.useProbe() // before the first machine, or that would be replaced
 		w.submit(1, time.Minute)
 		w.run(2 * time.Minute)
-		memos := w.controller.Memos("")
+		memos := w.Controller().Memos("")
 		require.Len(t, memos, 1)
 		require.Equal(t, "agents/w/w-0-1-kxzrwgdldx", memos[0].Key)
 		require.JSONEq(t, `{"key":{"run":"farm","node":"w-0","attempt":1},"handed":true,"probed":true,"connected":true}`, string(memos[0].Value))
 
-		require.NoError(t, w.controller.SetMemos(t.Context(), p.Record{Key: memos[0].Key, Value: []byte("{}")}))
+		require.NoError(t, w.Controller().SetMemos(t.Context(), p.Record{Key: memos[0].Key, Value: []byte("{}")}))
 		w.restart()
 		w.run(time.Minute)
 		require.ErrorIs(t, w.stats().Err, p.ErrStoreCorrupt)
@@ -83,7 +84,7 @@ func TestTheFormOfNamesAndMemos(t *testing.T) {
 	})
 }
 
-type badVariables struct{ *world }
+type badVariables struct{ agents.System }
 
 func (badVariables) Enroll(context.Context, string) (map[string]string, error) {
 	return map[string]string{"A;" + secret: secret}, nil
@@ -92,10 +93,10 @@ func (badVariables) Enroll(context.Context, string) (map[string]string, error) {
 func TestVariablesThatAShellCannotTakeAreRefused(t *testing.T) {
 	inWorld(t, agents.Config{Max: 1, Warm: 1}, func(w *world) {
 		t := w.t
-		w.config.System = badVariables{w}
+		w.Scaler.System = badVariables{w.System}
 		w.restart()
 		w.run(2 * time.Minute)
-		require.Zero(t, w.hosts[0].secrets)
+		require.Zero(t, w.Hosts[0].Secrets)
 		require.ErrorIs(t, w.stats().Err, p.ErrRejected)
 		require.NotContains(t, w.stats().Err.Error(), secret)
 	})

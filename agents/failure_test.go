@@ -12,6 +12,7 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/internal/test/jobworld"
 )
 
 func TestOnlyAnAgentThatWasNeverOnlineIsAFailedBoot(t *testing.T) {
@@ -21,10 +22,10 @@ func TestOnlyAnAgentThatWasNeverOnlineIsAFailedBoot(t *testing.T) {
 			w.setImage(image)
 			w.run(3 * time.Minute)
 			if image == "v1" {
-				w.live()[0].exit("1")
+				w.live()[0].Exit("1")
 			}
 			w.run(20 * time.Minute)
-			require.Equal(w.t, kept, w.controller.Status().Groups[0].Kept, image)
+			require.Equal(w.t, kept, w.Controller().Status().Groups[0].Kept, image)
 		})
 	}
 }
@@ -45,11 +46,11 @@ func TestJobsStartAfterAllRunningOnesWereCanceled(t *testing.T) {
 				}
 				w.submit(4, 3*time.Hour)
 				w.run(5 * time.Minute)
-				require.Len(t, w.runners, 4)
+				require.Len(t, w.System.Agents, 4)
 				w.cancelJobs()
 				w.submit(4, time.Minute)
 				began := time.Now()
-				for w.done < 4 && time.Since(began) < 3*time.Hour {
+				for w.Done < 4 && time.Since(began) < 3*time.Hour {
 					w.run(time.Minute)
 				}
 				require.LessOrEqual(t, time.Since(began), 15*time.Minute, "until four jobs of a minute are done")
@@ -64,16 +65,16 @@ func TestADrainedMachineThatDiesAfterItsLastJobGoes(t *testing.T) {
 	inWorld(t, agents.Config{Max: 1, SingleUse: true}, func(w *world) {
 		w.submit(1, time.Hour)
 		w.run(5 * time.Minute)
-		h := w.hosts[0]
+		h := w.Hosts[0]
 		w.group.Rollout = p.Rollout{} // so that the node leaves at once
 		w.setImage("v2")
 		w.run(time.Minute)
 		w.change(func() {
-			h.exit("0")
-			h.cut = true
-			delete(w.runners, h.name)
+			h.Exit("0")
+			h.Cut = true
+			delete(w.System.Agents, h.Name)
 		})
-		w.post(h, "/home/agents", "state=exited&status=0")
+		w.Post(h, "/home/agents", "state=exited&status=0")
 		w.run(10 * time.Minute)
 		require.NotContains(w.t, w.live(), h)
 	})
@@ -81,18 +82,18 @@ func TestADrainedMachineThatDiesAfterItsLastJobGoes(t *testing.T) {
 
 // The jobs of a kubelet or a slurmd run on after it has crashed.
 func TestA1_AnAgentThatExitsIsDrainedBeforeItsMachineGoes(t *testing.T) {
-	for name, script := range map[string]string{"the shim reports it": "ready", "the shim is killed too": "ended"} {
+	for name, script := range map[string]jobworld.ScriptState{"the shim reports it": jobworld.Ready, "the shim is killed too": jobworld.Ended} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, agents.Config{Max: 2, JobsPerMachine: 4}, func(w *world) {
 				w.submit(4, 30*time.Minute)
 				w.run(5 * time.Minute)
-				crashed := w.hosts[0]
-				w.change(func() { crashed.status, crashed.state = "137", script })
+				crashed := w.Hosts[0]
+				w.change(func() { crashed.Status, crashed.Script = "137", script })
 				w.run(10 * time.Minute)
-				require.Positive(w.t, w.calls["drain"])
+				require.Positive(w.t, w.System.Calls["drain"])
 				w.restart()
 				w.run(20 * time.Minute)
-				require.Equal(w.t, 4, w.done)
+				require.Equal(w.t, 4, w.Done)
 				require.NotContains(w.t, w.live(), crashed)
 			})
 		})
@@ -107,11 +108,11 @@ func TestA6_OneOnlineAgentDoesNotCondemnAllOthers(t *testing.T) {
 		for _, cut := range []bool{true, false} {
 			w.change(func() {
 				for _, h := range first[1:] {
-					h.hung = cut
+					h.Hung = cut
 				}
 			})
 			w.run(8 * time.Minute)
-			require.Equal(w.t, cut, w.controller.Status().SeemLost == 9)
+			require.Equal(w.t, cut, w.Controller().Status().SeemLost == 9)
 		}
 		require.Equal(w.t, first, w.live())
 		require.Equal(w.t, 10, w.stats().Idle)
@@ -124,14 +125,14 @@ func TestAnOrphanWithALongJobIsDrained(t *testing.T) {
 		w.submit(1, time.Minute)
 		w.run(30 * time.Minute)
 		w.requireEmpty()
-		old := w.hosts[0]
+		old := w.Hosts[0]
 		w.fail(p.ErrStillWorking, "drain")
-		w.cloud.Add(old.key)
+		w.Cloud.Add(old.Key)
 		w.run(time.Hour)
-		require.Equal(w.t, 1, w.controller.Status().Orphans)
+		require.Equal(w.t, 1, w.Controller().Status().Orphans)
 		w.fail(nil)
 		w.run(10 * time.Minute)
-		require.Zero(w.t, w.cloud.LiveTotal())
+		require.Zero(w.t, w.Cloud.LiveTotal())
 	})
 }
 
@@ -141,7 +142,7 @@ func TestAgentsThatLingerLeaveARemovedGroupAfterARestart(t *testing.T) {
 		w.useProbe()
 		w.submit(2, 3*time.Hour)
 		w.run(5 * time.Minute)
-		require.NoError(w.t, w.controller.Update(w.t.Context(), func(s *p.ClusterShape) { s.Groups = nil }))
+		require.NoError(w.t, w.Controller().Update(w.t.Context(), func(s *p.ClusterShape) { s.Groups = nil }))
 		w.cancelJobs()
 		w.start()
 		w.run(15 * time.Minute)
@@ -155,16 +156,16 @@ func TestACanceledAgentThatNoSurveySawStallsNoJob(t *testing.T) {
 		inWorld(t, agents.Config{Max: most, SingleUse: true, Interval: time.Minute}, func(w *world) {
 			w.submit(1, 3*time.Hour)
 			w.run(5 * time.Minute)
-			w.bootTime = 70 * time.Second
+			w.ScriptTime = 70 * time.Second
 			w.submit(1, 3*time.Hour)
-			for len(w.queue) > 0 {
+			for len(w.System.Queue) > 0 {
 				w.run(time.Second)
 			}
 			require.Equal(w.t, 1, w.stats().Busy)
 			w.cancelJobs()
 			w.submit(1, time.Minute)
 			w.run(15 * time.Minute)
-			require.Equal(w.t, 1, w.done, "Max %d", most)
+			require.Equal(w.t, 1, w.Done, "Max %d", most)
 		})
 	}
 }
@@ -173,24 +174,24 @@ func TestAgentsThatLingerDoNotKeepTheSpendingCap(t *testing.T) {
 	inWorld(t, agents.Config{Max: 6, SingleUse: true}, func(w *world) {
 		w.group.Capacity.Alternatives = []p.Alternative{{Name: "only", PricePerHour: 1}}
 		w.setImage("v1")
-		require.NoError(w.t, w.controller.Update(w.t.Context(), func(s *p.ClusterShape) { s.MaxSpendPerHour = 2 }))
+		require.NoError(w.t, w.Controller().Update(w.t.Context(), func(s *p.ClusterShape) { s.MaxSpendPerHour = 2 }))
 		w.submit(2, 3*time.Hour)
 		w.run(5 * time.Minute)
 		w.cancelJobs()
 		w.submit(2, time.Minute)
 		w.run(3 * time.Minute)
-		require.True(w.t, w.controller.Status().Groups[0].Capped)
+		require.True(w.t, w.Controller().Status().Groups[0].Capped)
 		w.run(12 * time.Minute)
-		require.Equal(w.t, 2, w.done)
+		require.Equal(w.t, 2, w.Done)
 	})
 }
 
 // cancelJobs deletes all single-use agents, which do not exit.
 func (w *world) cancelJobs() {
 	w.change(func() {
-		for name, r := range w.runners {
-			r.host.jobs, r.host.hung = nil, true
-			delete(w.runners, name)
+		for name, r := range w.System.Agents {
+			r.Host.Jobs, r.Host.Hung = nil, true
+			delete(w.System.Agents, name)
 		}
 	})
 }
@@ -202,8 +203,8 @@ func TestAnAlternativeWhoseAgentsFailIsLeft(t *testing.T) {
 			w.setImage("v1")
 			w.submit(1, time.Minute)
 			w.run(30 * time.Minute)
-			require.Equal(w.t, bad, w.hosts[0].image)
-			require.Equal(w.t, 1, w.done, bad)
+			require.Equal(w.t, bad, w.Hosts[0].Image)
+			require.Equal(w.t, 1, w.Done, bad)
 		})
 	}
 }
@@ -218,17 +219,17 @@ func TestOnlyAgentsThatVanishAloneHaltANewImage(t *testing.T) {
 			w.run(5 * time.Minute)
 			w.submit(3, time.Hour)
 			w.run(3 * time.Minute)
-			busy := slices.DeleteFunc(w.live(), func(h *host) bool { return len(h.jobs) == 0 })
+			busy := slices.DeleteFunc(w.live(), func(h *jobworld.Host) bool { return len(h.Jobs) == 0 })
 			require.Len(w.t, busy, 3)
 			for _, h := range busy {
-				w.change(func() { h.jobs, h.hung = nil, true; delete(w.runners, h.name) })
+				w.change(func() { h.Jobs, h.Hung = nil, true; delete(w.System.Agents, h.Name) })
 				if !together {
 					w.run(time.Minute)
 				}
 			}
 			w.run(10 * time.Minute)
 			require.NotContains(w.t, w.live(), busy[2])
-			require.Equal(w.t, !together, w.controller.Status().Groups[0].Halted > 0)
+			require.Equal(w.t, !together, w.Controller().Status().Groups[0].Halted > 0)
 		})
 	}
 }
@@ -244,12 +245,12 @@ func TestMachinesThatHadRunWellAndGoTogetherCountOnce(t *testing.T) {
 			w.run(age)
 			victims := w.live()[:3]
 			for _, h := range victims {
-				require.Equal(w.t, "v2", h.image)
-				w.change(func() { h.exit("143") })
+				require.Equal(w.t, "v2", h.Image)
+				w.change(func() { h.Exit("143") })
 			}
 			w.run(40 * time.Minute)
 			require.NotContains(w.t, w.live(), victims[2])
-			require.Equal(w.t, halts, w.controller.Status().Groups[0].Halted > 0, age)
+			require.Equal(w.t, halts, w.Controller().Status().Groups[0].Halted > 0, age)
 			if !halts {
 				w.requireFallback("")
 			}
@@ -264,7 +265,7 @@ func TestTheTrialOfAnImageBeginsWithItsFirstMachine(t *testing.T) {
 		w.run(time.Hour)
 		w.submit(12, 3*time.Minute)
 		w.run(25 * time.Minute)
-		require.Equal(w.t, 13, w.done)
+		require.Equal(w.t, 13, w.Done)
 		w.requireFallback("v1")
 		w.run(10 * time.Minute)
 		w.submit(1, time.Minute)

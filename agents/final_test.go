@@ -13,7 +13,7 @@ import (
 
 func TestTheNamesOfARemovedGroupStayClosedAfterARestart(t *testing.T) {
 	withNames(t, agents.Config{Max: 2}, func(w *namer) {
-		require.NoError(w.t, w.controller.Update(w.t.Context(), func(shape *p.ClusterShape) { shape.Groups = nil }))
+		require.NoError(w.t, w.Controller().Update(w.t.Context(), func(shape *p.ClusterShape) { shape.Groups = nil }))
 		w.run(time.Minute)
 		w.start()
 		for range 30 {
@@ -29,7 +29,7 @@ func TestTheNamesOfARemovedGroupStayClosedAfterARestart(t *testing.T) {
 // A service may call SetGroup only after Run, and Final would hand back the jobs that wait for it.
 func TestAGroupThatIsSetLateIsNotFinalAtOnce(t *testing.T) {
 	withNames(t, agents.Config{Max: 2}, func(w *namer) {
-		require.NoError(w.t, w.controller.Update(w.t.Context(), func(shape *p.ClusterShape) { shape.Groups = nil }))
+		require.NoError(w.t, w.Controller().Update(w.t.Context(), func(shape *p.ClusterShape) { shape.Groups = nil }))
 		w.start()
 		w.change(func() { w.supply = agents.Supply{} })
 		w.run(30 * time.Second)

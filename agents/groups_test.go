@@ -17,6 +17,7 @@ import (
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/jobworld"
 	"github.com/swactor/provisioning/phonehome"
 	"github.com/swactor/provisioning/service"
 	"github.com/swactor/provisioning/status"
@@ -26,9 +27,9 @@ func TestAGroupIsRemovedBeforeItsScaler(t *testing.T) {
 	inWorld(t, agents.Config{Max: 3, Warm: 1}, func(w *world) {
 		w.submit(1, time.Hour)
 		w.run(5 * time.Minute)
-		require.NoError(w.t, w.controller.Update(w.t.Context(), func(s *p.ClusterShape) { s.Groups = nil }))
+		require.NoError(w.t, w.Controller().Update(w.t.Context(), func(s *p.ClusterShape) { s.Groups = nil }))
 		w.run(65 * time.Minute)
-		require.Equal(w.t, 1, w.done)
+		require.Equal(w.t, 1, w.Done)
 		require.NoError(w.t, w.stats().Err)
 		w.requireEmpty()
 	})
@@ -38,28 +39,19 @@ func TestAReloadOfTheShapeKeepsTheSize(t *testing.T) {
 	inWorld(t, agents.Config{Max: 3, Warm: 2}, func(w *world) {
 		w.run(5 * time.Minute)
 		before := w.live()
-		require.NoError(w.t, w.controller.UpdateDesired(w.t.Context(), p.ClusterShape{Groups: []p.NodeGroupSpec{w.group}}))
+		require.NoError(w.t, w.Controller().UpdateDesired(w.t.Context(), p.ClusterShape{Groups: []p.NodeGroupSpec{w.group}}))
 		w.run(5 * time.Minute)
 		require.Equal(w.t, before, w.live())
 	})
 }
 
 // deployWithoutScaler starts a process that has lost the scaler. It returns the status page and the log.
-func (w *world) deployWithoutScaler(groups ...p.NodeGroupSpec) (http.Handler, *lockedBuffer) {
-	_, err := w.controller.Close(w.t.Context())
-	require.NoError(w.t, err)
-	backend, err := phonehome.New(fakebackend.Lister{Backend: w.cloud}, home)
-	require.NoError(w.t, err)
-	log := new(lockedBuffer)
-	controller, err := p.NewController(p.ControllerConfig{Backend: backend, Store: &w.store, Shape: p.ClusterShape{RunID: "farm", Groups: groups},
-		OnEvent: p.LogEvents(slog.New(slog.NewTextHandler(log, nil)))})
-	require.NoError(w.t, err)
-	routes := http.NewServeMux()
-	routes.Handle("POST /home", backend)
-	routes.HandleFunc("POST /home/agents", func(w http.ResponseWriter, _ *http.Request) { w.Write([]byte("wait 10\n# end")) })
-	w.controller, w.routes = controller, routes
-	go w.controller.Run(w.t.Context())
-	return status.Handler(w.controller), log
+func (w *world) deployWithoutScaler(groups ...p.NodeGroupSpec) (http.Handler, *jobworld.Buffer) {
+	scaler, config, log := w.Scaler, w.Config, new(jobworld.Buffer)
+	defer func() { w.Scaler, w.Config = scaler, config }()
+	w.Scaler, w.Config = nil, p.ControllerConfig{Shape: p.ClusterShape{RunID: "farm", Groups: groups}, OnEvent: p.LogEvents(slog.New(slog.NewTextHandler(log, nil)))}
+	w.start()
+	return status.Handler(w.Controller()), log
 }
 
 func fetch(page http.Handler, path string) string {
@@ -74,13 +66,13 @@ func TestDeletingAGroupWithItsScalerKillsNoJob(t *testing.T) {
 		w.run(5 * time.Minute)
 		w.deployWithoutScaler()
 		w.run(time.Minute)
-		require.NoError(w.t, w.controller.Update(w.t.Context(), func(s *p.ClusterShape) { s.Groups = nil }))
+		require.NoError(w.t, w.Controller().Update(w.t.Context(), func(s *p.ClusterShape) { s.Groups = nil }))
 		w.run(time.Hour)
-		require.Equal(w.t, 1, w.done)
-		require.ErrorContains(w.t, w.controller.Status().NotInForce, "has lost its pool or scaler")
+		require.Equal(w.t, 1, w.Done)
+		require.ErrorContains(w.t, w.Controller().Status().NotInForce, "has lost its pool or scaler")
 		w.run(15 * time.Minute)
 		require.Empty(w.t, w.live())
-		require.NoError(w.t, w.controller.Status().NotInForce)
+		require.NoError(w.t, w.Controller().Status().NotInForce)
 	})
 }
 
@@ -96,16 +88,16 @@ func TestAGroupThatHasLostItsScalerNeedsAttention(t *testing.T) {
 				w.run(5 * time.Minute)
 				page, log := w.deployWithoutScaler(groups...)
 				w.run(10 * time.Minute)
-				require.Equal(w.t, w.hosts, w.live())
-				require.Len(w.t, w.hosts, 2)
+				require.Equal(w.t, w.Hosts, w.live())
+				require.Len(w.t, w.Hosts, 2)
 				require.Regexp(w.t, `"badge":\{[^}]*"urgency":2`, fetch(page, "/status.json"))
 				require.Contains(w.t, log.String(), "level=WARN msg=TenantFailed group=w")
-				require.Contains(w.t, w.controller.ExplainCluster().String(), "has lost its pool or scaler")
+				require.Contains(w.t, w.Controller().ExplainCluster().String(), "has lost its pool or scaler")
 
 				w.restart() // with the scaler
 				w.run(time.Hour)
-				require.NoError(w.t, w.controller.Status().NotInForce)
-				require.Equal(w.t, 2, w.done)
+				require.NoError(w.t, w.Controller().Status().NotInForce)
+				require.Equal(w.t, 2, w.Done)
 				w.requireEmpty()
 			})
 		})
@@ -116,7 +108,7 @@ func TestARemovedGroupIsNoErrorWhileItDrainsAfterARestart(t *testing.T) {
 	inWorld(t, agents.Config{Max: 2}, func(w *world) {
 		w.submit(1, time.Hour)
 		w.run(5 * time.Minute)
-		require.NoError(w.t, w.controller.Update(w.t.Context(), func(s *p.ClusterShape) { s.Groups = nil }))
+		require.NoError(w.t, w.Controller().Update(w.t.Context(), func(s *p.ClusterShape) { s.Groups = nil }))
 		w.start()
 		w.run(5 * time.Minute)
 		require.Len(w.t, w.live(), 1)
@@ -127,16 +119,16 @@ func TestARemovedGroupIsNoErrorWhileItDrainsAfterARestart(t *testing.T) {
 func TestABootWithoutTheShim(t *testing.T) {
 	inWorld(t, agents.Config{Max: 5}, func(w *world) {
 		set := func(boot p.BootSpec) error {
-			return w.scaler.SetGroup(w.t.Context(), w.controller.Update, p.NodeGroupSpec{GroupID: "w", Boot: boot})
+			return w.Process().Scaler.SetGroup(w.t.Context(), w.Controller().Update, p.NodeGroupSpec{GroupID: "w", Boot: boot})
 		}
 		shim, wrong := agents.Boot("agent"), p.BootSpec{StartSwactorCommand: "agent", Args: []string{"--no-shim"}}
 		require.ErrorIs(w.t, set(wrong), p.ErrInvalidConfig)
-		require.NoError(w.t, w.scaler.SetGroup(w.t.Context(), func(context.Context, func(*p.ClusterShape)) error { return nil }, p.NodeGroupSpec{GroupID: "w"}),
+		require.NoError(w.t, w.Process().Scaler.SetGroup(w.t.Context(), func(context.Context, func(*p.ClusterShape)) error { return nil }, p.NodeGroupSpec{GroupID: "w"}),
 			"a test that plays the shim needs no command")
 		require.NoError(w.t, set(p.BootSpec{StartSwactorCommand: "shim"}), "phonehome demands one")
 		require.NoError(w.t, set(p.BootSpec{StartSwactorCommand: "nice", Args: append([]string{shim.StartSwactorCommand}, shim.Args...)}))
 
-		require.NoError(w.t, w.controller.UpdateDesired(w.t.Context(), p.ClusterShape{Groups: []p.NodeGroupSpec{{GroupID: "w", Boot: wrong}}}))
+		require.NoError(w.t, w.Controller().UpdateDesired(w.t.Context(), p.ClusterShape{Groups: []p.NodeGroupSpec{{GroupID: "w", Boot: wrong}}}))
 		w.run(time.Minute)
 		require.ErrorContains(w.t, w.stats().Err, "does not come from agents.Boot")
 	})
@@ -144,8 +136,8 @@ func TestABootWithoutTheShim(t *testing.T) {
 
 func TestAJobSystemThatFailsReachesTheLog(t *testing.T) {
 	inWorld(t, agents.Config{Max: 1}, func(w *world) {
-		var log lockedBuffer
-		w.controller.OnEvent(p.LogEvents(slog.New(slog.NewTextHandler(&log, nil))))
+		var log jobworld.Buffer
+		w.Controller().OnEvent(p.LogEvents(slog.New(slog.NewTextHandler(&log, nil))))
 		w.fail(errDown)
 		w.run(10 * time.Minute)
 		w.fail(p.Rejected(errDown), "enroll")

@@ -13,7 +13,7 @@ import (
 
 func TestTheStatusPageShowsTheWork(t *testing.T) {
 	inWorld(t, agents.Config{Max: 2, Warm: 2}, func(w *world) {
-		page := status.Handler(w.controller)
+		page := status.Handler(w.Controller())
 		showsAfter := func(d time.Duration, pattern string) {
 			w.run(d)
 			answer := httptest.NewRecorder()
@@ -34,9 +34,9 @@ func TestTheStatusPageShowsTheWork(t *testing.T) {
 // The name is all that squeue or the page of a CI job says about a machine.
 func TestThePageFindsAMachineByTheNameOfItsAgent(t *testing.T) {
 	inWorld(t, agents.Config{Max: 1, Warm: 1}, func(w *world) {
-		page := status.Handler(w.controller)
+		page := status.Handler(w.Controller())
 		w.run(5 * time.Minute)
-		name := w.live()[0].name
+		name := w.live()[0].Name
 		require.Contains(w.t, fetch(page, "/search.json?q="+name), `"found":1`)
 		require.Contains(w.t, fetch(page, "/slot.json?id=w-0"), `"agent":"`+name+`"`)
 	})
@@ -45,7 +45,7 @@ func TestThePageFindsAMachineByTheNameOfItsAgent(t *testing.T) {
 // A job system such as Slurm lends a machine its name only after the boot.
 func TestThePageFollowsTheNameOfAMachine(t *testing.T) {
 	withNames(t, agents.Config{Max: 2}, func(w *namer) {
-		page := status.Handler(w.controller)
+		page := status.Handler(w.Controller())
 		slot := func() string { return fetch(page, "/slot.json?id=w-0") }
 		w.submit(1, time.Hour)
 		w.run(30 * time.Second)
@@ -63,7 +63,7 @@ func TestThePageFollowsTheNameOfAMachine(t *testing.T) {
 // To the controller a node is ready once it has booted.
 func TestAMachineWhoseAgentIsNotOnlineIsNotIdle(t *testing.T) {
 	inWorld(t, agents.Config{Max: 1, JobsPerMachine: 4}, func(w *world) {
-		page := status.Handler(w.controller)
+		page := status.Handler(w.Controller())
 		w.setImage("mute")
 		w.submit(3, time.Hour)
 		w.run(2 * time.Minute)

@@ -8,6 +8,7 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/internal/test/jobworld"
 	"github.com/swactor/provisioning/pool"
 )
 
@@ -24,8 +25,8 @@ func TestAnAgentThatNeverConnectsProvesNoImage(t *testing.T) {
 			return func() { w.restart(); w.run(20 * time.Minute); w.fail(nil) }
 		},
 		"pause": func(w *world) func() {
-			require.NoError(w.t, w.controller.Pause(w.t.Context()))
-			return func() { require.NoError(w.t, w.controller.Resume(w.t.Context())) }
+			require.NoError(w.t, w.Controller().Pause(w.t.Context()))
+			return func() { require.NoError(w.t, w.Controller().Resume(w.t.Context())) }
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -40,10 +41,10 @@ func TestAnAgentThatNeverConnectsProvesNoImage(t *testing.T) {
 				end := trouble(w)
 				w.run(time.Hour)
 				require.Len(w.t, w.live(), 1)
-				require.Equal(w.t, "mute", w.live()[0].image)
+				require.Equal(w.t, "mute", w.live()[0].Image)
 				end()
 				w.run(90 * time.Minute)
-				require.Equal(w.t, 2, w.done)
+				require.Equal(w.t, 2, w.Done)
 			})
 		})
 	}
@@ -58,10 +59,10 @@ func TestAnAgentThatConnectsProvesItsImage(t *testing.T) {
 		w.run(2 * time.Hour)
 		require.Len(w.t, w.live(), 1)
 		good := w.live()[0]
-		w.change(func() { good.exit("1") })
+		w.change(func() { good.Exit("1") })
 		w.run(30 * time.Minute)
 		require.NotContains(w.t, w.live(), good)
-		require.Equal(w.t, "v2", w.hosts[len(w.hosts)-1].image)
+		require.Equal(w.t, "v2", w.Hosts[len(w.Hosts)-1].Image)
 		require.Equal(w.t, 1, w.stats().Idle)
 	})
 }
@@ -73,27 +74,27 @@ func TestAnAgentThatNeverConnectsGivesNoFirstFallback(t *testing.T) {
 		w.run(3 * time.Minute)
 		w.setImage("v2")
 		w.run(2 * time.Hour)
-		require.Equal(w.t, 1, w.done)
+		require.Equal(w.t, 1, w.Done)
 
 		w.setImage("exits 1")
 		w.submit(1, time.Minute)
 		w.run(2 * time.Hour)
-		require.Equal(w.t, 2, w.done)
-		require.Equal(w.t, "v2", w.hosts[len(w.hosts)-1].image)
+		require.Equal(w.t, 2, w.Done)
+		require.Equal(w.t, "v2", w.Hosts[len(w.Hosts)-1].Image)
 	})
 }
 
 // Containers and local processes are ready long before the next survey.
 func TestAMachineThatBootsAtOnceProvesNoImage(t *testing.T) {
 	inBothModes(t, agents.Config{Max: 2, Interval: time.Minute}, func(w *world) {
-		w.bootTime = 0
+		w.ScriptTime = 0
 		w.setImage("mute")
 		w.submit(1, time.Minute)
 		w.run(3 * time.Minute)
-		require.NotEmpty(w.t, w.hosts[0].name, "the agent has not started")
+		require.NotEmpty(w.t, w.Hosts[0].Name, "the agent has not started")
 		w.setImage("v2")
 		w.run(time.Second)
-		fallback, has := w.controller.Fallback("w")
+		fallback, has := w.Controller().Fallback("w")
 		require.False(w.t, has, "the fallback is %s", fallback.Shape.Image)
 	})
 }
@@ -118,7 +119,7 @@ func TestARolloutKeepsTheOldAgentsUntilANewOneConnects(t *testing.T) {
 				old := w.live()
 				trouble(w)
 				w.run(time.Hour)
-				require.Greater(w.t, len(w.hosts), len(old), "there was no canary")
+				require.Greater(w.t, len(w.Hosts), len(old), "there was no canary")
 				require.Subset(w.t, w.live(), old)
 				require.Equal(w.t, 2, w.stats().Idle)
 
@@ -127,7 +128,7 @@ func TestARolloutKeepsTheOldAgentsUntilANewOneConnects(t *testing.T) {
 				w.run(30 * time.Minute)
 				require.Len(w.t, w.live(), 2)
 				for _, h := range w.live() {
-					require.Equal(w.t, "v2", h.image)
+					require.Equal(w.t, "v2", h.Image)
 				}
 			})
 		})
@@ -140,7 +141,7 @@ func TestAnAgentThatNeverConnectsHaltsHoweverLongItMayTake(t *testing.T) {
 		w.run(5 * time.Minute)
 		w.setImage("mute")
 		w.run(2 * time.Hour)
-		require.Equal(w.t, 3, w.controller.Status().Groups[0].Halted)
+		require.Equal(w.t, 3, w.Controller().Status().Groups[0].Halted)
 	})
 }
 
@@ -167,17 +168,17 @@ func TestASpareMachineWithoutAnAgentGoesFirst(t *testing.T) {
 		w.fail(p.Rejected(errDown), "enroll")
 		w.submit(1, 30*time.Second)
 		w.run(30 * time.Minute)
-		require.Len(w.t, w.hosts, 2)
-		require.Equal(w.t, w.hosts[:1], w.live())
+		require.Len(w.t, w.Hosts, 2)
+		require.Equal(w.t, w.Hosts[:1], w.live())
 	})
 }
 
 // The first job begins and ends between two surveys, and a rollout takes its machine before the second.
 func TestAJobBetweenTwoSurveysGivesAFallback(t *testing.T) {
 	inWorld(t, agents.Config{Max: 1, SingleUse: true, Interval: time.Minute}, func(w *world) {
-		w.bootTime, w.group.Rollout = 0, p.Rollout{MaxUnavailable: 1, HaltAfter: 3}
+		w.ScriptTime, w.group.Rollout = 0, p.Rollout{MaxUnavailable: 1, HaltAfter: 3}
 		w.submit(1, 15*time.Second)
-		for i := 0; w.done == 0; i++ {
+		for i := 0; w.Done == 0; i++ {
 			require.Less(w.t, i, 300)
 			w.run(time.Second)
 		}
@@ -185,30 +186,30 @@ func TestAJobBetweenTwoSurveysGivesAFallback(t *testing.T) {
 		w.setImage("exits 1")
 		w.submit(1, time.Minute)
 		w.run(time.Hour)
-		require.Equal(w.t, 2, w.done)
+		require.Equal(w.t, 2, w.Done)
 	})
 }
 
 func (w *world) proveV1() {
 	w.submit(1, time.Minute)
 	w.run(20 * time.Minute)
-	require.Equal(w.t, 1, w.done)
+	require.Equal(w.t, 1, w.Done)
 }
 
 // hangAfter lets an agent hang, and puts its jobs back into the queue.
-func (w *world) hangAfter(d time.Duration) func(*host, int) {
-	return func(h *host, _ int) {
-		if h.started && !h.hung && time.Since(h.startedAt) >= d {
-			for range h.jobs {
-				w.queue = append(w.queue, 20*time.Minute)
+func (w *world) hangAfter(d time.Duration) func(*jobworld.Host, int) {
+	return func(h *jobworld.Host, _ int) {
+		if h.Started && !h.Hung && time.Since(h.StartedAt) >= d {
+			for range h.Jobs {
+				w.System.Queue = append(w.System.Queue, jobworld.NewJob("", 20*time.Minute))
 			}
-			h.hung, h.jobs = true, nil
+			h.Hung, h.Jobs = true, nil
 		}
 	}
 }
 
 func (w *world) requireFallback(image string) {
-	fallback, _ := w.controller.Fallback("w")
+	fallback, _ := w.Controller().Fallback("w")
 	require.Equal(w.t, image, fallback.Shape.Image, "the fallback; empty means the desired image")
 }
 
@@ -219,7 +220,7 @@ func TestAnImageWhoseAgentsHangIsHalted(t *testing.T) {
 		w.setImage("hangs")
 		w.submit(4, 20*time.Minute)
 		w.runWith(3*time.Hour, "hangs", w.hangAfter(6*time.Minute))
-		require.Equal(w.t, 5, w.done, "jobs that are done after three hours and %d machines", len(w.hosts))
+		require.Equal(w.t, 5, w.Done, "jobs that are done after three hours and %d machines", len(w.Hosts))
 		w.requireFallback("v1")
 	})
 }
@@ -245,12 +246,12 @@ func TestAWaitForTheJobSystemProvesNoImage(t *testing.T) {
 		w.fail(errDown, "enroll")
 		w.setImage("hangs")
 		w.run(time.Hour)
-		require.Equal(w.t, "hangs", w.live()[0].image)
-		require.False(w.t, w.live()[0].started)
+		require.Equal(w.t, "hangs", w.live()[0].Image)
+		require.False(w.t, w.live()[0].Started)
 		w.fail(nil)
 		w.runWith(2*time.Hour, "hangs", w.hangAfter(10*time.Minute))
 		w.requireFallback("v1")
-		require.Equal(w.t, "v1", w.live()[0].image)
+		require.Equal(w.t, "v1", w.live()[0].Image)
 	})
 }
 
@@ -260,8 +261,8 @@ func TestJobsRunWhileANewImageDoesNotBoot(t *testing.T) {
 		w.proveV1()
 		w.setImage("dark")
 		w.submit(8, time.Minute)
-		w.runWith(25*time.Minute, "dark", func(h *host, _ int) { h.cut = true })
-		require.Equal(w.t, 9, w.done, "jobs that are done after 25 minutes")
+		w.runWith(25*time.Minute, "dark", func(h *jobworld.Host, _ int) { h.Cut = true })
+		require.Equal(w.t, 9, w.Done, "jobs that are done after 25 minutes")
 	})
 }
 
@@ -271,9 +272,9 @@ func TestAnImageThatFailsTwoBootsInThreeIsNoFallback(t *testing.T) {
 		w.proveV1()
 		w.setImage("flaky")
 		w.submit(1, 50*time.Minute)
-		w.runWith(time.Hour, "flaky", func(h *host, nth int) {
+		w.runWith(time.Hour, "flaky", func(h *jobworld.Host, nth int) {
 			if nth%3 != 2 {
-				h.status = "1"
+				h.Status = "1"
 			}
 		})
 		w.requireFallback("v1")
@@ -286,16 +287,16 @@ func TestAGoodImageDelaysNoJobOfAnEmptyGroup(t *testing.T) {
 		w.proveV1()
 		w.setImage("v2")
 		w.submit(8, 10*time.Minute)
-		w.runWith(2*time.Minute+30*time.Second, "v1", func(h *host, _ int) { h.slow = 2 * time.Minute })
-		require.Empty(w.t, w.queue)
-		require.LessOrEqual(w.t, len(w.hosts), 1+8+2)
+		w.runWith(2*time.Minute+30*time.Second, "v1", func(h *jobworld.Host, _ int) { h.Slow = 2 * time.Minute })
+		require.Empty(w.t, w.System.Queue)
+		require.LessOrEqual(w.t, len(w.Hosts), 1+8+2)
 		w.run(30 * time.Minute)
-		require.LessOrEqual(w.t, len(w.hosts), 1+8+2, "a machine on its only job needs no successor")
+		require.LessOrEqual(w.t, len(w.Hosts), 1+8+2, "a machine on its only job needs no successor")
 		w.submit(8, time.Minute)
 		w.run(time.Minute)
 		require.Len(w.t, w.live(), 8)
 		for _, h := range w.live() {
-			require.Equal(w.t, "v2", h.image)
+			require.Equal(w.t, "v2", h.Image)
 		}
 	})
 }

@@ -11,12 +11,13 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/internal/test/jobworld"
 )
 
 // overhear returns all that the service answers to its machines from now on.
-func (w *world) overhear() *lockedBuffer {
-	answers, routes := new(lockedBuffer), w.routes
-	w.routes = http.HandlerFunc(func(to http.ResponseWriter, r *http.Request) {
+func (w *world) overhear() *jobworld.Buffer {
+	answers, routes := new(jobworld.Buffer), w.Process().Routes
+	w.Process().Routes = http.HandlerFunc(func(to http.ResponseWriter, r *http.Request) {
 		answer := httptest.NewRecorder()
 		routes.ServeHTTP(answer, r)
 		answers.Write(answer.Body.Bytes())
@@ -28,22 +29,22 @@ func (w *world) overhear() *lockedBuffer {
 func TestSecretsReachOnlyTheAgent(t *testing.T) {
 	inWorld(t, agents.Config{Max: 2}, func(w *world) {
 		answers, secrets := w.overhear(), map[string]string{"MUNGE_KEY": "first-secret"}
-		require.NoError(t, w.scaler.SetSecrets(secrets))
+		require.NoError(t, w.Process().Scaler.SetSecrets(secrets))
 		secrets["MUNGE_KEY"] = "second-secret" // the scaler has a copy
 		for name, value := range map[string]string{"bad-secret": "", "AGENT_NAME": "bad-secret", "KEY": "bad-secret\x00"} {
-			err := w.scaler.SetSecrets(map[string]string{name: value})
+			err := w.Process().Scaler.SetSecrets(map[string]string{name: value})
 			require.ErrorIs(t, err, p.ErrInvalidConfig)
 			require.NotContains(t, err.Error(), "-secret")
 		}
 		w.submit(1, time.Hour)
 		w.run(3 * time.Minute)
-		require.NoError(t, w.scaler.SetSecrets(secrets))
+		require.NoError(t, w.Process().Scaler.SetSecrets(secrets))
 		w.submit(1, time.Hour)
 		w.run(3 * time.Minute)
 		require.Regexp(t, `(?s)export MUNGE_KEY='first-secret'.*export MUNGE_KEY='second-secret'`, answers.String())
-		require.Len(t, w.hosts, 2, "a new secret replaces no machine")
+		require.Len(t, w.Hosts, 2, "a new secret replaces no machine")
 		require.NotContains(t, w.journal.String(), "-secret")
-		for record, err := range w.store.Load(t.Context()) {
+		for record, err := range w.Store.Load(t.Context()) {
 			require.NoError(t, err)
 			require.NotContains(t, string(record.Value), "-secret")
 		}
@@ -52,13 +53,13 @@ func TestSecretsReachOnlyTheAgent(t *testing.T) {
 
 func TestASecretDoesNotOverrideEnroll(t *testing.T) {
 	inWorld(t, agents.Config{Max: 1}, func(w *world) {
-		require.NoError(t, w.scaler.SetSecrets(map[string]string{"TOKEN": "mine"}))
+		require.NoError(t, w.Process().Scaler.SetSecrets(map[string]string{"TOKEN": "mine"}))
 		w.submit(1, time.Minute)
 		w.run(3 * time.Minute)
 		require.ErrorContains(t, w.stats().Err, "Enroll and SetSecrets both set TOKEN")
-		require.NoError(t, w.scaler.SetSecrets(nil))
+		require.NoError(t, w.Process().Scaler.SetSecrets(nil))
 		w.run(10 * time.Minute)
-		require.Equal(t, 1, w.done)
+		require.Equal(t, 1, w.Done)
 	})
 }
 
@@ -77,20 +78,20 @@ func TestWhichAgentsLeaveALog(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, agents.Config{Max: 1, Warm: 1}, func(w *world) {
-				w.bootLogs, w.group.Shape.Image = true, c.image
+				w.BootLogs, w.group.Shape.Image = true, c.image
 				w.restart()
 				w.submit(c.jobs, 30*time.Second)
 				w.run(3 * time.Minute)
-				h := w.hosts[slices.IndexFunc(w.hosts, func(h *host) bool { return h.image == c.image })]
-				require.Equal(w.t, c.jobs, w.done)
+				h := w.Hosts[slices.IndexFunc(w.Hosts, func(h *jobworld.Host) bool { return h.Image == c.image })]
+				require.Equal(w.t, c.jobs, w.Done)
 				if c.crash {
-					w.change(func() { h.exit("1") })
+					w.change(func() { h.Exit("1") })
 					w.run(time.Minute)
 				}
-				require.NoError(w.t, w.controller.Driver().Teardown(w.t.Context()))
+				require.NoError(w.t, w.Controller().Driver().Teardown(w.t.Context()))
 				w.run(7 * time.Minute)
-				require.Zero(w.t, w.cloud.LiveKey(h.key))
-				require.Equal(w.t, map[bool]string{true: "cannot use [$TOKEN]"}[c.want], w.controller.BootLog(h.key))
+				require.Zero(w.t, w.Cloud.LiveKey(h.Key))
+				require.Equal(w.t, map[bool]string{true: "cannot use [$TOKEN]"}[c.want], w.Controller().BootLog(h.Key))
 			})
 		})
 	}

@@ -15,6 +15,7 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/internal/test/jobworld"
 	"github.com/swactor/provisioning/phonehome"
 	"github.com/swactor/provisioning/phonehome/localmachine"
 )
@@ -79,7 +80,7 @@ func TestTheShimUnderPhonehome(t *testing.T) {
 	require.NoError(t, err)
 	routes.Handle("POST /home", backend)
 	routes.Handle("POST /home/agents", agents.Handler(backend.Authenticate, scaler))
-	var events lockedBuffer
+	var events jobworld.Buffer
 	c, err := p.NewController(scaler.Configure(p.ControllerConfig{Backend: backend, Shape: p.ClusterShape{RunID: "farm"},
 		Retry: p.RetryPolicy{InitialDelay: 200 * time.Millisecond, MaxDelay: time.Second}, OnEvent: func(e p.Event) { events.Write([]byte(e.String() + "\n")) }}))
 	require.NoError(t, err)

@@ -14,19 +14,19 @@ import (
 // The crashed machine stays, because a job may have outlived its agent and Drain cannot be trusted.
 func TestA5_ACrashedAgentIsNoSupplyWhileTheListIsWrong(t *testing.T) {
 	inWorld(t, agents.Config{Max: 5}, func(w *world) {
-		w.joinsAs = "shim-a"
+		w.JoinsAs = "shim-a"
 		w.submit(1, 3*time.Hour)
 		w.submit(1, 5*time.Minute)
 		w.run(7 * time.Minute)
-		w.change(func() { w.lists = func(agents.State) agents.State { return agents.Offline } })
+		w.change(func() { w.System.Lists = func(agents.State) agents.State { return agents.Offline } })
 		w.run(2 * time.Minute)
 		w.change(func() {
-			require.Empty(w.t, w.hosts[1].jobs)
-			w.hosts[1].exit("1")
+			require.Empty(w.t, w.Hosts[1].Jobs)
+			w.Hosts[1].Exit("1")
 		})
 		w.submit(1, time.Minute)
 		w.run(10 * time.Minute)
-		require.Equal(w.t, 2, w.done)
+		require.Equal(w.t, 2, w.Done)
 		require.Len(w.t, w.live(), 3)
 	})
 }
@@ -34,10 +34,10 @@ func TestA5_ACrashedAgentIsNoSupplyWhileTheListIsWrong(t *testing.T) {
 func TestAPauseKeepsNoMachineWhoseAgentHasFailed(t *testing.T) {
 	for _, id := range []string{"a", "shim-a"} {
 		inWorld(t, agents.Config{Max: 1, Warm: 1}, func(w *world) {
-			w.joinsAs = id
+			w.JoinsAs = id
 			w.run(5 * time.Minute)
-			require.NoError(w.t, w.controller.Pause(w.t.Context()))
-			w.change(func() { w.hosts[0].exit("1") })
+			require.NoError(w.t, w.Controller().Pause(w.t.Context()))
+			w.change(func() { w.Hosts[0].Exit("1") })
 			w.run(5 * time.Minute)
 			require.Empty(w.t, w.live(), id)
 		})

@@ -12,6 +12,7 @@ import (
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/jobworld"
 	"github.com/swactor/provisioning/phonehome"
 )
 
@@ -19,8 +20,8 @@ import (
 func (w *world) tearDown() {
 	ended := make(chan error, 1)
 	go func() {
-		err := w.controller.Teardown(w.t.Context())
-		_, closing := w.controller.Close(w.t.Context())
+		err := w.Controller().Teardown(w.t.Context())
+		_, closing := w.Controller().Close(w.t.Context())
 		ended <- errors.Join(err, closing)
 	}()
 	w.run(5 * time.Minute)
@@ -31,25 +32,25 @@ func TestA4_TheLastSweepOutlastsSingleFailures(t *testing.T) {
 	inWorld(t, agents.Config{Max: 3, Warm: 3, Interval: time.Minute}, func(w *world) {
 		w.run(3 * time.Minute)
 		w.change(func() {
-			w.fails = func(call string) error {
-				if call == "remove" && w.calls[call]%2 == 0 {
+			w.System.Fails = func(call string) error {
+				if call == "remove" && w.System.Calls[call]%2 == 0 {
 					return errDown
 				}
 				return nil
 			}
 		})
 		w.tearDown()
-		require.Greater(w.t, w.calls["remove"], 3)
-		require.Empty(w.t, w.runners)
+		require.Greater(w.t, w.System.Calls["remove"], 3)
+		require.Empty(w.t, w.System.Agents)
 		require.NoError(w.t, w.stats().Err)
 	})
 }
 
 // tearDownInNewProcess returns the error that the scaler is left with.
 func (w *world) tearDownInNewProcess(store p.Store) error {
-	scaler, err := agents.New(w.config)
+	scaler, err := agents.New(*w.Scaler)
 	require.NoError(w.t, err)
-	controller, err := p.NewController(scaler.Configure(p.ControllerConfig{Backend: w.cloud, Store: store, Shape: p.ClusterShape{RunID: "farm"}}))
+	controller, err := p.NewController(scaler.Configure(p.ControllerConfig{Backend: w.Cloud, Store: store, Shape: p.ClusterShape{RunID: "farm"}}))
 	require.NoError(w.t, err)
 	require.NoError(w.t, controller.Teardown(w.t.Context()))
 	_, err = controller.Close(w.t.Context())
@@ -65,14 +66,14 @@ func TestA4_ALaterTeardownRemovesWhatTheLastOneHasLeft(t *testing.T) {
 		w.tearDown()
 		require.ErrorContains(w.t, w.stats().Err, "may have left registrations")
 		for range 20 {
-			require.ErrorIs(w.t, w.tearDownInNewProcess(&w.store), errDown)
+			require.ErrorIs(w.t, w.tearDownInNewProcess(w.Store), errDown)
 		}
-		require.Len(w.t, w.runners, 2)
+		require.Len(w.t, w.System.Agents, 2)
 		w.fail(errDown, "survey") // the store has the names
-		require.ErrorIs(w.t, w.tearDownInNewProcess(&w.store), errDown)
-		require.Empty(w.t, w.runners)
+		require.ErrorIs(w.t, w.tearDownInNewProcess(w.Store), errDown)
+		require.Empty(w.t, w.System.Agents)
 		w.fail(nil)
-		require.NoError(w.t, w.tearDownInNewProcess(&w.store))
+		require.NoError(w.t, w.tearDownInNewProcess(w.Store))
 	})
 }
 
@@ -84,28 +85,28 @@ func TestA4_ALaterTeardownNeedsNoStore(t *testing.T) {
 		w.tearDown()
 		w.fail(errDown, "survey")
 		require.ErrorIs(w.t, w.tearDownInNewProcess(nil), errDown)
-		require.Len(w.t, w.runners, 2)
+		require.Len(w.t, w.System.Agents, 2)
 		w.fail(nil)
 		require.NoError(w.t, w.tearDownInNewProcess(nil))
-		require.Empty(w.t, w.runners)
+		require.Empty(w.t, w.System.Agents)
 	})
 }
 
-type lossReporter struct{ *world }
+type lossReporter struct{ *jobworld.System }
 
 func (r lossReporter) ReportLoss(context.Context, string) error {
-	return r.call("loss", func() error { return nil })
+	return r.Call("loss", func() error { return nil })
 }
 
 func TestOnlyALostMachineIsReported(t *testing.T) {
 	inWorld(t, agents.Config{Max: 2, IdleTime: 5 * time.Minute}, func(w *world) {
-		w.config.System = lossReporter{w}
+		w.Scaler.System = lossReporter{w.System}
 		w.restart()
 		w.submit(2, time.Minute)
 		w.run(4 * time.Minute)
-		w.controller.Lost(w.hosts[0].key.Token(), "the provider has taken it")
+		w.Controller().Lost(w.Hosts[0].Key.Token(), "the provider has taken it")
 		w.run(20 * time.Minute)
-		require.Equal(w.t, 1, w.calls["loss"])
+		require.Equal(w.t, 1, w.System.Calls["loss"])
 		w.requireEmpty()
 	})
 }
@@ -127,7 +128,7 @@ func (s *lateFence) Commit(ctx context.Context, changes []p.Record) error {
 // To a former leader, the agents of its successor look like leftovers.
 func TestAFormerLeaderRemovesNoAgent(t *testing.T) {
 	inWorld(t, agents.Config{Max: 4, Warm: 2}, func(w *world) {
-		old, store := w.config, new(lateFence)
+		old, store := *w.Scaler, new(lateFence)
 		old.Warm = 0
 		scaler, err := agents.New(old)
 		require.NoError(w.t, err)
@@ -141,7 +142,7 @@ func TestAFormerLeaderRemovesNoAgent(t *testing.T) {
 		w.run(20 * time.Second)
 		store.lost.Store(true)
 		w.run(10 * time.Minute)
-		require.Zero(w.t, w.calls["remove"], "registrations were removed")
+		require.Zero(w.t, w.System.Calls["remove"], "registrations were removed")
 		require.Equal(w.t, 2, w.stats().Idle)
 		store.lost.Store(false)
 	})
@@ -152,27 +153,27 @@ func TestA4_TheRegistrationOfADestroyedMachineIsRemoved(t *testing.T) {
 	inWorld(t, agents.Config{Max: 2}, func(w *world) {
 		w.submit(1, time.Minute)
 		w.run(5 * time.Minute)
-		w.change(func() { w.lists = func(agents.State) agents.State { return agents.Busy } })
+		w.change(func() { w.System.Lists = func(agents.State) agents.State { return agents.Busy } })
 		w.fail(p.ErrStillWorking, "drain")
 		w.run(time.Minute)
-		require.True(w.t, w.controller.Lost(w.hosts[0].key.Token(), "the provider has deleted it"))
+		require.True(w.t, w.Controller().Lost(w.Hosts[0].Key.Token(), "the provider has deleted it"))
 		w.run(time.Minute)
-		require.NotContains(w.t, w.runners, w.hosts[0].name)
+		require.NotContains(w.t, w.System.Agents, w.Hosts[0].Name)
 	})
 }
 
 // The jobs of a large matrix end together. The next stage must not wait until their registrations are removed.
 func TestRemovalsDoNotHoldUpTheSurveys(t *testing.T) {
 	inWorld(t, agents.Config{Max: 40, IdleTime: time.Second}, func(w *world) {
-		w.config.System = slowCalls{w, 5 * time.Second}
+		w.Scaler.System = slowCalls{w.System, 5 * time.Second}
 		w.restart()
 		w.submit(20, time.Minute)
-		for w.calls["remove"] == 0 {
+		for w.System.Calls["remove"] == 0 {
 			w.run(time.Second)
 		}
-		before := w.calls["survey"]
+		before := w.System.Calls["survey"]
 		w.run(time.Minute)
-		require.NotEmpty(w.t, w.runners, "the removals are over already")
-		require.Equal(w.t, before+6, w.calls["survey"])
+		require.NotEmpty(w.t, w.System.Agents, "the removals are over already")
+		require.Equal(w.t, before+6, w.System.Calls["survey"])
 	})
 }
