@@ -62,13 +62,32 @@ func (k *Keeper) wrap(backend provisioning.EffectBackend) provisioning.EffectBac
 	case Stopper:
 		return &hiding{b, k}
 	case provisioning.ByProvider:
-		wrapped := make(provisioning.ByProvider, len(b))
-		for kind, inner := range b {
-			wrapped[kind] = k.wrap(inner)
-		}
-		return wrapped
+		return mapProviders(b, k.wrap)
 	}
 	return backend
+}
+
+// Unwrap returns a backend without the wrappers that earlier keepers of the group have added.
+func (k *Keeper) Unwrap(backend provisioning.EffectBackend) provisioning.EffectBackend {
+	switch b := backend.(type) {
+	case *hiding:
+		inner := k.Unwrap(b.Stopper).(Stopper)
+		if b.keeper.group == k.group {
+			return inner
+		}
+		return &hiding{inner, b.keeper}
+	case provisioning.ByProvider:
+		return mapProviders(b, k.Unwrap)
+	}
+	return backend
+}
+
+func mapProviders(all provisioning.ByProvider, change func(provisioning.EffectBackend) provisioning.EffectBackend) provisioning.ByProvider {
+	changed := make(provisioning.ByProvider, len(all))
+	for kind, backend := range all {
+		changed[kind] = change(backend)
+	}
+	return changed
 }
 
 // stopperOf returns the backend that gets the calls for a provider, if that can stop machines.

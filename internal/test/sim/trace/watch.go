@@ -162,7 +162,8 @@ func (w *World) holdEffect(what string, node provisioning.ManagedNode, e provisi
 		if r.Lease != "" {
 			w.problem("%s is a create beside lease %q", what, r.Lease)
 		}
-		if e.AdoptOnly != deleting {
+		overdue := !node.Retry.StageDeadline.IsZero() && !node.Retry.StageDeadline.After(e.DispatchedAt)
+		if e.AdoptOnly != (deleting || overdue) {
 			w.problem("B4: %s has AdoptOnly %v with intent %v", what, e.AdoptOnly, node.Intent)
 		}
 		if deleting && node.Retry.Ambiguous != provisioning.CreateLease {
