@@ -44,7 +44,7 @@ func (g *Group) hasStalled(s *slot, now time.Time) bool {
 	switch {
 	case s.counted.kept == 0, s.rented:
 		return false
-	case s.unanswered:
+	case s.isUnanswered():
 		return s.overdue
 	case s.refusals > g.view.tries+1: // each alternative has had its turn
 		return true
@@ -84,10 +84,10 @@ func (g *Group) Offer(now time.Time, takesJob func(index int) bool) (free, room 
 		case s.counted.kept == 0:
 		case use == open:
 			comes = !g.isSoldOut(s, now) && takesJob(s.index)
-		case use == starting && s.isFinished(): // as a free machine, it would get the jobs of a cheaper group
+		case use == starting && s.standing.Finished: // as a free machine, it would get the jobs of a cheaper group
 			vacant++
 		case use == starting:
-			comes = !blocked || !s.ended && (s.rented || s.unanswered || s.firstCall && !g.spins(s))
+			comes = !blocked || !s.ended && (s.rented || s.isUnanswered() || s.firstCall && !g.spins(s))
 		}
 		s.seenTrying = s.refusals * one(s.firstCall)
 		tried = tried || comes && (s.use() == starting || s.unproven)
