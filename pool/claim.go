@@ -60,7 +60,8 @@ type Claim struct {
 	granted, ended signal // fire once that is stored
 	aborted        error  // why they have fired without a commit
 
-	expiresAt time.Time // by MaxJobTime, in the ordinary clock
+	expiresAt time.Duration // by MaxJobTime, in the active time of the controller
+	renewedAt time.Time
 	expiry    *time.Timer
 }
 
@@ -236,7 +237,7 @@ func (c *Claim) done(ctx context.Context, discard bool) error {
 // bind moves the claim from the queue to a machine, for at most the time that is left.
 func (c *Claim) bind(m *machine, left time.Duration) {
 	c.pool.queue.Remove(c.queued)
-	c.machine, c.Key, c.Lease, c.Endpoint, c.expiresAt = m, m.Key, m.Lease, m.Endpoint, time.Now().Add(left)
+	c.machine, c.Key, c.Lease, c.Endpoint, c.expiresAt = m, m.Key, m.Lease, m.Endpoint, c.pool.term.active()+left
 }
 
 // grant hands a stored claim to its callers.
@@ -246,23 +247,34 @@ func (c *Claim) grant() {
 	c.renew()
 }
 
-// renew sets the timer of the expiry (P6).
+// renew starts RenewWithin anew.
 func (c *Claim) renew() {
-	if c.ending || c.expiry != nil && !c.expiry.Stop() {
+	if c.renewedAt = time.Now(); c.expiry == nil {
+		c.watchExpiry(0)
+	}
+}
+
+// watchExpiry ends a claim that has expired, or sets a timer to look again (P6). The active time may stand still
+// just before the expiry, so that timer waits for it no less than least.
+func (c *Claim) watchExpiry(least time.Duration) {
+	if c.ending {
 		return
 	}
-	left := time.Until(c.expiresAt)
+	left := c.expiresAt - c.pool.term.active()
+	if left > 0 {
+		left = max(left, least)
+	}
 	if within := c.pool.config.RenewWithin; within > 0 {
-		left = min(left, within)
+		left = min(left, within-time.Since(c.renewedAt))
 	}
 	if left <= 0 {
-		c.end(ErrExpired, true)
+		c.end(ErrExpired, true) // the job may still run there
 		return
 	}
 	c.expiry = time.AfterFunc(left, func() {
 		c.pool.mu.Lock()
 		defer c.pool.mu.Unlock()
-		c.end(ErrExpired, true) // the job may still run there
+		c.watchExpiry(time.Second)
 	})
 }
 
