@@ -53,6 +53,8 @@ type Snapshot struct {
 	ListsFailed    uint64 `json:"listsFailed,omitzero"`
 	RolloutsHalted uint64 `json:"rolloutsHalted,omitzero"`
 	RolloutsDone   uint64 `json:"rolloutsDone,omitzero"`
+	// DrainsExpired counts the machines that were destroyed because their drain ran out.
+	DrainsExpired uint64 `json:"drainsExpired,omitzero"`
 	// FollowsFailed counts the failed calls of a [provisioning.Follower], and
 	// CommitsFailed the events of the kind [provisioning.EventStoreFailed].
 	FollowsFailed uint64 `json:"followsFailed,omitzero"`
@@ -166,6 +168,8 @@ func (c *Collector) OnEvent(e provisioning.Event) {
 		s.RolloutsHalted++
 	case provisioning.EventRolloutDone:
 		s.RolloutsDone++
+	case provisioning.EventDrainExpired:
+		s.DrainsExpired++
 	case provisioning.EventFault:
 		s.Faults++
 	case provisioning.EventOrphan:

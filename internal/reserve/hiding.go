@@ -9,6 +9,7 @@ import (
 	"errors"
 	"iter"
 	"strings"
+	"time"
 
 	"github.com/swactor/provisioning"
 )
@@ -79,14 +80,24 @@ func (h *hiding) CheckNode(ctx context.Context, req provisioning.CheckNodeReques
 	return errOff
 }
 
-// DrainNode succeeds for a machine that does not run. It has got no job since its stop began.
+// askTime is how long a machine that should be stopped gets to show that it runs.
+const askTime = 10 * time.Second
+
+// DrainNode succeeds for a machine that does not run. It has got no job since its stop began. But its memo may
+// come from a backup, so a machine that passes a check is drained like any other.
 func (h *hiding) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest) error {
 	s, err := h.status(ctx, req.Key)
-	if err != nil || s.State != Running {
+	req.Endpoint = cmp.Or(s.Endpoint, req.Endpoint)
+	if err != nil || s.State != Running && !h.answers(ctx, req) {
 		return err
 	}
-	req.Endpoint = cmp.Or(s.Endpoint, req.Endpoint)
 	return h.Stopper.DrainNode(ctx, req)
+}
+
+func (h *hiding) answers(ctx context.Context, req provisioning.DrainNodeRequest) bool {
+	ctx, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	return h.Stopper.CheckNode(ctx, provisioning.CheckNodeRequest{Key: req.Key, Spec: req.Spec, Lease: req.Lease, Endpoint: req.Endpoint, Swactor: req.Swactor}) == nil
 }
 
 // DestroyLease ends a stop or a start that is under way, and deletes the memo afterwards.
