@@ -116,21 +116,28 @@ func TestARemovedGroupIsNoErrorWhileItDrainsAfterARestart(t *testing.T) {
 	})
 }
 
+// A start script in the image may have a copy of the shim, so such a command only gets a warning.
 func TestABootWithoutTheShim(t *testing.T) {
 	inWorld(t, agents.Config{Max: 5}, func(w *world) {
 		set := func(boot p.BootSpec) error {
 			return w.Process().Scaler.SetGroup(w.t.Context(), w.Controller().Update, p.NodeGroupSpec{GroupID: "w", Boot: boot})
 		}
-		shim, wrong := agents.Boot("agent"), p.BootSpec{StartSwactorCommand: "agent", Args: []string{"--no-shim"}}
-		require.ErrorIs(w.t, set(wrong), p.ErrInvalidConfig)
-		require.NoError(w.t, w.Process().Scaler.SetGroup(w.t.Context(), func(context.Context, func(*p.ClusterShape)) error { return nil }, p.NodeGroupSpec{GroupID: "w"}),
-			"a test that plays the shim needs no command")
-		require.NoError(w.t, set(p.BootSpec{StartSwactorCommand: "shim"}), "phonehome demands one")
-		require.NoError(w.t, set(p.BootSpec{StartSwactorCommand: "nice", Args: append([]string{shim.StartSwactorCommand}, shim.Args...)}))
+		log, shim := jobworld.CaptureLog(w.t), agents.Boot("agent")
+		for _, boot := range []p.BootSpec{
+			{StartSwactorCommand: "shim"}, // of a test that plays the shim
+			{StartSwactorCommand: "nice", Args: append([]string{shim.StartSwactorCommand}, shim.Args...)},
+		} {
+			require.NoError(w.t, set(boot))
+			w.run(time.Minute)
+			require.Empty(w.t, log.String())
+		}
 
-		require.NoError(w.t, w.Controller().UpdateDesired(w.t.Context(), p.ClusterShape{Groups: []p.NodeGroupSpec{{GroupID: "w", Boot: wrong}}}))
-		w.run(time.Minute)
-		require.ErrorContains(w.t, w.stats().Err, "does not come from agents.Boot")
+		require.NoError(w.t, set(p.BootSpec{StartSwactorCommand: "/usr/local/bin/start-agent"}))
+		w.Submit(1, time.Minute)
+		w.run(10 * time.Minute)
+		require.Equal(w.t, 1, w.Done)
+		require.NoError(w.t, w.stats().Err)
+		require.Regexp(w.t, `^[^\n]*level=WARN .*shim.* group=w\n$`, log.String())
 	})
 }
 

@@ -9,7 +9,7 @@ import (
 
 // The tests that need a world are in package pool_test, because the world imports this package.
 
-const LateCommit, MaxJobsPerMachine = lateCommit, maxJobsPerMachine
+const MaxJobsPerMachine = maxJobsPerMachine
 
 // Machines returns the machines that a serving pool remembers.
 func (p *Pool) Machines() []provisioning.ExternalKey {

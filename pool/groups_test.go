@@ -14,11 +14,12 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/jobworld"
 	"github.com/swactor/provisioning/pool"
 )
 
 // docs/start.md: NewController refuses a DrainTimeout unless the backend is a Drainer. A pool
-// drains only its own group, so it must not turn that check off for the others.
+// drains only its own group, so the limit of another one gets a warning.
 func TestAPoolDoesNotHideThatAnotherGroupCannotDrain(t *testing.T) {
 	config := provisioning.ControllerConfig{
 		Backend:    fakebackend.New(fakebackend.Config{}),
@@ -29,8 +30,10 @@ func TestAPoolDoesNotHideThatAnotherGroupCannotDrain(t *testing.T) {
 
 	jobs, err := pool.New(pool.Config{Group: "gpu", Max: 5, MaxJobTime: time.Hour})
 	require.NoError(t, err)
+	log := jobworld.CaptureLog(t)
 	_, err = provisioning.NewController(jobs.Configure(config))
-	assert.ErrorIs(t, err, provisioning.ErrInvalidConfig)
+	require.NoError(t, err)
+	assert.Regexp(t, `level=WARN .*has no effect.* group=web`, log.String())
 }
 
 // A service has a fixed group in its configuration, and adds a pool.
@@ -74,16 +77,25 @@ func TestADeployOfAnotherGroupKeepsTheMachinesOfAPool(t *testing.T) {
 	})
 }
 
-// Or the second Configure would replace the first pool, whose Acquire would wait for ever as "standby".
-func TestTwoPoolsForOneGroupAreRefused(t *testing.T) {
-	config := provisioning.ControllerConfig{Backend: fakebackend.New(fakebackend.Config{})}
-	for range 2 {
-		jobs, err := pool.New(pool.Config{Group: "gpu", Max: 5, MaxJobTime: time.Hour})
-		require.NoError(t, err)
-		config = jobs.Configure(config)
+// A service makes a new pool for each controller, and keeps its config. With a reserve, that has the wrapper of the last pool.
+func TestAPoolReplacesTheLastOneInAConfig(t *testing.T) {
+	for _, reserve := range []int{0, 1} {
+		synctest.Test(t, func(t *testing.T) {
+			w, log := jobworld.New(t, jobworld.Options{}), jobworld.CaptureLog(t)
+			w.Pool = &pool.Config{Max: 2, Reserve: reserve}
+			first := w.NewProcess()
+			config := first.Configure(first.Config)
+			require.Empty(t, log.String())
+			s := w.NewProcess()
+			s.Open(s.Configure(config))
+			go s.Controller.Run(s.Context)
+			w.Run(time.Hour)
+			w.RunJob("a", time.Minute)
+			assert.Equal(t, 1, w.Done)
+			assert.Zero(t, w.Saw(provisioning.EventListFailed))
+			assert.Regexp(t, `level=WARN .*replaces .* group=w`, log.String())
+		})
 	}
-	_, err := provisioning.NewController(config)
-	assert.ErrorIs(t, err, provisioning.ErrInvalidConfig)
 }
 
 // abandoned leaves three machines with jobs of an hour in the group gpu, and then starts a process

@@ -1,6 +1,7 @@
 package pool_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"testing"
@@ -20,7 +21,7 @@ import (
 // story starts a service in virtual time.
 func story(t *testing.T, config Config, tell func(*testing.T, *world, *process)) {
 	synctest.Test(t, func(t *testing.T) {
-		config.MaxJobTime = 6 * time.Hour
+		config.MaxJobTime = cmp.Or(config.MaxJobTime, 6*time.Hour)
 		w := newWorld(t, config, 1)
 		tell(t, w, w.start())
 	})
@@ -165,24 +166,63 @@ func TestP5_ANewProcessKeepsIdleMachinesForAMinute(t *testing.T) {
 	})
 }
 
+// Only the downtimes are left out, less the first minute of each.
 func TestP6_RestartsExtendNoClaim(t *testing.T) {
-	story(t, Config{Max: 1, RenewWithin: time.Hour}, func(t *testing.T, w *world, _ *process) {
+	for _, downtime := range []time.Duration{0, 10 * time.Minute} {
+		story(t, Config{Max: 1, RenewWithin: 2 * time.Hour}, func(t *testing.T, w *world, _ *process) {
+			w.acquire("a")
+			began, restarts := time.Now(), time.Duration(40)
+			for range restarts {
+				time.Sleep(w.UpTo(10 * time.Minute))
+				w.Process().Kill()
+				time.Sleep(downtime)
+				w.start()
+			}
+			c := w.acquire("a")
+			for c.Renew() == nil {
+				jobworld.Sleep(c.Context(), time.Hour)
+			}
+			require.Equal(t, ErrExpired, c.Renew())
+			// A process is taken to have ended with its last commit, which may be a minute old.
+			require.WithinRange(t, time.Now(), began.Add(6*time.Hour-time.Second+restarts*max(downtime-time.Minute, 0)), began.Add(6*time.Hour+restarts*(downtime+time.Second)))
+		})
+	}
+}
+
+// No process lives long enough for a commit of its own accord.
+func TestP6_ACrashLoopKeepsNoClaimForEver(t *testing.T) {
+	story(t, Config{Max: 1, MaxJobTime: 10 * time.Minute}, func(t *testing.T, w *world, _ *process) {
 		w.acquire("a")
-		began := time.Now()
-		w.Crash(within(t, 330*time.Minute), 1e9, 10*time.Minute, 10*time.Minute)
+		for range 10 {
+			time.Sleep(20 * time.Second)
+			w.Process().Kill()
+			time.Sleep(5 * time.Minute)
+			w.start()
+		}
 		c := w.acquire("a")
-		<-c.Context().Done()
+		time.Sleep(61 * time.Second)
 		require.Equal(t, ErrExpired, c.Renew())
-		require.WithinDuration(t, began.Add(6*time.Hour), time.Now(), time.Second)
 	})
 }
 
-// The service is down while a claim reaches MaxJobTime. It can only report the failure if it hears of the job.
+// The process ends between the commit of a claim and the start of its job, which needs half of MaxJobTime.
+func TestP6_AJobThatStartsAfterADowntimeGetsItsTime(t *testing.T) {
+	story(t, Config{Max: 1, MaxJobTime: time.Hour}, func(t *testing.T, w *world, s *process) {
+		w.acquire("a")
+		s.Kill()
+		time.Sleep(50 * time.Minute)
+		w.start()
+		w.job("a", 30*time.Minute, plain)
+		require.Equal(t, 1, w.Done)
+	})
+}
+
+// The claim reaches MaxJobTime in the first minute of a downtime. It can only report the failure if it hears of the job.
 // https://github.com/skypilot-org/skypilot/issues/6133
 func TestP6_TheNextProcessHearsOfAnExpiry(t *testing.T) {
 	story(t, Config{Max: 4}, func(t *testing.T, w *world, s *process) {
 		w.acquire("a")
-		time.Sleep(350 * time.Minute)
+		time.Sleep(6*time.Hour - time.Second)
 		s.Kill()
 		time.Sleep(15 * time.Minute)
 		require.Equal(t, []string{"a"}, claimed(t, w.start()))
@@ -213,7 +253,7 @@ func TestP6_TheWaitForTheStoreIsNoJobTime(t *testing.T) {
 				<-c.Leaving()
 				<-c.Context().Done()
 				require.Equal(t, ErrExpired, c.Renew())
-				require.WithinDuration(t, began.Add(6*time.Hour), time.Now(), LateCommit)
+				require.WithinDuration(t, began.Add(6*time.Hour), time.Now(), time.Minute) // which counts of each outage
 			})
 		}
 	}

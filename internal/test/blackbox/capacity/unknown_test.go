@@ -51,7 +51,12 @@ func TestUnknownAnswerHoldsNoSlotForHours(t *testing.T) {
 					require.Zero(t, w.zones()["d"])
 				}
 				require.Equal(t, 3, w.run(12*time.Minute).c.Status().Ready)
-				require.Equal(t, zones{"d": 3}, w.zones())
+				if name == "no machine" {
+					require.Equal(t, zones{"d": 3}, w.zones())
+				} else {
+					require.Equal(t, zones{"a": 3}, w.zones(), "the machines that are found stay")
+					require.Equal(t, 3, w.LiveTotal())
+				}
 			})
 		}
 	}
@@ -70,7 +75,7 @@ func TestSlotStaysWhileItsMachineMayExist(t *testing.T) {
 	w.onCall = nil
 	require.Equal(t, 1, w.run(10*time.Minute).c.Status().Ready)
 	require.Len(t, w.Machines(), 1)
-	require.Zero(t, w.LiveKey(first))
+	require.Equal(t, 1, w.LiveKey(first))
 }
 
 // Each of these creates may be billed, so their attempts are spaced out like machines that do not boot.
