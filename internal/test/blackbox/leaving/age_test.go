@@ -22,10 +22,10 @@ func TestOldNodesAreReplacedWithinTheBudget(t *testing.T) {
 		w.job("w-0", 50*time.Minute)
 		w.run(160 * time.Minute)
 		for i := range count {
-			require.Equal(t, 2, w.Created(slot(i)), slot(i))
+			require.Equal(t, 2, w.Cloud.Created(slot(i)), slot(i))
 		}
 		require.Equal(t, count, w.fewest)
-		require.Equal(t, count, w.LiveTotal())
+		require.Equal(t, count, w.Cloud.LiveTotal())
 		w.expectNoJobKilled()
 	}
 }
@@ -33,7 +33,7 @@ func TestOldNodesAreReplacedWithinTheBudget(t *testing.T) {
 func TestNewMaximumAgeIsPlannedAndPaused(t *testing.T) {
 	w := newWorld(t, group("w", 4, provisioning.Rollout{MaxUnavailable: 1}))
 	var plan provisioning.UpdatePlan
-	w.config.Guard = func(p provisioning.UpdatePlan) error { plan = p; return nil }
+	w.Config.Guard = func(p provisioning.UpdatePlan) error { plan = p; return nil }
 	w.up()
 	require.NoError(t, w.c.Pause(t.Context()))
 	w.setHealth(provisioning.Health{MaxAgeSeconds: 7200})
@@ -61,6 +61,6 @@ func TestOldestNodeGoesFirst(t *testing.T) {
 	w.start()
 	w.run(3 * time.Hour)
 	for i := range 41 {
-		require.Greater(t, w.Created(slot(i)), 1, slot(i))
+		require.Greater(t, w.Cloud.Created(slot(i)), 1, slot(i))
 	}
 }

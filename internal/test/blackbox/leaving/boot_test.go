@@ -31,17 +31,17 @@ func TestLookUpAfterARestartAtTheDeadline(t *testing.T) {
 
 func lookUpAfterARestart(t *testing.T, stopAfter time.Duration, first ...fakebackend.Outcome) {
 	w := newWorld(t, group("w", 1, recommended))
-	w.Script("w-0", provisioning.CreateLease, fakebackend.OKNoEndpoint())
-	w.onCall = failing(provisioning.LookupEndpoint, "", fakebackend.Throttled())
+	w.Cloud.Script("w-0", provisioning.CreateLease, fakebackend.OKNoEndpoint())
+	w.OnCall = failing(provisioning.LookupEndpoint, "", fakebackend.Throttled())
 	w.start()
 	w.run(stopAfter)
 	w.stop()
 	w.run(time.Hour)
-	w.onCall = nil
-	w.Script("w-0", provisioning.LookupEndpoint, first...)
+	w.OnCall = nil
+	w.Cloud.Script("w-0", provisioning.LookupEndpoint, first...)
 	w.start()
 	w.run(time.Hour)
-	assert.True(t, w.c.Status().Converged && w.Created("w-0") == 1, "%d machines were rented for one slot", w.Created("w-0"))
+	assert.True(t, w.c.Status().Converged && w.Cloud.Created("w-0") == 1, "%d machines were rented for one slot", w.Cloud.Created("w-0"))
 }
 
 // The credentials of one provider have expired, and the service restarts. The other provider has
@@ -59,13 +59,13 @@ func TestOneOfTwoProvidersIsLocked(t *testing.T) {
 		}
 		return c.Outcome
 	}})
-	w.config.Backend = provisioning.ByProvider{"a": w, "b": fakebackend.Drainer{Backend: other}}
+	w.Config.Backend = provisioning.ByProvider{"a": w, "b": fakebackend.Drainer{Backend: other}}
 	w.up()
 	locked = true
 	other.FailLists(errors.New("the token has expired"))
 	w.stop()
 	w.start()
-	w.Remove("w-0")
+	w.Cloud.Remove("w-0")
 	w.setCount("w", 5)
 	w.run(6 * time.Hour)
 	assert.True(t, w.serving("") == 5, "%d of 5 nodes work", w.serving(""))
@@ -77,20 +77,20 @@ func TestOneOfTwoProvidersIsLocked(t *testing.T) {
 // After https://github.com/cloudbase/garm/issues/401
 func TestPowerCut(t *testing.T) {
 	w := newWorld(t, group("w", 0, recommended)).up()
-	w.Script("w-0", provisioning.CreateLease, fakebackend.DoneHang())
-	w.Script("w-1", provisioning.CreateLease, fakebackend.OKNoEndpoint())
-	w.onCall = failing(provisioning.LookupEndpoint, "", fakebackend.NotReady())
+	w.Cloud.Script("w-0", provisioning.CreateLease, fakebackend.DoneHang())
+	w.Cloud.Script("w-1", provisioning.CreateLease, fakebackend.OKNoEndpoint())
+	w.OnCall = failing(provisioning.LookupEndpoint, "", fakebackend.NotReady())
 	w.setCount("w", 3)
 	w.run(30 * time.Second)
 	w.stop()
 	for i := range 3 {
-		require.True(t, w.Remove(slot(i)) == 1, "there is a machine")
+		require.True(t, w.Cloud.Remove(slot(i)) == 1, "there is a machine")
 	}
 	w.run(5 * time.Hour)
-	w.onCall = nil
+	w.OnCall = nil
 	w.start()
 	w.run(10 * time.Minute)
-	assert.True(t, w.c.Status().Converged && w.LiveTotal() == 3, "%v", w.c.ExplainCluster())
+	assert.True(t, w.c.Status().Converged && w.Cloud.LiveTotal() == 3, "%v", w.c.ExplainCluster())
 }
 
 // A machine stops answering while it boots, and the outcome of its start is unknown. It must not
@@ -98,15 +98,15 @@ func TestPowerCut(t *testing.T) {
 func TestMachineThatCannotBeReachedWhileItBoots(t *testing.T) {
 	fates := map[string]func(*world){
 		"hangs":    func(*world) {},
-		"stops":    func(w *world) { w.Kill("w-0") },
-		"vanishes": func(w *world) { w.Remove("w-0") },
+		"stops":    func(w *world) { w.Cloud.Kill("w-0") },
+		"vanishes": func(w *world) { w.Cloud.Remove("w-0") },
 	}
 	for fate, meet := range fates {
 		for _, restarts := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, restart %v", fate, restarts), func(t *testing.T) {
 				w := newWorld(t, group("w", 1, recommended))
 				starts := 0
-				w.onCall = func(c fakebackend.Call) fakebackend.Outcome {
+				w.OnCall = func(c fakebackend.Call) fakebackend.Outcome {
 					if c.Key.Attempt > 1 || c.Kind != provisioning.StartBootstrap && c.Kind != provisioning.DrainNode {
 						return c.Outcome
 					}
@@ -139,23 +139,23 @@ func TestMachineThatCannotBeReachedWhileItBoots(t *testing.T) {
 // No look-up reaches the provider. The machine goes an hour late, and its spec is not blamed.
 func TestLookUpsThatNeverLeave(t *testing.T) {
 	w := newWorld(t, group("w", 1, provisioning.Rollout{Surge: 1, HaltAfter: 1})).up()
-	w.Script("w-1", provisioning.CreateLease, fakebackend.OKNoEndpoint())
-	w.onCall = failing(provisioning.LookupEndpoint, "", fakebackend.Refuse())
+	w.Cloud.Script("w-1", provisioning.CreateLease, fakebackend.OKNoEndpoint())
+	w.OnCall = failing(provisioning.LookupEndpoint, "", fakebackend.Refuse())
 	w.setImage("v2")
 	w.run(69 * time.Minute)
-	require.Zero(t, w.Destroyed("w-1"))
+	require.Zero(t, w.Cloud.Destroyed("w-1"))
 	w.run(3 * time.Minute)
-	assert.Equal(t, 1, w.Destroyed("w-1"))
+	assert.Equal(t, 1, w.Cloud.Destroyed("w-1"))
 	assert.False(t, w.halted())
 }
 
 // A refused create cannot take effect later, so there is nothing to wait for.
 func TestTeardownWithAWrongKey(t *testing.T) {
 	w := newWorld(t, group("w", 1, recommended))
-	w.onCall = failing(provisioning.CreateLease, "", fakebackend.Rejected())
+	w.OnCall = failing(provisioning.CreateLease, "", fakebackend.Rejected())
 	w.start()
 	w.run(time.Minute)
-	require.Greater(t, w.Calls("w-0", provisioning.CreateLease), 1)
+	require.Greater(t, w.Cloud.Calls("w-0", provisioning.CreateLease), 1)
 	n, _ := w.c.Driver().Node("w-0")
 	assert.Zero(t, n.Retry.CreatesSent)
 	assert.Zero(t, n.Retry.LastCreateAt)

@@ -20,7 +20,7 @@ import (
 func TestAnImageThatStopsWorkingCostsThreeMachines(t *testing.T) {
 	for _, good := range []int{0, 4, 40} {
 		w := newWorld(t, group("w", 50, recommended)).up()
-		w.onCall = bootsOnly("v2", func(nth int) bool { return nth <= good })
+		w.OnCall = bootsOnly("v2", func(nth int) bool { return nth <= good })
 		w.setImage("v2")
 		w.run(6 * time.Hour)
 		require.True(t, w.halted(), good)
@@ -32,7 +32,7 @@ func TestAnImageThatStopsWorkingCostsThreeMachines(t *testing.T) {
 func TestScatteredBadBootsHaltNothing(t *testing.T) {
 	for _, policy := range []provisioning.Rollout{recommended, {Surge: 4, HaltAfter: 3}, {MaxUnavailable: 1, HaltAfter: 3}} {
 		w := newWorld(t, group("w", 50, policy)).up()
-		w.onCall = bootsOnly("v2", func(nth int) bool { return nth%5 != 1 })
+		w.OnCall = bootsOnly("v2", func(nth int) bool { return nth%5 != 1 })
 		w.setImage("v2")
 		w.run(6 * time.Hour)
 		require.Equal(t, 50, w.serving("v2"), "%+v", policy)
@@ -61,7 +61,7 @@ func TestACrashInACommitCountsNoFailureTwice(t *testing.T) {
 	for records := 0; ; records++ {
 		w := newWorld(t, group("w", 1, recommended)).up()
 		bad := map[provisioning.ExternalKey]bool{}
-		w.onCall = func(c fakebackend.Call) fakebackend.Outcome {
+		w.OnCall = func(c fakebackend.Call) fakebackend.Outcome {
 			if c.Kind == provisioning.StartBootstrap && (bad[c.Key] || len(bad) < 2) {
 				bad[c.Key] = true
 				return fakebackend.Rejected()
@@ -70,10 +70,10 @@ func TestACrashInACommitCountsNoFailureTwice(t *testing.T) {
 		}
 		w.setImage("v2")
 
-		store := &tornStore{Store: w.store, left: records}
-		w.config.Store = store
+		store := &tornStore{Store: w.Store, left: records}
+		w.Config.Store = store
 		var err error
-		w.c, err = provisioning.NewController(w.config)
+		w.c, err = provisioning.NewController(w.Config)
 		require.NoError(t, err)
 		w.until(time.Hour, func() bool { return store.torn || w.rented("v2") > 2 })
 		if !store.torn { // the process has got past both failures
@@ -103,7 +103,7 @@ func TestAnImageThatDiesWithinHalfAnHourTakesNoFleet(t *testing.T) {
 func TestBadBootsAtTheEndOfARolloutKeepNoOldImage(t *testing.T) {
 	for _, size := range []int{1, 2, 20} {
 		w := newWorld(t, group("w", size, provisioning.Rollout{MaxUnavailable: 1, HaltAfter: 3})).up()
-		w.onCall = bootsOnly("v2", func(nth int) bool { return nth != size && nth != size+1 })
+		w.OnCall = bootsOnly("v2", func(nth int) bool { return nth != size && nth != size+1 })
 		done := w.count(provisioning.EventRolloutDone)
 		w.setImage("v2")
 		require.Less(t, w.until(3*time.Hour, func() bool { return *done == 1 }), 3*time.Hour)
@@ -115,7 +115,7 @@ func TestBadBootsAtTheEndOfARolloutKeepNoOldImage(t *testing.T) {
 
 func TestAnImageThatLastsDuringTheNextHaltBecomesTheFallback(t *testing.T) {
 	w := newWorld(t, group("w", 3, recommended)).up()
-	w.onCall = bootsOnly("v3", func(int) bool { return false })
+	w.OnCall = bootsOnly("v3", func(int) bool { return false })
 	w.setImage("v2")
 	require.Less(t, w.until(time.Hour, func() bool { return w.serving("v2") >= 3 && w.serving("v1") == 0 }), 30*time.Minute)
 	w.setImage("v3")
@@ -135,7 +135,7 @@ func TestAnOutageAfterDaysHaltsNoPool(t *testing.T) {
 		w.borrow(5 * time.Minute)
 	}
 	w.run(2 * day)
-	w.onCall = failing(provisioning.StartBootstrap, "", fakebackend.Rejected())
+	w.OnCall = failing(provisioning.StartBootstrap, "", fakebackend.Rejected())
 	w.borrow(time.Hour)
 	require.False(t, w.halted())
 }
@@ -145,7 +145,7 @@ var writeStores = flag.Bool("write-stores", false, "write testdata/8c8cad2; only
 // Each story is played up to some point. Then the store is exchanged for the one that release
 // 8c8cad2 had at that point.
 func TestRolloutsOfTheLastReleaseContinue(t *testing.T) {
-	never := func(w *world) { w.onCall = bootsOnly("v2", func(int) bool { return false }) }
+	never := func(w *world) { w.OnCall = bootsOnly("v2", func(int) bool { return false }) }
 	dies := func(w *world) { w.crashAfter(3) }
 	rents := func(n int) func(*world) bool { return func(w *world) bool { return w.rented("v2") == n } }
 	for name, story := range map[string]struct {
@@ -155,21 +155,21 @@ func TestRolloutsOfTheLastReleaseContinue(t *testing.T) {
 		halts    bool
 	}{
 		"halfway":      {func(*world) {}, rents(3), 5, false},
-		"two-failures": {never, func(w *world) bool { return w.rented("v2") == 2 && w.LiveTotal() == 4 }, 3, true},
+		"two-failures": {never, func(w *world) bool { return w.rented("v2") == 2 && w.Cloud.LiveTotal() == 4 }, 3, true},
 		"third-boot":   {dies, rents(3), 0, true},
 		"ready-again":  {dies, func(w *world) bool { return w.rented("v2") >= 4 && w.serving("v2") > 0 }, 0, true},
 		"halted":       {never, (*world).halted, 3, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, group("w", 4, recommended))
-			w.config.Retry.InitialDelay = time.Minute
+			w.Config.Retry.InitialDelay = time.Minute
 			story.flaw(w.up())
 			w.setImage("v2")
 			require.Less(t, w.until(time.Hour, func() bool { return story.stopAt(w) }), time.Hour)
 			var records []provisioning.Record
 			file := "testdata/8c8cad2/" + name + ".json"
 			if *writeStores {
-				for record, err := range w.store.Load(t.Context()) {
+				for record, err := range w.Store.Load(t.Context()) {
 					require.NoError(t, err)
 					records = append(records, record)
 				}
@@ -180,8 +180,8 @@ func TestRolloutsOfTheLastReleaseContinue(t *testing.T) {
 			text, err := os.ReadFile(file)
 			require.NoError(t, err)
 			require.NoError(t, json.Unmarshal(text, &records))
-			w.store = new(fakebackend.Store)
-			require.NoError(t, w.store.Commit(t.Context(), records))
+			w.Store = new(fakebackend.Store)
+			require.NoError(t, w.Store.Commit(t.Context(), records))
 			for range 3 { // a restart counts nothing twice
 				w.restart(time.Second)
 				w.run(time.Second)
@@ -191,7 +191,7 @@ func TestRolloutsOfTheLastReleaseContinue(t *testing.T) {
 			t.Log(w.rented("v2"), "machines")
 			require.Equal(t, story.halts, w.halted())
 			require.Equal(t, 4, w.serving(map[bool]string{true: "v1", false: "v2"}[story.halts]))
-			require.Equal(t, 4, w.LiveTotal())
+			require.Equal(t, 4, w.Cloud.LiveTotal())
 			if story.machines > 0 {
 				require.Equal(t, story.machines, w.rented("v2"))
 			}

@@ -21,14 +21,14 @@ import (
 // After https://github.com/gardener/machine-controller-manager/pull/373
 func TestDrainThatNeverArrived(t *testing.T) {
 	w := newWorld(t, group("w", 3, recommended)).up()
-	w.onCall = func(fakebackend.Call) fakebackend.Outcome { return fakebackend.Throttled() }
+	w.OnCall = func(fakebackend.Call) fakebackend.Outcome { return fakebackend.Throttled() }
 	w.setCount("w", 2)
 	w.run(70 * time.Minute)
 	w.job("w-2", 40*time.Minute)
-	w.onCall = nil
+	w.OnCall = nil
 	w.run(3 * time.Hour)
 	w.expectNoJobKilled()
-	assert.True(t, w.LiveTotal() == 2, "%d machines are left", w.LiveTotal())
+	assert.True(t, w.Cloud.LiveTotal() == 2, "%d machines are left", w.Cloud.LiveTotal())
 }
 
 // The count goes down and, ten minutes later, up again. Eight nodes finish long jobs and take no
@@ -37,7 +37,7 @@ func TestDrainThatNeverArrived(t *testing.T) {
 // After https://github.com/gardener/machine-controller-manager/pull/1086
 func TestDrainingNodesBlockGrowth(t *testing.T) {
 	w := newWorld(t, group("w", 10, recommended))
-	w.config.Retry.DrainTimeout = 6 * time.Hour // as in examples/runners
+	w.Config.Retry.DrainTimeout = 6 * time.Hour // as in examples/runners
 	w.up()
 	for i := range 10 {
 		w.job(slot(i), 5*time.Hour)
@@ -65,7 +65,7 @@ func TestJoinedWhileTheServiceWasDown(t *testing.T) {
 	}
 	next := group("w", 10, recommended)
 	next.Shape.Image = "v2"
-	w.config.Shape.Groups = []provisioning.NodeGroupSpec{next}
+	w.Config.Shape.Groups = []provisioning.NodeGroupSpec{next}
 	w.start()
 	w.run(3 * time.Hour)
 	w.expectNoJobKilled()
@@ -95,10 +95,10 @@ func TestPauseAllAndABusyNode(t *testing.T) {
 // No DrainNode ever leaves. The machine goes all the same.
 func TestDrainThatNeverLeavesEnds(t *testing.T) {
 	w := newWorld(t, group("w", 1, recommended)).up()
-	w.onCall = failing(provisioning.DrainNode, "", fakebackend.Refuse())
+	w.OnCall = failing(provisioning.DrainNode, "", fakebackend.Refuse())
 	w.setCount("w", 0)
 	w.run(2*time.Hour + time.Minute)
-	assert.True(t, w.LiveTotal() == 0, "%v", w.c.ExplainCluster())
+	assert.True(t, w.Cloud.LiveTotal() == 0, "%v", w.c.ExplainCluster())
 }
 
 // A node is given back during a network cut of 20 minutes, and takes a job of 50 minutes just
@@ -107,11 +107,11 @@ func TestDrainThatArrivesLate(t *testing.T) {
 	for name, outcome := range failures {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, group("w", 1, recommended)).up()
-			w.onCall = failing(provisioning.DrainNode, "", outcome)
+			w.OnCall = failing(provisioning.DrainNode, "", outcome)
 			w.setCount("w", 0)
 			w.run(20 * time.Minute)
 			w.job("w-0", 50*time.Minute)
-			w.onCall = nil
+			w.OnCall = nil
 			w.tearDown(time.Hour)
 			w.expectNoJobKilled()
 		})
@@ -125,8 +125,8 @@ func TestTimeOfADrain(t *testing.T) {
 		left   time.Duration
 	}{
 		"downtime":      {func(w *world) { w.restart(2 * time.Hour) }, 30 * time.Minute},
-		"shorter limit": {func(w *world) { w.config.Retry.DrainTimeout = time.Minute; w.restart(2 * time.Hour) }, 30 * time.Minute},
-		"longer limit":  {func(w *world) { w.config.Retry.DrainTimeout = 2 * time.Hour; w.restart(2 * time.Hour) }, 90 * time.Minute},
+		"shorter limit": {func(w *world) { w.Config.Retry.DrainTimeout = time.Minute; w.restart(2 * time.Hour) }, 30 * time.Minute},
+		"longer limit":  {func(w *world) { w.Config.Retry.DrainTimeout = 2 * time.Hour; w.restart(2 * time.Hour) }, 90 * time.Minute},
 		"Pause":         {func(w *world) { require.NoError(w.t, w.c.Pause(w.t.Context())); w.run(2 * time.Hour) }, 0},
 		"PauseAll": {func(w *world) {
 			require.NoError(w.t, w.c.PauseAll(w.t.Context()))
@@ -135,9 +135,9 @@ func TestTimeOfADrain(t *testing.T) {
 			require.NoError(w.t, w.c.Resume(w.t.Context()))
 		}, 30 * time.Minute},
 		"store fails": {func(w *world) {
-			w.store.Fail(errors.New("the disk is full"))
+			w.Store.Fail(errors.New("the disk is full"))
 			w.run(2 * time.Hour)
-			w.store.Fail(nil)
+			w.Store.Fail(nil)
 		}, 30 * time.Minute},
 		"crash loop": {func(w *world) {
 			for range 60 {
@@ -148,6 +148,7 @@ func TestTimeOfADrain(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, group("w", 1, recommended)).up()
+			w.MayKill = true
 			m := w.job("w-0", day)
 			w.setCount("w", 0)
 			w.run(30 * time.Minute)
@@ -161,17 +162,17 @@ func TestTimeOfADrain(t *testing.T) {
 func TestJoinAfterTheNodeHasLeft(t *testing.T) {
 	for _, restarts := range []bool{false, true} {
 		w := newWorld(t, group("w", 1, recommended))
-		w.onCall = failing(provisioning.CancelBootstrap, "", fakebackend.Refuse())
+		w.OnCall = failing(provisioning.CancelBootstrap, "", fakebackend.Refuse())
 		w.start()
 		w.run(time.Minute)
 		w.setCount("w", 0)
 		w.run(time.Second)
-		w.in("w-0").busyUntil = w.Now().Add(30 * time.Minute)
+		w.in("w-0").BusyUntil = w.Now().Add(30 * time.Minute)
 		if restarts {
 			w.restart(bootTime)
 		}
 		w.run(bootTime)
-		w.onCall = nil
+		w.OnCall = nil
 		w.tearDown(time.Hour)
 		w.expectNoJobKilled()
 	}
@@ -182,17 +183,17 @@ func TestDrainingNodeStaysWatched(t *testing.T) {
 	w := newWorld(t, group("w", 1, recommended)).up()
 	m, follows := w.job("w-0", day), 0
 	w.onFollow = func(provisioning.FollowRequest) error { follows++; return nil }
-	w.onCall = failing(provisioning.DrainNode, "", fakebackend.Error())
+	w.OnCall = failing(provisioning.DrainNode, "", fakebackend.Error())
 	w.setCount("w", 0)
 	w.run(time.Minute)
 	w.restart(0)
 	w.unlisted = func(provisioning.Machine) bool { return true }
-	lookUps := w.Calls("w-0", provisioning.LookupEndpoint)
+	lookUps := w.Cloud.Calls("w-0", provisioning.LookupEndpoint)
 	w.run(14 * time.Minute)
 	assert.Equal(t, 1, follows)
-	assert.Equal(t, lookUps+3, w.Calls("w-0", provisioning.LookupEndpoint), "one for each list")
+	assert.Equal(t, lookUps+3, w.Cloud.Calls("w-0", provisioning.LookupEndpoint), "one for each list")
 	require.True(t, w.exists(m))
-	w.Remove("w-0")
+	w.Cloud.Remove("w-0")
 	w.run(3 * time.Minute)
 	assert.True(t, w.c.Status().Converged, w.explain("w-0"))
 }
@@ -216,12 +217,12 @@ func (tableOfJobs) DrainNode(context.Context, provisioning.DrainNodeRequest) err
 }
 
 func TestDrainingNodeDies(t *testing.T) {
-	for name, end := range map[string]func(*world, provisioning.LogicalNodeID) int{"dead": (*world).Kill, "gone": (*world).Remove} {
+	for name, end := range map[string]func(*fakebackend.Backend, provisioning.LogicalNodeID) int{"dead": (*fakebackend.Backend).Kill, "gone": (*fakebackend.Backend).Remove} {
 		w := newWorld(t, group("w", 4, provisioning.Rollout{}))
-		w.config.Backend = tableOfJobs{w}
+		w.Config.Backend = tableOfJobs{w}
 		w.up().setCount("w", 3)
 		w.run(time.Minute)
-		require.Equal(t, 1, end(w, "w-3"), name)
+		require.Equal(t, 1, end(w.Cloud, "w-3"), name)
 		w.run(21 * time.Minute)
 		assert.Equal(t, 3, w.c.Status().Billed, name)
 	}

@@ -17,7 +17,7 @@ import (
 // half a minute, so a test can give it up after exactly one failure.
 func emptied(t *testing.T) *world {
 	w := newWorld(t, group("w", 1, recommended))
-	w.config.Retry.InitialDelay = time.Minute
+	w.Config.Retry.InitialDelay = time.Minute
 	w.up().setCount("w", 0)
 	w.run(time.Minute)
 	return w
@@ -64,7 +64,7 @@ func (w *world) fallback() string {
 
 func TestFailuresOutlastTheirSlotsAndRestarts(t *testing.T) {
 	w := emptied(t)
-	w.onCall = failing(provisioning.StartBootstrap, "bad", fakebackend.Rejected())
+	w.OnCall = failing(provisioning.StartBootstrap, "bad", fakebackend.Rejected())
 	w.setImage("bad")
 	for range 3 {
 		require.False(t, w.halted())
@@ -84,7 +84,7 @@ func TestFailuresOutlastTheirSlotsAndRestarts(t *testing.T) {
 
 func TestTheFailuresOfSlotsThatAreGoneAreInTheState(t *testing.T) {
 	w := emptied(t)
-	w.onCall = failing(provisioning.StartBootstrap, "bad", fakebackend.Rejected())
+	w.OnCall = failing(provisioning.StartBootstrap, "bad", fakebackend.Rejected())
 	w.setImage("bad")
 	w.borrow(10 * time.Second)
 	w.borrow(10 * time.Second)
@@ -100,7 +100,7 @@ func TestTheFailuresOfSlotsThatAreGoneAreInTheState(t *testing.T) {
 
 func TestRetryForgetsTheFailuresOfSlotsThatAreGone(t *testing.T) {
 	w := emptied(t)
-	w.onCall = failing(provisioning.StartBootstrap, "bad", fakebackend.Rejected())
+	w.OnCall = failing(provisioning.StartBootstrap, "bad", fakebackend.Rejected())
 	w.setImage("bad")
 	for range 2 {
 		for range 3 {
@@ -116,7 +116,7 @@ func TestRetryForgetsTheFailuresOfSlotsThatAreGone(t *testing.T) {
 func TestRareFailedBootsHaltNothing(t *testing.T) {
 	w := emptied(t)
 	failed := w.count(provisioning.EventAttemptFailed)
-	w.onCall = bootsOnly("v2", func(nth int) bool { return nth%5 != 0 })
+	w.OnCall = bootsOnly("v2", func(nth int) bool { return nth%5 != 0 })
 	w.setImage("v2")
 	for i := 1; i <= 40; i++ {
 		if i%5 == 0 {
@@ -132,7 +132,7 @@ func TestRareFailedBootsHaltNothing(t *testing.T) {
 func TestOneLuckyBootEndsNoTrial(t *testing.T) {
 	w := emptied(t)
 	done := w.count(provisioning.EventRolloutDone)
-	w.onCall = bootsOnly("bad", func(nth int) bool { return nth == 1 })
+	w.OnCall = bootsOnly("bad", func(nth int) bool { return nth == 1 })
 	w.setImage("bad")
 	w.borrow(10 * time.Minute)
 	require.Equal(t, 1, *done)
@@ -148,7 +148,7 @@ func TestOneLuckyBootEndsNoTrial(t *testing.T) {
 // image has worked.
 func haltedWithOneMachine(t *testing.T) *world {
 	w := emptied(t)
-	w.onCall = bootsOnly("flaky", func(nth int) bool { return nth == 1 })
+	w.OnCall = bootsOnly("flaky", func(nth int) bool { return nth == 1 })
 	w.setImage("flaky")
 	w.setCount("w", 4)
 	w.run(10 * time.Minute)
@@ -170,7 +170,7 @@ func TestAGroupThatShrinksEndsNoHalt(t *testing.T) {
 
 func TestAHaltedSpecIsNoFallback(t *testing.T) {
 	w := haltedWithOneMachine(t)
-	w.onCall = func(c fakebackend.Call) fakebackend.Outcome {
+	w.OnCall = func(c fakebackend.Call) fakebackend.Outcome {
 		if c.Kind == provisioning.StartBootstrap && c.Spec.Shape.Image != "v1" {
 			return fakebackend.Rejected()
 		}
@@ -196,11 +196,11 @@ func TestAHaltedSpecIsNoFallback(t *testing.T) {
 func TestABootEndsTheLongDelaysOfAnOutage(t *testing.T) {
 	for offset := time.Duration(0); offset < time.Hour; offset += 12 * time.Minute {
 		w := newWorld(t, group("w", 10, recommended))
-		w.onCall = failing(provisioning.StartBootstrap, "", fakebackend.Rejected())
+		w.OnCall = failing(provisioning.StartBootstrap, "", fakebackend.Rejected())
 		w.start()
 		w.run(4*time.Hour + offset)
 		w.restart(time.Second)
-		w.onCall = nil
+		w.OnCall = nil
 		w.setCount("w", 11)
 		w.run(2*bootTime + 2*time.Minute)
 		require.Equal(t, 11, w.serving(""), offset)
@@ -210,14 +210,14 @@ func TestABootEndsTheLongDelaysOfAnOutage(t *testing.T) {
 // The last boot of the outage is still under way when the first machine gets ready.
 func TestABootThatFailsAfterAnOutageDoesNotSleep(t *testing.T) {
 	w := newWorld(t, group("w", 1, recommended))
-	w.onCall = failing(provisioning.StartBootstrap, "", fakebackend.Rejected())
+	w.OnCall = failing(provisioning.StartBootstrap, "", fakebackend.Rejected())
 	w.start()
 	w.run(4 * time.Hour)
-	w.onCall = failing(provisioning.StartBootstrap, "", fakebackend.Refuse())
-	w.until(2*time.Hour, func() bool { return w.LiveTotal() == 1 })
+	w.OnCall = failing(provisioning.StartBootstrap, "", fakebackend.Refuse())
+	w.until(2*time.Hour, func() bool { return w.Cloud.LiveTotal() == 1 })
 	stuck := w.in(slot(0))
-	w.onCall = func(c fakebackend.Call) fakebackend.Outcome {
-		if c.Kind == provisioning.StartBootstrap && c.Key == stuck.key {
+	w.OnCall = func(c fakebackend.Call) fakebackend.Outcome {
+		if c.Kind == provisioning.StartBootstrap && c.Key == stuck.Key {
 			return fakebackend.Refuse()
 		}
 		return c.Outcome
@@ -273,7 +273,7 @@ func TestAnAgentThatExitsAfterItsLastJobHasNotFailed(t *testing.T) {
 	require.Empty(t, w.fallback())
 	require.EqualValues(t, "finished", last.Leaving)
 	require.Equal(t, "its agent has exited after its last job", last.Reason)
-	require.Equal(t, 1, w.Calls(slot(0), provisioning.DrainNode), "only the machine with v1 was drained")
+	require.Equal(t, 1, w.Cloud.Calls(slot(0), provisioning.DrainNode), "only the machine with v1 was drained")
 }
 
 func TestOtherExitsCountForHaltAfter(t *testing.T) {
@@ -319,8 +319,8 @@ func TestUsedMachinesProveTheSpecOnlyIfTheirHealthIsGood(t *testing.T) {
 
 // underQuota lets the provider refuse a create while it has that many machines.
 func (w *world) underQuota(machines int) {
-	w.onCall = func(c fakebackend.Call) fakebackend.Outcome {
-		if c.Kind == provisioning.CreateLease && w.LiveKey(c.Key) == 0 && w.LiveTotal() >= machines {
+	w.OnCall = func(c fakebackend.Call) fakebackend.Outcome {
+		if c.Kind == provisioning.CreateLease && w.Cloud.LiveKey(c.Key) == 0 && w.Cloud.LiveTotal() >= machines {
 			return fakebackend.Quota()
 		}
 		return c.Outcome

@@ -23,7 +23,7 @@ import (
 func TestImageThatCrashesAfterMinutes(t *testing.T) {
 	w := newWorld(t, group("w", 3, recommended)).up()
 	w.onReady = func(m *machine) {
-		if m.image == "v2" {
+		if m.Image == "v2" {
 			w.after(8*time.Minute, func() { w.lose(m, "out of memory") })
 		}
 	}
@@ -38,16 +38,16 @@ func TestImageThatCrashesAfterMinutes(t *testing.T) {
 // After https://github.com/hashicorp/nomad/issues/10465
 func TestImageThatDoesNotExist(t *testing.T) {
 	w := newWorld(t, group("w", 10, recommended))
-	w.config.Backend = noSuchImage{w}
+	w.Config.Backend = noSuchImage{w}
 	w.up()
-	w.onCall = failing(provisioning.CreateLease, "v2", fakebackend.Rejected())
+	w.OnCall = failing(provisioning.CreateLease, "v2", fakebackend.Rejected())
 	w.setImage("v2")
 	for i := range 10 {
 		w.run(2 * time.Hour)
 		w.lose(w.in(slot(i)), "spot")
 	}
 	w.run(4 * time.Hour)
-	assert.True(t, w.halted(), "no halt after %d refused creates of the canary", w.Calls("w-10", provisioning.CreateLease))
+	assert.True(t, w.halted(), "no halt after %d refused creates of the canary", w.Cloud.Calls("w-10", provisioning.CreateLease))
 	assert.True(t, w.serving("") == 10, "%d of 10 nodes work after a day", w.serving(""))
 }
 
@@ -70,7 +70,7 @@ func (b noSuchImage) CreateLease(ctx context.Context, req provisioning.CreateLea
 func TestLateFailuresUndoAGoodRollout(t *testing.T) {
 	w := newWorld(t, group("w", 6, recommended)).up()
 	soldOut, mirrorDown := true, false
-	w.onCall = func(c fakebackend.Call) fakebackend.Outcome {
+	w.OnCall = func(c fakebackend.Call) fakebackend.Outcome {
 		switch {
 		case c.Kind == provisioning.CreateLease && c.Key.Node == "w-5" && soldOut:
 			return fakebackend.OutOfCapacity()
@@ -94,10 +94,10 @@ func TestLateFailuresUndoAGoodRollout(t *testing.T) {
 // The provider refuses every create for hours because the credentials have expired.
 func TestRefusedCredentialsHaltNothing(t *testing.T) {
 	w := newWorld(t, group("w", 3, recommended)).up()
-	w.onCall = failing(provisioning.CreateLease, "", fakebackend.Rejected())
+	w.OnCall = failing(provisioning.CreateLease, "", fakebackend.Rejected())
 	w.setImage("v2")
 	w.run(8 * time.Hour)
-	w.onCall = nil
+	w.OnCall = nil
 	w.run(time.Hour)
 	assert.True(t, w.serving("v2") == 3, "%v", w.c.ExplainCluster())
 }
@@ -108,7 +108,7 @@ func TestYoungDeathsHaltEveryGroup(t *testing.T) {
 		for _, life := range []time.Duration{3, 5, 9} {
 			w := newWorld(t, group("w", count, recommended)).up()
 			w.onReady = func(m *machine) {
-				if m.image == "v2" {
+				if m.Image == "v2" {
 					w.after(life*time.Minute, func() { w.lose(m, "out of memory") })
 				}
 			}
@@ -124,18 +124,18 @@ func TestPlainRefusalKeepsTheFleet(t *testing.T) {
 	for _, count := range []int{1, 2, 6} {
 		for _, policy := range []provisioning.Rollout{recommended, {Surge: 1}, {Surge: 2, HaltAfter: 3}, {Surge: 1, MaxUnavailable: 1, HaltAfter: 3}} {
 			w := newWorld(t, group("w", count, policy)).up()
-			w.onCall = failing(provisioning.CreateLease, "v2", fakebackend.Rejected())
+			w.OnCall = failing(provisioning.CreateLease, "v2", fakebackend.Rejected())
 			w.setImage("v2")
 			w.run(time.Hour)
-			for _, live := range w.Machines() {
-				w.lose(w.machines[live.Key], "spot")
+			for _, live := range w.Cloud.Machines() {
+				w.lose(w.Host(live.Key), "spot")
 			}
 			w.run(8 * time.Hour)
 			assert.True(t, w.serving("v1") >= count-int(policy.MaxUnavailable) && w.rented("v1") <= 2*count+1,
 				"%d with %+v: %d work, %d were rented", count, policy, w.serving("v1"), w.rented("v1"))
-			w.onCall = nil
+			w.OnCall = nil
 			w.run(2 * time.Hour)
-			assert.True(t, w.serving("v2") == count && w.LiveTotal() == count, "%v", w.c.ExplainCluster())
+			assert.True(t, w.serving("v2") == count && w.Cloud.LiveTotal() == count, "%v", w.c.ExplainCluster())
 		}
 	}
 }
@@ -145,7 +145,7 @@ func TestFallbackIsTheLatestProvenSpec(t *testing.T) {
 	for rest, fallback := range map[time.Duration]string{20 * time.Minute: "v1", 2 * time.Hour: "v2"} {
 		w := newWorld(t, group("w", 2, recommended)).up()
 		w.onReady = func(m *machine) {
-			if m.image == "v3" {
+			if m.Image == "v3" {
 				w.after(time.Minute, func() { w.lose(m, "out of memory") })
 			}
 		}
@@ -156,7 +156,7 @@ func TestFallbackIsTheLatestProvenSpec(t *testing.T) {
 		w.start()
 		w.setImage("v3")
 		w.run(4 * time.Hour)
-		assert.True(t, w.halted() && w.in("w-0").image == fallback, "after %v the halt brings back %s", rest, w.in("w-0").image)
+		assert.True(t, w.halted() && w.in("w-0").Image == fallback, "after %v the halt brings back %s", rest, w.in("w-0").Image)
 	}
 }
 
@@ -164,7 +164,7 @@ func TestFallbackIsTheLatestProvenSpec(t *testing.T) {
 // holds for all further ones.
 func (w *world) crashAfter(lives ...time.Duration) {
 	w.onReady = func(m *machine) {
-		if m.image != "v1" {
+		if m.Image != "v1" {
 			w.after(lives[0]*time.Minute, func() { w.lose(m, "crashed") })
 			lives = lives[min(1, len(lives)-1):]
 		}
@@ -178,7 +178,7 @@ func TestHaltIsNotUndone(t *testing.T) {
 	w.setImage("v2")
 	w.run(day)
 	assert.Equal(t, 2, w.serving("v1"))
-	assert.Equal(t, 2, w.LiveTotal())
+	assert.Equal(t, 2, w.Cloud.LiveTotal())
 }
 
 // A correction comes in the middle of the rollout, and is bad too. v2 has never worked.
@@ -190,7 +190,7 @@ func TestFallbackAfterTwoBadImages(t *testing.T) {
 	w.setImage("v3")
 	w.run(day)
 	assert.Equal(t, 5, w.serving("v1"))
-	assert.Equal(t, 5, w.LiveTotal())
+	assert.Equal(t, 5, w.Cloud.LiveTotal())
 }
 
 // The canary leaves after StableAfter, 12 minutes into its trial of 30.
@@ -202,8 +202,8 @@ func TestWhatHaltsACanaryOnTrial(t *testing.T) {
 		"lost":           {func(w *world, m *machine) { w.lose(m, "crashed") }, true, true},
 		"suspected":      {(*world).suspect, false, true},
 		"replaced":       {func(w *world, m *machine) { w.tell(provisioning.ReplaceRequested, m) }, false, true},
-		"vanished":       {func(w *world, m *machine) { w.Remove(m.key.Node) }, false, true},
-		"taken silently": {func(w *world, m *machine) { w.Remove(m.key.Node) }, true, false},
+		"vanished":       {func(w *world, m *machine) { w.Cloud.Remove(m.Key.Node) }, false, true},
+		"taken silently": {func(w *world, m *machine) { w.Cloud.Remove(m.Key.Node) }, true, false},
 		"retired":        {func(w *world, m *machine) { w.tell(provisioning.RetireRequested, m) }, false, false},
 		"noticed":        {func(w *world, m *machine) { w.notice(m, 2*time.Minute) }, true, false},
 		"taken during a downtime": {func(w *world, m *machine) {

@@ -33,13 +33,13 @@ func newCheckedWorld(t *testing.T, count int, rollout provisioning.Rollout) *che
 	g := group("w", count, rollout)
 	g.Health.ToleranceSeconds = int(tolerance.Seconds())
 	w := &checkedWorld{world: newWorld(t, g), answers: make(map[*machine]error)}
-	w.config.Backend = w
+	w.Config.Backend = w
 	return w
 }
 
 func (w *checkedWorld) CheckNode(_ context.Context, req provisioning.CheckNodeRequest) error {
 	w.checks++
-	return w.answers[w.machines[req.Key]]
+	return w.answers[w.Host(req.Key)]
 }
 
 // sicken lets the checks of a slot fail until it is suspected.
@@ -58,7 +58,7 @@ func (w *world) setHealth(health provisioning.Health) {
 // H1.
 func TestNoChecksWithoutATolerance(t *testing.T) {
 	w := newCheckedWorld(t, 3, recommended)
-	w.config.Shape.Groups[0].Health = provisioning.Health{}
+	w.Config.Shape.Groups[0].Health = provisioning.Health{}
 	w.up()
 	require.Zero(t, w.checks)
 
@@ -75,18 +75,18 @@ func TestNoChecksWithoutATolerance(t *testing.T) {
 func TestChecksOfHealthyNodesCostNoPassAndNoCommit(t *testing.T) {
 	const nodes = 10_000
 	w := newCheckedWorld(t, nodes, recommended)
-	w.config.InventoryInterval, w.config.StoreProbeInterval = -1, -1
+	w.Config.InventoryInterval, w.Config.StoreProbeInterval = -1, -1
 	w.start()
 	w.run(bootTime + time.Minute)
 	require.True(t, w.c.Status().Converged)
-	passes, commits := w.c.Status().Driver.Passes, w.store.Commits()
+	passes, commits := w.c.Status().Driver.Passes, w.Store.Commits()
 	for range 6 {
 		w.checks = 0
 		w.run(10 * time.Second)
 		require.InEpsilon(t, nodes/6, w.checks, 0.1, "the checks are spread")
 	}
 	require.Equal(t, passes, w.c.Status().Driver.Passes)
-	require.Equal(t, commits, w.store.Commits())
+	require.Equal(t, commits, w.Store.Commits())
 }
 
 type freeLimiter struct{}
@@ -97,16 +97,16 @@ func (freeLimiter) Wait(context.Context) error { return nil }
 func TestDeadAgentIsDrainedAndReplaced(t *testing.T) {
 	for _, count := range []int{1, 5} {
 		w := newCheckedWorld(t, count, recommended)
-		w.config.Backend = provisioning.ByProvider{"": provisioning.RateLimited(w, freeLimiter{})}
+		w.Config.Backend = provisioning.ByProvider{"": provisioning.RateLimited(w, freeLimiter{})}
 		w.up()
 		m := w.job("w-0", 40*time.Minute)
 		w.answers[m] = errNoAgent
 		w.run(tolerance)
-		require.False(t, m.drained)
+		require.False(t, m.Drained)
 		require.Equal(t, 1, w.c.Status().Groups[0].Suspected)
 		require.Contains(t, w.explain("w-0"), "for it to recover")
 		w.run(2 * time.Minute)
-		require.True(t, m.drained)
+		require.True(t, m.Drained)
 		w.run(time.Hour)
 		w.expectNoJobKilled()
 		require.False(t, w.exists(m))
@@ -120,13 +120,13 @@ func TestTwoGoodChecksWithdrawASuspicionAfterARestart(t *testing.T) {
 	m := w.sicken("w-0")
 	delete(w.answers, m)
 	var journal bytes.Buffer
-	w.config.Journal = &journal
+	w.Config.Journal = &journal
 	w.restart(time.Hour)
 	w.run(time.Minute)
 	require.False(t, w.c.Status().Converged)
 	w.run(time.Minute)
 	require.True(t, w.c.Status().Converged)
-	require.False(t, m.drained)
+	require.False(t, m.Drained)
 	_, err := provisioning.Replay(&journal)
 	require.NoError(t, err)
 }
@@ -142,8 +142,8 @@ func TestGoodChecksWithdrawOnlyASuspicionThatIsNotRepeated(t *testing.T) {
 			w.suspect(always)
 			w.run(10 * time.Second)
 		}
-		require.False(t, once.drained, seconds)
-		require.True(t, always.drained, seconds)
+		require.False(t, once.Drained, seconds)
+		require.True(t, always.Drained, seconds)
 	}
 }
 
@@ -164,7 +164,7 @@ func TestTimeAloneConfirmsNoFailedCheck(t *testing.T) {
 			w.run(time.Second)
 			require.Contains(t, w.explain("w-0"), "replaced after one more failed check")
 			w.run(time.Hour)
-			require.False(t, m.drained)
+			require.False(t, m.Drained)
 			require.True(t, w.c.Status().Converged)
 		})
 	}
@@ -204,12 +204,12 @@ func TestNoTurnBeforeTheFirstChecks(t *testing.T) {
 
 func TestProviderWithoutACheckerWithdrawsNothing(t *testing.T) {
 	w := newCheckedWorld(t, 3, recommended)
-	w.config.Backend, w.config.InventoryInterval = provisioning.ByProvider{"": w.world, "other": w}, -1
+	w.Config.Backend, w.Config.InventoryInterval = provisioning.ByProvider{"": w.world, "other": w}, -1
 	w.up()
 	m := w.in("w-0")
 	w.suspect(m)
 	w.run(tolerance + time.Minute)
-	require.True(t, m.drained)
+	require.True(t, m.Drained)
 }
 
 // hangingChecks answers no check.
@@ -256,7 +256,7 @@ func TestToleranceForHeartbeats(t *testing.T) {
 	w.tell(provisioning.NodeAlive, m)
 	w.run(time.Hour)
 	require.Equal(t, 3, w.rented("v1"))
-	require.False(t, m.drained)
+	require.False(t, m.Drained)
 
 	w.onReady = func(m *machine) { w.after(time.Minute, func() { w.suspect(m) }) }
 	w.setImage("v2")
@@ -274,14 +274,14 @@ func TestInvalidHealthIsRefused(t *testing.T) {
 		"at least twice":                {Health: provisioning.Health{MaxAgeSeconds: 599}, Rollout: provisioning.Rollout{Surge: 1, MinReadySeconds: 300}},
 	} {
 		w := newCheckedWorld(t, 1, g.Rollout)
-		w.config.Shape.Groups[0].Health = g.Health
-		_, err := provisioning.NewController(w.config)
+		w.Config.Shape.Groups[0].Health = g.Health
+		_, err := provisioning.NewController(w.Config)
 		require.ErrorIs(t, err, provisioning.ErrInvalidShape)
 		require.ErrorContains(t, err, problem)
 	}
 	w := newCheckedWorld(t, 1, recommended)
-	w.config.CheckInterval = time.Hour
-	_, err := provisioning.NewController(w.config)
+	w.Config.CheckInterval = time.Hour
+	_, err := provisioning.NewController(w.Config)
 	require.ErrorIs(t, err, provisioning.ErrInvalidConfig)
 }
 
@@ -301,6 +301,6 @@ func TestRareChecksStillRepairAnOutage(t *testing.T) {
 		answer(errQueued, 17*time.Minute)
 	}
 	for _, m := range dead {
-		require.False(t, w.exists(m), w.explain(m.key.Node))
+		require.False(t, w.exists(m), w.explain(m.Key.Node))
 	}
 }

@@ -51,7 +51,7 @@ func TestWhatEndsTheKeeping(t *testing.T) {
 		"Retry":          func(w *world, _ *machine) { require.NoError(w.t, w.c.Retry("w")) },
 		"a new spec":     func(w *world, _ *machine) { w.setImage("v2") },
 		"a loss":         func(w *world, m *machine) { w.lose(m, "gone") },
-		"a silent loss":  func(w *world, m *machine) { w.Remove(m.key.Node) },
+		"a silent loss":  func(w *world, m *machine) { w.Cloud.Remove(m.Key.Node) },
 		"a lower count":  func(w *world, _ *machine) { w.setCount("w", 4) },
 		"another policy": func(w *world, _ *machine) { w.setHealth(provisioning.Health{}) },
 	} {
@@ -71,7 +71,7 @@ func TestWhatEndsTheKeeping(t *testing.T) {
 
 func TestHaltKeepsTheFailedCanary(t *testing.T) {
 	w := keepingWorld(t, provisioning.Rollout{Surge: 1, HaltAfter: 1})
-	w.onCall = failing(provisioning.StartBootstrap, "v2", fakebackend.NoJoin())
+	w.OnCall = failing(provisioning.StartBootstrap, "v2", fakebackend.NoJoin())
 	w.setImage("v2")
 	w.run(2 * time.Hour)
 	require.True(t, w.halted())
@@ -85,7 +85,7 @@ func TestMachineIsKeptIfItsAgentExitsBeforeItIsReady(t *testing.T) {
 	for name, exitAfter := range map[string]time.Duration{"at boot": 10 * time.Minute, "while it is kept": time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			w := keepingWorld(t, provisioning.Rollout{Surge: 1, HaltAfter: 1})
-			w.onCall = failing(provisioning.StartBootstrap, "v2", fakebackend.NoJoin())
+			w.OnCall = failing(provisioning.StartBootstrap, "v2", fakebackend.NoJoin())
 			w.setImage("v2")
 			w.run(exitAfter)
 			m := w.in("w-5")
@@ -113,11 +113,11 @@ func TestMachineIsNotKeptIfItsAgentExitsAfterItWasReady(t *testing.T) {
 // G16.
 func TestKeptAgentThatWakesUpIsDrained(t *testing.T) {
 	w := keepingWorld(t, recommended)
-	w.onCall = failing(provisioning.DrainNode, "", fakebackend.Error())
+	w.OnCall = failing(provisioning.DrainNode, "", fakebackend.Error())
 	m := w.keep("w-0")
 	w.run(keepTime - 20*time.Minute)
 	require.Contains(t, w.explain("w-0"), "[R22 keep-machine]")
-	w.onCall = nil
+	w.OnCall = nil
 	w.job("w-0", 45*time.Minute)
 	w.run(time.Hour)
 	require.False(t, w.exists(m))
@@ -127,7 +127,7 @@ func TestKeptAgentThatWakesUpIsDrained(t *testing.T) {
 // Its slot would hold the only place of the brake.
 func TestKeepingDelaysNoRepairOfAnOutage(t *testing.T) {
 	w := newCheckedWorld(t, 6, recommended)
-	w.config.Shape.Groups[0].Health.KeepFailedSeconds = int(day.Seconds())
+	w.Config.Shape.Groups[0].Health.KeepFailedSeconds = int(day.Seconds())
 	w.up()
 	for i := range 6 {
 		w.answers[w.in(slot(i))] = errNoAgent
@@ -140,11 +140,11 @@ func TestKeepingDelaysNoRepairOfAnOutage(t *testing.T) {
 // A halted rollout rents no stand-in.
 func TestKeptMachineGivesWayToTheFallback(t *testing.T) {
 	w := newCheckedWorld(t, 1, recommended)
-	w.config.Shape.Groups[0].Health.KeepFailedSeconds = int(day.Seconds())
-	w.config.Retry.StableAfter = 10 * time.Minute
+	w.Config.Shape.Groups[0].Health.KeepFailedSeconds = int(day.Seconds())
+	w.Config.Retry.StableAfter = 10 * time.Minute
 	w.up()
 	w.onReady = func(m *machine) {
-		if m.image == "v2" {
+		if m.Image == "v2" {
 			w.after(4*time.Minute, func() { w.answers[m] = errNoAgent })
 		}
 	}

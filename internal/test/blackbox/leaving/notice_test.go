@@ -26,7 +26,7 @@ func TestClockJumps(t *testing.T) {
 	w.notice(m, 5*time.Hour)
 	w.run(6 * time.Hour)
 	w.expectNoJobKilled()
-	assert.True(t, w.fewest == 3 && w.LiveTotal() == 3, "fewest %d, machines %d", w.fewest, w.LiveTotal())
+	assert.True(t, w.fewest == 3 && w.Cloud.LiveTotal() == 3, "fewest %d, machines %d", w.fewest, w.Cloud.LiveTotal())
 }
 
 // Jobs may take a week. A node that finishes its work gets a spot notice and vanishes. DrainNode
@@ -35,18 +35,18 @@ func TestClockJumps(t *testing.T) {
 // After https://github.com/aws/karpenter-provider-aws/issues/9226
 func TestSpotMachineTakenWhileItDrains(t *testing.T) {
 	w := newWorld(t, group("w", 3, recommended))
-	w.config.Retry.DrainTimeout = 7 * day
+	w.Config.Retry.DrainTimeout = 7 * day
 	w.up()
 	m := w.job("w-0", 2*day)
-	w.onCall = func(c fakebackend.Call) fakebackend.Outcome {
-		if c.Kind == provisioning.DrainNode && w.LiveKey(c.Key) == 0 {
+	w.OnCall = func(c fakebackend.Call) fakebackend.Outcome {
+		if c.Kind == provisioning.DrainNode && w.Cloud.LiveKey(c.Key) == 0 {
 			return fakebackend.Error()
 		}
 		return c.Outcome
 	}
 	w.setImage("v2")
 	w.run(10 * time.Minute)
-	require.True(t, m.drained, "w-0 finishes its work")
+	require.True(t, m.Drained, "w-0 finishes its work")
 	w.notice(m, 2*time.Minute)
 	w.run(day)
 	why, _ := w.c.Explain("w-0")
@@ -61,7 +61,7 @@ func TestSpotNoticeDrainsNothing(t *testing.T) {
 	m := w.in("w-1")
 	w.notice(m, 2*time.Minute)
 	w.run(110 * time.Second)
-	assert.True(t, m.drained, "ten seconds before its end the node still takes new work")
+	assert.True(t, m.Drained, "ten seconds before its end the node still takes new work")
 }
 
 // Every machine gets a notice when it is ready. It has to work for a fair part of its lease.
@@ -95,7 +95,7 @@ func TestLastCall(t *testing.T) {
 		m, end := w.in("w-0"), w.Now().Add(notice)
 		took := w.until(notice, func() bool {
 			w.sink(m).LeaseEnds(end.Sub(w.Now()))
-			return m.drained
+			return m.Drained
 		})
 		assert.InDelta(t, lastCall, took, float64(10*time.Second))
 	}
@@ -106,10 +106,10 @@ func TestLeaseThatIsRenewedNeverEnds(t *testing.T) {
 		w := newWorld(t, group("w", 1, provisioning.Rollout{})).up()
 		m := w.in("w-0")
 		for range 60 {
-			require.True(t, w.c.LeaseEnds(m.key.Token(), 30*time.Minute))
+			require.True(t, w.c.LeaseEnds(m.Key.Token(), 30*time.Minute))
 			w.run(every)
 		}
-		assert.False(t, m.drained)
+		assert.False(t, m.Drained)
 		assert.False(t, w.c.LeaseEnds("no such token", time.Minute))
 	}
 }

@@ -21,8 +21,8 @@ import (
 // After https://github.com/gardener/machine-controller-manager/issues/718
 func TestOldLeaderWithoutItsStore(t *testing.T) {
 	w := newWorld(t, group("w", 3, recommended)).up()
-	old, oldStore := w.c, w.store
-	w.store = w.backup()
+	old, oldStore := w.c, w.Store
+	w.Store = w.backup()
 	oldStore.Fail(errors.New("unreachable"))
 	w.start()
 	w.setImage("v2")
@@ -30,7 +30,7 @@ func TestOldLeaderWithoutItsStore(t *testing.T) {
 	w.c = old
 	w.watch()
 	w.run(6 * time.Hour)
-	assert.True(t, w.fewest == 3 && w.serving("v2") == 3 && w.LiveTotal() == 3, "fewest %d, machines %d", w.fewest, w.LiveTotal())
+	assert.True(t, w.fewest == 3 && w.serving("v2") == 3 && w.Cloud.LiveTotal() == 3, "fewest %d, machines %d", w.fewest, w.Cloud.LiveTotal())
 }
 
 // The backup is from before a rollout. The service is started with it and with the current shape.
@@ -42,9 +42,9 @@ func TestRestoreAfterARollout(t *testing.T) {
 	backup := w.backup()
 	w.setImage("v2")
 	w.run(3 * time.Hour)
-	w.config.Shape.Groups = w.c.Shape().Groups
+	w.Config.Shape.Groups = w.c.Shape().Groups
 	w.stop()
-	w.store = backup
+	w.Store = backup
 	w.start()
 	w.run(30 * time.Minute)
 	require.True(t, w.serving("v2") == 20, "the machines are kept until Resume")
@@ -66,7 +66,7 @@ func TestRestoreAfterARollout(t *testing.T) {
 func TestRestoreOfAPausedBackup(t *testing.T) {
 	w := newWorld(t, group("w", 9, recommended)).up()
 	require.NoError(t, w.c.PauseAll(t.Context()))
-	w.store = w.backup()
+	w.Store = w.backup()
 	w.stop()
 	w.watch()
 	w.run(day)
@@ -86,32 +86,32 @@ func TestSecondMachineWithOverlap(t *testing.T) { secondMachine(t, time.Second) 
 
 func secondMachine(t *testing.T, overlap time.Duration) {
 	w := newWorld(t, group("w", 1, recommended))
-	w.config.Overlap = overlap
-	w.Script("w-0", provisioning.CreateLease, fakebackend.Ambiguous())
+	w.Config.Overlap = overlap
+	w.Cloud.Script("w-0", provisioning.CreateLease, fakebackend.Ambiguous())
 	w.start()
 	w.run(15 * time.Minute)
-	first := w.Machines()[0]
-	w.Add(first.Key) // the create without an answer takes effect
+	first := w.Cloud.Machines()[0]
+	w.Cloud.Add(first.Key) // the create without an answer takes effect
 	w.run(day)
-	assert.True(t, w.LiveTotal() == 1 && w.Machines()[0].Lease == first.Lease, "%d machines are billed after a day; Strangers: %d", w.LiveTotal(), w.c.Status().Strangers)
+	assert.True(t, w.Cloud.LiveTotal() == 1 && w.Cloud.Machines()[0].Lease == first.Lease, "%d machines are billed after a day; Strangers: %d", w.Cloud.LiveTotal(), w.c.Status().Strangers)
 }
 
 // The slot of an orphan is sold out, so the orphan does its work for an hour.
 func TestOrphanWaitsForItsSlot(t *testing.T) {
 	w := newWorld(t, group("w", 1, recommended)).up()
 	m := w.in("w-0")
-	w.store = new(fakebackend.Store)
+	w.Store = new(fakebackend.Store)
 	var journal bytes.Buffer
-	w.config.FirstAttempt, w.config.Journal = 1000, &journal
+	w.Config.FirstAttempt, w.Config.Journal = 1000, &journal
 	w.restart(0)
 	w.run(3 * time.Hour)
 	require.True(t, w.c.Status().Paused, "FirstAttempt does not hide that the store is new")
-	w.onCall = failing(provisioning.CreateLease, "", fakebackend.OutOfCapacity())
+	w.OnCall = failing(provisioning.CreateLease, "", fakebackend.OutOfCapacity())
 	require.NoError(t, w.c.Resume(t.Context()))
 	w.run(59 * time.Minute)
 	assert.Contains(t, w.explain("/orphans-0"), "waits for the slot whose work the orphan may do")
 	w.job("w-0", 30*time.Minute)
-	w.Script("w-0", provisioning.LookupEndpoint, fakebackend.NotReady(), fakebackend.Error())
+	w.Cloud.Script("w-0", provisioning.LookupEndpoint, fakebackend.NotReady(), fakebackend.Error())
 	w.run(35 * time.Minute)
 	assert.False(t, w.exists(m))
 	w.expectNoJobKilled()
@@ -128,11 +128,11 @@ func TestOtherServiceWithTheSameRunID(t *testing.T) {
 		w := newWorld(t, group("w", 20, recommended)).up()
 		if w.setCount("w", 0); tornDown {
 			w.tearDown(time.Hour)
-			w.config.FirstAttempt = 1000
+			w.Config.FirstAttempt = 1000
 		}
 		w.run(time.Hour)
 		first := w.c
-		w.store, w.config.Shape.Groups = new(fakebackend.Store), []provisioning.NodeGroupSpec{group("b", 5, recommended)}
+		w.Store, w.Config.Shape.Groups = new(fakebackend.Store), []provisioning.NodeGroupSpec{group("b", 5, recommended)}
 		w.start()
 		second := w.c
 		for range day / (2 * time.Minute) {

@@ -31,10 +31,10 @@ func TestLeavingAtRandom(t *testing.T) {
 			backup := w.backup()
 			for range 40 {
 				var m *machine
-				for i, live := range w.Machines() {
-					each := w.machines[live.Key]
+				for i, live := range w.Cloud.Machines() {
+					each := w.Host(live.Key)
 					if w.serves(each) && r.IntN(2) == 0 {
-						each.busyUntil = w.Now().Add(time.Duration(r.IntN(25)) * time.Minute)
+						each.BusyUntil = w.Now().Add(time.Duration(r.IntN(25)) * time.Minute)
 					}
 					if r.IntN(i+1) == 0 {
 						m = each
@@ -58,7 +58,7 @@ func TestLeavingAtRandom(t *testing.T) {
 					w.run(time.Duration(r.IntN(3)*r.IntN(60)) * time.Minute)
 					w.start()
 				case step == 8 && seed%4 == 0 && backup != nil:
-					w.store, backup = backup, nil
+					w.Store, backup = backup, nil
 					w.start()
 				case m == nil:
 				case step <= 9:
@@ -72,9 +72,9 @@ func TestLeavingAtRandom(t *testing.T) {
 				case step == 13 && seed%4 != 0:
 					w.notice(m, time.Duration(2+r.IntN(2)*r.IntN(200))*time.Minute)
 				case step == 14:
-					w.update(func(s *provisioning.ClusterShape) { _ = s.Release(m.key.Node) })
+					w.update(func(s *provisioning.ClusterShape) { _ = s.Release(m.Key.Node) })
 				case seed%4 != 0:
-					w.Remove(m.key.Node)
+					w.Cloud.Remove(m.Key.Node)
 				}
 				t.Log(w.Now().Sub(w.began), policy, step, m)
 				w.run(time.Second + time.Duration(r.IntN(3)*r.IntN(200))*time.Second)
@@ -87,7 +87,7 @@ func TestLeavingAtRandom(t *testing.T) {
 			}
 			w.expectNoJobKilled()
 			s := w.c.Status()
-			assert.True(t, s.Converged && w.LiveTotal() == s.Desired, "%d machines; %v", w.LiveTotal(), w.c.ExplainCluster())
+			assert.True(t, s.Converged && w.Cloud.LiveTotal() == s.Desired, "%d machines; %v", w.Cloud.LiveTotal(), w.c.ExplainCluster())
 			assert.True(t, seed%4 == 0 || w.serving("") == s.Desired, "%d of %d take work", w.serving(""), s.Desired)
 		})
 	}

@@ -25,7 +25,7 @@ type slowStore struct {
 func (s *slowStore) Commit(ctx context.Context, changes []provisioning.Record) error {
 	if s.w.Now().Before(s.until) {
 		s.hit = true
-		s.w.AdvanceTo(s.w.Now().Add(s.takes))
+		s.w.Cloud.AdvanceTo(s.w.Now().Add(s.takes))
 		if s.err != nil {
 			return s.err
 		}
@@ -46,10 +46,10 @@ func inStoreOutages(t *testing.T, test func(t *testing.T, w *world, begin func()
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, group("w", 1, provisioning.Rollout{Surge: 1, HaltAfter: 1}))
 			var journal bytes.Buffer
-			s.Store, s.w = w.store, w
-			w.config.Store, w.config.Journal = s, &journal
+			s.Store, s.w = w.Store, w
+			w.Config.Store, w.Config.Journal = s, &journal
 			var err error
-			w.c, err = provisioning.NewController(w.config)
+			w.c, err = provisioning.NewController(w.Config)
 			require.NoError(t, err)
 			w.run(time.Hour)
 			test(t, w, func() { s.until = w.Now().Add(storeOutage) })
@@ -64,23 +64,23 @@ func inStoreOutages(t *testing.T, test func(t *testing.T, w *world, begin func()
 // G16. The node has not heard of its drain, and cannot be asked again without a commit.
 func TestDrainStandsStillWhileTheStoreIsAway(t *testing.T) {
 	inStoreOutages(t, func(t *testing.T, w *world, begin func()) {
-		w.onCall = failing(provisioning.DrainNode, "", fakebackend.Error())
+		w.OnCall = failing(provisioning.DrainNode, "", fakebackend.Error())
 		w.setCount("w", 0)
 		w.run(50 * time.Minute)
-		w.onCall = nil
+		w.OnCall = nil
 		begin()
 		w.after(storeOutage-time.Minute, func() { w.job("w-0", 20*time.Minute) })
 		w.run(storeOutage + time.Hour)
 		w.expectNoJobKilled()
-		require.Zero(t, w.LiveTotal())
+		require.Zero(t, w.Cloud.LiveTotal())
 	})
 }
 
 func TestStoreThatIsAwayHaltsNoRollout(t *testing.T) {
 	inStoreOutages(t, func(t *testing.T, w *world, begin func()) {
-		w.onCall = func(c fakebackend.Call) fakebackend.Outcome {
+		w.OnCall = func(c fakebackend.Call) fakebackend.Outcome {
 			if c.Kind == provisioning.CreateLease {
-				w.onCall = nil
+				w.OnCall = nil
 				begin()
 			}
 			return c.Outcome
@@ -99,7 +99,7 @@ func stallWithCanary(w *world, begin func()) (canary *machine) {
 	require.True(w.t, w.c.Status().Converged)
 	canary = w.in("w-0")
 	begin()
-	w.c.LeaseEnds(canary.key.Token(), 30*day) // any news that has to be stored
+	w.c.LeaseEnds(canary.Key.Token(), 30*day) // any news that has to be stored
 	return canary
 }
 
@@ -130,7 +130,7 @@ func TestAnEndThatPassesWhileTheStoreIsAwayHolds(t *testing.T) {
 	inStoreOutages(t, func(t *testing.T, w *world, begin func()) {
 		m := w.in("w-0")
 		begin()
-		w.c.LeaseEnds(m.key.Token(), time.Hour)
+		w.c.LeaseEnds(m.Key.Token(), time.Hour)
 		w.run(storeOutage + 10*time.Minute)
 		require.False(t, w.exists(m))
 	})
@@ -142,7 +142,7 @@ func TestTrialOfASupersededImageStandsStill(t *testing.T) {
 		t.Run(watched.String(), func(t *testing.T) {
 			inStoreOutages(t, func(t *testing.T, w *world, begin func()) {
 				superseded := stallWithCanary(w, func() {
-					w.onCall = failing(provisioning.CreateLease, "v3", fakebackend.OutOfCapacity())
+					w.OnCall = failing(provisioning.CreateLease, "v3", fakebackend.OutOfCapacity())
 					w.setImage("v3")
 					begin()
 				})

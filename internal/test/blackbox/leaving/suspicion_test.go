@@ -20,12 +20,12 @@ import (
 func TestListLacksARunningMachine(t *testing.T) {
 	w := newWorld(t, group("w", 4, recommended)).up()
 	m := w.job("w-3", 5*time.Hour)
-	w.unlisted = func(listed provisioning.Machine) bool { return listed.Key == m.key }
+	w.unlisted = func(listed provisioning.Machine) bool { return listed.Key == m.Key }
 	w.run(6 * time.Hour)
 	w.expectNoJobKilled()
 	w.setCount("w", 3)
 	w.run(time.Minute)
-	assert.True(t, w.LiveTotal() == 3, "%d machines are left", w.LiveTotal())
+	assert.True(t, w.Cloud.LiveTotal() == 3, "%d machines are left", w.Cloud.LiveTotal())
 }
 
 // For half an hour the service hears none of 80 busy nodes. The provider says that they all run.
@@ -39,7 +39,7 @@ func TestNetworkCutSeenOverFiveMinutes(t *testing.T) { networkCut(t, 5*time.Minu
 
 func networkCut(t *testing.T, spread time.Duration) {
 	w := newWorld(t, group("w", 80, recommended)).up()
-	w.onCall = func(c fakebackend.Call) fakebackend.Outcome {
+	w.OnCall = func(c fakebackend.Call) fakebackend.Outcome {
 		if c.Kind == provisioning.StartBootstrap || c.Kind == provisioning.DrainNode {
 			return fakebackend.Ambiguous()
 		}
@@ -52,7 +52,7 @@ func networkCut(t *testing.T, spread time.Duration) {
 		}
 	}
 	w.run(30 * time.Minute)
-	w.onCall = nil
+	w.OnCall = nil
 	w.run(time.Hour)
 	w.expectNoJobKilled()
 }
@@ -67,7 +67,7 @@ func TestShortLossOfContact(t *testing.T) {
 	w.stop()
 	calls := 0
 	w.onFollow = func(req provisioning.FollowRequest) error {
-		if req.Key == m.key {
+		if req.Key == m.Key {
 			if calls++; calls == 1 {
 				return provisioning.LeaseLost(errors.New("not found"))
 			}
@@ -87,7 +87,7 @@ func TestShortLossOfContact(t *testing.T) {
 // After https://github.com/kubernetes/autoscaler/issues/10161
 func TestSoldOutGroupStopsRepairs(t *testing.T) {
 	w := newWorld(t, group("w", 10, recommended), group("gpu", 0, recommended)).up()
-	w.onCall = func(c fakebackend.Call) fakebackend.Outcome {
+	w.OnCall = func(c fakebackend.Call) fakebackend.Outcome {
 		if c.Kind == provisioning.CreateLease && c.Spec.GroupID == "gpu" {
 			return fakebackend.OutOfCapacity()
 		}
@@ -109,7 +109,7 @@ func TestSoldOutGroupStopsRepairs(t *testing.T) {
 func TestSpotPoolTakenSilently(t *testing.T) {
 	w := newWorld(t, group("w", 100, recommended)).up()
 	for i := range 60 {
-		w.Remove(slot(i))
+		w.Cloud.Remove(slot(i))
 	}
 	took := w.until(day, func() bool { return w.serving("") == 100 })
 	assert.True(t, took <= time.Hour, "the group is complete after %v; a machine boots in %v", took, bootTime)
@@ -118,8 +118,8 @@ func TestSpotPoolTakenSilently(t *testing.T) {
 // reportAll reports each node for which silent returns true, every minute.
 func (w *world) reportAll(d time.Duration, silent func(*machine) bool) {
 	for range d / time.Minute {
-		for _, live := range w.Machines() {
-			if m := w.machines[live.Key]; w.serves(m) && silent(m) {
+		for _, live := range w.Cloud.Machines() {
+			if m := w.Host(live.Key); w.serves(m) && silent(m) {
 				w.suspect(m)
 			}
 		}
@@ -131,18 +131,18 @@ func (w *world) reportAll(d time.Duration, silent func(*machine) bool) {
 func TestEveryNodeSeemsSilentForADay(t *testing.T) {
 	for _, cut := range []bool{false, true} {
 		w := newWorld(t, group("w", 12, recommended)).up()
-		w.onCall = func(c fakebackend.Call) fakebackend.Outcome {
+		w.OnCall = func(c fakebackend.Call) fakebackend.Outcome {
 			if cut && (c.Kind == provisioning.StartBootstrap || c.Kind == provisioning.DrainNode) {
 				return fakebackend.Ambiguous()
 			}
 			return c.Outcome
 		}
 		w.reportAll(day, func(*machine) bool { return true })
-		w.onCall = nil
+		w.OnCall = nil
 		w.run(3 * time.Hour)
 		gone := 0
 		for i := range 12 {
-			gone += min(1, w.Destroyed(slot(i)))
+			gone += min(1, w.Cloud.Destroyed(slot(i)))
 		}
 		assert.True(t, gone <= 1 && w.c.Status().Converged, "cut %v: %d nodes were replaced; %v", cut, gone, w.c.ExplainCluster())
 	}
@@ -152,7 +152,7 @@ func TestEveryNodeSeemsSilentForADay(t *testing.T) {
 func TestDeadAgentsAreReplacedInTime(t *testing.T) {
 	for dead, limit := range map[int]time.Duration{1: 75 * time.Minute, 10: 2 * time.Hour, 40: 9 * time.Hour} {
 		w := newWorld(t, group("w", 40, recommended)).up()
-		w.onCall = func(c fakebackend.Call) fakebackend.Outcome {
+		w.OnCall = func(c fakebackend.Call) fakebackend.Outcome {
 			if c.Kind == provisioning.DrainNode && int(c.Key.Attempt) <= dead {
 				return fakebackend.Error()
 			}
@@ -160,7 +160,7 @@ func TestDeadAgentsAreReplacedInTime(t *testing.T) {
 		}
 		began := w.Now()
 		for first := true; first || !w.c.Status().Converged && w.Now().Sub(began) < day; first = false {
-			w.reportAll(time.Minute, func(m *machine) bool { return int(m.key.Attempt) <= dead })
+			w.reportAll(time.Minute, func(m *machine) bool { return int(m.Key.Attempt) <= dead })
 			if dead == 1 && w.Now().Sub(began) == 10*time.Minute {
 				assert.True(t, w.c.Status().Groups[0].Up == 40, "no stand-in: %v", w.c.ExplainCluster())
 			}
@@ -187,7 +187,7 @@ func TestSuspicionThatIsWithdrawn(t *testing.T) {
 	w.run(40 * time.Second)
 	w.sink(m).Alive()
 	w.run(time.Hour)
-	assert.False(t, m.drained)
+	assert.False(t, m.Drained)
 	assert.Equal(t, 3, w.rented("v1"))
 	assert.Equal(t, []string{"Suspected w-1#2: no heartbeat", "SuspicionEnded w-1#2"}, events)
 }
@@ -195,7 +195,7 @@ func TestSuspicionThatIsWithdrawn(t *testing.T) {
 func TestBrakeDoublesItsPlaces(t *testing.T) {
 	for share, want := range map[float64][]int{0: {1, 3, 7}, 1: {7, 7, 7}} {
 		w := newWorld(t, group("w", 20, provisioning.Rollout{}))
-		w.config.MaxLossShare = share
+		w.Config.MaxLossShare = share
 		w.up()
 		for range 2 { // it starts anew
 			before := w.rented("v1")
@@ -217,7 +217,7 @@ func TestBrakeDoublesItsPlaces(t *testing.T) {
 // The machines live, and their agents are dead for good. That looks like an outage.
 func TestBothAgentsOfAGroupAreDead(t *testing.T) {
 	w := newWorld(t, group("w", 2, recommended)).up()
-	dead := func(m *machine) bool { return m.key.Attempt <= 2 }
+	dead := func(m *machine) bool { return m.Key.Attempt <= 2 }
 	for i, wait := range []time.Duration{59, 12, 10} {
 		w.reportAll(wait*time.Minute, dead)
 		require.Equal(t, 2+i, w.rented("v1"))

@@ -39,13 +39,13 @@ func TestEachReasonInEachCircumstance(t *testing.T) {
 					w, m := busyNode(t, place)
 					var left provisioning.LeaveReason
 					w.onEvent = func(e provisioning.Event) {
-						if e.Kind == provisioning.EventDeleting && e.Attempt == m.key.Attempt {
+						if e.Kind == provisioning.EventDeleting && e.Attempt == m.Key.Attempt {
 							left = e.Leaving
 						}
 					}
 					switch outcome, fails := failures[circumstance]; {
 					case fails:
-						w.onCall = failing(provisioning.DrainNode, "", outcome)
+						w.OnCall = failing(provisioning.DrainNode, "", outcome)
 					case circumstance == "Pause":
 						require.NoError(t, w.c.Pause(t.Context()))
 					case circumstance == "PauseAll":
@@ -64,15 +64,15 @@ func TestEachReasonInEachCircumstance(t *testing.T) {
 						assert.Empty(t, left)
 					} else {
 						assert.Equal(t, reason.name, left)
-						assert.Positive(t, w.Calls(m.key.Node, provisioning.DrainNode))
+						assert.Positive(t, w.Cloud.Calls(m.Key.Node, provisioning.DrainNode))
 					}
-					w.onCall = nil
+					w.OnCall = nil
 					require.NoError(t, w.c.Resume(t.Context()))
 					w.run(90 * time.Minute)
 					w.expectNoJobKilled()
 					assert.False(t, w.exists(m))
 					assert.True(t, w.c.Status().Converged, w.c.ExplainCluster())
-					assert.Equal(t, w.c.Status().Desired, w.LiveTotal())
+					assert.Equal(t, w.c.Status().Desired, w.Cloud.LiveTotal())
 				})
 			}
 		}

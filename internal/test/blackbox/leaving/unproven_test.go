@@ -83,7 +83,7 @@ func TestAProvenStandInGivesTheFirstFallback(t *testing.T) {
 	w.prove("w-1")
 	w.setCount("w", 0)
 	w.run(2 * time.Hour)
-	require.Zero(t, w.LiveTotal())
+	require.Zero(t, w.Cloud.LiveTotal())
 
 	w.restart(time.Minute)
 	w.setImage("v3")
@@ -94,7 +94,7 @@ func TestAProvenStandInGivesTheFirstFallback(t *testing.T) {
 // The next spec comes while the first agent still connects, and it is bad.
 func TestAnOutdatedNodeGivesTheFirstFallbackOnceItIsProven(t *testing.T) {
 	w := unproven(t)
-	w.onCall = bootsOnly("v2", func(int) bool { return false })
+	w.OnCall = bootsOnly("v2", func(int) bool { return false })
 	w.setImage("v2")
 	w.run(time.Second)
 	w.prove("w-0")

@@ -29,11 +29,11 @@ func TestJoinBehindANetworkCut(t *testing.T) {
 	for _, o := range []fakebackend.Outcome{fakebackend.Error(), fakebackend.Ambiguous(), fakebackend.Refuse()} {
 		t.Run(o.String(), func(t *testing.T) {
 			w := newWorld(t, group("w", 1, recommended))
-			w.Script("w-0", provisioning.StartBootstrap, fakebackend.NoJoin())
-			w.onCall = failing(provisioning.CancelBootstrap, "", o)
+			w.Cloud.Script("w-0", provisioning.StartBootstrap, fakebackend.NoJoin())
+			w.OnCall = failing(provisioning.CancelBootstrap, "", o)
 			w.start()
 			w.run(5 * time.Minute)
-			w.in("w-0").busyUntil = w.Now().Add(50 * time.Minute)
+			w.in("w-0").BusyUntil = w.Now().Add(50 * time.Minute)
 			w.tearDown(time.Hour)
 			w.expectNoJobKilled()
 		})
@@ -44,14 +44,14 @@ func TestBackupFromBeforeTheStart(t *testing.T) {
 	for name, create := range map[string]fakebackend.Outcome{"no lease": fakebackend.DoneSlow(time.Minute), "no address": fakebackend.OKNoEndpoint()} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, group("w", 1, recommended))
-			w.Script("w-0", provisioning.CreateLease, create)
-			w.Script("w-0", provisioning.LookupEndpoint, fakebackend.NotReady())
+			w.Cloud.Script("w-0", provisioning.CreateLease, create)
+			w.Cloud.Script("w-0", provisioning.LookupEndpoint, fakebackend.NotReady())
 			w.start()
 			w.run(time.Second)
 			backup := w.backup()
 			w.run(time.Hour)
 			w.job("w-0", 30*time.Minute)
-			w.store = backup
+			w.Store = backup
 			w.restart(time.Minute)
 			w.tearDown(time.Hour)
 			w.expectNoJobKilled()
@@ -61,8 +61,8 @@ func TestBackupFromBeforeTheStart(t *testing.T) {
 
 func TestMachineWithoutAnAddressHasNoWork(t *testing.T) {
 	w := newWorld(t, group("w", 1, recommended))
-	w.Script("w-0", provisioning.CreateLease, fakebackend.OKNoEndpoint())
-	w.onCall = failing(provisioning.LookupEndpoint, "", fakebackend.NotReady())
+	w.Cloud.Script("w-0", provisioning.CreateLease, fakebackend.OKNoEndpoint())
+	w.OnCall = failing(provisioning.LookupEndpoint, "", fakebackend.NotReady())
 	w.start()
 	w.run(time.Minute)
 	w.restart(time.Minute)
@@ -80,7 +80,7 @@ func TestSuspicionDoesNotLapseInADowntime(t *testing.T) {
 
 func TestRefusedSpecDoesNotBlockTheBrake(t *testing.T) {
 	w := newWorld(t, group("w", 3, provisioning.Rollout{MaxUnavailable: 1, HaltAfter: 3})).up()
-	w.onCall = failing(provisioning.CreateLease, "typo", fakebackend.Rejected())
+	w.OnCall = failing(provisioning.CreateLease, "typo", fakebackend.Rejected())
 	w.setImage("typo")
 	w.run(time.Hour)
 	first, second := w.in("w-1"), w.in("w-2")
@@ -98,7 +98,7 @@ func TestNodeThatHungInADowntimeProvesNothing(t *testing.T) {
 	w.restart(time.Hour)
 	w.silent(w.in("w-0"))
 	w.onReady = func(m *machine) {
-		if m.image == "hangs" {
+		if m.Image == "hangs" {
 			w.silent(m)
 		}
 	}
@@ -111,16 +111,16 @@ func TestOrphanOutlastsExpiredCredentials(t *testing.T) {
 	backup := w.backup()
 	w.setCount("w", 2)
 	w.run(time.Hour)
-	w.store = backup
+	w.Store = backup
 	w.restart(time.Minute)
 	w.run(20 * time.Minute)
 	orphan := w.job("w-1", 150*time.Minute)
-	w.FailLists(provisioning.ErrRejected)
-	w.onCall = func(fakebackend.Call) fakebackend.Outcome { return fakebackend.Rejected() }
+	w.Cloud.FailLists(provisioning.ErrRejected)
+	w.OnCall = func(fakebackend.Call) fakebackend.Outcome { return fakebackend.Rejected() }
 	require.NoError(t, w.c.Resume(t.Context()))
 	w.run(2 * time.Hour)
-	w.FailLists(nil)
-	w.onCall = nil
+	w.Cloud.FailLists(nil)
+	w.OnCall = nil
 	w.run(time.Hour)
 	require.False(t, w.exists(orphan))
 	w.expectNoJobKilled()
@@ -132,7 +132,7 @@ func TestJoinWithdrawsAQueuedCancel(t *testing.T) {
 	var calls []provisioning.OperationKind
 	w.start()
 	w.run(bootTime - 40*time.Second)
-	w.onCall = func(c fakebackend.Call) fakebackend.Outcome {
+	w.OnCall = func(c fakebackend.Call) fakebackend.Outcome {
 		if calls = append(calls, c.Kind); len(calls) == 1 {
 			return fakebackend.Slow(50 * time.Second)
 		}

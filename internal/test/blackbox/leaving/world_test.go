@@ -5,7 +5,6 @@ package leaving_test
 
 import (
 	"context"
-	"fmt"
 	"iter"
 	"testing"
 	"time"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/jobworld"
 )
 
 const (
@@ -32,35 +32,30 @@ var failures = map[string]fakebackend.Outcome{
 	"not started": fakebackend.Refuse(), "throttled": fakebackend.Throttled(),
 }
 
-// machine is what the test knows about a machine, whatever the controller believes.
-type machine struct {
-	key       provisioning.ExternalKey
-	image     string
-	joinsAt   time.Time // zero if its agent does not work
-	busyUntil time.Time
-	drained   bool // it takes no new work
+type machine = jobworld.Host
+
+// drainer is a backend that is no Checker.
+type drainer interface {
+	provisioning.EffectBackend
+	provisioning.Lister
+	provisioning.Drainer
 }
 
-// world is a provider and a service that can be stopped and started.
+// world is a stepped world with fixed groups. It is the backend of all its controllers, so the calls
+// of one that has crashed still arrive.
 type world struct {
-	fakebackend.Drainer
+	*jobworld.World
+	drainer
 	t      *testing.T
-	work   *fakebackend.Work
 	began  time.Time
-	config provisioning.ControllerConfig
-	store  *fakebackend.Store
 	c      *provisioning.Controller // nil while the service is down
 	skew   time.Duration            // of the clock of the service
+	fewest int                      // the lowest value of serving() since watch
 
-	onCall   func(fakebackend.Call) fakebackend.Outcome
 	onEvent  func(provisioning.Event)
 	onReady  func(*machine)
 	onFollow func(provisioning.FollowRequest) error
 	unlisted func(provisioning.Machine) bool
-
-	machines map[provisioning.ExternalKey]*machine
-	killed   []string // machines that were destroyed in the middle of a job
-	fewest   int      // the lowest value of serving() since watch
 }
 
 func group(id provisioning.NodeGroupID, count int, rollout provisioning.Rollout) provisioning.NodeGroupSpec {
@@ -69,14 +64,12 @@ func group(id provisioning.NodeGroupID, count int, rollout provisioning.Rollout)
 
 // newWorld returns a world whose service has not started yet.
 func newWorld(t *testing.T, groups ...provisioning.NodeGroupSpec) *world {
-	w := &world{t: t, store: new(fakebackend.Store), machines: make(map[provisioning.ExternalKey]*machine)}
-	w.Backend = fakebackend.New(fakebackend.Config{JoinAfter: bootTime, OnCall: w.call})
-	w.work, w.began = w.NewWork(), w.Now()
-	w.config = provisioning.ControllerConfig{
-		Backend: w, Go: w.work.Go, Clock: hostClock{w.work.Clock(nil), w}, OnEvent: w.event,
+	w := &world{World: jobworld.New(t, jobworld.Options{BootTime: bootTime, Stepped: true}), t: t}
+	w.drainer, w.began, w.BadImage = w.NewProcess().Backend, w.Now(), ""
+	w.Config = provisioning.ControllerConfig{
+		Backend: w, Go: w.Config.Go, Clock: hostClock{w.Config.Clock, w}, OnEvent: w.event,
 		Shape: provisioning.ClusterShape{RunID: "farm", Groups: groups}, Retry: provisioning.RetryPolicy{MaxRestartDelay: time.Hour},
 	}
-	t.Cleanup(w.Close)
 	return w
 }
 
@@ -91,8 +84,8 @@ func (w *world) up() *world {
 
 func (w *world) start() {
 	w.t.Helper()
-	w.config.Store = w.store
-	c, err := provisioning.NewController(w.config)
+	w.Config.Store = w.Store
+	c, err := provisioning.NewController(w.Config)
 	require.NoError(w.t, err)
 	w.c = c
 }
@@ -120,21 +113,17 @@ func (w *world) tearDown(limit time.Duration) {
 	defer stop()
 	w.after(limit, stop)
 	require.NoError(w.t, w.c.Teardown(ctx))
-	require.Zero(w.t, w.LiveTotal())
+	require.Zero(w.t, w.Cloud.LiveTotal())
 }
 
 // run lets time pass, with the service or without.
 func (w *world) run(d time.Duration) {
 	w.t.Helper()
-	end := w.Now().Add(d)
 	if w.c == nil {
-		w.AdvanceTo(end)
+		w.Cloud.AdvanceTo(w.Now().Add(d))
 		return
 	}
-	ctx, stop := context.WithCancel(w.t.Context())
-	defer stop()
-	w.At(end, stop)
-	require.NoError(w.t, w.c.Run(ctx))
+	require.NoError(w.t, w.RunFor(w.c, d))
 }
 
 // until runs until done returns true, at most for limit, and returns how long that took.
@@ -146,7 +135,7 @@ func (w *world) until(limit time.Duration, done func() bool) (took time.Duration
 	return took
 }
 
-func (w *world) after(d time.Duration, do func()) { w.At(w.Now().Add(d), do) }
+func (w *world) after(d time.Duration, do func()) { w.Cloud.At(w.Now().Add(d), do) }
 
 func (w *world) update(change func(*provisioning.ClusterShape)) {
 	require.NoError(w.t, w.c.Update(w.t.Context(), change))
@@ -172,7 +161,7 @@ func (w *world) halted() bool {
 // backup returns a copy of the store.
 func (w *world) backup() *fakebackend.Store {
 	copied := new(fakebackend.Store)
-	for record, err := range w.store.Load(w.t.Context()) {
+	for record, err := range w.Store.Load(w.t.Context()) {
 		require.NoError(w.t, err)
 		require.NoError(w.t, copied.Commit(w.t.Context(), []provisioning.Record{record}))
 	}
@@ -184,41 +173,41 @@ func slot(i int) provisioning.LogicalNodeID { return provisioning.NewLogicalNode
 // in returns the machine in a slot.
 func (w *world) in(slot provisioning.LogicalNodeID) *machine {
 	w.t.Helper()
-	for _, m := range w.Machines() {
+	for _, m := range w.Cloud.Machines() {
 		if m.Key.Node == slot {
-			return w.machines[m.Key]
+			return w.Host(m.Key)
 		}
 	}
 	w.t.Fatalf("setup: %s has no machine", slot)
 	return nil
 }
 
-func (w *world) exists(m *machine) bool { return w.LiveKey(m.key) > 0 }
+func (w *world) exists(m *machine) bool { return w.Exists(m) }
 
 // job gives the machine in a slot work for some time.
 func (w *world) job(slot provisioning.LogicalNodeID, d time.Duration) *machine {
 	w.t.Helper()
 	m := w.in(slot)
 	require.True(w.t, w.serves(m), string(slot)+" takes work")
-	m.busyUntil = w.Now().Add(d)
+	m.BusyUntil = w.Now().Add(d)
 	return m
 }
 
 // lose ends a machine and reports that.
 func (w *world) lose(m *machine, reason string) {
 	if w.exists(m) {
-		w.Remove(m.key.Node)
-		w.c.Lost(m.key.Token(), reason)
+		w.Cloud.Remove(m.Key.Node)
+		w.c.Lost(m.Key.Token(), reason)
 	}
 }
 
 func (w *world) tell(kind provisioning.ObservationKind, m *machine) {
-	w.c.Deliver(provisioning.Observation{Kind: kind, Node: m.key.Node, Attempt: m.key.Attempt})
+	w.c.Deliver(provisioning.Observation{Kind: kind, Node: m.Key.Node, Attempt: m.Key.Attempt})
 }
 
 // sink returns what the backend of a machine reports to.
 func (w *world) sink(m *machine) provisioning.BootstrapSink {
-	return provisioning.BootstrapSink{Node: m.key.Node, Attempt: m.key.Attempt, Deliver: w.c.Deliver}
+	return provisioning.BootstrapSink{Node: m.Key.Node, Attempt: m.Key.Attempt, Deliver: w.c.Deliver}
 }
 
 // suspect reports that the agent of a machine is silent.
@@ -228,22 +217,20 @@ func (w *world) suspect(m *machine) {
 
 // notice announces that the provider takes a machine after d, and takes it then.
 func (w *world) notice(m *machine, d time.Duration) {
-	w.c.LeaseEnds(m.key.Token(), d)
+	w.c.LeaseEnds(m.Key.Token(), d)
 	w.after(d, func() {
 		if w.exists(m) {
-			w.Remove(m.key.Node)
+			w.Cloud.Remove(m.Key.Node)
 		}
 	})
 }
 
-func (w *world) serves(m *machine) bool {
-	return m != nil && !m.drained && !m.joinsAt.IsZero() && !m.joinsAt.After(w.Now())
-}
+func (w *world) serves(m *machine) bool { return m != nil && w.Serves(m) }
 
 // serving counts the machines that take work. An empty image means any.
 func (w *world) serving(image string) (n int) {
-	for _, live := range w.Machines() {
-		if m := w.machines[live.Key]; !live.Dead && w.serves(m) && (image == "" || m.image == image) {
+	for _, live := range w.Cloud.Machines() {
+		if m := w.Host(live.Key); !live.Dead && w.serves(m) && (image == "" || m.Image == image) {
 			n++
 		}
 	}
@@ -252,9 +239,9 @@ func (w *world) serving(image string) (n int) {
 
 // rented counts the machines that ever had an image.
 func (w *world) rented(image string) (n int) {
-	for key, m := range w.machines {
-		if m.image == image {
-			n += w.CreatedKey(key)
+	for _, m := range w.Hosts {
+		if m.Image == image {
+			n += w.Cloud.CreatedKey(m.Key)
 		}
 	}
 	return n
@@ -278,39 +265,12 @@ func failing(kind provisioning.OperationKind, image string, o fakebackend.Outcom
 	}
 }
 
-func (w *world) call(c fakebackend.Call) fakebackend.Outcome {
-	o := c.Outcome
-	if w.onCall != nil {
-		o = w.onCall(c)
-	}
-	m := w.machines[c.Key]
-	if m == nil {
-		m = &machine{key: c.Key, image: c.Spec.Shape.Image}
-		w.machines[c.Key] = m
-	}
-	if o != fakebackend.OK() || !w.exists(m) {
-		return o
-	}
-	busy := m.busyUntil.After(w.Now())
-	switch {
-	case c.Kind == provisioning.StartBootstrap && w.StartedKey(c.Key) == 0:
-		m.joinsAt = w.Now().Add(bootTime)
-	case c.Kind == provisioning.DrainNode:
-		if m.drained = true; busy {
-			return fakebackend.Busy()
-		}
-	case c.Kind == provisioning.DestroyLease && busy:
-		w.killed = append(w.killed, fmt.Sprintf("%s at %v (told to drain: %v)", c.Key.Node, w.Now().Sub(w.began).Round(time.Second), m.drained))
-	}
-	return o
-}
-
 func (w *world) event(e provisioning.Event) {
 	if w.onEvent != nil {
 		w.onEvent(e)
 	}
 	if e.Kind == provisioning.EventReady && w.onReady != nil {
-		w.onReady(w.machines[provisioning.ExternalKey{Run: "farm", Node: e.Node, Attempt: e.Attempt}])
+		w.onReady(w.Host(provisioning.ExternalKey{Run: "farm", Node: e.Node, Attempt: e.Attempt}))
 	}
 }
 
@@ -325,7 +285,7 @@ func (w *world) Follow(_ context.Context, req provisioning.FollowRequest) error 
 // ListMachines implements [provisioning.Lister].
 func (w *world) ListMachines(ctx context.Context, run provisioning.RunID) iter.Seq2[provisioning.Machine, error] {
 	return func(yield func(provisioning.Machine, error) bool) {
-		for m, err := range w.Drainer.ListMachines(ctx, run) {
+		for m, err := range w.drainer.ListMachines(ctx, run) {
 			if (err != nil || w.unlisted == nil || !w.unlisted(m)) && !yield(m, err) {
 				return
 			}
@@ -347,5 +307,5 @@ func (c hostClock) Sleep(ctx context.Context, until time.Time, wake <-chan struc
 
 func (w *world) expectNoJobKilled() {
 	w.t.Helper()
-	assert.Empty(w.t, w.killed, "busy machines were destroyed")
+	assert.Empty(w.t, w.Killed, "busy machines were destroyed")
 }
