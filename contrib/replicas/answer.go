@@ -21,6 +21,9 @@ const (
 	maxFaults     = 100
 )
 
+// storedTeardown stands for ErrTeardown in etcd. Replicas of earlier releases know that error only by this text.
+const storedTeardown = "provisioning: the run was torn down or is being torn down; a new cluster needs another RunID"
+
 // shorten leaves out the middle of a text that has more than limit bytes.
 func shorten[T ~string](text T, limit int) T {
 	if len(text) <= limit {
@@ -38,7 +41,7 @@ func newAnswer(err error) *answer {
 		}
 	}
 	if err != nil {
-		a.Text = shorten(err.Error(), maxAnswerText)
+		a.Text = shorten(strings.Replace(err.Error(), provisioning.ErrTeardown.Error(), storedTeardown, 1), maxAnswerText)
 	}
 	return a
 }
@@ -51,13 +54,14 @@ func (a *answer) err() error {
 	if a.Faults != nil {
 		return &provisioning.ShapeError{Faults: a.Faults}
 	}
+	text := strings.Replace(a.Text, storedTeardown, provisioning.ErrTeardown.Error(), 1)
 	for _, sentinel := range []error{
 		provisioning.ErrTeardown, provisioning.ErrRunChanged, provisioning.ErrGenerationRegressed, provisioning.ErrGenerationReused,
 		provisioning.ErrGuard, provisioning.ErrUnknownSlot, provisioning.ErrUnknownGroup, provisioning.ErrForgottenMachines, provisioning.ErrStore, ErrUnknownRun,
 		ErrVersion, provisioning.ErrInvalidShape} {
-		if before, after, ok := strings.Cut(a.Text, sentinel.Error()); ok {
+		if before, after, ok := strings.Cut(text, sentinel.Error()); ok {
 			return fmt.Errorf("%s%w%s", before, sentinel, after)
 		}
 	}
-	return errors.New(a.Text)
+	return errors.New(text)
 }

@@ -18,6 +18,7 @@ func TestAnswer(t *testing.T) {
 		{fmt.Errorf("%w: too many", provisioning.ErrGuard), provisioning.ErrGuard},
 		{fmt.Errorf("incomplete: %w: 3", provisioning.ErrForgottenMachines), provisioning.ErrForgottenMachines},
 		{provisioning.ErrUnknownSlot, provisioning.ErrUnknownSlot},
+		{provisioning.ErrTeardown, provisioning.ErrTeardown},
 		{errors.New("other"), nil},
 	} {
 		got := newAnswer(c.given).err()
@@ -26,4 +27,9 @@ func TestAnswer(t *testing.T) {
 			require.ErrorIs(t, got, c.wraps)
 		}
 	}
+}
+
+// During a deploy, the replica that asks may be of an earlier release than the one that answers.
+func TestATeardownIsStoredInTheWordsOfTheReleases(t *testing.T) {
+	require.Equal(t, "provisioning: the run was torn down or is being torn down; a new cluster needs another RunID", newAnswer(provisioning.ErrTeardown).Text)
 }

@@ -57,7 +57,7 @@ func (r *Replica) forward(run provisioning.RunID, w http.ResponseWriter, req *ht
 	case s.Owner == "" || s.Owner == r.config.Address || req.Header.Get(forwardedHeader) == mark:
 		err = fmt.Errorf("replicas: run %q is being taken over", run)
 	case r.config.Address == "" && !strings.Contains(s.Owner, ":"): // it is a name
-		err = fmt.Errorf("replicas: the owner of run %q has no Config.Address", run)
+		err = fmt.Errorf("replicas: the owner of run %q has no configured address", run)
 	}
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)

@@ -199,7 +199,7 @@ func (r *Replica) ask(ctx context.Context, run provisioning.RunID, q *request) e
 	case len(found(done, 1)) > 0:
 		return fmt.Errorf("%w: %s", provisioning.ErrTeardown, run)
 	case len(found(done, 2)) > 0:
-		return fmt.Errorf("%w: run %q is being imported; if Import has failed, call it again", provisioning.ErrInUse, run)
+		return fmt.Errorf("%w: run %q is being imported; if the import has failed, repeat it", provisioning.ErrInUse, run)
 	default:
 		return fmt.Errorf("%w: %s", ErrUnknownRun, run)
 	}
