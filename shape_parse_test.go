@@ -1,6 +1,7 @@
 package provisioning_test
 
 import (
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -39,6 +40,17 @@ func TestParseDocumentKnowsLinesAndKeys(t *testing.T) {
 	doc.Keys("shapes")[0] = "the caller's"
 	require.Equal(t, []string{"z", "a"}, doc.Keys("shapes"))
 	require.Empty(t, doc.Keys("groups"))
+}
+
+func TestParseDocumentDetails(t *testing.T) {
+	doc, faults := provisioning.ParseDocument([]byte(`{"wiat": "1s", "Offset": 1, "shapes": null, "groups": 1}`), new(serviceFile))
+	require.Len(t, faults, 4)
+	known := []string{"groups", "shapes", "text", "wait"}
+	require.Equal(t, provisioning.FaultDetail{Unknown: true, Known: known, Meant: "wait"}, doc.Detail("wiat"))
+	require.Equal(t, "text.Offset", doc.Detail("Offset").Meant)
+	require.Equal(t, provisioning.FaultDetail{Null: true}, doc.Detail("shapes"))
+	require.Equal(t, provisioning.FaultDetail{Want: reflect.Slice}, doc.Detail("groups"))
+	require.Zero(t, doc.Detail("text"))
 }
 
 func TestParseDocumentFaults(t *testing.T) {

@@ -23,15 +23,16 @@ func keysOf(t reflect.Type) map[string][]int {
 	return keys
 }
 
-// advice says what to write instead of a key that a struct does not have.
-func advice(wrong string, t reflect.Type) string {
+// advice says what to write instead of a key that a struct does not have. meant is the path
+// of the key that it suggests, from the struct on, or empty.
+func advice(wrong string, t reflect.Type) (text, meant string) {
 	keys := keysOf(t)
 	names := slices.Sorted(maps.Keys(keys))
 	typed := strings.NewReplacer("_", "", "-", "", " ", "").Replace(strings.ToLower(fmt.Sprintf("%.64s", wrong)))
 	nearest, least := "", 0
 	for _, name := range names {
 		if inner := t.FieldByIndex(keys[name]).Type; inner.Kind() == reflect.Struct && keysOf(inner)[wrong] != nil {
-			return fmt.Sprintf("it belongs in %q", name)
+			return fmt.Sprintf("it belongs in %q", name), name + "." + wrong
 		}
 		lower := strings.ToLower(name)
 		edits := distance(typed, lower)
@@ -41,9 +42,9 @@ func advice(wrong string, t reflect.Type) string {
 		}
 	}
 	if nearest == "" {
-		return "the keys here are " + strings.Join(names, ", ")
+		return "the keys here are " + strings.Join(names, ", "), ""
 	}
-	return fmt.Sprintf("did you mean %q?", nearest)
+	return fmt.Sprintf("did you mean %q?", nearest), nearest
 }
 
 // distance returns the Levenshtein distance in bytes.

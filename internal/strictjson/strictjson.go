@@ -11,6 +11,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -34,6 +35,15 @@ type Fault struct {
 	Line    int // from 1
 }
 
+// Detail is what provisioning.FaultDetail describes.
+type Detail struct {
+	Unknown bool
+	Known   []string
+	Meant   string
+	Null    bool
+	Want    reflect.Kind
+}
+
 // Place returns the path, or "text" for a fault of the whole text.
 func (f Fault) Place() string { return cmp.Or(f.Path, "text") }
 
@@ -48,7 +58,8 @@ type Rules struct {
 
 // Document is a text that was read, with its faults.
 type Document struct {
-	Faults []Fault
+	Faults  []Fault
+	Details map[string]Detail // by the path of a fault
 
 	rules   Rules
 	text    []byte
@@ -60,7 +71,7 @@ type Document struct {
 //
 // A time.Duration is a text such as "6h". An integer whose key ends in "Seconds" may be one.
 func Read(text []byte, into any, rules Rules) *Document {
-	d := &Document{rules: rules, offsets: make(map[string]int), keys: make(map[string][]string)}
+	d := &Document{Details: make(map[string]Detail), rules: rules, offsets: make(map[string]int), keys: make(map[string][]string)}
 	if len(text) > maxSize {
 		d.Fault(wholePath, fmt.Sprintf("has %d bytes, at most %d are allowed", len(text), maxSize))
 		return d
@@ -178,6 +189,7 @@ func (d *Document) read(v value, into reflect.Value) {
 	switch kind := into.Kind(); {
 	case string(v.text) == "null":
 		d.faultAt(v.offset, v.path, "is null, must have a value")
+		d.Details[v.path] = Detail{Null: true}
 	case readsJSON || readsText:
 		if err := json.Unmarshal(v.text, target); err != nil {
 			d.faultAt(v.offset, v.path, problemOf(err))
@@ -201,6 +213,7 @@ func (d *Document) read(v value, into reflect.Value) {
 		})
 	case json.Unmarshal(v.text, target) != nil:
 		d.mismatch(v, expected(into))
+		d.Details[v.path] = Detail{Want: kind}
 	case into.CanFloat() && d.rules.Range != nil:
 		if want := d.rules.Range(v.path, into.Float()); want != "" {
 			d.mismatch(v, want)
@@ -247,7 +260,9 @@ func (d *Document) object(v value, into reflect.Value) {
 		if index, known := keys[name]; known {
 			d.read(member, into.FieldByIndex(index))
 		} else {
-			d.faultAt(member.offset, member.path, "is not a known key; "+advice(name, into.Type()))
+			text, meant := advice(name, into.Type())
+			d.faultAt(member.offset, member.path, "is not a known key; "+text)
+			d.Details[member.path] = Detail{Unknown: true, Known: slices.Sorted(maps.Keys(keys)), Meant: meant}
 		}
 	})
 	for _, name := range d.rules.Required[into.Type()] {
