@@ -75,9 +75,9 @@ func (t *term) namelessErr() error {
 		if m.stage != enrolling || t.group.Role(index) != sizing.Surge || now.Sub(m.enrolledAt) < t.config.OfflineTime {
 			continue
 		}
-		advice := "for a rollout, set Rollout.MaxUnavailable to 1 or more, so that an old machine leaves first"
+		advice := "for a rollout, set rollout.maxUnavailable to 1 or more, so that an old machine leaves first"
 		if t.returns {
-			advice += "; a return to a better alternative needs a spare name, so set Capacity.ReturnAfterSeconds to 0 if the group stays full"
+			advice += "; a return to a better alternative needs a spare name, so set capacity.returnAfterSeconds to 0 if the group stays full"
 		}
 		return fmt.Errorf("agents: a stand-in waits and is billed, because none of the %d names is free; %s", t.config.Max, advice)
 	}

@@ -58,7 +58,7 @@ func (s *secrets) addTo(enrolled map[string]string) (map[string]string, error) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(enrolled)) {
 		if _, taken := all[name]; taken {
-			return nil, provisioning.Rejected(fmt.Errorf("agents: Enroll and SetSecrets both set %s", name))
+			return nil, provisioning.Rejected(fmt.Errorf("agents: the job system and the group's secrets both set %s", name))
 		}
 		all[name] = enrolled[name]
 	}

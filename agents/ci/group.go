@@ -61,7 +61,7 @@ func checkGroups(server Server, groups []Group) ([]checkedGroup, error) {
 func checkGroup(server Server, g Group) (checkedGroup, error) {
 	c := checkedGroup{Group: Group{ID: g.ID}}
 	if g.ID == "" || len(g.Labels) == 0 {
-		return c, errors.New("ID and Labels are required")
+		return c, errors.New("an ID and labels are required")
 	}
 	for _, typed := range g.Labels {
 		label, err := labelOf(server, typed)
@@ -79,7 +79,7 @@ func checkGroup(server Server, g Group) (checkedGroup, error) {
 			return c, err
 		}
 		if !slices.Contains(c.Labels, label) {
-			return c, fmt.Errorf("%q is in Requires but not in Labels, so no job would fit", label)
+			return c, fmt.Errorf("%q is required but is not among the labels, so no job would fit", label)
 		}
 		c.Requires = append(c.Requires, label)
 	}

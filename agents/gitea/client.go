@@ -81,7 +81,7 @@ func list[T any](ctx context.Context, s *Server, path string, query url.Values, 
 			query.Set("page", strconv.Itoa(pages))
 			var p page
 			if err := s.call(ctx, http.MethodGet, path+"?"+query.Encode(), nil, &p); errors.Is(err, errNotFound) {
-				return nil, fmt.Errorf("%w; check the URL and the Scope, whose organization cannot be a user, and that Gitea is 1.25 or later", err)
+				return nil, fmt.Errorf("%w; check the URL and the scope, whose organization cannot be a user, and that Gitea is 1.25 or later", err)
 			} else if err != nil {
 				return nil, err
 			} else if p.Total == nil {
@@ -144,9 +144,9 @@ func (s *Server) errorOf(answer *http.Response) error {
 	case http.StatusNotFound:
 		return errNotFound
 	case http.StatusUnauthorized:
-		return provisioning.Rejected(fmt.Errorf("%w; Gitea does not know the Token", err))
+		return provisioning.Rejected(fmt.Errorf("%w; Gitea does not know the token", err))
 	case http.StatusForbidden:
-		return provisioning.Rejected(fmt.Errorf("%w; the Token must be that of %s", err, s.holder))
+		return provisioning.Rejected(fmt.Errorf("%w; the token must be that of %s", err, s.holder))
 	case http.StatusTooManyRequests: // from a proxy
 		err = provisioning.Throttled(err)
 		if seconds, invalid := strconv.ParseUint(answer.Header.Get("Retry-After"), 10, 16); invalid == nil {

@@ -113,7 +113,7 @@ func (c *Cloud) Check(ctx context.Context) error {
 }
 
 func (c *Cloud) mismatch(err error) error {
-	return fmt.Errorf("%w: slurm: %w\nIf Prefix, Count and Node are right, slurm.conf needs these lines, a partition with the nodes, and then a restart of slurmctld:\n%s%s",
+	return fmt.Errorf("%w: slurm: %w\nIf the prefix, the number and the description of the nodes are right, slurm.conf needs these lines, a partition with the nodes, and then a restart of slurmctld:\n%s%s",
 		provisioning.ErrInvalidConfig, err, PowerSaving, strings.TrimSpace(c.Line()))
 }
 

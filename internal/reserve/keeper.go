@@ -81,7 +81,7 @@ func stopperOf(backend provisioning.EffectBackend, kind provisioning.ProviderKin
 }
 
 func noStopper(kind provisioning.ProviderKind) string {
-	return fmt.Sprintf("the backend for the provider %q cannot stop machines, so the group can have no Reserve "+
+	return fmt.Sprintf("the backend for the provider %q cannot stop machines, so the group can have no reserve "+
 		"(phonehome can; apply RateLimited and wrappers of your own after Configure)", kind)
 }
 
