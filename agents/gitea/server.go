@@ -45,14 +45,19 @@ type Server struct {
 // scopePattern has the characters that Gitea allows in names.
 var scopePattern = regexp.MustCompile(`^[[:alnum:]][\w.-]*(/[\w.-]*[\w-][\w.-]*)?$`)
 
+// invalid refuses a field of the configuration.
+func invalid(field, format string, args ...any) error {
+	return fmt.Errorf("%w: gitea: %w", provisioning.ErrInvalidConfig, &provisioning.SettingError{Field: field, Problem: fmt.Sprintf(format, args...)})
+}
+
 // NewServer returns a server. It makes no request. The error wraps [provisioning.ErrInvalidConfig].
 func NewServer(config ServerConfig) (*Server, error) {
 	u, err := url.Parse(config.URL)
 	if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Host == "" || u.User != nil { // machines get the URL
-		return nil, fmt.Errorf("%w: gitea: URL must begin with https:// or http:// and a host, without a user", provisioning.ErrInvalidConfig)
+		return nil, invalid("URL", "must begin with https:// or http:// and a host, without a user")
 	}
 	if config.Token = strings.TrimSpace(config.Token); config.Token == "" { // a token from a file ends in a newline
-		return nil, fmt.Errorf("%w: gitea: Token is required", provisioning.ErrInvalidConfig)
+		return nil, invalid("Token", "is required")
 	}
 	config.URL, config.Client = strings.TrimSuffix(config.URL, "/"), cmp.Or(config.Client, http.DefaultClient)
 
@@ -60,9 +65,9 @@ func NewServer(config ServerConfig) (*Server, error) {
 	scope := strings.TrimSuffix(strings.TrimPrefix(strings.TrimSpace(config.Scope), config.URL+"/"), "/")
 	switch {
 	case config.Scope == "":
-		return &Server{config, "/api/v1/admin/actions", "an administrator, with write:admin, unless you set a Scope"}, nil
+		return &Server{config, "/api/v1/admin/actions", "an administrator, with write:admin, unless you set a scope"}, nil
 	case !scopePattern.MatchString(scope): // the error leaves it out, because an address may have a password
-		return nil, fmt.Errorf("%w: gitea: Scope must be ORGANIZATION or OWNER/REPOSITORY", provisioning.ErrInvalidConfig)
+		return nil, invalid("Scope", "must be ORGANIZATION or OWNER/REPOSITORY")
 	case strings.Contains(scope, "/"):
 		return &Server{config, "/api/v1/repos/" + strings.TrimSuffix(scope, ".git") + "/actions", "an owner of the repository, with write:repository"}, nil
 	}
