@@ -44,7 +44,7 @@ func TestPageShowsTheWorkOfAPool(t *testing.T) {
 	go jobs.Acquire(t.Context(), "release "+markup)
 	shows(b, "attention", `Job "release <img`)
 	shows(b, "attention", "(cap)")
-	shows(b, "groups", "3 busy, 0 idle, 0 starting, 3 at the cap; Max is 6")
+	shows(b, "groups", "3 busy, 0 idle, 0 starting, 3 at the cap; the maximum is 6")
 	require.NotContains(t, b.Text("byId('groups').innerText"), "mean wait")
 	find(b, "build-17", string(claim.Key.Node))
 	shows(b, "slot-jobs", markup)
@@ -101,7 +101,7 @@ func TestPageShowsAReserve(t *testing.T) {
 		Shape:   provisioning.ClusterShape{RunID: "test", Groups: []provisioning.NodeGroupSpec{group("ci", 0)}}}))
 	b := browser.Open(t, server.URL)
 	b.Sees(cells(".stopped") + " === 4 && " + cells(".idle") + " === 2 && " + cells(".no-agent") + " === 0")
-	shows(b, "groups", "0 busy, 2 idle, 0 starting, 4 stopped; Max is 8, Warm is 2, Reserve is 4.")
+	shows(b, "groups", "0 busy, 2 idle, 0 starting, 4 stopped; the maximum is 8, the warm size is 2, the reserve is 4.")
 	shows(b, "legend", "stopped 4")
 	shows(b, "attention", "Nothing")
 

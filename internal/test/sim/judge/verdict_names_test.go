@@ -277,7 +277,7 @@ func (w *world) heedScaler(r *nameRange, g *group) {
 		return
 	}
 	err := w.process.scalers[0].Stats().Err
-	if err == nil || !strings.Contains(err.Error(), "set Rollout.MaxUnavailable") {
+	if err == nil || !strings.Contains(err.Error(), "set rollout.maxUnavailable") {
 		return
 	}
 	w.logf("the operator reads: %v", err)
