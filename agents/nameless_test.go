@@ -52,7 +52,7 @@ func TestAReturnWithoutAFreeNameSaysWhatToSet(t *testing.T) {
 		w.setImage("v1")
 		w.run(15 * time.Minute)
 		require.Len(w.t, w.live(), 7)
-		assert.ErrorContains(w.t, w.stats().Err, "set Capacity.ReturnAfterSeconds to 0")
+		assert.ErrorContains(w.t, w.stats().Err, "set capacity.returnAfterSeconds to 0")
 		w.group.Capacity.ReturnAfterSeconds = 0
 		w.setImage("v1")
 		w.run(5 * time.Minute)
@@ -71,7 +71,7 @@ func TestAMachineWithoutANameSettlesNoDoubt(t *testing.T) {
 		w.change(func() { w.hosts[0].hung, w.hosts[1].hung = true, true })
 		w.submit(1, time.Minute)
 		w.run(15 * time.Minute)
-		assert.NotContains(w.t, w.stats().Err.Error(), "MaxUnavailable", "the advice would not help")
+		assert.NotContains(w.t, w.stats().Err.Error(), "maxUnavailable", "the advice would not help")
 		w.run(2 * time.Hour)
 		assert.Equal(w.t, 1, w.done)
 	})
@@ -102,7 +102,7 @@ func TestAStoreThatFailsGetsNoAdviceAboutNames(t *testing.T) {
 		w.store.Fail(errDown)
 		w.change(func() { w.queue = nil }) // the first idle machine needs a commit
 		w.run(30 * time.Minute)
-		assert.NotContains(w.t, fmt.Sprint(w.stats().Err), "MaxUnavailable")
+		assert.NotContains(w.t, fmt.Sprint(w.stats().Err), "maxUnavailable")
 		w.store.Fail(nil)
 		w.run(2 * time.Minute)
 	})

@@ -55,7 +55,7 @@ func TestASecretDoesNotOverrideEnroll(t *testing.T) {
 		require.NoError(t, w.scaler.SetSecrets(map[string]string{"TOKEN": "mine"}))
 		w.submit(1, time.Minute)
 		w.run(3 * time.Minute)
-		require.ErrorContains(t, w.stats().Err, "Enroll and SetSecrets both set TOKEN")
+		require.ErrorContains(t, w.stats().Err, "the job system and the group's secrets both set TOKEN")
 		require.NoError(t, w.scaler.SetSecrets(nil))
 		w.run(10 * time.Minute)
 		require.Equal(t, 1, w.done)

@@ -36,13 +36,13 @@ func TestAJobLearnsWhyItWaits(t *testing.T) {
 		"server errors":       {creates(fakebackend.Ambiguous()), 0, WaitProvider, "CreateLease"},
 		"throttled":           {creates(fakebackend.Throttled()), 7 * time.Minute, WaitProvider, "throttles"},
 		"no boot":             {func(w *world) { w.start(); w.image("bad") }, 6 * time.Minute, WaitFailing, "did not finish"},
-		"full":                {func(w *world) { w.start(); w.claims(2) }, 0, WaitMax, "Max is 2"},
+		"full":                {func(w *world) { w.start(); w.claims(2) }, 0, WaitMax, "the group's maximum is 2"},
 		"paused":              {func(w *world) { require.NoError(w.t, w.start().c.Pause(w.t.Context())) }, 0, WaitPaused, "paused"},
 		"capped": {func(w *world) {
 			w.group.Capacity.Alternatives, w.maxSpend = spotOrOnDemand, 1.5
 			w.start()
 			w.claims(1)
-		}, 0, WaitCap, "MaxSpendPerHour"},
+		}, 0, WaitCap, "the spending cap"},
 		"halted, and the old image is gone": {func(w *world) {
 			w.start()
 			w.prove()

@@ -207,14 +207,14 @@ func TestAScalerWithTheWrongSystemRentsNothing(t *testing.T) {
 
 func TestBadGroupsAreRefusedWithTheReason(t *testing.T) {
 	for reason, groups := range map[string][]ci.Group{
-		"ID and Labels are required": {{Labels: []string{"a"}}},
-		"the same ID":                {{ID: "w", Labels: []string{"a"}}, {ID: "w", Labels: []string{"b"}}},
-		"it is empty":                {{ID: "w", Labels: []string{"a", " "}}},
-		"it has a comma":             {{ID: "w", Labels: []string{"self-hosted, big"}}},
-		"bracket":                    {{ID: "w", Labels: []string{"[self-hosted", " big]"}}},
-		"not one line":               {{ID: "w", Labels: []string{"a\nb"}}},
-		`"a" is given twice`:         {{ID: "w", Labels: []string{"a", "A"}}},
-		"no job would fit":           {{ID: "w", Labels: []string{"a"}, Requires: []string{"gpu"}}},
+		"an ID and labels are required": {{Labels: []string{"a"}}},
+		"the same ID":                   {{ID: "w", Labels: []string{"a"}}, {ID: "w", Labels: []string{"b"}}},
+		"it is empty":                   {{ID: "w", Labels: []string{"a", " "}}},
+		"it has a comma":                {{ID: "w", Labels: []string{"self-hosted, big"}}},
+		"bracket":                       {{ID: "w", Labels: []string{"[self-hosted", " big]"}}},
+		"not one line":                  {{ID: "w", Labels: []string{"a\nb"}}},
+		`"a" is given twice`:            {{ID: "w", Labels: []string{"a", "A"}}},
+		"no job would fit":              {{ID: "w", Labels: []string{"a"}, Requires: []string{"gpu"}}},
 	} {
 		_, err := ci.New(ci.Config{Server: new(farm), Groups: groups})
 		assert.ErrorIs(t, err, provisioning.ErrInvalidConfig, reason)

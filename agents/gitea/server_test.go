@@ -97,7 +97,7 @@ func TestScopesAsPeopleTypeThem(t *testing.T) {
 	server, err := gitea.NewServer(gitea.ServerConfig{URL: serveQueue(t, adminActions), Token: "t", Scope: "acne"})
 	require.NoError(t, err)
 	_, err = server.Survey(t.Context())
-	assert.ErrorContains(t, err, "check the URL and the Scope")
+	assert.ErrorContains(t, err, "check the URL and the scope")
 }
 
 func TestARefusalSaysWhichTokenIsNeeded(t *testing.T) {
@@ -110,8 +110,8 @@ func TestARefusalSaysWhichTokenIsNeeded(t *testing.T) {
 	}))
 	defer gate.Close()
 	for _, c := range []struct{ scope, token, advice string }{
-		{"acme", "unknown", "401 Unauthorized; Gitea does not know the Token"},
-		{"acme", "known", "403 Forbidden; the Token must be that of an owner of the organization, with write:organization"},
+		{"acme", "unknown", "401 Unauthorized; Gitea does not know the token"},
+		{"acme", "known", "403 Forbidden; the token must be that of an owner of the organization, with write:organization"},
 		{"acme/app", "known\n", "write:repository"}, // as it comes from a file
 		{"", "known", "write:admin"},
 	} {

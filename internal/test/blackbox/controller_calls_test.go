@@ -193,10 +193,10 @@ func TestThrottledFollowHoldsBackTheOtherNodes(t *testing.T) {
 		return nil
 	}}}).run(9 * time.Minute)
 	require.EqualValues(t, 64, calls.Load())
-	require.Contains(t, c.ExplainCluster().String(), "Follow fails for 64 of the nodes")
+	require.Contains(t, c.ExplainCluster().String(), "the backend cannot follow 64 of the nodes")
 	c.run(time.Hour)
 	require.EqualValues(t, 264, calls.Load())
-	require.NotContains(t, c.ExplainCluster().String(), "Follow")
+	require.NotContains(t, c.ExplainCluster().String(), "cannot follow")
 }
 
 // moodyDestroyer hangs, panics and asks for a wait before it destroys a machine.

@@ -122,7 +122,7 @@ func TestPauseAllKeepsWhatWaitsForItsDestroy(t *testing.T) {
 			require.Equal(t, left, fake.LiveTotal())
 			e, _ := p.Explain("w-2")
 			require.Contains(t, e.String(), "w-2: paused before DestroyLease; ")
-			require.Equal(t, "Run, then Resume", e.WaitingFor())
+			require.Equal(t, "the controller to run, then the end of the pause", e.WaitingFor())
 
 			machine, _ := p.Driver().Node("w-3")
 			p.Deliver(provisioning.Observation{Kind: provisioning.NodeLost, Node: "w-3", Attempt: machine.Attempt})

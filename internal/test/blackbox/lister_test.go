@@ -168,7 +168,7 @@ func TestMachinesOfALostStoreAreKept(t *testing.T) {
 	start(provisioning.ControllerConfig{Store: &fakebackend.Store{}})
 	p := start(provisioning.ControllerConfig{Store: &store})
 	require.Equal(t, 2, p.Status().Orphans)
-	require.Contains(t, p.Status().PauseReason, "Resume destroys them")
+	require.Contains(t, p.Status().PauseReason, "resuming the cluster destroys them")
 
 	p = start(provisioning.ControllerConfig{Store: &store, Orphans: provisioning.OrphansReported})
 	require.Equal(t, "the provider has machines that the store does not know", p.Status().PauseReason)
@@ -712,13 +712,13 @@ func TestPauseAfterTheStoreWasLostHasAReason(t *testing.T) {
 	for range 2 {
 		next := ltStart(t, fake, provisioning.ControllerConfig{Store: store}, 2)
 		require.NoError(t, next.run(20*time.Minute))
-		const reason = "the provider has machines that the store does not know, and Resume destroys them"
+		const reason = "the provider has machines that the store does not know, and resuming the cluster destroys them"
 		require.Equal(t, reason, next.Status().PauseReason)
 		e, _ := next.Explain("w-0")
 		require.Contains(t, e.String(), "w-0: paused before its first attempt, because "+reason)
-		require.Equal(t, "Run, then Resume, or a start with the old store", e.WaitingFor())
+		require.Equal(t, "the controller to run, then the end of the pause, or a start with the old store", e.WaitingFor())
 		e, _ = next.Explain("/orphans-0")
-		require.Contains(t, e.String(), "DestroyLease waits for Resume, because "+reason)
+		require.Contains(t, e.String(), "DestroyLease waits for the end of the pause, because "+reason)
 		require.Equal(t, 1, strings.Count(next.ExplainCluster().String(), reason), next.ExplainCluster())
 		require.NoError(t, next.Pause(t.Context()))
 	}
@@ -742,8 +742,8 @@ func TestExplainNamesWhatTheControllerKnows(t *testing.T) {
 		require.True(t, ok)
 		return e.String() + " | " + e.WaitingFor()
 	}
-	const stopped = "; nothing happens, because Run is not running"
-	require.Equal(t, "w-0: the first attempt waits for the first complete list of machines"+stopped+" [R0 insert] | Run, then a list of the provider's machines, which is retried", explain())
+	const stopped = "; nothing happens, because the controller does not run"
+	require.Equal(t, "w-0: the first attempt waits for the first complete list of machines"+stopped+" [R0 insert] | the controller to run, then a list of the provider's machines, which is retried", explain())
 	require.Contains(t, p.ExplainCluster().String(), "generation 1: no pass has run yet"+stopped)
 
 	const fails = "; the machines of the provider cannot be listed: 500 internal error"

@@ -335,10 +335,10 @@ func TestARolloutUnderAQuotaSaysWhatToSet(t *testing.T) {
 		advice  string
 		follow  func(*spec)
 	}{
-		"a larger budget":  {8, provisioning.Rollout{MaxUnavailable: 1}, "set Rollout.MaxUnavailable to 4,", func(g *spec) { g.Rollout.MaxUnavailable = 4 }},
-		"a lower count":    {8, provisioning.Rollout{MaxUnavailable: 1}, "lower Count (in a pool, Max) to 5", func(g *spec) { g.Count = 5 }},
-		"no surge":         {5, recommended, "set Rollout.MaxUnavailable to 1,", func(g *spec) { g.Rollout.MaxUnavailable = 1 }},
-		"room for a surge": {8, recommended, "lower Count (in a pool, Max) to 4", func(g *spec) { g.Count = 4 }},
+		"a larger budget":  {8, provisioning.Rollout{MaxUnavailable: 1}, "set rollout.maxUnavailable to 4,", func(g *spec) { g.Rollout.MaxUnavailable = 4 }},
+		"a lower count":    {8, provisioning.Rollout{MaxUnavailable: 1}, "lower the group's count or maximum to 5", func(g *spec) { g.Count = 5 }},
+		"no surge":         {5, recommended, "set rollout.maxUnavailable to 1,", func(g *spec) { g.Rollout.MaxUnavailable = 1 }},
+		"room for a surge": {8, recommended, "lower the group's count or maximum to 4", func(g *spec) { g.Count = 4 }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, group("w", 5, c.rollout)).up()

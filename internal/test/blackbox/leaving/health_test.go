@@ -267,11 +267,11 @@ func TestToleranceForHeartbeats(t *testing.T) {
 
 func TestInvalidHealthIsRefused(t *testing.T) {
 	for problem, g := range map[string]provisioning.NodeGroupSpec{
-		"three times the CheckInterval": {Health: provisioning.Health{ToleranceSeconds: 179}},
-		"is -1":                         {Health: provisioning.Health{ToleranceSeconds: -1}},
-		"must be 0 to 86400":            {Health: provisioning.Health{KeepFailedSeconds: 86401}},
-		"needs a rollout":               {Health: provisioning.Health{MaxAgeSeconds: 3600}},
-		"at least twice":                {Health: provisioning.Health{MaxAgeSeconds: 599}, Rollout: provisioning.Rollout{Surge: 1, MinReadySeconds: 300}},
+		"three times the check interval": {Health: provisioning.Health{ToleranceSeconds: 179}},
+		"is -1":                          {Health: provisioning.Health{ToleranceSeconds: -1}},
+		"must be 0 to 86400":             {Health: provisioning.Health{KeepFailedSeconds: 86401}},
+		"needs a rollout":                {Health: provisioning.Health{MaxAgeSeconds: 3600}},
+		"at least twice":                 {Health: provisioning.Health{MaxAgeSeconds: 599}, Rollout: provisioning.Rollout{Surge: 1, MinReadySeconds: 300}},
 	} {
 		w := newCheckedWorld(t, 1, g.Rollout)
 		w.config.Shape.Groups[0].Health = g.Health
