@@ -30,9 +30,12 @@ var ErrInvalid = errors.New("strictyaml: invalid file")
 //
 // ToJSON refuses a second document, text after the end of the first, a repeated key and tags
 // such as !secret. The error is [ErrInvalid]. It names the line and repeats no value.
+//
+// For a message of your own, the error has the method Fault() (line int, problem string). The line
+// is 0 if the file is empty or too large.
 func ToJSON(file []byte) ([]byte, error) {
 	if len(file) > maxSize {
-		return nil, fmt.Errorf("%w: it has %d bytes, at most %d are allowed", ErrInvalid, len(file), maxSize)
+		return nil, faultAt(0, fmt.Sprintf("it has %d bytes, at most %d are allowed", len(file), maxSize))
 	}
 	root, err := parse(file)
 	if err != nil {
@@ -46,8 +49,22 @@ func ToJSON(file []byte) ([]byte, error) {
 	return w.text, nil
 }
 
-func faultAt(line int, problem string) error {
-	return fmt.Errorf("%w: line %d: %s", ErrInvalid, line, problem)
+// fault is the error of ToJSON.
+type fault struct {
+	line    int // 0 for the whole file
+	problem string
+}
+
+func faultAt(line int, problem string) error { return fault{line, problem} }
+
+func (f fault) Fault() (line int, problem string) { return f.line, f.problem }
+func (fault) Unwrap() error                       { return ErrInvalid }
+
+func (f fault) Error() string {
+	if f.line == 0 {
+		return fmt.Sprintf("%v: %s", ErrInvalid, f.problem)
+	}
+	return fmt.Sprintf("%v: line %d: %s", ErrInvalid, f.line, f.problem)
 }
 
 // parse returns the only document of a file. Empty ones, as after a final ---, do not count.
@@ -56,7 +73,7 @@ func parse(file []byte) (root *yaml.Node, err error) {
 		var document yaml.Node
 		switch err := in.Decode(&document); {
 		case errors.Is(err, io.EOF) && root == nil:
-			return nil, fmt.Errorf("%w: it is empty", ErrInvalid)
+			return nil, faultAt(0, "it is empty")
 		case errors.Is(err, io.EOF):
 			return root, nil
 		case err != nil:
@@ -77,6 +94,8 @@ var (
 	unknownAnchor = regexp.MustCompile(`unknown anchor '(.*)' referenced`)
 	textAfterEnd  = regexp.MustCompile(`(?:line (\d+): )?did not find expected <document start>`)
 	badCharacter  = regexp.MustCompile(`(?:line (\d+): )?found character that cannot start any token`)
+	badEncoding   = regexp.MustCompile(`UTF-8|control characters`)
+	anyProblem    = regexp.MustCompile(`(?s)^(?:yaml: )?(?:line (\d+): )?(.*)`)
 	badIndent     = regexp.MustCompile(`did not find expected (?:key|'-' indicator)|found a tab character`)
 )
 
@@ -97,7 +116,12 @@ func syntaxError(file []byte, err error) error {
 	if badIndent.MatchString(err.Error()) && utf8.Valid(file) { // it names the start of the block, which may be far above
 		return faultAt(firstLineWith(file, err), "the line does not fit below those above; check the quotes, and indent with spaces")
 	}
-	return fmt.Errorf("%w: %w", ErrInvalid, err)
+	m, remedy := anyProblem.FindStringSubmatch(err.Error()), "; check the indentation, the brackets and the quotes here"
+	if badEncoding.MatchString(m[2]) {
+		remedy = "; save the file as plain text in UTF-8"
+	}
+	line, _ := strconv.Atoi(m[1]) // it leaves the first line out
+	return faultAt(max(line, 1), m[2]+remedy)
 }
 
 // firstLineWith returns how many lines of a file the parser needs to fail with err.

@@ -48,7 +48,7 @@ func (w *writer) leave(n *yaml.Node) { delete(w.open, n) }
 // checkSize ends a small file whose aliases would expand to a huge one.
 func (w *writer) checkSize() error {
 	if len(w.text)+w.merged > maxSize {
-		return faultAt(w.line, fmt.Sprintf("the file expands to more than %d bytes", maxSize))
+		return faultAt(w.line, fmt.Sprintf("the file expands to more than %d bytes; use fewer aliases", maxSize))
 	}
 	return nil
 }
@@ -138,7 +138,7 @@ func (w *writer) entries(n *yaml.Node) (all []entry, err error) {
 			return nil, faultAt(line, "a key must be a text; quote a value that begins with {{")
 		}
 		if first, taken := lines[key.Value]; taken {
-			return nil, faultAt(line, fmt.Sprintf("a key is repeated; the first is in line %d", first))
+			return nil, faultAt(line, fmt.Sprintf("a key is repeated; the first is in line %d, so remove or rename one", first))
 		}
 		lines[key.Value] = line
 	}
