@@ -62,7 +62,7 @@ func TestStalledRolloutSaysWhatToChange(t *testing.T) {
 		elapse(time.Hour)
 		f.update(func(g *provisioning.NodeGroupSpec) { g.Shape.Image = "v2" })
 		stalled := f.Status().Groups[0].Stalled
-		require.Contains(t, stalled, "MaxUnavailable")
+		require.Contains(t, stalled, "rollout.maxUnavailable")
 		require.Contains(t, read(t, f.page).Attention, concern{Urgency: 1, Text: "The rollout of w is stalled: " + stalled})
 	})
 }

@@ -268,9 +268,9 @@ function aboutMachines(p, cells) {
   let text = `Machines: ${count(p.busy)} busy, ${count(p.idle)} idle, ${count(starting)} starting`;
   if (p.stopped || p.reserve) text += `, ${count(p.stopped || 0)} stopped`;
   for (const state of ["waiting", "sold out", "at the cap", "failed"]) if (inState(state)) text += `, ${count(inState(state))} ${state}`;
-  if (p.max) text += `; Max is ${count(p.max)}`;
-  if (p.warm) text += `, Warm is ${count(p.warm)}`;
-  return text + (p.reserve ? `, Reserve is ${count(p.reserve)}.` : ".");
+  if (p.max) text += `; the maximum is ${count(p.max)}`;
+  if (p.warm) text += `, the warm size is ${count(p.warm)}`;
+  return text + (p.reserve ? `, the reserve is ${count(p.reserve)}.` : ".");
 }
 
 /** Yields the index and the letter of each slot. @type {(runs: string) => Iterable<[number, string]>} */

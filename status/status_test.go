@@ -239,7 +239,7 @@ func TestHealth(t *testing.T) {
 		time.Sleep(maxOverdue)
 		requireHealth("ok")
 		time.Sleep(time.Second)
-		requireHealth("OnEvent blocks every pass")
+		requireHealth("the event hook blocks every pass")
 		close(block)
 		synctest.Wait()
 		requireHealth("ok")

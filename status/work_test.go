@@ -129,8 +129,8 @@ func TestOldestWaitingJobNeedsAttention(t *testing.T) {
 		max, urgency int
 		reason       string
 	}{
-		{2, 0, "(max): all machines are in use, and Max is 2"},
-		{5, 1, "(cap): another machine would exceed MaxSpendPerHour"},
+		{2, 0, "(max): all machines are in use, and the group's maximum is 2"},
+		{5, 1, "(cap): another machine would exceed the spending cap"},
 	} {
 		withPool(t, pool.Config{Max: c.max}, func(t *testing.T, f *fleet, jobs *pool.Pool) {
 			acquire(t, jobs, "a")

@@ -116,7 +116,7 @@ func (c *Config) validate() error {
 	case c.Subscription == "" || c.Location == "":
 		return errors.New("both Subscription and Location are required")
 	case c.ResourceGroup == "" || strings.Contains(c.ResourceGroup, "/"):
-		return errors.New("ResourceGroup must be the name of a resource group")
+		return &provisioning.SettingError{Field: "ResourceGroup", Problem: "must be the name of a resource group"}
 	case !isID(c.Subnet, "Microsoft.Network/virtualNetworks/subnets"):
 		return fmt.Errorf("%q is not the resource ID of a subnet", c.Subnet)
 	case c.SecurityGroup != "" && !isID(c.SecurityGroup, "Microsoft.Network/networkSecurityGroups"):
@@ -124,13 +124,13 @@ func (c *Config) validate() error {
 	case c.Secret == nil && (c.Script == nil || c.SSHKey == ""):
 		return errors.New("set Secret, or else Script and SSHKey")
 	case c.SSHKey != "" && !strings.HasPrefix(c.SSHKey, "ssh-"): // it may be a private key, so do not show it
-		return errors.New("SSHKey must be a public RSA or Ed25519 key")
+		return &provisioning.SettingError{Field: "SSHKey", Problem: "must be a public RSA or Ed25519 key"}
 	case c.Settle < 0:
 		return errors.New("the settle time must not be negative")
 	case !c.Address.Valid(), c.Address == sshboot.IPv6Address, c.Address == sshboot.PublicAddress && c.NoPublicAddress:
 		return fmt.Errorf("the VMs have no address of the kind %q", c.Address)
 	case c.DiskType != "" && !slices.Contains(osDiskTypes, armcompute.StorageAccountTypes(c.DiskType)):
-		return fmt.Errorf("DiskType must be one of %v, not %q", osDiskTypes, c.DiskType)
+		return &provisioning.SettingError{Field: "DiskType", Problem: fmt.Sprintf("must be one of %v, not %q", osDiskTypes, c.DiskType)}
 	}
 	for _, id := range c.Identities {
 		if !isID(id, "Microsoft.ManagedIdentity/userAssignedIdentities") {

@@ -154,7 +154,7 @@ func TestBadList(t *testing.T) {
 		`echo '[{"id":1,"lable":"x"}]'`:       `unknown field "lable"`,
 		`echo "[` + ours + `,\"dead\":1}]"`:   "cannot unmarshal number",
 		`echo "[` + ours + `,\"id\":\"-\"}]"`: "begins with a hyphen",
-		"echo []; yes ' '":                    "longer than Config.MaxOutput, 1000 bytes",
+		"echo []; yes ' '":                    "longer than its limit of 1000 bytes",
 
 		`echo "[` + ours + `,\"address\":\"a b\"}]"`:                       "is not one word",
 		`echo "[` + ours + `},{\"id\":1,\"label\":\"$MACHINE_RUN-2-a\"}]"`: "two machines have the ID 1",

@@ -27,7 +27,7 @@ func (p *Provider) ValidateSwitch(group provisioning.NodeGroupSpec) []provisioni
 	// Only a machine with a persistent spot request can be stopped. The provider makes no such
 	// requests, because they rent another machine when theirs is terminated.
 	faults.Check(group.Shape.Interruptible, "shape.interruptible",
-		"must be false in a pool with a reserve, because EC2 cannot stop these spot machines: rent on demand, or use Warm instead of Reserve")
+		"must be false in a pool with a reserve, because EC2 cannot stop these spot machines: rent on demand, or keep warm machines instead of a reserve")
 	return faults
 }
 

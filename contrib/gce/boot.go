@@ -29,9 +29,9 @@ var withoutCloudInit = regexp.MustCompile(`(^|/)(debian|rocky-linux|rhel|centos)
 func (c *Config) needsCloudInit() string {
 	switch own := trimScript(c.UserData); {
 	case c.Secret != nil:
-		return "Secret"
+		return "a secret for SSH"
 	case own != "" && !strings.HasPrefix(own, "#!"):
-		return "UserData that is no script"
+		return "user data other than a shell script"
 	}
 	return ""
 }

@@ -61,7 +61,7 @@ func TestWhatNeedsCloudInitIsRefused(t *testing.T) {
 	inProject(t, func(t *testing.T, p *project) {
 		group := group
 		group.Shape.Image = debian
-		for part, config := range map[string]Config{"Secret": {}, "UserData": {Script: report, UserData: "#cloud-config\nruncmd: [true]"}} {
+		for part, config := range map[string]Config{"a secret": {}, "user data": {Script: report, UserData: "#cloud-config\nruncmd: [true]"}} {
 			provider := p.open(config)
 			faults := provider.ValidateGroup(group)
 			require.Len(t, faults, 1)

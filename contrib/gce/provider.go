@@ -103,13 +103,18 @@ var ErrConfig = errors.New("gceprovisioning: invalid configuration")
 // projectID matches the ID or the number of a project. Old IDs begin with a domain.
 var projectID = regexp.MustCompile(`^([-a-z0-9.]+:)?[a-z0-9][-a-z0-9]*$`)
 
+// invalid refuses a field of the configuration.
+func invalid(field, format string, args ...any) error {
+	return fmt.Errorf("%w: %w", ErrConfig, &provisioning.SettingError{Field: field, Problem: fmt.Sprintf(format, args...)})
+}
+
 // New returns a provider. It makes no calls. The error is [ErrConfig].
 func New(config Config) (*Provider, error) {
 	switch {
 	case config.Service == nil:
 		return nil, fmt.Errorf("%w: Service is required", ErrConfig)
 	case !projectID.MatchString(config.Project):
-		return nil, fmt.Errorf("%w: Project must be the ID of a project, not %q", ErrConfig, config.Project)
+		return nil, invalid("Project", "must be the ID of a project, not %q", config.Project)
 	case config.Secret == nil && config.Script == nil:
 		return nil, fmt.Errorf("%w: Secret or Script is required", ErrConfig)
 	case config.Lifetime != 0 && (config.Lifetime < minLifetime || config.Lifetime > maxLifetime):
@@ -121,13 +126,13 @@ func New(config Config) (*Provider, error) {
 	case config.NoPublicAddress && config.Address == sshboot.PublicAddress:
 		return nil, fmt.Errorf("%w: with NoPublicAddress, Address cannot be %q", ErrConfig, config.Address)
 	case config.Subnetwork != "" && !resourceName.MatchString(config.Subnetwork) && !subnetworkPath.MatchString(config.Subnetwork):
-		return nil, fmt.Errorf("%w: Subnetwork must be a name, or a path that ends in regions/REGION/subnetworks/NAME, not %q", ErrConfig, config.Subnetwork)
+		return nil, invalid("Subnetwork", "must be a name, or a path that ends in regions/REGION/subnetworks/NAME, not %q", config.Subnetwork)
 	case len(config.Tags) > maxTags || slices.ContainsFunc(config.Tags, func(tag string) bool { return !resourceName.MatchString(tag) }):
-		return nil, fmt.Errorf("%w: Tags must be at most %d names of lower-case letters, digits and '-', not %q", ErrConfig, maxTags, config.Tags)
+		return nil, invalid("Tags", "must be at most %d names of lower-case letters, digits and '-', not %q", maxTags, config.Tags)
 	case config.ServiceAccount != "" && !serviceAccount.MatchString(config.ServiceAccount): // it may be a key, so do not show it
-		return nil, fmt.Errorf("%w: ServiceAccount must be the e-mail address of a service account", ErrConfig)
+		return nil, invalid("ServiceAccount", "must be the e-mail address of a service account")
 	case config.DiskType != "" && !resourceName.MatchString(config.DiskType):
-		return nil, fmt.Errorf("%w: DiskType must be a name such as pd-balanced, not %q", ErrConfig, config.DiskType)
+		return nil, invalid("DiskType", "must be a name such as pd-balanced, not %q", config.DiskType)
 	}
 	if _, err := config.Secret.UserData(provisioning.ExternalKey{}, config.UserData); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
@@ -256,7 +261,7 @@ func (p *Provider) ValidateGroup(group provisioning.NodeGroupSpec) []provisionin
 	faults.Check(!strings.Contains(shape.Image, "global/images/"), "shape.image", "must be the path of an image, such as projects/PROJECT/global/images/family/FAMILY")
 	// Config.Instance may choose another image, or install cloud-init with a startup script.
 	faults.Check(withoutCloudInit.MatchString(shape.Image) && p.config.needsCloudInit() != "" && p.config.Instance == nil, "shape.image",
-		"has no cloud-init, which "+p.config.needsCloudInit()+" needs: use Ubuntu, or phonehome with scripts only")
+		"has no cloud-init, which "+p.config.needsCloudInit()+" needs: use Ubuntu, or machines that phone home and have only shell scripts")
 	faults.Check(!resourceName.MatchString(shape.InstanceType), "shape.instanceType", "must be the name of a machine type, such as e2-small")
 	faults.Check(!resourceName.MatchString(shape.Zone), "shape.zone", "must be the name of a zone, such as us-central1-a")
 	faults.Check(shape.Region != "" && shape.Zone != "" && shape.Region != regionOf(shape.Zone), "shape.region", "must be the region of the zone, or empty")

@@ -30,7 +30,7 @@ func (p *Provider) ValidateSwitch(group provisioning.NodeGroupSpec) []provisioni
 	var faults sshboot.Faults
 	// As in ValidateGroup, Config.Instance may choose another image. SwitchOff checks the result.
 	lacks := p.config.NoCloudInit || withoutCloudInit.MatchString(group.Shape.Image) && p.config.Instance == nil
-	faults.Check(lacks, "shape.image", "has no cloud-init, but "+whyCloudInit+": use an image with it, such as Ubuntu, or Warm instead of Reserve")
+	faults.Check(lacks, "shape.image", "has no cloud-init, but "+whyCloudInit+": use an image with it, such as Ubuntu, or keep warm machines instead of a reserve")
 	return faults
 }
 

@@ -41,7 +41,7 @@ type app struct {
 func newApp(id string, key []byte, scope scope) (*app, error) {
 	a := &app{id: strings.TrimSpace(id), scope: scope, turn: make(chan struct{}, 1)}
 	if !appIDPattern.MatchString(a.id) {
-		return nil, invalid("AppID must be the App ID or the client ID from the settings of the App")
+		return nil, invalid("AppID", "must be the App ID or the client ID from the settings of the App")
 	}
 	if block, _ := pem.Decode(key); block != nil {
 		if pkcs1, err := x509.ParsePKCS1PrivateKey(block.Bytes); err == nil { // as GitHub hands it out
@@ -51,7 +51,7 @@ func newApp(id string, key []byte, scope scope) (*app, error) {
 		}
 	}
 	if a.key == nil {
-		return nil, invalid("AppKey must be the content of the App's .pem file, which has a private RSA key")
+		return nil, invalid("AppKey", "must be a private RSA key, as in the App's .pem file")
 	}
 	return a, nil
 }

@@ -79,7 +79,7 @@ func New(config Config) (*Server, error) {
 		return nil, err
 	}
 	if config.RunnerGroup < 0 {
-		return nil, invalid("RunnerGroup is %d, must be the ID of a runner group", config.RunnerGroup)
+		return nil, invalid("RunnerGroup", "is %d, must be the ID of a runner group", config.RunnerGroup)
 	}
 	client, err := newClient(config, scope)
 	if err != nil {
@@ -103,11 +103,11 @@ func newClient(config Config, scope scope) (*client, error) {
 	c := &client{token: strings.TrimSpace(config.Token), limits: newLimits()} // a token from a file ends in a newline
 	switch hasApp := config.AppID != "" || len(config.AppKey) > 0; {
 	case hasApp == (c.token != ""):
-		err = invalid("set either Token, or AppID and AppKey")
+		err = invalid("Token", "must be set, or else the ID and the key of an App, but not both")
 	case hasApp:
 		c.app, err = newApp(config.AppID, config.AppKey, scope)
 	case strings.ContainsFunc(c.token, func(r rune) bool { return r <= ' ' || r >= unicode.MaxASCII }):
-		err = invalid("Token has a blank or another character that no token has")
+		err = invalid("Token", "has a blank or another character that no token has")
 	}
 	if err != nil {
 		return nil, err

@@ -38,16 +38,16 @@ func TestAWrongConfigIsRefusedWithTheReason(t *testing.T) {
 		{"entry 1", func(c *Config) { c.Repositories = []string{"site, app"} }},
 		{"entry 1", func(c *Config) { c.Repositories = []string{".."} }},
 		{"entry 1", func(c *Config) { c.Repositories = []string{"https://secret@github.test/acme/app"} }},
-		{"other/app is not in the organization acme", func(c *Config) { c.Repositories = []string{"other/app"} }},
+		{"other/app, which is not in the organization acme", func(c *Config) { c.Repositories = []string{"other/app"} }},
 		{"OWNER/NAME", func(c *Config) { c.Organization = "" }},
 		{"exactly one", func(c *Config) { c.Organization, c.Repositories = "", []string{"acme/app", "acme/site"} }},
 		{"Organization must be a name", func(c *Config) { c.Organization = "github.test/acme" }},
 		{"RunnerGroup", func(c *Config) { c.RunnerGroup = -1 }},
-		{"either Token", func(c *Config) { c.Token = " " }},
-		{"either Token", func(c *Config) { c.AppID = "42" }},
+		{"Token must be set, or else", func(c *Config) { c.Token = " " }},
+		{"Token must be set, or else", func(c *Config) { c.AppID = "42" }},
 		{"Token has a blank", func(c *Config) { c.Token = "Bearer secret" }},
 		{"AppID", func(c *Config) { asApp(c); c.AppID = "" }},
-		{"content of the App's .pem file", func(c *Config) { asApp(c); c.AppKey = []byte("/etc/secret.pem") }},
+		{"AppKey must be a private RSA key", func(c *Config) { asApp(c); c.AppKey = []byte("/etc/secret.pem") }},
 		{"URL must be https://", func(c *Config) { c.URL = "github.test" }},
 		{"URL must be https://", func(c *Config) { c.URL = "https://me:secret@github.test" }},
 		{"in the clear", func(c *Config) { c.URL = "http://github.test" }},
@@ -65,9 +65,9 @@ func TestAWrongConfigIsRefusedWithTheReason(t *testing.T) {
 // GitHub answers 404 for what a token may not see, so its own words do not say what is wrong.
 func TestARefusalNamesTheFieldsToCheck(t *testing.T) {
 	for advice, change := range map[string]func(*Config){
-		"check the Token":        func(c *Config) { c.Token = "expired" },
-		"check the Organization": func(c *Config) { c.Organization = "acne" },
-		"check the RunnerGroup":  func(c *Config) { c.RunnerGroup = 5 },
+		"check the token":        func(c *Config) { c.Token = "expired" },
+		"check the organization": func(c *Config) { c.Organization = "acne" },
+		"check the runner group": func(c *Config) { c.RunnerGroup = 5 },
 	} {
 		system := newGitHub(t).connect(change).Router().System("big")
 		_, err := system.Survey(t.Context())

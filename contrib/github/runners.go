@@ -199,7 +199,7 @@ func (r *runners) list(ctx context.Context, p *pages[runner], name *string) ([]r
 			list, response, err = actions.ListRunners(ctx, r.scope.owner, r.scope.repos[0], options)
 		}
 		if err != nil {
-			return nil, response, withAdvice(err, "the Organization, or the repository that owns the runners")
+			return nil, response, withAdvice(err, "the organization, or the repository that owns the runners")
 		}
 		if list == nil || list.Runners == nil { // as from a proxy; it must not pass for an empty list
 			return nil, response, errors.New("the answer is no list of runners")
@@ -215,7 +215,7 @@ func (r *runners) list(ctx context.Context, p *pages[runner], name *string) ([]r
 func withAdvice(err error, fields string) error {
 	switch statusOf(err) {
 	case http.StatusUnauthorized:
-		return fmt.Errorf("%w; check the Token, which may have expired, or the AppID and AppKey", err)
+		return fmt.Errorf("%w; check the token, which may have expired, or the ID and the key of the App", err)
 	case http.StatusForbidden, http.StatusNotFound:
 		return fmt.Errorf("%w; check %s, and the permission to write self-hosted runners", err, fields)
 	}
@@ -261,7 +261,7 @@ func (r *runners) register(ctx context.Context, name string, labels []string) (s
 	delete(r.gone, name) // also after an error, because only the answer may be lost
 	switch statusOf(err) {
 	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound, http.StatusUnprocessableEntity:
-		return "", provisioning.Rejected(withAdvice(err, "the RunnerGroup")) // a wrong token, runner group or label
+		return "", provisioning.Rejected(withAdvice(err, "the runner group")) // a wrong token, runner group or label
 	}
 	if err == nil && jit.GetEncodedJITConfig() == "" {
 		err = errors.New("the answer has no configuration for the runner")

@@ -26,8 +26,9 @@ var (
 	repoPattern  = regexp.MustCompile(`^[\w.-]*[\w-][\w.-]*$`)
 )
 
-func invalid(format string, args ...any) error {
-	return fmt.Errorf("%w: githubprovisioning: %s", provisioning.ErrInvalidConfig, fmt.Sprintf(format, args...))
+// invalid refuses a field of the configuration.
+func invalid(field, format string, args ...any) error {
+	return fmt.Errorf("%w: githubprovisioning: %w", provisioning.ErrInvalidConfig, &provisioning.SettingError{Field: field, Problem: fmt.Sprintf(format, args...)})
 }
 
 func newScope(organization string, repositories []string) (scope, error) {
@@ -35,11 +36,11 @@ func newScope(organization string, repositories []string) (scope, error) {
 	s.isOrg = s.owner != ""
 	switch {
 	case s.isOrg && !ownerPattern.MatchString(s.owner):
-		return s, invalid("Organization must be a name such as acme, as in the address of its page")
+		return s, invalid("Organization", "must be a name such as acme, as in the address of its page")
 	case len(repositories) == 0:
-		return s, invalid("Repositories is empty; name each repository whose jobs count")
+		return s, invalid("Repositories", "is empty; name each repository whose jobs count")
 	case !s.isOrg && (len(repositories) > 1 || !strings.Contains(repositories[0], "/")):
-		return s, invalid("without an Organization, Repositories must have exactly one entry, of the form OWNER/NAME")
+		return s, invalid("Repositories", "must have exactly one entry, of the form OWNER/NAME, unless an organization is set")
 	}
 	for i, typed := range repositories {
 		owner, name, hasOwner := strings.Cut(strings.TrimSpace(typed), "/")
@@ -49,9 +50,9 @@ func newScope(organization string, repositories []string) (scope, error) {
 		s.owner, name = cmp.Or(s.owner, owner), strings.TrimSuffix(strings.ToLower(name), ".git")
 		switch {
 		case !ownerPattern.MatchString(owner) || !repoPattern.MatchString(name): // not its text, because a clone URL may have a token
-			return s, invalid("entry %d of Repositories must be one repository, as NAME or OWNER/NAME", i+1)
+			return s, invalid("Repositories", "must have one repository in entry %d, as NAME or OWNER/NAME", i+1)
 		case !strings.EqualFold(owner, s.owner):
-			return s, invalid("the repository %s/%s is not in the organization %s", owner, name, s.owner)
+			return s, invalid("Repositories", "has %s/%s, which is not in the organization %s", owner, name, s.owner)
 		case !slices.Contains(s.repos, name):
 			s.repos = append(s.repos, name)
 		}
@@ -68,13 +69,13 @@ func (s scope) has(owner, repo string) bool {
 func apiURL(typed string) (*url.URL, error) {
 	u, err := url.Parse(cmp.Or(strings.TrimSpace(typed), "https://github.com"))
 	if err != nil || u.Hostname() == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" || u.Scheme != "https" && u.Scheme != "http" {
-		return nil, invalid("URL must be https:// and a host, such as https://github.example.com")
+		return nil, invalid("URL", "must be https:// and a host, such as https://github.example.com")
 	}
 	if u.Scheme == "http" && u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback() {
-		return nil, invalid("URL must begin with https://, or the token would travel in the clear")
+		return nil, invalid("URL", "must begin with https://, or the token would travel in the clear")
 	}
 	if path := strings.TrimSuffix(u.Path, "/"); path != "" && path != "/api/v3" {
-		return nil, invalid("URL must not have the path %.64q; use Organization and Repositories for that", u.Path)
+		return nil, invalid("URL", "must not have the path %.64q; the organization and the repositories have their own settings", u.Path)
 	}
 	host := strings.ToLower(u.Host)
 	switch site := strings.TrimPrefix(strings.TrimPrefix(host, "www."), "api."); {

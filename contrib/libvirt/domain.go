@@ -146,7 +146,7 @@ func (p *Provider) ValidateGroup(group provisioning.NodeGroupSpec) (faults []pro
 		return strings.Contains(strings.ToLower(p.config.Template), strings.ToLower(strings.TrimPrefix(f.Field, "shape")))
 	})
 	user := group.Boot.SSHUser
-	ignored.Check(p.config.Pool == "" && user != "" && user != "root", "boot.sshUser", "gets no key: without a Pool the seed has one for root only")
+	ignored.Check(p.config.Pool == "" && user != "" && user != "root", "boot.sshUser", "gets no key: without a storage pool the seed has one for root only")
 	p.warnings.Log(group.GroupID, ignored)
 	return faults
 }

@@ -57,7 +57,7 @@ func (p *Provider) endpoint(server *servers.Server) (result provisioning.LookupE
 	if host != "" {
 		result.Endpoint = &provisioning.SSHEndpoint{Host: host, Port: 22}
 	} else {
-		result.Reason = fmt.Sprintf("no address matches Config.Address and Config.Network: the server has %v", networks)
+		result.Reason = fmt.Sprintf("no address is of the configured kind and network: the server has %v", networks)
 	}
 	return result, nil
 }

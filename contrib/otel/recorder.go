@@ -125,7 +125,7 @@ func (r *Recorder) Observe(status func() provisioning.Status) error {
 	notReady := gauge("slot.not_ready", "s", "How long a desired slot has not been ready, over all its attempts. This is the longest time in the group.")
 	running := gauge("call.running", "{call}", "Backend calls that have not returned.")
 	overrunning := gauge("call.overrunning", "{call}", "Backend calls that have not returned by their deadline.")
-	blocks := gauge("hook.blocks", "s", "Time since the current call of OnEvent began. No pass runs until it returns.")
+	blocks := gauge("hook.blocks", "s", "Time since the current call of the event hook began. No pass runs until it returns.")
 	storeFailing := gauge("store.failing", "1", "1 while the store fails or does not answer, else 0.")
 	paused := gauge("paused", "1", "1 while the cluster is paused, else 0.")
 	strangers := gauge("machine.strangers", "{machine}", "Billed machines of the run that no slot remembers, and that are not destroyed.")

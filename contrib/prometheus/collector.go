@@ -53,7 +53,7 @@ var (
 	slotsSurplus       = describe("slots_surplus", "Slots that are billed and not desired.", "group")
 	slotsNotReady      = describe("slots_not_ready_seconds", "How long a desired slot has not been ready, over all its attempts. This is the longest time in the group.", "group")
 	converged          = describe("converged", "1 if the cluster is in the desired state, else 0.")
-	paused             = describe("paused", "1 while growth is paused. The reason is empty if somebody has called Pause.", "reason")
+	paused             = describe("paused", "1 while growth is paused. The reason is empty if somebody has asked for the pause.", "reason")
 	generationDesired  = describe("generation_desired", "Generation of the desired state.")
 	generationObserved = describe("generation_observed", "Generation that the last pass worked on.")
 
@@ -61,7 +61,7 @@ var (
 	inFlight   = describe("operations_in_flight", "Operations dispatched that have not ended.", "operation")
 	ended      = describe("operations_ended_total", "Operations ended, by failure class. The class of a success is none.", "operation", "class")
 	expired    = describe("operations_expired_total", "Operations whose deadline came before their result.", "operation")
-	givenUp    = describe("operations_given_up_total", "Operations given up after CancelLimit failures in a row.", "operation")
+	givenUp    = describe("operations_given_up_total", "Operations given up after too many failures in a row.", "operation")
 	noCapacity = describe("operations_out_of_capacity_total", "Operations that failed because the provider had no machine.", "operation")
 	paced      = describe("calls_allowed_per_second", "Calls that the provider seems to take.", "operation", "provider")
 	queued     = describe("nodes_awaiting_turn", "Nodes that wait until the provider takes another call.", "operation", "provider")
@@ -99,12 +99,12 @@ var (
 	strangers     = describe("machines_unknown", "Machines of the run that no slot remembers and nobody destroys.")
 	orphans       = describe("orphans_total", "Machines that were found although no slot remembers them.")
 	listsFailed   = describe("lists_failed_total", "Failed lists of machines.")
-	followsFailed = describe("follows_failed_total", "Failed calls of Follow.")
+	followsFailed = describe("follows_failed_total", "Failed calls to follow a node.")
 	commitsFailed = describe("commits_failed_total", "Failed commits of passes and probes.")
 	storeFailing  = describe("store_failing", "1 while the store does not confirm a commit, or a standby cannot reach it, otherwise 0.")
 
-	hookPanics = describe("hook_panics_total", "Panics of OnEvent.")
-	hookBlocks = describe("hook_blocks_seconds", "Time since the current call of OnEvent began. No pass runs until it returns.")
+	hookPanics = describe("hook_panics_total", "Panics of the event hook.")
+	hookBlocks = describe("hook_blocks_seconds", "Time since the current call of the event hook began. No pass runs until it returns.")
 )
 
 func histogramOf(desc *prometheus.Desc, h metrics.Histogram, labels ...string) prometheus.Metric {

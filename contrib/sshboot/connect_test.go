@@ -30,7 +30,7 @@ func TestSecretChanges(t *testing.T) {
 	other := make(Secret, minSecret)
 	require.NoError(t, drain(Config{Secret: Secret(string(secret) + "\n")}), "it has moved to a file")
 	require.NoError(t, drain(Config{Secret: other, OldSecrets: []Secret{other, other, other, secret}}))
-	require.ErrorContains(t, drain(Config{Secret: other}), "OldSecrets")
+	require.ErrorContains(t, drain(Config{Secret: other}), "one of the old ones")
 }
 
 type seeder struct{ Provider }

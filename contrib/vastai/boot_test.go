@@ -53,7 +53,7 @@ func TestShortEndpointTimeoutIsLogged(t *testing.T) {
 			server.SetStatus(server.Instances()[0].ID, "running")
 			cluster.Up()
 			require.NoError(t, cluster.Teardown(t.Context()))
-			require.Equal(t, warnings, strings.Count(log.String(), "set RetryPolicy.EndpointTimeout"))
+			require.Equal(t, warnings, strings.Count(log.String(), "set the endpoint timeout"))
 		})
 	}
 }
