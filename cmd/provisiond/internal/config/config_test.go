@@ -144,7 +144,7 @@ func TestHugeFilesAreRefused(t *testing.T) {
 	twice := "a: &a " + strings.Repeat("x", MaxSize*2/3) + "\nb: *a"
 	for _, text := range []string{bomb, twice} {
 		_, err = Parse([]byte(text), "p.yaml")
-		require.ErrorContains(t, err, "the file expands to more than 1 MiB")
+		require.Regexp(t, "the file expands to more than .*; use fewer aliases", err)
 	}
 
 	var many strings.Builder

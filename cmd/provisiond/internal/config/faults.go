@@ -64,15 +64,18 @@ func (f *File) Errorf(key, format string, args ...any) error {
 }
 
 // Locate gives lines to the faults of a [provisioning.ShapeError], such as those that a controller gets
-// from its providers. It returns any other error as it is.
+// from its providers. It also does so for a run that is torn down, and returns any other error as it is.
 func (f *File) Locate(err error) error {
+	if errors.Is(err, provisioning.ErrTeardown) {
+		return f.Errorf("run", "%w", err)
+	}
 	refused, ok := errors.AsType[*provisioning.ShapeError](err)
 	if !ok {
 		return err
 	}
 	var faults []Fault
 	for _, fault := range refused.Faults {
-		faults = append(faults, f.source.faultOf(keyOf(fault), Reword(fault.Problem)))
+		faults = append(faults, f.source.faultOf(keyOf(fault), fault.Problem))
 	}
 	return sorted(faults)
 }
@@ -84,14 +87,40 @@ func keyOf(f provisioning.ShapeFault) string {
 		return "run"
 	case f.Position < 0:
 		return f.Field
-	case strings.HasPrefix(f.Field, "boot.env"):
-		return join("groups", string(f.Group)) + strings.TrimPrefix(f.Field, "boot")
-	case strings.HasPrefix(f.Field, "boot"):
-		return join("groups", string(f.Group)) + ".command"
 	case f.Field == "groupId", f.Field == "":
 		return join("groups", string(f.Group))
 	}
-	return join("groups", string(f.Group)) + "." + f.Field
+	return join("groups", string(f.Group)) + "." + GroupKey(f.Field)
+}
+
+// GroupKey returns the key within a group of the file from which a field of its spec comes.
+func GroupKey(field string) string {
+	switch {
+	case strings.HasPrefix(field, "boot.env"):
+		return strings.TrimPrefix(field, "boot.")
+	case strings.HasPrefix(field, "boot"):
+		return "command"
+	}
+	return field
+}
+
+// The key of a provider's or a job system's field is its name with a lower-case first letter, except for these.
+var (
+	settingKeys = map[string]string{"URL": "url", "AppID": "appId", "SSHKey": "sshKey", "Organization": "scope", "Subnetwork": "subnet"}
+	secretKeys  = map[string]string{"Token": "tokenFile", "APIKey": "tokenFile", "AppKey": "appKeyFile"}
+)
+
+// locate returns the key that a provider or a job system has refused, and why. object is the path of its settings.
+func locate(object string, err error) (key string, why error) {
+	refused, ok := errors.AsType[*provisioning.SettingError](err)
+	if !ok {
+		return object, err
+	}
+	if key, isSecret := secretKeys[refused.Field]; isSecret {
+		return object + "." + key, errors.New("its content " + refused.Problem)
+	}
+	key = cmp.Or(settingKeys[refused.Field], strings.ToLower(refused.Field[:1])+refused.Field[1:])
+	return object + "." + key, errors.New(refused.Problem)
 }
 
 // join returns the path of a name that the user has chosen, as [provisioning.Document] spells it.

@@ -83,3 +83,17 @@ func TestOpenSystems(t *testing.T) {
 		server.Close()
 	}
 }
+
+func TestASecretThatIsRefusedIsNamedByItsKey(t *testing.T) {
+	dir := t.TempDir()
+	write(t, dir, "key", "no\nkey")
+	f, err := Read(write(t, dir, "p.yaml", head+"systems: {s: {github: {scope: acme/app, appId: 1,\n  appKeyFile: key}}}\ngroups: {g: {jobs: {max: 1, labels: [a]}}}"))
+	require.NoError(t, err)
+	_, err = f.Systems["s"].Open(nil)
+	require.ErrorContains(t, err, "p.yaml:5: systems.s.github.appKeyFile: its content must be a private RSA key")
+
+	f, err = Read(write(t, dir, "p.yaml", "run: lab\nhome: {url: 'https://10.0.0.5'}\nproviders: {hz: {hetzner: {tokenFile: key}}}\ngroups: {}"))
+	require.NoError(t, err)
+	_, err = f.Providers["hz"].Open(t.Context(), Site{})
+	require.ErrorContains(t, err, "p.yaml:3: providers.hz.hetzner.tokenFile: its content is required, and must be one line")
+}

@@ -79,10 +79,7 @@ func (r *reader) warm(key string, text json.RawMessage, most int) []period {
 	}
 	// The list is a document of its own, which begins in the line of its key.
 	above := r.doc.Line(key) - 1
-	for i := range faults {
-		faults[i].Path, faults[i].Line = key+faults[i].Path, above+faults[i].Line
-	}
-	r.addDecodeFaults(faults)
+	r.addDecodeFaults(doc, faults, key, above)
 	var periods []period
 	for i, keys := range list {
 		item := fmt.Sprintf("[%d]", i)
