@@ -53,7 +53,7 @@ func TestAReturnWithoutAFreeNameSaysWhatToSet(t *testing.T) {
 		w.setImage("v1")
 		w.run(15 * time.Minute)
 		require.Len(w.t, w.live(), 7)
-		assert.ErrorContains(w.t, w.stats().Err, "set Capacity.ReturnAfterSeconds to 0")
+		assert.ErrorContains(w.t, w.stats().Err, "set capacity.returnAfterSeconds to 0")
 		w.group.Capacity.ReturnAfterSeconds = 0
 		w.setImage("v1")
 		w.run(5 * time.Minute)
@@ -72,7 +72,7 @@ func TestAMachineWithoutANameSettlesNoDoubt(t *testing.T) {
 		w.change(func() { w.Hosts[0].Hung, w.Hosts[1].Hung = true, true })
 		w.submit(1, time.Minute)
 		w.run(15 * time.Minute)
-		assert.NotContains(w.t, w.stats().Err.Error(), "MaxUnavailable", "the advice would not help")
+		assert.NotContains(w.t, w.stats().Err.Error(), "maxUnavailable", "the advice would not help")
 		w.run(2 * time.Hour)
 		assert.Equal(w.t, 1, w.Done)
 	})
@@ -103,7 +103,7 @@ func TestAStoreThatFailsGetsNoAdviceAboutNames(t *testing.T) {
 		w.Store.Fail(errDown)
 		w.change(func() { w.System.Queue = nil }) // the first idle machine needs a commit
 		w.run(30 * time.Minute)
-		assert.NotContains(w.t, fmt.Sprint(w.stats().Err), "MaxUnavailable")
+		assert.NotContains(w.t, fmt.Sprint(w.stats().Err), "maxUnavailable")
 		w.Store.Fail(nil)
 		w.run(2 * time.Minute)
 	})
