@@ -19,7 +19,7 @@ func TestTheStatusPageShowsTheWork(t *testing.T) {
 			answer := httptest.NewRecorder()
 			page.ServeHTTP(answer, httptest.NewRequest("GET", "/status.json", nil))
 			require.Regexp(w.t, pattern, answer.Body.String())
-			require.NotContains(w.t, answer.Body.String(), "except differs")
+			require.NotContains(w.t, answer.Body.String(), "other slots are in use")
 		}
 		showsAfter(3*time.Minute, `"activity":\{"w":"i2"\}`)
 		w.submit(1, time.Hour)

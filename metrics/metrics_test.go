@@ -86,6 +86,7 @@ func TestCollector(t *testing.T) {
 		{Kind: provisioning.EventUpdateAccepted},
 		{Kind: provisioning.EventUpdateRefused},
 		{Kind: provisioning.EventFault},
+		{Kind: provisioning.EventDrainExpired},
 	} {
 		c.OnEvent(e)
 	}
@@ -94,7 +95,7 @@ func TestCollector(t *testing.T) {
 	hour := metrics.Histogram{Count: 1, Sum: time.Hour}
 	hour.Buckets[len(hour.Buckets)-1] = 1
 	want := metrics.Snapshot{AttemptsStarted: 1, TimeToReady: long, AttemptsFailed: 2, AttemptsOutOfCapacity: 1, AttemptsDestroyed: 1,
-		UpdatesAccepted: 1, UpdatesRefused: 1, Faults: 1, Ignored: map[string]uint64{provisioning.NotPending: 1}}
+		UpdatesAccepted: 1, UpdatesRefused: 1, Faults: 1, DrainsExpired: 1, Ignored: map[string]uint64{provisioning.NotPending: 1}}
 	create := metrics.Operation{Dispatched: 3, InFlight: 1, Expired: 1, OutOfCapacity: 1, QuotaReached: 1}
 	create.Ended[provisioning.ClassRejected], create.Ended[provisioning.ClassAmbiguous] = hour, long
 	want.Operations[provisioning.CreateLease] = create

@@ -75,10 +75,8 @@ func (r *recorder) watch(c *provisioning.Controller) {
 	}
 	r.mu.Unlock()
 	c.OnEvent(func(e provisioning.Event) {
-		if e.Kind == provisioning.EventUpdateAccepted && e.Reason != "" {
-			if e.Reason = withoutResizes(c, e.Reason); e.Reason == "" {
-				return
-			}
+		if e.Kind == provisioning.EventUpdateAccepted && e.Group != "" { // a pool resizes its group for each job
+			return
 		}
 		if e.Kind == provisioning.EventAttemptFailed {
 			r.logs.watch(e)
@@ -164,7 +162,8 @@ func importance(kind provisioning.EventKind) (shown, bad bool) {
 	switch kind {
 	case provisioning.EventAttemptFailed, provisioning.EventGivenUp, provisioning.EventLeaseRefused, provisioning.EventUpdateRefused,
 		provisioning.EventFault, provisioning.EventPanic, provisioning.EventJournalFailed, provisioning.EventStoreFailed,
-		provisioning.EventOrphan, provisioning.EventListFailed, provisioning.EventRolloutHalted, provisioning.EventSuspected, provisioning.EventKept:
+		provisioning.EventOrphan, provisioning.EventListFailed, provisioning.EventRolloutHalted, provisioning.EventSuspected, provisioning.EventKept,
+		provisioning.EventDrainExpired:
 		return true, true
 	case provisioning.EventReady, provisioning.EventDeleting, provisioning.EventReaped, provisioning.EventUpdateAccepted,
 		provisioning.EventPaused, provisioning.EventResumed, provisioning.EventRolloutDone, provisioning.EventSuspicionEnded:

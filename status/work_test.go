@@ -190,7 +190,7 @@ func TestFailureStaysOnThePageOfABusyPool(t *testing.T) {
 			require.NoError(t, claim.Done(t.Context()))
 			elapse(5 * time.Second)
 			require.Regexp(t, "AttemptFailed.*kernel panic", events(), "after %d jobs", i+1)
-			require.NotContains(t, events(), "except differs")
+			require.NotContains(t, events(), "other slots are in use")
 		}
 		require.Equal(t, maxEvents, strings.Count(events(), "\n"), "the list was full")
 	})

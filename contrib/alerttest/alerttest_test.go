@@ -88,6 +88,10 @@ var stories = map[string]struct {
 			w.fake.At(w.fake.Now().Add(time.Duration(minute+1)*time.Minute), func() { w.suspect("worker-0", "worker-1", "worker-2") })
 		}
 	}, []string{"ProvisioningNodesSuspected"}},
+	"a job outlasts its drain": {func(w *world) {
+		w.fails(provisioning.DrainNode, fakebackend.Busy())
+		w.update(func(g *provisioning.NodeGroupSpec) { g.Count = 2 })
+	}, []string{"ProvisioningDrainExpired"}},
 	"lists fail": {func(w *world) { w.fake.FailLists(errors.New("status 503")) }, []string{"ProvisioningListsFail"}},
 	"a log blocks": {func(w *world) {
 		w.onEvent = func(provisioning.Event) {
@@ -144,7 +148,7 @@ func newWorld(t *testing.T) *world {
 	var err error
 	w.controller, err = provisioning.NewController(provisioning.ControllerConfig{
 		Shape:   provisioning.ClusterShape{RunID: "demo", Generation: 1, Groups: []provisioning.NodeGroupSpec{{GroupID: "worker", Count: 3}}},
-		Backend: fakebackend.Lister{Backend: w.fake}, Clock: work.Clock(nil), Go: work.Go, Store: &w.store,
+		Backend: fakebackend.Drainer{Backend: w.fake}, Clock: work.Clock(nil), Go: work.Go, Store: &w.store,
 		OnEvent: func(e provisioning.Event) {
 			counts.OnEvent(e)
 			if w.onEvent != nil {

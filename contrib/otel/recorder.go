@@ -49,6 +49,7 @@ type Recorder struct {
 
 	dispatched, expired, noCapacity, noQuota     metric.Int64Counter
 	started, failed, failedNoCapacity, destroyed metric.Int64Counter
+	drainsExpired                                metric.Int64Counter
 	notApplied, updates, rollouts, faults        metric.Int64Counter
 	duration, timeToReady                        metric.Float64Histogram
 
@@ -102,6 +103,7 @@ func NewRecorder(traces trace.TracerProvider, meters metric.MeterProvider) (*Rec
 	r.notApplied = counter("observation.ignored", "{observation}", "Observations that changed nothing.")
 	r.updates = counter("update.offered", "{update}", "Updates of the desired state.")
 	r.rollouts = counter("rollout.ended", "{rollout}", "Rollouts that were done or halted.")
+	r.drainsExpired = counter("drain.expired", "{drain}", "Machines that were destroyed because their drain ran out.")
 	r.faults = counter("slot.faults", "{slot}", "Slots that the driver could not continue with, counted in every pass.")
 	return r, errors.Join(errs...)
 }
@@ -346,6 +348,8 @@ func (r *Recorder) count(e *provisioning.Event) {
 		add(r.rollouts, resultKey.String("done"))
 	case provisioning.EventRolloutHalted:
 		add(r.rollouts, resultKey.String("halted"))
+	case provisioning.EventDrainExpired:
+		add(r.drainsExpired)
 	case provisioning.EventFault:
 		add(r.faults)
 	}
