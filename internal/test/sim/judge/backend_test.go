@@ -85,7 +85,7 @@ func (b backend) CreateLease(_ context.Context, req provisioning.CreateLeaseRequ
 	billed := b.billed()
 	found := slices.IndexFunc(billed, func(m *machine) bool { return m.key == req.Key && b.listed(m) })
 	exists := slices.ContainsFunc(billed, func(m *machine) bool { return m.key == req.Key })
-	image := b.images[req.Spec.Shape.Image]
+	image := b.imageOf(req.Spec.Shape, req.Spec.Boot)
 	if !b.caller.dead {
 		defer func() { b.noteCreate(req, err) }()
 		if b.during(silentZone) && req.Spec.Shape.Zone == "a" {

@@ -161,14 +161,14 @@ func (w *world) watchImage() {
 	if w.process == nil {
 		return
 	}
-	if spec, ok := w.process.controller.Fallback(g.spec.GroupID); ok && hasImage(spec, w.tested) {
+	if spec, ok := w.process.controller.Fallback(g.spec.GroupID); ok && w.hasImage(spec, w.tested) {
 		w.verdict.seen[fallbackImage] = 1
 	}
 }
 
-func hasImage(spec provisioning.NodeGroupSpec, image *image) bool {
-	return spec.Shape.Image == image.name ||
-		slices.ContainsFunc(spec.Capacity.Alternatives, func(a provisioning.Alternative) bool { return a.Shape.Image == image.name })
+func (w *world) hasImage(spec provisioning.NodeGroupSpec, image *image) bool {
+	return w.imageOf(spec.Shape, spec.Boot) == image ||
+		slices.ContainsFunc(spec.Capacity.Alternatives, func(a provisioning.Alternative) bool { return w.imageOf(a.Shape, spec.Boot) == image })
 }
 
 // countImage is called at the end of a story.

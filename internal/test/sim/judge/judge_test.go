@@ -107,6 +107,7 @@ func judge(t *testing.T, stories *rapid.Generator[story], runs int, offences []o
 		}
 	}
 	verify.Note(t, "runs", runs)
+	verify.AtLeast(t, "runs whose deploys change another field than the image", runs-total.seen[specFields[0].incident()], runs/4)
 	if total.seen[imageUnderTest] == 0 {
 		total.noteCosts(t)
 	}

@@ -27,8 +27,11 @@ const (
 	quits      flaw = "quitting" // agents die minutes after the join
 )
 
+// An image is a version of the spec. It differs from the others in the specField of its story.
 type image struct {
 	name     string
+	number   int
+	value    string // of that field
 	flaw     flaw
 	unlucky  int           // machines that had trouble from outside while they were new
 	random   *rand.Rand    // decides which boots of a flaky image fail

@@ -71,6 +71,7 @@ type neighbor struct {
 func (w *world) openNeighbor() {
 	spec := *w.groups[0].spec
 	spec.GroupID, spec.Boot = w.neighborName, provisioning.BootSpec{StartSwactorCommand: "agent"}
+	w.putImage(&spec, w.groups[0].image) // it may have been in the Boot
 	w.neighbor = &neighbor{group: &group{spec: &spec, image: w.groups[0].image}, random: rand.New(rand.NewPCG(w.seed, 2))}
 	var arrive func()
 	arrive = func() {

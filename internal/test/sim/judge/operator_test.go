@@ -40,9 +40,10 @@ const (
 
 func (w *world) newImage(g *group, f flaw) {
 	random := rand.New(rand.NewPCG(w.seed, uint64(len(w.images))<<48))
-	g.image = &image{name: fmt.Sprint(f, len(w.images)), flaw: f, trial: trial{setAt: w.now},
+	g.image = &image{name: fmt.Sprint(f, len(w.images)), number: len(w.images), flaw: f, trial: trial{setAt: w.now},
 		random: random, lifetime: between(random, 5*time.Minute, 29*time.Minute)}
-	g.spec.Shape.Image, w.images[g.image.name] = g.image.name, g.image
+	w.images[g.image.name] = g.image
+	w.putImage(g.spec, g.image)
 	w.reshaped(g)
 }
 

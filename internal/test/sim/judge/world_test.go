@@ -35,7 +35,8 @@ type world struct {
 	over    bool
 
 	groups     []*group
-	renamed    []*group // what is left of groups under their old names
+	renamed    []*group  // what is left of groups under their old names
+	field      specField // in which the images differ
 	images     map[string]*image
 	tested     *image     // whose costs are counted, or nil
 	machines   []*machine // that are billed, oldest first
@@ -66,9 +67,11 @@ type cut struct {
 }
 
 func play(t *testing.T, s story, log io.Writer) verdict {
-	w := &world{setting: s.setting, log: log, random: rand.New(rand.NewPCG(s.seed, 0)), verdict: newVerdict(),
+	w := &world{setting: s.setting, log: log, random: rand.New(rand.NewPCG(s.seed, 0)), verdict: newVerdict(), field: fieldOf(s.seed),
 		images: map[string]*image{}, leases: map[provisioning.ProviderLeaseID]*machine{}, records: map[string][]byte{}}
 	w.operator.shape = provisioning.ClusterShape{RunID: "run", Groups: slices.Clone(s.groups)}
+	w.logf("the images differ in the %s", w.field.name)
+	w.verdict.seen[w.field.incident()]++
 	for i := range s.groups {
 		w.groups = append(w.groups, &group{spec: &w.operator.shape.Groups[i], ages: s.groups[i].Health.MaxAgeSeconds > 0})
 		w.groups[i].lacksFallback = i > 0 && w.router != nil // the first job proves only the image of the first group
