@@ -73,7 +73,7 @@ func (s Stopper) StartMachine(ctx context.Context, req provisioning.FollowReques
 		if p.state == powerOff {
 			p.starts++
 			m.Dead = false
-			m.Endpoint.Host = fmt.Sprintf("start-%d.%s", p.starts, endpointOf(m.Key.Node).Host)
+			m.Endpoint.Host = fmt.Sprintf("start-%d.%s", p.starts, s.addressOf(m.Key).Host)
 			s.transition(p, powerStarting, powerOn, s.StartDelay)
 		}
 	})
