@@ -195,9 +195,32 @@ func (g *desiredGroup) demand(c *course, index int, want *template) demand {
 	return demand{want, noRank}
 }
 
+// occupancy counts the attempts of a group by the name of their alternative, from their choice until
+// they are destroyed. Unlike a supply, a name stays the same in a rollout.
+type occupancy map[string]int
+
+func (o *occupancy) add(name string, change int) {
+	if name == "" {
+		return
+	}
+	if *o == nil {
+		*o = make(occupancy)
+	}
+	if (*o)[name] += change; (*o)[name] == 0 {
+		delete(*o, name)
+	}
+}
+
+// excludes reports whether a group has to stay together in another alternative of the demand. The
+// machines of a removed alternative bind nothing, or they could never be replaced.
+func (o occupancy) excludes(g *desiredGroup, d demand, a *alternative) bool {
+	return g.capacity.together && o[a.Name] == 0 && slices.ContainsFunc(d.options(), func(other alternative) bool { return o[other.Name] > 0 })
+}
+
 // groupMarket is what a cluster keeps about the alternatives of a group.
 type groupMarket struct {
 	supplies supplies
+	occupied occupancy
 	spend    money
 	unmet    []demand      // for which slots wait
 	served   NodeAttemptID // its last attempt that needed a choice; see nextCapTurn
@@ -220,6 +243,8 @@ func (m *groupMarket) inherit(t *template) {
 type purse struct {
 	limit money // 0 without a cap; the spend is then not counted
 	spend money
+
+	occupied occupancy // of the group that machinesOf has counted last
 }
 
 func newPurse(observed *ClusterState, desired *Desired) purse {
@@ -237,15 +262,17 @@ func newPurse(observed *ClusterState, desired *Desired) purse {
 	return p
 }
 
-// machinesOf counts the machines of each alternative, because Spread affects what the next
-// one costs.
-func (p *purse) machinesOf(g *nodeGroup) (machines supplies) {
+// machinesOf counts the machines of each alternative, because Spread and Together affect what
+// the next one costs.
+func (p *purse) machinesOf(g *nodeGroup, want *desiredGroup) (machines supplies) {
 	if p.limit == 0 {
 		return nil
 	}
+	p.occupied = nil
 	for n := range g.between(0, g.end()) {
 		if n.stage != StageDestroyed {
 			machines.edit(n.template).machines++
+			p.occupied.add(n.placementUnder(want.template).name, 1)
 		}
 	}
 	return machines
@@ -254,7 +281,7 @@ func (p *purse) machinesOf(g *nodeGroup) (machines supplies) {
 // choose returns the best alternative that meets a demand within the cap, or nil.
 func (p *purse) choose(g *desiredGroup, d demand, machines supplies) *alternative {
 	affordable := func(a *alternative) bool {
-		return a.beats(d.below) && (p.limit == 0 || p.spend+a.priceUnder(g.template, true) <= p.limit)
+		return a.beats(d.below) && !p.occupied.excludes(g, d, a) && (p.limit == 0 || p.spend+a.priceUnder(g.template, true) <= p.limit)
 	}
 	a, _ := machines.choose(d.options(), affordable, g.capacity.spread, longestClosed, 0)
 	return a
@@ -267,6 +294,7 @@ func (p *purse) pays(step ActionKind, n *node, v *view, d demand, machines *supp
 	case p.limit == 0:
 	case step == MarkDestroyed: // only the next pass may spend its price
 		machines.edit(n.template).machines--
+		p.occupied.add(n.placementUnder(v.template).name, -1)
 	case step == Insert, step == Restart:
 		a := p.choose(v.desiredGroup, d, *machines)
 		if a == nil {
@@ -274,6 +302,7 @@ func (p *purse) pays(step ActionKind, n *node, v *view, d demand, machines *supp
 		}
 		p.spend += a.priceUnder(v.template, true)
 		machines.edit(a.template).machines++
+		p.occupied.add(a.Name, 1)
 	}
 	return true
 }
