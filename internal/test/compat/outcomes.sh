@@ -47,6 +47,7 @@ check_outcomes() {
 	elif [ -n "${COMPAT_FAMILY:-}" ]; then
 		run_test "$new" TestFamily "${flags[@]}" -family "$COMPAT_FAMILY"
 	else
+		run_test "$new" 'TestSelf.*'
 		run_test "$new" TestOutcomes "${flags[@]}" -seeds "${COMPAT_SEEDS:-1-300}"
 	fi
 }

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Tests check.sh: applies patches of testdata/planted to a clone of HEAD, and expects the
-# checks after "Fails:" to fail against the latest release and to print each text after
-# "Prints:". Usage: planted.sh [NAME...]; without a name it takes every patch.
+# checks after "Fails:" to fail and to print each text after "Prints:". They compare with
+# the release after "Against:", or else with the latest one.
+# Usage: planted.sh [NAME...]; without a name it takes every patch.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
 work=$(mktemp -d)
@@ -9,8 +10,7 @@ trap 'rm -rf "$work"' EXIT
 git clone -q . "$work/clone"
 cd "$work/clone"
 planted=internal/test/compat/testdata/planted
-COMPAT_RELEASES=$(grep '^[^#]' internal/test/compat/releases | tail -n 1)
-export COMPAT_RELEASES
+latest=$(grep '^[^#]' internal/test/compat/releases | tail -n 1)
 
 missed() { cat "$work/log"; echo "FAIL $name: $*"; exit 1; }
 
@@ -20,7 +20,8 @@ for name; do
 	patch=$planted/$name.patch
 	git apply --unidiff-zero "$patch"
 	read -ra parts < <(sed -n 's/^Fails: //p' "$patch")
-	if internal/test/compat/check.sh "${parts[@]}" >"$work/log" 2>&1; then missed "the check passes"; fi
+	against=$(sed -n 's/^Against: //p' "$patch")
+	if COMPAT_RELEASES=${against:-$latest} internal/test/compat/check.sh "${parts[@]}" >"$work/log" 2>&1; then missed "the check passes"; fi
 	! grep -qF '[build failed]' "$work/log" || missed "the patch does not compile"
 	while read -r text; do
 		grep -qF -- "$text" "$work/log" || missed "the output lacks: $text"

@@ -87,7 +87,7 @@ func (g *group) dispatch() {
 }
 
 func (g *group) start(j *job, m *machine) {
-	g.w.tell("job %s starts on %s with %s", j.id, m.key, m.version)
+	g.w.tell("job %s starts on %s with %s", j.id, m, m.version)
 	g.countWait(j)
 	if j.tryEnded == nil && m.version != g.version && g.version.isGood() {
 		g.w.outcome[oldSpec]++

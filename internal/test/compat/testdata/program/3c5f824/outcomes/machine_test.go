@@ -3,6 +3,7 @@
 package outcomes
 
 import (
+	"fmt"
 	"time"
 
 	p "github.com/swactor/provisioning"
@@ -46,7 +47,7 @@ func (g *group) rent(key p.ExternalKey, v version) *machine {
 	w := g.w
 	g.rentals++
 	m := &machine{w: w, group: g, key: key, number: g.rentals, version: v, rentedAt: time.Now()}
-	w.tell("%s is rented with %s", key, v)
+	w.tell("%s is rented with %s", m, v)
 	w.outcome[rentals]++
 	w.machines[key], w.billed = m, append(w.billed, m)
 
@@ -105,7 +106,7 @@ func (m *machine) endAgent(how fate) {
 	if m.fate != alive {
 		return
 	}
-	m.w.tell("%s is %s", m.key, how)
+	m.w.tell("%s is %s", m, how)
 	m.fate, m.isOnline = how, false
 	loss := broken
 	if how == stopped || how == destroyed {
@@ -140,6 +141,7 @@ func (m *machine) destroy() {
 
 func (m *machine) countBill() { m.w.outcome[machineMinutes] += time.Since(m.rentedAt).Minutes() }
 
+func (m *machine) String() string           { return fmt.Sprintf("%s#%d", m.key.Node, m.key.Attempt) }
 func (m *machine) lease() p.ProviderLeaseID { return p.ProviderLeaseID(m.key.Token()) }
 func (m *machine) takesJobs() bool          { return m.isOnline && !m.isDraining }
 func (m *machine) isHandingOver() bool      { return time.Now().Before(m.handedOverAt) }

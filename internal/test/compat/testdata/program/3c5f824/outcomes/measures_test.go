@@ -47,6 +47,11 @@ var margins = []margin{
 	{oldSpec, .2, .05, 1},
 }
 
+// isCost reports whether the measure grows with the number of jobs that run.
+func (m measure) isCost() bool {
+	return m == machineMinutes || m == rentals || m == broken || m == oldSpec
+}
+
 // farMoreWork is the factor of finished jobs from which costs are not compared. A build that leaves most jobs
 // undone rents next to nothing, and its cost for each job says nothing about what the rest would have cost.
 const farMoreWork = 1.5
@@ -60,7 +65,7 @@ func worseMeasures(before, after outcome) (worse []measure) {
 	work := (1 + after[jobs] - after[undone]) / (1 + before[jobs] - before[undone])
 	for _, m := range margins {
 		base := before[m.measure]
-		if m.measure == machineMinutes || m.measure == rentals {
+		if m.measure.isCost() {
 			if work >= farMoreWork {
 				continue
 			}

@@ -45,7 +45,7 @@ func TestOutcomes(t *testing.T) {
 		t.Logf("note: of %d stories, %d end worse than with %s in some measure, and %d only better", len(stories), worse, *releaseName, better)
 	}
 	for _, e := range open {
-		t.Logf("note: OPEN against %s in %d stories of %q: %s", e.release, len(s.excused[e]), e.pattern, e.reason)
+		t.Logf("note: OPEN against %s, %q: %s Stories that show it: %d.", e.release, e.pattern, e.reason, len(s.excused[e]))
 	}
 	report(t, s)
 }
@@ -55,7 +55,7 @@ func TestFamily(t *testing.T) {
 	f, err := parseFamily(*chosenFamily)
 	must(t, err)
 	s, _ := startSearch(t)
-	for i := range mostSeeds {
+	for i := range mostStories {
 		st := trialStory(f, i)
 		before, after := s.play(st, firstRound)
 		if before == nil {
@@ -96,8 +96,8 @@ func startSearch(t *testing.T) (s *search, open []*excuse) {
 }
 
 func report(t *testing.T, s *search) {
-	for _, regression := range s.regressions {
-		t.Errorf("WORSE %v", regression)
+	for _, r := range s.regressions {
+		t.Errorf("WORSE %v", r)
 	}
 }
 

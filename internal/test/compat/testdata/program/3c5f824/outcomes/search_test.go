@@ -10,9 +10,6 @@ import (
 	"slices"
 )
 
-// A trial plays a family on at least fewestSeeds and at most mostSeeds. A measure needs the votes of neededVotes stories.
-const fewestSeeds, mostSeeds, neededVotes = 6, 16, 3
-
 // A round names a play of a story. A story is played once in each round, and its outcome is remembered.
 type round int
 
@@ -25,7 +22,7 @@ type search struct {
 	play    func(story, round) (before, after outcome)
 	excuses []*excuse
 
-	regressions []trial
+	regressions []regression
 	excused     map[*excuse][]string // the stories in which each excuse was needed
 }
 
@@ -33,18 +30,15 @@ func newSearch(play func(story, round) (before, after outcome), excuses []*excus
 	return &search{play: play, excuses: excuses, excused: map[*excuse][]string{}}
 }
 
-// A trial is the result of playing a family.
-type trial struct {
-	family        family
-	stories       int
-	before, after outcome           // the sums
-	worse         []measure         // without those that are excused
-	examples      map[measure]story // a story that is worse in the measure
+// A regression is a family that is worse in measures that nothing excuses.
+type regression struct {
+	*trial
+	measures []measure
 }
 
-func (t trial) String() string {
+func (r regression) String() string {
 	return fmt.Sprintf("%s: %s in %d stories with %.0f jobs; an example is %q",
-		t.family, describeChange(t.before, t.after, t.worse), t.stories, t.before[jobs], t.examples[t.worse[0]])
+		r.family, describeChange(r.before, r.after, r.measures), r.stories, r.before[jobs], r.worse[r.measures[0]][0])
 }
 
 // checkStories plays the stories and follows up those that end worse. It returns how many do, and how many only end better.
@@ -71,7 +65,7 @@ func (s *search) followUp(st story) {
 	if len(worse) == 0 {
 		return
 	}
-	if i := slices.IndexFunc(s.regressions, func(t trial) bool { return isWithin(t.family, st.family) }); i >= 0 {
+	if i := slices.IndexFunc(s.regressions, func(r regression) bool { return isWithin(r.family, st.family) }); i >= 0 {
 		if known := s.regressions[i].family; len(known) > 1 {
 			s.followUp(st.without(known[len(known)-1]))
 		}
@@ -95,57 +89,30 @@ func (s *search) shrink(st story, m measure) story {
 // checkFamily records the family as a regression if it is worse in two trials. Both have the same stories. The second
 // rules out that the order of goroutines has tipped the first, which can happen on a loaded machine.
 func (s *search) checkFamily(f family) {
-	if slices.ContainsFunc(s.regressions, func(t trial) bool { return slices.Equal(t.family, f) }) {
+	if slices.ContainsFunc(s.regressions, func(r regression) bool { return slices.Equal(r.family, f) }) {
 		return
 	}
 	first := s.try(f, firstRound)
-	if len(first.worse) == 0 {
+	measures := first.verdict()
+	if len(measures) == 0 {
 		return
 	}
-	second := s.try(f, secondRound)
-	first.worse = slices.DeleteFunc(first.worse, func(m measure) bool { return !slices.Contains(second.worse, m) })
-	if len(first.worse) > 0 {
-		s.regressions = append(s.regressions, first)
+	again := s.try(f, secondRound).verdict()
+	if measures = slices.DeleteFunc(measures, func(m measure) bool { return !slices.Contains(again, m) }); len(measures) > 0 {
+		s.regressions = append(s.regressions, regression{first, measures})
 	}
 }
 
-// try plays a family until the result is clear. A story votes for each measure in which it is worse, and against each
-// in which it is better. A measure is worse if it has enough votes, and its sum has risen by half of its margin's share.
-func (s *search) try(f family, r round) trial {
-	t := trial{family: f, before: outcome{}, after: outcome{}, examples: map[measure]story{}}
-	votes := map[measure]int{}
-	for t.stories < mostSeeds {
+// try plays a family until the result is clear.
+func (s *search) try(f family, r round) *trial {
+	t := newTrial(f)
+	for !t.isOver() {
 		st := trialStory(f, t.stories)
 		before, after := s.play(st, r)
-		t.stories++
-		t.before.add(before)
-		t.after.add(after)
-		for _, m := range s.unexcused(st, worseMeasures(before, after)) {
-			votes[m]++
-			t.examples[m] = st
-		}
-		for _, m := range worseMeasures(after, before) {
-			votes[m]--
-		}
-
-		t.worse = nil
-		isOpen := false
-		for _, m := range margins {
-			if votes[m.measure] >= neededVotes && t.after[m.measure] > t.before[m.measure]*(1+m.share/2) {
-				t.worse = append(t.worse, m.measure)
-			}
-			isOpen = isOpen || votes[m.measure] > 0
-		}
-		isClearlyWorse := slices.ContainsFunc(t.worse, func(m measure) bool { return votes[m] > neededVotes })
-		if t.stories >= fewestSeeds && (isClearlyWorse || !isOpen) {
-			break
-		}
+		t.add(st, before, after, s.unexcused(st, worseMeasures(before, after)))
 	}
 	return t
 }
-
-// trialStory returns a story of a family. Its seed is negative, so it is never the story that has raised the suspicion.
-func trialStory(f family, index int) story { return story{-1 - index, f} }
 
 func (s *search) worseIn(st story) []measure { return worseMeasures(s.play(st, firstRound)) }
 
