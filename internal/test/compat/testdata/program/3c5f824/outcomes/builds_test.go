@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,12 +17,13 @@ import (
 	"time"
 )
 
-// storyTimeout ends a build that loops without letting virtual time pass. A story takes a second of CPU time at most.
+// storyTimeout ends a build that loops without letting virtual time pass. A story takes a few seconds at most.
 const storyTimeout = 5 * time.Minute
 
 // TestPlayer is the process of a build. It reads a story from each line of its input, and writes the outcome as JSON
 // to file descriptor 3, because the testing package owns the standard output.
 func TestPlayer(t *testing.T) {
+	slog.SetDefault(slog.New(slog.DiscardHandler)) // some traits earn a warning at each start
 	stories, outcomes := bufio.NewScanner(os.Stdin), json.NewEncoder(os.NewFile(3, "outcomes"))
 	for stories.Scan() {
 		s, err := parseStory(stories.Text())

@@ -56,10 +56,15 @@ func (m measure) isCost() bool {
 // undone rents next to nothing, and its cost for each job says nothing about what the rest would have cost.
 const farMoreWork = 1.5
 
+// areComparable reports whether both builds could play the story, and the earlier one ran the program.
+// A refused program kills no job and rents no machine, so any build that runs it would look worse.
+func areComparable(before, after outcome) bool {
+	return before != nil && after != nil && before[refused] == 0
+}
+
 // worseMeasures returns the measures in which after is clearly worse than before, the gravest first.
-// It returns none if a build could not play the story.
 func worseMeasures(before, after outcome) (worse []measure) {
-	if before == nil || after == nil {
+	if !areComparable(before, after) {
 		return nil
 	}
 	work := (1 + after[jobs] - after[undone]) / (1 + before[jobs] - before[undone])

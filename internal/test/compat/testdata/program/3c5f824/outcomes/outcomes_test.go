@@ -8,6 +8,7 @@ package outcomes
 import (
 	"flag"
 	"fmt"
+	"log"
 	"os"
 	"path/filepath"
 	"slices"
@@ -41,9 +42,7 @@ func TestOutcomes(t *testing.T) {
 		s.checkFamily(f)
 	}
 	worse, better := s.checkStories(stories)
-	if worse+better > 0 {
-		t.Logf("note: of %d stories, %d end worse than with %s in some measure, and %d only better", len(stories), worse, *releaseName, better)
-	}
+	t.Logf("of %d stories, %d end worse than with %s in some measure, and %d only better", len(stories), worse, *releaseName, better)
 	for _, e := range open {
 		t.Logf("note: OPEN against %s, %q: %s Stories that show it: %d.", e.release, e.pattern, e.reason, len(s.excused[e]))
 	}
@@ -72,6 +71,8 @@ func TestFamily(t *testing.T) {
 func TestStory(t *testing.T) {
 	s, err := parseStory(*chosenStory)
 	must(t, err)
+	log.SetOutput(os.Stdout) // the library's warnings belong in the timeline
+	log.SetFlags(log.Ltime | log.LUTC)
 	o := play(t, s, os.Stdout)
 	if o == nil {
 		t.Fatal("this build lacks a kind of group of the story")

@@ -39,6 +39,9 @@ func TestSelfMargins(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
 		}
 	}
+	if got := worseMeasures(changed(outcome{refused: 1}), changed(outcome{killed: 1})); got != nil {
+		t.Errorf("a program that the release refuses is worse in %v", got)
+	}
 }
 
 func TestSelfRefusesBadExcuses(t *testing.T) {

@@ -24,6 +24,9 @@ func newTrial(f family) *trial {
 
 func (t *trial) add(s story, before, after outcome, unexcused []measure) {
 	t.stories++
+	if !areComparable(before, after) {
+		return
+	}
 	t.before.add(before)
 	t.after.add(after)
 	for _, m := range unexcused {
