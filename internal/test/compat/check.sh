@@ -18,34 +18,47 @@ caches=${COMPAT_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/provisioning-compat}
 # gce and azure have programs of their own. Those get the same versions of the large SDKs
 # and their dependencies as the modules do, so go takes them from its build cache.
 checks='
-api               537c920          check_api
-stores/format-1   537c920          both_ways States
-stores/format-2   3c5f824          both_ways Format2
-stores/pools      3c5f824          both_ways Pools
-stores/nodes      3c5f824+8c8cad2  both_ways Nodes
-stores/postgres   3c5f824          check_postgres
-stores/runners    3c5f824          check_example runners Runners
-stores/queue      3c5f824+8c8cad2  check_example runners Queue
-stores/github     3c5f824+8c8cad2  check_example github GitHub
-agents/scaler     3c5f824+8c8cad2  both_ways Scaler
-agents/shim       3c5f824+8c8cad2  upgrade Shim
-agents/slurm      3c5f824+8c8cad2  both_ways Slurm
-etcd              537c920          both_ways Etcd
-labels/providers  537c920          upgrade Texts
-labels/phonehome  3c5f824          upgrade Phonehome
-labels/gce        8c8cad2/gce      both_ways GCE
-labels/azure      8c8cad2/azure    both_ways Azure
-labels/command    3c5f824+8c8cad2  both_ways Command
-routes/page       537c920          upgrade Routes
-routes/actions    3c5f824          upgrade Actions
-routes/jobs       3c5f824+8c8cad2  upgrade Jobs
-metrics/listed    537c920          check_metrics
-metrics/scraped   3c5f824          upgrade Metrics
-metrics/scaler    3c5f824+8c8cad2  upgrade ScalerMetrics
-shapes/json       3c5f824          upgrade Shapes
-shapes/yaml       3c5f824+8c8cad2  upgrade YAML
-flags/examples    537c920          check_flags
-flags/command     8c8cad2          check_account_flags
+api                  537c920                   check_api
+stores/format-1      537c920                   both_ways States
+stores/format-2      3c5f824                   both_ways Format2
+stores/pools         3c5f824                   both_ways Pools
+stores/nodes         3c5f824+8c8cad2           both_ways Nodes
+stores/reserve       3c5f824+8c8cad2+19ca36e9  both_ways Reserve
+stores/sized         3c5f824+8c8cad2+19ca36e9  both_ways Sized
+stores/postgres      3c5f824                   with_postgres both_ways Postgres
+stores/runners       3c5f824                   check_example runners Runners
+stores/queue         3c5f824+8c8cad2           check_example runners Queue
+stores/github        3c5f824+8c8cad2           check_example github GitHub
+agents/scaler        3c5f824+8c8cad2           both_ways Scaler
+agents/shim          3c5f824+8c8cad2           upgrade Shim
+agents/slurm         3c5f824+8c8cad2           both_ways Slurm
+agents/cloud         3c5f824+8c8cad2+19ca36e9  both_ways Cloud
+agents/memos         3c5f824+8c8cad2+19ca36e9  both_ways Memos
+agents/scripts       3c5f824+8c8cad2+19ca36e9  upgrade Scripts
+etcd                 537c920                   both_ways Etcd
+labels/providers     537c920                   upgrade Texts
+labels/phonehome     3c5f824                   upgrade Phonehome
+labels/wake          3c5f824+8c8cad2+19ca36e9  upgrade Wake
+labels/paths         19ca36e9                  check_paths
+labels/gce           8c8cad2/gce               both_ways GCE
+labels/azure         8c8cad2/azure             both_ways Azure
+labels/command       3c5f824+8c8cad2           both_ways Command
+routes/page          537c920                   upgrade Routes
+routes/actions       3c5f824                   upgrade Actions
+routes/jobs          3c5f824+8c8cad2           upgrade Jobs
+routes/reserve       3c5f824+8c8cad2+19ca36e9  upgrade ReserveRoutes
+metrics/listed       537c920                   check_metrics
+metrics/scraped      3c5f824                   upgrade Metrics
+metrics/scaler       3c5f824+8c8cad2           upgrade ScalerMetrics
+shapes/json          3c5f824                   upgrade Shapes
+shapes/yaml          3c5f824+8c8cad2           upgrade YAML
+flags/examples       537c920                   check_flags
+flags/command        8c8cad2                   check_account_flags
+provisiond/takeover  3c5f824+8c8cad2+19ca36e9  check_provisiond Takeover
+provisiond/commands  3c5f824+8c8cad2+19ca36e9  check_provisiond Commands
+provisiond/files     3c5f824+8c8cad2+19ca36e9  check_provisiond Files
+provisiond/postgres  3c5f824+8c8cad2+19ca36e9  with_postgres check_provisiond Database
+provisiond/unit      19ca36e9                  check_unit
 '
 
 fail() { echo "compat: $*" >&2; exit 1; }
@@ -152,8 +165,8 @@ hand_over() (
 upgrade() { build_programs; hand_over "$1" "$old" "$new"; }
 both_ways() { upgrade "$1"; hand_over "$1" "$new" "$old" -rollback; }
 
-# check_postgres hands over through a server of its own, which listens only on a socket file.
-check_postgres() {
+# with_postgres COMMAND... runs COMMAND with a server of its own, which listens only on a socket file.
+with_postgres() {
 	local as=() dir
 	PATH=$(printf '%s:' /usr/lib/postgresql/*/bin)$PATH
 	command -v initdb >/dev/null || fail "initdb is missing: install Debian's package postgresql"
@@ -165,11 +178,11 @@ check_postgres() {
 		as=(setpriv --reuid nobody --regid "$(id -g nobody)" --clear-groups)
 	fi
 	cd "$dir"
-	trap "${as[*]} pg_ctl stop -s -D data -m immediate; rm -rf ${dir@Q}" EXIT
+	trap "cd ${dir@Q}; ${as[*]} pg_ctl stop -s -D data -m immediate; rm -rf ${dir@Q}" EXIT
 	"${as[@]}" initdb -D data -U test -A trust -E UTF8 --no-locale --no-sync >/dev/null
 	"${as[@]}" pg_ctl start -s -w -D data -l log -o "-c listen_addresses= -c fsync=off -k '$dir'" || fail "$(cat log)"
 	export COMPAT_POSTGRES="host='$dir' user=test"
-	both_ways Postgres
+	"$@"
 }
 
 # build_example TREE NAME FILE
@@ -183,6 +196,31 @@ check_example() {
 	cd "$(mktemp -d "$work/files.XXXXXX")"
 	run_test "$new" "Test$2" -old-example "$cache/$1" -new-example "$bin/$1"
 }
+
+# build_provisiond TREE FILE leaves out the tag "all", and so the large SDKs. Only go.work leads to the modules of the tree.
+build_provisiond() { GOWORK=$1/cmd/provisiond/go.work go -C "$1/cmd/provisiond" build -ldflags=-w -o "$2" .; }
+
+# check_provisiond SUBJECT runs TestSUBJECT, which starts both builds of the service.
+check_provisiond() {
+	build_programs
+	cached "$cache/provisiond" build_provisiond "$released"
+	build_provisiond "$checkout" "$bin/provisiond"
+	cd "$(mktemp -d "$work/files.XXXXXX")"
+	run_test "$new" "Test$1" -old-provisiond "$cache/provisiond" -new-provisiond "$bin/provisiond"
+}
+
+# kept_in_source GREP_ARGUMENT... fails unless grep finds in the checkout all that it finds in the release.
+kept_in_source() {
+	(cd "$released" && grep -rhE "$@") >"$work/old"
+	(cd "$checkout" && grep -rhE "$@" || true) >"$work/new"
+	kept "$work/old" "$work/new"
+}
+
+# An upgrade leaves the installed unit alone. The tests of provisiond compare the program with the checkout's unit.
+check_unit() { kept_in_source '^(Type|Exec[A-Za-z]+|User|StateDirectory|EnvironmentFile)=' cmd/provisiond/provisiond.service; }
+
+# Local machines use none of these paths, so no program sees them.
+check_paths() { kept_in_source -o '(/var/lib|/run)/(swactor|phonehome)[a-z-]*' --exclude '*_test.go' --exclude '*.md' contrib/gce phonehome; }
 
 # list_metrics FILE prints each metric with its type, its unit and each of its labels.
 list_metrics() { awk '{ for (i = 2; i <= NF; i++) print $1, $i }' "$1"; }

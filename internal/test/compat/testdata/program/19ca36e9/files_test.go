@@ -1,0 +1,151 @@
+// This file checks that the files provisiond-*.yaml are still accepted, and keep their meaning. The release serves
+// each one, and the checkout then starts on its directory. So the checkout parses the file and the stored copy.
+
+package compat
+
+import (
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/x509"
+	"embed"
+	"encoding/json"
+	"encoding/pem"
+	"fmt"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/contrib/boltstore"
+	"github.com/swactor/provisioning/phonehome"
+)
+
+//go:embed provisiond-*.yaml
+var serviceFiles embed.FS
+
+func serviceFile(t *testing.T, name string) string {
+	text, err := serviceFiles.ReadFile("provisiond-" + name + ".yaml")
+	must(t, err)
+	return string(text)
+}
+
+func TestFiles(t *testing.T) {
+	for name, prepare := range map[string]func(*site){
+		"every-key": func(s *site) { s.state = s.dir + "/var/state"; s.writeSecrets() },
+		"defaults": func(s *site) { // as under systemd
+			s.state = s.dir + "/of-systemd"
+			s.env = append(s.env, "STATE_DIRECTORY="+s.state+":"+s.dir+"/second", "CREDENTIALS_DIRECTORY="+s.dir+"/credentials")
+			s.write("credentials/token", "secret")
+		},
+		"unusual": func(s *site) { s.write("token", "\ufeffsecret\r\n") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t)
+			prepare(s)
+			s.configure(serviceFile(t, name))
+			released, now := s.meaning(*oldService), s.meaning(*newService)
+			now.takeStartScripts(t, released)
+			same(t, "", plain(t, released), plain(t, now))
+			for i, g := range now.Shape.Groups { // same allows more keys, but a further variable replaces the machines
+				if !reflect.DeepEqual(g.Boot, released.Shape.Groups[i].Boot) {
+					t.Errorf("the group %s gets another BootSpec, so its machines are replaced", g.GroupID)
+				}
+			}
+		})
+	}
+	t.Run("large-providers", testLargeProviders)
+}
+
+// fileMeaning is what a service has made of its file.
+type fileMeaning struct {
+	Shape p.ClusterShape // has the order of the groups
+	Sized []any          // has the time that each group gives its jobs
+	Sizes []groupSize
+}
+
+func (s *site) meaning(program string) (m fileMeaning) {
+	s.start(program)
+	m.Sizes = s.ask(program).Cluster.Pools
+	slices.SortFunc(m.Sizes, func(a, b groupSize) int { return strings.Compare(a.Group, b.Group) })
+	s.stop(syscall.SIGKILL)
+	s.assert(s.has(strings.TrimPrefix(s.state, s.dir)+"/store.db"), "the state directory is "+s.state)
+	store, err := boltstore.Open(s.state + "/store.db")
+	must(s.t, err)
+	defer store.Close()
+	for _, record := range recordsOf(s.t, store) {
+		if record.Key == "shape" {
+			must(s.t, json.Unmarshal(record.Value, &m))
+		}
+	}
+	s.assert(len(m.Shape.Groups) > 0 && len(m.Sized) > 0 && len(m.Sizes) == len(m.Sized), "the store and the status have the groups")
+	m.Shape.Generation = 0
+	for _, size := range m.Sizes { // its scaler chooses these
+		g := m.Shape.Group(p.NodeGroupID(size.Group))
+		g.Count, g.Except = 0, nil
+	}
+	return m
+}
+
+// takeStartScripts puts the start scripts and probes of the release in the place of the library's present ones,
+// because the check agents/scripts says whether those may differ. The groups that have one are named after their
+// job system, as in gitea-1.
+func (m fileMeaning) takeStartScripts(t *testing.T, released fileMeaning) {
+	for _, was := range released.Shape.Groups {
+		system, _, _ := strings.Cut(string(was.GroupID), "-")
+		script, hasOne := startScripts[system]
+		is := m.Shape.Group(was.GroupID)
+		if is == nil {
+			t.Fatalf("the group %s is gone", was.GroupID)
+		}
+		if hasOne && slices.Equal(is.Boot.Args, script.Args) {
+			is.Boot.Args = was.Boot.Args
+		}
+		for name, value := range script.Env {
+			if earlier, had := was.Boot.Env[name]; is.Boot.Env[name] == value && had {
+				is.Boot.Env[name] = earlier
+			} else if name == agents.ProbeVariable && !had {
+				delete(is.Boot.Env, name)
+			}
+		}
+	}
+}
+
+// writeSecrets makes the files that provisiond-every-key.yaml names.
+func (s *site) writeSecrets() {
+	_, server, err := phonehome.OpenIdentity(s.t.TempDir(), "https://fleet.invalid", false)
+	must(s.t, err)
+	key, err := x509.MarshalPKCS8PrivateKey(server.Certificates[0].PrivateKey)
+	must(s.t, err)
+	appKey, err := rsa.GenerateKey(rand.Reader, 2048)
+	must(s.t, err)
+	for name, block := range map[string]*pem.Block{
+		"tls/cert.pem": {Type: "CERTIFICATE", Bytes: server.Certificates[0].Certificate[0]},
+		"tls/key.pem":  {Type: "PRIVATE KEY", Bytes: key},
+		"app.pem":      {Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(appKey)},
+	} {
+		s.write(name, string(pem.EncodeToMemory(block)))
+	}
+	s.write("token", "secret\n")
+	s.write("setup.sh", "#!/bin/sh\ntrue\n")
+	s.write("cloud.yaml", "#cloud-config\npackages: [git]\n")
+	s.write("rent.sh", "#!/bin/sh\necho '[]'\n")
+}
+
+// testLargeProviders checks the keys of the providers that need the tag "all", without building their SDKs. Every
+// build parses those keys, and names the path of each wrong one. The file has one wrong key, so nothing is opened.
+func testLargeProviders(t *testing.T) {
+	s := newSite(t)
+	s.configure(serviceFile(t, "large-providers"))
+	for _, program := range []string{*oldService, *newService} {
+		out, errs := s.expect(1, program, "check")
+		refused := slices.Compact(regexp.MustCompile(`providers\.\w+\.\w+\.\w+`).FindAllString(out+errs, -1))
+		if fmt.Sprint(refused) != "[providers.wrong.gce.noSuchKey]" {
+			t.Errorf("%s refuses the keys %v:\n%s%s", buildOf(program), refused, out, errs)
+		}
+	}
+}
