@@ -4,6 +4,7 @@
 package compat
 
 import (
+	"bytes"
 	"crypto/rand"
 	"crypto/rsa"
 	"crypto/x509"
@@ -59,6 +60,7 @@ func TestFiles(t *testing.T) {
 		})
 	}
 	t.Run("large-providers", testLargeProviders)
+	t.Run("routing", testRouting)
 }
 
 // fileMeaning is what a service has made of its file.
@@ -79,7 +81,7 @@ func (s *site) meaning(program string) (m fileMeaning) {
 	defer store.Close()
 	for _, record := range recordsOf(s.t, store) {
 		if record.Key == "shape" {
-			must(s.t, json.Unmarshal(record.Value, &m))
+			must(s.t, json.NewDecoder(bytes.NewReader(record.Value)).Decode(&m)) // a checksum follows
 		}
 	}
 	s.assert(len(m.Shape.Groups) > 0 && len(m.Sized) > 0 && len(m.Sizes) == len(m.Sized), "the store and the status have the groups")
@@ -134,6 +136,22 @@ func (s *site) writeSecrets() {
 	s.write("setup.sh", "#!/bin/sh\ntrue\n")
 	s.write("cloud.yaml", "#cloud-config\npackages: [git]\n")
 	s.write("rent.sh", "#!/bin/sh\necho '[]'\n")
+}
+
+// testRouting checks that a job rents from the first group of the file that fits, and not from the first by name.
+func testRouting(t *testing.T) {
+	for _, program := range []string{*oldService, *newService} {
+		s := newSite(t)
+		gitea := newForge(s)
+		gitea.submit("a", "linux")
+		s.write("token", "gitea")
+		s.configure(strings.Replace(serviceFile(t, "routing"), "@gitea", gitea.url, 1))
+		s.start(program)
+		s.await("the job rents a machine", func() bool { return s.ask(program).Cluster.Status.Billed > 0 })
+		status := s.ask(program)
+		s.assert(!slices.ContainsFunc(status.Slots, func(slot slotStatus) bool { return slot.Group != "small" }), "only the first group rents")
+		s.stop(syscall.SIGKILL)
+	}
 }
 
 // testLargeProviders checks the keys of the providers that need the tag "all", without building their SDKs. Every

@@ -42,9 +42,9 @@ type forgeRunner struct {
 }
 
 type forgeJob struct {
-	id                int
-	name, label       string
-	onlyFor, runnerOf string // names of runners
+	id          int
+	name, label string
+	runner      string // its name, once the job runs
 }
 
 func newForge(s *site) *forge {
@@ -79,12 +79,11 @@ func newForge(s *site) *forge {
 	return f
 }
 
-// submit queues a job. If onlyFor is not empty, only the runner of that name gets it.
-func (f *forge) submit(name, label, onlyFor string) {
+func (f *forge) submit(name, label string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.lastID++
-	f.jobs = append(f.jobs, &forgeJob{id: f.lastID, name: name, label: label, onlyFor: onlyFor})
+	f.jobs = append(f.jobs, &forgeJob{id: f.lastID, name: name, label: label})
 }
 
 // runnerOf returns the runner of a job that runs, or "".
@@ -92,7 +91,7 @@ func (f *forge) runnerOf(name string) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if i := slices.IndexFunc(f.jobs, func(j *forgeJob) bool { return j.name == name }); i >= 0 {
-		return f.jobs[i].runnerOf
+		return f.jobs[i].runner
 	}
 	return ""
 }
@@ -105,21 +104,20 @@ func (f *forge) finish(name string) {
 }
 
 func (f *forge) isBusy(r *forgeRunner) bool {
-	return slices.ContainsFunc(f.jobs, func(j *forgeJob) bool { return j.runnerOf == r.Name })
+	return slices.ContainsFunc(f.jobs, func(j *forgeJob) bool { return j.runner == r.Name })
 }
 
 // advance deletes the jobs that are done with their runners, and gives out the jobs that wait.
 func (f *forge) advance() {
 	f.jobs = slices.DeleteFunc(f.jobs, func(j *forgeJob) bool {
 		done := f.has("gitea/done/" + j.name)
-		f.runners = slices.DeleteFunc(f.runners, func(r *forgeRunner) bool { return done && r.Name == j.runnerOf })
+		f.runners = slices.DeleteFunc(f.runners, func(r *forgeRunner) bool { return done && r.Name == j.runner })
 		return done
 	})
 	for _, j := range f.jobs {
 		for _, r := range f.runners {
-			fits := slices.Contains(r.Labels, j.label) && (j.onlyFor == "" || j.onlyFor == r.Name)
-			if fits && j.runnerOf == "" && !f.isBusy(r) && f.has("gitea/online/"+r.Name) {
-				j.runnerOf = r.Name
+			if slices.Contains(r.Labels, j.label) && j.runner == "" && !f.isBusy(r) && f.has("gitea/online/"+r.Name) {
+				j.runner = r.Name
 				if err := os.Symlink(j.name, f.dir+"/gitea/taken/"+r.Name); err != nil {
 					f.t.Error(err)
 				}
@@ -147,11 +145,11 @@ func (f *forge) listJobs(r *http.Request) object {
 	list := []object{}
 	for _, j := range f.jobs {
 		status := "queued"
-		if j.runnerOf != "" {
+		if j.runner != "" {
 			status = "in_progress"
 		}
 		if slices.Contains(r.URL.Query()["status"], status) {
-			list = append(list, object{"id": j.id, "status": status, "labels": []string{j.label}, "runner_name": j.runnerOf})
+			list = append(list, object{"id": j.id, "status": status, "labels": []string{j.label}, "runner_name": j.runner})
 		}
 	}
 	return object{"total_count": len(list), "jobs": list}

@@ -138,31 +138,30 @@ var memoSuites = []suite{
 				f.wait(time.Minute)
 			},
 			func(f *farm) { f.expectReplaced(30*time.Minute, 1, "v1") }, 1),
+		farmState("on-trial", func(f *farm) { f.deploy("v2"); f.wait(5 * time.Minute) }, func(f *farm) { f.wait(time.Hour) }, 1)),
+	farmWith(farmKind{warm: 2}, func(_ *farm, c *agents.Config) { c.Max = 2 },
 		farmState("suspected",
 			func(f *farm) {
-				f.wait(time.Hour) // its trial is over
+				f.wait(time.Hour) // the trial of the machines is over
 				f.disconnect()
 				f.submit("a")
 				f.wait(10 * time.Minute)
-				f.assert(f.suspects() == 1, "the scaler suspects the machine")
+				f.assert(f.suspects() > 0, "the scaler suspects a machine")
 			},
 			func(f *farm) { // only the reason shows that the suspicion is the scaler's, which may take it back
 				f.suffer("")
 				f.wait(5 * time.Minute)
 				f.assert(f.suspects() == 0, "the suspicion ends when the agent is back")
 				f.expect(2*time.Hour, nothing)
-			}, 1),
-		farmState("on-trial",
-			func(f *farm) { f.deploy("v2"); f.wait(5 * time.Minute) },
-			func(f *farm) { f.wait(time.Hour) }, 1)),
+			}, 2)),
 }
 
 func TestWriteMemos(t *testing.T) {
 	for _, u := range memoSuites {
 		u.write(t)
 	}
-	const memo = `agents/w/\S+ .*`
-	expectStored(t, memoSuites, memo+`"name":"cpu`, memo+`"used":true`, memo+`"drained":true`, memo+`"idleSince":"`, `agents-quiet/w/ 20`,
+	const memo = `memo/agents/w/\S+ .*`
+	expectStored(t, memoSuites, memo+`"name":"cpu`, memo+`"used":true`, memo+`"drained":true`, memo+`"idleSince":"`, `memo/agents-quiet/w/ 20`,
 		`state .*"sized":true`, `state .*"provenAt":"`, `state .*"tolerance":`,
 		`journal .*"AgentFailed"`, `journal .*"NodeSuspected".*"in":`, `journal .*"ambiguousCreateTimeout":`)
 }

@@ -3,7 +3,7 @@ run: lab
 home: {url: "https://@home"}
 page: {listen: "@page"}
 providers:
-  own: {command: {program: [echo, "[]"]}}
+  own: {command: {program: [sh, -c, "echo []"]}}
 systems:
   cluster: {slurm: {}}
   git: {gitea: {url: "@refuser", scope: acme, tokenFile: token}}

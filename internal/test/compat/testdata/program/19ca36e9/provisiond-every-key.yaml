@@ -50,7 +50,7 @@ groups:
     command: [train]
     provider: vast
     shape: {image: pytorch, diskGB: 40, gpuName: RTX 4090, minGPURAMMB: 24000, minDownMbps: 100, minUpMbps: 10, minReliability: 0.9, requireVerified: true}
-    capacity: {alternatives: [{name: any, pricePerHour: 1}]}
+    capacity: {alternatives: [{name: any, pricePerHour: 1, shape: {maxPricePerHour: 1}}]}
   slurm-1:
     provider: own
     shape: {image: node, instanceType: large}

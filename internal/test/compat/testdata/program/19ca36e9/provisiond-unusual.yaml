@@ -4,7 +4,7 @@ run: _234567890123456789012345678901234567890
 home: {url: "https://proxy.invalid/agents/x", tls: proxy, listen: "@home", interval: 1s}
 page: {listen: "@page"}
 providers:
-  own: {command: {program: [echo, "[]"]}}
+  own: {command: {program: [sh, -c, "echo []"]}}
   unused: {local: {}}
 systems:
   cluster: {slurm: {}}

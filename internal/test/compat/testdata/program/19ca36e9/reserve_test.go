@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"iter"
+	"log/slog"
 	"maps"
 	"os"
 	"slices"
@@ -17,6 +18,8 @@ import (
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/pool"
 )
+
+func init() { slog.SetDefault(slog.New(slog.DiscardHandler)) } // a reserve logs each stop, which would bury a failure
 
 // switchable is a cloud that can stop machines. Its World has those that it has stopped at some time, and says whether
 // they are off now. After a start, a machine has another address.
@@ -53,7 +56,7 @@ func (c switchable) StopMachine(_ context.Context, req p.FollowRequest) error {
 	switch {
 	case c.has("stops are slow"):
 		return p.ErrStillWorking
-	case c.has("nodes work"): // so that the machine stays after its stop has failed
+	case c.has("stops fail"):
 		return errors.New("status 500")
 	}
 	return c.turn(req.Lease, true)
@@ -123,6 +126,7 @@ func (s *service) beginSlowStart() {
 // expectJobOnSameMachine expects that the machine runs when a job gets it, and that the job gets its new address.
 func (s *service) expectJobOnSameMachine() {
 	s.t.Helper()
+	s.wait(time.Minute)
 	lease, claim := s.onlyLease(), s.acquire("next")[0]
 	s.assert(claim.Lease == lease && !s.isOff(lease) && claim.Endpoint.Host == "started.invalid", "the job gets the machine of the reserve after its start")
 	s.finish(claim)
@@ -137,7 +141,14 @@ func (s *service) expectGivenUp() {
 
 var reserveStates = []state{
 	{"reserve-stopping", func(s *service) { s.fillReserve("stops are slow") }, (*service).expectGivenUp},
-	{"reserve-broken", func(s *service) { s.fillReserve("nodes work") }, (*service).expectGivenUp},
+	{"reserve-broken",
+		func(s *service) { // the pause keeps the machine
+			s.fillReserve("stops are slow")
+			s.must(s.PauseAll(s.ctx))
+			s.cloud.set("stops fail")
+			s.wait(time.Minute)
+		},
+		func(s *service) { s.wait(0); s.must(s.Resume(s.ctx)); s.expectGivenUp() }},
 	{"reserve-stopped",
 		func(s *service) { s.fillReserve("") },
 		func(s *service) { s.expect(time.Hour, nothing); s.expectJobOnSameMachine() }},
@@ -149,7 +160,7 @@ var reserveStates = []state{
 
 func TestWriteReserve(t *testing.T) {
 	reserves.write(t)
-	const memo = `reserve/w/\w+ .*`
+	const memo = `memo/reserve/w/\w+ .*`
 	expectStored(t, []suite{reserves}, memo+`"state":"stopping"`, memo+`"state":"stopped"`, memo+`"state":"starting"`, memo+`"state":"broken"`,
 		memo+`"since":"`, memo+`"endpoint":`)
 }
@@ -165,10 +176,8 @@ var (
 			s.pool = jobs
 			return jobs.Configure(withoutPool.configure(s))
 		},
-		begin: func(s *service) { s.wait(0); s.fillReserve(""); s.acquire("a") },
-		states: []state{
-			{name: "pool-lost-in-the-upgrade", before: func(*service) {}},
-		},
+		begin:  func(s *service) { s.wait(0); s.fillReserve(""); s.acquire("a") },
+		states: []state{{name: "pool-lost-in-the-upgrade", before: func(*service) {}}},
 	}
 	withoutPool = suite{configure: func(s *service) p.ControllerConfig {
 		return p.ControllerConfig{Shape: p.ClusterShape{RunID: "farm"}, Backend: s.cloud}

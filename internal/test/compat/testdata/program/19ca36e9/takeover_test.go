@@ -21,7 +21,6 @@ import (
 	"testing"
 )
 
-// The group backup would fit the jobs of ci, and comes first in the alphabet. But the file has it later.
 const takeoverFile = `run: lab
 home: {url: "https://@home/fleet", interval: 500ms}
 page: {listen: "@page"}
@@ -32,8 +31,7 @@ providers:
 ` + leavingProvider + `groups:
   db: {provider: here, count: 1, command: [sh, -c, 'echo >>@dir/starts; exec sleep 900'], readyCommand: [test, -e, "@dir/starts"]}
   cache: {provider: here, count: 1, command: [sleep, "900"]}
-  ci: {provider: here, command: ["@dir/runner"], secretFiles: {REGISTRY_PASSWORD: registry}, jobs: {labels: [linux], max: 4, reserve: 1, idleTime: 1s}}
-  backup: {provider: here, command: ["@dir/runner"], secretFiles: {REGISTRY_PASSWORD: registry}, jobs: {labels: [linux], max: 1, idleTime: 1s}}
+  ci: {provider: here, command: ["@dir/runner"], secretFiles: {REGISTRY_PASSWORD: registry}, jobs: {labels: [linux], max: 2, reserve: 1, idleTime: 1s}}
 `
 
 const (
@@ -50,8 +48,8 @@ func TestTakeover(t *testing.T) {
 	}
 	file := strings.Replace(takeoverFile, "@gitea", gitea.url, 1)
 	s.configure(file + leavingGroup)
-	gitea.submit("long", "linux", "")
-	gitea.submit("last", "old", "")
+	gitea.submit("long", "linux")
+	gitea.submit("last", "old")
 	s.start(release)
 	db := s.awaitReady(release, "db")
 	busy, stopped := s.awaitWork(release)
@@ -80,13 +78,13 @@ func TestTakeover(t *testing.T) {
 	s.usePorts(password, identity)
 	s.useCommands(release)
 
-	gitea.submit("next", "linux", stopped.Agent)
-	s.await("the stopped machine gets the next job", func() bool {
+	gitea.submit("next", "linux") // the group is full, so it cannot rent another machine
+	s.await("the next job runs", func() bool {
 		s.expectMachines(checkout, db, busy, stopped, leaving)
-		s.assert(len(s.ask(checkout).slotsOf("backup")) == 0, "a job goes to the first group of the file that fits")
 		return gitea.runnerOf("next") != ""
 	})
-	s.edit("max: 4, reserve: 1", "max: 3")
+	s.assert(gitea.runnerOf("next") == stopped.Agent, "the job runs on the machine that the release has stopped")
+	s.edit("max: 2, reserve: 1", "max: 3")
 	must(t, s.process.Signal(syscall.SIGHUP))
 	s.await("SIGHUP has applied the file", func() bool { return slices.Contains(s.ask(checkout).Cluster.Pools, groupSize{Group: "ci", Max: 3}) })
 
