@@ -108,7 +108,6 @@ func TestDatabase(t *testing.T) {
 	s.write("database", os.Getenv("COMPAT_POSTGRES")+" dbname=postgres")
 	s.configure(workerFile + "store: {postgresFile: database}\n")
 	s.start(*oldService)
-	s.await("the release leads", func() bool { return len(s.machines()) == 1 })
 	worker := s.awaitReady(*oldService, "worker")
 	s.assert(s.stop(syscall.SIGTERM) == 0, "SIGTERM ends the service with 0") // after a kill, the next one would wait for the lease
 
@@ -117,6 +116,5 @@ func TestDatabase(t *testing.T) {
 	s.expect(1, *newService, "check")
 	s.edit("run: other", "run: lab")
 	s.start(*newService)
-	s.await("the checkout leads", func() bool { return s.command(t.Context(), *newService, "status").Run() == nil })
 	s.expectMachines(*newService, worker)
 }

@@ -72,7 +72,11 @@ type fileMeaning struct {
 
 func (s *site) meaning(program string) (m fileMeaning) {
 	s.start(program)
-	m.Sizes = s.ask(program).Cluster.Pools
+	scaled := strings.Count(string(read(s.t, s.dir+"/provisiond.yaml")), "jobs:")
+	s.await("the status has the groups with jobs", func() bool {
+		m.Sizes = s.ask(program).Cluster.Pools
+		return len(m.Sizes) == scaled
+	})
 	slices.SortFunc(m.Sizes, func(a, b groupSize) int { return strings.Compare(a.Group, b.Group) })
 	s.stop(syscall.SIGKILL)
 	s.assert(s.has(strings.TrimPrefix(s.state, s.dir)+"/store.db"), "the state directory is "+s.state)
@@ -84,7 +88,7 @@ func (s *site) meaning(program string) (m fileMeaning) {
 			must(s.t, json.NewDecoder(bytes.NewReader(record.Value)).Decode(&m)) // a checksum follows
 		}
 	}
-	s.assert(len(m.Shape.Groups) > 0 && len(m.Sized) > 0 && len(m.Sizes) == len(m.Sized), "the store and the status have the groups")
+	s.assert(len(m.Shape.Groups) > scaled && len(m.Sized) == scaled, "the store has the groups")
 	m.Shape.Generation = 0
 	for _, size := range m.Sizes { // its scaler chooses these
 		g := m.Shape.Group(p.NodeGroupID(size.Group))
@@ -160,10 +164,10 @@ func testLargeProviders(t *testing.T) {
 	s := newSite(t)
 	s.configure(serviceFile(t, "large-providers"))
 	for _, program := range []string{*oldService, *newService} {
-		out, errs := s.expect(1, program, "check")
-		refused := slices.Compact(regexp.MustCompile(`providers\.\w+\.\w+\.\w+`).FindAllString(out+errs, -1))
+		out := s.expect(1, program, "check")
+		refused := slices.Compact(regexp.MustCompile(`providers\.\w+\.\w+\.\w+`).FindAllString(out, -1))
 		if fmt.Sprint(refused) != "[providers.wrong.gce.noSuchKey]" {
-			t.Errorf("%s refuses the keys %v:\n%s%s", buildOf(program), refused, out, errs)
+			t.Errorf("%s refuses the keys %v:\n%s", buildOf(program), refused, out)
 		}
 	}
 }

@@ -125,8 +125,8 @@ func buildOf(program string) string {
 	return "the checkout"
 }
 
-// expect runs a command line that has to end with a status. It returns the standard output and the standard error.
-func (s *site) expect(want int, program, line string) (string, string) {
+// try runs a command line. It returns the exit status, the standard output and the standard error.
+func (s *site) try(program, line string) (int, string, string) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), longPatience)
 	defer cancel()
@@ -136,10 +136,17 @@ func (s *site) expect(want int, program, line string) (string, string) {
 	if err := cmd.Run(); cmd.ProcessState == nil {
 		s.t.Fatal(err)
 	}
-	if got := cmd.ProcessState.ExitCode(); got != want {
-		s.t.Fatalf("%q of %s exits with %d, want %d:\n%s%s", line, buildOf(program), got, want, &out, &errs)
+	return cmd.ProcessState.ExitCode(), out.String(), errs.String()
+}
+
+// expect runs a command line that has to end with a status, and returns all that it prints.
+func (s *site) expect(want int, program, line string) string {
+	s.t.Helper()
+	got, out, errs := s.try(program, line)
+	if got != want {
+		s.t.Fatalf("%q of %s exits with %d, want %d:\n%s%s", line, buildOf(program), got, want, out, errs)
 	}
-	return out.String(), errs.String()
+	return out + errs
 }
 
 // launch starts a command that writes to the log, and that stop ends.
@@ -256,10 +263,19 @@ type slotStatus struct {
 	Machine                                    struct{ ID string }
 }
 
-// ask returns what a build says about the service.
+// ask returns what a build says about the service. It asks again after a failure, because there is no status
+// during a slow reload, or before the service leads.
 func (s *site) ask(program string) (status fleetStatus) {
 	s.t.Helper()
-	text, _ := s.expect(0, program, "status -json")
+	var text, lastErrs string
+	s.await("status -json of "+buildOf(program)+" succeeds", func() bool {
+		code, out, errs := s.try(program, "status -json")
+		if text = out; code != 0 && errs != lastErrs {
+			lastErrs = errs
+			s.t.Logf("status -json exits with %d: %s", code, errs)
+		}
+		return code == 0
+	})
 	var keys map[string]json.RawMessage
 	must(s.t, errors.Join(json.Unmarshal([]byte(text), &keys), json.Unmarshal([]byte(text), &status)))
 	for _, key := range []string{"cluster", "slots"} {

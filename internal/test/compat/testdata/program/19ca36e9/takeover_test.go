@@ -58,7 +58,9 @@ func TestTakeover(t *testing.T) {
 	s.expect(0, release, "reload")
 	var leaving slotStatus
 	s.await("the group that leaves drains", func() bool {
-		leaving = s.ask(release).slotsOf("old")[0]
+		slots := s.ask(release).slotsOf("old")
+		s.assert(len(slots) == 1, "the group keeps the machine of its job")
+		leaving = slots[0]
 		return leaving.State == "draining"
 	})
 	password, identity := strings.TrimSpace(string(read(t, s.state+"/page-password"))), read(t, s.state+"/identity.pem")
@@ -66,11 +68,12 @@ func TestTakeover(t *testing.T) {
 
 	// An upgrade first installs the new program, and then restarts the service.
 	s.useCommands(checkout)
+	s.await("only the five machines are left", func() bool { return len(s.machines()) == 5 })
 	machines := s.machines()
 	s.stop(syscall.SIGKILL)
 	s.start(checkout)
-	s.expectMachines(release, db, busy, stopped, leaving)
 	s.await("the checkout sees the jobs and the reserve", func() bool {
+		s.expectMachines(release, db, busy, stopped, leaving)
 		nowBusy, nowStopped := s.work(release)
 		return nowBusy == busy && nowStopped == stopped
 	})
@@ -100,8 +103,8 @@ func TestTakeover(t *testing.T) {
 // work returns the slots of ci if it has just a busy machine and a stopped one.
 func (s *site) work(program string) (busy, stopped slotStatus) {
 	slots := s.ask(program).slotsOf("ci")
-	b := slices.IndexFunc(slots, func(slot slotStatus) bool { return slot.Activity == "busy" })
-	i := slices.IndexFunc(slots, func(slot slotStatus) bool { return slot.Power == "stopped" })
+	b := slices.IndexFunc(slots, func(slot slotStatus) bool { return slot.State == "ready" && slot.Activity == "busy" })
+	i := slices.IndexFunc(slots, func(slot slotStatus) bool { return slot.State == "ready" && slot.Power == "stopped" })
 	if len(slots) != 2 || b < 0 || i < 0 {
 		return busy, stopped
 	}
