@@ -204,7 +204,8 @@ build_provisiond() { GOWORK=$1/cmd/provisiond/go.work go -C "$1/cmd/provisiond" 
 check_provisiond() {
 	build_programs
 	cached "$cache/provisiond" build_provisiond "$released"
-	build_provisiond "$checkout" "$bin/provisiond"
+	[ -e "$work/built-provisiond" ] || build_provisiond "$checkout" "$bin/provisiond"
+	touch "$work/built-provisiond"
 	cd "$(mktemp -d "$work/files.XXXXXX")"
 	run_test "$new" "Test$1" -old-provisiond "$cache/provisiond" -new-provisiond "$bin/provisiond"
 }
@@ -225,11 +226,13 @@ check_paths() { kept_in_source -o '(/var/lib|/run)/(swactor|phonehome)[a-z-]*' -
 # list_metrics FILE prints each metric with its type, its unit and each of its labels.
 list_metrics() { awk '{ for (i = 2; i <= NF; i++) print $1, $i }' "$1"; }
 
+# test_metrics DIR FILE runs the tests with which a module compares metrics.txt with what it exports.
+test_metrics() { go -C "$checkout/$1" test -run '^TestMetric' . >"$2" 2>&1 || fail "$(cat "$2")"; }
+
 check_metrics() {
 	local dir
 	for dir in contrib/prometheus contrib/otel; do
-		# The module's tests compare metrics.txt with what it exports.
-		go -C "$checkout/$dir" test -run '^TestMetric' . >"$work/log" 2>&1 || fail "$(cat "$work/log")"
+		cached "$work/tested-${dir#*/}" test_metrics "$dir"
 		list_metrics "$released/$dir/testdata/metrics.txt" >"$work/old"
 		list_metrics "$checkout/$dir/testdata/metrics.txt" >"$work/new"
 		kept "$work/old" "$work/new"
@@ -272,8 +275,8 @@ list_account_flags() {
 
 check_account_flags() {
 	cached "$cache/account-flags" list_account_flags "$released"
-	list_account_flags "$checkout" "$work/flags"
-	kept "$cache/account-flags" "$work/flags"
+	cached "$work/account-flags" list_account_flags "$checkout"
+	kept "$cache/account-flags" "$work/account-flags"
 }
 
 # shellcheck source=internal/test/compat/outcomes.sh

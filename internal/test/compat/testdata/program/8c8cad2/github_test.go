@@ -81,14 +81,15 @@ func runGitHub(t *testing.T, program string) facts {
 		groups = append(groups, group.GroupID)
 	}
 	f[fmt.Sprint("groups ", groups)] = true
+	f["run "+string(shape.RunID)] = true
 	return f
 }
 
-// storedShape reads the run "github" from a copy of the store.
+// storedShape reads a copy of the store. It names no run, because since 19ca36e9 each directory draws its own.
 func storedShape(t *testing.T) p.ClusterShape {
 	store, err := boltstore.Open(copyOf(t, "github-runners") + "/store.db")
 	must(t, err)
-	controller, err := p.NewController(p.ControllerConfig{Store: store, Backend: newCloud(), Shape: p.ClusterShape{RunID: "github"}})
+	controller, err := p.NewController(p.ControllerConfig{Store: store, Backend: newCloud()})
 	must(t, err)
 	shape := controller.Shape()
 	_, err = controller.Close(context.Background())
