@@ -110,7 +110,7 @@ func (f *farm) suspects() (n int) {
 var memoSuites = []suite{
 	farmWith(farmKind{}, func(f *farm, c *agents.Config) { c.System = namer{jobSystem{f}} },
 		farmState("names-are-lent", func(f *farm) { f.work("a", "b") }, func(f *farm) { f.expect(time.Hour, nothing); f.work("c") }, 0)),
-	farmWith(farmKind{}, func(_ *farm, c *agents.Config) { c.IdleTime = 30 * time.Minute },
+	farmWith(farmKind{}, func(_ *farm, c *agents.Config) { c.Max, c.IdleTime = 1, 30*time.Minute },
 		farmState("idle-for-a-while",
 			func(f *farm) { f.work("a"); f.endJobs(); f.wait(25 * time.Minute) },
 			func(f *farm) { f.expectReplaced(15*time.Minute, 1, "") }, 0)),
