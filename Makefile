@@ -27,6 +27,7 @@ DISTTAGS  ?= all
 # which checks the invariants in pass_audit.go after each pass. Benchmarks, tests of memory and
 # the exhaustive search are in other packages, because the audit would distort them.
 AUDITED := ./internal/test/blackbox ./internal/test/blackbox/capacity ./internal/test/blackbox/leaving ./internal/test/sim/scenario ./internal/test/sim/trace ./internal/test/blackbox/trouble \
+           ./internal/test/blackbox/rollouts ./internal/test/blackbox/timers ./internal/test/blackbox/protection \
            ./internal/test/sim/crash ./internal/test/sim/judge ./pool ./agents ./internal/reserve
 # The shell files that make lint checks.
 SHELLCHECKED := $(wildcard phonehome/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh contrib/github/start.sh agents/gitea/start.sh \

@@ -366,7 +366,8 @@ func TestMetricNames(t *testing.T) {
 	c.until(2 * time.Hour)
 	c.rollOut(4, 1, "v2")
 	c.until(2*time.Hour + time.Minute)
-	c.recorder.OnEvent(provisioning.Event{Kind: provisioning.EventFault}) // these three did not occur
+	c.recorder.OnEvent(provisioning.Event{Kind: provisioning.EventFault}) // these four did not occur
+	c.recorder.OnEvent(provisioning.Event{Kind: provisioning.EventDrainExpired})
 	c.recorder.OnEvent(provisioning.Event{Kind: provisioning.EventRolloutDone})
 	c.recorder.OnEvent(provisioning.Event{Kind: provisioning.EventAttemptFailed})
 

@@ -1,7 +1,9 @@
 package leaving_test
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"testing"
 	"time"
 
@@ -294,6 +296,19 @@ func TestOtherExitsCountForHaltAfter(t *testing.T) {
 	}
 }
 
+// silentV2 is a world whose machines with the image v2 fail their checks if silent is set.
+type silentV2 struct {
+	*world
+	silent bool
+}
+
+func (w silentV2) CheckNode(_ context.Context, req provisioning.CheckNodeRequest) error {
+	if w.silent && req.Spec.Shape.Image == "v2" {
+		return errors.New("no answer")
+	}
+	return nil
+}
+
 // The agent of such a machine does not exit. It is given back after its job.
 func TestUsedMachinesProveTheSpecOnlyIfTheirHealthIsGood(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -301,7 +316,10 @@ func TestUsedMachinesProveTheSpecOnlyIfTheirHealthIsGood(t *testing.T) {
 		silent, proves bool
 	}{"healthy": {600, false, true}, "suspected": {600, true, false}, "not watched": {0, false, false}} {
 		t.Run(name, func(t *testing.T) {
-			w := emptied(t)
+			w := newWorld(t, group("w", 1, recommended))
+			w.Config.Backend = silentV2{w, c.silent}
+			w.up().setCount("w", 0)
+			w.run(time.Minute)
 			w.onReady = func(m *machine) {
 				if w.tell(provisioning.EndExpected, m); c.silent {
 					w.suspect(m)
