@@ -772,7 +772,7 @@ func TestLaterFormat(t *testing.T) {
 	require.NoError(t, json.Unmarshal(text, &records))
 	for i, r := range records {
 		if r.Key == "format" {
-			records[i] = stSealed(r.Key, []byte{2, 3}) // field 1 is the number 3
+			records[i] = stSealed(r.Key, []byte{2, 4}) // field 1 is the number 4
 		}
 	}
 	store := &fakebackend.Store{}
