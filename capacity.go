@@ -221,6 +221,7 @@ func (o occupancy) excludes(g *desiredGroup, d demand, a *alternative) bool {
 type groupMarket struct {
 	supplies supplies
 	occupied occupancy
+	located  occupancy // only the attempts whose machine has an address
 	spend    money
 	unmet    []demand      // for which slots wait
 	served   NodeAttemptID // its last attempt that needed a choice; see nextCapTurn

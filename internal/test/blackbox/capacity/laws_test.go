@@ -36,7 +36,11 @@ func size(g *p.NodeGroupSpec) int { return g.Count - len(g.Except) }
 
 // disturb lets one thing happen to the market, the process or the shape.
 func (w *world) disturb(t *rapid.T) {
-	switch oneOf(t, "step", "stock", "stock", "notice", "restart", "list", "count", "release", "image", "cap", "pause", "doubt", "keep") {
+	w.disturbBy(t, oneOf(t, "step", "stock", "stock", "notice", "restart", "list", "count", "release", "image", "cap", "pause", "doubt", "keep"))
+}
+
+func (w *world) disturbBy(t *rapid.T, step string) {
+	switch step {
 	case "stock":
 		w.stock[oneOf(t, "zone", "a", "b", "d")] = oneOf(t, "stock", 20, 0, 1, 3)
 	case "notice":

@@ -12,6 +12,7 @@ import (
 type Market struct {
 	Alternatives       int // the first ones of catalog
 	Spread             bool
+	Together           bool
 	ReturnAfterSeconds int
 	KeepStandIns       bool
 	// Cap is the MaxSpendPerHour that the group proposes; see spendingCap.
@@ -27,7 +28,7 @@ var catalog = []provisioning.Alternative{
 
 func (m Market) capacity() provisioning.Capacity {
 	return provisioning.Capacity{Alternatives: append([]provisioning.Alternative(nil), catalog[:m.Alternatives]...),
-		Spread: m.Spread, ReturnAfterSeconds: m.ReturnAfterSeconds, KeepStandIns: m.KeepStandIns}
+		Spread: m.Spread, Together: m.Together, ReturnAfterSeconds: m.ReturnAfterSeconds, KeepStandIns: m.KeepStandIns}
 }
 
 // spendingCap returns the largest cap that a group proposes. It is 0 if a group has no prices.
@@ -48,6 +49,9 @@ func drawMarket(t *rapid.T, r provisioning.Rollout) Market {
 		m.ReturnAfterSeconds = rapid.SampledFrom([]int{40, 0}).Draw(t, "return after")
 		m.KeepStandIns = rapid.Bool().Draw(t, "keep stand-ins")
 	}
+	if !m.Spread && m.ReturnAfterSeconds == 0 {
+		m.Together = rapid.Bool().Draw(t, "together")
+	}
 	return m
 }
 
@@ -64,6 +68,23 @@ func drawHealth(t *rapid.T, r provisioning.Rollout) provisioning.Health {
 func (g Group) admits(spec *provisioning.LogicalNodeSpec) bool {
 	isOwn := func(a provisioning.Alternative) bool { return a.Shape.Zone == spec.Shape.Zone }
 	return spec.Shape.Image == g.Image && (g.Market.Alternatives == 0 && spec.Shape.Zone == "" || slices.ContainsFunc(catalog[:g.Market.Alternatives], isOwn))
+}
+
+// checkTogether verifies that an attempt that has just begun does not split its group (C8). It notes the
+// alternative of each attempt for that.
+func (w *World) checkTogether(e provisioning.Event) {
+	id := groupNames[slices.Index(Slots, e.Node)/(maxCount+maxSurge)]
+	market, occupied := w.working.group(id).Market, []string(nil)
+	for slot, attempts := range w.watch.attempts {
+		if last := attempts[len(attempts)-1]; isSlotOf(id, slot) && !w.watch.over[last] {
+			occupied = append(occupied, w.watch.alternatives[last])
+		}
+	}
+	w.watch.alternatives[e.Attempt] = e.Alternative
+	binds := func(a provisioning.Alternative) bool { return slices.Contains(occupied, a.Name) }
+	if market.Together && !slices.Contains(occupied, e.Alternative) && slices.ContainsFunc(catalog[:market.Alternatives], binds) {
+		w.problem("C8: attempt %d of %s takes %q, while its group is in %q", e.Attempt, e.Node, e.Alternative, slices.Sorted(slices.Values(occupied)))
+	}
 }
 
 // specOf returns the spec that the slot of a node is to have, or nil. Of several alternatives it

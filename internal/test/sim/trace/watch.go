@@ -39,6 +39,8 @@ type watch struct {
 	started    int // number of calls
 	at         map[provisioning.NodeAttemptID]place
 	cells      map[Cell]int
+
+	alternatives map[provisioning.NodeAttemptID]string // that each attempt has taken
 }
 
 // call is a call of the backend.
@@ -58,7 +60,7 @@ func newWatch() watch {
 		wasReady: make(map[provisioning.NodeAttemptID]bool), doomed: make(map[provisioning.NodeAttemptID]bool),
 		behind: make(map[provisioning.OperationID]bool), dispatched: make(map[provisioning.OperationID]bool),
 		submitted: make(map[provisioning.OperationID]bool), called: make(map[provisioning.OperationID]bool),
-		expired: make(map[provisioning.OperationID]bool),
+		expired: make(map[provisioning.OperationID]bool), alternatives: make(map[provisioning.NodeAttemptID]string),
 	}
 }
 
@@ -390,6 +392,7 @@ func (w *World) attemptStarted(e provisioning.Event) {
 			w.problem("G6: attempt %d of %s begins before attempt %d is destroyed", e.Attempt, e.Node, earlier)
 		}
 	}
+	w.checkTogether(e)
 	w.watch.attempts[e.Node] = append(w.watch.attempts[e.Node], e.Attempt)
 	if w.working.specs[e.Node] == nil {
 		w.watch.spares[e.Node]++
