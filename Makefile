@@ -29,7 +29,7 @@ DISTTAGS  ?= all
 AUDITED := ./internal/test/blackbox ./internal/test/blackbox/capacity ./internal/test/blackbox/leaving ./internal/test/sim/scenario ./internal/test/sim/trace ./internal/test/blackbox/trouble \
            ./internal/test/sim/crash ./internal/test/sim/judge ./pool ./agents ./internal/reserve
 # The shell files that make lint checks.
-SHELLCHECKED := $(wildcard phonehome/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh contrib/github/start.sh agents/gitea/start.sh \
+SHELLCHECKED := $(wildcard phonehome/scripts/*.sh members/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh contrib/github/start.sh agents/gitea/start.sh \
                 $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/*) internal/tools/tidy.sh cmd/provisiond/demo.sh
 
 # What ONLY can choose. A suite is a target NAME-test, and a benchmark a target bench-NAME.
