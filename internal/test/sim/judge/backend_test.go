@@ -109,6 +109,9 @@ func (b backend) CreateLease(_ context.Context, req provisioning.CreateLeaseRequ
 		case b.during(soldOut), b.isSoldOut(req.Spec.GroupID), b.lacks(req.Spec.Shape.Zone):
 			return provisioning.Rejected(provisioning.ErrCapacity)
 		case b.during(atQuota) && len(b.machines) >= b.quota:
+			if b.cluster != nil && b.cluster.defect == hidesTheRefusal {
+				return provisioning.Rejected(errSystem)
+			}
 			return provisioning.Rejected(provisioning.ErrQuota)
 		default:
 			result.Lease = b.rent(req, image).lease
@@ -242,7 +245,7 @@ func (b backend) DestroyLease(_ context.Context, req provisioning.DestroyLeaseRe
 func (w *world) stop(m *machine, by provisioning.OperationKind) {
 	w.judgeLeaving(m)
 	w.logf("%v: %v", m, by)
-	if w.busy(m) {
+	if w.busy(m) && w.cluster == nil { // a command that does not stop in time is killed
 		w.charge(killedJob, "%v ends a job on %v", by, m)
 	}
 	m.stopped, m.leftJobs, m.group.changedAt = true, false, w.now

@@ -99,6 +99,7 @@ const (
 	losingSwitchAnswers
 	failingArms
 	failingWakes
+	failingChanges // the change commands of a cluster
 	spells
 )
 
@@ -154,6 +155,7 @@ func (w *world) kill(s step) bool {
 func (w *world) restore(s step) bool {
 	backup, takenAt := maps.Clone(w.records), w.now
 	w.operator.backups = append(w.operator.backups, takenAt)
+	w.operator.restoredBy = max(w.operator.restoredBy, w.now+s.lasts+time.Second)
 	w.after(s.lasts, func() {
 		i := slices.Index(w.operator.backups, takenAt)
 		if i < 0 || w.operator.tearsDown {

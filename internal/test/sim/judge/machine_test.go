@@ -71,6 +71,9 @@ type machine struct {
 	standing
 	poolStanding
 	reserveStanding
+	member
+	software
+	memberStanding
 }
 
 type agent struct {

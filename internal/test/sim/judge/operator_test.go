@@ -15,12 +15,13 @@ import (
 )
 
 type operator struct {
-	shape     provisioning.ClusterShape
-	revision  int             // of the shape
-	restored  bool            // the library may have paused itself
-	backups   []time.Duration // when those were taken that may be restored
-	tearsDown bool
-	tornDown  bool // Teardown has returned
+	shape      provisioning.ClusterShape
+	revision   int             // of the shape
+	restored   bool            // the library may have paused itself
+	backups    []time.Duration // when those were taken that may be restored
+	restoredBy time.Duration   // when the last restore is due
+	tearsDown  bool
+	tornDown   bool // Teardown has returned
 }
 
 // orders is what a process was told.
@@ -55,6 +56,7 @@ func (w *world) reshaped(g *group) {
 	g.shapes = append(g.shapes, pastShape{count: g.spec.Count, except: slices.Clone(g.spec.Except), from: w.uptime})
 	for _, m := range w.machines {
 		m.dismissed = m.dismissed || !m.desired() && (!m.standIn || uncovers && m.group == g)
+		m.dismissed = m.dismissed || w.cluster != nil && m.image != m.group.image // it stays outdated while it waits for its turn
 		m.standIn = m.standIn && !m.desired()
 	}
 }
@@ -82,6 +84,8 @@ func (w *world) operate() {
 		p.told.revision = o.revision
 		if w.pool != nil {
 			p.request(func() error { return p.setGroup(o.shape) })
+		} else if w.cluster != nil {
+			p.request(func() error { return c.UpdateDesired(p.ctx, w.keptShape()) })
 		} else {
 			p.request(func() error { return c.UpdateDesired(p.ctx, o.shape) })
 		}

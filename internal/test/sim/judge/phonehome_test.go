@@ -57,7 +57,7 @@ func (b homeBackend) CheckNode(ctx context.Context, req provisioning.CheckNodeRe
 	m := b.caller.world.leases[req.Lease]
 	err := b.Backend.CheckNode(ctx, req)
 	m.suspected = err != nil
-	m.dismissed = m.dismissed || m.suspected && m.silentAt != 0
+	m.dismissed = m.dismissed || m.suspected && m.silentAt != 0 && b.caller.world.cluster == nil
 	return err
 }
 
@@ -149,6 +149,7 @@ func (w *world) phone(m *machine) {
 		if m.draining = true; !m.joined && w.busy(m) {
 			w.verdict.seen["drain of a job before ready"]++
 		}
+		w.terminate(m)
 	case order == "stop":
 		w.stop(m, provisioning.CancelBootstrap)
 	}
@@ -161,6 +162,10 @@ func (w *world) phone(m *machine) {
 // before it creates the file "ready".
 func (w *world) startAgent(m *machine) {
 	m.started = true
+	if w.cluster != nil {
+		w.after(m.between(time.Second, time.Minute), func() { w.runMember(m) })
+		return
+	}
 	boot := m.between(20*time.Second, 3*time.Minute)
 	if m.starts > 0 { // all is installed
 		boot /= 10

@@ -36,6 +36,7 @@ type process struct {
 	cancel       context.CancelFunc
 	nap          *nap // nil unless the loop sleeps
 	told         orders
+	keeping
 
 	fuse     int           // records and calls until the process is killed; 0 means never
 	downtime time.Duration // after that
@@ -78,6 +79,9 @@ func (w *world) start() {
 	}
 	if w.neighbor != nil {
 		config = p.withNeighbor(config)
+	}
+	if w.cluster != nil {
+		config = p.withKeeper(config)
 	}
 	var err error
 	p.controller, err = provisioning.NewController(config)
@@ -197,8 +201,9 @@ func (p *process) Commit(ctx context.Context, changes []provisioning.Record) err
 }
 
 // onEvent adds the library's view to the log, and notes halts for a figure. No verdict
-// depends on it.
+// depends on it, but the operator of a cluster acts on its alarms.
 func (p *process) onEvent(e provisioning.Event) {
+	p.noteAlarm(e)
 	if e.Kind == provisioning.EventRolloutHalted && len(p.world.groups) == 1 && p.leads() {
 		p.world.groups[0].image.halted = true
 	}

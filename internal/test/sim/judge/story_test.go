@@ -50,9 +50,17 @@ type setting struct {
 	scheduler    *schedulerSetting         // nil unless a job system assigns the jobs, and a scaler stands for the pool
 	router       *routerSetting            // nil unless several groups share that job system
 	pool         *poolSetting              // nil unless a pool sizes the group
+	cluster      *clusterSetting           // nil unless the machines need each other
 	hasReserve   bool                      // at first; the poolSetting has its present size
 	paced        bool                      // the queue is always full, and the finished jobs are counted
 	neighborName provisioning.NodeGroupID  // of a second pool under the same cap, or empty
+}
+
+func (s *setting) firstStepAt() time.Duration {
+	if s.cluster != nil {
+		return s.cluster.warmUp
+	}
+	return warmUp
 }
 
 // A step is one incident.
@@ -200,10 +208,13 @@ func (s story) String() string {
 	if s.scheduler != nil && s.scheduler.names != nil {
 		fmt.Fprintf(&b, "names: %+v\n", *s.scheduler.names)
 	}
+	if s.cluster != nil {
+		fmt.Fprintf(&b, "cluster: %+v\n", *s.cluster)
+	}
 	for _, g := range s.groups {
 		fmt.Fprintf(&b, "%s: %d %+v %+v, %d alternatives, keeps stand-ins: %t\n", g.GroupID, g.Count, g.Rollout, g.Health, len(g.Capacity.Alternatives), g.Capacity.KeepStandIns)
 	}
-	at := warmUp
+	at := s.firstStepAt()
 	for _, step := range s.steps {
 		at += step.wait
 		fmt.Fprintf(&b, "%v %s (%d, %v); ", at, step.incident, step.pick, step.lasts)

@@ -68,6 +68,7 @@ type group struct {
 	overdrawn bool                        // the library took it below its budget, and it has not recovered
 
 	reserveLedger
+	clusterLedger
 	withoutTurn   time.Duration // since its last rent, it has needed another for so long
 	lacksFallback bool          // it has been removed or renamed
 	farewell      farewell      // empty unless this is the old name of a group
@@ -163,6 +164,7 @@ func (w *world) noteList() {
 
 // noteRestore records that the library has lost all that it learned since a backup.
 func (w *world) noteRestore(takenAt time.Duration) {
+	w.noteClusterRestore(takenAt)
 	for _, g := range w.groups {
 		for _, m := range g.rented {
 			m.forgotten = m.forgotten || m.createdAt >= takenAt
@@ -180,6 +182,7 @@ func (w *world) noteRestore(takenAt time.Duration) {
 func (w *world) judgeRent(m *machine) {
 	g := m.group
 	g.changedAt, g.withoutTurn, m.standIn = w.now, 0, !m.desired()
+	m.dismissed = w.cluster != nil && m.image != g.image
 	if w.isNeighbor(m) {
 		w.judgeSpend(m)
 		return
@@ -201,6 +204,10 @@ func (w *world) judgeRent(m *machine) {
 
 // judgeLeaving judges the first call that is meant to end a machine.
 func (w *world) judgeLeaving(m *machine) {
+	if w.cluster != nil {
+		w.judgeMemberLeaving(m)
+		return
+	}
 	if m.leaving || w.operator.tearsDown {
 		return
 	}

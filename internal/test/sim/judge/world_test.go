@@ -84,9 +84,12 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 		if w.pool != nil {
 			w.openService()
 		}
+		if w.cluster != nil {
+			w.openCluster()
+		}
 		w.start()
 		w.everyMinute()
-		w.run(warmUp)
+		w.run(w.firstStepAt())
 		for _, step := range s.steps {
 			w.run(step.wait)
 			if s.incidents[step.incident](w, step) {
@@ -170,6 +173,10 @@ func (w *world) everyMinute() {
 	if w.tested != nil {
 		w.watchImage()
 	}
+	if w.cluster != nil {
+		w.judgeClusterMinute()
+		return
+	}
 	if w.pool != nil {
 		w.attendAll()
 		w.countCosts()
@@ -191,6 +198,10 @@ func (w *world) everyMinute() {
 }
 
 func (w *world) converge() {
+	if w.cluster != nil {
+		w.convergeCluster()
+		return
+	}
 	w.run(max(aftermath, slices.Max(w.until[:])-w.now))
 	w.jobs.stopped, w.operator.shape.MaxSpendPerHour = true, 0 // a cap may hold a rollout up for ever
 	for _, g := range w.groups {

@@ -1,0 +1,346 @@
+//go:build proof
+
+// This file draws groups whose machines need each other, and gives a process a keeper for them.
+
+package judge
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/test/verify"
+	"github.com/swactor/provisioning/members"
+)
+
+func TestProp_Clusters(t *testing.T) {
+	seen, runs := judge(t, clusterStories, verify.Target(1000, 25), clusterOffences)
+	requireIncidents(t, clusterIncidents, seen, runs/30) // the short form is too short for all
+	for _, what := range []incident{foundedDatabase, memberTurn, workerRestart, gangRound} {
+		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/5)
+	}
+	for _, what := range []incident{sickTurn, lostMajority, gangGivenBack} {
+		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/25)
+	}
+	verify.AtMost(t, "cases of "+string(unseenFailure), seen[unseenFailure], seen[memberTurn]/20+1)
+}
+
+// A defect takes one safeguard away, to show that the judge notices.
+type defect string
+
+const (
+	takesNoTurns    defect = "drains bypass the keeper"
+	alwaysFounds    defect = "each machine is a founder"
+	stopsWhenAlone  defect = "the script stops its command without an answer"
+	hidesTheRefusal defect = "the provider does not say that a quota is reached"
+)
+
+func TestClusterOffencesAreNoticed(t *testing.T) {
+	for _, c := range []struct {
+		defect   defect
+		layout   []role
+		incident incident
+		want     offence
+	}{
+		{takesNoTurns, []role{quorumRole}, "drain of a group", brokenQuorum},
+		{alwaysFounds, []role{headRole, workerRole}, "drain of a group", foundedTwice},
+		{stopsWhenAlone, []role{headRole, workerRole}, "deploy", stoppedCommand},
+		{hidesTheRefusal, []role{gangRole}, "shortage", partialGang},
+	} {
+		t.Run(string(c.defect), func(t *testing.T) {
+			s := rapid.Custom(func(t *rapid.T) story { return drawCluster(t, c.layout) }).Example(1)
+			s.cluster.warmUp, s.abrupt = 10*time.Minute, false
+			s.steps = []step{{incident: c.incident, lasts: 45 * time.Minute}}
+			require.Empty(t, play(t, s, nil).first)
+			s.cluster.defect = c.defect
+			require.Positive(t, play(t, s, nil).counts[c.want], c.want)
+		})
+	}
+}
+
+// A role says what the command of a group does. It is also the name of the group.
+type role string
+
+const (
+	quorumRole role = "quorum" // keeps a database that needs a majority, as etcd does
+	headRole   role = "head"   // keeps a database on one machine, and its successor restores that
+	workerRole role = "worker" // is healthy while it reaches the quorum or the head
+	gangRole   role = "gang"
+)
+
+// clusterSetting describes the software on the machines.
+type clusterSetting struct {
+	roles          []role        // of the groups; the later ones need the first if that keeps a database
+	warmUp         time.Duration // some stories begin before the founders do
+	checksMajority bool          // a member of a quorum fails its check while there is no majority
+	workersReload  bool          // they have a change command
+	ranksExit      bool          // when another rank is gone, as those of MPI do
+	defect         defect        // or empty
+}
+
+var clusterStories = rapid.Custom(func(t *rapid.T) story {
+	return drawCluster(t, oneOf(t, []role{quorumRole}, []role{gangRole}, []role{headRole, workerRole}, []role{quorumRole, workerRole},
+		[]role{quorumRole}, []role{gangRole, gangRole}, []role{headRole, gangRole}))
+})
+
+// drawCluster draws short stories, because a keeper looks at its groups every second.
+func drawCluster(t *rapid.T, roles []role) story {
+	s := story{setting: drawSetting(t), incidents: clusterIncidents}
+	s.phonesHome, s.checks = true, true
+	s.cluster = &clusterSetting{roles: roles, warmUp: oneOf[time.Duration](t, 10, 0, 40) * time.Minute,
+		checksMajority: oneOf(t, true, false), workersReload: oneOf(t, false, true, false), ranksExit: oneOf(t, true, false)}
+	for i, r := range roles {
+		g := provisioning.NodeGroupSpec{GroupID: provisioning.NodeGroupID(r), Count: oneOf(t, r.counts()...),
+			Rollout: provisioning.Rollout{HaltAfter: haltAfter, MinReadySeconds: oneOf(t, 0, 0, 120)},
+			Health:  provisioning.Health{ToleranceSeconds: int(tolerance.Seconds())},
+			Boot:    members.Boot(members.Commands{Command: []string{string(r)}})}
+		if slices.Contains(roles[:i], r) {
+			g.GroupID += "2"
+		}
+		if r == workerRole {
+			g.Rollout.Surge = 1
+		}
+		if r == gangRole && oneOf(t, false, true) {
+			withAlternatives(&g, false)
+		}
+		s.groups = append(s.groups, g)
+	}
+	s.drawSteps(t, "drain of a group", "failure beside a drain")
+	s.steps = s.steps[:12]
+	for i := range s.steps {
+		s.steps[i].wait /= 3
+		s.steps[i].lasts = min(s.steps[i].lasts, longestCut)
+	}
+	return s
+}
+
+// counts returns the sizes that a group may have.
+func (r role) counts() []int {
+	switch r {
+	case quorumRole:
+		return []int{3, 5, 3, 4}
+	case headRole:
+		return []int{1}
+	}
+	return []int{3, 2, 4}
+}
+
+func (r role) keepsData() bool { return r == quorumRole || r == headRole }
+
+// openCluster gives the groups their roles.
+func (w *world) openCluster() {
+	w.cut.uptime = -time.Hour // a cut may hit the founders
+	for i, g := range w.groups {
+		if g.role = w.cluster.roles[i]; i > 0 && w.groups[0].role.keepsData() {
+			g.needs = w.groups[0]
+		}
+	}
+}
+
+func (w *world) newKeeper() *members.Keeper {
+	var groups []members.Group
+	for _, g := range w.groups {
+		kept := members.Group{ID: g.spec.GroupID}
+		switch g.role {
+		case quorumRole:
+			kept.Membership = members.Quorum
+		case gangRole:
+			kept.Membership, kept.Count = members.Gang, g.spec.Count
+		}
+		if g.needs != nil {
+			kept.Needs = []provisioning.NodeGroupID{g.needs.spec.GroupID}
+		}
+		groups = append(groups, kept)
+	}
+	keeper, err := members.New(groups...)
+	require.NoError(w.t, err)
+	return keeper
+}
+
+// keptShape returns the operator's shape with the settings that a keeper fills in.
+func (w *world) keptShape() provisioning.ClusterShape {
+	return w.newKeeper().Configure(provisioning.ControllerConfig{Shape: w.operator.shape}).Shape
+}
+
+// keeping is the part of a process that serves a cluster.
+type keeping struct {
+	members   http.Handler
+	gangSizes map[*group]int                    // in its configuration
+	alarms    map[provisioning.NodeGroupID]bool // the groups about which it complains to the operator
+}
+
+// withKeeper makes the keeper of a process, and returns the configuration for its controller.
+func (p *process) withKeeper(config provisioning.ControllerConfig) provisioning.ControllerConfig {
+	w, keeper := p.world, p.world.newKeeper()
+	p.keeping = keeping{members: keeper.Handler(p.home.Authenticate), gangSizes: map[*group]int{}, alarms: map[provisioning.NodeGroupID]bool{}}
+	config.Shape = w.operator.shape
+	config = keeper.Configure(config)
+	for _, g := range w.groups {
+		p.gangSizes[g] = g.spec.Count
+		config.Tenants[g.spec.GroupID] = keeperTenant{tenant{config.Tenants[g.spec.GroupID], g.spec.GroupID, p}}
+	}
+	return config
+}
+
+// keeperTenant is the keeper of one group, as the controller sees it.
+type keeperTenant struct{ tenant }
+
+// DrainNode notes nothing, because a machine leaves only once the call has gone on to the backend.
+func (t keeperTenant) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest) error {
+	w := t.caller.world
+	if w.cluster.defect == takesNoTurns {
+		return nil
+	}
+	defer w.takeTurn(req.Key.Token())
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(t.caller.ctx, cancel)() // nobody closes the controller of a killed process
+	return t.Tenant.DrainNode(ctx, req)
+}
+
+// noteAlarm keeps what the log shows to the operator.
+func (p *process) noteAlarm(e provisioning.Event) {
+	if p.alarms != nil && (e.Kind == provisioning.EventTenantFailed || e.Kind == provisioning.EventTenantRecovered) {
+		p.alarms[e.Group] = e.Kind == provisioning.EventTenantFailed
+	}
+}
+
+// clusterIncidents hit groups whose machines need each other.
+var clusterIncidents = withCommonIncidents(incidents{
+	"takeover":   (*world).freezeLeader,
+	"restore":    (*world).restore,
+	"lost store": (*world).loseStore,
+
+	"count":            (*world).resizeCluster,
+	"count of 0":       func(w *world, s step) bool { return w.erase(w.groups[0]) },
+	"drain of a group": (*world).retireGroup,
+	"shortage":         (*world).beginShortage,
+
+	"image whose command exits": rollOut(quits),
+	"command that exits":        onMachine(func(w *world, m *machine, _ step) bool { return w.crashCommand(m) }),
+	"command that hangs":        onMachine((*world).hangCommand),
+	"failure beside a drain":    onMachine((*world).failBesideDrain),
+	"failing change command":    begin(failingChanges),
+	"short cut":                 func(w *world, s step) bool { return w.cutFor(s, 20*time.Second+s.lasts/30) },
+})
+
+// loseStore starts the service again with an empty store.
+func (w *world) loseStore(step) bool {
+	if w.process == nil {
+		return false
+	}
+	w.process.die(3 * time.Minute)
+	w.records, w.operator.restored, w.operator.backups = map[string][]byte{}, true, nil
+	w.noteRestore(0)
+	return true
+}
+
+// resizeCluster sets another count. That of a gang is in the configuration, so it takes a deploy.
+func (w *world) resizeCluster(s step) bool {
+	g := w.groups[s.pick%len(w.groups)]
+	others := slices.DeleteFunc(g.role.counts(), func(n int) bool { return n == g.spec.Count })
+	if len(others) == 0 || g.spec.Count == 0 {
+		return false
+	}
+	if g.role == gangRole {
+		w.deploy(step{lasts: 10 * time.Second})
+	}
+	g.spec.Count = others[s.pick/2%len(others)]
+	w.reshaped(g)
+	return true
+}
+
+// erase gives up the data of a group, as the manual says: the operator sets the count to 0, and sets it
+// back a little after the last machine has gone.
+func (w *world) erase(g *group) bool {
+	count := g.spec.Count
+	if count == 0 || !g.role.keepsData() {
+		return false
+	}
+	g.spec.Count = 0
+	w.reshaped(g)
+	var emptyFor time.Duration
+	var await func()
+	await = func() {
+		if !lasts(&emptyFor, w.serves() && g.count((*machine).isBilled) == 0, time.Minute) {
+			w.after(time.Minute, await)
+			return
+		}
+		g.spec.Count, g.databases = count, nil
+		w.reshaped(g)
+	}
+	w.after(time.Minute, await)
+	return true
+}
+
+func (w *world) retireGroup(s step) (retired bool) {
+	for _, m := range w.groups[s.pick%len(w.groups)].rented {
+		if m.health == running && w.retire(m, s) {
+			retired = true
+		}
+	}
+	return retired
+}
+
+// failBesideDrain hangs the command of a machine, and drains another one of its group up to a minute later.
+func (w *world) failBesideDrain(m *machine, s step) bool {
+	i := slices.IndexFunc(w.machines, func(other *machine) bool { return other != m && other.group == m.group })
+	if i < 0 || !w.hangCommand(m, s) {
+		return false
+	}
+	other := w.machines[i]
+	w.after(time.Duration(s.pick*7%60)*time.Second, func() {
+		if other.health == running && !w.operator.tearsDown {
+			w.retire(other, s)
+		}
+	})
+	return true
+}
+
+// beginShortage takes the newest machine away, and lowers the quota so that it gets no successor.
+func (w *world) beginShortage(s step) bool {
+	if len(w.machines) == 0 {
+		return false
+	}
+	w.fail(w.machines[len(w.machines)-1], gone)
+	w.quota = len(w.machines)
+	return begin(atQuota)(w, s)
+}
+
+// convergeCluster ends the trouble, and waits until all groups work. The operator replaces bad images
+// and ends halts. If the service complains about a quorum that cannot come back, the operator erases it.
+func (w *world) convergeCluster() {
+	w.run(max(0, slices.Max(w.until[:])-w.now, w.operator.restoredBy-w.now))
+	for _, g := range w.groups {
+		if g.image.flaw != sound {
+			w.newImage(g, sound)
+		}
+	}
+	unsettled := func(g *group) bool { return !w.hasSettled(g) }
+	for end := w.now + clusterConvergeTime; w.now < end && slices.ContainsFunc(w.groups, unsettled); {
+		w.run(5 * time.Minute)
+		for _, g := range w.groups {
+			p := w.process
+			if p == nil || w.hasSettled(g) {
+				continue
+			}
+			if p.alarms[g.spec.GroupID] && g.role == quorumRole && w.isBeyondRepair(g) && w.erase(g) {
+				w.verdict.seen[lostMajority]++
+			}
+			if w.now%(30*time.Minute) < 5*time.Minute {
+				p.request(func() error { return p.controller.Retry(g.spec.GroupID) })
+			}
+		}
+	}
+	for _, g := range w.groups {
+		if unsettled(g) {
+			w.charge(notConverged, "%s does not come to rest with %s: %v", g.spec.GroupID, g.image.name, w.machines)
+		}
+	}
+}

@@ -1,0 +1,217 @@
+//go:build proof
+
+// This file simulates the software of a cluster: databases, their workers, and the ranks of a gang.
+
+package judge
+
+import (
+	"slices"
+	"time"
+)
+
+// A command is one run of the software on a machine.
+type command struct {
+	founding  bool
+	given     string     // the variable with the addresses of the needed group
+	servers   []*machine // at those addresses
+	peers     []*machine // of its own group, when it started
+	startedAt time.Duration
+	warmAt    time.Duration // from when it can pass its check
+	hungUntil time.Duration
+	hasExited bool
+}
+
+// software is what a machine of a cluster has and does.
+type software struct {
+	command  *command  // nil unless the script takes it to run
+	database *database // on its disk, or nil
+	copiedAt time.Duration
+}
+
+// A database keeps its own list of members, as etcd does. A new member gets its vote once it has caught up,
+// and a member that is gone keeps its vote until the change command of another one removes it.
+type database struct {
+	voters []*machine
+	databaseStanding
+}
+
+func (w *world) startCommand(m *machine) {
+	c := &command{founding: m.told["founding"] == "1" || w.cluster.defect == alwaysFounds, given: m.told["needed"],
+		servers: w.machinesIn(m.told["needed"]), peers: w.machinesIn(m.told["own"]),
+		startedAt: w.now, warmAt: w.now + m.between(time.Second, 20*time.Second)}
+	m.command = c
+	w.logf("%v starts its command; founding: %t, round: %q, peers: %v, servers: %v", m, c.founding, m.round, c.peers, c.servers)
+	if m.group.role == gangRole && m.index == 0 {
+		w.verdict.seen[gangRound]++
+	}
+	switch lifetime := m.between(time.Minute, 6*time.Minute); m.image.flaw {
+	case crashes:
+		w.after(lifetime, func() { w.fail(m, dead) })
+	case freezes:
+		w.after(lifetime, func() { w.fail(m, hung) })
+	case quits:
+		w.after(lifetime, func() {
+			if m.command == c {
+				w.crashCommand(m)
+			}
+		})
+	}
+	w.attendCommand(m)
+}
+
+// commandExists reports whether the command of a machine is a process that nobody has asked to end.
+func (w *world) commandExists(m *machine) bool {
+	return m.health == running && !m.stopped && !m.draining && m.command != nil && !m.command.hasExited
+}
+
+func (w *world) isHung(m *machine) bool { return m.command != nil && w.now < m.command.hungUntil }
+
+// commandRuns reports whether the command of a machine has no fault of its own.
+func (w *world) commandRuns(m *machine) bool {
+	return w.commandExists(m) && !w.isHung(m) && !m.failsToJoin
+}
+
+func (w *world) crashCommand(m *machine) bool {
+	if !w.commandExists(m) {
+		return false
+	}
+	w.logf("the command of %v exits", m)
+	m.command.hasExited = true
+	w.noteExit(m)
+	return true
+}
+
+func (w *world) hangCommand(m *machine, s step) bool {
+	if !w.commandRuns(m) {
+		return false
+	}
+	w.logf("the command of %v hangs for %v", m, s.lasts)
+	m.command.hungUntil = w.now + s.lasts
+	return true
+}
+
+// timeToStop returns how long a command takes to exit after SIGTERM.
+func (w *world) timeToStop(m *machine) time.Duration {
+	return max(m.command.hungUntil-w.now, m.between(time.Second, 40*time.Second))
+}
+
+// attendCommand lets a command do its next step.
+func (w *world) attendCommand(m *machine) {
+	switch {
+	case !w.commandRuns(m):
+	case m.group.role.keepsData():
+		w.attendDatabase(m)
+	case m.group.role == gangRole && w.cluster.ranksExit:
+		if slices.ContainsFunc(m.command.peers, func(rank *machine) bool { return rank.round == m.round && !w.commandExists(rank) }) {
+			w.crashCommand(m)
+		}
+	}
+}
+
+// passesCheck is the health command.
+func (w *world) passesCheck(m *machine) bool {
+	switch {
+	case !w.commandRuns(m) || w.now < m.command.warmAt:
+		return false
+	case m.group.role.keepsData():
+		return w.votes(m) && m.database.hasServed && (!w.cluster.checksMajority || w.hasMajority(m.database))
+	case m.group.role == workerRole:
+		return slices.ContainsFunc(m.command.servers, w.passesCheck)
+	}
+	return true
+}
+
+func (w *world) votes(m *machine) bool {
+	return w.commandRuns(m) && m.database != nil && slices.Contains(m.database.voters, m)
+}
+
+func (w *world) hasMajority(db *database) bool {
+	return isMajority(db.voters, func(m *machine) bool { return m.database == db && w.votes(m) })
+}
+
+func isMajority(voters []*machine, is func(*machine) bool) bool {
+	n := 0
+	for _, m := range voters {
+		if is(m) {
+			n++
+		}
+	}
+	return n > len(voters)/2
+}
+
+func (w *world) attendDatabase(m *machine) {
+	if m.database == nil {
+		w.findDatabase(m)
+	}
+	db := m.database
+	if db == nil {
+		return
+	}
+	if m.copiedAt != 0 && w.now >= m.copiedAt && w.hasMajority(db) {
+		w.logf("%v has caught up", m)
+		db.voters, m.copiedAt = append(db.voters, m), 0
+	}
+	if !db.hasServed && w.hasMajority(db) {
+		w.judgeFounding(m)
+	}
+	if w.votes(m) {
+		m.votedAt = w.now
+	}
+}
+
+// findDatabase fills an empty disk. The command believes SWACTOR_FOUNDING, and does not first look
+// whether its peers have a database.
+func (w *world) findDatabase(m *machine) {
+	g, c := m.group, m.command
+	named := slices.IndexFunc(g.databases, func(db *database) bool { return slices.Contains(db.voters, m) })
+	switch {
+	case g.role == headRole && !c.founding:
+		m.database = &database{voters: []*machine{m}, databaseStanding: databaseStanding{hasServed: true}}
+	case named >= 0: // another founder has started first
+		m.database = g.databases[named]
+	case c.founding:
+		m.database = &database{voters: slices.Clone(c.peers)}
+		if g.role == headRole {
+			m.database.voters = []*machine{m}
+		}
+		g.databases = append(g.databases, m.database)
+	default:
+		for _, peer := range w.machinesIn(m.told["own"]) {
+			if w.votes(peer) && w.hasMajority(peer.database) {
+				m.database, m.copiedAt = peer.database, w.now+m.between(time.Second, 3*time.Minute)
+				return
+			}
+		}
+	}
+}
+
+// applyChange is the change command, and reports whether it has succeeded. That of a database removes the
+// voters that the list lacks. Like etcd, the database refuses a removal that would cost its majority.
+func (w *world) applyChange(m *machine) bool {
+	if !w.commandRuns(m) || w.during(failingChanges) {
+		return false
+	}
+	if m.group.role == workerRole {
+		m.command.servers = w.machinesIn(m.told["needed"])
+		return true
+	}
+	if !w.votes(m) || !w.hasMajority(m.database) {
+		return false
+	}
+	db, listed := m.database, w.machinesIn(m.told["own"])
+	for _, voter := range slices.Clone(db.voters) {
+		if slices.Contains(listed, voter) {
+			continue
+		}
+		rest := slices.DeleteFunc(slices.Clone(db.voters), func(other *machine) bool { return other == voter })
+		if !isMajority(rest, w.votes) {
+			return false
+		}
+		w.logf("%v removes %v from the database", m, voter)
+		if w.votes(voter) && !voter.forgotten && !voter.leaving {
+			w.charge(stoppedCommand, "%v has a list without %v, which works", m, voter)
+		}
+		db.voters = rest
+	}
+	return true
+}

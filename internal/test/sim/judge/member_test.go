@@ -1,0 +1,233 @@
+//go:build proof
+
+// This file follows the script of package members line by line, and speaks to its real handler.
+
+package judge
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+const (
+	memberInterval = 5 * time.Second
+	checkLimit     = 10 * time.Second // of a health command
+	stopLimit      = 2 * time.Minute  // from SIGTERM to SIGKILL
+)
+
+// member has the variables of the script. It counts time in reports.
+type member struct {
+	loaded bool
+	told   map[string]string // the variables that the service has set
+
+	hasStarted, hasServed bool
+	lastCheck             string
+	exits                 int
+	round, have, applied  string
+	changing              string // the version that the change command applies, or ""
+
+	rest, wary, waited int
+}
+
+// runMember is one round of the script's loop.
+func (w *world) runMember(m *machine) {
+	if m.health != running || m.stopped || m.draining || w.over {
+		return
+	}
+	if !m.loaded {
+		_, m.loaded = w.postToKeeper(m, url.Values{"script": {"1"}})
+		w.after(2*time.Second, func() { w.runMember(m) })
+		return
+	}
+	m.rest, m.wary = m.rest-1, m.wary-1
+	switch w.attendCommand(m); {
+	case m.command == nil:
+	case m.command.hasExited:
+		m.command, m.exits, m.lastCheck, m.rest = nil, m.exits+1, "failed", 1
+		if m.wary > 0 {
+			m.rest = 3
+		}
+		m.wary = 360
+	case w.isHung(m):
+		m.lastCheck = "failed"
+		w.after(checkLimit, func() { w.endRound(m, 0) })
+		return
+	case w.passesCheck(m):
+		m.lastCheck, m.hasServed = "passed", true
+		w.createReady(m)
+	default:
+		m.lastCheck = "failed"
+	}
+	w.endRound(m, memberInterval)
+}
+
+// endRound is the part of the loop after the health check.
+func (w *world) endRound(m *machine, pause time.Duration) {
+	if m.health != running || m.stopped || m.draining {
+		return
+	}
+	if m.changing != "" && w.applyChange(m) {
+		m.applied = m.changing
+	}
+	m.changing = ""
+	switch {
+	case w.askKeeper(m):
+		pause = max(pause, w.obeyKeeper(m))
+	case m.command != nil && w.cluster.defect == stopsWhenAlone:
+		w.stopCommand(m, "the lack of an answer", false)
+	case m.hasStarted && m.command == nil && m.told["next"] == "" && m.rest <= 0:
+		m.told["founding"] = "0"
+		w.startMember(m)
+	}
+	if !w.hasChangeCommand(m) {
+		m.applied = m.have
+	} else if m.command != nil && m.applied != m.have {
+		m.changing = m.have
+	}
+	w.after(pause, func() { w.runMember(m) })
+}
+
+func (w *world) createReady(m *machine) {
+	if !m.joined {
+		w.logf("%v is ready", m)
+		m.joined = true
+		w.phone(m)
+	}
+}
+
+func (w *world) hasChangeCommand(m *machine) bool {
+	return m.group.role == quorumRole || m.group.role == workerRole && w.cluster.workersReload
+}
+
+// askKeeper sends a report, and takes the answer if there is one.
+func (w *world) askKeeper(m *machine) bool {
+	if w.process == nil || !w.reachable(m) {
+		return false
+	}
+	flag := map[bool]string{true: "1"}
+	answer, ok := w.postToKeeper(m, url.Values{"started": {flag[m.hasStarted]}, "served": {flag[m.hasServed]}, "running": {flag[m.command != nil]},
+		"health": {m.lastCheck}, "exits": {strconv.Itoa(m.exits)}, "status": {"1"}, "round": {m.round}, "have": {m.have}, "applied": {m.applied}})
+	if !ok {
+		return false
+	}
+	if m.told == nil {
+		m.told = map[string]string{}
+	}
+	why := m.told["why"]
+	if !readAssignments(answer, m.told) {
+		require.FailNow(w.t, "the script could not read this answer", answer)
+	}
+	if m.have = m.told["version"]; m.told["why"] != why && m.told["why"] != "" {
+		w.logf("%v: %s", m, m.told["why"])
+	}
+	w.noteReport(m)
+	return true
+}
+
+func (w *world) postToKeeper(m *machine, form url.Values) (string, bool) {
+	if w.process == nil || !w.reachable(m) {
+		return "", false
+	}
+	answer := httptest.NewRecorder()
+	w.process.members.ServeHTTP(answer, &http.Request{Method: http.MethodPost, Header: m.header, Body: http.NoBody, Form: form, PostForm: form})
+	synctest.Wait()
+	if !slices.Contains([]int{http.StatusOK, http.StatusUnauthorized, http.StatusServiceUnavailable}, answer.Code) {
+		w.charge(failedRequest, "%v reports %v, and gets %q", m, form, answer.Body)
+	}
+	return answer.Body.String(), answer.Code == http.StatusOK
+}
+
+// readAssignments sets the variables of an answer, as a shell would. It reports whether the answer is whole.
+func readAssignments(answer string, variables map[string]string) bool {
+	rest, ok := strings.CutPrefix(answer, "# members\n")
+	for ok && rest != "# end\n" {
+		var name string
+		name, rest, _ = strings.Cut(rest, "=")
+		end := "\n"
+		if strings.HasPrefix(rest, "'") {
+			rest, end = rest[1:], "'\n"
+		}
+		variables[name], rest, ok = strings.Cut(rest, end)
+	}
+	return ok
+}
+
+// obeyKeeper follows an order, and returns how long that takes.
+func (w *world) obeyKeeper(m *machine) time.Duration {
+	switch order := m.told["order"]; {
+	case order == "stop" && m.command != nil:
+		return w.stopCommand(m, "the end of a round", w.mayEndRound(m))
+	case order == "run" && m.command != nil && w.isStranded(m):
+		w.verdict.seen[workerRestart]++
+		return w.stopCommand(m, "new addresses", !slices.ContainsFunc(m.command.servers, w.isDependable))
+	case order == "run" && m.command == nil && m.rest <= 0:
+		w.startMember(m)
+	case order == "wait":
+		if m.waited++; m.waited >= 120 {
+			w.createReady(m)
+		}
+	}
+	return 0
+}
+
+func (w *world) startMember(m *machine) {
+	if !m.hasStarted {
+		m.applied = m.have
+	}
+	m.hasStarted, m.round, m.lastCheck = true, m.told["next"], ""
+	w.startCommand(m)
+}
+
+// stopCommand is the script's stop. It returns how long that takes.
+func (w *world) stopCommand(m *machine, because string, isJustified bool) time.Duration {
+	w.logf("%v stops its command because of %s", m, because)
+	if !isJustified && w.commandRuns(m) {
+		w.charge(stoppedCommand, "%v stops its command because of %s", m, because)
+	}
+	took := min(w.timeToStop(m), stopLimit)
+	m.command, m.lastCheck = nil, ""
+	return took
+}
+
+// terminate is the SIGTERM of a drain. The script passes it on, and exits after the command.
+func (w *world) terminate(m *machine) {
+	if m.command != nil {
+		w.logf("%v gets SIGTERM", m)
+		m.busyUntil = w.now + w.timeToStop(m)
+	}
+}
+
+// isStranded reports whether the needed group is up, but at none of the addresses that the command got.
+func (w *world) isStranded(m *machine) bool {
+	if m.group.needs == nil || w.hasChangeCommand(m) || m.told["needed"] == m.command.given {
+		return false
+	}
+	return !slices.ContainsFunc(w.machinesIn(m.told["needed"]), func(server *machine) bool { return slices.Contains(m.command.servers, server) })
+}
+
+// machinesIn returns the machines whose addresses a variable has, including those that are gone.
+func (w *world) machinesIn(variable string) (found []*machine) {
+	_, hosts, _ := strings.Cut(variable, "=")
+	for host := range strings.FieldsFuncSeq(hosts, func(r rune) bool { return r == ',' }) {
+		found = append(found, w.machineAt(host))
+	}
+	return found
+}
+
+func (w *world) machineAt(host string) *machine {
+	for _, m := range w.leases {
+		if m.host() == host || m.key.Token()+".invalid" == host && !m.forgotten {
+			return m
+		}
+	}
+	require.FailNow(w.t, "no machine has this address", host)
+	return nil
+}

@@ -1,0 +1,239 @@
+//go:build proof
+
+// This file says what the owner of a cluster would not accept. It looks only at the software on the
+// machines and at the calls of the backend.
+
+package judge
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	brokenQuorum   offence = "quorums broken by the library"
+	foundedTwice   offence = "clusters founded twice"
+	stoppedCommand offence = "healthy commands stopped"
+	partialGang    offence = "minutes in which a partial gang is billed for too long"
+)
+
+var clusterOffences = []offence{brokenQuorum, foundedTwice, stoppedCommand, partialGang, leakedMachine, rentedTwice, notConverged, failedRequest}
+
+// These are counted in verdict.seen.
+const (
+	foundedDatabase incident = "founded database"
+	memberTurn      incident = "turn of a working member"
+	sickTurn        incident = "turn of a member that does not work"
+	unseenFailure   incident = "turn that ends a majority, because a member has failed in the 12 seconds before"
+	lostMajority    incident = "quorum that the operator has to erase"
+	workerRestart   incident = "restart for new addresses"
+	gangRound       incident = "round of a gang"
+	gangGivenBack   incident = "rank that is given back in a shortage"
+)
+
+const (
+	// blindTime is the limit that package members states: no rule sees a failure so shortly before a turn.
+	blindTime = 12 * time.Second
+	// longestPartial allows for a silent loss, which takes the tolerance and two checks to be noticed, and
+	// for the drain of the other ranks.
+	longestPartial      = 20 * time.Minute
+	clusterConvergeTime = 8 * time.Hour
+)
+
+// clusterLedger is what the verdict needs to know about a group of a cluster.
+type clusterLedger struct {
+	role       role
+	needs      *group      // or nil
+	databases  []*database // that were founded since the operator last erased the group
+	partialFor time.Duration
+}
+
+type databaseStanding struct {
+	hasServed bool          // it has had a majority, and so has data
+	knownAt   time.Duration // since when the store can know that, or 0
+}
+
+// memberStanding is what the verdict needs to know about a machine of a cluster.
+type memberStanding struct {
+	votedAt     time.Duration // when it was last seen to vote
+	letGoBy     *process      // the last one that has begun to end it
+	ailingSince time.Duration // since when the library may suspect it, or 0
+	ailedAt     time.Duration // in uptime
+	exitsSeen   int           // of its command, or of the rounds of its gang
+	lastExit    string        // the round of the last of those
+}
+
+// judgeFounding is called when a new database first has a majority. An earlier one is excused only if
+// nothing is left of it: no disk, and no sign that the store could have.
+func (w *world) judgeFounding(m *machine) {
+	w.logf("%v founds a database with %v", m, m.database.voters)
+	w.verdict.seen[foundedDatabase]++
+	g := m.group
+	for _, earlier := range g.databases {
+		hasDisk := func(other *machine) bool { return other.database == earlier && other.hasDisk() }
+		if earlier.hasServed && g.spec.Count > 0 && (earlier.knownAt != 0 || g.count(hasDisk) > 0) {
+			w.charge(foundedTwice, "%v founds a database, but %v had one", m, earlier.voters)
+		}
+	}
+	m.database.hasServed = true
+}
+
+func (m *machine) hasDisk() bool { return m.health == running || m.health == hung }
+
+// noteReport is called when the service has answered a report.
+func (w *world) noteReport(m *machine) {
+	if db := m.database; db != nil && db.knownAt == 0 && m.hasServed && m.readyAt != 0 && w.serves() {
+		db.knownAt = w.now
+	}
+	if m.lastCheck == "failed" {
+		w.noteAilment(m)
+	}
+}
+
+// noteClusterRestore records that the store has forgotten the databases that came up since a backup.
+func (w *world) noteClusterRestore(takenAt time.Duration) {
+	for _, g := range w.groups {
+		for _, db := range g.databases {
+			if db.knownAt >= takenAt {
+				db.knownAt = 0
+			}
+		}
+	}
+}
+
+// noteAilment records that the library has cause to suspect a machine. That becomes a reason to end it
+// after the tolerance. A worker that fails its checks only because of its servers gives no such cause.
+func (w *world) noteAilment(m *machine) {
+	m.ailedAt = w.uptime
+	if m.group.role == workerRole && w.commandRuns(m) && w.reachable(m) {
+		return
+	}
+	if m.ailingSince == 0 {
+		m.ailingSince = w.now
+	}
+}
+
+// noteExit records a reason to end a machine at the third exit. That of a rank counts for its whole gang.
+func (w *world) noteExit(m *machine) {
+	blamed := []*machine{m}
+	if m.group.role == gangRole {
+		blamed = m.command.peers
+	}
+	for _, other := range blamed {
+		if m.round == "" || other.lastExit != m.round {
+			other.exitsSeen, other.lastExit = other.exitsSeen+1, m.round
+		}
+		other.dismissed = other.dismissed || other.exitsSeen >= 3
+	}
+}
+
+// hasReasonToLeave reports whether the operator, the provider or the machine itself has given one. A reason
+// lasts, because a member may wait for its turn for hours.
+func (w *world) hasReasonToLeave(m *machine) bool {
+	isNew := m.readyAt == 0 || w.recent(m.readyAt) || !m.hasServed // its boot may have timed out
+	return m.dismissed || m.forgotten || m.standIn || m.leaving || isNew || w.operator.tearsDown ||
+		m.ailingSince != 0 && w.now-m.ailingSince >= tolerance-time.Minute
+}
+
+// isDependable reports whether the library has no cause to keep workers away from a server.
+func (w *world) isDependable(m *machine) bool {
+	return w.passesCheck(m) && w.reachable(m) && w.uptime-m.ailedAt > withdrawalTime && !m.forgotten && !m.leaving &&
+		(m.group.role == quorumRole && m.group.spec.Count > 0 && !w.operator.tearsDown || !w.hasReasonToLeave(m))
+}
+
+// mayEndRound reports whether the round of a rank is over, or one of its ranks may leave.
+func (w *world) mayEndRound(m *machine) bool {
+	ranks := m.command.peers
+	return len(ranks) != w.process.gangSizes[m.group] || slices.ContainsFunc(ranks, func(rank *machine) bool {
+		hasEnded := rank.round == m.round && !w.commandExists(rank)
+		return hasEnded || rank.health != running || rank.stopped || w.hasReasonToLeave(rank)
+	})
+}
+
+// judgeMemberLeaving judges a call that is meant to end a machine. The order to drain dies with its
+// process, so each process is judged for a member that still works.
+func (w *world) judgeMemberLeaving(m *machine) {
+	if m.letGoBy == w.process || m.leaving && !w.commandRuns(m) || w.operator.tearsDown {
+		return
+	}
+	w.logf("%v leaves", m)
+	g := m.group
+	isPartial := g.role == gangRole && w.isPartial(g)
+	if isPartial && !w.hasReasonToLeave(m) {
+		w.verdict.seen[gangGivenBack]++
+	}
+	if w.commandRuns(m) && !w.hasReasonToLeave(m) && (g.role != gangRole || !w.mayEndRound(m)) {
+		w.charge(stoppedCommand, "%v is ended without a reason", m)
+	}
+	if db := m.database; g.role == quorumRole && g.spec.Count > 0 && db != nil && db.hasServed && m.hasDisk() && slices.Contains(db.voters, m) {
+		w.judgeQuorum(m)
+	}
+	m.leaving, m.letGoBy = true, w.process
+}
+
+// judgeQuorum demands that a majority works without the leaver. That also holds for a leaver that does not work,
+// because a quorum without a majority can be repaired only from its disks.
+func (w *world) judgeQuorum(leaver *machine) {
+	db := leaver.database
+	stays := func(m *machine) bool { return m != leaver && m.database == db && m.letGoBy != w.process && !m.draining }
+	if w.votes(leaver) {
+		w.verdict.seen[memberTurn]++
+	} else {
+		w.verdict.seen[sickTurn]++
+	}
+	switch {
+	case isMajority(db.voters, func(m *machine) bool { return stays(m) && w.votes(m) }):
+	case isMajority(db.voters, func(m *machine) bool { return stays(m) && w.now-m.votedAt <= blindTime }):
+		w.verdict.seen[unseenFailure]++
+	default:
+		w.charge(brokenQuorum, "%v leaves no majority of %v", leaver, db.voters)
+	}
+}
+
+// isPartial reports whether a gang has some machines on record, but too few.
+func (w *world) isPartial(g *group) bool {
+	return g.count(func(m *machine) bool { return m.isBilled() && !m.forgotten }) > 0 &&
+		g.count(func(m *machine) bool { return m.hasDisk() && !m.forgotten }) < g.spec.Count
+}
+
+// judgeClusterMinute is called once a minute.
+func (w *world) judgeClusterMinute() {
+	for _, m := range w.machines {
+		m.dismissed = m.dismissed || m.ailingSince != 0 && w.now-m.ailingSince >= tolerance-time.Minute
+		if !w.reachable(m) || m.stopped {
+			w.noteAilment(m)
+		} else if w.uptime-m.ailedAt > withdrawalTime {
+			m.ailingSince = 0
+		}
+	}
+	for _, g := range w.groups {
+		switch {
+		case g.role != gangRole || !w.isPartial(g) || w.operator.tearsDown:
+			g.partialFor = 0
+		case !w.canActOnGang():
+		case lasts(&g.partialFor, true, longestPartial):
+			w.charge(partialGang, "%s has lacked machines for %v: %v", g.spec.GroupID, g.partialFor, w.machines)
+		}
+	}
+}
+
+// canActOnGang reports whether the service could complete a gang or give it back.
+func (w *world) canActOnGang() bool {
+	return w.serves() && !w.process.controller.Status().Paused && !slices.ContainsFunc([]spell{lockedOut, throttling, networkCut}, w.during)
+}
+
+// hasSettled reports whether a group has exactly its machines, and all of them work with the desired image.
+func (w *world) hasSettled(g *group) bool {
+	works := func(m *machine) bool {
+		return w.passesCheck(m) && m.readyAt != 0 && m.desired() && m.image == g.image && !m.retired && !m.forgotten && m.endsAt == 0 &&
+			(g.role != quorumRole || len(m.database.voters) == g.size())
+	}
+	return w.serves() && g.size() > 0 && g.count(works) == g.size() && g.count((*machine).isBilled) == g.size()
+}
+
+// isBeyondRepair reports whether only a person can help a quorum: it has no majority, or the store has
+// forgotten a machine with its data.
+func (w *world) isBeyondRepair(g *group) bool {
+	return !slices.ContainsFunc(g.databases, w.hasMajority) ||
+		g.count(func(m *machine) bool { return m.forgotten && m.isBilled() }) > 0
+}
