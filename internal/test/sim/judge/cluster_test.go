@@ -288,6 +288,15 @@ func (w *world) retireGroup(s step) (retired bool) {
 	return retired
 }
 
+// retireAgain repeats the drains of a group, because a kill or a restore may have lost one.
+func (w *world) retireAgain(g *group) {
+	for _, m := range g.rented {
+		if m.retired && m.health == running && !m.draining {
+			w.retire(m, step{})
+		}
+	}
+}
+
 // failBesideDrain hangs the command of a machine, and drains another one of its group up to a minute later.
 func (w *world) failBesideDrain(m *machine, s step) bool {
 	i := slices.IndexFunc(w.machines, func(other *machine) bool { return other != m && other.group == m.group })
@@ -335,6 +344,7 @@ func (w *world) convergeCluster() {
 			}
 			if w.now%(30*time.Minute) < 5*time.Minute {
 				p.request(func() error { return p.controller.Retry(g.spec.GroupID) })
+				w.retireAgain(g)
 			}
 		}
 	}
