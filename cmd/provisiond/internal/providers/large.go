@@ -6,6 +6,8 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
+
+	"github.com/swactor/provisioning/contrib/sshboot"
 )
 
 // Azure rents from Microsoft Azure. The credentials are those that the SDK finds by default.
@@ -20,6 +22,8 @@ type Azure struct {
 	DiskType        string   `json:"diskType"`
 	Identities      []string `json:"identities"`
 	SSHKey          string   `json:"sshKey"` // a public key
+
+	Address sshboot.AddressKind `json:"address"`
 }
 
 func (s *Azure) Check(c Checker) {
@@ -28,6 +32,10 @@ func (s *Azure) Check(c Checker) {
 	c.Require("location", s.Location, "the region of the subnet, such as westeurope")
 	c.Require("subnet", s.Subnet, "the resource ID of a subnet")
 	c.Require("sshKey", s.SSHKey, "a public key as in authorized_keys, because Azure makes no VM without one")
+	if s.Address == sshboot.IPv6Address {
+		c.Fault("address", "cannot be ipv6 on Azure; write private or public")
+	}
+	checkAddress(c, s.Address, s.NoPublicAddress)
 }
 
 // Place is in lower case, because Azure ignores the case of these names.
@@ -44,20 +52,29 @@ type GCE struct {
 	ServiceAccount  string   `json:"serviceAccount"`
 	DiskType        string   `json:"diskType"`
 	NoCloudInit     bool     `json:"noCloudInit"`
+
+	Address sshboot.AddressKind `json:"address"`
 }
 
-func (s *GCE) Check(c Checker) { c.Require("project", s.Project, "the ID of the project") }
-func (s *GCE) Place() string   { return "project " + s.Project }
+func (s *GCE) Check(c Checker) {
+	c.Require("project", s.Project, "the ID of the project")
+	checkAddress(c, s.Address, s.NoPublicAddress)
+}
+
+func (s *GCE) Place() string { return "project " + s.Project }
 
 // Libvirt makes virtual machines on one host.
 type Libvirt struct {
 	URL  string `json:"url"`
 	Pool string `json:"pool"`
+
+	Address sshboot.AddressKind `json:"address"`
 }
 
 func (s *Libvirt) Check(c Checker) {
 	c.Require("pool", s.Pool, "the name of a storage pool of the type dir, such as default")
 	c.URL("url", s.URL)
+	checkAddress(c, s.Address, false)
 }
 
 func (s *Libvirt) Place() string { return cmp.Or(s.URL, "qemu:///system") }
@@ -71,6 +88,8 @@ type OpenStack struct {
 	SecretFile     string   `json:"secretFile"`
 	Networks       []string `json:"networks"`
 	SecurityGroups []string `json:"securityGroups"`
+
+	Address sshboot.AddressKind `json:"address"`
 }
 
 func (s *OpenStack) Check(c Checker) {
@@ -79,6 +98,7 @@ func (s *OpenStack) Check(c Checker) {
 	c.Require("credentialId", s.CredentialID, "the ID of an application credential")
 	c.Require("secretFile", s.SecretFile, "the name of a file with the secret of the application credential")
 	c.Secret("secretFile", s.SecretFile)
+	checkAddress(c, s.Address, false)
 }
 
 func (s *OpenStack) Place() string { return fmt.Sprintf("%s, region %q", s.URL, s.Region) }
@@ -90,6 +110,8 @@ type VSphere struct {
 	PasswordFile string `json:"passwordFile"`
 	Folder       string `json:"folder"`
 	Pool         string `json:"pool"`
+
+	Address sshboot.AddressKind `json:"address"`
 }
 
 func (s *VSphere) Check(c Checker) {
@@ -100,6 +122,7 @@ func (s *VSphere) Check(c Checker) {
 	c.Secret("passwordFile", s.PasswordFile)
 	c.Require("folder", s.Folder, "the path of an existing folder, such as /Datacenter/vm/fleet")
 	c.Require("pool", s.Pool, "the path of a resource pool, such as /Datacenter/host/Cluster/Resources")
+	checkAddress(c, s.Address, false)
 }
 
 func (s *VSphere) Place() string { return fmt.Sprintf("%s, folder %s", s.URL, s.Folder) }

@@ -1,0 +1,32 @@
+# A head and three workers that need it, as with Ray, Dask or Spark. A web server stands in for the head. The
+# machines are processes of this computer, which needs python3.
+#
+#   provisiond run -config head-and-workers.yaml
+#   tail -f head-and-workers.state/machines/here/*worker-0*/home/log
+run: head-and-workers
+home: {url: "https://127.0.0.1:8443"}
+providers:
+  here: {local: {}}
+groups:
+  head:
+    count: 1
+    needs: [head] # so that it gets its own address, and can listen there
+    command:
+      - python3
+      - -c
+      - |
+        import http.server, os, socketserver
+        address = os.environ["SWACTOR_HOSTS_HEAD"]
+        class Head(http.server.BaseHTTPRequestHandler):
+            def do_GET(self):
+                self.send_response(200)
+                self.end_headers()
+                self.wfile.write(f"work from the head at {address}\n".encode())
+        socketserver.TCPServer.allow_reuse_address = True
+        socketserver.TCPServer((address, 8786), Head).serve_forever()
+    healthCommand: [sh, -c, 'curl -fsm 5 "http://$SWACTOR_HOSTS_HEAD:8786"']
+  worker:
+    count: 3
+    needs: [head]
+    # It exits when its head is gone, as many real workers do. It starts again, on the same machine, once there is a new head.
+    command: [sh, -c, 'while curl -fsSm 5 "http://$SWACTOR_HOSTS_HEAD:8786"; do sleep 5; done']
