@@ -1,6 +1,7 @@
 package status
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/fakebackend"
 )
 
 func (f *fleet) attention() string {
@@ -65,4 +67,21 @@ func TestStalledRolloutSaysWhatToChange(t *testing.T) {
 		require.Contains(t, stalled, "rollout.maxUnavailable")
 		require.Contains(t, read(t, f.page).Attention, concern{Urgency: 1, Text: "The rollout of w is stalled: " + stalled})
 	})
+}
+
+// waitingTenant has a group whose machines wait for another one.
+type waitingTenant struct{}
+
+func (waitingTenant) Serve(context.Context, *provisioning.Controller)                {}
+func (waitingTenant) DrainNode(context.Context, provisioning.DrainNodeRequest) error { return nil }
+func (waitingTenant) Waits(*provisioning.Controller) []string {
+	return []string{"The group w waits for head"}
+}
+
+func TestThePageSaysWhomAGroupWaitsFor(t *testing.T) {
+	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: fakebackend.New(fakebackend.Config{}),
+		Tenants: map[provisioning.NodeGroupID]provisioning.Tenant{"w": waitingTenant{}},
+		Shape:   provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{GroupID: "w", Count: 1}}}})
+	require.NoError(t, err)
+	require.Contains(t, newHandler(c, 0).view().Attention, concern{Text: "The group w waits for head"})
 }
