@@ -29,6 +29,12 @@ groups:
     count: 2
     command: [sleep, "86400"]
 
+  # Machines that need others get their addresses. docs/clusters.md also has quorums and gangs.
+  # app:
+  #   count: 2
+  #   needs: [worker]
+  #   command: [sh, -c, 'echo "the workers are at $SWACTOR_HOSTS_WORKER"; exec sleep 86400']
+
   # Machines for the jobs of a system. Their number follows the queue.
   # linux:
   #   provider: hz

@@ -42,7 +42,7 @@ func yamlBlocks(page string) (blocks []string) {
 
 // An example is a whole file, or replaces the groups of the last whole file on its page.
 func TestExamplesOfTheManual(t *testing.T) {
-	for _, name := range []string{"provisiond.md", "slurm.md", "ci.md"} {
+	for _, name := range []string{"provisiond.md", "slurm.md", "ci.md", "clusters.md"} {
 		blocks, before := yamlBlocks(manualPage(t, name)), ""
 		require.Greater(t, len(blocks), 1, name)
 		for _, block := range blocks {
@@ -53,6 +53,10 @@ func TestExamplesOfTheManual(t *testing.T) {
 			before, _, _ = strings.Cut(block, "groups:")
 		}
 	}
+}
+
+func TestExampleOfTheReadme(t *testing.T) {
+	require.Len(t, parsed(t, head+yamlBlocks(manualPage(t, "../README.md"))[0]).Groups, 2)
 }
 
 func TestMistakeOfTheManual(t *testing.T) {
