@@ -1,7 +1,6 @@
 package status
 
 import (
-	"context"
 	"errors"
 	"net/http"
 	"strings"
@@ -69,19 +68,12 @@ func TestStalledRolloutSaysWhatToChange(t *testing.T) {
 	})
 }
 
-// waitingTenant has a group whose machines wait for another one.
-type waitingTenant struct{}
-
-func (waitingTenant) Serve(context.Context, *provisioning.Controller)                {}
-func (waitingTenant) DrainNode(context.Context, provisioning.DrainNodeRequest) error { return nil }
-func (waitingTenant) Waits(*provisioning.Controller) []string {
-	return []string{"The group w waits for head"}
-}
-
 func TestThePageSaysWhomAGroupWaitsFor(t *testing.T) {
-	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: fakebackend.New(fakebackend.Config{}),
-		Tenants: map[provisioning.NodeGroupID]provisioning.Tenant{"w": waitingTenant{}},
-		Shape:   provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{GroupID: "w", Count: 1}}}})
+	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: fakebackend.New(fakebackend.Config{})})
 	require.NoError(t, err)
-	require.Contains(t, newHandler(c, 0).view().Attention, concern{Text: "The group w waits for head"})
+	p := NewPage(0, nil)
+	p.ShowWaits(func(*provisioning.Controller) []string { return []string{"The group worker waits for head"} })
+	p.Show(c)
+	defer p.Show(nil)
+	require.Contains(t, ask(p, "GET", "/status.json").Body.String(), `{"urgency":0,"text":"The group worker waits for head"}`)
 }
