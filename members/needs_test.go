@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/bootlog"
 	"github.com/swactor/provisioning/internal/test/verify"
 )
 
@@ -176,4 +177,24 @@ func TestAReportAmong2000(t *testing.T) {
 		verify.AtMost(w.t, "allocations for a report", allocations, 99)
 		verify.AtMost(w.t, "bytes of its answer", response.Body.Len(), 200)
 	}, needing("head", 1), needing("w", 2000, "head", "w"))
+}
+
+func TestABootLogShowsNoSecret(t *testing.T) {
+	play(t, func(w *world) {
+		const secret = "0123456789abcdef"
+		takeLog := func(r report) string {
+			require.NoError(w.t, w.keeper.SetSecrets("w", map[string]string{"TOKEN": secret}))
+			log := bootlog.New("credential")
+			_, ok := w.keeper.tenants["w"].answer(w.in("w-0").key, r, log)
+			require.True(w.t, ok)
+			log.Take("bad token "+secret, 26)
+			return log.Text()
+		}
+		w.start()
+		w.pass(minute)
+		assert.Equal(w.t, "bad token [$TOKEN]", takeLog(report{}))
+		w.restart()
+		w.pass(reportInterval)
+		assert.Empty(w.t, takeLog(report{started: true, running: true}), "the command may have older secrets")
+	}, needing("w", 1))
 }
