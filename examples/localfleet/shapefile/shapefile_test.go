@@ -51,6 +51,7 @@ groups:
     capacity: {alternatives: [{name: c, rank: 1, shape: {zone: c}}], spread: true, returnAfterSeconds: 10m, keepStandIns: true}
   - groupId: empty
     count: 0
+    capacity: {together: true}
 `
 
 func number(f float64) *float64 { return &f }
@@ -79,9 +80,9 @@ func TestEveryFieldIsRead(t *testing.T) {
 		Health:    provisioning.Health{ToleranceSeconds: 600, MaxAgeSeconds: 86400, KeepFailedSeconds: 3600},
 		Capacity: provisioning.Capacity{Alternatives: []provisioning.Alternative{{Name: "c", Rank: 1, Shape: provisioning.NodeShape{Zone: "c"}}},
 			Spread: true, ReturnAfterSeconds: 600, KeepStandIns: true},
-	}, {GroupID: "empty"}}, groups)
-	// New fields of the library must be added above.
-	requireAllSet(t, reflect.ValueOf(groups[0]), "group", map[string]bool{"group.RunID": true})
+	}, {GroupID: "empty", Capacity: provisioning.Capacity{Together: true}}}, groups)
+	// New fields of the library must be added above. Together is in the second group, because it excludes Spread.
+	requireAllSet(t, reflect.ValueOf(groups[0]), "group", map[string]bool{"group.RunID": true, "group.Capacity.Together": true})
 }
 
 func requireAllSet(t *testing.T, v reflect.Value, name string, except map[string]bool) {
