@@ -195,10 +195,10 @@ bench-pace:
 	$(GO) test ./internal/test/bench/pace -run 'TestTable|TestDrawn|TestShare' -bench . -benchtime 1x -v -timeout 0 -seeds 8 -drawn 200
 	for provider in azure ec2 gce hetzner vastai; do $(GO) -C contrib/$$provider test -run TestPace -v -count 1 . || exit; done
 
-# Replay spot markets against a Controller (TRACES=directory of trace files; default: invented markets).
+# Replay spot markets against a Controller and a gang, and measure the CPU time of members (TRACES=directory of trace files; default: invented markets).
 .PHONY: bench-capacity
 bench-capacity:
-	$(GO) test ./internal/test/bench/capacity -run TestTable -count 1 -v -timeout 0 -measure -traces "$(abspath $(TRACES))"
+	$(GO) test ./internal/test/bench/capacity -run 'TestTable|TestGangs|TestWorkers' -count 1 -v -timeout 0 -measure -traces "$(abspath $(TRACES))"
 
 # Measure the waits, cost and CPU time of a pool, a scaler and a reserve (TRACES=directory of CSV files; default: invented jobs).
 .PHONY: bench-pool

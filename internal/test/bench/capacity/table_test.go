@@ -41,7 +41,8 @@ func TestInventedMarkets(t *testing.T) {
 	require.Less(t, ours.refused, 15.0)
 }
 
-func TestTable(t *testing.T) {
+// tracesToMeasure returns the traces that the flags name. It skips the test without -measure.
+func tracesToMeasure(t *testing.T) []*trace {
 	if !*measure {
 		t.Skip("run make bench ONLY=capacity")
 	}
@@ -55,7 +56,11 @@ func TestTable(t *testing.T) {
 			traces = append(traces, readTrace(path))
 		}
 	}
-	spotOnly := usual
+	return traces
+}
+
+func TestTable(t *testing.T) {
+	traces, spotOnly := tracesToMeasure(t), usual
 	spotOnly.spotOnly = true
 	table := "| policy | ready % | full % | cost | refused | ended |\n|---|---|---|---|---|---|\n"
 	for _, row := range []struct {
