@@ -468,7 +468,7 @@ func TestEveryFieldIsDrift(t *testing.T) {
 			shape := ClusterShape{RunID: accepted.run, Generation: 1, Groups: []NodeGroupSpec{group}}
 			next, err := accepted.succeed(shape, DefaultMaxNodes)
 			require.Nil(t, next)
-			if slices.Contains([]string{"group.RunID", "group.Except longer", "group.Except swapped"}, path) {
+			if slices.Contains([]string{"group.RunID", "group.Except longer", "group.Except swapped", "group.Capacity.Together"}, path) {
 				require.ErrorIs(t, err, ErrInvalidShape)
 				return
 			}
@@ -483,6 +483,21 @@ func TestEveryFieldIsDrift(t *testing.T) {
 		})
 		require.Greater(t, visited, 40)
 	})
+}
+
+// TestEveryFieldIsDrift cannot set Together, because that excludes other fields.
+func TestTogetherIsPartOfAShape(t *testing.T) {
+	group := groupOf("w", 1)
+	group.Capacity.KeepStandIns, group.Rollout.Surge = true, 1
+	accepted := mustExpand(t, shapeOf(1, group))
+	group.Capacity.Together = true
+	_, err := accepted.succeed(shapeOf(1, group), DefaultMaxNodes)
+	require.ErrorIs(t, err, ErrGenerationReused)
+
+	next, err := accepted.succeed(shapeOf(2, group), DefaultMaxNodes)
+	require.NoError(t, err)
+	require.True(t, sameTemplate(accepted.groups[0].template, next.groups[0].template), "it replaces no node")
+	require.Equal(t, shapeOf(2, group), next.shape())
 }
 
 // Desired.shape returns a copy of the shape that was expanded.
@@ -515,6 +530,9 @@ func fill(t *testing.T, v reflect.Value) {
 	}
 	if v.Type() == reflect.TypeFor[Health]() {
 		defer v.FieldByName("MaxAgeSeconds").SetInt(60) // well above MinReadySeconds
+	}
+	if v.Type() == reflect.TypeFor[Capacity]() {
+		defer v.FieldByName("Together").SetBool(false) // it excludes Spread; see TestTogetherIsPartOfAShape
 	}
 	switch v.Kind() {
 	case reflect.String:
