@@ -59,6 +59,7 @@ provisiond/commands  3c5f824+8c8cad2+19ca36e9  check_provisiond Commands
 provisiond/files     3c5f824+8c8cad2+19ca36e9  check_provisiond Files
 provisiond/postgres  3c5f824+8c8cad2+19ca36e9  with_postgres check_provisiond Database
 provisiond/unit      19ca36e9                  check_unit
+outcomes             3c5f824/outcomes+8c8cad2/outcomes  check_outcomes
 '
 
 fail() { echo "compat: $*" >&2; exit 1; }

@@ -1,8 +1,6 @@
 # shellcheck shell=bash disable=SC2154 # check.sh sets the variables
 # The part outcomes of check.sh, which reads this file. See testdata/program/3c5f824/outcomes/README.md.
 
-checks+='outcomes 3c5f824/outcomes+8c8cad2/outcomes check_outcomes'$'\n'
-
 # 3c5f824 has no scaler, but can play the other stories. It is compared only on request.
 if [[ " ${COMPAT_RELEASES:-} " == " 3c5f824 " ]]; then
 	checks+='outcomes 3c5f824/outcomes check_outcomes'$'\n'
