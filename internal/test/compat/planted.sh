@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Tests check.sh: applies patches of testdata/planted to a clone of HEAD, and expects the
 # checks after "Fails:" to fail and to print each text after "Prints:". They compare with
-# the release after "Against:", or else with the latest one.
+# the release after "Against:", or else with the latest one. "Family:" saves time in
+# the check outcomes, which then plays only those stories.
 # Usage: planted.sh [NAME...]; without a name it takes every patch.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
@@ -21,7 +22,10 @@ for name; do
 	git apply --unidiff-zero "$patch"
 	read -ra parts < <(sed -n 's/^Fails: //p' "$patch")
 	against=$(sed -n 's/^Against: //p' "$patch")
-	if COMPAT_RELEASES=${against:-$latest} internal/test/compat/check.sh "${parts[@]}" >"$work/log" 2>&1; then missed "the check passes"; fi
+	family=$(sed -n 's/^Family: //p' "$patch")
+	if COMPAT_RELEASES=${against:-$latest} COMPAT_FAMILY=$family internal/test/compat/check.sh "${parts[@]}" >"$work/log" 2>&1; then
+		missed "the check passes"
+	fi
 	! grep -qF '[build failed]' "$work/log" || missed "the patch does not compile"
 	while read -r text; do
 		grep -qF -- "$text" "$work/log" || missed "the output lacks: $text"
