@@ -26,7 +26,8 @@ func pureRooms(t *testing.T) []string {
 	all, err := filepath.Glob("*.go")
 	require.NoError(t, err)
 	others := regexp.MustCompile(`_test\.go$|^(backend|executor|config|store|journal|event_log|driver|explain|controller)`)
-	return append(slices.DeleteFunc(all, others.MatchString), "internal/fit/fit.go", "internal/codec/codec.go", "internal/pacer/pacer.go")
+	return append(slices.DeleteFunc(all, others.MatchString), "internal/fit/fit.go", "internal/codec/codec.go", "internal/pacer/pacer.go",
+		"members/view.go", "members/health.go", "members/quorum.go", "members/gang.go")
 }
 
 // typeImports are the packages that a pure file imports only to name a type.
