@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -118,7 +119,7 @@ func TestAlerts(t *testing.T) {
 	for name, story := range stories {
 		tested = append(tested, story.alerts...)
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newWorld(t, slices.Contains(story.alerts, "ProvisioningDrainExpired"))
 			w.fake.At(noon.Add(time.Hour), func() {
 				require.Equal(t, 3, w.controller.Status().Ready)
 				require.Empty(t, w.prometheus.Fired())
@@ -133,10 +134,10 @@ func TestAlerts(t *testing.T) {
 			require.ElementsMatch(t, story.alerts, w.prometheus.Fired())
 		})
 	}
-	require.Subset(t, tested, newWorld(t).prometheus.Rules(), "each rule has a story")
+	require.Subset(t, tested, newWorld(t, false).prometheus.Rules(), "each rule has a story")
 }
 
-func newWorld(t *testing.T) *world {
+func newWorld(t *testing.T, drains bool) *world {
 	w := &world{t: t}
 	w.fake = fakebackend.New(fakebackend.Config{Start: noon, JoinAfter: 90 * time.Second, OnCall: func(c fakebackend.Call) fakebackend.Outcome {
 		if w.onCall != nil {
@@ -145,10 +146,14 @@ func newWorld(t *testing.T) *world {
 		return c.Outcome
 	}})
 	work, counts := w.fake.NewWork(), new(metrics.Collector)
+	var backend provisioning.EffectBackend = fakebackend.Lister{Backend: w.fake}
+	if drains {
+		backend = fakebackend.Drainer{Backend: w.fake}
+	}
 	var err error
 	w.controller, err = provisioning.NewController(provisioning.ControllerConfig{
 		Shape:   provisioning.ClusterShape{RunID: "demo", Generation: 1, Groups: []provisioning.NodeGroupSpec{{GroupID: "worker", Count: 3}}},
-		Backend: fakebackend.Drainer{Backend: w.fake}, Clock: work.Clock(nil), Go: work.Go, Store: &w.store,
+		Backend: backend, Clock: work.Clock(nil), Go: work.Go, Store: &w.store,
 		OnEvent: func(e provisioning.Event) {
 			counts.OnEvent(e)
 			if w.onEvent != nil {
