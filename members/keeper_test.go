@@ -96,3 +96,11 @@ func TestBootNeverChanges(t *testing.T) {
 	boot := Boot(Commands{Command: []string{"run", "it's"}, Health: []string{"check", "it's"}, Change: []string{"apply"}})
 	assert.Equal(t, "19dfc63d4ee84cb9", fmt.Sprintf("%.8x", sha256.Sum256(fmt.Appendf(nil, "%q %q", boot.StartSwactorCommand, boot.Args))))
 }
+
+func TestAQuorumHoldsADrainBeforeItIsServed(t *testing.T) {
+	k, err := New(Group{ID: "db", Membership: Quorum})
+	require.NoError(t, err)
+	tenant := k.Configure(provisioning.ControllerConfig{}).Tenants["db"]
+	err = tenant.DrainNode(t.Context(), provisioning.DrainNodeRequest{})
+	assert.ErrorIs(t, err, provisioning.ErrDrainHeld)
+}
