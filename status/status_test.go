@@ -247,8 +247,8 @@ func TestHealth(t *testing.T) {
 		requireHealth("the controller does not run")
 	})
 	now := time.Now()
-	require.EqualError(t, health(provisioning.Status{Running: true, Now: now, RequeueAt: now.Add(-2 * time.Minute)}), "a pass is overdue")
-	require.NoError(t, health(provisioning.Status{Running: true, Now: now, RequeueAt: now.Add(time.Hour)}))
+	require.EqualError(t, health(provisioning.Status{Running: true, Overdue: 2 * time.Minute}), "a pass is overdue")
+	require.NoError(t, health(provisioning.Status{Running: true, Now: now, RequeueAt: now.Add(-time.Hour)}))
 }
 
 // An update of 10,000 slots is small even if neighbors differ and many have failed.
