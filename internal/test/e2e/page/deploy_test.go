@@ -49,7 +49,7 @@ func TestPageAfterADeploy(t *testing.T) {
 				shows(b, "restored", "Ready worker-")
 				find(b, "panic", "worker-3")
 				shows(b, "failure-text", output)
-				shows(b, "failure-help", "KeepFailedSeconds")
+				shows(b, "failure-help", "keepFailedSeconds")
 				require.Equal(t, 1, strings.Count(b.Text("byId('slot').innerText"), "panic"))
 				picture("failure")
 				propose(b, "roll-back", "the replacements wait")
