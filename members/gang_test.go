@@ -96,6 +96,37 @@ func TestEachEndOfARoundRestartsAllRanksOnce(t *testing.T) {
 	}, gangOf(4))
 }
 
+func TestOnlyARankThatConfirmsItsDrainGetsAllOfIt(t *testing.T) {
+	for name, c := range map[string]struct {
+		act         func(*world)
+		least, most time.Duration
+	}{
+		"it falls silent just before": {func(w *world) { w.cutOff("g-0"); w.retire("g-0") }, stopTime, 3 * minute},
+		"a new process never hears it": {func(w *world) {
+			w.cutOff("g-0")
+			w.restart()
+			w.pass(reportInterval)
+			w.retire("g-0")
+		}, stopTime, 3 * minute},
+		"it is slow to stop, and the service restarts": {func(w *world) {
+			w.retire("g-0")
+			w.pass(minute)
+			w.restart()
+		}, 9 * minute, 12 * minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, func(w *world) {
+				w.stopTime = 10 * minute
+				w.settle()
+				leaver := w.in("g-0")
+				c.act(w)
+				took := w.until(c.most, func() bool { return w.LiveKey(leaver.key) == 0 })
+				assert.GreaterOrEqual(w.t, took, c.least)
+			}, gangOf(2))
+		})
+	}
+}
+
 func TestASlowProviderDoesNotDissolveAGang(t *testing.T) {
 	for _, kind := range []provisioning.OperationKind{provisioning.CreateLease, provisioning.DestroyLease, provisioning.DrainNode} {
 		t.Run(kind.String(), func(t *testing.T) {
