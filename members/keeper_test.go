@@ -50,6 +50,9 @@ func TestConfigureFillsInACopy(t *testing.T) {
 	assert.Equal(t, 4, config.Shape.Group("g").Count)
 	assert.Zero(t, given.Shape.Group("q").Rollout)
 
+	given.Shape.Group("head").Count = 0
+	assert.EqualValues(t, 1, k.Configure(given).Shape.Group("head").Rollout.MaxUnavailable, "its count may be raised later")
+
 	other, err := New(Group{ID: "q"})
 	require.NoError(t, err)
 	_, err = provisioning.NewController(other.Configure(config))

@@ -52,6 +52,7 @@ func TestDefaultsOfACluster(t *testing.T) {
 		"a gang with alternatives":     {group: "count: 3, membership: gang, capacity: {" + zones + "}", rollout: provisioning.Rollout{MaxUnavailable: all}, together: true},
 		"a gang with its own settings": {group: "count: 3, membership: gang, rollout: {maxUnavailable: 1}, capacity: {together: false, " + zones + "}", rollout: provisioning.Rollout{MaxUnavailable: 1}},
 		"a head":                       {group: "count: 1", needed: true, rollout: provisioning.Rollout{MaxUnavailable: 1}},
+		"a head that is switched off":  {group: "count: 0", needed: true, rollout: provisioning.Rollout{MaxUnavailable: 1}},
 		"a head with its own surge":    {group: "count: 1, rollout: {surge: 1}", needed: true, rollout: provisioning.Rollout{Surge: 1}},
 		"two that are needed":          {group: "count: 2", needed: true},
 		"one that needs itself":        {group: "count: 1, needs: [g]"},

@@ -103,11 +103,8 @@ func drawCluster(t *rapid.T, roles []role) story {
 		if slices.Contains(roles[:i], r) {
 			g.GroupID += "2"
 		}
-		switch r {
-		case workerRole:
+		if r == workerRole {
 			g.Rollout.Surge = 1
-		case headRole: // the keeper's default is for a count of 1, and the operator may set 0
-			g.Rollout.MaxUnavailable = 1
 		}
 		if r == gangRole && oneOf(t, false, true) {
 			withAlternatives(&g, false)
