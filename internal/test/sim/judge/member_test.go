@@ -167,7 +167,7 @@ func (w *world) obeyKeeper(m *machine) time.Duration {
 		return w.stopCommand(m, "the end of a round", w.mayEndRound(m))
 	case order == "run" && m.command != nil && w.isStranded(m):
 		w.verdict.seen[workerRestart]++
-		return w.stopCommand(m, "new addresses", !slices.ContainsFunc(m.command.servers, w.isDependable))
+		return w.stopCommand(m, "new addresses", w.mayRestartWorker(m))
 	case order == "run" && m.command == nil && m.rest <= 0:
 		w.startMember(m)
 	case order == "wait":

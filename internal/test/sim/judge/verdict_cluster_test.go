@@ -34,11 +34,17 @@ const (
 const (
 	// blindTime is the limit that package members states: no rule sees a failure so shortly before a turn.
 	blindTime = 12 * time.Second
-	// longestPartial allows for a silent loss, which takes the tolerance and two checks to be noticed, and
-	// for the drain of the other ranks.
-	longestPartial      = 20 * time.Minute
+	// longestTurnDelay is how long it may take from the turn of a member to its drain.
+	longestTurnDelay = 30 * time.Second
+	// longestMissing is how long a gang may lack one rank. It allows for a silent loss, which takes the
+	// tolerance and two checks to be noticed, and for the drain of the other ranks.
+	longestMissing = 20 * time.Minute
+	// longestPartial is how long it may lack any rank. Each of several losses in a row takes the tolerance.
+	longestPartial      = 2 * longestMissing
 	clusterConvergeTime = 8 * time.Hour
 )
+
+const maxRanks = 4
 
 // clusterLedger is what the verdict needs to know about a group of a cluster.
 type clusterLedger struct {
@@ -46,6 +52,7 @@ type clusterLedger struct {
 	needs      *group      // or nil
 	databases  []*database // that were founded since the operator last erased the group
 	partialFor time.Duration
+	missingFor [maxRanks]time.Duration // by rank, while the gang is partial
 }
 
 type databaseStanding struct {
@@ -141,6 +148,27 @@ func (w *world) isDependable(m *machine) bool {
 		(m.group.role == quorumRole && m.group.spec.Count > 0 && !w.operator.tearsDown || !w.hasReasonToLeave(m))
 }
 
+// mayRestartWorker reports whether a worker has lost all of its servers. A member of a quorum drops out of
+// the list when its turn comes, which is a few seconds before the backend drains it. So the restart is
+// charged later if such a server then stays, unless the service has been interrupted meanwhile.
+func (w *world) mayRestartWorker(m *machine) bool {
+	p, ran := w.process, w.commandRuns(m)
+	for _, server := range m.command.servers {
+		if !w.isDependable(server) {
+			continue
+		}
+		if !w.hasReasonToLeave(server) {
+			return false
+		}
+		w.after(longestTurnDelay, func() {
+			if ran && w.process == p && w.serves() && w.isDependable(server) {
+				w.charge(stoppedCommand, "%v has restarted its command, but its server %v stays", m, server)
+			}
+		})
+	}
+	return true
+}
+
 // mayEndRound reports whether the round of a rank is over, or one of its ranks may leave.
 func (w *world) mayEndRound(m *machine) bool {
 	ranks := m.command.peers
@@ -209,11 +237,22 @@ func (w *world) judgeClusterMinute() {
 	for _, g := range w.groups {
 		switch {
 		case g.role != gangRole || !w.isPartial(g) || w.operator.tearsDown:
-			g.partialFor = 0
-		case !w.canActOnGang():
-		case lasts(&g.partialFor, true, longestPartial):
-			w.charge(partialGang, "%s has lacked machines for %v: %v", g.spec.GroupID, g.partialFor, w.machines)
+			g.partialFor, g.missingFor = 0, [maxRanks]time.Duration{}
+		case w.canActOnGang():
+			w.judgePartialGang(g)
 		}
+	}
+}
+
+// judgePartialGang counts a minute in which a gang is billed and lacks ranks.
+func (w *world) judgePartialGang(g *group) {
+	tooLong := lasts(&g.partialFor, true, longestPartial)
+	for rank := range g.missingFor {
+		isThere := func(m *machine) bool { return m.index == rank && m.hasDisk() && !m.forgotten }
+		tooLong = lasts(&g.missingFor[rank], rank < g.spec.Count && g.count(isThere) == 0, longestMissing) || tooLong
+	}
+	if tooLong {
+		w.charge(partialGang, "%s has lacked machines for %v, by rank %v: %v", g.spec.GroupID, g.partialFor, g.missingFor, w.machines)
 	}
 }
 
