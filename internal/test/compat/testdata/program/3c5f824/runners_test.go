@@ -46,6 +46,10 @@ func TestRunners(t *testing.T) {
 	await(t, "the job starts", func() bool { return readIfExists(t, "starts") != "" })
 	old.submit("waiting", commands["waiting"])
 	await(t, "the job is stored", func() bool { return strings.Contains(readIfExists(t, "fleet.db"), commands["waiting"]) })
+	await(t, "the commit has returned", func() bool {
+		code, _, _ := old.try("GET", "/groups/batch/jobs/waiting", "", asUser)
+		return code == http.StatusOK
+	})
 	running, starts := old.call("GET", "/groups/batch/jobs/running", "", http.StatusOK), readIfExists(t, "starts")
 	old.routes(commands).save(t) // the commits of its updates come after that of the last job
 	old.kill()
