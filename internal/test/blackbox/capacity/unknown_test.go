@@ -103,6 +103,36 @@ func TestUnknownAnswersHaltNoRollout(t *testing.T) {
 	require.True(t, w.run(2*time.Hour).c.Status().Converged)
 }
 
+// A create that fails halfway can leave a machine that never starts, such as a clone that is powered off.
+func TestAHalfMadeMachineCountsLikeNone(t *testing.T) {
+	var lookups int
+	halfway := func(c fakebackend.Call) fakebackend.Outcome {
+		switch {
+		case c.Spec.Shape.Zone != "a":
+		case c.Kind == p.CreateLease && c.AdoptOnly:
+			return fakebackend.OKNoEndpoint()
+		case c.Kind == p.CreateLease:
+			return fakebackend.DoneError()
+		case c.Kind == p.LookupEndpoint:
+			lookups++
+			return fakebackend.Lost()
+		}
+		return c.Outcome
+	}
+	g := group(2, spotA, onDemand)
+	g.Capacity.ReturnAfterSeconds = 0
+	w := newWorld(t, g)
+	w.onCall = halfway
+	require.Equal(t, zones{"d": 2}, w.start().run(45*time.Minute).zones())
+	require.Positive(t, lookups)
+
+	w = newWorld(t, group(2, spotA)).start().run(time.Hour)
+	w.onCall, lookups = halfway, 0
+	w.edit(func(g *p.NodeGroupSpec) { g.Shape.Image = "v2" }).run(6 * time.Hour)
+	require.Greater(t, lookups, 3)
+	require.Zero(t, w.c.Status().Groups[0].Halted)
+}
+
 func TestWhatKeepsAnAttemptInDoubt(t *testing.T) {
 	for name, c := range map[string]struct {
 		timeout time.Duration
