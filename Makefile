@@ -31,10 +31,10 @@ AUDITED := ./internal/test/blackbox ./internal/test/blackbox/capacity ./internal
            ./internal/test/sim/crash ./internal/test/sim/judge ./pool ./agents ./internal/reserve
 # The shell files that make lint checks.
 SHELLCHECKED := $(wildcard phonehome/scripts/*.sh members/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh contrib/github/start.sh agents/gitea/start.sh \
-                $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/*) internal/tools/tidy.sh cmd/provisiond/demo.sh
+                $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/* internal/test/e2e/cluster/testdata/bin/*) internal/tools/tidy.sh cmd/provisiond/demo.sh
 
 # What ONLY can choose. A suite is a target NAME-test, and a benchmark a target bench-NAME.
-SUITES     := providers guest agents crash replicas pgstore fleet ssh
+SUITES     := providers guest agents cluster crash replicas pgstore fleet ssh
 BENCHMARKS := scale stack peers pace capacity pool replicas pgstore
 # $(call chosen,NAMES) is ONLY, and stops make if that has a word that is not among NAMES.
 chosen = $(if $(filter-out $(1),$(ONLY)),$(error ONLY="$(ONLY)": choose from $(1)),$(ONLY))
@@ -118,6 +118,12 @@ bin/api.github.com.json:
 	@command -v npm >/dev/null || { echo "npm is missing: install Debian's package npm"; exit 1; }
 	mkdir -p bin && cd bin && archive=$$(npm pack --silent --no-update-notifier @octokit/openapi@23.0.2) && \
 		tar -xzf "$$archive" --strip-components 2 package/generated/api.github.com.json && rm "$$archive"
+
+# Run etcd, NATS, PostgreSQL, MPICH and Prometheus under provisiond (needs root and internal/test/e2e/cluster/testdata/packages;
+# the short form only packages-short). No result is cached, for the same reason as in agents-test.
+.PHONY: cluster-test
+cluster-test:
+	$(GO) test -tags proof -count 1 -v -timeout 60m $(SHORT) ./internal/test/e2e/cluster -verify
 
 # Kill a controller again and again: 20,000 simulated and 1,000 real crashes.
 .PHONY: crash-test
