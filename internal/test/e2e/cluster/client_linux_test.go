@@ -6,7 +6,6 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strconv"
 	"sync"
@@ -23,6 +22,8 @@ const (
 	writeTimeout  = 5 * time.Second
 	// minGap is the shortest time between two acknowledgements that counts as time without service.
 	minGap = 2 * time.Second
+	// prelude is the time for writes before the trouble begins.
+	prelude = 10 * time.Second
 	// aftermath is the time for a restart that comes late. Machines get their orders every 5 seconds.
 	aftermath = 12 * time.Second
 )
@@ -53,6 +54,7 @@ func (l *lab) measure(db database, tr trial) {
 	ended := make(chan error, 1)
 	go func() { ended <- c.run(ctx) }()
 	l.awaitWrite(c)
+	time.Sleep(prelude)
 	rented, started := l.rented(), len(l.starts())
 
 	tr.act()
@@ -147,7 +149,7 @@ func (c *client) write(ctx context.Context, m machine, number int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err != nil {
-		c.refusal = errors.Join(err, ctx.Err())
+		c.refusal = err
 		return
 	}
 	now := time.Now()

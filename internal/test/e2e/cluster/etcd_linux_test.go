@@ -34,6 +34,22 @@ func TestEtcdIsDrainedWhileTheServiceIsKilled(t *testing.T) {
 	})
 }
 
+func TestEtcdIsDrainedWhileTheServiceIsDown(t *testing.T) {
+	long(t, etcdPrograms, func(l *lab) {
+		old := l.beginEtcd()
+		crashed := make([]machine, 1) // it is known only once another member has the turn
+		l.measure(etcd, trial{name: "etcd, drain with an outage", newMachines: 3, restarted: crashed, act: func() {
+			crashed[0] = l.killInFirstTurn(old)[0]
+			time.Sleep(5 * time.Minute)
+			l.signal(crashed[0], "etcd", syscall.SIGKILL)
+			l.awaitRestart(crashed...)
+			time.Sleep(5 * time.Minute)
+			l.startService()
+			l.settleEtcd(3, old...)
+		}})
+	})
+}
+
 // If etcd still listed the two members that have left, the drain would leave it two of five, and it would never recover.
 func TestEtcdGrowsAndShrinks(t *testing.T) {
 	long(t, etcdPrograms, func(l *lab) {
@@ -62,6 +78,23 @@ func TestEtcdKeepsItsMachinesThroughCrashes(t *testing.T) {
 			}
 			l.awaitRestart(crashed...)
 			l.settleEtcd(3)
+		}})
+	})
+}
+
+// The member that hangs has to go first, because the other two are the majority.
+func TestEtcdIsRolledOutWhileAMemberHangs(t *testing.T) {
+	long(t, etcdPrograms, func(l *lab) {
+		old := l.beginEtcd()
+		hung := old[2]
+		if l.leadsEtcd(hung) { // the time of an election would be etcd's, and not that of the rollout
+			hung = old[1]
+		}
+		l.measure(etcd, trial{name: "etcd, rollout while one hangs", newMachines: 3, act: func() {
+			l.signal(hung, "etcd", syscall.SIGSTOP)
+			await(l.T, "the member that hangs is not up", func() error { return unless(!slices.Contains(l.up(), hung), "it is") })
+			l.change(l.etcdGroup(3, "v2"))
+			l.settleEtcd(3, old...)
 		}})
 	})
 }
@@ -122,6 +155,18 @@ func (l *lab) killInFirstTurn(members []machine) (others []machine) {
 	require.NotEmpty(l, others)
 	require.Subset(l, members, others, "the first turn is over")
 	return others
+}
+
+func (l *lab) leadsEtcd(m machine) bool {
+	l.Helper()
+	var status struct {
+		Leader string
+		Header struct {
+			Member string `json:"member_id"`
+		}
+	}
+	require.NoError(l, callEtcd(l.Context(), m.host(), "maintenance/status", nil, &status))
+	return status.Leader == status.Header.Member
 }
 
 // etcd has a key for each number.
