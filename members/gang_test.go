@@ -127,6 +127,21 @@ func TestOnlyARankThatConfirmsItsDrainGetsAllOfIt(t *testing.T) {
 	}
 }
 
+// The controller takes two silent ranks of three for an outage, and waits for the first successor to be ready.
+// But that one waits for the other.
+func TestRanksThatTheProviderCallsLostAreReplacedTogether(t *testing.T) {
+	play(t, func(w *world) {
+		w.shape.Groups[0].Health.ToleranceSeconds = 180
+		w.settle()
+		w.FailLists(assert.AnError)
+		for _, slot := range []provisioning.LogicalNodeID{"g-0", "g-1"} {
+			w.cutOff(slot)
+			w.Remove(slot)
+		}
+		w.until(10*minute, w.hasReplaced(5, 3))
+	}, gangOf(3))
+}
+
 func TestASlowProviderDoesNotDissolveAGang(t *testing.T) {
 	for _, kind := range []provisioning.OperationKind{provisioning.CreateLease, provisioning.DestroyLease, provisioning.DrainNode} {
 		t.Run(kind.String(), func(t *testing.T) {
