@@ -8,6 +8,8 @@ package judge
 import (
 	"slices"
 	"time"
+
+	"github.com/swactor/provisioning/members"
 )
 
 const (
@@ -64,6 +66,7 @@ type databaseStanding struct {
 type memberStanding struct {
 	votedAt     time.Duration // when it was last seen to vote
 	letGoBy     *process      // the last one that has begun to end it
+	leftWell    bool          // its command had no fault when it was first let go
 	ailingSince time.Duration // since when the library may suspect it, or 0
 	ailedAt     time.Duration // in uptime
 	exitsSeen   int           // of its command, or of the rounds of its gang
@@ -89,6 +92,10 @@ func (m *machine) hasDisk() bool { return m.health == running || m.health == hun
 
 // noteReport is called when the service has answered a report.
 func (w *world) noteReport(m *machine) {
+	if m.forgotten { // a restored store may have its attempt, whose create is then repeated and finds it
+		isIt := func(member members.Member) bool { return member.Host == m.host() }
+		m.forgotten = !slices.ContainsFunc(members.List(w.process.controller, m.group.spec.GroupID), isIt)
+	}
 	if db := m.database; db != nil && db.knownAt == 0 && m.hasServed && m.readyAt != 0 && w.serves() {
 		db.knownAt = w.now
 	}
@@ -196,6 +203,7 @@ func (w *world) judgeMemberLeaving(m *machine) {
 	if db := m.database; g.role == quorumRole && g.spec.Count > 0 && db != nil && db.hasServed && m.hasDisk() && slices.Contains(db.voters, m) {
 		w.judgeQuorum(m)
 	}
+	m.leftWell = m.leftWell || !m.leaving && w.commandRuns(m)
 	m.leaving, m.letGoBy = true, w.process
 }
 
@@ -244,8 +252,12 @@ func (w *world) judgeClusterMinute() {
 	}
 }
 
-// judgePartialGang counts a minute in which a gang is billed and lacks ranks.
+// judgePartialGang counts a minute in which a gang is billed and lacks ranks. A rank that was healthy
+// when it had to leave may take its whole drain to stop, for example to save its work, so that time is left out.
 func (w *world) judgePartialGang(g *group) {
+	if g.count(func(m *machine) bool { return m.leftWell && m.draining && m.health == running && w.busy(m) }) > 0 {
+		return
+	}
 	tooLong := lasts(&g.partialFor, true, longestPartial)
 	for rank := range g.missingFor {
 		isThere := func(m *machine) bool { return m.index == rank && m.hasDisk() && !m.forgotten }
