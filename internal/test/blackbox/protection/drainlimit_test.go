@@ -106,6 +106,18 @@ func TestADrainThatRunsOutIsReported(t *testing.T) {
 	}
 }
 
+// An operator who reads "still works" raises the limit, which does not help a machine that has died.
+func TestANodeThatFallsSilentInItsDrainIsNotReportedAsWorking(t *testing.T) {
+	withLongJob(t, noLimit, func(w *jobworld.World) {
+		w.Deploy(func(g *p.NodeGroupSpec) { g.Count = 0 })
+		w.Run(time.Minute)
+		w.Do(func() { w.Hosts[0].Cut = true })
+		w.Run(2 * time.Hour)
+		require.Equal(t, 1, w.Saw(p.EventDrainExpired))
+		assert.Regexp(t, `msg=DrainExpired .*reason="it had work when it last answered.*the agent is silent`, w.Log())
+	})
+}
+
 func TestADrainThatEndsInTimeIsNot(t *testing.T) {
 	withLongJob(t, limitOfAll(25*time.Hour), func(w *jobworld.World) {
 		w.Deploy(func(g *p.NodeGroupSpec) { g.Count = 0 })
