@@ -1,0 +1,45 @@
+package members
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning"
+)
+
+// throttledDrains keeps drains from reaching the machines while it is on.
+type throttledDrains struct {
+	*world
+	on *atomic.Bool
+}
+
+func (b throttledDrains) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest) error {
+	if b.on.Load() {
+		return provisioning.ErrThrottled
+	}
+	return b.world.DrainNode(ctx, req)
+}
+
+func TestAMemberWhoseDrainIsDelayedStaysIfAnotherDies(t *testing.T) {
+	play(t, func(w *world) {
+		var throttled atomic.Bool
+		w.adjust = func(c *provisioning.ControllerConfig) { c.Backend = throttledDrains{w, &throttled} }
+		w.settle()
+		leaver := w.in("q-0")
+		throttled.Store(true)
+		w.retire("q-0")
+		w.pass(2 * minute)
+		require.True(w.t, leaver.works(), "the drain has reached it")
+
+		w.cutOff("q-1")
+		w.pass(10 * minute)
+		require.Equal(w.t, 2, w.working())
+		throttled.Store(false)
+		least, watch := w.watchLeast()
+		w.pass(30*minute, watch)
+		assert.Equal(w.t, 2, *least, "one of the last two members was stopped")
+	}, quorumOf(3))
+}
