@@ -43,3 +43,35 @@ func TestAMemberWhoseDrainIsDelayedStaysIfAnotherDies(t *testing.T) {
 		assert.Equal(w.t, 2, *least, "one of the last two members was stopped")
 	}, quorumOf(3))
 }
+
+// A member is let go without a turn while it seems to have no data. If it has caught up before the drain
+// reaches it, it is held again, and then silence must not end it.
+func TestAMemberThatIsHeldAgainOutlastsACut(t *testing.T) {
+	play(t, func(w *world) {
+		var throttled atomic.Bool
+		w.adjust = func(c *provisioning.ControllerConfig) { c.Backend = throttledDrains{w, &throttled} }
+		w.settle()
+		throttled.Store(true)
+		w.retire("q-0")
+		w.pass(2 * minute)
+		leaver := func() (found machine) {
+			w.keeper.mu.Lock()
+			defer w.keeper.mu.Unlock()
+			for _, m := range w.keeper.tenants["q"].machines {
+				if m.Key.Node == "q-0" && m.leaves() {
+					m.watched = m.watched || m.released // as if it had been let go without a turn
+					found = *m
+				}
+			}
+			return found
+		}
+		require.True(w.t, leaver().watched)
+		w.cutOff("q-1")
+		w.pass(5 * minute)
+		require.True(w.t, leaver().held)
+
+		w.cutOff("q-0")
+		w.pass(5 * minute)
+		assert.True(w.t, leaver().held, "its disk is gone")
+	}, quorumOf(3))
+}
