@@ -65,7 +65,7 @@ type databaseStanding struct {
 // memberStanding is what the verdict needs to know about a machine of a cluster.
 type memberStanding struct {
 	votedAt     time.Duration // when it was last seen to vote
-	letGoBy     *process      // the last one that has begun to end it
+	letGoBy     *process      // the last process that has begun to end it
 	leftWell    bool          // its command had no fault when it was first let go
 	ailingSince time.Duration // since when the library may suspect it, or 0
 	ailedAt     time.Duration // in uptime
