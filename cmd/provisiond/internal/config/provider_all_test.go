@@ -90,7 +90,7 @@ func TestGCERefusesWhatAnImageWithoutCloudInitCannotDo(t *testing.T) {
 	}{
 		{"", "script", "script", debian, ""},
 		{"", "config", "config", ubuntu, ""},
-		{"", "config", "script", debian, "groups.g.shape.image: has no cloud-init, which user data other than a shell script needs: use Ubuntu, or a shell script"},
+		{"", "config", "script", debian, "groups.g.shape.image: has no cloud-init, which user data other than a shell script needs: use Ubuntu, or machines that phone home and have only shell scripts"},
 		{"", "script", "config", debian, "has no cloud-init"},
 		{"", "script", "python", debian, "has no cloud-init"},
 		{", noCloudInit: true", "script", "config", ubuntu, "groups.g.userDataFile: must be a shell script"},
