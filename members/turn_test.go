@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -73,5 +74,24 @@ func TestAMemberThatIsHeldAgainOutlastsACut(t *testing.T) {
 		w.cutOff("q-0")
 		w.pass(5 * minute)
 		assert.True(w.t, leaver().held, "its disk is gone")
+	}, quorumOf(3))
+}
+
+func TestAMemberThatGivesItsTurnBackWasUpThroughout(t *testing.T) {
+	play(t, func(w *world) {
+		w.settle()
+		w.retire("q-0")
+		time.Sleep(3 * second)
+		w.keeper.mu.Lock()
+		given := w.keeper.tenants["q"].memo.Turn
+		w.keeper.mu.Unlock()
+		require.Equal(w.t, turn{Attempt: w.in("q-0").key.Attempt}, given)
+
+		isUp := func() { assert.Equal(w.t, Up, w.states("q")[0]) }
+		isUp()
+		w.hang("q-1")
+		w.set(func() { w.step(w.programs[List(w.c, "q")[1].Key]) })
+		w.pass(minute, isUp)
+		assert.True(w.t, w.in("q-0").works())
 	}, quorumOf(3))
 }

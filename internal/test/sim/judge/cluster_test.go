@@ -31,6 +31,22 @@ func TestProp_Clusters(t *testing.T) {
 	verify.AtMost(t, "cases of "+string(unseenFailure), seen[unseenFailure], seen[memberTurn]/20+1)
 }
 
+// Founders vote for some seconds before they are ready, and few other stories have trouble just then.
+func TestProp_Founders(t *testing.T) {
+	seen, runs := judge(t, founderStories, verify.Target(500, 10), clusterOffences)
+	verify.AtLeast(t, "cases of "+string(foundedDatabase), seen[foundedDatabase], runs/2)
+}
+
+var founderStories = rapid.Custom(func(t *rapid.T) story {
+	s := drawCluster(t, []role{quorumRole})
+	s.cluster.warmUp = time.Duration(rapid.IntRange(10, 25).Draw(t, "warm-up")) * 5 * time.Second
+	s.steps = s.steps[:4]
+	for i := range s.steps {
+		s.steps[i].wait = min(s.steps[i].wait, 10*time.Second)
+	}
+	return s
+})
+
 // A defect takes one safeguard away, to show that the judge notices.
 type defect string
 

@@ -156,7 +156,7 @@ func (w *world) isDependable(m *machine) bool {
 }
 
 // mayRestartWorker reports whether a worker has lost all of its servers. A member of a quorum drops out of
-// the list when its turn comes, which is a few seconds before the backend drains it. So the restart is
+// the list when it takes its turn, which may be a moment before the backend drains it. So the restart is
 // charged later if such a server then stays, unless the service has been interrupted meanwhile.
 func (w *world) mayRestartWorker(m *machine) bool {
 	p, ran := w.process, w.commandRuns(m)

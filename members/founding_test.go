@@ -1,0 +1,114 @@
+package members
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/fakebackend"
+)
+
+// startFounders returns once all founders run, and none has passed a check.
+func (w *world) startFounders(catchUp time.Duration) []*program {
+	w.catchUp = catchUp
+	w.start()
+	w.until(5*minute, func() bool { return w.starts() == 3 })
+	require.Zero(w.t, w.working())
+	return w.live()
+}
+
+// countCancels counts the cancels that reach the backend from now on.
+func (w *world) countCancels() *int {
+	var cancels int
+	w.set(func() {
+		w.outcome = func(c fakebackend.Call) fakebackend.Outcome {
+			if c.Kind == provisioning.CancelBootstrap {
+				w.set(func() { cancels++ })
+			}
+			return c.Outcome
+		}
+	})
+	return &cancels
+}
+
+func (w *world) hasNoneOf(old []*program) bool {
+	return !slices.ContainsFunc(w.live(), func(p *program) bool { return slices.Contains(old, p) })
+}
+
+func TestFoundersThatAreNotReadyYetLeaveInTurn(t *testing.T) {
+	for name, change := range map[string]func(*world){
+		"a new image": func(w *world) { w.setImage("q", "v2") },
+		"a drain":     func(w *world) { w.retireAll("q") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, func(w *world) {
+				old, cancels := w.startFounders(minute), w.countCancels()
+				change(w)
+				w.until(2*minute, func() bool { return w.working() == 3 }, func() {
+					assert.NotContains(w.t, w.states("q"), Leaving, "a change command would remove that member")
+				})
+				assert.Zero(w.t, *cancels)
+				least, watch := w.watchLeast()
+				w.until(30*minute, func() bool { return w.hasReplaced(6, 3)() && w.hasNoneOf(old) }, watch)
+				assert.Equal(w.t, 2, *least)
+				assert.Zero(w.t, w.founders())
+			}, quorumOf(3))
+		})
+	}
+}
+
+func TestFoundersThatNeverBecomeHealthyAreReplaced(t *testing.T) {
+	for name, oneIsSilent := range map[string]bool{"all report": false, "one is silent": true} {
+		t.Run(name, func(t *testing.T) {
+			play(t, func(w *world) {
+				old := w.startFounders(24 * hour)
+				if oneIsSilent {
+					w.cutOff("q-0")
+				}
+				w.setImage("q", "v2")
+				w.pass(minute)
+				require.Equal(w.t, old, w.live())
+				w.until(15*minute, func() bool { return w.hasNoneOf(old) })
+				w.catchUp = 0
+				w.until(10*minute, w.hasReplaced(6, 3))
+				assert.Equal(w.t, 3, w.founders())
+			}, quorumOf(3))
+		})
+	}
+}
+
+func TestSilentFoundersKeepTheirDisksWhenTheirBootsTimeOut(t *testing.T) {
+	play(t, func(w *world) {
+		old := w.startFounders(minute)
+		w.stop()
+		for _, p := range old {
+			p.unknown, p.bootedAt = true, time.Now().Add(2*hour)
+		}
+		w.start()
+		w.pass(90 * minute)
+		n, _ := w.c.Driver().Node("q-0")
+		require.EqualValues(w.t, "failed", n.Record.Leaving.Reason)
+		require.Equal(w.t, old, w.live())
+		assert.NotEmpty(w.t, w.told)
+
+		w.until(2*hour, func() bool { return w.hasReplaced(6, 3)() && w.hasNoneOf(old) })
+		assert.Zero(w.t, w.founders())
+	}, quorumOf(3))
+}
+
+func TestFoundersWaitForTheStore(t *testing.T) {
+	play(t, func(w *world) {
+		w.start()
+		w.until(minute, func() bool { return w.rented == 3 })
+		w.pass(30 * second)
+		w.store.Fail(assert.AnError)
+		w.pass(5 * minute)
+		assert.Zero(w.t, w.starts())
+		w.store.Fail(nil)
+		w.until(5*minute, w.hasReplaced(3, 3))
+		assert.Equal(w.t, 3, w.founders())
+	}, quorumOf(3))
+}
