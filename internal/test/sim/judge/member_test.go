@@ -62,6 +62,9 @@ func (w *world) runMember(m *machine) {
 		return
 	case w.passesCheck(m):
 		m.lastCheck, m.hasServed = "passed", true
+		if m.database != nil {
+			m.database.hasPassed = true
+		}
 		w.createReady(m)
 	default:
 		m.lastCheck = "failed"

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/members"
 )
 
@@ -27,6 +28,7 @@ const (
 	memberTurn      incident = "turn of a working member"
 	sickTurn        incident = "turn of a member that does not work"
 	unseenFailure   incident = "turn that ends a majority, because a member has failed in the 12 seconds before"
+	failedFounding  incident = "founder that goes because no member has ever passed a check"
 	lostMajority    incident = "quorum that the operator has to erase"
 	workerRestart   incident = "restart for new addresses"
 	gangRound       incident = "round of a gang"
@@ -36,6 +38,9 @@ const (
 const (
 	// blindTime is the limit that package members states: no rule sees a failure so shortly before a turn.
 	blindTime = 12 * time.Second
+	// foundingTime is the other limit: a database whose members pass no check in that time counts as empty.
+	// It is two minutes from the start of a founder, less the time in which the others start.
+	foundingTime = 105 * time.Second
 	// longestTurnDelay is how long it may take from the turn of a member to its drain.
 	longestTurnDelay = 30 * time.Second
 	// longestMissing is how long a gang may lack one rank. It allows for a silent loss, which takes the
@@ -58,7 +63,9 @@ type clusterLedger struct {
 }
 
 type databaseStanding struct {
-	hasServed bool          // it has had a majority, and so has data
+	hasServed bool // it has had a majority, and so has data
+	hasPassed bool // a member has passed a check
+	foundedAt time.Duration
 	knownAt   time.Duration // since when the store can know that, or 0
 }
 
@@ -81,11 +88,16 @@ func (w *world) judgeFounding(m *machine) {
 	g := m.group
 	for _, earlier := range g.databases {
 		hasDisk := func(other *machine) bool { return other.database == earlier && other.hasDisk() }
-		if earlier.hasServed && g.spec.Count > 0 && (earlier.knownAt != 0 || g.count(hasDisk) > 0) {
+		if earlier.hasServed && !w.countsAsEmpty(earlier) && g.spec.Count > 0 && (earlier.knownAt != 0 || g.count(hasDisk) > 0) {
 			w.charge(foundedTwice, "%v founds a database, but %v had one", m, earlier.voters)
 		}
 	}
-	m.database.hasServed = true
+	m.database.hasServed, m.database.foundedAt = true, w.now
+}
+
+// countsAsEmpty reports whether a database has had its time, and none of its members has ever passed a check.
+func (w *world) countsAsEmpty(db *database) bool {
+	return w.now-db.foundedAt >= foundingTime && !db.hasPassed
 }
 
 func (m *machine) hasDisk() bool { return m.health == running || m.health == hung }
@@ -221,6 +233,8 @@ func (w *world) judgeQuorum(leaver *machine) {
 	case isMajority(db.voters, func(m *machine) bool { return stays(m) && w.votes(m) }):
 	case isMajority(db.voters, func(m *machine) bool { return stays(m) && w.now-m.votedAt <= blindTime }):
 		w.verdict.seen[unseenFailure]++
+	case w.countsAsEmpty(db):
+		w.verdict.seen[failedFounding]++
 	default:
 		w.charge(brokenQuorum, "%v leaves no majority of %v", leaver, db.voters)
 	}
@@ -236,6 +250,7 @@ func (w *world) isPartial(g *group) bool {
 func (w *world) judgeClusterMinute() {
 	for _, m := range w.machines {
 		m.dismissed = m.dismissed || m.ailingSince != 0 && w.now-m.ailingSince >= tolerance-time.Minute
+		m.dismissed = m.dismissed || m.readyAt == 0 && w.now-m.createdAt >= provisioning.DefaultBootstrapTimeout-time.Minute
 		if !w.reachable(m) || m.stopped {
 			w.noteAilment(m)
 		} else if w.uptime-m.ailedAt > withdrawalTime {
