@@ -200,9 +200,9 @@ func ftHandsOff(m *ManagedNode) {
 }
 
 func TestFold_CreateLease(t *testing.T) {
-	const kind, failed = CreateLease, "CreateLease: no luck"
+	const kind, failed = CreateLease, "could not create the machine: no luck"
 	doubt := ftAmbiguous(kind)
-	outOfCapacity := ftAll(ftFails("CreateLease: out of capacity: no luck"), func(m *ManagedNode) { m.Record.FailedCause = OutOfCapacity })
+	outOfCapacity := ftAll(ftFails("could not create the machine: out of capacity: no luck"), func(m *ManagedNode) { m.Record.FailedCause = OutOfCapacity })
 	ftFolds(t,
 		ftFold{why: "success, Active: a machine without an endpoint", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassNone, ftWithLease),
 			then: ftAll(ftCreatedNow, ftLeaseIs, ftStage(StageLeaseCreated), ftStageDeadlineIn(10*time.Minute))},
@@ -225,9 +225,9 @@ func TestFold_CreateLease(t *testing.T) {
 			then: ftAll(ftCreatedNow, ftLeaseIs, ftForgotten)},
 
 		ftFold{why: "a success without a lease, Active: a machine may exist", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassNone, ftWithEndpoint),
-			then: ftAll(ftCreatedNow, ftInDoubt, ftBacksOff("CreateLease: the success names no lease"))},
+			then: ftAll(ftCreatedNow, ftInDoubt, ftBacksOff("could not create the machine: the success names no lease"))},
 		ftFold{why: "a success without a lease, Deleting", from: ftGivenUpOn(kind, ftRequested), see: ftDone(kind, ClassNone),
-			then: ftAll(ftCreatedNow, doubt, ftBacksOff("CreateLease: the success names no lease"))},
+			then: ftAll(ftCreatedNow, doubt, ftBacksOff("could not create the machine: the success names no lease"))},
 		ftFold{why: "a success without a lease, Failed", from: ftAlreadyFailed(kind, ftRequested), see: ftDone(kind, ClassNone), then: ftAll(ftCreatedNow, doubt)},
 
 		ftFold{why: "Rejected, Active", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassRejected), then: ftAll(ftBacksOff(failed))},
@@ -246,11 +246,11 @@ func TestFold_CreateLease(t *testing.T) {
 		ftFold{why: "out of capacity, Failed: the first failure stands", from: ftAlreadyFailed(kind, ftRequested, doubt),
 			see: ftDone(kind, ClassRejected, ftBecause(OutOfCapacity)), then: ftAll(ftForgotten)},
 		ftFold{why: "out of capacity, or not: still ambiguous", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassAmbiguous, ftBecause(OutOfCapacity)),
-			then: ftAll(ftCreatedNow, ftInDoubt, ftBacksOff("CreateLease: out of capacity: no luck"))},
+			then: ftAll(ftCreatedNow, ftInDoubt, ftBacksOff("could not create the machine: out of capacity: no luck"))},
 		ftFold{why: "never started, and out of capacity: the attempt goes on", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassNotStarted, ftBecause(OutOfCapacity)),
-			then: ftAll(ftCreatedNow, ftBacksOff("CreateLease: out of capacity: no luck"))},
+			then: ftAll(ftCreatedNow, ftBacksOff("could not create the machine: out of capacity: no luck"))},
 		ftFold{why: "the quota is reached: another attempt would meet it too", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassRejected, ftBecause(QuotaReached)),
-			then: ftAll(ftBacksOff("CreateLease: quota reached: no luck"))},
+			then: ftAll(ftBacksOff("could not create the machine: quota reached: no luck"))},
 		ftFold{why: "a cause that does not exist is none", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassRejected, ftBecause(failureCauses)),
 			then: ftAll(ftBacksOff(failed))},
 
@@ -260,7 +260,7 @@ func TestFold_CreateLease(t *testing.T) {
 			see: ftDone(kind, ClassAmbiguous), then: ftBacksOff(failed)},
 		ftFold{why: "Ambiguous, Failed", from: ftAlreadyFailed(kind, ftRequested), see: ftDone(kind, ClassAmbiguous), then: ftAll(ftCreatedNow, doubt)},
 		ftFold{why: "Ambiguous without a word", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassAmbiguous, func(c *Completion) { c.Message = "" }),
-			then: ftAll(ftCreatedNow, ftInDoubt, ftBacksOff("CreateLease: Ambiguous"))},
+			then: ftAll(ftCreatedNow, ftInDoubt, ftBacksOff("could not create the machine: Ambiguous"))},
 
 		ftFold{why: "NotStarted, Active", from: ftActive(kind, ftRequested), see: ftDone(kind, ClassNotStarted), then: ftAll(ftCreatedNow, ftBacksOff(failed))},
 		ftFold{why: "NotStarted, Active: an earlier create is still ambiguous", from: ftActive(kind, ftRequested, doubt), see: ftDone(kind, ClassNotStarted), then: ftAll(ftCreatedNow, ftBacksOff(failed))},
@@ -294,18 +294,18 @@ func TestFold_UnusableAnswers(t *testing.T) {
 	tooLong := func(what string) string { return what + " ID has more than 1024 bytes" }
 	ftFolds(t,
 		ftFold{why: "a lease that cannot be kept", from: ftNode(ftRequested, ftPending(CreateLease)), see: ftDone(CreateLease, ClassNone, func(c *Completion) { c.Lease = ProviderLeaseID(long) }),
-			then: ftAll(ftCreatedNow, ftInDoubt, ftBacksOff(tooLong("CreateLease: the lease")))},
+			then: ftAll(ftCreatedNow, ftInDoubt, ftBacksOff(tooLong("could not create the machine: the lease")))},
 		ftFold{why: "a dead machine that cannot be named is not taken for nothing", from: ftNode(ftRequested, ftPending(CreateLease)), see: ftDone(CreateLease, ClassLeaseLost, func(c *Completion) { c.Lease = ProviderLeaseID(long) }),
-			then: ftAll(ftCreatedNow, ftInDoubt, ftBacksOff(tooLong("CreateLease: the lease")))},
+			then: ftAll(ftCreatedNow, ftInDoubt, ftBacksOff(tooLong("could not create the machine: the lease")))},
 		ftFold{why: "a session that cannot be kept", from: ftStarting(), see: ftDone(StartBootstrap, ClassNone, func(c *Completion) { c.Session = BootstrapSessionID(long) }),
-			then: ftAll(ftAmbiguous(StartBootstrap), ftBacksOff(tooLong("StartBootstrap: the session")))},
+			then: ftAll(ftAmbiguous(StartBootstrap), ftBacksOff(tooLong("could not start the boot: the session")))},
 		ftFold{why: "the longest that is allowed", from: ftNode(ftRequested, ftPending(CreateLease)), see: ftDone(CreateLease, ClassNone, func(c *Completion) { c.Lease = ProviderLeaseID(long[1:]) }),
 			then: ftAll(func(m *ManagedNode) { m.Record.Lease = ProviderLeaseID(long[1:]) }, ftCreatedNow, ftStage(StageLeaseCreated), ftStageDeadlineIn(DefaultEndpointTimeout))},
 	)
 }
 
 func TestFold_LookupEndpoint(t *testing.T) {
-	const kind, failed = LookupEndpoint, "LookupEndpoint: no luck"
+	const kind, failed = LookupEndpoint, "could not look up the machine: no luck"
 	ftFolds(t,
 		ftFold{why: "success, Active: the endpoint is known, and BootstrapTimeout starts", from: ftActive(kind, ftLeased), see: ftDone(kind, ClassNone, ftWithEndpoint),
 			then: ftAll(ftEndpointIs, ftStage(StageEndpointKnown), ftStageDeadlineIn(30*time.Minute))},
@@ -319,7 +319,7 @@ func TestFold_LookupEndpoint(t *testing.T) {
 		ftFold{why: "LeaseLost, Active: the machine is destroyed all the same", from: ftActive(kind, ftLeased), see: ftDone(kind, ClassLeaseLost), then: ftLoses(failed)},
 		ftFold{why: "LeaseLost, Active: out of capacity after the create was accepted; no machine has failed", from: ftActive(kind, ftLeased),
 			see:  ftDone(kind, ClassLeaseLost, ftBecause(OutOfCapacity)),
-			then: ftAll(ftLoses("LookupEndpoint: out of capacity: no luck"), func(m *ManagedNode) { m.Record.FailedCause, m.Retry.FailedMachines = OutOfCapacity, 0 })},
+			then: ftAll(ftLoses("could not look up the machine: out of capacity: no luck"), func(m *ManagedNode) { m.Record.FailedCause, m.Retry.FailedMachines = OutOfCapacity, 0 })},
 		ftFold{why: "LeaseLost, Deleting: no wait, the lease is destroyed", from: ftGivenUpOn(kind, ftLeased), see: ftDone(kind, ClassLeaseLost)},
 		ftFold{why: "LeaseLost, Failed", from: ftAlreadyFailed(kind, ftLeased), see: ftDone(kind, ClassLeaseLost)},
 	)
@@ -341,7 +341,7 @@ func ftSessionBegins(m *ManagedNode) {
 }
 
 func TestFold_StartBootstrap(t *testing.T) {
-	const kind, failed = StartBootstrap, "StartBootstrap: no luck"
+	const kind, failed = StartBootstrap, "could not start the boot: no luck"
 	doubt := ftAmbiguous(kind)
 	resolving := func(edits ...func(*ManagedNode)) ManagedNode {
 		return ftNode(append([]func(*ManagedNode){ftReachable, ftFailures(2, 1), ftDeleting, ftPending(kind), ftResolving}, edits...)...)
@@ -362,9 +362,9 @@ func TestFold_StartBootstrap(t *testing.T) {
 		ftFold{why: "success, Failed: a session to cancel", from: ftAlreadyFailed(kind, ftReachable, doubt), see: ftDone(kind, ClassNone, ftWithSession), then: ftAll(ftSessionBegins, ftForgotten)},
 
 		ftFold{why: "a success without a session, Active", from: ftActive(kind, ftReachable), see: ftDone(kind, ClassNone),
-			then: ftAll(doubt, ftBacksOff("StartBootstrap: the success names no session"))},
+			then: ftAll(doubt, ftBacksOff("could not start the boot: the success names no session"))},
 		ftFold{why: "a success without a session, Deleting, counts to the limit like any doubt", from: resolving(), see: ftDone(kind, ClassNone),
-			then: ftAll(cancels(1), ftBacksOff("StartBootstrap: the success names no session"))},
+			then: ftAll(cancels(1), ftBacksOff("could not start the boot: the success names no session"))},
 		ftFold{why: "a success without a session, Failed", from: ftAlreadyFailed(kind, ftReachable), see: ftDone(kind, ClassNone), then: doubt},
 
 		ftFold{why: "Rejected, Active: the attempt is over", from: ftActive(kind, ftReachable), see: ftDone(kind, ClassRejected), then: ftFails(failed)},
@@ -393,7 +393,7 @@ func TestFold_StartBootstrap(t *testing.T) {
 }
 
 func TestFold_BootstrapConvergenceObserved(t *testing.T) {
-	const kind, failed = BootstrapConvergenceObserved, "BootstrapConvergenceObserved: no luck"
+	const kind, failed = BootstrapConvergenceObserved, "could not confirm the join: no luck"
 	lost := ftLoses("the node was lost: no luck")
 	ftFolds(t,
 		ftFold{why: "success, Active: hand off", from: ftActive(kind, ftJoined, ftBackingOff(time.Hour), func(m *ManagedNode) { m.Retry.LastError = "earlier" }), see: ftDone(kind, ClassNone), then: ftHandsOff},
@@ -425,7 +425,7 @@ func TestFold_BootstrapConvergenceObserved(t *testing.T) {
 }
 
 func TestFold_CancelBootstrap(t *testing.T) {
-	const kind, failed = CancelBootstrap, "CancelBootstrap: no luck"
+	const kind, failed = CancelBootstrap, "could not stop the boot: no luck"
 	cancels := func(n uint32) func(*ManagedNode) { return func(m *ManagedNode) { m.Retry.CancelsFailed = n } }
 	says := func(stage BootstrapStage) func(*ManagedNode) {
 		return func(m *ManagedNode) { m.Record.Bootstrap.LastStage = stage }
@@ -456,7 +456,7 @@ func TestFold_CancelBootstrap(t *testing.T) {
 }
 
 func TestFold_DestroyLease(t *testing.T) {
-	const kind, failed = DestroyLease, "DestroyLease: no luck"
+	const kind, failed = DestroyLease, "could not destroy the machine: no luck"
 	gone := ftAll(ftCleanupReset, func(m *ManagedNode) { m.Record.Lease, m.Record.Connection = "", nil })
 	ftFolds(t,
 		ftFold{why: "success", from: ftGivenUpOn(kind, ftReachable), see: ftDone(kind, ClassNone), then: gone},
@@ -509,14 +509,14 @@ func TestFold_AmbiguityIsSticky(t *testing.T) {
 // An unknown class counts as Ambiguous.
 func TestFold_UnknownClass(t *testing.T) {
 	ftFolds(t,
-		ftFold{why: "create", from: ftActive(CreateLease, ftRequested), see: ftDone(CreateLease, failureClasses), then: ftAll(ftCreatedNow, ftInDoubt, ftBacksOff("CreateLease: no luck"))},
-		ftFold{why: "start", from: ftActive(StartBootstrap, ftReachable), see: ftDone(StartBootstrap, math.MaxUint8), then: ftAll(ftAmbiguous(StartBootstrap), ftBacksOff("StartBootstrap: no luck"))},
-		ftFold{why: "destroy", from: ftGivenUpOn(DestroyLease, ftReachable), see: ftDone(DestroyLease, failureClasses), then: ftBacksOff("DestroyLease: no luck")},
+		ftFold{why: "create", from: ftActive(CreateLease, ftRequested), see: ftDone(CreateLease, failureClasses), then: ftAll(ftCreatedNow, ftInDoubt, ftBacksOff("could not create the machine: no luck"))},
+		ftFold{why: "start", from: ftActive(StartBootstrap, ftReachable), see: ftDone(StartBootstrap, math.MaxUint8), then: ftAll(ftAmbiguous(StartBootstrap), ftBacksOff("could not start the boot: no luck"))},
+		ftFold{why: "destroy", from: ftGivenUpOn(DestroyLease, ftReachable), see: ftDone(DestroyLease, failureClasses), then: ftBacksOff("could not destroy the machine: no luck")},
 	)
 }
 
 func TestFold_RetryAfter(t *testing.T) {
-	const failed = "CreateLease: no luck"
+	const failed = "could not create the machine: no luck"
 	policy := func(edit func(*RetryPolicy)) *RetryPolicy { return ftPolicy(edit) }
 	for _, row := range []struct {
 		why    string
@@ -539,7 +539,7 @@ func TestFold_RetryAfter(t *testing.T) {
 			ftFold{why: row.why, policy: row.policy, from: ftActive(CreateLease, ftRequested), see: ftDone(CreateLease, ClassRejected, ftAsking(row.ask)),
 				then: ftAll(ftBacksOff(failed), ftBackingOff(row.wait))},
 			ftFold{why: row.why + ", RestartAt", policy: row.policy, from: ftActive(StartBootstrap, ftReachable), see: ftDone(StartBootstrap, ClassRejected, ftAsking(row.ask)),
-				then: ftAll(ftFails("StartBootstrap: no luck"), ftRestartIn(row.wait), ftNotBefore(min(max(row.ask, 0), row.policy.MaxRetryAfter)))},
+				then: ftAll(ftFails("could not start the boot: no luck"), ftRestartIn(row.wait), ftNotBefore(min(max(row.ask, 0), row.policy.MaxRetryAfter)))},
 		)
 	}
 	for kind, from := range map[OperationKind]func(*ManagedNode){CreateLease: ftRequested, LookupEndpoint: ftLeased, BootstrapConvergenceObserved: ftJoined} {
@@ -573,8 +573,8 @@ func TestFold_DrainNode(t *testing.T) {
 		ftFold{why: "a late one", from: draining(30 * time.Minute), see: ftDone(DrainNode, ClassNone, working), then: ftBackingOff(time.Minute)},
 		ftFold{why: "the last", from: draining(time.Second), see: ftDone(DrainNode, ClassNone, working), then: ftBackingOff(time.Second)},
 		ftFold{why: "the backend names the wait", from: draining(hour), see: ftDone(DrainNode, ClassNone, working, ftAsking(5*time.Minute)), then: ftBackingOff(5 * time.Minute)},
-		ftFold{why: "an error counts, but not as a cancel", from: draining(hour), see: ftDone(DrainNode, ClassRejected), then: ftBacksOff("DrainNode: no luck")},
-		ftFold{why: "no error delays the destroy", from: draining(time.Second), see: ftDone(DrainNode, ClassAmbiguous), then: ftAll(ftBacksOff("DrainNode: no luck"), ftBackingOff(time.Second))},
+		ftFold{why: "an error counts, but not as a cancel", from: draining(hour), see: ftDone(DrainNode, ClassRejected), then: ftBacksOff("could not drain the node: no luck")},
+		ftFold{why: "no error delays the destroy", from: draining(time.Second), see: ftDone(DrainNode, ClassAmbiguous), then: ftAll(ftBacksOff("could not drain the node: no luck"), ftBackingOff(time.Second))},
 		ftFold{why: "an answer after the loss", from: draining(hour, func(m *ManagedNode) {}), see: lost, then: ftAll(over, func(m *ManagedNode) { m.Pending.Deadline = ftNow })},
 		ftFold{why: "a loss ends the wait for the next call", from: ftNode(ftReady, ftDeleting, ftBackingOff(time.Minute), left(hour)), see: lost, then: over},
 		ftFold{why: "a loss changes nothing about a destroy that backs off", from: ftNode(ftReady, ftDeleting, ftBackingOff(time.Minute)), see: lost, then: ftGone},
@@ -1013,10 +1013,10 @@ func TestFold_EarlyUntilTheSessionIsOnRecord(t *testing.T) {
 		ftFold{why: "Failed: only the end of the session counts", from: ftStarting(ftFailed, hold(join, ftSays(BootstrapClosed))), see: started,
 			then: ftAll(ftEarlyDropped, ftSessionBegins, ftNoSession, ftLastStage(BootstrapStageClosed))},
 
-		ftFold{why: "kept through a start ambiguous", from: ftStarting(hold(join)), see: ftDone(StartBootstrap, ClassAmbiguous), then: ftAll(ftAmbiguous(StartBootstrap), ftBacksOff("StartBootstrap: no luck"))},
-		ftFold{why: "kept while an earlier start is ambiguous", from: ftStarting(ftAmbiguous(StartBootstrap), hold(join)), see: ftDone(StartBootstrap, ClassNotStarted), then: ftBacksOff("StartBootstrap: no luck")},
-		ftFold{why: "dropped when no start is pending or ambiguous", from: ftStarting(hold(join)), see: ftDone(StartBootstrap, ClassNotStarted), then: ftAll(ftEarlyDropped, ftBacksOff("StartBootstrap: no luck"))},
-		ftFold{why: "dropped when the start was refused", from: ftStarting(hold(join)), see: ftDone(StartBootstrap, ClassRejected), then: ftAll(ftEarlyDropped, ftFails("StartBootstrap: no luck"), ftDrains)},
+		ftFold{why: "kept through a start ambiguous", from: ftStarting(hold(join)), see: ftDone(StartBootstrap, ClassAmbiguous), then: ftAll(ftAmbiguous(StartBootstrap), ftBacksOff("could not start the boot: no luck"))},
+		ftFold{why: "kept while an earlier start is ambiguous", from: ftStarting(ftAmbiguous(StartBootstrap), hold(join)), see: ftDone(StartBootstrap, ClassNotStarted), then: ftBacksOff("could not start the boot: no luck")},
+		ftFold{why: "dropped when no start is pending or ambiguous", from: ftStarting(hold(join)), see: ftDone(StartBootstrap, ClassNotStarted), then: ftAll(ftEarlyDropped, ftBacksOff("could not start the boot: no luck"))},
+		ftFold{why: "dropped when the start was refused", from: ftStarting(hold(join)), see: ftDone(StartBootstrap, ClassRejected), then: ftAll(ftEarlyDropped, ftFails("could not start the boot: no luck"), ftDrains)},
 		ftFold{why: "dropped with the machine, when the start is only remembered", from: ftNode(ftReachable, ftAmbiguous(StartBootstrap), hold(join)), see: ftSays(NodeLost),
 			then: ftAll(ftEarlyDropped, ftForgotten, ftLoses("the node was lost"))},
 	)

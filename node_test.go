@@ -71,7 +71,7 @@ func TestDriverFromAStateKnowsTheLeases(t *testing.T) {
 	dtDrive(t, d, ftNow, &dtExecutor{})
 	m := dtNode(t, d, "w-1")
 	require.Empty(t, m.Record.Lease)
-	require.Equal(t, "CreateLease: slot w-0 holds the lease lease-7", m.Retry.LastError)
+	require.Equal(t, "could not create the machine: slot w-0 holds the lease lease-7", m.Retry.LastError)
 	dtAudit(t, d)
 }
 

@@ -59,7 +59,7 @@ func TestAttention(t *testing.T) {
 		{Urgency: 2, Text: "The rollout of w is halted. The last failure: bad image"},
 		{Urgency: 1, Text: "Slots whose machine seems lost: 1"},
 		{Urgency: 1, Text: "Machines of this run that no slot remembers: 2"},
-		{Urgency: 1, Text: "Calls that outlived their deadline: 1. The first is CreateLease of w-1"},
+		{Urgency: 1, Text: "Calls that outlived their deadline: 1. The first is the call to create the machine of w-1"},
 	}, all)
 
 	now := time.Now()

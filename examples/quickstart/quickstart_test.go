@@ -49,7 +49,7 @@ func TestSeeds(t *testing.T) {
 		"Rejected: scripted throttling",
 		"LeaseLost: the machine of this key is dead",
 		" LookupEndpoint ",
-		"StartBootstrap: scripted rejection",
+		"could not start the boot: scripted rejection",
 		"(R7 cancel-bootstrap)",
 		"3 failures with the new spec, the last: the bootstrap failed: the agent ends with status 1",
 		"RolloutDone worker",

@@ -35,7 +35,7 @@ func Example_canary() {
 	// 12:02:00 Ready web-0#1
 	// 12:02:00 Ready web-1#2
 	// 12:02:00 Ready web-2#3
-	// 13:00:00 RolloutHalted web: 1 failure with the new spec, the last: StartBootstrap: fakebackend: scripted rejection
+	// 13:00:00 RolloutHalted web: 1 failure with the new spec, the last: could not start the boot: fakebackend: scripted rejection
 	// 14:02:00 Ready web-3#5
 	// 14:19:00 Ready web-0#6
 	// 14:36:00 Ready web-1#7

@@ -112,7 +112,7 @@ func TestExplainAMoment(t *testing.T) {
 	code, stdout, _ = play("-at", "1s", journal)
 	require.Zero(t, code)
 	require.Equal(t, 13, strings.Count(stdout, "\n"), "the cluster, every slot, and the summary")
-	require.Contains(t, stdout, "1s  generation 1: 0 of 11 ready; w-10: waiting 39s more after 1 failure in a row, the last: CreateLease: fakebackend: scripted rejection; in this state for 1s [R10 await-backoff]; "+
+	require.Contains(t, stdout, "1s  generation 1: 0 of 11 ready; w-10: waiting 39s more after 1 failure in a row, the last: could not create the machine: fakebackend: scripted rejection; in this state for 1s [R10 await-backoff]; "+
 		"10 like w-0: waiting 29m59s more at most for the bootstrap to report a join; in this state for 1s [R15 await-bootstrap]\n")
 	code, _, stderr = play("-at", "1s", "-slot", "x-0", journal)
 	require.Equal(t, 2, code)

@@ -28,8 +28,11 @@ import (
 //     ErrInvalidConfig or ErrConfig. A SettingError is for operators wherever it stands.
 //   - what the packages for tests say, and the declarations in notForOperators
 //
-// The names of operations, stages and events, such as CreateLease, are values that are stored and served.
-// They stay as they are, also where a message includes one.
+// The name of an operation, such as CreateLease, is that of a method too, but it gets into a message at run time.
+// So the test also finds each place that prints an OperationKind. A sentence has to use OperationKind.Words.
+//
+// Programs store the names of operations, stages and events, and dashboards and alerts select by them. So they stay
+// where they are values: in String and MarshalText, in JSON, in the journal, in labels of metrics and in attributes of the log.
 func TestMessagesNameNothingOfGo(t *testing.T) {
 	found, err := goNamesInMessages(os.DirFS(root))
 	require.NoError(t, err)
@@ -56,6 +59,12 @@ var notForOperators = []string{
 	"agents/slurm/nodes.go faults", "agents/slurm/nodes.go listNodes",
 	"contrib/ec2/launch.go tagName", "contrib/gce/refusal.go isAbsent", "contrib/github/boot.go Probe",
 	"contrib/libvirt/domain.go DefaultTemplate", "contrib/vsphere/session.go machines",
+
+	// These give the name of an operation to programs: as an attribute of the log, a label of a metric or the name of a span.
+	"event_log.go attrs", "contrib/prometheus/collector.go Collect",
+	"contrib/otel/recorder.go Observe", "contrib/otel/recorder.go count", "contrib/otel/recorder.go trace",
+	// This is for the trace of every single call, which has the names of the journal. The status page shows no such event.
+	"event.go call",
 }
 
 var (
@@ -109,7 +118,7 @@ func goNamesInMessages(tree fs.FS) (map[string][]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	exported, found := exportedNames(files), make(map[string][]string)
+	exported, found := exportedNames(files), operationsInMessages(set, files)
 	for file, texts := range others {
 		for _, text := range texts {
 			if name := goNameIn(text, exported, true); name != "" {

@@ -121,7 +121,7 @@ func TestPauseAllKeepsWhatWaitsForItsDestroy(t *testing.T) {
 			require.NoError(t, p.run(2*time.Hour))
 			require.Equal(t, left, fake.LiveTotal())
 			e, _ := p.Explain("w-2")
-			require.Contains(t, e.String(), "w-2: paused before DestroyLease; ")
+			require.Contains(t, e.String(), "w-2: paused before the call to destroy the machine; ")
 			require.Equal(t, "the controller to run, then the end of the pause", e.WaitingFor())
 
 			machine, _ := p.Driver().Node("w-3")

@@ -626,7 +626,7 @@ func TestExplainAFailedCheck(t *testing.T) {
 	fake.Remove("w-1")
 	require.NoError(t, p.run(time.Hour))
 	explanation, _ := p.Explain("w-0")
-	require.Contains(t, explanation.String(), "to ask the provider about the machine again, the last answer: LookupEndpoint: fakebackend: scripted error")
+	require.Contains(t, explanation.String(), "to ask the provider about the machine again, the last answer: could not look up the machine: fakebackend: scripted error")
 	require.NotContains(t, explanation.String(), "failures")
 }
 
@@ -718,7 +718,7 @@ func TestPauseAfterTheStoreWasLostHasAReason(t *testing.T) {
 		require.Contains(t, e.String(), "w-0: paused before its first attempt, because "+reason)
 		require.Equal(t, "the controller to run, then the end of the pause, or a start with the old store", e.WaitingFor())
 		e, _ = next.Explain("/orphans-0")
-		require.Contains(t, e.String(), "DestroyLease waits for the end of the pause, because "+reason)
+		require.Contains(t, e.String(), "the call to destroy the machine waits for the end of the pause, because "+reason)
 		require.Equal(t, 1, strings.Count(next.ExplainCluster().String(), reason), next.ExplainCluster())
 		require.NoError(t, next.Pause(t.Context()))
 	}

@@ -189,12 +189,12 @@ func TestNothingIsSubmittedWhileTheStoreFails(t *testing.T) {
 	require.Equal(t, fake.Now().Add(-10*time.Minute), p.Stats().StoreSince)
 	e, ok := p.Explain("w-0", fake.Now())
 	require.True(t, ok)
-	require.Equal(t, "w-0: CreateLease waits for the store; in this state for 10m0s"+
+	require.Equal(t, "w-0: the call to create the machine waits for the store; in this state for 10m0s"+
 		"; the store has confirmed no commit for 10m0s, the last error: no space left on device [R12 create-lease]", e.String())
 	cluster := p.ExplainCluster(fake.Now())
 	require.Equal(t, e.Since, cluster.Rules[0].Since)
 	require.Equal(t, "generation 1: 0 of 3 ready; the store has confirmed no commit for 10m0s, the last error: no space left on device"+
-		"; 3 like w-0: CreateLease waits for the store; in this state for 10m0s [R12 create-lease]", cluster.String())
+		"; 3 like w-0: the call to create the machine waits for the store; in this state for 10m0s [R12 create-lease]", cluster.String())
 	require.Equal(t, full.Error(), p.Stats().StoreError)
 	require.Equal(t, "a commit to the store, which is retried", e.WaitingFor())
 	require.ErrorIs(t, p.UpdateDesired(context.Background(), stShape(2, 9, "a")), full)

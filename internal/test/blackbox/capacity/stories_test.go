@@ -44,7 +44,7 @@ func TestProbeInDoubtBlocksNobody(t *testing.T) {
 	w := newWorld(t, group(3, spotA))
 	w.stock["a"] = 0
 	w.start().run(10 * time.Second)
-	require.Contains(t, w.explain("w-1").String(), `waits for an alternative; in this state for 10s; "a" is closed for 50s more (CreateLease:`)
+	require.Contains(t, w.explain("w-1").String(), `waits for an alternative; in this state for 10s; "a" is closed for 50s more (could not create the machine:`)
 	require.True(t, w.explain("w-1").SoldOut)
 	delete(w.stock, "a")
 	w.Script("w-0", p.CreateLease, fakebackend.Repeat(100, fakebackend.Ambiguous())...)

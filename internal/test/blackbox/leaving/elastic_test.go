@@ -77,7 +77,7 @@ func TestFailuresOutlastTheirSlotsAndRestarts(t *testing.T) {
 	require.Equal(t, 3, w.rented("bad"))
 	status := w.c.Driver().StatusOf("w")
 	require.Equal(t, 3, status.Halted, "an empty group shows its halt")
-	require.Contains(t, status.HaltReason, "StartBootstrap")
+	require.Contains(t, status.HaltReason, "could not start the boot")
 
 	w.setCount("w", 1)
 	w.run(5 * time.Minute)

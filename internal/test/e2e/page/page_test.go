@@ -84,7 +84,7 @@ func TestPageShowsTenThousandSlots(t *testing.T) {
 	b.Sees(cells(":not(.other)") + " === 111") // small-7, small-70 to 79, and small-700 to 799
 	lose(t, controller, "small-7", "killed by the test")
 	b.Sees(cells(".renting.chosen") + " === 1")
-	b.Sees(`document.getElementById('slot-text').textContent.includes('more at most for CreateLease')`)
+	b.Sees(`document.getElementById('slot-text').textContent.match(/more at most for call .* to create the machine/) !== null`)
 	b.Sees(`document.getElementById('events').textContent.includes('killed by the test')`)
 	b.Sees(`document.getElementById('attention').textContent.includes('small-7: waiting')`)
 	require.NoError(t, fake.Release("small-7", provisioning.CreateLease, fakebackend.OK()))
