@@ -63,6 +63,9 @@ func (f *File) Errorf(key, format string, args ...any) error {
 	return f.source.errorf(key, format, args...)
 }
 
+// shortTolerance names the limit itself, because the file has no key for the check interval from which the library derives it.
+const shortTolerance = "is too short; write 3m or more, because each machine is checked once a minute, and one missed check must not replace it"
+
 // Locate gives lines to the faults of a [provisioning.ShapeError], such as those that a controller gets
 // from its providers. It also does so for a run that is torn down, and returns any other error as it is.
 func (f *File) Locate(err error) error {
@@ -75,6 +78,9 @@ func (f *File) Locate(err error) error {
 	}
 	var faults []Fault
 	for _, fault := range refused.Faults {
+		if fault.Field == "health.toleranceSeconds" { // Parse has refused its other mistakes
+			fault.Problem = shortTolerance
+		}
 		faults = append(faults, f.source.faultOf(keyOf(fault), fault.Problem))
 	}
 	return sorted(faults)
