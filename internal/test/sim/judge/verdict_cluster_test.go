@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/members"
 )
 
@@ -250,7 +249,6 @@ func (w *world) isPartial(g *group) bool {
 func (w *world) judgeClusterMinute() {
 	for _, m := range w.machines {
 		m.dismissed = m.dismissed || m.ailingSince != 0 && w.now-m.ailingSince >= tolerance-time.Minute
-		m.dismissed = m.dismissed || m.readyAt == 0 && w.now-m.createdAt >= provisioning.DefaultBootstrapTimeout-time.Minute
 		if !w.reachable(m) || m.stopped {
 			w.noteAilment(m)
 		} else if w.uptime-m.ailedAt > withdrawalTime {
