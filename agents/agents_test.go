@@ -72,7 +72,9 @@ func TestTheFormOfNamesAndMemos(t *testing.T) {
 		w.submit(1, time.Minute)
 		w.run(2 * time.Minute)
 		memos := w.Controller().Memos("")
-		require.Len(t, memos, 1)
+		require.Len(t, memos, 2)
+		require.Equal(t, habitsKey, memos[0].Key)
+		memos = memos[1:]
 		require.Equal(t, "agents/w/w-0-1-kxzrwgdldx", memos[0].Key)
 		require.JSONEq(t, `{"key":{"run":"farm","node":"w-0","attempt":1},"handed":true,"probed":true,"connected":true}`, string(memos[0].Value))
 
