@@ -69,8 +69,8 @@ func newActions(runners *runners) *actions {
 	a := &actions{runners: runners, queue: newQueue(), pollFaults: map[string]error{}, ownLabels: map[string]bool{}}
 	a.ctx, a.stop = context.WithCancel(context.Background())
 	a.poller = &poller{client: runners.client, owner: runners.scope.owner, queue: a.queue, runners: runners, hear: a.hear, report: a.notePoll}
-	for _, name := range runners.scope.repos {
-		a.poller.repos = append(a.poller.repos, &repository{name: name, runs: map[runID]*run{}})
+	for i, name := range runners.scope.repos {
+		a.poller.repos = append(a.poller.repos, &repository{name: name, runs: map[runID]*run{}, turn: i})
 	}
 	return a
 }
@@ -150,7 +150,7 @@ func (a *actions) Survey(ctx context.Context) (ci.Survey, error) {
 			delete(runners, j.runner)
 		}
 	}
-	jobs = slices.DeleteFunc(jobs, func(j job) bool { return j.status != queued || a.isHosted(j) })
+	jobs = slices.DeleteFunc(jobs, func(j job) bool { return !j.needsRunner() || a.isHosted(j) })
 	for _, j := range withoutTaken(jobs, runners) {
 		survey.Waiting = append(survey.Waiting, ci.Job{ID: fmt.Sprintf("%s/%s job %d", a.runners.scope.owner, j.repo, j.id), Labels: j.labels})
 	}

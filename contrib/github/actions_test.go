@@ -264,7 +264,7 @@ func TestRequestsEndWithTheSurveys(t *testing.T) {
 		require.Empty(t, s.calls)
 		surveyOf(t, server)
 		time.Sleep(time.Hour)
-		s.locked(func() { assert.Equal(t, 4, s.mostUsed+s.unchanged) })
+		s.locked(func() { assert.Equal(t, 1+len(activeStatuses), s.mostUsed+s.unchanged) })
 		surveyOf(t, server)
 		server.Close()
 		_, err := server.actions.Survey(t.Context())

@@ -124,8 +124,8 @@ func TestIdleGroupsUseNoneOfTheHourlyLimit(t *testing.T) {
 		defer w.stop()
 		time.Sleep(time.Hour - time.Second)
 		w.github.locked(func() {
-			assert.Equal(t, 4, w.github.mostUsed, "the first list of runners, and the three of runs")
-			assert.InDelta(t, 4*360, w.github.unchanged, 10)
+			assert.Equal(t, 5, w.github.mostUsed, "the first list of runners, and the four of runs")
+			assert.InDelta(t, 4*360+360/pendingEvery, w.github.unchanged, 10)
 		})
 	})
 }

@@ -18,6 +18,7 @@ type status string
 
 const (
 	waiting    status = "waiting" // for an approval
+	pending    status = "pending" // for a concurrency group
 	queued     status = "queued"
 	inProgress status = "in_progress"
 	completed  status = "completed"
@@ -32,6 +33,10 @@ const (
 	// eventLag is how late an event may come. A completed job is remembered for that long, so that
 	// a late event does not queue it again.
 	eventLag = time.Hour
+	// maxQueueTime and maxRunTime are from GitHub's page "Actions limits". It cancels a job that has been queued
+	// for a day, and a run after 35 days, which include the wait for an approval.
+	maxQueueTime = 24 * time.Hour
+	maxRunTime   = 35 * 24 * time.Hour
 )
 
 type (
@@ -44,8 +49,19 @@ type job struct {
 	run          runID
 	repo, runner string
 	status       status
-	labels       []string // in lower case
+	labels       []string  // in lower case
+	createdAt    time.Time // zero if GitHub does not say
 	heardAt      time.Time
+	changedAt    time.Time // when this process first heard of its status
+}
+
+// needsRunner reports whether the job is queued, and is within GitHub's limits. Users have seen jobs stay queued
+// for months, which could neither run nor be canceled.
+//
+// The day in the queue does not count from createdAt, because the job may have waited for an approval for weeks,
+// and GitHub does not say until when. So a restart of the service gives such a job another day.
+func (j job) needsRunner() bool {
+	return j.status == queued && time.Since(j.changedAt) < maxQueueTime && (j.createdAt.IsZero() || time.Since(j.createdAt) < maxRunTime)
 }
 
 func jobOf(repo string, j *github.WorkflowJob) job {
@@ -53,7 +69,8 @@ func jobOf(repo string, j *github.WorkflowJob) job {
 	for _, label := range j.GetLabels() {
 		labels = append(labels, strings.ToLower(label))
 	}
-	return job{id: jobID(j.GetID()), run: runID(j.GetRunID()), repo: repo, runner: j.GetRunnerName(), status: status(j.GetStatus()), labels: labels}
+	return job{id: jobID(j.GetID()), run: runID(j.GetRunID()), repo: repo, runner: j.GetRunnerName(), status: status(j.GetStatus()), labels: labels,
+		createdAt: j.GetCreatedAt().Time}
 }
 
 // queue is safe for concurrent use.
@@ -83,6 +100,9 @@ func (q *queue) hear(j job) (isNews bool) {
 		q.endings = q.endings[1:]
 	}
 	was := q.active[j.id].status
+	if j.changedAt = j.heardAt; j.status == was {
+		j.changedAt = q.active[j.id].changedAt
+	}
 	switch {
 	case q.ended[j.id], j.status.stage() < was.stage():
 		return false

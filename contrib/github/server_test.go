@@ -55,11 +55,13 @@ type fakeJob struct {
 	repo, runner string
 	status       status
 	labels       []string
+	createdAt    time.Time
+	stuck        bool // no runner gets it
 }
 
 func (j *fakeJob) object() object {
 	o := object{"id": j.id, "run_id": j.run, "status": j.status, "labels": j.labels, "runner_name": j.runner,
-		"conclusion": nil, "created_at": "2026-01-01T00:00:00Z"}
+		"conclusion": nil, "created_at": j.createdAt.UTC().Format(time.RFC3339)}
 	if j.status == inProgress { // its steps go on, so its list is seldom unchanged
 		o["steps"] = []object{{"name": "test", "status": inProgress, "conclusion": nil, "number": time.Now().Unix() / 20}}
 	}
@@ -94,6 +96,7 @@ type fakeGitHub struct {
 	mu        sync.Mutex
 	runners   []*fakeRunner
 	jobs      []*fakeJob
+	runStatus map[int64]status // of the runs whose status does not follow from their jobs
 	lastID    int64
 	tokens    map[string]time.Time // with their ends
 	calls     map[string]int       // by route, without the answers 304
@@ -115,11 +118,13 @@ const (
 	registerRoute = "POST /orgs/{org}/actions/runners/generate-jitconfig"
 	runnersRoute  = "GET /orgs/{org}/actions/runners"
 	deleteRoute   = "DELETE /orgs/{org}/actions/runners/{runner_id}"
+	runRoute      = "GET /repos/{owner}/{repo}/actions/runs/{run_id}"
 	tokenRoute    = "POST /app/installations/{installation_id}/access_tokens"
 )
 
 func newGitHub(t *testing.T) *fakeGitHub {
 	s := &fakeGitHub{t: t, calls: map[string]int{}, checked: map[string]int{}, tokens: map[string]time.Time{testToken: time.Now().AddDate(1, 0, 0)}}
+	s.runStatus = map[int64]status{}
 	for _, owner := range []string{"/orgs/{org}", "/repos/{owner}/{repo}"} {
 		s.handle("POST "+owner+"/actions/runners/generate-jitconfig", s.register)
 		s.handle("GET "+owner+"/actions/runners", s.listRunners)
@@ -128,6 +133,7 @@ func newGitHub(t *testing.T) *fakeGitHub {
 	}
 	s.handle("GET /repos/{owner}/{repo}/actions/runs", s.listRuns)
 	s.handle("GET /repos/{owner}/{repo}/actions/runs/{run_id}/jobs", s.listJobs)
+	s.handle(runRoute, s.getRun)
 	s.handle(tokenRoute, s.grantToken)
 	return s
 }
@@ -226,14 +232,32 @@ func (s *fakeGitHub) deleteRunner(r *http.Request) (int, any) {
 	return 204, nil
 }
 
-// listRuns gives no run an updated_at that moves, because nothing promises that it moves with its jobs.
-func (s *fakeGitHub) listRuns(r *http.Request) (int, any) {
-	order, runs, repo := []status{"", queued, inProgress, waiting}, map[int64]status{}, r.PathValue("repo")
+// runsOf returns the status of each run of a repository.
+func (s *fakeGitHub) runsOf(repo string) map[int64]status {
+	order, runs := []status{"", completed, queued, inProgress, waiting}, map[int64]status{}
 	for _, j := range s.jobs {
 		if j.repo == repo && slices.Index(order, j.status) > slices.Index(order, runs[j.run]) {
 			runs[j.run] = j.status
 		}
 	}
+	for id := range runs {
+		runs[id] = cmp.Or(s.runStatus[id], runs[id])
+	}
+	return runs
+}
+
+func (s *fakeGitHub) getRun(r *http.Request) (int, any) {
+	id := must(strconv.ParseInt(r.PathValue("run_id"), 10, 64))
+	status, exists := s.runsOf(r.PathValue("repo"))[id]
+	if !exists {
+		return refusal(404, "no such run")
+	}
+	return 200, complete("workflow-run", object{"id": id, "status": status, "conclusion": nil})
+}
+
+// listRuns gives no run an updated_at that moves, because nothing promises that it moves with its jobs.
+func (s *fakeGitHub) listRuns(r *http.Request) (int, any) {
+	runs := s.runsOf(r.PathValue("repo"))
 	all, wanted := list{field: "workflow_runs", example: "workflow-run"}, status(r.FormValue("status"))
 	for _, id := range slices.Backward(slices.Sorted(maps.Keys(runs))) {
 		if runs[id] == wanted {
@@ -269,7 +293,7 @@ func (s *fakeGitHub) addJob(repo string, status status, labels ...string) *fakeJ
 	if labels == nil {
 		labels = []string{"big"}
 	}
-	j := &fakeJob{id: s.lastID, run: s.lastID, repo: repo, status: status, labels: labels}
+	j := &fakeJob{id: s.lastID, run: s.lastID, repo: repo, status: status, labels: labels, createdAt: time.Now()}
 	s.jobs = append(s.jobs, j)
 	return j
 }
@@ -289,7 +313,7 @@ func (s *fakeGitHub) assign(r *fakeRunner) *fakeJob {
 	lacks := func(label string) bool {
 		return !slices.ContainsFunc(r.labels, func(own string) bool { return strings.EqualFold(own, label) })
 	}
-	i := slices.IndexFunc(s.jobs, func(j *fakeJob) bool { return j.status == queued && !slices.ContainsFunc(j.labels, lacks) })
+	i := slices.IndexFunc(s.jobs, func(j *fakeJob) bool { return j.status == queued && !j.stuck && !slices.ContainsFunc(j.labels, lacks) })
 	if i < 0 {
 		return nil
 	}
