@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -15,6 +16,7 @@ type use struct {
 	started bool // it has a job that runs or is suspended
 	awaited bool // a job waits for it, or for another of its nodes, to power up
 	pinned  bool // that job would fail, and not be requeued, if the node went down
+	ready   bool // all nodes of such a job are up, so it is about to start
 }
 
 // jobStates is a list for squeue.
@@ -59,9 +61,10 @@ func readCluster(ctx context.Context, states jobStates) (cluster, []waiter, erro
 		if waits {
 			waiters = append(waiters, waiter{nodes: names})
 		}
+		isReady := waits && !slices.ContainsFunc(names, func(name string) bool { return !nodes[name].isUp() })
 		for _, name := range names {
 			if n, known := nodes[name]; known {
-				n.use = use{n.started || !waits, n.awaited || waits, n.pinned || waits && !requeues}
+				n.use = use{n.started || !waits, n.awaited || waits, n.pinned || waits && !requeues, n.ready || isReady}
 				nodes[name] = n
 			}
 		}

@@ -14,12 +14,13 @@ import (
 const (
 	leaveReason = "its machine is given back" // marks the drains of this package
 	slurmUser   = "slurm"
+	healthMark  = "NHC:" // begins the reasons of LBNL Node Health Check, which runs as root
 )
 
 // faults begin the reasons with which Slurm closes a node. The user of a reason is not enough to tell, because
 // slurmstepd runs as root, like an administrator.
 var faults = []string{"Not responding", "ResumeTimeout", "Node unexpectedly rebooted", "Prolog error", "Epilog error", "Job env setup error",
-	"Kill task failed", "SlurmdSpoolDir is full", "batch job complete failure", "Batch job missing", "Duplicate jobid"}
+	"Kill task failed", "SlurmdSpoolDir is full", "batch job complete failure", "Batch job missing", "Duplicate jobid", healthMark}
 
 // cluster has the nodes by their names.
 type cluster map[string]node
@@ -31,6 +32,7 @@ type node struct {
 	freeCPUs     int
 	reason, user string // why it is closed, and who has said so
 	use
+	unused bool // see [node.isUnused]; only a survey of a Cloud sets it
 }
 
 var reasonPattern = regexp.MustCompile(` Reason=(.*?) \[([^\[\]@]+)@[^\[\]]*\]`)
@@ -83,6 +85,19 @@ func (n node) isUp() bool {
 // has refused never began, although Slurm 22.05 lists it as completing for ever.
 func (n node) hasJob() bool {
 	return n.started || n.isUp() && !n.is("INVALID_REG") && (n.is("ALLOCATED", "MIXED", "COMPLETING") || n.awaited)
+}
+
+// isUnused reports whether Slurm counts a job on an open node, although that job has not been able to start: it
+// waits for other nodes, or has just been requeued for lack of them. In the second case the node is COMPLETING while
+// its epilog runs, and only the survey before shows that the job never ran.
+func (n node) isUnused(before node) bool {
+	if n.started || n.ready || !n.isUp() || !n.isOpen() || n.is("NOT_RESPONDING", "REBOOT_ISSUED") {
+		return false
+	}
+	if n.is("COMPLETING") {
+		return before.unused
+	}
+	return n.awaited
 }
 
 // closer is who keeps new jobs from a node.

@@ -58,12 +58,14 @@ func TestStatesOfANode(t *testing.T) {
 		"State=IDLE+DRAIN Partitions=p Reason=SlurmdSpoolDir is full [root" + at:     agents.Offline,
 		"State=IDLE+DRAIN Partitions=p Reason=Kill task failed (JobId=7) [root" + at: agents.Offline,
 		"State=IDLE+DYNAMIC_NORM+POWERED_DOWN Partitions=p":                          agents.Offline,
+		"State=IDLE+DRAIN Partitions=p Reason=NHC: no GPU [root" + at:                agents.Broken,
 		"State=IDLE+COMPLETING Partitions=p":                                         agents.Busy,
 		"State=ALLOCATED+NOT_RESPONDING Partitions=q":                                agents.Busy,
 	} {
 		survey, err := open(t, prints("NodeName=n CPUAlloc=0 CPUEfctv=4 "+fields), "").Survey(t.Context())
 		require.NoError(t, err, fields)
 		assert.Equal(t, want, survey.Agents["n"], fields)
+		assert.Equal(t, want == agents.Held || want == agents.Broken, survey.Reasons["n"] != "", fields)
 	}
 }
 
