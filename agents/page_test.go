@@ -74,3 +74,15 @@ func TestAMachineWhoseAgentIsNotOnlineIsNotIdle(t *testing.T) {
 		}
 	})
 }
+
+func TestAMachineWhoseAgentIsHeldIsNotIdle(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1, Warm: 1}, func(w *world) {
+		page := status.Handler(w.Controller())
+		w.run(5 * time.Minute)
+		w.change(func() { w.System.Agents[w.Hosts[0].Name].Held = true })
+		w.run(time.Minute)
+		require.Contains(w.t, fetch(page, "/slot.json?id=w-0"), `"activity":"closed"`)
+		require.Contains(w.t, fetch(page, "/status.json"), `"activity":{"w":"n"}`)
+		require.Contains(w.t, fetch(page, "/status.json"), "closed agents take no jobs")
+	})
+}
