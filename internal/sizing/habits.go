@@ -18,6 +18,8 @@ const (
 // Habits say how long the machines of a group usually take. They are stored as JSON, so only add fields.
 type Habits struct {
 	Boots []UsualBoot `json:"boots,omitempty"` // the kind that has booted last is at the end
+	// PromptCreates says that the provider answers a create at once; see unclear.go.
+	PromptCreates bool `json:"promptCreates,omitempty"`
 }
 
 // BootKind has the parts of a spec on which the time of a boot mostly depends.
@@ -34,7 +36,7 @@ type UsualBoot struct {
 }
 
 // Covers reports whether h can stand for newer habits, so that those need no commit. A boot is late only at
-// twice its usual time, so a figure may be off by a quarter, or by a minute.
+// twice its usual time, so a figure may be off by a quarter, or by a minute. One slow create is no news either.
 func (h Habits) Covers(newer Habits) bool {
 	for _, now := range newer.Boots {
 		isClose := func(old UsualBoot) bool {
@@ -44,11 +46,12 @@ func (h Habits) Covers(newer Habits) bool {
 			return false
 		}
 	}
-	return true
+	return h.PromptCreates || !newer.PromptCreates
 }
 
 // Habits returns what the group has learned, including what it has got from [Group.Recall].
 func (g *Group) Habits() (h Habits) {
+	h.PromptCreates = g.creates.prompt
 	for _, series := range g.boots.series {
 		h.Boots = append(h.Boots, UsualBoot{series.kind, uint32(series.usual / time.Second)})
 	}
@@ -60,7 +63,7 @@ func (g *Group) Recall(h Habits) {
 	for _, usual := range h.Boots {
 		g.boots.learn(usual.BootKind, time.Duration(usual.Seconds)*time.Second)
 	}
-	g.boots.recalled = len(h.Boots) > 0
+	g.boots.recalled, g.creates.prompt = len(h.Boots) > 0, h.PromptCreates
 }
 
 // bootTimes is what a group knows about its boots.
