@@ -210,7 +210,10 @@ func (w *world) judgeBadBoots() {
 		isKept := m.group.keepTime() > 0 && !w.limitsAllowRent(w.sleepingSlots()) // for inspection, in the only place that is left
 		// No boot of such an image is known, so only a lone machine can be late.
 		isOneOfMany := m.image.flaw == neverJoins && m.group.count(func(o *machine) bool { return o.image == m.image && w.boots(o) }) > 1
-		holds := calm && !isKept && !isOneOfMany && w.waitingJobs() > w.roomOn(coming)+w.refusedSlots()*w.pool.places()
+		// Nothing tells a group's very first boot from a slow one, so it keeps its place in a full group.
+		isFirstAtMax := m.group.count(func(o *machine) bool { return o.bootedAt != 0 }) == 0 &&
+			m.group.count((*machine).isBilled) >= w.pool.Max
+		holds := calm && !isKept && !isOneOfMany && !isFirstAtMax && w.waitingJobs() > w.roomOn(coming)+w.refusedSlots()*w.pool.places()
 		if holds {
 			w.verdict.seen["minute in which a job waits for a bad boot"]++
 		}
