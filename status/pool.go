@@ -61,6 +61,8 @@ func poolConcerns(pools []pool.Stats, scaled scalers) []concern {
 		}
 		if p.Waiting > 0 {
 			queues = append(queues, queueConcern(&p, scaled))
+		} else if p.Detail != "" {
+			queues = append(queues, concern{Text: cut(fmt.Sprintf("In %s, %s", p.Group, p.Detail))})
 		}
 	}
 	slices.SortStableFunc(queues, func(a, b concern) int {
