@@ -26,6 +26,10 @@ type ailment struct {
 type partition struct {
 	machines []*machine // whose agents are listed as offline, and show no job to a probe
 	largest  int        // the most machines that have been billed since it began
+
+	crowdedAt  time.Duration // when jobs were last seen to wait without room for another machine
+	yieldedAt  time.Duration // when the first of its machines went for such jobs
+	yieldCount int
 }
 
 // hangAgent stops an idle agent, whose script and shim go on reporting.

@@ -117,8 +117,33 @@ func (w *world) wasCutOff(m *machine) bool {
 
 // judgeBrake judges a machine that leaves while its agent is cut off from the job system.
 func (w *world) judgeBrake(m *machine) {
-	if w.isCutOff(m) && w.brakeMustHold() && slices.Contains(w.system.partition.machines, m) && w.isSettled(m) {
+	if w.isCutOff(m) && w.brakeMustHold() && slices.Contains(w.system.partition.machines, m) && w.isSettled(m) && !w.mayYield() {
 		w.charge(pastTheBrake, "%v is one of %d", m, len(w.system.partition.machines))
+	}
+}
+
+// mayYield reports whether one more machine may go past the brake, and counts it. That takes jobs that need its place.
+// One machine may go first, and two more for each new agent that has connected since.
+func (w *world) mayYield() bool {
+	p := &w.system.partition
+	if w.noteCrowding(); p.crowdedAt == 0 || w.now-p.crowdedAt > reactionTime {
+		return false
+	}
+	if p.yieldCount++; p.yieldCount == 1 {
+		p.yieldedAt = w.now
+	}
+	successors := 0
+	for _, m := range w.groups[0].rented {
+		if m.createdAt >= p.yieldedAt-reactionTime && m.connectedAt != 0 {
+			successors++
+		}
+	}
+	return p.yieldCount <= 1+2*successors
+}
+
+func (w *world) noteCrowding() {
+	if w.waitingJobs() > 0 && !w.limitsAllowRent(w.sleepingSlots()+w.refusedSlots()) {
+		w.system.partition.crowdedAt = w.now
 	}
 }
 
@@ -165,6 +190,7 @@ func (w *world) judgeScalerMinute() {
 	w.judgeQueue()
 	w.judgeBadBoots()
 	if w.brakeMustHold() {
+		w.noteCrowding()
 		w.verdict.seen["minute in which the brake must hold"]++
 	}
 	for _, m := range w.machines {

@@ -1,0 +1,83 @@
+// This file gives up machines that are of no use to the waiting jobs, if those jobs need their places.
+//
+// If three of four agents hang, the controller takes that for an outage, and keeps their machines for an hour. That is
+// right while there is room for other machines. In a full group, the jobs would wait for that hour. So such a machine
+// yields: its slot is released, which the brake of the controller does not hold back. It is still drained.
+//
+// It may be an outage after all, in which no successor would do better. So only one machine goes at first, and two
+// more for each new agent that comes online.
+
+package sizing
+
+import (
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/reserve"
+)
+
+// yieldBrake limits how many machines yield. It starts anew once the group has no useless machine.
+type yieldBrake struct {
+	beganAt    time.Time // when the first machine yielded
+	yielded    map[provisioning.ExternalKey]bool
+	successors map[provisioning.ExternalKey]bool // rented since then, and their agents have come online
+}
+
+// admit reports whether a machine may yield. It admits the same machine again, because a plan may not be applied.
+func (b *yieldBrake) admit(key provisioning.ExternalKey, now time.Time) bool {
+	if b.yielded == nil {
+		*b = yieldBrake{now, map[provisioning.ExternalKey]bool{}, map[provisioning.ExternalKey]bool{}}
+	}
+	if len(b.yielded) < 1+2*len(b.successors) {
+		b.yielded[key] = true
+	}
+	return b.yielded[key]
+}
+
+// see takes the latest state of a node. A stopped machine counts as proven, but has no agent.
+func (b *yieldBrake) see(n *Node) {
+	cameOnline := !n.readyAt.IsZero() && !n.unproven && n.power.State == reserve.Running
+	if b.yielded != nil && cameOnline && !n.rentedAt.Before(b.beganAt) {
+		b.successors[n.key] = true
+	}
+}
+
+// releaseUseless releases as many useless machines as the waiting jobs lack.
+func (p *planner) releaseUseless(added int) {
+	if len(p.useless) == 0 {
+		p.brake = yieldBrake{}
+		return
+	}
+	lacking := p.placesLacking(added)
+	for _, s := range p.useless.inOrder() {
+		if lacking > 0 && s.counted.kept > 0 && p.brake.admit(s.key, p.now) {
+			lacking -= p.config.Places
+			p.move(s, tally{taken: 1})
+			p.release(s)
+		}
+	}
+}
+
+// placesLacking returns for how many waiting jobs Max, the spending cap or a quota leaves no room, even after the
+// machines have gone that are leaving already.
+//
+// It is 0 while the provider refuses creates for another reason, because then no successor would come. It is also 0
+// while a create is under way, whose answer may be such a refusal.
+func (p *planner) placesLacking(added int) int {
+	refused, coming := p.have.refused > 0, p.have.Starting
+	switch {
+	case p.view.paused, added > 0, refused && p.refusal.Reason != Quota:
+		return 0
+	case refused, p.view.capped:
+		coming -= p.have.unrented
+	case p.have.taken < p.config.Max:
+		return 0
+	}
+	for _, s := range p.all {
+		if s.firstCall && s.counted.Starting > 0 {
+			return 0
+		}
+		coming += one(s.counted.taken > s.counted.kept && (s.Yields || !s.mayWork()))
+	}
+	return max(0, p.demand.Waiting-p.have.free-coming*p.config.Places)
+}
