@@ -3,6 +3,7 @@ package agents_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -145,6 +146,51 @@ func TestAFormerLeaderRemovesNoAgent(t *testing.T) {
 		require.Zero(w.t, w.System.Calls["remove"], "registrations were removed")
 		require.Equal(w.t, 2, w.stats().Idle)
 		store.lost.Store(false)
+	})
+}
+
+// The store is lost, so the service pauses. Its machines go on working once the latest store is back.
+func TestA4_APauseForUnknownMachinesKeepsTheirAgents(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2, Warm: 2}, func(w *world) {
+		w.run(5 * time.Minute)
+		w.hang(1)
+		w.Stop()
+		w.Store = new(fakebackend.Store)
+		w.restart()
+		w.run(time.Hour)
+		require.True(w.t, w.Controller().Status().Paused)
+		require.Len(w.t, w.System.Agents, 2)
+	})
+}
+
+// A service in another account has the same run ID, so its agents have names like those of this one.
+func TestA4_AnUnknownAgentIsRemovedOnlyAfterOfflineTime(t *testing.T) {
+	log := jobworld.CaptureLog(t)
+	inWorld(t, agents.Config{Max: 2, Warm: 1}, func(w *world) {
+		w.run(5 * time.Minute)
+		name, other := "w-7-99"+w.Hosts[0].Name[len("w-0-1"):], new(jobworld.Host)
+		agent := new(jobworld.Agent)
+		w.change(func() { w.System.Agents[name] = agent })
+		w.run(4 * time.Minute)
+		require.Contains(w.t, w.System.Agents, name, "it has yet to connect")
+
+		w.change(func() { agent.Host = other })
+		w.run(time.Hour)
+		require.Contains(w.t, w.System.Agents, name, "it is online")
+		require.Equal(w.t, 1, strings.Count(log.String(), "agent="+name), log)
+
+		w.change(func() { other.Hung = true })
+		w.run(4 * time.Minute)
+		require.Contains(w.t, w.System.Agents, name, "it may come back")
+		require.NotContains(w.t, log.String(), "has deleted")
+		w.run(2 * time.Minute)
+		require.NotContains(w.t, w.System.Agents, name)
+		require.Regexp(w.t, "has deleted the registration.*agent="+name, log.String())
+
+		w.change(func() { w.System.Agents[name] = &jobworld.Agent{Host: new(jobworld.Host)} })
+		w.run(time.Minute)
+		w.tearDown()
+		require.Contains(w.t, w.System.Agents, name, "a teardown spares it too")
 	})
 }
 
