@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	// patience is how long a shortage lasts before a machine goes for it. It often ends by itself, because
-	// another machine is being destroyed.
-	patience = 30 * time.Second
+	// patience is how long a shortage lasts before a machine goes for it. Most end by themselves when a job
+	// does, and a warm machine would then be rented anew for nothing.
+	patience = 5 * time.Minute
 	// capSettles and quotaSettles are how long a group gets to use the room that a machine has left. The
 	// controller notices free money at once, but a free quota only with its next create.
 	capSettles   = 15 * time.Second

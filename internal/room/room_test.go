@@ -135,8 +135,9 @@ func TestSpareMachinesMakeRoomUnderTheCap(t *testing.T) {
 			inFarms(t, 10, []group{linux, {id: "gpu", price: 5}}, func(t *testing.T, f *farm) {
 				before := f.rented("linux")
 				f.submit("gpu", 1, 5*time.Minute)
-				f.Run(25 * time.Second)
+				f.Run(4 * time.Minute)
 				f.requireWaits(t, "gpu", pool.WaitCap)
+				require.Equal(t, 7, f.live("linux"), "a short wait is not worth a machine")
 
 				f.Run(5 * time.Minute)
 				require.Equal(t, 1, f.tenants["gpu"].Stats().Busy)
@@ -161,7 +162,7 @@ func TestSpareMachinesMakeRoomUnderTheCap(t *testing.T) {
 func TestSeveralGroupsMakeRoomTogether(t *testing.T) {
 	inFarms(t, 0.6, []group{{id: "a", warm: 2, price: 0.1}, {id: "b", warm: 2, price: 0.1}, {id: "gpu", price: 0.5}}, func(t *testing.T, f *farm) {
 		f.submit("gpu", 1, time.Hour)
-		f.Run(8 * time.Minute)
+		f.Run(12 * time.Minute)
 		require.Equal(t, 1, f.tenants["gpu"].Stats().Busy)
 		require.Equal(t, 1, f.live("a")+f.live("b"))
 	})
@@ -199,7 +200,7 @@ func TestTwoGroupsThatMakeRoomForEachOtherComeToRest(t *testing.T) {
 	inFarms(t, 4, []group{{id: "a", warm: 2, price: 1}, {id: "b", warm: 2, price: 1}}, func(t *testing.T, f *farm) {
 		for _, id := range []p.NodeGroupID{"a", "b"} {
 			f.submit(id, 4, 20*time.Minute)
-			f.Run(10 * time.Minute)
+			f.Run(15 * time.Minute)
 			require.Equal(t, 4, f.tenants[id].Stats().Busy)
 			f.Run(50 * time.Minute)
 			require.Equal(t, []int{2, 2}, []int{f.live("a"), f.live("b")})
@@ -214,7 +215,7 @@ func TestOnlyMachinesOfTheSameProviderMakeRoomUnderAQuota(t *testing.T) {
 	inFarms(t, 0, groups, func(t *testing.T, f *farm) {
 		f.limit(4, "near", "gpu")
 		f.submit("gpu", 2, 20*time.Minute)
-		f.Run(25 * time.Second)
+		f.Run(4 * time.Minute)
 		f.requireWaits(t, "gpu", pool.WaitQuota)
 		f.Run(8 * time.Minute)
 		require.Equal(t, 2, f.tenants["gpu"].Stats().Busy)
@@ -233,11 +234,32 @@ func TestWarmMachinesReturnIfTheQuotaIsNotTheirs(t *testing.T) {
 		f.submit("gpu", 1, time.Minute)
 		f.Run(20 * time.Minute)
 		require.Zero(t, f.live("linux"))
-		f.Run(15 * time.Minute)
+		f.Run(20 * time.Minute)
 		require.Equal(t, 3, f.tenants["linux"].Stats().Idle)
 		f.Run(6 * time.Hour)
 		f.requireWaits(t, "gpu", pool.WaitQuota)
 		require.Equal(t, 6, f.rented("linux"))
+	})
+}
+
+func TestIdleMachinesOfAGroupWithoutWarmKeepTheirIdleTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &farm{World: jobworld.New(t, jobworld.Options{}), tenants: map[p.NodeGroupID]jobworld.Tenant{}}
+		f.OnProcess = func(s *jobworld.Process) {
+			s.Config.Shape.Groups = []p.NodeGroupSpec{{GroupID: "a"}, {GroupID: "b"}}
+			for _, id := range []p.NodeGroupID{"a", "b"} {
+				f.tenants[id] = s.AddPool(pool.Config{Group: id, Max: 1, IdleTime: 20 * time.Minute})
+			}
+		}
+		f.limit(1, "a", "b")
+		f.Start()
+		f.submit("a", 1, time.Minute)
+		f.Run(5 * time.Minute)
+		f.submit("b", 1, time.Minute)
+		f.Run(15 * time.Minute)
+		f.requireWaits(t, "b", pool.WaitQuota)
+		f.Run(10 * time.Minute)
+		require.Equal(t, 2, f.Done)
 	})
 }
 

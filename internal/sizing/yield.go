@@ -79,7 +79,9 @@ func (s *Session) holdBack(r *Reading) {
 		s.board.Gone(string(s.group), r.Now)
 	}
 	standing, why := s.board.Standing(string(s.group), r.Now), ""
-	s.now, r.View.asked = r.Now, standing.Asked
+	// The idle machines of a group without Warm and Reserve go by themselves. If they went sooner, two such
+	// groups would keep renting machines in turn.
+	s.now, r.View.asked = r.Now, standing.Asked && r.Warm+r.Reserve > 0
 	switch {
 	case standing.YieldsTo == "":
 		s.limit = nil
