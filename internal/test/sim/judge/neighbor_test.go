@@ -98,7 +98,7 @@ func (w *world) neighborSpend() float64 { return float64(len(w.billed())-len(w.m
 
 func (p *process) withNeighbor(config provisioning.ControllerConfig) provisioning.ControllerConfig {
 	settings := p.world.pool.Config
-	settings.Group = p.world.neighborName
+	settings.Group, settings.Warm = p.world.neighborName, p.world.neighborWarm
 	var err error
 	p.neighbor, err = pool.New(settings)
 	require.NoError(p.world.t, err)
@@ -166,8 +166,10 @@ func (w *world) attendNeighbor(j *job) {
 				n.jobs = slices.DeleteFunc(n.jobs, func(other *job) bool { return other == j })
 				return
 			}
-			if j.on == nil {
-				w.startNeighborJob(j, w.leases[claim.Lease])
+			if m := w.leases[claim.Lease]; j.on == nil {
+				w.startNeighborJob(j, m)
+			} else if j.on != m { // a kill has hidden that its Done was stored, so it uses up another machine
+				m.uses++
 			}
 			w.attendNeighbor(j)
 		})
@@ -190,11 +192,13 @@ func (w *world) judgeTurns() {
 	waiting := len(slices.DeleteFunc(slices.Clone(n.jobs), func(j *job) bool { return j.on != nil }))
 	w.judgeWaitForTurn(w.groups[0], w.waitingJobs(), ownTurnWait)
 	w.judgeWaitForTurn(n.group, waiting, neighborTurnWait)
+	w.judgeWarmth(w.groups[0], w.waitingJobs())
+	w.judgeWarmth(n.group, waiting)
 }
 
 // judgeWaitForTurn counts the time since the last rent of a group in which it could have used another.
 func (w *world) judgeWaitForTurn(g *group, waiting int, figure incident) {
-	unused := g.count(func(m *machine) bool { return m.isBilled() && !m.leaving && m.uses == 0 && m.busyUntil == 0 })
+	unused := g.count((*machine).isUnused)
 	waits := waiting > unused && g.count((*machine).isBilled) < w.pool.Max && !w.operator.tearsDown
 	if waits {
 		w.verdict.seen[figure]++

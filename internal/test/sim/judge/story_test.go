@@ -54,6 +54,7 @@ type setting struct {
 	hasReserve   bool                      // at first; the poolSetting has its present size
 	paced        bool                      // the queue is always full, and the finished jobs are counted
 	neighborName provisioning.NodeGroupID  // of a second pool under the same cap, or empty
+	neighborWarm int
 }
 
 func (s *setting) firstStepAt() time.Duration {
@@ -201,6 +202,9 @@ func (s story) String() string {
 	fmt.Fprintf(&b, "checks: %t, phonehome: %t, jobs before ready: %t, pool: %+v\n", s.checks, s.phonesHome, s.takesEarly, s.pool)
 	if s.scheduler != nil {
 		fmt.Fprintf(&b, "job system: %+v\n", *s.scheduler)
+	}
+	if s.neighborName != "" {
+		fmt.Fprintf(&b, "neighbor: %s, with %d warm machines\n", s.neighborName, s.neighborWarm)
 	}
 	if s.router != nil {
 		fmt.Fprintf(&b, "router: %+v\n", *s.router)

@@ -69,6 +69,7 @@ type group struct {
 
 	reserveLedger
 	clusterLedger
+	warmLedger
 	withoutTurn   time.Duration // since its last rent, it has needed another for so long
 	lacksFallback bool          // it has been removed or renamed
 	farewell      farewell      // empty unless this is the old name of a group
@@ -217,7 +218,7 @@ func (w *world) judgeLeaving(m *machine) {
 	if m.missedAt == 0 {
 		m.missedAt = w.uptime
 	}
-	if w.isNeighbor(m) {
+	if w.neighbor != nil && (w.judgeYield(m) || w.isNeighbor(m)) {
 		return
 	}
 	if m.errand != inService {
