@@ -76,7 +76,7 @@ func TestTheFormOfNamesAndMemos(t *testing.T) {
 		require.Equal(t, habitsKey, memos[0].Key)
 		memos = memos[1:]
 		require.Equal(t, "agents/w/w-0-1-kxzrwgdldx", memos[0].Key)
-		require.JSONEq(t, `{"key":{"run":"farm","node":"w-0","attempt":1},"handed":true,"probed":true,"connected":true}`, string(memos[0].Value))
+		require.JSONEq(t, `{"key":{"run":"farm","node":"w-0","attempt":1},"handed":true,"probed":true,"probeSawJob":true,"connected":true}`, string(memos[0].Value))
 
 		require.NoError(t, w.Controller().SetMemos(t.Context(), p.Record{Key: memos[0].Key, Value: []byte("{}")}))
 		w.restart()

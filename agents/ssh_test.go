@@ -21,8 +21,9 @@ func TestA5_ACrashedAgentIsNoSupplyWhileTheListIsWrong(t *testing.T) {
 		w.change(func() { w.System.Lists = func(agents.State) agents.State { return agents.Offline } })
 		w.run(2 * time.Minute)
 		w.change(func() {
-			require.Empty(w.t, w.Hosts[1].Jobs)
-			w.Hosts[1].Exit("1")
+			idle := w.Hosts[len(w.Hosts[0].Jobs)] // either may have got the long job
+			require.Empty(w.t, idle.Jobs)
+			idle.Exit("1")
 		})
 		w.submit(1, time.Minute)
 		w.run(10 * time.Minute)

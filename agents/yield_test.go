@@ -82,6 +82,16 @@ func TestHungAgentsGiveTheirPlacesToWaitingJobs(t *testing.T) {
 	}
 }
 
+// The list is in doubt, but the probes confirm that the machines have no jobs.
+func TestAFullGroupOfHungAgentsYieldsOnTheWordOfTheProbe(t *testing.T) {
+	inWorld(t, agents.Config{Max: 4, Warm: 4}, func(w *world) {
+		w.useProbe()
+		w.run(45 * time.Minute)
+		w.hang(4)
+		require.Less(w.t, w.steadyJobs(), time.Hour)
+	})
+}
+
 func TestOnlyAsManyHungAgentsYieldAsTheJobsLack(t *testing.T) {
 	inWorld(t, agents.Config{Max: 8, Warm: 8}, func(w *world) {
 		w.run(45 * time.Minute)

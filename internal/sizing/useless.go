@@ -62,7 +62,7 @@ func (p *planner) releaseUseless(added int) {
 // machines have gone that are leaving already.
 //
 // It is 0 while the provider refuses creates for another reason, because then no successor would come. It is also 0
-// while a create is under way, whose answer may be such a refusal.
+// while a create is due or under way, whose answer may be such a refusal.
 func (p *planner) placesLacking(added int) int {
 	refused, coming := p.have.refused > 0, p.have.Starting
 	switch {
@@ -74,10 +74,11 @@ func (p *planner) placesLacking(added int) int {
 		return 0
 	}
 	for _, s := range p.all {
-		if s.firstCall && s.counted.Starting > 0 {
+		aboutToCreate := !p.view.capped && !s.ended && s.setback.Reason == ""
+		if s.counted.unrented > 0 && (s.firstCall || aboutToCreate) {
 			return 0
 		}
 		coming += one(s.counted.taken > s.counted.kept && (s.Yields || !s.mayWork()))
 	}
-	return max(0, p.demand.Waiting-p.have.free-coming*p.config.Places)
+	return max(0, max(p.demand.Waiting, p.demand.Unnamed)-p.have.free-coming*p.config.Places)
 }

@@ -1,0 +1,88 @@
+// This file tests agents whose state in the list is no longer true, because their job was canceled or has ended unseen.
+
+package agents_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/internal/test/jobworld"
+)
+
+// loseRegistration cancels a job just as the next new agent gets it, before any survey or probe has seen that.
+// The registration goes, and the agent runs on: https://github.com/actions/runner/issues/4617
+func (w *world) loseRegistration() *jobworld.Host {
+	n := len(w.Hosts)
+	w.submit(1, time.Hour)
+	for len(w.System.Queue) > 0 {
+		w.run(time.Second / 2)
+	}
+	require.Zero(w.t, w.stats().Busy+w.stats().Idle, "a survey has seen the agent")
+	w.cancelJobs()
+	return w.Hosts[n]
+}
+
+func TestAnAgentThatHasLostItsRegistrationIsNoSupply(t *testing.T) {
+	inWorld(t, agents.Config{Max: 4, SingleUse: true}, func(w *world) {
+		w.useProbe()
+		lost := w.loseRegistration()
+		w.submit(1, time.Minute)
+		w.run(10 * time.Minute)
+		require.Equal(w.t, 1, w.Done)
+		require.Less(w.t, w.Waits[1], 3*time.Minute, "a boot takes a minute")
+		require.NotContains(w.t, w.live(), lost)
+	})
+}
+
+// stuckAsBusy goes on listing an agent as busy once it has been so.
+type stuckAsBusy struct {
+	*jobworld.System
+	name *string
+}
+
+func (s stuckAsBusy) Survey(ctx context.Context) (agents.Survey, error) {
+	survey, err := s.System.Survey(ctx)
+	for name, state := range survey.Agents {
+		if *s.name == "" && state == agents.Busy {
+			*s.name = name
+		}
+		if name == *s.name {
+			survey.Agents[name], survey.Free[name] = agents.Busy, 0
+		}
+	}
+	return survey, err
+}
+
+func TestAnAgentThatOnlySeemsBusyGoes(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1, MaxJobTime: 30 * time.Minute}, func(w *world) {
+		w.Scaler.System = stuckAsBusy{w.System, new(string)}
+		w.restart()
+		w.useProbe()
+		w.submit(1, 5*time.Minute)
+		w.run(10 * time.Minute)
+		w.hang(1)
+		w.restart() // the next process has to know that the probe works
+		w.submit(1, time.Minute)
+		w.run(25 * time.Minute)
+		require.Equal(w.t, w.Hosts, w.live(), "before MaxJobTime")
+		w.run(15 * time.Minute)
+		require.Equal(w.t, 2, w.Done)
+	})
+}
+
+// The probe may look for the wrong process.
+func TestAProbeThatHasNeverSeenAJobIsNoEvidenceAgainstTheList(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1, Warm: 1, MaxJobTime: 30 * time.Minute}, func(w *world) {
+		w.useProbe()
+		w.run(5 * time.Minute)
+		w.change(func() { w.System.Lists = func(agents.State) agents.State { return agents.Busy } })
+		w.run(3 * time.Hour)
+		require.Equal(w.t, 1, w.stats().Busy)
+		require.Len(w.t, w.Hosts, 1)
+		require.Zero(w.t, w.System.Calls["drain"])
+	})
+}
