@@ -1,8 +1,9 @@
 // This file has the clock of a machine, which limits how long the scaler believes what the job system says about it.
 //
-// The clock runs while something is amiss: the agent is not online, or it is listed as busy while its probe sees no
-// job. At the limit of its row, the machine is late. It is overdue, and may be given up, only once that time is proven:
-// by a list that is believed, by the silence of the machine, or by its probe.
+// The clock runs while something is amiss: the agent is not online, is idle beside a waiting job, or is listed as busy
+// while its probe sees no job. At the limit of its row, the machine is late. It is overdue, and may be given up, only once
+// that time is proven: by a list that is believed, by the silence of the machine, or by its probe. Nothing proves that an
+// idle agent is at fault, and not the job, so the breaker decides that.
 
 package agents
 
@@ -41,6 +42,10 @@ func (t *term) tick(m *machine, elapsed time.Duration, now time.Time) {
 	switch f := t.facts(m, now); {
 	case f.listed == Busy && m.probeDeniesJob(f):
 		m.clock.ran, m.clock.proven = m.clock.ran+elapsed, m.clock.proven+elapsed
+	case f.listed == Idle && !f.mayHaveJob() && (t.jobsNeedAgent() || f.due == overdue):
+		if t.coming == 0 { // or the job may be waiting for further machines
+			m.clock.ran += elapsed
+		}
 	case f.listed.isOnline():
 		m.clock = clock{}
 	case m.stage == stopped:

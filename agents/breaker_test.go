@@ -1,0 +1,295 @@
+// This file tests what waiting jobs cost, and how long they wait, if new machines fail or get no job.
+
+package agents_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/internal/test/jobworld"
+	"github.com/swactor/provisioning/pool"
+)
+
+// block queues jobs that no agent gets until unblock is called.
+func (w *world) block(n int) (unblock func()) {
+	jobs := make([]*jobworld.Job, n)
+	for i := range jobs {
+		jobs[i] = jobworld.NewJob("", time.Hour, "blocked")
+	}
+	w.Enqueue(jobs...)
+	return func() {
+		w.change(func() {
+			for _, job := range jobs {
+				job.Labels = nil
+			}
+		})
+	}
+}
+
+// bill lets time pass, and returns its machine-minutes.
+func (w *world) bill(d time.Duration) (minutes int) {
+	for range int(d.Minutes()) {
+		w.run(time.Minute)
+		minutes += len(w.live())
+	}
+	return minutes
+}
+
+// until returns how long it takes until a condition holds, which has to be within three hours.
+func (w *world) until(holds func() bool) time.Duration {
+	began := time.Now()
+	for ; !holds(); w.run(10 * time.Second) {
+		require.Less(w.t, time.Since(began), 3*time.Hour)
+	}
+	return time.Since(began)
+}
+
+func (w *world) queueIsEmpty() bool { return len(w.System.Queue) == 0 }
+
+// recordEvents restarts the service, so that w.Log has its events.
+func (w *world) recordEvents() {
+	w.Config.OnEvent = w.Record
+	w.restart()
+}
+
+// deaf lists the agents that take no job as idle, and does not say that they have no room.
+type deaf struct{ *jobworld.System }
+
+func (s deaf) Survey(ctx context.Context) (agents.Survey, error) {
+	survey, err := s.System.Survey(ctx)
+	survey.Free = nil
+	return survey, err
+}
+
+// deafen lets the agents of the first n machines take no job.
+func (w *world) deafen(n int) {
+	w.Scaler.System, w.OnUp = deaf{w.System}, func(h *jobworld.Host) {
+		h.Unfit, n = n > 0, n-1
+	}
+	w.restart()
+}
+
+func TestAJobGetsAnotherMachineIfAnIdleAgentDoesNotTakeIt(t *testing.T) {
+	for _, most := range []int{10, 1} {
+		inBothModes(t, agents.Config{Max: most}, func(w *world) {
+			w.deafen(1)
+			w.submit(1, 5*time.Minute)
+			require.Less(w.t, w.until(w.queueIsEmpty), 9*time.Minute, "OfflineTime and two boots")
+			require.NoError(w.t, w.stats().Err)
+			w.run(20 * time.Minute)
+			require.Len(w.t, w.Hosts, 2)
+			w.requireEmpty()
+		})
+	}
+}
+
+func TestDeafAgentsAreReplacedAsSuccessorsGetJobs(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 12}, func(w *world) {
+		w.deafen(12)
+		w.submit(12, time.Hour)
+		require.Less(w.t, w.until(w.queueIsEmpty), 15*time.Minute)
+		require.Len(w.t, w.Hosts, 24)
+	})
+}
+
+// The machines of a burst have room for the job, so giving up one of them would rent nothing.
+func TestSpareDeafAgentsDoNotHideAWaitingJob(t *testing.T) {
+	inWorld(t, agents.Config{Max: 10, IdleTime: 2 * time.Hour}, func(w *world) {
+		w.deafen(0)
+		w.submit(4, 5*time.Minute)
+		w.run(10 * time.Minute)
+		for _, h := range w.Hosts {
+			h.Unfit = true
+		}
+		w.submit(1, time.Minute)
+		require.Less(w.t, w.until(w.queueIsEmpty), 8*time.Minute)
+		require.Len(w.t, w.Hosts, 5)
+	})
+}
+
+func TestABlockOfLessThanAnHourCostsAJobNothing(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 20}, func(w *world) {
+		w.recordEvents()
+		unblock := w.block(12)
+		w.run(59 * time.Minute)
+		require.Len(w.t, w.Hosts, 13, "one idle machine is exchanged")
+		s := w.stats()
+		require.Equal(w.t, pool.WaitUnassigned, s.Reason)
+		require.ErrorContains(w.t, s.Err, "gives some waiting jobs to no agent")
+		require.Contains(w.t, w.Log(), "gives some waiting jobs to no agent")
+		unblock()
+		w.run(5 * time.Second)
+		require.Empty(w.t, w.System.Queue)
+		w.run(time.Minute)
+		require.NoError(w.t, w.stats().Err)
+	})
+}
+
+func TestJobsThatNoAgentGetsCostAtMostHalfTheirMachines(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 20}, func(w *world) {
+		w.recordEvents()
+		w.block(12)
+		billed := w.bill(70 * time.Minute)
+		require.Empty(w.t, w.live())
+		s := w.stats()
+		require.Equal(w.t, 12, s.Waiting)
+		require.Equal(w.t, pool.WaitUnassigned, s.Reason)
+		require.Contains(w.t, s.Detail, "only every 20 minutes")
+		require.Contains(w.t, w.Log(), "only every 20 minutes")
+
+		billed += w.bill(290 * time.Minute)
+		w.t.Logf("%d machine-minutes on %d machines", billed, len(w.Hosts))
+		require.LessOrEqual(w.t, billed, 12*6*60/2)
+		if w.Scaler.SingleUse {
+			require.LessOrEqual(w.t, billed, 12*65+5*60/2, "after the first hour, one machine for half the time")
+		}
+	})
+}
+
+// The worst moment is just after a try.
+func TestJobsThatCanRunAgainStartWithinTwentyMinutesAndABoot(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 20}, func(w *world) {
+		unblock := w.block(3)
+		w.run(85 * time.Minute)
+		require.NotEmpty(w.t, w.live())
+		w.until(func() bool { return len(w.live()) == 0 })
+		unblock()
+		require.Less(w.t, w.until(func() bool { return len(w.Waits) > 0 }), 21*time.Minute+30*time.Second)
+		require.Less(w.t, w.until(w.queueIsEmpty), 2*time.Minute, "the others")
+	})
+}
+
+func TestADeployTriesStruckJobsAgainAtOnce(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 20}, func(w *world) {
+		unblock := w.block(3)
+		w.run(65 * time.Minute)
+		require.Empty(w.t, w.live())
+		unblock()
+		w.setImage("v2")
+		require.Less(w.t, w.until(w.queueIsEmpty), 2*time.Minute)
+	})
+}
+
+func TestANewJobDoesNotWaitForThoseThatNoAgentGets(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 20}, func(w *world) {
+		w.block(12)
+		w.run(65 * time.Minute)
+		require.Empty(w.t, w.live())
+		for range 12 {
+			w.submit(2, time.Minute)
+			w.run(7 * time.Minute)
+		}
+		require.Equal(w.t, 24, w.Done)
+		for _, waited := range w.Waits {
+			require.Less(w.t, waited, 2*time.Minute)
+		}
+		require.ErrorContains(w.t, w.stats().Err, "only every 20 minutes")
+	})
+}
+
+func TestAJobThatNoAgentGetsLeavesTheWarmMachines(t *testing.T) {
+	inWorld(t, agents.Config{Max: 10, Warm: 4}, func(w *world) {
+		w.run(20 * time.Minute)
+		w.block(1)
+		for range 180 {
+			w.run(time.Minute)
+			require.GreaterOrEqual(w.t, w.stats().Idle, 4)
+		}
+		require.LessOrEqual(w.t, len(w.Hosts), 4+2+4, "the warm ones, the exchange, and a try in each half hour")
+	})
+}
+
+func TestAJobThatFitsNowhereIsStruckOffToo(t *testing.T) {
+	for _, most := range []int{5, 1} {
+		inWorld(t, agents.Config{Max: most}, func(w *world) {
+			w.OnUp = func(h *jobworld.Host) { h.Unfit = true }
+			w.submit(1, time.Minute)
+			w.run(75 * time.Minute)
+			require.Empty(w.t, w.live(), "Max %d", most)
+			require.ErrorContains(w.t, w.stats().Err, "only every 20 minutes")
+		})
+	}
+}
+
+// wide has one job, which starts once four agents are idle at the same time and it is no longer blocked.
+type wide struct {
+	*jobworld.System
+	blockedUntil time.Time
+	began        chan time.Time
+}
+
+func (s wide) Survey(ctx context.Context) (agents.Survey, error) {
+	survey, err := s.System.Survey(ctx)
+	idle := 0
+	for _, state := range survey.Agents {
+		if state == agents.Idle {
+			idle++
+		}
+	}
+	if len(s.began) == 0 && idle >= 4 && time.Now().After(s.blockedUntil) {
+		s.began <- time.Now()
+	}
+	survey.Waiting += 4 * (1 - len(s.began))
+	return survey, err
+}
+
+func TestAJobOverSeveralMachinesOutlastsTheBreaker(t *testing.T) {
+	for blocked, delay := range map[time.Duration]time.Duration{30 * time.Minute: 30 * time.Second, 62 * time.Minute: 21 * time.Minute, 95 * time.Minute: 21 * time.Minute} {
+		inWorld(t, agents.Config{Max: 8}, func(w *world) {
+			system := wide{w.System, time.Now().Add(blocked), make(chan time.Time, 1)}
+			w.Scaler.System = system
+			w.restart()
+			w.run(blocked + delay)
+			require.Len(w.t, system.began, 1, "after a block of %v", blocked)
+		})
+	}
+}
+
+// The image is the fallback, so no halt helps. GitHub's runner exits with 0 once its version is refused.
+func TestAnImageThatStopsWorkingIsRentedOneAtATime(t *testing.T) {
+	for _, flaw := range []string{"exits 0", "exits 1", "mute"} {
+		t.Run(flaw, func(t *testing.T) {
+			inBothModes(t, agents.Config{Max: 20, IdleTime: time.Minute}, func(w *world) {
+				w.recordEvents()
+				w.proveV1()
+				w.OnUp = func(h *jobworld.Host) { h.Image = flaw }
+				w.submit(10, time.Minute)
+				w.run(2 * time.Hour)
+				w.t.Logf("%d machines", len(w.Hosts)-1)
+				require.LessOrEqual(w.t, len(w.Hosts)-1, 10+15, "the first ten were rented together, and one slot goes on with its restart delay")
+				s := w.stats()
+				require.Equal(w.t, pool.WaitFailing, s.Reason)
+				require.Regexp(w.t, "one at a time.*(has had no job|has not connected)", s.Detail)
+				require.Contains(w.t, w.Log(), "one at a time")
+
+				w.OnUp = nil
+				w.until(func() bool { return len(w.Waits) > 1 })
+				require.Less(w.t, w.until(w.queueIsEmpty), 2*time.Minute, "once a machine has got a job")
+				require.NoError(w.t, w.stats().Err)
+			})
+		})
+	}
+}
+
+// One old agent takes a job now and then, which says nothing about the new machines.
+func TestAnAgentThatWorksDoesNotHideThatNewMachinesFail(t *testing.T) {
+	for _, working := range []int{1, 0} {
+		t.Run(fmt.Sprint(working, " work"), func(t *testing.T) {
+			inWorld(t, agents.Config{Max: 20, Warm: working}, func(w *world) {
+				w.run(5 * time.Minute)
+				w.OnUp = func(h *jobworld.Host) { h.Image = "exits 1" }
+				for range 60 {
+					w.submit(1, 10*time.Minute)
+					w.run(2 * time.Minute)
+				}
+				w.t.Logf("%d machines", len(w.Hosts)-working)
+				require.LessOrEqual(w.t, len(w.Hosts)-working, 20)
+			})
+		})
+	}
+}
