@@ -38,6 +38,59 @@ func TestAnAgentThatHasLostItsRegistrationIsNoSupply(t *testing.T) {
 	})
 }
 
+func TestACanceledJobRentsNothing(t *testing.T) {
+	for name, evidence := range map[string]func(*world){
+		"probe":                  (*world).useProbe,
+		"agent of another group": func(w *world) { w.System.Agents["other-0"] = &jobworld.Agent{Host: new(jobworld.Host)} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, agents.Config{Max: 4, SingleUse: true}, func(w *world) {
+				evidence(w)
+				w.submit(1, time.Hour)
+				w.run(5 * time.Minute)
+				h := w.Hosts[0]
+				w.change(func() { h.Jobs, h.Hung = nil, true; delete(w.System.Agents, h.Name) })
+				w.run(3 * time.Minute)
+				require.NoError(w.t, w.stats().Err)
+				w.run(3 * time.Minute)
+				require.Empty(w.t, w.live())
+				w.run(time.Hour)
+				require.Len(w.t, w.Hosts, 1)
+			})
+		})
+	}
+}
+
+func TestCancelsDoNotHaltAGoodImage(t *testing.T) {
+	for name, cancel := range map[string]func(*world){
+		"before the job has begun": func(w *world) { w.loseRegistration() },
+		"during the job": func(w *world) {
+			w.submit(1, time.Hour)
+			w.run(3 * time.Minute)
+			require.Equal(w.t, 1, w.stats().Busy)
+			w.cancelJobs()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, agents.Config{Max: 4, SingleUse: true}, func(w *world) {
+				w.useProbe()
+				w.proveV1()
+				w.setImage("v2")
+				for range 4 {
+					cancel(w)
+					w.run(7 * time.Minute)
+					require.Zero(w.t, w.Status().Halted)
+				}
+				require.Len(w.t, w.Hosts, 1+4)
+				for _, h := range w.Hosts[1:] {
+					require.Equal(w.t, "v2", h.Image)
+				}
+				w.requireEmpty()
+			})
+		})
+	}
+}
+
 // stuckAsBusy goes on listing an agent as busy once it has been so.
 type stuckAsBusy struct {
 	*jobworld.System
