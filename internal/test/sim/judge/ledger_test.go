@@ -251,7 +251,8 @@ func (w *world) usedUp(m *machine) bool {
 
 // fit reports whether a machine is ready, and gives no reason to end it but those of due.
 func (w *world) fit(m *machine) bool {
-	return m.takesJobs() && m.errand == inService && m.readyAt != 0 && m.silentAt == 0 && m.endsAt == 0 && !m.retired && !w.usedUp(m) && !w.isUnwanted(m)
+	return m.takesJobs() && m.errand == inService && m.readyAt != 0 && m.silentAt == 0 && m.endsAt == 0 && !m.retired && !w.usedUp(m) && !w.isUnwanted(m) &&
+		!w.seemsBusy(m)
 }
 
 // due reports whether a machine may have its turn in the budget of a rollout.

@@ -67,6 +67,7 @@ type machine struct {
 	work
 	shim
 	ailment
+	staleness
 	switches
 	standing
 	poolStanding

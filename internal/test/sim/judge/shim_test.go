@@ -73,6 +73,7 @@ func (w *world) sendReport(m *machine, report string, again func(pause time.Dura
 		again(home.Interval)
 		return
 	}
+	m.probeSawJob = m.probeSawJob || w.serves() && m.jobListed && strings.HasSuffix(report, "probe=0")
 	request := &http.Request{Method: http.MethodPost, Header: m.header.Clone(), Body: io.NopCloser(strings.NewReader(report))}
 	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	spawn(func() {

@@ -79,6 +79,9 @@ func (w *world) freePlaces(m *machine) int {
 	if !w.isConnected(m) || w.system.registrations[m.agentName].closed || w.usedUp(m) || m.group.hasLostScaler() {
 		return 0
 	}
+	if w.seemsBusy(m) {
+		return 0
+	}
 	return w.pool.JobsPerMachine - m.claims
 }
 
@@ -90,7 +93,9 @@ func (w *world) dispatch(j *job) {
 		}
 		j.over, m.idleAt = true, w.now
 		w.vacate(j)
-		w.afterJob(m)
+		if !w.goesStale(m) {
+			w.afterJob(m)
+		}
 		w.after(0, w.attendAll)
 	}
 	switch {
@@ -154,6 +159,8 @@ func (w *world) takeSurvey() agents.Survey {
 			s.Agents[name] = agents.Offline
 		case m.claims > 0:
 			s.Agents[name], s.Free[name] = agents.Busy, w.freePlaces(m)
+		case w.seemsBusy(m):
+			s.Agents[name], s.Free[name] = agents.Busy, 0
 		case w.freePlaces(m) > 0:
 			s.Agents[name] = agents.Idle
 		default:
@@ -261,6 +268,9 @@ func (c systemClient) Drain(ctx context.Context, name string) error {
 			c.verdict.seen["drain of a busy agent"]++
 			return provisioning.ErrStillWorking
 		}
+		if r != nil && c.seemsBusy(r.machine) {
+			return provisioning.ErrStillWorking
+		}
 		if c.scheduler.drain == deletes {
 			delete(c.system.registrations, name)
 		}
@@ -273,6 +283,8 @@ func (c systemClient) Remove(ctx context.Context, name string) error {
 		r := c.system.registrations[name]
 		c.judgeCaller("removes", r)
 		switch {
+		case r != nil && c.seemsBusy(r.machine) && c.scheduler.drain != closes:
+			return provisioning.ErrStillWorking
 		case !r.hasJob():
 		case c.scheduler.drain == onlyLooks: // the job has come since the drain
 			return provisioning.ErrStillWorking

@@ -48,6 +48,9 @@ func (w *world) judgeScalerLeaving(m *machine) {
 	m.uselessFor, m.seemedIdle = 0, m.claims == 0 || w.now-m.busySince <= surveyAge+latency
 	m.seemedIdle = m.seemedIdle || w.wasCutOff(m) || m.idleInPause // the pause has delayed its release
 	w.judgeBrake(m)
+	if w.seemsBusy(m) {
+		w.verdict.seen[replacedStale]++
+	}
 	switch flaw := m.image.flaw; {
 	case flaw == agentsHang && m.hangs && m.uses*w.pool.MaxUses == 0:
 		m.image.failures++
@@ -189,6 +192,7 @@ func (w *world) judgeScalerMinute() {
 	w.noteCanaries()
 	w.judgeQueue()
 	w.judgeBadBoots()
+	w.judgeStaleAgents()
 	if w.brakeMustHold() {
 		w.noteCrowding()
 		w.verdict.seen["minute in which the brake must hold"]++
@@ -265,6 +269,8 @@ func (w *world) judgeAgentBill(m *machine) {
 	case m.group.hasLostScaler(): // nobody knows its jobs, so its drain takes as long as any may
 		needed, stay = false, w.pool.MaxJobTime+drainMargin+w.pool.retry.BootstrapTimeout+m.group.keepTime()
 	case w.isCutOff(m):
+		needed = true
+	case w.seemsBusy(m): // see judgeStaleAgents
 		needed = true
 	case m.lingers && !w.scheduler.probes && !slices.ContainsFunc(w.machines, w.isConnected) &&
 		(w.waitingJobs() == 0 || slices.ContainsFunc(w.machines, w.boots) || getsNoMachine):

@@ -212,7 +212,9 @@ func (w *world) purpose(m *machine) (needed bool, stay time.Duration) {
 		return m.endsAt != 0 && !w.usedUp(m), 0
 	}
 	// An agent that is cut off from its job system gets no job, so it cannot take the place of this one.
-	others := w.roomOn(func(other *machine) bool { return other != m && !other.standIn && w.fit(other) && !w.isCutOff(other) })
+	others := w.roomOn(func(other *machine) bool {
+		return other != m && !other.standIn && w.fit(other) && !w.isCutOff(other)
+	})
 	if g.floats() && w.moves(g) { // any of them may be a stand-in
 		others -= g.surge() * w.pool.places()
 	}

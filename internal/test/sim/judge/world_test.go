@@ -46,6 +46,7 @@ type world struct {
 	cut        cut
 	quota      int  // during atQuota
 	spoilsBoot bool // the next machine never boots
+	stalesNext bool // the next agent that ends its last job stays listed as busy
 	jobs       jobs
 	ledger
 	switchboard

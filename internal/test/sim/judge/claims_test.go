@@ -1,0 +1,50 @@
+//go:build proof
+
+// This file draws the stories in which a job system says something that is false, and does not stop saying it:
+// that an agent is idle or busy, or that a job waits for an agent. Each kind has a generator of its own, so a new
+// kind changes no other story. Its incident meets all those of scalerStories.
+
+package judge
+
+import (
+	"maps"
+	"slices"
+	"testing"
+
+	"pgregory.net/rapid"
+
+	"github.com/swactor/provisioning/internal/test/verify"
+)
+
+// A falseClaim is an incident, with the offences that it adds and the figures which show that it has hit.
+type falseClaim struct {
+	name        incident
+	hit         func(*world, step) bool
+	needsProbes bool
+	offences    []offence
+	figures     []incident
+}
+
+func (c falseClaim) stories() *rapid.Generator[story] {
+	all := maps.Clone(scalerIncidents)
+	all[c.name] = c.hit
+	return rapid.Custom(func(t *rapid.T) story {
+		s := scalerStories.Draw(t, "job system")
+		s.incidents, s.scheduler.probes = all, s.scheduler.probes || c.needsProbes
+		s.groups[0].Boot = s.scheduler.boot()
+		s.drawSteps(t, c.name, "burst")
+		// Other trouble excuses much, so the incident also comes once by itself.
+		alone := step{incident: c.name, pick: rapid.IntRange(0, 239).Draw(t, "pick"), lasts: oneOf(t, longestCut, 2*longestCut, tolerance)}
+		s.steps[0].wait += oneOf(t, 3*alone.lasts, alone.lasts, 0)
+		s.steps = slices.Insert(s.steps, 0, alone)
+		return s
+	})
+}
+
+func (c falseClaim) judge(t *testing.T) {
+	seen, runs := judge(t, c.stories(), verify.Target(200, 3), slices.Concat(scalerOffences, c.offences))
+	verify.AtLeast(t, "cases of "+string(c.name), seen[c.name], runs)
+	for _, what := range c.figures {
+		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/10+1)
+	}
+}

@@ -1,0 +1,81 @@
+//go:build proof
+
+// This file lets the job system list an agent as busy long after its last job, as Slurm does if an epilog hangs.
+
+package judge
+
+import (
+	"testing"
+	"time"
+)
+
+const keptAsBusy offence = "machines kept for a job that their probe does not see"
+
+// These are counted in verdict.seen.
+const (
+	staleMinute   incident = "minute in which an agent only seems busy"
+	replacedStale incident = "machine that goes while it seems busy"
+)
+
+// staleTime is when the job system notices its error, which a scaler must not wait for.
+const staleTime = 9 * time.Hour
+
+func TestProp_AgentsThatSeemBusy(t *testing.T) {
+	falseClaim{name: "agent that only seems busy", hit: (*world).staleNext, needsProbes: true,
+		offences: []offence{keptAsBusy}, figures: []incident{staleMinute, replacedStale}}.judge(t)
+}
+
+// staleness is part of a machine.
+type staleness struct {
+	probeSawJob bool // and a process that serves has heard of it; another probe is no evidence against the list
+	staleUntil  time.Duration
+	staleFor    time.Duration // in which the scaler could act
+}
+
+// staleNext hits the next agent that ends its last job.
+func (w *world) staleNext(step) bool {
+	w.stalesNext = true
+	w.submit()
+	return true
+}
+
+// goesStale reports whether the job system misses the end of the last job on a machine.
+func (w *world) goesStale(m *machine) bool {
+	if !w.stalesNext || m.claims > 0 || !m.probeSawJob || !w.isConnected(m) || m.leaving {
+		return false
+	}
+	w.logf("the agent of %v stays listed as busy", m)
+	w.noteBadLuckWithin(m, provingTime)
+	w.stalesNext, m.staleUntil = false, w.now+staleTime
+	w.after(staleTime, func() {
+		if w.isConnected(m) {
+			w.afterJob(m)
+			w.attendAll()
+		}
+	})
+	return true
+}
+
+func (w *world) seemsBusy(m *machine) bool {
+	return m != nil && w.now < m.staleUntil && w.isConnected(m)
+}
+
+// judgeStaleAgents is called once a minute. A machine has MaxJobTime until it is suspected. Its drain then takes as
+// long as any may, because the job system never confirms it.
+func (w *world) judgeStaleAgents() {
+	stale := w.groups[0].count(w.seemsBusy)
+	for _, m := range w.machines {
+		if !w.seemsBusy(m) {
+			continue
+		}
+		w.verdict.seen[staleMinute]++
+		stay := 2*w.pool.MaxJobTime + drainMargin + tolerance + reactionTime + m.group.keepTime()
+		if m.inOutage = m.inOutage || stale > 1; m.inOutage {
+			stay += outageTime
+		}
+		if lasts(&m.staleFor, w.serves() && w.systemWorks() && w.mayCallProvider() && w.reachable(m), stay) {
+			m.staleFor = -convergeTime // so that it counts once
+			w.charge(keptAsBusy, "%v has had no job for %v", m, stay)
+		}
+	}
+}
