@@ -48,3 +48,11 @@ func (c falseClaim) judge(t *testing.T) {
 		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/10+1)
 	}
 }
+
+// isCalm reports whether nothing but a false claim keeps the scaler from serving its jobs.
+func (w *world) isCalm() bool {
+	return w.serves() && w.systemWorks() && !w.system.doubted && w.machinesAreToBeHad() && w.groups[0].image.flaw == sound
+}
+
+// isComing reports whether the agent of a machine has yet to connect.
+func (m *machine) isComing() bool { return m.connectedAt == 0 && !m.leaving }

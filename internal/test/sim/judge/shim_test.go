@@ -153,6 +153,9 @@ func (w *world) connect(m *machine) {
 	}
 	w.logf("%v connects", m)
 	m.connectedAt, m.idleAt, m.uselessFor = w.now, w.now, 0
+	if w.deafensNext {
+		w.makeDeaf(m)
+	}
 	if m.image.flaw == agentsHang {
 		w.strikeAfter(m.between(2*time.Minute, 8*time.Minute), m, func() { w.hang(m) })
 	}

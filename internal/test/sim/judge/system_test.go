@@ -79,7 +79,7 @@ func (w *world) freePlaces(m *machine) int {
 	if !w.isConnected(m) || w.system.registrations[m.agentName].closed || w.usedUp(m) || m.group.hasLostScaler() {
 		return 0
 	}
-	if w.seemsBusy(m) {
+	if m.deaf || w.seemsBusy(m) {
 		return 0
 	}
 	return w.pool.JobsPerMachine - m.claims
@@ -161,7 +161,7 @@ func (w *world) takeSurvey() agents.Survey {
 			s.Agents[name], s.Free[name] = agents.Busy, w.freePlaces(m)
 		case w.seemsBusy(m):
 			s.Agents[name], s.Free[name] = agents.Busy, 0
-		case w.freePlaces(m) > 0:
+		case w.freePlaces(m) > 0, m.deaf && w.isConnected(m) && !r.closed:
 			s.Agents[name] = agents.Idle
 		default:
 			s.Agents[name] = agents.Offline

@@ -48,6 +48,9 @@ func (w *world) judgeScalerLeaving(m *machine) {
 	m.uselessFor, m.seemedIdle = 0, m.claims == 0 || w.now-m.busySince <= surveyAge+latency
 	m.seemedIdle = m.seemedIdle || w.wasCutOff(m) || m.idleInPause // the pause has delayed its release
 	w.judgeBrake(m)
+	if m.deaf && w.waitingJobs() > 0 {
+		w.verdict.seen[replacedDeaf]++
+	}
 	if w.seemsBusy(m) {
 		w.verdict.seen[replacedStale]++
 	}
@@ -192,6 +195,7 @@ func (w *world) judgeScalerMinute() {
 	w.noteCanaries()
 	w.judgeQueue()
 	w.judgeBadBoots()
+	w.judgeDeafAgents()
 	w.judgeStaleAgents()
 	if w.brakeMustHold() {
 		w.noteCrowding()

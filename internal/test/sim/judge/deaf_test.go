@@ -1,0 +1,67 @@
+//go:build proof
+
+// This file lets agents stop asking for jobs, while the job system goes on listing them as idle.
+
+package judge
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+const heldByDeafAgent offence = "minutes in which a deaf agent holds a job"
+
+// These are counted in verdict.seen.
+const (
+	waitBesideDeaf incident = "minute in which a job waits beside a deaf agent"
+	replacedDeaf   incident = "deaf agent that goes while a job waits"
+)
+
+func TestProp_DeafAgents(t *testing.T) {
+	falseClaim{name: "agents that take no job", hit: (*world).deafen,
+		offences: []offence{heldByDeafAgent}, figures: []incident{waitBesideDeaf, replacedDeaf}}.judge(t)
+}
+
+type deafness struct {
+	deafensNext bool          // the next agent that connects
+	besideDeaf  time.Duration // for so long, jobs have waited beside a deaf agent and no machine has been coming
+}
+
+// deafen hits one idle agent, all of them, or else the next one, and submits a job. It spares the successor of a deaf
+// agent, because two in a row look like a job that cannot run.
+func (w *world) deafen(s step) bool {
+	isRecent := func(m *machine) bool { return m.deaf && (m.isBilled() || w.now-m.goneAt < probeTime) }
+	if w.deafensNext || w.groups[0].count(isRecent) > 0 {
+		return false
+	}
+	idle := w.agentsThat(func(m *machine) bool { return m.claims == 0 && w.freePlaces(m) > 0 })
+	if s.pick%3 > 0 {
+		idle = idle[:min(1, len(idle))]
+	}
+	for _, m := range idle {
+		w.makeDeaf(m)
+	}
+	w.deafensNext = len(idle) == 0
+	w.submit()
+	return true
+}
+
+func (w *world) makeDeaf(m *machine) {
+	w.logf("the agent of %v takes no more jobs", m)
+	w.noteBadLuckWithin(m, provingTime)
+	m.deaf, w.deafensNext = true, false
+}
+
+// judgeDeafAgents is called once a minute. Unlike judgeQueue, it also demands a machine in a full group.
+func (w *world) judgeDeafAgents() {
+	isDeaf := func(m *machine) bool { return m.deaf && w.isConnected(m) && w.fit(m) && !m.leaving }
+	holds := slices.ContainsFunc(w.machines, isDeaf) && w.waitingJobs() > 0 && w.isCalm() &&
+		!slices.ContainsFunc(w.machines, (*machine).isComing) && w.sleepingSlots() == 0
+	if holds {
+		w.verdict.seen[waitBesideDeaf]++
+	}
+	if lasts(&w.besideDeaf, holds, offlineTime+reactionTime) {
+		w.charge(heldByDeafAgent, "%d jobs wait beside %v", w.waitingJobs(), w.machines)
+	}
+}
