@@ -20,6 +20,7 @@ type ailment struct {
 	leftJobs     bool          // it has exited, and its jobs run for as long as the machine does
 	lingers      bool          // it does not exit after its only job
 	deaf         bool          // it is listed as idle, and takes no job
+	refused      bool          // it has failed through no flaw of its image
 	offlineUntil time.Duration // it has no connection to the job system until then
 }
 

@@ -118,6 +118,7 @@ func (w *world) cancel(j *job) {
 	}
 	w.logf("%s is canceled", j.id)
 	w.verdict.seen["canceled job"]++
+	w.refusal.movedAt = w.now
 	w.endClaim(j, true)
 }
 

@@ -121,6 +121,9 @@ func (w *world) obey(m *machine, answer string, lost bool) time.Duration {
 	}
 	switch {
 	case lost:
+	case order == "run" && w.refuses(m):
+		m.agentName = parts[3]
+		return 0
 	case order == "run" && m.image.flaw == doesNothing:
 		m.agentName, m.agentExited = parts[3], true
 		return 0

@@ -117,6 +117,7 @@ func (w *world) assign(j *job, m *machine) {
 		m.busySince = w.now
 	}
 	m.claims, m.running, m.uses, m.uselessFor = m.claims+1, m.running+1, m.uses+1, 0
+	w.refusal.noteStart(m, w.now)
 	for what, seen := range map[incident]bool{"job": true, "shared machine": m.claims > 1,
 		"job on a machine that leaves": m.leaving, "job on a silent machine": !w.reachable(m)} {
 		if seen {

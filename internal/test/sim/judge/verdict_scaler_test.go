@@ -32,6 +32,7 @@ var scalerOffences = []offence{killedJob, leakedMachine, leftRegistration, secon
 func (w *world) judgeScalerRent(m *machine) {
 	g := m.group
 	w.judgeSpend(m)
+	w.judgeRentAfterRefusals(m)
 	if w.router != nil {
 		w.judgeRoutedRent(m)
 	}
@@ -54,6 +55,7 @@ func (w *world) judgeScalerLeaving(m *machine) {
 	if w.seemsBusy(m) {
 		w.verdict.seen[replacedStale]++
 	}
+	w.noteRefusedLeaving(m)
 	switch flaw := m.image.flaw; {
 	case flaw == agentsHang && m.hangs && m.uses*w.pool.MaxUses == 0:
 		m.image.failures++
@@ -197,6 +199,7 @@ func (w *world) judgeScalerMinute() {
 	w.judgeBadBoots()
 	w.judgeDeafAgents()
 	w.judgeStaleAgents()
+	w.watchRefusal()
 	if w.brakeMustHold() {
 		w.noteCrowding()
 		w.verdict.seen["minute in which the brake must hold"]++
@@ -214,6 +217,9 @@ func (w *world) judgeQueue() {
 		return
 	}
 	waiting := w.waitingJobs()
+	if w.refusal.lastAt != 0 { // one machine at a time has to try
+		waiting = min(waiting, 1)
+	}
 	short := waiting > 0 && w.serves() && w.systemWorks() && w.machinesAreToBeHad() && !w.lacksNames()
 	if short {
 		stuck := w.sleepingSlots() + w.refusedSlots()
@@ -282,11 +288,11 @@ func (w *world) judgeAgentBill(m *machine) {
 	case m.readyAt == 0, m.claims > 0, m.silentAt != 0, m.errand != inService:
 	case w.awaitsName(m), w.doubtLacksAgent():
 		needed = true
-	case w.system.doubted && !m.image.flaw.connects(): // to the scaler, the lie goes on
+	case w.system.doubted && !m.connects(): // to the scaler, the lie goes on
 		needed = true
-	case !m.image.flaw.connects() && slices.ContainsFunc(w.machines, w.isMissing) && !slices.ContainsFunc(w.machines, w.isConnected):
+	case !m.connects() && slices.ContainsFunc(w.machines, w.isMissing) && !slices.ContainsFunc(w.machines, w.isConnected):
 		needed = true // that looks like a lie
-	case alone && slices.ContainsFunc(w.machines, func(m *machine) bool { return m.image.flaw != sound }): // no new agent settles the doubt
+	case alone && slices.ContainsFunc(w.machines, func(m *machine) bool { return m.image.flaw != sound || m.refused }): // no new agent settles the doubt
 		needed = true
 	case alone && getsNoMachine: // likewise
 		needed = true
