@@ -19,6 +19,8 @@ type ailment struct {
 	agentStatus  int           // of its exit
 	leftJobs     bool          // it has exited, and its jobs run for as long as the machine does
 	lingers      bool          // it does not exit after its only job
+	deaf         bool          // it is listed as idle, and takes no job
+	refused      bool          // it has failed through no flaw of its image
 	offlineUntil time.Duration // it has no connection to the job system until then
 }
 
@@ -26,6 +28,10 @@ type ailment struct {
 type partition struct {
 	machines []*machine // whose agents are listed as offline, and show no job to a probe
 	largest  int        // the most machines that have been billed since it began
+
+	crowdedAt  time.Duration // when jobs were last seen to wait without room for another machine
+	yieldedAt  time.Duration // when the first of its machines went for such jobs
+	yieldCount int
 }
 
 // hangAgent stops an idle agent, whose script and shim go on reporting.

@@ -73,6 +73,7 @@ func (w *world) sendReport(m *machine, report string, again func(pause time.Dura
 		again(home.Interval)
 		return
 	}
+	m.probeSawJob = m.probeSawJob || w.serves() && m.jobListed && strings.HasSuffix(report, "probe=0")
 	request := &http.Request{Method: http.MethodPost, Header: m.header.Clone(), Body: io.NopCloser(strings.NewReader(report))}
 	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	spawn(func() {
@@ -120,6 +121,9 @@ func (w *world) obey(m *machine, answer string, lost bool) time.Duration {
 	}
 	switch {
 	case lost:
+	case order == "run" && w.refuses(m):
+		m.agentName = parts[3]
+		return 0
 	case order == "run" && m.image.flaw == doesNothing:
 		m.agentName, m.agentExited = parts[3], true
 		return 0
@@ -152,6 +156,9 @@ func (w *world) connect(m *machine) {
 	}
 	w.logf("%v connects", m)
 	m.connectedAt, m.idleAt, m.uselessFor = w.now, w.now, 0
+	if w.deafensNext {
+		w.makeDeaf(m)
+	}
 	if m.image.flaw == agentsHang {
 		w.strikeAfter(m.between(2*time.Minute, 8*time.Minute), m, func() { w.hang(m) })
 	}

@@ -32,6 +32,7 @@ var scalerOffences = []offence{killedJob, leakedMachine, leftRegistration, secon
 func (w *world) judgeScalerRent(m *machine) {
 	g := m.group
 	w.judgeSpend(m)
+	w.judgeRentAfterRefusals(m)
 	if w.router != nil {
 		w.judgeRoutedRent(m)
 	}
@@ -48,6 +49,13 @@ func (w *world) judgeScalerLeaving(m *machine) {
 	m.uselessFor, m.seemedIdle = 0, m.claims == 0 || w.now-m.busySince <= surveyAge+latency
 	m.seemedIdle = m.seemedIdle || w.wasCutOff(m) || m.idleInPause // the pause has delayed its release
 	w.judgeBrake(m)
+	if m.deaf && w.waitingJobs() > 0 {
+		w.verdict.seen[replacedDeaf]++
+	}
+	if w.seemsBusy(m) {
+		w.verdict.seen[replacedStale]++
+	}
+	w.noteRefusedLeaving(m)
 	switch flaw := m.image.flaw; {
 	case flaw == agentsHang && m.hangs && m.uses*w.pool.MaxUses == 0:
 		m.image.failures++
@@ -117,8 +125,33 @@ func (w *world) wasCutOff(m *machine) bool {
 
 // judgeBrake judges a machine that leaves while its agent is cut off from the job system.
 func (w *world) judgeBrake(m *machine) {
-	if w.isCutOff(m) && w.brakeMustHold() && slices.Contains(w.system.partition.machines, m) && w.isSettled(m) {
+	if w.isCutOff(m) && w.brakeMustHold() && slices.Contains(w.system.partition.machines, m) && w.isSettled(m) && !w.mayYield() {
 		w.charge(pastTheBrake, "%v is one of %d", m, len(w.system.partition.machines))
+	}
+}
+
+// mayYield reports whether one more machine may go past the brake, and counts it. That takes jobs that need its place.
+// One machine may go first, and two more for each new agent that has connected since.
+func (w *world) mayYield() bool {
+	p := &w.system.partition
+	if w.noteCrowding(); p.crowdedAt == 0 || w.now-p.crowdedAt > reactionTime {
+		return false
+	}
+	if p.yieldCount++; p.yieldCount == 1 {
+		p.yieldedAt = w.now
+	}
+	successors := 0
+	for _, m := range w.groups[0].rented {
+		if m.createdAt >= p.yieldedAt-reactionTime && m.connectedAt != 0 {
+			successors++
+		}
+	}
+	return p.yieldCount <= 1+2*successors
+}
+
+func (w *world) noteCrowding() {
+	if w.waitingJobs() > 0 && !w.limitsAllowRent(w.sleepingSlots()+w.refusedSlots()) {
+		w.system.partition.crowdedAt = w.now
 	}
 }
 
@@ -164,7 +197,11 @@ func (w *world) judgeScalerMinute() {
 	w.noteCanaries()
 	w.judgeQueue()
 	w.judgeBadBoots()
+	w.judgeDeafAgents()
+	w.judgeStaleAgents()
+	w.watchRefusal()
 	if w.brakeMustHold() {
+		w.noteCrowding()
 		w.verdict.seen["minute in which the brake must hold"]++
 	}
 	for _, m := range w.machines {
@@ -180,6 +217,9 @@ func (w *world) judgeQueue() {
 		return
 	}
 	waiting := w.waitingJobs()
+	if w.refusal.lastAt != 0 { // one machine at a time has to try
+		waiting = min(waiting, 1)
+	}
 	short := waiting > 0 && w.serves() && w.systemWorks() && w.machinesAreToBeHad() && !w.lacksNames()
 	if short {
 		stuck := w.sleepingSlots() + w.refusedSlots()
@@ -210,7 +250,10 @@ func (w *world) judgeBadBoots() {
 		isKept := m.group.keepTime() > 0 && !w.limitsAllowRent(w.sleepingSlots()) // for inspection, in the only place that is left
 		// No boot of such an image is known, so only a lone machine can be late.
 		isOneOfMany := m.image.flaw == neverJoins && m.group.count(func(o *machine) bool { return o.image == m.image && w.boots(o) }) > 1
-		holds := calm && !isKept && !isOneOfMany && w.waitingJobs() > w.roomOn(coming)+w.refusedSlots()*w.pool.places()
+		// Nothing tells a group's very first boot from a slow one, so it keeps its place in a full group.
+		isFirstAtMax := m.group.count(func(o *machine) bool { return o.bootedAt != 0 }) == 0 &&
+			m.group.count((*machine).isBilled) >= w.pool.Max
+		holds := calm && !isKept && !isOneOfMany && !isFirstAtMax && w.waitingJobs() > w.roomOn(coming)+w.refusedSlots()*w.pool.places()
 		if holds {
 			w.verdict.seen["minute in which a job waits for a bad boot"]++
 		}
@@ -237,17 +280,19 @@ func (w *world) judgeAgentBill(m *machine) {
 		needed, stay = false, w.pool.MaxJobTime+drainMargin+w.pool.retry.BootstrapTimeout+m.group.keepTime()
 	case w.isCutOff(m):
 		needed = true
+	case w.seemsBusy(m): // see judgeStaleAgents
+		needed = true
 	case m.lingers && !w.scheduler.probes && !slices.ContainsFunc(w.machines, w.isConnected) &&
 		(w.waitingJobs() == 0 || slices.ContainsFunc(w.machines, w.boots) || getsNoMachine):
 		needed = true // the list may be wrong, and either no job waits or only a new agent can settle that
 	case m.readyAt == 0, m.claims > 0, m.silentAt != 0, m.errand != inService:
 	case w.awaitsName(m), w.doubtLacksAgent():
 		needed = true
-	case w.system.doubted && !m.image.flaw.connects(): // to the scaler, the lie goes on
+	case w.system.doubted && !m.connects(): // to the scaler, the lie goes on
 		needed = true
-	case !m.image.flaw.connects() && slices.ContainsFunc(w.machines, w.isMissing) && !slices.ContainsFunc(w.machines, w.isConnected):
+	case !m.connects() && slices.ContainsFunc(w.machines, w.isMissing) && !slices.ContainsFunc(w.machines, w.isConnected):
 		needed = true // that looks like a lie
-	case alone && slices.ContainsFunc(w.machines, func(m *machine) bool { return m.image.flaw != sound }): // no new agent settles the doubt
+	case alone && slices.ContainsFunc(w.machines, func(m *machine) bool { return m.image.flaw != sound || m.refused }): // no new agent settles the doubt
 		needed = true
 	case alone && getsNoMachine: // likewise
 		needed = true

@@ -46,8 +46,11 @@ type world struct {
 	cut        cut
 	quota      int  // during atQuota
 	spoilsBoot bool // the next machine never boots
+	stalesNext bool // the next agent that ends its last job stays listed as busy
+	refusal    refusal
 	jobs       jobs
 	ledger
+	deafness
 	switchboard
 	system   jobSystem
 	routed   routedLedger
