@@ -7,6 +7,7 @@ import (
 	"context"
 	"maps"
 	"net/http"
+	"slices"
 	"testing"
 	"time"
 
@@ -89,12 +90,12 @@ func (n namer) Settle(_ context.Context, supply agents.Supply) error {
 	return nil
 }
 
-// disconnect lets the job system lose all agents, although their machines still report.
+// disconnect lets the job system lose all agents but one, although their machines still report.
 func (f *farm) disconnect() {
 	defer f.lock()()
 	f.Trouble = agentsAreOff
-	for _, r := range f.Agents {
-		r.Online = false
+	for _, name := range slices.Sorted(maps.Keys(f.Agents))[1:] {
+		f.Agents[name].Online = false
 	}
 }
 
@@ -139,12 +140,11 @@ var memoSuites = []suite{
 			},
 			func(f *farm) { f.expectReplaced(30*time.Minute, 1, "v1") }, 1),
 		farmState("on-trial", func(f *farm) { f.deploy("v2"); f.wait(5 * time.Minute) }, func(f *farm) { f.wait(time.Hour) }, 1)),
-	farmWith(farmKind{warm: 2}, func(_ *farm, c *agents.Config) { c.Max = 2 },
+	farmWith(farmKind{warm: 3}, func(_ *farm, c *agents.Config) { c.Max = 3 },
 		farmState("suspected",
 			func(f *farm) {
 				f.wait(time.Hour) // the trial of the machines is over
-				f.disconnect()
-				f.submit("a")
+				f.disconnect()    // no job waits, or the machines would give their places to it
 				f.wait(10 * time.Minute)
 				f.assert(f.suspects() > 0, "the scaler suspects a machine")
 			},
@@ -153,7 +153,7 @@ var memoSuites = []suite{
 				f.wait(5 * time.Minute)
 				f.assert(f.suspects() == 0, "the suspicion ends when the agent is back")
 				f.expect(2*time.Hour, nothing)
-			}, 2)),
+			}, 3)),
 }
 
 func TestWriteMemos(t *testing.T) {
