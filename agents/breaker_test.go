@@ -293,3 +293,17 @@ func TestAnAgentThatWorksDoesNotHideThatNewMachinesFail(t *testing.T) {
 		})
 	}
 }
+
+// The queue never gets empty between the two agents.
+func TestALaterDeafAgentIsNoSuccessorOfTheFirst(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1}, func(w *world) {
+		w.deafen(1)
+		w.submit(20, 10*time.Minute)
+		w.run(90 * time.Minute)
+		require.Len(w.t, w.Hosts, 2)
+		w.Hosts[1].Unfit = true
+		w.run(20 * time.Minute)
+		require.Len(w.t, w.Hosts, 3)
+		require.Len(w.t, w.Hosts[2].Jobs, 1)
+	})
+}
