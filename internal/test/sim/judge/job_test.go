@@ -36,6 +36,7 @@ type job struct {
 	kind     jobKind
 	length   time.Duration
 	losses   int
+	blocked  bool     // it belongs to world.block, and has not started yet
 	discards bool     // it leaves its machine in a mess
 	on       *machine // where the service knows its claim to be, or nil while it waits
 	run      *jobRun  // on that machine, or nil before the start

@@ -102,6 +102,7 @@ func (w *world) dispatch(j *job) {
 	case j.on != nil:
 	case j.over:
 		w.jobs.open = slices.DeleteFunc(w.jobs.open, func(other *job) bool { return other == j })
+	case j.blocked && w.now < w.block.until:
 	case !w.suffers(systemDown):
 		if i := slices.IndexFunc(w.machines, func(m *machine) bool { return w.freePlaces(m) > 0 && j.kind.fits(m) }); i >= 0 {
 			w.assign(j, w.machines[i])
@@ -117,6 +118,10 @@ func (w *world) assign(j *job, m *machine) {
 		m.busySince = w.now
 	}
 	m.claims, m.running, m.uses, m.uselessFor = m.claims+1, m.running+1, m.uses+1, 0
+	if j.blocked {
+		j.blocked = false
+		w.verdict.seen[unblockedJob]++
+	}
 	w.refusal.noteStart(m, w.now)
 	for what, seen := range map[incident]bool{"job": true, "shared machine": m.claims > 1,
 		"job on a machine that leaves": m.leaving, "job on a silent machine": !w.reachable(m)} {

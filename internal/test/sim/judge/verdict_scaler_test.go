@@ -55,6 +55,7 @@ func (w *world) judgeScalerLeaving(m *machine) {
 	if w.seemsBusy(m) {
 		w.verdict.seen[replacedStale]++
 	}
+	w.judgeWaste(m)
 	w.noteRefusedLeaving(m)
 	switch flaw := m.image.flaw; {
 	case flaw == agentsHang && m.hangs && m.uses*w.pool.MaxUses == 0:
@@ -115,7 +116,7 @@ func (w *world) noteCanaries() {
 // isWitness reports whether the scaler can know that an agent has been online and still runs.
 func (w *world) isWitness(m *machine) bool {
 	return m.connectedAt != 0 && m.connectedAt+2*time.Minute < w.system.troubledAt && m.takesJobs() && m.silentAt == 0 &&
-		!m.hangs && !m.agentExited && (m.offlineUntil == 0 || m.offlineUntil+2*time.Minute < w.system.troubledAt)
+		!m.hangs && !m.deaf && !m.agentExited && (m.offlineUntil == 0 || m.offlineUntil+2*time.Minute < w.system.troubledAt)
 }
 
 // wasCutOff reports whether the scaler may not know yet that an agent is connected again.
@@ -199,6 +200,7 @@ func (w *world) judgeScalerMinute() {
 	w.judgeBadBoots()
 	w.judgeDeafAgents()
 	w.judgeStaleAgents()
+	w.judgeBlock()
 	w.watchRefusal()
 	if w.brakeMustHold() {
 		w.noteCrowding()
@@ -216,7 +218,7 @@ func (w *world) judgeQueue() {
 		w.judgeRoutedQueue()
 		return
 	}
-	waiting := w.waitingJobs()
+	waiting := w.waitingJobs() - w.jobsWithoutRight()
 	if w.refusal.lastAt != 0 { // one machine at a time has to try
 		waiting = min(waiting, 1)
 	}

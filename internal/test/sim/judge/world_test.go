@@ -47,6 +47,7 @@ type world struct {
 	quota      int  // during atQuota
 	spoilsBoot bool // the next machine never boots
 	stalesNext bool // the next agent that ends its last job stays listed as busy
+	block      block
 	refusal    refusal
 	jobs       jobs
 	ledger
