@@ -5,6 +5,7 @@ package agents_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -292,4 +293,55 @@ func TestAnAgentThatWorksDoesNotHideThatNewMachinesFail(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The queue has been long for more than an hour, but its jobs were only waiting for their turn.
+func TestAShortBlockOfALongQueueCostsNothing(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 3}, func(w *world) {
+		w.submit(40, 10*time.Minute)
+		w.run(70 * time.Minute)
+		queue := slices.Clone(w.System.Queue)
+		for _, job := range queue {
+			job.Labels = []string{"blocked"}
+		}
+		w.run(40 * time.Minute)
+		require.ErrorContains(w.t, w.stats().Err, "gives some waiting jobs to no agent")
+		for _, job := range queue {
+			job.Labels = nil
+		}
+		w.run(5 * time.Second)
+		require.Len(w.t, w.System.Queue, len(queue)-3)
+	})
+}
+
+// Later jobs keep the queue long, so its length never shows that the blamed jobs have started.
+func TestJobsDoNotInheritTheBlameOfABlockThatHasEnded(t *testing.T) {
+	for _, blocked := range []time.Duration{20 * time.Minute, 70 * time.Minute} {
+		inWorld(t, agents.Config{Max: 2, SingleUse: true}, func(w *world) {
+			unblock := w.block(4)
+			w.run(blocked)
+			require.ErrorContains(w.t, w.stats().Err, "gives some waiting jobs to no agent")
+			w.submit(6, 5*time.Minute)
+			unblock()
+			for w.run(time.Minute); !w.queueIsEmpty(); w.run(time.Minute) {
+				require.NotEmpty(w.t, w.live(), "%d jobs wait after a block of %v", len(w.System.Queue), blocked)
+			}
+		})
+	}
+}
+
+// A lock lets the jobs run one after the other. Each start shows that the others may run too, so their hour begins anew.
+func TestJobsBehindALockKeepTheirMachines(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 10}, func(w *world) {
+		const jobs = 8
+		for range jobs {
+			w.Enqueue(jobworld.NewJob("", 30*time.Minute, "blocked"))
+		}
+		for turn := range jobs {
+			w.System.Queue[0].Labels = nil
+			w.run(30 * time.Minute)
+			require.Len(w.t, w.Waits, turn+1)
+		}
+		require.LessOrEqual(w.t, len(w.Hosts), 2*jobs, "one idle machine is exchanged in each turn")
+	})
 }
