@@ -5,8 +5,8 @@
 // supply, and the job gets another one. A machine that appears after all is a spare one.
 //
 // Two limits keep that cheap. A slot that begins while a create is unclear stays supply, or an outage of the
-// provider would fill the group. And the provider has to be known to answer at once, because a slow one, such as
-// one that clones a disk, reports each create as unclear until it is done.
+// provider would fill the group. And the provider has to be known to answer at once, because a slow provider reports
+// each create as unclear until it is done, for example while it clones a disk.
 
 package sizing
 
