@@ -61,7 +61,7 @@ func (w *world) seemsBusy(m *machine) bool {
 }
 
 // judgeStaleAgents is called once a minute. A machine has MaxJobTime until it is suspected. Its drain then takes as
-// long as any may, because the job system never confirms it.
+// long as any may, because the job system never confirms it. In an outage, such drains take turns.
 func (w *world) judgeStaleAgents() {
 	stale := w.groups[0].count(w.seemsBusy)
 	for _, m := range w.machines {
@@ -69,9 +69,10 @@ func (w *world) judgeStaleAgents() {
 			continue
 		}
 		w.verdict.seen[staleMinute]++
-		stay := 2*w.pool.MaxJobTime + drainMargin + tolerance + reactionTime + m.group.keepTime()
+		drain := w.pool.MaxJobTime + drainMargin
+		stay := w.pool.MaxJobTime + drain + tolerance + reactionTime + m.group.keepTime()
 		if m.inOutage = m.inOutage || stale > 1; m.inOutage {
-			stay += outageTime
+			stay += outageTime + time.Duration(m.group.count(func(o *machine) bool { return o != m && o.staleUntil != 0 && o.leaving }))*drain
 		}
 		if lasts(&m.staleFor, w.serves() && w.systemWorks() && w.mayCallProvider() && w.reachable(m), stay) {
 			m.staleFor = -convergeTime // so that it counts once

@@ -115,9 +115,10 @@ func (w *world) judgeLoan(m *machine, name string) {
 	n.holder = m
 }
 
+// noteDead skips a machine whose last report is still fresh. Its word outranks the list, which may lag.
 func (b backend) noteDead(list []provisioning.Machine) {
 	for _, m := range list {
-		if m.Dead && b.caller.leads() {
+		if m.Dead && b.caller.leads() && b.now >= b.leases[m.Lease].silentAt+3*home.Interval {
 			b.leases[m.Lease].knownLost = true
 		}
 	}
