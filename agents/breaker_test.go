@@ -256,25 +256,73 @@ func TestAnImageThatStopsWorkingIsRentedOneAtATime(t *testing.T) {
 	for _, flaw := range []string{"exits 0", "exits 1", "mute"} {
 		t.Run(flaw, func(t *testing.T) {
 			inBothModes(t, agents.Config{Max: 20, IdleTime: time.Minute}, func(w *world) {
+				w.DestroyTime = time.Second // or a slot may rent again before the scaler has released it
 				w.recordEvents()
 				w.proveV1()
 				w.OnUp = func(h *jobworld.Host) { h.Image = flaw }
 				w.submit(10, time.Minute)
 				w.run(2 * time.Hour)
 				w.t.Logf("%d machines", len(w.Hosts)-1)
-				require.LessOrEqual(w.t, len(w.Hosts)-1, 10+15, "the first ten were rented together, and one slot goes on with its restart delay")
+				require.LessOrEqual(w.t, len(w.Hosts)-1, 20, "including the first ten, which were rented together")
 				s := w.stats()
 				require.Equal(w.t, pool.WaitFailing, s.Reason)
 				require.Regexp(w.t, "one at a time.*(has had no job|has not connected)", s.Detail)
 				require.Contains(w.t, w.Log(), "one at a time")
 
 				w.OnUp = nil
-				w.until(func() bool { return len(w.Waits) > 1 })
+				require.Less(w.t, w.until(func() bool { return len(w.Waits) > 1 }), 22*time.Minute, "the longest pause and a boot")
 				require.Less(w.t, w.until(w.queueIsEmpty), 2*time.Minute, "once a machine has got a job")
 				require.NoError(w.t, w.stats().Err)
 			})
 		})
 	}
+}
+
+func TestThePaceOfTheTriesDoesNotDependOnTheRestartDelay(t *testing.T) {
+	for _, longest := range []time.Duration{0, time.Hour} {
+		inWorld(t, agents.Config{Max: 10}, func(w *world) {
+			w.Config.Retry.MaxRestartDelay, w.DestroyTime = longest, time.Second
+			w.restart()
+			w.proveV1()
+			w.OnUp = func(h *jobworld.Host) { h.Image = "exits 1" }
+			w.submit(3, time.Minute)
+			w.run(2 * time.Hour)
+			before := len(w.Hosts)
+			w.run(2 * time.Hour)
+			require.Equal(w.t, 6, len(w.Hosts)-before, "MaxRestartDelay %v", longest)
+
+			w.OnUp = nil
+			w.restart()
+			require.Less(w.t, w.until(w.queueIsEmpty), 2*time.Minute, "after a repair and a restart")
+		})
+	}
+}
+
+func TestMachinesThatNeverBootAreRentedOneAtATime(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 20}, func(w *world) {
+		w.proveV1()
+		w.BadImage = "v1"
+		w.submit(10, time.Minute)
+		w.run(time.Hour)
+		require.Regexp(w.t, "one at a time", w.stats().Err)
+		require.LessOrEqual(w.t, w.bill(3*time.Hour), 2*3*60, "a try, and its successor once it is late")
+
+		w.BadImage = "bad"
+		require.Less(w.t, w.until(w.queueIsEmpty), 24*time.Minute, "the longest pause and two boots")
+		require.NoError(w.t, w.stats().Err)
+	})
+}
+
+func TestTheErrorAboutBlockedJobsEndsOnceAllAgentsWork(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2}, func(w *world) {
+		unblock := w.block(2)
+		w.run(20 * time.Minute)
+		require.ErrorContains(w.t, w.stats().Err, "gives some waiting jobs to no agent")
+		w.submit(6, time.Hour)
+		unblock()
+		w.run(21 * time.Minute)
+		require.NoError(w.t, w.stats().Err)
+	})
 }
 
 // One old agent takes a job now and then, which says nothing about the new machines.

@@ -79,15 +79,19 @@ func (t *term) tickOffline(m *machine, f *facts, elapsed time.Duration, now time
 
 // outwaits reports whether jobs can wait no longer for the doubt about a late machine to end.
 //
-// Jobs are stuck if no machine is on its way, and Max, the cap or a quota leaves no room for one. It is then enough
-// that the probe sees no job, or that the only job of the agent is over. After an hour no proof is needed. The machines
-// on trial go first then, because they are the least likely to have a job.
+// Jobs are stuck if no machine is on its way, and Max, the cap or a quota leaves no room for one. The jobs may be
+// those of another group. It is then enough that the probe sees no job, or that the only job of the agent is over. After
+// an hour no proof is needed. The machines on trial go first then, because they are the least likely to have a job.
 func (t *term) outwaits(m *machine, f *facts, now time.Time) bool {
-	if t.waitingSince.IsZero() {
+	since, lacksRoom := t.waitingSince, t.group.IsFull() || t.lacksMoney()
+	if since.IsZero() {
+		since, lacksRoom = t.askedSince, true
+	}
+	if since.IsZero() {
 		return false
 	}
-	waited := min(now.Sub(t.waitingSince), now.Sub(t.doubtSince), now.Sub(m.enrolledAt))
-	stuck := t.coming == 0 && t.grows && (t.group.IsFull() || t.lacksMoney()) && waited >= t.config.silence()
+	waited := min(now.Sub(since), now.Sub(t.doubtSince), now.Sub(m.enrolledAt))
+	stuck := t.coming == 0 && t.grows && lacksRoom && waited >= t.config.silence()
 	if waited >= patience && (f.onTrial || stuck && t.unproven == 0) {
 		return true
 	}

@@ -3,6 +3,7 @@
 package agents_test
 
 import (
+	"context"
 	"slices"
 	"testing"
 	"time"
@@ -43,6 +44,13 @@ func (w *world) refuseCreates(outcome fakebackend.Outcome, refuses func() bool) 
 	})
 }
 
+// capAt makes each machine cost 1, and sets the spending cap.
+func (w *world) capAt(machines float64) {
+	w.group.Capacity.Alternatives = []p.Alternative{{Name: "only", PricePerHour: 1}}
+	w.setImage("v1")
+	require.NoError(w.t, w.Controller().Update(w.t.Context(), func(s *p.ClusterShape) { s.MaxSpendPerHour = machines }))
+}
+
 // steadyJobs submits a job of five minutes every two and a half, for three hours. It returns how long they waited in all.
 func (w *world) steadyJobs() (waited time.Duration) {
 	for range 72 {
@@ -62,11 +70,7 @@ func TestHungAgentsGiveTheirPlacesToWaitingJobs(t *testing.T) {
 		limit func(*world)
 	}{
 		"Max": {4, func(*world) {}},
-		"cap": {20, func(w *world) {
-			w.group.Capacity.Alternatives = []p.Alternative{{Name: "only", PricePerHour: 1}}
-			w.setImage("v1")
-			require.NoError(w.t, w.Controller().Update(w.t.Context(), func(s *p.ClusterShape) { s.MaxSpendPerHour = 4 }))
-		}},
+		"cap": {20, func(w *world) { w.capAt(4) }},
 		"quota": {20, func(w *world) {
 			w.refuseCreates(fakebackend.Quota(), func() bool { return w.Cloud.LiveTotal() >= 4 })
 		}},
@@ -134,4 +138,52 @@ func TestNoHungAgentYieldsWhileCreatesAreRefused(t *testing.T) {
 		require.Len(w.t, w.System.Queue, 4)
 		require.Equal(w.t, 3, w.left(hung))
 	})
+}
+
+// noQueue is the job system as a group sees it that gets no jobs.
+type noQueue struct{ *jobworld.System }
+
+func (s noQueue) Survey(ctx context.Context) (agents.Survey, error) {
+	survey, err := s.System.Survey(ctx)
+	survey.Waiting = 0
+	return survey, err
+}
+
+// With all four hung, the list is in doubt, and the probes show that the machines have no jobs.
+func TestHungAgentsYieldToTheJobsOfAnotherGroup(t *testing.T) {
+	for _, hung := range []int{3, 4} {
+		inWorld(t, agents.Config{Max: 4}, func(w *world) {
+			w.useProbe()
+			var other *agents.Scaler
+			w.OnProcess = func(s *jobworld.Process) {
+				other = s.AddScaler(agents.Config{Group: "o", Max: 6, Warm: 4, System: noQueue{w.System}})
+			}
+			w.OnUp = func(h *jobworld.Host) { h.Unfit = h.Key.Node[0] == 'o' }
+			w.restart()
+			w.capAt(4)
+			group := w.group
+			group.GroupID = "o"
+			require.NoError(w.t, other.SetGroup(w.t.Context(), w.Controller().Update, group))
+			w.run(45 * time.Minute)
+			w.hang(hung)
+			w.submit(3, 4*time.Hour)
+			require.Less(w.t, w.until(w.queueIsEmpty), 15*time.Minute, "%d agents hang", hung)
+		})
+	}
+}
+
+// The successor of the first hung machine gets no money, because a slot that was added for Warm has taken it.
+func TestHungAgentsAreNotBilledForEverUnderATightCap(t *testing.T) {
+	for _, limit := range []float64{4, 5} {
+		inWorld(t, agents.Config{Max: 10, Warm: 4}, func(w *world) {
+			w.capAt(limit)
+			w.run(45 * time.Minute)
+			hung := w.hang(3)
+			w.run(55 * time.Minute)
+			require.Equal(w.t, 3, w.left(hung), "it may be an outage")
+			w.run(30 * time.Minute)
+			require.Zero(w.t, w.left(hung))
+			require.Equal(w.t, 4, w.stats().Idle)
+		})
+	}
 }

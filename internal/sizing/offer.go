@@ -74,7 +74,7 @@ func (g *Group) Offer(now time.Time, takesJob func(index int) bool) (free, room 
 		}
 	}
 	failing := g.failure.at.After(g.bootedAt)
-	blocked := g.view.Err != nil || g.view.paused || g.total.inDoubt > g.view.tries ||
+	blocked := g.view.Err != nil || g.view.paused || g.rests || g.total.inDoubt > g.view.tries ||
 		now.Sub(g.stalledAt) < retryStalledAfter || failing && now.Sub(g.failure.at) < retryFailedAfter
 	tried := false // an attempt is under way
 	vacant := 0    // slots that are about to be released, unless a job needs them

@@ -43,27 +43,34 @@ func (b *yieldBrake) see(n *Node) {
 }
 
 // releaseUseless releases as many useless machines as the waiting jobs lack.
+//
+// After the hour of an outage, warm places count too, if money is what they lack. The brake of the controller waits for
+// the successor of the last machine that it let go. If another slot has taken that money, it would wait for ever.
 func (p *planner) releaseUseless(added int) {
 	if len(p.useless) == 0 {
 		p.brake = yieldBrake{}
 		return
 	}
-	lacking := p.placesLacking(added)
+	forJobs, forWarm := p.placesLacking(max(p.demand.Waiting, p.demand.Unnamed), added), 0
+	if p.have.taken < p.config.Max || p.view.capped {
+		forWarm = p.placesLacking(p.wanted(), added)
+	}
 	for _, s := range p.useless.inOrder() {
-		if lacking > 0 && s.counted.kept > 0 && p.brake.admit(s.key, p.now) {
-			lacking -= p.config.Places
+		if (forJobs > 0 || forWarm > 0 && s.YieldsToWarm) && s.counted.kept > 0 && p.brake.admit(s.key, p.now) {
+			forJobs, forWarm = forJobs-p.config.Places, forWarm-p.config.Places
+			p.plan.yielded = append(p.plan.yielded, s.key)
 			p.move(s, tally{taken: 1})
 			p.release(s)
 		}
 	}
 }
 
-// placesLacking returns for how many waiting jobs Max, the spending cap or a quota leaves no room, even after the
+// placesLacking returns for how many of the wanted places Max, the spending cap or a quota leaves no room, even after the
 // machines have gone that are leaving already.
 //
 // It is 0 while the provider refuses creates for another reason, because then no successor would come. It is also 0
 // while a create is due or under way, whose answer may be such a refusal.
-func (p *planner) placesLacking(added int) int {
+func (p *planner) placesLacking(wanted, added int) int {
 	refused, coming := p.have.refused > 0, p.have.Starting
 	switch {
 	case p.view.paused, added > 0, refused && p.refusal.Reason != Quota:
@@ -80,5 +87,5 @@ func (p *planner) placesLacking(added int) int {
 		}
 		coming += one(s.counted.taken > s.counted.kept && (s.Yields || !s.mayWork()))
 	}
-	return max(0, max(p.demand.Waiting, p.demand.Unnamed)-p.have.free-coming*p.config.Places)
+	return max(0, wanted-p.have.free-coming*p.config.Places)
 }

@@ -35,18 +35,27 @@ type spareMachine struct {
 	stock stock // its part
 }
 
-// spares lists running machines before stopped ones, which cost little and may not count towards a quota.
-func (p *planner) spares() *spares {
+// spares lists useless machines first, and stopped ones last, which cost little and may not count towards a quota.
+// Only a sweep knows which machines are idle.
+func (p *planner) spares(sweep bool) *spares {
 	places, have := p.config.Places, &p.have
 	found := &spares{stock: stock{max(0, have.free+(have.Starting-have.unrented)*places-p.demand.Waiting), have.Stopped}}
-	if p.demand.Waiting > 0 || p.demand.Hidden || len(p.plan.add) > 0 {
+	waits := p.demand.Waiting > 0 || p.demand.Hidden
+	for _, s := range p.useless.inOrder() {
+		if m := p.asSpare(s); !waits && !p.view.paused && s.counted.kept > 0 && !slices.Contains(p.plan.release, m.seat) {
+			found.machines = append(found.machines, m)
+		}
+	}
+	// The idle machines of a group without Warm and Reserve go by themselves. If they went sooner, two such
+	// groups would keep renting machines in turn.
+	if waits || len(p.plan.add) > 0 || !sweep || !p.view.stocks {
 		return found
 	}
 	var stopped []spareMachine
 	for _, s := range p.candidates() {
-		m := spareMachine{Machine: room.Machine{Provider: string(s.boot.kind.Provider), Price: s.price}, key: s.key, seat: p.view.seats.of(s.index)}
+		m := p.asSpare(s)
 		switch use := s.use(); {
-		case s.Jobs > 0, s.Keep, slices.Contains(p.plan.release, m.seat):
+		case s.Jobs > 0, s.Keep, s.Yields, slices.Contains(p.plan.release, m.seat):
 		case use == starting && (!s.rented || s.ended):
 			found.unrented = append(found.unrented, m.seat)
 		case use == starting, use == open && s.power.State == reserve.Running:
@@ -59,6 +68,10 @@ func (p *planner) spares() *spares {
 	}
 	found.machines = append(found.machines, stopped...)
 	return found
+}
+
+func (p *planner) asSpare(s *slot) spareMachine {
+	return spareMachine{Machine: room.Machine{Provider: string(s.boot.kind.Provider), Price: s.price}, key: s.key, seat: p.view.seats.of(s.index)}
 }
 
 // yielder is the part of a session that deals with the other groups.
@@ -79,9 +92,7 @@ func (s *Session) holdBack(r *Reading) {
 		s.board.Gone(string(s.group), r.Now)
 	}
 	standing, why := s.board.Standing(string(s.group), r.Now), ""
-	// The idle machines of a group without Warm and Reserve go by themselves. If they went sooner, two such
-	// groups would keep renting machines in turn.
-	s.now, r.View.asked = r.Now, standing.Asked && r.Warm+r.Reserve > 0
+	s.now, r.View.asked, r.View.stocks = r.Now, standing.Asked, r.Warm+r.Reserve > 0
 	switch {
 	case standing.YieldsTo == "":
 		s.limit = nil
@@ -140,6 +151,9 @@ func (s *Session) lacking(now time.Time) (least float64) {
 
 // Apply is [Link.Apply], and also gives up what the jobs of other groups need.
 func (s *Session) Apply(ctx context.Context, p Plan) error {
+	for _, key := range p.yielded {
+		slog.Info("a machine is released, because its agent takes no jobs and another machine needs its place", "group", s.group, "node", key.Node)
+	}
 	if p.spares != nil {
 		p.release = slices.Concat(p.release, s.yield(p.spares))
 	}

@@ -32,6 +32,8 @@ type refusal struct {
 	fate   flaw          // doesNothing, neverConnects or quits
 	lastAt time.Duration // when the last agent was refused, or 0 once a later one has got a job
 
+	firstJobAt time.Duration // when a machine last got its first job
+
 	// The evidence of the scaler, which trouble, an empty queue and the first job of a machine erase.
 	since    time.Duration
 	movedAt  time.Duration // when a job last left the queue
@@ -69,6 +71,7 @@ func (r *refusal) forget(now time.Duration) { r.since, r.failures, r.provenAt = 
 func (r *refusal) noteStart(m *machine, now time.Duration) {
 	if r.movedAt = now; m.uses == 1 {
 		r.forget(now)
+		r.firstJobAt = now
 	}
 	if m.connectedAt > r.lastAt {
 		r.lastAt = 0
@@ -91,6 +94,19 @@ func (w *world) noteRefusedLeaving(m *machine) {
 	if r.failures++; r.failures == failuresInARow {
 		r.provenAt = w.now
 	}
+}
+
+// breakerMayHold reports whether enough machines have failed since one got its first job, and whether the next try
+// may not be due yet.
+func (w *world) breakerMayHold() (braked, rests bool) {
+	failures, lastTry := 0, time.Duration(0)
+	for _, m := range w.groups[0].rented {
+		if m.uses == 0 && m.health == gone && m.goneAt > w.refusal.firstJobAt && (m.connectedAt == 0 || m.image.flaw != sound) {
+			failures, lastTry = failures+1, max(lastTry, m.createdAt)
+		}
+	}
+	braked = failures >= failuresInARow && !w.namesAgents()
+	return braked, braked && w.now < lastTry+tryPause-probeTime+reactionTime // judgeQueue adds probeTime
 }
 
 // judgeRentAfterRefusals allows one machine at a time.

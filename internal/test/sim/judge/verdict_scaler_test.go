@@ -219,7 +219,9 @@ func (w *world) judgeQueue() {
 		return
 	}
 	waiting := w.waitingJobs() - w.jobsWithoutRight()
-	if w.refusal.lastAt != 0 { // one machine at a time has to try
+	if braked, rests := w.breakerMayHold(); rests {
+		waiting = 0
+	} else if braked || w.refusal.lastAt != 0 { // one machine at a time has to try
 		waiting = min(waiting, 1)
 	}
 	short := waiting > 0 && w.serves() && w.systemWorks() && w.machinesAreToBeHad() && !w.lacksNames()
