@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/internal/test/jobworld"
 	"github.com/swactor/provisioning/pool"
@@ -303,13 +304,35 @@ func TestMachinesThatNeverBootAreRentedOneAtATime(t *testing.T) {
 		w.proveV1()
 		w.BadImage = "v1"
 		w.submit(10, time.Minute)
-		w.run(time.Hour)
+		w.run(59 * time.Minute)
+		require.NoError(w.t, w.stats().Err, "it may be a network cut")
+		w.run(15 * time.Minute)
 		require.Regexp(w.t, "one at a time", w.stats().Err)
+		w.run(30 * time.Minute)
 		require.LessOrEqual(w.t, w.bill(3*time.Hour), 2*3*60, "a try, and its successor once it is late")
 
 		w.BadImage = "bad"
 		require.Less(w.t, w.until(w.queueIsEmpty), 24*time.Minute, "the longest pause and two boots")
 		require.NoError(w.t, w.stats().Err)
+	})
+}
+
+func TestMachinesThatReportAFailedBootAreRentedOneAtATimeAtOnce(t *testing.T) {
+	inWorld(t, agents.Config{Max: 20}, func(w *world) {
+		w.proveV1()
+		w.BadImage = "v1"
+		w.submit(10, time.Minute)
+		w.run(time.Minute)
+		for _, h := range w.live() {
+			boot := p.BootstrapSink{Node: h.Key.Node, Attempt: h.Key.Attempt, Deliver: w.Controller().Deliver}
+			n, _ := w.Controller().Driver().Node(h.Key.Node)
+			boot.Progress(n.Record.Bootstrap.Session, p.BootstrapStageSSHReady, 0, 0)
+			w.run(time.Second)
+			boot.Failed(n.Record.Bootstrap.Session, "no space left on device")
+		}
+		w.run(10 * time.Second)
+		require.ErrorContains(w.t, w.stats().Err, "one at a time until one gets a job: the bootstrap failed: no space left")
+		require.LessOrEqual(w.t, w.stats().Starting, 3, "the first two were replaced")
 	})
 }
 
