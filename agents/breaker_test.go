@@ -257,7 +257,6 @@ func TestAnImageThatStopsWorkingIsRentedOneAtATime(t *testing.T) {
 	for _, flaw := range []string{"exits 0", "exits 1", "mute"} {
 		t.Run(flaw, func(t *testing.T) {
 			inBothModes(t, agents.Config{Max: 20, IdleTime: time.Minute}, func(w *world) {
-				w.DestroyTime = time.Second // or a slot may rent again before the scaler has released it
 				w.recordEvents()
 				w.proveV1()
 				w.OnUp = func(h *jobworld.Host) { h.Image = flaw }
@@ -282,7 +281,7 @@ func TestAnImageThatStopsWorkingIsRentedOneAtATime(t *testing.T) {
 func TestThePaceOfTheTriesDoesNotDependOnTheRestartDelay(t *testing.T) {
 	for _, longest := range []time.Duration{0, time.Hour} {
 		inWorld(t, agents.Config{Max: 10}, func(w *world) {
-			w.Config.Retry.MaxRestartDelay, w.DestroyTime = longest, time.Second
+			w.Config.Retry.MaxRestartDelay = longest
 			w.restart()
 			w.proveV1()
 			w.OnUp = func(h *jobworld.Host) { h.Image = "exits 1" }
@@ -312,7 +311,7 @@ func TestMachinesThatNeverBootAreRentedOneAtATime(t *testing.T) {
 		require.LessOrEqual(w.t, w.bill(3*time.Hour), 2*3*60, "a try, and its successor once it is late")
 
 		w.BadImage = "bad"
-		require.Less(w.t, w.until(w.queueIsEmpty), 24*time.Minute, "the longest pause and two boots")
+		require.Less(w.t, w.until(w.queueIsEmpty), 33*time.Minute, "the BootstrapTimeout of the last try, and two boots")
 		require.NoError(w.t, w.stats().Err)
 	})
 }
