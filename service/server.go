@@ -120,15 +120,19 @@ type port struct {
 }
 
 func open(address string, config *tls.Config, handler http.Handler) (*port, error) {
-	listen := net.Listen
-	if config != nil {
-		listen = func(network, address string) (net.Listener, error) { return tls.Listen(network, address, config) }
+	if config != nil && len(config.Certificates) == 0 && config.GetCertificate == nil && config.GetConfigForClient == nil {
+		return nil, fmt.Errorf("%w: service: TLS has no certificate", provisioning.ErrInvalidConfig)
 	}
-	listener, err := listen("tcp", address)
+	listener, err := net.Listen("tcp", address)
 	if err != nil {
 		return nil, fmt.Errorf("service: %w", err)
 	}
-	return &port{listener: listener, server: &http.Server{Handler: handler, ReadTimeout: readTimeout, WriteTimeout: writeTimeout}}, nil
+	server, listener := Limit(listener, handler)
+	server.ReadTimeout, server.WriteTimeout = readTimeout, writeTimeout
+	if config != nil {
+		listener = tls.NewListener(listener, config)
+	}
+	return &port{listener: listener, server: server}, nil
 }
 
 func (p *port) serve() {

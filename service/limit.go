@@ -1,0 +1,220 @@
+// This file bounds what clients can make a server hold before it knows who they are.
+
+package service
+
+import (
+	"context"
+	"crypto/tls"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+)
+
+const (
+	// maxWaiting limits the connections that wait for their client. With TLS, each costs about 60 KB.
+	maxWaiting = 1024
+	// maxReceived limits the bytes that those connections have received in all. It is small, because
+	// tiny headers take twenty times their size once they are parsed.
+	maxReceived = 8 << 20
+	// maxHeader leaves room for the cookies of a proxy with a login.
+	maxHeader = 64 << 10
+)
+
+// Limit returns a server for handler whose memory is bounded even if clients stall, and the listener to
+// pass to its Serve. For TLS, wrap that listener with [tls.NewListener]. You may set the server's timeouts
+// and its ErrorLog. [Server] uses Limit for both of its ports.
+//
+// Every job can reach the port of the machines, and the server has to read a handshake, a header and perhaps
+// the body of a webhook before it can refuse a request. A plain limit on connections would let stalled requests
+// lock the machines out. So the server always accepts, and makes room among the connections that wait for
+// their client:
+//
+//   - Above 1,024 of them, it closes the oldest one from the address that has the most.
+//   - If they have received more than 8 MiB in all, it closes the one that has received the most.
+//
+// A connection does not count while the handler works on a request that has arrived in full, so a long poll
+// is never cut off. The handler must therefore refuse a wrong credential without delay. A header may have 64 KiB.
+func Limit(l net.Listener, handler http.Handler) (*http.Server, net.Listener) {
+	server := &http.Server{MaxHeaderBytes: maxHeader, Handler: limitedHandler{handler}, ConnContext: withConn}
+	return server, &limitedListener{Listener: l, waiting: make(map[*limitedConn]struct{}), perHost: make(map[string]int)}
+}
+
+// limitedListener keeps track of the connections that wait for their client.
+type limitedListener struct {
+	net.Listener
+
+	mu       sync.Mutex
+	waiting  map[*limitedConn]struct{}
+	perHost  map[string]int // counts waiting by the address of the client
+	received int            // the sum over waiting
+	turns    uint64         // how often a connection has begun to wait
+}
+
+type limitedConn struct {
+	net.Conn
+	listener *limitedListener
+	host     string
+
+	// Guarded by listener.mu.
+	turn     uint64 // the lowest has waited longest
+	received int    // bytes since it began to wait
+	requests int    // that have arrived in full and are being served; HTTP/2 may have several
+	closed   bool
+}
+
+func (l *limitedListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	c := &limitedConn{Conn: conn, listener: l}
+	if address, ok := conn.RemoteAddr().(*net.TCPAddr); ok {
+		c.host = address.IP.String()
+	}
+	l.change(func() { l.add(c) })
+	return c, nil
+}
+
+// change calls edit under the lock, and then closes connections until both limits hold again.
+func (l *limitedListener) change(edit func()) {
+	var evicted []*limitedConn
+	l.mu.Lock()
+	edit()
+	for c := l.excess(); c != nil; c = l.excess() {
+		c.closed = true
+		l.remove(c)
+		evicted = append(evicted, c)
+	}
+	l.mu.Unlock()
+	for _, c := range evicted {
+		_ = c.Conn.Close() // it fails only if the server has just closed it too
+	}
+}
+
+// excess returns the connection to close next, or nil if both limits hold.
+func (l *limitedListener) excess() (worst *limitedConn) {
+	var weight func(*limitedConn) int
+	switch {
+	case l.received > maxReceived:
+		weight = func(c *limitedConn) int { return c.received }
+	case len(l.waiting) > maxWaiting:
+		weight = func(c *limitedConn) int { return l.perHost[c.host] }
+	default:
+		return nil
+	}
+	most := 0
+	for c := range l.waiting {
+		if w := weight(c); worst == nil || w > most || w == most && c.turn < worst.turn {
+			worst, most = c, w
+		}
+	}
+	return worst
+}
+
+func (l *limitedListener) add(c *limitedConn) {
+	l.turns++
+	c.turn, c.received = l.turns, 0
+	l.waiting[c] = struct{}{}
+	l.perHost[c.host]++
+}
+
+func (l *limitedListener) remove(c *limitedConn) {
+	if _, waits := l.waiting[c]; !waits {
+		return
+	}
+	delete(l.waiting, c)
+	l.received -= c.received
+	if l.perHost[c.host]--; l.perHost[c.host] == 0 {
+		delete(l.perHost, c.host)
+	}
+}
+
+func (c *limitedConn) Read(buffer []byte) (int, error) {
+	n, err := c.Conn.Read(buffer)
+	l := c.listener
+	l.change(func() {
+		if _, waits := l.waiting[c]; waits {
+			c.received += n
+			l.received += n
+		}
+	})
+	return n, err
+}
+
+func (c *limitedConn) Close() error {
+	c.listener.change(func() {
+		c.closed = true
+		c.listener.remove(c)
+	})
+	return c.Conn.Close()
+}
+
+// CloseWrite lets net/http deliver a refusal to a client that is still sending.
+func (c *limitedConn) CloseWrite() error {
+	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return nil
+}
+
+// beginRequest takes the connection out of the waiting ones, until endRequest.
+func (c *limitedConn) beginRequest() {
+	c.listener.change(func() {
+		c.requests++
+		c.listener.remove(c)
+	})
+}
+
+func (c *limitedConn) endRequest() {
+	c.listener.change(func() {
+		if c.requests--; c.requests == 0 && !c.closed {
+			c.listener.add(c)
+		}
+	})
+}
+
+type connKey struct{}
+
+func withConn(ctx context.Context, conn net.Conn) context.Context {
+	if secure, ok := conn.(*tls.Conn); ok {
+		conn = secure.NetConn()
+	}
+	return context.WithValue(ctx, connKey{}, conn)
+}
+
+// limitedHandler notices when a request has arrived in full.
+type limitedHandler struct{ next http.Handler }
+
+func (h limitedHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	c, ok := r.Context().Value(connKey{}).(*limitedConn)
+	if !ok {
+		http.Error(w, "service: the server does not use the listener that Limit has returned", http.StatusInternalServerError)
+		return
+	}
+	arrived := sync.OnceFunc(c.beginRequest)
+	defer func() {
+		arrived() // so that each end has its begin
+		c.endRequest()
+	}()
+	if r.ContentLength == 0 {
+		arrived()
+	}
+	watched := *r // net/http looks at the type of its own Body afterwards
+	watched.Body = watchedBody{r.Body, arrived}
+	h.next.ServeHTTP(w, &watched)
+}
+
+// watchedBody calls arrived at its end.
+type watchedBody struct {
+	io.ReadCloser
+	arrived func()
+}
+
+func (b watchedBody) Read(buffer []byte) (int, error) {
+	n, err := b.ReadCloser.Read(buffer)
+	if err == io.EOF {
+		b.arrived()
+	}
+	return n, err
+}

@@ -1,0 +1,133 @@
+package service_test
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/service"
+)
+
+// pipes is a listener without a network, so that a test has no limit on files and knows when the server rests.
+type pipes struct {
+	conns  chan net.Conn
+	closed chan struct{}
+	once   sync.Once
+}
+
+func (p *pipes) Accept() (net.Conn, error) {
+	select {
+	case conn := <-p.conns:
+		return conn, nil
+	case <-p.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (p *pipes) Close() error { p.once.Do(func() { close(p.closed) }); return nil }
+func (*pipes) Addr() net.Addr { return &net.TCPAddr{} }
+
+type pipeFrom struct {
+	net.Conn
+	host string
+}
+
+func (c pipeFrom) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(c.host)} }
+
+// send connects from a host, and returns once the server has read the text or has hung up.
+func (p *pipes) send(host, text string) net.Conn {
+	client, server := net.Pipe()
+	p.conns <- pipeFrom{server, host}
+	io.WriteString(client, text) // finish shows whether it has arrived
+	synctest.Wait()
+	return client
+}
+
+// finish sends the rest of a request, and returns the status of the answer, or 0 if the server has hung up.
+func finish(conn net.Conn, rest string) int {
+	if rest != "" {
+		io.WriteString(conn, rest) // the read fails too
+	}
+	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		return 0
+	}
+	return response.StatusCode
+}
+
+// serveLimited reads each body, as a webhook does. The path /poll then waits until release is closed.
+func serveLimited(t *testing.T, release <-chan struct{}) *pipes {
+	p := &pipes{conns: make(chan net.Conn), closed: make(chan struct{})}
+	server, l := service.Limit(p, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if _, err := io.ReadAll(r.Body); err == nil && r.URL.Path == "/poll" {
+			<-release
+		}
+	}))
+	go server.Serve(l)
+	t.Cleanup(func() { assert.NoError(t, server.Close()) })
+	return p
+}
+
+// post returns a request that lacks the last byte of its body.
+func post(path string, size int) string {
+	return fmt.Sprintf("POST %s HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n%s", path, size, strings.Repeat("x", size-1))
+}
+
+const machine, job = "192.0.2.1", "192.0.2.2"
+
+func TestLimitClosesTheOldestConnectionsOfTheHostThatHasMost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		release := make(chan struct{})
+		p := serveLimited(t, release)
+		slow, poll := p.send(machine, post("/", 10)), p.send(job, post("/poll", 10)+"x")
+		var stalled []net.Conn
+		for range 1100 {
+			stalled = append(stalled, p.send(job, post("/", 10)))
+		}
+		assert.Equal(t, 200, finish(slow, "x"), "another host has stalled")
+		for i, conn := range stalled {
+			require.Equal(t, i >= 1100-1023, finish(conn, "x") == 200, "connection %d", i)
+		}
+		close(release)
+		assert.Equal(t, 200, finish(poll, ""), "it has waited for the handler, and not for its client")
+	})
+}
+
+func TestLimitClosesTheConnectionsThatHaveSentMost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := serveLimited(t, nil)
+		report := p.send(job, post("/", 4000))
+		var large []net.Conn
+		for range 20 {
+			large = append(large, p.send(job, post("/", 1_000_000)))
+		}
+		assert.Equal(t, 200, finish(report, "x"))
+		served := 0
+		for _, conn := range large {
+			if finish(conn, "x") == 200 {
+				served++
+			}
+		}
+		assert.Equal(t, 8, served, "those that fit into 8 MiB")
+	})
+}
+
+// A proxy sends all requests through a few connections.
+func TestLimitForgetsTheBytesOfARequestThatIsServed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		conn := serveLimited(t, nil).send(job, post("/", 1))
+		require.Equal(t, 200, finish(conn, "x"))
+		for range 20 {
+			require.Equal(t, 200, finish(conn, post("/", 1_000_000)+"x"))
+		}
+	})
+}
