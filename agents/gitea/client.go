@@ -66,6 +66,9 @@ func (s *Server) jobs(ctx context.Context, statuses ...string) ([]job, error) {
 const (
 	pageSize    = "1000" // Gitea lowers it to its MAX_RESPONSE_ITEMS, by default 50
 	maxReadings = 8
+	// maxAnswer and maxEntries keep a broken server or proxy from filling the memory. A full page has a few MB.
+	maxAnswer  = 32 << 20
+	maxEntries = 200_000
 )
 
 // list returns all entries of a list, in the order of their IDs. An entry can slip between two
@@ -91,7 +94,9 @@ func list[T any](ctx context.Context, s *Server, path string, query url.Values, 
 			for _, entry := range entries {
 				seen[idOf(entry)] = entry
 			}
-			read, total = read+len(entries), *p.Total
+			if read, total = read+len(entries), *p.Total; max(read, len(seen)) > maxEntries {
+				return nil, fmt.Errorf("gitea: GET %s: the list has more than %d entries", path, maxEntries)
+			}
 			more = len(entries) > 0 && read < total
 		}
 		if len(seen) >= total && (pages == 1 || reading > 1) {
@@ -128,7 +133,10 @@ func (s *Server) call(ctx context.Context, method, path string, in, out any) err
 	}
 	defer answer.Body.Close()
 	if err = s.errorOf(answer); err == nil && out != nil {
-		err = json.NewDecoder(answer.Body).Decode(out)
+		err = json.NewDecoder(http.MaxBytesReader(nil, answer.Body, maxAnswer)).Decode(out)
+	}
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
+		err = fmt.Errorf("the answer has more than %d MiB", maxAnswer>>20)
 	}
 	if err != nil {
 		return fmt.Errorf("gitea: %s %s: %w", method, path, err)

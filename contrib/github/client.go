@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"time"
@@ -18,6 +19,8 @@ const (
 	pageSize       = 100 // the most that GitHub allows
 	// maxPages ends a list that a broken proxy makes endless.
 	maxPages = 1000
+	// maxAnswer does the same for one answer. A full page has about 2 MB.
+	maxAnswer = 32 << 20
 )
 
 // client is safe for concurrent use.
@@ -55,7 +58,22 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if h.etag != "" {
 		r.Header.Set("If-None-Match", h.etag)
 	}
-	return t.next.RoundTrip(r)
+	response, err := t.next.RoundTrip(r)
+	if err == nil && response.Body != nil {
+		response.Body = boundedAnswer{http.MaxBytesReader(nil, response.Body, maxAnswer)}
+	}
+	return response, err
+}
+
+// boundedAnswer rewords the error of MaxBytesReader, which speaks of a request.
+type boundedAnswer struct{ io.ReadCloser }
+
+func (b boundedAnswer) Read(buffer []byte) (int, error) {
+	n, err := b.ReadCloser.Read(buffer)
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
+		err = fmt.Errorf("the answer has more than %d MiB", maxAnswer>>20)
+	}
+	return n, err
 }
 
 func newAPI(root *url.URL, next http.RoundTripper) (*github.Client, error) {
