@@ -6,10 +6,12 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 	"github.com/swactor/provisioning/phonehome"
@@ -18,16 +20,30 @@ import (
 // access follows from the file and the state directory. A standby has one too.
 type access struct {
 	home         phonehome.Config
-	tls          *tls.Config // nil behind a proxy
-	password     string
+	tls          *tls.Config  // nil behind a proxy
+	certificate  *certificate // nil unless it comes from home.certFile
+	password     string       // empty if it cannot be read, so that nobody gets in
 	passwordPath string
+	passwordErr  error
 }
 
-// openAccess draws what is missing in dir. It draws no identity if machines are billed, which could not report to it.
-// The service's own certificate also covers oldHosts.
+// openAccess is readAccess for a command that tolerates no fault.
 func openAccess(file *config.File, dir string, billed bool, oldHosts ...string) (*access, error) {
+	a, err := readAccess(file, dir, billed, nil, oldHosts...)
+	if err != nil {
+		return nil, err
+	}
+	return a, newFailures(a.findings(time.Now()), nil)
+}
+
+// readAccess draws what is missing in dir. It draws no identity if machines are billed, which could not report to it.
+// The service's own certificate also covers oldHosts. spare, which may be nil, serves if home.certFile is unusable.
+func readAccess(file *config.File, dir string, billed bool, spare *certificate, oldHosts ...string) (*access, error) {
 	a := &access{}
-	var err error
+	_, err := config.ReadSmall(filepath.Join(dir, identityName))
+	if errors.Is(err, config.ErrBlocked) { // OpenIdentity would wait for ever, and reports all other errors
+		return nil, err
+	}
 	if a.home, a.tls, err = phonehome.OpenIdentity(dir, file.Home.URL, billed, oldHosts...); err != nil {
 		return nil, err
 	}
@@ -37,39 +53,37 @@ func openAccess(file *config.File, dir string, billed bool, oldHosts ...string) 
 		a.home.CA, a.tls = "", nil
 	case config.TLSFiles:
 		a.home.CA = ""
-		if a.tls, err = readCertificate(file); err != nil {
+		if a.certificate, err = openCertificate(file); err != nil && spare == nil {
 			return nil, err
+		} else if err != nil {
+			a.certificate = spare
 		}
+		a.tls = &tls.Config{GetCertificate: a.certificate.get}
 	}
 	if file.Page.Password.IsSet() {
 		a.passwordPath = file.Page.Password.Path()
-		a.password, err = file.Page.Password.Read()
+		a.password, a.passwordErr = file.Page.Password.Read()
 	} else {
 		a.passwordPath = filepath.Join(dir, passwordName)
-		a.password, err = ownPassword(a.passwordPath)
+		a.password, a.passwordErr = ownPassword(a.passwordPath)
 	}
-	return a, err
+	return a, nil
 }
 
-func readCertificate(file *config.File) (*tls.Config, error) {
-	cert, certErr := file.Home.Cert.Read()
-	key, keyErr := file.Home.Key.Read()
-	if err := errors.Join(certErr, keyErr); err != nil {
-		return nil, err
+// findings says what keeps machines or people out, now or soon.
+func (a *access) findings(now time.Time) (found []finding) {
+	if a.certificate != nil {
+		found = a.certificate.findings(now)
 	}
-	pair, err := tls.X509KeyPair([]byte(cert), []byte(key))
-	if err != nil {
-		return nil, file.Errorf("home.certFile", "%w; it needs the certificates in PEM, and keyFile their key", err)
+	if a.passwordErr != nil {
+		found = append(found, finding{"page.passwordFile", fmt.Errorf("the page and the metrics have no password, so nobody gets in: %w", a.passwordErr), true})
 	}
-	if err := pair.Leaf.VerifyHostname(file.Home.Host); err != nil {
-		return nil, file.Errorf("home.certFile", "%w; machines would refuse it, so use one for the host of home.url", err)
-	}
-	return &tls.Config{Certificates: []tls.Certificate{pair}}, nil
+	return found
 }
 
 // ownPassword reads a password, and draws it first if the file is missing or empty.
 func ownPassword(path string) (string, error) {
-	text, err := os.ReadFile(path)
+	text, err := config.ReadSmall(path)
 	if password := strings.TrimSpace(string(text)); password != "" || err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return password, err
 	}

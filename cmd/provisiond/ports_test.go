@@ -38,7 +38,7 @@ func TestThePortIsFreeWhenACommandHearsOfTheEnd(t *testing.T) {
 	require.NoError(t, err)
 	p := &ports{failed: make(chan error, 1), closed: make(chan struct{})}
 	home := &watchedListener{Listener: inner, ports: p, accepts: make(chan struct{}, 100)}
-	p.servers = append(p.servers, p.serve(home, http.NotFoundHandler()))
+	p.servers = append(p.servers, p.serve(home, nil, http.NotFoundHandler()))
 	<-home.accepts
 	p.close(nil)
 	assert.ErrorIs(t, <-p.failed, http.ErrServerClosed)

@@ -24,11 +24,13 @@ import (
 	"github.com/swactor/provisioning/metrics"
 )
 
-// The files in the state directory, besides phonehome's identity.pem.
+// The files in the state directory.
 const (
 	storeName    = "store.db"
-	trialName    = "check.db" // while "check -rent" has a machine
-	runName      = "run"      // with PostgreSQL: the name of the last run
+	movedName    = "store.db.moved" // what store.db was when it moved into PostgreSQL
+	identityName = "identity.pem"   // phonehome makes it
+	trialName    = "check.db"       // while "check -rent" has a machine
+	runName      = "run"            // with PostgreSQL: the name of the last run
 	socketName   = "socket"
 	passwordName = "page-password"
 	machinesName = "machines" // a directory for each provider, in which local machines live
@@ -114,9 +116,17 @@ func (path boltFile) own(ctx context.Context) (*ownership, error) {
 	}
 	store, err := boltstore.OpenWait(ctx, string(path))
 	if err != nil {
-		return nil, err
+		return nil, explainDamage(err)
 	}
 	return &ownership{Store: store, view: readOnly{store}, lease: context.Background(), release: store.Close}, nil
+}
+
+// explainDamage adds the remedy to the error of a damaged bolt file, and returns any other as it is.
+func explainDamage(err error) error {
+	if !errors.Is(err, provisioning.ErrStoreCorrupt) {
+		return err
+	}
+	return fmt.Errorf("%w; restore a backup, or destroy the machines with \"provisiond teardown -force\" and move the file away", err)
 }
 
 func (boltFile) view() provisioning.Store { return nil }
@@ -142,10 +152,12 @@ func (p postgres) view() provisioning.Store {
 
 func (p postgres) close() { p.Pool.Close() }
 
+var errRenamed = errors.New("has changed")
+
 // checkLastRun refuses a new name while the run that this state directory has served has machines. A bolt file
 // refuses that by itself. But a database keeps each run apart, so the new one would begin empty and rent a second fleet.
 func (p postgres) checkLastRun(ctx context.Context, file *config.File) error {
-	name, err := os.ReadFile(filepath.Join(file.State, runName))
+	name, err := config.ReadSmall(filepath.Join(file.State, runName))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -155,7 +167,7 @@ func (p postgres) checkLastRun(ctx context.Context, file *config.File) error {
 	}
 	billed, err := provisioning.BilledInStore(ctx, last.view())
 	if len(billed) > 0 {
-		return file.Errorf("run", "has changed, but in the run %s %s billed; keep the old name, or tear that run down first", last.Name, machinesAre(len(billed)))
+		return file.Errorf("run", "%w, but in the run %s %s billed; keep the old name, or tear that run down first", errRenamed, last.Name, machinesAre(len(billed)))
 	}
 	return err
 }
@@ -163,7 +175,7 @@ func (p postgres) checkLastRun(ctx context.Context, file *config.File) error {
 // recordRun leaves the name of the run for the checkLastRun of the next process.
 func recordRun(file *config.File) error {
 	path, text := filepath.Join(file.State, runName), []byte(file.Run+"\n")
-	if last, err := os.ReadFile(path); err == nil && bytes.Equal(last, text) { // the disk may be full
+	if last, err := config.ReadSmall(path); err == nil && bytes.Equal(last, text) { // the disk may be full
 		return nil
 	}
 	return os.WriteFile(path, text, 0o600)

@@ -1,0 +1,19 @@
+package main
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestTheLabelOfAJobCannotMisleadATerminal(t *testing.T) {
+	const label = "a\u202eb\u009bc\u007fd\u2066é"
+	assert.Equal(t, "a b c d é", printable(label))
+
+	var out strings.Builder
+	require.NoError(t, json.NewEncoder(escapedJSON{&out}).Encode(label))
+	assert.Equal(t, `"a\u202eb\u009bc\u007fd\u2066é"`+"\n", out.String())
+}

@@ -1,0 +1,183 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+)
+
+func (s *site) path(name string) string { return filepath.Join(s.dir, name) }
+
+// put makes a file appear with all its content.
+func (s *site) put(name, content string) {
+	require.NoError(s.t, os.WriteFile(s.path("draft"), []byte(content), 0o600))
+	require.NoError(s.t, os.Rename(s.path("draft"), s.path(name)))
+}
+
+func (s *site) remove(names ...string) {
+	for _, name := range names {
+		require.NoError(s.t, os.Remove(s.path(name)))
+	}
+}
+
+// limited returns a command under a limit of prlimit.
+func (s *site) limited(limit string, args ...string) *exec.Cmd {
+	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	s.t.Cleanup(cancel)
+	plain := s.command(ctx, args...)
+	cmd := exec.CommandContext(ctx, "prlimit", append([]string{limit}, plain.Args...)...)
+	cmd.Dir, cmd.Env = plain.Dir, plain.Env
+	return cmd
+}
+
+// limit sets a limit of prlimit for the service that runs.
+func (s *site) limit(limit string) {
+	out, err := exec.Command("prlimit", fmt.Sprint("--pid=", s.service.Process.Pid), limit).CombinedOutput()
+	require.NoError(s.t, err, "%s", out)
+}
+
+func (s *site) awaitStatusWithout(text string) {
+	s.t.Helper()
+	s.await(fmt.Sprintf("the status lacks %q", text), func() bool {
+		status, err := s.try("status")
+		return err == nil && !strings.Contains(status, text)
+	})
+}
+
+// withIdleGitea returns twoWorkers, and a group whose server has no job.
+func (s *site) withIdleGitea() string {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, `{"total_count": 0}`) }))
+	s.t.Cleanup(server.Close)
+	s.put("token", "secret")
+	return twoWorkers + fmt.Sprintf("  ci: {jobs: {labels: [linux], max: 1}}\nsystems:\n  git: {gitea: {url: %q, scope: acme, tokenFile: token}}\n", server.URL)
+}
+
+func TestAGroupWithoutMachinesLeavesWithItsSecret(t *testing.T) {
+	for _, by := range []string{"reload", "restart"} {
+		t.Run(by, func(t *testing.T) {
+			s := newSite(t)
+			s.write(s.withIdleGitea())
+			s.start()
+			s.awaitMachines(2)
+			s.write(twoWorkers)
+			s.remove("token")
+			if by == "restart" {
+				s.kill()
+				s.start()
+			}
+			s.run("reload")
+			s.awaitMachines(2)
+			assert.NotContains(t, s.log(), "needs attention")
+		})
+	}
+}
+
+func TestAStartWithoutASecretRunsTheOtherGroups(t *testing.T) {
+	s := newSite(t)
+	s.put("password", "secret")
+	s.write(s.withIdleGitea())
+	s.edit("page: {", "page: {passwordFile: password, ")
+	s.remove("token", "password")
+	assert.Contains(t, s.refuses("check"), "passwordFile")
+	s.start()
+	s.awaitMachines(2)
+	assert.Regexp(t, `lab: needs attention(?s:.*)systems.git.gitea.tokenFile: no such file`, s.run("status"))
+	assert.Regexp(t, `ERROR the service needs attention.*tokenFile`, s.log())
+	code, _ := s.get("/status.json", "")
+	assert.Equal(t, http.StatusUnauthorized, code)
+
+	s.edit("count: 2", "count: 1")
+	s.run("reload") // it makes nothing worse
+	s.put("token", "secret")
+	s.put("password", "secret")
+	s.awaitStatusWithout("no such file")
+	code, _ = s.get("/status.json", "secret")
+	assert.Equal(t, http.StatusOK, code)
+	s.remove("token")
+	assert.Contains(t, s.refuses("reload"), "tokenFile", "the service still has a token that works")
+}
+
+// None of the secrets exists, and no part makes a call.
+func TestEachPartThatLacksItsSecretIsDown(t *testing.T) {
+	read := func(edits ...string) *config.File {
+		file, err := config.Parse([]byte(strings.NewReplacer(edits...).Replace(`run: lab
+home: {url: "https://fleet.invalid:8443"}
+providers: {hz: {hetzner: {tokenFile: cloud-token, url: "https://cloud.invalid"}}}
+systems: {cluster: {slurm: {}}, git: {gitea: {url: "https://git.invalid", scope: acme, tokenFile: git-token}}}
+groups:
+  cpu: {shape: {image: a, instanceType: b}, secretFiles: {KEY: key}, jobs: {system: cluster, node: CPUs=8, max: 5}}
+  ci: {shape: {image: a, instanceType: b}, jobs: {system: git, labels: [linux], max: 5}}
+`)), filepath.Join(t.TempDir(), localFile))
+		require.NoError(t, err)
+		return file
+	}
+	earlier, down := read("hz:", "old:", "ci:", "gone:"), &outages{inUse: map[provisioning.NodeGroupID]bool{"gone": true}, systems: map[config.SystemName]error{}}
+	f := openFleet(t, read(), carried{outages: down, groups: earlier.Groups[1:], providers: []*config.Provider{earlier.Providers["old"].Unused()}})
+	var subjects []subject
+	for _, found := range down.found {
+		subjects = append(subjects, found.subject)
+	}
+	require.Equal(t, []subject{"providers.hz", "providers.old", "systems.git", "groups.cpu", "systems.git"}, subjects)
+	assert.ErrorContains(t, down.found[4].err, "the group gone has left the file, but needs "+filepath.Join(filepath.Dir(earlier.Path), "git-token"))
+
+	require.Len(t, f.scaled, 3)
+	assert.Implements(t, (*agents.Namer)(nil), f.scaled[0].system, "its machines keep the names of their nodes")
+	for _, g := range f.scaled {
+		_, err := g.system.Survey(t.Context())
+		assert.ErrorIs(t, err, os.ErrNotExist, g.Key)
+		_, err = g.system.Enroll(t.Context(), "agent")
+		assert.ErrorIs(t, err, os.ErrNotExist, "%s must start no agent without its secrets", g.Key)
+	}
+	_, err := f.countMachines(t.Context(), "hz")
+	assert.ErrorIs(t, err, os.ErrNotExist, "an empty list would mean that its machines are lost")
+}
+
+// The store has room for the old file, but not for the new one.
+func TestAReloadAnswersWhenTheDiskIsFull(t *testing.T) {
+	s := newSite(t)
+	s.write("groups: {}\n")
+	s.start()
+	s.run("reload")
+	info, err := os.Stat(s.path("provisiond.state/store.db"))
+	require.NoError(t, err)
+	s.limit(fmt.Sprint("--fsize=", info.Size()))
+	var comments strings.Builder
+	for range 10_000 {
+		fmt.Fprintln(&comments, "#", rand.Text())
+	}
+	s.write("groups: {}\n" + comments.String())
+	assert.Regexp(t, "(?s)the old one stays.*file too large", s.refuses("reload"))
+	s.awaitStatusWithout("store fails")
+	s.write("groups: {}\n")
+	assert.Contains(t, s.run("reload"), "The file has not changed")
+}
+
+func TestASecretThatBlocksHoldsUpNoCommandAndNoSignal(t *testing.T) {
+	s := newSite(t)
+	s.write(s.withIdleGitea())
+	s.start()
+	s.run("reload")
+	s.remove("token")
+	require.NoError(t, syscall.Mkfifo(s.path("token"), 0o600))
+	assert.Contains(t, s.refuses("reload"), "tokenFile: the file does not answer")
+	require.NoError(t, s.service.Process.Signal(syscall.SIGHUP))
+	require.NoError(t, s.service.Process.Signal(syscall.SIGTERM))
+	assert.NoError(t, s.service.Wait())
+}
