@@ -3,6 +3,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"io"
@@ -15,8 +16,8 @@ const (
 	// maxWaiting limits the connections that wait for their client. With TLS, each costs about 60 KB.
 	maxWaiting = 1024
 	// maxReceived limits the bytes that those connections have received in all. It is small, because
-	// tiny headers take twenty times their size once they are parsed.
-	maxReceived = 8 << 20
+	// tiny headers take 25 times their size once they are parsed.
+	maxReceived = 4 << 20
 	// maxHeader leaves room for the cookies of a proxy with a login.
 	maxHeader = 64 << 10
 )
@@ -31,13 +32,13 @@ const (
 // their client:
 //
 //   - Above 1,024 of them, it closes the oldest one from the address that has the most.
-//   - If they have received more than 8 MiB in all, it closes the one that has received the most.
+//   - If they have received more than 4 MiB in all, it closes the largest one from the address that has sent the most.
 //
 // A connection does not count while the handler works on a request that has arrived in full, so a long poll
 // is never cut off. The handler must therefore refuse a wrong credential without delay. A header may have 64 KiB.
 func Limit(l net.Listener, handler http.Handler) (*http.Server, net.Listener) {
 	server := &http.Server{MaxHeaderBytes: maxHeader, Handler: limitedHandler{handler}, ConnContext: withConn}
-	return server, &limitedListener{Listener: l, waiting: make(map[*limitedConn]struct{}), perHost: make(map[string]int)}
+	return server, &limitedListener{Listener: l, waiting: make(map[*limitedConn]struct{}), hosts: make(map[string]load)}
 }
 
 // limitedListener keeps track of the connections that wait for their client.
@@ -46,10 +47,12 @@ type limitedListener struct {
 
 	mu       sync.Mutex
 	waiting  map[*limitedConn]struct{}
-	perHost  map[string]int // counts waiting by the address of the client
-	received int            // the sum over waiting
-	turns    uint64         // how often a connection has begun to wait
+	hosts    map[string]load // the sums over waiting, by the address of the client
+	received int             // the sum over waiting
+	turns    uint64          // how often a connection has begun to wait
 }
+
+type load struct{ conns, received int }
 
 type limitedConn struct {
 	net.Conn
@@ -94,19 +97,20 @@ func (l *limitedListener) change(edit func()) {
 
 // excess returns the connection to close next, or nil if both limits hold.
 func (l *limitedListener) excess() (worst *limitedConn) {
-	var weight func(*limitedConn) int
+	var compare func(a, b *limitedConn) int
 	switch {
 	case l.received > maxReceived:
-		weight = func(c *limitedConn) int { return c.received }
+		compare = func(a, b *limitedConn) int {
+			return cmp.Or(l.hosts[a.host].received-l.hosts[b.host].received, a.received-b.received)
+		}
 	case len(l.waiting) > maxWaiting:
-		weight = func(c *limitedConn) int { return l.perHost[c.host] }
+		compare = func(a, b *limitedConn) int { return l.hosts[a.host].conns - l.hosts[b.host].conns }
 	default:
 		return nil
 	}
-	most := 0
 	for c := range l.waiting {
-		if w := weight(c); worst == nil || w > most || w == most && c.turn < worst.turn {
-			worst, most = c, w
+		if worst == nil || cmp.Or(compare(c, worst), cmp.Compare(worst.turn, c.turn)) > 0 {
+			worst = c
 		}
 	}
 	return worst
@@ -116,17 +120,22 @@ func (l *limitedListener) add(c *limitedConn) {
 	l.turns++
 	c.turn, c.received = l.turns, 0
 	l.waiting[c] = struct{}{}
-	l.perHost[c.host]++
+	l.count(c.host, load{conns: 1})
 }
 
 func (l *limitedListener) remove(c *limitedConn) {
-	if _, waits := l.waiting[c]; !waits {
-		return
+	if _, waits := l.waiting[c]; waits {
+		delete(l.waiting, c)
+		l.count(c.host, load{-1, -c.received})
 	}
-	delete(l.waiting, c)
-	l.received -= c.received
-	if l.perHost[c.host]--; l.perHost[c.host] == 0 {
-		delete(l.perHost, c.host)
+}
+
+// count adds to the sums.
+func (l *limitedListener) count(host string, more load) {
+	l.received += more.received
+	sum := load{l.hosts[host].conns + more.conns, l.hosts[host].received + more.received}
+	if l.hosts[host] = sum; sum.conns == 0 {
+		delete(l.hosts, host)
 	}
 }
 
@@ -136,7 +145,7 @@ func (c *limitedConn) Read(buffer []byte) (int, error) {
 	l.change(func() {
 		if _, waits := l.waiting[c]; waits {
 			c.received += n
-			l.received += n
+			l.count(c.host, load{received: n})
 		}
 	})
 	return n, err

@@ -105,19 +105,20 @@ func TestLimitClosesTheOldestConnectionsOfTheHostThatHasMost(t *testing.T) {
 func TestLimitClosesTheConnectionsThatHaveSentMost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := serveLimited(t, nil)
-		report := p.send(job, post("/", 4000))
+		report, event := p.send(job, post("/", 4000)), p.send(machine, post("/", 1_040_000))
 		var large []net.Conn
 		for range 20 {
 			large = append(large, p.send(job, post("/", 1_000_000)))
 		}
 		assert.Equal(t, 200, finish(report, "x"))
+		assert.Equal(t, 200, finish(event, "x"), "it is the largest, but another host has sent more")
 		served := 0
 		for _, conn := range large {
 			if finish(conn, "x") == 200 {
 				served++
 			}
 		}
-		assert.Equal(t, 8, served, "those that fit into 8 MiB")
+		assert.Equal(t, 3, served, "those that fit into 4 MiB beside the event")
 	})
 }
 
