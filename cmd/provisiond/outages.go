@@ -2,7 +2,8 @@
 //
 // Suppose that the token of one CI server is missing when the service starts or takes over. If it refused to run, nobody
 // would look after any machine. So that server counts as down, which the scalers know how to bear: they rent
-// nothing, and give back no machine that may have a job. The same holds for the token of a provider.
+// nothing, and give back no machine that may have a job. The same holds for the token of a provider. To a group of a
+// cluster that lacks its secrets, the service itself seems down: its commands run on, and no new one starts.
 
 package main
 
@@ -11,6 +12,9 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"net/http"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -25,7 +29,12 @@ import (
 type outages struct {
 	inUse   map[provisioning.NodeGroupID]bool // as in past
 	systems map[config.SystemName]error       // those of the present file that are down
+	members map[provisioning.NodeGroupID]bool // groups of a cluster that get no answer
 	found   []finding
+}
+
+func newOutages(inUse map[provisioning.NodeGroupID]bool) *outages {
+	return &outages{inUse: inUse, systems: make(map[config.SystemName]error), members: make(map[provisioning.NodeGroupID]bool)}
 }
 
 func lacksSecret(err error) bool {
@@ -104,6 +113,46 @@ func (f *fleet) addDownScaler(g scaledGroup, cause error, adjust adjustment) (er
 	}
 	f.scaled = append(f.scaled, g)
 	return nil
+}
+
+func (o *outages) addKeeper(f *fleet, earlier []*config.Group) error {
+	if err := f.addKeeper(earlier); o == nil || !lacksSecret(err) {
+		return err
+	}
+	var faults []error
+	for _, g := range slices.Concat(f.file.Groups, earlier) {
+		present := f.file.Group(g.Spec.GroupID)
+		if g.Members == nil || present == nil { // a group that leaves starts no command
+			continue
+		}
+		err := f.giveSecrets(g)
+		if !lacksSecret(err) {
+			faults = append(faults, err)
+			continue
+		}
+		if g != present {
+			err = hasLeft("the key secretFiles of "+string(g.Spec.GroupID), err)
+		}
+		o.members[g.Spec.GroupID] = true
+		o.found = append(o.found, finding{subject(g.Key), fmt.Errorf("no command of %s can start: %w", g.Spec.GroupID, err), true})
+	}
+	return errors.Join(faults...)
+}
+
+// withholdsAnswer reports whether a request to the keeper comes from a group that lacks its secrets. An answer could
+// start a command without them, such as a database without its password.
+func (t *term) withholdsAnswer(r *http.Request) bool {
+	o := t.carried.outages
+	if o == nil || len(o.members) == 0 || !strings.HasSuffix(r.URL.Path, "/members") {
+		return false
+	}
+	for _, backend := range t.backends {
+		if key, ok := backend.(*phonehome.Backend).Authenticate(r); ok {
+			n, exists := t.Driver().Node(key.Node)
+			return !exists || o.members[n.Record.Group]
+		}
+	}
+	return true // its backend may know it a moment later
 }
 
 // downServer is a Gitea or a GitHub whose calls all fail.

@@ -114,6 +114,32 @@ func TestAStartWithoutASecretRunsTheOtherGroups(t *testing.T) {
 	assert.Contains(t, s.refuses("reload"), "tokenFile", "the service still has a token that works")
 }
 
+func TestNoCommandOfAClusterStartsWithoutItsSecret(t *testing.T) {
+	s := newSite(t)
+	s.put("key", "first")
+	script := fmt.Sprintf(`echo "key=$KEY" >>%s; exec sleep 600`, s.path("started"))
+	s.write(twoWorkers + fmt.Sprintf("  db: {count: 1, command: [sh, -c, %q], healthCommand: [\"true\"], secretFiles: {KEY: key}}\n", script))
+	s.start()
+	s.awaitMachines(3)
+	before := s.machines()
+	s.kill()
+	s.remove("key")
+	s.edit("count: 1", "count: 2")
+	s.edit("worker: {count: 2", "worker: {count: 3")
+	s.start()
+	s.awaitStatus("no command of db can start")
+	s.await("the other group has grown, and so has db", func() bool {
+		return strings.Count(s.run("status"), ": ready") == 4 && len(s.machines()) == 5
+	})
+
+	s.put("key", "second")
+	s.awaitMachines(5)
+	assert.Subset(t, s.machines(), before)
+	started, err := os.ReadFile(s.path("started"))
+	require.NoError(t, err)
+	assert.Equal(t, "key=first\nkey=second\n", string(started))
+}
+
 // None of the secrets exists, and no part makes a call.
 func TestEachPartThatLacksItsSecretIsDown(t *testing.T) {
 	read := func(edits ...string) *config.File {
@@ -128,7 +154,7 @@ groups:
 		require.NoError(t, err)
 		return file
 	}
-	earlier, down := read("hz:", "old:", "ci:", "gone:"), &outages{inUse: map[provisioning.NodeGroupID]bool{"gone": true}, systems: map[config.SystemName]error{}}
+	earlier, down := read("hz:", "old:", "ci:", "gone:"), newOutages(map[provisioning.NodeGroupID]bool{"gone": true})
 	f := openFleet(t, read(), carried{outages: down, groups: earlier.Groups[1:], providers: []*config.Provider{earlier.Providers["old"].Unused()}})
 	var subjects []subject
 	for _, found := range down.found {

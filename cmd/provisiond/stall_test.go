@@ -29,7 +29,8 @@ func TestStalledRequestsNeitherEndTheServiceNorSilenceAMachine(t *testing.T) {
 	s.start()
 	s.awaitMachines(2)
 	before := s.machines()
-	s.limit(fmt.Sprint("--data=", 512<<20))
+	// VmData includes the untouched stacks of threads. The peak of the real use is asserted below.
+	s.limit(fmt.Sprint("--data=", int64(s.megabytes("VmData")+512)<<20))
 	identity, err := os.ReadFile(s.path("provisiond.state/identity.pem"))
 	require.NoError(t, err)
 	host, _, err := net.SplitHostPort(s.home)
@@ -57,6 +58,9 @@ func TestStalledRequestsNeitherEndTheServiceNorSilenceAMachine(t *testing.T) {
 			}
 		}
 	})
+	// The new machine needs several reports meanwhile. The reload also has each old one checked.
+	s.edit("count: 2", "count: 3")
+	s.run("reload")
 	var clients sync.WaitGroup
 	for first := range 8 {
 		clients.Go(func() {
@@ -74,17 +78,22 @@ func TestStalledRequestsNeitherEndTheServiceNorSilenceAMachine(t *testing.T) {
 	}
 	clients.Wait()
 
-	// A new machine needs several reports while the last requests still stall. The reload also has each old one checked.
-	s.edit("count: 2", "count: 3")
-	s.run("reload")
 	s.awaitMachines(3)
 	s.awaitStatus("converged")
 	assert.Subset(t, s.machines(), before)
 	assert.NotRegexp(t, "Suspected|does not report|seems lost", s.log()+s.run("status"))
+	peak := s.megabytes("VmHWM")
+	t.Logf("the service has used at most %d MB", peak)
+	assert.Less(t, peak, 512)
+}
+
+// megabytes returns a measure of the memory of the service; see proc_pid_status(5).
+func (s *site) megabytes(measure string) int {
 	usage, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.service.Process.Pid))
-	require.NoError(t, err)
-	peak, err := strconv.Atoi(string(regexp.MustCompile(`VmHWM:\s*(\d+) kB`).FindSubmatch(usage)[1]))
-	require.NoError(t, err)
-	t.Logf("the service has used at most %d MB", peak>>10)
-	assert.Less(t, peak>>10, 512)
+	require.NoError(s.t, err)
+	match := regexp.MustCompile(measure + `:\s*(\d+) kB`).FindSubmatch(usage)
+	require.NotNil(s.t, match, "the service has ended")
+	kilobytes, err := strconv.Atoi(string(match[1]))
+	require.NoError(s.t, err)
+	return kilobytes >> 10
 }
