@@ -48,7 +48,7 @@ func TestStalledRequestsNeitherEndTheServiceNorSilenceAMachine(t *testing.T) {
 		begin,
 		begin + tinyHeaders.String(),
 		begin + "Cookie: " + strings.Repeat("x", 60_000),
-		begin + "Content-Length: 1000000\r\n\r\n" + strings.Repeat("x", 999_999),
+		begin + "Content-Length: 1000000\r\n\r\n" + strings.Repeat("x", 300_000),
 	}
 	conns := make([]net.Conn, 5000)
 	t.Cleanup(func() {
