@@ -4,6 +4,7 @@ package gitea
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -55,13 +56,7 @@ type page struct {
 	Jobs    []job
 }
 
-func (s *Server) runners(ctx context.Context) ([]runner, error) {
-	return list(ctx, s, s.actions+"/runners", url.Values{}, func(p page) []runner { return p.Runners }, func(r runner) int64 { return r.ID })
-}
-
-func (s *Server) jobs(ctx context.Context, statuses ...string) ([]job, error) {
-	return list(ctx, s, s.actions+"/jobs", url.Values{"status": statuses}, func(p page) []job { return p.Jobs }, func(j job) int64 { return j.ID })
-}
+func byID(a, b job) int { return cmp.Compare(a.ID, b.ID) }
 
 const (
 	pageSize    = "1000" // Gitea lowers it to its MAX_RESPONSE_ITEMS, by default 50
@@ -71,43 +66,60 @@ const (
 	maxEntries = 200_000
 )
 
-// list returns all entries of a list, in the order of their IDs. An entry can slip between two
-// pages: others are deleted meanwhile, and runners are sorted by their last contact. So a list of
-// several pages is read at least twice, and until as many entries were seen as Gitea counts.
-func list[T any](ctx context.Context, s *Server, path string, query url.Values, entriesOf func(page) []T, idOf func(T) int64) ([]T, error) {
-	seen := map[int64]T{}
-	query.Set("limit", pageSize)
-	for reading := 1; reading <= maxReadings; reading++ {
-		pages, total := 0, 0
-		for read, more := 0, true; more; {
-			pages++
-			query.Set("page", strconv.Itoa(pages))
-			var p page
-			if err := s.call(ctx, http.MethodGet, path+"?"+query.Encode(), nil, &p); errors.Is(err, errNotFound) {
-				return nil, fmt.Errorf("%w; check the URL and the scope, whose organization cannot be a user, and that Gitea is 1.25 or later", err)
-			} else if err != nil {
-				return nil, err
-			} else if p.Total == nil {
-				return nil, fmt.Errorf("gitea: GET %s: the answer is no list", path)
-			}
-			entries := entriesOf(p)
-			for _, entry := range entries {
-				seen[idOf(entry)] = entry
-			}
-			if read, total = read+len(entries), *p.Total; max(read, len(seen)) > maxEntries {
-				return nil, fmt.Errorf("gitea: GET %s: the list has more than %d entries", path, maxEntries)
-			}
-			more = len(entries) > 0 && read < total
+// page returns one page of a list. The first has the number 1.
+func (s *Server) page(ctx context.Context, path string, filter url.Values, number int) (p page, err error) {
+	query := url.Values{"limit": {pageSize}, "page": {strconv.Itoa(number)}}
+	maps.Copy(query, filter)
+	switch err := s.call(ctx, http.MethodGet, path+"?"+query.Encode(), nil, &p); {
+	case errors.Is(err, errNotFound):
+		return p, fmt.Errorf("%w; check the URL and the scope, whose organization cannot be a user, and that Gitea is 1.25 or later", err)
+	case err != nil:
+		return p, err
+	case p.Total == nil:
+		return p, fmt.Errorf("gitea: GET %s: the answer is no list", path)
+	}
+	return p, nil
+}
+
+// reading is one pass over the pages of a list. An entry can slip between two pages, or appear on both.
+type reading[T any] struct {
+	entries      []T
+	pages, total int
+}
+
+func readOnce[T any](ctx context.Context, s *Server, path string, filter url.Values, entriesOf func(page) []T) (r reading[T], err error) {
+	for more := true; more; {
+		r.pages++
+		p, err := s.page(ctx, path, filter, r.pages)
+		if err != nil {
+			return r, err
 		}
-		if len(seen) >= total && (pages == 1 || reading > 1) {
-			var all []T
-			for _, id := range slices.Sorted(maps.Keys(seen)) {
-				all = append(all, seen[id])
-			}
-			return all, nil
+		entries := entriesOf(p)
+		if r.entries, r.total = append(r.entries, entries...), *p.Total; len(r.entries) > maxEntries {
+			return r, fmt.Errorf("gitea: GET %s: the list has more than %d entries", path, maxEntries)
+		}
+		more = len(entries) > 0 && len(r.entries) < r.total
+	}
+	return r, nil
+}
+
+// runningJobs returns all jobs that run, in the order of their IDs. When one ends, another can slip between two
+// pages. So a list of several pages is read at least twice, and until as many jobs were seen as Gitea counts.
+func (s *Server) runningJobs(ctx context.Context) ([]job, error) {
+	seen, path := map[int64]job{}, s.actions+"/jobs"
+	for number := 1; number <= maxReadings; number++ {
+		r, err := readOnce(ctx, s, path, url.Values{"status": {inProgress}}, func(p page) []job { return p.Jobs })
+		if err != nil {
+			return nil, err
+		}
+		for _, j := range r.entries {
+			seen[j.ID] = j
+		}
+		if len(seen) >= r.total && (r.pages == 1 || number > 1) {
+			return slices.SortedFunc(maps.Values(seen), byID), nil
 		}
 	}
-	return nil, fmt.Errorf("gitea: GET %s: entries are missing after %d readings; raise MAX_RESPONSE_ITEMS in the section [api] of app.ini", path, maxReadings)
+	return nil, fmt.Errorf("gitea: GET %s: running jobs are missing after %d readings; raise MAX_RESPONSE_ITEMS in the section [api] of app.ini", path, maxReadings)
 }
 
 var errNotFound = errors.New("404 Not Found")

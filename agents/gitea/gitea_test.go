@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -57,16 +56,6 @@ func TestNoRunnerSlipsBetweenPages(t *testing.T) {
 		require.NoError(t, err, name)
 		assert.Equal(t, agents.Idle, survey.Agents["r3"], name)
 	}
-}
-
-func TestAListThatNeverShowsARunnerIsAnError(t *testing.T) {
-	_, err := open(t, pagedRunners(func(request int, ids []int) []int {
-		if request%3 != 2 { // runner 6 is always on another page
-			slices.Reverse(ids)
-		}
-		return ids
-	})).Survey(t.Context())
-	assert.ErrorContains(t, err, "MAX_RESPONSE_ITEMS")
 }
 
 func TestAnAnswerThatIsNoListIsNoEmptySurvey(t *testing.T) {

@@ -40,6 +40,9 @@ type Server struct {
 	config  ServerConfig
 	actions string // the path of the scope's API
 	holder  string // whose token that API needs, in words
+
+	roster roster
+	queue  queue
 }
 
 // scopePattern has the characters that Gitea allows in names.
@@ -65,13 +68,13 @@ func NewServer(config ServerConfig) (*Server, error) {
 	scope := strings.TrimSuffix(strings.TrimPrefix(strings.TrimSpace(config.Scope), config.URL+"/"), "/")
 	switch {
 	case config.Scope == "":
-		return &Server{config, "/api/v1/admin/actions", "an administrator, with write:admin, unless you set a scope"}, nil
+		return &Server{config: config, actions: "/api/v1/admin/actions", holder: "an administrator, with write:admin, unless you set a scope"}, nil
 	case !scopePattern.MatchString(scope): // the error leaves it out, because an address may have a password
 		return nil, invalid("Scope", "must be ORGANIZATION or OWNER/REPOSITORY")
 	case strings.Contains(scope, "/"):
-		return &Server{config, "/api/v1/repos/" + strings.TrimSuffix(scope, ".git") + "/actions", "an owner of the repository, with write:repository"}, nil
+		return &Server{config: config, actions: "/api/v1/repos/" + strings.TrimSuffix(scope, ".git") + "/actions", holder: "an owner of the repository, with write:repository"}, nil
 	}
-	return &Server{config, "/api/v1/orgs/" + scope + "/actions", "an owner of the organization, with write:organization"}, nil
+	return &Server{config: config, actions: "/api/v1/orgs/" + scope + "/actions", holder: "an owner of the organization, with write:organization"}, nil
 }
 
 // Describe says that a runner takes a single job.
@@ -97,13 +100,14 @@ func (s *Server) nameOf(label string) string {
 	return label
 }
 
-// Survey returns the runners and the queued jobs of the scope.
+// Survey returns the runners and the queued jobs of the scope. Of a long queue it reads ten pages, and the next survey
+// goes on from there, so a job at its end appears some surveys later.
 func (s *Server) Survey(ctx context.Context) (ci.Survey, error) {
-	runners, err := s.runners(ctx)
+	runners, err := s.surveyRunners(ctx)
 	if err != nil {
 		return ci.Survey{}, err
 	}
-	jobs, err := s.jobs(ctx, queued, inProgress)
+	jobs, err := s.surveyJobs(ctx)
 	if err != nil {
 		return ci.Survey{}, err
 	}
@@ -118,13 +122,16 @@ func (s *Server) Survey(ctx context.Context) (ci.Survey, error) {
 			survey.Labels[r.Name] = append(survey.Labels[r.Name], label.Name)
 		}
 	}
+	strangers := map[string]bool{}
 	for _, j := range jobs {
 		if j.Status == inProgress && j.Runner != "" { // the runner's own field "busy" is false until it reports on the job
+			strangers[j.Runner] = strangers[j.Runner] || survey.Agents[j.Runner] == agents.Absent
 			survey.Agents[j.Runner] = agents.Busy
 		} else if j.Status == queued {
 			survey.Waiting = append(survey.Waiting, ci.Job{ID: cmp.Or(j.Page, strconv.FormatInt(j.ID, 10)), Labels: j.Labels})
 		}
 	}
+	s.roster.setStrangers(strangers)
 	return survey, nil
 }
 
@@ -143,20 +150,37 @@ func (s *Server) Enroll(ctx context.Context, name string, labels []string) (map[
 		}
 		file.Labels = append(file.Labels, label)
 	}
-	var own struct{ Runner struct{ UUID, Token string } }
-	if err := s.call(ctx, http.MethodPost, registerPath, registration{name, shared.Token, names, true}, &own); err != nil {
+	own, err := s.register(ctx, registration{name, shared.Token, names, true})
+	if err != nil {
 		return nil, err
 	}
-	if own.Runner.Token == "" {
-		return nil, errors.New("gitea: the answer to the registration has no token")
-	}
-	file.UUID, file.Token = own.Runner.UUID, own.Runner.Token
+	file.UUID, file.Token = own.UUID, own.Token
 	text, err := json.Marshal(file)
 	if err != nil {
 		return nil, fmt.Errorf("gitea: %w", err)
 	}
 	return map[string]string{"GITEA_INSTANCE_URL": file.Address, "GITEA_RUNNER_UUID": file.UUID, "GITEA_RUNNER_TOKEN": file.Token,
 		"GITEA_RUNNER_JSON": string(text)}, nil
+}
+
+// credentials are those of a new runner.
+type credentials struct {
+	ID          json.Number // in quotes
+	UUID, Token string
+}
+
+func (s *Server) register(ctx context.Context, r registration) (credentials, error) {
+	var answer struct{ Runner credentials }
+	err := s.call(ctx, http.MethodPost, registerPath, r, &answer)
+	if err == nil && answer.Runner.Token == "" {
+		err = errors.New("gitea: the answer to the registration has no token")
+	}
+	if id, unknown := answer.Runner.ID.Int64(); err != nil || unknown != nil {
+		s.roster.doubt()
+	} else {
+		s.roster.add(runner{ID: id, Name: r.Name, Status: offline})
+	}
+	return answer.Runner, err
 }
 
 // runnerFile is the file .runner, in which the runner keeps its registration.
@@ -170,7 +194,10 @@ type runnerFile struct {
 
 // Drain returns [provisioning.ErrStillWorking] while the runner has a job. It cannot stop new jobs.
 func (s *Server) Drain(ctx context.Context, name string) error {
-	jobs, err := s.jobs(ctx, inProgress)
+	if registered, err := s.mayBeRegistered(ctx, name); !registered || err != nil {
+		return err
+	}
+	jobs, err := s.runningJobs(ctx)
 	if slices.ContainsFunc(jobs, func(j job) bool { return j.Runner == name }) {
 		return provisioning.ErrStillWorking
 	}
@@ -180,20 +207,19 @@ func (s *Server) Drain(ctx context.Context, name string) error {
 // Remove deletes all runners of the name. It returns [provisioning.ErrStillWorking] if one has a
 // job, because Gitea would delete the runner and then refuse the job's result.
 func (s *Server) Remove(ctx context.Context, name string) error {
-	runners, err := s.runners(ctx)
-	if err != nil {
-		return err
-	}
-	for _, r := range runners {
-		if r.Name != name {
-			continue
+	if !s.roster.standsForList() {
+		if _, err := s.surveyRunners(ctx); err != nil {
+			return err
 		}
+	}
+	for _, id := range s.roster.idsOf(name) {
 		if err := s.Drain(ctx, name); err != nil {
 			return err
 		}
-		if err := s.call(ctx, http.MethodDelete, fmt.Sprint(s.actions, "/runners/", r.ID), nil, nil); err != nil && !errors.Is(err, errNotFound) {
+		if err := s.call(ctx, http.MethodDelete, fmt.Sprint(s.actions, "/runners/", id), nil, nil); err != nil && !errors.Is(err, errNotFound) {
 			return err
 		}
+		s.roster.forget(id)
 	}
 	return nil
 }
