@@ -82,7 +82,7 @@ func TestAuditFindsASpoiltValue(t *testing.T) {
 		w.update(g, dtGroup("x", 1, "v1"))
 		w.drive()
 		now := nearestInstant(w.now)
-		require.True(t, w.d.condemn(&Machine{Lease: "old", Key: ExternalKey{Run: "run", Node: "w-1", Attempt: 99}}, now))
+		require.True(t, w.d.condemn(&Machine{Lease: "old", Key: ExternalKey{Run: "run", Node: "w-1", Attempt: 99}}, 0, now))
 		w.d.Trigger()
 		w.drive()
 		dtAudit(t, w.d)
