@@ -114,6 +114,7 @@ type slotView struct {
 	Summary     string  `json:"summary"`
 	Machine     machine `json:"machine,omitzero"`
 	Failure     string  `json:"failure,omitempty"`
+	CrashLoop   int     `json:"crashLoop,omitempty"`
 	work
 }
 
@@ -128,7 +129,7 @@ func failureOf(e *provisioning.Explanation) string {
 
 func slotViewOf(e *provisioning.Explanation, nodes nodeSource, load workload) slotView {
 	line := entryOf(e, nodes, load.of(e))
-	return slotView{*e, line.State, withoutRule(e), line.Machine, failureOf(e), line.work}
+	return slotView{*e, line.State, withoutRule(e), line.Machine, failureOf(e), crashLoop(e, nodes), line.work}
 }
 
 // slotViews returns the content of slots.json, in slot order.

@@ -84,6 +84,7 @@ function show() {
   byId("spend").hidden = !s.maxSpendPerHour;
   byId("spend").value = s.maxSpendPerHour ? (s.spendPerHour || 0) / s.maxSpendPerHour : 0;
   byId("generation").textContent = "generation " + s.generation;
+  byId("version").textContent = data.version || "";
   offer(byId("pause"), "pause", "", !s.paused);
   offer(byId("pause-all"), "pause-all", "", !s.pausedAll);
   offer(byId("resume"), "resume", "", s.paused);
@@ -235,7 +236,7 @@ function aboutGroup(g) {
 }
 
 /**
- * @typedef {{group: string, serving: boolean, claims: number, waiting: number, waitingSince?: string, reason?: string,
+ * @typedef {{group: string, serving: boolean, queueUnknown?: boolean, claims: number, waiting: number, waitingSince?: string, reason?: string,
  *   waits: {count: number, sum: number}, busy: number, idle: number, starting: number, stopped?: number,
  *   max: number, warm: number, reserve?: number}} Pool
  */
@@ -254,6 +255,7 @@ function aboutJobs(p) {
 
 /** A scaler knows neither how many jobs run nor when one arrived, but only when its queue last moved. @type {(p: Pool) => string} */
 function aboutQueue(p) {
+  if (p.queueUnknown) return "Queue: unknown, so the counts of machines may be out of date.";
   if (!p.waiting) return "Queue: empty.";
   const unit = (countsPlaces(p) ? "place" : "job") + (p.waiting > 1 ? "s" : "");
   return `Queue: ${count(p.waiting)} ${unit}${p.reason ? ` (${p.reason})` : ""}; it has not moved for ${ago(p.waitingSince)}.`;

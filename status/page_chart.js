@@ -18,7 +18,7 @@ function showChart() {
     const queue = [...data.queue, [end, waiting]], peak = Math.max(...queue.map(p => p[1]));
     draw("queue-chart", "queue", `M${x(queue[0][0])} 118${steps(queue, 1, Math.max(1, peak))}H1010V118`); // it falls outside the picture
     byId("queue-name").textContent = pools.some(countsPlaces) ? "places that jobs wait for" : "jobs that wait";
-    byId("queue-top").textContent = `now: ${pools.every(p => p.serving) ? count(waiting) : "unknown"}, top: ${count(peak)}`;
+    byId("queue-top").textContent = `now: ${pools.every(p => p.serving && !p.queueUnknown) ? count(waiting) : "unknown"}, top: ${count(peak)}`;
   }
 
   const gaps = (data.gaps || []).filter(([, to]) => to > begin);

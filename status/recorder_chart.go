@@ -63,7 +63,7 @@ func (c *chart) addQueue(now time.Time, pools []pool.Stats) {
 	for _, p := range pools {
 		waiting += int64(p.Waiting)
 	}
-	unknown := len(pools) > 0 && !slices.ContainsFunc(pools, func(p pool.Stats) bool { return p.Serving })
+	unknown := len(pools) > 0 && !slices.ContainsFunc(pools, func(p pool.Stats) bool { return p.Serving && !p.QueueUnknown })
 	if last := len(c.Queue) - 1; unknown || last < 0 && len(pools) == 0 || last >= 0 && c.Queue[last][1] == waiting {
 		return
 	}

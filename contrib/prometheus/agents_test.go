@@ -41,14 +41,20 @@ func TestAgentsCollectorBesideThatOfAPool(t *testing.T) {
 		require.NoError(t, err)
 		go c.Run(t.Context())
 		defer c.Close(context.Background())
-		time.Sleep(time.Minute)
-
-		registry, page := prometheus.NewPedanticRegistry(), httptest.NewRecorder()
+		registry := prometheus.NewPedanticRegistry()
 		registry.MustRegister(NewPoolCollector(jobs), NewAgentsCollector(scaler))
-		promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(page, httptest.NewRequest("GET", "/", nil))
-		for _, line := range []string{`jobs{group="w",state="waiting"} 3`, `machines{group="w",state="starting"} 2`, `queue_age_seconds{group="w"} 60`,
-			`error{group="w"} 1`, `error{group="p"} 0`} {
-			require.Contains(t, page.Body.String(), "provisioning_pool_"+line+"\n")
+		scrapeAfter := func(wait time.Duration, lines ...string) string {
+			time.Sleep(wait)
+			page := httptest.NewRecorder()
+			promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(page, httptest.NewRequest("GET", "/", nil))
+			for _, line := range lines {
+				require.Contains(t, page.Body.String(), "provisioning_pool_"+line+"\n")
+			}
+			return page.Body.String()
 		}
+		scrapeAfter(25*time.Second, `jobs{group="w",state="waiting"} 3`, `queue_age_seconds{group="w"} 25`, `error{group="w"} 0`)
+		failing := scrapeAfter(35*time.Second, `machines{group="w",state="starting"} 2`, `error{group="w"} 1`, `error{group="p"} 0`,
+			`jobs{group="p",state="waiting"} 0`)
+		require.NotRegexp(t, `(jobs|queue_age_seconds)\{group="w"`, failing, "the queue is unknown")
 	})
 }
