@@ -11,24 +11,6 @@ import (
 	"time"
 )
 
-// Rental describes a machine in the terms of its provider's console and bill.
-type Rental struct {
-	// Key is that of the create. Group is the group of its slot, also for an orphan.
-	Key      ExternalKey     `json:"key"`
-	Group    NodeGroupID     `json:"group,omitzero"`
-	Provider ProviderKind    `json:"provider,omitzero"`
-	Lease    ProviderLeaseID `json:"lease"`
-	Address  string          `json:"address,omitzero"` // without a port; empty if it is not known
-	// Image and Type are those that the spec asks for. Type is its instance type, or else its GPU.
-	// An orphan has neither, and no price.
-	Image        string  `json:"image,omitzero"`
-	Type         string  `json:"type,omitzero"`
-	PricePerHour float64 `json:"pricePerHour,omitzero"` // 0 if it is not known
-	// Billed is the time from the dispatch of the create until the event, including any time without
-	// a process. For an orphan it counts from [Machine.CreatedAt], or else from the first list that had it.
-	Billed time.Duration `json:"billed"`
-}
-
 // rental describes the machine of a node. It returns nil if lease is empty. The lease and the endpoint
 // are arguments because the node has forgotten them when its machine is gone.
 func (n *node) rental(lease ProviderLeaseID, endpoint *SSHEndpoint, at instant) *Rental {
