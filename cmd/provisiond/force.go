@@ -41,6 +41,7 @@ type forcedTeardown struct {
 	file   *config.File
 	out    io.Writer
 	adjust adjustment // that of a trial, or nil
+	ledger ledger
 
 	// Each is nil if claim has not got that far.
 	db    database
@@ -151,6 +152,7 @@ func (f *forcedTeardown) release() {
 
 // destroy returns the names of the providers that it has asked, none of which lists a machine of the run any more.
 func (f *forcedTeardown) destroy(ctx context.Context) (asked []string, err error) {
+	defer f.ledger.logReclaimed()
 	all := f.providers()
 	faults := make([]error, len(all))
 	var calls sync.WaitGroup
@@ -212,7 +214,7 @@ func (f *forcedTeardown) reclaim(ctx context.Context, p *config.Provider) error 
 	if _, err := alone.countMachines(try, p.Name); err != nil {
 		fmt.Fprintf(f.out, "The teardown cannot end until the provider %s lists its machines: %s\n", p.Name, printable(err.Error()))
 	}
-	return provisioning.Reclaim(ctx, alone.backends, f.file.Run)
+	return provisioning.Reclaim(ctx, f.ledger.watchReclaim(alone.backends), f.file.Run)
 }
 
 // record runs the service until it has found its machines gone, removed their agents and stored the teardown.
@@ -223,7 +225,7 @@ func (f *forcedTeardown) record(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
 	s := newDaemon(f.file)
-	s.db, s.adjust, s.force = f.db, f.adjust, true
+	s.db, s.ledger, s.adjust, s.force = f.db, &f.ledger, f.adjust, true
 	if s.identityDir, err = os.MkdirTemp("", "provisiond"); err != nil { // the real identity may be lost
 		return err
 	}

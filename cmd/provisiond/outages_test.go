@@ -129,7 +129,7 @@ func TestNoCommandOfAClusterStartsWithoutItsSecret(t *testing.T) {
 	s.start()
 	s.awaitStatus("no command of db can start")
 	s.await("the other group has grown, and so has db", func() bool {
-		return strings.Count(s.run("status"), ": ready") == 4 && len(s.machines()) == 5
+		return strings.Count(s.run("status"), "  ready") == 4 && len(s.machines()) == 5
 	})
 
 	s.put("key", "second")
