@@ -36,6 +36,7 @@ type Host struct {
 	Started   bool      // the agent has got its variables
 	StartedAt time.Time
 	Status    string // of the agent, once that has exited
+	Signaled  bool   // the agent has got SIGTERM, and exits after its jobs; see System.CannotClose
 
 	// What is wrong.
 	Cut   bool          // it makes no report and answers no check or drain, but its jobs run on

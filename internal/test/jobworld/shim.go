@@ -161,7 +161,8 @@ func (w *World) reportState(h *Host) (order string) {
 	return order
 }
 
-// obeyHome returns the state of the script after an order. Like GitHub's runner, an agent cancels its job at SIGTERM.
+// obeyHome returns the state of the script after an order. Like GitHub's runner, an agent cancels its job at SIGTERM,
+// unless it works for a plain queue. The signal ends its shim in any case. sshboot kills every agent.
 func (w *World) obeyHome(h *Host, order string) ScriptState {
 	switch {
 	case h.Script == Ended:
@@ -169,6 +170,9 @@ func (w *World) obeyHome(h *Host, order string) ScriptState {
 		h.Script = Ready
 	case order == "drain" && h.Hung:
 		h.Script = Draining
+	case order == "drain" && w.System.isPlainQueue() && h.Started && !strings.HasPrefix(w.JoinsAs, "shim-"):
+		h.Script = Draining
+		w.System.signal(h)
 	case order == "drain", order == "stop":
 		w.killJobs(h, "its agent got SIGTERM")
 		h.Script, h.Status = Ended, "143"
@@ -219,6 +223,10 @@ func (w *World) reportAgent(h *Host) {
 				w.LoseSecrets--
 			} else {
 				w.startAgent(h, namePattern.FindStringSubmatch(answer)[1])
+			}
+		case "stop":
+			if w.System.isPlainQueue() && !h.Signaled {
+				w.System.signal(h)
 			}
 		case "exit":
 			h.Script = Ended

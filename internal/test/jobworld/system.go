@@ -3,6 +3,7 @@
 package jobworld
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -27,6 +28,11 @@ type System struct {
 	// A process with World.Scaler sets these two.
 	SingleUse bool // an agent is registered by Enroll, and exits after one job
 	Places    int  // for jobs on each machine; zero means one
+
+	// CannotClose makes it a plain queue. Neither Drain nor Remove keeps jobs from an agent. SIGTERM does, and the
+	// agent then finishes its jobs and exits. Unlisted also hides the agents from Survey and Drain.
+	CannotClose, Unlisted bool
+	Forgets               bool // it no longer knows an agent that has got SIGTERM
 
 	Rotates bool   // a job goes to the agent that has waited longest
 	Notify  func() // is called for each new job, as by a webhook
@@ -109,7 +115,7 @@ func (s *System) offerJobs(h *Host) {
 
 // free returns the number of jobs that an agent could start. a may be nil.
 func (s *System) free(a *Agent) int {
-	if a == nil || a.Host == nil || a.Host.Hung || a.Host.Dead || a.Host.Status != "" || a.Drained || a.Held {
+	if a == nil || a.Host == nil || a.Host.Hung || a.Host.Dead || a.Host.Status != "" || a.Host.Signaled || a.Drained || a.Held {
 		return 0
 	}
 	return max(1, s.Places) - len(a.Host.Jobs)
@@ -129,7 +135,29 @@ func (s *System) finish(h *Host) {
 		delete(s.Agents, h.Name)
 		h.Exit("0")
 	}
+	s.endIfSignaled(h)
 	s.offerJobs(h)
+}
+
+func (s *System) isPlainQueue() bool { return s.CannotClose || s.Unlisted }
+
+// signal sends SIGTERM to the agent of a plain queue.
+func (s *System) signal(h *Host) {
+	if h.Signaled = !h.Hung; h.Signaled && s.Forgets {
+		delete(s.Agents, h.Name)
+	}
+	s.endIfSignaled(h)
+}
+
+// endIfSignaled lets an agent exit that has got SIGTERM and has no job left.
+func (s *System) endIfSignaled(h *Host) {
+	if !h.Signaled || len(h.Jobs) > 0 {
+		return
+	}
+	if h.Script == Draining {
+		h.Script = Ended
+	}
+	h.Exit(cmp.Or(h.Status, "0"))
 }
 
 // Fail makes the named calls return err, or all calls if none is named. A nil err ends that.
@@ -163,7 +191,10 @@ func (s *System) Survey(context.Context) (survey agents.Survey, err error) {
 }
 
 func (s *System) survey() agents.Survey {
-	survey := agents.Survey{Waiting: len(s.Queue), Agents: map[string]agents.State{}, Free: map[string]int{}}
+	if s.Unlisted {
+		return agents.Survey{Waiting: len(s.Queue), Unlisted: true}
+	}
+	survey := agents.Survey{Waiting: len(s.Queue), Agents: map[string]agents.State{}, Free: map[string]int{}, CannotClose: s.CannotClose}
 	for name, a := range s.Agents {
 		state := agents.Offline
 		switch survey.Free[name] = s.free(a); {
@@ -203,10 +234,10 @@ func (s *System) Drain(_ context.Context, name string) error {
 
 func (s *System) drain(name string) error {
 	a := s.Agents[name]
-	if a != nil {
+	if a != nil && !s.isPlainQueue() {
 		a.Drained = true
 	}
-	if a.IsBusy() && !s.Careless {
+	if a.IsBusy() && !s.Careless && !s.Unlisted {
 		return provisioning.ErrStillWorking
 	}
 	return nil
@@ -215,7 +246,10 @@ func (s *System) drain(name string) error {
 // Remove implements [agents.System]. It kills the jobs of the agent.
 func (s *System) Remove(_ context.Context, name string) error {
 	return s.Call("remove", func() error {
-		if a := s.Agents[name]; a.IsBusy() && !a.Host.Dead {
+		switch a := s.Agents[name]; {
+		case s.isPlainQueue() && s.free(a) > 0:
+			return nil
+		case a.IsBusy() && !a.Host.Dead:
 			s.w.killJobs(a.Host, "its agent was removed")
 		}
 		delete(s.Agents, name)

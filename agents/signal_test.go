@@ -1,0 +1,209 @@
+// This file tests plain queues, whose agents only SIGTERM can close. The world fails each test in which a job is killed.
+
+package agents_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/internal/test/jobworld"
+	"github.com/swactor/provisioning/pool"
+)
+
+// onPlainQueues runs a test for each kind of plain queue, with phonehome and with sshboot.
+func onPlainQueues(t *testing.T, config agents.Config, test func(*world)) {
+	for kind, setUp := range map[string]func(*world){
+		"listed":               func(w *world) {},
+		"listed until SIGTERM": func(w *world) { w.System.Forgets = true },
+		"unlisted":             func(w *world) { w.System.Unlisted = true },
+		"unlisted with a probe": func(w *world) {
+			w.System.Unlisted = true
+			w.useProbe()
+		},
+	} {
+		for backend, id := range map[string]string{"phonehome": "a", "sshboot": "shim-a"} {
+			t.Run(kind+"/"+backend, func(t *testing.T) {
+				inWorld(t, config, func(w *world) {
+					w.run(0)
+					w.JoinsAs, w.System.CannotClose, w.Config.OnEvent = id, true, w.Record
+					w.restart()
+					setUp(w)
+					test(w)
+				})
+			})
+		}
+	}
+}
+
+// fill keeps the queue full for longer than a test runs, and returns the machines once all of them work.
+func (w *world) fill(jobTime time.Duration) []*jobworld.Host {
+	w.submit(int(100*time.Hour/jobTime), jobTime)
+	w.run(10 * time.Minute)
+	require.Len(w.t, w.live(), w.Scaler.Max)
+	require.Equal(w.t, w.Scaler.Max, w.stats().Busy)
+	return w.live()
+}
+
+// empty cancels the waiting jobs, and demands that nothing is left after the others.
+func (w *world) empty() {
+	w.change(func() { w.System.Queue = nil })
+	w.run(90 * time.Minute)
+	w.requireEmpty()
+	require.Zero(w.t, w.Saw(p.EventDrainExpired))
+}
+
+func (w *world) cut(hosts []*jobworld.Host, isCut bool) {
+	w.change(func() {
+		for _, h := range hosts {
+			h.Cut = isCut
+		}
+	})
+}
+
+func TestA1_ARolloutUnderAFullQueueEndsNoJob(t *testing.T) {
+	for _, jobTime := range []time.Duration{47 * time.Second, 25 * time.Minute} { // the second outlasts OfflineTime
+		onPlainQueues(t, agents.Config{Max: 3, MaxJobTime: time.Hour}, func(w *world) {
+			old := w.fill(jobTime)
+			w.setImage("v2")
+			w.run(3 * (jobTime + 6*time.Minute))
+			for _, h := range old {
+				require.NotContains(w.t, w.live(), h)
+			}
+			require.Zero(w.t, w.Status().Halted)
+			require.NoError(w.t, w.stats().Err)
+			w.empty()
+		})
+	}
+}
+
+func TestA1_ALowerMaxEndsNoJobOfAPlainQueue(t *testing.T) {
+	onPlainQueues(t, agents.Config{Max: 3, MaxJobTime: time.Hour}, func(w *world) {
+		w.fill(25 * time.Minute)
+		require.NoError(w.t, w.Process().Scaler.Resize(pool.Size{Max: 1}))
+		w.run(25 * time.Minute)
+		require.Len(w.t, w.live(), 1)
+		require.Len(w.t, w.Hosts, 3)
+		w.empty()
+	})
+}
+
+// Each process finds a machine that looks dead, and has to know from the store that it finishes a job.
+func TestA1_RestartsEndNoJobOfAPlainQueue(t *testing.T) {
+	onPlainQueues(t, agents.Config{Max: 2, MaxJobTime: time.Hour}, func(w *world) {
+		old := w.fill(50 * time.Minute)
+		require.NoError(w.t, w.Controller().Retire(w.t.Context(), old[0].Key, "during a job"))
+		for range 4 {
+			w.run(8 * time.Minute)
+			require.True(w.t, old[0].Signaled)
+			require.Len(w.t, old[0].Jobs, 1)
+			w.Start()
+		}
+		w.run(15 * time.Minute)
+		require.Equal(w.t, old[1:], w.live()[:1], "a restart is no reason to replace a machine")
+		w.empty()
+	})
+}
+
+// The machines still reach the queue. Some are idle when they are given up, and get their jobs later.
+func TestA1_ANetworkCutEndsNoJobOfAPlainQueue(t *testing.T) {
+	onPlainQueues(t, agents.Config{Max: 3, Warm: 3, MaxJobTime: time.Hour}, func(w *world) {
+		w.submit(1, 55*time.Minute)
+		w.run(10 * time.Minute)
+		old := w.live()
+		require.Len(w.t, old, 3)
+		w.cut(old, true)
+		for _, h := range old {
+			require.NoError(w.t, w.Controller().Retire(w.t.Context(), h.Key, "in a cut"))
+		}
+		w.run(10 * time.Minute)
+		require.Subset(w.t, w.live(), old)
+		w.submit(20, 55*time.Minute)
+		w.run(55*time.Minute + 30*time.Second) // so the last jobs end long after a drain that had begun with the cut
+		w.cut(old, false)
+		w.run(time.Hour)
+		for _, h := range old {
+			require.True(w.t, h.Signaled)
+			require.NotContains(w.t, w.live(), h)
+		}
+		require.Zero(w.t, w.Saw(p.EventDrainExpired))
+	})
+}
+
+// The cut lasts for much longer than a drain may, so no drain must begin.
+func TestA1_ACutOfAllMachinesEndsNoShortJob(t *testing.T) {
+	onPlainQueues(t, agents.Config{Max: 3, MaxJobTime: 5 * time.Minute}, func(w *world) {
+		old := w.fill(4 * time.Minute)
+		w.run(time.Hour) // the end of their trial
+		w.cut(old, true)
+		w.run(55 * time.Minute)
+		w.cut(old, false)
+		w.run(10 * time.Minute)
+		require.Len(w.t, w.Hosts, 3, "no machine is replaced")
+		require.NoError(w.t, w.stats().Err)
+	})
+}
+
+// sshboot would kill the agent, and can reach a machine whose shim cannot reach the service.
+func TestA1_ASilentShimOverSSHKeepsItsMachine(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1, MaxJobTime: time.Hour}, func(w *world) {
+		w.run(0)
+		w.JoinsAs, w.System.Unlisted = "shim-a", true
+		h := w.fill(10 * time.Minute)[0]
+		w.change(func() { h.ReportAt = time.Now().Add(30 * time.Minute) })
+		require.NoError(w.t, w.Controller().Retire(w.t.Context(), h.Key, "while its shim is silent"))
+		w.run(29 * time.Minute)
+		require.False(w.t, h.Signaled)
+		require.Len(w.t, h.Jobs, 1)
+		w.run(15 * time.Minute)
+		require.NotContains(w.t, w.live(), h)
+	})
+}
+
+func TestA1_ATeardownEndsNoJobOfAPlainQueue(t *testing.T) {
+	onPlainQueues(t, agents.Config{Max: 2, MaxJobTime: time.Hour}, func(w *world) {
+		w.fill(25 * time.Minute)
+		require.NoError(w.t, w.Controller().Teardown(w.t.Context()))
+		w.Stop()
+		require.Equal(w.t, 2, w.Done)
+		require.Empty(w.t, w.live())
+		require.Empty(w.t, w.System.Agents)
+	})
+}
+
+func TestAnAgentThatIgnoresSIGTERMStaysUntilItsDrainTimesOut(t *testing.T) {
+	onPlainQueues(t, agents.Config{Max: 1, MaxJobTime: time.Hour}, func(w *world) {
+		h := w.fill(20 * time.Minute)[0]
+		w.change(func() { h.Hung = true })
+		require.NoError(w.t, w.Controller().Retire(w.t.Context(), h.Key, "during a job"))
+		w.run(time.Hour)
+		require.Contains(w.t, w.live(), h)
+		w.run(15 * time.Minute)
+		require.NotContains(w.t, w.live(), h)
+		require.Equal(w.t, 1, w.Saw(p.EventDrainExpired))
+	})
+}
+
+func TestAnOfflineAgentThatCannotBeClosedGoesWithoutSIGTERM(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2, Warm: 2}, func(w *world) {
+		w.change(func() { w.System.CannotClose = true })
+		w.run(10 * time.Minute)
+		h := w.live()[0]
+		w.change(func() { h.Hung = true })
+		w.run(10 * time.Minute)
+		require.NotContains(w.t, w.live(), h)
+	})
+}
+
+func TestANamerMustCloseItsAgents(t *testing.T) {
+	withNames(t, agents.Config{Max: 2}, func(w *namer) {
+		w.change(func() { w.System.CannotClose = true })
+		w.submit(1, time.Minute)
+		w.run(5 * time.Minute)
+		require.ErrorContains(w.t, w.stats().Err, "neither CannotClose nor Unlisted")
+		require.Empty(w.t, w.Hosts)
+	})
+}
