@@ -18,29 +18,38 @@ import (
 )
 
 // Subject is a job system under test, with an empty queue and no other agent that would take
-// its jobs. System, Start and Submit are required.
+// its jobs. System, Start and Submit are required, and so is Terminate if the surveys have
+// [agents.Survey.CannotClose] or [agents.Survey.Unlisted].
 type Subject struct {
 	System agents.System
 	// SingleUse is that of [agents.Config].
 	SingleUse bool
 	// CannotClose says that the system cannot keep jobs from an agent, so its agents finish their
-	// job at SIGTERM instead; see S2. Check then accepts that a drained agent takes a job.
+	// job at SIGTERM instead; see S2. Check then accepts that a drained agent takes a job. It does so too
+	// if the surveys say it. Prefer that for agents that are reused, because the scaler sees only the surveys.
 	CannotClose bool
 	// Start runs an agent with the variables of Enroll and AGENT_NAME. It need not wait until the
 	// agent has connected. stop kills the agent, which may have exited already.
 	Start func(ctx context.Context, name string, variables map[string]string) (stop func(), err error)
+	// Terminate sends SIGTERM to the agent that Start has run under the name, and returns a channel that
+	// is closed once that agent has exited. Check uses it only if the system cannot close its agents.
+	Terminate func(ctx context.Context, name string) (exited <-chan struct{}, err error)
 	// Submit queues a job that needs one place. The job runs until finish is called. If it still
 	// waits then, finish cancels it. With an [agents.Namer] the job has to fill an agent, and
 	// finish also cancels or ends a job that Settle has started again.
 	Submit func(ctx context.Context) (finish func(), err error)
 	// Timeout is how long a change may take to show in a survey. 0 means a minute. Check watches
-	// a drained agent for a twentieth of it, to see that it gets no job.
+	// a drained agent for a twentieth of it, to see that it gets no job. After SIGTERM, it lets
+	// a job run on for half of it, so choose more than twice the time after which the agent might give up.
 	Timeout time.Duration
 }
 
 // Check takes two agents and two jobs through their lives, and removes them again. Its error
 // begins with the first rule that the system breaks, such as "agentstest: S2: ", and says what
 // was expected. It wraps the error of the system, if there was one.
+//
+// If only SIGTERM closes the agents, a third agent gets it during a job. It has to finish that job, take
+// no other, and exit. With [agents.Survey.Unlisted], only that agent runs, and only the queue shows what it does.
 //
 // An [agents.Namer] needs at least two names, which no scaler may use meanwhile. Check plays the
 // scaler for five jobs, loses two of them with their agents, and leaves every name spare.
@@ -57,8 +66,18 @@ func Check(ctx context.Context, s Subject) error {
 	}
 	// One name begins with the other, which finds a Remove that matches a part of a name.
 	worker := "check-" + strings.ToLower(rand.Text()[:8]) + "x"
-	c := &check{Subject: s, worker: worker, spare: worker + "-2x"}
-	for _, step := range []func(context.Context) error{c.unknownName, c.failedEnrollment, c.queue, c.busyAgent, c.endOfJob, c.removal, c.closedAgent} {
+	c := &check{Subject: s, worker: worker, spare: worker + "-2x", signaled: worker + "-3x"}
+	if err := c.readAbilities(ctx); err != nil {
+		return err
+	}
+	steps := []func(context.Context) error{c.unknownName, c.failedEnrollment}
+	if !c.unlisted {
+		steps = append(steps, c.queue, c.busyAgent, c.endOfJob, c.removal, c.closedAgent)
+	}
+	if c.CannotClose && c.Terminate != nil {
+		steps = append(steps, c.queue, c.signaledAgent)
+	}
+	for _, step := range steps {
 		if err := step(ctx); err != nil {
 			return errors.Join(err, c.cleanUp(ctx))
 		}
@@ -87,6 +106,8 @@ func (r rule) broken(what string, cause error) error {
 type check struct {
 	Subject
 	worker, spare string // the first gets the job
+	signaled      string // it gets SIGTERM
+	unlisted      bool
 	finish        func() // nil unless the job waits or runs
 	stops         []func()
 }
@@ -108,7 +129,7 @@ func (c *check) failedEnrollment(ctx context.Context) error {
 	if _, err := c.enroll(ctx, c.worker); err != nil {
 		return err
 	}
-	if c.SingleUse {
+	if c.SingleUse && !c.unlisted {
 		if err := c.awaitState(ctx, singleUse, "Enroll must make the registration, before the agent runs", c.worker, agents.Offline, agents.Idle); err != nil {
 			return err
 		}
@@ -136,7 +157,7 @@ func (c *check) busyAgent(ctx context.Context) error {
 	}
 	for range 2 { // the first call may have changed what the second sees
 		if err := c.System.Drain(ctx, c.worker); !errors.Is(err, provisioning.ErrStillWorking) {
-			return drains.broken("Drain must return ErrStillWorking while the agent has a job", err)
+			return drains.broken("Drain must return ErrStillWorking while the agent has a job, and must not end that job", err)
 		}
 	}
 	if err := c.awaitState(ctx, drains, "an agent that drains must stay busy until its job ends", c.worker, agents.Busy); err != nil {
@@ -201,7 +222,7 @@ func (c *check) offerJob(ctx context.Context) error {
 	brief.Timeout /= 20
 	switch err := brief.awaitState(ctx, drains, "", c.spare, agents.Busy); {
 	case err == nil:
-		return drains.broken("a drained agent must get no job, unless the Subject has CannotClose", nil)
+		return drains.broken("a drained agent must get no job, unless the surveys have CannotClose", nil)
 	case !errors.Is(err, errNotSeen):
 		return err
 	}
@@ -264,6 +285,9 @@ func (c *check) await(ctx context.Context, r rule, what string, expected func(ag
 	var waiting int
 	err := c.repeat(ctx, errNotSeen, func() error {
 		survey, err := c.System.Survey(ctx)
+		if survey.Unlisted { // as the scaler does
+			survey.Agents = nil
+		}
 		if waiting = survey.Waiting; err == nil && !expected(survey) {
 			return errNotSeen
 		}
@@ -308,7 +332,10 @@ func (c *check) cleanUp(ctx context.Context) error {
 	}
 	c.stopAll()
 	var faults []error
-	for _, name := range []string{c.worker, c.spare} {
+	for _, name := range []string{c.worker, c.spare, c.signaled} {
+		if name == "" {
+			continue
+		}
 		if err := c.repeat(ctx, provisioning.ErrStillWorking, func() error { return c.System.Remove(ctx, name) }); err != nil {
 			faults = append(faults, fmt.Errorf("agentstest: %s may be left: %w", name, err))
 		}

@@ -300,6 +300,9 @@ func (c *namerCheck) round(ctx context.Context) (err error) {
 	if c.last, err = c.System.Survey(ctx); err != nil {
 		return surveys.broken("Survey must succeed", err)
 	}
+	if c.last.CannotClose || c.last.Unlisted {
+		return fmt.Errorf("%w: agentstest: the surveys of a Namer must have neither CannotClose nor Unlisted", provisioning.ErrInvalidConfig)
+	}
 	listed := slices.Concat(c.last.Wanted, c.last.Spare)
 	for name, state := range c.last.Agents {
 		if state != agents.Absent {
