@@ -68,6 +68,7 @@ type machine struct {
 	shim
 	ailment
 	staleness
+	queueStanding
 	switches
 	standing
 	poolStanding

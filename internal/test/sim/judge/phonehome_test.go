@@ -146,6 +146,9 @@ func (w *world) phone(m *machine) {
 	case order == "run" && !m.started:
 		w.startAgent(m)
 	case order == "drain" && !m.draining:
+		if w.isPlainQueue() {
+			w.signalWorker(m)
+		}
 		if m.draining = true; !m.joined && w.busy(m) {
 			w.verdict.seen["drain of a job before ready"]++
 		}

@@ -162,6 +162,7 @@ type schedulerSetting struct {
 	probes bool          // the machines have a probe
 	lags   bool          // its surveys are 20 seconds old
 	names  *namesSetting // nil unless it names its agents
+	queue  *queueSetting // nil unless only SIGTERM closes its agents
 }
 
 // drainKind says what Drain does with an idle agent.

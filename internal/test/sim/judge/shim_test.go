@@ -46,7 +46,7 @@ func (w *world) reportAgent(m *machine) {
 	} else if m.draining && w.busy(m) && w.scheduler.drain != onlyLooks {
 		w.charge(killedJob, "SIGTERM ends a job on %v", m)
 	}
-	if w.over || m.health != running || !m.joined || m.stopped || m.draining && !w.busy(m) {
+	if w.over || m.health != running || !m.joined || m.stopped || m.draining && (!w.busy(m) || w.isPlainQueue()) {
 		return
 	}
 	m.reports++

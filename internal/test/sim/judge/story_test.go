@@ -212,6 +212,9 @@ func (s story) String() string {
 	if s.scheduler != nil && s.scheduler.names != nil {
 		fmt.Fprintf(&b, "names: %+v\n", *s.scheduler.names)
 	}
+	if s.scheduler != nil && s.scheduler.queue != nil {
+		fmt.Fprintf(&b, "plain queue: %+v\n", *s.scheduler.queue)
+	}
 	if s.cluster != nil {
 		fmt.Fprintf(&b, "cluster: %+v\n", *s.cluster)
 	}

@@ -152,7 +152,10 @@ func (w *world) afterJob(m *machine) {
 }
 
 func (w *world) takeSurvey() agents.Survey {
-	s := agents.Survey{Waiting: w.waitingJobs(), Agents: map[string]agents.State{}, Free: map[string]int{}}
+	if w.isUnlisted() {
+		return agents.Survey{Waiting: w.waitingJobs(), Unlisted: true}
+	}
+	s := agents.Survey{Waiting: w.waitingJobs(), Agents: map[string]agents.State{}, Free: map[string]int{}, CannotClose: w.isPlainQueue()}
 	for _, m := range w.machines { // an agent that has exited with 0 and is not listed counts as having had a job
 		if m.image.flaw == doesNothing && m.agentExited && w.pool.MaxUses == 1 && w.suffers(listsNobody) {
 			m.image.proven = true
@@ -263,7 +266,9 @@ func (r *registration) hasJob() bool { return r != nil && r.machine != nil && r.
 func (c systemClient) Drain(ctx context.Context, name string) error {
 	return c.call(ctx, name, func() error {
 		r := c.system.registrations[name]
-		c.judgeCaller("drains", r)
+		if c.judgeCaller("drains", r); c.isUnlisted() {
+			return nil
+		}
 		if r.hasJob() && c.caller.leads() {
 			c.judgeBusyDrain(r.machine)
 		}
@@ -289,10 +294,12 @@ func (c systemClient) Remove(ctx context.Context, name string) error {
 		r := c.system.registrations[name]
 		c.judgeCaller("removes", r)
 		switch {
+		case c.isPlainQueue() && r != nil && r.machine != nil && c.isConnected(r.machine) && !r.hasJob(): // it goes on fetching jobs
+			return nil
 		case r != nil && c.seemsBusy(r.machine) && c.scheduler.drain != closes:
 			return provisioning.ErrStillWorking
 		case !r.hasJob():
-		case c.scheduler.drain == onlyLooks: // the job has come since the drain
+		case c.scheduler.drain == onlyLooks && !c.isUnlisted(): // the job has come since the drain
 			return provisioning.ErrStillWorking
 		case c.busy(r.machine):
 			c.charge(killedJob, "%v is removed with its job", r.machine)

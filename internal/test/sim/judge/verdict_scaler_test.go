@@ -36,7 +36,11 @@ func (w *world) judgeScalerRent(m *machine) {
 	if w.router != nil {
 		w.judgeRoutedRent(m)
 	}
-	if g.count((*machine).isBilled) >= w.pool.Max+g.surge() {
+	most := w.pool.Max
+	if w.isPlainQueue() { // their stories lower Max
+		most = w.maxInForce()
+	}
+	if g.count((*machine).isBilled) >= most+g.surge() {
 		w.charge(aboveLimit, "%v is rented beside %v", m, w.machines)
 	}
 	if w.mustHaveHalted(m.image, g) {
@@ -48,6 +52,7 @@ func (w *world) judgeScalerRent(m *machine) {
 func (w *world) judgeScalerLeaving(m *machine) {
 	m.uselessFor, m.seemedIdle = 0, m.claims == 0 || w.now-m.busySince <= surveyAge+latency
 	m.seemedIdle = m.seemedIdle || w.wasCutOff(m) || m.idleInPause // the pause has delayed its release
+	m.leftOnline = w.recent(m.ranAt)
 	w.judgeBrake(m)
 	if m.deaf && w.waitingJobs() > 0 {
 		w.verdict.seen[replacedDeaf]++
@@ -201,6 +206,9 @@ func (w *world) judgeScalerMinute() {
 	w.judgeDeafAgents()
 	w.judgeStaleAgents()
 	w.judgeBlock()
+	if w.isPlainQueue() {
+		w.judgeSignals()
+	}
 	w.watchRefusal()
 	if w.brakeMustHold() {
 		w.noteCrowding()
@@ -315,6 +323,9 @@ func (w *world) judgeAgentBill(m *machine) {
 	}
 	if m.hangsAlone = m.hangsAlone || alone; m.hangsAlone {
 		stay += 2 * offlineTime // until the scaler rents a machine to test the list, and for its boot
+	}
+	if w.mayWorkUnseen(m) {
+		stay += outageTime + 2*(w.pool.MaxJobTime+drainMargin) // a restart before its first answer doubles the drain
 	}
 	if w.hasReserve && w.triesImageAlone(m) {
 		needed = true

@@ -92,7 +92,7 @@ func (w *world) limitsAllowRent(emptySlots int) bool {
 		if m.errand == inReserve && m.isReserved() && m.group == g && !createsFail { // it has to start, or to make room
 			continue
 		}
-		if !isDead || m.claims > 0 || m.standIn || g.floats() || m.group != g { // or it has to make room
+		if !isDead || w.mayWorkUnseen(m) || m.claims > 0 || m.standIn || g.floats() || m.group != g { // or it has to make room
 			taken, spend = taken+1, spend+m.price
 		}
 	}
