@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/internal/test/jobworld"
 	"github.com/swactor/provisioning/pool"
@@ -262,19 +263,88 @@ func TestAnImageThatStopsWorkingIsRentedOneAtATime(t *testing.T) {
 				w.submit(10, time.Minute)
 				w.run(2 * time.Hour)
 				w.t.Logf("%d machines", len(w.Hosts)-1)
-				require.LessOrEqual(w.t, len(w.Hosts)-1, 10+15, "the first ten were rented together, and one slot goes on with its restart delay")
+				require.LessOrEqual(w.t, len(w.Hosts)-1, 20, "including the first ten, which were rented together")
 				s := w.stats()
 				require.Equal(w.t, pool.WaitFailing, s.Reason)
 				require.Regexp(w.t, "one at a time.*(has had no job|has not connected)", s.Detail)
 				require.Contains(w.t, w.Log(), "one at a time")
 
 				w.OnUp = nil
-				w.until(func() bool { return len(w.Waits) > 1 })
+				require.Less(w.t, w.until(func() bool { return len(w.Waits) > 1 }), 22*time.Minute, "the longest pause and a boot")
 				require.Less(w.t, w.until(w.queueIsEmpty), 2*time.Minute, "once a machine has got a job")
 				require.NoError(w.t, w.stats().Err)
 			})
 		})
 	}
+}
+
+func TestThePaceOfTheTriesDoesNotDependOnTheRestartDelay(t *testing.T) {
+	for _, longest := range []time.Duration{0, time.Hour} {
+		inWorld(t, agents.Config{Max: 10}, func(w *world) {
+			w.Config.Retry.MaxRestartDelay = longest
+			w.restart()
+			w.proveV1()
+			w.OnUp = func(h *jobworld.Host) { h.Image = "exits 1" }
+			w.submit(3, time.Minute)
+			w.run(2 * time.Hour)
+			before := len(w.Hosts)
+			w.run(2 * time.Hour)
+			require.Equal(w.t, 6, len(w.Hosts)-before, "MaxRestartDelay %v", longest)
+
+			w.OnUp = nil
+			w.restart()
+			require.Less(w.t, w.until(w.queueIsEmpty), 2*time.Minute, "after a repair and a restart")
+		})
+	}
+}
+
+func TestMachinesThatNeverBootAreRentedOneAtATime(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 20}, func(w *world) {
+		w.proveV1()
+		w.BadImage = "v1"
+		w.submit(10, time.Minute)
+		w.run(59 * time.Minute)
+		require.NoError(w.t, w.stats().Err, "it may be a network cut")
+		w.run(15 * time.Minute)
+		require.Regexp(w.t, "one at a time", w.stats().Err)
+		w.run(30 * time.Minute)
+		require.LessOrEqual(w.t, w.bill(3*time.Hour), 2*3*60, "a try, and its successor once it is late")
+
+		w.BadImage = "bad"
+		require.Less(w.t, w.until(w.queueIsEmpty), 33*time.Minute, "the BootstrapTimeout of the last try, and two boots")
+		require.NoError(w.t, w.stats().Err)
+	})
+}
+
+func TestMachinesThatReportAFailedBootAreRentedOneAtATimeAtOnce(t *testing.T) {
+	inWorld(t, agents.Config{Max: 20}, func(w *world) {
+		w.proveV1()
+		w.BadImage = "v1"
+		w.submit(10, time.Minute)
+		w.run(time.Minute)
+		for _, h := range w.live() {
+			boot := p.BootstrapSink{Node: h.Key.Node, Attempt: h.Key.Attempt, Deliver: w.Controller().Deliver}
+			n, _ := w.Controller().Driver().Node(h.Key.Node)
+			boot.Progress(n.Record.Bootstrap.Session, p.BootstrapStageSSHReady, 0, 0)
+			w.run(time.Second)
+			boot.Failed(n.Record.Bootstrap.Session, "no space left on device")
+		}
+		w.run(10 * time.Second)
+		require.ErrorContains(w.t, w.stats().Err, "one at a time until one gets a job: the bootstrap failed: no space left")
+		require.LessOrEqual(w.t, w.stats().Starting, 3, "the first two were replaced")
+	})
+}
+
+func TestTheErrorAboutBlockedJobsEndsOnceAllAgentsWork(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2}, func(w *world) {
+		unblock := w.block(2)
+		w.run(20 * time.Minute)
+		require.ErrorContains(w.t, w.stats().Err, "gives some waiting jobs to no agent")
+		w.submit(6, time.Hour)
+		unblock()
+		w.run(21 * time.Minute)
+		require.NoError(w.t, w.stats().Err)
+	})
 }
 
 // One old agent takes a job now and then, which says nothing about the new machines.
