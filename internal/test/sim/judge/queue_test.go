@@ -108,6 +108,7 @@ func (w *world) signalWorker(m *machine) {
 type queueStanding struct {
 	ranAt      time.Duration // in uptime; when it last ran
 	leftOnline bool          // it still ran shortly before it began to leave, so it may have got SIGTERM
+	outlasted  bool          // its drain has timed out in a cut, although the destroy may come later
 	openFor    time.Duration // it has been leaving for so long, and could have got SIGTERM
 }
 
@@ -117,6 +118,10 @@ func (w *world) judgeSignals() {
 		if m.health == running {
 			m.ranAt = w.uptime
 		}
+		if !w.reachable(m) { // a loss counts against a new image for as long as its machine is on trial
+			w.noteBadLuckWithin(m, provingTime)
+		}
+		m.outlasted = w.outlastsDrain(m)
 		switch {
 		case m.draining && w.busy(m):
 			w.verdict.seen[silentLastJob]++
@@ -134,7 +139,7 @@ func (w *world) judgeSignals() {
 // outlastsDrain reports whether a network cut has kept SIGTERM from an agent for as long as a drain may take.
 func (w *world) outlastsDrain(m *machine) bool {
 	inCut := !w.reachable(m) || w.now-w.until[networkCut] < reactionTime
-	return w.isPlainQueue() && m.leaving && !m.draining && inCut && w.now-m.leftAt >= w.pool.MaxJobTime+drainMargin-time.Minute
+	return w.isPlainQueue() && m.leaving && !m.draining && (m.outlasted || inCut && w.now-m.leftAt >= w.pool.MaxJobTime+drainMargin-time.Minute)
 }
 
 // mayWorkUnseen reports whether the scaler cannot tell a machine that has frozen from one that has a job. The
