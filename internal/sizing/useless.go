@@ -56,12 +56,18 @@ func (p *planner) releaseUseless(added int) {
 		forWarm = p.placesLacking(p.wanted(), added)
 	}
 	for _, s := range p.useless.inOrder() {
-		if (forJobs > 0 || forWarm > 0 && s.YieldsToWarm) && s.counted.kept > 0 && p.brake.admit(s.key, p.now) {
-			forJobs, forWarm = forJobs-p.config.Places, forWarm-p.config.Places
-			p.plan.yielded = append(p.plan.yielded, s.key)
-			p.move(s, tally{taken: 1})
-			p.release(s)
+		// A stand-in cannot be released. If it is only idle, it is retired, and the rollout rents another.
+		retires := p.view.isSurge(s.index) && s.use() == open && s.isUnusable()
+		if forJobs <= 0 && (forWarm <= 0 || !s.YieldsToWarm) || s.counted.kept == 0 && !retires || !p.brake.admit(s.key, p.now) {
+			continue
 		}
+		if forJobs, forWarm = forJobs-p.config.Places, forWarm-p.config.Places; retires {
+			p.plan.retire = append(p.plan.retire, retirement{s.key, "its agent takes no jobs"})
+			continue
+		}
+		p.plan.yielded = append(p.plan.yielded, s.key)
+		p.move(s, tally{taken: 1})
+		p.release(s)
 	}
 }
 

@@ -115,6 +115,9 @@ func (w *world) judgeRentAfterRefusals(m *machine) {
 		return
 	}
 	w.verdict.seen[brakedRent]++
+	if m.group.floats() && w.moves(m.group) { // any machine may be a stand-in
+		return
+	}
 	for _, other := range w.machines {
 		if other.isComing() && other.createdAt > w.refusal.provenAt+time.Minute && !other.standIn && !m.standIn {
 			w.charge(rentedInVain, "%v is rented beside %v, after %d failures", m, other, w.refusal.failures)
