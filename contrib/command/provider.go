@@ -3,6 +3,9 @@
 //
 // The program gets the word create, list or destroy as its last argument, and its inputs as
 // variables. README.md has its rules, and package commandtest checks them.
+//
+// [NewSystem] does the same for a job system: it lets a group scale with any queue whose length
+// a command can print.
 package commandprovisioning
 
 import (

@@ -63,13 +63,19 @@ var (
 // minSecret keeps a value such as "1" or "true" from being removed everywhere.
 const minSecret = 8
 
-// message returns the end of a text as one line, for an error. Errors are logged, stored
-// and shown on the status page, and tools repeat their arguments in theirs. So it removes the
+// message returns the end of a text as one line without secrets, for an error.
+func (p Program) message(text, userData string) string {
+	text = strings.Join(strings.FieldsFunc(p.hide(text, userData), func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }), " ")
+	return strings.ToValidUTF8(text[max(0, len(text)-maxMessage):], "")
+}
+
+// hide removes the secrets from a text. Errors are logged, stored and shown on the status
+// page, and tools repeat their arguments in theirs. So it removes the Secrets, the
 // long words of the user data, which include the host key, long runs of base64, which may be
 // the encoded user data, and the values of variables with names such as API_TOKEN.
-func (p Program) message(text, userData string) string {
+func (p Program) hide(text, userData string) string {
 	const hidden = "..."
-	secrets := longWord.FindAllString(userData, -1)
+	secrets := slices.Concat(longWord.FindAllString(userData, -1), p.Secrets)
 	for _, variable := range slices.Concat(os.Environ(), p.Env) {
 		if name, value, _ := strings.Cut(variable, "="); secretName.MatchString(name) && len(value) >= minSecret {
 			secrets = append(secrets, value)
@@ -79,7 +85,5 @@ func (p Program) message(text, userData string) string {
 	for _, secret := range secrets {
 		text = strings.ReplaceAll(text, secret, hidden)
 	}
-	text = base64Text.ReplaceAllString(text, hidden)
-	text = strings.Join(strings.FieldsFunc(text, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }), " ")
-	return strings.ToValidUTF8(text[max(0, len(text)-maxMessage):], "")
+	return base64Text.ReplaceAllString(text, hidden)
 }

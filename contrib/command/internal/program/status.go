@@ -20,13 +20,20 @@ const (
 	exitThrottled = 114
 )
 
-// classify gives the error of a call the class of its exit status. Only a create can be
+// exitWorking is the status with which a drain or a removal says that the agent has a job.
+const exitWorking = 115
+
+// classify gives the error of a call the class of its exit status. Of a provider's calls, only a create can be
 // Rejected. CreateLease also lists and destroys, and must not pass a refusal of those on as
 // the promise that no machine exists.
 func classify(verb Verb, status int, err error) error {
 	switch {
 	case status == exitThrottled:
 		return provisioning.Throttled(err)
+	case status == exitWorking && (verb == Drain || verb == Remove):
+		return provisioning.ErrStillWorking
+	case status == exitRefused && verb == Enroll:
+		return provisioning.Rejected(err)
 	case verb != Create:
 		return err
 	case status == exitRefused:
