@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -26,6 +27,7 @@ type jobsDir struct {
 
 	mu      sync.Mutex
 	running map[string]bool // by the name of the agent
+	exited  chan struct{}   // of the agent that has got SIGTERM, until its job ends
 }
 
 func (d *jobsDir) glob(pattern string) []string {
@@ -52,11 +54,22 @@ func (d *jobsDir) setRunning(name string, runs bool) {
 	d.running[name] = runs
 }
 
+// terminate plays an agent that takes no further job, and exits with its present one.
+func (d *jobsDir) terminate(_ context.Context, name string) (<-chan struct{}, error) {
+	d.setRunning(name, false)
+	d.exited = make(chan struct{})
+	return d.exited, nil
+}
+
 func (d *jobsDir) submit(context.Context) (finish func(), err error) {
 	job := rand.Text()
 	return func() {
 		for _, file := range append(d.glob("queue/"+job), d.glob("agents/*/*/"+job)...) {
 			assert.NoError(d.t, os.Remove(file))
+		}
+		if d.exited != nil && d.glob("agents/*/*/*") == nil {
+			close(d.exited)
+			d.exited = nil
 		}
 	}, os.WriteFile(filepath.Join(d.dir, "queue", job), nil, 0o600)
 }
@@ -76,7 +89,8 @@ func TestSystemFollowsTheRules(t *testing.T) {
 			require.NoError(t, os.Mkdir(filepath.Join(config.Dir, "queue"), 0o700))
 			require.NoError(t, os.Mkdir(filepath.Join(config.Dir, "agents"), 0o700))
 			d := &jobsDir{System: openSystem(t, config), t: t, dir: config.Dir, running: make(map[string]bool)}
-			require.NoError(t, agentstest.Check(t.Context(), agentstest.Subject{System: d, Submit: d.submit,
+			require.NoError(t, agentstest.Check(t.Context(), agentstest.Subject{System: d, Submit: d.submit, Terminate: d.terminate,
+				Timeout: 10 * time.Second, // a slow computer needs no more, because each change shows in the next survey
 				Start: func(_ context.Context, name string, variables map[string]string) (func(), error) {
 					if config.Enroll != nil {
 						assert.Equal(t, "agents/"+name, variables["REGISTRATION"])
