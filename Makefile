@@ -31,10 +31,11 @@ AUDITED := ./internal/test/blackbox ./internal/test/blackbox/capacity ./internal
            ./internal/test/sim/crash ./internal/test/sim/judge ./pool ./agents ./internal/reserve
 # The shell files that make lint checks.
 SHELLCHECKED := $(wildcard phonehome/scripts/*.sh members/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh contrib/github/start.sh agents/gitea/start.sh \
-                $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/* internal/test/e2e/cluster/testdata/bin/*) internal/tools/tidy.sh cmd/provisiond/demo.sh
+                $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/* internal/test/e2e/cluster/testdata/bin/*) internal/tools/tidy.sh cmd/provisiond/demo.sh \
+                $(addprefix cmd/provisiond/examples/,rq.sh prometheus.sh htcondor.sh) contrib/command/testdata/jobs.sh
 
 # What ONLY can choose. A suite is a target NAME-test, and a benchmark a target bench-NAME.
-SUITES     := providers guest agents cluster crash replicas pgstore fleet ssh
+SUITES     := providers guest agents queues cluster crash replicas pgstore fleet ssh
 BENCHMARKS := scale stack peers pace capacity pool replicas pgstore
 # $(call chosen,NAMES) is ONLY, and stops make if that has a word that is not among NAMES.
 chosen = $(if $(filter-out $(1),$(ONLY)),$(error ONLY="$(ONLY)": choose from $(1)),$(ONLY))
@@ -111,13 +112,19 @@ agents-test: $(if $(SHORT),,bin/api.github.com.json)
 		echo "$$program is missing: install Debian's packages" $$(cat internal/test/e2e/jobsystems/testdata/packages) "(their services need not run)"; exit 1; }; done
 	@command -v gitea >/dev/null || { echo "gitea is missing: run micromamba create -p DIR -c conda-forge gitea=1.25.5, and add DIR/bin to the PATH"; exit 1; }
 	@command -v moto_server >/dev/null || { echo "moto_server is missing: run micromamba create -p DIR -c conda-forge moto=5.1.22, and add DIR/bin to the PATH"; exit 1; }
-	cd internal/test/e2e/jobsystems && $(GO) test -count 1 -parallel 12 -timeout 20m $(SHORT) .
+	cd internal/test/e2e/jobsystems && $(GO) test -count 1 -parallel 12 -timeout 20m $(SHORT) -skip ^TestQueue .
 	$(if $(SHORT),,cd contrib/github && GITHUB_OPENAPI=$(CURDIR)/bin/api.github.com.json $(GO) test .)
 
 bin/api.github.com.json:
 	@command -v npm >/dev/null || { echo "npm is missing: install Debian's package npm"; exit 1; }
 	mkdir -p bin && cd bin && archive=$$(npm pack --silent --no-update-notifier @octokit/openapi@23.0.2) && \
 		tar -xzf "$$archive" --strip-components 2 package/generated/api.github.com.json && rm "$$archive"
+
+# Run the examples for RQ, Celery and Prometheus under provisiond (needs root and internal/test/e2e/jobsystems/testdata/queues/packages;
+# the full form also packages-full). No result is cached, for the same reason as in agents-test.
+.PHONY: queues-test
+queues-test:
+	cd internal/test/e2e/jobsystems && $(GO) test -count 1 -parallel 12 -timeout 20m $(SHORT) -run ^TestQueue .
 
 # Run etcd, NATS, PostgreSQL, MPICH and Prometheus under provisiond (needs root and internal/test/e2e/cluster/testdata/packages;
 # the short form only packages-short). No result is cached, for the same reason as in agents-test.
