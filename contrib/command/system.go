@@ -54,19 +54,8 @@ type SystemConfig struct {
 // NewSystem returns a job system that runs commands of yours. It looks for their programs, but runs none.
 // The error is [ErrConfig], with a [*provisioning.SettingError] that names the field.
 func NewSystem(config SystemConfig) (agents.System, error) {
-	s, err := newSystem(config)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
-	}
-	return s, nil
-}
-
-// system has a program for each command that is set.
-type system map[program.Verb]program.Program
-
-func newSystem(config SystemConfig) (system, error) {
-	refuse := func(field, problem string) (system, error) {
-		return nil, &provisioning.SettingError{Field: field, Problem: problem}
+	refuse := func(field, problem string) (agents.System, error) {
+		return nil, fmt.Errorf("%w: %w", ErrConfig, &provisioning.SettingError{Field: field, Problem: problem})
 	}
 	dir, err := filepath.Abs(config.Dir) // the service may change its directory
 	switch {
@@ -106,6 +95,9 @@ func newSystem(config SystemConfig) (system, error) {
 	}
 	return s, nil
 }
+
+// system has a program for each command that is set.
+type system map[program.Verb]program.Program
 
 const groupVariable, nameVariable = "AGENT_GROUP", "AGENT_NAME"
 
