@@ -203,7 +203,7 @@ func TestANamerMustCloseItsAgents(t *testing.T) {
 		w.change(func() { w.System.CannotClose = true })
 		w.submit(1, time.Minute)
 		w.run(5 * time.Minute)
-		require.ErrorContains(w.t, w.stats().Err, "neither CannotClose nor Unlisted")
+		require.ErrorContains(w.t, w.stats().Err, "has to list and close them")
 		require.Empty(w.t, w.Hosts)
 	})
 }

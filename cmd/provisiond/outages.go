@@ -96,8 +96,12 @@ func (o *outages) addScaler(f *fleet, g scaledGroup, adjust adjustment) error {
 }
 
 func (f *fleet) addDownScaler(g scaledGroup, cause error, adjust adjustment) (err error) {
-	g.system = downServer{cause}
-	if g.Jobs.System.Kind == config.Slurm {
+	switch g.Jobs.System.Kind {
+	case config.Gitea, config.GitHub:
+		g.system = downServer{downSystem{cause}}
+	case config.Command:
+		g.system = downSystem{cause}
+	case config.Slurm:
 		cloud, err := g.Cloud()
 		if err != nil {
 			return err
@@ -155,17 +159,20 @@ func (t *term) withholdsAnswer(r *http.Request) bool {
 	return true // its backend may know it a moment later
 }
 
-// downServer is a Gitea or a GitHub whose calls all fail.
-type downServer struct{ cause error }
+// downSystem is a job system whose calls all fail.
+type downSystem struct{ cause error }
+
+func (d downSystem) Survey(context.Context) (agents.Survey, error) { return agents.Survey{}, d.cause }
+func (d downSystem) Drain(context.Context, string) error           { return d.cause }
+func (d downSystem) Remove(context.Context, string) error          { return d.cause }
+
+func (d downSystem) Enroll(context.Context, string) (map[string]string, error) { return nil, d.cause }
+
+// downServer is such a Gitea or GitHub.
+type downServer struct{ downSystem }
 
 // Describe answers as both servers do, because the scaler goes on with the agents of the real one.
 func (downServer) Describe() (jobsPerMachine int, singleUse bool) { return 1, true }
-
-func (d downServer) Survey(context.Context) (agents.Survey, error) { return agents.Survey{}, d.cause }
-func (d downServer) Drain(context.Context, string) error           { return d.cause }
-func (d downServer) Remove(context.Context, string) error          { return d.cause }
-
-func (d downServer) Enroll(context.Context, string) (map[string]string, error) { return nil, d.cause }
 
 // downSlurm is a Slurm that shows no queue and takes no new node.
 type downSlurm struct {

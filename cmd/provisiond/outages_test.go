@@ -207,3 +207,17 @@ func TestASecretThatBlocksHoldsUpNoCommandAndNoSignal(t *testing.T) {
 	require.NoError(t, s.service.Process.Signal(syscall.SIGTERM))
 	assert.NoError(t, s.service.Wait())
 }
+
+// Unlike the runners of a CI server, such workers may have several places, and are reused.
+func TestASystemOfCommandsWithoutItsSecretIsDown(t *testing.T) {
+	s := newSite(t)
+	s.write(strings.Replace(twoQueues, "{survey:", "{secretFiles: {PASSWORD: password}, survey:", 1))
+	s.edit(`one: {command: [sleep, "600"], jobs: {`, `one: {command: [sleep, "600"], jobs: {perMachine: 4, `)
+	s.setSurvey("one", "echo 1")
+	s.setSurvey("two", "echo 0")
+	s.start()
+	s.awaitStatus("secretFiles.PASSWORD: no such file")
+	assert.Empty(t, s.machines())
+	s.put("password", "long secret")
+	s.awaitMachines(1)
+}

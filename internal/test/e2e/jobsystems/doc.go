@@ -8,5 +8,8 @@
 // The tests named TestProvisiond run the binary of cmd/provisiond, with machines from testdata/bin/rent.
 // One of them also needs PostgreSQL, and one moto_server.
 //
+// The tests named TestQueue run its examples for RQ, Celery and Prometheus, with local machines. They are a
+// suite of their own, make e2e ONLY=queues, which needs only the packages in testdata/queues.
+//
 // Slurm is real at both ends. Gitea's runner is a stand-in that speaks the runner's protocol.
 package jobsystems

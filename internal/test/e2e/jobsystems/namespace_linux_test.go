@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 const (
@@ -58,7 +60,7 @@ func isolated(t *testing.T, body func(*testing.T), preparations ...func(*testing
 	require.NoError(t, err)
 	defer os.Remove(dir)
 	cmd := exec.Command("unshare", "--net", "--uts", "--pid", "--fork", "--mount-proc", "--kill-child", bin+"/isolate",
-		os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$", fmt.Sprint("-test.short=", testing.Short()))
+		os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$", fmt.Sprint("-test.short=", testing.Short()), fmt.Sprint("-verify=", verify.Full()))
 	cmd.Env = []string{"ISOLATED_TEST=" + t.Name(), "DIR=" + dir, "HOME=" + dir, "HOST=" + host, "PROVISIOND=" + os.Getenv("PROVISIOND"),
 		"SLURM_CONF=" + dir + "/slurm.conf", "PATH=" + bin + ":" + os.Getenv("PATH") + ":/usr/sbin"}
 	// The test gets a session for the same reason as the programs of start.
@@ -67,6 +69,11 @@ func isolated(t *testing.T, body func(*testing.T), preparations ...func(*testing
 	defer runtime.UnlockOSThread()
 	out, err := cmd.CombinedOutput()
 	t.Log("\n" + string(out))
+	for line := range strings.Lines(string(out)) {
+		if strings.HasPrefix(line, verify.Mark) { // make verify would not find it in the log, which is indented
+			fmt.Print("\n" + line)
+		}
+	}
 	require.NoError(t, err)
 	require.Contains(t, string(out), "--- PASS: "+t.Name())
 }

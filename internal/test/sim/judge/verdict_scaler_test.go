@@ -85,6 +85,9 @@ func (w *world) judgeScalerLeaving(m *machine) {
 		return
 	}
 	if blind && troubledFor > 10*time.Minute && w.isWitness(m) && w.fit(m) && !w.due(m) && !m.standIn && !m.group.floats() && !m.wasUnwanted && !m.idleInPause {
+		if lies && w.scheduler.probes && m.seemedIdle && w.mayYield() { // jobs without room get the place of a machine whose probe sees no job
+			return
+		}
 		w.charge(lostToTrouble, "%v works, and is as desired", m)
 	}
 }
