@@ -29,6 +29,9 @@ type CloudConfig struct {
 	Patience time.Duration
 	// Pause is how long the nodes without a machine then stay closed. 0 means 5 minutes.
 	Pause time.Duration
+	// Configless is for machines that fetch slurm.conf from slurmctld, as those of [BootConfigless] do. Each then
+	// gets the address of the first SlurmctldHost in SLURM_CONF_SERVER, and Check demands enable_configless.
+	Configless bool
 }
 
 const (
@@ -77,6 +80,37 @@ PrivateData=cloud
 TreeWidth=65533
 `
 
+// neededLines returns all lines of slurm.conf but the partition. docs/slurm.md has the same ones.
+func (c *Cloud) neededLines() string {
+	lines := PowerSaving
+	if c.config.Configless {
+		lines = strings.Replace(lines, "cloud_reg_addrs", "cloud_reg_addrs,enable_configless", 1)
+	}
+	return lines + c.sharingLines() + strings.TrimSpace(c.Line())
+}
+
+// sharingLines lets several jobs share a node. Without them, Slurm 22.05 gives each job a whole node, so 20 jobs
+// of one CPU would rent 20 machines. A job that names no memory gets the share of its CPUs, rounded down to 100 MB.
+func (c *Cloud) sharingLines() string {
+	const byResources = "SelectType=select/cons_tres\n"
+	cpus, memory := c.declared("CPUs"), c.declared("RealMemory")
+	if cpus <= 0 || memory/cpus < 100 {
+		return byResources + "SelectTypeParameters=CR_CPU\n"
+	}
+	return fmt.Sprintf("%sSelectTypeParameters=CR_CPU_Memory\nDefMemPerCPU=%d\n", byResources, memory/cpus/100*100)
+}
+
+// declared returns a number of [CloudConfig.Node], or 0 if that has no such number.
+func (c *Cloud) declared(setting string) int {
+	for word := range strings.FieldsSeq(c.config.Node) {
+		key, value, _ := strings.Cut(word, "=")
+		if number, err := strconv.Atoi(value); err == nil && strings.EqualFold(key, setting) {
+			return number
+		}
+	}
+	return 0
+}
+
 // Line returns the line of slurm.conf that declares the nodes. Add them to any partitions.
 func (c *Cloud) Line() string {
 	return fmt.Sprintf("NodeName=%s %s State=CLOUD\n", c.hostlist(), strings.Join(strings.Fields(c.config.Node), " "))
@@ -94,10 +128,11 @@ func (c *Cloud) hostlist() string {
 // Surveys fail with the same error until it is mended. Of [CloudConfig.Node], Check compares CPUs, RealMemory,
 // ThreadsPerCore, Gres, Features and Weight.
 func (c *Cloud) Check(ctx context.Context) error {
-	settings, err := run(ctx, "scontrol", "show", "config")
+	text, err := run(ctx, "scontrol", "show", "config")
 	if err != nil {
 		return err
 	}
+	has := parseSettings(text)
 	nodes, err := listNodes(ctx)
 	if err != nil {
 		return err
@@ -106,24 +141,46 @@ func (c *Cloud) Check(ctx context.Context) error {
 	if nodesErr == nil {
 		nodesErr = c.compareNodes(nodes)
 	}
-	if err := errors.Join(c.compareSettings(settings), nodesErr); err != nil {
+	if err := errors.Join(c.compareSettings(has), nodesErr); err != nil {
 		return c.mismatch(err)
 	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.settings = has
 	return nil
 }
 
-func (c *Cloud) mismatch(err error) error {
-	return fmt.Errorf("%w: slurm: %w\nIf the prefix, the number and the description of the nodes are right, slurm.conf needs these lines, a partition with the nodes, and then a restart of slurmctld:\n%s%s",
-		provisioning.ErrInvalidConfig, err, PowerSaving, strings.TrimSpace(c.Line()))
+// Warnings returns the settings that work but cost money, each with its remedy. It does not call Slurm, and
+// returns nothing until [Cloud.Check] or a survey has succeeded.
+func (c *Cloud) Warnings() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.settings["SelectType"] != "select/linear" || c.declared("CPUs") == 1 {
+		return nil
+	}
+	return []string{"Slurm gives each job a whole node, so even a job of one CPU rents a machine; to let jobs share nodes, put these lines into slurm.conf: " +
+		strings.Join(strings.Fields(c.sharingLines()), ", ")}
 }
 
-var settingPattern = regexp.MustCompile(`(?m)^(\w+) += (.*)$`)
+func (c *Cloud) mismatch(err error) error {
+	return fmt.Errorf("%w: slurm: %w\nIf the prefix, the number and the description of the nodes are right, slurm.conf needs these lines, a partition with the nodes, and then a restart of slurmctld:\n%s",
+		provisioning.ErrInvalidConfig, err, c.neededLines())
+}
 
-func (c *Cloud) compareSettings(text string) error {
-	has := make(map[string]string)
+// settings are those of the running slurmctld, by the names that "scontrol show config" prints.
+type settings map[string]string
+
+var settingPattern = regexp.MustCompile(`(?m)^(\w+(?:\[\d+\])?) += (.*)$`)
+
+func parseSettings(text string) settings {
+	has := make(settings)
 	for _, setting := range settingPattern.FindAllStringSubmatch(text, -1) {
 		has[setting[1]] = setting[2]
 	}
+	return has
+}
+
+func (c *Cloud) compareSettings(has settings) error {
 	var wrong []error
 	check := func(ok bool, key, must string) {
 		if !ok {
@@ -143,6 +200,10 @@ func (c *Cloud) compareSettings(text string) error {
 	check(learnsAddresses || strings.Contains(parameters, "cloud_reg_addrs"), "SlurmctldParameters", "have cloud_reg_addrs")
 	check(learnsAddresses || number("TreeWidth") >= c.config.Count, "TreeWidth", "be above the number of nodes, which do not know each other's addresses")
 	check(!strings.Contains(parameters, "idle_on_node_suspend"), "SlurmctldParameters", "not have idle_on_node_suspend, which opens nodes that get no machine")
+	if c.config.Configless {
+		check(strings.Contains(parameters, "enable_configless"), "SlurmctldParameters", "have enable_configless, so that the machines can fetch slurm.conf")
+		check(has.confServer() != "", firstHost, "be set, together with SlurmctldPort")
+	}
 	return errors.Join(wrong...)
 }
 

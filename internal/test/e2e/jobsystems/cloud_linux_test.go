@@ -91,7 +91,7 @@ func TestCloudOfTheManual(t *testing.T) {
 	isolated(t, func(t *testing.T) {
 		conf := fromManual(t, "slurm.conf: power saving")
 		g := group{ID: "batch", IdleTime: 15 * time.Second, Cloud: &slurm.CloudConfig{Prefix: "cpu", Count: 50, Node: "CPUs=8 RealMemory=31000"}}
-		assert.Contains(t, conf, slurm.PowerSaving)
+		assert.Contains(t, strings.Replace(conf, ",enable_configless", "", 1), slurm.PowerSaving)
 		assert.Contains(t, conf, must(slurm.NewCloud(*g.Cloud)).Line())
 		run(t, "mount", "-t", "tmpfs", "-o", "mode=755", "none", "/etc/slurm")
 		require.NoError(t, os.WriteFile("/etc/slurm/hosts-prolog", []byte(fromManual(t, "prolog")), 0o755))

@@ -1,0 +1,131 @@
+//go:build unix
+
+package slurm_test
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents/slurm"
+)
+
+// fromManual returns the block of docs/slurm.md that follows a comment.
+func fromManual(t *testing.T, comment string) string {
+	page, err := os.ReadFile("../../docs/slurm.md")
+	require.NoError(t, err)
+	found := regexp.MustCompile("(?s)( *)<!-- " + comment + " -->\n *```\\w*\n(.*?) *```").FindStringSubmatch(string(page))
+	require.NotNil(t, found, comment)
+	return regexp.MustCompile("(?m)^"+found[1]).ReplaceAllString(found[2], "")
+}
+
+// neededLines returns the lines that Check prints for a cluster that has none of them.
+func neededLines(t *testing.T, config slurm.CloudConfig) string {
+	play(t, prints("NodeName=own CPUAlloc=0 CPUEfctv=1 State=IDLE"), "")
+	cloud, err := slurm.NewCloud(config)
+	require.NoError(t, err)
+	err = cloud.Check(t.Context())
+	require.ErrorIs(t, err, provisioning.ErrInvalidConfig)
+	_, lines, _ := strings.Cut(err.Error(), "restart of slurmctld:\n")
+	return lines
+}
+
+func TestCheckPrintsTheLinesOfTheManual(t *testing.T) {
+	want, _, _ := strings.Cut(fromManual(t, "slurm.conf: power saving"), "\nPartitionName=")
+	config := slurm.CloudConfig{Prefix: "cpu", Count: 50, Node: "CPUs=8 RealMemory=31000", Configless: true}
+	assert.Equal(t, want, neededLines(t, config))
+	config.Configless = false
+	assert.Equal(t, strings.Replace(want, ",enable_configless", "", 1), neededLines(t, config))
+}
+
+func TestTheLinesLetEachCPURunAJob(t *testing.T) {
+	for node, want := range map[string]string{
+		"CPUs=2 RealMemory=7000":    "CR_CPU_Memory\nDefMemPerCPU=3500\nNodeName=",
+		"realmemory=1000 cpus=3":    "CR_CPU_Memory\nDefMemPerCPU=300\nNodeName=",
+		"CPUs=2":                    "CR_CPU\nNodeName=", // Slurm gives such a node 1 MB
+		"Sockets=2 RealMemory=7000": "CR_CPU\nNodeName=",
+	} {
+		assert.Contains(t, neededLines(t, slurm.CloudConfig{Prefix: "n", Count: 1, Node: node}), "SelectType=select/cons_tres\nSelectTypeParameters="+want, node)
+	}
+}
+
+// cloudWith returns a cloud of one node that powers up, whose slurmctld has further settings.
+func cloudWith(t *testing.T, settings, node string, configless bool) *slurm.Cloud {
+	play(t, `case "$*" in
+*config) `+prints(goodSettings+settings)+` ;;
+*nodes) echo NodeName=n0 CPUAlloc=0 CPUEfctv=1 NodeAddr=a Partitions=p State=IDLE+CLOUD+POWERING_UP ;;
+esac`, "")
+	cloud, err := slurm.NewCloud(slurm.CloudConfig{Prefix: "n", Count: 1, Node: node, Configless: configless})
+	require.NoError(t, err)
+	return cloud
+}
+
+func TestWholeNodesGetAWarning(t *testing.T) {
+	warnings := func(selectType, node string) []string {
+		cloud := cloudWith(t, "SelectType = "+selectType, node, false)
+		require.NoError(t, cloud.Check(t.Context()), "a site may want whole nodes")
+		return cloud.Warnings()
+	}
+	whole := warnings("select/linear", "CPUs=2 RealMemory=7000")
+	require.Len(t, whole, 1)
+	assert.Contains(t, whole[0], "SelectType=select/cons_tres, SelectTypeParameters=CR_CPU_Memory, DefMemPerCPU=3500")
+	assert.Empty(t, warnings("select/linear", "CPUs=1"))
+	assert.Empty(t, warnings("select/cons_tres", "CPUs=2"))
+}
+
+func TestAConfiglessMachineLearnsWhereSlurmctldIs(t *testing.T) {
+	const enabled = `SlurmctldParameters = cloud_reg_addrs,enable_configless\n`
+	for settings, want := range map[string]string{
+		`SlurmctldHost[0] = head(10.0.0.5)\nSlurmctldHost[1] = spare(10.0.0.6)\nSlurmctldPort = 6817`: "10.0.0.5:6817",
+		`SlurmctldHost[0] = head\nSlurmctldPort = 6820-6823`:                                          "head:6820",
+	} {
+		variables, err := cloudWith(t, enabled+settings, "CPUs=1", true).Enroll(t.Context(), "n0")
+		require.NoError(t, err)
+		assert.Equal(t, map[string]string{"SLURM_CONF_SERVER": want}, variables)
+	}
+
+	for settings, want := range map[string]string{
+		`SlurmctldHost[0] = head\nSlurmctldPort = 6817`: "must have enable_configless",
+		enabled: "SlurmctldHost[0] is",
+	} {
+		_, err := cloudWith(t, settings, "CPUs=1", true).Survey(t.Context())
+		assert.ErrorIs(t, err, provisioning.ErrInvalidConfig)
+		assert.ErrorContains(t, err, want)
+	}
+
+	variables, err := cloudWith(t, "", "CPUs=1", false).Enroll(t.Context(), "n0")
+	require.NoError(t, err)
+	assert.Empty(t, variables)
+}
+
+func TestConfiglessMachinesGetThePrologOfTheManual(t *testing.T) {
+	assert.Contains(t, slurm.BootConfigless().Args, fromManual(t, "prolog"))
+}
+
+func TestAConfiglessMachineNamesTheProgramThatItLacks(t *testing.T) {
+	args := slurm.BootConfigless().Args
+	start := exec.Command("sh", args[4:]...) // the shim comes before
+	start.Env = []string{"PATH=" + t.TempDir()}
+	out, err := start.CombinedOutput()
+	assert.EqualError(t, err, "exit status 1")
+	assert.Equal(t, "cannot start slurmd: munged is not installed\n", string(out))
+}
+
+// A start script is part of the spec of a group, so an upgrade that changes it replaces all machines.
+func TestStartScriptsStayTheSame(t *testing.T) {
+	digest := func(boot provisioning.BootSpec) string {
+		text, err := json.Marshal(boot)
+		require.NoError(t, err)
+		return fmt.Sprintf("%.6x", sha256.Sum256(text))
+	}
+	assert.Equal(t, "2a080976a5ec", digest(slurm.Boot()))
+	assert.Equal(t, "33903169ddee", digest(slurm.BootConfigless()))
+}
