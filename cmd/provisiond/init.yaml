@@ -1,5 +1,6 @@
 # The fleet of one provisiond. After a change, run "provisiond plan" and "provisiond reload".
-# docs/provisiond.md has all keys.
+# docs/provisiond.md has all keys. For a cloud or a job system, start from an example instead,
+# as with "provisiond init slurm-ec2" or "provisiond init gitea-hetzner".
 
 # The name of this fleet. It is in the labels of its machines, so no other service may use it.
 run: RUN
@@ -16,27 +17,9 @@ page: {listen: "127.0.0.1:8480"}
 
 providers:
   here: {local: {}} # processes on this computer, which needs sh and curl
-  # aws: {ec2: {region: eu-west-1}}
-  # hz: {hetzner: {tokenFile: hcloud-token}}
-
-# systems:
-#   cluster: {slurm: {}}
-#   git: {gitea: {url: "https://git.example.com", scope: acme, tokenFile: gitea-token}}
 
 groups:
   # A fixed number of machines, which each run a command.
   worker:
     count: 2
     command: [sleep, "86400"]
-
-  # Machines that need others get their addresses. docs/clusters.md also has quorums and gangs.
-  # app:
-  #   count: 2
-  #   needs: [worker]
-  #   command: [sh, -c, 'echo "the workers are at $SWACTOR_HOSTS_WORKER"; exec sleep 86400']
-
-  # Machines for the jobs of a system. Their number follows the queue.
-  # linux:
-  #   provider: hz
-  #   shape: {image: debian-12, instanceType: cx33}
-  #   jobs: {system: git, labels: [linux], max: 20}

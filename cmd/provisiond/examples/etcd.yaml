@@ -1,8 +1,8 @@
 # A quorum of three etcd servers, and an app that writes to it. The machines are processes of this computer, which
 # needs Linux, etcd and etcdctl. etcd has no TLS here, so on a cloud let only the other machines reach its ports.
 #
-#   provisiond run -config etcd.yaml
-#   provisiond hosts etcd -config etcd.yaml
+#   provisiond run
+#   provisiond hosts etcd
 run: etcd
 home: {url: "https://127.0.0.1:8443"}
 providers:

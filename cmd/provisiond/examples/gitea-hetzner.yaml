@@ -1,4 +1,9 @@
 # Up to 20 runners for Gitea on Hetzner Cloud. Two stay warm during working hours.
+# Not tried: this example has met neither Hetzner nor a real runner.
+#
+# Edit:   home.url, sshKey (the name of a key in your project), and the url and the scope of Gitea.
+# Save:   an API token of Hetzner that may write as hcloud-token, and an access token of Gitea as gitea-token.
+# Ports:  the machines must reach port 8443 of this host, Gitea, and the internet. Nothing connects to them.
 run: ci
 home: {url: "https://fleet.example.com:8443"}
 providers:
@@ -9,9 +14,10 @@ systems:
     gitea: {url: "https://git.example.com", scope: acme, tokenFile: gitea-token}
 groups:
   linux:
-    shape: {image: "123456", instanceType: cx33, region: fsn1}
+    shape: {image: debian-12, instanceType: cx33, region: fsn1}
+    userDataFile: install-gitea.sh
     jobs:
-      labels: [linux]
+      labels: ["linux:docker://node:22"]
       max: 20
       billedPer: 1h
       warm:

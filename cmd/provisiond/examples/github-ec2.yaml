@@ -1,4 +1,10 @@
 # Up to 30 runners for GitHub Actions on spot machines of EC2, registered by a GitHub App.
+# Not tried: this example has met neither AWS nor GitHub.
+#
+# Edit:   home.url, the region, the scope, the repositories, appId, and the image, which is an AMI of Debian 12.
+# Save:   the private key of the App as github-app.pem.
+# Allow:  attach iam-policy.json to the user or role of this service. It covers all instances of the account.
+# Ports:  the machines must reach port 8443 of this host, and the internet. Nothing connects to them.
 run: actions
 home: {url: "https://10.0.0.5:8443"}
 providers:
@@ -13,7 +19,8 @@ systems:
       appKeyFile: github-app.pem
 groups:
   linux:
-    shape: {image: ami-0a1b2c3d, instanceType: m7i.large, interruptible: true}
+    shape: {image: ami-0a1b2c3d, instanceType: m7i.large, interruptible: true, diskGB: 30}
+    userDataFile: install-github.sh
     jobs:
       labels: [self-hosted, linux]
       max: 30

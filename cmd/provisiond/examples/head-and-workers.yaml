@@ -1,8 +1,8 @@
 # A head and three workers that need it, as with Ray, Dask or Spark. A web server stands in for the head. The
 # machines are processes of this computer, which needs python3.
 #
-#   provisiond run -config head-and-workers.yaml
-#   tail -f head-and-workers.state/machines/here/*worker-0*/home/log
+#   provisiond run
+#   tail -f provisiond.state/machines/here/*worker-0*/home/log
 run: head-and-workers
 home: {url: "https://127.0.0.1:8443"}
 providers:

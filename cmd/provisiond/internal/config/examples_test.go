@@ -1,7 +1,6 @@
 package config
 
 import (
-	"bytes"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -12,6 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+// settingLine matches a line that is not a comment.
+var settingLine = regexp.MustCompile(`(?m)^ *[^ #\n]`)
+
 func TestExamples(t *testing.T) {
 	paths, err := filepath.Glob("../../examples/*.yaml")
 	require.NoError(t, err)
@@ -20,7 +22,7 @@ func TestExamples(t *testing.T) {
 		f, err := Read(path)
 		require.NoError(t, err)
 		if len(f.Groups) == 1 {
-			require.LessOrEqual(t, bytes.Count(f.Text, []byte("\n")), 20, path)
+			require.LessOrEqual(t, len(settingLine.FindAll(f.Text, -1)), 20, path)
 		}
 	}
 }

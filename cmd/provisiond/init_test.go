@@ -1,0 +1,246 @@
+//go:build linux
+
+package main
+
+import (
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/x509"
+	"encoding/json"
+	"encoding/pem"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+)
+
+func filesIn(t *testing.T, dir string) (names []string) {
+	entries, err := os.ReadDir(dir)
+	require.NoError(t, err)
+	for _, entry := range entries {
+		names = append(names, entry.Name())
+	}
+	return names
+}
+
+func exampleNames(t *testing.T) (names []string) {
+	for _, file := range filesIn(t, "examples") {
+		if name, isExample := strings.CutSuffix(file, ".yaml"); isExample {
+			names = append(names, name)
+		}
+	}
+	require.NotEmpty(t, names)
+	return names
+}
+
+func textOf(t *testing.T, path ...string) string {
+	text, err := os.ReadFile(filepath.Join(path...))
+	require.NoError(t, err)
+	return string(text)
+}
+
+func TestInitWritesAnExampleWithItsFiles(t *testing.T) {
+	s := newSite(t)
+	out := s.run("init", "slurm-ec2")
+	require.Equal(t, []string{"iam-policy.json", "install-slurm.sh", localFile}, filesIn(t, s.dir))
+	for _, name := range []string{"iam-policy.json", "install-slurm.sh"} {
+		assert.Contains(t, out, name)
+		assert.Equal(t, textOf(t, "examples", name), textOf(t, s.dir, name))
+	}
+	script, err := os.Stat(filepath.Join(s.dir, "install-slurm.sh"))
+	require.NoError(t, err)
+	assert.NotZero(t, script.Mode()&0o100)
+
+	// A second fleet shares the files, but not the name of the run.
+	assert.NotContains(t, s.run("init", "slurm-ec2", "-config", "other.yaml"), "iam-policy.json")
+	assert.NotEqual(t, runLine.FindString(textOf(t, s.dir, localFile)), runLine.FindString(textOf(t, s.dir, "other.yaml")))
+
+	require.NoError(t, os.Mkdir(filepath.Join(s.dir, "below"), 0o700))
+	s.run("init", "gitea-hetzner", "-config", "below/ci.yaml")
+	assert.Equal(t, []string{"ci.yaml", "install-gitea.sh"}, filesIn(t, filepath.Join(s.dir, "below")))
+}
+
+func TestInitOverwritesNothing(t *testing.T) {
+	for _, name := range []string{localFile, "iam-policy.json", "install-slurm.sh"} {
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t)
+			require.NoError(t, os.WriteFile(filepath.Join(s.dir, name), []byte("mine"), 0o600))
+			assert.Contains(t, s.refuses("init", "slurm-ec2"), name+" exists already")
+			assert.Equal(t, []string{name}, filesIn(t, s.dir))
+			assert.Equal(t, "mine", textOf(t, s.dir, name))
+		})
+	}
+}
+
+func TestInitListsTheExamplesForAnUnknownName(t *testing.T) {
+	s := newSite(t)
+	for _, name := range []string{"slurm", "install-slurm.sh", "../init"} {
+		assert.Contains(t, s.refuses("init", name), "choose one of "+strings.Join(exampleNames(t), ", ")+"\n")
+	}
+	assert.Empty(t, filesIn(t, s.dir))
+}
+
+func TestEachFileAmongTheExamplesIsNamedByOne(t *testing.T) {
+	var named []string
+	for _, name := range exampleNames(t) {
+		_, companions, err := readExample(name, "")
+		require.NoError(t, err)
+		named = append(named, name+".yaml")
+		for _, file := range companions {
+			named = append(named, file.path)
+		}
+	}
+	assert.Subset(t, named, filesIn(t, "examples"))
+}
+
+func TestThePolicyHasThePermissionsOfTheProvider(t *testing.T) {
+	var policy struct{ Statement []struct{ Action []string } }
+	require.NoError(t, json.Unmarshal([]byte(textOf(t, "examples/iam-policy.json")), &policy))
+	allowed := []string{"iam:PassRole"} // it has to name the role of an instanceProfile, which no example has
+	for _, statement := range policy.Statement {
+		allowed = append(allowed, statement.Action...)
+	}
+	needed := regexp.MustCompile(`\b(ec2|iam):[A-Z]\w+`).FindAllString(textOf(t, "../../contrib/ec2/README.md"), -1)
+	assert.ElementsMatch(t, slices.Compact(slices.Sorted(slices.Values(needed))), allowed)
+}
+
+// Each example passes check with the files that init writes, and with the secrets that its first comment asks for.
+func TestEachExamplePassesCheck(t *testing.T) {
+	key, err := rsa.GenerateKey(rand.Reader, 2048)
+	require.NoError(t, err)
+	appKey := pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)})
+	server := httptest.NewServer(http.HandlerFunc(answerAsEmptyAccount))
+	t.Cleanup(server.Close)
+
+	for _, name := range exampleNames(t) {
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t)
+			s.run("init", name)
+			text := textOf(t, s.dir, localFile)
+			comment, keys, _ := strings.Cut(text, "\nrun: ")
+			for _, found := range secretFile.FindAllStringSubmatch(keys, -1) {
+				if path := filepath.Join(s.dir, found[2]); found[1] != "userDataFile" {
+					assert.Contains(t, comment, found[2], "the first comment must ask for each secret")
+					secret := []byte(rand.Text() + rand.Text())
+					if filepath.Ext(path) == ".pem" {
+						secret = appKey
+					}
+					require.NoError(t, os.WriteFile(path, secret, 0o600))
+				}
+			}
+			file := s.useOnly(server.URL, text)
+			for _, provider := range file.Providers {
+				if provider.Kind != "local" {
+					assert.Regexp(t, `(?m)^# Ports: `, comment, "the first comment must have the firewall rule")
+					assert.Regexp(t, `(?i)\b(tried|tested)\b`, comment, "the first comment must say how far the example was tried")
+				}
+				if provider.Kind == "ec2" {
+					assert.True(t, s.has("iam-policy.json"), "the first comment must name iam-policy.json")
+				}
+			}
+
+			check := s.command(t.Context(), "check")
+			check.Env = append(check.Env, "PATH="+standIns(t, file), "AWS_ENDPOINT_URL="+server.URL,
+				"AWS_EC2_METADATA_DISABLED=true", "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test")
+			out, err := check.CombinedOutput()
+			require.NoError(t, err, "%s", out)
+			assert.NotContains(t, string(out), "WARN")
+		})
+	}
+}
+
+var (
+	// secretFile matches a key such as tokenFile with its value, and the first entry of secretFiles.
+	secretFile = regexp.MustCompile(`(\w+File|secretFiles: \{\w+): ([\w.-]+)`)
+	// withURL matches the start of the settings that have a key "url", in both styles of YAML.
+	withURL = regexp.MustCompile(`\b(?:hetzner|gitea|github):(?: \{(?:url: "[^"]*", )?|\n +)`)
+)
+
+// useOnly points the file at one server. It ends the test if check would ask any other.
+func (s *site) useOnly(url, text string) *config.File {
+	text = withURL.ReplaceAllStringFunc(text, func(start string) string {
+		if kind, indent, isBlock := strings.Cut(start, "\n"); isBlock {
+			return fmt.Sprintf("%s\n%surl: %q\n%[2]s", kind, indent, url)
+		}
+		kind, _, _ := strings.Cut(start, "{")
+		return fmt.Sprintf("%s{url: %q, ", kind, url)
+	})
+	require.NoError(s.t, os.WriteFile(filepath.Join(s.dir, localFile), []byte(text), 0o600))
+	file, err := config.Read(filepath.Join(s.dir, localFile))
+	require.NoError(s.t, err)
+	require.False(s.t, file.Store.Postgres.IsSet())
+	for _, provider := range file.Providers {
+		if provider.Kind != "local" && provider.Kind != "ec2" { // which has a variable for its address
+			require.Contains(s.t, provider.Place, url)
+		}
+	}
+	for _, system := range file.Systems {
+		if system.Kind == config.Gitea || system.Kind == config.GitHub {
+			require.Contains(s.t, system.Place, url)
+		}
+	}
+	return file
+}
+
+// answerAsEmptyAccount plays EC2, Hetzner, Gitea and GitHub, without any machine, runner or job.
+func answerAsEmptyAccount(w http.ResponseWriter, r *http.Request) {
+	switch action := r.FormValue("Action"); {
+	case action != "":
+		fmt.Fprintf(w, "<%sResponse/>", action)
+	case strings.HasSuffix(r.URL.Path, "/installation"):
+		fmt.Fprint(w, `{"id": 1}`)
+	case strings.HasSuffix(r.URL.Path, "/access_tokens"):
+		fmt.Fprint(w, `{"token": "test", "expires_at": "2999-01-01T00:00:00Z"}`)
+	default:
+		fmt.Fprint(w, `{"total_count": 0, "servers": [], "runners": [], "jobs": [], "workflow_runs": [], "meta": {"pagination": {}}}`)
+	}
+}
+
+// commandProgram matches the program of each command of a job system.
+var commandProgram = regexp.MustCompile(`\b(?:survey|enroll|drain|remove): \[([^,\]]+)`)
+
+// standIns replaces the programs that the job systems of a file run, and returns a PATH that has only those. Slurm
+// has the nodes of the file, and every other queue is empty. A script beside the file has to be there before.
+func standIns(t *testing.T, file *config.File) string {
+	bin := t.TempDir()
+	write := func(path, script string) {
+		require.NoError(t, os.WriteFile(path, []byte("#!/bin/sh\n"+script), 0o700))
+	}
+	for _, found := range commandProgram.FindAllStringSubmatch(string(file.Text), -1) {
+		path := filepath.Join(bin, found[1])
+		if strings.Contains(found[1], "/") {
+			path = filepath.Join(filepath.Dir(file.Path), found[1])
+			require.FileExists(t, path)
+		}
+		write(path, "echo 0")
+	}
+	var nodes strings.Builder
+	for _, g := range file.Groups {
+		for i := 0; g.Jobs != nil && g.Jobs.System.Kind == config.Slurm && i < g.Jobs.Max; i++ {
+			fmt.Fprintf(&nodes, "NodeName=%s%d CPUAlloc=0 CPUEfctv=1 %s Partitions=batch State=IDLE+CLOUD+POWERED_DOWN\n",
+				g.Jobs.Prefix, i, strings.Replace(g.Jobs.Node, "CPUs=", "CPUTot=", 1))
+		}
+	}
+	write(filepath.Join(bin, "squeue"), "")
+	write(filepath.Join(bin, "scontrol"), `case "$*" in *config) echo '`+slurmSettings+`' ;; *) printf '`+nodes.String()+`' ;; esac`)
+	return bin
+}
+
+const slurmSettings = `ResumeProgram = /bin/true
+SuspendProgram = /bin/true
+SuspendTime = 315360000 sec
+ResumeTimeout = 1800 sec
+SlurmctldParameters = cloud_reg_addrs,enable_configless
+SlurmctldHost[0] = head(10.0.0.5)
+SlurmctldPort = 6817
+TreeWidth = 65533`
