@@ -1,12 +1,16 @@
 # Boots the machine $1 with the address $2, and again after each reboot or start. The input is
-# its user data, or its startup script if $3 says so. This script has its own mounts and cgroup.
+# its user data, or its startup script if $3 says so. If there is a $4, it is the URL from which
+# apt gets its packages. This script has its own mounts and cgroup.
 set -eu
 mount -t tmpfs tmpfs /run
 mkdir /run/disk /run/root
-mount -t tmpfs -o size=64m tmpfs /run/disk
+size=64m
+[ -z "$4" ] || size=512m
+mount -t tmpfs -o size=$size tmpfs /run/disk
 mkdir /run/disk/upper /run/disk/work
 mount -t overlay -o "lowerdir=$GUEST_TREE,upperdir=/run/disk/upper,workdir=/run/disk/work" overlay /run/root
 cd /run/root
+[ -z "$4" ] || echo "deb [trusted=yes] $4 ./" >etc/apt/sources.list
 if [ "$3" = startup-script ]; then
 	rm -r usr/bin/cloud-init* etc/cloud lib/systemd/system/cloud-* lib/systemd/system-generators/cloud-init-generator
 	install -m 700 /dev/stdin etc/startup-script

@@ -63,15 +63,21 @@ var booted atomic.Int32
 
 // Boot starts a machine with user data for cloud-init. It does not wait for the boot, and
 // may be called from any goroutine.
-func Boot(t *testing.T, userData string) (*Machine, error) { return boot(t, "user-data", userData) }
+func Boot(t *testing.T, userData string) (*Machine, error) { return boot(t, "user-data", userData, "") }
+
+// BootWithMirror is like [Boot] for a machine that installs packages. It has 512 MB of free disk space, and
+// its apt uses only the mirror, which is the URL at which the test serves a directory of mirror.sh.
+func BootWithMirror(t *testing.T, userData, mirror string) (*Machine, error) {
+	return boot(t, "user-data", userData, mirror)
+}
 
 // BootWithoutCloudInit is like [Boot] for an image such as Google's Debian. It has no cloud-init,
 // and a unit runs the script at each boot.
 func BootWithoutCloudInit(t *testing.T, script string) (*Machine, error) {
-	return boot(t, "startup-script", script)
+	return boot(t, "startup-script", script, "")
 }
 
-func boot(t *testing.T, kind, input string) (*Machine, error) {
+func boot(t *testing.T, kind, input, mirror string) (*Machine, error) {
 	number := booted.Add(1) + 1
 	m := &Machine{Address: fmt.Sprint(network, number), t: t, name: fmt.Sprint("guest", number)}
 	m.cgroup = filepath.Join(os.Getenv("GUEST_CGROUP"), m.name)
@@ -83,7 +89,7 @@ func boot(t *testing.T, kind, input string) (*Machine, error) {
 		return nil, err
 	}
 	defer cgroup.Close()
-	m.process = exec.Command("unshare", "--cgroup", "--mount", "--pid", "--fork", "--mount-proc", "sh", "-c", bootScript, "boot", m.name, m.Address, kind)
+	m.process = exec.Command("unshare", "--cgroup", "--mount", "--pid", "--fork", "--mount-proc", "sh", "-c", bootScript, "boot", m.name, m.Address, kind, mirror)
 	m.process.Stdin, m.process.Stdout, m.process.Stderr = strings.NewReader(input), &m.console, &m.console
 	m.process.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: int(cgroup.Fd())}
 	if err := m.process.Start(); err != nil {
