@@ -222,7 +222,7 @@ func standIns(t *testing.T, file *config.File) string {
 			path = filepath.Join(filepath.Dir(file.Path), found[1])
 			require.FileExists(t, path)
 		}
-		write(path, "echo 0")
+		write(path, `echo '{"waiting": 0, "agents": {}}'`)
 	}
 	var nodes strings.Builder
 	for _, g := range file.Groups {
