@@ -1,6 +1,9 @@
 # Up to 20 workers on Hetzner Cloud, scaled by a Prometheus query: one worker for every 10 waiting jobs.
 # The survey is tested with Prometheus 2.42. The metric and the worker are placeholders for yours, and the
 # worker must finish its job at SIGTERM. docs/queues.md explains the rest.
+#
+# Save:   an API token of Hetzner that may write as hcloud-token.
+# Ports:  the machines must reach port 8443 of this host, and your queue. Nothing connects to them.
 run: render
 home: {url: "https://fleet.example.com:8443"}
 providers:
