@@ -198,7 +198,7 @@ type limitedHandler struct{ next http.Handler }
 func (h limitedHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c, ok := r.Context().Value(connKey{}).(*limitedConn)
 	if !ok {
-		http.Error(w, "service: the server does not use the listener that Limit has returned", http.StatusInternalServerError)
+		http.Error(w, "service: the server was not started with the listener that belongs to it", http.StatusInternalServerError)
 		return
 	}
 	arrived := sync.OnceFunc(c.beginRequest)

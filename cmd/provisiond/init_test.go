@@ -43,7 +43,7 @@ func exampleNames(t *testing.T) (names []string) {
 	return names
 }
 
-func textOf(t *testing.T, path ...string) string {
+func textOfExample(t *testing.T, path ...string) string {
 	text, err := os.ReadFile(filepath.Join(path...))
 	require.NoError(t, err)
 	return string(text)
@@ -55,7 +55,7 @@ func TestInitWritesAnExampleWithItsFiles(t *testing.T) {
 	require.Equal(t, []string{"iam-policy.json", "install-slurm.sh", localFile}, filesIn(t, s.dir))
 	for _, name := range []string{"iam-policy.json", "install-slurm.sh"} {
 		assert.Contains(t, out, name)
-		assert.Equal(t, textOf(t, "examples", name), textOf(t, s.dir, name))
+		assert.Equal(t, textOfExample(t, "examples", name), textOfExample(t, s.dir, name))
 	}
 	script, err := os.Stat(filepath.Join(s.dir, "install-slurm.sh"))
 	require.NoError(t, err)
@@ -63,7 +63,7 @@ func TestInitWritesAnExampleWithItsFiles(t *testing.T) {
 
 	// A second fleet shares the files, but not the name of the run.
 	assert.NotContains(t, s.run("init", "slurm-ec2", "-config", "other.yaml"), "iam-policy.json")
-	assert.NotEqual(t, runLine.FindString(textOf(t, s.dir, localFile)), runLine.FindString(textOf(t, s.dir, "other.yaml")))
+	assert.NotEqual(t, runLine.FindString(textOfExample(t, s.dir, localFile)), runLine.FindString(textOfExample(t, s.dir, "other.yaml")))
 
 	require.NoError(t, os.Mkdir(filepath.Join(s.dir, "below"), 0o700))
 	s.run("init", "gitea-hetzner", "-config", "below/ci.yaml")
@@ -77,7 +77,7 @@ func TestInitOverwritesNothing(t *testing.T) {
 			require.NoError(t, os.WriteFile(filepath.Join(s.dir, name), []byte("mine"), 0o600))
 			assert.Contains(t, s.refuses("init", "slurm-ec2"), name+" exists already")
 			assert.Equal(t, []string{name}, filesIn(t, s.dir))
-			assert.Equal(t, "mine", textOf(t, s.dir, name))
+			assert.Equal(t, "mine", textOfExample(t, s.dir, name))
 		})
 	}
 }
@@ -105,12 +105,12 @@ func TestEachFileAmongTheExamplesIsNamedByOne(t *testing.T) {
 
 func TestThePolicyHasThePermissionsOfTheProvider(t *testing.T) {
 	var policy struct{ Statement []struct{ Action []string } }
-	require.NoError(t, json.Unmarshal([]byte(textOf(t, "examples/iam-policy.json")), &policy))
+	require.NoError(t, json.Unmarshal([]byte(textOfExample(t, "examples/iam-policy.json")), &policy))
 	allowed := []string{"iam:PassRole"} // it has to name the role of an instanceProfile, which no example has
 	for _, statement := range policy.Statement {
 		allowed = append(allowed, statement.Action...)
 	}
-	needed := regexp.MustCompile(`\b(ec2|iam):[A-Z]\w+`).FindAllString(textOf(t, "../../contrib/ec2/README.md"), -1)
+	needed := regexp.MustCompile(`\b(ec2|iam):[A-Z]\w+`).FindAllString(textOfExample(t, "../../contrib/ec2/README.md"), -1)
 	assert.ElementsMatch(t, slices.Compact(slices.Sorted(slices.Values(needed))), allowed)
 }
 
@@ -126,7 +126,7 @@ func TestEachExamplePassesCheck(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newSite(t)
 			s.run("init", name)
-			text := textOf(t, s.dir, localFile)
+			text := textOfExample(t, s.dir, localFile)
 			comment, keys, _ := strings.Cut(text, "\nrun: ")
 			for _, found := range secretFile.FindAllStringSubmatch(keys, -1) {
 				if path := filepath.Join(s.dir, found[2]); found[1] != "userDataFile" {
