@@ -53,11 +53,12 @@ func (w *world) makeDeaf(m *machine) {
 	m.deaf, w.deafensNext = true, false
 }
 
-// judgeDeafAgents is called once a minute. Unlike judgeQueue, it also demands a machine in a full group.
+// judgeDeafAgents is called once a minute. Unlike judgeQueue, it also demands a machine in a full group, unless a create
+// is in doubt. No successor might come then, so no machine yields.
 func (w *world) judgeDeafAgents() {
 	isDeaf := func(m *machine) bool { return m.deaf && w.isConnected(m) && w.fit(m) && !m.leaving }
 	holds := slices.ContainsFunc(w.machines, isDeaf) && w.waitingJobs() > 0 && w.isCalm() &&
-		!slices.ContainsFunc(w.machines, (*machine).isComing) && w.sleepingSlots() == 0
+		!slices.ContainsFunc(w.machines, (*machine).isComing) && w.sleepingSlots() == 0 && len(w.doubts) == 0
 	if holds {
 		w.verdict.seen[waitBesideDeaf]++
 	}
