@@ -33,6 +33,17 @@ func (p *Provider) image(ctx context.Context, id string) (image, error) {
 	if known, ok := p.images.Load(id); ok {
 		return known.(image), nil
 	}
+	return p.describeImage(ctx, id)
+}
+
+// CheckImage asks EC2 whether the region has an AMI that the account may use. The error wraps
+// [provisioning.ErrInvalidSpec] if it has none. It needs the permission ec2:DescribeImages.
+func (p *Provider) CheckImage(ctx context.Context, id string) error {
+	_, err := p.describeImage(ctx, id)
+	return err
+}
+
+func (p *Provider) describeImage(ctx context.Context, id string) (image, error) {
 	found, err := p.call(ctx, "DescribeImages", url.Values{"ImageId.1": {id}})
 	if err != nil {
 		return image{}, err

@@ -161,3 +161,11 @@ func TestLifetimeSurvivesReboots(t *testing.T) {
 	require.Equal(t, "-P +1", boot(4599))
 	require.Equal(t, "-P +60", boot(9000), "the agent had put it off")
 }
+
+func TestCheckImageNoticesAnAMIThatHasGone(t *testing.T) {
+	r := newRegion(t)
+	p := r.open(t, Config{})
+	require.NoError(t, p.CheckImage(t.Context(), group.Shape.Image))
+	r.Refuse("DescribeImages", "InvalidAMIID.NotFound")
+	require.ErrorIs(t, p.CheckImage(t.Context(), group.Shape.Image), provisioning.ErrInvalidSpec)
+}
