@@ -1,0 +1,42 @@
+// This file reads durations as people write them.
+
+package strictjson
+
+import (
+	"cmp"
+	"errors"
+	"math"
+	"regexp"
+	"time"
+)
+
+var (
+	// clockForm is Slurm's [DAYS-]HOURS:MINUTES:SECONDS. A form with one colon is left out, because
+	// "12:30" is minutes to Slurm, and hours to most people.
+	clockForm = regexp.MustCompile(`^(?:(\d+)-)?(\d+):([0-5]\d):([0-5]\d)$`)
+	daysForm  = regexp.MustCompile(`^(\d+(?:\.\d+)?)d(\d.*)?$`)
+)
+
+// parseDuration is like [time.ParseDuration], but also takes days of 24 hours, as in "2d" or "1d12h", and
+// Slurm's "48:00:00" and "2-00:00:00".
+func parseDuration(text string) (time.Duration, error) {
+	if clock := clockForm.FindStringSubmatch(text); clock != nil {
+		return addDays(cmp.Or(clock[1], "0"), clock[2]+"h"+clock[3]+"m"+clock[4]+"s")
+	}
+	if days := daysForm.FindStringSubmatch(text); days != nil {
+		return addDays(days[1], cmp.Or(days[2], "0"))
+	}
+	return time.ParseDuration(text)
+}
+
+func addDays(days, rest string) (time.Duration, error) {
+	hours, daysErr := time.ParseDuration(days + "h")
+	length, restErr := time.ParseDuration(rest)
+	if err := errors.Join(daysErr, restErr); err != nil {
+		return 0, err
+	}
+	if hours > (math.MaxInt64-length)/24 {
+		return 0, errors.New("the duration is too long")
+	}
+	return 24*hours + length, nil
+}
