@@ -27,6 +27,7 @@ require (
 	github.com/swactor/provisioning/contrib/vastai v0.0.0-20261228065347-d75907a86d16
 	github.com/swactor/provisioning/contrib/vsphere v0.0.0-20261228065347-d75907a86d16
 	github.com/vmware/govmomi v0.56.2
+	go.yaml.in/yaml/v3 v3.0.6
 	google.golang.org/api v0.317.0
 	pgregory.net/rapid v1.3.0
 )
@@ -83,7 +84,6 @@ require (
 	go.opentelemetry.io/otel/log v1.47.0 // indirect
 	go.opentelemetry.io/otel/metric v1.47.0 // indirect
 	go.opentelemetry.io/otel/trace v1.47.0 // indirect
-	go.yaml.in/yaml/v3 v3.0.6 // indirect
 	golang.org/x/crypto v0.59.0 // indirect
 	golang.org/x/net v0.63.0 // indirect
 	golang.org/x/oauth2 v0.38.0 // indirect

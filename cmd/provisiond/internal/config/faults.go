@@ -43,9 +43,10 @@ func (*Error) Unwrap() error { return provisioning.ErrInvalidConfig }
 
 // source is where a configuration comes from.
 type source struct {
-	path string // for messages
-	dir  string // absolute
-	doc  *provisioning.Document
+	path   string // for messages
+	dir    string // absolute
+	doc    *provisioning.Document
+	values any // the whole text as decoded JSON, which tells a written 0 from a key that is left out
 }
 
 func (s *source) faultOf(key, problem string) Fault {

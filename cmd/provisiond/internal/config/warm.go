@@ -21,13 +21,16 @@ type period struct {
 	days     weekdays // on which it begins
 	from, to minute   // if to is not after from, it is on the next day
 	zone     *time.Location
+
+	line         int  // in the file
+	endLacksZero bool // to is written as "5:00", and not as "05:00"
 }
 
 type periodKeys struct {
 	Count int      `json:"count"`
 	Days  weekdays `json:"days"`
-	From  minute   `json:"from"`
-	To    minute   `json:"to"`
+	From  clock    `json:"from"`
+	To    clock    `json:"to"`
 	Zone  string   `json:"zone"`
 }
 
@@ -85,7 +88,8 @@ func (r *reader) warm(key string, text json.RawMessage, most int) []period {
 		item := fmt.Sprintf("[%d]", i)
 		has := func(name string) bool { return slices.Contains(doc.Keys(item), name) }
 		fault := func(name, problem string) { r.faultAt(above+doc.Line(item+"."+name), key+item+"."+name, problem) }
-		p := period{count: keys.Count, days: cmp.Or(keys.Days, everyDay), from: keys.From, to: keys.To, zone: time.UTC}
+		p := period{count: keys.Count, days: cmp.Or(keys.Days, everyDay), from: keys.From.minute, to: keys.To.minute, zone: time.UTC,
+			line: above + doc.Line(item), endLacksZero: keys.To.lacksZero}
 		if !has("count") {
 			fault("count", "is missing; set it to the number of warm machines in this period")
 		} else if problem := checkCount(p.count); problem != "" {
@@ -118,16 +122,22 @@ type minute int
 
 const endOfDay minute = 24 * 60
 
-func (m *minute) UnmarshalJSON(text []byte) error {
+// clock is a minute as it is written.
+type clock struct {
+	minute
+	lacksZero bool // its hour has one digit
+}
+
+func (c *clock) UnmarshalJSON(text []byte) error {
 	if string(text) == `"24:00"` {
-		*m = endOfDay
+		c.minute = endOfDay
 		return nil
 	}
 	t, err := time.Parse(`"15:04"`, string(text))
 	if err != nil {
 		return errors.New(`is not a time of day; write one from "00:00" to "24:00"`)
 	}
-	*m = minute(60*t.Hour() + t.Minute())
+	c.minute, c.lacksZero = minute(60*t.Hour()+t.Minute()), len(text) < len(`"15:04"`)
 	return nil
 }
 
