@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"crypto/rand"
 	"crypto/tls"
 	"errors"
@@ -25,21 +26,17 @@ type access struct {
 	password     string       // empty if it cannot be read, so that nobody gets in
 	passwordPath string
 	passwordErr  error
-}
-
-// openAccess is readAccess for a command that tolerates no fault.
-func openAccess(file *config.File, dir string, billed bool, oldHosts ...string) (*access, error) {
-	a, err := readAccess(file, dir, billed, nil, oldHosts...)
-	if err != nil {
-		return nil, err
-	}
-	return a, newFailures(a.findings(time.Now()), nil)
+	scratch      scratch
 }
 
 // readAccess draws what is missing in dir. It draws no identity if machines are billed, which could not report to it.
 // The service's own certificate also covers oldHosts. spare, which may be nil, serves if home.certFile is unusable.
-func readAccess(file *config.File, dir string, billed bool, spare *certificate, oldHosts ...string) (*access, error) {
-	a := &access{}
+// With a scratch directory, it writes only there.
+func readAccess(file *config.File, dir string, billed bool, spare *certificate, scratch scratch, oldHosts ...string) (*access, error) {
+	a := &access{scratch: scratch}
+	if !billed {
+		dir = scratch.unlessThere(dir, identityName)
+	}
 	_, err := config.ReadSmall(filepath.Join(dir, identityName))
 	if errors.Is(err, config.ErrBlocked) { // OpenIdentity would wait for ever, and reports all other errors
 		return nil, err
@@ -64,7 +61,7 @@ func readAccess(file *config.File, dir string, billed bool, spare *certificate, 
 		a.passwordPath = file.Page.Password.Path()
 		a.password, a.passwordErr = file.Page.Password.Read()
 	} else {
-		a.passwordPath = filepath.Join(dir, passwordName)
+		a.passwordPath = filepath.Join(cmp.Or(string(scratch), dir), passwordName)
 		a.password, a.passwordErr = ownPassword(a.passwordPath)
 	}
 	return a, nil
@@ -76,7 +73,7 @@ func (a *access) findings(now time.Time) (found []finding) {
 		found = a.certificate.findings(now)
 	}
 	if a.passwordErr != nil {
-		found = append(found, finding{"page.passwordFile", fmt.Errorf("the page and the metrics have no password, so nobody gets in: %w", a.passwordErr), true})
+		found = append(found, failure("page.passwordFile", fmt.Errorf("the page and the metrics have no password, so nobody gets in: %w", a.passwordErr)))
 	}
 	return found
 }

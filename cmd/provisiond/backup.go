@@ -16,7 +16,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 	"github.com/swactor/provisioning/contrib/boltstore"
@@ -56,17 +55,12 @@ func (snapshot) Commit(context.Context, []provisioning.Record) error { return ni
 // [provisioning.ErrInUse] while a service has the bolt file open, and [fs.ErrNotExist] if there is no store yet.
 func readStore(ctx context.Context, file *config.File) (snapshot, error) {
 	if file.Store.Postgres.IsSet() {
-		settings, err := poolConfig(file)
+		db, err := connect(ctx, file)
 		if err != nil {
 			return nil, fmt.Errorf("cannot reach the database: %v", err) // a missing secret must not look like a missing store
 		}
-		pool, err := pgxpool.NewWithConfig(ctx, settings)
-		if err != nil {
-			return nil, file.Errorf("store.postgresFile", "%w", err)
-		}
-		db := postgres{Pool: pool, Name: string(file.Run)}
 		defer db.close()
-		if all, err := takeSnapshot(ctx, db.view()); err != nil || len(all) > 0 {
+		if all, err := db.peek(ctx); err != nil || len(all) > 0 {
 			return all, err
 		}
 	}

@@ -67,7 +67,10 @@ func TestMachinesThatAnEmptyStoreLacksAreStillBilled(t *testing.T) {
 	s.awaitMachines(2)
 	s.kill()
 	s.remove("provisiond.state/store.db")
+	assert.Regexp(t, "FAIL  the provider here\n.*2 machines are billed for this run that the store lacks", s.refuses("check"))
+	assert.False(t, s.has("provisiond.state/store.db"))
 	s.start()
 	s.awaitStatus("paused")
+	assert.Contains(t, s.refuses("check"), "the run is paused")
 	assert.Contains(t, s.run("status"), "0 known and 2 unknown machines are billed")
 }

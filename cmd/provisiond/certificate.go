@@ -100,7 +100,7 @@ func (c *certificate) findings(now time.Time) (found []finding) {
 	leaf := c.pair.Leaf
 	if err := c.checkDates(leaf, now); err != nil {
 		// A certificate that was just issued may be ahead of this host's clock, which passes by itself.
-		found = append(found, finding{certificateSubject, err, now.After(leaf.NotAfter)})
+		found = append(found, finding{subject: certificateSubject, err: err, fails: now.After(leaf.NotAfter)})
 	} else if leaf.NotAfter.Sub(now) < min(expiryNotice, leaf.NotAfter.Sub(leaf.NotBefore)/4) {
 		found = append(found, finding{subject: certificateSubject, err: c.file.Errorf("home.certFile",
 			"expires on %s, and no machine can report after that; renew it, which needs no reload", dateOf(leaf.NotAfter))})

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"path/filepath"
@@ -20,13 +19,30 @@ import (
 	"github.com/swactor/provisioning/contrib/boltstore"
 )
 
-// finding is something that the operator should know of.
+// finding is the result of a look at one thing. It is ok, warns or fails.
 type finding struct {
 	subject subject
-	err     error // what is wrong; the remedy
+	err     error // what is wrong; the remedy. It is nil if the finding is ok.
 	// fails says that a part of the service cannot work. check refuses such a file, and so does a reload that would
 	// bring the fault in. A start goes on, because the other parts have machines to look after.
 	fails bool
+
+	// check prints these, and each may be empty.
+	title   string // what was looked at, such as "the provider aws"
+	summary string // what was found if all is well
+	note    string // what the operator should know in any case
+}
+
+func failure(about subject, err error) finding { return finding{subject: about, err: err, fails: true} }
+
+func (f finding) warns() bool { return f.err != nil && !f.fails }
+
+// failureOf returns the error of the first finding about a subject that fails, or nil.
+func failureOf(found []finding, about subject) error {
+	if i := slices.IndexFunc(found, func(f finding) bool { return f.fails && f.subject == about }); i >= 0 {
+		return found[i].err
+	}
+	return nil
 }
 
 // subject says what a finding is about, such as the key "systems.git". It stays the same from one look to the next.
@@ -36,7 +52,7 @@ type subject string
 func newFailures(found, already []finding) error {
 	var faults []error
 	for _, f := range found {
-		if f.fails && !slices.ContainsFunc(already, func(old finding) bool { return old.fails && old.subject == f.subject }) {
+		if f.fails && failureOf(already, f.subject) == nil {
 			faults = append(faults, f.err)
 		}
 	}
@@ -47,27 +63,10 @@ func newFailures(found, already []finding) error {
 func secretFindings(file *config.File) (found []finding) {
 	for _, secret := range file.Secrets() {
 		if _, err := secret.Read(); errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) || errors.Is(err, config.ErrBlocked) {
-			found = append(found, finding{subject(secret.Key()), err, true})
+			found = append(found, failure(subject(secret.Key()), err))
 		}
 	}
 	return found
-}
-
-// storeFindings looks at the store in the state directory. It finds nothing while a service has that open.
-func storeFindings(ctx context.Context, file *config.File) []finding {
-	path := filepath.Join(file.State, storeName)
-	if file.Store.Postgres.IsSet() || !exists(path) {
-		if err := checkNotMoved(file); err != nil {
-			return []finding{{storeName, err, true}}
-		}
-		return nil
-	}
-	_, err := provisioning.BilledInStore(ctx, boltstore.ReadOnly(path))
-	if err == nil || errors.Is(err, provisioning.ErrInUse) {
-		return nil
-	}
-	// Any other error may only mean that another user than that of the service looks.
-	return []finding{{storeName, explainDamage(err), errors.Is(err, provisioning.ErrStoreCorrupt) || errors.Is(err, provisioning.ErrStoreVersion)}}
 }
 
 // trialFindings warns of the machine of an interrupted trial, which is in no count of the run.
@@ -85,25 +84,7 @@ func trialFindings(ctx context.Context, state string) []finding {
 		"stop the service, and run \"provisiond check -rent\" again to give it back", machines)}}
 }
 
-// checkState is the part of the command check that looks at the real state directory, and at the days that the certificate has left.
-func checkState(ctx context.Context, file *config.File, out io.Writer) error {
-	found := slices.Concat(storeFindings(ctx, file), trialFindings(ctx, file.State))
-	if file.Home.TLS == config.TLSFiles {
-		c, err := openCertificate(file)
-		if err != nil {
-			return err
-		}
-		found = append(found, c.findings(time.Now())...)
-	}
-	for _, f := range found {
-		if !f.fails {
-			fmt.Fprintln(out, "WARN ", printable(f.err.Error()))
-		}
-	}
-	return newFailures(found, nil)
-}
-
-// reminders logs each finding when it appears, and again once a day for as long as it lasts.
+// reminders logs each finding that is not ok when it appears, and again once a day for as long as it lasts.
 type reminders struct {
 	mu       sync.Mutex
 	loggedAt map[reminder]time.Time
@@ -119,6 +100,9 @@ func (r *reminders) log(message string, found []finding, now time.Time) {
 	defer r.mu.Unlock()
 	next := make(map[reminder]time.Time)
 	for _, f := range found {
+		if f.err == nil {
+			continue
+		}
 		key := reminder{f.subject, f.fails}
 		if next[key] = r.loggedAt[key]; now.Sub(next[key]) < 24*time.Hour {
 			continue

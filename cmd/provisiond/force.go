@@ -204,14 +204,14 @@ func (f *forcedTeardown) reclaim(ctx context.Context, p *config.Provider) error 
 	home := phonehome.Config{URL: f.file.Home.URL, Secret: []byte(rand.Text() + rand.Text())}
 	alone := &fleet{file: f.file, access: &access{home: home}, backends: provisioning.ByProvider{}, canStop: make(map[provisioning.ProviderKind]bool)}
 	defer alone.close()
-	try, cancel := context.WithTimeout(ctx, checkTimeout)
+	try, cancel := context.WithTimeout(ctx, checkPatience)
 	defer cancel()
 	if err := alone.addProvider(try, p); err != nil && f.file.Providers[p.Name] != p {
 		return hasLeft("it", err)
 	} else if err != nil {
 		return err
 	}
-	if _, err := alone.countMachines(try, p.Name); err != nil {
+	if _, err := alone.listMachines(try, p.Name); err != nil {
 		fmt.Fprintf(f.out, "The teardown cannot end until the provider %s lists its machines: %s\n", p.Name, printable(err.Error()))
 	}
 	return provisioning.Reclaim(ctx, f.ledger.watchReclaim(alone.backends), f.file.Run)

@@ -192,9 +192,11 @@ func (s *site) useOnly(url, text string) *config.File {
 	return file
 }
 
-// answerAsEmptyAccount plays EC2, Hetzner, Gitea and GitHub, without any machine, runner or job.
+// answerAsEmptyAccount plays EC2, Hetzner, Gitea and GitHub, with every image, and without any machine, runner or job.
 func answerAsEmptyAccount(w http.ResponseWriter, r *http.Request) {
 	switch action := r.FormValue("Action"); {
+	case action == "DescribeImages":
+		fmt.Fprint(w, "<DescribeImagesResponse><imagesSet><item/></imagesSet></DescribeImagesResponse>")
 	case action != "":
 		fmt.Fprintf(w, "<%sResponse/>", action)
 	case strings.HasSuffix(r.URL.Path, "/installation"):

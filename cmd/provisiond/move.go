@@ -81,11 +81,7 @@ func (p postgres) copyFrom(ctx context.Context, file *config.File, local provisi
 // gone on in store.db since it has left the database.
 func (p postgres) settle(ctx context.Context, file *config.File, there snapshot) error {
 	path := filepath.Join(file.State, storeName)
-	here, err := takeSnapshot(ctx, boltstore.ReadOnly(path))
-	var local *past
-	if err == nil {
-		local, err = readPast(ctx, here, file)
-	}
+	here, local, err := readLeftStore(ctx, file)
 	if err != nil {
 		slog.Warn("the database is the store, so store.db is not used; move it away", "file", path, "error", err)
 		return nil
@@ -93,6 +89,25 @@ func (p postgres) settle(ctx context.Context, file *config.File, there snapshot)
 	if maps.EqualFunc(here.byKey(), there.byKey(), bytes.Equal) { // the last start has ended between the copy and the rename
 		return retireStoreFile(file)
 	}
+	if err := checkNotOlder(ctx, file, there, local); err != nil {
+		return err
+	}
+	slog.Warn("the database is the store, so store.db is not used; move it away", "file", path)
+	return nil
+}
+
+// readLeftStore reads the store.db of a file that names a database.
+func readLeftStore(ctx context.Context, file *config.File) (snapshot, *past, error) {
+	here, err := takeSnapshot(ctx, boltstore.ReadOnly(filepath.Join(file.State, storeName)))
+	if err != nil {
+		return nil, nil, err
+	}
+	local, err := readPast(ctx, here, file)
+	return here, local, err
+}
+
+// checkNotOlder refuses the records of a database if store.db has later ones.
+func checkNotOlder(ctx context.Context, file *config.File, there snapshot, local *past) error {
 	shared, err := readPast(ctx, there, file)
 	if err != nil {
 		return err
@@ -100,9 +115,8 @@ func (p postgres) settle(ctx context.Context, file *config.File, there snapshot)
 	if local.storedAt.After(shared.storedAt) {
 		return file.Errorf("store.postgresFile", "has an older state of this run than %s, and would lose machines; name an empty database, or empty this one with "+
 			"\"DELETE FROM provisioning_records WHERE name = '%[2]s'; DELETE FROM provisioning_stores WHERE name = '%[2]s'\" while no process runs. "+
-			"If the database is right, move that file away", path, file.Run)
+			"If the database is right, move that file away", filepath.Join(file.State, storeName), file.Run)
 	}
-	slog.Warn("the database is the store, so store.db is not used; move it away", "file", path)
 	return nil
 }
 

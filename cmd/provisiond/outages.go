@@ -59,7 +59,7 @@ func (o *outages) addProvider(ctx context.Context, f *fleet, p *config.Provider)
 	if err == nil || o == nil || !left && !lacksSecret(err) {
 		return err
 	}
-	o.found = append(o.found, finding{subject(p.Key), err, true})
+	o.found = append(o.found, failure(subject(p.Key), err))
 	f.backends[p.Name], err = phonehome.New(downProvider{err}, f.access.home)
 	return err
 }
@@ -69,7 +69,7 @@ func (o *outages) addServer(system *config.System, err error) error {
 		return err
 	}
 	o.systems[system.Name] = err
-	o.found = append(o.found, finding{subject(system.Key), err, true})
+	o.found = append(o.found, failure(subject(system.Key), err))
 	return nil
 }
 
@@ -86,10 +86,10 @@ func (o *outages) addScaler(f *fleet, g scaledGroup, adjust adjustment) error {
 		return err
 	}
 	if !g.leaving {
-		o.found = append(o.found, finding{subject(g.Key), err, true})
+		o.found = append(o.found, failure(subject(g.Key), err))
 	} else if o.inUse[g.Spec.GroupID] { // otherwise it has nothing to drain
 		// It is the fault that its system had before, so a reload may remove a group whose token is lost.
-		o.found = append(o.found, finding{subject(g.Jobs.System.Key), err, true})
+		o.found = append(o.found, failure(subject(g.Jobs.System.Key), err))
 	}
 	f.scaled = f.scaled[:others] // its scaler would enroll agents without their secrets
 	return f.addDownScaler(g, err, adjust)
@@ -138,7 +138,7 @@ func (o *outages) addKeeper(f *fleet, earlier []*config.Group) error {
 			err = hasLeft("the key secretFiles of "+string(g.Spec.GroupID), err)
 		}
 		o.members[g.Spec.GroupID] = true
-		o.found = append(o.found, finding{subject(g.Key), fmt.Errorf("no command of %s can start: %w", g.Spec.GroupID, err), true})
+		o.found = append(o.found, failure(subject(g.Key), fmt.Errorf("no command of %s can start: %w", g.Spec.GroupID, err)))
 	}
 	return errors.Join(faults...)
 }

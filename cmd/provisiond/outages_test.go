@@ -171,7 +171,7 @@ groups:
 		_, err = g.system.Enroll(t.Context(), "agent")
 		assert.ErrorIs(t, err, os.ErrNotExist, "%s must start no agent without its secrets", g.Key)
 	}
-	_, err := f.countMachines(t.Context(), "hz")
+	_, err := f.listMachines(t.Context(), "hz")
 	assert.ErrorIs(t, err, os.ErrNotExist, "an empty list would mean that its machines are lost")
 }
 

@@ -58,25 +58,63 @@ func openDatabase(ctx context.Context, file *config.File, monitor *metrics.Monit
 	if !file.Store.Postgres.IsSet() {
 		return boltFile(filepath.Join(file.State, storeName)), nil
 	}
-	settings, err := poolConfig(file)
+	db, err := connect(ctx, file)
 	if err != nil {
 		return nil, err
 	}
-	pool, err := pgxpool.NewWithConfig(ctx, settings)
-	if err != nil {
+	db.Lease, db.Monitor, db.OnError = pgstore.DefaultLease, monitor, func(err error) { slog.Warn("the database fails", "error", err) }
+	if err := pgstore.Migrate(ctx, db.Pool); err != nil {
+		db.close()
 		return nil, file.Errorf("store.postgresFile", "%w", err)
 	}
-	if err := pgstore.Migrate(ctx, pool); err != nil {
-		pool.Close()
-		return nil, file.Errorf("store.postgresFile", "%w", err)
-	}
-	db := postgres{Pool: pool, Name: string(file.Run), Lease: pgstore.DefaultLease, Monitor: monitor,
-		OnError: func(err error) { slog.Warn("the database fails", "error", err) }}
 	if err := db.checkLastRun(ctx, file); err != nil {
-		pool.Close()
+		db.close()
 		return nil, err
 	}
 	return db, nil
+}
+
+// connect returns a database that is good for reading. It makes no call.
+func connect(ctx context.Context, file *config.File) (postgres, error) {
+	settings, err := poolConfig(file)
+	if err != nil {
+		return postgres{}, err
+	}
+	pool, err := pgxpool.NewWithConfig(ctx, settings)
+	if err != nil {
+		return postgres{}, file.Errorf("store.postgresFile", "%w", err)
+	}
+	return postgres{Pool: pool, Name: string(file.Run)}, nil
+}
+
+// peek returns the records of the run. A database that no start has given its tables yet has none.
+func (p postgres) peek(ctx context.Context) (snapshot, error) {
+	all, err := takeSnapshot(ctx, p.view())
+	if errors.Is(err, provisioning.ErrInvalidConfig) {
+		return nil, nil
+	}
+	return all, err
+}
+
+// checkDatabase returns why a start would refuse the database. It writes nothing.
+func checkDatabase(ctx context.Context, file *config.File) error {
+	db, err := connect(ctx, file)
+	if err != nil {
+		return err
+	}
+	defer db.close()
+	there, err := db.peek(ctx)
+	if err != nil {
+		return file.Errorf("store.postgresFile", "%w", err)
+	}
+	if err := db.checkLastRun(ctx, file); err != nil || len(there) == 0 {
+		return err
+	}
+	_, local, err := readLeftStore(ctx, file)
+	if err != nil { // there is none, or a start would not use it
+		return nil
+	}
+	return checkNotOlder(ctx, file, there, local)
 }
 
 // poolConfig reads the user and the password again for each connection, so that they can be rotated.
@@ -165,7 +203,11 @@ func (p postgres) checkLastRun(ctx context.Context, file *config.File) error {
 	if last.Name = strings.TrimSpace(string(name)); last.Name == "" || last.Name == p.Name {
 		return nil
 	}
-	billed, err := provisioning.BilledInStore(ctx, last.view())
+	all, err := last.peek(ctx)
+	if err != nil {
+		return err
+	}
+	billed, err := provisioning.BilledInStore(ctx, all)
 	if len(billed) > 0 {
 		return file.Errorf("run", "%w, but in the run %s %s billed; keep the old name, or tear that run down first", errRenamed, last.Name, machinesAre(len(billed)))
 	}

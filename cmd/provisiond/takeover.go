@@ -145,7 +145,7 @@ func (s *daemon) warnOfTakeover(ctx context.Context, view provisioning.Store, lo
 	if ctx.Err() != nil || errors.Is(err, provisioning.ErrStore) { // the database logs its own faults
 		return
 	} else if err != nil {
-		found = []finding{{storeName, err, true}}
+		found = []finding{failure(storeName, err)}
 	}
 	logged.log("this standby is not ready for a takeover", found, time.Now())
 }

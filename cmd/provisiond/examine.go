@@ -1,0 +1,127 @@
+// This file has the examination of a file, which check, plan, reload and a start share.
+//
+// It has two steps. assemble wires the file up against the store, and refuses a file that could not run at all.
+// examine then returns findings, and refuses nothing. The commands differ only in what they do with those:
+//
+//   - check prints them, and fails if one of them does.
+//   - plan and reload print them. They refuse a file that breaks what works now, but never for an outage.
+//   - A start logs them and goes on, because it has machines to look after.
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+// examine returns all findings of a candidate. Each server has patience to answer. view is the store, or nil if
+// that cannot be read.
+func (c *candidate) examine(ctx context.Context, view provisioning.Store, patience time.Duration) []finding {
+	replies := askAll(ctx, c.probes(c.strangersIn(view)), patience)
+	// A part that lacks its secret is among the outages already.
+	replies = slices.DeleteFunc(replies, func(f finding) bool { return lacksSecret(f.err) })
+	return slices.Concat(c.access.findings(time.Now()), c.lasting(), c.transitions(), replies)
+}
+
+// examineAtStart logs the findings that the running service would not report by itself. It does not wait for
+// the servers, so a slow one delays no takeover.
+func (c *candidate) examineAtStart(ctx context.Context) {
+	const message = "the service needs attention"
+	new(reminders).log(message, c.transitions(), time.Now())
+	probes := slices.DeleteFunc(c.probes(nil), func(p probe) bool { return p.isRoutine })
+	go func() {
+		if found := askAll(ctx, probes, checkPatience); ctx.Err() == nil {
+			new(reminders).log(message, found, time.Now())
+		}
+	}()
+}
+
+// lasting returns the findings that hold for as long as the file is in force, so the status shows them too.
+func (c *candidate) lasting() []finding {
+	found := slices.Clone(c.outages())
+	for _, warning := range c.file.Warnings() {
+		found = append(found, finding{subject: subject(warning.Key), err: errors.New(warning.String())})
+	}
+	return found
+}
+
+// transitions returns what is wrong with going from the stored state to the file.
+func (c *candidate) transitions() (found []finding) {
+	if last := c.past.last(); last != nil && last.Home.URL != c.file.Home.URL && c.past.billed > 0 {
+		found = append(found, finding{subject: "home.url", err: c.file.Errorf("home.url", "has changed, and %s still reporting to %s; "+
+			"keep that address leading here, or they fall silent and are replaced after their jobs", machinesAre(c.past.billed), last.Home.URL)})
+	}
+	if c.past.tearingDown {
+		found = append(found, finding{subject: "run", err: c.file.Errorf("run", "is torn down, or is being torn down, so it rents nothing; to start again afterwards, give it another name")})
+	} else if c.past.hasPausedItself {
+		found = append(found, failure("pause", fmt.Errorf("the run is paused, because it has found machines that the store lacks; %s", strangersRemedy)))
+	}
+	return found
+}
+
+const strangersRemedy = "put the latest store back, and make sure that no other service has this run. " +
+	`Otherwise "provisiond resume" replaces them after their jobs, and "provisiond teardown -force" destroys them`
+
+// strangerCounter returns how many of the listed machines the store has never rented. A service pauses when it finds one.
+type strangerCounter func(context.Context, []provisioning.Machine) (int, error)
+
+// strangersIn returns nil if there is no store to compare with.
+func (c *candidate) strangersIn(view provisioning.Store) strangerCounter {
+	if view == nil {
+		return nil
+	}
+	count := func(p *past, listed []provisioning.Machine) (n int) {
+		for _, machine := range listed {
+			if machine.Key.Attempt >= p.nextAttempt {
+				n++
+			}
+		}
+		return n
+	}
+	return func(ctx context.Context, listed []provisioning.Machine) (int, error) {
+		if count(c.past, listed) == 0 {
+			return 0, nil
+		}
+		// A running service may have rented them since. It stores each attempt first, so a second look is certain.
+		now, err := readPast(ctx, view, c.file)
+		if err != nil {
+			return 0, err
+		}
+		return count(now, listed), nil
+	}
+}
+
+// refusals returns the findings for which a reload keeps the old file: a server refuses what the next fleet sends,
+// and does not refuse the running one, which is nil in a standby.
+//
+// Few servers mark a refusal as such. But if one fails the next fleet both before and after it has served the
+// running one, it is not down, and the fault lies in the file or in a secret.
+func refusals(ctx context.Context, found []finding, next, running *fleet) error {
+	var earlier []probe
+	if running != nil {
+		earlier = running.probes(nil)
+	}
+	var faults []error
+	for _, p := range next.probes(nil) {
+		err := failureOf(found, p.subject)
+		if err == nil || errors.Is(err, errNoAnswer) || errors.Is(err, provisioning.ErrThrottled) {
+			continue
+		}
+		refuses := errors.Is(err, provisioning.ErrRejected) || errors.Is(err, provisioning.ErrInvalidConfig) || errors.Is(err, provisioning.ErrInvalidSpec)
+		switch i := slices.IndexFunc(earlier, func(old probe) bool { return old.subject == p.subject && old.place == p.place }); {
+		case i >= 0 && refuses:
+			refuses = !earlier[i].fails(ctx)
+		case i >= 0:
+			refuses = earlier[i].isServed(ctx) && p.fails(ctx)
+		}
+		if refuses {
+			faults = append(faults, err)
+		}
+	}
+	return errors.Join(faults...)
+}
