@@ -20,6 +20,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 )
 
@@ -175,6 +176,14 @@ func checkText(t *testing.T, rest string) (string, error) {
 	in.out = &out
 	err := check(t.Context(), in)
 	return out.String(), err
+}
+
+func TestMachinesOfTheRunOnlyWarnOnAnotherHost(t *testing.T) {
+	key := provisioning.ExternalKey{Run: "lab", Node: "worker-0", Attempt: 1}
+	out, err := checkText(t, fmt.Sprintf("groups: {}\nproviders: {own: {command: {program: [sh, -c, %q]}}}\n",
+		fmt.Sprintf(`echo '[{"id": "vm-1", "label": %q}]'`, key.Label())))
+	assert.NoError(t, err)
+	assert.Regexp(t, "WARN .*1 machine is billed for this run that the store lacks", out)
 }
 
 func TestCheckReadsTheQueueOfGitHub(t *testing.T) {

@@ -202,7 +202,7 @@ func (f *forcedTeardown) providers() (all []*config.Provider) {
 func (f *forcedTeardown) reclaim(ctx context.Context, p *config.Provider) error {
 	// No machine has to report any more, so any secret will do.
 	home := phonehome.Config{URL: f.file.Home.URL, Secret: []byte(rand.Text() + rand.Text())}
-	alone := &fleet{file: f.file, access: &access{home: home}, backends: provisioning.ByProvider{}, canStop: make(map[provisioning.ProviderKind]bool)}
+	alone := emptyFleet(f.file, &access{home: home})
 	defer alone.close()
 	try, cancel := context.WithTimeout(ctx, checkPatience)
 	defer cancel()

@@ -138,6 +138,9 @@ func TestEachExamplePassesCheck(t *testing.T) {
 					require.NoError(t, os.WriteFile(path, secret, 0o600))
 				}
 			}
+			written, err := config.Read(filepath.Join(s.dir, localFile))
+			require.NoError(t, err)
+			assert.Empty(t, written.Warnings())
 			file := s.useOnly(server.URL, text)
 			for _, provider := range file.Providers {
 				if provider.Kind != "local" {
@@ -154,7 +157,8 @@ func TestEachExamplePassesCheck(t *testing.T) {
 				"AWS_EC2_METADATA_DISABLED=true", "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test")
 			out, err := check.CombinedOutput()
 			require.NoError(t, err, "%s", out)
-			assert.NotContains(t, string(out), "WARN")
+			assert.Equal(t, strings.Count(string(out), ".url: is on loopback"), strings.Count(string(out), "WARN"),
+				"only the address of the test's server may get a warning: %s", out)
 		})
 	}
 }

@@ -118,7 +118,9 @@ func (f *fleet) providerProbe(p *config.Provider, strangers strangerCounter) pro
 		if n, err := strangers(ctx, listed); err != nil {
 			found.err = fmt.Errorf("cannot compare the machines of %s with the store: %w", p.Name, err)
 		} else if n > 0 {
-			found.fails, found.err = true, f.file.Errorf(p.Key, "%s billed for this run that the store lacks, so the service pauses; %s", machinesAre(n), strangersRemedy)
+			// Without a state directory, this is probably not the host of the service, but a test of the file in CI.
+			found.fails = exists(f.file.State)
+			found.err = f.file.Errorf(p.Key, "%s billed for this run that the store lacks, so a service with this store pauses; %s", machinesAre(n), strangersRemedy)
 		}
 		return []finding{found}
 	}}
