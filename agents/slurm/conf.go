@@ -150,17 +150,23 @@ func (c *Cloud) Check(ctx context.Context) error {
 	return nil
 }
 
-// Warnings returns the settings that work but cost money, each with its remedy. It does not call Slurm, and
+// Warnings returns the settings that cost money or have no effect, each with its remedy. It does not call Slurm, and
 // returns nothing until [Cloud.Check] or a survey has succeeded.
-func (c *Cloud) Warnings() []string {
+func (c *Cloud) Warnings() (warnings []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.settings["SelectType"] != "select/linear" || c.declared("CPUs") == 1 {
-		return nil
+	if c.settings["SelectType"] == "select/linear" && c.declared("CPUs") != 1 {
+		warnings = append(warnings, "Slurm gives each job a whole node, so even a job of one CPU rents a machine; to let jobs share nodes, put these lines into slurm.conf: "+
+			strings.Join(strings.Fields(c.sharingLines()), ", "))
 	}
-	return []string{"Slurm gives each job a whole node, so even a job of one CPU rents a machine; to let jobs share nodes, put these lines into slurm.conf: " +
-		strings.Join(strings.Fields(c.sharingLines()), ", ")}
+	if slices.ContainsFunc(expand(exemptCount.ReplaceAllString(c.settings["SuspendExcNodes"], "")), func(name string) bool { return slices.Contains(c.names, name) }) {
+		warnings = append(warnings, "SuspendExcNodes has nodes of this range, and they are given back like all others when they are idle; take them out there, and keep warm machines instead")
+	}
+	return warnings
 }
+
+// exemptCount matches the ":4" of "cpu[0-9]:4" in SuspendExcNodes.
+var exemptCount = regexp.MustCompile(`:\d+`)
 
 func (c *Cloud) mismatch(err error) error {
 	return fmt.Errorf("%w: slurm: %w\nIf the prefix, the number and the description of the nodes are right, slurm.conf needs these lines, a partition with the nodes, and then a restart of slurmctld:\n%s",

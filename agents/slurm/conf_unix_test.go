@@ -81,6 +81,14 @@ func TestWholeNodesGetAWarning(t *testing.T) {
 	assert.Empty(t, warnings("select/cons_tres", "CPUs=2"))
 }
 
+func TestSuspendExcNodesGetsAWarning(t *testing.T) {
+	for list, want := range map[string]int{"(null)": 0, "login,n[1-3]": 0, "n0": 1, "login,n[0-3]:2": 1} {
+		cloud := cloudWith(t, "SuspendExcNodes = "+list, "CPUs=1", false)
+		require.NoError(t, cloud.Check(t.Context()))
+		assert.Len(t, cloud.Warnings(), want, list)
+	}
+}
+
 func TestAConfiglessMachineLearnsWhereSlurmctldIs(t *testing.T) {
 	const enabled = `SlurmctldParameters = cloud_reg_addrs,enable_configless\n`
 	for settings, want := range map[string]string{

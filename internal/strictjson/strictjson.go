@@ -244,7 +244,7 @@ func expected(v reflect.Value) string {
 }
 
 func (d *Document) duration(v value, into reflect.Value, unit time.Duration, want string) {
-	length, err := time.ParseDuration(strings.Join(strings.Fields(strings.Trim(string(v.text), `"`)), ""))
+	length, err := parseDuration(strings.Join(strings.Fields(strings.Trim(string(v.text), `"`)), ""))
 	if err != nil || length%unit != 0 || into.OverflowInt(int64(length/unit)) {
 		d.mismatch(v, want)
 		return
