@@ -104,7 +104,8 @@ func (w *world) agedInDowntime(m *machine) bool {
 func (w *world) judgeBusyDrain(m *machine) {
 	w.noteCanaries()
 	g := m.group
-	seemedHung := w.pool.Max == 1 && w.now < max(w.until[listsNobody], w.until[listsAllOffline])+reactionTime // the list is believed about a lone agent
+	// A false list is believed about a lone agent.
+	seemedHung := w.pool.Max == 1 && w.now < max(w.system.until[listsNobody], w.system.until[listsAllOffline])+reactionTime
 	hasOtherReason := m.seemedIdle || seemedHung || m.dear || m.standIn || m.resized || m.wasUnwanted || g.ages || g.floats() || w.operator.tearsDown || w.system.doubted
 	if r := g.spec.Rollout; r.Surge == 0 || r.MaxUnavailable > 0 || m.image == g.image || hasOtherReason || !w.fit(m) || !w.isConnected(m) {
 		return
