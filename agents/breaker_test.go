@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -427,5 +428,23 @@ func TestJobsBehindALockKeepTheirMachines(t *testing.T) {
 			require.Len(w.t, w.Waits, turn+1)
 		}
 		require.LessOrEqual(w.t, len(w.Hosts), 2*jobs, "one idle machine is exchanged in each turn")
+	})
+}
+
+func TestATryRentsNoMachinesForTheReserve(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{World: jobworld.New(t, jobworld.Options{}), t: t}
+		w.Group.Boot, w.Scaler = agents.Boot("agent"), &agents.Config{Max: 6, Reserve: 3}
+		w.Start()
+		w.submit(1, time.Minute)
+		w.run(time.Hour)
+		w.submit(5, time.Minute)
+		for end := time.Now().Add(3 * time.Hour); time.Now().Before(end); w.run(10 * time.Second) {
+			for _, h := range w.Hosts {
+				h.Image = "exits 1"
+			}
+		}
+		require.ErrorContains(t, w.stats().Err, "one at a time")
+		require.Less(t, len(w.Hosts), 28)
 	})
 }
