@@ -47,17 +47,22 @@ func (t *term) signal(ctx context.Context, m *machine) (ended bool, err error) {
 	return false, provisioning.ErrStillWorking
 }
 
-// storeSignal leaves out a silent machine without a job. That has probably died, and should go as soon as the job
-// system lists its agent as offline.
+// storeSignal comes before the signal. It holds that back from a silent machine without a job, which has probably died,
+// and should go as soon as the job system lists its agent as offline. An order that waited for the end of a
+// network cut might meet a new job.
 func (t *term) storeSignal(ctx context.Context, m *machine) error {
 	var memos []provisioning.Record
 	t.mu.Lock()
 	f := t.facts(m, time.Now())
-	if !f.signaled && (f.contact == inTouch || f.listed == Busy) && t.machines[m.name] == m { // a sweep may have deleted its memo
+	holdsBack := !f.signaled && !f.unlisted && f.contact != inTouch && f.listed != Busy
+	if !f.signaled && !holdsBack && t.machines[m.name] == m { // a sweep may have deleted its memo
 		m.memo.Signaled = true
 		memos = append(memos, m.memo.record())
 	}
 	t.mu.Unlock()
+	if holdsBack {
+		return waits[signals]
+	}
 	if err := t.controller.SetMemos(ctx, memos...); err != nil { // it also waits for that of an earlier call
 		return provisioning.NotStarted(fmt.Errorf("agents: cannot store the drain of %s: %w", m.name, err))
 	}

@@ -10,6 +10,7 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/test/jobworld"
 	"github.com/swactor/provisioning/pool"
 )
@@ -205,5 +206,80 @@ func TestANamerMustCloseItsAgents(t *testing.T) {
 		w.run(5 * time.Minute)
 		require.ErrorContains(w.t, w.stats().Err, "has to list and close them")
 		require.Empty(w.t, w.Hosts)
+	})
+}
+
+// The machine has no job when its drain begins, and gets one just before the order to stop could reach it.
+func TestA1_TheEndOfACutEndsNoJobThatHasJustBegun(t *testing.T) {
+	for _, before := range []time.Duration{3 * time.Second, 15 * time.Second} {
+		onPlainQueues(t, agents.Config{Max: 1, Warm: 1, MaxJobTime: time.Hour}, func(w *world) {
+			w.run(3 * time.Minute)
+			old := w.live()
+			w.cut(old, true)
+			w.run(2 * time.Minute)
+			require.NoError(w.t, w.Controller().Retire(w.t.Context(), old[0].Key, "during a cut"))
+			w.run(2 * time.Minute)
+			w.submit(1, 20*time.Minute)
+			w.run(before)
+			require.Len(w.t, old[0].Jobs, 1)
+			w.cut(old, false)
+			w.run(25 * time.Minute)
+			require.Equal(w.t, 1, w.Done)
+			require.Zero(w.t, w.left(old))
+		})
+	}
+}
+
+func TestA1_AnAgentThatConnectsAsItsMachineLeavesFinishesItsJob(t *testing.T) {
+	for _, age := range []time.Duration{61 * time.Second, 62 * time.Second, 63 * time.Second, 65 * time.Second} {
+		onPlainQueues(t, agents.Config{Max: 2, SingleUse: true, MaxJobTime: time.Hour}, func(w *world) {
+			w.submit(2, 20*time.Minute)
+			w.run(20 * time.Second)
+			w.run(time.Until(w.Hosts[0].RentedAt.Add(age)))
+			require.NoError(w.t, w.Process().Resize(pool.Size{Max: 1}))
+			w.run(45 * time.Minute)
+			require.Equal(w.t, 2, w.Done)
+		})
+	}
+}
+
+// sshboot cannot reach the shim of an orphan, so its own drain decides there.
+func TestA1_AnOrphanOfAPlainQueueFinishesItsJob(t *testing.T) {
+	onPlainQueues(t, agents.Config{Max: 2, MaxJobTime: time.Hour}, func(w *world) {
+		if w.JoinsAs != "a" {
+			return
+		}
+		w.run(time.Minute)
+		backup := new(fakebackend.Store)
+		for record, err := range w.Store.Load(w.t.Context()) {
+			require.NoError(w.t, err)
+			require.NoError(w.t, backup.Commit(w.t.Context(), []p.Record{record}))
+		}
+		old := w.fill(25 * time.Minute)
+		w.Stop()
+		w.Store = backup
+		w.Start()
+		w.run(5 * time.Minute)
+		require.True(w.t, w.Controller().Status().Paused)
+		require.NoError(w.t, w.Controller().Resume(w.t.Context()))
+		w.run(40 * time.Minute)
+		require.Zero(w.t, w.left(old))
+		w.empty()
+	})
+}
+
+func TestWorkersOfAFullQueueNeverLookIdle(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2}, func(w *world) {
+		w.System.Unlisted = true
+		w.submit(100, time.Minute)
+		for i := range 60 {
+			if i == 30 {
+				w.restart()
+				w.run(10 * time.Second) // it takes two surveys to see that jobs keep waiting
+			}
+			w.run(5 * time.Second)
+			require.Zero(w.t, w.stats().Idle, "after %d steps", i)
+		}
+		require.Equal(w.t, 2, w.stats().Busy)
 	})
 }

@@ -13,16 +13,15 @@ func (t *term) withList(survey Survey, now time.Time) Survey {
 	if !survey.Unlisted {
 		return survey
 	}
-	jobsKeepWaiting := survey.Waiting > 0 && t.survey.Waiting > 0
 	survey.Agents = make(map[string]State, len(t.bySlot))
 	for _, m := range t.bySlot {
-		survey.Agents[m.name] = m.reportedState(t.config, jobsKeepWaiting, now)
+		survey.Agents[m.name] = m.reportedState(t.config, survey.Waiting > 0, t.survey.Waiting > 0, now)
 	}
 	return survey
 }
 
 // reportedState returns what a job system would say about the agent, as far as its machine can tell.
-func (m *machine) reportedState(c *Config, jobsKeepWaiting bool, now time.Time) State {
+func (m *machine) reportedState(c *Config, jobsWait, jobsWaited bool, now time.Time) State {
 	switch s := &m.shim; {
 	case !m.memo.Handed, s.last.phase == waiting, s.last.phase == exited:
 		return Absent
@@ -34,7 +33,9 @@ func (m *machine) reportedState(c *Config, jobsKeepWaiting bool, now time.Time) 
 		return Busy
 	case s.last.probe == probeIdle:
 		return Idle
-	case jobsKeepWaiting && now.Sub(m.enrolledAt) >= c.silence()/2: // a free worker that has had time to start would fetch them
+	case jobsWait && !m.memo.Connected && now.Sub(m.enrolledAt) < c.silence()/2: // it may still be starting
+		return Offline
+	case jobsWait && jobsWaited: // a free worker would fetch them
 		return Busy
 	}
 	return Idle
