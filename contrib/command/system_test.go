@@ -263,3 +263,12 @@ func TestInvalidSystems(t *testing.T) {
 		assert.NotContains(t, err.Error(), "hunter2")
 	}
 }
+
+func TestAScriptThatCannotStartSaysWhy(t *testing.T) {
+	for script, want := range map[string]string{"echo 1\n": "#!/bin/sh", "#!/bin/sh\r\necho 1\r\n": "Windows line endings"} {
+		path := filepath.Join(t.TempDir(), "survey")
+		require.NoError(t, os.WriteFile(path, []byte(script), 0o700))
+		_, err := openSystem(t, commandprovisioning.SystemConfig{Survey: []string{path}}).Survey(t.Context())
+		require.ErrorContains(t, err, want)
+	}
+}

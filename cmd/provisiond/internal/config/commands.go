@@ -129,7 +129,7 @@ func (s *System) OpenCommands(group provisioning.NodeGroupID) (agents.System, er
 		Survey: keys.Survey, Enroll: keys.Enroll, Drain: keys.Drain, Remove: keys.Remove})
 	if err != nil {
 		key, why := locate(s.Key+".command", err)
-		return nil, s.source.errorf(key, "%w; name a program in the PATH of the service, or an executable file such as ./queue.sh beside this file", why)
+		return nil, s.source.errorf(key, "%w; name a program in the PATH of the service, or a file such as ./queue.sh beside this file, and make it executable with chmod +x", why)
 	}
 	return system, nil
 }

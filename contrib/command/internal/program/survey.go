@@ -30,7 +30,7 @@ func (r surveyReader) read(text string) (agents.Survey, error) {
 	case text[0] == '{':
 		return r.object(text)
 	case strings.ContainsAny(text, "\r\n"):
-		return agents.Survey{}, fmt.Errorf("the output %s has several lines; print one number, or one object such as %s", r.quote(text), exampleSurvey)
+		return agents.Survey{}, fmt.Errorf("the output %s has several lines; print one number, or one object such as %s, and send all other output to stderr", r.quote(text), exampleSurvey)
 	}
 	waiting, err := r.places("the output", text, math.Ceil)
 	if err != nil {
