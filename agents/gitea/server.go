@@ -41,8 +41,9 @@ type Server struct {
 	actions string // the path of the scope's API
 	holder  string // whose token that API needs, in words
 
-	roster roster
-	queue  queue
+	// These are pointers, so that a Server stays comparable.
+	roster *roster
+	queue  *queue
 }
 
 // scopePattern has the characters that Gitea allows in names.
@@ -66,15 +67,16 @@ func NewServer(config ServerConfig) (*Server, error) {
 
 	// People copy the address of a repository from their browser or from git.
 	scope := strings.TrimSuffix(strings.TrimPrefix(strings.TrimSpace(config.Scope), config.URL+"/"), "/")
+	at := func(actions, holder string) *Server { return &Server{config, actions, holder, new(roster), new(queue)} }
 	switch {
 	case config.Scope == "":
-		return &Server{config: config, actions: "/api/v1/admin/actions", holder: "an administrator, with write:admin, unless you set a scope"}, nil
+		return at("/api/v1/admin/actions", "an administrator, with write:admin, unless you set a scope"), nil
 	case !scopePattern.MatchString(scope): // the error leaves it out, because an address may have a password
 		return nil, invalid("Scope", "must be ORGANIZATION or OWNER/REPOSITORY")
 	case strings.Contains(scope, "/"):
-		return &Server{config: config, actions: "/api/v1/repos/" + strings.TrimSuffix(scope, ".git") + "/actions", holder: "an owner of the repository, with write:repository"}, nil
+		return at("/api/v1/repos/" + strings.TrimSuffix(scope, ".git") + "/actions", "an owner of the repository, with write:repository"), nil
 	}
-	return &Server{config: config, actions: "/api/v1/orgs/" + scope + "/actions", holder: "an owner of the organization, with write:organization"}, nil
+	return at("/api/v1/orgs/" + scope + "/actions", "an owner of the organization, with write:organization"), nil
 }
 
 // Describe says that a runner takes a single job.
