@@ -74,9 +74,9 @@ func NewServer(config ServerConfig) (*Server, error) {
 	case !scopePattern.MatchString(scope): // the error leaves it out, because an address may have a password
 		return nil, invalid("Scope", "must be ORGANIZATION or OWNER/REPOSITORY")
 	case strings.Contains(scope, "/"):
-		return at("/api/v1/repos/" + strings.TrimSuffix(scope, ".git") + "/actions", "an owner of the repository, with write:repository"), nil
+		return at("/api/v1/repos/"+strings.TrimSuffix(scope, ".git")+"/actions", "an owner of the repository, with write:repository"), nil
 	}
-	return at("/api/v1/orgs/" + scope + "/actions", "an owner of the organization, with write:organization"), nil
+	return at("/api/v1/orgs/"+scope+"/actions", "an owner of the organization, with write:organization"), nil
 }
 
 // Describe says that a runner takes a single job.
