@@ -273,3 +273,18 @@ func TestTheTrialOfAnImageBeginsWithItsFirstMachine(t *testing.T) {
 		w.requireFallback("")
 	})
 }
+
+// Each successor would have an IdleTime of its own, and would die before the end of it.
+func TestAnIdleAgentThatDiesGetsNoSuccessor(t *testing.T) {
+	inWorld(t, agents.Config{Max: 4, IdleTime: time.Hour}, func(w *world) {
+		w.submit(4, time.Minute)
+		w.run(15 * time.Minute)
+		require.Len(t, w.live(), 4)
+		for _, h := range w.live() {
+			h.Exit("1")
+			w.run(2 * time.Minute)
+		}
+		require.Len(t, w.Hosts, 4, "no job waits")
+		w.requireEmpty()
+	})
+}
