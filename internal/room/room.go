@@ -21,7 +21,8 @@ const (
 	// does, and a warm machine would then be rented anew for nothing.
 	patience = 5 * time.Minute
 	// capSettles and quotaSettles are how long a group gets to use the room that a machine has left. The
-	// controller notices free money at once, but a free quota only with its next create.
+	// controller notices free money at once, but a free quota only with its next create. Once that create has
+	// succeeded, there is nothing left to wait for.
 	capSettles   = 15 * time.Second
 	quotaSettles = 2 * time.Minute
 	// longestExit is how long the board waits for a machine to go. That one may have got a job just in time.
@@ -78,6 +79,7 @@ type claim struct {
 	shortAt    time.Time
 	waitedAt   time.Time
 	machines   int
+	grewFrom   int             // its machines when the last one went for it
 	yielders   map[string]bool // the groups that hold back for it
 
 	trialSince time.Time // when the first machine went for its quota, or zero
@@ -93,6 +95,9 @@ func (c *claim) isOver(now time.Time) bool {
 func (c *claim) isFutile(now time.Time) bool {
 	return c.Limit == Quota && !c.hasGrown && !c.trialSince.IsZero() && now.Sub(c.trialSince) >= quotaTrial
 }
+
+// hasUsedRoom reports whether the group has got a machine since the last one went for its quota.
+func (c *claim) hasUsedRoom() bool { return c.hasGrown && c.machines > c.grewFrom }
 
 func (c *claim) isOpen(now time.Time) bool { return !c.shortSince.IsZero() && !c.isFutile(now) }
 
@@ -187,7 +192,7 @@ func (b *Board) Offer(group string, spare []Machine, now time.Time) Answer {
 			continue
 		}
 		useful, settles := slices.IndexFunc(spare, c.isEasedBy), capSettles
-		if c.Limit == Quota {
+		if c.Limit == Quota && !c.hasUsedRoom() {
 			settles = quotaSettles
 		}
 		if c.Limit == Quota && useful < 0 || c.Limit == Cap && !b.couldPay(name, c.Money) {
@@ -198,6 +203,7 @@ func (b *Board) Offer(group string, spare []Machine, now time.Time) Answer {
 			continue
 		}
 		answer.Give, b.giver, b.freeAt = useful, group, now.Add(longestExit)
+		c.grewFrom = c.machines
 		if c.Limit == Quota && c.trialSince.IsZero() {
 			c.trialSince, c.trialFrom = now, c.machines
 		}

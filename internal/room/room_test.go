@@ -279,3 +279,13 @@ func TestNoMachineMakesRoomForAGroupThatIsFullOrSoldOut(t *testing.T) {
 		require.Equal(t, []int{3, 3}, []int{f.live("linux"), f.rented("linux")})
 	})
 }
+
+func TestTheNextMachineMakesRoomOnceTheLastRoomIsUsed(t *testing.T) {
+	inFarms(t, 0, []group{{id: "linux", warm: 8}, {id: "gpu"}}, func(t *testing.T, f *farm) {
+		f.limit(8, "linux", "gpu")
+		f.submit("gpu", 8, time.Hour)
+		f.Run(17 * time.Minute) // two minutes for each machine would allow six
+		require.Equal(t, 8, f.live("gpu"))
+		require.Equal(t, 8, f.rented("linux"))
+	})
+}
