@@ -76,7 +76,7 @@ func parseExcuse(line string) (e *excuse, err error) {
 	}
 	for _, name := range strings.Fields(fields[2]) {
 		switch m := measure(name); {
-		case m == killed || m == refused:
+		case m == killed || m == expired || m == refused:
 			return nil, fmt.Errorf("nothing excuses %q", m)
 		case !slices.Contains(allMeasures(), m):
 			return nil, fmt.Errorf("unknown measure %q", m)

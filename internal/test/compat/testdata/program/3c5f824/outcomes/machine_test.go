@@ -115,9 +115,21 @@ func (m *machine) endAgent(how fate) {
 	for len(m.jobs) > 0 {
 		m.group.interrupt(m.jobs[0], loss)
 	}
-	if m.isHandingOver() {
-		m.w.outcome[loss]++
+	if !m.isHandingOver() {
+		return
 	}
+	if loss == killed && m.hasOutlastedDrainTimeout() {
+		loss = expired
+	}
+	m.w.outcome[loss]++
+}
+
+// hasOutlastedDrainTimeout reports whether a long drain has had the hour that the manual promises. Each release ends
+// it then, so a build that gets more machines to work also ends more drains. The hour is not the library's constant,
+// so that a shorter default counts as killing. With the trait timeouts, the limit is longer than any drain.
+func (m *machine) hasOutlastedDrainTimeout() bool {
+	beganAt := m.handedOverAt.Add(-m.group.handOverTime)
+	return !m.w.has(timeouts) && time.Since(beganAt) >= hour
 }
 
 // drain closes the machine to new jobs, and returns ErrStillWorking until it may be destroyed.

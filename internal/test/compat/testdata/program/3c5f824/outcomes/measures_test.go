@@ -13,7 +13,8 @@ type measure string
 const (
 	jobs            measure = "jobs"
 	refused         measure = "refused"          // 1 if the library has refused the program
-	killed          measure = "killed"           // tries of jobs, and long drains, that the library has cut off
+	killed          measure = "killed"           // tries of jobs, and long drains, that the library has cut off without a right to
+	expired         measure = "expired"          // long drains that it has cut off only after the hour of DrainTimeout
 	undone          measure = "undone"           // jobs that are not done at the end
 	broken          measure = "broken"           // tries of jobs whose agent has failed
 	waiting         measure = "waiting"          // minutes, of all jobs together
@@ -37,6 +38,7 @@ type margin struct {
 var margins = []margin{
 	{refused, 0, 0, 0},
 	{killed, .2, 0, 0},
+	{expired, .2, 0, 0},
 	{undone, .1, .03, 1},
 	{broken, .3, .03, 2},
 	{waiting, .15, .3, 5},
@@ -49,7 +51,7 @@ var margins = []margin{
 
 // isCost reports whether the measure grows with the number of jobs that run.
 func (m measure) isCost() bool {
-	return m == machineMinutes || m == rentals || m == broken || m == oldSpec
+	return m == machineMinutes || m == rentals || m == broken || m == oldSpec || m == expired
 }
 
 // farMoreWork is the factor of finished jobs from which costs are not compared. A build that leaves most jobs

@@ -32,6 +32,8 @@ func TestSelfMargins(t *testing.T) {
 		{"more work costs as much more", changed(outcome{undone: 18, rentals: 14}), nil},
 		{"more work costs far more", changed(outcome{undone: 18, rentals: 30}), []measure{rentals}},
 		{"far more work may cost anything", changed(outcome{undone: 0, rentals: 100, machineMinutes: 6000}), nil},
+		{"one expired drain", changed(outcome{expired: 1}), []measure{expired}},
+		{"far more work has more drains that expire", changed(outcome{undone: 0, expired: 1}), nil},
 		{"far more work may not kill", changed(outcome{undone: 0, killed: 1}), []measure{killed}},
 		{"a build lacks the kind of group", nil, nil},
 	} {
