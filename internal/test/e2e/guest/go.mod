@@ -4,9 +4,9 @@ go 1.26.0
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261228065347-d75907a86d16
-	github.com/swactor/provisioning/contrib/gce v0.0.0-20261228065347-d75907a86d16
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261228065347-d75907a86d16
+	github.com/swactor/provisioning v0.0.0-20261228120123-54dfa2693316
+	github.com/swactor/provisioning/contrib/gce v0.0.0-20261228120123-54dfa2693316
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261228120123-54dfa2693316
 	golang.org/x/crypto v0.59.0
 	google.golang.org/api v0.317.0
 )
@@ -52,7 +52,7 @@ require (
 )
 
 require (
-	github.com/swactor/provisioning/contrib/ec2 v0.0.0-20261228065347-d75907a86d16
+	github.com/swactor/provisioning/contrib/ec2 v0.0.0-20261228120123-54dfa2693316
 	go.yaml.in/yaml/v3 v3.0.5 // indirect
 	golang.org/x/sys v0.50.0 // indirect
 )

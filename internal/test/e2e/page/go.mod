@@ -5,8 +5,8 @@ go 1.26.0
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261228065347-d75907a86d16
-	github.com/swactor/provisioning/examples/localfleet v0.0.0-20261228065347-d75907a86d16
+	github.com/swactor/provisioning v0.0.0-20261228120123-54dfa2693316
+	github.com/swactor/provisioning/examples/localfleet v0.0.0-20261228120123-54dfa2693316
 )
 
 require (
