@@ -24,7 +24,7 @@ import (
 	"github.com/swactor/provisioning/phonehome"
 )
 
-// outages adds the parts of a fleet, and replaces each part that lacks a secret with one that is down. A part that has
+// outages adds the parts of a fleet, and replaces each part that lacks a secret with a part that is down. A part that has
 // left the file is replaced after any error, because no edit could correct it. A nil *outages replaces nothing.
 type outages struct {
 	inUse   map[provisioning.NodeGroupID]bool // as in past

@@ -159,7 +159,7 @@ func (f *fleet) imageProbe(offer config.Offer) probe {
 	}}
 }
 
-// slurmProbe uses a cloud of its own, because a scaler acts on the last survey of the one that it has.
+// slurmProbe uses a cloud of its own, because a scaler acts on the last survey of its cloud.
 func (f *fleet) slurmProbe(g scaledGroup) probe {
 	key := g.Key + ".jobs"
 	return probe{subject: subject(key), place: g.Jobs.System.Place, ask: func(ctx context.Context) []finding {

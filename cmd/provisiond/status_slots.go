@@ -89,7 +89,7 @@ func printCounts(table io.Writer, slots []slotView) {
 }
 
 // noteworthy returns the first few slots of each group and kind that are not simply ready. So a thousand
-// machines that boot cannot hide the one that has failed.
+// machines that boot cannot hide a machine that has failed.
 func noteworthy(slots []slotView) (chosen []slotView) {
 	type likeness struct {
 		group provisioning.NodeGroupID

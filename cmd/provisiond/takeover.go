@@ -1,6 +1,6 @@
 // This file chooses the file that a process applies when it comes to lead.
 //
-// A standby has three: the one in its memory, the one on its disk, and the one that the last leader has stored. The
+// A standby has three files: one in its memory, one on its disk, and the last leader's file in the store. The
 // operator may have reloaded only that leader, so the one in memory can be far out of date.
 
 package main
@@ -42,7 +42,7 @@ func textOf(file *config.File) []byte {
 }
 
 // prepareToLead applies the file on the disk, unless another leader has stored a newer one. If the file on the disk is
-// refused, it goes on with the one that was in force, as that leader would have.
+// refused, it goes on with the file that was in force, as that leader would have.
 func (s *daemon) prepareToLead(ctx context.Context, view provisioning.Store) (*candidate, error) {
 	if s.adjust != nil || s.force {
 		return s.prepareToStart(ctx, s.file, view)
@@ -63,7 +63,7 @@ func (s *daemon) prepareToLead(ctx context.Context, view provisioning.Store) (*c
 	if refusal == nil {
 		c, err := s.prepareToStart(ctx, file, view)
 		if err == nil && isShared && stored != nil && !bytes.Equal(stored.Text, file.Text) {
-			slog.Warn("this host's file differs from the one that was in force, and is applied", "changes", describe(stored, c))
+			slog.Warn("this host's file differs from the file that was in force, and is applied", "changes", describe(stored, c))
 		}
 		// A mistake in the file of a start ends the process, so that it is noticed.
 		if refusal = err; err == nil || errors.Is(err, provisioning.ErrStore) || bytes.Equal(file.Text, s.file.Text) && !isShared {

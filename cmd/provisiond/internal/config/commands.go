@@ -59,7 +59,7 @@ func (r *reader) commands(s *System, key string) {
 	}
 }
 
-// bareVariable matches an argument with one of our variables. One that has a blank is taken for a script.
+// bareVariable matches an argument with one of our variables. An argument with a blank is taken for a script.
 var bareVariable = regexp.MustCompile(`^\S*\$[{(]?(AGENT_(?:GROUP|NAME))\b\S*$`)
 
 // checkUnexpanded refuses a command such as [redis-cli, llen, $AGENT_GROUP]. It would succeed and always print 0,
