@@ -20,7 +20,7 @@ var comments = regexp.MustCompile(`(?m)^(#.*)?\n`)
 // on its PATH. The runner gets the labels of its group, and finishes its job at SIGTERM.
 //
 // It keeps its files and runs its jobs below the home directory of its user. To choose another
-// directory, set GITEA_RUNNER_DIR in the Env of the result.
+// directory, set GITEA_RUNNER_DIR in the Env of the result. Its cache is off, because a cache would not outlive the machine.
 func Boot() provisioning.BootSpec {
 	return agents.Boot("sh", "-c", comments.ReplaceAllString(startSource, ""))
 }

@@ -1,6 +1,6 @@
 // Package gitea connects package agents to Gitea Actions. Each machine gets an ephemeral runner,
 // which takes one job, so the scaler uses each machine once. Give a [Server] to a ci.Router, start the
-// runners with [Boot], and if you like, serve a [Webhook]. docs/ci.md has the whole service.
+// runners with [Boot], and if you like, serve a [Webhook]. example_test.go has the whole service.
 //
 // The tests use the real server of Gitea 1.25.5, but a stand-in for its runner.
 //

@@ -1,5 +1,5 @@
 # The fleet of one provisiond. After a change, run "provisiond plan" and "provisiond reload".
-# docs/provisiond.md has all keys. For a cloud or a job system, start from an example instead,
+# docs/reference.md has all keys. For a cloud or a job system, start from an example instead,
 # as with "provisiond init slurm-ec2" or "provisiond init gitea-hetzner".
 
 # The name of this fleet. It is in the labels of its machines, so no other service may use it.

@@ -44,7 +44,7 @@ func yamlBlocks(page string) (blocks []string) {
 
 // An example is a whole file, or replaces the groups of the last whole file on its page.
 func TestExamplesOfTheManual(t *testing.T) {
-	for _, name := range []string{"provisiond.md", "slurm.md", "ci.md", "clusters.md"} {
+	for _, name := range []string{"reference.md", "slurm.md", "ci.md", "clusters.md"} {
 		blocks, before := yamlBlocks(manualPage(t, name)), ""
 		require.Greater(t, len(blocks), 1, name)
 		for _, block := range blocks {
@@ -62,14 +62,14 @@ func TestExampleOfTheReadme(t *testing.T) {
 }
 
 func TestMistakeOfTheManual(t *testing.T) {
-	page := manualPage(t, "provisiond.md")
+	page := manualPage(t, "reference.md")
 	_, err := Parse([]byte(strings.Replace(yamlBlocks(page)[0], "billedPer", "billedPre", 1)), "provisiond.yaml")
 	require.Error(t, err)
 	require.Contains(t, page, "\n"+err.Error()+"\n")
 }
 
 func TestReferenceHasEveryKey(t *testing.T) {
-	text := manualPage(t, "provisiond.md")
+	text := manualPage(t, "reference.md")
 	var walk func(reflect.Type)
 	walk = func(keys reflect.Type) {
 		if kind := keys.Kind(); kind == reflect.Pointer || kind == reflect.Map {
