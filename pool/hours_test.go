@@ -14,7 +14,7 @@ import (
 	"github.com/swactor/provisioning/pool"
 )
 
-// docs/jobs.md shows this function.
+// docs/jobs.md links to this function.
 func followWorkingHours(ctx context.Context, jobs *pool.Pool, office *time.Location) error {
 	for ; ctx.Err() == nil; time.Sleep(time.Minute) {
 		size, now := pool.Size{Max: 10}, time.Now().In(office)

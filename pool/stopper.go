@@ -22,6 +22,9 @@ import (
 //
 // Stops and starts do not pass through such a limiter, but they wait after [provisioning.Throttled]
 // and [provisioning.RetryAfter]. Each may take ten minutes in all. Their requests have no Sink.
+//
+// With a Stopper of your own, keep Reserve in the Config until the machines that were started are gone. Without the
+// wrapper, their calls would go to the address of their first boot.
 type Stopper interface {
 	provisioning.EffectBackend
 	provisioning.Lister
@@ -40,7 +43,8 @@ type Stopper interface {
 	// StopMachine. LookupEndpoint follows, because the address may have changed.
 	//
 	// After a [provisioning.Rejected] with [provisioning.ErrCapacity] or [provisioning.ErrQuota], the
-	// machine stays in the reserve. Any other refusal and [provisioning.LeaseLost] give it up. After other
+	// machine stays in the reserve, unless waiting jobs need its place in a full group.
+	// Any other refusal and [provisioning.LeaseLost] give it up. After other
 	// errors the call is repeated.
 	StartMachine(context.Context, provisioning.FollowRequest) error
 }

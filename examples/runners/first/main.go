@@ -1,21 +1,32 @@
-// This file holds and tests the service that docs/boot.md and docs/jobs.md show. It needs sh and curl.
-
-package boltstore_test
+// Command first is a small service with a pool. It takes shell commands over HTTP, and runs them on up to four
+// machines, which are processes of your computer and need sh and curl. docs/jobs.md explains pools.
+//
+//	export PASSWORD=choose-one                                        # in both terminals
+//	go run .                                                          # the status page is at http://127.0.0.1:9090
+//	curl -u ":$PASSWORD" -d 'uname -s' http://127.0.0.1:9090/jobs/one # in a second terminal; prints Linux
+//	go run . -teardown                                                # after Ctrl-C: gives the machines back
+//
+// A teardown ends the run for good, so delete jobs.db before you start again. For real machines, take the backend and
+// the server of docs/boot.md, and give the group a Shape.
+//
+// This service forgets its commands when it ends, but their claims stay. So if you kill it during a job, post to the
+// same ID again, or a teardown waits for that job until MaxJobTime. Also, service.Server cuts a request off after three
+// minutes. The service in the parent directory stores its jobs and their results.
+package main
 
 import (
 	"context"
 	"errors"
+	"flag"
 	"io"
-	"net"
+	"log"
 	"net/http"
 	"os"
+	"os/signal"
 	"path/filepath"
-	"strings"
 	"sync"
-	"testing"
+	"syscall"
 	"time"
-
-	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/contrib/boltstore"
@@ -25,6 +36,17 @@ import (
 	"github.com/swactor/provisioning/service"
 	"github.com/swactor/provisioning/status"
 )
+
+func main() {
+	server := service.Server{Addr: "127.0.0.1:8080", PageAddr: "127.0.0.1:9090", Password: os.Getenv("PASSWORD")}
+	flag.BoolVar(&server.Teardown, "teardown", false, "give all machines back")
+	flag.Parse()
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := runLocally(ctx, server, "."); err != nil {
+		log.Fatal(err)
+	}
+}
 
 func localBackend(ctx context.Context, store provisioning.Store, dir, addr string) (*phonehome.Backend, error) {
 	billed, err := provisioning.BilledInStore(ctx, store)
@@ -129,51 +151,4 @@ func runLocally(ctx context.Context, server service.Server, dir string) error {
 		return err
 	}
 	return serveJobs(ctx, server, backend, store)
-}
-
-func TestTheFirstPoolOfTheManual(t *testing.T) {
-	t.Parallel() // it mostly waits
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-	defer cancel()
-	dir, addrs := t.TempDir(), freeAddresses(t, 2)
-	server := service.Server{Addr: addrs[0], PageAddr: addrs[1], Password: "password"}
-	machines := func() int {
-		found, err := os.ReadDir(filepath.Join(dir, "machines"))
-		require.NoError(t, err)
-		return len(found)
-	}
-
-	running, stop := context.WithCancel(ctx)
-	ended := make(chan error, 1)
-	go func() { defer stop(); ended <- runLocally(running, server, dir) }()
-	var answer *http.Response
-	for ; answer == nil && running.Err() == nil; time.Sleep(50 * time.Millisecond) { // until the port is open
-		request, err := http.NewRequestWithContext(running, "POST", "http://:password@"+server.PageAddr+"/jobs/hello", strings.NewReader("echo $SWACTOR_RUN"))
-		require.NoError(t, err)
-		answer, _ = http.DefaultClient.Do(request)
-	}
-	if answer == nil {
-		t.Fatal("the service has ended without an answer:", <-ended)
-	}
-	defer answer.Body.Close()
-	output, err := io.ReadAll(answer.Body)
-	stop()
-	require.NoError(t, errors.Join(err, <-ended))
-	require.Equal(t, "jobs\n", string(output))
-	require.Positive(t, machines(), "the machine outlives the service")
-
-	server.Teardown = true
-	require.NoError(t, runLocally(ctx, server, dir))
-	require.Zero(t, machines())
-}
-
-// freeAddresses holds each port until all are chosen, so that they differ.
-func freeAddresses(t *testing.T, n int) (addrs []string) {
-	for range n {
-		listener, err := net.Listen("tcp", "127.0.0.1:0")
-		require.NoError(t, err)
-		defer listener.Close()
-		addrs = append(addrs, listener.Addr().String())
-	}
-	return addrs
 }
