@@ -34,7 +34,7 @@ type switches struct {
 	haltsAt       time.Duration // when its last stop is complete
 	stopsOnTheWay int
 
-	// The fields of its reports; see the comment of package phonehome.
+	// The fields of its reports; see phonehome/switch.go.
 	reboots      int
 	arm, confirm string
 }
