@@ -14,7 +14,7 @@ export RAPID_SEED ?= 1
 
 # The other modules of this repository. Code of internal/test/bench/peers that takes
 # long to build has the tag peers, which only make bench ONLY=peers sets.
-NESTED  := internal/tools internal/test/bench/peers internal/test/bench/stack internal/test/sim/histories internal/test/e2e/guest internal/test/e2e/jobsystems internal/test/e2e/clouds internal/test/e2e/outage internal/test/e2e/page contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard cmd/*/go.mod contrib/*/go.mod examples/*/go.mod))
+NESTED  := internal/tools internal/test/bench/peers internal/test/e2e internal/test/e2e/clouds contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard cmd/*/go.mod contrib/*/go.mod examples/*/go.mod))
 # Those that rent machines.
 PROVIDERS := $(patsubst %/go.mod,%,$(shell grep -l 'contrib/sshboot v' contrib/*/go.mod))
 # The build tags that make lint sets. "all" is for the large providers of cmd/provisiond. Their SDKs cost
@@ -78,13 +78,14 @@ test: ## run the fast suite and the short form of the slow tests
 .PHONY: race
 race: ## run the fast suite under the race detector (needs a C compiler)
 	$(GO) test -race $(SHORT) $(if $(SHORT),. ./fakebackend ./internal/test/blackbox ./internal/test/blackbox/trouble ./examples/processes,./...)
-	cd internal/test/sim/histories && $(GO) test -race $(SHORT) ./...
+	cd internal/test/e2e/histories && $(GO) test -race $(SHORT) ./...
 	$(if $(SHORT),,cd contrib/replicas/etcdtest && $(GO) test -race .)
 
 # The modules that are left out here need servers or a browser, so make e2e tests them.
 .PHONY: examples
 examples: ## test provisiond and the other modules that need no server but OpenSSH
-	@printf '%s\n' $(filter-out $(PROVIDERS) contrib/pgstore internal/test/e2e/outage internal/test/e2e/guest internal/test/e2e/jobsystems internal/test/e2e/page examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test ./...' # most of them wait
+	@printf '%s\n' $(filter-out $(PROVIDERS) contrib/pgstore internal/test/e2e examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test ./...' # most of them wait
+	cd internal/test/e2e && $(GO) test ./stack ./histories
 
 .PHONY: e2e
 e2e: ## test with real servers and processes (needs root): all suites, or some of
@@ -130,7 +131,7 @@ queues-test:
 # the short form only packages-short). No result is cached, for the same reason as in agents-test.
 .PHONY: cluster-test
 cluster-test:
-	$(GO) test -tags proof -count 1 -v -timeout 60m $(SHORT) ./internal/test/e2e/cluster -verify
+	cd internal/test/e2e/cluster && $(GO) test -tags proof -count 1 -v -timeout 60m $(SHORT) . -verify
 
 # Kill a controller again and again: 20,000 simulated and 1,000 real crashes.
 .PHONY: crash-test

@@ -23,7 +23,7 @@ func main() {
 	flag.IntVar(&c.rounds, "rounds", 5, "how often each subject runs")
 	flag.BoolVar(&c.short, "short", false, "few nodes and two rounds, to check that everything runs")
 	flag.BoolVar(&c.peers, "peers", false, "compare with the peers in internal/test/bench/peers instead")
-	flag.BoolVar(&c.stack, "stack", false, "measure the whole stack in internal/test/bench/stack instead")
+	flag.BoolVar(&c.stack, "stack", false, "measure the whole stack in internal/test/e2e/stack instead")
 	flag.BoolVar(&c.write, "write", false, "write the results to internal/test/bench/RESULTS.md")
 	flag.Parse()
 	if err := run(c); err != nil {

@@ -1,10 +1,10 @@
-// This file plans the runs of the module in the directory stack, and has their limits.
+// This file plans the runs of internal/test/e2e/stack, and has their limits.
 
 package main
 
 import "fmt"
 
-var stack = binary{dir: "internal/test/bench/stack", pkg: "."}
+var stack = binary{dir: "internal/test/e2e/stack", pkg: "."}
 
 var stackCases = []string{"bring-up", "rollout", "keep-stand-ins", "idle-hour", "restart", "tenth-lost", "most-vanish", "updates", "releases", "scaler"}
 

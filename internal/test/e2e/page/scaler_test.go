@@ -16,9 +16,9 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
-	"github.com/swactor/provisioning/examples/localfleet/internal/browser"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/routing"
+	"github.com/swactor/provisioning/internal/test/e2e/page/browser"
 	"github.com/swactor/provisioning/phonehome"
 	"github.com/swactor/provisioning/service"
 	"github.com/swactor/provisioning/status"
