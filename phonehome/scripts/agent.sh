@@ -65,6 +65,7 @@ exec_agent() {
 	fi
 	# The ID is written only after setsid. Before, the loop would take its own session for the agent's.
 	set -- ${setsid:+"$setsid"} /bin/sh -c 'echo $$ 1<>.pid && exec "$@"' sh "$@"
+	reset_surroundings
 	set_login_variables
 	set_proxy
 	set_env

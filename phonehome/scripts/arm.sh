@@ -6,12 +6,11 @@ arm=       # the result of the order arm: done, no-cloud-init or cannot-write
 wake_file= # the script for the next boot
 
 # find_per_boot sets $per_boot to a directory whose programs run at each boot, or fails. A provider
-# without cloud-init may name one in PHONEHOME_PER_BOOT. If it has only moved PHONEHOME, the machine
-# may be a mere process, and the cloud-init that it sees would be that of its host.
+# without cloud-init may name one in PHONEHOME_PER_BOOT.
 find_per_boot() {
 	per_boot=$PHONEHOME_PER_BOOT
 	if [ -z "$per_boot" ]; then
-		[ "$PHONEHOME" = "/var/lib/phonehome-${credential%.*}" ] || return
+		owns_machine || return
 		[ -e /run/cloud-init/status.json ] && [ ! -e /etc/cloud/cloud-init.disabled ] || return
 		per_boot=/var/lib/cloud/scripts/per-boot
 	fi
