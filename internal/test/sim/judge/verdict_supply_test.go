@@ -16,7 +16,7 @@ const (
 	// reactionTime is enough for the service to notice something by a list or a check, and
 	// to repeat a call that has just failed.
 	reactionTime = 5 * time.Minute
-	// overdueTime is how long a pool waits for the answer to a create or a drain (docs/jobs.md).
+	// overdueTime is how long a pool waits for the answer to a create or a drain (pool/doc.go).
 	overdueTime = 5 * time.Minute
 	// probeTime is how long an alternative can stay closed after it has machines again, with
 	// the wait for the probe (docs/capacity.md).
