@@ -1,4 +1,9 @@
 // Package capacity replays spot markets against a Controller and other policies, in virtual time.
+//
+// In its table, ready is the share of the desired node-time, and full the share of the time with all nodes.
+// Refused creates and ended working machines are per node and day. A call takes 2 s, nodes return after
+// 10 minutes, and there is no Drainer. A gang has no alternative on demand, its destroys take 30 s, and each
+// of its machines is billed for at least a minute.
 package capacity
 
 import (

@@ -1,4 +1,20 @@
 // Package jobtrace reads the traces of jobs that the benchmarks of pools and scalers replay.
+//
+// # The method of docs/results.md
+//
+// The GPU tasks are the days 116 to 129 of openb_pod_list_default.csv in
+// hkust-adsl/kubernetes-scheduler-simulator, as two weeks of about 1,320 jobs. The page shows one of them.
+// Each task gets one machine. Tasks that never ran are left out. So are the 3 to 4% that took more than
+// six hours, because they would make every policy look cheap.
+//
+// The CI jobs are 5,487 GitHub Actions jobs of bitcoin/bitcoin in the 21 days from 2025-09-05, from
+// tasks.json.gz in willcl-ark/bitcoin-core-ci-stats, without those that never ran or ran natively on macOS
+// or Windows. They last 15 minutes on average. A job that depends on another arrives at its recorded
+// time, however long the first one waits in the replay.
+//
+// A create takes 2 s, a boot 90 s, a destroy 10 s and a commit 2 ms. A stop takes 30 s, of which 10 are
+// billed in full; if a provider bills all 30, add 0.02 to the cost. Starts are not throttled, and a
+// scaler's agent connects as soon as it has its secret.
 package jobtrace
 
 import (

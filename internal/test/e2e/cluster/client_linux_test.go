@@ -36,7 +36,8 @@ type database struct {
 	read             func(ctx context.Context, host string) ([]int, error)
 }
 
-// trial is a row of the table in docs/results.md.
+// trial is one case of trouble; docs/results.md shows some. For MPICH, a write is a step of all ranks that
+// reaches the checkpoint.
 type trial struct {
 	name        string
 	act         func() // returns once the cluster has settled
