@@ -1,4 +1,4 @@
-// This file has the examples that docs/extend.md shows about job systems, and tests them.
+// This file has the examples that docs/extend.md recommends for job systems, and tests them.
 
 package agents_test
 
