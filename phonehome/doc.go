@@ -16,6 +16,9 @@
 // fields of a BootSpec that need SSH, and mounts. The user data may have 10 KiB. The script takes
 // 1.2 KiB of that, and the CA of [OpenIdentity] 570 characters.
 //
+// The node is ready once the agent has created the file "ready" in its directory. The agent has to stay in
+// the foreground, and to finish its work and exit at SIGTERM.
+//
 // The agent has a session of its own and no ignored signal. It starts in $PHONEHOME, which is
 // /var/lib/phonehome-TOKEN. Besides Env, it gets HOME, USER, LOGNAME, PHONEHOME, PHONEHOME_URL,
 // SWACTOR_RUN, SWACTOR_NODE and SWACTOR_ATTEMPT.
