@@ -28,6 +28,9 @@ import (
 // Provider is a [sshboot.Provider], a [sshboot.Seeder] and a [provisioning.GroupValidator].
 // It never runs create while an earlier create of the attempt may still take effect, so the
 // program need not be idempotent. It is safe for concurrent use.
+//
+// It starts programs as fast as the host allows, and runs up to 1,024 creates at once, and as many
+// destroys. A call that would have to wait long for its turn is [provisioning.Throttled].
 type Provider struct {
 	config  Config
 	program program.Program
@@ -52,6 +55,7 @@ func New(config Config) (*Provider, error) {
 	config.Settle = cmp.Or(config.Settle, DefaultSettle)
 	p := &Provider{config: config, program: program.Program{
 		Command: append([]string{path}, config.Command[1:]...), Env: slices.Clone(config.Env), MaxOutput: config.MaxOutput,
+		Limits: program.ProviderLimits(),
 	}}
 	p.cloud = sshboot.Cloud{Settle: config.Settle, Find: p.find, Create: p.create, DestroyAttempt: p.destroy}
 	p.lists.Fetch, p.lists.Gap = p.fetch, cmp.Or(config.ListGap, defaultListGap)

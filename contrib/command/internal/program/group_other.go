@@ -18,3 +18,5 @@ func newGroup() (*group, error)      { return nil, errors.ErrUnsupported }
 func (*group) start(*exec.Cmd) error { return errors.ErrUnsupported }
 func (*group) kill() error           { return errors.ErrUnsupported }
 func (*group) close()                {}
+
+func readNow(uintptr, []byte) (int, error) { return 0, errors.ErrUnsupported }
