@@ -9,7 +9,9 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"runtime"
 	"sync"
+	"sync/atomic"
 )
 
 const (
@@ -20,6 +22,9 @@ const (
 	maxReceived = 4 << 20
 	// maxHeader leaves room for the cookies of a proxy with a login.
 	maxHeader = 64 << 10
+	// acceptBatch is how many connections are accepted before all other goroutines get their turn. Their
+	// handshakes take a few milliseconds.
+	acceptBatch = 8
 )
 
 // Limit returns a server for handler whose memory is bounded even if clients stall, and the listener to
@@ -36,6 +41,9 @@ const (
 //
 // A connection does not count while the handler works on a request that has arrived in full, so a long poll
 // is never cut off. The handler must therefore refuse a wrong credential without delay. A header may have 64 KiB.
+//
+// If the process is short of CPU time, new connections wait in the kernel's queue, so that they do not starve
+// the controller or another port.
 func Limit(l net.Listener, handler http.Handler) (*http.Server, net.Listener) {
 	server := &http.Server{MaxHeaderBytes: maxHeader, Handler: limitedHandler{handler}, ConnContext: withConn}
 	return server, &limitedListener{Listener: l, waiting: make(map[*limitedConn]struct{}), hosts: make(map[string]load)}
@@ -44,6 +52,7 @@ func Limit(l net.Listener, handler http.Handler) (*http.Server, net.Listener) {
 // limitedListener keeps track of the connections that wait for their client.
 type limitedListener struct {
 	net.Listener
+	accepts atomic.Uint64
 
 	mu       sync.Mutex
 	waiting  map[*limitedConn]struct{}
@@ -66,7 +75,13 @@ type limitedConn struct {
 	closed   bool
 }
 
+// Accept yields after each batch. Accepting is much cheaper than the handshake that follows, so a backlog of 1,000
+// connections would otherwise become 1,000 runnable goroutines, and every step of the controller would queue behind
+// them. Unlike a semaphore, yielding gives a stalled client nothing to hold, and costs nothing while a CPU is idle.
 func (l *limitedListener) Accept() (net.Conn, error) {
+	if l.accepts.Add(1)%acceptBatch == 0 {
+		runtime.Gosched()
+	}
 	conn, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err

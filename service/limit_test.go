@@ -6,8 +6,11 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"runtime"
+	"runtime/debug"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
@@ -130,5 +133,37 @@ func TestLimitForgetsTheBytesOfARequestThatIsServed(t *testing.T) {
 		for range 20 {
 			require.Equal(t, 200, finish(conn, post("/", 1_000_000)+"x"))
 		}
+	})
+}
+
+// sentAlready is a connection whose request has arrived while it was in the kernel's queue.
+type sentAlready struct {
+	net.Conn
+	request io.Reader
+}
+
+func (c sentAlready) Read(buffer []byte) (int, error) { return c.request.Read(buffer) }
+func (sentAlready) Write(answer []byte) (int, error)  { return len(answer), nil }
+
+// Each accepted connection is a goroutine that the controller has to queue behind.
+func TestABacklogStaysWithTheListener(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // the collector parks goroutines
+	const backlog = 1000
+	synctest.Test(t, func(t *testing.T) {
+		p := &pipes{conns: make(chan net.Conn, backlog), closed: make(chan struct{})}
+		for range backlog {
+			conn, _ := net.Pipe()
+			p.conns <- sentAlready{conn, strings.NewReader(post("/", 1) + "x")}
+		}
+		var served, queued atomic.Int64
+		server, l := service.Limit(p, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+			queued.Add(int64(backlog-len(p.conns)) - served.Add(1))
+		}))
+		go server.Serve(l)
+		synctest.Wait()
+		assert.EqualValues(t, backlog, served.Load())
+		assert.Less(t, queued.Load()/backlog, int64(30), "the mean number of connections that wait for the CPU")
+		assert.NoError(t, server.Close())
 	})
 }
