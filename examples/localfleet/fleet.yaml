@@ -1,5 +1,5 @@
 # An example fleet with two groups of machines, which are processes on this
-# computer. Edit it while "localfleet up" runs. The README lists all fields.
+# computer. Edit it while "localfleet up" runs. The README explains the format.
 groups:
   - groupId: trainer
     role: trainer

@@ -1,5 +1,5 @@
-# An example fleet. You can edit it while "sshfleet up" runs. The README lists
-# every field.
+# An example fleet. You can edit it while "sshfleet up" runs. The README explains
+# the format.
 groups:
   - groupId: trainer
     role: trainer
@@ -7,10 +7,10 @@ groups:
     rollout: {maxUnavailable: 1, haltAfter: 3} # or surge: 1, if a host is free for one more node
     provider: ssh
     shape:
-      image: trainer:v1 # passed to the agent; a change replaces the nodes of the group
+      image: trainer:v1 # passed to the agent as SSHFLEET_IMAGE, beside SSHFLEET_HOST; a change replaces the nodes of the group
       providerLabels:
         disk: fast # only hosts with this label are used
-        sshfleet/cleanup: rm -rf ~/scratch # a command that runs when a claim ends
+        sshfleet/cleanup: rm -rf ~/scratch # a command that runs when a claim ends; put no secrets here
     boot:
       verifyCommands:
         - test -x "$(command -v sshfleet)"

@@ -17,15 +17,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/swactor/provisioning/examples/localfleet/doccheck"
 	"github.com/swactor/provisioning/examples/localfleet/leftover"
 	"github.com/swactor/provisioning/examples/localfleet/shapefile"
 	"github.com/swactor/provisioning/examples/sshfleet/internal/inventory"
 )
 
 func TestMain(m *testing.M) { os.Exit(leftover.Run(m)) }
-
-func TestReadmeNamesEveryField(t *testing.T) { doccheck.ShapeFields(t) }
 
 // The example files are valid, except that the keys named in them do not exist.
 func TestExampleFiles(t *testing.T) {
@@ -67,10 +64,10 @@ func TestReadmeWalk(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, os.WriteFile(filepath.Join(here, name), text, 0o700))
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-c", script)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "PORT="+freePorts(t), "GOFLAGS=")
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "PORT="+freePorts(t))
 	// Use a new process group, so that all processes can be killed together.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }

@@ -1,5 +1,7 @@
 // Package doccheck checks what readers of a fleet program see first: its README
 // and its backend.
+//
+// Deprecated: The examples no longer use it. It remains for programs that import it.
 package doccheck
 
 import (

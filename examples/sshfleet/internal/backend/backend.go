@@ -1,6 +1,12 @@
 // Package backend implements provisioning.EffectBackend for hosts that already
 // exist. This package claims them instead of renting machines, and package sshboot
 // does the rest.
+//
+// The directory of claims on a host has these files:
+//
+//	claim         the claim: its token and owner, and then the clean-up command
+//	TOKEN/        the files of the agent: work/, run, token, lock/, groups, pid, stdout, stderr, exit
+//	spent/TOKEN/  the claim has ended; removed after 30 days
 package backend
 
 import (

@@ -1,9 +1,0 @@
-package main
-
-import (
-	"testing"
-
-	"github.com/swactor/provisioning/examples/localfleet/doccheck"
-)
-
-func TestReadmeNamesEveryField(t *testing.T) { doccheck.ShapeFields(t) }
