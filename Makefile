@@ -5,8 +5,10 @@ SHELL := bash
 
 GO       ?= go
 FUZZTIME ?= 10s
-# -short makes race, e2e and cross shorter, as in .ci/run
+# -short makes examples, race, e2e and cross shorter, as in .ci/run
 SHORT    ?=
+# The modules whose real servers make e2e leaves out. .ci/run gets them from internal/tools/unchanged.
+SKIP     :=
 # -short is a smoke test, -write writes internal/test/bench/RESULTS.md
 BENCHFLAGS ?=
 # The seed of every rapid property. make hunt draws its own.
@@ -26,11 +28,15 @@ DISTTAGS  ?= all
 # The packages that drive a cluster from outside. They are tested with the build tag audit,
 # which checks the invariants in pass_audit.go after each pass. Benchmarks, tests of memory and
 # the exhaustive search are in other packages, because the audit would distort them.
-AUDITED := ./internal/test/blackbox ./internal/test/blackbox/capacity ./internal/test/blackbox/leaving ./internal/test/sim/scenario ./internal/test/sim/trace ./internal/test/blackbox/trouble \
-           ./internal/test/blackbox/rollouts ./internal/test/blackbox/timers ./internal/test/blackbox/protection \
-           ./internal/test/sim/crash ./internal/test/sim/judge ./pool ./agents ./internal/reserve
+# The slowest come first, so that no core is idle at the end.
+AUDITED := ./internal/test/sim/judge ./agents ./internal/test/blackbox/leaving ./pool ./internal/test/blackbox ./internal/test/blackbox/rollouts \
+           ./internal/test/sim/scenario ./internal/test/sim/crash ./internal/test/blackbox/capacity ./internal/reserve \
+           ./internal/test/blackbox/trouble ./internal/test/blackbox/timers ./internal/test/blackbox/protection ./internal/test/sim/trace
+UNAUDITED = $$($(GO) list -tags proof ./... | grep -vxF "$$($(GO) list -tags proof $(AUDITED))")
+# The tests that make test leaves to make verify ONLY=long. It runs only a smaller form of the first two.
+LONG := TestExhaustiveOneSlot|TestProp_RandomTraces|TestLadderMutants|TestSoak|Test.*LeavesNothingOnTheHeap|TestFromJournal|TestProp_StoriesRepeat
 # The shell files that make lint checks.
-SHELLCHECKED := $(wildcard phonehome/scripts/*.sh members/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh contrib/github/start.sh agents/gitea/start.sh \
+SHELLCHECKED := .ci/run .ci/install $(wildcard phonehome/scripts/*.sh members/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh contrib/github/start.sh agents/gitea/start.sh \
                 $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/* internal/test/e2e/cluster/testdata/bin/*) internal/tools/tidy.sh cmd/provisiond/demo.sh \
                 $(wildcard cmd/provisiond/examples/*.sh agents/slurm/*.sh) internal/test/e2e/guest/mirror.sh contrib/command/testdata/jobs.sh
 
@@ -39,6 +45,8 @@ SUITES     := providers guest agents queues cluster crash replicas pgstore fleet
 BENCHMARKS := scale stack peers pace capacity pool replicas pgstore
 # $(call chosen,NAMES) is ONLY, and stops make if that has a word that is not among NAMES.
 chosen = $(if $(filter-out $(1),$(ONLY)),$(error ONLY="$(ONLY)": choose from $(1)),$(ONLY))
+# $(call unless-skipped,MODULE,TEXT) is TEXT, or nothing if SKIP names the module.
+unless-skipped = $(if $(filter $(1),$(SKIP)),,$(2))
 
 .PHONY: help
 help:
@@ -71,9 +79,16 @@ dist: ## build provisiond for Linux into bin/dist, with its unit and checksums
 # every edit. GOGC=400 saves time because the slow tests allocate much and keep little.
 .PHONY: test
 test: ## run the fast suite and the short form of the slow tests
-	GOGC=400 $(GO) test -p 3 -tags proof -skip '^TestProp_RandomTraces$$' $$($(GO) list -tags proof ./... | grep -vxF "$$($(GO) list -tags proof $(AUDITED))") # some packages only wait
-	GOGC=400 $(GO) test -p 3 -tags proof,audit $(AUDITED)
-	GOGC=400 $(GO) test -tags proof,audit -run '^TestProp_RandomTraces$$' .
+	GOGC=400 $(GO) test -p 4 -tags proof -skip '^($(LONG))$$' $(UNAUDITED) # some packages only wait
+	GOGC=400 $(GO) test -p 3 -tags proof,audit -skip '^($(LONG))$$' $(AUDITED)
+	GOGC=400 $(GO) test -tags proof -short -run '^TestExhaustiveOneSlot$$' .
+	GOGC=400 $(GO) test -tags proof,audit -run '^TestProp_RandomTraces$$' . -rapid.checks 100
+
+# Run the tests that make test leaves out or shortens.
+.PHONY: long-test
+long-test:
+	GOGC=400 $(GO) test -tags proof -timeout 30m -run '^($(LONG))$$' $(UNAUDITED)
+	GOGC=400 $(GO) test -tags proof,audit -timeout 30m -run '^($(LONG))$$' $(AUDITED)
 
 .PHONY: race
 race: ## run the fast suite under the race detector (needs a C compiler)
@@ -84,19 +99,27 @@ race: ## run the fast suite under the race detector (needs a C compiler)
 # The modules that are left out here need servers or a browser, so make e2e tests them.
 .PHONY: examples
 examples: ## test provisiond and the other modules that need no server but OpenSSH
-	@printf '%s\n' $(filter-out $(PROVIDERS) contrib/pgstore internal/test/e2e examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test ./...' # most of them wait
+	@printf '%s\n' $(filter-out $(PROVIDERS) contrib/pgstore internal/test/e2e examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test $(SHORT) ./...' # most of them wait
 	cd internal/test/e2e && $(GO) test ./stack ./histories
+
+# Build each module and example from a release, as a user would. The short form of make examples builds only a few.
+.PHONY: userbuild-test
+userbuild-test:
+	$(GO) -C internal/tools test -count 1 -timeout 30m ./userbuild
 
 .PHONY: e2e
 e2e: ## test with real servers and processes (needs root): all suites, or some of
 	@$(MAKE) --no-print-directory $(addsuffix -test,$(or $(call chosen,$(SUITES)),$(SUITES)))
 
 # Test the providers against real servers (needs root, OpenSSH, moto and contrib/{libvirt,command}/testdata/packages).
+# A provider in SKIP is still tested against its fake server. libvirt and vsphere have none.
 .PHONY: providers-test
 providers-test:
 	@command -v moto_server >/dev/null || { echo "moto_server is missing: run micromamba create -p DIR -c conda-forge moto=5.1.22, and add DIR/bin to the PATH"; exit 1; }
-	@printf '%s\n' $(PROVIDERS) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test -tags nova,moto -parallel 8 -timeout $(if $(SHORT),30m,2h) $(SHORT) ./...'
-	cd internal/test/e2e/clouds && $(GO) test -tags hcloud -parallel 8 $(SHORT) ./hetzner/hcloud
+	@printf '%s\n' $(filter-out $(addprefix contrib/,$(filter libvirt vsphere,$(SKIP))),$(PROVIDERS)) | xargs -P 2 -I{} $(GO) -C {} test \
+		-tags '$(call unless-skipped,openstack,nova),$(call unless-skipped,ec2,moto)' $(if $(filter command,$(SKIP)),-skip TestVirsh) \
+		-parallel 8 -timeout $(if $(SHORT),30m,2h) $(SHORT) ./...
+	$(call unless-skipped,command,cd internal/test/e2e/clouds && $(GO) test -tags hcloud -parallel 8 $(SHORT) ./hetzner/hcloud)
 	cd cmd/provisiond && $(GO) test -tags all -run 'Large|GCE|OpenStack' ./internal/config # their SDKs are compiled by now
 
 # Test on Debian with cloud-init, systemd and OpenSSH (needs root, git history and internal/test/e2e/guest/packages).
@@ -142,16 +165,16 @@ crash-test:
 # Kill, stop and cut off replicas that share clusters over etcd.
 .PHONY: replicas-test
 replicas-test:
-	cd contrib/replicas/etcdtest && $(GO) test -tags proof -parallel 16 -timeout 20m $(SHORT) ./faults
-	cd contrib/replicas/etcdtest && $(GO) test -tags proof -parallel 16 $(if $(SHORT),-run 'TestServer|Claim|Contract') . ..
+	$(call unless-skipped,replicas,cd contrib/replicas/etcdtest && $(GO) test -tags proof -parallel 16 -timeout 20m $(SHORT) ./faults)
+	$(call unless-skipped,replicas,cd contrib/replicas/etcdtest && $(GO) test -tags proof -parallel 16 $(if $(SHORT),-run 'TestServer|Claim|Contract') . ..)
 
 # Test contrib/pgstore through faults, and the alerts in outages (needs postgresql and pgbouncer).
 .PHONY: pgstore-test
 pgstore-test:
-	cd contrib/pgstore && $(GO) test -parallel 16 -timeout 20m $(SHORT) ./...
+	$(call unless-skipped,pgstore,cd contrib/pgstore && $(GO) test -parallel 16 -timeout 20m $(SHORT) ./...)
 	cd internal/test/e2e/outage && $(GO) test -parallel 4 .
 
-# Test examples/localfleet (needs chromium).
+# Test examples/localfleet, and the status page in a browser (needs chromium).
 .PHONY: fleet-test
 fleet-test:
 	@command -v chromium >/dev/null || { echo "chromium is missing: install Debian's package chromium"; exit 1; }
@@ -239,7 +262,7 @@ fuzz: ## run every fuzz target for FUZZTIME (default 10s)
 	done
 
 .PHONY: verify
-verify: ## run the full form of the tests, and print their figures (an hour; ONLY=text)
+verify: ## run the full form of the tests, and print their figures (hours; ONLY=text)
 	@GOGC=400 $(GO) -C internal/tools run ./verify -root $(CURDIR) -only "$(ONLY)"
 
 .PHONY: hunt
@@ -270,9 +293,12 @@ pin: ## make the modules require each other at COMMIT (default main)
 # of the time.
 .PHONY: cross
 cross: ## test on 32 bits, build for macOS and Windows
+	GOARCH=386 CGO_ENABLED=0 $(GO) build . ./fakebackend ./metrics
+ifeq ($(SHORT),)
 	@mkdir -p bin && printf 'package main\n\nfunc main() {}\n' > bin/nothing.go
 	@if GOARCH=386 CGO_ENABLED=0 $(GO) run bin/nothing.go 2> /dev/null; then GOARCH=386 CGO_ENABLED=0 $(GO) test ./...; \
-	else echo "this kernel cannot run 32-bit programs: no tests"; GOARCH=386 CGO_ENABLED=0 $(GO) build . ./fakebackend ./metrics; fi
+	else echo "this kernel cannot run 32-bit programs: no tests"; fi
+endif
 	$(if $(SHORT),,GOOS=darwin GOARCH=arm64 $(GO) build . ./fakebackend ./phonehome/...)
 	GOOS=windows GOARCH=amd64 $(GO) build . ./fakebackend ./phonehome/...
 	$(if $(SHORT),,cd contrib/boltstore && GOOS=darwin GOARCH=arm64 $(GO) vet -bool .)

@@ -357,7 +357,7 @@ func TestGoTest(t *testing.T) {
 	goTest := func() (string, error) {
 		command := exec.Command("go", "test", "-mod=mod", "-v", ".")
 		command.Dir = dir
-		command.Env = append(os.Environ(), "GOPROXY=off", "GOFLAGS=", "GOWORK=off")
+		command.Env = append(os.Environ(), "GOPROXY=off", "GOWORK=off")
 		out, err := command.CombinedOutput()
 		return string(out), err
 	}

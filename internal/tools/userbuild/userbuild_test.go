@@ -23,7 +23,8 @@ const (
 
 // TestUserBuild releases the working tree in a scratch repository and uses the release
 // without replace directives, from module zips and from git. It builds the example of
-// each module under contrib, and runs it unless it needs an account.
+// each module under contrib, and runs it unless it needs an account. With -short it only
+// uses git, for the README's program, one provider and provisiond.
 func TestUserBuild(t *testing.T) {
 	dir, proxy := scratch(t), t.TempDir()
 	run(t, dir, nil, "make", "release", "VERSION="+released)
@@ -40,6 +41,9 @@ func TestUserBuild(t *testing.T) {
 		build(t, env, dir+"/contrib/hetzner") // requires a sibling too
 		install(t, env, dir+"/cmd/provisiond")
 	})
+	if testing.Short() {
+		return
+	}
 	env := userEnv(t, proxy, "none")
 	t.Run("README", func(t *testing.T) { runReadme(t, env) })
 	for _, name := range []string{"processes", "localfleet", "sshfleet", "runners"} {

@@ -92,6 +92,9 @@ func runSteps(out io.Writer, log io.Writer, root string, chosen []step, seed uin
 	)
 	problems = make([]error, len(chosen))
 	for i, s := range chosen {
+		if s.make != nil {
+			running.Wait()
+		}
 		places <- struct{}{}
 		running.Go(func() {
 			defer func() { <-places }()
@@ -110,6 +113,9 @@ func runSteps(out io.Writer, log io.Writer, root string, chosen []step, seed uin
 			fmt.Fprintf(out, "%s ... %s after %v\n", s.name, verdict, took)
 			fmt.Fprintf(log, "=== %s\n%s", s.name, &output)
 		})
+		if s.make != nil {
+			running.Wait()
+		}
 	}
 	running.Wait()
 	return slices.Concat(rowsOf...), problems
@@ -133,7 +139,7 @@ func validate(s step, output string, took time.Duration, err error) ([]row, erro
 		return rows, fmt.Errorf("%s: %d figures missed", s.name, missed)
 	case len(absent) > 0:
 		return rows, fmt.Errorf("%s: did not run or did not pass: %s", s.name, strings.Join(absent, ", "))
-	case len(found) == 0:
+	case len(found) == 0 && s.make == nil:
 		return rows, fmt.Errorf("%s: no figure was reported", s.name)
 	}
 	return rows, nil
@@ -209,11 +215,14 @@ func printTable(out io.Writer, rows []row) {
 	table.Flush()
 }
 
-// goTest runs a step with the go command.
+// goTest runs a step with the go command, or with make.
 func goTest(out io.Writer, root string, s step, seed uint64) error {
 	ctx, stop := context.WithTimeout(context.Background(), s.timeout+time.Minute) // longer than the timeout of go test, which reports more
 	defer stop()
 	c := exec.CommandContext(ctx, "go", arguments(s, seed)...)
+	if s.make != nil {
+		c = exec.CommandContext(ctx, "make", s.make...)
+	}
 	c.Dir = filepath.Join(root, filepath.FromSlash(s.dir))
 	c.Env = append(c.Environ(), "RAPID_SEED="+strconv.FormatUint(seed, 10))
 	c.Stdout, c.Stderr = out, out

@@ -76,6 +76,9 @@ func TestStepsKeepTheirOrder(t *testing.T) {
 	rows, problems := runSteps(&out, &log, t.TempDir(), steps, 1, jobs, func(w io.Writer, _ string, s step, _ uint64) error {
 		mu.Lock()
 		together++
+		if s.make != nil && together > 1 {
+			t.Errorf("%s does not run alone", s.name)
+		}
 		if most = max(most, together); most == jobs {
 			filled.Do(func() { close(full) })
 		}
@@ -154,7 +157,7 @@ func TestVerifyDrawsNothingNew(t *testing.T) {
 func TestStepsNameTests(t *testing.T) {
 	const root = "../../.."
 	for _, s := range slices.Concat(steps, searches) {
-		if len(s.tests) == 0 && s.program == nil && !s.suite {
+		if len(s.tests) == 0 && s.program == nil && s.make == nil && !s.suite {
 			t.Errorf("%s: no test is named", s.name)
 		}
 		files, err := filepath.Glob(filepath.Join(root, s.dir, s.pkg, "*_test.go"))
@@ -173,6 +176,19 @@ func TestStepsNameTests(t *testing.T) {
 			if !strings.Contains(source.String(), "\nfunc "+name+"(") {
 				t.Errorf("%s: there is no %s", s.name, name)
 			}
+		}
+	}
+}
+
+func TestStepsNameTargets(t *testing.T) {
+	for _, s := range steps {
+		if s.make == nil {
+			continue
+		}
+		s.make = append([]string{"--dry-run"}, s.make...)
+		var out strings.Builder
+		if err := goTest(&out, "../../..", s, 1); err != nil || !strings.Contains(out.String(), " test ") {
+			t.Errorf("%s runs no tests: %v\n%s", s.name, err, &out)
 		}
 	}
 }

@@ -211,14 +211,13 @@ func (b bug) hunt(t *testing.T) (number, events int) {
 	return number, events
 }
 
-// TestRolloutBugsAreFound looks for all bugs of rollouts in its full form and for one in
-// its short form, like TestPlantedBugsAreFound.
+// TestRolloutBugsAreFound only checks in its short form that the bugs apply to the source.
 func TestRolloutBugsAreFound(t *testing.T) {
 	found := 0
-	for i, b := range rolloutBugs {
+	for _, b := range rolloutBugs {
 		t.Run(strings.ReplaceAll(b.name, " ", "-"), func(t *testing.T) {
 			overlay := b.overlay(t)
-			if i > 0 && !verify.Full() {
+			if !verify.Full() {
 				return
 			}
 			run := exec.Command(build(t, overlay), "-test.run", "^TestProp_Rollout", "-test.failfast", "-rapid.checks", "500",
@@ -231,7 +230,7 @@ func TestRolloutBugsAreFound(t *testing.T) {
 			found++
 		})
 	}
-	verify.Exactly(t, "planted bugs of rollouts that their tests find", found, verify.Target(len(rolloutBugs), 1))
+	verify.Exactly(t, "planted bugs of rollouts that their tests find", found, verify.Target(len(rolloutBugs), 0))
 }
 
 // TestLeavingBugsAreFound only checks in its short form that the bugs apply to the source.
@@ -295,14 +294,12 @@ func TestRareBugsAreFound(t *testing.T) {
 	}
 }
 
-// TestPlantedBugsAreFound looks for all bugs in its full form and for one in
-// its short form. The short form also checks that all bugs still apply to the
-// source.
+// TestPlantedBugsAreFound only checks in its short form that the bugs apply to the source.
 func TestPlantedBugsAreFound(t *testing.T) {
 	found, longest, latest := 0, 0, 0
-	for i, b := range bugs {
+	for _, b := range bugs {
 		t.Run(strings.ReplaceAll(b.name, " ", "-"), func(t *testing.T) {
-			if i > 0 && !verify.Full() {
+			if !verify.Full() {
 				b.overlay(t)
 				return
 			}
@@ -312,16 +309,12 @@ func TestPlantedBugsAreFound(t *testing.T) {
 			longest, latest = max(longest, events), max(latest, number)
 		})
 	}
-	hunted := 1
-	if verify.Full() {
-		hunted = len(bugs)
-	}
-	verify.AtLeast(t, "bugs planted", hunted, verify.Target(8, 1))
-	verify.Exactly(t, "planted bugs that random traces find", found, hunted)
-	verify.AtMost(t, "events of the longest story", longest, mostEvents)
-	if !verify.Full() { // the short form of TestProp_RandomStories does the rest
+	if !verify.Full() {
 		return
 	}
+	verify.AtLeast(t, "bugs planted", len(bugs), 8)
+	verify.Exactly(t, "planted bugs that random traces find", found, len(bugs))
+	verify.AtMost(t, "events of the longest story", longest, mostEvents)
 
 	// The same traces have to pass without a bug. Otherwise they might have found something else.
 	out, err := tell(t, build(t, ""), latest, "1ns")
