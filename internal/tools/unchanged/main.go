@@ -1,0 +1,113 @@
+// Unchanged prints the modules under contrib whose tests with real servers CI can skip,
+// because neither the module nor its kit has changed since a commit that passed them.
+//
+//	unchanged -root DIR -since COMMIT
+//
+// The names go to standard output, for the Makefile's SKIP, and the reason for each decision
+// goes to standard error. If git cannot tell, as in a shallow clone, nothing is skipped.
+package main
+
+import (
+	"bytes"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// A suite is the tests of one module against its real server.
+type suite struct {
+	module string   // a directory in contrib
+	kit    []string // git pathspecs of the code that it is built on and checked with
+}
+
+// The rest of the library is in no kit. Nearly every commit changes it, and the tests with
+// fake servers, which always run, cover its use of providers and stores.
+var (
+	storeKit    = []string{"store.go", "fakebackend"}
+	providerKit = []string{"backend.go", "fakebackend", "contrib/sshboot",
+		":(exclude)contrib/sshboot/providertest/trouble"} // it runs in virtual time, so no real server meets it
+)
+
+var suites = []suite{
+	{"command", slices.Concat(providerKit, []string{"contrib/hetzner", "internal/test/e2e/clouds/hetzner/hcloud"})},
+	{"ec2", providerKit},
+	{"libvirt", providerKit},
+	{"openstack", providerKit},
+	{"vsphere", providerKit},
+	{"pgstore", storeKit},
+	{"replicas", storeKit},
+}
+
+func main() {
+	root := flag.String("root", ".", "root of the repository")
+	since := flag.String("since", "", "a commit that passed all suites")
+	flag.Parse()
+	fmt.Println(strings.Join(checkout(*root).skippable(*since, os.Stderr), " "))
+}
+
+// checkout is the root directory of a working tree.
+type checkout string
+
+// skippable returns the modules whose suites need not run, and writes each decision to log.
+func (c checkout) skippable(since string, log io.Writer) (modules []string) {
+	for _, s := range suites {
+		switch file, err := c.firstChange(since, append([]string{"contrib/" + s.module}, s.kit...)); {
+		case err != nil:
+			fmt.Fprintf(log, "%s: running all tests, because the comparison with %q failed: %v\n", s.module, since, err)
+		case file != "":
+			fmt.Fprintf(log, "%s: running all tests, because %s has changed since %s\n", s.module, file, since)
+		default:
+			fmt.Fprintf(log, "%s: SKIPPING the tests with a real server, because it is unchanged since %s; make verify runs them\n", s.module, since)
+			modules = append(modules, s.module)
+		}
+	}
+	return modules
+}
+
+// firstChange returns a file among paths whose change a test could notice, or "" if there is none.
+// It compares the working tree, so uncommitted changes count.
+func (c checkout) firstChange(since string, paths []string) (string, error) {
+	paths = slices.Concat([]string{"--", ":(exclude)*.md"}, paths)
+	diff, err := c.git(append([]string{"diff", "--raw", "--no-renames", "-z", since + "^{commit}"}, paths...)...)
+	if err != nil {
+		return "", err
+	}
+	// Each file has two entries: ":OLDMODE NEWMODE OLDBLOB NEWBLOB STATUS", and its name.
+	for entries := strings.Split(diff, "\x00"); len(entries) >= 2; entries = entries[2:] {
+		fields, name := strings.Fields(entries[0][1:]), entries[1]
+		if fields[0] != fields[1] { // it is new, is gone or has another mode
+			return name, nil
+		}
+		before, err := c.git("cat-file", "blob", fields[2])
+		if err != nil {
+			return "", err
+		}
+		after, err := os.ReadFile(filepath.Join(string(c), name))
+		if err != nil {
+			return "", err
+		}
+		if significant(name, before) != significant(name, string(after)) {
+			return name, nil
+		}
+	}
+	untracked, err := c.git(append([]string{"ls-files", "--others", "--exclude-standard", "-z"}, paths...)...)
+	name, _, _ := strings.Cut(untracked, "\x00")
+	return name, err
+}
+
+func (c checkout) git(args ...string) (string, error) {
+	var stderr bytes.Buffer
+	cmd := exec.Command("git", args...)
+	cmd.Dir, cmd.Stderr = string(c), &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		reason, _, _ := strings.Cut(stderr.String(), "\n")
+		return "", fmt.Errorf("git %s: %w: %s", args[0], err, reason)
+	}
+	return string(out), nil
+}
