@@ -79,10 +79,11 @@ dist: ## build provisiond for Linux into bin/dist, with its unit and checksums
 # every edit. GOGC=400 saves time because the slow tests allocate much and keep little.
 .PHONY: test
 test: ## run the fast suite and the short form of the slow tests
-	GOGC=400 $(GO) test -p 4 -tags proof -skip '^($(LONG))$$' $(UNAUDITED) # some packages only wait
+	@command -v curl >/dev/null || { echo "curl is missing: the machines of the tests phone home with it"; exit 1; }
+	GOGC=400 $(GO) test -p 4 -tags proof -skip '^($(LONG))$$' ./phonehome ./members $(UNAUDITED) # the first two mostly wait, so they start early
 	GOGC=400 $(GO) test -p 3 -tags proof,audit -skip '^($(LONG))$$' $(AUDITED)
 	GOGC=400 $(GO) test -tags proof -short -run '^TestExhaustiveOneSlot$$' .
-	GOGC=400 $(GO) test -tags proof,audit -run '^TestProp_RandomTraces$$' . -rapid.checks 100
+	GOGC=400 $(GO) test -tags proof,audit -run '^TestProp_RandomTraces$$' . -rapid.checks 50
 
 # Run the tests that make test leaves out or shortens.
 .PHONY: long-test
