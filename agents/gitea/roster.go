@@ -160,11 +160,14 @@ func (r *roster) isStranger(name string) bool {
 }
 
 func (r *roster) idsOf(name string) (ids []int64) {
-	for _, entry := range r.all() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for id, entry := range r.runners {
 		if entry.Name == name {
-			ids = append(ids, entry.ID)
+			ids = append(ids, id)
 		}
 	}
+	slices.Sort(ids)
 	return ids
 }
 
