@@ -156,7 +156,7 @@ func TestAnArmedMachineHidesAnExitButStillDrains(t *testing.T) {
 		if s.last().arm == armed {
 			return nil
 		}
-		_, err := b.update(t.Context(), s.key, func(n *node) { n.nextBoot = nextBootFor(req) }) // StopMachine would go on to stop it
+		_, err := b.update(t.Context(), s.key, func(n *node) { n.nextBoot = b.config.nextBootFor(req) }) // StopMachine would go on to stop it
 		return errors.Join(err, p.ErrStillWorking)
 	}))
 	s.write("finish", "")

@@ -44,7 +44,7 @@ func readAccess(file *config.File, dir string, billed bool, spare *certificate, 
 	if a.home, a.tls, err = phonehome.OpenIdentity(dir, file.Home.URL, billed, oldHosts...); err != nil {
 		return nil, err
 	}
-	a.home.Interval, a.home.BootLogs = file.Home.Interval, file.ShowBootLog
+	a.home.Interval, a.home.BootLogs, a.home.RequireSetup = file.Home.Interval, file.ShowBootLog, file.RequireSetup
 	switch file.Home.TLS {
 	case config.TLSProxy:
 		a.home.CA, a.tls = "", nil

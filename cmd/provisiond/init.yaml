@@ -15,6 +15,9 @@ page: {listen: "127.0.0.1:8480"}
 # Send the end of the agent's log if a boot fails. A log may hold secrets, so this is off.
 # showBootLog: true
 
+# Replace a machine whose userDataFile or cloud-init has failed, before it gets work.
+requireSetup: true
+
 providers:
   here: {local: {}} # processes on this computer, which needs sh and curl
 

@@ -52,7 +52,7 @@ func (s *daemon) findings(now time.Time) (found []finding) {
 		found = a.findings(now)
 	}
 	if t := s.term.Load(); t != nil {
-		found = append(found, t.findings...)
+		found = slices.Concat(found, t.findings, t.setupFindings())
 	}
 	return found
 }

@@ -77,6 +77,9 @@ func startupScript(key provisioning.ExternalKey, scripts ...string) string {
 	fmt.Fprintf(&b, "#!/bin/sh\ndir=/var/lib/swactor-startup-%s\n[ ! -d $dir ] || exit 0\nmkdir -m 700 $dir || exit\n", key.Token())
 	for i, script := range scripts {
 		if script = trimScript(script); script != "" {
+			if i > 0 { // phonehome's script reports the exit status of the one before
+				b.WriteString("export setup_exit=$?\n")
+			}
 			fmt.Fprintf(&b, "printf %%s '%s' >$dir/%[2]d && chmod 700 $dir/%[2]d && $dir/%[2]d\n", strings.ReplaceAll(script, "'", `'\''`), i)
 		}
 	}

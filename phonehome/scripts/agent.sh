@@ -1,5 +1,5 @@
 # shellcheck shell=sh disable=SC2154,SC2034
-# This part starts the agent. It uses the variables of loader.sh, processes.sh and loop.sh.
+# This part starts the agent. It uses the variables of loader.sh, processes.sh, setup.sh and loop.sh.
 #
 # A keeper is the parent of the agent. It writes the exit status to the file .status. The agent's
 # process writes its ID to .pid. Both files are filled with blanks first and then written in place,
@@ -8,14 +8,7 @@
 # Exit statuses for an agent that cannot be started, from sysexits.h.
 no_such_user=67
 cannot_write=74
-
-# cloud_init_runs succeeds during the first ten minutes of each stage of cloud-init, which may still
-# install the agent or add its user. "cloud-init status" would take a second of CPU time each time.
-cloud_init_runs() {
-	[ -e /run/cloud-init/status.json ] && [ ! -e /run/cloud-init/result.json ] || return
-	case $(systemctl is-system-running 2>/dev/null) in running | degraded) return 1 ;; esac
-	[ -n "$(find /run/cloud-init/status.json -mmin -10)" ]
-}
+setup_failed=78
 
 # read_number FILE sets $number, and fails while the file has only blanks.
 read_number() {
@@ -80,6 +73,7 @@ keep_agent() {
 # start_agent returns once the agent runs or has ended. If it cannot be started, start_agent fails
 # with an exit status for it.
 start_agent() {
+	[ -z "$require_setup" ] || [ -z "$setup_failure" ] || return "$setup_failed"
 	user=$(set_env && echo "$PHONEHOME_USER")
 	if [ -n "$user" ]; then
 		user_id=$(id -u "$user") || return "$no_such_user"

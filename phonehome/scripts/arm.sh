@@ -36,6 +36,7 @@ print_wake_script() {
 		print_variable direct "$direct" &&
 		print_variable woken_instance "$(cat /var/lib/cloud/data/instance-id 2>/dev/null)" &&
 		print_variable woken_agent "$agent_id" &&
+		print_variable woken_failure "$setup_failure" &&
 		print_variable woken_boot $((boot + 1)) &&
 		printf '%s\n' "$1"
 }

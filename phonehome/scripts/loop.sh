@@ -7,7 +7,6 @@ state=starting # then ready, draining and ended
 started=       # set once the agent was started
 stopped=       # set by the order stop
 status=        # the exit status: at the end, or earlier if the agent has exited unasked
-waits=         # what the start waits for
 ends=          # the Unix time at which the provider takes the machine
 log_size=      # in bytes
 confirm=       # the word of the last order confirm
@@ -48,13 +47,16 @@ read_notice() {
 
 observe() {
 	read_notice
+	if [ -z "$started" ] || [ -n "$setup_runs" ]; then
+		observe_setup
+	fi
 	if [ "$state" = ended ] || [ "$arm" = 'done' ]; then # a shutdown must not look like an exit
 		return
 	elif [ "$state" = draining ]; then
 		continue_drain
 	elif [ -z "$started" ]; then
 		waits=
-		! cloud_init_runs || waits=cloud-init
+		! setup_delays_start || waits=cloud-init
 	elif first_has_ended; then
 		status=$(print_status)
 		begin_drain
@@ -67,6 +69,7 @@ send_report() {
 	report="agent=$agent_id&state=$state&status=$status${waits:+&waits=$waits}"
 	[ -z "$ends" ] || report="$report&ends=$((ends - $(date +%s)))"
 	report="$report&log=${log_size##* }&boot=$boot${arm:+&arm=$arm}${confirm:+&confirm=$confirm}"
+	report="$report${setup_runs:+&runs=cloud-init}${setup_failure:+&setup=$setup_failure}"
 	post -d "$report" || return
 	[ -z "$confirm" ] || hurried=$max_hurried
 	[ "$answer" = log ] || return 0
@@ -90,7 +93,7 @@ obey() {
 		;;
 	arm*'# end of the next boot:ready')
 		observe
-		[ "$state$arm" != ready ] || arm_machine "${1#arm?}"
+		[ "$state$arm$setup_runs" != ready ] || arm_machine "${1#arm?}"
 		;;
 	'confirm '*:ready)
 		case ${1#* } in *[!A-Za-z0-9]*) return ;; esac

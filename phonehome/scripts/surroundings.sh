@@ -8,7 +8,7 @@ owns_machine() { [ "$PHONEHOME" = "/var/lib/phonehome-${credential%.*}" ]; }
 
 # drop_caller_variables unsets the variables that describe the caller's unit or login. For example, a
 # slurmd that finds INVOCATION_ID takes cloud-init's cgroup for its own, and exits. All other variables
-# stay, because an image may set a proxy or a PATH on purpose.
+# stay, because an image may set a proxy or a PATH on purpose. So does TERM, without which tput fails.
 drop_caller_variables() {
 	unset INVOCATION_ID JOURNAL_STREAM SYSTEMD_EXEC_PID MAINPID MANAGERPID PIDFILE NOTIFY_SOCKET FDSTORE \
 		WATCHDOG_PID WATCHDOG_USEC LISTEN_PID LISTEN_FDS LISTEN_FDNAMES MEMORY_PRESSURE_WATCH MEMORY_PRESSURE_WRITE \

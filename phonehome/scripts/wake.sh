@@ -9,6 +9,7 @@
 #   ca                        not empty if the file ca has a certificate
 #   woken_instance            cloud-init's ID of the machine
 #   woken_agent, woken_boot   what to report as agent and boot
+#   woken_failure             what to report as setup; earlier releases do not set it
 #
 # The service has added the agent's command and environment, post and detach of the loader, and
 # the function run_loop.

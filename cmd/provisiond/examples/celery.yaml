@@ -4,6 +4,7 @@
 # of Redis, and give the group a shape.
 run: celery
 home: {url: "https://127.0.0.1:8443"}
+requireSetup: true # a machine whose set-up has failed gets no work
 providers:
   here: {local: {}}
 systems:

@@ -3,6 +3,7 @@
 #   tail -f provisiond.state/machines/here/*/home/log
 run: gang
 home: {url: "https://127.0.0.1:8443"}
+requireSetup: true # a machine whose set-up has failed gets no work
 providers:
   here: {local: {}}
 groups:

@@ -7,6 +7,7 @@
 # Ports:  the machines must reach port 8443 of this host, and the internet. Nothing connects to them.
 run: actions
 home: {url: "https://10.0.0.5:8443"}
+requireSetup: true # a machine whose set-up has failed gets no work
 providers:
   aws:
     ec2: {region: us-east-1}

@@ -10,6 +10,7 @@ run: lab
 home: {url: "https://fleet.example.com:8443"}
 page: {listen: "127.0.0.1:8480", passwordFile: page-password}
 maxSpendPerHour: 12.5
+requireSetup: true # a machine whose set-up has failed gets no work
 providers:
   aws:
     ec2: {region: eu-west-1}

@@ -9,6 +9,7 @@
 #         The machines also connect back to srun, on any port unless slurm.conf has a SrunPortRange.
 run: hpc
 home: {url: "https://10.0.0.5:8443"}
+requireSetup: true # a machine whose set-up has failed gets no work
 providers:
   aws:
     ec2:

@@ -21,6 +21,7 @@ func TestExamples(t *testing.T) {
 	for _, path := range paths {
 		f, err := Read(path)
 		require.NoError(t, err)
+		require.True(t, f.RequireSetup, path)
 		if len(f.Groups) == 1 {
 			require.LessOrEqual(t, len(settingLine.FindAll(f.Text, -1)), 20, path)
 		}

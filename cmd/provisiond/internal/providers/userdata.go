@@ -99,18 +99,34 @@ func (in Inputs) forCloudInit(group provisioning.NodeGroupID) string {
 
 // scriptAfter returns a script that runs first, then the shell script of the machine's group, and then
 // the script of the site. That one runs even after a failure, as it would under cloud-init, so that
-// the machine reports what is missing.
+// the machine can report the exit status; see phonehome.Config.Script.
+//
+// The result must not grow, because a group may have filled the 4,048 characters of vast.ai. So it leaves
+// out the "#!" lines that no longer come first.
 func (in Inputs) scriptAfter(first string) func(request) string {
 	return func(req request) string {
 		var before strings.Builder
 		for _, text := range []string{first, in.GroupData[req.Spec.GroupID]} {
 			if line := shebang.FindStringSubmatch(text); line != nil {
-				fmt.Fprintf(&before, "%s -c '%s' </dev/null\n", line[1], strings.ReplaceAll(text, "'", `'\''`))
+				text = text[len(line[0])-1:] // an empty line keeps the line numbers in errors right
+				fmt.Fprintf(&before, "%s -c '%s'</dev/null||setup_exit=$?\n", line[1], strings.ReplaceAll(text, "'", `'\''`))
 			}
 		}
 		if before.Len() == 0 {
 			return in.Script(req)
 		}
-		return "#!/bin/sh\n" + before.String() + in.Script(req)
+		return "#!/bin/sh\n" + before.String() + strings.TrimPrefix(in.Script(req), "#!/bin/sh\n")
 	}
+}
+
+// forCommand returns the user data and the script for the provider command. With Shell, that would run
+// its user data in a subshell and drop the exit status. So the script runs it in the same way instead.
+func (in Inputs) forCommand(s *Command) (userData string, script func(request) string) {
+	rest := in.scriptAfter("")
+	text, isScript := strings.CutPrefix(in.UserData, "#!/bin/sh\n")
+	if !s.Shell || !isScript {
+		return in.UserData, rest
+	}
+	// Before ||, the subshell would ignore "set -e".
+	return "", func(req request) string { return "#!/bin/sh\n(:\n" + text + "\n)\nsetup_exit=$?\n" + rest(req) }
 }

@@ -27,6 +27,14 @@ type oneNode struct {
 
 // bootOne returns when the node is ready.
 func bootOne(t *testing.T, userData string, boot provisioning.BootSpec) *oneNode {
+	n := tryBoot(t, userData, boot)
+	require.Nil(t, n.failure.Load())
+	n.machine = slices.Collect(maps.Values(n.cloud.Machines()))[0]
+	return n
+}
+
+// tryBoot returns when the node is ready or its first attempt has failed.
+func tryBoot(t *testing.T, userData string, boot provisioning.BootSpec) *oneNode {
 	t.Parallel()
 	cloud, backend := serve(t, http.NewServeMux(), userData)
 	n := &oneNode{cloud: cloud, backend: backend}
@@ -43,8 +51,6 @@ func bootOne(t *testing.T, userData string, boot provisioning.BootSpec) *oneNode
 	go n.Run(t.Context())
 	t.Cleanup(func() { n.Close(context.Background()) })
 	require.Eventually(t, func() bool { return n.Status().Ready == 1 || n.failure.Load() != nil }, 5*time.Minute, 100*time.Millisecond)
-	require.Nil(t, n.failure.Load())
-	n.machine = slices.Collect(maps.Values(cloud.Machines()))[0]
 	return n
 }
 

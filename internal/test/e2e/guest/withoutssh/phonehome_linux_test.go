@@ -45,7 +45,7 @@ func serve(t *testing.T, mux *http.ServeMux, userData ...string) (*guest.Cloud, 
 	web.StartTLS()
 	t.Cleanup(web.Close)
 	home := phonehome.Config{URL: fmt.Sprintf("https://example.com:%d/home", listener.Addr().(*net.TCPAddr).Port), Secret: make([]byte, 32),
-		Interval: 2 * time.Second, CA: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: web.Certificate().Raw}))}
+		RequireSetup: true, Interval: 2 * time.Second, CA: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: web.Certificate().Raw}))}
 	cloud := &guest.Cloud{T: t, UserData: func(req provisioning.CreateLeaseRequest) (string, error) {
 		return sshboot.Secret(nil).UserData(req.Key, slices.Concat([]string{setup}, userData, []string{home.Script(req)})...) // as all providers do
 	}}

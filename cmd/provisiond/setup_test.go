@@ -1,0 +1,53 @@
+//go:build linux
+
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// startWithBadSetup runs a group whose user data fails on its first machine only. The command of each machine
+// creates the file good or bad.
+func (s *site) startWithBadSetup(keys string) {
+	setup := "#!/bin/sh\nif mkdir " + s.dir + "/first; then exit 32; fi\ntouch prepared\n"
+	require.NoError(s.t, os.WriteFile(filepath.Join(s.dir, "setup.sh"), []byte(setup), 0o600))
+	s.write(keys + `
+providers: {here: {local: {}}}
+groups:
+  worker:
+    count: 1
+    userDataFile: setup.sh
+    command: [sh, -c, 'if [ -e ../prepared ]; then touch $0/good; else touch $0/bad; fi; exec sleep 1000', "` + s.dir + `"]
+`)
+	s.start()
+}
+
+const badSetup = `(?s)needs attention.*! the set-up of worker-0 has failed: the user data has exited with status 32`
+
+func TestAMachineWhoseUserDataFailsGetsNoWork(t *testing.T) {
+	s := newSite(t)
+	s.startWithBadSetup("requireSetup: true")
+	s.await("the second machine works", func() bool { return s.has("good") })
+	assert.False(t, s.has("bad"))
+	assert.Contains(t, s.log(), "the set-up has failed: the user data has exited with status 32")
+	assert.Regexp(t, badSetup, s.run("status"))
+}
+
+func TestAFailedSetupNeedsAttention(t *testing.T) {
+	s := newSite(t)
+	s.startWithBadSetup("")
+	s.await("the first machine works", func() bool { return s.has("bad") })
+	assert.Regexp(t, badSetup+".*requireSetup", s.run("status"))
+
+	before := s.machines()
+	s.edit("providers:", "requireSetup: true\nproviders:")
+	s.run("reload")
+	s.await("it is reported again", func() bool { return strings.Contains(s.run("status"), "status 32") })
+	assert.Equal(t, before, s.machines())
+}

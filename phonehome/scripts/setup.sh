@@ -1,0 +1,51 @@
+# shellcheck shell=sh disable=SC2154,SC2034
+# This part finds out whether the set-up of the machine has ended, and how. It reads cloud-init's files,
+# because "cloud-init status" takes a second of CPU time. These variables may be set before it:
+#
+#   setup_exit      by a script around the loader: the exit status of its own set-up
+#   woken_failure   by the boot before: its $setup_failure
+#   require_setup   by the service, for Config.RequireSetup
+
+setup_runs=                  # set while cloud-init runs
+setup_failure=$woken_failure # the first one, as the field setup of a report has it
+waits=                       # what the start of the agent waits for
+case $setup_exit in '' | 0 | *[!0-9]*) ;; *) setup_failure=exit:$setup_exit ;; esac
+unset setup_exit # it may have been exported
+
+cloud_init_runs() {
+	[ -e /run/cloud-init/status.json ] && [ ! -e /run/cloud-init/result.json ] || return
+	case $(systemctl is-system-running 2>/dev/null) in running | degraded) return 1 ;; esac
+}
+
+# read_cloud_init_result sets $setup_failure if cloud-init has had an error, or was killed in a stage. Warnings
+# do not count. An error begins with its module, as in "('scripts_user', RuntimeError(...))". The rest may
+# quote a secret, so it goes only to the log.
+read_cloud_init_result() {
+	if [ ! -e /run/cloud-init/result.json ]; then
+		! grep -qs '"stage": *"' /run/cloud-init/status.json || setup_failure=unfinished
+		return
+	fi
+	result=$(tr -d ' \n' </run/cloud-init/result.json)
+	case $result in *'"errors":["'*) ;; *) return ;; esac
+	module=${result#*'"errors":["'}
+	case $module in "('"*) module=${module#??} ;; *) module= ;; esac
+	setup_failure=cloud-init:${module%%[!A-Za-z0-9_-]*}
+	echo "phonehome: cloud-init has failed:" && cat /run/cloud-init/result.json
+}
+
+observe_setup() {
+	setup_runs=
+	if cloud_init_runs; then
+		setup_runs=yes
+	elif [ -z "$setup_failure" ] && owns_machine; then
+		read_cloud_init_result
+	fi
+}
+
+# setup_delays_start succeeds while cloud-init may still install the agent or add its user. A runcmd may
+# never end, so the wait is over after ten minutes in one stage, unless a good set-up is required.
+setup_delays_start() {
+	[ -n "$setup_runs" ] || return
+	[ -n "$require_setup" ] && owns_machine && return
+	[ -n "$(find /run/cloud-init/status.json -mmin -10)" ]
+}

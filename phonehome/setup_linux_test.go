@@ -1,0 +1,91 @@
+// These tests play cloud-init by its files, for the real scripts.
+
+package phonehome
+
+import (
+	"os"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	p "github.com/swactor/provisioning"
+)
+
+const (
+	goodResult   = "{\n \"v1\": {\n  \"errors\": [],\n  \"recoverable_errors\": [\"a warning\"]\n }\n}\n"
+	failedResult = "{\n \"v1\": {\n  \"errors\": [\n   \"('scripts_user', RuntimeError('a&b=secret'))\"\n  ]\n }\n}\n"
+	moduleFailed = "cloud-init reports an error in its module scripts_user"
+)
+
+// withSlowCloudInit returns an image whose cloud-init has been in its last stage for eleven minutes.
+func withSlowCloudInit(t *testing.T, image setting) (_ setting, finish func(result string)) {
+	dir := t.TempDir()
+	require.NoError(t, os.WriteFile(dir+"/status.json", []byte(`{"v1": {"stage": "modules-final"}}`), 0o600))
+	require.NoError(t, os.Chtimes(dir+"/status.json", time.Time{}, time.Now().Add(-11*time.Minute)))
+	image.prepare = "mkdir -p lib && mount --bind lib /var/lib && unset PHONEHOME && ln -s " + dir + " /run/cloud-init && " + image.prepare
+	return image, func(result string) {
+		require.NoError(t, os.WriteFile(dir+"/new", []byte(result), 0o600))
+		require.NoError(t, os.Rename(dir+"/new", dir+"/result.json"))
+	}
+}
+
+func (s *service) setupFailure() string { return s.backend.Load().SetupFailures()[s.key] }
+
+func TestARequiredSetupIsAwaitedAndJudged(t *testing.T) {
+	t.Parallel()
+	inEachShell(t, func(t *testing.T, image setting) {
+		for result, want := range map[string]any{goodResult: nil, failedResult: "the node was lost: the set-up has failed: " + moduleFailed} {
+			image, finish := withSlowCloudInit(t, image)
+			image.requireSetup = true
+			s := newServiceIn(t, image, idle)
+			s.until(func() bool { return s.reports.Load() >= 4 })
+			require.True(t, s.last().waits)
+			finish(result)
+			s.until(func() bool { return s.isReady() || s.failed() })
+			require.Equal(t, want, s.failure.Load())
+		}
+	})
+}
+
+func TestAMachineIsNotStoppedWhileCloudInitRuns(t *testing.T) {
+	needRoot(t)
+	t.Parallel()
+	image, finish := withSlowCloudInit(t, imageWith(t, "dash"))
+	s := newServiceIn(t, image, idle)
+	s.until(s.isReady)
+	for range 2 {
+		err := s.backend.Load().StopMachine(t.Context(), p.FollowRequest{Key: s.key, Spec: p.LogicalNodeSpec{Boot: idle}})
+		require.ErrorIs(t, err, p.ErrStillWorking)
+		require.ErrorContains(t, err, "cloud-init still runs")
+		s.awaitReports()
+	}
+	finish(failedResult)
+	require.NoError(t, s.stopMachine())
+	require.Equal(t, moduleFailed, s.setupFailure())
+
+	finish(goodResult) // the next boot does not repeat the set-up
+	s.restart()
+	require.NoError(t, s.startMachine())
+	require.Equal(t, moduleFailed, s.setupFailure())
+}
+
+func TestACloudInitThatWasKilledHasFailed(t *testing.T) {
+	needRoot(t)
+	t.Parallel()
+	image, _ := withSlowCloudInit(t, imageWith(t, "dash"))
+	image.prepare += " && echo 'echo degraded' >$PATH/systemctl && chmod +x $PATH/systemctl"
+	s := newServiceIn(t, image, script("exit 127"))
+	s.until(s.gone)
+	require.Contains(t, s.failure.Load(), "status 127, and the set-up has failed: cloud-init has ended in the middle of a stage")
+}
+
+func TestALocalMachineIgnoresTheErrorsOfItsHost(t *testing.T) {
+	needRoot(t)
+	t.Parallel()
+	image, finish := withSlowCloudInit(t, setting{prepare: "export PHONEHOME=$PWD/home", requireSetup: true})
+	finish(failedResult)
+	s := newServiceIn(t, image, idle)
+	s.until(s.isReady)
+	require.Empty(t, s.setupFailure())
+}
