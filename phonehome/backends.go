@@ -47,5 +47,6 @@ func (all Backends) Authenticate(r *http.Request) (key provisioning.ExternalKey,
 func (b *Backend) knows(token string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.nodes[token] != nil
+	_, isNew := b.creating[token]
+	return isNew || b.nodes[token] != nil
 }

@@ -85,13 +85,13 @@ func TestStartupScriptRunsItsPartsOnce(t *testing.T) {
 	lib := t.TempDir()
 	boot := func(key provisioning.ExternalKey) string {
 		file := filepath.Join(t.TempDir(), "startup-script")
-		script := startupScript(key, "\n#!/bin/sh\necho \"it's 100%s \\$HOME\"; exit 1", "", "#!/bin/cat\nsecond\n")
+		script := startupScript(key, "\n#!/bin/sh\necho \"it's 100%s \\$HOME\"; exit 1", "", "#!/bin/sh\necho $setup_exit", "#!/bin/cat\nsecond\n")
 		require.NoError(t, os.WriteFile(file, []byte(strings.Replace(script, "/var/lib", lib, 1)), 0o600))
 		out, err := exec.Command("/bin/sh", file).CombinedOutput()
 		require.NoError(t, err, "%s", out)
 		return string(out)
 	}
-	const both = "it's 100%s $HOME\n#!/bin/cat\nsecond\n"
+	const both = "it's 100%s $HOME\n1\n#!/bin/cat\nsecond\n"
 	key := first().Key
 	require.Equal(t, both, boot(key))
 	require.Empty(t, boot(key), "after a reboot")

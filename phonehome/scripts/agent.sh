@@ -68,6 +68,7 @@ exec_agent() {
 keep_agent() {
 	(exec_agent)
 	echo $? 1<>.status
+	rouse
 }
 
 # start_agent returns once the agent runs or has ended. If it cannot be started, start_agent fails
@@ -82,7 +83,7 @@ start_agent() {
 	(umask 077 && printf '%10s\n' '' >.pid && printf '%10s\n' '' >.status && touch log.1) || return "$cannot_write"
 	share_directory || return "$cannot_write"
 	detach keep_agent
-	until read_number .pid || read_number .status; do sleep "$pause"; done
+	until read_number .pid || read_number .status; do sleep 0.02; done
 	if read_number .pid; then
 		first=$number sessions=$number
 	fi

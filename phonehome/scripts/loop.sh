@@ -42,7 +42,13 @@ begin_drain() {
 # read_notice skips what is no Unix time in seconds, because a wrong end would end the lease.
 read_notice() {
 	ends=
-	[ ! -s ends ] || ends=$(grep -Exm1 '[1-3][0-9]{9}' ends)
+	[ -s ends ] || return 0
+	while IFS= read -r line || [ -n "$line" ]; do
+		case $line in
+		*[!0-9]*) ;;
+		[1-3]?????????) ends=$line && return ;;
+		esac
+	done <ends
 }
 
 observe() {
@@ -65,16 +71,32 @@ observe() {
 	fi
 }
 
+# post_report is like the loader's post, but takes one process instead of three. It needs a file for
+# that, which a full disk may have refused.
+post_report() {
+	if [ ! -s .header ]; then
+		post -d "$report"
+		return
+	fi
+	answer=$(
+		[ -n "$direct" ] || set_proxy
+		exec curl -fgsS -m 10 ${ca:+--cacert ca} -H @.header -d "$report" "$PHONEHOME_URL"
+	) && return
+	[ -n "$direct" ] && direct= || direct=1
+	false
+}
+
 send_report() {
 	report="agent=$agent_id&state=$state&status=$status${waits:+&waits=$waits}"
 	[ -z "$ends" ] || report="$report&ends=$((ends - $(date +%s)))"
 	report="$report&log=${log_size##* }&boot=$boot${arm:+&arm=$arm}${confirm:+&confirm=$confirm}"
 	report="$report${setup_runs:+&runs=cloud-init}${setup_failure:+&setup=$setup_failure}"
-	post -d "$report" || return
+	[ "$state$started$waits" != starting ] || report="$report&hold=1"
+	post_report || return
 	[ -z "$confirm" ] || hurried=$max_hurried
 	[ "$answer" = log ] || return 0
 	send_log
-	post -d "$report"
+	post_report
 }
 
 # send_log uses a pipe, because the disk may be full, and everybody can read a command line. The
@@ -112,40 +134,34 @@ obey() {
 
 # cut_log keeps the second half in log.1. The log is not renamed, because the agent has it open.
 cut_log() {
-	log_size=$(wc -c <log)
+	log_size=$(exec wc -c <log)
 	if [ "$log_size" -ge "$max_log" ]; then
 		tail -c $((max_log / 2)) log >log.1
 		true >log
 	fi
 }
 
-# choose_pause sets $pause to a tenth of the time until the next report. A job waits for a machine
-# that wakes, and the network may not be up yet. So for a minute, or until the service has its
-# confirmation, such a machine reports at least once a second.
+# choose_pause sets $pause to the time until the next report. A job waits for a machine that has yet to
+# start its agent, and for one that wakes, whose network may not be up yet. So for a minute, or until the
+# service has its confirmation, such a machine reports at least once a second.
 choose_pause() {
-	pause=$step
-	if [ "$boot" -gt 1 ] && [ $((hurried += 1)) -le "$max_hurried" ]; then
-		case $interval in 0.*) ;; *) pause=0.1 ;; esac
+	pause=$interval
+	if { [ "$boot" -gt 1 ] || [ "$answer$started$waits" = wait ]; } && [ $((hurried += 1)) -le "$max_hurried" ]; then
+		case $interval in 0.*) ;; *) pause=1 ;; esac
 	fi
 }
 
-# await_change NEWS returns after an interval, or earlier once there is other news.
-await_change() {
-	for _ in 1 2 3 4 5 6 7 8 9 10; do
-		[ "$state$waits$ends$arm$confirm" = "$1" ] || return
-		sleep "$pause"
-		observe
-	done
-}
-
+# The agent's user may change header, so the loop has a copy of its own.
+rm -rf .header && (umask 077 && echo "$header" >.header)
+watch_notices
 observe
 while :; do
 	news=$state$waits$ends$arm$confirm
-	choose_pause
 	cut_log
 	send_report && obey "$answer"
 	case $started:$state in
-	yes:starting | yes:ready) find_processes ;; # so that a job is known before it loses its parent
+	yes:starting | yes:ready) track_processes ;; # so that a job is known before it loses its parent
 	esac
-	await_change "$news"
+	choose_pause
+	await_change "$pause" "$news"
 done

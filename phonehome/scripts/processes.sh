@@ -8,6 +8,8 @@ known=     # ID:START for each of them, because the kernel uses IDs again
 family=    # PARENT:ID for each of them
 signaled=  # the process that has had SIGTERM last
 queue=     # the processes that get it next
+newest=0   # the ID that the kernel had given out last, at the last report
+skipped=0  # the reports since the last scan
 
 # Without setsid or /proc, as on macOS, only the first process counts.
 setsid=
@@ -19,13 +21,13 @@ contains() {
 }
 
 # list_processes prints ID:PARENT:SESSION:START for each process that is no zombie, the oldest
-# first. The name of a program is in parentheses, and may hold anything.
-list_processes() (
+# first. The name of a program is in parentheses, and may hold anything. Call it in a subshell.
+list_processes() {
 	export LC_ALL=C
 	grep -s '' /proc/[0-9]*/stat |
 		sed -n -e 's|^/proc/||' -e '/) /!d' -e 's|/stat:.*) | |' -e '/ [ZX] /!p' |
 		cut -d ' ' -f 1,3,5,21 | sort -k 4,4n -k 1,1n | tr ' ' :
-)
+}
 
 # consider ID PARENT SESSION START adds a process to the lists if it belongs to the agent: if it
 # did so before, or its parent does, or its session does. A session has the ID of its leader, so a
@@ -72,6 +74,30 @@ find_processes() {
 	fi
 	scan && { [ -n "$processes" ] || scan; } || return
 	known=$found sessions=$found_sessions
+}
+
+# has_new_session succeeds if a process that is younger than the last call leads a session, or if it
+# cannot tell. It starts no process.
+has_new_session() {
+	before=$newest
+	read -r _ _ _ _ newest </proc/loadavg && [ "$newest" -gt "$before" ] || return 0
+	for entry in /proc/[0-9]*; do
+		entry=${entry#/proc/}
+		if [ "$entry" -gt "$before" ] && read -r stat <"/proc/$entry/stat"; then
+			# shellcheck disable=SC2086 # one argument for each field
+			set -- ${stat##*) }
+			[ "$4" != "$entry" ] || return 0
+		fi
+	done
+	return 1
+} 2>/dev/null
+
+# track_processes is find_processes for each report. A later scan finds all processes of a known session, so
+# only a new session needs one at once. Every sixth report has one anyway, because an old process may detach.
+track_processes() {
+	if has_new_session || [ $((skipped += 1)) -ge 6 ]; then
+		find_processes && skipped=0 || skipped=6
+	fi
 }
 
 # switches_user NAME succeeds for programs that must not get SIGTERM: su and runuser answer it with

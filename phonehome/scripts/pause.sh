@@ -1,0 +1,45 @@
+# shellcheck shell=sh disable=SC2154
+# This part passes the time between two reports. It uses the variables of loader.sh and loop.sh.
+#
+# sleep is a process of its own. So a steady machine sleeps once for the whole interval, and a signal
+# rouses it for news. Without that signal, the news would still go out with the next report.
+
+loop_id=$(exec sh -c 'echo $PPID')
+roused=
+trap roused=yes URG # any other process with this ID would ignore SIGURG
+
+rouse() { kill -s URG "$loop_id"; }
+
+# watch_notices rouses the loop when the agent writes the file ends, because a provider may give only
+# 30 seconds of notice. tail also prints a line when the file appears.
+watch_notices() {
+	tail -F ends 2>&1 | while read -r _; do rouse; done &
+}
+
+timer_runs() { kill -0 "$timer" 2>/dev/null; }
+
+# await_file FILE returns once the file exists, or after a second. A job may be waiting, so it looks often.
+await_file() {
+	for _ in 1 2 3 4 5 6 7 8 9 10; do
+		sleep 0.1
+		[ ! -e "$1" ] && timer_runs || return
+	done
+}
+
+# await_change SECONDS NEWS returns after that time, or earlier once there is other news.
+await_change() {
+	[ "$state$waits$ends$arm$confirm" = "$2" ] || return
+	sleep "$1" &
+	timer=$!
+	while :; do
+		case $state:$started:$waits in
+		starting:yes:*) await_file ready ;;
+		starting::cloud-init) await_file /run/cloud-init/result.json ;;
+		draining:*) sleep "$step" ;;
+		*) [ -n "$roused" ] || wait "$timer" ;;
+		esac
+		roused=
+		observe
+		[ "$state$waits$ends$arm$confirm" = "$2" ] && timer_runs || return
+	done
+}
