@@ -23,6 +23,10 @@
 // /var/lib/phonehome-TOKEN. Besides Env, it gets HOME, USER, LOGNAME, PHONEHOME, PHONEHOME_URL,
 // SWACTOR_RUN, SWACTOR_NODE and SWACTOR_ATTEMPT.
 //
+// It keeps the other variables of the program that ran the user data, except for those that describe a
+// systemd unit or a login, such as INVOCATION_ID. It gets the umask 022, the normal priority, and at
+// least the usual soft limits on CPU time, memory and files. Hard limits and the cgroup stay as they are.
+//
 // It runs as root, or as the user that [UserVariable] names. A command that begins with su, runuser,
 // sudo or setpriv works too. The script does not know the user then, so all users may create files
 // in the agent's directory, and only root can read the file "header".
@@ -50,6 +54,9 @@
 //	status  the exit status of the agent; with draining, the agent has exited unasked
 //	waits   cloud-init, while that delays the start
 //	log     the size of the agent's log in bytes
+//	runs    cloud-init, until that has finished
+//	setup   why the set-up has failed: exit:STATUS, cloud-init:MODULE or unfinished
+//	hold    1: instead of answering wait, keep the request for up to 5 s until there is an order
 //
 // The answer is wait, run, drain (SIGTERM) or stop (SIGKILL). After an answer that it does not know,
 // or none, the machine carries on. With [Config.BootLogs], a report that has a log may get the answer
@@ -71,8 +78,8 @@
 //     The first agent ID wins.
 //   - F2. An unknown attempt gets wait, never stop, because the process may just have started. No
 //     request adds to the memory, apart from the boot log of a known machine with Config.BootLogs.
-//     A body has at most 4 KiB. Only the agent ID (letters, digits and "._-") and the exit status
-//     reach logs and pages, apart from [Backend.BootLog].
+//     A body has at most 4 KiB. Only the agent ID (letters, digits and "._-"), exit statuses and the
+//     name of a failed module of cloud-init reach logs and pages, apart from [Backend.BootLog].
 //   - F3. Only changes reach the controller. A heartbeat causes no pass and no commit.
 //   - F4. Silence is never a loss, and never an empty machine. After three intervals the health check
 //     reports the node as suspected, and the next request withdraws that. An agent that exits unasked
