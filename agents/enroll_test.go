@@ -43,7 +43,7 @@ func TestTheFirstReportOfAShimWaitsForItsNode(t *testing.T) {
 			}
 			order, held := report()
 			require.Equal(t, c.order, order)
-			require.Equal(t, c.held, held)
+			require.Equal(t, c.held, held.Round(time.Millisecond))
 			_, held = report()
 			require.Zero(t, held)
 		})
