@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 const (
@@ -25,6 +26,9 @@ const (
 	// acceptBatch is how many connections are accepted before all other goroutines get their turn. Their
 	// handshakes take a few milliseconds.
 	acceptBatch = 8
+	// maxQueued is how long a connection may have been in the kernel's queue. A machine gives up after 10 s, so with a
+	// longer queue, all CPU time would go into handshakes with clients that have left, and no report would get through.
+	maxQueued = 7 * time.Second
 )
 
 // Limit returns a server for handler whose memory is bounded even if clients stall, and the listener to
@@ -43,7 +47,7 @@ const (
 // is never cut off. The handler must therefore refuse a wrong credential without delay. A header may have 64 KiB.
 //
 // If the process is short of CPU time, new connections wait in the kernel's queue, so that they do not starve
-// the controller or another port.
+// the controller or another port. On Linux, a connection that has waited there for 7 s is closed.
 func Limit(l net.Listener, handler http.Handler) (*http.Server, net.Listener) {
 	server := &http.Server{MaxHeaderBytes: maxHeader, Handler: limitedHandler{handler}, ConnContext: withConn}
 	return server, &limitedListener{Listener: l, waiting: make(map[*limitedConn]struct{}), hosts: make(map[string]load)}
@@ -83,6 +87,10 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 		runtime.Gosched()
 	}
 	conn, err := l.Listener.Accept()
+	for err == nil && queuedFor(conn) > maxQueued {
+		_ = conn.Close() // nothing was written
+		conn, err = l.Listener.Accept()
+	}
 	if err != nil {
 		return nil, err
 	}
