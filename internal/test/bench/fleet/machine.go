@@ -114,6 +114,9 @@ func (m *machine) send(ctx context.Context, timeout time.Duration, path, form st
 // report returns the order of the service, or "".
 func (m *machine) report(ctx context.Context, state, status string) string {
 	form := fmt.Sprintf("agent=%s&state=%s&status=%s&log=0&boot=1", m.id, state, status)
+	if state == "starting" { // the service may hold the request until it has an order
+		form += "&hold=1"
+	}
 	return strings.TrimSpace(m.send(ctx, loopTimeout, "/", form))
 }
 
