@@ -19,7 +19,7 @@ func TestTheFirstReportOfAShimWaitsForItsNode(t *testing.T) {
 	for _, c := range []struct {
 		early, held time.Duration
 		order       string
-	}{{220 * time.Millisecond, 250 * time.Millisecond, "run 10"}, {30 * time.Second, 2 * time.Second, "wait 1"}} {
+	}{{220 * time.Millisecond, 250 * time.Millisecond, "run 10"}, {3 * time.Second, 2 * time.Second, "wait 1"}, {50 * time.Second, 0, "wait 1"}} {
 		synctest.Test(t, func(t *testing.T) {
 			provider := fakebackend.New(fakebackend.Config{JoinAfter: time.Minute})
 			go provider.Run(t.Context())
