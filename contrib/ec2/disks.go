@@ -18,6 +18,10 @@ import (
 
 // image is an AMI as EC2 describes it.
 type image struct {
+	ID           string `xml:"imageId"`
+	Created      string `xml:"creationDate"` // in UTC, so it sorts as text
+	Architecture string `xml:"architecture"`
+
 	RootDevice string `xml:"rootDeviceName"`
 	RootType   string `xml:"rootDeviceType"`
 	Devices    []struct {

@@ -13,13 +13,21 @@ import (
 	"strings"
 )
 
-// defaultURL returns the address that the variables of the SDK name, or else that of the region.
+// service is the name of an API in its host name and in signatures.
+type service string
+
+const (
+	ec2Service service = "ec2"
+	ssmService service = "ssm"
+)
+
+// configuredURL returns the address that the variables of the SDK name, or "".
 // A trial against an emulator must not rent real machines.
-func defaultURL(region string) string {
+func configuredURL(of service) string {
 	if isSet("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS") {
-		return regionURL(region)
+		return ""
 	}
-	return cmp.Or(os.Getenv("AWS_ENDPOINT_URL_EC2"), os.Getenv("AWS_ENDPOINT_URL"), regionURL(region))
+	return cmp.Or(os.Getenv("AWS_ENDPOINT_URL_"+strings.ToUpper(string(of))), os.Getenv("AWS_ENDPOINT_URL"))
 }
 
 func isSet(variable string) bool { return strings.EqualFold(os.Getenv(variable), "true") }
@@ -65,16 +73,16 @@ var partitions = []partition{
 	{"", "amazonaws.com", "api.aws"},
 }
 
-func regionURL(region string) string {
+func regionURL(of service, region string) string {
 	in := partitions[slices.IndexFunc(partitions, func(p partition) bool { return strings.HasPrefix(region, p.regionPrefix) })]
 	dualStack := isSet("AWS_USE_DUALSTACK_ENDPOINT")
 	fips := isSet("AWS_USE_FIPS_ENDPOINT")
-	service, domain := "ec2", in.domain
+	host, domain := string(of), in.domain
 	if dualStack {
 		domain = in.dualStackDomain
 	}
 	if fips && (dualStack || !strings.HasPrefix(region, "us-gov-")) { // the usual hosts of GovCloud comply
-		service = "ec2-fips"
+		host += "-fips"
 	}
-	return "https://" + service + "." + region + "." + domain + "/"
+	return "https://" + host + "." + region + "." + domain + "/"
 }

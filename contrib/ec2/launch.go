@@ -39,7 +39,12 @@ func (p *Provider) launch(ctx context.Context, req provisioning.CreateLeaseReque
 			form.Set("InstanceMarketOptions.SpotOptions.MaxPrice", strconv.FormatFloat(*shape.MaxPricePerHour, 'f', -1, 64))
 		}
 	}
-	if err := p.addUserData(form, req); err != nil {
+	template, err := p.launchTemplate(ctx)
+	if err != nil {
+		return nil, err
+	}
+	template.addTo(form, p.config.DeleteDisks)
+	if err := p.addUserData(form, template.userData, req); err != nil {
 		return nil, err
 	}
 	hasVolumes, err := p.addDisks(ctx, form, shape)

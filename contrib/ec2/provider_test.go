@@ -296,7 +296,7 @@ func TestRegionURL(t *testing.T) {
 	} {
 		t.Setenv("AWS_USE_FIPS_ENDPOINT", c.fips)
 		t.Setenv("AWS_USE_DUALSTACK_ENDPOINT", c.dualStack)
-		require.Equal(t, "https://"+c.host+"/", regionURL(c.region))
+		require.Equal(t, "https://"+c.host+"/", regionURL(ec2Service, c.region))
 	}
 }
 

@@ -42,8 +42,8 @@ func lifetimeHook(lifetime time.Duration) string {
 		math.Ceil(lifetime.Seconds()), unneeded.ReplaceAllString(lifetimeScript, ""), unneeded.ReplaceAllString(boothookScript, ""))
 }
 
-// addUserData merges the user data of a form with that of the configuration and the seed.
-func (p *Provider) addUserData(form url.Values, req provisioning.CreateLeaseRequest) error {
+// addUserData merges the user data of a form with that of the launch template, the configuration and the seed.
+func (p *Provider) addUserData(form url.Values, template string, req provisioning.CreateLeaseRequest) error {
 	own, err := base64.StdEncoding.DecodeString(form.Get("UserData"))
 	if err != nil {
 		return fmt.Errorf("%w: UserData of Launch must be in base64: %w", ErrConfig, err)
@@ -52,8 +52,8 @@ func (p *Provider) addUserData(form url.Values, req provisioning.CreateLeaseRequ
 	if p.config.Script != nil {
 		script = p.config.Script(req)
 	}
-	data, err := p.userData(req.Key, string(own), script)
-	if errors.Is(err, sshboot.ErrConfig) && p.config.UserData == "" && script == "" && !p.config.FixedLifetime {
+	data, err := p.userData(req.Key, string(own), template, script)
+	if errors.Is(err, sshboot.ErrConfig) && p.config.UserData == "" && template == "" && script == "" && !p.config.FixedLifetime {
 		// The image has something else than cloud-init, such as Ignition.
 		var faults sshboot.Faults
 		faults.Check(p.config.Lifetime > 0, "Config.Lifetime", "is ignored, because the UserData of Launch is not for cloud-init")
@@ -66,8 +66,8 @@ func (p *Provider) addUserData(form url.Values, req provisioning.CreateLeaseRequ
 
 // userData returns all parts as one message, compressed if it is too long otherwise. The
 // error is ErrConfig.
-func (p *Provider) userData(key provisioning.ExternalKey, launch, script string) ([]byte, error) {
-	text, err := p.config.Secret.UserData(key, launch, p.config.UserData, script, lifetimeHook(p.config.Lifetime))
+func (p *Provider) userData(key provisioning.ExternalKey, launch, template, script string) ([]byte, error) {
+	text, err := p.config.Secret.UserData(key, launch, p.config.UserData, template, script, lifetimeHook(p.config.Lifetime))
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
