@@ -18,7 +18,8 @@ import (
 // CloudConfig configures a [Cloud]. Prefix, Count and Node are required.
 type CloudConfig struct {
 	// Prefix and Count name the nodes: "cpu" and 50 are cpu[0-49]. The prefix is a host name of lower-case
-	// letters, digits and hyphens that does not end in a digit. Count is at most 5,000.
+	// letters, digits and hyphens that does not end in a digit. Count is at most 5,000, and less if
+	// the names have more than 25 characters.
 	Prefix string
 	Count  int
 	// Node describes the smallest machine of the group in the words of slurm.conf, such as
@@ -32,18 +33,33 @@ type CloudConfig struct {
 	// Configless is for machines that fetch slurm.conf from slurmctld, as those of [BootConfigless] do. Each then
 	// gets the address of the first SlurmctldHost in SLURM_CONF_SERVER, and Check demands enable_configless.
 	Configless bool
+	// FirstNumber is the number of the first node, and Digits pads each number with leading zeros. With
+	// 1 and 3, the nodes above are cpu[001-050]. A number has at most 9 digits. Like Prefix, neither may
+	// change while the group has machines.
+	FirstNumber, Digits int
 }
+
+// number returns the end of a node's name. The first node has the index 0.
+func (c CloudConfig) number(index int) string {
+	return fmt.Sprintf("%0*d", c.Digits, c.FirstNumber+index)
+}
+
+func (c CloudConfig) name(index int) string { return c.Prefix + c.number(index) }
 
 const (
 	defaultPatience = time.Minute
 	defaultPause    = 5 * time.Minute
-	// maxCount and the length of a prefix keep a list of all names within the 128 kB that Linux allows
-	// for one argument.
-	maxCount = 5000
+
+	maxCount       = 5000
+	maxDigits      = 9
+	maxFirstNumber = 999_000_000 // so the last number has at most maxDigits
+	// maxList keeps a list of all names within the 128 KiB that Linux allows for one argument.
+	maxList = 130_000
 )
 
 var (
-	prefixPattern = regexp.MustCompile(`^[a-z]([a-z0-9-]{0,18}[a-z-])?$`)
+	// prefixPattern leaves room for maxDigits in the 63 characters of a host name.
+	prefixPattern = regexp.MustCompile(`^[a-z]([a-z0-9-]{0,52}[a-z-])?$`)
 	nodePattern   = regexp.MustCompile(`^ *(\w+=[^\s=#]+( +|$))+$`)
 	// ownSettings are those of a node that Line or Slurm's power saving set.
 	ownSettings = regexp.MustCompile(`(?i)\b(NodeName|NodeAddr|NodeHostname|State)=`)
@@ -57,8 +73,14 @@ func (c CloudConfig) validate() error {
 		}
 	}
 	check(prefixPattern.MatchString(c.Prefix), "Prefix", fmt.Sprintf("%.64q", c.Prefix),
-		"have at most 20 lower-case letters, digits and hyphens, with a letter first and no digit last")
+		"have at most 54 lower-case letters, digits and hyphens, with a letter first and no digit last")
 	check(c.Count >= 1 && c.Count <= maxCount, "Count", c.Count, fmt.Sprint("be 1 to ", maxCount))
+	check(c.FirstNumber >= 0 && c.FirstNumber <= maxFirstNumber, "FirstNumber", c.FirstNumber, fmt.Sprint("be 0 to ", maxFirstNumber))
+	check(c.Digits >= 0 && c.Digits <= maxDigits, "Digits", c.Digits, fmt.Sprint("be 0 to ", maxDigits))
+	if wrong == nil {
+		fit := maxList / len(c.name(c.Count-1)+",")
+		check(c.Count <= fit, "Count", c.Count, fmt.Sprintf("be at most %d with names of this length", fit))
+	}
 	check(nodePattern.MatchString(c.Node) && !ownSettings.MatchString(c.Node), "Node", fmt.Sprintf("%.64q", c.Node),
 		`describe a machine without its name, address and state, such as "CPUs=8 RealMemory=31000"`)
 	check(c.Patience >= 0, "Patience", c.Patience, "not be negative")
@@ -120,7 +142,7 @@ func (c *Cloud) hostlist() string {
 	if c.config.Count == 1 {
 		return c.names[0]
 	}
-	return fmt.Sprintf("%s[0-%d]", c.config.Prefix, c.config.Count-1)
+	return fmt.Sprintf("%s[%s-%s]", c.config.Prefix, c.config.number(0), c.config.number(c.config.Count-1))
 }
 
 // Check compares the running slurmctld with the configuration. Call it at the start, to learn of a mistake at
@@ -230,8 +252,10 @@ var shownAs = map[string]string{"cpus": "CPUTot", "realmemory": "RealMemory", "g
 var socketsPattern = regexp.MustCompile(`\([^)]*\)`)
 
 func (c *Cloud) compareNodes(nodes cluster) error {
-	if beyond := fmt.Sprint(c.config.Prefix, c.config.Count); nodes[beyond].is("CLOUD") {
-		return fmt.Errorf("there is a node %s, but only %s would get machines", beyond, c.hostlist())
+	for _, index := range []int{-1, c.config.Count} {
+		if beyond := c.config.name(index); c.config.FirstNumber+index >= 0 && nodes[beyond].is("CLOUD") {
+			return fmt.Errorf("there is a node %s, but only %s would get machines", beyond, c.hostlist())
+		}
 	}
 	for _, name := range c.names {
 		n := nodes[name]

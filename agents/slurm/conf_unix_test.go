@@ -57,6 +57,25 @@ func TestTheLinesLetEachCPURunAJob(t *testing.T) {
 	}
 }
 
+func TestNodesAreNumberedAsConfigured(t *testing.T) {
+	for want, config := range map[string]slurm.CloudConfig{
+		"n[1-50]":    {Count: 50, FirstNumber: 1},
+		"n[001-050]": {Count: 50, FirstNumber: 1, Digits: 3},
+		"n[00-119]":  {Count: 120, Digits: 2},
+		"n07":        {Count: 1, FirstNumber: 7, Digits: 2},
+	} {
+		config.Prefix, config.Node = "n", "CPUs=1"
+		assert.Contains(t, neededLines(t, config), "NodeName="+want+" ")
+	}
+}
+
+func TestCheckFindsANodeBeforeTheFirst(t *testing.T) {
+	openCloud(t, 3, "IDLE+POWERED_DOWN", "")
+	cloud, err := slurm.NewCloud(slurm.CloudConfig{Prefix: "n", Count: 2, FirstNumber: 1, Node: "Boards=1"})
+	require.NoError(t, err)
+	assert.ErrorContains(t, cloud.Check(t.Context()), "there is a node n0, but only n[1-2] would get machines")
+}
+
 // cloudWith returns a cloud of one node that powers up, whose slurmctld has further settings.
 func cloudWith(t *testing.T, settings, node string, configless bool) *slurm.Cloud {
 	play(t, `case "$*" in
@@ -127,6 +146,23 @@ func TestAConfiglessMachineNamesTheProgramThatItLacks(t *testing.T) {
 	assert.Equal(t, "cannot start slurmd: munged is not installed\n", string(out))
 }
 
+// The limit cannot be raised in every test environment, so a function plays ulimit, and fails as in a container.
+func TestSlurmdGetsItsNameAndMayLockMemory(t *testing.T) {
+	bin := t.TempDir()
+	for _, program := range []string{"slurmd", "hostname", "munged", "sinfo", "pgrep", "base64", "install", "systemctl"} {
+		require.NoError(t, os.WriteFile(bin+"/"+program, []byte("#!/bin/sh\necho "+program+` "$@"`), 0o700))
+	}
+	for _, boot := range []provisioning.BootSpec{slurm.Boot("--conf-server", "head"), slurm.BootConfigless()} {
+		args := boot.Args[4:] // the shim comes before
+		args[1] = `ulimit() { echo ulimit "$@"; false; }; ` + args[1]
+		start := exec.Command("sh", args...)
+		start.Env = []string{"PATH=" + bin, "AGENT_NAME=cpu1", "MUNGE_KEY=a", "SLURM_CONF_SERVER=head"}
+		out, err := start.CombinedOutput()
+		require.NoError(t, err, "%s", out)
+		assert.Contains(t, string(out), "ulimit -l unlimited\nhostname cpu1\nslurmd -D -b -N cpu1 --conf-server head\n")
+	}
+}
+
 // A start script is part of the spec of a group, so an upgrade that changes it replaces all machines.
 func TestStartScriptsStayTheSame(t *testing.T) {
 	digest := func(boot provisioning.BootSpec) string {
@@ -134,6 +170,6 @@ func TestStartScriptsStayTheSame(t *testing.T) {
 		require.NoError(t, err)
 		return fmt.Sprintf("%.6x", sha256.Sum256(text))
 	}
-	assert.Equal(t, "2a080976a5ec", digest(slurm.Boot()))
-	assert.Equal(t, "33903169ddee", digest(slurm.BootConfigless()))
+	assert.Equal(t, "94be859ebe6d", digest(slurm.Boot()))
+	assert.Equal(t, "6afa9dc856d8", digest(slurm.BootConfigless()))
 }

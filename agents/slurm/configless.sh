@@ -18,6 +18,8 @@ systemctl restart munge
 # slurmd fetches slurm.conf, but not the scripts that it names.
 [ -e /etc/slurm/hosts-prolog ] || printf %s "$1" | install -D /dev/stdin /etc/slurm/hosts-prolog
 
-# Without -b, Slurm ignores a slurmd whose machine has booted before its node began to power up.
+# Boot in cloud.go explains the limit, -b and -N.
+# shellcheck disable=SC3045 # dash, bash and BusyBox all have -l
+ulimit -l unlimited || :
 hostname "$AGENT_NAME"
-exec slurmd -D -b --conf-server "$SLURM_CONF_SERVER"
+exec slurmd -D -b -N "$AGENT_NAME" --conf-server "$SLURM_CONF_SERVER"

@@ -39,7 +39,9 @@ func cloudGroup(id string, count int, node string) group {
 	return group{ID: provisioning.NodeGroupID(id), Cloud: &slurm.CloudConfig{Prefix: id, Count: count, Node: node, Patience: 4 * time.Second, Pause: 30 * time.Second}}
 }
 
-func (g group) nodes() string { return fmt.Sprintf("%s[0-%d]", g.ID, g.Cloud.Count-1) }
+func (g group) nodes() string {
+	return strings.TrimPrefix(strings.Fields(must(slurm.NewCloud(*g.Cloud)).Line())[0], "NodeName=")
+}
 
 // oneJob is a node that runs one job at a time.
 const oneJob = "CPUs=1 RealMemory=4000"
@@ -274,5 +276,29 @@ func TestCloudChecksTheConfiguration(t *testing.T) {
 		write(t, "slurm.conf", read(t, "slurm.conf")+lines+"\n")
 		srv.restart()
 		assert.NoError(t, check("cpu", 9, "CPUs=2"))
+	})
+}
+
+// The job spans both nodes, so Slurm reports them as a range with leading zeros.
+func TestCloudServesTheNamesOfAnExistingCluster(t *testing.T) {
+	isolated(t, func(t *testing.T) {
+		const prefix = "compute-dy-c5n-18xlarge-spot-"
+		g := cloudGroup("cpu", 2, oneJob)
+		g.Cloud.Prefix, g.Cloud.FirstNumber, g.Cloud.Digits = prefix, 1, 3
+		srv := startCloud(t, []group{g})
+		svc := startService(t, g)
+		srv.sbatch("work", "job work", "--nodes=2")
+		awaitBegin(t, "work")
+		require.Equal(t, []string{prefix + "001", prefix + "002"}, srv.registered())
+
+		// A DHCP client renames the hosts. From Slurm 23.11 on, a reconfigure starts slurmd anew, which has to find its node.
+		for pid := range strings.FieldsSeq(run(t, "pgrep", "-x", "slurmd(-wlm)?")) {
+			run(t, "nsenter", "--uts", "--target", pid, "hostname", "instance-"+pid)
+		}
+		run(t, "scontrol", "reconfigure")
+		finish(t, "work")
+		awaitZero(t, srv, svc)
+		require.Equal(t, map[string]bool{"work": true}, srv.results())
+		require.NotContains(t, svc.log(), "the agent has exited")
 	})
 }
