@@ -13,7 +13,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -33,6 +35,9 @@ func (c *candidate) examine(ctx context.Context, view provisioning.Store, patien
 func (c *candidate) examineAtStart(ctx context.Context) {
 	const message = "the service needs attention"
 	new(reminders).log(message, c.transitions(), time.Now())
+	for change := range strings.Lines(c.pinned.changesFrom(c.past.images)) {
+		slog.Info("an image was looked up", "result", strings.TrimSpace(change))
+	}
 	probes := slices.DeleteFunc(c.probes(nil), func(p probe) bool { return p.isRoutine })
 	go func() {
 		if found := askAll(ctx, probes, checkPatience); ctx.Err() == nil {
@@ -43,7 +48,7 @@ func (c *candidate) examineAtStart(ctx context.Context) {
 
 // lasting returns the findings that hold for as long as the file is in force, so the status shows them too.
 func (c *candidate) lasting() []finding {
-	found := slices.Clone(c.outages())
+	found := slices.Concat(c.outages(), c.pinned.findings())
 	for _, warning := range c.file.Warnings() {
 		found = append(found, finding{subject: subject(warning.Key), err: errors.New(warning.String())})
 	}

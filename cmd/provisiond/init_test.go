@@ -110,7 +110,7 @@ func TestThePolicyHasThePermissionsOfTheProvider(t *testing.T) {
 	for _, statement := range policy.Statement {
 		allowed = append(allowed, statement.Action...)
 	}
-	needed := regexp.MustCompile(`\b(ec2|iam):[A-Z]\w+`).FindAllString(textOfExample(t, "../../contrib/ec2/README.md"), -1)
+	needed := regexp.MustCompile(`\b(ec2|iam|ssm):[A-Z]\w+`).FindAllString(textOfExample(t, "../../contrib/ec2/README.md"), -1)
 	assert.ElementsMatch(t, slices.Compact(slices.Sorted(slices.Values(needed))), allowed)
 }
 
@@ -200,7 +200,11 @@ func (s *site) useOnly(url, text string) *config.File {
 func answerAsEmptyAccount(w http.ResponseWriter, r *http.Request) {
 	switch action := r.FormValue("Action"); {
 	case action == "DescribeImages":
-		fmt.Fprint(w, "<DescribeImagesResponse><imagesSet><item/></imagesSet></DescribeImagesResponse>")
+		fmt.Fprint(w, "<DescribeImagesResponse><imagesSet><item><imageId>ami-0a1b2c3d</imageId></item></imagesSet></DescribeImagesResponse>")
+	case action == "DescribeLaunchTemplateVersions":
+		fmt.Fprintf(w, "<%sResponse><launchTemplateVersionSet><item/></launchTemplateVersionSet></%[1]sResponse>", action)
+	case r.Header.Get("X-Amz-Target") == "AmazonSSM.GetParameter":
+		fmt.Fprint(w, `{"Parameter": {"Value": "ami-0a1b2c3d"}}`)
 	case action != "":
 		fmt.Fprintf(w, "<%sResponse/>", action)
 	case strings.HasSuffix(r.URL.Path, "/installation"):
@@ -233,8 +237,8 @@ func standIns(t *testing.T, file *config.File) string {
 	var nodes strings.Builder
 	for _, g := range file.Groups {
 		for i := 0; g.Jobs != nil && g.Jobs.System.Kind == config.Slurm && i < g.Jobs.Max; i++ {
-			fmt.Fprintf(&nodes, "NodeName=%s%d CPUAlloc=0 CPUEfctv=1 %s Partitions=batch State=IDLE+CLOUD+POWERED_DOWN\n",
-				g.Jobs.Prefix, i, strings.Replace(g.Jobs.Node, "CPUs=", "CPUTot=", 1))
+			fmt.Fprintf(&nodes, "NodeName=%s%0*d CPUAlloc=0 CPUEfctv=1 %s Partitions=batch State=IDLE+CLOUD+POWERED_DOWN\n",
+				g.Jobs.Prefix, g.Jobs.Digits, g.Jobs.FirstNumber+i, strings.Replace(g.Jobs.Node, "CPUs=", "CPUTot=", 1))
 		}
 	}
 	write(filepath.Join(bin, "squeue"), "")

@@ -47,6 +47,9 @@ func TestWhatAFileTakesOverFromEarlierOnes(t *testing.T) {
 		{why: "another region", edits: []string{"eu-west-1", "eu-north-1"}, refusal: "p.yaml:4: providers.aws: has machines at"},
 		{why: "another scope", edits: []string{"acme", "other"}, refusal: "p.yaml:10: groups.ci: has machines for gitea"},
 		{why: "another prefix", edits: []string{"CPUs=8", "CPUs=8, prefix: n"}, refusal: "groups.cpu: has machines for the nodes cpu*"},
+		{why: "other numbers", edits: []string{"CPUs=8", "CPUs=8, firstNumber: 1"}, refusal: "groups.cpu: has machines for the nodes cpu*"},
+		{why: "leading zeros", edits: []string{"CPUs=8", "CPUs=8, digits: 2"}, refusal: "groups.cpu: has machines for the nodes cpu*"},
+		{why: "some of the same nodes", edits: []string{"cpu:", "big:", "CPUs=8", "CPUs=8, prefix: cpu, firstNumber: 1"}, refusal: "names the nodes of the group cpu"},
 		{why: "a fixed count", edits: []string{"jobs: {system: git, labels: [linux], max: 5}", "count: 1, command: [x]"}, refusal: "groups.ci: has machines for gitea"},
 	} {
 		next := parse(t, c.edits...)

@@ -76,6 +76,9 @@ func (p probe) isServed(ctx context.Context) bool {
 func (f *fleet) probes(strangers strangerCounter) (all []probe) {
 	for _, name := range slices.Sorted(maps.Keys(f.file.Providers)) {
 		all = append(all, f.providerProbe(f.file.Providers[name], strangers))
+		if p := f.file.Providers[name]; f.templates[name] != nil && p.LaunchTemplate() != "" {
+			all = append(all, f.templateProbe(p))
+		}
 	}
 	add := func(p probe) { // groups may share an image or a CI server
 		if !slices.ContainsFunc(all, func(other probe) bool { return other.subject == p.subject }) {
@@ -84,7 +87,10 @@ func (f *fleet) probes(strangers strangerCounter) (all []probe) {
 	}
 	for _, g := range f.file.Groups {
 		for _, offer := range g.Offers() {
-			if f.images[offer.Provider] != nil {
+			if image, isPinned := f.pinned[f.imageKey(offer)]; isPinned {
+				offer.Image = image.ID
+			}
+			if f.images[offer.Provider] != nil && offer.Image != "" {
 				add(f.imageProbe(offer))
 			}
 		}
@@ -154,6 +160,22 @@ func (f *fleet) imageProbe(offer config.Offer) probe {
 			found.fails, found.err = true, f.file.Errorf(offer.ImageKey, "%w; write the ID that the image has in this region, and share it with this account", err)
 		} else if err != nil {
 			found.err = f.file.Errorf(offer.ImageKey, "cannot be looked up: %w", err)
+		}
+		return []finding{found}
+	}}
+}
+
+// templateChecker is a provider that can read its launch template. Its error wraps ErrRejected if that is of no use.
+type templateChecker interface {
+	CheckLaunchTemplate(context.Context) error
+}
+
+func (f *fleet) templateProbe(p *config.Provider) probe {
+	title := fmt.Sprintf("the launch template %s at %s", p.LaunchTemplate(), p.Name)
+	return probe{subject: subject(title), place: p.Place, ask: func(ctx context.Context) []finding {
+		found := finding{subject: subject(title), title: title}
+		if err := f.templates[p.Name].CheckLaunchTemplate(ctx); err != nil {
+			found.fails, found.err = errors.Is(err, provisioning.ErrRejected), f.file.Errorf(p.Key+".ec2.launchTemplate", "%w", err)
 		}
 		return []finding{found}
 	}}

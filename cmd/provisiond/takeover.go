@@ -45,7 +45,7 @@ func textOf(file *config.File) []byte {
 // refused, it goes on with the file that was in force, as that leader would have.
 func (s *daemon) prepareToLead(ctx context.Context, view provisioning.Store) (*candidate, error) {
 	if s.adjust != nil || s.force {
-		return s.prepareToStart(ctx, s.file, view)
+		return s.prepareToStart(ctx, s.file, view, nil)
 	}
 	p, err := readPast(ctx, view, s.file)
 	if err != nil {
@@ -53,7 +53,7 @@ func (s *daemon) prepareToLead(ctx context.Context, view provisioning.Store) (*c
 	}
 	isShared, stored := s.db.view() != nil, p.last()
 	if isShared && s.seen.isOwn && bytes.Equal(textOf(stored), s.seen.stored) { // after an outage, which is no reload
-		return s.prepareToStart(ctx, s.file, view)
+		return s.prepareToStart(ctx, s.file, view, p.images)
 	}
 	file, refusal := s.readAgain()
 	if refusal == nil && isShared && s.isOutdated(file, p) {
@@ -61,25 +61,26 @@ func (s *daemon) prepareToLead(ctx context.Context, view provisioning.Store) (*c
 			"because a reload or a restart would undo its changes", file.Path)
 	}
 	if refusal == nil {
-		c, err := s.prepareToStart(ctx, file, view)
+		c, err := s.prepareToStart(ctx, file, view, nil)
 		if err == nil && isShared && stored != nil && !bytes.Equal(stored.Text, file.Text) {
 			slog.Warn("this host's file differs from the file that was in force, and is applied", "changes", describe(stored, c))
 		}
-		// A mistake in the file of a start ends the process, so that it is noticed.
-		if refusal = err; err == nil || errors.Is(err, provisioning.ErrStore) || bytes.Equal(file.Text, s.file.Text) && !isShared {
+		// A mistake in the file of a start ends the process, so that it is noticed. The outage of a provider is no mistake.
+		isMistake := bytes.Equal(file.Text, s.file.Text) && !isShared && !errors.Is(err, errUnresolved)
+		if refusal = err; err == nil || errors.Is(err, provisioning.ErrStore) || isMistake {
 			s.file = file
 			return c, err
 		}
 	}
 	isNews := isShared && s.isNews(stored)
-	if isShared && !isNews { // the file in memory is the newest
+	if isShared && !isNews && !errors.Is(refusal, errUnresolved) { // the file in memory is the newest
 		stored = s.file
 	}
 	if stored == nil || !isShared && needsRestart(s.file, stored) != nil {
 		return nil, refusal
 	}
 	stored = stored.OnHostOf(s.file)
-	c, err := s.prepareToStart(ctx, stored, view)
+	c, err := s.prepareToStart(ctx, stored, view, p.images)
 	if err != nil && isNews {
 		return nil, fmt.Errorf("%w: %w", errCannotLead, err)
 	} else if err != nil {

@@ -76,7 +76,7 @@ func (r *reader) checkUnexpanded(key string, command []string) {
 func (r *reader) workers(g *Group, j *Jobs, keys jobsKeys) {
 	key := g.Key + ".jobs"
 	j.Probe, j.SingleUse = keys.Probe, keys.SingleUse
-	r.refuse(key, "is not for a system of commands; remove it, and let survey choose the jobs by $AGENT_GROUP", "labels", "requires", "node", "prefix")
+	r.refuse(key, "is not for a system of commands; remove it, and let survey choose the jobs by $AGENT_GROUP", "labels", "requires", "node", "prefix", "firstNumber", "digits")
 	if !r.has(g.Key + ".command") {
 		r.fault(g.Key+".command", "is missing; set it to the worker, which has to stay in the foreground, such as [rq, worker]")
 	}

@@ -37,9 +37,9 @@ func startMoto(t *testing.T) string {
 
 var instanceID = regexp.MustCompile(`<instanceId>(i-\w+)</instanceId>`)
 
-// describeInstances returns the IDs of the instances in a state. moto takes the service and the region from the header.
-func describeInstances(address, state string) (ids []string, err error) {
-	req := must(http.NewRequest("POST", address, strings.NewReader("Action=DescribeInstances&Version=2016-11-15&Filter.1.Name=instance-state-name&Filter.1.Value.1="+state)))
+// callEC2 returns the answer to a query. moto takes the service and the region from the header.
+func callEC2(address, query string) ([]byte, error) {
+	req := must(http.NewRequest("POST", address, strings.NewReader(query+"&Version=2016-11-15")))
 	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	req.Header.Set("Authorization", "AWS4-HMAC-SHA256 Credential=id/20260101/eu-west-1/ec2/aws4_request, SignedHeaders=host, Signature=0")
 	answer, err := http.DefaultClient.Do(req)
@@ -47,7 +47,12 @@ func describeInstances(address, state string) (ids []string, err error) {
 		return nil, err
 	}
 	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
+	return io.ReadAll(answer.Body)
+}
+
+// describeInstances returns the IDs of the instances in a state.
+func describeInstances(address, state string) (ids []string, err error) {
+	text, err := callEC2(address, "Action=DescribeInstances&Filter.1.Name=instance-state-name&Filter.1.Value.1="+state)
 	for _, found := range instanceID.FindAllSubmatch(text, -1) {
 		ids = append(ids, string(found[1]))
 	}
@@ -64,17 +69,23 @@ func TestProvisiondRentsFromMoto(t *testing.T) {
 		instances := func(state string) []string { return must(describeInstances(address, state)) }
 		d := &daemon{t: t, name: "farm"}
 		writeFile := func(region string) {
-			d.write("run: farm", homeKey, "providers: {aws: {ec2: {region: "+region+"}}}",
-				"groups: {worker: {count: 2, command: [sleep, infinity], shape: {image: ami-1, instanceType: t3.micro}}}")
+			d.write("run: farm", homeKey, "providers: {aws: {ec2: {region: "+region+", launchTemplate: encrypted}}}",
+				"groups: {worker: {count: 2, command: [sleep, infinity], shape: {image: self/tes*, instanceType: t3.micro}}}")
 		}
 
 		writeFile("eu-west-1")
+		early := d.start("check")
+		assert.Equal(t, 1, early.wait())
+		assert.Contains(t, early.output(), "FAIL  the launch template encrypted")
+		const disk = "&LaunchTemplateData.BlockDeviceMapping.1."
+		must(callEC2(address, "Action=CreateLaunchTemplate&LaunchTemplateName=encrypted"+disk+"DeviceName=/dev/sda1"+disk+"Ebs.VolumeSize=30"+disk+"Ebs.Encrypted=true"))
 		d.do("check")
 		d.run()
 		// The teardown must not interrupt a create, because moto cannot find a machine by its token.
 		d.awaitStatus(`(\nworker-\d .*(?i:boot).*){2}`)
 		rented := instances("running")
 		require.Len(t, rented, 2)
+		assert.Equal(t, 2, strings.Count(string(must(callEC2(address, "Action=DescribeVolumes"))), "<encrypted>true<"))
 
 		writeFile("eu-west-2") // that would leave them billed
 		refused := d.start("reload")
