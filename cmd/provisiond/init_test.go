@@ -110,7 +110,7 @@ func TestThePolicyHasThePermissionsOfTheProvider(t *testing.T) {
 	for _, statement := range policy.Statement {
 		allowed = append(allowed, statement.Action...)
 	}
-	needed := regexp.MustCompile(`\b(ec2|iam|ssm):[A-Z]\w+`).FindAllString(textOfExample(t, "../../contrib/ec2/README.md"), -1)
+	needed := regexp.MustCompile(`\b(ec2|iam|ssm):[A-Z][a-z]\w+`).FindAllString(textOfExample(t, "../../contrib/ec2/README.md"), -1)
 	assert.ElementsMatch(t, slices.Compact(slices.Sorted(slices.Values(needed))), allowed)
 }
 
