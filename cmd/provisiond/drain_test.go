@@ -32,7 +32,7 @@ groups: {`+group+"}\n"), "/etc/p.yaml")
 			return file
 		}
 		first, next := parse(group), parse(edited)
-		require.Contains(t, describe(first, &candidate{fleet: &fleet{file: next}}), plan)
+		require.Contains(t, describe(first, &candidate{fleet: &fleet{file: next}, past: new(past)}), plan)
 		synctest.Test(t, func(t *testing.T) {
 			cloud, store := fakebackend.New(fakebackend.Config{JoinAfter: time.Minute}), new(fakebackend.Store)
 			go cloud.Run(t.Context())

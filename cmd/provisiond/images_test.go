@@ -33,6 +33,9 @@ func (a *imageAccount) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer a.mu.Unlock()
 	const instance = "<instancesSet><item><instanceId>%s</instanceId><instanceState><name>pending</name></instanceState></item></instancesSet>"
 	action, id, content := r.FormValue("Action"), r.FormValue("InstanceId.1"), ""
+	if r.FormValue("Filter.1.Name") == "client-token" { // a kill has interrupted the create
+		id = "i-" + r.FormValue("Filter.1.Value.1")
+	}
 	switch {
 	case r.Form.Has("Owner.1") && a.version == 0:
 		w.WriteHeader(http.StatusServiceUnavailable)

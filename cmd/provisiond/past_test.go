@@ -141,7 +141,7 @@ func TestAGroupThatHasLeftIsForgottenAnHourAfterItsMachines(t *testing.T) {
 
 func TestAPlanSaysThatARolloutCannotGoBack(t *testing.T) {
 	plan := func(edits ...string) string {
-		return describe(parse(t), &candidate{fleet: &fleet{file: parse(t, edits...)}})
+		return describe(parse(t), &candidate{fleet: &fleet{file: parse(t, edits...)}, past: new(past)})
 	}
 	assert.Contains(t, plan("aws:", "ireland:"), "cpu: the provider aws leaves with its last machine, so a halted rollout cannot go back to it")
 	assert.NotContains(t, plan("image: a", "image: c"), "leaves")
