@@ -245,9 +245,7 @@ func (b backend) DestroyLease(_ context.Context, req provisioning.DestroyLeaseRe
 func (w *world) stop(m *machine, by provisioning.OperationKind) {
 	w.judgeLeaving(m)
 	w.logf("%v: %v", m, by)
-	if w.busy(m) && w.outlastsDrain(m) {
-		w.verdict.seen[outlastedDrain]++
-	} else if w.busy(m) && w.cluster == nil { // a command that does not stop in time is killed
+	if w.busy(m) && !w.accepts(cutOutlastsDrain, w.outlastsDrain(m)) && w.cluster == nil { // a command that does not stop in time is killed
 		w.charge(killedJob, "%v ends a job on %v", by, m)
 	}
 	m.stopped, m.leftJobs, m.group.changedAt = true, false, w.now

@@ -28,7 +28,7 @@ func TestProp_Clusters(t *testing.T) {
 	for _, what := range []incident{sickTurn, lostMajority, gangGivenBack} {
 		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/25)
 	}
-	verify.AtMost(t, "cases of "+string(unseenFailure), seen[unseenFailure], seen[memberTurn]/20+1)
+	verify.AtMost(t, "cases of "+string(blindTurn), seen[blindTurn], seen[memberTurn]/20+1)
 }
 
 // Founders vote for some seconds before they are ready, and few other stories have trouble just then.

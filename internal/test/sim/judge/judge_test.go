@@ -2,7 +2,7 @@
 
 // Package judge runs a service through random trouble, and judges the library only by
 // what the provider and the jobs saw. It uses the public API and reads none of the
-// library's records.
+// library's records. limits_test.go lists what it lets pass.
 //
 // A new kind of trouble is one entry in incidents. A new demand is an offence. To see
 // the shortest form of a story that fails, with its log, name its test and run
@@ -93,6 +93,10 @@ func judge(t *testing.T, stories *rapid.Generator[story], runs int, offences []o
 		v := play(t, stories.Example(number), nil)
 		for _, o := range slices.Sorted(maps.Keys(v.counts)) {
 			require.Contains(t, offences, o)
+			if reason := rareLimitOf(t, number, o); reason != "" {
+				t.Logf("-story %d has a known limit: %s", number, reason)
+				continue
+			}
 			total.counts[o] += v.counts[o]
 			t.Logf("-story %d: %s: %s", number, o, v.first[o])
 		}
@@ -102,6 +106,9 @@ func judge(t *testing.T, stories *rapid.Generator[story], runs int, offences []o
 			t.Logf("costs of %d: %s", number, v.costs())
 		}
 		total.longestTurnWait = max(total.longestTurnWait, v.longestTurnWait)
+		for l, n := range v.limits {
+			total.limits[l] += n
+		}
 		for what, n := range v.seen {
 			total.seen[what] += n
 		}
@@ -111,6 +118,7 @@ func judge(t *testing.T, stories *rapid.Generator[story], runs int, offences []o
 	if total.seen[imageUnderTest] == 0 {
 		total.noteCosts(t)
 	}
+	total.noteLimits(t)
 	for _, o := range offences {
 		verify.Exactly(t, string(o), total.counts[o], 0)
 	}

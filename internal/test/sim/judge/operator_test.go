@@ -106,7 +106,7 @@ func (w *world) operate() {
 // retry ends the halt of a good image that had enough bad luck to deserve one.
 func (w *world) retry() {
 	for _, g := range w.groups {
-		if p := w.process; p != nil && g.image.flaw == sound && g.image.unlucky >= haltAfter {
+		if p := w.process; p != nil && w.accepts(unluckyImage, g.image.flaw == sound && g.image.unlucky >= haltAfter) {
 			p.request(func() error { return p.controller.Retry(g.spec.GroupID) })
 		}
 	}

@@ -20,11 +20,10 @@ const neverSignaled offence = "agents that stay open to jobs while they leave"
 
 // These are counted in verdict.seen.
 const (
-	signalInJob    incident = "SIGTERM during a job"
-	signalInQueue  incident = "SIGTERM during a job while others wait"
-	silentLastJob  incident = "minute in which a job goes on after its shim has ended"
-	leavesInCut    incident = "minute in which a busy machine leaves behind a network cut"
-	outlastedDrain incident = "job that ends because a network cut has outlasted its drain"
+	signalInJob   incident = "SIGTERM during a job"
+	signalInQueue incident = "SIGTERM during a job while others wait"
+	silentLastJob incident = "minute in which a job goes on after its shim has ended"
+	leavesInCut   incident = "minute in which a busy machine leaves behind a network cut"
 )
 
 func TestProp_QueuesThatCannotClose(t *testing.T) { judgePlainQueue(t, false) }
@@ -39,7 +38,6 @@ func judgePlainQueue(t *testing.T, unlisted bool) {
 	for _, what := range []incident{leavesInCut, "lower Max", "kill", "deploy"} {
 		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/10)
 	}
-	verify.Note(t, "cases of "+string(outlastedDrain), seen[outlastedDrain])
 }
 
 // queueSetting describes a plain queue.
@@ -145,5 +143,5 @@ func (w *world) outlastsDrain(m *machine) bool {
 // mayWorkUnseen reports whether the scaler cannot tell a machine that has frozen from one that has a job. The
 // machine then keeps its place under Max until its drain times out.
 func (w *world) mayWorkUnseen(m *machine) bool {
-	return w.isPlainQueue() && m.health == hung && m.agentName != "" && (w.isUnlisted() || m.leftOnline)
+	return w.accepts(frozenWorker, w.isPlainQueue() && m.health == hung && m.agentName != "" && (w.isUnlisted() || m.leftOnline))
 }

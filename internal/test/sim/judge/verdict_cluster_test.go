@@ -26,29 +26,14 @@ const (
 	foundedDatabase incident = "founded database"
 	memberTurn      incident = "turn of a working member"
 	sickTurn        incident = "turn of a member that does not work"
-	unseenFailure   incident = "turn that ends a majority, because a member has failed in the 12 seconds before"
-	failedFounding  incident = "founder that goes because no member has ever passed a check"
+	blindTurn       incident = "turn that ends a majority, because a member has failed in the 12 seconds before"
 	lostMajority    incident = "quorum that the operator has to erase"
 	workerRestart   incident = "restart for new addresses"
 	gangRound       incident = "round of a gang"
 	gangGivenBack   incident = "rank that is given back in a shortage"
 )
 
-const (
-	// blindTime is the limit that package members states: no rule sees a failure so shortly before a turn.
-	blindTime = 12 * time.Second
-	// foundingTime is the other limit: a database whose members pass no check in that time counts as empty.
-	// It is two minutes from the start of a founder, less the time in which the others start.
-	foundingTime = 105 * time.Second
-	// longestTurnDelay is how long it may take from the turn of a member to its drain.
-	longestTurnDelay = 30 * time.Second
-	// longestMissing is how long a gang may lack one rank. It allows for a silent loss, which takes the
-	// tolerance and two checks to be noticed, and for the drain of the other ranks.
-	longestMissing = 20 * time.Minute
-	// longestPartial is how long it may lack any rank. Each of several losses in a row takes the tolerance.
-	longestPartial      = 2 * longestMissing
-	clusterConvergeTime = 8 * time.Hour
-)
+const clusterConvergeTime = 8 * time.Hour
 
 const maxRanks = 4
 
@@ -96,7 +81,7 @@ func (w *world) judgeFounding(m *machine) {
 
 // countsAsEmpty reports whether a database has had its time, and none of its members has ever passed a check.
 func (w *world) countsAsEmpty(db *database) bool {
-	return w.now-db.foundedAt >= foundingTime && !db.hasPassed
+	return w.accepts(failedFounding, w.now-db.foundedAt >= foundingTime && !db.hasPassed)
 }
 
 func (m *machine) hasDisk() bool { return m.health == running || m.health == hung }
@@ -230,10 +215,9 @@ func (w *world) judgeQuorum(leaver *machine) {
 	}
 	switch {
 	case isMajority(db.voters, func(m *machine) bool { return stays(m) && w.votes(m) }):
-	case isMajority(db.voters, func(m *machine) bool { return stays(m) && w.now-m.votedAt <= blindTime }):
-		w.verdict.seen[unseenFailure]++
+	case w.accepts(unseenFailure, isMajority(db.voters, func(m *machine) bool { return stays(m) && w.now-m.votedAt <= blindTime })):
+		w.verdict.seen[blindTurn]++
 	case w.countsAsEmpty(db):
-		w.verdict.seen[failedFounding]++
 	default:
 		w.charge(brokenQuorum, "%v leaves no majority of %v", leaver, db.voters)
 	}
@@ -268,7 +252,7 @@ func (w *world) judgeClusterMinute() {
 // judgePartialGang counts a minute in which a gang is billed and lacks ranks. A rank that was healthy
 // when it had to leave may take its whole drain to stop, for example to save its work, so that time is left out.
 func (w *world) judgePartialGang(g *group) {
-	if g.count(func(m *machine) bool { return m.leftWell && m.draining && m.health == running && w.busy(m) }) > 0 {
+	if w.accepts(slowRank, g.count(func(m *machine) bool { return m.leftWell && m.draining && m.health == running && w.busy(m) }) > 0) {
 		return
 	}
 	tooLong := lasts(&g.partialFor, true, longestPartial)

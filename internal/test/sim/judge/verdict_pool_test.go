@@ -1,7 +1,7 @@
 //go:build proof
 
 // This file says what the users of a job service would not accept of a claim, a rent and the
-// end of a machine. Each exception is a limit that docs/jobs.md or docs/change.md names.
+// end of a machine.
 
 package judge
 
@@ -12,12 +12,8 @@ import (
 	"github.com/swactor/provisioning"
 )
 
-const (
-	// provingTime is how long an image has to be set before one finished machine makes it the fallback.
-	provingTime = 30 * time.Minute
-	// checkTime is how long a dead agent can pass for a working one: three reports and a check.
-	checkTime = 4 * time.Minute
-)
+// provingTime is how long an image has to be set before one finished machine makes it the fallback.
+const provingTime = 30 * time.Minute
 
 // judgeClaim judges the machine that a job has got (P3, P4).
 func (w *world) judgeClaim(j *job, resumed bool) {
@@ -65,14 +61,14 @@ func (w *world) judgePoolRent(m *machine) {
 // mustHaveHalted reports whether an image has failed so often that no further machine may get it.
 func (w *world) mustHaveHalted(image *image, g *group) bool {
 	limit := haltAfter + g.spec.Count + g.surge() // all machines that were rented before the halt fail, too
-	if image.flaw == diesLate {                   // machines that had run well and die together count as one
+	if w.accepts(deathsInWaves, image.flaw == diesLate && image.failures >= limit) {
 		limit = max(limit, haltAfter*(g.spec.Count+g.surge()))
 	}
 	limit += w.largestReserve // a stopped machine takes a failure off until it is started and fails too
 	if image.flaw == flaky {
-		// Each machine that comes up takes a failure off. After HaltAfter of them, boots that fail look like an outage.
+		// Each machine that comes up takes a failure off.
 		lucky := g.count(func(m *machine) bool { return m.image == image && m.readyAt != 0 })
-		if limit += lucky; lucky >= haltAfter {
+		if limit += lucky; w.accepts(luckyImage, lucky >= haltAfter) {
 			return false
 		}
 	}
@@ -84,7 +80,7 @@ func (w *world) mustHaveHalted(image *image, g *group) bool {
 func (w *world) noteSurvivors() {
 	for _, m := range w.machines {
 		mayLast := m.image.flaw == flaky || m.image.flaw == diesLate
-		if mayLast && m.readyAt != 0 && !m.leaving && w.now-m.bootedAt >= provingTime-time.Minute && (m.silentAt == 0 || w.now-m.silentAt < checkTime) {
+		if mayLast && m.readyAt != 0 && !m.leaving && w.now-m.bootedAt >= provingTime-time.Minute && w.accepts(lateDeath, m.silentAt == 0 || w.now-m.silentAt < checkTime) {
 			m.image.proven = true
 		}
 	}
@@ -192,7 +188,7 @@ func (w *world) poolUnrest(g *group) offence {
 	switch {
 	case len(w.jobs.open) > 0:
 		return notConverged
-	case g.image.flaw == refused, !w.hasGoodFallback(): // it never halts, or a halt does not help
+	case w.accepts(refusedImage, g.image.flaw == refused), !w.hasGoodFallback(): // it never halts, or a halt does not help
 	case w.now-g.changedAt < restTime, w.roomOn(w.fit) < wanted && len(w.machines) < w.pool.Max, g.image.flaw == sound && slices.ContainsFunc(w.machines, isOdd),
 		!w.reserveRests(g):
 		return notConverged

@@ -1,7 +1,6 @@
 //go:build proof
 
-// This file says what the users of a job system would not accept. Each exception is a limit that
-// docs/jobs.md names.
+// This file says what the users of a job system would not accept.
 
 package judge
 
@@ -68,7 +67,7 @@ func (w *world) judgeScalerLeaving(m *machine) {
 	case flaw == neverConnects && m.agentName != "" && w.uptime-m.readyAt >= offlineTime && !m.drained,
 		flaw == doesNothing && m.exitStatus == "0" && !m.drained:
 		m.image.failures++
-	case flaw != sound && m.failed && w.agedInDowntime(m): // it seems stable, which clears the failures of its slot
+	case flaw != sound && m.failed && w.accepts(agedUnseen, w.agedInDowntime(m)): // it seems stable, which clears the failures of its slot
 		m.image.failures = max(0, m.image.failures-(haltAfter-1))
 	default:
 		w.noteTrial(m)
@@ -79,7 +78,7 @@ func (w *world) judgeScalerLeaving(m *machine) {
 	}
 	// The scaler tests a lie of an hour, and believes one if it may have only one machine.
 	troubledFor := w.now - w.system.troubledAt
-	blind := w.suffers(systemDown) || w.suffers(systemThrottles) || lies && w.pool.Max > 1 && troubledFor < time.Hour
+	blind := w.suffers(systemDown) || w.suffers(systemThrottles) || lies && !w.accepts(loneAgent, w.pool.Max == 1) && troubledFor < time.Hour
 	// An agent that is absent and wanted counts as dismissed once its probe sees no job (S6), and a lie looks the same.
 	if w.namesAgents() && w.scheduler.probes && w.suffers(listsNobody) && m.seemedIdle {
 		return
@@ -104,8 +103,7 @@ func (w *world) agedInDowntime(m *machine) bool {
 func (w *world) judgeBusyDrain(m *machine) {
 	w.noteCanaries()
 	g := m.group
-	// A false list is believed about a lone agent.
-	seemedHung := w.pool.Max == 1 && w.now < max(w.system.until[listsNobody], w.system.until[listsAllOffline])+reactionTime
+	seemedHung := w.accepts(loneAgent, w.pool.Max == 1 && w.now < max(w.system.until[listsNobody], w.system.until[listsAllOffline])+reactionTime)
 	hasOtherReason := m.seemedIdle || seemedHung || m.dear || m.standIn || m.resized || m.wasUnwanted || g.ages || g.floats() || w.operator.tearsDown || w.system.doubted
 	if r := g.spec.Rollout; r.Surge == 0 || r.MaxUnavailable > 0 || m.image == g.image || hasOtherReason || !w.fit(m) || !w.isConnected(m) {
 		return
@@ -157,7 +155,7 @@ func (w *world) mayYield() bool {
 			successors++
 		}
 	}
-	return p.yieldCount <= 1+2*successors
+	return w.accepts(yieldInOutage, p.yieldCount <= 1+2*successors)
 }
 
 func (w *world) noteCrowding() {
@@ -253,9 +251,6 @@ func (w *world) judgeQueue() {
 	}
 }
 
-// badBootTime is the most that a machine which never boots may cost a job, with the defaults of a scaler.
-const badBootTime = 10 * time.Minute
-
 // judgeBadBoots looks for a job that still waits for a machine that has never reported.
 func (w *world) judgeBadBoots() {
 	calm := w.serves() && w.systemWorks() && w.machinesAreToBeHad() && !w.during(slowCalls) && !w.lacksNames()
@@ -264,13 +259,12 @@ func (w *world) judgeBadBoots() {
 		if !m.isLoneBadBoot || !w.pool.defaultBoot || m.standIn || m.wasUnwanted {
 			continue
 		}
-		isKept := m.group.keepTime() > 0 && !w.limitsAllowRent(w.sleepingSlots()) // for inspection, in the only place that is left
-		// No boot of such an image is known, so only a lone machine can be late.
+		isKept := m.group.keepTime() > 0 && !w.limitsAllowRent(w.sleepingSlots())
 		isOneOfMany := m.image.flaw == neverJoins && m.group.count(func(o *machine) bool { return o.image == m.image && w.boots(o) }) > 1
-		// Nothing tells a group's very first boot from a slow one, so it keeps its place in a full group.
 		isFirstAtMax := m.group.count(func(o *machine) bool { return o.bootedAt != 0 }) == 0 &&
 			m.group.count((*machine).isBilled) >= w.pool.Max
-		holds := calm && !isKept && !isOneOfMany && !isFirstAtMax && w.waitingJobs() > w.roomOn(coming)+w.refusedSlots()*w.pool.places()
+		holds := calm && w.waitingJobs() > w.roomOn(coming)+w.refusedSlots()*w.pool.places() &&
+			!w.accepts(keptDud, isKept) && !w.accepts(manyBadBoots, isOneOfMany) && !w.accepts(firstBootAtMax, isFirstAtMax)
 		if holds {
 			w.verdict.seen["minute in which a job waits for a bad boot"]++
 		}
@@ -293,25 +287,19 @@ func (w *world) judgeAgentBill(m *machine) {
 	alone := m.hangs && w.pool.Max > 1 && !slices.ContainsFunc(w.machines, w.isConnected)
 	getsNoMachine := w.during(soldOut) || w.refusedSlots() > 0
 	switch {
-	case m.group.hasLostScaler(): // nobody knows its jobs, so its drain takes as long as any may
+	case w.accepts(lostScaler, m.group.hasLostScaler()):
 		needed, stay = false, w.pool.MaxJobTime+drainMargin+w.pool.retry.BootstrapTimeout+m.group.keepTime()
 	case w.isCutOff(m):
 		needed = true
 	case w.seemsBusy(m): // see judgeStaleAgents
 		needed = true
 	case m.lingers && !w.scheduler.probes && !slices.ContainsFunc(w.machines, w.isConnected) &&
-		(w.waitingJobs() == 0 || slices.ContainsFunc(w.machines, w.boots) || getsNoMachine):
+		w.accepts(unsettledDoubt, w.waitingJobs() == 0 || slices.ContainsFunc(w.machines, w.boots) || getsNoMachine):
 		needed = true // the list may be wrong, and either no job waits or only a new agent can settle that
 	case m.readyAt == 0, m.claims > 0, m.silentAt != 0, m.errand != inService:
-	case w.awaitsName(m), w.doubtLacksAgent():
+	case w.accepts(noFreeName, w.awaitsName(m)):
 		needed = true
-	case w.system.doubted && !m.connects(): // to the scaler, the lie goes on
-		needed = true
-	case !m.connects() && slices.ContainsFunc(w.machines, w.isMissing) && !slices.ContainsFunc(w.machines, w.isConnected):
-		needed = true // that looks like a lie
-	case alone && slices.ContainsFunc(w.machines, func(m *machine) bool { return m.image.flaw != sound || m.refused }): // no new agent settles the doubt
-		needed = true
-	case alone && getsNoMachine: // likewise
+	case w.accepts(unsettledDoubt, w.doubtLacksAgent() || !m.connects() && w.listSeemsFalse() || alone && (getsNoMachine || w.hasFlawedMachine())):
 		needed = true
 	case !w.isConnected(m):
 		needed, stay = false, m.group.keepTime()
@@ -325,7 +313,7 @@ func (w *world) judgeAgentBill(m *machine) {
 	down := hanging + m.group.count(func(m *machine) bool { // the controller counts machines behind a network cut too
 		return !m.hangs && m.health == running && m.readyAt != 0 && !m.leaving && !w.reachable(m)
 	})
-	if m.inOutage = m.inOutage || m.hangs && down >= 2 && 2*down > ready; hanging >= 2 || m.inOutage {
+	if m.inOutage = m.inOutage || m.hangs && down >= 2 && 2*down > ready; w.accepts(seemingOutage, hanging >= 2 || m.inOutage) {
 		stay += w.pool.MaxJobTime
 	}
 	if m.hangsAlone = m.hangsAlone || alone; m.hangsAlone {
@@ -347,6 +335,16 @@ func (w *world) judgeAgentBill(m *machine) {
 		m.uselessFor = -convergeTime // so that it counts once
 		w.charge(purposeless, "%v has had no purpose for %v", m, stay)
 	}
+}
+
+// listSeemsFalse reports whether a lie goes on for all that the scaler knows, or the agents fail in a way that looks like one.
+func (w *world) listSeemsFalse() bool {
+	return w.system.doubted || slices.ContainsFunc(w.machines, w.isMissing) && !slices.ContainsFunc(w.machines, w.isConnected)
+}
+
+// hasFlawedMachine reports whether a machine has a bad image or a refused agent, so that it settles no doubt.
+func (w *world) hasFlawedMachine() bool {
+	return slices.ContainsFunc(w.machines, func(m *machine) bool { return m.image.flaw != sound || m.refused })
 }
 
 // isMissing reports whether an agent has lost its connection to the job system, and its machine says that it runs.

@@ -1,7 +1,6 @@
 //go:build proof
 
-// This file compares the machines of a pool with its jobs, once a minute. Each exception is a
-// limit that the manual names.
+// This file compares the machines of a pool with its jobs, once a minute.
 
 package judge
 
@@ -13,14 +12,8 @@ import (
 )
 
 const (
-	// reactionTime is enough for the service to notice something by a list or a check, and
-	// to repeat a call that has just failed.
-	reactionTime = 5 * time.Minute
-	// overdueTime is how long a pool waits for the answer to a create or a drain (pool/doc.go).
+	// overdueTime is how long a pool waits for the answer to a create or a drain.
 	overdueTime = 5 * time.Minute
-	// probeTime is how long an alternative can stay closed after it has machines again, with
-	// the wait for the probe (docs/capacity.md).
-	probeTime = 15 * time.Minute
 	// outageTime is how long nobody leaves if most nodes are silent (docs/change.md).
 	outageTime = time.Hour
 )
@@ -51,7 +44,7 @@ func (w *world) judgeWaiting() {
 	if w.during(pausedAll) && w.maxInForce() > w.pool.Max { // the pause keeps machines above Max, but they get no job
 		free = 0
 	}
-	if lasts(&w.besideRoom, w.serves() && waiting > 0 && free > 0, 2*time.Minute) {
+	if lasts(&w.besideRoom, w.serves() && waiting > 0 && free > 0, handoutTime) {
 		w.charge(starvation, "%d jobs wait beside %d free places", waiting, free)
 	}
 	short := waiting > 0 && w.serves() && w.machinesAreToBeHad()
@@ -116,7 +109,7 @@ func (w *world) limitsAllowRent(emptySlots int) bool {
 // without a cause. That never halts a rollout, because expired credentials look the same.
 func (w *world) refusedSlots() int {
 	switch g := w.groups[0]; {
-	case g.image.flaw != refused:
+	case !w.accepts(refusedImage, g.image.flaw == refused):
 		return 0
 	case g.surge() == 0: // each new machine is a canary
 		return w.pool.Max
@@ -204,7 +197,7 @@ func (w *world) purpose(m *machine) (needed bool, stay time.Duration) {
 		return false, w.pool.retry.BootstrapTimeout + g.keepTime()
 	case m.silentAt != 0:
 		down := func(m *machine) bool { return m.silentAt != 0 && (m.health != gone || w.now-m.goneAt < outageTime) }
-		if m.inOutage = m.inOutage || g.count(down) > 1; m.inOutage { // a successor would probably fare no better
+		if m.inOutage = m.inOutage || g.count(down) > 1; w.accepts(seemingOutage, m.inOutage) {
 			return !m.standIn && w.roomOn(w.fit) < wanted, tolerance + withdrawalTime + outageTime
 		}
 		return false, tolerance + withdrawalTime

@@ -43,12 +43,13 @@ type verdict struct {
 	counts map[offence]int
 	first  map[offence]string
 	seen   map[incident]int
+	limits map[limit]int // the stories that have met each
 
 	longestTurnWait time.Duration // of a group under a shared cap
 }
 
 func newVerdict() verdict {
-	return verdict{counts: map[offence]int{}, first: map[offence]string{}, seen: map[incident]int{}}
+	return verdict{counts: map[offence]int{}, first: map[offence]string{}, seen: map[incident]int{}, limits: map[limit]int{}}
 }
 
 func (w *world) charge(o offence, format string, args ...any) {
@@ -119,9 +120,9 @@ func (g *group) count(is func(*machine) bool) (n int) {
 // instant of uptime. The provider sees calls, not decisions.
 func (w *world) recent(uptime time.Duration) bool {
 	if w.maxInFlight > 0 {
-		return w.uptime-uptime <= 10*time.Minute
+		return w.uptime-uptime <= queuedCallLag
 	}
-	return w.uptime-uptime <= 2*time.Minute
+	return w.uptime-uptime <= callLag
 }
 
 // recentShapes returns the shapes under which a call may have been decided.
@@ -275,7 +276,7 @@ func (w *world) unrest(g *group) offence {
 	exact := g.count(func(m *machine) bool { return m.takesJobs() && (m.desired() || g.floats()) && m.image == g.image })
 	rests := w.now-g.changedAt >= restTime
 	least, most := g.size(), g.size()
-	if g.image.flaw == refused { // it never halts, because expired credentials look the same
+	if w.accepts(refusedImage, g.image.flaw == refused) {
 		least, most = g.budget(g.size()), g.size()+int(g.spec.Rollout.Surge)
 		if g.spec.Rollout.Surge == 0 {
 			least = 0 // every repair is a canary

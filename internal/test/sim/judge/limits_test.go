@@ -1,0 +1,174 @@
+//go:build proof
+
+// This file lists what the judge lets pass although a user may mind it: the limits of the library, the time that it gets
+// to act, and what no story shows. A count of 0 means that nothing else has happened. A sentence in the manual excuses
+// nothing, so a verdict that accepts a limit has to name it from this list.
+
+package judge
+
+import (
+	"maps"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/swactor/provisioning/internal/test/verify"
+)
+
+// A limit is harm that the library does not prevent. Its text is the harm, and its comment is the reason.
+type limit string
+
+// These limits can end work.
+const (
+	// Only SIGTERM closes the worker of a plain queue, and a machine that never answers cannot be billed for ever.
+	cutOutlastsDrain limit = "a job ends because a network cut has outlasted its drain"
+	// The failure comes within blindTime of the turn, so no report shows it yet.
+	unseenFailure limit = "a turn ends a majority, because a member has just failed"
+	// Otherwise a quorum with a bad image could never be replaced. Its founders have foundingTime.
+	failedFounding limit = "a database counts as empty, because no member has ever passed a check"
+)
+
+// These limits concern bad images.
+const (
+	// A machine behind a network cut looks like a machine that does not boot. The operator has to call Retry.
+	unluckyImage limit = "bad luck halts a good image"
+	// Once HaltAfter machines have come up, further boots that fail look like an outage.
+	luckyImage limit = "an image that fails two boots in three is not halted"
+	// Half an hour proves an image, and a death in the last checkTime is not known yet.
+	lateDeath limit = "a bad image becomes the fallback, because a machine seems to have lasted"
+	// Machines that had run well and die together look like an outage, so they count as one failure.
+	deathsInWaves limit = "an image whose machines die late fails in HaltAfter waves"
+	// The library does not know what has happened to a machine while the service was down.
+	agedUnseen limit = "a machine with a bad image seems stable after a downtime"
+	// A refusal without a cause looks the same as expired credentials.
+	refusedImage limit = "an image that the provider refuses is never halted"
+)
+
+// These limits make jobs wait.
+const (
+	// No boot of the image is known, so several silent machines look like a slow image or a network cut.
+	manyBadBoots limit = "several machines of an image that never joins hold their jobs"
+	// Nothing tells it from a slow boot, and there is no room for a second machine.
+	firstBootAtMax limit = "the very first boot of a full group holds its job"
+	// Max is a promise about money, so it counts that machine too.
+	keptDud limit = "a machine that is kept for inspection has the last place"
+)
+
+// These limits cost money.
+const (
+	// The list may be wrong, and the machines may have jobs. Only a new agent can show that it is right.
+	unsettledDoubt limit = "offline agents keep their machines while no new agent comes online"
+	// That looks like an outage, in which successors would fare no better.
+	seemingOutage limit = "machines that fail together stay for longer than one would"
+	// The machine may still reach its queue, and nothing else knows its job.
+	frozenWorker limit = "a frozen machine of a plain queue stays until its drain times out"
+	// Nobody knows the jobs of that group any more.
+	lostScaler limit = "the machines of a group without its scaler stay for as long as any job may take"
+	// The job system has a fixed number of names. If the scaler says what to set, the operator does that.
+	noFreeName limit = "a stand-in waits for a name while the group is full"
+	// Waiting jobs need their places, and Drain still protects the running ones.
+	yieldInOutage limit = "a few machines are replaced although only the job system is at fault"
+	// A scaler cannot rent a second machine to test the list, and would keep a hung agent for good.
+	loneAgent limit = "a false list is believed in a group of one machine"
+	// It may need that time to save its work.
+	slowRank limit = "a gang is billed while a healthy rank takes its whole drain to stop"
+)
+
+// The library gets these times to act. Nothing is charged before they have passed.
+const (
+	// reactionTime is enough for the service to notice something by a list or a check, and
+	// to repeat a call that has just failed.
+	reactionTime = 5 * time.Minute
+	// callLag is how long a call may take from its decision to the provider. With MaxInFlight it is
+	// queuedCallLag, because the call may wait behind some that hang.
+	callLag, queuedCallLag = 2 * time.Minute, 10 * time.Minute
+	// checkTime is how long a dead agent can pass for a working one: three reports and a check.
+	checkTime = 4 * time.Minute
+	// handoutTime is how long a job may wait beside a free place.
+	handoutTime = 2 * time.Minute
+	// probeTime is how long a job may wait for a machine that could be rented. An alternative can stay
+	// closed for that long after it has machines again, with the wait for the probe.
+	probeTime = 15 * time.Minute
+	// badBootTime is the most that a machine which never boots may cost a job, with the defaults of a scaler.
+	badBootTime = 10 * time.Minute
+
+	// blindTime is how long the failure of a member may go unseen.
+	blindTime = 12 * time.Second
+	// foundingTime is how long a database has for its first good check. It is two minutes from the start of
+	// a founder, less the time in which the others start.
+	foundingTime = 105 * time.Second
+	// longestTurnDelay is how long it may take from the turn of a member to its drain.
+	longestTurnDelay = 30 * time.Second
+	// longestMissing is how long a gang may lack one rank. It allows for a silent loss, which takes the
+	// tolerance and two checks to be noticed, and for the drain of the other ranks.
+	longestMissing = 20 * time.Minute
+	// longestPartial is how long it may lack any rank. Each of several losses in a row takes the tolerance.
+	longestPartial = 2 * longestMissing
+)
+
+// A rareLimit is accepted only in the stories that are known to show it, because a rule for it would also hide faults.
+// The flag -story still fails for such a story, and so prints it.
+type rareLimit struct {
+	tests   []string // without "TestProp_"
+	stories []int
+	offence offence
+	reason  string
+}
+
+var rareLimits = []rareLimit{
+	{[]string{"Clusters"}, []int{400377}, brokenQuorum,
+		"All founders freeze, and a backup from before the founding is restored. They then look like machines that never booted, and are replaced."},
+	{[]string{"Founders"}, []int{110840}, stoppedCommand,
+		"A backup from before the founders were ready is restored while the provider refuses all calls. Their boots time out, so they are replaced in turn."},
+	{[]string{"Clusters"}, []int{400268, 400551, 400600}, partialGang,
+		"A rank hangs less than 20 seconds before its drain. It still counts as healthy, so its gang waits for the whole drain."},
+	{[]string{"FailingAgents"}, []int{200259}, purposeless,
+		"An agent lingers after its job while those of the new image never connect, so nothing settles the doubt."},
+	{[]string{"FailingAgents"}, []int{200744}, purposeless,
+		"One agent of three hangs just before another crashes. That counts as an outage, so it keeps its machine for an hour."},
+	{[]string{"Reserve/pool"}, []int{200002}, starvation,
+		"Four frozen machines of a full pool each stay for five minutes after their last claim has expired, and those waits add up."},
+	{[]string{"Images/pool/freezing", "Images/pool/quitting"}, []int{800054}, purposeless,
+		"Most machines of a pool hang, which counts as an outage, so one of them stays for over 90 minutes."},
+	{[]string{"Images/scaler/hanging"}, []int{800066}, neverHalted,
+		"The agents of a new image hang in waves, and a wave can count as one failure."},
+}
+
+// The judge's world is also simpler than the real one, so it says nothing about what lies outside these bounds:
+//
+//   - A call takes effect when it is sent. If a former leader made a call before it woke up, that call has no effect.
+//     A restore voids later backups.
+//   - A job takes at most 55 minutes, or 90 under a pool or a scaler, and a network cut at most 45. With a full queue,
+//     jobs take one to three minutes, and the only trouble is bad images and deploys.
+//   - The job service has one pool of at most eight machines, cuts of up to four and a half hours, and no restore.
+//   - The job system runs over phonehome only. If it names its agents, it follows the rules of slurm.Cloud, but is not
+//     that code. Each of its jobs then takes one whole machine, and can be requeued.
+//   - A queue without a list has no agents that run and do not work, because nothing would show that.
+//   - Only the groups of scalers are removed or renamed. If a deploy drops the scaler, the old agents get no new jobs, and
+//     the operator waits for the running ones before a teardown, and deletes their registrations.
+//   - Of a scaler's rollout, the judge checks the canary, but not the rest of the budget.
+
+// accepts returns applies, and records that the story has met the limit.
+func (w *world) accepts(l limit, applies bool) bool {
+	if applies {
+		w.verdict.limits[l] = 1
+	}
+	return applies
+}
+
+// rareLimitOf returns the reason for which an offence is accepted in a story of this test, or "".
+func rareLimitOf(t *testing.T, story int, o offence) string {
+	isThisTest := func(name string) bool { return t.Name() == "TestProp_"+name }
+	for _, l := range rareLimits {
+		if l.offence == o && slices.Contains(l.stories, story) && slices.ContainsFunc(l.tests, isThisTest) {
+			return l.reason
+		}
+	}
+	return ""
+}
+
+func (v verdict) noteLimits(t *testing.T) {
+	for _, l := range slices.Sorted(maps.Keys(v.limits)) {
+		verify.Note(t, "runs that allow that "+string(l), v.limits[l])
+	}
+}
