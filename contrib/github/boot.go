@@ -23,11 +23,7 @@ var startSource string
 var start = regexp.MustCompile(`(?m)^#.*\n`).ReplaceAllString(startSource, "")
 
 // Boot returns the BootSpec of a group whose image has GitHub's runner unpacked in dir. An empty dir means
-// /opt/actions-runner. The machine also needs curl and pgrep.
-//
-// With phonehome, the runner works in dir if its user may write there, and otherwise in a copy at ~/runner,
-// which takes longer to start. Either way all machines have the same workspace, as caches require. Local
-// machines and those of sshboot get a copy in their working directory.
+// /opt/actions-runner. The machine copies that directory and starts the copy. It also needs curl and pgrep.
 //
 // The runner refuses root, so with phonehome, add PHONEHOME_USER to the Env of the result.
 func Boot(dir string) provisioning.BootSpec {
