@@ -51,7 +51,7 @@ type pastSetup struct {
 
 // SetupFailures returns a reason for each machine whose set-up has failed, such as "cloud-init reports an
 // error in its module scripts_user". Unless [Config.RequireSetup] is set, these machines take work, so show
-// them to the operator. The last one that was destroyed stays in the result for ten minutes.
+// them to the operator. The machine that was destroyed last stays in the result for ten minutes.
 func (b *Backend) SetupFailures() map[provisioning.ExternalKey]string {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// learnTime is how long a new term may take to learn of a machine. It never learns of one that was destroyed.
+	// learnTime is how long a new term may take to learn of a machine. It never learns of a destroyed machine.
 	learnTime = 8 * time.Second
 	holdDelay = 100 * time.Millisecond
 	// maxHeldBody is above the limit of each handler, so that it still refuses a body that is cut off here.
