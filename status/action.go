@@ -14,7 +14,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/swactor/provisioning"
 )
@@ -169,9 +168,7 @@ func (h *handler) act(ctx context.Context, name string, args url.Values) error {
 	if err = c.apply(ctx); err != nil {
 		h.recorder.note(h.controller.Status().Now, fmt.Sprintf("Error in %s: %v", what, err), true)
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.readAt = time.Time{} // also after an error: a pause holds even if it is not stored
+	h.dropReading() // also after an error: a pause holds even if it is not stored
 	return err
 }
 

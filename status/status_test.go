@@ -179,6 +179,19 @@ func TestTagChangesWithTheCluster(t *testing.T) {
 	})
 }
 
+func TestAFreshStatusShowsTheLatestChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, fakebackend.Config{}, group("w", 2))
+		h := Handler(c.Controller)
+		defer c.run()()
+		require.NoError(t, c.WaitConverged(t.Context(), 1))
+		before := ask(h, http.MethodGet, "/status.json").Header().Get("ETag")
+		require.NoError(t, c.Update(t.Context(), func(s *provisioning.ClusterShape) { s.Group("w").Count = 3 }))
+		require.Equal(t, before, ask(h, http.MethodGet, "/status.json").Header().Get("ETag"))
+		require.NotEqual(t, before, ask(h, http.MethodGet, "/status.json?fresh").Header().Get("ETag"))
+	})
+}
+
 func TestHandlerIsReadOnly(t *testing.T) {
 	c := newCluster(t, fakebackend.Config{}, group("w", 1))
 	defer c.fake.Close()
