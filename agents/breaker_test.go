@@ -91,6 +91,19 @@ func TestAJobGetsAnotherMachineIfAnIdleAgentDoesNotTakeIt(t *testing.T) {
 	}
 }
 
+// Each job waits for the machine of the next one, so a machine is always on its way.
+func TestASteadyFlowOfJobsDoesNotHideADeafAgent(t *testing.T) {
+	inWorld(t, agents.Config{Max: 20, SingleUse: true, IdleTime: time.Minute}, func(w *world) {
+		w.deafen(1)
+		for range 45 {
+			w.submit(1, time.Minute)
+			w.run(20 * time.Second)
+		}
+		require.True(w.t, w.Hosts[0].Unfit)
+		require.Less(w.t, w.until(w.queueIsEmpty), 3*time.Minute, "the last job has a machine of its own")
+	})
+}
+
 func TestDeafAgentsAreReplacedAsSuccessorsGetJobs(t *testing.T) {
 	inBothModes(t, agents.Config{Max: 12}, func(w *world) {
 		w.deafen(12)

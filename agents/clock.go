@@ -43,7 +43,7 @@ func (t *term) tick(m *machine, elapsed time.Duration, now time.Time) {
 	case f.listed == Busy && m.probeDeniesJob(f):
 		m.clock.ran, m.clock.proven = m.clock.ran+elapsed, m.clock.proven+elapsed
 	case f.listed == Idle && !f.mayHaveJob() && (t.jobsNeedAgent() || f.due == overdue):
-		if t.coming == 0 { // or the job may be waiting for further machines
+		if !t.gathers {
 			m.clock.ran += elapsed
 		}
 	case f.listed.isOnline():

@@ -74,12 +74,13 @@ func (p *planner) releaseUseless(added int) {
 // placesLacking returns for how many of the wanted places Max, the spending cap or a quota leaves no room, even after the
 // machines have gone that are leaving already.
 //
-// It is 0 while the provider refuses creates for another reason, because then no successor would come. It is also 0
-// while a create is due or under way, whose answer may be such a refusal.
+// It is 0 while the provider refuses creates for another reason, because then no successor would come. That does
+// not hold at the cap: the slot may have been unable to ask since its refusal, or a dearer alternative may have machines.
+// It is also 0 while a create is due or under way, whose answer may be such a refusal.
 func (p *planner) placesLacking(wanted, added int) int {
 	refused, coming := p.have.refused > 0, p.have.Starting
 	switch {
-	case p.view.paused, added > 0, refused && p.refusal.Reason != Quota:
+	case p.view.paused, added > 0, refused && p.refusal.Reason != Quota && !p.view.capped:
 		return 0
 	case refused, p.view.capped:
 		coming -= p.have.unrented

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 )
 
 const heldByDeafAgent offence = "minutes in which a deaf agent holds a job"
@@ -18,9 +20,17 @@ const (
 	replacedDeaf   incident = "deaf agent that goes while a job waits"
 )
 
-func TestProp_DeafAgents(t *testing.T) {
-	falseClaim{name: "agents that take no job", hit: (*world).deafen,
-		offences: []offence{heldByDeafAgent}, figures: []incident{waitBesideDeaf, replacedDeaf}}.judge(t)
+var deafAgents = falseClaim{name: "agents that take no job", hit: (*world).deafen,
+	offences: []offence{heldByDeafAgent}, figures: []incident{waitBesideDeaf, replacedDeaf}}
+
+func TestProp_DeafAgents(t *testing.T) { deafAgents.judge(t) }
+
+func TestADeafAgentGoesBesideARefusedSlot(t *testing.T) {
+	for refusal, number := range map[string]int{"a mistyped image": 7900150, "sold out, and then the cap": 7900192} {
+		v := play(t, deafAgents.stories().Example(number), nil)
+		assert.Positive(t, v.seen[replacedDeaf], refusal)
+		assert.Empty(t, v.first, refusal)
+	}
 }
 
 type deafness struct {
