@@ -52,6 +52,8 @@ const (
 	firstBootAtMax limit = "the very first boot of a full group holds its job"
 	// Max is a promise about money, so it counts that machine too.
 	keptDud limit = "a machine that is kept for inspection has the last place"
+	// Nothing is stored about a shortage, so the new process has to see it last for five minutes again.
+	forgottenShortage limit = "a restart lets a group keep its warm machines for longer"
 )
 
 // These limits cost money.
@@ -62,6 +64,8 @@ const (
 	seemingOutage limit = "machines that fail together stay for longer than one would"
 	// The machine may still reach its queue, and nothing else knows its job.
 	frozenWorker limit = "a frozen machine of a plain queue stays until its drain times out"
+	// A probe only says whether there is a job, and not how many.
+	unknownRoom limit = "a busy machine of a queue without a list counts as full"
 	// Nobody knows the jobs of that group any more.
 	lostScaler limit = "the machines of a group without its scaler stay for as long as any job may take"
 	// The job system has a fixed number of names. If the scaler says what to set, the operator does that.

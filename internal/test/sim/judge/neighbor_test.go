@@ -203,6 +203,7 @@ func (w *world) judgeWaitForTurn(g *group, waiting int, figure incident) {
 	if waits {
 		w.verdict.seen[figure]++
 	}
+	waits = waits && !w.accepts(forgottenShortage, w.process == nil && w.warmOf(w.otherGroup(g)) > 0)
 	if lasts(&g.withoutTurn, waits, turnTime) {
 		w.charge(passedOver, "%s has got no machine for %v, and %d of its jobs wait: %v", g.spec.GroupID, g.withoutTurn, waiting, w.billed())
 	}

@@ -27,6 +27,7 @@ type shim struct {
 	reports     int  // that have begun; only the last has a successor
 	connectedAt time.Duration
 	busySince   time.Duration // when it last got a job while it had none
+	leftSilent  bool          // it did not report when it began to leave, so it does not leave for a rollout
 	seemedIdle  bool          // its drain began before it had a job, or before a survey could show that
 	jobListed   bool          // a survey has shown its job
 	bootFor     time.Duration // from the create until the agent has connected, without the wait for the variables

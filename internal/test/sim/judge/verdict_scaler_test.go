@@ -51,7 +51,7 @@ func (w *world) judgeScalerRent(m *machine) {
 func (w *world) judgeScalerLeaving(m *machine) {
 	m.uselessFor, m.seemedIdle = 0, m.claims == 0 || w.now-m.busySince <= surveyAge+latency
 	m.seemedIdle = m.seemedIdle || w.wasCutOff(m) || m.idleInPause // the pause has delayed its release
-	m.leftOnline = w.recent(m.ranAt)
+	m.leftOnline, m.leftSilent = w.recent(m.ranAt), m.silentAt != 0
 	w.judgeBrake(m)
 	if m.deaf && w.waitingJobs() > 0 {
 		w.verdict.seen[replacedDeaf]++
@@ -83,7 +83,8 @@ func (w *world) judgeScalerLeaving(m *machine) {
 	if w.namesAgents() && w.scheduler.probes && w.suffers(listsNobody) && m.seemedIdle {
 		return
 	}
-	if blind && troubledFor > 10*time.Minute && w.isWitness(m) && w.fit(m) && !w.due(m) && !m.standIn && !m.group.floats() && !m.wasUnwanted && !m.idleInPause {
+	isAboveMax := m.resized && w.recent(w.resizedAt)
+	if blind && !isAboveMax && troubledFor > 10*time.Minute && w.isWitness(m) && w.fit(m) && !w.due(m) && !m.standIn && !m.group.floats() && !m.wasUnwanted && !m.idleInPause {
 		if lies && w.scheduler.probes && m.seemedIdle && w.mayYield() { // jobs without room get the place of a machine whose probe sees no job
 			return
 		}
@@ -104,7 +105,7 @@ func (w *world) judgeBusyDrain(m *machine) {
 	w.noteCanaries()
 	g := m.group
 	seemedHung := w.accepts(loneAgent, w.pool.Max == 1 && w.now < max(w.system.until[listsNobody], w.system.until[listsAllOffline])+reactionTime)
-	hasOtherReason := m.seemedIdle || seemedHung || m.dear || m.standIn || m.resized || m.wasUnwanted || g.ages || g.floats() || w.operator.tearsDown || w.system.doubted
+	hasOtherReason := m.seemedIdle || m.leftSilent || seemedHung || m.dear || m.standIn || m.resized || m.wasUnwanted || g.ages || g.floats() || w.operator.tearsDown || w.system.doubted
 	if r := g.spec.Rollout; r.Surge == 0 || r.MaxUnavailable > 0 || m.image == g.image || hasOtherReason || !w.fit(m) || !w.isConnected(m) {
 		return
 	}
@@ -285,7 +286,7 @@ func (w *world) judgeAgentBill(m *machine) {
 	canGo := w.serves() && w.systemWorks() && w.mayCallProvider() && (w.reachable(m) || m.health != running)
 	needed, stay := w.purpose(m)
 	alone := m.hangs && w.pool.Max > 1 && !slices.ContainsFunc(w.machines, w.isConnected)
-	getsNoMachine := w.during(soldOut) || w.refusedSlots() > 0
+	getsNoMachine := w.during(soldOut) || w.during(networkCut) || w.refusedSlots() > 0
 	switch {
 	case w.accepts(lostScaler, m.group.hasLostScaler()):
 		needed, stay = false, w.pool.MaxJobTime+drainMargin+w.pool.retry.BootstrapTimeout+m.group.keepTime()
@@ -349,7 +350,7 @@ func (w *world) hasFlawedMachine() bool {
 
 // isMissing reports whether an agent has lost its connection to the job system, and its machine says that it runs.
 func (w *world) isMissing(m *machine) bool {
-	return m.health == running && (m.image.flaw == agentsHang && m.hangs || m.lingers || w.isCutOff(m))
+	return m.health == running && (m.hangs || m.lingers || w.isCutOff(m))
 }
 
 // wasClosedInVain reports whether a lie has made the scaler drain an agent that has a job.
