@@ -1,6 +1,7 @@
 package ec2provisioning
 
 import (
+	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -50,5 +51,17 @@ func TestAnOutageIsNoMissingImage(t *testing.T) {
 			assert.Error(t, err)
 			assert.NotErrorIs(t, err, provisioning.ErrInvalidSpec)
 		}
+	}
+}
+
+func TestBadCredentialsAreNoFaultOfTheTemplate(t *testing.T) {
+	for code, isRejected := range map[string]bool{"UnauthorizedOperation": true, "RequestExpired": false, "AuthFailure": false} {
+		p := servedBy(t, func(w http.ResponseWriter, _ *http.Request) {
+			http.Error(w, "<Response><Errors><Error><Code>"+code+"</Code></Error></Errors></Response>", http.StatusBadRequest)
+		})
+		p.config.LaunchTemplate = "mpi"
+		err := p.CheckLaunchTemplate(t.Context())
+		assert.ErrorContains(t, err, code)
+		assert.Equal(t, isRejected, errors.Is(err, provisioning.ErrRejected), code)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -75,7 +76,8 @@ type launchTemplate struct {
 // no call. The error wraps [provisioning.ErrRejected] if the template is missing, may not be read, or is unsuitable.
 func (p *Provider) CheckLaunchTemplate(ctx context.Context) error {
 	_, err := p.launchTemplate(ctx)
-	if refused, ok := errors.AsType[*refusal](err); ok && refused.status/100 == 4 && !errors.Is(err, provisioning.ErrThrottled) {
+	refused, ok := errors.AsType[*refusal](err)
+	if ok && refused.status/100 == 4 && !errors.Is(err, provisioning.ErrThrottled) && !slices.Contains(credentialCodes, refused.code) {
 		return provisioning.Rejected(err)
 	}
 	return err
