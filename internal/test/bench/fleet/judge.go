@@ -76,7 +76,7 @@ func (r result) judgeCounts() (all []verdict) {
 		add("rounds of reports that a create waits for", r.phases[starvedRent].cpu.Seconds()/round, 2)
 		return all
 	}
-	add("reports that reloads refused", float64(r.phases[reloads].refused), 0)
+	add("reports that reloads refused or held too long", float64(r.phases[reloads].refused+r.phases[reloads].timedOut), 0)
 	return all
 }
 

@@ -37,6 +37,7 @@ func TestEachTargetCanBeMissed(t *testing.T) {
 		{"written", fixed, in(steady, func(u *usage) { u.written = 1 })},
 		{"lost", fixed, in(steady, func(u *usage) { u.timedOut = 1 })},
 		{"refused", jobs, in(reloads, func(u *usage) { u.refused = 1 })},
+		{"held too long", fixed, in(reloads, func(u *usage) { u.timedOut = 1 })},
 		{"survey", jobs, func(r *result) { r.queueRequests[1]++ }},
 		{"creates", jobs, func(r *result) { r.created++ }},
 		{"left", fixed, func(r *result) { r.left++ }},

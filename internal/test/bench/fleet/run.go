@@ -23,9 +23,10 @@ import (
 // usage is what has happened in a phase.
 type usage struct {
 	wall, cpu                   time.Duration
-	written                     int64 // bytes, to the disk
-	residentKB, peakKB          int64 // at its end
-	answered, refused, timedOut int64 // requests to the port of the machines
+	hostIdle                    time.Duration // of all cores; reports that are lost while there is none say little about the service
+	written                     int64         // bytes, to the disk
+	residentKB, peakKB          int64         // at its end
+	answered, refused, timedOut int64         // requests to the port of the machines
 }
 
 // result has the figures of a run.
@@ -161,10 +162,10 @@ func (r *run) measureStep(ctx context.Context, s step) error {
 		u.cpu, u.written = u.cpu-before.cpu, u.written-before.written
 	}
 	u.answered, u.refused, u.timedOut = u.answered-before.answered, u.refused-before.refused, u.timedOut-before.timedOut
-	u.wall = time.Since(began)
+	u.wall, u.hostIdle = time.Since(began), u.hostIdle-before.hostIdle
 	r.phases[s.phase], r.created, r.left = u, r.cloud.created(), r.cloud.billed()
-	log.Printf("%v: %-8s wall=%.1fs cpu=%.3fs resident=%dMB written=%dkB answered=%d refused=%d timed-out=%d needed=%d created=%d billed=%d",
-		r.result, s.phase, u.wall.Seconds(), u.cpu.Seconds(), u.residentKB>>10, u.written>>10, u.answered, u.refused, u.timedOut, r.needed, r.created, r.left)
+	log.Printf("%v: %-8s wall=%.1fs cpu=%.3fs host-idle=%.1fs resident=%dMB written=%dkB answered=%d refused=%d timed-out=%d needed=%d created=%d billed=%d",
+		r.result, s.phase, u.wall.Seconds(), u.cpu.Seconds(), u.hostIdle.Seconds(), u.residentKB>>10, u.written>>10, u.answered, u.refused, u.timedOut, r.needed, r.created, r.left)
 	if why := r.fleet.lastRefusal.Swap(nil); why != nil {
 		log.Printf("%v: the last refusal: %s", r.result, *why)
 	}
@@ -173,10 +174,22 @@ func (r *run) measureStep(ctx context.Context, s step) error {
 
 func (r *run) usageSoFar() (usage, error) {
 	u := usage{answered: r.fleet.answered.Load(), refused: r.fleet.refused.Load(), timedOut: r.fleet.timedOut.Load()}
-	var errs [4]error
+	var errs [5]error
 	u.cpu, errs[0] = r.service.cpu()
 	u.written, errs[1] = r.service.proc("io", "write_bytes")
 	u.residentKB, errs[2] = r.service.proc("status", "VmRSS")
 	u.peakKB, errs[3] = r.service.proc("status", "VmHWM")
+	u.hostIdle, errs[4] = hostIdle()
 	return u, errors.Join(errs[:]...)
+}
+
+// hostIdle returns for how long the cores have been idle since the boot, in all.
+func hostIdle() (time.Duration, error) {
+	text, err := os.ReadFile("/proc/uptime")
+	if err != nil {
+		return 0, err
+	}
+	var uptime, idle float64
+	_, err = fmt.Sscan(string(text), &uptime, &idle)
+	return time.Duration(idle * float64(time.Second)), err
 }
