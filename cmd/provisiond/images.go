@@ -1,7 +1,8 @@
 // This file turns the references to images in a file, such as "self/runner-*", into IDs.
 //
-// The controller sees only IDs, so a newer image is an ordinary rollout. A reference is looked up when the file is
-// read, by a start, a takeover or a reload. The store keeps the results, and they stay in force if a later look-up fails.
+// The controller sees only IDs, so a newer image is an ordinary rollout. A reference is looked up by a reload, and
+// by a start or a takeover with a changed file. So a crash replaces no machine. The store keeps the results, and they
+// stay in force if a later look-up fails.
 
 package main
 
@@ -23,7 +24,7 @@ import (
 const (
 	// imagesMemo has the pinnedImages of the file in force as JSON. It is absent if that has no reference.
 	imagesMemo = "provisiond/images"
-	// refreshPatience limits the look-up of an image that the store knows, because it delays a takeover.
+	// refreshPatience limits the look-up of an image that the store knows, because it may delay a takeover.
 	refreshPatience = 10 * time.Second
 )
 

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"net/http"
@@ -12,9 +13,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 )
 
 // imageAccount is an EC2 in which every name matches the AMI ami-REGION-VERSION. Its machines stay pending, so
@@ -100,7 +103,6 @@ func TestANewImageIsARollout(t *testing.T) {
 	assert.Contains(t, s.run("reload"), "No machine that exists now is replaced")
 
 	account.publish(2)
-	assert.Contains(t, s.run("check"), "the image ami-eu-west-1-2 at eu")
 	assert.Contains(t, s.run("plan"), "changes from ami-eu-west-1-1 to ami-eu-west-1-2")
 	account.await(s, 1, "ami-eu-west-1-1")
 	s.run("reload")
@@ -108,6 +110,14 @@ func TestANewImageIsARollout(t *testing.T) {
 
 	s.kill()
 	account.publish(3)
+	assert.NotContains(t, s.refuses("plan"), "ami-eu-west-1-3")
+	s.start()
+	require.Contains(t, s.run("plan"), "changes from ami-eu-west-1-2 to ami-eu-west-1-3", "a crash is no reason for a rollout")
+	account.await(s, 2, "ami-eu-west-1-2")
+
+	s.kill()
+	s.edit("groups:", "groups: # edited")
+	assert.Contains(t, s.run("check"), "the image ami-eu-west-1-3 at eu")
 	s.start()
 	account.await(s, 3, "ami-eu-west-1-3")
 
@@ -125,6 +135,8 @@ func TestEachAlternativeGetsTheImageOfItsRegion(t *testing.T) {
 	s, account := siteWithImages(t, "count: 2, shape: {image: self/ci-*, instanceType: t3.micro}, capacity: {spread: true, alternatives: [{name: a}, {name: b, provider: us}]}")
 	s.start()
 	account.await(s, 2, "ami-eu-west-1-1", "ami-us-east-1-1")
+	s.edit("ci-*", "c*")
+	assert.Contains(t, s.run("reload"), "No machine that exists now is replaced")
 	account.publish(2)
 	s.run("reload")
 	account.await(s, 4, "ami-eu-west-1-2", "ami-us-east-1-2")
@@ -141,6 +153,7 @@ func TestAnOutageKeepsTheStoredImage(t *testing.T) {
 	account.await(s, 1, "ami-eu-west-1-1")
 	s.kill()
 	account.publish(0)
+	s.edit("groups:", "groups: # edited")
 	s.start()
 	s.awaitStatus("stays ami-eu-west-1-1")
 	assert.Regexp(t, "(?s)stays ami-eu-west-1-1.*The file has not changed", s.run("reload"))
@@ -157,7 +170,7 @@ func TestAnOutageKeepsTheStoredImage(t *testing.T) {
 	account.await(s, 1)
 }
 
-func TestATakeoverInAnOutageKeepsTheImageOfTheLeader(t *testing.T) {
+func TestATakeoverKeepsTheImageOfTheLeader(t *testing.T) {
 	account := &imageAccount{version: 1}
 	server := httptest.NewServer(account)
 	t.Cleanup(server.Close)
@@ -174,13 +187,47 @@ func TestATakeoverInAnOutageKeepsTheImageOfTheLeader(t *testing.T) {
 	account.publish(2)
 	require.NoError(t, leader.ask(t.Context(), reloadRequest, new(strings.Builder)))
 
-	account.publish(0)
-	for _, name := range []string{"ci-*", "other-*"} {
-		edit("ci-*", name)
+	for _, c := range []struct {
+		name, from, to string
+		version        int
+	}{
+		{"the same file, and a newer image", "ci-*", "ci-*", 3},
+		{"another file in an outage", "[a]", "[b]", 0},
+		{"another reference in an outage", "ci-*", "other-*", 0},
+	} {
+		account.publish(c.version)
+		edit(c.from, c.to)
 		next, err := standby.prepareToLead(t.Context(), db.view())
-		require.NoError(t, err, name)
+		require.NoError(t, err, c.name)
 		next.close()
-		assert.Equal(t, "ami-eu-west-1-2", next.shape("lab").Groups[0].Shape.Image, name)
+		assert.Equal(t, "ami-eu-west-1-2", next.shape("lab").Groups[0].Shape.Image, c.name)
 	}
 	assert.ErrorIs(t, standby.kept.finding.err, errUnresolved)
+}
+
+type hangingResolver struct{ imageChecker }
+
+func (hangingResolver) ResolveImage(ctx context.Context, _ string) (string, error) {
+	<-ctx.Done()
+	return "", ctx.Err()
+}
+
+func TestLookUpsThatHangLeaveTimeToStart(t *testing.T) {
+	text := "run: lab\nhome: {url: 'https://fleet.invalid'}\nproviders: {eu: {ec2: {region: eu-west-1}}}\ngroups:\n"
+	for _, name := range "abcde" {
+		text += fmt.Sprintf("  %c: {count: 1, command: [a], shape: {image: self/%[1]c, instanceType: t3.micro}}\n", name)
+	}
+	file, err := config.Parse([]byte(text), localFile)
+	require.NoError(t, err)
+	f := emptyFleet(file, nil)
+	f.images["eu"] = hangingResolver{}
+	known := f.imageKey(file.Groups[0].Offers()[0])
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), prepareTimeout)
+		defer cancel()
+		pinned := f.resolveImages(ctx, nil, pinnedImages{known: {ID: "ami-1"}})
+		assert.NoError(t, ctx.Err())
+		assert.Equal(t, "ami-1", pinned[known].ID)
+		assert.ErrorIs(t, pinned.missing(), errUnresolved)
+	})
 }
