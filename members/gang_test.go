@@ -88,7 +88,7 @@ func TestEachEndOfARoundRestartsAllRanksOnce(t *testing.T) {
 			require.Equal(w.t, c.starts, w.starts(), c.event)
 			require.True(w.t, w.hasReplaced(c.rented, w.groups[0].count)(), c.event)
 		}
-		w.groups[0].count = 0
+		w.groups[0].count, w.shape.Group("g").Count = 0, 0
 		w.restart()
 		w.pass(minute)
 		assert.Zero(w.t, w.LiveTotal())
@@ -282,4 +282,19 @@ func TestAGangWhoseCountIsRefusedSaysSo(t *testing.T) {
 		require.Len(w.t, w.told, 1)
 		assert.Contains(w.t, w.told[0], "the count of the gang cannot be set to 3")
 	}, gangOf(2))
+}
+
+func TestAGangWhoseCountIsOnlyInTheShapeKeepsItsMachines(t *testing.T) {
+	play(t, func(w *world) {
+		w.settle()
+		w.groups[0] = gangOf(0)
+		w.restart()
+		w.pass(10 * minute)
+		assert.Equal(w.t, 4, w.working())
+		assert.Equal(w.t, 4, w.rented)
+
+		w.shape.Group("g").Count = 5
+		w.restart()
+		w.until(10*minute, w.hasReplaced(5, 5))
+	}, group{id: "g", count: 4})
 }
