@@ -15,6 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/lookup"
 	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/members"
 )
@@ -206,6 +207,10 @@ func (p *process) withKeeper(config provisioning.ControllerConfig) provisioning.
 
 // keeperTenant is the keeper of one group, as the controller sees it.
 type keeperTenant struct{ tenant }
+
+func (t keeperTenant) NeedsAddressesOf(group string) bool {
+	return t.Tenant.(lookup.AddressUser).NeedsAddressesOf(group)
+}
 
 // DrainNode notes nothing, because a machine leaves only once the call has gone on to the backend.
 func (t keeperTenant) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest) error {

@@ -227,7 +227,7 @@ func (w *world) machinesIn(variable string) (found []*machine) {
 
 func (w *world) machineAt(host string) *machine {
 	for _, m := range w.leases {
-		if m.host() == host || m.key.Token()+".invalid" == host && !m.forgotten {
+		if m.host() == host {
 			return m
 		}
 	}
