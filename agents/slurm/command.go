@@ -13,20 +13,19 @@ import (
 	"time"
 )
 
+// outputDelay is how long the output may stay open after a command has ended. The command may be a script, whose
+// children have its output too.
+const outputDelay = 3 * time.Second
+
 func run(ctx context.Context, command string, args ...string) (string, error) {
-	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, command, args...)
-	cmd.Stderr = &stderr
-	// The command may be a script, whose children keep its output open. The delay also applies after a normal
-	// exit, so it has to allow for a busy computer.
-	cmd.WaitDelay = 3 * time.Second
 	// A variable such as SQUEUE_USERS would hide jobs.
 	cmd.Env = slices.DeleteFunc(cmd.Environ(), func(variable string) bool { return strings.HasPrefix(variable, "SQUEUE_") })
-	out, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("slurm: %s: %w: %s", command, cmp.Or(ctx.Err(), err), bytes.TrimSpace(append(stderr.Bytes(), out...)))
+	var stdout, stderr bytes.Buffer
+	if err := capture(cmd, &stdout, &stderr); err != nil {
+		return "", fmt.Errorf("slurm: %s: %w: %s", command, cmp.Or(ctx.Err(), err), strings.TrimSpace(stderr.String()+stdout.String()))
 	}
-	return string(out), nil
+	return stdout.String(), nil
 }
 
 // update changes any number of nodes with one call.
