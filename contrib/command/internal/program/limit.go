@@ -20,10 +20,18 @@ const (
 	maxRunning = 1024
 )
 
-// maxWait is how long a call waits for its turn. The controller's timeout, by default two minutes, runs meanwhile, so a
-// long wait would get a good program killed. The call is throttled instead. It then waits in the controller, where no
-// timeout runs, and comes back with all of its time.
+// The controller's timeout runs while a call waits here, so a wait could get a good program killed. A call therefore
+// never waits for another program to end. It waits only for earlier starts, with which it would have to share the CPU
+// anyway, and only for maxWait or a twentieth of its time. Otherwise it is throttled. It then waits in the controller,
+// where no timeout runs, and comes back with all of its time.
 const maxWait = 5 * time.Second
+
+func patience(ctx context.Context) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return min(maxWait, time.Until(deadline)/20)
+	}
+	return maxWait
+}
 
 var errBusy = errors.New("the program was not started, because this host is busy with earlier calls")
 
@@ -45,13 +53,12 @@ func (l *limit) await(ctx context.Context) (turn, error) {
 	if l == nil {
 		return turn{func() {}, func() {}}, nil
 	}
-	tooLate := time.After(maxWait)
-	if err := l.running.acquire(ctx, tooLate); err != nil {
+	if err := l.starting.acquire(ctx); err != nil {
 		return turn{}, err
 	}
-	if err := l.starting.acquire(ctx, tooLate); err != nil {
-		l.running.release()
-		return turn{}, err
+	if !l.running.tryAcquire() {
+		l.starting.release()
+		return turn{}, provisioning.Throttled(errBusy)
 	}
 	started := sync.OnceFunc(l.starting.release)
 	return turn{started, func() { started(); l.running.release() }}, nil
@@ -59,11 +66,23 @@ func (l *limit) await(ctx context.Context) (turn, error) {
 
 type semaphore chan struct{}
 
-func (s semaphore) acquire(ctx context.Context, tooLate <-chan time.Time) error {
+func (s semaphore) tryAcquire() bool {
+	select {
+	case s <- struct{}{}:
+		return true
+	default:
+		return false
+	}
+}
+
+func (s semaphore) acquire(ctx context.Context) error {
+	if s.tryAcquire() {
+		return nil
+	}
 	select {
 	case s <- struct{}{}:
 		return nil
-	case <-tooLate:
+	case <-time.After(patience(ctx)):
 		return provisioning.Throttled(errBusy)
 	case <-ctx.Done():
 		return provisioning.NotStarted(ctx.Err())

@@ -63,7 +63,7 @@ type slowCloud struct {
 	killed          atomic.Int64
 }
 
-const createTime = 110 * time.Second
+const createTime = 118 * time.Second
 
 func (c *slowCloud) CreateLease(ctx context.Context, req provisioning.CreateLeaseRequest) (none provisioning.CreateLeaseResult, _ error) {
 	turn, err := c.limit.await(ctx)
@@ -98,4 +98,19 @@ func TestTheWaitForATurnGetsNoProgramKilled(t *testing.T) {
 			require.NoError(t, err)
 		})
 	}
+}
+
+func TestACallWithAShortTimeoutDoesNotSpendItWaiting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLimit()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		for range maxStarting {
+			_, err := l.await(ctx)
+			require.NoError(t, err)
+		}
+		_, err := l.await(ctx)
+		require.ErrorIs(t, err, provisioning.ErrThrottled)
+		require.NoError(t, ctx.Err())
+	})
 }
