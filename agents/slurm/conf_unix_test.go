@@ -170,6 +170,6 @@ func TestStartScriptsStayTheSame(t *testing.T) {
 		require.NoError(t, err)
 		return fmt.Sprintf("%.6x", sha256.Sum256(text))
 	}
-	assert.Equal(t, "94be859ebe6d", digest(slurm.Boot()))
+	assert.Equal(t, "7b79aad5756d", digest(slurm.Boot()))
 	assert.Equal(t, "6afa9dc856d8", digest(slurm.BootConfigless()))
 }

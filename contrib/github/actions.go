@@ -233,13 +233,17 @@ func (a *actions) list() error {
 	return err
 }
 
-// Enroll registers a runner for one job, and returns the variable from which it reads its configuration.
+// Enroll registers a runner for one job, and returns the variables from which it reads its configuration.
 func (a *actions) Enroll(ctx context.Context, name string, labels []string) (map[string]string, error) {
 	config, err := a.runners.register(ctx, name, labels)
 	if err != nil {
 		return nil, err
 	}
-	return map[string]string{"ACTIONS_RUNNER_INPUT_JITCONFIG": config}, nil
+	return map[string]string{
+		"ACTIONS_RUNNER_INPUT_JITCONFIG": config,
+		// If GitHub refuses the runner's version, run.sh then exits with 7 instead of 0.
+		"ACTIONS_RUNNER_RETURN_VERSION_DEPRECATED_EXIT_CODE": "1",
+	}, nil
 }
 
 // Drain deletes the registration, which is the only way to stop new jobs.

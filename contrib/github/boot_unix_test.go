@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -63,13 +64,47 @@ func TestValuesStayTextInTheStartScript(t *testing.T) {
 	}
 }
 
+// actions/cache finds an entry only under the same absolute path, and a restored Python environment works only there.
+func TestTheWorkspaceDoesNotDependOnTheMachine(t *testing.T) {
+	disk := must(filepath.EvalSymlinks(t.TempDir()))
+	image, home := unpack(t, disk+"/opt/actions-runner"), disk+"/my home"
+	require.NoError(t, os.WriteFile(image+"/run.sh", []byte("#!/bin/sh\nmkdir _work && pwd -P\n"), 0o755))
+	require.NoError(t, os.Mkdir(home, 0o755))
+	for _, c := range []struct{ phonehome, want, why string }{
+		{"/machines/a/home", disk + "/machines/a/home/runner", "a local machine leaves its host alone"},
+		{"/var/lib/phonehome-b", image, "a real machine needs no copy"},
+		{"/var/lib/phonehome-c", home + "/runner", "it cannot have the directory of the image"},
+		{"/var/lib/phonehome-d", disk + "/var/lib/phonehome-d/runner", "other machines have both fixed paths"},
+	} {
+		work := disk + c.phonehome
+		require.NoError(t, os.MkdirAll(work, 0o755))
+		output, err := runStart(t, []string{"sh"}, work, image, "HOME="+home, "PHONEHOME="+work, "RUNNER_ALLOW_RUNASROOT=1")
+		require.NoError(t, err, output)
+		assert.Contains(t, strings.Split(output, "\n"), c.want, c.why)
+	}
+}
+
+func TestARefusedVersionIsAFailure(t *testing.T) {
+	dir := t.TempDir()
+	const outdated = "#!/bin/sh\n[ \"$ACTIONS_RUNNER_RETURN_VERSION_DEPRECATED_EXIT_CODE\" != 1 ] || exit 7\n"
+	require.NoError(t, os.WriteFile(dir+"/run.sh", []byte(outdated), 0o755))
+	env := []string{"RUNNER_ALLOW_RUNASROOT=1"}
+	synctest.Test(t, func(t *testing.T) {
+		for name, value := range must(newGitHub(t).connect().actions.Enroll(t.Context(), "a", []string{"linux"})) {
+			env = append(env, name+"="+value)
+		}
+	})
+	_, err := runStart(t, []string{"sh"}, t.TempDir(), dir, env...)
+	assert.EqualError(t, err, "exit status 7")
+}
+
 func TestTheStartScriptSaysWhatIsMissing(t *testing.T) {
 	dir, bin := unpack(t, t.TempDir()), t.TempDir()
 	require.NoError(t, os.WriteFile(bin+"/id", []byte("#!/bin/sh\necho 0\n"), 0o755))
 	for reason, c := range map[string]struct{ dir, env string }{
-		"has no run.sh": {t.TempDir(), "RUNNER_ALLOW_RUNASROOT=1"},
-		"refuses root":  {dir, "RUNNER_ALLOW_RUNASROOT="},
-		"needs pgrep":   {dir, "RUNNER_ALLOW_RUNASROOT=1"},
+		"cannot run":       {t.TempDir(), "RUNNER_ALLOW_RUNASROOT=1"},
+		"refuses root":     {dir, "RUNNER_ALLOW_RUNASROOT="},
+		"pgrep: not found": {dir, "RUNNER_ALLOW_RUNASROOT=1"},
 	} {
 		output, err := runStart(t, []string{"sh"}, t.TempDir(), c.dir, c.env, "PATH="+bin)
 		assert.Error(t, err, reason)

@@ -3,13 +3,23 @@
 # runner reads its name, its labels and its secret from ACTIONS_RUNNER_INPUT_JITCONFIG.
 #
 # The script is part of the spec of a group, so any change of a command replaces all machines. Boot
-# removes the comment lines.
-fail() { printf 'cannot start the runner: %s\n' "$1" >&2; exit 1; }
-[ -x "$1/run.sh" ] || fail "$1 has no run.sh that this user may run"
+# removes comment lines and blanks. The rest must not grow, because a group may have filled vast.ai's limit.
+fail(){ echo "$1">&2; exit 1; }
+[ -x "$1/run.sh" ] || fail "cannot run $1/run.sh"
 # run.sh would refuse too, but then exit with 0.
-[ "$(id -u)" != 0 ] || [ -n "$RUNNER_ALLOW_RUNASROOT" ] || fail 'it refuses root; set PHONEHOME_USER or RUNNER_ALLOW_RUNASROOT=1'
-command -v pgrep >/dev/null || fail 'the probe needs pgrep'
-# The runner writes its secret and its work into its own directory. A copy belongs to this user, and no
-# other machine on the same host shares it.
-mkdir -p runner && cp -R "$1/." runner && cd runner || exit
+[ "$(id -u)$RUNNER_ALLOW_RUNASROOT" != 0 ] || fail "run.sh refuses root: set PHONEHOME_USER"
+# The probe needs pgrep. hash says so if it is not found.
+hash pgrep || exit
+# The runner writes its secret and its work into its own directory. Caches are found only under the same
+# path, but phonehome's default directory has another name on each machine. So the runner stays in place
+# there, or else is copied to the home directory. Local machines choose their directory, and get a copy in it.
+#
+# mkdir succeeds only once, so machines that share a disk never share a runner.
+case ${PHONEHOME##*/} in phonehome-*)
+	[ -w "$1/run.sh" ] && mkdir "$1/.used" && cd "$1" && exec ./run.sh
+	mkdir ~/runner && ln -s ~/runner .
+esac
+mkdir -p runner && cp -R "$1/." runner && cd -P runner || exit
+# If another machine has run in place, the copy has the files of its job.
+[ -d .used ] && rm -rf _work
 exec ./run.sh

@@ -38,6 +38,14 @@ func TestBootOfAgents(t *testing.T) {
 	require.Equal(t, want, bootOf("slurm: {}", "node: CPUs=1", ", command: [start, -v]"))
 }
 
+// A group may have filled what release 19ca36e9 left of the 4,048 characters of vast.ai.
+func TestStartScriptsDoNotGrow(t *testing.T) {
+	for kind, released := range map[SystemKind]int{Gitea: 3181, GitHub: 3176, Slurm: 2784} {
+		script := phonehome.Config{}.Script(provisioning.CreateLeaseRequest{Spec: provisioning.LogicalNodeSpec{Boot: agentBoot(kind, nil)}})
+		require.LessOrEqual(t, len(script), released, kind)
+	}
+}
+
 // The program of a fixed group is an ordinary one. It runs after both kinds of user data, and its node
 // becomes ready only after the ready command has succeeded.
 func TestFixedGroupOnLocalMachines(t *testing.T) {
