@@ -24,8 +24,8 @@
 // SWACTOR_RUN, SWACTOR_NODE and SWACTOR_ATTEMPT.
 //
 // It keeps the other variables of the program that ran the user data, except for those that describe a
-// systemd unit or a login, such as INVOCATION_ID. It gets the umask 022, the normal priority, and at
-// least the usual soft limits on CPU time, memory and files. Hard limits and the cgroup stay as they are.
+// systemd unit or a login, such as INVOCATION_ID. It gets the normal priority, and at
+// least the usual soft limits on CPU time, memory and files. Hard limits, the umask and the cgroup stay as they are.
 //
 // It runs as root, or as the user that [UserVariable] names. A command that begins with su, runuser,
 // sudo or setpriv works too. The script does not know the user then, so all users may create files

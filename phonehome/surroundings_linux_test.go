@@ -20,6 +20,6 @@ ulimit -S -n 200 && ulimit -S -s 16000 && ulimit -S -t 500 && ulimit -H -t 900 &
 		boot.Env["NOTIFY_SOCKET"] = "of-the-group"
 		s := newServiceIn(t, image, boot)
 		s.until(s.failed)
-		require.Equal(t, "[] of-the-group of-the-image 0022 1024 16000 900\n", s.life())
+		require.Equal(t, "[] of-the-group of-the-image 0077 1024 16000 900\n", s.life())
 	})
 }

@@ -41,10 +41,10 @@ reset_priorities() {
 	read -r self _ </proc/self/stat && renice 0 -p "$self"
 } >/dev/null 2>&1
 
-# reset_surroundings changes the calling process, so call it in the subshell that becomes the agent.
+# reset_surroundings changes the calling process, so call it in the subshell that becomes the agent. The
+# umask stays, because an image may rely on it to keep files private, or to share them with a group.
 reset_surroundings() {
 	drop_caller_variables
-	umask 022
 	raise_limits
 	! owns_machine || reset_priorities
 	exec 3<&- 4<&- 5<&- 6<&- 7<&- 8<&- 9<&-

@@ -51,7 +51,7 @@ func TestTheAgentInheritsNothingFromTheUnitOfCloudInit(t *testing.T) {
 	require.Contains(t, control, "0::/system.slice/cloud-final.service", "cgroup v2")
 	require.Contains(t, control, "INVOCATION_ID=")
 	for inherited, want := range map[string]string{
-		`Umask:\s0077`:          `Umask:\s0022`,
+		`Umask:\s0077`:          `Umask:\s0077`,                           // the policy of the image, like a hard limit
 		`SigIgn:\s\w+207`:       `SigBlk:\s0+\nSigIgn:\s0+[018]{2}0{7}\n`, // the C library keeps signals 32 and 33
 		`open files +300 +4000`: `open files +1024 +4000`,
 		`cpu time +900`:         `cpu time +unlimited`,
