@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/reserve"
 )
 
 const (
@@ -57,10 +58,14 @@ func TestAMachineIsNotStoppedWhileCloudInitRuns(t *testing.T) {
 	for range 2 {
 		err := s.backend.Load().StopMachine(t.Context(), p.FollowRequest{Key: s.key, Spec: p.LogicalNodeSpec{Boot: idle}})
 		require.ErrorIs(t, err, p.ErrStillWorking)
+		require.ErrorIs(t, err, reserve.ErrPostponed)
 		require.ErrorContains(t, err, "cloud-init still runs")
 		s.awaitReports()
 	}
 	finish(failedResult)
+	s.until(func() bool { return !s.last().setupRuns })
+	s.awaitReports()
+	require.Empty(t, s.last().arm, "it may have got a job since the last call")
 	require.NoError(t, s.stopMachine())
 	require.Equal(t, moduleFailed, s.setupFailure())
 

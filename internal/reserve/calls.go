@@ -22,7 +22,19 @@ const (
 	// maxBackoff is how many times longer a pause gets after errors. It is small, because the starts of one burst
 	// come together, and a provider that throttles them admits only a few at each try.
 	maxBackoff = 4
+	// postponeTime is how long a machine is left running after ErrPostponed.
+	postponeTime = time.Minute
 )
+
+// ErrPostponed, in an error of StopMachine, says that the machine cannot be stopped yet, and that no call has
+// changed it. It keeps running and may take a job. Giving it up would not help, because its successor would be as slow.
+// To other callers of StopMachine it is an ErrStillWorking.
+var ErrPostponed error = postponed{}
+
+type postponed struct{}
+
+func (postponed) Error() string { return "the stop is postponed" }
+func (postponed) Unwrap() error { return provisioning.ErrStillWorking }
 
 // errLeaves ends the stop or start of a machine that the controller gives back anyway.
 var errLeaves = errors.New("reserve: the node is not ready any more")
@@ -80,6 +92,9 @@ func (t *Term) launch(key provisioning.ExternalKey, m *machine) {
 		defer t.mu.Unlock()
 		switch m.memo = result; {
 		case !ready: // its destroy may have caused the error
+		case errors.Is(err, ErrPostponed):
+			m.postponed = true
+			time.AfterFunc(postponeTime, func() { t.allowStop(key, m) })
 		case result.State == Stopped && err != nil:
 			m.refusals++
 			t.report(err)
@@ -88,6 +103,15 @@ func (t *Term) launch(key provisioning.ExternalKey, m *machine) {
 		}
 		t.changed(key)
 	}()
+}
+
+// allowStop lets the sizing ask again for a stop that was postponed.
+func (t *Term) allowStop(key provisioning.ExternalKey, m *machine) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if m.postponed = false; t.ctx.Err() == nil {
+		t.changed(key)
+	}
 }
 
 // carryOut returns the memo of a machine after its stop or start.
@@ -108,6 +132,9 @@ func (t *Term) carryOut(ctx context.Context, key provisioning.ExternalKey, m mem
 	switch {
 	case err == nil:
 		return m, nil
+	case errors.Is(err, ErrPostponed):
+		m.State = Running
+		return m, err
 	case verb == "start" && isSoldOut(err):
 		m.State = Stopped
 		return m, fmt.Errorf("reserve: cannot start the machine of %s for now: %s", key.Node, err.Error())
@@ -171,7 +198,7 @@ func (t *Term) repeat(ctx context.Context, key provisioning.ExternalKey, endpoin
 		}
 		req.Endpoint = cmp.Or(endpoint, req.Endpoint)
 		err := call(stopper, ctx, req)
-		if err == nil || !again(err) {
+		if err == nil || !again(err) || errors.Is(err, ErrPostponed) {
 			return err
 		}
 		wait := pause

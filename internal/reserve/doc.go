@@ -9,7 +9,7 @@
 //
 // A machine goes from [Running] to [Stopping], [Stopped], [Starting] and back to Running. Any
 // failure leads to [Broken]. The sizing releases the slot of a broken machine like that of a
-// used-up one, so it is no failure of its image.
+// used-up one, so it is no failure of its image. A stop that is postponed ([ErrPostponed]) leads back to Running.
 //
 // # Laws
 //

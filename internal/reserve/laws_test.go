@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/reserve"
 	"github.com/swactor/provisioning/internal/test/jobworld"
 	"github.com/swactor/provisioning/pool"
 )
@@ -313,6 +314,28 @@ func TestR6_MachinesThatCannotBeStopped(t *testing.T) {
 		w.requireCensus(0, 5)
 		assert.NoError(t, w.stats().Err)
 		assert.Zero(t, w.failed())
+	})
+}
+
+// phonehome postpones a stop while cloud-init runs, which may take any time.
+func TestAMachineWhoseStopIsPostponedStaysAndTakesJobs(t *testing.T) {
+	eachTenant(t, settings{max: 3, reserve: 3}, func(t *testing.T, s settings) {
+		w, calls := newWorld(t, s, 1), 0
+		w.OnStop = func(*jobworld.Host) error { calls++; return reserve.ErrPostponed }
+		w.restart()
+		time.Sleep(10 * time.Minute)
+		rented := w.rented()
+		time.Sleep(50 * time.Minute)
+		w.requireCensus(3, 0)
+		require.Equal(t, rented, w.rented())
+		require.InDelta(t, 3*60, jobworld.Read(w.World, func() int { return calls }), 20, "one try a minute")
+		require.Less(t, w.burst(3), w.start)
+		w.with(func() { w.OnStop = nil })
+		time.Sleep(10 * time.Minute)
+		w.requireCensus(0, 3)
+		assert.NoError(t, w.stats().Err)
+		assert.Zero(t, w.failed())
+		w.tearDown()
 	})
 }
 

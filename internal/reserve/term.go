@@ -49,16 +49,18 @@ type trouble struct {
 // machine has been stopped at least once.
 type machine struct {
 	memo
-	lease    provisioning.ProviderLeaseID
-	refusals int
-	cancel   context.CancelFunc // ends its last stop or start; nil if this term has made none
+	lease     provisioning.ProviderLeaseID
+	refusals  int
+	postponed bool
+	cancel    context.CancelFunc // ends its last stop or start; nil if this term has made none
 }
 
 // Status is what a tenant has to know about a machine. The zero value stands for a machine that was never stopped.
 type Status struct {
-	State    State
-	Endpoint provisioning.SSHEndpoint // zero unless the machine has been started again
-	Refusals int                      // of its starts in this term, for lack of capacity or quota
+	State     State
+	Endpoint  provisioning.SSHEndpoint // zero unless the machine has been started again
+	Refusals  int                      // of its starts in this term, for lack of capacity or quota
+	Postponed bool                     // it runs, and is not to be stopped for now; see ErrPostponed
 }
 
 // Attach reads the memos, and goes on with the starts of the last process. The term ends with ctx.
@@ -139,7 +141,7 @@ func (t *Term) Status(key provisioning.ExternalKey) Status {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if m := t.machines[key]; m != nil {
-		return Status{m.State, m.Endpoint, m.refusals}
+		return Status{m.State, m.Endpoint, m.refusals, m.postponed}
 	}
 	return Status{}
 }
