@@ -54,7 +54,8 @@ func (t *term) storeSignal(ctx context.Context, m *machine) error {
 	var memos []provisioning.Record
 	t.mu.Lock()
 	f := t.facts(m, time.Now())
-	holdsBack := !f.signaled && !f.unlisted && f.contact != inTouch && f.listed != Busy
+	isHeard := f.contact == inTouch && f.phase != unheard // after a restart, all machines seem to be in touch
+	holdsBack := !f.signaled && !f.unlisted && !isHeard && f.listed != Busy
 	if !f.signaled && !holdsBack && t.machines[m.name] == m { // a sweep may have deleted its memo
 		m.memo.Signaled = true
 		memos = append(memos, m.memo.record())

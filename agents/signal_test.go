@@ -199,6 +199,22 @@ func TestAnOfflineAgentThatCannotBeClosedGoesWithoutSIGTERM(t *testing.T) {
 	})
 }
 
+// A new process gives each machine time to report, which does not show that it could hear a signal.
+func TestARestartSendsNoSIGTERMToAFrozenMachine(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2, Warm: 2}, func(w *world) {
+		w.change(func() { w.System.CannotClose = true })
+		w.run(10 * time.Minute)
+		h := w.live()[0]
+		w.change(func() { h.Hung, h.Cut = true, true })
+		w.run(3 * time.Minute)
+		require.NoError(w.t, w.Controller().Retire(w.t.Context(), h.Key, "it is frozen"))
+		w.restart()
+		require.Contains(w.t, w.live(), h)
+		w.run(20 * time.Minute)
+		require.False(w.t, w.Exists(h))
+	})
+}
+
 func TestANamerMustCloseItsAgents(t *testing.T) {
 	withNames(t, agents.Config{Max: 2}, func(w *namer) {
 		w.change(func() { w.System.CannotClose = true })
