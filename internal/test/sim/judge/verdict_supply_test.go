@@ -82,6 +82,7 @@ func (w *world) limitsAllowRent(emptySlots int) bool {
 	for _, m := range w.held {
 		// A machine that boots in a network cut is silent long before it is ready, and its tolerance cannot begin then.
 		isDead := m.readyAt != 0 && !m.takesJobs() && m.silentAt != 0 && w.now-max(m.silentAt, m.bootedAt) > tolerance+g.keepTime()
+		isDead = isDead && !w.accepts(keptDud, m.leaving && w.now-m.leftAt < g.keepTime()) // a downtime may have delayed that
 		if m.errand == inReserve && m.isReserved() && m.group == g && !createsFail { // it has to start, or to make room
 			continue
 		}
