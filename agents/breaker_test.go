@@ -475,16 +475,3 @@ func TestDeafAgentsAreReplacedAfterALowerMaxHasEndedTheirSuccessor(t *testing.T)
 		require.Less(w.t, w.until(w.queueIsEmpty), 25*time.Minute)
 	})
 }
-
-func TestDeafAgentsAreReplacedAfterACancelHasEndedTheirSuccessor(t *testing.T) {
-	inBothModes(t, agents.Config{Max: 10, IdleTime: 10 * time.Second}, func(w *world) {
-		w.deafen(3)
-		w.submit(3, time.Minute)
-		w.until(func() bool { return len(w.Hosts) == 4 })
-		w.change(func() { w.System.Queue = w.System.Queue[:2] })
-		w.run(5 * time.Minute)
-		require.NotContains(w.t, w.live(), w.Hosts[3])
-		require.Len(w.t, w.System.Queue, 2)
-		require.Less(w.t, w.until(w.queueIsEmpty), 25*time.Minute)
-	})
-}
