@@ -30,6 +30,22 @@ func TestOnlyAnAgentThatWasNeverOnlineIsAFailedBoot(t *testing.T) {
 	}
 }
 
+func TestAKeptMachineGoesWithTheQueueAndSaysWhy(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2, IdleTime: time.Minute}, func(w *world) {
+		w.group.Health.KeepFailedSeconds = 3600
+		w.recordEvents()
+		w.proveV1()
+		w.OnUp = func(h *jobworld.Host) { h.Image = "exits 3" }
+		w.submit(1, time.Minute)
+		w.run(10 * time.Minute)
+		require.Equal(w.t, 1, w.Status().Kept)
+		w.change(func() { w.System.Queue = nil })
+		w.run(5 * time.Minute)
+		require.Regexp(w.t, "KeepEnded.*no longer needs its slot", w.Log())
+		require.Empty(w.t, w.live())
+	})
+}
+
 // A second push cancels all jobs of the first, and queues new ones. The job system deletes the
 // single-use agents, but they do not exit: Gitea's runner never hears of the cancel, and GitHub's
 // may keep trying to connect (https://github.com/actions/actions-runner-controller/issues/4307).
