@@ -113,6 +113,18 @@ func TestDeafAgentsAreReplacedAsSuccessorsGetJobs(t *testing.T) {
 	})
 }
 
+// Two deaf agents in a row look like a job that cannot run, and a group that is all warm has no room for a try.
+func TestAFullGroupOfWarmDeafAgentsRecovers(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 2, Warm: 2}, func(w *world) {
+		w.deafen(4)
+		w.submit(1, time.Minute)
+		w.run(50 * time.Minute)
+		require.ErrorContains(w.t, w.stats().Err, "gives some waiting jobs to no agent")
+		require.Less(w.t, w.until(w.queueIsEmpty), time.Hour)
+		require.LessOrEqual(w.t, len(w.Hosts), 6)
+	})
+}
+
 // The machines of a burst have room for the job, so giving up one of them would rent nothing.
 func TestSpareDeafAgentsDoNotHideAWaitingJob(t *testing.T) {
 	inWorld(t, agents.Config{Max: 10, IdleTime: 2 * time.Hour}, func(w *world) {
