@@ -77,3 +77,19 @@ func TestThePageSaysWhomAGroupWaitsFor(t *testing.T) {
 	defer p.Show(nil)
 	require.Contains(t, ask(p, "GET", "/status.json").Body.String(), `{"urgency":0,"text":"The group worker waits for head"}`)
 }
+
+func TestALongSentenceHasItsWholeRuleOrNone(t *testing.T) {
+	withFleet(t, func(t *testing.T, f *fleet) {
+		f.startJob("w-1")
+		require.Equal(t, http.StatusNoContent, f.post("/retire?id=w-1"))
+		elapse(time.Minute)
+		e, text := f.Slots()[1], ""
+		for length := range maxText {
+			e.Failures, e.LastError = 1, strings.Repeat("x", length)
+			all := concernsOf(f.Status(), provisioning.ClusterExplanation{Rules: []provisioning.Explanation{e}}, nil, f.Shape())
+			text = all[len(all)-1].Text
+			require.Equal(t, strings.Count(text, "["), strings.Count(text, "]"), text)
+		}
+		require.Contains(t, text, "…")
+	})
+}

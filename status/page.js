@@ -162,8 +162,8 @@ function showGroups() {
     parts.halt.hidden = !g?.halted; // the slot that failed may be gone
     redraw(parts.halt, next => next.append(g?.haltReason || ""));
     showFailedBoot(parts.boot, entryOf(data.failedBoots, name));
-    showCells(parts, states.get(name) || "", entryOf(data.activity, name) || "", totals);
     const pool = poolOf(name);
+    showCells(parts, states.get(name) || "", entryOf(data.activity, name) || "", pool?.queueUnknown, totals);
     parts.pool.hidden = !pool;
     parts.pool.textContent = pool ? `${aboutJobs(pool)}\n${aboutMachines(pool, parts.slots)}` : "";
     offer(parts.retry, "retry", name, g?.halted);
@@ -267,7 +267,8 @@ function aboutMachines(p, cells) {
   const inState = state => cells.filter(cell => cell.state === state).length;
   const booted = cells.filter(cell => cell.awaitsAgent || cell.power === "starting").length;
   const starting = cells.length ? inState("renting") + inState("booting") + booted : p.starting;
-  let text = `Machines: ${count(p.busy)} busy, ${count(p.idle)} idle, ${count(starting)} starting`;
+  const surveyed = n => p.queueUnknown ? "?" : count(n);
+  let text = `Machines: ${surveyed(p.busy)} busy, ${surveyed(p.idle)} idle, ${count(starting)} starting`;
   if (p.stopped || p.reserve) text += `, ${count(p.stopped || 0)} stopped`;
   for (const state of ["waiting", "sold out", "at the cap", "failed"]) if (inState(state)) text += `, ${count(inState(state))} ${state}`;
   if (p.max) text += `; the maximum is ${count(p.max)}`;
@@ -286,7 +287,7 @@ function* lettersOf(runs) {
 }
 
 // showCells sets the index, the state and the activity of each cell. Then drawCells draws them.
-function showCells(parts, runs, activityRuns, totals) {
+function showCells(parts, runs, activityRuns, queueUnknown, totals) {
   const activities = new Map(lettersOf(activityRuns));
   let at = 0;
   for (const [index, letter] of lettersOf(runs)) {
@@ -295,7 +296,7 @@ function showCells(parts, runs, activityRuns, totals) {
     cell.state = data.states[letter.charCodeAt(0) - 97];
     cell.activity = { b: "busy", i: "idle" }[activities.get(index)];
     cell.power = powers[activities.get(index)];
-    cell.awaitsAgent = activities.get(index) === "n" && (cell.state === "ready" || cell.state === "outdated"); // or it would be idle
+    cell.awaitsAgent = !queueUnknown && activities.get(index) === "n" && (cell.state === "ready" || cell.state === "outdated"); // or it would be idle
     for (const key of [cell.state, activityOf(cell)]) if (key) totals.set(key, (totals.get(key) || 0) + 1);
   }
   for (const cell of parts.slots.splice(at)) cell.remove();

@@ -197,7 +197,7 @@ func TestFailureStaysOnThePageOfABusyPool(t *testing.T) {
 }
 
 // otherTenant knows which machines are busy, but no names of jobs.
-type otherTenant struct{ down atomic.Bool }
+type otherTenant struct{ down, blind atomic.Bool }
 
 func (*otherTenant) Serve(ctx context.Context, _ *provisioning.Controller)          { <-ctx.Done() }
 func (*otherTenant) DrainNode(context.Context, provisioning.DrainNodeRequest) error { return nil }
@@ -210,7 +210,7 @@ func (o *otherTenant) Stats() pool.Stats {
 	if o.down.Load() {
 		return pool.Stats{Group: "w", Err: errors.New("the token has expired")}
 	}
-	return pool.Stats{Group: "w", Serving: true, Waiting: 3}
+	return pool.Stats{Group: "w", Serving: true, Waiting: 3, QueueUnknown: o.blind.Load()}
 }
 
 func TestAnyTenantCanShowItsWork(t *testing.T) {
@@ -222,6 +222,12 @@ func TestAnyTenantCanShowItsWork(t *testing.T) {
 		require.Equal(t, map[string]string{"w": "ib"}, get[activities](f, "/status.json").Activity)
 		require.Equal(t, []concern{{Text: "A job waits in w with 2 more behind it"}}, read(t, f.page).Attention)
 		require.Equal(t, 1, get[preview](f, "/preview.json?action=retire&id=w-1").Jobs)
+
+		tenant.blind.Store(true)
+		elapse(time.Second)
+		require.Empty(t, get[work](f, "/slot.json?id=w-0").Activity, "it may have got a job")
+		require.Equal(t, busy, get[work](f, "/slot.json?id=w-1").Activity)
+		require.True(t, get[preview](f, "/preview.json?action=retire&id=w-0").JobsUnknown)
 
 		tenant.down.Store(true)
 		elapse(time.Second)

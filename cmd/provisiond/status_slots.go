@@ -46,7 +46,7 @@ func (s *slotView) isWell() bool {
 }
 
 // printSlots lists each slot. Of a large fleet it prints the counts and some examples instead, unless all is set.
-func printSlots(table io.Writer, slots []slotView, all bool) {
+func printSlots(table io.Writer, slots []slotView, jobsUnknown map[provisioning.NodeGroupID]bool, all bool) {
 	listed := slots
 	if len(slots) > maxRows && !all {
 		printCounts(table, slots)
@@ -60,8 +60,12 @@ func printSlots(table io.Writer, slots []slotView, all bool) {
 		if s.CrashLoop > 0 && s.State == "ready" { // in any other state, the sentence has the failures
 			state += fmt.Sprintf("; the last %d machines have failed: %s", s.CrashLoop, s.Failure)
 		}
+		work := cmp.Or(s.Power, s.Activity)
+		if work == "" && jobsUnknown[s.Group] {
+			work = "?"
+		}
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\n", s.Node, orDash(oneLine(s.Machine.ID)), orDash(oneLine(withoutSSHPort(s.Machine.Address))),
-			orDash(s.Agent), orDash(cmp.Or(s.Power, s.Activity)), oneLine(state))
+			orDash(s.Agent), orDash(work), oneLine(state))
 	}
 	if len(listed) < len(slots) {
 		fmt.Fprintf(table, "\n%d of %d slots are not listed; \"provisiond status -all\" lists each with its machine.\n", len(slots)-len(listed), len(slots))

@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning/pool"
 )
 
 func printed(t *testing.T, cluster *statusView, slots []slotView, all bool) string {
@@ -62,6 +63,13 @@ func TestStatusMarksOnlyWhatColorsTheBadge(t *testing.T) {
 	}}
 	_, lines, _ := strings.Cut(printed(t, cluster, nil, false), "\n")
 	assert.Equal(t, "! The cluster is paused\n! 3 slots are like w-0: waiting 2s more to restart\n- A job waits in ci\n", lines)
+}
+
+func TestStatusDoesNotGuessWhichMachinesAreIdle(t *testing.T) {
+	cluster := &statusView{Pools: []pool.Stats{{Group: "ci", Serving: true, QueueUnknown: true, Idle: 1}}}
+	out := printed(t, cluster, []slotView{{Node: "ci-0", Group: "ci", State: "ready"}, {Node: "db-0", Group: "db", State: "ready"}}, false)
+	assert.Regexp(t, `\nci +\? +\? +\? +0 `, out)
+	assert.Regexp(t, `\nci-0( +-){3} +\? *\ndb-0( +-){4}`, out)
 }
 
 func TestAQueueThatCannotBeReadIsUnknown(t *testing.T) {
