@@ -3,6 +3,7 @@
 package slurm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -238,10 +239,26 @@ func (c *Cloud) compareSettings(has settings) error {
 func (c *Cloud) findNodes(nodes cluster) error {
 	for _, name := range c.names {
 		if !nodes[name].is("CLOUD") {
-			return fmt.Errorf("there is no node %s with State=CLOUD, or Slurm hides it for lack of PrivateData=cloud", name)
+			return fmt.Errorf("there is no node %s with State=CLOUD, or Slurm hides it for lack of PrivateData=cloud%s", name, c.numberingHint(nodes))
 		}
 	}
 	return nil
+}
+
+// numberingHint says how to begin at Slurm's first node with the prefix. It is empty if Slurm has no such node,
+// or has the one at which the cloud begins.
+func (c *Cloud) numberingHint(nodes cluster) string {
+	var numbers []string
+	for name, n := range nodes {
+		if number, ok := strings.CutPrefix(name, c.config.Prefix); ok && n.is("CLOUD") && number != "" && strings.Trim(number, "0123456789") == "" {
+			numbers = append(numbers, number)
+		}
+	}
+	if len(numbers) == 0 || slices.Contains(numbers, c.config.number(0)) {
+		return ""
+	}
+	first := slices.MinFunc(numbers, func(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) })
+	return fmt.Sprintf("; to begin at %s, set firstNumber to %s and digits to %d", c.config.Prefix+first, cmp.Or(strings.TrimLeft(first, "0"), "0"), len(first))
 }
 
 // shownAs has the settings of a node that Check compares, and their names in scontrol.

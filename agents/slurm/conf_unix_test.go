@@ -76,6 +76,21 @@ func TestCheckFindsANodeBeforeTheFirst(t *testing.T) {
 	assert.ErrorContains(t, cloud.Check(t.Context()), "there is a node n0, but only n[1-2] would get machines")
 }
 
+func TestCheckSaysHowSlurmNumbersTheNodes(t *testing.T) {
+	openCloud(t, 3, "IDLE+POWERED_DOWN", "")
+	check := func(config slurm.CloudConfig) string {
+		config.Node = "Boards=1"
+		cloud, err := slurm.NewCloud(config)
+		require.NoError(t, err)
+		err = cloud.Check(t.Context())
+		require.ErrorContains(t, err, "there is no node")
+		return err.Error()
+	}
+	assert.Contains(t, check(slurm.CloudConfig{Prefix: "n", Count: 3, FirstNumber: 1, Digits: 3}), "to begin at n0, set firstNumber to 0 and digits to 1")
+	assert.NotContains(t, check(slurm.CloudConfig{Prefix: "n", Count: 4}), "firstNumber")
+	assert.NotContains(t, check(slurm.CloudConfig{Prefix: "gpu", Count: 3}), "firstNumber")
+}
+
 // cloudWith returns a cloud of one node that powers up, whose slurmctld has further settings.
 func cloudWith(t *testing.T, settings, node string, configless bool) *slurm.Cloud {
 	play(t, `case "$*" in

@@ -83,7 +83,7 @@ func (c *Cloud) Settle(ctx context.Context, supply agents.Supply) error {
 	surveyed := c.surveyed
 	c.mu.Unlock()
 	if surveyed == nil {
-		return errors.New("slurm: Settle needs a survey first")
+		return errors.New("slurm: the nodes cannot be updated until a survey has succeeded")
 	}
 	s := c.situationOf(surveyed, supply, time.Now())
 	steps := s.steps(surveyed)
