@@ -45,6 +45,9 @@ func TestAFailedSetupNeedsAttention(t *testing.T) {
 	s.await("the first machine works", func() bool { return s.has("bad") })
 	assert.Regexp(t, badSetup+".*requireSetup", s.run("status"))
 
+	s.put("setup.sh", "#!/bin/sh\ntouch prepared\n")
+	assert.Contains(t, s.run("plan"), "reads its secrets and user data again")
+
 	before := s.machines()
 	s.edit("providers:", "requireSetup: true\nproviders:")
 	s.run("reload")
