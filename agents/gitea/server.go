@@ -137,10 +137,19 @@ func (s *Server) Survey(ctx context.Context) (ci.Survey, error) {
 	return survey, nil
 }
 
+// tokenPath returns the scope's registration token. Gitea creates one only if the scope has none.
+const tokenPath = "/runners/registration-token"
+
+// CheckToken finds out whether the token may register runners, which a survey does not show. It registers none.
+// The error wraps [provisioning.ErrRejected] if Gitea refuses the token.
+func (s *Server) CheckToken(ctx context.Context) error {
+	return s.call(ctx, http.MethodPost, s.actions+tokenPath, nil, nil)
+}
+
 // Enroll registers an ephemeral runner, and returns the variables that the package comment lists.
 func (s *Server) Enroll(ctx context.Context, name string, labels []string) (map[string]string, error) {
 	var shared struct{ Token string }
-	if err := s.call(ctx, http.MethodPost, s.actions+"/runners/registration-token", nil, &shared); err != nil {
+	if err := s.call(ctx, http.MethodPost, s.actions+tokenPath, nil, &shared); err != nil {
 		return nil, err
 	}
 	file := runnerFile{Address: s.config.URL, Ephemeral: true}

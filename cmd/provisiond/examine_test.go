@@ -80,6 +80,42 @@ func TestAReloadDoesNotSwapAWorkingTokenForARefusedOne(t *testing.T) {
 	}
 }
 
+const giteaGroup = `providers: {here: {local: {}}}
+groups: {ci: {jobs: {labels: [linux], max: 2}}}
+systems: {git: {gitea: {url: %q, scope: acme, tokenFile: token}}}
+`
+
+func TestAGiteaTokenMustBeAbleToRegisterRunners(t *testing.T) {
+	gitea := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet {
+			assert.Equal(t, "/api/v1/orgs/acme/actions/runners/registration-token", r.URL.Path)
+			w.WriteHeader(map[string]int{"token writes": 200, "token reads": 403, "token unlucky": 502}[r.Header.Get("Authorization")])
+		}
+		answerAsEmptyAccount(w, r)
+	}))
+	t.Cleanup(gitea.Close)
+	s := newSite(t)
+	s.put("token", "writes")
+	s.write(fmt.Sprintf(giteaGroup, gitea.URL))
+	s.start()
+	assert.Contains(t, s.run("check"), "All is well")
+	s.put("token", "reads")
+	for _, command := range []string{"check", "plan", "reload"} {
+		assert.Regexp(t, "403.*write:organization", s.refuses(command), command)
+	}
+	s.put("token", "unlucky")
+	assert.Regexp(t, "(?s)Warning: .*502.*in force", s.run("reload"))
+}
+
+func TestCheckDoesNotBlameTheTokenForAServerThatIsDown(t *testing.T) {
+	gitea := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
+	defer gitea.Close()
+	out, err := checkText(t, fmt.Sprintf(giteaGroup, gitea.URL))
+	assert.Error(t, err)
+	assert.Contains(t, out, "that the server is up")
+	assert.NotContains(t, out, "its token")
+}
+
 func TestAReloadAddsAServerThatIsDownButNoneThatRefuses(t *testing.T) {
 	s, server := newSite(t), newGuardedServer(t)
 	s.write("groups: {}\n")
@@ -206,7 +242,7 @@ func TestCheckReadsTheQueueOfGitHub(t *testing.T) {
 	}))
 	defer hub.Close()
 	for repository, want := range map[string]string{
-		"app":  "(?s)waiting jobs: 3\n.*All is well",
+		"app":  "(?s)waiting jobs: 3\nNOTE  hub: .*not tried.*All is well",
 		"ap":   "FAIL  the job system hub\n.*acme/ap; check its name",
 		"down": "WARN .*the number of waiting jobs is unknown.*502",
 	} {
@@ -294,6 +330,16 @@ func TestEachCommandSaysWhatSlurmThinksOfTheFile(t *testing.T) {
 	assert.Contains(t, s.run("reload"), whole)
 	s.edit("max: 4", "max: 5")
 	assert.Contains(t, s.refuses("reload"), "NodeName=cpu[0-4]")
+}
+
+func TestCheckNamesTheKeysThatNumberTheNodes(t *testing.T) {
+	s := newSite(t)
+	s.write("providers: {here: {local: {}}}\nsystems: {cluster: {slurm: {}}}\ngroups: {cpu: {command: [a], jobs: {node: CPUs=1, max: 3, firstNumber: 1, digits: 3}}}\n")
+	file, err := readFile(s.path(localFile))
+	require.NoError(t, err)
+	s.env = []string{"PATH=" + standIns(t, file)}
+	s.edit(", firstNumber: 1, digits: 3", "")
+	assert.Contains(t, s.refuses("check"), "to begin at cpu001, set firstNumber to 1 and digits to 3")
 }
 
 func TestAProbeThatHangsIsNoAnswer(t *testing.T) {

@@ -228,8 +228,20 @@ func (f *fleet) serverProbe(system *config.System) probe {
 				break
 			}
 		}
+		if last := &found[len(found)-1]; last.err == nil { // only a group brings this probe in
+			f.checkToken(ctx, system, last)
+		}
 		return found
 	}}
+}
+
+// checkToken adds to the finding of a survey whether the token may also write.
+func (f *fleet) checkToken(ctx context.Context, system *config.System, found *finding) {
+	if server := f.servers[system.Place]; server == nil || server.CheckToken == nil {
+		found.note = fmt.Sprintf("%s: the permission to register runners was not tried; check -rent tries it", system.Name)
+	} else if err := server.CheckToken(ctx); err != nil {
+		found.fails, found.err = errors.Is(err, provisioning.ErrRejected), f.file.Errorf(system.Key, "cannot register runners: %w", err)
+	}
 }
 
 // readQueue lets a server whose surveys answer from memory fill that. It leaves a third of the time to those surveys.
@@ -256,8 +268,10 @@ func (f *fleet) survey(ctx context.Context, about subject, g scaledGroup, system
 		found.err = f.file.Errorf(key+".command.survey", "%w", err)
 	case g.Jobs.System.Kind == config.Slurm:
 		found.err = f.file.Errorf(key, "%w; run provisiond where scontrol works, as root or as Slurm's user", err)
-	default:
+	case errors.Is(err, provisioning.ErrRejected):
 		found.err = f.file.Errorf(key, "%w; check its address, its scope and the permissions of its token", err)
+	default:
+		found.err = f.file.Errorf(key, "%w; check its address, and that the server is up", err)
 	}
 	return found
 }
