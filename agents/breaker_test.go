@@ -488,3 +488,39 @@ func TestDeafAgentsAreReplacedAfterALowerMaxHasEndedTheirSuccessor(t *testing.T)
 		require.Less(w.t, w.until(w.queueIsEmpty), 25*time.Minute)
 	})
 }
+
+// If the slot of a failed successor went, the smaller group would have the budget for the next turn.
+func TestTheBreakerLetsNoRolloutTakeTheMachinesThatWork(t *testing.T) {
+	for cause, change := range map[string]func(*world){
+		"old age":           func(w *world) { w.group.Health.MaxAgeSeconds = 1800; w.setImage("v1") },
+		"without HaltAfter": func(w *world) { w.setImage("v2") },
+	} {
+		for _, rollout := range []p.Rollout{{MaxUnavailable: 1}, {MaxUnavailable: 1, Surge: 1}} {
+			t.Run(fmt.Sprint(cause, rollout), func(t *testing.T) {
+				inWorld(t, agents.Config{Max: 6}, func(w *world) {
+					w.group.Rollout = rollout
+					w.setImage("v1")
+					w.fill(5 * time.Minute)
+					w.OnUp = func(h *jobworld.Host) { h.Image = "exits 1" }
+					change(w)
+					w.run(2 * time.Hour)
+					require.ErrorContains(w.t, w.stats().Err, "new machines fail")
+					require.Equal(w.t, 5, w.stats().Busy)
+
+					w.OnUp = nil
+					w.until(func() bool { return w.stats().Busy >= 6 })
+				})
+			})
+		}
+	}
+}
+
+// The other deaf agents seem to have room for the job, so only a warm place is missing.
+func TestADeafAgentYieldsInAFullGroupOfWarmMachines(t *testing.T) {
+	inBothModes(t, agents.Config{Max: 4, Warm: 4, IdleTime: time.Hour}, func(w *world) {
+		w.deafen(4)
+		w.submit(1, time.Minute)
+		require.Less(w.t, w.until(w.queueIsEmpty), 10*time.Minute)
+		require.Len(w.t, w.Hosts, 5)
+	})
+}

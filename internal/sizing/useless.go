@@ -51,14 +51,15 @@ func (p *planner) releaseUseless(added int) {
 		p.brake = yieldBrake{}
 		return
 	}
-	forJobs, forWarm := p.placesLacking(max(p.demand.Waiting, p.demand.Unnamed), added), 0
-	if p.have.taken < p.config.Max || p.view.capped {
-		forWarm = p.placesLacking(p.wanted(), added)
-	}
+	forJobs, forWarm := p.placesLacking(max(p.demand.Waiting, p.demand.Unnamed), added), p.placesLacking(p.wanted(), added)
+	lacksMoney := p.have.taken < p.config.Max || p.view.capped
 	for _, s := range p.useless.inOrder() {
+		// If jobs wait beside idle agents, the free places may all be of no use. Only a new agent can show that.
+		isIdle := s.use() == open && s.isUnusable()
+		toWarm := s.YieldsToWarm && lacksMoney || isIdle && p.demand.Waiting > 0
 		// A stand-in cannot be released. If it is only idle, it is retired, and the rollout rents another.
-		retires := p.view.isSurge(s.index) && s.use() == open && s.isUnusable()
-		if forJobs <= 0 && (forWarm <= 0 || !s.YieldsToWarm) || s.counted.kept == 0 && !retires || !p.brake.admit(s.key, p.now) {
+		retires := p.view.isSurge(s.index) && isIdle
+		if forJobs <= 0 && (forWarm <= 0 || !toWarm) || s.counted.kept == 0 && !retires || !p.brake.admit(s.key, p.now) {
 			continue
 		}
 		if forJobs, forWarm = forJobs-p.config.Places, forWarm-p.config.Places; retires {
