@@ -40,6 +40,7 @@ type block struct {
 	from, until time.Duration
 	keptFor     time.Duration // it has had idle machines without a break, after its first hour
 	calmFor     time.Duration // nothing else has gone wrong, and the image has been the same
+	allWorkFor  time.Duration // the group has been full, and no agent has had room
 	image       *image
 	wasted      int // machines that have gone without a job in this hour of calmFor
 }
@@ -102,7 +103,8 @@ func (w *world) judgeBlock() {
 	if w.now-b.from > strikeTime {
 		w.verdict.seen[struckMinute]++
 	}
-	if b.calmFor += time.Minute; !w.isCalm() || b.image != w.groups[0].image { // a restart or a deploy tries again
+	allWork := lasts(&b.allWorkFor, idle == 0 && len(w.machines) >= w.pool.Max, reactionTime) // so the jobs may only be waiting for their turn
+	if b.calmFor += time.Minute; !w.isCalm() || allWork || b.image != w.groups[0].image {     // a restart or a deploy tries again
 		b.calmFor, b.image = 0, w.groups[0].image
 	}
 	if b.calmFor%time.Hour == 0 {

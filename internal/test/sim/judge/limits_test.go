@@ -64,6 +64,8 @@ const (
 	seemingOutage limit = "machines that fail together stay for longer than one would"
 	// The machine may still reach its queue, and nothing else knows its job.
 	frozenWorker limit = "a frozen machine of a plain queue stays until its drain times out"
+	// Their slots have to stay, or the rollout would go on and take the machines that work.
+	failuresInRollout limit = "new machines that fail during a rollout are rented side by side"
 	// A probe only says whether there is a job, and not how many.
 	unknownRoom limit = "a busy machine of a queue without a list counts as full"
 	// Nobody knows the jobs of that group any more.
@@ -119,6 +121,8 @@ type rareLimit struct {
 	reason  string
 }
 
+const frozenBesideKept = "The only machine freezes during a job, while a failed stand-in is kept. That counts as an outage, so it keeps its place for an hour."
+
 var rareLimits = []rareLimit{
 	{[]string{"Clusters"}, []int{400377}, brokenQuorum,
 		"All founders freeze, and a backup from before the founding is restored. They then look like machines that never booted, and are replaced."},
@@ -130,6 +134,8 @@ var rareLimits = []rareLimit{
 		"An agent lingers after its job while those of the new image never connect, so nothing settles the doubt."},
 	{[]string{"FailingAgents"}, []int{200744}, purposeless,
 		"One agent of three hangs just before another crashes. That counts as an outage, so it keeps its machine for an hour."},
+	{[]string{"AgentsThatSeemBusy"}, []int{8100155}, purposeless, frozenBesideKept},
+	{[]string{"AgentsThatSeemBusy"}, []int{8100155}, starvation, frozenBesideKept},
 	{[]string{"Reserve/pool"}, []int{200002}, starvation,
 		"Four frozen machines of a full pool each stay for five minutes after their last claim has expired, and those waits add up."},
 	{[]string{"Images/pool/freezing", "Images/pool/quitting"}, []int{800054}, purposeless,

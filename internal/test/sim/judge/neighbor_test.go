@@ -189,7 +189,7 @@ func (w *world) startNeighborJob(j *job, m *machine) {
 // judgeTurns is called once a minute.
 func (w *world) judgeTurns() {
 	n := w.neighbor
-	waiting := len(slices.DeleteFunc(slices.Clone(n.jobs), func(j *job) bool { return j.on != nil }))
+	waiting := len(slices.DeleteFunc(slices.Clone(n.jobs), func(j *job) bool { return j.on != nil && (j.claim != nil || j.call == nil) }))
 	w.judgeWaitForTurn(w.groups[0], w.waitingJobs(), ownTurnWait)
 	w.judgeWaitForTurn(n.group, waiting, neighborTurnWait)
 	w.judgeWarmth(w.groups[0], w.waitingJobs())

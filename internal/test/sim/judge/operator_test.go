@@ -21,6 +21,7 @@ type operator struct {
 	backups    []time.Duration // when those were taken that may be restored
 	restoredBy time.Duration   // when the last restore is due
 	tearsDown  bool
+	teardownAt time.Duration
 	tornDown   bool // Teardown has returned
 }
 

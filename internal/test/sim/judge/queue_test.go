@@ -137,7 +137,11 @@ func (w *world) judgeSignals() {
 // outlastsDrain reports whether a network cut has kept SIGTERM from an agent for as long as a drain may take.
 func (w *world) outlastsDrain(m *machine) bool {
 	inCut := !w.reachable(m) || w.now-w.until[networkCut] < reactionTime
-	return w.isPlainQueue() && m.leaving && !m.draining && (m.outlasted || inCut && w.now-m.leftAt >= w.pool.MaxJobTime+drainMargin-time.Minute)
+	leaves, since := m.leaving, m.leftAt
+	if !leaves {
+		leaves, since = w.operator.tearsDown, w.operator.teardownAt
+	}
+	return w.isPlainQueue() && leaves && !m.draining && (m.outlasted || inCut && w.now-since >= w.pool.MaxJobTime+drainMargin-time.Minute)
 }
 
 // mayWorkUnseen reports whether the scaler cannot tell a machine that has frozen from one that has a job. The

@@ -6,6 +6,7 @@
 package judge
 
 import (
+	"slices"
 	"testing"
 	"time"
 )
@@ -116,6 +117,10 @@ func (w *world) judgeRentAfterRefusals(m *machine) {
 	}
 	w.verdict.seen[brakedRent]++
 	if m.group.floats() && w.moves(m.group) { // any machine may be a stand-in
+		return
+	}
+	isReplaced := func(other *machine) bool { return other.uses > 0 && w.due(other) }
+	if w.accepts(failuresInRollout, slices.ContainsFunc(w.machines, isReplaced)) {
 		return
 	}
 	for _, other := range w.machines {

@@ -228,7 +228,7 @@ func (w *world) tearDown() {
 	w.awaitUnguardedJobs()
 	w.logf("== teardown")
 	w.verdict.seen[tornDownStopped] += len(w.stoppedMachines())
-	w.operator.tearsDown, w.jobs.stopped = true, true
+	w.operator.tearsDown, w.operator.teardownAt, w.jobs.stopped = true, w.now, true
 	for end := max(w.now, slices.Max(w.until[:])) + teardownTime; w.now < end && !w.operator.tornDown; {
 		w.run(time.Minute)
 	}
