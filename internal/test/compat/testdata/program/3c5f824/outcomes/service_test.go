@@ -141,6 +141,7 @@ func (g *group) spec() p.NodeGroupSpec {
 		surges := []p.Share{1, 1, 2, p.Percent(25)}
 		spec.Rollout = p.Rollout{Surge: surges[between(s, 0, len(surges)-1, surge)], HaltAfter: drawIf(s, haltAfter, 2, 4, 0)}
 	}
+	spec.Rollout.MaxUnavailable = p.Share(drawIf(s, unavailable, 1, 2, 0))
 	spec.Health.ToleranceSeconds = drawIf(s, tolerance, 300, 600, 0)
 	if s.has(spendingCap) {
 		spec.Capacity.Alternatives = []p.Alternative{{Name: "only", PricePerHour: 1}}

@@ -45,9 +45,10 @@ const (
 	besideScaler trait = "beside-scaler"
 	spendingCap  trait = "cap"
 	surge        trait = "surge"
-	haltAfter    trait = "halt-after" // with a Surge
-	timeouts     trait = "timeouts"   // each group has a RetryPolicy of its own
-	ownScript    trait = "own-script" // a scaler's machines do not start through agents.Boot
+	haltAfter    trait = "halt-after"  // with a Surge
+	unavailable  trait = "unavailable" // a rollout may take machines down before their successors are up
+	timeouts     trait = "timeouts"    // each group has a RetryPolicy of its own
+	ownScript    trait = "own-script"  // a scaler's machines do not start through agents.Boot
 	configReused trait = "config-reused"
 	restarts     trait = "restarts"
 	runInBursts  trait = "run-in-bursts" // Run is called for up to a minute, every few minutes
@@ -60,6 +61,7 @@ const (
 	imageFlaky  trait = "image-flaky" // two boots in three fail
 	imageDies   trait = "image-dies"  // its agents exit after some minutes
 	imageHangs  trait = "image-hangs" // its agents go offline after some minutes, but keep running
+	atStart     trait = "at-start"    // with image-dies, they exit before they can get a job
 	newType     trait = "new-type"    // a deploy, good or bad, changes the instance type and not the image
 )
 
@@ -98,7 +100,9 @@ var choices = []choice{
 	{"neighbor", .3, []trait{besideFixed, besidePool, besidePool, besideScaler}},
 	{"limit", .25, []trait{spendingCap, spendingCap, quota}},
 	{"rollout", .7, []trait{surge, haltAfter, haltAfter, haltAfter}},
+	{"budget", .2, []trait{unavailable}},
 	{"deploy", .6, []trait{deploys, deploys, deploys, imageNoBoot, imageFlaky, imageDies, imageHangs}},
+	{"time of death", .3, []trait{atStart}},
 	{"deployed field", .25, []trait{newType}},
 	{"process", .45, []trait{restarts, restarts, runInBursts}},
 	{"timeouts", .15, []trait{timeouts}},
