@@ -503,8 +503,10 @@ func TestTheBreakerLetsNoRolloutTakeTheMachinesThatWork(t *testing.T) {
 					w.fill(5 * time.Minute)
 					w.OnUp = func(h *jobworld.Host) { h.Image = "exits 1" }
 					change(w)
-					w.run(2 * time.Hour)
-					require.ErrorContains(w.t, w.stats().Err, "new machines fail")
+					w.run(time.Hour)
+					w.restart()
+					w.run(time.Hour)
+					require.Greater(w.t, len(w.Hosts), 10, "new machines have failed")
 					require.Equal(w.t, 5, w.stats().Busy)
 
 					w.OnUp = nil

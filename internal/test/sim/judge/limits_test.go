@@ -64,8 +64,8 @@ const (
 	seemingOutage limit = "machines that fail together stay for longer than one would"
 	// The machine may still reach its queue, and nothing else knows its job.
 	frozenWorker limit = "a frozen machine of a plain queue stays until its drain times out"
-	// Their slots have to stay, or the rollout would go on and take the machines that work.
-	failuresInRollout limit = "new machines that fail during a rollout are rented side by side"
+	// Their slots have to stay, or the budget would let the working machines go one after the other.
+	failuresInRollout limit = "failing machines are rented side by side while others with a maximum age still work"
 	// A probe only says whether there is a job, and not how many.
 	unknownRoom limit = "a busy machine of a queue without a list counts as full"
 	// Nobody knows the jobs of that group any more.
@@ -136,6 +136,10 @@ var rareLimits = []rareLimit{
 		"One agent of three hangs just before another crashes. That counts as an outage, so it keeps its machine for an hour."},
 	{[]string{"AgentsThatSeemBusy"}, []int{8100155}, purposeless, frozenBesideKept},
 	{[]string{"AgentsThatSeemBusy"}, []int{8100155}, starvation, frozenBesideKept},
+	{[]string{"BlockedJobs"}, []int{100048}, lostToTrouble,
+		"A false list meets a network cut, so the silence of the machines seems to prove it. One of them is replaced after its job."},
+	{[]string{"BlockedJobs"}, []int{8200004}, lostToTrouble,
+		"Jobs lack room during a false list. Beside the idle machine that yields to them, a second goes through the brake."},
 	{[]string{"Reserve/pool"}, []int{200002}, starvation,
 		"Four frozen machines of a full pool each stay for five minutes after their last claim has expired, and those waits add up."},
 	{[]string{"Images/pool/freezing", "Images/pool/quitting"}, []int{800054}, purposeless,

@@ -81,7 +81,9 @@ func (r *refusal) noteStart(m *machine, now time.Duration) {
 
 // watchRefusal is called once a minute. The failures of a later image may be left to its rollout.
 func (w *world) watchRefusal() {
-	if !w.isCalm() || w.waitingJobs() == 0 || w.groups[0].image.setAt != 0 {
+	works := func(m *machine) bool { return m.connectedAt != 0 }
+	defers := w.refusal.failures > 0 && w.groups[0].ages && slices.ContainsFunc(w.machines, works)
+	if !w.isCalm() || w.waitingJobs() == 0 || w.groups[0].image.setAt != 0 || w.accepts(failuresInRollout, defers) {
 		w.refusal.forget(w.now)
 	}
 }
@@ -117,10 +119,6 @@ func (w *world) judgeRentAfterRefusals(m *machine) {
 	}
 	w.verdict.seen[brakedRent]++
 	if m.group.floats() && w.moves(m.group) { // any machine may be a stand-in
-		return
-	}
-	isReplaced := func(other *machine) bool { return other.uses > 0 && w.due(other) }
-	if w.accepts(failuresInRollout, slices.ContainsFunc(w.machines, isReplaced)) {
 		return
 	}
 	for _, other := range w.machines {
