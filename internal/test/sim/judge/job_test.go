@@ -88,6 +88,7 @@ func (w *world) arrive() {
 func (w *world) submit() {
 	random := w.jobs.random
 	w.jobs.total++
+	w.groups[0].noteArrival(w.now)
 	j := &job{id: fmt.Sprintf("job-%04d", w.jobs.total), length: between(random, 20*time.Second, 10*time.Minute), discards: random.IntN(20) == 0}
 	if random.IntN(10) < w.pool.longJobs {
 		j.length = between(random, 30*time.Minute, w.pool.MaxJobTime*3/4)

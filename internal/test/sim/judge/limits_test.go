@@ -52,6 +52,8 @@ const (
 	firstBootAtMax limit = "the very first boot of a full group holds its job"
 	// Max is a promise about money, so it counts that machine too.
 	keptDud limit = "a machine that is kept for inspection has the last place"
+	// Its probe last saw a job, which may go on behind a network cut.
+	frozenInOutage limit = "a machine that froze during a job keeps its place for the hour of an outage"
 	// Nothing is stored about a shortage, so the new process has to see it last for five minutes again.
 	forgottenShortage limit = "a restart lets a group keep its warm machines for longer"
 )

@@ -133,6 +133,7 @@ func (w *world) fillNeighborQueue(s step) bool {
 func (w *world) submitToNeighbor() {
 	n := w.neighbor
 	n.total++
+	n.group.noteArrival(w.now)
 	j := &job{id: fmt.Sprintf("other-%04d", n.total), length: between(n.random, time.Minute, longestShortJob)}
 	n.jobs = append(n.jobs, j)
 	w.attendNeighbor(j)

@@ -83,6 +83,7 @@ func (w *world) limitsAllowRent(emptySlots int) bool {
 		// A machine that boots in a network cut is silent long before it is ready, and its tolerance cannot begin then.
 		isDead := m.readyAt != 0 && !m.takesJobs() && m.silentAt != 0 && w.now-max(m.silentAt, m.bootedAt) > tolerance+g.keepTime()
 		isDead = isDead && !w.accepts(keptDud, m.leaving && w.now-m.leftAt < g.keepTime()) // a downtime may have delayed that
+		isDead = isDead && !w.accepts(frozenInOutage, m.inOutage && w.probeLastSawJob(m) && w.now-m.silentAt < tolerance+outageTime)
 		if m.errand == inReserve && m.isReserved() && m.group == g && !createsFail {       // it has to start, or to make room
 			continue
 		}
@@ -104,6 +105,11 @@ func (w *world) limitsAllowRent(emptySlots int) bool {
 		room += min(g.surge(), g.count((*machine).drainsAfterTurn))
 	}
 	return taken < room
+}
+
+// probeLastSawJob reports whether a silent machine has a probe, and had a job at its last report.
+func (w *world) probeLastSawJob(m *machine) bool {
+	return w.scheduler != nil && w.scheduler.probes && m.uses > 0 && m.idleAt+time.Minute >= m.silentAt
 }
 
 // refusedSlots returns how many slots may keep asking for an image that the provider refuses

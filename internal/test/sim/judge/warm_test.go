@@ -90,6 +90,13 @@ func (m *machine) isUnused() bool {
 	return m.isBilled() && !m.leaving && m.uses == 0 && m.busyUntil == 0
 }
 
+// noteArrival sees the waits that are over before the next minute.
+func (g *group) noteArrival(now time.Duration) {
+	if g.count(func(m *machine) bool { return m.isUnused() && m.readyAt != 0 }) == 0 {
+		g.waitedAt = now
+	}
+}
+
 // judgeWarmth is called once a minute.
 func (w *world) judgeWarmth(g *group, waiting int) {
 	other, unused := w.otherGroup(g), g.count((*machine).isUnused)
