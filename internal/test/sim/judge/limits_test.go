@@ -52,6 +52,8 @@ const (
 	firstBootAtMax limit = "the very first boot of a full group holds its job"
 	// Max is a promise about money, so it counts that machine too.
 	keptDud limit = "a machine that is kept for inspection has the last place"
+	// A list of the provider can lag, so the machine gets firstReportTime to show that it lives.
+	lossAtStart limit = "after a restart, the job of a dead machine is requeued late"
 	// Its probe last saw a job, which may go on behind a network cut.
 	frozenInOutage limit = "a machine that froze during a job keeps its place for the hour of an outage"
 	// Nothing is stored about a shortage, so the new process has to see it last for five minutes again.
@@ -92,6 +94,8 @@ const (
 	callLag, queuedCallLag = 2 * time.Minute, 10 * time.Minute
 	// checkTime is how long a dead agent can pass for a working one: three reports and a check.
 	checkTime = 4 * time.Minute
+	// firstReportTime is how long a new process waits for a machine before its check fails: three reports.
+	firstReportTime = 100 * time.Second
 	// handoutTime is how long a job may wait beside a free place.
 	handoutTime = 2 * time.Minute
 	// probeTime is how long a job may wait for a machine that could be rented. An alternative can stay
@@ -142,6 +146,8 @@ var rareLimits = []rareLimit{
 		"A false list meets a network cut, so the silence of the machines seems to prove it. One of them is replaced after its job."},
 	{[]string{"BlockedJobs"}, []int{8200004}, lostToTrouble,
 		"Jobs lack room during a false list. Beside the idle machine that yields to them, a second goes through the brake."},
+	{[]string{"SeveralGroups"}, []int{100094}, surplusRent,
+		"A job starts in one group in the very second of a survey, and another group rents a machine for it."},
 	{[]string{"Reserve/pool"}, []int{200002}, starvation,
 		"Four frozen machines of a full pool each stay for five minutes after their last claim has expired, and those waits add up."},
 	{[]string{"Images/pool/freezing", "Images/pool/quitting"}, []int{800054}, purposeless,

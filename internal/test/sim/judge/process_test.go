@@ -24,6 +24,7 @@ import (
 
 type process struct {
 	world        *world
+	startedAt    time.Duration
 	controller   *provisioning.Controller
 	pool         *pool.Pool         // or nil
 	scalers      []*agents.Scaler   // the first is that of the present group
@@ -56,7 +57,7 @@ func (w *world) start() {
 		return
 	}
 	w.logf("the service starts")
-	p := &process{world: w}
+	p := &process{world: w, startedAt: w.now}
 	p.ctx, p.cancel = context.WithCancel(w.t.Context())
 	config := provisioning.ControllerConfig{
 		Shape: provisioning.ClusterShape{RunID: "run"}, Backend: backend{w, p}, Store: p, Clock: p, MaxInFlight: w.maxInFlight,

@@ -260,7 +260,8 @@ func (w *world) judgeRange(r *nameRange) {
 		}
 		m := w.agentOf(n)
 		isLost := m != nil && m.claims > 0 && m.knownLost && !w.busy(m)
-		if lasts(&n.lostFor, able && isLost && w.now >= w.until[slowCalls]+2*time.Minute, time.Minute) {
+		isLost = isLost && able && !w.accepts(lossAtStart, w.now-w.process.startedAt < firstReportTime)
+		if lasts(&n.lostFor, isLost && w.now >= w.until[slowCalls]+2*time.Minute, time.Minute) {
 			w.charge(lateRequeue, "%s still has the job of %v", n.name, m)
 		}
 		isOpen = isOpen || !mayBeHeld && n.isOpen()

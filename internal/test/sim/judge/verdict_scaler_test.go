@@ -104,7 +104,11 @@ func (w *world) agedInDowntime(m *machine) bool {
 func (w *world) judgeBusyDrain(m *machine) {
 	w.noteCanaries()
 	g := m.group
-	seemedHung := w.accepts(loneAgent, w.pool.Max == 1 && w.now < max(w.system.until[listsNobody], w.system.until[listsAllOffline])+reactionTime)
+	decidedAt := w.now
+	if m.leaving {
+		decidedAt = m.leftAt
+	}
+	seemedHung := w.accepts(loneAgent, w.pool.Max == 1 && decidedAt < max(w.system.until[listsNobody], w.system.until[listsAllOffline])+reactionTime)
 	hasOtherReason := m.seemedIdle || m.leftSilent || seemedHung || m.dear || m.standIn || m.resized || m.wasUnwanted || g.ages || g.floats() || w.operator.tearsDown || w.system.doubted
 	if r := g.spec.Rollout; r.Surge == 0 || r.MaxUnavailable > 0 || m.image == g.image || hasOtherReason || !w.fit(m) || !w.isConnected(m) {
 		return
