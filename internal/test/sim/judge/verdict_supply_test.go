@@ -84,7 +84,7 @@ func (w *world) limitsAllowRent(emptySlots int) bool {
 		isDead := m.readyAt != 0 && !m.takesJobs() && m.silentAt != 0 && w.now-max(m.silentAt, m.bootedAt) > tolerance+g.keepTime()
 		isDead = isDead && !w.accepts(keptDud, m.leaving && w.now-m.leftAt < g.keepTime()) // a downtime may have delayed that
 		isDead = isDead && !w.accepts(frozenInOutage, m.inOutage && w.probeLastSawJob(m) && w.now-m.silentAt < tolerance+outageTime)
-		if m.errand == inReserve && m.isReserved() && m.group == g && !createsFail {       // it has to start, or to make room
+		if m.errand == inReserve && m.isReserved() && m.group == g && !createsFail { // it has to start, or to make room
 			continue
 		}
 		if !isDead || w.mayWorkUnseen(m) || m.claims > 0 || m.standIn || g.floats() || m.group != g { // or it has to make room
