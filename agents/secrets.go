@@ -15,6 +15,10 @@ import (
 // nameVariable has the name under which the agent must register.
 const nameVariable = "AGENT_NAME"
 
+// defaultVariables are those variables of Enroll that an agent can do without, so a secret may override them. If a
+// released job system gains a variable, add it here, because a group may have a secret of that name already.
+var defaultVariables = []string{"ACTIONS_RUNNER_RETURN_VERSION_DEPRECATED_EXIT_CODE"}
+
 // SetSecrets sets environment variables that each new agent gets beside those of [System.Enroll], such
 // as the key of munge or the password of a registry. They travel only in the answer to the shim, so unlike
 // the Env of a BootSpec they are in neither the store, the user data nor the journal. Jobs inherit them
@@ -25,7 +29,7 @@ const nameVariable = "AGENT_NAME"
 //
 // The error wraps [provisioning.ErrInvalidConfig] if a shell could not export a variable, and nothing
 // changes then. So encode a binary key, for example in base64. A name that Enroll returns too counts as
-// a refusal of Enroll.
+// a refusal of Enroll, except that a secret may override GitHub's ACTIONS_RUNNER_RETURN_VERSION_DEPRECATED_EXIT_CODE.
 func (s *Scaler) SetSecrets(variables map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(variables)) {
 		var problem string
@@ -57,10 +61,11 @@ func (s *secrets) addTo(enrolled map[string]string) (map[string]string, error) {
 		maps.Copy(all, *set)
 	}
 	for _, name := range slices.Sorted(maps.Keys(enrolled)) {
-		if _, taken := all[name]; taken {
+		if _, taken := all[name]; !taken {
+			all[name] = enrolled[name]
+		} else if !slices.Contains(defaultVariables, name) {
 			return nil, provisioning.Rejected(fmt.Errorf("agents: the job system and the group's secrets both set %s", name))
 		}
-		all[name] = enrolled[name]
 	}
 	return all, nil
 }

@@ -1,6 +1,7 @@
 package agents_test
 
 import (
+	"context"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -60,6 +61,34 @@ func TestASecretDoesNotOverrideEnroll(t *testing.T) {
 		require.NoError(t, w.Process().Scaler.SetSecrets(nil))
 		w.run(10 * time.Minute)
 		require.Equal(t, 1, w.Done)
+	})
+}
+
+// withVariable is a job system whose Enroll sets one more variable to 1.
+type withVariable struct {
+	agents.System
+	variable string
+}
+
+func (s withVariable) Enroll(ctx context.Context, name string) (map[string]string, error) {
+	variables, err := s.System.Enroll(ctx, name)
+	variables[s.variable] = "1"
+	return variables, err
+}
+
+func TestASecretOverridesADefaultOfEnroll(t *testing.T) {
+	const name = "ACTIONS_RUNNER_RETURN_VERSION_DEPRECATED_EXIT_CODE"
+	inWorld(t, agents.Config{Max: 2}, func(w *world) {
+		w.Scaler.System = withVariable{w.System, name}
+		w.restart()
+		answers := w.overhear()
+		w.submit(1, time.Hour)
+		w.run(3 * time.Minute)
+		require.NoError(t, w.Process().Scaler.SetSecrets(map[string]string{name: "0"}))
+		w.submit(1, time.Hour)
+		w.run(3 * time.Minute)
+		require.NoError(t, w.stats().Err)
+		require.Regexp(t, "(?s)export "+name+"='1'.*export "+name+"='0'", answers.String())
 	})
 }
 
