@@ -38,6 +38,7 @@ type lab struct {
 	keeper   *Keeper
 	c        *provisioning.Controller
 	down     atomic.Bool // the service refuses the reports of members
+	slow     atomic.Bool // each report waits as long as service.Limit allows
 }
 
 func newLab(t *testing.T, groups []Group, counts []int, commands []Commands) *lab {
@@ -72,6 +73,12 @@ func newLab(t *testing.T, groups []Group, counts []int, commands []Commands) *la
 			l.backend.ServeHTTP(w, r)
 		case l.down.Load():
 			fmt.Fprintln(w, "order=stop # the page of a proxy")
+		case l.slow.Load() && r.PostFormValue("script") == "":
+			select {
+			case <-time.After(7 * time.Second):
+				answers.ServeHTTP(w, r)
+			case <-r.Context().Done():
+			}
 		default:
 			answers.ServeHTTP(w, r)
 		}
@@ -201,6 +208,13 @@ func TestScript_AGangRestartsAsOne(t *testing.T) {
 	}
 	assert.Len(t, l.lines("g-0.terms"), 1)
 	assert.Empty(t, l.lines("g-1.terms"))
+}
+
+func TestScript_WaitsForAnOverloadedService(t *testing.T) {
+	l := newLab(t, []Group{{ID: "app"}}, []int{1}, []Commands{{Command: commandOf("")}})
+	l.slow.Store(true)
+	l.run()
+	l.awaitLine("app-0.starts", 1)
 }
 
 func TestScript_OneMoreMachineRestartsNothing(t *testing.T) {

@@ -119,10 +119,11 @@ begin_change() {
 }
 
 # ask sends a report and takes the answer. Secrets stay in variables, and so off the disk and command lines.
+# The time limit has to exceed the 7 seconds for which an overloaded service lets a connection wait.
 ask() {
 	report="started=$started&served=$served&running=${pid:+1}&health=$health&exits=$exits&status=$status"
 	# shellcheck disable=SC2046 # two words or none
-	answer=$(curl -fgsS -m 5 $(test -s ca && echo --cacert ca) ${direct:+--noproxy '*'} -H @header \
+	answer=$(curl -fgsS -m 10 $(test -s ca && echo --cacert ca) ${direct:+--noproxy '*'} -H @header \
 		-d "$report&round=$round&have=$have&applied=$applied" "$PHONEHOME_URL/members")
 	case $answer in
 	'# members'*'# end') eval "$answer" ;;
