@@ -292,6 +292,7 @@ func TestAnImageThatStopsWorkingIsRentedOneAtATime(t *testing.T) {
 				require.LessOrEqual(w.t, len(w.Hosts)-1, 20, "including the first ten, which were rented together")
 				s := w.stats()
 				require.Equal(w.t, pool.WaitFailing, s.Reason)
+				require.False(w.t, s.SystemFailing)
 				require.Regexp(w.t, "one at a time.*(has had no job|has not connected)", s.Err)
 				require.Regexp(w.t, "^the agent .*(has had no job|has not connected)", s.Detail)
 				require.Contains(w.t, w.Log(), "one at a time")
