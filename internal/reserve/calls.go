@@ -52,7 +52,7 @@ func (t *Term) begin(key provisioning.ExternalKey, from, to State) {
 	defer t.mu.Unlock()
 	m := cmp.Or(t.machines[key], &machine{lease: req.Lease})
 	if ready && m.State == from {
-		t.machines[key], m.State, m.Since = m, to, now
+		t.machines[key], m.State, m.Since, m.Postponed = m, to, now, false
 		t.launch(key, m)
 	}
 	t.changed(key)
@@ -92,9 +92,9 @@ func (t *Term) launch(key provisioning.ExternalKey, m *machine) {
 		defer t.mu.Unlock()
 		switch m.memo = result; {
 		case !ready: // its destroy may have caused the error
-		case errors.Is(err, ErrPostponed):
-			m.postponed = true
-			time.AfterFunc(postponeTime, func() { t.allowStop(key, m) })
+		case result.Postponed:
+			t.allowStopLater(key, m)
+			t.report(err)
 		case result.State == Stopped && err != nil:
 			m.refusals++
 			t.report(err)
@@ -105,13 +105,15 @@ func (t *Term) launch(key provisioning.ExternalKey, m *machine) {
 	}()
 }
 
-// allowStop lets the sizing ask again for a stop that was postponed.
-func (t *Term) allowStop(key provisioning.ExternalKey, m *machine) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if m.postponed = false; t.ctx.Err() == nil {
-		t.changed(key)
-	}
+// allowStopLater lets the sizing ask again for a stop that was postponed.
+func (t *Term) allowStopLater(key provisioning.ExternalKey, m *machine) {
+	time.AfterFunc(postponeTime, func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if m.Postponed = false; t.ctx.Err() == nil {
+			t.changed(key)
+		}
+	})
 }
 
 // carryOut returns the memo of a machine after its stop or start.
@@ -133,8 +135,8 @@ func (t *Term) carryOut(ctx context.Context, key provisioning.ExternalKey, m mem
 	case err == nil:
 		return m, nil
 	case errors.Is(err, ErrPostponed):
-		m.State = Running
-		return m, err
+		m.State, m.Postponed = Running, true
+		return m, fmt.Errorf("reserve: the machine of %s is still billed: %s", key.Node, err.Error())
 	case verb == "start" && isSoldOut(err):
 		m.State = Stopped
 		return m, fmt.Errorf("reserve: cannot start the machine of %s for now: %s", key.Node, err.Error())

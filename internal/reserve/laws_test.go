@@ -317,7 +317,7 @@ func TestR6_MachinesThatCannotBeStopped(t *testing.T) {
 	})
 }
 
-// phonehome postpones a stop while cloud-init runs, which may take any time.
+// phonehome postpones a stop while cloud-init runs, which may take hours.
 func TestAMachineWhoseStopIsPostponedStaysAndTakesJobs(t *testing.T) {
 	eachTenant(t, settings{max: 3, reserve: 3}, func(t *testing.T, s settings) {
 		w, calls := newWorld(t, s, 1), 0
@@ -329,12 +329,31 @@ func TestAMachineWhoseStopIsPostponedStaysAndTakesJobs(t *testing.T) {
 		w.requireCensus(3, 0)
 		require.Equal(t, rented, w.rented())
 		require.InDelta(t, 3*60, jobworld.Read(w.World, func() int { return calls }), 20, "one try a minute")
+		require.ErrorContains(t, w.stats().Err, "is still billed")
 		require.Less(t, w.burst(3), w.start)
 		w.with(func() { w.OnStop = nil })
 		time.Sleep(10 * time.Minute)
 		w.requireCensus(0, 3)
 		assert.NoError(t, w.stats().Err)
 		assert.Zero(t, w.failed())
+		w.tearDown()
+	})
+}
+
+func TestARestartKeepsTheMachinesWhoseStopIsPostponed(t *testing.T) {
+	eachTenant(t, settings{max: 20, reserve: 3}, func(t *testing.T, s settings) {
+		w := newWorld(t, s, 1)
+		w.OnStop = func(*jobworld.Host) error { return reserve.ErrPostponed }
+		w.restart()
+		time.Sleep(20 * time.Minute)
+		w.requireCensus(3, 0)
+		rented := w.rented()
+		w.restart()
+		time.Sleep(20 * time.Minute)
+		w.with(func() { w.OnStop = nil })
+		time.Sleep(10 * time.Minute)
+		w.requireCensus(0, 3)
+		assert.Equal(t, rented, w.rented())
 		w.tearDown()
 	})
 }

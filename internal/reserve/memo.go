@@ -30,6 +30,9 @@ type memo struct {
 	State    State                    `json:"state,omitzero"`
 	Since    time.Time                `json:"since"`             // in the driver's clock
 	Endpoint provisioning.SSHEndpoint `json:"endpoint,omitzero"` // since its last start; the node keeps the first one
+
+	// Postponed is stored so that the next process knows that this running machine was fit for the reserve.
+	Postponed bool `json:"postponed,omitzero"`
 }
 
 func (m memo) text() []byte {

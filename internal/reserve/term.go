@@ -49,10 +49,9 @@ type trouble struct {
 // machine has been stopped at least once.
 type machine struct {
 	memo
-	lease     provisioning.ProviderLeaseID
-	refusals  int
-	postponed bool
-	cancel    context.CancelFunc // ends its last stop or start; nil if this term has made none
+	lease    provisioning.ProviderLeaseID
+	refusals int
+	cancel   context.CancelFunc // ends its last stop or start; nil if this term has made none
 }
 
 // Status is what a tenant has to know about a machine. The zero value stands for a machine that was never stopped.
@@ -109,6 +108,8 @@ func (t *Term) resume(memos []provisioning.Record, nodes []provisioning.ManagedN
 		m := &machine{memo: stored, lease: n.Record.Lease}
 		if t.machines[keyOf(n)] = m; m.State == Starting {
 			t.launch(keyOf(n), m)
+		} else if m.Postponed {
+			t.allowStopLater(keyOf(n), m)
 		}
 	}
 	if stale != nil {
@@ -141,7 +142,7 @@ func (t *Term) Status(key provisioning.ExternalKey) Status {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if m := t.machines[key]; m != nil {
-		return Status{m.State, m.Endpoint, m.refusals, m.postponed}
+		return Status{m.State, m.Endpoint, m.refusals, m.Postponed}
 	}
 	return Status{}
 }
