@@ -54,7 +54,7 @@
 //	status  the exit status of the agent; with draining, the agent has exited unasked
 //	waits   cloud-init, while that delays the start
 //	log     the size of the agent's log in bytes
-//	runs    cloud-init, until that has finished
+//	runs    cloud-init, until that has finished or has spent an hour in one stage
 //	setup   why the set-up has failed: exit:STATUS, cloud-init:MODULE or unfinished
 //	hold    1: instead of answering wait, keep the request for up to 5 s until there is an order
 //

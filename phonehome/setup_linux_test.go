@@ -21,9 +21,13 @@ const (
 
 // withSlowCloudInit returns an image whose cloud-init has been in its last stage for eleven minutes.
 func withSlowCloudInit(t *testing.T, image setting) (_ setting, finish func(result string)) {
+	return withCloudInitSince(t, image, 11*time.Minute)
+}
+
+func withCloudInitSince(t *testing.T, image setting, inStage time.Duration) (_ setting, finish func(result string)) {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(dir+"/status.json", []byte(`{"v1": {"stage": "modules-final"}}`), 0o600))
-	require.NoError(t, os.Chtimes(dir+"/status.json", time.Time{}, time.Now().Add(-11*time.Minute)))
+	require.NoError(t, os.Chtimes(dir+"/status.json", time.Time{}, time.Now().Add(-inStage)))
 	image.prepare = "mkdir -p lib && mount --bind lib /var/lib && unset PHONEHOME && ln -s " + dir + " /run/cloud-init && " + image.prepare
 	return image, func(result string) {
 		require.NoError(t, os.WriteFile(dir+"/new", []byte(result), 0o600))
@@ -73,6 +77,24 @@ func TestAMachineIsNotStoppedWhileCloudInitRuns(t *testing.T) {
 	s.restart()
 	require.NoError(t, s.startMachine())
 	require.Equal(t, moduleFailed, s.setupFailure())
+}
+
+func TestAMachineWhoseCloudInitNeverEndsIsStopped(t *testing.T) {
+	needRoot(t)
+	t.Parallel()
+	const interrupted = "cloud-init has ended in the middle of a stage"
+	image, finish := withCloudInitSince(t, imageWith(t, "dash"), 61*time.Minute)
+	s := newServiceIn(t, image, idle)
+	s.until(s.isReady)
+	require.False(t, s.last().setupRuns)
+	require.Empty(t, s.setupFailure(), "nothing is wrong with a machine that keeps running")
+	require.NoError(t, s.stopMachine())
+	require.Equal(t, interrupted, s.setupFailure())
+
+	finish(goodResult) // the next boot does not repeat the set-up
+	s.restart()
+	require.NoError(t, s.startMachine())
+	require.Equal(t, interrupted, s.setupFailure())
 }
 
 func TestACloudInitThatWasKilledHasFailed(t *testing.T) {

@@ -90,7 +90,7 @@ send_report() {
 	report="agent=$agent_id&state=$state&status=$status${waits:+&waits=$waits}"
 	[ -z "$ends" ] || report="$report&ends=$((ends - $(date +%s)))"
 	report="$report&log=${log_size##* }&boot=$boot${arm:+&arm=$arm}${confirm:+&confirm=$confirm}"
-	report="$report${setup_runs:+&runs=cloud-init}${setup_failure:+&setup=$setup_failure}"
+	report="$report${setup_delays_stop:+&runs=cloud-init}${setup_failure:+&setup=$setup_failure}"
 	[ "$state$started$waits" != starting ] || report="$report&hold=1"
 	post_report || return
 	[ -z "$confirm" ] || hurried=$max_hurried
@@ -115,7 +115,9 @@ obey() {
 		;;
 	arm*'# end of the next boot:ready')
 		observe
-		[ "$state$arm$setup_runs" != ready ] || arm_machine "${1#arm?}"
+		[ "$state$arm$setup_delays_stop" = ready ] || return
+		abandon_setup
+		arm_machine "${1#arm?}"
 		;;
 	'confirm '*:ready)
 		case ${1#* } in *[!A-Za-z0-9]*) return ;; esac

@@ -7,6 +7,7 @@
 #   require_setup   by the service, for Config.RequireSetup
 
 setup_runs=                  # set while cloud-init runs
+setup_delays_stop=           # likewise, but only for an hour in each stage, because a runcmd may never end
 setup_failure=$woken_failure # the first one, as the field setup of a report has it
 waits=                       # what the start of the agent waits for
 case $setup_exit in '' | 0 | *[!0-9]*) ;; *) setup_failure=exit:$setup_exit ;; esac
@@ -34,11 +35,19 @@ read_cloud_init_result() {
 }
 
 observe_setup() {
-	setup_runs=
+	setup_runs='' setup_delays_stop=''
 	if cloud_init_runs; then
 		setup_runs=yes
+		[ -z "$(find /run/cloud-init/status.json -mmin -60)" ] || setup_delays_stop=yes
 	elif [ -z "$setup_failure" ] && owns_machine; then
 		read_cloud_init_result
+	fi
+}
+
+# abandon_setup precedes a stop. The next boot does not finish what cloud-init is still doing.
+abandon_setup() {
+	if [ -n "$setup_runs" ] && owns_machine; then
+		setup_failure=${setup_failure:-unfinished}
 	fi
 }
 
