@@ -340,7 +340,7 @@ func TestAMachineWhoseStopIsPostponedStaysAndTakesJobs(t *testing.T) {
 	})
 }
 
-func TestARestartKeepsTheMachinesWhoseStopIsPostponed(t *testing.T) {
+func TestRestartsAndOutagesKeepTheMachinesWhoseStopIsPostponed(t *testing.T) {
 	eachTenant(t, settings{max: 20, reserve: 3}, func(t *testing.T, s settings) {
 		w := newWorld(t, s, 1)
 		w.OnStop = func(*jobworld.Host) error { return reserve.ErrPostponed }
@@ -349,7 +349,15 @@ func TestARestartKeepsTheMachinesWhoseStopIsPostponed(t *testing.T) {
 		w.requireCensus(3, 0)
 		rented := w.rented()
 		w.restart()
-		time.Sleep(20 * time.Minute)
+		time.Sleep(10 * time.Minute)
+		require.Equal(t, rented, w.rented())
+
+		w.System.Fail(errors.New("the job system is down"))
+		time.Sleep(10 * time.Minute)
+		w.restart()
+		time.Sleep(5 * time.Minute)
+		w.System.Fail(nil)
+		time.Sleep(5 * time.Minute)
 		w.with(func() { w.OnStop = nil })
 		time.Sleep(10 * time.Minute)
 		w.requireCensus(0, 3)
