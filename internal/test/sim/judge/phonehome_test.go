@@ -127,6 +127,9 @@ func (w *world) phone(m *machine) {
 	if w.hasReserve {
 		body += switches
 	}
+	if w.setupRuns(m) {
+		body += "&runs=cloud-init"
+	}
 	if m.endsAt != 0 {
 		body += fmt.Sprintf("&ends=%.0f", math.Ceil((m.endsAt - w.now).Seconds()))
 		m.announced = m.announced || m.joined

@@ -23,6 +23,7 @@ import (
 const (
 	finishedStop    incident = "stop"
 	finishedStart   incident = "start"
+	postponedStop   incident = "postponed stop"
 	refusedStop     incident = "refused stop"
 	refusedStart    incident = "refused start"
 	soldOutStart    incident = "start without capacity"
@@ -63,6 +64,23 @@ func TestProp_Reserve(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestProp_PostponedStops(t *testing.T) {
+	run := func(name string, stories *rapid.Generator[story], offences []offence) {
+		t.Run(name, func(t *testing.T) {
+			slow := rapid.Custom(func(t *rapid.T) story {
+				s := withReserve(stories).Draw(t, "story")
+				s.setupTime = oneOf[time.Duration](t, 20, 60, 12) * time.Minute
+				return s
+			})
+			seen, runs := judge(t, slow, verify.Target(50, 2), slices.Concat(offences, reserveOffences, []offence{stopInSetup}))
+			verify.AtLeast(t, "postponed stops", seen[postponedStop], runs)
+			verify.AtLeast(t, "stops", seen[finishedStop], runs/2)
+		})
+	}
+	run("pool", poolStories, poolOffences)
+	run("scaler", agentStories, scalerOffences)
 }
 
 // The machine is billed, is listed as running, and answers no drain.

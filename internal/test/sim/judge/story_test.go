@@ -52,6 +52,7 @@ type setting struct {
 	pool         *poolSetting              // nil unless a pool sizes the group
 	cluster      *clusterSetting           // nil unless the machines need each other
 	hasReserve   bool                      // at first; the poolSetting has its present size
+	setupTime    time.Duration             // for which cloud-init runs on a new machine, and postpones its stop
 	paced        bool                      // the queue is always full, and the finished jobs are counted
 	neighborName provisioning.NodeGroupID  // of a second pool under the same cap, or empty
 	neighborWarm int

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/reserve"
 	"github.com/swactor/provisioning/pool"
 )
 
@@ -40,6 +41,8 @@ type switches struct {
 }
 
 func (m *machine) isArmed() bool { return m.arm == "done" }
+
+func (w *world) setupRuns(m *machine) bool { return w.now < m.createdAt+w.setupTime }
 
 // host changes with each start.
 func (m *machine) host() string { return string(m.lease) + strings.Repeat("x", m.starts) + ".test" }
@@ -221,6 +224,9 @@ func (b backend) delay(m *machine, what errand, effect func() error) {
 func (backend) ValidateStop(provisioning.NodeGroupSpec) []provisioning.ShapeFault { return nil }
 
 func (b backend) StopMachine(ctx context.Context, req provisioning.FollowRequest) error {
+	if b.setupRuns(b.leases[req.Lease]) {
+		return reserve.ErrPostponed
+	}
 	return b.SwitchOff(ctx, req)
 }
 

@@ -14,12 +14,14 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/reserve"
 )
 
 const (
 	jobOnStopped    offence = "jobs or secrets given to a machine of the reserve"
 	secretOnDisk    offence = "stopped machines with a secret or a registration"
 	unarmedStop     offence = "machines stopped before they were armed"
+	stopInSetup     offence = "machines stopped while cloud-init runs"
 	unnoticedRunner offence = "stopped machines that run unnoticed"
 	unusedReserve   offence = "minutes in which jobs wait beside a stopped machine"
 	shortReserve    offence = "minutes in which the reserve is not refilled"
@@ -64,6 +66,8 @@ type reserveStanding struct {
 	ranFor     time.Duration // although it is in the reserve
 	ranUnasked bool
 
+	postponedAt time.Duration // in uptime; when its stop was last postponed
+
 	resumesStart bool // the last process has begun its start
 	enrolled     bool // Enroll was called for it
 }
@@ -89,6 +93,11 @@ type failures struct {
 // isReserved reports whether the library counts a machine for the reserve.
 func (m *machine) isReserved() bool {
 	return (m.errand == toStop || m.errand == inReserve) && !m.leaving
+}
+
+// awaitsStop reports whether a running machine holds a place in the reserve, because its stop is postponed.
+func (w *world) awaitsStop(m *machine) bool {
+	return m.errand == inService && m.postponedAt != 0 && w.recent(m.postponedAt) && m.claims == 0 && !m.leaving
 }
 
 func (m *machine) isWaking() bool { return m.errand == toStart && !m.leaving }
@@ -136,6 +145,10 @@ func (w *world) noteAnswer(m *machine, err error) {
 		w.verdict.seen[finishedStop]++
 		w.setErrand(m, inReserve)
 		m.group.stopsInRow = 0
+	case is(reserve.ErrPostponed):
+		w.verdict.seen[postponedStop]++
+		w.setErrand(m, inService)
+		m.postponedAt = w.uptime
 	case is(provisioning.ErrStillWorking, provisioning.ErrNotStarted, provisioning.ErrThrottled):
 	case m.errand == toStart && is(provisioning.ErrCapacity, provisioning.ErrQuota):
 		w.setErrand(m, inReserve)
@@ -266,6 +279,9 @@ func (w *world) judgeShutdown(m *machine) {
 	if w.busy(m) || m.claims > m.ending {
 		w.charge(killedJob, "a stop ends a job on %v", m)
 	}
+	if w.setupRuns(m) {
+		w.charge(stopInSetup, "%v is stopped %v after its create", m, w.now-m.createdAt)
+	}
 	if m.secrets > 0 || m.enrolled {
 		w.charge(secretOnDisk, "%v is stopped after its Enroll", m)
 	}
@@ -380,7 +396,7 @@ func (w *world) waitingOfKind(kind jobKind) int {
 func (w *world) judgeRefill(g *group, acts bool) {
 	least, _ := w.wantedReserve(g)
 	stuck := w.sleepingSlots() + w.refusedSlots()
-	short := acts && g.count((*machine).isReserved)+g.count(w.boots)+stuck < least && w.waitingJobs() == 0 && !w.system.doubted &&
+	short := acts && g.count((*machine).isReserved)+g.count(w.awaitsStop)+g.count(w.boots)+stuck < least && w.waitingJobs() == 0 && !w.system.doubted &&
 		w.machinesAreToBeHad() && !w.isSoldOut(g.spec.GroupID) && g.image.flaw == sound && w.heldBy(g)+stuck+len(w.doubts) < w.pool.Max && w.capAllowsAll()
 	if lasts(&g.shortFor, short, probeTime) {
 		w.charge(shortReserve, "%s has %d of %d: %v", g.spec.GroupID, g.count((*machine).isReserved), least, w.machines)

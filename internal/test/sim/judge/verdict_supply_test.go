@@ -213,7 +213,7 @@ func (w *world) purpose(m *machine) (needed bool, stay time.Duration) {
 	}
 	// An agent that is cut off from its job system gets no job, so it cannot take the place of this one.
 	others := w.roomOn(func(other *machine) bool {
-		return other != m && !other.standIn && w.fit(other) && !w.isCutOff(other) && !other.deaf &&
+		return other != m && !other.standIn && w.fit(other) && !w.isCutOff(other) && !other.deaf && !w.awaitsStop(other) &&
 			!w.accepts(unknownRoom, w.isUnlisted() && other.claims > 0 && w.room(other) > 0)
 	})
 	if g.floats() && w.moves(g) { // any of them may be a stand-in
