@@ -40,7 +40,7 @@ const (
 // lock the machines out. So the server always accepts, and makes room among the connections that wait for
 // their client:
 //
-//   - Above 1,024 of them, it closes the oldest one from the address that has the most.
+//   - Above 1,024 of them, it closes one that is idle after its response, or else the oldest one from the address that has the most.
 //   - If they have received more than 4 MiB in all, it closes the largest one from the address that has sent the most.
 //
 // A connection does not count while the handler works on a request that has arrived in full, so a long poll
@@ -49,7 +49,7 @@ const (
 // If the process is short of CPU time, new connections wait in the kernel's queue, so that they do not starve
 // the controller or another port. On Linux, a connection that has waited there for 7 s is closed.
 func Limit(l net.Listener, handler http.Handler) (*http.Server, net.Listener) {
-	server := &http.Server{MaxHeaderBytes: maxHeader, Handler: limitedHandler{handler}, ConnContext: withConn}
+	server := &http.Server{MaxHeaderBytes: maxHeader, Handler: limitedHandler{handler}, ConnContext: withConn, ConnState: noteIdle}
 	return server, &limitedListener{Listener: l, waiting: make(map[*limitedConn]struct{}), hosts: make(map[string]load)}
 }
 
@@ -76,6 +76,7 @@ type limitedConn struct {
 	turn     uint64 // the lowest has waited longest
 	received int    // bytes since it began to wait
 	requests int    // that have arrived in full and are being served; HTTP/2 may have several
+	idle     bool   // its response is sent, and no further request has begun
 	closed   bool
 }
 
@@ -127,7 +128,17 @@ func (l *limitedListener) excess() (worst *limitedConn) {
 			return cmp.Or(l.hosts[a.host].received-l.hosts[b.host].received, a.received-b.received)
 		}
 	case len(l.waiting) > maxWaiting:
-		compare = func(a, b *limitedConn) int { return l.hosts[a.host].conns - l.hosts[b.host].conns }
+		compare = func(a, b *limitedConn) int {
+			// When a reload ends, thousands of requests get their response at once. Their connections must not
+			// push out those that still need one.
+			switch {
+			case a.idle == b.idle:
+				return l.hosts[a.host].conns - l.hosts[b.host].conns
+			case a.idle:
+				return 1
+			}
+			return -1
+		}
 	default:
 		return nil
 	}
@@ -141,7 +152,7 @@ func (l *limitedListener) excess() (worst *limitedConn) {
 
 func (l *limitedListener) add(c *limitedConn) {
 	l.turns++
-	c.turn, c.received = l.turns, 0
+	c.turn, c.received, c.idle = l.turns, 0, false
 	l.waiting[c] = struct{}{}
 	l.count(c.host, load{conns: 1})
 }
@@ -168,6 +179,7 @@ func (c *limitedConn) Read(buffer []byte) (int, error) {
 	l.change(func() {
 		if _, waits := l.waiting[c]; waits {
 			c.received += n
+			c.idle = c.idle && n == 0
 			l.count(c.host, load{received: n})
 		}
 	})
@@ -209,10 +221,22 @@ func (c *limitedConn) endRequest() {
 type connKey struct{}
 
 func withConn(ctx context.Context, conn net.Conn) context.Context {
-	if secure, ok := conn.(*tls.Conn); ok {
-		conn = secure.NetConn()
+	return context.WithValue(ctx, connKey{}, belowTLS(conn))
+}
+
+// noteIdle learns from net/http that a response is sent. When the handler returns, it may still be in a buffer.
+func noteIdle(conn net.Conn, state http.ConnState) {
+	if c, ok := belowTLS(conn).(*limitedConn); ok && state == http.StateIdle {
+		// HTTP/2 also calls a connection idle that has only had its handshake.
+		c.listener.change(func() { c.idle = c.received == 0 })
 	}
-	return context.WithValue(ctx, connKey{}, conn)
+}
+
+func belowTLS(conn net.Conn) net.Conn {
+	if secure, ok := conn.(*tls.Conn); ok {
+		return secure.NetConn()
+	}
+	return conn
 }
 
 // limitedHandler notices when a request has arrived in full.

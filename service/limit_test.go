@@ -105,6 +105,37 @@ func TestLimitClosesTheOldestConnectionsOfTheHostThatHasMost(t *testing.T) {
 	})
 }
 
+// A reload holds the reports of a whole fleet, and then answers them at once.
+func TestLimitClosesIdleConnectionsFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		release := make(chan struct{})
+		p := serveLimited(t, release)
+		first, second := p.send(machine, post("/", 10)), p.send(machine, post("/", 1)+"x")
+		require.Equal(t, 200, finish(second, ""))
+		_, err := io.WriteString(second, post("/", 10))
+		require.NoError(t, err)
+		var held []net.Conn
+		var answered atomic.Int64
+		for range 2000 {
+			conn := p.send(machine, post("/poll", 1)+"x")
+			held = append(held, conn)
+			go func() {
+				if finish(conn, "") == 200 {
+					answered.Add(1)
+				}
+			}()
+		}
+		for range held {
+			release <- struct{}{}
+			synctest.Wait() // unlike a socket, a pipe has no buffer for the response
+		}
+		assert.EqualValues(t, len(held), answered.Load())
+		assert.Equal(t, 200, finish(first, "x"), "it is the oldest, but its request is under way")
+		assert.Equal(t, 200, finish(second, "x"), "it was idle, but has begun another request")
+		assert.Zero(t, finish(held[0], post("/", 1)+"x"), "it has made room")
+	})
+}
+
 func TestLimitClosesTheConnectionsThatHaveSentMost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := serveLimited(t, nil)
