@@ -109,7 +109,25 @@ func (c *Cloud) neededLines() string {
 	if c.config.Configless {
 		lines = strings.Replace(lines, "cloud_reg_addrs", "cloud_reg_addrs,enable_configless", 1)
 	}
-	return lines + c.sharingLines() + strings.TrimSpace(c.Line())
+	return lines + c.sharingLines() + c.gresLine() + strings.TrimSpace(c.Line())
+}
+
+// gresLine declares the types of the nodes' generic resources. It is empty if they have none.
+func (c *Cloud) gresLine() string {
+	var types []string
+	for word := range strings.FieldsSeq(c.config.Node) {
+		if key, value, _ := strings.Cut(word, "="); strings.EqualFold(key, "Gres") {
+			for resource := range strings.SplitSeq(strings.Trim(value, `"`), ",") {
+				name, _, _ := strings.Cut(resource, ":")
+				types = append(types, name)
+			}
+		}
+	}
+	if len(types) == 0 {
+		return ""
+	}
+	slices.Sort(types)
+	return "GresTypes=" + strings.Join(slices.Compact(types), ",") + "\n"
 }
 
 // sharingLines lets several jobs share a node. Without them, Slurm 22.05 gives each job a whole node, so 20 jobs

@@ -57,6 +57,15 @@ func TestTheLinesLetEachCPURunAJob(t *testing.T) {
 	}
 }
 
+func TestTheLinesDeclareEachTypeOfGres(t *testing.T) {
+	for node, want := range map[string]string{
+		"CPUs=8 Gres=gpu:1":                "gpu",
+		"gres=gpu:a100:1,shard:8,gpu:t4:2": "gpu,shard",
+	} {
+		assert.Contains(t, neededLines(t, slurm.CloudConfig{Prefix: "n", Count: 1, Node: node}), "\nGresTypes="+want+"\nNodeName=", node)
+	}
+}
+
 func TestNodesAreNumberedAsConfigured(t *testing.T) {
 	for want, config := range map[string]slurm.CloudConfig{
 		"n[1-50]":    {Count: 50, FirstNumber: 1},
