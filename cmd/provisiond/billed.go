@@ -65,9 +65,11 @@ func (in *invocation) showStored(ctx context.Context) error {
 		encoder.SetIndent("", "  ")
 		return encoder.Encode(map[string][]provisioning.BilledSlot{"billed": append([]provisioning.BilledSlot{}, billed...)})
 	}
-	run, err := runOf(ctx, all)
-	if err != nil {
-		return err
+	run := file.Run
+	if len(all) > 0 { // a first start that has failed leaves an empty store
+		if run, err = runOf(ctx, all); err != nil {
+			return err
+		}
 	}
 	fmt.Fprintf(in.out, "%s: stopped. %s billed, according to the store.\n", run, machinesAre(len(billed)))
 	for _, slot := range billed {

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+	"github.com/swactor/provisioning/contrib/boltstore"
 )
 
 // imageAccount is an EC2 in which every name matches the AMI ami-REGION-VERSION. Its machines stay pending, so
@@ -164,10 +165,29 @@ func TestAnOutageKeepsTheStoredImage(t *testing.T) {
 	s.start()
 	s.awaitStatus("the file is not applied, and the old one stays")
 	account.await(s, 1, "ami-eu-west-1-1")
+	account.publish(1)
+	assert.Contains(t, s.run("status"), `stays until you run "provisiond reload"`)
+	s.run("reload")
+	assert.NotContains(t, s.run("status"), "not applied")
 
 	s.kill()
+	account.publish(0)
+	s.edit("other-*", "third-*")
 	assert.NotContains(t, s.run("teardown", "-force", "-yes"), "looked up")
 	account.await(s, 1)
+}
+
+func TestAFailedFirstStartStoresNoRun(t *testing.T) {
+	s, account := siteWithImages(t, strings.Replace(oneByName, "ci-*", "misspelled", 1))
+	require.Contains(t, s.refuses("run"), "no available AMI")
+	assert.Contains(t, s.refuses("status"), "lab: stopped. 0 machines")
+	stored, err := takeSnapshot(t.Context(), boltstore.ReadOnly(s.path("provisiond.state/"+storeName)))
+	require.NoError(t, err)
+	assert.Empty(t, stored)
+
+	s.edit("misspelled", "ci-*")
+	s.start()
+	account.await(s, 1, "ami-eu-west-1-1")
 }
 
 func TestATakeoverKeepsTheImageOfTheLeader(t *testing.T) {

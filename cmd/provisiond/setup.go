@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,16 +13,24 @@ import (
 )
 
 // setupFindings returns a warning for each reason, because a broken script fails in the same way on all machines.
-func (f *fleet) setupFindings() (found []finding) {
+// A machine that is gone gets a warning of its own, so that nobody drains the next machine of its slot.
+func (t *term) setupFindings() (found []finding) {
+	failures := t.setupFailures()
+	if len(failures) == 0 {
+		return nil
+	}
 	byReason := make(map[string][]provisioning.LogicalNodeID)
-	for _, backend := range f.backends {
-		for key, reason := range backend.(*phonehome.Backend).SetupFailures() {
-			byReason[reason] = append(byReason[reason], key.Node)
+	for _, slot := range t.Billed() {
+		if reason, failed := failures[slot.Key]; failed {
+			byReason[reason] = append(byReason[reason], slot.Key.Node)
+			delete(failures, slot.Key)
 		}
 	}
-	remedy := "the machine's console or /var/log/cloud-init-output.log has the output"
-	if !f.file.RequireSetup {
-		remedy += "; such a machine takes work unless you set requireSetup: true"
+	warn := func(reason, what, remedy string) {
+		if !t.file.RequireSetup {
+			remedy += "; such a machine takes work unless you set requireSetup: true"
+		}
+		found = append(found, finding{subject: subject("set-up: " + reason), err: fmt.Errorf("%s: %s; %s", what, reason, remedy)})
 	}
 	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
 		nodes := byReason[reason]
@@ -29,7 +38,20 @@ func (f *fleet) setupFindings() (found []finding) {
 		if len(nodes) > 1 {
 			machines = fmt.Sprintf("%d machines, such as %s,", len(nodes), machines)
 		}
-		found = append(found, finding{subject: subject("set-up: " + reason), err: fmt.Errorf("the set-up of %s has failed: %s; %s", machines, reason, remedy)})
+		warn(reason, "the set-up of "+machines+" has failed", "the machine's console or /var/log/cloud-init-output.log has the output")
+	}
+	byAttempt := func(a, b provisioning.ExternalKey) int { return cmp.Compare(a.Attempt, b.Attempt) }
+	for _, key := range slices.SortedFunc(maps.Keys(failures), byAttempt) { // at most one for each provider
+		warn(failures[key], fmt.Sprintf("an earlier machine of %s is gone, and its set-up had failed", key.Node), "this warning ends within ten minutes")
 	}
 	return found
+}
+
+// setupFailures returns the reason for each machine, which may be gone by now.
+func (f *fleet) setupFailures() map[provisioning.ExternalKey]string {
+	failures := make(map[provisioning.ExternalKey]string)
+	for _, backend := range f.backends {
+		maps.Copy(failures, backend.(*phonehome.Backend).SetupFailures())
+	}
+	return failures
 }

@@ -30,13 +30,16 @@ groups:
 
 const badSetup = `(?s)needs attention.*! the set-up of worker-0 has failed: the user data has exited with status 32`
 
+const pastBadSetup = `(?s)needs attention.*! an earlier machine of worker-0 is gone, and its set-up had failed: the user data has exited with status 32`
+
 func TestAMachineWhoseUserDataFailsGetsNoWork(t *testing.T) {
 	s := newSite(t)
 	s.startWithBadSetup("requireSetup: true")
 	s.await("the second machine works", func() bool { return s.has("good") })
 	assert.False(t, s.has("bad"))
 	assert.Contains(t, s.log(), "the set-up has failed: the user data has exited with status 32")
-	assert.Regexp(t, badSetup, s.run("status"))
+	s.awaitStatus("an earlier machine")
+	assert.Regexp(t, pastBadSetup, s.run("status"))
 }
 
 func TestAFailedSetupNeedsAttention(t *testing.T) {
@@ -53,4 +56,11 @@ func TestAFailedSetupNeedsAttention(t *testing.T) {
 	s.run("reload")
 	s.await("it is reported again", func() bool { return strings.Contains(s.run("status"), "status 32") })
 	assert.Equal(t, before, s.machines())
+
+	s.run("drain", "worker-0")
+	s.await("the second machine works", func() bool { return s.has("good") })
+	s.awaitStatus("an earlier machine")
+	status := s.run("status")
+	assert.Regexp(t, pastBadSetup, status)
+	assert.NotRegexp(t, badSetup, status)
 }

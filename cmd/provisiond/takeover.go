@@ -86,8 +86,12 @@ func (s *daemon) prepareToLead(ctx context.Context, view provisioning.Store) (*c
 	} else if err != nil {
 		return nil, errors.Join(refusal, err)
 	}
+	outcome := "the file is not applied, and the old one stays"
+	if errors.Is(refusal, errUnresolved) { // the remedy comes first, because the status shortens a long warning
+		outcome += ` until you run "provisiond reload"`
+	}
 	s.file = stored
-	s.kept = keptFile{stored, finding{subject: "file", err: fmt.Errorf("the file is not applied, and the old one stays: %w", refusal)}}
+	s.kept = keptFile{stored, finding{subject: "file", err: fmt.Errorf("%s: %w", outcome, refusal)}}
 	return c, nil
 }
 
