@@ -134,6 +134,7 @@ func TestLongListsKeepNoJobFromItsMachine(t *testing.T) {
 		"a long queue": newForge(4000, 0, 400*time.Millisecond),
 		"many runners": newForge(5, 1000, 100*time.Millisecond),
 		"both":         newForge(10_000, 1000, 400*time.Millisecond),
+		"slow pages":   newForge(4000, 0, 12*time.Second),
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			router, err := ci.New(ci.Config{Server: f.open(t), Groups: []ci.Group{{ID: "linux", Labels: []string{"linux"}}}})
@@ -165,7 +166,7 @@ func TestTheRequestsOfASurveyDoNotGrowWithTheQueue(t *testing.T) {
 			_, requests := f.surveys(t, f.open(t), 2)
 			counts = append(counts, requests)
 		}
-		require.Equal(t, []int{32, 32}, counts, "20 pages of runners, the first of all jobs, one of running jobs, and ten of the queue")
+		require.Equal(t, []int{35, 35}, counts, "20 pages of runners, the first of all jobs, one of running jobs, ten of the queue, and three at its ends")
 
 		f := newForge(50, 50, 0)
 		_, requests := f.surveys(t, f.open(t), 1)
@@ -178,7 +179,7 @@ func TestAJobAtTheEndOfALongQueueStaysInTheSurveysUntilItLeaves(t *testing.T) {
 		f := newForge(2000, 0, 0)
 		server := f.open(t)
 		survey, _ := f.surveys(t, server, 3)
-		require.Len(t, survey.Waiting, 1500)
+		require.Len(t, survey.Waiting, 1600, "30 pages, and the last two")
 		for range 6 {
 			survey, _ = f.surveys(t, server, 1)
 			require.Len(t, survey.Waiting, 2000)
@@ -197,6 +198,53 @@ func TestAJobAtTheEndOfALongQueueStaysInTheSurveysUntilItLeaves(t *testing.T) {
 		survey, _ = f.surveys(t, server, 1)
 		require.Len(t, survey.Waiting, 1, "a short queue is exact")
 	})
+}
+
+func TestTheNextSurveySeesAJobComeAndGoAtEitherEndOfALongQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newForge(10_000, 0, 400*time.Millisecond)
+		server := f.open(t)
+		f.surveys(t, server, 1)
+		f.jobs = append(f.jobs, listedJob{ID: 10_001, Status: "queued"})
+		survey, _ := f.surveys(t, server, 1)
+		require.Equal(t, "10001", survey.Waiting[len(survey.Waiting)-1].ID)
+		survey, _ = f.surveys(t, f.open(t), 1)
+		require.Equal(t, "10001", survey.Waiting[len(survey.Waiting)-1].ID, "after a restart")
+
+		f.jobs = f.jobs[1:10_000] // canceled, or so short that no survey saw them run
+		survey, _ = f.surveys(t, server, 1)
+		require.Equal(t, "2", survey.Waiting[0].ID)
+		require.Equal(t, "10000", survey.Waiting[len(survey.Waiting)-1].ID)
+	})
+}
+
+func TestAJobThatHasLeftIsForgottenWhenItsPageIsRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newForge(2000, 0, 0)
+		server := f.open(t)
+		f.surveys(t, server, 4)
+		f.jobs = slices.Delete(f.jobs, 220, 221)
+		survey, _ := f.surveys(t, server, 1)
+		require.Equal(t, 1999, len(survey.Waiting))
+	})
+}
+
+func TestALongQueueInAnotherOrderLosesNoJob(t *testing.T) {
+	for name, reorder := range map[string]func([]listedJob){
+		"newest first":    slices.Reverse[[]listedJob],
+		"an old job last": func(jobs []listedJob) { copy(jobs, slices.Concat(jobs[1:], jobs[:1])) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newForge(2001, 0, 0)
+			reorder(f.jobs)
+			server := f.open(t)
+			f.surveys(t, server, 4)
+			for range 10 {
+				survey, _ := f.surveys(t, server, 1)
+				require.Equal(t, 2001, len(survey.Waiting), name)
+			}
+		})
+	}
 }
 
 func TestEachSurveyOfAChangingListHasAllRunners(t *testing.T) {

@@ -102,8 +102,8 @@ func (s *Server) nameOf(label string) string {
 	return label
 }
 
-// Survey returns the runners and the queued jobs of the scope. Of a long queue it reads ten pages, and the next survey
-// goes on from there, so a job at its end appears some surveys later.
+// Survey returns the runners and the queued jobs of the scope. Of a long queue it reads both ends and ten more pages.
+// The next survey goes on from there, so a change in the middle shows some surveys later.
 func (s *Server) Survey(ctx context.Context) (ci.Survey, error) {
 	runners, err := s.surveyRunners(ctx)
 	if err != nil {
