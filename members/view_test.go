@@ -135,7 +135,7 @@ func TestProp_AGangIsGivenBackOnlyAfterARefusalOf90Seconds(t *testing.T) {
 		for range 20 {
 			s.now += instant(30 * time.Second)
 			s.rented, s.paused = rapid.IntRange(0, 4).Draw(t, "rented"), rarely(t, "paused")
-			s.refused, s.calling = rapid.Bool().Draw(t, "refused"), rapid.Bool().Draw(t, "calling")
+			s.refused, s.vacant = rapid.Bool().Draw(t, "refused"), rapid.Bool().Draw(t, "vacant")
 			if history = append(history, s); r.size(s, true) == 4 {
 				continue
 			}
@@ -144,7 +144,7 @@ func TestProp_AGangIsGivenBackOnlyAfterARefusalOf90Seconds(t *testing.T) {
 			require.Greater(t, len(history), 3)
 			require.True(t, slices.ContainsFunc(history[:len(history)-3], func(s supply) bool { return s.refused }))
 			for _, s := range history[len(history)-4:] {
-				require.True(t, s.rented < 4 && !s.paused && (s.refused || s.calling))
+				require.True(t, s.rented < 4 && !s.paused && (s.refused || s.vacant))
 			}
 			return
 		}
