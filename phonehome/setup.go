@@ -37,7 +37,7 @@ func readSetupFailure(field string) setupFailure {
 	case kind == "cloud-init":
 		return "cloud-init reports an error"
 	case kind == "unfinished":
-		return "cloud-init has ended in the middle of a stage"
+		return "cloud-init was interrupted before it had finished"
 	}
 	return "the machine gives a reason that this release does not know"
 }

@@ -82,7 +82,7 @@ func TestAMachineIsNotStoppedWhileCloudInitRuns(t *testing.T) {
 func TestAMachineWhoseCloudInitNeverEndsIsStopped(t *testing.T) {
 	needRoot(t)
 	t.Parallel()
-	const interrupted = "cloud-init has ended in the middle of a stage"
+	const interrupted = "cloud-init was interrupted before it had finished"
 	image, finish := withCloudInitSince(t, imageWith(t, "dash"), 61*time.Minute)
 	s := newServiceIn(t, image, idle)
 	s.until(s.isReady)
@@ -104,7 +104,7 @@ func TestACloudInitThatWasKilledHasFailed(t *testing.T) {
 	image.prepare += " && echo 'echo degraded' >$PATH/systemctl && chmod +x $PATH/systemctl"
 	s := newServiceIn(t, image, script("exit 127"))
 	s.until(s.gone)
-	require.Contains(t, s.failure.Load(), "status 127, and the set-up has failed: cloud-init has ended in the middle of a stage")
+	require.Contains(t, s.failure.Load(), "status 127, and the set-up has failed: cloud-init was interrupted before it had finished")
 }
 
 func TestALocalMachineIgnoresTheErrorsOfItsHost(t *testing.T) {
