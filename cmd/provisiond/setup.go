@@ -4,8 +4,10 @@ package main
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 
 	"github.com/swactor/provisioning"
@@ -15,13 +17,13 @@ import (
 // setupFindings returns a warning for each reason, because a broken script fails in the same way on all machines.
 // A machine that is gone gets a warning of its own, so that nobody drains the next machine of its slot.
 func (t *term) setupFindings() (found []finding) {
-	failures := t.setupFailures()
-	if len(failures) == 0 {
+	failures, stored := t.setupFailures(), t.storedSetupFailures()
+	if len(failures)+len(stored) == 0 {
 		return nil
 	}
 	byReason := make(map[string][]provisioning.LogicalNodeID)
 	for _, slot := range t.Billed() {
-		if reason, failed := failures[slot.Key]; failed {
+		if reason := cmp.Or(failures[slot.Key], stored[slot.Key.Token()]); reason != "" {
 			byReason[reason] = append(byReason[reason], slot.Key.Node)
 			delete(failures, slot.Key)
 		}
@@ -45,6 +47,20 @@ func (t *term) setupFindings() (found []finding) {
 		warn(failures[key], fmt.Sprintf("an earlier machine of %s is gone, and its set-up had failed", key.Node), "this warning ends within ten minutes")
 	}
 	return found
+}
+
+// storedSetupFailures returns the reasons that the reserve has stored, by the token of each machine. The backends
+// know only what was reported in this term, and a stopped machine does not report.
+func (t *term) storedSetupFailures() map[string]string {
+	failures := make(map[string]string)
+	for _, record := range t.Memos("reserve/") {
+		var memo struct{ SetupFailure string }
+		// The reserve itself reports a memo that cannot be read.
+		if json.Unmarshal(record.Value, &memo) == nil && memo.SetupFailure != "" {
+			failures[path.Base(record.Key)] = memo.SetupFailure
+		}
+	}
+	return failures
 }
 
 // setupFailures returns the reason for each machine, which may be gone by now.

@@ -64,3 +64,33 @@ func TestAFailedSetupNeedsAttention(t *testing.T) {
 	assert.Regexp(t, pastBadSetup, status)
 	assert.NotRegexp(t, badSetup, status)
 }
+
+func TestTheFailedSetupOfAStoppedMachineOutlastsTheProcess(t *testing.T) {
+	s := newSite(t)
+	s.put("setup.sh", "#!/bin/sh\nexit 32\n")
+	s.write(`providers: {here: {local: {}}}
+systems: {git: {gitea: {url: "` + s.startIdleGitea() + `", scope: acme, tokenFile: token}}}
+groups:
+  ci:
+    userDataFile: setup.sh
+    command: [sh, -c, 'echo >` + s.dir + `/$AGENT_NAME; exec sleep 600']
+    jobs: {labels: [linux], max: 3, idleTime: 1s, reserve: 1}
+`)
+	s.start()
+	_, before := s.awaitWork(0, 1)
+	const warning = `(?s)needs attention.*! the set-up of ci-\d has failed: the user data has exited with status 32`
+
+	s.edit("max: 3", "max: 4")
+	s.run("reload")
+	assert.Regexp(t, warning, s.run("status"))
+
+	s.kill()
+	s.start()
+	_, after := s.awaitWork(0, 1)
+	assert.Equal(t, before, after)
+	assert.Regexp(t, warning, s.run("status"))
+
+	s.edit(", reserve: 1", "")
+	s.run("reload")
+	s.awaitStatusWithout("has failed: the user data")
+}

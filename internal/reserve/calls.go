@@ -94,7 +94,7 @@ func (t *Term) launch(key provisioning.ExternalKey, m *machine) {
 		case !ready: // its destroy may have caused the error
 		case result.Postponed:
 			t.allowStopLater(key, m)
-			t.report(err)
+			t.reportPostponed(err)
 		case result.State == Stopped && err != nil:
 			m.refusals++
 			t.report(err)
@@ -124,6 +124,7 @@ func (t *Term) carryOut(ctx context.Context, key provisioning.ExternalKey, m mem
 	verb := "stop"
 	if m.State == Stopping {
 		m.State, err = Stopped, t.repeat(ctx, key, m.Endpoint, stopPause, leavesNoStopBehind, Stopper.StopMachine)
+		m.SetupFailure = cmp.Or(t.setupFailure(key), m.SetupFailure)
 	} else {
 		verb, m.State = "start", Running
 		if err = t.repeat(ctx, key, m.Endpoint, startPause, mayPass, Stopper.StartMachine); err == nil {
@@ -144,6 +145,26 @@ func (t *Term) carryOut(ctx context.Context, key provisioning.ExternalKey, m mem
 	m.State = Broken
 	// Only the text is passed on. The classes of a provider's errors mean other things in the Stats of a pool.
 	return m, fmt.Errorf("reserve: cannot %s the machine of %s, so it is given up: %s", verb, key.Node, err.Error())
+}
+
+// setupFailure returns why the set-up of a machine has failed, if its backend knows that.
+func (t *Term) setupFailure(key provisioning.ExternalKey) string {
+	req, _ := t.request(key)
+	stopper, _ := stopperOf(t.backend, req.Spec.Provider)
+	return setupFailures(stopper)[key]
+}
+
+// setupFailures looks through the wrappers of other groups for the method of phonehome.
+func setupFailures(backend Stopper) map[provisioning.ExternalKey]string {
+	switch b := backend.(type) {
+	case *hiding:
+		return setupFailures(b.Stopper)
+	case interface {
+		SetupFailures() map[provisioning.ExternalKey]string
+	}:
+		return b.SetupFailures()
+	}
+	return nil
 }
 
 // findEndpoint returns the address of a machine that has just started. It is repeated even after a

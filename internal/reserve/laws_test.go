@@ -366,6 +366,42 @@ func TestRestartsAndOutagesKeepTheMachinesWhoseStopIsPostponed(t *testing.T) {
 	})
 }
 
+func TestAPauseKeepsTheMachinesWhoseStopIsPostponed(t *testing.T) {
+	eachTenant(t, settings{max: 10, reserve: 3}, func(t *testing.T, s settings) {
+		w := newWorld(t, s, 1)
+		w.OnStop = func(*jobworld.Host) error { return reserve.ErrPostponed }
+		w.restart()
+		time.Sleep(20 * time.Minute)
+		rented := w.rented()
+		require.NoError(t, w.Controller().Pause(t.Context()))
+		time.Sleep(15 * time.Second)
+		w.with(func() { w.OnStop = nil })
+		time.Sleep(5 * time.Minute)
+		w.requireCensus(3, 0) // a pause stops no machine
+		require.NoError(t, w.Controller().Resume(t.Context()))
+		time.Sleep(10 * time.Minute)
+		w.requireCensus(0, 3)
+		assert.Equal(t, rented, w.rented())
+		w.tearDown()
+	})
+}
+
+func TestAPostponedStopHidesNoFailure(t *testing.T) {
+	eachTenant(t, settings{max: 3, reserve: 3}, func(t *testing.T, s settings) {
+		w, next := newWorld(t, s, 1), p.Rejected(errors.New("no permission"))
+		w.OnStop = func(*jobworld.Host) (err error) {
+			err, next = next, reserve.ErrPostponed
+			return err
+		}
+		w.restart()
+		time.Sleep(8 * time.Minute)
+		assert.ErrorContains(t, w.stats().Err, "no permission")
+		time.Sleep(10 * time.Minute)
+		assert.ErrorContains(t, w.stats().Err, "is still billed")
+		w.tearDown()
+	})
+}
+
 func TestR6_MachinesThatCannotBeStarted(t *testing.T) {
 	story(t, settings{max: 20, reserve: 10}, func(t *testing.T, w *world) {
 		w.with(func() { w.OnStart = func(*jobworld.Host) error { return p.Rejected(errors.New("no permission")) } })

@@ -33,6 +33,8 @@ type memo struct {
 
 	// Postponed is stored so that the next process knows that this running machine was fit for the reserve.
 	Postponed bool `json:"postponed,omitzero"`
+	// SetupFailure is stored because a stopped machine cannot report it to the next process. provisiond reads it.
+	SetupFailure string `json:"setupFailure,omitzero"`
 }
 
 func (m memo) text() []byte {

@@ -41,9 +41,10 @@ type Term struct {
 
 // trouble is the last failure. It is not stored, so a new process tries again at once.
 type trouble struct {
-	err      error
-	until    time.Time
-	suspends bool
+	err       error
+	until     time.Time
+	suspends  bool
+	postponed bool // it is only a postponed stop
 }
 
 // machine has been stopped at least once.
@@ -179,6 +180,13 @@ func (t *Term) currentTrouble() trouble {
 func (t *Term) report(err error) {
 	if !t.trouble.suspends || !time.Now().Before(t.trouble.until) {
 		t.trouble = trouble{err: err, until: time.Now().Add(errorMemory)}
+	}
+}
+
+// reportPostponed does not replace a recent failure, because a postponement comes again every minute. The caller holds mu.
+func (t *Term) reportPostponed(err error) {
+	if t.trouble.err == nil || t.trouble.postponed || !time.Now().Before(t.trouble.until) {
+		t.trouble = trouble{err: err, until: time.Now().Add(errorMemory), postponed: true}
 	}
 }
 
