@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261229015646-8d434b85e865
+	github.com/swactor/provisioning v0.0.0-20261229034131-c187d65fa1c7
 	golang.org/x/time v0.16.0
 )
 
