@@ -136,6 +136,8 @@ var rareLimits = []rareLimit{
 		"A backup from before the founders were ready is restored while the provider refuses all calls. Their boots time out, so they are replaced in turn."},
 	{[]string{"Clusters"}, []int{400268, 400551, 400600}, partialGang,
 		"A rank hangs less than 20 seconds before its drain. It still counts as healthy, so its gang waits for the whole drain."},
+	{[]string{"Clusters"}, []int{100465}, partialGang,
+		"A healthy rank confirms its drain and then hangs. It may be saving its work behind a network cut, so it gets the whole drain."},
 	{[]string{"Clusters"}, []int{100082, 100921}, notConverged,
 		"A member freezes before it has joined its database, and another one fails. Nothing shows that the first has no vote, so the majority seems lost, and all disks stay for the operator."},
 	{[]string{"FailingAgents"}, []int{200259}, purposeless,
