@@ -73,6 +73,7 @@ func TestClusterOffencesAreNoticed(t *testing.T) {
 		t.Run(string(c.defect), func(t *testing.T) {
 			s := rapid.Custom(func(t *rapid.T) story { return drawCluster(t, c.layout) }).Example(1)
 			s.cluster.warmUp, s.abrupt = 10*time.Minute, false
+			s.groups[0].Capacity = provisioning.Capacity{} // a gang would notice a hidden refusal by its closed alternative
 			s.steps = []step{{incident: c.incident, lasts: 45 * time.Minute}}
 			require.Empty(t, play(t, s, nil).first)
 			s.cluster.defect = c.defect
