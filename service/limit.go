@@ -40,7 +40,8 @@ const (
 // lock the machines out. So the server always accepts, and makes room among the connections that wait for
 // their client:
 //
-//   - Above 1,024 of them, it closes one that is idle after its response, or else the oldest one from the address that has the most.
+//   - Above 1,024 connections, it closes idle keep-alive connections first. If none is idle, it closes the oldest
+//     connection of the address with the most connections.
 //   - If they have received more than 4 MiB in all, it closes the largest one from the address that has sent the most.
 //
 // A connection does not count while the handler works on a request that has arrived in full, so a long poll
