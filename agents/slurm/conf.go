@@ -105,7 +105,7 @@ TreeWidth=65533
 
 // neededLines returns all lines of slurm.conf but the partition. docs/slurm.md has the same ones.
 func (c *Cloud) neededLines() string {
-	lines := PowerSaving
+	lines := PowerSaving + "PrologFlags=Alloc\n" // see "New nodes" in the package's comment
 	if c.config.Configless {
 		lines = strings.Replace(lines, "cloud_reg_addrs", "cloud_reg_addrs,enable_configless", 1)
 	}
@@ -191,8 +191,8 @@ func (c *Cloud) Check(ctx context.Context) error {
 	return nil
 }
 
-// Warnings returns the settings that cost money or have no effect, each with its remedy. It does not call Slurm, and
-// returns nothing until [Cloud.Check] or a survey has succeeded.
+// Warnings returns the settings that cost money, put jobs at risk or have no effect, each with its remedy. It does not call
+// Slurm, and returns nothing until [Cloud.Check] or a survey has succeeded.
 func (c *Cloud) Warnings() (warnings []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -202,6 +202,9 @@ func (c *Cloud) Warnings() (warnings []string) {
 	}
 	if slices.ContainsFunc(expand(exemptCount.ReplaceAllString(c.settings["SuspendExcNodes"], "")), func(name string) bool { return slices.Contains(c.names, name) }) {
 		warnings = append(warnings, "SuspendExcNodes has nodes of this range, and they are given back like all others when they are idle; take them out there, and keep warm machines instead")
+	}
+	if flags, known := c.settings["PrologFlags"]; known && !slices.Contains(strings.Split(flags, ","), "Alloc") && c.settings["ReturnToService"] != "2" {
+		warnings = append(warnings, "a reconfigure or a restart of slurmctld can end a job that spans several new nodes, because Slurm takes them for rebooted; add Alloc to PrologFlags in slurm.conf")
 	}
 	return warnings
 }

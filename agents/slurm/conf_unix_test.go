@@ -132,6 +132,19 @@ func TestSuspendExcNodesGetsAWarning(t *testing.T) {
 	}
 }
 
+func TestJobsThatAReconfigureCouldEndGetAWarning(t *testing.T) {
+	for settings, want := range map[string]int{
+		`PrologFlags = (null)\nReturnToService = 0`:        1,
+		`PrologFlags = Serial\nReturnToService = 1`:        1,
+		`PrologFlags = Alloc,Contain\nReturnToService = 0`: 0,
+		`PrologFlags = (null)\nReturnToService = 2`:        0,
+	} {
+		cloud := cloudWith(t, settings, "CPUs=1", false)
+		require.NoError(t, cloud.Check(t.Context()))
+		assert.Len(t, cloud.Warnings(), want, settings)
+	}
+}
+
 func TestAConfiglessMachineLearnsWhereSlurmctldIs(t *testing.T) {
 	const enabled = `SlurmctldParameters = cloud_reg_addrs,enable_configless\n`
 	for settings, want := range map[string]string{

@@ -39,7 +39,6 @@ SlurmdParameters=config_overrides
 MessageTimeout=30
 BatchStartTimeout=60
 Prolog=/etc/slurm/hosts-prolog
-PrologFlags=Alloc
 NodeName=own NodeAddr=127.0.0.2 State=FUTURE
 PartitionName=own Nodes=own
 `
