@@ -147,7 +147,7 @@ func TestAScalerThatStopsFailsNoSurveyOfTheOthers(t *testing.T) {
 			f.run(time.Second)
 			require.NoError(f.t, f.scalers["large"].Stats().Err)
 		}
-		require.ErrorIs(f.t, f.scalers["small"].Stats().Err, context.Canceled)
+		require.Positive(f.t, jobworld.Read(f.World, func() int { return f.cutOff }))
 	})
 }
 

@@ -38,6 +38,7 @@ type farm struct {
 	refusals int
 	warning  error
 	slow     time.Duration // of a survey, after it has read the queue
+	cutOff   int           // how many surveys were canceled before the server answered
 }
 
 func inFarm(t *testing.T, test func(*farm)) {
@@ -129,6 +130,7 @@ func (s server) Survey(ctx context.Context) (ci.Survey, error) {
 	}
 	slow := jobworld.Read(s.f.World, func() time.Duration { survey.Warning = s.f.warning; return s.f.slow })
 	if !jobworld.Sleep(ctx, slow) {
+		s.f.change(func() { s.f.cutOff++ })
 		return ci.Survey{}, ctx.Err()
 	}
 	return survey, nil
