@@ -24,6 +24,26 @@ func (b books) submit(name string) {
 	b.want[name] = true
 }
 
+// workUntilHalted runs one job after another until the rollout of a group halts, and checks that each gets a good image.
+//
+// One job is not always enough. A stand-in that is left from the last rollout may take it, and then the service has no
+// reason to rent a machine with the new image.
+func (b books) workUntilHalted(d *daemon, group string, good []string) {
+	d.t.Helper()
+	halted := regexp.MustCompile(`RolloutHalted.*group=` + group)
+	await(d.t, "the rollout of "+group+" is halted", func() bool {
+		if halted.MatchString(d.service.output()) {
+			return true
+		}
+		job := fmt.Sprint(group, "-more", len(b.want))
+		b.submit(job)
+		awaitBegin(d.t, job)
+		assert.Contains(d.t, good, placesOf(d.t, job)[0].image)
+		finish(d.t, job)
+		return false
+	})
+}
+
 // audit checks by the server's own records that each job has run once and succeeded, and that no agent is left.
 func (b books) audit(t *testing.T) {
 	t.Helper()
@@ -94,9 +114,9 @@ func TestProvisiondStory(t *testing.T) {
 		d.do("reload")
 		end("first")
 		assert.Subset(t, good, begin("long"))
-		d.service.awaitOutput(`RolloutHalted.*group=ci`)
+		git.workUntilHalted(d, "ci", good)
 		if !testing.Short() { // Slurm's job may get an idle node, and the rollout then waits for a check
-			d.service.awaitOutput(`RolloutHalted.*group=cpu`)
+			cluster.workUntilHalted(d, "cpu", good)
 		}
 
 		t.Log("The service is killed under jobs. Its next process knows them, and the halt.")
