@@ -21,8 +21,9 @@ import (
 
 const (
 	host = "10.77.0.1"
-	// patience is far above the longest wait on a busy computer. Only a failing test uses it up.
-	patience = 3 * time.Minute
+	// patience is above the longest wait on a busy computer. Only a failing test uses it up.
+	// The longest follows a kill just after a create: the provider's settle time and its jitter take up to three minutes.
+	patience = 4 * time.Minute
 )
 
 // The test binary is also the service and Gitea's runner.
