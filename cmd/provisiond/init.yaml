@@ -2,6 +2,9 @@
 # docs/reference.md has all keys. For a cloud or a job system, start from an example instead,
 # as with "provisiond init slurm-ec2" or "provisiond init gitea-hetzner".
 
+# The version of this file. It chooses the defaults, so an upgrade of provisiond does not change them.
+version: 2
+
 # The name of this fleet. It is in the labels of its machines, so no other service may use it.
 run: RUN
 
@@ -14,9 +17,6 @@ page: {listen: "127.0.0.1:8480"}
 
 # Send the end of the agent's log if a boot fails. A log may hold secrets, so this is off.
 # showBootLog: true
-
-# Replace a machine whose userDataFile or cloud-init has failed, before it gets work.
-requireSetup: true
 
 providers:
   here: {local: {}} # processes on this computer, which needs sh and curl

@@ -3,9 +3,9 @@
 #
 #   provisiond run
 #   provisiond hosts etcd
+version: 2
 run: etcd
 home: {url: "https://127.0.0.1:8443"}
-requireSetup: true # a machine whose set-up has failed gets no work
 providers:
   here: {local: {}}
 groups:

@@ -1,9 +1,9 @@
 # Four ranks that start and stop together, as in a training job. The machines are processes of this computer.
 #   provisiond run
 #   tail -f provisiond.state/machines/here/*/home/log
+version: 2
 run: gang
 home: {url: "https://127.0.0.1:8443"}
-requireSetup: true # a machine whose set-up has failed gets no work
 providers:
   here: {local: {}}
 groups:

@@ -3,9 +3,9 @@
 #
 #   provisiond run
 #   tail -f provisiond.state/machines/here/*worker-0*/home/log
+version: 2
 run: head-and-workers
 home: {url: "https://127.0.0.1:8443"}
-requireSetup: true # a machine whose set-up has failed gets no work
 providers:
   here: {local: {}}
 groups:

@@ -4,9 +4,9 @@
 #
 # Allow:  attach iam-policy.json to the user or role of this service. It covers all instances of the account.
 # Ports:  the machines must reach port 8443 of this host. They and the hosts of your pool must reach each other on 9618.
+version: 2
 run: htc
 home: {url: "https://10.0.0.5:8443"}
-requireSetup: true # a machine whose set-up has failed gets no work
 providers:
   aws:
     ec2: {region: eu-west-1, subnet: subnet-0a1b2c3d, securityGroups: [sg-0a1b2c3d]}

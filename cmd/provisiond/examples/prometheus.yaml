@@ -4,9 +4,9 @@
 #
 # Save:   an API token of Hetzner that may write as hcloud-token.
 # Ports:  the machines must reach port 8443 of this host, and your queue. Nothing connects to them.
+version: 2
 run: render
 home: {url: "https://fleet.example.com:8443"}
-requireSetup: true # a machine whose set-up has failed gets no work
 providers:
   hz:
     hetzner: {tokenFile: hcloud-token, sshKey: ops}

@@ -2,9 +2,9 @@
 # Tested with RQ 1.13 and Redis 7.0, through a rollout under a full queue and a crash of the service.
 # The machines are processes on this computer. For real ones, change the provider, home.url and the address
 # of Redis, and give the group a shape. docs/queues.md explains the rest.
+version: 2
 run: rq
 home: {url: "https://127.0.0.1:8443"}
-requireSetup: true # a machine whose set-up has failed gets no work
 providers:
   here: {local: {}}
 systems:

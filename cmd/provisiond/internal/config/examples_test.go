@@ -21,6 +21,7 @@ func TestExamples(t *testing.T) {
 	for _, path := range paths {
 		f, err := Read(path)
 		require.NoError(t, err)
+		require.Equal(t, newestVersion, f.version, path)
 		require.True(t, f.RequireSetup, path)
 		if len(f.Groups) == 1 {
 			require.LessOrEqual(t, len(settingLine.FindAll(f.Text, -1)), 20, path)
@@ -52,7 +53,7 @@ func TestExamplesOfTheManual(t *testing.T) {
 			if strings.HasPrefix(block, "groups:") {
 				block = before + block
 			}
-			parsed(t, block)
+			require.Equal(t, newestVersion, parsed(t, block).version, block)
 			before, _, _ = strings.Cut(block, "groups:")
 		}
 	}

@@ -1,0 +1,74 @@
+package config
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning"
+)
+
+const oneWorker = head + "groups: {worker: {count: 1, command: [work]}}\n"
+
+func TestTheVersionChoosesDefaults(t *testing.T) {
+	for keys, want := range map[string]struct{ requireSetup, keepMissingQuorums bool }{
+		"":                                {},
+		"version: 1":                      {},
+		"requireSetup: true":              {requireSetup: true},
+		"version: 2":                      {requireSetup: true, keepMissingQuorums: true},
+		"version: 2\nrequireSetup: false": {keepMissingQuorums: true},
+	} {
+		f := parsed(t, oneWorker+keys)
+		require.Equal(t, want.requireSetup, f.RequireSetup, keys)
+		require.Equal(t, want.keepMissingQuorums, f.KeepMissingQuorums, keys)
+		require.Equal(t, strings.Contains(keys, "version: 2"), f.VersionNote() == "", keys)
+	}
+}
+
+func TestALaterVersionIsTheOnlyFault(t *testing.T) {
+	var manyKeys strings.Builder
+	for i := range 2 * maxDecodeFaults {
+		fmt.Fprintf(&manyKeys, "future%d: true\n", i)
+	}
+	for _, text := range []string{
+		"version: 3\n" + oneWorker,
+		"version: 3\nfuture: true\ngroups: [worker]\n",
+		manyKeys.String() + "version: 3\n",
+	} {
+		_, err := Parse([]byte(text), "p.yaml")
+		require.ErrorIs(t, err, provisioning.ErrInvalidConfig)
+		require.Regexp(t, `^p.yaml:\d+: version: is 3, and this release knows the versions up to 2; upgrade provisiond$`, err.Error())
+	}
+}
+
+func TestABadVersionIsNoReasonToUpgrade(t *testing.T) {
+	for _, value := range []string{"0", "-1", "1.5", "3.8", `"2"`, "v2", "02", "true", "[2]", ""} {
+		_, err := Parse([]byte(oneWorker+"version: "+value), "p.yaml")
+		require.ErrorIs(t, err, provisioning.ErrInvalidConfig, value)
+		require.Regexp(t, `^p.yaml:5: version: [^\n]+$`, err.Error())
+		require.NotContains(t, err.Error(), "upgrade")
+		t.Log(err)
+	}
+}
+
+func TestDefaultChanges(t *testing.T) {
+	first, second := parsed(t, oneWorker), parsed(t, oneWorker+"version: 2")
+	require.Equal(t, []string{
+		"version changes from 1 to 2, which by itself replaces no machine.",
+		"For machines that boot from now on: a machine whose user data or cloud-init fails is replaced before it gets work.",
+		"Immediately: a quorum that the file lacks keeps its machines and its data.",
+	}, second.DefaultChanges(first)[:3])
+	require.Contains(t, first.DefaultChanges(second), "Immediately: a quorum that the file lacks is given back, which erases its data.")
+	require.NotContains(t, fmt.Sprint(second.DefaultChanges(parsed(t, oneWorker+"requireSetup: true"))), "cloud-init")
+	require.Empty(t, second.DefaultChanges(second))
+	require.Empty(t, second.DefaultChanges(&File{}))
+}
+
+func TestTheFirstFileHasTheNewestVersion(t *testing.T) {
+	text, err := os.ReadFile("../../init.yaml")
+	require.NoError(t, err)
+	require.Equal(t, newestVersion, parsed(t, string(text)).version)
+}
