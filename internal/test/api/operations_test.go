@@ -62,7 +62,7 @@ type loader struct {
 }
 
 func (l *loader) Import(name string) (*types.Package, error) {
-	if l.files[name] == nil {
+	if l.files[name] == nil && l.done[name] == nil {
 		return nil, errors.New("not in the repository")
 	}
 	return l.check(name), nil
