@@ -305,6 +305,7 @@ for release in $releases; do
 	git -C "$checkout" archive "$commit" | tar -x -C "$released"
 	while read -r -u 3 name program command; do
 		[ -n "$name" ] && is_chosen "$name" "$@" || continue
+		! is_left_out "$name" || continue
 		since=${program##*+} since=${since%/*}
 		first=$(git -C "$checkout" merge-base "$since" "$commit")
 		[ "$first" = "$(git -C "$checkout" rev-parse "$since^{commit}")" ] || continue # the release is too old

@@ -5,16 +5,18 @@ package outcomes
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
+	"strconv"
 	"strings"
 )
 
 // An excuse lets some stories be worse in some measures than they are with one release.
 type excuse struct {
-	release  string
-	pattern  pattern
-	measures []measure
-	reason   string
+	release string
+	pattern pattern
+	bounds  map[measure]factor // how much worse each of those measures may be
+	reason  string
 }
 
 // A pattern matches the stories that have one trait of each of its words. For example, "pool,scaler warm deploys"
@@ -41,8 +43,8 @@ func (p pattern) String() string {
 	return strings.Join(words, " ")
 }
 
-func (e *excuse) covers(f family, m measure) bool {
-	return slices.Contains(e.measures, m) && e.pattern.matches(f)
+func (e *excuse) covers(f family, l loss) bool {
+	return l.factor <= e.bounds[l.measure] && e.pattern.matches(f)
 }
 
 func parsePattern(text string) (p pattern, err error) {
@@ -70,21 +72,35 @@ func parseExcuse(line string) (e *excuse, err error) {
 	if len(fields) != 4 || slices.Contains(fields, "") {
 		return nil, errors.New("want RELEASE | TRAITS | MEASURES | REASON")
 	}
-	e = &excuse{release: fields[0], reason: fields[3]}
+	e = &excuse{release: fields[0], bounds: map[measure]factor{}, reason: fields[3]}
 	if e.pattern, err = parsePattern(fields[1]); err != nil {
 		return nil, err
 	}
-	for _, name := range strings.Fields(fields[2]) {
-		switch m := measure(name); {
-		case m == killed || m == expired || m == refused:
-			return nil, fmt.Errorf("nothing excuses %q", m)
-		case !slices.Contains(allMeasures(), m):
-			return nil, fmt.Errorf("unknown measure %q", m)
-		default:
-			e.measures = append(e.measures, m)
+	for _, word := range strings.Fields(fields[2]) {
+		bound, err := parseBound(word)
+		if err != nil {
+			return nil, err
 		}
+		e.bounds[bound.measure] = bound.factor
 	}
 	return e, nil
+}
+
+// parseBound parses a word such as "rentals<=2.5", which is the largest loss that a line excuses.
+func parseBound(word string) (loss, error) {
+	name, number, _ := strings.Cut(word, "<=")
+	bound, err := strconv.ParseFloat(number, 64)
+	isFactor := err == nil && bound > 1 && !math.IsInf(bound, 0)
+	switch m := measure(name); {
+	case m == killed || m == expired || m == refused:
+		return loss{}, fmt.Errorf("nothing excuses %q", m)
+	case !slices.Contains(allMeasures(), m):
+		return loss{}, fmt.Errorf("unknown measure %q", m)
+	case !isFactor:
+		return loss{}, fmt.Errorf("%q needs a bound above 1, as in %s<=2.5", word, m)
+	default:
+		return loss{m, factor(bound)}, nil
+	}
 }
 
 // parseList parses each line of a list, except for empty lines and comments.

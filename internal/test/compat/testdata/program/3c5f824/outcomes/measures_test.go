@@ -4,6 +4,7 @@ package outcomes
 
 import (
 	"fmt"
+	"math"
 	"strings"
 )
 
@@ -64,8 +65,31 @@ func areComparable(before, after outcome) bool {
 	return before != nil && after != nil && before[refused] == 0
 }
 
+// A factor is the new value of a measure, divided by the most that its margin allows. Unlike the old value,
+// that is not zero for a measure that can be excused. So 276 minutes of waiting are a factor of 2 for the 60 jobs above.
+type factor float64
+
+// A loss is a measure that is clearly worse, so its factor is above 1.
+type loss struct {
+	measure measure
+	factor  factor
+}
+
+// String returns the bound that would just excuse the loss.
+func (l loss) String() string {
+	return fmt.Sprintf("%s<=%.1f", l.measure, math.Ceil(float64(l.factor)*10)/10)
+}
+
 // worseMeasures returns the measures in which after is clearly worse than before, the gravest first.
 func worseMeasures(before, after outcome) (worse []measure) {
+	for _, l := range losses(before, after) {
+		worse = append(worse, l.measure)
+	}
+	return worse
+}
+
+// losses is like worseMeasures, but also says how much worse each measure is.
+func losses(before, after outcome) (worse []loss) {
 	if !areComparable(before, after) {
 		return nil
 	}
@@ -78,8 +102,8 @@ func worseMeasures(before, after outcome) (worse []measure) {
 			}
 			base *= max(1, work) // more work may cost more
 		}
-		if after[m.measure] > base*(1+m.share)+m.perJob*before[jobs]+m.constant {
-			worse = append(worse, m.measure)
+		if allowed := base*(1+m.share) + m.perJob*before[jobs] + m.constant; after[m.measure] > allowed {
+			worse = append(worse, loss{m.measure, factor(after[m.measure] / allowed)})
 		}
 	}
 	return worse
@@ -105,4 +129,27 @@ func allMeasures() (all []measure) {
 		all = append(all, m.measure)
 	}
 	return all
+}
+
+// factors keeps the largest factor of each measure among some losses.
+type factors map[measure]factor
+
+// with adds a loss. Like append, it accepts nil and returns the result.
+func (f factors) with(l loss) factors {
+	if f == nil {
+		f = factors{}
+	}
+	f[l.measure] = max(f[l.measure], l.factor)
+	return f
+}
+
+// describe returns the bounds that would just excuse the losses in the measures, such as "waiting<=3.1 rentals<=1.4".
+func (f factors) describe(measures []measure) string {
+	var words []string
+	for _, m := range measures {
+		if largest, ok := f[m]; ok {
+			words = append(words, loss{m, largest}.String())
+		}
+	}
+	return strings.Join(words, " ")
 }

@@ -97,6 +97,9 @@ func startSearch(t *testing.T) (s *search, open []*excuse) {
 }
 
 func report(t *testing.T, s *search) {
+	for _, e := range s.excuses {
+		t.Logf("used: %s | %s | %s | %d stories", e.release, e.pattern, s.largest[e].describe(allMeasures()), len(s.excused[e]))
+	}
 	for _, r := range s.regressions {
 		t.Errorf("WORSE %v", r)
 	}

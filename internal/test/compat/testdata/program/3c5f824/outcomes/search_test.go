@@ -24,10 +24,11 @@ type search struct {
 
 	regressions []regression
 	excused     map[*excuse][]string // the stories in which each excuse was needed
+	largest     map[*excuse]factors  // the largest losses in those stories
 }
 
 func newSearch(play func(story, round) (before, after outcome), excuses []*excuse) *search {
-	return &search{play: play, excuses: excuses, excused: map[*excuse][]string{}}
+	return &search{play: play, excuses: excuses, excused: map[*excuse][]string{}, largest: map[*excuse]factors{}}
 }
 
 // A regression is a family that is worse in measures that nothing excuses.
@@ -37,8 +38,9 @@ type regression struct {
 }
 
 func (r regression) String() string {
-	return fmt.Sprintf("%s: %s in %d stories with %.0f jobs; an example is %q",
-		r.family, describeChange(r.before, r.after, r.measures), r.stories, r.before[jobs], r.worse[r.measures[0]][0])
+	return fmt.Sprintf("%s: %s in %d stories with %.0f jobs; an example is %q; a trade would need %s",
+		r.family, describeChange(r.before, r.after, r.measures), r.stories, r.before[jobs], r.worse[r.measures[0]][0],
+		r.largest.describe(r.measures))
 }
 
 // checkStories plays the stories and follows up those that end worse. It returns how many do, and how many only end better.
@@ -61,7 +63,7 @@ func (s *search) checkStories(stories []story) (worse, better int) {
 
 // followUp finds out why a story ends worse. A known cause may hide a new one, so it goes on without that cause.
 func (s *search) followUp(st story) {
-	worse := s.worseIn(st)
+	worse := losses(s.play(st, firstRound))
 	if len(worse) == 0 {
 		return
 	}
@@ -70,16 +72,17 @@ func (s *search) followUp(st story) {
 			s.followUp(st.without(known[len(known)-1]))
 		}
 	} else if rest := s.unexcused(st, worse); len(rest) > 0 {
-		s.checkFamily(s.shrink(st, rest[0]).family)
+		s.checkFamily(s.shrink(st, rest[0].measure).family)
 	} else {
 		s.followUp(st.without(s.excuseFor(st.family, worse[0]).pattern.cause()...))
 	}
 }
 
-// shrink drops each trait that the story does not need to be worse in the measure.
+// shrink drops each trait that the story does not need to be worse in the measure. It keeps the traits that take
+// the story beyond the bound of an excuse, because the family without them would be excused.
 func (s *search) shrink(st story, m measure) story {
 	for _, t := range slices.Backward(st.family[1:]) {
-		if shorter := st.without(t); slices.Contains(s.worseIn(shorter), m) {
+		if shorter := st.without(t); s.lacksExcuse(shorter, m) {
 			st = shorter
 		}
 	}
@@ -109,28 +112,37 @@ func (s *search) try(f family, r round) *trial {
 	for !t.isOver() {
 		st := trialStory(f, t.stories)
 		before, after := s.play(st, r)
-		t.add(st, before, after, s.unexcused(st, worseMeasures(before, after)))
+		t.add(st, before, after, s.unexcused(st, losses(before, after)))
 	}
 	return t
 }
 
-func (s *search) worseIn(st story) []measure { return worseMeasures(s.play(st, firstRound)) }
+// lacksExcuse reports whether the story is worse in the measure, and no excuse covers that.
+func (s *search) lacksExcuse(st story, m measure) bool {
+	return slices.ContainsFunc(losses(s.play(st, firstRound)), func(l loss) bool {
+		return l.measure == m && s.excuseFor(st.family, l) == nil
+	})
+}
 
-// unexcused returns the measures that no excuse covers in the story, and records the use of the excuses.
-func (s *search) unexcused(st story, worse []measure) (rest []measure) {
-	for _, m := range worse {
-		if e := s.excuseFor(st.family, m); e == nil {
-			rest = append(rest, m)
-		} else if !slices.Contains(s.excused[e], st.String()) {
+// unexcused returns the losses that no excuse covers in the story, and records the use of the excuses.
+func (s *search) unexcused(st story, worse []loss) (rest []loss) {
+	for _, l := range worse {
+		e := s.excuseFor(st.family, l)
+		if e == nil {
+			rest = append(rest, l)
+			continue
+		}
+		if !slices.Contains(s.excused[e], st.String()) {
 			s.excused[e] = append(s.excused[e], st.String())
 		}
+		s.largest[e] = s.largest[e].with(l)
 	}
 	return rest
 }
 
-func (s *search) excuseFor(f family, m measure) *excuse {
+func (s *search) excuseFor(f family, l loss) *excuse {
 	for _, e := range s.excuses {
-		if e.covers(f, m) {
+		if e.covers(f, l) {
 			return e
 		}
 	}

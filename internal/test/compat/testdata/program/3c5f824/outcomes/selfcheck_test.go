@@ -48,14 +48,18 @@ func TestSelfMargins(t *testing.T) {
 
 func TestSelfRefusesBadExcuses(t *testing.T) {
 	for line, want := range map[string]string{
-		"r | pool cap | waiting killed | why": `nothing excuses "killed"`,
-		"r | pool cap | refused | why":        `nothing excuses "refused"`,
-		"r | pool cap | wating | why":         `unknown measure "wating"`,
-		"r | pool cup | waiting | why":        `unknown trait "cup"`,
-		"r | cap pool | waiting | why":        `"cap" is out of place`,
-		"r | pool | waiting | why":            "at least the trait",
-		"r | pool cap | waiting |":            "want RELEASE",
-		"r | pool cap | waiting":              "want RELEASE",
+		"r | pool cap | waiting<=2 killed<=2 | why": `nothing excuses "killed"`,
+		"r | pool cap | refused | why":              `nothing excuses "refused"`,
+		"r | pool cap | waiting | why":              "needs a bound",
+		"r | pool cap | waiting<=2 rentals | why":   `"rentals" needs a bound`,
+		"r | pool cap | waiting<=1 | why":           "needs a bound above 1",
+		"r | pool cap | waiting<=inf | why":         "needs a bound",
+		"r | pool cap | wating | why":               `unknown measure "wating"`,
+		"r | pool cup | waiting | why":              `unknown trait "cup"`,
+		"r | cap pool | waiting | why":              `"cap" is out of place`,
+		"r | pool | waiting | why":                  "at least the trait",
+		"r | pool cap | waiting |":                  "want RELEASE",
+		"r | pool cap | waiting":                    "want RELEASE",
 	} {
 		_, err := parseList("# a comment\n\n"+line, parseExcuse)
 		if got := fmt.Sprint(err); !strings.HasPrefix(got, "line 3: ") || !strings.Contains(got, want) {
@@ -71,6 +75,14 @@ func TestSelfSearch(t *testing.T) {
 		return func(s story, _ round) outcome {
 			if s.has(cause) {
 				return changes
+			}
+			return nil
+		}
+	}
+	withBoth := func(cause, other trait, changes outcome) fault {
+		return func(s story, r round) outcome {
+			if s.has(other) {
+				return with(cause, changes)(s, r)
 			}
 			return nil
 		}
@@ -102,12 +114,18 @@ func TestSelfSearch(t *testing.T) {
 		{name: "gains outvote small losses", faults: []fault{bySeed(500, 200, 200, 200, 10)}},
 		{name: "gains do not outvote disasters", faults: []fault{bySeed(500, 900, 900, 900, 10, 10, 10)}, want: "pool [waiting]"},
 		{name: "a result that does not repeat", faults: []fault{onlyOnce}},
-		{name: "an excuse", faults: []fault{with(duds, slow)}, excuse: "scaler,pool duds | waiting", excused: true},
-		{name: "an excuse for other traits", faults: []fault{with(duds, slow)}, excuse: "pool tiny duds | waiting", want: "pool duds [waiting]"},
+		{name: "an excuse", faults: []fault{with(duds, slow)}, excuse: "scaler,pool duds | waiting<=4", excused: true},
+		// The margin allows 138 minutes, so 500 are a factor of 3.62.
+		{name: "just within the bound", faults: []fault{with(duds, slow)}, excuse: "pool duds | waiting<=3.7", excused: true},
+		{name: "just beyond the bound", faults: []fault{with(duds, slow)}, excuse: "pool duds | waiting<=3.6", want: "pool duds [waiting]"},
+		{name: "a bound is for one measure", faults: []fault{with(duds, slow)}, excuse: "pool duds | waiting<=2 rentals<=9", want: "pool duds [waiting]"},
+		{name: "another trait goes beyond the bound", faults: []fault{with(duds, slow), withBoth(duds, warm, outcome{waiting: 5000})},
+			excuse: "pool duds | waiting<=4", want: "pool warm duds [waiting]"},
+		{name: "an excuse for other traits", faults: []fault{with(duds, slow)}, excuse: "pool tiny duds | waiting<=4", want: "pool duds [waiting]"},
 		{name: "an excuse for other measures", faults: []fault{with(duds, outcome{waiting: 500, killed: 1})},
-			excuse: "pool duds | waiting", want: "pool duds [killed]", excused: true},
+			excuse: "pool duds | waiting<=4", want: "pool duds [killed]", excused: true},
 		{name: "an excuse hides no other cause", faults: []fault{with(duds, slow), with(warm, slow)},
-			excuse: "pool duds | waiting", want: "pool warm [waiting]", excused: true},
+			excuse: "pool duds | waiting<=4", want: "pool warm [waiting]", excused: true},
 	} {
 		var excuses []*excuse
 		if c.excuse != "" {

@@ -15,6 +15,7 @@ type trial struct {
 	stories       int
 	before, after outcome             // the sums over the stories
 	worse         map[measure][]story // the stories that are worse in each measure, without an excuse
+	largest       factors             // the largest losses in those
 	better        map[measure]int     // how many are better
 }
 
@@ -22,15 +23,16 @@ func newTrial(f family) *trial {
 	return &trial{family: f, before: outcome{}, after: outcome{}, worse: map[measure][]story{}, better: map[measure]int{}}
 }
 
-func (t *trial) add(s story, before, after outcome, unexcused []measure) {
+func (t *trial) add(s story, before, after outcome, unexcused []loss) {
 	t.stories++
 	if !areComparable(before, after) {
 		return
 	}
 	t.before.add(before)
 	t.after.add(after)
-	for _, m := range unexcused {
-		t.worse[m] = append(t.worse[m], s)
+	for _, l := range unexcused {
+		t.worse[l.measure] = append(t.worse[l.measure], s)
+		t.largest = t.largest.with(l)
 	}
 	for _, m := range worseMeasures(after, before) {
 		t.better[m]++
