@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"io"
 	"net"
 	"net/http"
 	"runtime"
@@ -35,8 +34,8 @@ const (
 // pass to its Serve. For TLS, wrap that listener with [tls.NewListener]. You may set the server's timeouts
 // and its ErrorLog. [Server] uses Limit for both of its ports.
 //
-// Every job can reach the port of the machines, and the server has to read a handshake, a header and perhaps
-// the body of a webhook before it can refuse a request. A plain limit on connections would let stalled requests
+// Every job can reach the port of the machines, and the server has to read a handshake and a header
+// before it can refuse a request. A plain limit on connections would let stalled requests
 // lock the machines out. So the server always accepts, and makes room among the connections that wait for
 // their client:
 //
@@ -44,8 +43,10 @@ const (
 //     connection of the address with the most connections.
 //   - If they have received more than 4 MiB in all, it closes the largest one from the address that has sent the most.
 //
-// A connection does not count while the handler works on a request that has arrived in full, so a long poll
-// is never cut off. The handler must therefore refuse a wrong credential without delay. A header may have 64 KiB.
+// A connection does not count while the handler works on a request without a body, or once it has begun to read
+// the body. So neither a long poll nor an upload of any size is cut off. The handler must therefore refuse a wrong
+// credential without delay, and before it reads. If it needs the body for that, it calls [ReadUnverified].
+// A header may have 64 KiB.
 //
 // If the process is short of CPU time, new connections wait in the kernel's queue, so that they do not starve
 // the controller or another port. On Linux, a connection that has waited there for 7 s is closed.
@@ -76,7 +77,7 @@ type limitedConn struct {
 	// Guarded by listener.mu.
 	turn     uint64 // the lowest has waited longest
 	received int    // bytes since it began to wait
-	requests int    // that have arrived in full and are being served; HTTP/2 may have several
+	requests int    // that the handler has taken on; HTTP/2 may have several
 	idle     bool   // its response is sent, and no further request has begun
 	closed   bool
 }
@@ -238,40 +239,4 @@ func belowTLS(conn net.Conn) net.Conn {
 		return secure.NetConn()
 	}
 	return conn
-}
-
-// limitedHandler notices when a request has arrived in full.
-type limitedHandler struct{ next http.Handler }
-
-func (h limitedHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	c, ok := r.Context().Value(connKey{}).(*limitedConn)
-	if !ok {
-		http.Error(w, "service: the server was not started with the listener that belongs to it", http.StatusInternalServerError)
-		return
-	}
-	arrived := sync.OnceFunc(c.beginRequest)
-	defer func() {
-		arrived() // so that each end has its begin
-		c.endRequest()
-	}()
-	if r.ContentLength == 0 {
-		arrived()
-	}
-	watched := *r // net/http looks at the type of its own Body afterwards
-	watched.Body = watchedBody{r.Body, arrived}
-	h.next.ServeHTTP(w, &watched)
-}
-
-// watchedBody calls arrived at its end.
-type watchedBody struct {
-	io.ReadCloser
-	arrived func()
-}
-
-func (b watchedBody) Read(buffer []byte) (int, error) {
-	n, err := b.ReadCloser.Read(buffer)
-	if err == io.EOF {
-		b.arrived()
-	}
-	return n, err
 }

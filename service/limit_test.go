@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"runtime"
 	"runtime/debug"
 	"strings"
@@ -67,11 +68,18 @@ func finish(conn net.Conn, rest string) int {
 	return response.StatusCode
 }
 
-// serveLimited reads each body, as a webhook does. The path /poll then waits until release is closed.
+// serveLimited reads each body, as a webhook does. The path /poll then waits until release is closed. The path
+// /upload stands for a route that knows its client, and streams the body.
 func serveLimited(t *testing.T, release <-chan struct{}) *pipes {
 	p := &pipes{conns: make(chan net.Conn), closed: make(chan struct{})}
-	server, l := service.Limit(p, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		if _, err := io.ReadAll(r.Body); err == nil && r.URL.Path == "/poll" {
+	server, l := service.Limit(p, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/upload" {
+			if n, err := io.Copy(io.Discard, r.Body); err != nil || n != r.ContentLength {
+				w.WriteHeader(http.StatusBadRequest)
+			}
+		} else if _, err := service.ReadUnverified(w, r, 1<<20); err != nil {
+			w.WriteHeader(http.StatusRequestEntityTooLarge)
+		} else if r.URL.Path == "/poll" {
 			<-release
 		}
 	}))
@@ -154,6 +162,50 @@ func TestLimitClosesTheConnectionsThatHaveSentMost(t *testing.T) {
 		}
 		assert.Equal(t, 3, served, "those that fit into 4 MiB beside the event")
 	})
+}
+
+// The output of a job may be larger than all that strangers may send, and a whole fleet may finish at once.
+func TestLimitCutsNoUploadOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := serveLimited(t, nil)
+		uploads := []net.Conn{p.send(job, post("/upload", 20<<20))}
+		for range 1100 {
+			uploads = append(uploads, p.send(job, post("/upload", 10_000)))
+		}
+		var stalled []net.Conn
+		for range 5 {
+			stalled = append(stalled, p.send(job, post("/", 1_000_000)))
+		}
+		assert.Zero(t, finish(stalled[0], "x"), "a stranger at the same address is still cut off")
+		for i, conn := range uploads {
+			require.Equal(t, 200, finish(conn, "x"), "upload %d", i)
+		}
+	})
+}
+
+func TestLimitHoldsAgainAfterAnUpload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := serveLimited(t, nil)
+		conn := p.send(job, post("/upload", 5<<20))
+		require.Equal(t, 200, finish(conn, "x"))
+		_, err := io.WriteString(conn, post("/", 1_040_000))
+		require.NoError(t, err)
+		for range 4 {
+			p.send(job, post("/", 1_000_000))
+		}
+		assert.Zero(t, finish(conn, "x"))
+	})
+}
+
+func TestReadUnverifiedHasItsLimitOnAnyServer(t *testing.T) {
+	read := func(body string) ([]byte, error) {
+		return service.ReadUnverified(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", strings.NewReader(body)), 4)
+	}
+	body, err := read("four")
+	require.NoError(t, err)
+	assert.Equal(t, "four", string(body))
+	_, err = read("five!")
+	assert.ErrorAs(t, err, new(*http.MaxBytesError))
 }
 
 // A proxy sends all requests through a few connections.

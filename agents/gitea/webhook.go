@@ -8,10 +8,10 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/service"
 )
 
 // maxEvent is far above the size of an event about a job.
@@ -41,7 +41,7 @@ func (h webhook) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "post an event", http.StatusMethodNotAllowed)
 		return
 	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxEvent))
+	body, err := service.ReadUnverified(w, r, maxEvent)
 	var event struct{ Action string }
 	switch {
 	case err != nil:

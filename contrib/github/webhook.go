@@ -5,13 +5,14 @@ package githubprovisioning
 import (
 	"encoding/json"
 	"errors"
-	"io"
 	"mime"
 	"net/http"
 	"net/url"
 	"strings"
 
 	"github.com/google/go-github/v93/github"
+
+	"github.com/swactor/provisioning/service"
 )
 
 // maxEvent is far above the size of a workflow_job event. A poll finds the job of a larger one.
@@ -29,7 +30,7 @@ func (h webhook) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the service has no webhook secret, so it takes no events", http.StatusForbidden)
 		return
 	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxEvent))
+	body, err := service.ReadUnverified(w, r, maxEvent)
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
 		http.Error(w, "an event has at most 1 MiB", http.StatusRequestEntityTooLarge)
 		return
