@@ -48,9 +48,7 @@ func TestABadVersionIsNoReasonToUpgrade(t *testing.T) {
 	for _, value := range []string{"0", "-1", "1.5", "3.8", `"2"`, "v2", "02", "true", "[2]", ""} {
 		_, err := Parse([]byte(oneWorker+"version: "+value), "p.yaml")
 		require.ErrorIs(t, err, provisioning.ErrInvalidConfig, value)
-		require.Regexp(t, `^p.yaml:5: version: [^\n]+$`, err.Error())
-		require.NotContains(t, err.Error(), "upgrade")
-		t.Log(err)
+		require.EqualError(t, err, "p.yaml:5: version: is not a version of this file; write 2, without quotes or a point", value)
 	}
 }
 
