@@ -202,6 +202,33 @@ func TestCheckAndPlanGoByTheStateOfAStoppedService(t *testing.T) {
 	s.await("the log has the move", func() bool { return strings.Contains(s.log(), moved) })
 }
 
+// A pipeline has the file and its secrets, and so it reads the database. But the state directory is on the service's host.
+func TestCheckWithoutAStateDirectoryOnlyWarnsOfTheIdentity(t *testing.T) {
+	s := newSite(t)
+	s.write(twoWorkers)
+	s.start()
+	s.awaitMachines(2)
+	s.kill()
+	file, err := readFile(s.path(localFile))
+	require.NoError(t, err)
+	database, err := readStore(t.Context(), file)
+	require.NoError(t, err)
+	checkout := filepath.Join(t.TempDir(), "provisiond.state")
+
+	_, found, err := examineApart(t.Context(), file, checkout, database)
+	require.NoError(t, err)
+	var out strings.Builder
+	require.NoError(t, report(&out, found, false))
+	assert.Contains(t, out.String(), "WARN  there is no state directory")
+	assert.NotContains(t, out.String(), "teardown")
+	assert.NoDirExists(t, checkout)
+
+	starting := newDaemon(file)
+	starting.identityDir = checkout
+	_, err = starting.prepareToStart(t.Context(), file, database, nil)
+	assert.ErrorContains(t, err, "the identity is missing while machines are billed", "no machine could report to a service there")
+}
+
 // checkText returns what check prints for the rest of a file, and its error.
 func checkText(t *testing.T, rest string) (string, error) {
 	dir := t.TempDir()
