@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -121,6 +122,82 @@ func TestAnEarlierHostCausesNoReload(t *testing.T) {
 	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: noBackend{}})
 	require.NoError(t, err)
 	assert.False(t, (&term{fleet: &fleet{file: file}, Controller: c, carried: old}).isDoneWithPast(time.Now()))
+}
+
+// An earlier release refuses a store that has a file with a key that it does not know.
+func TestAStoredFileGoesWithTheLastMachineThatNeedsIt(t *testing.T) {
+	const plain = `run: lab
+home: {url: "https://10.0.0.5:8443"}
+providers: {here: {local: {}}}
+groups: {db: {count: 1, command: [serve]}}`
+	read := func(edits ...string) *config.File {
+		file, err := config.Parse([]byte(strings.NewReplacer(edits...).Replace(plain)), "/etc/p.yaml")
+		require.NoError(t, err)
+		return file
+	}
+	withHealth := read("[serve]", "[serve], healthCommand: [check]")
+	for why, files := range map[string]struct{ was, is *config.File }{
+		"a group has lost its keys of a cluster": {withHealth, read()},
+		"a group of a cluster has left":          {withHealth, read("db:", "other:")},
+		"the service has moved":                  {read(), read("10.0.0.5", "10.0.0.6", "count: 1", "count: 0")},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			backend := fakebackend.New(fakebackend.Config{JoinAfter: time.Second})
+			go backend.Run(t.Context())
+			c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: backend, Shape: files.was.Shape()})
+			require.NoError(t, err)
+			go c.Run(t.Context())
+			defer c.Close(context.Background())
+			time.Sleep(time.Minute)
+			store := func(file *config.File) carried {
+				p, err := pastOf(c, file)
+				require.NoError(t, err)
+				old, err := p.carryOver(file)
+				require.NoError(t, err)
+				add, remove, err := p.memos(file, nil, old.files)
+				require.NoError(t, err)
+				require.NoError(t, c.SetMemos(t.Context(), append(add, remove...)...))
+				return old
+			}
+			store(files.was)
+			running := &term{fleet: &fleet{file: files.is}, Controller: c, carried: store(files.is), startedAt: time.Now()}
+			hasSpareFile := func() bool {
+				time.Sleep(time.Minute)
+				has, err := running.hasSpareFile(time.Now())
+				require.NoError(t, err)
+				return has
+			}
+			require.Len(t, c.Memos(filePrefix), 2, why)
+			assert.False(t, hasSpareFile(), "%s, and the old machine still runs", why)
+
+			require.NoError(t, c.UpdateDesired(t.Context(), files.is.Shape()))
+			assert.True(t, hasSpareFile(), why)
+			running.carried = store(files.is)
+			assert.Len(t, c.Memos(filePrefix), 1, why)
+			assert.False(t, hasSpareFile(), "%s, and one reload is enough", why)
+		})
+	}
+}
+
+func TestAStoredFileOfALaterReleaseIsNoDamage(t *testing.T) {
+	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: fakebackend.New(fakebackend.Config{})})
+	require.NoError(t, err)
+	go c.Run(t.Context())
+	defer c.Close(context.Background())
+	readWith := func(stored []byte) error {
+		require.NoError(t, c.SetMemos(t.Context(), provisioning.Record{Key: filePrefix + "1", Value: stored}))
+		_, err := pastOf(c, parse(t))
+		return err
+	}
+	for _, later := range []string{"future: true", "version: 99"} {
+		packed, err := pack([]byte(mixedFile + later))
+		require.NoError(t, err)
+		err = readWith(packed)
+		assert.ErrorIs(t, err, provisioning.ErrStoreVersion)
+		assert.NotErrorIs(t, err, provisioning.ErrStoreCorrupt)
+		assert.Regexp(t, "(?s)upgrade provisiond.*p.yaml:11: (future|version): ", err)
+		assert.ErrorIs(t, readWith(packed[:len(packed)-1]), provisioning.ErrStoreCorrupt)
+	}
 }
 
 // Its agents cannot be removed if their server is gone for good.
