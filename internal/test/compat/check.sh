@@ -21,6 +21,8 @@ checks='
 api                  537c920                   check_api
 stores/format-1      537c920                   both_ways States
 stores/format-2      3c5f824                   both_ways Format2
+stores/format-3      3c5f824+8c8cad2+19ca36e9+85e4f813  both_ways Format3
+stores/fields        85e4f813                  check_fields
 stores/pools         3c5f824                   both_ways Pools
 stores/nodes         3c5f824+8c8cad2           both_ways Nodes
 stores/reserve       3c5f824+8c8cad2+19ca36e9  both_ways Reserve
@@ -57,8 +59,15 @@ flags/command        8c8cad2                   check_account_flags
 provisiond/takeover  3c5f824+8c8cad2+19ca36e9  check_provisiond Takeover
 provisiond/commands  3c5f824+8c8cad2+19ca36e9  check_provisiond Commands
 provisiond/files     3c5f824+8c8cad2+19ca36e9  check_provisiond Files
+provisiond/cluster   3c5f824+8c8cad2+19ca36e9+85e4f813  check_provisiond Cluster
+provisiond/keys      3c5f824+8c8cad2+19ca36e9+85e4f813  check_provisiond Keys
 provisiond/postgres  3c5f824+8c8cad2+19ca36e9  with_postgres check_provisiond Database
 provisiond/unit      19ca36e9                  check_unit
+manual/demos         19ca36e9                  check_demos
+manual/pool          3c5f824+8c8cad2+19ca36e9  check_copy FirstPool copy_first_pool
+manual/runners       3c5f824+8c8cad2+19ca36e9  check_copy LargeRunners copy_example runners
+manual/scaler        3c5f824+8c8cad2+19ca36e9  in_both FirstScaler
+manual/cluster       3c5f824+8c8cad2+19ca36e9+85e4f813  in_both FirstCluster
 outcomes             3c5f824/outcomes+8c8cad2/outcomes  check_outcomes
 '
 
@@ -120,16 +129,22 @@ program_files() {
 	for dir in . ${program//+/ }; do printf '%s\n' "$here/testdata/program/$dir"/*.*; done
 }
 
-# build_program TREE FILE builds the program of the current check as the module of a user.
-build_program() (
-	cd "$(mktemp -d "$work/program.XXXXXX")"
-	program_files | while read -r file; do cp "$file" .; done
+# write_go_mod TREE makes the current directory the module of a user, who builds against TREE.
+write_go_mod() {
+	local dir
 	{ echo "module compat"; grep '^go ' "$1/go.mod"; } >go.mod
 	for dir in $(modules "$1"); do
 		echo "replace $module${dir#.} => \"$1${dir#.}\"" >>go.mod
 		if grep -qF "\"$module${dir#.}\"" ./*.go; then echo "require $module${dir#.} v0.0.0" >>go.mod; fi
 		if [ -e "$1/$dir/go.sum" ]; then cat "$1/$dir/go.sum" >>go.sum; fi
 	done
+}
+
+# build_program TREE FILE builds the program of the current check.
+build_program() (
+	cd "$(mktemp -d "$work/program.XXXXXX")"
+	program_files | while read -r file; do cp "$file" .; done
+	write_go_mod "$1"
 	go test -mod=mod -vet=off -ldflags=-w -c -o "$2" .
 )
 
@@ -145,7 +160,7 @@ build_programs() {
 
 # run_test PROGRAM TEST [FLAG...] runs one test in the current directory, and prints its notes.
 run_test() {
-	"$1" -test.timeout 5m -test.parallel 8 -test.run "^$2\$" -test.v "${@:3}" >log 2>&1 ||
+	"$1" -test.timeout 10m -test.parallel 8 -test.run "^$2\$" -test.v "${@:3}" >log 2>&1 ||
 		fail "$1 ${*:3}"$'\n'"$(awk '/^=== / { name = $3; next } !/^ *--- |^FAIL$/ { print name ":" $0 }' log)"
 	grep -Eq "^--- (PASS: $2|SKIP: TestRead.*) " log || fail "$2 did not run"
 	sed -n 's/.* note: /note: /p' log | sort -u
@@ -224,6 +239,9 @@ check_unit() { kept_in_source '^(Type|Exec[A-Za-z]+|User|StateDirectory|Environm
 # Local machines use none of these paths, so no program sees them.
 check_paths() { kept_in_source -o '(/var/lib|/run)/(swactor|phonehome)[a-z-]*' --exclude '*_test.go' --exclude '*.md' contrib/gce phonehome; }
 
+# No program brings about all that the memos of a reserve and the habits of a scaler can say, so their names are compared.
+check_fields() { kept_in_source -o 'json:"[A-Za-z]+' --include '*.go' --exclude '*_test.go' internal/reserve internal/sizing; }
+
 # list_metrics FILE prints each metric with its type, its unit and each of its labels.
 list_metrics() { awk '{ for (i = 2; i <= NF; i++) print $1, $i }' "$1"; }
 
@@ -282,6 +300,8 @@ check_account_flags() {
 
 # shellcheck source=internal/test/compat/outcomes.sh
 . "$here/outcomes.sh"
+# shellcheck source=internal/test/compat/manual.sh
+. "$here/manual.sh"
 
 # is_chosen NAME [PART...] succeeds if the check belongs to one of the parts, or there are none.
 is_chosen() { [[ $# -eq 1 || " ${*:2} " == *" $1 "* || " ${*:2} " == *" ${1%/*} "* ]]; }

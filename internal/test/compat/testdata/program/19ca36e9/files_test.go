@@ -49,17 +49,11 @@ func TestFiles(t *testing.T) {
 			s := newSite(t)
 			prepare(s)
 			s.configure(serviceFile(t, name))
-			released, now := s.meaning(*oldService), s.meaning(*newService)
-			now.takeStartScripts(t, released)
-			same(t, "", plain(t, released), plain(t, now))
-			for i, g := range now.Shape.Groups { // same allows more keys, but a further variable replaces the machines
-				if !reflect.DeepEqual(g.Boot, released.Shape.Groups[i].Boot) {
-					t.Errorf("the group %s gets another BootSpec, so its machines are replaced", g.GroupID)
-				}
-			}
+			released := s.meaning(*oldService)
+			s.meaning(*newService).expectAs(t, released)
 		})
 	}
-	t.Run("large-providers", testLargeProviders)
+	t.Run("large-providers", func(t *testing.T) { testLargeProviders(t, "large-providers") })
 	t.Run("routing", testRouting)
 }
 
@@ -68,11 +62,24 @@ type fileMeaning struct {
 	Shape p.ClusterShape // has the order of the groups
 	Sized []any          // has the time that each group gives its jobs
 	Sizes []groupSize
+
+	DrainLimits map[string]any `json:",omitempty"` // those of the fixed groups
+}
+
+func (m fileMeaning) expectAs(t *testing.T, released fileMeaning) {
+	m.takeStartScripts(t, released)
+	same(t, "", plain(t, released), plain(t, m))
+	for i, g := range m.Shape.Groups { // same allows more keys, but a further variable replaces the machines
+		if !reflect.DeepEqual(g.Boot, released.Shape.Groups[i].Boot) {
+			t.Errorf("the group %s gets another BootSpec, so its machines are replaced", g.GroupID)
+		}
+	}
 }
 
 func (s *site) meaning(program string) (m fileMeaning) {
 	s.start(program)
-	scaled := strings.Count(string(read(s.t, s.dir+"/provisiond.yaml")), "jobs:")
+	file := string(read(s.t, s.dir+"/provisiond.yaml"))
+	scaled, gangs := strings.Count(file, "jobs:"), strings.Count(file, "membership: gang")
 	s.await("the status has the groups with jobs", func() bool {
 		m.Sizes = s.ask(program).Cluster.Pools
 		return len(m.Sizes) == scaled
@@ -88,7 +95,7 @@ func (s *site) meaning(program string) (m fileMeaning) {
 			must(s.t, json.NewDecoder(bytes.NewReader(record.Value)).Decode(&m)) // a checksum follows
 		}
 	}
-	s.assert(len(m.Shape.Groups) > scaled && len(m.Sized) == scaled, "the store has the groups")
+	s.assert(len(m.Shape.Groups) > scaled && len(m.Sized) == scaled+gangs, "the store has the groups")
 	m.Shape.Generation = 0
 	for _, size := range m.Sizes { // its scaler chooses these
 		g := m.Shape.Group(p.NodeGroupID(size.Group))
@@ -160,9 +167,9 @@ func testRouting(t *testing.T) {
 
 // testLargeProviders checks the keys of the providers that need the tag "all", without building their SDKs. Every
 // build parses those keys, and names the path of each wrong one. The file has one wrong key, so nothing is opened.
-func testLargeProviders(t *testing.T) {
+func testLargeProviders(t *testing.T, file string) {
 	s := newSite(t)
-	s.configure(serviceFile(t, "large-providers"))
+	s.configure(serviceFile(t, file))
 	for _, program := range []string{*oldService, *newService} {
 		out := s.expect(1, program, "check")
 		refused := slices.Compact(regexp.MustCompile(`providers\.\w+\.\w+\.\w+`).FindAllString(out, -1))
