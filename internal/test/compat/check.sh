@@ -37,6 +37,7 @@ agents/slurm         3c5f824+8c8cad2           both_ways Slurm
 agents/cloud         3c5f824+8c8cad2+19ca36e9  both_ways Cloud
 agents/memos         3c5f824+8c8cad2+19ca36e9  both_ways Memos
 agents/scripts       3c5f824+8c8cad2+19ca36e9  upgrade Scripts
+agents/command       3c5f824+8c8cad2+19ca36e9+85e4f813  upgrade System
 etcd                 537c920                   both_ways Etcd
 labels/providers     537c920                   upgrade Texts
 labels/phonehome     3c5f824                   upgrade Phonehome

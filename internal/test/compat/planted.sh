@@ -8,7 +8,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-git clone -q . "$work/clone"
+git -c advice.detachedHead=false clone -q . "$work/clone"
 cd "$work/clone"
 planted=internal/test/compat/testdata/planted
 latest=$(grep '^[^#]' internal/test/compat/releases | tail -n 1)
