@@ -12,6 +12,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/service"
 )
 
 const mixedFile = `run: lab
@@ -129,22 +130,26 @@ func TestAStoredFileGoesWithTheLastMachineThatNeedsIt(t *testing.T) {
 	const plain = `run: lab
 home: {url: "https://10.0.0.5:8443"}
 providers: {here: {local: {}}}
-groups: {db: {count: 1, command: [serve]}}`
+groups: {db: {count: 1, rollout: {surge: 1, haltAfter: 3}, command: [serve]}}`
 	read := func(edits ...string) *config.File {
 		file, err := config.Parse([]byte(strings.NewReplacer(edits...).Replace(plain)), "/etc/p.yaml")
 		require.NoError(t, err)
 		return file
 	}
 	withHealth := read("[serve]", "[serve], healthCommand: [check]")
-	for why, files := range map[string]struct{ was, is *config.File }{
-		"a group has lost its keys of a cluster": {withHealth, read()},
-		"a group of a cluster has left":          {withHealth, read("db:", "other:")},
-		"the service has moved":                  {read(), read("10.0.0.5", "10.0.0.6", "count: 1", "count: 0")},
+	for why, files := range map[string]struct {
+		was, is   *config.File
+		mayGoBack bool // a halt would rent machines of the earlier file, until the new ones have worked
+	}{
+		"a group has lost its keys of a cluster": {was: withHealth, is: read(), mayGoBack: true},
+		"a group of a cluster has left":          {was: withHealth, is: read("db:", "other:")},
+		"the service has moved":                  {was: read(), is: read("10.0.0.5", "10.0.0.6", "count: 1", "count: 0")},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			backend := fakebackend.New(fakebackend.Config{JoinAfter: time.Second})
 			go backend.Run(t.Context())
-			c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: backend, Shape: files.was.Shape()})
+			c, err := provisioning.NewController(service.Safe(provisioning.ControllerConfig{
+				Backend: fakebackend.Checker{Drainer: fakebackend.Drainer{Backend: backend}}, Shape: files.was.Shape()}))
 			require.NoError(t, err)
 			go c.Run(t.Context())
 			defer c.Close(context.Background())
@@ -167,13 +172,24 @@ groups: {db: {count: 1, command: [serve]}}`
 				require.NoError(t, err)
 				return has
 			}
+			const keeps = "The store keeps an earlier file"
+			reloadSays := func() string {
+				return describe(files.is, &candidate{fleet: running.fleet, past: new(past), carried: running.carried})
+			}
 			require.Len(t, c.Memos(filePrefix), 2, why)
+			assert.Contains(t, reloadSays(), keeps, why)
 			assert.False(t, hasSpareFile(), "%s, and the old machine still runs", why)
 
 			require.NoError(t, c.UpdateDesired(t.Context(), files.is.Shape()))
+			if files.mayGoBack {
+				time.Sleep(20 * time.Minute)
+				assert.False(t, hasSpareFile(), why)
+				time.Sleep(15 * time.Minute)
+			}
 			assert.True(t, hasSpareFile(), why)
 			running.carried = store(files.is)
 			assert.Len(t, c.Memos(filePrefix), 1, why)
+			assert.NotContains(t, reloadSays(), keeps, why)
 			assert.False(t, hasSpareFile(), "%s, and one reload is enough", why)
 		})
 	}
