@@ -96,6 +96,27 @@ func TestMachinesThatWorkMakeUpForBadLuck(t *testing.T) {
 	})
 }
 
+// The first machine dies young, and its slot is given back. So the next one is no retry, which would take the failure off.
+func TestOneLossDoesNotKeepAnImageOnTrial(t *testing.T) {
+	play(t, Config{Max: 4, MaxJobTime: 3 * time.Hour}, func(t *testing.T, w *world) {
+		w.mortalAgents(func(nth int) time.Duration { return map[int]time.Duration{1: 2 * time.Minute}[nth] })
+		w.start()
+		w.prove()
+		w.Run(time.Hour)
+		w.image("v2")
+		w.attempt("short", 30*time.Second)
+		w.Run(time.Hour)
+		require.Equal(t, 1, w.saw(p.EventAttemptFailed))
+		require.Empty(t, w.living())
+
+		w.acquire("long")
+		w.Run(25 * time.Minute)
+		assert.Zero(t, w.saw(p.EventFallbackChanged), "before the machine has lasted")
+		w.Run(10 * time.Minute)
+		assert.Equal(t, 1, w.saw(p.EventFallbackChanged), "while it still works")
+	})
+}
+
 // unasked is a backend whose checks never reach a machine.
 type unasked struct{ jobworld.Backend }
 
