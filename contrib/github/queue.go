@@ -52,14 +52,15 @@ type job struct {
 	labels       []string  // in lower case
 	createdAt    time.Time // zero if GitHub does not say
 	heardAt      time.Time
-	changedAt    time.Time // when this process first heard of its status
+	changedAt    time.Time // when this process first heard of its status, or queuedBy
+	queuedBy     time.Time // it has been queued at least since then; zero unless its run shows that
 }
 
 // needsRunner reports whether the job is queued, and is within GitHub's limits. Users have seen jobs stay queued
 // for months, which could neither run nor be canceled.
 //
 // The day in the queue does not count from createdAt, because the job may have waited for an approval for weeks,
-// and GitHub does not say until when. So a restart of the service gives such a job another day.
+// and GitHub does not say until when. So a restart of the service gives it another day, unless its run shows more.
 func (j job) needsRunner() bool {
 	return j.status == queued && time.Since(j.changedAt) < maxQueueTime && (j.createdAt.IsZero() || time.Since(j.createdAt) < maxRunTime)
 }
@@ -102,6 +103,8 @@ func (q *queue) hear(j job) (isNews bool) {
 	was := q.active[j.id].status
 	if j.changedAt = j.heardAt; j.status == was {
 		j.changedAt = q.active[j.id].changedAt
+	} else if was == "" {
+		j.changedAt = cmp.Or(j.queuedBy, j.heardAt)
 	}
 	switch {
 	case q.ended[j.id], j.status.stage() < was.stage():

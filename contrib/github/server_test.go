@@ -97,19 +97,21 @@ type fakeGitHub struct {
 	runners   []*fakeRunner
 	jobs      []*fakeJob
 	runStatus map[int64]status // of the runs whose status does not follow from their jobs
-	lastID    int64
-	tokens    map[string]time.Time // with their ends
-	calls     map[string]int       // by route, without the answers 304
-	checked   map[string]int       // exchanges that were held to the description, by route
-	unchanged int                  // answers 304
-	used      int                  // requests until resetAt
-	resetAt   time.Time
-	mostUsed  int
-	pointsAt  []time.Time // of the last minute
-	refused   int         // requests beyond a rate limit
-	staleBusy bool        // "busy" is always false, and a busy runner can be deleted
-	killed    int         // jobs whose runner was deleted
-	afterList func()
+
+	runUpdatedAt map[int64]time.Time // of the runs that say so
+	lastID       int64
+	tokens       map[string]time.Time // with their ends
+	calls        map[string]int       // by route, without the answers 304
+	checked      map[string]int       // exchanges that were held to the description, by route
+	unchanged    int                  // answers 304
+	used         int                  // requests until resetAt
+	resetAt      time.Time
+	mostUsed     int
+	pointsAt     []time.Time // of the last minute
+	refused      int         // requests beyond a rate limit
+	staleBusy    bool        // "busy" is always false, and a busy runner can be deleted
+	killed       int         // jobs whose runner was deleted
+	afterList    func()
 	// intercept may answer a request itself.
 	intercept func(http.ResponseWriter, *http.Request) (answered bool)
 }
@@ -255,13 +257,17 @@ func (s *fakeGitHub) getRun(r *http.Request) (int, any) {
 	return 200, complete("workflow-run", object{"id": id, "status": status, "conclusion": nil})
 }
 
-// listRuns gives no run an updated_at that moves, because nothing promises that it moves with its jobs.
+// listRuns never moves the updated_at of a run by itself, because nothing promises that it moves with its jobs.
 func (s *fakeGitHub) listRuns(r *http.Request) (int, any) {
 	runs := s.runsOf(r.PathValue("repo"))
 	all, wanted := list{field: "workflow_runs", example: "workflow-run"}, status(r.FormValue("status"))
 	for _, id := range slices.Backward(slices.Sorted(maps.Keys(runs))) {
 		if runs[id] == wanted {
-			all.entries = append(all.entries, object{"id": id, "status": runs[id], "conclusion": nil})
+			run := object{"id": id, "status": runs[id], "conclusion": nil}
+			if at, isSet := s.runUpdatedAt[id]; isSet {
+				run["updated_at"] = at.UTC().Format(time.RFC3339)
+			}
+			all.entries = append(all.entries, run)
 		}
 	}
 	return 200, all

@@ -113,6 +113,31 @@ func TestAJobCountsForADayInTheQueue(t *testing.T) {
 	})
 }
 
+// Each start of the service would otherwise give such a job another day.
+func TestAJobOfARunThatHasBeenQueuedForWeeksNeverCounts(t *testing.T) {
+	const day = 24 * time.Hour
+	for name, c := range map[string]struct {
+		run           status
+		jobAge, quiet time.Duration // quiet is the time since the last update of the run
+		counts        bool
+	}{
+		"queued for three weeks": {queued, 21 * day, 21 * day, false},
+		"approved an hour ago":   {queued, 21 * day, time.Hour, true},
+		"a new job":              {queued, time.Hour, 21 * day, true},
+		"another job runs":       {inProgress, 21 * day, 21 * day, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newGitHub(t)
+				j := s.addJob("app", queued)
+				j.createdAt, s.runStatus[j.run] = time.Now().Add(-c.jobAge), c.run
+				s.runUpdatedAt = map[int64]time.Time{j.run: time.Now().Add(-c.quiet)}
+				assert.Equal(t, c.counts, len(surveyFor(t, s.connect(), time.Minute).Waiting) == 1)
+			})
+		})
+	}
+}
+
 // A run is "pending" while one of its jobs waits for a concurrency group, although its other jobs go on.
 // https://github.com/QwenLM/qwen-code/pull/9662
 func TestPollsFindTheQueuedJobOfAPendingRun(t *testing.T) {
