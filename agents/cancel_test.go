@@ -127,6 +127,22 @@ func TestAnAgentThatOnlySeemsBusyGoes(t *testing.T) {
 	})
 }
 
+// GitHub can list a new runner as busy although it has never got a job.
+func TestASingleUseAgentThatOnlySeemsBusyGoesWithoutHavingHadAJob(t *testing.T) {
+	inWorld(t, agents.Config{Max: 4, Warm: 1, SingleUse: true, MaxJobTime: 20 * time.Minute}, func(w *world) {
+		w.useProbe()
+		w.run(5 * time.Minute)
+		h := w.live()[0]
+		w.Scaler.System = stuckAsBusy{w.System, &h.Name}
+		w.restart()
+		w.run(19 * time.Minute)
+		require.Len(w.t, w.live(), 2, "before MaxJobTime")
+		w.run(35 * time.Minute)
+		require.NotContains(w.t, w.live(), h, "after MaxJobTime and a drain")
+		require.Len(w.t, w.live(), 1)
+	})
+}
+
 // The probe may look for the wrong process.
 func TestAProbeThatHasNeverSeenAJobIsNoEvidenceAgainstTheList(t *testing.T) {
 	inWorld(t, agents.Config{Max: 1, Warm: 1, MaxJobTime: 30 * time.Minute}, func(w *world) {

@@ -3,7 +3,7 @@
 // The clock runs while something is amiss: the agent is not online, is idle beside a waiting job, or is listed as busy
 // while its probe sees no job. At the limit of its row, the machine is late. It is overdue, and may be given up, only once
 // that time is proven: by a list that is believed, by the silence of the machine, or by its probe. Nothing proves that an
-// idle agent is at fault, and not the job, so the breaker decides that.
+// idle agent is at fault, and not the job, so blame.go decides that.
 
 package agents
 
@@ -56,9 +56,10 @@ func (t *term) tick(m *machine, elapsed time.Duration, now time.Time) {
 }
 
 // probeDeniesJob reports whether the probe is evidence against the list. A probe that has never seen a job on its
-// machine may look for the wrong process, and must not end a long job.
+// machine may look for the wrong process, and a reused agent may be busy with one job after the other. But a single-use
+// agent that is busy for MaxJobTime has had its time, whatever its probe is worth.
 func (m *machine) probeDeniesJob(f *facts) bool {
-	return f.probe == seesNoJob && m.shim.last.probe == probeIdle && m.memo.ProbeSawJob
+	return f.probe == seesNoJob && m.shim.last.probe == probeIdle && (m.memo.ProbeSawJob || f.singleUse)
 }
 
 // tickOffline adds time in which an agent is not online. In a doubt, only the machine itself can prove that time: by
