@@ -14,6 +14,7 @@ import (
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/test/jobworld"
+	"github.com/swactor/provisioning/pool"
 )
 
 // hang lets the n oldest agents hang, and returns their machines.
@@ -168,6 +169,30 @@ func TestHungAgentsYieldToTheJobsOfAnotherGroup(t *testing.T) {
 			w.hang(hung)
 			w.submit(3, 4*time.Hour)
 			require.Less(w.t, w.until(w.queueIsEmpty), 15*time.Minute, "%d agents hang", hung)
+		})
+	}
+}
+
+func TestWarmMachinesYieldToTheJobsOfAnotherGroupUnlessTheyAreKept(t *testing.T) {
+	for _, keep := range []bool{false, true} {
+		inWorld(t, agents.Config{Max: 4}, func(w *world) {
+			var other *agents.Scaler
+			w.OnProcess = func(s *jobworld.Process) {
+				other = s.AddScaler(agents.Config{Group: "o", Max: 2, Warm: 2, KeepWarm: keep, System: noQueue{w.System}})
+			}
+			w.OnUp = func(h *jobworld.Host) { h.Unfit = h.Key.Node[0] == 'o' }
+			w.restart()
+			w.capAt(2)
+			group := w.group
+			group.GroupID = "o"
+			require.NoError(w.t, other.SetGroup(w.t.Context(), w.Controller().Update, group))
+			w.run(5 * time.Minute)
+			warm := w.live()
+			require.Len(w.t, warm, 2)
+			w.submit(1, time.Hour)
+			w.run(20 * time.Minute)
+			require.Equal(w.t, keep, w.left(warm) == 2, "all warm machines are left")
+			require.Equal(w.t, keep, w.stats().Reason == pool.WaitCap, "the job waits for the cap")
 		})
 	}
 }

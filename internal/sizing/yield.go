@@ -92,9 +92,9 @@ func (s *Session) holdBack(r *Reading) {
 		s.board.Gone(string(s.group), r.Now)
 	}
 	standing, why := s.board.Standing(string(s.group), r.Now), ""
-	s.now, r.View.asked, r.View.stocks = r.Now, standing.Asked, r.Warm+r.Reserve > 0
+	s.now, r.View.asked, r.View.stocks = r.Now, standing.Asked, r.Warm+r.Reserve > 0 && !r.KeepWarm
 	switch {
-	case standing.YieldsTo == "":
+	case standing.YieldsTo == "", r.KeepWarm:
 		s.limit = nil
 	case s.limit != nil && (s.limit.warm < r.Warm || s.limit.stopped < r.Reserve):
 		r.Warm, r.Reserve = min(r.Warm, s.limit.warm), min(r.Reserve, s.limit.stopped)

@@ -157,3 +157,9 @@ func TestHugeFilesAreRefused(t *testing.T) {
 	_, err = Parse([]byte(head+"groups:\n  a:\n    env:\n"+strings.NewReplacer("  g", "      V", "{}", "a").Replace(many.String())), "p.yaml")
 	require.EqualError(t, err, "p.yaml:6: groups.a.env: has 20000 entries; at most 500 are allowed")
 }
+
+func TestKeepWarmReachesTheScaler(t *testing.T) {
+	file, err := parseEdited("", "max: 9}", "max: 9, warm: 1, keepWarm: true}")
+	require.NoError(t, err)
+	require.True(t, file.Group("ci").ScalerConfig(nil, time.Time{}).KeepWarm)
+}
