@@ -158,24 +158,25 @@ func TestABlockOfLessThanAnHourCostsAJobNothing(t *testing.T) {
 	})
 }
 
-func TestJobsThatNoAgentGetsCostAtMostHalfTheirMachines(t *testing.T) {
+func TestJobsThatNoAgentGetsCostHalfTheirMachinesAfterAnHour(t *testing.T) {
 	inBothModes(t, agents.Config{Max: 20}, func(w *world) {
 		w.recordEvents()
 		w.block(12)
-		billed := w.bill(70 * time.Minute)
+		billed := w.bill(65 * time.Minute)
 		require.Empty(w.t, w.live())
 		s := w.stats()
 		require.Equal(w.t, 12, s.Waiting)
 		require.Equal(w.t, pool.WaitUnassigned, s.Reason)
-		require.Contains(w.t, s.Detail, "only every 20 minutes")
-		require.Contains(w.t, w.Log(), "only every 20 minutes")
+		require.Contains(w.t, s.Detail, "only for a try")
+		require.Contains(w.t, w.Log(), "only for a try")
 
-		billed += w.bill(290 * time.Minute)
+		billed += w.bill(295 * time.Minute)
 		w.t.Logf("%d machine-minutes on %d machines", billed, len(w.Hosts))
-		require.LessOrEqual(w.t, billed, 12*6*60/2)
+		most := 12*65 + 12*5*60/2
 		if w.Scaler.SingleUse {
-			require.LessOrEqual(w.t, billed, 12*65+5*60/2, "after the first hour, one machine for half the time")
+			most = 12*65 + 5*60/2
 		}
+		require.LessOrEqual(w.t, billed, most, "after the first hour, the machines of a try for half the time")
 	})
 }
 
@@ -183,8 +184,8 @@ func TestJobsThatNoAgentGetsCostAtMostHalfTheirMachines(t *testing.T) {
 func TestJobsThatCanRunAgainStartWithinTwentyMinutesAndABoot(t *testing.T) {
 	inBothModes(t, agents.Config{Max: 20}, func(w *world) {
 		unblock := w.block(3)
-		w.run(85 * time.Minute)
-		require.NotEmpty(w.t, w.live())
+		w.run(5 * time.Hour)
+		w.until(func() bool { return len(w.live()) > 0 })
 		w.until(func() bool { return len(w.live()) == 0 })
 		unblock()
 		require.Less(w.t, w.until(func() bool { return len(w.Waits) > 0 }), 21*time.Minute+30*time.Second)
@@ -216,7 +217,7 @@ func TestANewJobDoesNotWaitForThoseThatNoAgentGets(t *testing.T) {
 		for _, waited := range w.Waits {
 			require.Less(w.t, waited, 2*time.Minute)
 		}
-		require.ErrorContains(w.t, w.stats().Err, "only every 20 minutes")
+		require.ErrorContains(w.t, w.stats().Err, "only for a try")
 	})
 }
 
@@ -228,7 +229,7 @@ func TestAJobThatNoAgentGetsLeavesTheWarmMachines(t *testing.T) {
 			w.run(time.Minute)
 			require.GreaterOrEqual(w.t, w.stats().Idle, 4)
 		}
-		require.LessOrEqual(w.t, len(w.Hosts), 4+2+4, "the warm ones, the exchange, and a try in each half hour")
+		require.LessOrEqual(w.t, len(w.Hosts), 4+2+6, "the warm ones, the exchange, and six tries")
 	})
 }
 
@@ -238,8 +239,9 @@ func TestAJobThatFitsNowhereIsStruckOffToo(t *testing.T) {
 			w.OnUp = func(h *jobworld.Host) { h.Unfit = true }
 			w.submit(1, time.Minute)
 			w.run(75 * time.Minute)
-			require.Empty(w.t, w.live(), "Max %d", most)
-			require.ErrorContains(w.t, w.stats().Err, "only every 20 minutes")
+			require.LessOrEqual(w.t, len(w.live()), 2, "a try and its successor")
+			require.Less(w.t, w.until(func() bool { return len(w.live()) == 0 }), time.Hour, "a pause that outlasts them with Max %d", most)
+			require.ErrorContains(w.t, w.stats().Err, "only for a try")
 		})
 	}
 }
@@ -289,7 +291,7 @@ func TestAnImageThatStopsWorkingIsRentedOneAtATime(t *testing.T) {
 				w.submit(10, time.Minute)
 				w.run(2 * time.Hour)
 				w.t.Logf("%d machines", len(w.Hosts)-1)
-				require.LessOrEqual(w.t, len(w.Hosts)-1, 20, "including the first ten, which were rented together")
+				require.LessOrEqual(w.t, len(w.Hosts)-1, 40, "including the first ten, which were rented together")
 				s := w.stats()
 				require.Equal(w.t, pool.WaitFailing, s.Reason)
 				require.False(w.t, s.SystemFailing)
@@ -298,7 +300,7 @@ func TestAnImageThatStopsWorkingIsRentedOneAtATime(t *testing.T) {
 				require.Contains(w.t, w.Log(), "one at a time")
 
 				w.OnUp = nil
-				require.Less(w.t, w.until(func() bool { return len(w.Waits) > 1 }), 22*time.Minute, "the longest pause and a boot")
+				require.Less(w.t, w.until(func() bool { return len(w.Waits) > 1 }), 14*time.Minute, "a tenth of the two hours, and a boot")
 				require.Less(w.t, w.until(w.queueIsEmpty), 2*time.Minute, "once a machine has got a job")
 				require.NoError(w.t, w.stats().Err)
 			})
@@ -314,7 +316,7 @@ func TestThePaceOfTheTriesDoesNotDependOnTheRestartDelay(t *testing.T) {
 			w.proveV1()
 			w.OnUp = func(h *jobworld.Host) { h.Image = "exits 1" }
 			w.submit(3, time.Minute)
-			w.run(2 * time.Hour)
+			w.run(4 * time.Hour)
 			before := len(w.Hosts)
 			w.run(2 * time.Hour)
 			require.Equal(w.t, 6, len(w.Hosts)-before, "MaxRestartDelay %v", longest)
@@ -387,7 +389,7 @@ func TestAnAgentThatWorksDoesNotHideThatNewMachinesFail(t *testing.T) {
 					w.run(2 * time.Minute)
 				}
 				w.t.Logf("%d machines", len(w.Hosts)-working)
-				require.LessOrEqual(w.t, len(w.Hosts)-working, 20)
+				require.LessOrEqual(w.t, len(w.Hosts)-working, 35)
 			})
 		})
 	}
@@ -472,7 +474,7 @@ func TestATryRentsNoMachinesForTheReserve(t *testing.T) {
 			}
 		}
 		require.ErrorContains(t, w.stats().Err, "one at a time")
-		require.Less(t, len(w.Hosts), 28)
+		require.Less(t, len(w.Hosts), 40)
 	})
 }
 

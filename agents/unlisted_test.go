@@ -136,7 +136,7 @@ func TestOnlyAProbeBrakesForAJobThatNoUnlistedAgentGets(t *testing.T) {
 		w.useProbe()
 		unblock := w.block(1)
 		require.Less(w.t, w.bill(3*time.Hour), 180)
-		require.ErrorContains(w.t, w.stats().Err, "they have waited for an hour")
+		require.ErrorContains(w.t, w.stats().Err, "only for a try")
 		unblock()
 		w.run(90 * time.Minute)
 		require.Equal(w.t, 1, w.Done)

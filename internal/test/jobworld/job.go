@@ -21,6 +21,8 @@ type Job struct {
 	Labels []string // only an agent that has them all takes it
 	Takes  time.Duration
 	EndsAt time.Time // zero until it has begun
+	// Crashes says that it ends its agent with the status 137 once its time is over. The jobs of that agent are queued again.
+	Crashes bool
 
 	arrivedAt time.Time
 	host      *Host
@@ -68,7 +70,9 @@ func (w *World) begin(job *Job, h *Host) {
 	w.later(job.Takes, func() {
 		w.updateCloud()
 		w.locked(func() {
-			if job.end() && !h.Dead {
+			if job.Crashes && slices.Contains(h.Jobs, job) {
+				w.System.crash(h)
+			} else if job.host == h && job.end() && !h.Dead {
 				w.Done++
 				w.System.finish(h)
 			}

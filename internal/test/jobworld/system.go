@@ -139,6 +139,17 @@ func (s *System) finish(h *Host) {
 	s.offerJobs(h)
 }
 
+// crash ends an agent, and puts its jobs back at the head of the queue.
+func (s *System) crash(h *Host) {
+	jobs := slices.Clone(h.Jobs)
+	h.Exit("137")
+	for _, job := range jobs {
+		job.ended = make(chan struct{})
+	}
+	s.Queue = append(jobs, s.Queue...)
+	s.assignSoon()
+}
+
 func (s *System) isPlainQueue() bool { return s.CannotClose || s.Unlisted }
 
 // signal sends SIGTERM to the agent of a plain queue.

@@ -24,11 +24,11 @@ const (
 	unblockedJob   incident = "blocked job that runs in the end"
 )
 
-// These are the times of docs/jobs.md: how long jobs keep their machines, and how often they get a try after that.
-const (
-	strikeTime = time.Hour
-	tryPause   = 20 * time.Minute
-)
+// strikeTime is how long blocked jobs keep their machines (docs/jobs.md).
+const strikeTime = time.Hour
+
+// tryPause returns the pause between two rentals once they have done no job for some time (docs/jobs.md).
+func tryPause(trouble time.Duration) time.Duration { return min(trouble/10, 20*time.Minute) }
 
 func TestProp_BlockedJobs(t *testing.T) {
 	falseClaim{name: "jobs that no agent gets", hit: (*world).blockJobs,
@@ -78,7 +78,7 @@ func (w *world) jobsWithoutRight() int {
 	switch {
 	case blocked == 0:
 		return 0
-	case min(w.now, b.until)-b.from >= strikeTime-time.Minute && w.now < b.until+tryPause:
+	case min(w.now, b.until)-b.from >= strikeTime-time.Minute && w.now < b.until+tryPause(b.until-b.from):
 		return blocked
 	}
 	return min(blocked, w.idlePlaces())
@@ -118,15 +118,15 @@ func (w *world) judgeBlock() {
 	}
 }
 
-// judgeWaste judges a machine that leaves. An hour has up to three tries, each of which may fill the group.
+// judgeWaste judges a machine that leaves. An hour has up to four tries, each of which may fill the group.
 func (w *world) judgeWaste(m *machine) {
 	b := &w.block
 	if w.now >= b.until || m.uses > 0 || !w.fit(m) || w.due(m) || m.standIn {
 		return
 	}
-	most := 3 * w.pool.Max
+	most := 4 * w.pool.Max
 	if w.pool.MaxUses == 1 { // a try takes one machine
-		most = w.pool.Max + 3
+		most = w.pool.Max + 4
 	}
 	if b.wasted++; b.wasted > most+1 {
 		w.charge(rentedForBlocked, "%v is number %d to go without a job in an hour", m, b.wasted)

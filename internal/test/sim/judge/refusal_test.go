@@ -102,14 +102,14 @@ func (w *world) noteRefusedLeaving(m *machine) {
 // breakerMayHold reports whether enough machines have failed since one got its first job, and whether the next try
 // may not be due yet.
 func (w *world) breakerMayHold() (braked, rests bool) {
-	failures, lastTry := 0, time.Duration(0)
+	failures, firstTry, lastTry := 0, w.now, time.Duration(0)
 	for _, m := range w.groups[0].rented {
 		if m.uses == 0 && m.health == gone && m.goneAt > w.refusal.firstJobAt && (m.connectedAt == 0 || m.image.flaw != sound) {
-			failures, lastTry = failures+1, max(lastTry, m.createdAt)
+			failures, firstTry, lastTry = failures+1, min(firstTry, m.createdAt), max(lastTry, m.createdAt)
 		}
 	}
 	braked = failures >= failuresInARow && !w.namesAgents()
-	return braked, braked && w.now < lastTry+tryPause-probeTime+reactionTime // judgeQueue adds probeTime
+	return braked, braked && w.now < lastTry+tryPause(w.now-firstTry)-probeTime+reactionTime // judgeQueue adds probeTime
 }
 
 // judgeRentAfterRefusals allows one machine at a time.

@@ -130,7 +130,9 @@ func (w *world) assign(j *job, m *machine) {
 		}
 	}
 	w.after(j.length, func() {
-		if !run.ended {
+		if !run.ended && j == w.poison.job {
+			w.crashAgent(m)
+		} else if !run.ended {
 			w.verdict.seen[finishedJob]++
 			m.usefulFor = m.bootFor + j.length
 			w.endClaim(j, true)

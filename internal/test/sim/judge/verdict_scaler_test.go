@@ -32,6 +32,7 @@ func (w *world) judgeScalerRent(m *machine) {
 	g := m.group
 	w.judgeSpend(m)
 	w.judgeRentAfterRefusals(m)
+	w.judgeRentAfterCrashes(m)
 	if w.router != nil {
 		w.judgeRoutedRent(m)
 	}
@@ -218,6 +219,7 @@ func (w *world) judgeScalerMinute() {
 		w.judgeSignals()
 	}
 	w.watchRefusal()
+	w.watchPoison()
 	if w.brakeMustHold() {
 		w.noteCrowding()
 		w.verdict.seen["minute in which the brake must hold"]++
@@ -234,7 +236,7 @@ func (w *world) judgeQueue() {
 		w.judgeRoutedQueue()
 		return
 	}
-	waiting := w.waitingJobs() - w.jobsWithoutRight()
+	waiting := w.waitingJobs() - w.jobsWithoutRight() - w.jobsBehindCrashes()
 	if braked, rests := w.breakerMayHold(); rests {
 		waiting = 0
 	} else if braked || w.refusal.lastAt != 0 { // one machine at a time has to try

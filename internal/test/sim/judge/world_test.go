@@ -49,6 +49,7 @@ type world struct {
 	stalesNext bool // the next agent that ends its last job stays listed as busy
 	block      block
 	refusal    refusal
+	poison     poison
 	jobs       jobs
 	ledger
 	deafness
