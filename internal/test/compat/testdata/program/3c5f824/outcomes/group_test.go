@@ -24,6 +24,9 @@ type group struct {
 	tenant  tenant // of the present process
 	offer   func() // passes the group's spec to the present process
 
+	failsAgents bool // see agentsFail
+	blocked     int  // jobs that only a survey shows; see blockedJobs
+
 	unreleased []*job // the jobs that the next process of a pool has to claim
 	jobSystem  any    // of a scaler, whose type the oldest release lacks
 }
@@ -37,6 +40,7 @@ type job struct {
 	machine    *machine      // nil unless it runs
 	tryEnded   chan struct{} // of the latest try; nil before the first
 	isDone     bool
+	isPoison   bool // see poisonJob
 }
 
 // A version is what a deploy changes. A bad version is named after its flaw.
@@ -89,7 +93,7 @@ func (g *group) dispatch() {
 func (g *group) start(j *job, m *machine) {
 	g.w.tell("job %s starts on %s with %s", j.id, m, m.version)
 	g.countWait(j)
-	if j.tryEnded == nil && m.version != g.version && g.version.isGood() {
+	if j.tryEnded == nil && !j.isPoison && m.version != g.version && g.version.isGood() {
 		g.w.outcome[oldSpec]++
 	}
 	try := make(chan struct{})
@@ -104,6 +108,10 @@ func (g *group) start(j *job, m *machine) {
 
 func (g *group) finish(j *job) {
 	m := j.machine
+	if j.isPoison {
+		m.endAgent(died)
+		return
+	}
 	j.endTry()
 	j.isDone = true
 	g.w.outcome[undone]--
@@ -117,8 +125,12 @@ func (g *group) finish(j *job) {
 func (g *group) interrupt(j *job, as measure) {
 	g.w.tell("job %s is %s", j.id, as)
 	j.endTry()
-	g.w.outcome[as]++
-	g.enqueue(j)
+	if !j.isPoison {
+		g.w.outcome[as]++
+	}
+	if !j.isDone {
+		g.enqueue(j)
+	}
 	g.dispatch()
 }
 
@@ -129,6 +141,9 @@ func (j *job) endTry() {
 }
 
 func (g *group) countWait(j *job) {
+	if j.isPoison {
+		return
+	}
 	o, minutes := g.w.outcome, time.Since(j.waitsSince).Minutes()
 	o[waiting] += minutes
 	o[longestWait] = max(o[longestWait], minutes)

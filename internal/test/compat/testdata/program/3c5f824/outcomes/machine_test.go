@@ -93,7 +93,7 @@ func (m *machine) startAgent() {
 	usual := between(m.w.story, 2*minute, 20*minute, "life")
 	life := between(m.w.story, usual/2, usual*3/2, "life", m.group.id, m.number)
 	switch {
-	case m.version.has(imageDies) && m.w.has(atStart):
+	case m.version.has(imageDies) && m.w.has(atStart), m.group.failsAgents:
 		m.endAgent(died)
 	case m.version.has(imageDies):
 		m.w.after(life, func() { m.endAgent(died) })

@@ -33,6 +33,7 @@ func (w *world) plan() time.Duration {
 	}
 	w.machineLimit = max(len(w.groups), main.max*len(w.groups)*between(s, 40, 100, "limit")/100)
 	w.planEvents(main, arrivals)
+	arrivals = max(arrivals, w.planFutility(main, arrivals))
 
 	// The end leaves time to replace a machine, to finish the jobs and to give idle machines back.
 	return arrivals + 2*(w.createTime+w.bootTime) + main.handOverTime + 75*minute

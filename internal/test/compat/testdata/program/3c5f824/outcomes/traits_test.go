@@ -76,6 +76,14 @@ const (
 	systemDown trait = "system-down" // a scaler cannot reach its job system
 )
 
+// These traits keep the machines of a scaler from doing a job, for ten minutes to four hours.
+const (
+	agentsFail  trait = "agents-fail"  // each new agent exits at once, whatever its version
+	blockedJobs trait = "blocked-jobs" // further jobs are queued that no agent gets
+	unfitJobs   trait = "unfit-jobs"   // likewise, and the job system says that the agents have no room for them
+	poisonJob   trait = "poison-job"   // a further job ends each agent that runs it, until it is canceled
+)
+
 // A choice gives a story at most one of its traits. A trait that is listed twice is twice as likely.
 type choice struct {
 	name   string  // selects the random numbers, so that a change of one choice leaves the others alone
@@ -109,6 +117,7 @@ var choices = []choice{
 	{"script", .03, []trait{ownScript}},
 	{"config", .06, []trait{configReused}},
 	{"trouble", .6, []trait{duds, duds, crashes, hangs, hangs, networkCut, apiDown, soldOut, systemDown}},
+	{"futility", .2, []trait{agentsFail, blockedJobs, unfitJobs, poisonJob}},
 }
 
 func (t trait) exists() bool {

@@ -67,7 +67,7 @@ func (s *jobSystem) call(ctx context.Context, subject string, f func() error) (e
 
 func (s *jobSystem) Survey(ctx context.Context) (survey agents.Survey, err error) {
 	err = s.call(ctx, "survey", func() error {
-		survey = agents.Survey{Waiting: len(s.group.queue), Agents: map[string]agents.State{}, Free: map[string]int{}}
+		survey = agents.Survey{Waiting: len(s.group.queue) + s.group.blocked, Agents: map[string]agents.State{}, Free: map[string]int{}}
 		for name, m := range s.agents {
 			switch {
 			case m != nil && m.fate == finished: // a single-use agent removes itself
@@ -75,7 +75,9 @@ func (s *jobSystem) Survey(ctx context.Context) (survey agents.Survey, err error
 			case m != nil && len(m.jobs) > 0:
 				survey.Agents[name], survey.Free[name] = agents.Busy, s.group.places-len(m.jobs)
 			case m != nil && m.takesJobs():
-				survey.Agents[name] = agents.Idle
+				if survey.Agents[name] = agents.Idle; s.group.blocked > 0 && s.w.has(unfitJobs) {
+					survey.Free[name] = 0
+				}
 			default:
 				survey.Agents[name] = agents.Offline
 			}
