@@ -71,16 +71,20 @@ keep_agent() {
 	rouse
 }
 
+prepare_files() (
+	umask 077 && printf '%10s\n' '' 1<>.pid && printf '%10s\n' '' 1<>.status && touch log.1
+)
+
 # start_agent returns once the agent runs or has ended. If it cannot be started, start_agent fails
 # with an exit status for it.
 start_agent() {
-	[ -z "$require_setup" ] || [ -z "$setup_failure" ] || return "$setup_failed"
+	setup_allows_start || return "$setup_failed"
 	user=$(set_env && echo "$PHONEHOME_USER")
 	if [ -n "$user" ]; then
 		user_id=$(id -u "$user") || return "$no_such_user"
 		[ "$user_id" != "$(id -u)" ] || user=
 	fi
-	(umask 077 && printf '%10s\n' '' >.pid && printf '%10s\n' '' >.status && touch log.1) || return "$cannot_write"
+	prepare_files || return "$cannot_write"
 	share_directory || return "$cannot_write"
 	detach keep_agent
 	until read_number .pid || read_number .status; do sleep 0.02; done

@@ -51,6 +51,8 @@ abandon_setup() {
 	fi
 }
 
+setup_allows_start() { [ -z "$require_setup" ] || [ -z "$setup_failure" ]; }
+
 # setup_delays_start succeeds while cloud-init may still install the agent or add its user. A runcmd may
 # never end, so the wait is over after ten minutes in one stage, unless a good set-up is required.
 setup_delays_start() {
