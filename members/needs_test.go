@@ -80,10 +80,13 @@ func TestAHungCommandIsSuspectedUntilItRecovers(t *testing.T) {
 		w.settle()
 		w.hang("w-0")
 		w.pass(2 * reportInterval)
-		assert.Equal(w.t, []State{Up, Up, Up}, w.states("w"))
+		assert.Equal(w.t, []State{Suspected, Up, Up}, w.states("w"))
+		assert.Equal(w.t, 3, w.c.Status().Up, "the controller learns of it only after the third check")
+		w.pass(reportInterval)
 		for range 60 { // good checks of the backend do not withdraw the suspicion
 			w.pass(reportInterval)
 			require.Equal(w.t, []State{Suspected, Up, Up}, w.states("w"))
+			require.Equal(w.t, 2, w.c.Status().Up)
 		}
 		w.restart()
 		w.in("w-0").hung = false

@@ -1,0 +1,106 @@
+// This file has the reasons for which a machine of a quorum stays although it has to leave, apart from the turns (M10).
+
+package members
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+)
+
+// stay is a reason for which a machine of a quorum stays. Its zero value is none.
+type stay struct {
+	why         string
+	needsPerson bool
+}
+
+const (
+	// orGiveUp ends a text whose last resort is [provisioning.Controller.Lost].
+	orGiveUp    = "or give it up, which erases its disk"
+	whyUnlisted = "it has data, and the desired state lacks it; put the group back, or give it a count of 0, which erases the data"
+)
+
+// mayBeAwaited reports whether the others may need a member without data to regain their majority. Galera, for example,
+// restores itself only once all members of its last view are there.
+func (v *view) mayBeAwaited(m *machine) bool { return m.started && v.tally.isOutage() }
+
+// whyKeep says why no turn can come for a member as things are, whether or not it has begun to leave.
+func (v *view) whyKeep(m *machine) stay {
+	const small = "a quorum of one or two can spare no member. "
+	switch {
+	case v.sparesNone() && m.passes(v.now):
+		return stay{small + "It serves on, so you can save its data. Take the change back, " + orGiveUp, true}
+	case v.sparesNone() && !m.reports(v.now):
+		return stay{small + "Switch it on or reboot it, " + orGiveUp, true}
+	case v.sparesNone():
+		return stay{small + "Repair it, " + orGiveUp, v.missing == ""}
+	case v.tally.isOutage():
+		return stay{why: fmt.Sprintf("its disk stays until %d other members are healthy", v.tally.present/2+1)}
+	case v.paused && (m.failed || !m.leaves()):
+		return stay{why: "the cluster is paused, so it would get no successor"}
+	case v.owesHandover(m):
+		return v.whyNoHandover(m)
+	}
+	return stay{}
+}
+
+// whyAwaitRecovery gives a member that has had an accident the rest of its tolerance.
+func (v *view) whyAwaitRecovery(m *machine) stay {
+	if left := v.timeLeft(m); left > 0 && m.hadAccident() {
+		return stay{why: fmt.Sprintf("it has %v more to recover before it is replaced", max(left.Round(time.Second), time.Second))}
+	}
+	return stay{}
+}
+
+// whyAwaitReturn holds a member that has just recovered. If it is still held after steadyTime, the controller cannot
+// take it back, and it leaves in an ordinary turn.
+func (v *view) whyAwaitReturn(m *machine) stay {
+	if v.mayComeBack(m) && m.passes(v.now) && m.wellAt.since(m.wellSince) < steadyTime {
+		return stay{why: "it has recovered, and is about to be taken back"}
+	}
+	return stay{}
+}
+
+// whyKeepUnknown says why a machine has to stay that is not among the members.
+func (v *view) whyKeepUnknown(key provisioning.ExternalKey) stay {
+	switch {
+	case v.unlisted:
+		return stay{whyUnlisted, true}
+	case v.slots == 0:
+		return stay{}
+	case slices.Contains(v.unlocated, key):
+		return v.whyKeepUnlocated(key)
+	}
+	return v.whyKeepOrphan(key)
+}
+
+// whyKeepOrphan judges a machine that no slot remembers. Healthy members alone prove nothing, because after the
+// loss of a store they may be a new and empty cluster. But a member that is older than the orphan has been in the
+// same cluster.
+func (v *view) whyKeepOrphan(orphan provisioning.ExternalKey) stay {
+	isOlder := func(m *machine) bool { return m.attempt() < orphan.Attempt }
+	if v.doubted || !slices.ContainsFunc(v.machines, isOlder) {
+		return stay{fmt.Sprintf("a forgotten machine of %s may have the only copy of the data; "+
+			"put the latest store back, or save the data and destroy that machine at the provider", orphan.Node), true}
+	}
+	if flaw := v.censusWithout(nil, true).flaw; flaw != "" {
+		return stay{why: fmt.Sprintf("a forgotten machine of %s stays, because %s", orphan.Node, flaw)}
+	}
+	return stay{}
+}
+
+// whyKeepUnlocated judges a machine that is off, and whose record comes from an earlier process and has no address.
+// Usually it has died at its birth. But the store may be a backup from before it became a member. Founders start
+// together, so a machine of the same age that has never started rules that out.
+func (v *view) whyKeepUnlocated(key provisioning.ExternalKey) stay {
+	neverStarted := func(m *machine) bool { return m.attempt() <= v.firstNewest && m.reports(v.now) && !m.started }
+	neverUp := !v.memo.WasUp && slices.ContainsFunc(v.machines, neverStarted)
+	c := v.censusWithout(nil, false)
+	if !v.doubted && (neverUp || c.steady >= c.majority) {
+		return stay{}
+	}
+	why := fmt.Sprintf("the machine of %s is off, and may have data if the store comes from a backup; put the latest store back, %s", key.Node, orGiveUp)
+	return stay{why, v.tally.up < c.majority}
+}
