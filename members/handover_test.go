@@ -1,0 +1,102 @@
+package members
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning"
+)
+
+func shards(count int) group {
+	return group{id: "q", count: count, membership: Quorum, leave: []string{"move-shards"}}
+}
+
+func TestAHandoverThatFailsOrCrashesLosesNothing(t *testing.T) {
+	play(t, func(w *world) {
+		w.settle()
+		leaver := w.in("q-0")
+		w.set(func() {
+			leaver.failsLeave = true
+			w.onDrain = func(p *program) { assert.Equal(w.t, handoverDone, p.handover, "SIGTERM came first") }
+		})
+		w.retire("q-0", "q-1")
+		for range 4 {
+			w.pass(20 * minute)
+			w.set(func() { leaver.crashes = true })
+			w.restart()
+		}
+		w.pass(2 * minute)
+		require.Equal(w.t, 3, w.working())
+		assert.Equal(w.t, 4, leaver.exits)
+		assert.Zero(w.t, w.in("q-1").handovers, "one member hands over at a time")
+		texts, needsPerson := w.concerns("q")
+		assert.True(w.t, needsPerson)
+		assert.Contains(w.t, texts[0], "its leave command has failed (no peer takes the shard)")
+
+		w.set(func() { leaver.failsLeave = false })
+		w.until(15*minute, w.hasReplaced(5, 3))
+	}, shards(3))
+}
+
+func TestAHandoverIsNotForgottenWhileItsMemberStops(t *testing.T) {
+	play(t, func(w *world) {
+		w.stopTime = 5 * minute
+		w.settle()
+		leaver := w.in("q-0")
+		w.retire("q-0")
+		w.until(minute, func() bool { return !leaver.drainedAt.IsZero() })
+		w.restart()
+		w.until(15*minute, w.hasReplaced(4, 3))
+		assert.Equal(w.t, 1, leaver.handovers)
+	}, shards(3))
+}
+
+func TestAMemberThatCannotHandOverWaitsForAPerson(t *testing.T) {
+	for remedy, disable := range map[string]func(*world, *program){
+		"Switch it on": func(w *world, p *program) { w.switchOff(p) },
+		"Reboot it": func(w *world, p *program) {
+			w.set(func() { p.isOld, p.handover = true, handoverUnknown })
+			w.pass(reportInterval)
+			w.retire("q-0")
+		},
+	} {
+		play(t, func(w *world) {
+			w.settle()
+			p := w.in("q-0")
+			disable(w, p)
+			w.pass(2 * hour)
+			require.Equal(w.t, 1, w.LiveKey(p.key))
+			texts, needsPerson := w.concerns("q")
+			assert.True(w.t, needsPerson)
+			assert.Contains(w.t, fmt.Sprint(texts), remedy)
+			require.True(w.t, w.c.Lost(p.key.Token(), "its shards have a copy"))
+			w.until(10*minute, w.hasReplaced(4, 3))
+		}, shards(3))
+	}
+}
+
+func TestACountOfZeroNeedsNoHandover(t *testing.T) {
+	play(t, func(w *world) {
+		w.settle()
+		all := w.live()
+		w.setCount("q", 0)
+		w.until(minute, func() bool { return w.LiveTotal() == 0 })
+		for _, p := range all {
+			assert.Zero(w.t, p.handovers)
+		}
+	}, shards(3))
+}
+
+func TestOnlyAQuorumHasData(t *testing.T) {
+	for _, g := range []Group{
+		{ID: "g", Leave: []string{"leave"}},
+		{ID: "g", Membership: Gang, Retained: true},
+		{ID: "g", Membership: Quorum, Leave: []string{""}},
+		{ID: "g", Membership: Quorum, Leave: []string{"leave", "a\x00b"}},
+	} {
+		_, err := New(g)
+		assert.ErrorIs(t, err, provisioning.ErrInvalidConfig, "%+v", g)
+	}
+}

@@ -1,0 +1,41 @@
+package members
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/swactor/provisioning"
+)
+
+func TestAQuorumGetsNewAddressesOneByOne(t *testing.T) {
+	for name, trouble := range map[string]func(*world){
+		"undisturbed":                   func(*world) {},
+		"with a restart of the service": func(w *world) { w.restart() },
+		"with lost answers": func(w *world) {
+			for _, p := range w.live() {
+				w.set(func() { p.losesAnswers = 1 })
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, func(w *world) {
+				w.restartsStranded = true
+				w.settle()
+				starts, least := w.starts(), 3
+				watch := func() {
+					least = min(least, w.count(func(p *program) bool { return p.works() && groupOf(p.key.Node) == "q" }))
+				}
+				w.retire("vault-0")
+				w.pass(2*minute, watch)
+				trouble(w)
+				w.pass(8*minute, watch)
+				assert.Equal(w.t, 2, least)
+				assert.Equal(w.t, starts+4, w.starts())
+				assert.Equal(w.t, 4, w.working())
+				for _, slot := range []provisioning.LogicalNodeID{"q-0", "q-1", "q-2"} {
+					assert.Contains(w.t, w.in(slot).given, w.offered("q")[0])
+				}
+			}, group{id: "q", count: 3, membership: Quorum, needs: []provisioning.NodeGroupID{"vault"}}, needing("vault", 1))
+		})
+	}
+}
