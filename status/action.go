@@ -32,7 +32,7 @@ const (
 	RollBack                     // gives a group the spec of [provisioning.Controller.Fallback]
 	Release                      // removes one slot from its group
 	Resize                       // sets the number of nodes of a group
-	EndDrain                     // reports a draining node as lost, which destroys it with its work
+	EndDrain                     // reports a draining or held node as lost, which destroys it with its work and its data
 )
 
 // routes has the path of each action, and the function that prepares it.
@@ -68,6 +68,7 @@ type request struct {
 	controller *provisioning.Controller
 	id         string // of a slot or a group
 	count      string
+	force      bool // see endDrain
 }
 
 // change is an action that is prepared and has had no effect yet.
@@ -103,7 +104,7 @@ var errStale = refuse(http.StatusConflict, "nothing was done, because the cluste
 func (h *handler) prepare(name string, args url.Values) (change, error) {
 	for _, route := range routes {
 		if route.name == name && h.actions&route.action != 0 {
-			return route.prepare(request{h.controller, args.Get("id"), args.Get("count")})
+			return route.prepare(request{h.controller, args.Get("id"), args.Get("count"), args.Has("force") && h.actions&Retire != 0})
 		}
 	}
 	return change{}, refuse(http.StatusNotFound, "the action %q does not exist or is turned off", name)

@@ -17,7 +17,7 @@ const minCrashes = 2
 // crashLoop returns how many machines of a slot have failed in a row, or 0 if that is no loop. The loop is over once
 // a machine has worked for [provisioning.DefaultStableAfter], which is also when its delays begin anew by default.
 func crashLoop(e *provisioning.Explanation, nodes nodeSource) int {
-	if e.LastFailure() == "" { // this spares most slots the copy of their node
+	if e.LastFailure() == "" || e.Held { // this spares most slots the copy of their node
 		return 0
 	}
 	n, ok := nodes.Node(e.Node)

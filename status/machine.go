@@ -51,7 +51,7 @@ type nodeSource interface {
 }
 
 func entryOf(e *provisioning.Explanation, nodes nodeSource, w work) entry {
-	line := entry{Node: e.Node, State: stateOf(e), Leaving: e.Leaving, work: w}
+	line := entry{Node: e.Node, State: w.remark.stateOf(e), Leaving: e.Leaving, work: w}
 	if n, ok := nodes.Node(e.Node); ok && n.Attempt == e.Attempt { // a pass may have run since e
 		line.Machine = machineOf(&n)
 	}
@@ -119,8 +119,11 @@ type slotView struct {
 }
 
 // failureOf returns the last failure of a slot. It may quote an agent's output, so a slot that
-// has recovered shows only the length of an event.
+// has recovered shows only the length of an event. A held machine may work again, so its failure may be over.
 func failureOf(e *provisioning.Explanation) string {
+	if e.Held {
+		return ""
+	}
 	if e.Ready {
 		return cut(e.LastFailure())
 	}
@@ -129,7 +132,7 @@ func failureOf(e *provisioning.Explanation) string {
 
 func slotViewOf(e *provisioning.Explanation, nodes nodeSource, load workload) slotView {
 	line := entryOf(e, nodes, load.of(e))
-	return slotView{*e, line.State, withoutRule(e), line.Machine, failureOf(e), crashLoop(e, nodes), line.work}
+	return slotView{*e, line.State, line.remark.sentenceOf(e), line.Machine, failureOf(e), crashLoop(e, nodes), line.work}
 }
 
 // slotViews returns the content of slots.json, in slot order.

@@ -108,7 +108,7 @@ async function explain() {
   byId("details").hidden = Boolean(e.refused);
   showFailure(e);
   showLogs(logs.refused ? [] : logs, e.failure);
-  showFacts(byId("slot-facts"), [["agent", e.agent || lackOfName(e)], ...factsOf(e.machine), ["image", e.image], ["stands in for", e.covers], ["leaves because", brief(e.deleteReason) || e.leaving],
+  showFacts(byId("slot-facts"), [["agent", e.agent || lackOfName(e)], ...factsOf(e.machine), ["image", e.image], ["stands in for", e.covers], [e.held ? "was to leave because" : "leaves because", brief(e.deleteReason) || e.leaving],
     ["not ready for", e.notReadySince && ago(e.notReadySince)], ["last error", e.lastError !== e.failure && e.lastError]]);
   showFacts(byId("slot-details"), [["stage", e.stage], ["rule", e.sentence?.slice(e.summary.length + 2, -1)],
     ["attempt", e.attempt], ["waits for", e.waitingFor]]);
@@ -116,7 +116,7 @@ async function explain() {
   offer(byId("retire"), "retire", e.node, endable);
   offer(byId("replace"), "replace", e.node, endable);
   offer(byId("release"), "release", id, e.state && e.state !== "orphan" && e.leaving !== "undesired" && !poolOf(e.group));
-  offer(byId("end-drain"), "end-drain", e.node, e.state === "draining");
+  offer(byId("end-drain"), "end-drain", e.node, e.state === "draining" || e.held);
   drawCells();
 }
 

@@ -19,14 +19,14 @@ func TestStagesOfSlots(t *testing.T) {
 		slots = append(slots, provisioning.Explanation{Node: provisioning.NewLogicalNodeID(group, index), Group: group, Stage: stage, Intent: intent,
 			Ready: stage == provisioning.StageDormant})
 	}
-	require.Equal(t, []cells{}, cellsOf(nil))
+	require.Equal(t, []cells{}, cellsOf(nil, stateOf))
 	add("a-1", 2, provisioning.StageNew, provisioning.Active)
 	for i := range 100 {
 		add("b", i, provisioning.StageDormant, provisioning.Active)
 	}
 	add("b", 100, provisioning.StageDormant, provisioning.Deleting)
 	add("b", 110, provisioning.StageDestroyed, provisioning.Active)
-	require.Equal(t, []cells{{"a-1", "-2a", "-2c"}, {"b", "h100H-9j", "a100j-9c"}}, cellsOf(slots))
+	require.Equal(t, []cells{{"a-1", "-2a", "-2c"}, {"b", "h100H-9j", "a100j-9c"}}, cellsOf(slots, stateOf))
 }
 
 // What somebody has to act on comes first, then failures, then work in progress.
