@@ -27,6 +27,7 @@ type slotView struct {
 	Group                                                 provisioning.NodeGroupID
 	Machine                                               struct{ ID, Address string }
 	CrashLoop                                             int
+	Held                                                  bool
 }
 
 // kind is the word under which a slot is counted.
@@ -56,7 +57,7 @@ func printSlots(table io.Writer, slots []slotView, jobsUnknown map[provisioning.
 		fmt.Fprintln(table, "\nSLOT\tMACHINE\tADDRESS\tAGENT\tWORK\tSTATE")
 	}
 	for _, s := range listed {
-		state := strings.TrimPrefix(s.Summary, s.Node+": ")
+		state := strings.TrimPrefix(strings.TrimPrefix(s.Summary, s.Node+": "), s.Node+" ")
 		if s.CrashLoop > 0 && s.State == "ready" { // in any other state, the sentence has the failures
 			state += fmt.Sprintf("; the last %d machines have failed: %s", s.CrashLoop, s.Failure)
 		}

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -86,7 +87,7 @@ func TestAProviderGivesTheAddressThatTheFileChooses(t *testing.T) {
 
 func TestClusterExamples(t *testing.T) {
 	for path, want := range map[string][]members.Group{
-		"etcd.yaml":             {{ID: "etcd", Membership: members.Quorum}, {ID: "app", Needs: []provisioning.NodeGroupID{"etcd"}}},
+		"etcd.yaml":             {{ID: "etcd", Membership: members.Quorum, Retained: true}, {ID: "app", Needs: []provisioning.NodeGroupID{"etcd"}}},
 		"head-and-workers.yaml": {{ID: "head", Needs: []provisioning.NodeGroupID{"head"}}, {ID: "worker", Needs: []provisioning.NodeGroupID{"head"}}},
 		"gang.yaml":             {{ID: "train", Membership: members.Gang, Count: 4}},
 	} {
@@ -98,4 +99,27 @@ func TestClusterExamples(t *testing.T) {
 		}
 		assert.Equal(t, want, groups)
 	}
+}
+
+func TestTheKeysOfAQuorumLeaveItsMachinesAsTheyAre(t *testing.T) {
+	const group = "groups: {db: {count: 1, command: [db], healthCommand: [ok]%s}}"
+	plain := parsed(t, head+fmt.Sprintf(group, "")).Group("db")
+	for version, isRetained := range map[string]bool{"": false, "version: 2\n": true} {
+		f := parsed(t, version+head+fmt.Sprintf(group, ", membership: quorum, leaveCommand: [move, -all], bootTimeout: 3h"))
+		g := f.Group("db")
+		assert.Equal(t, plain.Spec.Boot, g.Spec.Boot)
+		assert.Equal(t, &members.Group{ID: "db", Membership: members.Quorum, Leave: []string{"move", "-all"}, Retained: isRetained}, g.Members)
+		assert.Equal(t, 3*time.Hour, f.RetryPolicy(g).BootstrapTimeout)
+	}
+	ci, err := parseEdited(t.TempDir(), "    jobs:", "    bootTimeout: 45m\n    jobs:")
+	require.NoError(t, err)
+	assert.Equal(t, 45*time.Minute, ci.RetryPolicy(ci.Group("ci")).BootstrapTimeout)
+}
+
+func TestWarningsOfAQuorum(t *testing.T) {
+	const jobs, quorum = "jobs: {labels: [linux], max: 9}", "command: [db]\n    healthCommand: [ok]\n    membership: quorum\n    "
+	warnings := func(keys string) string { return warningsOf(t, t.TempDir(), jobs, quorum+keys, "systems:", "#") }
+	assert.Empty(t, warnings("count: 1"))
+	assert.Empty(t, warnings("count: 3\n    health: {maxAgeSeconds: 24h}"))
+	assert.Contains(t, warnings("count: 2\n    health: {maxAgeSeconds: 24h}"), "maxAgeSeconds: replaces nothing in a quorum of one or two")
 }

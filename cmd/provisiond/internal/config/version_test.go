@@ -59,7 +59,7 @@ func TestDefaultChanges(t *testing.T) {
 		"For machines that boot from now on: a machine whose user data or cloud-init fails is replaced before it gets work.",
 		"Immediately: a quorum that the file lacks keeps its machines and its data.",
 	}, second.DefaultChanges(first)[:3])
-	require.Contains(t, first.DefaultChanges(second), "Immediately: a quorum that the file lacks is given back, which erases its data.")
+	require.Contains(t, first.DefaultChanges(second), "Immediately: a quorum that is removed from this file later is given back, which erases its data.")
 	require.NotContains(t, fmt.Sprint(second.DefaultChanges(parsed(t, oneWorker+"requireSetup: true"))), "cloud-init")
 	require.Empty(t, second.DefaultChanges(second))
 	require.Empty(t, second.DefaultChanges(&File{}))

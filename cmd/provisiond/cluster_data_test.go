@@ -1,0 +1,141 @@
+//go:build linux
+
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// awaitRed waits until "status -check" fails and says something, and returns what it prints.
+func (s *site) awaitRed(text string) (out string) {
+	s.t.Helper()
+	s.await("the status is red, and says: "+text, func() bool {
+		var err error
+		out, err = s.try("status", "-check")
+		return err != nil && strings.Contains(out, text) && strings.Contains(out, "somebody has to act")
+	})
+	return out
+}
+
+// The edit loses the group, its provider, its secret and the line "version" together.
+func TestAQuorumThatTheFileLacksGoesOnServing(t *testing.T) {
+	s := newSite(t)
+	require.NoError(t, os.WriteFile(filepath.Join(s.dir, "token"), []byte("the-token\n"), 0o600))
+	const quorum = `
+  db:
+    count: 3
+    membership: quorum
+    secretFiles: {TOKEN: token}
+    command: [sh, -c, 'echo "$SWACTOR_INDEX $TOKEN" >>DIR/starts; until rm DIR/crash-$SWACTOR_INDEX 2>/dev/null; do sleep 1; done']
+    healthCommand: ["true"]
+version: 2
+`
+	s.writeGroups(quorum)
+	s.start()
+	hosts, machines := s.awaitHosts("db", 3), s.machines()
+
+	s.writeGroups("  {}")
+	s.edit("here:", "there:")
+	plan := s.run("reload")
+	assert.Contains(t, plan, "db: the file lacks this quorum, so its machines keep running with their data")
+	assert.Contains(t, plan, "No machine that exists now is replaced")
+	assert.NotRegexp(t, "ERASES|db leaves", plan)
+	s.awaitRed("The group db is missing")
+	s.run("reload") // now the last two files have version 1
+	s.kill()
+	assert.Regexp(t, "(?s)db: .*ERASES THE DATA.*Type its name", s.refuses("teardown"))
+	s.start()
+	s.awaitRed("The group db is missing")
+	s.touch("crash-1")
+	s.await("a member starts again", func() bool { return len(s.lines("starts")) == 4 })
+	assert.Equal(t, "1 the-token", s.lines("starts")[3])
+	assert.Contains(t, s.refuses("drain", "db-0"), "the file lacks the quorum db")
+	assert.Regexp(t, "(?s)db: .*ERASES THE DATA.*Type its name", s.refuses("teardown"))
+
+	s.writeGroups(strings.Replace(quorum, "count: 3", "count: 0", 1))
+	assert.Contains(t, s.run("plan"), "ERASES THE DATA")
+	s.writeGroups(quorum)
+	plan = s.run("reload")
+	assert.Contains(t, plan, "db: it is back in the file")
+	assert.NotRegexp(t, "new group|to insert", plan)
+	s.awaitStatus(": converged")
+	assert.Equal(t, hosts, s.awaitHosts("db", 3))
+	assert.Equal(t, machines, s.machines())
+
+	s.kill() // a start is no different from a reload
+	s.writeGroups("  {}\nversion: 2")
+	s.start()
+	s.awaitRed("The group db is missing")
+	assert.Contains(t, s.log(), "lacks the quorum db, so its machines stay")
+	s.run("drain", "-force", "db-2")
+	s.await("one machine is given up", func() bool { return len(s.machines()) == 2 })
+	s.run("teardown", "-yes")
+	assert.Empty(t, s.machines())
+}
+
+func TestAStartWarnsThatVersion1ErasesAMissingQuorum(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`  db: {count: 1, membership: quorum, command: [sleep, "600"], healthCommand: ["true"]}`)
+	s.start()
+	s.awaitHosts("db", 1)
+	s.kill()
+	s.writeGroups("  {}")
+	const warning = "lacks the quorum db, so all its members go at once, which ERASES THE DATA"
+	assert.Contains(t, s.refuses("check", "-strict"), warning)
+	s.start()
+	s.awaitMachines(0)
+	assert.Contains(t, s.log(), warning)
+}
+
+func TestASingleDatabaseWaitsForAPerson(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`
+  db:
+    count: 1
+    command: [sh, -c, 'echo "$SWACTOR_FOUNDING" >>DIR/starts; exec sleep 600']
+    healthCommand: [sh, -c, '! cat DIR/trouble 2>/dev/null']
+`)
+	s.start()
+	s.awaitHosts("db", 1)
+	first := s.machines()
+	s.edit("count: 1", "count: 1\n    membership: quorum\n    leaveCommand: [\"true\"]\n    bootTimeout: 3h")
+	assert.Regexp(t, "(?s)bootTimeout changes.*it becomes a quorum.*leaveCommand changes.*No machine that exists now is replaced", s.run("reload"))
+	assert.Contains(t, s.refuses("drain", "db-0"), "provisiond drain -force db-0")
+
+	require.NoError(t, os.WriteFile(filepath.Join(s.dir, "trouble"), []byte("the disk is full\n"), 0o600))
+	lines := strings.Split(s.awaitRed("the disk is full"), "\n")
+	assert.Regexp(t, "^! .*db-0", lines[1])
+	assert.NotContains(t, lines[1], "drain -force", "the harmless remedy comes first")
+	assert.Contains(t, lines, "> db: "+giveUpRemedy)
+	assert.Empty(t, s.hosts("db"))
+	s.remove("trouble")
+	s.awaitStatus(": converged")
+
+	s.edit("count: 1", "count: 1\n    shape: {image: v2}")
+	assert.Regexp(t, "can spare no member.*waits for you.*drain -force.*\n.*1 to replace, 0 to delete; differs", s.run("reload"))
+	s.awaitRed("give it up")
+	assert.Equal(t, first, s.machines())
+	s.awaitHosts("db", 1)
+	s.run("drain", "-force", "db-0")
+	s.await("the successor starts", func() bool { return len(s.lines("starts")) == 2 })
+	assert.Equal(t, []string{"1", "0"}, s.lines("starts"))
+	assert.NotContains(t, s.machines(), first[0])
+}
+
+func TestDrainWithForceDoesNotWaitForAJob(t *testing.T) {
+	s := newSite(t)
+	s.write(s.slowWorker())
+	s.start()
+	s.awaitMachines(1)
+	first := s.machines()[0]
+	assert.Contains(t, s.run("drain", "-force", "worker-0"), "given up")
+	s.await("the machine is gone", func() bool { return !s.has("provisiond.state/machines/" + first) })
+	assert.False(t, s.has("finished"))
+	s.awaitMachines(1)
+}
