@@ -41,6 +41,12 @@ func (v *view) countMembers() (t tally) {
 	return t
 }
 
+// cannotRefill reports whether most slots have lacked a member with data for longer than a new one may take. When the
+// provider takes three members of five, the other two may pass their checks, but their database admits nobody.
+func (v *view) cannotRefill() bool {
+	return v.shortfall.hasRun(max(v.bootTimeout, leastCatchUpTime), v.now)
+}
+
 // isOfOutage reports whether an exit may have come from the present outage, which shows only after a report is overdue.
 // Ask only once the outage has lasted. Members with a bad image lose their majority for some seconds whenever two of them
 // crash together, and those exits have to count.
@@ -75,11 +81,14 @@ func (v *view) downtimeOf(m *machine) (d downtime, isDown bool) {
 // updateMajority counts the members, and starts, stops or ends their downtimes. A downtime begins with a suspicion, and
 // only a passing check ends it. So a machine that reboots again and again does not get its tolerance anew each time.
 func (v *view) updateMajority() {
+	before := v.tally
 	v.tally = v.countMembers()
 	v.outage.set(v.tally.isOutage(), v.now)
 	if v.Membership != Quorum {
 		return
 	}
+	mayRefill := v.missing == "" && !v.paused && v.tally.present <= before.present
+	v.shortfall.set(v.memo.WasUp && v.tally.present <= v.slots/2 && mayRefill, v.now)
 	var all []downtime
 	for _, m := range v.machines {
 		d, wasDown := v.downtimeOf(m)

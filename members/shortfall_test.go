@@ -1,0 +1,34 @@
+package members
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// The survivors of a database that has lost most of its disks may pass their checks, but they cannot admit a new member.
+func TestAQuorumThatCannotBeRefilledNeedsAPerson(t *testing.T) {
+	for _, lost := range []int{3, 5} {
+		play(t, func(w *world) {
+			w.settle()
+			gone := w.live()[:lost]
+			w.set(func() { w.catchUp = 100 * hour })
+			for _, p := range w.live()[lost:] {
+				w.set(func() { p.startedAt = p.startedAt.Add(-w.catchUp) })
+			}
+			w.switchOff(gone...)
+			for _, p := range gone {
+				w.Remove(p.key.Node)
+			}
+			w.until(40*minute, func() bool { return w.rented == 5+lost })
+			w.pass(5 * minute)
+			assert.False(w.t, Concerns(w.c, "q")[0].NeedsPerson, "the successors get their time")
+
+			w.pass(30 * minute)
+			first := Concerns(w.c, "q")[0]
+			require.True(w.t, first.NeedsPerson, first.Text)
+			assert.Contains(w.t, first.Text, "no new member has caught up")
+		}, quorumOf(5))
+	}
+}
