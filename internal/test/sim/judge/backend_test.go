@@ -132,7 +132,7 @@ func (w *world) rent(req provisioning.CreateLeaseRequest, image *image) *machine
 	m.price, m.zone = priceOf(req.Spec.Shape), req.Spec.Shape.Zone
 	m.failsToJoin = image.flaw == neverJoins || image.flaw == flaky && image.random.IntN(3) > 0
 	if w.phonesHome {
-		w.after(m.between(10*time.Second, 40*time.Second), func() { w.runScript(m) })
+		w.inThisBoot(m, m.between(10*time.Second, 40*time.Second), func() { w.runScript(m) })
 	}
 	w.noteSilence(m)
 	w.logf("%v is rented", m)
@@ -234,6 +234,7 @@ func (b backend) DestroyLease(_ context.Context, req provisioning.DestroyLeaseRe
 		for _, m := range slices.Clone(b.billed()) {
 			if m.key == req.Key || m.lease == req.Lease {
 				b.stop(m, provisioning.DestroyLease)
+				b.judgeDestroy(m)
 				b.setHealth(m, gone)
 			}
 		}

@@ -5,7 +5,9 @@
 package judge
 
 import (
+	"cmp"
 	"context"
+	"maps"
 	"net/http"
 	"slices"
 	"testing"
@@ -21,15 +23,24 @@ import (
 )
 
 func TestProp_Clusters(t *testing.T) {
-	seen, runs := judge(t, clusterStories, verify.Target(1000, 25), clusterOffences)
-	requireIncidents(t, clusterIncidents, seen, runs/30) // the short form is too short for all
-	for _, what := range []incident{foundedDatabase, memberTurn, workerRestart, gangRound} {
-		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/5)
+	if *onlyStory == 0 && *storyCount == 0 {
+		t.Run("drills", playDrills)
 	}
-	for _, what := range []incident{sickTurn, lostMajority, gangGivenBack} {
-		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/25)
-	}
-	verify.AtMost(t, "cases of "+string(blindTurn), seen[blindTurn], seen[memberTurn]/20+1)
+	t.Run("drawn", func(t *testing.T) {
+		seen, runs := judge(t, clusterStories, verify.Target(1000, 12), clusterOffences)
+		requireIncidents(t, clusterIncidents, seen, runs/100) // the short form is too short for all
+		for _, what := range slices.Sorted(maps.Keys(diskIncidents)) {
+			verify.Note(t, "cases of "+string(what), seen[what])
+		}
+		for _, what := range []incident{foundedDatabase, memberTurn, workerRestart, gangRound, destroyedDisk, returnedDisk} {
+			verify.AtLeast(t, "cases of "+string(what), seen[what], runs/20*4)
+		}
+		for _, what := range []incident{sickTurn, lostMajority, gangGivenBack, memberRestart, goodHandOver, failedHandOver, crashedHandOver,
+			calledToSwitchOn, calledToGiveUp, singleDatabase} {
+			verify.AtLeast(t, "cases of "+string(what), seen[what], runs/50)
+		}
+		verify.AtMost(t, "cases of "+string(blindTurn), seen[blindTurn], seen[memberTurn]/20+1)
+	})
 }
 
 // Founders vote for some seconds before they are ready, and few other stories have trouble just then.
@@ -99,12 +110,15 @@ type clusterSetting struct {
 	checksMajority bool          // a member of a quorum fails its check while there is no majority
 	workersReload  bool          // they have a change command
 	ranksExit      bool          // when another rank is gone, as those of MPI do
+	passesEarly    bool          // a new member passes its check for some seconds, until it learns what it has to copy
+	handsOver      bool          // each member of a quorum has data of its own, and a leave command
+	retainsQuorum  bool          // when the shape lacks it
 	defect         defect        // or empty
 }
 
 var clusterStories = rapid.Custom(func(t *rapid.T) story {
 	return drawCluster(t, oneOf(t, []role{quorumRole}, []role{gangRole}, []role{headRole, workerRole}, []role{quorumRole, workerRole},
-		[]role{quorumRole}, []role{gangRole, gangRole}, []role{headRole, gangRole}))
+		[]role{quorumRole}, []role{gangRole, gangRole}, []role{headRole, gangRole}, []role{headRole, quorumRole}))
 })
 
 // drawCluster draws short stories, because a keeper looks at its groups every second.
@@ -112,30 +126,66 @@ func drawCluster(t *rapid.T, roles []role) story {
 	s := story{setting: drawSetting(t), incidents: clusterIncidents}
 	s.phonesHome, s.checks = true, true
 	s.cluster = &clusterSetting{roles: roles, warmUp: oneOf[time.Duration](t, 10, 0, 40) * time.Minute,
-		checksMajority: oneOf(t, true, false), workersReload: oneOf(t, false, true, false), ranksExit: oneOf(t, true, false)}
+		checksMajority: oneOf(t, true, false), workersReload: oneOf(t, false, true, false), ranksExit: oneOf(t, true, false),
+		passesEarly: oneOf(t, false, true), handsOver: oneOf(t, false, true, false), retainsQuorum: oneOf(t, true, true, false)}
 	for i, r := range roles {
-		g := provisioning.NodeGroupSpec{GroupID: provisioning.NodeGroupID(r), Count: oneOf(t, r.counts()...),
-			Rollout: provisioning.Rollout{HaltAfter: haltAfter, MinReadySeconds: oneOf(t, 0, 0, 120)},
-			Health:  provisioning.Health{ToleranceSeconds: int(tolerance.Seconds())},
-			Boot:    members.Boot(members.Commands{Command: []string{string(r)}})}
+		g := s.cluster.specOf(r)
+		g.Count, g.Rollout.MinReadySeconds = oneOf(t, r.counts()...), oneOf(t, 0, 0, 120)
 		if slices.Contains(roles[:i], r) {
 			g.GroupID += "2"
 		}
-		if r == workerRole {
-			g.Rollout.Surge = 1
+		if r == quorumRole && oneOf(t, false, false, false, true, false) {
+			g.Count = 1
 		}
 		if r == gangRole && oneOf(t, false, true) {
 			withAlternatives(&g, false)
 		}
 		s.groups = append(s.groups, g)
 	}
-	s.drawSteps(t, "drain of a group", "failure beside a drain")
+	s.drawSteps(t, s.cluster.drawOwnIncidents(t)...)
 	s.steps = s.steps[:12]
 	for i := range s.steps {
 		s.steps[i].wait /= 3
 		s.steps[i].lasts = min(s.steps[i].lasts, longestCut)
 	}
 	return s
+}
+
+// hasChangeCommand is false for a quorum that needs another group, so that its members have to restart when that moves.
+func (c *clusterSetting) hasChangeCommand(r role) bool {
+	return r == quorumRole && c.roles[0] == quorumRole || r == workerRole && c.workersReload
+}
+
+// specOf returns the group of a role, without its count.
+func (c *clusterSetting) specOf(r role) provisioning.NodeGroupSpec {
+	commands := members.Commands{Command: []string{string(r)}, Health: []string{"check"}}
+	if c.hasChangeCommand(r) {
+		commands.Change = []string{"change"}
+	}
+	g := provisioning.NodeGroupSpec{GroupID: provisioning.NodeGroupID(r), Boot: members.Boot(commands),
+		Rollout: provisioning.Rollout{HaltAfter: haltAfter}, Health: provisioning.Health{ToleranceSeconds: int(tolerance.Seconds())}}
+	switch {
+	case r == workerRole:
+		g.Rollout.Surge = 1
+	case r == headRole && slices.Contains(c.roles, quorumRole):
+		g.Rollout.MaxUnavailable = 1 // the keeper fills that in only while it has the group that needs the head
+	}
+	return g
+}
+
+// drawOwnIncidents returns the incidents that a story has in any case, because they concern its software.
+func (c *clusterSetting) drawOwnIncidents(t *rapid.T) []incident {
+	own := []incident{oneOf(t, slices.Sorted(maps.Keys(powerIncidents))...), "drain of a group", "failure beside a drain"}
+	if !slices.Contains(c.roles, quorumRole) {
+		return own
+	}
+	if c.handsOver {
+		own = append(own, oneOf[incident](t, "failing hand-overs", "crashing hand-overs"))
+	}
+	if c.retainsQuorum && oneOf(t, false, true) {
+		own = append(own, oneOf[incident](t, "shape without the quorum", "program without the quorum"))
+	}
+	return own
 }
 
 // counts returns the sizes that a group may have.
@@ -158,16 +208,26 @@ func (w *world) openCluster() {
 		if g.role = w.cluster.roles[i]; i > 0 && w.groups[0].role.keepsData() {
 			g.needs = w.groups[0]
 		}
+		g.handsOver = g.role == quorumRole && w.cluster.handsOver
+		if g.role == quorumRole && g.size() == 1 {
+			w.verdict.seen[singleDatabase]++
+		}
 	}
 }
 
 func (w *world) newKeeper() *members.Keeper {
 	var groups []members.Group
 	for _, g := range w.groups {
+		if g.omission == omittedWithKeeper {
+			continue
+		}
 		kept := members.Group{ID: g.spec.GroupID}
+		if g.handsOver {
+			kept.Leave = []string{"hand-over"}
+		}
 		switch g.role {
 		case quorumRole:
-			kept.Membership = members.Quorum
+			kept.Membership, kept.Retained = members.Quorum, w.cluster.retainsQuorum
 		case gangRole:
 			kept.Membership, kept.Count = members.Gang, g.spec.Count
 		}
@@ -181,33 +241,46 @@ func (w *world) newKeeper() *members.Keeper {
 	return keeper
 }
 
+// writtenShape returns the operator's shape without a group that has been left out.
+func (w *world) writtenShape() provisioning.ClusterShape {
+	shape := w.operator.shape
+	shape.Groups = slices.DeleteFunc(slices.Clone(shape.Groups), func(spec provisioning.NodeGroupSpec) bool {
+		return w.group(spec.GroupID).omission != notOmitted
+	})
+	return shape
+}
+
 // keptShape returns the operator's shape with the settings that a keeper fills in.
 func (w *world) keptShape() provisioning.ClusterShape {
-	return w.newKeeper().Configure(provisioning.ControllerConfig{Shape: w.operator.shape}).Shape
+	return w.newKeeper().Configure(provisioning.ControllerConfig{Shape: w.writtenShape()}).Shape
 }
 
 // keeping is the part of a process that serves a cluster.
 type keeping struct {
 	members   http.Handler
-	gangSizes map[*group]int                    // in its configuration
-	alarms    map[provisioning.NodeGroupID]bool // the groups about which it complains to the operator
+	lacks     map[*group]bool // its keeper does not know these
+	gangSizes map[*group]int  // in its configuration
 }
 
 // withKeeper makes the keeper of a process, and returns the configuration for its controller.
 func (p *process) withKeeper(config provisioning.ControllerConfig) provisioning.ControllerConfig {
 	w, keeper := p.world, p.world.newKeeper()
-	p.keeping = keeping{members: keeper.Handler(p.home.Authenticate), gangSizes: map[*group]int{}, alarms: map[provisioning.NodeGroupID]bool{}}
-	config.Shape = w.operator.shape
+	p.keeping = keeping{members: keeper.Handler(p.home.Authenticate), lacks: map[*group]bool{}, gangSizes: map[*group]int{}}
+	config.Shape = w.writtenShape()
 	config = keeper.Configure(config)
 	for _, g := range w.groups {
-		p.gangSizes[g] = g.spec.Count
-		config.Tenants[g.spec.GroupID] = keeperTenant{tenant{config.Tenants[g.spec.GroupID], g.spec.GroupID, p}}
+		p.gangSizes[g], p.lacks[g] = g.spec.Count, g.omission == omittedWithKeeper
+		if kept, ok := config.Tenants[g.spec.GroupID]; ok {
+			config.Tenants[g.spec.GroupID] = keeperTenant{tenant{kept, g.spec.GroupID, p}}
+		}
 	}
 	return config
 }
 
 // keeperTenant is the keeper of one group, as the controller sees it.
 type keeperTenant struct{ tenant }
+
+func (t keeperTenant) Unwrap() provisioning.Tenant { return t.Tenant }
 
 func (t keeperTenant) NeedsAddressesOf(group string) bool {
 	return t.Tenant.(lookup.AddressUser).NeedsAddressesOf(group)
@@ -226,21 +299,14 @@ func (t keeperTenant) DrainNode(ctx context.Context, req provisioning.DrainNodeR
 	return t.Tenant.DrainNode(ctx, req)
 }
 
-// noteAlarm keeps what the log shows to the operator.
-func (p *process) noteAlarm(e provisioning.Event) {
-	if p.alarms != nil && (e.Kind == provisioning.EventTenantFailed || e.Kind == provisioning.EventTenantRecovered) {
-		p.alarms[e.Group] = e.Kind == provisioning.EventTenantFailed
-	}
-}
-
 // clusterIncidents hit groups whose machines need each other.
-var clusterIncidents = withCommonIncidents(incidents{
+var clusterIncidents = withCommonIncidents(joined(diskIncidents, incidents{
 	"takeover":   (*world).freezeLeader,
 	"restore":    (*world).restore,
 	"lost store": (*world).loseStore,
 
 	"count":            (*world).resizeCluster,
-	"count of 0":       func(w *world, s step) bool { return w.erase(w.groups[0]) },
+	"count of 0":       func(w *world, s step) bool { return w.erase(cmp.Or(w.quorum(), w.groups[0])) },
 	"drain of a group": (*world).retireGroup,
 	"shortage":         (*world).beginShortage,
 
@@ -250,11 +316,20 @@ var clusterIncidents = withCommonIncidents(incidents{
 	"failure beside a drain":    onMachine((*world).failBesideDrain),
 	"failing change command":    begin(failingChanges),
 	"short cut":                 func(w *world, s step) bool { return w.cutFor(s, 20*time.Second+s.lasts/30) },
+}))
+
+// diskIncidents put the disks of a quorum at risk.
+var diskIncidents = joined(powerIncidents, incidents{
+	"failing hand-overs":         troubleHandOvers(failingHandOvers),
+	"crashing hand-overs":        troubleHandOvers(crashingHandOvers),
+	"shape without the quorum":   omitQuorum(omittedFromShape),
+	"program without the quorum": omitQuorum(omittedWithKeeper),
+	"member that is given up":    onMachine((*world).giveUp),
 })
 
 // loseStore starts the service again with an empty store.
 func (w *world) loseStore(step) bool {
-	if w.process == nil {
+	if w.process == nil || w.during(quorumOmitted) {
 		return false
 	}
 	w.process.die(3 * time.Minute)
@@ -267,7 +342,7 @@ func (w *world) loseStore(step) bool {
 func (w *world) resizeCluster(s step) bool {
 	g := w.groups[s.pick%len(w.groups)]
 	others := slices.DeleteFunc(g.role.counts(), func(n int) bool { return n == g.spec.Count })
-	if len(others) == 0 || g.spec.Count == 0 {
+	if g.spec.Count <= 1 {
 		return false
 	}
 	if g.role == gangRole {
@@ -278,31 +353,10 @@ func (w *world) resizeCluster(s step) bool {
 	return true
 }
 
-// erase gives up the data of a group, as the manual says: the operator sets the count to 0, and sets it
-// back a little after the last machine has gone.
-func (w *world) erase(g *group) bool {
-	count := g.spec.Count
-	if count == 0 || !g.role.keepsData() {
-		return false
-	}
-	g.spec.Count = 0
-	w.reshaped(g)
-	var emptyFor time.Duration
-	var await func()
-	await = func() {
-		if !lasts(&emptyFor, w.serves() && g.count((*machine).isBilled) == 0, time.Minute) {
-			w.after(time.Minute, await)
-			return
-		}
-		g.spec.Count, g.databases = count, nil
-		w.reshaped(g)
-	}
-	w.after(time.Minute, await)
-	return true
-}
+func (w *world) retireGroup(s step) bool { return w.retireAll(w.groups[s.pick%len(w.groups)], s) }
 
-func (w *world) retireGroup(s step) (retired bool) {
-	for _, m := range w.groups[s.pick%len(w.groups)].rented {
+func (w *world) retireAll(g *group, s step) (retired bool) {
+	for _, m := range g.rented {
 		if m.health == running && w.retire(m, s) {
 			retired = true
 		}
@@ -345,7 +399,7 @@ func (w *world) beginShortage(s step) bool {
 }
 
 // convergeCluster ends the trouble, and waits until all groups work. The operator replaces bad images
-// and ends halts. If the service complains about a quorum that cannot come back, the operator erases it.
+// and ends halts, and repairs a quorum if the service calls for that.
 func (w *world) convergeCluster() {
 	w.run(max(0, slices.Max(w.until[:])-w.now, w.operator.restoredBy-w.now))
 	for _, g := range w.groups {
@@ -361,8 +415,8 @@ func (w *world) convergeCluster() {
 			if p == nil || w.hasSettled(g) {
 				continue
 			}
-			if p.alarms[g.spec.GroupID] && g.role == quorumRole && w.isBeyondRepair(g) && w.erase(g) {
-				w.verdict.seen[lostMajority]++
+			if g.role == quorumRole {
+				w.answerCall(g)
 			}
 			if w.now%(30*time.Minute) < 5*time.Minute {
 				p.request(func() error { return p.controller.Retry(g.spec.GroupID) })

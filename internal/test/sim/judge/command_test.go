@@ -11,14 +11,15 @@ import (
 
 // A command is one run of the software on a machine.
 type command struct {
-	founding  bool
-	given     string     // the variable with the addresses of the needed group
-	servers   []*machine // at those addresses
-	peers     []*machine // of its own group, when it started
-	startedAt time.Duration
-	warmAt    time.Duration // from when it can pass its check
-	hungUntil time.Duration
-	hasExited bool
+	founding   bool
+	given      string     // the variable with the addresses of the needed group
+	servers    []*machine // at those addresses
+	peers      []*machine // of its own group, when it started
+	startedAt  time.Duration
+	blindUntil time.Duration // it passes its check until then, although it has no data
+	warmAt     time.Duration // from when it can pass its check
+	hungUntil  time.Duration
+	hasExited  bool
 }
 
 // software is what a machine of a cluster has and does.
@@ -26,6 +27,8 @@ type software struct {
 	command  *command  // nil unless the script takes it to run
 	database *database // on its disk, or nil
 	copiedAt time.Duration
+	hasShard bool // its disk has data that no other member has
+	disk     scriptFiles
 }
 
 // A database keeps its own list of members, as etcd does. A new member gets its vote once it has caught up,
@@ -39,16 +42,20 @@ func (w *world) startCommand(m *machine) {
 	c := &command{founding: m.told["founding"] == "1" || w.cluster.defect == alwaysFounds, given: m.told["needed"],
 		servers: w.machinesIn(m.told["needed"]), peers: w.machinesIn(m.told["own"]),
 		startedAt: w.now, warmAt: w.now + m.between(time.Second, 20*time.Second)}
+	if w.cluster.passesEarly && m.group.role == quorumRole && m.database == nil && !c.founding {
+		c.blindUntil = c.warmAt + m.between(6*time.Second, 25*time.Second)
+	}
 	m.command = c
+	w.judgeStart(m)
 	w.logf("%v starts its command; founding: %t, round: %q, peers: %v, servers: %v", m, c.founding, m.round, c.peers, c.servers)
 	if m.group.role == gangRole && m.index == 0 {
 		w.verdict.seen[gangRound]++
 	}
 	switch lifetime := m.between(time.Minute, 6*time.Minute); m.image.flaw {
 	case crashes:
-		w.after(lifetime, func() { w.fail(m, dead) })
+		w.inThisBoot(m, lifetime, func() { w.fail(m, dead) })
 	case freezes:
-		w.after(lifetime, func() { w.fail(m, hung) })
+		w.inThisBoot(m, lifetime, func() { w.fail(m, hung) })
 	case quits:
 		w.after(lifetime, func() {
 			if m.command == c {
@@ -114,7 +121,7 @@ func (w *world) passesCheck(m *machine) bool {
 	case !w.commandRuns(m) || w.now < m.command.warmAt:
 		return false
 	case m.group.role.keepsData():
-		return w.votes(m) && m.database.hasServed && (!w.cluster.checksMajority || w.hasMajority(m.database))
+		return w.now < m.command.blindUntil || w.votes(m) && m.database.hasServed && (!w.cluster.checksMajority || w.hasMajority(m.database))
 	case m.group.role == workerRole:
 		return slices.ContainsFunc(m.command.servers, w.passesCheck)
 	}
@@ -167,6 +174,9 @@ func (w *world) findDatabase(m *machine) {
 	switch {
 	case g.role == headRole && !c.founding:
 		m.database = &database{voters: []*machine{m}, databaseStanding: databaseStanding{hasServed: true}}
+	case len(c.peers) == 1 && g.size() <= 1 && !c.founding: // a single database restores its backup
+		m.database = &database{voters: []*machine{m}, databaseStanding: databaseStanding{hasServed: true, hasPassed: true}}
+		g.databases = append(g.databases, m.database)
 	case named >= 0: // another founder has started first
 		m.database = g.databases[named]
 	case c.founding:
@@ -185,8 +195,7 @@ func (w *world) findDatabase(m *machine) {
 	}
 }
 
-// applyChange is the change command, and reports whether it has succeeded. That of a database removes the
-// voters that the list lacks. Like etcd, the database refuses a removal that would cost its majority.
+// applyChange is the change command, and reports whether it has succeeded.
 func (w *world) applyChange(m *machine) bool {
 	if !w.commandRuns(m) || w.during(failingChanges) {
 		return false
@@ -195,6 +204,12 @@ func (w *world) applyChange(m *machine) bool {
 		m.command.servers = w.machinesIn(m.told["needed"])
 		return true
 	}
+	return w.prune(m)
+}
+
+// prune removes the voters that the list lacks, and reports whether it has succeeded. Like etcd, the database
+// refuses a removal that would cost its majority.
+func (w *world) prune(m *machine) bool {
 	if !w.votes(m) || !w.hasMajority(m.database) {
 		return false
 	}
@@ -208,7 +223,7 @@ func (w *world) applyChange(m *machine) bool {
 			return false
 		}
 		w.logf("%v removes %v from the database", m, voter)
-		if w.votes(voter) && !voter.forgotten && !voter.leaving {
+		if w.votes(voter) && !voter.forgotten && !voter.leaving && !voter.givenUp {
 			w.charge(stoppedCommand, "%v has a list without %v, which works", m, voter)
 		}
 		db.voters = rest

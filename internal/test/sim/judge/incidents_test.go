@@ -41,8 +41,11 @@ var poolIncidents = withCommonIncidents(incidents{
 	"cut of hours": func(w *world, s step) bool { return w.cutFor(s, time.Hour+2*s.lasts) },
 })
 
-func withCommonIncidents(own incidents) incidents {
-	maps.Copy(own, commonIncidents)
+func withCommonIncidents(own incidents) incidents { return joined(commonIncidents, own) }
+
+// joined adds the shared incidents to a list of own ones, and returns that list.
+func joined(shared, own incidents) incidents {
+	maps.Copy(own, shared)
 	return own
 }
 
@@ -100,6 +103,9 @@ const (
 	failingArms
 	failingWakes
 	failingChanges // the change commands of a cluster
+	failingHandOvers
+	crashingHandOvers
+	quorumOmitted
 	spells
 )
 

@@ -111,6 +111,8 @@ const (
 	foundingTime = 105 * time.Second
 	// longestTurnDelay is how long it may take from the turn of a member to its drain.
 	longestTurnDelay = 30 * time.Second
+	// operatorPatience is how long the operator of a quorum tries harmless remedies before a disk is given up.
+	operatorPatience = 20 * time.Minute
 	// longestMissing is how long a gang may lack one rank. It allows for a silent loss, which takes the
 	// tolerance and two checks to be noticed, and for the drain of the other ranks.
 	longestMissing = 20 * time.Minute
@@ -130,16 +132,6 @@ type rareLimit struct {
 const frozenBesideKept = "The only machine freezes during a job, while a failed stand-in is kept. That counts as an outage, so it keeps its place for an hour."
 
 var rareLimits = []rareLimit{
-	{[]string{"Clusters"}, []int{400377}, brokenQuorum,
-		"All founders freeze, and a backup from before the founding is restored. They then look like machines that never booted, and are replaced."},
-	{[]string{"Founders"}, []int{100154, 110840}, stoppedCommand,
-		"A backup from before the founders were ready is restored while the provider refuses all calls. Their boots time out, so they are replaced in turn."},
-	{[]string{"Clusters"}, []int{400268, 400551, 400600}, partialGang,
-		"A rank hangs less than 20 seconds before its drain. It still counts as healthy, so its gang waits for the whole drain."},
-	{[]string{"Clusters"}, []int{100465}, partialGang,
-		"A healthy rank confirms its drain and then hangs. It may be saving its work behind a network cut, so it gets the whole drain."},
-	{[]string{"Clusters"}, []int{100082, 100921}, notConverged,
-		"A member freezes before it has joined its database, and another one fails. Nothing shows that the first has no vote, so the majority seems lost, and all disks stay for the operator."},
 	{[]string{"FailingAgents"}, []int{200259}, purposeless,
 		"An agent lingers after its job while those of the new image never connect, so nothing settles the doubt."},
 	{[]string{"FailingAgents"}, []int{200744}, purposeless,

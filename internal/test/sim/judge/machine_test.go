@@ -70,12 +70,14 @@ type machine struct {
 	staleness
 	queueStanding
 	switches
+	boots
 	standing
 	poolStanding
 	reserveStanding
 	member
 	software
 	memberStanding
+	diskStanding
 }
 
 type agent struct {

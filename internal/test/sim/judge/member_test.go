@@ -5,6 +5,7 @@
 package judge
 
 import (
+	"cmp"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -29,12 +30,53 @@ type member struct {
 	told   map[string]string // the variables that the service has set
 
 	hasStarted, hasServed bool
+	rebooted              bool // the command has been started in an earlier boot
 	lastCheck             string
 	exits                 int
 	round, have, applied  string
 	changing              string // the version that the change command applies, or ""
 
+	handOver handOverState // empty until its first try
+	try      *handOverTry  // or nil
+
 	rest, wary, waited int
+}
+
+// scriptFiles are what the script keeps on the disk.
+type scriptFiles struct {
+	hasStarted, hasServed bool
+	round                 string
+	list                  string
+}
+
+// recall continues where an earlier boot has ended.
+func (m *machine) recall() {
+	m.told = map[string]string{}
+	if !m.disk.hasStarted {
+		return
+	}
+	m.hasStarted, m.rebooted, m.hasServed, m.round = true, true, m.disk.hasServed, m.disk.round
+	if m.round != "" {
+		m.told["next"] = "unknown"
+	}
+	var own, needed []string
+	var newest int
+	for line := range strings.Lines(m.disk.list) {
+		fields := strings.Fields(line)
+		group, host, state := fields[0], fields[3], fields[4]
+		attempt, _ := strconv.Atoi(fields[2])
+		if newest = max(newest, attempt); group == string(m.group.spec.GroupID) {
+			own = append(own, host)
+		} else if state == "up" || state == "suspected" {
+			needed = append(needed, host)
+		}
+	}
+	m.told["own"] = "OWN=" + strings.Join(own, ",")
+	if needs := m.group.needs; needs != nil {
+		m.told["needed"] = "SWACTOR_HOSTS_" + strings.ToUpper(string(needs.spec.GroupID)) + "=" + strings.Join(needed, ",")
+	}
+	m.have = strconv.Itoa(newest) + "-disk"
+	m.applied = m.have
 }
 
 // runMember is one round of the script's loop.
@@ -44,7 +86,10 @@ func (w *world) runMember(m *machine) {
 	}
 	if !m.loaded {
 		_, m.loaded = w.postToKeeper(m, url.Values{"script": {"1"}})
-		w.after(2*time.Second, func() { w.runMember(m) })
+		if m.loaded = m.loaded || m.hasBooted; m.loaded { // a later boot has a copy
+			m.recall()
+		}
+		w.inThisBoot(m, 2*time.Second, func() { w.runMember(m) })
 		return
 	}
 	m.rest, m.wary = m.rest-1, m.wary-1
@@ -58,13 +103,11 @@ func (w *world) runMember(m *machine) {
 		m.wary = 360
 	case w.isHung(m):
 		m.lastCheck = "failed"
-		w.after(checkLimit, func() { w.endRound(m, 0) })
+		w.inThisBoot(m, checkLimit, func() { w.endRound(m, 0) })
 		return
 	case w.passesCheck(m):
-		m.lastCheck, m.hasServed = "passed", true
-		if m.database != nil {
-			m.database.hasPassed = true
-		}
+		m.lastCheck, m.hasServed, m.disk.hasServed = "passed", true, true
+		w.notePass(m)
 		w.createReady(m)
 	default:
 		m.lastCheck = "failed"
@@ -81,6 +124,7 @@ func (w *world) endRound(m *machine, pause time.Duration) {
 		m.applied = m.changing
 	}
 	m.changing = ""
+	w.finishHandOver(m)
 	switch {
 	case w.askKeeper(m):
 		pause = max(pause, w.obeyKeeper(m))
@@ -90,12 +134,15 @@ func (w *world) endRound(m *machine, pause time.Duration) {
 		m.told["founding"] = "0"
 		w.startMember(m)
 	}
-	if !w.hasChangeCommand(m) {
-		m.applied = m.have
+	if !w.cluster.hasChangeCommand(m.group.role) {
+		if m.applied = m.have; m.group.role == quorumRole { // its command watches the file
+			w.prune(m)
+		}
 	} else if m.command != nil && m.applied != m.have {
 		m.changing = m.have
 	}
-	w.after(pause, func() { w.runMember(m) })
+	w.followTurn(m)
+	w.inThisBoot(m, pause, func() { w.runMember(m) })
 }
 
 func (w *world) createReady(m *machine) {
@@ -106,10 +153,6 @@ func (w *world) createReady(m *machine) {
 	}
 }
 
-func (w *world) hasChangeCommand(m *machine) bool {
-	return m.group.role == quorumRole || m.group.role == workerRole && w.cluster.workersReload
-}
-
 // askKeeper sends a report, and takes the answer if there is one.
 func (w *world) askKeeper(m *machine) bool {
 	if w.process == nil || !w.reachable(m) {
@@ -117,21 +160,24 @@ func (w *world) askKeeper(m *machine) bool {
 	}
 	flag := map[bool]string{true: "1"}
 	answer, ok := w.postToKeeper(m, url.Values{"started": {flag[m.hasStarted]}, "served": {flag[m.hasServed]}, "running": {flag[m.command != nil]},
-		"health": {m.lastCheck}, "exits": {strconv.Itoa(m.exits)}, "status": {"1"}, "round": {m.round}, "have": {m.have}, "applied": {m.applied}})
+		"health": {m.lastCheck}, "exits": {strconv.Itoa(m.exits)}, "status": {"1"}, "round": {m.round}, "have": {m.have}, "applied": {m.applied},
+		"handover": {string(cmp.Or(m.handOver, handOverIdle))}})
 	if !ok {
 		return false
 	}
-	if m.told == nil {
-		m.told = map[string]string{}
-	}
 	why := m.told["why"]
+	delete(m.told, "swactor_leave")
 	if !readAssignments(answer, m.told) {
 		require.FailNow(w.t, "the script could not read this answer", answer)
 	}
-	if m.have = m.told["version"]; m.told["why"] != why && m.told["why"] != "" {
+	if m.rebooted {
+		m.told["founding"] = "0"
+	}
+	if m.have, m.disk.list = m.told["version"], m.told["list"]; m.told["why"] != why && m.told["why"] != "" {
 		w.logf("%v: %s", m, m.told["why"])
 	}
 	w.noteReport(m)
+	w.rebalance(m)
 	return true
 }
 
@@ -142,7 +188,8 @@ func (w *world) postToKeeper(m *machine, form url.Values) (string, bool) {
 	answer := httptest.NewRecorder()
 	w.process.members.ServeHTTP(answer, &http.Request{Method: http.MethodPost, Header: m.header, Body: http.NoBody, Form: form, PostForm: form})
 	synctest.Wait()
-	if !slices.Contains([]int{http.StatusOK, http.StatusUnauthorized, http.StatusServiceUnavailable}, answer.Code) {
+	lacksGroup := answer.Code == http.StatusNotFound && w.process.lacks[m.group]
+	if !lacksGroup && !slices.Contains([]int{http.StatusOK, http.StatusUnauthorized, http.StatusServiceUnavailable}, answer.Code) {
 		w.charge(failedRequest, "%v reports %v, and gets %q", m, form, answer.Body)
 	}
 	return answer.Body.String(), answer.Code == http.StatusOK
@@ -169,7 +216,7 @@ func (w *world) obeyKeeper(m *machine) time.Duration {
 	case order == "stop" && m.command != nil:
 		return w.stopCommand(m, "the end of a round", w.mayEndRound(m))
 	case order == "run" && m.command != nil && w.isStranded(m):
-		w.verdict.seen[workerRestart]++
+		w.judgeRestart(m)
 		return w.stopCommand(m, "new addresses", w.mayRestartWorker(m))
 	case order == "run" && m.command == nil && m.rest <= 0:
 		w.startMember(m)
@@ -186,6 +233,7 @@ func (w *world) startMember(m *machine) {
 		m.applied = m.have
 	}
 	m.hasStarted, m.round, m.lastCheck = true, m.told["next"], ""
+	m.disk.hasStarted, m.disk.round = true, m.round
 	w.startCommand(m)
 }
 
@@ -210,7 +258,7 @@ func (w *world) terminate(m *machine) {
 
 // isStranded reports whether the needed group is up, but at none of the addresses that the command got.
 func (w *world) isStranded(m *machine) bool {
-	if m.group.needs == nil || w.hasChangeCommand(m) || m.told["needed"] == m.command.given {
+	if m.group.needs == nil || w.cluster.hasChangeCommand(m.group.role) || m.told["needed"] == m.command.given {
 		return false
 	}
 	return !slices.ContainsFunc(w.machinesIn(m.told["needed"]), func(server *machine) bool { return slices.Contains(m.command.servers, server) })

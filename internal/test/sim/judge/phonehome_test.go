@@ -31,6 +31,7 @@ var home = phonehome.Config{URL: "https://judge.invalid/home", Secret: bytes.Rep
 type script struct {
 	header     http.Header // nil until the loop runs
 	exitStatus string
+	wasArmed   bool // for every boot, in this one
 }
 
 // homeBackend is phonehome, with notes of what the verdict has to know.
@@ -127,6 +128,9 @@ func (w *world) phone(m *machine) {
 	if w.hasReserve {
 		body += switches
 	}
+	if w.cluster != nil {
+		body += m.bootFields()
+	}
 	if w.setupRuns(m) {
 		body += "&runs=cloud-init"
 	}
@@ -141,6 +145,11 @@ func (w *world) phone(m *machine) {
 		w.charge(failedRequest, "%v reports %q, and gets %q", m, body, answer.Body)
 	}
 	order := strings.TrimSpace(answer.Body.String())
+	if strings.HasPrefix(order, "every-boot\n") {
+		m.wasArmed, m.startsAtBoot, order = true, true, "run"
+	} else if order == "drain" || order == "stop" {
+		m.startsAtBoot = false
+	}
 	switch w.obeySwitch(m, order); {
 	case state == "ended":
 		if order == "run" && m.missedAt == 0 { // the library knows of the exit
@@ -169,7 +178,7 @@ func (w *world) phone(m *machine) {
 func (w *world) startAgent(m *machine) {
 	m.started = true
 	if w.cluster != nil {
-		w.after(m.between(time.Second, time.Minute), func() { w.runMember(m) })
+		w.inThisBoot(m, m.between(time.Second, time.Minute), func() { w.runMember(m) })
 		return
 	}
 	boot := m.between(20*time.Second, 3*time.Minute)

@@ -202,9 +202,8 @@ func (p *process) Commit(ctx context.Context, changes []provisioning.Record) err
 }
 
 // onEvent adds the library's view to the log, and notes halts for a figure. No verdict
-// depends on it, but the operator of a cluster acts on its alarms.
+// depends on it.
 func (p *process) onEvent(e provisioning.Event) {
-	p.noteAlarm(e)
 	if e.Kind == provisioning.EventRolloutHalted && len(p.world.groups) == 1 && p.leads() {
 		p.world.groups[0].image.halted = true
 	}

@@ -18,12 +18,13 @@ import (
 )
 
 const (
-	haltAfter  = 3
-	maxCount   = 8
-	maxAge     = 2 * time.Hour
-	tolerance  = 10 * time.Minute
-	longestCut = 45 * time.Minute
-	longestJob = 55 * time.Minute // DrainTimeout is an hour
+	haltAfter       = 3
+	maxCount        = 8
+	maxAge          = 2 * time.Hour
+	tolerance       = 10 * time.Minute
+	longestCut      = 45 * time.Minute
+	longestHandOver = 4 * time.Minute
+	longestJob      = 55 * time.Minute // DrainTimeout is an hour
 )
 
 // A story decides a whole run.

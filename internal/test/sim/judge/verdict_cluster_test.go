@@ -19,7 +19,8 @@ const (
 	partialGang    offence = "minutes in which a partial gang is billed for too long"
 )
 
-var clusterOffences = []offence{brokenQuorum, foundedTwice, stoppedCommand, partialGang, leakedMachine, rentedTwice, notConverged, failedRequest}
+var clusterOffences = []offence{lostDisks, lostShard, brokenQuorum, foundedTwice, stoppedTwice, neverBack, stoppedCommand,
+	partialGang, leakedMachine, rentedTwice, notConverged, failedRequest}
 
 // These are counted in verdict.seen.
 const (
@@ -27,8 +28,8 @@ const (
 	memberTurn      incident = "turn of a working member"
 	sickTurn        incident = "turn of a member that does not work"
 	blindTurn       incident = "turn that ends a majority, because a member has failed in the 12 seconds before"
-	lostMajority    incident = "quorum that the operator has to erase"
 	workerRestart   incident = "restart for new addresses"
+	memberRestart   incident = "restart of a member of a quorum for new addresses"
 	gangRound       incident = "round of a gang"
 	gangGivenBack   incident = "rank that is given back in a shortage"
 )
@@ -39,11 +40,15 @@ const maxRanks = 4
 
 // clusterLedger is what the verdict needs to know about a group of a cluster.
 type clusterLedger struct {
-	role       role
-	needs      *group      // or nil
-	databases  []*database // that were founded since the operator last erased the group
-	partialFor time.Duration
-	missingFor [maxRanks]time.Duration // by rank, while the gang is partial
+	role        role
+	needs       *group      // or nil
+	databases   []*database // that were founded since the operator last erased the group
+	lastStopped *machine    // the last healthy member that the service has stopped, until its slot is healthy again
+	handsOver   bool
+	omission    omission
+	calledAt    time.Duration // since when the operator has been trying to repair it, or 0
+	partialFor  time.Duration
+	missingFor  [maxRanks]time.Duration // by rank, while the gang is partial
 }
 
 type databaseStanding struct {
@@ -84,8 +89,6 @@ func (w *world) countsAsEmpty(db *database) bool {
 	return w.accepts(failedFounding, w.now-db.foundedAt >= foundingTime && !db.hasPassed)
 }
 
-func (m *machine) hasDisk() bool { return m.health == running || m.health == hung }
-
 // noteReport is called when the service has answered a report.
 func (w *world) noteReport(m *machine) {
 	if m.forgotten { // a restored store may have its attempt, whose create is then repeated and finds it
@@ -125,6 +128,7 @@ func (w *world) noteAilment(m *machine) {
 
 // noteExit records a reason to end a machine at the third exit. That of a rank counts for its whole gang.
 func (w *world) noteExit(m *machine) {
+	m.ailedAt = w.uptime
 	blamed := []*machine{m}
 	if m.group.role == gangRole {
 		blamed = m.command.peers
@@ -172,6 +176,18 @@ func (w *world) mayRestartWorker(m *machine) bool {
 	return true
 }
 
+// judgeRestart is called before a command is stopped for new addresses. A quorum of one has no other way to get them.
+func (w *world) judgeRestart(m *machine) {
+	if m.group.role != quorumRole {
+		w.verdict.seen[workerRestart]++
+		return
+	}
+	w.verdict.seen[memberRestart]++
+	if w.judgeStop(m); m.lastCheck == "passed" && w.votes(m) && len(m.database.voters) > 2 && !w.isCondemned(m) {
+		w.judgeQuorum(m)
+	}
+}
+
 // mayEndRound reports whether the round of a rank is over, or one of its ranks may leave.
 func (w *world) mayEndRound(m *machine) bool {
 	ranks := m.command.peers
@@ -193,14 +209,25 @@ func (w *world) judgeMemberLeaving(m *machine) {
 	if isPartial && !w.hasReasonToLeave(m) {
 		w.verdict.seen[gangGivenBack]++
 	}
-	if w.commandRuns(m) && !w.hasReasonToLeave(m) && (g.role != gangRole || !w.mayEndRound(m)) {
+	if w.mayRecover(m) && !w.hasReasonToLeave(m) && (g.role != gangRole || !w.mayEndRound(m)) {
 		w.charge(stoppedCommand, "%v is ended without a reason", m)
 	}
-	if db := m.database; g.role == quorumRole && g.spec.Count > 0 && db != nil && db.hasServed && m.hasDisk() && slices.Contains(db.voters, m) {
+	if db := m.database; g.role == quorumRole && !m.givenUp && db != nil && db.hasServed && m.hasDisk() && slices.Contains(db.voters, m) {
+		if w.votes(m) {
+			w.verdict.seen[memberTurn]++
+		} else {
+			w.verdict.seen[sickTurn]++
+		}
+		w.judgeStop(m)
 		w.judgeQuorum(m)
 	}
 	m.leftWell = m.leftWell || !m.leaving && w.commandRuns(m)
-	m.leaving, m.letGoBy = true, w.process
+	m.leaving, m.letGoBy, m.letGoAt = true, w.process, w.now
+}
+
+// mayRecover reports whether a machine works, or has trouble that its tolerance has to cover.
+func (w *world) mayRecover(m *machine) bool {
+	return w.commandRuns(m) || m.group.role == quorumRole && m.hasDisk() && !m.stopped
 }
 
 // judgeQuorum demands that a majority works without the leaver. That also holds for a leaver that does not work,
@@ -208,11 +235,6 @@ func (w *world) judgeMemberLeaving(m *machine) {
 func (w *world) judgeQuorum(leaver *machine) {
 	db := leaver.database
 	stays := func(m *machine) bool { return m != leaver && m.database == db && m.letGoBy != w.process && !m.draining }
-	if w.votes(leaver) {
-		w.verdict.seen[memberTurn]++
-	} else {
-		w.verdict.seen[sickTurn]++
-	}
 	switch {
 	case isMajority(db.voters, func(m *machine) bool { return stays(m) && w.votes(m) }):
 	case w.accepts(unseenFailure, isMajority(db.voters, func(m *machine) bool { return stays(m) && w.now-m.votedAt <= blindTime })):
@@ -226,12 +248,15 @@ func (w *world) judgeQuorum(leaver *machine) {
 // isPartial reports whether a gang has some machines on record, but too few.
 func (w *world) isPartial(g *group) bool {
 	return g.count(func(m *machine) bool { return m.isBilled() && !m.forgotten }) > 0 &&
-		g.count(func(m *machine) bool { return m.hasDisk() && !m.forgotten }) < g.spec.Count
+		g.count(func(m *machine) bool { return m.hasPower() && !m.forgotten }) < g.spec.Count
 }
 
 // judgeClusterMinute is called once a minute.
 func (w *world) judgeClusterMinute() {
 	for _, m := range w.machines {
+		if db := m.database; m.ailingSince != 0 && m.group.role == quorumRole && db != nil && db.hasPassed && w.hasLostMajority(db) {
+			m.ailingSince += time.Minute // the tolerance stands still
+		}
 		m.dismissed = m.dismissed || m.ailingSince != 0 && w.now-m.ailingSince >= tolerance-time.Minute
 		if !w.reachable(m) || m.stopped {
 			w.noteAilment(m)
@@ -249,6 +274,12 @@ func (w *world) judgeClusterMinute() {
 	}
 }
 
+// hasLostMajority reports whether all members of a database still exist, and at most half of them work.
+func (w *world) hasLostMajority(db *database) bool {
+	isLost := func(m *machine) bool { return !m.hasDisk() || m.leaving || m.forgotten || !m.disk.hasServed }
+	return !w.hasMajority(db) && !slices.ContainsFunc(db.voters, isLost)
+}
+
 // judgePartialGang counts a minute in which a gang is billed and lacks ranks. A rank that was healthy
 // when it had to leave may take its whole drain to stop, for example to save its work, so that time is left out.
 func (w *world) judgePartialGang(g *group) {
@@ -257,7 +288,7 @@ func (w *world) judgePartialGang(g *group) {
 	}
 	tooLong := lasts(&g.partialFor, true, longestPartial)
 	for rank := range g.missingFor {
-		isThere := func(m *machine) bool { return m.index == rank && m.hasDisk() && !m.forgotten }
+		isThere := func(m *machine) bool { return m.index == rank && m.hasPower() && !m.forgotten }
 		tooLong = lasts(&g.missingFor[rank], rank < g.spec.Count && g.count(isThere) == 0, longestMissing) || tooLong
 	}
 	if tooLong {
@@ -274,14 +305,8 @@ func (w *world) canActOnGang() bool {
 func (w *world) hasSettled(g *group) bool {
 	works := func(m *machine) bool {
 		return w.passesCheck(m) && m.readyAt != 0 && m.desired() && m.image == g.image && !m.retired && !m.forgotten && m.endsAt == 0 &&
+			(g.needs == nil || slices.ContainsFunc(m.command.servers, w.passesCheck)) &&
 			(g.role != quorumRole || len(m.database.voters) == g.size())
 	}
 	return w.serves() && g.size() > 0 && g.count(works) == g.size() && g.count((*machine).isBilled) == g.size()
-}
-
-// isBeyondRepair reports whether only a person can help a quorum: it has no majority, or the store has
-// forgotten a machine with its data.
-func (w *world) isBeyondRepair(g *group) bool {
-	return !slices.ContainsFunc(g.databases, w.hasMajority) ||
-		g.count(func(m *machine) bool { return m.forgotten && m.isBilled() }) > 0
 }

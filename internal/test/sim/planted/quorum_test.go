@@ -1,0 +1,57 @@
+//go:build proof
+
+package planted
+
+import (
+	"os/exec"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/internal/test/verify"
+)
+
+// quorumBugs are found by the drills of the judge, which are part of its short form. Each has the offence that it has to cause.
+var quorumBugs = []struct {
+	bug
+	offence string
+}{
+	{bug{"a sick member leaves one less than a majority", "members/quorum.go",
+		"case c.steady < c.majority:", "case c.steady < c.majority-1:"},
+		"quorums broken by the library"},
+	{bug{"each member seems to have applied the list", "members/quorum.go",
+		"func (v *view) hasApplied(m *machine) bool {", "func (v *view) hasApplied(m *machine) bool {\n\tif m != nil {\n\t\treturn true\n\t}\n"},
+		"quorums broken by the library"},
+	{bug{"a member is steady at its first good check", "members/quorum.go",
+		"return max(steadyTime, v.minReady)", "return 0"},
+		"quorums broken by the library"},
+	{bug{"a failed hand-over counts", "members/handover.go",
+		"m.handover == handoverDone", "(m.handover == handoverDone || m.handover == handoverFailed)"},
+		"disks destroyed before their hand-over"},
+	{bug{"any report of a loss opens the gate", "fold.go",
+		"o.Checked && n.isGuarded()", "n.isGuarded()"},
+		"majorities of disks destroyed"},
+	{bug{"a program without a group forgets that it is retained", "driver_data.go",
+		"range r.storage.shape.Retained {", "range r.storage.shape.Retained[:0] {"},
+		"majorities of disks destroyed"},
+}
+
+// TestQuorumBugsAreFound only checks in its short form that the bugs apply to the source.
+func TestQuorumBugsAreFound(t *testing.T) {
+	found := 0
+	for _, b := range quorumBugs {
+		t.Run(b.name, func(t *testing.T) {
+			overlay := b.overlay(t)
+			if !verify.Full() {
+				return
+			}
+			run := exec.Command("go", "test", "-tags", "proof", "-vet=off", "-overlay", overlay, "./internal/test/sim/judge", "-run", "^TestProp_Clusters$/drills")
+			run.Dir = root
+			out, err := run.CombinedOutput()
+			require.Error(t, err, "%s is not found", b.name)
+			require.Regexp(t, b.offence+`: ?"?at `, string(out))
+			found++
+		})
+	}
+	verify.Exactly(t, "planted bugs of quorums that the judge finds", found, verify.Target(len(quorumBugs), 0))
+}
