@@ -1,7 +1,11 @@
 package members
 
 import (
+	"bytes"
 	"errors"
+	"fmt"
+	"io"
+	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -21,7 +25,11 @@ func (l *lab) pathOf(m Member, file string) string {
 
 func (l *lab) isArmed(m Member) bool {
 	scripts, err := os.ReadDir(l.pathOf(m, "per-boot"))
-	return err == nil && len(scripts) == 1
+	if err != nil || len(scripts) != 1 {
+		return false
+	}
+	info, err := scripts[0].Info()
+	return err == nil && info.Mode() == 0o700 // it is whole
 }
 
 func (l *lab) switchOff(m Member) {
@@ -51,6 +59,76 @@ func (l *lab) awaitUnanswered(m Member) {
 	}
 	enough := failures() + 2
 	l.await("it has asked in vain", func() bool { return failures() >= enough })
+}
+
+// serveOldScript answers a request for a script as release 85e4f813 does. It leaves other requests as they are.
+func (l *lab) serveOldScript(w http.ResponseWriter, r *http.Request) bool {
+	body, _ := io.ReadAll(r.Body) // the handler fails too if the machine has hung up
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	key, known := l.backend.Authenticate(r)
+	switch {
+	case string(body) != "script=1":
+		return false
+	case !known:
+	case r.URL.Path == "/members":
+		http.ServeFile(w, r, "testdata/run-85e4f813.txt")
+	default:
+		loop, err := os.ReadFile("testdata/loop-85e4f813.txt")
+		assert.NoError(l.t, err)
+		fmt.Fprintf(w, "#!/bin/sh\nexport SWACTOR_NODE=%s\nrequire_setup=\n%s# end\n", key.Node, loop)
+	}
+	return true
+}
+
+func TestScript_OfTheMachinesOfAnEarlierReleaseAQuorumComesBack(t *testing.T) {
+	command := Commands{Command: commandOf("$SWACTOR_FOUNDING $SWACTOR_HOSTS_DB $TOKEN")}
+	l := newLab(t, []Group{{ID: "db", Membership: Quorum}, {ID: "vault", Membership: Quorum}, {ID: "head"}}, []int{1, 1, 1}, []Commands{command, command, command})
+	require.NoError(t, l.keeper.SetSecrets("vault", map[string]string{"TOKEN": "token"}))
+	l.old.Store(true)
+	l.run()
+	db, vault, head := l.awaitUp("db", 0, 0), l.awaitUp("vault", 0, 0), l.awaitUp("head", 0, 0)
+	l.await("the quorums are armed", func() bool { return l.isArmed(db) && l.isArmed(vault) })
+	require.NoFileExists(t, l.pathOf(db, "home/.started"), "it runs the old script")
+
+	l.off.Store(true)
+	l.reboot(db)
+	l.reboot(vault)
+	assert.Equal(t, "0 "+db.Host, l.awaitLine("db-0.starts", 2))
+	l.awaitUnanswered(vault)
+	assert.Len(t, l.lines("vault-0.starts"), 1)
+	l.off.Store(false)
+	assert.Equal(t, "0 token", l.awaitLine("vault-0.starts", 2))
+
+	l.reboot(db)
+	assert.Equal(t, "0 "+db.Host, l.awaitLine("db-0.starts", 3))
+	assert.Equal(t, db.Key, l.awaitUp("db", 0, 0).Key)
+	assert.False(t, l.isArmed(head), "its loop would no longer watch the script")
+}
+
+// With the old script it would be told to found again, because the service has seen no member up.
+func TestScript_AMachineKeepsItsOwnScriptAfterADowngrade(t *testing.T) {
+	l := newLab(t, []Group{{ID: "head"}}, []int{1}, []Commands{{Command: commandOf("$SWACTOR_FOUNDING"), Health: []string{"false"}}})
+	l.run()
+	assert.Equal(t, "1", l.awaitLine("head-0.starts", 1))
+	l.old.Store(true)
+	l.reboot(List(l.c, "head")[0])
+	assert.Equal(t, "0", l.awaitLine("head-0.starts", 2))
+}
+
+func TestScript_AMachineWithoutCloudInitStarts(t *testing.T) {
+	l := newLab(t, []Group{{ID: "app"}}, []int{1}, []Commands{{Command: commandOf("")}})
+	l.off.Store(true)
+	l.run()
+	var machines []string
+	l.await("the machine boots", func() bool {
+		machines, _ = filepath.Glob(filepath.Join(l.dir, "*", "per-boot"))
+		return len(machines) == 1
+	})
+	require.NoError(t, os.Remove(machines[0]))
+	l.off.Store(false)
+	log, err := os.ReadFile(l.pathOf(l.awaitUp("app", 0, 0), "home/log"))
+	require.NoError(t, err)
+	assert.Contains(t, string(log), "will not start again after a reboot: no-cloud-init")
 }
 
 func TestScript_AMachineComesBackUnlessItDrains(t *testing.T) {
