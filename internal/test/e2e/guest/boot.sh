@@ -41,4 +41,5 @@ while [ "$status" = "$rebooted" ] || [ "$status" = "$shut_down" ]; do
 	echo $$ >/sys/fs/cgroup/$boot/cgroup.procs
 	systemd-nspawn --quiet --boot --directory=/run/root --machine="$1" --register=no --keep-unit \
 		--network-bridge=guests --resolv-conf=off --link-journal=no --console=read-only || status=$?
+	! rmdir /sys/fs/cgroup/cut 2>/dev/null || status=$shut_down # the test has cut the power
 done

@@ -39,9 +39,14 @@ while sleep 0.2; do :; done`
 // serve returns a cloud whose machines have this user data beside the script, and the backend
 // that they report to.
 func serve(t *testing.T, mux *http.ServeMux, userData ...string) (*guest.Cloud, *phonehome.Backend) {
+	return serveThrough(t, mux, mux, userData...)
+}
+
+// serveThrough is like serve, with a handler in front of mux.
+func serveThrough(t *testing.T, mux *http.ServeMux, front http.Handler, userData ...string) (*guest.Cloud, *phonehome.Backend) {
 	listener, err := net.Listen("tcp", guest.Host+":0")
 	require.NoError(t, err)
-	web := &httptest.Server{Listener: listener, Config: &http.Server{Handler: mux}}
+	web := &httptest.Server{Listener: listener, Config: &http.Server{Handler: front}}
 	web.StartTLS()
 	t.Cleanup(web.Close)
 	home := phonehome.Config{URL: fmt.Sprintf("https://example.com:%d/home", listener.Addr().(*net.TCPAddr).Port), Secret: make([]byte, 32),
