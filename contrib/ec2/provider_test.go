@@ -259,6 +259,40 @@ func TestLaunch(t *testing.T) {
 	}
 }
 
+func TestOnlyAMachineWithDataStopsAtPoweroff(t *testing.T) {
+	for _, c := range []struct {
+		stateful, spot bool
+		lifetime       time.Duration
+		want           string
+	}{
+		{want: "terminate"},
+		{stateful: true, want: "stop"},
+		{stateful: true, spot: true, want: "terminate"},
+		{stateful: true, lifetime: time.Hour, want: "terminate"},
+	} {
+		r, req := newRegion(t), providertest.Request(group.Shape)
+		req.Stateful, req.Spec.Shape.Interruptible = c.stateful, c.spot
+		_, err := r.open(t, Config{Lifetime: c.lifetime}).CreateLease(t.Context(), req)
+		require.NoError(t, err)
+		require.Equal(t, c.want, r.Billed()[0].Form.Get("InstanceInitiatedShutdownBehavior"), "%+v", c)
+	}
+}
+
+// The first create is that of a release which knew no stateful groups.
+func TestACreateThatIsRepeatedAsStatefulAdopts(t *testing.T) {
+	r, req := newRegion(t), providertest.Request(group.Shape)
+	first, err := r.open(t, Config{}).CreateLease(t.Context(), req)
+	require.NoError(t, err)
+	req = providertest.Again(req, time.Minute)
+	req.Stateful = true
+	_, err = r.open(t, Config{}).run(t.Context(), req)
+	require.ErrorContains(t, err, "IdempotentParameterMismatch")
+	second, err := r.open(t, Config{}).CreateLease(t.Context(), req)
+	require.NoError(t, err)
+	require.Equal(t, first.Lease, second.Lease)
+	require.Len(t, r.Billed(), 1)
+}
+
 func TestAddress(t *testing.T) {
 	r := newRegion(t)
 	made, err := r.open(t, Config{}).CreateLease(t.Context(), providertest.Request(group.Shape))
