@@ -38,7 +38,7 @@ LONG := TestExhaustiveOneSlot|TestProp_RandomTraces|TestLadderMutants|TestSoak|T
 # The shell files that make lint checks.
 SHELLCHECKED := .ci/run .ci/install $(wildcard phonehome/scripts/*.sh members/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh contrib/github/start.sh agents/gitea/start.sh \
                 $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/* internal/test/e2e/cluster/testdata/bin/*) internal/tools/tidy.sh cmd/provisiond/demo.sh \
-                $(wildcard cmd/provisiond/examples/*.sh agents/slurm/*.sh) internal/test/e2e/guest/mirror.sh contrib/command/testdata/jobs.sh
+                $(wildcard cmd/provisiond/examples/*.sh agents/slurm/*.sh) internal/test/e2e/guest/mirror.sh internal/test/e2e/guest/kernel/disk.sh contrib/command/testdata/jobs.sh
 
 # What ONLY can choose. A suite is a target NAME-test, and a benchmark a target bench-NAME.
 SUITES     := providers guest agents queues cluster crash replicas pgstore fleet ssh
