@@ -10,7 +10,27 @@ cd "$work/root"
 mkdir -p var/lib/cloud/seed/nocloud
 cat >var/lib/cloud/seed/nocloud/user-data
 echo 'instance-id: kernel' >var/lib/cloud/seed/nocloud/meta-data
-printf 'network: {config: disabled}\nresize_rootfs: false\ngrowpart: {mode: "off"}\nssh_genkeytypes: [ed25519]\n' >etc/cloud/cloud.cfg.d/99-qemu.cfg
-printf '[Match]\nName=e*\n[Network]\nDHCP=ipv4\nLinkLocalAddressing=no\n' >etc/systemd/network/10-qemu.network
+# Whatever is not synced stays in memory, however long a step takes.
+echo 'vm.dirty_writeback_centisecs = 0' >etc/sysctl.d/99-qemu.conf
+
+# An emulated CPU is slow, so cloud-init only runs scripts, and the machine starts neither udev nor a login.
+cat >etc/cloud/cloud.cfg.d/99-qemu.cfg <<END
+network: {config: disabled}
+cloud_init_modules: []
+cloud_final_modules: [scripts-per-boot, scripts-user]
+END
+for unit in cloud-config.service ssh.service getty.target ldconfig.service e2scrub_reap.service timers.target \
+	systemd-logind.service systemd-udevd.service systemd-udev-trigger.service systemd-networkd.service systemd-networkd-wait-online.service; do
+	ln -sf /dev/null etc/systemd/system/$unit
+done
+cat >etc/systemd/system/address.service <<END
+[Service]
+Type=oneshot
+ExecStart=modprobe -a virtio_pci virtio_net virtio_rng
+ExecStart=ip address add 10.0.2.15/24 dev eth0
+ExecStart=ip link set eth0 up
+ExecStart=ip route add default via 10.0.2.2
+END
+ln -s ../address.service etc/systemd/system/multi-user.target.wants/
 rm -r boot var/log/journal
 mke2fs -q -t ext4 -d . "$1" 1024M

@@ -91,12 +91,12 @@ func (e *emulator) makeDisk() {
 
 // switchOn starts QEMU, and returns the function that kills it.
 func (e *emulator) switchOn() (cutPower func()) {
-	tree := os.Getenv("GUEST_TREE")
 	qemu := exec.Command("qemu-system-x86_64", "-accel", "tcg", "-m", "1024", "-nodefaults", "-display", "none",
 		"-chardev", "file,id=console,path=console,append=on", "-serial", "chardev:console",
-		"-drive", "file=disk,format=raw,if=virtio", "-nic", "user,model=virtio-net-pci", "-device", "virtio-rng-pci",
-		"-kernel", tree+"/vmlinuz", "-initrd", tree+"/initrd.img",
-		"-append", "root=/dev/vda rw console=ttyS0 quiet mitigations=off no_timer_check systemd.default_timeout_start_sec=900")
+		"-drive", "id=disk,file=disk,format=raw,if=none", "-device", "nvme,drive=disk,serial=1", // this driver needs no initrd
+		"-nic", "user,model=virtio-net-pci", "-device", "virtio-rng-pci",
+		"-kernel", filepath.Join(os.Getenv("GUEST_TREE"), "vmlinuz"),
+		"-append", "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet mitigations=off no_timer_check systemd.default_timeout_start_sec=900")
 	qemu.Dir, qemu.Stderr = e.dir, os.Stderr
 	require.NoError(e.t, qemu.Start())
 	cutPower = func() {
