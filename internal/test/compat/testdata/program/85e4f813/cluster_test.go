@@ -66,12 +66,14 @@ var takeoverSteps = []step{
 var backupSteps = []step{
 	{"the release starts the quorum", (*lab).startQuorum},
 	{"the checkout starts on a backup of the release", (*lab).restore},
+	{"the members come back after a reboot", (*lab).rebootQuorum},
 	{"the release refuses the store, or replaces a member in its turn", func(l *lab) { l.goBack("db", 3, l.replaceMember) }},
 }
 
 // goingBackSteps work on gangFile. Its machines have the scripts of the checkout.
 var goingBackSteps = []step{
 	{"the checkout starts the gang", func(l *lab) { l.start(l.checkout); l.awaitUp("train", 2); l.accept("train-0", "train-1") }},
+	{"its machines get ready for a reboot", func(l *lab) { l.awaitArmed("train-0", "train-1") }},
 	{"the release refuses the store, or restarts the gang", func(l *lab) { l.goBack("train", 2, l.crashRank) }},
 }
 
@@ -226,6 +228,20 @@ func (l *lab) crashMember() {
 	l.awaitStart("db-1", l.steady["db-1"].starts+1, "founding=0", "token=renewed")
 	l.awaitUp("db", 3)
 	l.accept("db-1")
+}
+
+// rebootQuorum first reboots one member, and then all at once, as a power cut does. The release would have replaced them.
+func (l *lab) rebootQuorum() {
+	l.awaitArmed(quorumSlots...)
+	for _, slots := range [][]string{{"db-2"}, quorumSlots} {
+		l.reboot(slots...)
+		for _, slot := range slots {
+			was := l.steady[slot]
+			l.awaitStart(slot, was.starts+1, "founding=0", "token="+l.lines("secret")[0])
+			l.steady[slot] = occupant{was.machine, was.starts + 1}
+		}
+		l.awaitUp("db", 3)
+	}
 }
 
 // goBack starts the release on the store of the checkout. If it serves the group, work has to succeed.

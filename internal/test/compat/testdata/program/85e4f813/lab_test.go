@@ -3,8 +3,10 @@
 package compat
 
 import (
+	"context"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -15,6 +17,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/phonehome/localmachine"
 )
 
 // labScripts are written into the directory of the site, which they find as $LAB.
@@ -125,14 +130,44 @@ func (l *lab) crash(slot string) {
 	must(l.t, syscall.Kill(pid, syscall.SIGKILL))
 }
 
-// slot returns what a build says about a slot, or nothing.
-func (l *lab) slot(program, name string) slotStatus {
-	for _, slot := range l.ask(program).Slots {
-		if slot.Node == name {
-			return slot
+// awaitArmed waits until the machines of the slots have a program to run at their next boot.
+func (l *lab) awaitArmed(slots ...string) {
+	l.t.Helper()
+	for _, slot := range slots {
+		l.await("the machine of "+slot+" is armed", func() bool {
+			programs, err := filepath.Glob(l.state + "/machines/here/*-" + slot + "/per-boot/[^.]*")
+			must(l.t, err)
+			return slices.ContainsFunc(programs, func(program string) bool {
+				info, err := os.Stat(program)
+				return err == nil && info.Mode()&0o100 != 0
+			})
+		})
+	}
+}
+
+// reboot cuts the power of the machines of the slots, and switches them on again once all are off.
+func (l *lab) reboot(slots ...string) {
+	l.t.Helper()
+	provider, err := localmachine.New(localmachine.Config{Dir: l.state + "/machines/here", Script: func(p.CreateLeaseRequest) string { return "" }})
+	must(l.t, err)
+	var machines []p.FollowRequest
+	for m, err := range provider.ListMachines(l.t.Context(), "lab") {
+		if must(l.t, err); slices.Contains(slots, string(m.Key.Node)) {
+			machines = append(machines, p.FollowRequest{Key: m.Key, Lease: m.Lease})
 		}
 	}
-	return slotStatus{}
+	l.assert(len(machines) == len(slots), "each slot has one machine")
+	for _, turn := range []func(context.Context, p.FollowRequest) error{provider.SwitchOff, provider.SwitchOn} {
+		for _, machine := range machines {
+			l.await("the machine of "+string(machine.Key.Node)+" is switched", func() bool {
+				err := turn(l.t.Context(), machine)
+				if !errors.Is(err, p.ErrStillWorking) {
+					must(l.t, err)
+				}
+				return err == nil
+			})
+		}
+	}
 }
 
 // accept notes the present machines of the slots and their starts. The checkout's command works with both services.
