@@ -70,8 +70,9 @@ func (v *view) whyKeepUnknown(key provisioning.ExternalKey) stay {
 		return stay{whyUnlisted, true}
 	case v.slots == 0:
 		return stay{}
-	case slices.Contains(v.unlocated, key):
-		return v.whyKeepUnlocated(key)
+	}
+	if i := slices.IndexFunc(v.unlocated, func(n node) bool { return n.Key == key }); i >= 0 {
+		return v.whyKeepUnlocated(&v.unlocated[i])
 	}
 	return v.whyKeepOrphan(key)
 }
@@ -91,16 +92,21 @@ func (v *view) whyKeepOrphan(orphan provisioning.ExternalKey) stay {
 	return stay{}
 }
 
-// whyKeepUnlocated judges a machine that is off, and whose record comes from an earlier process and has no address.
-// Usually it has died at its birth. But the store may be a backup from before it became a member. Founders start
-// together, so a machine of the same age that has never started rules that out.
-func (v *view) whyKeepUnlocated(key provisioning.ExternalKey) stay {
+// whyKeepUnlocated judges a machine whose record comes from an earlier process and has no address. Usually it has never
+// had one. But the store may be a backup from before it became a member, and a machine that is off cannot tell. Founders
+// start together, so a machine of the same age that has never started rules that out.
+func (v *view) whyKeepUnlocated(n *node) stay {
 	neverStarted := func(m *machine) bool { return m.attempt() <= v.firstNewest && m.reports(v.now) && !m.started }
 	neverUp := !v.memo.WasUp && slices.ContainsFunc(v.machines, neverStarted)
 	c := v.censusWithout(nil, false)
-	if !v.doubted && (neverUp || c.steady >= c.majority) {
+	switch {
+	case v.doubted:
+		return stay{why: "the store may be older than the machines"}
+	case neverUp, c.steady >= c.majority, !n.deemedOff && v.hasListened(listingTime):
 		return stay{}
+	case !n.deemedOff:
+		return stay{why: fmt.Sprintf("%s has no address, and a list of its provider has to show first whether it is off", n.Key.Node)}
 	}
-	why := fmt.Sprintf("the machine of %s is off, and may have data if the store comes from a backup; put the latest store back, %s", key.Node, orGiveUp)
+	why := fmt.Sprintf("the machine of %s is off, and may have data if the store comes from a backup; put the latest store back, %s", n.Key.Node, orGiveUp)
 	return stay{why, v.tally.up < c.majority}
 }

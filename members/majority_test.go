@@ -192,6 +192,9 @@ func TestALostMajorityIsSaidFirst(t *testing.T) {
 			require.Len(w.t, texts, 3)
 			assert.Regexp(w.t, `^The quorum q has no majority: 1 of 3 members are up.* Switch on or reboot q-1 \(lease/r/q-1/2\). Repair the program on q-0`, texts[0])
 			assert.Contains(w.t, texts[2], "q-1 has not reported for")
+			w.pass(silentAfter)
+			require.NotEmpty(w.t, w.told)
+			assert.Contains(w.t, w.told[0], "has no majority")
 			assert.NotContains(w.t, fmt.Sprint(texts), "replaced")
 		}
 	}, quorumOf(3))
@@ -209,4 +212,19 @@ func TestAFirstStartNeedsNoPerson(t *testing.T) {
 			assert.Equal(w.t, count, w.working())
 		}, quorumOf(count))
 	}
+}
+
+func TestAMemberThatKeepsExitingIsPromisedNoTime(t *testing.T) {
+	play(t, func(w *world) {
+		w.settle()
+		p := w.in("q-0")
+		var told []string
+		w.until(5*minute, func() bool { return w.LiveKey(p.key) == 0 }, func() {
+			w.set(func() { p.crashes = true })
+			texts, _ := w.concerns("q")
+			told = append(told, texts...)
+		})
+		assert.Contains(w.t, fmt.Sprint(told), "It is replaced at its third exit")
+		assert.NotContains(w.t, fmt.Sprint(told), "to recover before")
+	}, quorumOf(3))
 }
