@@ -6,6 +6,7 @@ import (
 	"iter"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -98,6 +99,10 @@ func TestALostMajorityComesFirstAndNobodyIsSaidToBeReplaced(t *testing.T) {
 			require.NotContains(t, f.attention(), "Slots whose machine seems lost")
 		}
 		require.Equal(t, 4, f.fake.LiveTotal())
+		events := read(t, f.page).Events
+		i := slices.IndexFunc(events, func(e event) bool { return strings.HasPrefix(e.Text, "Deleting db-") })
+		require.GreaterOrEqual(t, i, 0, events)
+		require.Contains(t, events[i].Text, "its machine stays")
 	})
 }
 

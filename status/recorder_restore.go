@@ -25,7 +25,11 @@ func (r *recorder) restore(c *provisioning.Controller, s provisioning.Status) {
 		add(provisioning.EventReady, n.Record.ReadyAt, "")
 		add(provisioning.EventSuspected, n.Record.Leaving.SuspectedAt, n.Record.Loss.Reason)
 		add(provisioning.EventAttemptFailed, n.Record.FailedAt, n.Record.FailedReason)
-		add(provisioning.EventDeleting, n.Retry.DrainSince, cmp.Or(n.Record.Leaving.Note, string(n.Record.Leaving.Reason)))
+		reason := cmp.Or(n.Record.Leaving.Note, string(n.Record.Leaving.Reason))
+		if n.Record.Leaving.Held != "" {
+			reason += "; its machine is held"
+		}
+		add(provisioning.EventDeleting, n.Retry.DrainSince, reason)
 	}
 	slices.SortStableFunc(past, func(a, b provisioning.Event) int { return a.At.Compare(b.At) })
 	for _, e := range past {

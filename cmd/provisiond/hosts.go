@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -40,17 +41,17 @@ func (s *daemon) serveMembers(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "port must be a number from 1 to 65535", http.StatusBadRequest)
 		return
 	}
-	groups := t.file.Groups
-	if id := provisioning.NodeGroupID(r.FormValue("group")); id != "" {
-		g, err := findGroup(t.file, id)
-		if err != nil {
-			http.Error(w, err.Error(), http.StatusNotFound)
-			return
-		}
-		groups = []*config.Group{g}
+	groups := slices.Concat(t.file.Groups, t.carried.retained(t.file)) // the clients of those still have to find them
+	id := provisioning.NodeGroupID(r.FormValue("group"))
+	if _, err := findGroup(t.file, id); err != nil && id != "" && !hasGroup(groups, id) {
+		http.Error(w, err.Error(), http.StatusNotFound)
+		return
 	}
 	targets := []target{}
 	for _, g := range groups {
+		if id != "" && g.Spec.GroupID != id {
+			continue
+		}
 		for _, m := range members.List(t.Controller, g.Spec.GroupID) {
 			if m.State != members.Up {
 				continue

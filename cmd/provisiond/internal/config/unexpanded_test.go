@@ -14,6 +14,7 @@ var withCommand = map[string]string{
 	"groups.w.readyCommand":    "groups: {w: {count: 1, command: [work], readyCommand: %s}}",
 	"groups.w.healthCommand":   "groups: {w: {count: 1, command: [work], healthCommand: %s}}",
 	"groups.w.changeCommand":   "groups: {w: {count: 1, command: [work], needs: [w], changeCommand: %s}}",
+	"groups.w.leaveCommand":    "groups: {w: {count: 3, command: [work], membership: quorum, healthCommand: [ok], leaveCommand: %s}}",
 	"groups.ci.command":        "groups: {ci: {jobs: {max: 1, labels: [linux]}, command: %s}}\nsystems: {git: {" + giteaSystem + "}}",
 	"groups.queue.command":     "groups: {queue: {jobs: {max: 1}, command: %s}}\nsystems: {q: {command: {survey: [count]}}}",
 	"systems.q.command.survey": "systems: {q: {command: {survey: %s}}}\ngroups: {w: {jobs: {max: 1}, command: [work]}}",
