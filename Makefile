@@ -151,7 +151,7 @@ bin/api.github.com.json:
 queues-test:
 	cd internal/test/e2e/jobsystems && $(GO) test -count 1 -parallel 12 -timeout 20m $(SHORT) -run ^TestQueue .
 
-# Run etcd, NATS, PostgreSQL, MPICH and Prometheus under provisiond (needs root and internal/test/e2e/cluster/testdata/packages;
+# Run etcd, NATS, PostgreSQL, Galera, MPICH and Prometheus under provisiond (needs root and internal/test/e2e/cluster/testdata/packages;
 # the short form only packages-short). No result is cached, for the same reason as in agents-test.
 .PHONY: cluster-test
 cluster-test:

@@ -25,8 +25,9 @@ groups:
           others=$(awk -v me="$me" '$1 == "etcd" && $4 != me && $5 != "starting" {print $4 ":2379"}' "$PHONEHOME/members")
           [ -n "$others" ] && etcdctl --endpoints "$(echo "$others" | paste -sd, -)" member "$@"
         }
-        # A later machine joins the cluster that exists, and never founds an empty one.
-        if [ "$SWACTOR_FOUNDING" = 0 ] && [ ! -d "$data/member" ]; then
+        # A later machine joins the cluster that exists, and never founds an empty one. After a reboot, etcd
+        # finds the others in its own log. Without that log it is no member yet, whatever else it has written.
+        if [ "$SWACTOR_FOUNDING" = 0 ] && [ ! -d "$data/member/wal" ]; then
           until list=$(member list) && echo "$list" | grep -qF "//$me:2380"; do
             member add "$me" --peer-urls "http://$me:2380" || sleep 3
           done

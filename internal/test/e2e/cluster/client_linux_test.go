@@ -6,6 +6,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strconv"
 	"sync"
@@ -26,10 +27,14 @@ const (
 	prelude = 10 * time.Second
 	// aftermath is the time for a restart that comes late. Machines get their orders every 5 seconds.
 	aftermath = 12 * time.Second
+	// longerThanATurn is the time in which a member that nothing holds would be gone.
+	longerThanATurn = 45 * time.Second
 )
 
 // database is a cluster that stores numbers.
 type database struct {
+	name   string
+	server string // the name of its process
 	// writers and readers are prefixes of the slots that take writes, and of those that must have them all.
 	writers, readers string
 	write            func(ctx context.Context, host string, number int) error
@@ -49,7 +54,8 @@ type trial struct {
 // measure runs a trial while a client writes.
 func (l *lab) measure(db database, tr trial) {
 	l.Helper()
-	c := &client{db: db}
+	c := &client{db: db, last: map[machine]outcome{}}
+	l.client = c
 	ctx, stop := context.WithCancel(l.Context())
 	defer stop()
 	ended := make(chan error, 1)
@@ -87,6 +93,30 @@ func (l *lab) awaitWrite(c *client) {
 	})
 }
 
+// awaitAcknowledged waits until each of the machines has acknowledged a write that was sent after this call.
+func (l *lab) awaitAcknowledged(machines ...machine) {
+	l.Helper()
+	since := time.Now()
+	for _, m := range machines {
+		await(l.T, m.slot+" takes writes", func() error {
+			if last := l.client.lastOf(m); last.sentAt.After(since) {
+				return last.err
+			}
+			return errors.New("no write has ended")
+		})
+	}
+}
+
+// requireRefused checks that the next write to each of the machines fails.
+func (l *lab) requireRefused(machines ...machine) {
+	l.Helper()
+	since := time.Now()
+	for _, m := range machines {
+		await(l.T, "a write to "+m.slot+" has ended", func() error { return unless(l.client.lastOf(m).sentAt.After(since), "none has") })
+		require.Error(l, l.client.lastOf(m).err, "%s still takes writes", m.slot)
+	}
+}
+
 // countLost returns how many of the numbers are missing on any of the readers.
 func (l *lab) countLost(db database, numbers []int) int {
 	l.Helper()
@@ -114,13 +144,35 @@ func (l *lab) countLost(db database, numbers []int) int {
 // client writes to every machine at once. So a gap means that no machine took a write, and not that the client
 // has waited for the wrong one.
 type client struct {
-	db database
+	db      database
+	sending sync.RWMutex // each write holds it for reading
 
 	mu             sync.Mutex
 	acknowledged   []int
 	acknowledgedAt time.Time
 	withoutService time.Duration
 	refusal        error // the last one
+	last           map[machine]outcome
+}
+
+// outcome is how a write has ended.
+type outcome struct {
+	sentAt time.Time
+	err    error
+}
+
+// lastOf returns the outcome of the youngest write to a machine that has ended.
+func (c *client) lastOf(m machine) outcome {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.last[m]
+}
+
+// stopDuring calls act once all writes have ended, and sends none until it returns.
+func (c *client) stopDuring(act func()) {
+	c.sending.Lock()
+	defer c.sending.Unlock()
+	act()
 }
 
 // lastNumber is the last number that any client has written. The trials of a test share a database, and run in turn.
@@ -135,9 +187,15 @@ func (c *client) run(ctx context.Context) error {
 			return err
 		}
 		for _, m := range writers {
+			if !c.sending.TryRLock() {
+				break
+			}
 			lastNumber++
 			number := lastNumber
-			writes.Go(func() { c.write(ctx, m, number) })
+			writes.Go(func() {
+				defer c.sending.RUnlock()
+				c.write(ctx, m, number)
+			})
 		}
 	}
 	return nil
@@ -146,9 +204,13 @@ func (c *client) run(ctx context.Context) error {
 func (c *client) write(ctx context.Context, m machine, number int) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
+	sentAt := time.Now()
 	err := c.db.write(ctx, m.host(), number)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if sentAt.After(c.last[m].sentAt) {
+		c.last[m] = outcome{sentAt, err}
+	}
 	if err != nil {
 		c.refusal = err
 		return

@@ -12,7 +12,6 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -99,14 +98,26 @@ func TestEtcdIsRolledOutWhileAMemberHangs(t *testing.T) {
 	})
 }
 
+func TestEtcdSurvivesAPowerCut(t *testing.T) {
+	isolated(t, etcdPrograms, func(l *lab) {
+		l.measurePowerCut(etcd, l.beginEtcd(), 0)
+		l.settleEtcd(3)
+	})
+}
+
+func TestEtcdComesBackWithoutTheService(t *testing.T) {
+	long(t, etcdPrograms, func(l *lab) {
+		members := l.beginEtcd()
+		l.measureReturnWithoutService(etcd, members)
+		l.measureReboots(etcd, members)
+		l.settleEtcd(3)
+	})
+}
+
 // etcdGroup returns the group of the example with its three scripts. Elections get three times as long as
 // by default, so that a busy computer starts none.
 func (l *lab) etcdGroup(count int, image string) string {
-	_, groups, _ := strings.Cut(read(l.T, root+"/cmd/provisiond/examples/etcd.yaml"), "\ngroups:\n")
-	group, _, found := strings.Cut(groups, "  app:\n")
-	require.True(l, found, "the example has other groups")
-	group = replace(l.T, group, "    command:\n", "    command:\n      - counted\n")
-	return replace(l.T, group, "    count: 3\n", fmt.Sprintf(`    count: %d
+	return replace(l.T, l.exampleGroup("etcd"), "    count: 3\n", fmt.Sprintf(`    count: %d
     shape: {image: %s}
     env: {ETCD_HEARTBEAT_INTERVAL: "300", ETCD_ELECTION_TIMEOUT: "3000"}
 `, count, image))
@@ -114,8 +125,7 @@ func (l *lab) etcdGroup(count int, image string) string {
 
 func (l *lab) beginEtcd() []machine {
 	l.Helper()
-	l.begin(l.etcdGroup(3, "v1"), 3)
-	return l.up()
+	return l.begin(l.etcdGroup(3, "v1"), 3)
 }
 
 // settleEtcd also waits until etcd's own list has exactly the machines that are up.
@@ -171,6 +181,7 @@ func (l *lab) leadsEtcd(m machine) bool {
 
 // etcd has a key for each number.
 var etcd = database{
+	name: "etcd", server: "etcd",
 	writers: "etcd-", readers: "etcd-",
 	write: func(ctx context.Context, host string, number int) error {
 		return callEtcd(ctx, host, "kv/put", map[string][]byte{"key": []byte(strconv.Itoa(number))}, new(struct{}))

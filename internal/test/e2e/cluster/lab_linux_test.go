@@ -22,7 +22,8 @@ import (
 )
 
 // fileHead is the part of provisiond's file before the groups.
-const fileHead = `run: lab
+const fileHead = `version: 2
+run: lab
 home: {url: "https://10.77.0.1:8443", interval: 3s}
 providers: {cloud: {command: {program: [rent], shell: true, reads: [image]}}}
 groups:
@@ -34,14 +35,24 @@ const passwordFile = "provisiond.state/page-password"
 type lab struct {
 	*testing.T
 	service *exec.Cmd
+	client  *client // of the present trial
 }
 
-// begin starts the service with these groups, and waits until so many machines are up.
-func (l *lab) begin(groups string, machines int) {
+// begin starts the service with these groups, and returns the machines once so many are up.
+func (l *lab) begin(groups string, machines int) []machine {
 	l.Helper()
 	write(l.T, path("provisiond.yaml"), fileHead+groups)
 	l.startService()
-	l.settle(machines)
+	return l.settle(machines)
+}
+
+// exampleGroup returns the group that precedes the group "app" in an example of provisiond init.
+func (l *lab) exampleGroup(example string) string {
+	l.Helper()
+	_, groups, _ := strings.Cut(read(l.T, root+"/cmd/provisiond/examples/"+example+".yaml"), "\ngroups:\n")
+	group, _, found := strings.Cut(groups, "  app:\n")
+	require.True(l, found, "the example has other groups")
+	return replace(l.T, group, "    command:\n", "    command:\n      - counted\n")
 }
 
 // change applies a file with other groups.
@@ -54,7 +65,15 @@ func (l *lab) change(groups string) {
 // do runs a command of provisiond that has to succeed.
 func (l *lab) do(args ...string) string {
 	l.Helper()
-	return run(l.T, slices.Concat([]string{os.Getenv("PROVISIOND")}, args, []string{"-config", path("provisiond.yaml")})...)
+	out, err := l.try(args...)
+	require.NoError(l, err, "provisiond %q: %s", args, out)
+	return out
+}
+
+// try runs a command of provisiond, and returns all its output.
+func (l *lab) try(args ...string) (string, error) {
+	out, err := exec.Command(os.Getenv("PROVISIOND"), slices.Concat(args, []string{"-config", path("provisiond.yaml")})...).CombinedOutput()
+	return string(out), err
 }
 
 func (l *lab) startService() {
@@ -92,20 +111,22 @@ func (l *lab) drain(machines ...machine) {
 }
 
 // settle waits until the run has converged with so many machines, all of them are up, and the given ones are gone.
-func (l *lab) settle(count int, gone ...machine) {
+// It returns those that were up. A later list may lack one, whose check is late on a busy computer.
+func (l *lab) settle(count int, gone ...machine) (up []machine) {
 	l.Helper()
 	await(l.T, fmt.Sprintf("%d machines are up, without %v", count, gone), func() error {
 		billed := len(glob(l.T, path("machines/*")))
 		if billed != count || slices.ContainsFunc(gone, machine.isBilled) {
 			return fmt.Errorf("%d are billed", billed)
 		}
-		if up := l.up(); len(up) != count {
+		if up = l.up(); len(up) != count {
 			return fmt.Errorf("these are up: %v", up)
 		}
 		var page struct{ Status struct{ Converged bool } }
 		require.NoError(l, getFromService("status.json", &page))
 		return unless(page.Status.Converged, "the run has not converged")
 	})
+	return up
 }
 
 // up returns the machines that the service lists as up, in the order of their groups and slots.
@@ -171,8 +192,11 @@ func (m machine) isBilled() bool {
 }
 
 // starts returns a machine for each start of a command so far. It needs no service.
-func starts() (machines []machine, err error) {
-	text, err := os.ReadFile(path("starts"))
+func starts() ([]machine, error) { return machinesIn("starts") }
+
+// machinesIn reads a file that testdata/bin/counted writes.
+func machinesIn(file string) (machines []machine, err error) {
+	text, err := os.ReadFile(path(file))
 	for line := range strings.Lines(string(text)) {
 		slot, id, _ := strings.Cut(strings.TrimSpace(line), " ")
 		machines = append(machines, machine{slot, id})
@@ -204,15 +228,15 @@ func (l *lab) rented() int { return len(glob(l.T, path("disk-*/pid"))) }
 // pidOf returns the ID of the process with which a machine ends.
 func (l *lab) pidOf(m machine) string { return strings.TrimSpace(read(l.T, path("disk-"+m.id, "pid"))) }
 
-// signal sends a signal to the only process of a machine with this name.
-func (l *lab) signal(m machine, name string, signal syscall.Signal) {
+// processOf returns the ID of the oldest process of a machine with this name.
+func (l *lab) processOf(m machine, name string) string {
 	l.Helper()
-	l.signalProcess(run(l.T, "pgrep", "--ns", l.pidOf(m), "--nslist", "net", "--exact", name), signal)
+	return run(l.T, "pgrep", "--ns", l.pidOf(m), "--nslist", "net", "--oldest", "--exact", name)
 }
 
-func (l *lab) powerOff(m machine) {
+func (l *lab) signal(m machine, name string, signal syscall.Signal) {
 	l.Helper()
-	l.signalProcess(l.pidOf(m), syscall.SIGKILL)
+	l.signalProcess(l.processOf(m, name), signal)
 }
 
 func (l *lab) signalProcess(id string, signal syscall.Signal) {

@@ -27,8 +27,7 @@ const mpichGroup = `
 func TestMPICHStartsAllRanksAgain(t *testing.T) {
 	long(t, []string{"mpicc.mpich", "mpiexec.hydra", "perl"}, func(l *lab) {
 		run(l.T, "mpicc.mpich", "-o", path("allreduce"), "testdata/allreduce.c")
-		l.begin(mpichGroup, 3)
-		ranks := l.up()
+		ranks := l.begin(mpichGroup, 3)
 		l.measure(mpich, trial{name: "MPICH, kills and reloads", act: func() {
 			l.killAndReload()
 			l.settle(3)

@@ -33,7 +33,7 @@ const (
 
 // The tests mostly wait, so by default they all run at once, however few cores there are.
 func TestMain(m *testing.M) {
-	if err := flag.Set("test.parallel", "16"); err != nil {
+	if err := flag.Set("test.parallel", "32"); err != nil {
 		log.Fatal(err)
 	}
 	m.Run()
@@ -75,8 +75,7 @@ func isolated(t *testing.T, programs []string, body func(*lab)) {
 	dir, err := os.MkdirTemp("", "cluster") // the path of a t.TempDir is too long for a socket
 	require.NoError(t, err)
 	defer os.Remove(dir)
-	searched := append([]string{bin}, glob(t, "/usr/lib/postgresql/*/bin")...)
-	searched = append(searched, os.Getenv("PATH"), "/usr/sbin")
+	searched := append(glob(t, "/usr/lib/postgresql/*/bin"), os.Getenv("PATH"), "/usr/sbin")
 
 	cmd := exec.Command("unshare", "--net", "--pid", "--fork", "--mount-proc", "--kill-child", bin+"/isolate",
 		os.Args[0], "-verify", "-test.v", "-test.run=^"+t.Name()+"$")

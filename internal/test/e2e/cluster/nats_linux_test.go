@@ -46,8 +46,7 @@ const appGroup = `
 func TestNATSIsDrainedOverSlowLinks(t *testing.T) {
 	long(t, []string{"nats-server", "tc"}, func(l *lab) {
 		const name = "NATS, drain over slow links"
-		l.begin(natsGroup, 3)
-		old := l.up()
+		old := l.begin(natsGroup, 3)
 		// The app comes second, so that it gets all three addresses. It then has to restart only when the last is gone.
 		l.change(natsGroup + appGroup)
 		l.settle(4)

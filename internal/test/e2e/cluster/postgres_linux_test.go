@@ -75,8 +75,7 @@ func TestPostgreSQLIsCutOff(t *testing.T) {
 
 func (l *lab) beginPostgres() (primary machine, replicas []machine) {
 	l.Helper()
-	l.begin(postgresGroups, 3)
-	up := l.up()
+	up := l.begin(postgresGroups, 3)
 	require.Equal(l, "primary-0", up[0].slot)
 	_, err := query(l.Context(), up[0].host(), "create table numbers (n int)")
 	require.NoError(l, err)

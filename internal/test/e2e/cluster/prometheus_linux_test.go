@@ -22,7 +22,7 @@ func TestPrometheusFollowsARollout(t *testing.T) {
 		l.measure(etcd, trial{name: "etcd, rollout with Prometheus", newMachines: 3, act: func() {
 			l.change(l.etcdGroup(3, "v2"))
 			l.settleEtcd(3, old...)
-			l.awaitScraped(l.up())
+			l.awaitScraped(l.settle(3))
 		}})
 	})
 }
