@@ -7,7 +7,7 @@
 #
 #   provisiond run
 #   provisiond hosts db
-#   pg_basebackup -h ADDRESS -U postgres -c fast -Ft -X fetch -D - >~/db-backup.tar
+#   pg_basebackup -h ADDRESS -U postgres -c fast -Ft -X fetch -D - >/var/tmp/db-backup.tar
 version: 2
 run: postgres
 home: {url: "https://127.0.0.1:8443"}
@@ -21,7 +21,7 @@ groups:
       - sh
       - -ec
       - |
-        data=$PHONEHOME/data
+        data=$PHONEHOME/data backup=/var/tmp/db-backup.tar
         # The data gets its name only once it is whole, because the power may fail meanwhile.
         if [ ! -d "$data" ]; then
           rm -rf "$data.new"
@@ -30,8 +30,8 @@ groups:
             initdb --no-sync -U postgres --auth trust "$data.new"
             echo 'host all,replication all samenet trust' >>"$data.new/pg_hba.conf"
           else # a later machine restores the backup, and never creates an empty database
-            until [ -s ~/db-backup.tar ]; do sleep 5; done
-            tar -xf ~/db-backup.tar -C "$data.new"
+            until [ -s "$backup" ]; do sleep 5; done
+            tar -xf "$backup" -C "$data.new"
           fi
           sync -f "$data.new"
           mv "$data.new" "$data"

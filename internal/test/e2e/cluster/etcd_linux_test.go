@@ -91,7 +91,8 @@ func TestEtcdIsRolledOutWhileAMemberHangs(t *testing.T) {
 		}
 		l.measure(etcd, trial{name: "etcd, rollout while one hangs", newMachines: 3, act: func() {
 			l.signal(hung, "etcd", syscall.SIGSTOP)
-			await(l.T, "the member that hangs is not up", func() error { return unless(!slices.Contains(l.up(), hung), "it is") })
+			await(l.T, "the member that hangs is suspected", func() error { return l.wasSuspected(hung) })
+			require.NotContains(l, l.up(), hung)
 			l.change(l.etcdGroup(3, "v2"))
 			l.settleEtcd(3, old...)
 		}})

@@ -137,6 +137,13 @@ func (l *lab) up() []machine {
 	return up
 }
 
+// wasSuspected returns an error for await, unless the service has suspected the machine's slot. That comes later than
+// its absence from the list, for which one failed check is enough.
+func (l *lab) wasSuspected(m machine) error {
+	l.Helper()
+	return unless(strings.Contains(read(l.T, path("provisiond.log")), "Suspected node="+m.slot+" "), "it is not suspected")
+}
+
 func listUp() (up []machine, err error) {
 	var entries []struct {
 		Targets [1]string

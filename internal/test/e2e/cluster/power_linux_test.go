@@ -163,7 +163,7 @@ func (l *lab) awaitSeenOff(members []machine) {
 			if lists := strings.Count(read(l.T, path("listed-off")), "<"+m.id+">"); lists < 2 {
 				return fmt.Errorf("%d lists have said so", lists)
 			}
-			return unless(strings.Contains(read(l.T, path("provisiond.log")), "Suspected node="+m.slot), "it is not suspected")
+			return l.wasSuspected(m)
 		})
 	}
 }

@@ -6,7 +6,6 @@ package cluster
 
 import (
 	"fmt"
-	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -14,6 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 )
+
+const exampleBackup = "/var/tmp/db-backup.tar"
 
 // single is the database of the example.
 var single = database{
@@ -80,6 +81,7 @@ func (l *lab) saveBackup(m machine) {
 	l.Helper()
 	example := read(l.T, root+"/cmd/provisiond/examples/postgres.yaml")
 	command := regexp.MustCompile(`pg_basebackup .*`).FindString(example)
+	command = replace(l.T, command, exampleBackup, path("backup"))
 	run(l.T, "sh", "-c", "umask 022; "+replace(l.T, command, "ADDRESS", m.host()))
 }
 
@@ -98,11 +100,12 @@ func (l *lab) requireOnlyForceTakes(m machine) {
 
 // singleGroup returns the group of the example. Its tolerance is short, because the machine has to stay even after it.
 func (l *lab) singleGroup(image string) string {
-	return replace(l.T, l.exampleGroup("postgres"), "    count: 1\n", fmt.Sprintf(`    count: 1
+	group := replace(l.T, l.exampleGroup("postgres"), exampleBackup, path("backup"))
+	return replace(l.T, group, "    count: 1\n", fmt.Sprintf(`    count: 1
     shape: {image: %s}
     health: {toleranceSeconds: 3m}
-    env: {PHONEHOME_USER: postgres, HOME: %s}
-`, image, os.Getenv("DIR")))
+    env: {PHONEHOME_USER: postgres}
+`, image))
 }
 
 func (l *lab) beginSingle() []machine {
