@@ -228,3 +228,16 @@ func TestAMemberThatKeepsExitingIsPromisedNoTime(t *testing.T) {
 		assert.NotContains(w.t, fmt.Sprint(told), "to recover before")
 	}, quorumOf(3))
 }
+
+// The list of the client has an attempt that the new process has never listed, so it gets no answer for a while.
+func TestAMemberThatGetsNoAnswerIsStillUp(t *testing.T) {
+	play(t, func(w *world) {
+		w.settle()
+		w.groups[0].needs = []provisioning.NodeGroupID{"a"}
+		w.groups = w.groups[:2]
+		w.restart()
+		w.pass(minute)
+		require.Contains(w.t, w.in("app-0").have, "3-", "it has got a new list")
+		assert.Equal(w.t, []State{Up}, w.states("app"))
+	}, needing("app", 1, "b"), needing("a", 1), needing("b", 1))
+}
