@@ -41,6 +41,13 @@ func (v *view) countMembers() (t tally) {
 	return t
 }
 
+// isBlackout reports whether the majority is lost and members are silent, as in a power cut. Even the disk of a member
+// that is being stopped stays then. Failed checks alone are not enough, because those may last until it is gone.
+func (v *view) isBlackout() bool {
+	silent, _ := v.membersDown()
+	return v.tally.isOutage() && len(silent) > 0
+}
+
 // cannotRefill reports whether most slots have lacked a member with data for longer than a new one may take. When the
 // provider takes three members of five, the other two may pass their checks, but their database admits nobody.
 func (v *view) cannotRefill() bool {

@@ -241,3 +241,19 @@ func TestAMemberThatGetsNoAnswerIsStillUp(t *testing.T) {
 		assert.Equal(w.t, []State{Up}, w.states("app"))
 	}, needing("app", 1, "b"), needing("a", 1), needing("b", 1))
 }
+
+func TestAPowerCutKeepsTheDiskOfAMemberThatIsBeingStopped(t *testing.T) {
+	play(t, func(w *world) {
+		w.stopTime = 3 * minute
+		w.settle()
+		leaver := w.in("q-0")
+		w.retire("q-0")
+		w.until(minute, func() bool { return !leaver.drainedAt.IsZero() })
+		w.pass(reportInterval)
+		switchOn := w.switchOff(w.in("q-1"), w.in("q-2"))
+		w.pass(hour)
+		require.Equal(w.t, 1, w.LiveKey(leaver.key))
+		switchOn()
+		w.until(10*minute, w.hasReplaced(4, 3))
+	}, quorumOf(3))
+}

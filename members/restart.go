@@ -40,6 +40,11 @@ func (v *view) whyNotRestart(m *machine) string {
 	return v.censusWithout(m, false).flaw
 }
 
+// awaitsRestart reports whether this process has seen the addresses change, and the member may not act on that yet.
+func (v *view) awaitsRestart(m *machine) bool {
+	return m.ranWith != "" && v.mayBeStranded(m) && v.whyNotRestart(m) != ""
+}
+
 // gateRestart returns the order and the version of the list for a machine that is to run.
 func (v *view) gateRestart(m *machine) (order, string) {
 	if m.permit.version != "" && m.have == m.permit.version {

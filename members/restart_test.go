@@ -39,3 +39,15 @@ func TestAQuorumGetsNewAddressesOneByOne(t *testing.T) {
 		})
 	}
 }
+
+func TestARestartThatHasToWaitIsNotSilent(t *testing.T) {
+	play(t, func(w *world) {
+		w.restartsStranded = true
+		w.settle()
+		w.switchOff(w.in("q-1"))
+		w.retire("vault-0")
+		w.pass(5 * minute)
+		texts, _ := w.concerns("q")
+		assert.Contains(w.t, texts, "q-0 works. A needed group has changed, and a restart for its new addresses has to wait: q-1 is not healthy")
+	}, group{id: "q", count: 3, membership: Quorum, needs: []provisioning.NodeGroupID{"vault"}}, needing("vault", 1))
+}
