@@ -35,7 +35,7 @@ type list struct {
 	version string
 	text    string // the part of an answer; see protocol.go
 	needed  string // the variables of the needed groups
-	// newest is the last attempt that any list of this process has had.
+	// newest is the last attempt that any list of this process has had, or that had a machine when it began.
 	newest provisioning.NodeAttemptID
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -229,17 +230,28 @@ func TestAMemberThatKeepsExitingIsPromisedNoTime(t *testing.T) {
 	}, quorumOf(3))
 }
 
-// The list of the client has an attempt that the new process has never listed, so it gets no answer for a while.
-func TestAMemberThatGetsNoAnswerIsStillUp(t *testing.T) {
-	play(t, func(w *world) {
-		w.settle()
-		w.groups[0].needs = []provisioning.NodeGroupID{"a"}
-		w.groups = w.groups[:2]
-		w.restart()
-		w.pass(minute)
-		require.Contains(w.t, w.in("app-0").have, "3-", "it has got a new list")
-		assert.Equal(w.t, []State{Up}, w.states("app"))
-	}, needing("app", 1, "b"), needing("a", 1), needing("b", 1))
+// Without its machine, the new process cannot know the attempt in the list of the client. That looks like an old store.
+func TestAClientWhoseNeedsAreTakenBackIsUpAndGetsItsList(t *testing.T) {
+	for name, wait := range map[string]time.Duration{"the other group stays": 2 * reportInterval, "the other group is gone": listingTime + 2*reportInterval} {
+		t.Run(name, func(t *testing.T) {
+			play(t, func(w *world) {
+				w.settle()
+				client := w.in("app-0")
+				require.Regexp(w.t, "^3-", client.have)
+				w.groups[0].needs = []provisioning.NodeGroupID{"a"}
+				if wait > listingTime {
+					w.set(func() { client.unknown = true }) // it keeps its list
+					w.setCount("b", 0)
+					w.until(minute, func() bool { return w.LiveTotal() == 2 })
+					w.set(func() { client.unknown = false })
+				}
+				w.restart()
+				w.until(wait, func() bool { return !strings.HasPrefix(client.have, "3-") }, func() {
+					require.Equal(w.t, []State{Up}, w.states("app"))
+				})
+			}, needing("app", 1, "b"), needing("a", 1), needing("b", 1))
+		})
+	}
 }
 
 func TestAPowerCutKeepsTheDiskOfAMemberThatIsBeingStopped(t *testing.T) {
