@@ -187,7 +187,9 @@ func TestStepsNameTargets(t *testing.T) {
 		}
 		s.make = append([]string{"--dry-run"}, s.make...)
 		var out strings.Builder
-		if err := goTest(&out, "../../..", s, 1); err != nil || !strings.Contains(out.String(), " test ") {
+		err := goTest(&out, "../../..", s, 1)
+		runsTests := strings.Contains(out.String(), " test ") || strings.Contains(out.String(), "compat/check.sh")
+		if err != nil || !runsTests {
 			t.Errorf("%s runs no tests: %v\n%s", s.name, err, &out)
 		}
 	}
