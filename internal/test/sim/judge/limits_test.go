@@ -164,6 +164,8 @@ var rareLimits = []rareLimit{
 //   - A queue without a list has no agents that run and do not work, because nothing would show that.
 //   - Only the groups of scalers are removed or renamed. If a deploy drops the scaler, the old agents get no new jobs, and
 //     the operator waits for the running ones before a teardown, and deletes their registrations.
+//   - A quorum has one, three, four or five members, no secrets, and disks that are never full and lose no write. A program
+//     lacks its quorum only while the store knows that group's machines.
 //   - Of a scaler's rollout, the judge checks the canary, but not the rest of the budget.
 
 // accepts returns applies, and records that the story has met the limit.
