@@ -43,7 +43,7 @@ func (w *world) startCommand(m *machine) {
 		servers: w.machinesIn(m.told["needed"]), peers: w.machinesIn(m.told["own"]),
 		startedAt: w.now, warmAt: w.now + m.between(time.Second, 20*time.Second)}
 	if w.cluster.passesEarly && m.group.role == quorumRole && m.database == nil && !c.founding {
-		c.blindUntil = c.warmAt + m.between(6*time.Second, 25*time.Second)
+		c.blindUntil = c.warmAt + m.between(20*time.Second, 29*time.Second)
 	}
 	m.command = c
 	w.judgeStart(m)

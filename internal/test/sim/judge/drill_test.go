@@ -26,8 +26,8 @@ var drills = []drill{
 	{
 		// Three of five members are left, so the sick one must stay although the other two look like a majority.
 		name: "a sick member beside two that are gone", cluster: clusterSetting{roles: []role{headRole, quorumRole}}, size: 5,
-		steps: []step{{incident: "command that hangs", pick: 2, lasts: 25 * time.Minute},
-			{incident: "shortage"}, {incident: "shortage", lasts: 25 * time.Minute}},
+		steps: []step{{incident: "command that hangs", pick: 2, lasts: 35 * time.Minute},
+			{incident: "shortage"}, {incident: "shortage", lasts: 35 * time.Minute}},
 		shows: foundedDatabase,
 	},
 	{
