@@ -204,7 +204,7 @@ func (w *world) applyChange(m *machine) bool {
 		m.command.servers = w.machinesIn(m.told["needed"])
 		return true
 	}
-	return w.prune(m)
+	return w.now < m.command.blindUntil || w.prune(m) // a member that knows no database finds nothing to remove
 }
 
 // prune removes the voters that the list lacks, and reports whether it has succeeded. Like etcd, the database
