@@ -48,8 +48,19 @@ func (v *view) isBlackout() bool {
 	return v.tally.isOutage() && len(silent) > 0
 }
 
-// cannotRefill reports whether most slots have lacked a member with data for longer than a new one may take. When the
-// provider takes three members of five, the other two may pass their checks, but their database admits nobody.
+// lagging returns a member that works but has not applied the list, or nil.
+func (v *view) lagging() *machine {
+	for _, m := range v.machines {
+		if v.isHealthy(m) && !v.hasApplied(m) {
+			return m
+		}
+	}
+	return nil
+}
+
+// cannotRefill reports whether the quorum has been unable to take a new member for longer than one may need. The tally does
+// not show that, because a database still counts the members that are gone. When the provider takes three of five, the
+// other two may pass their checks, but their change commands fail, and their database admits nobody.
 func (v *view) cannotRefill() bool {
 	return v.shortfall.hasRun(max(v.bootTimeout, leastCatchUpTime), v.now)
 }
@@ -95,7 +106,8 @@ func (v *view) updateMajority() {
 		return
 	}
 	mayRefill := v.missing == "" && !v.paused && v.tally.present <= before.present
-	v.shortfall.set(v.memo.WasUp && v.tally.present <= v.slots/2 && mayRefill, v.now)
+	isShort := v.tally.up <= v.slots/2 || v.lagging() != nil
+	v.shortfall.set(v.memo.WasUp && isShort && mayRefill, v.now)
 	var all []downtime
 	for _, m := range v.machines {
 		d, wasDown := v.downtimeOf(m)

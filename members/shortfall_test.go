@@ -32,3 +32,20 @@ func TestAQuorumThatCannotBeRefilledNeedsAPerson(t *testing.T) {
 		}, quorumOf(5))
 	}
 }
+
+// A database may still count a member that is gone, and so lack its majority although two of three members are up.
+func TestAQuorumThatCannotApplyItsListNeedsAPerson(t *testing.T) {
+	play(t, func(w *world) {
+		w.settle()
+		members := w.live()
+		w.set(func() { members[0].failsChange, members[1].failsChange = true, true })
+		w.switchOff(members[2])
+		w.c.Lost(members[3].key.Token(), "it is given up")
+		w.pass(40 * minute)
+
+		all := Concerns(w.c, "q")
+		require.True(w.t, all[0].NeedsPerson, all[0].Text)
+		assert.Contains(w.t, all[0].Text, "the change command of q-0 has not succeeded")
+		assert.Contains(w.t, all[0].Text, "Switch on or reboot q-2")
+	}, quorumOf(4))
+}
