@@ -175,8 +175,10 @@ func (w *world) findDatabase(m *machine) {
 	case g.role == headRole && !c.founding:
 		m.database = &database{voters: []*machine{m}, databaseStanding: databaseStanding{hasServed: true}}
 	case len(c.peers) == 1 && g.size() <= 1 && !c.founding: // a single database restores its backup
-		m.database = &database{voters: []*machine{m}, databaseStanding: databaseStanding{hasServed: true, hasPassed: true}}
-		g.databases = append(g.databases, m.database)
+		if w.now >= c.warmAt { // until then, its disk has nothing that the backup lacks
+			m.database = &database{voters: []*machine{m}, databaseStanding: databaseStanding{hasServed: true}}
+			g.databases = append(g.databases, m.database)
+		}
 	case named >= 0: // another founder has started first
 		m.database = g.databases[named]
 	case c.founding:
