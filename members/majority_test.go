@@ -1,7 +1,9 @@
 package members
 
 import (
+	"bytes"
 	"fmt"
+	"log/slog"
 	"regexp"
 	"slices"
 	"strings"
@@ -193,9 +195,6 @@ func TestALostMajorityIsSaidFirst(t *testing.T) {
 			require.Len(w.t, texts, 3)
 			assert.Regexp(w.t, `^The quorum q has no majority: 1 of 3 members are up.* Switch on or reboot q-1 \(lease/r/q-1/2\). Repair the program on q-0`, texts[0])
 			assert.Contains(w.t, texts[2], "q-1 has not reported for")
-			w.pass(silentAfter)
-			require.NotEmpty(w.t, w.told)
-			assert.Contains(w.t, w.told[0], "has no majority")
 			assert.NotContains(w.t, fmt.Sprint(texts), "replaced")
 		}
 	}, quorumOf(3))
@@ -268,4 +267,16 @@ func TestAPowerCutKeepsTheDiskOfAMemberThatIsBeingStopped(t *testing.T) {
 		switchOn()
 		w.until(10*minute, w.hasReplaced(4, 3))
 	}, quorumOf(3))
+}
+
+func TestALostMajorityIsLoggedOnce(t *testing.T) {
+	var log bytes.Buffer
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
+	play(t, func(w *world) {
+		w.settle()
+		w.switchOff(w.live()...)
+		w.pass(3 * minute)
+	}, quorumOf(3))
+	assert.Equal(t, 1, strings.Count(log.String(), "The quorum q has no majority"), &log)
 }
