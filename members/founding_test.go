@@ -112,3 +112,40 @@ func TestFoundersWaitForTheStore(t *testing.T) {
 		assert.Equal(w.t, 3, w.founders())
 	}, quorumOf(3))
 }
+
+func TestAQuorumThatLosesItsMachinesWhileTheShapeLacksItFoundsNoMore(t *testing.T) {
+	play(t, func(w *world) {
+		w.settle()
+		was := w.shape.Groups
+		w.shape.Groups = []provisioning.NodeGroupSpec{}
+		w.restart()
+		old := w.live()
+		w.switchOff(old...)
+		for _, p := range old {
+			w.Remove(p.key.Node)
+		}
+		w.until(40*minute, func() bool { return len(w.c.Billed()) == 0 })
+		w.pass(minute)
+
+		w.shape.Groups = was
+		w.restart()
+		w.until(20*minute, w.hasReplaced(6, 3))
+		assert.Zero(w.t, w.founders())
+	}, quorumOf(3))
+}
+
+func TestFoundersThatAreReadyOnlyByWaitingCanBeReplaced(t *testing.T) {
+	play(t, func(w *world) {
+		w.catchUp = 100 * hour
+		w.answerCalls(provisioning.CreateLease, "q-2", fakebackend.OutOfCapacity())
+		w.start()
+		w.pass(15 * minute)
+		w.set(func() { w.outcome = nil })
+		w.until(20*minute, func() bool { return w.starts() == 3 })
+		old := w.live()
+		require.True(w.t, w.in("q-0").ready)
+
+		w.retireAll("q")
+		w.until(20*minute, func() bool { return w.hasNoneOf(old) })
+	}, quorumOf(3))
+}
