@@ -772,7 +772,7 @@ func TestLaterFormat(t *testing.T) {
 	require.NoError(t, json.Unmarshal(text, &records))
 	for i, r := range records {
 		if r.Key == "format" {
-			records[i] = stSealed(r.Key, []byte{2, 4}) // field 1 is the number 4
+			records[i] = stSealed(r.Key, []byte{2, 5}) // field 1 is the number 5
 		}
 	}
 	store := &fakebackend.Store{}
