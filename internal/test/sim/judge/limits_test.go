@@ -132,7 +132,7 @@ type rareLimit struct {
 const frozenBesideKept = "The only machine freezes during a job, while a failed stand-in is kept. That counts as an outage, so it keeps its place for an hour."
 
 var rareLimits = []rareLimit{
-	{[]string{"Clusters/drawn"}, []int{910611}, partialGang,
+	{[]string{"Clusters/drawn"}, []int{910458, 910611}, partialGang,
 		"A rank hangs less than 20 seconds before its drain. It still counts as healthy, so its gang waits for the whole drain."},
 	{[]string{"Clusters/drawn"}, []int{730815}, partialGang,
 		"A rank confirms its drain and then falls silent. It may be saving its work behind a network cut, so it gets the whole drain."},
