@@ -306,7 +306,7 @@ func (w *world) hasSettled(g *group) bool {
 	works := func(m *machine) bool {
 		return w.passesCheck(m) && m.readyAt != 0 && m.desired() && m.image == g.image && !m.retired && !m.forgotten && m.endsAt == 0 &&
 			(g.needs == nil || slices.ContainsFunc(m.command.servers, w.passesCheck)) &&
-			(g.role != quorumRole || len(m.database.voters) == g.size())
+			(g.role != quorumRole || w.votes(m) && len(m.database.voters) == g.size())
 	}
 	return w.serves() && g.size() > 0 && g.count(works) == g.size() && g.count((*machine).isBilled) == g.size()
 }
