@@ -11,8 +11,8 @@ require (
 	github.com/prometheus/common v0.74.0
 	github.com/prometheus/prometheus v0.316.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261229231154-86a9cba61c35
-	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20261229231154-86a9cba61c35
+	github.com/swactor/provisioning v0.0.0-20261230051331-1595cffc2c7d
+	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20261230051331-1595cffc2c7d
 )
 
 require (

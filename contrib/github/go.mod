@@ -8,7 +8,7 @@ require (
 	github.com/getkin/kin-openapi v0.153.0
 	github.com/google/go-github/v93 v93.0.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261229231154-86a9cba61c35
+	github.com/swactor/provisioning v0.0.0-20261230051331-1595cffc2c7d
 )
 
 require (

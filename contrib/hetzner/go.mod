@@ -5,8 +5,8 @@ go 1.26.0
 require (
 	github.com/hetznercloud/hcloud-go/v2 v2.52.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261229231154-86a9cba61c35
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261229231154-86a9cba61c35
+	github.com/swactor/provisioning v0.0.0-20261230051331-1595cffc2c7d
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261230051331-1595cffc2c7d
 )
 
 require (
