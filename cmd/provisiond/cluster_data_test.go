@@ -113,7 +113,7 @@ func TestASingleDatabaseWaitsForAPerson(t *testing.T) {
 	lines := strings.Split(s.awaitRed("the disk is full"), "\n")
 	assert.Regexp(t, "^! .*db-0", lines[1])
 	assert.NotContains(t, lines[1], "drain -force", "the harmless remedy comes first")
-	assert.Contains(t, lines, "> db: "+giveUpRemedy(""))
+	assert.Contains(t, lines, "> db: "+giveUpRemedy("db-0"))
 	assert.Empty(t, s.hosts("db"))
 	s.remove("trouble")
 	s.awaitStatus(": converged")
