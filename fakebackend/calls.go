@@ -60,15 +60,16 @@ func (b *Backend) serve(ctx context.Context, c *call) answer {
 	b.mu.Lock()
 	s := b.slot(c.key.Node)
 	var o Outcome
-	if queue := s.scripts[c.kind]; len(queue) > 0 {
-		o, s.scripts[c.kind] = queue[0], queue[1:]
+	script := s.scriptFor(c.key.Run, c.kind)
+	if queue := s.scripts[script]; len(queue) > 0 {
+		o, s.scripts[script] = queue[0], queue[1:]
 	}
 	if o.word == refuse {
 		b.mu.Unlock()
 		return answer{err: provisioning.NotStarted(errRefused)}
 	}
-	s.calls = append(s.calls, started{c.kind, b.now})
 	c.account = s.account(c.key)
+	s.calls = append(s.calls, started{c.kind, b.now, c.account})
 	running := c.account.running.Add(1)
 	if b.config.OnCall != nil {
 		start := Call{Kind: c.kind, Key: c.key, Operation: c.operation, Spec: c.spec, AdoptOnly: c.adoptOnly, Outcome: o, StartedAt: b.now,
@@ -166,7 +167,7 @@ func (b *Backend) Release(node provisioning.LogicalNodeID, kind provisioning.Ope
 		return fmt.Errorf("fakebackend: outcome %v does not end a call", o)
 	}
 	b.mu.Lock()
-	i := slices.IndexFunc(b.blocked, func(c *blockedCall) bool { return c.hanging && c.kind == kind && c.key.Node == node })
+	i := slices.IndexFunc(b.blocked, func(c *blockedCall) bool { return c.hanging && c.kind == kind && parseAddress(node).matches(c.key) })
 	if i < 0 {
 		b.mu.Unlock()
 		return fmt.Errorf("%w: %v on %s", ErrNotHanging, kind, node)
@@ -185,7 +186,7 @@ func (b *Backend) Hanging(node provisioning.LogicalNodeID, kind provisioning.Ope
 	defer b.mu.Unlock()
 	n := 0
 	for _, c := range b.blocked {
-		if c.hanging && c.kind == kind && c.key.Node == node {
+		if c.hanging && c.kind == kind && parseAddress(node).matches(c.key) {
 			n++
 		}
 	}
@@ -471,20 +472,21 @@ type refusing struct {
 }
 
 func (r *refusing) Submit(effect provisioning.Effect) (bool, error) {
-	if r.backend.takeRefusal(effect.Key.Node, effect.Kind) {
+	if r.backend.takeRefusal(effect.Key, effect.Kind) {
 		return false, errRefused
 	}
 	return r.EffectExecutor.Submit(effect)
 }
 
-func (b *Backend) takeRefusal(node provisioning.LogicalNodeID, kind provisioning.OperationKind) bool {
+func (b *Backend) takeRefusal(key provisioning.ExternalKey, kind provisioning.OperationKind) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	s := b.slot(node)
-	queue := s.scripts[kind]
+	s := b.slot(key.Node)
+	script := s.scriptFor(key.Run, kind)
+	queue := s.scripts[script]
 	if len(queue) == 0 || queue[0].word != refuse {
 		return false
 	}
-	s.scripts[kind] = queue[1:]
+	s.scripts[script] = queue[1:]
 	return true
 }

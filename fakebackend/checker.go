@@ -33,7 +33,7 @@ func (b *Backend) KillAgent(node provisioning.LogicalNodeID) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	n := 0
-	for _, a := range b.accountsOf(node) {
+	for _, a := range b.addressed(node) {
 		if s := a.live(); s != nil {
 			s.ended = true
 			a.endJobs(s.lease, JobLost)

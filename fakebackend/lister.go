@@ -84,7 +84,7 @@ func (b *Backend) Kill(node provisioning.LogicalNodeID) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	n := 0
-	for _, a := range b.accountsOf(node) {
+	for _, a := range b.addressed(node) {
 		for _, m := range a.machines {
 			m.Dead = true
 			a.endJobs(m.Lease, JobLost)
