@@ -11,6 +11,7 @@ import (
 	"github.com/swactor/provisioning/agents/gitea"
 	"github.com/swactor/provisioning/agents/slurm"
 	githubprovisioning "github.com/swactor/provisioning/contrib/github"
+	"github.com/swactor/provisioning/members"
 	"github.com/swactor/provisioning/phonehome"
 )
 
@@ -34,6 +35,15 @@ func agentBoot(kind SystemKind, command []string) provisioning.BootSpec {
 		own.Env[agents.ProbeVariable] = probe
 	}
 	return own
+}
+
+// supervisedBoot runs the commands of a fixed group under package members.
+func supervisedBoot(keys groupKeys) provisioning.BootSpec {
+	commands := members.Commands{Command: keys.Command, Health: keys.HealthCommand, Change: keys.ChangeCommand}
+	if len(keys.ReadyCommand) > 0 {
+		commands.Health, commands.CheckOnce = keys.ReadyCommand, true
+	}
+	return members.Boot(commands)
 }
 
 // fixedBoot runs an ordinary program, which knows nothing of phonehome's file "ready". A process beside

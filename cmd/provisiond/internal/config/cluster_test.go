@@ -97,6 +97,9 @@ func TestClusterExamples(t *testing.T) {
 		for _, g := range f.Groups {
 			groups = append(groups, *g.Members)
 		}
+		for i := range want { // as in every group of version 2
+			want[i].WaitForAddress, want[i].RestartUnhealthy = true, want[i].Membership == ""
+		}
 		assert.Equal(t, want, groups)
 	}
 }

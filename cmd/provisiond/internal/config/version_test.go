@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/members"
 )
 
 const oneWorker = head + "groups: {worker: {count: 1, command: [work]}}\n"
@@ -69,4 +70,36 @@ func TestTheFirstFileHasTheNewestVersion(t *testing.T) {
 	text, err := os.ReadFile("../../init.yaml")
 	require.NoError(t, err)
 	require.Equal(t, newestVersion, parsed(t, string(text)).version)
+}
+
+func TestVersion2SupervisesEveryFixedGroup(t *testing.T) {
+	localHead := strings.Replace(head, "command: {program: [rent]}", "local: {}", 1)
+	group := func(version int, keys string) *Group {
+		return parsed(t, fmt.Sprintf("%sversion: %d\ngroups: {g: {count: 3, command: [serve], %s}}", localHead, version, keys)).Groups[0]
+	}
+	first, second := group(1, "readyCommand: [ok]"), group(2, "readyCommand: [ok]")
+	require.Nil(t, first.Members)
+	require.Equal(t, &members.Group{ID: "g", RestartUnhealthy: true, WaitForAddress: true}, second.Members)
+	require.Equal(t, members.Boot(members.Commands{Command: []string{"serve"}, Health: []string{"ok"}, CheckOnce: true}), second.Spec.Boot)
+	require.Equal(t, second.Spec.Boot.Args, first.OtherBootArgs)
+	require.Equal(t, first.Spec.Boot.Args, second.OtherBootArgs)
+
+	for _, keys := range []string{"secretFiles: {TOKEN: token}", "needs: [g]"} {
+		g := group(2, "readyCommand: [ok], "+keys)
+		require.Equal(t, second.Spec, g.Spec, keys)
+		require.Nil(t, g.OtherBootArgs, "only a supervised machine gets %s", keys)
+	}
+	for _, keys := range []string{"healthCommand: [ok]", "membership: gang", "membership: quorum, healthCommand: [ok]"} {
+		first, second := group(1, keys), group(2, keys)
+		require.Equal(t, first.Spec, second.Spec, keys)
+		require.False(t, first.Members.WaitForAddress || first.Members.RestartUnhealthy, keys)
+		require.Equal(t, second.Membership() == "", second.Members.RestartUnhealthy, keys)
+	}
+	require.Equal(t, "mine", group(1, "needs: [g], env: {SWACTOR_HOST: mine}").Spec.Boot.Env["SWACTOR_HOST"])
+}
+
+func TestNoMachineWaitsForAnAddressThatMayNeverCome(t *testing.T) {
+	f := parsed(t, oneWorker+"version: 2")
+	require.EqualValues(t, "command", f.Providers["here"].Kind)
+	require.False(t, f.Groups[0].Members.WaitForAddress)
 }
