@@ -31,7 +31,7 @@ DISTTAGS  ?= all
 # The slowest come first, so that no core is idle at the end.
 AUDITED := ./internal/test/sim/judge ./agents ./internal/test/blackbox/leaving ./pool ./internal/test/blackbox ./internal/test/blackbox/rollouts \
            ./internal/test/sim/scenario ./internal/test/sim/crash ./internal/test/blackbox/capacity ./internal/reserve \
-           ./internal/test/blackbox/trouble ./internal/test/blackbox/timers ./internal/test/blackbox/protection ./internal/test/sim/trace
+           ./internal/test/blackbox/trouble ./internal/test/blackbox/timers ./internal/test/blackbox/protection ./internal/test/sim/trace ./internal/test/blackbox/embedding
 UNAUDITED = $$($(GO) list -tags proof ./... | grep -vxF "$$($(GO) list -tags proof $(AUDITED))")
 # The tests that make test leaves to make verify ONLY=long. It runs only a smaller form of the first two.
 LONG := TestExhaustiveOneSlot|TestProp_RandomTraces|TestLadderMutants|TestSoak|Test.*LeavesNothingOnTheHeap|TestFromJournal|TestProp_StoriesRepeat

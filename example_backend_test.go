@@ -105,7 +105,7 @@ func (m *memory) ListMachines(_ context.Context, run provisioning.RunID) iter.Se
 }
 
 // Write a backend. This one is complete.
-func Example_writeABackend() {
+func ExampleEffectBackend() {
 	backend := newMemory()
 	driver, drive := newCluster(backend, nil)
 	drive(noon)

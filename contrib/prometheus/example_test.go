@@ -91,7 +91,7 @@ func Example() {
 	// provisioning_slots_seem_lost 0
 	// provisioning_slots_surplus{group="control"} 0
 	// provisioning_slots_surplus{group="worker"} 0
-	// level=WARN msg=UpdateRefused generation=2 error="provisioning: invalid shape: group \"worker\" (groups[0]) provider: is \"sopt\", for which there is no backend; there are \"on-demand\", \"spot\""
+	// level=WARN msg=UpdateRefused generation=2 error="provisioning: invalid shape: group \"worker\" (groups[0]) provider: is \"sopt\", for which there is no backend; there are \"on-demand\", \"spot\"" run=demo
 	// refused: true
 }
 

@@ -464,7 +464,7 @@ func TestClockOfACutCommit(t *testing.T) {
 		require.NoError(t, err)
 		if stored < 0 {
 			want = p.node().Retry.StageDeadline
-			require.Equal(t, deadline.Add(time.Hour), want)
+			require.Equal(t, deadline.Add(59*time.Minute), want, "the first minute of the gap counts")
 		}
 		for n := range p.Snapshot().All() {
 			require.Equal(t, want, n.Retry.StageDeadline, "%s, with %d records stored", n.Record.Node, stored)

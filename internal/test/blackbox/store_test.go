@@ -447,8 +447,8 @@ func (p *stProcess) node() provisioning.ManagedNode {
 	return n
 }
 
-// The deadline of a bootstrap stands still while no process runs, but not across
-// short crashes.
+// The deadline of a bootstrap stands still while no process runs, except for the
+// first minute of each gap.
 func TestStageDeadlineAcrossRestarts(t *testing.T) {
 	policy := provisioning.RetryPolicy{BootstrapTimeout: 10 * time.Minute}
 	p := stRun(t, policy)
@@ -460,10 +460,10 @@ func TestStageDeadlineAcrossRestarts(t *testing.T) {
 		_, err := p.DriveNext(p.fake.Now(), p.x)
 		require.NoError(t, err)
 	}
-	p.until(3 * time.Minute)
+	p.until(50 * time.Second)
 	require.EqualValues(t, 1, p.node().Attempt)
-	p.until(2 * time.Minute)
-	require.EqualValues(t, 2, p.node().Attempt, "10 minutes of running time are over")
+	p.until(30 * time.Second)
+	require.EqualValues(t, 2, p.node().Attempt, "7 minutes of running time and a minute of each gap are over")
 
 	p = stRun(t, policy)
 	for range 40 { // a process that is killed every 20 seconds

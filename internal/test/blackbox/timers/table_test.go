@@ -139,8 +139,8 @@ func TestTheTableOfTimers(t *testing.T) {
 					require.Zero(t, s.Saw(end))
 					column.interrupt(s)
 					left := s.until(end)
-					require.Contains(t, []string{"stands still", "counts", "if it hangs"}, row[1+i])
-					if row[1+i] == "stands still" {
+					require.Contains(t, []string{"stands still", "first minute", "counts", "if it hangs"}, row[1+i])
+					if row[1+i] == "stands still" || row[1+i] == "first minute" {
 						require.Greater(t, left, limit-10*time.Minute)
 					} else {
 						require.Less(t, left, 12*time.Minute) // a trial waits for the news after the second list of a process
