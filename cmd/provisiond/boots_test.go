@@ -26,6 +26,8 @@ type rehearsal struct {
 	dir  string
 	text string
 	last *candidate
+
+	keepsUserData bool
 }
 
 const rehearsedFile = `version: 1
@@ -79,6 +81,9 @@ func (r *rehearsal) reload(edits ...string) string {
 	require.NoError(r.t, err)
 	c.carried, err = c.past.carryOver(file)
 	require.NoError(r.t, err)
+	c.carried.choices, err = c.past.choose(file, r.keepsUserData)
+	require.NoError(r.t, err)
+	c.choices = c.carried.choices
 	require.NoError(r.t, c.keepBoots())
 	c.plan, err = r.PlanUpdate(c.shape("lab"))
 	require.NoError(r.t, err)
@@ -86,7 +91,7 @@ func (r *rehearsal) reload(edits ...string) string {
 	if was == nil {
 		was = new(config.File)
 	}
-	add, remove, err := c.past.memos(file, nil, c.carried.files)
+	add, remove, err := c.past.memos(file, nil, c.carried)
 	require.NoError(r.t, err)
 	require.NoError(r.t, r.SetMemos(r.t.Context(), append(add, remove...)...))
 	require.NoError(r.t, r.UpdateDesired(r.t.Context(), c.shape("lab")))

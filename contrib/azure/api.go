@@ -166,7 +166,7 @@ func (p *Provider) host(ctx context.Context, vm *armcompute.VirtualMachine) (str
 	for i, c := range nic.Properties.IPConfigurations {
 		switch ip := c.Properties; {
 		case i > 0 && !ip.Primary:
-		case ip.PublicIPAddress != nil && p.config.Address != sshboot.PrivateAddress:
+		case ip.PublicIPAddress != nil && p.config.Address != sshboot.PrivateAddress && p.config.Address != sshboot.PreferPrivateAddress:
 			host = ip.PublicIPAddress.Properties.IPAddress // if it is not assigned yet, wait for it
 		default:
 			host = p.config.Address.Choose("", ip.PrivateIPAddress, "")

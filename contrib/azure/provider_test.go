@@ -299,6 +299,7 @@ func TestAddresses(t *testing.T) {
 	}{
 		{Config{}, "192.0.2.1", 4},
 		{Config{Address: sshboot.PrivateAddress}, "10.0.0.4", 4},
+		{Config{Address: sshboot.PreferPrivateAddress}, "10.0.0.4", 4},
 		{Config{NoPublicAddress: true}, "10.0.0.4", 3},
 	} {
 		simulate(t, c.config, func(t *testing.T, s *subscription, p *Provider) {

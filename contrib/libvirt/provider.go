@@ -276,6 +276,21 @@ func withCause(err error, shape provisioning.NodeShape) error {
 	return err
 }
 
+// choose returns the first address of a kind, or "".
+func choose(kind sshboot.AddressKind, interfaces []libvirt.DomainInterface) string {
+	if kind == sshboot.PreferPrivateAddress {
+		return cmp.Or(choose(sshboot.PrivateAddress, interfaces), choose("", interfaces))
+	}
+	for _, i := range interfaces {
+		for _, address := range i.Addrs {
+			if fits(kind, address.Addr) {
+				return address.Addr
+			}
+		}
+	}
+	return ""
+}
+
 // fits reports whether an address is of a kind.
 func fits(kind sshboot.AddressKind, address string) bool {
 	ip, err := netip.ParseAddr(address)
@@ -312,12 +327,8 @@ func (p *Provider) LookupEndpoint(ctx context.Context, req provisioning.LookupEn
 		if _, refused := errors.AsType[libvirt.Error](err); err != nil && !refused {
 			return none, err
 		} // a source refuses a domain that it does not know, or not yet
-		for _, i := range interfaces {
-			for _, address := range i.Addrs {
-				if fits(p.config.Address, address.Addr) {
-					return provisioning.LookupEndpointResult{Endpoint: &provisioning.SSHEndpoint{Host: address.Addr, Port: 22}}, nil
-				}
-			}
+		if host := choose(p.config.Address, interfaces); host != "" {
+			return provisioning.LookupEndpointResult{Endpoint: &provisioning.SSHEndpoint{Host: host, Port: 22}}, nil
 		}
 	}
 	return none, nil

@@ -206,6 +206,13 @@ func TestKindsOfAddresses(t *testing.T) {
 	}
 }
 
+func TestAPrivateAddressIsPreferred(t *testing.T) {
+	cards := []libvirt.DomainInterface{{Addrs: []libvirt.DomainIPAddr{{Addr: "203.0.113.1"}}}, {Addrs: []libvirt.DomainIPAddr{{Addr: "10.0.0.1"}}}}
+	require.Equal(t, "203.0.113.1", choose("", cards))
+	require.Equal(t, "10.0.0.1", choose(sshboot.PreferPrivateAddress, cards))
+	require.Equal(t, "203.0.113.1", choose(sshboot.PreferPrivateAddress, cards[:1]))
+}
+
 func TestEditedDomainIsDestroyed(t *testing.T) {
 	live := keep(t)
 	p, _ := open(t)
