@@ -94,6 +94,22 @@ func TestOnlyNeededMachinesWaitForTheirAddress(t *testing.T) {
 	}, needing("head", 1), needing("w", 1, "head"), needing("peer", 2, "peer"), quorumOf(3), gangOf(2))
 }
 
+func TestAMachineWaitsForItsOwnAddressOnlyIfItsGroupAsks(t *testing.T) {
+	sure := needing("sure", 1)
+	sure.addressed = true
+	play(t, func(w *world) {
+		report := w.startLagging(minute)
+		w.pass(30*second, report)
+		assert.Zero(w.t, w.c.Driver().StatusOf("sure").Up)
+		assert.Equal(w.t, 1, w.c.Driver().StatusOf("w").Up)
+
+		w.pass(2*minute, report)
+		require.Len(w.t, List(w.c, "sure"), 1)
+		assert.Equal(w.t, List(w.c, "sure")[0].Host, w.answerTo("sure-0").host)
+		assert.Empty(w.t, w.answerTo("w-0").host, "it has only a placeholder")
+	}, sure, needing("w", 1))
+}
+
 func TestANeededMachineThatGetsNoAddressSaysSo(t *testing.T) {
 	play(t, func(w *world) {
 		report := w.startLagging(24 * hour)

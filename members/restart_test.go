@@ -23,7 +23,7 @@ func TestAQuorumGetsNewAddressesOneByOne(t *testing.T) {
 				w.settle()
 				starts, least := w.starts(), 3
 				watch := func() {
-					least = min(least, w.count(func(p *program) bool { return p.works() && groupOf(p.key.Node) == "q" }))
+					least = min(least, w.count(func(p *program) bool { return p.works() && p.health == passed && groupOf(p.key.Node) == "q" }))
 				}
 				w.retire("vault-0")
 				w.pass(2*minute, watch)

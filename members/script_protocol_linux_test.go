@@ -23,6 +23,8 @@ import (
 type rig struct {
 	t   *testing.T
 	dir string
+	// holds gives the answers to reports with a ticket, which wait for it.
+	holds chan string
 
 	mu      sync.Mutex
 	lines   string // further lines of each answer
@@ -32,6 +34,11 @@ type rig struct {
 
 // eachShell runs a test with each shell that this computer has. The command runs until the file "exit" exists.
 func eachShell(t *testing.T, health string, test func(*testing.T, *rig)) {
+	eachShellWith(t, Commands{Health: []string{"sh", "-c", health}}, test)
+}
+
+func eachShellWith(t *testing.T, commands Commands, test func(*testing.T, *rig)) {
+	commands.Command = []string{"sh", "-c", `echo "$SWACTOR_HOST" >>starts; until test -e exit; do sleep 0.2; done`}
 	if testing.Short() {
 		t.Skip("it starts processes")
 	}
@@ -41,14 +48,14 @@ func eachShell(t *testing.T, health string, test func(*testing.T, *rig)) {
 			if _, err := exec.LookPath(shell[0]); err != nil {
 				t.Skip(err)
 			}
-			r := &rig{t: t, dir: t.TempDir()}
+			r := &rig{t: t, dir: t.TempDir(), holds: make(chan string)}
 			server := httptest.NewServer(r)
 			defer server.Close()
 			r.write("header", "Authorization: none\n")
 			log, err := os.OpenFile(filepath.Join(r.dir, "log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 			require.NoError(t, err)
 			defer log.Close()
-			boot := Boot(Commands{Command: []string{"sh", "-c", "until test -e exit; do sleep 0.2; done"}, Health: []string{"sh", "-c", health}})
+			boot := Boot(commands)
 			agent := exec.Command(shell[0], append(shell[1:], boot.Args...)...)
 			agent.Dir, agent.Stdout, agent.Stderr, agent.SysProcAttr = r.dir, log, log, &syscall.SysProcAttr{Setpgid: true}
 			agent.Env = []string{"PATH=" + os.Getenv("PATH"), "PHONEHOME_URL=" + server.URL, "SWACTOR_NODE=db-0"}
@@ -73,7 +80,15 @@ func (r *rig) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 		return
 	}
 	r.reports = append(r.reports, request.PostForm)
-	if !r.silent {
+	if request.PostForm.Has("ticket") {
+		r.mu.Unlock()
+		defer r.mu.Lock()
+		select {
+		case text := <-r.holds:
+			io.WriteString(w, text)
+		case <-request.Context().Done():
+		}
+	} else if !r.silent {
 		fmt.Fprintf(w, "# members\norder=run\npause=0.2\nversion=1-a\nsecrets='TOKEN=token'\n%s# end\n", r.lines)
 	}
 }

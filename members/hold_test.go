@@ -1,0 +1,116 @@
+package members
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning"
+)
+
+// send gives the keeper one report in the name of a program.
+func (w *world) send(p *program, r report) answer {
+	a, ok := w.keeper.tenants[groupOf(p.key.Node)].answer(p.key, r, nil)
+	require.True(w.t, ok)
+	return a
+}
+
+// sendHeld sends the next report of a program as the handler would take it. The result gets the answer.
+func (w *world) sendHeld(p *program) <-chan string {
+	require.True(w.t, p.mayHold())
+	hold, text := w.send(p, p.compose(true)).hold, make(chan string, 1)
+	go func() { text <- w.keeper.tenants[groupOf(p.key.Node)].awaitChange(w.t.Context(), hold) }()
+	synctest.Wait()
+	return text
+}
+
+func TestAHeldReportOfARankEnds(t *testing.T) {
+	for name, c := range map[string]struct {
+		event  func(*world)
+		want   string
+		within time.Duration
+	}{
+		"after an interval":       {func(*world) {}, sameAnswer, reportInterval},
+		"at the next report":      {func(w *world) { w.send(w.in("g-0"), w.in("g-0").report) }, sameAnswer, 0},
+		"when the service ends":   {(*world).stop, changedAnswer, 0},
+		"when its machine leaves": {func(w *world) { w.retire("g-0") }, changedAnswer, lookInterval},
+		"when another rank exits": {func(w *world) {
+			r := w.in("g-1").report
+			r.running, r.exits = false, 1
+			w.send(w.in("g-1"), r)
+		}, changedAnswer, leastLookGap},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, func(w *world) {
+				w.stopTime = minute
+				w.settle()
+				began, text := time.Now(), w.sendHeld(w.in("g-0"))
+				require.Empty(t, text)
+				c.event(w)
+				assert.Equal(t, c.want, <-text)
+				assert.LessOrEqual(t, time.Since(began), c.within)
+			}, gangOf(2))
+		})
+	}
+}
+
+func TestAWorkerStartsInTheIntervalInWhichItsHeadIsUp(t *testing.T) {
+	play(t, func(w *world) {
+		w.catchUp = minute
+		w.start()
+		w.pass(bootTime + 30*second)
+		w.until(minute, func() bool { return w.in("head-0").served })
+		text := w.sendHeld(w.in("w-0"))
+		assert.Equal(t, changedAnswer, <-text)
+		assert.Equal(t, orderRun, w.send(w.in("w-0"), w.in("w-0").report).order)
+	}, needing("head", 1), needing("w", 1, "head"))
+}
+
+func TestAHeldReportThatWasOvertakenIsDropped(t *testing.T) {
+	play(t, func(w *world) {
+		w.settle()
+		rank := w.in("g-0")
+		late := rank.compose(true)
+		late.running = false
+		w.send(rank, rank.report)
+		assert.Equal(t, changedAnswer, <-w.send(rank, late).hold)
+		w.pass(minute)
+		assert.Equal(t, 2, w.starts())
+	}, gangOf(2))
+}
+
+func TestARepeatedReportDoesNotKeepAMachineUp(t *testing.T) {
+	play(t, func(w *world) {
+		w.settle()
+		time.Sleep(reportInterval)
+		w.send(w.in("w-0"), w.in("w-0").compose(false))
+		time.Sleep(reportLife - reportInterval)
+		synctest.Wait()
+		time.Sleep(lookInterval)
+		assert.Equal(t, []State{Suspected}, w.states("w"))
+	}, needing("w", 1))
+}
+
+func TestHowOftenASteadyMachineReports(t *testing.T) {
+	play(t, func(w *world) {
+		w.skips = true
+		w.shape.Group("checked").Boot = Boot(Commands{Command: []string{"program"}, Health: []string{"check"}})
+		w.shape.Group("once").Boot = Boot(Commands{Command: []string{"program"}, Health: []string{"check"}, CheckOnce: true})
+		w.settle()
+		for _, p := range w.live() {
+			p.reports = 0
+		}
+		w.pass(5*minute, func() { assert.Equal(t, []State{Up}, w.states("alone")) })
+		for slot, want := range map[provisioning.LogicalNodeID]int{"g-0": 60, "head-0": 60, "w-0": 60, "checked-0": 60, "once-0": 10, "alone-0": 10} {
+			assert.Equal(t, want, w.in(slot).reports, slot)
+		}
+
+		w.restart()
+		w.pass(minute, func() { assert.Equal(t, []State{Up}, w.states("alone")) })
+		w.cutOff("alone-0")
+		w.pass(40 * second)
+		assert.Equal(t, []State{Suspected}, w.states("alone"))
+	}, gangOf(1), needing("head", 1), needing("w", 1, "head"), needing("checked", 1), needing("once", 1), needing("alone", 1))
+}
