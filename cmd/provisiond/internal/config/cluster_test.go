@@ -98,7 +98,7 @@ func TestClusterExamples(t *testing.T) {
 			groups = append(groups, *g.Members)
 		}
 		for i := range want { // as in every group of version 2
-			want[i].WaitForAddress, want[i].RestartUnhealthy = true, want[i].Membership == ""
+			want[i].WaitForAddress, want[i].SkipReports, want[i].RestartUnhealthy = true, true, want[i].Membership == ""
 		}
 		assert.Equal(t, want, groups)
 	}

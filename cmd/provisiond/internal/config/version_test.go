@@ -79,7 +79,7 @@ func TestVersion2SupervisesEveryFixedGroup(t *testing.T) {
 	}
 	first, second := group(1, "readyCommand: [ok]"), group(2, "readyCommand: [ok]")
 	require.Nil(t, first.Members)
-	require.Equal(t, &members.Group{ID: "g", RestartUnhealthy: true, WaitForAddress: true}, second.Members)
+	require.Equal(t, &members.Group{ID: "g", RestartUnhealthy: true, WaitForAddress: true, SkipReports: true}, second.Members)
 	require.Equal(t, members.Boot(members.Commands{Command: []string{"serve"}, Health: []string{"ok"}, CheckOnce: true}), second.Spec.Boot)
 	require.Equal(t, second.Spec.Boot.Args, first.OtherBootArgs)
 	require.Equal(t, first.Spec.Boot.Args, second.OtherBootArgs)
@@ -92,7 +92,7 @@ func TestVersion2SupervisesEveryFixedGroup(t *testing.T) {
 	for _, keys := range []string{"healthCommand: [ok]", "membership: gang", "membership: quorum, healthCommand: [ok]"} {
 		first, second := group(1, keys), group(2, keys)
 		require.Equal(t, first.Spec, second.Spec, keys)
-		require.False(t, first.Members.WaitForAddress || first.Members.RestartUnhealthy, keys)
+		require.False(t, first.Members.WaitForAddress || first.Members.SkipReports || first.Members.RestartUnhealthy, keys)
 		require.Equal(t, second.Membership() == "", second.Members.RestartUnhealthy, keys)
 	}
 	require.Equal(t, "mine", group(1, "needs: [g], env: {SWACTOR_HOST: mine}").Spec.Boot.Env["SWACTOR_HOST"])
