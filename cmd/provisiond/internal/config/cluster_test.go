@@ -111,7 +111,7 @@ func TestTheKeysOfAQuorumLeaveItsMachinesAsTheyAre(t *testing.T) {
 		f := parsed(t, version+head+fmt.Sprintf(group, ", membership: quorum, leaveCommand: [move, -all], bootTimeout: 3h"))
 		g := f.Group("db")
 		assert.Equal(t, plain.Spec.Boot, g.Spec.Boot)
-		assert.Equal(t, &members.Group{ID: "db", Membership: members.Quorum, Leave: []string{"move", "-all"}, Retained: isRetained}, g.Members)
+		assert.Equal(t, &members.Group{ID: "db", Membership: members.Quorum, Leave: []string{"move", "-all"}, Retained: isRetained, SkipReports: isRetained}, g.Members)
 		assert.Equal(t, 3*time.Hour, f.RetryPolicy(g).BootstrapTimeout)
 	}
 	ci, err := parseEdited(t.TempDir(), "    jobs:", "    bootTimeout: 45m\n    jobs:")
