@@ -108,24 +108,36 @@ switches_user() {
 
 reads_pipe() { [ -p "/proc/$1/fd/0" ]; }
 
+# queue_children ID puts the children of a process first in the queue, and sets $name to its program.
+queue_children() {
+	name=$(cat "/proc/$1/comm" 2>/dev/null)
+	for link in $family; do
+		child=${link#*:}
+		if [ "${link%:*}" = "$1" ] && { switches_user "$name" || ! reads_pipe "$child"; }; then
+			queue="$child $queue"
+		fi
+	done
+}
+
 # terminate_next sends SIGTERM to one process, once the one before has ended. So the signal
 # passes through start scripts, and stops at the first program that handles it. The jobs of that
 # program get none while it lives.
 #
 # The children of a process follow it, the youngest first: a start script runs its helpers before
 # the main program. Readers of a pipe, such as tee, wait with the orphans until the queue is empty.
+#
+# The first process may be a supervisor that ends a start script itself, so its grandchildren are queued too.
 terminate_next() {
 	contains "$processes" "$signaled" && return
 	for next in $queue $processes; do
 		contains "$processes" "$next" && break
 	done
-	name=$(cat "/proc/$next/comm" 2>/dev/null)
-	for link in $family; do
-		child=${link#*:}
-		if [ "${link%:*}" = "$next" ] && { switches_user "$name" || ! reads_pipe "$child"; }; then
-			queue="$child $queue"
-		fi
-	done
+	if [ "$next" = "$first" ]; then
+		for pair in $family; do
+			[ "${pair%:*}" != "$next" ] || reads_pipe "${pair#*:}" || queue_children "${pair#*:}"
+		done
+	fi
+	queue_children "$next"
 	if ! switches_user "$name"; then
 		signaled=$next
 		kill -s TERM "$next" 2>/dev/null
