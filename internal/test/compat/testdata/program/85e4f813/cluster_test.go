@@ -81,7 +81,10 @@ func TestCluster(t *testing.T) {
 	for name, c := range map[string]struct {
 		file  string
 		steps []step
-	}{"takeover": {clusterFile, takeoverSteps}, "backup": {quorumFile, backupSteps}, "going-back": {gangFile, goingBackSteps}} {
+	}{
+		"takeover": {clusterFile, takeoverSteps}, "backup": {quorumFile, backupSteps},
+		"going-back": {gangFile, goingBackSteps}, "version": {versionFile, versionSteps},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			l := newLab(t, c.file)
