@@ -181,11 +181,10 @@ func TestAnOldStoreEndsNoJob(t *testing.T) {
 		w.restart()
 		w.pass(15 * minute)
 		require.NotEmpty(w.t, w.c.Status().PauseReason)
+		assert.Equal(t, len(all), kept(all))
 		w.config.Store, w.config.Shape.Group("broker").Shape.Image = latest, "v2"
 		w.restart()
-		w.pass(5 * minute)
-		assert.Equal(t, len(all), kept(all))
-		w.pass(10 * minute)
+		w.pass(15 * minute)
 		w.requireDone(j)
 	})
 }
