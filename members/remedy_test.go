@@ -132,6 +132,17 @@ func TestAnImageThatHangsAfterEachStartIsHaltedDespiteRestarts(t *testing.T) {
 	}
 }
 
+func TestTheThirdExitCountsAtOnceIfNothingCouldExcuseIt(t *testing.T) {
+	for restarts, delay := range map[bool]time.Duration{true: 0, false: verdictDelay} {
+		play(t, func(w *world) {
+			w.shape.Group("w").Shape.Image = "bad"
+			w.start()
+			w.until(10*minute, func() bool { return w.count(func(p *program) bool { return p.exits == maxExits }) == 1 })
+			assert.InDelta(t, delay, w.until(10*minute, func() bool { return w.failures == 1 }), float64(reportInterval))
+		}, group{id: "w", count: 1, restarts: restarts})
+	}
+}
+
 func TestRestartUnhealthyIsNotForAQuorumOrAGang(t *testing.T) {
 	for _, membership := range []Membership{Quorum, Gang} {
 		_, err := New(Group{ID: "g", Membership: membership, RestartUnhealthy: true})

@@ -149,3 +149,19 @@ func TestScript_LeavesAHostOfTheEnvAlone(t *testing.T) {
 	l.run()
 	assert.Equal(t, "my own", l.awaitLine("app-0.starts", 1))
 }
+
+// The stand-in for su does what the real one does at SIGTERM, only without the delay of two seconds.
+func TestScript_ACommandBehindSuGetsSIGTERMItself(t *testing.T) {
+	su := filepath.Join(t.TempDir(), "su")
+	command := append([]string{su}, commandOf("")...)
+	l := newLab(t, []Group{{ID: "g", Membership: Gang, Count: 2}}, []int{2}, []Commands{{Command: command}})
+	require.NoError(t, os.WriteFile(su, []byte("#!/bin/sh\n\"$@\" &\ntrap 'kill -KILL $!' TERM\nwait $!\n"), 0o700))
+	l.run()
+	l.awaitUp("g", 0, 0)
+	l.touch("g-1.exit")
+	l.awaitLine("g-0.starts", 2)
+	assert.Len(t, l.lines("g-0.terms"), 1, "at the end of a round")
+
+	require.NoError(t, l.c.Retire(t.Context(), l.awaitUp("g", 1, 0).Key, "routine"))
+	l.awaitLine("g-1.terms", 1)
+}
