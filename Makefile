@@ -42,7 +42,7 @@ SHELLCHECKED := .ci/run .ci/install $(wildcard phonehome/scripts/*.sh members/sc
 
 # What ONLY can choose. A suite is a target NAME-test, and a benchmark a target bench-NAME.
 SUITES     := providers guest agents queues cluster crash replicas pgstore fleet ssh
-BENCHMARKS := scale stack peers pace capacity pool replicas pgstore service
+BENCHMARKS := scale stack peers pace capacity pool replicas pgstore service startup
 # $(call chosen,NAMES) is ONLY, and stops make if that has a word that is not among NAMES.
 chosen = $(if $(filter-out $(1),$(ONLY)),$(error ONLY="$(ONLY)": choose from $(1)),$(ONLY))
 # $(call unless-skipped,MODULE,TEXT) is TEXT, or nothing if SKIP names the module.
@@ -253,11 +253,17 @@ bench-replicas:
 bench-pgstore:
 	cd contrib/pgstore && $(GO) test -run '^$$' -bench . -benchtime 5x
 
-# Check provisiond with 100, 1,000 and 5,000 simulated machines against its targets (needs Linux, and takes about 25 minutes).
+# Check provisiond with 100, 1,000 and 5,000 simulated machines against its targets (needs Linux, and takes about 30 minutes).
 .PHONY: bench-service
 bench-service:
 	$(GO) -C cmd/provisiond build -o "$(CURDIR)/bin/provisiond" .
 	$(GO) run ./internal/test/bench/fleet $(BENCHFLAGS)
+
+# Check how soon the examples of clusters are up on local machines (needs Linux, python3 and etcd, and an idle computer).
+.PHONY: bench-startup
+bench-startup:
+	$(GO) -C cmd/provisiond build -o "$(CURDIR)/bin/provisiond" .
+	$(GO) run ./internal/test/bench/startup $(BENCHFLAGS)
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (default 10s)

@@ -7,6 +7,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 	"time"
 )
 
@@ -14,6 +15,8 @@ const (
 	// maxGrowth is by how much the CPU time may grow faster than the fleet: ten times the machines may cost 15 times as much.
 	maxGrowth       = 1.5
 	maxKBPerMachine = 100
+	// maxSupervision is the CPU time for a steady supervised machine, over that for a plain one.
+	maxSupervision = 2
 )
 
 // cores returns the share of one core that the steady fleet takes.
@@ -32,6 +35,11 @@ func printFigures(w io.Writer, results []result) {
 			fmt.Fprintf(w, "| %v | %.2f | %.2f s | %d / %d MB | %.1f s | %d ms | %d ms | %d ms |\n", r, r.cores(), r.machineHour(),
 				p[steady].residentKB>>10, max(p[reload].peakKB, p[down].peakKB)>>10, p[up].cpu.Seconds(),
 				p[status].cpu.Milliseconds()/repeats, p[reload].cpu.Milliseconds()/repeats, p[restart].cpu.Milliseconds())
+		}
+	}
+	for _, r := range results {
+		if plain := plainRun(results, r); plain != nil && r.kind.isSupervised() {
+			fmt.Fprintf(w, "\n%v: %.2f times the CPU time of plain machines\n", r, r.machineHour()/plain.machineHour())
 		}
 	}
 }
@@ -53,8 +61,20 @@ func judge(results []result) (all []verdict) {
 			all = append(all, r.judgeGrowth(base)...)
 		}
 		smaller[r.kind] = r
+		if plain := plainRun(results, r); plain != nil && r.kind == supervised {
+			all = append(all, verdict{r.String(), "CPU time over that of plain machines", r.machineHour() / plain.machineHour(), maxSupervision})
+		}
 	}
 	return all
+}
+
+// plainRun returns the fixed run with the size of r, or nil.
+func plainRun(results []result, r result) *result {
+	i := slices.IndexFunc(results, func(other result) bool { return other.kind == fixed && other.size == r.size })
+	if i < 0 {
+		return nil
+	}
+	return &results[i]
 }
 
 func (r result) judgeCounts() (all []verdict) {
@@ -63,7 +83,7 @@ func (r result) judgeCounts() (all []verdict) {
 	add("machines left", float64(r.left), 0)
 	add("reports that the steady fleet lost", float64(r.phases[steady].refused+r.phases[steady].timedOut), 0) // or its CPU time is too low
 	switch r.kind {
-	case fixed:
+	case fixed, supervised, checked:
 		add("bytes written by the steady fleet", float64(r.phases[steady].written), 0)
 	case jobs:
 		add("requests of a survey for a queue ten times as long", float64(r.queueRequests[1]), float64(r.queueRequests[0]))

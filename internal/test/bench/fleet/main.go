@@ -6,6 +6,7 @@
 //
 //	make bench ONLY=service
 //	make bench ONLY=service BENCHFLAGS='-machines 100,1000 -kinds jobs -page-time 400ms'
+//	make bench ONLY=service BENCHFLAGS='-machines 200 -kinds fixed,supervised'
 //
 // It logs each phase, prints the figures as a table, and exits with 1 if one of them misses its target. The targets
 // are counts and ratios of CPU time, because wall time says little on a shared computer.
@@ -31,10 +32,16 @@ import (
 type kind string
 
 const (
-	fixed    kind = "fixed"    // a group with a count
-	jobs     kind = "jobs"     // a single-use runner for each job
-	overload kind = "overload" // likewise, but the service gets less CPU time than the reports need
+	fixed      kind = "fixed"      // a group with a count
+	supervised kind = "supervised" // the same group in version 2, which runs the script of package members
+	checked    kind = "checked"    // likewise, with a healthCommand
+	jobs       kind = "jobs"       // a single-use runner for each job
+	overload   kind = "overload"   // likewise, but the service gets less CPU time than the reports need
 )
+
+var allKinds = []kind{fixed, supervised, checked, jobs, overload}
+
+func (k kind) isSupervised() bool { return k == supervised || k == checked }
 
 // settings are the flags.
 type settings struct {
@@ -64,7 +71,7 @@ func parseFlags() (s settings, err error) {
 	flag.StringVar(&s.binary, "provisiond", "bin/provisiond", "the path of the program to measure")
 	flag.StringVar(&s.dir, "dir", "", "keep the state and the log of each run below this directory")
 	sizes := flag.String("machines", "100,1000,5000", "the sizes of the fleet")
-	kinds := flag.String("kinds", "fixed,jobs,overload", "the runs to make; overload runs only at the middle size")
+	kinds := flag.String("kinds", "fixed,supervised,checked,jobs,overload", "the runs to make; all but fixed and jobs run only at the middle size")
 	flag.StringVar((*string)(&s.fault), "fault", "", fmt.Sprint("what happens to the first create, one of ", faults))
 	flag.BoolVar(&s.webhook, "webhook", true, "send an event when jobs are queued")
 	flag.DurationVar(&s.interval, "interval", 10*time.Second, "the time between two reports; the steady fleet is measured for three")
@@ -84,8 +91,8 @@ func parseFlags() (s settings, err error) {
 	slices.Sort(s.sizes)
 	s.sizes = slices.Compact(s.sizes)
 	for text := range strings.SplitSeq(*kinds, ",") {
-		if !slices.Contains([]kind{fixed, jobs, overload}, kind(text)) {
-			return s, fmt.Errorf("-kinds: %q is not fixed, jobs or overload", text)
+		if !slices.Contains(allKinds, kind(text)) {
+			return s, fmt.Errorf("-kinds: %q is none of %v", text, allKinds)
 		}
 		s.kinds = append(s.kinds, kind(text))
 	}
@@ -109,7 +116,7 @@ func benchmark() error {
 	var results []result
 	for i, size := range s.sizes {
 		for _, kind := range s.kinds {
-			if kind == overload && i != len(s.sizes)/2 {
+			if kind != fixed && kind != jobs && i != len(s.sizes)/2 {
 				continue
 			}
 			r, err := measure(ctx, s, kind, size)

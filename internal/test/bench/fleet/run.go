@@ -93,7 +93,12 @@ page: {listen: %q, passwordFile: secret}
 providers: {free: {command: {program: [%q, provider, %q], shell: true}}}
 `, home, r.interval, page, program, provider.URL)
 	group := fmt.Sprintf("work: {command: [work], count: %d}", r.size)
-	if r.kind != fixed {
+	if r.kind == checked {
+		group = fmt.Sprintf("work: {command: [work], healthCommand: [check], count: %d}", r.size)
+	}
+	if r.fleet.supervised = r.kind.isSupervised(); r.fleet.supervised {
+		r.head = "version: 2\n" + r.head
+	} else if r.kind != fixed {
 		r.forge = &forge{pageTime: r.pageTime, notify: func() { r.sendWebhook(ctx) }}
 		r.fleet.forge = r.forge
 		gitea := httptest.NewServer(r.forge.handler())
