@@ -1,0 +1,139 @@
+// This file has two of the hosts in docs/embedding.md, with their tests. The third is examples/host.
+
+package recipes
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log"
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/service"
+)
+
+func serve(ctx context.Context, backend provisioning.EffectBackend, store provisioning.Store, shapes <-chan provisioning.ClusterShape) error {
+	controller, err := provisioning.NewController(service.Safe(provisioning.ControllerConfig{
+		Backend:  backend,
+		Store:    store, // there is no Shape, so the stored one stays in force
+		Defaults: service.SafeGroup,
+	}))
+	if err != nil {
+		return err
+	}
+	stopped := make(chan error, 1)
+	go func() { stopped <- controller.Run(ctx) }()
+	for {
+		select {
+		case shape := <-shapes:
+			if err := controller.UpdateDesired(ctx, shape); err != nil {
+				log.Println("the old shape stays:", err)
+			}
+		case runErr := <-stopped: // the machines keep running
+			closing, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+			defer cancel()
+			_, err := controller.Close(closing)
+			return errors.Join(runErr, err)
+		}
+	}
+}
+
+func reconcile(ctx context.Context, backend provisioning.EffectBackend, store provisioning.Store, shape provisioning.ClusterShape) (converged bool, next time.Time, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute) // nothing else ends a call that hangs
+	defer cancel()
+	driver, err := provisioning.NewClusterDriver(shape, provisioning.Config{
+		Store:   store,
+		Retry:   provisioning.RetryPolicy{DrainTimeout: 2 * time.Hour, MaxRestartDelay: time.Hour},
+		OnEvent: provisioning.LogEvents(nil), // also reports a store that fails
+	})
+	if err != nil {
+		return false, time.Time{}, err
+	}
+	executor, err := provisioning.NewExecutor(backend, provisioning.ExecutorConfig{
+		Deliver: driver.Deliver,
+		Go:      func(call func()) { call() }, // no call may outlive this function
+		Context: ctx,
+	})
+	if err != nil {
+		return false, time.Time{}, err
+	}
+	for ran := true; ran && err == nil && ctx.Err() == nil; {
+		ran, err = driver.DriveNext(time.Now(), executor) // the calls take time, so read the clock for each pass
+	}
+	next, _ = driver.RequeueAt() // zero if nothing is due
+	return driver.Converged(driver.Generation()), next, errors.Join(err, ctx.Err(), executor.Close(ctx))
+}
+
+func workers(count int, image string) provisioning.ClusterShape {
+	return provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{group("worker", count, image)}}
+}
+
+func silenceLog(t *testing.T) {
+	log.SetOutput(io.Discard)
+	t.Cleanup(func() { log.SetOutput(os.Stderr) })
+}
+
+func TestServeKeepsMachinesAndSafeSettings(t *testing.T) {
+	silenceLog(t)
+	synctest.Test(t, func(t *testing.T) {
+		provider, store := fakebackend.New(fakebackend.Config{JoinAfter: time.Minute}), &fakebackend.Store{}
+		go provider.Run(t.Context())
+		process := func(d time.Duration, offers ...provisioning.ClusterShape) {
+			shapes := make(chan provisioning.ClusterShape, len(offers))
+			for _, shape := range offers {
+				shapes <- shape
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), d)
+			defer cancel()
+			require.NoError(t, serve(ctx, fakebackend.Drainer{Backend: provider}, store, shapes))
+		}
+		process(5*time.Minute, workers(3, "v1"))
+		process(5*time.Minute, workers(-1, "v1"))
+		require.Equal(t, []int{3, 1}, []int{provider.LiveTotal(), provider.Created("worker-0")})
+
+		process(30*time.Second, workers(3, "v2"))
+		require.Equal(t, []int{4, 1}, []int{provider.LiveTotal(), provider.Created("worker-0")}, "a stand-in boots first")
+		process(5*time.Minute, workers(0, "v2"))
+		require.Zero(t, provider.LiveTotal())
+	})
+}
+
+func TestReconcileRepairsDeploysAndGivesBack(t *testing.T) {
+	silenceLog(t)
+	synctest.Test(t, func(t *testing.T) {
+		provider, store := fakebackend.New(fakebackend.Config{JoinAfter: time.Minute}), &fakebackend.Store{}
+		provider.Script("worker-0", provisioning.CreateLease, fakebackend.DoneAmbiguous())
+		provider.Script("worker-1", provisioning.StartBootstrap, fakebackend.NoJoin())
+		go provider.Run(t.Context())
+		converge := func(shape provisioning.ClusterShape) {
+			for began := time.Now(); ; {
+				converged, next, err := reconcile(t.Context(), fakebackend.Drainer{Backend: provider}, store, shape)
+				require.NoError(t, err)
+				if converged {
+					return
+				}
+				require.True(t, next.After(time.Now()), "the next call is due at %v", next)
+				require.Less(t, time.Since(began), time.Hour)
+				time.Sleep(time.Until(next))
+			}
+		}
+		converge(workers(2, "v1"))
+		require.Equal(t, []int{1, 2, 2}, []int{provider.Created("worker-0"), provider.Created("worker-1"), provider.LiveTotal()})
+
+		job, err := provider.StartJob(provider.Machines()[0].Key, 10*time.Minute)
+		require.NoError(t, err)
+		converge(workers(2, "v2"))
+		require.Equal(t, fakebackend.JobFinished, job.State())
+		require.Equal(t, 2, provider.Created("worker-0"))
+
+		converge(workers(0, "v2"))
+		require.Zero(t, provider.LiveTotal())
+	})
+}
