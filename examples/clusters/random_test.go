@@ -10,6 +10,7 @@ import (
 	"sync"
 	"testing"
 	"testing/cryptotest"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -36,6 +37,7 @@ func TestProp_CustomersGetWhatWasPromised(t *testing.T) {
 					promised[name] = Summary{Size: size, Ready: size}
 				}
 				time.Sleep(time.Duration(rapid.IntRange(0, 60).Draw(t, "seconds")) * time.Second)
+				synctest.Wait()
 				require.LessOrEqual(t, provider.LiveTotal(), config.Quota, "the quota is exceeded")
 				if rapid.Bool().Draw(t, "restart") {
 					s.Close()
