@@ -22,6 +22,7 @@ func TestInvalidConfigs(t *testing.T) {
 		"Max":            {func(c *agents.Config) { c.Max = 0 }},
 		"Warm":           {func(c *agents.Config) { c.Warm = 3 }, func(c *agents.Config) { c.Warm = -1 }},
 		"JobsPerMachine": {func(c *agents.Config) { c.JobsPerMachine = -1 }, func(c *agents.Config) { c.JobsPerMachine, c.SingleUse = 2, true }},
+		"MaxExits":       {func(c *agents.Config) { c.MaxExits = -1 }, func(c *agents.Config) { c.MaxExits, c.SingleUse = 1, true }},
 		"MaxJobTime":     {func(c *agents.Config) { c.MaxJobTime = -1 }},
 		"IdleTime":       {func(c *agents.Config) { c.IdleTime = -1 }},
 		"Interval":       {func(c *agents.Config) { c.Interval = 10 }, func(c *agents.Config) { c.Interval = 61 * time.Second }},
@@ -51,7 +52,8 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 		}
 		require.Equal(t, http.StatusUnauthorized, code(key, false, "POST", "state=waiting"))
 		require.Equal(t, http.StatusMethodNotAllowed, code(key, true, "GET", ""))
-		for _, body := range []string{"", "state=asleep", "state=exited", "state=exited&status=<b>", "state=running&probe=-1", "%", "state=running&x=" + strings.Repeat("x", 2000)} {
+		for _, body := range []string{"", "state=asleep", "state=exited", "state=exited&status=<b>", "state=running&probe=-1", "state=running&start=x", "state=running&start=1&exits=-1", "state=waiting&start=1&exits=1",
+			"%", "state=running&x=" + strings.Repeat("x", 2000)} {
 			require.Equal(t, http.StatusBadRequest, code(key, true, "POST", body), body)
 		}
 		require.Equal(t, http.StatusServiceUnavailable, code(p.ExternalKey{Run: key.Run, Node: "other-0", Attempt: 1}, true, "POST", "state=waiting"))

@@ -80,11 +80,12 @@ func TestARestartRentsNothingForUnlistedAgents(t *testing.T) {
 func TestAListFromTheShimsIsNeverInDoubt(t *testing.T) {
 	withAndWithoutProbe(t, agents.Config{Max: 9, Warm: 2}, func(w *world) {
 		w.run(10 * time.Minute)
-		old := w.live()
+		old, rented := w.live(), w.Rented() // a round may have come before the probe was added, and rented two more
+		require.Len(w.t, old, 2)
 		w.cut(old, true)
 		w.run(4 * time.Minute)
 		require.NoError(w.t, w.stats().Err)
-		require.Len(w.t, w.Hosts, 4, "the silent machines are no supply")
+		require.Len(w.t, w.Hosts, rented+2, "the silent machines are no supply")
 		w.cut(old, false)
 		w.run(20 * time.Minute)
 		require.Equal(w.t, 2, w.stats().Idle)

@@ -80,8 +80,8 @@ func TestScaledWorkersFollowTheirHeadAndGoBeforeIt(t *testing.T) {
 		assert.NoError(t, err, out)
 		progress <- out
 	}()
-	lines := []string{"The group head goes after w, which needs it. It waits for the drain of w-0",
-		"The drain of w-0 waits until the job system confirms that it has no job: commandprovisioning: drain: a budget forbids it", endDrainRemedy}
+	lines := []string{"The group head goes after w, which needs it. It waits for the drain",
+		" waits until the job system confirms that it has no job: commandprovisioning: drain: a budget forbids it", endDrainRemedy}
 	for _, line := range lines {
 		s.awaitStatus(line)
 	}
@@ -125,4 +125,59 @@ groups:
 	goDown(4)
 	s.run("teardown", "-yes")
 	assert.Empty(t, s.machines())
+}
+
+// The database has no key of a cluster, so only the needs of the app give it a tenant.
+func TestAFixedGroupWaitsForItsUsersAndIsLetGoWithoutThem(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`
+  db: {count: 1, command: [sh, -c, 'trap ": >DIR/stopped; exit" TERM; while sleep 1; do :; done']}
+  app:
+    count: 1
+    needs: [db]
+    command: [sh, -c, 'trap ": >DIR/asked" TERM; : >traps; until [ -e DIR/finish ]; do sleep 1; done']
+    healthCommand: [test, -e, traps]
+`)
+	s.start()
+	s.awaitHosts("app", 1)
+	s.edit("db: {count: 1", "db: {count: 0")
+	s.edit("count: 1", "count: 0")
+	s.run("reload")
+	s.awaitStatus("- The group db goes after app, which needs it. It waits for the drain of app-0")
+	s.awaitStatus("> db: " + endDrainRemedy)
+	s.await("the app is asked to finish", func() bool { return s.has("asked") })
+	assert.False(t, s.has("stopped"))
+
+	s.edit("    needs: [db]\n", "")
+	s.run("reload")
+	s.await("the database is gone", func() bool { return len(s.machines()) == 1 })
+	assert.True(t, s.has("stopped"))
+}
+
+func TestADeployToAnEmptyGroupIsTriedAtOnce(t *testing.T) {
+	s := newSite(t)
+	s.write(strings.ReplaceAll(`version: 2
+providers: {here: {local: {}}}
+systems:
+  queue: {command: {survey: [sh, ./w.sh]}}
+groups:
+  w:
+    command: [sh, -c, 'echo "$VERSION" >>DIR/starts; exec sleep 600']
+    env: {VERSION: v1}
+    rollout: {haltAfter: 1}
+    jobs: {max: 1, idleTime: 1s}
+`, "DIR", s.dir))
+	s.setSurvey("w", "echo 1")
+	s.start()
+	s.awaitStatus(" busy ")
+	s.setSurvey("w", "echo 0")
+	s.await("the group is empty", func() bool { return len(s.machines()) == 0 })
+
+	s.edit("v1", "v2")
+	s.edit("max: 1", "max: 2")
+	s.run("reload")
+	s.await("a machine has tried the change", func() bool { return len(s.lines("starts")) == 2 })
+	s.setSurvey("w", "echo 2")
+	s.await("the jobs have their machines", func() bool { return len(s.lines("starts")) >= 3 })
+	assert.NotContains(t, s.lines("starts")[1:], "v1")
 }

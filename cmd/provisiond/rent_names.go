@@ -15,6 +15,7 @@ import (
 // oneWarmMachine makes a scaler rent one machine, whatever the queue needs.
 func oneWarmMachine(c *agents.Config) {
 	c.Max, c.Warm, c.Reserve, c.ZeroAfter = 1, 1, 0, 0
+	c.MaxExits = 0 // the first exit is the result of the trial
 	if namer, is := c.System.(agents.Namer); is {
 		c.System = &oneName{Namer: namer}
 	}

@@ -29,6 +29,27 @@ func TestKeysOfWorkers(t *testing.T) {
 	assert.Equal(t, 8, settings.Warm, "the places of two machines")
 }
 
+func TestTheDefaultsOfRestartsAndDeploys(t *testing.T) {
+	const needs, version2 = "groups: {head: {count: 1, command: [serve]}, g: {needs: [head], ", "version: 2\nsystems:"
+	for _, c := range []struct {
+		edits      []string
+		maxExits   int
+		tryDeploys bool
+	}{
+		{nil, 1, false},
+		{[]string{"groups: {g: {", needs}, 3, false},
+		{[]string{"systems:", version2}, 3, true},
+		{[]string{"systems:", version2, "max: 3", "max: 3, maxExits: 0"}, 0, true},
+		{[]string{"systems:", version2, "max: 3", "max: 3, singleUse: true"}, 0, true},
+	} {
+		g := parsed(t, editedQueueFile(c.edits...)).Group("g")
+		settings := g.ScalerConfig(nil, time.Now())
+		assert.Equal(t, c.maxExits, settings.MaxExits, c.edits)
+		assert.Equal(t, c.tryDeploys, settings.TryDeploys, c.edits)
+		assert.Equal(t, agents.Boot("work", "-v"), g.Spec.Boot, c.edits)
+	}
+}
+
 func TestMistakesWithCommands(t *testing.T) {
 	const survey, system, jobs = `survey: [echo, "7"]`, "p.yaml:4: systems.queue.command.", "p.yaml:5: groups.g.jobs."
 	for _, c := range []struct{ from, to, want string }{
@@ -46,6 +67,9 @@ func TestMistakesWithCommands(t *testing.T) {
 		{"max: 3", "max: 3, perMachine: 0", jobs + "perMachine: is 0"},
 		{"max: 3", "max: 3, perMachine: 4097", jobs + "perMachine: is 4097"},
 		{"max: 3", "max: 3, perMachine: 2, singleUse: true", jobs + "perMachine: is set together with singleUse"},
+		{"max: 3", "max: 3, maxExits: -1", jobs + "maxExits: is -1"},
+		{"max: 3", "max: 3, maxExits: 10001", jobs + "maxExits: is 10001"},
+		{"max: 3", "max: 3, maxExits: 2, singleUse: true", jobs + "maxExits: is set together with singleUse"},
 		{"max: 3", `max: 3, probe: " "`, jobs + "probe: is empty"},
 		{"jobs: {", "env: {AGENTS_PROBE: a}, jobs: {probe: b, ", jobs + "probe: is also set as AGENTS_PROBE"},
 	} {
@@ -54,7 +78,7 @@ func TestMistakesWithCommands(t *testing.T) {
 		assert.NotContains(t, err.Error(), "\n", "one mistake has one message")
 		assert.NotContains(t, err.Error(), "hunter2")
 	}
-	for _, key := range []string{"perMachine: 2", "singleUse: true", "probe: a"} {
+	for _, key := range []string{"perMachine: 2", "singleUse: true", "probe: a", "maxExits: 2"} {
 		_, err := Parse([]byte(editedQueueFile("command: {"+survey+"}", giteaSystem, "max: 3", "max: 3, labels: [a], "+key)), "p.yaml")
 		assert.ErrorContains(t, err, "is for a system of commands, but this group has gitea", key)
 	}
