@@ -165,11 +165,12 @@ groups:
     command: [sh, -c, 'echo "$VERSION" >>DIR/starts; exec sleep 600']
     env: {VERSION: v1}
     rollout: {haltAfter: 1}
-    jobs: {max: 1, idleTime: 1s}
+    jobs: {max: 1, idleTime: 1s, probe: "false"}
 `, "DIR", s.dir))
 	s.setSurvey("w", "echo 1")
 	s.start()
-	s.awaitStatus(" busy ")
+	s.awaitMachines(1)
+	s.awaitStatus(" idle ")
 	s.setSurvey("w", "echo 0")
 	s.await("the group is empty", func() bool { return len(s.machines()) == 0 })
 

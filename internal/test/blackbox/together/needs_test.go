@@ -80,6 +80,23 @@ func TestNothingIsRentedOrBlamedBeforeTheBrokerIsUp(t *testing.T) {
 	})
 }
 
+// A service begins with the stored shape, and then applies its own.
+func TestNothingIsRentedBeforeABrokerThatIsAddedLater(t *testing.T) {
+	play(t, func(w *world) {
+		w.addBrokerAndWorkers(agents.Config{Max: 2, Warm: 1})
+		groups := w.config.Shape.Groups
+		w.config.Shape.Groups = nil
+		w.start()
+		w.pass(5 * second)
+		w.update(func(s *provisioning.ClusterShape) { s.Groups = groups })
+		w.pass(minute)
+		assert.Empty(t, w.live("w-"))
+		w.pass(5 * minute)
+		assert.True(t, w.in("w-").running)
+		assert.Empty(t, w.told)
+	})
+}
+
 // The new broker has never heard of the old workers, so it confirms their drains at once.
 func TestWorkersFinishTheirJobsAndFollowANewBroker(t *testing.T) {
 	for name, prepare := range map[string]func(*world){
