@@ -8,6 +8,7 @@ import (
 	"io"
 	"log"
 	"os"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -46,7 +47,7 @@ func serve(ctx context.Context, backend provisioning.EffectBackend, store provis
 }
 
 func reconcile(ctx context.Context, backend provisioning.EffectBackend, store provisioning.Store, shape provisioning.ClusterShape) (converged bool, next time.Time, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute) // nothing else ends a call that hangs
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute) // a large cluster may always have a call running
 	defer cancel()
 	driver, err := provisioning.NewClusterDriver(shape, provisioning.Config{
 		Store:   store,
@@ -56,19 +57,23 @@ func reconcile(ctx context.Context, backend provisioning.EffectBackend, store pr
 	if err != nil {
 		return false, time.Time{}, err
 	}
-	executor, err := provisioning.NewExecutor(backend, provisioning.ExecutorConfig{
-		Deliver: driver.Deliver,
-		Go:      func(call func()) { call() }, // no call may outlive this function
-		Context: ctx,
-	})
+	var calls atomic.Int64 // that have not delivered their results yet
+	executor, err := provisioning.NewExecutor(backend, provisioning.ExecutorConfig{Deliver: driver.Deliver, Context: ctx, Go: func(call func()) {
+		calls.Add(1)
+		go func() { defer calls.Add(-1); call() }() // a call that hangs must not hold up the others
+	}})
 	if err != nil {
 		return false, time.Time{}, err
 	}
-	for ran := true; ran && err == nil && ctx.Err() == nil; {
-		ran, err = driver.DriveNext(time.Now(), executor) // the calls take time, so read the clock for each pass
+	for ; ctx.Err() == nil; time.Sleep(50 * time.Millisecond) {
+		idle, passes := calls.Load() == 0, 0
+		if passes, err = driver.DriveUntilBlocked(time.Now(), executor); err != nil || idle && passes == 0 {
+			break
+		}
 	}
 	next, _ = driver.RequeueAt() // zero if nothing is due
-	return driver.Converged(driver.Generation()), next, errors.Join(err, ctx.Err(), executor.Close(ctx))
+	// Close waits for the calls, so that none outlives this function.
+	return driver.Converged(driver.Generation()), next, errors.Join(err, ctx.Err(), executor.Close(context.WithoutCancel(ctx)))
 }
 
 func workers(count int, image string) provisioning.ClusterShape {
