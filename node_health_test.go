@@ -139,3 +139,61 @@ func TestOutageTakesInEarlierSuspicionsButNoAbsences(t *testing.T) {
 	require.Equal(t, LossDoubtful, w.state(0))
 	require.Equal(t, LossUnchecked, w.state(1))
 }
+
+// A bootstrap has some time left when its process ends, and the next one starts after a gap.
+func TestWhatARestartLeavesOfAStage(t *testing.T) {
+	const s = time.Second
+	for why, row := range map[string]struct {
+		left, gap, want time.Duration
+		before, after   handover
+		noEndpoint      bool
+	}{
+		"a short gap counts":                  {left: 600 * s, gap: 20 * s, want: 580 * s},
+		"only its first minute counts":        {left: 600 * s, gap: time.Hour, want: 540 * s},
+		"none counts for a node that is held": {left: 600 * s, gap: time.Hour, want: 600 * s, before: handover{wasHeld: true}, after: handover{wasHeld: true}},
+		"up to the last minute":               {left: 120 * s, gap: time.Hour, want: 60 * s},
+		"which is spared":                     {left: 90 * s, gap: time.Hour, want: 60 * s, after: handover{wasSpared: true}},
+		"as is what is left of it":            {left: 10 * s, gap: time.Hour, want: 10 * s, after: handover{wasSpared: true}},
+		"but only once":                       {left: 60 * s, gap: 45 * s, want: 15 * s, before: handover{wasSpared: true}, after: handover{wasSpared: true}},
+		"a look-up gets another try anyway":   {left: 60 * s, gap: 45 * s, want: 15 * s, noEndpoint: true},
+	} {
+		n, _, since := lvNode(t, 0)
+		n.stageDeadline, n.handover = since.plus(row.left), row.before
+		if row.noEndpoint {
+			n.endpoint = nil
+		}
+		n.resumeStage(since, since.plus(row.gap))
+		require.Equal(t, row.want, time.Duration(n.stageDeadline-since.plus(row.gap)), why)
+		require.Equal(t, row.after, n.handover, why)
+	}
+}
+
+// A process may send a create until it ends, unless the attempt only asks what its creates have made.
+func TestWhenARestartMovesTheLastCreate(t *testing.T) {
+	for why, row := range map[string]struct {
+		prepare func(n *node, now instant)
+		between func(n *node, now instant)
+		moves   bool
+	}{
+		"it still creates": {moves: true},
+		"it has left":      {prepare: func(n *node, _ instant) { n.intent = Deleting }},
+		"it only adopts": {prepare: func(n *node, now instant) { n.stageDeadline = now - 1 },
+			between: func(n *node, now instant) { n.record(CreateLease, true, ftPolicy(), now) }},
+		"it finishes what it has found": {prepare: func(n *node, now instant) { n.stageDeadline = now - 1 },
+			between: func(n *node, now instant) { n.record(CreateLease, false, ftPolicy(), now) }, moves: true},
+	} {
+		ready, _, first := lvNode(t, 0)
+		n := newNode(ready.id, 0, ready.template, 1)
+		n.group, n.stage, n.ambiguous = ready.group, StageLeaseRequested, CreateLease
+		if row.prepare != nil {
+			row.prepare(n, first)
+		}
+		n.resume(first, first, 0)
+		require.Equal(t, first, n.lastCreateAt, why)
+		if row.between != nil {
+			row.between(n, first)
+		}
+		n.resume(first, first+1, 0)
+		require.Equal(t, row.moves, n.lastCreateAt != first, why)
+	}
+}
