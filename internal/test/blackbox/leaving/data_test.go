@@ -54,7 +54,15 @@ var waysToAnEnd = []struct {
 		db.sink(db.only).Exited("0")
 	}},
 	{"NodeLost", "lost", func(db *disks) { db.up().tell(provisioning.NodeLost, db.only) }},
-	{"a power cut", "suspected", func(db *disks) { db.up().switchOff() }},
+	{"a power cut", "suspected", func(db *disks) {
+		db.up().untilAListIsDue()
+		db.switchOff()
+	}},
+	{"a power cut that a check notices before a list", "lost", func(db *disks) {
+		db.up().untilAListIsDue()
+		db.run(time.Second)
+		db.switchOff()
+	}},
 	{"a power cut during a hold", "retired", func(db *disks) {
 		db.up().tell(provisioning.RetireRequested, db.only)
 		db.run(time.Minute)
@@ -206,7 +214,8 @@ func TestAMachineThatListsHaveLackedIsNotGoneIfTheyShowItAgain(t *testing.T) {
 		db.Config.InventoryInterval = 20 * time.Second
 		db.Config.SettleTime = 5 * time.Minute
 		db.Config.Backend = struct{ drainer }{db}
-		db.up().unlisted = func(provisioning.Machine) bool { return true }
+		db.up().untilAListIsDue() // and so is one when the machine is no longer hidden
+		db.unlisted = func(provisioning.Machine) bool { return true }
 		db.run(hidden)
 		db.unlisted = nil
 		db.run(time.Nanosecond)

@@ -191,10 +191,11 @@ func TestDrainingNodeStaysWatched(t *testing.T) {
 	lookUps := w.Cloud.Calls("w-0", provisioning.LookupEndpoint)
 	w.run(14 * time.Minute)
 	assert.Equal(t, 1, follows)
-	assert.Equal(t, lookUps+3, w.Cloud.Calls("w-0", provisioning.LookupEndpoint), "one for each list")
+	assert.Equal(t, lookUps+len(w.lists), w.Cloud.Calls("w-0", provisioning.LookupEndpoint), "one for each list")
 	require.True(t, w.exists(m))
 	w.Cloud.Remove("w-0")
-	w.run(3 * time.Minute)
+	w.untilAListIsDue()
+	w.run(2 * time.Minute)
 	assert.True(t, w.c.Status().Converged, w.explain("w-0"))
 }
 

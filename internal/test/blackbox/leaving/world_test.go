@@ -4,6 +4,7 @@
 package leaving_test
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"testing"
@@ -56,6 +57,7 @@ type world struct {
 	onReady  func(*machine)
 	onFollow func(provisioning.FollowRequest) error
 	unlisted func(provisioning.Machine) bool
+	lists    []time.Time // when each one began
 }
 
 func group(id provisioning.NodeGroupID, count int, rollout provisioning.Rollout) provisioning.NodeGroupSpec {
@@ -87,7 +89,7 @@ func (w *world) start() {
 	w.Config.Store = w.Store
 	c, err := provisioning.NewController(w.Config)
 	require.NoError(w.t, err)
-	w.c = c
+	w.c, w.lists = c, nil
 }
 
 // stop ends the service as a crash does.
@@ -133,6 +135,15 @@ func (w *world) until(limit time.Duration, done func() bool) (took time.Duration
 		w.run(10 * time.Second)
 	}
 	return took
+}
+
+// untilAListIsDue runs until the moment of the next list. Each run lists in a phase of its own, which it has found
+// by its fourth list.
+func (w *world) untilAListIsDue() {
+	w.t.Helper()
+	interval := cmp.Or(w.Config.InventoryInterval, provisioning.DefaultInventoryInterval)
+	w.until(time.Hour, func() bool { return len(w.lists) >= 4 })
+	w.run(w.lists[len(w.lists)-1].Add(interval).Sub(w.Now()))
 }
 
 func (w *world) after(d time.Duration, do func()) { w.Cloud.At(w.Now().Add(d), do) }
@@ -284,6 +295,7 @@ func (w *world) Follow(_ context.Context, req provisioning.FollowRequest) error 
 
 // ListMachines implements [provisioning.Lister].
 func (w *world) ListMachines(ctx context.Context, run provisioning.RunID) iter.Seq2[provisioning.Machine, error] {
+	w.lists = append(w.lists, w.Now())
 	return func(yield func(provisioning.Machine, error) bool) {
 		for m, err := range w.drainer.ListMachines(ctx, run) {
 			if (err != nil || w.unlisted == nil || !w.unlisted(m)) && !yield(m, err) {
