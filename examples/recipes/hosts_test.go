@@ -46,16 +46,23 @@ func serve(ctx context.Context, backend provisioning.EffectBackend, store provis
 	}
 }
 
-func reconcile(ctx context.Context, backend provisioning.EffectBackend, store provisioning.Store, shape provisioning.ClusterShape) (converged bool, next time.Time, err error) {
+func reconcile(ctx context.Context, backend provisioning.EffectBackend, store provisioning.Store, shape provisioning.ClusterShape) (converged bool, billed int, next time.Time, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute) // a large cluster may always have a call running
 	defer cancel()
+	logEvent := provisioning.LogEvents(nil)
+	var storeErr error
 	driver, err := provisioning.NewClusterDriver(shape, provisioning.Config{
-		Store:   store,
-		Retry:   provisioning.RetryPolicy{DrainTimeout: 2 * time.Hour, MaxRestartDelay: time.Hour},
-		OnEvent: provisioning.LogEvents(nil), // also reports a store that fails
+		Store: store,
+		Retry: provisioning.RetryPolicy{DrainTimeout: 2 * time.Hour, MaxRestartDelay: time.Hour},
+		OnEvent: func(e provisioning.Event) {
+			logEvent(e)
+			if e.Kind == provisioning.EventStoreFailed { // a pass does not return this error
+				storeErr = e.Err
+			}
+		},
 	})
 	if err != nil {
-		return false, time.Time{}, err
+		return false, 0, time.Time{}, err
 	}
 	var calls atomic.Int64 // that have not delivered their results yet
 	executor, err := provisioning.NewExecutor(backend, provisioning.ExecutorConfig{Deliver: driver.Deliver, Context: ctx, Go: func(call func()) {
@@ -63,7 +70,7 @@ func reconcile(ctx context.Context, backend provisioning.EffectBackend, store pr
 		go func() { defer calls.Add(-1); call() }() // a call that hangs must not hold up the others
 	}})
 	if err != nil {
-		return false, time.Time{}, err
+		return false, 0, time.Time{}, err
 	}
 	for ; ctx.Err() == nil; time.Sleep(50 * time.Millisecond) {
 		idle, passes := calls.Load() == 0, 0
@@ -73,7 +80,8 @@ func reconcile(ctx context.Context, backend provisioning.EffectBackend, store pr
 	}
 	next, _ = driver.RequeueAt() // zero if nothing is due
 	// Close waits for the calls, so that none outlives this function.
-	return driver.Converged(driver.Generation()), next, errors.Join(err, ctx.Err(), executor.Close(context.WithoutCancel(ctx)))
+	err = errors.Join(err, storeErr, ctx.Err(), executor.Close(context.WithoutCancel(ctx)))
+	return driver.Converged(driver.Generation()), len(driver.Billed()), next, err
 }
 
 func workers(count int, image string) provisioning.ClusterShape {
@@ -119,7 +127,7 @@ func TestReconcileRepairsDeploysAndGivesBack(t *testing.T) {
 		go provider.Run(t.Context())
 		converge := func(shape provisioning.ClusterShape) {
 			for began := time.Now(); ; {
-				converged, next, err := reconcile(t.Context(), fakebackend.Drainer{Backend: provider}, store, shape)
+				converged, _, next, err := reconcile(t.Context(), fakebackend.Drainer{Backend: provider}, store, shape)
 				require.NoError(t, err)
 				if converged {
 					return

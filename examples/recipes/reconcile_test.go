@@ -1,9 +1,10 @@
-// This file tests the reconcile function of docs/embedding.md on a provider whose calls are slow or hang.
+// This file tests the reconcile function of docs/embedding.md with calls that are slow or hang, and with a store that fails.
 
 package recipes
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -46,7 +47,7 @@ func (p slowProvider) DestroyLease(ctx context.Context, req provisioning.Destroy
 // reconcileFor calls reconcile as the manual says, until the cluster has converged or the time is over.
 func reconcileFor(t *testing.T, d time.Duration, backend provisioning.EffectBackend, store provisioning.Store, shape provisioning.ClusterShape) bool {
 	for end := time.Now().Add(d); time.Now().Before(end); {
-		converged, next, err := reconcile(t.Context(), backend, store, shape)
+		converged, _, next, err := reconcile(t.Context(), backend, store, shape)
 		if err != nil {
 			require.ErrorIs(t, err, context.DeadlineExceeded)
 			next = time.Now().Add(10 * time.Second)
@@ -83,5 +84,34 @@ func TestReconcileCompletesAClusterWhoseCreatesAreSlow(t *testing.T) {
 		converged := reconcileFor(t, 3*time.Hour, backend, &fakebackend.Store{}, workers(20, "v1"))
 		require.True(t, converged, "%d machines are billed", provider.LiveTotal())
 		require.Equal(t, 20, provider.LiveTotal())
+	})
+}
+
+func TestReconcileReturnsTheErrorOfTheStore(t *testing.T) {
+	silenceLog(t)
+	synctest.Test(t, func(t *testing.T) {
+		provider, store, full := fakebackend.New(fakebackend.Config{ManualBootstrap: true}), &fakebackend.Store{}, errors.New("the disk is full")
+		require.False(t, reconcileFor(t, time.Second, provider, store, workers(1, "v1")))
+		store.Fail(full)
+		_, _, _, err := reconcile(t.Context(), provider, store, workers(1, "v1"))
+		require.ErrorIs(t, err, full)
+	})
+}
+
+// A shape without groups keeps the stored one, so converged alone is no reason to remove the store.
+func TestReconcileTellsWhenTheStoreMayGo(t *testing.T) {
+	silenceLog(t)
+	synctest.Test(t, func(t *testing.T) {
+		provider, store := fakebackend.New(fakebackend.Config{}), &fakebackend.Store{}
+		billedAfter := func(shape provisioning.ClusterShape) int {
+			converged, billed, _, err := reconcile(t.Context(), provider, store, shape)
+			require.NoError(t, err)
+			require.True(t, converged)
+			require.Equal(t, provider.LiveTotal(), billed)
+			return billed
+		}
+		require.Equal(t, 2, billedAfter(workers(2, "v1")))
+		require.Equal(t, 2, billedAfter(provisioning.ClusterShape{}))
+		require.Zero(t, billedAfter(workers(0, "v1")))
 	})
 }
