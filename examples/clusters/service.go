@@ -68,6 +68,7 @@ type cluster struct {
 	controller *provisioning.Controller
 	endRun     context.CancelFunc // makes supervise go on to the teardown
 	err        error              // why supervise has given up; guarded by Service.mu
+	reserved   int                // machines that a failed resize may add after a restart; guarded by Service.mu
 }
 
 // Open starts a service, which continues with the clusters in config.Stores.
@@ -129,10 +130,15 @@ func (s *Service) Put(ctx context.Context, name string, size int) error {
 	if c.deleting() {
 		return ErrDeleting
 	}
-	if err := s.admit(size - c.size()); err != nil {
+	if err := s.admit(size - c.size() - c.reserved); err != nil {
 		return err
 	}
-	return c.controller.UpdateDesired(ctx, shape)
+	if err := c.controller.UpdateDesired(ctx, shape); err != nil {
+		c.reserved = max(c.reserved, size-c.size()) // the commit may have taken effect
+		return err
+	}
+	c.reserved = 0
+	return nil
 }
 
 // admit returns ErrNoRoom unless the quota has room for more machines. Without it, the clusters would
@@ -144,6 +150,7 @@ func (s *Service) admit(more int) error {
 	free := s.config.Quota - s.config.Spare
 	for _, c := range s.clusters {
 		free -= len(c.controller.Slots())
+		free -= c.reserved
 	}
 	if more > 0 && more > free {
 		return fmt.Errorf("%w for %d more machines", ErrNoRoom, more)

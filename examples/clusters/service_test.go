@@ -74,3 +74,24 @@ func TestARequestThatIsNotStoredChangesNothing(t *testing.T) {
 		require.Equal(t, []string{"a"}, names)
 	})
 }
+
+// The service cannot tell whether a failed commit has taken effect, so the next process may find the larger size.
+func TestAFailedResizeHoldsItsRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stores := &memoryStores{}
+		s := open(t, Config{Backend: fakebackend.New(fakebackend.Config{}), Quota: 6, Stores: stores, Logger: quiet})
+		require.NoError(t, s.Put(t.Context(), "a", 1))
+		time.Sleep(time.Minute)
+		store := stores.Store("a").(*fakebackend.Store)
+		store.Fail(errors.New("the connection was reset"))
+		for range 2 { // the room is the customer's own, so it does not stand in the way of a second try
+			require.ErrorIs(t, s.Put(t.Context(), "a", 5), provisioning.ErrStore)
+		}
+		require.ErrorIs(t, s.Put(t.Context(), "b", 5), ErrNoRoom)
+
+		store.Fail(nil)
+		time.Sleep(time.Minute)
+		require.NoError(t, s.Put(t.Context(), "a", 1))
+		require.NoError(t, s.Put(t.Context(), "b", 5))
+	})
+}
