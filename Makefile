@@ -93,7 +93,7 @@ long-test:
 
 .PHONY: race
 race: ## run the fast suite under the race detector (needs a C compiler)
-	$(GO) test -race $(SHORT) $(if $(SHORT),. ./fakebackend ./internal/test/blackbox ./internal/test/blackbox/trouble ./examples/processes,./...)
+	$(GO) test -race -timeout 30m $(SHORT) $(if $(SHORT),. ./fakebackend ./internal/test/blackbox ./internal/test/blackbox/trouble ./examples/processes,./...)
 	cd internal/test/e2e/histories && $(GO) test -race $(SHORT) ./...
 	$(if $(SHORT),,cd contrib/replicas/etcdtest && $(GO) test -race .)
 
