@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 )
 
@@ -101,6 +102,17 @@ func TestEachFileAmongTheExamplesIsNamedByOne(t *testing.T) {
 		}
 	}
 	assert.Subset(t, named, filesIn(t, "examples"))
+}
+
+// The tests of etcd's example then hold for both.
+func TestKubernetesHasTheQuorumOfTheExampleOfEtcd(t *testing.T) {
+	var boots []provisioning.BootSpec
+	for _, name := range []string{"etcd", "kubernetes"} {
+		file, err := config.Read("examples/" + name + ".yaml")
+		require.NoError(t, err)
+		boots = append(boots, file.Group("etcd").Spec.Boot)
+	}
+	assert.Equal(t, boots[0], boots[1])
 }
 
 func TestThePolicyHasThePermissionsOfTheProvider(t *testing.T) {

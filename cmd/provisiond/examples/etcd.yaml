@@ -12,14 +12,13 @@ groups:
   etcd:
     count: 3
     membership: quorum
-    # Each member is named after its address. It finds that in the file "members", whose lines are
+    # Each member is named after its address. It finds the others in the file "members", whose lines are
     # "group index attempt host state".
     command:
       - sh
       - -c
       - |
-        me=$(awk -v slot="$SWACTOR_NODE" '$1 "-" $2 == slot {print $4}' "$PHONEHOME/members")
-        data=$PHONEHOME/etcd-data state=new
+        me=$SWACTOR_HOST data=$PHONEHOME/etcd-data state=new
         peers=$(echo "$SWACTOR_HOSTS_ETCD" | sed -E 's|[^,]+|&=http://&:2380|g')
         member() {
           others=$(awk -v me="$me" '$1 == "etcd" && $4 != me && $5 != "starting" {print $4 ":2379"}' "$PHONEHOME/members")
@@ -38,19 +37,14 @@ groups:
           --listen-peer-urls "http://$me:2380" --initial-advertise-peer-urls "http://$me:2380" \
           --listen-client-urls "http://$me:2379" --advertise-client-urls "http://$me:2379"
     # This is a linearizable read, so it succeeds only on a member that has caught up.
-    healthCommand:
-      - sh
-      - -c
-      - |
-        me=$(awk -v slot="$SWACTOR_NODE" '$1 "-" $2 == slot {print $4}' "$PHONEHOME/members")
-        etcdctl --endpoints "$me:2379" get health
+    healthCommand: [sh, -c, 'etcdctl --endpoints "$SWACTOR_HOST:2379" get health']
     # The survivors remove each member whose machine is gone. Otherwise it would still count for the majority.
     changeCommand:
       - sh
       - -c
       - |
-        me=$(awk -v slot="$SWACTOR_NODE" '$1 "-" $2 == slot {print $4}' "$PHONEHOME/members")
-        [ -n "$me" ] || exit 0 # a list without this machine says nothing about the others
+        me=$SWACTOR_HOST
+        grep -qF " $me " "$PHONEHOME/members" || exit 0 # a list without this machine says nothing about the others
         list=$(etcdctl --endpoints "$me:2379" member list) || exit
         echo "$list" | sed -E 's|,.*http://([^:]+):2380.*| \1|' | while read -r id host; do
           grep -qF " $host " "$PHONEHOME/members" || etcdctl --endpoints "$me:2379" member remove "$id" || exit

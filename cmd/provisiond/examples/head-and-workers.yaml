@@ -11,13 +11,12 @@ providers:
 groups:
   head:
     count: 1
-    needs: [head] # so that it gets its own address, and can listen there
     command:
       - python3
       - -c
       - |
         import http.server, os, socketserver
-        address = os.environ["SWACTOR_HOSTS_HEAD"]
+        address = os.environ["SWACTOR_HOST"]
         class Head(http.server.BaseHTTPRequestHandler):
             def do_GET(self):
                 self.send_response(200)
@@ -25,7 +24,7 @@ groups:
                 self.wfile.write(f"work from the head at {address}\n".encode())
         socketserver.TCPServer.allow_reuse_address = True
         socketserver.TCPServer((address, 8786), Head).serve_forever()
-    healthCommand: [sh, -c, 'curl -fsm 5 "http://$SWACTOR_HOSTS_HEAD:8786"']
+    healthCommand: [sh, -c, 'curl -fsm 5 "http://$SWACTOR_HOST:8786"']
   worker:
     count: 3
     needs: [head]

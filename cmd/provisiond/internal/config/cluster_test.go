@@ -88,7 +88,7 @@ func TestAProviderGivesTheAddressThatTheFileChooses(t *testing.T) {
 func TestClusterExamples(t *testing.T) {
 	for path, want := range map[string][]members.Group{
 		"etcd.yaml":             {{ID: "etcd", Membership: members.Quorum, Retained: true}, {ID: "app", Needs: []provisioning.NodeGroupID{"etcd"}}},
-		"head-and-workers.yaml": {{ID: "head", Needs: []provisioning.NodeGroupID{"head"}}, {ID: "worker", Needs: []provisioning.NodeGroupID{"head"}}},
+		"head-and-workers.yaml": {{ID: "head"}, {ID: "worker", Needs: []provisioning.NodeGroupID{"head"}}},
 		"gang.yaml":             {{ID: "train", Membership: members.Gang, Count: 4}},
 	} {
 		f, err := Read("../../examples/" + path)
