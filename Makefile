@@ -37,7 +37,7 @@ UNAUDITED = $$($(GO) list -tags proof ./... | grep -vxF "$$($(GO) list -tags pro
 LONG := TestExhaustiveOneSlot|TestProp_RandomTraces|TestLadderMutants|TestSoak|Test.*LeavesNothingOnTheHeap|TestFromJournal|TestProp_StoriesRepeat
 # The shell files that make lint checks.
 SHELLCHECKED := .ci/run .ci/install $(wildcard phonehome/scripts/*.sh members/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh contrib/github/start.sh agents/gitea/start.sh \
-                $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/* internal/test/e2e/cluster/testdata/bin/*) internal/tools/tidy.sh cmd/provisiond/demo.sh \
+                $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/* internal/test/e2e/cluster/testdata/bin/* internal/test/e2e/cluster/testdata/*/*.sh) internal/tools/tidy.sh cmd/provisiond/demo.sh \
                 $(wildcard cmd/provisiond/examples/*.sh agents/slurm/*.sh) internal/test/e2e/guest/mirror.sh internal/test/e2e/guest/kernel/disk.sh contrib/command/testdata/jobs.sh
 
 # What ONLY can choose. A suite is a target NAME-test, and a benchmark a target bench-NAME.
@@ -151,8 +151,8 @@ bin/api.github.com.json:
 queues-test:
 	cd internal/test/e2e/jobsystems && $(GO) test -count 1 -parallel 12 -timeout 20m $(SHORT) -run ^TestQueue .
 
-# Run etcd, NATS, PostgreSQL, Galera, MPICH and Prometheus under provisiond (needs root and internal/test/e2e/cluster/testdata/packages;
-# the short form only packages-short). No result is cached, for the same reason as in agents-test.
+# Run etcd, NATS, PostgreSQL, Galera, MPICH, Prometheus, RQ, Dask and Kubernetes under provisiond (needs root and what ".ci/install DIR full" installs;
+# the short form only internal/test/e2e/cluster/testdata/packages-short). No result is cached, for the same reason as in agents-test.
 .PHONY: cluster-test
 cluster-test:
 	cd internal/test/e2e/cluster && $(GO) test -tags proof -count 1 -v -timeout 60m $(SHORT) . -verify

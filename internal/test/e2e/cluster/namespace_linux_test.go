@@ -61,7 +61,7 @@ func isolated(t *testing.T, programs []string, body func(*lab)) {
 		require.Empty(t, run(t, "ip", "route", "show", "default"))
 		for _, program := range append(programs, "curl", "pgrep") {
 			_, err := exec.LookPath(program)
-			require.NoError(t, err, "install the Debian packages in testdata/packages; their services need not run")
+			require.NoError(t, err, "run .ci/install DIR full, and put DIR first in the PATH")
 		}
 		t.Cleanup(func() { showLogsOfFailure(t) })
 		body(&lab{T: t})
