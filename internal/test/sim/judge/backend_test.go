@@ -142,6 +142,10 @@ func (w *world) rent(req provisioning.CreateLeaseRequest, image *image) *machine
 		w.neighbor.machines = append(w.neighbor.machines, m)
 		return m
 	}
+	if w.isHead(m) {
+		w.heads = append(w.heads, m)
+		return m
+	}
 	w.machines, w.held = append(w.machines, m), append(w.held, m)
 	w.system.partition.largest = max(w.system.partition.largest, len(w.machines))
 	m.wasUnwanted = w.isUnwanted(m)
@@ -225,7 +229,7 @@ func (b backend) CancelBootstrap(ctx context.Context, req provisioning.CancelBoo
 }
 
 func (b backend) DestroyLease(_ context.Context, req provisioning.DestroyLeaseRequest) error {
-	if m := b.leases[req.Lease]; m != nil && b.pool != nil && b.caller.leads() {
+	if m := b.leases[req.Lease]; m != nil && b.pool != nil && !b.isHead(m) && b.caller.leads() {
 		b.judgeLeaving(m) // it gets no more jobs, even if the provider refuses
 		m.knownLost = true
 	}
@@ -246,10 +250,11 @@ func (b backend) DestroyLease(_ context.Context, req provisioning.DestroyLeaseRe
 func (w *world) stop(m *machine, by provisioning.OperationKind) {
 	w.judgeLeaving(m)
 	w.logf("%v: %v", m, by)
-	if w.busy(m) && !w.accepts(cutOutlastsDrain, w.outlastsDrain(m)) && w.cluster == nil { // a command that does not stop in time is killed
+	hasJob := w.busy(m) && !w.isMember(m) // a command that does not stop in time is killed
+	if hasJob && !w.accepts(cutOutlastsDrain, w.outlastsDrain(m)) && !w.mayEndOrphanedJob(m) {
 		w.charge(killedJob, "%v ends a job on %v", by, m)
 	}
-	m.stopped, m.leftJobs, m.group.changedAt = true, false, w.now
+	w.endProgram(m, func() { m.stopped, m.leftJobs, m.group.changedAt = true, false, w.now })
 }
 
 func (b backend) ListMachines(context.Context, provisioning.RunID) iter.Seq2[provisioning.Machine, error] {

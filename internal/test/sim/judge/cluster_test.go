@@ -105,15 +105,16 @@ const (
 
 // clusterSetting describes the software on the machines.
 type clusterSetting struct {
-	roles          []role        // of the groups; the later ones need the first if that keeps a database
-	warmUp         time.Duration // some stories begin before the founders do
-	checksMajority bool          // a member of a quorum fails its check while there is no majority
-	workersReload  bool          // they have a change command
-	ranksExit      bool          // when another rank is gone, as those of MPI do
-	passesEarly    bool          // a new member passes its check for some seconds, until it learns what it has to copy
-	handsOver      bool          // each member of a quorum has data of its own, and a leave command
-	retainsQuorum  bool          // when the shape lacks it
-	defect         defect        // or empty
+	roles             []role        // of the groups; the later ones need the first if that keeps a database
+	warmUp            time.Duration // some stories begin before the founders do
+	checksMajority    bool          // a member of a quorum fails its check while there is no majority
+	workersReload     bool          // they have a change command
+	ranksExit         bool          // when another rank is gone, as those of MPI do
+	passesEarly       bool          // a new member passes its check for some seconds, until it learns what it has to copy
+	handsOver         bool          // each member of a quorum has data of its own, and a leave command
+	retainsQuorum     bool          // when the shape lacks it
+	restartsUnhealthy bool          // the keeper restarts the command of a head once before it replaces the machine
+	defect            defect        // or empty
 }
 
 var clusterStories = rapid.Custom(func(t *rapid.T) story {
@@ -153,7 +154,7 @@ func drawCluster(t *rapid.T, roles []role) story {
 
 // hasChangeCommand is false for a quorum that needs another group, so that its members have to restart when that moves.
 func (c *clusterSetting) hasChangeCommand(r role) bool {
-	return r == quorumRole && c.roles[0] == quorumRole || r == workerRole && c.workersReload
+	return r == quorumRole && c.roles[0] != headRole || r == workerRole && c.workersReload
 }
 
 // specOf returns the group of a role, without its count.
@@ -207,6 +208,9 @@ func (w *world) openCluster() {
 	for i, g := range w.groups {
 		if g.role = w.cluster.roles[i]; i > 0 && w.groups[0].role.keepsData() {
 			g.needs = w.groups[0]
+		}
+		if g.role == scaledRole {
+			g.needs = w.head()
 		}
 		g.handsOver = g.role == quorumRole && w.cluster.handsOver
 		if g.role == quorumRole && g.size() == 1 {
@@ -266,11 +270,18 @@ type keeping struct {
 func (p *process) withKeeper(config provisioning.ControllerConfig) provisioning.ControllerConfig {
 	w, keeper := p.world, p.world.newKeeper()
 	p.keeping = keeping{members: keeper.Handler(p.home.Authenticate), lacks: map[*group]bool{}, gangSizes: map[*group]int{}}
-	config.Shape = w.writtenShape()
+	scaler, isScaled := config.Tenants[provisioning.NodeGroupID(scaledRole)].(tenant)
+	if isScaled { // the keeper has to see the scaler itself, and the shape comes by setGroup
+		config.Tenants[scaler.group] = scaler.Tenant
+	} else {
+		config.Shape = w.writtenShape()
+	}
 	config = keeper.Configure(config)
 	for _, g := range w.groups {
 		p.gangSizes[g], p.lacks[g] = g.spec.Count, g.omission == omittedWithKeeper
-		if kept, ok := config.Tenants[g.spec.GroupID]; ok {
+		if g.role == scaledRole {
+			config.Tenants[scaler.group] = scaler
+		} else if kept, ok := config.Tenants[g.spec.GroupID]; ok {
 			config.Tenants[g.spec.GroupID] = keeperTenant{tenant{kept, g.spec.GroupID, p}}
 		}
 	}

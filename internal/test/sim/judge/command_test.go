@@ -161,6 +161,9 @@ func (w *world) attendDatabase(m *machine) {
 	if !db.hasServed && w.hasMajority(db) {
 		w.judgeFounding(m)
 	}
+	if db.hasServed && w.needsHead() {
+		w.hostJobSystem(db)
+	}
 	if w.votes(m) {
 		m.votedAt = w.now
 	}

@@ -22,6 +22,12 @@ type limit string
 const (
 	// Only SIGTERM closes the worker of a plain queue, and a machine that never answers cannot be billed for ever.
 	cutOutlastsDrain limit = "a job ends because a network cut has outlasted its drain"
+	// A rollout, a drain or a repair of a head does not wait for the jobs, or a full queue would hold it up for ever.
+	replacedHead limit = "a job loses its result, because its head is replaced"
+	// Nobody can tell whether it will come back, and the jobs cannot be drained without it.
+	downHead limit = "a job loses its result, because its head is down when that is to go"
+	// The result has nowhere to go, and no job system is left that knows the job.
+	orphanedJob limit = "a job ends after its head has gone"
 	// The failure comes within blindTime of the turn, so no report shows it yet.
 	unseenFailure limit = "a turn ends a majority, because a member has just failed"
 	// Otherwise a quorum with a bad image could never be replaced. Its founders have foundingTime.
@@ -80,6 +86,8 @@ const (
 	yieldInOutage limit = "a few machines are replaced although only the job system is at fault"
 	// A scaler cannot rent a second machine to test the list, and would keep a hung agent for good.
 	loneAgent limit = "a false list is believed in a group of one machine"
+	// Nothing shows the service why the agent has exited.
+	unseenOutage limit = "an exit counts, because the head is back before the service has looked"
 	// It may need that time to save its work.
 	slowRank limit = "a gang is billed while a healthy rank takes its whole drain to stop"
 )
@@ -103,6 +111,9 @@ const (
 	probeTime = 15 * time.Minute
 	// badBootTime is the most that a machine which never boots may cost a job, with the defaults of a scaler.
 	badBootTime = 10 * time.Minute
+
+	// outageSighting is how long a service needs to see that the job system is down, once it has heard of an exit.
+	outageSighting = 5 * time.Second
 
 	// blindTime is how long the failure of a member may go unseen.
 	blindTime = 12 * time.Second

@@ -78,6 +78,8 @@ type machine struct {
 	software
 	memberStanding
 	diskStanding
+	headStanding
+	worker worker
 }
 
 type agent struct {
@@ -154,7 +156,9 @@ func (w *world) join(m *machine) {
 	case freezes:
 		w.strikeAfter(lifetime, m, func() { w.fail(m, hung) })
 	case quits:
-		w.strikeAfter(lifetime, m, func() { w.exit(m, 1) })
+		if !w.needsHead() { // see startWorker
+			w.strikeAfter(lifetime, m, func() { w.exit(m, 1) })
+		}
 	case diesLate:
 		if w.seed%2 == 0 {
 			w.strikeAfter(m.image.lifetime, m, func() { w.exit(m, 1) })
@@ -226,6 +230,8 @@ func (w *world) setHealth(m *machine, h health) {
 		list := &w.machines
 		if w.isNeighbor(m) {
 			list = &w.neighbor.machines
+		} else if w.isHead(m) {
+			list = &w.heads
 		}
 		*list = slices.DeleteFunc(*list, func(other *machine) bool { return other == m })
 	}

@@ -88,7 +88,7 @@ func (w *world) isNeighbor(m *machine) bool { return w.neighbor != nil && m.grou
 // billed returns the machines of all groups.
 func (w *world) billed() []*machine {
 	if w.neighbor == nil {
-		return w.machines
+		return w.ownMachines()
 	}
 	return slices.Concat(w.machines, w.neighbor.machines)
 }

@@ -46,7 +46,9 @@ func (w *world) newImage(g *group, f flaw) {
 		random: random, lifetime: between(random, 5*time.Minute, 29*time.Minute)}
 	w.images[g.image.name] = g.image
 	w.putImage(g.spec, g.image)
-	w.reshaped(g)
+	if w.reshaped(g); g.role == scaledRole {
+		w.noteDeploy()
+	}
 }
 
 func (w *world) reshaped(g *group) {
@@ -55,9 +57,9 @@ func (w *world) reshaped(g *group) {
 	last := len(g.shapes) - 1
 	uncovers := g.floats() && last >= 0 && (g.spec.Count < g.shapes[last].count || len(g.spec.Except) > len(g.shapes[last].except))
 	g.shapes = append(g.shapes, pastShape{count: g.spec.Count, except: slices.Clone(g.spec.Except), from: w.uptime})
-	for _, m := range w.machines {
+	for _, m := range w.ownMachines() {
 		m.dismissed = m.dismissed || !m.desired() && (!m.standIn || uncovers && m.group == g)
-		m.dismissed = m.dismissed || w.cluster != nil && m.image != m.group.image // it stays outdated while it waits for its turn
+		m.dismissed = m.dismissed || w.isMember(m) && m.image != m.group.image // it stays outdated while it waits for its turn
 		m.standIn = m.standIn && !m.desired()
 	}
 }
@@ -101,6 +103,9 @@ func (w *world) operate() {
 			o.tornDown = w.process == p
 			return err
 		})
+	}
+	if w.needsHead() {
+		w.noteOrders(p)
 	}
 }
 

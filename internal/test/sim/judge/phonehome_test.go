@@ -58,7 +58,7 @@ func (b homeBackend) CheckNode(ctx context.Context, req provisioning.CheckNodeRe
 	m := b.caller.world.leases[req.Lease]
 	err := b.Backend.CheckNode(ctx, req)
 	m.suspected = err != nil
-	m.dismissed = m.dismissed || m.suspected && m.silentAt != 0 && b.caller.world.cluster == nil
+	m.dismissed = m.dismissed || m.suspected && m.silentAt != 0 && !b.caller.world.isMember(m)
 	return err
 }
 
@@ -158,10 +158,10 @@ func (w *world) phone(m *machine) {
 	case order == "run" && !m.started:
 		w.startAgent(m)
 	case order == "drain" && !m.draining:
-		if w.isPlainQueue() {
+		if w.isPlainQueue() && !w.isMember(m) {
 			w.signalWorker(m)
 		}
-		if m.draining = true; !m.joined && w.busy(m) {
+		if w.endProgram(m, func() { m.draining = true }); !m.joined && w.busy(m) {
 			w.verdict.seen["drain of a job before ready"]++
 		}
 		w.terminate(m)
@@ -177,7 +177,7 @@ func (w *world) phone(m *machine) {
 // before it creates the file "ready".
 func (w *world) startAgent(m *machine) {
 	m.started = true
-	if w.cluster != nil {
+	if w.isMember(m) {
 		w.inThisBoot(m, m.between(time.Second, time.Minute), func() { w.runMember(m) })
 		return
 	}

@@ -51,10 +51,15 @@ func (p *process) withPool(config provisioning.ControllerConfig) provisioning.Co
 
 // setGroup passes the operator's group and cap on, and leaves the size to the pool.
 func (p *process) setGroup(shape provisioning.ClusterShape) error {
-	removed := p.world.removedGroups()
+	removed, written := p.world.removedGroups(), shape
+	if p.world.needsHead() {
+		shape.Groups, written = shape.Groups[:1], p.world.writtenShape()
+	}
 	update := func(ctx context.Context, change func(*provisioning.ClusterShape)) error {
 		return p.controller.Update(ctx, func(next *provisioning.ClusterShape) {
-			change(next)
+			if change(next); p.world.needsHead() {
+				p.world.setHead(next, written)
+			}
 			next.MaxSpendPerHour = shape.MaxSpendPerHour
 			next.Groups = slices.DeleteFunc(next.Groups, func(g provisioning.NodeGroupSpec) bool { return slices.Contains(removed, g.GroupID) })
 		})

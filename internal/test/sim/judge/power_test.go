@@ -67,10 +67,10 @@ func onSite(hit func(*world, *machine, step)) func(*world, step) bool {
 		if p := w.process; p != nil {
 			p.die([]time.Duration{30 * time.Second, s.lasts, s.lasts + 10*time.Minute}[s.pick%3])
 		}
-		for _, m := range w.machines {
+		for _, m := range w.ownMachines() {
 			hit(w, m, s)
 		}
-		return len(w.machines) > 0
+		return len(w.ownMachines()) > 0
 	}
 }
 

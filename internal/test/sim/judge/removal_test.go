@@ -73,7 +73,9 @@ func (w *world) isUnwanted(m *machine) bool { return m.group.farewell != "" || w
 func (w *world) scaledGroups() []provisioning.NodeGroupID {
 	ids := []provisioning.NodeGroupID{w.pool.Group}
 	for _, g := range w.groups[1:] {
-		ids = append(ids, g.spec.GroupID)
+		if !g.role.keepsData() {
+			ids = append(ids, g.spec.GroupID)
+		}
 	}
 	for _, g := range w.renamed {
 		if g.farewell == keepsScaler {

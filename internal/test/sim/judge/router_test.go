@@ -145,6 +145,9 @@ func (p *process) systemOf(id provisioning.NodeGroupID) agents.System {
 	if p.world.namesAgents() {
 		return &namerClient{systemClient: client, nameRange: p.world.rangeOf(id)}
 	}
+	if p.world.needsHead() {
+		return headClient{client}
+	}
 	if p.world.router == nil {
 		return client
 	}

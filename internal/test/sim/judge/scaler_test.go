@@ -6,6 +6,7 @@
 package judge
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"testing"
@@ -163,6 +164,7 @@ type schedulerSetting struct {
 	lags   bool          // its surveys are 20 seconds old
 	names  *namesSetting // nil unless it names its agents
 	queue  *queueSetting // nil unless only SIGTERM closes its agents
+	head   *headSetting  // nil unless it lives on machines of the same run
 }
 
 // drainKind says what Drain does with an idle agent.
@@ -190,10 +192,11 @@ func (p *process) withScalers(config provisioning.ControllerConfig) provisioning
 	if config.Retry = s.retry; s.defaultBoot {
 		config.Retry.BootstrapTimeout = 0
 	}
+	head := cmp.Or(p.world.scheduler.head, &headSetting{})
 	for _, id := range p.world.scaledGroups() {
 		scaler, err := agents.New(agents.Config{Group: id, System: p.systemOf(id), Max: s.Max, Warm: s.Warm, Reserve: s.Reserve,
 			JobsPerMachine: s.JobsPerMachine, SingleUse: s.MaxUses == 1, MaxJobTime: s.MaxJobTime, IdleTime: s.IdleTime,
-			OfflineTime: offlineTime, Interval: home.Interval})
+			OfflineTime: offlineTime, Interval: home.Interval, MaxExits: head.maxExits, TryDeploys: head.triesDeploys})
 		require.NoError(p.world.t, err)
 		p.scalers, config = append(p.scalers, scaler), scaler.Configure(config)
 		config.Tenants[id] = tenant{config.Tenants[id], id, p}

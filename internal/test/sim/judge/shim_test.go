@@ -38,13 +38,42 @@ func (w *world) startShim(m *machine) {
 	w.reportAgent(m)
 }
 
-var answerPattern = regexp.MustCompile(`^(\w+) (\d+)\n(?:export AGENT_NAME='(.*)'\n)?# end\n$`)
+var (
+	answerPattern = regexp.MustCompile(`(?s)^(\w+) ([\d.]+)\n(.*)# end\n$`)
+	exportPattern = regexp.MustCompile(`(?m)^export (\w+)='(.*)'\n`)
+)
+
+// A shimAnswer is what the service says to a report.
+type shimAnswer struct {
+	order     string // empty if no answer has come
+	pause     time.Duration
+	variables map[string]string
+	hasLoop   bool // it has shell code besides the variables
+}
+
+var noAnswer = shimAnswer{pause: home.Interval}
+
+func readAnswer(text string) shimAnswer {
+	parts := answerPattern.FindStringSubmatch(text)
+	if parts == nil { // the process does not serve yet, or no longer
+		return noAnswer
+	}
+	pause, _ := time.ParseDuration(parts[2] + "s") // the pattern has checked it
+	answer := shimAnswer{order: parts[1], pause: pause}
+	if parts[3] != "" {
+		answer.variables, answer.hasLoop = map[string]string{}, exportPattern.ReplaceAllString(parts[3], "") != ""
+		for _, export := range exportPattern.FindAllStringSubmatch(parts[3], -1) {
+			answer.variables[export[1]] = export[2]
+		}
+	}
+	return answer
+}
 
 // reportAgent sends a report, obeys the answer, and repeats that until the shim ends.
 func (w *world) reportAgent(m *machine) {
 	if m.draining && m.leftJobs { // SIGTERM ends the shim, and no agent waits for the jobs
 		w.exit(m, m.agentStatus)
-	} else if m.draining && w.busy(m) && w.scheduler.drain != onlyLooks {
+	} else if m.draining && w.busy(m) && w.scheduler.drain != onlyLooks && !w.mayEndOrphanedJob(m) {
 		w.charge(killedJob, "SIGTERM ends a job on %v", m)
 	}
 	if w.over || m.health != running || !m.joined || m.stopped || m.draining && (!w.busy(m) || w.isPlainQueue()) {
@@ -69,9 +98,14 @@ func (w *world) reportAgent(m *machine) {
 }
 
 func (w *world) sendReport(m *machine, report string, again func(pause time.Duration)) {
+	w.postReport(m, report, func(answer shimAnswer, lost bool) { again(w.obey(m, answer, lost)) })
+}
+
+// postReport sends a report, and passes the answer on. That is lost if its process has ended meanwhile.
+func (w *world) postReport(m *machine, report string, take func(answer shimAnswer, lost bool)) {
 	p := w.process
 	if p == nil || !w.reachable(m) {
-		again(home.Interval)
+		take(noAnswer, true)
 		return
 	}
 	m.probeSawJob = m.probeSawJob || w.serves() && m.jobListed && strings.HasSuffix(report, "probe=0")
@@ -80,7 +114,7 @@ func (w *world) sendReport(m *machine, report string, again func(pause time.Dura
 	spawn(func() {
 		answer := httptest.NewRecorder()
 		agents.Handler(p.home.Authenticate, p.scalers...).ServeHTTP(answer, request)
-		w.post("shim "+string(m.lease), func() { again(w.obey(m, answer.Body.String(), !p.leads())) })
+		w.post("shim "+string(m.lease), func() { take(readAnswer(answer.Body.String()), !p.leads()) })
 	})
 }
 
@@ -92,22 +126,27 @@ func (w *world) agentReport(m *machine) string {
 	case m.agentExited:
 		report = "state=exited&status=" + strconv.Itoa(m.agentStatus)
 	}
-	switch {
-	case !w.scheduler.probes:
-		return report
-	case w.busy(m):
-		return report + "&probe=0"
-	}
-	return report + "&probe=1"
+	return report + w.probeField(m)
 }
 
-// obey returns the pause until the next report.
-func (w *world) obey(m *machine, answer string, lost bool) time.Duration {
-	parts := answerPattern.FindStringSubmatch(answer)
-	if parts == nil { // the process does not serve yet, or no longer
-		return home.Interval
+func (w *world) probeField(m *machine) string {
+	switch {
+	case !w.scheduler.probes:
+		return ""
+	case w.busy(m):
+		return "&probe=0"
 	}
-	order, lost := parts[1], lost || w.suffers(systemLosesAnswers) && w.random.IntN(2) == 0
+	return "&probe=1"
+}
+
+func (w *world) losesAnswer() bool { return w.suffers(systemLosesAnswers) && w.random.IntN(2) == 0 }
+
+// obey returns the pause until the next report.
+func (w *world) obey(m *machine, answer shimAnswer, lost bool) time.Duration {
+	if answer.order == "" {
+		return answer.pause
+	}
+	order, name, lost := answer.order, answer.variables["AGENT_NAME"], lost || w.losesAnswer()
 	if order == "run" {
 		w.judgeHandout(m)
 		if m.secrets++; m.secrets > 1 {
@@ -118,18 +157,22 @@ func (w *world) obey(m *machine, answer string, lost bool) time.Duration {
 		}
 	}
 	if order == "run" && !lost && w.namesAgents() {
-		w.judgeLoan(m, parts[3])
+		w.judgeLoan(m, name)
 	}
 	switch {
 	case lost:
 	case order == "run" && w.refuses(m):
-		m.agentName = parts[3]
+		m.agentName = name
 		return 0
 	case order == "run" && m.image.flaw == doesNothing:
-		m.agentName, m.agentExited = parts[3], true
+		m.agentName, m.agentExited = name, true
+		return 0
+	case order == "run" && w.needsHead():
+		m.agentName, m.worker.hasLoop = name, answer.hasLoop
+		w.startWorker(m, answer.variables)
 		return 0
 	case order == "run":
-		m.agentName = parts[3]
+		m.agentName = name
 		delay := m.between(time.Second, 40*time.Second)
 		m.bootFor += delay
 		w.after(delay, func() { w.connect(m) })
@@ -137,8 +180,7 @@ func (w *world) obey(m *machine, answer string, lost bool) time.Duration {
 	case order == "exit":
 		w.exit(m, m.agentStatus)
 	}
-	pause, _ := time.ParseDuration(parts[2] + "s") // the pattern has checked it
-	return max(pause, 5*time.Second)               // which is faster to simulate
+	return max(answer.pause, 5*time.Second) // which is faster to simulate
 }
 
 // connect registers an agent, or connects it to the registration that Enroll has made.

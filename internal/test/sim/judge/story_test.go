@@ -217,6 +217,9 @@ func (s story) String() string {
 	if s.scheduler != nil && s.scheduler.queue != nil {
 		fmt.Fprintf(&b, "plain queue: %+v\n", *s.scheduler.queue)
 	}
+	if s.scheduler != nil && s.scheduler.head != nil {
+		fmt.Fprintf(&b, "workers: %+v\n", *s.scheduler.head)
+	}
 	if s.cluster != nil {
 		fmt.Fprintf(&b, "cluster: %+v\n", *s.cluster)
 	}

@@ -28,6 +28,7 @@ type jobSystem struct {
 	staleAt       time.Duration
 	partition     partition    // the latest
 	ranges        []*nameRange // if it names its agents
+	database      *database    // that has the registrations, if it lives on a head
 }
 
 type registration struct {
@@ -44,6 +45,7 @@ const (
 	systemLosesAnswers // and so does the network between the shims and the service
 	listsAllOffline
 	listsNobody
+	headUnreliable // it has to be the last
 	troubles
 )
 
@@ -71,7 +73,7 @@ func (w *world) register(name string, r *registration) {
 // isConnected reports whether the agent of a machine talks to the job system.
 func (w *world) isConnected(m *machine) bool {
 	r := w.system.registrations[m.agentName]
-	return r != nil && r.machine == m && m.takesJobs() && !m.hangs && !m.agentExited && !w.isCutOff(m)
+	return r != nil && r.machine == m && m.takesJobs() && !m.hangs && !m.agentExited && !w.isCutOff(m) && w.reachesHead(m)
 }
 
 // freePlaces returns how many more jobs the job system would give to a machine.
@@ -208,7 +210,7 @@ func (c systemClient) call(ctx context.Context, name string, effect func() error
 	defer c.sleep(latency)
 	defer c.caller.burn()
 	switch {
-	case c.suffers(systemDown):
+	case c.needsHead() && c.callHead(ctx) == nil, c.suffers(systemDown):
 		return errSystem
 	case c.suffers(systemThrottles):
 		return provisioning.RetryAfter(provisioning.ErrThrottled, c.system.until[systemThrottles]-c.now)

@@ -253,7 +253,7 @@ func (w *world) isPartial(g *group) bool {
 
 // judgeClusterMinute is called once a minute.
 func (w *world) judgeClusterMinute() {
-	for _, m := range w.machines {
+	for _, m := range w.members() {
 		if db := m.database; m.ailingSince != 0 && m.group.role == quorumRole && db != nil && db.hasPassed && w.hasLostMajority(db) {
 			m.ailingSince += time.Minute // the tolerance stands still
 		}
@@ -303,6 +303,9 @@ func (w *world) canActOnGang() bool {
 
 // hasSettled reports whether a group has exactly its machines, and all of them work with the desired image.
 func (w *world) hasSettled(g *group) bool {
+	if g.role == scaledRole {
+		return w.workersHaveSettled()
+	}
 	works := func(m *machine) bool {
 		return w.passesCheck(m) && m.readyAt != 0 && m.desired() && m.image == g.image && !m.retired && !m.forgotten && m.endsAt == 0 &&
 			(g.needs == nil || slices.ContainsFunc(m.command.servers, w.passesCheck)) &&

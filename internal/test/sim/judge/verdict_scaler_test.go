@@ -36,6 +36,9 @@ func (w *world) judgeScalerRent(m *machine) {
 	if w.router != nil {
 		w.judgeRoutedRent(m)
 	}
+	if w.needsHead() {
+		w.judgeWorkerRent(m)
+	}
 	most := w.pool.Max
 	if w.isPlainQueue() { // their stories lower Max
 		most = w.maxInForce()
@@ -80,6 +83,7 @@ func (w *world) judgeScalerLeaving(m *machine) {
 	// The scaler tests a lie of an hour, and believes one if it may have only one machine.
 	troubledFor := w.now - w.system.troubledAt
 	blind := w.suffers(systemDown) || w.suffers(systemThrottles) || lies && !w.accepts(loneAgent, w.pool.Max == 1) && troubledFor < time.Hour
+	blind = blind || w.needsHead() && w.now-w.headServedAt > reactionTime
 	// An agent that is absent and wanted counts as dismissed once its probe sees no job (S6), and a lie looks the same.
 	if w.namesAgents() && w.scheduler.probes && w.suffers(listsNobody) && m.seemedIdle {
 		return

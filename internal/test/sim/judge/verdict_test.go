@@ -184,7 +184,7 @@ func (w *world) noteRestore(takenAt time.Duration) {
 func (w *world) judgeRent(m *machine) {
 	g := m.group
 	g.changedAt, g.withoutTurn, m.standIn = w.now, 0, !m.desired()
-	m.dismissed = w.cluster != nil && m.image != g.image
+	m.dismissed = w.isMember(m) && m.image != g.image
 	if w.isNeighbor(m) {
 		w.judgeSpend(m)
 		return
@@ -197,16 +197,21 @@ func (w *world) judgeRent(m *machine) {
 	if m.index >= largest.count+int(g.spec.Rollout.Surge) {
 		w.charge(rentedTwice, "%v is beyond the Surge", m)
 	}
-	if w.scheduler != nil {
+	switch {
+	case w.isMember(m):
+	case w.scheduler != nil:
 		w.judgeScalerRent(m)
-	} else if w.pool != nil {
+	case w.pool != nil:
 		w.judgePoolRent(m)
 	}
 }
 
 // judgeLeaving judges the first call that is meant to end a machine.
 func (w *world) judgeLeaving(m *machine) {
-	if w.cluster != nil {
+	if w.isHead(m) {
+		w.noteHeadLeaving(m)
+	}
+	if w.isMember(m) {
 		w.judgeMemberLeaving(m)
 		return
 	}

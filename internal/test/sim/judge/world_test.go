@@ -40,6 +40,7 @@ type world struct {
 	images     map[string]*image
 	tested     *image     // whose costs are counted, or nil
 	machines   []*machine // that are billed, oldest first
+	heads      []*machine // likewise, if the machines are workers that need these
 	leases     map[provisioning.ProviderLeaseID]*machine
 	admittedAt time.Duration // of the last call that was not throttled
 	until      [spells]time.Duration
@@ -52,6 +53,7 @@ type world struct {
 	poison     poison
 	jobs       jobs
 	ledger
+	headLedger
 	deafness
 	switchboard
 	system   jobSystem
@@ -92,6 +94,10 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 		if w.cluster != nil {
 			w.openCluster()
 		}
+		if w.needsHead() {
+			w.groups[0].lacksFallback = w.firstStepAt() < warmUp
+			w.watchHead()
+		}
 		w.start()
 		w.everyMinute()
 		w.run(w.firstStepAt())
@@ -109,8 +115,11 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 		if !s.abrupt {
 			w.converge()
 		}
+		if w.needsHead() {
+			w.troubleTeardown(s.incidents)
+		}
 		w.tearDown()
-		if w.scheduler != nil {
+		if w.scheduler != nil && !w.needsHead() { // or the registrations have gone with the head
 			w.judgeRegistrations()
 		}
 		w.countHalts()
@@ -163,7 +172,7 @@ func (w *world) everyMinute() {
 		w.cut.uptime = w.uptime
 	}
 	w.operate()
-	for _, m := range w.machines {
+	for _, m := range w.ownMachines() {
 		if !w.reachable(m) && m.errand == inService {
 			w.noteBadLuck(m)
 		}
@@ -179,8 +188,10 @@ func (w *world) everyMinute() {
 		w.watchImage()
 	}
 	if w.cluster != nil {
-		w.judgeClusterMinute()
-		return
+		if w.judgeClusterMinute(); !w.needsHead() {
+			return
+		}
+		w.judgeHeadMinute()
 	}
 	if w.pool != nil {
 		w.attendAll()
