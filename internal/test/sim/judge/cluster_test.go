@@ -43,6 +43,21 @@ func TestProp_Clusters(t *testing.T) {
 	})
 }
 
+// The other stories of clusters have the script of an earlier release, so that their numbers stay valid.
+func TestProp_ClustersThatReportNews(t *testing.T) {
+	seen, runs := judge(t, newsStories, verify.Target(300, 3), clusterOffences)
+	for _, what := range []incident{newsReport, earlyAnswer, foundedDatabase, memberTurn, gangRound} {
+		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/20*4)
+	}
+	verify.AtLeast(t, "cases of "+string(curedCommand), seen[curedCommand], runs/100)
+}
+
+var newsStories = rapid.Custom(func(t *rapid.T) story {
+	s := oneOf(t, clusterStories, founderStories, clusterStories).Draw(t, "cluster")
+	s.cluster.reportsNews, s.cluster.restartsUnhealthy = true, oneOf(t, true, false)
+	return s
+})
+
 // Founders vote for some seconds before they are ready, and few other stories have trouble just then.
 func TestProp_Founders(t *testing.T) {
 	seen, runs := judge(t, founderStories, verify.Target(500, 10), clusterOffences)
@@ -113,7 +128,8 @@ type clusterSetting struct {
 	passesEarly       bool          // a new member passes its check for some seconds, until it learns what it has to copy
 	handsOver         bool          // each member of a quorum has data of its own, and a leave command
 	retainsQuorum     bool          // when the shape lacks it
-	restartsUnhealthy bool          // the keeper restarts the command of a head once before it replaces the machine
+	reportsNews       bool          // the machines run the present script, and not that of an earlier release
+	restartsUnhealthy bool          // the keeper restarts the command of a head or a worker once before it replaces the machine
 	defect            defect        // or empty
 }
 
@@ -219,13 +235,17 @@ func (w *world) openCluster() {
 	}
 }
 
+func (w *world) restartsUnhealthy(g *group) bool {
+	return w.cluster.restartsUnhealthy && (g.role == headRole || g.role == workerRole)
+}
+
 func (w *world) newKeeper() *members.Keeper {
 	var groups []members.Group
 	for _, g := range w.groups {
 		if g.omission == omittedWithKeeper {
 			continue
 		}
-		kept := members.Group{ID: g.spec.GroupID}
+		kept := members.Group{ID: g.spec.GroupID, RestartUnhealthy: w.restartsUnhealthy(g)}
 		if g.handsOver {
 			kept.Leave = []string{"hand-over"}
 		}

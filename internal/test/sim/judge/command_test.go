@@ -85,6 +85,9 @@ func (w *world) crashCommand(m *machine) bool {
 	w.logf("the command of %v exits", m)
 	m.command.hasExited = true
 	w.noteExit(m)
+	if m.loop.isIdle {
+		w.wakeLoop(m, 0)
+	}
 	return true
 }
 

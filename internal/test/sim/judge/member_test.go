@@ -1,6 +1,7 @@
 //go:build proof
 
-// This file follows the script of package members line by line, and speaks to its real handler.
+// This file follows the script of package members line by line, and speaks to its real handler. It has the loop that
+// reports once in each interval, and member_loop_test.go has the present one.
 
 package judge
 
@@ -40,6 +41,9 @@ type member struct {
 	try      *handOverTry  // or nil
 
 	rest, wary, waited int
+
+	wasStopped bool // by an order, and has not passed a check since
+	loop       loop
 }
 
 // scriptFiles are what the script keeps on the disk.
@@ -92,6 +96,10 @@ func (w *world) runMember(m *machine) {
 		w.inThisBoot(m, 2*time.Second, func() { w.runMember(m) })
 		return
 	}
+	if w.cluster.reportsNews {
+		w.runLoop(m)
+		return
+	}
 	m.rest, m.wary = m.rest-1, m.wary-1
 	switch w.attendCommand(m); {
 	case m.command == nil:
@@ -100,19 +108,25 @@ func (w *world) runMember(m *machine) {
 		if m.wary > 0 {
 			m.rest = 3
 		}
-		m.wary = 360
+		m.wary = calmRounds
 	case w.isHung(m):
 		m.lastCheck = "failed"
 		w.inThisBoot(m, checkLimit, func() { w.endRound(m, 0) })
 		return
-	case w.passesCheck(m):
-		m.lastCheck, m.hasServed, m.disk.hasServed = "passed", true, true
-		w.notePass(m)
-		w.createReady(m)
 	default:
-		m.lastCheck = "failed"
+		w.check(m)
 	}
 	w.endRound(m, memberInterval)
+}
+
+func (w *world) check(m *machine) {
+	if !w.passesCheck(m) {
+		m.lastCheck = "failed"
+		return
+	}
+	m.lastCheck, m.hasServed, m.disk.hasServed, m.wasStopped = "passed", true, true, false
+	w.notePass(m)
+	w.createReady(m)
 }
 
 // endRound is the part of the loop after the health check.
@@ -120,20 +134,29 @@ func (w *world) endRound(m *machine, pause time.Duration) {
 	if m.health != running || m.stopped || m.draining {
 		return
 	}
-	if m.changing != "" && w.applyChange(m) {
-		m.applied = m.changing
-	}
-	m.changing = ""
+	w.finishChange(m)
 	w.finishHandOver(m)
+	pause = max(pause, w.askAndObey(m, m.report()))
+	w.beginChange(m)
+	w.followTurn(m)
+	w.inThisBoot(m, pause, func() { w.runMember(m) })
+}
+
+// askAndObey sends a report, acts on the answer or its lack, and returns how long that takes.
+func (w *world) askAndObey(m *machine, report memberReport) time.Duration {
 	switch {
-	case w.askKeeper(m):
-		pause = max(pause, w.obeyKeeper(m))
+	case w.askKeeper(m, report):
+		return w.obeyKeeper(m)
 	case m.command != nil && w.cluster.defect == stopsWhenAlone:
 		w.stopCommand(m, "the lack of an answer", false)
 	case m.hasStarted && m.command == nil && m.told["next"] == "" && m.rest <= 0:
 		m.told["founding"] = "0"
 		w.startMember(m)
 	}
+	return 0
+}
+
+func (w *world) beginChange(m *machine) {
 	if !w.cluster.hasChangeCommand(m.group.role) {
 		if m.applied = m.have; m.group.role == quorumRole { // its command watches the file
 			w.prune(m)
@@ -141,8 +164,13 @@ func (w *world) endRound(m *machine, pause time.Duration) {
 	} else if m.command != nil && m.applied != m.have {
 		m.changing = m.have
 	}
-	w.followTurn(m)
-	w.inThisBoot(m, pause, func() { w.runMember(m) })
+}
+
+func (w *world) finishChange(m *machine) {
+	if m.changing != "" && w.applyChange(m) {
+		m.applied = m.changing
+	}
+	m.changing = ""
 }
 
 func (w *world) createReady(m *machine) {
@@ -153,15 +181,19 @@ func (w *world) createReady(m *machine) {
 	}
 }
 
-// askKeeper sends a report, and takes the answer if there is one.
-func (w *world) askKeeper(m *machine) bool {
-	if w.process == nil || !w.reachable(m) {
-		return false
-	}
+// A memberReport is the form that the script posts.
+type memberReport = url.Values
+
+func (m *machine) report() memberReport {
 	flag := map[bool]string{true: "1"}
-	answer, ok := w.postToKeeper(m, url.Values{"started": {flag[m.hasStarted]}, "served": {flag[m.hasServed]}, "running": {flag[m.command != nil]},
+	return memberReport{"started": {flag[m.hasStarted]}, "served": {flag[m.hasServed]}, "running": {flag[m.command != nil]},
 		"health": {m.lastCheck}, "exits": {strconv.Itoa(m.exits)}, "status": {"1"}, "round": {m.round}, "have": {m.have}, "applied": {m.applied},
-		"handover": {string(cmp.Or(m.handOver, handOverIdle))}})
+		"handover": {string(cmp.Or(m.handOver, handOverIdle))}}
+}
+
+// askKeeper sends a report, and takes the answer if there is one.
+func (w *world) askKeeper(m *machine, report memberReport) bool {
+	answer, ok := w.postToKeeper(m, report)
 	if !ok {
 		return false
 	}
@@ -176,7 +208,7 @@ func (w *world) askKeeper(m *machine) bool {
 	if m.have, m.disk.list = m.told["version"], m.told["list"]; m.told["why"] != why && m.told["why"] != "" {
 		w.logf("%v: %s", m, m.told["why"])
 	}
-	w.noteReport(m)
+	w.noteReport(m, report)
 	w.rebalance(m)
 	return true
 }
@@ -213,14 +245,19 @@ func readAssignments(answer string, variables map[string]string) bool {
 // obeyKeeper follows an order, and returns how long that takes.
 func (w *world) obeyKeeper(m *machine) time.Duration {
 	switch order := m.told["order"]; {
+	case order == "stop" && m.command != nil && m.group.role != gangRole:
+		isJustified := w.mayCure(m)
+		m.wasStopped = true
+		return w.stopCommand(m, "its failed checks", isJustified)
 	case order == "stop" && m.command != nil:
+		m.wasStopped = true
 		return w.stopCommand(m, "the end of a round", w.mayEndRound(m))
 	case order == "run" && m.command != nil && w.isStranded(m):
 		w.judgeRestart(m)
 		return w.stopCommand(m, "new addresses", w.mayRestartWorker(m))
 	case order == "run" && m.command == nil && m.rest <= 0:
 		w.startMember(m)
-	case order == "wait":
+	case order == "wait" && (m.loop.due || !w.cluster.reportsNews):
 		if m.waited++; m.waited >= 120 {
 			w.createReady(m)
 		}

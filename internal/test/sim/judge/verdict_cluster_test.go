@@ -16,10 +16,11 @@ const (
 	brokenQuorum   offence = "quorums broken by the library"
 	foundedTwice   offence = "clusters founded twice"
 	stoppedCommand offence = "healthy commands stopped"
+	needlessCure   offence = "commands restarted too early or twice for their checks"
 	partialGang    offence = "minutes in which a partial gang is billed for too long"
 )
 
-var clusterOffences = []offence{lostDisks, lostShard, brokenQuorum, foundedTwice, stoppedTwice, neverBack, stoppedCommand,
+var clusterOffences = []offence{lostDisks, lostShard, brokenQuorum, foundedTwice, stoppedTwice, neverBack, stoppedCommand, needlessCure,
 	partialGang, leakedMachine, rentedTwice, notConverged, failedRequest}
 
 // These are counted in verdict.seen.
@@ -90,7 +91,7 @@ func (w *world) countsAsEmpty(db *database) bool {
 }
 
 // noteReport is called when the service has answered a report.
-func (w *world) noteReport(m *machine) {
+func (w *world) noteReport(m *machine, report memberReport) {
 	if m.forgotten { // a restored store may have its attempt, whose create is then repeated and finds it
 		isIt := func(member members.Member) bool { return member.Host == m.host() }
 		m.forgotten = !slices.ContainsFunc(members.List(w.process.controller, m.group.spec.GroupID), isIt)
@@ -98,7 +99,7 @@ func (w *world) noteReport(m *machine) {
 	if db := m.database; db != nil && db.knownAt == 0 && m.hasServed && m.readyAt != 0 && w.serves() {
 		db.knownAt = w.now
 	}
-	if m.lastCheck == "failed" {
+	if report.Get("health") == "failed" {
 		w.noteAilment(m)
 	}
 }
@@ -186,6 +187,17 @@ func (w *world) judgeRestart(m *machine) {
 	if w.judgeStop(m); m.lastCheck == "passed" && w.votes(m) && len(m.database.voters) > 2 && !w.isCondemned(m) {
 		w.judgeQuorum(m)
 	}
+}
+
+// mayCure reports whether a command may be restarted for its failed checks. That takes nearly the whole tolerance, and
+// is tried only once.
+func (w *world) mayCure(m *machine) bool {
+	w.verdict.seen[curedCommand]++
+	hasFailedLong := m.ailingSince != 0 && w.now-m.ailingSince >= tolerance-time.Minute
+	if !w.restartsUnhealthy(m.group) || !hasFailedLong || m.wasStopped {
+		w.charge(needlessCure, "%v has failed its checks since %v", m, m.ailingSince)
+	}
+	return hasFailedLong
 }
 
 // mayEndRound reports whether the round of a rank is over, or one of its ranks may leave.

@@ -22,7 +22,7 @@ const (
 
 var headOffences = slices.Concat(scalerOffences, []offence{neverSignaled,
 	wrongAddresses, strandedWorker, heldForNobody, failedTooEarly, failedTooLate, untriedDeploy, oldCode,
-	lostDisks, brokenQuorum, foundedTwice, stoppedTwice, neverBack, stoppedCommand})
+	lostDisks, brokenQuorum, foundedTwice, stoppedTwice, neverBack, stoppedCommand, needlessCure})
 
 // These are counted in verdict.seen.
 const (
@@ -42,7 +42,7 @@ const (
 )
 
 var headCases = []incident{jobInTeardown, jobInRemoval, jobAtCountZero, removalTakenBack, troubleInTeardown, heldMinute, heldByNewProcess,
-	lostItsHead, restartedAgent, followedHead, forgivenExit, failedAtMaxExits, triedDeploy}
+	lostItsHead, restartedAgent, followedHead, forgivenExit, failedAtMaxExits, triedDeploy, curedCommand}
 
 // headLedger is what the verdict needs to know about a story with a head.
 type headLedger struct {
@@ -152,7 +152,7 @@ func (w *world) noteHeadLeaving(m *machine) {
 	hasOwnReason := m.image != m.group.image || m.retired || m.endsAt != 0 || m.exitsSeen >= 3 || m.ailingSince != 0
 	knowsOfEnd := w.endToldTo == w.process && w.now-w.endToldAt > longestTurnDelay
 	m.isLetGo, m.isReplaced = true, !m.orderedAway || hasOwnReason && !knowsOfEnd
-	m.wasDown = !w.passesCheck(m) || w.maySeemDown(m)
+	m.wasDown = !w.servesJobs(m)
 }
 
 // endProgram carries out an order of the service that ends the program of a machine. If that takes the head away from a
