@@ -443,7 +443,7 @@ func (w *world) convergeCluster() {
 		w.run(5 * time.Minute)
 		for _, g := range w.groups {
 			p := w.process
-			if p == nil || w.hasSettled(g) {
+			if p == nil || g.omission != notOmitted || w.hasSettled(g) {
 				continue
 			}
 			if g.role == quorumRole {

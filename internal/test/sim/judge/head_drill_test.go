@@ -14,7 +14,7 @@ import (
 	"github.com/swactor/provisioning"
 )
 
-// In each of these drills, a job of 40 minutes runs from the start, and a second worker is idle.
+// In each of these drills, a job of half an hour runs from the start, and a second worker is idle.
 var headDrills = []struct {
 	name   string
 	head   role
@@ -32,6 +32,16 @@ var headDrills = []struct {
 		name: "a teardown during a job", head: quorumRole,
 		system: schedulerSetting{drain: closes, head: &headSetting{inTeardown: step{incident: "deploy", wait: 2 * time.Minute, lasts: time.Minute}}},
 		shows:  heldByNewProcess,
+	},
+	{
+		name: "a teardown behind a network cut", head: headRole,
+		system: schedulerSetting{drain: closes, head: &headSetting{inTeardown: step{incident: "network cut", wait: 2 * time.Minute, lasts: 8 * time.Minute}}},
+		shows:  troubleInTeardown,
+	},
+	{
+		name: "a teardown while the head restarts", head: headRole,
+		system: schedulerSetting{drain: closes, head: &headSetting{inTeardown: step{incident: "head that restarts in place", wait: 2 * time.Minute}}},
+		shows:  troubleInTeardown,
 	},
 	{
 		name: "a count of 0 during a job", head: headRole,

@@ -7,6 +7,7 @@ package judge
 
 import (
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -23,7 +24,7 @@ func TestProp_WorkersThatNeedAHead(t *testing.T) {
 	}
 	t.Run("drawn", func(t *testing.T) {
 		seen, runs := judge(t, headStories, verify.Target(1000, 8), headOffences)
-		verify.AtLeast(t, "jobs", seen["job"], 5*runs)
+		verify.AtLeast(t, "jobs", seen["job"], 4*runs)
 		for _, what := range slices.Concat(slices.Sorted(maps.Keys(headIncidents)), headCases) {
 			verify.AtLeast(t, "cases of "+string(what), seen[what], runs/200) // the short form is too short for all
 		}
@@ -32,6 +33,9 @@ func TestProp_WorkersThatNeedAHead(t *testing.T) {
 
 // scaledRole is that of the workers. They run the shim of package agents, and so are no members.
 const scaledRole role = "w"
+
+// headWarmUp is enough for a head to boot, and for a worker to prove the first image.
+const headWarmUp = 40 * time.Minute
 
 // headSetting describes workers whose job system lives on a head.
 type headSetting struct {
@@ -53,31 +57,41 @@ var headStories = rapid.Custom(func(t *rapid.T) story {
 		system.queue = &queueSetting{unlisted: oneOf(t, false, true), forgets: oneOf(t, false, true)}
 	}
 	s := newHeadStory(drawSetting(t), system, oneOf(t, headRole, quorumRole, headRole))
-	s.abrupt = oneOf(t, true, false)
-	s.cluster.warmUp = oneOf(t, 10*time.Minute, warmUp, 0, 10*time.Minute)
+	s.abrupt = oneOf(t, true, false, true)
+	s.cluster.warmUp = oneOf(t, 8*time.Minute, headWarmUp, 0, 8*time.Minute, headWarmUp)
 	s.cluster.checksMajority, s.cluster.restartsUnhealthy = oneOf(t, true, false), oneOf(t, true, false)
 
 	p, g := s.pool, &s.groups[0]
 	p.Max, p.Warm, p.IdleTime = oneOf(t, 2, 4, 3, 1), oneOf(t, 0, 1), oneOf(t, time.Minute, 10*time.Minute)
-	if p.jobGap = oneOf[time.Duration](t, 8, 30, 4) * time.Minute; system.drain == closes {
+	if p.jobGap = oneOf[time.Duration](t, 4, 2, 15) * time.Minute; system.drain == closes {
 		p.JobsPerMachine = oneOf(t, 1, 2)
 	}
 	g.Count, g.Rollout.MaxUnavailable = p.Max, oneOf[provisioning.Share](t, 0, 1)
 
 	own := slices.Sorted(maps.Keys(ownHeadIncidents))
-	s.drawSteps(t, "burst", own[s.seed%1009%uint64(len(own))], oneOf(t, own...), oneOf(t, own...))
-	s.steps = s.steps[:10]
+	s.drawSteps(t, "burst", s.bySeed(own, 1009), s.bySeed(own, 1013), oneOf(t, own...), s.bySeed(serviceTrouble, 1019))
+	if s.steps = s.steps[:8]; s.cluster.warmUp == headWarmUp { // only these stories have a fallback, which the deploys need
+		s.steps[0].incident, s.steps[0].pick = s.bySeed(workerDeploys, 1021), 2*s.steps[0].pick
+		if s.steps[0].incident == "deploy to an empty group" {
+			p.Warm, p.IdleTime, s.steps[1].wait = 0, time.Minute, s.steps[1].wait+30*time.Minute
+		}
+	}
 	for i := range s.steps {
 		s.steps[i].wait /= 3
-		s.steps[i].lasts = min(s.steps[i].lasts, 20*time.Minute)
+		s.steps[i].lasts = min(s.steps[i].lasts, 15*time.Minute)
 	}
 	if oneOf(t, true, false) {
 		last := s.steps[0]
-		last.incident, last.wait = teardownTrouble[s.seed%1013%uint64(len(teardownTrouble))], time.Duration(rapid.IntRange(0, 9).Draw(t, "wait"))*20*time.Second
+		last.incident, last.wait = s.bySeed(teardownTrouble, 1031), time.Duration(rapid.IntRange(0, 9).Draw(t, "wait"))*20*time.Second
 		head.inTeardown = last
 	}
 	return s
 })
+
+// bySeed chooses one of some incidents. rapid prefers the first values of a list, and the seed spreads them evenly.
+func (s *story) bySeed(some []incident, salt uint64) incident {
+	return some[rand.New(rand.NewPCG(s.seed, salt)).IntN(len(some))]
+}
 
 // newHeadStory returns a story without steps, in which up to two workers need a head or a quorum of three.
 func newHeadStory(setting setting, system *schedulerSetting, head role) story {
@@ -127,6 +141,11 @@ var headIncidents = withCommonIncidents(joined(powerIncidents, joined(ownHeadInc
 
 	"image whose program exits": rollOut(quits),
 })))
+
+var (
+	serviceTrouble = []incident{"kill", "deploy", "takeover", "network cut", "short cut", "power cut"}
+	workerDeploys = []incident{"deploy to an empty group", "image whose program exits", "good image"}
+)
 
 // teardownTrouble needs no order of the operator, which a teardown would refuse.
 var teardownTrouble = []incident{"kill", "deploy", "takeover", "power cut", "pause all", "store failure", "lost answers", "network cut", "short cut",

@@ -146,7 +146,7 @@ func (w *world) noteExit(m *machine) {
 // lasts, because a member may wait for its turn for hours.
 func (w *world) hasReasonToLeave(m *machine) bool {
 	isNew := m.readyAt == 0 || w.recent(m.readyAt) || !m.hasServed // its boot may have timed out
-	return m.dismissed || m.forgotten || m.standIn || m.leaving || isNew || w.operator.tearsDown ||
+	return m.dismissed || m.forgotten || m.standIn || m.leaving || m.orderedAway || isNew || w.operator.tearsDown ||
 		m.ailingSince != 0 && w.now-m.ailingSince >= tolerance-time.Minute
 }
 

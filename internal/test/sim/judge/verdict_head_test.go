@@ -59,6 +59,7 @@ type headLedger struct {
 // workerStanding is what the verdict needs to know about a worker.
 type workerStanding struct {
 	wasStranded bool          // its head has moved or was to go, which is a reason to end it
+	headWent bool // altogether, or was to
 	strandedFor time.Duration // and the service could have begun to
 	idleInEnd   time.Duration // it has had no job while its head was to go
 }
@@ -95,7 +96,7 @@ func (w *world) noteHead() {
 		if hasMoved && !m.worker.wasStranded && !m.hasHead() {
 			w.verdict.seen[lostItsHead]++
 		}
-		if hasMoved || w.headGoes() {
+		if m.worker.headWent = m.worker.headWent || w.headGoes(); hasMoved || m.worker.headWent {
 			m.worker.wasStranded, m.wasUnwanted = true, true
 		}
 	}
@@ -176,7 +177,7 @@ func (w *world) endProgram(m *machine, end func()) {
 
 // mayEndOrphanedJob reports whether a job has lost its head for good, and nothing else can protect it.
 func (w *world) mayEndOrphanedJob(m *machine) bool {
-	return w.needsHead() && w.accepts(orphanedJob, !m.hasHead() && !w.isPlainQueue() && (!w.scheduler.probes || w.headGoes()))
+	return w.needsHead() && w.accepts(orphanedJob, !m.hasHead() && !w.isPlainQueue() && (!w.scheduler.probes || m.worker.headWent))
 }
 
 // judgeAddresses demands one head that the service may take to be up.

@@ -95,7 +95,7 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 			w.openCluster()
 		}
 		if w.needsHead() {
-			w.groups[0].lacksFallback = w.firstStepAt() < warmUp
+			w.groups[0].lacksFallback = w.firstStepAt() < headWarmUp
 			w.watchHead()
 		}
 		w.start()
@@ -137,6 +137,9 @@ func (w *world) openService() {
 	w.operator.shape.MaxSpendPerHour = w.pool.spendCap
 	w.doubts = map[provisioning.ExternalKey]float64{}
 	w.jobs = jobs{random: rand.New(rand.NewPCG(w.seed, 1)), open: []*job{{id: "first", length: 40 * time.Minute}}}
+	if w.needsHead() { // it is to outlast the first steps, and not the whole story
+		w.jobs.open[0].length = min(40*time.Minute, w.firstStepAt()+15*time.Minute)
+	}
 	w.arrive()
 	if w.neighborName != "" {
 		w.openNeighbor()
