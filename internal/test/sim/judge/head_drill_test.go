@@ -14,7 +14,8 @@ import (
 	"github.com/swactor/provisioning"
 )
 
-// In each of these drills, a job of half an hour runs from the start, and a second worker is idle.
+// In each of these drills, a job of half an hour runs from the start, and a second worker is idle. Only a deploy finds
+// neither.
 var headDrills = []struct {
 	name   string
 	head   role
@@ -35,12 +36,7 @@ var headDrills = []struct {
 	},
 	{
 		name: "a teardown behind a network cut", head: headRole,
-		system: schedulerSetting{drain: closes, head: &headSetting{inTeardown: step{incident: "network cut", wait: 2 * time.Minute, lasts: 8 * time.Minute}}},
-		shows:  troubleInTeardown,
-	},
-	{
-		name: "a teardown while the head restarts", head: headRole,
-		system: schedulerSetting{drain: closes, head: &headSetting{inTeardown: step{incident: "head that restarts in place", wait: 2 * time.Minute}}},
+		system: schedulerSetting{drain: closes, head: &headSetting{inTeardown: step{incident: "network cut", wait: 2 * time.Minute, lasts: 12 * time.Minute}}},
 		shows:  troubleInTeardown,
 	},
 	{
@@ -61,6 +57,12 @@ var headDrills = []struct {
 		steps:  []step{{incident: "worker that keeps exiting"}, {wait: 8 * time.Minute, incident: "cancel all"}},
 		shows:  failedAtMaxExits,
 	},
+	{
+		name: "a deploy to an empty group", head: headRole,
+		system: schedulerSetting{drain: closes, head: &headSetting{triesDeploys: true}},
+		steps:  []step{{incident: "deploy to an empty group", pick: 2}, {wait: 12 * time.Minute, incident: "kill"}},
+		shows:  triedDeploy,
+	},
 }
 
 func playHeadDrills(t *testing.T) {
@@ -69,6 +71,9 @@ func playHeadDrills(t *testing.T) {
 			s := newHeadStory(setting{seed: 2, abrupt: true, unreachable: provisioning.ClassNotStarted, expired: provisioning.ClassRejected,
 				dialTimeout: time.Second}, &d.system, d.head)
 			s.pool.Warm, s.pool.jobGap, s.cluster.warmUp, s.steps = 1, 100*time.Hour, 15*time.Minute, d.steps
+			if d.system.head.triesDeploys {
+				s.pool.Warm, s.pool.IdleTime, s.cluster.warmUp = 0, time.Minute, headWarmUp
+			}
 			v := play(t, s, nil)
 			if *logs {
 				play(t, s, t.Output())

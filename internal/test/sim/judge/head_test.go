@@ -144,7 +144,7 @@ var headIncidents = withCommonIncidents(joined(powerIncidents, joined(ownHeadInc
 
 var (
 	serviceTrouble = []incident{"kill", "deploy", "takeover", "network cut", "short cut", "power cut"}
-	workerDeploys = []incident{"deploy to an empty group", "image whose program exits", "good image"}
+	workerDeploys  = []incident{"deploy to an empty group", "image whose program exits", "good image"}
 )
 
 // teardownTrouble needs no order of the operator, which a teardown would refuse.

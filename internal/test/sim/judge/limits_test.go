@@ -24,8 +24,8 @@ const (
 	cutOutlastsDrain limit = "a job ends because a network cut has outlasted its drain"
 	// A rollout, a drain or a repair of a head does not wait for the jobs, or a full queue would hold it up for ever.
 	replacedHead limit = "a job loses its result, because its head is replaced"
-	// Nobody can tell whether it will come back, and the jobs cannot be drained without it.
-	downHead limit = "a job loses its result, because its head is down when that is to go"
+	// Nobody can tell whether it will come back, and the workers cannot be drained without it.
+	downHead limit = "a job ends because its head is to go, and has been down for its tolerance"
 	// The result has nowhere to go, and no job system is left that knows the job.
 	orphanedJob limit = "a job ends after its head has gone"
 	// The failure comes within blindTime of the turn, so no report shows it yet.
@@ -181,6 +181,8 @@ var rareLimits = []rareLimit{
 //     the operator waits for the running ones before a teardown, and deletes their registrations.
 //   - A quorum has one, three, four or five members, no secrets, and disks that are never full and lose no write. A program
 //     lacks its quorum only while the store knows that group's machines.
+//   - Workers need one head or one quorum of three. They have no reserve and no cap, a story of theirs has no restore, and its
+//     spells take at most 15 minutes. A head that restarts in place keeps its registrations.
 //   - Of a scaler's rollout, the judge checks the canary, but not the rest of the budget.
 
 // accepts returns applies, and records that the story has met the limit.

@@ -59,7 +59,8 @@ type headLedger struct {
 // workerStanding is what the verdict needs to know about a worker.
 type workerStanding struct {
 	wasStranded bool          // its head has moved or was to go, which is a reason to end it
-	headWent bool // altogether, or was to
+	headWent    bool          // altogether, or was to
+	headStayedDown bool // for its tolerance, when it was to go
 	strandedFor time.Duration // and the service could have begun to
 	idleInEnd   time.Duration // it has had no job while its head was to go
 }
@@ -69,7 +70,6 @@ type headStanding struct {
 	orderedAway bool // the service has been told to let its group go altogether
 	isLetGo     bool
 	isReplaced  bool // it was let go for a reason of its own
-	wasDown     bool // its command did not work when it was let go, or shortly before
 	heldFor     time.Duration
 }
 
@@ -96,6 +96,7 @@ func (w *world) noteHead() {
 		if hasMoved && !m.worker.wasStranded && !m.hasHead() {
 			w.verdict.seen[lostItsHead]++
 		}
+		m.worker.headStayedDown = m.worker.headStayedDown || w.headGoes() && w.now-w.headServedAt >= tolerance-time.Minute
 		if m.worker.headWent = m.worker.headWent || w.headGoes(); hasMoved || m.worker.headWent {
 			m.worker.wasStranded, m.wasUnwanted = true, true
 		}
@@ -153,7 +154,6 @@ func (w *world) noteHeadLeaving(m *machine) {
 	hasOwnReason := m.image != m.group.image || m.retired || m.endsAt != 0 || m.exitsSeen >= 3 || m.ailingSince != 0
 	knowsOfEnd := w.endToldTo == w.process && w.now-w.endToldAt > longestTurnDelay
 	m.isLetGo, m.isReplaced = true, !m.orderedAway || hasOwnReason && !knowsOfEnd
-	m.wasDown = !w.servesJobs(m)
 }
 
 // endProgram carries out an order of the service that ends the program of a machine. If that takes the head away from a
@@ -168,16 +168,20 @@ func (w *world) endProgram(m *machine, end func()) {
 	for _, worker := range inNeed {
 		switch {
 		case worker.hasHead():
-		case w.accepts(replacedHead, m.isReplaced), w.accepts(downHead, m.wasDown), w.accepts(cutOutlastsDrain, w.outlastsDrain(worker)):
+		case w.accepts(replacedHead, m.isReplaced), w.accepts(cutOutlastsDrain, w.outlastsDrain(worker)):
 		default:
 			w.charge(killedJob, "%v is ended while %v has a job", m, worker)
 		}
 	}
 }
 
-// mayEndOrphanedJob reports whether a job has lost its head for good, and nothing else can protect it.
+// mayEndOrphanedJob reports whether a job has lost its head, and nothing else can protect it. The worker of a plain
+// queue never needs that excuse, because it finishes its job after SIGTERM.
 func (w *world) mayEndOrphanedJob(m *machine) bool {
-	return w.needsHead() && w.accepts(orphanedJob, !m.hasHead() && !w.isPlainQueue() && (!w.scheduler.probes || m.worker.headWent))
+	if !w.needsHead() || w.isPlainQueue() {
+		return false
+	}
+	return w.accepts(orphanedJob, !m.hasHead() && (!w.scheduler.probes || m.worker.headWent)) || w.accepts(downHead, m.worker.headStayedDown)
 }
 
 // judgeAddresses demands one head that the service may take to be up.

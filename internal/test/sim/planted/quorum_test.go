@@ -11,11 +11,14 @@ import (
 	"github.com/swactor/provisioning/internal/test/verify"
 )
 
-// quorumBugs are found by the drills of the judge, which are part of its short form. Each has the offence that it has to cause.
-var quorumBugs = []struct {
+// A judgedBug has the offence that it has to cause.
+type judgedBug struct {
 	bug
 	offence string
-}{
+}
+
+// quorumBugs are found by the drills of the judge, which are part of its short form.
+var quorumBugs = []judgedBug{
 	{bug{"a sick member leaves one less than a majority", "members/quorum.go",
 		"case c.steady < c.majority:", "case c.steady < c.majority-1:"},
 		"quorums broken by the library"},
@@ -36,16 +39,20 @@ var quorumBugs = []struct {
 		"majorities of disks destroyed"},
 }
 
-// TestQuorumBugsAreFound only checks in its short form that the bugs apply to the source.
 func TestQuorumBugsAreFound(t *testing.T) {
+	findByDrills(t, "^TestProp_Clusters$/drills", "planted bugs of quorums that the judge finds", quorumBugs)
+}
+
+// findByDrills only checks in the short form that the bugs apply to the source.
+func findByDrills(t *testing.T, drills, figure string, bugs []judgedBug) {
 	found := 0
-	for _, b := range quorumBugs {
+	for _, b := range bugs {
 		t.Run(b.name, func(t *testing.T) {
 			overlay := b.overlay(t)
 			if !verify.Full() {
 				return
 			}
-			run := exec.Command("go", "test", "-tags", "proof", "-vet=off", "-overlay", overlay, "./internal/test/sim/judge", "-run", "^TestProp_Clusters$/drills")
+			run := exec.Command("go", "test", "-tags", "proof", "-vet=off", "-overlay", overlay, "./internal/test/sim/judge", "-run", drills)
 			run.Dir = root
 			out, err := run.CombinedOutput()
 			require.Error(t, err, "%s is not found", b.name)
@@ -53,5 +60,5 @@ func TestQuorumBugsAreFound(t *testing.T) {
 			found++
 		})
 	}
-	verify.Exactly(t, "planted bugs of quorums that the judge finds", found, verify.Target(len(quorumBugs), 0))
+	verify.Exactly(t, figure, found, verify.Target(len(bugs), 0))
 }

@@ -1,0 +1,35 @@
+//go:build proof
+
+package planted
+
+import "testing"
+
+// headBugs break the laws for workers that need a head: they follow its address, it goes after them, and they start
+// again after an exit. The drills of the judge find them.
+var headBugs = []judgedBug{
+	{bug{"a worker stays with a head that has moved", "agents/needs.go",
+		"m.memo.Handed && !mayFollow &&", "false && !mayFollow &&"},
+		"workers kept after their head has moved or is to go"},
+	{bug{"a worker starts again without the addresses", "agents/restart.go",
+		", variables: needed.Variables()}", "}"},
+		"starts and calls without the address of a head"},
+	{bug{"a head waits for nobody", "members/order.go",
+		"if working != nil || owesRemoval", "if false && owesRemoval"},
+		"jobs killed"},
+	{bug{"a count of 0 is an ordinary drain", "members/order.go",
+		"return spec.Count <= len(spec.Except) &&", "return false &&"},
+		"jobs killed"},
+	{bug{"an exit counts during an outage", "agents/shim.go",
+		`= "excuse"`, `= "rest"`},
+		"machines failed before MaxExits"},
+	{bug{"a worker gets one exit too many", "agents/restart.go",
+		"exits < t.config.MaxExits", "exits <= t.config.MaxExits"},
+		"agents started again after MaxExits"},
+	{bug{"a deploy to an empty group waits for a job", "agents/size.go",
+		"\tt.tryDeploy(&d, &r)\n", ""},
+		"deploys that were not tried"},
+}
+
+func TestHeadBugsAreFound(t *testing.T) {
+	findByDrills(t, "^TestProp_WorkersThatNeedAHead$/drills", "planted bugs of workers with a head that the judge finds", headBugs)
+}
