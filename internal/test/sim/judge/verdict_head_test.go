@@ -58,11 +58,11 @@ type headLedger struct {
 
 // workerStanding is what the verdict needs to know about a worker.
 type workerStanding struct {
-	wasStranded bool          // its head has moved or was to go, which is a reason to end it
-	headWent    bool          // altogether, or was to
-	headStayedDown bool // for its tolerance, when it was to go
-	strandedFor time.Duration // and the service could have begun to
-	idleInEnd   time.Duration // it has had no job while its head was to go
+	wasStranded    bool          // its head has moved or was to go, which is a reason to end it
+	headWent       bool          // altogether, or was to
+	headStayedDown bool          // for its tolerance, when it was to go
+	strandedFor    time.Duration // and the service could have begun to
+	idleInEnd      time.Duration // it has had no job while its head was to go
 }
 
 // headStanding is what the verdict needs to know about a head.
