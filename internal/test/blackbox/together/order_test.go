@@ -80,12 +80,12 @@ func TestAHoldOutlastsTheDrainTimeoutAndARestart(t *testing.T) {
 }
 
 func TestABrokerThatIsCutOffFromTheServiceWaitsToo(t *testing.T) {
-	inBothKindsOfQueue(t, oneBroker, 20*minute, func(w *world, j *job) {
+	inBothKindsOfQueue(t, oneBroker, 50*minute, func(w *world, j *job) {
 		broker := w.in("broker")
 		w.do(func() { broker.cut = true })
 		w.pass(2 * minute)
 		w.tearDown()
-		w.pass(25 * minute)
+		w.pass(65 * minute) // the scaler gives a silent broker an hour
 		w.requireDone(j)
 		assert.Empty(w.t, w.live(""))
 	})
