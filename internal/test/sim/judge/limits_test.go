@@ -24,6 +24,8 @@ const (
 	cutOutlastsDrain limit = "a job ends because a network cut has outlasted its drain"
 	// A rollout, a drain or a repair of a head does not wait for the jobs, or a full queue would hold it up for ever.
 	replacedHead limit = "a job loses its result, because its head is replaced"
+	// Its provider lists it as dead, which is how a head that will never be back looks too.
+	headIsOff limit = "a job loses its result, because its head is switched off when that is to go"
 	// Nobody can tell whether it will come back, and the workers cannot be drained without it.
 	downHead limit = "a job ends because its head is to go, and has been down for its tolerance"
 	// The result has nowhere to go, and no job system is left that knows the job.
@@ -73,7 +75,7 @@ const (
 	// That looks like an outage, in which successors would fare no better.
 	seemingOutage limit = "machines that fail together stay for longer than one would"
 	// The machine may still reach its queue, and nothing else knows its job.
-	frozenWorker limit = "a frozen machine of a plain queue stays until its drain times out"
+	frozenWorker limit = "a frozen machine of a plain queue, or without its head, stays until its drain times out"
 	// Their slots have to stay, or the budget would let the working machines go one after the other.
 	failuresInRollout limit = "failing machines are rented side by side while others with a maximum age still work"
 	// A probe only says whether there is a job, and not how many.

@@ -147,5 +147,6 @@ func (w *world) outlastsDrain(m *machine) bool {
 // mayWorkUnseen reports whether the scaler cannot tell a machine that has frozen from one that has a job. The
 // machine then keeps its place under Max until its drain times out.
 func (w *world) mayWorkUnseen(m *machine) bool {
-	return w.accepts(frozenWorker, w.isPlainQueue() && m.health == hung && m.agentName != "" && (w.isUnlisted() || m.leftOnline))
+	lacksList := w.isUnlisted() || m.worker.headWent
+	return w.accepts(frozenWorker, m.health == hung && m.agentName != "" && (lacksList || w.isPlainQueue() && m.leftOnline))
 }

@@ -70,6 +70,7 @@ type headStanding struct {
 	orderedAway bool // the service has been told to let its group go altogether
 	isLetGo     bool
 	isReplaced  bool // it was let go for a reason of its own
+	wasOff      bool // and has not served since
 	heldFor     time.Duration
 }
 
@@ -85,6 +86,9 @@ type exitStanding struct {
 func (w *world) noteHead() {
 	if w.headServes() {
 		w.headServedAt = w.now
+	}
+	for _, head := range w.heads {
+		head.wasOff = head.health == switchedOff || head.wasOff && !w.servesJobs(head)
 	}
 	isReliable := func(head *machine) bool { return w.servesJobs(head) && !w.maySeemDown(head) }
 	if w.headGoes() || !slices.ContainsFunc(w.heads, isReliable) {
@@ -168,7 +172,7 @@ func (w *world) endProgram(m *machine, end func()) {
 	for _, worker := range inNeed {
 		switch {
 		case worker.hasHead():
-		case w.accepts(replacedHead, m.isReplaced), w.accepts(cutOutlastsDrain, w.outlastsDrain(worker)):
+		case w.accepts(replacedHead, m.isReplaced), w.accepts(headIsOff, m.wasOff), w.accepts(cutOutlastsDrain, w.outlastsDrain(worker)):
 		default:
 			w.charge(killedJob, "%v is ended while %v has a job", m, worker)
 		}

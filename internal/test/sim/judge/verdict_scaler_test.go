@@ -53,6 +53,9 @@ func (w *world) judgeScalerRent(m *machine) {
 
 // judgeScalerLeaving judges the first call that is meant to end a machine.
 func (w *world) judgeScalerLeaving(m *machine) {
+	if w.needsHead() {
+		w.noteHead()
+	}
 	m.uselessFor, m.seemedIdle = 0, m.claims == 0 || w.now-m.busySince <= surveyAge+latency
 	m.seemedIdle = m.seemedIdle || w.wasCutOff(m) || m.idleInPause // the pause has delayed its release
 	m.leftOnline, m.leftSilent = w.recent(m.ranAt), m.silentAt != 0
