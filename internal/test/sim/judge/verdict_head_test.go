@@ -236,6 +236,9 @@ func (w *world) judgeLastExit(m *machine) {
 		return
 	}
 	l, most := &m.worker.restartLoop, w.scheduler.head.maxExits
+	if last := l.lastExit(); w.headServedAt < last.at && !w.headServes() { // any survey would have shown it
+		last.wasSeen = true
+	}
 	own := l.countExits(func(e *workerExit) bool { return !e.lacksHead })
 	unseen := l.countExits(func(e *workerExit) bool { return e.lacksHead && !e.wasSeen && !e.excused })
 	if own >= most {
