@@ -64,6 +64,8 @@ const (
 	lossAtStart limit = "after a restart, the job of a dead machine is requeued late"
 	// Its probe last saw a job, which may go on behind a network cut.
 	frozenInOutage limit = "a machine that froze during a job keeps its place for the hour of an outage"
+	// Only the members of a quorum can come back, so a single head still leaves, and new workers wait for its successor.
+	lateRegret limit = "jobs wait for the drains of a removal that was taken back"
 	// Nothing is stored about a shortage, so the new process has to see it last for five minutes again.
 	forgottenShortage limit = "a restart lets a group keep its warm machines for longer"
 )

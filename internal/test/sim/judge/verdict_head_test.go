@@ -91,7 +91,8 @@ func (w *world) noteHead() {
 		head.wasOff = head.health == switchedOff || head.wasOff && !w.servesJobs(head)
 	}
 	isReliable := func(head *machine) bool { return w.servesJobs(head) && !w.maySeemDown(head) }
-	if w.headGoes() || !slices.ContainsFunc(w.heads, isReliable) {
+	isPastReturn := !w.headGoes() && w.head().role == headRole && slices.ContainsFunc(w.heads, func(head *machine) bool { return head.orderedAway })
+	if w.headGoes() || w.accepts(lateRegret, isPastReturn) || !slices.ContainsFunc(w.heads, isReliable) {
 		trouble(headUnreliable)(w, step{lasts: time.Minute})
 	}
 	for _, m := range w.machines {
