@@ -100,6 +100,7 @@ func TestKubernetesSurvivesANewControlPlaneAndARollout(t *testing.T) {
 func (l *lab) beginKubernetes() {
 	l.Helper()
 	l.intercept("kube-apiserver")
+	l.intercept("kube-controller-manager", "--flex-volume-plugin-dir=/run/volume-plugins") // or it creates one in /usr
 	l.intercept("kubelet", "--config-dir=/run/kubelet.d", "--node-labels=machine=$MACHINE", "--node-ip="+network+"$MACHINE")
 	write(l.T, path("node.sh"), read(l.T, "testdata/kubernetes/node.sh"))
 	write(l.T, path("web"), "")
