@@ -147,6 +147,6 @@ func (w *world) outlastsDrain(m *machine) bool {
 // mayWorkUnseen reports whether the scaler cannot tell a machine that has frozen from one that has a job. The
 // machine then keeps its place under Max until its drain times out.
 func (w *world) mayWorkUnseen(m *machine) bool {
-	lacksList := w.isUnlisted() || m.worker.headWent
+	lacksList := w.isUnlisted() || m.worker.headWent || m.worker.wasStranded && !w.scheduler.probes
 	return w.accepts(frozenWorker, m.health == hung && m.agentName != "" && (lacksList || w.isPlainQueue() && m.leftOnline))
 }

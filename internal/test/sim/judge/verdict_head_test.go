@@ -186,7 +186,9 @@ func (w *world) mayEndOrphanedJob(m *machine) bool {
 	if !w.needsHead() || w.isPlainQueue() {
 		return false
 	}
-	return w.accepts(orphanedJob, !m.hasHead() && (!w.scheduler.probes || m.worker.headWent)) || w.accepts(downHead, m.worker.headStayedDown)
+	// The SIGTERM of a single head that is replaced may still be on its way.
+	lacksHead := !m.hasHead() || w.head().role == headRole && m.worker.heads[0].isReplaced
+	return w.accepts(orphanedJob, lacksHead && (!w.scheduler.probes || m.worker.headWent)) || w.accepts(downHead, m.worker.headStayedDown)
 }
 
 // judgeAddresses demands one head that the service may take to be up.
@@ -314,7 +316,9 @@ func (w *world) workersHaveSettled() bool {
 	if w.calmAt == 0 {
 		w.calmAt = w.now
 	}
-	hasWorked := g.count(func(m *machine) bool { return m.image == g.image && m.uses > 0 && m.busySince >= w.calmAt }) > 0
+	hasWorked := g.count(func(m *machine) bool { // a machine with two places may never be idle, but no job takes an hour
+		return m.image == g.image && m.uses > 0 && (m.busySince >= w.calmAt || m.idleAt >= w.calmAt+time.Hour)
+	}) > 0
 	if !hasWorked && w.waitingJobs() == 0 {
 		w.submit()
 	}
