@@ -110,10 +110,11 @@ func TestASingleDatabaseWaitsForAPerson(t *testing.T) {
 	assert.Contains(t, s.refuses("drain", "db-0"), "provisiond drain -force db-0")
 
 	require.NoError(t, os.WriteFile(filepath.Join(s.dir, "trouble"), []byte("the disk is full\n"), 0o600))
-	lines := strings.Split(s.awaitRed("the disk is full"), "\n")
+	s.awaitRed("the disk is full")
+	lines := strings.Split(s.awaitRed("has no majority"), "\n") // this line may come one look later than that of the member
 	assert.Regexp(t, "^! .*db-0", lines[1])
 	assert.NotContains(t, lines[1], "drain -force", "the harmless remedy comes first")
-	assert.Contains(t, lines, "> db: "+giveUpRemedy("db-0"))
+	assert.Contains(t, lines, "> db: "+giveUpRemedy(""))
 	assert.Empty(t, s.hosts("db"))
 	s.remove("trouble")
 	s.awaitStatus(": converged")
