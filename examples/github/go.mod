@@ -10,9 +10,9 @@ replace github.com/swactor/provisioning/contrib/github => ../../contrib/github
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261230051331-1595cffc2c7d
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261230051331-1595cffc2c7d
-	github.com/swactor/provisioning/contrib/github v0.0.0-20261230051331-1595cffc2c7d
+	github.com/swactor/provisioning v0.0.0-20261230075641-70d087eb0b73
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261230075641-70d087eb0b73
+	github.com/swactor/provisioning/contrib/github v0.0.0-20261230075641-70d087eb0b73
 )
 
 require (
