@@ -449,7 +449,8 @@ func (w *world) convergeCluster() {
 			if g.role == quorumRole {
 				w.answerCall(g)
 			}
-			if w.now%(30*time.Minute) < 5*time.Minute {
+			// The order that brings a group back may not have reached the service yet.
+			if shape := p.controller.Shape(); w.now%(30*time.Minute) < 5*time.Minute && shape.Group(g.spec.GroupID) != nil {
 				p.request(func() error { return p.controller.Retry(g.spec.GroupID) })
 				w.retireAgain(g)
 			}
