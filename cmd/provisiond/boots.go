@@ -52,8 +52,8 @@ func (c *candidate) keepBoots() error {
 	return nil
 }
 
-// mayKeepBoot reports whether a group has machines with the boot of another version. One that has just lost its last
-// key of a cluster has not, and its machines must not go on with the needs and the secrets of the earlier file.
+// mayKeepBoot reports whether a group has machines with the boot of another version. That excludes a group which has
+// just lost its last key of a cluster, because its machines must not go on with the needs and the secrets of the earlier file.
 func (c *candidate) mayKeepBoot(g *config.Group) bool {
 	id := g.Spec.GroupID
 	switch {

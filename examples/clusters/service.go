@@ -145,7 +145,7 @@ func (s *Service) Put(ctx context.Context, name string, size int) error {
 // race for the last machines, and most would be billed without ever being complete.
 //
 // It counts slots, and not machines. A slot that waits for a repair keeps its room that way, and
-// one that is no longer wanted keeps it until its machine is gone. The caller holds mu.
+// a slot that is no longer wanted keeps its room until its machine is gone. The caller holds mu.
 func (s *Service) admit(more int) error {
 	free := s.config.Quota - s.config.Spare
 	for _, c := range s.clusters {
