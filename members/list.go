@@ -112,6 +112,9 @@ func (v *view) render(sections []section) (text, needed string) {
 			others = append(others, variable)
 		}
 	}
+	if v.Task != nil {
+		own = append(own, fmt.Sprint("SWACTOR_COUNT=", v.Count))
+	}
 	needed = strings.Join(others, " ")
 	return assign("own", strings.Join(own, " ")) + assign("needed", needed) + assign("list", lines.String()), needed
 }

@@ -37,6 +37,9 @@ type renter struct {
 	tries     int
 }
 
+// wake lets the gang try at once.
+func (r *renter) wake() { r.resting = stopwatch{} }
+
 // size returns the count that the gang should have. hasTurn says that no other gang is ahead.
 func (r *renter) size(s supply, hasTurn bool) int {
 	if r.resting.hasRun(restTime, s.now) {

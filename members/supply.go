@@ -20,9 +20,17 @@ func (t *tenant) resize(ctx context.Context, c *provisioning.Controller) error {
 	for i, gang := range k.gangs {
 		renters[i] = &gang.renter
 	}
+	needs, decided := t.needsMachines()
+	if !needs {
+		s.wanted = 0
+	}
+	if len(t.task.Done) > 0 { // the slot that lacks a machine has nothing more to do
+		s.rented = s.count
+	}
+	s.paused = s.paused || !decided
 	count := t.renter.size(s, hasTurn(renters, slices.Index(k.gangs, t), s.now))
 	k.mu.Unlock()
-	if count == s.count {
+	if count == s.count || !decided {
 		return nil
 	}
 	err := c.Update(ctx, func(shape *provisioning.ClusterShape) {
