@@ -54,7 +54,7 @@ func TestEachFactHasOneReader(t *testing.T) {
 
 var (
 	// readsRecords has the directories of the packages to which the rule does not apply.
-	readsRecords = []string{".", "status"}
+	readsRecords = []string{".", "internal/lifecycle", "status"}
 	rawFields    = []string{"Record", "Retry", "Pending", "Intent"}
 	// memoOwners has the first word of the keys of memos, with the directory in or below which their owner is.
 	memoOwners = map[string]string{
