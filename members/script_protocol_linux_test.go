@@ -25,6 +25,9 @@ type rig struct {
 	dir string
 	// holds gives the answers to reports with a ticket, which wait for it.
 	holds chan string
+	// boot starts the script, and agent is its process.
+	boot  func()
+	agent *exec.Cmd
 
 	mu      sync.Mutex
 	lines   string // further lines of each answer
@@ -38,7 +41,9 @@ func eachShell(t *testing.T, health string, test func(*testing.T, *rig)) {
 }
 
 func eachShellWith(t *testing.T, commands Commands, test func(*testing.T, *rig)) {
-	commands.Command = []string{"sh", "-c", `echo "$SWACTOR_HOST" >>starts; until test -e exit; do sleep 0.2; done`}
+	if commands.Command == nil {
+		commands.Command = []string{"sh", "-c", `echo "$SWACTOR_HOST" >>starts; until test -e exit; do sleep 0.2; done`}
+	}
 	if testing.Short() {
 		t.Skip("it starts processes")
 	}
@@ -56,11 +61,15 @@ func eachShellWith(t *testing.T, commands Commands, test func(*testing.T, *rig))
 			require.NoError(t, err)
 			defer log.Close()
 			boot := Boot(commands)
-			agent := exec.Command(shell[0], append(shell[1:], boot.Args...)...)
-			agent.Dir, agent.Stdout, agent.Stderr, agent.SysProcAttr = r.dir, log, log, &syscall.SysProcAttr{Setpgid: true}
-			agent.Env = []string{"PATH=" + os.Getenv("PATH"), "PHONEHOME_URL=" + server.URL, "SWACTOR_NODE=db-0"}
-			require.NoError(t, agent.Start())
+			r.boot = func() {
+				r.agent = exec.Command(shell[0], append(shell[1:], boot.Args...)...)
+				r.agent.Dir, r.agent.Stdout, r.agent.Stderr, r.agent.SysProcAttr = r.dir, log, log, &syscall.SysProcAttr{Setpgid: true}
+				r.agent.Env = []string{"PATH=" + r.dir + ":" + os.Getenv("PATH"), "PHONEHOME_URL=" + server.URL, "SWACTOR_NODE=db-0"}
+				require.NoError(t, r.agent.Start())
+			}
+			r.boot()
 			defer func() {
+				agent := r.agent
 				r.write("exit", "")
 				assert.NoError(t, agent.Process.Signal(syscall.SIGTERM))
 				assert.EqualError(t, agent.Wait(), "exit status 143")
