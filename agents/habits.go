@@ -12,7 +12,7 @@ import (
 	"github.com/swactor/provisioning/internal/sizing"
 )
 
-// habitsKey is outside memoPrefix, under which earlier releases expect only enrollments.
+// habitsKey is outside registration.Prefix, under which earlier releases expect only enrollments.
 func habitsKey(group provisioning.NodeGroupID) string { return "agents-habits/" + string(group) + "/" }
 
 // habitsMemo is what the store has under habitsKey.

@@ -3,6 +3,10 @@
 package agents_test
 
 import (
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -54,5 +58,38 @@ func TestAReserveOutlivesItsHeadAndGoesWithItsGroup(t *testing.T) {
 		w.run(5 * time.Minute)
 		require.Empty(t, w.live())
 		require.Empty(t, w.System.Agents)
+	})
+}
+
+// An agent that binds to the first address of its machine would not start.
+func TestAStartedMachineIsToldItsPresentAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{World: jobworld.New(t, jobworld.Options{}), t: t}
+		w.Group.Boot, w.Scaler = agents.Boot("agent"), &agents.Config{Max: 1, Reserve: 1}
+		s := w.NewProcess()
+		s.Open(s.Configure(s.Config))
+		var told atomic.Value // the last answer with an address
+		routes := s.Routes
+		s.Routes = http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
+			answer := httptest.NewRecorder()
+			if routes.ServeHTTP(answer, r); strings.Contains(answer.Body.String(), needs.HostVariable+"=") {
+				told.Store(answer.Body.String())
+			}
+			maps.Copy(out.Header(), answer.Header())
+			out.WriteHeader(answer.Code)
+			out.Write(answer.Body.Bytes())
+		})
+		var h head
+		h.moveTo("10.0.0.1")
+		require.True(t, s.Controller.Tenant("w").(needs.User).UseNeeds(&h))
+		go s.Controller.Run(s.Context)
+		w.submit(1, time.Minute)
+		w.run(time.Hour)
+		require.Equal(t, 1, w.stats().Stopped)
+
+		w.submit(1, time.Minute)
+		w.run(3 * time.Minute)
+		require.Equal(t, 2, w.Done)
+		require.Contains(t, told.Load(), "start-1.w-")
 	})
 }

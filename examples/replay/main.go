@@ -20,6 +20,7 @@ import (
 	"unicode"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/lifecycle"
 )
 
 const usage = `usage: replay [flags] JOURNAL
@@ -203,7 +204,7 @@ func explainMoment(out io.Writer, journal []byte, first time.Time, at time.Durat
 	report, _ := provisioning.Replay(bytes.NewReader(journal), provisioning.ReplayOptions{Until: now})
 	var slots []provisioning.LogicalNodeID
 	for node := range report.Driver.Snapshot().All() {
-		slots = append(slots, node.Record.Node)
+		slots = append(slots, lifecycle.KeyOf(&node).Node)
 	}
 	if slot != "" {
 		slots = []provisioning.LogicalNodeID{slot}

@@ -242,8 +242,8 @@ func (sh *shift) claimOf(j *job) (*pool.Claim, error) {
 // offer lists a job for its machine until the result arrives or the claim ends. That is
 // safe to repeat, because the agent starts each ticket once.
 func (sh *shift) offer(j *job, claim *pool.Claim) (*Result, error) {
-	node, _ := sh.controller.Driver().Node(claim.Key.Node) // empty if the machine is lost
-	if err := sh.store(j, Progress{State: running, Machine: claim.Key.Node, Image: node.Record.Spec.Shape.Image}); err != nil {
+	slot, _ := sh.controller.Explain(claim.Key.Node) // if the machine is lost, the claim ends anyway
+	if err := sh.store(j, Progress{State: running, Machine: claim.Key.Node, Image: slot.Image}); err != nil {
 		return nil, err
 	}
 	if err := context.Cause(claim.Context()); err != nil { // the store was away for too long

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/lifecycle"
 )
 
 const (
@@ -60,12 +61,12 @@ func (t *Term) begin(key provisioning.ExternalKey, from, to State) {
 
 // request returns the request for a node that is still ready.
 func (t *Term) request(key provisioning.ExternalKey) (req provisioning.FollowRequest, ready bool) {
-	n, exists := t.controller.Driver().Node(key.Node)
-	r := &n.Record
-	if !exists || n.Attempt != key.Attempt || !r.Ready || r.Connection == nil {
+	n, _ := lifecycle.Find(t.controller.Driver(), key)
+	m := &n.Machine
+	if !n.IsReady() || m.Endpoint == nil {
 		return req, false
 	}
-	return provisioning.FollowRequest{Key: key, Spec: r.Spec, Lease: r.Lease, Endpoint: *r.Connection, Swactor: r.Swactor.ID}, true
+	return provisioning.FollowRequest{Key: key, Spec: *n.Spec, Lease: m.Lease, Endpoint: *m.Endpoint, Swactor: m.Agent}, true
 }
 
 // launch carries out the stop or the start that the state of a machine announces. The announcement is stored

@@ -22,8 +22,11 @@ const (
 	Broken   State = "broken" // it may be running or not, so it has to go
 )
 
+// allMemos begins the keys of the memos of all groups.
+const allMemos = "reserve/"
+
 // The memo reserve/GROUP/TOKEN exists from the first stop of a machine until its destroy. TOKEN is that of its key.
-func memoPrefix(group provisioning.NodeGroupID) string { return "reserve/" + string(group) + "/" }
+func memoPrefix(group provisioning.NodeGroupID) string { return allMemos + string(group) + "/" }
 
 // memo is stored as JSON.
 type memo struct {
@@ -33,7 +36,7 @@ type memo struct {
 
 	// Postponed is stored so that the next process knows that this running machine was fit for the reserve.
 	Postponed bool `json:"postponed,omitzero"`
-	// SetupFailure is stored because a stopped machine cannot report it to the next process. provisiond reads it.
+	// SetupFailure is stored because a stopped machine cannot report it to the next process; see SetupFailures.
 	SetupFailure string `json:"setupFailure,omitzero"`
 }
 

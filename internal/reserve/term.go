@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/lifecycle"
 )
 
 const (
@@ -84,33 +85,34 @@ func (k *Keeper) Attach(ctx context.Context, c *provisioning.Controller, changed
 func (t *Term) resume(memos []provisioning.Record, nodes []provisioning.ManagedNode) {
 	byToken := make(map[string]*provisioning.ManagedNode)
 	for i := range nodes {
-		byToken[keyOf(&nodes[i]).Token()] = &nodes[i]
+		byToken[lifecycle.KeyOf(&nodes[i]).Token()] = &nodes[i]
 	}
 	now := t.now()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var stale []provisioning.Record
 	for _, r := range memos {
-		n := byToken[strings.TrimPrefix(r.Key, t.prefix)]
-		if n == nil {
+		record := byToken[strings.TrimPrefix(r.Key, t.prefix)]
+		if record == nil {
 			stale = append(stale, provisioning.Record{Key: r.Key})
 			continue
 		}
+		n := lifecycle.FromRecord(record)
 		stored, err := readMemo(r)
 		if err != nil {
 			t.trouble = trouble{err: err, until: time.Now().Add(errorMemory)}
 		}
 		if stored.State == Broken {
-			logGivenUp(keyOf(n), cmp.Or(err, errUnfinished))
-		} else if stored.State != Running && (t.backend == nil || leaseIsOver(n, now)) { // nobody could start it, or nobody should
+			logGivenUp(n.Key, cmp.Or(err, errUnfinished))
+		} else if stored.State != Running && (t.backend == nil || leaseIsOver(&n, now)) { // nobody could start it, or nobody should
 			stored.State = Broken
-			logGivenUp(keyOf(n), errUnwanted)
+			logGivenUp(n.Key, errUnwanted)
 		}
-		m := &machine{memo: stored, lease: n.Record.Lease}
-		if t.machines[keyOf(n)] = m; m.State == Starting {
-			t.launch(keyOf(n), m)
+		m := &machine{memo: stored, lease: n.Machine.Lease}
+		if t.machines[n.Key] = m; m.State == Starting {
+			t.launch(n.Key, m)
 		} else if m.Postponed {
-			t.allowStopLater(keyOf(n), m)
+			t.allowStopLater(n.Key, m)
 		}
 	}
 	if stale != nil {
@@ -121,13 +123,8 @@ func (t *Term) resume(memos []provisioning.Record, nodes []provisioning.ManagedN
 // leaseIsOver reports whether the announced end of a machine has passed during a downtime. The controller
 // then asks the provider, and forgets the end if the machine lives. A start would make it seem so. The machine
 // would get a job, and be destroyed under it when the backend reports the same end again.
-func leaseIsOver(n *provisioning.ManagedNode, now time.Time) bool {
-	end := n.Record.Loss.LeaseEndsAt // the first pass replaces it by LeaseOver
-	return n.Record.Leaving.LeaseOver || !end.IsZero() && !now.Before(end)
-}
-
-func keyOf(n *provisioning.ManagedNode) provisioning.ExternalKey {
-	return provisioning.ExternalKey{Run: n.Record.Spec.RunID, Node: n.Record.Node, Attempt: n.Attempt}
+func leaseIsOver(n *lifecycle.Node, now time.Time) bool {
+	return n.Leave.LeaseOver || n.Leave.LeaseEndsBy(now) // the first pass replaces the end by LeaseOver
 }
 
 func (t *Term) now() time.Time { return t.controller.Driver().Clock(time.Now()) }

@@ -10,7 +10,7 @@
 
 package sizing
 
-import "github.com/swactor/provisioning"
+import "github.com/swactor/provisioning/internal/lifecycle"
 
 // create is what the controller has said about the create of a machine.
 type create struct {
@@ -18,10 +18,8 @@ type create struct {
 	unclear  bool // its result is still unknown after a look, and the node is wanted
 }
 
-func createOf(n *provisioning.ManagedNode) create {
-	sent := n.Retry.CreatesSent // a look is a repeated create
-	return create{repeated: sent > 2,
-		unclear: sent > 1 && n.Retry.Ambiguous == provisioning.CreateLease && n.Record.Lease == "" && n.Intent == provisioning.Active}
+func createOf(n *lifecycle.Node) create {
+	return create{repeated: n.Create.Looks > 1, unclear: n.Create.Unclear && n.Create.Looks > 0 && !n.HasMachine()}
 }
 
 // createWatch follows the create in a slot.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/lifecycle"
 	"github.com/swactor/provisioning/internal/reserve"
 	"github.com/swactor/provisioning/internal/room"
 )
@@ -110,8 +111,8 @@ func (s *Session) holdBack(r *Reading) {
 }
 
 func (s *Session) isBilled(key provisioning.ExternalKey) bool {
-	n, ok := s.controller.Driver().Node(key.Node)
-	return ok && n.Attempt == key.Attempt && n.Record.Stage != provisioning.StageDestroyed
+	n, ok := lifecycle.Find(s.controller.Driver(), key)
+	return ok && n.Phase != lifecycle.Gone
 }
 
 // Yielding says why the group keeps less than its Warm or Reserve for another group. It is empty if it does not.

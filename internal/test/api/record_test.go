@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 	"go/ast"
+	"go/build"
 	"go/importer"
 	"go/parser"
 	"go/token"
@@ -13,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -53,12 +55,14 @@ func TestEachFactHasOneReader(t *testing.T) {
 }
 
 var (
-	// readsRecords has the directories of the packages to which the rule does not apply.
-	readsRecords = []string{".", "internal/lifecycle", "status"}
+	// readsRecords has the directories of the packages to which the rule does not apply: the root, the reading of a node, and
+	// those that only show the record to a person. The quickstart also checks it against the provider.
+	readsRecords = []string{".", "internal/lifecycle", "status", "examples/quickstart", "examples/localfleet/driving"}
 	rawFields    = []string{"Record", "Retry", "Pending", "Intent"}
-	// memoOwners has the first word of the keys of memos, with the directory in or below which their owner is.
-	memoOwners = map[string]string{
-		"agents": "agents", "members": "members", "pool": "pool", "provisiond": "cmd/provisiond", "reserve": "internal/reserve",
+	// memoOwners has the first word of the keys of memos, with the directories in or below which their owner is.
+	memoOwners = map[string][]string{
+		"agents": {"agents", "internal/registration"}, "members": {"members"}, "pool": {"pool"}, "provisiond": {"cmd/provisiond"},
+		"reserve": {"internal/reserve"},
 	}
 	// memoKey matches the beginning of a key, such as "agents/" or "agents-quiet/".
 	memoKey = regexp.MustCompile(`^([a-z]+)(-[a-z]+)*/`)
@@ -96,8 +100,10 @@ func rawReads(t *testing.T, tree fs.FS) map[string][]string {
 						note("reads a node")
 					}
 				case *ast.BasicLit:
-					if owner := ownerOfMemo(n); hasMemos && owner != "" && !strings.HasPrefix(dir+"/", owner+"/") {
-						note("names the memos of " + owner)
+					owners := ownersOfMemo(n)
+					isOwner := slices.ContainsFunc(owners, func(owner string) bool { return strings.HasPrefix(dir+"/", owner+"/") })
+					if hasMemos && owners != nil && !isOwner {
+						note("names the memos of " + owners[0])
 					}
 				}
 				return true
@@ -116,13 +122,13 @@ func usesMemos(file *ast.File) bool {
 	return false
 }
 
-// ownerOfMemo returns "" unless the literal begins like the key of a memo.
-func ownerOfMemo(literal *ast.BasicLit) string {
+// ownersOfMemo returns nil unless the literal begins like the key of a memo.
+func ownersOfMemo(literal *ast.BasicLit) []string {
 	text, _ := strconv.Unquote(literal.Value) // a number gives no text
 	if key := memoKey.FindStringSubmatch(text); key != nil {
 		return memoOwners[key[1]]
 	}
-	return ""
+	return nil
 }
 
 // qualifiedDeclarationOf is declarationOf with the type of a method before its name.
@@ -222,4 +228,18 @@ func TestRawReadsAreFound(t *testing.T) {
 		"pool passedOn reads a node",
 		"pool prefix names the memos of internal/reserve",
 	}, slices.Sorted(maps.Keys(rawReads(t, tree))))
+}
+
+// The reading of a node is below all tenants and what they share, so each of them can use it, and it cannot take their side.
+func TestLayersOfTenants(t *testing.T) {
+	lowestFirst := [][]string{{"internal/lifecycle", "internal/registration"}, {"internal/reserve"}, {"internal/sizing"}, {"pool", "agents", "members"}}
+	for i, layer := range lowestFirst {
+		for _, dir := range layer {
+			pkg, err := build.ImportDir(filepath.Join(root, dir), 0)
+			require.NoError(t, err)
+			for _, higher := range slices.Concat(lowestFirst[i+1:]...) {
+				assert.NotContains(t, pkg.Imports, path.Join(module, higher), dir)
+			}
+		}
+	}
 }
