@@ -92,7 +92,7 @@ func (v *view) noteFault(m *machine) {
 	if m.uptime > 0 {
 		m.boot.note(m.uptime, v.now)
 	}
-	isOtherRun := v.Membership != Gang && (m.fault.exits != m.exits || !m.showsExit()) // all runs of a share have one round
+	isOtherRun := v.Membership != Gang && (m.fault.exits != m.exits || !m.showsExit())
 	if m.fault.round != m.round || isOtherRun {
 		m.fault = fault{}
 	}

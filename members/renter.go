@@ -37,6 +37,9 @@ type renter struct {
 	tries     int
 }
 
+// rests reports whether the gang waits before its next try.
+func (r *renter) rests() bool { return r.resting.runs }
+
 // wake lets the gang try at once.
 func (r *renter) wake() { r.resting = stopwatch{} }
 

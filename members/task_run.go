@@ -1,0 +1,298 @@
+// This file decides when a run of a task begins and ends (M14). It is pure: task_tenant.go feeds it, and stores its memo.
+
+package members
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/lifecycle"
+)
+
+const (
+	statusFailed   = 1   // if no command has given a status
+	statusTimedOut = 124 // as with timeout(1)
+
+	// adoptTime is how long a new keeper waits before it takes the shape for new work. Its service may have yet to offer
+	// the shape that goes with its groups, or may go back to its last configuration.
+	adoptTime = 3 * time.Second
+)
+
+// taskMemo is what the store has about the last run of a task. Its JSON form must stay readable for later releases.
+type taskMemo struct {
+	Version string    `json:"version"`
+	Began   time.Time `json:"began"`
+	// BeganActive is the same moment on the clock of the controller, which cannot be set back.
+	BeganActive instant `json:"beganActive,omitzero"`
+	// Clearing says that the machines of an earlier run have yet to go. Their reports say nothing about this run.
+	Clearing bool `json:"clearing,omitzero"`
+	// Work is the workOf the spec when the first machine of the run had booted. Until then it is empty, and Boots counts.
+	Work  string      `json:"work,omitzero"`
+	Boots failedBoots `json:"boots,omitzero"`
+
+	// Done has the attempt that has succeeded in each slot. In a gang, it holds only for the round of Round and Layout.
+	Done   map[int]provisioning.NodeAttemptID `json:"done,omitempty"`
+	Round  uint64                             `json:"round,omitzero"`
+	Layout uint64                             `json:"layout,omitzero"`
+	// Failures counts the tries that have failed, and Lost the lost tries in a row. Both go by unitOf.
+	Failures map[int]tries `json:"failures,omitempty"`
+	Lost     map[int]tries `json:"lost,omitempty"`
+
+	Over    bool   `json:"over,omitzero"`
+	Failure string `json:"failure,omitzero"`
+	Status  int    `json:"status,omitzero"`
+}
+
+func (t taskMemo) clone() taskMemo {
+	t.Done, t.Failures, t.Lost = maps.Clone(t.Done), maps.Clone(t.Failures), maps.Clone(t.Lost)
+	return t
+}
+
+// end ends the run. Without a failure, that is a success.
+func (t *taskMemo) end(failure string, status int) {
+	t.Over, t.Failure, t.Status = true, failure, status
+}
+
+func (t *taskMemo) isRunOf(r Result) bool {
+	return r.Ended && r.Version == t.Version && r.Began.Equal(t.Began)
+}
+
+// result leaves Ended to the caller.
+func (t *taskMemo) result() Result {
+	r := Result{Version: t.Version, Began: t.Began, Failure: t.Failure, Status: t.Status, Done: len(t.Done)}
+	for _, failed := range t.Failures {
+		r.Failures += failed.Count
+	}
+	return r
+}
+
+// taskFacts is what this process knows about a task. It stays zero in any other group.
+type taskFacts struct {
+	task taskMemo
+	// storedTask is the memo that the store is known to have. Counts follow this one, so that a machine never goes for a
+	// reason that a crash could make us forget.
+	storedTask taskMemo
+	unreadable bool      // the store has a memo that cannot be read
+	version    string    // that is desired, or "" if the group is not
+	underWay   []try     // at the last look
+	starved    stopwatch // a needed group is down, and no command runs
+}
+
+// rollout is what the controller says about the group of a task.
+type rollout struct {
+	spec     *provisioning.NodeGroupSpec // nil if the shape lacks the group
+	fallback *provisioning.NodeGroupSpec // nil unless the rollout is halted
+	status   provisioning.GroupStatus
+	nodes    []lifecycle.Node
+}
+
+// versionOf returns "" if the group is not desired.
+func (g *Group) versionOf(spec *provisioning.NodeGroupSpec) string {
+	switch {
+	case spec == nil || g.Count == 0:
+		return ""
+	case g.Task.Version != "":
+		return g.Task.Version
+	}
+	return fmt.Sprintf("%d-%s", g.Count, workOf(spec))
+}
+
+// workOf returns a digest of what the machines of a spec run. It leaves out all that only says where they run, or how
+// they are checked. Stores have the result, so it cannot change.
+func workOf(spec *provisioning.NodeGroupSpec) string {
+	return fmt.Sprintf("%.8x", sha256.Sum256(fmt.Appendf(nil, "%q %q %q", commandOf(&spec.Boot), spec.Boot.Env, imagesOf(spec))))
+}
+
+func commandOf(boot *provisioning.BootSpec) []string {
+	const ownArgs = 5 // the loader, and the health and change commands; see Boot
+	if runsScript(boot) {
+		return boot.Args[min(ownArgs, len(boot.Args)):]
+	}
+	return append([]string{boot.StartSwactorCommand}, boot.Args...)
+}
+
+// imagesOf returns each image that a machine may get, once and in order.
+func imagesOf(spec *provisioning.NodeGroupSpec) (images []string) {
+	for _, a := range spec.Capacity.Alternatives {
+		images = append(images, cmp.Or(a.Shape.Image, spec.Shape.Image))
+	}
+	if images == nil {
+		return []string{spec.Shape.Image}
+	}
+	slices.Sort(images)
+	return slices.Compact(images)
+}
+
+// isCurrent reports whether the memo is about the desired version, and the store can be trusted.
+func (v *view) isCurrent() bool { return v.version != "" && v.version == v.task.Version && !v.doubted }
+
+// runsTask reports whether the commands of a task may run.
+func (v *view) runsTask() bool { return v.isCurrent() && !v.task.Clearing && !v.task.Over }
+
+// hasFailedTask reports whether the desired task is over, and has failed.
+func (v *view) hasFailedTask() bool { return v.isCurrent() && v.task.Over && v.task.Failure != "" }
+
+// followTask does all that the records and the time decide.
+func (v *view) followTask(r *rollout) {
+	if v.version = v.versionOf(r.spec); v.version != "" {
+		v.chooseRun(r)
+	}
+	v.followTries()
+	if !v.isCurrent() || v.task.Over {
+		return
+	}
+	if v.task.Clearing {
+		v.task.Clearing = r.status.Billed > 0 || v.slots > 0 || r.status.Halted > 0
+		v.task.Boots = failedBoots{OnRecord: machinesFailed(r.nodes)}
+		return
+	}
+	v.forgetDone()
+	v.judgeRun(r)
+}
+
+// chooseRun begins a new run if the desired version has had none.
+func (v *view) chooseRun(r *rollout) {
+	switch t := &v.task; {
+	case v.missesKnownResult():
+		if known := v.Task.Known; !t.isRunOf(known) {
+			*t = taskMemo{Version: known.Version, Began: known.Began}
+		}
+		t.Clearing, v.unreadable = false, false
+		t.end(v.Task.Known.Failure, v.Task.Known.Status)
+	case v.doubted, t.Version == v.version:
+	case v.unreadable:
+		v.beginRun(false)
+		t.end("its stored state cannot be read, so it may have run already", statusFailed)
+	case t.Version == "" && r.status.Billed == 0:
+		v.beginRun(false)
+	case v.hasListened(adoptTime): // a group that becomes a task keeps its machines, if they do the same work
+		v.beginRun(t.Version != "" || runsOtherWork(r))
+	}
+}
+
+// missesKnownResult reports whether the store is older than the result that the program has kept.
+func (v *view) missesKnownResult() bool {
+	known := v.Task.Known
+	isLater := known.Began.After(v.task.Began) || v.task.isRunOf(known) && !v.task.Over
+	return known.Ended && known.Version == v.version && isLater
+}
+
+// runsOtherWork reports whether a machine has another command, Env or image than the desired spec.
+func runsOtherWork(r *rollout) bool {
+	command, images := commandOf(&r.spec.Boot), imagesOf(r.spec)
+	return slices.ContainsFunc(r.nodes, func(n lifecycle.Node) bool {
+		isSameBoot := slices.Equal(commandOf(&n.Spec.Boot), command) && maps.Equal(n.Spec.Boot.Env, r.spec.Boot.Env)
+		return n.HasMachine() && !(isSameBoot && slices.Contains(images, n.Spec.Shape.Image))
+	})
+}
+
+// beginRun gives the new run a later time than all earlier runs, even if the clock was set back. Otherwise the Known
+// result of the last run would seem newer, and would end this run.
+func (v *view) beginRun(clears bool) {
+	began := v.wall.Round(0)
+	for _, earlier := range []time.Time{v.task.Began, v.Task.Known.Began} {
+		if !began.After(earlier) {
+			began = earlier.Add(time.Second)
+		}
+	}
+	v.task = taskMemo{Version: v.version, Began: began, BeganActive: v.now, Clearing: clears}
+	v.unreadable, v.streak, v.underWay, v.starved = false, streak{}, nil, stopwatch{}
+}
+
+// runAgain follows a run that is over with a run of the same version.
+func (v *view) runAgain() {
+	last := v.task
+	v.beginRun(true)
+	if last.Failure != "" && v.Membership != Gang {
+		v.task.Done = last.Done
+	}
+}
+
+// judgeRun ends the run if its work is over, or cannot be done.
+func (v *view) judgeRun(r *rollout) {
+	t := &v.task
+	if t.Work == "" && r.status.Halted == 0 && slices.ContainsFunc(v.machines, (*machine).hasBooted) {
+		t.Work, t.Boots = workOf(r.spec), failedBoots{}
+	} else if t.Work == "" {
+		t.Boots.count(r)
+	}
+	// A halt brings back the spec that worked last. Its command may be that of the last task, and would succeed.
+	bringsOtherWork := r.status.Halted > 0 && (r.fallback == nil || workOf(r.fallback) != t.Work)
+	switch {
+	case len(v.overSlots(t)) == v.Count:
+		t.Over = true
+	case bringsOtherWork:
+		t.end("its machines fail: "+r.status.HaltReason, statusFailed)
+	case t.Boots.isHopeless(r):
+		t.end("none of its machines has booted: "+lastError(r.nodes), statusFailed)
+	case v.isOverdue() && v.hasListened(reportLife): // commands that have finished while the service was down are heard first
+		t.end(fmt.Sprintf("it has not ended within %v", v.Task.MaxDuration), statusTimedOut)
+	}
+}
+
+func (m *machine) hasBooted() bool { return m.heard || m.wasReady }
+
+// isOverdue reads both clocks. The wall clock may be set back, and that of the controller stands still while the service is down.
+func (v *view) isOverdue() bool {
+	age := max(v.wall.Sub(v.task.Began), v.now.since(v.task.BeganActive))
+	return v.Task.MaxDuration > 0 && age >= v.Task.MaxDuration
+}
+
+// failedBoots counts the machines of a run that have failed before any has booted. The controller halts a bad spec only
+// if an earlier spec has worked, so without this count a task with a bad first image would rent machines for ever.
+type failedBoots struct {
+	Count int `json:"count,omitzero"`
+	// OnRecord is the last machinesFailed. That falls when a gang gives its slots back, so only its rises count.
+	OnRecord int `json:"onRecord,omitzero"`
+	// Refused is the last attempt whose spec the provider has called invalid, and Invalid has the alternatives of such
+	// attempts. Once it has all alternatives, each further refusal counts like a machine.
+	Refused provisioning.NodeAttemptID `json:"refused,omitzero"`
+	Invalid []string                   `json:"invalid,omitempty"` // never changed in place
+}
+
+func (b *failedBoots) count(r *rollout) {
+	failed := machinesFailed(r.nodes)
+	b.Count, b.OnRecord = b.Count+max(failed-b.OnRecord, 0), failed
+	mayAccept := func(a provisioning.Alternative) bool { return !slices.Contains(b.Invalid, a.Name) }
+	counted := b.Refused
+	for _, n := range r.nodes {
+		if n.Failure.Cause != provisioning.InvalidSpec || n.Key.Attempt <= counted {
+			continue
+		}
+		if b.Refused = max(b.Refused, n.Key.Attempt); !slices.Contains(b.Invalid, n.Machine.Alternative) {
+			b.Invalid = append(slices.Clip(b.Invalid), n.Machine.Alternative)
+		}
+		if !slices.ContainsFunc(r.spec.Capacity.Alternatives, mayAccept) {
+			b.Count++
+		}
+	}
+}
+
+// isHopeless waits for the first machine of each slot. Of a thousand machines, a few may fail before the others have booted.
+func (b *failedBoots) isHopeless(r *rollout) bool {
+	isFirstBoot := func(n lifecycle.Node) bool { return n.Phase == lifecycle.Booting && n.Failure.Machines == 0 }
+	limit := r.spec.Rollout.HaltAfter
+	return limit > 0 && b.Count >= limit && !slices.ContainsFunc(r.nodes, isFirstBoot)
+}
+
+func machinesFailed(nodes []lifecycle.Node) (sum int) {
+	for i := range nodes {
+		sum += nodes[i].Failure.Machines
+	}
+	return sum
+}
+
+func lastError(nodes []lifecycle.Node) string {
+	var last lifecycle.Failure
+	for i := range nodes {
+		if failure := nodes[i].Failure; failure.LastErrorAt.After(last.LastErrorAt) {
+			last = failure
+		}
+	}
+	return cmp.Or(last.LastError, "see the boot log")
+}

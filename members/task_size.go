@@ -1,0 +1,128 @@
+// This file says whether a task or a sidecar is to have machines, and sets the count of shares and sidecars (M14). The
+// count of a gang is set by its renter.
+
+package members
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/swactor/provisioning"
+)
+
+// needsMachines is false for a task that is over or waits for the machines of its last run to go, and for a sidecar that
+// nobody needs. decided is false while the count has to stay as it is, for example until the store has the result.
+func (t *tenant) needsMachines() (needs, decided bool) {
+	switch {
+	case t.Count == 0:
+		return false, true
+	case t.Sidecar:
+		return t.sidecarIsNeeded()
+	case t.Task == nil:
+		return true, true
+	case t.version == "": // the shape lacks the group, but the service may be about to offer it
+		return false, t.serving && t.hasListened(adoptTime)
+	}
+	needs = !t.task.Over && !t.task.Clearing
+	isAboutToEnd := needs && t.isOverdue()
+	return needs, t.isCurrent() && t.isTaskStored() && !isAboutToEnd
+}
+
+// sidecarIsNeeded reports whether a group that needs the sidecar wants machines. The count stays as it is while such a
+// group still has machines, so the sidecar goes last, as M13 has it for any needed group.
+func (t *tenant) sidecarIsNeeded() (needed, decided bool) {
+	driver := t.controller.Driver()
+	decided = true
+	for _, user := range t.keeper.tenants {
+		if user == t || !slices.Contains(user.Needs, t.ID) {
+			continue
+		}
+		wants, isKnown := user.wantsMachines(driver)
+		if wants && isKnown {
+			return true, true
+		}
+		decided = decided && isKnown && !user.hasMachines(driver)
+	}
+	return false, decided
+}
+
+// wantsMachines is needsMachines for any group. A scaler may want a machine at any moment.
+func (t *tenant) wantsMachines(driver *provisioning.ClusterDriver) (wants, isKnown bool) {
+	if !t.isSized() {
+		spec := driver.ShapeOf(t.ID).Group(t.ID)
+		return spec != nil && (t.foreign || spec.Count > len(spec.Except)), true
+	}
+	if t.controller == nil || t.controller.Driver() != driver { // its Serve has yet to begin
+		return false, false
+	}
+	needs, decided := t.needsMachines()
+	isBetweenRuns := t.task.Clearing && t.version != ""
+	return needs && !t.renter.rests(), decided && !isBetweenRuns
+}
+
+// hasMachines reports whether the group has a slot, or a machine that is billed.
+func (t *tenant) hasMachines(driver *provisioning.ClusterDriver) bool {
+	spec := driver.ShapeOf(t.ID).Group(t.ID)
+	return spec != nil && spec.Count > len(spec.Except) || driver.StatusOf(t.ID).Billed > 0
+}
+
+// isGivenBack reports whether the group has no machine left, and its sidecars have none unless another group needs them.
+func (t *tenant) isGivenBack() bool {
+	if t.hasMachines(t.controller.Driver()) || len(t.orphans) > 0 {
+		return false
+	}
+	return !slices.ContainsFunc(t.Needs, func(id provisioning.NodeGroupID) bool {
+		sidecar := t.keeper.tenants[id]
+		if sidecar == t || !sidecar.Sidecar {
+			return false
+		}
+		if sidecar.controller != t.controller {
+			return true
+		}
+		isNeeded, _ := sidecar.needsMachines()
+		return !isNeeded && !sidecar.isGivenBack()
+	})
+}
+
+// isStarved reports whether shares have waited for a needed group for as long as a boot may take. They then give their
+// machines back until that group is up, or a head that never works would keep all of them billed.
+func (v *view) isStarved() bool {
+	return v.Membership != Gang && v.starved.hasRun(max(v.bootTimeout, leastCatchUpTime), v.now)
+}
+
+// chooseSlots returns the Count and Except of shares or of a sidecar. A share has a slot until the store has it as over.
+func (t *tenant) chooseSlots() (count int, except []int, decided bool) {
+	needs, decided := t.needsMachines()
+	if !needs || t.isStarved() {
+		return 0, nil, decided
+	}
+	count, except = t.Count, t.overSlots(&t.storedTask)
+	for len(except) > 0 && except[len(except)-1] == count-1 { // as ClusterShape.Release does
+		count, except = count-1, except[:len(except)-1]
+	}
+	return count, except, decided
+}
+
+func (t *tenant) resizeSlots(ctx context.Context, c *provisioning.Controller) error {
+	t.keeper.mu.Lock()
+	count, except, decided := t.chooseSlots()
+	t.keeper.mu.Unlock()
+	spec := c.Driver().ShapeOf(t.ID).Group(t.ID)
+	if !decided || spec == nil {
+		return nil
+	}
+	if spec.Count == count && slices.Equal(spec.Except, except) {
+		return nil
+	}
+	err := c.Update(ctx, func(shape *provisioning.ClusterShape) {
+		if spec := shape.Group(t.ID); spec != nil {
+			spec.Count, spec.Except = count, except
+		}
+	})
+	if err != nil && !errors.Is(err, provisioning.ErrTeardown) {
+		return fmt.Errorf("its count cannot be set to %d: %w", count-len(except), err)
+	}
+	return nil
+}

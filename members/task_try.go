@@ -1,0 +1,225 @@
+// This file counts how the tries of a task end (M14). A try is a round of a gang, or one start of a share. It is done,
+// has failed, or is lost together with a machine. Like task_run.go it is pure, and a report of a share takes constant time.
+
+package members
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/swactor/provisioning"
+)
+
+// maxLost is how many tries in a row may be lost. Without it, a program that crashes its machine would run for ever.
+const maxLost = 5
+
+// tries counts the tries of a gang or a share that have ended in one way.
+type tries struct {
+	Count int    `json:"count,omitzero"`
+	Last  string `json:"last,omitzero"` // the name of the last try, because a new process hears of that again
+	Out   bool   `json:"out,omitzero"`  // the count has reached its limit
+}
+
+// try is a command that runs.
+type try struct {
+	machine *machine
+	round   round
+	taken   bool // the record had a sign that the provider takes the machine, which it forgets when the node leaves
+}
+
+// unitOf returns the slot of a share, and 0 for all ranks of a gang.
+func (g *Group) unitOf(m *machine) int {
+	if g.Membership == Gang {
+		return 0
+	}
+	return m.Index
+}
+
+func (g *Group) nameTry(m *machine, r round) string {
+	if g.Membership == Gang {
+		return r.String()
+	}
+	return fmt.Sprintf("%d-%d", uint64(m.attempt()), r.number)
+}
+
+// isOver reports whether the command of a slot must not start again.
+func (t *taskMemo) isOver(index int) bool {
+	_, done := t.Done[index]
+	return done || t.Failures[index].Out || t.Lost[index].Out
+}
+
+func (v *view) isOver(index int) bool { return v.task.isOver(index) }
+
+// overSlots returns the slots that are over in a memo, in order.
+func (g *Group) overSlots(t *taskMemo) (slots []int) {
+	for i := range g.Count {
+		if t.isOver(i) {
+			slots = append(slots, i)
+		}
+	}
+	return slots
+}
+
+// hasWork reports whether the command of a machine may start. A stand-in above the count has no share.
+func (v *view) hasWork(m *machine) bool {
+	return v.runsTask() && m.Index < v.Count && !v.isOver(m.Index)
+}
+
+// shareRound numbers the starts on the machine of a share. A command with a round never starts without an order.
+func (m *machine) shareRound() round {
+	if m.running {
+		return round{number: max(m.round.number, 1)}
+	}
+	return round{number: m.round.number + 1}
+}
+
+// hearTask takes the last report of a machine. before is the report that it has replaced.
+func (v *view) hearTask(m *machine, before *report) {
+	if v.forgetDone(); !v.hasWork(m) {
+		return
+	}
+	hasRebooted := m.cause == causeReboot && (before.cause != causeReboot || before.round != m.round)
+	if v.Membership == Gang {
+		v.hearRank(m, hasRebooted)
+		return
+	}
+	switch {
+	case m.leaves(): // it may have saved a checkpoint, and exited with 0 for that reason
+	case hasRebooted:
+		v.countLost(m, m.round, "has rebooted")
+	case !m.hasExited(), v.isCounted(m, m.round):
+	case m.status == 0:
+		v.noteDone(m)
+	default:
+		v.judgeShare(m)
+	}
+}
+
+// hearRank leaves failures to judgeRound.
+func (v *view) hearRank(m *machine, hasRebooted bool) {
+	if !hasRebooted && !(m.hasExited() && m.status == 0) {
+		return
+	}
+	last, lives := v.lastRound()
+	// Workers may exit with errors once their leader is done, and may report before the leader.
+	isLeader := v.Task.Leader && m.Index == 0
+	switch {
+	case m.round != last: // a rank has left, and the others may have saved a checkpoint and exited with 0
+	case hasRebooted:
+		v.countLost(m, m.round, "has rebooted")
+	case lives || isLeader:
+		v.noteDone(m)
+		v.task.Round, v.task.Layout = last.number, last.layout
+	}
+}
+
+func (v *view) noteDone(m *machine) {
+	t := &v.task
+	if t.Done == nil {
+		t.Done = make(map[int]provisioning.NodeAttemptID)
+	}
+	t.Done[m.Index] = m.attempt()
+	if v.Task.Leader && m.Index == 0 {
+		t.end("", 0)
+	}
+}
+
+// forgetDone lets the ranks that were done start again with the others, once their round has ended. The same goes for
+// a gang that has been turned into shares.
+func (v *view) forgetDone() {
+	t := &v.task
+	isOfRanks := v.Membership == Gang || t.Round > 0
+	if len(t.Done) == 0 || !isOfRanks || !v.runsTask() {
+		return
+	}
+	if _, lives := v.lastRound(); !lives || v.Membership != Gang {
+		t.Done, t.Round, t.Layout = nil, 0, 0
+	}
+}
+
+// isCounted reports whether the end of a try is in the memo. Each try ends once, so the errors with which the peers
+// of a rebooted rank exit are no failure.
+func (v *view) isCounted(m *machine, r round) bool {
+	unit, name := v.unitOf(m), v.nameTry(m, r)
+	return v.task.Failures[unit].Last == name || v.task.Lost[unit].Last == name
+}
+
+// countFailure uses up a restart for the fault of a machine.
+func (v *view) countFailure(m *machine) {
+	if !v.runsTask() || v.isCounted(m, m.round) {
+		return
+	}
+	t, unit := &v.task, v.unitOf(m)
+	count := t.Failures[unit].Count + 1
+	setTries(&t.Failures, unit, tries{count, v.nameTry(m, m.round), count > v.Task.MaxRestarts})
+	delete(t.Lost, unit)
+	if t.Failures[unit].Out {
+		v.giveUp(unit, fmt.Sprintf("%s, and no restart is left (of %d)", v.streak.cause, v.Task.MaxRestarts), max(m.fault.status, statusFailed))
+	}
+}
+
+// countLost counts a try that has ended because of what has happened to a machine.
+func (v *view) countLost(m *machine, r round, what string) {
+	if v.isCounted(m, r) {
+		return
+	}
+	t, unit := &v.task, v.unitOf(m)
+	count := t.Lost[unit].Count + 1
+	setTries(&t.Lost, unit, tries{count, v.nameTry(m, r), count >= maxLost})
+	if t.Lost[unit].Out {
+		v.giveUp(unit, fmt.Sprintf("%s %s, so %d tries in a row are lost; the program may crash its machine", m.Key.Node, what, count), statusFailed)
+	}
+}
+
+func setTries(all *map[int]tries, unit int, t tries) {
+	if *all == nil {
+		*all = make(map[int]tries)
+	}
+	(*all)[unit] = t
+}
+
+// giveUp takes a gang or a share that may not try again. The other shares go on, and with a leader only its share matters.
+func (v *view) giveUp(unit int, why string, status int) {
+	switch t := &v.task; {
+	case v.Membership == Gang, v.Task.Leader && unit == 0:
+		t.end(why, status)
+	case t.Failure == "" && !v.Task.Leader:
+		t.Failure, t.Status = why, status
+	}
+}
+
+// followTries finds the tries whose machine has left or gone since the last look.
+func (v *view) followTries() {
+	for _, t := range v.underWay {
+		m := t.machine
+		if hasLeft := m.leaves() || v.byKey[m.Key] != m; !hasLeft || !v.hasWork(m) || v.isCounted(m, t.round) {
+			continue
+		}
+		if t.isLost() && v.slots > 0 {
+			v.countLost(m, t.round, "has stopped working")
+		} else { // the row is broken
+			setTries(&v.task.Lost, v.unitOf(m), tries{Last: v.nameTry(m, t.round)})
+		}
+	}
+	v.underWay = v.underWay[:0]
+	for _, m := range v.machines {
+		switch {
+		case m.leaves():
+		case m.running:
+			v.underWay = append(v.underWay, try{m, m.round, m.taken})
+		case m.offered.number > 0: // it may crash its machine before the next report
+			v.underWay = append(v.underWay, try{m, m.offered, m.taken})
+		}
+	}
+	mayRun := func(m *machine) bool { return m.running || !m.heard && m.wasReady }
+	v.starved.set(v.missing != "" && !slices.ContainsFunc(v.machines, mayRun), v.now)
+}
+
+// isLost reports whether a machine has left for a reason that its program may have caused. A drain is no such reason,
+// and neither is a provider that takes the machine. A spot machine that ends is taken, but not one that only hangs.
+func (t *try) isLost() bool {
+	m := t.machine
+	isDrained := m.leaves() && !m.failed
+	isPreempted := m.interruptible && !m.suspicion && !m.crashed
+	return !isDrained && !isPreempted && !t.taken && !m.taken
+}
