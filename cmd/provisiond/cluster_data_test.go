@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/remedies"
 )
 
 // awaitRed waits until "status -check" fails and says something, and returns what it prints.
@@ -114,7 +115,7 @@ func TestASingleDatabaseWaitsForAPerson(t *testing.T) {
 	lines := strings.Split(s.awaitRed("has no majority"), "\n") // this line may come one look later than that of the member
 	assert.Regexp(t, "^! .*db-0", lines[1])
 	assert.NotContains(t, lines[1], "drain -force", "the harmless remedy comes first")
-	assert.Contains(t, lines, "> db: "+giveUpRemedy(""))
+	assert.Contains(t, lines, "> db: "+remedies.GiveUp(""))
 	assert.Empty(t, s.hosts("db"))
 	s.remove("trouble")
 	s.awaitStatus(": converged")

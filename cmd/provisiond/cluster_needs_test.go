@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/remedies"
 )
 
 // headAndQueue has a job system whose commands reach the head through a file that is named after its address. The
@@ -81,7 +82,7 @@ func TestScaledWorkersFollowTheirHeadAndGoBeforeIt(t *testing.T) {
 		progress <- out
 	}()
 	lines := []string{"The group head goes after w, which needs it. It waits for the drain",
-		" waits until the job system confirms that it has no job: commandprovisioning: drain: a budget forbids it", endDrainRemedy}
+		" waits until the job system confirms that it has no job: commandprovisioning: drain: a budget forbids it", remedies.EndDrain}
 	for _, line := range lines {
 		s.awaitStatus(line)
 	}
@@ -144,7 +145,7 @@ func TestAFixedGroupWaitsForItsUsersAndIsLetGoWithoutThem(t *testing.T) {
 	s.edit("count: 1", "count: 0")
 	s.run("reload")
 	s.awaitStatus("- The group db goes after app, which needs it. It waits for the drain of app-0")
-	s.awaitStatus("> db: " + endDrainRemedy)
+	s.awaitStatus("> db: " + remedies.EndDrain)
 	s.await("the app is asked to finish", func() bool { return s.has("asked") })
 	assert.False(t, s.has("stopped"))
 

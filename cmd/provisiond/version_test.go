@@ -3,7 +3,6 @@
 package main
 
 import (
-	"runtime/debug"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -14,12 +13,4 @@ func TestVersionNeedsNoFile(t *testing.T) {
 	for _, spelling := range []string{"version", "-version", "--version"} {
 		assert.Regexp(t, `^provisiond \S+.*\nbuilt with go1\..* for linux/\w+\nproviders: .*ec2 .*local .*\n$`, s.run(spelling))
 	}
-}
-
-func TestABuildNamesItsVersionAndCommit(t *testing.T) {
-	assert.Equal(t, "provisiond (devel)", buildOf(new(debug.BuildInfo)).String())
-	info := &debug.BuildInfo{Main: debug.Module{Version: "v0.2.0"}}
-	assert.Equal(t, "provisiond v0.2.0", buildOf(info).String())
-	info.Settings = []debug.BuildSetting{{Key: "vcs.modified", Value: "true"}, {Key: "vcs.revision", Value: "0a1b"}}
-	assert.Equal(t, "provisiond v0.2.0 0a1b+dirty", buildOf(info).String())
 }

@@ -67,7 +67,7 @@ func TestDefaultChanges(t *testing.T) {
 }
 
 func TestTheFirstFileHasTheNewestVersion(t *testing.T) {
-	text, err := os.ReadFile("../../init.yaml")
+	text, err := os.ReadFile("../cli/init.yaml")
 	require.NoError(t, err)
 	require.Equal(t, newestVersion, parsed(t, string(text)).version)
 }

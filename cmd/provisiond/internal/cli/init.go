@@ -1,0 +1,134 @@
+// This file has the command init, which writes a first configuration.
+
+package cli
+
+import (
+	"bytes"
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/swactor/provisioning"
+)
+
+var (
+	//go:embed init.yaml
+	firstFile []byte
+
+	runLine     = regexp.MustCompile(`(?m)^run: \S+`)
+	wordPattern = regexp.MustCompile(`[\w.-]*\w`)
+)
+
+// newFile is a file that init writes.
+type newFile struct {
+	path string
+	text []byte
+}
+
+func initFile(_ context.Context, in *invocation) error {
+	text, companions := firstFile, []newFile(nil)
+	if in.argument != "" {
+		var err error
+		if text, companions, err = readExample(in.examples, in.argument, filepath.Dir(in.path)); err != nil {
+			return err
+		}
+	}
+	// Two services with one name would destroy each other's machines, so each file gets its own.
+	run := string(provisioning.NewRunID())[:len("run-")+8]
+	files := []newFile{{in.path, runLine.ReplaceAllLiteral(text, []byte("run: "+run))}}
+	// Two examples in one directory may share a file.
+	files = append(files, slices.DeleteFunc(companions, newFile.isWritten)...)
+
+	for i, file := range files {
+		err := file.create()
+		switch {
+		case err == nil:
+			continue
+		case errors.Is(err, fs.ErrExist) && i == 0:
+			err = fmt.Errorf("%s exists already; edit it, or name another file with -config", file.path)
+		case errors.Is(err, fs.ErrExist):
+			err = fmt.Errorf("%s exists already, and the example has another file of that name; move yours, or use another directory", file.path)
+		}
+		for _, written := range files[:i] { // half an example would block the next try
+			err = errors.Join(err, os.Remove(written.path))
+		}
+		return err
+	}
+
+	if in.argument == "" {
+		fmt.Fprintf(in.out, "Wrote %s. Its machines are processes on this computer, so they cost nothing.\nStart them with: provisiond run\n", in.path)
+		return nil
+	}
+	for _, file := range files {
+		fmt.Fprintln(in.out, "Wrote", file.path)
+	}
+	fmt.Fprintf(in.out, "The comment at the top of %s says what it needs. Then test it with: provisiond check\n", filepath.Base(in.path))
+	return nil
+}
+
+// readExample returns the text of an example, and the files that it names with their paths in dir.
+//
+// Each NAME.yaml in the directory examples is an example. Any other file belongs to the examples that name it,
+// in a value or in a comment.
+func readExample(examples fs.FS, name, dir string) (text []byte, companions []newFile, err error) {
+	entries, err := fs.ReadDir(examples, "examples")
+	if err != nil {
+		return nil, nil, err
+	}
+	var names, others []string
+	for _, entry := range entries {
+		if name, isExample := strings.CutSuffix(entry.Name(), ".yaml"); isExample {
+			names = append(names, name)
+		} else {
+			others = append(others, entry.Name())
+		}
+	}
+	if !slices.Contains(names, name) {
+		return nil, nil, fmt.Errorf("there is no example %q; choose one of %s", name, strings.Join(names, ", "))
+	}
+	if text, err = fs.ReadFile(examples, "examples/"+name+".yaml"); err != nil {
+		return nil, nil, err
+	}
+	words := wordPattern.FindAllString(string(text), -1)
+	for _, other := range others {
+		if !slices.Contains(words, other) {
+			continue
+		}
+		content, err := fs.ReadFile(examples, "examples/"+other)
+		if err != nil {
+			return nil, nil, err
+		}
+		companions = append(companions, newFile{filepath.Join(dir, other), content})
+	}
+	return text, companions, nil
+}
+
+// isWritten reports whether the file is there with this text. If it cannot be read, create says what is wrong.
+func (f newFile) isWritten() bool {
+	text, err := os.ReadFile(f.path)
+	return err == nil && bytes.Equal(text, f.text)
+}
+
+// create fails if the file exists. It makes a script executable, because an embedded file has lost its mode.
+func (f newFile) create() error {
+	mode := fs.FileMode(0o644)
+	if bytes.HasPrefix(f.text, []byte("#!")) {
+		mode = 0o755
+	}
+	file, err := os.OpenFile(f.path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+	if err != nil {
+		return err
+	}
+	_, err = file.Write(f.text)
+	if err := errors.Join(err, file.Close()); err != nil {
+		return errors.Join(err, os.Remove(f.path))
+	}
+	return nil
+}

@@ -1,0 +1,67 @@
+// This file sets the format and the level of the log.
+
+package cli
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"log/slog"
+	"os"
+
+	"github.com/swactor/provisioning/cmd/provisiond/internal/display"
+)
+
+// logFormat is a value of -log-format.
+type logFormat string
+
+const (
+	textLog   logFormat = "text" // that of package log, with the attributes as in logfmt
+	logfmtLog logFormat = "logfmt"
+	jsonLog   logFormat = "json"
+)
+
+// logSettings are flags of every command, because teardown and check also rent or destroy machines.
+type logSettings struct {
+	format logFormat
+	level  slog.Level
+}
+
+func (l *logSettings) addFlags(flags *flag.FlagSet) {
+	l.format = textLog
+	flags.Func("log-format", "", func(value string) error {
+		if l.format = logFormat(value); l.format != textLog && l.format != logfmtLog && l.format != jsonLog {
+			return errors.New("write text, logfmt or json")
+		}
+		return nil
+	})
+	flags.Func("log-level", "", func(value string) error {
+		if l.level.UnmarshalText([]byte(value)) != nil {
+			return errors.New("write debug, info, warn or error")
+		}
+		return nil
+	})
+}
+
+// apply sets the default logger, which the library and the providers use too.
+func (l logSettings) apply() {
+	options := &slog.HandlerOptions{Level: l.level}
+	switch l.format {
+	case jsonLog:
+		slog.SetDefault(slog.New(slog.NewJSONHandler(os.Stderr, options)))
+	case logfmtLog:
+		slog.SetDefault(slog.New(slog.NewTextHandler(os.Stderr, options)))
+	case textLog:
+		slog.SetLogLoggerLevel(l.level)
+	}
+}
+
+// printFailure prints the error that ends the program. It keeps to the format of the log, so that a program
+// which reads that does not drop its most important line.
+func (l logSettings) printFailure(err error) {
+	if l.format == textLog {
+		fmt.Fprintln(os.Stderr, "provisiond:", display.Printable(err.Error()))
+		return
+	}
+	slog.Error("the command has failed", "error", err)
+}

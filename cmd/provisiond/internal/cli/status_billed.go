@@ -1,0 +1,96 @@
+// This file says what is billed when the page cannot: while the service is stopped, or its store lacks machines.
+
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/control"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/display"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/fleet"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/storage"
+)
+
+// showStatusOrStore is the command status. It fails for a stopped service even after it has printed the
+// list, because scripts ask it whether the service runs.
+func showStatusOrStore(ctx context.Context, in *invocation) error {
+	if in.json {
+		in.out = display.EscapeJSON(in.out)
+	}
+	err := showStatus(ctx, in)
+	if !errors.Is(err, control.ErrNotRunning) {
+		return err
+	}
+	if storeErr := in.showStored(ctx); storeErr != nil {
+		return fmt.Errorf("%w\nIts store cannot be read either: %w", err, storeErr)
+	}
+	return err
+}
+
+func (in *invocation) showStored(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, control.StatusTimeout)
+	defer cancel()
+	file, err := config.Load(in.path)
+	if err != nil {
+		return err
+	}
+	if !in.json {
+		defer func() {
+			for _, f := range storage.TrialFindings(ctx, file.State) {
+				fmt.Fprintln(in.out, "!", f.Err)
+			}
+		}()
+	}
+	all, err := storage.Read(ctx, file)
+	if errors.Is(err, fs.ErrNotExist) { // it has never run
+		return nil
+	} else if err != nil {
+		return err
+	}
+	billed, err := provisioning.BilledInStore(ctx, all)
+	if err != nil {
+		return err
+	}
+	if in.json {
+		encoder := json.NewEncoder(in.out)
+		encoder.SetIndent("", "  ")
+		return encoder.Encode(map[string][]provisioning.BilledSlot{"billed": append([]provisioning.BilledSlot{}, billed...)})
+	}
+	run := file.Run
+	if len(all) > 0 { // a first start that has failed leaves an empty store
+		if run, err = fleet.RunOf(ctx, all); err != nil {
+			return err
+		}
+	}
+	fmt.Fprintf(in.out, "%s: stopped. %s billed, according to the store.\n", run, display.MachinesAre(len(billed)))
+	for _, slot := range billed {
+		fmt.Fprintln(in.out, " ", display.Printable(slot.String()))
+	}
+	return nil
+}
+
+// countUnknown returns the count for the headline of a service that has paused itself, such as "0 known and
+// 2 unknown machines are". It returns "" for any other. cluster is the page's status.json.
+func (in *invocation) countUnknown(ctx context.Context, cluster json.RawMessage) (string, error) {
+	var view struct {
+		Status struct {
+			PauseReason string
+			Billed      int
+		}
+	}
+	if err := json.Unmarshal(cluster, &view); err != nil || view.Status.PauseReason == "" {
+		return "", err
+	}
+	var c control.Census
+	err := in.service().Get(ctx, "/census.json", &c)
+	if control.IsRefused(err) { // the status says why a provider does not list
+		return fmt.Sprintf("%d known and perhaps some unknown machines are", view.Status.Billed), nil
+	}
+	return fmt.Sprintf("%d known and %d unknown machines are", c.Known, c.Unknown), err
+}

@@ -1,0 +1,43 @@
+// This file chooses the remedies that the command status prints.
+
+package cli
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/remedies"
+	"github.com/swactor/provisioning/pool"
+)
+
+// remedies returns what the operator can do about each thing that holds the cluster back.
+func (v *statusView) remedies() (all []string) {
+	add := func(applies bool, group provisioning.NodeGroupID, remedy string) {
+		if applies {
+			all = append(all, fmt.Sprintf("%s: %s", group, remedy))
+		}
+	}
+	if v.Status.Paused {
+		all = append(all, remedies.Pause)
+	}
+	if v.Status.TearingDown && v.Status.Billed > 0 {
+		all = append(all, remedies.EndDrain)
+	}
+	for _, g := range v.Status.Groups {
+		isOfGroup := func(c concernView) bool { return c.Group == g.Group && c.Node == "" && c.Urgency == inProgress }
+		goes := g.Desired == 0 && g.Billed > 0 && !g.Retained
+		add(goes && !v.Status.TearingDown && slices.ContainsFunc(v.Attention, isOfGroup), g.Group, remedies.EndDrain)
+		add(g.Halted > 0, g.Group, remedies.Halt(g.Group))
+		add(g.Kept > 0, g.Group, remedies.Kept)
+		if i := slices.IndexFunc(v.Attention, func(c concernView) bool { return c.Group == g.Group && c.Urgency == red }); i >= 0 {
+			add(true, g.Group, remedies.GiveUp(v.Attention[i].Node))
+		}
+		add(g.Capped, g.Group, "maxSpendPerHour sets the spending cap")
+	}
+	for _, q := range v.Pools {
+		add(q.Reason == pool.WaitFailing && !q.SystemFailing, q.Group, remedies.Failing(q.Group))
+		add(q.Reason == pool.WaitMax, q.Group, "jobs.max sets the group's maximum")
+	}
+	return all
+}

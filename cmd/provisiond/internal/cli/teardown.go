@@ -1,0 +1,132 @@
+// This file has the command teardown, which gives all machines back.
+
+package cli
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/control"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/daemon"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/examine"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/fleet"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/reclaim"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/statedir"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/trial"
+	"github.com/swactor/provisioning/members"
+)
+
+// teardown asks the service. If none runs, this process serves until the machines are gone.
+func teardown(ctx context.Context, in *invocation) error {
+	var cluster statusView
+	err := in.get(ctx, "status.json?fresh", &cluster)
+	if in.force && (err == nil || control.IsRefused(err)) {
+		return errors.New("the service runs; stop it, and then give this command again")
+	} else if in.force && errors.Is(err, fs.ErrPermission) {
+		return err
+	} else if in.force { // the state directory may be unusable, and then no service answers in it
+		return in.tearDownByForce(ctx)
+	} else if err == nil {
+		err = in.tearDownService(ctx, cluster.Status.RunID)
+	} else if errors.Is(err, control.ErrNotRunning) {
+		err = in.tearDownAlone(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	if err := in.endLeftTrial(ctx); err != nil {
+		return fmt.Errorf("the run is torn down, but the machine of a trial may be left: %w", err)
+	}
+	fmt.Fprintln(in.out, tornDown)
+	return nil
+}
+
+func (in *invocation) tearDownService(ctx context.Context, run string) error {
+	kinds, err := in.service().Memberships(ctx)
+	if err != nil {
+		return err
+	}
+	if err := in.confirm(ctx, run, kinds); err != nil {
+		return err
+	}
+	return forward(ctx, in)
+}
+
+// endLeftTrial comes after the teardown of the run, because it needs the same port.
+func (in *invocation) endLeftTrial(ctx context.Context) error {
+	state, err := config.FindState(in.path)
+	if err != nil || !statedir.HasTrial(state) {
+		return err
+	}
+	file, err := config.Load(in.path)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintln(in.out, "A trial was interrupted, so its machine is given back too.")
+	return trial.End(ctx, *file, in.out)
+}
+
+func (in *invocation) tearDownAlone(ctx context.Context) error {
+	file, err := config.Load(in.path)
+	if err != nil {
+		return err
+	}
+	if err := in.confirm(ctx, string(file.Run), examine.StoredMemberships(ctx, file)); err != nil {
+		return err
+	}
+	return daemon.New(file).TearDown(ctx, in.out)
+}
+
+func (in *invocation) tearDownByForce(ctx context.Context) error {
+	file, err := config.Load(in.path)
+	if err != nil {
+		return err
+	}
+	if err := in.confirm(ctx, string(file.Run), fleet.MembershipsOf(file.Groups)); err != nil {
+		return err
+	}
+	return reclaim.Run(ctx, file, in.out)
+}
+
+const tornDown = "All machines are given back. To start again, give the run another name in the file."
+
+func (in *invocation) confirm(ctx context.Context, run string, kinds fleet.Memberships) error {
+	fmt.Fprint(in.out, describeTeardown(kinds))
+	if in.yes {
+		return nil
+	}
+	what := "gives all machines of " + run + " back after their jobs"
+	if in.force {
+		what = "destroys all machines of " + run + " at once, which kills their jobs"
+	}
+	fmt.Fprintf(in.out, "This %s, and cannot be taken back.\nType its name to go on: ", what)
+	typed := make(chan string, 1)
+	go func() {
+		text, _ := bufio.NewReader(in.in).ReadString('\n') // without input, the name is missing
+		typed <- strings.TrimSpace(text)
+	}()
+	select {
+	case text := <-typed:
+		if text == run {
+			return nil
+		}
+	case <-ctx.Done():
+	}
+	return errors.New("nothing is torn down; in a script, pass -yes")
+}
+
+func describeTeardown(kinds fleet.Memberships) (text string) {
+	for _, id := range slices.Sorted(maps.Keys(kinds)) {
+		if kinds[id] == members.Quorum {
+			text += fmt.Sprintf("%s: in a teardown all members go at once, which ERASES THE DATA of the quorum.\n", id)
+		}
+	}
+	return text
+}

@@ -1,0 +1,63 @@
+// This file has what the service does around its terms: it stands by, and keeps the page and the metrics up to date.
+
+package daemon
+
+import (
+	"context"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/findings"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/leader"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/storage"
+)
+
+// attendant is the [leader.Attendant] of a service.
+type attendant struct{ *Service }
+
+// StandBy answers the commands, and after a second begins to look at what a takeover would need.
+func (s attendant) StandBy(ctx, waiting context.Context) {
+	var logged findings.Reminders
+	var check <-chan time.Time
+	view := s.db.View()
+	if view != nil {
+		check = time.After(time.Second)
+	}
+	for {
+		select {
+		case <-waiting.Done():
+			return
+		case <-check:
+			s.warnOfTakeover(waiting, view, &logged)
+			check = time.After(standbyCheck)
+		case r := <-s.requests:
+			a := s.answerAsStandby(ctx, r.kind)
+			if r.kind == reloadRequest && a.err == nil {
+				a.err = s.noteStored(ctx, view)
+			}
+			r.answer <- a
+		}
+	}
+}
+
+func (s attendant) OnDeposed(cause error) { s.monitor.StandBy(cause) }
+
+func (s attendant) FindingsOf(ctx context.Context, file *config.File) (found []findings.Finding) {
+	if s.kept.file == file {
+		found = append(found, s.kept.finding)
+	}
+	return append(found, storage.TrialFindings(ctx, file.State)...)
+}
+
+func (s attendant) OnTerm(t *leader.Term) {
+	if t == nil {
+		s.page.Show(nil)
+		return
+	}
+	s.outages = t.Fleet.Outages()
+	s.monitor.Lead(t.Controller)
+	s.page.Show(t.Controller)
+}
+
+func (s attendant) OnEvent(e provisioning.Event) { s.counts.OnEvent(e) }

@@ -1,0 +1,155 @@
+// This file applies a changed file, or says why the old one stays.
+
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/display"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/findings"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/fleet"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/leader"
+)
+
+var errStandby = errors.New("this process stands by; give the command on the host of the one that leads")
+
+func (s *Service) answerAsStandby(ctx context.Context, kind requestKind) answer {
+	view := s.db.View()
+	if kind == teardownRequest || view == nil {
+		return answer{err: errStandby}
+	}
+	next, text, err := s.reread(ctx, view, nil)
+	if err == nil {
+		next.Close()
+	}
+	if kind == planRequest {
+		return answer{text, err}
+	}
+	if err == nil {
+		s.file, text = next.File, "This process stands by. It will apply the file when it leads.\n"
+		s.leader.Access.Store(next.Access)
+	}
+	return reloaded(text, err)
+}
+
+// answerAsLeader returns the term that runs afterwards, or nil if none does.
+func (s *Service) answerAsLeader(ctx context.Context, kind requestKind, t *leader.Term) (*leader.Term, answer) {
+	switch {
+	case kind == teardownRequest:
+		return t, answer{err: s.leader.TearDown(ctx, t)}
+	case s.leader.TearsDown():
+		return t, answer{err: errors.New("the run is being torn down, so its file cannot change; to read a secret again, restart the service")}
+	}
+	next, text, err := s.reread(ctx, s.leader.Store().View, t.Fleet)
+	if kind == planRequest {
+		if err == nil {
+			next.Close()
+		}
+		return t, answer{text, err}
+	}
+	if err == nil {
+		t, err = s.replace(ctx, t, next, false)
+	}
+	return t, reloaded(text+"The file is in force.\n", err)
+}
+
+func reloaded(text string, err error) answer {
+	if err != nil {
+		slog.Error("the file is not applied, and the old one stays", "error", err)
+		return answer{err: fmt.Errorf("the file is not applied, and the old one stays:\n%w", err)}
+	}
+	slog.Info("the file is reloaded")
+	return answer{text: text}
+}
+
+// reread returns the fleet of the file as it is now, with its warnings and what it would change. running is nil in a standby.
+func (s *Service) reread(ctx context.Context, view provisioning.Store, running *fleet.Fleet) (*fleet.Candidate, string, error) {
+	file, err := s.readAgain()
+	if err != nil {
+		return nil, "", err
+	}
+	next, err := s.prepare(ctx, file, view, s.options(fleet.PinnedImages{}, false)) // all images are looked up, even if the file is the same
+	if err != nil {
+		return nil, "", err
+	}
+	found, err := next.ExamineForReload(ctx, view, running)
+	if err != nil {
+		next.Close()
+		return nil, "", err
+	}
+	var text strings.Builder
+	for _, f := range found {
+		if f.Err != nil {
+			fmt.Fprintln(&text, "Warning:", display.Printable(f.Err.Error()))
+		}
+	}
+	return next, text.String() + fleet.Describe(s.file, next), nil
+}
+
+// readAgain returns the file as it is now, unless it has a change that needs a restart.
+func (s *Service) readAgain() (*config.File, error) {
+	file, err := config.Load(s.file.Path)
+	if err != nil {
+		return nil, err
+	}
+	return file, needsRestart(s.file, file)
+}
+
+func needsRestart(was, is *config.File) error {
+	var faults []error
+	same := func(key string, equal bool) {
+		if !equal {
+			faults = append(faults, is.Errorf(key, "cannot change in a reload; restart the service instead"))
+		}
+	}
+	if was.Run != is.Run {
+		faults = append(faults, is.Errorf("run", "cannot change while that run exists; keep the name %s, or tear it down first", was.Run))
+	}
+	same("state", was.State == is.State)
+	same("store", was.Store.Postgres.Path() == is.Store.Postgres.Path())
+	same("home.url", was.Home.URL == is.Home.URL)
+	same("home.listen", was.Home.Listen == is.Home.Listen || was.Home.URL != is.Home.URL)
+	same("home.tls", was.Home.TLS == is.Home.TLS)
+	same("page.listen", was.Page.Listen == is.Page.Listen)
+	return errors.Join(faults...)
+}
+
+// options returns the circumstances under which the service wires a file up now.
+func (s *Service) options(settled fleet.PinnedImages, keepsUserData bool) fleet.Options {
+	return fleet.Options{IdentityDir: s.file.State, Settled: settled, KeepsUserData: keepsUserData, TearsDown: s.leader.TearsDown()}
+}
+
+// prepare is for a service that has a file in force. It refuses another under which a part would fail that works now.
+func (s *Service) prepare(ctx context.Context, file *config.File, view provisioning.Store, o fleet.Options) (*fleet.Candidate, error) {
+	c, err := fleet.Assemble(ctx, file, view, o)
+	if err != nil {
+		return nil, err
+	}
+	now := time.Now()
+	already := slices.Concat(s.leader.Access.Load().Findings(now), s.outages)
+	if err := findings.NewFailures(slices.Concat(c.Access.Findings(now), c.Outages(), c.Pinned.Findings()), already); err != nil {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// replace puts the file of a candidate in force. It returns the term that runs afterwards, or nil if none does.
+func (s *Service) replace(ctx context.Context, old *leader.Term, next *fleet.Candidate, keepsUserData bool) (*leader.Term, error) {
+	next.Close()
+	t, err := s.leader.Replace(ctx, old, next.File, func() (*fleet.Candidate, error) {
+		return s.prepare(ctx, next.File, s.leader.Store().View, s.options(next.Pinned, keepsUserData))
+	})
+	if err == nil {
+		s.file = next.File
+	}
+	return t, err
+}

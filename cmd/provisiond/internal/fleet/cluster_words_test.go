@@ -1,0 +1,119 @@
+package fleet
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/fleettest"
+	"github.com/swactor/provisioning/members"
+)
+
+// Another shape for the same file would replace every machine at an upgrade.
+func TestAFileWithoutTheClusterKeysKeepsItsShape(t *testing.T) {
+	text, err := os.ReadFile("testdata/no-cluster.yaml")
+	require.NoError(t, err)
+	file, err := config.Parse(text, filepath.Join(t.TempDir(), fleettest.File))
+	require.NoError(t, err)
+	f := openFleet(t, file, carried{})
+	got, err := json.MarshalIndent(f.Shape("lab"), "", "  ")
+	require.NoError(t, err)
+	want, err := os.ReadFile("testdata/no-cluster.json")
+	require.NoError(t, err)
+	assert.Equal(t, string(want), string(got)+"\n")
+	settings := f.ControllerConfig(nil)
+	assert.Empty(t, settings.Tenants)
+	assert.Empty(t, settings.Sized, "the store has these too")
+}
+
+func TestThePlanSaysWhatHappensToACluster(t *testing.T) {
+	const (
+		quorum = "g: {count: 5, command: [a], healthCommand: [a], membership: quorum}"
+		gang   = "g: {count: 5, command: [a], membership: gang}"
+		plain  = "g: {count: 5, command: [a]}"
+		head   = "g: {count: 1, command: [a]}"
+		app    = ", app: {count: 1, command: [a], needs: [g]}"
+	)
+	count := func(groups, n string) string { return strings.Replace(groups, "count: 5", "count: "+n, 1) }
+	newest := func(groups string) string { return groups + "}\nversion: 2\nsystems: {" }
+	single := count(quorum, "1")
+	workers := head + ", w: {needs: [g], command: [a], jobs: {max: 1}}}\nsystems: {q: {command: {survey: [a]}}"
+	for _, c := range []struct {
+		was, is  string
+		replaces bool
+		want     string // a regular expression for the whole text
+	}{
+		{was: quorum, is: quorum},
+		{was: plain, is: count(plain, "0"), replaces: true},
+		{was: quorum, is: count(quorum, "3"), want: "g: the count falls from 5 to 3. The members leave in turn.*"},
+		{was: quorum, is: count(quorum, "7"), want: "g: the count rises from 5 to 7.*"},
+		{was: quorum, is: count(quorum, "0"), want: "g: .*ERASES THE DATA.*"},
+		{was: quorum, is: count(plain, "0"), want: "g: it is no longer a quorum.*\ng: .*ERASES THE DATA.*"},
+		{was: quorum, is: "", want: "g: .*ERASES THE DATA.*"},
+		{was: quorum, is: newest(""), want: "g: the file lacks this quorum, so its machines keep running.*"},
+		{was: newest(quorum), is: "", want: "g: the file lacks this quorum.*"},
+		{was: newest(count(quorum, "0")), is: newest("")},
+		{was: newest(quorum), is: newest(count(quorum, "0")), want: "g: .*ERASES THE DATA.*"},
+		{was: quorum, is: count(quorum, "2"), want: "g: the count falls from 5 to 2. The members leave in turn.*"},
+		{was: quorum, is: single, want: "g: the count falls from 5 to 1, but .* waits for you.*drain -force.*"},
+		{was: single, is: single, replaces: true, want: "g: a quorum of one or two can spare no member.*drain -force.*"},
+		{was: single, is: strings.Replace(single, "}", ", userDataFile: new}", 1), want: "g: only a new machine gets the new user data.*drain -force.*"},
+		{was: quorum, is: strings.Replace(quorum, "}", ", leaveCommand: [a]}", 1), want: "g: leaveCommand changes, also for the machines that run."},
+		{was: quorum + app, is: count(quorum, "0") + app, want: "g: .*ERASES THE DATA.*\ng: app needs it, and will wait.*"},
+		{was: count(quorum, "0"), is: quorum, want: "g: its 5 members found a new cluster.*"},
+		{was: quorum, is: quorum, replaces: true, want: "g: the members are replaced in turn.*empty disk.*"},
+		{was: plain, is: quorum, replaces: true, want: "g: it becomes a quorum.*\ng: the members are replaced in turn.*"},
+		{was: quorum, is: plain, replaces: true, want: "g: it is no longer a quorum.*can lose its data."},
+		{was: gang, is: count(gang, "8"), want: "g: the count of the gang changes from 5 to 8.*"},
+		{was: gang, is: gang, replaces: true, want: "g: all ranks stop, and start again on new machines.*"},
+		{was: gang, is: strings.Replace(gang, "}", ", rollout: {maxUnavailable: 40%}}", 1), replaces: true, want: "g: the machines are replaced 2 at a time. All ranks stop.*"},
+		{was: gang, is: "", want: "g: all ranks stop, and their disks are erased."},
+		{was: head + app, is: head + app, replaces: true, want: "g: its only machine is replaced, which erases the data on its disk."},
+		{was: workers, is: workers, replaces: true, want: "g: its only machine.*\ng: it does not wait for the jobs of w.*"},
+		{was: workers, is: strings.Replace(workers, "count: 1", "count: 0", 1), want: "g: .*\ng: the machines of w finish their jobs and go first.\n.*"},
+		{was: plain + app, is: plain + app, replaces: true, want: "g: its machines are replaced without the turns of a quorum.*"},
+		{was: head + app, is: head + strings.Replace(app, "[g]", "[g, app]", 1), want: `app: needs changes from \[g\] to \[app g\].*`},
+	} {
+		var plan provisioning.UpdatePlan
+		if c.replaces {
+			plan.Replaces = []provisioning.SlotChange{{Group: "g"}}
+		}
+		text := describeClusters(fleettest.ParseGroups(t, c.was), fleettest.ParseGroups(t, c.is), nil, plan)
+		assert.Regexp(t, "^"+c.want+"$", strings.TrimSpace(text), "from %s to %s", c.was, c.is)
+	}
+}
+
+func TestAGroupStaysWithTheKeeperWhileAMachineMayAskForItsList(t *testing.T) {
+	was := fleettest.ParseGroups(t, "g: {count: 3, command: [a], membership: gang}")
+	plain := fleettest.ParseGroups(t, "g: {count: 3, command: [a]}")
+	oldBoot, newBoot := was.Groups[0].Spec.Boot, plain.Groups[0].Spec.Boot
+	for why, c := range map[string]struct {
+		file    *config.File
+		boots   []provisioning.BootSpec
+		carried bool
+	}{
+		"its rollout goes on":     {plain, []provisioning.BootSpec{newBoot, oldBoot}, true},
+		"its rollout is over":     {plain, []provisioning.BootSpec{newBoot}, false},
+		"it leaves":               {fleettest.ParseGroups(t, ""), []provisioning.BootSpec{oldBoot}, true},
+		"it has left":             {fleettest.ParseGroups(t, ""), nil, false},
+		"it has another key left": {fleettest.ParseGroups(t, "g: {count: 3, command: [a], healthCommand: [a]}"), []provisioning.BootSpec{oldBoot}, false},
+	} {
+		// The file has been stored already, so the group is in the one before the last.
+		p := &Past{files: []storedFile{{c.file, "2"}, {was, "1"}}, boots: make(map[provisioning.NodeGroupID][][]string)}
+		for _, boot := range c.boots {
+			p.noteBoot("g", boot)
+		}
+		old, err := p.carryOver(c.file)
+		require.NoError(t, err)
+		assert.Equal(t, c.carried, len(old.members) == 1, why)
+		assert.Equal(t, c.carried, old.files["1"], why)
+	}
+	assert.Equal(t, members.Group{ID: "g", Needs: []provisioning.NodeGroupID{"g"}}, leftOver(*was.Groups[0].Members, true), "it keeps its own list")
+	assert.Equal(t, members.Group{ID: "g", Membership: members.Gang}, leftOver(*was.Groups[0].Members, false), "it rents nothing more")
+}

@@ -1,0 +1,177 @@
+// Package ledger accounts for the machines: it logs the events, adds the name of its agent to each line about a
+// machine, and counts the time for which machines are billed.
+//
+// It only watches a controller, and never changes one.
+package ledger
+
+import (
+	"encoding/json"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/fleet"
+)
+
+var machineSeconds = prometheus.NewDesc("provisioning_machine_seconds_total",
+	"Time for which machines were billed while this process led, including those that still are.", []string{"group", "alternative"}, nil)
+
+// Ledger follows the machines of one controller after the other. The zero value is ready to use, and its
+// methods are safe for concurrent use.
+type Ledger struct {
+	mu         sync.Mutex
+	controller *provisioning.Controller // nil between two terms
+	machines   map[provisioning.ExternalKey]billedMachine
+	// agents remembers the names of agents. Slurm lends a name to the next machine, and a scaler forgets all names when
+	// it stops. Both can happen before the provider has confirmed the destroy.
+	agents  map[provisioning.ExternalKey]string
+	seconds map[account]float64
+
+	reclaimed []provisioning.Event // by a forced teardown, and not logged yet
+}
+
+// account has the labels of machineSeconds.
+type account struct {
+	group       provisioning.NodeGroupID
+	alternative string
+}
+
+type billedMachine struct {
+	account
+	lease     provisioning.ProviderLeaseID
+	countedTo time.Time
+}
+
+// Open takes over the machines that a controller has found in its store. Call it before that runs.
+func (l *Ledger) Open(c *provisioning.Controller, groups []provisioning.NodeGroupSpec) {
+	machines, agents := make(map[provisioning.ExternalKey]billedMachine), make(map[provisioning.ExternalKey]string)
+	for _, slot := range c.Billed() {
+		if n, _ := c.Driver().Node(slot.Key.Node); slot.Lease != "" && n.Record.Lease == slot.Lease { // an orphan has no account
+			machines[slot.Key] = billedMachine{account{n.Record.Group, n.Record.Alternative}, slot.Lease, time.Now()}
+		}
+	}
+	for _, g := range c.Status().Groups { // the first pass may end a machine before its scaler has read these
+		for _, memo := range fleet.AgentMemos(c, g.Group) {
+			var agent struct {
+				Key  provisioning.ExternalKey
+				Name string
+			}
+			// The scaler reports a memo that cannot be read.
+			if json.Unmarshal(memo.Value, &agent) == nil && machines[agent.Key].lease != "" {
+				agents[agent.Key] = agent.Name
+			}
+		}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.controller, l.machines, l.agents = c, machines, agents
+	if l.seconds == nil {
+		l.seconds = make(map[account]float64)
+	}
+	for _, g := range groups { // increase() misses the first value of a series, so each begins with 0
+		if len(g.Capacity.Alternatives) == 0 {
+			l.seconds[account{group: g.GroupID}] += 0
+		}
+		for _, a := range g.Capacity.Alternatives {
+			l.seconds[account{g.GroupID, a.Name}] += 0
+		}
+	}
+}
+
+// Close stops the count, because another process may lead from now on. Call it after the controller is closed.
+func (l *Ledger) Close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.countAll()
+	l.controller, l.machines, l.agents = nil, nil, nil
+}
+
+// Record counts an event and logs it. A command that tells its own story passes that as instead, which then gets all
+// events. The line that ends a machine is logged in any case.
+func (l *Ledger) Record(e provisioning.Event, instead func(provisioning.Event)) {
+	var agent string
+	if e.Rental != nil {
+		agent = l.follow(e)
+	}
+	if instead == nil || e.Kind == provisioning.EventMachineGone {
+		logEvent(e, agent)
+	}
+	if instead != nil {
+		instead(e)
+	}
+}
+
+// follow takes an event about a machine, and returns the name of its agent, or "".
+func (l *Ledger) follow(e provisioning.Event) (agent string) {
+	r := e.Rental
+	agent = l.askForAgent(r)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if e.Kind == provisioning.EventMachineGone {
+		l.forgetReclaimed(r)
+	}
+	if l.controller == nil { // a pass has outlasted Close
+		return agent
+	}
+	if e.Kind == provisioning.EventMachineRented {
+		l.machines[r.Key] = billedMachine{account{r.Group, e.Alternative}, r.Lease, time.Now().Add(-r.Billed)}
+	}
+	if l.machines[r.Key].lease != r.Lease { // an orphan, which may have the key of a machine that works
+		return agent
+	}
+	if agent == "" {
+		agent = l.agents[r.Key]
+	}
+	l.agents[r.Key] = agent
+	if e.Kind == provisioning.EventMachineGone {
+		l.count(r.Key)
+		delete(l.machines, r.Key)
+		delete(l.agents, r.Key)
+	}
+	return agent
+}
+
+// askForAgent does not hold the lock while it asks, so a scrape never waits for a scaler.
+func (l *Ledger) askForAgent(r *provisioning.Rental) string {
+	l.mu.Lock()
+	c := l.controller
+	l.mu.Unlock()
+	if c == nil {
+		return ""
+	}
+	scaler, ok := c.Tenant(r.Group).(interface {
+		AgentName(provisioning.ExternalKey) string
+	})
+	if !ok {
+		return ""
+	}
+	return scaler.AgentName(r.Key)
+}
+
+// count adds the time of a machine until now to its account. The caller holds mu.
+func (l *Ledger) count(key provisioning.ExternalKey) {
+	m, now := l.machines[key], time.Now()
+	l.seconds[m.account] += now.Sub(m.countedTo).Seconds()
+	m.countedTo = now
+	l.machines[key] = m
+}
+
+func (l *Ledger) countAll() {
+	for key := range l.machines {
+		l.count(key)
+	}
+}
+
+// Describe implements prometheus.Collector.
+func (l *Ledger) Describe(to chan<- *prometheus.Desc) { to <- machineSeconds }
+
+// Collect implements prometheus.Collector.
+func (l *Ledger) Collect(to chan<- prometheus.Metric) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.countAll()
+	for a, seconds := range l.seconds {
+		to <- prometheus.MustNewConstMetric(machineSeconds, prometheus.CounterValue, seconds, string(a.group), a.alternative)
+	}
+}

@@ -1,0 +1,53 @@
+// Package remedies adds the commands and keys of provisiond to the messages of the library. The library says in plain
+// words what helps, such as "until the cluster is resumed", and only provisiond knows how its operator does that.
+//
+// It has only the sentences that the log, the status and a plan share.
+package remedies
+
+import (
+	"fmt"
+
+	"github.com/swactor/provisioning"
+)
+
+// The remedies that name no group.
+const (
+	Pause = "provisiond resume ends the pause"
+	Kept  = "provisiond drain SLOT gives a kept machine back early"
+	// EndDrain is for a drain that others wait for.
+	EndDrain = "provisiond drain -force SLOT ends a drain at once, which kills the work on that machine"
+)
+
+// GiveUp follows a line that has the harmless remedies. slot is empty if that line is about a whole quorum.
+func GiveUp(slot string) string {
+	if slot == "" {
+		return "if nothing else helps, provisiond drain -force SLOT gives a machine up, which erases its disk"
+	}
+	return fmt.Sprintf("provisiond drain -force %s gives that machine up, which erases its disk", slot)
+}
+
+// Halt is for a rollout that has halted.
+func Halt(group provisioning.NodeGroupID) string {
+	return fmt.Sprintf("correct the file and reload it, raise rollout.haltAfter, or give provisiond retry %s", group)
+}
+
+// Failing is for a group whose new machines fail.
+func Failing(group provisioning.NodeGroupID) string {
+	return fmt.Sprintf("to see the log of a machine that fails, set showBootLog: true and open the page, or, if the group has no needs, "+
+		"stop the service and run provisiond check -rent %s; after a repair, provisiond reload tries again at once", group)
+}
+
+// ForEvent returns what the operator can do about an event, or "".
+func ForEvent(e provisioning.Event) string {
+	switch e.Kind {
+	case provisioning.EventPaused:
+		return Pause
+	case provisioning.EventRolloutHalted:
+		return Halt(e.Group)
+	case provisioning.EventDrainExpired:
+		return "drainTimeout sets the limit of a fixed group, and jobs.maxJobTime that of any other"
+	case provisioning.EventKept:
+		return Kept
+	}
+	return ""
+}

@@ -1,0 +1,5 @@
+//go:build !unix
+
+package trial
+
+func giveToOwner(string, ...string) error { return nil }

@@ -1,0 +1,349 @@
+// Package trial takes one machine through its life, for "check -rent".
+//
+// A trial has one group of one machine. It has its own store and a random RunID, so it cannot touch the machines of
+// the real run. That store stays until the machine is gone, so after a crash the next trial gives it back.
+//
+// It never opens the store of the run, and serves only the port of the machines.
+package trial
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/control"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/display"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/examine"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/findings"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/leader"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/statedir"
+)
+
+const (
+	// failedCalls is after how many failed calls of the provider in a row a trial gives up.
+	failedCalls = 3
+	// hintAfter is how long a trial stays silent before it says what it waits for.
+	hintAfter = time.Minute
+)
+
+// Options are the flags of a trial.
+type Options struct {
+	Group   provisioning.NodeGroupID
+	Timeout time.Duration // until the agent is online
+	Strict  bool          // a warning about the file fails the trial
+}
+
+// Run rents one machine, prints each step until its agent is online, and gives it back.
+func Run(ctx context.Context, file *config.File, o Options, out io.Writer) (err error) {
+	group, err := file.FindGroup(o.Group)
+	if err != nil {
+		return err
+	}
+	if conn, err := control.Dial(ctx, file.State); err == nil {
+		return errors.Join(errors.New("the service runs, and a trial needs its port; stop it for these minutes, in which its machines keep running"), conn.Close())
+	}
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP) // as from a terminal that has lost its connection
+	defer stop()
+	narrow := narrowTo(file, group)
+	_, found, err := examine.Examiner{IdentityDir: filepath.Join(file.State, statedir.TrialDir)}.Examine(ctx, narrow)
+	if err != nil {
+		return err
+	}
+	if err := findings.Report(out, found, o.Strict); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, giveToOwner(file.State, trialFiles(file)...)) }()
+	narrow.Run = "" // that of the store, or a new one
+	path := filepath.Join(file.State, statedir.TrialStore)
+	if statedir.HasTrial(file.State) {
+		fmt.Fprintln(out, "An earlier trial was interrupted, so its machine is given back first.")
+		if err := End(ctx, *narrow, out); err != nil {
+			return err
+		}
+	}
+	t := &trial{host: newHost(narrow), group: group, out: out, began: time.Now(), saidAt: time.Now(), step: "rent a machine"}
+	t.leader.Narrate = t.note
+	return t.try(ctx, path, o.Timeout)
+}
+
+// trialFiles returns what a trial may create in the state directory.
+func trialFiles(file *config.File) []string {
+	names := []string{statedir.TrialStore, statedir.TrialDir, filepath.Join(statedir.TrialDir, statedir.Identity), filepath.Join(statedir.TrialDir, statedir.Password), statedir.Machines}
+	for _, name := range slices.Sorted(maps.Keys(file.Providers)) {
+		names = append(names, filepath.Join(statedir.Machines, string(name)))
+	}
+	return names
+}
+
+// End gives the machine of an interrupted trial back. Its store has the file that describes its group.
+func End(ctx context.Context, file config.File, out io.Writer) error {
+	file.Run, file.Groups = "", nil
+	path := filepath.Join(file.State, statedir.TrialStore)
+	h := newHost(&file)
+	if err := h.leader.RunTeardown(out, func() error { return h.run(ctx) }); err != nil {
+		return err
+	}
+	return os.Remove(path)
+}
+
+// narrowTo returns a file that has only one machine of one group, and what that needs.
+func narrowTo(file *config.File, group *config.Group) *config.File {
+	narrow := *file
+	one, _ := group.Alone()
+	if one.Jobs == nil {
+		one.Spec.Count, one.Spec.Except = 1, nil
+	}
+	one.Spec.Health.KeepFailedSeconds = 0
+	narrow.Groups, narrow.Store, narrow.ShowBootLog = []*config.Group{&one}, config.Store{}, true
+	narrow.Providers, narrow.Systems = make(map[provisioning.ProviderKind]*config.Provider), nil
+	for _, name := range group.Providers() {
+		narrow.Providers[name] = file.Providers[name]
+	}
+	if one.Jobs != nil {
+		narrow.Systems = map[config.SystemName]*config.System{group.Jobs.System.Name: group.Jobs.System}
+	}
+	return &narrow
+}
+
+// trial follows the machine.
+type trial struct {
+	*host
+	group *config.Group
+	out   io.Writer
+	began time.Time
+
+	reported atomic.Bool // the machine has reached the service
+
+	mu     sync.Mutex
+	events []provisioning.Event // that watch has yet to see
+
+	// Only for the goroutine of try.
+	step              string // that is under way
+	key               provisioning.ExternalKey
+	address           string // of the machine, once the provider has named it
+	rentedAt, saidAt  time.Time
+	booted            bool
+	refusals, retries int
+}
+
+func (t *trial) note(e provisioning.Event) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if e.Kind == provisioning.EventObserved && e.Observation != nil && e.Class != provisioning.ClassNone {
+		e.Reason = e.Observation.Completion.Message
+	}
+	if o := e.Observation; o != nil && (o.Stage >= provisioning.BootstrapStageSSHReady || o.Exit != "") {
+		t.reported.Store(true)
+	}
+	e.Observation = nil // it is valid only during the call
+	t.events = append(t.events, e)
+}
+
+func (t *trial) say(format string, args ...any) {
+	t.saidAt = time.Now()
+	fmt.Fprintf(t.out, "%6.1fs  %s\n", time.Since(t.began).Seconds(), display.Printable(fmt.Sprintf(format, args...)))
+}
+
+// try gives the machine back in any case, also after an interrupt.
+func (t *trial) try(ctx context.Context, store string, timeout time.Duration) error {
+	ended := make(chan struct{})
+	var outcome error
+	go func() {
+		defer close(ended)
+		outcome = t.run(context.WithoutCancel(ctx))
+	}()
+	watching, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("it has taken longer than %v; -timeout sets that limit", timeout))
+	defer cancel()
+	failure := t.watch(watching, ended)
+
+	term := t.leader.Term()
+	if failure != nil {
+		t.say("FAILED: %v", failure)
+	}
+	if term != nil {
+		t.say("giving the machine back")
+	}
+	t.askForTeardown(ended)
+	t.leader.ShowProgress(t.out, ended)
+	if !errors.Is(outcome, leader.ErrTornDown) {
+		return errors.Join(failure, outcome)
+	}
+	t.say("no machine is left")
+	if failure != nil {
+		failure = fmt.Errorf("the step \"%s\" has failed: %w", t.step, failure)
+		if log := bootLog(term, t.key); log != "" {
+			failure = fmt.Errorf("%w\nThe agent's log ends with:\n%s", failure, strings.TrimRight(log, "\n"))
+		} else if !t.rentedAt.IsZero() && !t.booted {
+			failure = fmt.Errorf("%w\n%s", failure, t.bootAdvice(term))
+		}
+	}
+	return errors.Join(failure, os.Remove(store))
+}
+
+// askForTeardown returns once the teardown has begun, or the host has ended. That takes no request until it has
+// opened its store, which an early interrupt does not wait for, and refuses while the store fails.
+func (t *trial) askForTeardown(ended <-chan struct{}) {
+	for answer := make(chan error, 1); ; time.Sleep(time.Second) {
+		select {
+		case t.teardowns <- answer:
+			err := <-answer
+			if err == nil {
+				return
+			}
+			t.say("%v", err)
+		case <-ended:
+			return
+		}
+	}
+}
+
+func (t *trial) bootAdvice(term *leader.Term) string {
+	advice := t.whereabouts()
+	if t.reported.Load() {
+		advice += ". It has reached the service. Its console or /var/log/cloud-init-output.log has the output of its user data"
+	} else {
+		advice += fmt.Sprintf(". Connections that have arrived at %s: %d. Its image needs cloud-init and curl. It has to reach %s through every firewall",
+			term.Fleet.File.Home.Listen, t.ports.Arrivals.Load(), term.Fleet.File.Home.URL)
+		if term.Fleet.File.Home.TLS != config.TLSSelf {
+			advice += ", and to trust the certificate there"
+		}
+	}
+	if reason, failed := term.Fleet.SetupFailures()[t.key]; failed {
+		advice += ". Its set-up has failed: " + reason
+	} else if _, runsCommand := t.group.Alone(); runsCommand && t.group.Members != nil {
+		advice += ". If the group has a healthCommand or a readyCommand, that has to succeed"
+	} else if runsCommand && t.group.Jobs == nil {
+		advice += ". If the group has a readyCommand, that has to succeed"
+	}
+	return advice + "."
+}
+
+func bootLog(t *leader.Term, key provisioning.ExternalKey) string {
+	if t == nil {
+		return ""
+	}
+	return t.BootLog(key)
+}
+
+// watch returns nil once the agent is online, or the service has ended.
+func (t *trial) watch(ctx context.Context, ended <-chan struct{}) error {
+	for tick := time.Tick(100 * time.Millisecond); ; {
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-ended:
+			return nil
+		case <-tick:
+		}
+		term := t.leader.Term()
+		if term == nil {
+			continue
+		}
+		t.mu.Lock()
+		events := t.events
+		t.events = nil
+		t.mu.Unlock()
+		for _, e := range events {
+			if err := t.see(term, e); err != nil {
+				return err
+			}
+		}
+		if n, exists := term.Driver().Node(t.key.Node); exists && n.Record.Connection != nil {
+			t.address = n.Record.Connection.Host
+		}
+		if t.isOnline(term) {
+			for _, f := range term.Fleet.SetupFindings(term.Controller) {
+				t.say("warning: %v", f.Err)
+			}
+			return nil
+		}
+		t.hint(term)
+	}
+}
+
+// hint says what the trial waits for, if it has said nothing for a while.
+func (t *trial) hint(term *leader.Term) {
+	switch {
+	case time.Since(t.saidAt) < hintAfter:
+	case t.rentedAt.IsZero():
+		t.say("the provider has not made the machine yet")
+	case !t.booted:
+		t.say("it is not ready yet. %s", t.bootAdvice(term))
+	default:
+		t.say("its agent is not online yet, and has to reach the job system. %s.", t.whereabouts())
+	}
+}
+
+func (t *trial) whereabouts() string {
+	if t.address == "" {
+		return "The provider has named no address for the machine"
+	}
+	return "The machine is at " + t.address
+}
+
+// see prints a step, or returns why it has failed.
+func (t *trial) see(term *leader.Term, e provisioning.Event) error {
+	switch {
+	case e.Kind == provisioning.EventTenantFailed:
+		return cmp.Or(e.Err, errors.New(e.Reason))
+	case e.Kind == provisioning.EventAttemptStarted:
+		t.key = provisioning.ExternalKey{Run: term.Status().RunID, Node: e.Node, Attempt: e.Attempt}
+		t.say("%s", strings.TrimSuffix("asking for a machine: "+e.Alternative, ": "))
+	case e.Kind == provisioning.EventStage && e.To > provisioning.StageLeaseRequested && e.To < provisioning.StageFailed && t.rentedAt.IsZero():
+		n, _ := term.Driver().Node(e.Node)
+		t.rentedAt, t.step, t.retries = time.Now(), "boot, and report to the service", 0
+		t.say("%s has made the machine %s", n.Record.Spec.Provider, n.Record.Lease)
+	case e.Kind == provisioning.EventReady:
+		t.booted, t.step = true, "start the agent"
+		t.say("it has booted, and reports to the service")
+	case e.Kind == provisioning.EventAttemptFailed && !t.rentedAt.IsZero():
+		return errors.New(e.Reason)
+	case e.Kind == provisioning.EventObserved && e.Class == provisioning.ClassRejected && e.Operation == provisioning.CreateLease:
+		if t.refusals++; t.refusals >= max(1, len(t.group.Spec.Capacity.Alternatives)) {
+			return errors.New(e.Reason)
+		}
+		t.say("refused: %s", e.Reason)
+	case e.Kind == provisioning.EventObserved && e.Class != provisioning.ClassNone && slices.Contains(bootCalls, e.Operation):
+		if t.retries++; t.retries >= failedCalls {
+			return errors.New(e.Reason)
+		}
+		t.say("the call to %s has failed, and is tried again: %s", e.Operation.Words(), e.Reason)
+	}
+	return nil
+}
+
+var bootCalls = []provisioning.OperationKind{provisioning.CreateLease, provisioning.StartBootstrap}
+
+func (t *trial) isOnline(term *leader.Term) bool {
+	if !t.booted {
+		return false
+	}
+	if _, runsCommand := t.group.Alone(); !runsCommand {
+		t.say("it has the programs of its commands; they are not started, because they need other machines")
+		return true
+	}
+	if t.group.Jobs == nil {
+		t.say("its command runs")
+		return true
+	}
+	// The node is unproven from its create until a survey shows its agent online, or that has done a job.
+	if n, exists := term.Driver().Node(t.key.Node); !exists || n.Attempt != t.key.Attempt || n.Record.Unproven || !n.Record.FailedAt.IsZero() {
+		return false
+	}
+	t.say("its agent is online in %s", t.group.Jobs.System.Name)
+	return true
+}
