@@ -12,8 +12,7 @@ func (l *Log) Line(output string, variables map[string]string) string {
 	if output == "" {
 		return ""
 	}
-	secrets := make(map[string]string)
-	l.change(func() { maps.Copy(secrets, l.secrets) })
+	secrets := l.Secrets()
 	for _, name := range slices.Sorted(maps.Keys(variables)) {
 		secrets[variables[name]] = name
 	}

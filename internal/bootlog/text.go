@@ -4,28 +4,35 @@ package bootlog
 
 import (
 	"maps"
+	"math/bits"
 	"regexp"
 	"slices"
 	"strings"
 	"unicode"
 )
 
-// colors matches the escape sequences with which programs color their output and move the cursor.
-var colors = regexp.MustCompile(`\x1b\[[0-?]*[ -/]*[@-~]`)
+// escapes matches the sequences with which programs color their output, move the cursor, choose a
+// character set, and set a title or a link.
+var escapes = regexp.MustCompile(`\x1b(\[[0-?]*[ -/]*[@-~]|\([0-B]|\][^\a\x1b\n]*(\a|\x1b\\))`)
 
-// plain returns valid UTF-8 with only visible characters, spaces and line feeds. So a machine can
+// visible returns valid UTF-8 with only visible characters, spaces, tabs and line feeds. So a machine can
 // neither command a terminal nor reverse the text around its own.
-func plain(text string) string {
+func visible(text string) string {
+	if strings.Contains(text, "\x1b") {
+		text = escapes.ReplaceAllString(text, "")
+	}
 	return strings.Map(func(r rune) rune {
-		switch {
-		case r == '\t':
-			return ' '
-		case r == '\n', unicode.IsGraphic(r):
+		if r == '\t' || r == '\n' || unicode.IsGraphic(r) {
 			return r
 		}
 		return -1
-	}, colors.ReplaceAllString(text, ""))
+	}, text)
 }
+
+// plain is like visible, but has spaces for tabs.
+func plain(text string) string { return withoutTabs(visible(text)) }
+
+func withoutTabs(text string) string { return strings.ReplaceAll(text, "\t", " ") }
 
 const (
 	// piece is the number of bytes that give a part of a secret away. Looking for whole values would miss
@@ -35,34 +42,82 @@ const (
 	minSecret = 4
 )
 
-// blank replaces secrets, and pieces of them, with "[$NAME]". secrets has the name of each value.
-func blank(text string, secrets map[string]string) string {
-	owners := make([]string, len(text)) // the name of the secret that each byte is a part of
+// Filter finds secrets in the output of a machine.
+type Filter struct {
+	names  map[string]string // of the secret that each piece belongs to
+	widths [256]pieceWidths  // of the pieces that begin with each byte
+	values []string
+}
+
+// pieceWidths has bit n set for a piece of n bytes.
+type pieceWidths uint16
+
+// NewFilter takes the name of each value. Each line of a value is a secret too, because a log
+// arrives line by line.
+func NewFilter(secrets map[string]string) *Filter {
+	f := &Filter{names: make(map[string]string)}
 	for _, value := range slices.Sorted(maps.Keys(secrets)) {
-		secret := strings.TrimSpace(plain(value))
-		if len(secret) < minSecret {
-			continue
-		}
-		width := min(piece, len(secret))
-		pieces := make(map[string]bool)
-		for at := 0; at+width <= len(secret); at++ {
-			pieces[secret[at:at+width]] = true
-		}
-		for at := 0; at+width <= len(text); at++ {
-			if pieces[text[at:at+width]] {
-				for i := range width {
-					owners[at+i] = secrets[value]
-				}
+		f.add(value, secrets[value])
+		if strings.ContainsFunc(value, endsLine) {
+			for line := range strings.FieldsFuncSeq(value, endsLine) {
+				f.add(line, secrets[value])
 			}
 		}
 	}
+	return f
+}
+
+func endsLine(r rune) bool { return r == '\n' || r == '\r' }
+
+func (f *Filter) add(value, name string) {
+	secret := strings.TrimSpace(plain(value))
+	if len(secret) < minSecret {
+		return
+	}
+	f.values = append(f.values, secret)
+	width := min(piece, len(secret))
+	for at := 0; at+width <= len(secret); at++ {
+		f.names[secret[at:at+width]] = name
+		f.widths[secret[at]] |= 1 << width
+	}
+}
+
+// pieceAt returns the longest piece of a secret with which a text begins. Its width is 0 if there is none.
+func (f *Filter) pieceAt(text string) (width int, name string) {
+	for widths := f.widths[text[0]]; widths != 0; widths &^= 1 << width {
+		if width = bits.Len16(uint16(widths)) - 1; width <= len(text) {
+			if name, is := f.names[text[:width]]; is {
+				return width, name
+			}
+		}
+	}
+	return 0, ""
+}
+
+// blank replaces secrets, and pieces of them, with "[$NAME]". With keepLines, it does so in each line of a secret.
+func (f *Filter) blank(text string, keepLines bool) string {
 	var shown strings.Builder
-	for at, owner := range owners {
-		if owner == "" {
+	shown.Grow(len(text))
+	searched := withoutTabs(text)
+	hiddenUntil, hiddenName, shownName := 0, "", ""
+	for at := range len(text) {
+		if f.widths[searched[at]] != 0 {
+			if width, name := f.pieceAt(searched[at:]); at+width > hiddenUntil {
+				hiddenUntil, hiddenName = at+width, name
+			}
+		}
+		if at >= hiddenUntil || keepLines && text[at] == '\n' {
 			shown.WriteByte(text[at])
-		} else if at == 0 || owners[at-1] != owner {
-			shown.WriteString("[$" + owner + "]")
+			shownName = ""
+		} else if shownName != hiddenName {
+			shown.WriteString("[$" + hiddenName + "]")
+			shownName = hiddenName
 		}
 	}
 	return shown.String()
+}
+
+// blank is for a single text. secrets has the name of each value.
+func blank(text string, secrets map[string]string) string {
+	return NewFilter(secrets).blank(text, false)
 }
