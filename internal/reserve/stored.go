@@ -26,7 +26,7 @@ func ReadStored(c *provisioning.Controller, group provisioning.NodeGroupID) Stor
 func (s Stored) IsEmpty() bool { return len(s.byToken) == 0 }
 
 // Complete adds to the reading of a node whether its machine runs, and its present address. A machine that is being
-// stopped or started does not run, and neither does one that was given up.
+// stopped or started does not run, and neither does a machine that was given up.
 func (s Stored) Complete(n *lifecycle.Node) {
 	if s.IsEmpty() { // a token is a hash, so it is not for free
 		return

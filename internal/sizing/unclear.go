@@ -50,7 +50,8 @@ func (g *Group) followCreate(s *slot, next *Node) {
 	if next.create.unclear {
 		g.creates.unclear[s.index] = s
 	}
-	s.missing = next.create.unclear && !s.beganInDoubt && (s.missing || g.creates.prompt)
+	shouldHaveCome := s.missing || g.creates.prompt // a slow provider may still be at work on it
+	s.missing = next.create.unclear && !s.beganInDoubt && shouldHaveCome
 }
 
 // isSuperseded reports whether other slots have got the machines for which a missing one was meant. If it stayed

@@ -42,14 +42,15 @@ func (p *planner) spares(sweep bool) *spares {
 	places, have := p.config.Places, &p.have
 	found := &spares{stock: stock{max(0, have.free+(have.Starting-have.unrented)*places-p.demand.Waiting), have.Stopped}}
 	waits := p.demand.Waiting > 0 || p.demand.Hidden
+	mayGiveUseless := !waits && !p.view.paused
 	for _, s := range p.useless.inOrder() {
-		if m := p.asSpare(s); !waits && !p.view.paused && s.counted.kept > 0 && !slices.Contains(p.plan.release, m.seat) {
+		if m := p.asSpare(s); mayGiveUseless && s.counted.kept > 0 && !slices.Contains(p.plan.release, m.seat) {
 			found.machines = append(found.machines, m)
 		}
 	}
 	// The idle machines of a group without Warm and Reserve go by themselves. If they went sooner, two such
 	// groups would keep renting machines in turn.
-	if waits || len(p.plan.add) > 0 || !sweep || !p.view.stocks {
+	if needsMore := waits || len(p.plan.add) > 0; needsMore || !sweep || !p.view.stocks {
 		return found
 	}
 	var stopped []spareMachine
