@@ -56,7 +56,9 @@ func (s *Service) prepareToLead(ctx context.Context, view provisioning.Store) (*
 	}
 	if refusal == nil {
 		c, err := s.prepareToStart(ctx, file, view, nil)
-		if err == nil && isShared && stored != nil && !bytes.Equal(stored.Text, file.Text) {
+		// This host may have an edit that nobody has reloaded, such as a higher count.
+		overridesLeader := isShared && stored != nil && !bytes.Equal(stored.Text, file.Text)
+		if err == nil && overridesLeader {
 			slog.Warn("this host's file differs from the file that was in force, and is applied", "changes", fleet.Describe(stored, c))
 		}
 		// A mistake in the file of a start ends the process, so that it is noticed. The outage of a provider is no mistake.

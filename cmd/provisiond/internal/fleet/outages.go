@@ -38,6 +38,15 @@ func newOutages(inUse map[provisioning.NodeGroupID]bool) *outages {
 	return &outages{inUse: inUse, systems: make(map[config.SystemName]error), members: make(map[provisioning.NodeGroupID]bool)}
 }
 
+// bears reports whether a part with this error is replaced. For example, a provider whose token is missing is, and a
+// provider with a wrong region is only if it has left the file.
+func (o *outages) bears(err error, hasLeft bool) bool {
+	if o == nil || err == nil {
+		return false
+	}
+	return hasLeft || lacksSecret(err)
+}
+
 func lacksSecret(err error) bool {
 	_, is := errors.AsType[*config.SecretError](err)
 	return is
@@ -57,7 +66,7 @@ func (o *outages) addProvider(ctx context.Context, f *Fleet, p *config.Provider)
 	if err != nil && left {
 		err = hasLeft("the provider "+string(p.Name), err)
 	}
-	if err == nil || o == nil || !left && !lacksSecret(err) {
+	if !o.bears(err, left) {
 		return err
 	}
 	o.found = append(o.found, findings.Failure(findings.Subject(p.Key), err))
@@ -83,7 +92,7 @@ func (o *outages) addScaler(f *Fleet, g scaledGroup, adjust adjustment) error {
 	if err != nil && g.leaving {
 		err = hasLeft("the group "+string(g.Spec.GroupID), err)
 	}
-	if err == nil || o == nil || !g.leaving && !lacksSecret(err) {
+	if !o.bears(err, g.leaving) {
 		return err
 	}
 	if !g.leaving {

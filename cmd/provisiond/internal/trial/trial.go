@@ -303,7 +303,7 @@ func (t *trial) see(term *leader.Term, e provisioning.Event) error {
 	case e.Kind == provisioning.EventAttemptStarted:
 		t.key = provisioning.ExternalKey{Run: term.Status().RunID, Node: e.Node, Attempt: e.Attempt}
 		t.say("%s", strings.TrimSuffix("asking for a machine: "+e.Alternative, ": "))
-	case e.Kind == provisioning.EventStage && e.To > provisioning.StageLeaseRequested && e.To < provisioning.StageFailed && t.rentedAt.IsZero():
+	case showsMachine(e) && t.rentedAt.IsZero():
 		n, _ := term.Driver().Node(e.Node)
 		t.rentedAt, t.step, t.retries = time.Now(), "boot, and report to the service", 0
 		t.say("%s has made the machine %s", n.Record.Spec.Provider, n.Record.Lease)
@@ -326,6 +326,12 @@ func (t *trial) see(term *leader.Term, e provisioning.Event) error {
 	return nil
 }
 
+// showsMachine reports whether an event proves that the provider has made a machine. That may be any of several stages:
+// a create that returns an address skips LeaseCreated, for example.
+func showsMachine(e provisioning.Event) bool {
+	return e.Kind == provisioning.EventStage && e.To > provisioning.StageLeaseRequested && e.To < provisioning.StageFailed
+}
+
 var bootCalls = []provisioning.OperationKind{provisioning.CreateLease, provisioning.StartBootstrap}
 
 func (t *trial) isOnline(term *leader.Term) bool {
@@ -341,7 +347,9 @@ func (t *trial) isOnline(term *leader.Term) bool {
 		return true
 	}
 	// The node is unproven from its create until a survey shows its agent online, or that has done a job.
-	if n, exists := term.Driver().Node(t.key.Node); !exists || n.Attempt != t.key.Attempt || n.Record.Unproven || !n.Record.FailedAt.IsZero() {
+	n, exists := term.Driver().Node(t.key.Node)
+	isSameMachine := exists && n.Attempt == t.key.Attempt // after a failed boot, the slot has the next attempt
+	if !isSameMachine || n.Record.Unproven || !n.Record.FailedAt.IsZero() {
 		return false
 	}
 	t.say("its agent is online in %s", t.group.Jobs.System.Name)
