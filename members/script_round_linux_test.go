@@ -7,6 +7,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -141,4 +142,28 @@ func TestScript_AnExitDuringAShutdownIsNoSuccess(t *testing.T) {
 		r.boot()
 		r.await("cause", "reboot")
 	})
+}
+
+// The two minutes of a rank are 24 intervals, which take 10 seconds in the lab. The script of an earlier release ignores
+// the StopTimeout, but counts its two minutes in real time.
+func TestScript_AllRanksSaveTheirCheckpointsWhenOneLeaves(t *testing.T) {
+	for name, isOld := range map[string]bool{"present": false, "earlier": true} {
+		t.Run(name, func(t *testing.T) {
+			saves := []string{"sh", "-c", note + `trap 'sleep 14; note saves; exit' TERM; note starts
+				while test -e "$OUT/works"; do sleep 0.3; done`}
+			l := newLab(t, []Group{{ID: "g", Membership: Gang, Count: 2, StopTimeout: time.Hour}}, []int{2}, []Commands{{Command: saves}})
+			l.old.Store(isOld)
+			l.touch("works")
+			l.run()
+			stayer := l.awaitUp("g", 0, 0)
+			l.awaitLine("g-0.starts", 1)
+			l.awaitLine("g-1.starts", 1)
+			require.NoError(t, l.c.Retire(t.Context(), l.awaitUp("g", 1, 0).Key, "routine"))
+			l.awaitLine("g-0.starts", 2)
+			assert.Len(t, l.lines("g-0.saves"), 1)
+			assert.Len(t, l.lines("g-1.saves"), 1)
+			assert.Equal(t, stayer.Key, l.awaitUp("g", 0, 0).Key)
+			require.NoError(t, os.Remove(filepath.Join(l.out, "works")))
+		})
+	}
 }
