@@ -105,10 +105,10 @@ func (g *Group) versionOf(spec *provisioning.NodeGroupSpec) string {
 // workOf returns a digest of what the machines of a spec run. It leaves out all that only says where they run, or how
 // they are checked. Stores have the result, so it cannot change.
 func workOf(spec *provisioning.NodeGroupSpec) string {
-	return fmt.Sprintf("%.8x", sha256.Sum256(fmt.Appendf(nil, "%q %q %q", commandOf(&spec.Boot), spec.Boot.Env, imagesOf(spec))))
+	return fmt.Sprintf("%.8x", sha256.Sum256(fmt.Appendf(nil, "%q %q %q", argvOf(&spec.Boot), spec.Boot.Env, imagesOf(spec))))
 }
 
-func commandOf(boot *provisioning.BootSpec) []string {
+func argvOf(boot *provisioning.BootSpec) []string {
 	const ownArgs = 5 // the loader, and the health and change commands; see Boot
 	if runsScript(boot) {
 		return boot.Args[min(ownArgs, len(boot.Args)):]
@@ -184,9 +184,9 @@ func (v *view) missesKnownResult() bool {
 
 // runsOtherWork reports whether a machine has another command, Env or image than the desired spec.
 func runsOtherWork(r *rollout) bool {
-	command, images := commandOf(&r.spec.Boot), imagesOf(r.spec)
+	command, images := argvOf(&r.spec.Boot), imagesOf(r.spec)
 	return slices.ContainsFunc(r.nodes, func(n lifecycle.Node) bool {
-		isSameBoot := slices.Equal(commandOf(&n.Spec.Boot), command) && maps.Equal(n.Spec.Boot.Env, r.spec.Boot.Env)
+		isSameBoot := slices.Equal(argvOf(&n.Spec.Boot), command) && maps.Equal(n.Spec.Boot.Env, r.spec.Boot.Env)
 		return n.HasMachine() && !(isSameBoot && slices.Contains(images, n.Spec.Shape.Image))
 	})
 }
