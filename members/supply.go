@@ -3,14 +3,33 @@
 package members
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
+	"reflect"
 	"slices"
+	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/lifecycle"
 )
+
+// EndRest lets a gang that has given its machines back try again at once, as after you have raised a quota. Its next
+// rest is the shortest again. It does nothing for any other group, and unlike [Retry] it ends no halt and runs no task again.
+// A new spec, size or spending cap ends a rest too, but a restart of the service does not.
+//
+// It is safe for concurrent use, and may be called before c runs.
+func EndRest(c *provisioning.Controller, group provisioning.NodeGroupID) {
+	if t, kept := tenantOf(c, group); kept {
+		t.keeper.mu.Lock()
+		defer t.keeper.mu.Unlock()
+		t.endsRest = true
+	}
+}
 
 // resize sets the count of a gang (M8).
 func (t *tenant) resize(ctx context.Context, c *provisioning.Controller) error {
@@ -24,11 +43,15 @@ func (t *tenant) resize(ctx context.Context, c *provisioning.Controller) error {
 	if !needs {
 		s.wanted = 0
 	}
-	if len(t.task.Done) > 0 { // the slot that lacks a machine has nothing more to do
-		s.rented = s.count
-	}
 	s.paused = s.paused || !decided
+	if t.endsRest {
+		t.endsRest = false
+		t.renter.wake()
+	}
+	t.addRanks(&s)
 	count := t.renter.size(s, hasTurn(renters, slices.Index(k.gangs, t), s.now))
+	why := t.renter.whyGiveBack(s)
+	t.memo.Rent = t.renter.toStore()
 	k.mu.Unlock()
 	if count == s.count || !decided {
 		return nil
@@ -43,45 +66,204 @@ func (t *tenant) resize(ctx context.Context, c *provisioning.Controller) error {
 	case err != nil:
 		return fmt.Errorf("the count of the gang cannot be set to %d: %w", count, err)
 	case count == 0 && s.wanted > 0:
-		slog.Warn("a gang cannot get all its machines, so it gives back those that it has and tries again", "group", t.ID, "has", s.rented, "needs", s.count)
 		k.mu.Lock()
-		defer k.mu.Unlock()
-		t.renter.gaveBack(s)
+		t.renter.gaveBack(s, why)
+		t.memo.Rent = t.renter.toStore()
+		rest := t.renter.Rest
+		k.mu.Unlock()
+		slog.Warn("a gang cannot be completed, so it gives its machines back and tries again", "group", t.ID,
+			"has", s.rented, "needs", s.count, "reason", why, "rest", rest.Length.Round(time.Second))
+		return t.storeMemo(ctx, c)
 	}
 	return nil
 }
 
+// refusalTexts complete the sentence "It has given its machines back, because".
+var refusalTexts = map[lifecycle.Refusal]string{
+	lifecycle.SoldOut:  "the provider has too few machines",
+	lifecycle.Quota:    "a quota is reached",
+	lifecycle.BadSpec:  "the provider does not accept its spec",
+	lifecycle.Capped:   "the spending cap is reached",
+	lifecycle.Rejected: "the provider refuses a machine",
+}
+
+// readSupply returns what the controller knows about the slots of the gang.
 func (t *tenant) readSupply(c *provisioning.Controller) supply {
 	driver := c.Driver()
-	s := supply{now: instant(c.ActiveTime()), paused: driver.Paused(), billed: driver.StatusOf(t.ID).Billed > 0}
+	status := driver.StatusOf(t.ID)
+	s := supply{now: instant(c.ActiveTime()), wall: time.Now(), paused: driver.Paused(), billed: status.Billed > 0,
+		halted: status.Halted > 0, billedPer: t.BilledPer}
 	spec := driver.ShapeOf(t.ID).Group(t.ID)
 	if spec == nil {
 		return s
 	}
 	s.wanted, s.count, s.alternatives = t.Count, spec.Count, len(spec.Capacity.Alternatives)
-	isRefusal := func(cause provisioning.FailureCause) bool {
-		return cause == provisioning.OutOfCapacity || cause == provisioning.QuotaReached
-	}
-	var soldOut, calling bool
+	s.machines = make([]provisioning.NodeAttemptID, spec.Count)
+	var named lifecycle.Refusal // the cause; one that lasts comes before a lack of capacity
+	var rejected, closed, probing bool
 	for i := range spec.Count {
-		slot := provisioning.NewLogicalNodeID(t.ID, i)
-		n, _ := driver.Node(slot)
-		hasMachine := n.Record.Lease != "" && n.Record.Stage != provisioning.StageDestroyed
-		s.vacant = s.vacant || !hasMachine
-		switch {
-		case hasMachine && n.Intent != provisioning.Deleting:
+		n := lifecycle.ReadSlot(c, provisioning.NewLogicalNodeID(t.ID, i))
+		s.vacant = s.vacant || !n.HasMachine()
+		if isUnderWay(&n) {
+			s.activity = gangMayWork
+		}
+		switch refusal := n.Create.Refusal; {
+		case n.HasMachine() && !n.Phase.HasLeft():
+			s.machines[i] = n.Key.Attempt
 			s.rented++
-		case hasMachine:
-		case n.Pending != nil && n.Pending.Kind == provisioning.CreateLease:
-			calling = true
+			probing = probing || n.Phase == lifecycle.Booting
+		case n.HasMachine():
+		case n.Create.InFlight:
+			probing = true
+		case refusal == lifecycle.Quota, refusal == lifecycle.BadSpec, refusal == lifecycle.Capped:
+			named = refusal
+		case refusal == lifecycle.SoldOut:
+			named = cmp.Or(named, refusal)
 		default:
-			e, _ := c.Explain(slot)
-			key := provisioning.ExternalKey{Run: n.Record.Spec.RunID, Node: slot, Attempt: n.Attempt}
-			s.refused = s.refused || e.Capped || isRefusal(n.Record.FailedCause) || isRefusal(driver.Standing(key).Setback)
-			soldOut = soldOut || e.SoldOut
+			rejected, closed = rejected || refusal == lifecycle.Rejected, closed || n.Create.AwaitsAlternative
 		}
 	}
-	// Slots also count as sold out while another one probes their alternative, and that call may just be slow.
-	s.refused = s.refused || soldOut && !calling
+	isSpot := func(a provisioning.Alternative) bool { return a.Shape.Interruptible }
+	hasSpot := spec.Shape.Interruptible || slices.ContainsFunc(spec.Capacity.Alternatives, isSpot)
+	switch {
+	case named != lifecycle.NoRefusal:
+		s.refusal, s.market = refusalTexts[named], hasSpot && named == lifecycle.SoldOut
+	// Slots also wait while another one probes their alternative. Its create may just be slow, and after failed boots
+	// the alternative opens only once that machine is ready.
+	case closed && !probing:
+		s.refusal, s.market = "its alternative gives no machines that work", hasSpot
+	case rejected:
+		s.refusal, s.unnamed = refusalTexts[lifecycle.Rejected], true
+	}
 	return s
+}
+
+// isUnderWay reports whether a slot waits for a drain, or for a call that is slow or has no known result. Each of
+// these may end well at any moment, and giving the other machines back would not end it sooner.
+func isUnderWay(n *lifecycle.Node) bool {
+	switch n.Phase {
+	case lifecycle.Renting:
+		return n.Create.InFlight || n.Create.Unclear || n.Create.Refusal == lifecycle.NoRefusal
+	case lifecycle.Draining, lifecycle.Ending:
+		return n.HasMachine() && !n.Leave.Held
+	}
+	return false
+}
+
+// addRanks adds to a supply what the keeper knows about the ranks, and about the groups that they need.
+func (t *tenant) addRanks(s *supply) {
+	switch found := t.activity(); {
+	case s.wanted == 0:
+		return
+	case found == gangWorks && s.count > 0 && (s.rented == s.count || len(t.task.Done) > 0):
+		s.activity = gangWorks
+		return
+	case found != gangIdles:
+		s.activity = gangMayWork
+	}
+	driver := t.controller.Driver()
+	s.spec, s.stallLimit, s.lack = t.digestSpecs(driver), t.stallLimit(), t.whyIncomplete()
+	for _, section := range t.list.sections {
+		isSidecar := t.keeper.tenants[section.group].Sidecar
+		isDown := section.group != t.ID && t.hostsOf(section) == nil
+		s.hasSidecar, s.lacksNeed = s.hasSidecar || isSidecar, s.lacksNeed || isDown && !isSidecar
+	}
+	if t.missing == "" {
+		s.arrived = t.newestArrival()
+		return
+	}
+	s.lack = fmt.Sprintf("the group %q has no machine up", t.missing)
+	records := driver.NodesOf(t.missing)
+	for i := range records {
+		if n := lifecycle.Read(driver, &records[i]); isUnderWay(&n) {
+			s.activity = gangMayWork
+		}
+	}
+}
+
+// activity says what the ranks do, as far as their reports show. Those that pass their checks work even while a needed
+// group is down, because some programs need their head only to start.
+func (v *view) activity() activity {
+	fails := func(m *machine) bool { return !m.passes(v.now) }
+	switch {
+	case len(v.task.Done) > 0: // the round lives, and a slot that lacks a machine has nothing more to do
+		return gangWorks
+	case v.whyIncomplete() != "":
+		if len(v.machines) < v.Count || slices.ContainsFunc(v.machines, (*machine).isKnownToIdle) {
+			return gangIdles
+		}
+		return gangMayWork
+	case v.missing != "" && slices.ContainsFunc(v.machines, fails):
+		return gangIdles
+	}
+	return gangWorks
+}
+
+// isKnownToIdle is false for a silent rank that ran when it was last heard, because it runs on without the service (M2).
+func (m *machine) isKnownToIdle() bool {
+	switch {
+	case !m.scripted:
+		return !m.wasReady
+	case m.heard:
+		return !m.running
+	}
+	return !m.inherited || !m.wasReady || m.unproven
+}
+
+// newestArrival returns the newest rank that has booted.
+func (v *view) newestArrival() (newest provisioning.NodeAttemptID) {
+	for _, m := range v.machines {
+		if m.heard || !m.scripted && m.wasReady {
+			newest = max(newest, m.attempt())
+		}
+	}
+	return newest
+}
+
+// stallLimit returns how long a gang may idle without progress, or 0 if a boot has no limit. That is as long as the
+// controller may need for any group that the gang waits for: a tolerance, a second one after a restart of the command,
+// and three boots. It is 110 minutes by default.
+func (t *tenant) stallLimit() time.Duration {
+	if t.bootTimeout < 0 || t.endpointTimeout < 0 {
+		return 0
+	}
+	limit := 2*t.tolerance + bootsToTry*max(t.bootTimeout, t.endpointTimeout, leastCatchUpTime)
+	for _, id := range t.Needs {
+		if id == t.ID {
+			continue
+		}
+		needed := t.keeper.tenants[id].stallLimit()
+		if needed == 0 {
+			return 0
+		}
+		limit = max(limit, needed)
+	}
+	return limit
+}
+
+// specDigest is a digest of some shapes, which are kept because comparing them is much cheaper than encoding them.
+type specDigest struct {
+	shapes []provisioning.ClusterShape
+	text   string
+}
+
+// digestSpecs returns a digest of all that a person might change to help the gang: its size and its billing period, the
+// spending cap, and the specs of the gang and of the groups that it needs. It leaves out counts, which tenants set.
+func (t *tenant) digestSpecs(driver *provisioning.ClusterDriver) string {
+	var shapes []provisioning.ClusterShape
+	for _, id := range append([]provisioning.NodeGroupID{t.ID}, t.Needs...) {
+		shape := driver.ShapeOf(id)
+		if spec := shape.Group(id); spec != nil {
+			spec.Count, spec.Except = 0, nil
+		}
+		shapes = append(shapes, provisioning.ClusterShape{MaxSpendPerHour: shape.MaxSpendPerHour, Groups: shape.Groups})
+	}
+	if !reflect.DeepEqual(shapes, t.specs.shapes) {
+		encoded, err := json.Marshal(shapes)
+		if err != nil {
+			panic(fmt.Sprint("members: a shape that the controller has accepted cannot be encoded: ", err))
+		}
+		t.specs = specDigest{shapes, fmt.Sprintf("%.8x", sha256.Sum256(fmt.Append(encoded, t.Count, t.BilledPer)))}
+	}
+	return t.specs.text
 }

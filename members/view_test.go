@@ -135,16 +135,16 @@ func TestProp_AGangIsGivenBackOnlyAfterARefusalOf90Seconds(t *testing.T) {
 		for range 20 {
 			s.now += instant(30 * time.Second)
 			s.rented, s.paused = rapid.IntRange(0, 4).Draw(t, "rented"), rarely(t, "paused")
-			s.refused, s.vacant = rapid.Bool().Draw(t, "refused"), rapid.Bool().Draw(t, "vacant")
+			s.refusal, s.vacant = rapid.SampledFrom([]string{"", "no"}).Draw(t, "refusal"), rapid.Bool().Draw(t, "vacant")
 			if history = append(history, s); r.size(s, true) == 4 {
 				continue
 			}
 			givenBack++
-			require.True(t, s.refused)
+			require.NotEmpty(t, s.refusal)
 			require.Greater(t, len(history), 3)
-			require.True(t, slices.ContainsFunc(history[:len(history)-3], func(s supply) bool { return s.refused }))
+			require.True(t, slices.ContainsFunc(history[:len(history)-3], func(s supply) bool { return s.refusal != "" }))
 			for _, s := range history[len(history)-4:] {
-				require.True(t, s.rented < 4 && !s.paused && (s.refused || s.vacant))
+				require.True(t, s.rented < 4 && !s.paused && (s.refusal != "" || s.vacant))
 			}
 			return
 		}

@@ -110,7 +110,7 @@ func (b backend) CreateLease(_ context.Context, req provisioning.CreateLeaseRequ
 			return provisioning.Rejected(provisioning.ErrCapacity)
 		case b.during(atQuota) && len(b.machines) >= b.quota:
 			if b.cluster != nil && b.cluster.defect == hidesTheRefusal {
-				return provisioning.Rejected(errSystem)
+				return provisioning.Ambiguous(errSystem)
 			}
 			return provisioning.Rejected(provisioning.ErrQuota)
 		default:

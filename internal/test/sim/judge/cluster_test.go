@@ -81,7 +81,7 @@ const (
 	takesNoTurns    defect = "drains bypass the keeper"
 	alwaysFounds    defect = "each machine is a founder"
 	stopsWhenAlone  defect = "the script stops its command without an answer"
-	hidesTheRefusal defect = "the provider does not say that a quota is reached"
+	hidesTheRefusal defect = "the provider leaves open whether a create over the quota has given a machine"
 )
 
 func TestClusterOffencesAreNoticed(t *testing.T) {
