@@ -147,9 +147,9 @@ type rareLimit struct {
 const frozenBesideKept = "The only machine freezes during a job, while a failed stand-in is kept. That counts as an outage, so it keeps its place for an hour."
 
 var rareLimits = []rareLimit{
-	{[]string{"Clusters/drawn"}, []int{910458, 910611}, partialGang,
+	{[]string{"Clusters/drawn"}, []int{560079, 910458, 910611}, partialGang,
 		"A rank hangs less than 20 seconds before its drain. It still counts as healthy, so its gang waits for the whole drain."},
-	{[]string{"Clusters/drawn"}, []int{730815}, partialGang,
+	{[]string{"Clusters/drawn"}, []int{560011, 730815}, partialGang,
 		"A rank confirms its drain and then falls silent. It may be saving its work behind a network cut, so it gets the whole drain."},
 	{[]string{"FailingAgents"}, []int{200259}, purposeless,
 		"An agent lingers after its job while those of the new image never connect, so nothing settles the doubt."},
