@@ -1,6 +1,6 @@
 # Four ranks that start and stop together, as in a training job. The machines are processes of this computer.
 #   provisiond run
-#   tail -f provisiond.state/machines/here/*/home/log
+#   provisiond logs train -f
 version: 2
 run: gang
 home: {url: "https://127.0.0.1:8443"}

@@ -2,7 +2,7 @@
 # machines are processes of this computer, which needs python3.
 #
 #   provisiond run
-#   tail -f provisiond.state/machines/here/*worker-0*/home/log
+#   provisiond logs worker-0 -f
 version: 2
 run: head-and-workers
 home: {url: "https://127.0.0.1:8443"}

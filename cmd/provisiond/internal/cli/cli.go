@@ -36,7 +36,7 @@ type invocation struct {
 	json, all         bool
 	yes, force        bool
 	check, version    bool
-	strict            bool
+	strict, follow    bool
 	log               logSettings
 
 	in       io.Reader

@@ -124,7 +124,7 @@ func needsRestart(was, is *config.File) error {
 
 // options returns the circumstances under which the service wires a file up now.
 func (s *Service) options(settled fleet.PinnedImages, keepsUserData bool) fleet.Options {
-	return fleet.Options{IdentityDir: s.file.State, Settled: settled, KeepsUserData: keepsUserData, TearsDown: s.leader.TearsDown()}
+	return fleet.Options{IdentityDir: s.file.State, Logs: &s.logs, Settled: settled, KeepsUserData: keepsUserData, TearsDown: s.leader.TearsDown()}
 }
 
 // prepare is for a service that has a file in force. It refuses another under which a part would fail that works now.

@@ -7,6 +7,7 @@ package display
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"unicode"
 )
@@ -56,4 +57,18 @@ func MachinesAre(n int) string {
 		return "1 machine is"
 	}
 	return fmt.Sprint(n, " machines are")
+}
+
+// Some lists names in order, each once. Of a long list it has only the first ten.
+func Some[Name ~string](names []Name) string {
+	const most = 10
+	var words []string
+	sorted := slices.Compact(slices.Sorted(slices.Values(names)))
+	for _, name := range sorted[:min(len(sorted), most)] {
+		words = append(words, Printable(string(name)))
+	}
+	if len(sorted) > most {
+		words = append(words, fmt.Sprintf("and %d more", len(sorted)-most))
+	}
+	return strings.Join(words, ", ")
 }

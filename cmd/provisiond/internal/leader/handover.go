@@ -22,8 +22,9 @@ const (
 	// learnTime is how long a new term may take to learn of a machine. It never learns of a destroyed machine.
 	learnTime = 8 * time.Second
 	holdDelay = 100 * time.Millisecond
-	// maxHeldBody is above the limit of each handler, so that it still refuses a body that is cut off here.
-	maxHeldBody = 64 << 10
+	// maxHeldBody is above the limit of each handler, so that it still refuses a body that is cut off here. The
+	// largest is a part of a log, with 256 KiB.
+	maxHeldBody = 260 << 10
 )
 
 // handover has the terms that are being replaced, or were a moment ago. It is safe for concurrent use.

@@ -33,8 +33,7 @@ func Halt(group provisioning.NodeGroupID) string {
 
 // Failing is for a group whose new machines fail.
 func Failing(group provisioning.NodeGroupID) string {
-	return fmt.Sprintf("to see the log of a machine that fails, set showBootLog: true and open the page, or, if the group has no needs, "+
-		"stop the service and run provisiond check -rent %s; after a repair, provisiond reload tries again at once", group)
+	return fmt.Sprintf("provisiond logs %s shows the last lines of its machines; after a repair, provisiond reload tries again at once", group)
 }
 
 // ForEvent returns what the operator can do about an event, or "".
