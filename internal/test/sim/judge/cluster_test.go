@@ -131,6 +131,7 @@ type clusterSetting struct {
 	reportsNews       bool          // the machines run the present script, and not that of an earlier release
 	restartsUnhealthy bool          // the keeper restarts the command of a head or a worker once before it replaces the machine
 	defect            defect        // or empty
+	task              *taskSetting  // nil unless the last group is a task
 }
 
 var clusterStories = rapid.Custom(func(t *rapid.T) story {
@@ -245,7 +246,7 @@ func (w *world) newKeeper() *members.Keeper {
 		if g.omission == omittedWithKeeper {
 			continue
 		}
-		kept := members.Group{ID: g.spec.GroupID, RestartUnhealthy: w.restartsUnhealthy(g)}
+		kept := members.Group{ID: g.spec.GroupID, RestartUnhealthy: w.restartsUnhealthy(g), Sidecar: w.isSidecar(g)}
 		if g.handsOver {
 			kept.Leave = []string{"hand-over"}
 		}
@@ -254,6 +255,8 @@ func (w *world) newKeeper() *members.Keeper {
 			kept.Membership, kept.Retained = members.Quorum, w.cluster.retainsQuorum
 		case gangRole:
 			kept.Membership, kept.Count = members.Gang, g.spec.Count
+		case taskRole:
+			w.keepTask(&kept)
 		}
 		if g.needs != nil {
 			kept.Needs = []provisioning.NodeGroupID{g.needs.spec.GroupID}
@@ -284,6 +287,7 @@ type keeping struct {
 	members   http.Handler
 	lacks     map[*group]bool // its keeper does not know these
 	gangSizes map[*group]int  // in its configuration
+	taskClient
 }
 
 // withKeeper makes the keeper of a process, and returns the configuration for its controller.
@@ -295,6 +299,9 @@ func (p *process) withKeeper(config provisioning.ControllerConfig) provisioning.
 		config.Tenants[scaler.group] = scaler.Tenant
 	} else {
 		config.Shape = w.writtenShape()
+	}
+	if w.hasTask() {
+		config.GroupRetry = map[provisioning.NodeGroupID]provisioning.RetryPolicy{w.taskGroup().spec.GroupID: w.taskPolicy()}
 	}
 	config = keeper.Configure(config)
 	for _, g := range w.groups {

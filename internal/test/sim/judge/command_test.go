@@ -20,6 +20,9 @@ type command struct {
 	warmAt     time.Duration // from when it can pass its check
 	hungUntil  time.Duration
 	hasExited  bool
+	status     int           // of that exit
+	exitedAt   time.Duration // likewise
+	stopsAt    time.Duration // after the script's SIGTERM in a round, or 0
 }
 
 // software is what a machine of a cluster has and does.
@@ -51,6 +54,9 @@ func (w *world) startCommand(m *machine) {
 	if m.group.role == gangRole && m.index == 0 {
 		w.verdict.seen[gangRound]++
 	}
+	if m.group.role == taskRole {
+		w.startProgram(m)
+	}
 	switch lifetime := m.between(time.Minute, 6*time.Minute); m.image.flaw {
 	case crashes:
 		w.inThisBoot(m, lifetime, func() { w.fail(m, dead) })
@@ -68,7 +74,7 @@ func (w *world) startCommand(m *machine) {
 
 // commandExists reports whether the command of a machine is a process that nobody has asked to end.
 func (w *world) commandExists(m *machine) bool {
-	return m.health == running && !m.stopped && !m.draining && m.command != nil && !m.command.hasExited
+	return m.health == running && !m.stopped && !m.draining && m.command != nil && !m.command.hasExited && !m.isStopping()
 }
 
 func (w *world) isHung(m *machine) bool { return m.command != nil && w.now < m.command.hungUntil }
@@ -78,13 +84,17 @@ func (w *world) commandRuns(m *machine) bool {
 	return w.commandExists(m) && !w.isHung(m) && !m.failsToJoin
 }
 
-func (w *world) crashCommand(m *machine) bool {
+func (w *world) crashCommand(m *machine) bool { return w.exitCommand(m, statusKilled) }
+
+func (w *world) exitCommand(m *machine, status int) bool {
 	if !w.commandExists(m) {
 		return false
 	}
-	w.logf("the command of %v exits", m)
-	m.command.hasExited = true
-	w.noteExit(m)
+	w.logf("the command of %v exits with %d", m, status)
+	m.command.hasExited, m.command.status, m.command.exitedAt = true, status, w.now
+	if w.noteExit(m); m.part != nil {
+		w.noteProgramExit(m.part)
+	}
 	if m.loop.isIdle {
 		w.wakeLoop(m, 0)
 	}
@@ -96,12 +106,23 @@ func (w *world) hangCommand(m *machine, s step) bool {
 		return false
 	}
 	w.logf("the command of %v hangs for %v", m, s.lasts)
-	m.command.hungUntil = w.now + s.lasts
+	if m.command.hungUntil = w.now + s.lasts; m.part != nil {
+		m.part.hasHung, m.hadTrouble = true, true
+	}
 	return true
 }
 
-// timeToStop returns how long a command takes to exit after SIGTERM.
-func (w *world) timeToStop(m *machine) time.Duration {
+// signalCommand sends SIGTERM, and returns how long the command takes to exit.
+func (w *world) signalCommand(m *machine) time.Duration {
+	if m.isStopping() {
+		return m.command.stopsAt - w.now
+	}
+	if m.isBlocked() {
+		return forever
+	}
+	if m.part != nil {
+		m.part.signalled = !m.command.hasExited
+	}
 	return max(m.command.hungUntil-w.now, m.between(time.Second, 40*time.Second))
 }
 
@@ -121,7 +142,7 @@ func (w *world) attendCommand(m *machine) {
 // passesCheck is the health command.
 func (w *world) passesCheck(m *machine) bool {
 	switch {
-	case !w.commandRuns(m) || w.now < m.command.warmAt:
+	case !w.commandRuns(m) || w.now < m.command.warmAt || m.isBlocked():
 		return false
 	case m.group.role.keepsData():
 		return w.now < m.command.blindUntil || w.votes(m) && m.database.hasServed && (!w.cluster.checksMajority || w.hasMajority(m.database))

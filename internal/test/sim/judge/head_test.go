@@ -90,8 +90,10 @@ var headStories = rapid.Custom(func(t *rapid.T) story {
 
 // bySeed chooses one of some incidents. rapid prefers the first values of a list, and the seed spreads them evenly.
 func (s *story) bySeed(some []incident, salt uint64) incident {
-	return some[rand.New(rand.NewPCG(s.seed, salt)).IntN(len(some))]
+	return anyOf(s.generator(salt), some...)
 }
+
+func (s *setting) generator(salt uint64) *rand.Rand { return rand.New(rand.NewPCG(s.seed, salt)) }
 
 // newHeadStory returns a story without steps, in which up to two workers need a head or a quorum of three.
 func newHeadStory(setting setting, system *schedulerSetting, head role) story {

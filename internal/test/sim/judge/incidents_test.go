@@ -159,10 +159,16 @@ func (w *world) kill(s step) bool {
 // restore takes a backup, and later starts the service from it. That voids the backups
 // in between, because their keys may be used again; see docs/promises.md.
 func (w *world) restore(s step) bool {
+	w.operator.restoredBy = max(w.operator.restoredBy, w.now+s.lasts+time.Second)
+	w.after(s.lasts, w.backUp())
+	return true
+}
+
+// backUp takes a backup, and returns a function that starts the service from it.
+func (w *world) backUp() (restore func()) {
 	backup, takenAt := maps.Clone(w.records), w.now
 	w.operator.backups = append(w.operator.backups, takenAt)
-	w.operator.restoredBy = max(w.operator.restoredBy, w.now+s.lasts+time.Second)
-	w.after(s.lasts, func() {
+	return func() {
 		i := slices.Index(w.operator.backups, takenAt)
 		if i < 0 || w.operator.tearsDown {
 			return
@@ -174,8 +180,7 @@ func (w *world) restore(s step) bool {
 		}
 		w.records, w.operator.restored = backup, true
 		w.noteRestore(takenAt)
-	})
-	return true
+	}
 }
 
 func rollOut(f flaw) func(*world, step) bool {

@@ -52,6 +52,16 @@ const (
 	refusedImage limit = "an image that the provider refuses is never halted"
 )
 
+// These limits concern tasks.
+const (
+	// A program that learns of a preemption saves its state and exits with 0 too, and nothing tells the two apart.
+	doneWhileLeaving limit = "work is done again, because a machine was leaving when it reported its success"
+	// That script does not say when its command has exited, so the order of the reports decides.
+	untimedExit limit = "with the script of an earlier release, a task has the status of a rank that failed later"
+	// It is the limit unluckyImage, and a halt ends a task. The user has to call Retry.
+	unluckyTask limit = "a task fails, because HaltAfter of its new machines have had bad luck"
+)
+
 // These limits make jobs wait.
 const (
 	// No boot of the image is known, so several silent machines look like a slow image or a network cut.
@@ -133,6 +143,18 @@ const (
 	longestMissing = 20 * time.Minute
 	// longestPartial is how long it may lack any rank. Each of several losses in a row takes the tolerance.
 	longestPartial = 2 * longestMissing
+
+	// storeTime is how long a service may take from a report of a success until it has stored that.
+	storeTime = 3 * time.Second
+	// tieTime is how close two exits may be for either to count as the first.
+	tieTime = 70 * time.Millisecond
+	// headSighting is how long a head has to stay down for the service to see why a task has exited.
+	headSighting = 20 * time.Second
+	// releaseTime is how long a machine may be billed after its work has ended, while the service can reach it and its
+	// provider. It allows for a drain of five minutes, and for a call that has to be repeated.
+	releaseTime = 10 * time.Minute
+	// taskConvergeTime is how long a task may take to get its result without trouble from outside.
+	taskConvergeTime = 4 * time.Hour
 )
 
 // A rareLimit is accepted only in the stories that are known to show it, because a rule for it would also hide faults.
@@ -187,6 +209,8 @@ var rareLimits = []rareLimit{
 //     lacks its quorum only while the store knows that group's machines.
 //   - Workers need one head or one quorum of three. They have no reserve and no cap, a story of theirs has no restore, and its
 //     spells take at most 15 minutes. A head that restarts in place keeps its registrations.
+//   - A task has at most four machines and one head, and its spells take at most 15 minutes. Its store is restored only after
+//     its result was kept. A program exits with 0 before it is done only for a checkpoint, after a SIGTERM for one of its ranks.
 //   - Of a scaler's rollout, the judge checks the canary, but not the rest of the budget.
 
 // accepts returns applies, and records that the story has met the limit.

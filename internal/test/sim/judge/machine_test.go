@@ -76,6 +76,8 @@ type machine struct {
 	reserveStanding
 	member
 	software
+	taskSoftware
+	taskStanding
 	memberStanding
 	diskStanding
 	headStanding
@@ -203,6 +205,7 @@ func (w *world) exit(m *machine, status int) {
 		return
 	}
 	w.logf("the agent of %v exits with %d", m, status)
+	w.noteLostPart(m)
 	m.stopped, m.exitStatus = true, strconv.Itoa(status)
 	if status != 0 {
 		w.noteFailure(m)
@@ -218,6 +221,9 @@ func (w *world) fail(m *machine, h health) bool {
 	w.logf("%v is %s", m, h)
 	if !m.announced {
 		w.noteBadLuck(m)
+	}
+	if h != gone {
+		w.noteLostPart(m)
 	}
 	w.noteFailure(m)
 	w.setHealth(m, h)

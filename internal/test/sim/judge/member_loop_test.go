@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -42,6 +43,10 @@ type loop struct {
 	hurried  int
 	unsteady int    // the intervals until the command has run undisturbed for half an hour
 	tried    string // the last version that the change command was to apply
+
+	cause    string // of the end of the last command
+	exitedAt string // the clock at that exit
+	lingered int    // the intervals since SIGTERM
 }
 
 // loops reports whether the script of a machine runs.
@@ -57,6 +62,9 @@ func (w *world) runLoop(m *machine) {
 	l := &m.loop
 	if l.isIdle, l.due = false, w.now >= l.intervalEndsAt; l.due {
 		w.beginInterval(m)
+	}
+	if m.isStopping() {
+		w.followStop(m)
 	}
 	switch w.attendCommand(m); {
 	case m.command == nil:
@@ -80,7 +88,7 @@ func (w *world) beginInterval(m *machine) {
 	if l.intervalEndsAt = w.now + memberInterval; m.told["order"] == "" && !m.hasStarted && l.hurried < hurriedTries {
 		l.hurried, l.intervalEndsAt = l.hurried+1, w.now+time.Second
 	}
-	l.fresh, l.extras, l.unsteady = true, 0, l.unsteady-1
+	l.fresh, l.extras, l.unsteady, l.lingered = true, 0, l.unsteady-1, l.lingered+1
 	m.rest, m.wary = m.rest-1, m.wary-1
 }
 
@@ -95,8 +103,37 @@ func (w *world) noteEndOfCommand(m *machine) {
 	if m.round != "" && l.unsteady <= 0 {
 		m.rest = 0
 	}
+	m.status, l.cause, l.exitedAt = m.command.status, "exit", clockAt(m.command.exitedAt)
+	m.disk.isDone = m.told["next"] != "" && m.status == 0
 	m.command, m.exits, m.lastCheck, m.wary = nil, m.exits+1, "failed", calmRounds
 	l.probeEndsAt, l.unsteady = 0, calmRounds
+}
+
+// clockAt returns a reading of a machine's clock. The service uses only differences, so it need not start at the boot.
+func clockAt(instant time.Duration) string {
+	return strconv.Itoa(int(instant / (10 * time.Millisecond)))
+}
+
+func (m *machine) isStopping() bool { return m.command != nil && m.command.stopsAt != 0 }
+
+// beginStop sends SIGTERM to the command of a round. The script goes on reporting.
+func (w *world) beginStop(m *machine) {
+	if m.command.hasExited {
+		w.noteEndOfCommand(m)
+		return
+	}
+	m.command.stopsAt, m.loop.lingered, m.loop.unsteady = w.now+w.signalCommand(m), 0, calmRounds
+}
+
+// followStop notes that the command has stopped, or kills it once its time is over.
+func (w *world) followStop(m *machine) {
+	grace := stopLimit
+	if seconds, err := strconv.Atoi(m.told["swactor_grace"]); err == nil {
+		grace = time.Duration(seconds) * time.Second
+	}
+	if w.now >= m.command.stopsAt || time.Duration(m.loop.lingered)*memberInterval > grace {
+		m.command, m.lastCheck, m.loop.probeEndsAt = nil, "", 0
+	}
 }
 
 // beginProbe checks the command in the background, after a delay.
@@ -179,6 +216,9 @@ func (w *world) endPass(m *machine) {
 	if m.changing != "" {
 		next = min(next, l.changeEndsAt)
 	}
+	if m.isStopping() {
+		next = min(next, m.command.stopsAt)
+	}
 	if m.try != nil {
 		next = min(next, m.try.endsAt)
 	}
@@ -206,7 +246,7 @@ func (w *world) condition(m *machine) string {
 }
 
 func (m *machine) mayHold() bool {
-	return m.told["swactor_ticket"] != "" && !m.loop.roused && (m.command != nil || m.told["order"] == "wait")
+	return m.told["swactor_ticket"] != "" && !m.loop.roused && !m.isStopping() && (m.command != nil || m.told["order"] == "wait")
 }
 
 func (w *world) hasNews(m *machine) bool {
@@ -224,6 +264,15 @@ func (w *world) compose(m *machine) memberReport {
 	}
 	if m.wasStopped {
 		form.Set("stopped", "1")
+	}
+	if m.isStopping() {
+		form.Set("stopping", "1")
+	}
+	if m.round != "" {
+		form.Set("clock", clockAt(w.now))
+	}
+	if form.Set("cause", l.cause); l.cause == "exit" {
+		form.Set("exited_at", l.exitedAt)
 	}
 	if !l.due {
 		w.verdict.seen[newsReport]++
@@ -249,6 +298,9 @@ func (w *world) holdReport(m *machine) {
 		answer := httptest.NewRecorder()
 		p.members.ServeHTTP(answer, &http.Request{Method: http.MethodPost, Header: m.header, Body: http.NoBody, Form: form, PostForm: form})
 		w.post("hold "+string(m.lease), func() {
+			if answer.Body.String() == "# same\n" && w.process == p && m.stops == boot && form.Get("round") == m.round {
+				w.noteHeard(m, form)
+			}
 			if m.stops != boot || answer.Body.String() == "# same\n" && w.process == p && w.reachable(m) {
 				return
 			}

@@ -33,7 +33,7 @@ type member struct {
 	hasStarted, hasServed bool
 	rebooted              bool // the command has been started in an earlier boot
 	lastCheck             string
-	exits                 int
+	exits, status         int
 	round, have, applied  string
 	changing              string // the version that the change command applies, or ""
 
@@ -49,6 +49,7 @@ type member struct {
 // scriptFiles are what the script keeps on the disk.
 type scriptFiles struct {
 	hasStarted, hasServed bool
+	isDone                bool
 	round                 string
 	list                  string
 }
@@ -61,7 +62,10 @@ func (m *machine) recall() {
 	}
 	m.hasStarted, m.rebooted, m.hasServed, m.round = true, true, m.disk.hasServed, m.disk.round
 	if m.round != "" {
-		m.told["next"] = "unknown"
+		m.told["next"], m.loop.cause = "unknown", "reboot"
+	}
+	if m.disk.isDone {
+		m.exits, m.loop.cause = 1, "exit"
 	}
 	var own, needed []string
 	var newest int
@@ -104,6 +108,7 @@ func (w *world) runMember(m *machine) {
 	switch w.attendCommand(m); {
 	case m.command == nil:
 	case m.command.hasExited:
+		m.status = m.command.status
 		m.command, m.exits, m.lastCheck, m.rest = nil, m.exits+1, "failed", 1
 		if m.wary > 0 {
 			m.rest = 3
@@ -187,7 +192,7 @@ type memberReport = url.Values
 func (m *machine) report() memberReport {
 	flag := map[bool]string{true: "1"}
 	return memberReport{"started": {flag[m.hasStarted]}, "served": {flag[m.hasServed]}, "running": {flag[m.command != nil]},
-		"health": {m.lastCheck}, "exits": {strconv.Itoa(m.exits)}, "status": {"1"}, "round": {m.round}, "have": {m.have}, "applied": {m.applied},
+		"health": {m.lastCheck}, "exits": {strconv.Itoa(m.exits)}, "status": {strconv.Itoa(m.status)}, "round": {m.round}, "have": {m.have}, "applied": {m.applied},
 		"handover": {string(cmp.Or(m.handOver, handOverIdle))}}
 }
 
@@ -199,6 +204,7 @@ func (w *world) askKeeper(m *machine, report memberReport) bool {
 	}
 	why := m.told["why"]
 	delete(m.told, "swactor_leave")
+	delete(m.told, "swactor_grace")
 	if !readAssignments(answer, m.told) {
 		require.FailNow(w.t, "the script could not read this answer", answer)
 	}
@@ -209,6 +215,7 @@ func (w *world) askKeeper(m *machine, report memberReport) bool {
 		w.logf("%v: %s", m, m.told["why"])
 	}
 	w.noteReport(m, report)
+	w.noteHeard(m, report)
 	w.rebalance(m)
 	return true
 }
@@ -245,7 +252,8 @@ func readAssignments(answer string, variables map[string]string) bool {
 // obeyKeeper follows an order, and returns how long that takes.
 func (w *world) obeyKeeper(m *machine) time.Duration {
 	switch order := m.told["order"]; {
-	case order == "stop" && m.command != nil && m.group.role != gangRole:
+	case m.isStopping():
+	case order == "stop" && m.command != nil && !m.group.role.hasRounds():
 		isJustified := w.mayCure(m)
 		m.wasStopped = true
 		return w.stopCommand(m, "its failed checks", isJustified)
@@ -270,7 +278,7 @@ func (w *world) startMember(m *machine) {
 		m.applied = m.have
 	}
 	m.hasStarted, m.round, m.lastCheck = true, m.told["next"], ""
-	m.disk.hasStarted, m.disk.round = true, m.round
+	m.disk.hasStarted, m.disk.isDone, m.disk.round, m.loop.cause = true, false, m.round, ""
 	w.startCommand(m)
 }
 
@@ -280,7 +288,11 @@ func (w *world) stopCommand(m *machine, because string, isJustified bool) time.D
 	if !isJustified && w.commandRuns(m) {
 		w.charge(stoppedCommand, "%v stops its command because of %s", m, because)
 	}
-	took := min(w.timeToStop(m), stopLimit)
+	if w.cluster.reportsNews && m.round != "" {
+		w.beginStop(m)
+		return 0
+	}
+	took := min(w.signalCommand(m), stopLimit)
 	m.command, m.lastCheck = nil, ""
 	return took
 }
@@ -289,7 +301,7 @@ func (w *world) stopCommand(m *machine, because string, isJustified bool) time.D
 func (w *world) terminate(m *machine) {
 	if m.command != nil {
 		w.logf("%v gets SIGTERM", m)
-		m.busyUntil = w.now + w.timeToStop(m)
+		m.busyUntil = w.now + w.signalCommand(m)
 	}
 }
 
@@ -303,7 +315,8 @@ func (w *world) isStranded(m *machine) bool {
 
 // machinesIn returns the machines whose addresses a variable has, including those that are gone.
 func (w *world) machinesIn(variable string) (found []*machine) {
-	_, hosts, _ := strings.Cut(variable, "=")
+	variable, _, _ = strings.Cut(variable, "SWACTOR_COUNT=") // a task gets that with the addresses of its own group
+	_, hosts, _ := strings.Cut(strings.TrimSpace(variable), "=")
 	for host := range strings.FieldsFuncSeq(hosts, func(r rune) bool { return r == ',' }) {
 		found = append(found, w.machineAt(host))
 	}

@@ -49,6 +49,9 @@ func (w *world) newImage(g *group, f flaw) {
 	if w.reshaped(g); g.role == scaledRole {
 		w.noteDeploy()
 	}
+	if g.role == taskRole && w.task.runs != nil { // openTask begins the first run
+		w.noteVersion()
+	}
 }
 
 func (w *world) reshaped(g *group) {

@@ -115,6 +115,7 @@ func (w *world) switchOn(m *machine) {
 // halt ends all programs of a machine, which forgets what is not on its disk.
 func (w *world) halt(m *machine, h health) {
 	w.noteHalt(m)
+	w.noteLostPart(m)
 	m.hasBooted = m.hasBooted || m.header != nil
 	m.health, m.agent, m.script, m.member, m.command = h, agent{}, script{}, member{}, nil
 	m.stops++

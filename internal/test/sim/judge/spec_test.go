@@ -50,6 +50,15 @@ func fieldOf(seed uint64) specField {
 	return specFields[rand.New(rand.NewPCG(seed, 1<<63)).IntN(len(specFields))]
 }
 
+// deployedField returns the field of a story. Only the image and the environment make a new version of a task, and its
+// reloads change the others.
+func (s *setting) deployedField() specField {
+	if s.hasTask() {
+		return anyOf(s.generator(1061), specFields[0], specFields[len(specFields)-1])
+	}
+	return fieldOf(s.seed)
+}
+
 func (f specField) incident() incident { return incident("story whose deploys change the " + f.name) }
 
 // putImage writes an image into a spec.

@@ -223,6 +223,9 @@ func (s story) String() string {
 	if s.cluster != nil {
 		fmt.Fprintf(&b, "cluster: %+v\n", *s.cluster)
 	}
+	if s.hasTask() {
+		fmt.Fprintf(&b, "task: %+v\n", *s.cluster.task)
+	}
 	for _, g := range s.groups {
 		fmt.Fprintf(&b, "%s: %d %+v %+v, %d alternatives, keeps stand-ins: %t\n", g.GroupID, g.Count, g.Rollout, g.Health, len(g.Capacity.Alternatives), g.Capacity.KeepStandIns)
 	}

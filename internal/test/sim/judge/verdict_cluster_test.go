@@ -76,6 +76,9 @@ func (w *world) judgeFounding(m *machine) {
 	w.logf("%v founds a database with %v", m, m.database.voters)
 	w.verdict.seen[foundedDatabase]++
 	g := m.group
+	if w.isSidecar(g) { // its data goes with its task
+		g.databases = nil
+	}
 	for _, earlier := range g.databases {
 		hasDisk := func(other *machine) bool { return other.database == earlier && other.hasDisk() }
 		if earlier.hasServed && !w.countsAsEmpty(earlier) && g.spec.Count > 0 && (earlier.knownAt != 0 || g.count(hasDisk) > 0) {
@@ -221,7 +224,9 @@ func (w *world) judgeMemberLeaving(m *machine) {
 	if isPartial && !w.hasReasonToLeave(m) {
 		w.verdict.seen[gangGivenBack]++
 	}
-	if w.mayRecover(m) && !w.hasReasonToLeave(m) && (g.role != gangRole || !w.mayEndRound(m)) {
+	if g.role == taskRole || w.isSidecar(g) {
+		w.judgeTaskLeaving(m)
+	} else if w.mayRecover(m) && !w.hasReasonToLeave(m) && (g.role != gangRole || !w.mayEndRound(m)) {
 		w.charge(stoppedCommand, "%v is ended without a reason", m)
 	}
 	if db := m.database; g.role == quorumRole && !m.givenUp && db != nil && db.hasServed && m.hasDisk() && slices.Contains(db.voters, m) {

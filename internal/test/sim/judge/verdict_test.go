@@ -198,6 +198,8 @@ func (w *world) judgeRent(m *machine) {
 		w.charge(rentedTwice, "%v is beyond the Surge", m)
 	}
 	switch {
+	case w.hasTask():
+		w.judgeSuccessor(m)
 	case w.isMember(m):
 	case w.scheduler != nil:
 		w.judgeScalerRent(m)

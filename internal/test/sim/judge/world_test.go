@@ -58,6 +58,7 @@ type world struct {
 	switchboard
 	system   jobSystem
 	routed   routedLedger
+	task     taskUser
 	neighbor *neighbor // or nil
 
 	operator operator
@@ -74,7 +75,7 @@ type cut struct {
 }
 
 func play(t *testing.T, s story, log io.Writer) verdict {
-	w := &world{setting: s.setting, log: log, random: rand.New(rand.NewPCG(s.seed, 0)), verdict: newVerdict(), field: fieldOf(s.seed),
+	w := &world{setting: s.setting, log: log, random: rand.New(rand.NewPCG(s.seed, 0)), verdict: newVerdict(), field: s.deployedField(),
 		images: map[string]*image{}, leases: map[provisioning.ProviderLeaseID]*machine{}, records: map[string][]byte{}}
 	w.operator.shape = provisioning.ClusterShape{RunID: "run", Groups: slices.Clone(s.groups)}
 	w.logf("the images differ in the %s", w.field.name)
@@ -82,7 +83,11 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 	for i := range s.groups {
 		w.groups = append(w.groups, &group{spec: &w.operator.shape.Groups[i], ages: s.groups[i].Health.MaxAgeSeconds > 0})
 		w.groups[i].lacksFallback = i > 0 && w.router != nil // the first job proves only the image of the first group
-		w.newImage(w.groups[i], sound)
+		if s.hasTask() && i == len(s.groups)-1 {
+			w.newImage(w.groups[i], s.cluster.task.image)
+		} else {
+			w.newImage(w.groups[i], sound)
+		}
 	}
 	synctest.Test(t, func(t *testing.T) {
 		w.t = t
@@ -97,6 +102,9 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 		if w.needsHead() {
 			w.groups[0].lacksFallback = w.firstStepAt() < headWarmUp
 			w.watchHead()
+		}
+		if w.hasTask() {
+			w.openTask(s.incidents)
 		}
 		w.start()
 		w.everyMinute()
@@ -190,6 +198,9 @@ func (w *world) everyMinute() {
 	if w.tested != nil {
 		w.watchImage()
 	}
+	if w.hasTask() {
+		w.judgeTaskMinute()
+	}
 	if w.cluster != nil {
 		if w.judgeClusterMinute(); !w.needsHead() {
 			return
@@ -217,6 +228,10 @@ func (w *world) everyMinute() {
 }
 
 func (w *world) converge() {
+	if w.hasTask() {
+		w.convergeTask()
+		return
+	}
 	if w.cluster != nil {
 		w.convergeCluster()
 		return
