@@ -32,25 +32,10 @@ import (
 //
 //   - no code selects Record, Retry, Pending or Intent of a ManagedNode
 //   - no package names the memos of another
-//
-// The code that is older than this rule is listed in testdata/raw-readers.txt. That list only gets shorter.
 func TestEachFactHasOneReader(t *testing.T) {
-	const list = "testdata/raw-readers.txt"
 	found := rawReads(t, os.DirFS(root))
-	text, err := os.ReadFile(list)
-	require.NoError(t, err)
-	for line := range strings.Lines(string(text)) {
-		entry := strings.TrimSpace(line)
-		if entry == "" || strings.HasPrefix(entry, "#") {
-			continue
-		}
-		if found[entry] == nil {
-			t.Errorf("%q is no longer true, so remove that line from %s", entry, list)
-		}
-		delete(found, entry)
-	}
 	for _, entry := range slices.Sorted(maps.Keys(found)) {
-		t.Errorf("%s\n\task the owner instead: %s", entry, strings.Join(found[entry], ", "))
+		t.Errorf("%s\n\task internal/lifecycle, or the owner of the memos: %s", entry, strings.Join(found[entry], ", "))
 	}
 }
 
@@ -70,8 +55,7 @@ var (
 	forTests = regexp.MustCompile(`^(\..+|testdata|\w*test)$`)
 )
 
-// rawReads returns the positions at which the rule is broken, by entries such as "pool term.look reads a node". An entry
-// has no file or line, so that it stays true while code moves within its package.
+// rawReads returns the positions at which the rule is broken, by entries such as "pool term.look reads a node".
 func rawReads(t *testing.T, tree fs.FS) map[string][]string {
 	l := loadTree(t, tree)
 	node := l.check(module).Scope().Lookup("ManagedNode").Type()

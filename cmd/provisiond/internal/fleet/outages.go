@@ -22,6 +22,7 @@ import (
 	"github.com/swactor/provisioning/agents/slurm"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/findings"
+	"github.com/swactor/provisioning/internal/lifecycle"
 	"github.com/swactor/provisioning/phonehome"
 )
 
@@ -162,8 +163,8 @@ func (f *Fleet) withholdsAnswer(c *provisioning.Controller, r *http.Request) boo
 	}
 	for _, backend := range f.Backends {
 		if key, ok := backend.(*phonehome.Backend).Authenticate(r); ok {
-			n, exists := c.Driver().Node(key.Node)
-			return !exists || o.members[n.Record.Group]
+			n := lifecycle.InSlot(c.Driver(), key.Node)
+			return n.Phase == lifecycle.Vacant || o.members[n.Group]
 		}
 	}
 	return true // its backend may know it a moment later

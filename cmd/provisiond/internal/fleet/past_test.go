@@ -13,6 +13,7 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/fleettest"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/registration"
 	"github.com/swactor/provisioning/service"
 )
 
@@ -199,7 +200,7 @@ func TestAGroupThatHasLeftIsForgottenAnHourAfterItsMachines(t *testing.T) {
 	assert.False(t, running.isDoneWithPast(now.Add(59*time.Minute)))
 	require.True(t, running.isDoneWithPast(now.Add(time.Hour)))
 	require.NoError(t, running.forgetAgents(t.Context(), c.SetMemos))
-	assert.Equal(t, []bool{false, true}, []bool{hasAgents(c, "ci"), hasAgents(c, "linux")})
+	assert.Equal(t, []bool{false, true}, []bool{registration.Any(c, "ci"), registration.Any(c, "linux")})
 }
 
 func TestAPlanSaysThatARolloutCannotGoBack(t *testing.T) {

@@ -4,21 +4,20 @@ package fleet
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"maps"
-	"path"
 	"slices"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/findings"
+	"github.com/swactor/provisioning/internal/reserve"
 	"github.com/swactor/provisioning/phonehome"
 )
 
 // SetupFindings returns a warning for each reason, because a broken script fails in the same way on all machines.
 // A machine that is gone gets a warning of its own, so that nobody drains the next machine of its slot.
 func (f *Fleet) SetupFindings(c *provisioning.Controller) (found []findings.Finding) {
-	failures, stored := f.SetupFailures(), storedSetupFailures(c)
+	failures, stored := f.SetupFailures(), reserve.SetupFailures(c) // the backends know only what was reported in this term
 	if len(failures)+len(stored) == 0 {
 		return nil
 	}
@@ -48,20 +47,6 @@ func (f *Fleet) SetupFindings(c *provisioning.Controller) (found []findings.Find
 		warn(failures[key], fmt.Sprintf("an earlier machine of %s is gone, and its set-up had failed", key.Node), "this warning ends within ten minutes")
 	}
 	return found
-}
-
-// storedSetupFailures returns the reasons that the reserve has stored, by the token of each machine. The backends
-// know only what was reported in this term, and a stopped machine does not report.
-func storedSetupFailures(c *provisioning.Controller) map[string]string {
-	failures := make(map[string]string)
-	for _, record := range c.Memos("reserve/") {
-		var memo struct{ SetupFailure string }
-		// The reserve itself reports a memo that cannot be read.
-		if json.Unmarshal(record.Value, &memo) == nil && memo.SetupFailure != "" {
-			failures[path.Base(record.Key)] = memo.SetupFailure
-		}
-	}
-	return failures
 }
 
 // SetupFailures returns the reason for each machine, which may be gone by now.

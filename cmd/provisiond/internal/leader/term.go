@@ -18,6 +18,7 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/findings"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/fleet"
+	"github.com/swactor/provisioning/internal/lifecycle"
 )
 
 const (
@@ -235,8 +236,8 @@ func (t *Term) isCreating(slot provisioning.BilledSlot) bool {
 	if !slot.Unresolved {
 		return false
 	}
-	n, _ := t.Driver().Node(slot.Key.Node)
-	return n.Pending != nil && !n.Pending.Resolving
+	create := lifecycle.InSlot(t.Driver(), slot.Key.Node).Create
+	return create.InFlight && !create.Resolving
 }
 
 // Sweep reports whether a new term with the same file would drop something of an earlier file.

@@ -5,13 +5,13 @@
 package ledger
 
 import (
-	"encoding/json"
 	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/cmd/provisiond/internal/fleet"
+	"github.com/swactor/provisioning/internal/lifecycle"
+	"github.com/swactor/provisioning/internal/registration"
 )
 
 var machineSeconds = prometheus.NewDesc("provisioning_machine_seconds_total",
@@ -47,18 +47,13 @@ type billedMachine struct {
 func (l *Ledger) Open(c *provisioning.Controller, groups []provisioning.NodeGroupSpec) {
 	machines, agents := make(map[provisioning.ExternalKey]billedMachine), make(map[provisioning.ExternalKey]string)
 	for _, slot := range c.Billed() {
-		if n, _ := c.Driver().Node(slot.Key.Node); slot.Lease != "" && n.Record.Lease == slot.Lease { // an orphan has no account
-			machines[slot.Key] = billedMachine{account{n.Record.Group, n.Record.Alternative}, slot.Lease, time.Now()}
+		if n := lifecycle.InSlot(c.Driver(), slot.Key.Node); slot.Lease != "" && n.Machine.Lease == slot.Lease { // an orphan has no account
+			machines[slot.Key] = billedMachine{account{n.Group, n.Machine.Alternative}, slot.Lease, time.Now()}
 		}
 	}
 	for _, g := range c.Status().Groups { // the first pass may end a machine before its scaler has read these
-		for _, memo := range fleet.AgentMemos(c, g.Group) {
-			var agent struct {
-				Key  provisioning.ExternalKey
-				Name string
-			}
-			// The scaler reports a memo that cannot be read.
-			if json.Unmarshal(memo.Value, &agent) == nil && machines[agent.Key].lease != "" {
+		for _, agent := range registration.Agents(c, g.Group) {
+			if machines[agent.Key].lease != "" {
 				agents[agent.Key] = agent.Name
 			}
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/ports"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/statedir"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/storage"
+	"github.com/swactor/provisioning/internal/lifecycle"
 )
 
 // host is the small service to which the machine of a trial reports. It has no standby, no reload and no page.
@@ -34,7 +35,7 @@ func newHost(file *config.File) *host {
 }
 
 // wasNeverReady reports whether a machine cannot have a job. If it has never reported, its drain would last for hours.
-func wasNeverReady(n provisioning.ManagedNode) bool { return n.Record.ReadyAt.IsZero() }
+func wasNeverReady(n provisioning.ManagedNode) bool { return lifecycle.FromRecord(&n).ReadyAt.IsZero() }
 
 // run returns nil when ctx ends, and [leader.ErrTornDown] after a teardown.
 func (h *host) run(ctx context.Context) (err error) {

@@ -31,6 +31,7 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/findings"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/leader"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/statedir"
+	"github.com/swactor/provisioning/internal/lifecycle"
 )
 
 const (
@@ -262,8 +263,8 @@ func (t *trial) watch(ctx context.Context, ended <-chan struct{}) error {
 				return err
 			}
 		}
-		if n, exists := term.Driver().Node(t.key.Node); exists && n.Record.Connection != nil {
-			t.address = n.Record.Connection.Host
+		if at := lifecycle.InSlot(term.Driver(), t.key.Node).Machine.Endpoint; at != nil {
+			t.address = at.Host
 		}
 		if t.isOnline(term) {
 			for _, f := range term.Fleet.SetupFindings(term.Controller) {
@@ -304,9 +305,9 @@ func (t *trial) see(term *leader.Term, e provisioning.Event) error {
 		t.key = provisioning.ExternalKey{Run: term.Status().RunID, Node: e.Node, Attempt: e.Attempt}
 		t.say("%s", strings.TrimSuffix("asking for a machine: "+e.Alternative, ": "))
 	case showsMachine(e) && t.rentedAt.IsZero():
-		n, _ := term.Driver().Node(e.Node)
+		n := lifecycle.InSlot(term.Driver(), e.Node)
 		t.rentedAt, t.step, t.retries = time.Now(), "boot, and report to the service", 0
-		t.say("%s has made the machine %s", n.Record.Spec.Provider, n.Record.Lease)
+		t.say("%s has made the machine %s", n.Spec.Provider, n.Machine.Lease)
 	case e.Kind == provisioning.EventReady:
 		t.booted, t.step = true, "start the agent"
 		t.say("it has booted, and reports to the service")
@@ -347,9 +348,8 @@ func (t *trial) isOnline(term *leader.Term) bool {
 		return true
 	}
 	// The node is unproven from its create until a survey shows its agent online, or that has done a job.
-	n, exists := term.Driver().Node(t.key.Node)
-	isSameMachine := exists && n.Attempt == t.key.Attempt // after a failed boot, the slot has the next attempt
-	if !isSameMachine || n.Record.Unproven || !n.Record.FailedAt.IsZero() {
+	n, isSameMachine := lifecycle.Find(term.Driver(), t.key) // after a failed boot, the slot has the next attempt
+	if !isSameMachine || n.Unproven || n.HasFailed() {
 		return false
 	}
 	t.say("its agent is online in %s", t.group.Jobs.System.Name)
