@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/membership"
 	"github.com/swactor/provisioning/phonehome"
 )
 
@@ -86,7 +87,7 @@ func TestOnlyNeededMachinesWaitForTheirAddress(t *testing.T) {
 			listed := List(w.c, group)
 			require.Len(w.t, listed, w.shape.Group(group).Count)
 			list := w.answerTo(slot).list
-			assert.Contains(w.t, list, variableOf(group)+"="+listed[0].Host)
+			assert.Contains(w.t, list, membership.HostsVariable(group)+"="+listed[0].Host)
 			assert.NotContains(w.t, list, ".invalid")
 		}
 		assert.Empty(w.t, List(w.c, "w"))

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/membership"
 )
 
 // section is the part of a list that has one group.
@@ -106,7 +107,7 @@ func (v *view) render(sections []section) (text, needed string) {
 				fmt.Fprintf(&lines, "%s %d %d %s %s\n", s.group, m.Index, uint64(m.Key.Attempt), m.Host, m.State)
 			}
 		}
-		if variable := variableOf(s.group) + "=" + strings.Join(v.hostsOf(s), ","); s.group == v.ID {
+		if variable := membership.HostsVariable(s.group) + "=" + strings.Join(v.hostsOf(s), ","); s.group == v.ID {
 			own = append(own, variable)
 		} else {
 			others = append(others, variable)
@@ -117,17 +118,4 @@ func (v *view) render(sections []section) (text, needed string) {
 	}
 	needed = strings.Join(others, " ")
 	return assign("own", strings.Join(own, " ")) + assign("needed", needed) + assign("list", lines.String()), needed
-}
-
-// variableOf returns the name of the variable that has the addresses of a group.
-func variableOf(group provisioning.NodeGroupID) string {
-	return "SWACTOR_HOSTS_" + strings.Map(func(r rune) rune {
-		switch {
-		case 'a' <= r && r <= 'z':
-			return r - 'a' + 'A'
-		case 'A' <= r && r <= 'Z', '0' <= r && r <= '9':
-			return r
-		}
-		return '_'
-	}, string(group))
 }

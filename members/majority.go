@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/membership"
 )
 
 // The tolerances of a quorum whose Health has none. They are those of the controller.
@@ -150,7 +151,7 @@ func (v *view) takeOverdue() (overdue []*machine) {
 }
 
 // sparesNone reports whether the quorum is too small to have a majority without one of its members.
-func (v *view) sparesNone() bool { return max(v.slots, len(v.machines)) <= 2 }
+func (v *view) sparesNone() bool { return membership.SparesNoMember(max(v.slots, len(v.machines))) }
 
 // mayComeBack reports whether a member that has to leave stays if it recovers before its turn. A command that keeps
 // crashing recovers all the time, and a bad image would stay for good. So that member stays only if no turn can come.
