@@ -112,3 +112,17 @@ func TestLogsFollowsAcrossARestartAndToASuccessor(t *testing.T) {
 	}
 	assert.Equal(t, []string{"line 1", "line 2", "line 3", "==> w-0, attempt 2 <==", "line 1", "line 2", "line 3"}, lines)
 }
+
+// The agent of a member outlasts its command, so no end of an agent brings these lines.
+func TestLogsHasTheExitOfAMemberWhoseMachineIsDestroyedAtOnce(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`  db: {count: 1, healthCommand: ["true"], command: [sh, -c, 'until rm DIR/crash 2>/dev/null; do sleep 0.2; done; echo bad page; exit 3']}`)
+	s.start()
+	s.awaitHosts("db", 1)
+	first := s.machineOf("db-0")
+	s.touch("crash")
+	s.await("the command has exited", func() bool { return strings.Contains(s.log(), "the command of a machine has exited") })
+	s.run("drain", "-force", "db-0")
+	s.await("the machine is gone", func() bool { return !s.has(first + "/boot") })
+	assert.Contains(t, s.run("logs", "db-0"), "bad page\n")
+}
