@@ -31,7 +31,7 @@ type taskMemo struct {
 	BeganActive instant `json:"beganActive,omitzero"`
 	// Clearing says that the machines of an earlier run have yet to go. Their reports say nothing about this run.
 	Clearing bool `json:"clearing,omitzero"`
-	// Work is the workOf the spec when the first machine of the run had booted. Until then it is empty, and Boots counts.
+	// Work is the workOf the spec when the first machine of the run had worked. Until then it is empty, and Boots counts.
 	Work  string      `json:"work,omitzero"`
 	Boots failedBoots `json:"boots,omitzero"`
 
@@ -88,7 +88,8 @@ type rollout struct {
 	spec     *provisioning.NodeGroupSpec // nil if the shape lacks the group
 	fallback *provisioning.NodeGroupSpec // nil unless the rollout is halted
 	status   provisioning.GroupStatus
-	nodes    []lifecycle.Node
+	nodes    []lifecycle.Node // in the order of their slots
+	mishaps  []mishap         // since the last look
 }
 
 // versionOf returns "" if the group is not desired.
@@ -142,13 +143,14 @@ func (v *view) followTask(r *rollout) {
 	if v.version = v.versionOf(r.spec); v.version != "" {
 		v.chooseRun(r)
 	}
-	v.followTries()
+	v.followTries(r)
+	mayRun := func(m *machine) bool { return m.running || !m.heard && m.wasReady }
+	v.starved.set(v.missing != "" && !slices.ContainsFunc(v.machines, mayRun), v.now)
 	if !v.isCurrent() || v.task.Over {
 		return
 	}
 	if v.task.Clearing {
 		v.task.Clearing = r.status.Billed > 0 || v.slots > 0 || r.status.Halted > 0
-		v.task.Boots = failedBoots{OnRecord: machinesFailed(r.nodes)}
 		return
 	}
 	v.forgetDone()
@@ -216,7 +218,7 @@ func (v *view) runAgain() {
 // judgeRun ends the run if its work is over, or cannot be done.
 func (v *view) judgeRun(r *rollout) {
 	t := &v.task
-	if t.Work == "" && r.status.Halted == 0 && slices.ContainsFunc(v.machines, (*machine).hasBooted) {
+	if t.Work == "" && r.status.Halted == 0 && slices.ContainsFunc(v.machines, (*machine).hasWorked) {
 		t.Work, t.Boots = workOf(r.spec), failedBoots{}
 	} else if t.Work == "" {
 		t.Boots.count(r)
@@ -229,70 +231,17 @@ func (v *view) judgeRun(r *rollout) {
 	case bringsOtherWork:
 		t.end("its machines fail: "+r.status.HaltReason, statusFailed)
 	case t.Boots.isHopeless(r):
-		t.end("none of its machines has booted: "+lastError(r.nodes), statusFailed)
+		t.end("none of its machines has come up: "+t.Boots.Last, statusFailed)
 	case v.isOverdue() && v.hasListened(reportLife): // commands that have finished while the service was down are heard first
 		t.end(fmt.Sprintf("it has not ended within %v", v.Task.MaxDuration), statusTimedOut)
 	}
 }
 
-func (m *machine) hasBooted() bool { return m.heard || m.wasReady }
+// hasWorked reports whether the command of a machine has passed a check, or has come to an exit.
+func (m *machine) hasWorked() bool { return m.served || m.showsExit() || !m.scripted && m.wasReady }
 
 // isOverdue reads both clocks. The wall clock may be set back, and that of the controller stands still while the service is down.
 func (v *view) isOverdue() bool {
 	age := max(v.wall.Sub(v.task.Began), v.now.since(v.task.BeganActive))
 	return v.Task.MaxDuration > 0 && age >= v.Task.MaxDuration
-}
-
-// failedBoots counts the machines of a run that have failed before any has booted. The controller halts a bad spec only
-// if an earlier spec has worked, so without this count a task with a bad first image would rent machines for ever.
-type failedBoots struct {
-	Count int `json:"count,omitzero"`
-	// OnRecord is the last machinesFailed. That falls when a gang gives its slots back, so only its rises count.
-	OnRecord int `json:"onRecord,omitzero"`
-	// Refused is the last attempt whose spec the provider has called invalid, and Invalid has the alternatives of such
-	// attempts. Once it has all alternatives, each further refusal counts like a machine.
-	Refused provisioning.NodeAttemptID `json:"refused,omitzero"`
-	Invalid []string                   `json:"invalid,omitempty"` // never changed in place
-}
-
-func (b *failedBoots) count(r *rollout) {
-	failed := machinesFailed(r.nodes)
-	b.Count, b.OnRecord = b.Count+max(failed-b.OnRecord, 0), failed
-	mayAccept := func(a provisioning.Alternative) bool { return !slices.Contains(b.Invalid, a.Name) }
-	counted := b.Refused
-	for _, n := range r.nodes {
-		if n.Failure.Cause != provisioning.InvalidSpec || n.Key.Attempt <= counted {
-			continue
-		}
-		if b.Refused = max(b.Refused, n.Key.Attempt); !slices.Contains(b.Invalid, n.Machine.Alternative) {
-			b.Invalid = append(slices.Clip(b.Invalid), n.Machine.Alternative)
-		}
-		if !slices.ContainsFunc(r.spec.Capacity.Alternatives, mayAccept) {
-			b.Count++
-		}
-	}
-}
-
-// isHopeless waits for the first machine of each slot. Of a thousand machines, a few may fail before the others have booted.
-func (b *failedBoots) isHopeless(r *rollout) bool {
-	isFirstBoot := func(n lifecycle.Node) bool { return n.Phase == lifecycle.Booting && n.Failure.Machines == 0 }
-	limit := r.spec.Rollout.HaltAfter
-	return limit > 0 && b.Count >= limit && !slices.ContainsFunc(r.nodes, isFirstBoot)
-}
-
-func machinesFailed(nodes []lifecycle.Node) (sum int) {
-	for i := range nodes {
-		sum += nodes[i].Failure.Machines
-	}
-	return sum
-}
-
-func lastError(nodes []lifecycle.Node) string {
-	var last lifecycle.Failure
-	for i := range nodes {
-		if failure := nodes[i].Failure; failure.LastErrorAt.After(last.LastErrorAt) {
-			last = failure
-		}
-	}
-	return cmp.Or(last.LastError, "see the boot log")
 }

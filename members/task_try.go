@@ -5,7 +5,6 @@ package members
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/swactor/provisioning"
 )
@@ -18,13 +17,6 @@ type tries struct {
 	Count int    `json:"count,omitzero"`
 	Last  string `json:"last,omitzero"` // the name of the last try, because a new process hears of that again
 	Out   bool   `json:"out,omitzero"`  // the count has reached its limit
-}
-
-// try is a command that runs.
-type try struct {
-	machine *machine
-	round   round
-	taken   bool // the record had a sign that the provider takes the machine, which it forgets when the node leaves
 }
 
 // unitOf returns the slot of a share, and 0 for all ranks of a gang.
@@ -119,6 +111,12 @@ func (v *view) noteDone(m *machine) {
 		t.Done = make(map[int]provisioning.NodeAttemptID)
 	}
 	t.Done[m.Index] = m.attempt()
+	if v.Membership != Gang { // the memo keeps only what the result needs
+		delete(t.Lost, m.Index)
+		if failed, has := t.Failures[m.Index]; has {
+			t.Failures[m.Index] = tries{Count: failed.Count}
+		}
+	}
 	if v.Task.Leader && m.Index == 0 {
 		t.end("", 0)
 	}
@@ -186,40 +184,4 @@ func (v *view) giveUp(unit int, why string, status int) {
 	case t.Failure == "" && !v.Task.Leader:
 		t.Failure, t.Status = why, status
 	}
-}
-
-// followTries finds the tries whose machine has left or gone since the last look.
-func (v *view) followTries() {
-	for _, t := range v.underWay {
-		m := t.machine
-		if hasLeft := m.leaves() || v.byKey[m.Key] != m; !hasLeft || !v.hasWork(m) || v.isCounted(m, t.round) {
-			continue
-		}
-		if t.isLost() && v.slots > 0 {
-			v.countLost(m, t.round, "has stopped working")
-		} else { // the row is broken
-			setTries(&v.task.Lost, v.unitOf(m), tries{Last: v.nameTry(m, t.round)})
-		}
-	}
-	v.underWay = v.underWay[:0]
-	for _, m := range v.machines {
-		switch {
-		case m.leaves():
-		case m.running:
-			v.underWay = append(v.underWay, try{m, m.round, m.taken})
-		case m.offered.number > 0: // it may crash its machine before the next report
-			v.underWay = append(v.underWay, try{m, m.offered, m.taken})
-		}
-	}
-	mayRun := func(m *machine) bool { return m.running || !m.heard && m.wasReady }
-	v.starved.set(v.missing != "" && !slices.ContainsFunc(v.machines, mayRun), v.now)
-}
-
-// isLost reports whether a machine has left for a reason that its program may have caused. A drain is no such reason,
-// and neither is a provider that takes the machine. A spot machine that ends is taken, but not one that only hangs.
-func (t *try) isLost() bool {
-	m := t.machine
-	isDrained := m.leaves() && !m.failed
-	isPreempted := m.interruptible && !m.suspicion && !m.crashed
-	return !isDrained && !isPreempted && !t.taken && !m.taken
 }

@@ -1,0 +1,129 @@
+// This file finds the machines of a task that never come up, or that crash under their command (M14). The controller would
+// replace those for ever, so the task has to fail at some point. It is pure, like task_run.go.
+
+package members
+
+import (
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/lifecycle"
+)
+
+// mishap is the failure of an attempt, or the end of its script. These come from events, because the next attempt may
+// replace the record before any look.
+type mishap struct {
+	attempt     provisioning.NodeAttemptID
+	scriptEnded bool // the other fields are zero then
+	hadMachine  bool
+	cause       provisioning.FailureCause
+	alternative string
+	reason      string
+}
+
+// mishapOf returns false for any other event.
+func mishapOf(e *provisioning.Event) (mishap, bool) {
+	switch {
+	case e.Kind == provisioning.EventAttemptFailed:
+		return mishap{attempt: e.Attempt, hadMachine: e.Rental != nil, cause: e.Cause, alternative: e.Alternative, reason: e.Reason}, true
+	case e.Kind == provisioning.EventObserved && e.Observation != nil && e.Observation.Exit != "":
+		return mishap{attempt: e.Attempt, scriptEnded: true}, true
+	}
+	return mishap{}, false
+}
+
+// failedBoots counts the machines of a run that have failed before any has worked. The controller halts a bad spec only
+// if an earlier spec has worked, so a bad first image needs this count.
+type failedBoots struct {
+	Count int    `json:"count,omitzero"`
+	Last  string `json:"last,omitzero"` // the reason
+	// Invalid has the alternatives that the provider has called invalid, and is never changed in place. Once it has all
+	// of them, each such refusal counts like a machine.
+	Invalid []string `json:"invalid,omitempty"`
+}
+
+func (b *failedBoots) count(r *rollout) {
+	mayBeValid := func(a provisioning.Alternative) bool { return !slices.Contains(b.Invalid, a.Name) }
+	for _, m := range r.mishaps {
+		counts := m.hadMachine && m.cause != provisioning.Interrupted
+		if m.cause == provisioning.InvalidSpec {
+			if !slices.Contains(b.Invalid, m.alternative) {
+				b.Invalid = append(slices.Clip(b.Invalid), m.alternative)
+			}
+			counts = !slices.ContainsFunc(r.spec.Capacity.Alternatives, mayBeValid)
+		}
+		if counts {
+			b.Count, b.Last = b.Count+1, m.reason
+		}
+	}
+}
+
+// isHopeless is false while any slot still has its first machine. Of a thousand machines, a few may well fail while the
+// others boot, or wait for the last rank.
+func (b *failedBoots) isHopeless(r *rollout) bool {
+	isFirst := func(n lifecycle.Node) bool { return n.HasMachine() && !n.Phase.HasLeft() && n.Failure.Machines == 0 }
+	limit := r.spec.Rollout.HaltAfter
+	return limit > 0 && b.Count >= limit && !slices.ContainsFunc(r.nodes, isFirst)
+}
+
+// lingerTime is how long a silent machine has to stay in its drain to count as hanging. A machine that its provider has
+// taken falls silent too, but its drain ends with the first call.
+const lingerTime = time.Minute
+
+// try is a command that runs, or ran when its machine began to leave.
+type try struct {
+	machine *machine
+	round   round
+	leaving stopwatch
+}
+
+// followTries judges the tries whose machines leave, and notes those that are under way now.
+func (v *view) followTries(r *rollout) {
+	ended := make(map[provisioning.NodeAttemptID]bool)
+	for _, m := range r.mishaps {
+		ended[m.attempt] = ended[m.attempt] || m.scriptEnded
+	}
+	var open []try
+	for _, t := range v.underWay {
+		m := t.machine
+		isGone := v.byKey[m.Key] != m
+		if stays := !isGone && !m.leaves(); stays || !v.hasWork(m) || v.isCounted(m, t.round) {
+			continue
+		}
+		t.leaving.set(true, v.now)
+		// A machine that its provider calls lost counts as taken, because that answer does not say who has ended it.
+		isUnwell := !isGone && (m.suspicion || m.crashed)
+		hangs := isUnwell && (m.reports(v.now) || t.leaving.hasRun(lingerTime, v.now))
+		switch {
+		case hangs && !m.mayBeTaken(), ended[m.attempt()] && m.mayHaveCrashed():
+			v.countLost(m, t.round, "has stopped working")
+		case isUnwell && !m.mayBeTaken():
+			open = append(open, t)
+		case !isGone && m.lost && t.leaving.startAt == v.now: // the event of its script may be a moment behind the record
+			open = append(open, t)
+		default: // the row is broken
+			setTries(&v.task.Lost, v.unitOf(m), tries{Last: v.nameTry(m, t.round)})
+		}
+	}
+	for _, m := range v.machines {
+		switch {
+		case m.leaves():
+		case m.running:
+			open = append(open, try{machine: m, round: m.round})
+		case m.offered.number > 0: // it may crash its machine before the next report
+			open = append(open, try{machine: m, round: m.offered})
+		}
+	}
+	v.underWay = open
+}
+
+// mayBeTaken reports whether the provider has given notice, or no longer lists the machine.
+func (n *node) mayBeTaken() bool { return n.noticed || n.unlisted }
+
+// mayHaveCrashed reports whether the end of a script is an accident. In a drain it is planned, and on a spot machine it
+// may be all the notice that the provider gives.
+func (n *node) mayHaveCrashed() bool {
+	isDrained := n.leaves() && !n.failed
+	return !isDrained && !n.interruptible && !n.mayBeTaken()
+}
