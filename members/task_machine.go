@@ -38,18 +38,18 @@ func mishapOf(e *provisioning.Event) (mishap, bool) {
 type failedBoots struct {
 	Count int    `json:"count,omitzero"`
 	Last  string `json:"last,omitzero"` // the reason
-	// Invalid has the alternatives that the provider has called invalid, and is never changed in place. Once it has all
+	// BadSpecs has the alternatives that the provider has called invalid, and is never changed in place. Once it has all
 	// of them, each such refusal counts like a machine.
-	Invalid []string `json:"invalid,omitempty"`
+	BadSpecs []string `json:"invalid,omitempty"`
 }
 
 func (b *failedBoots) count(r *rollout) {
-	mayBeValid := func(a provisioning.Alternative) bool { return !slices.Contains(b.Invalid, a.Name) }
+	mayBeValid := func(a provisioning.Alternative) bool { return !slices.Contains(b.BadSpecs, a.Name) }
 	for _, m := range r.mishaps {
 		counts := m.hadMachine && m.cause != provisioning.Interrupted
 		if m.cause == provisioning.InvalidSpec {
-			if !slices.Contains(b.Invalid, m.alternative) {
-				b.Invalid = append(slices.Clip(b.Invalid), m.alternative)
+			if !slices.Contains(b.BadSpecs, m.alternative) {
+				b.BadSpecs = append(slices.Clip(b.BadSpecs), m.alternative)
 			}
 			counts = !slices.ContainsFunc(r.spec.Capacity.Alternatives, mayBeValid)
 		}

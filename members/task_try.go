@@ -57,6 +57,13 @@ func (v *view) hasWork(m *machine) bool {
 	return v.runsTask() && m.Index < v.Count && !v.isOver(m.Index)
 }
 
+// awaitsCount reports whether the store has yet to learn how the last try of a machine has ended. The next try waits for
+// that, because afterwards no report would tell a new process of the last one.
+func (v *view) awaitsCount(m *machine) bool {
+	is, stored, unit := &v.task, &v.storedTask, v.unitOf(m)
+	return is.Failures[unit].Count > stored.Failures[unit].Count || is.Lost[unit].Count > stored.Lost[unit].Count
+}
+
 // shareRound numbers the starts on the machine of a share. A command with a round never starts without an order.
 func (m *machine) shareRound() round {
 	if m.running {

@@ -151,7 +151,8 @@ func TestNoCrashRunsATaskAgainOrLeavesItBilled(t *testing.T) {
 	for name, story := range crashStories {
 		t.Run(name, func(t *testing.T) {
 			writes, crashes := story.play(t, 0, false), 0
-			for at := 1; at <= writes; at++ {
+			stride := verify.Target(1, 5) // the short form leaves writes out
+			for at := 1; at <= writes; at += stride {
 				for _, lands := range []bool{false, true} {
 					t.Run(fmt.Sprint(at, "/", lands), func(t *testing.T) {
 						if story.play(t, at, lands) > 0 {
@@ -161,7 +162,7 @@ func TestNoCrashRunsATaskAgainOrLeavesItBilled(t *testing.T) {
 				}
 			}
 			// Calls that run at the same time may share a commit, so a run may have a few fewer than the first.
-			verify.AtLeast(t, "crashes", crashes, max(2*writes*3/4, 20))
+			verify.AtLeast(t, "crashes", crashes, max(2*writes/stride*3/4, 10))
 		})
 	}
 }

@@ -434,6 +434,20 @@ func TestATaskFailsIfItsCommandNeverPassesACheck(t *testing.T) {
 	})
 }
 
+func TestADrainThatHasBegunEarlierEndsSoonAfterTheTask(t *testing.T) {
+	play(t, func(w *world) {
+		w.addTask(1, "", members.Task{MaxDuration: 10 * minute})
+		w.settle(1)
+		m := w.in("g")
+		w.do(func() { m.ignoresTerm = true })
+		require.NoError(w.t, w.c.Retire(w.t.Context(), m.key, ""))
+		w.pass(5 * minute)
+		require.Equal(w.t, 1, w.cloud.LiveTotal())
+		w.pass(3 * minute)
+		w.expect(124, 1, 1)
+	})
+}
+
 func TestATaskFailsIfTheProviderAcceptsNoneOfItsSpecs(t *testing.T) {
 	for _, zones := range [][]string{nil, {"a", "b"}, {"a", "good"}} {
 		t.Run(fmt.Sprint(zones), func(t *testing.T) {
@@ -473,5 +487,6 @@ func TestEachOfManySharesGivesItsMachineBackWhenItIsDone(t *testing.T) {
 		w.restart()
 		w.pass(2 * minute)
 		w.expect(0, count, count)
+		verify.Exactly(w.t, "shares that are done", w.result().Done, count)
 	})
 }
