@@ -24,6 +24,8 @@ func TestNewRefuses(t *testing.T) {
 		`Membership is "swarm"`:                      {{ID: "a", Membership: "swarm"}},
 		"Count is -1":                                {{ID: "a", Membership: Gang, Count: -1}},
 		"Count is only for a gang":                   {{ID: "a", Membership: Quorum, Count: 3}},
+		"BilledPer is -1h":                           {{ID: "a", Membership: Gang, BilledPer: -hour}},
+		"BilledPer is only for a gang":               {{ID: "a", BilledPer: hour}},
 		"each other: b needs c needs b":              {{ID: "a", Needs: ids{"a", "b"}}, {ID: "b", Needs: ids{"c"}}, {ID: "c", Needs: ids{"b"}}},
 	} {
 		_, err := New(groups...)
