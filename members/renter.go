@@ -59,7 +59,7 @@ type supply struct {
 
 	activity   activity
 	lack       string                     // what it waits for, if it idles
-	arrived    provisioning.NodeAttemptID // the newest rank that has booted, or 0 while a needed group is down
+	arrived    provisioning.NodeAttemptID // the newest rank that has booted, or 0 while that would not help
 	stallLimit time.Duration              // how long it may idle without such an arrival; 0 for ever
 	hasSidecar bool
 	lacksNeed  bool // a needed group that is no sidecar has no machine up

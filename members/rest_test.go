@@ -440,3 +440,15 @@ func TestABadImageOfAGangIsHaltedWithoutARest(t *testing.T) {
 		})
 	}
 }
+
+// The controller takes this for an outage, and would need an hour for each rank.
+func TestAGangWhoseRanksAllFreezeStartsAfresh(t *testing.T) {
+	play(t, func(w *world) {
+		w.settle()
+		for _, p := range w.live() {
+			w.cutOff(p.key.Node)
+		}
+		took := w.until(4*hour, func() bool { return w.working() == 6 })
+		verify.Note(w.t, "minutes until the gang works", int(took/minute))
+	}, gangOf(6))
+}

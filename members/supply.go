@@ -210,9 +210,14 @@ func (m *machine) isKnownToIdle() bool {
 	return !m.inherited || !m.wasReady || m.unproven
 }
 
-// newestArrival returns the newest rank that has booted.
+// newestArrival returns the newest rank that has booted, or 0 while a rank has been silent for its tolerance and stays.
+// If all ranks freeze, the controller suspects an outage and replaces one an hour, and that is no progress.
 func (v *view) newestArrival() (newest provisioning.NodeAttemptID) {
 	for _, m := range v.machines {
+		isFrozen := m.scripted && m.wasReady && v.now.since(max(m.heardAt, v.listensSince)) >= v.tolerance
+		if isFrozen && !m.leaves() {
+			return 0
+		}
 		if m.heard || !m.scripted && m.wasReady {
 			newest = max(newest, m.attempt())
 		}
