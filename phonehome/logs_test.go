@@ -431,3 +431,16 @@ func TestOnlyKeptLogsReachTheDisk(t *testing.T) {
 	w.destroy()
 	require.NoDirExists(t, dir)
 }
+
+// A store that was emptied or restored gives its keys out again.
+func TestAnotherMachineWithTheSameKeyBeginsANewLog(t *testing.T) {
+	dir := t.TempDir()
+	newWriter(t, &Logs{Keep: everyMachine, Dir: dir}).print("of the first machine\n")
+	logs := &Logs{Keep: everyMachine, Dir: dir}
+	b := backendWith(t, logs)
+	require.NoError(t, b.Follow(t.Context(), p.FollowRequest{Key: key, Swactor: "b", Sink: p.BootstrapSink{Deliver: func(p.Observation) {}}}))
+	_, answer := send(b, request(config.Credential(key), "agent=b&state=ready&log=4&log_cut=0"))
+	require.Equal(t, "log 0 4", answer)
+	(&writer{backend: b, key: key}).post("0", "new\n")
+	require.Equal(t, "new\n", textOf(&Logs{Dir: dir}, key))
+}

@@ -125,6 +125,16 @@ func (s *Store) removeFile(l *log) error {
 	return f.remove()
 }
 
+// Remove forgets a log, if there is one.
+func (s *Store) Remove(key provisioning.ExternalKey) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if l := s.logs[key]; l != nil {
+		return s.remove(l)
+	}
+	return nil
+}
+
 func (s *Store) remove(l *log) error {
 	delete(s.logs, l.key)
 	s.inMemory -= int64(len(l.memory))
