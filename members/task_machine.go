@@ -92,16 +92,17 @@ func (v *view) followTries(r *rollout) {
 			continue
 		}
 		t.leaving.set(true, v.now)
-		// A machine that its provider calls lost counts as taken, because that answer does not say who has ended it.
 		isUnwell := !isGone && (m.suspicion || m.crashed)
 		hangs := isUnwell && (m.reports(v.now) || t.leaving.hasRun(lingerTime, v.now))
 		switch {
 		case hangs && !m.mayBeTaken(), ended[m.attempt()] && m.mayHaveCrashed():
-			v.countLost(m, t.round, "has stopped working")
+			v.countLost(m, t.round, lossCrash)
 		case isUnwell && !m.mayBeTaken():
 			open = append(open, t)
 		case !isGone && m.lost && t.leaving.startAt == v.now: // the event of its script may be a moment behind the record
 			open = append(open, t)
+		case m.mayHaveCrashed():
+			v.countLost(m, t.round, lossGone)
 		default: // the row is broken
 			setTries(&v.task.Lost, v.unitOf(m), tries{Last: v.nameTry(m, t.round)})
 		}
@@ -121,9 +122,9 @@ func (v *view) followTries(r *rollout) {
 // mayBeTaken reports whether the provider has given notice, or no longer lists the machine.
 func (n *node) mayBeTaken() bool { return n.noticed || n.unlisted }
 
-// mayHaveCrashed reports whether the end of a script is an accident. In a drain it is planned, and on a spot machine it
-// may be all the notice that the provider gives.
+// mayHaveCrashed reports whether the end of a machine or of its script is an accident. In a drain it is planned, and a
+// spot machine may be taken without any notice.
 func (n *node) mayHaveCrashed() bool {
 	isDrained := n.leaves() && !n.failed
-	return !isDrained && !n.interruptible && !n.mayBeTaken()
+	return !isDrained && !n.interruptible && !n.noticed
 }

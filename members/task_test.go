@@ -39,7 +39,7 @@ func TestTheVersionOfATaskNeverChanges(t *testing.T) {
 func TestTheMemoOfATaskKeepsItsForm(t *testing.T) {
 	const text = `{"version":"v","began":"2030-01-02T03:04:05Z","beganActive":6,"clearing":true,"work":"w",` +
 		`"boots":{"count":1,"last":"l","invalid":["a"]},"done":{"1":7},"round":2,"layout":9,` +
-		`"failures":{"0":{"count":4,"last":"2-9","out":true}},"lost":{"0":{"count":1,"last":"1-9"}},"over":true,"failure":"f","status":3}`
+		`"failures":{"0":{"count":4,"last":"2-9","out":true}},"lost":{"0":{"count":1,"gone":2,"last":"1-9"}},"over":true,"failure":"f","status":3}`
 	var memo taskMemo
 	require.NoError(t, json.Unmarshal([]byte(text), &memo))
 	again, err := json.Marshal(memo)
@@ -56,7 +56,8 @@ func TestTheLargestTaskFitsIntoAMemo(t *testing.T) {
 		m := &machine{node: node{Member: Member{Index: i, Key: provisioning.ExternalKey{Attempt: attempt}}}}
 		m.round.number = 10
 		v.countFailure(m)
-		v.countLost(m, round{number: 11}, "")
+		v.countLost(m, round{number: 11}, lossReboot)
+		v.countLost(m, round{number: 12}, lossGone)
 	}
 	require.Equal(t, maxTaskCount, v.task.result().Failures)
 	text, err := json.Marshal(v.task)

@@ -9,12 +9,18 @@ import (
 	"github.com/swactor/provisioning"
 )
 
-// maxLost is how many tries in a row may be lost. Without it, a program that crashes its machine would run for ever.
-const maxLost = 5
+const (
+	// maxLost is how many tries in a row may be lost. Without it, a program that crashes its machine would run for ever.
+	maxLost = 5
+	// maxGone is the same for on-demand machines that their provider calls lost, without a notice. That answer does not say
+	// whether the provider has taken the machine, or whether the program has switched it off. No provider takes so many.
+	maxGone = 12
+)
 
 // tries counts the tries of a gang or a share that have ended in one way.
 type tries struct {
 	Count int    `json:"count,omitzero"`
+	Gone  int    `json:"gone,omitzero"` // only for lost tries; see maxGone
 	Last  string `json:"last,omitzero"` // the name of the last try, because a new process hears of that again
 	Out   bool   `json:"out,omitzero"`  // the count has reached its limit
 }
@@ -85,7 +91,7 @@ func (v *view) hearTask(m *machine, before *report) {
 	switch {
 	case m.leaves(): // it may have saved a checkpoint, and exited with 0 for that reason
 	case hasRebooted:
-		v.countLost(m, m.round, "has rebooted")
+		v.countLost(m, m.round, lossReboot)
 	case !m.hasExited(), v.isCounted(m, m.round):
 	case m.status == 0:
 		v.noteDone(m)
@@ -105,7 +111,7 @@ func (v *view) hearRank(m *machine, hasRebooted bool) {
 	switch {
 	case m.round != last: // a rank has left, and the others may have saved a checkpoint and exited with 0
 	case hasRebooted:
-		v.countLost(m, m.round, "has rebooted")
+		v.countLost(m, m.round, lossReboot)
 	case lives || isLeader:
 		v.noteDone(m)
 		v.task.Round, v.task.Layout = last.number, last.layout
@@ -156,23 +162,38 @@ func (v *view) countFailure(m *machine) {
 	}
 	t, unit := &v.task, v.unitOf(m)
 	count := t.Failures[unit].Count + 1
-	setTries(&t.Failures, unit, tries{count, v.nameTry(m, m.round), count > v.Task.MaxRestarts})
+	setTries(&t.Failures, unit, tries{Count: count, Last: v.nameTry(m, m.round), Out: count > v.Task.MaxRestarts})
 	delete(t.Lost, unit)
 	if t.Failures[unit].Out {
 		v.giveUp(unit, fmt.Sprintf("%s, and no restart is left (of %d)", v.streak.cause, v.Task.MaxRestarts), max(m.fault.status, statusFailed))
 	}
 }
 
+// loss is what has happened to the machine of a lost try. It completes a sentence about that machine.
+type loss string
+
+const (
+	lossReboot loss = "has rebooted"
+	lossCrash  loss = "has stopped working"
+	lossGone   loss = "is off or gone"
+)
+
 // countLost counts a try that has ended because of what has happened to a machine.
-func (v *view) countLost(m *machine, r round, what string) {
+func (v *view) countLost(m *machine, r round, what loss) {
 	if v.isCounted(m, r) {
 		return
 	}
-	t, unit := &v.task, v.unitOf(m)
-	count := t.Lost[unit].Count + 1
-	setTries(&t.Lost, unit, tries{count, v.nameTry(m, r), count >= maxLost})
-	if t.Lost[unit].Out {
-		v.giveUp(unit, fmt.Sprintf("%s %s, so %d tries in a row are lost; the program may crash its machine", m.Key.Node, what, count), statusFailed)
+	unit := v.unitOf(m)
+	row := v.task.Lost[unit]
+	if what == lossGone {
+		row.Gone++
+	} else {
+		row.Count++
+	}
+	row.Last, row.Out = v.nameTry(m, r), row.Count >= maxLost || row.Gone >= maxGone
+	if setTries(&v.task.Lost, unit, row); row.Out {
+		const format = "%s %s, so %d tries in a row are lost; the program may crash its machine, or switch it off"
+		v.giveUp(unit, fmt.Sprintf(format, m.Key.Node, what, row.Count+row.Gone), statusFailed)
 	}
 }
 

@@ -390,6 +390,29 @@ func TestFiveLostTriesInARowFailATask(t *testing.T) {
 
 func (w *world) killScript(m *machine) { w.do(func() { m.state, m.running = "ended", false }) }
 
+// A job that ends with poweroff never gets to report its success.
+func TestOnlySpotMachinesMayEndWithoutLimit(t *testing.T) {
+	for _, isSpot := range []bool{false, true} {
+		play(t, func(w *world) {
+			w.addTask(1, "", members.Task{})
+			w.config.Shape.Group("g").Shape.Interruptible, w.config.Retry.MaxRestartDelay = isSpot, minute
+			w.start()
+			for tries := 1; tries <= 12; tries++ {
+				w.awaitStart(tries)
+				m := w.in("g")
+				w.do(func() { m.off = true })
+				w.cloud.Kill(m.key.Node)
+			}
+			if isSpot {
+				w.awaitStart(13)
+				return
+			}
+			w.pass(10 * minute)
+			w.expect(1, len(w.machines), 12)
+		})
+	}
+}
+
 // awaitStart returns once the commands have started that often, and the last one has passed a check.
 func (w *world) awaitStart(starts int) {
 	for began := time.Now(); w.starts() < starts || w.working() == 0; w.pass(5 * second) {
