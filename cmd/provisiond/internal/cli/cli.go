@@ -16,10 +16,12 @@ import (
 	"os/signal"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/progress"
 )
 
 const (
@@ -37,6 +39,7 @@ type invocation struct {
 	yes, force        bool
 	check, version    bool
 	strict, follow    bool
+	untilDone, retry  bool
 	log               logSettings
 
 	in       io.Reader
@@ -53,7 +56,7 @@ func Main(examples fs.FS) {
 		return
 	case err != nil:
 		fmt.Fprintf(os.Stderr, "provisiond: %v\n\n%s", err, usage)
-		os.Exit(2)
+		os.Exit(statusOfMisuse(os.Args[1:]))
 	}
 	in.in, in.out, in.examples = os.Stdin, os.Stdout, examples
 	in.log.apply()
@@ -61,8 +64,27 @@ func Main(examples fs.FS) {
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
 	if err := commands[in.command].run(ctx, in); err != nil {
 		in.log.printFailure(err)
-		os.Exit(1)
+		os.Exit(in.statusOf(err))
 	}
+}
+
+// statusOf returns the exit status for an error. The commands that pass on the status of a task have one of their own
+// for all other errors, so that a script can tell the two apart.
+func (in *invocation) statusOf(err error) int {
+	if failure, is := errors.AsType[*progress.Failure](err); is {
+		return failure.Status
+	} else if in.command == "wait" || in.untilDone {
+		return progress.NoResult
+	}
+	return 1
+}
+
+// statusOfMisuse is statusOf for a command line that cannot be parsed.
+func statusOfMisuse(args []string) int {
+	if slices.ContainsFunc(args, func(arg string) bool { return arg == "wait" || strings.TrimLeft(arg, "-") == "until-done" }) {
+		return progress.NoResult
+	}
+	return 2
 }
 
 // parseArgs takes the flags before, between and after the words.

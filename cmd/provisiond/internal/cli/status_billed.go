@@ -14,6 +14,7 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/control"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/display"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/fleet"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/progress"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/storage"
 )
 
@@ -57,10 +58,18 @@ func (in *invocation) showStored(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	var stored progress.Report
+	if file.HasTasks() { // without them, the bill is still worth printing
+		stored, err = progress.ReadStored(ctx, file)
+	}
+	tasks, tasksErr := taskList(stored.Tasks()), err
 	if in.json {
 		encoder := json.NewEncoder(in.out)
 		encoder.SetIndent("", "  ")
-		return encoder.Encode(map[string][]provisioning.BilledSlot{"billed": append([]provisioning.BilledSlot{}, billed...)})
+		return errors.Join(tasksErr, encoder.Encode(struct {
+			Billed []provisioning.BilledSlot `json:"billed"`
+			Tasks  taskList                  `json:"tasks,omitempty"`
+		}{append([]provisioning.BilledSlot{}, billed...), tasks}))
 	}
 	run := file.Run
 	if len(all) > 0 { // a first start that has failed leaves an empty store
@@ -72,7 +81,7 @@ func (in *invocation) showStored(ctx context.Context) error {
 	for _, slot := range billed {
 		fmt.Fprintln(in.out, " ", display.Printable(slot.String()))
 	}
-	return nil
+	return errors.Join(tasksErr, tasks.print(in.out))
 }
 
 // countUnknown returns the count for the headline of a service that has paused itself, such as "0 known and

@@ -30,7 +30,9 @@ func (v *statusView) remedies() (all []string) {
 		add(goes && !v.Status.TearingDown && slices.ContainsFunc(v.Attention, isOfGroup), g.Group, remedies.EndDrain)
 		add(g.Halted > 0, g.Group, remedies.Halt(g.Group))
 		add(g.Kept > 0, g.Group, remedies.Kept)
-		if i := slices.IndexFunc(v.Attention, func(c concernView) bool { return c.Group == g.Group && c.Urgency == red }); i >= 0 {
+		if v.tasks.find(g.Group).Result.Failure != "" {
+			add(true, g.Group, remedies.FailedTask(g.Group))
+		} else if i := slices.IndexFunc(v.Attention, func(c concernView) bool { return c.Group == g.Group && c.Urgency == red }); i >= 0 {
 			add(true, g.Group, remedies.GiveUp(v.Attention[i].Node))
 		}
 		add(g.Capped, g.Group, "maxSpendPerHour sets the spending cap")

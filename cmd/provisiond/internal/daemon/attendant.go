@@ -52,6 +52,7 @@ func (s attendant) FindingsOf(ctx context.Context, file *config.File) (found []f
 
 func (s attendant) OnTerm(t *leader.Term) {
 	if t == nil {
+		s.keepResults(s.leader.Term()) // it is about to end
 		s.page.Show(nil)
 		return
 	}

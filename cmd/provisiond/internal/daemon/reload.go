@@ -17,6 +17,7 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/findings"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/fleet"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/leader"
+	"github.com/swactor/provisioning/members"
 )
 
 var errStandby = errors.New("this process stands by; give the command on the host of the one that leads")
@@ -57,6 +58,11 @@ func (s *Service) answerAsLeader(ctx context.Context, kind requestKind, t *leade
 	}
 	if err == nil {
 		t, err = s.replace(ctx, t, next, false)
+	}
+	if err == nil { // the operator may have raised a quota
+		for _, g := range s.file.Groups {
+			members.EndRest(t.Controller, g.Spec.GroupID)
+		}
 	}
 	return t, reloaded(text+"The file is in force.\n", err)
 }
@@ -100,7 +106,10 @@ func (s *Service) readAgain() (*config.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return file, needsRestart(s.file, file)
+	if s.mustEnd {
+		err = file.CheckEnds()
+	}
+	return file, errors.Join(err, needsRestart(s.file, file))
 }
 
 func needsRestart(was, is *config.File) error {

@@ -75,6 +75,9 @@ func (s *Service) prepareToLead(ctx context.Context, view provisioning.Store) (*
 	if stored == nil || !isShared && needsRestart(s.file, stored) != nil {
 		return nil, refusal
 	}
+	if s.mustEnd && (!isShared || stored.CheckEnds() != nil) { // nobody wants the result of the old file
+		return nil, refusal
+	}
 	stored = stored.OnHostOf(s.file)
 	c, err := s.prepareToStart(ctx, stored, view, p.Images)
 	if err != nil && isNews {
@@ -93,7 +96,8 @@ func (s *Service) prepareToLead(ctx context.Context, view provisioning.Store) (*
 
 // prepareToStart lets the certificate in use serve on if its files have become unusable.
 func (s *Service) prepareToStart(ctx context.Context, file *config.File, view provisioning.Store, settled fleet.PinnedImages) (*fleet.Candidate, error) {
-	o := s.options(settled, s.db.View() != nil)
+	isGivenByHand := s.mustEnd && !s.seen.isOwn // as after a script was corrected
+	o := s.options(settled, s.db.View() != nil && !isGivenByHand)
 	o.Spare = s.leader.Access.Load()
 	return fleet.AssembleToStart(ctx, file, view, o)
 }

@@ -27,6 +27,7 @@ func (s *Service) watch(ctx context.Context) {
 			a.Renew(now)
 		}
 		s.leader.LogFindings(now)
+		s.keepResults(s.leader.Term())
 		if t := s.leader.Term(); t != nil && slices.ContainsFunc(s.leader.Findings(now), hasSecretAgain) {
 			s.secretIsBack.Store(t)
 		}

@@ -41,7 +41,11 @@ type Term struct {
 	findings []findings.Finding // that hold for all of the term
 	stopLoop context.CancelFunc // the calls that are under way go on
 	loops    atomic.Bool        // Run has not returned
+	inForce  atomic.Bool
 }
+
+// IsInForce reports whether the controller has the shape of the fleet, or tears it down. Before that, it has the last shape.
+func (t *Term) IsInForce() bool { return t.inForce.Load() }
 
 // Begin runs the first controller, and returns once the file is in force. It calls openPorts, which may be nil, before
 // anything is rented. After an error, no controller runs, and the candidate is closed.
@@ -88,11 +92,10 @@ func (l *Leader) begin(ctx context.Context, c *fleet.Candidate) (*Term, error) {
 	t.run(store.Lease)
 	if tearsDown {
 		l.tearDown(t)
-		return t, nil
-	}
-	if err := t.apply(ctx, c); err != nil {
+	} else if err := t.apply(ctx, c); err != nil {
 		return nil, errors.Join(err, l.end(t))
 	}
+	t.inForce.Store(true)
 	return t, nil
 }
 

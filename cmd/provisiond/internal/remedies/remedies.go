@@ -36,6 +36,11 @@ func Failing(group provisioning.NodeGroupID) string {
 	return fmt.Sprintf("provisiond logs %s shows the last lines of its machines; after a repair, provisiond reload tries again at once", group)
 }
 
+// FailedTask is for a task that has failed.
+func FailedTask(group provisioning.NodeGroupID) string {
+	return fmt.Sprintf("provisiond logs %s shows its output; correct the file and reload it, or give provisiond retry %[1]s", group)
+}
+
 // ForEvent returns what the operator can do about an event, or "".
 func ForEvent(e provisioning.Event) string {
 	switch e.Kind {

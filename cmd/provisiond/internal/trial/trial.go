@@ -339,6 +339,10 @@ func (t *trial) isOnline(term *leader.Term) bool {
 	if !t.booted {
 		return false
 	}
+	if t.group.Task() != nil {
+		t.say("it has the programs of its commands; they are not started, because the task would run")
+		return true
+	}
 	if _, runsCommand := t.group.Alone(); !runsCommand {
 		t.say("it has the programs of its commands; they are not started, because they need other machines")
 		return true

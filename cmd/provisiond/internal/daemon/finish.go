@@ -1,0 +1,171 @@
+// This file serves only until the tasks of the file have ended.
+
+package daemon
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/control"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/display"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/leader"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/progress"
+	"github.com/swactor/provisioning/members"
+)
+
+// finishPause is the time between two looks at the tasks.
+const finishPause = 500 * time.Millisecond
+
+// ErrInterrupted says that the service was stopped before its tasks had ended.
+var ErrInterrupted = errors.New("interrupted")
+
+// Finisher runs a service until its tasks have ended, and nothing is billed.
+//
+// That is no teardown. The store stays as after SIGTERM, so the next Finisher goes on after a crash, and repeats the
+// outcome after the end.
+type Finisher struct {
+	service *Service
+	retries bool // until that is carried out
+	watch   progress.Watch
+	latest  atomic.Pointer[progress.Report] // nil while it retries
+}
+
+// NewFinisher refuses a file with a group that never ends. With retry, the Finisher first runs the tasks again that have
+// failed, or all tasks if all have succeeded.
+func NewFinisher(file *config.File, retry bool) (*Finisher, error) {
+	if err := file.CheckEnds(); err != nil {
+		return nil, err
+	}
+	f := &Finisher{service: New(file), retries: retry}
+	f.service.mustEnd = true
+	return f, nil
+}
+
+// Serve is like [Service.Serve], but a reload refuses a group that never ends. It returns nil if the
+// tasks have succeeded, a [*progress.Failure] if they have not, and [ErrInterrupted] if ctx ends first.
+func (f *Finisher) Serve(ctx context.Context, hangups <-chan os.Signal) error {
+	serving, stop := context.WithCancel(ctx)
+	defer stop()
+	var isOver bool
+	var outcome error
+	followed := make(chan struct{})
+	go func() {
+		defer close(followed)
+		defer stop()
+		isOver, outcome = f.follow(serving)
+	}()
+	err := f.service.Serve(serving, hangups)
+	stop()
+	<-followed
+	switch {
+	case isOver && err != nil:
+		slog.Warn("the tasks have ended, but the service has not stopped cleanly", "error", err)
+	case isOver:
+	case err != nil:
+		return err
+	case ctx.Err() != nil:
+		return ErrInterrupted
+	default:
+		outcome = f.outcomeOfTeardown(ctx)
+	}
+	if outcome == nil && !f.watch.HasSeenTasks() {
+		return &progress.Failure{Status: progress.NoResult, Text: "the file has no task with a count above 0, so there is no result"}
+	}
+	return outcome
+}
+
+// Starts returns when the present run of each task has begun, as far as that is known. It is safe for concurrent use.
+func (f *Finisher) Starts() map[provisioning.NodeGroupID]time.Time {
+	starts := make(map[provisioning.NodeGroupID]time.Time)
+	if r := f.latest.Load(); r != nil {
+		for _, task := range r.Tasks() {
+			if !task.Result.Began.IsZero() {
+				starts[task.Group] = task.Result.Began
+			}
+		}
+	}
+	return starts
+}
+
+// follow returns false if ctx ends first. A group that only a person can help does not end it, because machines may be
+// billed meanwhile, and only a service that runs gives them back.
+func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
+	var hasWarned bool
+	for tick := time.Tick(finishPause); ; {
+		select {
+		case <-ctx.Done():
+			return false, nil
+		case <-tick:
+		}
+		t := f.service.leader.Term()
+		if t == nil {
+			continue
+		}
+		r := f.service.progressOf(t)
+		if r.Reloading || r.TearingDown { // a teardown ends the service by itself
+			continue
+		}
+		if f.retries {
+			f.retries = !retryTasks(ctx, t, r.Tasks())
+			continue
+		}
+		f.latest.Store(&r)
+		for _, sentence := range f.watch.News(&r) {
+			slog.Info(display.OneLine(sentence))
+		}
+		_, outcome = f.watch.Judge(&r)
+		haveEnded := !slices.ContainsFunc(r.Groups, func(g progress.Group) bool { return g.Phase != progress.Settled })
+		mayBeBilled := r.Billed > 0 || t.Status().PauseReason != "" // it pauses itself for machines that the store lacks
+		if haveEnded && !mayBeBilled {
+			return true, outcome
+		}
+		if haveEnded && !hasWarned {
+			hasWarned = true
+			slog.Warn(`the tasks have ended, but the service goes on while other machines are billed; see "provisiond status"`)
+		}
+	}
+}
+
+// retryTasks returns false if it has to be called again, as when the run of a task is not known yet.
+func retryTasks(ctx context.Context, t *leader.Term, tasks []progress.Task) bool {
+	tasks = slices.DeleteFunc(tasks, func(task progress.Task) bool { return task.State == progress.Off })
+	if slices.ContainsFunc(tasks, func(task progress.Task) bool { return task.Result.Began.IsZero() }) {
+		return false
+	}
+	allHaveSucceeded := !slices.ContainsFunc(tasks, func(task progress.Task) bool { return task.State != progress.Succeeded })
+	for _, task := range tasks {
+		if task.Result.Failure == "" && !allHaveSucceeded {
+			members.EndRest(t.Controller, task.Group)
+		} else if err := members.Retry(ctx, t.Controller, task.Group); err != nil {
+			slog.Warn("cannot run the task again yet", "group", task.Group, "error", err)
+			return false
+		}
+	}
+	return true
+}
+
+// outcomeOfTeardown has the results of the tasks that were over before the teardown.
+func (f *Finisher) outcomeOfTeardown(ctx context.Context) error {
+	if f.retries {
+		return errors.New("the run is torn down, so no task can run again; give the run another name in the file")
+	}
+	ctx, cancel := context.WithTimeout(ctx, control.StatusTimeout)
+	defer cancel()
+	r, err := progress.ReadStored(ctx, f.service.file)
+	if err != nil {
+		return err
+	}
+	f.latest.Store(&r)
+	isOver, outcome := f.watch.Judge(&r)
+	if !isOver {
+		return errors.New("the run is torn down, and its tasks have no result")
+	}
+	return outcome
+}

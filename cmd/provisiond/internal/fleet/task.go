@@ -1,0 +1,47 @@
+// This file gives each task its version, and the result that the state directory has for it.
+
+package fleet
+
+import (
+	"cmp"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/results"
+	"github.com/swactor/provisioning/members"
+)
+
+// versionOf returns that of a task with the user data of the choices.
+func (c choices) versionOf(g *config.Group) string {
+	return g.TaskVersion(cmp.Or(c.Groups[g.Spec.GroupID].Digest, digestOf("")))
+}
+
+// memberGroup describes a supervised group of the present file to the keeper.
+func (c choices) memberGroup(g *config.Group, known results.ByGroup) members.Group {
+	group := *g.Members
+	if group.Task != nil {
+		group.Task = new(*group.Task)
+		group.Task.Version, group.Task.Known = c.versionOf(g), known[group.ID]
+	}
+	return group
+}
+
+// TaskResults returns what the store and the state directory say about each task of a file, with the user data that is
+// on the disk now. A task that has yet to begin has the zero value.
+func (p *Past) TaskResults(file *config.File) (map[provisioning.NodeGroupID]members.Result, error) {
+	known, err := results.Read(file)
+	if err != nil {
+		return nil, err
+	}
+	onDisk := choices{Groups: p.nextUserData(file, false)}
+	all := make(map[provisioning.NodeGroupID]members.Result)
+	for _, g := range file.Groups {
+		if g.Task() != nil {
+			all[g.Spec.GroupID] = p.resultOf(onDisk.memberGroup(g, known))
+		}
+	}
+	return all, nil
+}
+
+// HasMachines reports whether the store has a billed machine of a group.
+func (p *Past) HasMachines(id provisioning.NodeGroupID) bool { return p.inUse[id] }

@@ -1,0 +1,154 @@
+// This file takes a report from a controller that runs.
+
+package progress
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/fleet"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/remedies"
+	"github.com/swactor/provisioning/members"
+)
+
+// look has what all groups of one report share.
+type look struct {
+	*provisioning.Controller
+	fleet  *fleet.Fleet
+	status provisioning.Status
+	paused map[provisioning.NodeGroupID]bool // groups with a slot that the pause holds back
+	groups map[provisioning.NodeGroupID]Group
+}
+
+// Of returns the report of a controller that has the shape of the fleet, or tears it down.
+func Of(c *provisioning.Controller, f *fleet.Fleet) Report {
+	l := look{c, f, c.Status(), make(map[provisioning.NodeGroupID]bool), make(map[provisioning.NodeGroupID]Group)}
+	if l.status.Paused {
+		for _, slot := range c.Slots() {
+			l.paused[slot.Group] = l.paused[slot.Group] || slot.Paused
+		}
+	}
+	r := Report{File: DigestOf(f.File.Text), TearingDown: l.status.TearingDown, Billed: l.status.Billed + l.status.Strangers}
+	for _, g := range f.File.Groups {
+		r.Groups = append(r.Groups, l.ofGroup(g))
+	}
+	for _, s := range l.status.Groups {
+		if f.File.Group(s.Group) == nil && s.Billed > 0 && !s.Retained {
+			leaving := Group{ID: s.Group, Phase: Pending, Text: fmt.Sprintf("leaves, and still has %d machines", s.Billed)}
+			r.Groups = append(r.Groups, l.unlessPaused(leaving))
+		}
+	}
+	return r
+}
+
+// ofGroup remembers its result, because a sidecar asks for those of the groups that need it.
+func (l *look) ofGroup(g *config.Group) Group {
+	id := g.Spec.GroupID
+	p, isKnown := l.groups[id]
+	if isKnown {
+		return p
+	}
+	if g.Task() != nil {
+		p = ofTask(g, members.ResultOf(l.Controller, id), l.hasMemberUp(id))
+	} else {
+		p = l.ofDeploy(g)
+	}
+	if p = l.unlessPaused(p); p.Phase == Pending {
+		for _, needed := range g.Needs() {
+			if why := l.whyDownForGood(needed); why != "" {
+				p.Phase, p.Text = Stuck, fmt.Sprintf("waits for %s, which %s", needed, why)
+			}
+		}
+	}
+	l.groups[id] = p
+	return p
+}
+
+const heldByPause = "is held back by the pause; " + remedies.Pause
+
+func (l *look) unlessPaused(p Group) Group {
+	if p.Phase == Pending && l.paused[p.ID] {
+		p.Phase, p.Text = Stuck, heldByPause
+	}
+	return p
+}
+
+func (l *look) hasMemberUp(id provisioning.NodeGroupID) bool {
+	return slices.ContainsFunc(members.List(l.Controller, id), func(m members.Member) bool { return m.State == members.Up })
+}
+
+// whyDownForGood returns "" unless a group has no machine up, and gets none without a person.
+func (l *look) whyDownForGood(id provisioning.NodeGroupID) string {
+	switch g := l.fleet.File.Group(id); {
+	case g == nil || l.hasMemberUp(id):
+		return ""
+	case g.Spec.Count == 0:
+		return "has a count of 0"
+	case l.paused[id]:
+		return heldByPause
+	}
+	return needsPerson(members.Concerns(l.Controller, id))
+}
+
+func needsPerson(concerns []members.Concern) string {
+	if i := slices.IndexFunc(concerns, func(c members.Concern) bool { return c.NeedsPerson }); i >= 0 {
+		return "needs a person: " + concerns[i].Text
+	}
+	return ""
+}
+
+// ofDeploy is for a group that keeps running.
+func (l *look) ofDeploy(g *config.Group) Group {
+	id := g.Spec.GroupID
+	s, concerns := l.Driver().StatusOf(id), members.Concerns(l.Controller, id)
+	wanted, isSized := l.wantedBy(g, s)
+	up := min(s.Ready, s.Up)
+	isAlone := s.Billed-s.Kept <= wanted || g.Jobs != nil // the machines of a queue come and go
+	works := len(concerns) == 0 && (g.Jobs != nil || !l.hasMemberDown(id))
+	isInForce := isSized && l.status.Observed >= l.status.Generation && !l.status.TearingDown
+	p := Group{ID: id, Phase: Pending, Text: fmt.Sprintf("has %d of %d machines up", min(up, wanted), wanted)}
+	switch {
+	case !isInForce:
+	case g.IsSidecar() && s.Desired+s.Billed == 0 && l.haveUsersSettled(id):
+		p.Phase, p.Text = Settled, "is not needed"
+	case s.Halted > 0:
+		p.Phase, p.Text = Stuck, fmt.Sprintf("is halted: %s; %s", s.HaltReason, remedies.Halt(id))
+	case needsPerson(concerns) != "":
+		p.Phase, p.Text = Stuck, needsPerson(concerns)
+	case up < wanted:
+	case !s.RolloutSince.IsZero() || !isAlone:
+		p.Text += ", and still has old ones"
+	case !works:
+		p.Text = "has its machines, but not all of them work"
+	default:
+		p.Phase, p.Text = Settled, fmt.Sprintf("is up, with %d machines", up)
+	}
+	return p
+}
+
+// wantedBy returns how many machines of a group have to be up. isSized is false until its scaler has seen the queue.
+// A busy queue always has machines that boot, so one of them is enough to show that the spec works.
+func (l *look) wantedBy(g *config.Group, s provisioning.GroupStatus) (wanted int, isSized bool) {
+	if g.Jobs == nil {
+		return g.Spec.Count, true
+	}
+	isSized = slices.ContainsFunc(l.fleet.Scalers(), func(scaler *agents.Scaler) bool {
+		stats := scaler.Stats()
+		return stats.Group == g.Spec.GroupID && stats.Serving && !stats.QueueUnknown
+	})
+	return min(max(g.Jobs.WarmAt(time.Now()), 1), s.Desired), isSized
+}
+
+func (l *look) hasMemberDown(id provisioning.NodeGroupID) bool {
+	return slices.ContainsFunc(members.List(l.Controller, id), func(m members.Member) bool {
+		return m.State == members.Starting || m.State == members.Suspected
+	})
+}
+
+func (l *look) haveUsersSettled(id provisioning.NodeGroupID) bool {
+	return !slices.ContainsFunc(l.fleet.File.NeededBy(id), func(user *config.Group) bool { return l.ofGroup(user).Phase != Settled })
+}

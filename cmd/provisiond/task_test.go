@@ -1,0 +1,259 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/progress"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/statedir"
+)
+
+// writeTask writes a file with the task "train". Its command adds its index to the file "starts", waits for the file
+// "finish", prints a line, and exits with the status in the file "status-INDEX", if there is one.
+func (s *site) writeTask(keys, otherGroups string) {
+	script := fmt.Sprintf(`cd %s; echo $SWACTOR_INDEX >>starts; until [ -e finish ]; do sleep 0.2; done; `+
+		`echo "trained $SWACTOR_INDEX of $SWACTOR_COUNT"; exit $(cat status-$SWACTOR_INDEX 2>/dev/null)`, s.dir)
+	s.write(fmt.Sprintf("providers: {here: {local: {}}}\ngroups:\n  train: {%s, command: [sh, -c, %q]}\n%s", keys, script, otherGroups))
+}
+
+// starts returns the index of each command of writeTask that has started.
+func (s *site) starts() []string {
+	text, _ := os.ReadFile(filepath.Join(s.dir, "starts")) // there may be none
+	return strings.Fields(string(text))
+}
+
+func (s *site) awaitStarts(n int) {
+	s.t.Helper()
+	s.await(fmt.Sprint(n, " commands have started"), func() bool { return len(s.starts()) >= n })
+}
+
+func exitStatus(t *testing.T, err error) int {
+	if exit, is := errors.AsType[*exec.ExitError](err); is {
+		return exit.ExitCode()
+	}
+	require.NoError(t, err)
+	return 0
+}
+
+// exits runs a command that has to end with a status.
+func (s *site) exits(status int, args ...string) (stdout, stderr string) {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	defer cancel()
+	var out, log strings.Builder
+	cmd := s.command(ctx, args...)
+	cmd.Stdout, cmd.Stderr = &out, &log
+	got := exitStatus(s.t, cmd.Run())
+	require.Equal(s.t, status, got, "%s\n%s", &out, &log)
+	return out.String(), log.String()
+}
+
+// inBackground starts a command, and returns a function that waits for its status and its output.
+func (s *site) inBackground(args ...string) func() (int, string) {
+	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	s.t.Cleanup(cancel)
+	var out strings.Builder
+	cmd := s.command(ctx, args...)
+	cmd.Stdout, cmd.Stderr = &out, &out
+	require.NoError(s.t, cmd.Start())
+	return func() (int, string) {
+		status := exitStatus(s.t, cmd.Wait())
+		return status, out.String()
+	}
+}
+
+// awaitExit returns the status of the service.
+func (s *site) awaitExit() int {
+	s.t.Helper()
+	pid := s.service.Process.Pid
+	s.await("the service has exited", func() bool {
+		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+		return err != nil || strings.Contains(string(stat), ") Z ")
+	})
+	return exitStatus(s.t, s.service.Wait())
+}
+
+func lines(text string) []string { return strings.Split(strings.TrimSpace(text), "\n") }
+
+func TestAGangRunsOnceThroughAnInterruptAKillAndARestore(t *testing.T) {
+	s := newSite(t)
+	s.writeTask("count: 2, membership: gang, task: {}", "")
+	s.launch("run", "-until-done")
+	s.awaitStarts(2)
+	require.NoError(t, s.service.Process.Signal(syscall.SIGINT))
+	assert.Equal(t, progress.NoResult, s.awaitExit())
+	assert.Regexp(t, `interrupted\n2 machines are still billed.*"provisiond teardown"`, s.log())
+	s.run("backup", "midway")
+
+	waited := s.inBackground("wait", "train")
+	s.launch("run", "-until-done")
+	s.await("the service answers", func() bool { _, err := s.try("status"); return err == nil })
+	s.kill()
+	s.put("finish", "")
+	output := []string{"train-0 | trained 0 of 2", "train-1 | trained 1 of 2"}
+	stdout, _ := s.exits(0, "run", "-until-done")
+	assert.ElementsMatch(t, output, lines(stdout))
+	assert.Empty(t, s.machines())
+	status, said := waited()
+	assert.Zero(t, status, said)
+	assert.Contains(t, said, "train has succeeded.")
+
+	stdout, _ = s.exits(0, "run", "-until-done")
+	assert.ElementsMatch(t, output, lines(stdout))
+	assert.Regexp(t, `train +succeeded .* 2 of 2 +0 +status 0`, s.refuses("status"))
+
+	state := filepath.Join(s.dir, "provisiond.state")
+	require.NoError(t, os.Rename(filepath.Join(s.dir, "midway", statedir.Store), filepath.Join(state, statedir.Store)))
+	s.exits(0, "run", "-until-done")
+	s.exits(0, "wait")
+	assert.ElementsMatch(t, []string{"0", "1"}, s.starts())
+	assert.Empty(t, s.machines())
+
+	require.NoError(t, os.Truncate(filepath.Join(state, statedir.Results), 20))
+	for _, args := range [][]string{{"run", "-until-done"}, {"wait"}} {
+		_, stderr := s.exits(progress.NoResult, args...)
+		assert.Contains(t, stderr, "results.json is damaged")
+	}
+	s.run("teardown", "-yes")
+}
+
+func TestOnlyAFailedShareRunsAgain(t *testing.T) {
+	s := newSite(t)
+	s.writeTask("count: 2, task: {maxRestarts: 0}", "")
+	s.put("finish", "")
+	s.put("status-1", "7")
+	_, stderr := s.exits(7, "run", "-until-done")
+	assert.Regexp(t, `provisiond: the task train has failed: .*train-1.* 7`, stderr)
+	assert.Empty(t, s.machines())
+	s.exits(7, "wait", "train")
+
+	s.put("status-1", "0")
+	stdout, _ := s.exits(0, "run", "-until-done", "-retry")
+	assert.Equal(t, "train-1 | trained 1 of 2\n", stdout)
+	assert.ElementsMatch(t, []string{"0", "1", "1"}, s.starts())
+}
+
+func TestAServiceShowsAFailedTaskAndRetriesIt(t *testing.T) {
+	s := newSite(t)
+	s.writeTask("count: 1, task: {maxRestarts: 0}", "")
+	s.put("finish", "")
+	s.put("status-0", "9")
+	s.start()
+	s.exits(9, "wait")
+	shown := s.refuses("status", "-check")
+	assert.Regexp(t, `train +failed .* 0 of 1 +1 +status 9: `, shown)
+	assert.Contains(t, shown, "provisiond retry train")
+	assert.NotContains(t, shown, "drain -force")
+
+	s.put("status-0", "0")
+	assert.Contains(t, s.run("retry", "train"), "runs again")
+	s.exits(0, "wait", "train")
+	assert.NotContains(t, s.run("status", "-check"), "!")
+	var status struct{ Tasks []progress.Task }
+	require.NoError(t, json.Unmarshal([]byte(s.run("status", "-json")), &status))
+	require.Len(t, status.Tasks, 1)
+	assert.Equal(t, progress.Succeeded, status.Tasks[0].State)
+
+	s.edit("count: 1,", "count: 1, shape: {zone: b},")
+	assert.Contains(t, s.run("reload"), "does not run again for this change")
+	s.exits(0, "wait", "train")
+	assert.Len(t, s.starts(), 2)
+	s.put("setup.sh", "#!/bin/sh\n")
+	s.edit("count: 1,", "count: 1, userDataFile: setup.sh,")
+	assert.Contains(t, s.run("plan"), "RUNS AGAIN")
+}
+
+func TestASidecarGoesWithItsTask(t *testing.T) {
+	s := newSite(t)
+	s.writeTask("count: 1, needs: [head], task: {}", "  head: {count: 1, command: [sleep, \"600\"]}\n")
+	_, stderr := s.exits(progress.NoResult, "run", "-until-done")
+	assert.Contains(t, stderr, "groups.head: never ends")
+	s.edit("head: {", "head: {sidecar: true, ")
+	s.launch("run", "-until-done")
+	s.awaitStarts(1)
+	first := s.machines()
+	assert.Len(t, first, 2)
+
+	s.edit("sidecar: true, ", "sidecar: false, ")
+	assert.Contains(t, s.refuses("reload"), "never ends")
+	s.edit("sidecar: false, ", "sidecar: true, ")
+	s.edit("task: {}", "task: {}, shape: {zone: b}")
+	assert.Regexp(t, "does not reach the machines that run it.*\nNo machine that exists now is replaced", s.run("reload"))
+	s.exits(0, "wait", "head")
+	assert.Equal(t, first, s.machines())
+	s.put("finish", "")
+	assert.Zero(t, s.awaitExit())
+	assert.Empty(t, s.machines())
+	assert.Len(t, s.starts(), 1)
+	s.exits(0, "wait")
+}
+
+func TestATeardownEndsARunWithoutAResult(t *testing.T) {
+	s := newSite(t)
+	s.writeTask("count: 1, task: {}", "")
+	s.launch("run", "-until-done")
+	s.awaitStarts(1)
+	waited := s.inBackground("wait")
+	assert.Contains(t, s.run("teardown", "-yes"), "All machines are given back")
+	assert.Equal(t, progress.NoResult, s.awaitExit())
+	assert.Contains(t, s.log(), "the run is torn down, so train has no result")
+	status, said := waited()
+	assert.Equal(t, progress.NoResult, status, said)
+	assert.Contains(t, said, "torn down")
+}
+
+func TestAReaderThatGoesDoesNotEndARun(t *testing.T) {
+	s := newSite(t)
+	s.writeTask("count: 1, task: {}", "")
+	s.put("finish", "")
+	reader, writer, err := os.Pipe()
+	require.NoError(t, err)
+	defer writer.Close()
+	require.NoError(t, reader.Close())
+	var log strings.Builder
+	s.service = s.command(t.Context(), "run", "-until-done")
+	s.service.Stdout, s.service.Stderr = writer, &log
+	require.NoError(t, s.service.Start())
+	assert.Zero(t, s.awaitExit())
+	assert.Contains(t, log.String(), "broken pipe")
+	assert.Empty(t, s.machines())
+}
+
+func TestWaitForADeploy(t *testing.T) {
+	s := newSite(t)
+	s.write(fmt.Sprintf("providers: {here: {local: {}}}\ngroups:\n  web: {count: 1, rollout: {haltAfter: 1}, command: [sleep, \"600\"], "+
+		"readyCommand: [test, -e, %s/ready]}\n", s.dir))
+	s.exits(progress.NoResult, "wait", "-no-such-flag")
+	_, stderr := s.exits(progress.NoResult, "wait", "wep")
+	assert.Contains(t, stderr, `no group "wep"`)
+	s.start()
+	s.exits(progress.NoResult, "wait", "-timeout", "3s")
+	s.put("ready", "")
+	s.exits(0, "wait")
+
+	s.run("pause")
+	s.edit("count: 1", "count: 2")
+	s.exits(progress.NoResult, "wait", "-timeout", "3s") // the file is not in force
+	require.NoError(t, s.service.Process.Signal(syscall.SIGHUP))
+	_, stderr = s.exits(progress.NeedsPerson, "wait", "web")
+	assert.Contains(t, stderr, "provisiond resume")
+
+	s.edit("count: 2", "count: 1")
+	s.edit(`[sleep, "600"], readyCommand: [test, -e`, `["false"], readyCommand: [test, -d`)
+	s.run("reload")
+	s.run("resume")
+	_, stderr = s.exits(progress.NeedsPerson, "wait")
+	assert.Contains(t, stderr, "web is halted")
+}

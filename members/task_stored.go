@@ -1,0 +1,33 @@
+// This file reads the result of a task while no keeper serves it.
+
+package members
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/swactor/provisioning"
+)
+
+// StoredResult is [ResultOf] for a controller that does not run, such as one that has read the store of a stopped service.
+// c needs no [Keeper]. g is the group as a keeper would get it, with its Count. The result is the zero value if that
+// keeper would begin a new run, and its Ended does not wait for a sidecar.
+func StoredResult(c *provisioning.Controller, g Group) Result {
+	if g.Task == nil {
+		return Result{}
+	}
+	t := &tenant{controller: c}
+	t.Group = g
+	t.beginTask(false)
+	t.version = cmp.Or(g.Task.Version, g.versionOf(c.Driver().ShapeOf(g.ID).Group(g.ID)))
+	r, isOver := t.task.result(), t.task.Over
+	if t.missesKnownResult() || t.task.isRunOf(g.Task.Known) {
+		r, isOver = g.Task.Known, true
+	}
+	if r.Version != t.version {
+		return Result{}
+	}
+	isOwn := func(slot provisioning.BilledSlot) bool { return groupOf(slot.Key.Node) == g.ID }
+	r.Ended = isOver && !slices.ContainsFunc(c.Billed(), isOwn)
+	return r
+}
