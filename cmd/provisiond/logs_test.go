@@ -3,6 +3,7 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -125,4 +126,35 @@ func TestLogsHasTheExitOfAMemberWhoseMachineIsDestroyedAtOnce(t *testing.T) {
 	s.run("drain", "-force", "db-0")
 	s.await("the machine is gone", func() bool { return !s.has(first + "/boot") })
 	assert.Contains(t, s.run("logs", "db-0"), "bad page\n")
+}
+
+// Each share prints more than fits into one part, and ends at once, without a line feed.
+func TestLogsHasAllOfATaskAlsoWhileTheServiceIsStopped(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`  job: {count: 2, task: {}, command: [sh, -c, 'seq 100000; printf "the end"']}`)
+	s.start()
+	followed := s.run("logs", "job", "-f") // it ends with the task
+	assert.Empty(t, s.machines())
+	s.kill()
+	var numbers strings.Builder
+	for n := 1; n <= 100000; n++ {
+		fmt.Fprintln(&numbers, n)
+	}
+	for _, slot := range []string{"job-0", "job-1"} {
+		stored := s.run("logs", slot)
+		assert.Equal(t, 1, strings.Count(stored, numbers.String()+"the end"), slot)
+		var own strings.Builder
+		for line := range strings.Lines(followed) {
+			if text, is := strings.CutPrefix(line, slot+" | "); is {
+				own.WriteString(text)
+			}
+		}
+		assert.True(t, own.String() == stored, "-f has printed something else for %s", slot)
+	}
+	files, err := filepath.Glob(filepath.Join(s.dir, "provisiond.state", statedir.Logs, "*"))
+	require.NoError(t, err)
+	require.Len(t, files, 2)
+	info, err := os.Stat(files[0])
+	require.NoError(t, err)
+	assert.Equal(t, os.FileMode(0o600), info.Mode())
 }
