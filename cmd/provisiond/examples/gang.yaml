@@ -1,4 +1,5 @@
-# Four ranks that start and stop together, as in a training job. The machines are processes of this computer.
+# Four ranks that start and stop together, and run for ever. For a job that ends, take the example task.
+# The machines are processes of this computer.
 #   provisiond run
 #   provisiond logs train -f
 version: 2

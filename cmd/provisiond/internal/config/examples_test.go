@@ -46,7 +46,7 @@ func yamlBlocks(page string) (blocks []string) {
 
 // An example is a whole file, or replaces the groups of the last whole file on its page.
 func TestExamplesOfTheManual(t *testing.T) {
-	for _, name := range []string{"reference.md", "slurm.md", "ci.md", "clusters.md"} {
+	for _, name := range []string{"reference.md", "slurm.md", "ci.md", "clusters.md", "tasks.md"} {
 		blocks, before := yamlBlocks(manualPage(t, name)), ""
 		require.Greater(t, len(blocks), 1, name)
 		for _, block := range blocks {

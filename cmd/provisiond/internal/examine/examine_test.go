@@ -50,7 +50,7 @@ func TestCheckRefusesAReserveWhoseMachinesCannotStop(t *testing.T) {
 }
 
 func TestCheckAcceptsTheClusterExamples(t *testing.T) {
-	for _, name := range []string{"etcd.yaml", "head-and-workers.yaml", "gang.yaml"} {
+	for _, name := range []string{"etcd.yaml", "head-and-workers.yaml", "gang.yaml", "task.yaml"} {
 		file, err := config.Read(filepath.Join("../../examples", name))
 		require.NoError(t, err)
 		assert.NoError(t, checkFile(t.Context(), file, io.Discard), name)

@@ -1,0 +1,21 @@
+# A job that ends: two ranks work for three seconds, and their machines are given back. The machines are processes of this computer.
+#   provisiond run -until-done          prints the output of the job, and exits with its status
+#   provisiond run -until-done -retry   runs it again, as a change of the command does
+version: 2
+run: task
+home: {url: "https://127.0.0.1:8443"}
+providers:
+  here: {local: {}}
+groups:
+  train:
+    count: 2
+    membership: gang # without this line, each machine works and restarts alone
+    task: {maxRestarts: 3, maxDuration: 1h}
+    command:
+      - sh
+      - -c
+      - |
+        # A real job resumes from its last checkpoint, and uploads its results, because the disk goes with the machine.
+        echo "rank $SWACTOR_INDEX of $SWACTOR_COUNT starts"
+        sleep 3
+        echo "done"
