@@ -151,7 +151,7 @@ bin/api.github.com.json:
 queues-test:
 	cd internal/test/e2e/jobsystems && $(GO) test -count 1 -parallel 12 -timeout 20m $(SHORT) -run ^TestQueue .
 
-# Run etcd, NATS, PostgreSQL, Galera, MPICH, Prometheus, RQ, Dask and Kubernetes under provisiond (needs root and what ".ci/install DIR full" installs;
+# Run etcd, NATS, PostgreSQL, Galera, MPICH, PyTorch, Prometheus, RQ, Dask and Kubernetes under provisiond (needs root and what ".ci/install DIR full" installs;
 # the short form only internal/test/e2e/cluster/testdata/packages-short). No result is cached, for the same reason as in agents-test.
 .PHONY: cluster-test
 cluster-test:
