@@ -3,6 +3,7 @@
 #include <mpi.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 enum { STEPS = 70, CHECKPOINT_INTERVAL = 10, POINTS = 10000 };
@@ -52,10 +53,21 @@ static long count_hits(long step) {
 	return hits;
 }
 
+// Over TCP, MPI_Finalize hangs if one rank gets through it while another still polls in sum. So the ranks first meet
+// outside MPI: each adds a byte to a file.
+static void finalize(void) {
+	FILE *file = fopen("finished", "a");
+	if (!file || fputc('.', file) == EOF || fclose(file)) abort();
+	for (struct stat met = {0}; met.st_size < ranks; usleep(20000))
+		if (stat("finished", &met)) abort();
+	MPI_Finalize();
+}
+
 int main(int argc, char **argv) {
 	MPI_Init(&argc, &argv);
 	MPI_Comm_rank(MPI_COMM_WORLD, &rank);
 	MPI_Comm_size(MPI_COMM_WORLD, &ranks);
+	if (rank == 0) unlink("finished"); // of an earlier run, if there was one
 	long first = 0, hits = 0;
 	FILE *saved = fopen("checkpoint", "r");
 	if (saved && (fscanf(saved, "%ld %ld", &first, &hits) != 2 || fclose(saved))) abort();
@@ -68,5 +80,5 @@ int main(int argc, char **argv) {
 		}
 	}
 	if (rank == 0) printf("result: %ld hits, so pi is near %.4f\n", hits, 4.0 * hits / STEPS / ranks / POINTS);
-	MPI_Finalize();
+	finalize();
 }
