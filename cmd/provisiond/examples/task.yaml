@@ -3,7 +3,7 @@
 #   provisiond run -until-done -retry   runs it again, as a change of the command does
 version: 2
 run: task
-home: {url: "https://127.0.0.1:8443"}
+home: {url: "https://127.0.0.1:8443", interval: 1s} # machines report more often than by default, so that a short job ends soon
 providers:
   here: {local: {}}
 groups:

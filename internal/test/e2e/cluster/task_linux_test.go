@@ -33,11 +33,13 @@ const (
 	checkpointInterval = 10
 )
 
+// Both tasks have the least tolerance, which is how long they wait for a machine that is lost without a notice.
 const pytorchTask = `
   train:
     count: 3
     shape: {image: v1}
     membership: gang
+    health: {toleranceSeconds: 3m}
     task: {maxRestarts: 10}
     command: [counted, torch-rank]
 `
@@ -48,6 +50,7 @@ const mpichTask = `
     count: 3
     shape: {image: v1}
     membership: gang
+    health: {toleranceSeconds: 3m}
     task: {successPolicy: leader}
     env: {MPI_PROGRAM: darts}
     command: [counted, sh, -c, '[ "$SWACTOR_INDEX" != 0 ] || exec mpi-rank; mpi-rank; exec sleep infinity']
