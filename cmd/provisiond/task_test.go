@@ -25,14 +25,11 @@ import (
 func (s *site) writeTask(keys, otherGroups string) {
 	script := fmt.Sprintf(`cd %s; echo $SWACTOR_INDEX >>starts; until [ -e finish ]; do sleep 0.2; done; `+
 		`echo "trained $SWACTOR_INDEX of $SWACTOR_COUNT"; exit $(cat status-$SWACTOR_INDEX 2>/dev/null)`, s.dir)
-	s.write(fmt.Sprintf("providers: {here: {local: {}}}\ngroups:\n  train: {%s, command: [sh, -c, %q]}\n%s", keys, script, otherGroups))
+	s.writeGroups(fmt.Sprintf("  train: {%s, command: [sh, -c, %q]}\n%s", keys, script, otherGroups))
 }
 
 // starts returns the index of each command of writeTask that has started.
-func (s *site) starts() []string {
-	text, _ := os.ReadFile(filepath.Join(s.dir, "starts")) // there may be none
-	return strings.Fields(string(text))
-}
+func (s *site) starts() []string { return s.lines("starts") }
 
 func (s *site) awaitStarts(n int) {
 	s.t.Helper()
@@ -85,7 +82,7 @@ func (s *site) awaitExit() int {
 	return exitStatus(s.t, s.service.Wait())
 }
 
-func lines(text string) []string { return strings.Split(strings.TrimSpace(text), "\n") }
+func splitLines(text string) []string { return strings.Split(strings.TrimSpace(text), "\n") }
 
 func TestAGangRunsOnceThroughAnInterruptAKillAndARestore(t *testing.T) {
 	s := newSite(t)
@@ -104,14 +101,14 @@ func TestAGangRunsOnceThroughAnInterruptAKillAndARestore(t *testing.T) {
 	s.put("finish", "")
 	output := []string{"train-0 | trained 0 of 2", "train-1 | trained 1 of 2"}
 	stdout, _ := s.exits(0, "run", "-until-done")
-	assert.ElementsMatch(t, output, lines(stdout))
+	assert.ElementsMatch(t, output, splitLines(stdout))
 	assert.Empty(t, s.machines())
 	status, said := waited()
 	assert.Zero(t, status, said)
 	assert.Contains(t, said, "train has succeeded.")
 
 	stdout, _ = s.exits(0, "run", "-until-done")
-	assert.ElementsMatch(t, output, lines(stdout))
+	assert.ElementsMatch(t, output, splitLines(stdout))
 	assert.Regexp(t, `train +succeeded .* 2 of 2 +0 +status 0`, s.refuses("status"))
 
 	state := filepath.Join(s.dir, "provisiond.state")
@@ -172,7 +169,9 @@ func TestAServiceShowsAFailedTaskAndRetriesIt(t *testing.T) {
 	assert.Len(t, s.starts(), 2)
 	s.put("setup.sh", "#!/bin/sh\n")
 	s.edit("count: 1,", "count: 1, userDataFile: setup.sh,")
-	assert.Contains(t, s.run("plan"), "RUNS AGAIN")
+	assert.Contains(t, s.run("reload"), "RUNS AGAIN")
+	s.exits(0, "wait", "train")
+	assert.Len(t, s.starts(), 3)
 }
 
 func TestASidecarGoesWithItsTask(t *testing.T) {
@@ -256,4 +255,39 @@ func TestWaitForADeploy(t *testing.T) {
 	s.run("resume")
 	_, stderr = s.exits(progress.NeedsPerson, "wait")
 	assert.Contains(t, stderr, "web is halted")
+}
+
+func TestWaitForTheWarmMachinesOfAQueue(t *testing.T) {
+	s := newSite(t)
+	s.write(strings.Replace(twoQueues, "max: 2", "max: 2, warm: 1", 1))
+	s.setSurvey("one", "exit 1")
+	s.setSurvey("two", "echo 0")
+	s.start()
+	s.exits(0, "wait", "two")
+	s.exits(progress.NoResult, "wait", "-timeout", "3s") // the queue of "one" is not known
+	s.setSurvey("one", "echo 0")
+	s.exits(0, "wait")
+	assert.NotEmpty(t, s.hosts("one"))
+}
+
+func TestATaskThatIsOverdueExitsWith124(t *testing.T) {
+	s := newSite(t)
+	s.writeTask("count: 1, task: {maxDuration: 2s}", "")
+	_, stderr := s.exits(124, "run", "-until-done")
+	assert.Contains(t, stderr, "the task train has failed: it has not ended within 2s")
+	assert.Empty(t, s.machines())
+}
+
+func TestACountOf0EndsARunWithoutAResult(t *testing.T) {
+	s := newSite(t)
+	s.writeTask("count: 1, task: {}", "")
+	s.launch("run", "-until-done")
+	s.awaitStarts(1)
+	s.edit("count: 1", "count: 2")
+	assert.Regexp(t, "RUNS AGAIN.*under way is stopped.*\nNo other machine is replaced", s.run("plan"))
+	s.edit("count: 2", "count: 0")
+	assert.Contains(t, s.run("reload"), "the task is stopped")
+	assert.Equal(t, progress.NoResult, s.awaitExit())
+	assert.Contains(t, s.log(), "train has no result")
+	assert.Empty(t, s.machines())
 }

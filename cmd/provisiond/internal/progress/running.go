@@ -38,7 +38,7 @@ func Of(c *provisioning.Controller, f *fleet.Fleet) Report {
 	}
 	for _, s := range l.status.Groups {
 		if f.File.Group(s.Group) == nil && s.Billed > 0 && !s.Retained {
-			leaving := Group{ID: s.Group, Phase: Pending, Text: fmt.Sprintf("leaves, and still has %d machines", s.Billed)}
+			leaving := Group{ID: s.Group, Phase: Pending, Text: "has left the file, and still has machines"}
 			r.Groups = append(r.Groups, l.unlessPaused(leaving))
 		}
 	}
@@ -125,7 +125,7 @@ func (l *look) ofDeploy(g *config.Group) Group {
 	case !works:
 		p.Text = "has its machines, but not all of them work"
 	default:
-		p.Phase, p.Text = Settled, fmt.Sprintf("is up, with %d machines", up)
+		p.Phase, p.Text = Settled, "is deployed"
 	}
 	return p
 }
