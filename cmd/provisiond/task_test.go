@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -82,7 +83,11 @@ func (s *site) awaitExit() int {
 	return exitStatus(s.t, s.service.Wait())
 }
 
-func splitLines(text string) []string { return strings.Split(strings.TrimSpace(text), "\n") }
+// trainedIn returns the lines of the commands in the output of a run. The shell of a machine may add words such as "Terminated".
+func trainedIn(t *testing.T, stdout string) []string {
+	assert.NotRegexp(t, "INFO|members: |curl: ", stdout)
+	return slices.DeleteFunc(strings.Split(stdout, "\n"), func(line string) bool { return !strings.Contains(line, "trained") })
+}
 
 func TestAGangRunsOnceThroughAnInterruptAKillAndARestore(t *testing.T) {
 	s := newSite(t)
@@ -101,14 +106,14 @@ func TestAGangRunsOnceThroughAnInterruptAKillAndARestore(t *testing.T) {
 	s.put("finish", "")
 	output := []string{"train-0 | trained 0 of 2", "train-1 | trained 1 of 2"}
 	stdout, _ := s.exits(0, "run", "-until-done")
-	assert.ElementsMatch(t, output, splitLines(stdout))
+	assert.ElementsMatch(t, output, trainedIn(t, stdout))
 	assert.Empty(t, s.machines())
 	status, said := waited()
 	assert.Zero(t, status, said)
 	assert.Contains(t, said, "train has succeeded.")
 
 	stdout, _ = s.exits(0, "run", "-until-done")
-	assert.ElementsMatch(t, output, splitLines(stdout))
+	assert.ElementsMatch(t, output, trainedIn(t, stdout))
 	assert.Regexp(t, `train +succeeded .* 2 of 2 +0 +status 0`, s.refuses("status"))
 
 	state := filepath.Join(s.dir, "provisiond.state")
@@ -138,7 +143,7 @@ func TestOnlyAFailedShareRunsAgain(t *testing.T) {
 
 	s.put("status-1", "0")
 	stdout, _ := s.exits(0, "run", "-until-done", "-retry")
-	assert.Equal(t, "train-1 | trained 1 of 2\n", stdout)
+	assert.Equal(t, []string{"train-1 | trained 1 of 2"}, trainedIn(t, stdout))
 	assert.ElementsMatch(t, []string{"0", "1", "1"}, s.starts())
 }
 

@@ -109,6 +109,7 @@ func (l *look) ofDeploy(g *config.Group) Group {
 	up := min(s.Ready, s.Up)
 	isAlone := s.Billed-s.Kept <= wanted || g.Jobs != nil // the machines of a queue come and go
 	works := len(concerns) == 0 && (g.Jobs != nil || !l.hasMemberDown(id))
+	// Until a pass has seen the shape, the counts are those of the last shape, whose machines may all be up.
 	isInForce := isSized && l.status.Observed >= l.status.Generation && !l.status.TearingDown
 	p := Group{ID: id, Phase: Pending, Text: fmt.Sprintf("has %d of %d machines up", min(up, wanted), wanted)}
 	switch {

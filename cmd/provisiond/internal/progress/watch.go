@@ -103,8 +103,8 @@ func (w *Watch) outcomeOf(groups []Group) error {
 			return failure(NoResult, "%s has no result, because the file has lost that task or set its count to 0", id)
 		}
 	}
-	if i := slices.IndexFunc(groups, func(g Group) bool { return g.Task != nil }); i >= 0 && len(w.tasks) == 0 && len(groups) == 1 {
-		return failure(NoResult, "%s has no result, because its count is 0", groups[i].ID)
+	if isOneTask := len(groups) == 1 && groups[0].Task != nil; isOneTask && groups[0].Task.State == Off {
+		return failure(NoResult, "%s has no result, because its count is 0", groups[0].ID)
 	}
 	return nil
 }
