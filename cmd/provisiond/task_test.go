@@ -83,10 +83,12 @@ func (s *site) awaitExit() int {
 	return exitStatus(s.t, s.service.Wait())
 }
 
+func lines(text string) []string { return strings.Split(strings.TrimSpace(text), "\n") }
+
 // trainedIn returns the lines of the commands in the output of a run. The shell of a machine may add words such as "Terminated".
 func trainedIn(t *testing.T, stdout string) []string {
 	assert.NotRegexp(t, "INFO|members: |curl: ", stdout)
-	return slices.DeleteFunc(strings.Split(stdout, "\n"), func(line string) bool { return !strings.Contains(line, "trained") })
+	return slices.DeleteFunc(lines(stdout), func(line string) bool { return !strings.Contains(line, "trained") })
 }
 
 func TestAGangRunsOnceThroughAnInterruptAKillAndARestore(t *testing.T) {

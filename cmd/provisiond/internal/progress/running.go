@@ -53,7 +53,8 @@ func (l *look) ofGroup(g *config.Group) Group {
 		return p
 	}
 	if g.Task() != nil {
-		p = ofTask(g, members.ResultOf(l.Controller, id), l.hasMemberUp(id))
+		result := members.ResultOf(l.Controller, id)
+		p = ofTask(g, result, l.stateOf(g, result))
 	} else {
 		p = l.ofDeploy(g)
 	}
@@ -66,6 +67,18 @@ func (l *look) ofGroup(g *config.Group) Group {
 	}
 	l.groups[id] = p
 	return p
+}
+
+// stateOf is for a task that has not ended. Only the words for a person depend on it.
+func (l *look) stateOf(g *config.Group, result members.Result) TaskState {
+	hasVerdict := result.Failure != "" || g.Task().Leader && result.Done > 0
+	switch id := g.Spec.GroupID; {
+	case result.Done >= g.Spec.Count, hasVerdict && l.Driver().StatusOf(id).Desired == 0:
+		return Ending
+	case l.hasMemberUp(id):
+		return Running
+	}
+	return Waiting
 }
 
 const heldByPause = "is held back by the pause; " + remedies.Pause

@@ -45,7 +45,7 @@ func ReadStored(ctx context.Context, file *config.File) (Report, error) {
 	for _, g := range file.Groups {
 		p := Group{ID: g.Spec.GroupID, Phase: Pending, Text: "needs the service"}
 		if g.Task() != nil {
-			p = ofTask(g, results[p.ID], false)
+			p = ofTask(g, results[p.ID], Waiting)
 		} else if file.HasTasks() && hasEnded(g) {
 			p.Phase, p.Text = Settled, "is not needed"
 		}
