@@ -87,6 +87,12 @@ func (m *machine) recall() {
 	m.applied = m.have
 }
 
+// hasPresentScript reports whether a machine runs the present script. A reboot fetches that, which only tasks rely on, so the
+// other stories keep their script and their numbers.
+func (w *world) hasPresentScript(m *machine) bool {
+	return w.cluster.reportsNews || w.hasTask() && m.hasBooted
+}
+
 // runMember is one round of the script's loop.
 func (w *world) runMember(m *machine) {
 	if m.health != running || m.stopped || m.draining || w.over {
@@ -100,7 +106,7 @@ func (w *world) runMember(m *machine) {
 		w.inThisBoot(m, 2*time.Second, func() { w.runMember(m) })
 		return
 	}
-	if w.cluster.reportsNews {
+	if w.hasPresentScript(m) {
 		w.runLoop(m)
 		return
 	}
@@ -265,7 +271,7 @@ func (w *world) obeyKeeper(m *machine) time.Duration {
 		return w.stopCommand(m, "new addresses", w.mayRestartWorker(m))
 	case order == "run" && m.command == nil && m.rest <= 0:
 		w.startMember(m)
-	case order == "wait" && (m.loop.due || !w.cluster.reportsNews):
+	case order == "wait" && (m.loop.due || !w.hasPresentScript(m)):
 		if m.waited++; m.waited >= 120 {
 			w.createReady(m)
 		}
@@ -288,7 +294,7 @@ func (w *world) stopCommand(m *machine, because string, isJustified bool) time.D
 	if !isJustified && w.commandRuns(m) {
 		w.charge(stoppedCommand, "%v stops its command because of %s", m, because)
 	}
-	if w.cluster.reportsNews && m.round != "" {
+	if w.hasPresentScript(m) && m.round != "" {
 		w.beginStop(m)
 		return 0
 	}
