@@ -48,7 +48,7 @@ var taskDrills = []struct {
 		shows: releasedHead,
 	},
 	{
-		name: "a task that takes too long", task: taskSetting{maxDuration: 5 * time.Minute, program: program{ending: hangsInOneSlot}},
+		name: "a task that takes too long", task: taskSetting{maxDuration: 25 * time.Minute, program: program{ending: hangsInOneSlot}},
 		shows: timeFailure,
 	},
 	{

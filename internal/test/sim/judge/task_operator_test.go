@@ -155,12 +155,13 @@ func (w *world) watchResult() {
 	if p == nil {
 		return
 	}
-	// A keeper takes a second to see a new shape, and until then the result is that of the last version.
 	if p.hasImage != run.image {
 		shape := p.controller.Shape()
 		if spec := shape.Group(id); spec != nil {
 			p.hasImage = w.imageOf(spec.Shape, spec.Boot)
 		}
+	}
+	if p.hasImage != run.image { // the process has yet to get the order, so its result is that of the last version
 		return
 	}
 	r := members.ResultOf(p.controller, id)

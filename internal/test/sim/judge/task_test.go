@@ -60,7 +60,7 @@ var taskStories = rapid.Custom(func(t *rapid.T) story {
 	setting := drawSetting(t)
 	random := setting.generator(1033) // rapid prefers the first values of a list
 	task := &taskSetting{isGang: anyOf(random, true, false), maxRestarts: anyOf(random, 0, 1, 3, 3),
-		maxDuration: anyOf[time.Duration](random, 0, 0, 0, 12, 40) * time.Minute, drainTimeout: anyOf(random, 0, 0, 5*time.Minute),
+		maxDuration: anyOf[time.Duration](random, 0, 0, 0, 0, 0, 10, 18, 40) * time.Minute, drainTimeout: anyOf(random, 0, 0, 5*time.Minute),
 		namesVersion: anyOf(random, true, false), keepsResults: anyOf(random, true, false), image: sound, program: drawProgram(random)}
 	task.hasLeader = random.IntN(10) == 0 || task.isGang && random.IntN(3) == 0
 	if random.IntN(12) == 0 {

@@ -1,0 +1,36 @@
+//go:build proof
+
+package planted
+
+import "testing"
+
+const (
+	ranAgain    = "tasks that ran again"
+	wrongResult = "wrong results"
+	outlasted   = "machines that outlast their task"
+)
+
+// taskBugs break the law for tasks: a success is final, the result says what has happened, and the machines go. The
+// drills of the judge find them.
+var taskBugs = []judgedBug{
+	{bug{"the store lacks the shares that are done", "members/task_run.go",
+		"`json:\"done,omitempty\"`", "`json:\"-\"`"}, ranAgain},
+	{bug{"a retry forgets the shares that are done", "members/task_run.go",
+		"v.task.Done = last.Done", "v.task.Done = nil"}, ranAgain},
+	{bug{"a kept result is ignored", "members/task_run.go",
+		"case v.missesKnownResult():", "case false:"}, ranAgain},
+	{bug{"a checkpoint counts as a success", "members/task_try.go",
+		"case m.round != last:", "case false:"}, wrongResult},
+	{bug{"a failure loses its status", "members/task_try.go",
+		"max(m.fault.status, statusFailed)", "statusFailed"}, wrongResult},
+	{bug{"a task gets one restart too few", "members/task_try.go",
+		"count > v.Task.MaxRestarts", "count >= v.Task.MaxRestarts"}, wrongResult},
+	{bug{"a share that is done keeps its machine", "members/task_size.go",
+		"t.overSlots(&t.storedTask)", "nil"}, outlasted},
+	{bug{"a sidecar stays", "members/task_size.go",
+		"return t.sidecarIsNeeded()", "return true, true"}, outlasted},
+}
+
+func TestTaskBugsAreFound(t *testing.T) {
+	findByDrills(t, "^TestProp_Tasks$/drills", "planted bugs of tasks that the judge finds", taskBugs)
+}
