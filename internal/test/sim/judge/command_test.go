@@ -19,6 +19,7 @@ type command struct {
 	blindUntil time.Duration // it passes its check until then, although it has no data
 	warmAt     time.Duration // from when it can pass its check
 	hungUntil  time.Duration
+	isDeaf     bool // to SIGTERM, once its task has ended
 	hasExited  bool
 	status     int           // of that exit
 	exitedAt   time.Duration // likewise
@@ -117,7 +118,7 @@ func (w *world) signalCommand(m *machine) time.Duration {
 	if m.isStopping() {
 		return m.command.stopsAt - w.now
 	}
-	if m.isBlocked() {
+	if m.isBlocked() || m.command.isDeaf && w.isSpare(m) {
 		return forever
 	}
 	if m.part != nil {

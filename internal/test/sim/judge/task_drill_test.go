@@ -49,7 +49,13 @@ var taskDrills = []struct {
 	},
 	{
 		name: "a task that takes too long", task: taskSetting{maxDuration: 25 * time.Minute, program: program{ending: hangsInOneSlot}},
+		steps: []step{{wait: 10 * time.Minute, incident: "deploy", lasts: time.Minute}},
 		shows: timeFailure,
+	},
+	{
+		name: "a sidecar that ignores SIGTERM", task: taskSetting{isGang: true, hasSidecar: true, hasLeader: true, program: program{ending: succeeds},
+			atExit: step{incident: "sidecar that never stops"}},
+		shows: troubledExit,
 	},
 	{
 		name: "a restore after the end", task: taskSetting{isGang: true, keepsResults: true, program: program{ending: succeeds}},

@@ -209,7 +209,12 @@ func (w *world) convergeTask() {
 	hasEnded := func() bool {
 		return w.wantedRun().result.Ended && !w.task.wantsRetry && !slices.ContainsFunc(w.machines, w.goesWithTask)
 	}
-	for calmAt := w.now; !hasEnded() && w.now < max(calmAt, w.wantedRun().orderedAt)+taskConvergeTime; {
+	calmAt := w.now
+	hasTime := func() bool {
+		waited := w.now - max(calmAt, w.wantedRun().orderedAt)
+		return waited < taskConvergeTime || w.accepts(frozenGang, w.cluster.task.isGang && g.image.flaw == freezes && waited < frozenGangTime)
+	}
+	for !hasEnded() && hasTime() {
 		w.run(time.Minute)
 		run := w.wantedRun()
 		if w.accepts(refusedImage, g.image.flaw == refused && !run.result.Ended && w.now-run.orderedAt > 45*time.Minute) {
@@ -218,6 +223,9 @@ func (w *world) convergeTask() {
 	}
 	if !w.wantedRun().result.Ended {
 		w.charge(wrongResult, "the task has no result, although the trouble has ended: %v", w.machines)
+	}
+	if w.operator.backups != nil { // the restore may still be to come
+		w.run(15 * time.Minute)
 	}
 	w.deploy(step{lasts: 10 * time.Second})
 	w.run(4 * time.Minute)

@@ -101,6 +101,15 @@ func (w *world) spoilMachine(m *machine, _ step) bool {
 	return m.isBad
 }
 
+// deafenSidecar lets the command of a sidecar ignore SIGTERM.
+func (w *world) deafenSidecar(step) bool {
+	i := slices.IndexFunc(w.machines, func(m *machine) bool { return w.isSidecar(m.group) && m.command != nil })
+	if i >= 0 {
+		w.machines[i].command.isDeaf = true
+	}
+	return i >= 0
+}
+
 // startProgram is called for each command of a task.
 func (w *world) startProgram(m *machine) {
 	run := w.runOf(m.image)

@@ -123,6 +123,7 @@ var taskIncidents = withCommonIncidents(joined(powerIncidents, joined(ownTaskInc
 		return len(w.taskGroup().spec.Capacity.Alternatives) > 0 && begin(silentZone)(w, s)
 	},
 	"image whose command exits": rollOut(quits),
+	"sidecar that never stops":  (*world).deafenSidecar,
 
 	"retry":                 (*world).wishRetry,
 	"new version":           (*world).newVersion,
