@@ -60,8 +60,8 @@ const (
 	untimedExit limit = "with the script of an earlier release, a task has the status of a rank that failed later"
 	// It is the limit unluckyImage, and a halt ends a task. The user has to call Retry.
 	unluckyTask limit = "a task fails, because HaltAfter of its new machines have had bad luck"
-	// That looks like an outage, so each of the five lost rounds takes up to two hours.
-	frozenGang limit = "a gang whose machines all freeze fails only after hours"
+	// That looks like an outage, so each of the five lost tries takes up to two hours.
+	frozenTask limit = "a task whose machines all freeze fails only after hours"
 )
 
 // These limits make jobs wait.
@@ -156,8 +156,8 @@ const (
 	// provider. It allows for a drain of five minutes, and for a call that has to be repeated.
 	releaseTime = 10 * time.Minute
 	// taskConvergeTime is how long a task may take to get its result without trouble from outside.
-	// A frozenGang has frozenGangTime.
-	taskConvergeTime, frozenGangTime = 4 * time.Hour, 12 * time.Hour
+	// A frozenTask has frozenTaskTime.
+	taskConvergeTime, frozenTaskTime = 4 * time.Hour, 12 * time.Hour
 )
 
 // A rareLimit is accepted only in the stories that are known to show it, because a rule for it would also hide faults.

@@ -212,7 +212,7 @@ func (w *world) convergeTask() {
 	calmAt := w.now
 	hasTime := func() bool {
 		waited := w.now - max(calmAt, w.wantedRun().orderedAt)
-		return waited < taskConvergeTime || w.accepts(frozenGang, w.cluster.task.isGang && g.image.flaw == freezes && waited < frozenGangTime)
+		return waited < taskConvergeTime || w.accepts(frozenTask, g.image.flaw == freezes && waited < frozenTaskTime)
 	}
 	for !hasEnded() && hasTime() {
 		w.run(time.Minute)
@@ -229,4 +229,7 @@ func (w *world) convergeTask() {
 	}
 	w.deploy(step{lasts: 10 * time.Second})
 	w.run(4 * time.Minute)
+	if run := w.wantedRun(); run.result.Ended && !run.read.Ended && w.serves() {
+		w.charge(wrongResult, "the result %+v has become %+v", run.result, run.read)
+	}
 }

@@ -18,7 +18,7 @@ var taskBugs = []judgedBug{
 	{bug{"a retry forgets the shares that are done", "members/task_run.go",
 		"v.task.Done = last.Done", "v.task.Done = nil"}, ranAgain},
 	{bug{"a kept result is ignored", "members/task_run.go",
-		"case v.missesKnownResult():", "case false:"}, ranAgain},
+		"case v.missesKnownResult():", "case false:"}, wrongResult},
 	{bug{"a checkpoint counts as a success", "members/task_try.go",
 		"case m.round != last:", "case false:"}, wrongResult},
 	{bug{"a failure loses its status", "members/task_try.go",
