@@ -80,7 +80,8 @@ func (c *bootClock) instantOf(uptime time.Duration) instant {
 // showsExit reports whether the command has exited unasked. The script of an earlier release names no cause, but a
 // command that it has stopped has no result of a check.
 func (r *report) showsExit() bool {
-	return r.cause == causeExit || r.started && !r.running && r.health == failed
+	endedWithFailedCheck := r.started && !r.running && r.health == failed
+	return r.cause == causeExit || endedWithFailedCheck
 }
 
 // hasExited reports whether the command has exited unasked, and has left nothing running.

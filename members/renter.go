@@ -215,7 +215,8 @@ func hasTurn(gangs []*renter, i int, now instant) bool {
 	for j, other := range gangs {
 		isAhead := other.queued.runs && cmp.Or(cmp.Compare(other.queued.startAt, gangs[i].queued.startAt), j-i) < 0
 		gathers := other.gathering.runs && !other.gathering.hasRun(gatherTime, now)
-		if j != i && (!other.looked || isAhead || gathers) {
+		goesFirst := !other.looked || isAhead || gathers // before its first look, a gang may turn out to be gathering
+		if j != i && goesFirst {
 			return false
 		}
 	}

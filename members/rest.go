@@ -31,7 +31,9 @@ type rest struct {
 // isOver is also true if the clock has been set back to before the rest, which could otherwise last for years.
 func (r rest) isOver(s supply) bool {
 	passed := s.wall.Sub(r.Since)
-	return (passed >= r.Length || passed < 0) && !(r.AwaitsNeed && s.lacksNeed)
+	isTimeUp := passed >= r.Length || passed < 0
+	stillAwaitsNeed := r.AwaitsNeed && s.lacksNeed
+	return isTimeUp && !stillAwaitsNeed
 }
 
 // describe says why the gang rests and until when, or returns "".

@@ -152,10 +152,12 @@ func isUnderWay(n *lifecycle.Node) bool {
 
 // addRanks adds to a supply what the keeper knows about the ranks, and about the groups that they need.
 func (t *tenant) addRanks(s *supply) {
+	// A rank of a task that is done needs no machine any more.
+	hasItsMachines := s.count > 0 && (s.rented == s.count || len(t.task.Done) > 0)
 	switch found := t.activity(); {
 	case s.wanted == 0:
 		return
-	case found == gangWorks && s.count > 0 && (s.rented == s.count || len(t.task.Done) > 0):
+	case found == gangWorks && hasItsMachines:
 		s.activity = gangWorks
 		return
 	case found != gangIdles:
@@ -166,7 +168,8 @@ func (t *tenant) addRanks(s *supply) {
 	for _, section := range t.list.sections {
 		isSidecar := t.keeper.tenants[section.group].Sidecar
 		isDown := section.group != t.ID && t.hostsOf(section) == nil
-		s.hasSidecar, s.lacksNeed = s.hasSidecar || isSidecar, s.lacksNeed || isDown && !isSidecar
+		s.hasSidecar = s.hasSidecar || isSidecar
+		s.lacksNeed = s.lacksNeed || isDown && !isSidecar // a sidecar is down during the rest, and comes back only with the gang
 	}
 	if t.missing == "" {
 		s.arrived = t.newestArrival()

@@ -88,11 +88,13 @@ func (v *view) followTries(r *rollout) {
 	for _, t := range v.underWay {
 		m := t.machine
 		isGone := v.byKey[m.Key] != m
-		if stays := !isGone && !m.leaves(); stays || !v.hasWork(m) || v.isCounted(m, t.round) {
+		stays := !isGone && !m.leaves()
+		isSettled := !v.hasWork(m) || v.isCounted(m, t.round) // for example, its share was done before its machine left
+		if stays || isSettled {
 			continue
 		}
 		t.leaving.set(true, v.now)
-		isUnwell := !isGone && (m.suspicion || m.crashed)
+		isUnwell := !isGone && (m.leave.Why == lifecycle.Unhealthy || m.leave.Why == lifecycle.Failed)
 		hangs := isUnwell && (m.reports(v.now) || t.leaving.hasRun(lingerTime, v.now))
 		switch {
 		case hangs && !m.mayBeTaken(), ended[m.attempt()] && m.mayHaveCrashed():
@@ -119,12 +121,15 @@ func (v *view) followTries(r *rollout) {
 	v.underWay = open
 }
 
+// hasNotice reports whether the provider has said that it takes the machine.
+func (n *node) hasNotice() bool { return !n.leave.LeaseEndsAt.IsZero() }
+
 // mayBeTaken reports whether the provider has given notice, or no longer lists the machine.
-func (n *node) mayBeTaken() bool { return n.noticed || n.unlisted }
+func (n *node) mayBeTaken() bool { return n.hasNotice() || n.doubt.Unlisted }
 
 // mayHaveCrashed reports whether the end of a machine or of its script is an accident. In a drain it is planned, and a
 // spot machine may be taken without any notice.
 func (n *node) mayHaveCrashed() bool {
 	isDrained := n.leaves() && !n.failed
-	return !isDrained && !n.interruptible && !n.noticed
+	return !isDrained && !n.interruptible && !n.hasNotice()
 }

@@ -238,7 +238,10 @@ func (v *view) judgeRun(r *rollout) {
 }
 
 // hasWorked reports whether the command of a machine has passed a check, or has come to an exit.
-func (m *machine) hasWorked() bool { return m.served || m.showsExit() || !m.scripted && m.wasReady }
+func (m *machine) hasWorked() bool {
+	isReadyWithoutScript := !m.scripted && m.wasReady // it sends no reports, so its record is all that we know
+	return m.served || m.showsExit() || isReadyWithoutScript
+}
 
 // isOverdue reads both clocks. The wall clock may be set back, and that of the controller stands still while the service is down.
 func (v *view) isOverdue() bool {
