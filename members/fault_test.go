@@ -49,7 +49,7 @@ func TestSuspectOf(t *testing.T) {
 	} {
 		var faulty []*machine
 		for i, f := range c.faults {
-			faulty = append(faulty, &machine{node: node{Member: Member{Index: i}}, conduct: conduct{fault: f}})
+			faulty = append(faulty, &machine{node: node{entry: entry{Member: Member{Index: i}}}, conduct: conduct{fault: f}})
 		}
 		got := nobody
 		if suspect := suspectOf(faulty); suspect != nil {

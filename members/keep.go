@@ -38,7 +38,7 @@ func (v *view) whyKeep(m *machine) stay {
 		return stay{small + "Repair it, " + orGiveUp, v.missing == ""}
 	case v.tally.isOutage():
 		return stay{why: fmt.Sprintf("its disk stays until %d other members are healthy", v.tally.present/2+1)}
-	case v.paused && (m.failed || !m.leaves()):
+	case v.paused && (m.leave.Why.IsFault() || !m.leaves()):
 		return stay{why: "the cluster is paused, so it would get no successor"}
 	case v.owesHandover(m):
 		return v.whyNoHandover(m)
@@ -98,13 +98,13 @@ func (v *view) whyKeepOrphan(orphan provisioning.ExternalKey) stay {
 func (v *view) whyKeepUnlocated(n *node) stay {
 	neverStarted := func(m *machine) bool { return m.attempt() <= v.firstNewest && m.reports(v.now) && !m.started }
 	neverUp := !v.memo.WasUp && slices.ContainsFunc(v.machines, neverStarted)
-	c := v.censusWithout(nil, false)
+	c, isOff := v.censusWithout(nil, false), n.doubt.Reason != ""
 	switch {
 	case v.doubted:
 		return stay{why: "the store may be older than the machines"}
-	case neverUp, c.steady >= c.majority, !n.deemedOff && v.hasListened(listingTime):
+	case neverUp, c.steady >= c.majority, !isOff && v.hasListened(listingTime):
 		return stay{}
-	case !n.deemedOff:
+	case !isOff:
 		return stay{why: fmt.Sprintf("%s has no address, and a list of its provider has to show first whether it is off", n.Key.Node)}
 	}
 	why := fmt.Sprintf("the machine of %s is off, and may have data if the store comes from a backup; put the latest store back, %s", n.Key.Node, orGiveUp)

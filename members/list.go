@@ -15,7 +15,7 @@ import (
 // section is the part of a list that has one group.
 type section struct {
 	group   provisioning.NodeGroupID
-	members []Member
+	members []entry
 	// faltering are the members that are not up, but that the controller does not suspect yet. They stay in the variable
 	// of their group, or a single failed check could restart the commands that need them (M3).
 	faltering []provisioning.NodeAttemptID
@@ -23,6 +23,17 @@ type section struct {
 
 func (s section) equal(other section) bool {
 	return s.group == other.group && slices.Equal(s.members, other.members) && slices.Equal(s.faltering, other.faltering)
+}
+
+// withAddresses returns the members that can be reached.
+func (s section) withAddresses() []Member {
+	members := slices.Grow([]Member(nil), len(s.members))
+	for _, m := range s.members {
+		if !m.lacksAddress {
+			members = append(members, m.Member)
+		}
+	}
+	return members
 }
 
 // list is what all machines of a group get.
@@ -49,7 +60,7 @@ func (v *view) setList(sections []section) {
 	var newest provisioning.NodeAttemptID
 	for _, s := range sections {
 		for _, m := range s.members {
-			if m.lacksAddress() && v.unreachable == nil {
+			if m.lacksAddress && v.unreachable == nil {
 				v.unreachable = fmt.Errorf("%s has started without an address, so no other machine can reach it; "+
 					"drain it, and its successor will wait for one", m.Key.Node)
 			}
@@ -90,7 +101,7 @@ func withoutSuspicions(sections []section) []section {
 func (v *view) hostsOf(s section) (hosts []string) {
 	for _, m := range s.members {
 		isOffered := s.group == v.ID || m.State == Up || slices.Contains(s.faltering, m.Key.Attempt)
-		if isOffered && !m.lacksAddress() {
+		if isOffered && !m.lacksAddress {
 			hosts = append(hosts, m.Host)
 		}
 	}
@@ -103,7 +114,7 @@ func (v *view) render(sections []section) (text, needed string) {
 	var lines strings.Builder
 	for _, s := range sections {
 		for _, m := range s.members {
-			if !m.lacksAddress() || s.group == v.ID { // a change command would remove a peer without a line from its cluster
+			if !m.lacksAddress || s.group == v.ID { // a change command would remove a peer without a line from its cluster
 				fmt.Fprintf(&lines, "%s %d %d %s %s\n", s.group, m.Index, uint64(m.Key.Attempt), m.Host, m.State)
 			}
 		}

@@ -156,6 +156,7 @@ func (v *view) sparesNone() bool { return membership.SparesNoMember(max(v.slots,
 // mayComeBack reports whether a member that has to leave stays if it recovers before its turn. A command that keeps
 // crashing recovers all the time, and a bad image would stay for good. So that member stays only if no turn can come.
 func (v *view) mayComeBack(m *machine) bool {
-	condemned := m.crashed && !m.overdue && !v.sparesNone()
-	return m.held && m.failed && m.wasReady && !condemned && v.memo.Turn.Attempt != m.attempt()
+	condemned := m.hasFailedForExits() && !v.sparesNone()
+	awaitsTurn := m.wasReady && m.leave.Held && v.memo.Turn.Attempt != m.attempt()
+	return awaitsTurn && m.leave.Why.IsFault() && !condemned
 }

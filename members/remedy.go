@@ -24,13 +24,14 @@ func (v *view) updateRemedy(m *machine) {
 	if !v.RestartUnhealthy {
 		return
 	}
-	isSuspected := m.accused && m.wasReady && !m.leaves() && m.running && m.health == failed
+	isAccused := m.doubt.Accused && m.wasReady && !m.leaves()
+	isSuspected := isAccused && m.running && m.health == failed
 	switch {
 	case m.stopped, m.remedy == remedyOrdered && (!m.running || m.health == passed || m.leaves()):
 		m.remedy = remedySpent
 	case m.remedy == remedySpent && m.passes(v.now) && m.wellAt.since(m.wellSince) >= exitWindow:
 		m.remedy = remedyLeft
-	case m.remedy == remedyLeft && isSuspected && m.toleratedUntil.Sub(v.wall) <= remedyLead:
+	case m.remedy == remedyLeft && isSuspected && m.toleratedUntil().Sub(v.wall) <= remedyLead:
 		m.remedy = remedyOrdered
 	}
 }

@@ -101,7 +101,7 @@ func (v *view) followTries(r *rollout) {
 			v.countLost(m, t.round, lossCrash)
 		case isUnwell && !m.mayBeTaken():
 			open = append(open, t)
-		case !isGone && m.lost && t.leaving.startAt == v.now: // the event of its script may be a moment behind the record
+		case !isGone && m.leave.Why == lifecycle.Lost && t.leaving.startAt == v.now: // the event of its script may be a moment behind the record
 			open = append(open, t)
 		case m.mayHaveCrashed():
 			v.countLost(m, t.round, lossGone)
@@ -130,6 +130,6 @@ func (n *node) mayBeTaken() bool { return n.hasNotice() || n.doubt.Unlisted }
 // mayHaveCrashed reports whether the end of a machine or of its script is an accident. In a drain it is planned, and a
 // spot machine may be taken without any notice.
 func (n *node) mayHaveCrashed() bool {
-	isDrained := n.leaves() && !n.failed
+	isDrained := n.leaves() && !n.leave.Why.IsFault()
 	return !isDrained && !n.interruptible && !n.hasNotice()
 }

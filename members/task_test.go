@@ -53,7 +53,7 @@ func TestTheLargestTaskFitsIntoAMemo(t *testing.T) {
 	v := view{Group: Group{Count: maxTaskCount, Task: &Task{MaxRestarts: math.MaxInt}}}
 	v.version, v.task.Version = "v", "v"
 	for i := range v.Count {
-		m := &machine{node: node{Member: Member{Index: i, Key: provisioning.ExternalKey{Attempt: attempt}}}}
+		m := &machine{node: node{entry: entry{Member: Member{Index: i, Key: provisioning.ExternalKey{Attempt: attempt}}}}}
 		m.round.number = 10
 		v.countFailure(m)
 		v.countLost(m, round{number: 11}, lossReboot)

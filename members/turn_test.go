@@ -69,11 +69,11 @@ func TestAMemberThatIsHeldAgainOutlastsACut(t *testing.T) {
 		require.True(w.t, leaver().watched)
 		w.cutOff("q-1")
 		w.pass(5 * minute)
-		require.True(w.t, leaver().held)
+		require.True(w.t, leaver().leave.Held)
 
 		w.cutOff("q-0")
 		w.pass(5 * minute)
-		assert.True(w.t, leaver().held, "its disk is gone")
+		assert.True(w.t, leaver().leave.Held, "its disk is gone")
 	}, quorumOf(3))
 }
 

@@ -16,7 +16,7 @@ func viewOf(g Group, size int) *view {
 	v := &view{Group: g, facts: facts{slots: size, byKey: make(map[provisioning.ExternalKey]*machine)}}
 	for i := range size {
 		key := provisioning.ExternalKey{Node: provisioning.NewLogicalNodeID("g", i), Attempt: provisioning.NodeAttemptID(i + 1)}
-		m := &machine{node: node{Member: Member{Key: key, Index: i, State: Up}, scripted: true, wasReady: true}}
+		m := &machine{node: node{entry: entry{Member: Member{Key: key, Index: i, State: Up}}, scripted: true, wasReady: true}}
 		v.machines, v.byKey[key] = append(v.machines, m), m
 	}
 	v.setList(nil)
@@ -34,7 +34,7 @@ func TestProp_ATurnLeavesASteadyMajority(t *testing.T) {
 		v := viewOf(Group{Membership: Quorum}, size)
 		goodAt, goodSince, isGood, hung := make([]instant, size), make([]instant, size), make([]bool, size), make([]bool, size)
 		for _, m := range v.machines {
-			if m.held = rapid.Bool().Draw(t, "leaves"); m.held {
+			if m.leave.Held = rapid.Bool().Draw(t, "leaves"); m.leave.Held {
 				m.State = Leaving
 			}
 		}
@@ -59,7 +59,7 @@ func TestProp_ATurnLeavesASteadyMajority(t *testing.T) {
 				v.hear(m, r)
 			}
 			for i, m := range v.machines {
-				if !m.held {
+				if !m.leave.Held {
 					continue
 				}
 				verdict := v.judgeLeave(m)
@@ -159,7 +159,7 @@ func TestProp_OnceAGroupWasUpNoLaterMachineFounds(t *testing.T) {
 		for _, m := range v.machines {
 			m.wasReady = false
 		}
-		later := &machine{node: node{Member: Member{Key: provisioning.ExternalKey{Attempt: 4}}, scripted: true}}
+		later := &machine{node: node{entry: entry{Member: Member{Key: provisioning.ExternalKey{Attempt: 4}}}, scripted: true}}
 		var mayHaveData bool
 		for range 10 {
 			m, served := v.machines[rapid.IntRange(0, 2).Draw(t, "member")], rarely(t, "served")
