@@ -40,7 +40,7 @@ func (v *view) whyNoHandover(m *machine) stay {
 	case !m.scripted:
 		return stay{"it has to hand its data over, and has no script that could run the leave command. Hand the data over yourself, " + orGiveUp, true}
 	case !m.reports(v.now):
-		return stay{"it has to hand its data over before it goes. Switch it on or reboot it, " + orGiveUp, true}
+		return stay{"it has to hand its data over before it goes. " + m.adviseOnSilence() + orGiveUp, true}
 	case m.handover == handoverUnknown:
 		return stay{"it has to hand its data over, and its script is too old to run the leave command. Reboot it, " + orGiveUp, true}
 	}

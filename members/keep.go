@@ -33,7 +33,7 @@ func (v *view) whyKeep(m *machine) stay {
 	case v.sparesNone() && m.passes(v.now):
 		return stay{small + "It serves on, so you can save its data. Take the change back, " + orGiveUp, true}
 	case v.sparesNone() && !m.reports(v.now):
-		return stay{small + "Switch it on or reboot it, " + orGiveUp, true}
+		return stay{small + m.adviseOnSilence() + orGiveUp, true}
 	case v.sparesNone():
 		return stay{small + "Repair it, " + orGiveUp, v.missing == ""}
 	case v.tally.isOutage():

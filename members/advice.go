@@ -1,0 +1,34 @@
+// This file says what a person can do about members of a quorum that are silent. A machine that is off is still listed by
+// its provider. One that the list lacks has probably been deleted, and then nobody can switch it on.
+
+package members
+
+import "strings"
+
+// adviseOnSilent returns one or two sentences, without a final stop.
+func adviseOnSilent(silent []*machine) string {
+	var listed, missing []*machine
+	for _, m := range silent {
+		if m.doubt.IsMissing(&m.leave) {
+			missing = append(missing, m)
+		} else {
+			listed = append(listed, m)
+		}
+	}
+	var sentences []string
+	if listed != nil {
+		sentences = append(sentences, "Switch on or reboot "+nameMachines(listed))
+	}
+	if missing != nil {
+		sentences = append(sentences, "The provider no longer lists "+nameMachines(missing)+", so look there for a way to get the data back")
+	}
+	return strings.Join(sentences, ". ")
+}
+
+// adviseOnSilence returns the beginning of a sentence that ends with orGiveUp.
+func (m *machine) adviseOnSilence() string {
+	if m.doubt.IsMissing(&m.leave) {
+		return "Its provider no longer lists it. Wait until that is confirmed, "
+	}
+	return "Switch it on or reboot it, "
+}
