@@ -93,3 +93,9 @@ func TestALongSentenceHasItsWholeRuleOrNone(t *testing.T) {
 		require.Contains(t, text, "…")
 	})
 }
+
+func TestAResumedTeardownIsNoFault(t *testing.T) {
+	s := provisioning.Status{Running: true, TearingDown: true, NotInForce: provisioning.ErrTeardown}
+	require.Equal(t, []concern{{Text: "This process continues a teardown, so it rents nothing"}},
+		concernsOf(s, provisioning.ClusterExplanation{}, nil, provisioning.ClusterShape{}))
+}

@@ -131,6 +131,10 @@ func failureOf(e *provisioning.Explanation) string {
 }
 
 func slotViewOf(e *provisioning.Explanation, nodes nodeSource, load workload) slotView {
+	if why := load.whyReleased(e); why != "" {
+		e = new(*e)
+		e.DeleteReason = why
+	}
 	line := entryOf(e, nodes, load.of(e))
 	return slotView{*e, line.State, line.remark.sentenceOf(e), line.Machine, failureOf(e), crashLoop(e, nodes), line.work}
 }

@@ -185,3 +185,21 @@ func TestOnlyTheFirstMembersOfAGroupHaveALine(t *testing.T) {
 		require.Len(t, slices.DeleteFunc(lines, func(c concern) bool { return c.Node == "" }), maxMembers)
 	})
 }
+
+func TestMachinesThatTheStoreLacksStayInSightAfterAResume(t *testing.T) {
+	withQuorums(t, 3, func(t *testing.T, f *fleet, _ *powerSwitch) {
+		f.fake.Add(provisioning.ExternalKey{Run: "run", Node: "db-7", Attempt: 99})
+		for !f.Status().Paused {
+			elapse(10 * time.Second)
+		}
+		require.Contains(t, f.attention(), "except those that may have the data of a quorum, which stay and are billed")
+		require.Equal(t, http.StatusNoContent, f.post("/resume"))
+		elapse(time.Second)
+		require.Contains(t, f.attention(), "that the store does not know, and that are billed: 1")
+		for range 30 {
+			s := f.Status()
+			require.Equal(t, f.fake.LiveTotal(), s.Billed+s.Forgotten+s.Strangers)
+			elapse(time.Minute)
+		}
+	})
+}

@@ -89,13 +89,15 @@ function show() {
   offer(byId("pause-all"), "pause-all", "", !s.pausedAll);
   offer(byId("resume"), "resume", "", s.paused);
   showGroups();
-  showList(byId("attention"), data.attention, (li, c) => {
+  const concerns = data.attention.filter(c => c.urgency || !c.sinceMoved); // a queue that works is shown with its group
+  showList(byId("attention"), concerns, (li, c) => {
     li.dataset.bad = c.urgency;
-    if (c.since) make("b", li, c.sinceMoved ? `The queue has not moved for ${ago(c.since)}. ` : `${ago(c.since)} in the queue `);
+    if (c.since && !c.sinceMoved) make("b", li, `${ago(c.since)} in the queue `);
+    if (c.since && c.sinceMoved && hasStood(c.since)) make("b", li, `The queue has not moved for ${ago(c.since)}. `);
     if (!c.state) return li.append(c.text);
     make("b", li, `${count(c.slots)} ${c.state} `);
     li.append((c.slots > 1 ? "such as " : "") + c.node + (c.summary ? ": " + c.summary : ""));
-  }, !data.attention.length && "Nothing");
+  }, !concerns.length && "Nothing");
   byId("forgotten").parentNode.hidden = !data.forgotten.length;
   showEntries(byId("forgotten"), data.forgotten, (s.strangers || 0) + (s.orphans || 0));
   byId("watched").textContent = `This process has watched since ${clock.format(new Date(data.since))}.`;
@@ -258,8 +260,11 @@ function aboutQueue(p) {
   if (p.queueUnknown) return "Queue: unknown, so the counts of machines may be out of date.";
   if (!p.waiting) return "Queue: empty.";
   const unit = (countsPlaces(p) ? "place" : "job") + (p.waiting > 1 ? "s" : "");
-  return `Queue: ${count(p.waiting)} ${unit}${p.reason ? ` (${p.reason})` : ""}; it has not moved for ${ago(p.waitingSince)}.`;
+  return `Queue: ${count(p.waiting)} ${unit}${p.reason ? ` (${p.reason})` : ""}${hasStood(p.waitingSince) ? `; it has not moved for ${ago(p.waitingSince)}` : ""}.`;
 }
+
+/** A queue that works also rests between two jobs, so less than a minute is no news. @type {(movedAt: string) => boolean} */
+const hasStood = movedAt => now() - Date.parse(movedAt) >= 60e3;
 
 /** A pool also counts a slot as starting if it gets no machine. Its cell knows better. @type {(p: Pool, cells: {state: string, awaitsAgent: boolean, power?: string}[]) => string} */
 function aboutMachines(p, cells) {

@@ -4,11 +4,13 @@ package status
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/sizing"
 	"github.com/swactor/provisioning/pool"
 )
 
@@ -18,6 +20,9 @@ const (
 	// longWait is when a job has waited too long even for a boot or a full pool. The alert
 	// ProvisioningJobWaits has the same limit.
 	longWait = 30 * time.Minute
+	// shortWait is how long a job system may take to give a job to an agent. A survey of a fast queue often finds an
+	// agent between two jobs.
+	shortWait = time.Minute
 )
 
 // poolsOf returns the figures of each tenant that has the method Stats of a pool.
@@ -36,13 +41,16 @@ type scalers map[provisioning.NodeGroupID]scalerFacts
 
 type scalerFacts struct {
 	Places int `json:"places"` // of a machine; if it is 1, a place is a job
+
+	standsStill bool // its queue does, beside a worker that is not known to have a job
 }
 
 func scalersOf(c *provisioning.Controller, s provisioning.Status) scalers {
 	all := make(scalers)
 	for _, g := range s.Groups {
 		if tenant, ok := c.Tenant(g.Group).(scaler); ok {
-			all[g.Group] = scalerFacts{Places: tenant.Places()}
+			queue, watches := tenant.(interface{ StandsStill() bool })
+			all[g.Group] = scalerFacts{Places: tenant.Places(), standsStill: watches && queue.StandsStill()}
 		}
 	}
 	return all
@@ -56,7 +64,7 @@ func poolConcerns(pools []pool.Stats, scaled scalers) []concern {
 		if _, ok := scaled[p.Group]; ok {
 			kind = "scaler"
 		}
-		if p.Err != nil {
+		if p.Err != nil && !errors.Is(p.Err, sizing.ErrStandsStill) { // the line of the queue says that
 			errs = append(errs, concern{Urgency: 2, Text: cut(fmt.Sprintf("The %s of %s fails: %v", kind, p.Group, p.Err))})
 		}
 		if p.Waiting > 0 {
@@ -105,7 +113,8 @@ func queueConcern(p *pool.Stats, scaled scalers) concern {
 		c.Text += ": " + cut(p.Detail)
 	}
 	routine := p.Reason == "" || p.Reason == pool.WaitBooting || p.Reason == pool.WaitMax
-	if !routine || p.QueueAge > longWait {
+	isBetweenJobs := p.Reason == pool.WaitUnassigned && p.QueueAge < shortWait
+	if !routine && !isBetweenJobs || facts.standsStill || p.QueueAge > longWait {
 		c.Urgency = 1
 	}
 	return c

@@ -195,7 +195,6 @@ func TestPageOfAScalerThroughReloads(t *testing.T) {
 	since := b.Text("data.since")
 	shows(b, "groups", "Image: slurm-v1")
 	shows(b, "groups", "Queue: 12 jobs")
-	shows(b, "attention", "The queue has not moved for")
 	shows(b, "attention", "fit no group: 2 for [<b>linx</b>]")
 	require.NotRegexp(t, "the oldest for|in the queue", b.Text("document.body.innerText"))
 	shows(b, "counts", "spends 6.25/h of at most 10.00/h")

@@ -1,0 +1,141 @@
+// This file tests what the status says about a queue and its workers.
+
+package agents_test
+
+import (
+	"encoding/json"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/internal/needs"
+	"github.com/swactor/provisioning/status"
+)
+
+const green, amber = 0, 1
+
+func (w *world) shown(path string) string { return fetch(status.Handler(w.Controller()), path) }
+
+func (w *world) urgency() int {
+	var view struct{ Badge struct{ Urgency int } }
+	require.NoError(w.t, json.Unmarshal([]byte(w.shown("/status.json")), &view))
+	return view.Badge.Urgency
+}
+
+func (w *world) staysGreenFor(d time.Duration) {
+	for end := time.Now().Add(d); time.Now().Before(end); {
+		w.run(20 * time.Second)
+		require.Equal(w.t, green, w.urgency(), w.stats().Detail)
+	}
+}
+
+// The workers may have lost their broker, or the length may include a job that runs. Long jobs look the same, so the
+// badge never turns red, which would fail a monitor.
+func TestAQueueThatStandsStillBesideWorkersNeedsAttention(t *testing.T) {
+	withoutList(t, agents.Config{Max: 3}, func(w *world) {
+		unblock := w.block(1)
+		w.staysGreenFor(5 * time.Minute)
+		w.run(10 * time.Minute)
+		require.Len(w.t, w.live(), 3)
+		require.Equal(w.t, amber, w.urgency())
+		require.Contains(w.t, w.stats().Detail, "nothing shows whether the workers have jobs")
+		require.NoError(w.t, w.stats().Err)
+
+		w.run(time.Hour)
+		require.ErrorContains(w.t, w.stats().Err, "the queue does not get shorter")
+		require.Equal(w.t, amber, w.urgency())
+
+		unblock()
+		w.run(2 * time.Minute)
+		require.NoError(w.t, w.stats().Err)
+		require.Equal(w.t, green, w.urgency())
+	})
+}
+
+func TestNewWorkersDoNotHideAQueueThatStandsStill(t *testing.T) {
+	withoutList(t, agents.Config{Max: 100}, func(w *world) {
+		w.block(1)
+		w.run(35 * time.Minute)
+		require.Less(w.t, len(w.live()), 100)
+		require.Equal(w.t, amber, w.urgency())
+	})
+}
+
+func TestAQueueThatMovesNeedsNoAttention(t *testing.T) {
+	withAndWithoutProbe(t, agents.Config{Max: 2}, func(w *world) {
+		w.submit(40, 3*time.Minute)
+		w.staysGreenFor(45 * time.Minute)
+		require.NotZero(w.t, w.stats().Waiting)
+	})
+}
+
+func TestJobsThatAreKnownToRunExplainAQueue(t *testing.T) {
+	story := func(w *world) {
+		w.submit(3, 3*time.Hour)
+		w.staysGreenFor(25 * time.Minute)
+		w.run(2 * time.Hour)
+		require.NoError(w.t, w.stats().Err)
+		require.Contains(w.t, w.stats().Detail, "all machines are in use")
+	}
+	inWorld(t, agents.Config{Max: 2}, story)
+	withoutList(t, agents.Config{Max: 2}, func(w *world) { w.useProbe(); story(w) })
+}
+
+func TestWorkersThatStillStartAreNotCalledIdle(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2}, func(w *world) {
+		w.ConnectTime = time.Hour
+		w.submit(9, time.Minute)
+		for range 6 {
+			w.run(30 * time.Second)
+			require.Equal(w.t, "machines are still starting, and the group's maximum is 2", w.stats().Detail)
+		}
+	})
+}
+
+func TestAnOfflineAgentIsNotIdle(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2, Warm: 2}, func(w *world) {
+		w.run(time.Hour)
+		require.Equal(w.t, green, w.urgency())
+		hung := w.live()[0]
+		w.change(func() { hung.Hung = true })
+		w.run(2 * time.Minute)
+		require.Equal(w.t, 1, w.stats().Idle)
+		require.Contains(w.t, w.shown("/slots.json"), `"activity":"offline"`)
+		require.Regexp(w.t, `The agent of w-\d is offline`, w.shown("/status.json"))
+		require.Equal(w.t, amber, w.urgency())
+	})
+}
+
+func TestAWorkerThatLeavesForANewHeadSaysSo(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2}, func(w *world) {
+		var h head
+		h.moveTo("10.0.0.1")
+		require.True(w.t, w.Controller().Tenant("w").(needs.User).UseNeeds(&h))
+		w.submit(1, time.Hour)
+		w.run(5 * time.Minute)
+		h.moveTo("10.0.0.2")
+		w.run(2 * time.Minute)
+		require.Contains(w.t, w.shown("/slot.json?id=w-0"), "a group that it needs has other addresses now")
+		require.NotContains(w.t, w.shown("/slot.json?id=w-0"), "released")
+	})
+}
+
+// The successor of a failed machine is ready long before it fails too, so no slot looks amiss meanwhile.
+func TestABadDeployIsNotGreenBetweenItsFailures(t *testing.T) {
+	inWorld(t, agents.Config{Max: 2, Warm: 1}, func(w *world) {
+		w.run(time.Hour)
+		w.setImage("mute")
+		for i := 0; w.Status().HaltReason == ""; i++ {
+			require.Less(w.t, i, 100, "no machine fails")
+			w.run(30 * time.Second)
+		}
+		require.Contains(w.t, w.shown("/status.json"), "New machines of w have failed")
+		for i := 0; w.Status().Halted == 0; i++ {
+			require.Less(w.t, i, 200, "the rollout does not halt")
+			require.NotEqual(w.t, green, w.urgency())
+			w.run(30 * time.Second)
+		}
+	})
+}
