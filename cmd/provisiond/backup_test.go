@@ -73,4 +73,6 @@ func TestMachinesThatAnEmptyStoreLacksAreStillBilled(t *testing.T) {
 	s.awaitStatus("paused")
 	assert.Contains(t, s.refuses("check"), "the run is paused")
 	assert.Contains(t, s.run("status"), "0 known and 2 unknown machines are billed")
+	s.run("resume")
+	s.awaitStatus("2 known and 2 unknown machines are billed")
 }

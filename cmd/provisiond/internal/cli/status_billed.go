@@ -84,22 +84,30 @@ func (in *invocation) showStored(ctx context.Context) error {
 	return errors.Join(tasksErr, tasks.print(in.out))
 }
 
-// countUnknown returns the count for the headline of a service that has paused itself, such as "0 known and
+// countUnknown returns the count for the headline of a service whose store lacks machines, such as "0 known and
 // 2 unknown machines are". It returns "" for any other. cluster is the page's status.json.
+//
+// While the service has paused itself, the operator has to decide about those machines, so the providers are asked now.
 func (in *invocation) countUnknown(ctx context.Context, cluster json.RawMessage) (string, error) {
 	var view struct {
 		Status struct {
-			PauseReason string
-			Billed      int
+			PauseReason                           string
+			Billed, Forgotten, Orphans, Strangers int
 		}
 	}
-	if err := json.Unmarshal(cluster, &view); err != nil || view.Status.PauseReason == "" {
+	if err := json.Unmarshal(cluster, &view); err != nil {
 		return "", err
 	}
-	var c control.Census
-	err := in.service().Get(ctx, "/census.json", &c)
+	s := view.Status
+	c := control.Census{Known: max(0, s.Billed-s.Orphans), Unknown: s.Forgotten + s.Orphans + s.Strangers}
+	var err error
+	if s.PauseReason != "" {
+		err = in.service().Get(ctx, "/census.json", &c)
+	} else if c.Unknown == 0 {
+		return "", nil
+	}
 	if control.IsRefused(err) { // the status says why a provider does not list
-		return fmt.Sprintf("%d known and perhaps some unknown machines are", view.Status.Billed), nil
+		return fmt.Sprintf("%d known and perhaps some unknown machines are", s.Billed), nil
 	}
 	return fmt.Sprintf("%d known and %d unknown machines are", c.Known, c.Unknown), err
 }

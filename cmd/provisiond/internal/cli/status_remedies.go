@@ -8,11 +8,12 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/remedies"
+	"github.com/swactor/provisioning/internal/lifecycle"
 	"github.com/swactor/provisioning/pool"
 )
 
 // remedies returns what the operator can do about each thing that holds the cluster back.
-func (v *statusView) remedies() (all []string) {
+func (v *statusView) remedies(slots []slotView) (all []string) {
 	add := func(applies bool, group provisioning.NodeGroupID, remedy string) {
 		if applies {
 			all = append(all, fmt.Sprintf("%s: %s", group, remedy))
@@ -29,6 +30,10 @@ func (v *statusView) remedies() (all []string) {
 		goes := g.Desired == 0 && g.Billed > 0 && !g.Retained
 		add(goes && !v.Status.TearingDown && slices.ContainsFunc(v.Attention, isOfGroup), g.Group, remedies.EndDrain)
 		add(g.Halted > 0, g.Group, remedies.Halt(g.Group))
+		timedOut := func(s slotView) bool {
+			return s.Group == g.Group && !s.isWell() && lifecycle.TellsOfBootTimeout(s.Failure)
+		}
+		add(lifecycle.TellsOfBootTimeout(g.HaltReason) || slices.ContainsFunc(slots, timedOut), g.Group, remedies.SlowBoot)
 		add(g.Kept > 0, g.Group, remedies.Kept)
 		if v.tasks.find(g.Group).Result.Failure != "" {
 			add(true, g.Group, remedies.FailedTask(g.Group))

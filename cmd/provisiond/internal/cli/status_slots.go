@@ -44,7 +44,8 @@ func (s *slotView) kind() string {
 
 // isWell reports whether there is nothing to say about a slot but that it is ready.
 func (s *slotView) isWell() bool {
-	return s.State == "ready" && s.CrashLoop == 0 && s.Power != "broken"
+	isOutOfOrder := s.Power == "broken" || s.Activity == "offline"
+	return s.State == "ready" && s.CrashLoop == 0 && !isOutOfOrder
 }
 
 // printSlots lists each slot. Of a large fleet it prints the counts and some examples instead, unless all is set.

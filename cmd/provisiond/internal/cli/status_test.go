@@ -88,3 +88,12 @@ func TestStatusNamesTheCommandsAndKeysThatHelp(t *testing.T) {
 
 `)
 }
+
+func TestStatusNamesTheKeyForABootThatTimesOut(t *testing.T) {
+	cluster := new(statusView)
+	cluster.Status.Groups = []provisioning.GroupStatus{{Group: "db"}}
+	slots := []slotView{{Node: "db-0", Group: "db", State: "booting", Failure: "the bootstrap did not finish in time"}}
+	assert.Contains(t, printed(t, cluster, slots, false), "\n> db: bootTimeout sets")
+	slots[0].State = "ready"
+	assert.NotContains(t, printed(t, cluster, slots, false), "bootTimeout")
+}

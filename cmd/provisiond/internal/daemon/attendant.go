@@ -41,7 +41,10 @@ func (s attendant) StandBy(ctx, waiting context.Context) {
 	}
 }
 
-func (s attendant) OnDeposed(cause error) { s.monitor.StandBy(cause) }
+func (s attendant) OnDeposed(cause error) {
+	s.oldSecrets.forget()
+	s.monitor.StandBy(cause)
+}
 
 func (s attendant) FindingsOf(ctx context.Context, file *config.File) (found []findings.Finding) {
 	if s.kept.file == file {
@@ -56,6 +59,7 @@ func (s attendant) OnTerm(t *leader.Term) {
 		s.page.Show(nil)
 		return
 	}
+	s.oldSecrets.begin(t)
 	s.outages = t.Fleet.Outages()
 	s.monitor.Lead(t.Controller)
 	s.page.Show(t.Controller)

@@ -63,6 +63,7 @@ func (s *Service) answerAsLeader(ctx context.Context, kind requestKind, t *leade
 		for _, g := range s.file.Groups {
 			members.EndRest(t.Controller, g.Spec.GroupID)
 		}
+		s.oldSecrets.store(ctx, t)
 	}
 	return t, reloaded(text+"The file is in force.\n", err)
 }

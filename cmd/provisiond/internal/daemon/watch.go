@@ -27,6 +27,7 @@ func (s *Service) watch(ctx context.Context) {
 			a.Renew(now)
 		}
 		s.leader.LogFindings(now)
+		s.oldSecrets.store(ctx, s.leader.Term())
 		s.keepResults(s.leader.Term())
 		if t := s.leader.Term(); t != nil && slices.ContainsFunc(s.leader.Findings(now), hasSecretAgain) {
 			s.secretIsBack.Store(t)
@@ -44,10 +45,10 @@ func hasSecretAgain(f findings.Finding) bool {
 	return err == nil
 }
 
-// warnings returns the findings as sentences for the page.
+// warnings returns the findings and the old secrets as sentences for the page.
 func (s *Service) warnings(*provisioning.Controller) (all []string) {
 	for _, f := range s.leader.Findings(time.Now()) {
 		all = append(all, f.Err.Error())
 	}
-	return all
+	return append(all, s.oldSecrets.warnings()...)
 }

@@ -8,12 +8,15 @@ import (
 	"fmt"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/lifecycle"
 )
 
 // The remedies that name no group.
 const (
 	Pause = "provisiond resume ends the pause"
 	Kept  = "provisiond drain SLOT gives a kept machine back early"
+	// SlowBoot is for a boot that has timed out.
+	SlowBoot = "bootTimeout sets how long a new machine may take to get ready"
 	// EndDrain is for a drain that others wait for.
 	EndDrain = "provisiond drain -force SLOT ends a drain at once, which kills the work on that machine"
 )
@@ -52,6 +55,9 @@ func ForEvent(e provisioning.Event) string {
 		return "drainTimeout sets the limit of a fixed group, and jobs.maxJobTime that of any other"
 	case provisioning.EventKept:
 		return Kept
+	}
+	if lifecycle.TellsOfBootTimeout(e.Reason) {
+		return SlowBoot
 	}
 	return ""
 }
