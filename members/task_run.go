@@ -31,6 +31,8 @@ type taskMemo struct {
 	BeganActive instant `json:"beganActive,omitzero"`
 	// Clearing says that the machines of an earlier run have yet to go. Their reports say nothing about this run.
 	Clearing bool `json:"clearing,omitzero"`
+	// MachinesSince is when Clearing has ended, or when the oldest machine was rented that the run has taken over.
+	MachinesSince time.Time `json:"machinesSince,omitzero"`
 	// Work is the workOf the spec when the first machine of the run had worked. Until then it is empty, and Boots counts.
 	Work  string      `json:"work,omitzero"`
 	Boots failedBoots `json:"boots,omitzero"`
@@ -59,12 +61,12 @@ func (t *taskMemo) end(failure string, status int) {
 }
 
 func (t *taskMemo) isRunOf(r Result) bool {
-	return r.Ended && r.Version == t.Version && r.Began.Equal(t.Began)
+	return r.isFinal() && r.Version == t.Version && r.Began.Equal(t.Began)
 }
 
-// result leaves Ended to the caller.
+// result leaves Over and Ended to the caller.
 func (t *taskMemo) result() Result {
-	r := Result{Version: t.Version, Began: t.Began, Failure: t.Failure, Status: t.Status, Done: len(t.Done)}
+	r := Result{Version: t.Version, Began: t.Began, MachinesSince: t.MachinesSince, Failure: t.Failure, Status: t.Status, Done: len(t.Done)}
 	for _, failed := range t.Failures {
 		r.Failures += failed.Count
 	}
@@ -149,12 +151,31 @@ func (v *view) followTask(r *rollout) {
 	if !v.isCurrent() || v.task.Over {
 		return
 	}
-	if v.task.Clearing {
+	wasClearing := v.task.Clearing
+	if wasClearing {
 		v.task.Clearing = r.status.Billed > 0 || v.slots > 0 || r.status.Halted > 0
+	}
+	if !v.task.Clearing && v.task.MachinesSince.IsZero() {
+		v.task.MachinesSince = r.oldestRental(v.wall)
+	}
+	if wasClearing {
 		return
 	}
 	v.forgetDone()
 	v.judgeRun(r)
+}
+
+// oldestRental returns now if the group has no machine.
+func (r *rollout) oldestRental(now time.Time) time.Time {
+	oldest := now.Round(0)
+	for _, n := range r.nodes {
+		for _, at := range [...]time.Time{n.Create.At, n.ReadyAt} {
+			if !at.IsZero() && at.Before(oldest) {
+				oldest = at.Round(0)
+			}
+		}
+	}
+	return oldest
 }
 
 // chooseRun begins a new run if the desired version has had none.
@@ -164,7 +185,7 @@ func (v *view) chooseRun(r *rollout) {
 		if known := v.Task.Known; !t.isRunOf(known) {
 			*t = taskMemo{Version: known.Version, Began: known.Began}
 		}
-		t.Clearing, v.unreadable = false, false
+		t.Clearing, t.MachinesSince, v.unreadable = false, v.Task.Known.MachinesSince, false
 		t.end(v.Task.Known.Failure, v.Task.Known.Status)
 	case v.doubted, t.Version == v.version:
 	case v.unreadable:
@@ -181,7 +202,7 @@ func (v *view) chooseRun(r *rollout) {
 func (v *view) missesKnownResult() bool {
 	known := v.Task.Known
 	isLater := known.Began.After(v.task.Began) || v.task.isRunOf(known) && !v.task.Over
-	return known.Ended && known.Version == v.version && isLater
+	return known.isFinal() && known.Version == v.version && isLater
 }
 
 // runsOtherWork reports whether a machine has another command, Env or image than the desired spec.

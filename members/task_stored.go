@@ -28,6 +28,6 @@ func StoredResult(c *provisioning.Controller, g Group) Result {
 		return Result{}
 	}
 	isOwn := func(slot provisioning.BilledSlot) bool { return groupOf(slot.Key.Node) == g.ID }
-	r.Ended = isOver && !slices.ContainsFunc(c.Billed(), isOwn)
+	r.Over, r.Ended = isOver, isOver && !slices.ContainsFunc(c.Billed(), isOwn)
 	return r
 }

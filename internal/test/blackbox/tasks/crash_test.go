@@ -230,6 +230,28 @@ func TestAKnownResultOutlastsAnOldStore(t *testing.T) {
 	}
 }
 
+func TestAResultIsKnownBeforeItsMachinesAreGone(t *testing.T) {
+	playEachKind(t, func(w *world, kind members.Membership) {
+		w.addTask(2, kind, members.Task{})
+		w.settle(2)
+		backup := w.backUp()
+		require.False(w.t, w.result().Over)
+		w.exit = exitAtOnce(0)
+		for began := time.Now(); !w.result().Over && time.Since(began) < hour; {
+			w.pass(time.Second / 10)
+		}
+		known := w.result()
+		require.Equal(w.t, [2]bool{true, false}, [2]bool{known.Over, known.Ended})
+		w.pass(2 * minute)
+
+		w.stop()
+		w.config.Store, w.config.FirstAttempt, w.task().Known = backup, 100, known
+		w.start()
+		w.pass(15 * minute)
+		w.expect(0, 2, 2)
+	})
+}
+
 func TestAMemoThatCannotBeReadFailsTheTask(t *testing.T) {
 	play(t, func(w *world) {
 		w.addTask(1, "", members.Task{})
