@@ -432,6 +432,16 @@ func TestOnlyKeptLogsReachTheDisk(t *testing.T) {
 	require.NoDirExists(t, dir)
 }
 
+func TestLinesThatFoundTheDiskFullAreWrittenWhenTheMachineGoes(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "logs")
+	w := newWriter(t, &Logs{Keep: everyMachine, Dir: dir})
+	require.NoError(t, os.WriteFile(dir, nil, 0o600))
+	w.print("the result\n")
+	require.NoError(t, os.Remove(dir))
+	w.destroy()
+	require.Equal(t, "the result\n", textOf(&Logs{Dir: dir}, key))
+}
+
 // A store that was emptied or restored gives its keys out again.
 func TestAnotherMachineWithTheSameKeyBeginsANewLog(t *testing.T) {
 	dir := t.TempDir()
