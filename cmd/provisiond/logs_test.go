@@ -3,10 +3,13 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -157,4 +160,28 @@ func TestLogsHasAllOfATaskAlsoWhileTheServiceIsStopped(t *testing.T) {
 	info, err := os.Stat(files[0])
 	require.NoError(t, err)
 	assert.Equal(t, os.FileMode(0o600), info.Mode())
+}
+
+// The command is stopped while the task ends, so its next question finds no service.
+func TestLogsFollowsATaskWhoseServiceExitsWithIt(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`  job: {count: 1, task: {}, command: [sh, -c, 'echo first; until [ -e DIR/finish ]; do sleep 0.2; done; echo last']}`)
+	s.launch("run", "-until-done")
+	s.logs("job", "first")
+	out, err := os.Create(s.path("followed"))
+	require.NoError(t, err)
+	defer out.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	cmd := s.command(ctx, "logs", "job-0", "-f")
+	cmd.Stdout = out
+	require.NoError(t, cmd.Start())
+	s.await("the first line is printed", func() bool { return slices.Contains(s.lines("followed"), "first") })
+	require.NoError(t, cmd.Process.Signal(syscall.SIGSTOP))
+	s.touch("finish")
+	assert.Zero(t, s.awaitExit())
+	require.NoError(t, cmd.Process.Signal(syscall.SIGCONT))
+	require.NoError(t, cmd.Wait())
+	isOfScripts := func(word string) bool { return word != "first" && word != "last" }
+	assert.Equal(t, []string{"first", "last"}, slices.DeleteFunc(s.lines("followed"), isOfScripts))
 }

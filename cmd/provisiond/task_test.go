@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -133,6 +134,35 @@ func TestAGangRunsOnceThroughAnInterruptAKillAndARestore(t *testing.T) {
 	s.run("teardown", "-yes")
 }
 
+func TestTheOutputOfAGangThatBecomesATaskIsPrinted(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`  train: {count: 1, membership: gang, command: [sh, -c, 'echo early; touch DIR/began; until [ -e DIR/finish ]; do sleep 0.2; done; echo late']}`)
+	s.start()
+	s.await("the command has started", func() bool { return s.has("began") })
+	s.kill()
+	s.edit("membership: gang", "membership: gang, task: {}")
+	s.launch("run", "-until-done")
+	s.await("the task has begun", func() bool { return strings.Contains(s.log(), "train-0 | early\n") })
+	s.touch("finish")
+	assert.Zero(t, s.awaitExit())
+	stdout, _ := s.exits(0, "run", "-until-done")
+	assert.Equal(t, "train-0 | early\ntrain-0 | late\n", stdout)
+}
+
+// The old command is silent until it is stopped, so its first line arrives after the new run has begun.
+func TestTheOutputOfAnOldVersionIsNotPrinted(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`  train: {count: 1, task: {}, command: [sh, -c, 'trap "echo old; exit" TERM; touch DIR/began; while :; do sleep 0.2; done']}`)
+	s.start()
+	s.await("the command has started", func() bool { return s.has("began") })
+	s.kill()
+	require.NoError(t, os.RemoveAll(filepath.Join(s.dir, "provisiond.state", statedir.Logs))) // it may have lines of the scripts
+	s.writeGroups(`  train: {count: 1, task: {}, command: [echo, new]}`)
+	stdout, _ := s.exits(0, "run", "-until-done")
+	assert.Equal(t, "train-0 | new\n", stdout)
+	assert.Contains(t, s.run("logs", "train"), "train-0 | old\n")
+}
+
 func TestOnlyAFailedShareRunsAgain(t *testing.T) {
 	s := newSite(t)
 	s.writeTask("count: 2, task: {maxRestarts: 0}", "")
@@ -206,6 +236,27 @@ func TestASidecarGoesWithItsTask(t *testing.T) {
 	s.exits(0, "wait")
 }
 
+func TestTheOutputNeedsNoRoomOnTheDisk(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`  train: {count: 1, task: {}, command: [echo, trained]}`)
+	require.NoError(t, os.MkdirAll(s.path("provisiond.state"), 0o700))
+	s.put(filepath.Join("provisiond.state", statedir.Logs), "") // no log can be written
+	stdout, stderr := s.exits(0, "run", "-until-done")
+	assert.Contains(t, stderr, "the log of a machine cannot be written")
+	assert.Equal(t, "train-0 | trained\n", stdout)
+}
+
+func TestWaitNamesThePauseThatKeepsAGangFromItsSlots(t *testing.T) {
+	s := newSite(t)
+	s.writeTask("count: 0, membership: gang, task: {}", "")
+	s.start()
+	s.run("pause")
+	s.edit("count: 0", "count: 2")
+	s.run("reload")
+	_, stderr := s.exits(progress.NeedsPerson, "wait")
+	assert.Contains(t, stderr, "provisiond resume")
+}
+
 func TestATeardownEndsARunWithoutAResult(t *testing.T) {
 	s := newSite(t)
 	s.writeTask("count: 1, task: {}", "")
@@ -235,6 +286,38 @@ func TestAReaderThatGoesDoesNotEndARun(t *testing.T) {
 	assert.Zero(t, s.awaitExit())
 	assert.Contains(t, log.String(), "broken pipe")
 	assert.Empty(t, s.machines())
+}
+
+func TestAReaderThatSleepsKeepsNoMachineBilled(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`  train: {count: 1, task: {}, command: [sh, -c, 'seq 50000; until [ -e DIR/finish ]; do sleep 0.2; done']}`)
+	reader, writer, err := os.Pipe()
+	require.NoError(t, err)
+	defer reader.Close()
+	s.service = s.command(t.Context(), "run", "-until-done")
+	s.service.Stdout, s.service.Stderr = writer, writer
+	require.NoError(t, s.service.Start())
+	require.NoError(t, writer.Close())
+	s.logs("train", "50000\n")
+	s.touch("finish")
+	s.await("the machine is gone", func() bool { return len(s.machines()) == 0 })
+	text, err := io.ReadAll(reader)
+	require.NoError(t, err)
+	assert.Zero(t, s.awaitExit())
+	assert.Equal(t, 1, strings.Count(string(text), "train-0 | 50000\n"))
+	assert.True(t, strings.Contains(string(text), "train has succeeded"))
+}
+
+func TestAStoppedServiceHasNoSuccessWhileASidecarIsBilled(t *testing.T) {
+	s := newSite(t)
+	s.writeTask("count: 1, needs: [head], task: {}", `  head: {count: 1, sidecar: true, command: [sh, -c, 'trap "" TERM; sleep 600']}`)
+	s.put("finish", "")
+	s.start()
+	s.await("the sidecar drains", func() bool { return strings.Contains(s.log(), "Deleting node=head-0") })
+	s.kill()
+	require.Len(t, s.machines(), 1)
+	s.exits(progress.NoResult, "wait", "train", "-timeout", "2s")
+	s.run("teardown", "-force", "-yes")
 }
 
 func TestWaitForADeploy(t *testing.T) {

@@ -59,7 +59,7 @@ func Main(examples fs.FS) {
 		os.Exit(statusOfMisuse(os.Args[1:]))
 	}
 	in.in, in.out, in.examples = os.Stdin, os.Stdout, examples
-	in.log.apply()
+	in.log.apply(os.Stderr)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
 	if err := commands[in.command].run(ctx, in); err != nil {

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
+	"log"
 	"log/slog"
 	"os"
 
@@ -44,14 +46,15 @@ func (l *logSettings) addFlags(flags *flag.FlagSet) {
 }
 
 // apply sets the default logger, which the library and the providers use too.
-func (l logSettings) apply() {
+func (l logSettings) apply(out io.Writer) {
 	options := &slog.HandlerOptions{Level: l.level}
 	switch l.format {
 	case jsonLog:
-		slog.SetDefault(slog.New(slog.NewJSONHandler(os.Stderr, options)))
+		slog.SetDefault(slog.New(slog.NewJSONHandler(out, options)))
 	case logfmtLog:
-		slog.SetDefault(slog.New(slog.NewTextHandler(os.Stderr, options)))
+		slog.SetDefault(slog.New(slog.NewTextHandler(out, options)))
 	case textLog:
+		log.SetOutput(out)
 		slog.SetLogLoggerLevel(l.level)
 	}
 }

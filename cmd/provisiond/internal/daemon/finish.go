@@ -32,6 +32,7 @@ var ErrInterrupted = errors.New("interrupted")
 // outcome after the end.
 type Finisher struct {
 	service *Service
+	run     provisioning.RunID
 	retries bool // until that is carried out
 	watch   progress.Watch
 	latest  atomic.Pointer[progress.Report] // nil while it retries
@@ -43,7 +44,7 @@ func NewFinisher(file *config.File, retry bool) (*Finisher, error) {
 	if err := file.CheckEnds(); err != nil {
 		return nil, err
 	}
-	f := &Finisher{service: New(file), retries: retry}
+	f := &Finisher{service: New(file), run: file.Run, retries: retry}
 	f.service.mustEnd = true
 	return f, nil
 }
@@ -81,23 +82,32 @@ func (f *Finisher) Serve(ctx context.Context, hangups <-chan os.Signal) error {
 	return outcome
 }
 
-// Starts returns when the present run of each task has begun, as far as that is known. It is safe for concurrent use.
+// Starts returns since when the machines of each task belong to its present run, as far as that is known. It is safe for concurrent use.
 func (f *Finisher) Starts() map[provisioning.NodeGroupID]time.Time {
 	starts := make(map[provisioning.NodeGroupID]time.Time)
 	if r := f.latest.Load(); r != nil {
 		for _, task := range r.Tasks() {
-			if !task.Result.Began.IsZero() {
-				starts[task.Group] = task.Result.Began
+			if since := task.Result.MachinesSince; !since.IsZero() {
+				starts[task.Group] = since
 			}
 		}
 	}
 	return starts
 }
 
+// Logs answers also after Serve, and has the lines that a full disk has refused. It is safe for concurrent use.
+func (f *Finisher) Logs(q control.LogQuery) control.LogView {
+	if len(q.Groups) == 0 { // the directory is read only once, and another process may still write to it
+		return control.LogView{}
+	}
+	return control.LogView{Logs: q.Read(&f.service.logs, f.run)}
+}
+
 // follow returns false if ctx ends first. A group that only a person can help does not end it, because machines may be
 // billed meanwhile, and only a service that runs gives them back.
 func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
-	var hasWarned bool
+	var hasWarned, hasNamedOtherHosts bool
+	stoodByAt := time.Now()
 	for tick := time.Tick(finishPause); ; {
 		select {
 		case <-ctx.Done():
@@ -106,6 +116,7 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 		}
 		t := f.service.leader.Term()
 		if t == nil {
+			stoodByAt = time.Now()
 			continue
 		}
 		r := f.service.progressOf(t)
@@ -117,6 +128,10 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 			continue
 		}
 		f.latest.Store(&r)
+		if t.Fleet.File.Store.Postgres.IsSet() && !hasNamedOtherHosts && hadMachinesBefore(r.Tasks(), stoodByAt) {
+			hasNamedOtherHosts = true
+			slog.Warn(`if another host has led during this run, the output lacks what only that host has received; "provisiond logs" prints it there`)
+		}
 		for _, sentence := range f.watch.News(&r) {
 			slog.Info(display.OneLine(sentence))
 		}
@@ -131,6 +146,12 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 			slog.Warn(`the tasks have ended, but the service goes on while other machines are billed; see "provisiond status"`)
 		}
 	}
+}
+
+func hadMachinesBefore(tasks []progress.Task, at time.Time) bool {
+	return slices.ContainsFunc(tasks, func(task progress.Task) bool {
+		return !task.Result.MachinesSince.IsZero() && task.Result.MachinesSince.Before(at)
+	})
 }
 
 // retryTasks returns false if it has to be called again, as when the run of a task is not known yet.

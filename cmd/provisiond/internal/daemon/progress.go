@@ -33,14 +33,14 @@ func (s *Service) keepResults(t *leader.Term) {
 	if t == nil {
 		return
 	}
-	ended := make(results.ByGroup)
+	over := make(results.ByGroup)
 	for _, g := range t.Fleet.File.Groups {
-		if r := members.ResultOf(t.Controller, g.Spec.GroupID); r.Ended {
-			ended[g.Spec.GroupID] = r
+		if r := members.ResultOf(t.Controller, g.Spec.GroupID); r.Over { // a provider may take hours to destroy the machines
+			over[g.Spec.GroupID] = r
 		}
 	}
 	var found []findings.Finding
-	if err := s.results.Add(t.Fleet.File, ended); err != nil {
+	if err := s.results.Add(t.Fleet.File, over); err != nil {
 		found = append(found, findings.Finding{Subject: statedir.Results, Err: err})
 	}
 	s.unkeptResults.Log("the result of a task is only in the store, so an older backup would run it again", found, time.Now())

@@ -31,6 +31,11 @@ func Of(c *provisioning.Controller, f *fleet.Fleet) Report {
 		for _, slot := range c.Slots() {
 			l.paused[slot.Group] = l.paused[slot.Group] || slot.Paused
 		}
+		for _, g := range f.File.Groups { // a gang does not even get its slots
+			id := g.Spec.GroupID
+			lacksSlots := g.Membership() == members.Gang && c.Driver().StatusOf(id).Desired < g.Spec.Count
+			l.paused[id] = l.paused[id] || lacksSlots && !members.ResultOf(c, id).Over
+		}
 	}
 	r := Report{File: DigestOf(f.File.Text), TearingDown: l.status.TearingDown, Billed: l.status.Billed + l.status.Strangers}
 	for _, g := range f.File.Groups {
@@ -71,11 +76,10 @@ func (l *look) ofGroup(g *config.Group) Group {
 
 // stateOf is for a task that has not ended. Only the words for a person depend on it.
 func (l *look) stateOf(g *config.Group, result members.Result) TaskState {
-	hasVerdict := result.Failure != "" || g.Task().Leader && result.Done > 0
-	switch id := g.Spec.GroupID; {
-	case result.Done >= g.Spec.Count, hasVerdict && l.Driver().StatusOf(id).Desired == 0:
+	switch {
+	case result.Over, result.Done >= g.Spec.Count:
 		return Ending
-	case l.hasMemberUp(id):
+	case l.hasMemberUp(g.Spec.GroupID):
 		return Running
 	}
 	return Waiting

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"slices"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/fleet"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/storage"
@@ -34,6 +35,15 @@ func ReadStored(ctx context.Context, file *config.File) (Report, error) {
 	}
 	r := Report{File: DigestOf(file.Text), TearingDown: past.TearingDown, Billed: past.Billed}
 	var hasEnded func(*config.Group) bool
+	var isWanted func(provisioning.NodeGroupID) bool
+	isWanted = func(sidecar provisioning.NodeGroupID) bool {
+		return slices.ContainsFunc(file.NeededBy(sidecar), func(user *config.Group) bool {
+			if user.IsSidecar() {
+				return isWanted(user.Spec.GroupID)
+			}
+			return !results[user.Spec.GroupID].Over && !hasEnded(user)
+		})
+	}
 	hasEnded = func(g *config.Group) bool {
 		id := g.Spec.GroupID
 		if g.IsSidecar() {
@@ -42,10 +52,20 @@ func ReadStored(ctx context.Context, file *config.File) (Report, error) {
 		isOff := g.Jobs == nil && g.Spec.Count == 0
 		return results[id].Ended || isOff && !past.HasMachines(id)
 	}
+	// As with a service that runs, a task ends only with the sidecars that no other group needs.
+	var awaitsSidecar func(*config.Group) bool
+	awaitsSidecar = func(g *config.Group) bool {
+		return slices.ContainsFunc(g.Needs(), func(id provisioning.NodeGroupID) bool {
+			needed := file.Group(id)
+			return needed.IsSidecar() && !isWanted(id) && (past.HasMachines(id) || awaitsSidecar(needed))
+		})
+	}
 	for _, g := range file.Groups {
 		p := Group{ID: g.Spec.GroupID, Phase: Pending, Text: "needs the service"}
 		if g.Task() != nil {
-			p = ofTask(g, results[p.ID], Waiting)
+			result := results[p.ID]
+			result.Ended = result.Ended && !awaitsSidecar(g)
+			p = ofTask(g, result, Waiting)
 		} else if file.HasTasks() && hasEnded(g) {
 			p.Phase, p.Text = Settled, "is not needed"
 		}

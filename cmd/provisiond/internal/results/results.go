@@ -23,7 +23,7 @@ import (
 // ErrUnreadable says that the file is there, and cannot be used.
 var ErrUnreadable = errors.New("the results of the tasks cannot be read")
 
-// ByGroup has results that have Ended.
+// ByGroup has results that are Over.
 type ByGroup map[provisioning.NodeGroupID]members.Result
 
 // stored is the content of the file. Later releases have to read it.
@@ -64,7 +64,7 @@ func (s *stored) check() error {
 		return errors.New("it lacks the run or the tasks")
 	}
 	for _, r := range s.Tasks {
-		if !r.Ended || r.Version == "" || r.Began.IsZero() {
+		if isOver := r.Over || r.Ended; !isOver || r.Version == "" || r.Began.IsZero() {
 			return errors.New("a result is incomplete")
 		}
 	}
@@ -78,12 +78,14 @@ type Writer struct {
 }
 
 // Add replaces the results of some groups, and keeps those of the others. It touches the disk only if one is new.
-func (w *Writer) Add(file *config.File, ended ByGroup) error {
+func (w *Writer) Add(file *config.File, over ByGroup) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var hasNews bool
-	for id, r := range ended {
-		hasNews = hasNews || r.Version != w.written[id].Version || !r.Began.Equal(w.written[id].Began)
+	for id, r := range over {
+		was := w.written[id]
+		isWritten := r.Version == was.Version && r.Began.Equal(was.Began) && r.Ended == was.Ended
+		hasNews = hasNews || !isWritten
 	}
 	if !hasNews {
 		return nil
@@ -94,7 +96,7 @@ func (w *Writer) Add(file *config.File, ended ByGroup) error {
 	}
 	all := ByGroup{}
 	maps.Copy(all, earlier)
-	maps.Copy(all, ended)
+	maps.Copy(all, over)
 	text, err := json.MarshalIndent(stored{file.Run, all}, "", "  ")
 	if err == nil {
 		err = replace(pathOf(file), append(text, '\n'))
