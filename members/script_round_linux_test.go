@@ -167,3 +167,13 @@ func TestScript_AllRanksSaveTheirCheckpointsWhenOneLeaves(t *testing.T) {
 		})
 	}
 }
+
+func TestScript_EndsTheLastLineOfACommandBeforeItsOwn(t *testing.T) {
+	eachShellWith(t, Commands{Command: rankOf("printf 42")}, func(t *testing.T, r *rig) {
+		r.beginRound()
+		r.answer("order=wait\n"+inRound, false)
+		r.write("status", "0")
+		r.await("cause", "exit")
+		assert.Contains(t, r.read("log"), "42\nmembers: the command has exited with status 0\n")
+	})
+}

@@ -87,6 +87,20 @@ func TestAFailedTaskCallsForAPerson(t *testing.T) {
 	})
 }
 
+func TestAFailureThatWaitsForAnExcuseIsNotSilent(t *testing.T) {
+	playEachKind(t, func(w *world, kind members.Membership) {
+		w.add("head", 1, "")
+		w.addTask(1, kind, members.Task{}, "head")
+		w.settle(2)
+		w.exit = func(m *machine) (int, bool) { return 5, m.is("g") }
+		w.pass(minute)
+		assert.Equal(w.t, []members.Concern{{Text: "g-0 has exited with status 5. That counts against the task g after 2m0s, " +
+			"unless a needed group turns out to be the cause"}}, members.Concerns(w.c, "g"))
+		w.pass(4 * minute)
+		assert.Equal(w.t, 5, w.result().Status)
+	})
+}
+
 func TestNothingOutsideItsVersionDisturbsATask(t *testing.T) {
 	changes := map[string]func(*provisioning.NodeGroupSpec){
 		"zone and price": func(s *provisioning.NodeGroupSpec) { s.Shape.Zone, s.Shape.MaxPricePerHour = "b", new(2.0) },
