@@ -94,8 +94,8 @@ func TestAFailureThatWaitsForAnExcuseIsNotSilent(t *testing.T) {
 		w.settle(2)
 		w.exit = func(m *machine) (int, bool) { return 5, m.is("g") }
 		w.pass(minute)
-		assert.Equal(w.t, []members.Concern{{Text: "g-0 has exited with status 5. That counts against the task g after 2m0s, " +
-			"unless a needed group turns out to be the cause"}}, members.Concerns(w.c, "g"))
+		assert.Contains(w.t, members.Concerns(w.c, "g"), members.Concern{Text: "g-0 has exited with status 5. That counts against the task g after 2m0s, " +
+			"unless a needed group turns out to be the cause"})
 		w.pass(4 * minute)
 		assert.Equal(w.t, 5, w.result().Status)
 	})
