@@ -35,9 +35,10 @@ type holding struct {
 type gist struct {
 	decision
 	version, leave, host string
+	ready                bool
 }
 
-func (a *answer) gist() gist { return gist{a.decision, a.version, a.leave, a.host} }
+func (a *answer) gist() gist { return gist{a.decision, a.version, a.leave, a.host, a.ready} }
 
 // acceptTicket reports whether a report is to be taken. It then takes the place of the one that is held.
 func (h *holding) acceptTicket(ticket string) bool {

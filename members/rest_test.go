@@ -137,7 +137,7 @@ var obstacles = []obstacle{
 	}},
 	{"no machine boots", func(p *provider) { p.breakBoots("g"); p.start() }},
 	{"boots fail soon", func(p *provider) {
-		p.adjust = func(c *provisioning.ControllerConfig) { c.Retry.BootstrapTimeout = 15 * minute }
+		p.adjust = func(c *provisioning.ControllerConfig) { c.Retry.BootstrapTimeout = 3 * minute }
 		p.breakBoots("g")
 		p.start()
 	}},
@@ -290,10 +290,14 @@ func TestWhatEndsARest(t *testing.T) {
 		"a reload":   {func(w *world) { w.restart(); EndRest(w.c, "g") }, true},
 		"a new spec": {func(w *world) { w.setImage("g", "v2") }, true},
 		"a new size": {func(w *world) { w.groups[0].count = 3; w.restart() }, true},
-		"a restart":  {(*world).restart, false},
+		"a new cap": {func(w *world) {
+			require.NoError(w.t, w.c.Update(w.t.Context(), func(s *provisioning.ClusterShape) { s.MaxSpendPerHour = 10 }))
+		}, true},
+		"a restart": {(*world).restart, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			play(t, func(w *world) {
+				w.inZones("a") // which has a price
 				p := w.keepBill()
 				p.refuse(fakebackend.Quota(), 1)
 				w.start()

@@ -17,6 +17,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning"
 )
 
 // rig runs the script against a service whose answers the test chooses.
@@ -198,4 +199,16 @@ func TestScript_RepeatsAHandOverUntilItSucceedsInOneTurn(t *testing.T) {
 		r.write("finish", "")
 		r.await("handover", "done")
 	})
+}
+
+// By itself the script would call the machine ready after 120 intervals, which here take as long as the boot may.
+func TestScript_AMachineThatWaitsIsReadyBeforeItsBootTimesOut(t *testing.T) {
+	l := newLabWith(t, provisioning.RetryPolicy{BootstrapTimeout: 45 * time.Second},
+		[]Group{{ID: "worker", Needs: []provisioning.NodeGroupID{"head"}}}, []int{1}, []Commands{{Command: commandOf("")}})
+	l.run()
+	l.await("the worker is ready", func() bool { return l.c.Status().Ready == 1 })
+	worker := List(l.c, "worker")[0]
+	assert.EqualValues(t, 1, worker.Key.Attempt)
+	assert.Equal(t, Starting, worker.State)
+	assert.Empty(t, l.lines("worker-0.starts"))
 }

@@ -271,6 +271,8 @@ func (w *world) obeyKeeper(m *machine) time.Duration {
 		return w.stopCommand(m, "new addresses", w.mayRestartWorker(m))
 	case order == "run" && m.command == nil && m.rest <= 0:
 		w.startMember(m)
+	case order == "wait" && m.told["swactor_ready"] != "" && w.hasPresentScript(m):
+		w.createReady(m)
 	case order == "wait" && (m.loop.due || !w.hasPresentScript(m)):
 		if m.waited++; m.waited >= 120 {
 			w.createReady(m)
