@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"reflect"
 	"slices"
 	"time"
 
@@ -249,15 +248,19 @@ func (t *tenant) stallLimit() time.Duration {
 	return limit
 }
 
-// specDigest is a digest of some shapes, which are kept because comparing them is much cheaper than encoding them.
+// specDigest is a digest that holds for one generation of the desired state. A gang that does not work needs it once a second.
 type specDigest struct {
-	shapes []provisioning.ClusterShape
-	text   string
+	generation uint64
+	text       string
 }
 
 // digestSpecs returns a digest of all that a person might change to help the gang: its size and its billing period, the
 // spending cap, and the specs of the gang and of the groups that it needs. It leaves out counts, which tenants set.
 func (t *tenant) digestSpecs(driver *provisioning.ClusterDriver) string {
+	generation := driver.Generation()
+	if t.specs.text != "" && t.specs.generation == generation {
+		return t.specs.text
+	}
 	var shapes []provisioning.ClusterShape
 	for _, id := range append([]provisioning.NodeGroupID{t.ID}, t.Needs...) {
 		shape := driver.ShapeOf(id)
@@ -266,12 +269,10 @@ func (t *tenant) digestSpecs(driver *provisioning.ClusterDriver) string {
 		}
 		shapes = append(shapes, provisioning.ClusterShape{MaxSpendPerHour: shape.MaxSpendPerHour, Groups: shape.Groups})
 	}
-	if !reflect.DeepEqual(shapes, t.specs.shapes) {
-		encoded, err := json.Marshal(shapes)
-		if err != nil {
-			panic(fmt.Sprint("members: a shape that the controller has accepted cannot be encoded: ", err))
-		}
-		t.specs = specDigest{shapes, fmt.Sprintf("%.8x", sha256.Sum256(fmt.Append(encoded, t.Count, t.BilledPer)))}
+	encoded, err := json.Marshal(shapes)
+	if err != nil {
+		panic(fmt.Sprint("members: a shape that the controller has accepted cannot be encoded: ", err))
 	}
+	t.specs = specDigest{generation, fmt.Sprintf("%.8x", sha256.Sum256(fmt.Append(encoded, t.Count, t.BilledPer)))}
 	return t.specs.text
 }
