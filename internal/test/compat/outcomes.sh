@@ -40,11 +40,13 @@ check_outcomes() {
 		local dir
 		for dir in ${program//+/ }; do printf '%s\n' "$here/testdata/program/$dir"/*.go; done
 	}
+	# A release with the package members also plays the stories of gangs.
+	[ ! -d "$released/members" ] || program+=+85e4f813/outcomes
 	build_programs
 	cd "$(mktemp -d "$work/files.XXXXXX")" || return
 
 	# The checkout's outcomes are kept for this run only, in which they serve for each release.
-	local flags=(-test.timeout 0 -lists "$here/testdata/program/3c5f824/outcomes" -cache "$work/${old##*/}.outcomes"
+	local flags=(-test.timeout 0 -lists "$here/testdata/program/3c5f824/outcomes" -cache "$work/checkout.outcomes"
 		-release "$(listed_name)" -release-build "$old" -release-cache "$old.outcomes")
 	if [ -n "${COMPAT_STORY:-}" ]; then
 		tell_story "$old" "${commit:0:8}"

@@ -78,7 +78,9 @@ func (b *build) play(s story, r round) (o outcome, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s has ended in the story %q: %w", b.path, s, err)
 	}
-	b.known[key] = o
+	if o != nil { // the checkout's builds for two releases share a cache, and only one of them may have gangs
+		b.known[key] = o
+	}
 	return o, nil
 }
 

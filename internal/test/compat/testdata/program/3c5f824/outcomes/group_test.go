@@ -26,6 +26,7 @@ type group struct {
 
 	failsAgents bool // see agentsFail
 	blocked     int  // jobs that only a survey shows; see blockedJobs
+	withheld    int  // machines that the provider lacks; see shortRefusal
 
 	unreleased []*job // the jobs that the next process of a pool has to claim
 	jobSystem  any    // of a scaler, whose type the oldest release lacks
@@ -48,7 +49,7 @@ type version string
 
 const firstVersion version = "v1"
 
-var versionFlaws = []trait{imageNoBoot, imageFlaky, imageDies, imageHangs}
+var versionFlaws = []trait{imageNoBoot, imageFlaky, imageDies, imageHangs, badRank}
 
 func (v version) has(flaw trait) bool { return trait(v) == flaw }
 func (v version) isGood() bool        { return !slices.ContainsFunc(versionFlaws, v.has) }

@@ -34,6 +34,7 @@ type machine struct {
 	sink         p.BootstrapSink
 	fate         fate
 	hasBooted    bool
+	delaysJoin   bool // it is a rank that has yet to call itself ready
 	isOnline     bool
 	isDraining   bool
 	isDestroyed  bool
@@ -55,7 +56,11 @@ func (g *group) rent(key p.ExternalKey, v version) *machine {
 	if v.has(imageNoBoot) || v.has(imageFlaky) && luck < 2./3 || w.has(duds) && luck < .15 {
 		m.endAgent(dud)
 	}
-	w.after(w.createTime+between(w.story, w.bootTime*9/10, w.bootTime*11/10, "boot", g.id, m.number), m.finishBoot)
+	bootTime := between(w.story, w.bootTime*9/10, w.bootTime*11/10, "boot", g.id, m.number)
+	if w.has(lateRank) && m.isFirstRank() {
+		bootTime = w.bootTimeout - between(w.story, 30*second, minute, "spare time")
+	}
+	w.after(w.createTime+bootTime, m.finishBoot)
 	return m
 }
 
@@ -78,7 +83,7 @@ func (m *machine) reportBoot() {
 	case m.isDestroyed || m.fate == dud:
 	case m.w.outages[networkCut] > 0:
 		m.w.after(30*second, m.reportBoot)
-	case m.hasBooted:
+	case m.hasBooted && !m.delaysJoin:
 		m.sink.Joined(session, p.SwactorID(session))
 	case m.w.has(bootReports):
 		m.sink.Progress(session, p.BootstrapStageSSHReady, 0, 0)

@@ -25,6 +25,9 @@ func (w *world) plan() time.Duration {
 	}
 
 	main := w.addGroup(mainGroup, s.family[0])
+	if main.kind == gangGroup {
+		return w.planGang(main)
+	}
 	arrivals := w.planJobs(main)
 	for _, kind := range kinds {
 		if s.has("beside-" + kind) {

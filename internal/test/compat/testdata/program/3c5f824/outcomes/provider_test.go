@@ -61,19 +61,19 @@ func (b provider) CreateLease(ctx context.Context, r p.CreateLeaseRequest) (p.Cr
 		remaining time.Duration
 	)
 	err := b.call(ctx, apiDown, r.Key, func(m *machine) error {
+		g := w.groups[slices.IndexFunc(w.groups, func(g *group) bool { return g.id == r.Spec.GroupID })]
 		switch {
 		case m != nil && m.isDestroyed:
 			return errGone
 		case m != nil:
 		case r.AdoptOnly:
 			return p.ErrNothingToAdopt
-		case w.outages[soldOut] > 0:
+		case w.outages[soldOut] > 0, g.isRefused():
 			return p.Rejected(p.ErrCapacity)
 		case w.has(quota) && len(w.billed) >= w.machineLimit:
 			return p.Rejected(p.ErrQuota)
 		default:
-			i := slices.IndexFunc(w.groups, func(g *group) bool { return g.id == r.Spec.GroupID })
-			m = w.groups[i].rent(r.Key, version(*w.deployedField(&r.Spec.Shape)))
+			m = g.rent(r.Key, version(*w.deployedField(&r.Spec.Shape)))
 		}
 		lease, remaining = m.lease(), w.createTime-time.Since(m.rentedAt)
 		return nil

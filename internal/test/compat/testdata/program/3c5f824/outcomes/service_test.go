@@ -23,7 +23,7 @@ type updateFunc = func(context.Context, func(*p.ClusterShape)) error
 // A starter adds the tenant of a group to the config of a process, which ends with the context.
 type starter func(context.Context, *group, *p.ControllerConfig) (tenant, error)
 
-// starters has a scaler only in the builds whose library has one.
+// starters has a scaler or a gang only in the builds whose library has them.
 var starters = map[trait]starter{fixedGroup: startFixed, poolGroup: startPool}
 
 func startFixed(_ context.Context, g *group, _ *p.ControllerConfig) (tenant, error) {
@@ -114,6 +114,7 @@ func (w *world) newConfig() p.ControllerConfig {
 	if w.has(noDrainer) {
 		config.Backend = provider{w}
 	}
+	config.Retry.BootstrapTimeout = w.bootTimeout
 	if w.bootTime > 20*minute {
 		config.Retry.BootstrapTimeout = 2 * w.bootTime
 	}

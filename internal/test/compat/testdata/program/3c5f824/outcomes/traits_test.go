@@ -11,6 +11,7 @@ const (
 	fixedGroup  trait = "fixed"
 	poolGroup   trait = "pool"
 	scalerGroup trait = "scaler"
+	gangGroup   trait = "gang"
 )
 
 // These traits describe the provider and its machines.
@@ -84,6 +85,18 @@ const (
 	poisonJob   trait = "poison-job"   // a further job ends each agent that runs it, until it is canceled
 )
 
+// These traits keep a gang from working for some time. A gang takes one of them, or none.
+const (
+	shortRefusal trait = "short-refusal" // the provider lacks its last machine for about 10 minutes
+	longRefusal  trait = "long-refusal"  // likewise for about 6 hours
+	lateRank     trait = "late-rank"     // one rank boots in the last minute of a BootstrapTimeout of 4 minutes to 3 hours
+	headAway     trait = "head-away"     // the group that it needs gets no machine for half an hour to 3 hours
+	badRank      trait = "bad-rank"      // an image is deployed whose command exits at once, but only on one rank
+)
+
+// gangTraits are in no choice, so only families.txt has gangs. Most other traits would mean nothing to them.
+var gangTraits = []trait{gangGroup, shortRefusal, longRefusal, lateRank, headAway, badRank}
+
 // A choice gives a story at most one of its traits. A trait that is listed twice is twice as likely.
 type choice struct {
 	name   string  // selects the random numbers, so that a change of one choice leaves the others alone
@@ -91,7 +104,7 @@ type choice struct {
 	traits []trait
 }
 
-var kinds = []trait{fixedGroup, poolGroup, scalerGroup}
+var kinds = []trait{fixedGroup, poolGroup, scalerGroup, gangGroup}
 
 var choices = []choice{
 	{"kind", 1, []trait{fixedGroup, poolGroup, poolGroup, scalerGroup, scalerGroup}},
@@ -121,5 +134,5 @@ var choices = []choice{
 }
 
 func (t trait) exists() bool {
-	return slices.ContainsFunc(choices, func(c choice) bool { return slices.Contains(c.traits, t) })
+	return slices.Contains(gangTraits, t) || slices.ContainsFunc(choices, func(c choice) bool { return slices.Contains(c.traits, t) })
 }

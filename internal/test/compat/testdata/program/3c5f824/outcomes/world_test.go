@@ -27,7 +27,8 @@ type world struct {
 	store      memoryStore
 
 	createTime, bootTime time.Duration
-	machineLimit         int // of the cap or the quota
+	bootTimeout          time.Duration // that the user of a gang sets, or 0
+	machineLimit         int           // of the cap or the quota
 	groups               []*group
 
 	mu          sync.Mutex
