@@ -13,6 +13,12 @@
 //
 // The times are minutes and seconds since start or settle, and the world is looked at every 5 seconds. The successor of the
 // machine db-0 is db-0'. A machine boots for 2 minutes.
+//
+// # Adding a trace of members
+//
+// Write the story and its commands into a file in members/testdata/traces, and name that file under its law in
+// members/doc.go. `go test ./members -run TestTraces -update` adds the output. Check that against the law, because it only
+// shows what the code does.
 
 package members
 

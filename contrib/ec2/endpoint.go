@@ -22,7 +22,7 @@ const (
 )
 
 // configuredURL returns the address that the variables of the SDK name, or "".
-// A trial against an emulator must not rent real machines.
+// A test against an emulator must not rent real machines.
 func configuredURL(of service) string {
 	if isSet("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS") {
 		return ""

@@ -57,7 +57,7 @@ func localBackend(ctx context.Context, store provisioning.Store, dir, addr strin
 	if err != nil {
 		return nil, err
 	}
-	home.Interval = time.Second // machines report more often, so the trial is quicker
+	home.Interval = time.Second // machines report more often, so the example is quicker
 	provider, err := localmachine.New(localmachine.Config{Dir: filepath.Join(dir, "machines"), Script: home.Script})
 	if err != nil {
 		return nil, err

@@ -1,8 +1,8 @@
 //go:build proof
 
 // Package judge runs a service through random trouble, and judges the library only by
-// what the provider and the jobs saw. It uses the public API and reads none of the
-// library's records. limits_test.go lists what it lets pass.
+// what the provider and the jobs saw. It uses the public API, and reads from the library only
+// what an operator would see. limits_test.go lists what it lets pass.
 //
 // A new kind of trouble is one entry in incidents. A new demand is an offence. To see
 // the shortest form of a story that fails, with its log, name its test and run
@@ -13,6 +13,20 @@
 // how long the jobs of 100 stories waited, and how many hours their machines were billed:
 //
 //	go test -tags proof ./internal/test/sim/judge -run FailingAgents -v -verify -stories 100 -from 100001
+//
+// # Clusters and tasks
+//
+// The machines of a cluster keep their disks when they reboot or are off. Their operator switches them on, and gives one up
+// as a last resort, but only when the service calls for a person. So a quorum that is stuck without saying so fails its
+// story too. Some safeguards matter in few random stories, and the short form reaches those by drills, which are stories
+// that are written down.
+//
+// Where scaled workers need a head, the job system lives on that head, and a worker reaches it only at the addresses that it
+// was started with. A job counts as killed if a teardown, a removal or a count of 0 ends its head.
+//
+// A task is judged by what its programs did and by the result that its user reads. It "ran again" if it started after the
+// service had learned of its success. Its result is "wrong" if it lacks the work or a cause, changes, or never comes. A
+// machine "outlasts" it if it is billed ten minutes after its work.
 package judge
 
 import (
