@@ -4,6 +4,9 @@
 // Refused creates and ended working machines are per node and day. A call takes 2 s, nodes return after
 // 10 minutes, and there is no Drainer. A gang has no alternative on demand, its destroys take 30 s, and each
 // of its machines is billed for at least a minute.
+//
+// With a smaller Surge than 100%, fewer nodes are ready. Without notices, alternatives are only about as ready as the model
+// of SpotHedge. The comment of readTrace has the format of a trace.
 package capacity
 
 import (

@@ -10,6 +10,15 @@
 //
 // It logs each phase, prints the figures as a table, and exits with 1 if one of them misses its target. The targets
 // are counts and ratios of CPU time, because wall time says little on a shared computer.
+//
+// All times are the CPU time of the service, without the provider's program. Half of it goes into TLS handshakes. Each row
+// is one run, with a steady phase of 30 s, and the simulation shares the two cores with the service. A teardown of 5,000
+// machines with jobs overloads those cores, so some machines have to repeat a report.
+//
+// The benchmark fails if a steady supervised machine costs more than twice as much as a plain one, if ten times the machines
+// cost more than 15 times the CPU time, or a further machine more than 100 kB. It also fails if a steady fixed fleet writes
+// to the disk, a reload refuses a report, a longer queue takes more requests, or a machine is rented in vain or left behind.
+// One run gives the service a third of the CPU time that it needs, and checks that it still rents and answers status.
 package main
 
 import (

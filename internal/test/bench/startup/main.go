@@ -8,7 +8,8 @@
 //	make bench ONLY=startup BENCHFLAGS='-examples gang -runs 1'
 //
 // It prints the medians as a table, and exits with 1 if one of them misses its target. These are wall times, so run
-// it on an idle computer.
+// it on an idle computer. A machine that replaces another takes longer than these first ones, because its command has
+// to run for 5 seconds before its first check.
 package main
 
 import (
