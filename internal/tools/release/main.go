@@ -4,6 +4,17 @@
 //	release [-root dir] pin COMMIT    require the pseudo-versions of a commit of main
 //
 // It uses no network and pushes nothing.
+//
+// # Making a release
+//
+// All modules share one version. In the checkout they find each other through replace lines, so a module can use new API of
+// the root at once. A user's build ignores those lines and gets the versions in the require lines.
+//
+//  1. Give the version its heading in CHANGELOG.md, commit, and let CI and `make verify` pass on main.
+//  2. Run `make release VERSION=v0.1.0`. It sets the require lines, commits them, and tags the modules.
+//  3. Run the `git push --atomic` command that it prints. Never move a published tag: the checksum database remembers its
+//     contents. Then run `gh workflow run release --ref v0.1.0`, which attaches the output of `make dist` to the release.
+//  4. Add the release to those that `make compat` checks, and write it into .ci/baseline.
 package main
 
 import (
