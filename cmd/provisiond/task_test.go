@@ -115,8 +115,9 @@ func TestAGangRunsOnceThroughAnInterruptAKillAndARestore(t *testing.T) {
 	assert.Zero(t, status, said)
 	assert.Contains(t, said, "train has succeeded.")
 
-	stdout, _ = s.exits(0, "run", "-until-done")
+	stdout, stderr := s.exits(0, "run", "-until-done")
 	assert.ElementsMatch(t, output, trainedIn(t, stdout))
+	assert.Contains(t, stderr, "those of an earlier run; add -retry")
 	assert.Regexp(t, `train +succeeded .* 2 of 2 +0 +status 0`, s.refuses("status"))
 
 	state := filepath.Join(s.dir, "provisiond.state")

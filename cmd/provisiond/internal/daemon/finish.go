@@ -106,7 +106,7 @@ func (f *Finisher) Logs(q control.LogQuery) control.LogView {
 // follow returns false if ctx ends first. A group that only a person can help does not end it, because machines may be
 // billed meanwhile, and only a service that runs gives them back.
 func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
-	var hasWarned, hasNamedOtherHosts bool
+	var hasWarned, hasNamedOtherHosts, hasSeenWork bool
 	stoodByAt := time.Now()
 	for tick := time.Tick(finishPause); ; {
 		select {
@@ -138,7 +138,11 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 		_, outcome = f.watch.Judge(&r)
 		haveEnded := !slices.ContainsFunc(r.Groups, func(g progress.Group) bool { return g.Phase != progress.Settled })
 		mayBeBilled := r.Billed > 0 || t.Status().PauseReason != "" // it pauses itself for machines that the store lacks
+		hasSeenWork = hasSeenWork || r.Billed > 0 || slices.ContainsFunc(r.Tasks(), isUnderWay)
 		if haveEnded && !mayBeBilled {
+			if !hasSeenWork && f.watch.HasSeenTasks() { // a person who has corrected a downloaded script expects a new run
+				slog.Warn("nothing has run, so the output and the result are those of an earlier run; add -retry to run it again")
+			}
 			return true, outcome
 		}
 		if haveEnded && !hasWarned {
@@ -147,6 +151,8 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 		}
 	}
 }
+
+func isUnderWay(task progress.Task) bool { return !task.Result.Began.IsZero() && !task.Result.Over }
 
 func hadMachinesBefore(tasks []progress.Task, at time.Time) bool {
 	return slices.ContainsFunc(tasks, func(task progress.Task) bool {

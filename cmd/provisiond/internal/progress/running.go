@@ -137,6 +137,8 @@ func (l *look) ofDeploy(g *config.Group) Group {
 		p.Phase, p.Text = Stuck, fmt.Sprintf("is halted: %s; %s", s.HaltReason, remedies.Halt(id))
 	case needsPerson(concerns) != "":
 		p.Phase, p.Text = Stuck, needsPerson(concerns)
+	case up < wanted && !s.RolloutSince.IsZero():
+		p.Text = fmt.Sprintf("has %d of %d new machines up", up, wanted)
 	case up < wanted:
 	case !s.RolloutSince.IsZero() || !isAlone:
 		p.Text += ", and still has old ones"
