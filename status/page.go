@@ -14,6 +14,10 @@ var (
 	style string
 	//go:embed page.js
 	clusterScript string
+	//go:embed page_group.js
+	groupScript string
+	//go:embed page_words.js
+	wordsScript string
 	//go:embed page_chart.js
 	chartScript string
 	//go:embed page_slot.js
@@ -21,5 +25,5 @@ var (
 	//go:embed page_action.js
 	actionScript string
 
-	page = []byte(strings.NewReplacer("/* style */", style, "/* scripts */", clusterScript+chartScript+slotScript+actionScript).Replace(markup))
+	page = []byte(strings.NewReplacer("/* style */", style, "/* scripts */", clusterScript+groupScript+wordsScript+chartScript+slotScript+actionScript).Replace(markup))
 )

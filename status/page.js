@@ -28,8 +28,8 @@ function span(ms) {
 const ago = time => span(now() - Date.parse(time));
 const perHour = price => price.toLocaleString("en", { minimumFractionDigits: 2, maximumFractionDigits: 6 }) + "/h";
 const classOf = state => state.replaceAll(" ", "-");
-/** @type {(slot: {state: string, activity?: string, awaitsAgent?: boolean, power?: string}) => string} */
-const lookOf = slot => [classOf(slot.state), slot.activity, slot.awaitsAgent && "no-agent", slot.power].filter(Boolean).join(" ");
+/** @type {(slot: {state: string, activity?: string, awaitsAgent?: boolean, power?: string, isOff?: boolean}) => string} */
+const lookOf = slot => [classOf(slot.state), slot.activity, slot.awaitsAgent && "no-agent", slot.power, slot.isOff && "off"].filter(Boolean).join(" ");
 /** @type {(slot: {activity?: string, awaitsAgent?: boolean, power?: string}) => string | undefined} */
 const activityOf = slot => slot.awaitsAgent ? "agent not online" : slot.power || slot.activity;
 /** The states of the machines of a reserve, by their letters in status.json. */
@@ -45,13 +45,13 @@ const clock = new Intl.DateTimeFormat("en-GB", { month: "short", day: "numeric",
 async function ask(path, args, method = "GET") {
   const r = await fetch(path + "?" + new URLSearchParams(args), { method, signal: AbortSignal.timeout(20000) });
   if (!r.ok) return { refused: await reasonOf(r) };
-  return r.status === 204 ? {} : r.json();
+  return r.status === 204 ? {} : readAnswer(r);
 }
 
 /** Returns why a request was refused. A proxy may answer with a whole web page instead. @type {(r: Response) => Promise<string>} */
 async function reasonOf(r) {
   const text = r.headers.get("Content-Type")?.startsWith("text/plain") ? (await r.text()).trim() : "";
-  return text.slice(0, 2000) || `status ${r.status} ${r.statusText}`.trim();
+  return inPlainWords(text.slice(0, 2000)) || `status ${r.status} ${r.statusText}`.trim();
 }
 
 /**
@@ -80,7 +80,6 @@ function show() {
   const s = data.status;
   byId("run").textContent = s.runId;
   showBadge(data.badge);
-  byId("counts").textContent = aboutCounts(s);
   byId("spend").hidden = !s.maxSpendPerHour;
   byId("spend").value = s.maxSpendPerHour ? (s.spendPerHour || 0) / s.maxSpendPerHour : 0;
   byId("generation").textContent = "generation " + s.generation;
@@ -133,20 +132,25 @@ function showList(list, items, fill, note) {
 
 function showGroups() {
   const states = new Map(data.slots.map(g => [g.group, g.states])), seen = new Set(), totals = new Map();
-  const all = (data.status.groups || []).map(g => [g.group, g]);
-  const known = new Map(all);
-  for (const name of states.keys()) if (!known.has(name)) all.push([name, null]); // machines without a group
-  for (const [name, g] of all) {
+  const known = new Map((data.status.groups || []).map(g => [g.group, g]));
+  const whole = { ...data.status }; // the counts of the cluster
+  let previous = null; // the box of the last group
+  // The status lacks machines without a group, and may lack a task that has ended.
+  for (const name of inOrderOfNeeds([...known.keys(), ...Object.keys(data.groups || {}), ...states.keys()])) {
+    const g = known.get(name), outline = outlineOf(name);
     seen.add(name);
     let parts = groups.get(name);
     if (!parts) {
       const box = make("section", byId("groups")), head = make("div", box, undefined, "row");
       parts = { box, slots: [] };
       make("h2", head, name);
+      parts.kind = make("span", head, undefined, "kind");
       parts.text = make("span", head);
-      parts.retry = make("button", head, "Retry the rollout");
+      parts.retry = make("button", head);
       parts.back = make("button", head, "Roll back");
       parts.resize = make("button", head, "Resize");
+      parts.needs = make("span", head, undefined, "needs");
+      parts.verdicts = make("div", box);
       parts.images = make("p", box, undefined, "images");
       parts.alternatives = make("p", box, undefined, "soft");
       parts.halt = make("pre", box, undefined, "halt");
@@ -156,7 +160,10 @@ function showGroups() {
       parts.cells.dataset.group = name;
       groups.set(name, parts);
     }
-    parts.text.textContent = g ? aboutGroup(g) : "";
+    const place = previous ? previous.nextSibling : byId("groups").firstChild;
+    if (place !== parts.box) place.before(parts.box);
+    previous = parts.box;
+    showOutline(parts, outline, g?.desired || 0);
     showImages(parts.images, entryOf(data.images, name) || [], g?.halted);
     const alternatives = (data.status.alternatives || []).filter(a => a.group === name);
     if (alternatives.length && data.unlisted[name]) alternatives.push({ name: "without an alternative", machines: data.unlisted[name] });
@@ -165,18 +172,25 @@ function showGroups() {
     redraw(parts.halt, next => next.append(g?.haltReason || ""));
     showFailedBoot(parts.boot, entryOf(data.failedBoots, name));
     const pool = poolOf(name);
-    showCells(parts, states.get(name) || "", entryOf(data.activity, name) || "", pool?.queueUnknown, totals);
+    showCells(parts, states.get(name) || "", entryOf(data.activity, name) || "", pool?.queueUnknown, totals, Boolean(outline.members));
+    if (outline.members) showMembers(parts.slots, outline);
+    const counts = g && withoutDown(g, parts.slots);
+    const isOver = sizesItself(outline) && !g?.desired; // "0 of 0 ready" would say nothing about a task that has ended
+    parts.text.textContent = g && !isOver ? aboutGroup(counts) : g?.billed ? `${count(g.billed)} billed` : "";
+    if (g) for (const key of ["ready", "up"]) whole[key] -= g[key] - counts[key];
     parts.pool.hidden = !pool;
     parts.pool.textContent = pool ? `${aboutJobs(pool)}\n${aboutMachines(pool, parts.slots)}` : "";
-    offer(parts.retry, "retry", name, g?.halted);
+    offerRetry(parts.retry, name, g?.halted);
     offer(parts.back, "roll-back", name, data.fallbacks?.includes(name));
-    offer(parts.resize, "resize", name, g && !pool && name !== "/orphans", g?.desired);
+    offer(parts.resize, "resize", name, g && !pool && !sizesItself(outline) && name !== "/orphans", g?.desired);
   }
   for (const [name, parts] of groups) {
     if (seen.has(name)) continue;
     parts.box.remove();
     groups.delete(name);
   }
+  byId("counts").textContent = aboutCounts(whole);
+  document.body.toggleAttribute("data-cluster", Object.values(data.groups || {}).some(o => o.needs || o.membership || o.task));
   redraw(byId("legend"), next => {
     const activities = new Map([["busy", "ready busy"], ["idle", "ready idle"], ["agent not online", "ready no-agent"]]);
     for (const power of Object.values(powers)) activities.set(power, "ready " + power);
@@ -195,7 +209,7 @@ function showGroups() {
  */
 function aboutCounts(s) {
   const working = s.up > s.ready ? `${count(s.up)} up, ${count(s.desired)} desired` : `${count(s.ready)} of ${count(s.desired)} ready`;
-  let text = `${working}, ${count(s.billed)} billed`;
+  let text = s.desired || s.billed ? `${working}, ${count(s.billed)} billed` : "no machines";
   if (s.spendPerHour || s.maxSpendPerHour) text += `, spends ${perHour(s.spendPerHour || 0)}`;
   if (s.maxSpendPerHour) text += ` of at most ${perHour(s.maxSpendPerHour)}`;
   return text + (s.unpriced ? ` (${count(s.unpriced)} without a price)` : "");
@@ -234,7 +248,7 @@ function aboutGroup(g) {
   if (g.notReadySince) text += `; incomplete for ${ago(g.notReadySince)}`;
   if (g.halted) text += `; rollout halted ${ago(g.rolloutSince)} ago`;
   else if (g.rolloutSince) text += `; rollout for ${ago(g.rolloutSince)}` + (g.stalled ? " and stalled" : "");
-  return text + (g.rolloutSince ? `, ${count(g.ready)} with the new spec` : "");
+  return text + (g.rolloutSince ? `, ${count(g.ready)} up to date` : "");
 }
 
 /**
@@ -291,12 +305,17 @@ function* lettersOf(runs) {
   }
 }
 
-// showCells sets the index, the state and the activity of each cell. Then drawCells draws them.
-function showCells(parts, runs, activityRuns, queueUnknown, totals) {
+// showCells sets the index, the state and the activity of each cell. Then drawCells draws them. In a group with names,
+// each cell is the start of a row.
+function showCells(parts, runs, activityRuns, queueUnknown, totals, isNamed) {
+  if (isNamed !== parts.cells.classList.contains("named")) {
+    parts.cells.replaceChildren();
+    parts.slots = [];
+  }
   const activities = new Map(lettersOf(activityRuns));
   let at = 0;
   for (const [index, letter] of lettersOf(runs)) {
-    const cell = parts.slots[at++] ??= make("i", parts.cells);
+    const cell = parts.slots[at++] ??= isNamed ? makeMember(parts.cells) : make("i", parts.cells);
     cell.index = index;
     cell.state = data.states[letter.charCodeAt(0) - 97];
     cell.activity = { b: "busy", i: "idle" }[activities.get(index)];
@@ -304,8 +323,9 @@ function showCells(parts, runs, activityRuns, queueUnknown, totals) {
     cell.awaitsAgent = !queueUnknown && activities.get(index) === "n" && (cell.state === "ready" || cell.state === "outdated"); // or it would be idle
     for (const key of [cell.state, activityOf(cell)]) if (key) totals.set(key, (totals.get(key) || 0) + 1);
   }
-  for (const cell of parts.slots.splice(at)) cell.remove();
-  parts.cells.classList.toggle("few", data.status.desired <= 200);
+  for (const cell of parts.slots.splice(at)) (isNamed ? cell.parentNode : cell).remove();
+  parts.cells.classList.toggle("named", isNamed);
+  parts.cells.classList.toggle("few", !isNamed && data.status.desired <= 200);
 }
 
 const nameOf = cell => cell.parentNode.dataset.group + "-" + cell.index;
@@ -345,7 +365,7 @@ async function update() {
   try {
     const r = await fetch("status.json", { headers: tag ? { "If-None-Match": tag } : {}, signal: AbortSignal.timeout(10000) });
     if (r.status === 200) {
-      data = await r.json();
+      data = await readAnswer(r);
       tag = r.headers.get("ETag");
       ahead = Date.parse(data.status.now) - Date.now();
     } else if (r.status !== 304) throw new Unavailable(await reasonOf(r));

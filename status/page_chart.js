@@ -24,5 +24,5 @@ function showChart() {
   const gaps = (data.gaps || []).filter(([, to]) => to > begin);
   for (const chart of ["chart", "queue-chart"]) draw(chart, "gaps", gaps.map(([from, to]) => `M${x(from)} 0H${x(to)}V120H${x(from)}Z`).join(""));
   byId("since").textContent = `the last ${span(end - begin)}, since ${clock.format(begin)}` +
-    (begin <= Date.parse(data.since) ? ", when this process began to watch" : "") + (gaps.length ? "; it had no controller in the gray times" : "");
+    (begin <= Date.parse(data.since) ? ", when this process began to watch" : "") + (gaps.length ? "; it did not drive the run in the gray times" : "");
 }

@@ -97,7 +97,7 @@ async function explain() {
   byId("slot-name").textContent = id;
   byId("slot-agent").hidden = !e.agent;
   redraw(byId("slot-agent"), next => next.append(e.agent || ""));
-  byId("slot-state").textContent = [e.state, activityOf(e)].filter(Boolean).join(", ");
+  byId("slot-state").textContent = [e.state, conditionOf(e), activityOf(e)].filter(Boolean).join(", ");
   showList(byId("slot-jobs"), e.jobs || [], (li, job) => {
     make("span", li, "job ", "soft");
     make("span", li, job, "job");
@@ -137,8 +137,8 @@ byId("legend").onclick = e => {
 };
 byId("close").onclick = () => { chosen = null; byId("slot").hidden = true; drawCells(); };
 byId("groups").onclick = e => {
-  if (e.target.index !== undefined) choose(nameOf(e.target));
-  else if (e.target.dataset.node) choose(e.target.dataset.node);
+  const node = e.target.index !== undefined ? nameOf(e.target) : e.target.closest("[data-node]")?.dataset.node;
+  if (node) choose(node);
 };
 byId("groups").onmouseover = e => { if (e.target.index !== undefined) e.target.title = nameOf(e.target) + ": " + [e.target.state, activityOf(e.target)].filter(Boolean).join(", "); };
 for (const list of ["attention", "events", "restored", "matches", "forgotten"]) byId(list).onclick = byId(list).onkeydown = e => {

@@ -100,7 +100,7 @@ func TestPageOnCall(t *testing.T) {
 
 			b.Resize(390, 800)
 			b.Go(server.URL)
-			b.Sees("document.querySelector('.cells i').offsetWidth >= 24 && byId('attention').getBoundingClientRect().top < 250")
+			b.Sees("document.querySelector('.member').offsetHeight >= 24 && [...document.querySelectorAll('.cells > i:first-child')].every(i => i.offsetWidth >= 24) && byId('attention').getBoundingClientRect().top < 250")
 			picture("phone")
 			b.Go(server.URL + "?q=draining")
 			shows(b, "matches", "gpu-0")

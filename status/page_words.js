@@ -1,0 +1,33 @@
+// This file puts the sentences of the library into an operator's words.
+//
+// Programs and logs rely on those sentences, so the server sends them as they are. The page replaces whole phrases, and
+// never a word alone, because that word may be a user's: a Slurm cluster often has a group that is named after its controller.
+
+/** @type {[RegExp, string][]} */
+const phrases = [
+  [/\b(new|desired|latest|earlier|another|any|its|invalid) spec(?![-\w])/g, "$1 configuration"],
+  [/\bthe spec (?=that worked|is another)/g, "the configuration "],
+  [/\bspec (?=is of another slot)/g, "the configuration "],
+  [/\bthe controller (?=does not run|to run|is closed|is already running|has stopped)/g, "the service "],
+  [/\bno controller with the configuration of this pool runs in this process/g, "this process does not drive the pool"],
+  [/\bthis process has no controller at the moment/g, "this process does not drive the run at the moment"],
+  [/^This process had no controller for/, "This process did not drive the run for"],
+  [/^This process goes on with a new controller/, "This process drives the run anew"],
+  [/^Reaped /, "Removed "],
+  [/\breap\]$/, "remove]"], // the name of a rule
+];
+
+/** @type {(text: string) => string} */
+const inPlainWords = text => phrases.reduce((result, [phrase, plain]) => result.replace(phrase, plain), text);
+
+/** The fields of the server's answers that hold sentences. */
+const sentenceFields = new Set(["text", "summary", "sentence", "warning", "reason", "waitingFor", "failure", "lastError",
+  "failedReason", "deleteReason", "haltReason"]);
+
+/** Reads an answer of the server. The log of a machine stays as it is. @type {(r: Response) => Promise<any>} */
+async function readAnswer(r) {
+  return JSON.parse(await r.text(), function (field, value) {
+    const isLog = field === "text" && "attempt" in this;
+    return typeof value === "string" && sentenceFields.has(field) && !isLog ? inPlainWords(value) : value;
+  });
+}
