@@ -30,7 +30,9 @@ func (t *term) seeStandstill(now time.Time) {
 	for _, m := range t.bySlot {
 		if m.node.IsReady() && m.memo.Connected {
 			hidesJobs := t.survey.Unlisted && !m.memo.Probed
-			hasSpareWorker, isBlind = hasSpareWorker || hidesJobs || !m.hasJob(), isBlind || hidesJobs
+			mayLackJob := hidesJobs || !m.hasJob()
+			hasSpareWorker = hasSpareWorker || mayLackJob
+			isBlind = isBlind || hidesJobs
 		}
 	}
 	s := &t.standstill
