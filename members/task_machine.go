@@ -71,11 +71,25 @@ func (b *failedBoots) isHopeless(r *rollout) bool {
 // taken falls silent too, but its drain ends with the first call.
 const lingerTime = time.Minute
 
+// briefTry is how long a command has to run for the loss of its spot machine to pass as a preemption without any notice.
+const briefTry = 10 * time.Minute
+
 // try is a command that runs, or ran when its machine began to leave.
 type try struct {
 	machine *machine
 	round   round
+	seenAt  instant // when this process first saw it
 	leaving stopwatch
+}
+
+// mayHaveCrashed reports whether the end of the machine or of its script is an accident. In a drain it is planned. A spot
+// machine may be taken without any notice, and its provider then says the same as after a crash. But even a bad market
+// seldom takes one machine after the other within minutes.
+func (t *try) mayHaveCrashed() bool {
+	m := t.machine
+	isDrained := m.leaves() && !m.leave.Why.IsFault()
+	seemsTaken := m.hasNotice() || m.interruptible && m.heardAt.since(t.seenAt) >= briefTry
+	return !isDrained && !seemsTaken
 }
 
 // followTries judges the tries whose machines leave, and notes those that are under way now.
@@ -85,8 +99,10 @@ func (v *view) followTries(r *rollout) {
 		ended[m.attempt] = ended[m.attempt] || m.scriptEnded
 	}
 	var open []try
+	before := make(map[*machine]try, len(v.underWay))
 	for _, t := range v.underWay {
 		m := t.machine
+		before[m] = t
 		isGone := v.byKey[m.Key] != m
 		stays := !isGone && !m.leaves()
 		isSettled := !v.hasWork(m) || v.isCounted(m, t.round) // for example, its share was done before its machine left
@@ -96,26 +112,32 @@ func (v *view) followTries(r *rollout) {
 		t.leaving.set(true, v.now)
 		isUnwell := !isGone && (m.leave.Why == lifecycle.Unhealthy || m.leave.Why == lifecycle.Failed)
 		hangs := isUnwell && (m.reports(v.now) || t.leaving.hasRun(lingerTime, v.now))
+		// A gang whose ranks have all frozen is given back as a whole, and that drain must not break the row.
+		isFrozen := !m.leave.Why.IsFault() && m.leaves() && v.now.since(max(m.heardAt, v.listensSince)) >= v.tolerance
+		hasEndedScript := ended[m.attempt()] && !m.interruptible // a preemption shuts the machine down, and so ends its script too
 		switch {
-		case hangs && !m.mayBeTaken(), ended[m.attempt()] && m.mayHaveCrashed():
+		case (hangs || isFrozen) && !m.mayBeTaken(), hasEndedScript && t.mayHaveCrashed():
 			v.countLost(m, t.round, lossCrash)
 		case isUnwell && !m.mayBeTaken():
 			open = append(open, t)
 		case !isGone && m.leave.Why == lifecycle.Lost && t.leaving.startAt == v.now: // the event of its script may be a moment behind the record
 			open = append(open, t)
-		case m.mayHaveCrashed():
+		case t.mayHaveCrashed():
 			v.countLost(m, t.round, lossGone)
 		default: // the row is broken
 			setTries(&v.task.Lost, v.unitOf(m), tries{Last: v.nameTry(m, t.round)})
 		}
 	}
 	for _, m := range v.machines {
-		switch {
-		case m.leaves():
-		case m.running:
-			open = append(open, try{machine: m, round: m.round})
-		case m.offered.number > 0: // it may crash its machine before the next report
-			open = append(open, try{machine: m, round: m.offered})
+		t := try{machine: m, round: m.round, seenAt: v.now}
+		if !m.running { // it may crash its machine before the next report
+			t.round = m.offered
+		}
+		if last, has := before[m]; has && last.round == t.round {
+			t.seenAt = last.seenAt
+		}
+		if mayRun := m.running || m.offered.number > 0; mayRun && !m.leaves() {
+			open = append(open, t)
 		}
 	}
 	v.underWay = open
@@ -126,10 +148,3 @@ func (n *node) hasNotice() bool { return !n.leave.LeaseEndsAt.IsZero() }
 
 // mayBeTaken reports whether the provider has given notice, or no longer lists the machine.
 func (n *node) mayBeTaken() bool { return n.hasNotice() || n.doubt.Unlisted }
-
-// mayHaveCrashed reports whether the end of a machine or of its script is an accident. In a drain it is planned, and a
-// spot machine may be taken without any notice.
-func (n *node) mayHaveCrashed() bool {
-	isDrained := n.leaves() && !n.leave.Why.IsFault()
-	return !isDrained && !n.interruptible && !n.hasNotice()
-}

@@ -21,6 +21,10 @@ const (
 	// adoptTime is how long a new keeper waits before it takes the shape for new work. Its service may have yet to offer
 	// the shape that goes with its groups, or may go back to its last configuration.
 	adoptTime = 3 * time.Second
+
+	// sparedHalts is how many halts a run outlasts once it has worked. One power cut under three new machines halts a rollout,
+	// and says nothing about the image. But an image that works on few machines has to fail the task in the end.
+	sparedHalts = 2
 )
 
 // taskMemo is what the store has about the last run of a task. Its JSON form must stay readable for later releases.
@@ -29,8 +33,10 @@ type taskMemo struct {
 	Began   time.Time `json:"began"`
 	// BeganActive is the same moment on the clock of the controller, which cannot be set back.
 	BeganActive instant `json:"beganActive,omitzero"`
-	// Clearing says that the machines of an earlier run have yet to go. Their reports say nothing about this run.
+	// Clearing says that the machines of an earlier run, or from before a halt, have yet to go. Their reports say nothing
+	// about this run.
 	Clearing bool `json:"clearing,omitzero"`
+	Halts    int  `json:"halts,omitzero"` // that the run has outlasted; see sparedHalts
 	// MachinesSince is when Clearing has ended, or when the oldest machine was rented that the run has taken over.
 	MachinesSince time.Time `json:"machinesSince,omitzero"`
 	// Work is the workOf the spec when the first machine of the run had worked. Until then it is empty, and Boots counts.
@@ -249,6 +255,8 @@ func (v *view) judgeRun(r *rollout) {
 	switch {
 	case len(v.overSlots(t)) == v.Count:
 		t.Over = true
+	case bringsOtherWork && t.Work != "" && t.Halts < sparedHalts: // all machines go, because some may have that spec already
+		t.Clearing, t.Halts = true, t.Halts+1
 	case bringsOtherWork:
 		t.end("its machines fail: "+r.status.HaltReason, statusFailed)
 	case t.Boots.isHopeless(r):

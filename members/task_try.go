@@ -12,9 +12,12 @@ import (
 const (
 	// maxLost is how many tries in a row may be lost. Without it, a program that crashes its machine would run for ever.
 	maxLost = 5
-	// maxGone is the same for on-demand machines that their provider calls lost, without a notice. That answer does not say
-	// whether the provider has taken the machine, or whether the program has switched it off. No provider takes so many.
+	// maxGone is the same for machines that their provider calls lost, without a notice. That answer does not say whether
+	// the provider has taken the machine, or whether the program has switched it off. No provider takes so many.
 	maxGone = 12
+	// maxGoneSpot takes its place if the last machine was a spot machine, whose loss counts only within a briefTry. In four
+	// recorded markets, the longest row of such short lives was 13.
+	maxGoneSpot = 20
 )
 
 // tries counts the tries of a gang or a share that have ended in one way.
@@ -190,7 +193,11 @@ func (v *view) countLost(m *machine, r round, what loss) {
 	} else {
 		row.Count++
 	}
-	row.Last, row.Out = v.nameTry(m, r), row.Count >= maxLost || row.Gone >= maxGone
+	goneLimit := maxGone
+	if m.interruptible {
+		goneLimit = maxGoneSpot
+	}
+	row.Last, row.Out = v.nameTry(m, r), row.Count >= maxLost || row.Gone >= goneLimit
 	if setTries(&v.task.Lost, unit, row); row.Out {
 		const format = "%s %s, so %d tries in a row are lost; the program may crash its machine, or switch it off"
 		v.giveUp(unit, fmt.Sprintf(format, m.Key.Node, what, row.Count+row.Gone), statusFailed)

@@ -405,24 +405,31 @@ func TestFiveLostTriesInARowFailATask(t *testing.T) {
 func (w *world) killScript(m *machine) { w.do(func() { m.state, m.running = "ended", false }) }
 
 // A job that ends with poweroff never gets to report its success.
-func TestOnlySpotMachinesMayEndWithoutLimit(t *testing.T) {
-	for _, isSpot := range []bool{false, true} {
+// On a spot machine, that passes as a preemption unless it happens within minutes.
+func TestOnlySpotMachinesThatHaveLastedMayEndWithoutLimit(t *testing.T) {
+	for _, c := range []struct {
+		isSpot bool
+		lasts  time.Duration
+		tries  int
+		fails  bool
+	}{{false, 11 * minute, 12, true}, {true, minute, 20, true}, {true, 11 * minute, 20, false}} {
 		play(t, func(w *world) {
 			w.addTask(1, "", members.Task{})
-			w.config.Shape.Group("g").Shape.Interruptible, w.config.Retry.MaxRestartDelay = isSpot, minute
+			w.config.Shape.Group("g").Shape.Interruptible, w.config.Retry.MaxRestartDelay = c.isSpot, minute
 			w.start()
-			for tries := 1; tries <= 12; tries++ {
+			for tries := 1; tries <= c.tries; tries++ {
 				w.awaitStart(tries)
+				w.pass(c.lasts)
 				m := w.in("g")
 				w.do(func() { m.off = true })
 				w.cloud.Kill(m.key.Node)
 			}
-			if isSpot {
-				w.awaitStart(13)
+			if !c.fails {
+				w.awaitStart(c.tries + 1)
 				return
 			}
 			w.pass(10 * minute)
-			w.expect(1, len(w.machines), 12)
+			w.expect(1, len(w.machines), c.tries)
 		})
 	}
 }

@@ -58,8 +58,10 @@ const (
 	doneWhileLeaving limit = "work is done again, because a machine was leaving when it reported its success"
 	// That script does not say when its command has exited, so the order of the reports decides.
 	untimedExit limit = "with the script of an earlier release, a task has the status of a rank that failed later"
-	// It is the limit unluckyImage, and a halt ends a task. The user has to call Retry.
-	unluckyTask limit = "a task fails, because HaltAfter of its new machines have had bad luck"
+	// That looks like an image that does not boot. The user has to call Retry.
+	unluckyTask limit = "a task fails, because HaltAfter of its machines have had bad luck before they worked"
+	// It is the limit unluckyImage. The halt may have rented machines for the last job, so all machines go.
+	unluckyHalt limit = "a task goes on with new machines, because HaltAfter of its machines have had bad luck"
 	// That looks like an outage, so each of the five lost tries takes up to two hours.
 	frozenTask limit = "a task whose machines all freeze fails only after hours"
 )

@@ -177,9 +177,9 @@ func (w *world) keepTask(kept *members.Group) {
 	}
 }
 
-// taskPolicy shortens the stories with an image that never boots. A rank that waits for its peers is ready after ten minutes.
+// taskPolicy shortens the stories with an image that never boots.
 func (w *world) taskPolicy() provisioning.RetryPolicy {
-	return provisioning.RetryPolicy{BootstrapTimeout: 15 * time.Minute, DrainTimeout: w.cluster.task.drainTimeout}
+	return provisioning.RetryPolicy{BootstrapTimeout: 10 * time.Minute, DrainTimeout: w.cluster.task.drainTimeout}
 }
 
 // troubleExit is called at each exit of a program that nobody has asked for.

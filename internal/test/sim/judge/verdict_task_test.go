@@ -291,8 +291,11 @@ func (w *world) hasBadMachines(run *taskRun) bool {
 	return run.image.flaw != sound || breaksThem && w.failedMachines(run, func(m *machine) bool { return m.hadTrouble }) >= haltAfter
 }
 
+func (m *machine) hadAccident() bool { return m.unlucky || m.hadTrouble || m.isBad }
+
+// hasBadLuck counts only the machines that have never worked.
 func (w *world) hasBadLuck(run *taskRun) bool {
-	return w.failedMachines(run, func(m *machine) bool { return m.unlucky || m.hadTrouble || m.isBad }) >= haltAfter
+	return w.failedMachines(run, func(m *machine) bool { return m.hadAccident() && (m.readyAt == 0 || m.part == nil) }) >= haltAfter
 }
 
 // mayFail reports whether a run has any cause to fail.
@@ -456,7 +459,9 @@ func (w *world) judgeSuccessor(m *machine) {
 	case last.isBad:
 		seen[blamedRightly]++
 	case w.triesBeyond(run, 0, (*part).seemsFailed) == nil && run.image.flaw == sound:
-		if m.group.needs == nil && !w.hasLostMachine(run) { // otherwise the gang may have rested
+		mayHaveRested := m.group.needs != nil || w.hasLostMachine(run)
+		mayHaveHalted := len(w.task.runs) > 1 && w.failedMachines(run, (*machine).hadAccident) >= haltAfter
+		if !mayHaveRested && !w.accepts(unluckyHalt, mayHaveHalted) {
 			w.charge(stoppedCommand, "%v is replaced, although nothing has failed", last)
 		}
 	case run.program.ending != succeeds || run.image.flaw != sound:
