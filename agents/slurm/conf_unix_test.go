@@ -200,6 +200,41 @@ func TestSlurmdGetsItsNameAndMayLockMemory(t *testing.T) {
 	}
 }
 
+// rustInstall is like the install of the Rust coreutils in one respect: it cannot replace a file with the text of a pipe.
+const rustInstall = `
+while [ $# -gt 2 ]; do shift; done
+if [ -e "$2" ] && [ -p "$1" ]; then echo "install: No such file or directory" >&2; exit 1; fi
+cat "$1" >"$2"`
+
+func TestOnlyThePortableScriptReplacesTheKeyWithTheRustCoreutils(t *testing.T) {
+	start := func(boot provisioning.BootSpec) (key, out string, err error) {
+		root := t.TempDir()
+		for _, dir := range []string{"/bin", "/etc/munge", "/etc/slurm"} {
+			require.NoError(t, os.MkdirAll(root+dir, 0o700))
+		}
+		for _, program := range []string{"munged", "slurmd", "sinfo", "pgrep", "systemctl", "hostname"} {
+			require.NoError(t, os.WriteFile(root+"/bin/"+program, []byte("#!/bin/sh\n"), 0o700))
+		}
+		require.NoError(t, os.WriteFile(root+"/bin/install", []byte("#!/bin/sh"+rustInstall), 0o700))
+		require.NoError(t, os.WriteFile(root+"/etc/munge/munge.key", []byte("of the package"), 0o600))
+		args := boot.Args[4:] // the shim comes before
+		args[1] = strings.ReplaceAll(args[1], "/etc/", root+"/etc/")
+		script := exec.Command("sh", args...)
+		script.Env = []string{"PATH=" + root + "/bin:/usr/bin:/bin", "AGENT_NAME=cpu0", "SLURM_CONF_SERVER=head", "MUNGE_KEY=a2V5"}
+		said, err := script.CombinedOutput()
+		written, readErr := os.ReadFile(root + "/etc/munge/munge.key")
+		require.NoError(t, readErr)
+		return string(written), string(said), err
+	}
+	_, out, err := start(slurm.BootConfigless())
+	require.Error(t, err)
+	assert.Contains(t, out, "install: No such file")
+
+	key, out, err := start(slurm.BootConfiglessPortable())
+	require.NoError(t, err, out)
+	assert.Equal(t, "key", key)
+}
+
 // A start script is part of the spec of a group, so an upgrade that changes it replaces all machines.
 func TestStartScriptsStayTheSame(t *testing.T) {
 	digest := func(boot provisioning.BootSpec) string {
@@ -209,4 +244,5 @@ func TestStartScriptsStayTheSame(t *testing.T) {
 	}
 	assert.Equal(t, "7b79aad5756d", digest(slurm.Boot()))
 	assert.Equal(t, "6afa9dc856d8", digest(slurm.BootConfigless()))
+	assert.Equal(t, "DIGEST", digest(slurm.BootConfiglessPortable()))
 }

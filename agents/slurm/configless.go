@@ -35,8 +35,21 @@ var (
 //
 // Set [CloudConfig.Configless], and pass the key to [agents.Scaler.SetSecrets] as [KeyVariable]. The key is then
 // in neither the store nor the user data, and jobs do not inherit it.
-func BootConfigless() provisioning.BootSpec {
-	boot := agents.Boot("sh", "-c", commentLines.ReplaceAllString(configlessSource, ""), "slurmd", hostsProlog)
+//
+// It fails on an image with the Rust coreutils, such as Ubuntu 25.10, so use [BootConfiglessPortable] for a new group.
+func BootConfigless() provisioning.BootSpec { return bootConfigless(configlessSource) }
+
+// BootConfiglessPortable is [BootConfigless] with a script that also works with the Rust coreutils. It is another
+// spec, so a group that changes from one to the other replaces its machines.
+func BootConfiglessPortable() provisioning.BootSpec {
+	// Their install fails if it reads from a pipe and the target exists, and the package munge always leaves a key.
+	// See https://github.com/uutils/coreutils/issues/12407.
+	const installKey = `printf %s "$MUNGE_KEY"`
+	return bootConfigless(strings.Replace(configlessSource, installKey, "rm -f /etc/munge/munge.key\n"+installKey, 1))
+}
+
+func bootConfigless(script string) provisioning.BootSpec {
+	boot := agents.Boot("sh", "-c", commentLines.ReplaceAllString(script, ""), "slurmd", hostsProlog)
 	boot.Env[agents.ProbeVariable] = Probe
 	return boot
 }
