@@ -93,3 +93,21 @@ func TestCheckLooksEachAMIUp(t *testing.T) {
 		assert.Equal(t, image == "ami-0f0f0f0f", err != nil, "%s: %v", image, err)
 	}
 }
+
+func TestCheckWarnsOfAQueueWithNeitherAProbeNorAList(t *testing.T) {
+	for _, c := range []struct {
+		answer, keys string
+		warns        bool
+	}{
+		{answer: "7", warns: true},
+		{answer: "7", keys: "probe: pgrep work"},
+		{answer: "7", keys: "singleUse: true"},
+		{answer: `{"waiting": 7, "agents": {}}`},
+	} {
+		out, err := checkText(t, fmt.Sprintf("providers: {here: {local: {}}}\nsystems: {q: {command: {survey: [echo, '%s']}}}\n"+
+			"groups: {w: {command: [work], jobs: {max: 1, %s}}}\n", c.answer, c.keys))
+		assert.NoError(t, err)
+		assert.Contains(t, out, "waiting jobs: 7")
+		assert.Equal(t, c.warns, strings.Contains(out, "groups.w.jobs: has no probe"), "%+v: %s", c, out)
+	}
+}

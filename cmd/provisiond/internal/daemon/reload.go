@@ -4,16 +4,15 @@ package daemon
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
-	"github.com/swactor/provisioning/cmd/provisiond/internal/display"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/findings"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/fleet"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/leader"
@@ -27,18 +26,18 @@ func (s *Service) answerAsStandby(ctx context.Context, kind requestKind) answer 
 	if kind == teardownRequest || view == nil {
 		return answer{err: errStandby}
 	}
-	next, text, err := s.reread(ctx, view, nil)
+	next, plan, err := s.reread(ctx, view, nil)
 	if err == nil {
 		next.Close()
 	}
-	if kind == planRequest {
-		return answer{text, err}
+	if kind != reloadRequest {
+		return planned(kind, plan, err)
 	}
 	if err == nil {
-		s.file, text = next.File, "This process stands by. It will apply the file when it leads.\n"
+		s.file = next.File
 		s.leader.Access.Store(next.Access)
 	}
-	return reloaded(text, err)
+	return reloaded("This process stands by. It will apply the file when it leads.\n", err)
 }
 
 // answerAsLeader returns the term that runs afterwards, or nil if none does.
@@ -49,12 +48,12 @@ func (s *Service) answerAsLeader(ctx context.Context, kind requestKind, t *leade
 	case s.leader.TearsDown():
 		return t, answer{err: errors.New("the run is being torn down, so its file cannot change; to read a secret again, restart the service")}
 	}
-	next, text, err := s.reread(ctx, s.leader.Store().View, t.Fleet)
-	if kind == planRequest {
+	next, plan, err := s.reread(ctx, s.leader.Store().View, t.Fleet)
+	if kind != reloadRequest {
 		if err == nil {
 			next.Close()
 		}
-		return t, answer{text, err}
+		return t, planned(kind, plan, err)
 	}
 	if err == nil {
 		t, err = s.replace(ctx, t, next, false)
@@ -65,7 +64,15 @@ func (s *Service) answerAsLeader(ctx context.Context, kind requestKind, t *leade
 		}
 		s.oldSecrets.store(ctx, t)
 	}
-	return t, reloaded(text+"The file is in force.\n", err)
+	return t, reloaded(plan.String()+"The file is in force.\n", err)
+}
+
+func planned(kind requestKind, plan fleet.Plan, err error) answer {
+	if err != nil || kind == planRequest {
+		return answer{plan.String(), err}
+	}
+	text, err := json.Marshal(plan)
+	return answer{string(text), err}
 }
 
 func reloaded(text string, err error) answer {
@@ -78,27 +85,21 @@ func reloaded(text string, err error) answer {
 }
 
 // reread returns the fleet of the file as it is now, with its warnings and what it would change. running is nil in a standby.
-func (s *Service) reread(ctx context.Context, view provisioning.Store, running *fleet.Fleet) (*fleet.Candidate, string, error) {
+func (s *Service) reread(ctx context.Context, view provisioning.Store, running *fleet.Fleet) (*fleet.Candidate, fleet.Plan, error) {
 	file, err := s.readAgain()
 	if err != nil {
-		return nil, "", err
+		return nil, fleet.Plan{}, err
 	}
 	next, err := s.prepare(ctx, file, view, s.options(fleet.PinnedImages{}, false)) // all images are looked up, even if the file is the same
 	if err != nil {
-		return nil, "", err
+		return nil, fleet.Plan{}, err
 	}
 	found, err := next.ExamineForReload(ctx, view, running)
 	if err != nil {
 		next.Close()
-		return nil, "", err
+		return nil, fleet.Plan{}, err
 	}
-	var text strings.Builder
-	for _, f := range found {
-		if f.Err != nil {
-			fmt.Fprintln(&text, "Warning:", display.Printable(f.Err.Error()))
-		}
-	}
-	return next, text.String() + fleet.Describe(s.file, next), nil
+	return next, fleet.NewPlan(s.file, next, found), nil
 }
 
 // readAgain returns the file as it is now, unless it has a change that needs a restart.

@@ -60,19 +60,19 @@ func (f *Fleet) withNeeds(groups []members.Group) []members.Group {
 
 // surveyCommand gives the survey the addresses that the store has of the needed groups. Like a scaler, it asks nothing
 // while one of those has no machine up.
-func (f *Fleet) surveyCommand(ctx context.Context, about findings.Subject, g scaledGroup) findings.Finding {
+func (f *Fleet) surveyCommand(ctx context.Context, about findings.Subject, g scaledGroup) []findings.Finding {
 	if _, isDown := g.system.(downSystem); isDown || len(g.Needs()) == 0 {
-		return f.survey(ctx, about, g, g.system)
+		return f.surveyQueue(ctx, about, g, g.system)
 	}
 	hosts := make(map[provisioning.NodeGroupID]string)
 	for _, id := range g.Needs() {
 		if hosts[id] = f.needs.hosts[id]; hosts[id] == "" {
-			return findings.Finding{Subject: about, Title: "the job system of " + string(g.Spec.GroupID), Summary: fmt.Sprintf("not asked, because %s has no machine up", id)}
+			return []findings.Finding{{Subject: about, Title: "the job system of " + string(g.Spec.GroupID), Summary: fmt.Sprintf("not asked, because %s has no machine up", id)}}
 		}
 	}
 	system, err := g.Jobs.System.OpenCommandsAt(g.Spec.GroupID, hosts)
 	if err != nil {
-		return findings.Failure(about, err)
+		return []findings.Finding{findings.Failure(about, err)}
 	}
-	return f.survey(ctx, about, g, system)
+	return f.surveyQueue(ctx, about, g, system)
 }

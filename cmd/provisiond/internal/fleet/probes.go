@@ -208,10 +208,23 @@ func (f *Fleet) commandProbe(g scaledGroup) probe {
 	return probe{subject: about, place: g.Jobs.System.Place, isRoutine: true, ask: func(ctx context.Context) []findings.Finding {
 		found := f.surveyCommand(ctx, about, g)
 		if g.Jobs.System.LacksDrain() {
-			found.Note = fmt.Sprintf("%s: %s", g.Spec.GroupID, config.SIGTERMNote)
+			found[0].Note = fmt.Sprintf("%s: %s", g.Spec.GroupID, config.SIGTERMNote)
 		}
-		return []findings.Finding{found}
+		return found
 	}}
+}
+
+// surveyQueue returns the finding of a survey, and after it a warning if nothing tells which workers have a job. Only
+// the answer shows whether a survey has a list. A worker with singleUse needs none, because it ends with its job.
+func (f *Fleet) surveyQueue(ctx context.Context, about findings.Subject, g scaledGroup, system agents.System) []findings.Finding {
+	survey, err := system.Survey(ctx)
+	found := []findings.Finding{f.judgeSurvey(about, g, survey, err)}
+	showsJobs := !survey.Unlisted || g.Spec.Boot.Env[agents.ProbeVariable] != "" || g.Jobs.SingleUse
+	if key := g.Key + ".jobs"; err == nil && !showsJobs {
+		found = append(found, findings.Finding{Subject: findings.Subject(key + ".probe"), Err: f.File.Errorf(key, "has no probe, and its survey lists no workers, "+
+			`so a long job looks like an idle worker, and a stuck worker like a busy one; add a probe such as "pgrep -x ffmpeg", or let survey print the agents`)})
+	}
+	return found
 }
 
 // serverProbe is for all groups of a Gitea or a GitHub, which share its token.
@@ -264,6 +277,10 @@ func (f *Fleet) readQueue(ctx context.Context, system *config.System) error {
 
 func (f *Fleet) survey(ctx context.Context, about findings.Subject, g scaledGroup, system agents.System) findings.Finding {
 	survey, err := system.Survey(ctx)
+	return f.judgeSurvey(about, g, survey, err)
+}
+
+func (f *Fleet) judgeSurvey(about findings.Subject, g scaledGroup, survey agents.Survey, err error) findings.Finding {
 	found := findings.Finding{Subject: about, Title: "the job system of " + string(g.Spec.GroupID), Fails: err != nil}
 	switch key := g.Jobs.System.Key; {
 	case err == nil:

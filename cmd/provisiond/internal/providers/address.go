@@ -72,3 +72,49 @@ func ListsAddresses(s Settings) bool {
 	}
 	return true
 }
+
+// Route says how a connection gets from a listed address to its machine.
+type Route int
+
+const (
+	// Direct is an address that the machine has itself, as far as the settings tell.
+	Direct Route = iota
+	// Translated is a public address that the cloud maps to a private one. The machine cannot bind it.
+	Translated
+	// Named is the public DNS name of EC2. Within the VPC it resolves to the private address, so peers reach the
+	// machine. But a program that wants an IP address, as etcd does, cannot bind it.
+	Named
+	// OnlySSH is the address of a host that forwards one port to the machine.
+	OnlySSH
+)
+
+// RouteOf returns the route to the machines of a provider. prefersPrivate is that of [Site].
+//
+// Hetzner puts the public address on the machine's interface, and no cloud translates IPv6. OpenStack translates only
+// a floating address, which the service never asks for.
+func RouteOf(s Settings, prefersPrivate bool) Route {
+	var byDefault Route
+	switch s := s.(type) {
+	case *VastAI:
+		return OnlySSH
+	case *EC2:
+		byDefault = Named
+	case *Azure:
+		if !s.NoPublicAddress {
+			byDefault = Translated
+		}
+	case *GCE:
+		if !s.NoPublicAddress {
+			byDefault = Translated
+		}
+	default:
+		return Direct
+	}
+	switch (Inputs{Site: Site{PrefersPrivate: prefersPrivate}}).address(s) {
+	case "":
+		return byDefault
+	case sshboot.PublicAddress:
+		return Translated
+	}
+	return Direct
+}

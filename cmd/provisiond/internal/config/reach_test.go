@@ -1,0 +1,86 @@
+package config
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// warningsIn returns those of a whole file.
+func warningsIn(t *testing.T, dir, text string) string {
+	t.Helper()
+	return warningsOf(t, dir, soundFile, text)
+}
+
+func TestAnAddressThatIsOfNoUseGetsAWarning(t *testing.T) {
+	const (
+		ec2, publicEC2 = "ec2: {region: eu-west-1}", "ec2: {region: eu-west-1, address: public}"
+		vast           = "vastai: {tokenFile: token}"
+		etcd           = `count: 1, needs: [g], command: [sh, -c, 'exec etcd --listen-client-urls http://$SWACTOR_HOSTS_G:2379']`
+		redis          = `count: 1, command: [sh, -c, 'exec redis-server --bind "$SWACTOR_HOST"']`
+		wildcard       = `count: 3, needs: [g], command: [sh, -c, 'exec db --listen 0.0.0.0 --advertise "$SWACTOR_HOST"']`
+		gang           = "count: 4, membership: gang, command: [train]"
+		cannotBind     = "the command of g seems to listen on that address"
+	)
+	for why, c := range map[string]struct {
+		version               int
+		provider, group, want string
+	}{
+		"a DNS name":               {1, ec2, etcd, "providers.p.ec2.address: is public by default in version 1, and " + cannotBind},
+		"the default of version 2": {2, ec2, etcd, ""},
+		"a private address":        {1, "ec2: {region: eu-west-1, address: private}", etcd, ""},
+		"IPv6":                     {2, "ec2: {region: eu-west-1, address: ipv6}", redis, ""},
+		"a translated address":     {2, publicEC2, redis, "address: is public, and " + cannotBind},
+		"all interfaces":           {2, publicEC2, wildcard, ""},
+		"a name that peers reach":  {1, ec2, gang, ""},
+		"an address of its own":    {2, "hetzner: {tokenFile: token, address: public}", redis, ""},
+		"a gang on vast.ai":        {1, vast, gang, "groups.g: has to be reached by other machines"},
+		"a gang of one":            {2, vast, "count: 1, membership: gang, command: [train]", ""},
+		"workers on vast.ai":       {2, vast, "count: 4, command: [work]", ""},
+	} {
+		got := warningsIn(t, "", fmt.Sprintf("version: %d\nrun: lab\nhome: {url: \"https://10.0.0.5:8443\"}\nproviders: {p: {%s}}\n"+
+			"groups: {g: {shape: {image: a, instanceType: m7i.large}, %s}}", c.version, c.provider, c.group))
+		assert.Contains(t, got, c.want, why)
+		assert.Equal(t, c.want == "", got == "", "%s: %s", why, got)
+	}
+}
+
+func TestAFileBesideThisOneIsNotOnTheMachines(t *testing.T) {
+	dir := t.TempDir()
+	path := write(t, dir, "work", "")
+	for command, warns := range map[string]bool{
+		"[./work, -v]":                       true,
+		"[python3, work]":                    true,
+		`[sh, -c, "exec ./work -v"]`:         true,
+		"[./other]":                          false,
+		"[work]":                             false,
+		"[" + path + "]":                     false,
+		`[sh, -c, "cd /srv && exec ./work"]`: false,
+		"[rq, work]":                         false,
+	} {
+		got := warningsOf(t, dir, inGroup("command: "+command)...)
+		assert.Equal(t, warns, strings.Contains(got, "groups.ci.command: runs "), "%s: %s", command, got)
+	}
+}
+
+func TestNoExampleGetsAWarning(t *testing.T) {
+	paths, err := filepath.Glob("../../examples/*.yaml")
+	require.NoError(t, err)
+	for _, path := range paths {
+		f, err := Read(path)
+		require.NoError(t, err)
+		assert.Empty(t, f.Warnings(), path)
+	}
+}
+
+func TestTheExampleOfEtcdIsSeenToBindItsAddress(t *testing.T) {
+	text, err := os.ReadFile("../../examples/etcd.yaml")
+	require.NoError(t, err)
+	f := parsed(t, string(text))
+	assert.True(t, f.Groups[0].bindsOwnAddress())
+}
