@@ -244,5 +244,5 @@ func TestStartScriptsStayTheSame(t *testing.T) {
 	}
 	assert.Equal(t, "7b79aad5756d", digest(slurm.Boot()))
 	assert.Equal(t, "6afa9dc856d8", digest(slurm.BootConfigless()))
-	assert.Equal(t, "DIGEST", digest(slurm.BootConfiglessPortable()))
+	assert.Equal(t, "3c62d011faa6", digest(slurm.BootConfiglessPortable()))
 }
