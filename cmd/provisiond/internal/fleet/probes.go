@@ -220,11 +220,16 @@ func (f *Fleet) surveyQueue(ctx context.Context, about findings.Subject, g scale
 	survey, err := system.Survey(ctx)
 	found := []findings.Finding{f.judgeSurvey(about, g, survey, err)}
 	showsJobs := !survey.Unlisted || g.Spec.Boot.Env[agents.ProbeVariable] != "" || g.Jobs.SingleUse
-	if key := g.Key + ".jobs"; err == nil && !showsJobs {
-		found = append(found, findings.Finding{Subject: findings.Subject(key + ".probe"), Err: f.File.Errorf(key, "has no probe, and its survey lists no workers, "+
-			`so a long job looks like an idle worker, and a stuck worker like a busy one; add a probe such as "pgrep -x ffmpeg", or let survey print the agents`)})
+	if err != nil || showsJobs {
+		return found
 	}
-	return found
+	key := g.Key + ".jobs"
+	advice := f.File.Errorf(key, "has no probe, and its survey lists no workers, "+
+		`so a long job looks like an idle worker, and a stuck worker like a busy one; add a probe such as "pgrep -x ffmpeg", or let survey print the agents`)
+	if !f.File.ExpectProbes {
+		return append(found, findings.Finding{Subject: findings.Subject(key + ".probe"), Note: advice.Error()})
+	}
+	return append(found, findings.Finding{Subject: findings.Subject(key + ".probe"), Err: advice})
 }
 
 // serverProbe is for all groups of a Gitea or a GitHub, which share its token.
