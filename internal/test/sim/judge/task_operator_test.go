@@ -212,7 +212,11 @@ func (w *world) convergeTask() {
 	calmAt := w.now
 	hasTime := func() bool {
 		waited := w.now - max(calmAt, w.wantedRun().orderedAt)
-		return waited < taskConvergeTime || w.accepts(frozenTask, g.image.flaw == freezes && waited < frozenTaskTime)
+		limit := frozenTaskTime
+		if !w.cluster.task.isGang {
+			limit = max(limit, time.Duration(w.wantedRun().count)*frozenShareTime)
+		}
+		return waited < taskConvergeTime || w.accepts(frozenTask, g.image.flaw == freezes && waited < limit)
 	}
 	for !hasEnded() && hasTime() {
 		w.run(time.Minute)
