@@ -426,7 +426,8 @@ func (w *world) judgeTaskLeaving(m *machine) {
 		return
 	}
 	hasReason := m.hadTrouble || m.health != running || m.stopped || w.mayBeLeaving(m)
-	m.wasSpared = !hasReason && !(w.cluster.task.isGang && w.isPartial(m.group))
+	mayBeOutdated := m.readyAt == 0 && w.task.reloads > 0 // a reload reaches the machines that are not ready yet
+	m.wasSpared = !hasReason && !mayBeOutdated && !(w.cluster.task.isGang && w.isPartial(m.group))
 	isHeard := func(p *part) bool { return p.isKnown || p.heardBy == w.process }
 	if p := m.part; p != nil && !hasReason && w.isFinishedOn(p, isHeard) {
 		for _, rank := range p.try.parts {
