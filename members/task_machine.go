@@ -113,7 +113,7 @@ func (v *view) followTries(r *rollout) {
 		isUnwell := !isGone && (m.leave.Why == lifecycle.Unhealthy || m.leave.Why == lifecycle.Failed)
 		hangs := isUnwell && (m.reports(v.now) || t.leaving.hasRun(lingerTime, v.now))
 		// A gang whose ranks have all frozen is given back as a whole, and that drain must not break the row.
-		isFrozen := !m.leave.Why.IsFault() && m.leaves() && v.now.since(max(m.heardAt, v.listensSince)) >= v.tolerance
+		isFrozen := m.leaves() && !m.leave.Why.IsFault() && v.isFrozen(m)
 		hasEndedScript := ended[m.attempt()] && !m.interruptible // a preemption shuts the machine down, and so ends its script too
 		switch {
 		case (hangs || isFrozen) && !m.mayBeTaken(), hasEndedScript && t.mayHaveCrashed():
@@ -141,6 +141,23 @@ func (v *view) followTries(r *rollout) {
 		}
 	}
 	v.underWay = open
+}
+
+// isFrozen reports whether a machine has been silent for the tolerance of its group.
+func (v *view) isFrozen(m *machine) bool {
+	return v.now.since(max(m.heardAt, v.listensSince)) >= v.tolerance
+}
+
+// hasOnlyFrozenShares reports whether shares are left, and none of them is alive. The controller then suspects an outage,
+// and replaces one machine an hour. So fifty shares would be billed for ten days if each had to use up its own tries.
+func (v *view) hasOnlyFrozenShares() bool {
+	frozen := 0
+	for _, m := range v.machines {
+		if v.hasWork(m) && m.wasReady && v.isFrozen(m) {
+			frozen++
+		}
+	}
+	return frozen > 0 && frozen == v.Count-len(v.overSlots(&v.task))
 }
 
 // hasNotice reports whether the provider has said that it takes the machine.

@@ -200,7 +200,10 @@ func (v *view) countLost(m *machine, r round, what loss) {
 	row.Last, row.Out = v.nameTry(m, r), row.Count >= maxLost || row.Gone >= goneLimit
 	if setTries(&v.task.Lost, unit, row); row.Out {
 		const format = "%s %s, so %d tries in a row are lost; the program may crash its machine, or switch it off"
-		v.giveUp(unit, fmt.Sprintf(format, m.Key.Node, what, row.Count+row.Gone), statusFailed)
+		why := fmt.Sprintf(format, m.Key.Node, what, row.Count+row.Gone)
+		if v.giveUp(unit, why, statusFailed); v.hasOnlyFrozenShares() {
+			v.task.end(why, statusFailed)
+		}
 	}
 }
 

@@ -71,6 +71,21 @@ func TestADrainOfAFrozenMachineIsALostTry(t *testing.T) {
 	})
 }
 
+// Each machine freezes a minute after its start. That looks like an outage, so one machine is replaced in an hour.
+func TestFrozenSharesDoNotEachUseUpTheirTries(t *testing.T) {
+	play(t, func(w *world) {
+		w.addTask(3, "", members.Task{})
+		w.exit = func(m *machine) (int, bool) {
+			m.off = m.age() > minute
+			return 0, false
+		}
+		w.start()
+		w.pass(7 * hour)
+		w.expect(1, len(w.machines), 7)
+		assert.Contains(w.t, w.result().Failure, "5 tries in a row are lost")
+	})
+}
+
 // The successor of a rank hangs before its first check, so its boot times out. It has nothing to save.
 func TestARankThatNeverWorkedDoesNotHoldItsGangForADrain(t *testing.T) {
 	withNewScript(t, func(w *world) {

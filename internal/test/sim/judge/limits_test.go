@@ -62,8 +62,7 @@ const (
 	unluckyTask limit = "a task fails, because HaltAfter of its machines have had bad luck before they worked"
 	// It is the limit unluckyImage. The halt may have rented machines for the last job, so all machines go.
 	unluckyHalt limit = "a task goes on with new machines, because HaltAfter of its machines have had bad luck"
-	// That looks like an outage, so each of the five lost tries takes up to two hours. Shares are replaced one at a time, and
-	// each has its own five tries.
+	// That looks like an outage, so each of the five lost tries takes up to two hours.
 	frozenTask limit = "a task whose machines all freeze fails only after hours"
 )
 
@@ -159,9 +158,8 @@ const (
 	// provider. It allows for a drain of five minutes, and for a call that has to be repeated.
 	releaseTime = 10 * time.Minute
 	// taskConvergeTime is how long a task may take to get its result without trouble from outside.
-	// A frozenTask has frozenTaskTime, or frozenShareTime for each of its shares if that is more.
+	// A frozenTask has frozenTaskTime.
 	taskConvergeTime, frozenTaskTime = 4 * time.Hour, 12 * time.Hour
-	frozenShareTime                  = 7 * time.Hour
 )
 
 // A rareLimit is accepted only in the stories that are known to show it, because a rule for it would also hide faults.

@@ -90,6 +90,11 @@ func (w *world) start() {
 		p.die(time.Minute)
 		return
 	}
+	if w.operator.tearsDown && errors.Is(err, provisioning.ErrTeardown) { // the last process was killed just before Teardown returned
+		w.operator.tornDown = true
+		p.cancel()
+		return
+	}
 	require.NoError(w.t, err)
 	w.process = p
 	w.operate()

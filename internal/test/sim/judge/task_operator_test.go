@@ -212,11 +212,7 @@ func (w *world) convergeTask() {
 	calmAt := w.now
 	hasTime := func() bool {
 		waited := w.now - max(calmAt, w.wantedRun().orderedAt)
-		limit := frozenTaskTime
-		if !w.cluster.task.isGang {
-			limit = max(limit, time.Duration(w.wantedRun().count)*frozenShareTime)
-		}
-		return waited < taskConvergeTime || w.accepts(frozenTask, g.image.flaw == freezes && waited < limit)
+		return waited < taskConvergeTime || w.accepts(frozenTask, g.image.flaw == freezes && waited < frozenTaskTime)
 	}
 	for !hasEnded() && hasTime() {
 		w.run(time.Minute)
