@@ -177,9 +177,14 @@ func (w *world) keepTask(kept *members.Group) {
 	}
 }
 
-// taskPolicy shortens the stories with an image that never boots.
+// taskPolicy shortens the stories with an image that never boots. The script of an earlier release needs more time,
+// because it calls a machine that waits for others ready only after ten minutes.
 func (w *world) taskPolicy() provisioning.RetryPolicy {
-	return provisioning.RetryPolicy{BootstrapTimeout: 10 * time.Minute, DrainTimeout: w.cluster.task.drainTimeout}
+	bootTimeout := 10 * time.Minute
+	if !w.cluster.reportsNews {
+		bootTimeout = 15 * time.Minute
+	}
+	return provisioning.RetryPolicy{BootstrapTimeout: bootTimeout, DrainTimeout: w.cluster.task.drainTimeout}
 }
 
 // troubleExit is called at each exit of a program that nobody has asked for.
