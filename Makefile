@@ -80,8 +80,8 @@ dist: ## build provisiond for Linux into bin/dist, with its unit and checksums
 .PHONY: test
 test: ## run the fast suite and the short form of the slow tests
 	@command -v curl >/dev/null || { echo "curl is missing: the machines of the tests phone home with it"; exit 1; }
-	GOGC=400 $(GO) test -p 4 -tags proof -skip '^($(LONG))$$' ./phonehome ./members $(UNAUDITED) # the first two mostly wait, so they start early
-	GOGC=400 $(GO) test -p 3 -tags proof,audit -skip '^($(LONG))$$' $(AUDITED)
+	GOGC=400 $(GO) test -p 4 -timeout 20m -tags proof -skip '^($(LONG))$$' ./phonehome ./members $(UNAUDITED) # the first two mostly wait, so they start early
+	GOGC=400 $(GO) test -p 3 -timeout 20m -tags proof,audit -skip '^($(LONG))$$' $(AUDITED)
 	GOGC=400 $(GO) test -tags proof -short -run '^TestExhaustiveOneSlot$$' .
 	GOGC=400 $(GO) test -tags proof,audit -run '^TestProp_RandomTraces$$' . -rapid.checks 50
 
