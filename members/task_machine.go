@@ -115,8 +115,9 @@ func (v *view) followTries(r *rollout) {
 		// A gang whose ranks have all frozen is given back as a whole, and that drain must not break the row.
 		isFrozen := m.leaves() && !m.leave.Why.IsFault() && v.isFrozen(m)
 		hasEndedScript := ended[m.attempt()] && !m.interruptible // a preemption shuts the machine down, and so ends its script too
+		hasStoppedWorking := hangs || isFrozen
 		switch {
-		case (hangs || isFrozen) && !m.mayBeTaken(), hasEndedScript && t.mayHaveCrashed():
+		case hasStoppedWorking && !m.mayBeTaken(), hasEndedScript && t.mayHaveCrashed():
 			v.countLost(m, t.round, lossCrash)
 		case isUnwell && !m.mayBeTaken():
 			open = append(open, t)

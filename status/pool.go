@@ -114,7 +114,8 @@ func queueConcern(p *pool.Stats, scaled scalers) concern {
 	}
 	routine := p.Reason == "" || p.Reason == pool.WaitBooting || p.Reason == pool.WaitMax
 	isBetweenJobs := p.Reason == pool.WaitUnassigned && p.QueueAge < shortWait
-	if !routine && !isBetweenJobs || facts.standsStill || p.QueueAge > longWait {
+	hasOddReason := !routine && !isBetweenJobs
+	if hasOddReason || facts.standsStill || p.QueueAge > longWait {
 		c.Urgency = 1
 	}
 	return c

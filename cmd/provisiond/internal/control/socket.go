@@ -19,7 +19,7 @@ func Listen(dir string) (net.Listener, error) {
 	if conn, err := Dial(context.Background(), dir); err == nil {
 		return nil, errors.Join(fmt.Errorf("another process serves %s; give each process a state directory of its own", path), conn.Close())
 	}
-	// Whoever can enter the directory could connect in the moment before the socket gets its mode.
+	// Any user who can enter the directory could connect in the moment before the socket gets its mode.
 	if err := errors.Join(os.Chmod(dir, 0o700), os.RemoveAll(path)); err != nil {
 		return nil, err
 	}

@@ -57,7 +57,8 @@ func ReadStored(ctx context.Context, file *config.File) (Report, error) {
 	awaitsSidecar = func(g *config.Group) bool {
 		return slices.ContainsFunc(g.Needs(), func(id provisioning.NodeGroupID) bool {
 			needed := file.Group(id)
-			return needed.IsSidecar() && !isWanted(id) && (past.HasMachines(id) || awaitsSidecar(needed))
+			hasToGo := needed.IsSidecar() && !isWanted(id)
+			return hasToGo && (past.HasMachines(id) || awaitsSidecar(needed))
 		})
 	}
 	for _, g := range file.Groups {
