@@ -65,7 +65,7 @@ const maxLostRounds = 5
 type runStanding struct {
 	earlier     *taskRun       // whose shares stay done, or nil
 	read        members.Result // at the last look
-	result      members.Result // the first one that had ended
+	result      members.Result // the first result that had ended
 	wasRestored bool
 	mustSucceed bool // the service has learned of its success before it had a cause to fail
 }
@@ -76,7 +76,7 @@ type partStanding struct {
 	hasHung  bool
 	wasLost  bool     // with its machine, which the provider has not taken
 	wasHeard bool     // the service has answered a report of its success
-	heardBy  *process // the last one that has done so while no machine of the try was leaving
+	heardBy  *process // the last process that has done so while no machine of the try was leaving
 	isKnown  bool     // the service has had the time to store that
 	// outageSeen says that it has exited for lack of its head, and the service could see that the head was down.
 	outageSeen bool
@@ -114,7 +114,7 @@ func (t *taskTry) hasDone(slot int, counts func(*part) bool) bool {
 	return p != nil && p.isDone && counts(p)
 }
 
-// hasShare reports whether a share is done, in this run or in one that it retries.
+// hasShare reports whether a share is done, in this run or in the run that it retries.
 func (run *taskRun) hasShare(slot int, counts func(*part) bool) bool {
 	return slices.ContainsFunc(run.tries, func(t *taskTry) bool { return t.hasDone(slot, counts) }) ||
 		run.earlier != nil && run.earlier.hasShare(slot, counts)
