@@ -126,12 +126,17 @@ func (db *database) expectGoneIn(earliest, latest time.Duration) {
 	require.False(db.T, db.Exists(db.only), db.explain())
 }
 
-// expectRelease ends the hold, and fails unless the drain then ends without running out.
+// expectRelease ends the hold, and fails unless the drain then ends without running out. The drain of another
+// machine may have run out, for example that of a stand-in whose boot was cut short by a crash.
 func (db *database) expectRelease() {
 	db.T.Helper()
 	db.answer(nil)
 	db.expectGoneIn(0, 4*time.Minute)
-	require.Zero(db.T, db.Saw(provisioning.EventDrainExpired))
+	for _, e := range jobworld.Read(db.World, func() []provisioning.Event { return db.Events }) {
+		if e.Kind == provisioning.EventDrainExpired {
+			require.NotEqual(db.T, db.only.Key.Node, e.Node, e.Reason)
+		}
+	}
 }
 
 // hiding is a backend whose lists may be empty although its machines run.
