@@ -101,7 +101,7 @@ var (
 	drainsExpired = describe("drains_expired_total", "Machines that were destroyed because their drain ran out.")
 	listsFailed   = describe("lists_failed_total", "Failed lists of machines.")
 	followsFailed = describe("follows_failed_total", "Failed calls to follow a node.")
-	commitsFailed = describe("commits_failed_total", "Failed commits of passes and probes.")
+	commitsFailed = describe("commits_failed_total", "Failed commits to the store, including those that only test it.")
 	storeFailing  = describe("store_failing", "1 while the store does not confirm a commit, or a standby cannot reach it, otherwise 0.")
 
 	hookPanics = describe("hook_panics_total", "Panics of the event hook.")

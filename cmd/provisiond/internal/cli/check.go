@@ -11,7 +11,7 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/examine"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/findings"
-	"github.com/swactor/provisioning/cmd/provisiond/internal/trial"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/tryout"
 )
 
 func check(ctx context.Context, in *invocation) error {
@@ -20,7 +20,7 @@ func check(ctx context.Context, in *invocation) error {
 		return err
 	}
 	if in.rent != "" {
-		return trial.Run(ctx, file, trial.Options{Group: provisioning.NodeGroupID(in.rent), Timeout: in.timeout, Strict: in.strict}, in.out)
+		return tryout.Run(ctx, file, tryout.Options{Group: provisioning.NodeGroupID(in.rent), Timeout: in.timeout, Strict: in.strict}, in.out)
 	}
 	_, found, err := examine.WithState(ctx, file)
 	if err != nil {

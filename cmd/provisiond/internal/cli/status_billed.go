@@ -43,7 +43,7 @@ func (in *invocation) showStored(ctx context.Context) error {
 	}
 	if !in.json {
 		defer func() {
-			for _, f := range storage.TrialFindings(ctx, file.State) {
+			for _, f := range storage.TryoutFindings(ctx, file.State) {
 				fmt.Fprintln(in.out, "!", f.Err)
 			}
 		}()

@@ -19,7 +19,7 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/fleet"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/reclaim"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/statedir"
-	"github.com/swactor/provisioning/cmd/provisiond/internal/trial"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/tryout"
 	"github.com/swactor/provisioning/members"
 )
 
@@ -41,8 +41,8 @@ func teardown(ctx context.Context, in *invocation) error {
 	if err != nil {
 		return err
 	}
-	if err := in.endLeftTrial(ctx); err != nil {
-		return fmt.Errorf("the run is torn down, but the machine of a trial may be left: %w", err)
+	if err := in.endLeftTryout(ctx); err != nil {
+		return fmt.Errorf("the run is torn down, but the machine of \"check -rent\" may be left: %w", err)
 	}
 	fmt.Fprintln(in.out, tornDown)
 	return nil
@@ -59,18 +59,18 @@ func (in *invocation) tearDownService(ctx context.Context, run string) error {
 	return forward(ctx, in)
 }
 
-// endLeftTrial comes after the teardown of the run, because it needs the same port.
-func (in *invocation) endLeftTrial(ctx context.Context) error {
+// endLeftTryout comes after the teardown of the run, because it needs the same port.
+func (in *invocation) endLeftTryout(ctx context.Context) error {
 	state, err := config.FindState(in.path)
-	if err != nil || !statedir.HasTrial(state) {
+	if err != nil || !statedir.HasTryout(state) {
 		return err
 	}
 	file, err := config.Load(in.path)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintln(in.out, "A trial was interrupted, so its machine is given back too.")
-	return trial.End(ctx, *file, in.out)
+	fmt.Fprintln(in.out, "An earlier \"check -rent\" was interrupted, so its machine is given back too.")
+	return tryout.End(ctx, *file, in.out)
 }
 
 func (in *invocation) tearDownAlone(ctx context.Context) error {

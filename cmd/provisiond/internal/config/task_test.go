@@ -31,7 +31,7 @@ func TestTheKeysOfATask(t *testing.T) {
 		_, err := members.New(*g.Members)
 		assert.NoError(t, err, keys)
 		_, runsCommand := g.Alone()
-		assert.False(t, runsCommand, "a trial must not do the work")
+		assert.False(t, runsCommand, "a tryout must not do the work")
 	}
 }
 
@@ -108,7 +108,7 @@ func TestOnlyTasksAndSidecarsEnd(t *testing.T) {
 	require.NoError(t, f.CheckEnds())
 	alone, runsCommand := f.Group("h").Alone()
 	assert.True(t, runsCommand)
-	assert.False(t, alone.IsSidecar(), "it would get no machine in a trial")
+	assert.False(t, alone.IsSidecar(), "it would get no machine in a tryout")
 	assert.True(t, f.Group("h").IsSidecar())
 	assert.ErrorContains(t, parsed(t, head+fmt.Sprintf(groups, false)).CheckEnds(), "groups.h: never ends")
 }

@@ -46,7 +46,7 @@ func (w *warner) zeros() {
 	for _, zero := range zeroMeanings {
 		visit(w.source.values, "", strings.Split(zero.key, "."), func(key string, value any) {
 			name, _, _ := strings.Cut(strings.TrimPrefix(key, "groups."), ".")
-			g := w.Group(provisioning.NodeGroupID(name)) // nil in a trial, which has only one of the groups
+			g := w.Group(provisioning.NodeGroupID(name)) // nil in a tryout, which has only one of the groups
 			if zeroText.MatchString(fmt.Sprint(value)) && (zero.applies == nil || g != nil && zero.applies(g)) {
 				w.warn(key, "is 0, which means %s; %s", zero.means, zero.remedy)
 			}

@@ -50,7 +50,7 @@ func (s attendant) FindingsOf(ctx context.Context, file *config.File) (found []f
 	if s.kept.file == file {
 		found = append(found, s.kept.finding)
 	}
-	return append(found, storage.TrialFindings(ctx, file.State)...)
+	return append(found, storage.TryoutFindings(ctx, file.State)...)
 }
 
 func (s attendant) OnTerm(t *leader.Term) {

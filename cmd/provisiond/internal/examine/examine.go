@@ -1,4 +1,4 @@
-// Package examine looks at a file from outside the service: for check, before a trial, and for plan while the service
+// Package examine looks at a file from outside the service: for check, before a tryout, and for plan while the service
 // is stopped. It does the examination of a start, without its effects.
 //
 // It writes nothing to the store or the state directory, and rents nothing.
@@ -60,7 +60,7 @@ func (e Examiner) Examine(ctx context.Context, file *config.File) (*fleet.Candid
 func WithState(ctx context.Context, file *config.File) (*fleet.Candidate, []findings.Finding, error) {
 	view, ofStore := lookAtStore(ctx, file)
 	c, found, err := Examiner{IdentityDir: file.State, Store: view}.Examine(ctx, file)
-	return c, slices.Concat(found, ofStore, storage.TrialFindings(ctx, file.State)), err
+	return c, slices.Concat(found, ofStore, storage.TryoutFindings(ctx, file.State)), err
 }
 
 // StoredMemberships is for a teardown while the service is stopped. Without a store that can be read it goes by the

@@ -1,5 +1,5 @@
 // Package leader runs controllers on a store that this process owns: one [Term] after the other, each with one fleet.
-// The service, a trial and a forced teardown each have a [Leader], and decide for themselves which file it applies.
+// The service, a tryout and a forced teardown each have a [Leader], and decide for themselves which file it applies.
 //
 // It does not know which of those it works for. It reads no file, opens no port and takes no command.
 package leader

@@ -180,13 +180,13 @@ func (t *Term) tryFile(ctx context.Context, next *config.File) error {
 	if err := t.Status().StoreErr(); err != nil {
 		return err
 	}
-	probe, err := fleet.ProbeMemo(next)
+	draft, err := fleet.DraftMemo(next)
 	if err != nil {
 		return err
 	}
-	err = t.setMemosOrFail(ctx, probe)
+	err = t.setMemosOrFail(ctx, draft)
 	// After a failure, this takes the copy back. The controller would otherwise try to store it for ever, and do nothing else.
-	return cmp.Or(err, t.setMemosOrFail(ctx, provisioning.Record{Key: probe.Key}))
+	return cmp.Or(err, t.setMemosOrFail(ctx, provisioning.Record{Key: draft.Key}))
 }
 
 // Finish ends the last term. cause is why.

@@ -113,7 +113,7 @@ func (p *Ports) serve(l net.Listener, secure *tls.Config, handler http.Handler) 
 }
 
 // Close lets the commands that wait for the end of the service give their answer. It frees the TCP ports first,
-// because a teardown then opens one of them to give back the machine of an interrupted trial.
+// because a teardown then opens one of them to give back the machine of an interrupted tryout.
 func (p *Ports) Close(outcome error) {
 	shutDown(time.Second, p.servers...)
 	p.Result = outcome

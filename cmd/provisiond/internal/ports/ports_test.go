@@ -32,7 +32,7 @@ func (l *watchedListener) Close() error {
 	return l.Listener.Close()
 }
 
-// A teardown goes on with the machine of an interrupted trial, for which it opens the same port.
+// A teardown goes on with the machine of an interrupted tryout, for which it opens the same port.
 func TestThePortIsFreeWhenACommandHearsOfTheEnd(t *testing.T) {
 	inner, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

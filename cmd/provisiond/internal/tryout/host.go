@@ -1,6 +1,6 @@
-// This file runs the controller of a trial.
+// This file runs the controller of a tryout.
 
-package trial
+package tryout
 
 import (
 	"context"
@@ -19,7 +19,7 @@ import (
 	"github.com/swactor/provisioning/internal/lifecycle"
 )
 
-// host is the small service to which the machine of a trial reports. It has no standby, no reload and no page.
+// host is the small service to which the machine of a tryout reports. It has no standby, no reload and no page.
 type host struct {
 	file      *config.File
 	leader    leader.Leader
@@ -41,13 +41,13 @@ func wasNeverReady(n provisioning.ManagedNode) bool { return lifecycle.FromRecor
 func (h *host) run(ctx context.Context) (err error) {
 	defer func() { h.ports.Close(err) }()
 	open := sync.OnceValue(func() error { return h.ports.OpenHome(h.file, http.HandlerFunc(h.leader.ServeMachines)) })
-	db := storage.BoltFile(filepath.Join(h.file.State, statedir.TrialStore))
+	db := storage.BoltFile(filepath.Join(h.file.State, statedir.TryoutStore))
 	return h.leader.Run(ctx, db, func(ctx context.Context) error { return h.lead(ctx, open) })
 }
 
 func (h *host) lead(ctx context.Context, openPort func() error) error {
 	// Its identity is its own too. A missing one of the real run must not be drawn anew without a look at its store.
-	c, err := fleet.AssembleToStart(ctx, h.file, h.leader.Store().View, fleet.Options{IdentityDir: filepath.Join(h.file.State, statedir.TrialDir),
+	c, err := fleet.AssembleToStart(ctx, h.file, h.leader.Store().View, fleet.Options{IdentityDir: filepath.Join(h.file.State, statedir.TryoutDir),
 		Spare: h.leader.Access.Load(), Adjust: OneWarmMachine, TearsDown: h.leader.TearsDown()})
 	if err != nil {
 		return err

@@ -23,16 +23,16 @@ func TestAReloadRefusesOnlyAMissingAMIThatIsNew(t *testing.T) {
 		return openFleet(t, file, carried{})
 	}
 	next := open("ami-0f0f0f0f")
-	found := askAll(t.Context(), next.probes(nil), 2*time.Minute)
+	found := askAll(t.Context(), next.questions(nil), 2*time.Minute)
 	assert.ErrorContains(t, refusals(t.Context(), found, next, open("ami-0a1b2c3d")), "InvalidAMIID.NotFound")
 	assert.NoError(t, refusals(t.Context(), found, next, open("ami-0f0f0f0f")))
 }
 
-func TestAProbeThatHangsIsNoAnswer(t *testing.T) {
+func TestAQuestionThatHangsIsNoAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
 		defer close(release)
-		found := askAll(t.Context(), []probe{
+		found := askAll(t.Context(), []question{
 			{subject: "deaf", ask: func(context.Context) []findings.Finding { <-release; return nil }},
 			{subject: "slow", ask: func(ctx context.Context) []findings.Finding {
 				<-ctx.Done()

@@ -1,6 +1,6 @@
-// This file keeps a trial away from the queue, and from the Slurm nodes of the real run.
+// This file keeps a tryout away from the queue, and from the Slurm nodes of the real run.
 
-package trial
+package tryout
 
 import (
 	"context"
@@ -15,7 +15,7 @@ import (
 // OneWarmMachine makes a scaler rent one machine, whatever the queue needs.
 func OneWarmMachine(c *agents.Config) {
 	c.Max, c.Warm, c.Reserve, c.ZeroAfter = 1, 1, 0, 0
-	c.MaxExits = 0 // the first exit is the result of the trial
+	c.MaxExits = 0 // the first exit is the result of the tryout
 	if namer, is := c.System.(agents.Namer); is {
 		c.System = &oneName{Namer: namer}
 	}
@@ -42,7 +42,7 @@ func (o *oneName) Survey(ctx context.Context) (agents.Survey, error) {
 	defer o.mu.Unlock()
 	o.others = slices.Concat(slices.Collect(maps.Keys(all.Agents)), all.Wanted)
 	if o.name == "" && len(all.Spare) == 0 {
-		return agents.Survey{}, errors.New("no node is free for a trial; \"sinfo -R\" says why")
+		return agents.Survey{}, errors.New("no node is free for this check; \"sinfo -R\" says why")
 	} else if o.name == "" {
 		o.name = all.Spare[len(all.Spare)-1] // jobs take the first ones
 	}
@@ -58,7 +58,7 @@ func (o *oneName) Settle(ctx context.Context, supply agents.Supply) error {
 	for _, name := range o.others {
 		holders[name] = agents.Alive
 	}
-	for name := range supply.Holders { // an earlier trial may have had another one
+	for name := range supply.Holders { // an earlier tryout may have had another one
 		o.name = name
 	}
 	o.mu.Unlock()

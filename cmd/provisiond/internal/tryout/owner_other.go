@@ -1,5 +1,5 @@
 //go:build !unix
 
-package trial
+package tryout
 
 func giveToOwner(string, ...string) error { return nil }

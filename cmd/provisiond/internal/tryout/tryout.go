@@ -1,10 +1,10 @@
-// Package trial takes one machine through its life, for "check -rent".
+// Package tryout is "check -rent", which takes one machine through its life. The code calls that a tryout.
 //
-// A trial has one group of one machine. It has its own store and a random RunID, so it cannot touch the machines of
-// the real run. That store stays until the machine is gone, so after a crash the next trial gives it back.
+// A tryout has one group of one machine. It has its own store and a random RunID, so it cannot touch the machines of
+// the real run. That store stays until the machine is gone, so after a crash the next tryout gives it back.
 //
 // It never opens the store of the run, and serves only the port of the machines.
-package trial
+package tryout
 
 import (
 	"cmp"
@@ -35,17 +35,17 @@ import (
 )
 
 const (
-	// failedCalls is after how many failed calls of the provider in a row a trial gives up.
+	// failedCalls is after how many failed calls of the provider in a row a tryout gives up.
 	failedCalls = 3
-	// hintAfter is how long a trial stays silent before it says what it waits for.
+	// hintAfter is how long a tryout stays silent before it says what it waits for.
 	hintAfter = time.Minute
 )
 
-// Options are the flags of a trial.
+// Options are the flags of a tryout.
 type Options struct {
 	Group   provisioning.NodeGroupID
 	Timeout time.Duration // until the agent is online
-	Strict  bool          // a warning about the file fails the trial
+	Strict  bool          // a warning about the file fails the tryout
 }
 
 // Run rents one machine, prints each step until its agent is online, and gives it back.
@@ -55,45 +55,45 @@ func Run(ctx context.Context, file *config.File, o Options, out io.Writer) (err 
 		return err
 	}
 	if conn, err := control.Dial(ctx, file.State); err == nil {
-		return errors.Join(errors.New("the service runs, and a trial needs its port; stop it for these minutes, in which its machines keep running"), conn.Close())
+		return errors.Join(errors.New("the service runs, and \"check -rent\" needs its port; stop it for these minutes, in which its machines keep running"), conn.Close())
 	}
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP) // as from a terminal that has lost its connection
 	defer stop()
 	narrow := narrowTo(file, group)
-	_, found, err := examine.Examiner{IdentityDir: filepath.Join(file.State, statedir.TrialDir)}.Examine(ctx, narrow)
+	_, found, err := examine.Examiner{IdentityDir: filepath.Join(file.State, statedir.TryoutDir)}.Examine(ctx, narrow)
 	if err != nil {
 		return err
 	}
 	if err := findings.Report(out, found, o.Strict); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, giveToOwner(file.State, trialFiles(file)...)) }()
+	defer func() { err = errors.Join(err, giveToOwner(file.State, tryoutFiles(file)...)) }()
 	narrow.Run = "" // that of the store, or a new one
-	path := filepath.Join(file.State, statedir.TrialStore)
-	if statedir.HasTrial(file.State) {
-		fmt.Fprintln(out, "An earlier trial was interrupted, so its machine is given back first.")
+	path := filepath.Join(file.State, statedir.TryoutStore)
+	if statedir.HasTryout(file.State) {
+		fmt.Fprintln(out, "An earlier \"check -rent\" was interrupted, so its machine is given back first.")
 		if err := End(ctx, *narrow, out); err != nil {
 			return err
 		}
 	}
-	t := &trial{host: newHost(narrow), group: group, out: out, began: time.Now(), saidAt: time.Now(), step: "rent a machine"}
+	t := &tryout{host: newHost(narrow), group: group, out: out, began: time.Now(), saidAt: time.Now(), step: "rent a machine"}
 	t.leader.Narrate = t.note
 	return t.try(ctx, path, o.Timeout)
 }
 
-// trialFiles returns what a trial may create in the state directory.
-func trialFiles(file *config.File) []string {
-	names := []string{statedir.TrialStore, statedir.TrialDir, filepath.Join(statedir.TrialDir, statedir.Identity), filepath.Join(statedir.TrialDir, statedir.Password), statedir.Machines}
+// tryoutFiles returns what a tryout may create in the state directory.
+func tryoutFiles(file *config.File) []string {
+	names := []string{statedir.TryoutStore, statedir.TryoutDir, filepath.Join(statedir.TryoutDir, statedir.Identity), filepath.Join(statedir.TryoutDir, statedir.Password), statedir.Machines}
 	for _, name := range slices.Sorted(maps.Keys(file.Providers)) {
 		names = append(names, filepath.Join(statedir.Machines, string(name)))
 	}
 	return names
 }
 
-// End gives the machine of an interrupted trial back. Its store has the file that describes its group.
+// End gives the machine of an interrupted tryout back. Its store has the file that describes its group.
 func End(ctx context.Context, file config.File, out io.Writer) error {
 	file.Run, file.Groups = "", nil
-	path := filepath.Join(file.State, statedir.TrialStore)
+	path := filepath.Join(file.State, statedir.TryoutStore)
 	h := newHost(&file)
 	if err := h.leader.RunTeardown(out, func() error { return h.run(ctx) }); err != nil {
 		return err
@@ -120,8 +120,8 @@ func narrowTo(file *config.File, group *config.Group) *config.File {
 	return &narrow
 }
 
-// trial follows the machine.
-type trial struct {
+// tryout follows the machine.
+type tryout struct {
 	*host
 	group *config.Group
 	out   io.Writer
@@ -141,7 +141,7 @@ type trial struct {
 	refusals, retries int
 }
 
-func (t *trial) note(e provisioning.Event) {
+func (t *tryout) note(e provisioning.Event) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if e.Kind == provisioning.EventObserved && e.Observation != nil && e.Class != provisioning.ClassNone {
@@ -154,13 +154,13 @@ func (t *trial) note(e provisioning.Event) {
 	t.events = append(t.events, e)
 }
 
-func (t *trial) say(format string, args ...any) {
+func (t *tryout) say(format string, args ...any) {
 	t.saidAt = time.Now()
 	fmt.Fprintf(t.out, "%6.1fs  %s\n", time.Since(t.began).Seconds(), display.Printable(fmt.Sprintf(format, args...)))
 }
 
 // try gives the machine back in any case, also after an interrupt.
-func (t *trial) try(ctx context.Context, store string, timeout time.Duration) error {
+func (t *tryout) try(ctx context.Context, store string, timeout time.Duration) error {
 	ended := make(chan struct{})
 	var outcome error
 	go func() {
@@ -197,7 +197,7 @@ func (t *trial) try(ctx context.Context, store string, timeout time.Duration) er
 
 // askForTeardown returns once the teardown has begun, or the host has ended. That takes no request until it has
 // opened its store, which an early interrupt does not wait for, and refuses while the store fails.
-func (t *trial) askForTeardown(ended <-chan struct{}) {
+func (t *tryout) askForTeardown(ended <-chan struct{}) {
 	for answer := make(chan error, 1); ; time.Sleep(time.Second) {
 		select {
 		case t.teardowns <- answer:
@@ -212,7 +212,7 @@ func (t *trial) askForTeardown(ended <-chan struct{}) {
 	}
 }
 
-func (t *trial) bootAdvice(term *leader.Term) string {
+func (t *tryout) bootAdvice(term *leader.Term) string {
 	advice := t.whereabouts()
 	if t.reported.Load() {
 		advice += ". It has reached the service. Its console or /var/log/cloud-init-output.log has the output of its user data"
@@ -241,7 +241,7 @@ func bootLog(t *leader.Term, key provisioning.ExternalKey) string {
 }
 
 // watch returns nil once the agent is online, or the service has ended.
-func (t *trial) watch(ctx context.Context, ended <-chan struct{}) error {
+func (t *tryout) watch(ctx context.Context, ended <-chan struct{}) error {
 	for tick := time.Tick(100 * time.Millisecond); ; {
 		select {
 		case <-ctx.Done():
@@ -276,8 +276,8 @@ func (t *trial) watch(ctx context.Context, ended <-chan struct{}) error {
 	}
 }
 
-// hint says what the trial waits for, if it has said nothing for a while.
-func (t *trial) hint(term *leader.Term) {
+// hint says what the tryout waits for, if it has said nothing for a while.
+func (t *tryout) hint(term *leader.Term) {
 	switch {
 	case time.Since(t.saidAt) < hintAfter:
 	case t.rentedAt.IsZero():
@@ -289,7 +289,7 @@ func (t *trial) hint(term *leader.Term) {
 	}
 }
 
-func (t *trial) whereabouts() string {
+func (t *tryout) whereabouts() string {
 	if t.address == "" {
 		return "The provider has named no address for the machine"
 	}
@@ -297,7 +297,7 @@ func (t *trial) whereabouts() string {
 }
 
 // see prints a step, or returns why it has failed.
-func (t *trial) see(term *leader.Term, e provisioning.Event) error {
+func (t *tryout) see(term *leader.Term, e provisioning.Event) error {
 	switch {
 	case e.Kind == provisioning.EventTenantFailed:
 		return cmp.Or(e.Err, errors.New(e.Reason))
@@ -335,7 +335,7 @@ func showsMachine(e provisioning.Event) bool {
 
 var bootCalls = []provisioning.OperationKind{provisioning.CreateLease, provisioning.StartBootstrap}
 
-func (t *trial) isOnline(term *leader.Term) bool {
+func (t *tryout) isOnline(term *leader.Term) bool {
 	if !t.booted {
 		return false
 	}
