@@ -191,7 +191,7 @@ func (h hindrance) play(t *testing.T) {
 	}, groups...)
 }
 
-// The short form plays every third obstacle in one setting, and the full form plays each in all settings.
+// The short form plays every sixth obstacle in one setting, and the full form plays each in all settings.
 func TestAGangThatCannotBeCompletedCostsLessThanOneThatRuns(t *testing.T) {
 	var settings []hindrance
 	for _, zones := range []int{1, 3} {
@@ -202,7 +202,7 @@ func TestAGangThatCannotBeCompletedCostsLessThanOneThatRuns(t *testing.T) {
 	settings = append(settings, hindrance{zones: 1, billedPer: hour, restarts: true})
 	for i, o := range obstacles {
 		for j, h := range settings {
-			isSample := i%3 == 0 && j == (len(settings)-1+4*i)%len(settings)
+			isSample := i%6 == 0 && j == (len(settings)-1+4*i)%len(settings)
 			if h.obstacle = o; verify.Full() || isSample {
 				t.Run(fmt.Sprintf("%s/spot=%v,period=%v,zones=%d,restarts=%v", h.name, h.spot, h.billedPer, h.zones, h.restarts), h.play)
 			}
