@@ -12,32 +12,45 @@ import (
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/test/jobworld"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/pool"
 )
 
-// onPlainQueues runs a test for each kind of plain queue, with phonehome and with sshboot.
+// onPlainQueues runs a test for each kind of plain queue, with phonehome and with sshboot. The short form tries
+// each kind with one of the two. They take turns, and the name of the test decides which begins.
 func onPlainQueues(t *testing.T, config agents.Config, test func(*world)) {
-	for kind, setUp := range map[string]func(*world){
-		"listed":               func(w *world) {},
-		"listed until SIGTERM": func(w *world) { w.System.Forgets = true },
-		"unlisted":             func(w *world) { w.System.Unlisted = true },
-		"unlisted with a probe": func(w *world) {
+	kinds := []struct {
+		name  string
+		setUp func(*world)
+	}{
+		{"listed", func(w *world) {}},
+		{"listed until SIGTERM", func(w *world) { w.System.Forgets = true }},
+		{"unlisted", func(w *world) { w.System.Unlisted = true }},
+		{"unlisted with a probe", func(w *world) {
 			w.System.Unlisted = true
 			w.useProbe()
-		},
-	} {
-		for backend, id := range map[string]string{"phonehome": "a", "sshboot": "shim-a"} {
-			t.Run(kind+"/"+backend, func(t *testing.T) {
+		}},
+	}
+	backends := []struct{ name, joinsAs string }{{"phonehome", "a"}, {"sshboot", "shim-a"}}
+	tried := 0
+	for i, kind := range kinds {
+		for j, backend := range backends {
+			if hasTurn := (len(t.Name())+i)%len(backends) == j; !hasTurn && !verify.Full() {
+				continue
+			}
+			tried++
+			t.Run(kind.name+"/"+backend.name, func(t *testing.T) {
 				inWorld(t, config, func(w *world) {
 					w.run(0)
-					w.JoinsAs, w.System.CannotClose, w.Config.OnEvent = id, true, w.Record
+					w.JoinsAs, w.System.CannotClose, w.Config.OnEvent = backend.joinsAs, true, w.Record
 					w.restart()
-					setUp(w)
+					kind.setUp(w)
 					test(w)
 				})
 			})
 		}
 	}
+	verify.Note(t, "settings of "+t.Name(), tried)
 }
 
 // fill keeps the queue full for longer than a test runs, and returns the machines once all of them work.

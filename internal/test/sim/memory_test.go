@@ -24,7 +24,7 @@ import (
 // shrinks, with or without faults, an empty desired state leaves a state as
 // small as at the start, no attempts in the executor, and no goroutine.
 func TestProp_G12BoundedByWhatLives(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	check(t, func(t *rapid.T) {
 		tr := trace.Draw(t, trace.Options{Chapters: 1})
 		cycles := rapid.SliceOfN(rapid.IntRange(0, 4), 1, 8).Draw(t, "cycles")
 		goroutines := runtime.NumGoroutine()

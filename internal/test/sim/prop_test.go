@@ -16,17 +16,33 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/test/sim/trace"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // The properties below use internal/test/sim/trace. It draws a trace with faults, plays
 // it, and checks the general invariants after every pass. Each property adds its
 // own checks.
 
+// check tests a property with 25 traces, and make verify asks for more. With -short,
+// rapid already draws only 20.
+func check(t *testing.T, property func(*rapid.T)) {
+	t.Helper()
+	if !testing.Short() {
+		verify.Checks(t, 25)
+	}
+	traces := 0
+	rapid.Check(t, func(t *rapid.T) {
+		traces++
+		property(t)
+	})
+	verify.Note(t, "traces of "+t.Name(), traces)
+}
+
 // G1: the state, the effects and their order depend on the trace alone. Two
 // runs give the same events, submissions, calls and final state, byte by byte.
 // In the second run the hook panics at every event, which makes no difference.
 func TestProp_G1SameTraceTwice(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	check(t, func(t *rapid.T) {
 		tr := trace.Draw(t, trace.Options{})
 		first := trace.MustPlay(t, tr, nil, nil)
 		tr.Config.PanickingHook = true
@@ -49,7 +65,7 @@ func TestProp_G1SameTraceTwice(t *testing.T) {
 // including attempt IDs and times. Only the interleaving of different slots may
 // differ.
 func TestProp_G1OrderOfIndependentWorkDoesNotMatter(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	check(t, func(t *rapid.T) {
 		tr := trace.Draw(t, trace.Options{AutoDrive: true, Chapters: 2, Orders: []trace.Order{trace.OldestFirst}})
 		want := trace.MustPlay(t, tr, nil, nil)
 		for _, order := range []trace.Order{trace.NewestFirst, trace.AnyOrder} {
@@ -76,7 +92,7 @@ func TestProp_G1OrderOfIndependentWorkDoesNotMatter(t *testing.T) {
 // and reports of sessions that never existed. The state must stay the same,
 // byte by byte, and there must be no call.
 func TestProp_G2OldNewsChangesNothing(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	check(t, func(t *rapid.T) {
 		tr := trace.Draw(t, trace.Options{AutoDrive: true, Chapters: 1})
 		trace.MustPlay(t, tr, func(w *trace.World) error {
 			before, calls, attempts := w.State(), w.CallCount(), w.Driver.Stats().Attempts
@@ -171,7 +187,7 @@ func ptNews(slot provisioning.LogicalNodeID, attempt provisioning.NodeAttemptID,
 // call of the slot runs. Only the order of work could break this, so answers
 // come within Submit, or at the steps of a trace with ManualDrive.
 func TestProp_G3NothingUnrecorded(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	check(t, func(t *rapid.T) {
 		tr := trace.Draw(t, trace.Options{
 			Orders: []trace.Order{trace.AtOnce, trace.AnyOrder}, Chapters: 6,
 			Faults: []string{"hangs", "slowness", "lost answers", "refused submissions", "panics"},
@@ -207,7 +223,7 @@ func TestProp_G4GapsFollowTheDelayTable(t *testing.T) {
 				{fakebackend.Error(), 0}, {fakebackend.Panic(), 0}, {fakebackend.Refuse(), 0}, {fakebackend.RetryAfter(asked), asked}}...)).Draw(t, "try")
 		}), 0, 12)
 	}
-	rapid.Check(t, func(t *rapid.T) {
+	check(t, func(t *rapid.T) {
 		policy := provisioning.RetryPolicy{
 			InitialDelay:  rapid.SampledFrom([]time.Duration{time.Nanosecond, time.Second, 7 * time.Second}).Draw(t, "initial"),
 			MaxDelay:      rapid.SampledFrom([]time.Duration{7 * time.Second, time.Minute}).Draw(t, "max"),
@@ -300,7 +316,7 @@ func ptDispatches(w *trace.World, slot provisioning.LogicalNodeID, kind provisio
 // remembered, and at the end of each attempt that none of its machines exists.
 // After the faults have stopped, an empty desired state leaves no machines.
 func TestProp_G5NothingThatCostsMoneyIsForgotten(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	check(t, func(t *rapid.T) {
 		tr := trace.Draw(t, trace.Options{Chapters: 3, Faults: []string{"hangs", "slowness", "late effects", "lost answers", "panics", "losses"}})
 		trace.MustPlay(t, tr, nil, (*trace.World).Tail)
 	})
@@ -320,7 +336,7 @@ func TestProp_G6CleanupInOrderAndBeforeReuse(t *testing.T) {
 		provisioning.CreateLease: "Create ", provisioning.LookupEndpoint: "Lookup ", provisioning.StartBootstrap: "Start ",
 		provisioning.BootstrapConvergenceObserved: "Observe ", provisioning.CancelBootstrap: "Cancel ", provisioning.DestroyLease: "Destroy ",
 	}
-	rapid.Check(t, func(t *rapid.T) {
+	check(t, func(t *rapid.T) {
 		tr := trace.Draw(t, trace.Options{Chapters: 2})
 		w := trace.MustPlay(t, tr, nil, (*trace.World).Tail)
 		for _, slot := range trace.Slots {
@@ -342,7 +358,7 @@ func TestProp_G6CleanupInOrderAndBeforeReuse(t *testing.T) {
 // then leaves nothing. After every pass and step the world also checks S1 to S8
 // and the visible parts of G1 to G12.
 func TestProp_G7ConvergesOnceTroubleStops(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	check(t, func(t *rapid.T) {
 		trace.MustPlay(t, trace.Draw(t, trace.Options{}), nil, (*trace.World).Tail)
 	})
 }
@@ -351,7 +367,7 @@ func TestProp_G7ConvergesOnceTroubleStops(t *testing.T) {
 // stages come early, late, twice and in any order, while the calls of the
 // bootstrap hang, fail or have not returned.
 func TestProp_G7ConvergesAfterStreamTrouble(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	check(t, func(t *rapid.T) {
 		trace.MustPlay(t, trace.Draw(t, trace.Options{Stream: true}), nil, (*trace.World).Tail)
 	})
 }
@@ -361,7 +377,7 @@ func TestProp_G7ConvergesAfterStreamTrouble(t *testing.T) {
 // settled, and also for a group that grows at the same time. A stand-in that is
 // kept goes with the slot that it covers.
 func TestProp_G8ScaleDownRemovesTheHighestIndices(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	check(t, func(t *rapid.T) {
 		tr := trace.Draw(t, trace.Options{Chapters: 1})
 		counts := rapid.SliceOfN(rapid.IntRange(0, 4), 3, 3).Draw(t, "counts")
 		trace.MustPlay(t, tr, nil, func(w *trace.World) error {
@@ -405,7 +421,7 @@ func TestProp_G8ScaleDownRemovesTheHighestIndices(t *testing.T) {
 // changes nothing: state, RequeueAt, generations, progress and plan stay the
 // same, byte by byte.
 func TestProp_G9RefusedUpdatesChangeNothing(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	check(t, func(t *rapid.T) {
 		tr := trace.Draw(t, trace.Options{Chapters: 1})
 		refuseAll := func(w *trace.World) error {
 			for r := trace.OtherRun; r <= trace.SameGeneration; r++ {
@@ -449,7 +465,7 @@ func TestProp_G10TheSickHoldUpNobody(t *testing.T) {
 				provisioning.BootstrapConvergenceObserved: fakebackend.Lost(), provisioning.DestroyLease: slow}
 		},
 	}
-	rapid.Check(t, func(t *rapid.T) {
+	check(t, func(t *rapid.T) {
 		count := rapid.IntRange(2, 4).Draw(t, "count")
 		config := trace.Config{
 			Retry:       provisioning.RetryPolicy{OperationTimeout: timeout, MaxDelay: 8 * time.Second, Jitter: -1},
@@ -524,7 +540,7 @@ func TestProp_G10TheSickHoldUpNobody(t *testing.T) {
 // early, measured in elapsed time. A time that the driver's clock cannot
 // express gives ErrClockExhausted and changes nothing.
 func TestProp_G11ClockTrouble(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	check(t, func(t *rapid.T) {
 		policy := provisioning.RetryPolicy{InitialDelay: time.Second, MaxDelay: 8 * time.Second, Jitter: -1}
 		due := func(call int, at time.Duration) time.Duration {
 			return at + min(policy.InitialDelay<<call, policy.MaxDelay)
@@ -695,7 +711,7 @@ func TestProp_G11WrongReadings(t *testing.T) {
 // go on and can be deleted. A slot that cannot start is listed as a fault with
 // its reason, without spinning.
 func TestProp_G11AttemptsExhausted(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	check(t, func(t *rapid.T) {
 		left := rapid.Uint64Range(0, 8).Draw(t, "left")
 		fake := fakebackend.New(fakebackend.Config{Inline: true})
 		var faults, began int
