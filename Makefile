@@ -32,9 +32,11 @@ DISTTAGS  ?= all
 AUDITED := ./internal/test/sim/judge ./agents ./internal/test/blackbox/leaving ./pool ./internal/test/blackbox ./internal/test/blackbox/rollouts \
            ./internal/test/sim/scenario ./internal/test/sim/crash ./internal/test/blackbox/capacity ./internal/reserve \
            ./internal/test/blackbox/trouble ./internal/test/blackbox/timers ./internal/test/blackbox/protection ./internal/test/sim/trace ./internal/test/blackbox/embedding
+# The slowest of the other packages, which start first for the same reason.
+SLOWEST := ./members ./phonehome . ./internal/test/blackbox/tasks ./agents/gitea ./fakebackend/... ./phonehome/localmachine ./internal/test/blackbox/together
 UNAUDITED = $$($(GO) list -tags proof ./... | grep -vxF "$$($(GO) list -tags proof $(AUDITED))")
 # The tests that make test leaves to make verify ONLY=long. It runs only a smaller form of the first two.
-LONG := TestExhaustiveOneSlot|TestProp_RandomTraces|TestLadderMutants|TestSoak|Test.*LeavesNothingOnTheHeap|TestFromJournal|TestProp_StoriesRepeat
+LONG := TestExhaustiveOneSlot|TestProp_RandomTraces|TestProp_RandomStories|TestExhaustiveWithLists|TestLadderMutants|TestSoak|Test.*LeavesNothingOnTheHeap|TestFromJournal|TestProp_StoriesRepeat
 # The shell files that make lint checks.
 SHELLCHECKED := .ci/run .ci/install $(wildcard phonehome/scripts/*.sh members/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh contrib/github/start.sh agents/gitea/start.sh \
                 $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/* internal/test/e2e/cluster/testdata/bin/* internal/test/e2e/cluster/testdata/*/*.sh) internal/tools/tidy.sh cmd/provisiond/demo.sh \
@@ -80,8 +82,16 @@ dist: ## build provisiond for Linux into bin/dist, with its unit and checksums
 .PHONY: test
 test: ## run the fast suite and the short form of the slow tests
 	@command -v curl >/dev/null || { echo "curl is missing: the machines of the tests phone home with it"; exit 1; }
-	GOGC=400 $(GO) test -p 4 -timeout 20m -tags proof -skip '^($(LONG))$$' ./phonehome ./members $(UNAUDITED) # the first two mostly wait, so they start early
-	GOGC=400 $(GO) test -p 3 -timeout 20m -tags proof,audit -skip '^($(LONG))$$' $(AUDITED)
+	GOGC=400 $(GO) test -p 4 -tags proof -skip '^($(LONG))$$' $(SLOWEST) $(UNAUDITED)
+	@$(MAKE) --no-print-directory -j 2 audited-test shortened-test
+
+.PHONY: audited-test
+audited-test:
+	GOGC=400 $(GO) test -p 3 -tags proof,audit -skip '^($(LONG))$$' $(AUDITED)
+
+# The smaller forms of two long tests. They mostly use one core, so they run beside audited-test.
+.PHONY: shortened-test
+shortened-test:
 	GOGC=400 $(GO) test -tags proof -short -run '^TestExhaustiveOneSlot$$' .
 	GOGC=400 $(GO) test -tags proof,audit -run '^TestProp_RandomTraces$$' . -rapid.checks 50
 
