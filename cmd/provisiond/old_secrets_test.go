@@ -27,7 +27,8 @@ groups:
 		s.run("reload")
 		return s.run("status")
 	}
-	const app, ci = "secrets of app have changed since these machines got theirs: app-0.", "secrets of ci have changed since these machines got theirs: ci-0."
+	const app, ci = "secrets of app have changed since these machines got theirs: app-0. Each gets the new secrets when its command starts again",
+		"secrets of ci have changed since these machines got theirs: ci-0. To replace them, and erase their disks"
 	assert.NotContains(t, reloadWith("first-token"), "secrets of")
 	assert.Contains(t, reloadWith("second-token"), app)
 	assert.NotContains(t, reloadWith("first-token"), "secrets of", "the change is undone")

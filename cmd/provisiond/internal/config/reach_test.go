@@ -24,6 +24,8 @@ func TestAnAddressThatIsOfNoUseGetsAWarning(t *testing.T) {
 		etcd           = `count: 1, needs: [g], command: [sh, -c, 'exec etcd --listen-client-urls http://$SWACTOR_HOSTS_G:2379']`
 		redis          = `count: 1, command: [sh, -c, 'exec redis-server --bind "$SWACTOR_HOST"']`
 		wildcard       = `count: 3, needs: [g], command: [sh, -c, 'exec db --listen 0.0.0.0 --advertise "$SWACTOR_HOST"']`
+		half           = `count: 1, command: [sh, -c, 'exec db --listen-client-urls http://0.0.0.0:1 --listen-peer-urls "http://$SWACTOR_HOST:2"']`
+		port           = `count: 1, command: [sh, -c, 'exec db --listen 0.0.0.0 --listen-port $PORT --advertise "$SWACTOR_HOST"']`
 		gang           = "count: 4, membership: gang, command: [train]"
 		cannotBind     = "the command of g seems to listen on that address"
 	)
@@ -37,6 +39,8 @@ func TestAnAddressThatIsOfNoUseGetsAWarning(t *testing.T) {
 		"IPv6":                     {2, "ec2: {region: eu-west-1, address: ipv6}", redis, ""},
 		"a translated address":     {2, publicEC2, redis, "address: is public, and " + cannotBind},
 		"all interfaces":           {2, publicEC2, wildcard, ""},
+		"all interfaces for some":  {2, publicEC2, half, cannotBind},
+		"a port in a variable":     {2, publicEC2, port, ""},
 		"a name that peers reach":  {1, ec2, gang, ""},
 		"an address of its own":    {2, "hetzner: {tokenFile: token, address: public}", redis, ""},
 		"a gang on vast.ai":        {1, vast, gang, "groups.g: has to be reached by other machines"},
@@ -53,10 +57,12 @@ func TestAnAddressThatIsOfNoUseGetsAWarning(t *testing.T) {
 func TestAFileBesideThisOneIsNotOnTheMachines(t *testing.T) {
 	dir := t.TempDir()
 	path := write(t, dir, "work", "")
+	write(t, dir, "work.sh", "")
 	for command, warns := range map[string]bool{
 		"[./work, -v]":                       true,
 		"[python3, work]":                    true,
 		`[sh, -c, "exec ./work -v"]`:         true,
+		"[work.sh]":                          true,
 		"[./other]":                          false,
 		"[work]":                             false,
 		"[" + path + "]":                     false,

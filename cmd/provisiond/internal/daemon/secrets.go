@@ -152,8 +152,11 @@ func (o *oldSecrets) warnings() (all []string) {
 		for _, key := range o.machines[group] {
 			slots = append(slots, key.Node)
 		}
-		all = append(all, fmt.Sprintf("The secrets of %s have changed since these machines got theirs: %s. "+
-			"To replace them, give provisiond drain SLOT for one at a time", group, display.Some(slots)))
+		remedy := "To replace them, and erase their disks, run provisiond drain SLOT for one at a time"
+		if _, renews := o.term.Tenant(group).(secretRenewer); renews {
+			remedy = "Each gets the new secrets when its command starts again"
+		}
+		all = append(all, fmt.Sprintf("The secrets of %s have changed since these machines got theirs: %s. %s", group, display.Some(slots), remedy))
 	}
 	return all
 }
