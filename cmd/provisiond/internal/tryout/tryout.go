@@ -340,11 +340,11 @@ func (t *tryout) isOnline(term *leader.Term) bool {
 		return false
 	}
 	if t.group.Task() != nil {
-		t.say("it has the programs of its commands; they are not started, because the task would run")
+		t.say("it has the program that each command begins with; the commands are not started, because the task would run")
 		return true
 	}
 	if _, runsCommand := t.group.Alone(); !runsCommand {
-		t.say("it has the programs of its commands; they are not started, because they need other machines")
+		t.say("it has the program that each command begins with; the commands are not started, because they need other machines")
 		return true
 	}
 	if t.group.Jobs == nil {
