@@ -250,7 +250,7 @@ func (b backend) DestroyLease(_ context.Context, req provisioning.DestroyLeaseRe
 func (w *world) stop(m *machine, by provisioning.OperationKind) {
 	w.judgeLeaving(m)
 	w.logf("%v: %v", m, by)
-	hasJob := w.busy(m) && !w.isMember(m) // a command that does not stop in time is killed
+	hasJob := w.busy(m) && !w.accepts(slowCommand, w.isMember(m))
 	if hasJob && !w.accepts(cutOutlastsDrain, w.outlastsDrain(m)) && !w.mayEndOrphanedJob(m) {
 		w.charge(killedJob, "%v ends a job on %v", by, m)
 	}

@@ -20,6 +20,9 @@ const (
 	replacedDeaf   incident = "deaf agent that goes while a job waits"
 )
 
+// successorTime keeps two deaf agents of a story apart. In that time the successor of the first has booted and got a job.
+const successorTime = 15 * time.Minute
+
 var deafAgents = falseClaim{name: "agents that take no job", hit: (*world).deafen,
 	offences: []offence{heldByDeafAgent}, figures: []incident{waitBesideDeaf, replacedDeaf}}
 
@@ -41,7 +44,7 @@ type deafness struct {
 // deafen hits one idle agent, all of them, or else the next one, and submits a job. It spares the successor of a deaf
 // agent, because two in a row look like a job that cannot run.
 func (w *world) deafen(s step) bool {
-	isRecent := func(m *machine) bool { return m.deaf && (m.isBilled() || w.now-m.goneAt < probeTime) }
+	isRecent := func(m *machine) bool { return m.deaf && (m.isBilled() || w.now-m.goneAt < successorTime) }
 	if w.deafensNext || w.groups[0].count(isRecent) > 0 {
 		return false
 	}

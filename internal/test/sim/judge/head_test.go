@@ -23,7 +23,7 @@ func TestProp_WorkersThatNeedAHead(t *testing.T) {
 		t.Run("drills", playHeadDrills)
 	}
 	t.Run("drawn", func(t *testing.T) {
-		seen, runs := judge(t, headStories, verify.Target(1000, 8), headOffences)
+		seen, runs := judge(t, headStories, verify.Target(1000, 5), headOffences)
 		verify.AtLeast(t, "jobs", seen["job"], 4*runs)
 		for _, what := range slices.Concat(slices.Sorted(maps.Keys(headIncidents)), headCases) {
 			verify.AtLeast(t, "cases of "+string(what), seen[what], runs/200) // the short form is too short for all

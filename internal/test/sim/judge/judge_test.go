@@ -36,6 +36,7 @@ import (
 	"log"
 	"maps"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -101,6 +102,8 @@ func judge(t *testing.T, stories *rapid.Generator[story], runs int, offences []o
 	if *storyCount > 0 {
 		runs = *storyCount
 	}
+	// A story runs one goroutine at a time, so further threads only add the cost of waking each other.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	total := newVerdict()
 	for i := range runs {
 		number := cmp.Or(*firstStory, int(verify.Seed()%10_000)*100_000+1) + i

@@ -27,7 +27,7 @@ type ledger struct {
 	maxBefore      int                                  // the Max in force until then
 	largestReserve int                                  // so far
 	besideRoom     time.Duration                        // for so long, jobs have waited beside a free place
-	withoutRent    time.Duration                        // and for a machine that could be rented
+	withoutRent    shortfall                            // and for a machine that could be rented
 }
 
 // A need says how many rents the jobs justified at an instant of uptime.
@@ -38,6 +38,7 @@ type need struct {
 
 // poolStanding is what the verdict needs to know about a machine of a pool.
 type poolStanding struct {
+	waitStanding
 	price         float64
 	drained       bool // the library has asked for a drain, so it did not take it for lost
 	retired       bool
@@ -106,6 +107,7 @@ func (w *world) noteCreate(req provisioning.CreateLeaseRequest, err error) {
 		return
 	}
 	w.askedAt = w.now
+	w.noteSupply(req, err)
 	switch {
 	case errors.Is(err, provisioning.ErrAmbiguous):
 		w.doubts[req.Key], w.unansweredAt = priceOf(req.Spec.Shape), w.now
@@ -295,7 +297,8 @@ func (w *world) roomOn(is func(*machine) bool) (places int) {
 // for one, or the cap may keep it from asking.
 func (w *world) moves(g *group) bool {
 	replaced := func(m *machine) bool { return w.due(m) || m.leaving || !w.fit(m) && !w.usedUp(m) && !m.isReserved() }
-	return g.surge() > 0 && (slices.ContainsFunc(w.machines, replaced) || w.now-w.askedAt < probeTime || w.operator.shape.MaxSpendPerHour > 0)
+	asks := w.now-w.askedAt < rentTime || w.hasClosedAlternative(g)
+	return g.surge() > 0 && (slices.ContainsFunc(w.machines, replaced) || asks || w.operator.shape.MaxSpendPerHour > 0)
 }
 
 // hasGoodFallback reports whether a halt surely brings back a good image.

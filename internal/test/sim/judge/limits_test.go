@@ -2,7 +2,7 @@
 
 // This file lists what the judge lets pass although a user may mind it: the limits of the library, the time that it gets
 // to act, and what no story shows. A count of 0 means that nothing else has happened. A sentence in the manual excuses
-// nothing, so a verdict that accepts a limit has to name it from this list.
+// nothing, so a verdict that accepts a limit has to name it from this list. If the limit loses work or data, mark it with loss.
 
 package judge
 
@@ -18,56 +18,102 @@ import (
 // A limit is harm that the library does not prevent. Its text is the harm, and its comment is the reason.
 type limit string
 
-// These limits can end work.
-const (
+// losses has the lines by which docs/results.md names the limits that lose work or data.
+var losses = map[string]bool{}
+
+// loss marks a limit that loses work or data. TestResultsNameEachLoss then demands its line in the manual.
+func loss(line string) limit {
+	losses[line] = true
+	return limit(line)
+}
+
+// These limits end jobs.
+var (
 	// Only SIGTERM closes the worker of a plain queue, and a machine that never answers cannot be billed for ever.
-	cutOutlastsDrain limit = "a job ends because a network cut has outlasted its drain"
+	cutOutlastsDrain = loss("a job of a plain queue is killed if a network cut outlasts its drain")
 	// A rollout, a drain or a repair of a head does not wait for the jobs, or a full queue would hold it up for ever.
-	replacedHead limit = "a job loses its result, because its head is replaced"
+	replacedHead = loss("a job loses its result if its head is replaced")
 	// Its provider lists it as dead, which is how a head that will never be back looks too.
-	headIsOff limit = "a job loses its result, because its head is switched off when that is to go"
+	headIsOff = goneHead + ", and is switched off"
 	// Nobody can tell whether it will come back, and the workers cannot be drained without it.
-	downHead limit = "a job ends because its head is to go, and has been down for its tolerance"
+	downHead = goneHead + ", and has been down for its tolerance"
+	goneHead = loss("a job is lost if its head is down during a teardown or removal")
 	// The result has nowhere to go, and no job system is left that knows the job.
-	orphanedJob limit = "a job ends after its head has gone"
-	// The failure comes within blindTime of the turn, so no report shows it yet.
-	unseenFailure limit = "a turn ends a majority, because a member has just failed"
-	// Otherwise a quorum with a bad image could never be replaced. Its founders have foundingTime.
-	failedFounding limit = "a database counts as empty, because no member has ever passed a check"
+	orphanedJob = loss("a job is killed once its head has gone")
 )
 
-// These limits concern bad images.
+// These limits let a bad image end further jobs.
+var (
+	lateHalt = loss("an image that kills jobs is halted late or never")
+	// Half an hour proves an image, and a death in the last checkTime is not known yet.
+	lateDeath = lateHalt + ", because a machine seems to have lasted, which makes the image the fallback"
+	// Machines that had run well and die together look like an outage, so they count as one failure.
+	deathsInWaves = lateHalt + ", because its machines die late and in waves"
+	// The library does not know what has happened to a machine while the service was down.
+	agedUnseen = lateHalt + ", because a machine seems stable after a downtime"
+)
+
+// These limits harm clusters.
+var (
+	// The failure comes within blindTime of the turn, so no report shows it yet.
+	unseenFailure = loss("a quorum loses its majority if a member fails just before the turn of another")
+	// A member that has begun to leave is not taken back, because the others may have removed it from their list.
+	lossInTurn = loss("a leaving member's disk is destroyed even if the others lose theirs meanwhile")
+	// Otherwise a quorum with a bad image could never be replaced. Its founders have foundingTime.
+	failedFounding = loss("a quorum's data is given up if no member has ever passed a check")
+	// It would otherwise hold up its restart or its successor for ever.
+	slowCommand = loss("a cluster's command is killed if it does not stop in time")
+)
+
+// These limits cost a task its work.
+var (
+	// A program that learns of a preemption saves its state and exits with 0 too, and nothing tells the two apart.
+	doneWhileLeaving = loss("finished work of a task is repeated if its machine was leaving")
+	// Only the machine knew of it. For example, it was lost while the service was down, or a backup was restored.
+	unstoredSuccess = loss("finished work is also repeated if its machine is lost before the store has the success")
+	// That looks like an image that does not boot. The user has to call Retry.
+	unluckyTask = badLuck + ", and fails"
+	// It is the limit unluckyImage. The halt may have rented machines for the last job, so all machines go.
+	unluckyHalt = badLuck + ", and goes on with new machines"
+	badLuck     = loss("a task is stopped if three of its machines have accidents")
+	// It is the limit unseenOutage, for a task that has no restart left.
+	unseenOutageInTask = loss("a task can fail if its head is down too briefly to be noticed")
+)
+
+// The remaining limits lose neither work nor data. These concern bad images.
 const (
 	// A machine behind a network cut looks like a machine that does not boot. The operator has to call Retry.
 	unluckyImage limit = "bad luck halts a good image"
 	// Once HaltAfter machines have come up, further boots that fail look like an outage.
 	luckyImage limit = "an image that fails two boots in three is not halted"
-	// Half an hour proves an image, and a death in the last checkTime is not known yet.
-	lateDeath limit = "a bad image becomes the fallback, because a machine seems to have lasted"
-	// Machines that had run well and die together look like an outage, so they count as one failure.
-	deathsInWaves limit = "an image whose machines die late fails in HaltAfter waves"
-	// The library does not know what has happened to a machine while the service was down.
-	agedUnseen limit = "a machine with a bad image seems stable after a downtime"
 	// A refusal without a cause looks the same as expired credentials.
 	refusedImage limit = "an image that the provider refuses is never halted"
 )
 
-// These limits concern tasks.
+// These limits concern the result of a task that fails anyway.
 const (
-	// A program that learns of a preemption saves its state and exits with 0 too, and nothing tells the two apart.
-	doneWhileLeaving limit = "work is done again, because a machine was leaving when it reported its success"
 	// That script does not say when its command has exited, so the order of the reports decides.
 	untimedExit limit = "with the script of an earlier release, a task has the status of a rank that failed later"
-	// That looks like an image that does not boot. The user has to call Retry.
-	unluckyTask limit = "a task fails, because HaltAfter of its machines have had bad luck before they worked"
-	// It is the limit unluckyImage. The halt may have rented machines for the last job, so all machines go.
-	unluckyHalt limit = "a task goes on with new machines, because HaltAfter of its machines have had bad luck"
 	// That looks like an outage, so each of the five lost tries takes up to two hours.
 	frozenTask limit = "a task whose machines all freeze fails only after hours"
 )
 
 // These limits make jobs wait.
 const (
+	// Without that pause, each slot would ask a zone that is sold out.
+	closedAlternative limit = "a job waits for an alternative that is closed"
+	// The create may have made a machine, so the job gets a second slot only after overdueTime.
+	unansweredCreate limit = "a job waits for a create that gets no answer"
+	// The machine may be behind a network cut, so it is given up only after overdueTime.
+	unansweredDrain limit = "a job waits for the place of a machine that does not answer its drain"
+	// The time of a boot stands still while the service is down or paused, and the cleanup of a silent machine gets no answer.
+	prolongedBoot limit = "a job waits for a machine that has had its time to boot"
+	// An agent has OfflineTime to connect, to come back or to take a job.
+	absentAgent limit = "a job waits for an agent that takes no jobs"
+	// MaxInFlight also counts the calls to machines that cannot be reached.
+	queuedCreate limit = "a create waits behind calls that hang"
+	// Otherwise the group with the longer queue would get each machine that the cap allows.
+	turnOfNeighbor limit = "a job waits while the cap saves for another group"
 	// No boot of the image is known, so several silent machines look like a slow image or a network cut.
 	manyBadBoots limit = "several machines of an image that never joins hold their jobs"
 	// Nothing tells it from a slow boot, and there is no room for a second machine.
@@ -124,9 +170,12 @@ const (
 	firstReportTime = 100 * time.Second
 	// handoutTime is how long a job may wait beside a free place.
 	handoutTime = 2 * time.Minute
-	// probeTime is how long a job may wait for a machine that could be rented. An alternative can stay
-	// closed for that long after it has machines again, with the wait for the probe.
-	probeTime = 15 * time.Minute
+	// rentTime is how long a group may lack a machine that could be rented. A scaler reads its queue every ten seconds, and
+	// a call that has failed is repeated within a minute. wait_test.go has the few causes that allow more.
+	rentTime = reactionTime
+	// closedTime is how long an alternative may stay closed after a refusal: 12 minutes, and 3 for the next try. No
+	// group may lack a machine for longer than that, whatever the causes.
+	closedTime = 15 * time.Minute
 	// badBootTime is the most that a machine which never boots may cost a job, with the defaults of a scaler.
 	badBootTime = 10 * time.Minute
 
@@ -168,8 +217,11 @@ type rareLimit struct {
 	tests   []string // without "TestProp_"
 	stories []int
 	offence offence
-	reason  string
+	reason  string // begins with a loss, unless the offence is in harmlessOffences
 }
+
+// harmlessOffences cost time or money, and neither work nor data.
+var harmlessOffences = []offence{partialGang, purposeless, starvation, lostToTrouble, surplusRent}
 
 const frozenBesideKept = "The only machine freezes during a job, while a failed stand-in is kept. That counts as an outage, so it keeps its place for an hour."
 
@@ -195,7 +247,7 @@ var rareLimits = []rareLimit{
 	{[]string{"Images/pool/freezing", "Images/pool/quitting"}, []int{800054}, purposeless,
 		"Most machines of a pool hang, which counts as an outage, so one of them stays for over 90 minutes."},
 	{[]string{"Images/scaler/hanging"}, []int{800066}, neverHalted,
-		"The agents of a new image hang in waves, and a wave can count as one failure."},
+		string(lateHalt) + ", because its agents hang in waves, and a wave can count as one failure"},
 }
 
 // The judge's world is also simpler than the real one, so it says nothing about what lies outside these bounds:

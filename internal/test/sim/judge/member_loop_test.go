@@ -131,7 +131,7 @@ func (w *world) followStop(m *machine) {
 	if seconds, err := strconv.Atoi(m.told["swactor_grace"]); err == nil {
 		grace = time.Duration(seconds) * time.Second
 	}
-	if w.now >= m.command.stopsAt || time.Duration(m.loop.lingered)*memberInterval > grace {
+	if w.now >= m.command.stopsAt || w.accepts(slowCommand, time.Duration(m.loop.lingered)*memberInterval > grace) {
 		m.command, m.lastCheck, m.loop.probeEndsAt = nil, "", 0
 	}
 }

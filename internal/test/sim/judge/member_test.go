@@ -300,7 +300,10 @@ func (w *world) stopCommand(m *machine, because string, isJustified bool) time.D
 		w.beginStop(m)
 		return 0
 	}
-	took := min(w.signalCommand(m), stopLimit)
+	took := w.signalCommand(m)
+	if w.accepts(slowCommand, took > stopLimit) {
+		took = stopLimit
+	}
 	m.command, m.lastCheck = nil, ""
 	return took
 }

@@ -30,7 +30,7 @@ func TestProp_QueuesThatCannotClose(t *testing.T) { judgePlainQueue(t, false) }
 func TestProp_QueuesWithoutAList(t *testing.T)    { judgePlainQueue(t, true) }
 
 func judgePlainQueue(t *testing.T, unlisted bool) {
-	seen, runs := judge(t, queueStories(unlisted), verify.Target(200, 3), append(slices.Clone(scalerOffences), neverSignaled))
+	seen, runs := judge(t, queueStories(unlisted), verify.Target(200, 2), append(slices.Clone(scalerOffences), neverSignaled))
 	verify.AtLeast(t, "jobs", seen["job"], 30*runs)
 	for _, what := range []incident{signalInJob, signalInQueue, silentLastJob} {
 		verify.AtLeast(t, "cases of "+string(what), seen[what], runs)

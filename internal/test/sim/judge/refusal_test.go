@@ -109,7 +109,7 @@ func (w *world) breakerMayHold() (braked, rests bool) {
 		}
 	}
 	braked = failures >= failuresInARow && !w.namesAgents()
-	return braked, braked && w.now < lastTry+tryPause(w.now-firstTry)-probeTime+reactionTime // judgeQueue adds probeTime
+	return braked, braked && w.now < lastTry+tryPause(w.now-firstTry)
 }
 
 // judgeRentAfterRefusals allows one machine at a time.

@@ -48,8 +48,8 @@ func TestProp_Reserve(t *testing.T) {
 		runs     int
 		offences []offence
 	}{
-		{"pool", poolStories, verify.Target(300, 16), poolOffences},
-		{"scaler", agentStories, verify.Target(200, 5), scalerOffences},
+		{"pool", poolStories, verify.Target(300, 10), poolOffences},
+		{"scaler", agentStories, verify.Target(200, 3), scalerOffences},
 		{"routed", routedStories, verify.Target(60, 1), slices.Concat(scalerOffences, []offence{surplusRent, dearRent})},
 	} {
 		t.Run(kind.name, func(t *testing.T) {

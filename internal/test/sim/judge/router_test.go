@@ -259,11 +259,7 @@ func (w *world) judgeRoutedQueue() {
 		return w.boots(m) || m.readyAt != 0 && m.connectedAt == 0 && m.uselessFor < 2*offlineTime
 	})
 	short := plain > 0 && canRent(w.groups[0]) || plain+large > 0 && canRent(w.groups[1]) || gpus > 0 && canRent(w.groups[2])
-	limit := probeTime
-	if w.router.calm {
-		limit = reactionTime
-	}
-	if lasts(&w.withoutRent, short && w.serves() && w.systemWorks() && w.machinesAreToBeHad(), limit) {
+	if w.lacksTooLong(w.groups[0], &w.withoutRent, short && w.serves() && w.systemWorks() && w.machinesAreToBeHad()) {
 		w.charge(starvation, "%d plain, %d large and %d GPU jobs have no machine: %v", plain, large, gpus, w.machines)
 	}
 }

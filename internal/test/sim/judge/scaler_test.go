@@ -31,7 +31,7 @@ func TestProp_JobSystem(t *testing.T) {
 }
 
 func TestProp_FailingAgents(t *testing.T) {
-	seen, runs := judge(t, agentStories, verify.Target(1000, 8), scalerOffences)
+	seen, runs := judge(t, agentStories, verify.Target(1000, 5), scalerOffences)
 	requireIncidents(t, agentIncidents, seen, runs/100)
 	verify.AtLeast(t, "jobs", seen["job"], 30*runs)
 	for _, what := range []incident{"slow call", "slow probe", "survey of a former leader", "job in a group that is removed",

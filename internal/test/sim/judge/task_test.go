@@ -84,6 +84,9 @@ var taskStories = rapid.Custom(func(t *rapid.T) story {
 		task.atExit = step{incident: anyOf(random, troubleAtExit...), wait: anyOf[time.Duration](random, 0, 0, 1, 3, 8) * time.Second,
 			pick: random.IntN(8), lasts: anyOf[time.Duration](random, 1, 3, 12) * time.Minute}
 	}
+	if random.IntN(20) == 0 { // a bad machine is replaced only if it is hit early, and its task has restarts left
+		task.maxRestarts, s.cluster.warmUp, s.steps[0] = 3, 4*time.Minute, step{incident: "bad machine", pick: random.IntN(maxRanks)}
+	}
 	return s
 })
 

@@ -58,11 +58,11 @@ func (w *world) judgeDestroy(m *machine) {
 	}
 	w.verdict.seen[destroyedDisk]++
 	// A member that still worked when this one was let go may since have been taken by the provider, or given up.
-	counts := func(other *machine) bool {
-		isExcused := !other.destroyed && other.votedAt >= m.letGoAt-blindTime
-		return other != m && (other.hasDisk() || isExcused)
+	hasDisk := func(other *machine) bool { return other != m && other.hasDisk() }
+	hadDisk := func(other *machine) bool {
+		return hasDisk(other) || other != m && !other.destroyed && other.votedAt >= m.letGoAt-blindTime
 	}
-	if !isMajority(db.voters, counts) {
+	if !isMajority(db.voters, hasDisk) && !w.accepts(lossInTurn, isMajority(db.voters, hadDisk)) {
 		w.charge(lostDisks, "%v is destroyed, and most of %v have no disk", m, db.voters)
 	}
 }

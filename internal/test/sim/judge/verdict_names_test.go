@@ -31,7 +31,7 @@ const (
 var namerOffences = slices.Concat(scalerOffences, []offence{sharedName, needlessLoss, closedInVain, stuckName, lateRequeue, openWithoutEnd, emptyAdvice})
 
 func TestProp_NamedAgents(t *testing.T) {
-	seen, runs := judge(t, namerStories, verify.Target(500, 8), namerOffences)
+	seen, runs := judge(t, namerStories, verify.Target(500, 5), namerOffences)
 	requireIncidents(t, namerIncidents, seen, runs/100)
 	verify.AtLeast(t, "jobs", seen["job"], 30*runs)
 	for _, what := range []incident{"job that was bound to a name", "name with a second holder", "job handed back in a shortage",

@@ -79,7 +79,7 @@ type reserveLedger struct {
 	crowdedAt time.Duration // in uptime; when Max or a cap last left too little room for the waiting jobs
 	surplusAt time.Duration // in uptime; when the reserve was last too large
 	passedFor time.Duration // jobs have waited beside a stopped machine
-	shortFor  time.Duration // the reserve has lacked a machine that could be had
+	shortFor  shortfall     // the reserve has lacked a machine that could be had
 }
 
 // failures are those of the stops and starts of one process.
@@ -398,7 +398,7 @@ func (w *world) judgeRefill(g *group, acts bool) {
 	stuck := w.sleepingSlots() + w.refusedSlots()
 	short := acts && g.count((*machine).isReserved)+g.count(w.awaitsStop)+g.count(w.boots)+stuck < least && w.waitingJobs() == 0 && !w.system.doubted &&
 		w.machinesAreToBeHad() && !w.isSoldOut(g.spec.GroupID) && g.image.flaw == sound && w.heldBy(g)+stuck+len(w.doubts) < w.pool.Max && w.capAllowsAll()
-	if lasts(&g.shortFor, short, probeTime) {
+	if w.lacksTooLong(g, &g.shortFor, short) {
 		w.charge(shortReserve, "%s has %d of %d: %v", g.spec.GroupID, g.count((*machine).isReserved), least, w.machines)
 	}
 }

@@ -260,7 +260,7 @@ func (w *world) judgeQueue() {
 	if short && w.namesPause() { // that time neither counts nor ends the wait
 		return
 	}
-	if lasts(&w.withoutRent, short, probeTime) {
+	if w.lacksTooLong(w.groups[0], &w.withoutRent, short) {
 		w.charge(starvation, "%d jobs wait, and too few machines boot: %v", waiting, w.machines)
 	}
 }

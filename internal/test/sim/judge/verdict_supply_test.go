@@ -52,7 +52,7 @@ func (w *world) judgeWaiting() {
 		stuck := w.sleepingSlots() + w.refusedSlots()
 		short = waiting > w.roomOn(w.boots)+stuck*w.pool.places() && w.limitsAllowRent(stuck)
 	}
-	if lasts(&w.withoutRent, short, probeTime) {
+	if w.lacksTooLong(w.groups[0], &w.withoutRent, short) {
 		w.charge(starvation, "%d jobs wait, and too few machines boot: %v", waiting, w.machines)
 	}
 }

@@ -126,8 +126,11 @@ func anyPart(*part) bool { return true }
 func isKnown(p *part) bool { return p.isKnown && !p.try.run.wasRestored }
 
 // hasSucceeded reports whether the service has learned that a machine of a run has nothing more to do.
-func (w *world) hasSucceeded(run *taskRun, slot int) bool {
-	return w.isFinished(run, isKnown) || !w.cluster.task.isGang && run.hasShare(slot, isKnown)
+func (w *world) hasSucceeded(run *taskRun, slot int) bool { return w.isDone(run, slot, isKnown) }
+
+// isDone reports whether parts that count have left nothing to do for a slot.
+func (w *world) isDone(run *taskRun, slot int, counts func(*part) bool) bool {
+	return w.isFinished(run, counts) || !w.cluster.task.isGang && run.hasShare(slot, counts)
 }
 
 // mayBeLeaving reports whether the service may have decided to end a machine, although no call shows that yet.
@@ -182,7 +185,11 @@ func (w *world) judgeTaskStart(m *machine, run *taskRun) {
 		w.charge(ranAgain, "%v starts, although the machines still report the success", m)
 	case m.part == nil && len(run.tries) > 0:
 		isHeard := func(p *part) bool { return p.wasHeard && !p.try.run.wasRestored && p.heardBy == nil || isKnown(p) }
-		w.accepts(doneWhileLeaving, w.isFinished(run, isHeard) || !w.cluster.task.isGang && run.hasShare(m.index, isHeard))
+		if !w.accepts(doneWhileLeaving, w.isDone(run, m.index, isHeard)) {
+			w.accepts(unstoredSuccess, w.isDone(run, m.index, anyPart))
+		}
+	default:
+		w.accepts(unstoredSuccess, w.isDone(run, m.index, anyPart))
 	}
 }
 
@@ -373,7 +380,7 @@ func (w *world) judgeFailure(run *taskRun, r members.Result) {
 	case isOther && w.hasBadMachines(run):
 		seen[imageFailure]++
 	case w.accepts(untimedExit, !w.cluster.reportsNews && w.hasNoRestartLeft(run, r.Status, (*part).hasFailed, forever)):
-	case w.accepts(unseenOutage, w.hasNoRestartLeft(run, r.Status, (*part).seemsFailed, forever) && !w.hasNoRestartLeft(run, r.Status, (*part).hasFailed, forever)):
+	case w.accepts(unseenOutageInTask, w.hasNoRestartLeft(run, r.Status, (*part).seemsFailed, forever) && !w.hasNoRestartLeft(run, r.Status, (*part).hasFailed, forever)):
 	case w.accepts(unluckyTask, isOther && w.hasBadLuck(run)):
 	default:
 		w.charge(wrongResult, "nothing explains the result %+v", r)

@@ -68,6 +68,7 @@ type group struct {
 	ages      bool                        // it has had a maximum age
 	overdrawn bool                        // the library took it below its budget, and it has not recovered
 
+	supplyLedger
 	reserveLedger
 	clusterLedger
 	warmLedger

@@ -211,6 +211,7 @@ func (w *world) everyMinute() {
 		w.attendAll()
 		w.countCosts()
 		w.noteSurvivors()
+		w.noteWaits()
 		w.judgeReserveMinute()
 		if w.neighbor != nil {
 			w.judgeTurns()

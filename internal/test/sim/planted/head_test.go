@@ -31,5 +31,5 @@ var headBugs = []judgedBug{
 }
 
 func TestHeadBugsAreFound(t *testing.T) {
-	findByDrills(t, "^TestProp_WorkersThatNeedAHead$/drills", "planted bugs of workers with a head that the judge finds", headBugs)
+	findByJudge(t, "^TestProp_WorkersThatNeedAHead$/drills", "planted bugs of workers with a head that the judge finds", headBugs)
 }

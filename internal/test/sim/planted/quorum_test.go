@@ -40,11 +40,12 @@ var quorumBugs = []judgedBug{
 }
 
 func TestQuorumBugsAreFound(t *testing.T) {
-	findByDrills(t, "^TestProp_Clusters$/drills", "planted bugs of quorums that the judge finds", quorumBugs)
+	findByJudge(t, "^TestProp_Clusters$/drills", "planted bugs of quorums that the judge finds", quorumBugs)
 }
 
-// findByDrills only checks in the short form that the bugs apply to the source.
-func findByDrills(t *testing.T, drills, figure string, bugs []judgedBug) {
+// findByJudge runs the short form of some tests of the judge with each bug. Its own short form only checks that the bugs
+// apply to the source.
+func findByJudge(t *testing.T, tests, figure string, bugs []judgedBug) {
 	found := 0
 	for _, b := range bugs {
 		t.Run(b.name, func(t *testing.T) {
@@ -52,7 +53,7 @@ func findByDrills(t *testing.T, drills, figure string, bugs []judgedBug) {
 			if !verify.Full() {
 				return
 			}
-			run := exec.Command("go", "test", "-tags", "proof", "-vet=off", "-overlay", overlay, "./internal/test/sim/judge", "-run", drills)
+			run := exec.Command("go", "test", "-tags", "proof", "-vet=off", "-overlay", overlay, "./internal/test/sim/judge", "-run", tests)
 			run.Dir = root
 			out, err := run.CombinedOutput()
 			require.Error(t, err, "%s is not found", b.name)

@@ -32,5 +32,5 @@ var taskBugs = []judgedBug{
 }
 
 func TestTaskBugsAreFound(t *testing.T) {
-	findByDrills(t, "^TestProp_Tasks$/drills", "planted bugs of tasks that the judge finds", taskBugs)
+	findByJudge(t, "^TestProp_Tasks$/drills", "planted bugs of tasks that the judge finds", taskBugs)
 }
