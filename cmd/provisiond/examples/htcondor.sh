@@ -1,6 +1,6 @@
 #!/bin/bash
 # "htcondor.sh survey|enroll|drain|remove" connects provisiond to an HTCondor pool, and "htcondor.sh agent" runs
-# an execute node on a machine. It needs jq. It was tried with HTCondor 23.9.
+# an execute node on a machine. It needs jq. It was tried with Debian's packages of HTCondor 23.9 and 25.14.
 #
 # A machine has one partitionable slot, and calls itself $AGENT_NAME. A place is one CPU with its share of the memory.
 set -euo pipefail
@@ -54,9 +54,23 @@ remove() {
 	printf 'MyType="Query"\nTargetType="Machine"\nRequirements=Machine=="%s"\n' "$AGENT_NAME" | condor_advertise INVALIDATE_STARTD_ADS
 }
 
+# make_directories makes the directories that your configuration puts below LOCAL_DIR, such as log/condor in a package.
+make_directories() {
+	local name path ids owner=()
+	if [ "$EUID" = 0 ]; then # the daemons switch to another user, who cannot enter the directory of this script
+		_CONDOR_LOCAL_DIR=/var/lib/condor/$AGENT_NAME
+		ids=${CONDOR_IDS:-$(condor_config_val CONDOR_IDS 2>/dev/null || echo condor.condor)}
+		owner=(-o "${ids%.*}" -g "${ids#*.}")
+	fi
+	for name in RUN LOG LOCK SPOOL EXECUTE; do
+		path=$(condor_config_val $name)
+		[ -d "$path" ] || install -d "${owner[@]}" "$path"
+	done
+}
+
 agent() {
 	local dir=$PWD/condor
-	mkdir -p "$dir"/{run,log,lock,spool,execute,tokens}
+	mkdir -p "$dir/tokens"
 	(umask 077 && echo "${TOKEN:?}" >"$dir/tokens/pool")
 	unset TOKEN
 	export _CONDOR_LOCAL_DIR=$dir _CONDOR_DAEMON_LIST="MASTER STARTD" _CONDOR_NETWORK_HOSTNAME=$AGENT_NAME
@@ -64,6 +78,7 @@ agent() {
 	export _CONDOR_SEC_TOKEN_DIRECTORY=$dir/tokens _CONDOR_SEC_TOKEN_SYSTEM_DIRECTORY=$dir/tokens
 	export _CONDOR_SEC_CLIENT_AUTHENTICATION_METHODS=IDTOKENS _CONDOR_SEC_TOKEN_POOL_SIGNING_KEY_FILE=$dir/key
 	export _CONDOR_MAXJOBRETIREMENTTIME=86400 # as jobs.maxJobTime; without it, condor_drain evicts the jobs
+	make_directories
 	exec condor_master -f
 }
 

@@ -1,6 +1,6 @@
 # Up to 50 execute nodes of HTCondor on EC2, with 4 CPUs each. Run the service on the access point, as a user who
 # may drain nodes and sign tokens. The image needs HTCondor with your pool's configuration, and a copy of htcondor.sh.
-# The script was tried with HTCondor 23.9 on local machines, and not on EC2. No automatic test runs it.
+# The script was tried with HTCondor 23.9 and 25.14 on local machines, and not on EC2. No automatic test runs it.
 #
 # Allow:  attach iam-policy.json to the user or role of this service. It covers all instances of the account.
 # Ports:  the machines must reach port 8443 of this host. They and the hosts of your pool must reach each other on 9618.
