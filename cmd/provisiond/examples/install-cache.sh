@@ -1,5 +1,6 @@
 #!/bin/sh
 # Installs the HTTP cache Varnish on Debian 12. Run it as root: as a group's userDataFile, or to build an image.
+# It leaves unattended upgrades on, because a cache runs for months and has no job that they could disturb.
 #
 # Not tried: this script has never run.
 set -eu

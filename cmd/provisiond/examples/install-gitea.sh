@@ -7,6 +7,8 @@ set -eu
 # Empty means the latest release, which may need a later Gitea than yours. Write the version that works for you here.
 version=
 
+# Turn unattended upgrades off. They would change packages under a job, and hold the lock of apt when a job needs it.
+echo 'APT::Periodic::Enable "0";' >/etc/apt/apt.conf.d/99no-unattended-upgrades
 export DEBIAN_FRONTEND=noninteractive
 apt-get update
 # A job on the host needs Node.js for actions such as checkout.

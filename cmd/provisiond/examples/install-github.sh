@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs GitHub's runner on Debian 12. Run it as root: as a group's userDataFile, or to build an image, as with
+# Installs GitHub's runner on Debian 12 or later. Run it as root: as a group's userDataFile, or to build an image, as with
 # Packer. The service registers and starts the runner. Add the tools of your jobs below.
 #
 # Not tried: the real downloads, the packages and the real runner. The script has run only against stand-ins.
@@ -8,9 +8,11 @@ set -eu
 # requests by address, so build an image if many machines share one.
 release=latest
 
+# Turn unattended upgrades off. They would change packages under a job, and hold the lock of apt when a job needs it.
+echo 'APT::Periodic::Enable "0";' >/etc/apt/apt.conf.d/99no-unattended-upgrades
 export DEBIAN_FRONTEND=noninteractive
 apt-get update
-apt-get -o DPkg::Lock::Timeout=300 install -y --no-install-recommends ca-certificates curl git jq libicu72 procps
+apt-get -o DPkg::Lock::Timeout=300 install -y --no-install-recommends ca-certificates curl git jq procps
 
 work=$(mktemp -d)
 trap 'rm -r "$work"' EXIT
@@ -26,4 +28,5 @@ echo "$checksum  runner.tar.gz" | sha256sum --check
 id runner >/dev/null 2>&1 || useradd --create-home runner
 mkdir -p /opt/actions-runner
 tar -xzf runner.tar.gz -C /opt/actions-runner
+/opt/actions-runner/bin/installdependencies.sh # the names of its libraries differ between releases of Debian
 chown -R runner: /opt/actions-runner

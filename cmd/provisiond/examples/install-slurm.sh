@@ -5,6 +5,8 @@
 # Debian 12 has Slurm 22.05, and apt checks the signatures of its packages. Your slurmctld must accept that version.
 # This script is tested on Debian 12 in a container, but not at a cloud.
 set -eu
+# Turn unattended upgrades off. They would change packages under a job, and hold the lock of apt when a job needs it.
+echo 'APT::Periodic::Enable "0";' >/etc/apt/apt.conf.d/99no-unattended-upgrades
 export DEBIAN_FRONTEND=noninteractive
 apt-get update
 apt-get -o DPkg::Lock::Timeout=300 install -y --no-install-recommends curl munge procps slurm-client slurmd

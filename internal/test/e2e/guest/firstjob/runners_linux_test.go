@@ -28,8 +28,10 @@ func releases(t *testing.T, damage string) http.Handler {
 	var archive bytes.Buffer
 	packer := gzip.NewWriter(&archive)
 	files := tar.NewWriter(packer)
-	require.NoError(t, files.WriteHeader(&tar.Header{Name: "run.sh", Mode: 0o755, Size: int64(len(runner))}))
-	must(files.Write([]byte(runner)))
+	for _, file := range []struct{ name, text string }{{"run.sh", runner}, {"bin/installdependencies.sh", "#!/bin/sh\ntouch /run/dependencies\n"}} {
+		require.NoError(t, files.WriteHeader(&tar.Header{Name: file.name, Mode: 0o755, Size: int64(len(file.text))}))
+		must(files.Write([]byte(file.text)))
+	}
 	require.NoError(t, files.Close())
 	require.NoError(t, packer.Close())
 
@@ -67,7 +69,10 @@ func TestRunnersAreInstalledOnlyWithTheirChecksum(t *testing.T) {
 		assert.Contains(t, out, "did NOT match", script)
 		must(machine.Run("test ! -e " + start.program))
 
+		must(machine.Run("rm /etc/apt/apt.conf.d/99no-unattended-upgrades")) // each script has to write it
 		must(install(sound))
+		assert.Equal(t, "enabled='0'", must(machine.Run("apt-config shell enabled APT::Periodic::Enable")), script)
 		assert.Equal(t, "the runner runs as "+start.user, must(machine.Run("runuser -u "+start.user+" "+start.program)))
 	}
+	must(machine.Run("test -e /run/dependencies"))
 }
