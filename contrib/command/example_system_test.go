@@ -13,7 +13,7 @@ import (
 // Read the length of a queue. Give the system to [agents.New], and the group scales with it.
 func ExampleNewSystem() {
 	system, err := commandprovisioning.NewSystem(commandprovisioning.SystemConfig{
-		Survey: []string{"echo", "2.5"}, // for Celery: redis-cli -e llen celery
+		Survey: []string{"echo", "2.5"}, // for a list in Redis: redis-cli -e llen jobs
 	})
 	if err != nil {
 		log.Fatal(err)

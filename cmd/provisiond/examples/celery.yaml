@@ -1,7 +1,10 @@
-# Up to 4 Celery workers, scaled by the length of their queue in Redis. docs/queues.md explains it.
-# Tested with Celery 5.2 and Redis 7.0, through a rollout under a full queue and a crash of the service.
-# The machines are processes on this computer. For real ones, change the provider, home.url and the address
-# of Redis, and give the group a shape.
+# Up to 4 Celery workers, scaled by the tasks that are due in their queue in Redis. docs/queues.md explains it.
+# Tested with Celery 5.2 and 5.6 and Redis 7.0, through a rollout under a full queue, a crash of the service and a lost machine.
+# The machines are processes on this computer, which needs Linux. For real ones, change the provider, home.url and the
+# address of Redis, and give the group a shape.
+#
+# Copy:   celery_probe.py to the directory of your tasks.py.
+# Edit:   PYTHONPATH, and visibility_timeout in celery.sh if your application sets it.
 version: 2
 run: celery
 home: {url: "https://127.0.0.1:8443"}
@@ -10,12 +13,14 @@ providers:
 systems:
   queue:
     command:
-      survey: [redis-cli, -e, llen, celery]
+      survey: [./celery.sh, celery] # the name of the queue
 groups:
   workers:
-    # Jobs that a worker has fetched ahead are missing from the length, so let it fetch as few as possible.
-    command: [celery, -A, tasks, worker, --concurrency=1, --prefetch-multiplier=1]
+    # The survey misses the tasks that a worker has fetched ahead, so let it fetch as few as possible.
+    command: [celery, -A, tasks, worker, --include=celery_probe, --concurrency=1, --prefetch-multiplier=1]
     env:
+      CELERY_WORKER_DISABLE_PREFETCH: "true" # --disable-prefetch of Celery 5.6, in a form that older versions ignore
       CELERY_BROKER_URL: redis://127.0.0.1:6379
       PYTHONPATH: /srv/app # the directory of your tasks.py
-    jobs: {max: 4, idleTime: 10m}
+    # The probe succeeds while a task holds the lock of celery_probe.py.
+    jobs: {max: 4, idleTime: 10m, probe: flock --nonblock --conflict-exit-code 0 working false}

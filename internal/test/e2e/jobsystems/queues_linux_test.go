@@ -32,12 +32,12 @@ type workQueue struct {
 	edits     []string // of that file, in pairs
 	submitter string   // a program in testdata/queues
 	list      string   // the key of the waiting jobs
-	farewell  string   // what a worker logs at SIGTERM
+	farewell  string   // what a worker logs at SIGTERM, in lower case
 }
 
 var (
-	rq     = workQueue{example: "rq", submitter: "enqueue.py", list: "rq:queue:default", farewell: "Warm shut down requested"}
-	celery = workQueue{example: "celery", submitter: "tasks.py", list: "celery", farewell: "Warm shutdown"}
+	rq     = workQueue{example: "rq", submitter: "enqueue.py", list: "rq:queue:default", farewell: "warm shut down requested"}
+	celery = workQueue{example: "celery", submitter: "tasks.py", list: "celery", farewell: "warm shutdown"}
 )
 
 func TestQueueOfRQ(t *testing.T) {
@@ -45,7 +45,7 @@ func TestQueueOfRQ(t *testing.T) {
 	withBinary(t, rq.story)
 }
 
-// The service sees RQ here as it sees Celery, which the short form leaves out.
+// The service sees only a length here, with neither a list nor a probe.
 func TestQueueOfRQWithoutItsList(t *testing.T) {
 	needPrograms(t, "redis-server", "rq")
 	length := rq
@@ -89,12 +89,14 @@ func startRedis(t *testing.T) {
 	t.Setenv("PATH", "/usr/bin:"+os.Getenv("PATH")) // another Python would not find Debian's packages
 	require.NoError(t, os.Mkdir(path("ended"), 0o755))
 	require.NoError(t, os.CopyFS(path("app"), os.DirFS("testdata/queues")))
+	write(t, "app/celery_probe.py", string(must(os.ReadFile(examples+"/celery_probe.py"))))
 	t.Cleanup(start(t, "redis", nil, "redis-server", "--bind", "127.0.0.1", "--save", "", "--dir", path()))
 	await(t, "Redis answers", func() bool { return exec.Command("redis-cli", "-e", "ping").Run() == nil })
 }
 
-func (q workQueue) submit(t *testing.T, jobs ...string) {
-	run(t, append([]string{"env", "CELERY_BROKER_URL=redis://127.0.0.1", "python3", path("app", q.submitter)}, jobs...)...)
+// submit queues jobs by their names. The options of testdata/queues/job.py may come first.
+func (q workQueue) submit(t *testing.T, arguments ...string) {
+	run(t, append([]string{"env", "CELERY_BROKER_URL=redis://127.0.0.1", "python3", path("app", q.submitter)}, arguments...)...)
 }
 
 func (q workQueue) length(t *testing.T) int {
@@ -119,7 +121,7 @@ func (q workQueue) signaled(t *testing.T) []queueJob {
 	return slices.DeleteFunc(runningJobs(t), func(job queueJob) bool {
 		log, err := os.ReadFile(filepath.Join(job.home, "log"))
 		require.NoError(t, err, "the machine of the job %s is gone", job.name)
-		return !strings.Contains(string(log), q.farewell)
+		return !strings.Contains(strings.ToLower(string(log)), q.farewell)
 	})
 }
 
@@ -233,7 +235,13 @@ func checkRQ(t *testing.T, config commandprovisioning.SystemConfig) {
 }
 
 func startRQWorker(t *testing.T, name string) *process {
-	p := &process{t: t, log: name + ".log", cmd: exec.Command("rq", "worker", "--url", "redis://127.0.0.1", "--name", name), ended: make(chan struct{})}
+	return startWorker(t, name, "rq", "worker", "--url", "redis://127.0.0.1", "--name", name)
+}
+
+// startWorker starts a worker without a machine, in the directory of the test and in a process group of its own.
+func startWorker(t *testing.T, name string, command ...string) *process {
+	p := &process{t: t, log: name + ".log", cmd: exec.Command(command[0], command[1:]...), ended: make(chan struct{})}
+	p.cmd.Dir, p.cmd.SysProcAttr = path(), &syscall.SysProcAttr{Setpgid: true}
 	file := must(os.Create(path(p.log)))
 	defer file.Close()
 	p.cmd.Env = append(os.Environ(), "AGENT_NAME="+name, "VERSION=v1", "PHONEHOME=none", "PYTHONPATH="+path("app"))

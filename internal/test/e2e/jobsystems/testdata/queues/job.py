@@ -1,7 +1,20 @@
 """The job of the tests. It records its start and its end, and works until the test lets it finish."""
 
+import argparse
 import os
 import time
+
+
+def parse_order():
+    """Reads the arguments of a program that queues jobs."""
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--queue")
+    parser.add_argument("--priority", type=int, help="with RQ, any priority means the queue high")
+    parser.add_argument("--delay", type=int, help="in seconds; it may be negative")
+    parser.add_argument("--zone", type=float, default=0, help="the hours east of UTC in which Celery writes the time")
+    parser.add_argument("--retry", action="store_true", help="run the job again if its machine is lost")
+    parser.add_argument("names", nargs="+")
+    return parser.parse_args()
 
 
 def work(directory, name):
