@@ -54,6 +54,97 @@ func TestAQueueThatStandsStillBesideWorkersNeedsAttention(t *testing.T) {
 	})
 }
 
+// The program has always worked like this, so nothing but the page may say that it does not.
+func TestAQueueThatMayWorkIsNoError(t *testing.T) {
+	t.Run("long jobs", func(t *testing.T) {
+		withoutList(t, agents.Config{Max: 3}, func(w *world) {
+			w.submit(4, 2*time.Hour)
+			w.run(90 * time.Minute)
+			require.Equal(w.t, amber, w.urgency())
+			require.NoError(w.t, w.stats().Err)
+		})
+	})
+	t.Run("jobs come faster than they are done", func(t *testing.T) {
+		withoutList(t, agents.Config{Max: 2}, func(w *world) {
+			for range 70 * 6 {
+				w.submit(3, time.Minute)
+				w.run(10 * time.Second)
+			}
+			require.Greater(w.t, w.Done, 100)
+			require.Equal(w.t, amber, w.urgency(), "no survey has seen a shorter queue")
+			require.NoError(w.t, w.stats().Err)
+		})
+	})
+}
+
+func TestFailingSurveysDoNotHideAQueueThatStandsStill(t *testing.T) {
+	withoutList(t, agents.Config{Max: 1}, func(w *world) {
+		failFor := func(d time.Duration) {
+			w.fail(errDown, "survey")
+			w.run(d)
+			require.ErrorIs(w.t, w.stats().Err, errDown)
+			w.fail(nil)
+		}
+		w.block(1)
+		w.run(3 * time.Minute)
+		failFor(10 * time.Minute)
+		w.run(20 * time.Second)
+		require.Equal(w.t, green, w.urgency(), "nobody has seen the queue meanwhile")
+		for range 3 {
+			failFor(20 * time.Second)
+			w.run(2 * time.Minute)
+		}
+		require.Equal(w.t, amber, w.urgency())
+	})
+}
+
+func TestARestartDoesNotHideAQueueThatStandsStill(t *testing.T) {
+	const alarmKey = "agents-still/w/"
+	restart := func(w *world) {
+		w.Start() // which kills the last process
+		w.run(20 * time.Second)
+	}
+	t.Run("it stays", func(t *testing.T) {
+		withoutList(t, agents.Config{Max: 3}, func(w *world) {
+			unblock := w.block(1)
+			w.run(15 * time.Minute)
+			restart(w)
+			require.Equal(w.t, amber, w.urgency())
+			require.NoError(w.t, w.stats().Err)
+			unblock()
+			w.run(time.Minute)
+			require.Equal(w.t, green, w.urgency())
+			require.Empty(w.t, w.Controller().Memos(alarmKey))
+		})
+	})
+	t.Run("it is a fault, and the run ends", func(t *testing.T) {
+		withoutList(t, agents.Config{Max: 3}, func(w *world) {
+			w.block(1)
+			w.run(65 * time.Minute)
+			w.fail(errDown, "survey")
+			restart(w)
+			w.fail(nil)
+			w.run(20 * time.Second)
+			require.ErrorContains(w.t, w.stats().Err, "more workers have started than jobs wait")
+			require.NoError(w.t, w.Controller().Teardown(w.t.Context()))
+			w.run(time.Minute)
+			require.Empty(w.t, w.Controller().Memos(alarmKey))
+		})
+	})
+	t.Run("the queue has moved meanwhile", func(t *testing.T) {
+		withoutList(t, agents.Config{Max: 1}, func(w *world) {
+			w.submit(3, 20*time.Minute)
+			w.run(15 * time.Minute)
+			require.Equal(w.t, amber, w.urgency())
+			w.Stop()
+			w.run(10 * time.Minute)
+			restart(w)
+			require.Equal(w.t, 1, w.stats().Waiting)
+			require.Equal(w.t, green, w.urgency())
+		})
+	})
+}
+
 func TestNewWorkersDoNotHideAQueueThatStandsStill(t *testing.T) {
 	withoutList(t, agents.Config{Max: 100}, func(w *world) {
 		w.block(1)
@@ -115,8 +206,10 @@ func TestAWorkerThatLeavesForANewHeadSaysSo(t *testing.T) {
 		require.True(w.t, w.Controller().Tenant("w").(needs.User).UseNeeds(&h))
 		w.submit(1, time.Hour)
 		w.run(5 * time.Minute)
+		page := status.Handler(w.Controller())
 		h.moveTo("10.0.0.2")
 		w.run(2 * time.Minute)
+		require.Regexp(w.t, `Deleting w-0[^"]*a group that it needs has other addresses now`, fetch(page, "/status.json"))
 		require.Contains(w.t, w.shown("/slot.json?id=w-0"), "a group that it needs has other addresses now")
 		require.NotContains(w.t, w.shown("/slot.json?id=w-0"), "released")
 	})
