@@ -65,11 +65,14 @@ func (l workload) whyReleased(e *provisioning.Explanation) string {
 	if !drains(e) {
 		return ""
 	}
-	tenant, ok := l.controller.Tenant(e.Group).(interface {
-		HasOldHosts(provisioning.ExternalKey) bool
-	})
-	if ok && tenant.HasOldHosts(l.keyOf(e)) {
-		return "a group that it needs has other addresses now, so it is replaced"
+	return whyReleased(l.controller, e.Group, l.keyOf(e))
+}
+
+func whyReleased(c *provisioning.Controller, group provisioning.NodeGroupID, key provisioning.ExternalKey) string {
+	if tenant, ok := c.Tenant(group).(interface {
+		WhyReleased(provisioning.ExternalKey) string
+	}); ok {
+		return tenant.WhyReleased(key)
 	}
 	return ""
 }

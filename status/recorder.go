@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"sync"
@@ -80,6 +81,9 @@ func (r *recorder) watch(c *provisioning.Controller) {
 		}
 		if e.Kind == provisioning.EventAttemptFailed {
 			r.logs.watch(e)
+		}
+		if e.Kind == provisioning.EventDeleting && e.Leaving == "undesired" && e.Rental != nil {
+			e.Reason = cmp.Or(whyReleased(c, e.Rental.Group, e.Rental.Key), e.Reason)
 		}
 		r.onEvent(e)
 	})

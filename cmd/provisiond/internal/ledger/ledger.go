@@ -5,6 +5,7 @@
 package ledger
 
 import (
+	"cmp"
 	"sync"
 	"time"
 
@@ -87,7 +88,7 @@ func (l *Ledger) Close() {
 func (l *Ledger) Record(e provisioning.Event, instead func(provisioning.Event)) {
 	var agent string
 	if e.Rental != nil {
-		agent = l.follow(e)
+		agent, e.Reason = l.follow(e), l.reasonOf(e)
 	}
 	if instead == nil || e.Kind == provisioning.EventMachineGone {
 		logEvent(e, agent)
@@ -127,21 +128,39 @@ func (l *Ledger) follow(e provisioning.Event) (agent string) {
 	return agent
 }
 
-// askForAgent does not hold the lock while it asks, so a scrape never waits for a scaler.
-func (l *Ledger) askForAgent(r *provisioning.Rental) string {
+// tenantOf returns nil between two terms. Callers ask the tenant without the lock, so a scrape never waits for a scaler.
+func (l *Ledger) tenantOf(r *provisioning.Rental) provisioning.Tenant {
 	l.mu.Lock()
 	c := l.controller
 	l.mu.Unlock()
 	if c == nil {
-		return ""
+		return nil
 	}
-	scaler, ok := c.Tenant(r.Group).(interface {
+	return c.Tenant(r.Group)
+}
+
+func (l *Ledger) askForAgent(r *provisioning.Rental) string {
+	scaler, ok := l.tenantOf(r).(interface {
 		AgentName(provisioning.ExternalKey) string
 	})
 	if !ok {
 		return ""
 	}
 	return scaler.AgentName(r.Key)
+}
+
+// reasonOf returns the reason of an event about a machine. Only a scaler knows why it has released a slot.
+func (l *Ledger) reasonOf(e provisioning.Event) string {
+	if e.Kind != provisioning.EventDeleting || e.Leaving != "undesired" {
+		return e.Reason
+	}
+	scaler, ok := l.tenantOf(e.Rental).(interface {
+		WhyReleased(provisioning.ExternalKey) string
+	})
+	if !ok {
+		return e.Reason
+	}
+	return cmp.Or(scaler.WhyReleased(e.Rental.Key), e.Reason)
 }
 
 // count adds the time of a machine until now to its account. The caller holds mu.

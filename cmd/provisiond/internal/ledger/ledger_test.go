@@ -89,3 +89,34 @@ func TestTheLedgerGoesOnFromOneControllerToTheNext(t *testing.T) {
 		assert.Equal(t, 3*time.Hour, gone[0].Billed)
 	})
 }
+
+// movedScaler has a reason of its own for releasing w-1.
+type movedScaler struct{ forgetfulScaler }
+
+func (movedScaler) WhyReleased(key provisioning.ExternalKey) string {
+	if key.Node == "w-1" {
+		return "its head has moved"
+	}
+	return ""
+}
+
+func TestTheLogSaysWhyAScalerHasReleasedAMachine(t *testing.T) {
+	log := captureLog(t)
+	synctest.Test(t, func(t *testing.T) {
+		var l Ledger
+		groups := []provisioning.NodeGroupSpec{{GroupID: "w", Count: 3}}
+		c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: fakebackend.New(fakebackend.Config{}),
+			Shape: provisioning.ClusterShape{RunID: "run", Groups: groups}, OnEvent: func(e provisioning.Event) { l.Record(e, nil) },
+			Tenants: map[provisioning.NodeGroupID]provisioning.Tenant{"w": movedScaler{forgetfulScaler{new(string)}}}})
+		require.NoError(t, err)
+		l.Open(c, groups)
+		go c.Run(t.Context())
+		time.Sleep(time.Minute)
+		require.NoError(t, c.Update(t.Context(), func(s *provisioning.ClusterShape) { s.Groups[0].Except = []int{0, 1} }))
+		time.Sleep(time.Minute)
+		_, err = c.Close(t.Context())
+		require.NoError(t, err)
+	})
+	assert.Regexp(t, `"Deleting".*"w-0".*it was released`, log.String())
+	assert.Regexp(t, `"Deleting".*"w-1".*its head has moved`, log.String())
+}
