@@ -5,6 +5,7 @@
 package status
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -33,7 +34,8 @@ func spreadConcerns(slots []provisioning.Explanation, shape provisioning.Cluster
 		if !group[0].Stateful || len(group) < smallestSpread {
 			continue
 		}
-		if spec := shape.Group(group[0].Group); spec == nil || !spec.Capacity.Spread || len(group) != spec.Count-len(spec.Except) {
+		spec := shape.Group(group[0].Group)
+		if spec == nil || !spreadsOverPlaces(spec) || len(group) != spec.Count-len(spec.Except) {
 			continue
 		}
 		if where, names := majorityOf(group, nodes); names != nil {
@@ -43,6 +45,17 @@ func spreadConcerns(slots []provisioning.Explanation, shape provisioning.Cluster
 		}
 	}
 	return all
+}
+
+// spreadsOverPlaces is false for a group that is meant to stay in one zone, and spreads only over instance types, for example.
+// No member that is replaced could leave that zone.
+func spreadsOverPlaces(spec *provisioning.NodeGroupSpec) bool {
+	places := make(map[place]bool)
+	for _, a := range spec.Capacity.Alternatives {
+		places[placeOf(machine{Provider: cmp.Or(a.Provider, spec.Provider), Alternative: a.Name,
+			Region: cmp.Or(a.Shape.Region, spec.Shape.Region), Zone: cmp.Or(a.Shape.Zone, spec.Shape.Zone)})] = true
+	}
+	return spec.Capacity.Spread && len(places) > 1
 }
 
 // majorityOf returns the place that has more than half of the members, and their slots. It returns no slots if there is no

@@ -48,3 +48,24 @@ func TestASpreadQuorumWithItsMajorityInOneZoneNeedsAttention(t *testing.T) {
 		require.Equal(t, badge{"converged", 0}, f.badge(), f.attention())
 	})
 }
+
+func TestAQuorumThatIsMeantToStayInOneZoneNeedsNoAttention(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db := group("db", 3)
+		db.Shape.Zone, db.Capacity.Spread = "a", true
+		for _, size := range []string{"small", "medium", "large"} {
+			db.Capacity.Alternatives = append(db.Capacity.Alternatives, provisioning.Alternative{Name: size, Shape: provisioning.NodeShape{InstanceType: size}})
+		}
+		keeper, err := members.New(members.Group{ID: "db", Membership: members.Quorum})
+		require.NoError(t, err)
+		f := &fleet{cluster: &cluster{t: t, fake: fakebackend.New(fakebackend.Config{DistinctAddresses: true})}}
+		f.Controller, err = provisioning.NewController(keeper.Configure(provisioning.ControllerConfig{
+			Backend: fakebackend.Checker{Drainer: fakebackend.Drainer{Backend: f.fake}},
+			Shape:   provisioning.ClusterShape{RunID: "run", Groups: []provisioning.NodeGroupSpec{db}}}))
+		require.NoError(t, err)
+		f.page = Handler(f.Controller)
+		defer f.run()()
+		elapse(5 * time.Minute)
+		require.Equal(t, badge{"converged", 0}, f.badge(), f.attention())
+	})
+}
