@@ -93,7 +93,7 @@ function show() {
     li.dataset.bad = c.urgency;
     if (c.since && !c.sinceMoved) make("b", li, `${ago(c.since)} in the queue `);
     if (c.since && c.sinceMoved && hasStood(c.since)) make("b", li, `The queue has not moved for ${ago(c.since)}. `);
-    if (!c.state) return li.append(c.text);
+    if (!c.state) return li.append(c.brief || c.text); // a click on the line shows the whole text
     make("b", li, `${count(c.slots)} ${c.state} `);
     li.append((c.slots > 1 ? "such as " : "") + c.node + (c.summary ? ": " + c.summary : ""));
   }, !concerns.length && "Nothing");

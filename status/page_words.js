@@ -21,7 +21,7 @@ const phrases = [
 const inPlainWords = text => phrases.reduce((result, [phrase, plain]) => result.replace(phrase, plain), text);
 
 /** The fields of the server's answers that hold sentences. */
-const sentenceFields = new Set(["text", "summary", "sentence", "warning", "reason", "waitingFor", "failure", "lastError",
+const sentenceFields = new Set(["text", "brief", "summary", "sentence", "warning", "reason", "waitingFor", "failure", "lastError",
   "failedReason", "deleteReason", "haltReason"]);
 
 /** Reads an answer of the server. The log of a machine stays as it is. @type {(r: Response) => Promise<any>} */
