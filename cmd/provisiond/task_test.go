@@ -376,6 +376,7 @@ func TestACountOf0EndsARunWithoutAResult(t *testing.T) {
 	s.awaitStarts(1)
 	s.edit("count: 1", "count: 2")
 	assert.Regexp(t, "RUNS AGAIN.*under way is stopped.*\nNo other machine is replaced", s.run("plan"))
+	assert.Regexp(t, `"group": "train",\s+"rents": 0,\s+"replaces": 0,\s+"givesBack": 0,\s+"runsAgain": true`, s.run("plan", "-json"))
 	s.edit("count: 2", "count: 0")
 	assert.Contains(t, s.run("reload"), "the task is stopped")
 	assert.Equal(t, progress.NoResult, s.awaitExit())
