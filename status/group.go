@@ -97,8 +97,9 @@ func outlinerOf(tenant provisioning.Tenant) (membership.Outliner, bool) {
 func memberOf(e *provisioning.Explanation, nodes nodeSource, conditions map[provisioning.LogicalNodeID]membership.Condition) member {
 	m := member{Node: e.Node, Leaving: e.Leaving}
 	n, ok := nodes.Node(e.Node)
-	hasMachine := ok && n.Attempt == e.Attempt && n.Record.Lease != "" && e.Stage != provisioning.StageDestroyed // a pass may have run since e
-	if !hasMachine {
+	isSameAttempt := ok && n.Attempt == e.Attempt // a pass may have run since e
+	hasMachine := n.Record.Lease != "" && e.Stage != provisioning.StageDestroyed
+	if !isSameAttempt || !hasMachine {
 		return m
 	}
 	m.Zone, m.Image, m.Condition = n.Record.Spec.Shape.Zone, e.Image, conditions[e.Node]

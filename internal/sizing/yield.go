@@ -50,7 +50,8 @@ func (p *planner) spares(sweep bool) *spares {
 	}
 	// The idle machines of a group without Warm and Reserve go by themselves. If they went sooner, two such
 	// groups would keep renting machines in turn.
-	if needsMore := waits || len(p.plan.add) > 0; needsMore || !sweep || !p.view.stocks {
+	needsMore := waits || len(p.plan.add) > 0
+	if needsMore || !sweep || !p.view.stocks {
 		return found
 	}
 	var stopped []spareMachine

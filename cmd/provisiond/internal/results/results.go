@@ -64,7 +64,8 @@ func (s *stored) check() error {
 		return errors.New("it lacks the run or the tasks")
 	}
 	for _, r := range s.Tasks {
-		if isOver := r.Over || r.Ended; !isOver || r.Version == "" || r.Began.IsZero() {
+		isOver, namesItsRun := r.Over || r.Ended, r.Version != "" && !r.Began.IsZero()
+		if !isOver || !namesItsRun {
 			return errors.New("a result is incomplete")
 		}
 	}
