@@ -41,9 +41,12 @@ const entryOf = (byGroup, group) => byGroup && Object.hasOwn(byGroup, group) ? b
 const countsPlaces = p => entryOf(data.scalers, p.group)?.places > 1;
 const clock = new Intl.DateTimeFormat("en-GB", { month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", second: "2-digit", timeZoneName: "short" });
 
+/** Leaves out a password in the address of the page, with which fetch would refuse. @type {(path: string) => URL} */
+const urlOf = path => new URL(path, location.origin + location.pathname);
+
 /** Returns the JSON of an answer, or {refused: its text}. @type {(path: string, args: Object, method?: string) => Promise<Object>} */
 async function ask(path, args, method = "GET") {
-  const r = await fetch(path + "?" + new URLSearchParams(args), { method, signal: AbortSignal.timeout(20000) });
+  const r = await fetch(urlOf(path + "?" + new URLSearchParams(args)), { method, signal: AbortSignal.timeout(20000) });
   if (!r.ok) return { refused: await reasonOf(r) };
   return r.status === 204 ? {} : readAnswer(r);
 }
@@ -92,7 +95,7 @@ function show() {
   showList(byId("attention"), concerns, (li, c) => {
     li.dataset.bad = c.urgency;
     if (c.since && !c.sinceMoved) make("b", li, `${ago(c.since)} in the queue `);
-    if (c.since && c.sinceMoved && hasStood(c.since)) make("b", li, `The queue has not moved for ${ago(c.since)}. `);
+    if (c.since && c.sinceMoved && hasStood(c.since)) make("b", li, `The queue has not got shorter for ${ago(c.since)}. `);
     if (!c.state) return li.append(c.brief || c.text); // a click on the line shows the whole text
     make("b", li, `${count(c.slots)} ${c.state} `);
     li.append((c.slots > 1 ? "such as " : "") + c.node + (c.summary ? ": " + c.summary : ""));
@@ -274,7 +277,7 @@ function aboutQueue(p) {
   if (p.queueUnknown) return "Queue: unknown, so the counts of machines may be out of date.";
   if (!p.waiting) return "Queue: empty.";
   const unit = (countsPlaces(p) ? "place" : "job") + (p.waiting > 1 ? "s" : "");
-  return `Queue: ${count(p.waiting)} ${unit}${p.reason ? ` (${p.reason})` : ""}${hasStood(p.waitingSince) ? `; it has not moved for ${ago(p.waitingSince)}` : ""}.`;
+  return `Queue: ${count(p.waiting)} ${unit}${p.reason ? ` (${p.reason})` : ""}${hasStood(p.waitingSince) ? `; it has not got shorter for ${ago(p.waitingSince)}` : ""}.`;
 }
 
 /** A queue that works also rests between two jobs, so less than a minute is no news. @type {(movedAt: string) => boolean} */
@@ -363,7 +366,7 @@ function lost(e) {
 let tag = "";
 async function update() {
   try {
-    const r = await fetch("status.json", { headers: tag ? { "If-None-Match": tag } : {}, signal: AbortSignal.timeout(10000) });
+    const r = await fetch(urlOf("status.json"), { headers: tag ? { "If-None-Match": tag } : {}, signal: AbortSignal.timeout(10000) });
     if (r.status === 200) {
       data = await readAnswer(r);
       tag = r.headers.get("ETag");
