@@ -20,8 +20,21 @@ const (
 // counts are the slots that are desired, billed, up with any spec, and ready.
 type counts [4]int64
 
-func countsOf(s provisioning.Status) counts {
-	return counts{int64(s.Desired), int64(s.Billed), int64(s.Up), int64(s.Ready)}
+// countsOf takes a member of a quorum for ready and up only while its keeper does. The controller does not suspect members
+// that fail their checks for want of a majority, so its counts would even rise in an outage.
+func countsOf(c *provisioning.Controller, s provisioning.Status) counts {
+	up, ready := s.Up, s.Ready
+	for i := range s.Groups {
+		g := &s.Groups[i]
+		keeper, hasKeeper := outlinerOf(c.Tenant(g.Group))
+		if !hasKeeper {
+			continue
+		}
+		if majority := keeper.Outline(c).Majority; majority != nil {
+			up, ready = up-max(0, g.Up-majority.Up), ready-max(0, g.Ready-majority.Up)
+		}
+	}
+	return counts{int64(s.Desired), int64(s.Billed), int64(up), int64(ready)}
 }
 
 // point has a time in milliseconds since 1970 and the counts from then on.
@@ -124,6 +137,7 @@ func (r *recorder) sample() {
 		return
 	}
 	r.logs.collect(c, s)
+	counted := countsOf(c, s)
 	var pools []pool.Stats
 	if s.Running { // the tenants of a controller that does not run know no jobs
 		pools = poolsOf(c, s)
@@ -133,7 +147,7 @@ func (r *recorder) sample() {
 	if r.controller != c {
 		return
 	}
-	r.chart.add(s.Now, countsOf(s))
+	r.chart.add(s.Now, counted)
 	if s.Running {
 		r.chart.addQueue(s.Now, pools)
 	}

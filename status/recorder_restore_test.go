@@ -31,7 +31,7 @@ func TestPageAfterADeploy(t *testing.T) {
 		f.startJob("w-1")
 		require.Equal(t, http.StatusNoContent, f.post("/replace?id=w-1"))
 		elapse(5 * time.Minute)
-		before, counted := read(t, f.page).Events, countsOf(f.Status())
+		before, counted := read(t, f.page).Events, countsOf(f.Controller, f.Status())
 
 		f, stop := f.deploy()
 		defer stop()
