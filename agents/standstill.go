@@ -88,11 +88,12 @@ func (t *term) seeStandstill(now time.Time) {
 	}
 }
 
-// StandsStill reports whether the queue needs attention by the rule above.
-func (s tenant) StandsStill() bool {
+// StandsStill reports whether the queue needs attention by the rule above, and whether that is for want of a probe.
+func (s tenant) StandsStill() (is, needsProbe bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.term != nil && s.term.standstill.alarm != noAlarm
+	is = s.term != nil && s.term.standstill.alarm != noAlarm
+	return is, is && s.term.standstill.isBlind
 }
 
 // alarmMemo carries an alarm over to the next term. An operator who sees the alarm is likely to reload or restart the

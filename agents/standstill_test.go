@@ -41,6 +41,7 @@ func TestAQueueThatStandsStillBesideWorkersNeedsAttention(t *testing.T) {
 		require.Len(w.t, w.live(), 3)
 		require.Equal(w.t, amber, w.urgency())
 		require.Contains(w.t, w.stats().Detail, "nothing shows whether the workers have jobs")
+		require.Contains(w.t, w.shown("/status.json"), `"needsProbe":true`)
 		require.NoError(w.t, w.stats().Err)
 
 		w.run(time.Hour)

@@ -41,6 +41,8 @@ type scalers map[provisioning.NodeGroupID]scalerFacts
 
 type scalerFacts struct {
 	Places int `json:"places"` // of a machine; if it is 1, a place is a job
+	// NeedsProbe says that its queue stands still, and that only a probe could show whether the workers have jobs.
+	NeedsProbe bool `json:"needsProbe,omitempty"`
 
 	standsStill bool // its queue does, beside a worker that is not known to have a job
 }
@@ -49,8 +51,11 @@ func scalersOf(c *provisioning.Controller, s provisioning.Status) scalers {
 	all := make(scalers)
 	for _, g := range s.Groups {
 		if tenant, ok := c.Tenant(g.Group).(scaler); ok {
-			queue, watches := tenant.(interface{ StandsStill() bool })
-			all[g.Group] = scalerFacts{Places: tenant.Places(), standsStill: watches && queue.StandsStill()}
+			facts := scalerFacts{Places: tenant.Places()}
+			if queue, watches := tenant.(interface{ StandsStill() (is, needsProbe bool) }); watches {
+				facts.standsStill, facts.NeedsProbe = queue.StandsStill()
+			}
+			all[g.Group] = facts
 		}
 	}
 	return all

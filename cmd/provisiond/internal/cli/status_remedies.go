@@ -44,7 +44,9 @@ func (v *statusView) remedies(slots []slotView) (all []string) {
 	}
 	for _, q := range v.Pools {
 		add(q.Reason == pool.WaitFailing && !q.SystemFailing, q.Group, remedies.Failing(q.Group))
-		add(q.Reason == pool.WaitMax, q.Group, "jobs.max sets the group's maximum")
+		needsProbe := v.Scalers[q.Group].NeedsProbe // more workers may be no help then
+		add(needsProbe, q.Group, remedies.Probe)
+		add(q.Reason == pool.WaitMax && !needsProbe, q.Group, "jobs.max sets the group's maximum")
 	}
 	return all
 }

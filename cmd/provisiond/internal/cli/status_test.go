@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/progress"
 	"github.com/swactor/provisioning/pool"
 )
 
@@ -96,4 +97,23 @@ func TestStatusNamesTheKeyForABootThatTimesOut(t *testing.T) {
 	assert.Contains(t, printed(t, cluster, slots, false), "\n> db: bootTimeout sets")
 	slots[0].State = "ready"
 	assert.NotContains(t, printed(t, cluster, slots, false), "bootTimeout")
+}
+
+func TestStatusAdvisesAProbeForAQueueThatHidesItsJobs(t *testing.T) {
+	var cluster statusView
+	require.NoError(t, json.Unmarshal([]byte(`{"pools": [{"group": "w", "reason": "max"}], "scalers": {"w": {"needsProbe": true}}}`), &cluster))
+	out := printed(t, &cluster, nil, false)
+	assert.Contains(t, out, "\n> w: add jobs.probe")
+	assert.NotContains(t, out, "jobs.max")
+}
+
+func TestAFailedTaskHidesNoOtherFaultFromACheck(t *testing.T) {
+	cluster := &statusView{Attention: []concernView{{Urgency: red, Group: "job", Text: "The task job has failed"}}, tasks: make(taskList, 1)}
+	cluster.Badge.Text, cluster.Badge.Urgency = "needs attention", red
+	task := &cluster.tasks[0]
+	task.Group, task.State, task.Result.Failure = "job", progress.Failed, "it has exited"
+	assert.EqualError(t, cluster.check(), "somebody has to act: the task job has failed")
+
+	cluster.Attention = append(cluster.Attention, concernView{Urgency: red, Group: "db", Text: "The quorum db has no majority. Their disks stay"})
+	assert.EqualError(t, cluster.check(), "somebody has to act: needs attention. The quorum db has no majority\nsomebody has to act: the task job has failed")
 }

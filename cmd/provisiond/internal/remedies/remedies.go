@@ -17,6 +17,8 @@ const (
 	Kept  = "provisiond drain SLOT gives a kept machine back early"
 	// SlowBoot is for a boot that has timed out.
 	SlowBoot = "bootTimeout sets how long a new machine may take to get ready"
+	// Probe is for a queue that does not get shorter beside workers whose jobs nothing shows.
+	Probe = "add jobs.probe, such as \"pgrep -x ffmpeg\", which tells a worker with a job from a stuck one"
 	// EndDrain is for a drain that others wait for.
 	EndDrain = "provisiond drain -force SLOT ends a drain at once, which kills the work on that machine"
 )
