@@ -12,14 +12,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // Whatever happens, a job that is shorter than DrainTimeout ends, and the group comes to rest.
 func TestLeavingAtRandom(t *testing.T) {
-	runs := uint64(200)
+	runs := verify.Target[uint64](200, 50)
 	if testing.Short() {
 		runs = 20
 	}
+	verify.Note(t, "random histories", runs)
 	for seed := range runs {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 1))
