@@ -21,6 +21,7 @@ type ledger struct {
 	unansweredAt   time.Duration                        // the last one that was neither carried out nor refused, or 0
 	needs          []need                               // the recent ones
 	shortAt        time.Duration                        // when a job last waited, or a place was missing
+	workedAt       time.Duration                        // when a job last waited or ran; its Done may take much longer if the store fails
 	sizeSetAt      time.Duration                        // the last Resize
 	warmedAt       time.Duration                        // when Warm was last raised
 	resizedAt      time.Duration                        // in uptime; when Max was last lowered, or raised beyond all earlier values
@@ -170,6 +171,9 @@ func (w *world) noteDestroy(key provisioning.ExternalKey) {
 func (w *world) noteDemand() {
 	if len(w.jobs.open) > 0 {
 		w.jobs.activeAt = w.now
+	}
+	if slices.ContainsFunc(w.jobs.open, func(j *job) bool { return !j.ending }) {
+		w.workedAt = w.now
 	}
 	if w.during(storeFailing) { // no create is sent, so none is answered
 		w.unansweredAt = w.now

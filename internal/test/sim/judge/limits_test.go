@@ -110,6 +110,8 @@ const (
 	prolongedBoot limit = "a job waits for a machine that has had its time to boot"
 	// An agent has OfflineTime to connect, to come back or to take a job.
 	absentAgent limit = "a job waits for an agent that takes no jobs"
+	// A start has switchLimit. Meanwhile its machine counts towards Max, and may still go back into the reserve.
+	slowStart limit = "a job or a gap in the reserve waits for a machine that is slow to start"
 	// MaxInFlight also counts the calls to machines that cannot be reached.
 	queuedCreate limit = "a create waits behind calls that hang"
 	// Otherwise the group with the longer queue would get each machine that the cap allows.

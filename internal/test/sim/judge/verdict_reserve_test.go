@@ -395,6 +395,9 @@ func (w *world) waitingOfKind(kind jobKind) int {
 // judgeRefill looks for a gap in the reserve for which no machine boots, although there is room for one.
 func (w *world) judgeRefill(g *group, acts bool) {
 	least, _ := w.wantedReserve(g)
+	if zeroAfter := w.pool.ZeroAfter; zeroAfter > 0 && w.now-w.workedAt >= zeroAfter-time.Minute {
+		least = 0
+	}
 	stuck := w.sleepingSlots() + w.refusedSlots()
 	short := acts && g.count((*machine).isReserved)+g.count(w.awaitsStop)+g.count(w.boots)+stuck < least && w.waitingJobs() == 0 && !w.system.doubted &&
 		w.machinesAreToBeHad() && !w.isSoldOut(g.spec.GroupID) && g.image.flaw == sound && w.heldBy(g)+stuck+len(w.doubts) < w.pool.Max && w.capAllowsAll()

@@ -26,6 +26,7 @@ var excuses = []excuse{
 	{unansweredDrain, 2 * overdueTime, (*world).needsPlaceOfSilentLeaver}, // several machines may follow each other
 	{prolongedBoot, 2 * overdueTime, (*world).awaitsLateBoot},             // the rest of its time, and then its cleanup
 	{absentAgent, offlineTime, (*world).awaitsAgent},
+	{slowStart, switchLimit, func(_ *world, g *group) bool { return g.count((*machine).isWaking) > 0 }},
 	{queuedCreate, queuedCallLag, (*world).mayLackPermit},
 	{turnOfNeighbor, savingTime, (*world).savesForNeighbor},
 }
