@@ -67,6 +67,7 @@ func TestProp_G1SameTraceTwice(t *testing.T) {
 func TestProp_G1OrderOfIndependentWorkDoesNotMatter(t *testing.T) {
 	check(t, func(t *rapid.T) {
 		tr := trace.Draw(t, trace.Options{AutoDrive: true, Chapters: 2, Orders: []trace.Order{trace.OldestFirst}})
+		keepNoFailedMachine(tr)
 		want := trace.MustPlay(t, tr, nil, nil)
 		for _, order := range []trace.Order{trace.NewestFirst, trace.AnyOrder} {
 			tr.Config.Order = order
@@ -84,6 +85,20 @@ func TestProp_G1OrderOfIndependentWorkDoesNotMatter(t *testing.T) {
 			}
 		}
 	})
+}
+
+// keepNoFailedMachine makes the boots of a group independent of each other. A group keeps only one failed machine,
+// so if two boots fail at the same time, the order of their results decides which machine that is.
+func keepNoFailedMachine(tr trace.Trace) {
+	shapes := [][]trace.Group{tr.First}
+	for _, step := range tr.Steps {
+		shapes = append(shapes, step.Groups)
+	}
+	for _, groups := range shapes {
+		for i := range groups {
+			groups[i].Health.KeepFailedSeconds = 0
+		}
+	}
 }
 
 // G2: observations of other attempts change nothing. Whenever nothing is left
