@@ -5,8 +5,8 @@ go 1.26.0
 require (
 	github.com/gophercloud/gophercloud/v2 v2.16.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261230135419-2baf7001d86f
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261230135419-2baf7001d86f
+	github.com/swactor/provisioning v0.0.0-20261230135957-584c889be1bf
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261230135957-584c889be1bf
 )
 
 require (

@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261230135419-2baf7001d86f
+	github.com/swactor/provisioning v0.0.0-20261230135957-584c889be1bf
 	golang.org/x/time v0.16.0
 )
 
