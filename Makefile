@@ -32,9 +32,12 @@ DISTTAGS  ?= all
 AUDITED := ./internal/test/sim/judge ./agents ./internal/test/blackbox/leaving ./pool ./internal/test/blackbox ./internal/test/blackbox/rollouts \
            ./internal/test/sim/scenario ./internal/test/sim/crash ./internal/test/blackbox/capacity ./internal/reserve \
            ./internal/test/blackbox/trouble ./internal/test/blackbox/timers ./internal/test/blackbox/protection ./internal/test/sim/trace ./internal/test/blackbox/embedding
-# The slowest of the other packages, which start first for the same reason.
-SLOWEST := ./members ./phonehome . ./internal/test/blackbox/tasks ./agents/gitea ./fakebackend/... ./phonehome/localmachine ./internal/test/blackbox/together
-UNAUDITED = $$($(GO) list -tags proof ./... | grep -vxF "$$($(GO) list -tags proof $(AUDITED))")
+# The packages that run real scripts, and wait for them for minutes.
+WAITING := ./members ./phonehome
+# The slowest of the other packages, which start first.
+SLOWEST := . ./internal/test/blackbox/tasks ./agents/gitea ./fakebackend/... ./phonehome/localmachine ./internal/test/blackbox/together
+# $(call all-but,PACKAGES) is the rest of the root module.
+all-but = $$($(GO) list -tags proof ./... | grep -vxF "$$($(GO) list -tags proof $(1))")
 # The tests that make test leaves to make verify ONLY=long. It runs only a smaller form of the first two.
 LONG := TestExhaustiveOneSlot|TestProp_RandomTraces|TestProp_RandomStories|TestExhaustiveWithLists|TestLadderMutants|TestSoak|Test.*LeavesNothingOnTheHeap|TestFromJournal|TestProp_StoriesRepeat
 # The shell files that make lint checks.
@@ -82,14 +85,19 @@ dist: ## build provisiond for Linux into bin/dist, with its unit and checksums
 .PHONY: test
 test: ## run the fast suite and the short form of the slow tests
 	@command -v curl >/dev/null || { echo "curl is missing: the machines of the tests phone home with it"; exit 1; }
-	GOGC=400 $(GO) test -p 4 -tags proof -skip '^($(LONG))$$' $(SLOWEST) $(UNAUDITED)
-	@$(MAKE) --no-print-directory -j 2 audited-test shortened-test
+	@$(MAKE) --no-print-directory -j 2 waiting-test computing-test shortened-test
 
-.PHONY: audited-test
-audited-test:
+# These packages share the cores with all others, so a slow computer may need more than Go's ten minutes.
+.PHONY: waiting-test
+waiting-test:
+	GOGC=400 $(GO) test -timeout 20m -tags proof -skip '^($(LONG))$$' $(WAITING)
+
+.PHONY: computing-test
+computing-test:
+	GOGC=400 $(GO) test -p 3 -tags proof -skip '^($(LONG))$$' $(SLOWEST) $(call all-but,$(AUDITED) $(WAITING))
 	GOGC=400 $(GO) test -p 3 -tags proof,audit -skip '^($(LONG))$$' $(AUDITED)
 
-# The smaller forms of two long tests. They mostly use one core, so they run beside audited-test.
+# The smaller forms of two long tests. They mostly use one core, so they run beside computing-test.
 .PHONY: shortened-test
 shortened-test:
 	GOGC=400 $(GO) test -tags proof -short -run '^TestExhaustiveOneSlot$$' .
@@ -98,7 +106,7 @@ shortened-test:
 # Run the tests that make test leaves out or shortens.
 .PHONY: long-test
 long-test:
-	GOGC=400 $(GO) test -tags proof -timeout 30m -run '^($(LONG))$$' $(UNAUDITED)
+	GOGC=400 $(GO) test -tags proof -timeout 30m -run '^($(LONG))$$' $(call all-but,$(AUDITED))
 	GOGC=400 $(GO) test -tags proof,audit -timeout 30m -run '^($(LONG))$$' $(AUDITED)
 
 .PHONY: race
