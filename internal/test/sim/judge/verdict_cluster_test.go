@@ -122,12 +122,17 @@ func (w *world) noteClusterRestore(takenAt time.Duration) {
 // after the tolerance. A worker that fails its checks only because of its servers gives no such cause.
 func (w *world) noteAilment(m *machine) {
 	m.ailedAt = w.uptime
-	if m.group.role == workerRole && w.commandRuns(m) && w.reachable(m) {
-		return
-	}
-	if m.ailingSince == 0 {
+	hasOwnFault := !w.commandRuns(m) || !w.reachable(m) || w.failsToFollow(m)
+	if m.ailingSince == 0 && (m.group.role != workerRole || hasOwnFault) {
 		m.ailingSince = w.now
 	}
+}
+
+// failsToFollow reports whether a worker has been told of a server that works, and its change command cannot pass that on.
+// For example, it keeps calling a head that has been replaced. Its successor would start with the new address.
+func (w *world) failsToFollow(m *machine) bool {
+	changeFails := m.group.role == workerRole && w.cluster.workersReload && w.during(failingChanges)
+	return changeFails && m.applied != m.have && slices.ContainsFunc(w.machinesIn(m.told["needed"]), w.passesCheck)
 }
 
 // noteExit records a reason to end a machine at the third exit. That of a rank counts for its whole gang.
