@@ -225,13 +225,19 @@ type rareLimit struct {
 // harmlessOffences cost time or money, and neither work nor data.
 var harmlessOffences = []offence{partialGang, purposeless, starvation, lostToTrouble, surplusRent}
 
-const frozenBesideKept = "The only machine freezes during a job, while a failed stand-in is kept. That counts as an outage, so it keeps its place for an hour."
+const (
+	frozenBesideKept = "The only machine freezes during a job, while a failed stand-in is kept. That counts as an outage, so it keeps its place for an hour."
+	hangBeforeDrain  = "A rank hangs at most 20 seconds before its drain. It still counts as healthy, so its gang waits for the whole drain."
+	silenceInDrain   = "A rank confirms its drain and then falls silent. It may be saving its work behind a network cut, so it gets the whole drain."
+)
 
 var rareLimits = []rareLimit{
-	{[]string{"Clusters/drawn"}, []int{560079, 910458, 910611}, partialGang,
-		"A rank hangs less than 20 seconds before its drain. It still counts as healthy, so its gang waits for the whole drain."},
-	{[]string{"Clusters/drawn"}, []int{560011, 730815}, partialGang,
-		"A rank confirms its drain and then falls silent. It may be saving its work behind a network cut, so it gets the whole drain."},
+	{[]string{"Clusters/drawn"}, []int{560079, 910458, 910611}, partialGang, hangBeforeDrain},
+	{[]string{"MembersThatReportNews"}, []int{100290}, partialGang, hangBeforeDrain},
+	{[]string{"Clusters/drawn"}, []int{100538, 560011, 730815}, partialGang, silenceInDrain},
+	{[]string{"MembersThatReportNews"}, []int{100258}, partialGang, silenceInDrain},
+	{[]string{"MembersThatReportNews"}, []int{100115}, partialGang,
+		"A rank vanishes as it boots. Lists can lag, and the first ones are unevenly spaced, so that shows after 17 minutes. Three tries at a quota follow."},
 	{[]string{"FailingAgents"}, []int{200259}, purposeless,
 		"An agent lingers after its job while those of the new image never connect, so nothing settles the doubt."},
 	{[]string{"FailingAgents"}, []int{200744}, purposeless,
