@@ -66,6 +66,28 @@ func TestTheListsOfManyClustersAreSpread(t *testing.T) {
 	})
 }
 
+// The lists that move a run to its phase come early, and SettleTime is a whole number of intervals.
+func TestAMachineThatVanishesSoonAfterTheStartIsNoticedWithinSettleTime(t *testing.T) {
+	for i := range 10 {
+		synctest.Test(t, func(t *testing.T) {
+			fake := fakebackend.New(fakebackend.Config{})
+			controller := newController(t, p.ControllerConfig{Backend: fakebackend.Lister{Backend: fake}, Shape: workers(p.RunID(fmt.Sprint("customer-", i)), 1, "v1")})
+			ctx, cancel := context.WithCancel(t.Context())
+			var running sync.WaitGroup
+			running.Go(func() { assert.NoError(t, controller.Run(ctx)) })
+			defer running.Wait()
+			defer cancel()
+
+			time.Sleep(time.Minute)
+			require.True(t, controller.Status().Converged)
+			fake.Remove("w-0")
+			time.Sleep(p.DefaultInventoryInterval + p.DefaultSettleTime - 59*time.Second)
+			n, _ := controller.Driver().Node("w-0")
+			require.True(t, n.Record.Loss.State != p.NoLoss || !n.Record.Ready, "%v", controller.Slots())
+		})
+	}
+}
+
 // With two clusters in one process, both have a slot w-0 with an attempt 1.
 func TestALogLineNamesItsRun(t *testing.T) {
 	var log bytes.Buffer

@@ -237,7 +237,7 @@ var rareLimits = []rareLimit{
 	{[]string{"Clusters/drawn"}, []int{100538, 560011, 730815}, partialGang, silenceInDrain},
 	{[]string{"MembersThatReportNews"}, []int{100258}, partialGang, silenceInDrain},
 	{[]string{"MembersThatReportNews"}, []int{100115}, partialGang,
-		"A rank vanishes as it boots. Lists can lag, and the first ones are unevenly spaced, so that shows after 17 minutes. Three tries at a quota follow."},
+		"A rank vanishes as it boots. Lists can lag, so that shows only after 16 minutes. Three tries at a quota follow."},
 	{[]string{"FailingAgents"}, []int{200259}, purposeless,
 		"An agent lingers after its job while those of the new image never connect, so nothing settles the doubt."},
 	{[]string{"FailingAgents"}, []int{200744}, purposeless,
