@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/fakebackend"
 )
 
 func shards(count int) group {
@@ -98,5 +99,44 @@ func TestOnlyAQuorumHasData(t *testing.T) {
 	} {
 		_, err := New(g)
 		assert.ErrorIs(t, err, provisioning.ErrInvalidConfig, "%+v", g)
+	}
+}
+
+// A member that the store has forgotten gets no turn, so it cannot run its leave command.
+func TestAForgottenMemberThatOwesAHandoverWaitsForAPerson(t *testing.T) {
+	for name, backUp := range map[string]func(*world) *fakebackend.Store{
+		"the backup lacks it": func(w *world) *fakebackend.Store {
+			defer w.setCount("q", 4)
+			return w.backUp()
+		},
+		"the backup lacks its address": func(w *world) *fakebackend.Store {
+			w.set(func() { w.outcome = withoutAddresses })
+			defer w.set(func() { w.outcome = nil })
+			w.setCount("q", 4)
+			w.pass(reportInterval)
+			return w.backUp()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, func(w *world) {
+				w.settle()
+				backup := backUp(w)
+				w.until(10*minute, w.isAsItWas(4))
+				forgotten := w.in("q-3")
+				w.stop()
+				w.switchOff(forgotten)
+				w.store = backup
+				w.start()
+				w.pass(20 * minute)
+				require.NoError(w.t, w.c.Resume(w.t.Context()))
+				w.pass(3 * hour)
+				require.Zero(w.t, w.DestroyedKey(forgotten.key))
+				texts, needsPerson := w.concerns("q")
+				assert.True(w.t, needsPerson, texts)
+
+				require.True(w.t, w.c.Lost(forgotten.key.Token(), "its data is saved"))
+				w.until(20*minute, w.hasReplaced(5, 4))
+			}, shards(3))
+		})
 	}
 }

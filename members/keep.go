@@ -79,11 +79,15 @@ func (v *view) whyKeepUnknown(key provisioning.ExternalKey) stay {
 
 // whyKeepOrphan judges a machine that no slot remembers. Healthy members alone prove nothing, because after the
 // loss of a store they may be a new and empty cluster. But a member that is older than the orphan has been in the
-// same cluster.
+// same cluster. Even that is not enough in a group with a leave command, whose members each have data of their own.
 func (v *view) whyKeepOrphan(orphan provisioning.ExternalKey) stay {
 	isOlder := func(m *machine) bool { return m.attempt() < orphan.Attempt }
 	if v.doubted || !slices.ContainsFunc(v.machines, isOlder) {
 		return stay{fmt.Sprintf("a forgotten machine of %s may have the only copy of the data; "+
+			"put the latest store back, or save the data and destroy that machine at the provider", orphan.Node), true}
+	}
+	if len(v.Leave) > 0 {
+		return stay{fmt.Sprintf("a forgotten machine of %s cannot run the leave command, and may have data that no member has; "+
 			"put the latest store back, or save the data and destroy that machine at the provider", orphan.Node), true}
 	}
 	if flaw := v.censusWithout(nil, true).flaw; flaw != "" {
@@ -99,14 +103,15 @@ func (v *view) whyKeepUnlocated(n *node) stay {
 	neverStarted := func(m *machine) bool { return m.attempt() <= v.firstNewest && m.reports(v.now) && !m.started }
 	neverUp := !v.memo.WasUp && slices.ContainsFunc(v.machines, neverStarted)
 	c, isOff := v.censusWithout(nil, false), n.doubt.Reason != ""
+	othersHaveData := len(v.Leave) == 0 && c.steady >= c.majority
 	switch {
 	case v.doubted:
 		return stay{why: "the store may be older than the machines"}
-	case neverUp, c.steady >= c.majority, !isOff && v.hasListened(listingTime):
+	case neverUp, othersHaveData, !isOff && v.hasListened(listingTime):
 		return stay{}
 	case !isOff:
 		return stay{why: fmt.Sprintf("%s has no address, and a list of its provider has to show first whether it is off", n.Key.Node)}
 	}
 	why := fmt.Sprintf("the machine of %s is off, and may have data if the store comes from a backup; put the latest store back, %s", n.Key.Node, orGiveUp)
-	return stay{why, v.tally.up < c.majority}
+	return stay{why, v.tally.up < c.majority || len(v.Leave) > 0}
 }
