@@ -99,6 +99,7 @@ const (
 	gtLacks     = "a list lacks the machine"
 	gtRuns      = "a list shows the machine running"
 	gtLost      = "a person calls Lost"
+	gtJoins     = "the agent joins"
 	gtProven    = "NodeProven"
 	gtWanted    = "the shape changes back"
 	gtResume    = "Resume"
@@ -129,7 +130,7 @@ func gtEvents() []gtEvent {
 		{"a list shows the machine as off", func(s *gtStep) bool { return s.list(Machine{Lease: s.n.lease, Dead: true}) }},
 		{gtLacks, func(s *gtStep) bool { return s.list() }},
 
-		{"the agent joins", func(s *gtStep) bool { return s.n.joinedAt == 0 && s.tell(Observation{Kind: SwactorJoined}) }},
+		{gtJoins, func(s *gtStep) bool { return s.n.joinedAt == 0 && s.tell(Observation{Kind: SwactorJoined}) }},
 		{"the agent exits", func(s *gtStep) bool { return s.tell(Observation{Kind: NodeLost, Exit: "1"}) }},
 		{"NodeLost", func(s *gtStep) bool { return s.tell(Observation{Kind: NodeLost}) }},
 		{gtLost, func(s *gtStep) bool { s.word = gtOrdered; return s.tell(Observation{Kind: NodeLost, Checked: true}) }},
@@ -320,7 +321,7 @@ func (s *gtStep) reduced() gtWorld {
 func (s *gtStep) reduceLeaver(n *node, w *gtWorld) {
 	byShape := func(why LeaveReason) bool { return why == leavesUndesired || why == leavesOutdated }
 	taken, wasReady := n.leaveRuleTaken(), n.readyAt != 0
-	mayComeBack := wasReady && w.word == gtNoWord
+	mayComeBack := (wasReady || n.bootSession != "") && w.word == gtNoWord
 	if !mayComeBack && n.loss.state == NoLoss {
 		n.loss.reason, n.leaving.recovered = "", false
 	}
@@ -332,13 +333,16 @@ func (s *gtStep) reduceLeaver(n *node, w *gtWorld) {
 	}
 	if !wasReady {
 		n.stage, n.failedAt, n.restartAt, n.failedReason, n.failedCause = StageFailed, exPast, exPast, "it failed", OtherCause
-		n.bootSession, n.swactor, n.joinedAt, n.early, n.givenUp = n.session, "", 0, nil, NoOperation
+		n.swactor, n.joinedAt, n.early, n.givenUp = "", 0, nil, NoOperation
+	}
+	if !wasReady && !mayComeBack {
+		n.bootSession = n.session
 	}
 	n.leaving.why = leaveRules[slices.IndexFunc(leaveRules, func(e leaveRule) bool {
 		pausedAlike := !verify.Full() || pauseAll.keeps(&e) == pauseAll.keeps(taken)
 		endsAlike := e.over == taken.over && pausedAlike && (e.inspected == taken.inspected || !n.isKept())
 		returnsAlike := !byShape(e.why) && !byShape(taken.why) && (e.blame == blamedIfYoung) == (taken.blame == blamedIfYoung)
-		return e.why == taken.why || e.why != leavesOrphan && endsAlike && (returnsAlike || !wasReady)
+		return e.why == taken.why || e.why != leavesOrphan && endsAlike && (returnsAlike || !wasReady && !mayComeBack)
 	})].why
 }
 
@@ -476,18 +480,18 @@ func gtPromises() []gtPromise {
 	hasLeft := func(_ gtWorld, n *node) bool { return n.hasLeft() }
 	heldFor := func(reasons ...LeaveReason) func(gtWorld, *node) bool {
 		return func(w gtWorld, n *node) bool {
-			return n.readyAt != 0 && w.word == gtNoWord && slices.Contains(reasons, n.leaving.why)
+			return (n.readyAt != 0 || n.bootSession != "") && w.word == gtNoWord && slices.Contains(reasons, n.leaving.why)
 		}
 	}
-	isOver := func(n *node) bool { return isDestroyed(n) || isReady(n) }
+	isOver := func(n *node) bool { return isDestroyed(n) || !n.hasLeft() }
 	return []gtPromise{
 		{"a machine goes once its tenant agrees", hasLeft, []string{gtAgrees, gtSucceeds, gtMinute}, isOver},
 		{"it does so although all other calls fail", hasLeft, []string{gtAgrees, gtFails, gtLacks, gtAgrees, gtMinute}, isOver},
 		{"a machine goes at a person's word, also if the process crashes", func(w gtWorld, _ *node) bool { return w.word == gtOrdered },
 			[]string{gtCrash, gtHolds, gtSucceeds, gtHolds, gtMinute}, isDestroyed},
 		{"a machine that is gone does not wait for its tenant", always, []string{gtLacks, gtHolds, gtLeaseLost, gtMinute}, isDestroyed},
-		{"a node comes back after an accident", heldFor(leavesLost, leavesSuspected, leavesFailed), []string{gtProven, gtHolds, gtSucceeds, gtMinute}, isReady},
-		{"a node comes back when the shape does", heldFor(leavesUndesired, leavesOutdated), []string{gtWanted, gtProven, gtHolds, gtSucceeds, gtMinute}, isReady},
+		{"a node comes back after an accident", heldFor(leavesLost, leavesSuspected, leavesFailed), []string{gtProven, gtHolds, gtSucceeds, gtJoins, gtSucceeds, gtMinute}, isReady},
+		{"a node comes back when the shape does", heldFor(leavesUndesired, leavesOutdated), []string{gtWanted, gtProven, gtHolds, gtSucceeds, gtJoins, gtSucceeds, gtMinute}, isReady},
 	}
 }
 

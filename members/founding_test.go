@@ -149,3 +149,50 @@ func TestFoundersThatAreReadyOnlyByWaitingCanBeReplaced(t *testing.T) {
 		w.until(20*minute, func() bool { return w.hasNoneOf(old) })
 	}, quorumOf(3))
 }
+
+// startOnlyFounder returns once a single database runs its first start, which takes 100 seconds.
+func (w *world) startOnlyFounder() *program {
+	w.catchUp = 100 * second
+	w.start()
+	w.until(5*minute, func() bool { return w.starts() == 1 })
+	w.pass(10 * second)
+	require.Zero(w.t, w.working())
+	return w.in("q-0")
+}
+
+func TestASingleDatabaseOutlastsAnAccidentInItsFirstStart(t *testing.T) {
+	slip := func(apply func(*world)) func(*world, *program) {
+		return func(w *world, _ *program) {
+			was := w.shape.Groups
+			w.shape.Groups = []provisioning.NodeGroupSpec{}
+			apply(w)
+			w.pass(20 * minute)
+			require.Equal(w.t, 1, w.working())
+			w.shape.Groups = was
+			apply(w)
+		}
+	}
+	for name, accident := range map[string]func(*world, *program){
+		"a slip in a reload": slip(func(w *world) {
+			require.NoError(w.t, w.c.Update(w.t.Context(), func(s *provisioning.ClusterShape) { s.Groups = w.shape.Groups }))
+		}),
+		"a slip in a restart": slip((*world).restart),
+		"a power cut": func(w *world, p *program) {
+			switchOn := w.switchOff(p)
+			w.c.Deliver(provisioning.Observation{Kind: provisioning.NodeLost, Node: p.key.Node, Attempt: p.key.Attempt})
+			w.pass(10 * minute)
+			require.Zero(w.t, w.working())
+			switchOn()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, func(w *world) {
+				accident(w, w.startOnlyFounder())
+				w.until(10*minute, w.isAsItWas(1))
+				w.pass(hour)
+				assert.True(w.t, w.isAsItWas(1)())
+				assert.Empty(w.t, Concerns(w.c, "q"))
+			}, quorumOf(1))
+		})
+	}
+}
