@@ -232,6 +232,8 @@ func (b backend) DestroyLease(_ context.Context, req provisioning.DestroyLeaseRe
 	if m := b.leases[req.Lease]; m != nil && b.pool != nil && !b.isHead(m) && b.caller.leads() {
 		b.judgeLeaving(m) // it gets no more jobs, even if the provider refuses
 		m.knownLost = true
+	} else if m != nil && m.group.role == quorumRole && m.hasDisk() && b.caller.leads() {
+		b.judgeLeaving(m) // its turn is judged now, even if the provider refuses for an hour
 	}
 	return b.callProvider(func() error {
 		b.noteDestroy(req.Key)

@@ -154,7 +154,7 @@ func (w *world) canNeverLeave(m *machine) bool {
 	if m.group.size() == 1 {
 		return m.image != m.group.image || m.retired || !m.canRecover()
 	}
-	return m.group.handsOver && !m.canRecover() && m.database != nil && w.hasMajority(m.database)
+	return m.group.handsOver && !m.canRecover() && slices.ContainsFunc(m.group.databases, w.hasMajority)
 }
 
 // isBeyondRepair reports whether a quorum has lost its majority for good, or the store has forgotten a machine with its data.

@@ -1,7 +1,8 @@
 //go:build proof
 
 // This file says what must not happen to the disks of a quorum. It looks only at the disks and at the calls that
-// the provider gets, and it knows two excuses: a person's order, and a disk that the provider takes.
+// the provider gets, and it knows three excuses: a person's order, a disk that the provider takes, and a database that
+// has never passed a check.
 
 package judge
 
@@ -62,7 +63,7 @@ func (w *world) judgeDestroy(m *machine) {
 	hadDisk := func(other *machine) bool {
 		return hasDisk(other) || other != m && !other.destroyed && other.votedAt >= m.letGoAt-blindTime
 	}
-	if !isMajority(db.voters, hasDisk) && !w.accepts(lossInTurn, isMajority(db.voters, hadDisk)) {
+	if !isMajority(db.voters, hasDisk) && !w.accepts(lossInTurn, isMajority(db.voters, hadDisk)) && !w.countsAsEmpty(db) {
 		w.charge(lostDisks, "%v is destroyed, and most of %v have no disk", m, db.voters)
 	}
 }
