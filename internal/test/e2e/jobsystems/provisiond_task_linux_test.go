@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // Each host has its own results.json, so that of the first host is out of date after the second has run the task again.
@@ -44,7 +45,7 @@ func TestProvisiondFinishesATaskAfterATakeover(t *testing.T) {
 		exits(7, standby)
 		assert.Empty(t, billed(t, ""))
 		exits(7, first.start("run", "-until-done"))
-		assert.Equal(t, 1, starts())
+		verify.Exactly(t, "starts of a task whose service was taken over", starts(), 1)
 
 		write(t, "status", "0")
 		exits(0, second.start("run", "-until-done", "-retry"))
