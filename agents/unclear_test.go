@@ -3,6 +3,7 @@
 package agents_test
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -90,4 +91,97 @@ func TestCreatesThatAreAlwaysUnclearAtFirstEarnNoOthers(t *testing.T) {
 		require.Greater(w.t, w.Waits[0], 3*time.Minute)
 		require.Len(w.t, began, 6)
 	})
+}
+
+// silence gives the creates in some regions no clear answer from now on. It returns the attempts that ask for a machine.
+func (w *world) silence(regions ...string) map[p.ExternalKey]bool {
+	attempts := map[p.ExternalKey]bool{}
+	w.change(func() {
+		w.OnCall = func(c fakebackend.Call) fakebackend.Outcome {
+			if c.Kind != p.CreateLease {
+				return c.Outcome
+			}
+			w.change(func() { attempts[c.Key] = true })
+			if slices.Contains(regions, c.Spec.Shape.Region) {
+				return fakebackend.Ambiguous()
+			}
+			return c.Outcome
+		}
+	})
+	return attempts
+}
+
+// useRegions deploys one alternative for each region, the best first.
+func (w *world) useRegions(regions ...string) {
+	w.group.Capacity.Alternatives = nil
+	for rank, name := range regions {
+		w.group.Capacity.Alternatives = append(w.group.Capacity.Alternatives, p.Alternative{Name: name, Rank: rank, Shape: p.NodeShape{Region: name}})
+	}
+	w.setImage(w.group.Shape.Image)
+}
+
+// The second slot of a job begins within seconds, so it asks the silent region too.
+func TestAJobPassesARegionThatFallsSilent(t *testing.T) {
+	inWorld(t, agents.Config{Max: 10, SingleUse: true}, func(w *world) {
+		w.useRegions("east", "west")
+		w.proveV1()
+		attempts := w.silence("east")
+		w.submit(1, time.Minute)
+		w.run(10 * time.Minute)
+		require.Equal(w.t, 2, w.Done)
+		require.Len(w.t, attempts, 3)
+		w.silence()
+		w.run(20 * time.Minute)
+		w.requireEmpty()
+	})
+}
+
+func TestAnOutageOfAllRegionsDoesNotFillTheGroup(t *testing.T) {
+	inWorld(t, agents.Config{Max: 20, SingleUse: true}, func(w *world) {
+		w.useRegions("east", "west")
+		w.proveV1()
+		attempts := w.silence("east", "west")
+		w.submit(1, time.Minute)
+		w.run(3 * time.Hour)
+		require.Len(w.t, attempts, 3)
+		w.silence()
+		w.run(20 * time.Minute)
+		require.Equal(w.t, 2, w.Done)
+		machines := 0
+		for key := range attempts {
+			machines += w.Cloud.CreatedKey(key)
+		}
+		require.LessOrEqual(w.t, machines, 2)
+		w.requireEmpty()
+	})
+}
+
+// The operator moves the group to another region, while two creates of the old spec still wait for their answers.
+func TestADeployGetsItsOwnTriesInAnOutage(t *testing.T) {
+	for _, c := range []struct {
+		region      string
+		done, tries int
+	}{
+		{region: "west", done: 2, tries: 1},
+		{region: "north", done: 1, tries: 3}, // it is silent too, so two slots ask, and the stand-in of the rollout
+	} {
+		inWorld(t, agents.Config{Max: 20, SingleUse: true}, func(w *world) {
+			w.useRegions("east")
+			w.proveV1()
+			attempts := w.silence("east", "north")
+			w.submit(1, time.Minute)
+			w.run(20 * time.Minute)
+			require.Len(w.t, attempts, 2)
+
+			w.useRegions(c.region)
+			w.run(5 * time.Minute)
+			require.Equal(w.t, c.done, w.Done, c.region)
+			w.run(3 * time.Hour)
+			require.Len(w.t, attempts, 2+c.tries, c.region)
+			w.silence()
+			w.run(20 * time.Minute)
+			require.Equal(w.t, 2, w.Done, c.region)
+			w.requireEmpty()
+		})
+	}
 }

@@ -16,10 +16,15 @@ import "github.com/swactor/provisioning/internal/lifecycle"
 type create struct {
 	repeated bool // more than one look has followed it
 	unclear  bool // its result is still unknown after a look, and the node is wanted
+	outdated bool // it has given no machine yet, and its attempt is being replaced
 }
 
 func createOf(n *lifecycle.Node) create {
-	return create{repeated: n.Create.Looks > 1, unclear: n.Create.Unclear && n.Create.Looks > 0 && !n.HasMachine()}
+	return create{
+		repeated: n.Create.Looks > 1,
+		unclear:  n.Create.Unclear && n.Create.Looks > 0 && !n.HasMachine(),
+		outdated: n.Leave.Why == lifecycle.Replaced && !n.HasMachine(),
+	}
 }
 
 // createWatch follows the create in a slot.
