@@ -59,6 +59,7 @@ type poolStanding struct {
 	heardFor      time.Duration // since it was last silent
 	spareAt       time.Duration // the last instant of uptime at which the pool could give it back, or 0
 	heldJobsFor   time.Duration // jobs have waited for its boot, which will never end
+	hungFor       time.Duration // its agent has hung
 	uselessFor    time.Duration // it has been billed without a purpose
 }
 

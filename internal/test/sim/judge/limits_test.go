@@ -108,6 +108,10 @@ const (
 	unansweredDrain limit = "a job waits for the place of a machine that does not answer its drain"
 	// The time of a boot stands still while the service is down or paused, and the cleanup of a silent machine gets no answer.
 	prolongedBoot limit = "a job waits for a machine that has had its time to boot"
+	// Lists can lag, so it takes two of them to tell that machine from one that boots slowly.
+	vanishedBoot limit = "a job waits for a machine that has vanished during its boot"
+	// Nobody could hear the machine while the service was down, so that time does not count for its tolerance.
+	silentInDowntime limit = "after a downtime, a lost machine keeps its place for its tolerance"
 	// An agent has OfflineTime to connect, to come back or to take a job.
 	absentAgent limit = "a job waits for an agent that takes no jobs"
 	// A start has switchLimit. Meanwhile its machine counts towards Max, and may still go back into the reserve.
@@ -240,8 +244,6 @@ var rareLimits = []rareLimit{
 		"A rank vanishes as it boots. Lists can lag, so that shows only after 16 minutes. Three tries at a quota follow."},
 	{[]string{"FailingAgents"}, []int{200259}, purposeless,
 		"An agent lingers after its job while those of the new image never connect, so nothing settles the doubt."},
-	{[]string{"FailingAgents"}, []int{200744}, purposeless,
-		"One agent of three hangs just before another crashes. That counts as an outage, so it keeps its machine for an hour."},
 	{[]string{"AgentsThatSeemBusy"}, []int{8100155}, purposeless, frozenBesideKept},
 	{[]string{"AgentsThatSeemBusy"}, []int{8100155}, starvation, frozenBesideKept},
 	{[]string{"BlockedJobs"}, []int{100048}, lostToTrouble,

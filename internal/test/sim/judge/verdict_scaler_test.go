@@ -317,6 +317,8 @@ func (w *world) judgeAgentBill(m *machine) {
 		needed = true
 	case !w.isConnected(m):
 		needed, stay = false, m.group.keepTime()
+		// OfflineTime begins anew in each process, also if the downtime was too short to be seen here.
+		canGo = canGo && w.now-w.process.startedAt >= time.Minute
 	case !m.leaving && slices.ContainsFunc(w.machines, w.wasClosedInVain): // the free places of that one are lost
 		needed = true
 	}
@@ -327,6 +329,9 @@ func (w *world) judgeAgentBill(m *machine) {
 	down := hanging + m.group.count(func(m *machine) bool { // the controller counts machines behind a network cut too
 		return !m.hangs && m.health == running && m.readyAt != 0 && !m.leaving && !w.reachable(m)
 	})
+	if isSuspected := lasts(&m.hungFor, m.hangs, offlineTime); isSuspected && w.hasMostlyFailed(m.group) {
+		m.inOutage = true
+	}
 	if m.inOutage = m.inOutage || m.hangs && down >= 2 && 2*down > ready; w.accepts(seemingOutage, hanging >= 2 || m.inOutage) {
 		stay += w.pool.MaxJobTime
 	}
@@ -349,6 +354,32 @@ func (w *world) judgeAgentBill(m *machine) {
 		m.uselessFor = -convergeTime // so that it counts once
 		w.charge(purposeless, "%v has had no purpose for %v", m, stay)
 	}
+}
+
+// hasMostlyFailed reports whether most of a group is down, whatever has hit each machine. A slot whose ready machine has
+// failed is down until its successor is ready. So an agent that hangs while a job crashes three others is part of an outage.
+func (w *world) hasMostlyFailed(g *group) bool {
+	up, down := 0, 0
+	for _, m := range w.held {
+		isReady := m.readyAt != 0 && !m.leaving
+		switch {
+		case m.group != g:
+		case isReady && !m.hangs && w.reachable(m):
+			up++
+		case isReady, m.hasCrashed(), w.boots(m) && slices.ContainsFunc(g.rented, m.followsCrashOf):
+			down++
+		}
+	}
+	return down >= 2 && down > up
+}
+
+func (m *machine) hasCrashed() bool {
+	return m.readyAt != 0 && (m.failed || m.agentStatus == statusKilled)
+}
+
+// followsCrashOf reports whether a machine was rented for the slot of another, as soon as that had crashed and gone.
+func (m *machine) followsCrashOf(other *machine) bool {
+	return other.index == m.index && other.hasCrashed() && m.createdAt-other.goneAt < time.Minute
 }
 
 // listSeemsFalse reports whether a lie goes on for all that the scaler knows, or the agents fail in a way that looks like one.

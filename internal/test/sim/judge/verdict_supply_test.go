@@ -81,7 +81,9 @@ func (w *world) limitsAllowRent(emptySlots int) bool {
 	createsFail := w.refusedSlots() > 0 || len(w.doubts) > 0 || !hasSpot && w.pool.spendCap > 0
 	for _, m := range w.held {
 		// A machine that boots in a network cut is silent long before it is ready, and its tolerance cannot begin then.
-		isDead := m.readyAt != 0 && !m.takesJobs() && m.silentAt != 0 && w.now-max(m.silentAt, m.bootedAt) > tolerance+g.keepTime()
+		overdueFor := w.now - max(m.silentAt, m.bootedAt) - tolerance - g.keepTime()
+		isDead := m.readyAt != 0 && !m.takesJobs() && m.silentAt != 0 && overdueFor > 0
+		isDead = isDead && !w.accepts(silentInDowntime, !m.leaving && overdueFor <= m.unheardFor)
 		isDead = isDead && !w.accepts(keptDud, m.leaving && w.now-m.leftAt < g.keepTime()) // a downtime may have delayed that
 		isDead = isDead && !w.accepts(frozenInOutage, m.inOutage && w.probeLastSawJob(m) && w.now-m.silentAt < tolerance+outageTime)
 		if m.errand == inReserve && m.isReserved() && m.group == g && !createsFail { // it has to start, or to make room

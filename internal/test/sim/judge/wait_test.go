@@ -25,6 +25,7 @@ var excuses = []excuse{
 	{unansweredCreate, 2 * overdueTime, (*world).awaitsCreate},            // the second slot may ask the same silent zone
 	{unansweredDrain, 2 * overdueTime, (*world).needsPlaceOfSilentLeaver}, // several machines may follow each other
 	{prolongedBoot, 2 * overdueTime, (*world).awaitsLateBoot},             // the rest of its time, and then its cleanup
+	{vanishedBoot, reactionTime, (*world).awaitsVanishedBoot},
 	{absentAgent, offlineTime, (*world).awaitsAgent},
 	{slowStart, switchLimit, func(_ *world, g *group) bool { return g.count((*machine).isWaking) > 0 }},
 	{queuedCreate, queuedCallLag, (*world).mayLackPermit},
@@ -123,6 +124,7 @@ func (w *world) awaitsCreate(g *group) bool {
 type waitStanding struct {
 	bootedFor     time.Duration
 	unansweredFor time.Duration // in its drain
+	unheardFor    time.Duration // the part of its silence in which the service was down
 }
 
 // noteWaits is called once a minute.
@@ -134,6 +136,11 @@ func (w *world) noteWaits() {
 		}
 		if canGiveUp && m.readyAt == 0 {
 			m.bootedFor += time.Minute
+		}
+		if m.silentAt == 0 || m.readyAt == 0 {
+			m.unheardFor = 0
+		} else if w.process == nil {
+			m.unheardFor += time.Minute
 		}
 	}
 }
@@ -153,6 +160,11 @@ func (w *world) awaitsLateBoot(*group) bool {
 	return slices.ContainsFunc(w.held, func(m *machine) bool {
 		return m.readyAt == 0 && !w.boots(m) && m.bootedFor <= w.pool.retry.BootstrapTimeout+overdueTime
 	})
+}
+
+// awaitsVanishedBoot reports whether a machine has vanished while it still has time to boot.
+func (w *world) awaitsVanishedBoot(*group) bool {
+	return slices.ContainsFunc(w.held, func(m *machine) bool { return m.health == gone && w.boots(m) })
 }
 
 // awaitsAgent reports whether a scaler has a machine that should take jobs, and whose agent does not ask for any.
