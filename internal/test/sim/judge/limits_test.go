@@ -108,7 +108,7 @@ const (
 	unansweredDrain limit = "a job waits for the place of a machine that does not answer its drain"
 	// The time of a boot stands still while the service is down or paused, and the cleanup of a silent machine gets no answer.
 	prolongedBoot limit = "a job waits for a machine that has had its time to boot"
-	// Lists can lag, so it takes two of them to tell that machine from one that boots slowly.
+	// Lists can lag, so the machine seems to boot until two lists have lacked it.
 	vanishedBoot limit = "a job waits for a machine that has vanished during its boot"
 	// Nobody could hear the machine while the service was down, so that time does not count for its tolerance.
 	silentInDowntime limit = "after a downtime, a lost machine keeps its place for its tolerance"
