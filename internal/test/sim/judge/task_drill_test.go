@@ -53,6 +53,10 @@ var taskDrills = []struct {
 		shows: timeFailure,
 	},
 	{
+		name: "a share that lasts far longer than the others", task: taskSetting{maxDuration: 30 * time.Minute, program: program{ending: hangsInOneSlot}},
+		shows: timeFailure,
+	},
+	{
 		name: "a sidecar that ignores SIGTERM", task: taskSetting{isGang: true, hasSidecar: true, hasLeader: true, program: program{ending: succeeds},
 			atExit: step{incident: "sidecar that never stops"}},
 		shows: troubledExit,
