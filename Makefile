@@ -212,6 +212,7 @@ ssh-test:
 .PHONY: lint
 lint: ## run gofmt, go mod tidy, go vet, staticcheck and shellcheck on every module
 	shellcheck $(SHELLCHECKED)
+	@for patch in internal/test/compat/testdata/planted/*.patch; do git apply --check --unidiff-zero "$$patch" || { echo "out of date: $$patch"; exit 1; }; done
 	@unformatted=$$(gofmt -l .); if [ -n "$$unformatted" ]; then echo "not formatted:"; echo "$$unformatted"; exit 1; fi
 	@staticcheck=$$($(GO) -C internal/tools tool -n staticcheck); for dir in . $(NESTED); do echo "== $$dir"; \
 		(cd "$$dir" && GO=$(GO) "$(CURDIR)/internal/tools/tidy.sh" -diff && $(GO) vet -tags $(LINTED) ./... && "$$staticcheck" -tags $(LINTED) ./...); done; \
