@@ -81,14 +81,13 @@ func (v *view) whyKeepUnknown(key provisioning.ExternalKey) stay {
 // loss of a store they may be a new and empty cluster. But a member that is older than the orphan has been in the
 // same cluster. Even that is not enough in a group with a leave command, whose members each have data of their own.
 func (v *view) whyKeepOrphan(orphan provisioning.ExternalKey) stay {
+	const advice = "put the latest store back, or save the data and destroy that machine at the provider"
 	isOlder := func(m *machine) bool { return m.attempt() < orphan.Attempt }
 	if v.doubted || !slices.ContainsFunc(v.machines, isOlder) {
-		return stay{fmt.Sprintf("a forgotten machine of %s may have the only copy of the data; "+
-			"put the latest store back, or save the data and destroy that machine at the provider", orphan.Node), true}
+		return stay{fmt.Sprintf("a forgotten machine of %s may have the only copy of the data; %s", orphan.Node, advice), true}
 	}
 	if len(v.Leave) > 0 {
-		return stay{fmt.Sprintf("a forgotten machine of %s cannot run the leave command, and may have data that no member has; "+
-			"put the latest store back, or save the data and destroy that machine at the provider", orphan.Node), true}
+		return stay{fmt.Sprintf("a forgotten machine of %s cannot run the leave command, and may have data that no member has; %s", orphan.Node, advice), true}
 	}
 	if flaw := v.censusWithout(nil, true).flaw; flaw != "" {
 		return stay{why: fmt.Sprintf("a forgotten machine of %s stays, because %s", orphan.Node, flaw)}
