@@ -157,6 +157,7 @@ func (v *view) sparesNone() bool { return membership.SparesNoMember(max(v.slots,
 // crashing recovers all the time, and a bad image would stay for good. So that member stays only if no turn can come.
 func (v *view) mayComeBack(m *machine) bool {
 	condemned := m.hasFailedForExits() && !v.sparesNone()
-	awaitsTurn := (m.wasReady || m.served) && m.leave.Held && v.memo.Turn.Attempt != m.attempt()
+	hasWorked := m.wasReady || m.served // a member that has left during its boot never becomes ready
+	awaitsTurn := hasWorked && m.leave.Held && v.memo.Turn.Attempt != m.attempt()
 	return awaitsTurn && m.leave.Why.IsFault() && !condemned
 }
