@@ -10,9 +10,9 @@ replace github.com/swactor/provisioning/contrib/github => ../../contrib/github
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261230135957-584c889be1bf
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261230135957-584c889be1bf
-	github.com/swactor/provisioning/contrib/github v0.0.0-20261230135957-584c889be1bf
+	github.com/swactor/provisioning v0.0.0-20261230200121-dd58d8aa562a
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261230200121-dd58d8aa562a
+	github.com/swactor/provisioning/contrib/github v0.0.0-20261230200121-dd58d8aa562a
 )
 
 require (
