@@ -88,3 +88,18 @@ for moment in session 1 2 3 4 5 6; do sleep 0; track_processes; done`
 	require.NoError(t, err)
 	require.Equal(t, "first\nsession\n6\n", string(out))
 }
+
+// bash 5.2 exits with a syntax error if a trap runs while it reads a command substitution.
+func TestNoSignalForNewsEndsTheLoop(t *testing.T) {
+	needRoot(t) // so that the signals reach only the processes of this machine
+	t.Parallel()
+	image := imageWith(t, "bash")
+	image.config = func(c *Config) { c.Interval = 100 * time.Millisecond }
+	s := newServiceIn(t, image, script("touch ready; while kill -s URG -1; do [ -e signaled ] || touch signaled; done"))
+	s.until(s.isReady)
+	for range 10 {
+		s.awaitReports()
+	}
+	require.FileExists(t, s.dir+"signaled")
+	require.NotContains(t, s.read("log"), "unexpected EOF")
+}

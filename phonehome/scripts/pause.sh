@@ -5,9 +5,9 @@
 # rouses it for news. Without that signal, the news would still go out with the next report.
 
 loop_id=$(exec sh -c 'echo $PPID')
-roused=
-trap roused=yes URG # any other process with this ID would ignore SIGURG
+exit_noticed=
 
+# Any other process with this ID would ignore SIGURG, and so does the loop while it is awake.
 rouse() { kill -s URG "$loop_id"; }
 
 # watch_notices rouses the loop when the agent writes the file ends, because a provider may give only
@@ -26,6 +26,23 @@ await_file() {
 	done
 }
 
+# has_news finds what a signal would have told while the loop was awake. The exit of the agent counts only once,
+# because it does not change the state during a shutdown.
+has_news() {
+	known_ends=$ends
+	read_notice
+	[ "$ends" != "$known_ends" ] || { [ "$state$exit_noticed" = ready ] && first_has_ended && exit_noticed=yes; }
+}
+
+# await_signal returns at a signal, or when the timer ends. The trap is set only here, because bash 5.2 may exit
+# with a syntax error if a trap runs while it reads a command substitution.
+await_signal() {
+	roused=
+	trap roused=yes URG
+	has_news || [ -n "$roused" ] || wait "$timer"
+	trap - URG
+}
+
 # await_change SECONDS NEWS returns after that time, or earlier once there is other news.
 await_change() {
 	[ "$state$waits$ends$arm$confirm" = "$2" ] || return
@@ -36,9 +53,8 @@ await_change() {
 		starting:yes:*) await_file ready ;;
 		starting::cloud-init) await_file /run/cloud-init/result.json ;;
 		draining:*) sleep "$step" ;;
-		*) [ -n "$roused" ] || wait "$timer" ;;
+		*) await_signal ;;
 		esac
-		roused=
 		observe
 		[ "$state$waits$ends$arm$confirm" = "$2" ] && timer_runs || return
 	done
