@@ -8,7 +8,7 @@ require (
 	github.com/getkin/kin-openapi v0.153.0
 	github.com/google/go-github/v93 v93.0.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261230200121-dd58d8aa562a
+	github.com/swactor/provisioning v0.0.0-20261230203248-3cd2cb1b2dc7
 )
 
 require (
