@@ -21,7 +21,7 @@ NESTED  := internal/tools internal/test/bench/peers internal/test/e2e internal/t
 PROVIDERS := $(patsubst %/go.mod,%,$(shell grep -l 'contrib/sshboot v' contrib/*/go.mod))
 # The build tags that make lint sets. "all" is for the large providers of cmd/provisiond. Their SDKs cost
 # no more time as long as it has the same versions as the modules of those providers.
-LINTED  := proof,chromium,nova,moto,hcloud,all
+LINTED  := proof,scripts,chromium,nova,moto,hcloud,all
 # What make dist builds.
 DISTARCHS ?= amd64 arm64
 DISTTAGS  ?= all
@@ -90,12 +90,12 @@ test: ## run the fast suite and the short form of the slow tests
 # These packages share the cores with all others, so a slow computer may need more than Go's ten minutes.
 .PHONY: waiting-test
 waiting-test:
-	GOGC=400 $(GO) test -timeout 20m -tags proof -skip '^($(LONG))$$' $(WAITING)
+	GOGC=400 $(GO) test -timeout 20m -tags proof,scripts -skip '^($(LONG))$$' $(WAITING)
 
 .PHONY: computing-test
 computing-test:
-	GOGC=400 $(GO) test -p 3 -tags proof -skip '^($(LONG))$$' $(SLOWEST) $(call all-but,$(AUDITED) $(WAITING))
-	GOGC=400 $(GO) test -p 3 -tags proof,audit -skip '^($(LONG))$$' $(AUDITED)
+	GOGC=400 $(GO) test -p 3 -tags proof,scripts -skip '^($(LONG))$$' $(SLOWEST) $(call all-but,$(AUDITED) $(WAITING))
+	GOGC=400 $(GO) test -p 3 -tags proof,scripts,audit -skip '^($(LONG))$$' $(AUDITED)
 
 # The smaller forms of two long tests. They mostly use one core, so they run beside computing-test.
 .PHONY: shortened-test
@@ -111,7 +111,7 @@ long-test:
 
 .PHONY: race
 race: ## run the fast suite under the race detector (needs a C compiler)
-	$(GO) test -race -timeout 30m $(SHORT) $(if $(SHORT),. ./fakebackend ./internal/test/blackbox ./internal/test/blackbox/trouble ./examples/processes,./...)
+	$(GO) test -race -tags scripts -timeout 30m $(SHORT) $(if $(SHORT),. ./fakebackend ./internal/test/blackbox ./internal/test/blackbox/trouble ./examples/processes,./...)
 	cd internal/test/e2e/histories && $(GO) test -race $(SHORT) ./...
 	$(if $(SHORT),,cd contrib/replicas/etcdtest && $(GO) test -race .)
 
@@ -328,7 +328,7 @@ cross: ## test on 32 bits, build for macOS and Windows
 	GOARCH=386 CGO_ENABLED=0 $(GO) build . ./fakebackend ./metrics
 ifeq ($(SHORT),)
 	@mkdir -p bin && printf 'package main\n\nfunc main() {}\n' > bin/nothing.go
-	@if GOARCH=386 CGO_ENABLED=0 $(GO) run bin/nothing.go 2> /dev/null; then GOARCH=386 CGO_ENABLED=0 $(GO) test ./...; \
+	@if GOARCH=386 CGO_ENABLED=0 $(GO) run bin/nothing.go 2> /dev/null; then GOARCH=386 CGO_ENABLED=0 $(GO) test -tags scripts ./...; \
 	else echo "this kernel cannot run 32-bit programs: no tests"; fi
 endif
 	$(if $(SHORT),,GOOS=darwin GOARCH=arm64 $(GO) build . ./fakebackend ./phonehome/...)

@@ -1,3 +1,5 @@
+//go:build scripts
+
 // These tests fetch logs from the real script.
 
 package phonehome

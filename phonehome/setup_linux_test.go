@@ -1,3 +1,5 @@
+//go:build scripts
+
 // These tests play cloud-init by its files, for the real scripts.
 
 package phonehome

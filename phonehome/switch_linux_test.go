@@ -1,3 +1,5 @@
+//go:build scripts
+
 // These tests stop and start a machine that runs the real scripts.
 
 package phonehome

@@ -1,3 +1,5 @@
+//go:build proof
+
 // This test runs all parts together, with the real scripts, curl and TLS.
 
 package service_test

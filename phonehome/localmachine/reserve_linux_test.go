@@ -1,3 +1,5 @@
+//go:build scripts
+
 // These tests keep a reserve of one local machine, with the real scripts.
 
 package localmachine_test
