@@ -45,6 +45,7 @@ type supply struct {
 	spec         string // a digest of what it and its needed groups rent; empty while it works
 	alternatives int
 	billedPer    time.Duration
+	maxRest      time.Duration // or 0
 	paused       bool
 	halted       bool // its rollout
 
@@ -157,6 +158,7 @@ func (r *renter) observe(s supply) {
 	case s.activity == gangWorks, s.wanted == 0, s.spec != r.Spec:
 		r.rentMemo = rentMemo{Spec: s.spec}
 	case s.count == 0:
+		r.Rest.limit(s.maxRest) // which may be newer than the rest
 		if r.Rest.isOver(s) {
 			r.Rest = rest{}
 		}

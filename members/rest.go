@@ -36,6 +36,13 @@ func (r rest) isOver(s supply) bool {
 	return isTimeUp && !stillAwaitsNeed
 }
 
+// limit applies [Group.MaxRest].
+func (r *rest) limit(longest time.Duration) {
+	if longest > 0 {
+		r.Length = min(r.Length, longest)
+	}
+}
+
 // describe says why the gang rests and until when, or returns "".
 func (r rest) describe(now time.Time) string {
 	if r == (rest{}) {
@@ -45,7 +52,7 @@ func (r rest) describe(now time.Time) string {
 	if until := r.Since.Add(r.Length); now.Before(until) || !r.AwaitsNeed {
 		when = "until " + until.UTC().Format("15:04 MST on January 2")
 	}
-	return fmt.Sprintf("It has given its machines back, because %s. It rests %s, or until a retry", r.Why, when)
+	return fmt.Sprintf("It has given its machines back, because %s. It rests %s, or until a retry; maxRest limits such a rest", r.Why, when)
 }
 
 // rests reports whether the gang has given its machines back, and may not rent yet.
@@ -73,6 +80,7 @@ func (r *renter) gaveBack(s supply, why string) {
 	if r.Rest.AwaitsNeed && isFirst { // only a head that keeps coming and going needs a rest on top
 		r.Rest.Length = 0
 	}
+	r.Rest.limit(s.maxRest)
 	r.Idled, r.Rentals = 0, 0
 }
 

@@ -1,0 +1,41 @@
+// This file turns the number of an edition into named rules.
+//
+// A program has to go on doing what it did, so a change of behaviour that is no correction becomes a rule of the next
+// edition. All other code asks for a rule, and never for the number. An edition is frozen once a release has it.
+
+package membership
+
+// NewestEdition is the highest edition that this release knows.
+const NewestEdition = 3
+
+// Rules are the behaviours that depend on the edition. Each is off in the editions 0 to 2. A new rule also needs a row
+// in the table "Versions of the file" of docs/reference.md. Switching one must replace no machine, and restart no command.
+type Rules struct {
+	// SetsOptions turns on the options of a group that a program of an earlier edition has to set one by one.
+	SetsOptions bool
+	// HoldsEmptiedQuorum lets a quorum with a count of 0 run on until a person erases it.
+	HoldsEmptiedQuorum bool
+	// ToleratesExits gives a member of a quorum whose spec has worked its tolerance after the third exit too.
+	ToleratesExits bool
+	// AdoptsAlways takes forgotten members of a quorum back even if new ones could replace them.
+	AdoptsAlways bool
+	// HoldsStrayOrphans keeps the forgotten machines of a group that the shape lacks until a person gives them up.
+	HoldsStrayOrphans bool
+	// PlansAwaitWork lets a planned replacement wait for the work that it would end.
+	PlansAwaitWork bool
+}
+
+// RulesOf returns the rules of an edition.
+func RulesOf(edition int) Rules {
+	if edition < 3 {
+		return Rules{}
+	}
+	return Rules{
+		SetsOptions:        true,
+		HoldsEmptiedQuorum: true,
+		ToleratesExits:     true,
+		AdoptsAlways:       true,
+		HoldsStrayOrphans:  true,
+		PlansAwaitWork:     true,
+	}
+}
