@@ -69,6 +69,7 @@ manual/pool          3c5f824+8c8cad2+19ca36e9  check_copy FirstPool copy_first_p
 manual/runners       3c5f824+8c8cad2+19ca36e9  check_copy LargeRunners copy_example runners
 manual/scaler        3c5f824+8c8cad2+19ca36e9  in_both FirstScaler
 manual/cluster       3c5f824+8c8cad2+19ca36e9+85e4f813  in_both FirstCluster
+tests                8c218144                  check_tests
 outcomes             3c5f824/outcomes+8c8cad2/outcomes  check_outcomes
 '
 
@@ -299,6 +300,8 @@ check_account_flags() {
 	kept "$cache/account-flags" "$work/account-flags"
 }
 
+check_tests() { go -C "$checkout" run ./internal/test/compat/oldtests -release "$release" ${SHORT:+-short}; }
+
 # shellcheck source=internal/test/compat/outcomes.sh
 . "$here/outcomes.sh"
 # shellcheck source=internal/test/compat/manual.sh
@@ -306,6 +309,25 @@ check_account_flags() {
 
 # is_chosen NAME [PART...] succeeds if the check belongs to one of the parts, or there are none.
 is_chosen() { [[ $# -eq 1 || " ${*:2} " == *" $1 "* || " ${*:2} " == *" ${1%/*} "* ]]; }
+
+# is_among_last N succeeds if the current release is one of the last N of this run.
+is_among_last() { xargs -n 1 <<<"$releases" | tail -n "$1" | grep -qxF "$release"; }
+
+# is_due NAME FIRST succeeds if this run makes a check against the current release. FIRST is the first release that has it.
+is_due() {
+	git -C "$checkout" merge-base --is-ancestor "$2" "$commit" || return
+	if is_among_last 1; then
+		true
+	elif [ "$1" = tests ]; then # the accepted failures are those of one release
+		false
+	elif [ -n "${COMPAT_RELEASES:-}" ]; then
+		true
+	elif [ "$1" = outcomes ]; then # the stories take a minute for each release
+		[ "${COMPAT_OUTCOMES:-}" = all ] || { [ -z "${SHORT:-}" ] && is_among_last 2; }
+	else
+		[ -z "${SHORT:-}" ] || [ "$2" = "$commit" ]
+	fi
+}
 
 for part; do
 	grep -q "^$part[ /]" <<<"$checks" || fail "unknown part $part; there are:$(awk 'NF { printf " %s", $1 }' <<<"$checks")"
@@ -326,10 +348,9 @@ for release in $releases; do
 	git -C "$checkout" archive "$commit" | tar -x -C "$released"
 	while read -r -u 3 name program command; do
 		[ -n "$name" ] && is_chosen "$name" "$@" || continue
-		! is_left_out "$name" || continue
-		since=${program##*+} since=${since%/*}
-		first=$(git -C "$checkout" merge-base "$since" "$commit")
-		[ "$first" = "$(git -C "$checkout" rev-parse "$since^{commit}")" ] || continue # the release is too old
+		since=${program##*+}
+		first=$(git -C "$checkout" rev-parse "${since%/*}^{commit}")
+		is_due "$name" "$first" || continue
 		began=$SECONDS result=ok
 		set +e # in a condition, bash would ignore set -e throughout the check
 		(set -e; $command)

@@ -6,13 +6,6 @@ if [[ " ${COMPAT_RELEASES:-} " == " 3c5f824 " ]]; then
 	checks+='outcomes 3c5f824/outcomes check_outcomes'$'\n'
 fi
 
-# is_left_out NAME succeeds if this run does not make the check against the current release. The stories take a
-# minute for each release, so they are played against the last two, unless the caller names releases or asks for all.
-is_left_out() {
-	[[ $1 == outcomes && -z ${COMPAT_RELEASES:-} && ${COMPAT_OUTCOMES:-} != all ]] &&
-		! tail -n 2 <<<"$releases" | grep -qxF "$release"
-}
-
 # listed_name prints the name that the current release has in the file releases, and so in the lists of excuses.
 listed_name() {
 	local name

@@ -1,0 +1,67 @@
+// This file says which tests of the release run.
+
+package main
+
+import "path"
+
+// A suite is a choice among the tests of one package.
+type suite struct {
+	dir  string
+	only string // a regular expression for top-level tests; "" means all
+}
+
+// fullSuites leaves out the searches, the judge and what needs servers. It also leaves out the root, whose own
+// tests are those that need private names.
+var fullSuites = []suite{
+	{dir: "members"},
+	{dir: "internal/test/sim/scenario"},
+	{dir: "internal/test/blackbox"},
+	{dir: "internal/test/blackbox/abuse"},
+	{dir: "internal/test/blackbox/capacity"},
+	{dir: "internal/test/blackbox/cluster"},
+	{dir: "internal/test/blackbox/embedding"},
+	{dir: "internal/test/blackbox/leaving"},
+	{dir: "internal/test/blackbox/protection"},
+	{dir: "internal/test/blackbox/rollouts"},
+	{dir: "internal/test/blackbox/tasks"},
+	{dir: "internal/test/blackbox/timers"},
+	{dir: "internal/test/blackbox/together"},
+	{dir: "internal/test/blackbox/trouble"},
+	{dir: "agents"},
+	{dir: "pool"},
+	{dir: "service"},
+	{dir: "status"},
+	{dir: "phonehome"},
+	{dir: "phonehome/localmachine"},
+	{dir: "cmd/provisiond"},
+	{dir: "cmd/provisiond/internal/cli"},
+	{dir: "cmd/provisiond/internal/config"},
+	{dir: "cmd/provisiond/internal/fleet"},
+}
+
+// shortSuites are the part of fullSuites that CI can afford.
+var shortSuites = []suite{
+	{dir: "members", only: "Trace"},
+	{dir: "internal/test/sim/scenario"},
+	{dir: "internal/test/blackbox"},
+}
+
+func chooseSuites(dirs []string, only string, short bool) []suite {
+	var chosen []suite
+	switch {
+	case len(dirs) > 0:
+		for _, dir := range dirs {
+			chosen = append(chosen, suite{dir: path.Clean(dir)})
+		}
+	case short:
+		chosen = append(chosen, shortSuites...)
+	default:
+		chosen = append(chosen, fullSuites...)
+	}
+	if only != "" {
+		for i := range chosen {
+			chosen[i].only = only
+		}
+	}
+	return chosen
+}
