@@ -5,7 +5,7 @@
 #
 # Copy:   celery_probe.py to the directory of your tasks.py.
 # Edit:   PYTHONPATH, and visibility_timeout in celery.sh if your application sets it.
-version: 2
+version: 3
 run: celery
 home: {url: "https://127.0.0.1:8443"}
 providers:

@@ -6,7 +6,7 @@
 #   provisiond hosts scheduler    # then connect with Client("ADDRESS:8786")
 #
 # The scheduler keeps its tasks in memory. After a restart or on a new machine it has none, so clients submit them again.
-version: 2
+version: 3
 run: dask
 home: {url: "https://127.0.0.1:8443"}
 providers:

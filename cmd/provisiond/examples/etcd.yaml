@@ -3,7 +3,7 @@
 #
 #   provisiond run
 #   provisiond hosts etcd
-version: 2
+version: 3
 run: etcd
 home: {url: "https://127.0.0.1:8443"}
 providers:

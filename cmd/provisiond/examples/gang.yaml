@@ -2,7 +2,7 @@
 # The machines are processes of this computer.
 #   provisiond run
 #   provisiond logs train -f
-version: 2
+version: 3
 run: gang
 home: {url: "https://127.0.0.1:8443"}
 providers:

@@ -4,7 +4,7 @@
 # Edit:   home.url, sshKey (the name of a key in your project), and the url and the scope of Gitea.
 # Save:   an API token of Hetzner that may write as hcloud-token, and an access token of Gitea as gitea-token.
 # Ports:  the machines must reach port 8443 of this host, Gitea, and the internet. Nothing connects to them.
-version: 2
+version: 3
 run: ci
 home: {url: "https://fleet.example.com:8443"}
 providers:

@@ -5,7 +5,7 @@
 # Save:   the private key of the App as github-app.pem.
 # Allow:  attach iam-policy.json to the user or role of this service. It covers all instances of the account.
 # Ports:  the machines must reach port 8443 of this host, and the internet. Nothing connects to them.
-version: 2
+version: 3
 run: actions
 home: {url: "https://10.0.0.5:8443"}
 providers:

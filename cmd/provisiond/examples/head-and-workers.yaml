@@ -3,7 +3,7 @@
 #
 #   provisiond run
 #   provisiond logs worker-0 -f
-version: 2
+version: 3
 run: head-and-workers
 home: {url: "https://127.0.0.1:8443"}
 providers:

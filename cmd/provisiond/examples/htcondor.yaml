@@ -4,7 +4,7 @@
 #
 # Allow:  attach iam-policy.json to the user or role of this service. It covers all instances of the account.
 # Ports:  the machines must reach port 8443 of this host. They and the hosts of your pool must reach each other on 9618.
-version: 2
+version: 3
 run: htc
 home: {url: "https://10.0.0.5:8443"}
 providers:

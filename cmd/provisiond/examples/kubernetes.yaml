@@ -13,7 +13,7 @@
 #   ./kubernetes.sh kubectl get nodes
 #
 # A PodDisruptionBudget also holds up a teardown, and "provisiond status" says so. Delete the budget to go on.
-version: 2
+version: 3
 run: kubernetes
 home: {url: "https://10.0.0.5:8443"}
 providers:

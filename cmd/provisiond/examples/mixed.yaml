@@ -6,7 +6,7 @@
 # Allow:  attach iam-policy.json to the user or role of this service. It covers all instances of the account.
 # Ports:  the machines and Gitea must reach port 8443 of this host, and the machines Gitea and the internet.
 #         Slurm needs 6817 on slurmctld, 6818 on the nodes, and the ports of srun. Let only the runners reach 8080 of cache.
-version: 2
+version: 3
 run: lab
 home: {url: "https://fleet.example.com:8443"}
 page: {listen: "127.0.0.1:8480", passwordFile: page-password}

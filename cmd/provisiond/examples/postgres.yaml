@@ -8,7 +8,7 @@
 #   provisiond run
 #   provisiond hosts db
 #   pg_basebackup -h ADDRESS -U postgres -c fast -Ft -X fetch -D - >/var/tmp/db-backup.tar
-version: 2
+version: 3
 run: postgres
 home: {url: "https://127.0.0.1:8443"}
 providers:

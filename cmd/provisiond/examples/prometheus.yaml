@@ -4,7 +4,7 @@
 #
 # Save:   an API token of Hetzner that may write as hcloud-token.
 # Ports:  the machines must reach port 8443 of this host, and your queue. Nothing connects to them.
-version: 2
+version: 3
 run: render
 home: {url: "https://fleet.example.com:8443"}
 providers:

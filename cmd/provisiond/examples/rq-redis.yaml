@@ -4,7 +4,7 @@
 #
 #   provisiond run
 #   rq enqueue --url "redis://$(provisiond hosts broker | cut -d ' ' -f 1)" time.sleep %60
-version: 2
+version: 3
 run: rq-redis
 home: {url: "https://127.0.0.1:8443"}
 providers:

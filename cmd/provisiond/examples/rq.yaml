@@ -2,7 +2,7 @@
 # Tested with RQ 1.13 and 2.4 and Redis 7.0, through a rollout under a full queue, a crash of the service and a lost machine.
 # The machines are processes on this computer, which needs Linux. For real ones, change the provider, home.url and the
 # address of Redis, and give the group a shape. docs/queues.md explains the rest.
-version: 2
+version: 3
 run: rq
 home: {url: "https://127.0.0.1:8443"}
 providers:

@@ -7,7 +7,7 @@
 # Ports:  the machines must reach port 8443 of this host, port 6817 of slurmctld, and Debian's mirrors.
 #         slurmctld, the other nodes and each host that runs srun must reach port 6818 of the machines.
 #         The machines also connect back to srun, on any port unless slurm.conf has a SrunPortRange.
-version: 2
+version: 3
 run: hpc
 home: {url: "https://10.0.0.5:8443"}
 providers:

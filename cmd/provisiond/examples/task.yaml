@@ -1,7 +1,7 @@
 # A job that ends: two ranks work for three seconds, and their machines are given back. The machines are processes of this computer.
 #   provisiond run -until-done          prints the output of the job, and exits with its status
 #   provisiond run -until-done -retry   runs it again, as a change of the command does
-version: 2
+version: 3
 run: task
 home: {url: "https://127.0.0.1:8443", interval: 1s} # machines report more often than by default, so that a short job ends soon
 providers:

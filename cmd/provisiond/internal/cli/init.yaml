@@ -3,7 +3,7 @@
 # as with "provisiond init slurm-ec2" or "provisiond init gitea-hetzner".
 
 # The version of this file. It chooses the defaults, so an upgrade of provisiond does not change them.
-version: 2
+version: 3
 
 # The name of this fleet. It is in the labels of its machines, so no other service may use it.
 run: RUN

@@ -97,7 +97,8 @@ func TestClusterExamples(t *testing.T) {
 		for _, g := range f.Groups {
 			groups = append(groups, *g.Members)
 		}
-		for i := range want { // as in every group of version 2
+		for i := range want { // as in every group of version 3
+			want[i].Edition = 3
 			want[i].WaitForAddress, want[i].SkipReports, want[i].RestartUnhealthy = true, true, want[i].Membership == ""
 		}
 		assert.Equal(t, want, groups)
@@ -111,7 +112,7 @@ func TestTheKeysOfAQuorumLeaveItsMachinesAsTheyAre(t *testing.T) {
 		f := parsed(t, version+head+fmt.Sprintf(group, ", membership: quorum, leaveCommand: [move, -all], bootTimeout: 3h"))
 		g := f.Group("db")
 		assert.Equal(t, plain.Spec.Boot, g.Spec.Boot)
-		assert.Equal(t, &members.Group{ID: "db", Membership: members.Quorum, Leave: []string{"move", "-all"}, Retained: isRetained, SkipReports: isRetained}, g.Members)
+		assert.Equal(t, &members.Group{ID: "db", Membership: members.Quorum, Leave: []string{"move", "-all"}, Edition: int(f.version), Retained: isRetained, SkipReports: isRetained}, g.Members)
 		assert.Equal(t, 3*time.Hour, f.RetryPolicy(g).BootstrapTimeout)
 	}
 	ci, err := parseEdited(t.TempDir(), "    jobs:", "    bootTimeout: 45m\n    jobs:")
@@ -125,4 +126,13 @@ func TestWarningsOfAQuorum(t *testing.T) {
 	assert.Empty(t, warnings("count: 1"))
 	assert.Empty(t, warnings("count: 3\n    health: {maxAgeSeconds: 24h}"))
 	assert.Contains(t, warnings("count: 2\n    health: {maxAgeSeconds: 24h}"), "maxAgeSeconds: replaces nothing in a quorum of one or two")
+}
+
+func TestMaxRestIsForAGang(t *testing.T) {
+	const group = head + "groups: {g: {count: 2, command: [train], %s}}"
+	assert.Equal(t, 5*time.Minute, parsed(t, fmt.Sprintf(group, "membership: gang, maxRest: 5m")).Groups[0].Members.MaxRest)
+	for keys, want := range map[string]string{"maxRest: 5m": "is for a gang", "membership: gang, maxRest: 0s": "must be positive"} {
+		_, err := Parse(fmt.Appendf(nil, group, keys), "p.yaml")
+		assert.ErrorContains(t, err, "groups.g.maxRest: "+want)
+	}
 }

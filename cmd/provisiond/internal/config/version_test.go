@@ -20,12 +20,13 @@ func TestTheVersionChoosesDefaults(t *testing.T) {
 		"version: 1":                      {},
 		"requireSetup: true":              {requireSetup: true},
 		"version: 2":                      {requireSetup: true, keepMissingQuorums: true},
+		"version: 3":                      {requireSetup: true, keepMissingQuorums: true},
 		"version: 2\nrequireSetup: false": {keepMissingQuorums: true},
 	} {
 		f := parsed(t, oneWorker+keys)
 		require.Equal(t, want.requireSetup, f.RequireSetup, keys)
 		require.Equal(t, want.keepMissingQuorums, f.KeepMissingQuorums, keys)
-		require.Equal(t, strings.Contains(keys, "version: 2"), f.VersionNote() == "", keys)
+		require.Equal(t, strings.Contains(keys, "version: 3"), f.VersionNote() == "", keys)
 	}
 }
 
@@ -35,13 +36,13 @@ func TestALaterVersionIsTheOnlyFault(t *testing.T) {
 		fmt.Fprintf(&manyKeys, "future%d: true\n", i)
 	}
 	for _, text := range []string{
-		"version: 3\n" + oneWorker,
-		"version: 3\nfuture: true\ngroups: [worker]\n",
-		manyKeys.String() + "version: 3\n",
+		"version: 4\n" + oneWorker,
+		"version: 4\nfuture: true\ngroups: [worker]\n",
+		manyKeys.String() + "version: 4\n",
 	} {
 		_, err := Parse([]byte(text), "p.yaml")
 		require.ErrorIs(t, err, provisioning.ErrInvalidConfig)
-		require.Regexp(t, `^p.yaml:\d+: version: is 3, and this release knows the versions up to 2; upgrade provisiond$`, err.Error())
+		require.Regexp(t, `^p.yaml:\d+: version: is 4, and this release knows the versions up to 3; upgrade provisiond$`, err.Error())
 	}
 }
 
@@ -49,7 +50,7 @@ func TestABadVersionIsNoReasonToUpgrade(t *testing.T) {
 	for _, value := range []string{"0", "-1", "1.5", "3.8", `"2"`, "v2", "02", "true", "[2]", ""} {
 		_, err := Parse([]byte(oneWorker+"version: "+value), "p.yaml")
 		require.ErrorIs(t, err, provisioning.ErrInvalidConfig, value)
-		require.EqualError(t, err, "p.yaml:5: version: is not a version of this file; write 2, without quotes or a point", value)
+		require.EqualError(t, err, "p.yaml:5: version: is not a version of this file; write 3, without quotes or a point", value)
 	}
 }
 
@@ -79,7 +80,7 @@ func TestVersion2SupervisesEveryFixedGroup(t *testing.T) {
 	}
 	first, second := group(1, "readyCommand: [ok]"), group(2, "readyCommand: [ok]")
 	require.Nil(t, first.Members)
-	require.Equal(t, &members.Group{ID: "g", RestartUnhealthy: true, WaitForAddress: true, SkipReports: true}, second.Members)
+	require.Equal(t, &members.Group{ID: "g", Edition: 2, RestartUnhealthy: true, WaitForAddress: true, SkipReports: true}, second.Members)
 	require.Equal(t, members.Boot(members.Commands{Command: []string{"serve"}, Health: []string{"ok"}, CheckOnce: true}), second.Spec.Boot)
 	require.Equal(t, second.Spec.Boot.Args, first.OtherBootArgs)
 	require.Equal(t, first.Spec.Boot.Args, second.OtherBootArgs)

@@ -73,6 +73,7 @@ func TestThePlanSaysWhatHappensToACluster(t *testing.T) {
 		{was: gang, is: count(gang, "8"), want: "g: the count of the gang changes from 5 to 8.*"},
 		{was: gang, is: gang, replaces: true, want: "g: all ranks stop, and start again on new machines.*"},
 		{was: gang, is: strings.Replace(gang, "}", ", rollout: {maxUnavailable: 40%}}", 1), replaces: true, want: "g: the machines are replaced 2 at a time. All ranks stop.*"},
+		{was: gang, is: strings.Replace(gang, "}", ", maxRest: 5m}", 1), want: "g: maxRest changes from the default to 5m0s."},
 		{was: gang, is: "", want: "g: all ranks stop, and their disks are erased."},
 		{was: head + app, is: head + app, replaces: true, want: "g: its only machine is replaced, which erases the data on its disk."},
 		{was: workers, is: workers, replaces: true, want: "g: its only machine.*\ng: it does not wait for the jobs of w.*"},
@@ -114,6 +115,6 @@ func TestAGroupStaysWithTheKeeperWhileAMachineMayAskForItsList(t *testing.T) {
 		assert.Equal(t, c.carried, len(old.members) == 1, why)
 		assert.Equal(t, c.carried, old.files["1"], why)
 	}
-	assert.Equal(t, members.Group{ID: "g", Needs: []provisioning.NodeGroupID{"g"}}, leftOver(*was.Groups[0].Members, true), "it keeps its own list")
-	assert.Equal(t, members.Group{ID: "g", Membership: members.Gang}, leftOver(*was.Groups[0].Members, false), "it rents nothing more")
+	assert.Equal(t, members.Group{ID: "g", Edition: 1, Needs: []provisioning.NodeGroupID{"g"}}, leftOver(*was.Groups[0].Members, true), "it keeps its own list")
+	assert.Equal(t, members.Group{ID: "g", Edition: 1, Membership: members.Gang}, leftOver(*was.Groups[0].Members, false), "it rents nothing more")
 }
