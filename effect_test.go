@@ -90,3 +90,22 @@ func TestEffectKeepsItsSpecOutOfLogs(t *testing.T) {
 		require.NotContains(t, log.String(), "hunter2")
 	}
 }
+
+func TestEffectInARowOfAProgram(t *testing.T) {
+	const stored = `{"lease":"m-1","customer":"c-7"}`
+	var embedsPointer struct{ *Effect }
+	require.ErrorAs(t, json.Unmarshal([]byte(stored), &embedsPointer), new(*json.InvalidUnmarshalError))
+
+	type plain Effect // without the methods
+	var row struct {
+		plain
+		Customer string `json:"customer"`
+	}
+	require.NoError(t, json.Unmarshal([]byte(stored), &row))
+	require.EqualValues(t, "m-1", row.Lease)
+	row.plain = plain(effectWithASecret())
+	text, err := json.Marshal(row)
+	require.NoError(t, err)
+	require.Contains(t, string(text), "c-7")
+	require.NotContains(t, string(text), "hunter2")
+}
