@@ -141,7 +141,7 @@ func slotViewOf(e *provisioning.Explanation, nodes nodeSource, load workload) sl
 
 // slotViews returns the content of slots.json, in slot order.
 func (h *handler) slotViews() []slotView {
-	slots, nodes, load := h.controller.Slots(), h.controller.Snapshot(), newWorkload(h.controller)
+	slots, nodes, load := h.controller.Slots(), h.controller.Snapshot(), h.workload()
 	all := make([]slotView, len(slots))
 	for i := range slots {
 		all[i] = slotViewOf(&slots[i], nodes, load)

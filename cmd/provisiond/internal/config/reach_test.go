@@ -11,10 +11,20 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// warningsIn returns those of a whole file.
-func warningsIn(t *testing.T, dir, text string) string {
+// warningsIn returns the guesses about a whole file, which are notes in version 1.
+func warningsIn(t *testing.T, dir, text string) (all string) {
 	t.Helper()
-	return warningsOf(t, dir, soundFile, text)
+	f, err := Parse([]byte(text), filepath.Join(dir, "p.yaml"))
+	require.NoError(t, err)
+	guesses := f.Warnings()
+	if f.version == firstVersion {
+		require.Empty(t, guesses)
+		guesses = f.Notes()
+	}
+	for _, guess := range guesses {
+		all += guess.String() + "\n"
+	}
+	return all
 }
 
 func TestAnAddressThatIsOfNoUseGetsAWarning(t *testing.T) {
@@ -69,7 +79,7 @@ func TestAFileBesideThisOneIsNotOnTheMachines(t *testing.T) {
 		`[sh, -c, "cd /srv && exec ./work"]`: false,
 		"[rq, work]":                         false,
 	} {
-		got := warningsOf(t, dir, inGroup("command: "+command)...)
+		got := warningsIn(t, dir, head+"groups: {ci: {count: 1, command: "+command+"}}")
 		assert.Equal(t, warns, strings.Contains(got, "groups.ci.command: runs "), "%s: %s", command, got)
 	}
 }

@@ -106,7 +106,7 @@ func Report(out io.Writer, found []Finding, strict bool) error {
 			fmt.Fprintln(out, "WARN ", display.Printable(f.Err.Error()))
 		case f.Summary != "":
 			fmt.Fprintf(out, "ok    %s: %s\n", display.Printable(f.Title), f.Summary)
-		default:
+		case f.Title != "":
 			fmt.Fprintln(out, "ok   ", f.Title)
 		}
 		if f.Note != "" {
