@@ -37,7 +37,7 @@ func TestAnAddressBehindNATGetsAWarning(t *testing.T) {
 		w := &warner{File: f}
 		w.addresses(f.Groups[0])
 		var got []string
-		for _, found := range w.found {
+		for _, found := range append(w.found, w.notes...) {
 			got = append(got, found.Key+": "+found.Problem)
 		}
 		assert.Equal(t, c.want, strings.Join(got, "\n"), why)
