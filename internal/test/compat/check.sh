@@ -22,6 +22,9 @@ api                  537c920                   check_api
 stores/format-1      537c920                   both_ways States
 stores/format-2      3c5f824                   both_ways Format2
 stores/format-3      3c5f824+8c8cad2+19ca36e9+85e4f813  both_ways Format3
+stores/format-4      3c5f824+8c8cad2+19ca36e9+85e4f813+8c218144  both_ways Format4
+stores/effects       3c5f824+8c8cad2+19ca36e9+85e4f813+8c218144  both_ways Effects
+stores/names         8c218144                  check_names
 stores/fields        85e4f813                  check_fields
 stores/pools         3c5f824                   both_ways Pools
 stores/nodes         3c5f824+8c8cad2           both_ways Nodes
@@ -62,6 +65,9 @@ provisiond/commands  3c5f824+8c8cad2+19ca36e9  check_provisiond Commands
 provisiond/files     3c5f824+8c8cad2+19ca36e9  check_provisiond Files
 provisiond/cluster   3c5f824+8c8cad2+19ca36e9+85e4f813  check_provisiond Cluster
 provisiond/keys      3c5f824+8c8cad2+19ca36e9+85e4f813  check_provisiond Keys
+provisiond/tasks     3c5f824+8c8cad2+19ca36e9+85e4f813+8c218144  check_provisiond Tasks
+provisiond/defaults  3c5f824+8c8cad2+19ca36e9+85e4f813+8c218144  check_provisiond Defaults
+provisiond/sample    3c5f824+8c8cad2+19ca36e9+85e4f813+8c218144  check_sample
 provisiond/postgres  3c5f824+8c8cad2+19ca36e9  with_postgres check_provisiond Database
 provisiond/unit      19ca36e9                  check_unit
 manual/demos         19ca36e9                  check_demos
@@ -218,14 +224,22 @@ check_example() {
 # build_provisiond TREE FILE leaves out the tag "all", and so the large SDKs. Only go.work leads to the modules of the tree.
 build_provisiond() { GOWORK=$1/cmd/provisiond/go.work go -C "$1/cmd/provisiond" build -ldflags=-w -o "$2" .; }
 
-# check_provisiond SUBJECT runs TestSUBJECT, which starts both builds of the service.
+# check_provisiond SUBJECT [FLAG...] runs TestSUBJECT, which starts both builds of the service.
 check_provisiond() {
 	build_programs
 	cached "$cache/provisiond" build_provisiond "$released"
 	[ -e "$work/built-provisiond" ] || build_provisiond "$checkout" "$bin/provisiond"
 	touch "$work/built-provisiond"
 	cd "$(mktemp -d "$work/files.XXXXXX")"
-	run_test "$new" "Test$1" -old-provisiond "$cache/provisiond" -new-provisiond "$bin/provisiond"
+	run_test "$new" "Test$1" -old-provisiond "$cache/provisiond" -new-provisiond "$bin/provisiond" "${@:2}"
+}
+
+# check_sample starts the checkout on the kept state directory of the release. COMPAT_RECORD=1 records a missing one.
+check_sample() {
+	local sample
+	sample=$here/testdata/samples/$(listed_name).tar.gz
+	[ -e "$sample" ] || [ -z "${COMPAT_RECORD:-}" ] || check_provisiond RecordSample -sample "$sample"
+	check_provisiond Sample -sample "$sample"
 }
 
 # kept_in_source GREP_ARGUMENT... fails unless grep finds in the checkout all that it finds in the release.
@@ -243,6 +257,17 @@ check_paths() { kept_in_source -o '(/var/lib|/run)/(swactor|phonehome)[a-z-]*' -
 
 # No program brings about all that the memos of a reserve and the habits of a scaler can say, so their names are compared.
 check_fields() { kept_in_source -o 'json:"[A-Za-z]+' --include '*.go' --exclude '*_test.go' internal/reserve internal/sizing; }
+
+# The same holds for the rarer fields of other memos, files and answers, and for the numbered fields of a node.
+check_names() {
+	local dir sources=(--include '*.go' --exclude '*_test.go')
+	for dir in members agents phonehome status cmd/provisiond internal/logstore internal/membership internal/registration; do
+		kept_in_source -o 'json:"[A-Za-z]+' "${sources[@]}" "$dir" || fail "these names were in $dir"
+	done
+	kept_in_source -o 'json:"[A-Za-z]+' journal.go observation.go event.go backend.go
+	kept_in_source -o '"(agents-|provisiond/)[a-z/-]+"' "${sources[@]}" agents cmd/provisiond/internal
+	kept_in_source -o 'codec\.[A-Za-z]+\(f, 1[0-9]{2}, [^)]+' store.go
+}
 
 # list_metrics FILE prints each metric with its type, its unit and each of its labels.
 list_metrics() { awk '{ for (i = 2; i <= NF; i++) print $1, $i }' "$1"; }
@@ -348,6 +373,7 @@ for release in $releases; do
 	git -C "$checkout" archive "$commit" | tar -x -C "$released"
 	while read -r -u 3 name program command; do
 		[ -n "$name" ] && is_chosen "$name" "$@" || continue
+		! is_chosen "$name" "${COMPAT_SKIP:-}" || continue
 		since=${program##*+}
 		first=$(git -C "$checkout" rev-parse "${since%/*}^{commit}")
 		is_due "$name" "$first" || continue

@@ -23,7 +23,7 @@ for name; do
 	read -ra parts < <(sed -n 's/^Fails: //p' "$patch")
 	against=$(sed -n 's/^Against: //p' "$patch")
 	family=$(sed -n 's/^Family: //p' "$patch")
-	if COMPAT_RELEASES=${against:-$latest} COMPAT_FAMILY=$family internal/test/compat/check.sh "${parts[@]}" >"$work/log" 2>&1; then
+	if SHORT=-short COMPAT_RELEASES=${against:-$latest} COMPAT_FAMILY=$family internal/test/compat/check.sh "${parts[@]}" >"$work/log" 2>&1; then
 		missed "the check passes"
 	fi
 	! grep -qF '[build failed]' "$work/log" || missed "the patch does not compile"

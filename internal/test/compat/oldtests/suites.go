@@ -33,6 +33,7 @@ var fullSuites = []suite{
 	{dir: "status"},
 	{dir: "phonehome"},
 	{dir: "phonehome/localmachine"},
+	{dir: "contrib/ec2"},
 	{dir: "cmd/provisiond"},
 	{dir: "cmd/provisiond/internal/cli"},
 	{dir: "cmd/provisiond/internal/config"},

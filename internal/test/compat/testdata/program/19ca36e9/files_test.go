@@ -79,7 +79,8 @@ func (m fileMeaning) expectAs(t *testing.T, released fileMeaning) {
 func (s *site) meaning(program string) (m fileMeaning) {
 	s.start(program)
 	file := string(read(s.t, s.dir+"/provisiond.yaml"))
-	scaled, gangs := strings.Count(file, "jobs:"), strings.Count(file, "membership: gang")
+	scaled := strings.Count(file, "jobs:")
+	kept := len(regexp.MustCompile(`(membership: gang|task:|sidecar: true).*`).FindAllString(file, -1)) // a keeper sizes these
 	s.await("the status has the groups with jobs", func() bool {
 		m.Sizes = s.ask(program).Cluster.Pools
 		return len(m.Sizes) == scaled
@@ -95,7 +96,7 @@ func (s *site) meaning(program string) (m fileMeaning) {
 			must(s.t, json.NewDecoder(bytes.NewReader(record.Value)).Decode(&m)) // a checksum follows
 		}
 	}
-	s.assert(len(m.Shape.Groups) > scaled && len(m.Sized) == scaled+gangs, "the store has the groups")
+	s.assert(len(m.Shape.Groups) > scaled && len(m.Sized) == scaled+kept, "the store has the groups")
 	m.Shape.Generation = 0
 	for _, size := range m.Sizes { // its scaler chooses these
 		g := m.Shape.Group(p.NodeGroupID(size.Group))

@@ -87,13 +87,16 @@ func TestCluster(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l := newLab(t, c.file)
-			for _, s := range c.steps {
-				t.Log("step:", s.name)
-				s.run(l)
-				l.expectSteady()
-			}
+			newLab(t, c.file).play(c.steps)
 		})
+	}
+}
+
+func (l *lab) play(steps []step) {
+	for _, s := range steps {
+		l.t.Log("step:", s.name)
+		s.run(l)
+		l.expectSteady()
 	}
 }
 

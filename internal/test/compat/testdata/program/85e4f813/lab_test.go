@@ -148,7 +148,14 @@ func (l *lab) awaitArmed(slots ...string) {
 // reboot cuts the power of the machines of the slots, and switches them on again once all are off.
 func (l *lab) reboot(slots ...string) {
 	l.t.Helper()
-	provider, err := localmachine.New(localmachine.Config{Dir: l.state + "/machines/here", Script: func(p.CreateLeaseRequest) string { return "" }})
+	l.power((*localmachine.Provider).SwitchOff, slots...)
+	l.power((*localmachine.Provider).SwitchOn, slots...)
+}
+
+func (l *lab) power(turn func(*localmachine.Provider, context.Context, p.FollowRequest) error, slots ...string) {
+	l.t.Helper()
+	provider, err := localmachine.New(localmachine.Config{Dir: l.state + "/machines/here", Env: []string{"PATH=" + l.dir + "/bin:" + os.Getenv("PATH")},
+		Script: func(p.CreateLeaseRequest) string { return "" }})
 	must(l.t, err)
 	var machines []p.FollowRequest
 	for m, err := range provider.ListMachines(l.t.Context(), "lab") {
@@ -157,16 +164,14 @@ func (l *lab) reboot(slots ...string) {
 		}
 	}
 	l.assert(len(machines) == len(slots), "each slot has one machine")
-	for _, turn := range []func(context.Context, p.FollowRequest) error{provider.SwitchOff, provider.SwitchOn} {
-		for _, machine := range machines {
-			l.await("the machine of "+string(machine.Key.Node)+" is switched", func() bool {
-				err := turn(l.t.Context(), machine)
-				if !errors.Is(err, p.ErrStillWorking) {
-					must(l.t, err)
-				}
-				return err == nil
-			})
-		}
+	for _, machine := range machines {
+		l.await("the machine of "+string(machine.Key.Node)+" is switched", func() bool {
+			err := turn(provider, l.t.Context(), machine)
+			if !errors.Is(err, p.ErrStillWorking) {
+				must(l.t, err)
+			}
+			return err == nil
+		})
 	}
 }
 

@@ -5,6 +5,7 @@ package compat
 import (
 	"context"
 	"encoding/json"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -29,6 +30,9 @@ type peer struct {
 
 	Sick  bool // its health command fails
 	Stuck bool // its change command fails
+
+	Extra url.Values        // overrides fields of its reports until the next start
+	Heard map[string]string // the variables of the last answer
 }
 
 func (m *peer) isHealthy() bool { return m.Running && !m.Sick }
@@ -46,6 +50,7 @@ func (m *peer) report() url.Values {
 	if m.Stuck {
 		form.Set("applied", "")
 	}
+	maps.Copy(form, m.Extra)
 	return form
 }
 
@@ -56,12 +61,13 @@ func (m *peer) obey(answer string) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), "=")
 		variables[name] = strings.Trim(value, "'")
 	}
-	m.Have = variables["version"]
+	m.Have, m.Heard = variables["version"], variables
 	switch order := variables["order"]; {
 	case order == "stop":
 		m.Running = false
 	case order == "run" && !m.Running:
 		m.Running, m.Starts, m.Founding, m.Round = true, m.Starts+1, variables["founding"], variables["next"]
+		m.Extra = nil
 	}
 }
 
@@ -81,10 +87,14 @@ const bandSize = 3
 
 // bandSuite returns a suite whose states begin before the first machine is rented.
 func bandSuite(membership members.Membership, capacity p.Capacity, states ...state) suite {
+	return bandSuiteOf(members.Group{ID: "w", Membership: membership}, bandSize, capacity, states...)
+}
+
+func bandSuiteOf(g members.Group, count int, capacity p.Capacity, states ...state) suite {
 	configure := func(s *service) p.ControllerConfig {
-		keeper, err := members.New(members.Group{ID: "w", Membership: membership})
+		keeper, err := members.New(g)
 		s.must(err)
-		b := &band{cloud: s.cloud, service: s, membership: membership, peers: map[p.ProviderLeaseID]*peer{}}
+		b := &band{cloud: s.cloud, service: s, membership: g.Membership, peers: map[p.ProviderLeaseID]*peer{}}
 		if s.cloud.World != nil {
 			s.must(json.Unmarshal(s.cloud.World, &b.peers))
 		}
@@ -92,7 +102,7 @@ func bandSuite(membership members.Membership, capacity p.Capacity, states ...sta
 			return p.RunID("farm").ParseLabel(r.Header.Get("Authorization"))
 		})
 		s.pool = b
-		group := p.NodeGroupSpec{GroupID: "w", Count: bandSize, Shape: p.NodeShape{Image: "v1"}, Capacity: capacity,
+		group := p.NodeGroupSpec{GroupID: "w", Count: count, Shape: p.NodeShape{Image: "v1"}, Capacity: capacity,
 			Boot: members.Boot(members.Commands{Command: []string{"member"}, Health: []string{"healthy"}, Change: []string{"prune"}})}
 		return keeper.Configure(p.ControllerConfig{Backend: b, Shape: p.ClusterShape{RunID: "farm", Groups: []p.NodeGroupSpec{group}}})
 	}
