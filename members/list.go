@@ -16,7 +16,7 @@ import (
 type section struct {
 	group   provisioning.NodeGroupID
 	members []entry
-	// faltering are the members that are not up, but that the controller does not suspect yet. They stay in the variable
+	// faltering are the members that are silent or have failed a check, but that the controller does not suspect yet. They stay in the variable
 	// of their group, or a single failed check could restart the commands that need them (M3).
 	faltering []provisioning.NodeAttemptID
 }
@@ -60,7 +60,7 @@ func (v *view) setList(sections []section) {
 	var newest provisioning.NodeAttemptID
 	for _, s := range sections {
 		for _, m := range s.members {
-			if m.lacksAddress && v.unreachable == nil {
+			if m.lacksAddress && !m.adopted && v.unreachable == nil {
 				v.unreachable = fmt.Errorf("%s has started without an address, so no other machine can reach it; "+
 					"drain it, and its successor will wait for one", m.Key.Node)
 			}

@@ -303,7 +303,7 @@ func TestWhatEndsARest(t *testing.T) {
 				w.start()
 				w.pass(21 * minute)
 				assert.Regexp(w.t, `has 0\. It has given its machines back, because a quota is reached\. `+
-					`It rests until 00:(39|40) UTC on January 1, or until a retry$`, w.concern())
+					`It rests until 00:(39|40) UTC on January 1, or until a retry; maxRest limits such a rest$`, w.concern())
 				p.mend()
 				c.act(w)
 				took := w.until(30*minute, func() bool { return w.working() == w.groups[0].count })

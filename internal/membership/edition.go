@@ -23,6 +23,8 @@ type Rules struct {
 	HoldsStrayOrphans bool
 	// PlansAwaitWork lets a planned replacement wait for the work that it would end.
 	PlansAwaitWork bool
+	// RetryUndoesDrains lets a retry take back any held drain that was requested, and not only one that can never end.
+	RetryUndoesDrains bool
 }
 
 // RulesOf returns the rules of an edition.
@@ -37,5 +39,6 @@ func RulesOf(edition int) Rules {
 		AdoptsAlways:       true,
 		HoldsStrayOrphans:  true,
 		PlansAwaitWork:     true,
+		RetryUndoesDrains:  true,
 	}
 }

@@ -28,7 +28,8 @@ func pureRooms(t *testing.T) []string {
 	others := regexp.MustCompile(`_test\.go$|^(backend|executor|config|store|journal|event_log|driver|explain|controller)`)
 	return append(slices.DeleteFunc(all, others.MatchString), "internal/fit/fit.go", "internal/codec/codec.go", "internal/pacer/pacer.go",
 		"members/view.go", "members/health.go", "members/quorum.go", "members/gang.go", "members/fault.go", "members/blame.go",
-		"members/task_run.go", "members/task_try.go", "members/task_machine.go", "members/renter.go", "members/rest.go", "members/bootwait.go")
+		"members/task_run.go", "members/task_try.go", "members/task_machine.go", "members/renter.go", "members/rest.go", "members/bootwait.go",
+		"members/stage.go", "members/silence.go")
 }
 
 // typeImports are the packages that a pure file imports only to name a type.

@@ -277,3 +277,23 @@ func TestRanksThatStayHaveTheStopTimeoutForACheckpoint(t *testing.T) {
 		})
 	}
 }
+
+func TestAGangWhoseRoundsAllFailCallsAPerson(t *testing.T) {
+	withNewScript(t, func(w *world) {
+		w.add("g", 2, members.Gang)
+		w.settle(2)
+		full := w.live("g")
+		w.crashRanks(crash{only(full...), 0, 1, never})
+		w.pass(3 * minute)
+		concerns := members.Concerns(w.c, "g")
+		require.NotEmpty(w.t, concerns)
+		assert.True(w.t, concerns[0].NeedsPerson)
+		require.Contains(w.t, concerns[0].Text, "drain its slots")
+		for _, m := range full {
+			require.NoError(w.t, w.c.Retire(w.t.Context(), m.key, "as advised"))
+		}
+		w.pass(4 * minute)
+		assert.Equal(w.t, 2, w.working())
+		assert.Empty(w.t, members.Concerns(w.c, "g"))
+	})
+}
