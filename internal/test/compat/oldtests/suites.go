@@ -10,9 +10,9 @@ type suite struct {
 	only string // a regular expression for top-level tests; "" means all
 }
 
-// fullSuites leaves out the searches, the judge and what needs servers. It also leaves out the root, whose own
-// tests are those that need private names.
+// fullSuites leaves out the searches, the judge and what needs servers.
 var fullSuites = []suite{
+	{dir: "."},
 	{dir: "members"},
 	{dir: "internal/test/sim/scenario"},
 	{dir: "internal/test/blackbox"},
