@@ -29,8 +29,8 @@ func TestPlanAndHostsPrintJSON(t *testing.T) {
 	assert.JSONEq(t, fmt.Sprintf(`{"hosts": [{"group": "head", "slot": "head-0", "address": %q}]}`, address), s.run("hosts", "-json"))
 	assert.JSONEq(t, `{"hosts": []}`, s.run("hosts", "app", "-json"))
 	assert.JSONEq(t, `{"changed": false, "warnings": [], "sentences": ["The file has not changed. A reload reads its secrets and user data again."],
-		"groups": [{"group": "head", "rents": 0, "replaces": 0, "givesBack": 0, "runsAgain": false},
-			{"group": "app", "rents": 0, "replaces": 0, "givesBack": 0, "runsAgain": false}]}`, s.run("plan", "-json"))
+		"groups": [{"group": "head", "rents": 0, "replaces": 0, "givesBack": 0, "runsAgain": false, "erases": false},
+			{"group": "app", "rents": 0, "replaces": 0, "givesBack": 0, "runsAgain": false, "erases": false}]}`, s.run("plan", "-json"))
 
 	s.edit(`"600"`, `"602"`)
 	s.edit("count: 0", "count: 2")

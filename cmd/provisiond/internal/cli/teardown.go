@@ -106,7 +106,15 @@ func (in *invocation) confirm(ctx context.Context, run string, kinds fleet.Membe
 	if in.force {
 		what = "destroys all machines of " + run + " at once, which kills their jobs"
 	}
-	fmt.Fprintf(in.out, "This %s, and cannot be taken back.\nType its name to go on: ", what)
+	if !in.asksFor(ctx, "This "+what+", and cannot be taken back.\nType its name to go on: ", run) {
+		return errors.New("nothing is torn down; in a script, pass -yes")
+	}
+	return nil
+}
+
+// asksFor prints a question, and reports whether the operator types the name.
+func (in *invocation) asksFor(ctx context.Context, question, name string) bool {
+	fmt.Fprint(in.out, question)
 	typed := make(chan string, 1)
 	go func() {
 		text, _ := bufio.NewReader(in.in).ReadString('\n') // without input, the name is missing
@@ -114,12 +122,10 @@ func (in *invocation) confirm(ctx context.Context, run string, kinds fleet.Membe
 	}()
 	select {
 	case text := <-typed:
-		if text == run {
-			return nil
-		}
+		return text == name
 	case <-ctx.Done():
+		return false
 	}
-	return errors.New("nothing is torn down; in a script, pass -yes")
 }
 
 func describeTeardown(kinds fleet.Memberships) (text string) {

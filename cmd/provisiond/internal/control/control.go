@@ -30,6 +30,13 @@ const StatusTimeout = 15 * time.Second
 // Census counts the billed machines by whether a slot of the store has rented them.
 type Census struct{ Known, Unknown int }
 
+// Erasable is a machine that the command erase would destroy.
+type Erasable struct {
+	Key       provisioning.ExternalKey
+	RentedFor provisioning.LogicalNodeID // differs from the slot in Key for an orphan
+	Lease     provisioning.ProviderLeaseID
+}
+
 // Target is an entry of members.json, in the format of Prometheus' HTTP service discovery.
 type Target struct {
 	Targets [1]string `json:"targets"`

@@ -42,11 +42,14 @@ func TestThePlanSaysWhatHappensToACluster(t *testing.T) {
 	)
 	count := func(groups, n string) string { return strings.Replace(groups, "count: 5", "count: "+n, 1) }
 	newest := func(groups string) string { return groups + "}\nversion: 2\nsystems: {" }
+	third := func(groups string) string { return groups + "}\nversion: 3\nstore: {postgresFile: db" }
+	sidecar := "g: {count: 1, command: [a], sidecar: true}, job: {count: 1, command: [a], needs: [g], task: {}}"
 	single := count(quorum, "1")
 	workers := head + ", w: {needs: [g], command: [a], jobs: {max: 1}}}\nsystems: {q: {command: {survey: [a]}}"
 	for _, c := range []struct {
 		was, is  string
 		replaces bool
+		inUse    provisioning.NodeGroupID
 		want     string // a regular expression for the whole text
 	}{
 		{was: quorum, is: quorum},
@@ -60,6 +63,12 @@ func TestThePlanSaysWhatHappensToACluster(t *testing.T) {
 		{was: newest(quorum), is: "", want: "g: the file lacks this quorum.*"},
 		{was: newest(count(quorum, "0")), is: newest("")},
 		{was: newest(quorum), is: newest(count(quorum, "0")), want: "g: .*ERASES THE DATA.*"},
+		{was: quorum + app, is: third(count(quorum, "0") + app), inUse: "g", want: "g: a count of 0 erases no quorum.*provisiond erase g.*"},
+		{was: third(count(quorum, "0")), is: third(count(quorum, "0"))},
+		{was: third(count(quorum, "0")), is: third(quorum), inUse: "g", want: "g: it goes on with the machines that it still has.*"},
+		{was: workers, is: third(workers), replaces: true, want: "g: its only machine.*\ng: the machines of w finish their jobs and go first.*"},
+		{was: sidecar, is: sidecar, replaces: true, inUse: "job", want: ".*\ng: it does not wait for the task job, whose commands START AGAIN.*"},
+		{was: sidecar, is: third(sidecar), replaces: true, inUse: "job", want: ".*\ng: it keeps its machines until the run of job is over."},
 		{was: quorum, is: count(quorum, "2"), want: "g: the count falls from 5 to 2. The members leave in turn.*"},
 		{was: quorum, is: single, want: "g: the count falls from 5 to 1, but .* waits for you.*drain -force.*"},
 		{was: single, is: single, replaces: true, want: "g: a quorum of one or two can spare no member.*drain -force.*"},
@@ -85,7 +94,7 @@ func TestThePlanSaysWhatHappensToACluster(t *testing.T) {
 		if c.replaces {
 			plan.Replaces = []provisioning.SlotChange{{Group: "g"}}
 		}
-		text := describeClusters(fleettest.ParseGroups(t, c.was), fleettest.ParseGroups(t, c.is), nil, plan)
+		text := (&Past{inUse: map[provisioning.NodeGroupID]bool{c.inUse: true}}).describeClusters(fleettest.ParseGroups(t, c.was), fleettest.ParseGroups(t, c.is), plan)
 		assert.Regexp(t, "^"+c.want+"$", strings.TrimSpace(text), "from %s to %s", c.was, c.is)
 	}
 }

@@ -63,3 +63,8 @@ func ForEvent(e provisioning.Event) string {
 	}
 	return ""
 }
+
+// Erase is for a group whose machines are kept only for their data.
+func Erase(group provisioning.NodeGroupID) string {
+	return fmt.Sprintf("provisiond erase %s destroys its machines, with their data", group)
+}

@@ -22,7 +22,7 @@ import (
 )
 
 // fileHead is the part of provisiond's file before the groups.
-const fileHead = `version: 2
+const fileHead = `version: 3
 run: lab
 home: {url: "https://10.77.0.1:8443", interval: 3s}
 providers: {cloud: {command: {program: [rent], shell: true, reads: [image]}}}

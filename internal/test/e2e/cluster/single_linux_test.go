@@ -71,6 +71,7 @@ func (l *lab) tryImage(db machine, image string) machine {
 	require.NotEmpty(l, restored)
 
 	l.change(l.singleGroup("v1") + replace(l.T, second, "count: 1", "count: 0"))
+	l.do("erase", "-yes", "second")
 	l.settle(1)
 	l.change(l.singleGroup("v1"))
 	return founder
