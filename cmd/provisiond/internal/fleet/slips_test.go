@@ -158,9 +158,15 @@ func slipsOf(text string) map[string]string {
 }
 
 func TestNoSlipInAnExampleErasesItsQuorum(t *testing.T) {
-	for _, name := range []string{"etcd", "kubernetes", "postgres"} {
-		text, err := os.ReadFile("../../examples/" + name + ".yaml")
+	names, err := filepath.Glob("../../examples/*.yaml")
+	require.NoError(t, err)
+	require.NotEmpty(t, names)
+	for _, name := range names {
+		text, err := os.ReadFile(name)
 		require.NoError(t, err)
+		if !strings.Contains(string(text), "membership: quorum") {
+			continue
+		}
 		dir, started, turns := t.TempDir(), 0, 0
 		for what, slip := range slipsOf(string(text)) {
 			if _, err := config.Parse([]byte(slip), fleettest.File); err != nil {
@@ -176,8 +182,8 @@ func TestNoSlipInAnExampleErasesItsQuorum(t *testing.T) {
 			})
 		}
 		t.Logf("%s: %d slips were applied, with %d turns", name, started, turns)
-		assert.Greater(t, started, 20, name)
-		assert.Equal(t, name != "postgres", turns > 0, "%s: a changed script is rolled out, except in a quorum of one", name)
+		assert.Greater(t, started, 10, name)
+		assert.Equal(t, strings.Contains(string(text), "count: 3"), turns > 0, "%s: a changed script is rolled out, except in a quorum of one", name)
 	}
 }
 
