@@ -98,9 +98,10 @@ function showOutline(parts, o, desired) {
 
 /** @type {(button: HTMLElement, group: string, halted: unknown) => void} */
 function offerRetry(button, group, halted) {
-  const { task, rest } = outlineOf(group), hasFailed = task?.state === "failed" && task.ended;
-  button.textContent = hasFailed ? "Retry the task" : rest ? "Retry now" : "Retry the rollout";
-  offer(button, "retry", group, hasFailed || rest || halted);
+  const { task, rest, majority, members } = outlineOf(group), hasFailed = task?.state === "failed" && task.ended;
+  const getsNoTurn = majority?.size <= 2 && members?.some(m => ["retired", "replaced"].includes(m.leaving));
+  button.textContent = hasFailed ? "Retry the task" : rest ? "Retry now" : getsNoTurn ? "Take the drain back" : "Retry the rollout";
+  offer(button, "retry", group, hasFailed || rest || halted || getsNoTurn);
 }
 
 /**

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/remedies"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/statedir"
 )
 
 const database = `
@@ -82,4 +83,22 @@ func TestVersion2KeepsAQuorumWithoutItsMembershipAndAnnouncesAnErasure(t *testin
 	s.start()
 	s.awaitMachines(0)
 	assert.Regexp(t, "WARN.*count: is 0.*ERASES THE DATA", s.log())
+}
+
+func TestAQuorumIsTakenBackWithoutTheStore(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(database + "version: 3")
+	s.start()
+	hosts, machines := s.awaitHosts("db", 1), s.machines()
+	s.kill()
+	s.remove("provisiond.state/" + statedir.Store)
+	s.start()
+	s.awaitRed("The cluster is paused")
+	assert.Contains(t, s.refuses("erase", "-yes", "db"), "put the latest store back")
+	s.run("resume")
+	s.awaitStatus(": converged")
+	assert.Contains(t, s.run("status", "-check"), "only presumed: db-0")
+	assert.Equal(t, hosts, s.awaitHosts("db", 1))
+	assert.Equal(t, machines, s.machines())
+	assert.Len(t, s.lines("starts"), 1)
 }

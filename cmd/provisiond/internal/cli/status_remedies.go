@@ -9,6 +9,8 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/remedies"
 	"github.com/swactor/provisioning/internal/lifecycle"
+	"github.com/swactor/provisioning/internal/membership"
+	"github.com/swactor/provisioning/internal/sizing"
 	"github.com/swactor/provisioning/pool"
 )
 
@@ -34,6 +36,11 @@ func (v *statusView) remedies(slots []slotView) (all []string) {
 			return s.Group == g.Group && !s.isWell() && lifecycle.TellsOfBootTimeout(s.Failure)
 		}
 		add(lifecycle.TellsOfBootTimeout(g.HaltReason) || slices.ContainsFunc(slots, timedOut), g.Group, remedies.SlowBoot)
+		add(g.Retained, g.Group, remedies.Erase(g.Group))
+		getsNoTurn := func(s slotView) bool {
+			return s.Group == g.Group && s.waitsOnRequest() && membership.SparesNoMember(g.Desired)
+		}
+		add(slices.ContainsFunc(slots, getsNoTurn), g.Group, remedies.TakeBack(g.Group))
 		add(g.Kept > 0, g.Group, remedies.Kept)
 		if v.tasks.find(g.Group).Result.Failure != "" {
 			add(true, g.Group, remedies.FailedTask(g.Group))
@@ -42,6 +49,9 @@ func (v *statusView) remedies(slots []slotView) (all []string) {
 		}
 		add(g.Capped, g.Group, "maxSpendPerHour sets the spending cap")
 	}
+	for _, id := range v.strayGroups(slots) {
+		add(true, id, remedies.Erase(id))
+	}
 	for _, q := range v.Pools {
 		add(q.Reason == pool.WaitFailing && !q.SystemFailing, q.Group, remedies.Failing(q.Group))
 		needsProbe := v.Scalers[q.Group].NeedsProbe // more workers may be no help then
@@ -49,4 +59,20 @@ func (v *statusView) remedies(slots []slotView) (all []string) {
 		add(q.Reason == pool.WaitMax && !needsProbe, q.Group, "jobs.max sets the group's maximum")
 	}
 	return all
+}
+
+// waitsOnRequest reports whether an operator has asked a member of a quorum to leave, and it waits for its turn.
+func (s *slotView) waitsOnRequest() bool { return s.Stateful && s.Held && s.Leaving == "retired" }
+
+// strayGroups returns the groups that have nothing but forgotten machines, which are held.
+func (v *statusView) strayGroups(slots []slotView) (strays []provisioning.NodeGroupID) {
+	for _, s := range slots {
+		id, _, isOrphan := sizing.SlotOf(provisioning.LogicalNodeID(s.Machine.RentedFor))
+		if isOrphan && s.Held && !slices.Contains(strays, id) {
+			strays = append(strays, id)
+		}
+	}
+	return slices.DeleteFunc(strays, func(id provisioning.NodeGroupID) bool {
+		return slices.ContainsFunc(v.Status.Groups, func(g provisioning.GroupStatus) bool { return g.Group == id && (g.Desired > 0 || g.Retained) })
+	})
 }

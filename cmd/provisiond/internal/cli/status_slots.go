@@ -25,10 +25,11 @@ const (
 // slotView is an entry of the page's slots.json.
 type slotView struct {
 	Node, Agent, Activity, Power, State, Summary, Failure string
+	Leaving                                               provisioning.LeaveReason
 	Group                                                 provisioning.NodeGroupID
-	Machine                                               struct{ ID, Address string }
+	Machine                                               struct{ ID, Address, RentedFor string }
 	CrashLoop                                             int
-	Held                                                  bool
+	Held, Stateful                                        bool
 }
 
 // kind is the word under which a slot is counted.

@@ -68,3 +68,8 @@ func ForEvent(e provisioning.Event) string {
 func Erase(group provisioning.NodeGroupID) string {
 	return fmt.Sprintf("provisiond erase %s destroys its machines, with their data", group)
 }
+
+// TakeBack is for a drain whose turn cannot come.
+func TakeBack(group provisioning.NodeGroupID) string {
+	return fmt.Sprintf("provisiond retry %s takes the drain back", group)
+}
