@@ -11,6 +11,7 @@ import (
 	"github.com/swactor/provisioning/internal/lifecycle"
 	"github.com/swactor/provisioning/internal/membership"
 	"github.com/swactor/provisioning/internal/sizing"
+	"github.com/swactor/provisioning/members"
 	"github.com/swactor/provisioning/pool"
 )
 
@@ -45,7 +46,9 @@ func (v *statusView) remedies(slots []slotView) (all []string) {
 		if v.tasks.find(g.Group).Result.Failure != "" {
 			add(true, g.Group, remedies.FailedTask(g.Group))
 		} else if i := slices.IndexFunc(v.Attention, func(c concernView) bool { return c.Group == g.Group && c.Urgency == red }); i >= 0 {
-			add(true, g.Group, remedies.GiveUp(v.Attention[i].Node))
+			isGang := v.Groups[g.Group].Membership == members.Gang
+			add(isGang, g.Group, remedies.RenewGang)
+			add(!isGang, g.Group, remedies.GiveUp(v.Attention[i].Node))
 		}
 		add(g.Capped, g.Group, "maxSpendPerHour sets the spending cap")
 	}

@@ -19,6 +19,8 @@ const (
 	SlowBoot = "bootTimeout sets how long a new machine may take to get ready"
 	// Probe is for a queue that does not get shorter beside workers whose jobs nothing shows.
 	Probe = "add jobs.probe, such as \"pgrep -x ffmpeg\", which tells a worker with a job from a stuck one"
+	// RenewGang is for a gang whose ranks all keep failing.
+	RenewGang = "provisiond drain SLOT, for each of its slots, gives the gang new machines"
 	// EndDrain is for a drain that others wait for.
 	EndDrain = "provisiond drain -force SLOT ends a drain at once, which kills the work on that machine"
 )
