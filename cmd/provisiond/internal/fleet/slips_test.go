@@ -70,7 +70,7 @@ func (s *dataSite) start(text string, lasts time.Duration) error {
 		return err
 	}
 	ctx, settings := s.t.Context(), c.ControllerConfig(s.store)
-	settings.Backend, settings.OnEvent = fakebackend.Checker{Drainer: fakebackend.Drainer{Backend: s.fake}}, nil
+	settings.Backend, settings.OnEvent = fakebackend.Checker{Drainer: fakebackend.Drainer{Backend: s.fake}}, func(provisioning.Event) {}
 	controller, err := provisioning.NewController(settings)
 	require.NoError(s.t, err)
 	go controller.Run(ctx)
@@ -200,22 +200,23 @@ func TestAQuorumKeepsItsProtectionThroughLaterFiles(t *testing.T) {
 	for _, c := range []struct {
 		version string
 		edits   []edit
-		losses  int
+		stays   bool
 	}{
-		{"3", []edit{noVersion, noMembership, newImage, zero, renamed, {}}, 0},
-		{"3", []edit{renamed, noVersion, zero, noMembership, {"{bd:", "{db:"}}, 0},
-		{"2", []edit{newImage, noMembership, noVersion, {}, renamed, {}}, 0},
-		{"2", []edit{noMembership, zero}, 1},
-		{"1", []edit{noMembership, newImage}, 1},
+		{"3", []edit{noVersion, noMembership, newImage, zero, renamed, {}}, true},
+		{"3", []edit{renamed, noVersion, zero, noMembership, {"{bd:", "{db:"}}, true},
+		{"2", []edit{newImage, noMembership, noVersion, {}, renamed, {}}, true},
+		{"2", []edit{noMembership, zero}, false},
+		{"1", []edit{noMembership, newImage}, false},
 	} {
 		text := strings.Replace(singleDatabase, "3", c.version, 1)
 		withData(t, t.TempDir(), text, func(s *dataSite) {
+			disk := s.disks()[0]
 			for _, e := range c.edits {
 				require.Contains(s.t, text, e.from)
 				text = strings.Replace(text, e.from, e.to, 1)
-				require.NoError(s.t, s.start(text, 15*time.Minute), text)
+				require.NoError(s.t, s.start(text, 5*time.Minute), text)
 			}
-			assert.Equal(s.t, c.losses, s.losses+s.turns, "%v", c)
+			assert.Equal(s.t, c.stays, slices.Contains(s.disks(), disk), "%v", c)
 		})
 	}
 }
