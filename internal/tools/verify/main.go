@@ -3,8 +3,11 @@
 //
 //	verify -root DIR [-hunt] [-seed N] [-only TEXT] [-log FILE] [-jobs N]
 //
+// A step that has passed does not run again until its inputs change, so a second call
+// goes on where the first has stopped. Remove bin/verified to run all steps again.
+//
 // With -hunt it looks for bugs instead: it draws a new seed, and adds fuzzing, sampled
-// mutants and the longest search.
+// mutants and the longest search. It then remembers nothing.
 //
 // The seed, which the output names, determines everything that the tests draw. It
 // does not determine the schedule of goroutines in the histories, or the inputs of
@@ -39,11 +42,11 @@ func main() {
 	log := flag.String("log", "bin/verify.log", "file for the output of the tests, relative to the root")
 	jobs := flag.Int("jobs", 2, "how many steps run at a time; most of them use one core")
 	flag.Parse()
-	all, usualSeed := steps, uint64(1)
+	all, usualSeed, run := steps, uint64(1), remembering(goTest)
 	if *hunt {
-		all, usualSeed = huntSteps(), uint64(time.Now().UnixNano())
+		all, usualSeed, run = huntSteps(), uint64(time.Now().UnixNano()), goTest
 	}
-	if err := verify(os.Stdout, *root, *log, named(all, *only), cmp.Or(*seed, usualSeed), *jobs, goTest); err != nil {
+	if err := verify(os.Stdout, *root, *log, named(all, *only), cmp.Or(*seed, usualSeed), *jobs, run); err != nil {
 		fmt.Fprintln(os.Stderr, "verify:", err)
 		os.Exit(1)
 	}
@@ -231,7 +234,7 @@ func goTest(out io.Writer, root string, s step, seed uint64) error {
 
 func arguments(s step, seed uint64) []string {
 	if s.suite {
-		return append([]string{"test", "-tags", "proof", "-v", "-count=1", "-timeout", s.timeout.String()}, s.pkg)
+		return append([]string{"test", "-tags", "proof,scripts", "-v", "-count=1", "-timeout", s.timeout.String()}, s.pkg)
 	}
 	if s.program != nil {
 		return append([]string{"run", s.program[0], "-seed", strconv.FormatUint(seed, 10)}, s.program[1:]...)
@@ -240,11 +243,7 @@ func arguments(s step, seed uint64) []string {
 		return []string{"test", "-tags", "proof", "-v", "-run", "^$", "-fuzz", "^" + s.tests[0] + "$", "-fuzztime", s.fuzz.String(), "-fuzzminimizetime", "2s",
 			"-timeout", s.timeout.String(), s.pkg}
 	}
-	tags := "proof"
-	if s.audit {
-		tags += ",audit"
-	}
-	args := []string{"test", "-tags", tags, "-v", "-count=1", "-timeout", s.timeout.String(), "-run", "^(" + strings.Join(s.tests, "|") + ")$"}
+	args := []string{"test", "-tags", s.tags(), "-v", "-count=1", "-timeout", s.timeout.String(), "-run", "^(" + strings.Join(s.tests, "|") + ")$"}
 	if s.skip != "" {
 		args = append(args, "-skip", s.skip)
 	}
