@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	_ "github.com/swactor/provisioning/internal/test/seed"
 	"pgregory.net/rapid"
 )
 

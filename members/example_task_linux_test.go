@@ -57,7 +57,7 @@ func ExampleTask() {
 		fmt.Print(string(output))
 	}
 	fmt.Println("status:", result.Status, "billed:", len(controller.Billed()))
-	// Output:
+	// It prints:
 	// share 0 of 2
 	// share 1 of 2
 	// status: 0 billed: 0

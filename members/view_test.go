@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
+	_ "github.com/swactor/provisioning/internal/test/seed"
 	"github.com/swactor/provisioning/internal/test/verify"
 	"pgregory.net/rapid"
 )

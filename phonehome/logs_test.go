@@ -18,6 +18,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/stretchr/testify/require"
+	_ "github.com/swactor/provisioning/internal/test/seed"
 	"pgregory.net/rapid"
 
 	p "github.com/swactor/provisioning"

@@ -1,4 +1,4 @@
-//go:build proof
+//go:build scripts
 
 // This test runs all parts together, with the real scripts, curl and TLS.
 

@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/stretchr/testify/require"
+	_ "github.com/swactor/provisioning/internal/test/seed"
 	"pgregory.net/rapid"
 )
 

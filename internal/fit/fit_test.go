@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	_ "github.com/swactor/provisioning/internal/test/seed"
 	"pgregory.net/rapid"
 )
 

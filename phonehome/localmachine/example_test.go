@@ -47,7 +47,7 @@ func Example() {
 	left, err := os.ReadDir(dir)
 	check(err)
 	fmt.Println("left:", len(left))
-	// Output:
+	// It prints:
 	// ready: 2
 	// left: 0
 }

@@ -24,12 +24,21 @@ func Full() bool { return *full }
 // changes it.
 func Seed() uint64 { return *seed }
 
+// Slow keeps a test out of a plain go test. Call it if the test needs more than about half a second of CPU time.
+// The test runs with the build tag proof, as in CI, and whenever -run chooses it.
+func Slow(t testing.TB) {
+	t.Helper()
+	if !Proof && flag.Lookup("test.run").Value.String() == "" {
+		t.Skip("it is slow: choose it with -run, or run make test-all")
+	}
+}
+
 // NotWithRace skips a slow test of one goroutine under the race detector, which
 // finds nothing in it.
 func NotWithRace(t testing.TB) {
 	t.Helper()
 	if Race {
-		t.Skip("one goroutine has no races; make test runs this test")
+		t.Skip("one goroutine has no races; make test-all runs this test")
 	}
 }
 

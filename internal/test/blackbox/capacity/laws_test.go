@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	_ "github.com/swactor/provisioning/internal/test/seed"
 	"pgregory.net/rapid"
 
 	p "github.com/swactor/provisioning"

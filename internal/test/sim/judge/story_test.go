@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	_ "github.com/swactor/provisioning/internal/test/seed"
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	_ "github.com/swactor/provisioning/internal/test/seed"
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"

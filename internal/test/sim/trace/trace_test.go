@@ -10,6 +10,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	_ "github.com/swactor/provisioning/internal/test/seed"
 	"github.com/swactor/provisioning/internal/test/sim/trace"
 )
 
