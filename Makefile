@@ -38,7 +38,14 @@ WAITING := ./members ./phonehome
 SLOWEST := . ./internal/test/blackbox/tasks ./agents/gitea ./fakebackend/... ./phonehome/localmachine ./internal/test/blackbox/together
 # $(call all-but,PACKAGES) is the rest of the root module.
 all-but = $$($(GO) list -tags proof ./... | grep -vxF "$$($(GO) list -tags proof $(1))")
-# The tests that make test leaves to make verify ONLY=long. It runs only a smaller form of the first two.
+# The packages that have no tests without the tag proof.
+PROOFS  := ./internal/test/sim/judge ./internal/test/sim/crash ./internal/test/sim/planted
+# What make test runs of the slow tests, and their packages: a story with the real scripts, random traces, the oracle,
+# exhaustive searches, crashes, whether the planted bugs still apply, and the judge with each kind of group.
+SAMPLES := ExampleTask_run TestProp_RandomTraces TestProp_G1OnlyDirtySlotsMatter TestExhaustiveLeaving TestExhaustiveGate TestCrashesCostNothing \
+           TestCrashesEndNoJob TestPlantedBugsAreFound TestProp_G16OverPhonehome TestProp_JobService TestProp_JobSystem TestProp_MembersThatReportNews
+SAMPLED := ./members . $(PROOFS)
+# The tests that make test-all leaves to make verify ONLY=long. It runs only a smaller form of the first two.
 LONG := TestExhaustiveOneSlot|TestProp_RandomTraces|TestProp_RandomStories|TestExhaustiveWithLists|TestLadderMutants|TestSoak|Test.*LeavesNothingOnTheHeap|TestFromJournal|TestProp_StoriesRepeat
 # The shell files that make lint checks.
 SHELLCHECKED := .ci/run .ci/install $(wildcard phonehome/scripts/*.sh members/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh contrib/github/start.sh agents/gitea/start.sh \
@@ -79,12 +86,20 @@ dist: ## build provisiond for Linux into bin/dist, with its unit and checksums
 	cp cmd/provisiond/provisiond.service LICENSE bin/dist
 	cd bin/dist && sums=$$(if command -v sha256sum >/dev/null; then sha256sum *; else shasum -a 256 *; fi) && echo "$$sums" >SHA256SUMS
 
-# Slow tests have the build tag proof: the exhaustive search, random traces, planted
-# bugs and others. Without the tag, go test ./... runs the fast suite; use it after
-# every edit. GOGC=400 saves time because the slow tests allocate much and keep little.
+# The fast suite is go test ./... without a tag. The tag proof adds the slow tests, and the tag scripts those that run
+# the real scripts. GOGC=400 saves time because compilers and tests allocate much and keep little. make lint vets.
 .PHONY: test
-test: ## run the fast suite and the short form of the slow tests
+test: have-curl ## run the fast suite with the audit, and a sample of each kind of slow test
+	GOGC=400 $(GO) test -vet=off $(call all-but,$(AUDITED) $(PROOFS))
+	GOGC=400 $(GO) test -vet=off -tags audit $(filter-out $(PROOFS),$(AUDITED))
+	GOGC=400 $(GO) test -vet=off -tags proof,scripts,audit -short -run '^($(subst $() ,|,$(SAMPLES)))$$' $(SAMPLED)
+
+.PHONY: have-curl
+have-curl:
 	@command -v curl >/dev/null || { echo "curl is missing: the machines of the tests phone home with it"; exit 1; }
+
+.PHONY: test-all
+test-all: have-curl ## run the fast suite, the real scripts and the short form of the slow tests, as CI does
 	@$(MAKE) --no-print-directory -j 2 waiting-test computing-test shortened-test
 
 # These packages share the cores with all others, so a slow computer may need more than Go's ten minutes.
@@ -103,15 +118,16 @@ shortened-test:
 	GOGC=400 $(GO) test -tags proof -short -run '^TestExhaustiveOneSlot$$' .
 	GOGC=400 $(GO) test -tags proof,audit -run '^TestProp_RandomTraces$$' . -rapid.checks 50
 
-# Run the tests that make test leaves out or shortens.
+# Run the tests that make test-all leaves out or shortens.
 .PHONY: long-test
 long-test:
 	GOGC=400 $(GO) test -tags proof -timeout 30m -run '^($(LONG))$$' $(call all-but,$(AUDITED))
 	GOGC=400 $(GO) test -tags proof,audit -timeout 30m -run '^($(LONG))$$' $(AUDITED)
 
+# Here and in make cross, -run . adds the tests that call verify.Slow.
 .PHONY: race
-race: ## run the fast suite under the race detector (needs a C compiler)
-	$(GO) test -race -tags scripts -timeout 30m $(SHORT) $(if $(SHORT),. ./fakebackend ./internal/test/blackbox ./internal/test/blackbox/trouble ./examples/processes,./...)
+race: ## run the tests without the tag proof under the race detector (needs a C compiler)
+	$(GO) test -race -tags scripts -run . -timeout 30m $(SHORT) $(if $(SHORT),. ./fakebackend ./internal/test/blackbox ./internal/test/blackbox/trouble ./examples/processes,./...)
 	cd internal/test/e2e/histories && $(GO) test -race $(SHORT) ./...
 	$(if $(SHORT),,cd contrib/replicas/etcdtest && $(GO) test -race .)
 
@@ -294,7 +310,7 @@ fuzz: ## run every fuzz target for FUZZTIME (default 10s)
 	done
 
 .PHONY: verify
-verify: ## run the full form of the tests, and print their figures (hours; ONLY=text)
+verify: ## run the full form of the tests, and print their figures (hours, but resumes; ONLY=text)
 	@GOGC=400 $(GO) -C internal/tools run ./verify -root $(CURDIR) -only "$(ONLY)"
 
 .PHONY: hunt
@@ -328,7 +344,7 @@ cross: ## test on 32 bits, build for macOS and Windows
 	GOARCH=386 CGO_ENABLED=0 $(GO) build . ./fakebackend ./metrics
 ifeq ($(SHORT),)
 	@mkdir -p bin && printf 'package main\n\nfunc main() {}\n' > bin/nothing.go
-	@if GOARCH=386 CGO_ENABLED=0 $(GO) run bin/nothing.go 2> /dev/null; then GOARCH=386 CGO_ENABLED=0 $(GO) test -tags scripts ./...; \
+	@if GOARCH=386 CGO_ENABLED=0 $(GO) run bin/nothing.go 2> /dev/null; then GOARCH=386 CGO_ENABLED=0 $(GO) test -tags scripts -run . ./...; \
 	else echo "this kernel cannot run 32-bit programs: no tests"; fi
 endif
 	$(if $(SHORT),,GOOS=darwin GOARCH=arm64 $(GO) build . ./fakebackend ./phonehome/...)

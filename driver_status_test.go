@@ -15,6 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning/internal/exactjson"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // A snapshot shows the state at its beginning, although nodes are changed,
@@ -76,6 +77,7 @@ func TestProp_G1SnapshotShowsOneMoment(t *testing.T) {
 
 // Several goroutines take snapshots while passes run.
 func TestSnapshotsWhilePassesRun(t *testing.T) {
+	verify.Slow(t)
 	d, err := NewClusterDriver(shapeOf(1, groupOf("w", 3*snapshotStretch)), Config{})
 	require.NoError(t, err)
 	x, err := NewExecutor(newHtBackend(), ExecutorConfig{Deliver: d.Deliver, Go: func(f func()) { f() }})

@@ -10,6 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // ftPolicy returns the default policy without Jitter, changed by edits. The
@@ -1032,6 +1034,7 @@ func TestFold_EarlyUntilTheSessionIsOnRecord(t *testing.T) {
 // The number of early observations is limited. The oldest progress reports are
 // dropped first, then the oldest of the others.
 func TestFold_EarlyIsBounded(t *testing.T) {
+	verify.Slow(t)
 	p, now := ftPolicy(), nearestInstant(ftNow)
 	see := func(n *node, o Observation) { require.Equal(t, BeforeSession, n.fold(&o, p, now)) }
 	lines := func(n *node) (held []string) {

@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning/internal/test/bench/measure"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 func movingShape(count int, image string, c Capacity, best int) ClusterShape {
@@ -25,6 +26,7 @@ func movingShape(count int, image string, c Capacity, best int) ClusterShape {
 
 // What a driver counts from changed nodes is what a look at the whole group finds.
 func TestMoversFollowTheNodes(t *testing.T) {
+	verify.Slow(t)
 	var returning, covered int
 	for seed := range uint64(20) {
 		random, now := rand.New(rand.NewPCG(seed, 1)), benchNow

@@ -7,6 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // upTook are the durations of the calls of a provider.
@@ -16,6 +18,7 @@ var upTook = map[OperationKind]time.Duration{CreateLease: 40 * time.Second, Look
 // A forecast that is made while operations are in progress agrees with what the next
 // process does, which begins them again.
 func TestProp_SimulateWhileBusy(t *testing.T) {
+	verify.Slow(t)
 	rtChecks(t)
 	busy := 0
 	rapid.Check(t, func(t *rapid.T) {

@@ -15,6 +15,7 @@ import (
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/internal/test/jobworld"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/pool"
 )
 
@@ -141,6 +142,7 @@ func TestSpareDeafAgentsDoNotHideAWaitingJob(t *testing.T) {
 }
 
 func TestABlockOfLessThanAnHourCostsAJobNothing(t *testing.T) {
+	verify.Slow(t)
 	inBothModes(t, agents.Config{Max: 20}, func(w *world) {
 		w.recordEvents()
 		unblock := w.block(12)
@@ -159,6 +161,7 @@ func TestABlockOfLessThanAnHourCostsAJobNothing(t *testing.T) {
 }
 
 func TestJobsThatNoAgentGetsCostHalfTheirMachinesAfterAnHour(t *testing.T) {
+	verify.Slow(t)
 	inBothModes(t, agents.Config{Max: 20}, func(w *world) {
 		w.recordEvents()
 		w.block(12)
@@ -182,6 +185,7 @@ func TestJobsThatNoAgentGetsCostHalfTheirMachinesAfterAnHour(t *testing.T) {
 
 // The worst moment is just after a try.
 func TestJobsThatCanRunAgainStartWithinTwentyMinutesAndABoot(t *testing.T) {
+	verify.Slow(t)
 	inBothModes(t, agents.Config{Max: 20}, func(w *world) {
 		unblock := w.block(3)
 		w.run(5 * time.Hour)
@@ -205,6 +209,7 @@ func TestADeployTriesStruckJobsAgainAtOnce(t *testing.T) {
 }
 
 func TestANewJobDoesNotWaitForThoseThatNoAgentGets(t *testing.T) {
+	verify.Slow(t)
 	inBothModes(t, agents.Config{Max: 20}, func(w *world) {
 		w.block(12)
 		w.run(65 * time.Minute)
@@ -222,6 +227,7 @@ func TestANewJobDoesNotWaitForThoseThatNoAgentGets(t *testing.T) {
 }
 
 func TestAJobThatNoAgentGetsLeavesTheWarmMachines(t *testing.T) {
+	verify.Slow(t)
 	inWorld(t, agents.Config{Max: 10, Warm: 4}, func(w *world) {
 		w.run(20 * time.Minute)
 		w.block(1)
@@ -234,6 +240,7 @@ func TestAJobThatNoAgentGetsLeavesTheWarmMachines(t *testing.T) {
 }
 
 func TestAJobThatFitsNowhereIsStruckOffToo(t *testing.T) {
+	verify.Slow(t)
 	for _, most := range []int{5, 1} {
 		inWorld(t, agents.Config{Max: most}, func(w *world) {
 			w.OnUp = func(h *jobworld.Host) { h.Unfit = true }
@@ -269,6 +276,7 @@ func (s wide) Survey(ctx context.Context) (agents.Survey, error) {
 }
 
 func TestAJobOverSeveralMachinesOutlastsTheBreaker(t *testing.T) {
+	verify.Slow(t)
 	for blocked, delay := range map[time.Duration]time.Duration{30 * time.Minute: 30 * time.Second, 62 * time.Minute: 21 * time.Minute, 95 * time.Minute: 21 * time.Minute} {
 		inWorld(t, agents.Config{Max: 8}, func(w *world) {
 			system := wide{w.System, time.Now().Add(blocked), make(chan time.Time, 1)}
@@ -282,6 +290,7 @@ func TestAJobOverSeveralMachinesOutlastsTheBreaker(t *testing.T) {
 
 // The image is the fallback, so no halt helps. GitHub's runner exits with 0 once its version is refused.
 func TestAnImageThatStopsWorkingIsRentedOneAtATime(t *testing.T) {
+	verify.Slow(t)
 	for _, flaw := range []string{"exits 0", "exits 1", "mute"} {
 		t.Run(flaw, func(t *testing.T) {
 			inBothModes(t, agents.Config{Max: 20, IdleTime: time.Minute}, func(w *world) {
@@ -309,6 +318,7 @@ func TestAnImageThatStopsWorkingIsRentedOneAtATime(t *testing.T) {
 }
 
 func TestThePaceOfTheTriesDoesNotDependOnTheRestartDelay(t *testing.T) {
+	verify.Slow(t)
 	for _, longest := range []time.Duration{0, time.Hour} {
 		inWorld(t, agents.Config{Max: 10}, func(w *world) {
 			w.Config.Retry.MaxRestartDelay = longest
@@ -329,6 +339,7 @@ func TestThePaceOfTheTriesDoesNotDependOnTheRestartDelay(t *testing.T) {
 }
 
 func TestMachinesThatNeverBootAreRentedOneAtATime(t *testing.T) {
+	verify.Slow(t)
 	inBothModes(t, agents.Config{Max: 20}, func(w *world) {
 		w.proveV1()
 		w.BadImage = "v1"
@@ -379,6 +390,7 @@ func TestTheErrorAboutBlockedJobsEndsOnceAllAgentsWork(t *testing.T) {
 
 // One old agent takes a job now and then, which says nothing about the new machines.
 func TestAnAgentThatWorksDoesNotHideThatNewMachinesFail(t *testing.T) {
+	verify.Slow(t)
 	for _, working := range []int{1, 0} {
 		t.Run(fmt.Sprint(working, " work"), func(t *testing.T) {
 			inWorld(t, agents.Config{Max: 20, Warm: working}, func(w *world) {
@@ -411,6 +423,7 @@ func TestALaterDeafAgentIsNoSuccessorOfTheFirst(t *testing.T) {
 
 // The queue has been long for more than an hour, but its jobs were only waiting for their turn.
 func TestAShortBlockOfALongQueueCostsNothing(t *testing.T) {
+	verify.Slow(t)
 	inBothModes(t, agents.Config{Max: 3}, func(w *world) {
 		w.submit(40, 10*time.Minute)
 		w.run(70 * time.Minute)
@@ -430,6 +443,7 @@ func TestAShortBlockOfALongQueueCostsNothing(t *testing.T) {
 
 // Later jobs keep the queue long, so its length never shows that the blamed jobs have started.
 func TestJobsDoNotInheritTheBlameOfABlockThatHasEnded(t *testing.T) {
+	verify.Slow(t)
 	for _, blocked := range []time.Duration{20 * time.Minute, 70 * time.Minute} {
 		inWorld(t, agents.Config{Max: 2, SingleUse: true}, func(w *world) {
 			unblock := w.block(4)
@@ -446,6 +460,7 @@ func TestJobsDoNotInheritTheBlameOfABlockThatHasEnded(t *testing.T) {
 
 // A lock lets the jobs run one after the other. Each start shows that the others may run too, so their hour begins anew.
 func TestJobsBehindALockKeepTheirMachines(t *testing.T) {
+	verify.Slow(t)
 	inBothModes(t, agents.Config{Max: 10}, func(w *world) {
 		const jobs = 8
 		for range jobs {
@@ -494,6 +509,7 @@ func TestDeafAgentsAreReplacedAfterALowerMaxHasEndedTheirSuccessor(t *testing.T)
 
 // If the slot of a failed successor went, the smaller group would have the budget for the next turn.
 func TestTheBreakerLetsNoRolloutTakeTheMachinesThatWork(t *testing.T) {
+	verify.Slow(t)
 	for cause, change := range map[string]func(*world){
 		"old age":           func(w *world) { w.group.Health.MaxAgeSeconds = 1800; w.setImage("v1") },
 		"without HaltAfter": func(w *world) { w.setImage("v2") },

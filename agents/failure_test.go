@@ -13,6 +13,7 @@ import (
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/internal/test/jobworld"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 func TestOnlyAnAgentThatWasNeverOnlineIsAFailedBoot(t *testing.T) {
@@ -252,6 +253,7 @@ func TestOnlyAgentsThatVanishAloneHaltANewImage(t *testing.T) {
 
 // Spot machines go without a notice, and their agents are given up before an inventory tells why.
 func TestMachinesThatHadRunWellAndGoTogetherCountOnce(t *testing.T) {
+	verify.Slow(t)
 	for age, halts := range map[time.Duration]bool{3 * time.Minute: true, 20 * time.Minute: false} {
 		inWorld(t, agents.Config{Max: 6, Warm: 4}, func(w *world) {
 			w.group.Rollout.Surge = 4

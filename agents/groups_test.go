@@ -18,6 +18,7 @@ import (
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/test/jobworld"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/phonehome"
 	"github.com/swactor/provisioning/service"
 	"github.com/swactor/provisioning/status"
@@ -77,6 +78,7 @@ func TestDeletingAGroupWithItsScalerKillsNoJob(t *testing.T) {
 }
 
 func TestAGroupThatHasLostItsScalerNeedsAttention(t *testing.T) {
+	verify.Slow(t)
 	for name, groups := range map[string][]p.NodeGroupSpec{
 		"no shape":        nil,
 		"renamed":         {{GroupID: "w2", Boot: agents.Boot("agent")}},

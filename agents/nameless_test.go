@@ -12,6 +12,7 @@ import (
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/internal/test/jobworld"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // The stand-in stays until the last new machine is up, and that machine needs the name of the stand-in.
@@ -35,6 +36,7 @@ func TestAStandInGivesItsNameToTheMachineThatItStandsInFor(t *testing.T) {
 
 // Between two turns no name is free either, for as long as a new agent takes to connect and to count as up.
 func TestARolloutThatMovesGetsNoAdvice(t *testing.T) {
+	verify.Slow(t)
 	withFullGroup(t, p.Rollout{Surge: 3, MaxUnavailable: 1, MinReadySeconds: 600, HaltAfter: 3}, func(w *namer, _ []*jobworld.Host) {
 		w.setImage("v2")
 		for range 9 * 60 {
@@ -64,6 +66,7 @@ func TestAReturnWithoutAFreeNameSaysWhatToSet(t *testing.T) {
 
 // A new agent would show whether the list is right, but the stand-in gets no name until a hung agent has gone.
 func TestAMachineWithoutANameSettlesNoDoubt(t *testing.T) {
+	verify.Slow(t)
 	withNames(t, agents.Config{Max: 2, Warm: 2}, func(w *namer) {
 		w.run(40 * time.Minute)
 		w.setImage("v2")

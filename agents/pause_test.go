@@ -14,6 +14,7 @@ import (
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/internal/test/jobworld"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // failAgents lets each new agent exit at once, as when a download fails.
@@ -46,6 +47,7 @@ func withEachQueue(t *testing.T, config agents.Config, test func(*world)) {
 
 // The outage may end at any moment of a pause.
 func TestJobsStartSoonAfterAnOutageOfHalfAnHour(t *testing.T) {
+	verify.Slow(t)
 	for outage := 28 * time.Minute; outage <= 31*time.Minute; outage += time.Minute {
 		inBothModes(t, agents.Config{Max: 10}, func(w *world) {
 			w.proveV1()
@@ -63,6 +65,7 @@ func TestJobsStartSoonAfterAnOutageOfHalfAnHour(t *testing.T) {
 }
 
 func TestJobsStartSoonAfterABlockOfOverAnHour(t *testing.T) {
+	verify.Slow(t)
 	inBothModes(t, agents.Config{Max: 10}, func(w *world) {
 		unblock := w.block(8)
 		w.run(65 * time.Minute)
@@ -77,6 +80,7 @@ func TestJobsStartSoonAfterABlockOfOverAnHour(t *testing.T) {
 
 // The job runs its worker out of memory (https://github.com/OasisLMF/OasisPlatform/pull/975).
 func TestAJobThatEndsEachAgentIsBraked(t *testing.T) {
+	verify.Slow(t)
 	for name, config := range map[string]agents.Config{"cold": {Max: 4}, "warm": {Max: 4, Warm: 1}} {
 		t.Run(name, func(t *testing.T) {
 			withEachQueue(t, config, func(w *world) {
@@ -124,6 +128,7 @@ func TestAJobThatEndsEachAgentIsBrakedAlthoughTheQueueLags(t *testing.T) {
 }
 
 func TestSeveralJobsThatEndTheirAgentsAreBraked(t *testing.T) {
+	verify.Slow(t)
 	withEachQueue(t, agents.Config{Max: 4}, func(w *world) {
 		w.group.Capacity.Alternatives = []p.Alternative{{Name: "first"}, {Name: "second", Rank: 1, Shape: p.NodeShape{Zone: "b"}}}
 		w.setImage("v1")
@@ -136,6 +141,7 @@ func TestSeveralJobsThatEndTheirAgentsAreBraked(t *testing.T) {
 }
 
 func TestANewJobDoesNotWaitForOneThatEndsEachAgent(t *testing.T) {
+	verify.Slow(t)
 	withEachQueue(t, agents.Config{Max: 4}, func(w *world) {
 		w.poison(1)
 		w.run(2 * time.Hour)
@@ -147,6 +153,7 @@ func TestANewJobDoesNotWaitForOneThatEndsEachAgent(t *testing.T) {
 }
 
 func TestTheBrakeEndsWithTheJobThatEndsEachAgent(t *testing.T) {
+	verify.Slow(t)
 	for name, end := range map[string]func(*jobworld.System){
 		"canceled": func(s *jobworld.System) { s.Queue = nil },
 		"repaired": func(s *jobworld.System) { s.Queue[0].Crashes = false },
@@ -168,6 +175,7 @@ func TestTheBrakeEndsWithTheJobThatEndsEachAgent(t *testing.T) {
 
 // The workers leak memory. Under a full queue no survey sees one idle, so only the queue shows that jobs end.
 func TestAgentsThatCrashAfterSomeJobsAreNotBraked(t *testing.T) {
+	verify.Slow(t)
 	for _, unlisted := range []bool{false, true} {
 		t.Run(fmt.Sprint("unlisted: ", unlisted), func(t *testing.T) {
 			inWorld(t, agents.Config{Max: 2}, func(w *world) {
@@ -185,6 +193,7 @@ func TestAgentsThatCrashAfterSomeJobsAreNotBraked(t *testing.T) {
 }
 
 func TestJobsThatFitNoMachineAreBraked(t *testing.T) {
+	verify.Slow(t)
 	inBothModes(t, agents.Config{Max: 20}, func(w *world) {
 		w.OnUp = func(h *jobworld.Host) { h.Unfit = true }
 		w.submit(6, time.Hour)
@@ -199,6 +208,7 @@ func TestJobsThatFitNoMachineAreBraked(t *testing.T) {
 }
 
 func TestEachDeployTriesAgainAtOnce(t *testing.T) {
+	verify.Slow(t)
 	for field, change := range map[string]func(*p.NodeGroupSpec){
 		"provider":      func(g *p.NodeGroupSpec) { g.Provider = "other" },
 		"role":          func(g *p.NodeGroupSpec) { g.Role = "other" },

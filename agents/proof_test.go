@@ -9,12 +9,14 @@ import (
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/internal/test/jobworld"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/pool"
 )
 
 // An outage or a pause keeps machines whose agent has not connected. They are ready for longer
 // than it takes to prove a spec, but a halt still has to bring back the image that works.
 func TestAnAgentThatNeverConnectsProvesNoImage(t *testing.T) {
+	verify.Slow(t)
 	for name, trouble := range map[string]func(*world) (end func()){
 		"outage": func(w *world) func() {
 			w.fail(errDown)
@@ -102,6 +104,7 @@ func TestAMachineThatBootsAtOnceProvesNoImage(t *testing.T) {
 // The canary is ready, but no job can reach it. If it counted as up, an expired token and a
 // routine deploy would together remove every agent that works.
 func TestARolloutKeepsTheOldAgentsUntilANewOneConnects(t *testing.T) {
+	verify.Slow(t)
 	for name, trouble := range map[string]func(*world){
 		"bad image": func(w *world) { w.setImage("mute") },
 		"refusal":   func(w *world) { w.fail(p.Rejected(errDown), "enroll"); w.setImage("v2") },

@@ -79,6 +79,7 @@ func (w *world) cut(hosts []*jobworld.Host, isCut bool) {
 }
 
 func TestA1_ARolloutUnderAFullQueueEndsNoJob(t *testing.T) {
+	verify.Slow(t)
 	for _, jobTime := range []time.Duration{47 * time.Second, 25 * time.Minute} { // the second outlasts OfflineTime
 		onPlainQueues(t, agents.Config{Max: 3, MaxJobTime: time.Hour}, func(w *world) {
 			old := w.fill(jobTime)
@@ -95,6 +96,7 @@ func TestA1_ARolloutUnderAFullQueueEndsNoJob(t *testing.T) {
 }
 
 func TestA1_ALowerMaxEndsNoJobOfAPlainQueue(t *testing.T) {
+	verify.Slow(t)
 	onPlainQueues(t, agents.Config{Max: 3, MaxJobTime: time.Hour}, func(w *world) {
 		w.fill(25 * time.Minute)
 		require.NoError(w.t, w.Process().Scaler.Resize(pool.Size{Max: 1}))
@@ -107,6 +109,7 @@ func TestA1_ALowerMaxEndsNoJobOfAPlainQueue(t *testing.T) {
 
 // Each process finds a machine that looks dead, and has to know from the store that it finishes a job.
 func TestA1_RestartsEndNoJobOfAPlainQueue(t *testing.T) {
+	verify.Slow(t)
 	onPlainQueues(t, agents.Config{Max: 2, MaxJobTime: time.Hour}, func(w *world) {
 		old := w.fill(50 * time.Minute)
 		require.NoError(w.t, w.Controller().Retire(w.t.Context(), old[0].Key, "during a job"))
@@ -124,6 +127,7 @@ func TestA1_RestartsEndNoJobOfAPlainQueue(t *testing.T) {
 
 // The machines still reach the queue. Some are idle when they are given up, and get their jobs later.
 func TestA1_ANetworkCutEndsNoJobOfAPlainQueue(t *testing.T) {
+	verify.Slow(t)
 	onPlainQueues(t, agents.Config{Max: 3, Warm: 3, MaxJobTime: time.Hour}, func(w *world) {
 		w.submit(1, 55*time.Minute)
 		w.run(10 * time.Minute)
@@ -149,6 +153,7 @@ func TestA1_ANetworkCutEndsNoJobOfAPlainQueue(t *testing.T) {
 
 // The cut lasts for much longer than a drain may, so no drain must begin.
 func TestA1_ACutOfAllMachinesEndsNoShortJob(t *testing.T) {
+	verify.Slow(t)
 	onPlainQueues(t, agents.Config{Max: 3, MaxJobTime: 5 * time.Minute}, func(w *world) {
 		old := w.fill(4 * time.Minute)
 		w.run(time.Hour) // the end of their trial
@@ -189,6 +194,7 @@ func TestA1_ATeardownEndsNoJobOfAPlainQueue(t *testing.T) {
 }
 
 func TestAnAgentThatIgnoresSIGTERMStaysUntilItsDrainTimesOut(t *testing.T) {
+	verify.Slow(t)
 	onPlainQueues(t, agents.Config{Max: 1, MaxJobTime: time.Hour}, func(w *world) {
 		h := w.fill(20 * time.Minute)[0]
 		w.change(func() { h.Hung = true })
@@ -240,6 +246,7 @@ func TestANamerMustCloseItsAgents(t *testing.T) {
 
 // The machine has no job when its drain begins, and gets one just before the order to stop could reach it.
 func TestA1_TheEndOfACutEndsNoJobThatHasJustBegun(t *testing.T) {
+	verify.Slow(t)
 	for _, before := range []time.Duration{3 * time.Second, 15 * time.Second} {
 		onPlainQueues(t, agents.Config{Max: 1, Warm: 1, MaxJobTime: time.Hour}, func(w *world) {
 			w.run(3 * time.Minute)
@@ -260,6 +267,7 @@ func TestA1_TheEndOfACutEndsNoJobThatHasJustBegun(t *testing.T) {
 }
 
 func TestA1_AnAgentThatConnectsAsItsMachineLeavesFinishesItsJob(t *testing.T) {
+	verify.Slow(t)
 	for _, age := range []time.Duration{61 * time.Second, 62 * time.Second, 63 * time.Second, 65 * time.Second} {
 		onPlainQueues(t, agents.Config{Max: 2, SingleUse: true, MaxJobTime: time.Hour}, func(w *world) {
 			w.submit(2, 20*time.Minute)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/internal/needs"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/status"
 )
 
@@ -57,6 +58,7 @@ func TestAQueueThatStandsStillBesideWorkersNeedsAttention(t *testing.T) {
 
 // The program has always worked like this, so nothing but the page may say that it does not.
 func TestAQueueThatMayWorkIsNoError(t *testing.T) {
+	verify.Slow(t)
 	t.Run("long jobs", func(t *testing.T) {
 		withoutList(t, agents.Config{Max: 3}, func(w *world) {
 			w.submit(4, 2*time.Hour)
@@ -156,6 +158,7 @@ func TestNewWorkersDoNotHideAQueueThatStandsStill(t *testing.T) {
 }
 
 func TestAQueueThatMovesNeedsNoAttention(t *testing.T) {
+	verify.Slow(t)
 	withAndWithoutProbe(t, agents.Config{Max: 2}, func(w *world) {
 		w.submit(40, 3*time.Minute)
 		w.staysGreenFor(45 * time.Minute)
@@ -164,6 +167,7 @@ func TestAQueueThatMovesNeedsNoAttention(t *testing.T) {
 }
 
 func TestJobsThatAreKnownToRunExplainAQueue(t *testing.T) {
+	verify.Slow(t)
 	story := func(w *world) {
 		w.submit(3, 3*time.Hour)
 		w.staysGreenFor(25 * time.Minute)

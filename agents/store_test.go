@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // The request for the variables waits for the store, so the shim makes no other report meanwhile.
@@ -30,6 +31,7 @@ func TestA2_AMachineIsNotBlamedForAStoreThatFails(t *testing.T) {
 
 // No machine gets ready or is destroyed while the store fails, and that says nothing about the next one.
 func TestAStoreThatFailsRentsNoExtraMachine(t *testing.T) {
+	verify.Slow(t)
 	for what, before := range map[string]time.Duration{"a boot": 30 * time.Second, "a destroy": 2 * time.Minute} {
 		inWorld(t, agents.Config{Max: 5, SingleUse: true}, func(w *world) {
 			w.proveV1()

@@ -12,6 +12,7 @@ import (
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/pool"
 )
 
@@ -158,6 +159,7 @@ func TestAnOutageOfAllRegionsDoesNotFillTheGroup(t *testing.T) {
 
 // The operator moves the group to another region, while two creates of the old spec still wait for their answers.
 func TestADeployGetsItsOwnTriesInAnOutage(t *testing.T) {
+	verify.Slow(t)
 	for _, c := range []struct {
 		region      string
 		done, tries int

@@ -10,6 +10,7 @@ import (
 
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/internal/test/jobworld"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 func withoutList(t *testing.T, config agents.Config, test func(*world)) {
@@ -25,6 +26,7 @@ func withAndWithoutProbe(t *testing.T, config agents.Config, test func(*world)) 
 }
 
 func TestAQueueThatKnowsOnlyItsLength(t *testing.T) {
+	verify.Slow(t)
 	for _, singleUse := range []bool{false, true} {
 		withAndWithoutProbe(t, agents.Config{Max: 3, SingleUse: singleUse}, func(w *world) {
 			w.submit(6, 20*time.Minute)
@@ -94,6 +96,7 @@ func TestAListFromTheShimsIsNeverInDoubt(t *testing.T) {
 }
 
 func TestUnlistedAgentsThatExitTripTheBreaker(t *testing.T) {
+	verify.Slow(t)
 	withAndWithoutProbe(t, agents.Config{Max: 9}, func(w *world) {
 		w.run(time.Minute)
 		w.ConnectTime = time.Hour
@@ -127,6 +130,7 @@ func TestAProbeShowsAnUnlistedAgentThatTakesNoJob(t *testing.T) {
 
 // Without a probe, an agent that cannot get the job looks busy. That is a limit which the manual names.
 func TestOnlyAProbeBrakesForAJobThatNoUnlistedAgentGets(t *testing.T) {
+	verify.Slow(t)
 	withoutList(t, agents.Config{Max: 6}, func(w *world) {
 		w.block(1)
 		w.run(3 * time.Hour)

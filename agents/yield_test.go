@@ -14,6 +14,7 @@ import (
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/test/jobworld"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/pool"
 )
 
@@ -66,6 +67,7 @@ func (w *world) steadyJobs() (waited time.Duration) {
 }
 
 func TestHungAgentsGiveTheirPlacesToWaitingJobs(t *testing.T) {
+	verify.Slow(t)
 	for name, c := range map[string]struct {
 		max   int
 		limit func(*world)
@@ -89,6 +91,7 @@ func TestHungAgentsGiveTheirPlacesToWaitingJobs(t *testing.T) {
 
 // The list is in doubt, but the probes confirm that the machines have no jobs.
 func TestAFullGroupOfHungAgentsYieldsOnTheWordOfTheProbe(t *testing.T) {
+	verify.Slow(t)
 	inWorld(t, agents.Config{Max: 4, Warm: 4}, func(w *world) {
 		w.useProbe()
 		w.run(45 * time.Minute)
@@ -98,6 +101,7 @@ func TestAFullGroupOfHungAgentsYieldsOnTheWordOfTheProbe(t *testing.T) {
 }
 
 func TestOnlyAsManyHungAgentsYieldAsTheJobsLack(t *testing.T) {
+	verify.Slow(t)
 	inWorld(t, agents.Config{Max: 8, Warm: 8}, func(w *world) {
 		w.run(45 * time.Minute)
 		hung := w.hang(7)
@@ -111,6 +115,7 @@ func TestOnlyAsManyHungAgentsYieldAsTheJobsLack(t *testing.T) {
 }
 
 func TestHungAgentsYieldOnlyAsSuccessorsComeOnline(t *testing.T) {
+	verify.Slow(t)
 	inWorld(t, agents.Config{Max: 8, Warm: 8}, func(w *world) {
 		w.run(45 * time.Minute)
 		hung := w.hang(7)
@@ -152,6 +157,7 @@ func (s noQueue) Survey(ctx context.Context) (agents.Survey, error) {
 
 // With all four hung, the list is in doubt, and the probes show that the machines have no jobs.
 func TestHungAgentsYieldToTheJobsOfAnotherGroup(t *testing.T) {
+	verify.Slow(t)
 	for _, hung := range []int{3, 4} {
 		inWorld(t, agents.Config{Max: 4}, func(w *world) {
 			w.useProbe()
@@ -199,6 +205,7 @@ func TestWarmMachinesYieldToTheJobsOfAnotherGroupUnlessTheyAreKept(t *testing.T)
 
 // The successor of the first hung machine gets no money, because a slot that was added for Warm has taken it.
 func TestHungAgentsAreNotBilledForEverUnderATightCap(t *testing.T) {
+	verify.Slow(t)
 	for _, limit := range []float64{4, 5} {
 		inWorld(t, agents.Config{Max: 10, Warm: 4}, func(w *world) {
 			w.capAt(limit)

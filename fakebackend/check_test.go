@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // reference is a small backend that follows all rules. Its provider uses
@@ -936,6 +937,7 @@ func TestCheck(t *testing.T) {
 // The cases rent as many machines as they say, and their sum is in the comment of
 // Check.
 func TestCheckSaysWhatItRents(t *testing.T) {
+	verify.Slow(t)
 	for _, realTime := range []bool{false, true} {
 		most, total := 0, 0
 		for _, c := range checkCases {
@@ -1012,6 +1014,7 @@ func (b *Backend) agents(key provisioning.ExternalKey) (int, error) {
 // TestCheckCases checks the list of cases per rule, and that each flaw below is
 // found by the case made for it.
 func TestCheckCases(t *testing.T) {
+	verify.Slow(t)
 	for flaw, name := range map[string]string{
 		"every create buys":                                     "create-twice",
 		"a create that was cut off is sent anew":                "cut-create-then-retry",
@@ -1062,6 +1065,7 @@ func TestCheckCases(t *testing.T) {
 // The fake passes the check, even if its provider loses answers, is busy, or
 // makes machines for cancelled creates.
 func TestCheckPassesFake(t *testing.T) {
+	verify.Slow(t)
 	faults := map[string]func(*Backend, provisioning.LogicalNodeID){
 		"none": func(*Backend, provisioning.LogicalNodeID) {},
 		"lost answers": func(b *Backend, node provisioning.LogicalNodeID) {
@@ -1095,6 +1099,7 @@ func TestCheckPassesFake(t *testing.T) {
 
 // The kit finds a fake that is scripted to break the contract.
 func TestCheckFindsFaultsOfFake(t *testing.T) {
+	verify.Slow(t)
 	for fault, c := range map[string]struct {
 		rule   string
 		script func(*Backend, provisioning.LogicalNodeID)
@@ -1129,6 +1134,7 @@ func expectBroken(t *testing.T, rule string, flaws map[string][]string) {
 }
 
 func TestBackend_B1Broken(t *testing.T) {
+	verify.Slow(t)
 	expectBroken(t, "B1", map[string][]string{
 		"a create reads one page of the list":                   nil,
 		"a create reads one page of its run":                    nil,
@@ -1181,6 +1187,7 @@ func TestBackend_B5Broken(t *testing.T) {
 }
 
 func TestBackend_B6Broken(t *testing.T) {
+	verify.Slow(t)
 	expectBroken(t, "B6", map[string][]string{
 		"accepted is gone": nil,
 
@@ -1200,6 +1207,7 @@ func TestBackend_B7Broken(t *testing.T) {
 }
 
 func TestBackend_B8Broken(t *testing.T) {
+	verify.Slow(t)
 	expectBroken(t, "B8", map[string][]string{
 		"a key without its attempt":          nil,
 		"a key without its run":              nil,
@@ -1278,6 +1286,7 @@ func TestBackend_B14Broken(t *testing.T) {
 }
 
 func TestBackend_ContractBroken(t *testing.T) {
+	verify.Slow(t)
 	expectBroken(t, contract, map[string][]string{
 		"no lease":                          nil,
 		"no session":                        nil,
@@ -1349,6 +1358,7 @@ func (open) Wait(ctx context.Context) error { return ctx.Err() }
 
 // Each case with a missing hook fails. A skipped case would read as a pass.
 func TestCheckSubject(t *testing.T) {
+	verify.Slow(t)
 	boom := errors.New("boom")
 	for name, c := range map[string]struct {
 		change  func(*Subject, *reference)
@@ -1452,6 +1462,7 @@ func TestBackend_B3BrokenInRealTime(t *testing.T) {
 // that a backend reads only the first page. A backend of AutoSpotting did that:
 // https://github.com/LeanerCloud/AutoSpotting/issues/98
 func TestCheckSeesEveryPageSize(t *testing.T) {
+	verify.Slow(t)
 	const list, unlimited = "a create reads one page of the list", 1 << 30
 	for _, c := range []struct {
 		flaw        string

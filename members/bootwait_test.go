@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 func (w *world) limitBoots(timeout time.Duration) {
@@ -17,6 +18,7 @@ func (w *world) limitBoots(timeout time.Duration) {
 
 // The create of one slot is throttled for 12 minutes, which no gang takes for a refusal. The other machines boot in 2.
 func TestNoBootTimesOutWhileItsMachineWaits(t *testing.T) {
+	verify.Slow(t)
 	for name, c := range map[string]struct {
 		late   provisioning.LogicalNodeID
 		groups []group

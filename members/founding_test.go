@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // startFounders returns once all founders run, and none has passed a check.
@@ -81,6 +82,7 @@ func TestFoundersThatNeverBecomeHealthyAreReplaced(t *testing.T) {
 }
 
 func TestSilentFoundersKeepTheirDisksWhenTheirBootsTimeOut(t *testing.T) {
+	verify.Slow(t)
 	play(t, func(w *world) {
 		old := w.startFounders(minute)
 		w.stop()
@@ -161,6 +163,7 @@ func (w *world) startOnlyFounder() *program {
 }
 
 func TestASingleDatabaseOutlastsAnAccidentInItsFirstStart(t *testing.T) {
+	verify.Slow(t)
 	slip := func(apply func(*world)) func(*world, *program) {
 		return func(w *world, _ *program) {
 			was := w.shape.Groups

@@ -143,6 +143,7 @@ func TestRanksThatTheProviderCallsLostAreReplacedTogether(t *testing.T) {
 }
 
 func TestASlowProviderDoesNotDissolveAGang(t *testing.T) {
+	verify.Slow(t)
 	for _, kind := range []provisioning.OperationKind{provisioning.CreateLease, provisioning.DestroyLease, provisioning.DrainNode} {
 		t.Run(kind.String(), func(t *testing.T) {
 			play(t, func(w *world) {
@@ -220,6 +221,7 @@ func TestAGangMovesToTheZoneThatHasRoom(t *testing.T) {
 }
 
 func TestTwoGangsDoNotShareALimitHalfAndHalf(t *testing.T) {
+	verify.Slow(t)
 	for _, limit := range []string{"quota", "cap"} {
 		for _, atOnce := range []bool{false, true} {
 			t.Run(fmt.Sprint(limit, "/", atOnce), func(t *testing.T) {

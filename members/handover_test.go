@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 func shards(count int) group {
@@ -15,6 +16,7 @@ func shards(count int) group {
 }
 
 func TestAHandoverThatFailsOrCrashesLosesNothing(t *testing.T) {
+	verify.Slow(t)
 	play(t, func(w *world) {
 		w.settle()
 		leaver := w.in("q-0")
@@ -55,6 +57,7 @@ func TestAHandoverIsNotForgottenWhileItsMemberStops(t *testing.T) {
 }
 
 func TestAMemberThatCannotHandOverWaitsForAPerson(t *testing.T) {
+	verify.Slow(t)
 	for remedy, disable := range map[string]func(*world, *program){
 		"Switch it on": func(w *world, p *program) { w.switchOff(p) },
 		"Reboot it": func(w *world, p *program) {
@@ -104,6 +107,7 @@ func TestOnlyAQuorumHasData(t *testing.T) {
 
 // A member that the store has forgotten gets no turn, so it cannot run its leave command.
 func TestAForgottenMemberThatOwesAHandoverWaitsForAPerson(t *testing.T) {
+	verify.Slow(t)
 	for name, backUp := range map[string]func(*world) *fakebackend.Store{
 		"the backup lacks it": func(w *world) *fakebackend.Store {
 			defer w.setCount("q", 4)

@@ -115,6 +115,7 @@ func TestTheThirdExitInHalfAnHourFailsTheMachine(t *testing.T) {
 }
 
 func TestACrashingImageIsHalted(t *testing.T) {
+	verify.Slow(t)
 	for _, g := range []group{needing("w", 6), quorumOf(3), gangOf(4)} {
 		for _, c := range []struct{ lasts, limit time.Duration }{{minute, 17 * minute}, {8 * minute, 90 * minute}} {
 			t.Run(fmt.Sprint(g.id, "/", c.lasts), func(t *testing.T) {

@@ -193,6 +193,7 @@ func (h hindrance) play(t *testing.T) {
 
 // The short form plays every sixth obstacle in one setting, and the full form plays each in all settings.
 func TestAGangThatCannotBeCompletedCostsLessThanOneThatRuns(t *testing.T) {
+	verify.Slow(t)
 	var settings []hindrance
 	for _, zones := range []int{1, 3} {
 		for _, spot := range []bool{false, true} {
@@ -213,6 +214,7 @@ func TestAGangThatCannotBeCompletedCostsLessThanOneThatRuns(t *testing.T) {
 // Hetzner bills each server for at least an hour, and a new project has a small quota. The program does not say so.
 // See https://docs.hetzner.com/cloud/billing/faq/.
 func TestAGangOverItsQuotaCostsLessEvenWithoutItsBillingPeriod(t *testing.T) {
+	verify.Slow(t)
 	play(t, func(w *world) {
 		p := w.keepBill()
 		p.refuse(fakebackend.Quota(), 5)
@@ -252,6 +254,7 @@ func TestARejectionWithoutACauseCountsAfterFiveMinutes(t *testing.T) {
 }
 
 func TestTheRestDoubles(t *testing.T) {
+	verify.Slow(t)
 	for name, c := range map[string]struct {
 		spot      bool
 		billedPer time.Duration
@@ -318,6 +321,7 @@ func TestWhatEndsARest(t *testing.T) {
 
 // The disks of a gang may have its only checkpoint. In each story it waits for long, and has to keep them.
 func TestAGangThatCanBeCompletedKeepsItsMachines(t *testing.T) {
+	verify.Slow(t)
 	const longWait = 2 * hour // the default limit is 110 minutes
 	timeout := func(group provisioning.NodeGroupID, policy provisioning.RetryPolicy) func(*provisioning.ControllerConfig) {
 		return func(c *provisioning.ControllerConfig) {
@@ -405,6 +409,7 @@ func TestAGangThatCanBeCompletedKeepsItsMachines(t *testing.T) {
 }
 
 func TestAGangWithoutItsHeadRentsAgainOnceThatIsUp(t *testing.T) {
+	verify.Slow(t)
 	play(t, func(w *world) {
 		p := w.keepBill()
 		p.breakBoots("head")
@@ -422,6 +427,7 @@ func TestAGangWithoutItsHeadRentsAgainOnceThatIsUp(t *testing.T) {
 }
 
 func TestABadImageOfAGangIsHaltedWithoutARest(t *testing.T) {
+	verify.Slow(t)
 	for _, count := range []int{1, 2, 4} {
 		t.Run(fmt.Sprint(count), func(t *testing.T) {
 			play(t, func(w *world) {
@@ -447,6 +453,7 @@ func TestABadImageOfAGangIsHaltedWithoutARest(t *testing.T) {
 
 // The controller takes this for an outage, and would need an hour for each rank.
 func TestAGangWhoseRanksAllFreezeStartsAfresh(t *testing.T) {
+	verify.Slow(t)
 	play(t, func(w *world) {
 		w.settle()
 		for _, p := range w.live() {

@@ -5,10 +5,13 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // The survivors of a database that has lost most of its disks may pass their checks, but they cannot admit a new member.
 func TestAQuorumThatCannotBeRefilledNeedsAPerson(t *testing.T) {
+	verify.Slow(t)
 	for _, lost := range []int{3, 5} {
 		play(t, func(w *world) {
 			w.settle()

@@ -19,6 +19,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	_ "github.com/swactor/provisioning/internal/test/seed"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"pgregory.net/rapid"
 
 	p "github.com/swactor/provisioning"
@@ -264,6 +265,7 @@ func TestProp_AKeptLogIsWhole(t *testing.T) {
 }
 
 func TestProp_AnEarlierScriptRepeatsNoLine(t *testing.T) {
+	verify.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		logs := &Logs{Keep: everyMachine}
 		w := newWriter(t, logs)
@@ -392,6 +394,7 @@ func TestAFloodIsMarkedAndEndsWithItsLastLine(t *testing.T) {
 }
 
 func TestTheMemoryForAFleetIsBounded(t *testing.T) {
+	verify.Slow(t)
 	heap := func() int {
 		var stats runtime.MemStats
 		runtime.GC()

@@ -20,6 +20,7 @@ import (
 // P2, P3, P4 and P8 hold through kills at any point. RunClaim has most of the checks.
 // A seed fixes the configuration, but not the order of the goroutines.
 func TestKills(t *testing.T) {
+	verify.Slow(t)
 	var jobs, kills, cut, lost, machines, fallbacks int
 	runs := 12
 	if verify.Full() {

@@ -15,6 +15,7 @@ import (
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/sizing"
 	"github.com/swactor/provisioning/internal/test/jobworld"
+	"github.com/swactor/provisioning/internal/test/verify"
 	. "github.com/swactor/provisioning/pool"
 )
 
@@ -235,6 +236,7 @@ func TestP6_TheNextProcessHearsOfAnExpiry(t *testing.T) {
 
 // The job cannot begin before its claim is stored. The drain of its machine must not end sooner either (P3).
 func TestP6_TheWaitForTheStoreIsNoJobTime(t *testing.T) {
+	verify.Slow(t)
 	for _, outage := range []time.Duration{5 * time.Second, 30 * time.Minute, 7 * time.Hour} {
 		for _, restarts := range []bool{false, true} {
 			story(t, Config{Max: 1, Warm: 1}, func(t *testing.T, w *world, s *process) {

@@ -12,18 +12,21 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/pool"
 )
 
 // A full pool of single-use machines gets a good new image. A boot and a job take 30 s each, so
 // eight machines do about 200 jobs in 25 minutes, before and after the update.
 func TestAGoodImageDoesNotSlowASingleUsePool(t *testing.T) {
+	verify.Slow(t)
 	synctest.Test(t, func(t *testing.T) { requireUsualPace(t, "v2", 0) })
 }
 
 // Two hours after a bad image, the rollout has long been halted, and all jobs run on the fallback.
 // Its machines are not on trial.
 func TestAHaltDoesNotSlowASingleUsePool(t *testing.T) {
+	verify.Slow(t)
 	synctest.Test(t, func(t *testing.T) { requireUsualPace(t, "bad", 2*time.Hour) })
 }
 

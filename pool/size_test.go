@@ -14,6 +14,7 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 	. "github.com/swactor/provisioning/pool"
 )
 
@@ -47,6 +48,7 @@ func TestResizeServesTheQueueAndEndsNoJob(t *testing.T) {
 
 // A higher Max moves the surge, whose slots may have stand-ins.
 func TestResizeDuringARollout(t *testing.T) {
+	verify.Slow(t)
 	for _, keep := range []bool{false, true} {
 		for _, after := range []time.Duration{time.Minute, 2 * time.Minute, 10 * time.Minute} {
 			play(t, Config{Max: 3, Warm: 3}, func(t *testing.T, w *world) {
@@ -137,6 +139,7 @@ func TestAFullQueueRefusesNewJobs(t *testing.T) {
 // An update copies the shape and wakes every pool, so the cost may grow with the number of pools,
 // but not with its square. The test counts allocated bytes, so no other may run beside it.
 func TestAPoolReadsOnlyItsOwnGroup(t *testing.T) {
+	verify.Slow(t)
 	for name, c := range map[string]struct {
 		each Config
 		work func(*testing.T, *Pool)

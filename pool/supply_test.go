@@ -11,12 +11,14 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 	. "github.com/swactor/provisioning/pool"
 )
 
 // No machine boots for hours. Then a new job comes, and its machine shows that boots work again.
 // https://github.com/actions/actions-runner-controller/issues/3685
 func TestJobsDoNotWaitOutTheBackoffOfAnOutageThatIsOver(t *testing.T) {
+	verify.Slow(t)
 	for outage := 3 * time.Hour; outage < 5*time.Hour; outage += 12 * time.Minute {
 		play(t, singleUse(20), func(t *testing.T, w *world) {
 			w.Isolated.Store(true)
@@ -48,6 +50,7 @@ func TestTheQueueMovesOnceAMachineBootsAgain(t *testing.T) {
 }
 
 func TestMachinesThatDieYoungKeepTheirDelay(t *testing.T) {
+	verify.Slow(t)
 	play(t, Config{Max: 10, Warm: 10}, func(t *testing.T, w *world) {
 		w.start()
 		for range 24 * 60 {
@@ -99,6 +102,7 @@ func TestAStreamOfJobsPassesARegionThatHangs(t *testing.T) {
 }
 
 func TestJobsPassTwoRegionsOfThree(t *testing.T) {
+	verify.Slow(t)
 	play(t, singleUse(20), func(t *testing.T, w *world) {
 		w.Group.Capacity.Alternatives = regions("east", "north", "west")
 		w.answerCreates(fakebackend.Ambiguous(), "east", "north")
@@ -120,6 +124,7 @@ func TestAnOutageOfTheOnlyRegionRentsFewMachines(t *testing.T) {
 }
 
 func TestThrottlingThatEndsRentsAtMostTwiceTheNeed(t *testing.T) {
+	verify.Slow(t)
 	play(t, singleUse(100), func(t *testing.T, w *world) {
 		w.answerCreates(fakebackend.Throttled())
 		time.AfterFunc(time.Hour, func() { w.answerCreates(fakebackend.OK()) })

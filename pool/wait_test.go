@@ -10,10 +10,12 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 	. "github.com/swactor/provisioning/pool"
 )
 
 func TestAJobLearnsWhyItWaits(t *testing.T) {
+	verify.Slow(t)
 	creates := func(outcome fakebackend.Outcome, alternatives ...p.Alternative) func(*world) {
 		return func(w *world) {
 			w.Group.Capacity.Alternatives = alternatives

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/service"
 )
 
@@ -115,6 +116,7 @@ func TestLimitClosesTheOldestConnectionsOfTheHostThatHasMost(t *testing.T) {
 
 // A reload holds the reports of a whole fleet, and then answers them at once.
 func TestLimitClosesIdleConnectionsFirst(t *testing.T) {
+	verify.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
 		p := serveLimited(t, release)

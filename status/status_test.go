@@ -15,6 +15,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // secret is in every field of a shape that may have secrets.
@@ -266,6 +267,7 @@ func TestHealth(t *testing.T) {
 
 // An update of 10,000 slots is small even if neighbors differ and many have failed.
 func TestUpdateIsSmall(t *testing.T) {
+	verify.Slow(t)
 	c := newCluster(t, fakebackend.Config{ManualBootstrap: true}, group("worker", 10_000))
 	for i := range 2 * maxEvents {
 		c.errs[provisioning.NewLogicalNodeID("worker", 10*i)] = provisioning.Rejected(

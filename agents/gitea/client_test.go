@@ -11,9 +11,11 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning/agents/gitea"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 func TestAnAnswerWithoutAnEndIsAnError(t *testing.T) {
+	verify.Slow(t)
 	for want, answer := range map[string]http.HandlerFunc{
 		"the answer has more than 32 MiB": func(w http.ResponseWriter, _ *http.Request) {
 			_, err := io.WriteString(w, `{"runners": [{"name": "`)

@@ -24,6 +24,7 @@ import (
 	"github.com/swactor/provisioning/agents/ci"
 	"github.com/swactor/provisioning/agents/gitea"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 type listedJob struct {
@@ -130,6 +131,7 @@ func (f *forge) surveys(t *testing.T, server *gitea.Server, n int) (survey ci.Su
 
 // A real Gitea 1.25.5 with SQLite took about 0.4 s for a page of jobs.
 func TestLongListsKeepNoJobFromItsMachine(t *testing.T) {
+	verify.Slow(t)
 	for name, f := range map[string]*forge{
 		"a long queue": newForge(4000, 0, 400*time.Millisecond),
 		"many runners": newForge(5, 1000, 100*time.Millisecond),
@@ -159,6 +161,7 @@ func TestLongListsKeepNoJobFromItsMachine(t *testing.T) {
 }
 
 func TestTheRequestsOfASurveyDoNotGrowWithTheQueue(t *testing.T) {
+	verify.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		var counts []int
 		for _, queued := range []int{1000, 10_000} {
@@ -175,6 +178,7 @@ func TestTheRequestsOfASurveyDoNotGrowWithTheQueue(t *testing.T) {
 }
 
 func TestAJobAtTheEndOfALongQueueStaysInTheSurveysUntilItLeaves(t *testing.T) {
+	verify.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := newForge(2000, 0, 0)
 		server := f.open(t)
@@ -201,6 +205,7 @@ func TestAJobAtTheEndOfALongQueueStaysInTheSurveysUntilItLeaves(t *testing.T) {
 }
 
 func TestTheNextSurveySeesAJobComeAndGoAtEitherEndOfALongQueue(t *testing.T) {
+	verify.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := newForge(10_000, 0, 400*time.Millisecond)
 		server := f.open(t)
@@ -230,6 +235,7 @@ func TestAJobThatHasLeftIsForgottenWhenItsPageIsRead(t *testing.T) {
 }
 
 func TestALongQueueInAnotherOrderLosesNoJob(t *testing.T) {
+	verify.Slow(t)
 	for name, reorder := range map[string]func([]listedJob){
 		"newest first":    slices.Reverse[[]listedJob],
 		"an old job last": func(jobs []listedJob) { copy(jobs, slices.Concat(jobs[1:], jobs[:1])) },
@@ -248,6 +254,7 @@ func TestALongQueueInAnotherOrderLosesNoJob(t *testing.T) {
 }
 
 func TestEachSurveyOfAChangingListHasAllRunners(t *testing.T) {
+	verify.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := newForge(0, 1000, 130*time.Millisecond)
 		server := f.open(t)
@@ -271,6 +278,7 @@ func TestEachSurveyOfAChangingListHasAllRunners(t *testing.T) {
 }
 
 func TestTheEndOfAJobReadsNoLongList(t *testing.T) {
+	verify.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := newForge(1000, 1000, 0)
 		for i := range f.jobs {

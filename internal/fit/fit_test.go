@@ -7,12 +7,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 	_ "github.com/swactor/provisioning/internal/test/seed"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"pgregory.net/rapid"
 )
 
 // Shrink keeps the content of the list, limits its capacity to four times the
 // length or a small constant, and rarely copies it.
 func TestProp_ShrinkKeepsTheListAndNotTheRoom(t *testing.T) {
+	verify.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		var list []int
 		touched, moved := 0, 0

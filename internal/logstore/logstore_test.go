@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	_ "github.com/swactor/provisioning/internal/test/seed"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"pgregory.net/rapid"
 
 	p "github.com/swactor/provisioning"
@@ -108,6 +109,7 @@ func TestTheOldestLogsGoFirst(t *testing.T) {
 }
 
 func TestProp_AFloodStaysWithinTheLimitsAndSparesAQuietLog(t *testing.T) {
+	verify.Slow(t)
 	parent := t.TempDir()
 	rapid.Check(t, func(t *rapid.T) {
 		dir, err := os.MkdirTemp(parent, "")

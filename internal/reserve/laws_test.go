@@ -16,6 +16,7 @@ import (
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/reserve"
 	"github.com/swactor/provisioning/internal/test/jobworld"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/pool"
 )
 
@@ -92,6 +93,7 @@ func (w *world) requireWait(jobs int, want time.Duration) {
 }
 
 func TestAReserveLastsAndServesABurst(t *testing.T) {
+	verify.Slow(t)
 	story(t, settings{max: 20, reserve: 5}, func(t *testing.T, w *world) {
 		w.requireCensus(0, 5)
 		rented := w.rented()
@@ -128,6 +130,7 @@ func TestWarmMachinesComeFirst(t *testing.T) {
 
 // The CI server gives each idle agent a job in turn, so none of them is idle for long.
 func TestRunningMachinesDoNotStandInForTheReserve(t *testing.T) {
+	verify.Slow(t)
 	story(t, settings{max: 20, reserve: 5}, func(t *testing.T, w *world) {
 		w.burst(8)
 		for i := range 100 {
@@ -252,6 +255,7 @@ func TestR4_SomebodyStartsOrDeletesAMachine(t *testing.T) {
 }
 
 func TestR5_AStartThatFailsCostsNoMoreThanABoot(t *testing.T) {
+	verify.Slow(t)
 	for name, fault := range map[string]error{"hangs": p.ErrStillWorking, "no answer": p.ErrAmbiguous, "refused": p.Rejected(errors.New("no")),
 		"quota": p.Rejected(p.ErrQuota), "throttled": p.RetryAfter(p.Throttled(errors.New("slow down")), time.Hour)} {
 		t.Run(name, func(t *testing.T) {
@@ -319,6 +323,7 @@ func TestR6_MachinesThatCannotBeStopped(t *testing.T) {
 
 // phonehome postpones a stop while cloud-init runs, which may take hours.
 func TestAMachineWhoseStopIsPostponedStaysAndTakesJobs(t *testing.T) {
+	verify.Slow(t)
 	eachTenant(t, settings{max: 3, reserve: 3}, func(t *testing.T, s settings) {
 		w, calls := newWorld(t, s, 1), 0
 		w.OnStop = func(*jobworld.Host) error { calls++; return reserve.ErrPostponed }
@@ -341,6 +346,7 @@ func TestAMachineWhoseStopIsPostponedStaysAndTakesJobs(t *testing.T) {
 }
 
 func TestRestartsAndOutagesKeepTheMachinesWhoseStopIsPostponed(t *testing.T) {
+	verify.Slow(t)
 	eachTenant(t, settings{max: 20, reserve: 3}, func(t *testing.T, s settings) {
 		w := newWorld(t, s, 1)
 		w.OnStop = func(*jobworld.Host) error { return reserve.ErrPostponed }
@@ -413,6 +419,7 @@ func TestR6_MachinesThatCannotBeStarted(t *testing.T) {
 }
 
 func TestR7_ANewImageReplacesTheReserve(t *testing.T) {
+	verify.Slow(t)
 	for warm := range 2 {
 		story(t, settings{max: 20, warm: warm, reserve: 5}, func(t *testing.T, w *world) {
 			rented := w.rented()
@@ -434,6 +441,7 @@ func TestR7_ANewImageReplacesTheReserve(t *testing.T) {
 }
 
 func TestR7_ABadImageLeavesTheReserve(t *testing.T) {
+	verify.Slow(t)
 	for _, image := range []string{"bad", "mute"} {
 		story(t, settings{max: 20, reserve: 5}, func(t *testing.T, w *world) {
 			_, before := w.census()
@@ -474,6 +482,7 @@ func TestR8_TheCapCountsAStoppedMachineInFull(t *testing.T) {
 
 // The world demands that no job gets a machine that does not run, and that none is stopped under a job.
 func TestR1R2R3_KillsAtAnyPoint(t *testing.T) {
+	verify.Slow(t)
 	eachTenant(t, settings{max: 16, warm: 1, reserve: 4}, func(t *testing.T, s settings) {
 		w := newWorld(t, s, 1)
 		w.LateStops = 5 * time.Minute

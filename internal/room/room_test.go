@@ -17,6 +17,7 @@ import (
 	"github.com/swactor/provisioning/agents/ci"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/test/jobworld"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/pool"
 	"github.com/swactor/provisioning/status"
 )
@@ -185,6 +186,7 @@ func TestWarmMachinesStayWhileTheyCouldNotPayForTheJob(t *testing.T) {
 
 // Each job frees its money for a moment, and a job or two later the queue is empty for a while.
 func TestWarmMachinesAreNotRentedBetweenTheJobsOfAnotherGroup(t *testing.T) {
+	verify.Slow(t)
 	inFarms(t, 10, []group{{id: "linux", warm: 7, price: 1}, {id: "gpu", most: 1, price: 5}}, func(t *testing.T, f *farm) {
 		f.submit("gpu", 4, 5*time.Minute)
 		for range 15 {
@@ -197,6 +199,7 @@ func TestWarmMachinesAreNotRentedBetweenTheJobsOfAnotherGroup(t *testing.T) {
 }
 
 func TestTwoGroupsThatMakeRoomForEachOtherComeToRest(t *testing.T) {
+	verify.Slow(t)
 	inFarms(t, 4, []group{{id: "a", warm: 2, price: 1}, {id: "b", warm: 2, price: 1}}, func(t *testing.T, f *farm) {
 		for _, id := range []p.NodeGroupID{"a", "b"} {
 			f.submit(id, 4, 20*time.Minute)
@@ -229,6 +232,7 @@ func TestOnlyMachinesOfTheSameProviderMakeRoomUnderAQuota(t *testing.T) {
 }
 
 func TestWarmMachinesReturnIfTheQuotaIsNotTheirs(t *testing.T) {
+	verify.Slow(t)
 	inFarms(t, 0, []group{{id: "linux", warm: 3}, {id: "gpu"}}, func(t *testing.T, f *farm) {
 		f.limit(0, "gpu")
 		f.submit("gpu", 1, time.Minute)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/metrics"
 	"github.com/swactor/provisioning/status"
 )
@@ -64,6 +65,7 @@ func (s *stallingStore) Commit(ctx context.Context, changes []provisioning.Recor
 }
 
 func TestCommitThatHangsIsRepeated(t *testing.T) {
+	verify.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		provider, store := farmProvider(t), new(stallingStore)
 		c := startFarm(t, farmConfig(provider, store, 3))
@@ -76,6 +78,7 @@ func TestCommitThatHangsIsRepeated(t *testing.T) {
 }
 
 func TestHealthzFailsWithTheStore(t *testing.T) {
+	verify.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		provider, store := farmProvider(t), new(fakebackend.Store)
 		c := startFarm(t, farmConfig(provider, store, 3))

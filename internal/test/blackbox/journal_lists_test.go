@@ -10,9 +10,11 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 func TestIdleJournalDoesNotGrowWithTheCluster(t *testing.T) {
+	verify.Slow(t)
 	var journal bytes.Buffer
 	fake := fakebackend.New(fakebackend.Config{})
 	c := startStepped(t, fake, provisioning.ControllerConfig{Backend: fakebackend.Lister{Backend: fake}, Store: new(fakebackend.Store),

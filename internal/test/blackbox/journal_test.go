@@ -20,6 +20,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/test/sim/trace"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // jnRecord runs a trace and returns its journal.
@@ -53,6 +54,7 @@ func jnSeal(bare []string) []byte {
 // traces set clocks back, break off passes, refuse updates and send late
 // results.
 func TestProp_AJournalIsRepeated(t *testing.T) {
+	verify.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		w, journal := jnRecord(t, trace.Draw(t, trace.Options{}))
 		report, err := provisioning.Replay(bytes.NewReader(journal))
@@ -73,6 +75,7 @@ func TestProp_AJournalIsRepeated(t *testing.T) {
 
 // A changed byte is found in its line, and all lines before it are reproduced.
 func TestProp_AMutatedLineIsFound(t *testing.T) {
+	verify.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		_, journal := jnRecord(t, trace.Draw(t, trace.Options{}))
 		at := rapid.IntRange(0, len(journal)-1).Draw(t, "byte")

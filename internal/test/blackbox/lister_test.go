@@ -15,6 +15,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // ltProcess is a process that drives the run "r" in virtual time.
@@ -282,6 +283,7 @@ func (b *brokenProvider) LookupEndpoint(ctx context.Context, req provisioning.Lo
 // A thousand machines seem to vanish at once, for example because of wrong
 // credentials. None is replaced.
 func TestThousandMachinesThatSeemLost(t *testing.T) {
+	verify.Slow(t)
 	t.Parallel()
 	fake := fakebackend.New(fakebackend.Config{})
 	b := &brokenProvider{Lister: fakebackend.Lister{Backend: fake}}
@@ -666,6 +668,7 @@ func TestStandInForAnAnnouncedLoss(t *testing.T) {
 // A provider rents out its machines for a month and says so. Nothing else is rented until
 // the end is near.
 func TestLeaseOfAMonth(t *testing.T) {
+	verify.Slow(t)
 	fake := fakebackend.New(fakebackend.Config{})
 	p := ltStart(t, fake, provisioning.ControllerConfig{}, 3)
 	shape := ltShape(2, 3)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // bill is what a provider has seen of one machine.
@@ -255,6 +256,7 @@ func TestAnOrphanIsReportedUnderItsOwnKey(t *testing.T) {
 }
 
 func TestProp_EachBilledMachineIsGoneOnce(t *testing.T) {
+	verify.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		rapid.SyncTest(t, func(t *rapid.T) {
 			r := newBilledRun(t)

@@ -85,6 +85,7 @@ func TestJournalOfALaterVersion(t *testing.T) {
 
 // BilledInJournal returns for any trace the billed slots of the driver.
 func TestProp_AJournalNamesWhatIsBilled(t *testing.T) {
+	verify.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		w, journal := jnRecord(t, trace.Draw(t, trace.Options{Chapters: 1}))
 		billed, err := provisioning.BilledInJournal(bytes.NewReader(journal))
@@ -369,6 +370,7 @@ func TestForgedJournals(t *testing.T) {
 
 // The length of a line is bounded.
 func TestEndlessJournals(t *testing.T) {
+	verify.Slow(t)
 	t.Parallel()
 	_, err := provisioning.Replay(jrEndless(strings.Repeat("\x00", 1<<16)))
 	jrRequire(t, err, 1, provisioning.ErrJournalCorrupt)
@@ -380,6 +382,7 @@ var jrValue = regexp.MustCompile(`"[^"]*"|-?[0-9]+|true|false|null`)
 
 // No forged line makes a replay panic or run forever.
 func TestProp_AForgedLineBreaksNothing(t *testing.T) {
+	verify.Slow(t)
 	values := []string{`0`, `-1`, `1`, `18446744073709551615`, `9223372036854775807`, `16777216`, `null`, `true`, `{}`, `[]`,
 		`""`, `"w-0"`, `"w-16777215"`, `"CreateLease"`, `"Ambiguous"`, `"\u0000b64:/w=="`,
 		`"0001-01-01T00:00:00Z"`, `"2000-01-01T00:00:00Z"`, `"2191-01-01T00:00:00Z"`, `"9999-12-31T23:59:59Z"`}

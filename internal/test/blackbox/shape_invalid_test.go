@@ -183,6 +183,7 @@ func (s *ivShape) found(t *testing.T, err error) {
 // that is at work. Nothing may change. The driver must then converge to its
 // current shape, and to a valid one with the refused generation.
 func TestEveryInvalidShapeIsRefused(t *testing.T) {
+	verify.Slow(t)
 	verify.NotWithRace(t)
 	corpus := ivCorpus()
 	first := []provisioning.NodeGroupSpec{rsGroup("w", 3), rsGroup("x", 2)}

@@ -138,6 +138,7 @@ func (r *upReality) spend(until time.Time) {
 
 // A forecast agrees with what happens afterwards, and Simulate has no effect.
 func TestProp_SimulateAgreesWithReality(t *testing.T) {
+	verify.Slow(t)
 	if testing.Short() { // rapid then runs a fifth
 		verify.Checks(t, 500)
 	}

@@ -43,6 +43,7 @@ func check(t *testing.T, property func(*rapid.T)) {
 // runs give the same events, submissions, calls and final state, byte by byte.
 // In the second run the hook panics at every event, which makes no difference.
 func TestProp_G1SameTraceTwice(t *testing.T) {
+	verify.Slow(t)
 	check(t, func(t *rapid.T) {
 		tr := trace.Draw(t, trace.Options{})
 		first := trace.MustPlay(t, tr, nil, nil)
@@ -66,6 +67,7 @@ func TestProp_G1SameTraceTwice(t *testing.T) {
 // including attempt IDs and times. Only the interleaving of different slots may
 // differ.
 func TestProp_G1OrderOfIndependentWorkDoesNotMatter(t *testing.T) {
+	verify.Slow(t)
 	check(t, func(t *rapid.T) {
 		tr := trace.Draw(t, trace.Options{AutoDrive: true, Chapters: 2, Orders: []trace.Order{trace.OldestFirst}})
 		keepNoFailedMachine(tr)
@@ -108,6 +110,7 @@ func keepNoFailedMachine(tr trace.Trace) {
 // and reports of sessions that never existed. The state must stay the same,
 // byte by byte, and there must be no call.
 func TestProp_G2OldNewsChangesNothing(t *testing.T) {
+	verify.Slow(t)
 	check(t, func(t *rapid.T) {
 		tr := trace.Draw(t, trace.Options{AutoDrive: true, Chapters: 1})
 		trace.MustPlay(t, tr, func(w *trace.World) error {
@@ -203,6 +206,7 @@ func ptNews(slot provisioning.LogicalNodeID, attempt provisioning.NodeAttemptID,
 // call of the slot runs. Only the order of work could break this, so answers
 // come within Submit, or at the steps of a trace with ManualDrive.
 func TestProp_G3NothingUnrecorded(t *testing.T) {
+	verify.Slow(t)
 	check(t, func(t *rapid.T) {
 		tr := trace.Draw(t, trace.Options{
 			Orders: []trace.Order{trace.AtOnce, trace.AnyOrder}, Chapters: 6,
@@ -332,6 +336,7 @@ func ptDispatches(w *trace.World, slot provisioning.LogicalNodeID, kind provisio
 // remembered, and at the end of each attempt that none of its machines exists.
 // After the faults have stopped, an empty desired state leaves no machines.
 func TestProp_G5NothingThatCostsMoneyIsForgotten(t *testing.T) {
+	verify.Slow(t)
 	check(t, func(t *rapid.T) {
 		tr := trace.Draw(t, trace.Options{Chapters: 3, Faults: []string{"hangs", "slowness", "late effects", "lost answers", "panics", "losses"}})
 		trace.MustPlay(t, tr, nil, (*trace.World).Tail)
@@ -348,6 +353,7 @@ var ptLifeOfAnAttempt = regexp.MustCompile(`^(Create )*(Lookup )*(Start )*(Obser
 // attempt starts only after the previous one of its slot is destroyed, and that
 // no older call of the slot is running.
 func TestProp_G6CleanupInOrderAndBeforeReuse(t *testing.T) {
+	verify.Slow(t)
 	words := map[provisioning.OperationKind]string{
 		provisioning.CreateLease: "Create ", provisioning.LookupEndpoint: "Lookup ", provisioning.StartBootstrap: "Start ",
 		provisioning.BootstrapConvergenceObserved: "Observe ", provisioning.CancelBootstrap: "Cancel ", provisioning.DestroyLease: "Destroy ",
@@ -374,6 +380,7 @@ func TestProp_G6CleanupInOrderAndBeforeReuse(t *testing.T) {
 // then leaves nothing. After every pass and step the world also checks S1 to S8
 // and the visible parts of G1 to G12.
 func TestProp_G7ConvergesOnceTroubleStops(t *testing.T) {
+	verify.Slow(t)
 	check(t, func(t *rapid.T) {
 		trace.MustPlay(t, trace.Draw(t, trace.Options{}), nil, (*trace.World).Tail)
 	})
@@ -383,6 +390,7 @@ func TestProp_G7ConvergesOnceTroubleStops(t *testing.T) {
 // stages come early, late, twice and in any order, while the calls of the
 // bootstrap hang, fail or have not returned.
 func TestProp_G7ConvergesAfterStreamTrouble(t *testing.T) {
+	verify.Slow(t)
 	check(t, func(t *rapid.T) {
 		trace.MustPlay(t, trace.Draw(t, trace.Options{Stream: true}), nil, (*trace.World).Tail)
 	})
@@ -393,6 +401,7 @@ func TestProp_G7ConvergesAfterStreamTrouble(t *testing.T) {
 // settled, and also for a group that grows at the same time. A stand-in that is
 // kept goes with the slot that it covers.
 func TestProp_G8ScaleDownRemovesTheHighestIndices(t *testing.T) {
+	verify.Slow(t)
 	check(t, func(t *rapid.T) {
 		tr := trace.Draw(t, trace.Options{Chapters: 1})
 		counts := rapid.SliceOfN(rapid.IntRange(0, 4), 3, 3).Draw(t, "counts")
@@ -437,6 +446,7 @@ func TestProp_G8ScaleDownRemovesTheHighestIndices(t *testing.T) {
 // changes nothing: state, RequeueAt, generations, progress and plan stay the
 // same, byte by byte.
 func TestProp_G9RefusedUpdatesChangeNothing(t *testing.T) {
+	verify.Slow(t)
 	check(t, func(t *rapid.T) {
 		tr := trace.Draw(t, trace.Options{Chapters: 1})
 		refuseAll := func(w *trace.World) error {
@@ -465,6 +475,7 @@ func TestProp_G9RefusedUpdatesChangeNothing(t *testing.T) {
 // it is ready within a bounded virtual time: a hung call returns its permit at
 // its deadline, and no slot starves.
 func TestProp_G10TheSickHoldUpNobody(t *testing.T) {
+	verify.Slow(t)
 	const timeout = 30 * time.Second
 	type script map[provisioning.OperationKind]fakebackend.Outcome
 	sicknesses := []func(*rapid.T) script{
@@ -643,6 +654,7 @@ func TestProp_G11ClockTrouble(t *testing.T) {
 // Once readings are right again, every wait takes its delay in elapsed time, to
 // the nanosecond, for decades.
 func TestProp_G11WrongReadings(t *testing.T) {
+	verify.Slow(t)
 	refused := 0
 	rapid.Check(t, func(t *rapid.T) {
 		policy := provisioning.RetryPolicy{InitialDelay: time.Second, MaxDelay: 8 * time.Second, Jitter: -1,

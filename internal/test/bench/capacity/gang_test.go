@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	p "github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/members"
 	"github.com/swactor/provisioning/service"
 )
@@ -154,6 +155,7 @@ func playGang(t *testing.T, tr *trace) (s gangScore) {
 // Neither pool has enough machines in the second hour. The gang has to give up those that it can get, and
 // then move to the other pool.
 func TestAGangPaysLittleWhileItCannotWork(t *testing.T) {
+	verify.Slow(t)
 	s := playGang(t, &trace{step: time.Hour, count: 8, pools: [][]int{{8, 7, 7, 7}, {0, 0, 8, 8}}})
 	t.Logf("%+v", s)
 	assert.InDelta(t, 0.75, s.possible, 0.01)

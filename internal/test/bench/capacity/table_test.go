@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 var (
@@ -42,6 +44,7 @@ func mean(policy func(*market), s setting, traces []*trace, runs uint64) (all sc
 }
 
 func TestInventedMarkets(t *testing.T) {
+	verify.Slow(t)
 	ours, bound := mean(alternatives(true), usual, invented(), 1), mean(clairvoyant, usual, invented(), 1)
 	t.Logf("%+v, the bound costs %.3f", ours, bound.cost)
 	require.Greater(t, ours.ready, 0.995)

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // For two hours a provider takes few calls, then 10 a second again. The cluster is up
@@ -42,6 +43,7 @@ func TestRecovery(t *testing.T) {
 // All nodes of a cluster are replaced at once. Creates and destroys share a limit, or
 // destroys have one of their own, which is slow.
 func TestReplaceAll(t *testing.T) {
+	verify.Slow(t)
 	for _, c := range []struct {
 		old, new    int
 		rate, apart float64

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 var update = flag.Bool("update", false, "write docs/throttled.svg")
@@ -19,6 +20,7 @@ var update = flag.Bool("update", false, "write docs/throttled.svg")
 // every hour, it refuses all calls for two hours, and for some hours it names a Retry-After.
 // With -update the test draws the nodes that are up and those that the limit allows.
 func TestDay(t *testing.T) {
+	verify.Slow(t)
 	const hours, nodes = 24, 20_000
 	rates := [hours]float64{ // nodes per hour
 		700, 700, 1800, 400, 100, 1100, 1100, 400, 400, 400, 1400, 1400, 200, 200, 1100, 2200, 400, 400, 100, 700, 700, 1400, 400, 400,

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	_ "github.com/swactor/provisioning/internal/test/seed"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"pgregory.net/rapid"
 
 	p "github.com/swactor/provisioning"
@@ -78,6 +79,7 @@ func (w *world) disturbBy(t *rapid.T, step string) {
 }
 
 func TestProp_C2C5C6C7AnyHistory(t *testing.T) {
+	verify.Slow(t)
 	returns, capped, covered := 0, 0, 0
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld(t, drawGroup(t))
@@ -153,6 +155,7 @@ func (w *world) expectAgreement() {
 
 // The bytes themselves are compared with those of the releases in internal/test/compat.
 func TestProp_C1NoTraceWithoutCapacity(t *testing.T) {
+	verify.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		g := drawGroup(t)
 		written := func(c p.Capacity) string {
@@ -176,6 +179,7 @@ func TestProp_C1NoTraceWithoutCapacity(t *testing.T) {
 }
 
 func TestProp_C3EditsReplaceNothing(t *testing.T) {
+	verify.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		order := rapid.Permutation(catalog).Draw(t, "order")
 		length := oneOf(t, "length", 0, 1, 2)
@@ -209,6 +213,7 @@ func TestProp_C3EditsReplaceNothing(t *testing.T) {
 }
 
 func TestProp_C4OneProbeAtATime(t *testing.T) {
+	verify.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		g := drawGroup(t)
 		g.Count = rapid.IntRange(1, 20).Draw(t, "count")
@@ -224,6 +229,7 @@ func TestProp_C4OneProbeAtATime(t *testing.T) {
 }
 
 func TestProp_C5MovesEndInASteadyMarket(t *testing.T) {
+	verify.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		g := drawGroup(t)
 		g.Capacity.Alternatives, g.Capacity.KeepStandIns = []p.Alternative{onDemand, spotA}, true

@@ -15,6 +15,7 @@ import (
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/test/jobworld"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 func together(count int, list ...p.Alternative) p.NodeGroupSpec {
@@ -228,6 +229,7 @@ func TestTogetherRaisesTheStoreToFormat3ForGood(t *testing.T) {
 
 // The list stays the same here, because the machines of a removed alternative bind nothing.
 func TestProp_C8AGroupIsNeverSplit(t *testing.T) {
+	verify.Slow(t)
 	moves := 0
 	rapid.Check(t, func(t *rapid.T) {
 		g := drawGroup(t)

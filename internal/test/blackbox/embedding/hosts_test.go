@@ -243,6 +243,7 @@ func (s story) play(t *rapid.T, startHost func(*stage) host) (jobs int) {
 
 // The same story goes through all three hosts. Each converges, kills no job and leaks no machine.
 func TestProp_EachHostIsSafe(t *testing.T) {
+	verify.Slow(t)
 	verify.Checks(t, 100)
 	hosts := []struct {
 		name  string

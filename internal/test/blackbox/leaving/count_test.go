@@ -15,6 +15,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 func TestAnImageThatStopsWorkingCostsThreeMachines(t *testing.T) {
@@ -30,6 +31,7 @@ func TestAnImageThatStopsWorkingCostsThreeMachines(t *testing.T) {
 }
 
 func TestScatteredBadBootsHaltNothing(t *testing.T) {
+	verify.Slow(t)
 	for _, policy := range []provisioning.Rollout{recommended, {Surge: 4, HaltAfter: 3}, {MaxUnavailable: 1, HaltAfter: 3}} {
 		w := newWorld(t, group("w", 50, policy)).up()
 		w.OnCall = bootsOnly("v2", func(nth int) bool { return nth%5 != 1 })
@@ -88,6 +90,7 @@ func TestACrashInACommitCountsNoFailureTwice(t *testing.T) {
 }
 
 func TestAnImageThatDiesWithinHalfAnHourTakesNoFleet(t *testing.T) {
+	verify.Slow(t)
 	for _, life := range []time.Duration{9, 10, 15, 29} {
 		w := newWorld(t, group("w", 50, recommended)).up()
 		w.crashAfter(life)

@@ -134,6 +134,7 @@ func (db *disks) restoreWithoutAddress() *disks {
 }
 
 func TestEveryWayToAnEndLeadsToTheGate(t *testing.T) {
+	verify.Slow(t)
 	for _, way := range waysToAnEnd {
 		for word, open := range map[string]func(*disks){
 			"the tenant agrees": func(db *disks) {
@@ -341,6 +342,7 @@ func (db *disks) dropTenant() {
 }
 
 func TestARetainedGroupOutlastsASlip(t *testing.T) {
+	verify.Slow(t)
 	for name, slip := range map[string]func(*disks){
 		"in an update": func(db *disks) { db.rename("w", "x") },
 		"at a start":   func(db *disks) { db.spec().GroupID = "x"; db.restart(time.Minute) },
@@ -520,6 +522,7 @@ var accidents = []func(*disks){
 // Accidents, changes of the shape and crashes touch no machine whose tenant never agrees. The journals of all
 // processes replay, and once the tenant agrees, the group comes to rest.
 func TestProp_G17NoAccidentTouchesAMachineWithData(t *testing.T) {
+	verify.Slow(t)
 	verify.Checks(t, 30)
 	rapid.Check(t, func(r *rapid.T) {
 		db := newDisks(t)

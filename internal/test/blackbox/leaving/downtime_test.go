@@ -13,6 +13,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // stoppedService runs a controller only during runFor, so no loop runs between two calls of that.
@@ -66,6 +67,7 @@ func eachDowntime(t *testing.T, test func(t *testing.T, s *stoppedService, down 
 }
 
 func TestABootKeepsItsTimeWhileNoLoopRuns(t *testing.T) {
+	verify.Slow(t)
 	eachDowntime(t, func(t *testing.T, s *stoppedService, down func()) {
 		s.runFor(30 * time.Second)
 		require.Equal(t, 1, s.fake.Created("w-0"))
@@ -78,6 +80,7 @@ func TestABootKeepsItsTimeWhileNoLoopRuns(t *testing.T) {
 }
 
 func TestADrainKeepsItsTimeWhileNoLoopRuns(t *testing.T) {
+	verify.Slow(t)
 	eachDowntime(t, func(t *testing.T, s *stoppedService, down func()) {
 		s.runFor(5 * time.Minute)
 		job, err := s.fake.StartJob(s.fake.Machines()[0].Key, 0)
@@ -120,6 +123,7 @@ func TestAnIdleLoopIsNoDowntime(t *testing.T) {
 
 // A machine may put its end off, and nobody has listened to it. So the provider is asked before the job is ended.
 func TestAnEndThatPassesWhileNoLoopRunsIsLookedUp(t *testing.T) {
+	verify.Slow(t)
 	eachDowntime(t, func(t *testing.T, s *stoppedService, down func()) {
 		s.runFor(5 * time.Minute)
 		key := s.fake.Machines()[0].Key
@@ -137,6 +141,7 @@ func TestAnEndThatPassesWhileNoLoopRunsIsLookedUp(t *testing.T) {
 
 // The agent answers after two minutes of its ten. The drain beside it makes Close run a pass.
 func TestASuspicionKeepsItsToleranceWhileNoLoopRuns(t *testing.T) {
+	verify.Slow(t)
 	eachDowntime(t, func(t *testing.T, s *stoppedService, down func()) {
 		require.NoError(t, s.Update(t.Context(), func(shape *provisioning.ClusterShape) { shape.Group("w").Count = 2 }))
 		s.runFor(5 * time.Minute)

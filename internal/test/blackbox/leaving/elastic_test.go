@@ -11,6 +11,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // These tests resize a group as a pool or a scaler does.
@@ -234,6 +235,7 @@ func TestABootThatFailsAfterAnOutageDoesNotSleep(t *testing.T) {
 }
 
 func TestMachinesThatDieYoungKeepTheirDelay(t *testing.T) {
+	verify.Slow(t)
 	w := newWorld(t, group("w", 10, recommended))
 	w.onReady = func(m *machine) { w.after(time.Minute, func() { w.sink(m).Exited("1") }) }
 	w.start()

@@ -14,6 +14,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // Every node with the new image gets ready and dies a few minutes later. Such losses count for
@@ -68,6 +69,7 @@ func (b noSuchImage) CreateLease(ctx context.Context, req provisioning.CreateLea
 //
 // After https://github.com/hashicorp/nomad/issues/10881
 func TestLateFailuresUndoAGoodRollout(t *testing.T) {
+	verify.Slow(t)
 	w := newWorld(t, group("w", 6, recommended)).up()
 	soldOut, mirrorDown := true, false
 	w.OnCall = func(c fakebackend.Call) fakebackend.Outcome {
@@ -121,6 +123,7 @@ func TestYoungDeathsHaltEveryGroup(t *testing.T) {
 
 // A backend refuses the new image without saying why. The group keeps its budget and comes to rest.
 func TestPlainRefusalKeepsTheFleet(t *testing.T) {
+	verify.Slow(t)
 	for _, count := range []int{1, 2, 6} {
 		for _, policy := range []provisioning.Rollout{recommended, {Surge: 1}, {Surge: 2, HaltAfter: 3}, {Surge: 1, MaxUnavailable: 1, HaltAfter: 3}} {
 			w := newWorld(t, group("w", count, policy)).up()

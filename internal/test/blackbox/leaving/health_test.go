@@ -13,6 +13,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 const tolerance = 10 * time.Minute
@@ -73,6 +74,7 @@ func TestNoChecksWithoutATolerance(t *testing.T) {
 
 // H1.
 func TestChecksOfHealthyNodesCostNoPassAndNoCommit(t *testing.T) {
+	verify.Slow(t)
 	const nodes = 10_000
 	w := newCheckedWorld(t, nodes, recommended)
 	w.Config.InventoryInterval, w.Config.StoreProbeInterval = -1, -1

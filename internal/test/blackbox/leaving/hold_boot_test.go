@@ -13,6 +13,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/test/jobworld"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // withRetiredBoot runs a story a minute after w-0 was retired during its boot.
@@ -34,6 +35,7 @@ func withRetiredBoot(t *testing.T, asked []provisioning.NodeGroupID, answer erro
 }
 
 func TestATenantCanHoldAMachineThatBoots(t *testing.T) {
+	verify.Slow(t)
 	for name, first := range map[string]error{"at once": errHeld, "after errors": errors.New("no answer")} {
 		t.Run(name, func(t *testing.T) {
 			withRetiredBoot(t, []provisioning.NodeGroupID{"w"}, first, func(t *testing.T, db *database) {

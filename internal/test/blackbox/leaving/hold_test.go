@@ -21,6 +21,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/test/jobworld"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 const (
@@ -179,6 +180,7 @@ func TestARetryAfterOnlyLengthensTheIntervalOfAHold(t *testing.T) {
 }
 
 func TestEveryDrainCanBeHeld(t *testing.T) {
+	verify.Slow(t)
 	for reason, leave := range map[provisioning.LeaveReason]func(*database){
 		"retired":   (*database).retire,
 		"undesired": func(db *database) { db.Deploy(func(g *provisioning.NodeGroupSpec) { g.Count = 0 }) },
@@ -232,6 +234,7 @@ func TestTheDrainOfAnOrphanCanBeHeld(t *testing.T) {
 
 // Each trouble lasts for many times the limit of the drain. It also checks that it has happened.
 func TestWhatAHoldOutlasts(t *testing.T) {
+	verify.Slow(t)
 	const long = time.Hour
 	failWith := func(reply func(context.Context) error, shown string) func(*testing.T, *database) {
 		return func(t *testing.T, db *database) {
@@ -407,6 +410,7 @@ func TestAMachineWhoseAgentHasExitedGoesWithItsHold(t *testing.T) {
 
 // In each row the drain runs out after the hold, which has lasted for an hour.
 func TestTimeOfADrainAfterAHold(t *testing.T) {
+	verify.Slow(t)
 	endlessJob := func(db *database) { db.only.BusyUntil = db.Now().Add(day) }
 	cut := func(db *database) { db.only.Cut = true }
 	for name, row := range map[string]struct {
@@ -460,6 +464,7 @@ func TestATeardownWaitsForAHold(t *testing.T) {
 }
 
 func TestAHoldOutlastsItsTenant(t *testing.T) {
+	verify.Slow(t)
 	ends := map[string]func(*testing.T, *database){
 		"the tenant is back": func(t *testing.T, db *database) {
 			db.Config.Tenants = map[provisioning.NodeGroupID]provisioning.Tenant{"w": db}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // The clock of a running service jumps a year ahead and back again. Then a spot notice comes. No
@@ -66,6 +67,7 @@ func TestSpotNoticeDrainsNothing(t *testing.T) {
 
 // Every machine gets a notice when it is ready. It has to work for a fair part of its lease.
 func TestShortLeases(t *testing.T) {
+	verify.Slow(t)
 	w := newWorld(t, group("w", 4, recommended))
 	w.onReady = func(m *machine) { w.notice(m, time.Hour) }
 	w.start()

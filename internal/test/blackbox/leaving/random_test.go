@@ -17,6 +17,7 @@ import (
 
 // Whatever happens, a job that is shorter than DrainTimeout ends, and the group comes to rest.
 func TestLeavingAtRandom(t *testing.T) {
+	verify.Slow(t)
 	runs := verify.Target[uint64](200, 50)
 	if testing.Short() {
 		runs = 20

@@ -10,6 +10,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // slowStore has an outage, in which each commit takes some time and then returns err.
@@ -138,6 +139,7 @@ func TestAnEndThatPassesWhileTheStoreIsAwayHolds(t *testing.T) {
 
 // The node of v2 is no canary any more, but the next deploy would make v2 the fallback if that node had lasted.
 func TestTrialOfASupersededImageStandsStill(t *testing.T) {
+	verify.Slow(t)
 	for watched, fallback := range map[time.Duration]string{10 * time.Minute: "v1", 30 * time.Minute: "v2"} {
 		t.Run(watched.String(), func(t *testing.T) {
 			inStoreOutages(t, func(t *testing.T, w *world, begin func()) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // The provider's list lacks a machine that runs. It must be neither destroyed nor forgotten.
@@ -86,6 +87,7 @@ func TestShortLossOfContact(t *testing.T) {
 //
 // After https://github.com/kubernetes/autoscaler/issues/10161
 func TestSoldOutGroupStopsRepairs(t *testing.T) {
+	verify.Slow(t)
 	w := newWorld(t, group("w", 10, recommended), group("gpu", 0, recommended)).up()
 	w.OnCall = func(c fakebackend.Call) fakebackend.Outcome {
 		if c.Kind == provisioning.CreateLease && c.Spec.GroupID == "gpu" {
@@ -129,6 +131,7 @@ func (w *world) reportAll(d time.Duration, silent func(*machine) bool) {
 
 // A wrong check, or a network cut of a day, costs one node.
 func TestEveryNodeSeemsSilentForADay(t *testing.T) {
+	verify.Slow(t)
 	for _, cut := range []bool{false, true} {
 		w := newWorld(t, group("w", 12, recommended)).up()
 		w.OnCall = func(c fakebackend.Call) fakebackend.Outcome {
@@ -150,6 +153,7 @@ func TestEveryNodeSeemsSilentForADay(t *testing.T) {
 
 // Agents are dead for good and answer no DrainNode. Each gets its DrainTimeout, and a stand-in works meanwhile.
 func TestDeadAgentsAreReplacedInTime(t *testing.T) {
+	verify.Slow(t)
 	for dead, limit := range map[int]time.Duration{1: 75 * time.Minute, 10: 2 * time.Hour, 40: 9 * time.Hour} {
 		w := newWorld(t, group("w", 40, recommended)).up()
 		w.OnCall = func(c fakebackend.Call) fakebackend.Outcome {

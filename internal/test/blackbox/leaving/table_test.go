@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // reasons has the rows of the table that a ready node can meet while its machine lives.
@@ -31,6 +32,7 @@ var reasons = []struct {
 
 // A busy node gets a reason to leave. It finishes its job, and the group comes to rest.
 func TestEachReasonInEachCircumstance(t *testing.T) {
+	verify.Slow(t)
 	circumstances := append([]string{"calm", "Pause", "PauseAll", "restart"}, slices.Sorted(maps.Keys(failures))...)
 	for _, reason := range reasons {
 		for _, place := range []string{"alone", "among others", "above the count"} {

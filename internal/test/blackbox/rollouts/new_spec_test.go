@@ -12,12 +12,14 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/pool"
 )
 
 // docs/jobs.md says that offline agents "stay for an hour, unless their image is new". So a deploy must not change
 // what happens to machines with the old spec.
 func TestADeployDoesNotPutMachinesWithTheOldSpecOnTrial(t *testing.T) {
+	verify.Slow(t)
 	for name, deploys := range map[string]bool{"without a deploy": false, "during a deploy": true} {
 		t.Run(name, func(t *testing.T) {
 			inEachCell(t, []kind{{name: "scaler", scaler: &agents.Config{Max: 10, Warm: 10}}}, func(t *testing.T, w *cell) {
@@ -46,6 +48,7 @@ func TestADeployDoesNotPutMachinesWithTheOldSpecOnTrial(t *testing.T) {
 // A scaler cannot stop a stand-in that it keeps, because that is enrolled. In a full group it is the only
 // machine with the new spec. If it made room for the reserve, the rollout would begin anew.
 func TestAFullReserveRollsOutWithoutRentingInALoop(t *testing.T) {
+	verify.Slow(t)
 	inEachCell(t, []kind{
 		{name: "pool", pool: &pool.Config{Max: size, Reserve: size, IdleTime: time.Minute}, stopped: size},
 		{name: "scaler", scaler: &agents.Config{Max: size, Reserve: size, IdleTime: time.Minute}, stopped: size},

@@ -12,9 +12,11 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/test/jobworld"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 func TestAGoodSpecReplacesEachMachineWithinTheBudget(t *testing.T) {
+	verify.Slow(t)
 	inEachCell(t, allKinds, func(t *testing.T, w *cell) {
 		w.start()
 		w.deploy()
@@ -34,6 +36,7 @@ func TestAGoodSpecReplacesEachMachineWithinTheBudget(t *testing.T) {
 
 // The world demands that no job is killed.
 func TestARolloutOutlastsJobsAndCrashes(t *testing.T) {
+	verify.Slow(t)
 	inEachCell(t, allKinds, func(t *testing.T, w *cell) {
 		w.start()
 		wait := w.runJobs(size/2, 20*time.Minute)
@@ -67,6 +70,7 @@ func (w *cell) requireHalt() {
 }
 
 func TestASpecThatNeverBootsIsHalted(t *testing.T) {
+	verify.Slow(t)
 	inEachCell(t, allKinds, func(t *testing.T, w *cell) {
 		failed := w.failNew(provisioning.StartBootstrap, fakebackend.NoJoin())
 		w.start()
@@ -77,6 +81,7 @@ func TestASpecThatNeverBootsIsHalted(t *testing.T) {
 }
 
 func TestASpecThatTheProviderRefusesIsHalted(t *testing.T) {
+	verify.Slow(t)
 	inEachCell(t, allKinds, func(t *testing.T, w *cell) {
 		failed := w.failNew(provisioning.CreateLease, fakebackend.InvalidSpec())
 		w.start()
@@ -88,6 +93,7 @@ func TestASpecThatTheProviderRefusesIsHalted(t *testing.T) {
 
 // A machine of a reserve is stopped before it could die, so only a job would show this flaw there.
 func TestASpecWhoseAgentsDieYoungIsHalted(t *testing.T) {
+	verify.Slow(t)
 	inEachCell(t, []kind{fixedGroup, warmPool, warmScaler}, func(t *testing.T, w *cell) {
 		w.Group.Rollout.MinReadySeconds = 300
 		w.Config.Retry.DrainTimeout = 10 * time.Minute // in a fixed group, a silent machine may have a job for so long
@@ -106,6 +112,7 @@ func TestASpecWhoseAgentsDieYoungIsHalted(t *testing.T) {
 }
 
 func TestARollbackEndsAHaltAndReplacesNothing(t *testing.T) {
+	verify.Slow(t)
 	inEachCell(t, allKinds, func(t *testing.T, w *cell) {
 		w.failNew(provisioning.StartBootstrap, fakebackend.NoJoin())
 		w.start()

@@ -9,11 +9,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/members"
 )
 
 // The first job proves its image. Each accident under the second job halts the rollout, which brings that image back.
 func TestATaskThatHasWorkedOutlastsTwoHalts(t *testing.T) {
+	verify.Slow(t)
 	for halts, status := range map[int]int{2: 0, 3: 1} {
 		playEachKind(t, func(w *world, kind members.Membership) {
 			w.addTask(3, kind, members.Task{})
@@ -73,6 +75,7 @@ func TestADrainOfAFrozenMachineIsALostTry(t *testing.T) {
 
 // Each machine freezes a minute after its start. That looks like an outage, so one machine is replaced in an hour.
 func TestFrozenSharesDoNotEachUseUpTheirTries(t *testing.T) {
+	verify.Slow(t)
 	play(t, func(w *world) {
 		w.addTask(3, "", members.Task{})
 		w.exit = func(m *machine) (int, bool) {

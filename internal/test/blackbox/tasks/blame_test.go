@@ -57,6 +57,7 @@ func (w *world) expectGone(count int, bad ...*machine) {
 
 // See https://github.com/microsoft/pai/issues/4314.
 func TestOneBadRankCostsOneMachine(t *testing.T) {
+	verify.Slow(t)
 	for name, c := range map[string]struct {
 		crash
 		play func(*testing.T, func(*world))
@@ -111,6 +112,7 @@ func TestARankThatCrashesWhileAllAreStartingIsFound(t *testing.T) {
 }
 
 func TestABugOnAllRanksCostsNoMachine(t *testing.T) {
+	verify.Slow(t)
 	for _, count := range []int{2, 5} {
 		for _, after := range []time.Duration{0, 20 * second, 3 * minute} {
 			t.Run(fmt.Sprint(count, " after ", after), func(t *testing.T) {
@@ -143,6 +145,7 @@ func TestABugOfOneRankCostsOneMachineOnce(t *testing.T) {
 }
 
 func TestAllMachinesGoAfterSixHoursOfFailedRounds(t *testing.T) {
+	verify.Slow(t)
 	withNewScript(t, func(w *world) {
 		w.add("g", 2, members.Gang)
 		w.settle(2)
@@ -157,6 +160,7 @@ func TestAllMachinesGoAfterSixHoursOfFailedRounds(t *testing.T) {
 
 // With MaxRestarts 0, a single failure would end the task.
 func TestThePeersOfARankThatIsPreemptedOrRebootsAreNotBlamed(t *testing.T) {
+	verify.Slow(t)
 	withNewScript(t, func(w *world) {
 		w.addTask(3, members.Gang, members.Task{})
 		w.settle(3)
@@ -181,6 +185,7 @@ func TestThePeersOfARankThatIsPreemptedOrRebootsAreNotBlamed(t *testing.T) {
 }
 
 func TestAHangEndsTheRound(t *testing.T) {
+	verify.Slow(t)
 	for _, lag := range []time.Duration{0, 30 * second, never} { // until the peers fail their checks too
 		t.Run(lag.String(), func(t *testing.T) {
 			withEachScript(t, func(w *world) {
@@ -203,6 +208,7 @@ func TestAHangEndsTheRound(t *testing.T) {
 }
 
 func TestAGangThatStartsForLongerThanItsToleranceIsNoHang(t *testing.T) {
+	verify.Slow(t)
 	withEachScript(t, func(w *world) {
 		w.add("g", 4, members.Gang)
 		w.settle(4)
@@ -216,6 +222,7 @@ func TestAGangThatStartsForLongerThanItsToleranceIsNoHang(t *testing.T) {
 }
 
 func TestABadImageHalts(t *testing.T) {
+	verify.Slow(t)
 	for name, c := range map[string]struct {
 		rank  string
 		after time.Duration

@@ -148,6 +148,7 @@ func (c crashStory) play(t *testing.T, at int, lands bool) (commits int) {
 }
 
 func TestNoCrashRunsATaskAgainOrLeavesItBilled(t *testing.T) {
+	verify.Slow(t)
 	for name, story := range crashStories {
 		t.Run(name, func(t *testing.T) {
 			writes, crashes := story.play(t, 0, false), 0

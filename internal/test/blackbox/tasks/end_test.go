@@ -102,6 +102,7 @@ func TestAFailureThatWaitsForAnExcuseIsNotSilent(t *testing.T) {
 }
 
 func TestNothingOutsideItsVersionDisturbsATask(t *testing.T) {
+	verify.Slow(t)
 	changes := map[string]func(*provisioning.NodeGroupSpec){
 		"zone and price": func(s *provisioning.NodeGroupSpec) { s.Shape.Zone, s.Shape.MaxPricePerHour = "b", new(2.0) },
 		"health": func(s *provisioning.NodeGroupSpec) {
@@ -366,6 +367,7 @@ func TestARebootCostsNoRestartAndUndoesNothing(t *testing.T) {
 }
 
 func TestFiveLostTriesInARowFailATask(t *testing.T) {
+	verify.Slow(t)
 	for name, c := range map[string]struct {
 		accident func(*world, *machine)
 		isSpot   bool
@@ -407,6 +409,7 @@ func (w *world) killScript(m *machine) { w.do(func() { m.state, m.running = "end
 // A job that ends with poweroff never gets to report its success.
 // On a spot machine, that passes as a preemption unless it happens within minutes.
 func TestOnlySpotMachinesThatHaveLastedMayEndWithoutLimit(t *testing.T) {
+	verify.Slow(t)
 	for _, c := range []struct {
 		isSpot bool
 		lasts  time.Duration

@@ -6,11 +6,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/members"
 )
 
 // The gang gets no machine at all, so only the sidecar costs money. It is rented anew for each try, so the rests have to grow.
 func TestASidecarGoesWhileItsGangRests(t *testing.T) {
+	verify.Slow(t)
 	play(t, func(w *world) {
 		const hours = 4
 		w.add("head", 1, "")

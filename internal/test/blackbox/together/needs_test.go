@@ -9,6 +9,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/members"
 )
 
@@ -99,6 +100,7 @@ func TestNothingIsRentedBeforeABrokerThatIsAddedLater(t *testing.T) {
 
 // The new broker has never heard of the old workers, so it confirms their drains at once.
 func TestWorkersFinishTheirJobsAndFollowANewBroker(t *testing.T) {
+	verify.Slow(t)
 	for name, prepare := range map[string]func(*world){
 		"signal":         func(*world) {},
 		"drain":          func(w *world) { w.canClose = true },
@@ -145,6 +147,7 @@ func TestAWorkerThatHasExitedFollowsANewBrokerOnItsMachine(t *testing.T) {
 }
 
 func TestWorkersStayWhileOneOfTheirAddressesIsUp(t *testing.T) {
+	verify.Slow(t)
 	play(t, func(w *world) {
 		w.add("broker", 3, members.Quorum)
 		w.addWorkers(agents.Config{Max: 2, Warm: 1, MaxExits: 3})

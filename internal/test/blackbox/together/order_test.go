@@ -11,6 +11,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/members"
 )
 
@@ -35,6 +36,7 @@ func inBothKindsOfQueue(t *testing.T, add func(*world), takes time.Duration, sto
 func oneBroker(w *world) { w.add("broker", 1, "") }
 
 func TestABrokerThatGoesWaitsForTheJobsAndTheirRemoval(t *testing.T) {
+	verify.Slow(t)
 	removal := func(w *world) { w.update(func(s *provisioning.ClusterShape) { s.Groups = s.Groups[:0] }) }
 	quorum := func(w *world) { w.add("broker", 3, members.Quorum) }
 	for name, c := range map[string]struct{ add, end func(*world) }{
@@ -68,6 +70,7 @@ func TestABrokerThatGoesWaitsForTheJobsAndTheirRemoval(t *testing.T) {
 }
 
 func TestAHoldOutlastsTheDrainTimeoutAndARestart(t *testing.T) {
+	verify.Slow(t)
 	inBothKindsOfQueue(t, oneBroker, 80*minute, func(w *world, j *job) {
 		w.tearDown()
 		w.pass(70 * minute)
@@ -80,6 +83,7 @@ func TestAHoldOutlastsTheDrainTimeoutAndARestart(t *testing.T) {
 }
 
 func TestABrokerThatIsCutOffFromTheServiceWaitsToo(t *testing.T) {
+	verify.Slow(t)
 	inBothKindsOfQueue(t, oneBroker, 50*minute, func(w *world, j *job) {
 		broker := w.in("broker")
 		w.do(func() { broker.cut = true })
@@ -103,6 +107,7 @@ func TestAnEndThatIsTakenBackStillWaitsForTheJobs(t *testing.T) {
 }
 
 func TestATeardownEndsThoughTheBrokerIsDead(t *testing.T) {
+	verify.Slow(t)
 	for name, before := range map[string]bool{"before": true, "during": false} {
 		t.Run(name, func(t *testing.T) {
 			inBothKindsOfQueue(t, oneBroker, 20*minute, func(w *world, j *job) {
@@ -142,6 +147,7 @@ func TestABrokerDoesNotWaitForARemovalThatCannotSucceed(t *testing.T) {
 }
 
 func TestAChainGoesInOrder(t *testing.T) {
+	verify.Slow(t)
 	play(t, func(w *world) {
 		w.add("q", 3, members.Quorum)
 		w.add("api", 1, "", "q")

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning/agents"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 func TestAnOutageOfTheQueueCostsNoMachine(t *testing.T) {
@@ -97,6 +98,7 @@ func TestTheSignalNeedsNoSurvey(t *testing.T) {
 }
 
 func TestABadImageIsHaltedDespiteRestarts(t *testing.T) {
+	verify.Slow(t)
 	for _, exits := range []int{0, 1, 3} {
 		play(t, func(w *world) {
 			w.addQueue(agents.Config{Max: 4, Warm: 4, MaxExits: exits}, false)
@@ -113,6 +115,7 @@ func TestABadImageIsHaltedDespiteRestarts(t *testing.T) {
 }
 
 func TestADeployToAnEmptyGroup(t *testing.T) {
+	verify.Slow(t)
 	for _, pause := range []int{0, 30} {
 		for _, image := range []string{"v2", "bad"} {
 			play(t, func(w *world) {
@@ -142,6 +145,7 @@ func TestADeployToAnEmptyGroup(t *testing.T) {
 
 // A job runs its worker out of memory, and goes back into the queue.
 func TestRestartsDoNotHideAJobThatEndsEachWorker(t *testing.T) {
+	verify.Slow(t)
 	for _, canClose := range []bool{false, true} {
 		rented := make(map[int]int)
 		for _, exits := range []int{0, 1, 3} {

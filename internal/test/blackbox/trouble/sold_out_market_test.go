@@ -9,6 +9,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/metrics"
 )
 
@@ -16,6 +17,7 @@ import (
 // refusal ends an attempt. This must not cost more calls than a plain refusal,
 // and memory must depend on the number of slots, not of attempts.
 func TestSoldOutMarket(t *testing.T) {
+	verify.Slow(t)
 	const slots = 1000
 	var collector metrics.Collector
 	fake := fakebackend.New(fakebackend.Config{Inline: true, Start: troubleNoon})

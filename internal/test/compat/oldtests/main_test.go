@@ -6,6 +6,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 func filesOf(texts map[string]string) files {
@@ -38,6 +40,7 @@ func TestLimit(t *testing.T) {
 `
 
 func TestAChangeIsFoundAlthoughItsTestHasChangedWithIt(t *testing.T) {
+	verify.Slow(t)
 	root := t.TempDir()
 	require.NoError(t, filesOf(map[string]string{
 		"go.mod": "module example\ngo 1.26\n", "pool/pool_test.go": releasedTests, "README.md": "The limit\nis two.",

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // troubled is a scenario with many failures.
@@ -61,6 +62,7 @@ func journalOf(t *testing.T, source string) []byte {
 
 // Each expectation at the end of the scenario fails if its value is changed.
 func TestFromJournalStatesWhatHolds(t *testing.T) {
+	verify.Slow(t)
 	told, err := FromJournal("trouble", journalOf(t, troubled))
 	require.NoError(t, err)
 	for _, word := range []string{"\nreject shape 1 w:1@a\n", "\npause\n", "\nresume\n", "\nreplace x-0\n", " dead\n", " hang\n", "retry-after=9s", "done-ambiguous"} {

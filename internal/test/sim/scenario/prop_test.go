@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	_ "github.com/swactor/provisioning/internal/test/seed"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
@@ -60,6 +61,7 @@ func (s *story) quieten(step string) {
 // there. An empty desired state leaves no machines. The runner checks its
 // invariants after each line, and the journal can be converted to a scenario.
 func TestProp_TroubleEndsAsDesired(t *testing.T) {
+	verify.Slow(t)
 	outcomes := map[string][]string{
 		"create": {"ok", "definite", "error", "ambiguous", "done-ambiguous", "hang", "done-hang", "slow=40s", "done-slow=40s", "late=45s", "late=3s",
 			"panic", "done-panic", "lost", "dead", "retry-after=90s", "refuse", "spot-loss=50s", "ok-no-endpoint"},

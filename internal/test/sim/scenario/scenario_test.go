@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 var directory = flag.String("scenarios", "", "directory of the *.scn files to run instead of testdata/scenarios, "+
@@ -44,4 +46,7 @@ func runAll(t *testing.T, options Options) {
 func TestScenario(t *testing.T) { runAll(t, Options{}) }
 
 // G1: work that is ready at the same time may run in any order.
-func TestScenarioNewestFirst(t *testing.T) { runAll(t, Options{NewestFirst: true}) }
+func TestScenarioNewestFirst(t *testing.T) {
+	verify.Slow(t)
+	runAll(t, Options{NewestFirst: true})
+}
