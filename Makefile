@@ -41,7 +41,7 @@ all-but = $$($(GO) list -tags proof ./... | grep -vxF "$$($(GO) list -tags proof
 # The packages that have no tests without the tag proof.
 PROOFS  := ./internal/test/sim/judge ./internal/test/sim/crash ./internal/test/sim/planted
 # What make test runs of the slow tests, and their packages: a story with the real scripts, random traces, the oracle,
-# exhaustive searches, crashes, whether the planted bugs still apply, and the judge with each kind of group.
+# exhaustive searches, crashes, whether the planted bugs still apply, and the judge with a group, a pool, a scaler and a cluster.
 SAMPLES := ExampleTask_run TestProp_RandomTraces TestProp_G1OnlyDirtySlotsMatter TestExhaustiveLeaving TestExhaustiveGate TestCrashesCostNothing \
            TestCrashesEndNoJob TestPlantedBugsAreFound TestProp_G16OverPhonehome TestProp_JobService TestProp_JobSystem TestProp_MembersThatReportNews
 SAMPLED := ./members . $(PROOFS)
