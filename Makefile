@@ -29,7 +29,7 @@ DISTTAGS  ?= all
 # which checks the invariants in pass_audit.go after each pass. Benchmarks, tests of memory and
 # the exhaustive search are in other packages, because the audit would distort them.
 # The slowest come first, so that no core is idle at the end.
-AUDITED := ./internal/test/sim/judge ./agents ./internal/test/blackbox/leaving ./pool ./internal/test/blackbox ./internal/test/blackbox/rollouts \
+AUDITED := ./internal/test/sim/judge ./internal/test/blackbox/wayback ./agents ./internal/test/blackbox/leaving ./pool ./internal/test/blackbox ./internal/test/blackbox/rollouts \
            ./internal/test/sim/scenario ./internal/test/sim/crash ./internal/test/blackbox/capacity ./internal/reserve \
            ./internal/test/blackbox/trouble ./internal/test/blackbox/timers ./internal/test/blackbox/protection ./internal/test/sim/trace ./internal/test/blackbox/embedding
 # The packages that run real scripts, and wait for them for minutes.
@@ -39,11 +39,11 @@ SLOWEST := . ./internal/test/blackbox/tasks ./agents/gitea ./fakebackend/... ./p
 # $(call all-but,PACKAGES) is the rest of the root module.
 all-but = $$($(GO) list -tags proof ./... | grep -vxF "$$($(GO) list -tags proof $(1))")
 # The packages that have no tests without the tag proof.
-PROOFS  := ./internal/test/sim/judge ./internal/test/sim/crash ./internal/test/sim/planted
+PROOFS  := ./internal/test/sim/judge ./internal/test/sim/crash ./internal/test/sim/planted ./internal/test/blackbox/wayback
 # What make test runs of the slow tests, and their packages: a story with the real scripts, random traces, the oracle,
 # exhaustive searches, crashes, whether the planted bugs still apply, and the judge with a group, a pool, a scaler and a cluster.
 SAMPLES := ExampleTask_run TestProp_RandomTraces TestProp_G1OnlyDirtySlotsMatter TestExhaustiveLeaving TestExhaustiveGate TestCrashesCostNothing \
-           TestCrashesEndNoJob TestPlantedBugsAreFound TestProp_G16OverPhonehome TestProp_JobService TestProp_JobSystem TestProp_MembersThatReportNews
+           TestCrashesEndNoJob TestALostStoreCostsNoMember TestPlantedBugsAreFound TestProp_G16OverPhonehome TestProp_JobService TestProp_JobSystem TestProp_MembersThatReportNews
 SAMPLED := ./members . $(PROOFS)
 # The tests that make test-all leaves to make verify ONLY=long. It runs only a smaller form of the first two.
 LONG := TestExhaustiveOneSlot|TestProp_RandomTraces|TestProp_RandomStories|TestExhaustiveWithLists|TestLadderMutants|TestSoak|Test.*LeavesNothingOnTheHeap|TestFromJournal|TestProp_StoriesRepeat
