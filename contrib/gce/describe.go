@@ -51,8 +51,9 @@ func (p *Provider) describe(req provisioning.CreateLeaseRequest) (*compute.Insta
 	wanted.Scheduling = schedule(wanted.Scheduling, shape.Interruptible, p.config.Lifetime)
 	if wanted.Scheduling.OnHostMaintenance == "" && cannotMigrate(wanted) {
 		// A restarted instance would run without its agent. An instance that stays off is replaced.
+		// But one with data starts its command at each boot, and its group waits for it.
 		wanted.Scheduling.OnHostMaintenance = "TERMINATE"
-		wanted.Scheduling.AutomaticRestart = cmp.Or(wanted.Scheduling.AutomaticRestart, new(false))
+		wanted.Scheduling.AutomaticRestart = cmp.Or(wanted.Scheduling.AutomaticRestart, new(req.Stateful))
 	}
 	return wanted, nil
 }
