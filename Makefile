@@ -48,7 +48,7 @@ SAMPLED := ./members . $(PROOFS)
 # The tests that make test-all leaves to make verify ONLY=long. It runs only a smaller form of the first two.
 LONG := TestExhaustiveOneSlot|TestProp_RandomTraces|TestProp_RandomStories|TestExhaustiveWithLists|TestLadderMutants|TestSoak|Test.*LeavesNothingOnTheHeap|TestFromJournal|TestProp_StoriesRepeat
 # The shell files that make lint checks.
-SHELLCHECKED := .ci/run .ci/install $(wildcard phonehome/scripts/*.sh members/scripts/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh agents/shim.sh contrib/github/start.sh agents/gitea/start.sh \
+SHELLCHECKED := .ci/run .ci/install $(wildcard phonehome/scripts/*.sh members/scripts/*.sh internal/shell/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh $(wildcard agents/*.sh) contrib/github/start.sh agents/gitea/start.sh \
                 $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/* internal/test/e2e/cluster/testdata/bin/* internal/test/e2e/cluster/testdata/*/*.sh) internal/tools/tidy.sh cmd/provisiond/demo.sh \
                 $(wildcard cmd/provisiond/examples/*.sh agents/slurm/*.sh) internal/test/e2e/guest/mirror.sh internal/test/e2e/guest/kernel/disk.sh contrib/command/testdata/jobs.sh
 
@@ -161,6 +161,12 @@ providers-test:
 .PHONY: guest-test
 guest-test:
 	cd internal/test/e2e/guest && tree=$$(./debian.sh) && GUEST_TREE=$$tree $(GO) test -parallel 32 -timeout 20m ./...
+
+# Test each kind of shutdown on Debian 12 and 13 (needs what guest-test needs).
+.PHONY: shutdown-test
+shutdown-test:
+	cd internal/test/e2e/guest && for suite in bookworm trixie; do \
+		tree=$$(./debian.sh $$suite) && GUEST_TREE=$$tree $(GO) test -count 1 -timeout 20m ./withoutssh -run Shutdown -verify || exit; done
 
 # Autoscale real Slurm and Gitea servers, also with provisiond (needs root, gitea, moto, postgresql and internal/test/e2e/jobsystems/testdata/packages; the full form also npm).
 # The full form also holds the test server of contrib/github to GitHub's description of its API.

@@ -96,3 +96,22 @@ func TestTheRestartLoopInEachShell(t *testing.T) {
 		})
 	}
 }
+
+// The first start leaves a daemon behind. Each start notes whether that still runs.
+func TestLeftoversEndOnlyIfAskedAndWithoutAJob(t *testing.T) {
+	const agent = `if mkfifo up 2>/dev/null; then
+		(setsid sh -c 'trap "rm runs; exit" TERM; touch runs; echo >up; while [ -e up ]; do sleep 0.1; done' >/dev/null 2>&1 &); read _ <up
+	fi; [ -e runs ] && echo runs >>seen || echo gone >>seen`
+	const shim = `dir=.; probe() { [ "$shim_starts" = 1 ]; echo "&probe=$?"; }
+		report() { order=run answer=; [ "$shim_starts" != 3 ] || order=exit; }; answer=$0; eval "#$answer"`
+	for ends, want := range map[bool]string{false: "runs\nruns\nruns\n", true: "runs\nruns\ngone\n"} {
+		run := answer{order: orderRun, script: (&Config{EndLeftovers: ends}).restartScript()}
+		cmd := exec.CommandContext(t.Context(), "sh", "-c", shim, run.text(), "sh", "-c", agent)
+		cmd.Dir = t.TempDir()
+		output, err := cmd.CombinedOutput()
+		require.NoError(t, err, "%s", output)
+		seen, err := os.ReadFile(filepath.Join(cmd.Dir, "seen"))
+		require.NoError(t, err)
+		assert.Equal(t, want, string(seen))
+	}
+}

@@ -27,8 +27,10 @@ func (v *view) inheritEdition(user *Group) {
 	v.rules = membership.RulesOf(v.Edition)
 }
 
-// setStopTimeout gives a rank that stays as much time for its checkpoint as a rank that leaves.
+// setStopTimeout gives a rank that stays as much time for its checkpoint as a rank that leaves. It keeps that
+// time for a shutdown too.
 func (v *view) setStopTimeout(own provisioning.RetryPolicy) {
+	v.drainTimeout = own.DrainTimeout
 	if v.rules.SetsOptions && v.isSized() {
 		v.StopTimeout = cmp.Or(v.StopTimeout, max(own.DrainTimeout, 0))
 	}

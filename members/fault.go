@@ -38,7 +38,7 @@ func (f *fault) isFailure() bool { return f.kind != noFault && (f.kind != faultE
 
 func (m *machine) describeFault() string {
 	if m.fault.kind == faultExit {
-		return fmt.Sprintf("%s has exited with status %d", m.Key.Node, m.fault.status)
+		return fmt.Sprintf("%s has exited with %s", m.Key.Node, describeStatus(m.fault.status))
 	}
 	return fmt.Sprintf("%s has failed its health checks", m.Key.Node)
 }

@@ -12,12 +12,14 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/phonehome"
 )
 
 // pathOf returns the path of a file of a machine.
@@ -63,23 +65,45 @@ func (l *lab) awaitUnanswered(m Member) {
 	l.await("it has asked in vain", func() bool { return failures() >= enough })
 }
 
-// serveOldScript answers a request for a script as release 85e4f813 does. It leaves other requests as they are.
+// serveOldScript answers a request for a script as l.release does. It leaves other requests as they are.
 func (l *lab) serveOldScript(w http.ResponseWriter, r *http.Request) bool {
 	body, _ := io.ReadAll(r.Body) // the handler fails too if the machine has hung up
 	r.Body = io.NopCloser(bytes.NewReader(body))
 	key, known := l.backend.Authenticate(r)
 	switch {
+	case known && l.release == "8c218144" && bytes.Contains(body, []byte("every_boot=no")):
+		io.WriteString(w, l.oldArming(key))
 	case string(body) != "script=1":
 		return false
 	case !known:
 	case r.URL.Path == "/members":
-		http.ServeFile(w, r, "testdata/run-85e4f813.txt")
+		io.WriteString(w, l.oldScript("run"))
 	default:
-		loop, err := os.ReadFile("testdata/loop-85e4f813.txt")
-		assert.NoError(l.t, err)
-		fmt.Fprintf(w, "#!/bin/sh\nexport SWACTOR_NODE=%s\nrequire_setup=\n%s# end\n", key.Node, loop)
+		io.WriteString(w, l.oldLoop(key))
 	}
 	return true
+}
+
+func (l *lab) oldScript(name string) string {
+	text, err := os.ReadFile("testdata/" + name + "-" + l.release + ".txt")
+	assert.NoError(l.t, err)
+	return string(text)
+}
+
+func (l *lab) oldLoop(key provisioning.ExternalKey) string {
+	return fmt.Sprintf("#!/bin/sh\nexport SWACTOR_NODE=%s\nrequire_setup=\n%s# end\n", key.Node, l.oldScript("loop"))
+}
+
+// oldArming returns the order every-boot. It takes the parts that no release has changed from the user data.
+func (l *lab) oldArming(key provisioning.ExternalKey) string {
+	n, _ := l.c.Driver().Node(key.Node)
+	spec := n.Record.Spec
+	spec.Boot.Args = slices.Clone(spec.Boot.Args)
+	spec.Boot.Args[1] = "print_copy() { printf %s " + quote(compact(l.oldScript("run"))) + "; }\n" + l.oldScript("resume")
+	userData := phonehome.Config{}.Script(provisioning.CreateLeaseRequest{Spec: spec})
+	parts := regexp.MustCompile(`(?ms)^(command=.*)^if \[ -z "\$PHONEHOME" \].*^(post\(\).*)^load\(\)`).FindStringSubmatch(userData)
+	return "every-boot\nwoken_for=every-boot\n" + parts[1] + parts[2] + "run_loop() {\n" + l.oldLoop(key) + "}\n" +
+		l.oldScript("wake") + "# end of the next boot\n"
 }
 
 func TestScript_OfTheMachinesOfAnEarlierReleaseAQuorumComesBack(t *testing.T) {
@@ -204,8 +228,8 @@ func TestScript_AMachineThatCannotWriteItsListComesBack(t *testing.T) {
 	l.run()
 	peer := l.awaitUp("peer", 0, 0)
 	l.switchOff(peer)
-	require.NoError(t, os.RemoveAll(l.pathOf(peer, "home/.members")))
-	require.NoError(t, os.Symlink("/dev/full", l.pathOf(peer, "home/.members")))
+	require.NoError(t, os.RemoveAll(l.pathOf(peer, "home/.swactor-members")))
+	require.NoError(t, os.Symlink("/dev/full", l.pathOf(peer, "home/.swactor-members")))
 	l.switchOn(peer)
 	assert.Equal(t, "0 "+peer.Host, l.awaitLine("peer-0.starts", 2))
 }
@@ -213,7 +237,7 @@ func TestScript_AMachineThatCannotWriteItsListComesBack(t *testing.T) {
 // scriptVariables returns every lower-case word of all scripts that a command is started through.
 func scriptVariables(t *testing.T) map[string]bool {
 	names := make(map[string]bool)
-	for _, pattern := range []string{"scripts/*.sh", "../phonehome/scripts/*.sh"} {
+	for _, pattern := range []string{"scripts/*.sh", "../phonehome/scripts/*.sh", "../internal/shell/*.sh"} {
 		files, err := filepath.Glob(pattern)
 		require.NoError(t, err)
 		for _, file := range files {

@@ -50,6 +50,7 @@ func TestAMachineThatCannotBeArmedRunsWithAWarning(t *testing.T) {
 		require.Equal(t, "run", f.report("ready&boot=1&every_boot=no-cloud-init"))
 	}
 	require.Equal(t, 1, strings.Count(log.String(), "it has no cloud-init"))
+	require.Contains(t, f.RebootFailures()[key], "it has no cloud-init")
 }
 
 func TestTheLoopOfAnEarlierReleaseIsArmedOnlyWithConsent(t *testing.T) {
@@ -85,4 +86,20 @@ func TestEachBootMayEndWithAnExit(t *testing.T) {
 	require.Len(t, f.told, 1)
 	f.report("ended&status=137" + later + "y")
 	require.Equal(t, []p.ObservationKind{p.NodeLost, p.NodeLost}, f.told)
+}
+
+func TestALoopWithoutAGuardIsArmedAgainOnlyIfItsDiskHasRoom(t *testing.T) {
+	const report = "ready&boot=1&every_boot=done"
+	f := followSurvivor(t)
+	consent := &f.nodes[key.Token()].consent
+	consent.Give("")
+	require.Equal(t, "run", f.report(report+"&guarded=1"))
+	require.False(t, consent.AwaitsRoom())
+	require.Equal(t, "run", f.report(report))
+	require.True(t, consent.AwaitsRoom())
+	consent.ConfirmRoom()
+	require.Regexp(t, `^arm\nwoken_for=every-boot\n`, f.report(report))
+	require.Equal(t, "run", f.report(report+"&arm=done"))
+	require.False(t, consent.AwaitsRoom())
+	require.Empty(t, f.RebootFailures())
 }

@@ -118,3 +118,18 @@ func TestALocalMachineIgnoresTheErrorsOfItsHost(t *testing.T) {
 	s.until(s.isReady)
 	require.Empty(t, s.setupFailure())
 }
+
+func TestTheLogHasTheEndOfAFailedSetup(t *testing.T) {
+	needRoot(t)
+	t.Parallel()
+	cloudInit, finish := withSlowCloudInit(t, setting{prepare: "mount -t tmpfs tmpfs /var/log && (seq 9000; echo no such package) >/var/log/cloud-init-output.log"})
+	cloudInit.prepare += " && unset PHONEHOME_CONSOLE"
+	finish(failedResult)
+	for _, image := range []setting{cloudInit, {prepare: "seq 9000; echo no such package >&2; export setup_exit=1"}} {
+		image.logs, image.requireSetup = new(Logs), true
+		s := newServiceIn(t, image, idle)
+		s.until(s.gone)
+		require.Contains(t, s.output(image.logs), "phonehome: set-up: 9000\nphonehome: set-up: no such package\n")
+		require.NotContains(t, s.failure.Load(), "no such package")
+	}
+}

@@ -25,6 +25,14 @@ type Rules struct {
 	PlansAwaitWork bool
 	// RetryUndoesDrains lets a retry take back any held drain that was requested, and not only one that can never end.
 	RetryUndoesDrains bool
+	// EndsWholeTry ends all that a command has started whenever the command ends, in the order of a drain.
+	EndsWholeTry bool
+	// OwnDirectory runs the commands of new specs in $PHONEHOME/work.
+	OwnDirectory bool
+	// DrainsAtShutdown gives a command as much time in a shutdown as its group sets for a drain.
+	DrainsAtShutdown bool
+	// PreparesForJobs sets PYTHONUNBUFFERED, and raises a task's limits on open files and locked memory.
+	PreparesForJobs bool
 }
 
 // RulesOf returns the rules of an edition.
@@ -38,6 +46,10 @@ func RulesOf(edition int) Rules {
 		ToleratesExits:     true,
 		AdoptsAlways:       true,
 		HoldsStrayOrphans:  true,
+		EndsWholeTry:       true,
+		OwnDirectory:       true,
+		DrainsAtShutdown:   true,
+		PreparesForJobs:    true,
 		PlansAwaitWork:     true,
 		RetryUndoesDrains:  true,
 	}

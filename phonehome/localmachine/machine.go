@@ -55,7 +55,7 @@ func (m machine) boot(script string, env []string) error {
 	first := exec.Command("sh", "-c", machineScript, "localmachine", "run", mark)
 	first.Dir, first.Stdout, first.Stderr, first.ExtraFiles, first.SysProcAttr = m.dir, console, console, []*os.File{dir}, ownSession()
 	first.Env = append([]string{"PATH=" + os.Getenv("PATH"), "HOME=" + m.dir, "PHONEHOME=" + m.path("home"),
-		"PHONEHOME_PER_BOOT=" + m.path(perBootDir)}, env...)
+		"PHONEHOME_PER_BOOT=" + m.path(perBootDir), "PHONEHOME_CONSOLE=" + m.path(consoleFile)}, env...)
 	if err := first.Start(); err != nil {
 		return err
 	}

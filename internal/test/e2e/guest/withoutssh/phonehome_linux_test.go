@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -51,9 +52,14 @@ func serveThrough(t *testing.T, mux *http.ServeMux, front http.Handler, userData
 	t.Cleanup(web.Close)
 	home := phonehome.Config{URL: fmt.Sprintf("https://example.com:%d/home", listener.Addr().(*net.TCPAddr).Port), Secret: make([]byte, 32),
 		RequireSetup: true, Interval: 2 * time.Second, CA: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: web.Certificate().Raw}))}
-	cloud := &guest.Cloud{T: t, UserData: func(req provisioning.CreateLeaseRequest) (string, error) {
+	cloud := &guest.Cloud{T: t}
+	cloud.UserData = func(req provisioning.CreateLeaseRequest) (string, error) {
+		if cloud.Boot != nil { // a startup script runs at each boot
+			const once = "#!/bin/sh\nmkdir /var/lib/booted || exit 0\necho " + guest.Host + " example.com >>/etc/hosts\n"
+			return once + strings.Join(userData, "") + home.Script(req), nil
+		}
 		return sshboot.Secret(nil).UserData(req.Key, slices.Concat([]string{setup}, userData, []string{home.Script(req)})...) // as all providers do
-	}}
+	}
 	backend, err := phonehome.New(cloud, home)
 	require.NoError(t, err)
 	mux.Handle("/home", backend)

@@ -1,0 +1,27 @@
+package config
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+)
+
+func TestACheckThatFindsItselfIsAWarningFromVersion3On(t *testing.T) {
+	mentions := func(faults []Fault) bool { return strings.Contains(fmt.Sprint(faults), "pgrep") }
+	for check, want := range map[string]bool{
+		"[pgrep, -f, app]":                      true,
+		"[sh, -c, 'pgrep -u app -af server']":   true,
+		"[pgrep, -x, app]":                      false,
+		"[pgrep, -fx, app]":                     false,
+		"[pgrep, -f, ^app]":                     false,
+		"[sh, -c, 'pgrep app && test -f well']": false,
+	} {
+		text := head + fmt.Sprintf(withCommand["groups.w.healthCommand"], check)
+		second, third := parsed(t, text+"\nversion: 2"), parsed(t, text+"\nversion: 3")
+		assert.False(t, mentions(second.Warnings()), check)
+		assert.Equal(t, want, mentions(second.Notes()), check)
+		assert.Equal(t, want, mentions(third.Warnings()), check)
+	}
+}

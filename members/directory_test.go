@@ -1,0 +1,55 @@
+package members
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func (w *world) inOwnDirectory() int { return w.count(func(p *program) bool { return p.ownDirectory }) }
+
+func TestAGroupThatExistsMovesOnlyWithANewSpec(t *testing.T) {
+	for g, moved := range map[*group]int{new(needing("app", 3)): 3, new(quorumOf(3)): 0} {
+		play(t, func(w *world) {
+			w.start()
+			w.until(10*minute, w.hasReplaced(3, 3))
+			w.pass(minute)
+			w.declare = func(g *Group) { g.Edition = 3 }
+			w.restart()
+			w.pass(minute)
+			require.Equal(t, 3, w.starts())
+
+			w.restart() // the choice is stored
+			w.pass(minute)
+			w.retireAll(g.id)
+			w.until(60*minute, w.hasReplaced(6, 3))
+			assert.Zero(t, w.inOwnDirectory())
+
+			w.setImage(g.id, "v2")
+			w.until(60*minute, func() bool {
+				return len(w.live()) == 3 && w.count(func(p *program) bool { return p.image == "v2" && p.works() }) == 3
+			})
+			assert.Equal(t, moved, w.inOwnDirectory())
+		}, *g)
+	}
+}
+
+func TestANewGroupStaysInItsOwnDirectory(t *testing.T) {
+	play(t, func(w *world) {
+		w.declare = func(g *Group) { g.Edition = 3 }
+		w.start()
+		w.until(10*minute, w.hasReplaced(3, 3))
+		w.restart()
+		w.pass(minute)
+		w.retire("q-0")
+		w.until(60*minute, w.hasReplaced(4, 3))
+		assert.Equal(t, 3, w.inOwnDirectory())
+	}, quorumOf(3))
+}
+
+func TestAStatusNamesItsSignal(t *testing.T) {
+	assert.Equal(t, "status 137 (killed by SIGKILL, often for lack of memory)", describeStatus(137))
+	assert.Equal(t, "status 9", describeStatus(9))
+	assert.Equal(t, "status 255", describeStatus(255))
+}
