@@ -24,8 +24,6 @@ import (
 // the file has to do without the group first.
 func erasable(t *leader.Term, id provisioning.NodeGroupID) (machines []control.Erasable, err error) {
 	switch g := t.Fleet.File.Group(id); {
-	case !t.IsInForce():
-		return nil, errors.New("the service is applying its file; give the command again")
 	case t.Status().PauseReason != "":
 		return nil, errors.New(`the run is paused, because it has found machines that the store lacks; put the latest store back, or run "provisiond resume" first`)
 	case g != nil && g.Membership() != members.Quorum:
@@ -33,13 +31,13 @@ func erasable(t *leader.Term, id provisioning.NodeGroupID) (machines []control.E
 	case g != nil && g.Spec.Count > 0:
 		return nil, fmt.Errorf(`the file in force gives %s a count of %d; set that to 0 or remove the group, and run "provisiond reload" first`, id, g.Spec.Count)
 	}
-	for _, slot := range t.Billed() {
-		n := lifecycle.InSlot(t.Driver(), slot.Key.Node)
+	for _, slot := range t.Slots() {
+		n := lifecycle.InSlot(t.Driver(), slot.Node)
 		rentedFor := n.Key.Node
 		if n.Orphan != nil {
 			rentedFor = n.Orphan.Node
 		}
-		if group, _, _ := sizing.SlotOf(rentedFor); group != id {
+		if group, _, _ := sizing.SlotOf(rentedFor); group != id || !n.HasMachine() {
 			continue
 		}
 		if n.Orphan != nil && t.Status().Paused {
@@ -69,13 +67,15 @@ func serveErasable(t *leader.Term, w http.ResponseWriter, r *http.Request) {
 // serveErase takes the token of each machine that the operator has seen, and ends when they are all gone.
 func (s *Service) serveErase(t *leader.Term, w http.ResponseWriter, r *http.Request) {
 	id, confirmed := provisioning.NodeGroupID(r.FormValue("group")), r.URL.Query()["machine"]
-	isConfirmed := func(key provisioning.ExternalKey) bool { return slices.Contains(confirmed, key.Token()) }
 	control.Stream(func(ctx context.Context, out io.Writer) error {
+		if !t.IsInForce() {
+			return errors.New("the service is applying its file; give the command again")
+		}
 		machines, err := erasable(t, id)
 		if err != nil {
 			return err
 		}
-		if slices.ContainsFunc(machines, func(m control.Erasable) bool { return !isConfirmed(m.Key) }) {
+		if slices.ContainsFunc(machines, func(m control.Erasable) bool { return !slices.Contains(confirmed, m.Key.Token()) }) {
 			return fmt.Errorf("nothing is erased, because %s has got further machines; give the command again", id)
 		}
 		slog.Warn("an operator erases a group", "group", id, "machines", len(machines))
@@ -83,7 +83,7 @@ func (s *Service) serveErase(t *leader.Term, w http.ResponseWriter, r *http.Requ
 			return fmt.Errorf("the order is not stored yet, and may still take effect: %w", err)
 		}
 		fmt.Fprintln(out, "The machines are given up. Waiting until the provider has destroyed them.")
-		return s.awaitGone(ctx, isConfirmed)
+		return s.awaitGone(ctx, machines)
 	})(w, r)
 }
 
@@ -101,8 +101,7 @@ func giveUp(ctx context.Context, c *provisioning.Controller, machines []control.
 }
 
 // awaitGone returns once none of some machines is billed. It outlasts a reload.
-func (s *Service) awaitGone(ctx context.Context, isAmong func(provisioning.ExternalKey) bool) error {
-	remains := func(slot provisioning.BilledSlot) bool { return isAmong(slot.Key) }
+func (s *Service) awaitGone(ctx context.Context, machines []control.Erasable) error {
 	for late := time.After(requestTimeout); ; {
 		select {
 		case <-time.After(time.Second):
@@ -111,8 +110,15 @@ func (s *Service) awaitGone(ctx context.Context, isAmong func(provisioning.Exter
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		if t := s.leader.Term(); t != nil && !slices.ContainsFunc(t.Billed(), remains) {
+		if t := s.leader.Term(); t != nil && !isAnyLeft(t.Controller, machines) {
 			return nil
 		}
 	}
+}
+
+func isAnyLeft(c *provisioning.Controller, machines []control.Erasable) bool {
+	return slices.ContainsFunc(machines, func(m control.Erasable) bool {
+		n := lifecycle.InSlot(c.Driver(), m.Key.Node)
+		return n.Key == m.Key && n.HasMachine()
+	})
 }
