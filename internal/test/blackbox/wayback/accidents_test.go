@@ -38,6 +38,17 @@ func TestANewAddressIsFollowed(t *testing.T) {
 	}
 }
 
+func TestABackupDoesNotBringAnOldAddressBack(t *testing.T) {
+	play(t, 1, func(w *world) {
+		backup := w.backUp()
+		w.each("db", func(m *machine) { switchOff(m); m.newHost = "192.0.2.7"; switchOn(m) })
+		w.pass(2 * minute)
+		w.restore(backup)
+		require.Contains(w.t, w.live("app")[0].needed, "192.0.2.7")
+		w.expectWell(1, 0)
+	})
+}
+
 func TestExitsCostAProvenMemberItsDiskOnlyIfTheyGoOn(t *testing.T) {
 	for exits, erased := range map[int]int{4: 0, 60: 1} {
 		t.Run(fmt.Sprint(exits), func(t *testing.T) {

@@ -42,6 +42,18 @@ func TestTheMarkOutlastsEachEdit(t *testing.T) {
 	}
 }
 
+// A change command removes each member that its list lacks.
+func TestAFormerQuorumKeepsItsList(t *testing.T) {
+	play(t, 3, func(w *world) {
+		before := w.live("db")[0].list
+		require.NotEmpty(w.t, before)
+		w.groups[0] = members.Group{ID: "db"}
+		w.reload()
+		w.pass(3 * minute)
+		require.Equal(w.t, before, w.live("db")[0].list)
+	})
+}
+
 func TestTheMarkEndsWithItsMachine(t *testing.T) {
 	play(t, 1, func(w *world) {
 		w.groups[0], w.db().Shape.Image = members.Group{ID: "db"}, "v2"
