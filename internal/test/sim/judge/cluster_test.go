@@ -27,7 +27,7 @@ func TestProp_Clusters(t *testing.T) {
 		t.Run("drills", playDrills)
 	}
 	t.Run("drawn", func(t *testing.T) {
-		seen, runs := judge(t, clusterStories, verify.Target(1000, 12), clusterOffences)
+		seen, runs := judge(t, clusterStories, verify.Target(1000, 7), clusterOffences)
 		requireIncidents(t, clusterIncidents, seen, runs/100) // the short form is too short for all
 		for _, what := range slices.Sorted(maps.Keys(diskIncidents)) {
 			verify.Note(t, "cases of "+string(what), seen[what])
@@ -130,8 +130,11 @@ type clusterSetting struct {
 	retainsQuorum     bool          // when the shape lacks it
 	reportsNews       bool          // the machines run the present script, and not that of an earlier release
 	restartsUnhealthy bool          // the keeper restarts the command of a head or a worker once before it replaces the machine
-	defect            defect        // or empty
-	task              *taskSetting  // nil unless the last group is a task
+	addressesChange   bool          // of a machine with data, at each boot
+	keepsBackup       bool          // from the middle of the warm-up
+	editions          editions
+	defect            defect       // or empty
+	task              *taskSetting // nil unless the last group is a task
 }
 
 var clusterStories = rapid.Custom(func(t *rapid.T) story {
@@ -166,6 +169,7 @@ func drawCluster(t *rapid.T, roles []role) story {
 		s.steps[i].wait /= 3
 		s.steps[i].lasts = min(s.steps[i].lasts, longestCut)
 	}
+	s.drawEditions()
 	return s
 }
 
@@ -222,6 +226,10 @@ func (r role) keepsData() bool { return r == quorumRole || r == headRole }
 // openCluster gives the groups their roles.
 func (w *world) openCluster() {
 	w.cut.uptime = -time.Hour // a cut may hit the founders
+	w.edition = w.cluster.editions.first
+	if w.cluster.keepsBackup {
+		w.after(w.cluster.warmUp/2, func() { w.operator.restoreOld = w.backUp() })
+	}
 	for i, g := range w.groups {
 		if g.role = w.cluster.roles[i]; i > 0 && w.groups[0].role.keepsData() {
 			g.needs = w.groups[0]
@@ -237,7 +245,12 @@ func (w *world) openCluster() {
 }
 
 func (w *world) restartsUnhealthy(g *group) bool {
-	return w.cluster.restartsUnhealthy && (g.role == headRole || g.role == workerRole)
+	return (w.cluster.restartsUnhealthy || w.hasNewRules()) && g.isPlain()
+}
+
+// isPlain reports whether the keeper runs the commands of a group without turns or rounds.
+func (g *group) isPlain() bool {
+	return g.role == headRole || g.role == workerRole || g.omission == lacksMembership
 }
 
 func (w *world) newKeeper() *members.Keeper {
@@ -246,16 +259,18 @@ func (w *world) newKeeper() *members.Keeper {
 		if g.omission == omittedWithKeeper {
 			continue
 		}
-		kept := members.Group{ID: g.spec.GroupID, RestartUnhealthy: w.restartsUnhealthy(g), Sidecar: w.isSidecar(g)}
-		if g.handsOver {
-			kept.Leave = []string{"hand-over"}
-		}
-		switch g.role {
-		case quorumRole:
+		kept := members.Group{ID: g.spec.GroupID, Edition: w.edition, Sidecar: w.isSidecar(g)}
+		switch {
+		case g.isPlain():
+			kept.RestartUnhealthy = w.cluster.restartsUnhealthy
+		case g.role == quorumRole:
 			kept.Membership, kept.Retained = members.Quorum, w.cluster.retainsQuorum
-		case gangRole:
+			if g.handsOver {
+				kept.Leave = []string{"hand-over"}
+			}
+		case g.role == gangRole:
 			kept.Membership, kept.Count = members.Gang, g.spec.Count
-		case taskRole:
+		case g.role == taskRole:
 			w.keepTask(&kept)
 		}
 		if g.needs != nil {
@@ -268,12 +283,18 @@ func (w *world) newKeeper() *members.Keeper {
 	return keeper
 }
 
-// writtenShape returns the operator's shape without a group that has been left out.
+// writtenShape returns the operator's shape with its slips.
 func (w *world) writtenShape() provisioning.ClusterShape {
 	shape := w.operator.shape
 	shape.Groups = slices.DeleteFunc(slices.Clone(shape.Groups), func(spec provisioning.NodeGroupSpec) bool {
-		return w.group(spec.GroupID).omission != notOmitted
+		how := w.group(spec.GroupID).omission
+		return how == omittedFromShape || how == omittedWithKeeper
 	})
+	if g := w.quorum(); g != nil && g.omission == lacksCount {
+		shape.Group(g.spec.GroupID).Count = 0
+	} else if g != nil && g.omission == lacksMembership {
+		shape.Group(g.spec.GroupID).Rollout.MaxUnavailable = 1 // or the shape would be refused
+	}
 	return shape
 }
 
@@ -367,7 +388,7 @@ var diskIncidents = joined(powerIncidents, incidents{
 
 // loseStore starts the service again with an empty store.
 func (w *world) loseStore(step) bool {
-	if w.process == nil || w.during(quorumOmitted) {
+	if w.process == nil || w.during(quorumOmitted) && !w.holdsStrays() {
 		return false
 	}
 	w.process.die(3 * time.Minute)
@@ -455,6 +476,7 @@ func (w *world) convergeCluster() {
 			}
 			if g.role == quorumRole {
 				w.answerCall(g)
+				w.retirePresumed(g)
 			}
 			// The order that brings a group back may not have reached the service yet.
 			if shape := p.controller.Shape(); w.now%(30*time.Minute) < 5*time.Minute && shape.Group(g.spec.GroupID) != nil {
@@ -465,7 +487,7 @@ func (w *world) convergeCluster() {
 	}
 	for _, g := range w.groups {
 		if unsettled(g) {
-			w.charge(notConverged, "%s does not come to rest with %s: %v", g.spec.GroupID, g.image.name, w.machines)
+			w.judgeUnsettled(g)
 		}
 	}
 }

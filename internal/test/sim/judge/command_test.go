@@ -31,7 +31,7 @@ type software struct {
 	command  *command  // nil unless the script takes it to run
 	database *database // on its disk, or nil
 	copiedAt time.Duration
-	hasShard bool // its disk has data that no other member has
+	shards   []shard // on its disk
 	disk     scriptFiles
 }
 
@@ -44,7 +44,7 @@ type database struct {
 
 func (w *world) startCommand(m *machine) {
 	c := &command{founding: m.told["founding"] == "1" || w.cluster.defect == alwaysFounds, given: m.told["needed"],
-		servers: w.machinesIn(m.told["needed"]), peers: w.machinesIn(m.told["own"]),
+		servers: w.machinesIn(m.told["needed"]), peers: w.peersOf(m),
 		startedAt: w.now, warmAt: w.now + m.between(time.Second, 20*time.Second)}
 	if w.cluster.passesEarly && m.group.role == quorumRole && m.database == nil && !c.founding {
 		c.blindUntil = c.warmAt + m.between(20*time.Second, 29*time.Second)
@@ -200,6 +200,7 @@ func (w *world) findDatabase(m *machine) {
 	g, c := m.group, m.command
 	named := slices.IndexFunc(g.databases, func(db *database) bool { return slices.Contains(db.voters, m) })
 	switch {
+	case g.omission == lacksMembership:
 	case g.role == headRole && !c.founding:
 		m.database = &database{voters: []*machine{m}, databaseStanding: databaseStanding{hasServed: true}}
 	case len(c.peers) == 1 && g.size() <= 1 && !c.founding: // a single database restores its backup
@@ -243,7 +244,7 @@ func (w *world) prune(m *machine) bool {
 	if !w.votes(m) || !w.hasMajority(m.database) {
 		return false
 	}
-	db, listed := m.database, w.machinesIn(m.told["own"])
+	db, listed := m.database, w.peersOf(m)
 	for _, voter := range slices.Clone(db.voters) {
 		if slices.Contains(listed, voter) {
 			continue
@@ -257,6 +258,11 @@ func (w *world) prune(m *machine) bool {
 			w.charge(stoppedCommand, "%v has a list without %v, which works", m, voter)
 		}
 		db.voters = rest
+	}
+	for _, learner := range m.group.rented {
+		if learner.database == db && learner.forgotten && !slices.Contains(listed, learner) {
+			learner.copiedAt = 0 // it is removed too, and so never gets its vote
+		}
 	}
 	return true
 }

@@ -56,10 +56,20 @@ var drills = []drill{
 		steps: []step{{incident: "crashing hand-overs", lasts: 6 * time.Minute}},
 		shows: crashedHandOver,
 	},
+	{
+		name: "a failed check beside a hand-over", cluster: clusterSetting{roles: []role{quorumRole}, handsOver: true}, size: 5,
+		steps: []step{{incident: "failure beside a hand-over"}},
+		shows: movedShard,
+	},
+	{
+		name: "a loss beside a member that stops", cluster: clusterSetting{roles: []role{quorumRole}, reportsNews: true}, size: 3,
+		steps: []step{{incident: "loss beside a member that stops"}},
+		shows: calledToSwitchOn,
+	},
 }
 
 func (d drill) story() story {
-	s := story{incidents: clusterIncidents, steps: d.steps, setting: setting{seed: 2, phonesHome: true, checks: true, cluster: &d.cluster,
+	s := story{incidents: wayBackIncidents, steps: d.steps, setting: setting{seed: 2, phonesHome: true, checks: true, cluster: &d.cluster,
 		unreachable: provisioning.ClassNotStarted, expired: provisioning.ClassRejected, dialTimeout: time.Second}}
 	s.cluster.warmUp = 5 * time.Minute
 	for _, r := range d.cluster.roles {

@@ -85,6 +85,7 @@ var headStories = rapid.Custom(func(t *rapid.T) story {
 		last.incident, last.wait = s.bySeed(teardownTrouble, 1031), time.Duration(rapid.IntRange(0, 9).Draw(t, "wait"))*20*time.Second
 		head.inTeardown = last
 	}
+	s.drawEditions()
 	return s
 })
 
@@ -122,7 +123,7 @@ var ownHeadIncidents = incidents{
 	"new image of the head":       func(w *world, _ step) bool { w.newImage(w.head(), sound); return true },
 	"head that restarts in place": (*world).restartHead,
 	"head that hangs":             onHead((*world).hangCommand),
-	"count of 0":                  func(w *world, _ step) bool { return w.erase(w.head()) },
+	"count of 0":                  (*world).emptyHead,
 	"removed head":                (*world).removeHead,
 	"removal of both groups":      func(w *world, s step) bool { return w.removeHead(s) && w.removeGroup(s) },
 	"worker that exits":           (*world).crashWorker,
@@ -198,12 +199,27 @@ func (w *world) restartHead(step) (restarted bool) {
 	return restarted
 }
 
+// mayRetainHead reports whether the head is a quorum that edition 3 keeps, so that its removal is only a slip.
+func (w *world) mayRetainHead() bool {
+	return w.head().role == quorumRole && !w.cluster.editions.areAllOld()
+}
+
+func (w *world) emptyHead(s step) bool {
+	if w.mayRetainHead() {
+		return omitQuorum(lacksCount)(w, s)
+	}
+	return w.erase(w.head())
+}
+
 // removeHead takes the head out of the shape, and puts it back once its machines are gone. The removal of a single
 // head may also be a slip, which the operator takes back although the machine is still there.
 func (w *world) removeHead(s step) bool {
 	g := w.head()
 	if w.headGoes() {
 		return false
+	}
+	if w.mayRetainHead() {
+		return omitQuorum(omittedFromShape)(w, s)
 	}
 	isSlip, regretAt := g.role == headRole && s.pick%2 == 0, w.now+s.lasts
 	g.omission = omittedFromShape
@@ -228,7 +244,11 @@ func (w *world) removeHead(s step) bool {
 
 // headGoes reports whether the operator wants the head to go altogether.
 func (w *world) headGoes() bool {
-	return w.operator.tearsDown || w.head().spec.Count == 0 || w.head().omission != notOmitted
+	return w.operator.tearsDown || w.headIsRemoved()
+}
+
+func (w *world) headIsRemoved() bool {
+	return w.head().spec.Count == 0 || w.head().omission != notOmitted && !w.mayRetainHead()
 }
 
 // deployAtZero ends all jobs, and sets a good image once the last worker has gone. A burst follows it.

@@ -144,6 +144,7 @@ func (w *world) deploy(s step) bool {
 		return false
 	}
 	p.close(s.lasts)
+	w.deployEdition()
 	return true
 }
 

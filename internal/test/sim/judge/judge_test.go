@@ -21,8 +21,13 @@
 // story too. Some safeguards matter in few random stories, and the short form reaches those by drills, which are stories
 // that are written down.
 //
+// A story has edition 2 or 3, or changes between them at each deploy. Its store may be lost or put back, and its program may
+// forget that a group is a quorum. The service may destroy no disk with a shard, and a database that still has a majority of its
+// disks has to serve again.
+//
 // Where scaled workers need a head, the job system lives on that head, and a worker reaches it only at the addresses that it
-// was started with. A job counts as killed if a teardown, a removal or a count of 0 ends its head.
+// was started with. A job counts as killed if a teardown, a removal or a count of 0 ends its head, and in edition 3 also
+// if a planned change does.
 //
 // A task is judged by what its programs did and by the result that its user reads. It "ran again" if it started after the
 // service had learned of its success. Its result is "wrong" if it lacks the work or a cause, changes, or never comes. A
@@ -51,8 +56,9 @@ var (
 	onlyStory  = flag.Int("story", 0, "play only this story, and shrink it if it fails")
 	storyCount = flag.Int("stories", 0, "play so many stories in each test")
 	firstStory = flag.Int("from", 0, "begin with this story instead of the first one of the seed")
+	stopAfter  = flag.Int("failures", 0, "stop after so many stories with an offence")
 	shrinks    = flag.Bool("shrink", true, "with -story: leave out the steps that the offence does not need")
-	logs       = flag.Bool("log", false, "with -story and -v: print the log even if the story has no offence")
+	logs       = flag.Bool("log", false, "print the log of each story with an offence; with -story and -v, even if it has none")
 )
 
 func TestMain(m *testing.M) {
@@ -104,10 +110,10 @@ func judge(t *testing.T, stories *rapid.Generator[story], runs int, offences []o
 	}
 	// A story runs one goroutine at a time, so further threads only add the cost of waking each other.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	total := newVerdict()
+	total, offenders := newVerdict(), 0
 	for i := range runs {
 		number := cmp.Or(*firstStory, int(verify.Seed()%10_000)*100_000+1) + i
-		v := play(t, stories.Example(number), nil)
+		v := playNumber(t, stories, number)
 		for _, o := range slices.Sorted(maps.Keys(v.counts)) {
 			require.Contains(t, offences, o)
 			if reason := rareLimitOf(t, number, o); reason != "" {
@@ -122,9 +128,17 @@ func judge(t *testing.T, stories *rapid.Generator[story], runs int, offences []o
 		} else if *storyCount > 0 && v.seen[machineMinute] > 0 {
 			t.Logf("costs of %d: %s", number, v.costs())
 		}
+		if offenders += min(1, len(v.counts)); offenders > 0 && offenders == *stopAfter {
+			t.Fatalf("%d of the first %d stories have an offence", offenders, i+1)
+		}
 		total.longestTurnWait = max(total.longestTurnWait, v.longestTurnWait)
 		for l, n := range v.limits {
 			total.limits[l] += n
+		}
+		for _, l := range slices.Sorted(maps.Keys(v.limits)) {
+			if *storyCount > 0 && l.line() != "" {
+				t.Logf("loss in %d: %s", number, l)
+			}
 		}
 		for what, n := range v.seen {
 			total.seen[what] += n
@@ -135,11 +149,25 @@ func judge(t *testing.T, stories *rapid.Generator[story], runs int, offences []o
 	if total.seen[imageUnderTest] == 0 {
 		total.noteCosts(t)
 	}
-	total.noteLimits(t)
+	total.judgeLimits(t, runs)
 	for _, o := range offences {
 		verify.Exactly(t, string(o), total.counts[o], 0)
 	}
 	return total.seen, runs
+}
+
+// playNumber plays one of many stories. With -log, it prints the story and its log if it has an offence.
+func playNumber(t *testing.T, stories *rapid.Generator[story], number int) verdict {
+	s := stories.Example(number)
+	if !*logs {
+		return play(t, s, nil)
+	}
+	var log strings.Builder
+	v := play(t, s, &log)
+	if len(v.counts) > 0 {
+		t.Logf("log of %d:\n%v\n%s", number, s, &log)
+	}
+	return v
 }
 
 func requireIncidents(t *testing.T, all incidents, seen map[incident]int, least int) {
@@ -167,7 +195,7 @@ func explain(t *testing.T, s story, offences []offence) {
 
 func TestProp_StoriesRepeat(t *testing.T) {
 	for stories, runs := range map[*rapid.Generator[story]]int{groupStories: 5, homeStories: 1, poolStories: 2, agentStories: 1, capStories: 1, routedStories: 1,
-		namerStories: 1, imageStories(poolStories, flaky): 1, withReserve(poolStories): 1, clusterStories: 3, newsStories: 1, headStories: 2, taskStories: 3, queueStories(false): 1, queueStories(true): 1} {
+		namerStories: 1, imageStories(poolStories, flaky): 1, withReserve(poolStories): 1, clusterStories: 1, newsStories: 1, wayBackStories: 1, headStories: 2, taskStories: 3, queueStories(false): 1, queueStories(true): 1} {
 		for number := range cmp.Or(*storyCount, runs) {
 			var first, second strings.Builder
 			play(t, stories.Example(number), &first)

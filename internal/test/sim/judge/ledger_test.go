@@ -67,6 +67,7 @@ type poolStanding struct {
 type trial struct {
 	setAt    time.Duration
 	failures int  // through its flaw, since one of its machines was given back in good health
+	forgiven int  // the failures before that
 	proven   bool // one has lasted, or outlived its last job late enough, to make the image the fallback
 	cutOff   bool // a network cut has hit a new machine
 	halted   bool

@@ -2,17 +2,15 @@
 
 // This file lists what the judge lets pass although a user may mind it: the limits of the library, the time that it gets
 // to act, and what no story shows. A count of 0 means that nothing else has happened. A sentence in the manual excuses
-// nothing, so a verdict that accepts a limit has to name it from this list. If the limit loses work or data, mark it with loss.
+// nothing, so a verdict that accepts a limit has to name it from this list. If the limit loses work or data, mark it with loss,
+// and give it a ceiling. A new limit needs a reason why the service cannot know better. Otherwise it is a fault, and its comment says so.
 
 package judge
 
 import (
-	"maps"
 	"slices"
 	"testing"
 	"time"
-
-	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // A limit is harm that the library does not prevent. Its text is the harm, and its comment is the reason.
@@ -31,8 +29,10 @@ func loss(line string) limit {
 var (
 	// Only SIGTERM closes the worker of a plain queue, and a machine that never answers cannot be billed for ever.
 	cutOutlastsDrain = loss("a job of a plain queue is killed if a network cut outlasts its drain")
-	// A rollout, a drain or a repair of a head does not wait for the jobs, or a full queue would hold it up for ever.
-	replacedHead = loss("a job loses its result if its head is replaced")
+	// A head that has failed may never take a result again. The earlier editions have to stay as they are.
+	replacedHead = loss("a job loses its result if its head is replaced for a fault or before edition 3")
+	// This is a fault: the scaler knows the addresses that a worker has, but the turns of a quorum do not wait for its job.
+	movedQuorum = loss("a job loses its result if a quorum replaces all the members that its worker knows")
 	// Its provider lists it as dead, which is how a head that will never be back looks too.
 	headIsOff = goneHead + ", and is switched off"
 	// Nobody can tell whether it will come back, and the workers cannot be drained without it.
@@ -40,6 +40,8 @@ var (
 	goneHead = loss("a job is lost if its head is down during a teardown or removal")
 	// The result has nowhere to go, and no job system is left that knows the job.
 	orphanedJob = loss("a job is killed once its head has gone")
+	// The result was still on its way, and after a notice an exit with 0 does not show that the job was finished.
+	unreportedJob = loss("a finished job is repeated if its machine is lost before its result has arrived")
 )
 
 // These limits let a bad image end further jobs.
@@ -49,20 +51,32 @@ var (
 	lateDeath = lateHalt + ", because a machine seems to have lasted, which makes the image the fallback"
 	// Machines that had run well and die together look like an outage, so they count as one failure.
 	deathsInWaves = lateHalt + ", because its machines die late and in waves"
-	// The library does not know what has happened to a machine while the service was down.
+	// This is a fault: the time in which the service was down counts as proof, although nobody has looked.
 	agedUnseen = lateHalt + ", because a machine seems stable after a downtime"
+	// Such a machine has worked for as long as it was needed, just as one with a good image would have.
+	briefTrial = lateHalt + ", because its machines are given back or stopped before its flaw shows"
 )
 
 // These limits harm clusters.
 var (
 	// The failure comes within blindTime of the turn, so no report shows it yet.
 	unseenFailure = loss("a quorum loses its majority if a member fails just before the turn of another")
-	// A member that has begun to leave is not taken back, because the others may have removed it from their list.
-	lossInTurn = loss("a leaving member's disk is destroyed even if the others lose theirs meanwhile")
+	// Their last reports are younger than lastReportTime, so nothing shows the loss yet.
+	lossInTurn = loss("a leaving member's disk is destroyed if the others have lost theirs in the last seconds")
+	// The service keeps these disks and calls for a person, because it cannot copy data or repair software.
+	givenUpDisk    = loss("a person has to save and give up a disk that cannot be replaced in turn")
+	loneMember     = givenUpDisk + ", because it is that of a single database"
+	stuckShards    = givenUpDisk + ", because its member cannot run for the hand-over"
+	brokenMajority = givenUpDisk + ", because a majority needs a member with a bad image"
+	disarmedMember = givenUpDisk + ", because the script of an earlier release starts nothing after a drain"
 	// Otherwise a quorum with a bad image could never be replaced. Its founders have foundingTime.
 	failedFounding = loss("a quorum's data is given up if no member has ever passed a check")
+	// The service sees the same when it restarts while the first machines have an image that never boots, and those have to go.
+	earlyBackup = loss("founders lose their disks if a backup from their first boot is restored while all run and none reports")
 	// It would otherwise hold up its restart or its successor for ever.
 	slowCommand = loss("a cluster's command is killed if it does not stop in time")
+	// The store has lost its spec, and whether it was meant to stay.
+	forgottenMember = loss("a working head or rank is replaced if a restored store has forgotten it")
 )
 
 // These limits cost a task its work.
@@ -73,11 +87,13 @@ var (
 	unstoredSuccess = loss("finished work is also repeated if its machine is lost before the store has the success")
 	// That looks like an image that does not boot. The user has to call Retry.
 	unluckyTask = badLuck + ", and fails"
-	// It is the limit unluckyImage. The halt may have rented machines for the last job, so all machines go.
+	// Before edition 3, a task has a fallback. The halt may have rented machines for the last job, so all machines go.
 	unluckyHalt = badLuck + ", and goes on with new machines"
 	badLuck     = loss("a task is stopped if three of its machines have accidents")
 	// It is the limit unseenOutage, for a task that has no restart left.
 	unseenOutageInTask = loss("a task can fail if its head is down too briefly to be noticed")
+	// It is the limit replacedHead, for the try of a task.
+	replacedSidecar = loss("a task starts again if its head is replaced for a fault or before edition 3")
 )
 
 // The remaining limits lose neither work nor data. These concern bad images.
@@ -86,6 +102,10 @@ const (
 	unluckyImage limit = "bad luck halts a good image"
 	// Once HaltAfter machines have come up, further boots that fail look like an outage.
 	luckyImage limit = "an image that fails two boots in three is not halted"
+	// A single-use agent that has exited with 0 and is not listed looks like one that has done its job.
+	provenByLie limit = "a false list proves an image whose agents do nothing"
+	// The store has lost its spec, and no list of a provider has it. The operator has to drain it.
+	presumedSpec limit = "a member that was taken back keeps its old image"
 	// A refusal without a cause looks the same as expired credentials.
 	refusedImage limit = "an image that the provider refuses is never halted"
 )
@@ -96,6 +116,10 @@ const (
 	untimedExit limit = "with the script of an earlier release, a task has the status of a rank that failed later"
 	// That looks like an outage, so each of the five lost tries takes up to two hours.
 	frozenTask limit = "a task whose machines all freeze fails only after hours"
+	// This is a fault: nothing counts the tries that a head has spoiled. The operator has to give the head a good image.
+	spoiledByHead limit = "a task whose head keeps failing gets no result"
+	// A fault of the program or of a peer can end the same rank first each time, as a bad machine would.
+	wrongBlame limit = "a good machine of a task is replaced after failed tries"
 )
 
 // These limits make jobs wait.
@@ -130,10 +154,18 @@ const (
 	lossAtStart limit = "after a restart, the job of a dead machine is requeued late"
 	// Its probe last saw a job, which may go on behind a network cut.
 	frozenInOutage limit = "a machine that froze during a job keeps its place for the hour of an outage"
-	// Only the members of a quorum can come back, so a single head still leaves, and new workers wait for its successor.
-	lateRegret limit = "jobs wait for the drains of a removal that was taken back"
+	// The workers are drained first, or a full queue would hold the head for ever.
+	awaitedJobs limit = "new jobs wait while a planned change of their head waits for the running ones"
 	// Nothing is stored about a shortage, so the new process has to see it last for five minutes again.
 	forgottenShortage limit = "a restart lets a group keep its warm machines for longer"
+	// Machines that have failed or got no job say that the next would fare no better, so the tries are spaced out.
+	backOff limit = "a job waits for the pause between two tries"
+	// This is a fault: the list goes out before the address of a machine that has rebooted is looked up again.
+	staleAddress limit = "a client restarts with the old address that a restored store has for its server"
+	// It has no other way to get the new addresses of a group that it needs.
+	smallQuorumRestart limit = "a quorum of one or two is down while a member restarts"
+	// Nothing is left of the earlier database, neither a disk nor a record.
+	forgottenFounding limit = "a group founds a new database after the loss of all disks and of the store"
 )
 
 // These limits cost money.
@@ -160,6 +192,17 @@ const (
 	unseenOutage limit = "an exit counts, because the head is back before the service has looked"
 	// It may need that time to save its work.
 	slowRank limit = "a gang is billed while a healthy rank takes its whole drain to stop"
+	// It cannot run meanwhile, and nobody knows how long that will last.
+	restingTask limit = "a task gives good machines back while it lacks a rank or its head"
+	// Nothing tells which of several in a slot has the data. Before edition 3 it is also a fault: a rollout can replace the older
+	// members, which vouch for the database, before the forgotten one has gone.
+	keptOrphan limit = "a forgotten member without data stays until a person gives it up"
+	// This is a fault: it is held for the slip, and so is not known to have had an accident. It still goes in a safe turn.
+	downInSlip limit = "a member that is down when its group is put back is replaced without its tolerance"
+	// The time of its boot may have run out just before it got ready.
+	lateBoot limit = "a machine of a cluster is replaced although it has just begun to work"
+	// Nothing tells it from an agent that the job system has dismissed, and its probe sees no job.
+	dismissedByLie limit = "an idle named agent is replaced during a false list"
 )
 
 // The library gets these times to act. Nothing is charged before they have passed.
@@ -190,6 +233,8 @@ const (
 
 	// blindTime is how long the failure of a member may go unseen.
 	blindTime = 12 * time.Second
+	// lastReportTime is how long a report shows that its machine has a disk, plus the call that relies on it.
+	lastReportTime = blindTime + latency
 	// foundingTime is how long a database has for its first good check. It is two minutes from the start of
 	// a founder, less the time in which the others start.
 	foundingTime = 105 * time.Second
@@ -260,6 +305,13 @@ var rareLimits = []rareLimit{
 		string(lateHalt) + ", because its agents hang in waves, and a wave can count as one failure"},
 }
 
+// The operator also helps the library before a story has to converge:
+//
+//   - The spending cap and the maximum age are lifted, because either can keep a group from coming to rest.
+//   - A cluster gets a good image. Every half hour, its halts are ended, and the drains that a kill or a restore has lost are repeated.
+//   - After a restore, the service is resumed every 20 minutes, and a teardown that finds forgotten machines is repeated.
+//   - What the status or a scaler advises is done, such as to remove a forgotten group, or to switch a member on.
+
 // The judge's world is also simpler than the real one, so it says nothing about what lies outside these bounds:
 //
 //   - A call takes effect when it is sent. If a former leader made a call before it woke up, that call has no effect.
@@ -272,17 +324,21 @@ var rareLimits = []rareLimit{
 //   - A queue without a list has no agents that run and do not work, because nothing would show that.
 //   - Only the groups of scalers are removed or renamed. If a deploy drops the scaler, the old agents get no new jobs, and
 //     the operator waits for the running ones before a teardown, and deletes their registrations.
-//   - A quorum has one, three, four or five members, no secrets, and disks that are never full and lose no write. A program
-//     lacks its quorum only while the store knows that group's machines.
+//   - A quorum has one, three, four or five members, no secrets, and disks that are never full and lose no write. Before
+//     edition 3, a program lacks its quorum only while the store knows that group's machines. That is so in each edition for a
+//     program without the membership, and no new member joins meanwhile. Members that have joined find each other at new addresses.
+//     A machine gets no new address before its user data has run, and no program loses both the store and the membership.
 //   - Workers need one head or one quorum of three. They have no reserve and no cap, a story of theirs has no restore, and its
 //     spells take at most 15 minutes. A head that restarts in place keeps its registrations.
 //   - A task has at most four machines and one head, and its spells take at most 15 minutes. Its store is restored only after
 //     its result was kept. A program exits with 0 before it is done only for a checkpoint, after a SIGTERM for one of its ranks.
+//     A sidecar never gets a bad image, and a program never harms its head.
 //   - Of a scaler's rollout, the judge checks the canary, but not the rest of the budget.
 
 // accepts returns applies, and records that the story has met the limit.
 func (w *world) accepts(l limit, applies bool) bool {
-	if applies {
+	if applies && w.verdict.limits[l] == 0 {
+		w.logf("(it is accepted that %s)", l)
 		w.verdict.limits[l] = 1
 	}
 	return applies
@@ -297,10 +353,4 @@ func rareLimitOf(t *testing.T, story int, o offence) string {
 		}
 	}
 	return ""
-}
-
-func (v verdict) noteLimits(t *testing.T) {
-	for _, l := range slices.Sorted(maps.Keys(v.limits)) {
-		verify.Note(t, "runs that allow that "+string(l), v.limits[l])
-	}
 }

@@ -71,6 +71,7 @@ type machine struct {
 	queueStanding
 	switches
 	boots
+	addresses
 	standing
 	poolStanding
 	reserveStanding

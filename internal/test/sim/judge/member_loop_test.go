@@ -262,6 +262,9 @@ func (w *world) compose(m *machine) memberReport {
 		form.Set("repeats", "1")
 		form.Set("health", strings.TrimPrefix(m.lastCheck, "failed"))
 	}
+	if form.Set("leaver", string(handOverIdle)); m.try != nil {
+		form.Set("leaver", string(handOverRunning))
+	}
 	if m.wasStopped {
 		form.Set("stopped", "1")
 	}

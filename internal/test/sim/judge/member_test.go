@@ -50,6 +50,7 @@ type member struct {
 type scriptFiles struct {
 	hasStarted, hasServed bool
 	isDone                bool
+	hasData               bool // so it stays armed in a drain
 	round                 string
 	list                  string
 }
@@ -87,10 +88,10 @@ func (m *machine) recall() {
 	m.applied = m.have
 }
 
-// hasPresentScript reports whether a machine runs the present script. A reboot fetches that, which only tasks rely on, so the
-// other stories keep their script and their numbers.
+// hasPresentScript reports whether a machine runs the present script. A reboot fetches that, which only tasks and new
+// addresses rely on, so the other stories keep their script and their numbers.
 func (w *world) hasPresentScript(m *machine) bool {
-	return w.cluster.reportsNews || w.hasTask() && m.hasBooted
+	return w.cluster.reportsNews || m.hasBooted && (w.hasTask() || w.cluster.addressesChange)
 }
 
 // runMember is one round of the script's loop.
@@ -217,12 +218,17 @@ func (w *world) askKeeper(m *machine, report memberReport) bool {
 	if m.rebooted {
 		m.told["founding"] = "0"
 	}
-	if m.have, m.disk.list = m.told["version"], m.told["list"]; m.told["why"] != why && m.told["why"] != "" {
+	if m.have != m.told["version"] {
+		m.have, m.disk.list = m.told["version"], m.told["list"]
+	}
+	if m.told["why"] != why && m.told["why"] != "" {
 		w.logf("%v: %s", m, m.told["why"])
 	}
+	m.disk.hasData = m.disk.hasData || m.told["swactor_data"] != "" && w.hasPresentScript(m)
 	w.noteReport(m, report)
 	w.noteHeard(m, report)
-	w.rebalance(m)
+	w.noteReturn(m)
+	w.fillShards(m)
 	return true
 }
 
@@ -334,12 +340,12 @@ func (w *world) machinesIn(variable string) (found []*machine) {
 	return found
 }
 
-func (w *world) machineAt(host string) *machine {
-	for _, m := range w.leases {
-		if m.host() == host {
-			return m
+// listedAsUp returns the members of its own group that the last list of a machine calls up.
+func (w *world) listedAsUp(m *machine) (up []*machine) {
+	for line := range strings.Lines(m.disk.list) {
+		if fields := strings.Fields(line); fields[0] == string(m.group.spec.GroupID) && fields[4] == "up" {
+			up = append(up, w.machineAt(fields[3]))
 		}
 	}
-	require.FailNow(w.t, "no machine has this address", host)
-	return nil
+	return up
 }

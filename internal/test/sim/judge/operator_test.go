@@ -20,6 +20,7 @@ type operator struct {
 	restored   bool            // the library may have paused itself
 	backups    []time.Duration // when those were taken that may be restored
 	restoredBy time.Duration   // when the last restore is due
+	restoreOld func()          // puts back the backup of the warm-up, or is nil
 	tearsDown  bool
 	teardownAt time.Duration
 	tornDown   bool // Teardown has returned

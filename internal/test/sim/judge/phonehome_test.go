@@ -148,7 +148,7 @@ func (w *world) phone(m *machine) {
 	if strings.HasPrefix(order, "every-boot\n") {
 		m.wasArmed, m.startsAtBoot, order = true, true, "run"
 	} else if order == "drain" || order == "stop" {
-		m.startsAtBoot = false
+		m.startsAtBoot = m.startsAtBoot && m.disk.hasData
 	}
 	switch w.obeySwitch(m, order); {
 	case state == "ended":

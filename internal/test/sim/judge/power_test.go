@@ -95,7 +95,8 @@ func (w *world) unplug(m *machine, s step) {
 	w.logf("%v is off", m)
 	w.halt(m, switchedOff)
 	m.dismissed = m.dismissed || m.group.role != quorumRole // it is replaced as soon as the provider calls it dead
-	if s.pick%5 == 1 && m.group.role == quorumRole {        // a watcher of the provider's events
+	m.hasFailed = true
+	if s.pick%5 == 1 && m.group.role == quorumRole { // a watcher of the provider's events
 		w.report(m, provisioning.Observation{Kind: provisioning.NodeLost, Reason: "it was stopped"})
 	}
 	if s.pick%4 != 3 {
@@ -123,6 +124,9 @@ func (w *world) halt(m *machine, h health) {
 
 // boot starts the loop of phonehome: from the user data, which runs only once, or from the script of an armed machine.
 func (w *world) boot(m *machine) {
+	if w.cluster.addressesChange && m.hasBooted && m.group.role.keepsData() {
+		w.changeAddress(m)
+	}
 	w.inThisBoot(m, m.between(15*time.Second, 90*time.Second), func() {
 		if m.health != hung {
 			return

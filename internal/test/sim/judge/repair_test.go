@@ -27,6 +27,8 @@ const (
 	notOmitted omission = iota
 	omittedFromShape
 	omittedWithKeeper // the keeper lacks the group too, so nothing but the store says that it has data
+	lacksMembership   // the keeper has it as an ordinary group
+	lacksCount        // the shape has it with a count of 0, which erases nothing in edition 3
 )
 
 // quorum returns the quorum of the story, or nil.
@@ -37,17 +39,17 @@ func (w *world) quorum() *group {
 	return nil
 }
 
-// omitQuorum takes a retained quorum out of the shape, and puts it back later. A new keeper takes a deploy.
+// omitQuorum makes a slip with a retained quorum, and corrects it later. A new keeper takes a deploy.
 func omitQuorum(how omission) func(*world, step) bool {
 	return func(w *world, s step) bool {
 		g := w.quorum()
-		if g == nil || !w.cluster.retainsQuorum || g.omission != notOmitted || !w.serves() || how == omittedWithKeeper && !w.hasStoredQuorum(g) {
+		if g == nil || g.omission != notOmitted || !w.serves() || !w.survives(g, how) {
 			return false
 		}
 		set := func(to omission) {
 			g.omission = to
 			w.operator.revision++
-			if how == omittedWithKeeper {
+			if how == omittedWithKeeper || how == lacksMembership {
 				w.deploy(step{lasts: 10 * time.Second})
 			}
 		}
@@ -56,9 +58,30 @@ func omitQuorum(how omission) func(*world, step) bool {
 		w.after(s.lasts, func() {
 			w.logf("%s is in the shape again", g.spec.GroupID)
 			set(notOmitted)
+			for _, m := range g.rented {
+				m.dismissed = m.dismissed || w.accepts(downInSlip, m.hasDisk() && m.ailingSince != 0)
+			}
 		})
 		return true
 	}
+}
+
+// survives reports whether the manual promises that a slip erases nothing.
+func (w *world) survives(g *group, how omission) bool {
+	switch how {
+	case lacksCount:
+		return w.hasNewRules() && w.cluster.isRetained() && w.hasStoredQuorum(g) || w.cluster.editions.areAllNew()
+	case omittedFromShape:
+		return w.cluster.isRetained()
+	}
+	return w.cluster.isRetained() && w.hasStoredQuorum(g)
+}
+
+// holdsStrays reports whether the present slip erases nothing even without the store. That takes a group of edition 3.
+func (w *world) holdsStrays() bool {
+	how := w.quorum().omission
+	hasKeeper := how != omittedWithKeeper || len(w.groups) > 1
+	return w.cluster.editions.areAllNew() && hasKeeper && how != lacksMembership
 }
 
 // hasStoredQuorum reports whether the store knows the machines of a quorum, and no restore is about to change that.
@@ -77,20 +100,25 @@ func (w *world) giveUp(m *machine, _ step) bool {
 	return true
 }
 
-// erase gives up the data of a group, as the manual says: the operator sets the count to 0, and sets it
-// back a little after the last machine has gone.
+// erase gives up the data of a group, as the manual says: the operator sets the count to 0, gives up the
+// members if edition 3 may hold them, and sets the count back a little after the last machine has gone.
 func (w *world) erase(g *group) bool {
 	count := g.spec.Count
 	if count == 0 || !g.role.keepsData() || g.omission != notOmitted {
 		return false
 	}
 	g.spec.Count = 0
-	g.condemn()
+	w.condemnAtZero(g)
 	w.reshaped(g)
 	var emptyFor time.Duration
 	var await func()
 	await = func() {
-		g.condemn() // the service may have rented another before it got the order
+		w.condemnAtZero(g) // the service may have rented another before it got the order
+		if !w.cluster.editions.areAllOld() {
+			for _, m := range g.rented {
+				w.giveUp(m, step{})
+			}
+		}
 		if !lasts(&emptyFor, w.serves() && g.omission == notOmitted && g.count((*machine).isBilled) == 0, time.Minute) {
 			w.after(time.Minute, await)
 			return
@@ -100,6 +128,23 @@ func (w *world) erase(g *group) bool {
 	}
 	w.after(time.Minute, await)
 	return true
+}
+
+// condemnAtZero records that a count of 0 is an order to erase, unless edition 3 holds the group.
+func (w *world) condemnAtZero(g *group) {
+	if g.role != quorumRole || !w.cluster.editions.areAllNew() {
+		g.condemn()
+	}
+}
+
+// retirePresumed drains the members that were taken back with an old image.
+func (w *world) retirePresumed(g *group) {
+	for _, m := range g.rented {
+		isOutdated := m.hasDisk() && m.image != g.image && !m.retired
+		if w.accepts(presumedSpec, m.wasAdopted && isOutdated) {
+			w.retire(m, step{})
+		}
+	}
 }
 
 // answerCall acts only if the service says that a quorum needs a person, and tries the harmless remedy first.
@@ -119,7 +164,7 @@ func (w *world) answerCall(g *group) {
 		return
 	}
 	for _, m := range g.rented {
-		if m.hasDisk() && (m.health != running || m.stopped) {
+		if m.hasDisk() && (m.health != running || m.stopped || m.draining) {
 			w.verdict.seen[calledToSwitchOn]++
 			w.reboot(m, step{})
 			w.switchOn(m)
@@ -132,7 +177,8 @@ func (w *world) takeLastResort(g *group, concerns []members.Concern) bool {
 		return slices.ContainsFunc(concerns, func(c members.Concern) bool { return c.Node == slot })
 	}
 	for _, m := range g.rented {
-		if m.hasDisk() && !m.forgotten && isNamed(m.key.Node) && w.canNeverLeave(m) && w.giveUp(m, step{}) {
+		isStuck := m.hasDisk() && !m.forgotten && isNamed(m.key.Node) && w.canNeverLeave(m)
+		if (isStuck || w.isEmptyOrphan(m)) && w.giveUp(m, step{}) {
 			w.verdict.seen[calledToGiveUp]++
 			return true
 		}
@@ -149,16 +195,36 @@ func (m *machine) canRecover() bool {
 	return m.hasDisk() && m.image.flaw == sound && (m.startsAtBoot || m.health == running && !m.stopped && !m.draining)
 }
 
-// canNeverLeave reports whether a member has to leave, but is the only one, or cannot hand its data over.
+// canNeverLeave reports whether a member has to leave, but is the only one, or cannot hand its data over. A single database
+// that can serve has to do so first.
 func (w *world) canNeverLeave(m *machine) bool {
 	if m.group.size() == 1 {
-		return m.image != m.group.image || m.retired || !m.canRecover()
+		isDue := m.image != m.group.image || m.retired
+		return w.accepts(loneMember, isDue && (w.passesCheck(m) || m.database == nil) || !m.canRecover())
 	}
-	return m.group.handsOver && !m.canRecover() && slices.ContainsFunc(m.group.databases, w.hasMajority)
+	return w.accepts(stuckShards, m.group.handsOver && !m.canRecover() && slices.ContainsFunc(m.group.databases, w.hasMajority))
 }
 
-// isBeyondRepair reports whether a quorum has lost its majority for good, or the store has forgotten a machine with its data.
+// isEmptyOrphan reports whether a look at the disk of a forgotten machine shows that the database does not need it.
+func (w *world) isEmptyOrphan(m *machine) bool {
+	if !m.forgotten || !m.hasDisk() {
+		return false
+	}
+	isVoter := func(db *database) bool { return slices.Contains(db.voters, m) }
+	return w.accepts(keptOrphan, len(m.shards) == 0 && !slices.ContainsFunc(m.group.databases, isVoter))
+}
+
+// isBeyondRepair reports whether a quorum has lost its majority for good.
 func (w *world) isBeyondRepair(g *group) bool {
-	canRecover := func(db *database) bool { return isMajority(db.voters, (*machine).canRecover) }
-	return !slices.ContainsFunc(g.databases, canRecover) || g.count(func(m *machine) bool { return m.forgotten && m.isBilled() }) > 0
+	mostAre := func(is func(*machine) bool) bool {
+		return slices.ContainsFunc(g.databases, func(db *database) bool { return isMajority(db.voters, is) })
+	}
+	switch {
+	case mostAre((*machine).canRecover):
+		return false
+	case !slices.ContainsFunc(g.databases, (*database).hasMostDisks):
+		return true
+	}
+	isSound := func(m *machine) bool { return m.hasDisk() && m.image.flaw == sound }
+	return w.accepts(brokenMajority, !mostAre(isSound)) || w.accepts(disarmedMember, !w.cluster.reportsNews)
 }

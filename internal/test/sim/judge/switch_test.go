@@ -44,9 +44,6 @@ func (m *machine) isArmed() bool { return m.arm == "done" }
 
 func (w *world) setupRuns(m *machine) bool { return w.now < m.createdAt+w.setupTime }
 
-// host changes with each start.
-func (m *machine) host() string { return string(m.lease) + strings.Repeat("x", m.starts) + ".test" }
-
 // inThisBoot schedules an event that a stop of the machine cancels.
 func (w *world) inThisBoot(m *machine, d time.Duration, do func()) {
 	stops := m.stops

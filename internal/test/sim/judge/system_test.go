@@ -160,8 +160,8 @@ func (w *world) takeSurvey() agents.Survey {
 		return agents.Survey{Waiting: w.waitingJobs(), Unlisted: true}
 	}
 	s := agents.Survey{Waiting: w.waitingJobs(), Agents: map[string]agents.State{}, Free: map[string]int{}, CannotClose: w.isPlainQueue()}
-	for _, m := range w.machines { // an agent that has exited with 0 and is not listed counts as having had a job
-		if m.image.flaw == doesNothing && m.agentExited && w.pool.MaxUses == 1 && w.suffers(listsNobody) {
+	for _, m := range w.machines {
+		if m.image.flaw == doesNothing && m.agentExited && w.pool.MaxUses == 1 && w.accepts(provenByLie, w.suffers(listsNobody)) {
 			m.image.proven = true
 		}
 	}

@@ -18,9 +18,10 @@ var taskDrills = []struct {
 	name string
 	task taskSetting
 	// isSlow gives the machines the script of an earlier release, which takes seconds to get an order.
-	isSlow bool
-	steps  []step
-	shows  incident // besides its steps
+	isSlow   bool
+	editions editions
+	steps    []step
+	shows    incident // besides its steps
 }{
 	{
 		name: "a drain of a gang that checkpoints", task: taskSetting{isGang: true, program: program{ending: succeeds, checkpoints: true}},
@@ -46,6 +47,11 @@ var taskDrills = []struct {
 	{
 		name: "a gang with a sidecar that fails", task: taskSetting{isGang: true, hasSidecar: true, maxRestarts: 1, program: program{ending: failsInOneSlot}},
 		shows: releasedHead,
+	},
+	{
+		name: "a drain of a sidecar", task: taskSetting{isGang: true, hasSidecar: true, program: program{ending: succeeds}},
+		editions: edition3, steps: []step{{incident: "drain of a group"}},
+		shows: gangSuccess,
 	},
 	{
 		name: "a task that takes too long", task: taskSetting{maxDuration: 25 * time.Minute, program: program{ending: hangsInOneSlot}},
@@ -75,6 +81,7 @@ func playTaskDrills(t *testing.T) {
 			s := newTaskStory(setting{seed: 4, unreachable: provisioning.ClassNotStarted, expired: provisioning.ClassRejected, dialTimeout: time.Second},
 				&d.task, 3, d.task.hasSidecar)
 			s.cluster.warmUp, s.cluster.reportsNews, s.steps = 4*time.Minute, !d.isSlow, d.steps
+			s.cluster.editions = d.editions
 			v := play(t, s, nil)
 			if *logs {
 				play(t, s, t.Output())

@@ -203,7 +203,7 @@ func (w *world) beginRetry(last *taskRun) *taskRun {
 func (w *world) convergeTask() {
 	w.run(max(0, slices.Max(w.until[:])-w.now))
 	g, head := w.taskGroup(), w.taskGroup().needs
-	if head != nil && head.image.flaw != sound {
+	if head != nil && w.accepts(spoiledByHead, head.image.flaw != sound) {
 		w.newImage(head, sound)
 	}
 	hasEnded := func() bool {

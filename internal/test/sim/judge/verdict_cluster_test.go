@@ -20,7 +20,7 @@ const (
 	partialGang    offence = "minutes in which a partial gang is billed for too long"
 )
 
-var clusterOffences = []offence{lostDisks, lostShard, brokenQuorum, foundedTwice, stoppedTwice, neverBack, stoppedCommand, needlessCure,
+var clusterOffences = []offence{lostDisks, lostShard, twoHandOvers, strandedDatabase, brokenQuorum, foundedTwice, stoppedTwice, neverBack, stoppedCommand, needlessCure,
 	partialGang, leakedMachine, rentedTwice, notConverged, failedRequest}
 
 // These are counted in verdict.seen.
@@ -53,10 +53,11 @@ type clusterLedger struct {
 }
 
 type databaseStanding struct {
-	hasServed bool // it has had a majority, and so has data
-	hasPassed bool // a member has passed a check
-	foundedAt time.Duration
-	knownAt   time.Duration // since when the store can know that, or 0
+	hasServed    bool // it has had a majority, and so has data
+	hasPassed    bool // a member has passed a check
+	isUnrecorded bool // a backup from before its founding has been restored
+	foundedAt    time.Duration
+	knownAt      time.Duration // since when the store can know that, or 0
 }
 
 // memberStanding is what the verdict needs to know about a machine of a cluster.
@@ -66,6 +67,7 @@ type memberStanding struct {
 	leftWell    bool          // its command had no fault when it was first let go
 	ailingSince time.Duration // since when the library may suspect it, or 0
 	ailedAt     time.Duration // in uptime
+	hasFailed   bool          // it has been off, has exited three times, or has ailed for its tolerance
 	exitsSeen   int           // of its command, or of the rounds of its gang
 	lastExit    string        // the round of the last of those
 }
@@ -81,7 +83,8 @@ func (w *world) judgeFounding(m *machine) {
 	}
 	for _, earlier := range g.databases {
 		hasDisk := func(other *machine) bool { return other.database == earlier && other.hasDisk() }
-		if earlier.hasServed && !w.countsAsEmpty(earlier) && g.spec.Count > 0 && (earlier.knownAt != 0 || g.count(hasDisk) > 0) {
+		hadData := earlier.hasServed && !w.countsAsEmpty(earlier) && g.spec.Count > 0
+		if hadData && !w.accepts(forgottenFounding, earlier.knownAt == 0 && g.count(hasDisk) == 0) {
 			w.charge(foundedTwice, "%v founds a database, but %v had one", m, earlier.voters)
 		}
 	}
@@ -95,9 +98,14 @@ func (w *world) countsAsEmpty(db *database) bool {
 
 // noteReport is called when the service has answered a report.
 func (w *world) noteReport(m *machine, report memberReport) {
-	if m.forgotten { // a restored store may have its attempt, whose create is then repeated and finds it
-		isIt := func(member members.Member) bool { return member.Host == m.host() }
+	if m.forgotten { // a quorum may take it back, or a restored store may repeat its create
+		isIt := func(member members.Member) bool { return m.at(member.Host) != nil }
 		m.forgotten = !slices.ContainsFunc(members.List(w.process.controller, m.group.spec.GroupID), isIt)
+		if !m.forgotten && m.group.role == quorumRole {
+			w.logf("%v is on record again", m)
+			w.verdict.seen[adoptedDisk]++
+			m.wasAdopted = true
+		}
 	}
 	if db := m.database; db != nil && db.knownAt == 0 && m.hasServed && m.readyAt != 0 && w.serves() {
 		db.knownAt = w.now
@@ -114,6 +122,7 @@ func (w *world) noteClusterRestore(takenAt time.Duration) {
 			if db.knownAt >= takenAt {
 				db.knownAt = 0
 			}
+			db.isUnrecorded = db.foundedAt >= takenAt
 		}
 	}
 }
@@ -146,17 +155,21 @@ func (w *world) noteExit(m *machine) {
 		if m.round == "" || other.lastExit != m.round {
 			other.exitsSeen, other.lastExit = other.exitsSeen+1, m.round
 		}
-		other.dismissed = other.dismissed || other.exitsSeen >= 3
+		if other.exitsSeen >= 3 {
+			other.dismissed, other.hasFailed = true, true
+		}
 	}
 }
 
 // hasReasonToLeave reports whether the operator, the provider or the machine itself has given one. A reason
 // lasts, because a member may wait for its turn for hours.
 func (w *world) hasReasonToLeave(m *machine) bool {
-	isNew := m.readyAt == 0 || w.recent(m.readyAt) || !m.hasServed // its boot may have timed out
-	return m.dismissed || m.forgotten || m.standIn || m.leaving || m.orderedAway || isNew || w.operator.tearsDown ||
+	return m.dismissed || m.forgotten || m.standIn || m.leaving || m.orderedAway || w.isNew(m) || w.operator.tearsDown ||
 		m.ailingSince != 0 && w.now-m.ailingSince >= tolerance-time.Minute
 }
+
+// isNew reports whether the boot of a machine may have timed out.
+func (w *world) isNew(m *machine) bool { return m.readyAt == 0 || w.recent(m.readyAt) || !m.hasServed }
 
 // isDependable reports whether the library has no cause to keep workers away from a server.
 func (w *world) isDependable(m *machine) bool {
@@ -168,6 +181,9 @@ func (w *world) isDependable(m *machine) bool {
 // the list when it takes its turn, which may be a moment before the backend drains it. So the restart is
 // charged later if such a server then stays, unless the service has been interrupted meanwhile.
 func (w *world) mayRestartWorker(m *machine) bool {
+	if w.accepts(staleAddress, w.operator.restored && w.hasOldAddress(m)) {
+		return true
+	}
 	p, ran := w.process, w.commandRuns(m)
 	for _, server := range m.command.servers {
 		if !w.isDependable(server) {
@@ -187,12 +203,12 @@ func (w *world) mayRestartWorker(m *machine) bool {
 
 // judgeRestart is called before a command is stopped for new addresses. A quorum of one has no other way to get them.
 func (w *world) judgeRestart(m *machine) {
-	if m.group.role != quorumRole {
+	if m.group.role != quorumRole || m.group.omission == lacksMembership {
 		w.verdict.seen[workerRestart]++
 		return
 	}
 	w.verdict.seen[memberRestart]++
-	if w.judgeStop(m); m.lastCheck == "passed" && w.votes(m) && len(m.database.voters) > 2 && !w.isCondemned(m) {
+	if w.judgeStop(m); m.lastCheck == "passed" && w.votes(m) && !w.isCondemned(m) && !w.accepts(smallQuorumRestart, len(m.database.voters) <= 2) {
 		w.judgeQuorum(m)
 	}
 }
@@ -229,22 +245,42 @@ func (w *world) judgeMemberLeaving(m *machine) {
 	if isPartial && !w.hasReasonToLeave(m) {
 		w.verdict.seen[gangGivenBack]++
 	}
+	if g.role == workerRole && m.forgotten && w.passesCheck(m) && g.count(w.awaitsServerFor(m)) > 0 {
+		w.charge(stoppedCommand, "%v works, and goes for a successor that cannot start", m)
+	}
+	if w.hasTask() && g.role == headRole && !m.leaving {
+		w.judgeHeadOfTask(m)
+	}
 	if g.role == taskRole || w.isSidecar(g) {
 		w.judgeTaskLeaving(m)
 	} else if w.mayRecover(m) && !w.hasReasonToLeave(m) && (g.role != gangRole || !w.mayEndRound(m)) {
 		w.charge(stoppedCommand, "%v is ended without a reason", m)
+	} else if w.passesCheck(m) && !m.dismissed {
+		w.accepts(forgottenMember, m.forgotten && (g.role == headRole || g.role == gangRole))
+		w.accepts(lateBoot, !m.forgotten && w.isNew(m))
 	}
 	if db := m.database; g.role == quorumRole && !m.givenUp && db != nil && db.hasServed && m.hasDisk() && slices.Contains(db.voters, m) {
 		if w.votes(m) {
 			w.verdict.seen[memberTurn]++
+			w.judgeBesideHandOver(m, "is stopped")
 		} else {
 			w.verdict.seen[sickTurn]++
 		}
-		w.judgeStop(m)
-		w.judgeQuorum(m)
+		if w.judgeStop(m); !w.seemsUnstarted(m) {
+			w.judgeQuorum(m)
+		}
 	}
 	m.leftWell = m.leftWell || !m.leaving && w.commandRuns(m)
-	m.leaving, m.letGoBy, m.letGoAt = true, w.process, w.now
+	m.leaving, m.letGoBy = true, w.process
+}
+
+// awaitsServerFor returns a test for the successor of a forgotten worker that has not started, because it knows no server.
+func (w *world) awaitsServerFor(orphan *machine) func(*machine) bool {
+	return func(m *machine) bool {
+		isSuccessor := m.index == orphan.index && !m.forgotten && !m.leaving
+		waits := m.told["order"] == "wait" && !m.hasStarted && w.reachable(m)
+		return isSuccessor && waits && w.machinesIn(m.told["needed"]) == nil
+	}
 }
 
 // mayRecover reports whether a machine works, or has trouble that its tolerance has to cover.
@@ -276,10 +312,13 @@ func (w *world) isPartial(g *group) bool {
 // judgeClusterMinute is called once a minute.
 func (w *world) judgeClusterMinute() {
 	for _, m := range w.members() {
-		if db := m.database; m.ailingSince != 0 && m.group.role == quorumRole && db != nil && db.hasPassed && w.hasLostMajority(db) {
+		ailsInQuorum := m.ailingSince != 0 && m.group.role == quorumRole && !m.group.isPlain()
+		if db := m.database; ailsInQuorum && db != nil && db.hasPassed && w.hasLostMajority(db) {
 			m.ailingSince += time.Minute // the tolerance stands still
 		}
-		m.dismissed = m.dismissed || m.ailingSince != 0 && w.now-m.ailingSince >= tolerance-time.Minute
+		if m.ailingSince != 0 && w.now-m.ailingSince >= tolerance-time.Minute {
+			m.dismissed, m.hasFailed = true, true
+		}
 		if !w.reachable(m) || m.stopped {
 			w.noteAilment(m)
 		} else if w.uptime-m.ailedAt > withdrawalTime {
@@ -330,7 +369,7 @@ func (w *world) hasSettled(g *group) bool {
 	}
 	works := func(m *machine) bool {
 		return w.passesCheck(m) && m.readyAt != 0 && m.desired() && m.image == g.image && !m.retired && !m.forgotten && m.endsAt == 0 &&
-			(g.needs == nil || slices.ContainsFunc(m.command.servers, w.passesCheck)) &&
+			!w.hasOldAddress(m) && (g.needs == nil || slices.ContainsFunc(m.command.servers, w.passesCheck)) &&
 			(g.role != quorumRole || w.votes(m) && len(m.database.voters) == g.size())
 	}
 	return w.serves() && g.size() > 0 && g.count(works) == g.size() && g.count((*machine).isBilled) == g.size()

@@ -1,36 +1,36 @@
 //go:build proof
 
 // This file says what must not happen to the disks of a quorum. It looks only at the disks and at the calls that
-// the provider gets, and it knows three excuses: a person's order, a disk that the provider takes, and a database that
-// has never passed a check.
+// the provider gets. Apart from the limits, only a person's order excuses a loss.
 
 package judge
 
-import (
-	"slices"
-	"time"
-)
+import "slices"
 
 const (
-	lostDisks    offence = "majorities of disks destroyed"
-	lostShard    offence = "disks destroyed before their hand-over"
-	neverBack    offence = "members that start nothing after a reboot"
-	stoppedTwice offence = "healthy members stopped at once"
+	lostDisks        offence = "majorities of disks destroyed"
+	lostShard        offence = "disks destroyed before their hand-over"
+	twoHandOvers     offence = "members that leave during the hand-over of another"
+	strandedDatabase offence = "databases that have a majority of their disks and do not serve again"
+	neverBack        offence = "members that start nothing after a reboot"
+	stoppedTwice     offence = "healthy members stopped at once"
 )
 
 // These are counted in verdict.seen.
 const (
-	destroyedDisk  incident = "disk of a member that the service destroys"
-	singleDatabase incident = "story with a quorum of one"
-	returnedDisk   incident = "member that votes again after a reboot"
+	destroyedDisk   incident = "disk of a member that the service destroys"
+	singleDatabase  incident = "story with a quorum of one"
+	returnedDisk    incident = "member that votes again after a reboot"
+	unrecordedShard incident = "shard that goes with a founder whose start the store has forgotten"
+	adoptedDisk     incident = "forgotten member that the service takes back"
 )
 
 // diskStanding is what the verdict needs to know about the disk of a machine.
 type diskStanding struct {
-	givenUp   bool          // by a person
-	destroyed bool          // by the service, on its own
-	letGoAt   time.Duration // when the service last decided to end the machine
-	wasHalted bool          // and has not voted since
+	givenUp    bool // by a person
+	destroyed  bool // by the service, on its own
+	wasAdopted bool // after the store had forgotten it
+	wasHalted  bool // and has not voted since
 }
 
 // isCondemned reports whether a person has ordered the end of a disk.
@@ -50,22 +50,64 @@ func (w *world) judgeDestroy(m *machine) {
 	if m.group.role != quorumRole || db == nil || w.isCondemned(m) {
 		return
 	}
-	m.destroyed = true
-	if m.hasShard {
-		w.charge(lostShard, "%v has data that no other member has", m)
+	if m.destroyed = true; w.seemsUnstarted(m) {
+		w.verdict.seen[unrecordedShard] += len(m.shards)
+		return
+	}
+	if len(m.shards) > 0 { // nothing else that the service does can shrink the set of shards
+		w.charge(lostShard, "%v has the shards %v", m, m.shards)
 	}
 	if !db.hasServed || !slices.Contains(db.voters, m) {
 		return
 	}
 	w.verdict.seen[destroyedDisk]++
-	// A member that still worked when this one was let go may since have been taken by the provider, or given up.
 	hasDisk := func(other *machine) bool { return other != m && other.hasDisk() }
 	hadDisk := func(other *machine) bool {
-		return hasDisk(other) || other != m && !other.destroyed && other.votedAt >= m.letGoAt-blindTime
+		return hasDisk(other) || other != m && !other.destroyed && w.now-other.goneAt <= lastReportTime
 	}
 	if !isMajority(db.voters, hasDisk) && !w.accepts(lossInTurn, isMajority(db.voters, hadDisk)) && !w.countsAsEmpty(db) {
 		w.charge(lostDisks, "%v is destroyed, and most of %v have no disk", m, db.voters)
 	}
+}
+
+// seemsUnstarted reports whether the store has a silent founder as a machine that has never started, and no member has said otherwise.
+func (w *world) seemsUnstarted(m *machine) bool {
+	isUnknown := m.database.isUnrecorded && m.database.knownAt == 0
+	isOnRecord := !m.forgotten && !m.wasAdopted
+	isSilent := !w.reachable(m) || !m.loaded || !w.loops(m)
+	return w.accepts(earlyBackup, isUnknown && isOnRecord && isSilent && m.hasPower())
+}
+
+// judgeBesideHandOver is called for a step that no member may take while another one can still send it a shard.
+func (w *world) judgeBesideHandOver(m *machine, step string) {
+	for _, other := range m.group.rented {
+		sends := other.try != nil && w.now < other.try.endsAt && w.commandRuns(other)
+		if other != m && sends && !w.isCondemned(m) {
+			w.charge(twoHandOvers, "%v %s, and the leave command of %v still runs", m, step, other)
+		}
+	}
+}
+
+// noteReturn is called after each answer. A member that was let go is an ordinary one again if it has rebooted, and is listed as up.
+func (w *world) noteReturn(m *machine) {
+	if m.leaving && m.rebooted && m.group.role == quorumRole && slices.Contains(w.listedAsUp(m), m) {
+		w.logf("%v is back", m)
+		m.leaving, m.letGoBy, m.dismissed = false, nil, true
+	}
+}
+
+func (db *database) hasMostDisks() bool {
+	return db.hasServed && isMajority(db.voters, (*machine).hasDisk)
+}
+
+// judgeUnsettled is called for a group that has not come to rest in its time.
+func (w *world) judgeUnsettled(g *group) {
+	o := notConverged
+	isStranded := func(db *database) bool { return db.hasMostDisks() && !w.hasMajority(db) }
+	if g.role == quorumRole && slices.ContainsFunc(g.databases, isStranded) {
+		o = strandedDatabase
+	}
+	w.charge(o, "%s does not come to rest with %s: %v", g.spec.GroupID, g.image.name, w.machines)
 }
 
 // noteHalt is called before a machine loses its memory.

@@ -22,7 +22,7 @@ const (
 
 var headOffences = slices.Concat(scalerOffences, []offence{neverSignaled,
 	wrongAddresses, strandedWorker, heldForNobody, failedTooEarly, failedTooLate, untriedDeploy, oldCode,
-	lostDisks, brokenQuorum, foundedTwice, stoppedTwice, neverBack, stoppedCommand, needlessCure})
+	lostDisks, strandedDatabase, brokenQuorum, foundedTwice, stoppedTwice, neverBack, stoppedCommand, needlessCure})
 
 // These are counted in verdict.seen.
 const (
@@ -33,6 +33,7 @@ const (
 	troubleInTeardown incident = "trouble in a teardown"
 	heldMinute        incident = "minute in which a head stays for a job"
 	heldByNewProcess  incident = "minute in which a new process keeps a head for a job"
+	plannedMinute     incident = "minute in which a planned change of a head waits for a job"
 	lostItsHead       incident = "worker whose head has moved"
 	restartedAgent    incident = "agent that starts again"
 	followedHead      incident = "agent that starts again with a new head"
@@ -42,7 +43,7 @@ const (
 )
 
 var headCases = []incident{jobInTeardown, jobInRemoval, jobAtCountZero, removalTakenBack, troubleInTeardown, heldMinute, heldByNewProcess,
-	lostItsHead, restartedAgent, followedHead, forgivenExit, failedAtMaxExits, triedDeploy, curedCommand}
+	plannedMinute, lostItsHead, restartedAgent, followedHead, forgivenExit, failedAtMaxExits, triedDeploy, curedCommand}
 
 // headLedger is what the verdict needs to know about a story with a head.
 type headLedger struct {
@@ -67,9 +68,10 @@ type workerStanding struct {
 
 // headStanding is what the verdict needs to know about a head.
 type headStanding struct {
-	orderedAway bool // the service has been told to let its group go altogether
+	orderedAway bool          // the service has been told to let its group go altogether
+	orderedAt   time.Duration // in uptime, when that order last held
 	isLetGo     bool
-	isReplaced  bool // it was let go for a reason of its own
+	isReplaced  bool // it was let go for a reason of its own, which does not have to wait for jobs
 	wasOff      bool // and has not served since
 	heldFor     time.Duration
 }
@@ -89,10 +91,15 @@ func (w *world) noteHead() {
 	}
 	for _, head := range w.heads {
 		head.wasOff = head.health == switchedOff || head.wasOff && !w.servesJobs(head)
+		if w.endOrderedAt != 0 {
+			head.orderedAt = w.uptime
+		} else if !head.isLetGo && !w.recent(head.orderedAt) { // it has come back
+			head.orderedAway = false
+		}
 	}
 	isReliable := func(head *machine) bool { return w.servesJobs(head) && !w.maySeemDown(head) }
-	isPastReturn := !w.headGoes() && w.head().role == headRole && slices.ContainsFunc(w.heads, func(head *machine) bool { return head.orderedAway })
-	if w.headGoes() || w.accepts(lateRegret, isPastReturn) || !slices.ContainsFunc(w.heads, isReliable) {
+	drainsWorkers := w.headGoes() || w.accepts(awaitedJobs, slices.ContainsFunc(w.heads, w.awaitsJobs))
+	if drainsWorkers || !slices.ContainsFunc(w.heads, isReliable) {
 		trouble(headUnreliable)(w, step{lasts: time.Minute})
 	}
 	for _, m := range w.machines {
@@ -102,10 +109,16 @@ func (w *world) noteHead() {
 			w.verdict.seen[lostItsHead]++
 		}
 		m.worker.headStayedDown = m.worker.headStayedDown || w.headGoes() && w.now-w.headServedAt >= tolerance-time.Minute
-		if m.worker.headWent = m.worker.headWent || w.headGoes(); hasMoved || m.worker.headWent {
+		if m.worker.headWent = m.worker.headWent || drainsWorkers; hasMoved || m.worker.headWent {
 			m.worker.wasStranded, m.wasUnwanted = true, true
 		}
 	}
+}
+
+// awaitsJobs reports whether a head is to be replaced by plan, once its workers are drained.
+func (w *world) awaitsJobs(head *machine) bool {
+	isDue := head.retired || head.image != head.group.image
+	return w.hasNewRules() && head.group.role == headRole && isDue
 }
 
 // maySeemDown reports whether the service has cause to think that a head does not work.
@@ -115,7 +128,7 @@ func (w *world) maySeemDown(head *machine) bool {
 
 // noteOrders is called once a process has been told what the operator wants.
 func (w *world) noteOrders(p *process) {
-	isTold := w.head().spec.Count == 0 || w.head().omission != notOmitted
+	isTold := w.headIsRemoved()
 	if w.operator.tearsDown {
 		isTold = p.told.teardown || isTold && w.endToldTo == p
 	}
@@ -158,7 +171,8 @@ func (w *world) noteHeadLeaving(m *machine) {
 	}
 	hasOwnReason := m.image != m.group.image || m.retired || m.endsAt != 0 || m.exitsSeen >= 3 || m.ailingSince != 0
 	knowsOfEnd := w.endToldTo == w.process && w.now-w.endToldAt > longestTurnDelay
-	m.isLetGo, m.isReplaced = true, !m.orderedAway || hasOwnReason && !knowsOfEnd
+	goesAlone := !m.orderedAway || hasOwnReason && !knowsOfEnd
+	m.isLetGo, m.isReplaced = true, goesAlone && (m.group.role == quorumRole || w.mayNotAwaitWork(m))
 }
 
 // endProgram carries out an order of the service that ends the program of a machine. If that takes the head away from a
@@ -173,6 +187,8 @@ func (w *world) endProgram(m *machine, end func()) {
 	for _, worker := range inNeed {
 		switch {
 		case worker.hasHead():
+		case m.givenUp && w.mayRetainHead(): // a person has erased it
+		case w.accepts(movedQuorum, m.isReplaced && !w.mayNotAwaitWork(m) && m.group.role == quorumRole):
 		case w.accepts(replacedHead, m.isReplaced), w.accepts(headIsOff, m.wasOff), w.accepts(cutOutlastsDrain, w.outlastsDrain(worker)):
 		default:
 			w.charge(killedJob, "%v is ended while %v has a job", m, worker)
@@ -198,9 +214,10 @@ func (w *world) judgeAddresses(user string, heads []*machine) {
 	}
 }
 
-// mayNotKnowLoss reports whether a head has vanished, and the service has not destroyed it, or has done so just now.
+// mayNotKnowLoss reports whether a head has vanished, and the service has not let it go, or has had no time to learn of its end.
 func (w *world) mayNotKnowLoss(head *machine) bool {
-	return head.health == gone && (!head.isLetGo || w.now-head.goneAt < callLag)
+	isNewProcess := w.process != nil && w.now-w.process.startedAt < callLag
+	return head.health == gone && (!head.isLetGo || w.now-head.goneAt < callLag || isNewProcess && !head.stopped)
 }
 
 // noteRest is called with each order for an agent that rests. It is empty if no answer has come.
@@ -302,6 +319,9 @@ func (w *world) judgeHeadMinute() {
 		if w.verdict.seen[heldMinute]++; w.process.startedAt > w.endOrderedAt {
 			w.verdict.seen[heldByNewProcess]++
 		}
+	}
+	if slices.ContainsFunc(w.heads, w.awaitsJobs) && len(w.workersInNeed()) > 0 {
+		w.verdict.seen[plannedMinute]++
 	}
 	isDue := w.newAtZero != nil && !w.groups[0].lacksFallback && !w.wasTried(w.newAtZero) && w.systemWorks() && w.machinesAreToBeHad()
 	if lasts(&w.untriedFor, canAct && isDue, reactionTime) {

@@ -38,6 +38,8 @@ func (w *world) judgeLoss(j *job) {
 		w.charge(repeatedJob, "%s has succeeded on %v, and its result is on the way", j.id, j.on)
 	case !j.run.ended && w.busy(j.on):
 		w.charge(killedJob, "%s loses %v, which works", j.id, j.on)
+	default:
+		w.accepts(unreportedJob, j.run.succeeded)
 	}
 }
 
@@ -72,7 +74,7 @@ func (w *world) mustHaveHalted(image *image, g *group) bool {
 			return false
 		}
 	}
-	return image.failures >= limit && w.hasGoodFallback()
+	return image.failures+image.forgiven >= limit && w.hasGoodFallback() && !w.accepts(briefTrial, image.failures < limit)
 }
 
 // noteSurvivors records that a machine with an image that may last seems to have been up for half an
@@ -148,13 +150,18 @@ func (w *world) noteTrial(m *machine) {
 	switch image := m.image; {
 	case image.flaw == sound:
 	case m.takesJobs(), m.exitStatus == "0", m.drained && m.readyAt != 0 && w.now-m.silentAt < checkTime:
-		image.failures = 0
-		image.proven = image.proven || image == m.group.image && m.uses == w.pool.MaxUses && w.now-image.setAt >= provingTime
+		w.forgiveImage(image, image == m.group.image && m.uses == w.pool.MaxUses && w.now-image.setAt >= provingTime)
 	case m.retired, m.standIn && m.drained: // it has left for a reason that does not count
 	case m.health == dead && m.price == spotPrice: // the provider seems to have taken it back
 	case m.failed, w.now-m.createdAt >= w.pool.retry.BootstrapTimeout:
 		image.failures++
 	}
+}
+
+// forgiveImage is called for a machine that goes before it could show the flaw of its image.
+func (w *world) forgiveImage(image *image, provesIt bool) {
+	image.failures, image.forgiven = 0, image.forgiven+image.failures
+	image.proven = image.proven || w.accepts(briefTrial, provesIt)
 }
 
 // judgeTurn judges a busy machine that is closed to jobs for its spec, its age or its price.

@@ -301,7 +301,8 @@ func (w *world) judgeEnroll(name string) {
 // judgeReservedLeaving judges the first call that is meant to end a machine of the reserve.
 func (w *world) judgeReservedLeaving(m *machine) {
 	g := m.group
-	m.uselessFor, m.image.failures = 0, 0 // it had no time to show a flaw
+	m.uselessFor = 0
+	w.forgiveImage(m.image, false)
 	switch {
 	case m.ranUnasked:
 		w.verdict.seen[noticedRunner]++
@@ -363,7 +364,7 @@ func (w *world) judgeReserveMinute() {
 		if lasts(&m.ranFor, acts && runs && !m.leaving, settleTime+reactionTime) {
 			w.charge(unnoticedRunner, "%v has run for %v", m, m.ranFor)
 		}
-		if m.stops > 0 && m.image.flaw != sound && !m.leaving && w.now-m.bootedAt >= provingTime-time.Minute {
+		if m.stops > 0 && m.image.flaw != sound && !m.leaving && w.accepts(briefTrial, w.now-m.bootedAt >= provingTime-time.Minute) {
 			m.image.proven = true // a stopped machine ages like a running one
 		}
 	}

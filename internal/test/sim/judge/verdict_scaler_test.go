@@ -88,7 +88,7 @@ func (w *world) judgeScalerLeaving(m *machine) {
 	blind := w.suffers(systemDown) || w.suffers(systemThrottles) || lies && !w.accepts(loneAgent, w.pool.Max == 1) && troubledFor < time.Hour
 	blind = blind || w.needsHead() && w.now-w.headServedAt > reactionTime
 	// An agent that is absent and wanted counts as dismissed once its probe sees no job (S6), and a lie looks the same.
-	if w.namesAgents() && w.scheduler.probes && w.suffers(listsNobody) && m.seemedIdle {
+	if w.namesAgents() && w.scheduler.probes && w.accepts(dismissedByLie, w.suffers(listsNobody) && m.seemedIdle) {
 		return
 	}
 	isAboveMax := m.resized && w.recent(w.resizedAt)
@@ -249,6 +249,7 @@ func (w *world) judgeQueue() {
 	} else if braked || w.refusal.lastAt != 0 { // one machine at a time has to try
 		waiting = min(waiting, 1)
 	}
+	w.accepts(backOff, waiting < w.waitingJobs())
 	short := waiting > 0 && w.serves() && w.systemWorks() && w.machinesAreToBeHad() && !w.lacksNames()
 	if short {
 		stuck := w.sleepingSlots() + w.refusedSlots()
@@ -257,7 +258,7 @@ func (w *world) judgeQueue() {
 		}
 		short = waiting > w.roomOn(connects)+stuck*w.pool.places() && w.limitsAllowRent(stuck)
 	}
-	if short && w.namesPause() { // that time neither counts nor ends the wait
+	if short && w.accepts(backOff, w.namesPause()) { // that time neither counts nor ends the wait
 		return
 	}
 	if w.lacksTooLong(w.groups[0], &w.withoutRent, short) {

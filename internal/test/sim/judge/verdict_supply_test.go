@@ -141,6 +141,7 @@ func (w *world) sleepingSlots() (n int) {
 			n++
 		}
 	}
+	w.accepts(backOff, n > 0)
 	return n
 }
 

@@ -416,19 +416,25 @@ func (w *world) judgeTaskMinute() {
 	}
 }
 
+// judgeHeadOfTask judges the first call that is meant to end a sidecar, or another head that a task needs.
+func (w *world) judgeHeadOfTask(m *machine) {
+	isAtWork := func(user *machine) bool {
+		return user.group.role == taskRole && w.commandRuns(user) && !w.mayBeLeaving(user)
+	}
+	mayGo := w.hasReasonToLeave(m) && w.mayNotAwaitWork(m)
+	if slices.ContainsFunc(w.machines, isAtWork) && w.mayRecover(m) && !w.accepts(replacedSidecar, mayGo) {
+		w.charge(stoppedCommand, "%v is ended while its task runs", m)
+	}
+}
+
 // judgeTaskLeaving judges the first call that is meant to end a machine of a task, or a sidecar.
 func (w *world) judgeTaskLeaving(m *machine) {
 	if m.leaving {
 		return
 	}
 	if w.isSidecar(m.group) {
-		isInUse := func(user *machine) bool {
-			return user.group.role == taskRole && w.commandRuns(user) && !w.mayBeLeaving(user)
-		}
 		if w.isSpare(m) {
 			w.verdict.seen[releasedHead]++
-		} else if slices.ContainsFunc(w.machines, isInUse) && w.mayRecover(m) && !w.hasReasonToLeave(m) {
-			w.charge(stoppedCommand, "%v is ended while its task runs", m)
 		}
 		return
 	}
@@ -463,18 +469,19 @@ func (w *world) judgeSuccessor(m *machine) {
 	if last.part == nil || last.part.try.run != run || !last.wasSpared || w.isOver(run) {
 		return
 	}
+	failedOnIt := func(t *taskTry) bool { return t.has(func(p *part) bool { return p.machine == last && p.hasFailed() }) }
 	switch seen := w.verdict.seen; {
 	case last.isBad:
 		seen[blamedRightly]++
 	case w.triesBeyond(run, 0, (*part).seemsFailed) == nil && run.image.flaw == sound:
 		mayHaveRested := m.group.needs != nil || w.hasLostMachine(run)
-		mayHaveHalted := len(w.task.runs) > 1 && w.failedMachines(run, (*machine).hadAccident) >= haltAfter
-		if !mayHaveRested && !w.accepts(unluckyHalt, mayHaveHalted) {
+		mayHaveHalted := !w.cluster.editions.areAllNew() && len(w.task.runs) > 1 && w.failedMachines(run, (*machine).hadAccident) >= haltAfter
+		if !w.accepts(restingTask, mayHaveRested) && !w.accepts(unluckyHalt, mayHaveHalted) {
 			w.charge(stoppedCommand, "%v is replaced, although nothing has failed", last)
 		}
-	case run.program.ending != succeeds || run.image.flaw != sound:
+	case w.accepts(wrongBlame, run.program.ending != succeeds || run.image.flaw != sound):
 		seen[blamedForProgram]++
-	case !slices.ContainsFunc(run.tries, func(t *taskTry) bool { return t.has(func(p *part) bool { return p.machine == last && p.hasFailed() }) }):
+	case w.accepts(wrongBlame, !slices.ContainsFunc(run.tries, failedOnIt)):
 		w.logf("%v was replaced for the fault of another", last)
 		seen[blamedForPeer]++
 	}

@@ -61,6 +61,7 @@ type world struct {
 	task     taskUser
 	neighbor *neighbor // or nil
 
+	edition  int // of a cluster
 	operator operator
 	process  *process // nil while the service is down
 	former   *process // a leader that has lost the run and still lives, or nil

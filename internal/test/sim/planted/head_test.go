@@ -17,7 +17,7 @@ var headBugs = []judgedBug{
 		"if working != nil || owesRemoval", "if false && owesRemoval"},
 		"jobs killed"},
 	{bug{"a count of 0 is an ordinary drain", "members/order.go",
-		"return spec.Count <= len(spec.Except) &&", "return false &&"},
+		"return isEmptied &&", "return false && isEmptied &&"},
 		"jobs killed"},
 	{bug{"an exit counts during an outage", "agents/restart.go",
 		"order: orderExcuse, pause: c.Interval", "order: orderExit, pause: c.Interval"},

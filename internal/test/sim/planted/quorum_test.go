@@ -19,7 +19,7 @@ type judgedBug struct {
 
 // quorumBugs are found by the drills of the judge, which are part of its short form.
 var quorumBugs = []judgedBug{
-	{bug{"a sick member leaves one less than a majority", "members/quorum.go",
+	{bug{"a sick member leaves one less than a majority", "members/stage.go",
 		"case c.steady < c.majority:", "case c.steady < c.majority-1:"},
 		"quorums broken by the library"},
 	{bug{"each member seems to have applied the list", "members/quorum.go",
@@ -32,7 +32,7 @@ var quorumBugs = []judgedBug{
 		"m.handover == handoverDone", "(m.handover == handoverDone || m.handover == handoverFailed)"},
 		"disks destroyed before their hand-over"},
 	{bug{"any report of a loss opens the gate", "fold.go",
-		"o.Checked && n.isGuarded()", "n.isGuarded()"},
+		"o.Checked && n.hasData()", "n.hasData()"},
 		"majorities of disks destroyed"},
 	{bug{"a program without a group forgets that it is retained", "driver_data.go",
 		"range r.storage.shape.Retained {", "range r.storage.shape.Retained[:0] {"},
