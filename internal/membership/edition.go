@@ -15,6 +15,8 @@ type Rules struct {
 	SetsOptions bool
 	// HoldsEmptiedQuorum lets a quorum with a count of 0 run on until a person erases it.
 	HoldsEmptiedQuorum bool
+	// KeepsQuorumKeys refuses a file of provisiond in which a quorum that has machines could not be one any more.
+	KeepsQuorumKeys bool
 	// ToleratesExits gives a member of a quorum whose spec has worked its tolerance after the third exit too.
 	ToleratesExits bool
 	// AdoptsAlways takes forgotten members of a quorum back even if new ones could replace them.
@@ -43,6 +45,7 @@ func RulesOf(edition int) Rules {
 	return Rules{
 		SetsOptions:        true,
 		HoldsEmptiedQuorum: true,
+		KeepsQuorumKeys:    true,
 		ToleratesExits:     true,
 		AdoptsAlways:       true,
 		HoldsStrayOrphans:  true,

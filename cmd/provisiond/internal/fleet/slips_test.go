@@ -205,6 +205,8 @@ func TestAQuorumKeepsItsProtectionThroughLaterFiles(t *testing.T) {
 		{"3", []edit{noVersion, noMembership, newImage, zero, renamed, {}}, true},
 		{"3", []edit{renamed, noVersion, zero, noMembership, {"{bd:", "{db:"}}, true},
 		{"2", []edit{newImage, noMembership, noVersion, {}, renamed, {}}, true},
+		{"2", []edit{{"membership: quorum", "task: {}"}, newImage, {}}, true},
+		{"2", []edit{{"membership: quorum", "rollout: {surge: 1}"}, newImage, {}}, true},
 		{"2", []edit{noMembership, zero}, false},
 		{"1", []edit{noMembership, newImage}, false},
 	} {
