@@ -162,6 +162,8 @@ const (
 	backOff limit = "a job waits for the pause between two tries"
 	// This is a fault: the list goes out before the address of a machine that has rebooted is looked up again.
 	staleAddress limit = "a client restarts with the old address that a restored store has for its server"
+	// This is a fault: a backup from their first boot has the servers as starting, and they are listed as up one by one.
+	serversOneByOne limit = "a client restarts after a restore, although its server works"
 	// It has no other way to get the new addresses of a group that it needs.
 	smallQuorumRestart limit = "a quorum of one or two is down while a member restarts"
 	// Nothing is left of the earlier database, neither a disk nor a record.
@@ -194,7 +196,7 @@ const (
 	slowRank limit = "a gang is billed while a healthy rank takes its whole drain to stop"
 	// It cannot run meanwhile, and nobody knows how long that will last.
 	restingTask limit = "a task gives good machines back while it lacks a rank or its head"
-	// Nothing tells which of several in a slot has the data. Before edition 3 it is also a fault: a rollout can replace the older
+	// Nothing tells the service that its disk is empty. Before edition 3 it is also a fault: a rollout can replace the older
 	// members, which vouch for the database, before the forgotten one has gone.
 	keptOrphan limit = "a forgotten member without data stays until a person gives it up"
 	// This is a fault: it is held for the slip, and so is not known to have had an accident. It still goes in a safe turn.

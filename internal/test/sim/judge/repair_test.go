@@ -205,9 +205,11 @@ func (w *world) canNeverLeave(m *machine) bool {
 	return w.accepts(stuckShards, m.group.handsOver && !m.canRecover() && slices.ContainsFunc(m.group.databases, w.hasMajority))
 }
 
-// isEmptyOrphan reports whether a look at the disk of a forgotten machine shows that the database does not need it.
+// isEmptyOrphan reports whether a look at the disk of a forgotten machine shows that the database does not need it. That
+// includes a machine that was off before its address was on record, and so might have been a member.
 func (w *world) isEmptyOrphan(m *machine) bool {
-	if !m.forgotten || !m.hasDisk() {
+	isUnlocated := m.stops > 0 && !m.disk.hasStarted && !w.isListed(m)
+	if !m.hasDisk() || !m.forgotten && !isUnlocated {
 		return false
 	}
 	isVoter := func(db *database) bool { return slices.Contains(db.voters, m) }

@@ -99,8 +99,7 @@ func (w *world) countsAsEmpty(db *database) bool {
 // noteReport is called when the service has answered a report.
 func (w *world) noteReport(m *machine, report memberReport) {
 	if m.forgotten { // a quorum may take it back, or a restored store may repeat its create
-		isIt := func(member members.Member) bool { return m.at(member.Host) != nil }
-		m.forgotten = !slices.ContainsFunc(members.List(w.process.controller, m.group.spec.GroupID), isIt)
+		m.forgotten = !w.isListed(m)
 		if !m.forgotten && m.group.role == quorumRole {
 			w.logf("%v is on record again", m)
 			w.verdict.seen[adoptedDisk]++
@@ -113,6 +112,12 @@ func (w *world) noteReport(m *machine, report memberReport) {
 	if report.Get("health") == "failed" {
 		w.noteAilment(m)
 	}
+}
+
+// isListed reports whether the service shows a machine among the members of its group.
+func (w *world) isListed(m *machine) bool {
+	isIt := func(member members.Member) bool { return m.at(member.Host) != nil }
+	return slices.ContainsFunc(members.List(w.process.controller, m.group.spec.GroupID), isIt)
 }
 
 // noteClusterRestore records that the store has forgotten the databases that came up since a backup.
@@ -186,7 +191,8 @@ func (w *world) mayRestartWorker(m *machine) bool {
 	}
 	p, ran := w.process, w.commandRuns(m)
 	for _, server := range m.command.servers {
-		if !w.isDependable(server) {
+		seemsToBoot := server.database != nil && server.database.isUnrecorded && p != nil && w.now-p.startedAt < time.Minute
+		if !w.isDependable(server) || w.accepts(serversOneByOne, seemsToBoot) {
 			continue
 		}
 		if !w.hasReasonToLeave(server) {
@@ -338,7 +344,7 @@ func (w *world) judgeClusterMinute() {
 // hasLostMajority reports whether all members of a database still exist, and at most half of them work.
 func (w *world) hasLostMajority(db *database) bool {
 	isLost := func(m *machine) bool { return !m.hasDisk() || m.leaving || m.forgotten || !m.disk.hasServed }
-	return !w.hasMajority(db) && !slices.ContainsFunc(db.voters, isLost)
+	return !db.isUnknown() && !w.hasMajority(db) && !slices.ContainsFunc(db.voters, isLost)
 }
 
 // judgePartialGang counts a minute in which a gang is billed and lacks ranks. A rank that was healthy

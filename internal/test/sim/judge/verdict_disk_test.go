@@ -70,12 +70,13 @@ func (w *world) judgeDestroy(m *machine) {
 	}
 }
 
+func (db *database) isUnknown() bool { return db.isUnrecorded && db.knownAt == 0 }
+
 // seemsUnstarted reports whether the store has a silent founder as a machine that has never started, and no member has said otherwise.
 func (w *world) seemsUnstarted(m *machine) bool {
-	isUnknown := m.database.isUnrecorded && m.database.knownAt == 0
 	isOnRecord := !m.forgotten && !m.wasAdopted
 	isSilent := !w.reachable(m) || !m.loaded || !w.loops(m)
-	return w.accepts(earlyBackup, isUnknown && isOnRecord && isSilent && m.hasPower())
+	return w.accepts(earlyBackup, m.database.isUnknown() && isOnRecord && isSilent && m.hasPower())
 }
 
 // judgeBesideHandOver is called for a step that no member may take while another one can still send it a shard.

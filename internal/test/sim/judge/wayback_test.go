@@ -25,6 +25,7 @@ func TestRareWaysBack(t *testing.T) {
 		"a founder reboots with a new address before its first start":    700311,
 		"a founder is off when a backup from its first boot is restored": 700782,
 		"the first member that returns removes no other":                 700990,
+		"a restart waits until the last leaver has lost its vote":        900183,
 	} {
 		v := play(t, wayBackStories.Example(number), nil)
 		require.Empty(t, v.first, name)
@@ -34,7 +35,7 @@ func TestRareWaysBack(t *testing.T) {
 
 func TestProp_KeptDisksServeAgain(t *testing.T) {
 	seen, runs := judge(t, wayBackStories, verify.Target(1000, 2), clusterOffences)
-	requireIncidents(t, wayBackIncidents, seen, runs/500) // the short form is too short for all
+	requireIncidents(t, clusterIncidents, seen, runs/500) // the short form is too short for all
 	for _, what := range slices.Concat(slices.Sorted(maps.Keys(lapses)), []incident{adoptedDisk, movedShard, newAddress, changedEdition}) {
 		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/50)
 	}
