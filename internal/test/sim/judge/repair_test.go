@@ -177,7 +177,8 @@ func (w *world) takeLastResort(g *group, concerns []members.Concern) bool {
 		return slices.ContainsFunc(concerns, func(c members.Concern) bool { return c.Node == slot })
 	}
 	for _, m := range g.rented {
-		isStuck := m.hasDisk() && !m.forgotten && isNamed(m.key.Node) && w.canNeverLeave(m)
+		isOnRecord := m.hasDisk() && (!m.forgotten || w.isListed(m)) // it may have been taken back without a report
+		isStuck := isOnRecord && isNamed(m.key.Node) && w.canNeverLeave(m)
 		if (isStuck || w.isEmptyOrphan(m)) && w.giveUp(m, step{}) {
 			w.verdict.seen[calledToGiveUp]++
 			return true
