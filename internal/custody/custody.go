@@ -31,6 +31,9 @@ type Hooks[Config, Driver, Key, Kind any, Group ~string] struct {
 	// once for each machine that has it. A machine that is newer than the store counts from the first list on, and any
 	// other once it is an orphan. The result is empty unless orphans are destroyed.
 	Adoptable func(*Driver, Group) []Key
+	// Forgotten returns the listed machines that were not on record when the process started, and are no orphans yet. If
+	// lists lag, one of them may just have been destroyed.
+	Forgotten func(*Driver) []Key
 
 	// These are kinds of observations, which observation.go of the root package describes.
 	Adopt, Heard, Rebooted, TakeBack Kind

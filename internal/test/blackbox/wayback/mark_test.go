@@ -5,10 +5,12 @@
 package wayback
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/members"
 )
 
@@ -99,4 +101,31 @@ func TestACountOfZeroErasesNothing(t *testing.T) {
 		w.expectWell(count, 0)
 		require.Zero(w.t, w.appDown)
 	})
+}
+
+// The process that sees the loss of the store has no slot for the quorum, and the next one does not pause.
+func TestAQuorumThatIsPutBackRightAfterALostStoreFoundsNothing(t *testing.T) {
+	for name, slip := range map[string]func(*world){
+		"missing": func(w *world) {
+			w.groups, w.config.Shape.Groups = []members.Group{{ID: "app", Edition: 3}}, w.config.Shape.Groups[1:]
+		},
+		"count 0": func(w *world) { w.db().Count = 0 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, 1, func(w *world) {
+				groups, specs := w.groups, slices.Clone(w.config.Shape.Groups)
+				slip(w)
+				w.config.Store = new(fakebackend.Store)
+				for range 2 {
+					w.reload()
+					w.pass(10 * second)
+					w.press("resume")
+				}
+				w.groups, w.config.Shape.Groups = groups, specs
+				w.reload()
+				w.pass(20 * minute)
+				w.expectWell(1, 0)
+			})
+		})
+	}
 }
