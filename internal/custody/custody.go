@@ -34,6 +34,8 @@ type Hooks[Config, Driver, Key, Kind any, Group ~string] struct {
 	// Forgotten returns the listed machines that were not on record when the process started, and are no orphans yet. If
 	// lists lag, one of them may just have been destroyed.
 	Forgotten func(*Driver) []Key
+	// AwaitsList reports whether no list of a provider of the group has succeeded yet, so that an old store cannot have shown.
+	AwaitsList func(*Driver, Group) bool
 
 	// These are kinds of observations, which observation.go of the root package describes.
 	Adopt, Heard, Rebooted, TakeBack Kind
