@@ -109,8 +109,8 @@ waiting-test:
 
 .PHONY: computing-test
 computing-test:
-	GOGC=400 $(GO) test -p 3 -tags proof,scripts -skip '^($(LONG))$$' $(SLOWEST) $(call all-but,$(AUDITED) $(WAITING))
-	GOGC=400 $(GO) test -p 3 -tags proof,scripts,audit -skip '^($(LONG))$$' $(AUDITED)
+	GOGC=400 $(GO) test -p 3 -timeout 20m -tags proof,scripts -skip '^($(LONG))$$' $(SLOWEST) $(call all-but,$(AUDITED) $(WAITING))
+	GOGC=400 $(GO) test -p 3 -timeout 20m -tags proof,scripts,audit -skip '^($(LONG))$$' $(AUDITED)
 
 # The smaller forms of two long tests. They mostly use one core, so they run beside computing-test.
 .PHONY: shortened-test

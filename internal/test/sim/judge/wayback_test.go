@@ -26,6 +26,9 @@ func TestRareWaysBack(t *testing.T) {
 		"a founder is off when a backup from its first boot is restored": 700782,
 		"the first member that returns removes no other":                 700990,
 		"a restart waits until the last leaver has lost its vote":        900183,
+		"a resume comes before the adoption":                             100708,
+		"no list succeeds after a restore":                               100878,
+		"a lost store meets a failing hand-over of an older script":      100659,
 	} {
 		v := play(t, wayBackStories.Example(number), nil)
 		require.Empty(t, v.first, name)
