@@ -29,6 +29,7 @@ func TestRareWaysBack(t *testing.T) {
 		"a resume comes before the adoption":                             100708,
 		"no list succeeds after a restore":                               100878,
 		"a lost store meets a failing hand-over of an older script":      100659,
+		"a resume comes before the first list, and the slot is empty":    2300656,
 	} {
 		v := play(t, wayBackStories.Example(number), nil)
 		require.Empty(t, v.first, name)
