@@ -10,9 +10,9 @@ replace github.com/swactor/provisioning/contrib/github => ../../contrib/github
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261231034538-8c53a80db5c8
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261231034538-8c53a80db5c8
-	github.com/swactor/provisioning/contrib/github v0.0.0-20261231034538-8c53a80db5c8
+	github.com/swactor/provisioning v0.0.0-20261231043140-e658b188b6ac
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261231043140-e658b188b6ac
+	github.com/swactor/provisioning/contrib/github v0.0.0-20261231043140-e658b188b6ac
 )
 
 require (
