@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/membership"
 )
 
 const (
@@ -84,7 +85,9 @@ type holds struct {
 func (t *tenant) giveTicket(m *machine, a *answer) string {
 	m.answered = a.gist()
 	awaitsOrder := a.order == orderWait && !m.running || t.Membership == Gang
-	if awaitsOrder && !m.leaves() {
+	// A quorum of one waits for nothing else, but the checks of a larger group take longer than an interval anyway.
+	awaitsRestart := len(t.machines) == 1 && t.isChanging() && m.running
+	if (awaitsOrder || awaitsRestart) && !m.leaves() {
 		t.tickets++
 		m.ticket = fmt.Sprintf("%x-%x", int64(t.now), t.tickets) // the time tells it from those of an earlier process
 	}
@@ -109,10 +112,25 @@ func (t *tenant) reviewHolds() {
 	t.keeper.mu.Lock()
 	defer t.keeper.mu.Unlock()
 	for _, m := range t.machines {
-		if m.hold != nil && (!t.serving || m.leaves() || t.decide(m).order != m.answered.order) {
+		if m.hold != nil && (!t.serving || m.leaves() || t.hasNewOrder(m)) {
 			m.endHold(changedAnswer)
 		}
 	}
+}
+
+func (v *view) hasNewOrder(m *machine) bool {
+	d := v.decide(m)
+	return d.order != m.answered.order || d.program != m.answered.program
+}
+
+// isHurried reports whether a person is likely to wait for the next step of a program. A look at a large group costs too much for that.
+func (v *view) isHurried() bool {
+	return v.own != nil && len(v.machines) <= membership.MaxNamed && (v.Task != nil || v.isChanging())
+}
+
+// movesProgram reports whether a report may begin a batch, or end a run.
+func (m *machine) movesProgram(r report) bool {
+	return r.hooksOf != m.hooksOf || r.running != m.running || r.unsent != m.unsent
 }
 
 // movesOthers reports whether a report may change the orders of the other members of a quorum or a gang.

@@ -33,5 +33,7 @@ func (v *view) updateRemedy(m *machine) {
 		m.remedy = remedyLeft
 	case m.remedy == remedyLeft && isSuspected && m.toleratedUntil().Sub(v.wall) <= remedyLead:
 		m.remedy = remedyOrdered
+	case v.mayCure(m) && v.isOnTrial(m) && m.unwell.hasRun(v.patienceWith(m), v.now): // a trial has no suspicions (M20)
+		m.remedy = remedyOrdered
 	}
 }

@@ -137,7 +137,7 @@ func (v *view) followTries(r *rollout) {
 		if last, has := before[m]; has && last.round == t.round {
 			t.seenAt = last.seenAt
 		}
-		if mayRun := m.running || m.offered.number > 0; mayRun && !m.leaves() {
+		if mayRun := m.running && !v.isOfLastRun(m) || m.offered.number > 0; mayRun && !m.leaves() {
 			open = append(open, t)
 		}
 	}

@@ -35,6 +35,8 @@ type Rules struct {
 	DrainsAtShutdown bool
 	// PreparesForJobs sets PYTHONUNBUFFERED, and raises a task's limits on open files and locked memory.
 	PreparesForJobs bool
+	// HasPrograms lets the commands, variables and files of a group change in place.
+	HasPrograms bool
 }
 
 // RulesOf returns the rules of an edition.
@@ -53,6 +55,7 @@ func RulesOf(edition int) Rules {
 		OwnDirectory:       true,
 		DrainsAtShutdown:   true,
 		PreparesForJobs:    true,
+		HasPrograms:        true,
 		PlansAwaitWork:     true,
 		RetryUndoesDrains:  true,
 	}

@@ -29,7 +29,8 @@ func pureRooms(t *testing.T) []string {
 	return append(slices.DeleteFunc(all, others.MatchString), "internal/fit/fit.go", "internal/codec/codec.go", "internal/pacer/pacer.go",
 		"members/view.go", "members/health.go", "members/quorum.go", "members/gang.go", "members/fault.go", "members/blame.go",
 		"members/task_run.go", "members/task_try.go", "members/task_machine.go", "members/renter.go", "members/rest.go", "members/bootwait.go",
-		"members/stage.go", "members/silence.go")
+		"members/stage.go", "members/silence.go", "members/program_release.go", "members/program_roll.go", "members/program_trial.go",
+		"members/task_outputs.go")
 }
 
 // typeImports are the packages that a pure file imports only to name a type.
