@@ -130,7 +130,7 @@ func (v *view) describeRollout() string {
 // restartsAsPlanned reports whether a change explains each member that is down, as in a quorum of one. If that change
 // fails, it has a concern of its own.
 func (v *view) restartsAsPlanned() bool {
-	if !v.isChanging() || v.hasUnknownProgram() {
+	if !v.isChanging() || v.hasUnknownProgram() || v.outage.hasRun(v.tolerance, v.now) {
 		return false
 	}
 	for _, m := range v.machines {

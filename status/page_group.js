@@ -3,10 +3,11 @@
 /**
  * @typedef {{node: string, address?: string, zone?: string, image?: string, leaving?: string, condition?: string}} Member
  * @typedef {{state: string, up: number, size: number, least: number}} Majority
- * @typedef {{state: string, count: number, began?: string, done: number, failures?: number, failure?: string, ended?: boolean}} Task
+ * @typedef {{state: string, count: number, began?: string, done: number, failures?: number, failure?: string, ended?: boolean, idleUntil?: string}} Task
+ * @typedef {{wanted: string, have: number, of: number, pending?: boolean, failed?: boolean, runs?: Record<string, string>}} Program
  * @typedef {{reason: string, until: string, awaitsNeed?: boolean}} Rest
  * @typedef {{membership?: string, sidecar?: boolean, needs?: string[], neededBy?: string[], waitsFor?: string,
- *   majority?: Majority, rest?: Rest, task?: Task, members?: Member[]}} Outline
+ *   majority?: Majority, rest?: Rest, task?: Task, program?: Program, members?: Member[]}} Outline
  * @typedef {{tone: "good" | "busy" | "warning" | "bad", headline: string, detail: string}} Verdict
  */
 
@@ -40,7 +41,8 @@ function judgeMajority({ state, up, size, least }) {
 
 /** @type {(t: Task) => Verdict} */
 function judgeTask(t) {
-  const machines = t.ended ? "Its machines are gone." : "Its machines are being given back.";
+  let machines = t.ended ? "Its machines are gone." : "Its machines are being given back.";
+  if (t.idleUntil) machines = `Its machines stay billed for the next run until ${clock.format(Date.parse(t.idleUntil))}.`;
   const began = t.began ? ` It began ${ago(t.began)} ago.` : "";
   const why = t.failure ? t.failure.replace(/[.\s]*$/, ". ") : "";
   if (t.state === "failed") return { tone: "bad", headline: "Failed", detail: why + machines + began };
@@ -59,11 +61,21 @@ function judgeRest({ reason, until, awaitsNeed }) {
   return { tone: "warning", headline: "Resting", detail: `it rents nothing until ${ends.join(", and until ")}, because ${reason}.` };
 }
 
+/** Names the machines that run another program than the wanted one. @type {(p: Program) => Verdict} */
+function judgeProgram({ wanted, have, of, pending, failed, runs }) {
+  const others = Object.entries(runs || {}).filter(([, release]) => release !== wanted);
+  const detail = `${wanted} is on ${count(have)} of ${several(of, "machine")}.` +
+    others.map(([node, release]) => ` ${node} still has ${release === "boot" ? "the command of its boot" : release}.`).join("");
+  if (failed) return { tone: "bad", headline: "Program has failed", detail };
+  return pending ? { tone: "busy", headline: "Program is changing", detail } : { tone: "good", headline: "Program", detail };
+}
+
 /** @type {(o: Outline, desired: number) => Verdict[]} */
 function verdictsOf(o, desired) {
   return [
     o.majority && judgeMajority(o.majority),
     o.rest ? judgeRest(o.rest) : o.task && judgeTask(o.task),
+    o.program?.of && judgeProgram(o.program),
     o.waitsFor && { tone: "warning", headline: "Lacks " + o.waitsFor, detail: "that group has no member up, so no command can start here." },
     o.sidecar && !desired && { tone: "good", headline: "Idle", detail: "it has machines only while a group that needs it has some." },
   ].filter(Boolean);

@@ -1,0 +1,281 @@
+// This file tests changes of a program in groups that do not end (M20).
+
+package tasks
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"testing/fstest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
+	"github.com/swactor/provisioning/members"
+)
+
+// begin runs the group g with the command v1.
+func (w *world) begin(count int, kind members.Membership) {
+	w.add("g", count, kind)
+	w.setProgram("g", "v1", "check")
+	w.settle(count)
+}
+
+// deploy changes the program of g, and returns the fewest commands that have run at once in the time after that.
+func (w *world) deploy(command, health string, d time.Duration) (fewest int) {
+	w.setProgram("g", command, health)
+	w.restart()
+	return w.watch(d)
+}
+
+func (w *world) watch(d time.Duration) (fewest int) {
+	fewest = len(w.machines)
+	for end := time.Now().Add(d); time.Now().Before(end); {
+		w.pass(5 * second)
+		fewest = min(fewest, len(slices.DeleteFunc(w.live("g"), func(m *machine) bool { return !m.running })))
+	}
+	return fewest
+}
+
+// expectRan compares the commands of all machines that the group has ever had, in any order and without repeated crashes.
+func (w *world) expectRan(group string, want ...string) {
+	w.t.Helper()
+	var got []string
+	for _, m := range w.machines {
+		if m.is(group) {
+			got = append(got, strings.Join(slices.CompactFunc(slices.Clone(m.ran), func(a, b string) bool { return a == b && a == "crash" }), " "))
+		}
+	}
+	require.ElementsMatch(w.t, want, got, members.Concerns(w.c, provisioning.NodeGroupID(group)))
+}
+
+func (w *world) expectCall(text string) {
+	w.t.Helper()
+	all := members.Concerns(w.c, "g")
+	require.True(w.t, slices.ContainsFunc(all, func(c members.Concern) bool { return c.NeedsPerson && strings.Contains(c.Text, text) }), "%+v", all)
+}
+
+func TestAChangeRestartsEachCommandOnce(t *testing.T) {
+	for kind, fewest := range map[members.Membership]int{"": 2, members.Quorum: 2, members.Gang: 0} {
+		withPrograms(t, func(w *world) {
+			w.begin(3, kind)
+			before := w.deploy("v2", "check", minute)
+			w.restart()
+			assert.Equal(t, fewest, min(before, w.watch(4*minute)), kind)
+			w.expectRan("g", "v1 v2", "v1 v2", "v1 v2")
+			assert.Empty(t, members.Concerns(w.c, "g"))
+		})
+	}
+}
+
+func TestBatchesGrowToMaxUnavailable(t *testing.T) {
+	withPrograms(t, func(w *world) {
+		w.add("g", 7, "").Rollout.MaxUnavailable = provisioning.Percent(50)
+		w.setProgram("g", "v1", "check")
+		w.settle(7)
+		assert.Equal(t, 6, w.deploy("v2", "check", 40*second))
+		assert.Equal(t, 4, w.watch(3*minute))
+		w.expectRan("g", slices.Repeat([]string{"v1 v2"}, 7)...)
+	})
+}
+
+func TestABadProgramStopsAtTheFirstMachine(t *testing.T) {
+	verify.Slow(t)
+	for _, kind := range []members.Membership{"", members.Quorum} {
+		withPrograms(t, func(w *world) {
+			w.begin(3, kind)
+			require.Equal(t, 2, w.deploy("crash", "check", 40*minute))
+			w.expectCall("keeps exiting")
+			w.config.Shape.Group("g").Count = 4
+			w.restart()
+			w.pass(5 * minute)
+			w.deploy("v1", "check", 2*minute)
+			w.expectRan("g", "v1 crash v1", "v1", "v1", "v1")
+			assert.Empty(t, members.Concerns(w.c, "g"))
+		})
+	}
+}
+
+func TestATrialEnds(t *testing.T) {
+	verify.Slow(t)
+	withPrograms(t, func(w *world) {
+		w.begin(3, "")
+		w.deploy("v2", "check", 35*minute)
+		bad := w.in("g-1")
+		w.do(func() { w.exit = func(m *machine) (int, bool) { return 1, m == bad } })
+		w.pass(6 * minute)
+		assert.NotEqual(t, bad.key, w.in("g-1").key)
+	})
+}
+
+func TestABadFirstProgramIsCorrectedOnItsMachines(t *testing.T) {
+	verify.Slow(t)
+	for _, kind := range []members.Membership{"", members.Quorum, members.Gang} {
+		withPrograms(t, func(w *world) {
+			w.add("g", 3, kind)
+			w.setProgram("g", "crash", "check")
+			w.start()
+			w.pass(40 * minute)
+			w.expectCall("does not work")
+			w.deploy("v1", "check", 2*minute)
+			w.expectRan("g", "crash v1", "crash v1", "crash v1")
+			assert.Empty(t, members.Concerns(w.c, "g"))
+		})
+	}
+}
+
+// The check stops working on all members, as when its login has expired. The database is well.
+func TestACorrectedCheckTakesEffectWithoutARestart(t *testing.T) {
+	withPrograms(t, func(w *world) {
+		w.begin(3, members.Quorum)
+		w.do(func() { w.healthy = func(m *machine) bool { return m.passesOtherThan("check") } })
+		w.pass(5 * minute)
+		w.expectCall("no majority")
+		w.deploy("v1", "corrected", 2*minute)
+		w.expectRan("g", "v1", "v1", "v1")
+		assert.Empty(t, members.Concerns(w.c, "g"))
+	})
+}
+
+func TestABrokenCheckNeverTakesOver(t *testing.T) {
+	withPrograms(t, func(w *world) {
+		w.begin(1, members.Quorum)
+		w.deploy("v1", "broken", 12*minute)
+		w.expectCall("the old one still counts")
+		assert.Equal(t, 1, w.working())
+	})
+}
+
+func TestOnlyARestartTogetherEndsTheWaitOfAPause(t *testing.T) {
+	withPrograms(t, func(w *world) {
+		w.begin(3, members.Quorum)
+		w.c.Pause()
+		require.NoError(t, members.Restart(t.Context(), w.c, "g"))
+		require.Equal(t, 3, w.watch(2*minute))
+		require.NoError(t, members.RestartTogether(t.Context(), w.c, "g"))
+		require.Zero(t, w.watch(minute))
+		w.expectRan("g", "v1 v1", "v1 v1", "v1 v1")
+	})
+}
+
+func TestALostStoreTakesNoProgramBackUnasked(t *testing.T) {
+	withPrograms(t, func(w *world) {
+		w.begin(1, members.Quorum)
+		w.deploy("v2", "check", 2*minute)
+		w.config.Store = new(fakebackend.Store)
+		w.deploy("v1", "check", 3*minute)
+		w.c.Resume()
+		w.pass(10 * minute)
+		w.expectCall("the store does not know")
+		w.expectRan("g", "v1 v2")
+		require.ErrorIs(t, members.Restart(t.Context(), w.c, "g"), provisioning.ErrInvalidConfig)
+		require.NoError(t, members.ConfirmProgram(t.Context(), w.c, "g"))
+		w.pass(minute)
+		w.expectRan("g", "v1 v2 v1")
+	})
+}
+
+func TestWorkersWaitForTheirHeadAndShareItsTrial(t *testing.T) {
+	verify.Slow(t)
+	withPrograms(t, func(w *world) {
+		w.add("head", 1, "")
+		w.add("g", 2, "", "head")
+		w.setProgram("head", "v1", "check")
+		w.setProgram("g", "v1", "check")
+		w.settle(3)
+		w.setProgram("head", "crash", "check")
+		w.deploy("v2", "check", 5*minute)
+		w.expectRan("g", "v1", "v1")
+
+		w.do(func() {
+			w.exit = func(m *machine) (int, bool) { return 1, m.is("g") && w.in("head").command() == "locked" }
+		})
+		w.setProgram("head", "locked", "check")
+		w.deploy("v1", "check", 45*minute)
+		w.expectCall("a group that it needs has changed")
+		assert.Len(t, w.machines, 3)
+	})
+}
+
+func TestAHaltTakesAnImageBackWithItsProgram(t *testing.T) {
+	verify.Slow(t)
+	for _, replaces := range []bool{false, true} {
+		withPrograms(t, func(w *world) {
+			w.add("g", 1, "")
+			w.setProgram("g", "v1", "check").ReplacesMachines = replaces
+			w.settle(1)
+			if w.setProgram("g", "crash", "check").ReplacesMachines = replaces; !replaces {
+				w.config.Shape.Group("g").Shape.Image = "v2"
+			}
+			w.restart()
+			w.pass(25 * minute)
+			require.NotZero(t, w.c.Driver().StatusOf("g").Halted)
+			w.take(w.in("g"))
+			w.pass(25 * minute)
+			w.expectRan("g", "v1", "crash", "crash", "crash", "v1")
+		})
+	}
+}
+
+func TestAQuorumKeepsItsOldBoot(t *testing.T) {
+	withPrograms(t, func(w *world) {
+		w.takesPrograms = false
+		w.add("g", 1, members.Quorum)
+		w.settle(1)
+		w.deploy("program", "check", minute)
+		require.Empty(t, members.Concerns(w.c, "g"))
+		w.deploy("v2", "check", minute)
+		w.expectCall("Reboot that machine once")
+		w.do(func() { w.takesPrograms = true })
+		w.pass(minute)
+		w.expectRan("g", "boot v2")
+	})
+}
+
+func TestFilesAreOnlyForTheirGroupAndGoWithIt(t *testing.T) {
+	withPrograms(t, func(w *world) {
+		w.add("other", 1, "")
+		w.add("g", 1, "")
+		w.setProgram("other", "v1", "check")
+		for _, text := range []string{"first", "second"} {
+			w.setProgram("g", "v1", "check").Files = fstest.MapFS{"file": {Data: []byte(text)}}
+			w.settle(2)
+			require.Len(t, w.c.Memos("archives/"), 1)
+			w.do(func() {
+				m := w.in("g")
+				for _, query := range []string{"program=" + m.hooks, "files=" + m.word(m.hooks, "files")} {
+					assert.NotEmpty(t, w.post(m, "/home/members?"+query, ""))
+					assert.Empty(t, w.post(w.in("other"), "/home/members?"+query, ""))
+				}
+			})
+			w.stop()
+		}
+		w.groups, w.config.Shape.Groups = w.groups[:1], w.config.Shape.Groups[:1]
+		w.start()
+		w.pass(11 * minute)
+		assert.Empty(t, append(w.c.Memos("archives/"), w.c.Memos("programs/g/")...))
+	})
+}
+
+func TestAProgramThatCannotRunIsRefused(t *testing.T) {
+	for want, spoil := range map[string]func(*members.Group){
+		"needs Edition 3": func(g *members.Group) { g.Edition = 2 },
+		"has no Command":  func(g *members.Group) { g.Program.Command = nil },
+		"NUL byte":        func(g *members.Group) { g.Program.Setup = []string{"a\x00"} },
+		"not UTF-8":       func(g *members.Group) { g.Program.Env["A"] = "\xff" },
+		"64 KiB":          func(g *members.Group) { g.Program.Env["A"] = strings.Repeat("a", 64<<10) },
+		"underscores":     func(g *members.Group) { g.Program.Env["A;B"] = "" },
+		"sets itself":     func(g *members.Group) { g.Program.Env["SWACTOR_INDEX"] = "" },
+		"need a Program":  func(g *members.Group) { g.Program, g.Task = nil, &members.Task{Outputs: "results"} },
+	} {
+		g := members.Group{ID: "g", Edition: 3, Program: &members.Program{Commands: members.Commands{Command: []string{"a"}}, Env: map[string]string{}}}
+		spoil(&g)
+		_, err := members.New(g)
+		assert.ErrorIs(t, err, provisioning.ErrInvalidConfig)
+		assert.ErrorContains(t, err, want)
+	}
+}
