@@ -244,7 +244,7 @@ func TestFilesAreOnlyForTheirGroupAndGoWithIt(t *testing.T) {
 		for _, text := range []string{"first", "second"} {
 			w.setProgram("g", "v1", "check").Files = fstest.MapFS{"file": {Data: []byte(text)}}
 			w.settle(2)
-			require.Len(t, w.c.Memos("archives/"), 1)
+			require.Len(t, w.c.Memos("members//archives/"), 1)
 			w.do(func() {
 				m := w.in("g")
 				for _, query := range []string{"program=" + m.hooks, "files=" + m.word(m.hooks, "files")} {
@@ -257,7 +257,7 @@ func TestFilesAreOnlyForTheirGroupAndGoWithIt(t *testing.T) {
 		w.groups, w.config.Shape.Groups = w.groups[:1], w.config.Shape.Groups[:1]
 		w.start()
 		w.pass(11 * minute)
-		assert.Empty(t, append(w.c.Memos("archives/"), w.c.Memos("programs/g/")...))
+		assert.Empty(t, append(w.c.Memos("members//archives/"), w.c.Memos("members//programs/g/")...))
 	})
 }
 

@@ -48,6 +48,7 @@ type trial struct {
 	act         func() // returns once the cluster has settled
 	newMachines int
 	restarted   []machine
+	crashes     bool // so repeated starts of one command count once
 	staysDown   bool // the cluster takes no write at the end
 }
 
@@ -73,6 +74,9 @@ func (l *lab) measure(db database, tr trial) {
 	require.NoError(l, <-ended)
 
 	restarts := restartsAmong(l.starts(), started)
+	if tr.crashes {
+		restarts = slices.Compact(restarts)
+	}
 	assert.ElementsMatch(l, tr.restarted, restarts, "the commands that have started again")
 	verify.Exactly(l, tr.name+": new machines", l.rented()-rented, tr.newMachines)
 	verify.Exactly(l, tr.name+": restarts", len(restarts), len(tr.restarted))
