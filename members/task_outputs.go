@@ -33,6 +33,10 @@ func (t *taskMemo) directoryFor(reported string) string {
 // delivers reports whether a try has ended, and its outputs have yet to arrive.
 func (r *report) delivers() bool { return r.unsent && !r.running }
 
+// needsDrain reports whether a machine has to become ready without a good check, as after a wait. The controller drains no
+// machine that is still booting, and its outputs may say why the check fails.
+func (m *machine) needsDrain() bool { return m.unsent && !m.wasReady && m.health == failed }
+
 // owesOutputs reports whether a machine may have outputs that can still arrive. A silent machine has its tolerance.
 func (v *view) owesOutputs(m *machine) bool {
 	isGone := m.released || m.leave.Exited || m.leave.Why == lifecycle.Lost && !m.reports(v.now)

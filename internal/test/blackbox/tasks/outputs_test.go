@@ -50,7 +50,7 @@ func TestEveryEndDelivers(t *testing.T) {
 		"the deadline":            {exit: -1, status: 124},
 		"a hang":                  {exit: -1, status: 124, act: func(w *world) { w.do(func() { w.healthy = func(*machine) bool { return false } }) }},
 		"a drain and a restart": {exit: -1, status: 124, act: func(w *world) {
-			_, err := w.c.Replace("g-1")
+			_, err := w.c.Replace("g-1", "")
 			require.NoError(w.t, err)
 			w.pass(5 * second)
 			w.restart()
