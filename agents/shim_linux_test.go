@@ -67,37 +67,65 @@ func (s spool) Remove(_ context.Context, name string) error {
 	return os.RemoveAll(s.path("agents", name))
 }
 
-func TestTheShimUnderPhonehome(t *testing.T) {
-	t.Parallel()
-	system, machines, routes := spool(t.TempDir()), t.TempDir(), http.NewServeMux()
-	require.NoError(t, os.Mkdir(system.path("agents"), 0o700))
+// localFarm has a scaler for a spool, with local machines.
+type localFarm struct {
+	t          *testing.T
+	ctx        context.Context
+	system     spool
+	machines   string // their directory
+	scaler     *agents.Scaler
+	controller *p.Controller
+	events     jobworld.Buffer
+}
+
+// startLocalFarm passes the requests of the shims through intercept.
+func startLocalFarm(t *testing.T, config agents.Config, intercept func(http.Handler) http.Handler) *localFarm {
+	f, routes := &localFarm{t: t, system: spool(t.TempDir()), machines: t.TempDir()}, http.NewServeMux()
+	require.NoError(t, os.Mkdir(f.system.path("agents"), 0o700))
 	server := httptest.NewServer(routes)
-	defer server.Close()
+	t.Cleanup(server.Close)
 	home := phonehome.Config{URL: server.URL + "/home", Secret: home.Secret, Interval: time.Second}
-	provider, err := localmachine.New(localmachine.Config{Dir: machines, Script: home.Script})
+	provider, err := localmachine.New(localmachine.Config{Dir: f.machines, Script: home.Script})
 	require.NoError(t, err)
 	backend, err := phonehome.New(provider, home)
 	require.NoError(t, err)
-	scaler, err := agents.New(agents.Config{Group: "w", System: system, Max: 1, SingleUse: true, Interval: 200 * time.Millisecond})
+	config.Group, config.System, config.Interval = "w", f.system, 200*time.Millisecond
+	f.scaler, err = agents.New(config)
 	require.NoError(t, err)
 	routes.Handle("POST /home", backend)
-	routes.Handle("POST /home/agents", agents.Handler(backend.Authenticate, scaler))
-	var events jobworld.Buffer
-	c, err := p.NewController(scaler.Configure(p.ControllerConfig{Backend: backend, Shape: p.ClusterShape{RunID: "farm"},
-		Retry: p.RetryPolicy{InitialDelay: 200 * time.Millisecond, MaxDelay: time.Second}, OnEvent: func(e p.Event) { events.Write([]byte(e.String() + "\n")) }}))
+	routes.Handle("POST /home/agents", intercept(agents.Handler(backend.Authenticate, f.scaler)))
+	f.controller, err = p.NewController(f.scaler.Configure(p.ControllerConfig{Backend: backend, Shape: p.ClusterShape{RunID: "farm"},
+		Retry: p.RetryPolicy{InitialDelay: 200 * time.Millisecond, MaxDelay: time.Second}, OnEvent: func(e p.Event) { f.events.Write([]byte(e.String() + "\n")) }}))
 	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	defer cancel()
-	go c.Run(ctx)
-	await := func(what string, holds func() bool) {
-		for !holds() {
-			require.NoError(t, ctx.Err(), "%s: %+v\n%s", what, scaler.Stats(), events.String())
-			time.Sleep(50 * time.Millisecond)
-		}
+	t.Cleanup(cancel)
+	f.ctx = ctx
+	go f.controller.Run(ctx)
+	return f
+}
+
+func (f *localFarm) await(what string, holds func() bool) {
+	for !holds() {
+		require.NoError(f.t, f.ctx.Err(), "%s: %+v\n%s", what, f.scaler.Stats(), f.events.String())
+		time.Sleep(50 * time.Millisecond)
 	}
+}
+
+func (f *localFarm) tearDown() {
+	require.NoError(f.t, f.controller.Teardown(f.ctx))
+	_, err := f.controller.Close(f.ctx)
+	require.NoError(f.t, err)
+}
+
+func unchanged(h http.Handler) http.Handler { return h }
+
+func TestTheShimUnderPhonehome(t *testing.T) {
+	t.Parallel()
+	f := startLocalFarm(t, agents.Config{Max: 1, SingleUse: true}, unchanged)
+	system, machines, scaler, await := f.system, f.machines, f.scaler, f.await
 	group := p.NodeGroupSpec{GroupID: "w", Boot: agents.Boot("sh", "-c", spoolAgent)}
 	group.Boot.Env["SPOOL"], group.Boot.Env[agents.ProbeVariable] = string(system), `test -e "$PHONEHOME/job"`
-	require.NoError(t, scaler.SetGroup(ctx, c.Update, group))
+	require.NoError(t, scaler.SetGroup(f.ctx, f.controller.Update, group))
 
 	require.NoError(t, os.WriteFile(system.path("job"), nil, 0o600))
 	await("the probe sees the job", func() bool { return scaler.Stats().Busy == 1 })
@@ -115,7 +143,7 @@ func TestTheShimUnderPhonehome(t *testing.T) {
 		return err
 	}))
 	require.NoError(t, os.WriteFile(system.path("finish"), nil, 0o600))
-	await("the node finishes", func() bool { return strings.Contains(events.String(), "exited after its last job") })
+	await("the node finishes", func() bool { return strings.Contains(f.events.String(), "exited after its last job") })
 
 	// The next job runs when the teardown begins.
 	require.NoError(t, os.Remove(system.path("finish")))
@@ -124,9 +152,7 @@ func TestTheShimUnderPhonehome(t *testing.T) {
 	require.NoError(t, os.WriteFile(system.path("job"), nil, 0o600))
 	await("the second job runs", func() bool { return !system.has("job") })
 	time.AfterFunc(3*time.Second, func() { os.WriteFile(system.path("finish"), nil, 0o600) })
-	require.NoError(t, c.Teardown(ctx))
-	_, err = c.Close(ctx)
-	require.NoError(t, err)
+	f.tearDown()
 	require.True(t, system.has("done"), "the job was killed")
 	for _, dir := range []string{machines, system.path("agents")} {
 		left, err := os.ReadDir(dir)
