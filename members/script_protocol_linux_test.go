@@ -29,14 +29,17 @@ type rig struct {
 	// holds gives the answers to reports with a ticket, which wait for it.
 	holds chan string
 	// boot starts the script, and agent is its process.
-	boot  func()
+	boot  func(env ...string)
 	agent *exec.Cmd
 
 	mu      sync.Mutex
 	lines   string // further lines of each answer
 	silent  bool
 	reports []url.Values
+	depot   depot
 }
+
+var shells = [][]string{{"sh"}, {"bash", "--posix"}, {"busybox", "sh"}}
 
 // eachShell runs a test with each shell that this computer has. The command runs until the file "exit" exists.
 func eachShell(t *testing.T, health string, test func(*testing.T, *rig)) {
@@ -51,7 +54,7 @@ func eachShellWith(t *testing.T, commands Commands, test func(*testing.T, *rig))
 		t.Skip("it starts processes")
 	}
 	t.Parallel()
-	for _, shell := range [][]string{{"sh"}, {"bash", "--posix"}, {"busybox", "sh"}} {
+	for _, shell := range shells {
 		t.Run(shell[0], func(t *testing.T) {
 			if _, err := exec.LookPath(shell[0]); err != nil {
 				t.Skip(err)
@@ -64,10 +67,11 @@ func eachShellWith(t *testing.T, commands Commands, test func(*testing.T, *rig))
 			require.NoError(t, err)
 			defer log.Close()
 			boot := Boot(commands)
-			r.boot = func() {
+			r.boot = func(env ...string) {
 				r.agent = exec.Command(shell[0], append(shell[1:], boot.Args...)...)
 				r.agent.Dir, r.agent.Stdout, r.agent.Stderr, r.agent.SysProcAttr = r.dir, log, log, &syscall.SysProcAttr{Setpgid: true}
 				r.agent.Env = []string{"PATH=" + r.dir + ":" + os.Getenv("PATH"), "PHONEHOME_URL=" + server.URL, "SWACTOR_NODE=db-0"}
+				r.agent.Env = append(r.agent.Env, env...)
 				require.NoError(t, r.agent.Start())
 			}
 			r.boot()
@@ -84,6 +88,10 @@ func eachShellWith(t *testing.T, commands Commands, test func(*testing.T, *rig))
 }
 
 func (r *rig) ServeHTTP(w http.ResponseWriter, request *http.Request) {
+	if request.URL.RawQuery != "" {
+		r.depot.ServeHTTP(w, request)
+		return
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	assert.LessOrEqual(r.t, request.ContentLength, int64(maxReport))

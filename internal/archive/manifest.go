@@ -53,7 +53,7 @@ func (m *manifest) add(h *tar.Header, content io.Reader) error {
 	return nil
 }
 
-// text returns these lines, sorted by their bytes, as comm needs them:
+// text returns these lines, sorted by their bytes:
 //
 //	d - ./PATH      a directory
 //	f SUM ./PATH    a file, with the SHA-256 of its content
