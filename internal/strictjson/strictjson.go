@@ -182,14 +182,22 @@ func (d *Document) mismatch(v value, want string) {
 	d.faultAt(v.offset, v.path, fmt.Sprintf("is %s, must be %s", is, want))
 }
 
+// textReader is a list that may also be written as one text. Unlike with an Unmarshaler, its items keep their own faults.
+type textReader interface{ ReadText(string) }
+
 func (d *Document) read(v value, into reflect.Value) {
 	target := into.Addr().Interface()
 	_, readsJSON := target.(json.Unmarshaler)
 	_, readsText := target.(encoding.TextUnmarshaler)
+	list, mayBeText := target.(textReader)
 	switch kind := into.Kind(); {
 	case string(v.text) == "null":
 		d.faultAt(v.offset, v.path, "is null, must have a value")
 		d.Details[v.path] = Detail{Null: true}
+	case mayBeText && v.text[0] == '"':
+		var text string
+		d.read(v, reflect.ValueOf(&text).Elem())
+		list.ReadText(text)
 	case readsJSON || readsText:
 		if err := json.Unmarshal(v.text, target); err != nil {
 			d.faultAt(v.offset, v.path, problemOf(err))

@@ -40,6 +40,7 @@ type invocation struct {
 	check, version    bool
 	strict, follow    bool
 	untilDone, retry  bool
+	together          bool
 	log               logSettings
 
 	in       io.Reader

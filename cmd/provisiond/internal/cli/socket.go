@@ -15,7 +15,12 @@ func (in *invocation) service() control.Client { return control.Client{ConfigPat
 
 // forward has the service carry out plan, reload, or the second half of teardown.
 func forward(ctx context.Context, in *invocation) error {
-	return in.service().Forward(ctx, in.command, in.out)
+	return in.service().Forward(ctx, in.forGroup(in.command), in.out)
+}
+
+// forGroup adds the argument to a route.
+func (in *invocation) forGroup(route string) string {
+	return route + "?" + url.Values{"group": {in.argument}}.Encode()
 }
 
 // get reads a route of the page.

@@ -32,7 +32,7 @@ func (s attendant) StandBy(ctx, waiting context.Context) {
 			s.warnOfTakeover(waiting, view, &logged)
 			check = time.After(standbyCheck)
 		case r := <-s.requests:
-			a := s.answerAsStandby(ctx, r.kind)
+			a := s.answerAsStandby(ctx, r)
 			if r.kind == reloadRequest && a.err == nil {
 				a.err = s.noteStored(ctx, view)
 			}

@@ -82,17 +82,17 @@ func (f *Finisher) Serve(ctx context.Context, hangups <-chan os.Signal) error {
 	return outcome
 }
 
-// Starts returns since when the machines of each task belong to its present run, as far as that is known. It is safe for concurrent use.
-func (f *Finisher) Starts() map[provisioning.NodeGroupID]time.Time {
-	starts := make(map[provisioning.NodeGroupID]time.Time)
+// Runs returns the present run of each task, once it is known which machines belong to it. It is safe for concurrent use.
+func (f *Finisher) Runs() map[provisioning.NodeGroupID]members.Result {
+	runs := make(map[provisioning.NodeGroupID]members.Result)
 	if r := f.latest.Load(); r != nil {
 		for _, task := range r.Tasks() {
-			if since := task.Result.MachinesSince; !since.IsZero() {
-				starts[task.Group] = since
+			if !task.Result.MachinesSince.IsZero() {
+				runs[task.Group] = task.Result
 			}
 		}
 	}
-	return starts
+	return runs
 }
 
 // Logs answers also after Serve, and has the lines that a full disk has refused. It is safe for concurrent use.
@@ -127,7 +127,11 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 			f.retries = !retryTasks(ctx, t, r.Tasks())
 			continue
 		}
-		f.latest.Store(&r)
+		if f.latest.Swap(&r) == nil && len(t.Fleet.Directories()) == 0 { // it resumes a run
+			for _, note := range directoryNotes(ctx, t, "") {
+				slog.Warn(note)
+			}
+		}
 		if t.Fleet.File.Store.Postgres.IsSet() && !hasNamedOtherHosts && hadMachinesBefore(r.Tasks(), stoodByAt) {
 			hasNamedOtherHosts = true
 			slog.Warn(`if another host has led during this run, the output lacks what only that host has received; "provisiond logs" prints it there`)
@@ -138,18 +142,33 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 		_, outcome = f.watch.Judge(&r)
 		haveEnded := !slices.ContainsFunc(r.Groups, func(g progress.Group) bool { return g.Phase != progress.Settled })
 		mayBeBilled := r.Billed > 0 || t.Status().PauseReason != "" // it pauses itself for machines that the store lacks
-		hasSeenWork = hasSeenWork || r.Billed > 0 || slices.ContainsFunc(r.Tasks(), isUnderWay)
+		isIdle := slices.ContainsFunc(r.Tasks(), func(task progress.Task) bool { return !task.Result.IdleUntil.IsZero() })
+		hasSeenWork = hasSeenWork || r.Billed > 0 && !isIdle || slices.ContainsFunc(r.Tasks(), isUnderWay)
 		if haveEnded && !mayBeBilled {
 			if !hasSeenWork && f.watch.HasSeenTasks() { // a person who has corrected a downloaded script expects a new run
-				slog.Warn("nothing has run, so the output and the result are those of an earlier run; add -retry to run it again")
+				slog.Warn(nothingHasRun)
 			}
 			return true, outcome
 		}
 		if haveEnded && !hasWarned {
 			hasWarned = true
-			slog.Warn(`the tasks have ended, but the service goes on while other machines are billed; see "provisiond status"`)
+			explainStay(isIdle, hasSeenWork)
 		}
 	}
+}
+
+const nothingHasRun = "nothing has run, so the output and the result are those of an earlier run; add -retry to run it again"
+
+// explainStay says why the command does not return although it has the result.
+func explainStay(isIdle, hasSeenWork bool) {
+	if !isIdle {
+		slog.Warn(`the tasks have ended, but the service goes on while other machines are billed; see "provisiond status"`)
+		return
+	}
+	if !hasSeenWork {
+		slog.Warn(nothingHasRun)
+	}
+	slog.Info("the tasks have ended, and this command stays to give their machines back after keepFor; for the next run, press Ctrl-C and give it again")
 }
 
 func isUnderWay(task progress.Task) bool { return !task.Result.Began.IsZero() && !task.Result.Over }

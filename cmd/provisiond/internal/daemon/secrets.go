@@ -156,6 +156,9 @@ func (o *oldSecrets) warnings() (all []string) {
 		if _, renews := o.term.Tenant(group).(secretRenewer); renews {
 			remedy = "Each gets the new secrets when its command starts again"
 		}
+		if o.term.Fleet.CheckRestart(group) == nil {
+			remedy += ", as after provisiond restart " + string(group)
+		}
 		all = append(all, fmt.Sprintf("The secrets of %s have changed since these machines got theirs: %s. %s", group, display.Some(slots), remedy))
 	}
 	return all

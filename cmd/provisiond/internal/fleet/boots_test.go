@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/access"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/fleettest"
 	"github.com/swactor/provisioning/fakebackend"
@@ -28,6 +29,7 @@ type rehearsal struct {
 	last *Candidate
 
 	keepsUserData bool
+	reads         []provisioning.NodeGroupID
 }
 
 const rehearsedFile = `version: 1
@@ -76,14 +78,20 @@ func (r *rehearsal) reload(edits ...string) string {
 	}
 	file, err := config.Parse([]byte(r.text), filepath.Join(r.dir, fleettest.File))
 	require.NoError(r.t, err)
-	c := &Candidate{Fleet: &Fleet{File: file}}
+	c := &Candidate{Fleet: emptyFleet(file, new(access.Access))}
 	c.Past, err = pastOf(r.Controller, file)
 	require.NoError(r.t, err)
+	file, err = c.Past.keepQuorums(file)
+	require.NoError(r.t, err)
+	c.File = file
 	c.carried, err = c.Past.carryOver(file)
 	require.NoError(r.t, err)
 	c.carried.choices, err = c.Past.choose(file, r.keepsUserData)
 	require.NoError(r.t, err)
+	c.carried.choices.Programs, err = c.Past.choosePrograms(r.t.Context(), file, Options{Reads: r.reads})
+	require.NoError(r.t, err)
 	c.choices = c.carried.choices
+	c.compareDirectories(r.t.Context())
 	require.NoError(r.t, c.keepBoots())
 	c.plan, err = r.PlanUpdate(c.Shape("lab"))
 	require.NoError(r.t, err)
@@ -91,7 +99,7 @@ func (r *rehearsal) reload(edits ...string) string {
 	if was == nil {
 		was = new(config.File)
 	}
-	add, remove, err := c.Past.memos(file, nil, c.carried)
+	add, remove, err := c.Memos()
 	require.NoError(r.t, err)
 	require.NoError(r.t, r.SetMemos(r.t.Context(), append(add, remove...)...))
 	require.NoError(r.t, r.UpdateDesired(r.t.Context(), c.Shape("lab")))

@@ -114,6 +114,9 @@ func (s *dataSite) candidate(text string) (*Candidate, error) {
 	}
 	c.carried.choices, err = p.choose(file, false)
 	require.NoError(s.t, err)
+	if c.carried.choices.Programs, err = p.choosePrograms(s.t.Context(), file, Options{}); err != nil {
+		return nil, err
+	}
 	c.choices, c.needs = c.carried.choices, p.needs
 	return c, c.addKeeper(c.carried.members)
 }

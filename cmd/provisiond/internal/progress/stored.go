@@ -29,7 +29,7 @@ func ReadStored(ctx context.Context, file *config.File) (Report, error) {
 	if err != nil {
 		return Report{}, err
 	}
-	results, err := past.TaskResults(file)
+	results, err := past.TaskResults(ctx, file)
 	if err != nil {
 		return Report{}, err
 	}

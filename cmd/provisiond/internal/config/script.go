@@ -1,0 +1,53 @@
+// This file reads a command that is written as a text. Its words enter specs and digests, so they must never change.
+
+package config
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// words are a program and its arguments. The file has them as a list, or as a text for sh.
+type words []string
+
+// The parts of a simple command of sh. What they do not match keeps its shell, which is always safe.
+const (
+	shSubstitution = `\$\(\([^()'"]*\)\)|\$\((?:[^()'"\\#]|'[^']*'|"[^"(\\]*")*\)`
+	shQuoted       = `'[^']*'|"(?:[^"\\$\x60]|\\.|\$[\w{@*#?]|` + shSubstitution + `)*"`
+	shPart         = `(?:[^\s;&|()'"\\#\x60]|[<>]&|\\[^\n]|` + shQuoted + `|` + shSubstitution + `)`
+	shWordRest     = `(?:` + shPart + `|#)*`
+	shBlank        = `(?:[ \t]|\\\n)+`
+)
+
+// simpleCommand has two groups: the comments and assignments before the program, and the program.
+var simpleCommand = regexp.MustCompile(`(?s)^((?:#[^\n]*\n\s*)*(?:\w+=` + shWordRest + shBlank + `)*)(` + shPart + shWordRest + `)` +
+	`(?:` + shBlank + shPart + shWordRest + `)*(?:\s+#[^\n]*)*$`)
+
+// builtins are the words that exec cannot run, or would run differently.
+var builtins = strings.Fields(`! . : [ [[ { alias break cd command continue echo eval exec exit export false getopts hash kill printf
+	pwd read readonly return set shift source test time times trap true type ulimit umask unalias unset wait`)
+
+// ReadText makes the words of a text. A simple command takes the place of its shell, so that it gets the signals.
+func (w *words) ReadText(text string) {
+	if text = strings.TrimSpace(text); text == "" {
+		return
+	}
+	if parts := simpleCommand.FindStringSubmatch(text); parts != nil {
+		if before, program := parts[1], parts[2]; !slices.Contains(builtins, program) && !strings.ContainsAny(program, "=<>") {
+			text = before + "exec " + text[len(before):]
+		}
+	}
+	*w = words{"sh", "-ec", text}
+}
+
+// textAt returns the value of a key if that is a text, and otherwise "".
+func (r *reader) textAt(key string) (text string) {
+	visit(r.values, "", strings.Split(key, "."), func(_ string, value any) { text, _ = value.(string) })
+	return text
+}
+
+// splitText returns the words of a text roughly, which is enough for a guess.
+func splitText(text string) []string {
+	return strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(" \t\n'\"", r) })
+}

@@ -1,0 +1,96 @@
+// This file has the commands that deploy the directory of a group, or restart its program.
+
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/http"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/control"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/fleet"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/leader"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/packing"
+	"github.com/swactor/provisioning/members"
+)
+
+func groupOf(r *http.Request) provisioning.NodeGroupID {
+	return provisioning.NodeGroupID(r.FormValue("group"))
+}
+
+// deployFiles begins a term with the file in force if the directory of a group has changed. It precedes a retry, which has
+// other uses too, and so has to work on a host without that directory.
+func (s *Service) deployFiles(ctx context.Context, t *leader.Term, group provisioning.NodeGroupID) (*leader.Term, answer) {
+	if s.leader.TearsDown() || group == "" {
+		return t, answer{}
+	}
+	for _, d := range t.Fleet.ReadDirectories(ctx, group) {
+		if errors.Is(d.Err, packing.ErrNoDirectory) {
+			return t, answer{text: d.Note() + "\n"}
+		} else if len(d.Differs) == 0 {
+			return t, answer{err: d.Err}
+		}
+		o := s.options(t.Fleet.Pinned, true)
+		o.Directories = fleet.Directories{group: d.Packed}
+		next, err := s.prepare(ctx, s.file, s.leader.Store().View, o)
+		if err != nil {
+			return t, answer{err: err}
+		}
+		changes := fleet.Describe(s.file, next)
+		t, err = s.replace(ctx, t, next, true)
+		return t, reloaded(changes, err)
+	}
+	return t, answer{}
+}
+
+// confirmProgram lets the program of a group take the place of one that the store does not know.
+func confirmProgram(ctx context.Context, t *leader.Term, group provisioning.NodeGroupID) error {
+	if !t.Fleet.HasProgram(group) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, control.StatusTimeout)
+	defer cancel()
+	if err := members.ConfirmProgram(ctx, t.Controller, group); err != nil {
+		return fmt.Errorf("the program of %s is not confirmed: %w; give the command again", group, err)
+	}
+	return nil
+}
+
+// restart reads the secrets again first if those of the group have changed, because that is the usual reason for it.
+func (s *Service) restart(ctx context.Context, t *leader.Term, r request) (*leader.Term, error) {
+	if err := t.Fleet.CheckRestart(r.group); err != nil {
+		return t, err
+	}
+	secrets, err := t.Fleet.File.Group(r.group).ReadSecrets()
+	if err == nil && !maps.Equal(secrets, t.Fleet.Secrets[r.group]) {
+		t, err = s.rewire(ctx, t)
+	}
+	if err != nil {
+		return t, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, control.StatusTimeout)
+	defer cancel()
+	slog.Info("a person asks for a restart", "group", r.group, "command", r.kind)
+	if r.kind == restartTogetherRequest {
+		return t, members.RestartTogether(ctx, t.Controller, r.group)
+	}
+	return t, members.Restart(ctx, t.Controller, r.group)
+}
+
+// serveDirectories has a sentence for each directory that differs from the files in force.
+func serveDirectories(t *leader.Term, w http.ResponseWriter, r *http.Request) {
+	control.SendJSON(w, directoryNotes(r.Context(), t, groupOf(r)))
+}
+
+func directoryNotes(ctx context.Context, t *leader.Term, only provisioning.NodeGroupID) (notes []string) {
+	for _, d := range t.Fleet.ReadDirectories(ctx, only) {
+		if note := d.Note(); note != "" {
+			notes = append(notes, note)
+		}
+	}
+	return notes
+}
