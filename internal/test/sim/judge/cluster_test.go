@@ -132,6 +132,8 @@ type clusterSetting struct {
 	restartsUnhealthy bool          // the keeper restarts the command of a head or a worker once before it replaces the machine
 	addressesChange   bool          // of a machine with data, at each boot
 	keepsBackup       bool          // from the middle of the warm-up
+	restoresPrograms  bool          // a backup has the programs too
+	programs          programOrigin
 	editions          editions
 	defect            defect       // or empty
 	task              *taskSetting // nil unless the last group is a task
@@ -178,13 +180,17 @@ func (c *clusterSetting) hasChangeCommand(r role) bool {
 	return r == quorumRole && c.roles[0] != headRole || r == workerRole && c.workersReload
 }
 
-// specOf returns the group of a role, without its count.
-func (c *clusterSetting) specOf(r role) provisioning.NodeGroupSpec {
+func (c *clusterSetting) commandsOf(r role) members.Commands {
 	commands := members.Commands{Command: []string{string(r)}, Health: []string{"check"}}
 	if c.hasChangeCommand(r) {
 		commands.Change = []string{"change"}
 	}
-	g := provisioning.NodeGroupSpec{GroupID: provisioning.NodeGroupID(r), Boot: members.Boot(commands),
+	return commands
+}
+
+// specOf returns the group of a role, without its count.
+func (c *clusterSetting) specOf(r role) provisioning.NodeGroupSpec {
+	g := provisioning.NodeGroupSpec{GroupID: provisioning.NodeGroupID(r), Boot: members.Boot(c.commandsOf(r)),
 		Rollout: provisioning.Rollout{HaltAfter: haltAfter}, Health: provisioning.Health{ToleranceSeconds: int(tolerance.Seconds())}}
 	switch {
 	case r == workerRole:
@@ -237,6 +243,7 @@ func (w *world) openCluster() {
 		if g.role == scaledRole {
 			g.needs = w.head()
 		}
+		g.openBuilds()
 		g.handsOver = g.role == quorumRole && w.cluster.handsOver
 		if g.role == quorumRole && g.size() == 1 {
 			w.verdict.seen[singleDatabase]++
@@ -259,7 +266,7 @@ func (w *world) newKeeper() *members.Keeper {
 		if g.omission == omittedWithKeeper {
 			continue
 		}
-		kept := members.Group{ID: g.spec.GroupID, Edition: w.edition, Sidecar: w.isSidecar(g)}
+		kept := members.Group{ID: g.spec.GroupID, Edition: w.edition, Sidecar: w.isSidecar(g), Program: w.programOf(g)}
 		switch {
 		case g.isPlain():
 			kept.RestartUnhealthy = w.cluster.restartsUnhealthy
@@ -412,7 +419,7 @@ func (w *world) resizeCluster(s step) bool {
 	return true
 }
 
-func (w *world) retireGroup(s step) bool { return w.retireAll(w.groups[s.pick%len(w.groups)], s) }
+func (w *world) retireGroup(s step) bool { return w.retireAll(w.pickGroup(s), s) }
 
 func (w *world) retireAll(g *group, s step) (retired bool) {
 	for _, m := range g.rented {
@@ -457,7 +464,7 @@ func (w *world) beginShortage(s step) bool {
 	return begin(atQuota)(w, s)
 }
 
-// convergeCluster ends the trouble, and waits until all groups work. The operator replaces bad images
+// convergeCluster ends the trouble, and waits until all groups work. The operator replaces bad images and programs
 // and ends halts, and repairs a quorum if the service calls for that.
 func (w *world) convergeCluster() {
 	w.run(max(0, slices.Max(w.until[:])-w.now, w.operator.restoredBy-w.now))
@@ -465,11 +472,17 @@ func (w *world) convergeCluster() {
 		if g.image.flaw != sound {
 			w.newImage(g, sound)
 		}
+		if w.hasPrograms() && !g.wanted.isSound() {
+			w.correct(g)
+		}
 	}
 	unsettled := func(g *group) bool { return !w.hasSettled(g) }
 	for end := w.now + clusterConvergeTime; w.now < end && slices.ContainsFunc(w.groups, unsettled); {
 		w.run(5 * time.Minute)
 		for _, g := range w.groups {
+			if w.hasPrograms() {
+				w.tendProgram(g)
+			}
 			p := w.process
 			if p == nil || g.omission != notOmitted || w.hasSettled(g) {
 				continue

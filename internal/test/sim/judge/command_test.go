@@ -20,6 +20,8 @@ type command struct {
 	warmAt     time.Duration // from when it can pass its check
 	hungUntil  time.Duration
 	isDeaf     bool // to SIGTERM, once its task has ended
+	setsUp     bool // the setup of its program still runs
+	bug        bug  // of its program
 	hasExited  bool
 	status     int           // of that exit
 	exitedAt   time.Duration // likewise
@@ -58,6 +60,9 @@ func (w *world) startCommand(m *machine) {
 	if m.group.role == taskRole {
 		w.startProgram(m)
 	}
+	if w.hasPrograms() {
+		w.runCode(m)
+	}
 	switch lifetime := m.between(time.Minute, 6*time.Minute); m.image.flaw {
 	case crashes:
 		w.inThisBoot(m, lifetime, func() { w.fail(m, dead) })
@@ -82,8 +87,10 @@ func (w *world) isHung(m *machine) bool { return m.command != nil && w.now < m.c
 
 // commandRuns reports whether the command of a machine has no fault of its own.
 func (w *world) commandRuns(m *machine) bool {
-	return w.commandExists(m) && !w.isHung(m) && !m.failsToJoin
+	return w.commandExists(m) && !w.isHung(m) && !m.failsToJoin && m.command.doesWork()
 }
+
+func (c *command) doesWork() bool { return !c.setsUp && !c.bug.isFatal() }
 
 func (w *world) crashCommand(m *machine) bool { return w.exitCommand(m, statusKilled) }
 
@@ -148,7 +155,7 @@ func (w *world) passesCheck(m *machine) bool {
 	case m.group.role.keepsData():
 		return w.now < m.command.blindUntil || w.votes(m) && m.database.hasServed && (!w.cluster.checksMajority || w.hasMajority(m.database))
 	case m.group.role == workerRole:
-		return slices.ContainsFunc(m.command.servers, w.passesCheck)
+		return slices.ContainsFunc(m.command.servers, func(server *machine) bool { return w.passesCheck(server) && !server.breaksClients() })
 	}
 	return true
 }
@@ -228,7 +235,7 @@ func (w *world) findDatabase(m *machine) {
 
 // applyChange is the change command, and reports whether it has succeeded.
 func (w *world) applyChange(m *machine) bool {
-	if !w.commandRuns(m) || w.during(failingChanges) {
+	if !w.commandRuns(m) || w.changeFails(m) {
 		return false
 	}
 	if m.group.role == workerRole {

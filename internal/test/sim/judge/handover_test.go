@@ -50,6 +50,7 @@ func (w *world) followTurn(m *machine) {
 		if m.handOver == handOverDone {
 			m.handOver = handOverIdle
 		}
+	case m.setsUp():
 	case m.command != nil && m.try == nil && m.handOver != handOverDone:
 		w.logf("%v begins its hand-over", m)
 		m.try = &handOverTry{from: m.command, endsAt: w.now + m.between(time.Second, longestHandOver)}

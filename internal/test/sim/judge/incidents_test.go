@@ -106,6 +106,8 @@ const (
 	failingHandOvers
 	crashingHandOvers
 	quorumOmitted
+	failingFetches
+	badProgram // the operator has yet to correct it
 	spells
 )
 
@@ -167,7 +169,7 @@ func (w *world) restore(s step) bool {
 
 // backUp takes a backup, and returns a function that starts the service from it.
 func (w *world) backUp() (restore func()) {
-	backup, takenAt := maps.Clone(w.records), w.now
+	backup, takenAt, restorePrograms := maps.Clone(w.records), w.now, w.backUpPrograms()
 	w.operator.backups = append(w.operator.backups, takenAt)
 	return func() {
 		i := slices.Index(w.operator.backups, takenAt)
@@ -180,6 +182,7 @@ func (w *world) backUp() (restore func()) {
 			w.process.die(3 * time.Minute)
 		}
 		w.records, w.operator.restored = backup, true
+		restorePrograms()
 		w.noteRestore(takenAt)
 	}
 }

@@ -110,6 +110,16 @@ const (
 	refusedImage limit = "an image that the provider refuses is never halted"
 )
 
+// These limits concern changes of a program.
+const (
+	// Nothing tells the two apart, and only failed machines halt the rollout of an image.
+	blamedImage limit = "a new machine is replaced if a bad program meets a new image"
+	// The first machine with it has had a fault of its own, and is gone. The operator has to ask for a restart.
+	unluckyProgram limit = "bad luck stops a good program"
+	// Neither the store nor any machine that reports knows the later program.
+	forgottenProgram limit = "after a restore, a new machine starts with the program of the backup"
+)
+
 // These limits concern the result of a task that fails anyway.
 const (
 	// That script does not say when its command has exited, so the order of the reports decides.

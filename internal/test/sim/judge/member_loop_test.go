@@ -7,7 +7,6 @@ package judge
 
 import (
 	"cmp"
-	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strconv"
@@ -36,8 +35,8 @@ type loop struct {
 	isIdle   bool // otherwise it waits for a check, or for its command to stop
 	due      bool
 	fresh    bool
-	reported string // the condition at the last report
-	held     string // the ticket of the last held report
+	reported condition // at the last report
+	held     string    // the ticket of the last held report
 	roused   bool
 	extras   int
 	hurried  int
@@ -116,7 +115,7 @@ func clockAt(instant time.Duration) string {
 
 func (m *machine) isStopping() bool { return m.command != nil && m.command.stopsAt != 0 }
 
-// beginStop sends SIGTERM to the command of a round. The script goes on reporting.
+// beginStop sends SIGTERM to the command of a round or of an old release. The script goes on reporting.
 func (w *world) beginStop(m *machine) {
 	if m.command.hasExited {
 		w.noteEndOfCommand(m)
@@ -200,6 +199,7 @@ func (w *world) endPass(m *machine) {
 		return
 	}
 	l := &m.loop
+	w.beginFetch(m)
 	if isRetry := !l.due && l.tried == m.have; m.changing == "" && (!isRetry || !w.cluster.hasChangeCommand(m.group.role)) {
 		if w.beginChange(m); m.changing != "" {
 			l.tried, l.changeEndsAt = m.changing, w.now+time.Second
@@ -236,13 +236,21 @@ func (w *world) wakeLoop(m *machine, delay time.Duration) {
 	})
 }
 
-// condition returns all that is reported at once when it changes.
-func (w *world) condition(m *machine) string {
+// A condition has all that is reported at once when it changes.
+type condition struct {
+	runs, probes bool
+	exits        int
+	handOver     handOverState
+	applied      string
+	programNews
+}
+
+func (w *world) condition(m *machine) condition {
 	applied := ""
 	if w.cluster.hasChangeCommand(m.group.role) {
 		applied = m.applied
 	}
-	return fmt.Sprint(m.command != nil, m.loop.probeEndsAt != 0, m.exits, m.handOver, applied)
+	return condition{m.command != nil, m.loop.probeEndsAt != 0, m.exits, m.handOver, applied, m.programNews()}
 }
 
 func (m *machine) mayHold() bool {
@@ -264,6 +272,9 @@ func (w *world) compose(m *machine) memberReport {
 	}
 	if form.Set("leaver", string(handOverIdle)); m.try != nil {
 		form.Set("leaver", string(handOverRunning))
+	}
+	if w.hasPrograms() {
+		m.programNews().addTo(form)
 	}
 	if m.wasStopped {
 		form.Set("stopped", "1")

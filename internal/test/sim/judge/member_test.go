@@ -44,6 +44,7 @@ type member struct {
 
 	wasStopped bool // by an order, and has not passed a check since
 	loop       loop
+	fetcher
 }
 
 // scriptFiles are what the script keeps on the disk.
@@ -53,6 +54,7 @@ type scriptFiles struct {
 	hasData               bool // so it stays armed in a drain
 	round                 string
 	list                  string
+	programFiles
 }
 
 // recall continues where an earlier boot has ended.
@@ -132,7 +134,10 @@ func (w *world) runMember(m *machine) {
 }
 
 func (w *world) check(m *machine) {
-	if !w.passesCheck(m) {
+	if m.setsUp() {
+		return
+	}
+	if !w.passesCheck(m) || !w.hasWorkingCheck(m) {
 		m.lastCheck = "failed"
 		return
 	}
@@ -173,7 +178,7 @@ func (w *world) beginChange(m *machine) {
 		if m.applied = m.have; m.group.role == quorumRole { // its command watches the file
 			w.prune(m)
 		}
-	} else if m.command != nil && m.applied != m.have {
+	} else if m.command != nil && !m.setsUp() && m.applied != m.have {
 		m.changing = m.have
 	}
 }
@@ -205,13 +210,15 @@ func (m *machine) report() memberReport {
 
 // askKeeper sends a report, and takes the answer if there is one.
 func (w *world) askKeeper(m *machine, report memberReport) bool {
+	delete(m.told, "swactor_release") // a start without an answer could have old secrets
 	answer, ok := w.postToKeeper(m, report)
 	if !ok {
 		return false
 	}
 	why := m.told["why"]
-	delete(m.told, "swactor_leave")
-	delete(m.told, "swactor_grace")
+	for _, name := range [...]string{"swactor_leave", "swactor_grace", "swactor_program", "swactor_ready"} {
+		delete(m.told, name)
+	}
 	if !readAssignments(answer, m.told) {
 		require.FailNow(w.t, "the script could not read this answer", answer)
 	}
@@ -263,8 +270,15 @@ func readAssignments(answer string, variables map[string]string) bool {
 
 // obeyKeeper follows an order, and returns how long that takes.
 func (w *world) obeyKeeper(m *machine) time.Duration {
+	if m.told["swactor_ready"] != "" && w.hasPresentScript(m) {
+		w.createReady(m)
+	}
 	switch order := m.told["order"]; {
 	case m.isStopping():
+	case order == "stop" && m.command != nil && m.hasNewRelease():
+		w.judgeSwitch(m)
+		m.wasStopped = true
+		return w.stopCommand(m, "a new release", true)
 	case order == "stop" && m.command != nil && !m.group.role.hasRounds():
 		isJustified := w.mayCure(m)
 		m.wasStopped = true
@@ -275,10 +289,8 @@ func (w *world) obeyKeeper(m *machine) time.Duration {
 	case order == "run" && m.command != nil && w.isStranded(m):
 		w.judgeRestart(m)
 		return w.stopCommand(m, "new addresses", w.mayRestartWorker(m))
-	case order == "run" && m.command == nil && m.rest <= 0:
+	case order == "run" && m.command == nil && (m.rest <= 0 || m.hasNewRelease()):
 		w.startMember(m)
-	case order == "wait" && m.told["swactor_ready"] != "" && w.hasPresentScript(m):
-		w.createReady(m)
 	case order == "wait" && (m.loop.due || !w.hasPresentScript(m)):
 		if m.waited++; m.waited >= 120 {
 			w.createReady(m)
@@ -288,6 +300,9 @@ func (w *world) obeyKeeper(m *machine) time.Duration {
 }
 
 func (w *world) startMember(m *machine) {
+	if w.hasPrograms() && !w.install(m) {
+		return
+	}
 	if !m.hasStarted {
 		m.applied = m.have
 	}
@@ -302,7 +317,7 @@ func (w *world) stopCommand(m *machine, because string, isJustified bool) time.D
 	if !isJustified && w.commandRuns(m) {
 		w.charge(stoppedCommand, "%v stops its command because of %s", m, because)
 	}
-	if w.hasPresentScript(m) && m.round != "" {
+	if w.hasPresentScript(m) && (m.round != "" || m.hasNewRelease()) {
 		w.beginStop(m)
 		return 0
 	}

@@ -59,6 +59,9 @@ func (s *setting) deployedField() specField {
 	return fieldOf(s.seed)
 }
 
+// isSoftware reports whether a program may rely on the field.
+func (f specField) isSoftware() bool { return f.name == "image" || f.name == "environment" }
+
 func (f specField) incident() incident { return incident("story whose deploys change the " + f.name) }
 
 // putImage writes an image into a spec.

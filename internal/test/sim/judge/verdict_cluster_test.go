@@ -50,6 +50,8 @@ type clusterLedger struct {
 	calledAt    time.Duration // since when the operator has been trying to repair it, or 0
 	partialFor  time.Duration
 	missingFor  [maxRanks]time.Duration // by rank, while the gang is partial
+	builds
+	changeLedger
 }
 
 type databaseStanding struct {
@@ -63,6 +65,7 @@ type databaseStanding struct {
 // memberStanding is what the verdict needs to know about a machine of a cluster.
 type memberStanding struct {
 	votedAt     time.Duration // when it was last seen to vote
+	passedAt    time.Duration // its last good check
 	letGoBy     *process      // the last process that has begun to end it
 	leftWell    bool          // its command had no fault when it was first let go
 	ailingSince time.Duration // since when the library may suspect it, or 0
@@ -70,6 +73,7 @@ type memberStanding struct {
 	hasFailed   bool          // it has been off, has exited three times, or has ailed for its tolerance
 	exitsSeen   int           // of its command, or of the rounds of its gang
 	lastExit    string        // the round of the last of those
+	changeStanding
 }
 
 // judgeFounding is called when a new database first has a majority. An earlier one is excused only if
@@ -109,7 +113,11 @@ func (w *world) noteReport(m *machine, report memberReport) {
 	if db := m.database; db != nil && db.knownAt == 0 && m.hasServed && m.readyAt != 0 && w.serves() {
 		db.knownAt = w.now
 	}
-	if report.Get("health") == "failed" {
+	switch {
+	case report.Get("health") != "failed":
+	case w.suffersFromProgram(m):
+		m.ailedAt = w.uptime
+	default:
 		w.noteAilment(m)
 	}
 }
@@ -123,6 +131,7 @@ func (w *world) isListed(m *machine) bool {
 // noteClusterRestore records that the store has forgotten the databases that came up since a backup.
 func (w *world) noteClusterRestore(takenAt time.Duration) {
 	for _, g := range w.groups {
+		g.restartedAt = 0
 		for _, db := range g.databases {
 			if db.knownAt >= takenAt {
 				db.knownAt = 0
@@ -145,13 +154,15 @@ func (w *world) noteAilment(m *machine) {
 // failsToFollow reports whether a worker has been told of a server that works, and its change command cannot pass that on.
 // For example, it keeps calling a head that has been replaced. Its successor would start with the new address.
 func (w *world) failsToFollow(m *machine) bool {
-	changeFails := m.group.role == workerRole && w.cluster.workersReload && w.during(failingChanges)
+	changeFails := m.group.role == workerRole && w.cluster.workersReload && w.changeFails(m)
 	return changeFails && m.applied != m.have && slices.ContainsFunc(w.machinesIn(m.told["needed"]), w.passesCheck)
 }
 
 // noteExit records a reason to end a machine at the third exit. That of a rank counts for its whole gang.
 func (w *world) noteExit(m *machine) {
-	m.ailedAt = w.uptime
+	if m.ailedAt = w.uptime; w.suffersFromProgram(m) {
+		return
+	}
 	blamed := []*machine{m}
 	if m.group.role == gangRole {
 		blamed = m.command.peers
@@ -224,6 +235,7 @@ func (w *world) judgeRestart(m *machine) {
 func (w *world) mayCure(m *machine) bool {
 	w.verdict.seen[curedCommand]++
 	hasFailedLong := m.ailingSince != 0 && w.now-m.ailingSince >= tolerance-time.Minute
+	hasFailedLong = hasFailedLong || w.hasPrograms() && w.now-m.passedAt >= tolerance-time.Minute
 	if !w.restartsUnhealthy(m.group) || !hasFailedLong || m.wasStopped {
 		w.charge(needlessCure, "%v has failed its checks since %v", m, m.ailingSince)
 	}
@@ -246,6 +258,7 @@ func (w *world) judgeMemberLeaving(m *machine) {
 		return
 	}
 	w.logf("%v leaves", m)
+	w.judgeReplacement(m)
 	g := m.group
 	isPartial := g.role == gangRole && w.isPartial(g)
 	if isPartial && !w.hasReasonToLeave(m) {
@@ -317,6 +330,9 @@ func (w *world) isPartial(g *group) bool {
 
 // judgeClusterMinute is called once a minute.
 func (w *world) judgeClusterMinute() {
+	if w.hasPrograms() {
+		w.judgeChangeMinute()
+	}
 	for _, m := range w.members() {
 		ailsInQuorum := m.ailingSince != 0 && m.group.role == quorumRole && !m.group.isPlain()
 		if db := m.database; ailsInQuorum && db != nil && db.hasPassed && w.hasLostMajority(db) {
@@ -375,7 +391,7 @@ func (w *world) hasSettled(g *group) bool {
 	}
 	works := func(m *machine) bool {
 		return w.passesCheck(m) && m.readyAt != 0 && m.desired() && m.image == g.image && !m.retired && !m.forgotten && m.endsAt == 0 &&
-			!w.hasOldAddress(m) && (g.needs == nil || slices.ContainsFunc(m.command.servers, w.passesCheck)) &&
+			w.hasWantedProgram(m) && !w.hasOldAddress(m) && (g.needs == nil || slices.ContainsFunc(m.command.servers, w.passesCheck)) &&
 			(g.role != quorumRole || w.votes(m) && len(m.database.voters) == g.size())
 	}
 	return w.serves() && g.size() > 0 && g.count(works) == g.size() && g.count((*machine).isBilled) == g.size()

@@ -107,6 +107,8 @@ func (w *world) judgeUnsettled(g *group) {
 	isStranded := func(db *database) bool { return db.hasMostDisks() && !w.hasMajority(db) }
 	if g.role == quorumRole && slices.ContainsFunc(g.databases, isStranded) {
 		o = strandedDatabase
+	} else if g.count(w.lacksChange) > 0 {
+		o = lostChange
 	}
 	w.charge(o, "%s does not come to rest with %s: %v", g.spec.GroupID, g.image.name, w.machines)
 }
@@ -148,8 +150,11 @@ func (w *world) judgeStop(m *machine) {
 	g.lastStopped = m
 }
 
-// notePass is called when a member of a quorum passes its check.
+// notePass is called when a member passes its check.
 func (w *world) notePass(m *machine) {
+	if m.passedAt, m.owesPass = w.now, false; m.disk.installed != nil {
+		m.disk.installed.hasPassed = true
+	}
 	if last := m.group.lastStopped; last != nil && last.index == m.index {
 		m.group.lastStopped = nil
 	}
