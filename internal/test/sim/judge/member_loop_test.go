@@ -9,6 +9,7 @@ import (
 	"cmp"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -310,7 +311,7 @@ func (w *world) holdReport(m *machine) {
 	w.noteReport(m, form)
 	spawn(func() {
 		answer := httptest.NewRecorder()
-		p.members.ServeHTTP(answer, &http.Request{Method: http.MethodPost, Header: m.header, Body: http.NoBody, Form: form, PostForm: form})
+		p.members.ServeHTTP(answer, &http.Request{Method: http.MethodPost, URL: new(url.URL), Header: m.header, Body: http.NoBody, Form: form, PostForm: form})
 		w.post("hold "+string(m.lease), func() {
 			if answer.Body.String() == "# same\n" && w.process == p && m.stops == boot && form.Get("round") == m.round {
 				w.noteHeard(m, form)

@@ -244,7 +244,7 @@ func (w *world) postToKeeper(m *machine, form url.Values) (string, bool) {
 		return "", false
 	}
 	answer := httptest.NewRecorder()
-	w.process.members.ServeHTTP(answer, &http.Request{Method: http.MethodPost, Header: m.header, Body: http.NoBody, Form: form, PostForm: form})
+	w.process.members.ServeHTTP(answer, &http.Request{Method: http.MethodPost, URL: new(url.URL), Header: m.header, Body: http.NoBody, Form: form, PostForm: form})
 	synctest.Wait()
 	lacksGroup := answer.Code == http.StatusNotFound && w.process.lacks[m.group]
 	if !lacksGroup && !slices.Contains([]int{http.StatusOK, http.StatusUnauthorized, http.StatusServiceUnavailable}, answer.Code) {
