@@ -39,7 +39,9 @@ func (m *machine) needsDrain() bool { return m.unsent && !m.wasReady && m.health
 
 // owesOutputs reports whether a machine may have outputs that can still arrive. A silent machine has its tolerance.
 func (v *view) owesOutputs(m *machine) bool {
-	isGone := m.released || m.leave.Exited || m.leave.Why == lifecycle.Lost && !m.reports(v.now)
+	// A machine that leaves during its boot gets SIGTERM at once, and its script then delivers on its own.
+	mayHaveEnded := m.leave.Why == lifecycle.Lost || m.leaves() && m.heard && !m.wasReady
+	isGone := m.released || m.leave.Exited || mayHaveEnded && !m.reports(v.now)
 	if !v.hasOutputs() || isGone || v.isFrozen(m) {
 		return false
 	}
