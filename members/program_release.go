@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/swactor/provisioning/internal/program"
+	programs "github.com/swactor/provisioning/internal/program"
 )
 
 // release is what a command is started as. A machine restarts whenever it is to have another one.
@@ -37,11 +37,11 @@ func parseRelease(text string) (release, error) {
 
 // programFacts is what this process knows about the programs of a group.
 type programFacts struct {
-	program program.Memo
+	program programs.Memo
 	// storedProgram is the memo that the store is known to have. A machine gets only a release of this one.
-	storedProgram program.Memo
+	storedProgram programs.Memo
 	programs      map[string]*packed // that machines may fetch, by their digests
-	platforms     []program.Platform // of the desired spec
+	platforms     []programs.Platform // of the desired spec
 	budget        int                // how many machines may be down at once
 
 	// These are from the last look.
@@ -64,7 +64,7 @@ type neighbors struct {
 
 // footing is what the spec of a machine means for its program.
 type footing struct {
-	platform program.Platform
+	platform programs.Platform
 	pinned   string // the program that its spec names; see Program.ReplacesMachines
 	bare     bool   // its BootSpec has no command
 	bootRuns bool   // its BootSpec has the wanted command
@@ -230,7 +230,7 @@ func (v *view) takeProgram() {
 	case v.own.digest:
 		return
 	case "":
-		p.Trial = program.FirstTrial
+		p.Trial = programs.FirstTrial
 	default:
 		v.beginChange()
 	}
@@ -240,7 +240,7 @@ func (v *view) takeProgram() {
 
 func (v *view) beginChange() {
 	p := &v.program
-	p.Trial, p.Rolling, p.Failed, p.Together = program.ChangedTrial, v.Task == nil, false, false
+	p.Trial, p.Rolling, p.Failed, p.Together = programs.ChangedTrial, v.Task == nil, false, false
 }
 
 func (v *view) restart(together bool) error {

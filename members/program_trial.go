@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/swactor/provisioning/internal/program"
+	programs "github.com/swactor/provisioning/internal/program"
 )
 
 // trackRecord is how a machine has fared with its present program, as far as this process has seen.
@@ -50,14 +50,14 @@ func (v *view) noteTrack(m *machine, before *report, wasSilent bool) {
 
 // hasTrial reports whether the group is on trial. A task has M14 and M15 instead, and a program in the spec has the halt of its rollout.
 func (v *view) hasTrial() bool {
-	return v.Task == nil && (v.needIsTried || v.changesInPlace() && v.program.Trial != program.NoTrial)
+	return v.Task == nil && (v.needIsTried || v.changesInPlace() && v.program.Trial != programs.NoTrial)
 }
 
 func (v *view) changesInPlace() bool { return v.own != nil && !v.Program.ReplacesMachines }
 
 // triesUsers reports whether the groups that need this one are on trial.
 func (v *view) triesUsers() bool {
-	return v.needIsTried || v.changesInPlace() && v.program.Trial == program.ChangedTrial
+	return v.needIsTried || v.changesInPlace() && v.program.Trial == programs.ChangedTrial
 }
 
 // isOnTrial leaves out a machine that does not come up with a new image, because only failed machines halt a rollout.
@@ -140,12 +140,12 @@ func (v *view) countPrograms() (c programCount) {
 // judgeProgram notes in the memo whether the wanted program has worked or failed, and ends its trial.
 func (v *view) judgeProgram() {
 	p, c := &v.program, v.countPrograms()
-	if v.lags = c.lagging > 0; v.lags && p.Trial != program.ChangedTrial { // the machines have run before the group had a program
+	if v.lags = c.lagging > 0; v.lags && p.Trial != programs.ChangedTrial { // the machines have run before the group had a program
 		v.beginChange()
 	}
 	p.Failed = c.failed > 0 || p.Failed && c.steady == 0 && c.all > 0
 	isEverywhere := c.steady == c.all && c.all > 0
-	if isEverywhere || p.Trial == program.FirstTrial && c.passing > 0 {
+	if isEverywhere || p.Trial == programs.FirstTrial && c.passing > 0 {
 		v.noteGood()
 	}
 	if isEverywhere || len(v.machines) == 0 {
@@ -153,14 +153,14 @@ func (v *view) judgeProgram() {
 	}
 	// If most machines work for as long as M5 counts exits, the faults of the others are their own.
 	isProven := c.proven > c.all/2 && !v.lags && !v.userFails
-	if isProven || p.Trial == program.FirstTrial && c.steady > 0 {
-		p.Trial = program.NoTrial
+	if isProven || p.Trial == programs.FirstTrial && c.steady > 0 {
+		p.Trial = programs.NoTrial
 	}
 }
 
 func (v *view) noteGood() {
 	if v.program.Good == nil {
-		v.program.Good = make(map[program.Platform]string)
+		v.program.Good = make(map[programs.Platform]string)
 	}
 	for _, platform := range v.platforms {
 		v.program.Good[platform] = v.own.digest
@@ -176,7 +176,7 @@ func (v *view) hasOnlyWanted() bool {
 // forgetPrograms lets go of all that no machine can get any more. mayFallBack says that a halt may still bring an earlier spec back.
 func (v *view) forgetPrograms(mayFallBack bool) {
 	p := &v.program
-	maps.DeleteFunc(p.Good, func(on program.Platform, _ string) bool { return !mayFallBack && !slices.Contains(v.platforms, on) })
+	maps.DeleteFunc(p.Good, func(on programs.Platform, _ string) bool { return !mayFallBack && !slices.Contains(v.platforms, on) })
 	p.Known = slices.DeleteFunc(p.Known, func(digest string) bool {
 		for _, good := range p.Good {
 			if kept := v.programs[good]; kept != nil && (digest == good || digest == kept.runDigest) {

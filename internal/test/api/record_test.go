@@ -46,7 +46,7 @@ var (
 	rawFields    = []string{"Record", "Retry", "Pending", "Intent"}
 	// memoOwners has the first word of the keys of memos, with the directories in or below which their owner is.
 	memoOwners = map[string][]string{
-		"agents": {"agents", "internal/registration"}, "members": {"members"}, "pool": {"pool"}, "provisiond": {"cmd/provisiond"},
+		"agents": {"agents", "internal/registration"}, "members": {"members", "internal/archive", "internal/program"}, "pool": {"pool"}, "provisiond": {"cmd/provisiond"},
 		"reserve": {"internal/reserve"},
 	}
 	// memoKey matches the beginning of a key, such as "agents/" or "agents-quiet/".
