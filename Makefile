@@ -232,13 +232,17 @@ ssh-test:
 	cd examples/sshfleet && $(GO) test -timeout 20m $(SHORT) ./...
 
 .PHONY: lint
-lint: ## run gofmt, go mod tidy, go vet, staticcheck and shellcheck on every module
+lint: tidy-check ## run gofmt, go mod tidy, go vet, staticcheck and shellcheck on every module
 	shellcheck $(SHELLCHECKED)
 	@for patch in internal/test/compat/testdata/planted/*.patch; do git apply --check --unidiff-zero "$$patch" || { echo "out of date: $$patch"; exit 1; }; done
 	@unformatted=$$(gofmt -l .); if [ -n "$$unformatted" ]; then echo "not formatted:"; echo "$$unformatted"; exit 1; fi
 	@staticcheck=$$($(GO) -C internal/tools tool -n staticcheck); for dir in . $(NESTED); do echo "== $$dir"; \
-		(cd "$$dir" && GO=$(GO) "$(CURDIR)/internal/tools/tidy.sh" -diff && $(GO) vet -tags $(LINTED) ./... && "$$staticcheck" -tags $(LINTED) ./...); done; \
+		(cd "$$dir" && $(GO) vet -tags $(LINTED) ./... && "$$staticcheck" -tags $(LINTED) ./...); done; \
 		$(GO) vet -tags audit ./internal/audit; "$$staticcheck" -tags audit ./internal/audit
+
+.PHONY: tidy-check
+tidy-check:
+	@for dir in . $(NESTED); do (cd "$$dir" && GO=$(GO) "$(CURDIR)/internal/tools/tidy.sh" -diff); done
 
 .PHONY: tidy
 tidy: ## run go mod tidy on every module, also on cmd/provisiond
