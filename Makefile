@@ -40,11 +40,12 @@ SLOWEST := . ./internal/test/blackbox/tasks ./agents/gitea ./fakebackend/... ./p
 all-but = $$($(GO) list -tags proof ./... | grep -vxF "$$($(GO) list -tags proof $(1))")
 # The packages that have no tests without the tag proof.
 PROOFS  := ./internal/test/sim/judge ./internal/test/sim/crash ./internal/test/sim/planted ./internal/test/blackbox/wayback
-# What make test runs of the slow tests, and their packages: a story with the real scripts, random traces, the oracle,
-# exhaustive searches, crashes, whether the planted bugs still apply, and the judge with a group, a pool, a scaler and a cluster.
-SAMPLES := ExampleTask_run TestProp_RandomTraces TestProp_G1OnlyDirtySlotsMatter TestExhaustiveLeaving TestExhaustiveGate TestCrashesCostNothing \
-           TestCrashesEndNoJob TestALostStoreCostsNoMember TestPlantedBugsAreFound TestProp_G16OverPhonehome TestProp_JobService TestProp_JobSystem TestProp_MembersThatReportNews
-SAMPLED := ./members . $(PROOFS)
+# What make test runs of the slow tests, and their packages: a story with the real scripts, an exhaustive search, crashes,
+# whether the planted bugs still apply, and the judge with a group, a pool, a scaler and a cluster. The root package is
+# not among them, because its tests take a minute to compile with another tag.
+SAMPLES := ExampleTask_run TestExhaustiveStages TestCrashesCostNothing TestCrashesEndNoJob TestALostStoreCostsNoMember \
+           TestPlantedBugsAreFound TestProp_G16OverPhonehome TestProp_JobService TestProp_JobSystem TestProp_MembersThatReportNews
+SAMPLED := ./members $(PROOFS)
 # The tests that make test-all leaves to make verify ONLY=long. It runs only a smaller form of the first two.
 LONG := TestExhaustiveOneSlot|TestProp_RandomTraces|TestProp_RandomStories|TestExhaustiveWithLists|TestLadderMutants|TestSoak|Test.*LeavesNothingOnTheHeap|TestFromJournal|TestProp_StoriesRepeat
 # The shell files that make lint checks.
@@ -88,11 +89,11 @@ dist: ## build provisiond for Linux into bin/dist, with its unit and checksums
 
 # The fast suite is go test ./... without a tag. The tag proof adds the slow tests, and the tag scripts those that run
 # the real scripts. GOGC=400 saves time because compilers and tests allocate much and keep little. make lint vets.
+# All packages get the audit, so that the library is compiled only once.
 .PHONY: test
 test: have-curl ## run the fast suite with the audit, and a sample of each kind of slow test
-	GOGC=400 $(GO) test -vet=off $(call all-but,$(AUDITED) $(PROOFS))
-	GOGC=400 $(GO) test -vet=off -tags audit $(filter-out $(PROOFS),$(AUDITED))
-	GOGC=400 $(GO) test -vet=off -tags proof,scripts,audit -short -run '^($(subst $() ,|,$(SAMPLES)))$$' $(SAMPLED)
+	GOGC=400 $(GO) test -p 3 -vet=off -tags audit ./...
+	GOGC=400 $(GO) test -p 3 -vet=off -tags proof,scripts,audit -short -run '^($(subst $() ,|,$(SAMPLES)))$$' $(SAMPLED)
 
 .PHONY: have-curl
 have-curl:
