@@ -108,6 +108,13 @@ func (v *view) hostsOf(s section) (hosts []string) {
 	return hosts
 }
 
+// mayMislead reports whether the list offers a member of a needed group at an address that it may have lost. That lasts for
+// as long as look-ups fail, as with expired credentials, and meanwhile a client that fails shows no fault of its own (M18).
+func (v *view) mayMislead() bool {
+	isUnconfirmed := func(m entry) bool { return m.mayHaveMoved && m.State == Up }
+	return slices.ContainsFunc(v.list.sections, func(s section) bool { return s.group != v.ID && slices.ContainsFunc(s.members, isUnconfirmed) })
+}
+
 // render returns the assignments of a list, and the variables of the needed groups.
 func (v *view) render(sections []section) (text, needed string) {
 	var own, others []string

@@ -30,6 +30,8 @@ func TestRareWaysBack(t *testing.T) {
 		"no list succeeds after a restore":                               100878,
 		"a lost store meets a failing hand-over of an older script":      100659,
 		"a resume comes before the first list, and the slot is empty":    2300656,
+		"a forgotten majority returns beside one older member":           2300899,
+		"look-ups fail after the servers of a client have moved":         2300529,
 	} {
 		v := play(t, wayBackStories.Example(number), nil)
 		require.Empty(t, v.first, name)
