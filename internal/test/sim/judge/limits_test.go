@@ -199,8 +199,6 @@ const (
 	// Nothing tells the service that its disk is empty. Before edition 3 it is also a fault: a rollout can replace the older
 	// members, which vouch for the database, before the forgotten one has gone.
 	keptOrphan limit = "a forgotten member without data stays until a person gives it up"
-	// This is a fault: it is held for the slip, and so is not known to have had an accident. It still goes in a safe turn.
-	downInSlip limit = "a member that is down when its group is put back is replaced without its tolerance"
 	// The time of its boot may have run out just before it got ready.
 	lateBoot limit = "a machine of a cluster is replaced although it has just begun to work"
 	// Nothing tells it from an agent that the job system has dismissed, and its probe sees no job.

@@ -58,9 +58,6 @@ func omitQuorum(how omission) func(*world, step) bool {
 		w.after(s.lasts, func() {
 			w.logf("%s is in the shape again", g.spec.GroupID)
 			set(notOmitted)
-			for _, m := range g.rented {
-				m.dismissed = m.dismissed || w.accepts(downInSlip, m.hasDisk() && m.ailingSince != 0)
-			}
 		})
 		return true
 	}
