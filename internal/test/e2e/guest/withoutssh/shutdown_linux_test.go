@@ -11,21 +11,23 @@ import (
 	"github.com/swactor/provisioning/members"
 )
 
-// withDataDisk mounts /data through /etc/fstab, and starts a service that the command relies on.
+// withDataDisk mounts /data through /etc/fstab, with nofail as is usual in a cloud, and starts two services. The units
+// treat the name docker specially.
 const withDataDisk = `#!/bin/sh
 mkdir -m 777 /srv/disk /data
-echo '/srv/disk /data none bind 0 0' >>/etc/fstab
+echo '/srv/disk /data none bind,nofail 0 0' >>/etc/fstab
 printf '[Service]\nExecStart=/bin/sleep 7777\n[Install]\nWantedBy=multi-user.target\n' >/etc/systemd/system/helper.service
-systemctl enable helper
-systemctl start data.mount helper
+printf '[Unit]\nAfter=network-online.target\n[Service]\nExecStart=/bin/sleep 8888\n[Install]\nWantedBy=multi-user.target\n' >/etc/systemd/system/docker.service
+systemctl enable helper docker
+systemctl start --job-mode=ignore-dependencies data.mount helper docker
 `
 
-// savesAtSIGTERM takes its time, notes what is still there, and exits with 0.
+// savesAtSIGTERM takes its time, notes what is still there, and exits with 0. Its argument deals with the services.
 const savesAtSIGTERM = `trap 'echo term >>/data/life; ends=1' TERM
 echo "start as $(id -un)" >>/data/life
 until [ "$ends" ]; do sleep 1000 & wait; done
 sleep 3
-mountpoint -q /data && pgrep -fx '/bin/sleep 7777' && curl -ksS -o /dev/null "$PHONEHOME_URL" && echo saved >>/data/life`
+mountpoint -q /data && eval "$1" && curl -ksS -o /dev/null "$PHONEHOME_URL" && echo saved >>/data/life`
 
 func TestAShutdownStopsTheCommandFirstAndOnce(t *testing.T) {
 	t.Parallel()
@@ -36,11 +38,17 @@ func TestAShutdownStopsTheCommandFirstAndOnce(t *testing.T) {
 		{group: task, user: "root"},
 		{group: quorum, user: "daemon"},
 	}
-	all = all[:verify.Target(len(all), 1)]
+	all = all[:verify.Target(len(all), 2)]
 	verify.Note(t, "kinds of machine that reboot twice", len(all))
 	for _, s := range all {
 		t.Run(fmt.Sprintf("edition %d as %s, cloud-init %t", s.group.Edition, s.user, !s.lacksCloudInit), func(t *testing.T) {
-			s.setup, s.command = withDataDisk, []string{"sh", "-c", `sh -c "$0"; true`, savesAtSIGTERM}
+			withService := "pgrep -fx '/bin/sleep 7777'"
+			if s.group.Edition < 3 { // such a command may wait for the end of a service
+				withService = "systemctl stop helper docker; while " + withService + "; do sleep 1; done"
+			} else if s.user == "root" { // as the manual advises
+				withService += " && systemctl stop --job-mode=ignore-dependencies helper"
+			}
+			s.setup, s.command = withDataDisk, []string{"sh", "-c", `sh -c "$0" sh "$1"; true`, savesAtSIGTERM, withService}
 			m := bootMemberWith(t, s)
 			life := "start as " + s.user
 			for boot := range verify.Target(2, 1) {
