@@ -27,6 +27,19 @@ func TestScript_Edition3KeepsItsDirectoryAndItsRulesThroughAReboot(t *testing.T)
 	assert.Equal(t, []string{"/work 1", "/work 1 checkpoint"}, l.lines("app-0.starts"))
 }
 
+func TestScript_ARebootMarksTheOutputThatItMayHaveLost(t *testing.T) {
+	l := newLab(t, []Group{{ID: "app"}}, []int{1}, []Commands{{Command: commandOf("started")}})
+	l.run()
+	app := l.awaitUp("app", 0, 0)
+	l.switchOff(app)
+	require.NoError(t, os.WriteFile(l.pathOf(app, "home/log"), []byte("half a li"), 0o600))
+	l.switchOn(app)
+	l.awaitLine("app-0.starts", 2)
+	log, err := os.ReadFile(l.pathOf(app, "home/log"))
+	require.NoError(t, err)
+	assert.Contains(t, string(log), "half a li\nphonehome: the machine has booted again, so some earlier output may be missing\n")
+}
+
 func TestScript_ChecksHaveTheSecretsAgainAfterItsDeath(t *testing.T) {
 	l := newLab(t, []Group{{ID: "db", Membership: Quorum}}, []int{1}, []Commands{{
 		Command: commandOf("$PPID"), Health: []string{"sh", "-c", note + `note checks "$TOKEN"`},

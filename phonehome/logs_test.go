@@ -228,6 +228,21 @@ func TestAPowerCutNeitherRepeatsNorSkipsALine(t *testing.T) {
 	require.Equal(t, "one\ntwo\nthree\nthe next boot\n", textOf(logs, key))
 }
 
+// A new boot does not offer log.1.
+func TestARebootMarksWhatWasCutBeforeItWasSent(t *testing.T) {
+	logs := &Logs{Keep: everyMachine}
+	w := newWriter(t, logs)
+	w.print("one\n")
+	w.losesParts = true
+	w.print("two\nthr")
+	w.cutLog(len(w.log))
+	w.print("ee\n")
+	w.losesParts = false
+	w.reboot(0)
+	w.print(numberedLines(1, 100))
+	require.Equal(t, "one\n[10 bytes are left out]\n"+numberedLines(1, 100), textOf(logs, key))
+}
+
 // However a log is divided by reports, cuts, reboots and restarts, each line arrives once and without its secrets.
 func TestProp_AKeptLogIsWhole(t *testing.T) {
 	secrets := map[string]string{"TOKEN": "0123456789abcdefghij", "PIN": "4711", "KEY": "the first line of a key\nZm9v=\n"}
