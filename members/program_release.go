@@ -40,9 +40,9 @@ type programFacts struct {
 	program programs.Memo
 	// storedProgram is the memo that the store is known to have. A machine gets only a release of this one.
 	storedProgram programs.Memo
-	programs      map[string]*packed // that machines may fetch, by their digests
+	programs      map[string]*packed  // that machines may fetch, by their digests
 	platforms     []programs.Platform // of the desired spec
-	budget        int                // how many machines may be down at once
+	budget        int                 // how many machines may be down at once
 
 	// These are from the last look.
 	holdUp        string // why no batch begins
