@@ -23,6 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning/internal/archive"
 	"github.com/swactor/provisioning/internal/program"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // depot answers the transfers of a rig.
@@ -197,9 +198,9 @@ func (r *rig) restartScript() {
 	r.next()
 }
 
-// eachBareShell runs a test on a new machine whose BootSpec has no command.
+// eachBareShell runs a test on a new machine whose BootSpec has no command. The short form takes only sh.
 func eachBareShell(t *testing.T, test func(*testing.T, *rig)) {
-	eachShellWith(t, Commands{Command: []string{}}, func(t *testing.T, r *rig) {
+	eachOf(t, shells[:verify.Target(len(shells), 1)], Commands{Command: []string{}}, func(t *testing.T, r *rig) {
 		defer func() {
 			r.depot.faults.Clear()
 			if t.Failed() {

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -218,6 +219,70 @@ func TestScript_EveryEndDeliversTheOutputs(t *testing.T) {
 		assert.Equal(t, "x", r.delivered("second/tries"))
 		assert.Equal(t, starts, r.read("starts"))
 	})
+}
+
+// No interval ends here, so each step has to wake the script.
+func TestScript_AFirstProgramWaitsForNoInterval(t *testing.T) {
+	eachBareShell(t, func(t *testing.T, r *rig) {
+		digest := r.offer(program.Definition{Command: serving("up"), Setup: []string{"true"}}, tree{"conf": "1"})
+		r.mu.Lock()
+		r.lines += `pause=3600 founding=1; set_timer 3600; swactor_program=` + digest + ` swactor_release=${hooks_of:+a}` + "\n"
+		r.mu.Unlock()
+		r.awaitCount("release=a&health=passed", 1)
+	})
+}
+
+func TestScript_AMachineOfAnEarlierReleaseNeverGoesBackToItsBoot(t *testing.T) {
+	for release, membership := range map[string]Membership{"8c218144": "", "85e4f813": Quorum} {
+		t.Run(release, func(t *testing.T) {
+			p := &Program{Commands: Commands{Command: commandOf(`$(cat "$SWACTOR_FILES/conf") ${PWD##*/}`)}, Files: tree{"conf": "new"}.fs()}
+			l := newLab(t, []Group{{ID: "db", Edition: 3, Membership: membership, Program: p}}, []int{1}, []Commands{{Command: commandOf("old")}})
+			l.release = release
+			l.old.Store(true)
+			l.run()
+			db := l.awaitUp("db", 0, 0)
+			l.await("it is armed", func() bool { return l.isArmed(db) })
+			l.old.Store(false)
+			l.reboot(db)
+			l.await("it runs the program", func() bool { return slices.Contains(l.lines("db-0.starts"), "new home") })
+			starts := len(l.lines("db-0.starts"))
+
+			l.off.Store(true)
+			l.reboot(db)
+			if release == "8c218144" {
+				require.False(t, l.bootsWithGuard(db), "it has its old copy")
+				l.awaitUnanswered(db)
+				assert.Len(t, l.lines("db-0.starts"), starts)
+				l.off.Store(false)
+			}
+			assert.Equal(t, "new home", l.awaitLine("db-0.starts", starts+1))
+		})
+	}
+}
+
+func TestScript_AnotherUserInstallsAndDelivers(t *testing.T) {
+	if os.Getuid() != 0 {
+		t.Skip("it needs root")
+	}
+	results := t.TempDir()
+	p := &Program{
+		Commands: Commands{Command: []string{"./job"}}, Setup: shellWords("id -un >user"),
+		Files: tree{"job": "#!/bin/sh\n" + `cp user "$SWACTOR_OUTPUTS"; rm -rf ./*; cd "$SWACTOR_OUTPUTS"; echo late >locked; chmod 0 locked`}.fs(),
+	}
+	l := newLab(t, []Group{{ID: "job", Edition: 3, Program: p, Task: &Task{Outputs: results}}}, []int{1}, []Commands{{}}, "PHONEHOME_USER", "nobody")
+	require.NoError(t, os.Chmod(filepath.Dir(l.dir), 0o755))
+	l.run()
+	has := func(path, text string) func() bool {
+		return func() bool {
+			content, err := os.ReadFile(path)
+			return err == nil && strings.Contains(string(content), text)
+		}
+	}
+	l.await("what can be read arrives", has(results+"/job/latest/0/user", "nobody"))
+	job := List(l.c, "job")[0]
+	l.await("the delivery fails", has(l.pathOf(job, "home/log"), "not all outputs can be read"))
+	require.NoError(t, os.Chmod(l.pathOf(job, "home/.swactor-outputs/locked"), 0o600))
+	l.await("the rest arrives", has(results+"/job/latest/0/locked", "late"))
 }
 
 // Linux limits an argument or a variable to 128 KiB. The script is one if the Env of a group has the name "script".

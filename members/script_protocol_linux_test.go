@@ -47,6 +47,10 @@ func eachShell(t *testing.T, health string, test func(*testing.T, *rig)) {
 }
 
 func eachShellWith(t *testing.T, commands Commands, test func(*testing.T, *rig)) {
+	eachOf(t, shells, commands, test)
+}
+
+func eachOf(t *testing.T, shells [][]string, commands Commands, test func(*testing.T, *rig)) {
 	if commands.Command == nil {
 		commands.Command = []string{"sh", "-c", `echo "$SWACTOR_HOST" >>starts; until test -e exit; do sleep 0.2; done`}
 	}
