@@ -85,8 +85,7 @@ type holds struct {
 func (t *tenant) giveTicket(m *machine, a *answer) string {
 	m.answered = a.gist()
 	awaitsOrder := a.order == orderWait && !m.running || t.Membership == Gang
-	// A quorum of one waits for nothing else, but the checks of a larger group take longer than an interval anyway.
-	awaitsRestart := len(t.machines) == 1 && t.isChanging() && m.running
+	awaitsRestart := t.isHurried() && t.Task == nil && m.running && t.isBehind(m)
 	if (awaitsOrder || awaitsRestart) && !m.leaves() {
 		t.tickets++
 		m.ticket = fmt.Sprintf("%x-%x", int64(t.now), t.tickets) // the time tells it from those of an earlier process
@@ -130,7 +129,8 @@ func (v *view) isHurried() bool {
 
 // movesProgram reports whether a report may begin a batch, or end a run.
 func (m *machine) movesProgram(r report) bool {
-	return r.hooksOf != m.hooksOf || r.running != m.running || r.unsent != m.unsent
+	mayGetSteady := r.health == passed && r.round == round{}
+	return mayGetSteady || r.hooksOf != m.hooksOf || r.running != m.running || r.unsent != m.unsent
 }
 
 // movesOthers reports whether a report may change the orders of the other members of a quorum or a gang.
