@@ -32,10 +32,13 @@ func TestRareWaysBack(t *testing.T) {
 		"a resume comes before the first list, and the slot is empty":    2300656,
 		"a forgotten majority returns beside one older member":           2300899,
 		"look-ups fail after the servers of a client have moved":         2300529,
+		"founders start while their group lacks the membership":          4100503,
+		"founders that were held in their boot come up one by one":       4100558,
+		"a member is taken back while off, before its first start":       4100945,
 	} {
 		v := play(t, wayBackStories.Example(number), nil)
 		require.Empty(t, v.first, name)
-		require.Positive(t, v.seen[adoptedDisk]+v.seen[newAddress], name)
+		require.Positive(t, v.seen[adoptedDisk]+v.seen[newAddress]+v.seen["program without the membership"]+v.seen["count of 0 by mistake"], name)
 	}
 }
 
