@@ -3,8 +3,8 @@
 # The machines are processes on this computer, which needs Linux. For real ones, change the provider, home.url and the
 # address of Redis, and give the group a shape.
 #
-# Copy:   celery_probe.py to the directory of your tasks.py.
-# Edit:   PYTHONPATH, and visibility_timeout in celery.sh if your application sets it.
+# Try:    celery -b redis://127.0.0.1 call tasks.nap
+# Edit:   celery-worker/tasks.py, and visibility_timeout in celery.sh if your application sets it.
 version: 3
 run: celery
 home: {url: "https://127.0.0.1:8443"}
@@ -16,11 +16,11 @@ systems:
       survey: [./celery.sh, celery] # the name of the queue
 groups:
   workers:
+    files: celery-worker
     # The survey misses the tasks that a worker has fetched ahead, so let it fetch as few as possible.
     command: [celery, -A, tasks, worker, --include=celery_probe, --concurrency=1, --prefetch-multiplier=1]
     env:
       CELERY_WORKER_DISABLE_PREFETCH: "true" # --disable-prefetch of Celery 5.6, in a form that older versions ignore
       CELERY_BROKER_URL: redis://127.0.0.1:6379
-      PYTHONPATH: /srv/app # the directory of your tasks.py
     # The probe succeeds while a task holds the lock of celery_probe.py.
     jobs: {max: 4, idleTime: 10m, probe: flock --nonblock --conflict-exit-code 0 working false}

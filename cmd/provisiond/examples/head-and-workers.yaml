@@ -3,6 +3,7 @@
 #
 #   provisiond run
 #   provisiond logs worker-0 -f
+#   provisiond reload head    # after an edit of head/server.py
 version: 3
 run: head-and-workers
 home: {url: "https://127.0.0.1:8443"}
@@ -11,22 +12,11 @@ providers:
 groups:
   head:
     count: 1
-    command:
-      - python3
-      - -c
-      - |
-        import http.server, os, socketserver
-        address = os.environ["SWACTOR_HOST"]
-        class Head(http.server.BaseHTTPRequestHandler):
-            def do_GET(self):
-                self.send_response(200)
-                self.end_headers()
-                self.wfile.write(f"work from the head at {address}\n".encode())
-        socketserver.TCPServer.allow_reuse_address = True
-        socketserver.TCPServer((address, 8786), Head).serve_forever()
-    healthCommand: [sh, -c, 'curl -fsm 5 "http://$SWACTOR_HOST:8786"']
+    files: head # this directory is copied to the machine
+    command: python3 server.py
+    healthCommand: curl -fsm 5 "http://$SWACTOR_HOST:8786"
   worker:
     count: 3
     needs: [head]
     # It exits when its head is gone, as many real workers do. It starts again, on the same machine, once there is a new head.
-    command: [sh, -c, 'while curl -fsSm 5 "http://$SWACTOR_HOSTS_HEAD:8786"; do sleep 5; done']
+    command: while curl -fsSm 5 "http://$SWACTOR_HOSTS_HEAD:8786"; do sleep 5; done

@@ -17,36 +17,11 @@ groups:
   db:
     count: 1
     membership: quorum
-    command:
-      - sh
-      - -ec
-      - |
-        data=$PHONEHOME/data backup=/var/tmp/db-backup.tar
-        # The data gets its name only once it is whole, because the power may fail meanwhile.
-        if [ ! -d "$data" ]; then
-          rm -rf "$data.new"
-          mkdir -m 700 "$data.new"
-          if [ "$SWACTOR_FOUNDING" = 1 ]; then
-            initdb --no-sync -U postgres --auth trust "$data.new"
-            echo 'host all,replication all samenet trust' >>"$data.new/pg_hba.conf"
-          else # a later machine restores the backup, and never creates an empty database
-            until [ -s "$backup" ]; do sleep 5; done
-            tar -xf "$backup" -C "$data.new"
-          fi
-          sync -f "$data.new"
-          mv "$data.new" "$data"
-          sync "$PHONEHOME"
-        fi
-        exec postgres -D "$data" -h "$SWACTOR_HOSTS_DB" -k ""
-    healthCommand: [sh, -c, 'pg_isready -h "$SWACTOR_HOSTS_DB"']
+    files: postgres # in a quorum, $SWACTOR_FILES is apart from the working directory
+    command: sh "$SWACTOR_FILES/start.sh"
+    healthCommand: pg_isready -h "$SWACTOR_HOST"
   app:
     count: 1
     needs: [db]
-    command:
-      - sh
-      - -c
-      - |
-        while :; do
-          psql -h "$SWACTOR_HOSTS_DB" -U postgres -c "create table if not exists seen (at timestamptz); insert into seen values (now())"
-          sleep 5
-        done
+    files: postgres-app
+    command: ./write.sh

@@ -14,12 +14,8 @@ systems:
       remove: [./rq.sh, remove]
 groups:
   default: # the name of the queue
-    # The scheduler starts delayed jobs. It has to stop first: an idle worker would wait a second for it, and lose a job
-    # that came meanwhile. pkill finds only the scheduler, because a job gets a process group of its own at its start.
-    command: [sh, -c, 'rq worker --with-scheduler --name "$AGENT_NAME" default &
-      trap "while pkill --parent $! --pgroup 0 --older 1 --runstates R,S,D; do sleep 0.2; done; kill $!" TERM;
-      while wait $!; status=$?; kill -0 $! 2>/dev/null; do :; done; exit $status']
+    files: rq-worker # add the code of your jobs to this directory
+    command: ./start.sh
     env:
       RQ_REDIS_URL: redis://127.0.0.1:6379
-      PYTHONPATH: /srv/app # the directory of your jobs' code
     jobs: {max: 4, idleTime: 10m}

@@ -1,6 +1,7 @@
 # A job that ends: two ranks work for three seconds, and their machines are given back. The machines are processes of this computer.
 #   provisiond run -until-done          prints the output of the job, and exits with its status
-#   provisiond run -until-done -retry   runs it again, as a change of the command does
+#   provisiond run -until-done -retry   runs it again, as a change of task/train.sh does
+#   cat results/train/latest/0/*        shows what the first rank has written
 version: 3
 run: task
 home: {url: "https://127.0.0.1:8443", interval: 1s} # machines report more often than by default, so that a short job ends soon
@@ -10,12 +11,6 @@ groups:
   train:
     count: 2
     membership: gang # without this line, each machine works and restarts alone
-    task: {maxRestarts: 3, maxDuration: 1h}
-    command:
-      - sh
-      - -c
-      - |
-        # A real job resumes from its last checkpoint, and uploads its results, because the disk goes with the machine.
-        echo "rank $SWACTOR_INDEX of $SWACTOR_COUNT starts"
-        sleep 3
-        echo "done"
+    task: {maxRestarts: 3, maxDuration: 1h, outputs: results}
+    files: task
+    command: ./train.sh

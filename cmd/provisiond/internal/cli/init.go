@@ -23,13 +23,15 @@ var (
 	firstFile []byte
 
 	runLine     = regexp.MustCompile(`(?m)^run: \S+`)
+	filesKey    = regexp.MustCompile(`\bfiles: [\w-]+`)
 	wordPattern = regexp.MustCompile(`[\w.-]*\w`)
 )
 
-// newFile is a file that init writes.
+// newFile is a file or a directory that init writes.
 type newFile struct {
-	path string
-	text []byte
+	path  string
+	text  []byte
+	isDir bool
 }
 
 func initFile(_ context.Context, in *invocation) error {
@@ -42,7 +44,7 @@ func initFile(_ context.Context, in *invocation) error {
 	}
 	// Two services with one name would destroy each other's machines, so each file gets its own.
 	run := string(provisioning.NewRunID())[:len("run-")+8]
-	files := []newFile{{in.path, runLine.ReplaceAllLiteral(text, []byte("run: "+run))}}
+	files := []newFile{{path: in.path, text: runLine.ReplaceAllLiteral(text, []byte("run: "+run))}}
 	// Two examples in one directory may share a file.
 	files = append(files, slices.DeleteFunc(companions, newFile.isWritten)...)
 
@@ -56,7 +58,7 @@ func initFile(_ context.Context, in *invocation) error {
 		case errors.Is(err, fs.ErrExist):
 			err = fmt.Errorf("%s exists already, and the example has another file of that name; move yours, or use another directory", file.path)
 		}
-		for _, written := range files[:i] { // half an example would block the next try
+		for _, written := range slices.Backward(files[:i]) { // half an example would block the next try
 			err = errors.Join(err, os.Remove(written.path))
 		}
 		return err
@@ -67,7 +69,9 @@ func initFile(_ context.Context, in *invocation) error {
 		return nil
 	}
 	for _, file := range files {
-		fmt.Fprintln(in.out, "Wrote", file.path)
+		if !file.isDir {
+			fmt.Fprintln(in.out, "Wrote", file.path)
+		}
 	}
 	fmt.Fprintf(in.out, "The comment at the top of %s says what it needs. Then test it with: provisiond check\n", filepath.Base(in.path))
 	return nil
@@ -76,18 +80,19 @@ func initFile(_ context.Context, in *invocation) error {
 // readExample returns the text of an example, and the files that it names with their paths in dir.
 //
 // Each NAME.yaml in the directory examples is an example. Any other file belongs to the examples that name it,
-// in a value or in a comment.
+// in a value or in a comment. A directory belongs to those that have it in the key "files", and comes before its contents.
 func readExample(examples fs.FS, name, dir string) (text []byte, companions []newFile, err error) {
 	entries, err := fs.ReadDir(examples, "examples")
 	if err != nil {
 		return nil, nil, err
 	}
-	var names, others []string
+	var names []string
+	var others []fs.DirEntry
 	for _, entry := range entries {
 		if name, isExample := strings.CutSuffix(entry.Name(), ".yaml"); isExample {
 			names = append(names, name)
 		} else {
-			others = append(others, entry.Name())
+			others = append(others, entry)
 		}
 	}
 	if !slices.Contains(names, name) {
@@ -96,28 +101,50 @@ func readExample(examples fs.FS, name, dir string) (text []byte, companions []ne
 	if text, err = fs.ReadFile(examples, "examples/"+name+".yaml"); err != nil {
 		return nil, nil, err
 	}
-	words := wordPattern.FindAllString(string(text), -1)
 	for _, other := range others {
-		if !slices.Contains(words, other) {
+		if !isNamedBy(text, other) {
 			continue
 		}
-		content, err := fs.ReadFile(examples, "examples/"+other)
+		err := fs.WalkDir(examples, "examples/"+other.Name(), func(path string, entry fs.DirEntry, err error) error {
+			if err != nil {
+				return err
+			}
+			file := newFile{path: filepath.Join(dir, strings.TrimPrefix(path, "examples/")), isDir: entry.IsDir()}
+			if !file.isDir {
+				file.text, err = fs.ReadFile(examples, path)
+			}
+			companions = append(companions, file)
+			return err
+		})
 		if err != nil {
 			return nil, nil, err
 		}
-		companions = append(companions, newFile{filepath.Join(dir, other), content})
 	}
 	return text, companions, nil
 }
 
+func isNamedBy(example []byte, entry fs.DirEntry) bool {
+	if entry.IsDir() {
+		return slices.Contains(filesKey.FindAllString(string(example), -1), "files: "+entry.Name())
+	}
+	return slices.Contains(wordPattern.FindAllString(string(example), -1), entry.Name())
+}
+
 // isWritten reports whether the file is there with this text. If it cannot be read, create says what is wrong.
 func (f newFile) isWritten() bool {
+	if f.isDir {
+		info, err := os.Stat(f.path)
+		return err == nil && info.IsDir()
+	}
 	text, err := os.ReadFile(f.path)
 	return err == nil && bytes.Equal(text, f.text)
 }
 
 // create fails if the file exists. It makes a script executable, because an embedded file has lost its mode.
 func (f newFile) create() error {
+	if f.isDir {
+		return os.Mkdir(f.path, 0o755)
+	}
 	mode := fs.FileMode(0o644)
 	if bytes.HasPrefix(f.text, []byte("#!")) {
 		mode = 0o755

@@ -118,6 +118,6 @@ func TestExamplesOfQueues(t *testing.T) {
 	blocks := yamlBlocks(manualPage(t, "queues.md"))
 	require.NotEmpty(t, blocks)
 	for _, block := range blocks {
-		parsed(t, head+block)
+		parsed(t, "version: 3\n"+head+block)
 	}
 }

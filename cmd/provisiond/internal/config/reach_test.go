@@ -95,8 +95,8 @@ func TestNoExampleGetsAWarning(t *testing.T) {
 }
 
 func TestTheExampleOfEtcdIsSeenToBindItsAddress(t *testing.T) {
-	text, err := os.ReadFile("../../examples/etcd.yaml")
+	text, err := os.ReadFile("../../examples/etcd/start.sh")
 	require.NoError(t, err)
-	f := parsed(t, string(text))
+	f := parsed(t, head+fmt.Sprintf("groups: {etcd: {count: 3, membership: quorum, healthCommand: [ok], command: %q}}", text))
 	assert.True(t, f.Groups[0].bindsOwnAddress())
 }

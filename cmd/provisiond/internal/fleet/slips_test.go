@@ -171,8 +171,11 @@ func TestNoSlipInAnExampleErasesItsQuorum(t *testing.T) {
 			continue
 		}
 		dir, started, turns := t.TempDir(), 0, 0
-		for what, slip := range slipsOf(string(text)) {
-			if _, err := config.Parse([]byte(slip), fleettest.File); err != nil {
+		require.NoError(t, os.CopyFS(dir, os.DirFS("../../examples"))) // for their files
+		slips := slipsOf(string(text))
+		slips["with inPlace: false"] = strings.Replace(string(text), "membership: quorum", "membership: quorum\n    inPlace: false", 1)
+		for what, slip := range slips {
+			if _, err := config.Parse([]byte(slip), filepath.Join(dir, fleettest.File)); err != nil {
 				continue
 			}
 			withData(t, dir, string(text), func(s *dataSite) {
@@ -185,8 +188,8 @@ func TestNoSlipInAnExampleErasesItsQuorum(t *testing.T) {
 			})
 		}
 		t.Logf("%s: %d slips were applied, with %d turns", name, started, turns)
-		assert.Greater(t, started, 10, name)
-		assert.Equal(t, strings.Contains(string(text), "count: 3"), turns > 0, "%s: a changed script is rolled out, except in a quorum of one", name)
+		assert.Greater(t, started, 5, name)
+		assert.Equal(t, strings.Contains(string(text), "count: 3"), turns > 0, "%s: a changed spec is rolled out, except in a quorum of one", name)
 	}
 }
 

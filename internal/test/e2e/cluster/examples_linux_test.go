@@ -45,12 +45,17 @@ providers: {cloud: {command: {program: [rent], shell: true, reads: [image, insta
 // edit changes the file of the service. Its arguments are pairs of an old and a new text.
 func (l *lab) edit(edits ...string) {
 	l.Helper()
-	text := read(l.T, path("provisiond.yaml"))
+	l.editFile("provisiond.yaml", edits...)
+}
+
+func (l *lab) editFile(name string, edits ...string) {
+	l.Helper()
+	text := read(l.T, path(name))
 	for pair := range slices.Chunk(edits, 2) {
 		require.NotEmpty(l, pair[0])
 		text = replace(l.T, text, pair[0], pair[1])
 	}
-	write(l.T, path("provisiond.yaml"), text)
+	write(l.T, path(name), text)
 }
 
 // intercept lets testdata/bin/counted note each start of a program, and adds arguments to it.

@@ -104,8 +104,9 @@ func (l *lab) beginKubernetes() {
 	l.intercept("kubelet", "--config-dir=/run/kubelet.d", "--node-labels=machine=$MACHINE", "--node-ip="+network+"$MACHINE")
 	write(l.T, path("node.sh"), read(l.T, "testdata/kubernetes/node.sh"))
 	write(l.T, path("web"), "")
-	l.writeExample("kubernetes", `"maxPods": 16`, `"maxPods": 2`, "max: 10, perMachine: 16", "max: 2, perMachine: 2",
+	l.writeExample("kubernetes", "max: 10, perMachine: 16", "max: 2, perMachine: 2",
 		"    needs: [api]\n", "    needs: [api]\n    userDataFile: node.sh\n", "interval: 3s", "interval: 5s")
+	l.editFile("kubernetes-node/kubelet.json", `"maxPods": 16`, `"maxPods": 2`)
 	l.runScript("prepare")
 	l.do("check")
 	l.startService()

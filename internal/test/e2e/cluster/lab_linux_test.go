@@ -46,13 +46,18 @@ func (l *lab) begin(groups string, machines int) []machine {
 	return l.settle(machines)
 }
 
-// exampleGroup returns the group that precedes the group "app" in an example of provisiond init.
-func (l *lab) exampleGroup(example string) string {
+// exampleGroup returns the group that precedes the group "app" in an example of provisiond init. The first call also
+// copies its directory, and applies the edits to start.sh.
+func (l *lab) exampleGroup(example string, edits ...string) string {
 	l.Helper()
+	if len(glob(l.T, path(example, "start.sh"))) == 0 {
+		require.NoError(l, os.CopyFS(path(example), os.DirFS(root+"/cmd/provisiond/examples/"+example)))
+		l.editFile(example+"/start.sh", edits...)
+	}
 	_, groups, _ := strings.Cut(read(l.T, root+"/cmd/provisiond/examples/"+example+".yaml"), "\ngroups:\n")
 	group, _, found := strings.Cut(groups, "  app:\n")
 	require.True(l, found, "the example has other groups")
-	return replace(l.T, group, "    command:\n", "    command:\n      - counted\n")
+	return replace(l.T, group, "    command: ", "    command: counted ")
 }
 
 // change applies a file with other groups.

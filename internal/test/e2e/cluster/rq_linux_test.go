@@ -19,7 +19,8 @@ func TestRQKeepsItsJobsThroughTheTroubleOfItsBroker(t *testing.T) {
 		}
 		l.intercept("redis-server")
 		l.intercept("rq")
-		l.writeExample("rq-redis", "max: 4", "max: 2", "/srv/app", path())
+		l.writeExample("rq-redis", "max: 4", "max: 2")
+		write(l.T, path("rq-redis-worker/jobs.py"), read(l.T, path("jobs.py")))
 		l.do("check")
 		l.startService()
 

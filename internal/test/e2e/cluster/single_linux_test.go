@@ -61,7 +61,7 @@ func TestASinglePostgreSQLMovesToANewImage(t *testing.T) {
 // tryImage lets a second group with the image restore a backup, and removes that group. It returns its founder.
 func (l *lab) tryImage(db machine, image string) machine {
 	l.Helper()
-	second := strings.NewReplacer("  db:", "  second:", "SWACTOR_HOSTS_DB", "SWACTOR_HOSTS_SECOND").Replace(l.singleGroup(image))
+	second := strings.Replace(l.singleGroup(image), "  db:", "  second:", 1)
 	l.saveBackup(db)
 	l.change(l.singleGroup("v1") + second)
 	founder := l.settle(2)[1]
@@ -101,7 +101,7 @@ func (l *lab) requireOnlyForceTakes(m machine) {
 
 // singleGroup returns the group of the example. Its tolerance is short, because the machine has to stay even after it.
 func (l *lab) singleGroup(image string) string {
-	group := replace(l.T, l.exampleGroup("postgres"), exampleBackup, path("backup"))
+	group := l.exampleGroup("postgres", exampleBackup, path("backup"))
 	return replace(l.T, group, "    count: 1\n", fmt.Sprintf(`    count: 1
     shape: {image: %s}
     health: {toleranceSeconds: 3m}

@@ -10,7 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -175,8 +175,7 @@ func TestQueueOfCeleryRunsHiddenJobsFromZero(t *testing.T) {
 func (q workQueue) runHiddenJobs(t *testing.T, passTimeouts func()) {
 	startRedis(t)
 	d := &daemon{t: t, name: q.example}
-	copyExample(t, q.example, append([]string{`8443"}`, `8443", interval: 1s}`, "idleTime: 10m", "idleTime: 5s",
-		"PYTHONPATH: /srv/app", "VERSION: v1\n      PYTHONPATH: " + path("app")}, q.edits...)...)
+	copyExample(t, q.example, slices.Concat([]string{`8443"}`, `8443", interval: 1s}`, "idleTime: 10m", "idleTime: 5s"}, q.writeWorker(t, "v1"), q.edits)...)
 	assert.NotContains(t, d.do("check", "-strict"), "WARN")
 	d.run()
 	rented := func() int { return strings.Count(d.service.output(), " MachineRented ") }
@@ -218,16 +217,11 @@ func (q workQueue) runHiddenJobs(t *testing.T, passTimeouts func()) {
 	verify.Exactly(t, "jobs that ran to their end", ended, 2)
 }
 
-// workerScript matches the script of a worker in the examples for RQ, which have two styles of YAML.
-var workerScript = regexp.MustCompile(`(?s)(?:- \|\n|command: \[sh, -c, '(rq ))(.*?)(?:'\])?\n    env:`)
-
 // startScriptOf runs the command of an example's workers, without a machine.
 func startScriptOf(t *testing.T, example, name string) *process {
 	t.Setenv("SWACTOR_HOSTS_BROKER", "127.0.0.1")
 	t.Setenv("RQ_REDIS_URL", "redis://127.0.0.1")
-	found := workerScript.FindStringSubmatch(string(must(os.ReadFile(filepath.Join(examples, example+".yaml")))))
-	require.NotNil(t, found)
-	return startWorker(t, name, "sh", "-c", found[1]+found[2])
+	return startWorker(t, name, must(filepath.Abs(filepath.Join(examples, example+"-worker", "start.sh"))))
 }
 
 // An idle worker waits for its scheduler in its signal handler, while Redis still hands it the next job. That job is lost.

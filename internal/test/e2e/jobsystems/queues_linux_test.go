@@ -29,6 +29,7 @@ const examples = "../../../../cmd/provisiond/examples"
 // workQueue is a kind of queue in Redis.
 type workQueue struct {
 	example   string   // the name of its file in examples
+	group     string   // of its workers
 	edits     []string // of that file, in pairs
 	submitter string   // a program in testdata/queues
 	list      string   // the key of the waiting jobs
@@ -36,8 +37,8 @@ type workQueue struct {
 }
 
 var (
-	rq     = workQueue{example: "rq", submitter: "enqueue.py", list: "rq:queue:default", farewell: "warm shut down requested"}
-	celery = workQueue{example: "celery", submitter: "tasks.py", list: "celery", farewell: "warm shutdown"}
+	rq     = workQueue{example: "rq", group: "default", submitter: "enqueue.py", list: "rq:queue:default", farewell: "warm shut down requested"}
+	celery = workQueue{example: "celery", group: "workers", submitter: "tasks.py", list: "celery", farewell: "warm shutdown"}
 )
 
 func TestQueueOfRQ(t *testing.T) {
@@ -84,12 +85,26 @@ func copyExample(t *testing.T, name string, edits ...string) {
 	}
 }
 
+// writeWorker writes a version of the files of an example's workers, with the jobs of the tests. It returns the edit of
+// the example that adds a setup. A job reads its version from what that setup has built.
+func (q workQueue) writeWorker(t *testing.T, version string) (edit []string) {
+	dir := q.example + "-worker"
+	require.NoError(t, os.RemoveAll(path(dir)))
+	require.NoError(t, os.CopyFS(path(dir), os.DirFS(filepath.Join(examples, dir))))
+	for _, file := range []string{"job.py", q.submitter} {
+		write(t, dir+"/"+file, read(t, "app/"+file))
+	}
+	write(t, dir+"/version.in", fmt.Sprintf("VERSION = %q\n", version))
+	return []string{"    jobs:", "    setup: cp version.in version.py\n    jobs:"}
+}
+
 // startRedis starts a server on the loopback address of the test's own network.
 func startRedis(t *testing.T) {
 	t.Setenv("PATH", "/usr/bin:"+os.Getenv("PATH")) // another Python would not find Debian's packages
 	require.NoError(t, os.Mkdir(path("ended"), 0o755))
 	require.NoError(t, os.CopyFS(path("app"), os.DirFS("testdata/queues")))
-	write(t, "app/celery_probe.py", string(must(os.ReadFile(examples+"/celery_probe.py"))))
+	write(t, "app/celery_probe.py", string(must(os.ReadFile(examples+"/celery-worker/celery_probe.py"))))
+	write(t, "app/version.py", `VERSION = "v1"`) // for workers without a machine
 	t.Cleanup(start(t, "redis", nil, "redis-server", "--bind", "127.0.0.1", "--save", "", "--dir", path()))
 	await(t, "Redis answers", func() bool { return exec.Command("redis-cli", "-e", "ping").Run() == nil })
 }
@@ -139,8 +154,8 @@ func (q workQueue) story(t *testing.T) {
 	startRedis(t)
 	d := &daemon{t: t, name: q.example}
 	writeVersion := func(version string) {
-		copyExample(t, q.example, append([]string{`8443"}`, `8443", interval: 1s}`, "max: 4, idleTime: 10m", fmt.Sprintf("max: %d, idleTime: 5s", workers),
-			"PYTHONPATH: /srv/app", "VERSION: " + version + "\n      PYTHONPATH: " + path("app")}, q.edits...)...)
+		copyExample(t, q.example, slices.Concat([]string{`8443"}`, `8443", interval: 1s}`, "max: 4, idleTime: 10m", fmt.Sprintf("max: %d, idleTime: 5s", workers)},
+			q.writeWorker(t, version), q.edits)...)
 	}
 	var jobs []string
 	for i := range 20 {
@@ -156,9 +171,9 @@ func (q workQueue) story(t *testing.T) {
 	await(t, "each worker has a job", func() bool { return len(runningJobs(t)) == workers })
 	old := runningJobs(t)
 
-	t.Log("A rollout begins, and the service is killed while a worker finishes its job.")
+	t.Log("New files begin a rollout, and the service is killed while a worker finishes its job.")
 	writeVersion("v2")
-	d.do("reload")
+	d.do("reload", q.group)
 	await(t, "a busy worker has got SIGTERM", func() bool { return len(q.signaled(t)) > 0 })
 	d.service.kill()
 	d.run()
@@ -244,7 +259,7 @@ func startWorker(t *testing.T, name string, command ...string) *process {
 	p.cmd.Dir, p.cmd.SysProcAttr = path(), &syscall.SysProcAttr{Setpgid: true}
 	file := must(os.Create(path(p.log)))
 	defer file.Close()
-	p.cmd.Env = append(os.Environ(), "AGENT_NAME="+name, "VERSION=v1", "PHONEHOME=none", "PYTHONPATH="+path("app"))
+	p.cmd.Env = append(os.Environ(), "AGENT_NAME="+name, "PHONEHOME=none", "PYTHONPATH="+path("app"))
 	p.cmd.Stdout, p.cmd.Stderr = file, file
 	require.NoError(t, p.cmd.Start())
 	go func() {

@@ -4,6 +4,8 @@ import argparse
 import os
 import time
 
+from version import VERSION  # the setup of a machine writes this module
+
 
 def parse_order():
     """Reads the arguments of a program that queues jobs."""
@@ -19,7 +21,7 @@ def parse_order():
 
 def work(directory, name):
     with open(f"{directory}/began/{name}", "a") as file:
-        print(os.environ["VERSION"], os.environ["AGENT_NAME"], os.environ["PHONEHOME"], file=file)
+        print(VERSION, os.environ["AGENT_NAME"], os.environ["PHONEHOME"], file=file)
     while not os.path.exists(f"{directory}/finish/{name}"):
         time.sleep(0.2)
     with open(f"{directory}/ended/{name}", "a") as file:
