@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/shell"
 )
 
 const (
@@ -41,12 +42,8 @@ func Boot(boot provisioning.BootSpec, digest string, setup []string) (provisioni
 		boot.Args = slices.Clone(boot.Args)
 		boot.Args[shim] = refuseSSH + strings.Replace(boot.Args[shim], getReady, install+getReady, 1)
 	}
-	words := make([]string, len(setup))
-	for i, word := range setup {
-		words[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-	}
 	boot.Env = maps.Collect(maps.All(boot.Env))
-	boot.Env[filesVariable], boot.Env[setupVariable] = digest, strings.Join(words, " ")
+	boot.Env[filesVariable], boot.Env[setupVariable] = digest, shell.QuoteAll(setup)
 	return boot, nil
 }
 
