@@ -51,11 +51,11 @@ LONG := TestExhaustiveOneSlot|TestProp_RandomTraces|TestProp_RandomStories|TestE
 # The shell files that make lint checks.
 SHELLCHECKED := .ci/run .ci/install $(wildcard phonehome/scripts/*.sh members/scripts/*.sh internal/shell/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh $(wildcard agents/*.sh) contrib/github/start.sh agents/gitea/start.sh \
                 $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/* internal/test/e2e/cluster/testdata/bin/* internal/test/e2e/cluster/testdata/*/*.sh) internal/tools/tidy.sh cmd/provisiond/demo.sh \
-                $(wildcard cmd/provisiond/examples/*.sh agents/slurm/*.sh) internal/test/e2e/guest/mirror.sh internal/test/e2e/guest/kernel/disk.sh contrib/command/testdata/jobs.sh
+                $(wildcard cmd/provisiond/examples/*.sh cmd/provisiond/examples/*/*.sh agents/slurm/*.sh) internal/test/e2e/guest/mirror.sh internal/test/e2e/guest/kernel/disk.sh contrib/command/testdata/jobs.sh
 
 # What ONLY can choose. A suite is a target NAME-test, and a benchmark a target bench-NAME.
 SUITES     := providers guest agents queues cluster crash replicas pgstore fleet ssh
-BENCHMARKS := scale stack peers pace capacity pool replicas pgstore service startup
+BENCHMARKS := scale stack peers pace capacity pool replicas pgstore service startup programs
 # $(call chosen,NAMES) is ONLY, and stops make if that has a word that is not among NAMES.
 chosen = $(if $(filter-out $(1),$(ONLY)),$(error ONLY="$(ONLY)": choose from $(1)),$(ONLY))
 # $(call unless-skipped,MODULE,TEXT) is TEXT, or nothing if SKIP names the module.
@@ -310,6 +310,14 @@ bench-service:
 bench-startup:
 	$(GO) -C cmd/provisiond build -o "$(CURDIR)/bin/provisiond" .
 	$(GO) run ./internal/test/bench/startup $(BENCHFLAGS)
+
+# Check what a change of a program costs, on local machines and on 1,000 simulated ones (needs Linux, etcd and an idle computer,
+# and takes about an hour). The second part runs even if the first misses a target.
+.PHONY: bench-programs
+bench-programs:
+	$(GO) -C cmd/provisiond build -o "$(CURDIR)/bin/provisiond" .
+	$(GO) run ./internal/test/bench/startup -changes quorum,single,task -runs 3 $(BENCHFLAGS) || missed=1; \
+		$(GO) run ./internal/test/bench/fleet -machines 1000 -kinds supervised,shipped && exit $${missed:-0}
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (default 10s)

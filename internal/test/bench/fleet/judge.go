@@ -17,6 +17,10 @@ const (
 	maxKBPerMachine = 100
 	// maxSupervision is the CPU time for a steady supervised machine, over that for a plain one.
 	maxSupervision = 2
+	// maxProgram is the CPU time for a steady machine with a program, over that for a supervised one without.
+	maxProgram = 1.1
+	// maxArchives is the memory that a deploy may add to the service, over the size of its archive.
+	maxArchives = 4
 )
 
 // cores returns the share of one core that the steady fleet takes.
@@ -38,7 +42,7 @@ func printFigures(w io.Writer, results []result) {
 		}
 	}
 	for _, r := range results {
-		if plain := plainRun(results, r); plain != nil && r.kind.isSupervised() {
+		if plain := findRun(results, fixed, r.size); plain != nil && r.kind.isSupervised() {
 			fmt.Fprintf(w, "\n%v: %.2f times the CPU time of plain machines\n", r, r.machineHour()/plain.machineHour())
 		}
 	}
@@ -61,16 +65,19 @@ func judge(results []result) (all []verdict) {
 			all = append(all, r.judgeGrowth(base)...)
 		}
 		smaller[r.kind] = r
-		if plain := plainRun(results, r); plain != nil && r.kind == supervised {
+		if plain := findRun(results, fixed, r.size); plain != nil && r.kind == supervised {
 			all = append(all, verdict{r.String(), "CPU time over that of plain machines", r.machineHour() / plain.machineHour(), maxSupervision})
+		}
+		if base := findRun(results, supervised, r.size); base != nil && r.kind == shipped {
+			all = append(all, verdict{r.String(), "CPU time over that of version 2", r.machineHour() / base.machineHour(), maxProgram})
 		}
 	}
 	return all
 }
 
-// plainRun returns the fixed run with the size of r, or nil.
-func plainRun(results []result, r result) *result {
-	i := slices.IndexFunc(results, func(other result) bool { return other.kind == fixed && other.size == r.size })
+// findRun returns nil if there was no such run.
+func findRun(results []result, kind kind, size int) *result {
+	i := slices.IndexFunc(results, func(other result) bool { return other.kind == kind && other.size == size })
 	if i < 0 {
 		return nil
 	}
@@ -83,6 +90,10 @@ func (r result) judgeCounts() (all []verdict) {
 	add("machines left", float64(r.left), 0)
 	add("reports that the steady fleet lost", float64(r.phases[steady].refused+r.phases[steady].timedOut), 0) // or its CPU time is too low
 	switch r.kind {
+	case shipped:
+		add("extra memory of a deploy, in archives", float64(r.phases[fetch].peakKB-r.phases[steady].residentKB)/(archiveSize>>10), maxArchives)
+		add("reports that were late during a deploy", float64(r.lateReports+r.phases[deploy].timedOut+r.phases[fetch].timedOut), 0)
+		fallthrough
 	case fixed, supervised, checked:
 		add("bytes written by the steady fleet", float64(r.phases[steady].written), 0)
 	case jobs:

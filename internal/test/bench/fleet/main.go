@@ -19,6 +19,9 @@
 // cost more than 15 times the CPU time, or a further machine more than 100 kB. It also fails if a steady fixed fleet writes
 // to the disk, a reload refuses a report, a longer queue takes more requests, or a machine is rented in vain or left behind.
 // One run gives the service a third of the CPU time that it needs, and checks that it still rents and answers status.
+//
+// The kind shipped belongs to "make bench ONLY=programs". It fails if a steady machine with a program costs more than 1.1
+// times as much as one of version 2, or if a deploy delays a report or takes more memory than four times its archive.
 package main
 
 import (
@@ -44,13 +47,14 @@ const (
 	fixed      kind = "fixed"      // a group with a count
 	supervised kind = "supervised" // the same group in version 2, which runs the script of package members
 	checked    kind = "checked"    // likewise, with a healthCommand
+	shipped    kind = "shipped"    // the supervised group in version 3 with files, which then grow to 32 MiB
 	jobs       kind = "jobs"       // a single-use runner for each job
 	overload   kind = "overload"   // likewise, but the service gets less CPU time than the reports need
 )
 
-var allKinds = []kind{fixed, supervised, checked, jobs, overload}
+var allKinds = []kind{fixed, supervised, checked, shipped, jobs, overload}
 
-func (k kind) isSupervised() bool { return k == supervised || k == checked }
+func (k kind) isSupervised() bool { return k == supervised || k == checked || k == shipped }
 
 // settings are the flags.
 type settings struct {

@@ -22,6 +22,8 @@ const (
 	steady  phase = "steady"  // reports, and jobs that end and begin
 	reloads phase = "reloads" // the same, with reloads
 	backlog phase = "backlog" // surveys of long queues
+	deploy  phase = "deploy"  // a reload with large files
+	fetch   phase = "fetch"   // until all machines have them
 	down    phase = "down"    // until no machine is left
 
 	// The machines are quiet during these.
@@ -53,6 +55,10 @@ type step struct {
 
 func (r *run) steps() []step {
 	first := []step{{up, r.bringUp}, {settle, r.withJobs(r.wait(2))}, {steady, r.withJobs(r.wait(3))}}
+	if r.kind == shipped {
+		first = slices.Insert(first, 1, step{settle, r.wait(3)}) // until its first program is steady
+		first = append(first, step{deploy, r.deploy}, step{fetch, r.awaitDownloads})
+	}
 	if r.kind == overload {
 		return append(first, []step{
 			{settle, r.awaitWork},

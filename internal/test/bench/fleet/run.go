@@ -37,6 +37,7 @@ type result struct {
 
 	needed, created, left int    // machines
 	excused               int    // creates that a fault may cost
+	lateReports           int64  // during a deploy and its downloads
 	queueRequests         [2]int // of a survey, for each of queueLengths
 }
 
@@ -96,7 +97,13 @@ providers: {free: {command: {program: [%q, provider, %q], shell: true}}}
 	if r.kind == checked {
 		group = fmt.Sprintf("work: {command: [work], healthCommand: [check], count: %d}", r.size)
 	}
-	if r.fleet.supervised = r.kind.isSupervised(); r.fleet.supervised {
+	r.fleet.supervised, r.fleet.hasProgram = r.kind.isSupervised(), r.kind == shipped
+	if r.kind == shipped {
+		r.head, group = "version: 3\n"+r.head, fmt.Sprintf("work: {command: [work], files: app, count: %d}", r.size)
+		if err := r.writeProgram(1 << 10); err != nil {
+			return err
+		}
+	} else if r.fleet.supervised {
 		r.head = "version: 2\n" + r.head
 	} else if r.kind != fixed {
 		r.forge = &forge{pageTime: r.pageTime, notify: func() { r.sendWebhook(ctx) }}
@@ -169,8 +176,8 @@ func (r *run) measureStep(ctx context.Context, s step) error {
 	u.answered, u.refused, u.timedOut = u.answered-before.answered, u.refused-before.refused, u.timedOut-before.timedOut
 	u.wall, u.hostIdle = time.Since(began), u.hostIdle-before.hostIdle
 	r.phases[s.phase], r.created, r.left = u, r.cloud.created(), r.cloud.billed()
-	log.Printf("%v: %-8s wall=%.1fs cpu=%.3fs host-idle=%.1fs resident=%dMB written=%dkB answered=%d refused=%d timed-out=%d needed=%d created=%d billed=%d",
-		r.result, s.phase, u.wall.Seconds(), u.cpu.Seconds(), u.hostIdle.Seconds(), u.residentKB>>10, u.written>>10, u.answered, u.refused, u.timedOut, r.needed, r.created, r.left)
+	log.Printf("%v: %-8s wall=%.1fs cpu=%.3fs host-idle=%.1fs resident=%dMB peak=%dMB written=%dkB answered=%d refused=%d timed-out=%d needed=%d created=%d billed=%d",
+		r.result, s.phase, u.wall.Seconds(), u.cpu.Seconds(), u.hostIdle.Seconds(), u.residentKB>>10, u.peakKB>>10, u.written>>10, u.answered, u.refused, u.timedOut, r.needed, r.created, r.left)
 	if why := r.fleet.lastRefusal.Swap(nil); why != nil {
 		log.Printf("%v: the last refusal: %s", r.result, *why)
 	}

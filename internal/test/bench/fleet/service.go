@@ -51,11 +51,11 @@ func (s *service) kill() {
 }
 
 // command runs a command such as status.
-func (s *service) command(ctx context.Context, name string) error {
-	cmd := exec.CommandContext(ctx, s.binary, name)
+func (s *service) command(ctx context.Context, args ...string) error {
+	cmd := exec.CommandContext(ctx, s.binary, args...)
 	cmd.Dir = s.dir
 	if output, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w: %.500s", name, err, output)
+		return fmt.Errorf("%s: %w: %.500s", args[0], err, output)
 	}
 	return nil
 }
@@ -97,6 +97,11 @@ func (s *service) cpu() (time.Duration, error) {
 		return 0, fmt.Errorf("cannot read the CPU time of the service: %w", errno)
 	}
 	return time.Duration(t.Nano()), nil
+}
+
+// resetPeak lets the peak of the resident memory begin anew.
+func (s *service) resetPeak() error {
+	return os.WriteFile(fmt.Sprint("/proc/", s.process.Pid, "/clear_refs"), []byte("5"), 0)
 }
 
 // proc returns the number after a key in one of the service's files in /proc.

@@ -5,7 +5,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -22,7 +21,8 @@ import (
 )
 
 const (
-	patience = 3 * time.Minute
+	configFile = "provisiond.yaml"
+	patience   = 10 * time.Minute
 	// pollGap is the resolution of the figures. A shorter one would take CPU time from the machines.
 	pollGap = 200 * time.Millisecond
 	// reportInterval is that of package members.
@@ -37,21 +37,21 @@ type cluster struct {
 }
 
 // play measures a story once, and gives its machines back. It keeps the directory if anything has failed.
-func play(ctx context.Context, binary string, s story) (time.Duration, error) {
+func play(ctx context.Context, binary string, s story, edits ...edit) (time.Duration, error) {
 	dir, err := os.MkdirTemp("", "startup-")
 	if err != nil {
 		return 0, err
 	}
 	c := &cluster{binary: binary, dir: dir, machines: s.machines}
-	took, err := c.run(ctx, s)
+	took, err := c.run(ctx, s, edits)
 	if err != nil {
 		return 0, fmt.Errorf("%w; the logs are in %s", err, dir)
 	}
 	return took, os.RemoveAll(dir)
 }
 
-func (c *cluster) run(ctx context.Context, s story) (time.Duration, error) {
-	if err := c.writeExample(ctx, s.example); err != nil {
+func (c *cluster) run(ctx context.Context, s story, edits []edit) (time.Duration, error) {
+	if err := c.writeExample(ctx, s.example, edits); err != nil {
 		return 0, err
 	}
 	output, err := os.Create(filepath.Join(c.dir, "log"))
@@ -78,19 +78,33 @@ func (c *cluster) run(ctx context.Context, s story) (time.Duration, error) {
 	return took, errors.Join(err, teardownErr)
 }
 
-// writeExample moves the example to a free port, and changes nothing else.
-func (c *cluster) writeExample(ctx context.Context, name string) error {
+// writeExample moves the example to a free port, and applies the edits.
+func (c *cluster) writeExample(ctx context.Context, name string, edits []edit) error {
 	if _, err := c.command(ctx, "init", name); err != nil {
 		return err
 	}
-	path := filepath.Join(c.dir, "provisiond.yaml")
-	text, readErr := os.ReadFile(path)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err := errors.Join(readErr, err); err != nil {
+	if err != nil {
 		return err
 	}
-	text = bytes.Replace(text, []byte("127.0.0.1:8443"), []byte(l.Addr().String()), 1)
-	return errors.Join(l.Close(), os.WriteFile(path, text, 0o600))
+	return errors.Join(l.Close(), c.apply(edit{configFile, "127.0.0.1:8443", l.Addr().String()}), c.apply(edits...))
+}
+
+// edit replaces the first occurrence of a text in a file. In the new text, {dir} stands for the directory of the example.
+type edit struct{ file, old, new string }
+
+func (c *cluster) apply(edits ...edit) error {
+	for _, e := range edits {
+		text, err := c.read(e.file)
+		if !strings.Contains(text, e.old) {
+			return errors.Join(fmt.Errorf("%s lacks %q", e.file, e.old), err)
+		}
+		text = strings.Replace(text, e.old, strings.ReplaceAll(e.new, "{dir}", c.dir), 1)
+		if err := os.WriteFile(filepath.Join(c.dir, e.file), []byte(text), 0o600); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (c *cluster) command(ctx context.Context, args ...string) (string, error) {

@@ -10,6 +10,8 @@
 // It prints the medians as a table, and exits with 1 if one of them misses its target. These are wall times, so run
 // it on an idle computer. A machine that replaces another takes longer than these first ones, because its command has
 // to run for 5 seconds before its first check.
+//
+// With -changes it measures changes of a program instead, as "make bench ONLY=programs" does.
 package main
 
 import (
@@ -51,6 +53,7 @@ func main() {
 func benchmark() error {
 	path := flag.String("provisiond", "bin/provisiond", "the path of the program to measure")
 	examples := flag.String("examples", "head-and-workers,etcd,gang", "the examples to run")
+	changed := flag.String("changes", "", "measure these changes of a program instead: some of quorum,single,task")
 	runs := flag.Int("runs", 5, "how often to run each")
 	flag.Parse()
 	binary, err := filepath.Abs(*path)
@@ -71,6 +74,9 @@ func benchmark() error {
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	if *changed != "" {
+		return measureChanges(ctx, binary, strings.Split(*changed, ","), *runs)
+	}
 	table := "| on local machines | median | least to most | target |\n|---|---|---|---|\n"
 	var missed []error
 	for _, s := range chosen {
