@@ -66,16 +66,16 @@ func TestWhatATaskCannotBeCombinedWith(t *testing.T) {
 // Stores have these versions. Another result would run their tasks again.
 func TestTheVersionOfATask(t *testing.T) {
 	const keys = "task: {}, env: {B: b, A: a}, shape: {image: self/a-*}"
-	version := groupWith(t, keys).TaskVersion("u", "")
+	version := groupWith(t, keys).TaskVersion("u")
 	assert.Equal(t, "5a14307222664633", version)
-	assert.NotEqual(t, version, groupWith(t, keys).TaskVersion("v", ""))
+	assert.NotEqual(t, version, groupWith(t, keys).TaskVersion("v"))
 	for _, edit := range [][2]string{{"count: 2", "count: 3"}, {"[train]", "[train, -v]"}, {"A: a", "A: b"}, {"self/a-*", "self/b-*"}} {
 		text := strings.Replace("groups: {g: {count: 2, command: [train], "+keys+"}}", edit[0], edit[1], 1)
-		assert.NotEqual(t, version, parsed(t, head+text).Groups[0].TaskVersion("u", ""), edit)
+		assert.NotEqual(t, version, parsed(t, head+text).Groups[0].TaskVersion("u"), edit)
 	}
 	for _, other := range []string{"healthCommand: [a]", "drainTimeout: 5m", "capacity: {alternatives: [{name: a}, {name: b, shape: {zone: b}}]}"} {
 		inVersion1 := parsed(t, head+"groups: {g: {count: 2, command: [train], "+keys+", "+other+"}}").Groups[0]
-		assert.Equal(t, version, inVersion1.TaskVersion("u", ""), other)
+		assert.Equal(t, version, inVersion1.TaskVersion("u"), other)
 	}
 }
 

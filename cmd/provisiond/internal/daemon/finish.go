@@ -128,7 +128,7 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 			continue
 		}
 		if f.latest.Swap(&r) == nil && len(t.Fleet.Directories()) == 0 { // it resumes a run
-			for _, note := range directoryNotes(ctx, t, "") {
+			for _, note := range t.Fleet.DirectoryNotes(ctx, "") {
 				slog.Warn(note)
 			}
 		}

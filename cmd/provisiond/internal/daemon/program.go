@@ -83,14 +83,5 @@ func (s *Service) restart(ctx context.Context, t *leader.Term, r request) (*lead
 
 // serveDirectories has a sentence for each directory that differs from the files in force.
 func serveDirectories(t *leader.Term, w http.ResponseWriter, r *http.Request) {
-	control.SendJSON(w, directoryNotes(r.Context(), t, groupOf(r)))
-}
-
-func directoryNotes(ctx context.Context, t *leader.Term, only provisioning.NodeGroupID) (notes []string) {
-	for _, d := range t.Fleet.ReadDirectories(ctx, only) {
-		if note := d.Note(); note != "" {
-			notes = append(notes, note)
-		}
-	}
-	return notes
+	control.SendJSON(w, t.Fleet.DirectoryNotes(r.Context(), groupOf(r)))
 }

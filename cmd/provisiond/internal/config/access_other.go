@@ -1,0 +1,5 @@
+//go:build !unix
+
+package config
+
+func mayWriteInto(string) error { return nil }

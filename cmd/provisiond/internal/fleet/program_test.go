@@ -1,0 +1,101 @@
+package fleet
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/archive"
+	"github.com/swactor/provisioning/members"
+)
+
+// program returns what the keeper would get for the group.
+func (r *rehearsal) program() *members.Program {
+	g := r.last.File.Groups[0]
+	if g.Members == nil {
+		g = r.last.carried.members[0]
+	}
+	return r.last.choices.withProgram(g).Program
+}
+
+func TestAGroupIsReplacedOneLastTimeOnItsWayToVersion3(t *testing.T) {
+	for _, from := range []string{"version: 1", "version: 2"} {
+		rehearse(t, []string{"version: 1", from}, func(r *rehearsal) {
+			first := r.machines()
+			assert.Contains(r.t, r.reload(from, "version: 3"), "app keeps the boot of its machines")
+			r.reload("image: a", "image: bad")
+			r.reload("image: bad", "image: a")
+			r.reload("version: 3", from)
+			r.reload(from, "version: 3")
+			assert.Equal(r.t, first, r.machines())
+
+			assert.Regexp(r.t, "(?s)one last time.*3 to replace", r.reload("[serve]", "[serve, v2]"))
+			second := r.machines()
+			assert.Regexp(r.t, "changes in command, env. Its 3 commands RESTART in place, .*one at a time", r.reload("v2]", "v3], env: {A: b}"))
+			assert.Contains(r.t, r.reload("[probe]", "[test]"), "changes in readyCommand. No command restarts")
+			assert.Equal(r.t, second, r.machines())
+			assert.Contains(r.t, r.reload("A: b", "PHONEHOME_USER: app"), "3 to replace")
+		})
+	}
+}
+
+func TestAGroupKeepsItsProgramOnTheWayBack(t *testing.T) {
+	for _, edit := range [][]string{{"version: 3", "version: 2"}, {"version: 3", "version: 1"}, {"count: 3", "count: 3, inPlace: false"}} {
+		rehearse(t, []string{"version: 1", "version: 3"}, func(r *rehearsal) {
+			first, program := r.machines(), r.program()
+			assert.Contains(r.t, r.reload(edit...), "app keeps the boot of its machines")
+			r.reload("image: a", "image: bad", "[serve]", "[other]")
+			assert.NotNil(r.t, r.program(), "a halt rents machines with the bare boot")
+			r.reload("image: bad", "image: a", "[other]", "[serve]")
+			assert.Equal(r.t, first, r.machines(), edit)
+			assert.Equal(r.t, program, r.program())
+
+			assert.Contains(r.t, r.reload("[serve]", "[other]"), "3 to replace")
+			r.reload()
+			assert.Empty(r.t, r.last.choices.Programs)
+			assert.Contains(r.t, r.boots()[0].Args, "other")
+		})
+	}
+}
+
+func TestAQuorumKeepsItsOldBootUntilItsImageChanges(t *testing.T) {
+	rehearse(t, []string{"version: 1", "version: 2", "readyCommand", "membership: quorum, env: {A: b}, healthCommand"}, func(r *rehearsal) {
+		first := r.machines()
+		assert.Regexp(r.t, "(?s)which its program overrides.*RESTART", r.reload("version: 2", "version: 3", "A: b", "C: d"))
+		program := r.program()
+		assert.Equal(r.t, []string{"env", "-u", "A", "serve"}, program.Command)
+		assert.Contains(r.t, r.reload("version: 3", "version: 2"), "cannot go back")
+		assert.Equal(r.t, program, r.program())
+		assert.NotContains(r.t, r.reload("C: d", "A: b"), "cannot go back")
+		assert.Equal(r.t, first, r.machines())
+
+		r.reload("version: 2", "version: 3", "A: b", "C: d", "image: a", "image: b")
+		r.reload()
+		assert.True(r.t, isBare(r.boots()[0].Args))
+		assert.Equal(r.t, program, r.program(), "the end of the old boot restarts nothing")
+	})
+}
+
+func TestADirectoryIsReadOnlyOnRequest(t *testing.T) {
+	rehearse(t, []string{"version: 1", "version: 3", "count: 3", "count: 3, files: ., inPlace: false, secretFiles: {KEY: old}"}, func(r *rehearsal) {
+		first := r.machines()
+		r.put("old", "a secret")
+		r.put("notes", "1")
+		assert.Regexp(r.t, "(?s)differs from the files in force, in notes[.].*left out of its files: old", r.reload("count: 3", "count: 3, drainTimeout: 2h"))
+		r.reads = []provisioning.NodeGroupID{"other"}
+		r.reload("KEY: old", "KEY: new")
+		r.reload()
+		assert.Equal(r.t, first, r.machines())
+
+		r.reads = []provisioning.NodeGroupID{"app"}
+		assert.Regexp(r.t, "(?s)with changes in notes[.].*3 to replace", r.reload(), "the former secret stays at home")
+		r.reads = nil
+		r.put("notes", "2")
+		assert.Contains(r.t, r.reload("[serve]", "[other]"), "its program changes in command, files")
+
+		r.reload("app:", "other:")
+		assert.NotEmpty(r.t, r.Memos(archive.Prefix("app")))
+		r.reload()
+		assert.Empty(r.t, r.Memos(archive.Prefix("app")), "its machines are gone")
+	})
+}

@@ -1,0 +1,274 @@
+//go:build linux
+
+package main
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/fleet"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/progress"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/statedir"
+)
+
+// putAll takes pairs of a name and a content, and makes their directories.
+func (s *site) putAll(pairs ...string) {
+	for pair := range slices.Chunk(pairs, 2) {
+		require.NoError(s.t, os.MkdirAll(filepath.Dir(s.path(pair[0])), 0o700))
+		s.put(pair[0], pair[1])
+	}
+}
+
+// awaitStart waits for the last line of the file "starts".
+func (s *site) awaitStart(line string) {
+	s.t.Helper()
+	s.await("a command has started with "+line, func() bool {
+		starts := s.starts()
+		return len(starts) > 0 && starts[len(starts)-1] == line
+	})
+}
+
+func TestAProjectDirectoryRunsAgainOnTheSameMachines(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`
+  train:
+    count: 2
+    files: .
+    ignore: [data]
+    setup: cp rate built
+    command: sh train.sh
+    secretFiles: {TOKEN: token}
+    task: {outputs: out/results, keepFor: 1h}
+version: 3`)
+	s.putAll("rate", "0.1\n", "token", "a-secret", ".env", "a-secret", "data/large", "", "train.sh", `echo "trained with $(cat built)"
+find . -type f ! -path './.swactor*' >"$SWACTOR_OUTPUTS/files"
+head -c 1000000 /dev/urandom >"$SWACTOR_OUTPUTS/model"
+cp built "$SWACTOR_OUTPUTS"`)
+	runAndInterrupt := func(rate string) string {
+		before := len(s.log())
+		s.launch("run", "-until-done")
+		s.await("the result and the output are printed", func() bool {
+			log := s.log()[before:]
+			return strings.Contains(log, "press Ctrl-C") && strings.Count(log, "trained with "+rate) == 2
+		})
+		assert.Regexp(t, "train has succeeded; its outputs are in .*/out/results/train/.*stay billed until", s.run("wait"))
+		require.NoError(t, s.service.Process.Signal(syscall.SIGINT))
+		assert.Equal(t, progress.NoResult, s.awaitExit())
+		for _, dir := range []string{"out/results/train/latest/0/", "out/results/train/latest/1/"} {
+			assert.Equal(t, []string{rate}, s.lines(dir+"built"))
+			assert.ElementsMatch(t, []string{"./rate", "./built", "./train.sh"}, s.lines(dir+"files"), "no secret is shipped")
+			model, err := os.Stat(s.path(dir + "model"))
+			require.NoError(t, err)
+			assert.EqualValues(t, 1000000, model.Size())
+		}
+		return s.log()[before:]
+	}
+	assert.Contains(t, runAndInterrupt("0.1"), "2 machines are still billed")
+	first := s.machines()
+	s.run("backup", "monday")
+	assert.Contains(t, runAndInterrupt("0.1"), "nothing has run", "the outputs, the log and the backup are no change")
+	s.put("rate", "0.2\n")
+	assert.NotContains(t, runAndInterrupt("0.2"), "trained with 0.1")
+	assert.Equal(t, first, s.machines())
+
+	s.start()
+	s.put("rate", "0.3\n")
+	assert.Contains(t, s.run("retry", "train"), "RUNS AGAIN from its start, on the machines that it has.")
+	s.run("wait")
+	assert.Equal(t, []string{"0.3"}, s.lines("out/results/train/latest/1/built"))
+	assert.Equal(t, first, s.machines())
+	assert.Contains(t, s.refuses("restart", "train"), "is a task")
+	s.kill()
+
+	s.edit("keepFor: 1h", "keepFor: 1s")
+	stdout, _ := s.exits(0, "run", "-until-done")
+	assert.ElementsMatch(t, []string{"train-0 | trained with 0.3", "train-1 | trained with 0.3"}, trainedIn(t, stdout))
+	assert.Empty(t, s.machines())
+	runs, err := filepath.Glob(s.path("out/results/train/2*"))
+	require.NoError(t, err)
+	assert.Len(t, runs, 3)
+	s.put("rate", "0.4\n")
+	assert.Contains(t, s.run("wait"), "differs from the files in force, in rate.")
+}
+
+func TestAFailedADrainedAndAnOverdueJobDeliver(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`
+  failed: {count: 1, task: {outputs: results, maxRestarts: 0}, command: 'echo saved >"$SWACTOR_OUTPUTS/checkpoint"; exit 7'}
+  drained: {count: 1, task: {outputs: results}, files: app, command: sh job.sh DIR/drained}
+  overdue: {count: 1, task: {outputs: results, maxDuration: 1h}, files: app, command: sh job.sh DIR/overdue}
+version: 3`)
+	s.putAll("app/job.sh", `trap 'echo saved >"$SWACTOR_OUTPUTS/checkpoint"; exit' TERM; mkdir "$1" || exit 0; while :; do sleep 1; done`)
+	s.launch("run", "-until-done")
+	s.await("the jobs run", func() bool { return s.has("drained") && s.has("overdue") })
+	s.kill()
+
+	s.putAll("app/job.sh", "exit 1")
+	s.edit("maxDuration: 1h", "maxDuration: 1s")
+	s.launch("run", "-until-done")
+	s.await("it resumes with the stored files", func() bool { return strings.Contains(s.log(), "drained: its directory differs") })
+	s.run("drain", "drained-0")
+	assert.Equal(t, 7, s.awaitExit())
+	assert.Contains(t, s.log(), "overdue has failed: it has not ended within 1s")
+	assert.Contains(t, s.log(), "drained has succeeded")
+	for _, group := range []string{"failed", "drained", "overdue"} {
+		assert.Equal(t, []string{"saved"}, s.lines("results/"+group+"/latest/0/checkpoint"), group)
+	}
+	assert.Empty(t, s.machines())
+}
+
+// writeWeb writes a group whose command adds its file "version" and its secret to the file "starts".
+func (s *site) writeWeb() {
+	s.writeGroups(`
+  web:
+    count: 1
+    files: app
+    secretFiles: {TOKEN: token}
+    rollout: {minReadySeconds: 1}
+    command: test -s version; echo "$(cat version) $TOKEN" >>DIR/starts; exec sleep 600
+version: 3`)
+	s.putAll("app/version", "v1", "app/.env", "", "token", "first")
+}
+
+func TestADirectoryIsDeployedOnlyOnRequest(t *testing.T) {
+	s := newSite(t)
+	s.writeWeb()
+	s.start()
+	s.run("wait")
+	first := s.machines()
+	s.put("app/version", "v2")
+	s.kill()
+	s.start()
+	for _, command := range []string{"reload", "plan", "wait", "check"} {
+		assert.Contains(t, s.run(command), `web: its directory differs from the files in force, in version. "provisiond reload web" deploys it`, command)
+	}
+	var plan fleet.Plan
+	require.NoError(t, json.Unmarshal([]byte(s.run("plan", "-json", "web")), &plan))
+	program := *plan.Groups[0].Program
+	assert.True(t, plan.Changed)
+	assert.Equal(t, fleet.ProgramPlan{Was: program.Was, Is: program.Is, Changes: []string{"files"}, Restarts: 1, LeftOut: []string{".env"}, Differs: []string{}}, program)
+	s.awaitStatus(program.Was + ".0  in force  1 of 1")
+	assert.Contains(t, s.refuses("reload", "wbe"), `no group "wbe"`)
+
+	s.run("pause")
+	assert.Contains(t, s.run("reload", "web"), "RESTARTS in place")
+	assert.Contains(t, s.refuses("wait"), "held back by the pause")
+	assert.Regexp(t, program.Is+`.0 +changing +0 of 1 +web-0: `+program.Was, s.run("status"))
+	s.run("resume")
+	s.run("wait")
+	assert.Equal(t, []string{"v1 first", "v2 first"}, s.starts())
+	s.put("token", "second")
+	s.run("restart", "web")
+	s.awaitStart("v2 second")
+
+	s.put("app/version", "")
+	s.run("reload", "web")
+	assert.Contains(t, s.refuses("wait"), "does not work")
+	s.refuses("status", "-check")
+	s.put("app/version", "v3")
+	s.run("retry", "web")
+	s.awaitStart("v3 second")
+	s.run("pause")
+	s.put("token", "third")
+	s.run("restart", "-together", "web")
+	s.run("wait")
+	s.awaitStart("v3 third")
+	assert.Equal(t, first, s.machines())
+}
+
+func TestABackupHasTheFilesAndARestoreTakesNoProgramBack(t *testing.T) {
+	s := newSite(t)
+	s.writeWeb()
+	s.start()
+	s.run("wait")
+	s.run("backup", "monday")
+	s.put("app/version", "v2")
+	s.run("reload", "web")
+	s.awaitStart("v2 first")
+	restore := func(backup string) {
+		s.kill()
+		require.NoError(t, os.Rename(s.path(backup+"/"+statedir.Store), s.path("provisiond.state/"+statedir.Store)))
+		s.start()
+	}
+	s.put("app/version", "v3")
+	restore("monday")
+	assert.Contains(t, s.refuses("wait"), `"reload web"`)
+	s.run("reload")
+	assert.Contains(t, s.refuses("restart", "web"), "confirmed")
+	s.run("reload", "web")
+	s.awaitStart("v3 first")
+
+	s.run("backup", "tuesday")
+	require.NoError(t, os.RemoveAll(s.path("app")))
+	restore("tuesday")
+	assert.Contains(t, s.refuses("reload", "web"), "it is no directory")
+	assert.Contains(t, s.run("retry", "web"), "keeps its stored files")
+	s.edit("count: 1", "count: 2")
+	s.run("reload")
+	s.awaitStarts(4)
+	assert.Equal(t, []string{"v1 first", "v2 first", "v3 first", "v3 first"}, s.starts())
+	s.kill()
+	s.edit("600", "601")
+	s.run("teardown", "-yes")
+}
+
+func TestTheWorkersOfAQueueGetTheirCodeByFiles(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`
+  worker: {files: app, setup: cp version built, command: 'cat built >>DIR/starts; exec sleep 600', jobs: {max: 2, warm: 1, probe: "false"}}
+systems: {queue: {command: {survey: echo 0}}}
+version: 3`)
+	large := make([]byte, 1<<20) // more than one record of the store
+	rand.Read(large)
+	s.putAll("app/version", "v1\n", "app/large", string(large))
+	s.start()
+	s.awaitStart("v1")
+	s.put("app/version", "v2\n")
+	s.kill()
+	s.start()
+	assert.Regexp(t, "(?s)its directory differs.*The file has not changed", s.run("plan"))
+	assert.Regexp(t, "(?s)its program changes in files.*1 to replace", s.run("reload", "worker"))
+	s.awaitStart("v2")
+	assert.Contains(t, s.refuses("restart", "worker"), "has jobs")
+}
+
+func TestADatabaseOfVersion2KeepsItsDiskThroughAChange(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`
+  db: {count: 1, membership: quorum, env: {OLD: a}, healthCommand: ["true"], command: 'echo >>data; echo "$OLD/$NEW $(wc -l <data)" >>DIR/starts; exec sleep 600'}
+version: 2`)
+	s.start()
+	s.run("wait")
+	first := s.machines()
+	assert.Contains(t, s.refuses("restart", "db"), `"version: 3"`)
+	s.edit("version: 2", "version: 3")
+	s.run("reload")
+	s.run("wait")
+	assert.Contains(t, s.run("status"), "db keeps the boot of its machines")
+	s.edit("OLD: a", "NEW: b")
+	s.run("reload")
+	s.awaitStarts(2)
+	assert.Equal(t, []string{"a/ 1", "/b 2"}, s.starts())
+	assert.Equal(t, first, s.machines())
+}
+
+func TestCheckRentInstallsTheFilesAndRunsTheSetup(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`
+  train: {count: 2, files: app, setup: install source built, command: [./built], task: {outputs: results}}
+  web: {count: 2, files: app, setup: cat missing, command: sleep 600}
+version: 3`)
+	s.putAll("app/source", "touch "+s.path("ran"))
+	assert.Contains(t, s.run("check", "-rent", "train"), "the commands are not started")
+	assert.False(t, s.has("ran"))
+	assert.Contains(t, s.refuses("check", "-rent", "web"), "cat: missing")
+	assert.Empty(t, s.machines())
+}
