@@ -163,8 +163,12 @@ func TestADirectoryIsDeployedOnlyOnRequest(t *testing.T) {
 	assert.Contains(t, s.refuses("wait"), "held back by the pause")
 	assert.Regexp(t, program.Is+`.0 +changing +0 of 1 +web-0: `+program.Was, s.run("status"))
 	s.run("resume")
-	s.run("wait")
+	s.awaitStarts(2)
 	assert.Equal(t, []string{"v1 first", "v2 first"}, s.starts())
+	if testing.Short() { // the rest waits for steadiness, and for three exits
+		return
+	}
+	s.run("wait")
 	s.put("token", "second")
 	s.run("restart", "web")
 	s.awaitStart("v2 second")

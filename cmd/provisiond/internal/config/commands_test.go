@@ -56,7 +56,7 @@ func TestMistakesWithCommands(t *testing.T) {
 		{survey, "", system + "survey: is missing"},
 		{survey, "survey: []", system + "survey: has no program"},
 		{survey, "survey: [echo 7]", system + "survey: is one word with blanks"},
-		{survey, "survey: echo 7", "write it as [one, two]"},
+		{survey, "survey: 7", "write it as [one, two]"},
 		{survey, survey + ", drain: []", system + "drain: has no program"},
 		{survey, `survey: [redis-cli, -u, "redis://:hunter2@host"]`, system + "survey: has an address with a password"},
 		{survey, survey + ", password: hunter2", "name that with secretFiles"},

@@ -35,7 +35,7 @@ func (s *Service) deployFiles(ctx context.Context, t *leader.Term, group provisi
 			return t, answer{err: d.Err}
 		}
 		o := s.options(t.Fleet.Pinned, true)
-		o.Directories = fleet.Directories{group: d.Packed}
+		o.Directories, o.Running = fleet.Directories{group: d.Packed}, t.Fleet
 		next, err := s.prepare(ctx, s.file, s.leader.Store().View, o)
 		if err != nil {
 			return t, answer{err: err}
