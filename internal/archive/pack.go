@@ -171,7 +171,7 @@ func (s *selection) pack() (*Archive, error) {
 	if err = errors.Join(err, w.Close(), compressor.Close()); err != nil {
 		return nil, err
 	}
-	return newArchive(bytes.Clone(packed), m, s.leftOut), nil // without the spare capacity
+	return newArchive(slices.Concat(packed.pieces...), m, s.leftOut), nil
 }
 
 // write adds an entry to w and to m.
@@ -207,13 +207,17 @@ func (s *selection) write(w *tar.Writer, h *tar.Header, m *manifest) error {
 
 var errFull = errors.New("the archive is full")
 
-// limitedBuffer takes at most MaxSize bytes.
-type limitedBuffer []byte
+// limitedBuffer takes at most MaxSize bytes. It keeps them in pieces, because a slice that grows would leave several times
+// its size as garbage.
+type limitedBuffer struct {
+	pieces [][]byte
+	size   int
+}
 
 func (b *limitedBuffer) Write(p []byte) (int, error) {
-	if len(*b)+len(p) > MaxSize {
+	if b.size += len(p); b.size > MaxSize {
 		return 0, errFull
 	}
-	*b = append(*b, p...)
+	b.pieces = append(b.pieces, bytes.Clone(p))
 	return len(p), nil
 }
