@@ -26,7 +26,8 @@ type file struct {
 type files map[string]file
 
 // belongsToTests matches tests, their private kits and what they read. The manual is among that, because tests run its recipes.
-var belongsToTests = regexp.MustCompile(`_test\.go$|\.md$|(^|/)(testdata|internal/\w*test)/`)
+// So are the examples of provisiond, whose old text users still have.
+var belongsToTests = regexp.MustCompile(`_test\.go$|\.md$|(^|/)(testdata|internal/\w*test|provisiond/examples)/`)
 
 func mix(release, code files) files {
 	mixed := files{}
