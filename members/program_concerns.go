@@ -69,8 +69,8 @@ func (v *view) programTroubleOf(m *machine) stay {
 		return stay{fmt.Sprintf("%s has the script of an earlier release, so it goes on with its old program. "+
 			"Reboot that machine once while the service runs, which keeps its disk", name), true}
 	case m.oldCheck.hasRun(reportLife, v.now):
-		return stay{fmt.Sprintf("The new health check of %s has not passed on %s, so the old one still counts there", v.ID, name),
-			m.oldCheck.hasRun(v.tolerance, v.now)}
+		return stay{fmt.Sprintf("The new health check of %s has not passed on %s, so the old one still counts there. Its errors are in the log of that machine",
+			v.ID, name), m.oldCheck.hasRun(sickTime, v.now)}
 	case v.hasFailed(m) && !v.awaitsCorrection(m):
 		return stay{v.describeFailure(m), true}
 	}
