@@ -26,13 +26,24 @@ func (r release) String() string {
 	return fmt.Sprintf("%s.%d", r.runDigest, r.number)
 }
 
-func parseRelease(text string) (release, error) {
-	if text == "" {
-		return release{}, nil
+// word returns a release as a machine gets and reports it, with the [programs.Memo.Revision] under which it was given out.
+func (r release) word(revision int64) string {
+	if revision == 0 {
+		return r.String()
 	}
-	digest, number, _ := strings.Cut(text, ".")
-	n, err := strconv.ParseUint(number, 10, 53)
-	return release{digest, int64(n)}, err
+	return fmt.Sprintf("%v.%d", r, revision)
+}
+
+// parseRelease reads the result of word.
+func parseRelease(text string) (r release, revision int64, err error) {
+	if text == "" {
+		return release{}, 0, nil
+	}
+	digest, numbers, _ := strings.Cut(text, ".")
+	first, second, _ := strings.Cut(numbers, ".")
+	n, errFirst := strconv.ParseUint(first, 10, 53)
+	m, errSecond := strconv.ParseUint(cmp.Or(second, "0"), 10, 53)
+	return release{digest, int64(n)}, int64(m), cmp.Or(errFirst, errSecond)
 }
 
 // programFacts is what this process knows about the programs of a group.
@@ -156,6 +167,12 @@ func (v *view) programFor(m *machine) *packed {
 	return v.own
 }
 
+// awaitsFirstProgram reports whether a machine could not start even if it were allowed to.
+func (v *view) awaitsFirstProgram(m *machine) bool {
+	hasNone := m.takesPrograms && m.isNew() && m.hooksOf == ""
+	return hasNone && v.own != nil && v.programFor(m) != nil
+}
+
 // orderProgram adds the program to a decision, and stops or holds a command for it.
 func (v *view) orderProgram(m *machine, d *decision) {
 	if v.own == nil || !m.takesPrograms {
@@ -172,7 +189,7 @@ func (v *view) orderProgram(m *machine, d *decision) {
 	if p == nil {
 		return
 	}
-	switch d.program = p.digest; {
+	switch d.program, d.revision = p.digest, v.storedProgram.Revision; {
 	case !switches:
 	case m.hooksOf != p.digest && m.bare && m.isNew(): // it cannot start, and the time of its boot has to run
 	case m.hooksOf != p.digest:
@@ -210,6 +227,10 @@ func (v *view) notePrograms(r *report) {
 		return
 	}
 	p := &v.program
+	if r.revision > p.Revision { // the store may know its program, but only as one that was to be replaced
+		p.Revision = r.revision
+		p.Known = slices.DeleteFunc(p.Known, func(digest string) bool { return digest == r.release.runDigest && !v.isOwn(digest) })
+	}
 	for _, digest := range [...]string{r.release.runDigest, r.hooksOf} {
 		isNoted := v.isOwn(digest) || slices.Contains(p.Known, digest) || slices.Contains(p.Unknown, digest)
 		if digest != "" && !isNoted && len(p.Unknown) < maxUnknown {
@@ -232,7 +253,9 @@ func (v *view) takeProgram() {
 	case "":
 		p.Trial = programs.FirstTrial
 	default:
-		v.beginChange()
+		if v.beginChange(); v.Task == nil {
+			p.Revision++
+		}
 	}
 	p.Wanted, p.Unknown = v.own.digest, slices.DeleteFunc(p.Unknown, v.isOwn)
 	p.Known = append(slices.DeleteFunc(p.Known, v.isOwn), v.own.digest, v.own.runDigest)

@@ -50,14 +50,16 @@ func (v *view) noteTrack(m *machine, before *report, wasSilent bool) {
 
 // hasTrial reports whether the group is on trial. A task has M14 and M15 instead, and a program in the spec has the halt of its rollout.
 func (v *view) hasTrial() bool {
-	return v.Task == nil && (v.needIsTried || v.changesInPlace() && v.program.Trial != programs.NoTrial)
+	return v.Task == nil && (v.triesUsers() || v.changesInPlace() && v.program.Trial == programs.FirstTrial)
 }
 
 func (v *view) changesInPlace() bool { return v.own != nil && !v.Program.ReplacesMachines }
 
-// triesUsers reports whether the groups that need this one are on trial.
+// triesUsers reports whether the groups that need this one are on trial. A store that has forgotten a program has also
+// forgotten its trial.
 func (v *view) triesUsers() bool {
-	return v.needIsTried || v.changesInPlace() && v.program.Trial == programs.ChangedTrial
+	hasChanged := v.program.Trial == programs.ChangedTrial || v.hasUnknownProgram()
+	return v.needIsTried || v.changesInPlace() && hasChanged
 }
 
 // isOnTrial leaves out a machine that does not come up with a new image, because only failed machines halt a rollout.

@@ -24,7 +24,7 @@ import (
 
 func TestProp_Clusters(t *testing.T) {
 	if *onlyStory == 0 && *storyCount == 0 {
-		t.Run("drills", playDrills)
+		t.Run("drills", func(t *testing.T) { playDrills(t, drills) })
 	}
 	t.Run("drawn", func(t *testing.T) {
 		seen, runs := judge(t, clusterStories, verify.Target(1000, 7), clusterOffences)
@@ -477,7 +477,11 @@ func (w *world) convergeCluster() {
 		}
 	}
 	unsettled := func(g *group) bool { return !w.hasSettled(g) }
-	for end := w.now + clusterConvergeTime; w.now < end && slices.ContainsFunc(w.groups, unsettled); {
+	end := w.now + clusterConvergeTime
+	if w.hasPrograms() {
+		end = w.now + changeConvergeTime
+	}
+	for w.now < end && slices.ContainsFunc(w.groups, unsettled) {
 		w.run(5 * time.Minute)
 		for _, g := range w.groups {
 			if w.hasPrograms() {

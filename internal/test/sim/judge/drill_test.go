@@ -79,10 +79,13 @@ func (d drill) story() story {
 		}
 		s.groups = append(s.groups, g)
 	}
+	if d.cluster.programs != "" {
+		s.usePrograms(d.cluster.programs)
+	}
 	return s
 }
 
-func playDrills(t *testing.T) {
+func playDrills(t *testing.T, drills []drill) {
 	for _, d := range drills {
 		t.Run(d.name, func(t *testing.T) {
 			v := play(t, d.story(), nil)

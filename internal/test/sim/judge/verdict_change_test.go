@@ -22,6 +22,8 @@ var changeOffences = slices.Concat(clusterOffences, []offence{wastedMachine, wen
 // restartInPlace is counted in verdict.seen.
 const restartInPlace incident = "restart of a working command for a program"
 
+const changeConvergeTime = 3 * time.Hour
+
 // changeLedger is what the verdict needs to know about the changes of a group.
 type changeLedger struct {
 	restarts    int           // that the operator has asked for
@@ -80,7 +82,7 @@ func (w *world) judgeSwitch(m *machine) {
 	if g.role == gangRole || slices.Contains(g.together, next) {
 		return
 	}
-	if w.pausedFor > time.Minute {
+	if w.pausedFor > time.Minute && w.isPaused() {
 		w.charge(stoppedCommand, "%v restarts for %v in a pause", m, next)
 	}
 	if w.votes(m) && w.hasMajority(m.database) && g.role == quorumRole && !w.accepts(smallQuorumRestart, len(m.database.voters) <= 2) {
@@ -160,9 +162,11 @@ func (w *world) lacksChange(m *machine) bool {
 	return w.loops(m) && m.disk.installed != nil && m.disk.installed != m.group.wanted.code
 }
 
+func (w *world) isPaused() bool { return w.serves() && w.process.told.pace != resume }
+
 // judgeChangeMinute is called once a minute.
 func (w *world) judgeChangeMinute() {
-	lasts(&w.pausedFor, w.serves() && w.process.told.pace != resume, forever)
+	lasts(&w.pausedFor, w.isPaused(), forever)
 	for _, g := range w.groups {
 		if lasts(&g.settledFor, g.wanted.isSound() && w.hasSettled(g), reactionTime) {
 			g.establishedFrom = g.wanted.code.wantedFrom
