@@ -22,7 +22,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning/internal/archive"
-	"github.com/swactor/provisioning/internal/program"
+	programs "github.com/swactor/provisioning/internal/program"
 	"github.com/swactor/provisioning/internal/test/verify"
 )
 
@@ -128,7 +128,7 @@ func mustPack(t *testing.T, fsys fs.FS) *archive.Archive {
 }
 
 // offer returns the digest of a program, which the machine can now fetch. $OUT is the directory of the rig.
-func (r *rig) offer(d program.Definition, files tree) string {
+func (r *rig) offer(d programs.Definition, files tree) string {
 	if files != nil {
 		a := mustPack(r.t, files.fs())
 		d.Files = a.Digest()

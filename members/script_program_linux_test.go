@@ -13,7 +13,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	"github.com/swactor/provisioning/internal/program"
+	programs "github.com/swactor/provisioning/internal/program"
 )
 
 func shellWords(code string) []string { return []string{"sh", "-c", code} }
@@ -29,7 +29,7 @@ const gate = `until test -e "$OUT/open" || test -e "$OUT/exit"; do sleep 0.1; do
 func TestScript_AProgramChangesInPlace(t *testing.T) {
 	eachBareShell(t, func(t *testing.T, r *rig) {
 		offer := func(value, text string) string {
-			return r.offer(program.Definition{
+			return r.offer(programs.Definition{
 				Command: serving(`$release $(cat conf) ${SWACTOR_FILES#$OUT}`), Env: map[string]string{"release": value},
 				Setup: shellWords(`cat conf >>"$OUT/setups"`),
 			}, tree{"conf": text})
@@ -70,7 +70,7 @@ func TestScript_AProgramChangesInPlace(t *testing.T) {
 func TestScript_NewHooksNeedNoRestart(t *testing.T) {
 	eachBareShell(t, func(t *testing.T, r *rig) {
 		offer := func(check, change string) string {
-			return r.offer(program.Definition{
+			return r.offer(programs.Definition{
 				Command: serving(`${SWACTOR_FILES#$OUT}`), Health: shellWords(`. "$SWACTOR_FILES/check"`), Change: shellWords(`. "$SWACTOR_FILES/change"`),
 			}, tree{"check": check, "change": change})
 		}
@@ -101,7 +101,7 @@ func TestScript_NewHooksNeedNoRestart(t *testing.T) {
 func TestScript_ASetupIsTheBeginningOfItsTry(t *testing.T) {
 	eachBareShell(t, func(t *testing.T, r *rig) {
 		offer := func(setup string) string {
-			return r.offer(program.Definition{Command: serving("up"), Setup: shellWords(setup), Health: shellWords(`touch "$OUT/checked"`)}, nil)
+			return r.offer(programs.Definition{Command: serving("up"), Setup: shellWords(setup), Health: shellWords(`touch "$OUT/checked"`)}, nil)
 		}
 		r.deploy(offer("exit 7"), "fails")
 		r.await("status", "7")
@@ -126,7 +126,7 @@ func TestScript_ASetupIsTheBeginningOfItsTry(t *testing.T) {
 
 func TestScript_ReportsWhileItStopsForARelease(t *testing.T) {
 	eachBareShell(t, func(t *testing.T, r *rig) {
-		digest := r.offer(program.Definition{Command: shellWords(`trap '' TERM; echo up >>"$OUT/starts"; ` + gate)}, nil)
+		digest := r.offer(programs.Definition{Command: shellWords(`trap '' TERM; echo up >>"$OUT/starts"; ` + gate)}, nil)
 		r.deploy(digest, "a")
 		r.awaitText("starts", "up\n")
 		r.want(digest, "order=stop swactor_release=b swactor_grace=9000")
@@ -138,7 +138,7 @@ func TestScript_ReportsWhileItStopsForARelease(t *testing.T) {
 
 func TestScript_TakesAProgramOnlyIfItIsWhole(t *testing.T) {
 	eachBareShell(t, func(t *testing.T, r *rig) {
-		digest := r.offer(program.Definition{Command: serving("$(cat conf)")}, tree{"conf": "whole"})
+		digest := r.offer(programs.Definition{Command: serving("$(cat conf)")}, tree{"conf": "whole"})
 		cutProgram, cutFiles := r.inject("program", sendHalf), r.inject("files", sendHalf)
 		r.want(digest, "swactor_release=a")
 		for _, awaitCut := range []func(){cutProgram, cutFiles} {
@@ -173,7 +173,7 @@ func TestScript_TakesAProgramOnlyIfItIsWhole(t *testing.T) {
 
 func TestScript_EveryEndDeliversTheOutputs(t *testing.T) {
 	eachBareShell(t, func(t *testing.T, r *rig) {
-		digest := r.offer(program.Definition{Command: shellWords(`printf x >>"$SWACTOR_OUTPUTS/tries"; printf x >>"$OUT/starts"; ` + gate)}, nil)
+		digest := r.offer(programs.Definition{Command: shellWords(`printf x >>"$SWACTOR_OUTPUTS/tries"; printf x >>"$OUT/starts"; ` + gate)}, nil)
 		starts := ""
 		start := func(run string) {
 			starts += "x"
@@ -224,7 +224,7 @@ func TestScript_EveryEndDeliversTheOutputs(t *testing.T) {
 // No interval ends here, so each step has to wake the script.
 func TestScript_AFirstProgramWaitsForNoInterval(t *testing.T) {
 	eachBareShell(t, func(t *testing.T, r *rig) {
-		digest := r.offer(program.Definition{Command: serving("up"), Setup: []string{"true"}}, tree{"conf": "1"})
+		digest := r.offer(programs.Definition{Command: serving("up"), Setup: []string{"true"}}, tree{"conf": "1"})
 		r.mu.Lock()
 		r.lines += `pause=3600 founding=1; set_timer 3600; swactor_program=` + digest + ` swactor_release=${hooks_of:+a}` + "\n"
 		r.mu.Unlock()
