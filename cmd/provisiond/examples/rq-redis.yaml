@@ -25,5 +25,5 @@ groups:
   default: # the name of the queue
     needs: [broker]
     files: rq-redis-worker # add the code of your jobs to this directory
-    command: ./start.sh
+    command: ./start.sh default
     jobs: {max: 4, idleTime: 10m}

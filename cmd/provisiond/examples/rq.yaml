@@ -15,7 +15,7 @@ systems:
 groups:
   default: # the name of the queue
     files: rq-worker # add the code of your jobs to this directory
-    command: ./start.sh
+    command: ./start.sh default
     env:
       RQ_REDIS_URL: redis://127.0.0.1:6379
     jobs: {max: 4, idleTime: 10m}

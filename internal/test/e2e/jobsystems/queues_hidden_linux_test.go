@@ -156,7 +156,7 @@ func TestQueueOfRQRunsHiddenJobsFromZero(t *testing.T) {
 	withBinary(t, func(t *testing.T) {
 		t.Setenv("RQ_QUEUES", "high default")
 		withPriorities := rq
-		withPriorities.edits = []string{`"$AGENT_NAME" default`, `"$AGENT_NAME" high default`}
+		withPriorities.edits = []string{"./start.sh default", "./start.sh high default"}
 		withPriorities.runHiddenJobs(t, func() {
 			backdate(t, rqRunning)
 			redis(t, "del", rqCleaningLock, rqSchedulerLock)
@@ -221,7 +221,7 @@ func (q workQueue) runHiddenJobs(t *testing.T, passTimeouts func()) {
 func startScriptOf(t *testing.T, example, name string) *process {
 	t.Setenv("SWACTOR_HOSTS_BROKER", "127.0.0.1")
 	t.Setenv("RQ_REDIS_URL", "redis://127.0.0.1")
-	return startWorker(t, name, must(filepath.Abs(filepath.Join(examples, example+"-worker", "start.sh"))))
+	return startWorker(t, name, must(filepath.Abs(filepath.Join(examples, example+"-worker", "start.sh"))), "default")
 }
 
 // An idle worker waits for its scheduler in its signal handler, while Redis still hands it the next job. That job is lost.
