@@ -49,7 +49,7 @@ func TestDaskScalesFromZeroAndSurvivesANewScheduler(t *testing.T) {
 		l.Log("The scheduler is replaced during a task. Dask forgets that task, so its client submits it again.")
 		client = submit(scheduler, "e")
 		worker := l.awaitBegun("e", 1)
-		l.drain(scheduler)
+		l.do("drain", "-force", scheduler.slot) // a plain drain would wait for the task
 		scheduler = l.awaitHead("scheduler", scheduler)
 		require.NoError(l, client.Process.Kill())
 		await(l.T, "the worker has started again, or is gone", func() error {

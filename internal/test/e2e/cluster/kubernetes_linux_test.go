@@ -39,7 +39,7 @@ func TestKubernetesSurvivesANewControlPlaneAndARollout(t *testing.T) {
 		// On a cloud, the boot of the new control plane leaves the nodes this time to notice.
 		l.Log("The control plane is replaced. The nodes follow it, and their pods run on.")
 		l.keepDown("kube-apiserver", func() {
-			l.drain(api)
+			l.do("drain", "-force", api.slot) // a plain drain would wait for the pods
 			l.awaitGone(api)
 			for _, node := range nodes {
 				l.awaitExit(node, "kubelet")
