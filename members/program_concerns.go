@@ -19,7 +19,7 @@ func (v *view) programConcerns() (all []concern) {
 		return nil
 	}
 	if v.hasUnknownProgram() {
-		return []concern{waitFor(fmt.Sprintf("A machine of %s has the program %s, which the store does not know, as after a restore. "+
+		return []concern{waitFor(fmt.Sprintf("A machine of %s has run the program %s, which the store does not know, as after a restore. "+
 			"It may have migrated the data, so no machine gets another program. Make sure that yours is the latest, and confirm it with \"reload %[1]s\"",
 			v.ID, v.program.Unknown[0]), true)}
 	}
@@ -49,6 +49,16 @@ func (v *view) programConcerns() (all []concern) {
 	return all
 }
 
+// deliveryConcerns is for a group that goes altogether, and may be held by its outputs.
+func (v *view) deliveryConcerns() []concern {
+	for _, m := range v.machines {
+		if s := v.programTroubleOf(m); m.delivers() && s.needsPerson {
+			return []concern{waitFor(s.why, true)}
+		}
+	}
+	return nil
+}
+
 func (v *view) lastChangeAt() (last instant) {
 	for _, m := range v.machines {
 		last = max(last, m.changedAt)
@@ -61,7 +71,7 @@ func (v *view) programTroubleOf(m *machine) stay {
 	switch failures := max(m.failedTransfers, m.cutDeliveries); {
 	case !m.reports(v.now), v.awaitsProgram():
 	case failures > 0 && m.delivers():
-		return stay{fmt.Sprintf("%s cannot deliver its outputs (%s). It stays billed, and tries again. Mend the cause, or give them up with a forced drain",
+		return stay{fmt.Sprintf("%s cannot deliver its outputs (%s). It stays billed, and tries again. Mend the cause, or give them up with a forced drain, after which an unfinished task runs that part again",
 			name, cmp.Or(m.transfer, "the connection breaks off")), failures >= maxFailedTransfers}
 	case failures > 0:
 		return stay{fmt.Sprintf("%s cannot fetch its program (%s), and tries again", name, m.transfer), failures >= maxFailedTransfers}

@@ -35,7 +35,10 @@ func (r *report) delivers() bool { return r.unsent && !r.running }
 
 // needsDrain reports whether a machine has to become ready without a good check, as after a wait. The controller drains no
 // machine that is still booting, and its outputs may say why the check fails.
-func (m *machine) needsDrain() bool { return m.unsent && !m.wasReady && m.health == failed }
+func (m *machine) needsDrain() bool {
+	hasEndedOrFails := !m.running || m.health == failed
+	return m.unsent && !m.wasReady && hasEndedOrFails
+}
 
 // owesOutputs reports whether a machine may have outputs that can still arrive. A silent machine has its tolerance.
 func (v *view) owesOutputs(m *machine) bool {
@@ -82,7 +85,8 @@ func (v *view) idleSlots() map[int]bool {
 	if v.Task == nil || v.Task.KeepFor == 0 || v.task.Clearing {
 		return nil
 	}
-	if at := v.task.OverAt; !at.IsZero() && v.wall.Sub(at).Abs() >= v.Task.KeepFor {
+	isExpired := !v.task.OverAt.IsZero() && v.wall.Sub(v.task.OverAt).Abs() >= v.Task.KeepFor
+	if isExpired && !slices.ContainsFunc(v.machines, v.mayYetReport) { // see adoptRun
 		return nil
 	}
 	slots := make(map[int]bool)
@@ -123,6 +127,7 @@ func (v *view) orderTask(m *machine, d *decision) {
 		d.founding = d.founding || v.isOfLastRun(m)
 	case m.unsent && m.leaves() && !m.released:
 		d.order, d.why = orderStop, "its machine has to leave"
+	case v.hasUnknownProgram():
 	case isOver && v.Task.KeepFor > 0, v.isOfLastRun(m) && v.isTaskStored():
 		d.order, d.why = orderStop, "its run is over"
 	}

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/fstest"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -171,5 +172,60 @@ func TestTheProgramOfASidecarWaitsForTheRun(t *testing.T) {
 		w.expectRan("head", "v1 v2")
 		w.expectRan("g", "v1 v2", "v1 v2")
 		assert.Greater(w.t, w.in("head").age()-w.in("g").age(), 30*second)
+	})
+}
+
+func TestATeardownCallsAPersonForOutputs(t *testing.T) {
+	withJob(t, members.Task{}, func(w *world) {
+		require.NoError(w.t, os.WriteFile(w.groups[0].Task.Outputs, nil, 0o600))
+		w.exit = func(*machine) (int, bool) { return 0, true }
+		w.start()
+		w.pass(3 * minute)
+		require.NoError(w.t, w.c.Driver().Teardown(w.t.Context()))
+		w.pass(minute)
+		w.expectCall("cannot deliver its outputs")
+		assert.Len(w.t, w.live(""), 2)
+	})
+}
+
+func TestARestoreStopsNoRunOnKeptMachines(t *testing.T) {
+	withJob(t, members.Task{KeepFor: 2 * minute}, func(w *world) {
+		w.start()
+		w.pass(6 * minute)
+		backup := w.backUp()
+		require.NoError(w.t, members.Retry(w.t.Context(), w.c, "g"))
+		w.pass(minute)
+		w.config.Store = backup
+		w.restart()
+		w.pass(30 * second)
+		require.Equal(w.t, 2, w.working())
+		w.pass(4 * minute)
+		w.expect(0, 2, 4)
+		assert.Equal(w.t, 2, w.delivered("latest/*/v1-*-2"))
+	})
+}
+
+func TestARestoreRunsNoOlderFilesUnasked(t *testing.T) {
+	verify.Slow(t)
+	withJob(t, members.Task{}, func(w *world) {
+		ship := func(text string) { w.setProgram("g", "v1", "check").Files = fstest.MapFS{"file": {Data: []byte(text)}} }
+		ship("old")
+		w.start()
+		w.pass(3 * minute)
+		backup := w.backUp()
+		ship("new")
+		w.restart()
+		w.pass(4 * minute)
+		w.expect(0, 2, 4)
+
+		ship("old")
+		w.config.Store, w.config.FirstAttempt, w.task().Known = backup, 100, w.result()
+		w.restart()
+		w.pass(30 * minute)
+		w.expectCall("the store does not know")
+		require.Equal(w.t, [2]int{4, 0}, [2]int{w.starts(), len(w.live(""))})
+		require.NoError(w.t, members.ConfirmProgram(w.t.Context(), w.c, "g"))
+		w.pass(6 * minute)
+		w.expect(0, len(w.machines), 6)
 	})
 }
