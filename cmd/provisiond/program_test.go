@@ -76,7 +76,9 @@ cp built "$SWACTOR_OUTPUTS"`)
 	s.run("backup", "monday")
 	assert.Contains(t, runAndInterrupt("0.1"), "nothing has run", "the outputs, the log and the backup are no change")
 	s.put("rate", "0.2\n")
-	assert.NotContains(t, runAndInterrupt("0.2"), "trained with 0.1")
+	log := runAndInterrupt("0.2")
+	assert.Contains(t, log, "with changes in rate")
+	assert.NotContains(t, log, "trained with 0.1")
 	assert.Equal(t, first, s.machines())
 
 	s.start()
@@ -97,6 +99,19 @@ cp built "$SWACTOR_OUTPUTS"`)
 	assert.Len(t, runs, 3)
 	s.put("rate", "0.4\n")
 	assert.Contains(t, s.run("wait"), "differs from the files in force, in rate.")
+	assert.Contains(t, s.refuses("plan"), "differs from the files in force, in rate.")
+}
+
+func TestRetryGivesAnInterruptedRunTheEditedFiles(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups("  train: {count: 1, files: app, command: sh job.sh DIR, task: {}}\nversion: 3")
+	s.putAll("app/job.sh", `echo old >>"$1/starts"; exec sleep 600`)
+	s.launch("run", "-until-done")
+	s.awaitStart("old")
+	s.kill()
+	s.put("app/job.sh", `echo new >>"$1/starts"`)
+	s.exits(0, "run", "-until-done", "-retry")
+	assert.Equal(t, []string{"old", "new"}, s.starts())
 }
 
 func TestAFailedADrainedAndAnOverdueJobDeliver(t *testing.T) {
@@ -213,7 +228,7 @@ func TestABackupHasTheFilesAndARestoreTakesNoProgramBack(t *testing.T) {
 	s.run("backup", "tuesday")
 	require.NoError(t, os.RemoveAll(s.path("app")))
 	restore("tuesday")
-	assert.Contains(t, s.refuses("reload", "web"), "it is no directory")
+	assert.Contains(t, s.refuses("reload", "web"), "no such directory")
 	assert.Contains(t, s.run("retry", "web"), "keeps its stored files")
 	s.edit("count: 1", "count: 2")
 	s.run("reload")

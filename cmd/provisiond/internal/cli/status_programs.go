@@ -22,10 +22,13 @@ func (v *statusView) printPrograms(out io.Writer) error {
 			continue
 		}
 		state := "in force"
-		if p.Failed {
+		switch {
+		case p.Failed:
 			state = "failed"
-		} else if p.Pending {
+		case p.Pending:
 			state = "changing"
+		case p.Have == 0:
+			state = "not reported yet"
 		}
 		var others []string
 		for _, slot := range slices.Sorted(maps.Keys(p.Runs)) {

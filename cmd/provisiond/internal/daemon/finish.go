@@ -45,7 +45,7 @@ func NewFinisher(file *config.File, retry bool) (*Finisher, error) {
 		return nil, err
 	}
 	f := &Finisher{service: New(file), run: file.Run, retries: retry}
-	f.service.mustEnd = true
+	f.service.mustEnd, f.service.retries = true, retry
 	return f, nil
 }
 
@@ -129,7 +129,7 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 		}
 		if f.latest.Swap(&r) == nil && len(t.Fleet.Directories()) == 0 { // it resumes a run
 			for _, note := range t.Fleet.DirectoryNotes(ctx, "") {
-				slog.Warn(note)
+				slog.Warn(note + " The interrupted run goes on without it; -retry starts over with it.")
 			}
 		}
 		if t.Fleet.File.Store.Postgres.IsSet() && !hasNamedOtherHosts && hadMachinesBefore(r.Tasks(), stoodByAt) {

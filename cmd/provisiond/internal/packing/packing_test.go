@@ -69,10 +69,13 @@ groups:
   job: {count: 1, command: [a], shape: {image: a, instanceType: b}, secretFiles: {KEY: src/key}, task: {outputs: out/all}}
 `), filepath.Join(dir, "lab.yaml"))
 	require.NoError(t, err)
-	put(t, dir, `src/main src/key .env lab.yaml lab.state/socket password database target google.json service.log
+	put(t, dir, `src/main src/key .env lab.yaml lab.yaml~ link.bak lab.state/socket password database target google.json service.log
 		monday/identity.pem monday/store.db out/all/job/latest/0/model`)
 	require.NoError(t, os.Symlink("target", filepath.Join(dir, "link")))
 	require.NoError(t, os.Link(filepath.Join(dir, "database"), filepath.Join(dir, "hard-link")))
+	for name, content := range map[string]string{"target": "a-secret", "src/copy": "a-secret", "src/main": "the code"} {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600))
+	}
 	t.Setenv("GOOGLE_APPLICATION_CREDENTIALS", filepath.Join(dir, "google.json"))
 	log, err := os.Open(filepath.Join(dir, "service.log"))
 	require.NoError(t, err)
