@@ -38,6 +38,7 @@ func (s *site) awaitStart(line string) {
 
 func TestAProjectDirectoryRunsAgainOnTheSameMachines(t *testing.T) {
 	s := newSite(t)
+	s.env = []string{"TMPDIR=" + os.TempDir()} // the scratch directory of plan is no part of the project
 	s.writeGroups(`
   train:
     count: 2
