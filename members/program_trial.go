@@ -45,7 +45,8 @@ func (v *view) noteTrack(m *machine, before *report, wasSilent bool) {
 	if wasSilent || m.setsUp != before.setsUp {
 		m.unwell = stopwatch{}
 	}
-	m.unwell.set(m.running && !m.lingers && !m.passes(v.now) && !v.needIsDown, v.now)
+	shouldPass := m.running && !m.lingers && !v.needIsDown
+	m.unwell.set(shouldPass && !m.passes(v.now), v.now)
 }
 
 // hasTrial reports whether the group is on trial. A task has M14 and M15 instead, and a program in the spec has the halt of its rollout.
@@ -119,7 +120,8 @@ func (v *view) countPrograms() (c programCount) {
 		}
 		c.all++
 		hasWanted, passes := v.hasWanted(m), m.passes(v.now)
-		m.oldCheck.set(hasWanted && passes && !v.lacksProgram(m) && !v.hasWantedHooks(m), v.now)
+		lacksOnlyCheck := hasWanted && !v.lacksProgram(m) && !v.hasWantedHooks(m)
+		m.oldCheck.set(passes && lacksOnlyCheck, v.now)
 		switch {
 		case !m.heard:
 		case hasWanted && !v.lacksProgram(m) && v.hasFailed(m):
@@ -145,7 +147,8 @@ func (v *view) judgeProgram() {
 	if v.lags = c.lagging > 0; v.lags && p.Trial != programs.ChangedTrial { // the machines have run before the group had a program
 		v.beginChange()
 	}
-	p.Failed = c.failed > 0 || p.Failed && c.steady == 0 && c.all > 0
+	isForgiven := c.steady > 0 || c.all == 0
+	p.Failed = c.failed > 0 || p.Failed && !isForgiven
 	isEverywhere := c.steady == c.all && c.all > 0
 	if isEverywhere || p.Trial == programs.FirstTrial && c.passing > 0 {
 		v.noteGood()

@@ -91,8 +91,7 @@ func (v *view) idleSlots() map[int]bool {
 	}
 	slots := make(map[int]bool)
 	for _, m := range v.machines {
-		mayHaveRun := m.started || m.inherited && !m.heard
-		if mayHaveRun && !m.leaves() && m.Index < v.Count {
+		if m.mayHaveStarted() && !m.leaves() && m.Index < v.Count {
 			slots[m.Index] = true
 		}
 	}
@@ -101,6 +100,9 @@ func (v *view) idleSlots() map[int]bool {
 	}
 	return slots
 }
+
+// mayHaveStarted includes a machine of an earlier process that has yet to report.
+func (m *machine) mayHaveStarted() bool { return m.started || m.inherited && !m.heard }
 
 // mayReuse reports whether the next run can have the present machines.
 func (v *view) mayReuse(r *rollout) bool {

@@ -24,7 +24,8 @@ func (v *view) adoptRun(m *machine, r *report) {
 func (v *view) missesOtherFiles() bool {
 	known := v.Task.Known
 	isLater := known.isFinal() && known.Began.After(v.task.Began)
-	return isLater && known.Version != v.version && v.own != nil && v.own.files != nil
+	hasFiles := v.own != nil && v.own.files != nil
+	return hasFiles && isLater && known.Version != v.version
 }
 
 // awaitConfirmation treats the version of that result as a program that the store does not know.
@@ -39,5 +40,5 @@ func (v *view) awaitConfirmation() {
 
 // mayRunUnknown reports whether a task that waits for a confirmation has a machine that is worth keeping.
 func (v *view) mayRunUnknown() bool {
-	return len(v.orphans) > 0 || slices.ContainsFunc(v.machines, func(m *machine) bool { return m.started || m.inherited && !m.heard })
+	return len(v.orphans) > 0 || slices.ContainsFunc(v.machines, (*machine).mayHaveStarted)
 }
