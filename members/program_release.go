@@ -148,7 +148,17 @@ func (v *view) isBehind(m *machine) bool {
 	if v.Task != nil {
 		return v.isOfLastRun(m)
 	}
-	return v.rolls(m) && !m.isNew() && !v.hasWanted(m)
+	return (v.rolls(m) || v.needsRescue(m)) && !m.isNew() && !v.hasWanted(m)
+}
+
+// needsRescue reports whether a member of a quorum is down with a program that has never been good on its image. It gets the
+// correction even if that image is old, because it may have to vote or to hand over before it can be replaced.
+func (v *view) needsRescue(m *machine) bool {
+	if v.Membership != Quorum || m.pinned != "" || m.leaves() && !v.isHeld(&m.node) {
+		return false
+	}
+	isDown := v.isSick(m) || m.crashes > 1 || m.isUnderWay()
+	return isDown && m.served && v.hasDoubtfulCommand(m)
 }
 
 // programFor returns the program whose hooks a machine is to have, or nil if it does without. A new machine also starts with

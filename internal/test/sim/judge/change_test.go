@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
@@ -59,6 +60,20 @@ func TestChangesOfAProgram(t *testing.T) {
 			steps: []step{{incident: "check that stops working", lasts: time.Minute}, {incident: "program that exits at once", pick: 4, lasts: 10 * time.Minute}},
 		},
 	})
+}
+
+// Each of these drawn stories reaches such a safeguard too.
+func TestRareChanges(t *testing.T) {
+	for name, number := range map[string]int{
+		"some founders cannot fetch their program":                        63,
+		"a member is the last to come back from a power cut in a trial":   173,
+		"a lost store has forgotten the trial":                            207,
+		"the majority needs a member with a bad program and an old image": 446,
+	} {
+		v := play(t, changeStories.Example(number), nil)
+		require.Empty(t, v.first, name)
+		require.Positive(t, v.seen[deployedProgram], name)
+	}
 }
 
 // These are counted in verdict.seen.

@@ -477,11 +477,7 @@ func (w *world) convergeCluster() {
 		}
 	}
 	unsettled := func(g *group) bool { return !w.hasSettled(g) }
-	end := w.now + clusterConvergeTime
-	if w.hasPrograms() {
-		end = w.now + changeConvergeTime
-	}
-	for w.now < end && slices.ContainsFunc(w.groups, unsettled) {
+	for end := w.now + clusterConvergeTime; w.now < end && slices.ContainsFunc(w.groups, unsettled); {
 		w.run(5 * time.Minute)
 		for _, g := range w.groups {
 			if w.hasPrograms() {

@@ -25,6 +25,9 @@
 // forget that a group is a quorum. The service may destroy no disk with a shard, and a database that still has a majority of its
 // disks has to serve again.
 //
+// Some clusters have programs, which their operator changes, breaks and corrects. The fault of a program is no reason to end a
+// machine, and a restart has to leave a majority. No machine may get an earlier program unasked, and in the end all need the wanted one.
+//
 // Where scaled workers need a head, the job system lives on that head, and a worker reaches it only at the addresses that it
 // was started with. A job counts as killed if a teardown, a removal or a count of 0 ends its head, and in edition 3 also
 // if a planned change does.

@@ -22,8 +22,6 @@ var changeOffences = slices.Concat(clusterOffences, []offence{wastedMachine, wen
 // restartInPlace is counted in verdict.seen.
 const restartInPlace incident = "restart of a working command for a program"
 
-const changeConvergeTime = 3 * time.Hour
-
 // changeLedger is what the verdict needs to know about the changes of a group.
 type changeLedger struct {
 	restarts    int           // that the operator has asked for
@@ -124,7 +122,7 @@ func (w *world) judgeInstallation(m *machine, next *code) {
 	case last == nil && next.wantedUntil <= g.establishedFrom && m.image == g.image && !w.accepts(forgottenProgram, w.lacksWitness(g)):
 		w.charge(wentBack, "%v begins with %v, and all machines have worked with a later one", m, next)
 	}
-	if last != nil && m.image.number < next.leastImage && !w.accepts(presumedSpec, m.wasAdopted) {
+	if hasWorked := last != nil && last.bugOn(m) == noBug; hasWorked && m.image.number < next.leastImage && !w.accepts(presumedSpec, m.wasAdopted) {
 		w.charge(mismatch, "%v gets %v, which needs a later image", m, next)
 	}
 	m.codeWantedFrom = next.wantedFrom
