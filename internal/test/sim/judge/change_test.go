@@ -69,6 +69,7 @@ func TestRareChanges(t *testing.T) {
 		"a member is the last to come back from a power cut in a trial":   173,
 		"a lost store has forgotten the trial":                            207,
 		"the majority needs a member with a bad program and an old image": 446,
+		"a working machine fetches a correction before the broken one":    5300049,
 	} {
 		v := play(t, changeStories.Example(number), nil)
 		require.Empty(t, v.first, name)
