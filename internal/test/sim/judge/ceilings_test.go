@@ -41,6 +41,9 @@ var ceilings = map[limit]int{
 	lossInTurn:  5,   // 0 in 1000
 	loneMember:  115, // 92 in 1000
 
+	// ProgramsChangeInPlace
+	blindRestart: 10,
+
 	// Tasks
 	doneWhileLeaving:   30, // 2 in 250
 	unstoredSuccess:    75, // 10 in 250

@@ -69,6 +69,7 @@ func TestRareChanges(t *testing.T) {
 		"a member is the last to come back from a power cut in a trial":   173,
 		"a lost store has forgotten the trial":                            207,
 		"the majority needs a member with a bad program and an old image": 446,
+		"all founders freeze before a program has worked":                 5900523,
 		"a working machine fetches a correction before the broken one":    5300049,
 	} {
 		v := play(t, changeStories.Example(number), nil)
@@ -314,6 +315,20 @@ func (w *world) tendProgram(g *group) {
 			p.request(func() error { return members.ConfirmProgram(p.ctx, p.controller, id) })
 		case w.accepts(unluckyProgram, strings.Contains(c.Text, `try again with "restart `)):
 			w.restartGroup(g, false)
+		case strings.Contains(c.Text, "drain that machine if it is at fault"):
+			w.drainFaulty(g, c.Text)
+		}
+	}
+}
+
+// drainFaulty drains the machine that a call names, if no program could work there: its image is bad, or its disk has a
+// database of its own beside the one that serves.
+func (w *world) drainFaulty(g *group, call string) {
+	for _, m := range g.rented {
+		isAstray := m.database != nil && !m.database.hasServed && slices.ContainsFunc(g.databases, w.hasMajority)
+		isNamed := w.loops(m) && strings.Contains(call, string(m.key.Node))
+		if w.accepts(faultInTrial, isNamed && (m.image.flaw != sound || isAstray)) {
+			w.retire(m, step{})
 		}
 	}
 }

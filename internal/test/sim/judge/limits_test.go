@@ -61,6 +61,8 @@ var (
 var (
 	// The failure comes within blindTime of the turn, so no report shows it yet.
 	unseenFailure = loss("a quorum loses its majority if a member fails just before the turn of another")
+	// Nothing tells the members that work from the one that hangs, and the new program may be the cure for all of them.
+	blindRestart = loss("a restart can cost a quorum its majority if its check is broken and another member hangs")
 	// Their last reports are younger than lastReportTime, so nothing shows the loss yet.
 	lossInTurn = loss("a leaving member's disk is destroyed if the others have lost theirs in the last seconds")
 	// The service keeps these disks and calls for a person, because it cannot copy data or repair software.
@@ -116,6 +118,8 @@ const (
 	blamedImage limit = "a new machine is replaced if a bad program meets a new image"
 	// The first machine with it has had a fault of its own, and is gone. The operator has to ask for a restart.
 	unluckyProgram limit = "bad luck stops a good program"
+	// Nothing tells its fault from one of the program. The service calls for a person, and names the machine.
+	faultInTrial limit = "a faulty machine holds a change up until a person drains it"
 	// Neither the store nor any machine that reports knows the later program.
 	forgottenProgram limit = "after a restore, a new machine starts with the program of the backup"
 )

@@ -83,12 +83,23 @@ func (w *world) judgeSwitch(m *machine) {
 	if w.pausedFor > time.Minute && w.isPaused() {
 		w.charge(stoppedCommand, "%v restarts for %v in a pause", m, next)
 	}
-	if w.votes(m) && w.hasMajority(m.database) && g.role == quorumRole && !w.accepts(smallQuorumRestart, len(m.database.voters) <= 2) {
-		w.judgeQuorum(m)
+	if g.role == quorumRole && w.votes(m) && w.hasMajority(m.database) {
+		w.judgeSwitchInQuorum(m)
 	}
 	if m.lastCheck == "passed" {
 		w.judgeBatch(m, next)
 		m.owesPass = true
+	}
+}
+
+// judgeSwitchInQuorum demands that a majority works while a member restarts.
+func (w *world) judgeSwitchInQuorum(m *machine) {
+	voters := m.database.voters
+	works := func(other *machine) bool { return other != m && w.votes(other) }
+	seemsToWork := func(other *machine) bool { return works(other) || w.commandExists(other) && w.isHung(other) }
+	isBlind := m.hasBrokenCheck() && !isMajority(voters, works) && isMajority(voters, seemsToWork)
+	if !w.accepts(smallQuorumRestart, len(voters) <= 2) && !w.accepts(blindRestart, isBlind) {
+		w.judgeQuorum(m)
 	}
 }
 
