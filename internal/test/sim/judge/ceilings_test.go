@@ -42,7 +42,7 @@ var ceilings = map[limit]int{
 	loneMember:  115, // 92 in 1000
 
 	// ProgramsChangeInPlace
-	blindRestart: 10,
+	blindRestart: 10, // 2 in 1000
 
 	// Tasks
 	doneWhileLeaving:   30, // 2 in 250
