@@ -26,7 +26,7 @@ var taskBugs = []judgedBug{
 	{bug{"a task gets one restart too few", "members/task_try.go",
 		"count > v.Task.MaxRestarts", "count >= v.Task.MaxRestarts"}, wrongResult},
 	{bug{"a share that is done keeps its machine", "members/task_size.go",
-		"t.overSlots(&t.storedTask)", "nil"}, outlasted},
+		"t.storedTask.isOver(i)", "false"}, outlasted},
 	{bug{"a sidecar stays", "members/task_size.go",
 		"return t.sidecarIsNeeded()", "return true, true"}, outlasted},
 }
