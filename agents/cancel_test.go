@@ -148,10 +148,12 @@ func TestAProbeThatHasNeverSeenAJobIsNoEvidenceAgainstTheList(t *testing.T) {
 	inWorld(t, agents.Config{Max: 1, Warm: 1, MaxJobTime: 30 * time.Minute}, func(w *world) {
 		w.useProbe()
 		w.run(5 * time.Minute)
+		require.Len(w.t, w.live(), 1)
+		rented, drains := len(w.Hosts), w.System.Calls["drain"] // the scaler may have rented a machine just before the spec got the probe
 		w.change(func() { w.System.Lists = func(agents.State) agents.State { return agents.Busy } })
 		w.run(3 * time.Hour)
 		require.Equal(w.t, 1, w.stats().Busy)
-		require.Len(w.t, w.Hosts, 1)
-		require.Zero(w.t, w.System.Calls["drain"])
+		require.Len(w.t, w.Hosts, rented)
+		require.Equal(w.t, drains, w.System.Calls["drain"])
 	})
 }

@@ -28,23 +28,25 @@ func (s *Service) deployFiles(ctx context.Context, t *leader.Term, group provisi
 	if s.leader.TearsDown() || group == "" {
 		return t, answer{}
 	}
-	for _, d := range t.Fleet.ReadDirectories(ctx, group) {
-		if errors.Is(d.Err, packing.ErrNoDirectory) {
-			return t, answer{text: d.Note() + "\n"}
-		} else if len(d.Differs) == 0 {
-			return t, answer{err: d.Err}
-		}
-		o := s.options(t.Fleet.Pinned, true)
-		o.Directories, o.Running = fleet.Directories{group: d.Packed}, t.Fleet
-		next, err := s.prepare(ctx, s.file, s.leader.Store().View, o)
-		if err != nil {
-			return t, answer{err: err}
-		}
-		changes := fleet.Describe(s.file, next)
-		t, err = s.replace(ctx, t, next, true)
-		return t, reloaded(changes, err)
+	found := t.Fleet.ReadDirectories(ctx, group)
+	if len(found) == 0 {
+		return t, answer{}
 	}
-	return t, answer{}
+	d := found[0]
+	if errors.Is(d.Err, packing.ErrNoDirectory) {
+		return t, answer{text: d.Note() + "\n"}
+	} else if len(d.Differs) == 0 {
+		return t, answer{err: d.Err}
+	}
+	o := s.options(t.Fleet.Pinned, true)
+	o.Directories, o.Running = fleet.Directories{group: d.Packed}, t.Fleet
+	next, err := s.prepare(ctx, s.file, s.leader.Store().View, o)
+	if err != nil {
+		return t, answer{err: err}
+	}
+	changes := fleet.Describe(s.file, next)
+	t, err = s.replace(ctx, t, next, true)
+	return t, reloaded(changes, err)
 }
 
 // confirmProgram lets the program of a group take the place of one that the store does not know.
