@@ -49,7 +49,7 @@ func (s *Service) deployFiles(ctx context.Context, t *leader.Term, group provisi
 	return t, reloaded(changes, err)
 }
 
-// confirmProgram lets the program of a group take the place of one that the store does not know.
+// confirmProgram lets the program of a group replace a program that the store does not know.
 func confirmProgram(ctx context.Context, t *leader.Term, group provisioning.NodeGroupID) error {
 	if !t.Fleet.HasProgram(group) {
 		return nil
