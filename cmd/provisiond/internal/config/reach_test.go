@@ -100,3 +100,20 @@ func TestTheExampleOfEtcdIsSeenToBindItsAddress(t *testing.T) {
 	f := parsed(t, head+fmt.Sprintf("groups: {etcd: {count: 3, membership: quorum, healthCommand: [ok], command: %q}}", text))
 	assert.True(t, f.Groups[0].bindsOwnAddress())
 }
+
+func TestAShippedScriptIsReadForTheAddressThatItBinds(t *testing.T) {
+	dir := t.TempDir()
+	write(t, dir, "own.sh", `exec db --bind "$SWACTOR_HOST"`)
+	write(t, dir, "all.sh", "# --bind $SWACTOR_HOST would fail\nexec db --bind 0.0.0.0 --advertise $SWACTOR_HOST")
+	for keys, warns := range map[string]bool{
+		`files: ., command: ./own.sh`:                   true,
+		`files: ., command: sh "$SWACTOR_FILES/own.sh"`: true,
+		`files: ., command: sh "$SWACTOR_FILES"/own.sh`: true,
+		`files: ., command: ./all.sh`:                   false,
+		`command: ./own.sh`:                             false,
+	} {
+		got := warningsIn(t, dir, "version: 3\nrun: lab\nhome: {url: \"https://10.0.0.5:8443\"}\nproviders: {p: {ec2: {region: eu-west-1, address: public}}}\n"+
+			"groups: {g: {count: 1, shape: {image: a, instanceType: m7i.large}, "+keys+"}}")
+		assert.Equal(t, warns, strings.Contains(got, "seems to listen on that address"), "%s: %s", keys, got)
+	}
+}
