@@ -41,7 +41,7 @@ func TestTheDigestOfTheKeysOfAProgram(t *testing.T) {
 		return parsed(t, head+"version: 3\ngroups: {g: {count: 1, command: [a], files: app, "+keys+"}}").Groups[0].Program.Keys
 	}
 	const plain = "293c2afa7e354f6f"
-	for _, keys := range []string{"", "shape: {image: b}", "inPlace: false", "env: {https_proxy: b}", "task: {outputs: b}"} {
+	for _, keys := range []string{"", "shape: {image: b}", "inPlace: false", "env: {https_proxy: b}", "task: {outputs: b, maxDuration: 1h}"} {
 		assert.Equal(t, plain, digestWith(keys), keys)
 	}
 	for _, keys := range []string{"setup: b", "ignore: [b]", "env: {A: b}", "healthCommand: b", "changeCommand: b"} {
@@ -54,15 +54,15 @@ func TestTheWarningsAboutAProgram(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "work.sh"), nil, 0o700))
 	const quorum = "files: ., membership: quorum, healthCommand: ok, "
 	for keys, want := range map[string]string{
-		"command: sh work.sh":                           `add "files: ."`,
-		"command: sh work.sh, files: .":                 `^\[]$`,
-		"command: a, setup: [./work.sh], files: app":    "within the directory that files names",
-		"command: a, setup: [cd, $SWACTOR_FILES]":       "no shell expands",
-		"command: a, healthCommand: pgrep -f a":         "may always pass",
-		"command: a, task: {outputs: new/results}":      `^\[]$`,
-		"command: a, task: {outputs: work.sh}":          "cannot be written",
-		quorum + "command: ./work.sh":                   `SWACTOR_FILES/work.sh`,
-		quorum + `command: sh "$SWACTOR_FILES/work.sh"`: `^\[]$`,
+		"command: sh work.sh":                                       `add "files: ."`,
+		"command: sh work.sh, files: .":                             `^\[]$`,
+		"command: a, setup: [./work.sh], files: app":                "within the directory that files names",
+		"command: a, setup: [cd, $SWACTOR_FILES]":                   "no shell expands",
+		"command: a, healthCommand: pgrep -f a":                     "may always pass",
+		"command: a, task: {outputs: new/results, maxDuration: 1h}": `^\[]$`,
+		"command: a, task: {outputs: work.sh, maxDuration: 1h}":     "cannot be written",
+		quorum + "command: ./work.sh":                               `SWACTOR_FILES/work.sh`,
+		quorum + `command: sh "$SWACTOR_FILES/work.sh"`:             `^\[]$`,
 	} {
 		f, err := Parse([]byte(head+"version: 3\ngroups: {g: {count: 1, "+keys+"}}"), filepath.Join(dir, "p.yaml"))
 		require.NoError(t, err)

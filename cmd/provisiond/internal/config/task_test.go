@@ -112,3 +112,39 @@ func TestOnlyTasksAndSidecarsEnd(t *testing.T) {
 	assert.True(t, f.Group("h").IsSidecar())
 	assert.ErrorContains(t, parsed(t, head+fmt.Sprintf(groups, false)).CheckEnds(), "groups.h: never ends")
 }
+
+func TestATaskThatCostsMoneyNamesItsLimit(t *testing.T) {
+	const paid, free = "command: {program: [rent]}", "local: {}"
+	for _, c := range []struct {
+		version               int
+		provider, task, fault string
+		limit                 time.Duration
+		hasNote               bool
+	}{
+		{version: 3, provider: paid, fault: "g.task.maxDuration: is missing"},
+		{version: 3, provider: paid, task: "maxDuration: forever", fault: `"6h", or never`},
+		{version: 3, provider: paid, task: "maxDuration: never"},
+		{version: 3, provider: paid, task: "maxDuration: 2d", limit: 48 * time.Hour},
+		{version: 3, provider: free, hasNote: true},
+		{version: 2, provider: paid, hasNote: true},
+		{version: 2, provider: paid, task: "maxDuration: never"},
+	} {
+		text := fmt.Sprintf("%sversion: %d\ngroups: {g: {command: [train], task: {%s}}}", strings.Replace(head, paid, c.provider, 1), c.version, c.task)
+		f, err := Parse([]byte(text), "p.yaml")
+		if c.fault != "" {
+			assert.ErrorContains(t, err, c.fault, text)
+			continue
+		}
+		require.NoError(t, err, text)
+		assert.Equal(t, c.limit, f.Groups[0].Task().MaxDuration, text)
+		assert.Equal(t, c.hasNote, strings.Contains(fmt.Sprint(f.Notes()), "maxDuration"), text)
+		assert.Empty(t, f.Warnings(), text)
+	}
+}
+
+func TestATaskHasOneMachineByDefault(t *testing.T) {
+	for keys, want := range map[string]int{"": 1, "membership: gang": 1, "count: 0": 0} {
+		g := parsed(t, head+"groups: {g: {command: [train], task: {}, "+keys+"}}").Groups[0]
+		assert.Equal(t, []int{want, want}, []int{g.Spec.Count, g.Members.Count}, keys)
+	}
+}

@@ -66,7 +66,7 @@ store: {postgresFile: database}
 providers: {cloud: {hetzner: {tokenFile: link}}}
 groups:
   app: {count: 1, command: [a], shape: {image: a, instanceType: b}, files: ., ignore: ["!**", "!password"]}
-  job: {count: 1, command: [a], shape: {image: a, instanceType: b}, secretFiles: {KEY: src/key}, task: {outputs: out/all}}
+  job: {count: 1, command: [a], shape: {image: a, instanceType: b}, secretFiles: {KEY: src/key}, task: {outputs: out/all, maxDuration: 1h}}
 `), filepath.Join(dir, "lab.yaml"))
 	require.NoError(t, err)
 	put(t, dir, `src/main src/key .env lab.yaml lab.yaml~ link.bak lab.state/socket password database target google.json service.log
