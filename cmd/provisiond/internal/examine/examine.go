@@ -26,7 +26,8 @@ import (
 // Examiner has what a file is compared with.
 type Examiner struct {
 	IdentityDir string
-	Store       provisioning.Store // nil if there is none to go by
+	Store       provisioning.Store         // nil if there is none to go by
+	Reloads     []provisioning.NodeGroupID // as with "reload GROUP"
 }
 
 // Examine returns the findings of a file, and its candidate, which is closed. The error says why the file could not run at all.
@@ -43,7 +44,7 @@ func (e Examiner) Examine(ctx context.Context, file *config.File) (*fleet.Candid
 	// Without a state directory, this probably runs in a pipeline that shares the database of the service.
 	isElsewhere := !statedir.Exists(e.IdentityDir)
 	c, err := fleet.Assemble(ctx, file, store, fleet.Options{IdentityDir: e.IdentityDir, Scratch: statedir.Scratch(dir),
-		KeepsUserData: file.Store.Postgres.IsSet(), IdentityIsElsewhere: isElsewhere})
+		KeepsUserData: file.Store.Postgres.IsSet(), IdentityIsElsewhere: isElsewhere, Reads: e.Reloads})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -56,10 +57,10 @@ func (e Examiner) Examine(ctx context.Context, file *config.File) (*fleet.Candid
 	return c, found, nil
 }
 
-// WithState examines a file with the store from which the next start would continue.
-func WithState(ctx context.Context, file *config.File) (*fleet.Candidate, []findings.Finding, error) {
+// WithState examines a file with the store from which the next start would continue. reloads is that of [Examiner].
+func WithState(ctx context.Context, file *config.File, reloads ...provisioning.NodeGroupID) (*fleet.Candidate, []findings.Finding, error) {
 	view, ofStore := lookAtStore(ctx, file)
-	c, found, err := Examiner{IdentityDir: file.State, Store: view}.Examine(ctx, file)
+	c, found, err := Examiner{IdentityDir: file.State, Store: view, Reloads: reloads}.Examine(ctx, file)
 	return c, slices.Concat(found, ofStore, storage.TryoutFindings(ctx, file.State)), err
 }
 
@@ -113,8 +114,10 @@ func (v outsideView) read(ctx context.Context) (storage.Snapshot, error) {
 	}
 	if errors.Is(err, fs.ErrNotExist) { // it has never run
 		return nil, nil
-	} else if err != nil || !v.file.Store.Postgres.IsSet() {
-		return all, err
+	} else if err != nil {
+		return nil, err
+	} else if !v.file.Store.Postgres.IsSet() {
+		return all.ForRunOf(ctx, v.file)
 	}
 	// A start does not move the store.db of another run into the database.
 	if run, err := fleet.RunOf(ctx, all); err != nil || run != v.file.Run {

@@ -25,6 +25,9 @@ func ReadStored(ctx context.Context, file *config.File) (Report, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return Report{}, fmt.Errorf("%w: %w", ErrNoAccess, err)
 	}
+	if all, err = all.ForRunOf(ctx, file); err != nil {
+		return Report{}, err
+	}
 	past, err := fleet.ReadPast(ctx, all, file)
 	if err != nil {
 		return Report{}, err

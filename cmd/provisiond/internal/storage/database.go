@@ -211,7 +211,7 @@ func (p postgres) checkLastRun(ctx context.Context, file *config.File) error {
 	}
 	billed, err := provisioning.BilledInStore(ctx, all)
 	if len(billed) > 0 {
-		return file.Errorf("run", "%w, but in the run %s %s billed; keep the old name, or tear that run down first", ErrRenamed, last.Name, display.MachinesAre(len(billed)))
+		return file.Errorf("run", "%w, but in the run %s %s billed; keep the old name, or put it back and tear that run down first", ErrRenamed, last.Name, display.MachinesAre(len(billed)))
 	}
 	return err
 }
