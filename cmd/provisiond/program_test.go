@@ -101,6 +101,8 @@ cp built "$SWACTOR_OUTPUTS"`)
 	s.put("rate", "0.4\n")
 	assert.Contains(t, s.run("wait"), "differs from the files in force, in rate.")
 	assert.Contains(t, s.refuses("plan"), "differs from the files in force, in rate.")
+	assert.Regexp(t, `(?s)followed by "provisiond reload train".*with changes in rate.*RUNS AGAIN`, s.refuses("plan", "train"))
+	assert.Contains(t, s.refuses("plan", "trian"), `no group "trian"`)
 }
 
 func TestRetryGivesAnInterruptedRunTheEditedFiles(t *testing.T) {
@@ -223,6 +225,13 @@ func TestABackupHasTheFilesAndARestoreTakesNoProgramBack(t *testing.T) {
 	assert.Contains(t, s.refuses("wait"), `"reload web"`)
 	s.run("reload")
 	assert.Contains(t, s.refuses("restart", "web"), "confirmed")
+	s.put("app/version", "v1") // as in the store, so there is nothing to deploy
+	assert.NotContains(t, s.run("plan"), "CONFIRMED")
+	assert.Regexp(t, `web: its program \w+ is CONFIRMED in place of \w+,.* Its command RESTARTS`, s.run("plan", "web"))
+	assert.Regexp(t, `(?s)"changed": true.*"restarts": 1`, s.run("plan", "web", "-json"))
+	s.put("app/version", "v2") // as on the machine
+	assert.Regexp(t, `(?s)"restarts": 0.*CONFIRMED`, s.run("plan", "web", "-json"))
+	s.put("app/version", "v3")
 	s.run("reload", "web")
 	s.awaitStart("v3 first")
 
