@@ -4,6 +4,7 @@ package members
 
 import (
 	"cmp"
+	"maps"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/membership"
@@ -34,4 +35,17 @@ func (v *view) setStopTimeout(own provisioning.RetryPolicy) {
 	if v.rules.SetsOptions && v.isSized() {
 		v.StopTimeout = cmp.Or(v.StopTimeout, max(own.DrainTimeout, 0))
 	}
+}
+
+// limitDrains gives a rank that leaves no more time than those that stay, because they are billed while they wait for it. A
+// DrainTimeout of the group itself stays as it is.
+func (v *view) limitDrains(config *provisioning.ControllerConfig) {
+	policy := config.GroupRetry[v.ID]
+	if !v.rules.StopsRanksAlike || v.Membership != Gang || policy.DrainTimeout != 0 {
+		return
+	}
+	v.drainLimit = min(v.drainLimit, membership.StopTime(v.StopTimeout))
+	policy.DrainTimeout = v.drainLimit
+	config.GroupRetry = maps.Collect(maps.All(config.GroupRetry))
+	config.GroupRetry[v.ID] = policy
 }

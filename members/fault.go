@@ -29,7 +29,7 @@ type fault struct {
 	seenAt instant
 
 	overdue  bool // the checks have failed for so long that this has ended the round
-	forgiven bool // a needed group has been down since
+	forgiven bool // see hasExcuse
 	judged   bool // of a share
 }
 
@@ -51,6 +51,10 @@ type conduct struct {
 	boot     bootClock
 	doom     doom
 	newSpec  bool // its rollout may still halt
+
+	// Only a task has these.
+	hasLostNeed bool    // a needed machine has left or rebooted since it was last told to start
+	stayedAt    instant // the last look at which it did not have to leave, or 0
 }
 
 // clockSamples covers a minute of reports, in which two clocks drift apart by a few milliseconds at most.
@@ -114,7 +118,7 @@ func (m *machine) noteChecks(now instant) {
 }
 
 func (v *view) newFault(m *machine, kind faultKind, at instant) fault {
-	return fault{kind: kind, round: m.round, exits: m.exits, at: at, seenAt: v.now, forgiven: v.needIsDown}
+	return fault{kind: kind, round: m.round, exits: m.exits, at: at, seenAt: v.now, forgiven: v.hasExcuse(m)}
 }
 
 func (v *view) noteExit(m *machine) {

@@ -130,6 +130,9 @@ func (v *view) followTries(r *rollout) {
 		}
 	}
 	for _, m := range v.machines {
+		if !m.leaves() {
+			m.stayedAt = v.now
+		}
 		t := try{machine: m, round: m.round, seenAt: v.now}
 		if !m.running { // it may crash its machine before the next report
 			t.round = m.offered

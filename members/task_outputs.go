@@ -55,11 +55,19 @@ func (v *view) owesOutputs(m *machine) bool {
 }
 
 // deliversSuccess reports whether the run lacks nothing but the outputs of commands that have succeeded.
-func (v *view) deliversSuccess() bool {
+func (v *view) deliversSuccess() bool { return v.succeedsWith(v.deliversItsSuccess) }
+
+func (v *view) deliversItsSuccess(m *machine) bool {
+	hasSucceeded := m.hasExited() && m.status == 0 && !v.isOfLastRun(m)
+	stands := !m.leaves() || v.Membership != Gang && m.hasSucceededBeforeLeaving()
+	return hasSucceeded && stands && m.unsent
+}
+
+// succeedsWith reports whether the work of the run would be over if certain machines were done.
+func (v *view) succeedsWith(isDone func(*machine) bool) bool {
 	lacking := v.Count - len(v.overSlots(&v.task))
 	for _, m := range v.machines {
-		hasSucceeded := m.hasExited() && m.status == 0 && !v.isOfLastRun(m) && !m.leaves()
-		if !hasSucceeded || !m.unsent || !v.hasWork(m) {
+		if !isDone(m) || !v.hasWork(m) {
 			continue
 		}
 		if lacking--; lacking == 0 || v.Task.Leader && m.Index == 0 {
@@ -82,7 +90,8 @@ func (v *view) noteEnd() {
 
 // idleSlots returns the slots whose machines stay even if they have nothing more to do. Such a machine gets no successor.
 func (v *view) idleSlots() map[int]bool {
-	if v.Task == nil || v.Task.KeepFor == 0 || v.task.Clearing {
+	keeps := v.Task != nil && v.Task.KeepFor > 0
+	if !keeps || v.task.Clearing || v.task.KeepsNone {
 		return nil
 	}
 	isExpired := !v.task.OverAt.IsZero() && v.wall.Sub(v.task.OverAt).Abs() >= v.Task.KeepFor
@@ -127,6 +136,9 @@ func (v *view) orderTask(m *machine, d *decision) {
 		d.hold(v.changingNeed)
 	case !m.running:
 		d.founding = d.founding || v.isOfLastRun(m)
+		if why := v.whyNotStart(m); why != "" {
+			d.hold(why)
+		}
 	case m.unsent && m.leaves() && !m.released:
 		d.order, d.why = orderStop, "its machine has to leave"
 	case v.hasUnknownProgram():

@@ -27,6 +27,14 @@ type Rules struct {
 	PlansAwaitWork bool
 	// RetryUndoesDrains lets a retry take back any held drain that was requested, and not only one that can never end.
 	RetryUndoesDrains bool
+	// CountsAllFailures lets a needed group excuse the failure of a task only if one of its machines has left or rebooted.
+	CountsAllFailures bool
+	// PausesRestarts lets the pause before the restart of a task grow with the time for which it has worked.
+	PausesRestarts bool
+	// FailsWithSidecar fails a task whose sidecar does not come up.
+	FailsWithSidecar bool
+	// StopsRanksAlike gives a rank that leaves the same time to stop as those that stay.
+	StopsRanksAlike bool
 	// EndsWholeTry ends all that a command has started whenever the command ends, in the order of a drain.
 	EndsWholeTry bool
 	// OwnDirectory runs the commands of new specs in $PHONEHOME/work.
@@ -51,6 +59,10 @@ func RulesOf(edition int) Rules {
 		ToleratesExits:     true,
 		AdoptsAlways:       true,
 		HoldsStrayOrphans:  true,
+		CountsAllFailures:  true,
+		PausesRestarts:     true,
+		FailsWithSidecar:   true,
+		StopsRanksAlike:    true,
 		EndsWholeTry:       true,
 		OwnDirectory:       true,
 		DrainsAtShutdown:   true,

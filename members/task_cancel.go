@@ -1,0 +1,69 @@
+// This file ends a task at a person's word (M14).
+
+package members
+
+import (
+	"context"
+
+	"github.com/swactor/provisioning"
+)
+
+// Cancel ends the run of a task, and gives its machines back, also those of [Task.KeepFor]. The commands get SIGTERM, and
+// their outputs are delivered. The result is then [Result.Canceled], unless the run was over already. The task stays
+// ended until [Retry] or a new version, so a second call does no harm.
+//
+// Cancel waits until c runs and the end is stored. The machines are gone once [ResultOf] says Ended, which a pause of c delays.
+// If you call it before c runs, nothing is rented for the task.
+//
+// The error wraps [provisioning.ErrInvalidConfig] if the group is no task. Otherwise it is [provisioning.ErrControllerClosed]
+// or the cause of ctx, and the run may still be canceled: ctx ends only the wait.
+func Cancel(ctx context.Context, c *provisioning.Controller, group provisioning.NodeGroupID) error {
+	t, kept := tenantOf(c, group)
+	if !kept || t.Task == nil {
+		return invalid(group, "Task", "is not set, so there is nothing to cancel")
+	}
+	t.keeper.mu.Lock()
+	t.cancelsIn = c
+	t.keeper.mu.Unlock()
+	select {
+	case <-t.began:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	t.keeper.mu.Lock()
+	defer t.keeper.mu.Unlock()
+	if t.controller != c {
+		return provisioning.ErrControllerClosed
+	}
+	return t.awaitStored(ctx, func() bool { return !t.owesCancel() && t.isTaskStored() })
+}
+
+func (t *tenant) owesCancel() bool { return t.cancelsIn != nil && t.cancelsIn == t.controller }
+
+// followCancel waits for the shape of a new keeper, whose version would otherwise begin a run just after the canceled one.
+func (t *tenant) followCancel() {
+	if t.owesCancel() && t.knowsShape() {
+		t.cancelRun()
+		t.cancelsIn = nil
+		t.tellWaiters() // there may be nothing new to store
+	}
+}
+
+// cancelRun also ends a desired run that has yet to begin, as in a pause.
+func (v *view) cancelRun() {
+	if v.version != "" && !v.hasDesiredRun() {
+		v.beginRun(false)
+	}
+	t := &v.task
+	if t.Version == "" {
+		return
+	}
+	if t.KeepsNone = true; t.Over {
+		return
+	}
+	if t.MachinesSince.IsZero() {
+		t.MachinesSince = v.wall.Round(0)
+	}
+	t.Canceled, t.Clearing = true, false
+	t.end("it was canceled", statusCanceled)
+}
