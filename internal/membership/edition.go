@@ -37,6 +37,8 @@ type Rules struct {
 	StopsRanksAlike bool
 	// EndsWholeTry ends all that a command has started whenever the command ends, in the order of a drain.
 	EndsWholeTry bool
+	// SeparatesOutput keeps the output of a task apart from the lines of the scripts, and from that of its earlier runs.
+	SeparatesOutput bool
 	// OwnDirectory runs the commands of new specs in $PHONEHOME/work.
 	OwnDirectory bool
 	// DrainsAtShutdown gives a command as much time in a shutdown as its group sets for a drain.
@@ -64,6 +66,7 @@ func RulesOf(edition int) Rules {
 		FailsWithSidecar:   true,
 		StopsRanksAlike:    true,
 		EndsWholeTry:       true,
+		SeparatesOutput:    true,
 		OwnDirectory:       true,
 		DrainsAtShutdown:   true,
 		PreparesForJobs:    true,

@@ -39,6 +39,15 @@ mend() {
 	rm -rf "$1" && (umask "$4" && set -C && printf '%s\n' "$3" >"$1")
 } 2>/dev/null
 
+own_mark=' [swactor]' # ends a line of the scripts, so that provisiond can tell it from the output of a job
+
+# log_curl_error OUTPUT is for a failed curl with "--stderr -", which needs no process beside it. The output may also have
+# a part of an answer, and so a secret.
+log_curl_error() {
+	case $1 in *'curl: ('[0-9]*) set -- "curl: (${1##*'curl: ('}" ;; *) return 0 ;; esac
+	printf '%s\n' "${1%%"$newline"*}$own_mark" >&2
+}
+
 # await_output returns once the log has what the agent has written so far, or after a second. The relay sleeps only while
 # its pipe is empty.
 await_output() {

@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"log"
 	"log/slog"
 	"os"
+	"time"
 
 	"github.com/swactor/provisioning/cmd/provisiond/internal/display"
 )
@@ -25,8 +27,9 @@ const (
 
 // logSettings are flags of every command, because teardown and check also rent or destroy machines.
 type logSettings struct {
-	format logFormat
-	level  slog.Level
+	format   logFormat
+	level    slog.Level
+	hasLevel bool // the command line names it
 }
 
 func (l *logSettings) addFlags(flags *flag.FlagSet) {
@@ -38,7 +41,7 @@ func (l *logSettings) addFlags(flags *flag.FlagSet) {
 		return nil
 	})
 	flags.Func("log-level", "", func(value string) error {
-		if l.level.UnmarshalText([]byte(value)) != nil {
+		if l.hasLevel = true; l.level.UnmarshalText([]byte(value)) != nil {
 			return errors.New("write debug, info, warn or error")
 		}
 		return nil
@@ -57,6 +60,11 @@ func (l logSettings) apply(out io.Writer) {
 		log.SetOutput(out)
 		slog.SetLogLoggerLevel(l.level)
 	}
+}
+
+// logDespiteLevel logs a line at the level info, even if the log leaves that level out.
+func logDespiteLevel(text string) {
+	_ = slog.Default().Handler().Handle(context.Background(), slog.NewRecord(time.Now(), slog.LevelInfo, text, 0)) // there is no other place for this error
 }
 
 // printFailure prints the error that ends the program. It keeps to the format of the log, so that a program

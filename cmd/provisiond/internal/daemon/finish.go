@@ -31,6 +31,9 @@ var ErrInterrupted = errors.New("interrupted")
 // That is no teardown. The store stays as after SIGTERM, so the next Finisher goes on after a crash, and repeats the
 // outcome after the end.
 type Finisher struct {
+	// Tell gets the lines of progress. By default they are logged. Set it before Serve.
+	Tell func(text string)
+
 	service *Service
 	run     provisioning.RunID
 	retries bool // until that is carried out
@@ -44,7 +47,7 @@ func NewFinisher(file *config.File, retry bool) (*Finisher, error) {
 	if err := file.CheckEnds(); err != nil {
 		return nil, err
 	}
-	f := &Finisher{service: New(file), run: file.Run, retries: retry}
+	f := &Finisher{Tell: func(text string) { slog.Info(text) }, service: New(file), run: file.Run, retries: retry}
 	f.service.mustEnd, f.service.retries = true, retry
 	return f, nil
 }
@@ -137,7 +140,7 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 			slog.Warn(`if another host has led during this run, the output lacks what only that host has received; "provisiond logs" prints it there`)
 		}
 		for _, sentence := range f.watch.News(&r) {
-			slog.Info(display.OneLine(sentence))
+			f.Tell(display.OneLine(sentence))
 		}
 		_, outcome = f.watch.Judge(&r)
 		haveEnded := !slices.ContainsFunc(r.Groups, func(g progress.Group) bool { return g.Phase != progress.Settled })
@@ -152,7 +155,7 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 		}
 		if haveEnded && !hasWarned {
 			hasWarned = true
-			explainStay(isIdle, hasSeenWork)
+			f.explainStay(isIdle, hasSeenWork)
 		}
 	}
 }
@@ -160,7 +163,7 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 const nothingHasRun = "nothing has run, so the output and the result are those of an earlier run; add -retry to run it again"
 
 // explainStay says why the command does not return although it has the result.
-func explainStay(isIdle, hasSeenWork bool) {
+func (f *Finisher) explainStay(isIdle, hasSeenWork bool) {
 	if !isIdle {
 		slog.Warn(`the tasks have ended, but the service goes on while other machines are billed; see "provisiond status"`)
 		return
@@ -168,7 +171,7 @@ func explainStay(isIdle, hasSeenWork bool) {
 	if !hasSeenWork {
 		slog.Warn(nothingHasRun)
 	}
-	slog.Info("the tasks have ended, and this command stays to give their machines back after keepFor; for the next run, press Ctrl-C and give it again")
+	f.Tell("the tasks have ended, and this command stays to give their machines back after keepFor; for the next run, press Ctrl-C and give it again")
 }
 
 func isUnderWay(task progress.Task) bool { return !task.Result.Began.IsZero() && !task.Result.Over }
