@@ -3,7 +3,7 @@
 /**
  * @typedef {{node: string, address?: string, zone?: string, image?: string, leaving?: string, condition?: string}} Member
  * @typedef {{state: string, up: number, size: number, least: number}} Majority
- * @typedef {{state: string, count: number, began?: string, done: number, failures?: number, failure?: string, ended?: boolean, idleUntil?: string}} Task
+ * @typedef {{state: string, count: number, began?: string, done: number, failures?: number, excused?: number, canceled?: boolean, failure?: string, ended?: boolean, idleUntil?: string}} Task
  * @typedef {{wanted: string, have: number, of: number, pending?: boolean, failed?: boolean, runs?: Record<string, string>}} Program
  * @typedef {{reason: string, until: string, awaitsNeed?: boolean}} Rest
  * @typedef {{membership?: string, sidecar?: boolean, needs?: string[], neededBy?: string[], waitsFor?: string,
@@ -45,10 +45,12 @@ function judgeTask(t) {
   if (t.idleUntil) machines = `Its machines stay billed for the next run until ${clock.format(Date.parse(t.idleUntil))}.`;
   const began = t.began ? ` It began ${ago(t.began)} ago.` : "";
   const why = t.failure ? t.failure.replace(/[.\s]*$/, ". ") : "";
+  if (t.canceled) return { tone: "good", headline: "Canceled", detail: "a person has ended it. " + machines + began };
   if (t.state === "failed") return { tone: "bad", headline: "Failed", detail: why + machines + began };
   if (t.state === "succeeded") return { tone: "good", headline: "Succeeded", detail: "its work is done. " + machines + began };
   let detail = `${count(t.done)} of ${several(t.count, "command")} ${t.done === 1 ? "is" : "are"} done`;
   if (t.failures) detail += `, after ${several(t.failures, "failure")}`;
+  if (t.excused) detail += `; ${count(t.excused)} of its tries ended early and did not count`;
   detail += "." + began + (why && " It will fail: " + why);
   return { tone: why ? "warning" : "busy", headline: t.state === "running" ? "Running" : "Waiting to run", detail };
 }

@@ -3,9 +3,13 @@
 package main
 
 import (
+	"os/exec"
+	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestARunWithoutMachinesMayChangeItsName(t *testing.T) {
@@ -27,4 +31,79 @@ func TestARunWithoutMachinesMayChangeItsName(t *testing.T) {
 		assert.Len(t, s.starts(), i+1)
 		assert.Empty(t, s.machines())
 	}
+}
+
+func TestAJobPrintsItsOwnOutputAndItsBill(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`
+  job:
+    task: {maxDuration: 1h, maxRestarts: 0}
+    command: 'echo "members: 42"; echo "curl: (22) first"; touch DIR/began; until [ -e DIR/finish ]; do sleep 0.2; done; exit 3'
+version: 3`)
+	const bound = "job: while the service runs, a run takes at most 1.2 machine-hours"
+	assert.Contains(t, s.refuses("plan"), bound)
+	assert.Contains(t, s.refuses("plan", "-json"), `"maxMachineHours": 1.2`)
+	s.launch("run", "-until-done")
+	s.await("the command has started", func() bool { return s.has("began") })
+	s.edit("first", "second")
+	s.edit("exit 3", "exit 0")
+	require.NoError(t, s.service.Process.Signal(syscall.SIGHUP))
+	const first = "members: 42\ncurl: (22) first\n"
+	assert.Equal(t, first, s.logs("job-0", "first"))
+	s.touch("finish")
+	assert.Equal(t, 3, s.awaitExit(), "the hang-up has not begun the edited job")
+	const summary = `the run took \w+, and 1 machine was billed for [1-9]\w+\n$`
+	assert.Regexp(t, summary, s.log())
+	assert.Equal(t, first, s.run("logs", "job-0"), "the edit has not run yet")
+
+	stdout, stderr := s.exits(0, "run", "-until-done")
+	assert.Equal(t, "job-0 | members: 42\njob-0 | curl: (22) second\n", stdout)
+	assert.Regexp(t, "(?s)"+bound+".*job has succeeded.*"+summary, stderr)
+	assert.NotRegexp(t, `INFO.*(node=|members: )`, stderr)
+	assert.Equal(t, stdout, s.run("logs", "job"))
+	assert.Regexp(t, "(?s)first.*has exited with status 3.*second", s.run("logs", "job", "-all"))
+	_, stderr = s.exits(0, "run", "-until-done", "-log-level", "info")
+	assert.Contains(t, stderr, "listening")
+	assert.NotContains(t, stderr, "the run took")
+}
+
+func TestCancelWithAndWithoutAService(t *testing.T) {
+	s := newSite(t)
+	s.writeTask("task: {keepFor: 1h, maxRestarts: 0}", "  web: {count: 0, command: [serve]}\nversion: 3")
+	assert.Contains(t, s.refuses("cancel", "train"), "never run")
+	s.launch("run", "-until-done")
+	s.awaitStarts(1)
+	assert.Contains(t, s.refuses("cancel", "web"), "is no task")
+	assert.Contains(t, s.run("cancel", "train"), "is canceled")
+	assert.Empty(t, s.machines())
+	assert.Equal(t, 130, s.awaitExit())
+	assert.Regexp(t, `train +canceled .* status 130`, s.refuses("status"))
+
+	s.launch("run", "-until-done", "-retry")
+	s.awaitStarts(2)
+	s.kill()
+	s.await("the scripts have missed the service", func() bool {
+		out, _ := exec.Command("grep", "-rh", "--include=log", "^curl: ", s.path("provisiond.state/machines")).Output() // it fails without a match
+		return strings.Count(string(out), "\n") > 2
+	})
+	assert.Regexp(t, `train +unknown `, s.refuses("status"))
+	s.edit("count: 0", "count: 1")
+	assert.Contains(t, s.refuses("cancel", "trian"), `no group "trian"`)
+	assert.Contains(t, s.run("cancel", "train"), "is canceled")
+	assert.Empty(t, s.machines(), "the edit is not applied")
+	assert.Contains(t, s.run("cancel", "train"), "is canceled")
+	assert.NotContains(t, s.run("logs", "train"), "curl: ")
+	assert.Contains(t, s.run("logs", "train", "-all"), "curl: (7)")
+	s.edit("count: 1", "count: 0")
+
+	s.putAll("finish", "", "status-0", "7")
+	s.launch("run", "-until-done", "-retry")
+	s.await("the machine is kept", func() bool { return strings.Contains(s.log(), "press Ctrl-C") })
+	require.NoError(t, s.service.Process.Signal(syscall.SIGINT))
+	assert.Equal(t, 7, s.awaitExit())
+	assert.Len(t, s.machines(), 1)
+	assert.Contains(t, s.run("cancel", "train"), "keeps its result")
+	assert.Empty(t, s.machines())
+	s.exits(7, "wait", "train")
+	assert.Len(t, s.starts(), 3)
 }

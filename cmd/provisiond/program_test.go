@@ -15,7 +15,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/fleet"
-	"github.com/swactor/provisioning/cmd/provisiond/internal/progress"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/statedir"
 )
 
@@ -62,7 +61,7 @@ cp built "$SWACTOR_OUTPUTS"`)
 		})
 		assert.Regexp(t, "train has succeeded; its outputs are in .*/out/results/train/.*stay billed until", s.run("wait"))
 		require.NoError(t, s.service.Process.Signal(syscall.SIGINT))
-		assert.Equal(t, progress.NoResult, s.awaitExit())
+		assert.Zero(t, s.awaitExit(), "the status is that of the task")
 		for _, dir := range []string{"out/results/train/latest/0/", "out/results/train/latest/1/"} {
 			assert.Equal(t, []string{rate}, s.lines(dir+"built"))
 			assert.ElementsMatch(t, []string{"./rate", "./built", "./train.sh"}, s.lines(dir+"files"), "no secret is shipped")
@@ -72,7 +71,7 @@ cp built "$SWACTOR_OUTPUTS"`)
 		}
 		return s.log()[before:]
 	}
-	assert.Contains(t, runAndInterrupt("0.1"), "2 machines are still billed")
+	assert.Contains(t, runAndInterrupt("0.1"), "stay billed until a service gives them back")
 	first := s.machines()
 	s.run("backup", "monday")
 	assert.Contains(t, runAndInterrupt("0.1"), "nothing has run", "the outputs, the log and the backup are no change")

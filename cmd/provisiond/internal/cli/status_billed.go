@@ -81,6 +81,11 @@ func (in *invocation) showStored(ctx context.Context) error {
 	for _, slot := range billed {
 		fmt.Fprintln(in.out, " ", display.Printable(slot.String()))
 	}
+	for i, task := range tasks {
+		if task.State == progress.Waiting && !task.Result.Began.IsZero() {
+			tasks[i].State = "unknown" // its commands may well be running
+		}
+	}
 	return errors.Join(tasksErr, tasks.print(in.out))
 }
 

@@ -59,10 +59,19 @@ func (s attendant) OnTerm(t *leader.Term) {
 		s.page.Show(nil)
 		return
 	}
+	if s.finisher != nil {
+		s.finisher.story.bill.Open(t.Controller)
+	}
+	s.cancelAhead(t)
 	s.oldSecrets.begin(t)
 	s.outages = t.Fleet.Outages()
 	s.monitor.Lead(t.Controller)
 	s.page.Show(t.Controller)
 }
 
-func (s attendant) OnEvent(e provisioning.Event) { s.counts.OnEvent(e) }
+func (s attendant) OnEvent(e provisioning.Event) {
+	s.counts.OnEvent(e)
+	if s.finisher != nil {
+		s.finisher.story.bill.Record(e)
+	}
+}

@@ -39,7 +39,12 @@ type Finisher struct {
 	retries bool // until that is carried out
 	watch   progress.Watch
 	latest  atomic.Pointer[progress.Report] // nil while it retries
+	story   story
+
+	hasSeenWork bool
 }
+
+func (s *Service) mustEnd() bool { return s.finisher != nil }
 
 // NewFinisher refuses a file with a group that never ends. With retry, the Finisher first runs the tasks again that have
 // failed, or all tasks if all have succeeded.
@@ -48,7 +53,8 @@ func NewFinisher(file *config.File, retry bool) (*Finisher, error) {
 		return nil, err
 	}
 	f := &Finisher{Tell: func(text string) { slog.Info(text) }, service: New(file), run: file.Run, retries: retry}
-	f.service.mustEnd, f.service.retries = true, retry
+	f.service.finisher, f.service.retries = f, retry
+	f.story.beganAt = time.Now().Round(0)
 	return f, nil
 }
 
@@ -98,6 +104,16 @@ func (f *Finisher) Runs() map[provisioning.NodeGroupID]members.Result {
 	return runs
 }
 
+// KeptUntil returns when the last machine is due to go that is kept for the next run, or zero.
+func (f *Finisher) KeptUntil() (until time.Time) {
+	for _, run := range f.Runs() {
+		if run.IdleUntil.After(until) {
+			until = run.IdleUntil
+		}
+	}
+	return until
+}
+
 // Logs answers also after Serve, and has the lines that a full disk has refused. It is safe for concurrent use.
 func (f *Finisher) Logs(q control.LogQuery) control.LogView {
 	if len(q.Groups) == 0 { // the directory is read only once, and another process may still write to it
@@ -106,15 +122,15 @@ func (f *Finisher) Logs(q control.LogQuery) control.LogView {
 	return control.LogView{Logs: q.Read(&f.service.logs, f.run)}
 }
 
-// follow returns false if ctx ends first. A group that only a person can help does not end it, because machines may be
+// follow returns false if ctx ends before the tasks do. A group that only a person can help does not end it, because machines may be
 // billed meanwhile, and only a service that runs gives them back.
 func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
-	var hasWarned, hasNamedOtherHosts, hasSeenWork bool
+	var hasWarned, hasNamedOtherHosts, onlyKeepsMachines bool
 	stoodByAt := time.Now()
 	for tick := time.Tick(finishPause); ; {
 		select {
 		case <-ctx.Done():
-			return false, nil
+			return onlyKeepsMachines, outcome
 		case <-tick:
 		}
 		t := f.service.leader.Term()
@@ -124,6 +140,7 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 		}
 		r := f.service.progressOf(t)
 		if r.Reloading || r.TearingDown { // a teardown ends the service by itself
+			onlyKeepsMachines = false
 			continue
 		}
 		if f.retries {
@@ -146,16 +163,18 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 		haveEnded := !slices.ContainsFunc(r.Groups, func(g progress.Group) bool { return g.Phase != progress.Settled })
 		mayBeBilled := r.Billed > 0 || t.Status().PauseReason != "" // it pauses itself for machines that the store lacks
 		isIdle := slices.ContainsFunc(r.Tasks(), func(task progress.Task) bool { return !task.Result.IdleUntil.IsZero() })
-		hasSeenWork = hasSeenWork || r.Billed > 0 && !isIdle || slices.ContainsFunc(r.Tasks(), isUnderWay)
+		f.hasSeenWork = f.hasSeenWork || r.Billed > 0 && !isIdle || slices.ContainsFunc(r.Tasks(), isUnderWay)
+		f.story.follow(haveEnded)
+		onlyKeepsMachines = haveEnded && isIdle
 		if haveEnded && !mayBeBilled {
-			if !hasSeenWork && f.watch.HasSeenTasks() { // a person who has corrected a downloaded script expects a new run
+			if !f.hasSeenWork && f.watch.HasSeenTasks() { // a person who has corrected a downloaded script expects a new run
 				slog.Warn(nothingHasRun)
 			}
 			return true, outcome
 		}
 		if haveEnded && !hasWarned {
 			hasWarned = true
-			f.explainStay(isIdle, hasSeenWork)
+			f.explainStay(isIdle)
 		}
 	}
 }
@@ -163,12 +182,12 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 const nothingHasRun = "nothing has run, so the output and the result are those of an earlier run; add -retry to run it again"
 
 // explainStay says why the command does not return although it has the result.
-func (f *Finisher) explainStay(isIdle, hasSeenWork bool) {
+func (f *Finisher) explainStay(isIdle bool) {
 	if !isIdle {
 		slog.Warn(`the tasks have ended, but the service goes on while other machines are billed; see "provisiond status"`)
 		return
 	}
-	if !hasSeenWork {
+	if !f.hasSeenWork {
 		slog.Warn(nothingHasRun)
 	}
 	f.Tell("the tasks have ended, and this command stays to give their machines back after keepFor; for the next run, press Ctrl-C and give it again")
