@@ -134,6 +134,7 @@ func TestMoto(t *testing.T) {
 	t.Run("shape", m.testShape)
 	t.Run("network and role", m.testAccess)
 	t.Run("images", m.testImages)
+	t.Run("ingress", m.testSSHSources)
 	t.Run("launch template", m.testTemplate)
 	t.Run("unsuitable launch template", m.testUnsuitableTemplate)
 	t.Run("edited tags", m.testEditedTags)

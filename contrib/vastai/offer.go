@@ -99,7 +99,7 @@ func (p *Provider) choose(ctx context.Context, req provisioning.CreateLeaseReque
 
 func (p *Provider) queryOf(req provisioning.CreateLeaseRequest) (query, error) {
 	shape, filters := &req.Spec.Shape, Filters{"external": {"eq": false}}
-	if p.config.Secret != nil {
+	if p.config.hasSSH() {
 		filters.set("direct_port_count", "gte", 2) // for the SSH servers of vast.ai and of the seed
 	}
 	if p.config.Search != nil {
