@@ -23,6 +23,7 @@ PROVIDERS := $(patsubst %/go.mod,%,$(shell grep -l 'contrib/sshboot v' contrib/*
 # no more time as long as it has the same versions as the modules of those providers.
 LINTED  := proof,scripts,chromium,nova,moto,hcloud,all
 # What make dist builds.
+DISTOSES  ?= linux darwin
 DISTARCHS ?= amd64 arm64
 DISTTAGS  ?= all
 # The packages that drive a cluster from outside. They are tested with the build tag audit,
@@ -80,10 +81,10 @@ demo-library: ## run the four examples that show what the library does
 	GO=$(GO) examples/runners/demo.sh
 
 .PHONY: dist
-dist: ## build provisiond for Linux into bin/dist, with its unit and checksums
+dist: ## build provisiond for Linux and macOS into bin/dist, with its unit and checksums
 	rm -rf bin/dist && mkdir -p bin/dist
-	for arch in $(DISTARCHS); do CGO_ENABLED=0 GOOS=linux GOARCH=$$arch \
-		$(GO) -C cmd/provisiond build -tags '$(DISTTAGS)' -trimpath -ldflags='-s -w' -o "$(CURDIR)/bin/dist/provisiond-linux-$$arch" .; done
+	for os in $(DISTOSES); do for arch in $(DISTARCHS); do CGO_ENABLED=0 GOOS=$$os GOARCH=$$arch \
+		$(GO) -C cmd/provisiond build -tags '$(DISTTAGS)' -trimpath -ldflags='-s -w' -o "$(CURDIR)/bin/dist/provisiond-$$os-$$arch" .; done; done
 	cp cmd/provisiond/provisiond.service LICENSE bin/dist
 	cd bin/dist && sums=$$(if command -v sha256sum >/dev/null; then sha256sum *; else shasum -a 256 *; fi) && echo "$$sums" >SHA256SUMS
 
@@ -162,6 +163,11 @@ providers-test:
 .PHONY: guest-test
 guest-test:
 	cd internal/test/e2e/guest && tree=$$(./debian.sh) && GUEST_TREE=$$tree $(GO) test -parallel 32 -timeout 20m ./...
+
+# Take jobs through the sleep and the networks of a laptop, in real time (needs what guest-test needs).
+.PHONY: laptop-test
+laptop-test:
+	cd internal/test/e2e/guest && tree=$$(./debian.sh) && GUEST_TREE=$$tree $(GO) test -count 1 -parallel 32 -timeout 30m ./laptop -verify
 
 # Test each kind of shutdown on Debian 12 and 13 (needs what guest-test needs).
 .PHONY: shutdown-test

@@ -76,6 +76,16 @@ func serveMirror(t *testing.T) string {
 	return serve(t, http.FileServer(http.Dir(os.Getenv("MIRROR"))))
 }
 
+// startEC2 points the programs of the test at a new EC2.
+func startEC2(t *testing.T) *guest.EC2 {
+	cloud := &guest.EC2{T: t, Mirror: serveMirror(t)}
+	t.Setenv("AWS_ENDPOINT_URL_EC2", serve(t, cloud))
+	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
+	t.Setenv("AWS_ACCESS_KEY_ID", "test")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "test")
+	return cloud
+}
+
 func run(t *testing.T, command ...string) string {
 	t.Helper()
 	out, err := exec.Command(command[0], command[1:]...).CombinedOutput()

@@ -110,7 +110,7 @@ func TestSlurmOnAStockImage(t *testing.T) {
 	require.Contains(t, run(t, provisiond, "check"), "All is well")
 	places := make(map[string]string) // in which the key must not be, by their names
 	places["the output of the trial"] = run(t, provisiond, "check", "-rent", "cpu", "-timeout", patience.String())
-	trials := len(cloud.all())
+	trials := len(cloud.All())
 
 	// Four jobs of one CPU fit on two machines. They run as a user without rights, until the test lets them end.
 	run(t, "sbatch", "--array=1-4", "--uid=nobody", "--gid=nogroup", "--chdir=/tmp", "--output=/tmp/job-%a",
@@ -119,18 +119,18 @@ func TestSlurmOnAStockImage(t *testing.T) {
 	t.Cleanup(func() { showAgentLogs(t, cloud) })
 	await(t, "all jobs have begun", func() bool {
 		begun := 0
-		for _, i := range cloud.all()[trials:] {
+		for _, i := range cloud.All()[trials:] {
 			out, _ := i.Run("cat /tmp/job-*") // it fails until a job has begun
-			places["what the jobs see on "+i.id] = out
+			places["what the jobs see on "+i.ID] = out
 			begun += strings.Count(out, "has begun")
 		}
 		return begun == 4
 	})
-	machines, nodes := cloud.all()[trials:], []string(nil)
+	machines, nodes := cloud.All()[trials:], []string(nil)
 	verify.Exactly(t, "machines for four jobs of one CPU", len(machines), 2)
 	for _, i := range machines {
-		assert.Contains(t, places["what the jobs see on "+i.id], "SLURM_JOB_ID=")
-		assert.Contains(t, places["what the jobs see on "+i.id], "munge.key: Permission denied")
+		assert.Contains(t, places["what the jobs see on "+i.ID], "SLURM_JOB_ID=")
+		assert.Contains(t, places["what the jobs see on "+i.ID], "munge.key: Permission denied")
 		assert.Equal(t, base64.StdEncoding.EncodeToString(key), must(i.Run("base64 -w0 /etc/munge/munge.key")))
 		nodes = append(nodes, must(i.Run("touch /tmp/finish; hostname")))
 	}
@@ -144,18 +144,18 @@ func TestSlurmOnAStockImage(t *testing.T) {
 	places["the environment of a job of root"] = seen
 	for _, i := range machines {
 		assert.Len(t, regexp.MustCompile(`(?m)^`+i.Address+` +cpu\d+$`).FindAllString(seen, -1), 2, seen)
-		places["the user data of "+i.id] = unpack(i.userData)
-		assert.Contains(t, places["the user data of "+i.id], "apt-get update")
-		places["the logs of "+i.id] = must(i.Run("cat /run/phonehome/log; journalctl --all; find /var/log -type f -exec cat {} +"))
-		places["the environment of slurmd on "+i.id] = must(i.Run("cat /proc/$(pgrep -ox slurmd)/environ"))
-		places["the command lines on "+i.id] = must(i.Run("ps -eww -o args"))
+		places["the user data of "+i.ID] = unpack(i.UserData)
+		assert.Contains(t, places["the user data of "+i.ID], "apt-get update")
+		places["the logs of "+i.ID] = must(i.Run("cat /run/phonehome/log; journalctl --all; find /var/log -type f -exec cat {} +"))
+		places["the environment of slurmd on "+i.ID] = must(i.Run("cat /proc/$(pgrep -ox slurmd)/environ"))
+		places["the command lines on "+i.ID] = must(i.Run("ps -eww -o args"))
 	}
 	places["the status"] = run(t, provisiond, "status", "-json")
 	readFiles(t, places, "while it runs")
 	assert.Contains(t, places["provisiond.state/store.db while it runs"], "/etc/munge/munge.key", "the store has the start script as plain text")
 
 	assert.Contains(t, run(t, provisiond, "teardown", "-yes"), "All machines are given back")
-	assert.False(t, slices.ContainsFunc(cloud.all(), func(i instance) bool { return i.state != "terminated" }))
+	assert.False(t, slices.ContainsFunc(cloud.All(), func(i guest.Instance) bool { return i.State != "terminated" }))
 	readFiles(t, places, "after the teardown")
 	leaks := 0
 	for place, text := range places {
@@ -194,12 +194,12 @@ func unpack(userData []byte) string {
 	return text
 }
 
-func showAgentLogs(t *testing.T, cloud *ec2) {
+func showAgentLogs(t *testing.T, cloud *guest.EC2) {
 	if !t.Failed() {
 		return
 	}
-	for _, i := range cloud.all() {
+	for _, i := range cloud.All() {
 		out, err := i.Run("tail -n 30 /var/log/cloud-init-output.log /run/phonehome/log")
-		t.Logf("%s (%v):\n%s", i.id, err, out)
+		t.Logf("%s (%v):\n%s", i.ID, err, out)
 	}
 }

@@ -1,8 +1,6 @@
-//go:build proof
-
 // This file has as much of EC2 as an example needs. Its instances are guests.
 
-package firstjob
+package guest
 
 import (
 	"encoding/base64"
@@ -15,44 +13,38 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
-
-	"github.com/swactor/provisioning/internal/test/e2e/guest"
 )
 
-type ec2 struct {
-	t      *testing.T
-	mirror string
+// EC2 serves the API of EC2. Set T.
+type EC2 struct {
+	T      *testing.T
+	Mirror string // see [BootWithMirror]; it may be empty
+	// Publish returns the public address of a new machine. If it is nil, machines have none.
+	Publish func(*Machine) string
 
 	mu        sync.Mutex
-	instances []instance
+	instances []Instance
 }
 
-type instance struct {
-	*guest.Machine
-	id, token, state string
-	tags             string // as XML
-	userData         []byte
-	launchedAt       time.Time
+// Instance is a machine of [EC2].
+type Instance struct {
+	*Machine
+	ID, State string
+	UserData  []byte
+
+	token, public string
+	tags          string // as XML
+	launchedAt    time.Time
 }
 
-// startEC2 points the programs of the test at a new EC2.
-func startEC2(t *testing.T) *ec2 {
-	cloud := &ec2{t: t, mirror: serveMirror(t)}
-	t.Setenv("AWS_ENDPOINT_URL_EC2", serve(t, cloud))
-	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
-	t.Setenv("AWS_ACCESS_KEY_ID", "test")
-	t.Setenv("AWS_SECRET_ACCESS_KEY", "test")
-	return cloud
-}
-
-// all returns each instance that was ever rented.
-func (c *ec2) all() []instance {
+// All returns each instance that was ever rented.
+func (c *EC2) All() []Instance {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.Clone(c.instances)
 }
 
-func (c *ec2) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (c *EC2) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	action, answer := r.FormValue("Action"), ""
@@ -61,7 +53,7 @@ func (c *ec2) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		answer = "<imagesSet><item><rootDeviceType>ebs</rootDeviceType><rootDeviceName>/dev/xvda</rootDeviceName></item></imagesSet>"
 	case "RunInstances":
 		made, err := c.launch(r)
-		if !assert.NoError(c.t, err) {
+		if !assert.NoError(c.T, err) {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}
@@ -77,19 +69,22 @@ func (c *ec2) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		for at, i := range c.instances {
 			if i.isAskedFor(r) {
 				i.Destroy()
-				c.instances[at].state = "terminated"
+				c.instances[at].State = "terminated"
 			}
 		}
+	case "DescribeSecurityGroups":
+		answer = "<securityGroupInfo><item><ipPermissions><item><ipProtocol>-1</ipProtocol>" +
+			"<ipRanges><item><cidrIp>0.0.0.0/0</cidrIp></item></ipRanges></item></ipPermissions></item></securityGroupInfo>"
 	case "DescribeSpotInstanceRequests":
 	default:
-		c.t.Errorf("unexpected action %q", action)
+		c.T.Errorf("unexpected action %q", action)
 	}
 	fmt.Fprintf(w, "<%[1]sResponse>%[2]s</%[1]sResponse>", action, answer)
 }
 
-func (c *ec2) launch(r *http.Request) (made instance, err error) {
-	made = instance{id: fmt.Sprint("i-", len(c.instances)+1), token: r.FormValue("ClientToken"), state: "running", launchedAt: time.Now()}
-	if at := slices.IndexFunc(c.instances, func(i instance) bool { return i.token == made.token }); at >= 0 {
+func (c *EC2) launch(r *http.Request) (made Instance, err error) {
+	made = Instance{ID: fmt.Sprint("i-", len(c.instances)+1), token: r.FormValue("ClientToken"), State: "running", launchedAt: time.Now()}
+	if at := slices.IndexFunc(c.instances, func(i Instance) bool { return i.token == made.token }); at >= 0 {
 		return c.instances[at], nil
 	}
 	for name := range r.Form {
@@ -97,27 +92,30 @@ func (c *ec2) launch(r *http.Request) (made instance, err error) {
 			made.tags += fmt.Sprintf("<item><key>%s</key><value>%s</value></item>", r.FormValue(name), r.FormValue(tag+".Value"))
 		}
 	}
-	if made.userData, err = base64.StdEncoding.DecodeString(r.FormValue("UserData")); err != nil {
+	if made.UserData, err = base64.StdEncoding.DecodeString(r.FormValue("UserData")); err != nil {
 		return made, err
 	}
-	if made.Machine, err = guest.BootWithMirror(c.t, string(made.userData), c.mirror); err != nil {
+	if made.Machine, err = BootWithMirror(c.T, string(made.UserData), c.Mirror); err != nil {
 		return made, err
+	}
+	if c.Publish != nil {
+		made.public = c.Publish(made.Machine)
 	}
 	c.instances = append(c.instances, made)
 	return made, nil
 }
 
 // isAskedFor knows an ID, and a filter for a token or for the start of a tag.
-func (i instance) isAskedFor(r *http.Request) bool {
+func (i Instance) isAskedFor(r *http.Request) bool {
 	if id := r.FormValue("InstanceId.1"); id != "" {
-		return id == i.id
+		return id == i.ID
 	}
 	value := r.FormValue("Filter.1.Value.1")
 	return value == i.token || strings.Contains(i.tags, "<value>"+strings.TrimSuffix(value, "*"))
 }
 
-func (i instance) xml() string {
+func (i Instance) xml() string {
 	return fmt.Sprintf("<instancesSet><item><instanceId>%s</instanceId><instanceState><name>%s</name></instanceState>"+
-		"<privateIpAddress>%s</privateIpAddress><launchTime>%s</launchTime><tagSet>%s</tagSet></item></instancesSet>",
-		i.id, i.state, i.Address, i.launchedAt.Format(time.RFC3339), i.tags)
+		"<ipAddress>%s</ipAddress><privateIpAddress>%s</privateIpAddress><launchTime>%s</launchTime><tagSet>%s</tagSet></item></instancesSet>",
+		i.ID, i.State, i.public, i.Address, i.launchedAt.Format(time.RFC3339), i.tags)
 }
