@@ -107,3 +107,25 @@ func TestCancelWithAndWithoutAService(t *testing.T) {
 	s.exits(7, "wait", "train")
 	assert.Len(t, s.starts(), 3)
 }
+
+func TestCancelOutwaitsATaskWhoseHeadIsGone(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`
+  head: {count: 1, command: sleep 600}
+  train: {needs: [head], task: {}, command: 'trap "" TERM; touch DIR/began; until [ -e DIR/finish ]; do sleep 0.2; done'}`)
+	s.start()
+	s.await("the command has started", func() bool { return s.has("began") })
+	s.edit("count: 1", "count: 0")
+	s.run("reload")
+	s.run("drain", "-force", "head-0")
+	assert.Contains(t, s.refuses("wait", "train"), "waits for head")
+	canceled := s.inBackground("cancel", "train")
+	s.await("the task only waits for its machine", func() bool {
+		said, _ := s.try("wait", "train", "-timeout", "1s")
+		return strings.Contains(said, "its machines are being given back")
+	})
+	s.touch("finish")
+	status, said := canceled()
+	assert.Zero(t, status, said)
+	assert.Empty(t, s.machines())
+}

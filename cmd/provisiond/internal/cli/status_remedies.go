@@ -43,8 +43,8 @@ func (v *statusView) remedies(slots []slotView) (all []string) {
 		}
 		add(slices.ContainsFunc(slots, getsNoTurn), g.Group, remedies.TakeBack(g.Group))
 		add(g.Kept > 0, g.Group, remedies.Kept)
-		if v.tasks.find(g.Group).Result.Failure != "" {
-			add(true, g.Group, remedies.FailedTask(g.Group))
+		if result := v.tasks.find(g.Group).Result; result.Failure != "" {
+			add(!result.Canceled, g.Group, remedies.FailedTask(g.Group))
 		} else if i := slices.IndexFunc(v.Attention, func(c concernView) bool { return c.Group == g.Group && c.Urgency == red }); i >= 0 {
 			isGang := v.Groups[g.Group].Membership == members.Gang
 			add(isGang, g.Group, remedies.RenewGang)

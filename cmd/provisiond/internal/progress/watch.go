@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/swactor/provisioning"
 )
@@ -37,7 +38,11 @@ type Watch struct {
 
 	tasks []provisioning.NodeGroupID // that have had a count above 0 in any report
 	said  map[provisioning.NodeGroupID]string
+	ranAt map[provisioning.NodeGroupID]time.Time // when each task was last seen Running
 }
+
+// exitTime covers the moment between the exit of a command and its result, in which a task seems to wait again.
+const exitTime = 15 * time.Second
 
 func (w *Watch) awaited(r *Report) []Group {
 	return slices.DeleteFunc(slices.Clone(r.Groups), func(g Group) bool { return w.Group != "" && g.ID != w.Group })
@@ -46,9 +51,16 @@ func (w *Watch) awaited(r *Report) []Group {
 // News returns a sentence for each awaited group whose progress has changed since the last call.
 func (w *Watch) News(r *Report) (sentences []string) {
 	if w.said == nil {
-		w.said = make(map[provisioning.NodeGroupID]string)
+		w.said, w.ranAt = make(map[provisioning.NodeGroupID]string), make(map[provisioning.NodeGroupID]time.Time)
 	}
 	for _, g := range w.awaited(r) {
+		switch {
+		case g.Task == nil || g.Phase != Pending:
+		case g.Task.State == Running:
+			w.ranAt[g.ID] = time.Now()
+		case g.Task.State == Waiting && time.Since(w.ranAt[g.ID]) < exitTime:
+			continue
+		}
 		if w.said[g.ID] != g.Text {
 			w.said[g.ID], sentences = g.Text, append(sentences, fmt.Sprintf("%s %s", g.ID, g.Text))
 		}

@@ -3,6 +3,8 @@ package progress
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -53,4 +55,18 @@ func TestWhenAWaitIsOver(t *testing.T) {
 		}
 		assert.Equal(t, c.want, status, why)
 	}
+}
+
+func TestTheMomentAfterAnExitIsNoNews(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var w Watch
+		news := func(state TaskState) []string {
+			return w.News(&Report{Groups: []Group{{ID: "a", Phase: Pending, Text: string(state), Task: &Task{State: state}}}})
+		}
+		assert.Equal(t, []string{"a waiting"}, news(Waiting))
+		assert.Equal(t, []string{"a running"}, news(Running))
+		assert.Empty(t, news(Waiting))
+		time.Sleep(time.Minute)
+		assert.Equal(t, []string{"a waiting"}, news(Waiting))
+	})
 }
