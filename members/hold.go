@@ -37,9 +37,12 @@ type gist struct {
 	decision
 	version, leave, host string
 	ready                bool
+	term                 term
 }
 
-func (a *answer) gist() gist { return gist{a.decision, a.version, a.leave, a.host, a.ready} }
+func (a *answer) gist() gist {
+	return gist{a.decision, a.version, a.leave, a.host, a.ready, a.limits.term}
+}
 
 // acceptTicket reports whether a report is to be taken. It then takes the place of the one that is held.
 func (h *holding) acceptTicket(ticket string) bool {

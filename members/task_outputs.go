@@ -45,7 +45,10 @@ func (v *view) owesOutputs(m *machine) bool {
 	// A machine that leaves during its boot gets SIGTERM at once, and its script then delivers on its own.
 	mayHaveEnded := m.leave.Why == lifecycle.Lost || m.leaves() && m.heard && !m.wasReady
 	isGone := m.released || m.leave.Exited || mayHaveEnded && !m.reports(v.now)
-	if !v.hasOutputs() || isGone || v.isFrozen(m) {
+	// A delivery puts the timer off, and may leave no bandwidth for reports.
+	hasExpired := v.isSilentSince(v.expiry, m) && (!m.unsent || m.doubt.Unlisted)
+	isSilent := hasExpired || v.isFrozen(m)
+	if !v.hasOutputs() || isGone || isSilent {
 		return false
 	}
 	if !m.heard {

@@ -126,7 +126,7 @@ func (p *Provider) describeTemplate(ctx context.Context) (*launchTemplate, error
 	}
 	data, err := base64.StdEncoding.DecodeString(t.settings.Get("UserData"))
 	if t.userData = string(data); err == nil {
-		_, err = p.userData(provisioning.ExternalKey{}, "", t.userData, "")
+		_, err = p.userData(provisioning.ExternalKey{}, "", t.userData, "", "")
 	}
 	if err != nil {
 		return nil, refuse("its user data cannot be merged: " + err.Error())

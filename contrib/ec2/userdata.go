@@ -16,6 +16,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/contrib/sshboot"
+	"github.com/swactor/provisioning/phonehome"
 )
 
 // maxUserData is the limit of EC2 in bytes, before base64.
@@ -42,8 +43,17 @@ func lifetimeHook(lifetime time.Duration) string {
 		math.Ceil(lifetime.Seconds()), unneeded.ReplaceAllString(lifetimeScript, ""), unneeded.ReplaceAllString(boothookScript, ""))
 }
 
+// timerHook returns a part of user data with the timer of a task, or "". A boothook runs at each boot, and before
+// the other parts, which may hang.
+func timerHook(req provisioning.CreateLeaseRequest) string {
+	if timer := phonehome.Timer(req, "systemctl poweroff -i || poweroff"); timer != "" {
+		return "#cloud-boothook\n#!/bin/sh\n" + timer
+	}
+	return ""
+}
+
 // addUserData merges the user data of a form with that of the launch template, the configuration and the seed.
-func (p *Provider) addUserData(form url.Values, template string, req provisioning.CreateLeaseRequest) error {
+func (p *Provider) addUserData(form url.Values, template, timer string, req provisioning.CreateLeaseRequest) error {
 	own, err := base64.StdEncoding.DecodeString(form.Get("UserData"))
 	if err != nil {
 		return fmt.Errorf("%w: UserData of Launch must be in base64: %w", ErrConfig, err)
@@ -52,7 +62,7 @@ func (p *Provider) addUserData(form url.Values, template string, req provisionin
 	if p.config.Script != nil {
 		script = p.config.Script(req)
 	}
-	data, err := p.userData(req.Key, string(own), template, script)
+	data, err := p.userData(req.Key, string(own), template, script, timer)
 	if errors.Is(err, sshboot.ErrConfig) && p.config.UserData == "" && template == "" && script == "" && !p.config.FixedLifetime {
 		// The image has something else than cloud-init, such as Ignition.
 		var faults sshboot.Faults
@@ -66,8 +76,8 @@ func (p *Provider) addUserData(form url.Values, template string, req provisionin
 
 // userData returns all parts as one message, compressed if it is too long otherwise. The
 // error is ErrConfig.
-func (p *Provider) userData(key provisioning.ExternalKey, launch, template, script string) ([]byte, error) {
-	text, err := p.config.Secret.UserData(key, launch, p.config.UserData, template, script, lifetimeHook(p.config.Lifetime))
+func (p *Provider) userData(key provisioning.ExternalKey, launch, template, script, timer string) ([]byte, error) {
+	text, err := p.config.Secret.UserData(key, timer, launch, p.config.UserData, template, script, lifetimeHook(p.config.Lifetime))
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}

@@ -9,7 +9,10 @@ import (
 	"strings"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/phonehome"
 )
+
+const shebang = "#!/bin/sh\n"
 
 // keepHostKeys is user data for Google's guest agent. By default the agent replaces the host
 // keys at the first boot, and the controller would then refuse to log in.
@@ -46,16 +49,20 @@ func (p *Provider) bootEntry(req provisioning.CreateLeaseRequest, wanted *instan
 	if p.config.Script != nil {
 		script = p.config.Script(req)
 	}
+	timer := phonehome.Timer(req, "systemctl poweroff -i || poweroff")
 	hasStartup := wanted.entry(entryStartup) != "" || wanted.entry(entryStartup+"-url") != ""
 	switch {
 	case p.config.NoCloudInit && hasStartup:
 		return "", "", fmt.Errorf("with NoCloudInit, Instance must not set %s: put that script into UserData", entryStartup)
 	case p.config.NoCloudInit, withoutCloudInit.MatchString(wanted.bootImage()) && !hasStartup && p.config.needsCloudInit() == "":
-		return entryStartup, startupScript(req.Key, p.config.UserData, script), nil
+		return entryStartup, shebang + timer + strings.TrimPrefix(startupScript(req.Key, p.config.UserData, script), shebang), nil
 	case p.config.Secret != nil:
 		guestAgent = keepHostKeys
 	}
-	text, err = p.config.Secret.UserData(req.Key, guestAgent, wanted.entry(entryUserData), p.config.UserData, script)
+	if timer != "" { // like a startup script, a boothook runs at each boot
+		timer = "#cloud-boothook\n" + shebang + timer
+	}
+	text, err = p.config.Secret.UserData(req.Key, timer, guestAgent, wanted.entry(entryUserData), p.config.UserData, script)
 	return entryUserData, text, err
 }
 

@@ -5,7 +5,10 @@
 // The root package imports this one, so its types appear as type parameters.
 package custody
 
-import "context"
+import (
+	"context"
+	"time"
+)
 
 // Terms are the rules that a keeper asks for. A journal has them, so their JSON form cannot change. Each list is in order.
 type Terms[Group ~string] struct {
@@ -22,6 +25,12 @@ type Terms[Group ~string] struct {
 // LastWord is asked just before each try to destroy a machine with data, unless a person has given it up or it is gone.
 // It returns nil to agree. An error that wraps ErrDrainHeld puts the machine behind the gate again.
 type LastWord[Key any] func(context.Context, Key) error
+
+// Timed is a tenant whose machines may have to end their own bill.
+type Timed[Boot any] interface {
+	// EndAfter returns the field of that name for a create. An error becomes the result of that create.
+	EndAfter(context.Context, Boot) (time.Duration, error)
+}
 
 // Hooks lead into the root package.
 type Hooks[Config, Driver, Key, Kind any, Group ~string] struct {

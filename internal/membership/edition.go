@@ -43,6 +43,8 @@ type Rules struct {
 	OwnDirectory bool
 	// DrainsAtShutdown gives a command as much time in a shutdown as its group sets for a drain.
 	DrainsAtShutdown bool
+	// KeepsDeadline lets the machines of a task stop its command, and end their bill, without the service.
+	KeepsDeadline bool
 	// PreparesForJobs sets PYTHONUNBUFFERED, and raises a task's limits on open files and locked memory.
 	PreparesForJobs bool
 	// HasPrograms lets the commands, variables and files of a group change in place.
@@ -68,6 +70,7 @@ func RulesOf(edition int) Rules {
 		EndsWholeTry:       true,
 		SeparatesOutput:    true,
 		OwnDirectory:       true,
+		KeepsDeadline:      true,
 		DrainsAtShutdown:   true,
 		PreparesForJobs:    true,
 		HasPrograms:        true,

@@ -30,7 +30,7 @@ func pureRooms(t *testing.T) []string {
 		"members/view.go", "members/health.go", "members/quorum.go", "members/gang.go", "members/fault.go", "members/blame.go",
 		"members/task_run.go", "members/task_try.go", "members/task_machine.go", "members/renter.go", "members/rest.go", "members/bootwait.go",
 		"members/stage.go", "members/silence.go", "members/program_release.go", "members/program_roll.go", "members/program_trial.go",
-		"members/task_needs.go", "members/task_time.go", "members/task_outputs.go", "members/task_restore.go")
+		"members/task_needs.go", "members/task_time.go", "members/deadline.go", "members/task_outputs.go", "members/task_restore.go")
 }
 
 // typeImports are the packages that a pure file imports only to name a type.

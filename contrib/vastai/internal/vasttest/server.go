@@ -80,7 +80,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch faults := s.faults[r.Method]; {
-	case r.Header.Get("Authorization") != "Bearer "+s.key:
+	case r.Header.Get("Authorization") != "Bearer "+s.key && !destroysItself(r):
 		respond(http.StatusUnauthorized, `{"success": false, "error": "auth_error"}`)(w, r) // docs, authentication
 	case !s.unlimited && !s.spend(r.Method):
 		respond(http.StatusTooManyRequests, TooFrequent)(w, r)
@@ -90,6 +90,20 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	default:
 		s.mux.ServeHTTP(w, r)
 	}
+}
+
+// containerKey, followed by the ID of an instance, is the key that its container gets.
+const containerKey = "key-of-"
+
+func destroysItself(r *http.Request) bool {
+	id, isContainer := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer "+containerKey)
+	return isContainer && r.Method == http.MethodDelete && r.URL.Path == "/api/v0/instances/"+id+"/"
+}
+
+// Container returns the script that an instance runs when it starts, and its variables.
+func (s *Server) Container(id int64) (script string, env []string) {
+	s.do(func() { script = s.instances[id].onStart })
+	return script, []string{fmt.Sprint("CONTAINER_ID=", id), fmt.Sprint("CONTAINER_API_KEY=", containerKey, id)}
 }
 
 // rates has the limit of each method (openapi, x-rate-limit). A threshold is the least time
@@ -198,6 +212,7 @@ type instance struct {
 	row      object // as the API has it when it runs
 	bootIn   int    // reads
 	hideFrom int    // lists
+	onStart  string
 }
 
 func (in *instance) set(status string) { in.Status, in.bootIn = status, 0 }
@@ -283,7 +298,7 @@ func (s *Server) create(r *http.Request, ask int64) (int, object) { // openapi c
 		return refuse(http.StatusBadRequest, "invalid_args", "Invalid onstart: longer than 4048 characters")
 	}
 	o := s.offers[i]
-	in := &instance{Instance: Instance{ID: s.lastID + 1, Ask: ask, Label: c.Label, Price: o.Price}, hideFrom: s.listAfter}
+	in := &instance{Instance: Instance{ID: s.lastID + 1, Ask: ask, Label: c.Label, Price: o.Price}, onStart: c.Onstart, hideFrom: s.listAfter}
 	if c.Price != nil {
 		in.Price, in.Bid = *c.Price, *c.Price
 	}

@@ -1,4 +1,4 @@
-// Package lifetime tests the user data of EC2's Lifetime on a real guest.
+// Package lifetime tests the user data of EC2's Lifetime, and the timer of a task, on a real guest.
 package lifetime
 
 import (
