@@ -129,3 +129,17 @@ func TestCancelOutwaitsATaskWhoseHeadIsGone(t *testing.T) {
 	assert.Zero(t, status, said)
 	assert.Empty(t, s.machines())
 }
+
+// A local machine gets no timer. So its command writes the file in which a timer says how many seconds are left.
+func TestARunReturnsOnceItsKeptMachineHasATimer(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`
+  train: {task: {maxDuration: 1h, keepFor: 1h}, command: 'echo 3590 1 >"$PHONEHOME.timer"; echo trained'}
+version: 3`)
+	stdout, stderr := s.exits(0, "run", "-until-done")
+	assert.Equal(t, "train-0 | trained\n", stdout)
+	assert.Regexp(t, `billed until they end themselves at .*\n.*the run took .*\n$`, stderr)
+	assert.Len(t, s.machines(), 1)
+	s.run("cancel", "train")
+	assert.Empty(t, s.machines())
+}

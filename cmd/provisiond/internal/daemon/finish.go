@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"os"
 	"slices"
 	"sync/atomic"
@@ -18,15 +19,19 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/leader"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/progress"
 	"github.com/swactor/provisioning/members"
+	"github.com/swactor/provisioning/phonehome"
 )
 
 // finishPause is the time between two looks at the tasks.
 const finishPause = 500 * time.Millisecond
 
+// lastLinesTimeout covers two reports at the longest interval.
+const lastLinesTimeout = time.Minute
+
 // ErrInterrupted says that the service was stopped before its tasks had ended.
 var ErrInterrupted = errors.New("interrupted")
 
-// Finisher runs a service until its tasks have ended, and nothing is billed.
+// Finisher runs a service until its tasks have ended, and no bill depends on it.
 //
 // That is no teardown. The store stays as after SIGTERM, so the next Finisher goes on after a crash, and repeats the
 // outcome after the end.
@@ -104,14 +109,15 @@ func (f *Finisher) Runs() map[provisioning.NodeGroupID]members.Result {
 	return runs
 }
 
-// KeptUntil returns when the last machine is due to go that is kept for the next run, or zero.
-func (f *Finisher) KeptUntil() (until time.Time) {
+// KeptUntil returns when the last machine is due to go that is kept for the next run, or zero. byTimers says that
+// the machines need no service for that.
+func (f *Finisher) KeptUntil() (until time.Time, byTimers bool) {
 	for _, run := range f.Runs() {
 		if run.IdleUntil.After(until) {
 			until = run.IdleUntil
 		}
 	}
-	return until
+	return until, !until.IsZero() && f.latest.Load().EndsItself()
 }
 
 // Logs answers also after Serve, and has the lines that a full disk has refused. It is safe for concurrent use.
@@ -161,13 +167,14 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 		}
 		_, outcome = f.watch.Judge(&r)
 		haveEnded := !slices.ContainsFunc(r.Groups, func(g progress.Group) bool { return g.Phase != progress.Settled })
-		mayBeBilled := r.Billed > 0 || t.Status().PauseReason != "" // it pauses itself for machines that the store lacks
+		f.story.follow(haveEnded)
+		mayLeaveMachines := r.EndsItself() && f.hasLastLines()
+		needsService := r.Billed > 0 && !mayLeaveMachines || t.Status().PauseReason != "" // it pauses itself for machines that the store lacks
 		isIdle := slices.ContainsFunc(r.Tasks(), func(task progress.Task) bool { return !task.Result.IdleUntil.IsZero() })
 		f.hasSeenWork = f.hasSeenWork || r.Billed > 0 && !isIdle || slices.ContainsFunc(r.Tasks(), isUnderWay)
-		f.story.follow(haveEnded)
 		onlyKeepsMachines = haveEnded && isIdle
-		if haveEnded && !mayBeBilled {
-			if !f.hasSeenWork && f.watch.HasSeenTasks() { // a person who has corrected a downloaded script expects a new run
+		if haveEnded && !needsService {
+			if hasSaidSo := hasWarned && isIdle; !f.hasSeenWork && !hasSaidSo && f.watch.HasSeenTasks() { // a person who has corrected a downloaded script expects a new run
 				slog.Warn(nothingHasRun)
 			}
 			return true, outcome
@@ -177,6 +184,16 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 			f.explainStay(isIdle)
 		}
 	}
+}
+
+// hasLastLines reports whether each machine that still reports has sent its log since the tasks ended. A result may
+// overtake the output of its command.
+func (f *Finisher) hasLastLines() bool {
+	if time.Since(f.story.endedAt) > lastLinesTimeout {
+		return true
+	}
+	view := f.Logs(control.LogQuery{Groups: slices.Collect(maps.Keys(f.Runs()))})
+	return !slices.ContainsFunc(view.Logs, func(log phonehome.Log) bool { return log.Reports && log.At.Before(f.story.endedAt) })
 }
 
 const nothingHasRun = "nothing has run, so the output and the result are those of an earlier run; add -retry to run it again"
@@ -190,7 +207,8 @@ func (f *Finisher) explainStay(isIdle bool) {
 	if !f.hasSeenWork {
 		slog.Warn(nothingHasRun)
 	}
-	f.Tell("the tasks have ended, and this command stays to give their machines back after keepFor; for the next run, press Ctrl-C and give it again")
+	f.Tell("the tasks have ended, and this command stays to give their machines back after keepFor, unless they confirm a timer for that; " +
+		"for the next run, press Ctrl-C and give it again")
 }
 
 func isUnderWay(task progress.Task) bool { return !task.Result.Began.IsZero() && !task.Result.Over }

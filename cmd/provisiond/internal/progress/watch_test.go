@@ -70,3 +70,15 @@ func TestTheMomentAfterAnExitIsNoNews(t *testing.T) {
 		assert.Equal(t, []string{"a waiting"}, news(Waiting))
 	})
 }
+
+func TestWhenKeptMachinesNeedNoService(t *testing.T) {
+	timed, untimed, gone := task("a", Succeeded, 0), task("b", Succeeded, 0), task("c", Failed, 1)
+	timed.Billed, timed.Task.Result.EndsItself, untimed.Billed = 2, true, 1
+	sidecar := Group{ID: "head", Phase: Settled, Billed: 1}
+	endsItself := func(billed int, groups ...Group) bool { return (&Report{Billed: billed, Groups: groups}).EndsItself() }
+	assert.True(t, endsItself(3, timed, sidecar, gone))
+	assert.False(t, endsItself(3, timed), "a machine is in no group")
+	assert.False(t, endsItself(3, timed, untimed))
+	assert.False(t, endsItself(2, timed, task("d", Running, 0)))
+	assert.False(t, endsItself(1, sidecar, gone))
+}
