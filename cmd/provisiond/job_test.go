@@ -3,6 +3,10 @@
 package main
 
 import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
 	"os/exec"
 	"strings"
 	"syscall"
@@ -10,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/fleettest"
 )
 
 func TestARunWithoutMachinesMayChangeItsName(t *testing.T) {
@@ -142,4 +147,39 @@ version: 3`)
 	assert.Len(t, s.machines(), 1)
 	s.run("cancel", "train")
 	assert.Empty(t, s.machines())
+}
+
+func TestElevenLinesDescribeAJob(t *testing.T) {
+	s := newSite(t)
+	region := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.FormValue("Action") == "RunInstances" && r.FormValue("DryRun") != "true" {
+			http.Error(w, "<Response><Errors><Error><Code>VcpuLimitExceeded</Code></Error></Errors></Response>", http.StatusBadRequest)
+		} else {
+			fleettest.AnswerAsEmptyAccount(w, r)
+		}
+	}))
+	defer region.Close()
+	s.env = append(fleettest.AWSAt(region.URL), "TMPDIR="+os.TempDir())
+	s.putAll("train.py", "", "requirements.txt", "", localFile, `version: 3
+run: bert
+home: {via: ssh}
+providers: {aws: {ec2: {region: eu-west-1, securityGroups: [sg-0a1b2c3d]}}}
+groups:
+  train:
+    shape: {image: ami-0a1b2c3d, instanceType: g6.xlarge}
+    files: .
+    setup: pip install -r requirements.txt
+    command: python train.py --output "$SWACTOR_OUTPUTS"
+    task: {maxDuration: 6h, outputs: results}
+`)
+	s.run("check")
+	assert.Regexp(t, `at most 6\.2 machine-hours.*without the service, at most 7\.2`, s.refuses("plan"))
+
+	// A new account has no quota for GPUs, which the short log must not hide.
+	s.edit("via: ssh}", fmt.Sprintf("via: ssh, listen: %q}\npage: {listen: %q}", s.home, s.page))
+	s.launch("run", "-until-done")
+	s.await("the refusal is shown", func() bool { return strings.Contains(s.log(), "VcpuLimitExceeded") })
+	s.run("cancel", "train")
+	assert.Equal(t, 130, s.awaitExit())
+	assert.Contains(t, s.log(), "no machine was billed")
 }

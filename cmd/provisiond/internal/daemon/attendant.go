@@ -72,6 +72,6 @@ func (s attendant) OnTerm(t *leader.Term) {
 func (s attendant) OnEvent(e provisioning.Event) {
 	s.counts.OnEvent(e)
 	if s.finisher != nil {
-		s.finisher.story.bill.Record(e)
+		s.finisher.onEvent(e)
 	}
 }

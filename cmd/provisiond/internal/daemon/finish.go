@@ -59,7 +59,7 @@ func NewFinisher(file *config.File, retry bool) (*Finisher, error) {
 	}
 	f := &Finisher{Tell: func(text string) { slog.Info(text) }, service: New(file), run: file.Run, retries: retry}
 	f.service.finisher, f.service.retries = f, retry
-	f.story.beganAt = time.Now().Round(0)
+	f.story.beganAt, f.story.refusedAt = time.Now().Round(0), make(map[refusal]time.Time)
 	return f, nil
 }
 
