@@ -51,8 +51,9 @@ func (t *tenant) timerOf(r *report) (timer time.Duration) {
 	return timer
 }
 
-// errExpired keeps the controller from replacing machines that it finds switched off, in the seconds until their count is 0.
-var errExpired = errors.New("members: the machines of the task have ended themselves, so they get no successors")
+// errExpired keeps the controller from filling slots in the time until their count is 0, as when it finds their machines switched
+// off. It is no rejection, which would promise that no earlier create of the attempt has rented a machine.
+var errExpired = errors.New("members: the time of the task is over, so it gets no more machines")
 
 var _ custody.Timed[provisioning.BootSpec] = (*tenant)(nil)
 
@@ -69,8 +70,8 @@ func (t *tenant) EndAfter(ctx context.Context, boot provisioning.BootSpec) (time
 	}
 	t.keeper.mu.Lock()
 	defer t.keeper.mu.Unlock()
-	if !slices.ContainsFunc(tasks, func(task *tenant) bool { return !task.hasExpired() }) {
-		return 0, provisioning.Rejected(errExpired)
+	if !slices.ContainsFunc(tasks, (*tenant).hasTimeLeft) {
+		return 0, provisioning.NotStarted(errExpired)
 	}
 	return max(t.timerOf(new(report)), membership.PowerOffDelay), nil
 }
@@ -101,6 +102,10 @@ func (t *tenant) limitsOf(m *machine) (l limits) {
 	// The machine may know of a later run than the store does.
 	if slices.ContainsFunc(tasks, func(task *tenant) bool { return !task.isCurrent() && (task == t || !task.serving) }) {
 		l.assignments = keepLimits
+		return l
+	}
+	if t.task.Clearing { // the machine is of the last run, and must not get the time of this one
+		l.assignments = "swactor_left=keep\n" + assignSeconds("swactor_timer", max(m.timer, t.leastTimer(&m.report)))
 		return l
 	}
 	l.assignments = assignSeconds("swactor_timer", t.timerOf(&m.report))

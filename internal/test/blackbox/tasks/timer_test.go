@@ -161,6 +161,36 @@ func TestMachinesThatHavePoweredOffGetNoSuccessors(t *testing.T) {
 	})
 }
 
+func TestNothingIsRentedAfterTheDeadline(t *testing.T) {
+	withTimers(t, "", members.Task{MaxDuration: 10 * minute}, func(w *world) {
+		w.answerCreates(fakebackend.OutOfCapacity())
+		w.start()
+		w.pass(minute)
+		w.stop()
+		w.answerCreates(fakebackend.OK())
+		w.pass(20 * minute)
+		w.start()
+		w.pass(2 * minute)
+		w.expect(124, 0, 0)
+	})
+}
+
+func TestTheMachinesOfTheLastRunDoNotGetTheTimeOfTheNext(t *testing.T) {
+	withTimers(t, "", members.Task{MaxDuration: 10 * minute}, func(w *world) {
+		w.settle(3)
+		old := w.in("g-0")
+		end := w.timers[old.key]
+		require.NoError(t, w.c.PauseAll(w.t.Context()))
+		w.config.Shape.Group("g").Shape.Image, w.task().MaxDuration = "v2", 12*hour
+		w.task().Version = "next"
+		w.restart()
+		w.pass(2 * minute)
+		require.Equal(t, "next", w.result().Version)
+		require.Zero(t, old.termAt)
+		assert.WithinDuration(t, end, w.timers[old.key], minute)
+	})
+}
+
 func TestASuccessorThatIsNeverAnsweredEndsWithTheOthers(t *testing.T) {
 	withTimers(t, "", members.Task{MaxDuration: hour}, func(w *world) {
 		w.settle(3)
