@@ -137,6 +137,7 @@ func (w *world) rent(req provisioning.CreateLeaseRequest, image *image) *machine
 	w.noteSilence(m)
 	w.logf("%v is rented", m)
 	w.judgeRent(m)
+	w.armTimer(m, req.EndAfter)
 	w.leases[m.lease], m.group.rented = m, append(m.group.rented, m)
 	if w.isNeighbor(m) {
 		w.neighbor.machines = append(w.neighbor.machines, m)

@@ -107,7 +107,8 @@ const (
 	crashingHandOvers
 	quorumOmitted
 	failingFetches
-	badProgram // the operator has yet to correct it
+	badProgram     // the operator has yet to correct it
+	withoutService // no service runs
 	spells
 )
 

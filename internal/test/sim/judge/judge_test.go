@@ -34,7 +34,8 @@
 //
 // A task is judged by what its programs did and by the result that its user reads. It "ran again" if it started after the
 // service had learned of its success. Its result is "wrong" if it lacks the work or a cause, changes, or never comes. A
-// machine "outlasts" it if it is billed ten minutes after its work.
+// machine "outlasts" it if it is billed ten minutes after its work. In edition 3, a run with a MaxDuration also has to stay
+// within the machine-hours that provisiond's plan prints. If its machines have timers, that includes a service that ends for good.
 package judge
 
 import (
@@ -198,7 +199,7 @@ func explain(t *testing.T, s story, offences []offence) {
 
 func TestProp_StoriesRepeat(t *testing.T) {
 	for stories, runs := range map[*rapid.Generator[story]]int{groupStories: 5, homeStories: 1, poolStories: 2, agentStories: 1, capStories: 1, routedStories: 1,
-		namerStories: 1, imageStories(poolStories, flaky): 1, withReserve(poolStories): 1, clusterStories: 1, newsStories: 1, wayBackStories: 1, changeStories: 2, headStories: 2, taskStories: 3, queueStories(false): 1, queueStories(true): 1} {
+		namerStories: 1, imageStories(poolStories, flaky): 1, withReserve(poolStories): 1, clusterStories: 1, newsStories: 1, wayBackStories: 1, changeStories: 2, headStories: 2, taskStories: 3, boundStories: 1, queueStories(false): 1, queueStories(true): 1} {
 		for number := range cmp.Or(*storyCount, runs) {
 			var first, second strings.Builder
 			play(t, stories.Example(number), &first)

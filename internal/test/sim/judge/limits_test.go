@@ -130,8 +130,8 @@ const (
 	untimedExit limit = "with the script of an earlier release, a task has the status of a rank that failed later"
 	// That looks like an outage, so each of the five lost tries takes up to two hours.
 	frozenTask limit = "a task whose machines all freeze fails only after hours"
-	// This is a fault: nothing counts the tries that a head has spoiled. The operator has to give the head a good image.
-	spoiledByHead limit = "a task whose head keeps failing gets no result"
+	// Only a MaxDuration limits the tries that end with the machine of a head. Without one, the operator has to repair the head.
+	spoiledByHead limit = "a task without a bound gets no result while its head keeps failing"
 	// A fault of the program or of a peer can end the same rank first each time, as a bad machine would.
 	wrongBlame limit = "a good machine of a task is replaced after failed tries"
 )
@@ -210,6 +210,10 @@ const (
 	slowRank limit = "a gang is billed while a healthy rank takes its whole drain to stop"
 	// It cannot run meanwhile, and nobody knows how long that will last.
 	restingTask limit = "a task gives good machines back while it lacks a rank or its head"
+	// It is down or paused, or its store or its provider fails. The bound for machines that end themselves still holds.
+	hinderedService limit = "the bill of a task ends later if the service cannot act at the deadline"
+	// Its timer is a process on that machine.
+	frozenGuest limit = "without the service, a machine stays billed while it is frozen or off"
 	// Nothing tells the service that its disk is empty. Before edition 3 it is also a fault: a rollout can replace the older
 	// members, which vouch for the database, before the forgotten one has gone.
 	keptOrphan limit = "a forgotten member without data stays until a person gives it up"
@@ -346,7 +350,7 @@ var rareLimits = []rareLimit{
 //     spells take at most 15 minutes. A head that restarts in place keeps its registrations.
 //   - A task has at most four machines and one head, and its spells take at most 15 minutes. Its store is restored only after
 //     its result was kept. A program exits with 0 before it is done only for a checkpoint, after a SIGTERM for one of its ranks.
-//     A sidecar never gets a bad image, and a program never harms its head.
+//     Only a task with a bound has a sidecar with a bad image, or harms its head. No task has outputs or keeps its machines.
 //   - Of a scaler's rollout, the judge checks the canary, but not the rest of the budget.
 
 // accepts returns applies, and records that the story has met the limit.

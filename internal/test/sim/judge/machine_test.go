@@ -77,6 +77,7 @@ type machine struct {
 	reserveStanding
 	member
 	software
+	countdown
 	taskSoftware
 	taskStanding
 	memberStanding

@@ -32,6 +32,8 @@ const (
 type loop struct {
 	intervalEndsAt, probeEndsAt, changeEndsAt time.Duration
 
+	deadline time.Duration // of its task, or 0
+
 	idles    int  // counts the calls of idle, so that only the last one is woken
 	isIdle   bool // otherwise it waits for a check, or for its command to stop
 	due      bool
@@ -63,7 +65,7 @@ func (w *world) runLoop(m *machine) {
 	if l.isIdle, l.due = false, w.now >= l.intervalEndsAt; l.due {
 		w.beginInterval(m)
 	}
-	if m.isStopping() {
+	if w.keepDeadline(m); m.isStopping() {
 		w.followStop(m)
 	}
 	switch w.attendCommand(m); {
@@ -94,6 +96,10 @@ func (w *world) beginInterval(m *machine) {
 
 func (w *world) noteEndOfCommand(m *machine) {
 	l := &m.loop
+	if m.isLateAt(m.command.exitedAt) { // so its status is no result
+		m.command, m.lastCheck, l.probeEndsAt = nil, "", 0
+		return
+	}
 	if m.rest = 1; m.wary > 0 {
 		m.rest = 3
 	}
@@ -276,6 +282,9 @@ func (w *world) compose(m *machine) memberReport {
 	}
 	if w.hasPrograms() {
 		m.programNews().addTo(form)
+	}
+	if m.hasTimer {
+		form.Set("timer", strconv.Itoa(int(max(m.timeLeft, 0).Seconds())))
 	}
 	if m.wasStopped {
 		form.Set("stopped", "1")

@@ -232,6 +232,7 @@ func (w *world) askKeeper(m *machine, report memberReport) bool {
 		w.logf("%v: %s", m, m.told["why"])
 	}
 	m.disk.hasData = m.disk.hasData || m.told["swactor_data"] != "" && w.hasPresentScript(m)
+	w.takeLimits(m)
 	w.noteReport(m, report)
 	w.noteHeard(m, report)
 	w.noteReturn(m)
@@ -289,6 +290,7 @@ func (w *world) obeyKeeper(m *machine) time.Duration {
 	case order == "run" && m.command != nil && w.isStranded(m):
 		w.judgeRestart(m)
 		return w.stopCommand(m, "new addresses", w.mayRestartWorker(m))
+	case order == "run" && m.isLateAt(w.now):
 	case order == "run" && m.command == nil && (m.rest <= 0 || m.hasNewRelease()):
 		w.startMember(m)
 	case order == "wait" && (m.loop.due || !w.hasPresentScript(m)):
@@ -334,6 +336,11 @@ func (w *world) terminate(m *machine) {
 	if m.command != nil {
 		w.logf("%v gets SIGTERM", m)
 		m.busyUntil = w.now + w.signalCommand(m)
+	} else if m.disk.isDone && m.loaded && w.hasPresentScript(m) {
+		report := w.compose(m)
+		if _, isHeard := w.postToKeeper(m, report); isHeard {
+			w.noteHeard(m, report)
+		}
 	}
 }
 

@@ -56,6 +56,10 @@ func (w *world) start() {
 	if w.over {
 		return
 	}
+	if w.during(withoutService) {
+		w.after(w.until[withoutService]-w.now, w.start)
+		return
+	}
 	w.logf("the service starts")
 	p := &process{world: w, startedAt: w.now}
 	p.ctx, p.cancel = context.WithCancel(w.t.Context())

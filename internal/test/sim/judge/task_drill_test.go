@@ -68,6 +68,21 @@ var taskDrills = []struct {
 		shows: troubledExit,
 	},
 	{
+		name: "a job that crashes its sidecar", task: taskSetting{isGang: true, hasSidecar: true, maxRestarts: 1, maxDuration: 20 * time.Minute, program: program{ending: crashesItsHead}},
+		editions: edition3,
+		shows:    programFailure,
+	},
+	{
+		name: "a head that nobody repairs", task: taskSetting{hasSidecar: true, headImage: refused, maxDuration: 6 * time.Minute, program: program{ending: succeeds}},
+		editions: edition3,
+		shows:    timeFailure,
+	},
+	{
+		name: "a service that ends for good", task: taskSetting{hasSidecar: true, hasTimers: true, maxDuration: 6 * time.Minute, program: program{ending: succeeds}},
+		editions: edition3, steps: []step{{incident: endOfService}},
+		shows: unknownResult,
+	},
+	{
 		name: "a restore after the end", task: taskSetting{isGang: true, keepsResults: true, program: program{ending: succeeds}},
 		steps: []step{{incident: "restore after the end"}},
 		shows: restoredResult,
@@ -81,7 +96,7 @@ func playTaskDrills(t *testing.T) {
 			s := newTaskStory(setting{seed: 4, unreachable: provisioning.ClassNotStarted, expired: provisioning.ClassRejected, dialTimeout: time.Second},
 				&d.task, 3, d.task.hasSidecar)
 			s.cluster.warmUp, s.cluster.reportsNews, s.steps = 4*time.Minute, !d.isSlow, d.steps
-			s.cluster.editions = d.editions
+			s.cluster.editions, s.incidents = d.editions, boundIncidents
 			v := play(t, s, nil)
 			if *logs {
 				play(t, s, t.Output())

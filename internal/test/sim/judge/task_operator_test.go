@@ -20,6 +20,7 @@ type taskUser struct {
 	reloads   int
 	// wantsRetry says that the user will run the task again once it has a result.
 	wantsRetry bool
+	cancels    bool // a call of Cancel is open
 }
 
 // A taskRun is what the user has ordered by the first shape, a new version or a retry.
@@ -34,7 +35,10 @@ type taskRun struct {
 	// former is the result that a retry is to end, and isAccepted says that Retry has returned without an error.
 	former     members.Result
 	isAccepted bool
+	// mayBeCanceled says that Cancel has been called, and isCanceled that it has returned without an error.
+	mayBeCanceled, isCanceled bool
 	runStanding
+	bill
 }
 
 // taskClient is the part of a process that its user talks to.
@@ -57,7 +61,7 @@ func (w *world) runOf(version *image) *taskRun {
 func (w *world) beginRun(p program) *taskRun {
 	g := w.taskGroup()
 	w.logf("the user orders a run of %s: %+v", g.image.name, p)
-	w.task.runs = append(w.task.runs, &taskRun{image: g.image, count: g.spec.Count, program: p, orderedAt: w.now})
+	w.task.runs = append(w.task.runs, &taskRun{image: g.image, count: g.spec.Count, program: p, orderedAt: w.now, mayBeCanceled: w.task.cancels})
 	w.task.wantsRetry = false
 	return w.wantedRun()
 }
@@ -151,6 +155,9 @@ func (w *world) watchResult() {
 		return
 	}
 	w.after(memberInterval, w.watchResult)
+	if w.isBounded() {
+		defer w.judgeBills()
+	}
 	p, run, id := w.process, w.wantedRun(), w.taskGroup().spec.GroupID
 	if p == nil {
 		return
@@ -203,7 +210,7 @@ func (w *world) beginRetry(last *taskRun) *taskRun {
 func (w *world) convergeTask() {
 	w.run(max(0, slices.Max(w.until[:])-w.now))
 	g, head := w.taskGroup(), w.taskGroup().needs
-	if head != nil && w.accepts(spoiledByHead, head.image.flaw != sound) {
+	if head != nil && !w.isBounded() && w.accepts(spoiledByHead, head.image.flaw != sound) {
 		w.newImage(head, sound)
 	}
 	hasEnded := func() bool {
@@ -217,7 +224,7 @@ func (w *world) convergeTask() {
 	for !hasEnded() && hasTime() {
 		w.run(time.Minute)
 		run := w.wantedRun()
-		if w.accepts(refusedImage, g.image.flaw == refused && !run.result.Ended && w.now-run.orderedAt > 45*time.Minute) {
+		if !w.isBounded() && w.accepts(refusedImage, g.image.flaw == refused && !run.result.Ended && w.now-run.orderedAt > 45*time.Minute) {
 			w.newImage(g, sound)
 		}
 	}

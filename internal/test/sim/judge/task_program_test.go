@@ -21,6 +21,7 @@ const (
 	failsAtTheEnd   ending = "fails in one slot when the others are done"
 	hangsInOneSlot  ending = "hangs in one slot"
 	rebootsOneSlot  ending = "crashes the machine of one slot"
+	crashesItsHead  ending = "crashes its head"
 )
 
 // Each cause of an exit has its own status, so that a result shows which one it has taken.
@@ -34,6 +35,7 @@ const (
 	// A result has these without such an exit.
 	statusOther    = 1
 	statusTimedOut = 124
+	statusCanceled = 130
 )
 
 const (
@@ -116,6 +118,7 @@ func (w *world) startProgram(m *machine) {
 	w.judgeTaskStart(m, run)
 	p := &part{try: w.joinTry(m, run), machine: m, command: m.command, needs: run.program.length + m.between(0, 90*time.Second)}
 	p.try.parts, m.part = append(p.try.parts, p), p
+	p.headStops = stopsOf(p.command.servers)
 	var tick func()
 	tick = func() {
 		if w.partRuns(p) && !w.over {
@@ -166,6 +169,11 @@ func (w *world) attendPart(p *part) {
 		w.hangCommand(m, step{lasts: forever})
 	case showsBug && program.ending == rebootsOneSlot && isHit:
 		w.reboot(m, step{})
+	case showsBug && program.ending == crashesItsHead && isHit:
+		if slices.ContainsFunc(p.command.servers, w.crashCommand) {
+			w.verdict.seen[crashedHead]++
+		}
+		w.exitCommand(m, statusBug)
 	case lacksHead && program.exitsAlone:
 		w.exitCommand(m, statusNoHead)
 	case w.cluster.task.isGang && !t.isThrough:

@@ -50,7 +50,9 @@ type taskSetting struct {
 	drainTimeout time.Duration // or 0 for the default
 	namesVersion bool          // the service sets Task.Version, as provisiond does, so a new version takes a deploy
 	keepsResults bool          // outside the store, and passes them in as Task.Known
+	hasTimers    bool          // the machines can end their own bill
 	image        flaw
+	headImage    flaw // or empty for a sound one
 	program      program
 	atExit       step // happens once in each run, when its program exits, unless it is empty
 }

@@ -24,7 +24,7 @@ const (
 	outlasted offence = "machines that outlast their task"
 )
 
-var taskOffences = []offence{ranAgain, wrongResult, outlasted, stoppedCommand, neverBack, foundedTwice, leakedMachine, rentedTwice,
+var taskOffences = []offence{ranAgain, wrongResult, outlasted, overBound, stoppedCommand, neverBack, foundedTwice, leakedMachine, rentedTwice,
 	notConverged, failedRequest}
 
 // These are counted in verdict.seen.
@@ -80,6 +80,9 @@ type partStanding struct {
 	isKnown  bool     // the service has had the time to store that
 	// outageSeen says that it has exited for lack of its head, and the service could see that the head was down.
 	outageSeen bool
+	// lacksExcuse says that it has exited for lack of its head, whose machine was still there. That counts in edition 3.
+	lacksExcuse bool
+	headStops   int // when it started
 }
 
 // taskStanding is what the verdict needs to know about a machine of a task, or a sidecar.
@@ -214,6 +217,12 @@ func (w *world) noteProgramExit(p *part) {
 	if p.command.status != statusNoHead {
 		return
 	}
+	isAway := func(head *machine) bool { return head.health != running || head.stopped || head.draining }
+	hasLostHead := slices.ContainsFunc(p.command.servers, isAway) || stopsOf(p.command.servers) > p.headStops
+	if p.lacksExcuse = !hasLostHead && !w.cluster.editions.areAllOld(); w.cluster.editions.areAllNew() {
+		p.outageSeen = hasLostHead
+		return
+	}
 	process := w.process
 	w.after(headSighting, func() {
 		isWatched := process != nil && w.process == process && w.storeHasWorkedFor(headSighting)
@@ -221,6 +230,13 @@ func (w *world) noteProgramExit(p *part) {
 			return head.command != nil && head.command.startedAt > p.exitedAt || w.passesCheck(head)
 		})
 	})
+}
+
+func stopsOf(machines []*machine) (stops int) {
+	for _, m := range machines {
+		stops += m.stops
+	}
+	return stops
 }
 
 // noteLostPart is called before a machine reboots, hangs, crashes or loses its script.
@@ -232,7 +248,7 @@ func (w *world) noteLostPart(m *machine) {
 
 // hasFailed reports whether a program has failed by itself, and not because its peer or its head was away.
 func (p *part) hasFailed() bool {
-	return p.hasHung || p.exitedAt != 0 && slices.Contains([]int{statusBug, statusBadMachine, statusKilled}, p.command.status)
+	return p.hasHung || p.lacksExcuse || p.exitedAt != 0 && slices.Contains([]int{statusBug, statusBadMachine, statusKilled}, p.command.status)
 }
 
 // seemsFailed also holds for a program whose head was away unseen.
@@ -302,13 +318,24 @@ func (m *machine) hadAccident() bool { return m.unlucky || m.hadTrouble || m.isB
 
 // hasBadLuck counts only the machines that have never worked.
 func (w *world) hasBadLuck(run *taskRun) bool {
+	if head := w.groups[0]; w.isSidecar(head) && !w.cluster.editions.areAllOld() {
+		if head.count(func(m *machine) bool { return m.hadAccident() && !m.disk.hasServed }) >= haltAfter {
+			return true
+		}
+	}
 	return w.failedMachines(run, func(m *machine) bool { return m.hadAccident() && (m.readyAt == 0 || m.part == nil) }) >= haltAfter
 }
 
 // mayFail reports whether a run has any cause to fail.
 func (w *world) mayFail(run *taskRun) bool {
 	hasNoRestart := w.triesBeyond(run, w.cluster.task.maxRestarts, (*part).seemsFailed) != nil
-	return hasNoRestart || w.isOverdue(run) || w.hasLostRounds(run) || w.hasBadMachines(run) || w.hasBadLuck(run)
+	lacksMachines := w.hasLostRounds(run) || w.hasBadMachines(run) || w.hasBadLuck(run)
+	isStopped := w.isOverdue(run) || run.mayBeCanceled || w.hasBadSidecar()
+	return hasNoRestart || lacksMachines || isStopped
+}
+
+func (w *world) hasBadSidecar() bool {
+	return w.isSidecar(w.groups[0]) && w.groups[0].image.flaw != sound
 }
 
 // isUnderWay reports whether a run has begun, and cannot be over.
@@ -373,6 +400,12 @@ func (w *world) judgeFailure(run *taskRun, r members.Result) {
 		w.charge(wrongResult, "the service had learned of the success, and the result is %+v", r)
 	case r.Status == statusTimedOut && w.isOverdue(run):
 		seen[timeFailure]++
+	case r.Status == statusCanceled && r.Canceled && run.mayBeCanceled:
+		seen[canceledRun]++
+	case isOther && w.hasOutlastedTimers(run):
+		seen[unknownResult]++
+	case isOther && w.hasBadSidecar() && len(run.tries) == 0:
+		seen[sidecarFailure]++
 	case w.hasNoRestartLeft(run, r.Status, (*part).hasFailed, tieTime):
 		seen[programFailure]++
 	case isOther && w.hasLostRounds(run):
@@ -391,7 +424,7 @@ func (w *world) judgeFailure(run *taskRun, r members.Result) {
 func (w *world) isOver(run *taskRun) bool {
 	limit, r := w.cluster.task.maxDuration, run.read
 	isLate := limit > 0 && r.Version != "" && w.now >= r.Began.Sub(epoch)+limit
-	hasFailed := r.Failure != "" && w.cluster.task.isGang // the other shares go on
+	hasFailed := r.Failure != "" && w.cluster.task.isGang || run.isCanceled // the other shares go on
 	return run != w.wantedRun() || run.result.Ended || isLate || hasFailed || w.isFinished(run, isKnown)
 }
 

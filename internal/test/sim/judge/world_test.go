@@ -87,6 +87,8 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 		w.groups[i].lacksFallback = i > 0 && w.router != nil // the first job proves only the image of the first group
 		if s.hasTask() && i == len(s.groups)-1 {
 			w.newImage(w.groups[i], s.cluster.task.image)
+		} else if s.hasTask() && s.cluster.task.headImage != "" {
+			w.newImage(w.groups[i], s.cluster.task.headImage)
 		} else {
 			w.newImage(w.groups[i], sound)
 		}

@@ -8,6 +8,7 @@ const (
 	ranAgain    = "tasks that ran again"
 	wrongResult = "wrong results"
 	outlasted   = "machines that outlast their task"
+	overBound   = "bills above their bound"
 )
 
 // taskBugs break the law for tasks: a success is final, the result says what has happened, and the machines go. The
@@ -29,6 +30,10 @@ var taskBugs = []judgedBug{
 		"t.storedTask.isOver(i)", "false"}, outlasted},
 	{bug{"a sidecar stays", "members/task_size.go",
 		"return t.sidecarIsNeeded()", "return true, true"}, outlasted},
+	{bug{"a timer runs for too long", "members/deadline.go",
+		"+ membership.PowerOffDelay", "+ 2*membership.PowerOffDelay"}, overBound},
+	{bug{"the deadline is noticed late", "members/task_time.go",
+		"v.hearing.hasRun(0, v.now)", "v.hearing.hasRun(20*time.Minute, v.now)"}, overBound},
 }
 
 func TestTaskBugsAreFound(t *testing.T) {
