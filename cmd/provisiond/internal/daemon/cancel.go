@@ -44,7 +44,7 @@ func cancelTask(ctx context.Context, t *leader.Term, group provisioning.NodeGrou
 	defer cancel()
 	slog.Info("a person cancels a task", "group", group)
 	if err := members.Cancel(ctx, t.Controller, group); err != nil {
-		return fmt.Errorf("the end of %s is not stored yet: %w; give the command again", group, err)
+		return fmt.Errorf("the end of %s is not stored yet: %w; give the command again", group, t.OrAbsence(err))
 	}
 	return nil
 }

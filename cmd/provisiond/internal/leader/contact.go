@@ -26,6 +26,14 @@ func (t *Term) LinkErr(bootTime time.Duration) error {
 // isAbsent reports whether the loop is stopped until this host is online again.
 func (t *Term) isAbsent() bool { return errors.Is(t.LinkErr(0), sshlink.ErrAbsent) }
 
+// OrAbsence returns the error of a command that needs the loop, or the better reason that this host is offline.
+func (t *Term) OrAbsence(err error) error {
+	if t.isAbsent() {
+		return sshlink.ErrAbsent
+	}
+	return err
+}
+
 func (l *Leader) contactFindings(t *Term, now time.Time) []findings.Finding {
 	switch err := t.LinkErr(usualBoot); {
 	case errors.Is(err, sshlink.ErrAbsent):

@@ -4,9 +4,11 @@ package laptop
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -93,6 +95,7 @@ func (j *job) requireAllGone() {
 func (j *job) requireSuccess(s service, model string) {
 	require.Zero(j, j.exitStatus(s))
 	j.requireAllGone()
+	assert.NotContains(j, s.stdout.String(), "curl", "a link that is down is no output of the job")
 	for rank := range j.ranks {
 		got, err := os.ReadFile(filepath.Join(j.dir, "results/train/latest", fmt.Sprint(rank), "model"))
 		require.NoError(j, err)
@@ -197,4 +200,46 @@ func TestASuccessWaitsForALaptopThatIsOffline(t *testing.T) {
 	time.Sleep(maxDuration + lastListen + 2*time.Minute)
 	j.mend()
 	j.requireSuccess(s, "data\nstart\n")
+}
+
+func TestAJobThatCannotBeReachedCanBeCanceled(t *testing.T) {
+	onlyInFull(t)
+	j := newJob(t, 1, time.Hour)
+	s := j.begin()
+	j.drop("")
+	await(t, "the status explains it", func() bool { return j.statusHas("is offline") })
+	out, err := j.provisiond("cancel", "train")
+	require.Error(t, err, out)
+	assert.Contains(t, out, "is offline")
+
+	j.route(`nft "flush chain ip $name cut; add rule ip $name cut iifname $name tcp dport 22 drop"`)
+	await(t, "the provider answers", func() bool { return j.statusHas("port 22 may be blocked") })
+	out, err = j.provisiond("cancel", "train")
+	require.NoError(t, err, out)
+	assert.Equal(t, 130, j.exitStatus(s))
+	j.requireAllGone()
+}
+
+// The files need a minute, and all that the service sends meanwhile waits behind them.
+func TestFilesGetThroughASlowLine(t *testing.T) {
+	onlyInFull(t)
+	j := newJob(t, 1, time.Hour)
+	weights := make([]byte, 8<<20)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(weights) // it does not fail
+	j.write("weights", string(weights))
+	j.route("tc -n $name qdisc add dev wifi root tbf rate 1mbit burst 16kb latency 2s")
+	s := j.begin()
+	require.True(t, j.onAll("touch /var/finish"))
+	j.requireSuccess(s, "data\nstart\n")
+}
+
+func TestWithoutLinksTheStatusNamesThem(t *testing.T) {
+	onlyInFull(t)
+	j := newJob(t, 1, time.Hour)
+	file, err := os.ReadFile(filepath.Join(j.dir, "provisiond.yaml"))
+	require.NoError(t, err)
+	j.write("provisiond.yaml", strings.Replace(string(file), "via: ssh", fmt.Sprintf(`url: "https://%s.23:8443"`, j.subnet), 1))
+	j.start()
+	time.Sleep(5 * time.Minute)
+	await(t, "the status explains it", func() bool { return j.statusHas("no machine has reached this service") && j.statusHas("via: ssh") })
 }

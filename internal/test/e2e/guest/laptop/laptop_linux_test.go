@@ -134,7 +134,8 @@ func (l *laptop) statusHas(text string) bool {
 // service is a "provisiond run -until-done".
 type service struct {
 	*os.Process
-	ended chan int // gets the exit status
+	stdout *strings.Builder // read it only after the end
+	ended  chan int         // gets the exit status
 }
 
 func (l *laptop) start() service {
@@ -142,16 +143,17 @@ func (l *laptop) start() service {
 	require.NoError(l, err)
 	defer output.Close()
 	cmd := l.command("run", "-until-done", "-log-level", "info")
-	cmd.Stdout, cmd.Stderr = output, output
+	stdout := new(strings.Builder)
+	cmd.Stdout, cmd.Stderr = stdout, output
 	require.NoError(l, cmd.Start())
-	s := service{cmd.Process, make(chan int, 1)}
+	s := service{cmd.Process, stdout, make(chan int, 1)}
 	go func() {
 		_ = cmd.Wait() // the exit status tells
 		s.ended <- cmd.ProcessState.ExitCode()
 	}()
 	l.Cleanup(func() {
 		if text, err := os.ReadFile(output.Name()); assert.NoError(l, err) && l.Failed() {
-			l.Logf("the output of the service ends with:\n%s", text[max(0, len(text)-8000):])
+			l.Logf("the log of the service ends with:\n%s", text[max(0, len(text)-8000):])
 		}
 	})
 	return s
