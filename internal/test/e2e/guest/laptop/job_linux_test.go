@@ -184,7 +184,7 @@ func TestTheDeadlineEndsAJobThatCannotBeReached(t *testing.T) {
 	j := newJob(t, 1, maxDuration)
 	s := j.begin()
 	j.drop("tcp dport 22")
-	time.Sleep(maxDuration + lastListen)
+	time.Sleep(maxDuration + lastListen + 2*time.Minute) // it also waits for the outputs
 	assert.Equal(t, 124, j.exitStatus(s))
 	j.requireAllGone()
 }

@@ -69,7 +69,6 @@ home: {via: ssh}
 providers: {vast: {vastai: {tokenFile: token, url: %q}}}
 groups:
   train:
-    count: 1
     shape: {image: pytorch/pytorch, maxPricePerHour: 1}
     files: .
     command: cp input "$SWACTOR_OUTPUTS"
