@@ -184,7 +184,7 @@ func docFuncs(t *testing.T, text string) string {
 		mark, file, name := match[1], match[2], match[3]
 		source, err := os.ReadFile(file)
 		require.NoError(t, err)
-		code := regexp.MustCompile(`(?ms)^func ` + name + `\(.*?^}\n`).Find(source)
+		code := regexp.MustCompile(`(?ms)^func (?:\([^)]*\) )?` + name + `\(.*?^}\n`).Find(source)
 		require.NotEmpty(t, code, "there is no %s in %s", name, file)
 		return mark + "```go\n" + string(code) + "```\n"
 	})

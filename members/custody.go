@@ -10,6 +10,8 @@ import (
 var root = custody.Root.(custody.Hooks[provisioning.ControllerConfig, provisioning.ClusterDriver, provisioning.ExternalKey,
 	provisioning.ObservationKind, provisioning.NodeGroupID])
 
+var rootWiring = custody.RootWiring.(custody.Wiring[provisioning.ControllerConfig, provisioning.Controller, provisioning.NodeGroupSpec, provisioning.ShapeFault])
+
 func (k *Keeper) addCustody(config *provisioning.ControllerConfig) {
 	var terms custody.Terms[provisioning.NodeGroupID]
 	words := make(map[provisioning.NodeGroupID]custody.LastWord[provisioning.ExternalKey])

@@ -19,6 +19,8 @@ import (
 //
 // A path that ends in "/agents" leads to the scalers, and every other to the backends. So machines
 // keep working if the path of the URL changes, but that path must not itself end in "/agents".
+//
+// It has no route to a keeper. For those machines, add members.Keeper.Handler, or use package clusters.
 func Machines(backends phonehome.Backends, scalers ...*agents.Scaler) http.Handler {
 	shims := agents.Handler(backends.Authenticate, scalers...)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

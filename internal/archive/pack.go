@@ -221,3 +221,11 @@ func (b *limitedBuffer) Write(p []byte) (int, error) {
 	b.pieces = append(b.pieces, bytes.Clone(p))
 	return len(p), nil
 }
+
+// ByPath returns a filter that asks only for the path, or [Hidden] if leavesOut is nil.
+func ByPath(leavesOut func(path string) bool) Filter {
+	if leavesOut == nil {
+		return Hidden
+	}
+	return func(path string, _ bool) bool { return leavesOut(path) }
+}

@@ -13,6 +13,8 @@ const NewestEdition = 3
 type Rules struct {
 	// SetsOptions turns on the options of a group that a program of an earlier edition has to set one by one.
 	SetsOptions bool
+	// OwnsWiring lets a keeper complete the finished configuration, refuse unsafe shapes, and have the Guard judge its sizes.
+	OwnsWiring bool
 	// HoldsEmptiedQuorum lets a quorum with a count of 0 run on until a person erases it.
 	HoldsEmptiedQuorum bool
 	// KeepsQuorumKeys refuses a file of provisiond in which a quorum that has machines could not be one any more.
@@ -58,6 +60,7 @@ func RulesOf(edition int) Rules {
 	}
 	return Rules{
 		SetsOptions:        true,
+		OwnsWiring:         true,
 		HoldsEmptiedQuorum: true,
 		KeepsQuorumKeys:    true,
 		ToleratesExits:     true,

@@ -15,8 +15,8 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/control"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/leader"
+	"github.com/swactor/provisioning/internal/erasure"
 	"github.com/swactor/provisioning/internal/lifecycle"
-	"github.com/swactor/provisioning/internal/sizing"
 	"github.com/swactor/provisioning/members"
 )
 
@@ -31,20 +31,12 @@ func erasable(t *leader.Term, id provisioning.NodeGroupID) (machines []control.E
 	case g != nil && g.Spec.Count > 0:
 		return nil, fmt.Errorf(`the file in force gives %s a count of %d; set that to 0 or remove the group, and run "provisiond reload" first`, id, g.Spec.Count)
 	}
-	for _, slot := range t.Slots() {
-		n := lifecycle.InSlot(t.Driver(), slot.Node)
-		rentedFor := n.Key.Node
-		if n.Orphan != nil {
-			rentedFor = n.Orphan.Node
-		}
-		if group, _, _ := sizing.SlotOf(rentedFor); group != id || !n.HasMachine() {
-			continue
-		}
-		if n.Orphan != nil && t.Status().Paused {
+	for _, m := range erasure.MachinesOf(t.Controller, id) {
+		if m.IsOrphan() && t.Status().Paused {
 			return nil, fmt.Errorf(`%s has forgotten machines, which stay during a pause; run "provisiond resume" first`, id)
 		}
-		if n.Orphan != nil || t.Fleet.Holds(id) {
-			machines = append(machines, control.Erasable{Key: n.Key, RentedFor: rentedFor, Lease: n.Machine.Lease})
+		if m.IsOrphan() || t.Fleet.Holds(id) {
+			machines = append(machines, control.Erasable{Key: m.Key, RentedFor: m.RentedFor, Lease: m.Lease})
 		}
 	}
 	if len(machines) == 0 && t.Status().Forgotten > 0 {
@@ -87,13 +79,9 @@ func (s *Service) serveErase(t *leader.Term, w http.ResponseWriter, r *http.Requ
 	})(w, r)
 }
 
-// giveUp retires each node first, so that its loss is no failure of its image.
 func giveUp(ctx context.Context, c *provisioning.Controller, machines []control.Erasable) error {
 	for _, m := range machines {
-		order := provisioning.Observation{Kind: provisioning.RetireRequested, Node: m.Key.Node, Attempt: m.Key.Attempt, Reason: "erased by an operator"}
-		c.Deliver(order)
-		order.Kind, order.Checked = provisioning.NodeLost, true
-		c.Deliver(order)
+		erasure.GiveUp(c, m.Key)
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()

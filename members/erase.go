@@ -1,0 +1,34 @@
+// This file erases a quorum on purpose.
+
+package members
+
+import (
+	"context"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/erasure"
+)
+
+// Erase destroys the machines of a quorum with their data. It takes two steps to lose data, so give the group a count of 0
+// first, or take it out of the shape. Erase returns once the order is stored, and is safe to repeat.
+//
+// The error wraps [provisioning.ErrInvalidConfig] if the group is desired or is no quorum, or if the cluster is paused. After
+// [provisioning.ErrControllerClosed] or the cause of ctx, the machines may still be erased.
+func Erase(ctx context.Context, c *provisioning.Controller, group provisioning.NodeGroupID) error {
+	driver := c.Driver()
+	machines := erasure.MachinesOf(c, group) // first, so that it has none of a later shape
+	t, kept := tenantOf(c, group)
+	isQuorum := kept && t.Membership == Quorum || driver.StatusOf(group).Retained
+	switch spec := driver.ShapeOf(group).Group(group); {
+	case !isQuorum:
+		return invalid(group, "Membership", "is not quorum, so the group has nothing to erase")
+	case spec != nil && spec.Count > len(spec.Except):
+		return invalid(group, "Count", "is %d; set it to 0 before you erase the group", spec.Count)
+	case driver.Paused():
+		return invalid(group, "ID", "cannot be erased while the cluster is paused, as after a restore; resume it first")
+	}
+	for _, m := range machines {
+		erasure.GiveUp(c, m.Key)
+	}
+	return c.WaitStored(ctx)
+}
