@@ -1,0 +1,199 @@
+// This file keeps each archive once, in memory and in the store, however many clusters have those files.
+
+package clusters
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/archive"
+)
+
+// shelf lends archives to clusters. The loans are not stored, because the entries name the archives.
+type shelf struct {
+	store *sharedStore
+	turn  turn          // of a write or a deletion
+	freed chan struct{} // signals that an archive has lost its last borrower
+
+	mu    sync.Mutex
+	items map[string]*item    // by their digests
+	loans map[string][]string // the digests that each cluster has borrowed
+}
+
+type item struct {
+	archive   *archive.Archive // nil if the store has only some pieces
+	isStored  bool
+	keys      []string // that the store may have
+	borrowers int
+}
+
+func newShelf(store *sharedStore, pieces map[string][]provisioning.Record) *shelf {
+	s := &shelf{store: store, turn: newTurn(), freed: make(chan struct{}, 1), items: make(map[string]*item), loans: make(map[string][]string)}
+	for digest, records := range pieces {
+		slices.SortFunc(records, func(a, b provisioning.Record) int { return strings.Compare(a.Key, b.Key) })
+		files, err := archive.Assemble(records, digest) // a crash leaves pieces, and a cluster that needs them says so
+		s.items[digest] = &item{archive: files, isStored: err == nil, keys: keysOf(records)}
+	}
+	return s
+}
+
+func keysOf(records []provisioning.Record) (keys []string) {
+	for _, r := range records {
+		keys = append(keys, r.Key)
+	}
+	return keys
+}
+
+// find is an [archive.Source].
+func (s *shelf) find(digest string) (*archive.Archive, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if it := s.items[digest]; it != nil && it.archive != nil {
+		return it.archive, nil
+	}
+	return nil, fmt.Errorf("%w %.12s", archive.ErrNotStored, digest)
+}
+
+// lend adds the archives that an entry names to the loans of its cluster. The entry gets the shared copies in place of its own.
+func (s *shelf) lend(cluster string, e *entry) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.addLoans(cluster, e.digests())
+	shared := make(archives)
+	for _, digest := range e.Files {
+		it := s.items[digest]
+		if it.archive == nil {
+			it.archive = e.archives[digest]
+		}
+		if it.archive != nil {
+			shared[digest] = it.archive
+		}
+	}
+	e.archives = shared
+}
+
+// lendAll is for a cluster whose entry cannot be read, and so may name any archive.
+func (s *shelf) lendAll(cluster string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.addLoans(cluster, slices.Collect(maps.Keys(s.items)))
+}
+
+func (s *shelf) addLoans(cluster string, digests []string) {
+	for _, digest := range digests {
+		if s.items[digest] == nil {
+			s.items[digest] = new(item)
+		}
+		if !slices.Contains(s.loans[cluster], digest) {
+			s.loans[cluster] = append(s.loans[cluster], digest)
+			s.items[digest].borrowers++
+		}
+	}
+}
+
+// takeBack ends the loans of a cluster, except for some.
+func (s *shelf) takeBack(cluster string, except []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	loans := s.loans[cluster]
+	delete(s.loans, cluster)
+	for _, digest := range loans {
+		if slices.Contains(except, digest) {
+			s.loans[cluster] = append(s.loans[cluster], digest)
+		} else if s.items[digest].borrowers--; s.items[digest].borrowers == 0 {
+			signal(s.freed)
+		}
+	}
+}
+
+// save returns once the store has some archives that are on loan.
+func (s *shelf) save(ctx context.Context, lent archives) error {
+	for _, digest := range slices.Sorted(maps.Keys(lent)) {
+		if s.isStored(digest) { // without a wait for the writes of other archives
+			continue
+		}
+		if err := s.write(ctx, lent[digest]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *shelf) isStored(digest string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.items[digest].isStored
+}
+
+func (s *shelf) write(ctx context.Context, files *archive.Archive) error {
+	if err := s.turn.take(ctx); err != nil {
+		return err
+	}
+	defer s.turn.end()
+	if s.isStored(files.Digest()) {
+		return nil
+	}
+	s.mu.Lock()
+	it := s.items[files.Digest()]
+	s.mu.Unlock()
+	if err := s.deletePieces(ctx, it); err != nil { // another compressor may have left more of them
+		return err
+	}
+	pieces := files.RecordsAt(archivePrefix)
+	it.keys = keysOf(pieces)
+	for _, piece := range pieces {
+		if err := s.commit(ctx, piece); err != nil {
+			return err
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	it.isStored = true
+	return nil
+}
+
+// sweep deletes the archives without a borrower. A cluster that borrows one meanwhile stores it again.
+func (s *shelf) sweep(ctx context.Context) error {
+	if err := s.turn.take(ctx); err != nil {
+		return err
+	}
+	defer s.turn.end()
+	unused := make(map[string]*item)
+	s.mu.Lock()
+	for digest, it := range s.items {
+		if it.borrowers == 0 {
+			unused[digest], it.isStored = it, false
+		}
+	}
+	s.mu.Unlock()
+	for _, digest := range slices.Sorted(maps.Keys(unused)) {
+		if err := s.deletePieces(ctx, unused[digest]); err != nil {
+			return err
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.items, func(digest string, it *item) bool { return unused[digest] != nil && it.borrowers == 0 })
+	return nil
+}
+
+// deletePieces is called in the turn, which guards the keys.
+func (s *shelf) deletePieces(ctx context.Context, it *item) error {
+	for ; len(it.keys) > 0; it.keys = it.keys[1:] {
+		if err := s.commit(ctx, provisioning.Record{Key: it.keys[0]}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *shelf) commit(ctx context.Context, r provisioning.Record) error {
+	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
+	defer cancel()
+	return s.store.commit(ctx, []provisioning.Record{r})
+}
