@@ -34,7 +34,7 @@ AUDITED := ./internal/test/sim/judge ./internal/test/blackbox/wayback ./agents .
            ./internal/test/sim/scenario ./internal/test/sim/crash ./internal/test/blackbox/capacity ./internal/reserve \
            ./internal/test/blackbox/trouble ./internal/test/blackbox/timers ./internal/test/blackbox/protection ./internal/test/sim/trace ./internal/test/blackbox/embedding
 # The packages that run real scripts, and wait for them for minutes.
-WAITING := ./members ./phonehome
+WAITING := ./members ./phonehome ./members/memberstest
 # The slowest of the other packages, which start first.
 SLOWEST := . ./internal/test/blackbox/tasks ./agents/gitea ./fakebackend/... ./phonehome/localmachine ./internal/test/blackbox/together
 # $(call all-but,PACKAGES) is the rest of the root module.
@@ -52,11 +52,11 @@ LONG := TestExhaustiveOneSlot|TestProp_RandomTraces|TestProp_RandomStories|TestE
 # The shell files that make lint checks.
 SHELLCHECKED := .ci/run .ci/install $(wildcard phonehome/scripts/*.sh members/scripts/*.sh internal/shell/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh $(wildcard agents/*.sh) contrib/github/start.sh agents/gitea/start.sh \
                 $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/* internal/test/e2e/cluster/testdata/bin/* internal/test/e2e/cluster/testdata/*/*.sh) internal/tools/tidy.sh cmd/provisiond/demo.sh \
-                $(wildcard cmd/provisiond/examples/*.sh cmd/provisiond/examples/*/*.sh agents/slurm/*.sh) internal/test/e2e/guest/mirror.sh internal/test/e2e/guest/kernel/disk.sh contrib/command/testdata/jobs.sh
+                $(wildcard cmd/provisiond/examples/*.sh cmd/provisiond/examples/*/*.sh agents/slurm/*.sh examples/dbaas/etcd/*.sh) internal/test/e2e/guest/mirror.sh internal/test/e2e/guest/kernel/disk.sh contrib/command/testdata/jobs.sh
 
 # What ONLY can choose. A suite is a target NAME-test, and a benchmark a target bench-NAME.
 SUITES     := providers guest agents queues cluster crash replicas pgstore fleet ssh
-BENCHMARKS := scale stack peers pace capacity pool replicas pgstore service startup programs
+BENCHMARKS := scale stack peers pace capacity pool replicas pgstore service startup programs clusters
 # $(call chosen,NAMES) is ONLY, and stops make if that has a word that is not among NAMES.
 chosen = $(if $(filter-out $(1),$(ONLY)),$(error ONLY="$(ONLY)": choose from $(1)),$(ONLY))
 # $(call unless-skipped,MODULE,TEXT) is TEXT, or nothing if SKIP names the module.
@@ -324,6 +324,11 @@ bench-programs:
 	$(GO) -C cmd/provisiond build -o "$(CURDIR)/bin/provisiond" .
 	$(GO) run ./internal/test/bench/startup -changes quorum,single,task -runs 3 $(BENCHFLAGS) || missed=1; \
 		$(GO) run ./internal/test/bench/fleet -machines 1000 -kinds supervised,shipped && exit $${missed:-0}
+
+# Check that a manager's cost is linear from 100 to 1,000 clusters of five, in virtual time.
+.PHONY: bench-clusters
+bench-clusters:
+	$(GO) test ./clusters -run TestMeasureManyClusters -count 1 -v -timeout 0 -measure
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (default 10s)

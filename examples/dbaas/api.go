@@ -1,0 +1,103 @@
+// This file has the routes for the customers. A real service would also check who is asking.
+
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/clusters"
+	"github.com/swactor/provisioning/members"
+)
+
+// Summary is what a customer sees of a database.
+type Summary struct {
+	Endpoints []string       `json:"endpoints"`
+	Concerns  []string       `json:"concerns,omitempty"`
+	Backup    members.Result `json:"backup,omitzero"`
+	Deleting  bool           `json:"deleting,omitzero"`
+}
+
+func summarize(c clusters.Cluster) Summary {
+	s := Summary{Endpoints: []string{}, Deleting: c.Deleting}
+	if c.Err != nil {
+		s.Concerns = []string{c.Err.Error()}
+		return s
+	}
+	for _, m := range members.List(c.Controller, "etcd") {
+		if m.State == members.Up {
+			s.Endpoints = append(s.Endpoints, m.Host+":2379")
+		}
+	}
+	for _, concern := range members.Concerns(c.Controller, "etcd") {
+		s.Concerns = append(s.Concerns, concern.Text)
+	}
+	s.Backup = members.ResultOf(c.Controller, "backup")
+	return s
+}
+
+// API answers each request with the Summary of its database. With ?wait, it first waits until that is as requested.
+func (s *Service) API() http.Handler {
+	mux := http.NewServeMux()
+	handle := func(pattern string, act func(r *http.Request, name string) error) {
+		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
+			if err := act(r, r.PathValue("name")); err != nil {
+				http.Error(w, err.Error(), statusOf(err))
+				return
+			}
+			s.answer(w, r)
+		})
+	}
+	handle("GET /databases/{name}", func(*http.Request, string) error { return nil })
+	handle("PUT /databases/{name}", func(r *http.Request, name string) error {
+		var db Database
+		body := json.NewDecoder(r.Body)
+		body.DisallowUnknownFields()
+		if err := body.Decode(&db); err != nil {
+			return fmt.Errorf("%w: %w", provisioning.ErrInvalidConfig, err)
+		}
+		return s.PutDatabase(r.Context(), name, db)
+	})
+	handle("PUT /databases/{name}/backups/{id}", func(r *http.Request, name string) error {
+		if _, exists := s.Get(name); !exists {
+			return clusters.ErrNotFound
+		}
+		return s.Backup(r.Context(), name, r.PathValue("id"))
+	})
+	handle("DELETE /databases/{name}", func(r *http.Request, name string) error { return s.Delete(r.Context(), name) })
+	return http.MaxBytesHandler(mux, 4<<10)
+}
+
+func (s *Service) answer(w http.ResponseWriter, r *http.Request) {
+	var err error
+	c, exists := s.Get(r.PathValue("name"))
+	if !exists {
+		err = clusters.ErrNotFound
+	} else if r.URL.Query().Has("wait") {
+		c, err = s.Wait(r.Context(), r.PathValue("name"))
+	}
+	switch {
+	case r.Method == http.MethodDelete && errors.Is(err, clusters.ErrNotFound):
+		w.WriteHeader(http.StatusNoContent)
+	case err != nil:
+		http.Error(w, err.Error(), statusOf(err))
+	default:
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(summarize(c)) // it fails only if the customer has hung up
+	}
+}
+
+func statusOf(err error) int {
+	switch {
+	case errors.Is(err, clusters.ErrNotFound):
+		return http.StatusNotFound
+	case errors.Is(err, provisioning.ErrTeardown), errors.Is(err, clusters.ErrNeedsPerson):
+		return http.StatusConflict
+	case errors.Is(err, provisioning.ErrInvalidConfig):
+		return http.StatusBadRequest
+	}
+	return http.StatusServiceUnavailable // every request is safe to repeat
+}

@@ -1,0 +1,21 @@
+module github.com/swactor/provisioning/examples/dbaas
+
+go 1.26.0
+
+replace github.com/swactor/provisioning => ../..
+
+replace github.com/swactor/provisioning/contrib/boltstore => ../../contrib/boltstore
+
+require (
+	github.com/stretchr/testify v1.12.1
+	github.com/swactor/provisioning v0.0.0-20261231073316-7a8066898c67
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261231073316-7a8066898c67
+)
+
+require (
+	go.etcd.io/bbolt v1.5.1 // indirect
+	go.yaml.in/yaml/v3 v3.0.5 // indirect
+	golang.org/x/sys v0.49.0 // indirect
+)
+
+require pgregory.net/rapid v1.3.0
