@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"testing"
+	"testing/cryptotest"
 	"testing/synctest"
 	"time"
 
@@ -36,6 +37,7 @@ func putDatabase(ctx context.Context, manager *clusters.Manager, customer string
 }
 
 func TestADatabaseOutlastsAPowerCut(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1) // the same run IDs each time, so that the faults repeat
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 12*time.Hour) // or a wait in vain would never end
 		defer cancel()

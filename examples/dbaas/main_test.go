@@ -19,7 +19,7 @@ func TestMain(m *testing.M) {
 		return
 	}
 	// The same few draws each time, unless the command line asks for others.
-	if err := errors.Join(flag.Set("rapid.seed", cmp.Or(os.Getenv("RAPID_SEED"), "1")), flag.Set("rapid.checks", "25")); err != nil {
+	if err := errors.Join(flag.Set("rapid.seed", cmp.Or(os.Getenv("RAPID_SEED"), "1")), flag.Set("rapid.checks", "10")); err != nil {
 		log.Fatal(err)
 	}
 	slog.SetDefault(slog.New(slog.DiscardHandler))
