@@ -56,13 +56,14 @@ type programFacts struct {
 	budget        int                 // how many machines may be down at once
 
 	// These are from the last look.
-	holdUp        string // why no batch begins
-	lags          bool   // a machine lacks the wanted command or hooks
-	oldRuns       bool   // a machine of the batch still runs its last release
-	bootWorks     bool   // a machine is healthy with the command of its BootSpec
-	hasWitness    bool   // a machine has had the chance to report a program that the store does not know
-	someFail      bool   // see hasFailed
-	drainsWorkers bool   // the next batch waits for the workers of scalers (M19)
+	forgotten     []string // the tokens of the machines that no slot remembers
+	holdUp        string   // why no batch begins
+	lags          bool     // a machine lacks the wanted command or hooks
+	oldRuns       bool     // a machine of the batch still runs its last release
+	bootWorks     bool     // a machine is healthy with the command of its BootSpec
+	hasWitness    bool     // a machine has had the chance to report a program that the store does not know
+	someFail      bool     // see hasFailed
+	drainsWorkers bool     // the next batch waits for the workers of scalers (M19)
 	neighbors
 }
 

@@ -71,6 +71,9 @@ func TestRareChanges(t *testing.T) {
 		"the majority needs a member with a bad program and an old image": 446,
 		"all founders freeze before a program has worked":                 5900523,
 		"a working machine fetches a correction before the broken one":    5300049,
+		"only a forgotten head has the later program":                     5900888,
+		"a member that was taken back is drained for its old image":       5900938,
+		"a halt leaves one rank with the new image and program":           5900980,
 	} {
 		v := play(t, changeStories.Example(number), nil)
 		require.Empty(t, v.first, name)

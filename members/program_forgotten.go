@@ -1,0 +1,41 @@
+// This file learns which programs the forgotten machines of a group run (M20).
+//
+// After a restore, such a machine may be the only one that has run the latest program. The backend refuses its reports,
+// because no slot has it. Its successor would then start with the program of the backup.
+
+package members
+
+import (
+	"net/http"
+	"slices"
+)
+
+// noteForgotten collects the tokens of those machines. A task has rules of its own; see task_restore.go.
+func (t *tenant) noteForgotten() {
+	if t.forgotten = nil; t.Task != nil {
+		return
+	}
+	for _, key := range slices.Concat(t.orphans, root.Forgotten(t.controller.Driver())) {
+		if groupOf(key.Node) == t.ID {
+			t.forgotten = append(t.forgotten, key.Token())
+		}
+	}
+}
+
+// HearForgotten implements [managed.Tenant].
+func (t *tenant) HearForgotten(token string, r *http.Request) {
+	t.keeper.mu.Lock()
+	isOurs := slices.Contains(t.forgotten, token)
+	t.keeper.mu.Unlock()
+	if !isOurs {
+		return
+	}
+	if r.Body = http.MaxBytesReader(nil, r.Body, maxReport); r.ParseForm() != nil {
+		return
+	}
+	if report, err := parseReport(r.PostForm); err == nil { // it may also be a request for the script
+		t.keeper.mu.Lock()
+		defer t.keeper.mu.Unlock()
+		t.notePrograms(&report)
+	}
+}
