@@ -167,7 +167,7 @@ guest-test:
 # Take jobs through the sleep and the networks of a laptop, in real time (needs what guest-test needs).
 .PHONY: laptop-test
 laptop-test:
-	cd internal/test/e2e/guest && tree=$$(./debian.sh) && GUEST_TREE=$$tree $(GO) test -count 1 -parallel 32 -timeout 30m ./laptop -verify
+	cd internal/test/e2e/guest && tree=$$(./debian.sh) && GUEST_TREE=$$tree $(GO) test -count 1 -parallel 32 -timeout 30m ./laptop ./lifetime -verify
 
 # Test each kind of shutdown on Debian 12 and 13 (needs what guest-test needs).
 .PHONY: shutdown-test

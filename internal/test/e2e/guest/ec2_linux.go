@@ -47,6 +47,11 @@ func (c *EC2) All() []Instance {
 func (c *EC2) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	for at, i := range c.instances {
+		if i.IsOff() { // the provider asks for that, except in a quorum
+			c.instances[at].State = "terminated"
+		}
+	}
 	action, answer := r.FormValue("Action"), ""
 	switch action {
 	case "DescribeImages":

@@ -24,6 +24,7 @@ import (
 	gce "github.com/swactor/provisioning/contrib/gce"
 	"github.com/swactor/provisioning/contrib/sshboot/providertest"
 	"github.com/swactor/provisioning/internal/test/e2e/guest"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/members"
 	"github.com/swactor/provisioning/phonehome"
 )
@@ -112,6 +113,9 @@ func TestAMachineWhoseSetupHangsPowersOff(t *testing.T) {
 
 // The first timer has ten hours, so only an answer can have set the one that ends the machine. The command is not root.
 func TestAKeptMachinePowersOffWithoutTheService(t *testing.T) {
+	if !verify.Full() {
+		t.Skip("it takes minutes; run it with -verify")
+	}
 	eachCloud(t, func(t *testing.T, kind cloudKind) {
 		var isDown atomic.Bool
 		mux := http.NewServeMux()
