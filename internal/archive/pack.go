@@ -153,7 +153,8 @@ func (s *selection) tooLarge() error {
 }
 
 func (s *selection) pack() (*Archive, error) {
-	var packed limitedBuffer
+	const entryOverhead = 1 << 10 // of a header and a line of the manifest
+	packed := limitedBuffer(make([]byte, 0, min(MaxSize, s.size+s.size/1000+int64(len(s.headers)+1)*entryOverhead)))
 	var m manifest
 	compressor := gzip.NewWriter(&packed)
 	w := tar.NewWriter(compressor)
@@ -171,7 +172,10 @@ func (s *selection) pack() (*Archive, error) {
 	if err = errors.Join(err, w.Close(), compressor.Close()); err != nil {
 		return nil, err
 	}
-	return newArchive(slices.Concat(packed.pieces...), m, s.leftOut), nil
+	if len(packed) < cap(packed)*3/4 {
+		packed = bytes.Clone(packed)
+	}
+	return newArchive(packed, m, s.leftOut), nil
 }
 
 // write adds an entry to w and to m.
@@ -207,18 +211,15 @@ func (s *selection) write(w *tar.Writer, h *tar.Header, m *manifest) error {
 
 var errFull = errors.New("the archive is full")
 
-// limitedBuffer takes at most MaxSize bytes. It keeps them in pieces, because a slice that grows would leave several times
-// its size as garbage.
-type limitedBuffer struct {
-	pieces [][]byte
-	size   int
-}
+// limitedBuffer takes at most MaxSize bytes. Give it its room in advance, because a slice that grows would leave several
+// times its size as garbage.
+type limitedBuffer []byte
 
 func (b *limitedBuffer) Write(p []byte) (int, error) {
-	if b.size += len(p); b.size > MaxSize {
+	if len(*b)+len(p) > MaxSize {
 		return 0, errFull
 	}
-	b.pieces = append(b.pieces, bytes.Clone(p))
+	*b = append(*b, p...)
 	return len(p), nil
 }
 

@@ -52,3 +52,7 @@ type Hooks[Config, Driver, Key, Kind any, Group ~string] struct {
 
 // Root holds the Hooks. The root package sets it when it is initialized.
 var Root any
+
+// ArchivePrefix begins the keys of the memos that hold the files of programs. They are large, and nobody modifies them.
+// So a controller does not copy them, and stores them ahead of all other changes, in small commits.
+const ArchivePrefix = "members//archives/"
