@@ -3,8 +3,10 @@ package clusters_test
 import (
 	"context"
 	"crypto/rand"
+	"io/fs"
 	"testing"
 	"testing/cryptotest"
+	"testing/fstest"
 	"testing/synctest"
 	"time"
 
@@ -18,7 +20,7 @@ import (
 	"github.com/swactor/provisioning/phonehome"
 )
 
-// docs/embedding.md has both functions.
+// docs/embedding.md has these functions.
 
 func putDatabase(ctx context.Context, manager *clusters.Manager, customer string, size int) ([]members.Member, error) {
 	program := &members.Program{Commands: members.Commands{Command: []string{"mydb"}, Health: []string{"mydb-ping"}}}
@@ -36,10 +38,29 @@ func putDatabase(ctx context.Context, manager *clusters.Manager, customer string
 	return members.List(cluster.Controller, "db"), nil
 }
 
+func train(ctx context.Context, manager *clusters.Manager, customer string, code fs.FS, resultDir string) (members.Result, error) {
+	err := manager.Update(ctx, customer, func(spec *clusters.Spec) error {
+		spec.Groups["train"] = clusters.Group{Machines: provisioning.NodeGroupSpec{Count: 4}, Members: members.Group{
+			Membership: members.Gang,
+			Program:    &members.Program{Files: code, Commands: members.Commands{Command: []string{"python", "train.py"}}},
+			Task:       &members.Task{MaxDuration: 6 * time.Hour, Outputs: resultDir},
+		}}
+		return nil
+	})
+	if err != nil {
+		return members.Result{}, err
+	}
+	cluster, err := manager.Wait(ctx, customer, "train")
+	if err != nil {
+		return members.Result{}, err
+	}
+	return members.ResultOf(cluster.Controller, "train"), nil
+}
+
 func TestADatabaseOutlastsAPowerCut(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1) // the same run IDs each time, so that the faults repeat
 	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), 12*time.Hour) // or a wait in vain would never end
+		ctx, cancel := context.WithTimeout(t.Context(), 12*time.Hour) // in virtual time, so that a stuck test fails
 		defer cancel()
 		cloud := fakebackend.New(fakebackend.Config{DistinctAddresses: true, OnCall: fakebackend.Random(1, 0.1)})
 		home := phonehome.Config{URL: "https://service.test/home", Secret: []byte(rand.Text() + rand.Text())}
@@ -68,5 +89,9 @@ func TestADatabaseOutlastsAPowerCut(t *testing.T) {
 		after, err := putDatabase(ctx, manager, "acme", 3)
 		require.NoError(t, err)
 		require.Equal(t, before, after)
+
+		result, err := train(ctx, manager, "acme", fstest.MapFS{"train.py": {}}, t.TempDir())
+		require.NoError(t, err)
+		require.Equal(t, 4, result.Done)
 	})
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/archive"
+	"github.com/swactor/provisioning/internal/custody"
 )
 
 // shelf lends archives to clusters. The loans are not stored, because the entries name the archives.
@@ -146,10 +147,8 @@ func (s *shelf) write(ctx context.Context, files *archive.Archive) error {
 	}
 	pieces := files.RecordsAt(archivePrefix)
 	it.keys = keysOf(pieces)
-	for _, piece := range pieces {
-		if err := s.commit(ctx, piece); err != nil {
-			return err
-		}
+	if err := s.commit(ctx, pieces); err != nil {
+		return err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -184,16 +183,20 @@ func (s *shelf) sweep(ctx context.Context) error {
 
 // deletePieces is called in the turn, which guards the keys.
 func (s *shelf) deletePieces(ctx context.Context, it *item) error {
-	for ; len(it.keys) > 0; it.keys = it.keys[1:] {
-		if err := s.commit(ctx, provisioning.Record{Key: it.keys[0]}); err != nil {
+	var deletions []provisioning.Record
+	for _, key := range it.keys {
+		deletions = append(deletions, provisioning.Record{Key: key})
+	}
+	return s.commit(ctx, deletions)
+}
+
+func (s *shelf) commit(ctx context.Context, records []provisioning.Record) error {
+	for batch := range slices.Chunk(records, custody.PiecesPerCommit) {
+		limited, cancel := context.WithTimeout(ctx, commitTimeout)
+		err := s.store.commit(limited, batch)
+		if cancel(); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-func (s *shelf) commit(ctx context.Context, r provisioning.Record) error {
-	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
-	defer cancel()
-	return s.store.commit(ctx, []provisioning.Record{r})
 }

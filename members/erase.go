@@ -10,7 +10,7 @@ import (
 )
 
 // Erase destroys the machines of a quorum with their data. It takes two steps to lose data, so give the group a count of 0
-// first, or take it out of the shape. Erase returns once the order is stored, and is safe to repeat.
+// first. Erase returns once the order is stored, and is safe to repeat.
 //
 // The error wraps [provisioning.ErrInvalidConfig] if the group is desired or is no quorum, or if the cluster is paused. After
 // [provisioning.ErrControllerClosed] or the cause of ctx, the machines may still be erased.

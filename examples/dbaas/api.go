@@ -25,7 +25,6 @@ func summarize(c clusters.Cluster) Summary {
 	s := Summary{Endpoints: []string{}, Deleting: c.Deleting}
 	if c.Err != nil {
 		s.Concerns = []string{c.Err.Error()}
-		return s
 	}
 	for _, m := range members.List(c.Controller, "etcd") {
 		if m.State == members.Up {
@@ -62,9 +61,6 @@ func (s *Service) API() http.Handler {
 		return s.PutDatabase(r.Context(), name, db)
 	})
 	handle("PUT /databases/{name}/backups/{id}", func(r *http.Request, name string) error {
-		if _, exists := s.Get(name); !exists {
-			return clusters.ErrNotFound
-		}
 		return s.Backup(r.Context(), name, r.PathValue("id"))
 	})
 	handle("DELETE /databases/{name}", func(r *http.Request, name string) error { return s.Delete(r.Context(), name) })
@@ -72,11 +68,8 @@ func (s *Service) API() http.Handler {
 }
 
 func (s *Service) answer(w http.ResponseWriter, r *http.Request) {
-	var err error
-	c, exists := s.Get(r.PathValue("name"))
-	if !exists {
-		err = clusters.ErrNotFound
-	} else if r.URL.Query().Has("wait") {
+	c, err := s.Get(r.PathValue("name"))
+	if r.URL.Query().Has("wait") {
 		c, err = s.Wait(r.Context(), r.PathValue("name"))
 	}
 	switch {

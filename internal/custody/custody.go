@@ -56,3 +56,6 @@ var Root any
 // ArchivePrefix begins the keys of the memos that hold the files of programs. They are large, and nobody modifies them.
 // So a controller does not copy them, and stores them ahead of all other changes, in small commits.
 const ArchivePrefix = "members//archives/"
+
+// PiecesPerCommit keeps such a commit below the 1.5 MiB that etcd takes by default.
+const PiecesPerCommit = 16

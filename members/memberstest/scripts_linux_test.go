@@ -94,7 +94,7 @@ func story(t *testing.T, provider phonehome.Provider, home phonehome.Config, con
 	require.Eventually(t, func() bool { return read("seen") != before }, 5*time.Minute, time.Second)
 	c = deploy("job", "three", members.Group{WaitForAddress: true, Task: &members.Task{MaxRestarts: 1, Outputs: dir}})
 	result := members.ResultOf(c, "job")
-	require.Equal(t, []any{1, 1, "setup,job,job,"}, []any{result.Done, result.Failures, read("a/job/latest/0/past")})
+	require.Equal(t, []any{1, 1, "setup,job,job,"}, []any{result.Done, result.Failures, read(string(c.Status().RunID) + "/job/latest/0/past")})
 	return read("seen")
 }
 
