@@ -82,30 +82,23 @@ type limits struct {
 	term        term
 }
 
-const keepLimits = "swactor_left=keep\nswactor_timer=keep\n"
-
 // term changes whenever a machine whose reports are held has to get its limits anew.
 type term struct {
-	period  int64
+	period  int64 // by the time of day, because the clock of the controller stands still while the store fails
 	isFinal bool
 }
 
 func (t *tenant) limitsOf(m *machine) (l limits) {
 	tasks := t.timingTasks()
-	if t.removed && m.timer > 0 { // the service may end before it has given the machine back
-		return limits{assignments: keepLimits}
-	}
-	if len(tasks) == 0 {
+	isLeftOver := t.removed && m.timer > 0 // the service may end before it has given the machine back
+	if len(tasks) == 0 && !isLeftOver {
 		return l
 	}
-	l.term = term{period: int64(t.now / instant(renewalPeriod)), isFinal: t.Task != nil && t.isFinal()}
-	// The machine may know of a later run than the store does.
-	if slices.ContainsFunc(tasks, func(task *tenant) bool { return !task.isCurrent() && (task == t || !task.serving) }) {
-		l.assignments = keepLimits
-		return l
-	}
-	if t.task.Clearing { // the machine is of the last run, and must not get the time of this one
-		l.assignments = "swactor_left=keep\n" + assignSeconds("swactor_timer", max(m.timer, t.leastTimer(&m.report)))
+	l.term = term{period: t.wall.UnixNano() / int64(renewalPeriod), isFinal: t.Task != nil && t.isFinal()}
+	// The machine may know of a later run than the store does. While a run clears, it is of the last one.
+	mayBeOld := func(task *tenant) bool { return !task.isCurrent() && (task == t || !task.serving) }
+	if isLeftOver || t.task.Clearing || slices.ContainsFunc(tasks, mayBeOld) {
+		l.assignments = t.keepLimits(&m.report)
 		return l
 	}
 	l.assignments = assignSeconds("swactor_timer", t.timerOf(&m.report))
@@ -113,6 +106,19 @@ func (t *tenant) limitsOf(m *machine) (l limits) {
 		l.assignments += assignSeconds("swactor_left", t.timeLeftInRun())
 	}
 	return l
+}
+
+// keepLimits leaves a machine the limits that it has, except that its timer must not run out while the service answers.
+func (t *tenant) keepLimits(r *report) string {
+	const keepDeadline = "swactor_left=keep\n"
+	least := leastIdleTimer
+	if r.running || r.unsent {
+		least = t.leastTimer(r)
+	}
+	if r.timer > 0 && r.timer < least {
+		return keepDeadline + assignSeconds("swactor_timer", least)
+	}
+	return keepDeadline + "swactor_timer=keep\n"
 }
 
 func assignSeconds(name string, d time.Duration) string {
@@ -144,10 +150,12 @@ func (t *tenant) replaceExpired() {
 	if !t.Sidecar || !slices.ContainsFunc(tasks, hasNewRun) {
 		return
 	}
+	// A task that has given its machines back no longer knows when the timers end. But a mistake costs nothing before any work has begun.
+	isUnused := !slices.ContainsFunc(tasks, (*tenant).mayBeAtWork)
 	for _, m := range t.machines {
 		mayLive := func(task *tenant) bool { return !t.hasEndedItself(task.expiry, m) }
-		if !slices.ContainsFunc(tasks, mayLive) {
-			t.deliver(m, provisioning.NodeLost, "its timer has ended it while the service was away")
+		if isUnused && t.hasVanished(m) || !slices.ContainsFunc(tasks, mayLive) {
+			t.deliver(m, provisioning.NodeLost, "it is silent and no longer listed, as after the end of its timer")
 		}
 	}
 }
