@@ -110,7 +110,7 @@ func TestMeasureManyClusters(t *testing.T) {
 	moreCPU, moreMemory, laterApply := costOf(t, 1000)
 	verify.AtMost(t, "CPU time for ten times the clusters", moreCPU/cpu, 15)
 	verify.AtMost(t, "memory for ten times the clusters", moreMemory/memory, 15)
-	verify.AtMost(t, "CPU time of an Apply among ten times the clusters", laterApply/apply, 1.5) // two runs differ by that much
+	verify.AtMost(t, "CPU time of an Apply among ten times the clusters", laterApply/apply, 1.5) // this allows for noise
 }
 
 func TestClustersShareTheMemoryOfAnArchive(t *testing.T) {

@@ -50,10 +50,11 @@ func parseRelease(text string) (r release, revision int64, err error) {
 type programFacts struct {
 	program programs.Memo
 	// storedProgram is the memo that the store is known to have. A machine gets only a release of this one.
-	storedProgram programs.Memo
-	programs      map[string]*packed  // that machines may fetch, by their digests
-	platforms     []programs.Platform // of the desired spec
-	budget        int                 // how many machines may be down at once
+	storedProgram  programs.Memo
+	programs       map[string]*packed  // that machines may fetch, by their digests
+	platforms      []programs.Platform // of the desired spec
+	resumesRollout bool                // an earlier keeper has begun a change
+	budget         int                 // how many machines may be down at once
 
 	// These are from the last look.
 	forgotten     []string // the tokens of the machines that no slot remembers

@@ -74,6 +74,8 @@ func TestRareChanges(t *testing.T) {
 		"only a forgotten head has the later program":                     5900888,
 		"a member that was taken back is drained for its old image":       5900938,
 		"a halt leaves one rank with the new image and program":           5900980,
+		"a group gets its first program before any machine has worked":    6700323,
+		"the first machine with a program is off when the service starts": 6700427,
 	} {
 		v := play(t, changeStories.Example(number), nil)
 		require.Empty(t, v.first, name)
