@@ -12,7 +12,10 @@ import (
 // their outputs are delivered. The result is then [Result.Canceled], unless the run was over already. The task stays
 // ended until [Retry] or a new version, so a second call does no harm.
 //
-// Cancel waits until c runs and the end is stored. The machines are gone once [ResultOf] says Ended, which a pause of c delays.
+// A run that has succeeded keeps that result, even if its outputs have yet to arrive. It may have done so while no controller
+// ran, so a new one gives the machines up to 30 seconds to report. No command starts meanwhile.
+//
+// Cancel waits until c runs and the request is stored. The machines are gone once [ResultOf] says Ended, which a pause of c delays.
 // If you call it before c runs, nothing is rented for the task.
 //
 // The error wraps [provisioning.ErrInvalidConfig] if the group is no task. Otherwise it is [provisioning.ErrControllerClosed]
@@ -47,20 +50,35 @@ func (t *tenant) followCancel() {
 		t.cancelsIn = nil
 		t.tellWaiters() // there may be nothing new to store
 	}
+	if t.task.isCanceling() && !t.mayHearOfSuccess() {
+		t.endAsCanceled()
+	}
 }
 
 // cancelRun also ends a desired run that has yet to begin, as in a pause.
 func (v *view) cancelRun() {
 	if v.version != "" && !v.hasDesiredRun() {
 		v.beginRun(false)
+		v.endAsCanceled()
 	}
+	v.task.KeepsNone = v.task.Version != ""
+}
+
+// isCanceling reports whether the run has to end, and only waits to learn whether it has succeeded.
+func (t *taskMemo) isCanceling() bool { return t.KeepsNone && !t.Over }
+
+// mayHearOfSuccess reports whether all commands that the run still lacks may have exited with 0 already.
+func (v *view) mayHearOfSuccess() bool {
+	return v.succeedsWith(func(m *machine) bool {
+		if m.heard {
+			return v.deliversItsSuccess(m)
+		}
+		return v.mayHaveSucceeded(m) && !m.leaves() && !v.hasListened(silentAfter)
+	})
+}
+
+func (v *view) endAsCanceled() {
 	t := &v.task
-	if t.Version == "" {
-		return
-	}
-	if t.KeepsNone = true; t.Over {
-		return
-	}
 	if t.MachinesSince.IsZero() {
 		t.MachinesSince = v.wall.Round(0)
 	}

@@ -102,6 +102,8 @@ func (v *view) whyNotStart(m *machine) string {
 	switch {
 	case v.isOverdue():
 		return "the time of its task is over"
+	case v.task.isCanceling():
+		return "its task is canceled"
 	case v.countsAllFailures() && v.needIsDown: // that try would fail, and would count
 		return "a group that it needs is not healthy"
 	case v.pausesAfterFault(m), v.Membership == Gang && slices.ContainsFunc(v.machines, v.pausesAfterFault):

@@ -5,6 +5,7 @@ package tasks
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -83,4 +84,30 @@ func TestCancelEndsARunThatWaitsForTheLastMachines(t *testing.T) {
 		w.pass(3 * minute)
 		w.expect(130, 3, 3)
 	})
+}
+
+func TestCancelKeepsASuccessThatNobodyHasHeardOf(t *testing.T) {
+	for name, c := range map[string]struct {
+		exit, want int
+		cut        time.Duration
+	}{"a success": {0, 0, 10 * second}, "a failure": {7, 130, 10 * second}, "no report": {0, 130, minute}} {
+		t.Run(name, func(t *testing.T) {
+			playEachKindWithNewScript(t, func(w *world, kind members.Membership) {
+				w.addTask(2, kind, members.Task{MaxRestarts: 3})
+				w.exit = func(m *machine) (int, bool) { return c.exit, m.age() >= 4*minute }
+				w.settle(2)
+				m := w.in("g-1")
+				w.stop()
+				w.pass(10 * minute)
+				m.cut = true
+				w.start()
+				w.cancel()
+				w.restart()
+				w.pass(c.cut)
+				m.cut = false
+				w.pass(5 * minute)
+				w.expect(c.want, 2, 2)
+			})
+		})
+	}
 }
