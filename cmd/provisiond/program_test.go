@@ -300,3 +300,17 @@ version: 3`)
 	assert.Contains(t, s.refuses("check", "-rent", "web"), "cat: missing")
 	assert.Empty(t, s.machines())
 }
+
+func TestCheckRentLooksForTheProgramOfAText(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`
+  typo: {files: app, command: ./trian.sh --fast, task: {}}
+  mode: {files: app, command: ./train.sh, task: {}}
+  script: {files: app, command: cd elsewhere && ./train.sh, task: {}}
+version: 3`)
+	s.putAll("app/train.sh", "true")
+	require.NoError(t, os.Chmod(s.path("app/train.sh"), 0o644))
+	assert.Contains(t, s.refuses("check", "-rent", "typo"), "./trian.sh: not found")
+	assert.Contains(t, s.refuses("check", "-rent", "mode"), "./train.sh: not executable")
+	assert.Contains(t, s.run("check", "-rent", "script"), "it has sh; no other program was looked for")
+}

@@ -41,6 +41,19 @@ func (w *words) ReadText(text string) {
 	*w = words{"sh", "-ec", text}
 }
 
+// execOfName matches a text that begins by running a program whose name needs no expansion.
+var execOfName = regexp.MustCompile(`^exec ([\w./][\w./+-]*)(?:\s|$)`)
+
+// program returns what a command begins with. For a text that does more than to run one program, that is the shell.
+func (w words) program() string {
+	if len(w) == 3 && w[0] == "sh" && w[1] == "-ec" {
+		if found := execOfName.FindStringSubmatch(w[2]); found != nil {
+			return found[1]
+		}
+	}
+	return w[0]
+}
+
 // textAt returns the value of a key if that is a text, and otherwise "".
 func (r *reader) textAt(key string) (text string) {
 	visit(r.values, "", strings.Split(key, "."), func(_ string, value any) { text, _ = value.(string) })
