@@ -78,6 +78,8 @@ func TestCancelWithAndWithoutAService(t *testing.T) {
 	assert.Contains(t, s.refuses("cancel", "train"), "never run")
 	s.launch("run", "-until-done")
 	s.awaitStarts(1)
+	_, stderr := s.exits(125, "run", "-until-done", "-retry")
+	assert.Contains(t, stderr, "runs this file already")
 	assert.Contains(t, s.refuses("cancel", "web"), "is no task")
 	assert.Contains(t, s.run("cancel", "train"), "is canceled")
 	assert.Empty(t, s.machines())
@@ -182,4 +184,41 @@ groups:
 	s.run("cancel", "train")
 	assert.Equal(t, 130, s.awaitExit())
 	assert.Contains(t, s.log(), "no machine was billed")
+}
+
+func TestCancelKeepsAnUnheardSuccessDespiteATypingError(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`
+  train:
+    task: {outputs: results}
+    command: 'touch DIR/began; until [ -e DIR/finish ]; do sleep 0.2; done; touch "$SWACTOR_OUTPUTS/model"'
+version: 3`)
+	s.edit("results}", "results")
+	assert.Contains(t, s.refuses("cancel", "train"), "Nothing is canceled")
+	s.edit("results", "results}")
+	s.launch("run", "-until-done")
+	s.await("the command has started", func() bool { return s.has("began") })
+	s.kill()
+	s.touch("finish")
+	s.await("the command has exited", func() bool {
+		return exec.Command("grep", "-rq", "--include=log", "has exited with status 0", s.path("provisiond.state/machines")).Run() == nil
+	})
+	const hint = `run -until-done.* fetches the rest`
+	assert.Regexp(t, hint, s.refuses("status"))
+	_, stderr := s.exits(0, "logs", "train")
+	assert.Regexp(t, hint, stderr)
+
+	s.edit("results}", "results")
+	assert.Regexp(t, "has succeeded already.*its outputs are in", s.run("cancel", "train"))
+	assert.True(t, s.has("results/train/latest/0/model"))
+	assert.Empty(t, s.machines())
+}
+
+func TestAJobNamesItsFailedSetup(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups("  train: {setup: exit 4, command: sleep 600, task: {maxRestarts: 0, outputs: results}}\nversion: 3")
+	assert.Contains(t, s.refuses("plan"), "the plan is complete")
+	_, stderr := s.exits(4, "run", "-until-done")
+	assert.Contains(t, stderr, "the setup has failed")
+	assert.Contains(t, stderr, "no output files")
 }

@@ -81,12 +81,26 @@ func (in *invocation) showStored(ctx context.Context) error {
 	for _, slot := range billed {
 		fmt.Fprintln(in.out, " ", display.Printable(slot.String()))
 	}
+	var hasOpenRun bool
 	for i, task := range tasks {
 		if task.State == progress.Waiting && !task.Result.Began.IsZero() {
 			tasks[i].State = "unknown" // its commands may well be running
+			hasOpenRun = true
 		}
 	}
-	return errors.Join(tasksErr, tasks.print(in.out))
+	err = errors.Join(tasksErr, tasks.print(in.out))
+	if hasOpenRun {
+		fmt.Fprintln(in.out, "A task may have gone on since the service stopped;", in.howToResume(file))
+	}
+	return err
+}
+
+func (in *invocation) howToResume(file *config.File) string {
+	command := "run -until-done"
+	if file.CheckEnds() != nil {
+		command = "run"
+	}
+	return in.commandLine(command) + " fetches the rest of its output, and its result"
 }
 
 // countUnknown returns the count for the headline of a service whose store lacks machines, such as "0 known and

@@ -160,6 +160,27 @@ func (path BoltFile) Own(ctx context.Context) (*Ownership, error) {
 	return &Ownership{Store: store, View: ReadOnly{store}, Lease: context.Background(), Release: store.Close}, nil
 }
 
+// SoleBoltFile is a BoltFile for a process that must not stand by.
+type SoleBoltFile struct{ BoltFile }
+
+// readerPatience outlasts a command that only reads the file, such as status.
+const readerPatience = 2 * time.Second
+
+// Own returns [provisioning.ErrInUse] if another process keeps the file.
+func (f SoleBoltFile) Own(ctx context.Context) (*Ownership, error) {
+	brief, cancel := context.WithTimeout(ctx, readerPatience)
+	defer cancel()
+	owned, err := f.BoltFile.Own(brief)
+	switch {
+	case ctx.Err() != nil:
+	case errors.Is(err, provisioning.ErrInUse):
+		return nil, provisioning.ErrInUse
+	case errors.Is(err, context.DeadlineExceeded): // the file is free, and only slow to open
+		return f.BoltFile.Own(ctx)
+	}
+	return owned, err
+}
+
 // explainDamage adds the remedy to the error of a damaged bolt file, and returns any other as it is.
 func explainDamage(err error) error {
 	if !errors.Is(err, provisioning.ErrStoreCorrupt) {
