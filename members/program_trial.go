@@ -86,6 +86,18 @@ func (v *view) hasFailed(m *machine) bool {
 	return m.crashes >= maxExits || m.unwell.hasRun(v.patienceWith(m), v.now) && !v.mayCure(m)
 }
 
+// mostHaveWorked reports whether most machines have been healthy for as long as M5 counts exits. The faults of the others
+// are then their own, and do not prolong the trial of a needed group.
+func (v *view) mostHaveWorked() bool {
+	working := 0
+	for _, m := range v.machines {
+		if m.passes(v.now) && m.wellAt.since(m.wellSince) >= exitWindow {
+			working++
+		}
+	}
+	return working > len(v.machines)/2
+}
+
 // patienceWith gives a first start and a setup as much time as a boot has.
 func (v *view) patienceWith(m *machine) time.Duration {
 	switch {

@@ -76,6 +76,7 @@ func TestRareChanges(t *testing.T) {
 		"a halt leaves one rank with the new image and program":           5900980,
 		"a group gets its first program before any machine has worked":    6700323,
 		"the first machine with a program is off when the service starts": 6700427,
+		"one member is faulty during the trial of its head":               6700747,
 	} {
 		v := play(t, changeStories.Example(number), nil)
 		require.Empty(t, v.first, name)
