@@ -17,7 +17,7 @@
 // # Adding a trace of members
 //
 // Write the story and its commands into a file in members/testdata/traces, and name that file under its law in
-// members/doc.go. `go test ./members -run TestTraces -update` adds the output. Check that against the law, because it only
+// members/laws.go. `go test ./members -run TestTraces -update` adds the output. Check that against the law, because it only
 // shows what the code does.
 
 package members
@@ -65,7 +65,7 @@ func TestTraces(t *testing.T) {
 }
 
 func TestTheLawsNameEachTraceAndNoOther(t *testing.T) {
-	doc, err := os.ReadFile("doc.go")
+	doc, err := os.ReadFile("laws.go")
 	require.NoError(t, err)
 	var named []string
 	for _, name := range regexp.MustCompile(`[a-z-]+\.txt`).FindAllString(string(doc), -1) {
