@@ -236,6 +236,9 @@ func TestScript_AMachineOfAnEarlierReleaseNeverGoesBackToItsBoot(t *testing.T) {
 	for release, membership := range map[string]Membership{"8c218144": "", "85e4f813": Quorum} {
 		t.Run(release, func(t *testing.T) {
 			p := &Program{Commands: Commands{Command: commandOf(`$(cat "$SWACTOR_FILES/conf") ${PWD##*/}`)}, Files: tree{"conf": "new"}.fs()}
+			if membership == Quorum {
+				p.Health = []string{"true"}
+			}
 			l := newLab(t, []Group{{ID: "db", Edition: 3, Membership: membership, Program: p}}, []int{1}, []Commands{{Command: commandOf("old")}})
 			l.release = release
 			l.old.Store(true)
