@@ -32,6 +32,10 @@ func AnswerAsEmptyAccount(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, "<DescribeImagesResponse><imagesSet><item><imageId>ami-0a1b2c3d</imageId></item></imagesSet></DescribeImagesResponse>")
 	case action == "DescribeLaunchTemplateVersions":
 		fmt.Fprintf(w, "<%sResponse><launchTemplateVersionSet><item/></launchTemplateVersionSet></%[1]sResponse>", action)
+	case action == "DescribeSecurityGroups": // a group that admits SSH, as the manual asks for
+		fmt.Fprintf(w, "<%sResponse><securityGroupInfo><item><ipPermissions><item><ipProtocol>tcp</ipProtocol>"+
+			"<fromPort>22</fromPort><toPort>22</toPort><ipRanges><item><cidrIp>0.0.0.0/0</cidrIp></item></ipRanges>"+
+			"</item></ipPermissions></item></securityGroupInfo></%[1]sResponse>", action)
 	case r.Header.Get("X-Amz-Target") == "AmazonSSM.GetParameter":
 		fmt.Fprint(w, `{"Parameter": {"Value": "ami-0a1b2c3d"}}`)
 	case action != "":

@@ -4,7 +4,9 @@ import (
 	"bufio"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -22,9 +24,14 @@ func TestALogAtTheEndOfAPipelineIsNotShipped(t *testing.T) {
 	terminal, err := pipeline.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, pipeline.Start())
+	// tee writes to the terminal first, so wait for the file too. A file that grows cannot be packed.
 	_, err = writer.WriteString("a line\n")
 	require.NoError(t, err)
 	require.True(t, bufio.NewScanner(terminal).Scan())
+	require.Eventually(t, func() bool {
+		log, err := os.Stat(filepath.Join(dir, "service.log"))
+		return err == nil && log.Size() > 0
+	}, time.Minute, time.Millisecond)
 	assert.Equal(t, "only-read service.log train.py", shipped(t, packing.Source{Dir: dir}), "it is the log of another program")
 
 	defer func(stderr *os.File) { os.Stderr = stderr }(os.Stderr)
