@@ -62,6 +62,7 @@ func (o *outside) Load(context.Context) iter.Seq2[provisioning.Record, error] {
 func TestAManagerSurvivesAFaultAtAnyCommit(t *testing.T) {
 	defer slog.SetLogLoggerLevel(slog.SetLogLoggerLevel(slog.LevelError + 1))
 	path, config := filepath.Join(t.TempDir(), "store"), pgstore.Config{Pool: newPostgres(t).pool("postgres"), Name: "clusters", Lease: time.Minute}
+	require.NoError(t, pgstore.Migrate(t.Context(), config.Pool))
 	for name, open := range map[string]func() (realStore, error){
 		"boltstore": func() (realStore, error) { return boltstore.Open(path) },
 		"pgstore":   func() (realStore, error) { return pgstore.Open(t.Context(), config) },
@@ -94,6 +95,7 @@ func TestAManagerSurvivesAFaultAtAnyCommit(t *testing.T) {
 func TestAManagerEndsWithItsLease(t *testing.T) {
 	t.Parallel()
 	db, cloud := newPostgres(t), fakebackend.New(fakebackend.Config{})
+	require.NoError(t, pgstore.Migrate(t.Context(), db.pool("postgres")))
 	start := func() (*clusters.Manager, <-chan error) {
 		store, err := pgstore.OpenWait(t.Context(), pgstore.Config{Pool: db.pool("postgres"), Name: "clusters"})
 		require.NoError(t, err)
