@@ -171,7 +171,7 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 		mayLeaveMachines := r.EndsItself() && f.hasLastLines()
 		needsService := r.Billed > 0 && !mayLeaveMachines || t.Status().PauseReason != "" // it pauses itself for machines that the store lacks
 		isIdle := slices.ContainsFunc(r.Tasks(), func(task progress.Task) bool { return !task.Result.IdleUntil.IsZero() })
-		f.hasSeenWork = f.hasSeenWork || r.Billed > 0 && !isIdle || slices.ContainsFunc(r.Tasks(), isUnderWay)
+		f.hasSeenWork = f.hasSeenWork || r.Billed > 0 && !isIdle || slices.ContainsFunc(r.Tasks(), f.hasRunHere)
 		onlyKeepsMachines = haveEnded && isIdle
 		if haveEnded && !needsService {
 			if hasSaidSo := hasWarned && isIdle; !f.hasSeenWork && !hasSaidSo && f.watch.HasSeenTasks() { // a person who has corrected a downloaded script expects a new run
@@ -212,6 +212,11 @@ func (f *Finisher) explainStay(isIdle bool) {
 }
 
 func isUnderWay(task progress.Task) bool { return !task.Result.Began.IsZero() && !task.Result.Over }
+
+// hasRunHere also counts a run that has begun and ended between two looks, as when it is canceled at once.
+func (f *Finisher) hasRunHere(task progress.Task) bool {
+	return isUnderWay(task) || task.Result.Began.After(f.story.beganAt)
+}
 
 func hadMachinesBefore(tasks []progress.Task, at time.Time) bool {
 	return slices.ContainsFunc(tasks, func(task progress.Task) bool {
