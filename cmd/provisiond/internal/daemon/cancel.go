@@ -29,7 +29,7 @@ func (s *Service) cancelAhead(t *leader.Term) {
 		return
 	}
 	ended, cancel := context.WithCancel(context.Background())
-	cancel() // Cancel then notes the wish, and does not wait
+	cancel() // so that Cancel records the request and returns at once
 	if err := members.Cancel(ended, t.Controller, s.cancels); err != nil && !errors.Is(err, context.Canceled) {
 		slog.Warn("cannot cancel the task", "group", s.cancels, "error", err)
 	}

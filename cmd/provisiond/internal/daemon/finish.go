@@ -171,7 +171,8 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 		mayLeaveMachines := r.EndsItself() && f.hasLastLines()
 		needsService := r.Billed > 0 && !mayLeaveMachines || t.Status().PauseReason != "" // it pauses itself for machines that the store lacks
 		isIdle := slices.ContainsFunc(r.Tasks(), func(task progress.Task) bool { return !task.Result.IdleUntil.IsZero() })
-		f.hasSeenWork = f.hasSeenWork || r.Billed > 0 && !isIdle || slices.ContainsFunc(r.Tasks(), f.hasRunHere)
+		hasBusyMachines := r.Billed > 0 && !isIdle
+		f.hasSeenWork = f.hasSeenWork || hasBusyMachines || slices.ContainsFunc(r.Tasks(), f.hasRunHere)
 		onlyKeepsMachines = haveEnded && isIdle
 		if haveEnded && !needsService {
 			if hasSaidSo := hasWarned && isIdle; !f.hasSeenWork && !hasSaidSo && f.watch.HasSeenTasks() { // a person who has corrected a downloaded script expects a new run

@@ -12,7 +12,7 @@ import (
 	"github.com/swactor/provisioning/internal/lifecycle"
 )
 
-// Bill remembers each machine that it is told of, so it is for a process that ends. The zero value is ready to use, and
+// Bill keeps a record of every machine, so do not use it in a long-lived service. The zero value is ready to use, and
 // its methods are safe for concurrent use.
 type Bill struct {
 	mu      sync.Mutex
