@@ -53,6 +53,15 @@ type Hooks[Config, Driver, Key, Kind any, Group ~string] struct {
 // Root holds the Hooks. The root package sets it when it is initialized.
 var Root any
 
+// Memos is a controller, or what a [MemoReader] has found.
+type Memos[Record any] interface{ Memos(prefix string) []Record }
+
+// MemoReader returns the memos of a store, and writes nothing. A run that has been torn down has none.
+type MemoReader[Store, Record any] func(context.Context, Store) (Memos[Record], error)
+
+// RootMemos holds the MemoReader. The root package sets it too.
+var RootMemos any
+
 // ArchivePrefix begins the keys of the memos that hold the files of programs. They are large, and nobody modifies them.
 // So a controller does not copy them, and stores them ahead of all other changes, in small commits.
 const ArchivePrefix = "members//archives/"
