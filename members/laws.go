@@ -380,7 +380,8 @@
 //     reboots, hangs or ends its script. Such a share ends the whole task if all others have been silent for their tolerance.
 //   - An on-demand machine that is off or gone may have been taken too, so it takes twelve of those. It takes twenty spot
 //     machines that end without a notice, each less than 10 minutes after its command has started.
-//   - A failure, a notice, a later preemption and the drain of a machine that still reports each break the row.
+//   - These counts are reset when the command fails, when the provider gives notice, when a spot machine ends after
+//     those 10 minutes, and when a machine that still reports is drained.
 //   - A task fails after HaltAfter machines if none has come up, or if the provider keeps calling each of its specs invalid.
 //     In edition 3, the same goes for its sidecar, and a sidecar whose [Program] never works fails it too.
 //   - It fails if its rollout halts and the fallback has other work, because that would run the last job.
