@@ -1,20 +1,17 @@
 // Package cli has the commands of provisiond. It reads the command line, calls the package that does the work, and
 // prints the result.
 //
-// A new command gets a file of its own, and a row in the table and in the usage of commands.go. Nothing here runs a
-// controller, and no other package knows a flag.
+// A new command gets a file of its own, and a row in the table of commands.go, from which its help and its completion are
+// generated. Nothing here runs a controller, and no other package knows a flag.
 package cli
 
 import (
 	"context"
 	"errors"
-	"flag"
-	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -50,20 +47,20 @@ type invocation struct {
 
 // Main runs the command of [os.Args], and exits unless it has succeeded. examples has the directory of that name.
 func Main(examples fs.FS) {
-	in, err := parseArgs(os.Args[1:])
-	switch {
-	case errors.Is(err, flag.ErrHelp):
-		fmt.Print(usage)
+	if len(os.Args) == 4 && os.Args[1] == completionRequest {
+		answerShell(os.Stdout, examples, os.Args[2], os.Args[3])
 		return
-	case err != nil:
-		fmt.Fprintf(os.Stderr, "provisiond: %v\n\n%s", err, usage)
+	}
+	in, err := parseArgs(os.Args[1:])
+	if err != nil {
+		printMisuse(os.Stderr, err)
 		os.Exit(statusOfMisuse(os.Args[1:]))
 	}
 	in.in, in.out, in.examples = os.Stdin, os.Stdout, examples
 	in.log.apply(os.Stderr)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
-	if err := commands[in.command].run(ctx, in); err != nil {
+	if err := findCommand(in.command).run(ctx, in); err != nil {
 		in.log.printFailure(err)
 		os.Exit(in.statusOf(err))
 	}
@@ -86,58 +83,6 @@ func statusOfMisuse(args []string) int {
 		return progress.NoResult
 	}
 	return 2
-}
-
-// parseArgs takes the flags before, between and after the words.
-func parseArgs(args []string) (*invocation, error) {
-	in := &invocation{}
-	flags := flag.NewFlagSet("provisiond", flag.ContinueOnError)
-	flags.SetOutput(io.Discard)
-	flags.StringVar(&in.path, "config", "", "")
-	flags.BoolVar(&in.version, "version", false, "")
-	in.log.addFlags(flags)
-	var words []string
-	for {
-		if err := flags.Parse(args); err != nil {
-			return nil, err
-		}
-		if flags.NArg() == 0 {
-			break
-		}
-		words, args = append(words, flags.Arg(0)), flags.Args()[1:]
-		if own := commands[words[0]].flags; own != nil && len(words) == 1 {
-			own(flags, in)
-		}
-	}
-	if in.version {
-		words = []string{"version"}
-	}
-	if len(words) == 0 {
-		return nil, errors.New("a command is missing")
-	}
-	c, known := commands[words[0]]
-	switch {
-	case slices.Contains([]string{"help", "usage"}, words[0]):
-		return nil, flag.ErrHelp
-	case !known:
-		return nil, fmt.Errorf("there is no command %q", words[0])
-	case c.argument == "" && len(words) > 1:
-		return nil, fmt.Errorf("%s takes no argument, but got %q", words[0], words[1])
-	case c.optional && len(words) > 2:
-		return nil, fmt.Errorf("%s takes at most one %s", words[0], c.argument)
-	case c.optional && len(words) == 1:
-	case c.argument != "" && len(words) != 2:
-		return nil, fmt.Errorf("%s needs one %s", words[0], c.argument)
-	case c.argument != "":
-		in.argument = words[1]
-	}
-	in.command = words[0]
-	if in.path == "" {
-		in.path = defaultFile(in.command)
-	}
-	var err error
-	in.path, err = filepath.Abs(in.path)
-	return in, err
 }
 
 func defaultFile(command string) string {

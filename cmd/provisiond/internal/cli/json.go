@@ -1,4 +1,4 @@
-// This file has the flag -json of plan and hosts.
+// This file has the flag -json of plan, status and hosts.
 
 package cli
 
@@ -9,7 +9,9 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/display"
 )
 
-func jsonFlag(f *flag.FlagSet, in *invocation) { f.BoolVar(&in.json, "json", false, "") }
+func jsonFlag(f *flag.FlagSet, in *invocation) {
+	f.BoolVar(&in.json, "json", false, "print JSON, for scripts")
+}
 
 // printJSON prints a document that is also safe to show on a terminal.
 func (in *invocation) printJSON(document any) error {

@@ -34,13 +34,13 @@ type logSettings struct {
 
 func (l *logSettings) addFlags(flags *flag.FlagSet) {
 	l.format = textLog
-	flags.Func("log-format", "", func(value string) error {
+	flags.Func("log-format", "log in this `FORMAT`: text, logfmt or json", func(value string) error {
 		if l.format = logFormat(value); l.format != textLog && l.format != logfmtLog && l.format != jsonLog {
 			return errors.New("write text, logfmt or json")
 		}
 		return nil
 	})
-	flags.Func("log-level", "", func(value string) error {
+	flags.Func("log-level", "log from this `LEVEL` up: debug, info, warn or error", func(value string) error {
 		if l.hasLevel = true; l.level.UnmarshalText([]byte(value)) != nil {
 			return errors.New("write debug, info, warn or error")
 		}

@@ -5,10 +5,15 @@ package cli
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 
 	"github.com/swactor/provisioning/cmd/provisiond/internal/control"
 )
+
+func restartFlags(f *flag.FlagSet, in *invocation) {
+	f.BoolVar(&in.together, "together", false, "restart all at once, even during a pause")
+}
 
 func restart(ctx context.Context, in *invocation) error {
 	route, order := "restart", "in turn"
