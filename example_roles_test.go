@@ -3,10 +3,47 @@ package provisioning_test
 import (
 	"context"
 	"fmt"
+	"log"
+	"time"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
 )
+
+// Rent two machines with Decide, a ClusterDriver and an Executor, without a Controller.
+func Example_threeRoles() {
+	check := func(err error) {
+		if err != nil {
+			log.Fatal(err)
+		}
+	}
+	shape := provisioning.ClusterShape{RunID: "demo", Generation: 1, Groups: []provisioning.NodeGroupSpec{{GroupID: "worker", Count: 2}}}
+
+	// Decide computes the next step for each machine, here for an empty cluster.
+	desired, err := provisioning.Expand(shape)
+	check(err)
+	for _, action := range provisioning.Decide(&provisioning.ClusterState{}, desired, time.Now()).Actions {
+		fmt.Println(action.Kind, action.Node)
+	}
+
+	// The driver records such steps. The executor calls the provider, and delivers the results.
+	driver, err := provisioning.NewClusterDriver(shape, provisioning.Config{})
+	check(err)
+	executor, err := provisioning.NewExecutor(fakebackend.New(fakebackend.Config{}), provisioning.ExecutorConfig{Deliver: driver.Deliver})
+	check(err)
+	for !driver.Converged(shape.Generation) {
+		_, err := driver.DriveUntilBlocked(time.Now(), executor)
+		check(err)
+		time.Sleep(time.Millisecond) // a real loop waits for a result, or until driver.RequeueAt
+	}
+	check(executor.Close(context.Background()))
+	fmt.Println(len(driver.Billed()), "machines are running")
+
+	// Output:
+	// Insert worker-0
+	// Insert worker-1
+	// 2 machines are running
+}
 
 // Decide needs no driver and no provider, so a test can ask it about any state. Here one
 // worker is ready, and two are desired: first with the same image, and then with another.

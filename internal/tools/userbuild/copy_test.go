@@ -3,6 +3,7 @@
 package userbuild
 
 import (
+	"fmt"
 	"os"
 	"regexp"
 	"strings"
@@ -27,20 +28,24 @@ func copyOut(t *testing.T, env []string, dir string) {
 	run(t, service, env, "go", "build", "./...")
 }
 
-// runReadme runs the first program of the README and compares its output.
+// runReadme runs the programs of the README and compares their output.
 func runReadme(t *testing.T, env []string) {
-	block := regexp.MustCompile("(?s)<!-- example: ExampleController -->\n```go\n(.*?)```").FindSubmatch(readFile(t, root+"/README.md"))
-	if block == nil {
-		t.Fatal("the README has no ExampleController")
+	source := `package service
+import ("context"; "fmt"; "log"; "time"; "` + repository + `"; "` + repository + `/fakebackend")
+`
+	examples := []string{"ExampleController", "Example_threeRoles"}
+	for i, name := range examples {
+		block := regexp.MustCompile("(?s)<!-- example: " + name + " -->\n```go\n(.*?)```").FindSubmatch(readFile(t, root+"/README.md"))
+		if block == nil {
+			t.Fatal("the README has no", name)
+		}
+		source += fmt.Sprintf("func Example_program%d() {\n%s}\n", i, block[1])
 	}
 	service := t.TempDir()
-	write(t, service+"/readme_test.go", `package service
-import ("context"; "fmt"; "log"; "`+repository+`"; "`+repository+`/fakebackend")
-func Example() {
-`+string(block[1])+"}\n")
+	write(t, service+"/readme_test.go", source)
 	run(t, service, env, "go", "mod", "init", "example.com/service")
 	run(t, service, env, "go", "get", repository+"@"+released)
-	if out := run(t, service, env, "go", "test", "-v", "."); !strings.Contains(out, "--- PASS: Example") {
-		t.Errorf("the program did not run:\n%s", out)
+	if out := run(t, service, env, "go", "test", "-v", "."); strings.Count(out, "--- PASS: Example") != len(examples) {
+		t.Errorf("a program did not run:\n%s", out)
 	}
 }
