@@ -20,7 +20,7 @@ import (
 	"github.com/swactor/provisioning/phonehome"
 )
 
-// docs/embedding.md has these functions.
+// README.md shows putDatabase, and docs/embedding.md links to the rest.
 
 func putDatabase(ctx context.Context, manager *clusters.Manager, customer string, size int) ([]members.Member, error) {
 	program := &members.Program{Commands: members.Commands{Command: []string{"mydb"}, Health: []string{"mydb-ping"}}}

@@ -1,4 +1,4 @@
-// This file has the test of a service that docs/embedding.md shows.
+// This file has the test of a service that docs/embedding.md links to.
 
 package service_test
 
