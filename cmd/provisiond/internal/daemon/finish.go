@@ -153,12 +153,14 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 			f.retries = !retryTasks(ctx, t, r.Tasks())
 			continue
 		}
-		if f.latest.Swap(&r) == nil && len(t.Fleet.Directories()) == 0 { // it resumes a run
+		isFirstLook := f.latest.Swap(&r) == nil
+		if resumesRun := isFirstLook && len(t.Fleet.Directories()) == 0; resumesRun {
 			for _, note := range t.Fleet.DirectoryNotes(ctx, "") {
 				slog.Warn(note + " The interrupted run goes on without it; -retry starts over with it.")
 			}
 		}
-		if t.Fleet.File.Store.Postgres.IsSet() && !hasNamedOtherHosts && hadMachinesBefore(r.Tasks(), stoodByAt) {
+		mayLackOutput := t.Fleet.File.Store.Postgres.IsSet() && hadMachinesBefore(r.Tasks(), stoodByAt)
+		if mayLackOutput && !hasNamedOtherHosts {
 			hasNamedOtherHosts = true
 			slog.Warn(`if another host has led during this run, the output lacks what only that host has received; "provisiond logs" prints it there`)
 		}
@@ -169,13 +171,17 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 		haveEnded := !slices.ContainsFunc(r.Groups, func(g progress.Group) bool { return g.Phase != progress.Settled })
 		f.story.follow(haveEnded)
 		mayLeaveMachines := r.EndsItself() && f.hasLastLines()
-		needsService := r.Billed > 0 && !mayLeaveMachines || t.Status().PauseReason != "" // it pauses itself for machines that the store lacks
+		mustGiveBack := r.Billed > 0 && !mayLeaveMachines
+		hasUnknownMachines := t.Status().PauseReason != "" // it pauses itself for machines that the store lacks
+		needsService := mustGiveBack || hasUnknownMachines
 		isIdle := slices.ContainsFunc(r.Tasks(), func(task progress.Task) bool { return !task.Result.IdleUntil.IsZero() })
 		hasBusyMachines := r.Billed > 0 && !isIdle
 		f.hasSeenWork = f.hasSeenWork || hasBusyMachines || slices.ContainsFunc(r.Tasks(), f.hasRunHere)
 		onlyKeepsMachines = haveEnded && isIdle
 		if haveEnded && !needsService {
-			if hasSaidSo := hasWarned && isIdle; !f.hasSeenWork && !hasSaidSo && f.watch.HasSeenTasks() { // a person who has corrected a downloaded script expects a new run
+			repeatsOldResult := !f.hasSeenWork && f.watch.HasSeenTasks()
+			hasSaidSo := hasWarned && isIdle
+			if repeatsOldResult && !hasSaidSo { // a person who has corrected a downloaded script expects a new run
 				slog.Warn(nothingHasRun)
 			}
 			return true, outcome
