@@ -38,7 +38,7 @@ var (
 
 	// plainWord matches the words that need no quotes in any shell, and cannot be taken for a flag. No others are
 	// offered, because some names come from a provider or a job system, and bash puts them on the line as they are.
-	plainWord = regexp.MustCompile(`^\w[\w./-]*$`)
+	plainWord = regexp.MustCompile(`^[\w/][\w./-]*$`)
 )
 
 // offerKind says whether the shell gets a list of words, or has to complete a path itself.
@@ -89,8 +89,10 @@ func (o offer) print(out io.Writer) {
 
 // complete returns what may replace the word at the cursor.
 func complete(ctx context.Context, examples fs.FS, toCursor, wholeLine string) offer {
-	args := shellWords(toCursor)[1:]
-	if len(args) == 0 {
+	args, endsInRedirection := shellArgs(toCursor)
+	if endsInRedirection {
+		return offer{kind: fileNames}
+	} else if len(args) == 0 {
 		return offer{}
 	}
 	p, typed := scan(args[:len(args)-1]), args[len(args)-1]
@@ -98,7 +100,8 @@ func complete(ctx context.Context, examples fs.FS, toCursor, wholeLine string) o
 	if offers == nil {
 		return offer{}
 	}
-	path := cmp.Or(scan(shellWords(wholeLine)[1:]).in.path, p.in.path, defaultFile(p.word(0))) // -config may follow the cursor
+	allArgs, _ := shellArgs(wholeLine)
+	path := cmp.Or(scan(allArgs).in.path, p.in.path, defaultFile(p.word(0))) // -config may follow the cursor
 	all := offers(ctx, &invocation{path: path, examples: examples})
 
 	matches, seen := offer{kind: all.kind}, make(map[string]bool)

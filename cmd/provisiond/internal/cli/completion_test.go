@@ -53,6 +53,8 @@ func TestCompletionWithoutAService(t *testing.T) {
 		"run -log-level=w":      "-log-level=warn",
 		"run -config ":          "files",
 		"run --config=a":        "files",
+		"status > ":             "files",
+		"logs 2>log w":          "web",
 		"backup ":               "directories",
 		"check -rent ":          "web train",
 		"logs -f ":              "web train",
@@ -80,7 +82,7 @@ func TestCompletionOffersOnlyPlainNames(t *testing.T) {
 	enterSite(t)
 	serveSocket(t, func(w http.ResponseWriter, r *http.Request) {
 		assert.Equal(t, http.MethodGet, r.Method)
-		slots := []slotView{{Node: "web-0", Agent: "cpu3.lab", State: "two\nlines\x1b"}}
+		slots := []slotView{{Node: "web-0", Agent: "cpu3.lab", State: "two\nlines\x1b"}, {Node: "/orphans-0"}}
 		for _, name := range []string{"$(date)", "`date`", "a b", "a;b", "a\nb", "a\n", "*", "~", "-force", "a\x1b[2J", "web-0"} {
 			slots = append(slots, slotView{Node: name, Agent: name})
 		}
@@ -88,7 +90,7 @@ func TestCompletionOffersOnlyPlainNames(t *testing.T) {
 	})
 	var out strings.Builder
 	complete(t.Context(), nil, "provisiond drain ", "").print(&out)
-	assert.Equal(t, "words\nweb-0\ttwo lines\ncpu3.lab\tthe agent of web-0\n", out.String())
+	assert.Equal(t, "words\nweb-0\ttwo lines\ncpu3.lab\tthe agent of web-0\n/orphans-0\t\n", out.String())
 }
 
 func TestCompletionUsesTheFileIfTheServiceHangs(t *testing.T) {
@@ -109,7 +111,7 @@ func TestCompletionNamesItsShells(t *testing.T) {
 	assert.EqualError(t, err, `there is no completion for "csh"; choose bash, zsh or fish`)
 }
 
-func TestShellWords(t *testing.T) {
+func TestShellArgs(t *testing.T) {
 	t.Setenv("HOME", "/my home")
 	for line, want := range map[string][]string{
 		``:                           {""},
@@ -118,6 +120,7 @@ func TestShellWords(t *testing.T) {
 		`~/a "${HOME}"b $HOME/c`:     {"/my home/a", "/my homeb", "/my home/c"},
 		`'$HOME' \$HOME '~/' $(a) \`: {"$HOME", "$HOME", "~/", "$(a)", `\`},
 	} {
-		assert.Equal(t, want, shellWords(line), line)
+		args, _ := shellArgs(" provisiond " + line)
+		assert.Equal(t, want, args, line)
 	}
 }

@@ -8,24 +8,32 @@ import (
 	"strings"
 )
 
-var leadingVariable = regexp.MustCompile(`^\$(\w+|\{\w+\})`)
+const shellSpaces = " \t\n"
 
-// shellWords knows what people write in a path: quotes, backslashes, "~/" and environment variables. All else stays text.
-// It returns at least one word. The last one is empty if the line ends with a space.
-func shellWords(line string) (words []string) {
-	const spaces = " \t\n"
-	line = strings.TrimLeft(strings.ReplaceAll(line, "\\\n", ""), spaces)
-	for {
-		word, rest := cutShellWord(line, spaces)
-		if words = append(words, word); rest == "" {
-			return words
+var (
+	leadingVariable    = regexp.MustCompile(`^\$(\w+|\{\w+\})`)
+	leadingRedirection = regexp.MustCompile(`^[\d&]?[<>]+\s*`)
+)
+
+// shellArgs returns the words after the name of the program, without redirections such as "2>log". The last word is
+// empty if the line ends with a space.
+func shellArgs(line string) (args []string, endsInRedirection bool) {
+	_, line = cutShellWord(strings.TrimLeft(strings.ReplaceAll(line, "\\\n", ""), shellSpaces))
+	for line != "" {
+		line = strings.TrimLeft(line, shellSpaces)
+		operator := leadingRedirection.FindString(line)
+		word, rest := cutShellWord(line[len(operator):])
+		if operator == "" {
+			args = append(args, word)
 		}
-		line = strings.TrimLeft(rest, spaces)
+		line, endsInRedirection = rest, operator != ""
 	}
+	return args, endsInRedirection
 }
 
-// cutShellWord reads up to the first of the separators that is not quoted.
-func cutShellWord(line, separators string) (word, rest string) {
+// cutShellWord reads up to the first space that is not quoted. It knows what people write in a path: quotes,
+// backslashes, "~/" and environment variables. Everything else stays text.
+func cutShellWord(line string) (word, rest string) {
 	if strings.HasPrefix(line, "~/") {
 		line = "$HOME" + line[1:]
 	}
@@ -47,7 +55,7 @@ func cutShellWord(line, separators string) (word, rest string) {
 			word += next
 		case next == "'", next == `"`:
 			quote = next
-		case strings.Contains(separators, next):
+		case strings.Contains(shellSpaces, next):
 			return word, line
 		default:
 			word += next

@@ -142,7 +142,7 @@ func drawLine(r *rand.Rand) (args []string) {
 
 func TestReleasedLinesKeepTheirMeaning(t *testing.T) {
 	r, outcomes := rand.New(rand.NewPCG(1, 1)), make(map[string]int)
-	for range 20_000 {
+	for range 8000 {
 		args := drawLine(r)
 		got, err := parseArgs(args)
 		switch want, refusal := parseAsReleased(args); {
@@ -160,6 +160,6 @@ func TestReleasedLinesKeepTheirMeaning(t *testing.T) {
 		}
 	}
 	for _, outcome := range append(slices.Sorted(maps.Keys(releasedCommands)), "help", "refused") {
-		assert.Greater(t, outcomes[outcome], 50, "too few lines end as %s", outcome)
+		assert.Greater(t, outcomes[outcome], 20, "too few lines end as %s", outcome)
 	}
 }

@@ -14,7 +14,7 @@ _provisiond() {
 			# shellcheck disable=SC2034 # bash shows no descriptions
 			while IFS=$'\t' read -r word description; do
 				# In -flag=value, bash usually replaces only the value.
-				[[ $2 == *=* ]] || word=${word#*=}
+				[[ $COMP_WORDBREAKS != *=* ]] || word=${word#*=}
 				COMPREPLY+=("$word")
 			done
 			;;
