@@ -51,7 +51,7 @@ SAMPLED := ./members $(PROOFS)
 LONG := TestExhaustiveOneSlot|TestProp_RandomTraces|TestProp_RandomStories|TestExhaustiveWithLists|TestLadderMutants|TestSoak|Test.*LeavesNothingOnTheHeap|TestFromJournal|TestProp_StoriesRepeat
 # The shell files that make lint checks.
 SHELLCHECKED := .ci/run .ci/install $(wildcard phonehome/scripts/*.sh members/scripts/*.sh internal/shell/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh $(wildcard agents/*.sh) contrib/github/start.sh agents/gitea/start.sh \
-                $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/* internal/test/e2e/cluster/testdata/bin/* internal/test/e2e/cluster/testdata/*/*.sh) internal/tools/tidy.sh cmd/provisiond/demo.sh \
+                $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/* internal/test/e2e/cluster/testdata/bin/* internal/test/e2e/cluster/testdata/*/*.sh) internal/tools/tidy.sh cmd/provisiond/demo.sh cmd/provisiond/internal/cli/completions/provisiond.bash \
                 $(wildcard cmd/provisiond/examples/*.sh cmd/provisiond/examples/*/*.sh agents/slurm/*.sh examples/dbaas/etcd/*.sh) internal/test/e2e/guest/mirror.sh internal/test/e2e/guest/kernel/disk.sh contrib/command/testdata/jobs.sh
 
 # What ONLY can choose. A suite is a target NAME-test, and a benchmark a target bench-NAME.
