@@ -47,7 +47,7 @@ type Hooks[Config, Driver, Key, Kind any, Group ~string] struct {
 	AwaitsList func(*Driver, Group) bool
 
 	// These are kinds of observations, which observation.go of the root package describes.
-	Adopt, Heard, Rebooted, TakeBack Kind
+	Adopt, Heard, Rebooted, TakeBack, Missed Kind
 }
 
 // Root holds the Hooks. The root package sets it when it is initialized.
