@@ -131,6 +131,7 @@
 //   - A machine of a head or a sidecar first waits until the tasks that need it are over. The scalers that need it then
 //     give their machines back after their jobs, as in M13.
 //   - It stays up meanwhile, and comes back if the change is undone. [Retry] undoes a drain.
+//   - A member of a quorum waits for the drains of the scaled workers that know no other member.
 //   - A fault, a notice and [provisioning.Controller.Lost] do not wait. Neither does a machine that is down for as long as in M13.
 //   - A task has no maximum age, does not return to a better alternative, and has no fallback, so its rollout never halts.
 //
@@ -276,6 +277,7 @@
 //   - An exit, a reboot, a rank that leaves or a new count ends it for all.
 //   - So does a hang: a rank that has failed its checks for the tolerance of its group.
 //   - Until its first good check of the round, a rank has the BootstrapTimeout in place of the tolerance, and at least 30 minutes.
+//   - In edition 3, a rank that is silent for 2 minutes while others report is replaced at once if its provider calls it lost.
 //   - When a round ends, the ranks that stay get SIGTERM, and go on reporting.
 //   - After [Group.StopTimeout], by default 2 minutes, they get SIGKILL, with a line in the log of the machine.
 //   - A rank gets at most 2 minutes if it was failing its checks, or once it has failed them for the tolerance.

@@ -37,6 +37,8 @@ type Rules struct {
 	FailsWithSidecar bool
 	// StopsRanksAlike gives a rank that leaves the same time to stop as those that stay.
 	StopsRanksAlike bool
+	// LooksUpSilentRanks asks the provider about a silent rank, so that a gang waits no tolerance for a machine that is gone.
+	LooksUpSilentRanks bool
 	// EndsWholeTry ends all that a command has started whenever the command ends, in the order of a drain.
 	EndsWholeTry bool
 	// SeparatesOutput keeps the output of a task apart from the lines of the scripts, and from that of its earlier runs.
@@ -70,6 +72,7 @@ func RulesOf(edition int) Rules {
 		PausesRestarts:     true,
 		FailsWithSidecar:   true,
 		StopsRanksAlike:    true,
+		LooksUpSilentRanks: true,
 		EndsWholeTry:       true,
 		SeparatesOutput:    true,
 		OwnDirectory:       true,

@@ -13,7 +13,6 @@ var ceilings = map[limit]int{
 	// WorkersThatNeedAHead
 	cutOutlastsDrain: 25,  // 0 in 150
 	replacedHead:     235, // 13 in 90
-	movedQuorum:      45,  // 0 in 90
 	headIsOff:        25,  // 0 in 150
 	downHead:         25,  // 0 in 150
 	orphanedJob:      110, // 4 in 90

@@ -77,6 +77,9 @@ func TestRareChanges(t *testing.T) {
 		"a group gets its first program before any machine has worked":    6700323,
 		"the first machine with a program is off when the service starts": 6700427,
 		"one member is faulty during the trial of its head":               6700747,
+		"the correction of a single database needs a new image":           6700110,
+		"a rank vanishes between a backup and its restore":                6700125,
+		"a member hangs before the check of all breaks":                   6700916,
 	} {
 		v := play(t, changeStories.Example(number), nil)
 		require.Empty(t, v.first, name)
@@ -323,7 +326,21 @@ func (w *world) tendProgram(g *group) {
 			w.restartGroup(g, false)
 		case strings.Contains(c.Text, "drain that machine if it is at fault"):
 			w.drainFaulty(g, c.Text)
+			w.backport(g)
 		}
+	}
+}
+
+// backport corrects a program that needs a new image, which a single database cannot get.
+func (w *world) backport(g *group) {
+	lacksImage := func(m *machine) bool {
+		return m.hasDisk() && m.disk.installed == g.wanted.code && m.image.number < g.wanted.code.leastImage
+	}
+	if g.role == quorumRole && g.size() == 1 && g.count(lacksImage) > 0 {
+		w.verdict.seen[correction]++
+		c := g.newCode(code{})
+		c.leastImage = 0
+		w.ship(g, build{c, g.wanted.hooks})
 	}
 }
 

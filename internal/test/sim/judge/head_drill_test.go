@@ -37,6 +37,12 @@ var headDrills = []struct {
 		shows:  plannedMinute,
 	},
 	{
+		name: "a rollout of a quorum during a job", head: quorumRole, editions: edition3,
+		system: schedulerSetting{drain: closes, head: &headSetting{}},
+		steps:  []step{{incident: "new image of the head"}, {wait: 14 * time.Minute, incident: "cancel all"}},
+		shows:  lastHeadMinute,
+	},
+	{
 		name: "a teardown during a job", head: quorumRole,
 		system: schedulerSetting{drain: closes, head: &headSetting{inTeardown: step{incident: "deploy", wait: 2 * time.Minute, lasts: time.Minute}}},
 		shows:  heldByNewProcess,
@@ -57,6 +63,13 @@ var headDrills = []struct {
 		system: schedulerSetting{drain: closes, head: &headSetting{maxExits: 1, exitsAlone: true}},
 		steps:  []step{{incident: "head that restarts in place"}, {wait: 5 * time.Minute, incident: "cancel all"}},
 		shows:  forgivenExit,
+	},
+	{
+		name: "a head that restarts while the service is down", head: headRole,
+		system: schedulerSetting{drain: closes, head: &headSetting{maxExits: 1, exitsAlone: true}},
+		steps: []step{{incident: "deploy", lasts: 4 * time.Minute}, {wait: time.Minute, incident: "head that restarts in place"},
+			{wait: 8 * time.Minute, incident: "cancel all"}},
+		shows: restartedAgent,
 	},
 	{
 		name: "a worker that keeps exiting", head: headRole,

@@ -31,8 +31,6 @@ var (
 	cutOutlastsDrain = loss("a job of a plain queue is killed if a network cut outlasts its drain")
 	// A head that has failed may never take a result again. The earlier editions have to stay as they are.
 	replacedHead = loss("a job loses its result if its head is replaced for a fault or before edition 3")
-	// This is a fault: the scaler knows the addresses that a worker has, but the turns of a quorum do not wait for its job.
-	movedQuorum = loss("a job loses its result if a quorum replaces all the members that its worker knows")
 	// Its provider lists it as dead, which is how a head that will never be back looks too.
 	headIsOff = goneHead + ", and is switched off"
 	// Nobody can tell whether it will come back, and the workers cannot be drained without it.
@@ -61,7 +59,7 @@ var (
 var (
 	// The failure comes within blindTime of the turn, so no report shows it yet.
 	unseenFailure = loss("a quorum loses its majority if a member fails just before the turn of another")
-	// Nothing tells the members that work from the one that hangs, and the new program may be the cure for all of them.
+	// No working check has shown which member hangs, and the new program may be the cure for all of them.
 	blindRestart = loss("a restart can cost a quorum its majority if its check is broken and another member hangs")
 	// Their last reports are younger than lastReportTime, so nothing shows the loss yet.
 	lossInTurn = loss("a leaving member's disk is destroyed if the others have lost theirs in the last seconds")
@@ -204,8 +202,8 @@ const (
 	yieldInOutage limit = "a few machines are replaced although only the job system is at fault"
 	// A scaler cannot rent a second machine to test the list, and would keep a hung agent for good.
 	loneAgent limit = "a false list is believed in a group of one machine"
-	// Nothing shows the service why the agent has exited.
-	unseenOutage limit = "an exit counts, because the head is back before the service has looked"
+	// A hang leaves no record, so nothing shows the service why the agent has exited.
+	unseenOutage limit = "an exit counts, because a head that hung is back before the service has looked"
 	// It may need that time to save its work.
 	slowRank limit = "a gang is billed while a healthy rank takes its whole drain to stop"
 	// It cannot run meanwhile, and nobody knows how long that will last.

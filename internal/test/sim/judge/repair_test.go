@@ -198,8 +198,7 @@ func (m *machine) canRecover() bool {
 func (w *world) canNeverLeave(m *machine) bool {
 	if m.group.size() == 1 {
 		isDue := m.image != m.group.image || m.retired
-		needsImage := m.disk.installed != nil && m.image.number < m.disk.installed.leastImage // its correction has come with a new one
-		return w.accepts(loneMember, isDue && (w.passesCheck(m) || m.database == nil || needsImage) || !m.canRecover())
+		return w.accepts(loneMember, isDue && (w.passesCheck(m) || m.database == nil) || !m.canRecover())
 	}
 	return w.accepts(stuckShards, m.group.handsOver && !m.canRecover() && slices.ContainsFunc(m.group.databases, w.hasMajority))
 }

@@ -90,7 +90,7 @@ func (w *world) exitWorker(m *machine, lacksHead bool) {
 		return
 	}
 	l.exits = slices.DeleteFunc(l.exits, func(e *workerExit) bool { return w.now-e.at > exitWindow })
-	l.exits, l.rests = append(l.exits, &workerExit{at: w.now, exitStanding: exitStanding{lacksHead: lacksHead}}), true
+	l.exits, l.rests = append(l.exits, &workerExit{at: w.now, exitStanding: w.standingOfExit(m, lacksHead)}), true
 	w.reportRest(m)
 }
 

@@ -36,6 +36,9 @@ type changeStanding struct {
 	codeWantedFrom time.Duration // as it was when the machine got its code
 	sameRestarts   int           // installations that have changed nothing
 	owesPass       bool          // it has worked until it was stopped for a program, and not since
+	// failedAlone says that the service has heard it fail a check which a majority passed, and that it still hangs.
+	failedAlone bool
+	aloneFor    time.Duration
 }
 
 // suffersFromProgram reports whether a new machine would fail as this one does. Its exits and checks are then no reason to replace it.
@@ -96,7 +99,10 @@ func (w *world) judgeSwitch(m *machine) {
 func (w *world) judgeSwitchInQuorum(m *machine) {
 	voters := m.database.voters
 	works := func(other *machine) bool { return other != m && w.votes(other) }
-	seemsToWork := func(other *machine) bool { return works(other) || w.commandExists(other) && w.isHung(other) }
+	seemsToWork := func(other *machine) bool {
+		isKnown := other.failedAlone && !w.operator.restored
+		return works(other) || w.commandExists(other) && w.isHung(other) && !isKnown
+	}
 	isBlind := m.hasBrokenCheck() && !isMajority(voters, works) && isMajority(voters, seemsToWork)
 	if !w.accepts(smallQuorumRestart, len(voters) <= 2) && !w.accepts(blindRestart, isBlind) {
 		w.judgeQuorum(m)
@@ -176,6 +182,12 @@ func (w *world) isPaused() bool { return w.serves() && w.process.told.pace != re
 // judgeChangeMinute is called once a minute.
 func (w *world) judgeChangeMinute() {
 	lasts(&w.pausedFor, w.isPaused(), forever)
+	passes := func(m *machine) bool { return m.lastCheck == "passed" && w.reachable(m) && w.votes(m) }
+	for _, m := range w.members() {
+		hangsInSight := w.isHung(m) && w.serves() && w.reachable(m)
+		isAlone := hangsInSight && m.database != nil && isMajority(m.database.voters, passes)
+		m.failedAlone = lasts(&m.aloneFor, isAlone, 2*time.Minute) || m.failedAlone && w.isHung(m)
+	}
 	for _, g := range w.groups {
 		if lasts(&g.settledFor, g.wanted.isSound() && w.hasSettled(g), reactionTime) {
 			g.establishedFrom = g.wanted.code.wantedFrom

@@ -34,6 +34,7 @@ const (
 	heldMinute        incident = "minute in which a head stays for a job"
 	heldByNewProcess  incident = "minute in which a new process keeps a head for a job"
 	plannedMinute     incident = "minute in which a planned change of a head waits for a job"
+	lastHeadMinute    incident = "minute in which the last head that a worker knows waits for its drain"
 	lostItsHead       incident = "worker whose head has moved"
 	restartedAgent    incident = "agent that starts again"
 	followedHead      incident = "agent that starts again with a new head"
@@ -79,8 +80,14 @@ type headStanding struct {
 // exitStanding is what the verdict needs to know about an exit of an agent.
 type exitStanding struct {
 	lacksHead bool     // it is the reason
+	hasRecord bool     // the commands of its heads had exited, which their scripts count
 	heardBy   *process // the first that has answered its report
 	wasSeen   bool     // the outage went on until that process could notice it, and no answer was lost
+}
+
+func (w *world) standingOfExit(m *machine, lacksHead bool) exitStanding {
+	hasCommand := func(head *machine) bool { return !w.loops(head) || w.commandExists(head) }
+	return exitStanding{lacksHead: lacksHead, hasRecord: !slices.ContainsFunc(m.worker.heads, hasCommand)}
 }
 
 // noteHead is called every few seconds. For the verdicts on a scaler, a head that the service cannot rely on is trouble
@@ -109,7 +116,7 @@ func (w *world) noteHead() {
 			w.verdict.seen[lostItsHead]++
 		}
 		m.worker.headStayedDown = m.worker.headStayedDown || w.headGoes() && w.now-w.headServedAt >= tolerance-time.Minute
-		if m.worker.headWent = m.worker.headWent || drainsWorkers; hasMoved || m.worker.headWent {
+		if m.worker.headWent = m.worker.headWent || drainsWorkers; hasMoved || m.worker.headWent || w.hasOnlyRetiringHead(m, isReliable) {
 			m.worker.wasStranded, m.wasUnwanted = true, true
 		}
 	}
@@ -117,8 +124,17 @@ func (w *world) noteHead() {
 
 // awaitsJobs reports whether a head is to be replaced by plan, once its workers are drained.
 func (w *world) awaitsJobs(head *machine) bool {
-	isDue := head.retired || head.image != head.group.image
-	return w.hasNewRules() && head.group.role == headRole && isDue
+	return head.group.role == headRole && w.retiresByPlan(head)
+}
+
+func (w *world) retiresByPlan(head *machine) bool {
+	return w.hasNewRules() && (head.retired || head.image != head.group.image)
+}
+
+// hasOnlyRetiringHead reports whether a worker has to be drained before the turn of the last member that it knows.
+func (w *world) hasOnlyRetiringHead(m *machine, isReliable func(*machine) bool) bool {
+	left := slices.DeleteFunc(slices.Clone(m.worker.heads), func(head *machine) bool { return !isReliable(head) || head.isLetGo })
+	return len(left) == 1 && w.retiresByPlan(left[0])
 }
 
 // maySeemDown reports whether the service has cause to think that a head does not work.
@@ -172,7 +188,7 @@ func (w *world) noteHeadLeaving(m *machine) {
 	hasOwnReason := m.image != m.group.image || m.retired || m.endsAt != 0 || m.exitsSeen >= 3 || m.ailingSince != 0
 	knowsOfEnd := w.endToldTo == w.process && w.now-w.endToldAt > longestTurnDelay
 	goesAlone := !m.orderedAway || hasOwnReason && !knowsOfEnd
-	m.isLetGo, m.isReplaced = true, goesAlone && (m.group.role == quorumRole || w.mayNotAwaitWork(m))
+	m.isLetGo, m.isReplaced = true, goesAlone && w.mayNotAwaitWork(m)
 }
 
 // endProgram carries out an order of the service that ends the program of a machine. If that takes the head away from a
@@ -188,7 +204,6 @@ func (w *world) endProgram(m *machine, end func()) {
 		switch {
 		case worker.hasHead():
 		case m.givenUp && w.mayRetainHead(): // a person has erased it
-		case w.accepts(movedQuorum, m.isReplaced && !w.mayNotAwaitWork(m) && m.group.role == quorumRole):
 		case w.accepts(replacedHead, m.isReplaced), w.accepts(headIsOff, m.wasOff), w.accepts(cutOutlastsDrain, w.outlastsDrain(worker)):
 		default:
 			w.charge(killedJob, "%v is ended while %v has a job", m, worker)
@@ -260,7 +275,7 @@ func (w *world) judgeLastExit(m *machine) {
 		last.wasSeen = true
 	}
 	own := l.countExits(func(e *workerExit) bool { return !e.lacksHead })
-	unseen := l.countExits(func(e *workerExit) bool { return e.lacksHead && !e.wasSeen && !e.excused })
+	unseen := l.countExits(func(e *workerExit) bool { return e.lacksHead && !e.hasRecord && !e.wasSeen && !e.excused })
 	if own >= most {
 		w.verdict.seen[failedAtMaxExits]++
 	} else if !w.accepts(unseenOutage, own+unseen >= most) {
@@ -322,6 +337,9 @@ func (w *world) judgeHeadMinute() {
 	}
 	if slices.ContainsFunc(w.heads, w.awaitsJobs) && len(w.workersInNeed()) > 0 {
 		w.verdict.seen[plannedMinute]++
+	}
+	if slices.ContainsFunc(w.workersInNeed(), func(m *machine) bool { return m.leaving && w.hasOnlyRetiringHead(m, w.servesJobs) }) {
+		w.verdict.seen[lastHeadMinute]++
 	}
 	isDue := w.newAtZero != nil && !w.groups[0].lacksFallback && !w.wasTried(w.newAtZero) && w.systemWorks() && w.machinesAreToBeHad()
 	if lasts(&w.untriedFor, canAct && isDue, reactionTime) {
