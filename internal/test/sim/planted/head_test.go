@@ -8,7 +8,7 @@ import "testing"
 // again after an exit. The drills of the judge find them.
 var headBugs = []judgedBug{
 	{bug{"a worker stays with a head that has moved", "agents/needs.go",
-		"m.memo.Handed && !mayFollow &&", "false && !mayFollow &&"},
+		"isLeftBehind && !mayFollow &&", "false && isLeftBehind && !mayFollow &&"},
 		"workers kept after their head has moved or is to go"},
 	{bug{"a worker starts again without the addresses", "agents/restart.go",
 		", variables: needed.Variables()}", "}"},
@@ -22,6 +22,12 @@ var headBugs = []judgedBug{
 	{bug{"an exit counts during an outage", "agents/restart.go",
 		"order: orderExcuse, pause: c.Interval", "order: orderExit, pause: c.Interval"},
 		"machines failed before MaxExits"},
+	{bug{"an exit counts although the head has restarted unseen", "agents/restart.go",
+		" || needed.Restarted", ""},
+		"machines failed before MaxExits"},
+	{bug{"the last member that a worker knows does not wait for it", "agents/needs.go",
+		"return m.memo.Hosts, true", `return "", true`},
+		"jobs killed"},
 	{bug{"a worker gets one exit too many", "agents/restart.go",
 		"exits < t.config.MaxExits", "exits <= t.config.MaxExits"},
 		"agents started again after MaxExits"},
