@@ -39,3 +39,10 @@ groups:
 	// small 5 worker-v2
 	// spare 1 worker-v2
 }
+
+func ExampleToJSONWithTexts() {
+	file := []byte("{count: &n 2, args: [train, *n, 1.10, .5, True], debug: True}")
+	text, err := strictyaml.ToJSONWithTexts(file, func(path []string) bool { return len(path) == 2 && path[0] == "args" })
+	fmt.Println(string(text), err)
+	// Output: {"count":2,"args":["train","2","1.10",".5","True"],"debug":true} <nil>
+}

@@ -33,7 +33,14 @@ var ErrInvalid = errors.New("strictyaml: invalid file")
 //
 // For a message of your own, the error has the method Fault() (line int, problem string). The line
 // is 0 if the file is empty or too large.
-func ToJSON(file []byte) ([]byte, error) {
+func ToJSON(file []byte) ([]byte, error) { return ToJSONWithTexts(file, nil) }
+
+// ToJSONWithTexts is like [ToJSON], but where isText returns true, a number or a boolean becomes a text,
+// exactly as it is typed. Use it for arguments and environment variables, so that 1.10 needs no quotes.
+//
+// A path has the keys and indexes that lead to a value, such as [groups 0 boot args 2]. It is valid
+// only during the call. isText may be nil.
+func ToJSONWithTexts(file []byte, isText func(path []string) bool) ([]byte, error) {
 	if len(file) > maxSize {
 		return nil, faultAt(0, fmt.Sprintf("it has %d bytes, at most %d are allowed", len(file), maxSize))
 	}
@@ -41,7 +48,7 @@ func ToJSON(file []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := writer{line: 1, open: make(map[*yaml.Node]bool)}
+	w := writer{line: 1, open: make(map[*yaml.Node]bool), isText: isText}
 	w.moveTo(root.Line)
 	if err := w.value(root); err != nil {
 		return nil, err

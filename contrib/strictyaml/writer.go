@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -21,6 +22,9 @@ type writer struct {
 	line   int                 // of the end of text
 	open   map[*yaml.Node]bool // the lists and mappings that are being read
 	merged int                 // entries that merges have visited, even if they were not written
+
+	path   []string                 // of the value that is being written
+	isText func(path []string) bool // may be nil
 }
 
 func (w *writer) moveTo(line int) {
@@ -73,6 +77,14 @@ func (w *writer) value(n *yaml.Node) error {
 	return w.scalar(n)
 }
 
+// member writes the value of a key or an index.
+func (w *writer) member(step string, n *yaml.Node) error {
+	w.path = append(w.path, step)
+	err := w.value(n)
+	w.path = w.path[:len(w.path)-1]
+	return err
+}
+
 func (w *writer) list(n *yaml.Node) error {
 	if err := w.enter(n); err != nil {
 		return err
@@ -84,7 +96,7 @@ func (w *writer) list(n *yaml.Node) error {
 			w.text = append(w.text, ',')
 		}
 		w.moveTo(item.Line)
-		if err := w.value(item); err != nil {
+		if err := w.member(strconv.Itoa(i), item); err != nil {
 			return err
 		}
 	}
@@ -109,7 +121,7 @@ func (w *writer) mapping(n *yaml.Node) error {
 		w.moveTo(e.line)
 		w.quote(e.key)
 		w.text = append(w.text, ':')
-		if err := w.value(e.value); err != nil {
+		if err := w.member(e.key, e.value); err != nil {
 			return err
 		}
 	}
@@ -194,6 +206,8 @@ func (w *writer) scalar(n *yaml.Node) error {
 		return faultAt(n.Line, tagProblem)
 	case tag == "!!null":
 		w.text = append(w.text, "null"...)
+	case w.isText != nil && w.isText(w.path):
+		w.quote(n.Value)
 	case tag == "!!bool":
 		w.text = append(w.text, strings.ToLower(n.Value)...)
 	case tag == "!!float" && bareFraction.MatchString(n.Value):
