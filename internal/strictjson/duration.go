@@ -7,8 +7,15 @@ import (
 	"errors"
 	"math"
 	"regexp"
+	"strings"
 	"time"
 )
+
+// DurationPattern matches the texts of durations, for a JSON Schema. It checks the units, but not the numbers.
+const DurationPattern = `^[ +-]*(0|([\d. ]+([nuµμm] *s|[smhd]))+( *0)?|[\d -]+:[\d ]+:[\d ]+) *$`
+
+// CountsSeconds reports whether the integer of a key may also be written as a duration.
+func CountsSeconds(key string) bool { return strings.HasSuffix(key, "Seconds") }
 
 var (
 	// clockForm is Slurm's [DAYS-]HOURS:MINUTES:SECONDS. A form with one colon is left out, because

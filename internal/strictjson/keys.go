@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// keysOf returns the index of each field of a struct by its key.
-func keysOf(t reflect.Type) map[string][]int {
+// KeysOf returns the index of each field of a struct by its key.
+func KeysOf(t reflect.Type) map[string][]int {
 	keys := make(map[string][]int)
 	for _, f := range reflect.VisibleFields(t) {
 		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
@@ -26,12 +26,12 @@ func keysOf(t reflect.Type) map[string][]int {
 // advice says what to write instead of a key that a struct does not have. meant is the path
 // of the key that it suggests, from the struct on, or empty.
 func advice(wrong string, t reflect.Type) (text, meant string) {
-	keys := keysOf(t)
+	keys := KeysOf(t)
 	names := slices.Sorted(maps.Keys(keys))
 	typed := strings.NewReplacer("_", "", "-", "", " ", "").Replace(strings.ToLower(fmt.Sprintf("%.64s", wrong)))
 	nearest, least := "", 0
 	for _, name := range names {
-		if inner := t.FieldByIndex(keys[name]).Type; inner.Kind() == reflect.Struct && keysOf(inner)[wrong] != nil {
+		if inner := t.FieldByIndex(keys[name]).Type; inner.Kind() == reflect.Struct && KeysOf(inner)[wrong] != nil {
 			return fmt.Sprintf("it belongs in %q", name), name + "." + wrong
 		}
 		lower := strings.ToLower(name)

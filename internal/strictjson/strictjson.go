@@ -204,7 +204,7 @@ func (d *Document) read(v value, into reflect.Value) {
 		}
 	case into.Type() == reflect.TypeFor[time.Duration]():
 		d.duration(v, into, time.Nanosecond, `a duration with its unit, such as "90s" or "6h"`)
-	case into.CanInt() && v.text[0] == '"' && strings.HasSuffix(v.path, "Seconds"):
+	case into.CanInt() && v.text[0] == '"' && CountsSeconds(v.path):
 		d.duration(v, into, time.Second, `whole seconds, such as 90, "90s" or "6h"`)
 	case kind == reflect.Pointer:
 		into.Set(reflect.New(into.Type().Elem()))
@@ -261,7 +261,7 @@ func (d *Document) duration(v value, into reflect.Value, unit time.Duration, wan
 }
 
 func (d *Document) object(v value, into reflect.Value) {
-	keys := keysOf(into.Type())
+	keys := KeysOf(into.Type())
 	found := make(map[string]bool)
 	d.members(v, func(name string, member value) {
 		found[name] = true

@@ -27,6 +27,7 @@ func parsed(t *testing.T, text string) *File {
 	t.Helper()
 	f, err := Parse([]byte(text), "p.yaml")
 	require.NoError(t, err)
+	require.NoError(t, validate(f.Text), "an editor would mark this file")
 	return f
 }
 

@@ -60,6 +60,7 @@ func TestProp_DamagedFile(t *testing.T) {
 			}
 			return
 		}
+		require.NoError(t, validate(f.Text))
 		for _, g := range f.Groups {
 			for _, name := range g.Providers() {
 				require.Contains(t, f.Providers, name)

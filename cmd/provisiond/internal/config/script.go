@@ -11,6 +11,10 @@ import (
 // words are a program and its arguments. The file has them as a list, or as a text for sh.
 type words []string
 
+func (words) schema() *schema {
+	return &schema{Types: jsonTypes{jsonString, jsonArray}, Items: &schema{Types: verbatim}}
+}
+
 // The parts of a simple command of sh. What they do not match keeps its shell, which is always safe.
 const (
 	shSubstitution = `\$\(\([^()'"]*\)\)|\$\((?:[^()'"\\#]|'[^']*'|"[^"(\\]*")*\)`

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -26,12 +27,19 @@ type period struct {
 	endLacksZero bool // to is written as "5:00", and not as "05:00"
 }
 
+// warmKeys is a number, or a list of periodKeys.
+type warmKeys struct{ json.RawMessage }
+
+func (warmKeys) schema() *schema {
+	return &schema{Types: jsonTypes{jsonInteger, jsonArray}, Items: schemaOf(reflect.TypeFor[periodKeys]())}
+}
+
 type periodKeys struct {
-	Count int      `json:"count"`
-	Days  weekdays `json:"days"`
-	From  clock    `json:"from"`
-	To    clock    `json:"to"`
-	Zone  string   `json:"zone"`
+	Count int      `json:"count" required:"true" doc:"The number of warm machines. Where periods overlap, the largest count holds."`
+	Days  weekdays `json:"days" doc:"The days on which the period begins, such as mon-fri or [sat, sun]. Default: all."`
+	From  clock    `json:"from" doc:"The time of day at which the period begins, such as 08:00."`
+	To    clock    `json:"to" doc:"The time of day at which the period ends, which may be on the next day."`
+	Zone  string   `json:"zone" doc:"The time zone, such as Europe/Berlin. Required with days or times."`
 }
 
 // WarmAt returns the number of warm machines at a time: the largest count of the periods that
@@ -128,6 +136,10 @@ type clock struct {
 	lacksZero bool // its hour has one digit
 }
 
+func (clock) schema() *schema {
+	return &schema{Types: jsonTypes{jsonString}, Pattern: `^\d\d?:\d\d$`, Advice: `Write a time of day from "00:00" to "24:00".`}
+}
+
 func (c *clock) UnmarshalJSON(text []byte) error {
 	if string(text) == `"24:00"` {
 		c.minute = endOfDay
@@ -147,6 +159,10 @@ type weekdays uint8
 const everyDay weekdays = 1<<7 - 1
 
 func (w weekdays) has(day time.Weekday) bool { return w&(1<<day) != 0 }
+
+func (weekdays) schema() *schema {
+	return &schema{Types: jsonTypes{jsonString, jsonArray}, Items: &schema{Types: jsonTypes{jsonString}}}
+}
 
 // UnmarshalJSON reads a day, a range such as "fri-mon", or several of them in a list or with commas.
 func (w *weekdays) UnmarshalJSON(text []byte) error {

@@ -24,7 +24,11 @@ groups:
 `
 
 func parseEdited(dir string, edits ...string) (*File, error) {
-	return Parse([]byte(strings.NewReplacer(edits...).Replace(soundFile)), filepath.Join(dir, "p.yaml"))
+	f, err := Parse([]byte(strings.NewReplacer(edits...).Replace(soundFile)), filepath.Join(dir, "p.yaml"))
+	if err != nil {
+		return nil, err
+	}
+	return f, validate(f.Text)
 }
 
 // warningsOf returns a line for each warning, without the name of the file.
