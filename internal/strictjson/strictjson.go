@@ -76,7 +76,7 @@ func Read(text []byte, into any, rules Rules) *Document {
 		d.Fault(wholePath, fmt.Sprintf("has %d bytes, at most %d are allowed", len(text), maxSize))
 		return d
 	}
-	d.text = bytes.TrimPrefix(fromUTF16(text), []byte("\ufeff"))
+	d.text = bytes.TrimPrefix(FromUTF16(text), []byte("\ufeff"))
 	var whole json.RawMessage
 	syntax, broken := errors.AsType[*json.SyntaxError](json.Unmarshal(d.text, &whole))
 	switch {
@@ -92,9 +92,9 @@ func Read(text []byte, into any, rules Rules) *Document {
 	return d
 }
 
-// fromUTF16 converts a text with the byte order mark of UTF-16, as Windows PowerShell
+// FromUTF16 converts a text with the byte order mark of UTF-16, as Windows PowerShell
 // writes it. It returns any other text as it is.
-func fromUTF16(text []byte) []byte {
+func FromUTF16(text []byte) []byte {
 	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
 		if len(text) >= 2 && len(text)%2 == 0 && order.Uint16(text) == 0xfeff {
 			units := make([]uint16, len(text)/2)

@@ -22,12 +22,8 @@ func (w *warner) selfMatches() {
 	for _, check := range []string{"readyCommand", "healthCommand"} {
 		visit(w.source.values, "", []string{"groups", "*", check}, func(key string, value any) {
 			search := searchesCommandLines.FindString(strings.Trim(fmt.Sprint(value), "[]"))
-			switch {
-			case search == "" || isAnchored.MatchString(search):
-			case w.WarnOfSelfMatches:
-				w.warn(key, problem)
-			default:
-				w.notes = append(w.notes, w.source.faultOf(key, problem))
+			if search != "" && !isAnchored.MatchString(search) {
+				w.warnIf(w.WarnOfSelfMatches, key, problem)
 			}
 		})
 	}

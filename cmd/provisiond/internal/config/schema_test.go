@@ -17,7 +17,6 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/schematest"
-	"github.com/swactor/provisioning/contrib/strictyaml"
 	"github.com/swactor/provisioning/internal/strictjson"
 )
 
@@ -112,7 +111,7 @@ func TestTheSchemaAgreesWithTheReaderOnEachKey(t *testing.T) {
 				assert.True(t, readerBlames(file, key), "only the schema refuses %s", file)
 				continue
 			}
-			converted, err := strictyaml.ToJSONWithTexts(file, isVerbatim)
+			converted, err := toJSON(file)
 			require.NoError(t, err)
 			if _, faults := provisioning.ParseDocument(converted, new(fileKeys)); !strings.HasSuffix(p.key, ".appId") { // whose text has no pattern
 				assert.Empty(t, faults, "only the reader refuses %s", file)

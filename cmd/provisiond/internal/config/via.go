@@ -38,13 +38,8 @@ func (w *warner) privateHome() {
 		if p := w.Providers[name]; len(p.groups) == 0 || !providers.LacksRouteTo(p.settings, address) {
 			continue
 		}
-		problem := fmt.Sprintf(`is a private address, which the machines of the provider %s do not reach; write "home: {via: ssh}", `+
+		w.warnIf(w.WarnOfPrivateHome, "home.url", `is a private address, which the machines of the provider %s do not reach; write "home: {via: ssh}", `+
 			"so that this service dials them, or a host name if they join your VPN", name)
-		if w.WarnOfPrivateHome {
-			w.warn("home.url", "%s", problem)
-		} else {
-			w.notes = append(w.notes, w.source.faultOf("home.url", problem))
-		}
 		return
 	}
 }
