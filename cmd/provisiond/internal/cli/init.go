@@ -44,9 +44,14 @@ func initFile(_ context.Context, in *invocation) error {
 	}
 	// Two services with one name would destroy each other's machines, so each file gets its own.
 	run := string(provisioning.NewRunID())[:len("run-")+8]
-	files := []newFile{{path: in.path, text: runLine.ReplaceAllLiteral(text, []byte("run: "+run))}}
+	text = append([]byte(schemaComment), runLine.ReplaceAllLiteral(text, []byte("run: "+run))...)
+	files := []newFile{{path: in.path, text: text}}
 	// Two examples in one directory may share a file.
 	files = append(files, slices.DeleteFunc(companions, newFile.isWritten)...)
+	files, err := appendSchema(files, filepath.Dir(in.path))
+	if err != nil {
+		return err
+	}
 
 	for i, file := range files {
 		err := file.create()

@@ -28,7 +28,7 @@ func (w *warner) habits() {
 		report(key, cmp.Or(command.skippedWords(), command.listOfLines(), command.shellSyntax()))
 		if steps := strings.Split(key, "."); steps[0] == "groups" {
 			if g := w.Group(provisioning.NodeGroupID(steps[1])); g != nil { // nil in a tryout of another group
-				report(key, cmp.Or(g.literalVariable(command), g.unsetVariable(command)))
+				report(key, cmp.Or(g.literalVariable(command), w.unsetVariable(g, command)))
 			}
 		}
 	})
@@ -147,15 +147,21 @@ var (
 )
 
 // unsetVariable finds $SWACTOR_RANK, and the hosts of a group that is not needed. A shell takes both for "".
-func (g *Group) unsetVariable(command words) string {
+func (w *warner) unsetVariable(g *Group, command words) string {
+	// The keys count as they are written, because a tryout takes the needs and the task from its group.
+	isTask := slices.Contains(w.source.doc.Keys(g.Key), "task")
+	lists := []string{membership.HostsVariable(g.Spec.GroupID)}
+	visit(w.source.values, "", []string{"groups", string(g.Spec.GroupID), "needs", "*"}, func(_ string, id any) {
+		lists = append(lists, membership.HostsVariable(provisioning.NodeGroupID(fmt.Sprint(id))))
+	})
 	text := strings.Join(command, " ")
 	for _, use := range reservedUse.FindAllStringSubmatch(text, -1) {
 		name, hasDefault := use[1], use[2] != ""
-		lists := func(id provisioning.NodeGroupID) bool { return membership.HostsVariable(id) == name }
 		switch {
-		case hasDefault, givenVariable.MatchString(name):
-		case g.hasVariable(name), strings.Contains(text, name+"="):
-		case lists(g.Spec.GroupID), slices.ContainsFunc(g.needs, lists):
+		case hasDefault, g.hasVariable(name), strings.Contains(text, name+"="):
+		case name == "SWACTOR_COUNT" && !isTask:
+			return "has $SWACTOR_COUNT, which is set only in a task; write the number into env"
+		case givenVariable.MatchString(name), slices.Contains(lists, name):
 		case membership.IsHostsVariable(name):
 			return fmt.Sprintf("has $%.60s, which is not set; add that group to needs, or correct the name", name)
 		default:

@@ -68,6 +68,7 @@ func TestAVariableThatDoesNotArriveGetsAWarning(t *testing.T) {
 		`[$HOME/train]`:                 "has $HOME, which no shell expands",
 		`train $SWACTOR_RANK`:           "has $SWACTOR_RANK, which is not set",
 		`"train ${SWACTOR_HOSTS_HEAD}"`: "has $SWACTOR_HOSTS_HEAD, which is not set; add that group to needs",
+		`train $SWACTOR_COUNT`:          "has $SWACTOR_COUNT, which is set only in a task",
 		`[train, $Latest]`:              "",
 		`"train ${SWACTOR_RANK:-0}"`:    "",
 		`SWACTOR_X=1; train $SWACTOR_X`: "",
@@ -96,4 +97,11 @@ func TestNoVariableOfTheManualCountsAsUnset(t *testing.T) {
 	for _, name := range names {
 		assert.Regexp(t, givenVariable.String()+"|^SWACTOR_HOSTS_", name)
 	}
+}
+
+func TestATryoutMissesNoVariable(t *testing.T) {
+	f := parsed(t, head+"version: 3\ngroups: {db: {count: 1, command: db}, w: {task: {maxDuration: 1h}, needs: [db], command: train $SWACTOR_HOSTS_DB $SWACTOR_COUNT}}")
+	alone, _ := f.Group("w").Alone()
+	f.Groups = []*Group{&alone}
+	assert.Empty(t, f.Warnings())
 }

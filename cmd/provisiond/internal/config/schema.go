@@ -42,6 +42,7 @@ type schema struct {
 	Description string    `json:"description,omitempty"`
 	Types       jsonTypes `json:"type,omitempty"`
 	Enum        []any     `json:"enum,omitempty"`
+	Const       *int      `json:"const,omitempty"`
 	AnyOf       []*schema `json:"anyOf,omitempty"`
 	Pattern     string    `json:"pattern,omitempty"`
 	Advice      string    `json:"patternErrorMessage,omitempty"` // an extension, which editors show in place of the pattern
@@ -108,9 +109,9 @@ func schemaOf(t reflect.Type) *schema {
 	case selfDescribing:
 		return value.schema()
 	case *time.Duration:
-		return &schema{AnyOf: []*schema{durationText(), {Types: jsonTypes{jsonInteger}, Enum: []any{0}}}}
+		return &schema{AnyOf: []*schema{durationText(), {Types: jsonTypes{jsonInteger}, Const: new(0)}}}
 	case *provisioning.Share:
-		return &schema{Types: jsonTypes{jsonInteger, jsonString}, Pattern: `^ *[+-]?\d+ *%? *$`, Advice: "Write a number of machines, or a percentage such as 25%."}
+		return &schema{Types: jsonTypes{jsonInteger, jsonString}, Pattern: `^ *[+-]?\d+ *%? *$`, Advice: "Use a number of machines, or a percentage such as 25%."}
 	}
 	switch t.Kind() {
 	case reflect.Pointer:
@@ -160,7 +161,7 @@ func schemaOfField(key string, t reflect.Type, tag reflect.StructTag) *schema {
 	s := schemaOf(t)
 	switch name, isName := nameForms[tag.Get("name")]; {
 	case isName && t.Kind() == reflect.Map:
-		s.Names = &name
+		s.Names = &schema{Pattern: name.Pattern + "|^<<$", Advice: name.Advice} // editors check the names before they merge
 	case isName:
 		s.Pattern, s.Advice = name.Pattern, name.Advice
 	case tag.Get("verbatim") == "true":
@@ -184,5 +185,5 @@ var nameForms = map[string]schema{
 }
 
 func durationText() *schema {
-	return &schema{Types: jsonTypes{jsonString}, Pattern: strictjson.DurationPattern, Advice: "Write a duration with its unit, such as 90s, 10m, 6h or 2d."}
+	return &schema{Types: jsonTypes{jsonString}, Pattern: strictjson.DurationPattern, Advice: "Use a duration with its unit, such as 90s, 10m, 6h or 2d."}
 }

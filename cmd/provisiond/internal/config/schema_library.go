@@ -15,7 +15,7 @@ var libraryTags = map[reflect.Type]map[string]reflect.StructTag{
 		"instanceType":    `doc:"The provider's name for the type of machine, such as m7i.large or cx33."`,
 		"region":          `doc:"The provider's name for the region or location."`,
 		"zone":            `doc:"A part of the region, such as an availability zone."`,
-		"interruptible":   `doc:"Rents a spot machine, which the provider may take back."`,
+		"interruptible":   `doc:"Whether to rent a spot machine, which the provider may take back."`,
 		"maxPricePerHour": `doc:"The highest price to accept, in the currency of the provider."`,
 		"diskGB":          `doc:"The size of the disk, in GB."`,
 		"gpuName":         `doc:"The provider's name for the model of the GPU."`,
@@ -23,8 +23,8 @@ var libraryTags = map[reflect.Type]map[string]reflect.StructTag{
 		"minDownMbps":     `doc:"The minimum download speed, in Mbit/s."`,
 		"minUpMbps":       `doc:"The minimum upload speed, in Mbit/s."`,
 		"minReliability":  `doc:"The minimum reliability of the host, from 0 to 1."`,
-		"requireVerified": `doc:"Rents only from hosts that the provider has verified."`,
-		"providerLabels":  `doc:"Labels or tags that the machines get at the provider."`,
+		"requireVerified": `doc:"Whether to rent only from hosts that the provider has verified."`,
+		"providerLabels":  `doc:"The labels or tags that the machines get at the provider."`,
 	},
 	reflect.TypeFor[provisioning.Rollout](): {
 		"surge":           `doc:"How many additional machines a rollout may rent, such as 1 or 25%. Not for a quorum, a gang or a task."`,
@@ -35,14 +35,14 @@ var libraryTags = map[reflect.Type]map[string]reflect.StructTag{
 	reflect.TypeFor[provisioning.Health](): {
 		"toleranceSeconds":  `doc:"How long a machine may be silent before it is replaced, at least 3m. Default: 10m."`,
 		"maxAgeSeconds":     `doc:"The age at which a machine is replaced, such as 7d."`,
-		"keepFailedSeconds": `doc:"Keeps a failed machine for up to 24h, so that you can log in. Not for a quorum, a gang or a task."`,
+		"keepFailedSeconds": `doc:"How long to keep a failed machine so that you can log in, up to 24h. Not for a quorum, a gang or a task."`,
 	},
 	reflect.TypeFor[provisioning.Capacity](): {
 		"alternatives":       `doc:"The machines that the group may rent. If one is sold out, it takes another."`,
 		"spread":             `doc:"Prefers the alternative with the fewest machines within a rank."`,
-		"together":           `doc:"Keeps all machines in one alternative, such as one zone."`,
+		"together":           `doc:"Whether to keep all machines in one alternative, such as one zone."`,
 		"returnAfterSeconds": `doc:"How long a machine has to be ready before it may be replaced by one of a better rank. By default it stays."`,
-		"keepStandIns":       `doc:"Keeps the machine that has stood in for a leaving one, so that a move rents one machine instead of two."`,
+		"keepStandIns":       `doc:"Whether to keep the machine that has stood in for a leaving one, so that a move rents one machine instead of two."`,
 	},
 	reflect.TypeFor[provisioning.Alternative](): {
 		"name":         `required:"true" doc:"A name for the status and the metrics, which is unique in the group."`,

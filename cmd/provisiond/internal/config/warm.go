@@ -137,7 +137,7 @@ type clock struct {
 }
 
 func (clock) schema() *schema {
-	return &schema{Types: jsonTypes{jsonString}, Pattern: `^\d\d?:\d\d$`, Advice: `Write a time of day from "00:00" to "24:00".`}
+	return &schema{Types: jsonTypes{jsonString}, Pattern: `^\d\d?:\d\d$`, Advice: `Use a time of day from "00:00" to "24:00".`}
 }
 
 func (c *clock) UnmarshalJSON(text []byte) error {
