@@ -23,14 +23,25 @@ import (
 
 // Archive is an immutable tree of files. It is safe for concurrent use.
 type Archive struct {
-	packed   []byte
+	packed   tarball
 	manifest manifest
 	digest   string
 	leftOut  []string
 	tree     func() (fs.FS, error)
 }
 
-func newArchive(packed []byte, m manifest, leftOut []string) *Archive {
+// tarball is a compressed tar file in pieces, which it shares with memos and other archives.
+type tarball [][]byte
+
+func (c tarball) reader() io.Reader {
+	var parts []io.Reader
+	for _, piece := range c {
+		parts = append(parts, bytes.NewReader(piece))
+	}
+	return io.MultiReader(parts...)
+}
+
+func newArchive(packed tarball, m manifest, leftOut []string) *Archive {
 	a := &Archive{packed: packed, manifest: m, digest: sumOf(m.text()), leftOut: leftOut}
 	a.tree = sync.OnceValues(a.unpack)
 	return a
@@ -44,8 +55,16 @@ func (a *Archive) Digest() string {
 	return a.digest
 }
 
-// Bytes returns the compressed tar file. The caller must not change it.
-func (a *Archive) Bytes() []byte { return a.packed }
+// Bytes returns a copy of the compressed tar file.
+func (a *Archive) Bytes() []byte { return slices.Concat(a.packed...) }
+
+// Size returns the length of [Archive.Bytes].
+func (a *Archive) Size() (size int) {
+	for _, piece := range a.packed {
+		size += len(piece)
+	}
+	return size
+}
 
 // LeftOut returns the paths that [Pack] has left out. A directory stands for all that it holds. They are not stored, so
 // an archive from [Load] has none.
@@ -104,8 +123,8 @@ func (a *Archive) unpack() (fs.FS, error) {
 }
 
 // walk visits each entry but the manifest, and fails unless the archive is whole.
-func walk(packed []byte, visit func(*tar.Header, io.Reader) error) error {
-	plain, err := gzip.NewReader(bytes.NewReader(packed))
+func walk(packed tarball, visit func(*tar.Header, io.Reader) error) error {
+	plain, err := gzip.NewReader(packed.reader())
 	if err != nil {
 		return err
 	}
@@ -125,17 +144,14 @@ func walk(packed []byte, visit func(*tar.Header, io.Reader) error) error {
 }
 
 // A download may take any time, as long as each piece is taken within pieceTimeout.
-const (
-	pieceSize    = 64 << 10
-	pieceTimeout = time.Minute
-)
+const pieceTimeout = time.Minute
 
 // ServeHTTP sends the archive without copying it. It renews the server's write deadline while data flows.
 func (a *Archive) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/gzip")
-	w.Header().Set("Content-Length", strconv.Itoa(len(a.packed)))
+	w.Header().Set("Content-Length", strconv.Itoa(a.Size()))
 	control := http.NewResponseController(w)
-	for piece := range slices.Chunk(a.packed, pieceSize) {
+	for _, piece := range a.packed {
 		_ = control.SetWriteDeadline(time.Now().Add(pieceTimeout)) // not every writer has deadlines
 		if _, err := w.Write(piece); err != nil {
 			return // the machine asks again

@@ -230,3 +230,27 @@ func TestStoreLoadAndPrune(t *testing.T) {
 	_, err = archive.Load(c, "g", large.Digest())
 	assert.ErrorIs(t, err, archive.ErrNotStored, "it has other files")
 }
+
+func TestAnArchiveIsInMemoryOnce(t *testing.T) {
+	files := fstest.MapFS{"data": noise(200 << 10)}
+	config := provisioning.ControllerConfig{Backend: fakebackend.New(fakebackend.Config{}), Store: new(fakebackend.Store)}
+	first, err := provisioning.NewController(config)
+	require.NoError(t, err)
+	go first.Run(t.Context())
+	a := pack(t, files)
+	require.NoError(t, archive.Store(t.Context(), first, "g", a))
+	_, err = first.Close(t.Context())
+	require.NoError(t, err)
+
+	second, err := provisioning.NewController(config)
+	require.NoError(t, err)
+	loaded, err := archive.Load(second, "g", a.Digest())
+	require.NoError(t, err)
+	for name, records := range map[string][]provisioning.Record{
+		"the memos of another controller": second.Memos(archive.Prefix("g")),
+		"a loaded archive":                loaded.Records("g"),
+		"the same files, packed again":    pack(t, files).Records("g"),
+	} {
+		assert.Same(t, &a.Records("g")[1].Value[0], &records[1].Value[0], name)
+	}
+}

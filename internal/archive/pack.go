@@ -16,6 +16,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/swactor/provisioning/internal/pieces"
 )
 
 // MaxSize is the limit on the bytes of a packed archive.
@@ -153,8 +155,7 @@ func (s *selection) tooLarge() error {
 }
 
 func (s *selection) pack() (*Archive, error) {
-	const entryOverhead = 1 << 10 // of a header and a line of the manifest
-	packed := limitedBuffer(make([]byte, 0, min(MaxSize, s.size+s.size/1000+int64(len(s.headers)+1)*entryOverhead)))
+	var packed pieceWriter
 	var m manifest
 	compressor := gzip.NewWriter(&packed)
 	w := tar.NewWriter(compressor)
@@ -172,10 +173,7 @@ func (s *selection) pack() (*Archive, error) {
 	if err = errors.Join(err, w.Close(), compressor.Close()); err != nil {
 		return nil, err
 	}
-	if len(packed) < cap(packed)*3/4 {
-		packed = bytes.Clone(packed)
-	}
-	return newArchive(packed, m, s.leftOut), nil
+	return newArchive(packed.finish(), m, s.leftOut), nil
 }
 
 // write adds an entry to w and to m.
@@ -211,17 +209,24 @@ func (s *selection) write(w *tar.Writer, h *tar.Header, m *manifest) error {
 
 var errFull = errors.New("the archive is full")
 
-// limitedBuffer takes at most MaxSize bytes. Give it its room in advance, because a slice that grows would leave several
-// times its size as garbage.
-type limitedBuffer []byte
+// pieceWriter takes at most MaxSize bytes.
+type pieceWriter struct {
+	full tarball
+	rest bytes.Buffer
+}
 
-func (b *limitedBuffer) Write(p []byte) (int, error) {
-	if len(*b)+len(p) > MaxSize {
+func (w *pieceWriter) Write(p []byte) (int, error) {
+	if len(w.full)*pieces.Size+w.rest.Len()+len(p) > MaxSize {
 		return 0, errFull
 	}
-	*b = append(*b, p...)
+	w.rest.Write(p)
+	for w.rest.Len() > pieces.Size {
+		w.full = append(w.full, pieces.Intern(w.rest.Next(pieces.Size)))
+	}
 	return len(p), nil
 }
+
+func (w *pieceWriter) finish() tarball { return append(w.full, pieces.Intern(w.rest.Bytes())) }
 
 // ByPath returns a filter that asks only for the path, or [Hidden] if leavesOut is nil.
 func ByPath(leavesOut func(path string) bool) Filter {

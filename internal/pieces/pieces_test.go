@@ -1,0 +1,27 @@
+package pieces
+
+import (
+	"runtime"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+)
+
+func TestAPieceIsSharedOnlyWhileItIsInUse(t *testing.T) {
+	buffer := make([]byte, Size)
+	first := Intern(buffer)
+	runtime.GC()
+	assert.Same(t, &first[0], &Intern(buffer)[0])
+	buffer[Size-1] = 1
+	assert.Equal(t, buffer, Intern(buffer))
+	assert.Zero(t, first[Size-1], "the caller may reuse its buffer")
+
+	assert.Eventually(t, func() bool {
+		runtime.GC()
+		for range inUse.Range {
+			return false
+		}
+		return true
+	}, time.Minute, time.Millisecond)
+}
