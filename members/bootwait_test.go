@@ -69,7 +69,7 @@ func TestRanksThatNeverPassACheckStillTimeOut(t *testing.T) {
 		w.pass(10 * second)
 		w.set(func() { w.outcome = nil })
 		w.until(7*minute, func() bool { return w.failures == 3 }, func() {
-			require.Zero(w.t, w.count(func(p *program) bool { return p.ready }))
+			require.Zero(w.t, w.count(func(p *program) bool { return p.Ready }))
 		})
 	}, gangOf(3))
 }

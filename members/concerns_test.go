@@ -20,13 +20,13 @@ func TestShortWaitsOfSeveralMembersAreNotReported(t *testing.T) {
 			texts, _ := w.concerns("q")
 			return strings.Join(texts, "\n")
 		}
-		w.in("q-1").failsChange = true
+		w.in("q-1").FailsChange = true
 		w.setCount("q", 4)
 		w.pass(7 * minute)
 		require.Contains(w.t, waitsOf(), "q-3 cannot start")
 		w.setCount("q", 5)
 		w.pass(minute)
-		w.catchUp, w.in("q-1").failsChange = 4*minute, false
+		w.catchUp, w.in("q-1").FailsChange = 4*minute, false
 		w.pass(3*minute + 30*second)
 		require.NotContains(w.t, waitsOf(), "q-3 cannot start")
 		require.Contains(w.t, waitsOf(), "q-4 cannot start")
@@ -39,7 +39,7 @@ func TestABriefConcernQuotesOnlyTheEndOfALongOutput(t *testing.T) {
 		w.settle()
 		long := strings.Repeat(`{"level":"warn","msg":"retrying"}`, 8) + " Error: context deadline exceeded"
 		talkative, terse := w.in("q-0"), w.in("q-1")
-		w.set(func() { talkative.hung, talkative.output, terse.hung, terse.output = true, long, true, "refused" })
+		w.set(func() { talkative.hung, talkative.Output, terse.hung, terse.Output = true, long, true, "refused" })
 		w.pass(20 * second)
 		briefs := w.c.Tenant("q").(membership.Outliner).Outline(w.c).Briefs
 		assert.Len(w.t, briefs, 1)

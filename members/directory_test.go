@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func (w *world) inOwnDirectory() int { return w.count(func(p *program) bool { return p.ownDirectory }) }
+func (w *world) inOwnDirectory() int { return w.count(func(p *program) bool { return p.OwnDirectory }) }
 
 func TestAGroupThatExistsMovesOnlyWithANewSpec(t *testing.T) {
 	for g, moved := range map[*group]int{new(needing("app", 3)): 3, new(quorumOf(3)): 0} {

@@ -145,7 +145,7 @@ func TestFoundersThatAreReadyOnlyByWaitingCanBeReplaced(t *testing.T) {
 		w.set(func() { w.outcome = nil })
 		w.until(20*minute, func() bool { return w.starts() == 3 })
 		old := w.live()
-		require.True(w.t, w.in("q-0").ready)
+		require.True(w.t, w.in("q-0").Ready)
 
 		w.retireAll("q")
 		w.until(20*minute, func() bool { return w.hasNoneOf(old) })

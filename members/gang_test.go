@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/memberscript"
 	"github.com/swactor/provisioning/internal/test/verify"
 )
 
@@ -53,11 +54,11 @@ func (w *world) limit(refusal fakebackend.Outcome, room func(zone string) int) {
 }
 
 func (w *world) requireOneRound() {
-	var rounds []round
+	var rounds []memberscript.Round
 	for _, p := range w.live() {
-		if p.running && p.drainedAt.IsZero() {
-			rounds = append(rounds, p.round)
-			require.Equal(w.t, rounds[0], p.round)
+		if p.Running && p.drainedAt.IsZero() {
+			rounds = append(rounds, p.Round)
+			require.Equal(w.t, rounds[0], p.Round)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/memberscript"
 	"github.com/swactor/provisioning/internal/test/verify"
 )
 
@@ -21,8 +22,8 @@ func TestAHandoverThatFailsOrCrashesLosesNothing(t *testing.T) {
 		w.settle()
 		leaver := w.in("q-0")
 		w.set(func() {
-			leaver.failsLeave = true
-			w.onDrain = func(p *program) { assert.Equal(w.t, handoverDone, p.handover, "SIGTERM came first") }
+			leaver.FailsLeave = true
+			w.onDrain = func(p *program) { assert.Equal(w.t, memberscript.HandoverDone, p.Handover, "SIGTERM came first") }
 		})
 		w.retire("q-0", "q-1")
 		for range 4 {
@@ -32,13 +33,13 @@ func TestAHandoverThatFailsOrCrashesLosesNothing(t *testing.T) {
 		}
 		w.pass(2 * minute)
 		require.Equal(w.t, 3, w.working())
-		assert.Equal(w.t, 4, leaver.exits)
-		assert.Zero(w.t, w.in("q-1").handovers, "one member hands over at a time")
+		assert.Equal(w.t, 4, leaver.Exits)
+		assert.Zero(w.t, w.in("q-1").Handovers, "one member hands over at a time")
 		texts, needsPerson := w.concerns("q")
 		assert.True(w.t, needsPerson)
 		assert.Contains(w.t, texts[0], "its leave command has failed (no peer takes the shard)")
 
-		w.set(func() { leaver.failsLeave = false })
+		w.set(func() { leaver.FailsLeave = false })
 		w.until(15*minute, w.hasReplaced(5, 3))
 	}, shards(3))
 }
@@ -52,7 +53,7 @@ func TestAHandoverIsNotForgottenWhileItsMemberStops(t *testing.T) {
 		w.until(minute, func() bool { return !leaver.drainedAt.IsZero() })
 		w.restart()
 		w.until(15*minute, w.hasReplaced(4, 3))
-		assert.Equal(w.t, 1, leaver.handovers)
+		assert.Equal(w.t, 1, leaver.Handovers)
 	}, shards(3))
 }
 
@@ -61,7 +62,7 @@ func TestAMemberThatCannotHandOverWaitsForAPerson(t *testing.T) {
 	for remedy, disable := range map[string]func(*world, *program){
 		"Switch it on": func(w *world, p *program) { w.switchOff(p) },
 		"Reboot it": func(w *world, p *program) {
-			w.set(func() { p.isOld, p.handover = true, handoverUnknown })
+			w.set(func() { p.isOld, p.Handover = true, "" })
 			w.pass(reportInterval)
 			w.retire("q-0")
 		},
@@ -88,7 +89,7 @@ func TestACountOfZeroNeedsNoHandover(t *testing.T) {
 		w.setCount("q", 0)
 		w.until(minute, func() bool { return w.LiveTotal() == 0 })
 		for _, p := range all {
-			assert.Zero(w.t, p.handovers)
+			assert.Zero(w.t, p.Handovers)
 		}
 	}, shards(3))
 }

@@ -17,10 +17,17 @@ func (w *world) send(p *program, r report) answer {
 	return a
 }
 
+// reportOf returns the next report of a program, without a ticket.
+func (w *world) reportOf(p *program) report {
+	form := p.Form(true)
+	form.Del("ticket")
+	return w.parse(form)
+}
+
 // sendHeld sends the next report of a program as the handler would take it. The result gets the answer.
 func (w *world) sendHeld(p *program) <-chan string {
-	require.True(w.t, p.mayHold())
-	hold, text := w.send(p, p.compose(true)).hold, make(chan string, 1)
+	require.True(w.t, p.MayHold())
+	hold, text := w.send(p, w.parse(p.Form(true))).hold, make(chan string, 1)
 	go func() { text <- w.keeper.tenants[groupOf(p.key.Node)].awaitChange(w.t.Context(), hold) }()
 	synctest.Wait()
 	return text
@@ -33,11 +40,11 @@ func TestAHeldReportOfARankEnds(t *testing.T) {
 		within time.Duration
 	}{
 		"after an interval":       {func(*world) {}, sameAnswer, reportInterval},
-		"at the next report":      {func(w *world) { w.send(w.in("g-0"), w.in("g-0").report) }, sameAnswer, 0},
+		"at the next report":      {func(w *world) { w.send(w.in("g-0"), w.reportOf(w.in("g-0"))) }, sameAnswer, 0},
 		"when the service ends":   {(*world).stop, changedAnswer, 0},
 		"when its machine leaves": {func(w *world) { w.retire("g-0") }, changedAnswer, lookInterval},
 		"when another rank exits": {func(w *world) {
-			r := w.in("g-1").report
+			r := w.reportOf(w.in("g-1"))
 			r.running, r.exits = false, 1
 			w.send(w.in("g-1"), r)
 		}, changedAnswer, leastLookGap},
@@ -61,10 +68,10 @@ func TestAWorkerStartsInTheIntervalInWhichItsHeadIsUp(t *testing.T) {
 		w.catchUp = minute
 		w.start()
 		w.pass(bootTime + 30*second)
-		w.until(minute, func() bool { return w.in("head-0").served })
+		w.until(minute, func() bool { return w.in("head-0").Served })
 		text := w.sendHeld(w.in("w-0"))
 		assert.Equal(t, changedAnswer, <-text)
-		assert.Equal(t, orderRun, w.send(w.in("w-0"), w.in("w-0").report).order)
+		assert.Equal(t, orderRun, w.send(w.in("w-0"), w.reportOf(w.in("w-0"))).order)
 	}, needing("head", 1), needing("w", 1, "head"))
 }
 
@@ -72,9 +79,9 @@ func TestAHeldReportThatWasOvertakenIsDropped(t *testing.T) {
 	play(t, func(w *world) {
 		w.settle()
 		rank := w.in("g-0")
-		late := rank.compose(true)
+		late := w.parse(rank.Form(true))
 		late.running = false
-		w.send(rank, rank.report)
+		w.send(rank, w.reportOf(rank))
 		assert.Equal(t, changedAnswer, <-w.send(rank, late).hold)
 		w.pass(minute)
 		assert.Equal(t, 2, w.starts())
@@ -85,7 +92,7 @@ func TestARepeatedReportDoesNotKeepAMachineUp(t *testing.T) {
 	play(t, func(w *world) {
 		w.settle()
 		time.Sleep(reportInterval)
-		w.send(w.in("w-0"), w.in("w-0").compose(false))
+		w.send(w.in("w-0"), w.parse(w.in("w-0").Form(false)))
 		time.Sleep(reportLife - reportInterval)
 		synctest.Wait()
 		time.Sleep(lookInterval)
@@ -100,11 +107,11 @@ func TestHowOftenASteadyMachineReports(t *testing.T) {
 		w.shape.Group("once").Boot = Boot(Commands{Command: []string{"program"}, Health: []string{"check"}, CheckOnce: true})
 		w.settle()
 		for _, p := range w.live() {
-			p.reports = 0
+			p.Reports = 0
 		}
 		w.pass(5*minute, func() { assert.Equal(t, []State{Up}, w.states("alone")) })
 		for slot, want := range map[provisioning.LogicalNodeID]int{"g-0": 60, "head-0": 60, "w-0": 60, "checked-0": 60, "once-0": 10, "alone-0": 10} {
-			assert.Equal(t, want, w.in(slot).reports, slot)
+			assert.Equal(t, want, w.in(slot).Reports, slot)
 		}
 
 		w.restart()

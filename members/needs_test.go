@@ -60,13 +60,13 @@ func TestWorkersThatSufferFromADeadHeadKeepTheirMachines(t *testing.T) {
 				took := w.until(30*minute, w.hasReplaced(5, 4), func() {
 					isDown := w.count(func(p *program) bool { return p.key.Node == "head-0" && p.works() }) == 0
 					for _, p := range workers {
-						p.hung, p.crashes = isDown && symptom == "hang", isDown && symptom == "exit" && p.running
+						p.hung, p.crashes = isDown && symptom == "hang", isDown && symptom == "exit" && p.Running
 					}
 				})
 				assert.Less(w.t, took, 18*minute, "10 minutes of tolerance, 2 to stop and 2 to boot")
 				assert.Zero(w.t, w.LiveKey(head.key))
-				assert.False(w.t, w.in("head-0").founding)
-				assert.Equal(w.t, symptom == "exit", workers[0].exits >= maxExits)
+				assert.False(w.t, w.in("head-0").Founding)
+				assert.Equal(w.t, symptom == "exit", workers[0].Exits >= maxExits)
 				w.pass(15 * minute)
 				assert.Equal(w.t, 5, w.rented)
 				assert.Equal(w.t, 4, w.c.Status().Up)
@@ -104,7 +104,7 @@ func TestTheThirdExitInHalfAnHourFailsTheMachine(t *testing.T) {
 			p.crashes = true
 			w.pass(16 * minute)
 		}
-		require.Equal(w.t, 5, p.starts)
+		require.Equal(w.t, 5, p.Starts)
 		require.Equal(w.t, 2, w.rented)
 		p.crashes = true
 		w.pass(minute)

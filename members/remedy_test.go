@@ -25,11 +25,11 @@ func (w *world) loseSessions(slots ...provisioning.LogicalNodeID) func() {
 	starts := map[*program]int{}
 	for _, slot := range slots {
 		w.hang(slot)
-		starts[w.in(slot)] = w.in(slot).starts
+		starts[w.in(slot)] = w.in(slot).Starts
 	}
 	return func() {
 		for p, before := range starts {
-			w.set(func() { p.hung = p.starts == before })
+			w.set(func() { p.hung = p.Starts == before })
 		}
 	}
 }
@@ -69,7 +69,7 @@ func TestAFailingCommandIsNotRestartedUnlessItsGroupAsks(t *testing.T) {
 		sick := w.in("w-0")
 		w.hang("w-0")
 		w.until(2*hour, func() bool { return w.rented == 2 })
-		assert.Equal(t, 1, sick.starts)
+		assert.Equal(t, 1, sick.Starts)
 	}, needing("w", 1))
 }
 
@@ -86,7 +86,7 @@ func TestAMachineThatARestartDoesNotCureIsReplaced(t *testing.T) {
 					}
 				}
 				w.until(3*minute, func() bool { return w.rented == 5 })
-				assert.Equal(t, 2, sick.starts)
+				assert.Equal(t, 2, sick.Starts)
 			})
 		})
 	}
@@ -123,7 +123,7 @@ func TestAnImageThatHangsAfterEachStartIsHaltedDespiteRestarts(t *testing.T) {
 				w.setImage("w", "hangs")
 				w.until(90*minute, func() bool { return w.c.Driver().StatusOf("w").Halted > 0 }, func() {
 					for _, p := range w.live() {
-						w.set(func() { p.hung = p.image == "hangs" && p.drainedAt.IsZero() && time.Since(p.startedAt) > lasts })
+						w.set(func() { p.hung = p.image == "hangs" && p.drainedAt.IsZero() && time.Since(p.StartedAt) > lasts })
 					}
 				})
 				w.until(10*minute, func() bool { return w.in("w-0").image == "v1" && w.in("w-0").works() })
@@ -137,7 +137,7 @@ func TestTheThirdExitCountsAtOnceIfNothingCouldExcuseIt(t *testing.T) {
 		play(t, func(w *world) {
 			w.shape.Group("w").Shape.Image = "bad"
 			w.start()
-			w.until(10*minute, func() bool { return w.count(func(p *program) bool { return p.exits == maxExits }) == 1 })
+			w.until(10*minute, func() bool { return w.count(func(p *program) bool { return p.Exits == maxExits }) == 1 })
 			assert.InDelta(t, delay, w.until(10*minute, func() bool { return w.failures == 1 }), float64(reportInterval))
 		}, group{id: "w", count: 1, restarts: restarts})
 	}

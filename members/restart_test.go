@@ -5,6 +5,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/test/memberscript"
 )
 
 func TestAQuorumGetsNewAddressesOneByOne(t *testing.T) {
@@ -23,7 +24,9 @@ func TestAQuorumGetsNewAddressesOneByOne(t *testing.T) {
 				w.settle()
 				starts, least := w.starts(), 3
 				watch := func() {
-					least = min(least, w.count(func(p *program) bool { return p.works() && p.health == passed && groupOf(p.key.Node) == "q" }))
+					least = min(least, w.count(func(p *program) bool {
+						return p.works() && p.Health == memberscript.Passed && groupOf(p.key.Node) == "q"
+					}))
 				}
 				w.retire("vault-0")
 				w.pass(2*minute, watch)
@@ -33,7 +36,7 @@ func TestAQuorumGetsNewAddressesOneByOne(t *testing.T) {
 				assert.Equal(w.t, starts+4, w.starts())
 				assert.Equal(w.t, 4, w.working())
 				for _, slot := range []provisioning.LogicalNodeID{"q-0", "q-1", "q-2"} {
-					assert.Contains(w.t, w.in(slot).given, w.offered("q")[0])
+					assert.Contains(w.t, w.in(slot).Given, w.offered("q")[0])
 				}
 			}, group{id: "q", count: 3, membership: Quorum, needs: []provisioning.NodeGroupID{"vault"}}, needing("vault", 1))
 		})

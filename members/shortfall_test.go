@@ -18,7 +18,7 @@ func TestAQuorumThatCannotBeRefilledNeedsAPerson(t *testing.T) {
 			gone := w.live()[:lost]
 			w.set(func() { w.catchUp = 100 * hour })
 			for _, p := range w.live()[lost:] {
-				w.set(func() { p.startedAt = p.startedAt.Add(-w.catchUp) })
+				w.set(func() { p.StartedAt = p.StartedAt.Add(-w.catchUp) })
 			}
 			w.switchOff(gone...)
 			for _, p := range gone {
@@ -41,7 +41,7 @@ func TestAQuorumThatCannotApplyItsListNeedsAPerson(t *testing.T) {
 	play(t, func(w *world) {
 		w.settle()
 		members := w.live()
-		w.set(func() { members[0].failsChange, members[1].failsChange = true, true })
+		w.set(func() { members[0].FailsChange, members[1].FailsChange = true, true })
 		w.switchOff(members[2])
 		w.c.Lost(members[3].key.Token(), "it is given up")
 		w.pass(40 * minute)

@@ -21,7 +21,7 @@ func TestTheSilenceOfAllTakesNoServerOutOfTheList(t *testing.T) {
 	for _, restarts := range []bool{false, true} {
 		play(t, func(w *world) {
 			w.settle()
-			had, reports := w.in("lb-0").have, w.in("web-1").reports
+			had, reports := w.in("lb-0").Have, w.in("web-1").Reports
 			w.mute(20*second, "lb-0")
 			w.mute(25*second, "web-0")
 			w.mute(35*second, "web-1") // its request has had to time out
@@ -30,10 +30,10 @@ func TestTheSilenceOfAllTakesNoServerOutOfTheList(t *testing.T) {
 			}
 			isListed := func() {
 				require.Equal(t, []State{Up, Up}, w.states("web"))
-				require.Equal(t, had, w.in("lb-0").have)
+				require.Equal(t, had, w.in("lb-0").Have)
 			}
 			w.pass(30*second, isListed)
-			require.Equal(t, reports, w.in("web-1").reports)
+			require.Equal(t, reports, w.in("web-1").Reports)
 			w.pass(minute, isListed)
 		}, needing("web", 2), needing("lb", 1, "web"))
 	}

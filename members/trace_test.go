@@ -38,6 +38,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/memberscript"
 )
 
 var updateTraces = flag.Bool("update", false, "write the output of the traces again")
@@ -164,13 +165,13 @@ var traceCommands = map[string]func(tr *trace, args []string){
 
 	// What happens to a program.
 	"exit STATUS SLOTS": func(tr *trace, args []string) {
-		tr.change(args[1:], func(p *program) { p.crashes, p.status = true, numberFrom(tr.t, args[0]) })
+		tr.change(args[1:], func(p *program) { p.crashes, p.Status = true, numberFrom(tr.t, args[0]) })
 	},
 	"hang SLOTS":         func(tr *trace, args []string) { tr.change(args, func(p *program) { p.hung = true }) },
-	"break change SLOTS": func(tr *trace, args []string) { tr.change(args, func(p *program) { p.failsChange = true }) },
-	"break leave SLOTS":  func(tr *trace, args []string) { tr.change(args, func(p *program) { p.failsLeave = true }) },
+	"break change SLOTS": func(tr *trace, args []string) { tr.change(args, func(p *program) { p.FailsChange = true }) },
+	"break leave SLOTS":  func(tr *trace, args []string) { tr.change(args, func(p *program) { p.FailsLeave = true }) },
 	"repair SLOTS": func(tr *trace, args []string) {
-		tr.change(args, func(p *program) { p.hung, p.failsChange, p.failsLeave = false, false, false })
+		tr.change(args, func(p *program) { p.hung, p.FailsChange, p.FailsLeave = false, false, false })
 	},
 
 	// What happens at the provider.
@@ -184,7 +185,7 @@ var traceCommands = map[string]func(tr *trace, args []string){
 			require.Contains(tr.t, tr.switches, p, "it is not off")
 			tr.switches[p]()
 		}
-		tr.change(args, func(p *program) { p.founding = false }) // so that the output would show a second founding
+		tr.change(args, func(p *program) { p.Founding = false }) // so that the output would show a second founding
 	},
 	"preempt SLOTS": func(tr *trace, args []string) {
 		for _, p := range tr.programsIn(args) {
@@ -307,27 +308,27 @@ func (tr *trace) eventsBetween(was, is *program) (events []event) {
 			events = append(events, event{s, fmt.Sprintf(format, args...)})
 		}
 	}
-	hasExited, hasStarted := is.exits > was.exits, is.starts > was.starts
-	hasEnded := was.running && (hasStarted || !is.running)
+	hasExited, hasStarted := is.Exits > was.Exits, is.Starts > was.Starts
+	hasEnded := was.Running && (hasStarted || !is.Running)
 	hasRebooted := is.bootedAt != was.bootedAt
-	add(hasExited, stageEnds, "exited with %d", is.status)
+	add(hasExited, stageEnds, "exited with %d", is.Status)
 	add(hasEnded && !hasExited && !hasRebooted, stageEnds, "stopped")
-	add(is.handover != was.handover && is.handover == handoverFailed, stageEnds, "leave command failed")
-	add(is.handover != was.handover && is.handover == handoverDone, stageEnds, "leave command succeeded")
+	add(is.Handover != was.Handover && is.Handover == memberscript.HandoverFailed, stageEnds, "leave command failed")
+	add(is.Handover != was.Handover && is.Handover == memberscript.HandoverDone, stageEnds, "leave command succeeded")
 	add(is.drainedAt != was.drainedAt, stageEnds, "SIGTERM")
 
 	start := "started"
-	if is.founding && !was.founding && tr.keeper.tenants[groupOf(is.key.Node)].Membership == Quorum {
+	if is.Founding && !was.Founding && tr.keeper.tenants[groupOf(is.key.Node)].Membership == Quorum {
 		start += " as founders"
 	}
-	if is.round.number > 0 {
-		start += fmt.Sprint(" round ", is.round.number)
+	if is.Round != "" {
+		start += " round " + is.Round.Number()
 	}
-	if is.given != "" {
-		start += " with " + strings.TrimPrefix(is.given, "SWACTOR_")
+	if is.Given != "" {
+		start += " with " + strings.TrimPrefix(is.Given, "SWACTOR_")
 	}
 	add(hasStarted, stageStarts, "%s", start)
-	add(is.served && !was.served, stageWorks, "healthy")
+	add(is.Served && !was.Served, stageWorks, "healthy")
 	add(was.hung && is.works(), stageWorks, "healthy again")
 	return events
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/swactor/provisioning/members"
 
 	process "github.com/swactor/provisioning/internal/test/bench/measure"
+	"github.com/swactor/provisioning/internal/test/memberscript"
 )
 
 const (
@@ -31,35 +32,26 @@ const (
 	mostGrowth    = 15.0 // of the CPU time, for ten times the machines
 )
 
-// worker plays the script of a machine whose command starts when it may, and is always healthy.
+// worker is a machine whose command is always healthy.
 type worker struct {
-	key            p.ExternalKey
-	running        bool
-	round, version string
+	memberscript.Script
+	key p.ExternalKey
 }
 
 func (w *worker) report(handler http.Handler) {
-	form := url.Values{"exits": {"0"}, "status": {"0"}, "round": {w.round}, "have": {w.version}, "applied": {w.version}}
-	if w.running {
-		form["started"], form["served"], form["running"], form["health"] = []string{"1"}, []string{"1"}, []string{"1"}, []string{"passed"}
+	if w.Tick(); w.Running {
+		w.Check(true)
 	}
-	request, err := http.NewRequest(http.MethodPost, "/members", strings.NewReader(form.Encode()))
-	check(err)
-	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	response := httptest.NewRecorder()
-	handler.ServeHTTP(response, request)
-	if response.Code != http.StatusOK { // it is not in the list yet
-		return
-	}
-	answer := response.Body.String()
-	field := func(name string) string {
-		_, rest, _ := strings.Cut(answer, "\n"+name+"=")
-		value, _, _ := strings.Cut(rest, "\n")
-		return strings.Clone(value)
-	}
-	if w.version = field("version"); !w.running && field("order") == "run" {
-		w.running, w.round = true, field("next")
-	}
+	w.Talk(func(form url.Values) (answer string, isHeld bool) {
+		request, err := http.NewRequest(http.MethodPost, "/members", strings.NewReader(form.Encode()))
+		check(err)
+		request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+		response := httptest.NewRecorder()
+		if handler.ServeHTTP(response, request); response.Code != http.StatusOK { // it is not in the list yet
+			return "", false
+		}
+		return response.Body.String(), false
+	})
 }
 
 // fleet is some groups, of which "worker" may have any size. The others have one machine.
@@ -109,7 +101,7 @@ func (f fleet) cpuTime(t *testing.T, workers int) time.Duration {
 			}
 		}
 		for _, w := range all {
-			require.True(t, w.running, w.key)
+			require.True(t, w.Running, w.key)
 		}
 		require.Equal(t, machines, c.Status().Up)
 	})
