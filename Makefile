@@ -46,7 +46,7 @@ PROOFS  := ./internal/test/sim/judge ./internal/test/sim/crash ./internal/test/s
 # not among them, because its tests take a minute to compile with another tag.
 SAMPLES := ExampleTask_run TestExhaustiveStages TestCrashesCostNothing TestCrashesEndNoJob TestALostStoreCostsNoMember \
            TestPlantedBugsAreFound TestProp_G16OverPhonehome TestProp_JobService TestProp_JobSystem TestProp_MembersThatReportNews
-SAMPLED := ./members $(PROOFS)
+SAMPLED := ./members ./members/internal/quorum $(PROOFS)
 # The tests that make test-all leaves to make verify ONLY=long. It runs only a smaller form of the first two.
 LONG := TestExhaustiveOneSlot|TestProp_RandomTraces|TestProp_RandomStories|TestExhaustiveWithLists|TestLadderMutants|TestSoak|Test.*LeavesNothingOnTheHeap|TestFromJournal|TestProp_StoriesRepeat
 # The shell files that make lint checks.

@@ -13,6 +13,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/membership"
+	"github.com/swactor/provisioning/members/internal/machine"
 	"github.com/swactor/provisioning/phonehome"
 )
 
@@ -70,7 +71,7 @@ func (w *world) startLagging(lag time.Duration) (report func()) {
 // answerTo returns what the script of a slot's machine gets for its first report.
 func (w *world) answerTo(slot provisioning.LogicalNodeID) answer {
 	n, _ := w.c.Driver().Node(slot)
-	a, ok := w.keeper.tenants[groupOf(slot)].answer(provisioning.ExternalKey{Run: "r", Node: slot, Attempt: n.Attempt}, report{}, nil)
+	a, ok := w.keeper.tenants[groupOf(slot)].answer(provisioning.ExternalKey{Run: "r", Node: slot, Attempt: n.Attempt}, machine.Report{}, nil)
 	require.True(w.t, ok, slot)
 	return a
 }
@@ -118,7 +119,7 @@ func TestANeededMachineThatGetsNoAddressSaysSo(t *testing.T) {
 		const why = "other machines need its address, and the provider lists none: no public address"
 		e, _ := w.c.Explain("head-0")
 		assert.Contains(w.t, e.String(), why)
-		assert.Equal(w.t, orderWait, w.answerTo("w-0").order)
+		assert.Equal(w.t, machine.OrderWait, w.answerTo("w-0").Order)
 
 		first := w.Machines()[0].Key
 		w.pass(15*minute, report)
@@ -129,11 +130,11 @@ func TestANeededMachineThatGetsNoAddressSaysSo(t *testing.T) {
 
 func TestAMachineThatStartedWithoutAnAddressIsReportedOnceItIsNeeded(t *testing.T) {
 	for name, c := range map[string]struct {
-		groups []group
+		groups []storyGroup
 		asks   provisioning.LogicalNodeID
 	}{
-		"by another group": {[]group{needing("g", 1), needing("w", 1, "g")}, "w-0"},
-		"as a rank":        {[]group{gangOf(1), needing("w", 1)}, "g-0"},
+		"by another group": {[]storyGroup{needing("g", 1), needing("w", 1, "g")}, "w-0"},
+		"as a rank":        {[]storyGroup{gangOf(1), needing("w", 1)}, "g-0"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			play(t, func(w *world) {
@@ -144,7 +145,7 @@ func TestAMachineThatStartedWithoutAnAddressIsReportedOnceItIsNeeded(t *testing.
 				w.restart()
 				w.pass(minute, report)
 				a := w.answerTo(c.asks)
-				assert.Equal(w.t, orderWait, a.order)
+				assert.Equal(w.t, machine.OrderWait, a.Order)
 				assert.Contains(w.t, a.list, "'SWACTOR_HOSTS_G='")
 				require.Len(w.t, w.told, 1)
 				assert.Contains(w.t, w.told[0], "g-0 has started without an address")
@@ -153,8 +154,8 @@ func TestAMachineThatStartedWithoutAnAddressIsReportedOnceItIsNeeded(t *testing.
 				require.Equal(w.t, 1, w.LiveKey(first), "it may have data")
 				require.NoError(w.t, w.c.Retire(w.t.Context(), first, "no address"))
 				w.pass(5*minute, report)
-				assert.Equal(w.t, orderRun, w.answerTo(c.asks).order)
-				w.pass(reportInterval, report)
+				assert.Equal(w.t, machine.OrderRun, w.answerTo(c.asks).Order)
+				w.pass(machine.ReportInterval, report)
 				assert.Empty(w.t, w.told[len(w.told)-1])
 			}, needing("g", 1), needing("w", 1))
 		})

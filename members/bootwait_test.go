@@ -21,11 +21,11 @@ func TestNoBootTimesOutWhileItsMachineWaits(t *testing.T) {
 	verify.Slow(t)
 	for name, c := range map[string]struct {
 		late   provisioning.LogicalNodeID
-		groups []group
+		groups []storyGroup
 	}{
-		"a rank":    {"g-2", []group{gangOf(3)}},
-		"a founder": {"q-2", []group{quorumOf(3)}},
-		"a worker":  {"head-0", []group{needing("w", 2, "head"), needing("head", 1)}},
+		"a rank":    {"g-2", []storyGroup{gangOf(3)}},
+		"a founder": {"q-2", []storyGroup{quorumOf(3)}},
+		"a worker":  {"head-0", []storyGroup{needing("w", 2, "head"), needing("head", 1)}},
 	} {
 		for _, timeout := range []time.Duration{bootTime + 20*second, 5 * minute, 11 * minute} {
 			t.Run(fmt.Sprint(name, "/", timeout), func(t *testing.T) {

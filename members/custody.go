@@ -16,14 +16,14 @@ func (k *Keeper) addCustody(config *provisioning.ControllerConfig) {
 	var terms custody.Terms[provisioning.NodeGroupID]
 	words := make(map[provisioning.NodeGroupID]custody.LastWord[provisioning.ExternalKey])
 	for id, t := range k.tenants { // the controller sorts the lists
-		terms.HoldsStrays = terms.HoldsStrays || t.rules.HoldsStrayOrphans
+		terms.HoldsStrays = terms.HoldsStrays || t.Rules.HoldsStrayOrphans
 		switch {
 		case t.foreign:
-		case t.Membership == Quorum:
-			if words[id] = t.lastWord; t.rules.HoldsEmptiedQuorum {
+		case t.quorum != nil:
+			if words[id] = t.lastWord; t.Rules.HoldsEmptiedQuorum {
 				terms.HeldAtZero = append(terms.HeldAtZero, id)
 			}
-		case t.isHead():
+		case t.IsHead():
 			terms.Returning = append(terms.Returning, id)
 		case t.runsToEnd():
 			terms.NoFallback = append(terms.NoFallback, id)

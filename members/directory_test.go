@@ -5,12 +5,13 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning/members/internal/machine"
 )
 
 func (w *world) inOwnDirectory() int { return w.count(func(p *program) bool { return p.OwnDirectory }) }
 
 func TestAGroupThatExistsMovesOnlyWithANewSpec(t *testing.T) {
-	for g, moved := range map[*group]int{new(needing("app", 3)): 3, new(quorumOf(3)): 0} {
+	for g, moved := range map[*storyGroup]int{new(needing("app", 3)): 3, new(quorumOf(3)): 0} {
 		play(t, func(w *world) {
 			w.start()
 			w.until(10*minute, w.hasReplaced(3, 3))
@@ -49,7 +50,7 @@ func TestANewGroupStaysInItsOwnDirectory(t *testing.T) {
 }
 
 func TestAStatusNamesItsSignal(t *testing.T) {
-	assert.Equal(t, "status 137 (killed by SIGKILL, often for lack of memory)", describeStatus(137))
-	assert.Equal(t, "status 9", describeStatus(9))
-	assert.Equal(t, "status 255", describeStatus(255))
+	assert.Equal(t, "status 137 (killed by SIGKILL, often for lack of memory)", machine.DescribeStatus(137))
+	assert.Equal(t, "status 9", machine.DescribeStatus(9))
+	assert.Equal(t, "status 255", machine.DescribeStatus(255))
 }

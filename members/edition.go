@@ -10,42 +10,43 @@ import (
 	"github.com/swactor/provisioning/internal/membership"
 )
 
-// applyEdition sets the rules of a group that was given to New, and the options that suit its kind.
-func (v *view) applyEdition() {
-	if v.rules = membership.RulesOf(v.Edition); !v.rules.SetsOptions {
-		return
+// withOptions returns the group with the options that its edition turns on for its kind.
+func (g Group) withOptions() Group {
+	if !membership.RulesOf(g.Edition).SetsOptions {
+		return g
 	}
-	v.Retained = v.Retained || v.Membership == Quorum
-	if v.Task == nil { // a task counts its restarts, and its output travels with its reports
-		v.RestartUnhealthy = v.RestartUnhealthy || v.Membership == ""
-		v.SkipReports = true
+	g.Retained = g.Retained || g.Membership == Quorum
+	if g.Task == nil { // a task counts its restarts, and its output travels with its reports
+		g.RestartUnhealthy = g.RestartUnhealthy || g.Membership == ""
+		g.SkipReports = true
 	}
+	return g
 }
 
 // inheritEdition gives a group that is only needed the rules of its newest user, whose work those rules protect.
-func (v *view) inheritEdition(user *Group) {
-	v.Edition = max(v.Edition, user.Edition)
-	v.rules = membership.RulesOf(v.Edition)
+func (t *tenant) inheritEdition(user *Group) {
+	t.given.Edition = max(t.given.Edition, user.Edition)
+	t.Rules = membership.RulesOf(t.given.Edition)
 }
 
 // setStopTimeout gives a rank that stays as much time for its checkpoint as a rank that leaves. It keeps that
 // time for a shutdown too.
-func (v *view) setStopTimeout(own provisioning.RetryPolicy) {
-	v.drainTimeout = own.DrainTimeout
-	if v.rules.SetsOptions && v.isSized() {
-		v.StopTimeout = cmp.Or(v.StopTimeout, max(own.DrainTimeout, 0))
+func (t *tenant) setStopTimeout(own provisioning.RetryPolicy) {
+	t.drainTimeout = own.DrainTimeout
+	if t.Rules.SetsOptions && t.isSized() {
+		t.StopTimeout = cmp.Or(t.StopTimeout, max(own.DrainTimeout, 0))
 	}
 }
 
 // limitDrains gives a rank that leaves no more time than those that stay, because they are billed while they wait for it. A
 // DrainTimeout of the group itself stays as it is.
-func (v *view) limitDrains(config *provisioning.ControllerConfig) {
-	policy := config.GroupRetry[v.ID]
-	if !v.rules.StopsRanksAlike || v.Membership != Gang || policy.DrainTimeout != 0 {
+func (t *tenant) limitDrains(config *provisioning.ControllerConfig) {
+	policy := config.GroupRetry[t.ID]
+	if !t.Rules.StopsRanksAlike || t.gang == nil || policy.DrainTimeout != 0 {
 		return
 	}
-	v.drainLimit = min(v.drainLimit, membership.StopTime(v.StopTimeout))
-	policy.DrainTimeout = v.drainLimit
+	t.DrainLimit = min(t.DrainLimit, membership.StopTime(t.StopTimeout))
+	policy.DrainTimeout = t.DrainLimit
 	config.GroupRetry = maps.Collect(maps.All(config.GroupRetry))
-	config.GroupRetry[v.ID] = policy
+	config.GroupRetry[t.ID] = policy
 }

@@ -5,7 +5,6 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
 )
@@ -36,7 +35,7 @@ func TestAChangeOfTheEditionReplacesAndRestartsNothing(t *testing.T) {
 			w.pass(3 * minute)
 		}
 		assert.Equal(t, [3]int{8, 8, 8}, [3]int{w.rented, w.starts(), w.working()})
-	}, quorumOf(3), gangOf(2), needing("app", 1, "q"), needing("alone", 1), group{id: "job", count: 1, task: &Task{}})
+	}, quorumOf(3), gangOf(2), needing("app", 1, "q"), needing("alone", 1), storyGroup{id: "job", count: 1, task: &Task{}})
 }
 
 func TestMaxRestAlsoShortensARestThatHasBegun(t *testing.T) {

@@ -13,6 +13,8 @@ import (
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/test/memberscript"
 	"github.com/swactor/provisioning/internal/test/verify"
+	"github.com/swactor/provisioning/members/internal/gang"
+	"github.com/swactor/provisioning/members/internal/machine"
 )
 
 // inZones gives each group an alternative for each zone, at a price of 1.
@@ -102,13 +104,13 @@ func TestOnlyARankThatConfirmsItsDrainGetsAllOfIt(t *testing.T) {
 		act         func(*world)
 		least, most time.Duration
 	}{
-		"it falls silent just before": {func(w *world) { w.cutOff("g-0"); w.retire("g-0") }, stopTime, 3 * minute},
+		"it falls silent just before": {func(w *world) { w.cutOff("g-0"); w.retire("g-0") }, machine.StopTime, 3 * minute},
 		"a new process never hears it": {func(w *world) {
 			w.cutOff("g-0")
 			w.restart()
-			w.pass(reportInterval)
+			w.pass(machine.ReportInterval)
 			w.retire("g-0")
-		}, stopTime, 3 * minute},
+		}, machine.StopTime, 3 * minute},
 		"it is slow to stop, and the service restarts": {func(w *world) {
 			w.retire("g-0")
 			w.pass(minute)
@@ -199,9 +201,9 @@ func TestARefusedGangGivesAllBackAndRests(t *testing.T) {
 				w.start()
 				w.until(minute, func() bool { return w.LiveTotal() == 3 })
 				held := w.until(5*minute, func() bool { return w.LiveTotal() == 0 })
-				assert.InDelta(w.t, refusalTime.Seconds(), held.Seconds(), 15)
+				assert.InDelta(w.t, gang.RefusalTime.Seconds(), held.Seconds(), 15)
 				rested := w.until(15*minute, func() bool { return w.LiveTotal() > 0 })
-				assert.GreaterOrEqual(w.t, rested, restTime-2*reportInterval)
+				assert.GreaterOrEqual(w.t, rested, gang.RestTime-2*machine.ReportInterval)
 				assert.Zero(w.t, w.starts())
 			}, gangOf(4))
 		})
@@ -214,7 +216,7 @@ func TestAGangMovesToTheZoneThatHasRoom(t *testing.T) {
 		w.limit(fakebackend.OutOfCapacity(), func(zone string) int { return map[string]int{"small": 3, "large": 4}[zone] })
 		w.start()
 		took := w.until(30*minute, w.hasReplaced(7, 4))
-		assert.Less(w.t, took, restTime, "it does not rest before it has tried each zone")
+		assert.Less(w.t, took, gang.RestTime, "it does not rest before it has tried each zone")
 		for _, n := range w.c.Driver().NodesOf("g") {
 			assert.Equal(w.t, "large", n.Record.Alternative)
 		}
@@ -256,7 +258,7 @@ func TestTwoGangsDoNotShareALimitHalfAndHalf(t *testing.T) {
 					verify.AtMost(w.t, "percent of the bill that is idle", 100*idle/billed, 16)
 					assert.Equal(w.t, 8, w.starts())
 					assert.Contains(w.t, strings.Join(w.told, "\n"), "the gang needs exactly 8 machines")
-				}, group{id: "a", count: 8, membership: Gang}, group{id: "b", count: 8, membership: Gang})
+				}, storyGroup{id: "a", count: 8, membership: Gang}, storyGroup{id: "b", count: 8, membership: Gang})
 			})
 		}
 	}
@@ -267,10 +269,10 @@ func TestASlowGangHoldsUpOthersOnlyForAWhile(t *testing.T) {
 		w.answerCalls(provisioning.CreateLease, "a-1", fakebackend.Ambiguous())
 		w.start()
 		took := w.until(hour, func() bool { return len(List(w.c, "b")) > 0 })
-		assert.InDelta(w.t, gatherTime.Seconds(), took.Seconds(), 15)
+		assert.InDelta(w.t, gang.GatherTime.Seconds(), took.Seconds(), 15)
 		w.until(5*minute, func() bool { return w.working() == 2 })
 		assert.Len(w.t, List(w.c, "a"), 1)
-	}, group{id: "a", count: 2, membership: Gang}, group{id: "b", count: 2, membership: Gang})
+	}, storyGroup{id: "a", count: 2, membership: Gang}, storyGroup{id: "b", count: 2, membership: Gang})
 }
 
 func TestAGangWhoseCountIsRefusedSaysSo(t *testing.T) {
@@ -299,5 +301,5 @@ func TestAGangWhoseCountIsOnlyInTheShapeKeepsItsMachines(t *testing.T) {
 		w.shape.Group("g").Count = 5
 		w.restart()
 		w.until(10*minute, w.hasReplaced(5, 5))
-	}, group{id: "g", count: 4})
+	}, storyGroup{id: "g", count: 4})
 }

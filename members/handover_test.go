@@ -10,10 +10,11 @@ import (
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/test/memberscript"
 	"github.com/swactor/provisioning/internal/test/verify"
+	"github.com/swactor/provisioning/members/internal/machine"
 )
 
-func shards(count int) group {
-	return group{id: "q", count: count, membership: Quorum, leave: []string{"move-shards"}}
+func shards(count int) storyGroup {
+	return storyGroup{id: "q", count: count, membership: Quorum, leave: []string{"move-shards"}}
 }
 
 func TestAHandoverThatFailsOrCrashesLosesNothing(t *testing.T) {
@@ -63,7 +64,7 @@ func TestAMemberThatCannotHandOverWaitsForAPerson(t *testing.T) {
 		"Switch it on": func(w *world, p *program) { w.switchOff(p) },
 		"Reboot it": func(w *world, p *program) {
 			w.set(func() { p.isOld, p.Handover = true, "" })
-			w.pass(reportInterval)
+			w.pass(machine.ReportInterval)
 			w.retire("q-0")
 		},
 	} {
@@ -118,7 +119,7 @@ func TestAForgottenMemberThatOwesAHandoverWaitsForAPerson(t *testing.T) {
 			w.set(func() { w.outcome = withoutAddresses })
 			defer w.set(func() { w.outcome = nil })
 			w.setCount("q", 4)
-			w.pass(reportInterval)
+			w.pass(machine.ReportInterval)
 			return w.backUp()
 		},
 	} {

@@ -9,10 +9,13 @@ package members
 import (
 	"context"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/membership"
+	"github.com/swactor/provisioning/members/internal/clock"
+	"github.com/swactor/provisioning/members/internal/machine"
 )
 
 const (
@@ -34,14 +37,14 @@ type holding struct {
 
 // gist is the part of an answer that a machine has to know.
 type gist struct {
-	decision
+	machine.Decision
 	version, leave, host string
 	ready                bool
 	term                 term
 }
 
 func (a *answer) gist() gist {
-	return gist{a.decision, a.version, a.leave, a.host, a.ready, a.limits.term}
+	return gist{a.Decision, a.version, a.leave, a.host, a.ready, a.limits.term}
 }
 
 // acceptTicket reports whether a report is to be taken. It then takes the place of the one that is held.
@@ -79,21 +82,31 @@ func (h *holding) endHold(text string) {
 
 // holds is the state of a tenant that holds reports.
 type holds struct {
+	holdings  map[*machine.Machine]*holding
 	tickets   uint64
-	hurriedAt instant // when a report last caused a look
-	nudged    bool    // Serve is about to be woken
+	hurriedAt clock.Instant // when a report last caused a look
+	nudged    bool          // Serve is about to be woken
+}
+
+func (h *holds) holdingOf(m *machine.Machine) *holding {
+	if h.holdings[m] == nil {
+		h.holdings[m] = new(holding)
+	}
+	return h.holdings[m]
 }
 
 // giveTicket notes an answer, and returns its ticket if the machine may have to act on another one at any moment.
-func (t *tenant) giveTicket(m *machine, a *answer) string {
-	m.answered = a.gist()
-	awaitsOrder := a.order == orderWait && !m.running || t.Membership == Gang
-	awaitsRestart := t.isHurried() && t.Task == nil && m.running && t.isBehind(m)
-	if (awaitsOrder || awaitsRestart) && !m.leaves() {
+func (t *tenant) giveTicket(m *machine.Machine, a *answer) string {
+	h := t.holdingOf(m)
+	h.answered = a.gist()
+	m.NoteAnswer(a.version, a.leave != "")
+	awaitsOrder := a.Order == machine.OrderWait && !m.Command.Runs() || t.gang != nil
+	awaitsRestart := t.isHurried() && t.task == nil && m.Command.Runs() && t.Kind.IsBehind(m)
+	if (awaitsOrder || awaitsRestart) && !m.Leaves() {
 		t.tickets++
-		m.ticket = fmt.Sprintf("%x-%x", int64(t.now), t.tickets) // the time tells it from those of an earlier process
+		h.ticket = fmt.Sprintf("%x-%x", int64(t.Now), t.tickets) // the time tells it from those of an earlier process
 	}
-	return m.ticket
+	return h.ticket
 }
 
 // awaitChange returns the answer to a held report, at the latest after an interval.
@@ -113,32 +126,36 @@ func (t *tenant) awaitChange(request context.Context, hold <-chan string) string
 func (t *tenant) reviewHolds() {
 	t.keeper.mu.Lock()
 	defer t.keeper.mu.Unlock()
-	for _, m := range t.machines {
-		if m.hold != nil && (!t.serving || m.leaves() || t.hasNewOrder(m)) {
-			m.endHold(changedAnswer)
+	maps.DeleteFunc(t.holdings, func(m *machine.Machine, _ *holding) bool { return t.ByKey[m.Key] != m })
+	for _, m := range t.Machines {
+		if h := t.holdings[m]; h != nil && h.hold != nil && t.endsHold(m, h) {
+			h.endHold(changedAnswer)
 		}
 	}
 }
 
-func (v *view) hasNewOrder(m *machine) bool {
-	d := v.decide(m)
-	return d.order != m.answered.order || d.program != m.answered.program
+func (t *tenant) endsHold(m *machine.Machine, h *holding) bool {
+	if !t.serving || m.Leaves() {
+		return true
+	}
+	d := t.Decide(m)
+	return d.Order != h.answered.Order || d.Program != h.answered.Program
 }
 
 // isHurried reports whether a person is likely to wait for the next step of a program. A look at a large group costs too much for that.
-func (v *view) isHurried() bool {
-	return v.own != nil && len(v.machines) <= membership.MaxNamed && (v.Task != nil || v.isChanging())
+func (t *tenant) isHurried() bool {
+	return t.Own != nil && len(t.Machines) <= membership.MaxNamed && (t.task != nil || t.IsChanging())
 }
 
 // movesProgram reports whether a report may begin a batch, or end a run.
-func (m *machine) movesProgram(r report) bool {
-	mayGetSteady := r.health == passed && r.round == round{}
-	return mayGetSteady || r.hooksOf != m.hooksOf || r.running != m.running || r.unsent != m.unsent
+func movesProgram(m *machine.Machine, r machine.Report) bool {
+	mayGetSteady := r.Health == machine.Passed && r.Round == machine.Round{}
+	return mayGetSteady || r.HooksOf != m.Report.HooksOf || r.Running != m.Command.Runs() || r.Unsent != m.Report.Unsent
 }
 
 // movesOthers reports whether a report may change the orders of the other members of a quorum or a gang.
-func (m *machine) movesOthers(r report) bool {
-	return !m.heard || r.running != m.running || r.exits != m.exits || r.served != m.served || r.applied != m.applied
+func movesOthers(m *machine.Machine, r machine.Report) bool {
+	return !m.Contact.IsHeard() || r.Running != m.Command.Runs() || r.Exits != m.Report.Exits || r.Served != m.Report.Served || r.Applied != m.Report.Applied
 }
 
 // nudge has Serve take a step soon, which stores the founders and reviews the held reports.
@@ -151,22 +168,19 @@ func (t *tenant) nudge() {
 		t.keeper.mu.Lock()
 		defer t.keeper.mu.Unlock()
 		t.nudged = false
-		select {
-		case t.wake <- struct{}{}:
-		default:
-		}
+		t.rouse()
 	})
 }
 
 // find returns a machine that reports, or nil. One that boots quickly may be newer than the last look.
-func (t *tenant) find(key provisioning.ExternalKey) *machine {
+func (t *tenant) find(key provisioning.ExternalKey) *machine.Machine {
 	if !t.serving {
 		return nil
 	}
 	t.readClock()
-	if t.byKey[key] == nil && t.now.since(t.hurriedAt) >= leastLookGap {
-		t.hurriedAt = t.now
+	if t.ByKey[key] == nil && t.Now.Since(t.hurriedAt) >= leastLookGap {
+		t.hurriedAt = t.Now
 		t.look()
 	}
-	return t.byKey[key]
+	return t.ByKey[key]
 }

@@ -8,17 +8,18 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/members/internal/machine"
 )
 
 // send gives the keeper one report in the name of a program.
-func (w *world) send(p *program, r report) answer {
+func (w *world) send(p *program, r machine.Report) answer {
 	a, ok := w.keeper.tenants[groupOf(p.key.Node)].answer(p.key, r, nil)
 	require.True(w.t, ok)
 	return a
 }
 
 // reportOf returns the next report of a program, without a ticket.
-func (w *world) reportOf(p *program) report {
+func (w *world) reportOf(p *program) machine.Report {
 	form := p.Form(true)
 	form.Del("ticket")
 	return w.parse(form)
@@ -39,13 +40,13 @@ func TestAHeldReportOfARankEnds(t *testing.T) {
 		want   string
 		within time.Duration
 	}{
-		"after an interval":       {func(*world) {}, sameAnswer, reportInterval},
+		"after an interval":       {func(*world) {}, sameAnswer, machine.ReportInterval},
 		"at the next report":      {func(w *world) { w.send(w.in("g-0"), w.reportOf(w.in("g-0"))) }, sameAnswer, 0},
 		"when the service ends":   {(*world).stop, changedAnswer, 0},
 		"when its machine leaves": {func(w *world) { w.retire("g-0") }, changedAnswer, lookInterval},
 		"when another rank exits": {func(w *world) {
 			r := w.reportOf(w.in("g-1"))
-			r.running, r.exits = false, 1
+			r.Running, r.Exits = false, 1
 			w.send(w.in("g-1"), r)
 		}, changedAnswer, leastLookGap},
 	} {
@@ -71,7 +72,7 @@ func TestAWorkerStartsInTheIntervalInWhichItsHeadIsUp(t *testing.T) {
 		w.until(minute, func() bool { return w.in("head-0").Served })
 		text := w.sendHeld(w.in("w-0"))
 		assert.Equal(t, changedAnswer, <-text)
-		assert.Equal(t, orderRun, w.send(w.in("w-0"), w.reportOf(w.in("w-0"))).order)
+		assert.Equal(t, machine.OrderRun, w.send(w.in("w-0"), w.reportOf(w.in("w-0"))).Order)
 	}, needing("head", 1), needing("w", 1, "head"))
 }
 
@@ -80,7 +81,7 @@ func TestAHeldReportThatWasOvertakenIsDropped(t *testing.T) {
 		w.settle()
 		rank := w.in("g-0")
 		late := w.parse(rank.Form(true))
-		late.running = false
+		late.Running = false
 		w.send(rank, w.reportOf(rank))
 		assert.Equal(t, changedAnswer, <-w.send(rank, late).hold)
 		w.pass(minute)
@@ -91,9 +92,9 @@ func TestAHeldReportThatWasOvertakenIsDropped(t *testing.T) {
 func TestARepeatedReportDoesNotKeepAMachineUp(t *testing.T) {
 	play(t, func(w *world) {
 		w.settle()
-		time.Sleep(reportInterval)
+		time.Sleep(machine.ReportInterval)
 		w.send(w.in("w-0"), w.parse(w.in("w-0").Form(false)))
-		time.Sleep(reportLife - reportInterval)
+		time.Sleep(machine.ReportLife - machine.ReportInterval)
 		synctest.Wait()
 		time.Sleep(lookInterval)
 		assert.Equal(t, []State{Suspected}, w.states("w"))

@@ -109,3 +109,12 @@ func TestAQuorumHoldsADrainBeforeItIsServed(t *testing.T) {
 	err = tenant.DrainNode(t.Context(), provisioning.DrainNodeRequest{})
 	assert.ErrorIs(t, err, provisioning.ErrDrainHeld)
 }
+
+func TestNewRefusesAStopTimeoutThatHasNoEffect(t *testing.T) {
+	for _, g := range []Group{{ID: "g", Membership: Gang, StopTimeout: -second}, {ID: "q", Membership: Quorum, StopTimeout: hour}} {
+		_, err := New(g)
+		var refused *provisioning.SettingError
+		require.ErrorAs(t, err, &refused)
+		assert.Equal(t, "StopTimeout", refused.Field)
+	}
+}

@@ -14,6 +14,8 @@ import (
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/bootlog"
 	"github.com/swactor/provisioning/internal/test/verify"
+	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
 )
 
 func TestOneMoreInANeededGroupStopsNothing(t *testing.T) {
@@ -66,7 +68,7 @@ func TestWorkersThatSufferFromADeadHeadKeepTheirMachines(t *testing.T) {
 				assert.Less(w.t, took, 18*minute, "10 minutes of tolerance, 2 to stop and 2 to boot")
 				assert.Zero(w.t, w.LiveKey(head.key))
 				assert.False(w.t, w.in("head-0").Founding)
-				assert.Equal(w.t, symptom == "exit", workers[0].Exits >= maxExits)
+				assert.Equal(w.t, symptom == "exit", workers[0].Exits >= machine.MaxExits)
 				w.pass(15 * minute)
 				assert.Equal(w.t, 5, w.rented)
 				assert.Equal(w.t, 4, w.c.Status().Up)
@@ -79,18 +81,18 @@ func TestAHungCommandIsSuspectedUntilItRecovers(t *testing.T) {
 	play(t, func(w *world) {
 		w.settle()
 		w.hang("w-0")
-		w.pass(2 * reportInterval)
+		w.pass(2 * machine.ReportInterval)
 		assert.Equal(w.t, []State{Suspected, Up, Up}, w.states("w"))
 		assert.Equal(w.t, 3, w.c.Status().Up, "the controller learns of it only after the third check")
-		w.pass(reportInterval)
+		w.pass(machine.ReportInterval)
 		for range 60 { // good checks of the backend do not withdraw the suspicion
-			w.pass(reportInterval)
+			w.pass(machine.ReportInterval)
 			require.Equal(w.t, []State{Suspected, Up, Up}, w.states("w"))
 			require.Equal(w.t, 2, w.c.Status().Up)
 		}
 		w.restart()
 		w.in("w-0").hung = false
-		w.pass(reportInterval)
+		w.pass(machine.ReportInterval)
 		assert.Equal(w.t, []State{Up, Up, Up}, w.states("w"))
 		assert.Equal(w.t, 3, w.starts())
 	}, needing("w", 3))
@@ -110,13 +112,13 @@ func TestTheThirdExitInHalfAnHourFailsTheMachine(t *testing.T) {
 		w.pass(minute)
 		p.crashes = true
 		took := w.until(5*minute, func() bool { return w.LiveKey(p.key) == 0 })
-		assert.GreaterOrEqual(w.t, took, verdictDelay)
+		assert.GreaterOrEqual(w.t, took, group.VerdictDelay)
 	}, needing("w", 2))
 }
 
 func TestACrashingImageIsHalted(t *testing.T) {
 	verify.Slow(t)
-	for _, g := range []group{needing("w", 6), quorumOf(3), gangOf(4)} {
+	for _, g := range []storyGroup{needing("w", 6), quorumOf(3), gangOf(4)} {
 		for _, c := range []struct{ lasts, limit time.Duration }{{minute, 17 * minute}, {8 * minute, 90 * minute}} {
 			t.Run(fmt.Sprint(g.id, "/", c.lasts), func(t *testing.T) {
 				play(t, func(w *world) {
@@ -156,10 +158,10 @@ func TestAReportAmong2000(t *testing.T) {
 	play(t, func(w *world) {
 		w.start()
 		w.until(10*minute, func() bool { return len(List(w.c, "w")) == 2000 })
-		w.pass(reportInterval)
+		w.pass(machine.ReportInterval)
 		key := w.in("w-7").key
 		handler := w.keeper.Handler(func(*http.Request) (provisioning.ExternalKey, bool) { return key, true })
-		a, ok := w.keeper.tenants["w"].answer(key, report{}, nil)
+		a, ok := w.keeper.tenants["w"].answer(key, machine.Report{}, nil)
 		require.True(w.t, ok)
 		require.Greater(w.t, len(a.list), 2000*20)
 
@@ -186,7 +188,7 @@ func TestAReportAmong2000(t *testing.T) {
 func TestABootLogShowsNoSecret(t *testing.T) {
 	play(t, func(w *world) {
 		const secret = "0123456789abcdef"
-		takeLog := func(r report) string {
+		takeLog := func(r machine.Report) string {
 			require.NoError(w.t, w.keeper.SetSecrets("w", map[string]string{"TOKEN": secret}))
 			log := bootlog.New("credential")
 			_, ok := w.keeper.tenants["w"].answer(w.in("w-0").key, r, log)
@@ -196,9 +198,9 @@ func TestABootLogShowsNoSecret(t *testing.T) {
 		}
 		w.start()
 		w.pass(minute)
-		assert.Equal(w.t, "bad token [$TOKEN]", takeLog(report{}))
+		assert.Equal(w.t, "bad token [$TOKEN]", takeLog(machine.Report{}))
 		w.restart()
-		w.pass(reportInterval)
-		assert.Empty(w.t, takeLog(report{started: true, running: true}), "the command may have older secrets")
+		w.pass(machine.ReportInterval)
+		assert.Empty(w.t, takeLog(machine.Report{Started: true, Running: true}), "the command may have older secrets")
 	}, needing("w", 1))
 }

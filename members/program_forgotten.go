@@ -10,14 +10,14 @@ import (
 	"slices"
 )
 
-// noteForgotten collects the tokens of those machines. A task has rules of its own; see task_restore.go.
+// noteForgotten collects the tokens of those machines. A task has rules of its own; see internal/task/restore.go.
 func (t *tenant) noteForgotten() {
-	if t.forgotten = nil; t.Task != nil {
+	if t.Forgotten = nil; t.task != nil {
 		return
 	}
-	for _, key := range slices.Concat(t.orphans, root.Forgotten(t.controller.Driver())) {
+	for _, key := range slices.Concat(t.Orphans, root.Forgotten(t.controller.Driver())) {
 		if groupOf(key.Node) == t.ID {
-			t.forgotten = append(t.forgotten, key.Token())
+			t.Forgotten = append(t.Forgotten, key.Token())
 		}
 	}
 }
@@ -25,7 +25,7 @@ func (t *tenant) noteForgotten() {
 // HearForgotten implements [managed.Tenant].
 func (t *tenant) HearForgotten(token string, r *http.Request) {
 	t.keeper.mu.Lock()
-	isOurs := slices.Contains(t.forgotten, token)
+	isOurs := slices.Contains(t.Forgotten, token)
 	t.keeper.mu.Unlock()
 	if !isOurs {
 		return
@@ -36,6 +36,6 @@ func (t *tenant) HearForgotten(token string, r *http.Request) {
 	if report, err := parseReport(r.PostForm); err == nil { // it may also be a request for the script
 		t.keeper.mu.Lock()
 		defer t.keeper.mu.Unlock()
-		t.notePrograms(&report)
+		t.NotePrograms(&report)
 	}
 }

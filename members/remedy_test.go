@@ -7,6 +7,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
 )
 
 // playRestarts runs a story with a head, and three workers that have RestartUnhealthy.
@@ -127,19 +129,19 @@ func TestAnImageThatHangsAfterEachStartIsHaltedDespiteRestarts(t *testing.T) {
 					}
 				})
 				w.until(10*minute, func() bool { return w.in("w-0").image == "v1" && w.in("w-0").works() })
-			}, group{id: "w", count: 1, restarts: true})
+			}, storyGroup{id: "w", count: 1, restarts: true})
 		})
 	}
 }
 
 func TestTheThirdExitCountsAtOnceIfNothingCouldExcuseIt(t *testing.T) {
-	for restarts, delay := range map[bool]time.Duration{true: 0, false: verdictDelay} {
+	for restarts, delay := range map[bool]time.Duration{true: 0, false: group.VerdictDelay} {
 		play(t, func(w *world) {
 			w.shape.Group("w").Shape.Image = "bad"
 			w.start()
-			w.until(10*minute, func() bool { return w.count(func(p *program) bool { return p.Exits == maxExits }) == 1 })
-			assert.InDelta(t, delay, w.until(10*minute, func() bool { return w.failures == 1 }), float64(reportInterval))
-		}, group{id: "w", count: 1, restarts: restarts})
+			w.until(10*minute, func() bool { return w.count(func(p *program) bool { return p.Exits == machine.MaxExits }) == 1 })
+			assert.InDelta(t, delay, w.until(10*minute, func() bool { return w.failures == 1 }), float64(machine.ReportInterval))
+		}, storyGroup{id: "w", count: 1, restarts: restarts})
 	}
 }
 

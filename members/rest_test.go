@@ -13,6 +13,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/test/verify"
+	"github.com/swactor/provisioning/members/internal/gang"
 )
 
 // rental is the life of one machine of the gang "g".
@@ -156,10 +157,10 @@ type hindrance struct {
 
 func (h hindrance) play(t *testing.T) {
 	const ranks, span = 4, 12 * hour
-	groups := []group{{id: "g", count: ranks, membership: Gang, billedPer: h.billedPer}}
+	groups := []storyGroup{{id: "g", count: ranks, membership: Gang, billedPer: h.billedPer}}
 	if strings.HasPrefix(h.name, "head") {
 		groups[0].needs = []provisioning.NodeGroupID{"head"}
-		groups = append(groups, group{id: "head", count: 1})
+		groups = append(groups, storyGroup{id: "head", count: 1})
 	}
 	play(t, func(w *world) {
 		w.inZones([]string{"a", "b", "c"}[:h.zones]...)
@@ -182,7 +183,7 @@ func (h hindrance) play(t *testing.T) {
 			require.NoError(w.t, w.c.Update(w.t.Context(), func(s *provisioning.ClusterShape) { s.MaxSpendPerHour = ranks }))
 		}
 		// A try with bad machines may have just begun, and the longest rest follows it.
-		limit := max(longestRest, 2*h.billedPer) + 15*minute
+		limit := max(gang.LongestRest, 2*h.billedPer) + 15*minute
 		if p.refusal == fakebackend.OK() {
 			limit = 3*hour + 2*h.billedPer
 		}
@@ -247,7 +248,7 @@ func TestARejectionWithoutACauseCountsAfterFiveMinutes(t *testing.T) {
 		w.start()
 		w.until(minute, func() bool { return w.LiveTotal() == 7 })
 		held := w.until(10*minute, func() bool { return w.LiveTotal() == 0 })
-		assert.InDelta(w.t, rejectionTime.Seconds(), held.Seconds(), 15)
+		assert.InDelta(w.t, gang.RejectionTime.Seconds(), held.Seconds(), 15)
 		w.pass(2*hour - held)
 		assert.Less(w.t, p.bill(0), 7*hour)
 	}, gangOf(8))
@@ -278,7 +279,7 @@ func TestTheRestDoubles(t *testing.T) {
 					rested := w.until(3*hour, func() bool { return w.LiveTotal() > 0 })
 					require.InDelta(w.t, want, rested.Minutes(), 1)
 				}
-			}, group{id: "g", count: 2, membership: Gang, billedPer: c.billedPer})
+			}, storyGroup{id: "g", count: 2, membership: Gang, billedPer: c.billedPer})
 		})
 	}
 }
@@ -403,7 +404,7 @@ func TestAGangThatCanBeCompletedKeepsItsMachines(t *testing.T) {
 				p.mend()
 				w.until(2*hour, func() bool { return w.working() == 5 })
 				assert.True(w.t, slices.Contains(w.live(), first), "the first machine has stayed")
-			}, group{id: "g", count: 4, membership: Gang, needs: []provisioning.NodeGroupID{"head"}}, group{id: "head", count: 1})
+			}, storyGroup{id: "g", count: 4, membership: Gang, needs: []provisioning.NodeGroupID{"head"}}, storyGroup{id: "head", count: 1})
 		})
 	}
 }
@@ -423,7 +424,7 @@ func TestAGangWithoutItsHeadRentsAgainOnceThatIsUp(t *testing.T) {
 		p.mend()
 		w.until(2*hour, func() bool { return w.working() == 1 })
 		w.until(bootTime+minute, func() bool { return w.workingRanks() == 2 })
-	}, group{id: "g", count: 2, membership: Gang, needs: []provisioning.NodeGroupID{"head"}}, group{id: "head", count: 1})
+	}, storyGroup{id: "g", count: 2, membership: Gang, needs: []provisioning.NodeGroupID{"head"}}, storyGroup{id: "head", count: 1})
 }
 
 func TestABadImageOfAGangIsHaltedWithoutARest(t *testing.T) {

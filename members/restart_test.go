@@ -38,7 +38,7 @@ func TestAQuorumGetsNewAddressesOneByOne(t *testing.T) {
 				for _, slot := range []provisioning.LogicalNodeID{"q-0", "q-1", "q-2"} {
 					assert.Contains(w.t, w.in(slot).Given, w.offered("q")[0])
 				}
-			}, group{id: "q", count: 3, membership: Quorum, needs: []provisioning.NodeGroupID{"vault"}}, needing("vault", 1))
+			}, storyGroup{id: "q", count: 3, membership: Quorum, needs: []provisioning.NodeGroupID{"vault"}}, needing("vault", 1))
 		})
 	}
 }
@@ -52,5 +52,5 @@ func TestARestartThatHasToWaitIsNotSilent(t *testing.T) {
 		w.pass(5 * minute)
 		texts, _ := w.concerns("q")
 		assert.Contains(w.t, texts, "q-0 works. A needed group has changed, and a restart for its new addresses has to wait: q-1 is not healthy")
-	}, group{id: "q", count: 3, membership: Quorum, needs: []provisioning.NodeGroupID{"vault"}}, needing("vault", 1))
+	}, storyGroup{id: "q", count: 3, membership: Quorum, needs: []provisioning.NodeGroupID{"vault"}}, needing("vault", 1))
 }

@@ -22,7 +22,7 @@ import (
 // or the cause of ctx, and the run may still be canceled: ctx ends only the wait.
 func Cancel(ctx context.Context, c *provisioning.Controller, group provisioning.NodeGroupID) error {
 	t, kept := tenantOf(c, group)
-	if !kept || t.Task == nil {
+	if !kept || t.task == nil {
 		return invalid(group, "Task", "is not set, so there is nothing to cancel")
 	}
 	t.keeper.mu.Lock()
@@ -38,50 +38,17 @@ func Cancel(ctx context.Context, c *provisioning.Controller, group provisioning.
 	if t.controller != c {
 		return provisioning.ErrControllerClosed
 	}
-	return t.awaitStored(ctx, func() bool { return !t.owesCancel() && t.isTaskStored() })
+	return t.awaitStored(ctx, func() bool { return !t.owesCancel() && t.task.IsRunStored() })
 }
 
 func (t *tenant) owesCancel() bool { return t.cancelsIn != nil && t.cancelsIn == t.controller }
 
 // followCancel waits for the shape of a new keeper, whose version would otherwise begin a run just after the canceled one.
 func (t *tenant) followCancel() {
-	if t.owesCancel() && t.knowsShape() {
-		t.cancelRun()
+	if t.owesCancel() && t.KnowsShape() {
+		t.task.CancelRun()
 		t.cancelsIn = nil
 		t.tellWaiters() // there may be nothing new to store
 	}
-	if t.task.isCanceling() && !t.mayHearOfSuccess() {
-		t.endAsCanceled()
-	}
-}
-
-// cancelRun also ends a desired run that has yet to begin, as in a pause.
-func (v *view) cancelRun() {
-	if v.version != "" && !v.hasDesiredRun() {
-		v.beginRun(false)
-		v.endAsCanceled()
-	}
-	v.task.KeepsNone = v.task.Version != ""
-}
-
-// isCanceling reports whether the run has to end, and only waits to learn whether it has succeeded.
-func (t *taskMemo) isCanceling() bool { return t.KeepsNone && !t.Over }
-
-// mayHearOfSuccess reports whether all commands that the run still lacks may have exited with 0 already.
-func (v *view) mayHearOfSuccess() bool {
-	return v.succeedsWith(func(m *machine) bool {
-		if m.heard {
-			return v.deliversItsSuccess(m)
-		}
-		return v.mayHaveSucceeded(m) && !m.leaves() && !v.hasListened(silentAfter)
-	})
-}
-
-func (v *view) endAsCanceled() {
-	t := &v.task
-	if t.MachinesSince.IsZero() {
-		t.MachinesSince = v.wall.Round(0)
-	}
-	t.Canceled, t.Clearing = true, false
-	t.end("it was canceled", statusCanceled)
+	t.task.FinishCancel()
 }

@@ -39,6 +39,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/test/memberscript"
+	"github.com/swactor/provisioning/members/internal/machine"
 )
 
 var updateTraces = flag.Bool("update", false, "write the output of the traces again")
@@ -66,8 +67,12 @@ func TestTraces(t *testing.T) {
 }
 
 func TestTheLawsNameEachTraceAndNoOther(t *testing.T) {
-	doc, err := os.ReadFile("laws.go")
-	require.NoError(t, err)
+	var doc []byte
+	for _, kind := range []string{"group", "quorum", "gang", "task"} {
+		laws, err := os.ReadFile(filepath.Join("internal", kind, "doc.go"))
+		require.NoError(t, err)
+		doc = append(doc, laws...)
+	}
 	var named []string
 	for _, name := range regexp.MustCompile(`[a-z-]+\.txt`).FindAllString(string(doc), -1) {
 		named = append(named, filepath.Join("testdata/traces", name))
@@ -78,7 +83,7 @@ func TestTheLawsNameEachTraceAndNoOther(t *testing.T) {
 
 // playTrace returns the text of a trace with the output that it has now.
 func playTrace(t *testing.T, text string) string {
-	var groups []group
+	var groups []storyGroup
 	for line := range strings.Lines(text) {
 		if words, is := strings.CutPrefix(line, "group "); is {
 			groups = append(groups, groupFrom(t, strings.Fields(words)))
@@ -102,9 +107,9 @@ func playTrace(t *testing.T, text string) string {
 
 // groupFrom reads the words after "group": a name, a count, and any of quorum, gang, needs=GROUP, leave (it has a leave
 // command) and task=RESTARTS.
-func groupFrom(t *testing.T, words []string) group {
+func groupFrom(t *testing.T, words []string) storyGroup {
 	require.GreaterOrEqual(t, len(words), 2, "a group needs a name and a count")
-	g := group{id: provisioning.NodeGroupID(words[0]), count: numberFrom(t, words[1])}
+	g := storyGroup{id: provisioning.NodeGroupID(words[0]), count: numberFrom(t, words[1])}
 	for _, word := range words[2:] {
 		switch key, value, _ := strings.Cut(word, "="); key {
 		case "quorum", "gang":
@@ -243,7 +248,7 @@ func (tr *trace) change(names []string, change func(*program)) {
 
 // offbeat keeps the reports of the machines apart from the keeper's looks, which come at whole seconds after its start.
 // At the same instant either could come first, and the output would vary.
-const offbeat = reportInterval - second/2
+const offbeat = machine.ReportInterval - second/2
 
 func (tr *trace) startStory([]string) {
 	tr.start()
@@ -254,7 +259,7 @@ func (tr *trace) startStory([]string) {
 // restartService takes one interval.
 func (tr *trace) restartService([]string) {
 	tr.stop()
-	time.Sleep(reportInterval - offbeat)
+	time.Sleep(machine.ReportInterval - offbeat)
 	tr.start()
 	time.Sleep(offbeat)
 }
@@ -318,7 +323,7 @@ func (tr *trace) eventsBetween(was, is *program) (events []event) {
 	add(is.drainedAt != was.drainedAt, stageEnds, "SIGTERM")
 
 	start := "started"
-	if is.Founding && !was.Founding && tr.keeper.tenants[groupOf(is.key.Node)].Membership == Quorum {
+	if is.Founding && !was.Founding && tr.keeper.tenants[groupOf(is.key.Node)].quorum != nil {
 		start += " as founders"
 	}
 	if is.Round != "" {

@@ -9,6 +9,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
 )
 
 // throttledDrains keeps drains from reaching the machines while it is on.
@@ -55,25 +57,27 @@ func TestAMemberThatIsHeldAgainOutlastsACut(t *testing.T) {
 		throttled.Store(true)
 		w.retire("q-0")
 		w.pass(2 * minute)
-		leaver := func() (found machine) {
+		leaver := func() (found *machine.Machine) {
 			w.keeper.mu.Lock()
 			defer w.keeper.mu.Unlock()
-			for _, m := range w.keeper.tenants["q"].machines {
-				if m.Key.Node == "q-0" && m.leaves() {
-					m.watched = m.watched || m.released // as if it had been let go without a turn
-					found = *m
+			for _, m := range w.keeper.tenants["q"].Machines {
+				if m.Key.Node == "q-0" && m.Leaves() {
+					if m.Departure.IsReleased() {
+						m.Departure.Watch() // as if it had been let go without a turn
+					}
+					found = new(*m)
 				}
 			}
 			return found
 		}
-		require.True(w.t, leaver().watched)
+		require.True(w.t, leaver().Departure.IsWatched())
 		w.cutOff("q-1")
 		w.pass(5 * minute)
-		require.True(w.t, leaver().leave.Held)
+		require.True(w.t, leaver().Leave.Held)
 
 		w.cutOff("q-0")
 		w.pass(5 * minute)
-		assert.True(w.t, leaver().leave.Held, "its disk is gone")
+		assert.True(w.t, leaver().Leave.Held, "its disk is gone")
 	}, quorumOf(3))
 }
 
@@ -83,9 +87,9 @@ func TestAMemberThatGivesItsTurnBackWasUpThroughout(t *testing.T) {
 		w.retire("q-0")
 		time.Sleep(3 * second)
 		w.keeper.mu.Lock()
-		given := w.keeper.tenants["q"].memo.Turn
+		given := w.keeper.tenants["q"].Memo.Turn
 		w.keeper.mu.Unlock()
-		require.Equal(w.t, turn{Attempt: w.in("q-0").key.Attempt}, given)
+		require.Equal(w.t, group.Turn{Attempt: w.in("q-0").key.Attempt}, given)
 
 		isUp := func() { assert.Equal(w.t, Up, w.states("q")[0]) }
 		isUp()

@@ -13,3 +13,6 @@ func QuoteAll(words []string) string {
 	}
 	return strings.Join(quoted, " ")
 }
+
+// Assign returns a line that sets a variable.
+func Assign(name, value string) string { return name + "=" + Quote(value) + "\n" }

@@ -21,16 +21,15 @@ import (
 )
 
 // pureRooms returns the files whose functions depend only on their arguments: those of
-// the model and the pass. That makes it possible to repeat, replay and explain a pass (G1).
+// the model, the pass and the kinds of members. That makes it possible to repeat, replay and explain a pass (G1).
 func pureRooms(t *testing.T) []string {
 	all, err := filepath.Glob("*.go")
 	require.NoError(t, err)
 	others := regexp.MustCompile(`_test\.go$|^(backend|executor|config|store|journal|event_log|driver|explain|controller)`)
-	return append(slices.DeleteFunc(all, others.MatchString), "internal/fit/fit.go", "internal/codec/codec.go", "internal/pacer/pacer.go",
-		"members/view.go", "members/health.go", "members/quorum.go", "members/gang.go", "members/fault.go", "members/blame.go",
-		"members/task_run.go", "members/task_try.go", "members/task_machine.go", "members/renter.go", "members/rest.go", "members/bootwait.go",
-		"members/stage.go", "members/silence.go", "members/program_release.go", "members/program_roll.go", "members/program_trial.go",
-		"members/task_needs.go", "members/task_time.go", "members/deadline.go", "members/task_outputs.go", "members/task_restore.go")
+	kinds, err := filepath.Glob("members/internal/*/*.go")
+	require.NoError(t, err)
+	require.NotEmpty(t, kinds)
+	return append(slices.DeleteFunc(append(all, kinds...), others.MatchString), "internal/fit/fit.go", "internal/codec/codec.go", "internal/pacer/pacer.go")
 }
 
 // typeImports are the packages that a pure file imports only to name a type.

@@ -1,0 +1,149 @@
+// This file counts strikes against the machines of a gang or a task, and dooms the one that is at fault (M15).
+
+package gang
+
+import (
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/lifecycle"
+	"github.com/swactor/provisioning/members/internal/clock"
+	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// Blame tells a bad machine from a bad program. The shares of a task use it without a gang.
+type Blame struct {
+	group.Plain
+	job        Job
+	maxStrikes int
+	streak     streak
+}
+
+// NewBlame returns a blame that dooms a machine at maxStrikes, or at its first hang.
+func NewBlame(view *group.View, job Job, maxStrikes int) *Blame {
+	return &Blame{Plain: group.Plain{View: view}, job: job, maxStrikes: maxStrikes}
+}
+
+func (b *Blame) Reset() { b.streak = streak{} }
+
+// streak is a series of failed rounds, or for shares of failed runs. It ends when the group has worked for ExitWindow.
+// A new process forgets it.
+type streak struct {
+	judged machine.Round // the last round that has had its verdict
+
+	failures        int
+	beganAt, lastAt clock.Instant
+	cause           string // of the last failure
+	spec            specID // that the gang has had meanwhile, once it is known
+	unexplained     bool   // the last round has failed too, and no machine stands out
+
+	strikes  map[*machine.Machine]int
+	replaced map[int]*machine.Machine // by slot, the machines whose strikes have doomed them
+}
+
+// specID is a digest of the spec of a group.
+type specID [32]byte
+
+func (s *streak) end() { *s = streak{judged: s.judged} }
+
+// FollowSpec ends the streak if the spec has changed, so that a corrected image does not answer for its predecessor. spec may be nil.
+func (b *Blame) FollowSpec(spec *provisioning.NodeGroupSpec) {
+	s := &b.streak
+	if spec == nil || s.failures == 0 {
+		return
+	}
+	if id := specID(lifecycle.IDOf(*spec)); s.spec == (specID{}) {
+		s.spec = id
+	} else if s.spec != id {
+		s.end()
+	}
+}
+
+// CountFault adds the fault of a machine to the streak.
+func (b *Blame) CountFault(m *machine.Machine) {
+	s := &b.streak
+	if s.failures == 0 || m.Fault().At.Since(s.lastAt) > machine.ExitWindow {
+		*s = streak{judged: s.judged, beganAt: b.Now, strikes: make(map[*machine.Machine]int), replaced: make(map[int]*machine.Machine)}
+	}
+	s.failures, s.lastAt, s.cause = s.failures+1, b.Now, m.DescribeFault()
+}
+
+// proofTime returns how long no round may fail before the streak is no error any more. That is three of its rounds.
+func (s *streak) proofTime() time.Duration {
+	round := s.lastAt.Since(s.beganAt) / time.Duration(max(s.failures-1, 1))
+	return min(max(3*round, time.Minute), group.Patience)
+}
+
+// hasReplaced reports whether an earlier machine of the slot has gone for its strikes. That has not helped, so the
+// program is at fault, as with a bug that only rank 0 reaches.
+func (s *streak) hasReplaced(m *machine.Machine) bool {
+	earlier := s.replaced[m.Index]
+	return earlier != nil && earlier != m
+}
+
+// ExcuseDelay is how long the loss of a needed group may take to show after it has caused a fault.
+func (b *Blame) ExcuseDelay() time.Duration {
+	if len(b.Needs) == 0 || len(b.Needs) == 1 && b.Needs[0] == b.ID {
+		return 0
+	}
+	return group.VerdictDelay
+}
+
+// Strike counts a fault against a machine, and dooms the machine at the last strike.
+func (b *Blame) Strike(m *machine.Machine) {
+	s, limit := &b.streak, b.maxStrikes
+	if m.Fault().Overdue { // any other machine goes too when its tolerance is over
+		limit = 1
+	}
+	if s.strikes[m]++; s.strikes[m] >= limit && !s.hasReplaced(m) {
+		s.replaced[m.Index] = m
+		b.condemn(m, "its command is the one that fails: "+s.cause)
+	}
+}
+
+// condemn dooms a machine. A task has already waited for an excuse before its verdict, and any other gang does so now.
+func (b *Blame) condemn(m *machine.Machine, why string) {
+	if b.IsOnTrial(m) {
+		return
+	}
+	dueAt := b.Now
+	if !b.IsFinite {
+		dueAt += clock.Instant(b.ExcuseDelay())
+	}
+	m.Conduct.Condemn(why, dueAt)
+}
+
+// HoldDoomed keeps the command of a doomed machine from starting.
+func (*Blame) HoldDoomed(m *machine.Machine, d *machine.Decision) {
+	if m.IsDoomed() {
+		d.Hold("its machine is being replaced")
+	}
+}
+
+// TakeDoomed returns the machines that have to fail now, again and again until their records say that they leave. While a
+// needed group is down, no machine is to blame.
+func (b *Blame) TakeDoomed() (doomed []group.Verdict) {
+	if b.NeedIsDown {
+		b.streak.end()
+	}
+	for _, m := range b.Machines {
+		m.Conduct.ForgiveIf(b.job.HasExcuse(m))
+		switch {
+		case !m.IsDoomed():
+		case b.NeedIsDown, m.Leaves(), b.job.Progress().Over, b.job.IsOver(m.Index):
+			m.Conduct.Acquit()
+		case b.Now >= m.Conduct.Doom().DueAt:
+			doomed = append(doomed, group.Verdict{Machine: m, Kind: provisioning.AgentFailed, Reason: m.Conduct.Doom().Why})
+		}
+	}
+	return doomed
+}
+
+// describeStreak says that the rounds fail although no machine is to blame, or returns "".
+func (b *Blame) describeStreak() string {
+	if s := &b.streak; s.unexplained && b.Now.Since(s.lastAt) <= s.proofTime() && !b.HasTrial() {
+		return "its rounds fail again and again, and no machine stands out, so look at the program's log; last, " + s.cause
+	}
+	return ""
+}

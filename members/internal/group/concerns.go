@@ -1,0 +1,119 @@
+// This file says in sentences what is wrong with a group, what it waits for, and what a person can do (M9).
+
+package group
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// Patience is how long a wait lasts before it is reported, and the time between two reports of it.
+const Patience = 10 * time.Minute
+
+// Concern is the type of that name in package members, with what the keeper itself needs to know.
+type Concern struct {
+	Node        provisioning.LogicalNodeID
+	Text        string
+	NeedsPerson bool
+	// Wait is set if it has no time limit, and is then reported once it has lasted. That report names the group itself.
+	Wait string
+}
+
+// WaitFor returns a concern without a time limit, whose text suits that report too.
+func WaitFor(text string, needsPerson bool) Concern {
+	return Concern{Text: text, NeedsPerson: needsPerson, Wait: text}
+}
+
+// Waits returns what the group and its members wait for, the group first.
+func (v *View) Waits() []Concern {
+	all := v.GroupConcerns()
+	if v.KeepsData { // no other member has a wait of its own, and their groups may be large
+		all = append(all, v.MemberConcerns()...)
+	}
+	return slices.DeleteFunc(all, func(c Concern) bool { return c.Wait == "" })
+}
+
+// GroupConcerns returns those that are about no single member.
+func (v *View) GroupConcerns() (all []Concern) {
+	if v.Doubted { // the controller says so itself
+		return nil
+	}
+	if order := v.describeOrder(); order != "" {
+		if all = append(all, Concern{Text: order}); v.Ends {
+			return all
+		}
+	}
+	if v.Removed && len(v.Machines) > 0 { // it drains, so it lacks nothing
+		return v.deliveryConcerns()
+	}
+	return append(all, v.Kind.ConcernsOfGroup()...)
+}
+
+// NeedConcerns names a needed group that has no machine up, unless nobody waits for it.
+func (v *View) NeedConcerns(hasWaiters bool) []Concern {
+	if v.Missing == "" || !hasWaiters {
+		return nil
+	}
+	return []Concern{{
+		Text: fmt.Sprintf("The group %s waits for %s, which has no machine up", v.ID, v.Missing),
+		Wait: fmt.Sprintf("its machines wait for the group %q, which has no machine up", v.Missing),
+	}}
+}
+
+func (v *View) MemberConcerns() (all []Concern) {
+	if v.Doubted || v.Slots == 0 {
+		return nil
+	}
+	for _, m := range v.Machines {
+		if c, has := v.Kind.ConcernOf(m); has {
+			c.Node, c.Wait = m.Key.Node, m.WithoutOutput(c.Wait) // a wait becomes an event, which every page shows
+			all = append(all, c)
+		}
+	}
+	return all
+}
+
+// HasTrouble allows for a new machine, which is silent while it boots, but not once its command may have started.
+func (v *View) HasTrouble(m *machine.Machine) bool {
+	fails, isSilent := !m.Passes(v.Now) && m.Report.Health == machine.Failed, m.IsJoining() && !m.Reports(v.Now)
+	return v.StateOf(&m.Node) == machine.Suspected || fails || isSilent
+}
+
+// RestartsForProgram reports whether a machine is down only because a change has stopped its command.
+func (v *View) RestartsForProgram(m *machine.Machine) bool {
+	isRestarting := m.Report.Stopped && m.Reports(v.Now) && m.Report.Health != machine.Failed
+	return isRestarting && v.IsChanging()
+}
+
+// Describe returns a sentence about the condition of a machine.
+func (v *View) Describe(m *machine.Machine) string {
+	return string(m.Key.Node) + " " + v.ConditionOf(m)
+}
+
+// ConditionOf says how a member is doing now, whatever the reason for which it has once failed.
+func (v *View) ConditionOf(m *machine.Machine) string {
+	switch {
+	case m.Passes(v.Now), v.StateOf(&m.Node) == machine.Up:
+		return "works"
+	case !m.Scripted:
+		return "is not known to work"
+	case !m.Contact.IsHeard():
+		return "does not report"
+	case !m.Reports(v.Now):
+		return fmt.Sprintf("has not reported for %v", v.Now.Since(m.Contact.HeardAt()).Round(time.Second))
+	case m.Report.SetsUp:
+		return "installs and sets up its program"
+	case !m.Command.Runs() && m.Report.Exits > 0:
+		return "reports, but its command has exited with " + machine.DescribeStatus(m.Report.Status)
+	case !m.Command.Runs():
+		return "reports, but its command does not run"
+	case m.Report.Health == machine.Failed:
+		return fmt.Sprintf("reports, but fails its health check (%s)", cmp.Or(m.Report.Output, "without any output"))
+	}
+	return "reports, and its command has just started"
+}

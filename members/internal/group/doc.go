@@ -1,0 +1,139 @@
+// Package group has what all groups share: the [View] of their machines, the list, health, the order of going and programs.
+// What differs is behind the interface [Kind], of which this package has the simplest, [Plain].
+//
+// It is pure. Package members passes in the records of the controller, the reports of the machines and the time. It gets
+// back a decision for each report (hear.go), verdicts for the controller, and a [Memo] to store.
+//
+// These are its laws. The settings that they name are those of package members, whose testdata has the traces.
+//
+// # M1: The list
+//
+// A machine cannot know the addresses of machines that are rented later. So the service sends it a list, which becomes
+// its variables and its file members.
+//
+//   - The list has the groups that the machine needs. It has the own group too if that is a quorum or a gang, or needs itself.
+//   - A machine is up while its last check has passed and is at most 12 seconds old; see also Group.SkipReports.
+//   - That holds even if the machine is outdated, or waits for its turn to leave.
+//   - A machine stays in the variable of its group until the controller suspects it, so one failed check restarts nothing.
+//   - The list is built once a second, and sent when it has changed.
+//   - A new machine of a listed group starts only once its provider lists its address. Without an address it fails at
+//     the EndpointTimeout.
+//
+// # M2: Without the service
+//
+// An outage of the service must not become an outage of the cluster.
+//
+//   - Without an answer of the service, no command stops, except at the deadline of a task (M21).
+//   - The silence of all machines takes none out of a list before the controller suspects it. After a cut, a freeze or a
+//     restart of the service, each has 17 seconds to report again.
+//   - A command that exits starts again, unless it belongs to a gang or a task.
+//   - The service gives no answer while it seems to run on an old copy of its store, because its list could be wrong.
+//
+// # M3: Needs
+//
+// A command reads the addresses once, at its start, and a restart ends its work. So it is restarted only when its
+// addresses are of no more use. For example, one more broker restarts nothing, and a new head restarts each worker once.
+//
+//   - A command starts once each needed group has a member up.
+//   - It is restarted only if none of the addresses that it got for a group is up, and another address is.
+//   - With a change command, it is never restarted for new addresses.
+//   - A restart is SIGTERM, and after 2 minutes SIGKILL. It ends all that the command has started, or before edition 3
+//     its process group.
+//   - The working members of a quorum restart one at a time. Each waits until no other member has the turn to leave,
+//     every slot is filled, and all others have been healthy for as long as M7 asks.
+//
+// Trace: new-head.txt.
+//
+// # M4: Health
+//
+// A machine whose command stays unhealthy is replaced. But a worker cannot be healthy without its head, and a new machine
+// would not cure that, so a machine that waits for others is excused.
+//
+//   - Three failed health checks in a row make a node suspected. At most one check counts in 5 seconds.
+//   - With Group.RestartUnhealthy, its command is restarted at the end of the tolerance, even in a seeming outage. The
+//     machine is then replaced only after a second tolerance.
+//   - While a needed group has no member up, or a gang is incomplete, the node is unproven instead of suspected. It is
+//     not up, is not replaced, and does not count towards an outage.
+//   - A new machine that has waited for 10 minutes becomes ready, so that its boot does not time out. It does so sooner
+//     once the wait has taken about half of the time that its BootstrapTimeout had left at its first report.
+//   - Its command then has the BootstrapTimeout of its group to pass a first check, and at least 30 minutes.
+//
+// # M5: Exits
+//
+// A restart cures most exits. If a command keeps exiting, its machine or its image is probably bad.
+//
+//   - A command that exits is restarted after 5 seconds, and from then on after 15.
+//   - A rank starts again at once if its command has not ended in the last 30 minutes.
+//   - The third exit in 30 minutes fails the node, which counts towards the halt of a rollout. Gangs and tasks have M15 instead.
+//   - That verdict is dropped if a needed group goes down, because workers also exit when their head dies.
+//
+// Such an excuse takes time to show, so the verdict waits:
+//
+//	a quorum without needs                            42 seconds, which is enough to see a lost majority
+//	a group with RestartUnhealthy and without needs   not at all
+//	any other group                                   2 minutes
+//
+// Trace: excused-exits.txt.
+//
+// # M9: Waits
+//
+// Many laws prefer waiting to losing data, and a wait that nobody knows of may last for ever. So no wait is silent:
+//
+//   - Concerns has it at once, and each error of the keeper too.
+//   - After 30 seconds it is logged, if only a person can end it.
+//   - After 10 minutes it is reported as [provisioning.EventTenantFailed].
+//
+// # M11: Reboots
+//
+// A machine keeps its disk in a reboot, so it goes on where it was.
+//
+//   - It starts its command again, with SWACTOR_FOUNDING=0.
+//   - It needs the service for that only if it has secrets, or belongs to a gang or a task.
+//   - The reboot of a rank ends the round.
+//
+// Trace: power-cut.txt.
+//
+// # M13: The order of going
+//
+// Suppose that a teardown begins while a worker runs a job, whose result has to reach the broker. So the broker goes
+// last. These rules are for a needed group that goes altogether, by a teardown, a removal or a count of 0:
+//
+//   - It stays up until the groups that need it and go too have ended their drains. So their DrainTimeouts limit the wait.
+//   - A scaler that needs it gives its machines back, and has 5 minutes for one try to deregister them.
+//   - It does not wait for a fixed group that stays, such as a retained quorum.
+//   - If it has failed its checks for its tolerance, or has been silent for an hour, a scaler ends its agents with
+//     SIGTERM, without asking the job system.
+//
+// A head that still waits comes back if the change is undone. Trace: teardown.txt.
+//
+// # M19: Planned changes
+//
+// A rollout, an age or a drain can wait, and the work that it would end may have taken hours. So in edition 3:
+//
+//   - A machine of a head or a sidecar first waits until the tasks that need it are over. The scalers that need it then
+//     give their machines back after their jobs, as in M13.
+//   - It stays up meanwhile, and comes back if the change is undone. Retry undoes a drain.
+//   - A member of a quorum waits for the drains of the scaled workers that know no other member.
+//   - A fault, a notice and [provisioning.Controller.Lost] do not wait. Neither does a machine that is down for as long as in M13.
+//   - A task has no maximum age, does not return to a better alternative, and has no fallback, so its rollout never halts.
+//
+// # M20: Programs
+//
+// One changed flag is not worth a disk. So a Program is no part of the spec, and machines fetch it from the keeper.
+//
+//   - The store has a program before any machine does. A machine fetches only those of its own group, while its old command
+//     runs on. After a reboot it starts from its disk.
+//   - An installation touches only the paths that differ. What the machine has written there is moved aside, and never deleted.
+//   - The hooks change at once, with their own copy of the files. A new health check counts once it has passed on the machine.
+//   - Commands that keep exiting or have never worked restart first. Then comes one machine, and then MaxUnavailable at a
+//     time, each once the last are steady as in M7. A quorum takes turns, and a gang ends its round.
+//   - A batch waits for the end of a pause, for the programs of the needed groups, and for the work of M19.
+//   - A change is on trial until most machines have been healthy with it for 30 minutes, and a first program until one is
+//     steady. Meanwhile M4, M5 and M15 replace no machine that reports, also in the groups that need a changed one. Where
+//     they would, the program has failed: it reaches no further machine, and a person is called.
+//   - A new machine gets the wanted program, or the last good one if that has failed. A machine with an old image keeps its
+//     command, unless it is in a quorum and a change has broken it. A new image that never comes up still halts its rollout.
+//   - Nothing goes back by itself. A machine with a program that the store does not know holds all changes until ConfirmProgram.
+//   - Each try of a task delivers its outputs, and is done only then. A drain waits for that, unless the machine has been
+//     silent for its tolerance.
+package group

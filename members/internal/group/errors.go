@@ -1,0 +1,28 @@
+// This file lists the errors of a group. The controller and the status both get them from here, so that no error can be in
+// the log while the status says that all is well (M9).
+
+package group
+
+import "fmt"
+
+// Error is an error for the controller, and the same for a person.
+type Error struct {
+	Err error
+	Concern
+}
+
+// ErrorFor adds to an error the sentence that a person reads.
+func ErrorFor(err error, needsPerson bool, format string, args ...any) Error {
+	return Error{err, Concern{Text: fmt.Sprintf(format, args...), NeedsPerson: needsPerson}}
+}
+
+// AllErrors includes those of the kind.
+func (v *View) AllErrors() (all []Error) {
+	if v.unreachable != nil {
+		all = append(all, ErrorFor(v.unreachable, true, "The list of %s is incomplete: %v", v.ID, v.unreachable))
+	}
+	if all = append(all, v.Kind.Errors()...); v.Failure != nil {
+		all = append(all, ErrorFor(v.Failure, false, "The group %s cannot go on: %v", v.ID, v.Failure))
+	}
+	return all
+}

@@ -1,0 +1,61 @@
+// This file decides which machines may create an empty database (M6). Any group has founders, and a quorum adds how they gather.
+
+package group
+
+import "github.com/swactor/provisioning/members/internal/machine"
+
+// noteUp remembers that the group has been up, once there is a sign of that.
+func (v *View) noteUp() {
+	if v.Memo.WasUp {
+		return
+	}
+	var up, adopted bool
+	for _, m := range v.Machines {
+		if m.Leave.Forfeited {
+			continue
+		}
+		hadStarted, isReady := m.Adopted && m.Command.HasStarted(), m.WasReady && !m.Unproven
+		up = up || m.Report.Served || hadStarted || isReady
+		adopted = adopted || m.WasReady && !m.Scripted
+	}
+	switch {
+	case !up:
+	case adopted: // the group ran before it got the script, so each machine with the script is a later one
+		v.Memo.WasUp, v.Memo.Founders = true, 0
+	case v.KeepsData:
+		v.Memo.WasUp = true
+	default: // machines that are slow to boot still belong to the first
+		v.Memo.WasUp, v.Memo.Founders = true, v.Newest
+	}
+}
+
+// CountForfeited counts the machines whose data is given up, although their destroys may take a while.
+func (v *View) CountForfeited() (n int) {
+	for _, m := range v.Machines {
+		if m.Leave.Forfeited {
+			n++
+		}
+	}
+	return n
+}
+
+// UpdateFounding keeps the memo of M6 true. persists says that the group has a machine, or is retained. clears
+// says that it gives its machines back in order to begin anew.
+func (v *View) UpdateFounding(persists, clears bool) {
+	// A gang that rests has no slot either, but it keeps its memo, which has the rest.
+	startsAfresh := v.Count == 0 || v.Sidecar || clears
+	mayHaveData := persists || len(v.Orphans) > 0
+	switch {
+	case v.Doubted: // the store may have forgotten that the group was up, and orphans show only later
+		v.Memo.WasUp, v.Memo.Founders = true, 0
+	case v.Slots == 0 && startsAfresh && !mayHaveData:
+		v.Memo = Memo{Home: v.Memo.Home}
+	default:
+		v.noteUp()
+	}
+}
+
+// Founds reports whether the command of a machine may create an empty database.
+func (v *View) Founds(m *machine.Machine) bool {
+	return len(v.Orphans) == 0 && (!v.Memo.WasUp || !m.Command.HasStarted() && m.Attempt() <= v.Memo.Founders)
+}

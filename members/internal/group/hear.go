@@ -1,0 +1,112 @@
+// This file takes the report of a machine, and decides on its answer.
+
+package group
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// Hear takes a report. It returns the order for the machine, and whether its command has exited.
+func (v *View) Hear(m *machine.Machine, r machine.Report) (d machine.Decision, exited bool) {
+	r = m.WithPast(r)
+	v.Kind.BeforeReport(m, &r)
+	exited = m.Contact.IsHeard() && r.Exits > m.Report.Exits // a new process forgets earlier exits
+	before, wasSilent := m.Report, !m.Reports(v.Now)
+	if v.LastReportAt = v.Now; wasSilent {
+		m.Command.SkipSilence(v.Now.Since(m.Contact.HeardAt()))
+	}
+	m.Take(r, v.Now)
+	v.applyHooks(m)
+	m.Program.NoteReport(m, &before, wasSilent, v.NeedIsDown, v.Now)
+	if m.Report.Served || m.Adopted {
+		v.noteUp()
+	}
+	v.Kind.AfterReport(m, &before, exited)
+	if d = v.Decide(m); v.Excuses(m, d) {
+		m.Excuse(v.Now)
+	}
+	m.NoteDecision(d, v.IsOnTrial(m), v.Now)
+	return d, exited
+}
+
+// Decide returns the order for a machine that has just reported.
+func (v *View) Decide(m *machine.Machine) machine.Decision {
+	d := machine.Decision{Order: machine.OrderRun, Founding: v.Founds(m)}
+	v.Kind.GiveOrder(m, &d)
+	v.orderProgram(m, &d)
+	return d
+}
+
+// AwaitNeeds keeps a command from starting while a needed group has no machine up (M3).
+func (v *View) AwaitNeeds(d *machine.Decision) {
+	if v.Missing != "" {
+		d.Hold(fmt.Sprintf("the group %q has no machine up", v.Missing))
+	}
+}
+
+// Excuses reports whether the checks of a machine do not count (M4). The exit of a rank has a verdict of its own.
+func (v *View) Excuses(m *machine.Machine, d machine.Decision) bool {
+	hasEnded := m.Command.HasEnded() || m.Command.Stops()
+	return d.Order != machine.OrderRun || v.HasRounds && hasEnded || v.isExcusedByTrial(m)
+}
+
+// ListingTime is how long a new controller may take to list the machines of its providers.
+const ListingTime = 2 * time.Minute
+
+// MayAnswer is false if the list may come from an old copy of the store (M2). A machine that applied such a
+// list would restart with dead addresses, or remove living members from its cluster.
+//
+// The controller notices an old store only with its first listing. Until then, the sign is a machine whose
+// list has an attempt that this process has never seen. After the operator has resumed the cluster, a slot that
+// the old store has without an address may still turn out to have a working member.
+func (v *View) MayAnswer(r *machine.Report) bool {
+	mayBeOld := v.KnowsMore(r) && !v.HasListened(ListingTime)
+	return !v.Doubted && !mayBeOld && (v.Vacant == 0 || v.Now >= v.MendsUntil)
+}
+
+// KnowsMore reports whether the list of a machine has an attempt that this process has never seen.
+func (v *View) KnowsMore(r *machine.Report) bool {
+	attempt, _, _ := strings.Cut(r.Have, "-")
+	newest, err := strconv.ParseUint(attempt, 10, 64)
+	return err == nil && provisioning.NodeAttemptID(newest) > max(v.List.Newest, v.Newest)
+}
+
+// Overhear takes a report that gets no answer because of a doubt about the store. Otherwise a member that works would
+// not be up meanwhile, and would look dead when the doubt ends, so that its workers would restart (M3).
+func (v *View) Overhear(m *machine.Machine, r machine.Report) {
+	v.LastReportAt = v.Now
+	m.Take(m.WithPast(r), v.Now)
+}
+
+// GraceFor returns the time from SIGTERM to SIGKILL, or 0 for the default of the script. A stop that takes the place of a
+// drain has the time of that drain, unless the command does not work. isDrained says that the machine leaves afterwards.
+func (v *View) GraceFor(m *machine.Machine, isDrained bool) time.Duration {
+	restarts := m.Program.Place() != machine.NotInBatch && !v.HasRounds && !m.Program.WasUnwell()
+	switch {
+	case isDrained, restarts:
+		return v.DrainLimit
+	case v.StopTimeout > 0:
+		return v.graceOf(m)
+	}
+	return 0
+}
+
+// graceOf returns how long the command of a rank or a share may take to stop, in a group with a StopTimeout.
+func (v *View) graceOf(m *machine.Machine) time.Duration {
+	if v.savesNothing(m) {
+		return min(v.StopTimeout, machine.StopTime)
+	}
+	return v.StopTimeout
+}
+
+// savesNothing reports whether it is of no use to wait for a checkpoint of a command. It has exited, or was failing its
+// checks at the end of its round, or has failed them for its tolerance since.
+func (v *View) savesNothing(m *machine.Machine) bool {
+	return m.Fault().Kind != machine.NoFault || m.Conduct.Failing().HasRun(v.Tolerance, v.Now)
+}

@@ -1,0 +1,139 @@
+// This file builds the list that the machines of a group get (M1).
+
+package group
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/membership"
+	"github.com/swactor/provisioning/internal/shell"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// Section is the part of a list that has one group.
+type Section struct {
+	Group   provisioning.NodeGroupID
+	Members []machine.Entry
+	// Faltering are the members that are silent or have failed a check, but that the controller does not suspect yet. They stay in the variable
+	// of their group, or a single failed check could restart the commands that need them (M3).
+	Faltering []provisioning.NodeAttemptID
+}
+
+func (s Section) equal(other Section) bool {
+	return s.Group == other.Group && slices.Equal(s.Members, other.Members) && slices.Equal(s.Faltering, other.Faltering)
+}
+
+// List is what all machines of a group get.
+type List struct {
+	Sections []Section
+	// roster is the last attempt in the list, a hyphen, and a digest. The attempt lets a service with an old store
+	// notice that a machine knows more than it does. The digest takes suspected members as up: a turn waits until the
+	// members have applied the roster, and would starve if each crash of a member made them begin again.
+	roster string
+	// Version is the roster, and a second digest while a member is suspected.
+	Version string
+	Text    string // the part of an answer; see protocol.go in package members
+	Needed  string // the variables of the needed groups
+	// Newest is the last attempt that any list of this process has had, or that had a machine when it began.
+	Newest provisioning.NodeAttemptID
+}
+
+// SetList builds the list unless it is unchanged, and notes which needed group is missing.
+func (v *View) SetList(sections []Section) {
+	if v.List.Version != "" && slices.EqualFunc(sections, v.List.Sections, Section.equal) {
+		return
+	}
+	v.Missing, v.NeedIsDown, v.unreachable = "", false, nil
+	var newest provisioning.NodeAttemptID
+	for _, s := range sections {
+		for _, m := range s.Members {
+			if m.LacksAddress && !m.Adopted && v.unreachable == nil {
+				v.unreachable = fmt.Errorf("%s has started without an address, so no other machine can reach it; "+
+					"drain it, and its successor will wait for one", m.Key.Node)
+			}
+			newest = max(newest, m.Key.Attempt)
+		}
+		if s.Group == v.ID {
+			continue
+		}
+		hosts := v.HostsOf(s)
+		if hosts == nil && v.Missing == "" {
+			v.Missing = s.Group
+		}
+		v.NeedIsDown = v.NeedIsDown || len(hosts) <= len(s.Faltering)
+	}
+	text, needed := v.render(sections)
+	rosterText, _ := v.render(withoutSuspicions(sections))
+	roster := fmt.Sprintf("%d-%.8x", uint64(newest), sha256.Sum256([]byte(rosterText)))
+	v.List = List{Sections: sections, roster: roster, Version: roster, Text: text, Needed: needed, Newest: max(newest, v.List.Newest)}
+	if text != rosterText {
+		v.List.Version = fmt.Sprintf("%s-%.8x", roster, sha256.Sum256([]byte(text)))
+	}
+}
+
+func withoutSuspicions(sections []Section) []Section {
+	calm := make([]Section, len(sections))
+	for i, s := range sections {
+		calm[i] = Section{Group: s.Group, Members: slices.Clone(s.Members)}
+		for j, m := range s.Members {
+			if m.State == machine.Suspected {
+				calm[i].Members[j].State = machine.Up
+			}
+		}
+	}
+	return calm
+}
+
+// HostsOf returns the addresses in the variable of a section.
+func (v *View) HostsOf(s Section) (hosts []string) {
+	for _, m := range s.Members {
+		isOffered := s.Group == v.ID || m.State == machine.Up || slices.Contains(s.Faltering, m.Key.Attempt)
+		if isOffered && !m.LacksAddress {
+			hosts = append(hosts, m.Host)
+		}
+	}
+	return hosts
+}
+
+// mayMislead reports whether the list offers a member of a needed group at an address that it may have lost. That lasts for
+// as long as look-ups fail, as with expired credentials, and meanwhile a client that fails shows no fault of its own (M18).
+func (v *View) mayMislead() bool {
+	isUnconfirmed := func(m machine.Entry) bool { return m.MayHaveMoved && m.State == machine.Up }
+	return slices.ContainsFunc(v.List.Sections, func(s Section) bool { return s.Group != v.ID && slices.ContainsFunc(s.Members, isUnconfirmed) })
+}
+
+// render returns the assignments of a list, and the variables of the needed groups.
+func (v *View) render(sections []Section) (text, needed string) {
+	var own, others []string
+	var lines strings.Builder
+	for _, s := range sections {
+		for _, m := range s.Members {
+			if !m.LacksAddress || s.Group == v.ID { // a change command would remove a peer without a line from its cluster
+				fmt.Fprintf(&lines, "%s %d %d %s %s\n", s.Group, m.Index, uint64(m.Key.Attempt), m.Host, m.State)
+			}
+		}
+		if variable := membership.HostsVariable(s.Group) + "=" + strings.Join(v.HostsOf(s), ","); s.Group == v.ID {
+			own = append(own, variable)
+		} else {
+			others = append(others, variable)
+		}
+	}
+	if v.IsFinite {
+		own = append(own, fmt.Sprint("SWACTOR_COUNT=", v.Count))
+	}
+	needed = strings.Join(others, " ")
+	return shell.Assign("own", strings.Join(own, " ")) + shell.Assign("needed", needed) + shell.Assign("list", lines.String()), needed
+}
+
+// ListsItself reports whether the machines of the group get their own group's addresses (M1).
+func (v *View) ListsItself() bool { return v.IsCoupled || slices.Contains(v.Needs, v.ID) }
+
+// HasOwnSection also holds for a former quorum while it has a machine with data. A change command would take a list without
+// the members for the order to remove them all.
+func (v *View) HasOwnSection() bool {
+	return v.ListsItself() || slices.ContainsFunc(v.Machines, func(m *machine.Machine) bool { return m.HasData })
+}

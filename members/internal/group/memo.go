@@ -1,0 +1,85 @@
+// This file has the record that the store keeps about a group. It is one record for all kinds, because a group may change
+// its kind. Only a quorum gives turns and counts downtimes, and only a gang rents.
+
+package group
+
+import (
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/members/internal/clock"
+)
+
+// Memo is what the store has about a group. Its JSON form must stay readable for later releases.
+type Memo struct {
+	// WasUp says that the group has had a healthy member, and so may have data (M6). Founders is the
+	// last attempt that may start as a founder. A quorum stores it before the first founder starts.
+	WasUp    bool                       `json:"wasUp,omitzero"`
+	Founders provisioning.NodeAttemptID `json:"founders,omitzero"`
+	Turn     Turn                       `json:"turn,omitzero"`
+	Down     []Downtime                 `json:"down,omitempty"` // never changed in place
+	Rent     RentMemo                   `json:"rent,omitzero"`
+	Home     HomeSpecs                  `json:"home,omitzero"`
+
+	Faulty []provisioning.NodeAttemptID `json:"faulty,omitempty"` // see noteFaulty; never changed in place
+}
+
+func (m Memo) Equal(other Memo) bool {
+	sameFounding := m.WasUp == other.WasUp && m.Founders == other.Founders
+	sameLeaving := m.Turn == other.Turn && slices.Equal(m.Down, other.Down) && slices.Equal(m.Faulty, other.Faulty)
+	return sameFounding && sameLeaving && m.Rent == other.Rent && m.Home == other.Home
+}
+
+// Turn is the permission for one member to leave.
+type Turn struct {
+	Attempt    provisioning.NodeAttemptID `json:"attempt"`
+	Unhealthy  bool                       `json:"unhealthy,omitzero"`  // the member was, when it got the turn
+	Taken      bool                       `json:"taken,omitzero"`      // its drain has gone on to the backend
+	HandedOver bool                       `json:"handedOver,omitzero"` // its leave command has succeeded
+}
+
+// Downtime is for how long a member has been suspected while its quorum had a majority. It is stored, because each
+// reload of a service would otherwise give a dead member its whole tolerance again.
+type Downtime struct {
+	Attempt provisioning.NodeAttemptID `json:"attempt"`
+	Spent   time.Duration              `json:"spent,omitzero"` // before Since
+	Runs    bool                       `json:"runs,omitzero"`
+	Since   clock.Instant              `json:"since,omitzero"`
+}
+
+func (d Downtime) At(now clock.Instant) time.Duration {
+	if !d.Runs {
+		return d.Spent
+	}
+	return d.Spent + max(now.Since(d.Since), 0)
+}
+
+// RentMemo is what the store has about a gang that does not work. Without it, each restart of the service would begin the
+// wait anew and end the rest, so a service that restarts every ten minutes would pay for six started hours in each.
+type RentMemo struct {
+	Spec string `json:"spec,omitzero"` // the rest of the memo is void with another one
+
+	// These are about the present try.
+	Arrived provisioning.NodeAttemptID `json:"arrived,omitzero"`
+	Stalled time.Duration              `json:"stalled,omitzero"` // the idle time since that rank arrived
+	Duds    int                        `json:"duds,omitzero"`    // machines that have come and gone
+
+	// These are about the tries since the last rest.
+	Idled   time.Duration `json:"idled,omitzero"`   // with at least one machine
+	Rentals int           `json:"rentals,omitzero"` // machines that have gone
+
+	Tries   int           `json:"tries,omitzero"`   // since it last worked
+	Backoff time.Duration `json:"backoff,omitzero"` // the last rest that has doubled
+	Rest    Rest          `json:"rest,omitzero"`
+}
+
+// Rest is a time in which a gang rents nothing. The zero value is none. It goes by the wall clock, because it also
+// passes while no service runs.
+type Rest struct {
+	Why    string        `json:"why,omitzero"` // the try has failed
+	Since  time.Time     `json:"since,omitzero"`
+	Length time.Duration `json:"length,omitzero"`
+	// AwaitsNeed says that it also lasts until the needed groups are up, because a try without them is in vain.
+	AwaitsNeed bool `json:"awaitsNeed,omitzero"`
+}

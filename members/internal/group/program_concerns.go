@@ -1,0 +1,170 @@
+// This file says how far the change of a program is, and what is wrong with it (M9, M20).
+
+package group
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/membership"
+	"github.com/swactor/provisioning/members/internal/clock"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// maxFailedTransfers is how many fetches or deliveries in a row may fail before a person is called. The machine goes on trying.
+const maxFailedTransfers = 3
+
+// ProgramConcerns names only the first machine with a trouble, because a bad program gives them all the same.
+// progress says how far a change is, or is empty.
+func (v *View) ProgramConcerns(progress string) (all []Concern) {
+	if v.Own == nil && !v.HasTrial() {
+		return nil
+	}
+	if v.HasUnknownProgram() {
+		return []Concern{WaitFor(fmt.Sprintf("A machine of %s has run the program %s, which the store does not know, as after a restore. "+
+			"It may have migrated the data, so no machine gets another program. Make sure that yours is the latest, and confirm it with \"reload %[1]s\"",
+			v.ID, v.Program.Unknown[0]), true)}
+	}
+	var trouble setback
+	for _, m := range v.Machines {
+		if s := v.programTroubleOf(m); s.needsPerson {
+			trouble = s
+			break
+		} else if trouble.why == "" {
+			trouble = s
+		}
+	}
+	if v.Program.Failed && !trouble.needsPerson && !v.AwaitsProgram() {
+		trouble = setback{fmt.Sprintf("The program %s of %s has failed on a machine. Correct it, take the change back, or try again with \"restart %[2]s\"",
+			v.releaseOf(v.Own), v.ID), true}
+	}
+	if trouble.why != "" {
+		all = append(all, WaitFor(trouble.why, trouble.needsPerson))
+	}
+	if progress != "" {
+		c := Concern{Text: progress}
+		if v.holdUp != "" && v.Now.Since(v.lastChangeAt()) > v.SteadyAfter()+machine.ReportLife {
+			c.Wait = progress
+		}
+		all = append(all, c)
+	}
+	return all
+}
+
+// deliveryConcerns is for a group that goes altogether, and may be held by its outputs.
+func (v *View) deliveryConcerns() []Concern {
+	for _, m := range v.Machines {
+		if s := v.programTroubleOf(m); m.Report.Delivers() && s.needsPerson {
+			return []Concern{WaitFor(s.why, true)}
+		}
+	}
+	return nil
+}
+
+func (v *View) lastChangeAt() (last clock.Instant) {
+	for _, m := range v.Machines {
+		last = max(last, m.Program.Track().ChangedAt)
+	}
+	return last
+}
+
+// setback is what is wrong with the program of a machine. Its zero value is nothing.
+type setback struct {
+	why         string
+	needsPerson bool
+}
+
+func (v *View) programTroubleOf(m *machine.Machine) setback {
+	name := m.Key.Node
+	switch failures := max(m.Report.FailedTransfers, m.Conduct.CutDeliveries()); {
+	case !m.Reports(v.Now), v.AwaitsProgram():
+	case failures > 0 && m.Report.Delivers():
+		return setback{fmt.Sprintf("%s cannot deliver its outputs (%s). It stays billed, and tries again. Mend the cause, or give them up with a forced drain, after which an unfinished task runs that part again",
+			name, cmp.Or(m.Report.Transfer, "the connection breaks off")), failures >= maxFailedTransfers}
+	case failures > 0:
+		return setback{fmt.Sprintf("%s cannot fetch its program (%s), and tries again", name, m.Report.Transfer), failures >= maxFailedTransfers}
+	case v.needsReboot(m):
+		return setback{fmt.Sprintf("%s has the script of an earlier release, so it goes on with its old program. "+
+			"Reboot that machine once while the service runs, which keeps its disk", name), true}
+	case m.Program.Track().OldCheck.HasRun(machine.ReportLife, v.Now):
+		return setback{fmt.Sprintf("The new health check of %s has not passed on %s, so the old one still counts there. Its errors are in the log of that machine",
+			v.ID, name), m.Program.Track().OldCheck.HasRun(SickTime, v.Now)}
+	case v.HasFailed(m) && !v.AwaitsCorrection(m):
+		return setback{v.describeFailure(m), true}
+	}
+	return setback{}
+}
+
+func (v *View) needsReboot(m *machine.Machine) bool {
+	if v.Own == nil || v.IsFinite || m.Report.TakesPrograms {
+		return false
+	}
+	return v.Rolls(m) && (!m.Footing.BootIs || v.Kind.IsBehind(m))
+}
+
+// AwaitsCorrection reports whether another program is on its way to a machine, or to a group that it needs.
+func (v *View) AwaitsCorrection(m *machine.Machine) bool {
+	return v.ChangingNeed != "" || v.Own != nil && v.Kind.IsBehind(m)
+}
+
+func (v *View) describeFailure(m *machine.Machine) string {
+	fault := fmt.Sprintf("%s has passed no health check for %v", m.Key.Node, v.patienceWith(m))
+	if m.Program.Track().Crashes >= machine.MaxExits {
+		fault = fmt.Sprintf("the command or the setup of %s keeps exiting, last with %s", m.Key.Node, machine.DescribeStatus(m.Report.Status))
+	}
+	text := fmt.Sprintf("The program of %s does not work: %s", v.ID, fault)
+	if v.NeedIsTried {
+		text = fmt.Sprintf("The program of %s does not work since a group that it needs has changed: %s", v.ID, fault)
+	}
+	text += ". No machine is replaced for that. Look at its log and correct the program, or drain that machine if it is at fault"
+	if v.lags {
+		text += fmt.Sprintf(". If the old and the new program cannot work side by side, use \"restart -together %s\"", v.ID)
+	}
+	return text
+}
+
+// HasProgramToShow reports whether the group has machines, and a program that is stored.
+func (v *View) HasProgramToShow() bool {
+	return v.Own != nil && len(v.Machines) > 0 && !v.AwaitsProgram()
+}
+
+// DescribeRollout returns "" unless a change is under way.
+func (v *View) DescribeRollout() string {
+	switch {
+	case !v.HasProgramToShow():
+	case v.IsChanging() && v.changesInPlace():
+		o := v.OutlineProgram()
+		text := fmt.Sprintf("The program %s of %s is on %d of %d machines", o.Wanted, v.ID, o.Have, o.Of)
+		if v.holdUp != "" {
+			return text + ": " + v.holdUp
+		}
+		for _, m := range v.Machines {
+			if !m.Footing.Fits {
+				return text + ": machines with another image or boot keep their command until they are replaced"
+			}
+		}
+		return text + ", and has yet to be steady on all"
+	}
+	return ""
+}
+
+func (v *View) OutlineProgram() *membership.Rollout {
+	if v.Own == nil {
+		return nil
+	}
+	o := &membership.Rollout{Wanted: v.releaseOf(v.Own).String(), Of: len(v.Machines), Failed: v.Program.Failed}
+	o.Pending = v.IsChanging() && len(v.platforms) > 0
+	if len(v.Machines) <= membership.MaxNamed {
+		o.Runs = make(map[provisioning.LogicalNodeID]string)
+	}
+	for _, m := range v.Machines {
+		if v.hasWanted(m) {
+			o.Have++
+		}
+		if o.Runs != nil && !m.IsNew() {
+			o.Runs[m.Key.Node] = cmp.Or(v.startedWith(m).String(), "boot")
+		}
+	}
+	return o
+}

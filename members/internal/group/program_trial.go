@@ -1,0 +1,170 @@
+// This file judges whether a program works (M20).
+//
+// A command that fails after a change would fail on a new machine too. So a change puts its group on trial, together with
+// the groups that need it. Exits and failed checks then call a person, and cost no machine.
+
+package group
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	programs "github.com/swactor/provisioning/internal/program"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// HasTrial reports whether the group is on trial. A task has M14 and M15 instead, and a program in the spec has the halt of its rollout.
+func (v *View) HasTrial() bool {
+	return !v.IsFinite && (v.TriesUsers() || v.changesInPlace() && v.Program.Trial == programs.FirstTrial)
+}
+
+func (v *View) changesInPlace() bool { return v.Own != nil && !v.ReplacesMachines }
+
+// TriesUsers reports whether the groups that need this one are on trial. A store that has forgotten a program has also
+// forgotten its trial.
+func (v *View) TriesUsers() bool {
+	hasChanged := v.Program.Trial == programs.ChangedTrial || v.HasUnknownProgram()
+	return v.NeedIsTried || v.changesInPlace() && hasChanged
+}
+
+// IsOnTrial leaves out a machine that does not come up with a new image, because only failed machines halt a rollout.
+func (v *View) IsOnTrial(m *machine.Machine) bool {
+	if !v.HasTrial() || !m.Command.HasStarted() || !m.Reports(v.Now) {
+		return false
+	}
+	hasNewImage := len(v.Program.Good) > 0 && v.Program.Good[m.Footing.Platform] == ""
+	return m.Report.Served || !hasNewImage
+}
+
+// isExcusedByTrial lets a single failed check pass as at any other time, since an excuse takes a machine out of the lists.
+func (v *View) isExcusedByTrial(m *machine.Machine) bool {
+	isUp := m.WasReady && !m.Unproven && !m.Health.IsFailing()
+	return !isUp && m.Report.Health != machine.Passed && v.IsOnTrial(m)
+}
+
+// HasFailed reports whether a machine would be replaced by now, but for the trial.
+func (v *View) HasFailed(m *machine.Machine) bool {
+	if !v.IsOnTrial(m) {
+		return false
+	}
+	return m.Program.Track().Crashes >= machine.MaxExits || m.Program.Track().Unwell.HasRun(v.patienceWith(m), v.Now) && !v.mayCure(m)
+}
+
+// mostHaveWorked reports whether most machines have been healthy for as long as M5 counts exits. The faults of the others
+// are then their own, and do not prolong the trial of a needed group.
+func (v *View) mostHaveWorked() bool {
+	working := 0
+	for _, m := range v.Machines {
+		if m.HasPassedFor(machine.ExitWindow, v.Now) {
+			working++
+		}
+	}
+	return working > len(v.Machines)/2
+}
+
+// patienceWith gives a first start and a setup as much time as a boot has.
+func (v *View) patienceWith(m *machine.Machine) time.Duration {
+	switch {
+	case m.Report.Served && !m.Report.SetsUp:
+		return v.Tolerance
+	case v.BootTimeout > 0:
+		return v.BootTimeout
+	}
+	return LeastCatchUpTime
+}
+
+// mayCure reports whether a machine still has the restart of RestartUnhealthy. A worker often needs it after its head has restarted.
+func (v *View) mayCure(m *machine.Machine) bool {
+	return v.RestartUnhealthy && m.Report.Served && m.Health.Remedy() != machine.RemedySpent
+}
+
+// programCount counts the machines that a change in place is for, except for those that have yet to start.
+type programCount struct {
+	all     int
+	lagging int // they have another release or other hooks
+	failed  int // with the wanted release
+
+	// These have all of the wanted program, and are healthy: now, for SteadyAfter, and for ExitWindow.
+	passing, steady, proven int
+}
+
+func (v *View) countPrograms() (c programCount) {
+	for _, m := range v.Machines {
+		mayHaveStarted := !m.IsNew() || !m.Contact.IsHeard() && m.WasReady
+		if !v.Rolls(m) || !mayHaveStarted {
+			continue
+		}
+		c.all++
+		hasWanted, passes := v.hasWanted(m), m.Passes(v.Now)
+		lacksOnlyCheck := hasWanted && !v.lacksProgram(m) && !v.hasWantedHooks(m)
+		m.Program.TimeOldCheck(passes && lacksOnlyCheck, v.Now)
+		switch {
+		case !m.Contact.IsHeard():
+		case hasWanted && !v.lacksProgram(m) && v.HasFailed(m):
+			c.failed++
+		case !hasWanted, m.Report.Served && !v.hasWantedHooks(m):
+			c.lagging++
+		case passes:
+			c.passing++
+			if v.WhyUnsteady(m, false) == "" {
+				c.steady++
+			}
+			if min(m.Health.WellFor(), m.Health.WellAt().Since(m.Program.Track().ChangedAt)) >= machine.ExitWindow {
+				c.proven++
+			}
+		}
+	}
+	return c
+}
+
+// judgeProgram notes in the memo whether the wanted program has worked or failed, and ends its trial.
+func (v *View) judgeProgram() {
+	p, c := &v.Program, v.countPrograms()
+	if v.lags = c.lagging > 0; v.lags && p.Trial != programs.ChangedTrial { // the machines have run before the group had a program
+		v.beginChange()
+	}
+	isForgiven := c.steady > 0 || c.all == 0
+	p.Failed = c.failed > 0 || p.Failed && !isForgiven
+	isEverywhere := c.steady == c.all && c.all > 0
+	if isEverywhere || p.Trial == programs.FirstTrial && c.passing > 0 {
+		v.noteGood()
+	}
+	if isEverywhere || len(v.Machines) == 0 {
+		p.Rolling, p.Together = false, false
+	}
+	// If most machines work for as long as M5 counts exits, the faults of the others are their own.
+	isProven := c.proven > c.all/2 && !v.lags && !v.UserFails
+	if isProven || p.Trial == programs.FirstTrial && c.steady > 0 {
+		p.Trial = programs.NoTrial
+	}
+}
+
+func (v *View) noteGood() {
+	if v.Program.Good == nil {
+		v.Program.Good = make(map[programs.Platform]string)
+	}
+	for _, platform := range v.platforms {
+		v.Program.Good[platform] = v.Own.Digest
+	}
+}
+
+// hasOnlyWanted reports whether all machines have the desired spec and the wanted program, so that none can report another.
+func (v *View) hasOnlyWanted() bool {
+	differs := func(m *machine.Machine) bool { return !m.Footing.Fits || !v.hasWanted(m) || v.lacksProgram(m) }
+	return len(v.Machines) > 0 && len(v.Orphans)+len(v.Unlocated) == 0 && !slices.ContainsFunc(v.Machines, differs)
+}
+
+// forgetPrograms lets go of all that no machine can get any more. mayFallBack says that a halt may still bring an earlier spec back.
+func (v *View) forgetPrograms(mayFallBack bool) {
+	p := &v.Program
+	maps.DeleteFunc(p.Good, func(on programs.Platform, _ string) bool { return !mayFallBack && !slices.Contains(v.platforms, on) })
+	p.Known = slices.DeleteFunc(p.Known, func(digest string) bool {
+		for _, good := range p.Good {
+			if kept := v.Programs[good]; kept != nil && (digest == good || digest == kept.RunDigest) {
+				return false
+			}
+		}
+		return !v.isOwn(digest)
+	})
+}

@@ -1,0 +1,47 @@
+// This file tells the silence of one machine from that of all, which says nothing about any of them (M2).
+
+package group
+
+import (
+	"time"
+
+	"github.com/swactor/provisioning/members/internal/clock"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+const (
+	// longestGap is the longest time without any report while some machine reaches the service.
+	longestGap = machine.ReportInterval + time.Second
+	// returnTime is how long a machine may take to report after a cut: its request times out, and its next interval begins.
+	returnTime = machine.ReportLife + machine.ReportInterval
+)
+
+// Silence is the last time in which a keeper has heard no machine of any group, as when its own network was cut, its
+// process was frozen, or it had only just started.
+type Silence struct {
+	beganAt, endedAt clock.Instant
+	lastReportAt     clock.Instant
+}
+
+// at returns the silence as it is now. One that follows the last before all had time to report continues it.
+func (s Silence) at(now clock.Instant) Silence {
+	if now.Since(s.lastReportAt) >= longestGap {
+		if s.lastReportAt.Since(s.endedAt) >= returnTime {
+			s.beganAt = s.lastReportAt
+		}
+		s.endedAt = now
+	}
+	return s
+}
+
+func (s *Silence) Hear(now clock.Instant) {
+	*s = s.at(now)
+	s.lastReportAt = now
+}
+
+// explains reports whether a machine was well until the silence began, and has not had time to report since.
+func (s Silence) explains(m *machine.Machine, now clock.Instant) bool {
+	s = s.at(now)
+	wasWell := (m.Health.WasWell() || !m.Contact.IsHeard()) && s.beganAt.Since(m.Health.WellAt()) < m.ReportLife()
+	return wasWell && !m.Reports(now) && now.Since(s.endedAt) < returnTime
+}

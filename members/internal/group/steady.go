@@ -1,0 +1,54 @@
+// This file says on which machines a group may rely while another one leaves or restarts (M7, M20).
+
+package group
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+const (
+	// SteadyTime is how long a member must be healthy before it counts. A new member of some databases
+	// passes its check for a few seconds before it learns what it has to copy.
+	SteadyTime = 30 * time.Second
+	// SickTime is how long a member must be unhealthy before it may go ahead of the others.
+	SickTime = 2 * time.Minute
+)
+
+const NotListened = "the service has to hear from all members first"
+
+// IsHealthy reports whether a member works, and has not been let go.
+func (v *View) IsHealthy(m *machine.Machine) bool {
+	if m.Leaves() {
+		return m.Passes(v.Now) && v.IsHeld(&m.Node) && v.Memo.Turn.Attempt != m.Attempt()
+	}
+	return m.Passes(v.Now) && !m.SeemsLost
+}
+
+func (v *View) HasApplied(m *machine.Machine) bool {
+	return !m.Scripted || strings.HasPrefix(m.Report.Applied, v.List.roster)
+}
+
+func NotApplied(m *machine.Machine) string {
+	return fmt.Sprintf("%s has not applied the present list of members", m.Key.Node)
+}
+
+func (v *View) SteadyAfter() time.Duration { return max(SteadyTime, v.minReady) }
+
+// WhyUnsteady says why another member may not leave in reliance on this one, or returns "".
+func (v *View) WhyUnsteady(m *machine.Machine, needsList bool) string {
+	switch {
+	case !v.IsHealthy(m):
+		return fmt.Sprintf("%s is not healthy", m.Key.Node)
+	case m.Command.MayRestart(), m.Command.Stops() && v.Own != nil:
+		return fmt.Sprintf("%s may be restarting its command", m.Key.Node)
+	case m.Health.WellFor() < v.SteadyAfter():
+		return fmt.Sprintf("%s has been healthy for less than %v", m.Key.Node, v.SteadyAfter())
+	case needsList && !v.HasApplied(m):
+		return NotApplied(m)
+	}
+	return ""
+}

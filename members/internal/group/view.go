@@ -1,0 +1,198 @@
+// This file holds what is known about any group. The keeper feeds in the records, the reports and the time.
+
+package group
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/membership"
+	"github.com/swactor/provisioning/members/internal/clock"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// MaxLag is how far the controller's clock may fall behind before it counts as having stood still.
+const MaxLag = 2 * time.Second
+
+// Settings do not change while a keeper serves. The first are those of the Group in package members.
+type Settings struct {
+	ID               provisioning.NodeGroupID
+	Needs            []provisioning.NodeGroupID
+	Count            int
+	Sidecar          bool
+	RestartUnhealthy bool
+	SkipReports      bool
+	StopTimeout      time.Duration
+
+	Rules            membership.Rules
+	Own              *Packed // the Program, or nil
+	ReplacesMachines bool    // that program is a part of the spec
+	Needed           bool    // by another group
+	BootTimeout      time.Duration
+	DrainLimit       time.Duration // the DrainTimeout, with the default of the controller
+}
+
+// View is what is known about a group.
+type View struct {
+	Settings
+	Traits
+	Kind    Kind
+	Silence *Silence // of the keeper
+
+	shapeIsSettled bool // see KnowsShape
+	facts
+}
+
+// facts is the part of a view that changes.
+type facts struct {
+	Memo Memo
+	// Stored is the memo that the store has. While a write is open, it is not known and IsStored is false.
+	Stored   Memo
+	IsStored bool
+
+	Now          clock.Instant
+	Wall         time.Time     // the same moment, for the times in the records
+	ListensSince clock.Instant // reports could arrive and be timed since then
+	LastReportAt clock.Instant // of any machine
+
+	Slots       int           // in the desired state
+	Vacant      int           // of these, the slots without a member
+	minReady    time.Duration // MinReadySeconds
+	Tolerance   time.Duration // how long a member of a quorum may be down
+	KeepsFailed bool          // KeepFailedSeconds is set
+	Paused      bool
+	Unlisted    bool // the shape lacks the group or gives it a count of 0, and its machines stay all the same
+	Removed     bool // the shape lacks it, and they go
+	Ends        bool // it is needed, and goes altogether (M13)
+	Awaited     User // for which a drain was last held
+
+	Machines  []*machine.Machine // in slot order
+	ByKey     map[provisioning.ExternalKey]*machine.Machine
+	Orphans   []provisioning.ExternalKey // machines of the group that no slot remembers
+	Unlocated []machine.Node             // held machines whose record has no address
+	// Newest is the last attempt of the group that is on record, with or without an address.
+	Newest provisioning.NodeAttemptID
+	// FirstNewest is what Newest was at the first look, so later attempts are those of this process.
+	FirstNewest provisioning.NodeAttemptID
+	// Doubted says that the store is older than the machines, so the records may be wrong.
+	Doubted bool
+	// MendsUntil is until when the controller may take to find the machines of vacant slots after such a doubt.
+	MendsUntil clock.Instant
+
+	List    List
+	Missing provisioning.NodeGroupID // a needed group that has no member up
+	// NeedIsDown says that all members of a needed group are silent or have failed their last check. It comes before
+	// Missing, which waits for the suspicions of the controller.
+	NeedIsDown bool
+	// unreachable names the first machine of the list that has no address, or is nil.
+	unreachable error
+
+	// Supplied runs from the moment that a needed group was last missing.
+	Supplied clock.Stopwatch
+	// Failure is the error with which the last step has failed to store something, or nil.
+	Failure error
+
+	programFacts
+}
+
+// Begin starts with the memo alone, because reports from before an interruption are out of date.
+func (v *View) Begin(m Memo) {
+	v.facts = facts{Memo: m, Stored: m, IsStored: m.Turn == Turn{}} // the write of a turn may still be open
+	v.Kind.Reset()
+}
+
+// HasListened reports whether the keeper has been able to hear reports for that long.
+func (v *View) HasListened(d time.Duration) bool { return v.Now.Since(v.ListensSince) >= d }
+
+// ListenAnew forgets for how long the members have been healthy.
+func (v *View) ListenAnew() {
+	v.ListensSince = v.Now
+	for _, m := range v.Machines {
+		m.Health.BeginAnew(v.Now)
+	}
+}
+
+// AdoptTime is how long a new keeper waits before it takes the shape for new work. Its service may have yet to offer
+// the shape that goes with its groups, or may go back to its last configuration.
+const AdoptTime = 3 * time.Second
+
+// KnowsShape reports whether the service has had its chance to offer the shape that goes with this keeper; see AdoptTime.
+func (v *View) KnowsShape() bool { return v.shapeIsSettled || v.HasListened(AdoptTime) }
+
+// SettleShape notes that the service has offered that shape.
+func (v *View) SettleShape() { v.shapeIsSettled = true }
+
+// TakeSpec takes the desired state of the group, which may be nil. isChecked says that the backend checks its machines.
+func (v *View) TakeSpec(spec *provisioning.NodeGroupSpec, isChecked bool) {
+	v.Slots, v.minReady, v.KeepsFailed, v.Tolerance = 0, 0, false, machine.UncheckedTolerance
+	if isChecked {
+		v.Tolerance = machine.CheckedTolerance
+	}
+	if spec != nil {
+		v.Slots, v.minReady = spec.Count-len(spec.Except), time.Duration(spec.Rollout.MinReadySeconds)*time.Second
+		v.KeepsFailed, v.Tolerance = spec.Health.KeepFailedSeconds > 0, cmp.Or(time.Duration(spec.Health.ToleranceSeconds)*time.Second, v.Tolerance)
+	}
+}
+
+// Observe takes the present records of the group.
+func (v *View) Observe(records []provisioning.ManagedNode) {
+	before := v.ByKey
+	v.Machines, v.ByKey, v.Newest = v.Machines[:0], make(map[provisioning.ExternalKey]*machine.Machine, len(before)), 0
+	v.Unlocated = nil
+	for i := range records {
+		v.Newest = max(v.Newest, records[i].Attempt)
+		n, ok := machine.NodeOf(&records[i])
+		if !ok {
+			if n.Leave.Held {
+				v.Unlocated = append(v.Unlocated, n)
+			}
+			continue
+		}
+		m := before[n.Key]
+		if m == nil {
+			m = machine.New(before == nil || n.Adopted, v.Now)
+		}
+		m.SetNode(n)
+		v.applyHooks(m)
+		m.Contact.AllowSkips(v.maySkip(m))
+		v.Machines, v.ByKey[n.Key] = append(v.Machines, m), m
+	}
+	if before == nil {
+		v.FirstNewest = v.Newest
+	}
+	v.UpdateTurn()
+	for _, m := range v.Machines {
+		if !m.Scripted {
+			m.NoteHealth(v.seemsWell(m), v.Now)
+		}
+	}
+}
+
+// Compare finds out how the machines stand to the desired state. spec may be nil.
+func (v *View) Compare(spec *provisioning.NodeGroupSpec, records []provisioning.ManagedNode) {
+	v.Memo.Home = v.chooseHomeSpecs(spec, records)
+	v.placeMachines(spec, records)
+	v.Vacant = v.Slots
+	for _, m := range v.Machines {
+		if m.Desired = isDesired(spec, m.Index); m.Desired {
+			v.Vacant--
+		}
+	}
+}
+
+// isDesired reports whether a group has a slot. spec may be nil.
+func isDesired(spec *provisioning.NodeGroupSpec, index int) bool {
+	if spec == nil || index >= spec.Count {
+		return false
+	}
+	_, isExcepted := slices.BinarySearch(spec.Except, index)
+	return !isExcepted
+}
+
+// WasOffUnlocated reports whether a machine has had an accident before its address was on record. If the store is a
+// backup, it may be a member.
+func (v *View) WasOffUnlocated(key provisioning.ExternalKey) bool {
+	return slices.ContainsFunc(v.Unlocated, func(n machine.Node) bool { return n.Key == key && n.HadAccident() })
+}

@@ -1,0 +1,132 @@
+// Package machine has all that the keeper knows about one machine. It is pure, and knows nothing of groups.
+//
+// Two things come from outside, and are only ever replaced as a whole: the controller's record ([Node]), and the machine's last
+// [Report]. What the keeper remembers in between is a few small state machines. Each has a file, and only its own methods write it:
+//
+//	Contact    unheard, followed, heard
+//	Command    waits, admitted, runs, stops, ended
+//	Health     unknown, well, faltering, failing
+//	Program    not in a batch, in turn, at once
+//	Conduct    no fault, or an exit, a hang or a stall, which is open, judged or forgiven
+//	Departure  kept, released, watched, recalled
+//
+// None of this is stored. A new process learns it again from the records and the next reports.
+package machine
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/swactor/provisioning/members/internal/clock"
+)
+
+// Machine is a member, and what this process has heard from it.
+type Machine struct {
+	Node
+	Report Report // the last one
+
+	Contact   Contact
+	Command   Command
+	Health    Health
+	Program   Program
+	Conduct   Conduct
+	Departure Departure
+
+	Exits   Exits
+	Listing Listing
+
+	// Each look compares the machine with the desired state, and sets these.
+	Footing Footing
+	Desired bool // its slot
+	NewSpec bool // its rollout may still halt
+}
+
+// New returns a machine that this process sees for the first time. inherited says that an earlier process may have let it start.
+func New(inherited bool, now clock.Instant) *Machine {
+	return &Machine{Contact: Contact{inherited: inherited}, Health: Health{wellAt: now, excusedAt: now}}
+}
+
+// SetNode takes the present record.
+func (m *Machine) SetNode(n Node) {
+	if n.Leave.Why.IsFault() && !m.Leave.Why.IsFault() { // the failure may be newer than the last report
+		m.Health.doubt()
+	}
+	if m.Leaves() && !n.Leaves() {
+		m.Departure.comeBack()
+	}
+	n.SeemsLost = n.SeemsLost || n.Leaves() && m.SeemsLost // the record forgets that
+	m.Node = n
+}
+
+// WithPast adds to a report what the machine may have forgotten in a reboot, because its disk was full.
+func (m *Machine) WithPast(r Report) Report {
+	r.Served = r.Served || m.Report.Served || m.WasReady && !m.Unproven
+	r.Started = r.Started || m.Command.HasStarted() || r.Served
+	r.Round = cmp.Or(r.Round, m.Report.Round)
+	return r
+}
+
+// Take notes a report.
+func (m *Machine) Take(r Report, now clock.Instant) {
+	m.Departure.noteReport(!m.Contact.IsHeard(), now)
+	if r.Release != m.Report.Release { // it may have restarted and passed a check between two reports
+		m.Health.doubt()
+	}
+	m.Command.noteReport(&r, &m.Report, now)
+	m.Report = r
+	m.Contact.noteReport(now)
+	m.Listing.noteReport(&r)
+	if isOldCheck := r.Repeats && r.Health == Passed && m.Passes(now); !isOldCheck {
+		m.Health.noteCheck(r.Health, m.Passes(now), now)
+	}
+}
+
+// NoteDecision takes the decision on the last report. onTrial stops the clock of its boot, as a wait does.
+func (m *Machine) NoteDecision(d Decision, onTrial bool, now clock.Instant) {
+	m.Program.noteDecision(d)
+	m.Command.noteDecision(d, onTrial, now)
+	if d.Order == OrderRun && !m.Command.Runs() {
+		m.Conduct.beginTry()
+	}
+}
+
+// NoteAnswer takes the version of the list that an answer names, and whether it orders the leave command.
+func (m *Machine) NoteAnswer(version string, ordersLeave bool) {
+	m.Listing.noteAnswer(version)
+	m.Departure.noteAnswer(ordersLeave)
+}
+
+// Excuse forgets the failed checks of a machine that waits for others.
+func (m *Machine) Excuse(now clock.Instant) {
+	m.Health.excuse(now)
+	m.Conduct.excuse(m.Command.Stops(), now)
+}
+
+// HasServed reports whether a member has passed a check. An unproven one may have become ready by waiting, and
+// only its own report tells. That is also true of one that the store had forgotten.
+func (m *Machine) HasServed() bool {
+	return m.Report.Served || m.WasReady && !(m.Unproven && m.Contact.IsHeard()) || m.Adopted && !m.Contact.IsHeard()
+}
+
+// HasWorked reports whether the command of a machine has passed a check, or has come to an exit.
+func (m *Machine) HasWorked() bool {
+	isReadyWithoutScript := !m.Scripted && m.WasReady // it sends no reports, so its record is all that we know
+	return m.Report.Served || m.Report.ShowsExit() || isReadyWithoutScript
+}
+
+// MayHaveStarted includes a machine of an earlier process that has yet to report.
+func (m *Machine) MayHaveStarted() bool { return m.Command.HasStarted() || m.Contact.HasUnknownPast() }
+
+func (m *Machine) IsJoining() bool { return m.Command.IsAdmitted() && !m.Report.Served }
+
+// NeedsDrain reports whether a machine has to become ready without a good check, as after a wait. The controller drains no
+// machine that is still booting, and its outputs may say why the check fails.
+func (m *Machine) NeedsDrain() bool {
+	hasEndedOrFails := !m.Command.Runs() || m.Report.Health == Failed
+	return m.Report.Unsent && !m.WasReady && hasEndedOrFails
+}
+
+// WithoutOutput takes the output of the last health check out of a sentence about the machine.
+func (m *Machine) WithoutOutput(text string) string {
+	return strings.ReplaceAll(text, " ("+m.Report.Output+")", "")
+}

@@ -1,0 +1,154 @@
+// This file says which program a machine runs, where it stands in a change, and how it has fared since (M20).
+
+package machine
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	programs "github.com/swactor/provisioning/internal/program"
+	"github.com/swactor/provisioning/members/internal/clock"
+)
+
+// recoveryTime is how long a command has to be healthy before its crashes are forgotten.
+const recoveryTime = 10 * time.Minute
+
+// Release is what a command is started as. A machine restarts whenever it is to have another one.
+type Release struct {
+	RunDigest string
+	Number    int64 // of the last Restart, or the time at which the run of a task began
+}
+
+func (r Release) String() string {
+	if r.RunDigest == "" {
+		return ""
+	}
+	return fmt.Sprintf("%s.%d", r.RunDigest, r.Number)
+}
+
+// Word returns a release as a machine gets and reports it, with the [programs.Memo.Revision] under which it was given out.
+func (r Release) Word(revision int64) string {
+	if revision == 0 {
+		return r.String()
+	}
+	return fmt.Sprintf("%v.%d", r, revision)
+}
+
+// ParseRelease reads the result of word.
+func ParseRelease(text string) (r Release, revision int64, err error) {
+	if text == "" {
+		return Release{}, 0, nil
+	}
+	digest, numbers, _ := strings.Cut(text, ".")
+	first, second, _ := strings.Cut(numbers, ".")
+	n, errFirst := strconv.ParseUint(first, 10, 53)
+	m, errSecond := strconv.ParseUint(cmp.Or(second, "0"), 10, 53)
+	return Release{digest, int64(n)}, int64(m), cmp.Or(errFirst, errSecond)
+}
+
+// Footing is what the spec of a machine means for its program.
+type Footing struct {
+	Platform programs.Platform
+	Pinned   string // the program that its spec names; see Program.ReplacesMachines
+	Bare     bool   // its BootSpec has no command
+	BootRuns bool   // its BootSpec has the wanted command
+	BootIs   bool   // and the wanted hooks
+	Fits     bool   // the desired spec has its platform
+}
+
+// BatchPlace says whether a machine that is behind may restart.
+type BatchPlace uint8
+
+const (
+	NotInBatch BatchPlace = iota
+	InTurn                // if its group can still spare it when it reports
+	AtOnce                // nothing relies on its command
+)
+
+// Program is the part of a machine in the change of a program.
+type Program struct {
+	place     BatchPlace
+	switching bool
+	wasUnwell bool
+	track     TrackRecord
+}
+
+// TrackRecord is how a machine has fared with its present program, as far as this process has seen.
+type TrackRecord struct {
+	Crashes   int             // the exits since it first passed a check with its release, or else since it got that
+	hasPassed bool            // a check, with its release
+	ChangedAt clock.Instant   // when it last got another release or check
+	Unwell    clock.Stopwatch // it reports, and its command runs without a good check
+	OldCheck  clock.Stopwatch // it is healthy and has the wanted program, whose own check has not passed yet
+}
+
+func (p *Program) Place() BatchPlace { return p.place }
+
+// Switches reports whether the last answer had a new release, so that the command may have stopped since the last report.
+func (p *Program) Switches() bool { return p.switching }
+
+// WasUnwell reports whether the command was failing its checks before it got SIGTERM, so that it may hang.
+func (p *Program) WasUnwell() bool { return p.wasUnwell }
+
+func (p *Program) Track() TrackRecord { return p.track }
+
+// Enlist puts the machine into a batch, or takes it out.
+func (p *Program) Enlist(place BatchPlace) { p.place = place }
+
+// TimeOldCheck notes whether the machine lacks nothing but a first success of the new health check.
+func (p *Program) TimeOldCheck(lacksOnlyCheck bool, now clock.Instant) {
+	p.track.OldCheck.Set(lacksOnlyCheck, now)
+}
+
+func (p *Program) noteDecision(d Decision) { p.switching = d.Release != Release{} }
+
+// NoteReport follows a report of m. before is the report that it has replaced, and wasSilent says that this is too old to count.
+// Nothing counts against the program while a needed group is down.
+func (p *Program) NoteReport(m *Machine, before *Report, wasSilent, needIsDown bool, now clock.Instant) {
+	track, passes := &p.track, m.Passes(now)
+	if m.Report.Release != before.Release {
+		*track = TrackRecord{}
+	}
+	if m.Report.Release != before.Release || m.Report.CheckOf != before.CheckOf {
+		track.ChangedAt = now
+	}
+	switch {
+	case passes && (!track.hasPassed || m.Health.WellFor() >= recoveryTime):
+		track.Crashes, track.hasPassed = 0, true
+	case m.Report.Exits <= before.Exits, needIsDown:
+	case before.Started:
+		track.Crashes++
+	case !m.Command.Runs(): // a new process cannot tell how old these exits are, so one more has to follow before a verdict
+		track.Crashes = min(m.Report.Exits, MaxExits-1)
+	}
+	if !m.Command.Stops() {
+		p.wasUnwell = !passes
+	}
+	if wasSilent || m.Report.SetsUp != before.SetsUp {
+		track.Unwell = clock.Stopwatch{}
+	}
+	shouldPass := m.Command.state == commandRuns && !needIsDown
+	track.Unwell.Set(shouldPass && !passes, now)
+}
+
+// IsUnderWay reports whether it is too late to take a machine out of its batch.
+func (m *Machine) IsUnderWay() bool {
+	return m.Program.Place() != NotInBatch && (m.Program.Switches() || m.Report.Stopped)
+}
+
+func (m *Machine) RunsBoot() bool {
+	return m.Command.HasStarted() && !m.Footing.Bare && m.Report.Release == Release{}
+}
+
+// IsNew reports whether a machine has nothing that it could start again.
+func (m *Machine) IsNew() bool { return m.Report.Release == Release{} && !m.RunsBoot() }
+
+// HasOtherBoot reports whether a machine has a BootSpec whose commands are not the wanted ones.
+func (m *Machine) HasOtherBoot() bool { return !m.Footing.Bare && !m.Footing.BootIs }
+
+func (m *Machine) RunsAtHome() bool {
+	return m.Contact.IsHeard() && m.Command.HasStarted() && !m.Report.OwnDirectory
+}

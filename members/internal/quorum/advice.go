@@ -1,0 +1,76 @@
+// This file says what a person can do about a quorum that cannot help itself. A machine that is off is still listed by
+// its provider. One that the list lacks has probably been deleted, and then nobody can switch it on.
+
+package quorum
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// adviseOnSilent returns one or two sentences, without a final stop.
+func adviseOnSilent(silent []*machine.Machine) string {
+	var listed, missing []*machine.Machine
+	for _, m := range silent {
+		if m.Doubt.IsMissing(&m.Leave) {
+			missing = append(missing, m)
+		} else {
+			listed = append(listed, m)
+		}
+	}
+	var sentences []string
+	if listed != nil {
+		sentences = append(sentences, "Switch on or reboot "+nameMachines(listed))
+	}
+	if missing != nil {
+		sentences = append(sentences, "The provider no longer lists "+nameMachines(missing)+", so look there for a way to get the data back")
+	}
+	return strings.Join(sentences, ". ")
+}
+
+// adviseOnSilence returns the beginning of a sentence that ends with OrGiveUp.
+func adviseOnSilence(m *machine.Machine) string {
+	if m.Doubt.IsMissing(&m.Leave) {
+		return "Its provider no longer lists it. Wait until that is confirmed, "
+	}
+	return "Switch it on or reboot it, "
+}
+
+// howToErase ends a sentence about data that cannot be saved where it is.
+func (q *Quorum) howToErase() string {
+	if q.Rules.HoldsEmptiedQuorum {
+		return "set the count to 0, then erase the group"
+	}
+	return "set the count to 0, which erases it"
+}
+
+// howToStartAfresh says how a quorum gets new founders.
+func (q *Quorum) howToStartAfresh() string {
+	if q.Rules.HoldsEmptiedQuorum {
+		return "set the count to 0, erase the group, and raise the count"
+	}
+	return "set the count to 0, and raise it"
+}
+
+// howToStay says what it takes to undo the reason for which a member leaves, if an edit of the shape is not enough.
+func howToStay(m *machine.Machine) string {
+	var how string
+	if m.Leave.Requested {
+		how += " with a retry of the group"
+	}
+	if m.Leave.WasLetGo {
+		how += " after a reboot of the machine"
+	}
+	return how
+}
+
+// nameMachines names machines for a person who has to find them at the provider.
+func nameMachines(machines []*machine.Machine) string {
+	names := make([]string, len(machines))
+	for i, m := range machines {
+		names[i] = fmt.Sprintf("%s (%s)", m.Key.Node, m.Lease)
+	}
+	return strings.Join(names, ", ")
+}

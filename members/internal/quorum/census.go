@@ -1,0 +1,88 @@
+// This file says which members may have data, and counts those on which a turn to leave may rely (M7).
+
+package quorum
+
+import (
+	"slices"
+
+	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// isBlank reports whether a member cannot have any data. The record alone does not show that, because a
+// member may have caught up while the service was down, or while its reports were lost.
+func (q *Quorum) isBlank(m *machine.Machine) bool {
+	switch {
+	case m.Adopted: // nothing but its own files could say so, and it may have lost those
+		return false
+	case !m.Command.IsAdmitted() && (m.Contact.IsHeard() || m.Scripted && !m.WasReady && !m.Contact.IsInherited()):
+		return true
+	case m.HasServed(), m.WasReady && q.Memo.WasUp: // a founder may have become ready only by waiting
+		return false
+	case !m.Scripted:
+		return true
+	case m.Attempt() <= q.Memo.Founders:
+		return q.hasFailedToFound(m)
+	case q.mayHaveFoundedUnseen(m):
+		return false
+	}
+	return m.Reports(q.Now) || !q.Memo.WasUp && q.IsUnhealthyFor(m, group.SickTime)
+}
+
+// mayHaveFoundedUnseen reports whether a machine is off, and would be a founder if the store were a backup from its first boot.
+// Founders start together, so a machine of the same age that has never started rules that out.
+func (q *Quorum) mayHaveFoundedUnseen(m *machine.Machine) bool {
+	isOffUnheard := m.Contact.HasUnknownPast() && m.SeemsLost
+	return !q.Memo.WasUp && isOffUnheard && !slices.ContainsFunc(q.Machines, q.hasNeverStarted)
+}
+
+// hasNeverStarted reports whether a machine of an earlier process says so.
+func (q *Quorum) hasNeverStarted(m *machine.Machine) bool {
+	return m.Attempt() <= q.FirstNewest && m.Reports(q.Now) && !m.Command.HasStarted()
+}
+
+// hasFailedToFound reports whether a founder that has never been healthy may go without a turn. Unlike a later
+// member it votes from its start, so it needs a turn as soon as the group has been up. Before that there is no
+// majority that could let it go, so it gets some time instead. A silent founder may be serving behind a network
+// cut, unless a majority says that it has never been healthy.
+func (q *Quorum) hasFailedToFound(m *machine.Machine) bool {
+	if m.Reports(q.Now) {
+		return !q.Memo.WasUp && m.Command.HasTried(group.SickTime, q.Now)
+	}
+	reporting := 0
+	for _, other := range q.Machines {
+		if other.Reports(q.Now) {
+			reporting++
+		}
+	}
+	return !q.Memo.WasUp && reporting > q.Slots/2 && q.Now.Since(max(m.Contact.HeardAt(), q.ListensSince)) >= group.SickTime
+}
+
+// census counts the members that a leaver would rely on.
+type census struct {
+	steady   int    // other members that are healthy and have applied the list
+	majority int    // of the members, including the leaver
+	flaw     string // why the rest of the group is not complete and steady, or ""
+}
+
+// censusWithout counts all members but the leaver, which may be nil.
+func (q *Quorum) censusWithout(leaver *machine.Machine, needsList bool) (c census) {
+	var voters int
+	for _, m := range q.Machines {
+		if !q.isBlank(m) {
+			voters++
+		}
+		if m == leaver {
+			continue
+		}
+		if why := q.WhyUnsteady(m, needsList); why == "" {
+			c.steady++
+		} else if c.flaw == "" {
+			c.flaw = why
+		}
+	}
+	if c.majority = max(voters, q.Slots)/2 + 1; c.flaw == "" && q.Vacant > 0 {
+		c.flaw = "a slot of the group has no machine yet"
+	}
+	return c
+}

@@ -1,0 +1,193 @@
+// This file says in sentences what is wrong with a quorum, and what happens to a member that is down (M9).
+
+package quorum
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/swactor/provisioning/internal/membership"
+	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+func (q *Quorum) ConcernsOfGroup() []group.Concern {
+	if q.Slots == 0 {
+		return q.Plain.ConcernsOfGroup()
+	}
+	return slices.Concat(q.ProgramConcerns(q.DescribeRollout()), q.majorityConcerns(), q.strangerConcerns(),
+		q.NeedConcerns(len(q.Machines) > 0), q.foundingConcerns())
+}
+
+func (q *Quorum) majorityConcerns() []group.Concern {
+	switch {
+	case q.lacksMajority() && !q.restartsAsPlanned():
+		return []group.Concern{group.WaitFor(q.describeOutage(), true)}
+	case q.cannotRefill():
+		return []group.Concern{group.WaitFor(q.describeShortfall(), true)}
+	case q.outgrown != "":
+		return []group.Concern{group.WaitFor(fmt.Sprintf("The quorum %s is a member short: the new machines of %s run, but pass no health check in time. "+
+			"If a copy of the data takes that long, raise bootTimeout", q.ID, q.outgrown), true)}
+	}
+	return nil
+}
+
+// strangerConcerns is about the machines that the store has forgotten, or has without an address.
+func (q *Quorum) strangerConcerns() (all []group.Concern) {
+	if m := q.unclearFounder(); m != nil {
+		const format = "The quorum %s cannot be founded, because the store had forgotten %s, which may have data. Put the latest store back, %s"
+		all = append(all, group.WaitFor(fmt.Sprintf(format, q.ID, m.Key.Node, OrGiveUp), true))
+	}
+	unknown := slices.Clone(q.Orphans)
+	for _, n := range q.Unlocated {
+		unknown = append(unknown, n.Key)
+	}
+	for _, key := range unknown {
+		if s := q.whyKeepUnknown(key); s.why != "" {
+			all = append(all, group.WaitFor(fmt.Sprintf("The quorum %s keeps a machine: %s", q.ID, s.why), s.needsPerson))
+		}
+	}
+	return all
+}
+
+func (q *Quorum) foundingConcerns() []group.Concern {
+	switch {
+	case q.Memo.WasUp && q.hasNoDisk():
+		return []group.Concern{group.WaitFor(fmt.Sprintf("No member of %s has its data yet, so there is no majority, and the new members have to restore it. "+
+			"If it cannot be restored, %s once the machines are gone", q.ID, q.howToStartAfresh()), false)}
+	case !q.Memo.WasUp && len(q.Machines) < q.Slots:
+		return []group.Concern{{Text: fmt.Sprintf("The quorum %s waits for its machines: it has %d of %d", q.ID, len(q.Machines), q.Slots)}}
+	}
+	return nil
+}
+
+// lacksMajority reports whether the quorum has lost its majority for a reason of its own. Members that merely wait for
+// a needed group recover with that group.
+func (q *Quorum) lacksMajority() bool {
+	return q.tally.isOutage() && q.Missing == "" || q.isBlackout()
+}
+
+// membersDown returns the members with data that are not up, by whether their machines report.
+func (q *Quorum) membersDown() (silent, failing []*machine.Machine) {
+	for _, m := range q.Machines {
+		switch state := q.StateOf(&m.Node); {
+		case state == machine.Up, state == machine.Leaving, !m.HasServed(), m.Passes(q.Now):
+		case m.Reports(q.Now):
+			failing = append(failing, m)
+		default:
+			silent = append(silent, m)
+		}
+	}
+	return silent, failing
+}
+
+func (q *Quorum) describeOutage() string {
+	silent, failing := q.membersDown()
+	for _, m := range q.Machines { // some databases wait for all members, even for a successor that was still copying
+		if !m.HasServed() && m.IsJoining() && !m.Reports(q.Now) {
+			silent = append(silent, m)
+		}
+	}
+	var remedies []string
+	if q.MendsUntil != 0 || len(q.Orphans) > 0 { // the members on record may have been replaced long ago
+		remedies = append(remedies, "The store has forgotten machines that may have the data, so put the latest store back if you have it")
+	}
+	if len(silent) > 0 {
+		remedies = append(remedies, adviseOnSilent(silent))
+	}
+	if len(failing) > 0 {
+		remedies = append(remedies, "Repair the program on "+nameMachines(failing)+", unless it recovers by itself")
+	}
+	return fmt.Sprintf("The quorum %s has no majority: %d of %d members are up. Their disks stay. %s. If that cannot be done, copy the data off "+
+		"and %s", q.ID, q.tally.up, q.tally.present, strings.Join(remedies, ". "), q.howToErase())
+}
+
+func (q *Quorum) describeShortfall() string {
+	state := fmt.Sprintf("%d of its %d slots have a member that is up", q.tally.up, q.Slots)
+	remedy := "Repair the database so that it admits new members"
+	switch m := q.lagging(); {
+	case m == nil, q.WithholdsList():
+	case m.Listing.IsDropped():
+		state += ", " + string(m.Key.Node) + " cannot write its list of members"
+		remedy = "Make room on the disk of " + nameMachines([]*machine.Machine{m})
+	default:
+		state += ", the change command of " + string(m.Key.Node) + " has not succeeded"
+	}
+	if silent, _ := q.membersDown(); len(silent) > 0 {
+		remedy = adviseOnSilent(silent)
+	}
+	return fmt.Sprintf("The quorum %s may have no majority: %s, and no new member has caught up for %v. %s. If that cannot be done, "+
+		"copy the data off and %s", q.ID, state, q.Now.Since(q.shortfall.StartAt).Round(time.Minute), remedy, q.howToErase())
+}
+
+func (q *Quorum) ConcernOf(m *machine.Machine) (c group.Concern, has bool) {
+	state, condition := q.StateOf(&m.Node), q.Describe(m)
+	switch {
+	case q.RestartsForProgram(m):
+	case q.IsHeld(&m.Node):
+		if s := q.judgeLeave(m).stay; s.why != "" {
+			return group.WaitFor(condition+". It cannot leave: "+s.why, s.needsPerson), true
+		}
+	case state == machine.Up && q.awaitsRestart(m):
+		return group.WaitFor(condition+". A needed group has changed, and a restart for its new addresses has to wait: "+q.whyNotRestart(m), false), true
+	case m.Leaves(), state == machine.Up:
+	case m.Contact.IsHeard() && !m.Command.HasStarted() && q.whyNotJoin(m) != "":
+		return group.WaitFor(fmt.Sprintf("%s cannot start: %s", m.Key.Node, q.whyNotJoin(m)), false), true
+	case m.HasServed() && !m.Passes(q.Now):
+		fate := q.fateOf(m)
+		return group.Concern{Text: condition + ". " + fate.why, NeedsPerson: fate.needsPerson}, true
+	case q.HasTrouble(m):
+		return group.Concern{Text: condition + ". It has not been up yet"}, true
+	}
+	return group.Concern{}, false
+}
+
+// fateOf says what happens to a member of a quorum that is down, and has not begun to leave.
+func (q *Quorum) fateOf(m *machine.Machine) stay {
+	if q.IsOnTrial(m) || q.restartsAsPlanned() {
+		return stay{why: "It stays, because the cause may be a new program"}
+	}
+	if s := q.whyKeep(m); s.why != "" {
+		return stay{"It is kept: " + s.why, s.needsPerson}
+	}
+	if q.Missing != "" && m.Reports(q.Now) {
+		return stay{why: fmt.Sprintf("It stays while the group %q has no machine up", q.Missing)}
+	}
+	if c := q.censusWithout(m, false); q.tally.up < c.majority {
+		return stay{why: fmt.Sprintf("Its disk stays until %d other members are healthy", c.majority)}
+	}
+	if m.Exits.Count() > 0 && q.isProven(m) {
+		return stay{why: fmt.Sprintf("It is replaced unless it recovers and its exits end within %v", q.Tolerance)}
+	}
+	if m.Exits.ReachLimit() {
+		return stay{why: "That was its third exit in half an hour, so it is replaced"}
+	}
+	left := q.Tolerance
+	if _, isDown := q.downtimeOf(m); isDown {
+		left = q.timeLeft(m)
+	}
+	left = max(left, group.SickTime-q.Now.Since(max(m.Health.WellAt(), q.ListensSince)), time.Second)
+	if m.Exits.Count() > 0 {
+		return stay{why: fmt.Sprintf("It is replaced at its third exit in half an hour, or unless it recovers within %v", left.Round(time.Second))}
+	}
+	return stay{why: fmt.Sprintf("It has at least %v to recover before it is replaced", left.Round(time.Second))}
+}
+
+func (q *Quorum) OutlineMajority() *membership.Majority {
+	if q.Slots == 0 {
+		return nil
+	}
+	size := max(q.Slots, q.tally.present)
+	m := &membership.Majority{State: membership.Held, Up: q.tally.up, Size: size, Least: size/2 + 1}
+	switch {
+	case !q.Memo.WasUp:
+		m.State = membership.Founding
+	case q.tally.isOutage(), q.tally.present == 0:
+		m.State = membership.Lost
+	case m.Up < m.Least:
+		m.State = membership.Doubtful
+	}
+	return m
+}

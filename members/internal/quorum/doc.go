@@ -1,0 +1,120 @@
+// Package quorum decides for a group that keeps data and needs a majority. It is pure, like package group.
+//
+// Begin with stage.go. The controller asks before each step that ends a member, and [Quorum.Advance] is the answer. It does
+// not ask about a machine that a person has given up, or that is gone already.
+//
+// These are its laws. The settings that they name are those of package members, whose testdata has the traces.
+//
+// # M6: Founding and joining
+//
+// A new machine that created an empty database beside the real one would split the cluster, or replace its data. So only
+// the first machines of a group are founders, which get SWACTOR_FOUNDING=1.
+//
+//   - The founders of a quorum start together, once the store has their list.
+//   - Later members start one by one. Each waits until all healthy members have applied a list that has it, which means
+//     that their change commands have succeeded.
+//   - The store remembers that a group has been up, so even after the loss of all its machines no successor founds.
+//   - It forgets that only once the group has no slot and no machine left, as after a count of 0. A retained quorum
+//     that the shape merely lacks is not forgotten before edition 3.
+//   - No machine founds while its group has an orphan, which may have the data.
+//   - No machine founds after the store was found to be older than the machines.
+//
+// Trace: founders.txt.
+//
+// # M7: Turns
+//
+// A quorum of three survives the absence of one member, but not of two. So its members leave in turn, for every reason
+// that drains a node, and each only while the others can do without it.
+//
+// A member is steady if it has applied the present list, and has been healthy without a break for 30 seconds, or for
+// MinReadySeconds if that is longer. A report counts for 12 seconds. What a machine waits for depends on its state:
+//
+//	a member                                   every slot is filled, and all other members are steady
+//	a member that is unhealthy for 2 minutes   the steady members are a majority
+//	a member that has never been healthy       nothing, unless it is silent or a founder
+//	a founder, if the group has never been up  it has reported for 2 minutes since its start
+//	an orphan                                  all members are steady, and one of them is older than the orphan
+//
+// For example, two members of five hang. If each waited for all others, both would wait for ever. After 2 minutes the
+// other three are enough, and the two go one after the other. But if two of four hang, both stay.
+//
+//   - No member that may have data goes unless the steady others are a majority of the group.
+//   - No working member leaves before a member whose command keeps exiting.
+//   - The turn is stored, and judged anew after a restart of the service.
+//   - A member that still works gives its turn back if another member fails before the SIGTERM.
+//   - A count of 0 and a teardown take no turns. They erase the data at once, unless M13 makes them wait.
+//   - In edition 3, a count of 0 erases nothing. The members run on until a person gives each of them up.
+//   - An unhealthy machine gets 2 minutes to stop, and not a whole drain. That also holds in a gang, a task and a needed group.
+//
+// Traces: rollout.txt, sick-member.txt, no-majority-left.txt, death-in-a-turn.txt and restart-in-a-turn.txt.
+//
+// # M12: Handing over
+//
+// A shard may have data that no other member has, so a turn alone does not make its end safe. With a Group.Leave:
+//
+//   - A member gets SIGTERM only after that command has succeeded in its turn.
+//   - The success is stored with the turn.
+//   - It is forgotten if the member has to give the turn back.
+//   - A member that the store has forgotten gets no turn, so it stays until it is taken back (M16) or given up.
+//
+// Trace: failed-handover.txt.
+//
+// # M10: Accidents
+//
+// A quorum is [provisioning.ControllerConfig.Stateful], so the controller asks the keeper before it ends a machine
+// for any reason. Suppose that a power cut hits three members, and that two are switched on again after an hour.
+// All three disks stay for that hour. The two come back, and the third then has its whole tolerance, by default
+// 10 minutes, before it is replaced.
+//
+//   - Off, silent and failing are one suspicion with one clock, the tolerance of the group. Only a passing check ends it.
+//   - The clock is stored, and stands still without a majority.
+//   - A member that recovers before its turn stays, unless it has failed for its exits.
+//   - In edition 3, a member that has served has its tolerance after its third exit too, unless its spec can still halt.
+//   - A pause keeps a member whose time is over.
+//   - A quorum of one or two can spare no member. A machine goes only by [provisioning.Controller.Lost],
+//     with its whole group (M7), or if it has never been healthy.
+//
+// Without a majority nobody is blamed, because a database cannot be healthy then:
+//
+//   - A member that fails its checks is unproven.
+//   - Exits do not count, once the majority has been lost for 30 seconds.
+//   - Even a successor that still copies keeps its machine.
+//   - The majority is never repaired by force. No machine is switched on either, because a person may have stopped it.
+//   - The disks stay, and are billed, until a person acts.
+//
+// Traces: power-cut.txt and no-majority-left.txt.
+//
+// # M16: The way back
+//
+// Suppose that the store is restored from before a rollout. It names three machines that are gone, and the database runs on
+// three others. New members could never join those, so the quorum takes its forgotten machines back into their slots.
+//
+//   - A machine returns at once if it is newer than the record of its slot, and the list lacks the machine of that record.
+//   - Before edition 3 it does so only if it would otherwise stay an orphan for good; see M7 and M12.
+//   - Such an orphan also takes the place of an empty successor, which is destroyed. It does not if any later machine of
+//     the group may have data, because that may be another database.
+//   - If a slot has several forgotten machines, none of the group returns until a person has given up all but one.
+//   - A machine that has returned never counts as empty. It is presumed to have the desired spec, and does not prove that spec.
+//   - While it lacks its address, all members keep their lists, and nobody joins.
+//   - The orphans of other groups stay while their successors wait for a needed group.
+//
+// # M17: Stages
+//
+// A member may take hours to leave, and the others may fail meanwhile. So each step that cannot be undone has its own check:
+//
+//	stage             next step          it needs
+//	awaits its users  none               M13
+//	awaits its turn   the leave command  M7, and no leave command of another member may still run
+//	hands over        SIGTERM            the same, and M12
+//	stops             SIGKILL            the others have a majority of the disks, and report
+//	is stopped        the destroy        the same, before each try
+//
+// A member that has had SIGTERM and has to stay calls for a person, and starts again after a reboot.
+//
+// # M18: A machine's word
+//
+//   - A member that reports is not gone, whatever the lists of its provider say.
+//   - After a reboot its address is looked up again, as in any listed group, and an earlier SIGTERM no longer counts.
+//     Each later process looks it up once more, because its store may be a backup. Until a look-up has succeeded, no
+//     machine that needs the group is restarted or replaced for failed checks.
+package quorum

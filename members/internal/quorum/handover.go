@@ -1,0 +1,82 @@
+// This file lets a member of a quorum hand its data over before it leaves (M12).
+
+package quorum
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// HandsOver reports whether a member is to run the leave command. Its turn has to be stored first, or a later process
+// could let a second member hand over at the same time.
+func (q *Quorum) HandsOver(m *machine.Machine) bool {
+	t := q.Memo.Turn
+	hasTurn := q.StageOf(m) == group.HandsOver && q.Stored.Turn.Attempt == t.Attempt
+	return len(q.Leave) > 0 && hasTurn && !t.Taken
+}
+
+// noteHandover puts a success into the turn. A member stops reporting at SIGTERM, so a later process could not ask it again.
+func (q *Quorum) noteHandover(m *machine.Machine) {
+	if q.HandsOver(m) && m.Report.Handover == machine.HandoverDone {
+		q.Memo.Turn.HandedOver = true
+	}
+}
+
+// owesHandover reports whether a member may have data that no other has.
+func (q *Quorum) owesHandover(m *machine.Machine) bool {
+	t := q.Memo.Turn
+	return len(q.Leave) > 0 && !(t.Attempt == m.Attempt() && (t.HandedOver || t.Taken))
+}
+
+// whyNoHandover says why a member that owes a hand-over cannot begin it. The result is empty if it can.
+func (q *Quorum) whyNoHandover(m *machine.Machine) stay {
+	switch {
+	case !m.Scripted:
+		return stay{"it has to hand its data over, and has no script that could run the leave command. Hand the data over yourself, " + OrGiveUp, true}
+	case !m.Reports(q.Now):
+		return stay{"it has to hand its data over before it goes. " + adviseOnSilence(m) + OrGiveUp, true}
+	case m.Report.Handover == machine.HandoverUnknown:
+		return stay{"it has to hand its data over, and its script is too old to run the leave command. Reboot it, " + OrGiveUp, true}
+	}
+	return stay{}
+}
+
+// describeHandover says what a member waits for in its turn.
+func describeHandover(m *machine.Machine) stay {
+	switch {
+	case m.Report.Handover == machine.HandoverFailed:
+		return stay{"its leave command has failed (" + cmp.Or(m.Report.HandoverOutput, "without any output") + "), and is repeated. Let it succeed, " + OrGiveUp, true}
+	case !m.Command.Runs():
+		return stay{why: "its turn has come, and its leave command waits until its command runs"}
+	}
+	return stay{why: "its turn has come, and it hands its data over"}
+}
+
+// mayHandOver reports whether the leave command of another member may be running, which outlasts its turn.
+//
+// An older script reports a repeated try as failed, and goes on saying so after its end. That holds the others up for as
+// long as that member has to leave too. If it stays, or if both would wait for each other, it does so for one tolerance.
+func (q *Quorum) mayHandOver(other, waiter *machine.Machine) bool {
+	isRecent := q.Now.Since(other.Departure.HandoverAt()) < q.Tolerance
+	mayRepeat := hidesRepeats(other) && (isRecent || other.Leaves() && !hidesRepeats(waiter))
+	runs := other.Report.Handover == machine.HandoverRunning || other.Report.Leaver == machine.HandoverRunning
+	return other.Departure.IsToHandOver() || runs || mayRepeat
+}
+
+func hidesRepeats(m *machine.Machine) bool {
+	return m.Report.Leaver == machine.HandoverUnknown && m.Report.Handover == machine.HandoverFailed
+}
+
+// whyAwaitHandover holds a member while another one may move data to it. That command may in turn wait for a member that is down.
+func (q *Quorum) whyAwaitHandover(m *machine.Machine) stay {
+	i := slices.IndexFunc(q.Machines, func(other *machine.Machine) bool { return other != m && q.mayHandOver(other, m) })
+	if i < 0 {
+		return stay{}
+	}
+	why := fmt.Sprintf("the leave command of %s may still run; a reboot of that machine ends it", q.Machines[i].Key.Node)
+	return stay{why, q.IsUnhealthyFor(m, q.Tolerance)}
+}

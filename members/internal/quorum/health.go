@@ -1,0 +1,69 @@
+// This file finds the members whose script is silent (M4), or whose command keeps exiting (M5, M10).
+
+package quorum
+
+import (
+	"github.com/swactor/provisioning/members/internal/clock"
+	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// muteTime is longer than a script is silent while it stops its command.
+const muteTime = machine.StopTime + machine.SilentAfter
+
+// takeMute returns the members of a quorum to suspect because their script does not report, although the backend
+// has no suspicion. The loop of an earlier release of phonehome does not watch the script once it is armed for a reboot.
+func (q *Quorum) takeMute() (mute []*machine.Machine) {
+	for _, m := range q.Machines {
+		isWatched := m.Scripted && m.WasReady && !m.Leaves()
+		isMute := q.Now.Since(max(m.Contact.HeardAt(), m.Health.ExcusedAt(), q.ListensSince, q.MendsUntil)) >= muteTime
+		isNews := !m.SeemsLost || m.Doubt.Accused && q.Now.Since(m.Health.AccusedAt()) >= group.RepeatAfter
+		if isWatched && isMute && isNews {
+			m.Health.Accuse(q.Now)
+			mute = append(mute, m)
+		}
+	}
+	return mute
+}
+
+// takeCrashed returns the members whose command has exited too often, each of them once.
+func (q *Quorum) takeCrashed() (crashed []*machine.Machine) {
+	for _, m := range q.Machines {
+		switch {
+		case q.ExcusesExits(m):
+			m.Exits.Forget()
+		case q.outage.HasRun(machine.SilentAfter, q.Now):
+			m.Exits.ForgetIf(q.isOfOutage)
+		case q.outage.Runs:
+		case m.Exits.ReachLimit() && q.mayBeRepaired(m):
+			if q.Now.Since(m.Exits.LastAt()) >= q.Tolerance {
+				m.Exits.Forget()
+			} else if q.Paused {
+				m.Exits.PostponeLimit(q.Now)
+			}
+		case q.HasExitedTooOften(m):
+			m.Exits.Forget()
+			crashed = append(crashed, m)
+		}
+	}
+	return crashed
+}
+
+// mayBeRepaired reports whether a member of a quorum outlasts its third exit (M10). Its spec is not in doubt, so only an exit
+// after its tolerance fails it. That time begins anew after a pause, and as long a time without an exit forgives them all.
+func (q *Quorum) mayBeRepaired(m *machine.Machine) bool {
+	return q.isProven(m) && (q.Paused || m.Exits.LastAt().Since(m.Exits.LimitAt()) < q.Tolerance)
+}
+
+// isProven reports whether the exits of a member of a quorum can say nothing against its spec.
+func (q *Quorum) isProven(m *machine.Machine) bool {
+	hasWorked := m.Report.Served && (!m.NewSpec || m.Adopted)
+	return q.Rules.ToleratesExits && hasWorked
+}
+
+// isOfOutage reports whether an exit may have come from the present outage, which shows only after a report is overdue.
+// Ask only once the outage has lasted. Members with a bad image lose their majority for some seconds whenever two of them
+// crash together, and those exits have to count.
+func (q *Quorum) isOfOutage(exitedAt clock.Instant) bool {
+	return q.outage.StartAt.Since(exitedAt) <= machine.ReportLife
+}

@@ -1,0 +1,76 @@
+// This file decides when the founders start, and when a later member may join (M6).
+
+package quorum
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// noteFounders puts the founders of a quorum into the memo once all are there. They start only when that is
+// stored, so that a later process knows which silent machines may have data. A machine that has started without
+// that, as while its group lacked the membership, is a founder too.
+func (q *Quorum) noteFounders() {
+	if q.Memo.WasUp || len(q.Orphans) > 0 {
+		return
+	}
+	areGathered := q.Missing == "" && q.whyNotGathered() == ""
+	for _, m := range q.Machines {
+		if areGathered || m.Command.HasStarted() {
+			q.Memo.Founders = max(q.Memo.Founders, m.Attempt())
+		}
+	}
+}
+
+// whyNotJoin says what a member of a quorum waits for before its first start, or returns "".
+func (q *Quorum) whyNotJoin(m *machine.Machine) string {
+	mustHandOver := m.Adopted && m.Leave.Held && q.owesHandover(m) // it never counts as empty, and its leave command needs the database
+	switch {
+	case m.Leaves() && !mustHandOver:
+		return "it has to leave"
+	case len(q.Orphans) > 0 && (!q.Memo.WasUp || !slices.ContainsFunc(q.Machines, q.IsHealthy)):
+		return fmt.Sprintf("a forgotten machine of %s may have the data of the group", q.Orphans[0].Node)
+	case !q.Memo.WasUp && q.whyNotGathered() != "":
+		return q.whyNotGathered()
+	case !q.Memo.WasUp && q.Stored.Founders < m.Attempt():
+		return "the founders start once the store has their list"
+	case !q.Memo.WasUp:
+		return ""
+	case q.Founds(m), m.Command.IsAdmitted():
+		return ""
+	case !q.HasListened(machine.ReportLife), q.WithholdsList():
+		return group.NotListened
+	}
+	for _, other := range q.Machines {
+		switch {
+		case other == m:
+		case other.IsJoining():
+			return fmt.Sprintf("%s is joining, and has not been healthy yet", other.Key.Node)
+		case q.IsHealthy(other) && !q.HasApplied(other):
+			return group.NotApplied(other)
+		}
+	}
+	return ""
+}
+
+// whyNotGathered lets the founders start only when all are there, so that each gets the same addresses.
+func (q *Quorum) whyNotGathered() string {
+	if m := q.unclearFounder(); m != nil {
+		return fmt.Sprintf("the store had forgotten %s, which may have the data of the group", m.Key.Node)
+	}
+	if len(q.Machines) != q.Slots {
+		return fmt.Sprintf("the founders start together, and %d of %d have a machine", len(q.Machines), q.Slots)
+	}
+	for _, m := range q.Machines {
+		if m.Leaves() || m.Scripted && !m.Reports(q.Now) {
+			return fmt.Sprintf("the founders start together, and %s is not there", m.Key.Node)
+		}
+		if q.AwaitsFirstProgram(m) {
+			return fmt.Sprintf("the founders start together, and %s has yet to fetch its program", m.Key.Node)
+		}
+	}
+	return ""
+}

@@ -1,0 +1,153 @@
+// This file has the reasons for which a machine of a quorum stays although it has to leave, apart from the turns (M10).
+
+package quorum
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/lifecycle"
+	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// stay is a reason for which a machine of a quorum stays. Its zero value is none.
+type stay struct {
+	why         string
+	needsPerson bool
+}
+
+const (
+	// OrGiveUp ends a text whose last resort is [provisioning.Controller.Lost].
+	OrGiveUp    = "or give it up, which erases its disk"
+	whyUnlisted = "it has data, and the desired state lacks it; put the group back, or give it a count of 0, which erases the data"
+)
+
+// mayBeAwaited reports whether the others may need a member without data to regain their majority. Galera, for example,
+// restores itself only once all members of its last view are there.
+func (q *Quorum) mayBeAwaited(m *machine.Machine) bool {
+	return m.Command.HasStarted() && q.tally.isOutage()
+}
+
+// whyKeep says why no turn can come for a member as things are, whether or not it has begun to leave.
+func (q *Quorum) whyKeep(m *machine.Machine) stay {
+	const small = "a quorum of one or two can spare no member. "
+	switch {
+	case q.SparesNone() && m.Passes(q.Now):
+		return stay{small + "It serves on, so you can save its data. Take the change back" + howToStay(m) + ", " + OrGiveUp, true}
+	case q.SparesNone() && !m.Reports(q.Now):
+		return stay{small + adviseOnSilence(m) + OrGiveUp, true}
+	case q.SparesNone():
+		return stay{small + "Repair it, " + OrGiveUp, q.Missing == ""}
+	case q.tally.isOutage():
+		return stay{why: fmt.Sprintf("its disk stays until %d other members are healthy", q.tally.present/2+1)}
+	case q.Paused && (m.Leave.Why.IsFault() || !m.Leaves()):
+		return stay{why: group.WhyPaused}
+	case q.owesHandover(m):
+		return q.whyNoHandover(m)
+	}
+	return stay{}
+}
+
+// whyAwaitRecovery gives a member that has had an accident the rest of its tolerance.
+func (q *Quorum) whyAwaitRecovery(m *machine.Machine) stay {
+	isWantedAgain := m.Leave.Why == lifecycle.Undesired && m.Desired // so only its accident keeps it from coming back
+	switch left := q.timeLeft(m); {
+	case !m.HadAccident() && !isWantedAgain:
+	case q.IsOnTrial(m) && !m.Passes(q.Now): // its tolerance does not run (M20)
+		return stay{why: "it is on again, and a new program may be why it has not recovered"}
+	case left > 0:
+		return stay{why: fmt.Sprintf("it has %v more to recover before it is replaced", max(left.Round(time.Second), time.Second))}
+	}
+	return stay{}
+}
+
+// whyAwaitReturn holds a member that has just recovered. If it is still held after SteadyTime, the controller cannot
+// take it back, and it leaves in an ordinary turn.
+func (q *Quorum) whyAwaitReturn(m *machine.Machine) stay {
+	if q.MayComeBack(m) && m.Passes(q.Now) && m.Health.WellFor() < group.SteadyTime {
+		return stay{why: "it has recovered, and is about to be taken back"}
+	}
+	return stay{}
+}
+
+// whyKeepUnknown says why a machine has to stay that is not among the members.
+func (q *Quorum) whyKeepUnknown(key provisioning.ExternalKey) stay {
+	switch {
+	case q.Unlisted:
+		return stay{whyUnlisted, true}
+	case q.Slots == 0:
+		return stay{}
+	}
+	if i := slices.IndexFunc(q.Unlocated, func(n machine.Node) bool { return n.Key == key }); i >= 0 {
+		return q.whyKeepUnlocated(&q.Unlocated[i])
+	}
+	return q.whyKeepOrphan(key)
+}
+
+// whyKeepOrphan judges a machine that no slot remembers. Healthy members alone prove nothing, because after the
+// loss of a store they may be a new and empty cluster. But a member that is older than the orphan has been in the
+// same cluster. Even that is not enough in a group with a leave command, whose members each have data of their own.
+func (q *Quorum) whyKeepOrphan(orphan provisioning.ExternalKey) stay {
+	const advice = "put the latest store back, or save the data and destroy that machine at the provider"
+	isOlder := func(m *machine.Machine) bool { return m.Attempt() < orphan.Attempt && !m.Adopted }
+	if slot := q.ContestedSlot(q.Orphans); slot == orphan.Node && !q.hasRival(orphan) && q.wouldStrand(orphan) {
+		return stay{fmt.Sprintf("%s has several forgotten machines, and each may have the only copy of the data; "+
+			"give up all but one, and the quorum takes its members back", slot), true}
+	}
+	if slices.Contains(q.Unconfirmed, orphan) {
+		return stay{why: fmt.Sprintf("a forgotten machine of %s may have the data, and further lists of its provider have to show whether it exists", orphan.Node)}
+	}
+	if q.Doubted || !slices.ContainsFunc(q.Machines, isOlder) {
+		return stay{fmt.Sprintf("a forgotten machine of %s may have the only copy of the data; %s", orphan.Node, advice), true}
+	}
+	if len(q.Leave) > 0 {
+		return stay{fmt.Sprintf("a forgotten machine of %s cannot run the leave command, and may have data that no member has; %s", orphan.Node, advice), true}
+	}
+	if flaw := q.censusWithout(nil, true).flaw; flaw != "" {
+		return stay{why: fmt.Sprintf("a forgotten machine of %s stays, because %s", orphan.Node, flaw)}
+	}
+	return stay{}
+}
+
+// whyKeepUnlocated judges a machine whose record comes from an earlier process and has no address. Usually it has never
+// had one. But the store may be a backup from before it became a member, and a machine that is off cannot tell. Founders
+// start together, so a machine of the same age that has never started rules that out.
+func (q *Quorum) whyKeepUnlocated(n *machine.Node) stay {
+	neverUp := !q.Memo.WasUp && slices.ContainsFunc(q.Machines, q.hasNeverStarted)
+	c, isOff := q.censusWithout(nil, false), n.Doubt.Reason != "" || n.HadAccident()
+	othersHaveData := len(q.Leave) == 0 && c.steady >= c.majority
+	switch {
+	case q.Doubted:
+		return stay{why: "the store may be older than the machines"}
+	case neverUp, othersHaveData, !isOff && q.HasListened(group.ListingTime):
+		return stay{}
+	case !isOff:
+		return stay{why: fmt.Sprintf("%s has no address, and a list of its provider has to show first whether it is off", n.Key.Node)}
+	}
+	why := fmt.Sprintf("the machine of %s is off, and may have data if the store comes from a backup; switch it on, put the latest store back, %s", n.Key.Node, OrGiveUp)
+	return stay{why, q.tally.up < c.majority || len(q.Leave) > 0}
+}
+
+// Retires reports whether a member of a needed quorum works, and leaves for a reason that can wait for its users.
+func (q *Quorum) Retires(m *machine.Machine) bool {
+	if !q.Rules.PlansAwaitWork || !q.Needed {
+		return false
+	}
+	canWait := m.Leave.Planned && !m.HasNotice()
+	return canWait && !q.Ends && m.Passes(q.Now)
+}
+
+func (q *Quorum) whyAwaitDependent(m *machine.Machine) stay {
+	if q.Dependents[m] == "" {
+		return stay{}
+	}
+	return stay{why: fmt.Sprintf("%s knows no other member, so that worker is drained first", q.Dependents[m])}
+}
+
+// WhyKeepStranger says why a machine has to stay that is not among the members, or returns "".
+func (q *Quorum) WhyKeepStranger(key provisioning.ExternalKey) string {
+	return q.whyKeepUnknown(key).why
+}

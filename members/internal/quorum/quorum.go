@@ -1,0 +1,78 @@
+// This file says what a quorum does with a report, and at a look.
+
+package quorum
+
+import (
+	"slices"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/members/internal/clock"
+	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// Quorum is the [group.Kind] of a group that keeps data and needs a majority.
+type Quorum struct {
+	group.Plain
+	Leave []string // the command that hands the data of a member over, or nil
+	facts
+}
+
+// facts is what this process knows about a quorum. The turn and the downtimes are in the memo.
+type facts struct {
+	tally     tally
+	outage    clock.Stopwatch // the tally has no majority
+	shortfall clock.Stopwatch // most slots lack a member that is up, or one lags, and no slot has got a new one
+	// outgrown is the slot whose new members run out of time while they copy, or "".
+	outgrown provisioning.LogicalNodeID
+
+	// Dependents has for each retiring member a worker that knows no other (M19). The keeper finds them at each look.
+	Dependents map[*machine.Machine]provisioning.LogicalNodeID
+
+	Unconfirmed  []provisioning.ExternalKey // the orphans that a list may show only because it lags
+	ReturnsUntil clock.Instant              // until then, further members are expected back from among the orphans
+}
+
+// New makes a group a quorum.
+func New(view *group.View, leave []string) *Quorum {
+	q := &Quorum{Plain: group.Plain{View: view}, Leave: leave}
+	view.SetKind(q, group.Traits{IsCoupled: true, KeepsData: true})
+	return q
+}
+
+func (q *Quorum) Reset() { q.facts = facts{} }
+
+// BeforeReport notices the end of a silence of all members. The fault was then probably in the network, and the others will
+// report in a moment. Until then they must not look dead beside this one, or their workers would restart (M3).
+func (q *Quorum) BeforeReport(*machine.Machine, *machine.Report) {
+	if q.Now.Since(max(q.LastReportAt, q.ListensSince)) >= machine.SilentAfter-machine.ReportLife {
+		q.ListenAnew()
+	}
+}
+
+func (q *Quorum) AfterReport(m *machine.Machine, before *machine.Report, exited bool) {
+	q.Plain.AfterReport(m, before, exited)
+	q.noteFounders()
+	q.noteHandover(m)
+}
+
+func (q *Quorum) GiveOrder(m *machine.Machine, d *machine.Decision) {
+	if q.AwaitNeeds(d); m.Command.HasStarted() {
+		return
+	}
+	if why := q.whyNotJoin(m); why != "" {
+		d.Hold(why)
+	}
+}
+
+// TakeVerdicts erases nothing. A member that has failed still has to pass the checks of stage.go.
+func (q *Quorum) TakeVerdicts() []group.Verdict {
+	return slices.Concat(
+		group.VerdictsOn(q.takeMute(), provisioning.NodeSuspected, "the script that runs its command does not report"),
+		group.VerdictsOn(q.takeCrashed(), provisioning.AgentFailed, group.CrashReason),
+		group.VerdictsOn(q.takeOverdue(), provisioning.AgentFailed, "it has not recovered within "+q.Tolerance.String()),
+		q.TakeHung(false),
+	)
+}
+
+func (q *Quorum) IsInOutage() bool { return q.tally.isOutage() }

@@ -1,0 +1,181 @@
+// This file decides when a member may take each step on its way out, up to the destroy of its disk (M17).
+
+package quorum
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// Advance applies the verdict on a member of a quorum. It says why the member has to stay, or lets it go and returns "".
+func (q *Quorum) Advance(m *machine.Machine) string {
+	next := q.judgeLeave(m)
+	q.Memo.Turn = next.turn
+	needsTurn := q.StageOf(m) == group.HandsOver && q.Slots > 0 && !m.Departure.IsReleased()
+	isStored := q.IsStored && q.Stored.Turn.Attempt == m.Attempt() && q.Stored.Turn.HandedOver == next.turn.HandedOver
+	switch {
+	case next.why != "":
+		m.Departure.Hold()
+		return next.why
+	case needsTurn && !isStored:
+		return "its turn has come, and is being stored"
+	}
+	q.Release(m, true)
+	return ""
+}
+
+// MayGo reports whether a member passes its next check. Unlike Advance, it gives nobody the turn.
+func (q *Quorum) MayGo(m *machine.Machine) bool { return q.judgeLeave(m).why == "" }
+
+// stages has the check before the step that ends each stage. The other members may fail at any time, so no check relies on
+// an earlier one. A member that fails a check after its SIGTERM is held again, and has to pass them all once more.
+var stages = [...]func(*Quorum, *machine.Machine) verdict{
+	group.AwaitsUsers: (*Quorum).judgeUsers,   // before the wait for a turn
+	group.AwaitsTurn:  (*Quorum).judgeTurn,    // before the leave command
+	group.HandsOver:   (*Quorum).judgeSignal,  // before SIGTERM
+	group.Stops:       (*Quorum).judgeErasure, // before each further SIGTERM, and before SIGKILL
+	group.IsStopped:   (*Quorum).judgeErasure, // before each try to destroy the machine
+}
+
+// verdict is the answer to a member of a quorum that has to leave.
+type verdict struct {
+	stay
+	turn group.Turn // whose turn it is afterwards; a member may go only once its own turn is stored
+}
+
+// judgeLeave says whether a member of a quorum may take its next step.
+func (q *Quorum) judgeLeave(m *machine.Machine) verdict {
+	switch stage := q.StageOf(m); {
+	case stage == group.Stays: // the call is from before it came back
+		return q.keepTurn(stay{why: "it no longer has to leave"})
+	case q.Unlisted:
+		return q.keepTurn(stay{whyUnlisted, true})
+	case q.Slots == 0 && stage != group.AwaitsUsers:
+		return q.keepTurn(stay{})
+	default:
+		return stages[stage](q, m)
+	}
+}
+
+// keepTurn returns a verdict that leaves the turn where it is.
+func (q *Quorum) keepTurn(s stay) verdict { return verdict{s, q.Memo.Turn} }
+
+func (q *Quorum) judgeUsers(*machine.Machine) verdict {
+	return q.keepTurn(stay{why: q.Awaited.DescribeWait()})
+}
+
+// judgeTurn gives a member the turn (M7). One without data goes without it.
+func (q *Quorum) judgeTurn(m *machine.Machine) verdict {
+	if s := q.whyNotJudge(); s.why != "" || q.isBlank(m) && !q.mayBeAwaited(m) {
+		return q.keepTurn(s)
+	}
+	if s := cmp.Or(q.whyKeepFounder(m), q.whyKeepStopped(m), q.whyAwaitReturn(m), q.whyKeep(m), q.whyAwaitRecovery(m)); s.why != "" {
+		return q.keepTurn(s)
+	}
+	if holder := q.TurnHolder(); holder != nil {
+		return q.keepTurn(stay{why: fmt.Sprintf("it is the turn of %s to leave", holder.Key.Node)})
+	}
+	// Nobody gets a list while a member lacks its address, so that member cannot wait until the others have applied one.
+	needsList := m.Passes(q.Now) || !m.AwaitsAddress()
+	if s := cmp.Or(q.whyNotSpare(m, needsList, q.IsUnhealthyFor(m, group.SickTime)), q.whyAwaitDependent(m)); s.why != "" {
+		return q.keepTurn(s)
+	}
+	return verdict{turn: group.Turn{Attempt: m.Attempt(), Unhealthy: !m.Passes(q.Now)}}
+}
+
+// judgeSignal lets the holder of the turn be stopped. A turn that was taken has changed the list, so its holder does not
+// wait for the others to apply that too.
+func (q *Quorum) judgeSignal(m *machine.Machine) verdict {
+	if s := cmp.Or(q.whyNotJudge(), q.whyKeepFounder(m), q.whyKeepStopped(m)); s.why != "" {
+		return q.keepTurn(s)
+	}
+	serves := m.Passes(q.Now)
+	switch s := q.whyNotSpare(m, false, !serves); {
+	case s.why != "" && serves && q.HasListened(q.SteadyAfter()+machine.ReportLife):
+		return verdict{stay: s} // it gives the turn back, so that a sick member can go first
+	case s.why == "" && q.owesHandover(m):
+		return q.keepTurn(cmp.Or(q.whyNoHandover(m), describeHandover(m)))
+	default:
+		return q.keepTurn(s)
+	}
+}
+
+// judgeErasure lets a member that has had SIGTERM go on, unless the quorum has lost so much since that its disk has to stay.
+func (q *Quorum) judgeErasure(m *machine.Machine) verdict {
+	if !q.needsDisk(m) {
+		return q.keepTurn(stay{})
+	}
+	return q.keepTurn(stay{"it was told to stop, but its disk stays, because the others may lack a majority of the disks. " + adviseOnSilence(m) + OrGiveUp, true})
+}
+
+// whyKeepStopped goes on holding a member that has failed judgeErasure, until it runs again.
+func (q *Quorum) whyKeepStopped(m *machine.Machine) stay {
+	if m.Leave.WasLetGo && !m.Reports(q.Now) {
+		return q.judgeErasure(m).stay
+	}
+	return stay{}
+}
+
+// needsDisk counts disks, and not passed checks, because some databases fail those until the leaver is gone. A silent
+// member may be off or deleted, so its disk does not count.
+func (q *Quorum) needsDisk(leaver *machine.Machine) bool {
+	mayHaveData := q.TurnHolder() == leaver || leaver.Adopted || leaver.HasServed() && !q.isBlank(leaver)
+	if !q.Memo.WasUp || !mayHaveData {
+		return false
+	}
+	var members, disks int
+	for _, m := range q.Machines {
+		if m == leaver || !m.HasServed() || q.StageOf(m) >= group.Stops {
+			continue
+		}
+		// The clock stands still while the store fails, so an earlier report may be far older than it looks.
+		mayBeStale := m.Scripted && m.Contact.HeardAt() <= q.ListensSince && q.StageOf(leaver) == group.IsStopped
+		if members++; (m.Reports(q.Now) || m.Passes(q.Now)) && !mayBeStale {
+			disks++
+		}
+	}
+	slots := min(q.Slots, cmp.Or(leaver.Departure.LeftFrom(), q.Slots)) // a count that has risen since is no loss
+	return disks <= max(members, slots)/2
+}
+
+// whyNotJudge says why the keeper knows too little to let any member go.
+func (q *Quorum) whyNotJudge() stay {
+	switch {
+	case q.Doubted:
+		return stay{why: "the store may be older than the machines"}
+	case !q.HasListened(machine.ReportLife):
+		return stay{why: group.NotListened}
+	}
+	return stay{}
+}
+
+func (q *Quorum) whyKeepFounder(m *machine.Machine) stay {
+	if q.mayHaveFoundedUnseen(m) {
+		return stay{"it may have data if the store comes from a backup. " + adviseOnSilence(m) + OrGiveUp, true}
+	}
+	if !q.Memo.WasUp && m.Reports(q.Now) {
+		return stay{why: fmt.Sprintf("it is a founder, and gets %v to become healthy, because it may have data already", group.SickTime)}
+	}
+	if !q.Memo.WasUp && q.Now.Since(max(m.Contact.HeardAt(), q.ListensSince)) >= group.Patience { // no majority will come that could let it go
+		return stay{"it is a founder, and may have data. " + adviseOnSilence(m) + OrGiveUp, true}
+	}
+	return stay{}
+}
+
+// whyNotSpare says why the other members cannot do without this one now. A sick member needs only a steady majority.
+func (q *Quorum) whyNotSpare(m *machine.Machine, needsList, sick bool) stay {
+	c := q.censusWithout(m, needsList)
+	switch crashing := slices.IndexFunc(q.Machines, (*machine.Machine).KeepsCrashing); {
+	case crashing >= 0 && m.Passes(q.Now) && !m.Leave.Why.IsFault(): // that one looks steady between two exits
+		return stay{why: fmt.Sprintf("the command of %s keeps exiting, so that member goes first", q.Machines[crashing].Key.Node)}
+	case c.flaw != "" && !sick:
+		return stay{why: c.flaw}
+	case c.steady < c.majority:
+		return stay{why: fmt.Sprintf("its disk stays until %d other members are healthy and have applied the list, and that is true of %d", c.majority, c.steady)}
+	}
+	return q.whyAwaitHandover(m)
+}

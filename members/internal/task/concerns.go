@@ -1,0 +1,77 @@
+// This file says in sentences what is wrong with a task, and what it waits for (M9).
+
+package task
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+func (t *Task) ConcernsOfGroup() []group.Concern {
+	all := append(t.taskConcerns(), t.ProgramConcerns(t.describeProgress())...)
+	if t.IsCurrent() && t.Run.Over { // it lacks nothing
+		return all
+	}
+	// Shares that have given their machines back still wait for the needed group, but a group with a count of 0 does not.
+	hasWaiters := len(t.Machines) > 0 || t.Runs() && t.isStarved()
+	if all = append(all, t.NeedConcerns(hasWaiters)...); t.Ranks != nil {
+		all = append(all, t.Ranks.RankConcerns()...)
+	}
+	return all
+}
+
+// describeProgress says how far the program is, or returns "".
+func (t *Task) describeProgress() string {
+	if t.HasProgramToShow() && t.Runs() && t.awaitsNeededProgram {
+		return fmt.Sprintf("The task %s waits, because %s", t.ID, t.ChangingNeed)
+	}
+	return t.DescribeRollout()
+}
+
+// taskConcerns has none for a task that runs well or has succeeded. One that has failed is among the errors.
+func (t *Task) taskConcerns() (all []group.Concern) {
+	if !t.IsCurrent() {
+		return nil
+	}
+	switch run := &t.Run; {
+	case run.Failure != "" && run.Over:
+	case run.Failure != "":
+		all = append(all, group.Concern{Text: fmt.Sprintf("The task %s will fail, but its other shares go on: %s", t.ID, run.Failure)})
+	case run.Clearing && run.Halts > 0:
+		all = append(all, group.WaitFor(fmt.Sprintf("The task %s goes on with new machines, because several have failed", t.ID), false))
+	case run.Clearing:
+		all = append(all, group.WaitFor(fmt.Sprintf("The task %s runs again once the machines of its last run are gone", t.ID), false))
+	}
+	if i := slices.IndexFunc(t.Machines, t.hasRecentFault); i >= 0 && t.Runs() {
+		text := fmt.Sprintf("%s. That counts against the task %s after %v, unless a needed group turns out to be the cause",
+			t.Machines[i].DescribeFault(), t.ID, t.blame.ExcuseDelay())
+		all = append(all, group.Concern{Text: text})
+	}
+	if i := slices.IndexFunc(t.Machines, t.pausesAfterFault); i >= 0 {
+		text := fmt.Sprintf("%s. It starts again after a pause of at most %v, in case an outage is the cause", t.Machines[i].DescribeFault(), maxPause)
+		all = append(all, group.Concern{Text: text})
+	}
+	if t.Run.Over && len(t.Orphans) > 0 {
+		all = append(all, group.WaitFor(fmt.Sprintf("The task %s is over, but a forgotten machine of %s is still billed", t.ID, t.Orphans[0].Node), false))
+	}
+	return all
+}
+
+func (t *Task) ConcernOf(m *machine.Machine) (c group.Concern, has bool) {
+	if !t.hasWork(m) { // its command is done, for example
+		return group.Concern{}, false
+	}
+	return t.Plain.ConcernOf(m)
+}
+
+func (t *Task) Errors() []group.Error {
+	if !t.HasFailedRun() {
+		return nil
+	}
+	why := t.Run.Failure
+	return []group.Error{group.ErrorFor(errors.New("its task has failed: "+why), true, "The task %s has failed: %s. Correct it, or retry it", t.ID, why)}
+}

@@ -1,0 +1,99 @@
+// This file has the record that the store keeps about the last run of a task.
+
+package task
+
+import (
+	"maps"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/members/internal/clock"
+)
+
+// Memo is what the store has about the last run of a task. Its JSON form must stay readable for later releases.
+type Memo struct {
+	Version string    `json:"version"`
+	Began   time.Time `json:"began"`
+	// BeganActive is the same moment on the clock of the controller, which cannot be set back.
+	BeganActive clock.Instant `json:"beganActive,omitzero"`
+	// Count is the number of shares into which the work is divided. A memo of an earlier release gets the present count.
+	Count int `json:"count,omitzero"`
+	// Clearing says that the machines of an earlier run, or from before a halt, have yet to go. Their reports say nothing
+	// about this run.
+	Clearing bool `json:"clearing,omitzero"`
+	Halts    int  `json:"halts,omitzero"` // that the run has outlasted; see sparedHalts
+	// MachinesSince is when Clearing has ended, or when the oldest machine was rented that the run has taken over.
+	MachinesSince time.Time `json:"machinesSince,omitzero"`
+	// Work is the workOf the spec when the first machine of the run had worked. Until then it is empty, and Boots counts.
+	Work  string      `json:"work,omitzero"`
+	Boots failedBoots `json:"boots,omitzero"`
+	// TimersEndAt is when the machines end themselves. It is zero unless one has reported a timer (M21).
+	TimersEndAt time.Time `json:"timersEndAt,omitzero"`
+
+	// Done has the attempt that has succeeded in each slot. In a gang, it holds only for the round of Round and Layout.
+	Done   map[int]provisioning.NodeAttemptID `json:"done,omitempty"`
+	Round  uint64                             `json:"round,omitzero"`
+	Layout uint64                             `json:"layout,omitzero"`
+	// Failures counts the tries that have failed, and Lost the lost tries in a row. Both go by unitOf.
+	Failures map[int]tries `json:"failures,omitempty"`
+	Lost     map[int]tries `json:"lost,omitempty"`
+	Excused  int           `json:"excused,omitzero"`
+
+	// Only edition 3 has these.
+	Worked   workTime                                 `json:"worked,omitzero"`
+	Needs    needsMemo                                `json:"needs,omitzero"`
+	Sidecars map[provisioning.NodeGroupID]failedBoots `json:"sidecars,omitempty"` // like Boots
+
+	Over    bool   `json:"over,omitzero"`
+	Failure string `json:"failure,omitzero"`
+	Status  int    `json:"status,omitzero"`
+	// Cancel sets KeepsNone, and also Canceled unless the run was over; see isCanceling.
+	Canceled  bool `json:"canceled,omitzero"`
+	KeepsNone bool `json:"keepsNone,omitzero"`
+
+	// Only a task with a program has these (M20).
+	Reuses    bool      `json:"reuses,omitzero"`    // the run began with the machines of the last one
+	OverAt    time.Time `json:"overAt,omitzero"`    // when it was over and had its outputs
+	Continues string    `json:"continues,omitzero"` // the directory of the earlier run whose shares it skips
+	Earlier   []string  `json:"earlier,omitempty"`  // the directories of the last runs; never changed in place
+}
+
+func (t Memo) Clone() Memo {
+	t.Done, t.Failures, t.Lost = maps.Clone(t.Done), maps.Clone(t.Failures), maps.Clone(t.Lost)
+	t.Sidecars = maps.Clone(t.Sidecars)
+	return t
+}
+
+// end ends the run. Without a failure, that is a success.
+func (t *Memo) end(failure string, status int) {
+	t.Over, t.Failure, t.Status = true, failure, status
+}
+
+func (t *Memo) IsRunOf(r Known) bool {
+	return r.IsFinal && r.Version == t.Version && r.Began.Equal(t.Began)
+}
+
+// isOver reports whether the command of a slot must not start again.
+func (t *Memo) isOver(index int) bool {
+	_, done := t.Done[index]
+	return done || t.Failures[index].Out || t.Lost[index].Out
+}
+
+// isCanceling reports whether the run has to end, and only waits to learn whether it has succeeded.
+func (t *Memo) isCanceling() bool { return t.KeepsNone && !t.Over }
+
+// CountFailures counts the tries that have used up a restart.
+func (t *Memo) CountFailures() (n int) {
+	for _, row := range t.Failures {
+		n += row.Count
+	}
+	return n
+}
+
+// IsRunStored reports whether the store has the present run in its present stage. It may lack the last exits.
+func (t *Task) IsRunStored() bool {
+	is, stored := &t.Run, &t.StoredRun
+	isSameRun := is.Version == stored.Version && is.Began.Equal(stored.Began)
+	isSameEnd := is.Over == stored.Over && is.OverAt.Equal(stored.OverAt) && is.KeepsNone == stored.KeepsNone
+	return isSameRun && isSameEnd && is.Clearing == stored.Clearing
+}

@@ -1,0 +1,146 @@
+// This file keeps the machines of a task until their outputs have arrived, and then for the next run (M20).
+
+package task
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/swactor/provisioning/internal/lifecycle"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+const (
+	// runLayout names the directory of a run after its beginning. Such names sort by time.
+	runLayout = "20060102T150405.000Z"
+	// unknownRun is the directory for any other name. A machine must not choose one, because each has its own limit.
+	unknownRun = "unknown"
+	// maxEarlierRuns is how many runs a machine may be behind with its delivery.
+	maxEarlierRuns = 8
+)
+
+func (t *Task) HasOutputs() bool { return t.settings.HasOutputs }
+
+// OutputsName names the directory of the present run.
+func (t *Memo) OutputsName() string { return cmp.Or(t.Continues, t.Began.UTC().Format(runLayout)) }
+
+func (t *Memo) DirectoryFor(reported string) string {
+	if reported == t.OutputsName() || slices.Contains(t.Earlier, reported) {
+		return reported
+	}
+	return unknownRun
+}
+
+// OwesOutputs reports whether a machine may have outputs that can still arrive. A silent machine has its tolerance.
+func (t *Task) OwesOutputs(m *machine.Machine) bool {
+	// A machine that leaves during its boot gets SIGTERM at once, and its script then delivers on its own.
+	mayHaveEnded := m.Leave.Why == lifecycle.Lost || m.Leaves() && m.Contact.IsHeard() && !m.WasReady
+	isGone := m.Departure.IsReleased() || m.Leave.Exited || mayHaveEnded && !m.Reports(t.Now)
+	// A delivery puts the timer off, and may leave no bandwidth for reports.
+	hasExpired := isSilentSince(t.View, t.Expiry, m) && (!m.Report.Unsent || m.Doubt.Unlisted)
+	isSilent := hasExpired || t.isFrozen(m)
+	if !t.HasOutputs() || isGone || isSilent {
+		return false
+	}
+	if !m.Contact.IsHeard() {
+		return m.Scripted && m.Contact.IsInherited() && (m.WasReady || !t.HasListened(machine.ReportLife))
+	}
+	return m.Report.Unsent || m.Command.HasOffer()
+}
+
+// deliversSuccess reports whether the run lacks nothing but the outputs of commands that have succeeded.
+func (t *Task) deliversSuccess() bool { return t.succeedsWith(t.deliversItsSuccess) }
+
+func (t *Task) deliversItsSuccess(m *machine.Machine) bool {
+	hasSucceeded := m.Report.HasExited() && m.Report.Status == 0 && !t.isOfLastRun(m)
+	stands := !m.Leaves() || t.Ranks == nil && m.HasSucceededBeforeLeaving()
+	return hasSucceeded && stands && m.Report.Unsent
+}
+
+// succeedsWith reports whether the work of the run would be over if certain machines were done.
+func (t *Task) succeedsWith(isDone func(*machine.Machine) bool) bool {
+	lacking := t.Count - len(t.OverSlots(&t.Run))
+	for _, m := range t.Machines {
+		if !isDone(m) || !t.hasWork(m) {
+			continue
+		}
+		if lacking--; lacking == 0 || t.settings.Leader && m.Index == 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// AwaitsOutputs reports whether a run is over, but its result is not final yet.
+func (t *Task) AwaitsOutputs() bool { return t.HasOutputs() && t.Run.Over && t.Run.OverAt.IsZero() }
+
+// NoteEnd starts the time of KeepFor once all outputs have arrived.
+func (t *Task) NoteEnd() {
+	isDue := t.Run.Over && t.Run.OverAt.IsZero() && (t.HasOutputs() || t.settings.KeepFor > 0)
+	if isDue && !slices.ContainsFunc(t.Machines, t.OwesOutputs) {
+		t.Run.OverAt = t.Wall.Round(0)
+	}
+}
+
+// IdleSlots returns the slots whose machines stay even if they have nothing more to do. Such a machine gets no successor.
+func (t *Task) IdleSlots() map[int]bool {
+	if t.settings.KeepFor == 0 || t.Run.Clearing || t.Run.KeepsNone {
+		return nil
+	}
+	isExpired := !t.Run.OverAt.IsZero() && t.Wall.Sub(t.Run.OverAt).Abs() >= t.settings.KeepFor
+	if isExpired && !slices.ContainsFunc(t.Machines, t.MayYetReport) { // see adoptRun
+		return nil
+	}
+	slots := make(map[int]bool)
+	for _, m := range t.Machines {
+		if m.MayHaveStarted() && !m.Leaves() && m.Index < t.Count {
+			slots[m.Index] = true
+		}
+	}
+	if t.Ranks != nil && len(slots) < t.Count {
+		return nil
+	}
+	return slots
+}
+
+// mayReuse reports whether the next run can have the present machines.
+func (t *Task) mayReuse(r *Rollout) bool {
+	isUnfit := func(m *machine.Machine) bool {
+		return !m.Footing.Fits || !m.Footing.Bare && m.Report.Release == machine.Release{}
+	}
+	stays := func(m *machine.Machine) bool { return !m.Leaves() }
+	hasSpec := r.Status.RolloutSince.IsZero() && r.Status.Halted == 0 && !runsOtherWork(r)
+	return hasSpec && slices.ContainsFunc(t.Machines, stays) && !slices.ContainsFunc(t.Machines, isUnfit)
+}
+
+// isOfLastRun reports whether a machine was kept, and has yet to start the present run. Its reports say nothing about that.
+func (t *Task) isOfLastRun(m *machine.Machine) bool {
+	return t.Run.Reuses && !m.IsNew() && m.Report.Release.Number != t.Run.Began.UnixMilli()
+}
+
+// orderTask stops the commands that no drain will stop, because their machines stay.
+func (t *Task) orderTask(m *machine.Machine, d *machine.Decision) {
+	isOver := t.Run.Over && t.IsRunStored()
+	switch {
+	case m.Report.Delivers():
+		d.Order, d.Why = machine.OrderWait, ""
+	case !m.Command.Runs() && t.awaitsNeededProgram:
+		d.Hold(t.ChangingNeed)
+	case !m.Command.Runs():
+		d.Founding = d.Founding || t.isOfLastRun(m)
+		if why := t.whyNotStart(m); why != "" {
+			d.Hold(why)
+		}
+	case m.Report.Unsent && m.Leaves() && !m.Departure.IsReleased():
+		d.Order, d.Why = machine.OrderStop, "its machine has to leave"
+	case t.HasUnknownProgram():
+	case isOver && t.settings.KeepFor > 0, t.isOfLastRun(m) && t.IsRunStored():
+		d.Order, d.Why = machine.OrderStop, "its run is over"
+	}
+}
+
+// StopsForDrain reports whether the order stop takes the place of a drain, which is held for the outputs.
+func (t *Task) StopsForDrain(m *machine.Machine) bool {
+	leavesAsPlanned := m.Leaves() && !m.Leave.Why.IsFault()
+	return leavesAsPlanned && m.Report.Unsent && t.Runs()
+}

@@ -1,0 +1,45 @@
+// This file says which slots of a task are to have machines (M14).
+
+package task
+
+import "github.com/swactor/provisioning/members/internal/group"
+
+// WantsSlots is false for a task that is over, or waits for the machines of its last run to go. decided is false while the
+// count has to stay as it is, for example until the store has the result. owesCancel says that a cancellation has yet to reach the memo.
+func (t *Task) WantsSlots(isServed, owesCancel bool) (needs, decided bool) {
+	switch {
+	case t.Version == "": // the shape lacks the group, but the service may be about to offer it
+		return false, isServed && t.HasListened(group.AdoptTime)
+	case t.HasUnknownProgram():
+		return false, !t.mayRunUnknown() || t.Run.KeepsNone && t.IsRunStored()
+	case t.Run.Over && t.Ranks != nil && len(t.IdleSlots()) > 0:
+		return true, false
+	}
+	needs = !t.Run.Over && !t.Run.Clearing
+	isAboutToEnd := needs && (t.isOverdue() || owesCancel || t.Run.isCanceling())
+	return needs, t.IsCurrent() && t.IsRunStored() && !isAboutToEnd
+}
+
+// isStarved reports whether shares have waited for a needed group for as long as a boot may take. They then give their
+// machines back until that group is up, or a head that never works would keep all of them billed.
+func (t *Task) isStarved() bool {
+	return t.Ranks == nil && t.starved.HasRun(max(t.BootTimeout, group.LeastCatchUpTime), t.Now)
+}
+
+// SlotsOfShares returns the Count and Except of the group. A share has a slot until the store has it as over.
+func (t *Task) SlotsOfShares(needs bool) (count int, except []int) {
+	idle := t.IdleSlots()
+	if !needs && len(idle) == 0 || t.isStarved() {
+		return 0, nil
+	}
+	count = t.Count
+	for i := range count {
+		if (!needs || t.StoredRun.isOver(i)) && !idle[i] {
+			except = append(except, i)
+		}
+	}
+	for len(except) > 0 && except[len(except)-1] == count-1 { // as ClusterShape.Release does
+		count, except = count-1, except[:len(except)-1]
+	}
+	return count, except
+}

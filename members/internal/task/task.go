@@ -1,0 +1,142 @@
+// This file says what a task does with a report, and at a look.
+
+package task
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/members/internal/clock"
+	"github.com/swactor/provisioning/members/internal/gang"
+	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// Settings are those of the Task in package members.
+type Settings struct {
+	MaxRestarts int
+	MaxDuration time.Duration
+	Leader      bool
+	Version     string
+	Known       Known
+	KeepFor     time.Duration
+	HasOutputs  bool
+	// IsGang says that the machines are ranks, which start together. Otherwise each has a share of the work.
+	IsGang bool
+}
+
+// Known is a result that the program has kept outside the store. It counts only if it is final.
+type Known struct {
+	Version              string
+	Began, MachinesSince time.Time
+	IsFinal, Canceled    bool
+	Failure              string
+	Status               int
+}
+
+// Task is the [group.Kind] of a group that ends.
+type Task struct {
+	group.Plain
+	settings Settings
+	blame    *gang.Blame
+	Ranks    *gang.Gang // nil for shares
+	facts
+}
+
+// facts is what this process knows about a task.
+type facts struct {
+	Run Memo
+	// StoredRun is the memo that the store is known to have. Counts follow this one, so that a machine never goes for a
+	// reason that a crash could make us forget.
+	StoredRun  Memo
+	Unreadable bool            // the store has a memo that cannot be read
+	Version    string          // that is desired, or "" if the group is not
+	underWay   []try           // at the last look
+	starved    clock.Stopwatch // a needed group is down, and no command runs
+	reusable   bool            // see mayReuse
+	hearing    clock.Stopwatch // the run is overdue, and reports since then show how far it has come
+	// mayLoseNeed says that a needed group is down and has a silent machine, which may turn out to be gone or to reboot.
+	mayLoseNeed bool
+	timerFacts
+	// awaitsNeededProgram says that the run has not begun, and lets a needed group change its program first.
+	awaitsNeededProgram bool
+}
+
+// New makes a group a task.
+func New(view *group.View, s Settings) *Task {
+	t := &Task{Plain: group.Plain{View: view}, settings: s}
+	maxStrikes := machine.MaxExits
+	if s.IsGang && s.MaxRestarts < machine.MaxExits { // so that the last restart has the successor
+		maxStrikes = 2
+	}
+	if t.blame = gang.NewBlame(view, t, maxStrikes); s.IsGang {
+		t.Ranks = &gang.Gang{Blame: t.blame}
+	}
+	view.SetKind(t, group.Traits{IsFinite: true, HasRounds: true, IsCoupled: s.IsGang, StartsTogether: s.IsGang})
+	return t
+}
+
+func (t *Task) Reset() {
+	t.facts = facts{}
+	if t.blame.Reset(); t.Ranks != nil {
+		t.Ranks.Reset()
+	}
+}
+
+func (t *Task) BeforeReport(m *machine.Machine, r *machine.Report) { t.adoptRun(m, r) }
+
+func (t *Task) AfterReport(m *machine.Machine, before *machine.Report, _ bool) {
+	if t.Ranks != nil {
+		t.Ranks.NoteFault(m)
+	} else {
+		m.Conduct.NoteReport(&m.Report, true, t.HasExcuse(m), t.Now)
+	}
+	t.noteWorker(m)
+	t.hearTask(m, before)
+	if t.forgetDone(); t.Ranks != nil {
+		t.Ranks.JudgeRound(m)
+	}
+}
+
+func (t *Task) GiveOrder(m *machine.Machine, d *machine.Decision) {
+	if t.Ranks != nil {
+		d.Order, d.Round, d.Why = t.Ranks.OrderRank(m)
+	} else {
+		d.Round = shareRound(m)
+	}
+	switch {
+	case !t.hasWork(m): // its drain stops a command that runs
+		d.Order, d.Why = machine.OrderWait, "it has nothing more to start"
+	case !m.Command.Runs() && m.Leaves():
+		d.Hold("its machine has to leave")
+	case !m.Command.Runs() && t.AwaitsVerdict(m):
+		d.Hold(fmt.Sprintf("a command has failed, which counts after %v unless a needed group is the cause", t.blame.ExcuseDelay()))
+	case !m.Command.Runs() && t.awaitsCount(m):
+		d.Hold("the end of its last try is being stored")
+	case t.TimersHaveEnded():
+		d.Hold("the other machines of its task may have ended themselves")
+	}
+	t.blame.HoldDoomed(m, d)
+	t.AwaitNeeds(d)
+	t.orderTask(m, d)
+}
+
+func (t *Task) TakeVerdicts() []group.Verdict {
+	all := append(t.blame.TakeDoomed(), t.TakeHung(t.Run.Over || t.Run.Clearing)...)
+	if t.Ranks != nil {
+		all = append(all, t.Ranks.VanishedRanks()...)
+	}
+	return all
+}
+
+func (t *Task) RemembersRunOf(spec *provisioning.NodeGroupSpec) bool {
+	return spec != nil && t.Run.Work == workOf(spec)
+}
+
+func (t *Task) ReleaseNumber() (number int64, isStored bool) {
+	return t.Run.Began.UnixMilli(), t.IsRunStored()
+}
+
+// IsBehind holds only at the beginning of a run, because nothing is rolled into a task.
+func (t *Task) IsBehind(m *machine.Machine) bool { return t.isOfLastRun(m) }

@@ -1,0 +1,71 @@
+// This file finds the machines of a group that the store has forgotten, and has a quorum take its members back (M16).
+
+package members
+
+import (
+	"slices"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/lifecycle"
+	"github.com/swactor/provisioning/members/internal/clock"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// findOrphans includes the machines that the controller only reports. It leaves out a second machine of a
+// member's attempt, which a repeated create has made.
+func (t *tenant) findOrphans() {
+	t.Orphans = nil
+	add := func(key provisioning.ExternalKey) {
+		if groupOf(key.Node) == t.ID && t.ByKey[key] == nil {
+			t.Orphans = append(t.Orphans, key)
+		}
+	}
+	driver := t.controller.Driver()
+	for _, record := range driver.NodesOf(orphanGroup) {
+		if n := lifecycle.FromRecord(&record); n.Orphan != nil && n.Phase != lifecycle.Gone {
+			add(*n.Orphan)
+		}
+	}
+	for _, stranger := range driver.Strangers() {
+		add(stranger.Key)
+	}
+	for _, key := range root.Adoptable(driver, t.ID) { // a pause may have come and gone between two looks
+		if !slices.Contains(t.Orphans, key) {
+			add(key)
+		}
+		if t.quorum != nil && t.quorum.IsExpectedBack(key) {
+			t.quorum.ReturnsUntil = t.Now + clock.Instant(machine.ReportInterval) // it may return between the two readings of a look
+		}
+	}
+	if t.quorum == nil {
+		return
+	}
+	// The process that has found the store to be old may have had no slot for these machines. Without a member that
+	// has served, a new one would begin a second database beside them.
+	if t.quorum.Unconfirmed = nil; t.Rules.HoldsStrayOrphans && !slices.ContainsFunc(t.Machines, (*machine.Machine).HasServed) {
+		for _, key := range root.Forgotten(driver) {
+			if !slices.Contains(t.Orphans, key) {
+				add(key)
+				t.quorum.Unconfirmed = append(t.quorum.Unconfirmed, key)
+			}
+		}
+	}
+}
+
+// takeBack asks the controller to put forgotten machines into their slots.
+func (t *tenant) takeBack() {
+	if t.quorum == nil || t.Slots == 0 {
+		return
+	}
+	driver := t.controller.Driver()
+	forgotten := root.Adoptable(driver, t.ID)
+	if t.quorum.ContestedSlot(forgotten) != "" {
+		return
+	}
+	for _, key := range forgotten {
+		record := lifecycle.InSlot(driver, key.Node)
+		if returns, beatsNone := t.quorum.JudgeReturn(key, &record); returns {
+			t.controller.Deliver(provisioning.Observation{Kind: root.Adopt, Node: key.Node, Attempt: key.Attempt, Checked: beatsNone})
+		}
+	}
+}
