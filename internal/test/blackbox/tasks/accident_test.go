@@ -19,34 +19,34 @@ func TestATaskThatHasWorkedOutlastsTwoHalts(t *testing.T) {
 	for halts, status := range map[int]int{2: 0, 3: 1} {
 		playEachKind(t, func(w *world, kind members.Membership) {
 			w.addTask(3, kind, members.Task{})
-			w.exit = func(m *machine) (int, bool) { return 0, m.age() > 40*minute }
-			w.start()
-			w.pass(45 * minute)
+			w.Exit = func(m *machine) (int, bool) { return 0, m.Age() > 40*minute }
+			w.Start()
+			w.Pass(45 * minute)
 			w.expect(0, 3, 3)
 
 			halted := 0
-			w.config.Shape.Group("g").Shape.Image = "v2"
-			w.config.OnEvent = func(e provisioning.Event) {
+			w.Config.Shape.Group("g").Shape.Image = "v2"
+			w.Config.OnEvent = func(e provisioning.Event) {
 				if e.Kind == provisioning.EventRolloutHalted {
-					w.do(func() { halted++ })
+					w.Do(func() { halted++ })
 				}
 			}
-			w.restart()
+			w.Restart()
 			for i := range halts {
 				w.awaitStart(6 + 3*i)
-				w.pass(15 * second)
-				for _, m := range w.live("g") {
+				w.Pass(15 * second)
+				for _, m := range w.Live("g") {
 					w.killScript(m)
 				}
-				w.pass(30 * second)
-				w.restart()
-				require.Equal(w.t, i+1, halted)
+				w.Pass(30 * second)
+				w.Restart()
+				require.Equal(w.T, i+1, halted)
 			}
-			w.exit = exitAtOnce(0)
-			w.pass(10 * minute)
-			w.expect(status, len(w.machines), 12)
-			for _, m := range w.machines[3:] {
-				assert.False(w.t, m.started && m.spec.Shape.Image == "v1", "%v has run the last job", m.key)
+			w.Exit = exitAtOnce(0)
+			w.Pass(10 * minute)
+			w.expect(status, len(w.Machines), 12)
+			for _, m := range w.Machines[3:] {
+				assert.False(w.T, m.Started && m.Spec.Shape.Image == "v1", "%v has run the last job", m.Key)
 			}
 		})
 	}
@@ -55,21 +55,21 @@ func TestATaskThatHasWorkedOutlastsTwoHalts(t *testing.T) {
 func TestADrainOfAFrozenMachineIsALostTry(t *testing.T) {
 	play(t, func(w *world) {
 		w.addTask(2, members.Gang, members.Task{})
-		w.config.Shape.Group("g").Health.ToleranceSeconds = 180
-		w.start()
+		w.Config.Shape.Group("g").Health.ToleranceSeconds = 180
+		w.Start()
 		for tries := 1; tries <= 5; tries++ {
 			w.awaitStart(2 * tries)
-			w.pass(15 * second)
-			ranks := w.live("g")
-			w.do(func() { ranks[0].off, ranks[1].off = true, true })
-			w.pass(4 * minute)
-			require.Equal(w.t, 2, kept(ranks), "the controller suspects an outage")
+			w.Pass(15 * second)
+			ranks := w.Live("g")
+			w.Do(func() { ranks[0].Off, ranks[1].Off = true, true })
+			w.Pass(4 * minute)
+			require.Equal(w.T, 2, kept(ranks), "the controller suspects an outage")
 			for _, m := range ranks {
-				require.NoError(w.t, w.c.Retire(w.t.Context(), m.key, ""))
+				require.NoError(w.T, w.Controller.Retire(w.T.Context(), m.Key, ""))
 			}
 		}
-		w.pass(15 * minute)
-		w.expect(1, len(w.machines), 10)
+		w.Pass(15 * minute)
+		w.expect(1, len(w.Machines), 10)
 	})
 }
 
@@ -78,14 +78,14 @@ func TestFrozenSharesDoNotEachUseUpTheirTries(t *testing.T) {
 	verify.Slow(t)
 	play(t, func(w *world) {
 		w.addTask(3, "", members.Task{})
-		w.exit = func(m *machine) (int, bool) {
-			m.off = m.age() > minute
+		w.Exit = func(m *machine) (int, bool) {
+			m.Off = m.Age() > minute
 			return 0, false
 		}
-		w.start()
-		w.pass(7 * hour)
-		w.expect(1, len(w.machines), 7)
-		assert.Contains(w.t, w.result().Failure, "5 tries in a row are lost")
+		w.Start()
+		w.Pass(7 * hour)
+		w.expect(1, len(w.Machines), 7)
+		assert.Contains(w.T, w.result().Failure, "5 tries in a row are lost")
 	})
 }
 
@@ -93,16 +93,16 @@ func TestFrozenSharesDoNotEachUseUpTheirTries(t *testing.T) {
 func TestARankThatNeverWorkedDoesNotHoldItsGangForADrain(t *testing.T) {
 	withNewScript(t, func(w *world) {
 		w.addTask(2, members.Gang, members.Task{})
-		w.config.Retry.BootstrapTimeout = 5 * minute
-		w.healthy = func(m *machine) bool { return m != w.machines[1] }
-		w.start()
-		w.pass(4 * minute)
-		hung := w.machines[1]
-		w.do(func() { hung.ignoresTerm = true })
-		w.pass(2 * minute)
-		require.False(w.t, hung.termAt.IsZero(), "its drain has begun")
-		w.pass(8 * minute)
-		assert.False(w.t, hung.goneAt.IsZero())
-		assert.Equal(w.t, 2, w.working())
+		w.Config.Retry.BootstrapTimeout = 5 * minute
+		w.Healthy = func(m *machine) bool { return m != w.Machines[1] }
+		w.Start()
+		w.Pass(4 * minute)
+		hung := w.Machines[1]
+		w.Do(func() { hung.IgnoresTerm = true })
+		w.Pass(2 * minute)
+		require.False(w.T, hung.TermAt.IsZero(), "its drain has begun")
+		w.Pass(8 * minute)
+		assert.False(w.T, hung.GoneAt.IsZero())
+		assert.Equal(w.T, 2, w.Working())
 	})
 }

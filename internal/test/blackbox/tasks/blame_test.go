@@ -25,22 +25,28 @@ type crash struct {
 }
 
 func (w *world) crashRanks(c crash) {
-	w.exit = func(m *machine) (status int, exits bool) {
+	w.Exit = func(m *machine) (status int, exits bool) {
 		exitAt := time.Now().Add(never)
-		for _, cause := range w.live("g") {
-			at, code := cause.startedAt.Add(c.after), c.status
+		for _, cause := range w.Live("g") {
+			at, code := cause.StartedAt.Add(c.after), c.status
 			if cause != m {
 				at, code = at.Add(c.lag), 1
 			}
-			if cause.round == m.round && c.of(cause) && at.Before(exitAt) {
+			if cause.Round == m.Round && c.of(cause) && at.Before(exitAt) {
 				exitAt, status = at, code
 			}
 		}
-		if w.script != nil {
-			w.script.exitedAt[m] = exitAt
-		}
+		m.ExitedAt = exitAt
 		return status, !exitAt.After(time.Now())
 	}
+}
+
+// checkpoints returns how many were saved, and how many were killed.
+func (w *world) checkpoints() (sums [2]int) {
+	for _, m := range w.Machines {
+		sums[0], sums[1] = sums[0]+m.Saved, sums[1]+m.Killed
+	}
+	return sums
 }
 
 func only(bad ...*machine) func(*machine) bool {
@@ -51,8 +57,8 @@ func everyRank(*machine) bool { return true }
 
 // expectGone checks that the gang works, and has lost just these machines.
 func (w *world) expectGone(count int, bad ...*machine) {
-	w.t.Helper()
-	assert.Equal(w.t, [3]int{count, count + len(bad), 0}, [3]int{w.working(), len(w.machines), kept(bad)}, "working, rented, bad ones kept")
+	w.T.Helper()
+	assert.Equal(w.T, [3]int{count, count + len(bad), 0}, [3]int{w.Working(), len(w.Machines), kept(bad)}, "working, rented, bad ones kept")
 }
 
 // See https://github.com/microsoft/pai/issues/4314.
@@ -72,12 +78,12 @@ func TestOneBadRankCostsOneMachine(t *testing.T) {
 					if kind[:4] == "task" {
 						w.addTask(4, members.Gang, members.Task{MaxRestarts: 3})
 					} else {
-						w.add("g", 4, members.Gang)
+						w.Add("g", 4, members.Gang)
 					}
-					w.settle(4)
-					bad := w.in(kind[5:])
+					w.Settle(4)
+					bad := w.In(kind[5:])
 					w.crashRanks(crash{only(bad), 20 * second, c.status, c.lag})
-					w.pass(7 * minute)
+					w.Pass(7 * minute)
 					w.expectGone(4, bad)
 				})
 			})
@@ -87,13 +93,13 @@ func TestOneBadRankCostsOneMachine(t *testing.T) {
 
 func TestTwoBadRanksCostTwoMachines(t *testing.T) {
 	withEachScript(t, func(w *world) {
-		w.add("g", 4, members.Gang)
-		w.settle(4)
-		bad := []*machine{w.in("g-1"), w.in("g-2")}
-		w.exit = func(m *machine) (int, bool) { // either may be the first
-			return 1, only(bad...)(m) && m.age() > time.Duration(1+(m.starts+m.spec.Index)%2)*20*second
+		w.Add("g", 4, members.Gang)
+		w.Settle(4)
+		bad := []*machine{w.In("g-1"), w.In("g-2")}
+		w.Exit = func(m *machine) (int, bool) { // either may be the first
+			return 1, only(bad...)(m) && m.Age() > time.Duration(1+(m.Starts+m.Spec.Index)%2)*20*second
 		}
-		w.pass(20 * minute)
+		w.Pass(20 * minute)
 		w.expectGone(4, bad...)
 	})
 }
@@ -101,12 +107,12 @@ func TestTwoBadRanksCostTwoMachines(t *testing.T) {
 // The peers fail their checks for longer than the bad rank has been dead, because they are still loading.
 func TestARankThatCrashesWhileAllAreStartingIsFound(t *testing.T) {
 	withEachScript(t, func(w *world) {
-		w.add("g", 3, members.Gang)
-		w.settle(3)
-		bad := w.in("g-1")
-		w.healthy = func(m *machine) bool { return m.age() > 2*minute }
+		w.Add("g", 3, members.Gang)
+		w.Settle(3)
+		bad := w.In("g-1")
+		w.Healthy = func(m *machine) bool { return m.Age() > 2*minute }
 		w.crashRanks(crash{only(bad), minute, 1, never})
-		w.pass(12 * minute)
+		w.Pass(12 * minute)
 		w.expectGone(3, bad)
 	})
 }
@@ -117,16 +123,16 @@ func TestABugOnAllRanksCostsNoMachine(t *testing.T) {
 		for _, after := range []time.Duration{0, 20 * second, 3 * minute} {
 			t.Run(fmt.Sprint(count, " after ", after), func(t *testing.T) {
 				withEachScript(t, func(w *world) {
-					w.add("g", count, members.Gang)
-					w.settle(count)
+					w.Add("g", count, members.Gang)
+					w.Settle(count)
 					lag := never
-					if w.script != nil { // the order of reports would single out one machine
+					if w.Script.TimesExits { // the order of reports would single out one machine
 						lag = 300 * time.Millisecond
 					}
 					w.crashRanks(crash{everyRank, after, 7, lag})
-					w.pass(5*minute + 6*after)
-					assert.Len(w.t, w.machines, count)
-					assert.Contains(w.t, fmt.Sprint(w.told), "no machine stands out")
+					w.Pass(5*minute + 6*after)
+					assert.Len(w.T, w.Machines, count)
+					assert.Contains(w.T, fmt.Sprint(w.Told), "no machine stands out")
 				})
 			})
 		}
@@ -135,25 +141,25 @@ func TestABugOnAllRanksCostsNoMachine(t *testing.T) {
 
 func TestABugOfOneRankCostsOneMachineOnce(t *testing.T) {
 	withEachScript(t, func(w *world) {
-		w.add("g", 3, members.Gang)
-		w.settle(3)
-		w.crashRanks(crash{func(m *machine) bool { return m.is("g-0") }, 20 * second, 1, never})
-		w.pass(20 * minute)
-		assert.Len(w.t, w.machines, 4)
-		assert.Contains(w.t, fmt.Sprint(w.told), "no machine stands out")
+		w.Add("g", 3, members.Gang)
+		w.Settle(3)
+		w.crashRanks(crash{func(m *machine) bool { return m.Is("g-0") }, 20 * second, 1, never})
+		w.Pass(20 * minute)
+		assert.Len(w.T, w.Machines, 4)
+		assert.Contains(w.T, fmt.Sprint(w.Told), "no machine stands out")
 	})
 }
 
 func TestAllMachinesGoAfterSixHoursOfFailedRounds(t *testing.T) {
 	verify.Slow(t)
 	withNewScript(t, func(w *world) {
-		w.add("g", 2, members.Gang)
-		w.settle(2)
-		worn := w.live("g")
+		w.Add("g", 2, members.Gang)
+		w.Settle(2)
+		worn := w.Live("g")
 		w.crashRanks(crash{only(worn...), 20 * minute, 1, time.Millisecond})
-		w.pass(6 * hour)
-		require.Equal(w.t, 2, kept(worn))
-		w.pass(hour)
+		w.Pass(6 * hour)
+		require.Equal(w.T, 2, kept(worn))
+		w.Pass(hour)
 		w.expectGone(2, worn...)
 	})
 }
@@ -163,24 +169,24 @@ func TestThePeersOfARankThatIsPreemptedOrRebootsAreNotBlamed(t *testing.T) {
 	verify.Slow(t)
 	withNewScript(t, func(w *world) {
 		w.addTask(3, members.Gang, members.Task{})
-		w.settle(3)
+		w.Settle(3)
 		var lost []*machine
 		for _, event := range []string{"reboot", "preemption", "reboot", "preemption"} {
-			victim := w.in("g-1")
-			round := victim.round
-			w.exit = func(m *machine) (int, bool) { return 1, m.round == round }
+			victim := w.In("g-1")
+			round := victim.Round
+			w.Exit = func(m *machine) (int, bool) { return 1, m.Round == round }
 			if event == "reboot" {
-				w.do(func() { victim.running, victim.health, w.script.rebooted[victim] = false, "", round })
+				w.Do(func() { victim.Running, victim.Health, victim.RebootedIn = false, "", round })
 			} else {
 				lost = append(lost, victim)
-				w.take(victim)
+				w.Take(victim)
 			}
-			w.pass(15 * minute)
-			require.Empty(w.t, w.result().Failure, event)
+			w.Pass(15 * minute)
+			require.Empty(w.T, w.result().Failure, event)
 			w.expectGone(3, lost...)
 		}
-		assert.Equal(w.t, 4, w.in("g-0").exits)
-		assert.Zero(w.t, w.result().Failures)
+		assert.Equal(w.T, 4, w.In("g-0").Exits)
+		assert.Zero(w.T, w.result().Failures)
 	})
 }
 
@@ -189,19 +195,19 @@ func TestAHangEndsTheRound(t *testing.T) {
 	for _, lag := range []time.Duration{0, 30 * second, never} { // until the peers fail their checks too
 		t.Run(lag.String(), func(t *testing.T) {
 			withEachScript(t, func(w *world) {
-				w.add("g", 4, members.Gang)
-				w.settle(4)
-				bad, began := w.in("g-2"), time.Now()
-				round := bad.round
-				w.healthy = func(m *machine) bool { return m.round != round || m != bad && time.Since(began) < lag }
-				w.pass(9 * minute)
-				require.Equal(w.t, 4, w.starts(), "its tolerance is not over")
-				if w.pass(6 * minute); lag == 0 {
+				w.Add("g", 4, members.Gang)
+				w.Settle(4)
+				bad, began := w.In("g-2"), time.Now()
+				round := bad.Round
+				w.Healthy = func(m *machine) bool { return m.Round != round || m != bad && time.Since(began) < lag }
+				w.Pass(9 * minute)
+				require.Equal(w.T, 4, w.starts(), "its tolerance is not over")
+				if w.Pass(6 * minute); lag == 0 {
 					w.expectGone(4)
 				} else {
 					w.expectGone(4, bad)
 				}
-				assert.Equal(w.t, 8, w.starts())
+				assert.Equal(w.T, 8, w.starts())
 			})
 		})
 	}
@@ -210,14 +216,14 @@ func TestAHangEndsTheRound(t *testing.T) {
 func TestAGangThatStartsForLongerThanItsToleranceIsNoHang(t *testing.T) {
 	verify.Slow(t)
 	withEachScript(t, func(w *world) {
-		w.add("g", 4, members.Gang)
-		w.settle(4)
-		w.healthy = func(m *machine) bool { return m.age() > 15*minute }
-		round := w.in("g-0").round
-		w.exit = func(m *machine) (int, bool) { return 1, m.is("g-0") && m.round == round }
-		w.pass(20 * minute)
+		w.Add("g", 4, members.Gang)
+		w.Settle(4)
+		w.Healthy = func(m *machine) bool { return m.Age() > 15*minute }
+		round := w.In("g-0").Round
+		w.Exit = func(m *machine) (int, bool) { return 1, m.Is("g-0") && m.Round == round }
+		w.Pass(20 * minute)
 		w.expectGone(4)
-		assert.Equal(w.t, 8, w.starts())
+		assert.Equal(w.T, 8, w.starts())
 	})
 }
 
@@ -236,20 +242,20 @@ func TestABadImageHalts(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withEachScript(t, func(w *world) {
-				w.add("g", 4, members.Gang)
-				w.settle(4)
-				isBad := func(m *machine) bool { return m.spec.Shape.Image == "v2" && m.is(c.rank) }
+				w.Add("g", 4, members.Gang)
+				w.Settle(4)
+				isBad := func(m *machine) bool { return m.Spec.Shape.Image == "v2" && m.Is(c.rank) }
 				w.crashRanks(crash{isBad, c.after, 1, never})
-				w.healthy = func(m *machine) bool { return c.after != never || !isBad(m) || m.age() < minute }
-				require.NoError(w.t, w.c.Update(w.t.Context(), func(s *provisioning.ClusterShape) { s.Group("g").Shape.Image = "v2" }))
+				w.Healthy = func(m *machine) bool { return c.after != never || !isBad(m) || m.Age() < minute }
+				require.NoError(w.T, w.Controller.Update(w.T.Context(), func(s *provisioning.ClusterShape) { s.Group("g").Shape.Image = "v2" }))
 				began := time.Now()
-				for w.c.Driver().StatusOf("g").Halted == 0 && time.Since(began) < 2*hour {
-					w.pass(10 * second)
+				for w.Controller.Driver().StatusOf("g").Halted == 0 && time.Since(began) < 2*hour {
+					w.Pass(10 * second)
 				}
-				w.t.Log("halted after", time.Since(began), "with", len(w.machines), "machines")
-				verify.AtMost(w.t, "minutes until the halt", time.Since(began).Minutes(), c.limit.Minutes())
-				w.pass(15 * minute)
-				assert.Equal(w.t, 4, w.working())
+				w.T.Log("halted after", time.Since(began), "with", len(w.Machines), "machines")
+				verify.AtMost(w.T, "minutes until the halt", time.Since(began).Minutes(), c.limit.Minutes())
+				w.Pass(15 * minute)
+				assert.Equal(w.T, 4, w.Working())
 			})
 		})
 	}
@@ -270,15 +276,15 @@ func TestRanksThatStayHaveTheStopTimeoutForACheckpoint(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withNewScript(t, func(w *world) {
-				w.add("g", 3, members.Gang)
-				w.groups[0].StopTimeout, w.config.Retry.DrainTimeout, w.script.checkpoint = c.timeout, hour, c.checkpoint
-				w.settle(3)
-				leaver, sickAt := w.in("g-2"), time.Now().Add(minute+c.sickAfter)
-				w.healthy = func(m *machine) bool { return m.round != leaver.round || time.Now().Before(sickAt) }
-				w.pass(minute)
-				require.NoError(w.t, w.c.Retire(w.t.Context(), leaver.key, "notice"))
-				w.pass(c.backAfter)
-				assert.Equal(w.t, [2]int{c.saved, c.killed}, [2]int{w.script.saved, w.script.killed}, "saved, killed")
+				w.Add("g", 3, members.Gang)
+				w.Groups[0].StopTimeout, w.Config.Retry.DrainTimeout, w.Script.Checkpoint = c.timeout, hour, c.checkpoint
+				w.Settle(3)
+				leaver, sickAt := w.In("g-2"), time.Now().Add(minute+c.sickAfter)
+				w.Healthy = func(m *machine) bool { return m.Round != leaver.Round || time.Now().Before(sickAt) }
+				w.Pass(minute)
+				require.NoError(w.T, w.Controller.Retire(w.T.Context(), leaver.Key, "notice"))
+				w.Pass(c.backAfter)
+				assert.Equal(w.T, [2]int{c.saved, c.killed}, w.checkpoints(), "saved, killed")
 				w.expectGone(3, leaver)
 			})
 		})
@@ -287,20 +293,20 @@ func TestRanksThatStayHaveTheStopTimeoutForACheckpoint(t *testing.T) {
 
 func TestAGangWhoseRoundsAllFailCallsAPerson(t *testing.T) {
 	withNewScript(t, func(w *world) {
-		w.add("g", 2, members.Gang)
-		w.settle(2)
-		full := w.live("g")
+		w.Add("g", 2, members.Gang)
+		w.Settle(2)
+		full := w.Live("g")
 		w.crashRanks(crash{only(full...), 0, 1, never})
-		w.pass(3 * minute)
-		concerns := members.Concerns(w.c, "g")
-		require.NotEmpty(w.t, concerns)
-		assert.True(w.t, concerns[0].NeedsPerson)
-		require.Contains(w.t, concerns[0].Text, "drain its slots")
+		w.Pass(3 * minute)
+		concerns := members.Concerns(w.Controller, "g")
+		require.NotEmpty(w.T, concerns)
+		assert.True(w.T, concerns[0].NeedsPerson)
+		require.Contains(w.T, concerns[0].Text, "drain its slots")
 		for _, m := range full {
-			require.NoError(w.t, w.c.Retire(w.t.Context(), m.key, "as advised"))
+			require.NoError(w.T, w.Controller.Retire(w.T.Context(), m.Key, "as advised"))
 		}
-		w.pass(4 * minute)
-		assert.Equal(w.t, 2, w.working())
-		assert.Empty(w.t, members.Concerns(w.c, "g"))
+		w.Pass(4 * minute)
+		assert.Equal(w.T, 2, w.Working())
+		assert.Empty(w.T, members.Concerns(w.Controller, "g"))
 	})
 }

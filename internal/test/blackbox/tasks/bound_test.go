@@ -21,26 +21,26 @@ func playEachKindWithNewScript(t *testing.T, story func(*world, members.Membersh
 }
 
 func (w *world) passUntil(limit time.Duration, holds func() bool) {
-	w.t.Helper()
-	for end := time.Now().Add(limit); !holds(); w.pass(5 * second) {
-		require.True(w.t, time.Now().Before(end), "not within %v: %+v", limit, w.result())
+	w.T.Helper()
+	for end := time.Now().Add(limit); !holds(); w.Pass(5 * second) {
+		require.True(w.T, time.Now().Before(end), "not within %v: %+v", limit, w.result())
 	}
 }
 
 func (w *world) resultWithin(limit time.Duration) members.Result {
-	w.t.Helper()
+	w.T.Helper()
 	w.passUntil(limit, func() bool { return w.result().Ended })
 	return w.result()
 }
 
 // overloadHead lets the head run out of memory that long after each start of the job, which then exits too.
 func (w *world) overloadHead(after time.Duration) {
-	w.exit = func(m *machine) (int, bool) {
-		if m.is("head") {
-			return 137, slices.ContainsFunc(w.live("g"), func(g *machine) bool { return g.running && g.age() > after && g.startedAt.After(m.startedAt) })
+	w.Exit = func(m *machine) (int, bool) {
+		if m.Is("head") {
+			return 137, slices.ContainsFunc(w.Live("g"), func(g *machine) bool { return g.Running && g.Age() > after && g.StartedAt.After(m.StartedAt) })
 		}
-		heads := w.live("head")
-		return 3, len(heads) == 0 || heads[0].exitAt.After(m.startedAt)
+		heads := w.Live("head")
+		return 3, len(heads) == 0 || heads[0].NoticedAt.After(m.StartedAt)
 	}
 }
 
@@ -51,50 +51,50 @@ func TestAJobThatCrashesItsHeadUsesUpItsRestarts(t *testing.T) {
 		w.addTask(2, kind, members.Task{MaxRestarts: 3}, "head")
 		w.useEdition(3)
 		w.overloadHead(16 * minute)
-		w.start()
-		assert.Zero(w.t, w.resultWithin(100*minute).Excused)
-		assert.Equal(w.t, [2]int{3, 4}, [2]int{w.result().Status, w.machines[slices.IndexFunc(w.machines, isOfTask)].starts}, "status and starts")
+		w.Start()
+		assert.Zero(w.T, w.resultWithin(100*minute).Excused)
+		assert.Equal(w.T, [2]int{3, 4}, [2]int{w.result().Status, w.Machines[slices.IndexFunc(w.Machines, isOfTask)].Starts}, "status and starts")
 	})
 }
 
-func isOfTask(m *machine) bool { return m.is("g") }
+func isOfTask(m *machine) bool { return m.Is("g") }
 
 func TestAnEarlierEditionShowsItsExcusedTries(t *testing.T) {
 	playEachKindWithNewScript(t, func(w *world, kind members.Membership) {
 		w.addSidecar()
 		w.addTask(1, kind, members.Task{}, "head")
 		w.overloadHead(4 * minute)
-		w.start()
+		w.Start()
 		w.passUntil(15*minute, func() bool { return w.result().Excused == 2 })
-		w.pass(5 * second)
-		w.restart()
-		w.pass(3 * minute)
-		assert.Equal(w.t, [3]int{2, 0, 3}, [3]int{w.result().Excused, w.result().Failures, w.in("g").starts}, "excused, failed and started")
+		w.Pass(5 * second)
+		w.Restart()
+		w.Pass(3 * minute)
+		assert.Equal(w.T, [3]int{2, 0, 3}, [3]int{w.result().Excused, w.result().Failures, w.In("g").Starts}, "excused, failed and started")
 	})
 }
 
 func TestAHeadThatLeavesOrRebootsExcusesOneTry(t *testing.T) {
 	verify.Slow(t)
 	reboot := func(w *world, head *machine) {
-		w.do(func() { head.cut, head.running, head.health = true, false, "" })
-		w.pass(4 * minute) // which is longer than a verdict waits for a head that reports
-		w.do(func() { head.cut, head.bootID = false, "second" })
+		w.Do(func() { head.Cut, head.Running, head.Health = true, false, "" })
+		w.Pass(4 * minute) // which is longer than a verdict waits for a head that reports
+		w.Do(func() { head.Cut, head.BootID = false, "second" })
 	}
 	for name, lose := range map[string]func(*world, *machine){
-		"taken":                        (*world).take,
+		"taken":                        (*world).Take,
 		"rebooted":                     reboot,
-		"rebooted without the service": func(w *world, head *machine) { w.stop(); reboot(w, head); w.start() },
+		"rebooted without the service": func(w *world, head *machine) { w.Stop(); reboot(w, head); w.Start() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			playEachKindWithNewScript(t, func(w *world, kind members.Membership) {
 				w.addSidecar()
 				w.addTask(1, kind, members.Task{}, "head")
 				w.useEdition(3)
-				w.settle(2)
-				w.exit = func(m *machine) (int, bool) { return 3, m.is("g") && m.age() > minute }
-				lose(w, w.in("head"))
+				w.Settle(2)
+				w.Exit = func(m *machine) (int, bool) { return 3, m.Is("g") && m.Age() > minute }
+				lose(w, w.In("head"))
 				r := w.resultWithin(30 * minute)
-				assert.Equal(w.t, [3]int{1, 1, 3}, [3]int{r.Excused, r.Failures, r.Status}, "excused, failed and status")
+				assert.Equal(w.T, [3]int{1, 1, 3}, [3]int{r.Excused, r.Failures, r.Status}, "excused, failed and status")
 			})
 		})
 	}
@@ -105,13 +105,13 @@ func TestASidecarThatNeverComesUpFailsItsTask(t *testing.T) {
 		w.addSidecar()
 		w.addTask(2, kind, members.Task{MaxRestarts: 3}, "head")
 		w.useEdition(3)
-		w.exit = func(m *machine) (int, bool) { return 127, m.is("head") }
-		w.start()
-		w.pass(4 * minute)
-		w.restart()
-		assert.Contains(w.t, w.resultWithin(20*minute).Failure, "no machine of its sidecar head has come up")
-		tried := slices.DeleteFunc(slices.Clone(w.machines), func(m *machine) bool { return !m.started })
-		assert.Len(w.t, tried, 3, "the controller may rent one more before the result is stored")
+		w.Exit = func(m *machine) (int, bool) { return 127, m.Is("head") }
+		w.Start()
+		w.Pass(4 * minute)
+		w.Restart()
+		assert.Contains(w.T, w.resultWithin(20*minute).Failure, "no machine of its sidecar head has come up")
+		tried := slices.DeleteFunc(slices.Clone(w.Machines), func(m *machine) bool { return !m.Started })
+		assert.Len(w.T, tried, 3, "the controller may rent one more before the result is stored")
 	})
 }
 
@@ -121,14 +121,14 @@ func TestABadProgramOfASidecarFailsItsTask(t *testing.T) {
 		w.addTask(1, "", members.Task{}, "head")
 		w.setProgram("head", "crash", "check")
 		w.setProgram("g", "v1", "check")
-		w.start()
+		w.Start()
 		assert.Contains(t, w.resultWithin(10*minute).Failure, "the program of its sidecar head does not work")
-		assert.Len(t, w.machines, 2)
+		assert.Len(t, w.Machines, 2)
 
 		w.setProgram("head", "v2", "check")
-		w.restart()
+		w.Restart()
 		w.retry()
-		w.passUntil(10*minute, func() bool { return w.working() == 2 })
+		w.passUntil(10*minute, func() bool { return w.Working() == 2 })
 	})
 }
 
@@ -143,18 +143,18 @@ func TestALongJobOutlastsAnOutage(t *testing.T) {
 			playEachKindWithNewScript(t, func(w *world, kind members.Membership) {
 				w.addTask(2, kind, members.Task{MaxRestarts: 3})
 				w.useEdition(c.edition)
-				w.start()
-				w.pass(c.worked)
+				w.Start()
+				w.Pass(c.worked)
 				down := time.Now()
-				w.exit = func(m *machine) (int, bool) {
+				w.Exit = func(m *machine) (int, bool) {
 					if time.Since(down) < c.outage {
 						return 1, true
 					}
 					return 0, true
 				}
-				w.pass(minute)
-				w.restart()
-				assert.Equal(w.t, c.status, w.resultWithin(25*minute).Status)
+				w.Pass(minute)
+				w.Restart()
+				assert.Equal(w.T, c.status, w.resultWithin(25*minute).Status)
 			})
 		})
 	}
@@ -164,8 +164,8 @@ func TestABugAtTheStartFailsWithoutPauses(t *testing.T) {
 	playEachKindWithNewScript(t, func(w *world, kind members.Membership) {
 		w.addTask(1, kind, members.Task{MaxRestarts: 3})
 		w.useEdition(3)
-		w.exit = exitAtOnce(7)
-		w.start()
+		w.Exit = exitAtOnce(7)
+		w.Start()
 		w.resultWithin(bootTime + 2*minute)
 		w.expect(7, 1, 4)
 	})
@@ -179,13 +179,13 @@ func TestARankThatLeavesHasTheTimeOfThoseThatStay(t *testing.T) {
 		withNewScript(t, func(w *world) {
 			w.addTask(2, members.Gang, members.Task{})
 			w.useEdition(c.edition)
-			w.config.GroupRetry = map[provisioning.NodeGroupID]provisioning.RetryPolicy{"g": {DrainTimeout: c.drain}}
-			w.settle(2)
-			leaver := w.in("g-1")
-			leaver.ignoresTerm = true
-			require.NoError(t, w.c.Retire(w.t.Context(), leaver.key, "maintenance"))
-			w.pass(c.want + minute)
-			assert.WithinDuration(t, leaver.termAt.Add(c.want), leaver.goneAt, 30*second)
+			w.Config.GroupRetry = map[provisioning.NodeGroupID]provisioning.RetryPolicy{"g": {DrainTimeout: c.drain}}
+			w.Settle(2)
+			leaver := w.In("g-1")
+			leaver.IgnoresTerm = true
+			require.NoError(t, w.Controller.Retire(w.T.Context(), leaver.Key, "maintenance"))
+			w.Pass(c.want + minute)
+			assert.WithinDuration(t, leaver.TermAt.Add(c.want), leaver.GoneAt, 30*second)
 		})
 	}
 }
@@ -194,23 +194,23 @@ func TestSharesOfAnotherCountAreNotDone(t *testing.T) {
 	for _, hasFailed := range []bool{false, true} {
 		play(t, func(w *world) {
 			w.addTask(4, "", members.Task{Version: "input-7"})
-			w.exit = func(m *machine) (int, bool) {
-				if m.is("g-0") || m.is("g-1") {
+			w.Exit = func(m *machine) (int, bool) {
+				if m.Is("g-0") || m.Is("g-1") {
 					return 0, true
 				}
 				return 3, hasFailed
 			}
-			w.start()
-			w.pass(5 * minute)
+			w.Start()
+			w.Pass(5 * minute)
 			require.Equal(t, 2, w.result().Done)
-			w.exit = func(m *machine) (int, bool) { return 0, m.age() < minute }
+			w.Exit = func(m *machine) (int, bool) { return 0, m.Age() < minute }
 			w.taskGroup().Count = 2
-			w.restart()
-			if w.pass(minute); hasFailed {
+			w.Restart()
+			if w.Pass(minute); hasFailed {
 				w.expect(3, 4, 4)
 				w.retry()
 			}
-			w.pass(5 * minute)
+			w.Pass(5 * minute)
 			w.expect(0, 6, 6)
 		})
 	}
@@ -220,23 +220,23 @@ func TestSharesOfAnotherCountAreNotDone(t *testing.T) {
 func TestASuccessBehindANetworkCutCounts(t *testing.T) {
 	withEachScript(t, func(w *world) {
 		w.addTask(1, "", members.Task{})
-		w.exit = func(m *machine) (int, bool) { return 0, m.age() >= 6*minute }
-		w.settle(1)
-		m := w.in("g-0")
-		m.cut = true
-		w.passUntil(20*minute, func() bool { return members.List(w.c, "g")[0].State == members.Leaving })
-		w.pass(10 * second)
+		w.Exit = func(m *machine) (int, bool) { return 0, m.Age() >= 6*minute }
+		w.Settle(1)
+		m := w.In("g-0")
+		m.Cut = true
+		w.passUntil(20*minute, func() bool { return members.List(w.Controller, "g")[0].State == members.Leaving })
+		w.Pass(10 * second)
 		w.reconnect(m)
-		w.pass(5 * minute)
+		w.Pass(5 * minute)
 		w.expect(0, 1, 1)
 	})
 }
 
 // reconnect lets the script report before phonehome does.
 func (w *world) reconnect(m *machine) {
-	w.do(func() {
-		m.cut = false
-		w.stepMember(m)
+	w.Do(func() {
+		m.Cut = false
+		w.StepMember(m)
 	})
 }
 
@@ -244,15 +244,15 @@ func TestOnlyAnExitBeforeADrainIsASuccess(t *testing.T) {
 	for exitsAfter, starts := range map[time.Duration]int{10 * second: 1, 30 * second: 2} {
 		withNewScript(t, func(w *world) {
 			w.addTask(1, "", members.Task{})
-			w.settle(1)
-			m, cutAt := w.in("g-0"), time.Now()
-			m.cut = true
-			w.exit = func(*machine) (int, bool) { return 0, time.Since(cutAt) >= exitsAfter }
-			w.pass(20 * second)
-			require.NoError(t, w.c.Retire(w.t.Context(), m.key, "maintenance"))
-			w.pass(20 * second)
+			w.Settle(1)
+			m, cutAt := w.In("g-0"), time.Now()
+			m.Cut = true
+			w.Exit = func(*machine) (int, bool) { return 0, time.Since(cutAt) >= exitsAfter }
+			w.Pass(20 * second)
+			require.NoError(t, w.Controller.Retire(w.T.Context(), m.Key, "maintenance"))
+			w.Pass(20 * second)
 			w.reconnect(m)
-			w.pass(5 * minute)
+			w.Pass(5 * minute)
 			w.expect(0, starts, starts)
 		})
 	}
@@ -266,17 +266,17 @@ func TestASuccessBeforeTheDeadlineCountsAfterIt(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			playEachKindWithNewScript(t, func(w *world, kind members.Membership) {
 				w.addTask(2, kind, members.Task{MaxDuration: 8 * minute})
-				w.exit = func(m *machine) (int, bool) { return 0, m.age() >= 4*minute }
-				w.settle(2)
-				m := w.in("g-1")
-				if m.cut = true; c.downtime > 0 {
-					w.stop()
-					w.pass(c.downtime)
-					w.start()
+				w.Exit = func(m *machine) (int, bool) { return 0, m.Age() >= 4*minute }
+				w.Settle(2)
+				m := w.In("g-1")
+				if m.Cut = true; c.downtime > 0 {
+					w.Stop()
+					w.Pass(c.downtime)
+					w.Start()
 				}
-				w.pass(c.cut)
-				m.cut = false
-				w.pass(minute)
+				w.Pass(c.cut)
+				m.Cut = false
+				w.Pass(minute)
 				w.expect(c.status, 2, 2)
 			})
 		})

@@ -14,47 +14,47 @@ import (
 	"github.com/swactor/provisioning/members"
 )
 
-func (w *world) cancel() { require.NoError(w.t, members.Cancel(w.t.Context(), w.c, "g")) }
+func (w *world) cancel() { require.NoError(w.T, members.Cancel(w.T.Context(), w.Controller, "g")) }
 
 func TestACanceledTaskStaysEndedUntilARetry(t *testing.T) {
 	playEachKindWithNewScript(t, func(w *world, kind members.Membership) {
 		w.addSidecar()
 		w.addTask(2, kind, members.Task{}, "head")
-		w.settle(3)
+		w.Settle(3)
 		for _, group := range []provisioning.NodeGroupID{"head", "none"} {
-			require.ErrorIs(w.t, members.Cancel(w.t.Context(), w.c, group), provisioning.ErrInvalidConfig)
+			require.ErrorIs(w.T, members.Cancel(w.T.Context(), w.Controller, group), provisioning.ErrInvalidConfig)
 		}
 		w.cancel()
-		w.config.Store = w.backUp() // as after a crash at this moment
-		w.restart()
-		w.pass(3 * minute)
+		w.Config.Store = w.BackUp() // as after a crash at this moment
+		w.Restart()
+		w.Pass(3 * minute)
 		w.expect(130, 3, 3)
-		assert.True(w.t, w.result().Canceled)
-		assert.Empty(w.t, members.Concerns(w.c, "g"))
-		assert.Empty(w.t, w.told)
+		assert.True(w.T, w.result().Canceled)
+		assert.Empty(w.T, members.Concerns(w.Controller, "g"))
+		assert.Empty(w.T, w.Told)
 
 		w.cancel()
 		w.retry()
-		w.passUntil(5*minute, func() bool { return w.working() == 3 })
-		assert.False(w.t, w.result().Canceled)
-		w.stop()
-		assert.ErrorIs(w.t, members.Cancel(w.t.Context(), w.c, "g"), provisioning.ErrControllerClosed)
+		w.passUntil(5*minute, func() bool { return w.Working() == 3 })
+		assert.False(w.T, w.result().Canceled)
+		w.Stop()
+		assert.ErrorIs(w.T, members.Cancel(w.T.Context(), w.Controller, "g"), provisioning.ErrControllerClosed)
 	})
 }
 
 func TestCancelDeliversTheOutputsAndKeepsNoMachine(t *testing.T) {
 	for _, isOver := range []bool{false, true} {
 		withJob(t, members.Task{KeepFor: hour}, func(w *world) {
-			w.start()
+			w.Start()
 			status := 130
-			if w.pass(3 * minute); isOver {
+			if w.Pass(3 * minute); isOver {
 				w.passUntil(5*minute, func() bool { return !w.result().IdleUntil.IsZero() })
 				status = 0
 			}
 			w.cancel()
-			w.pass(2 * minute)
+			w.Pass(2 * minute)
 			w.expect(status, 2, 2)
-			assert.Equal(w.t, 2, w.delivered("latest/*/*"))
+			assert.Equal(w.T, 2, w.delivered("latest/*/*"))
 		})
 	}
 }
@@ -63,12 +63,12 @@ func TestCancelBeforeTheControllerRunsRentsNothing(t *testing.T) {
 	playEachKindWithNewScript(t, func(w *world, kind members.Membership) {
 		w.addSidecar()
 		w.addTask(2, kind, members.Task{}, "head")
-		w.prepare()
-		ctx, cancel := context.WithCancel(w.t.Context())
+		require.NoError(w.T, w.Prepare())
+		ctx, cancel := context.WithCancel(w.T.Context())
 		cancel()
-		require.ErrorIs(w.t, members.Cancel(ctx, w.c, "g"), context.Canceled)
-		go w.c.Run(w.t.Context())
-		w.pass(minute)
+		require.ErrorIs(w.T, members.Cancel(ctx, w.Controller, "g"), context.Canceled)
+		go w.Controller.Run(w.T.Context())
+		w.Pass(minute)
 		w.expect(130, 0, 0)
 	})
 }
@@ -77,11 +77,11 @@ func TestCancelEndsARunThatWaitsForTheLastMachines(t *testing.T) {
 	playEachKindWithNewScript(t, func(w *world, kind members.Membership) {
 		w.addSidecar()
 		w.addTask(2, kind, members.Task{Version: "a"}, "head")
-		w.settle(3)
+		w.Settle(3)
 		w.task().Version = "b"
-		w.restart()
+		w.Restart()
 		w.cancel()
-		w.pass(3 * minute)
+		w.Pass(3 * minute)
 		w.expect(130, 3, 3)
 	})
 }
@@ -94,18 +94,18 @@ func TestCancelKeepsASuccessThatNobodyHasHeardOf(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			playEachKindWithNewScript(t, func(w *world, kind members.Membership) {
 				w.addTask(2, kind, members.Task{MaxRestarts: 3})
-				w.exit = func(m *machine) (int, bool) { return c.exit, m.age() >= 4*minute }
-				w.settle(2)
-				m := w.in("g-1")
-				w.stop()
-				w.pass(10 * minute)
-				m.cut = true
-				w.start()
+				w.Exit = func(m *machine) (int, bool) { return c.exit, m.Age() >= 4*minute }
+				w.Settle(2)
+				m := w.In("g-1")
+				w.Stop()
+				w.Pass(10 * minute)
+				m.Cut = true
+				w.Start()
 				w.cancel()
-				w.restart()
-				w.pass(c.cut)
-				m.cut = false
-				w.pass(5 * minute)
+				w.Restart()
+				w.Pass(c.cut)
+				m.Cut = false
+				w.Pass(5 * minute)
 				w.expect(c.want, 2, 2)
 			})
 		})

@@ -15,6 +15,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/memberworld"
 	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/members"
 	"github.com/swactor/provisioning/phonehome"
@@ -45,7 +46,7 @@ func (s *crashingStore) Commit(ctx context.Context, changes []provisioning.Recor
 	case s.at == 0 || s.commits < s.at:
 		return s.Store.Commit(ctx, changes)
 	case s.commits == s.at:
-		s.w.do(func() { s.w.routes = nil })
+		s.w.Do(func() { s.w.Routes = nil })
 		if s.lands {
 			return errors.Join(errCrashed, s.Store.Commit(ctx, changes))
 		}
@@ -71,33 +72,33 @@ var crashStories = map[string]crashStory{
 	// Rank 1 is done early. Then rank 0 fails once, so both start again.
 	"gang": {machines: 2, starts: 4, done: 2, failures: 1, setUp: func(w *world) {
 		w.addTask(2, members.Gang, members.Task{MaxRestarts: 1})
-		w.exit = func(m *machine) (int, bool) {
-			if m.is("g-1") {
-				return 0, m.age() > 10*second
+		w.Exit = func(m *machine) (int, bool) {
+			if m.Is("g-1") {
+				return 0, m.Age() > 10*second
 			}
-			return max(0, 2-m.starts), m.age() > 30*second
+			return max(0, 2-m.Starts), m.Age() > 30*second
 		}
 	}},
 	// The shares end in the order of their slots, and share 1 fails once.
 	"shares": {machines: 3, starts: 4, done: 3, failures: 1, setUp: func(w *world) {
 		w.addTask(3, "", members.Task{MaxRestarts: 1})
-		w.exit = func(m *machine) (int, bool) {
-			if m.is("g-1") && m.starts == 1 {
+		w.Exit = func(m *machine) (int, bool) {
+			if m.Is("g-1") && m.Starts == 1 {
 				return 1, true
 			}
-			return 0, m.age() > second+25*second*time.Duration(m.spec.Index)
+			return 0, m.Age() > second+25*second*time.Duration(m.Spec.Index)
 		}
 	}},
 	"sidecar": {machines: 3, starts: 3, done: 1, setUp: func(w *world) {
 		w.addSidecar()
 		w.addTask(2, members.Gang, members.Task{Leader: true}, "head")
-		w.exit = func(m *machine) (int, bool) { return 0, m.is("g-0") && m.age() > 30*second }
+		w.Exit = func(m *machine) (int, bool) { return 0, m.Is("g-0") && m.Age() > 30*second }
 	}},
 	// Share 1 fails on its first machine. The retry leaves share 0 alone.
 	"retry": {retries: true, machines: 3, starts: 3, done: 2, setUp: func(w *world) {
 		w.addTask(2, "", members.Task{})
-		w.exit = func(m *machine) (int, bool) {
-			if m.is("g-1") && len(w.machines) == 2 {
+		w.Exit = func(m *machine) (int, bool) {
+			if m.Is("g-1") && len(w.Machines) == 2 {
 				return 1, true
 			}
 			return 0, true
@@ -108,23 +109,23 @@ var crashStories = map[string]crashStory{
 // play runs the story with one crash, and returns how many commits the first process has made.
 func (c crashStory) play(t *testing.T, at int, lands bool) (commits int) {
 	play(t, func(w *world) {
-		store := &crashingStore{Store: w.config.Store, w: w, at: at, lands: lands}
-		w.config.Store = store
+		store := &crashingStore{Store: w.Config.Store, w: w, at: at, lands: lands}
+		w.Config.Store = store
 		c.setUp(w)
-		w.start()
+		w.Start()
 		store.mu.Lock()
 		store.armed = true
 		store.mu.Unlock()
 		restarted := false
 		for range 15 * 12 {
-			if w.pass(5 * second); store.hasCrashed() && !restarted {
-				w.stop()
-				w.config.Store, restarted = store.Store, true
-				w.start()
+			if w.Pass(5 * second); store.hasCrashed() && !restarted {
+				w.Stop()
+				w.Config.Store, restarted = store.Store, true
+				w.Start()
 			} else if r := w.result(); c.retries && r.Failure != "" {
-				ctx, cancel := context.WithTimeout(w.t.Context(), second)
-				if err := members.Retry(ctx, w.c, "g"); err != nil {
-					require.True(w.t, store.hasCrashed(), "%v", err)
+				ctx, cancel := context.WithTimeout(w.T.Context(), second)
+				if err := members.Retry(ctx, w.Controller, "g"); err != nil {
+					require.True(w.T, store.hasCrashed(), "%v", err)
 				}
 				cancel()
 			} else if r.Ended {
@@ -132,13 +133,13 @@ func (c crashStory) play(t *testing.T, at int, lands bool) (commits int) {
 			}
 		}
 		r := w.result()
-		assert.Equal(w.t, [3]any{true, c.done, c.failures}, [3]any{r.Ended, r.Done, r.Failures}, "ended, done, failures")
-		assert.Zero(w.t, w.cloud.LiveTotal(), "machines that are billed when the result says that none is")
+		assert.Equal(w.T, [3]any{true, c.done, c.failures}, [3]any{r.Ended, r.Done, r.Failures}, "ended, done, failures")
+		assert.Zero(w.T, w.Cloud.LiveTotal(), "machines that are billed when the result says that none is")
 
-		w.stop()
-		w.config.Store = store.Store
-		w.start()
-		w.pass(15 * second)
+		w.Stop()
+		w.Config.Store = store.Store
+		w.Start()
+		w.Pass(15 * second)
 		w.expect(0, c.machines, c.starts)
 		if commits = store.commits; at > 0 && !store.hasCrashed() {
 			commits = 0
@@ -171,32 +172,23 @@ func TestNoCrashRunsATaskAgainOrLeavesItBilled(t *testing.T) {
 func TestMachinesGoOnlyOnceTheResultIsStored(t *testing.T) {
 	for _, kind := range []members.Membership{"", members.Gang} {
 		play(t, func(w *world) {
-			store := w.config.Store.(*fakebackend.Store)
+			store := w.Config.Store.(*fakebackend.Store)
 			w.addTask(2, kind, members.Task{})
-			w.settle(2)
+			w.Settle(2)
 			store.Fail(assert.AnError)
-			w.exit = exitAtOnce(0)
-			w.pass(5 * minute)
-			require.Zero(w.t, w.working())
-			assert.False(w.t, w.result().Ended)
-			assert.Equal(w.t, 2, w.cloud.LiveTotal())
+			w.Exit = exitAtOnce(0)
+			w.Pass(5 * minute)
+			require.Zero(w.T, w.Working())
+			assert.False(w.T, w.result().Ended)
+			assert.Equal(w.T, 2, w.Cloud.LiveTotal())
 
-			w.stop() // and so forgets the exits
+			w.Stop() // and so forgets the exits
 			store.Fail(nil)
-			w.start()
-			w.pass(minute)
+			w.Start()
+			w.Pass(minute)
 			w.expect(0, 2, 2)
 		})
 	}
-}
-
-func (w *world) backUp() *fakebackend.Store {
-	backup := new(fakebackend.Store)
-	for record, err := range w.config.Store.Load(w.t.Context()) {
-		require.NoError(w.t, err)
-		require.NoError(w.t, backup.Commit(w.t.Context(), []provisioning.Record{record}))
-	}
-	return backup
 }
 
 func TestAKnownResultOutlastsAnOldStore(t *testing.T) {
@@ -205,26 +197,26 @@ func TestAKnownResultOutlastsAnOldStore(t *testing.T) {
 			play(t, func(w *world) {
 				w.addSidecar()
 				w.addTask(2, members.Gang, members.Task{}, "head")
-				w.settle(3)
-				backup := w.backUp()
+				w.Settle(3)
+				backup := w.BackUp()
 				if age == "empty" {
 					backup = new(fakebackend.Store)
 				}
-				w.exit = func(m *machine) (int, bool) { return 0, m.is("g") }
-				w.pass(2 * minute)
+				w.Exit = func(m *machine) (int, bool) { return 0, m.Is("g") }
+				w.Pass(2 * minute)
 				known := w.result()
-				require.True(w.t, known.Ended)
+				require.True(w.T, known.Ended)
 
-				w.stop()
-				w.config.Store, w.config.FirstAttempt, w.task().Known = backup, 100, known
-				w.start()
-				w.pass(5 * minute)
+				w.Stop()
+				w.Config.Store, w.Config.FirstAttempt, w.task().Known = backup, 100, known
+				w.Start()
+				w.Pass(5 * minute)
 				w.expect(0, 3, 3)
-				assert.Equal(w.t, known, w.result())
+				assert.Equal(w.T, known, w.result())
 
 				w.retry() // the result of the last run must not end this one
-				w.restart()
-				w.pass(5 * minute)
+				w.Restart()
+				w.Pass(5 * minute)
 				w.expect(0, 6, 6)
 			})
 		})
@@ -234,21 +226,21 @@ func TestAKnownResultOutlastsAnOldStore(t *testing.T) {
 func TestAResultIsKnownBeforeItsMachinesAreGone(t *testing.T) {
 	playEachKind(t, func(w *world, kind members.Membership) {
 		w.addTask(2, kind, members.Task{})
-		w.settle(2)
-		backup := w.backUp()
-		require.False(w.t, w.result().Over)
-		w.exit = exitAtOnce(0)
+		w.Settle(2)
+		backup := w.BackUp()
+		require.False(w.T, w.result().Over)
+		w.Exit = exitAtOnce(0)
 		for began := time.Now(); !w.result().Over && time.Since(began) < hour; {
-			w.pass(time.Second / 10)
+			w.Pass(time.Second / 10)
 		}
 		known := w.result()
-		require.Equal(w.t, [2]bool{true, false}, [2]bool{known.Over, known.Ended})
-		w.pass(2 * minute)
+		require.Equal(w.T, [2]bool{true, false}, [2]bool{known.Over, known.Ended})
+		w.Pass(2 * minute)
 
-		w.stop()
-		w.config.Store, w.config.FirstAttempt, w.task().Known = backup, 100, known
-		w.start()
-		w.pass(15 * minute)
+		w.Stop()
+		w.Config.Store, w.Config.FirstAttempt, w.task().Known = backup, 100, known
+		w.Start()
+		w.Pass(15 * minute)
 		w.expect(0, 2, 2)
 	})
 }
@@ -256,14 +248,14 @@ func TestAResultIsKnownBeforeItsMachinesAreGone(t *testing.T) {
 func TestAMemoThatCannotBeReadFailsTheTask(t *testing.T) {
 	play(t, func(w *world) {
 		w.addTask(1, "", members.Task{})
-		w.exit = exitAtOnce(0)
-		w.start()
-		w.pass(4 * minute)
-		require.NoError(w.t, w.c.SetMemos(w.t.Context(), provisioning.Record{Key: "members/g/task", Value: []byte("{")}))
-		w.restart()
-		w.pass(minute)
+		w.Exit = exitAtOnce(0)
+		w.Start()
+		w.Pass(4 * minute)
+		require.NoError(w.T, w.Controller.SetMemos(w.T.Context(), provisioning.Record{Key: "members/g/task", Value: []byte("{")}))
+		w.Restart()
+		w.Pass(minute)
 		w.expect(1, 1, 1)
-		assert.Contains(w.t, w.result().Failure, "cannot be read")
+		assert.Contains(w.T, w.result().Failure, "cannot be read")
 	})
 }
 
@@ -271,26 +263,26 @@ func TestAMemoThatCannotBeReadFailsTheTask(t *testing.T) {
 func TestAReplicaThatLeadsAgainHasTheResultOfTheOther(t *testing.T) {
 	play(t, func(w *world) {
 		w.addTask(2, members.Gang, members.Task{})
-		keeper, err := members.New(w.groups...)
-		require.NoError(w.t, err)
-		backend, err := phonehome.New(fakebackend.Lister{Backend: w.cloud}, home)
-		require.NoError(w.t, err)
-		config := w.config
+		keeper, err := members.New(w.Groups...)
+		require.NoError(w.T, err)
+		backend, err := phonehome.New(fakebackend.Lister{Backend: w.Cloud}, memberworld.Home)
+		require.NoError(w.T, err)
+		config := w.Config
 		config.Backend = backend
 		config = service.Safe(keeper.Configure(config))
 		lead := func() {
-			w.c, err = provisioning.NewController(config)
-			require.NoError(w.t, err)
-			assert.Zero(w.t, w.result())
-			go w.c.Run(w.t.Context())
-			w.pass(30 * second)
+			w.Controller, err = provisioning.NewController(config)
+			require.NoError(w.T, err)
+			assert.Zero(w.T, w.result())
+			go w.Controller.Run(w.T.Context())
+			w.Pass(30 * second)
 		}
 		lead()
-		require.Equal(w.t, 2, w.cloud.LiveTotal())
-		w.exit = exitAtOnce(0)
-		w.restart()
-		w.pass(4 * minute)
-		w.stop()
+		require.Equal(w.T, 2, w.Cloud.LiveTotal())
+		w.Exit = exitAtOnce(0)
+		w.Restart()
+		w.Pass(4 * minute)
+		w.Stop()
 		lead()
 		w.expect(0, 2, 2)
 	})

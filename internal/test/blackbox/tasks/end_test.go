@@ -12,6 +12,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/memberworld"
 	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/members"
 )
@@ -29,25 +30,25 @@ func playEachKind(t *testing.T, story func(*world, members.Membership)) {
 }
 
 func exitAtOnce(status int) func(*machine) (int, bool) {
-	return func(m *machine) (int, bool) { return status, m.is("g") }
+	return func(m *machine) (int, bool) { return status, m.Is("g") }
 }
 
 // taskGroup returns the group g, which the stories add last.
-func (w *world) taskGroup() *members.Group { return &w.groups[len(w.groups)-1] }
+func (w *world) taskGroup() *members.Group { return &w.Groups[len(w.Groups)-1] }
 func (w *world) task() *members.Task       { return w.taskGroup().Task }
 
 func (w *world) addSidecar() {
-	w.add("head", 1, "")
-	w.groups[len(w.groups)-1].Sidecar = true
+	w.Add("head", 1, "")
+	w.Groups[len(w.Groups)-1].Sidecar = true
 }
 
-func (w *world) retry() { require.NoError(w.t, members.Retry(w.t.Context(), w.c, "g")) }
+func (w *world) retry() { require.NoError(w.T, members.Retry(w.T.Context(), w.Controller, "g")) }
 
 // powerCycle reboots a machine that has the present script. A command that is done stays so.
 func (w *world) powerCycle(m *machine) {
-	w.do(func() {
-		if m.running || m.status != 0 {
-			m.running, m.health, m.exits, m.status, w.script.rebooted[m] = false, "", 0, 0, m.round
+	w.Do(func() {
+		if m.Running || m.Status != 0 {
+			m.Running, m.Health, m.Exits, m.Status, m.RebootedIn = false, "", 0, 0, m.Round
 		}
 	})
 }
@@ -56,48 +57,48 @@ func TestARankThatIsDoneDoesNotStopTheOthers(t *testing.T) {
 	withEachScript(t, func(w *world) {
 		w.addTask(2, members.Gang, members.Task{})
 		written := 0
-		w.exit = func(m *machine) (int, bool) {
-			if m.is("g-0") && m.age() >= 15*minute {
+		w.Exit = func(m *machine) (int, bool) {
+			if m.Is("g-0") && m.Age() >= 15*minute {
 				written++
 				return 0, true
 			}
-			return 0, m.is("g-1") && m.age() >= 12*minute
+			return 0, m.Is("g-1") && m.Age() >= 12*minute
 		}
-		w.start()
-		w.pass(16 * minute)
-		assert.Empty(w.t, members.Concerns(w.c, "g"), "a rank that is done is no concern")
-		w.pass(10 * minute)
-		assert.Equal(w.t, 1, written, "models written")
+		w.Start()
+		w.Pass(16 * minute)
+		assert.Empty(w.T, members.Concerns(w.Controller, "g"), "a rank that is done is no concern")
+		w.Pass(10 * minute)
+		assert.Equal(w.T, 1, written, "models written")
 		w.expect(0, 2, 2)
-		assert.Empty(w.t, members.Concerns(w.c, "g"))
-		assert.Empty(w.t, w.told)
+		assert.Empty(w.T, members.Concerns(w.Controller, "g"))
+		assert.Empty(w.T, w.Told)
 	})
 }
 
 func TestAFailedTaskCallsForAPerson(t *testing.T) {
 	playEachKind(t, func(w *world, kind members.Membership) {
 		w.addTask(1, kind, members.Task{})
-		w.exit = exitAtOnce(7)
-		w.start()
-		w.pass(4 * minute)
+		w.Exit = exitAtOnce(7)
+		w.Start()
+		w.Pass(4 * minute)
 		w.expect(7, 1, 1)
 		const failure = "g-0 has exited with status 7, and no restart is left (of 0)"
-		assert.Equal(w.t, []members.Concern{{Text: "The task g has failed: " + failure + ". Correct it, or retry it", NeedsPerson: true}}, members.Concerns(w.c, "g"))
-		assert.Contains(w.t, fmt.Sprint(w.told), failure)
+		assert.Equal(w.T, []members.Concern{{Text: "The task g has failed: " + failure + ". Correct it, or retry it", NeedsPerson: true}}, members.Concerns(w.Controller, "g"))
+		assert.Contains(w.T, fmt.Sprint(w.Told), failure)
 	})
 }
 
 func TestAFailureThatWaitsForAnExcuseIsNotSilent(t *testing.T) {
 	playEachKind(t, func(w *world, kind members.Membership) {
-		w.add("head", 1, "")
+		w.Add("head", 1, "")
 		w.addTask(1, kind, members.Task{}, "head")
-		w.settle(2)
-		w.exit = func(m *machine) (int, bool) { return 5, m.is("g") }
-		w.pass(minute)
-		assert.Contains(w.t, members.Concerns(w.c, "g"), members.Concern{Text: "g-0 has exited with status 5. That counts against the task g after 2m0s, " +
+		w.Settle(2)
+		w.Exit = func(m *machine) (int, bool) { return 5, m.Is("g") }
+		w.Pass(minute)
+		assert.Contains(w.T, members.Concerns(w.Controller, "g"), members.Concern{Text: "g-0 has exited with status 5. That counts against the task g after 2m0s, " +
 			"unless a needed group turns out to be the cause"})
-		w.pass(4 * minute)
-		assert.Equal(w.t, 5, w.result().Status)
+		w.Pass(4 * minute)
+		assert.Equal(w.T, 5, w.result().Status)
 	})
 }
 
@@ -117,24 +118,24 @@ func TestNothingOutsideItsVersionDisturbsATask(t *testing.T) {
 				if name == "a newer image for the same reference" {
 					w.task().Version = "as written"
 				}
-				w.settle(2)
-				change(w.config.Shape.Group("g"))
-				w.restart()
-				w.pass(5 * minute)
-				assert.Equal(w.t, [3]int{2, 2, 2}, [3]int{w.working(), len(w.machines), w.starts()})
-				explanation, _ := w.c.Explain("g-0")
-				assert.Contains(w.t, explanation.String(), "only new machines")
+				w.Settle(2)
+				change(w.Config.Shape.Group("g"))
+				w.Restart()
+				w.Pass(5 * minute)
+				assert.Equal(w.T, [3]int{2, 2, 2}, [3]int{w.Working(), len(w.Machines), w.starts()})
+				explanation, _ := w.Controller.Explain("g-0")
+				assert.Contains(w.T, explanation.String(), "only new machines")
 
-				w.exit = exitAtOnce(0)
-				w.pass(minute)
-				w.config.Shape.Group("g").Shape.InstanceType = "large"
-				w.restart()
-				w.pass(minute)
+				w.Exit = exitAtOnce(0)
+				w.Pass(minute)
+				w.Config.Shape.Group("g").Shape.InstanceType = "large"
+				w.Restart()
+				w.Pass(minute)
 				w.expect(0, 2, 2)
 				w.retry()
-				w.pass(4 * minute)
+				w.Pass(4 * minute)
 				w.expect(0, 4, 4)
-				assert.Equal(w.t, "large", w.machines[3].spec.Shape.InstanceType)
+				assert.Equal(w.T, "large", w.Machines[3].Spec.Shape.InstanceType)
 			})
 		})
 	}
@@ -144,19 +145,19 @@ func TestNothingOutsideItsVersionDisturbsATask(t *testing.T) {
 func TestAHaltOfAChangeOutsideTheVersionDoesNotFailTheTask(t *testing.T) {
 	play(t, func(w *world) {
 		w.addTask(2, "", members.Task{})
-		w.create = func(c fakebackend.Call) fakebackend.Outcome {
+		w.Create = func(c fakebackend.Call) fakebackend.Outcome {
 			if c.Spec.Shape.Zone != "" {
 				return fakebackend.InvalidSpec()
 			}
 			return fakebackend.OK()
 		}
-		w.settle(2)
-		require.NoError(w.t, w.c.Update(w.t.Context(), func(s *provisioning.ClusterShape) { s.Group("g").Shape.Zone = "typo" }))
-		w.take(w.in("g-0"))
-		w.pass(15 * minute)
-		require.NotZero(w.t, w.c.Driver().StatusOf("g").Halted)
-		w.exit = exitAtOnce(0)
-		w.pass(minute)
+		w.Settle(2)
+		require.NoError(w.T, w.Controller.Update(w.T.Context(), func(s *provisioning.ClusterShape) { s.Group("g").Shape.Zone = "typo" }))
+		w.Take(w.In("g-0"))
+		w.Pass(15 * minute)
+		require.NotZero(w.T, w.Controller.Driver().StatusOf("g").Halted)
+		w.Exit = exitAtOnce(0)
+		w.Pass(minute)
 		w.expect(0, 3, 3)
 	})
 }
@@ -164,14 +165,14 @@ func TestAHaltOfAChangeOutsideTheVersionDoesNotFailTheTask(t *testing.T) {
 func TestANewVersionEndsTheRunAndGetsNewMachines(t *testing.T) {
 	playEachKind(t, func(w *world, kind members.Membership) {
 		w.addTask(2, kind, members.Task{})
-		w.exit = func(m *machine) (int, bool) { return 0, m.spec.Boot.Env["A"] != "" }
-		w.settle(2)
+		w.Exit = func(m *machine) (int, bool) { return 0, m.Spec.Boot.Env["A"] != "" }
+		w.Settle(2)
 		for run := 1; run <= 2; run++ {
-			require.NoError(w.t, w.c.Update(w.t.Context(), func(s *provisioning.ClusterShape) {
+			require.NoError(w.T, w.Controller.Update(w.T.Context(), func(s *provisioning.ClusterShape) {
 				s.Group("g").Boot.Env = map[string]string{"A": fmt.Sprint(run)}
 			}))
-			assert.False(w.t, w.result().Ended, "that would be the result of the last version")
-			w.pass(5 * minute)
+			assert.False(w.T, w.result().Ended, "that would be the result of the last version")
+			w.Pass(5 * minute)
 			w.expect(0, 2+2*run, 2+2*run)
 		}
 	})
@@ -180,42 +181,42 @@ func TestANewVersionEndsTheRunAndGetsNewMachines(t *testing.T) {
 func TestARetryWaitsForTheMachinesOfTheLastRun(t *testing.T) {
 	playEachKind(t, func(w *world, kind members.Membership) {
 		w.addTask(2, kind, members.Task{Leader: true})
-		w.settle(2)
-		first := w.live("")
-		w.cloud.Script("g-1", provisioning.DestroyLease, fakebackend.Slow(100*second))
-		w.exit = func(m *machine) (int, bool) { return 0, m.is("g-0") }
-		w.pass(30 * second)
-		require.Equal(w.t, 1, w.cloud.LiveKey(first[0].key)+w.cloud.LiveKey(first[1].key))
+		w.Settle(2)
+		first := w.Live("")
+		w.Cloud.Script("g-1", provisioning.DestroyLease, fakebackend.Slow(100*second))
+		w.Exit = func(m *machine) (int, bool) { return 0, m.Is("g-0") }
+		w.Pass(30 * second)
+		require.Equal(w.T, 1, w.Cloud.LiveKey(first[0].Key)+w.Cloud.LiveKey(first[1].Key))
 		w.retry()
 		w.retry()
-		w.pass(30 * second)
-		assert.Len(w.t, w.machines, 2)
-		assert.Contains(w.t, fmt.Sprint(members.Concerns(w.c, "g")), "once the machines of its last run are gone")
-		w.pass(5 * minute)
+		w.Pass(30 * second)
+		assert.Len(w.T, w.Machines, 2)
+		assert.Contains(w.T, fmt.Sprint(members.Concerns(w.Controller, "g")), "once the machines of its last run are gone")
+		w.Pass(5 * minute)
 		w.expect(0, 4, 4)
 	})
 }
 
 func TestAResultOutlastsItsGroup(t *testing.T) {
 	absences := map[string]func(*world){
-		"a count of 0": func(w *world) { w.taskGroup().Count, w.config.Shape.Group("g").Count = 0, 0 },
-		"a removal":    func(w *world) { w.groups, w.config.Shape.Groups = nil, []provisioning.NodeGroupSpec{} },
-		"no task":      func(w *world) { *w.taskGroup(), w.config.Shape.Group("g").Count = members.Group{ID: "g"}, 0 },
+		"a count of 0": func(w *world) { w.taskGroup().Count, w.Config.Shape.Group("g").Count = 0, 0 },
+		"a removal":    func(w *world) { w.Groups, w.Config.Shape.Groups = nil, []provisioning.NodeGroupSpec{} },
+		"no task":      func(w *world) { *w.taskGroup(), w.Config.Shape.Group("g").Count = members.Group{ID: "g"}, 0 },
 	}
 	for name, leave := range absences {
 		t.Run(name, func(t *testing.T) {
 			playEachKind(t, func(w *world, kind members.Membership) {
 				w.addTask(2, kind, members.Task{})
-				w.exit = exitAtOnce(0)
-				w.start()
-				w.pass(3 * minute)
+				w.Exit = exitAtOnce(0)
+				w.Start()
+				w.Pass(3 * minute)
 				leave(w)
-				w.restart()
-				w.pass(minute)
-				w.groups, w.config.Shape.Groups = nil, nil
+				w.Restart()
+				w.Pass(minute)
+				w.Groups, w.Config.Shape.Groups = nil, nil
 				w.addTask(2, kind, members.Task{})
-				w.restart()
-				w.pass(minute)
+				w.Restart()
+				w.Pass(minute)
 				w.expect(0, 2, 2)
 			})
 		})
@@ -225,13 +226,13 @@ func TestAResultOutlastsItsGroup(t *testing.T) {
 func TestSharesGoOnAfterACountOf0(t *testing.T) {
 	play(t, func(w *world) {
 		w.addTask(2, "", members.Task{})
-		w.exit = func(m *machine) (int, bool) { return 0, m.is("g-0") || len(w.machines) > 2 }
-		w.settle(1)
+		w.Exit = func(m *machine) (int, bool) { return 0, m.Is("g-0") || len(w.Machines) > 2 }
+		w.Settle(1)
 		for _, count := range []int{0, 2} {
-			w.taskGroup().Count, w.config.Shape.Group("g").Count = count, count
-			w.restart()
-			w.pass(4 * minute)
-			assert.Zero(w.t, w.cloud.LiveTotal())
+			w.taskGroup().Count, w.Config.Shape.Group("g").Count = count, count
+			w.Restart()
+			w.Pass(4 * minute)
+			assert.Zero(w.T, w.Cloud.LiveTotal())
 		}
 		w.expect(0, 3, 3)
 	})
@@ -241,20 +242,20 @@ func TestAGroupBecomesATaskAndBack(t *testing.T) {
 	for image, machines := range map[string]int{"v1": 2, "v2": 4} { // with other work, its machines cannot count
 		t.Run(image, func(t *testing.T) {
 			playEachKind(t, func(w *world, kind members.Membership) {
-				w.add("g", 2, kind)
-				w.settle(2)
-				w.taskGroup().Task, w.config.Shape.Group("g").Shape.Image = &members.Task{}, image
-				w.restart()
-				w.pass(4 * minute)
-				w.exit = exitAtOnce(0)
-				w.pass(minute)
+				w.Add("g", 2, kind)
+				w.Settle(2)
+				w.taskGroup().Task, w.Config.Shape.Group("g").Shape.Image = &members.Task{}, image
+				w.Restart()
+				w.Pass(4 * minute)
+				w.Exit = exitAtOnce(0)
+				w.Pass(minute)
 				w.expect(0, machines, machines)
 
-				w.taskGroup().Task, w.exit = nil, func(*machine) (int, bool) { return 0, false }
-				w.restart()
-				w.pass(4 * minute)
-				assert.Equal(w.t, 2, w.working())
-				assert.Zero(w.t, w.result())
+				w.taskGroup().Task, w.Exit = nil, func(*machine) (int, bool) { return 0, false }
+				w.Restart()
+				w.Pass(4 * minute)
+				assert.Equal(w.T, 2, w.Working())
+				assert.Zero(w.T, w.result())
 			})
 		})
 	}
@@ -263,13 +264,13 @@ func TestAGroupBecomesATaskAndBack(t *testing.T) {
 func TestATaskEndsDuringAPause(t *testing.T) {
 	playEachKind(t, func(w *world, kind members.Membership) {
 		w.addTask(2, kind, members.Task{})
-		w.settle(2)
-		require.NoError(w.t, w.c.PauseAll(w.t.Context()))
-		w.exit = exitAtOnce(0)
-		w.pass(3 * minute)
-		assert.Equal(w.t, [3]any{false, 2, 2}, [3]any{w.result().Ended, w.result().Done, w.cloud.LiveTotal()})
-		require.NoError(w.t, w.c.Pause(w.t.Context()))
-		w.pass(minute)
+		w.Settle(2)
+		require.NoError(w.T, w.Controller.PauseAll(w.T.Context()))
+		w.Exit = exitAtOnce(0)
+		w.Pass(3 * minute)
+		assert.Equal(w.T, [3]any{false, 2, 2}, [3]any{w.result().Ended, w.result().Done, w.Cloud.LiveTotal()})
+		require.NoError(w.T, w.Controller.Pause(w.T.Context()))
+		w.Pass(minute)
 		w.expect(0, 2, 2)
 	})
 }
@@ -279,11 +280,11 @@ func TestATeardownIsNoResult(t *testing.T) {
 		play(t, func(w *world) {
 			w.addSidecar()
 			w.addTask(2, members.Gang, members.Task{}, "head")
-			w.settle(3)
-			w.exit = func(m *machine) (int, bool) { return 0, finishes && m.is("g") }
-			w.pass(minute)
-			require.NoError(w.t, w.c.Teardown(w.t.Context()))
-			assert.Equal(w.t, [2]any{finishes, 0}, [2]any{w.result().Ended, w.cloud.LiveTotal()})
+			w.Settle(3)
+			w.Exit = func(m *machine) (int, bool) { return 0, finishes && m.Is("g") }
+			w.Pass(minute)
+			require.NoError(w.T, w.Controller.Teardown(w.T.Context()))
+			assert.Equal(w.T, [2]any{finishes, 0}, [2]any{w.result().Ended, w.Cloud.LiveTotal()})
 			w.requireHeadWentLast()
 		})
 	}
@@ -291,14 +292,14 @@ func TestATeardownIsNoResult(t *testing.T) {
 
 func (w *world) requireHeadWentLast() {
 	var head, others time.Time
-	for _, m := range w.machines {
-		if m.is("head") {
-			head = m.termAt
-		} else if m.termAt.After(others) {
-			others = m.termAt
+	for _, m := range w.Machines {
+		if m.Is("head") {
+			head = m.TermAt
+		} else if m.TermAt.After(others) {
+			others = m.TermAt
 		}
 	}
-	require.True(w.t, head.After(others), "the head was stopped at %v, and the last of the others at %v", head, others)
+	require.True(w.T, head.After(others), "the head was stopped at %v, and the last of the others at %v", head, others)
 }
 
 func TestASidecarStaysForEachGroupThatNeedsIt(t *testing.T) {
@@ -306,16 +307,16 @@ func TestASidecarStaysForEachGroupThatNeedsIt(t *testing.T) {
 		t.Run(other, func(t *testing.T) {
 			play(t, func(w *world) {
 				w.addSidecar()
-				if w.add("other", 1, "", "head"); other == "a task" {
-					w.groups[1].Task = &members.Task{}
+				if w.Add("other", 1, "", "head"); other == "a task" {
+					w.Groups[1].Task = &members.Task{}
 				}
 				w.addTask(1, "", members.Task{}, "head")
-				w.exit = exitAtOnce(0)
-				w.settle(2)
-				assert.True(w.t, w.result().Ended)
-				w.config.Shape.Group("other").Count = 0
-				w.restart()
-				w.pass(minute)
+				w.Exit = exitAtOnce(0)
+				w.Settle(2)
+				assert.True(w.T, w.result().Ended)
+				w.Config.Shape.Group("other").Count = 0
+				w.Restart()
+				w.Pass(minute)
 				w.expect(0, 3, 3)
 				w.requireHeadWentLast()
 			})
@@ -327,42 +328,42 @@ func TestSharesDoNotStayBilledForAHeadThatNeverWorks(t *testing.T) {
 	play(t, func(w *world) {
 		w.addSidecar()
 		w.addTask(2, "", members.Task{}, "head")
-		w.healthy = func(*machine) bool { return false }
-		w.exit = exitAtOnce(0)
-		w.start()
-		w.pass(35 * minute)
-		assert.Empty(w.t, w.live("g"))
-		assert.Contains(w.t, fmt.Sprint(members.Concerns(w.c, "g")), "waits for head")
-		w.healthy = func(*machine) bool { return true }
-		w.pass(6 * minute)
-		assert.Equal(w.t, [2]any{true, 2}, [2]any{w.result().Ended, w.result().Done})
+		w.Healthy = func(*machine) bool { return false }
+		w.Exit = exitAtOnce(0)
+		w.Start()
+		w.Pass(35 * minute)
+		assert.Empty(w.T, w.Live("g"))
+		assert.Contains(w.T, fmt.Sprint(members.Concerns(w.Controller, "g")), "waits for head")
+		w.Healthy = func(*machine) bool { return true }
+		w.Pass(6 * minute)
+		assert.Equal(w.T, [2]any{true, 2}, [2]any{w.result().Ended, w.result().Done})
 	})
 }
 
 func TestARebootCostsNoRestartAndUndoesNothing(t *testing.T) {
 	playEachKind(t, func(w *world, kind members.Membership) {
 		w.addTask(2, kind, members.Task{})
-		w.exit = func(m *machine) (int, bool) {
-			isAbandoned := kind == members.Gang && w.script.rebooted[w.in("g-0")] == m.round
+		w.Exit = func(m *machine) (int, bool) {
+			isAbandoned := kind == members.Gang && w.In("g-0").RebootedIn == m.Round
 			return 1, isAbandoned
 		}
-		w.settle(2)
+		w.Settle(2)
 		for range 4 {
-			w.powerCycle(w.in("g-0"))
-			w.restart()
-			w.pass(minute)
-			require.Equal(w.t, 2, w.working())
+			w.powerCycle(w.In("g-0"))
+			w.Restart()
+			w.Pass(minute)
+			require.Equal(w.T, 2, w.Working())
 		}
-		early, starts := w.in("g-1"), w.starts()
-		w.exit = func(m *machine) (int, bool) { return 0, m == early }
-		w.pass(10 * second)
+		early, starts := w.In("g-1"), w.starts()
+		w.Exit = func(m *machine) (int, bool) { return 0, m == early }
+		w.Pass(10 * second)
 		w.powerCycle(early)
-		w.restart()
-		w.pass(minute)
-		w.exit = exitAtOnce(0)
-		w.pass(minute)
+		w.Restart()
+		w.Pass(minute)
+		w.Exit = exitAtOnce(0)
+		w.Pass(minute)
 		w.expect(0, 2, starts)
-		assert.Zero(w.t, w.result().Failures)
+		assert.Zero(w.T, w.result().Failures)
 	})
 }
 
@@ -374,37 +375,39 @@ func TestFiveLostTriesInARowFailATask(t *testing.T) {
 		fails    bool
 	}{
 		"reboots":                   {(*world).powerCycle, false, true},
-		"the machine hangs":         {func(w *world, m *machine) { w.do(func() { m.off = true }) }, true, true},
+		"the machine hangs":         {func(w *world, m *machine) { w.Do(func() { m.Off = true }) }, true, true},
 		"its script is killed":      {(*world).killScript, false, true},
 		"a spot machine shuts down": {(*world).killScript, true, false},
-		"the provider takes it":     {(*world).take, false, false},
-		"an operator retires it":    {func(w *world, m *machine) { require.NoError(w.t, w.c.Retire(w.t.Context(), m.key, "")) }, false, false},
+		"the provider takes it":     {(*world).Take, false, false},
+		"an operator retires it":    {func(w *world, m *machine) { require.NoError(w.T, w.Controller.Retire(w.T.Context(), m.Key, "")) }, false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			playEachKind(t, func(w *world, kind members.Membership) {
 				w.addTask(1, kind, members.Task{})
-				w.config.Shape.Group("g").Shape.Interruptible = c.isSpot
-				w.config.Shape.Group("g").Health.ToleranceSeconds = 180
-				w.start()
+				w.Config.Shape.Group("g").Shape.Interruptible = c.isSpot
+				w.Config.Shape.Group("g").Health.ToleranceSeconds = 180
+				w.Start()
 				for tries := 1; tries <= 5; tries++ {
 					w.awaitStart(tries)
-					w.restart()
-					w.pass(10 * second)
-					c.accident(w, w.in("g"))
+					w.Restart()
+					w.Pass(10 * second)
+					c.accident(w, w.In("g"))
 				}
 				if !c.fails {
 					w.awaitStart(6)
 					return
 				}
-				w.pass(15 * minute)
-				w.expect(1, len(w.machines), 5)
-				assert.Contains(w.t, w.result().Failure, "5 tries in a row are lost")
+				w.Pass(15 * minute)
+				w.expect(1, len(w.Machines), 5)
+				assert.Contains(w.T, w.result().Failure, "5 tries in a row are lost")
 			})
 		})
 	}
 }
 
-func (w *world) killScript(m *machine) { w.do(func() { m.state, m.running = "ended", false }) }
+func (w *world) killScript(m *machine) {
+	w.Do(func() { m.State, m.Running = memberworld.Ended, false })
+}
 
 // A job that ends with poweroff never gets to report its success.
 // On a spot machine, that passes as a preemption unless it happens within minutes.
@@ -418,29 +421,29 @@ func TestOnlySpotMachinesThatHaveLastedMayEndWithoutLimit(t *testing.T) {
 	}{{false, 11 * minute, 12, true}, {true, minute, 20, true}, {true, 11 * minute, 20, false}} {
 		play(t, func(w *world) {
 			w.addTask(1, "", members.Task{})
-			w.config.Shape.Group("g").Shape.Interruptible, w.config.Retry.MaxRestartDelay = c.isSpot, minute
-			w.start()
+			w.Config.Shape.Group("g").Shape.Interruptible, w.Config.Retry.MaxRestartDelay = c.isSpot, minute
+			w.Start()
 			for tries := 1; tries <= c.tries; tries++ {
 				w.awaitStart(tries)
-				w.pass(c.lasts)
-				m := w.in("g")
-				w.do(func() { m.off = true })
-				w.cloud.Kill(m.key.Node)
+				w.Pass(c.lasts)
+				m := w.In("g")
+				w.Do(func() { m.Off = true })
+				w.Cloud.Kill(m.Key.Node)
 			}
 			if !c.fails {
 				w.awaitStart(c.tries + 1)
 				return
 			}
-			w.pass(10 * minute)
-			w.expect(1, len(w.machines), c.tries)
+			w.Pass(10 * minute)
+			w.expect(1, len(w.Machines), c.tries)
 		})
 	}
 }
 
 // awaitStart returns once the commands have started that often, and the last one has passed a check.
 func (w *world) awaitStart(starts int) {
-	for began := time.Now(); w.starts() < starts || w.working() == 0; w.pass(5 * second) {
-		require.Less(w.t, time.Since(began), hour, "start %d; %+v", starts, w.result())
+	for began := time.Now(); w.starts() < starts || w.Working() == 0; w.Pass(5 * second) {
+		require.Less(w.T, time.Since(began), hour, "start %d; %+v", starts, w.result())
 	}
 }
 
@@ -449,22 +452,22 @@ func TestAFirstImageThatNeverBootsFailsTheTask(t *testing.T) {
 		t.Run(fmt.Sprint(count), func(t *testing.T) {
 			playEachKind(t, func(w *world, kind members.Membership) {
 				w.addTask(count, kind, members.Task{})
-				w.config.Retry.BootstrapTimeout = 5 * minute
-				w.start()
-				for began := time.Now(); !w.result().Ended && time.Since(began) < hour; w.pass(minute) {
-					w.do(func() {
-						for _, m := range w.machines {
-							m.off = true
+				w.Config.Retry.BootstrapTimeout = 5 * minute
+				w.Start()
+				for began := time.Now(); !w.result().Ended && time.Since(began) < hour; w.Pass(minute) {
+					w.Do(func() {
+						for _, m := range w.Machines {
+							m.Off = true
 						}
 					})
 					if time.Since(began)%(10*minute) == 0 {
-						w.restart()
+						w.Restart()
 					}
 				}
-				w.expect(1, len(w.machines), 0)
-				assert.Contains(w.t, w.result().Failure, "none of its machines has come up")
-				assert.GreaterOrEqual(w.t, len(w.machines), machines)
-				assert.LessOrEqual(w.t, len(w.machines), machines+count, "a slot may rent again before the keeper has seen its failure")
+				w.expect(1, len(w.Machines), 0)
+				assert.Contains(w.T, w.result().Failure, "none of its machines has come up")
+				assert.GreaterOrEqual(w.T, len(w.Machines), machines)
+				assert.LessOrEqual(w.T, len(w.Machines), machines+count, "a slot may rent again before the keeper has seen its failure")
 			})
 		})
 	}
@@ -473,24 +476,24 @@ func TestAFirstImageThatNeverBootsFailsTheTask(t *testing.T) {
 func TestATaskFailsIfItsCommandNeverPassesACheck(t *testing.T) {
 	playEachKind(t, func(w *world, kind members.Membership) {
 		w.addTask(3, kind, members.Task{})
-		w.config.Retry.BootstrapTimeout = 5 * minute
-		w.healthy = func(*machine) bool { return false }
-		w.start()
-		w.pass(15 * minute)
-		w.expect(1, len(w.machines), 3)
+		w.Config.Retry.BootstrapTimeout = 5 * minute
+		w.Healthy = func(*machine) bool { return false }
+		w.Start()
+		w.Pass(15 * minute)
+		w.expect(1, len(w.Machines), 3)
 	})
 }
 
 func TestADrainThatHasBegunEarlierEndsSoonAfterTheTask(t *testing.T) {
 	play(t, func(w *world) {
 		w.addTask(1, "", members.Task{MaxDuration: 10 * minute})
-		w.settle(1)
-		m := w.in("g")
-		w.do(func() { m.ignoresTerm = true })
-		require.NoError(w.t, w.c.Retire(w.t.Context(), m.key, ""))
-		w.pass(5 * minute)
-		require.Equal(w.t, 1, w.cloud.LiveTotal())
-		w.pass(3 * minute)
+		w.Settle(1)
+		m := w.In("g")
+		w.Do(func() { m.IgnoresTerm = true })
+		require.NoError(w.T, w.Controller.Retire(w.T.Context(), m.Key, ""))
+		w.Pass(5 * minute)
+		require.Equal(w.T, 1, w.Cloud.LiveTotal())
+		w.Pass(3 * minute)
 		w.expect(124, 1, 1)
 	})
 }
@@ -501,22 +504,22 @@ func TestATaskFailsIfTheProviderAcceptsNoneOfItsSpecs(t *testing.T) {
 			playEachKind(t, func(w *world, kind members.Membership) {
 				w.addTask(4, kind, members.Task{})
 				for _, zone := range zones {
-					c := &w.config.Shape.Group("g").Capacity
+					c := &w.Config.Shape.Group("g").Capacity
 					c.Alternatives = append(c.Alternatives, provisioning.Alternative{Name: zone, Shape: provisioning.NodeShape{Zone: zone}})
 				}
-				w.create = func(c fakebackend.Call) fakebackend.Outcome {
+				w.Create = func(c fakebackend.Call) fakebackend.Outcome {
 					if c.Spec.Shape.Zone == "good" {
 						return fakebackend.OK()
 					}
 					return fakebackend.InvalidSpec()
 				}
-				w.exit = exitAtOnce(0)
-				w.start()
-				if w.pass(15 * minute); len(w.machines) > 0 {
+				w.Exit = exitAtOnce(0)
+				w.Start()
+				if w.Pass(15 * minute); len(w.Machines) > 0 {
 					w.expect(0, 4, 4)
 				} else {
 					w.expect(1, 0, 0)
-					assert.NotContains(w.t, zones, "good")
+					assert.NotContains(w.T, zones, "good")
 				}
 			})
 		})
@@ -527,13 +530,13 @@ func TestEachOfManySharesGivesItsMachineBackWhenItIsDone(t *testing.T) {
 	count := verify.Target(1000, 100)
 	play(t, func(w *world) {
 		w.addTask(count, "", members.Task{})
-		w.exit = func(m *machine) (int, bool) { return 0, m.spec.Index < count/2 || m.age() > 2*minute }
-		w.start()
-		w.pass(3*minute + 30*second)
-		require.Equal(w.t, [2]int{count / 2, count / 2}, [2]int{w.cloud.LiveTotal(), w.working()}, "the higher slots still work")
-		w.restart()
-		w.pass(2 * minute)
+		w.Exit = func(m *machine) (int, bool) { return 0, m.Spec.Index < count/2 || m.Age() > 2*minute }
+		w.Start()
+		w.Pass(3*minute + 30*second)
+		require.Equal(w.T, [2]int{count / 2, count / 2}, [2]int{w.Cloud.LiveTotal(), w.Working()}, "the higher slots still work")
+		w.Restart()
+		w.Pass(2 * minute)
 		w.expect(0, count, count)
-		verify.Exactly(w.t, "shares that are done", w.result().Done, count)
+		verify.Exactly(w.T, "shares that are done", w.result().Done, count)
 	})
 }

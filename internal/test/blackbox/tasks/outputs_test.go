@@ -24,7 +24,7 @@ func withJob(t *testing.T, task members.Task, story func(*world)) {
 				task.Outputs = filepath.Join(t.TempDir(), "results")
 				w.addTask(2, kind, task)
 				w.setProgram("g", "v1", "check")
-				w.exit = func(m *machine) (int, bool) { return 0, m.age() >= 2*minute }
+				w.Exit = func(m *machine) (int, bool) { return 0, m.Age() >= 2*minute }
 				story(w)
 			})
 		})
@@ -33,8 +33,8 @@ func withJob(t *testing.T, task members.Task, story func(*world)) {
 
 // delivered counts the files of the task whose run, slot and name match a pattern.
 func (w *world) delivered(pattern string) int {
-	files, err := filepath.Glob(filepath.Join(w.groups[0].Task.Outputs, "g", pattern))
-	require.NoError(w.t, err)
+	files, err := filepath.Glob(filepath.Join(w.Groups[0].Task.Outputs, "g", pattern))
+	require.NoError(w.T, err)
 	return len(files)
 }
 
@@ -49,28 +49,28 @@ func TestEveryEndDelivers(t *testing.T) {
 		"the success of a leader": {task: members.Task{Leader: true}},
 		"its failure":             {task: members.Task{Leader: true}, exit: 3, status: 3},
 		"the deadline":            {exit: -1, status: 124},
-		"a hang":                  {exit: -1, status: 124, act: func(w *world) { w.do(func() { w.healthy = func(*machine) bool { return false } }) }},
+		"a hang":                  {exit: -1, status: 124, act: func(w *world) { w.Do(func() { w.Healthy = func(*machine) bool { return false } }) }},
 		"a drain and a restart": {exit: -1, status: 124, act: func(w *world) {
-			_, err := w.c.Replace("g-1", "")
-			require.NoError(w.t, err)
-			w.pass(5 * second)
-			w.restart()
+			_, err := w.Controller.Replace("g-1", "")
+			require.NoError(w.T, err)
+			w.Pass(5 * second)
+			w.Restart()
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			end.task.MaxDuration = 8 * minute
 			withJob(t, end.task, func(w *world) {
-				w.exit = func(m *machine) (int, bool) { return end.exit, end.exit >= 0 && m.is("g-0") && m.age() >= 2*minute }
-				w.start()
-				if w.pass(3 * minute); end.act != nil {
+				w.Exit = func(m *machine) (int, bool) { return end.exit, end.exit >= 0 && m.Is("g-0") && m.Age() >= 2*minute }
+				w.Start()
+				if w.Pass(3 * minute); end.act != nil {
 					end.act(w)
 				}
 				for i := 0; i < 100 && !w.result().Over; i++ {
-					w.pass(5 * second)
+					w.Pass(5 * second)
 				}
-				assert.Equal(w.t, w.starts(), w.delivered("latest/*/v1-*"))
-				w.pass(2 * minute)
-				w.expect(end.status, len(w.machines), max(2, w.starts()))
+				assert.Equal(w.T, w.starts(), w.delivered("latest/*/v1-*"))
+				w.Pass(2 * minute)
+				w.expect(end.status, len(w.Machines), max(2, w.starts()))
 			})
 		})
 	}
@@ -79,81 +79,81 @@ func TestEveryEndDelivers(t *testing.T) {
 func TestAJobThatWasNeverHealthyDelivers(t *testing.T) {
 	withJob(t, members.Task{MaxDuration: 3 * minute}, func(w *world) {
 		w.setProgram("g", "v1", "broken")
-		w.start()
-		w.pass(5 * minute)
+		w.Start()
+		w.Pass(5 * minute)
 		w.expect(124, 2, 2)
-		assert.Equal(w.t, 2, w.delivered("latest/*/v1-*"))
+		assert.Equal(w.T, 2, w.delivered("latest/*/v1-*"))
 	})
 }
 
 func TestATeardownDelivers(t *testing.T) {
 	withJob(t, members.Task{KeepFor: hour}, func(w *world) {
-		w.start()
-		w.pass(3 * minute)
-		go func() { assert.NoError(w.t, w.c.Teardown(w.t.Context())) }()
-		w.pass(2 * minute)
-		assert.Empty(w.t, w.live(""))
-		assert.Equal(w.t, 2, w.delivered("latest/*/v1-*"))
+		w.Start()
+		w.Pass(3 * minute)
+		go func() { assert.NoError(w.T, w.Controller.Teardown(w.T.Context())) }()
+		w.Pass(2 * minute)
+		assert.Empty(w.T, w.Live(""))
+		assert.Equal(w.T, 2, w.delivered("latest/*/v1-*"))
 	})
 }
 
 func TestASuccessWaitsForItsOutputs(t *testing.T) {
 	withJob(t, members.Task{MaxDuration: 6 * minute}, func(w *world) {
-		dir := w.groups[0].Task.Outputs
-		require.NoError(w.t, os.WriteFile(dir, nil, 0o600))
-		w.start()
-		w.pass(8 * minute)
+		dir := w.Groups[0].Task.Outputs
+		require.NoError(w.T, os.WriteFile(dir, nil, 0o600))
+		w.Start()
+		w.Pass(8 * minute)
 		w.expectCall("cannot deliver its outputs")
-		require.False(w.t, w.result().Over)
-		require.NoError(w.t, os.Remove(dir))
-		w.pass(2 * minute)
+		require.False(w.T, w.result().Over)
+		require.NoError(w.T, os.Remove(dir))
+		w.Pass(2 * minute)
 		w.expect(0, 2, 2)
-		assert.DirExists(w.t, filepath.Join(w.result().Outputs, "1"))
+		assert.DirExists(w.T, filepath.Join(w.result().Outputs, "1"))
 	})
 }
 
 func TestADeadMachineIsNotAwaitedForEver(t *testing.T) {
 	verify.Slow(t)
 	withJob(t, members.Task{MaxDuration: 4 * minute}, func(w *world) {
-		w.start()
-		w.pass(3 * minute)
-		w.do(func() { w.in("g-1").off = true })
-		w.pass(16 * minute)
+		w.Start()
+		w.Pass(3 * minute)
+		w.Do(func() { w.In("g-1").Off = true })
+		w.Pass(16 * minute)
 		w.expect(124, 2, 2)
 	})
 }
 
 func TestKeptMachinesRunTheNextProgram(t *testing.T) {
 	withJob(t, members.Task{KeepFor: 3 * minute}, func(w *world) {
-		w.start()
-		w.pass(5 * minute)
-		require.NotZero(w.t, w.result().IdleUntil)
+		w.Start()
+		w.Pass(5 * minute)
+		require.NotZero(w.T, w.result().IdleUntil)
 		w.deploy("v2", "check", minute)
-		require.False(w.t, w.result().Over)
+		require.False(w.T, w.result().Over)
 		w.deploy("v3", "check", 3*minute)
-		require.NoError(w.t, members.Retry(w.t.Context(), w.c, "g"))
-		w.pass(7 * minute)
+		require.NoError(w.T, members.Retry(w.T.Context(), w.Controller, "g"))
+		w.Pass(7 * minute)
 		w.expectRan("g", "v1 v2 v3 v3", "v1 v2 v3 v3")
 		w.expect(0, 2, 8)
-		assert.Equal(w.t, [3]int{4, 8, 2}, [3]int{w.delivered("2*"), w.delivered("2*/*/v*"), w.delivered("latest/*/v*")})
+		assert.Equal(w.T, [3]int{4, 8, 2}, [3]int{w.delivered("2*"), w.delivered("2*/*/v*"), w.delivered("latest/*/v*")})
 	})
 }
 
 func TestARetryCompletesTheDirectory(t *testing.T) {
 	withJob(t, members.Task{}, func(w *world) {
-		w.exit = func(m *machine) (int, bool) {
-			if m.is("g-1") && len(w.machines) == 2 {
+		w.Exit = func(m *machine) (int, bool) {
+			if m.Is("g-1") && len(w.Machines) == 2 {
 				return 1, true
 			}
 			return 0, true
 		}
-		w.start()
-		w.pass(4 * minute)
-		require.Equal(w.t, 1, w.result().Status)
-		require.NoError(w.t, members.Retry(w.t.Context(), w.c, "g"))
-		w.pass(4 * minute)
-		require.True(w.t, w.result().Ended && w.result().Status == 0, w.result())
-		assert.Equal(w.t, 2, w.delivered("latest/[01]"))
+		w.Start()
+		w.Pass(4 * minute)
+		require.Equal(w.T, 1, w.result().Status)
+		require.NoError(w.T, members.Retry(w.T.Context(), w.Controller, "g"))
+		w.Pass(4 * minute)
+		require.True(w.T, w.result().Ended && w.result().Status == 0, w.result())
+		assert.Equal(w.T, 2, w.delivered("latest/[01]"))
 	})
 }
 
@@ -162,46 +162,46 @@ func TestTheProgramOfASidecarWaitsForTheRun(t *testing.T) {
 	withJob(t, members.Task{}, func(w *world) {
 		w.addSidecar()
 		w.setProgram("head", "v1", "check")
-		w.groups[0].Needs = []provisioning.NodeGroupID{"head"}
-		w.exit = func(*machine) (int, bool) { return 0, false }
-		w.settle(3)
+		w.Groups[0].Needs = []provisioning.NodeGroupID{"head"}
+		w.Exit = func(*machine) (int, bool) { return 0, false }
+		w.Settle(3)
 		w.setProgram("head", "v2", "check")
 		w.deploy("v1", "check", 3*minute)
 		w.expectRan("head", "v1")
 		w.deploy("v2", "check", 3*minute)
 		w.expectRan("head", "v1 v2")
 		w.expectRan("g", "v1 v2", "v1 v2")
-		assert.Greater(w.t, w.in("head").age()-w.in("g").age(), 30*second)
+		assert.Greater(w.T, w.In("head").Age()-w.In("g").Age(), 30*second)
 	})
 }
 
 func TestATeardownCallsAPersonForOutputs(t *testing.T) {
 	withJob(t, members.Task{}, func(w *world) {
-		require.NoError(w.t, os.WriteFile(w.groups[0].Task.Outputs, nil, 0o600))
-		w.exit = func(*machine) (int, bool) { return 0, true }
-		w.start()
-		w.pass(3 * minute)
-		require.NoError(w.t, w.c.Driver().Teardown(w.t.Context()))
-		w.pass(minute)
+		require.NoError(w.T, os.WriteFile(w.Groups[0].Task.Outputs, nil, 0o600))
+		w.Exit = func(*machine) (int, bool) { return 0, true }
+		w.Start()
+		w.Pass(3 * minute)
+		require.NoError(w.T, w.Controller.Driver().Teardown(w.T.Context()))
+		w.Pass(minute)
 		w.expectCall("cannot deliver its outputs")
-		assert.Len(w.t, w.live(""), 2)
+		assert.Len(w.T, w.Live(""), 2)
 	})
 }
 
 func TestARestoreStopsNoRunOnKeptMachines(t *testing.T) {
 	withJob(t, members.Task{KeepFor: 2 * minute}, func(w *world) {
-		w.start()
-		w.pass(6 * minute)
-		backup := w.backUp()
-		require.NoError(w.t, members.Retry(w.t.Context(), w.c, "g"))
-		w.pass(minute)
-		w.config.Store = backup
-		w.restart()
-		w.pass(30 * second)
-		require.Equal(w.t, 2, w.working())
-		w.pass(4 * minute)
+		w.Start()
+		w.Pass(6 * minute)
+		backup := w.BackUp()
+		require.NoError(w.T, members.Retry(w.T.Context(), w.Controller, "g"))
+		w.Pass(minute)
+		w.Config.Store = backup
+		w.Restart()
+		w.Pass(30 * second)
+		require.Equal(w.T, 2, w.Working())
+		w.Pass(4 * minute)
 		w.expect(0, 2, 4)
-		assert.Equal(w.t, 2, w.delivered("latest/*/v1-*-2"))
+		assert.Equal(w.T, 2, w.delivered("latest/*/v1-*-2"))
 	})
 }
 
@@ -210,22 +210,22 @@ func TestARestoreRunsNoOlderFilesUnasked(t *testing.T) {
 	withJob(t, members.Task{}, func(w *world) {
 		ship := func(text string) { w.setProgram("g", "v1", "check").Files = fstest.MapFS{"file": {Data: []byte(text)}} }
 		ship("old")
-		w.start()
-		w.pass(3 * minute)
-		backup := w.backUp()
+		w.Start()
+		w.Pass(3 * minute)
+		backup := w.BackUp()
 		ship("new")
-		w.restart()
-		w.pass(4 * minute)
+		w.Restart()
+		w.Pass(4 * minute)
 		w.expect(0, 2, 4)
 
 		ship("old")
-		w.config.Store, w.config.FirstAttempt, w.task().Known = backup, 100, w.result()
-		w.restart()
-		w.pass(30 * minute)
+		w.Config.Store, w.Config.FirstAttempt, w.task().Known = backup, 100, w.result()
+		w.Restart()
+		w.Pass(30 * minute)
 		w.expectCall("the store does not know")
-		require.Equal(w.t, [2]int{4, 0}, [2]int{w.starts(), len(w.live(""))})
-		require.NoError(w.t, members.ConfirmProgram(w.t.Context(), w.c, "g"))
-		w.pass(6 * minute)
-		w.expect(0, len(w.machines), 6)
+		require.Equal(w.T, [2]int{4, 0}, [2]int{w.starts(), len(w.Live(""))})
+		require.NoError(w.T, members.ConfirmProgram(w.T.Context(), w.Controller, "g"))
+		w.Pass(6 * minute)
+		w.expect(0, len(w.Machines), 6)
 	})
 }

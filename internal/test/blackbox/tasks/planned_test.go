@@ -12,8 +12,8 @@ import (
 )
 
 func (w *world) useEdition(edition int) {
-	for i := range w.groups {
-		w.groups[i].Edition = edition
+	for i := range w.Groups {
+		w.Groups[i].Edition = edition
 	}
 }
 
@@ -23,14 +23,14 @@ func TestANewImageOfASidecarWaitsForTheRun(t *testing.T) {
 			w.addSidecar()
 			w.addTask(2, members.Gang, members.Task{Version: "as written"}, "head")
 			w.useEdition(edition)
-			w.exit = func(m *machine) (int, bool) { return 0, m.is("g") && m.age() >= 10*minute }
-			w.settle(3)
-			w.config.Shape.Group("head").Shape.Image, w.config.Shape.Group("g").Shape.Image = "v2", "v2"
+			w.Exit = func(m *machine) (int, bool) { return 0, m.Is("g") && m.Age() >= 10*minute }
+			w.Settle(3)
+			w.Config.Shape.Group("head").Shape.Image, w.Config.Shape.Group("g").Shape.Image = "v2", "v2"
 			for range 2 {
-				w.restart()
-				w.pass(minute)
+				w.Restart()
+				w.Pass(minute)
 			}
-			w.pass(18 * minute)
+			w.Pass(18 * minute)
 			w.expect(0, want.machines, want.starts)
 		})
 	}
@@ -41,16 +41,16 @@ func TestASidecarThatBreaksWhileItWaitsIsReplaced(t *testing.T) {
 		w.addSidecar()
 		w.addTask(1, "", members.Task{}, "head")
 		w.useEdition(3)
-		w.settle(2)
-		old := w.in("head")
-		w.config.Shape.Group("head").Shape.Image = "v2"
-		w.restart()
-		w.pass(2 * minute)
-		require.Contains(t, members.Concerns(w.c, "head")[0].Text, "until that task is over")
-		w.do(func() { w.healthy = func(m *machine) bool { return m != old } })
-		w.pass(15 * minute)
-		assert.NotZero(t, old.goneAt)
-		assert.Equal(t, 2, w.working())
+		w.Settle(2)
+		old := w.In("head")
+		w.Config.Shape.Group("head").Shape.Image = "v2"
+		w.Restart()
+		w.Pass(2 * minute)
+		require.Contains(t, members.Concerns(w.Controller, "head")[0].Text, "until that task is over")
+		w.Do(func() { w.Healthy = func(m *machine) bool { return m != old } })
+		w.Pass(15 * minute)
+		assert.NotZero(t, old.GoneAt)
+		assert.Equal(t, 2, w.Working())
 	})
 }
 
@@ -58,10 +58,10 @@ func TestNoAgeEndsATask(t *testing.T) {
 	play(t, func(w *world) {
 		w.addTask(1, "", members.Task{})
 		w.useEdition(3)
-		w.config.Shape.Group("g").Health.MaxAgeSeconds = 1200
-		w.exit = func(m *machine) (int, bool) { return 0, m.age() >= 30*minute }
-		w.start()
-		w.pass(35 * minute)
+		w.Config.Shape.Group("g").Health.MaxAgeSeconds = 1200
+		w.Exit = func(m *machine) (int, bool) { return 0, m.Age() >= 30*minute }
+		w.Start()
+		w.Pass(35 * minute)
 		w.expect(0, 1, 1)
 	})
 }
@@ -71,18 +71,18 @@ func TestAccidentsCostATaskNoHealthyMachine(t *testing.T) {
 	play(t, func(w *world) {
 		w.addTask(4, "", members.Task{})
 		w.useEdition(3)
-		w.exit = func(m *machine) (int, bool) { return 0, m.age() > 5*minute }
-		w.start()
-		w.pass(10 * minute)
+		w.Exit = func(m *machine) (int, bool) { return 0, m.Age() > 5*minute }
+		w.Start()
+		w.Pass(10 * minute)
 		w.expect(0, 4, 4)
-		w.config.Shape.Group("g").Shape.Image = "v2"
-		w.restart()
+		w.Config.Shape.Group("g").Shape.Image = "v2"
+		w.Restart()
 		w.awaitStart(8)
-		w.pass(15 * second)
-		for _, m := range w.live("g")[:3] {
+		w.Pass(15 * second)
+		for _, m := range w.Live("g")[:3] {
 			w.killScript(m)
 		}
-		w.pass(12 * minute)
+		w.Pass(12 * minute)
 		w.expect(0, 11, 11)
 	})
 }

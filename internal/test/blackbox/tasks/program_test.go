@@ -20,43 +20,43 @@ import (
 
 // begin runs the group g with the command v1.
 func (w *world) begin(count int, kind members.Membership) {
-	w.add("g", count, kind)
+	w.Add("g", count, kind)
 	w.setProgram("g", "v1", "check")
-	w.settle(count)
+	w.Settle(count)
 }
 
 // deploy changes the program of g, and returns the fewest commands that have run at once in the time after that.
 func (w *world) deploy(command, health string, d time.Duration) (fewest int) {
 	w.setProgram("g", command, health)
-	w.restart()
+	w.Restart()
 	return w.watch(d)
 }
 
 func (w *world) watch(d time.Duration) (fewest int) {
-	fewest = len(w.machines)
+	fewest = len(w.Machines)
 	for end := time.Now().Add(d); time.Now().Before(end); {
-		w.pass(5 * second)
-		fewest = min(fewest, len(slices.DeleteFunc(w.live("g"), func(m *machine) bool { return !m.running })))
+		w.Pass(5 * second)
+		fewest = min(fewest, len(slices.DeleteFunc(w.Live("g"), func(m *machine) bool { return !m.Running })))
 	}
 	return fewest
 }
 
 // expectRan compares the commands of all machines that the group has ever had, in any order and without repeated crashes.
 func (w *world) expectRan(group string, want ...string) {
-	w.t.Helper()
+	w.T.Helper()
 	var got []string
-	for _, m := range w.machines {
-		if m.is(group) {
-			got = append(got, strings.Join(slices.CompactFunc(slices.Clone(m.ran), func(a, b string) bool { return a == b && a == "crash" }), " "))
+	for _, m := range w.Machines {
+		if m.Is(group) {
+			got = append(got, strings.Join(slices.CompactFunc(slices.Clone(m.Ran), func(a, b string) bool { return a == b && a == "crash" }), " "))
 		}
 	}
-	require.ElementsMatch(w.t, want, got, members.Concerns(w.c, provisioning.NodeGroupID(group)))
+	require.ElementsMatch(w.T, want, got, members.Concerns(w.Controller, provisioning.NodeGroupID(group)))
 }
 
 func (w *world) expectCall(text string) {
-	w.t.Helper()
-	all := members.Concerns(w.c, "g")
-	require.True(w.t, slices.ContainsFunc(all, func(c members.Concern) bool { return c.NeedsPerson && strings.Contains(c.Text, text) }), "%+v", all)
+	w.T.Helper()
+	all := members.Concerns(w.Controller, "g")
+	require.True(w.T, slices.ContainsFunc(all, func(c members.Concern) bool { return c.NeedsPerson && strings.Contains(c.Text, text) }), "%+v", all)
 }
 
 func TestAChangeRestartsEachCommandOnce(t *testing.T) {
@@ -64,19 +64,19 @@ func TestAChangeRestartsEachCommandOnce(t *testing.T) {
 		withPrograms(t, func(w *world) {
 			w.begin(3, kind)
 			before := w.deploy("v2", "check", minute)
-			w.restart()
+			w.Restart()
 			assert.Equal(t, fewest, min(before, w.watch(4*minute)), kind)
 			w.expectRan("g", "v1 v2", "v1 v2", "v1 v2")
-			assert.Empty(t, members.Concerns(w.c, "g"))
+			assert.Empty(t, members.Concerns(w.Controller, "g"))
 		})
 	}
 }
 
 func TestBatchesGrowToMaxUnavailable(t *testing.T) {
 	withPrograms(t, func(w *world) {
-		w.add("g", 7, "").Rollout.MaxUnavailable = provisioning.Percent(50)
+		w.Add("g", 7, "").Rollout.MaxUnavailable = provisioning.Percent(50)
 		w.setProgram("g", "v1", "check")
-		w.settle(7)
+		w.Settle(7)
 		assert.Equal(t, 6, w.deploy("v2", "check", 40*second))
 		assert.Equal(t, 4, w.watch(3*minute))
 		w.expectRan("g", slices.Repeat([]string{"v1 v2"}, 7)...)
@@ -90,12 +90,12 @@ func TestABadProgramStopsAtTheFirstMachine(t *testing.T) {
 			w.begin(3, kind)
 			require.Equal(t, 2, w.deploy("crash", "check", 40*minute))
 			w.expectCall("keeps exiting")
-			w.config.Shape.Group("g").Count = 4
-			w.restart()
-			w.pass(5 * minute)
+			w.Config.Shape.Group("g").Count = 4
+			w.Restart()
+			w.Pass(5 * minute)
 			w.deploy("v1", "check", 2*minute)
 			w.expectRan("g", "v1 crash v1", "v1", "v1", "v1")
-			assert.Empty(t, members.Concerns(w.c, "g"))
+			assert.Empty(t, members.Concerns(w.Controller, "g"))
 		})
 	}
 }
@@ -105,10 +105,10 @@ func TestATrialEnds(t *testing.T) {
 	withPrograms(t, func(w *world) {
 		w.begin(3, "")
 		w.deploy("v2", "check", 35*minute)
-		bad := w.in("g-1")
-		w.do(func() { w.exit = func(m *machine) (int, bool) { return 1, m == bad } })
-		w.pass(6 * minute)
-		assert.NotEqual(t, bad.key, w.in("g-1").key)
+		bad := w.In("g-1")
+		w.Do(func() { w.Exit = func(m *machine) (int, bool) { return 1, m == bad } })
+		w.Pass(6 * minute)
+		assert.NotEqual(t, bad.Key, w.In("g-1").Key)
 	})
 }
 
@@ -116,14 +116,14 @@ func TestABadFirstProgramIsCorrectedOnItsMachines(t *testing.T) {
 	verify.Slow(t)
 	for _, kind := range []members.Membership{"", members.Quorum, members.Gang} {
 		withPrograms(t, func(w *world) {
-			w.add("g", 3, kind)
+			w.Add("g", 3, kind)
 			w.setProgram("g", "crash", "check")
-			w.start()
-			w.pass(40 * minute)
+			w.Start()
+			w.Pass(40 * minute)
 			w.expectCall("does not work")
 			w.deploy("v1", "check", 2*minute)
 			w.expectRan("g", "crash v1", "crash v1", "crash v1")
-			assert.Empty(t, members.Concerns(w.c, "g"))
+			assert.Empty(t, members.Concerns(w.Controller, "g"))
 		})
 	}
 }
@@ -132,12 +132,12 @@ func TestABadFirstProgramIsCorrectedOnItsMachines(t *testing.T) {
 func TestACorrectedCheckTakesEffectWithoutARestart(t *testing.T) {
 	withPrograms(t, func(w *world) {
 		w.begin(3, members.Quorum)
-		w.do(func() { w.healthy = func(m *machine) bool { return m.passesOtherThan("check") } })
-		w.pass(5 * minute)
+		w.Do(func() { w.Healthy = func(m *machine) bool { return m.PassesOtherThan("check") } })
+		w.Pass(5 * minute)
 		w.expectCall("no majority")
 		w.deploy("v1", "corrected", 2*minute)
 		w.expectRan("g", "v1", "v1", "v1")
-		assert.Empty(t, members.Concerns(w.c, "g"))
+		assert.Empty(t, members.Concerns(w.Controller, "g"))
 	})
 }
 
@@ -146,17 +146,17 @@ func TestABrokenCheckNeverTakesOver(t *testing.T) {
 		w.begin(1, members.Quorum)
 		w.deploy("v1", "broken", 12*minute)
 		w.expectCall("the old one still counts")
-		assert.Equal(t, 1, w.working())
+		assert.Equal(t, 1, w.Working())
 	})
 }
 
 func TestOnlyARestartTogetherEndsTheWaitOfAPause(t *testing.T) {
 	withPrograms(t, func(w *world) {
 		w.begin(3, members.Quorum)
-		require.NoError(t, w.c.Pause(w.t.Context()))
-		require.NoError(t, members.Restart(w.t.Context(), w.c, "g"))
+		require.NoError(t, w.Controller.Pause(w.T.Context()))
+		require.NoError(t, members.Restart(w.T.Context(), w.Controller, "g"))
 		require.Equal(t, 3, w.watch(2*minute))
-		require.NoError(t, members.RestartTogether(w.t.Context(), w.c, "g"))
+		require.NoError(t, members.RestartTogether(w.T.Context(), w.Controller, "g"))
 		require.Zero(t, w.watch(minute))
 		w.expectRan("g", "v1 v1", "v1 v1", "v1 v1")
 	})
@@ -166,15 +166,15 @@ func TestALostStoreTakesNoProgramBackUnasked(t *testing.T) {
 	withPrograms(t, func(w *world) {
 		w.begin(1, members.Quorum)
 		w.deploy("v2", "check", 2*minute)
-		w.config.Store = new(fakebackend.Store)
+		w.Config.Store = new(fakebackend.Store)
 		w.deploy("v1", "check", 3*minute)
-		require.NoError(t, w.c.Resume(w.t.Context()))
-		w.pass(10 * minute)
+		require.NoError(t, w.Controller.Resume(w.T.Context()))
+		w.Pass(10 * minute)
 		w.expectCall("the store does not know")
 		w.expectRan("g", "v1 v2")
-		require.ErrorIs(t, members.Restart(w.t.Context(), w.c, "g"), provisioning.ErrInvalidConfig)
-		require.NoError(t, members.ConfirmProgram(w.t.Context(), w.c, "g"))
-		w.pass(minute)
+		require.ErrorIs(t, members.Restart(w.T.Context(), w.Controller, "g"), provisioning.ErrInvalidConfig)
+		require.NoError(t, members.ConfirmProgram(w.T.Context(), w.Controller, "g"))
+		w.Pass(minute)
 		w.expectRan("g", "v1 v2 v1")
 	})
 }
@@ -182,22 +182,22 @@ func TestALostStoreTakesNoProgramBackUnasked(t *testing.T) {
 func TestWorkersWaitForTheirHeadAndShareItsTrial(t *testing.T) {
 	verify.Slow(t)
 	withPrograms(t, func(w *world) {
-		w.add("head", 1, "")
-		w.add("g", 2, "", "head")
+		w.Add("head", 1, "")
+		w.Add("g", 2, "", "head")
 		w.setProgram("head", "v1", "check")
 		w.setProgram("g", "v1", "check")
-		w.settle(3)
+		w.Settle(3)
 		w.setProgram("head", "crash", "check")
 		w.deploy("v2", "check", 5*minute)
 		w.expectRan("g", "v1", "v1")
 
-		w.do(func() {
-			w.exit = func(m *machine) (int, bool) { return 1, m.is("g") && w.in("head").command() == "locked" }
+		w.Do(func() {
+			w.Exit = func(m *machine) (int, bool) { return 1, m.Is("g") && w.In("head").Command() == "locked" }
 		})
 		w.setProgram("head", "locked", "check")
 		w.deploy("v1", "check", 45*minute)
 		w.expectCall("a group that it needs has changed")
-		assert.Len(t, w.machines, 3)
+		assert.Len(t, w.Machines, 3)
 	})
 }
 
@@ -205,17 +205,17 @@ func TestAHaltTakesAnImageBackWithItsProgram(t *testing.T) {
 	verify.Slow(t)
 	for _, replaces := range []bool{false, true} {
 		withPrograms(t, func(w *world) {
-			w.add("g", 1, "")
+			w.Add("g", 1, "")
 			w.setProgram("g", "v1", "check").ReplacesMachines = replaces
-			w.settle(1)
+			w.Settle(1)
 			if w.setProgram("g", "crash", "check").ReplacesMachines = replaces; !replaces {
-				w.config.Shape.Group("g").Shape.Image = "v2"
+				w.Config.Shape.Group("g").Shape.Image = "v2"
 			}
-			w.restart()
-			w.pass(25 * minute)
-			require.NotZero(t, w.c.Driver().StatusOf("g").Halted)
-			w.take(w.in("g"))
-			w.pass(25 * minute)
+			w.Restart()
+			w.Pass(25 * minute)
+			require.NotZero(t, w.Controller.Driver().StatusOf("g").Halted)
+			w.Take(w.In("g"))
+			w.Pass(25 * minute)
 			w.expectRan("g", "v1", "crash", "crash", "crash", "v1")
 		})
 	}
@@ -223,41 +223,41 @@ func TestAHaltTakesAnImageBackWithItsProgram(t *testing.T) {
 
 func TestAQuorumKeepsItsOldBoot(t *testing.T) {
 	withPrograms(t, func(w *world) {
-		w.takesPrograms = false
-		w.add("g", 1, members.Quorum)
-		w.settle(1)
+		w.Script.TakesPrograms = false
+		w.Add("g", 1, members.Quorum)
+		w.Settle(1)
 		w.deploy("program", "check", minute)
-		require.Empty(t, members.Concerns(w.c, "g"))
+		require.Empty(t, members.Concerns(w.Controller, "g"))
 		w.deploy("v2", "check", minute)
 		w.expectCall("Reboot that machine once")
-		w.do(func() { w.takesPrograms = true })
-		w.pass(minute)
+		w.Do(func() { w.Script.TakesPrograms = true })
+		w.Pass(minute)
 		w.expectRan("g", "boot v2")
 	})
 }
 
 func TestFilesAreOnlyForTheirGroupAndGoWithIt(t *testing.T) {
 	withPrograms(t, func(w *world) {
-		w.add("other", 1, "")
-		w.add("g", 1, "")
+		w.Add("other", 1, "")
+		w.Add("g", 1, "")
 		w.setProgram("other", "v1", "check")
 		for _, text := range []string{"first", "second"} {
 			w.setProgram("g", "v1", "check").Files = fstest.MapFS{"file": {Data: []byte(text)}}
-			w.settle(2)
-			require.Len(t, w.c.Memos("members//archives/"), 1)
-			w.do(func() {
-				m := w.in("g")
-				for _, query := range []string{"program=" + m.hooks, "files=" + m.word(m.hooks, "files")} {
-					assert.NotEmpty(t, w.post(m, "/home/members?"+query, ""))
-					assert.Empty(t, w.post(w.in("other"), "/home/members?"+query, ""))
+			w.Settle(2)
+			require.Len(t, w.Controller.Memos("members//archives/"), 1)
+			w.Do(func() {
+				m := w.In("g")
+				for _, query := range []string{"program=" + m.Hooks.Digest, "files=" + m.Hooks.Files} {
+					assert.NotEmpty(t, w.Post(m, "/home/members?"+query, ""))
+					assert.Empty(t, w.Post(w.In("other"), "/home/members?"+query, ""))
 				}
 			})
-			w.stop()
+			w.Stop()
 		}
-		w.groups, w.config.Shape.Groups = w.groups[:1], w.config.Shape.Groups[:1]
-		w.start()
-		w.pass(11 * minute)
-		assert.Empty(t, append(w.c.Memos("members//archives/"), w.c.Memos("members//programs/g/")...))
+		w.Groups, w.Config.Shape.Groups = w.Groups[:1], w.Config.Shape.Groups[:1]
+		w.Start()
+		w.Pass(11 * minute)
+		assert.Empty(t, append(w.Controller.Memos("members//archives/"), w.Controller.Memos("members//programs/g/")...))
 	})
 }
 

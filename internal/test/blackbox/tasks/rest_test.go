@@ -15,28 +15,28 @@ func TestASidecarGoesWhileItsGangRests(t *testing.T) {
 	verify.Slow(t)
 	play(t, func(w *world) {
 		const hours = 4
-		w.add("head", 1, "")
-		w.groups[0].Sidecar = true
+		w.Add("head", 1, "")
+		w.Groups[0].Sidecar = true
 		w.addTask(2, members.Gang, members.Task{}, "head")
-		w.create = func(c fakebackend.Call) fakebackend.Outcome {
+		w.Create = func(c fakebackend.Call) fakebackend.Outcome {
 			if c.Spec.GroupID == "g" {
 				return fakebackend.OutOfCapacity()
 			}
 			return fakebackend.OK()
 		}
-		w.start()
-		w.pass(minute)
-		require.Len(w.t, w.live("head"), 1)
-		w.pass(4 * minute)
-		require.Empty(w.t, w.live(""))
+		w.Start()
+		w.Pass(minute)
+		require.Len(w.T, w.Live("head"), 1)
+		w.Pass(4 * minute)
+		require.Empty(w.T, w.Live(""))
 
-		w.pass(hours * hour)
+		w.Pass(hours * hour)
 		const shortRests = 4 // of 5, 10, 20 and 40 minutes
-		require.LessOrEqual(w.t, len(w.machines), shortRests+hours)
+		require.LessOrEqual(w.T, len(w.Machines), shortRests+hours)
 
-		w.answerCreates(fakebackend.OK())
-		require.NoError(w.t, members.Retry(w.t.Context(), w.c, "g"))
-		w.pass(5 * minute)
-		require.Equal(w.t, 3, w.working())
+		w.AnswerCreates(fakebackend.OK())
+		require.NoError(w.T, members.Retry(w.T.Context(), w.Controller, "g"))
+		w.Pass(5 * minute)
+		require.Equal(w.T, 3, w.Working())
 	})
 }

@@ -16,25 +16,25 @@ func TestAStoreHasTheResultWithoutAKeeper(t *testing.T) {
 		w.addTask(2, members.Gang, members.Task{Version: "a"})
 		storedIn := func(store provisioning.Store, task members.Task) members.Result {
 			c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: fakebackend.New(fakebackend.Config{}), Store: store,
-				Shape: provisioning.ClusterShape{RunID: w.c.Status().RunID}})
-			require.NoError(w.t, err)
+				Shape: provisioning.ClusterShape{RunID: w.Controller.Status().RunID}})
+			require.NoError(w.T, err)
 			return members.StoredResult(c, members.Group{ID: "g", Count: 2, Task: &task})
 		}
-		w.settle(2)
-		midway := w.backUp()
+		w.Settle(2)
+		midway := w.BackUp()
 		running := storedIn(midway, members.Task{Version: "a"})
-		assert.True(w.t, !running.Ended && running.Began.Equal(w.result().Began), "%+v", running)
+		assert.True(w.T, !running.Ended && running.Began.Equal(w.result().Began), "%+v", running)
 
-		w.exit = exitAtOnce(7)
-		w.pass(5 * minute)
-		known, end := w.result(), w.backUp()
+		w.Exit = exitAtOnce(7)
+		w.Pass(5 * minute)
+		known, end := w.result(), w.BackUp()
 		ended := storedIn(end, members.Task{Version: "a"})
-		assert.True(w.t, ended.Ended)
-		assert.Equal(w.t, 7, ended.Status)
-		assert.Zero(w.t, storedIn(end, members.Task{Version: "b", Known: known}))
+		assert.True(w.T, ended.Ended)
+		assert.Equal(w.T, 7, ended.Status)
+		assert.Zero(w.T, storedIn(end, members.Task{Version: "b", Known: known}))
 
 		restored := storedIn(midway, members.Task{Version: "a", Known: known})
-		assert.Equal(w.t, 7, restored.Status)
-		assert.False(w.t, restored.Ended, "that store still has machines")
+		assert.Equal(w.T, 7, restored.Status)
+		assert.False(w.T, restored.Ended, "that store still has machines")
 	})
 }

@@ -15,17 +15,17 @@ import (
 
 // addBrokerAndWorkers is all that a Go program declares.
 func (w *world) addBrokerAndWorkers(config agents.Config) {
-	w.add("broker", 1, "")
+	w.Add("broker", 1, "")
 	w.addWorkers(config)
 }
 
 func (w *world) addWorkers(config agents.Config) {
 	w.addQueue(config, true)
-	w.groups = append(w.groups, members.Group{ID: "w", Needs: []provisioning.NodeGroupID{"broker"}})
+	w.Groups = append(w.Groups, members.Group{ID: "w", Needs: []provisioning.NodeGroupID{"broker"}})
 }
 
 func (w *world) update(change func(*provisioning.ClusterShape)) {
-	require.NoError(w.t, w.c.Update(w.t.Context(), change))
+	require.NoError(w.T, w.Controller.Update(w.T.Context(), change))
 }
 
 func (w *world) deploy(group provisioning.NodeGroupID, image string) {
@@ -42,42 +42,37 @@ func (w *world) remove(group provisioning.NodeGroupID) {
 	})
 }
 
-func (w *world) restart() {
-	w.stop()
-	w.start()
-}
-
 // setOutage takes the queue away, or brings it back. The workers exit without it, as plain clients do.
 func (w *world) setOutage(lasts bool) {
-	w.do(func() { w.queueIsDown, w.exit = lasts, func(m *machine) (int, bool) { return 1, lasts && m.is("w-") } })
+	w.Do(func() { w.queueIsDown, w.Exit = lasts, func(m *machine) (int, bool) { return 1, lasts && m.Is("w-") } })
 }
 
 // requireDone checks that a job has run once, and that its broker was there to take the result.
 func (w *world) requireDone(j *job) {
-	w.t.Helper()
-	require.NotZero(w.t, j.doneAt, "the job has not ended")
-	require.Equal(w.t, 1, j.runs, "runs of the job")
-	require.True(w.t, j.stored, "the result is lost")
+	w.T.Helper()
+	require.NotZero(w.T, j.doneAt, "the job has not ended")
+	require.Equal(w.T, 1, j.runs, "runs of the job")
+	require.True(w.T, j.stored, "the result is lost")
 }
 
-func (w *world) halted() bool { return w.c.Driver().StatusOf("w").Halted > 0 }
+func (w *world) halted() bool { return w.Controller.Driver().StatusOf("w").Halted > 0 }
 
-func (w *world) tearDown() { go w.c.Teardown(w.t.Context()) }
+func (w *world) tearDown() { go w.Controller.Teardown(w.T.Context()) }
 
 func TestNothingIsRentedOrBlamedBeforeTheBrokerIsUp(t *testing.T) {
 	play(t, func(w *world) {
 		w.addBrokerAndWorkers(agents.Config{Max: 2, Warm: 1})
-		w.healthy = func(m *machine) bool { return m.age() > 10*minute }
+		w.Healthy = func(m *machine) bool { return m.Age() > 10*minute }
 		j := w.submit(1, minute)
-		w.start()
-		w.pass(10 * minute)
-		assert.Empty(t, w.live("w-"))
+		w.Start()
+		w.Pass(10 * minute)
+		assert.Empty(t, w.Live("w-"))
 		assert.NoError(t, w.scaler.Stats().Err)
 		assert.Contains(t, w.scaler.Stats().Detail, `waits for the group "broker"`)
-		w.pass(7 * minute)
+		w.Pass(7 * minute)
 		w.requireDone(j)
-		worker, broker := w.in("w-"), w.in("broker")
-		assert.Equal(t, []string{broker.host, broker.host, worker.host}, []string{w.surveyedAt, worker.given, worker.own})
+		worker, broker := w.In("w-"), w.In("broker")
+		assert.Equal(t, []string{broker.Host, broker.Host, worker.Host}, []string{w.surveyedAt, worker.Given, worker.own})
 	})
 }
 
@@ -85,16 +80,16 @@ func TestNothingIsRentedOrBlamedBeforeTheBrokerIsUp(t *testing.T) {
 func TestNothingIsRentedBeforeABrokerThatIsAddedLater(t *testing.T) {
 	play(t, func(w *world) {
 		w.addBrokerAndWorkers(agents.Config{Max: 2, Warm: 1})
-		groups := w.config.Shape.Groups
-		w.config.Shape.Groups = nil
-		w.start()
-		w.pass(5 * second)
+		groups := w.Config.Shape.Groups
+		w.Config.Shape.Groups = nil
+		w.Start()
+		w.Pass(5 * second)
 		w.update(func(s *provisioning.ClusterShape) { s.Groups = groups })
-		w.pass(minute)
-		assert.Empty(t, w.live("w-"))
-		w.pass(5 * minute)
-		assert.True(t, w.in("w-").running)
-		assert.Empty(t, w.told)
+		w.Pass(minute)
+		assert.Empty(t, w.Live("w-"))
+		w.Pass(5 * minute)
+		assert.True(t, w.In("w-").Running)
+		assert.Empty(t, w.Told)
 	})
 }
 
@@ -104,26 +99,26 @@ func TestWorkersFinishTheirJobsAndFollowANewBroker(t *testing.T) {
 	for name, prepare := range map[string]func(*world){
 		"signal":         func(*world) {},
 		"drain":          func(w *world) { w.canClose = true },
-		"drain no probe": func(w *world) { w.canClose, w.config.Shape.Group("w").Boot = true, agents.Boot("worker") },
+		"drain no probe": func(w *world) { w.canClose, w.Config.Shape.Group("w").Boot = true, agents.Boot("worker") },
 		"single use":     func(w *world) { w.scaled.SingleUse, w.scaled.MaxExits = true, 0 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			play(t, func(w *world) {
 				w.addBrokerAndWorkers(agents.Config{Max: 3, Warm: 1, MaxExits: 3})
 				prepare(w)
-				w.start()
+				w.Start()
 				j := w.submit(1, 30*minute)
-				w.pass(10 * minute)
-				old := w.live("w-")
-				w.take(w.in("broker"))
-				w.pass(minute)
-				w.restart()
-				w.pass(30 * minute)
+				w.Pass(10 * minute)
+				old := w.Live("w-")
+				w.Take(w.In("broker"))
+				w.Pass(minute)
+				w.Restart()
+				w.Pass(30 * minute)
 				assert.NotZero(t, j.doneAt)
 				assert.Equal(t, 1, j.runs)
 				assert.Zero(t, kept(old))
-				assert.Equal(t, w.in("broker").host, w.in("w-").given)
-				assert.Subset(t, []string{"agents: cannot survey the job system: connection refused"}, w.told, "until the broker is suspected")
+				assert.Equal(t, w.In("broker").Host, w.In("w-").Given)
+				assert.Subset(t, []string{"agents: cannot survey the job system: connection refused"}, w.Told, "until the broker is suspected")
 			})
 		})
 	}
@@ -133,15 +128,15 @@ func TestAWorkerThatHasExitedFollowsANewBrokerOnItsMachine(t *testing.T) {
 	for _, enrolled := range []map[string]string{nil, {"TOKEN": "of the old broker"}} {
 		play(t, func(w *world) {
 			w.addBrokerAndWorkers(agents.Config{Max: 1, Warm: 1, MaxExits: 1})
-			w.enrolled, w.exit = enrolled, func(m *machine) (int, bool) { return 1, m.is("w-") && !w.serves(m.given) }
-			w.start()
-			w.pass(7 * minute)
-			old := w.in("w-")
-			w.take(w.in("broker"))
-			w.pass(25 * minute)
-			assert.Equal(t, enrolled == nil, w.in("w-") == old)
-			assert.Equal(t, w.in("broker").host, w.in("w-").given)
-			assert.True(t, w.in("w-").running)
+			w.enrolled, w.Exit = enrolled, func(m *machine) (int, bool) { return 1, m.Is("w-") && !w.serves(m.Given) }
+			w.Start()
+			w.Pass(7 * minute)
+			old := w.In("w-")
+			w.Take(w.In("broker"))
+			w.Pass(25 * minute)
+			assert.Equal(t, enrolled == nil, w.In("w-") == old)
+			assert.Equal(t, w.In("broker").Host, w.In("w-").Given)
+			assert.True(t, w.In("w-").Running)
 		})
 	}
 }
@@ -149,19 +144,19 @@ func TestAWorkerThatHasExitedFollowsANewBrokerOnItsMachine(t *testing.T) {
 func TestWorkersStayWhileOneOfTheirAddressesIsUp(t *testing.T) {
 	verify.Slow(t)
 	play(t, func(w *world) {
-		w.add("broker", 3, members.Quorum)
+		w.Add("broker", 3, members.Quorum)
 		w.addWorkers(agents.Config{Max: 2, Warm: 1, MaxExits: 3})
-		w.start()
-		w.pass(7 * minute)
-		old, worker := w.live("broker"), w.in("w-")
+		w.Start()
+		w.Pass(7 * minute)
+		old, worker := w.Live("broker"), w.In("w-")
 		w.deploy("broker", "v2")
-		w.pass(20 * minute)
-		require.Zero(w.t, kept(old))
-		last := slices.MaxFunc(old, func(a, b *machine) int { return a.termAt.Compare(b.termAt) })
-		assert.WithinDuration(t, last.termAt, worker.termAt, 30*second)
-		assert.NotSame(t, worker, w.in("w-"))
+		w.Pass(20 * minute)
+		require.Zero(w.T, kept(old))
+		last := slices.MaxFunc(old, func(a, b *machine) int { return a.TermAt.Compare(b.TermAt) })
+		assert.WithinDuration(t, last.TermAt, worker.TermAt, 30*second)
+		assert.NotSame(t, worker, w.In("w-"))
 		j := w.submit(1, minute)
-		w.pass(2 * minute)
+		w.Pass(2 * minute)
 		w.requireDone(j)
 	})
 }
@@ -169,42 +164,42 @@ func TestWorkersStayWhileOneOfTheirAddressesIsUp(t *testing.T) {
 func TestAPauseKeepsTheWorkersOfABrokerThatHasMoved(t *testing.T) {
 	play(t, func(w *world) {
 		w.addBrokerAndWorkers(agents.Config{Max: 2, Warm: 1})
-		w.start()
-		w.pass(7 * minute)
-		worker := w.in("w-")
+		w.Start()
+		w.Pass(7 * minute)
+		worker := w.In("w-")
 		w.setCount("broker", 2)
-		w.pass(4 * minute)
-		require.NoError(w.t, w.c.Pause(w.t.Context()))
-		w.take(w.in("broker-0"))
-		w.pass(10 * minute)
-		require.NotEqual(w.t, worker.given, w.surveyedAt)
-		assert.Zero(t, worker.termAt)
-		require.NoError(w.t, w.c.Resume(w.t.Context()))
-		w.pass(5 * minute)
-		assert.NotZero(t, worker.goneAt)
-		assert.True(t, w.serves(w.in("w-").given))
+		w.Pass(4 * minute)
+		require.NoError(w.T, w.Controller.Pause(w.T.Context()))
+		w.Take(w.In("broker-0"))
+		w.Pass(10 * minute)
+		require.NotEqual(w.T, worker.Given, w.surveyedAt)
+		assert.Zero(t, worker.TermAt)
+		require.NoError(w.T, w.Controller.Resume(w.T.Context()))
+		w.Pass(5 * minute)
+		assert.NotZero(t, worker.GoneAt)
+		assert.True(t, w.serves(w.In("w-").Given))
 	})
 }
 
 func TestAnOldStoreEndsNoJob(t *testing.T) {
 	play(t, func(w *world) {
 		w.addBrokerAndWorkers(agents.Config{Max: 2, Warm: 1, MaxExits: 3})
-		w.start()
-		w.pass(7 * minute)
-		backup := w.backUp()
+		w.Start()
+		w.Pass(7 * minute)
+		backup := w.BackUp()
 		w.deploy("broker", "v2")
-		w.pass(10 * minute)
+		w.Pass(10 * minute)
 		j := w.submit(1, 30*minute)
-		w.pass(4 * minute)
-		all, latest := w.live(""), w.config.Store
-		w.config.Store = backup
-		w.restart()
-		w.pass(15 * minute)
-		require.NotEmpty(w.t, w.c.Status().PauseReason)
+		w.Pass(4 * minute)
+		all, latest := w.Live(""), w.Config.Store
+		w.Config.Store = backup
+		w.Restart()
+		w.Pass(15 * minute)
+		require.NotEmpty(w.T, w.Controller.Status().PauseReason)
 		assert.Equal(t, len(all), kept(all))
-		w.config.Store, w.config.Shape.Group("broker").Shape.Image = latest, "v2"
-		w.restart()
-		w.pass(15 * minute)
+		w.Config.Store, w.Config.Shape.Group("broker").Shape.Image = latest, "v2"
+		w.Restart()
+		w.Pass(15 * minute)
 		w.requireDone(j)
 	})
 }

@@ -23,47 +23,47 @@ func inBothKindsOfQueue(t *testing.T, add func(*world), takes time.Duration, sto
 				add(w)
 				w.addWorkers(agents.Config{Max: 2, Warm: 1, MaxExits: 3})
 				w.canClose = canClose
-				w.start()
+				w.Start()
 				j := w.submit(1, takes)
-				w.pass(7 * minute)
-				require.Equal(w.t, 1, j.runs)
+				w.Pass(7 * minute)
+				require.Equal(w.T, 1, j.runs)
 				story(w, j)
 			})
 		})
 	}
 }
 
-func oneBroker(w *world) { w.add("broker", 1, "") }
+func oneBroker(w *world) { w.Add("broker", 1, "") }
 
 func TestABrokerThatGoesWaitsForTheJobsAndTheirRemoval(t *testing.T) {
 	verify.Slow(t)
 	removal := func(w *world) { w.update(func(s *provisioning.ClusterShape) { s.Groups = s.Groups[:0] }) }
-	quorum := func(w *world) { w.add("broker", 3, members.Quorum) }
+	quorum := func(w *world) { w.Add("broker", 3, members.Quorum) }
 	for name, c := range map[string]struct{ add, end func(*world) }{
 		"teardown":            {oneBroker, (*world).tearDown},
 		"count 0":             {oneBroker, func(w *world) { w.setCount("broker", 0) }},
 		"removal":             {oneBroker, removal},
 		"removal of only it":  {oneBroker, func(w *world) { w.remove("broker") }},
-		"teardown of a gang":  {func(w *world) { w.add("broker", 2, members.Gang) }, (*world).tearDown},
+		"teardown of a gang":  {func(w *world) { w.Add("broker", 2, members.Gang) }, (*world).tearDown},
 		"count 0 of a quorum": {quorum, func(w *world) { w.setCount("broker", 0) }},
 		"count 0 in a pause": {oneBroker, func(w *world) {
-			require.NoError(w.t, w.c.Pause(w.t.Context()))
+			require.NoError(w.T, w.Controller.Pause(w.T.Context()))
 			w.setCount("broker", 0)
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBothKindsOfQueue(t, c.add, 20*minute, func(w *world, j *job) {
-				workers := w.live("w-")
+				workers := w.Live("w-")
 				c.end(w)
-				w.pass(5 * minute)
-				concerns := members.Concerns(w.c, "broker")
-				require.Len(w.t, concerns, 1)
-				assert.Contains(w.t, concerns[0].Text, "The group broker goes after w, which needs it. It waits for the drain of w-")
-				w.pass(15 * minute)
+				w.Pass(5 * minute)
+				concerns := members.Concerns(w.Controller, "broker")
+				require.Len(w.T, concerns, 1)
+				assert.Contains(w.T, concerns[0].Text, "The group broker goes after w, which needs it. It waits for the drain of w-")
+				w.Pass(15 * minute)
 				w.requireDone(j)
-				assert.Empty(w.t, w.live(""))
-				assert.Len(w.t, w.removed, len(workers))
-				assert.Empty(w.t, w.told)
+				assert.Empty(w.T, w.Live(""))
+				assert.Len(w.T, w.removed, len(workers))
+				assert.Empty(w.T, w.Told)
 			})
 		})
 	}
@@ -73,36 +73,36 @@ func TestAHoldOutlastsTheDrainTimeoutAndARestart(t *testing.T) {
 	verify.Slow(t)
 	inBothKindsOfQueue(t, oneBroker, 80*minute, func(w *world, j *job) {
 		w.tearDown()
-		w.pass(70 * minute)
-		w.restart()
+		w.Pass(70 * minute)
+		w.Restart()
 		w.tearDown()
-		w.pass(10 * minute)
+		w.Pass(10 * minute)
 		w.requireDone(j)
-		assert.Empty(w.t, w.live(""))
+		assert.Empty(w.T, w.Live(""))
 	})
 }
 
 func TestABrokerThatIsCutOffFromTheServiceWaitsToo(t *testing.T) {
 	verify.Slow(t)
 	inBothKindsOfQueue(t, oneBroker, 50*minute, func(w *world, j *job) {
-		broker := w.in("broker")
-		w.do(func() { broker.cut = true })
-		w.pass(2 * minute)
+		broker := w.In("broker")
+		w.Do(func() { broker.Cut = true })
+		w.Pass(2 * minute)
 		w.tearDown()
-		w.pass(65 * minute) // the scaler gives a silent broker an hour
+		w.Pass(65 * minute) // the scaler gives a silent broker an hour
 		w.requireDone(j)
-		assert.Empty(w.t, w.live(""))
+		assert.Empty(w.T, w.Live(""))
 	})
 }
 
 func TestAnEndThatIsTakenBackStillWaitsForTheJobs(t *testing.T) {
 	inBothKindsOfQueue(t, oneBroker, 20*minute, func(w *world, j *job) {
 		w.setCount("broker", 0)
-		w.pass(minute)
+		w.Pass(minute)
 		w.setCount("broker", 1)
-		w.pass(25 * minute)
+		w.Pass(25 * minute)
 		w.requireDone(j)
-		assert.Equal(w.t, w.in("broker").host, w.in("w-").given)
+		assert.Equal(w.T, w.In("broker").Host, w.In("w-").Given)
 	})
 }
 
@@ -113,15 +113,15 @@ func TestATeardownEndsThoughTheBrokerIsDead(t *testing.T) {
 			inBothKindsOfQueue(t, oneBroker, 20*minute, func(w *world, j *job) {
 				if !before {
 					w.tearDown()
-					w.pass(minute)
+					w.Pass(minute)
 				}
-				w.do(func() { w.queueIsDown, w.healthy = true, func(*machine) bool { return false } })
-				if w.pass(minute); before {
+				w.Do(func() { w.queueIsDown, w.Healthy = true, func(*machine) bool { return false } })
+				if w.Pass(minute); before {
 					w.tearDown()
 				}
-				w.pass(22 * minute)
-				assert.NotZero(w.t, j.doneAt)
-				assert.Empty(w.t, w.live(""))
+				w.Pass(22 * minute)
+				assert.NotZero(w.T, j.doneAt)
+				assert.Empty(w.T, w.Live(""))
 			})
 		})
 	}
@@ -134,13 +134,13 @@ func TestABrokerDoesNotWaitForARemovalThatCannotSucceed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBothKindsOfQueue(t, oneBroker, 5*minute, func(w *world, j *job) {
-				w.do(func() { spoil(w) })
+				w.Do(func() { spoil(w) })
 				w.setCount("broker", 0)
-				w.pass(12 * minute)
+				w.Pass(12 * minute)
 				w.requireDone(j)
-				assert.Empty(w.t, w.live("broker"))
-				assert.Equal(w.t, w.keepsWorkers, len(w.live("w-")) > 0)
-				assert.Equal(w.t, w.keepsWorkers, len(w.removed) == 0)
+				assert.Empty(w.T, w.Live("broker"))
+				assert.Equal(w.T, w.keepsWorkers, len(w.Live("w-")) > 0)
+				assert.Equal(w.T, w.keepsWorkers, len(w.removed) == 0)
 			})
 		})
 	}
@@ -149,55 +149,55 @@ func TestABrokerDoesNotWaitForARemovalThatCannotSucceed(t *testing.T) {
 func TestAChainGoesInOrder(t *testing.T) {
 	verify.Slow(t)
 	play(t, func(w *world) {
-		w.add("q", 3, members.Quorum)
-		w.add("api", 1, "", "q")
-		w.add("app", 2, "", "api")
-		w.settle(6)
-		q, api, app := w.live("q"), w.in("api"), w.in("app")
-		w.do(func() { app.jobs = []*job{{takes: 20 * minute, began: app.startedAt}} })
+		w.Add("q", 3, members.Quorum)
+		w.Add("api", 1, "", "q")
+		w.Add("app", 2, "", "api")
+		w.Settle(6)
+		q, api, app := w.Live("q"), w.In("api"), w.In("app")
+		w.Do(func() { app.jobs = []*job{{takes: 20 * minute, began: app.StartedAt}} })
 		w.tearDown()
-		w.pass(5 * minute)
-		w.stop()
-		w.start()
+		w.Pass(5 * minute)
+		w.Stop()
+		w.Start()
 		w.tearDown()
-		w.pass(25 * minute)
-		assert.Empty(t, w.live(""))
-		assert.True(t, api.termAt.After(app.startedAt.Add(20*minute)))
+		w.Pass(25 * minute)
+		assert.Empty(t, w.Live(""))
+		assert.True(t, api.TermAt.After(app.StartedAt.Add(20*minute)))
 		for _, m := range q {
-			assert.True(t, m.termAt.After(api.termAt))
+			assert.True(t, m.TermAt.After(api.TermAt))
 		}
 	})
 }
 
 func TestNothingWaitsForAFixedGroupThatStays(t *testing.T) {
 	play(t, func(w *world) {
-		w.add("db", 1, "")
-		w.add("app", 2, "", "db")
-		w.settle(3)
+		w.Add("db", 1, "")
+		w.Add("app", 2, "", "db")
+		w.Settle(3)
 		w.update(func(s *provisioning.ClusterShape) { s.Group("db").Count = 0 })
-		w.pass(minute)
-		assert.Empty(t, w.live("db"))
+		w.Pass(minute)
+		assert.Empty(t, w.Live("db"))
 	})
 }
 
 func TestAQuorumThatTheShapeLacksStaysForBothSides(t *testing.T) {
 	play(t, func(w *world) {
-		w.add("db", 1, "")
-		w.add("broker", 3, members.Quorum, "db")
-		w.groups[1].Retained = true
+		w.Add("db", 1, "")
+		w.Add("broker", 3, members.Quorum, "db")
+		w.Groups[1].Retained = true
 		w.addWorkers(agents.Config{Max: 1, Warm: 1})
-		w.start()
-		w.pass(9 * minute)
-		worker := w.in("w-")
+		w.Start()
+		w.Pass(9 * minute)
+		worker := w.In("w-")
 		w.remove("broker")
 		j := w.submit(1, minute)
-		w.pass(5 * minute)
+		w.Pass(5 * minute)
 		w.requireDone(j)
-		assert.Zero(t, worker.termAt, "its workers go on")
+		assert.Zero(t, worker.TermAt, "its workers go on")
 
 		w.setCount("db", 0)
-		w.pass(minute)
-		assert.Empty(t, w.live("db"), "nothing waits for it")
-		assert.Len(t, w.live("broker"), 3)
+		w.Pass(minute)
+		assert.Empty(t, w.Live("db"), "nothing waits for it")
+		assert.Len(t, w.Live("broker"), 3)
 	})
 }

@@ -16,23 +16,23 @@ import (
 func TestAnOutageOfTheQueueCostsNoMachine(t *testing.T) {
 	play(t, func(w *world) {
 		w.addQueue(agents.Config{Max: 4, Warm: 4, MaxExits: 1}, false)
-		w.start()
-		w.pass(35 * minute)
+		w.Start()
+		w.Pass(35 * minute)
 		w.deploy("w", "v2")
-		w.pass(15 * minute)
-		before := w.live("w-")
+		w.Pass(15 * minute)
+		before := w.Live("w-")
 		for _, outage := range []time.Duration{10 * second, 10 * second, 10 * second, 20 * minute} {
 			w.setOutage(true)
-			w.pass(outage)
-			w.do(func() { w.lostRuns = 2 })
+			w.Pass(outage)
+			w.Do(func() { w.lostRuns = 2 })
 			w.setOutage(false)
-			w.pass(minute)
+			w.Pass(minute)
 			assert.Zero(t, w.lostRuns)
 		}
-		assert.Equal(t, before, w.live("w-"))
+		assert.Equal(t, before, w.Live("w-"))
 		assert.False(t, w.halted())
 		for _, m := range before {
-			assert.Equal(t, 5, m.starts)
+			assert.Equal(t, 5, m.Starts)
 		}
 	})
 }
@@ -40,19 +40,19 @@ func TestAnOutageOfTheQueueCostsNoMachine(t *testing.T) {
 func TestAMachineFailsAtMaxExitsInHalfAnHour(t *testing.T) {
 	play(t, func(w *world) {
 		w.addQueue(agents.Config{Max: 2, Warm: 1, MaxExits: 3}, true)
-		w.start()
-		w.pass(5 * minute)
-		worker := w.in("w-")
+		w.Start()
+		w.Pass(5 * minute)
+		worker := w.In("w-")
 		for i, pause := range []time.Duration{minute, 31 * minute, minute, minute, minute} {
-			require.Equal(w.t, []*machine{worker}, w.machines, "after %d exits", i)
-			require.True(w.t, worker.running)
-			w.do(func() { worker.running, worker.crashed, worker.status = false, true, 1 })
+			require.Equal(w.T, []*machine{worker}, w.Machines, "after %d exits", i)
+			require.True(w.T, worker.Running)
+			w.Do(func() { worker.Running, worker.crashed, worker.Status = false, true, 1 })
 			if i == 3 { // the machine has the count
-				w.restart()
+				w.Restart()
 			}
-			w.pass(pause)
+			w.Pass(pause)
 		}
-		assert.NotZero(t, worker.goneAt)
+		assert.NotZero(t, worker.GoneAt)
 	})
 }
 
@@ -61,20 +61,20 @@ func TestAWorkerStartsAgainInItsDrainWhileItHasAJob(t *testing.T) {
 	play(t, func(w *world) {
 		w.addQueue(agents.Config{Max: 1, MaxExits: 3}, false)
 		w.canClose = true
-		w.start()
+		w.Start()
 		j := w.submit(1, 15*minute)
-		w.pass(5 * minute)
-		worker := w.in("w-")
+		w.Pass(5 * minute)
+		worker := w.In("w-")
 		w.tearDown()
-		w.pass(minute)
-		w.do(func() { w.queueIsDown, worker.running, worker.crashed, worker.status = true, false, true, 1 })
-		w.pass(minute)
+		w.Pass(minute)
+		w.Do(func() { w.queueIsDown, worker.Running, worker.crashed, worker.Status = true, false, true, 1 })
+		w.Pass(minute)
 		w.setOutage(false)
-		w.pass(minute)
-		assert.Equal(t, 2, worker.starts)
-		w.pass(12 * minute)
+		w.Pass(minute)
+		assert.Equal(t, 2, worker.Starts)
+		w.Pass(12 * minute)
 		w.requireDone(j)
-		assert.Empty(t, w.live(""))
+		assert.Empty(t, w.Live(""))
 	})
 }
 
@@ -82,17 +82,17 @@ func TestTheSignalNeedsNoSurvey(t *testing.T) {
 	for _, restarts := range []bool{false, true} {
 		play(t, func(w *world) {
 			w.addQueue(agents.Config{Max: 2, Warm: 1}, false)
-			w.start()
+			w.Start()
 			j := w.submit(1, 10*minute)
-			w.pass(5 * minute)
-			if w.do(func() { w.queueIsDown = true }); restarts { // so no survey has ever said that it cannot close them
-				w.restart()
+			w.Pass(5 * minute)
+			if w.Do(func() { w.queueIsDown = true }); restarts { // so no survey has ever said that it cannot close them
+				w.Restart()
 			}
-			w.pass(minute)
+			w.Pass(minute)
 			w.tearDown()
-			w.pass(8 * minute)
+			w.Pass(8 * minute)
 			w.requireDone(j)
-			assert.Empty(t, w.live(""))
+			assert.Empty(t, w.Live(""))
 		})
 	}
 }
@@ -102,12 +102,12 @@ func TestABadImageIsHaltedDespiteRestarts(t *testing.T) {
 	for _, exits := range []int{0, 1, 3} {
 		play(t, func(w *world) {
 			w.addQueue(agents.Config{Max: 4, Warm: 4, MaxExits: exits}, false)
-			w.exit = func(m *machine) (int, bool) { return 1, m.spec.Shape.Image == "bad" }
-			w.start()
-			w.pass(35 * minute)
-			before := w.live("w-")
+			w.Exit = func(m *machine) (int, bool) { return 1, m.Spec.Shape.Image == "bad" }
+			w.Start()
+			w.Pass(35 * minute)
+			before := w.Live("w-")
 			w.deploy("w", "bad")
-			w.pass(20 * minute)
+			w.Pass(20 * minute)
 			assert.True(t, w.halted())
 			assert.GreaterOrEqual(t, kept(before), 3, "old machines that are left")
 		})
@@ -120,23 +120,23 @@ func TestADeployToAnEmptyGroup(t *testing.T) {
 		for _, image := range []string{"v2", "bad"} {
 			play(t, func(w *world) {
 				w.addQueue(agents.Config{Max: 8, TryDeploys: true, MaxExits: 1}, true)
-				w.exit = func(m *machine) (int, bool) { return 1, m.spec.Shape.Image == "bad" }
-				w.start()
+				w.Exit = func(m *machine) (int, bool) { return 1, m.Spec.Shape.Image == "bad" }
+				w.Start()
 				w.submit(1, minute)
-				w.pass(30 * minute)
-				require.Empty(w.t, w.live(""))
+				w.Pass(30 * minute)
+				require.Empty(w.T, w.Live(""))
 				w.deploy("w", image)
 				for range pause {
-					w.pass(minute)
+					w.Pass(minute)
 				}
-				assert.Empty(t, w.live(""), "the trial has ended")
-				w.do(func() { w.machines = nil })
+				assert.Empty(t, w.Live(""), "the trial has ended")
+				w.Do(func() { w.Machines = nil })
 				j := w.submit(8, 10*minute)
-				w.pass(25 * minute)
+				w.Pass(25 * minute)
 				assert.NotZero(t, j.doneAt)
 				assert.Equal(t, image == "bad", w.halted())
-				for _, m := range w.machines {
-					assert.True(t, image == "bad" || m.spec.Shape.Image == image, "a machine has the old image")
+				for _, m := range w.Machines {
+					assert.True(t, image == "bad" || m.Spec.Shape.Image == image, "a machine has the old image")
 				}
 			})
 		}
@@ -152,13 +152,13 @@ func TestRestartsDoNotHideAJobThatEndsEachWorker(t *testing.T) {
 			play(t, func(w *world) {
 				w.addQueue(agents.Config{Max: 4, MaxExits: exits}, true)
 				w.canClose = canClose
-				w.start()
+				w.Start()
 				w.submit(1, 30*second).poison = true
-				w.pass(2 * hour)
-				rented[exits] = len(w.machines)
+				w.Pass(2 * hour)
+				rented[exits] = len(w.Machines)
 				assert.ErrorContains(t, w.scaler.Stats().Err, "crash in their first job")
 				j := w.submit(3, minute)
-				w.pass(10 * minute)
+				w.Pass(10 * minute)
 				assert.NotZero(t, j.doneAt, "other jobs are served")
 			})
 		}

@@ -9,15 +9,17 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/internal/test/memberscript"
 )
 
 func TestAMemberThatReportsIsNotGone(t *testing.T) {
 	bothSizes(t, func(w *world, count int) {
-		w.do(func() { w.otherAccount, w.hiddenUpTo = true, 4 })
-		w.pass(hour)
-		require.Len(w.t, w.live("db"), count)
-		w.do(func() { w.otherAccount = false })
-		w.pass(20 * minute)
+		w.Do(func() { w.OtherAccount, w.HiddenUpTo = true, 4 })
+		w.Pass(hour)
+		require.Len(w.T, w.Live("db"), count)
+		w.Do(func() { w.OtherAccount = false })
+		w.Pass(20 * minute)
 		w.expectWell(count, 0)
 	})
 }
@@ -26,12 +28,12 @@ func TestANewAddressIsFollowed(t *testing.T) {
 	for _, off := range []int{1, 6, 40} {
 		t.Run(fmt.Sprint(off), func(t *testing.T) {
 			play(t, 1, func(w *world) {
-				w.each("db", switchOff)
+				w.Each("db", switchOff)
 				for range off {
-					w.pass(minute)
+					w.Pass(minute)
 				}
-				w.each("db", func(m *machine) { m.newHost = "192.0.2.7"; switchOn(m) })
-				w.pass(2 * minute)
+				w.Each("db", func(m *machine) { m.NewHost = "192.0.2.7"; switchOn(m) })
+				w.Pass(2 * minute)
 				w.expectWell(1, 0)
 			})
 		})
@@ -40,11 +42,11 @@ func TestANewAddressIsFollowed(t *testing.T) {
 
 func TestABackupDoesNotBringAnOldAddressBack(t *testing.T) {
 	play(t, 1, func(w *world) {
-		backup := w.backUp()
-		w.each("db", func(m *machine) { switchOff(m); m.newHost = "192.0.2.7"; switchOn(m) })
-		w.pass(2 * minute)
+		backup := w.BackUp()
+		w.Each("db", func(m *machine) { switchOff(m); m.NewHost = "192.0.2.7"; switchOn(m) })
+		w.Pass(2 * minute)
 		w.restore(backup)
-		require.Contains(w.t, w.live("app")[0].needed, "192.0.2.7")
+		require.Contains(w.T, w.Live("app")[0].Needed, "192.0.2.7")
 		w.expectWell(1, 0)
 	})
 }
@@ -53,12 +55,12 @@ func TestExitsCostAProvenMemberItsDiskOnlyIfTheyGoOn(t *testing.T) {
 	for exits, erased := range map[int]int{4: 0, 60: 1} {
 		t.Run(fmt.Sprint(exits), func(t *testing.T) {
 			play(t, 3, func(w *world) {
-				m := w.live("db-1")[0]
+				m := w.Live("db-1")[0]
 				for range exits {
-					w.do(func() { m.running, m.health, m.exits = false, "failed", m.exits+1 })
-					w.pass(15 * second)
+					w.Do(func() { m.Running, m.Health, m.Exits = false, memberscript.Failed, m.Exits+1 })
+					w.Pass(15 * second)
 				}
-				w.pass(25 * minute)
+				w.Pass(25 * minute)
 				w.expectWell(3, erased)
 			})
 		})
@@ -69,12 +71,12 @@ func TestAMemberThatIsRepairedInAPauseKeepsItsDisk(t *testing.T) {
 	play(t, 3, func(w *world) {
 		w.press("pause-all")
 		for range 60 {
-			w.each("db-1", func(m *machine) { m.running, m.health, m.exits = false, "failed", m.exits+1 })
-			w.pass(15 * second)
+			w.Each("db-1", func(m *machine) { m.Running, m.Health, m.Exits = false, memberscript.Failed, m.Exits+1 })
+			w.Pass(15 * second)
 		}
-		w.pass(minute)
+		w.Pass(minute)
 		w.press("resume")
-		w.pass(15 * minute)
+		w.Pass(15 * minute)
 		w.expectWell(3, 0)
 	})
 }

@@ -23,49 +23,49 @@ import (
 
 // strand leaves the members as orphans beside successors that wait.
 func (w *world) strand() {
-	w.config.Orphans = provisioning.OrphansReported
+	w.Config.Orphans = provisioning.OrphansReported
 	w.loseStore()
-	w.pass(15 * minute)
-	require.Len(w.t, w.live("db"), 2*w.db().Count, "set-up")
-	w.config.Orphans = provisioning.OrphansDestroyed
+	w.Pass(15 * minute)
+	require.Len(w.T, w.Live("db"), 2*w.db().Count, "set-up")
+	w.Config.Orphans = provisioning.OrphansDestroyed
 }
 
 func TestALostStoreCostsNoMember(t *testing.T) {
 	bothSizes(t, func(w *world, count int) {
 		w.loseStore()
-		w.pass(10 * minute)
+		w.Pass(10 * minute)
 		w.expectWell(count, 0)
-		require.Zero(w.t, w.appDown)
-		require.True(w.t, w.c.Lost(w.live("db")[0].key.Token(), "a token names an adopted machine"))
+		require.Zero(w.T, w.appDown)
+		require.True(w.T, w.Controller.Lost(w.Live("db")[0].Key.Token(), "a token names an adopted machine"))
 	})
 }
 
 func TestAResumeBeforeTheKeeperHasSeenThePauseFoundsNothing(t *testing.T) {
 	bothSizes(t, func(w *world, count int) {
-		w.config.Store = new(fakebackend.Store)
-		w.reload()
+		w.Config.Store = new(fakebackend.Store)
+		w.Restart()
 		synctest.Wait()
-		require.True(w.t, w.c.Driver().Paused(), "set-up")
-		require.NoError(w.t, w.c.Resume(w.t.Context()))
-		w.pass(10 * minute)
+		require.True(w.T, w.Controller.Driver().Paused(), "set-up")
+		require.NoError(w.T, w.Controller.Resume(w.T.Context()))
+		w.Pass(10 * minute)
 		w.expectWell(count, 0)
 	})
 }
 
 func TestAnOldStoreCostsNoMemberAndRolloutsGoOn(t *testing.T) {
 	play(t, 3, func(w *world) {
-		backup := w.backUp()
+		backup := w.BackUp()
 		w.db().Shape.Image = "v2"
-		w.reload()
-		w.pass(20 * minute)
+		w.Restart()
+		w.Pass(20 * minute)
 		w.restore(backup)
-		w.pass(5 * minute)
+		w.Pass(5 * minute)
 		w.expectWell(3, 3)
 		w.db().Shape.Image = "v3"
-		w.reload()
-		w.pass(20 * minute)
+		w.Restart()
+		w.Pass(20 * minute)
 		w.expectWell(3, 6)
-		require.Zero(w.t, w.dbDown)
+		require.Zero(w.T, w.dbDown)
 	})
 }
 
@@ -75,16 +75,16 @@ func TestAStoreThatIsLostAtAnyMomentOfARollout(t *testing.T) {
 			t.Run(fmt.Sprint(at, lost), func(t *testing.T) {
 				play(t, 3, func(w *world) {
 					w.db().Shape.Image = "v2"
-					w.reload()
-					w.pass(at / 2)
-					backup := w.backUp()
-					if w.pass(at / 2); lost {
+					w.Restart()
+					w.Pass(at / 2)
+					backup := w.BackUp()
+					if w.Pass(at / 2); lost {
 						backup = new(fakebackend.Store)
 					}
 					w.restore(backup)
-					w.pass(40 * minute)
+					w.Pass(40 * minute)
 					w.expectWell(3, w.erased())
-					require.Zero(w.t, w.dbDown)
+					require.Zero(w.T, w.dbDown)
 				})
 			})
 		}
@@ -93,33 +93,33 @@ func TestAStoreThatIsLostAtAnyMomentOfARollout(t *testing.T) {
 
 func TestTheLatestStoreCanStillBePutBack(t *testing.T) {
 	play(t, 3, func(w *world) {
-		latest := w.config.Store
-		w.config.Store = new(fakebackend.Store)
+		latest := w.Config.Store
+		w.Config.Store = new(fakebackend.Store)
 		w.db().Count = 1
 		for range 2 {
-			w.reload()
-			w.pass(20 * minute)
+			w.Restart()
+			w.Pass(20 * minute)
 		}
-		w.config.Store, w.db().Count = latest, 3
-		w.reload()
-		w.pass(minute)
+		w.Config.Store, w.db().Count = latest, 3
+		w.Restart()
+		w.Pass(minute)
 		w.expectWell(3, 0)
 	})
 }
 
 func TestMembersThatAreOffAreTakenBackOneByOne(t *testing.T) {
 	bothSizes(t, func(w *world, count int) {
-		w.do(func() { w.secret = "password" })
-		w.each("db", switchOff)
+		w.Do(func() { w.secret = "password" })
+		w.Each("db", switchOff)
 		w.loseStore()
-		w.pass(90 * minute)
+		w.Pass(90 * minute)
 		text, red := w.status()
-		require.True(w.t, red)
-		require.Contains(w.t, text, "Switch on")
-		w.reload()
+		require.True(w.T, red)
+		require.Contains(w.T, text, "Switch on")
+		w.Restart()
 		for i := range count {
-			w.each(fmt.Sprint("db-", i), switchOn)
-			w.pass(6 * minute)
+			w.Each(fmt.Sprint("db-", i), switchOn)
+			w.Pass(6 * minute)
 		}
 		w.expectWell(count, 0)
 	})
@@ -127,11 +127,11 @@ func TestMembersThatAreOffAreTakenBackOneByOne(t *testing.T) {
 
 func TestAMemberThatStaysOffIsReplaced(t *testing.T) {
 	play(t, 3, func(w *world) {
-		w.each("db-1", switchOff)
+		w.Each("db-1", switchOff)
 		w.loseStore()
-		w.pass(30 * minute)
+		w.Pass(30 * minute)
 		w.expectWell(3, 1)
-		require.Zero(w.t, w.appDown)
+		require.Zero(w.T, w.appDown)
 	})
 }
 
@@ -139,17 +139,17 @@ func TestForgottenMembersAboveTheCountLeaveInTurn(t *testing.T) {
 	play(t, 7, func(w *world) {
 		w.db().Count = 3
 		w.loseStore()
-		w.pass(20 * minute)
+		w.Pass(20 * minute)
 		w.expectWell(3, 4)
-		require.Zero(w.t, w.dbDown)
+		require.Zero(w.T, w.dbDown)
 	})
 }
 
 func TestEmptySuccessorsGiveWay(t *testing.T) {
 	bothSizes(t, func(w *world, count int) {
 		w.strand()
-		w.reload()
-		w.pass(25 * minute)
+		w.Restart()
+		w.Pass(25 * minute)
 		w.expectWell(count, 0)
 	})
 }
@@ -157,14 +157,14 @@ func TestEmptySuccessorsGiveWay(t *testing.T) {
 func TestAPersonChoosesAmongSeveralMachinesOfASlot(t *testing.T) {
 	play(t, 1, func(w *world) {
 		w.strand()
-		empty := w.live("db")[1]
+		empty := w.Live("db")[1]
 		w.loseStore()
-		w.pass(80 * minute)
-		require.Zero(w.t, w.appDown, "the first client stays while its successors cannot start")
+		w.Pass(80 * minute)
+		require.Zero(w.T, w.appDown, "the first client stays while its successors cannot start")
 		text, _ := w.status()
-		require.Contains(w.t, text, "several forgotten machines")
-		require.True(w.t, w.c.Lost(empty.key.Token(), "it is empty"))
-		w.pass(15 * minute)
+		require.Contains(w.T, text, "several forgotten machines")
+		require.True(w.T, w.Controller.Lost(empty.Key.Token(), "it is empty"))
+		w.Pass(15 * minute)
 		w.expectWell(1, 0)
 	})
 }
@@ -172,19 +172,19 @@ func TestAPersonChoosesAmongSeveralMachinesOfASlot(t *testing.T) {
 // The same process ends the attempt and takes it back.
 func TestASuccessorThatHasServedGoesOnlyAtAPersonsWord(t *testing.T) {
 	play(t, 1, func(w *world) {
-		old := w.live("db")[0]
-		w.do(func() { w.otherAccount, w.hiddenUpTo, old.cut, w.copyTime = true, 2, true, 0 })
-		w.pass(50 * minute)
-		w.do(func() { w.otherAccount, old.cut = false, false })
-		w.pass(30 * minute)
-		require.Equal(w.t, 2, w.copies(), w.String())
-		successor := w.live("db")[1]
-		require.Equal(w.t, successor.key, members.List(w.c, "db")[0].Key)
-		w.do(func() { old.votes, successor.votes = true, false }) // they are two databases
-		w.c.Lost(successor.key.Token(), "the old one has more")
-		w.pass(15 * minute)
+		old := w.Live("db")[0]
+		w.Do(func() { w.OtherAccount, w.HiddenUpTo, old.Cut, w.copyTime = true, 2, true, 0 })
+		w.Pass(50 * minute)
+		w.Do(func() { w.OtherAccount, old.Cut = false, false })
+		w.Pass(30 * minute)
+		require.Equal(w.T, 2, w.copies(), w.String())
+		successor := w.Live("db")[1]
+		require.Equal(w.T, successor.Key, members.List(w.Controller, "db")[0].Key)
+		w.Do(func() { old.votes, successor.votes = true, false }) // they are two databases
+		w.Controller.Lost(successor.Key.Token(), "the old one has more")
+		w.Pass(15 * minute)
 		w.expectWell(1, 1)
-		require.False(w.t, old.gone)
+		require.False(w.T, old.IsGone())
 	})
 }
 
@@ -209,13 +209,13 @@ func (s *crashingStore) Commit(ctx context.Context, changes []provisioning.Recor
 // The world also replays the journal of each process.
 func TestACrashAtAnyCommitOfAnAdoption(t *testing.T) {
 	for name, forget := range map[string]func(*world){
-		"no store": func(w *world) { w.config.Store = new(fakebackend.Store) },
+		"no store": func(w *world) { w.Config.Store = new(fakebackend.Store) },
 		"old store": func(w *world) {
-			backup := w.backUp()
+			backup := w.BackUp()
 			w.db().Shape.Image = "v2"
-			w.reload()
-			w.pass(15 * minute)
-			w.config.Store = backup
+			w.Restart()
+			w.Pass(15 * minute)
+			w.Config.Store = backup
 		},
 		"empty successors": (*world).strand,
 	} {
@@ -225,27 +225,27 @@ func TestACrashAtAnyCommitOfAnAdoption(t *testing.T) {
 			for crashed, i := true, 4; crashed; i += verify.Target(1, 13) { // the first commit is that of NewController
 				playNow(t, 3, func(w *world) {
 					forget(w)
-					erased, store := w.erased(), &crashingStore{Store: w.config.Store, lands: i%2 == 1}
+					erased, store := w.erased(), &crashingStore{Store: w.Config.Store, lands: i%2 == 1}
 					store.left.Store(int64(i / 2))
-					w.config.Store = store
-					w.stop()
-					if w.tryStart() == nil {
-						w.pass(30 * second)
-						go w.c.Resume(w.t.Context()) // which hangs after the crash
-						for end := time.Now().Add(15 * minute); store.left.Load() > 0 && w.c.Driver().StatusOf("db").Up < 3; w.pass(5 * second) {
-							require.True(w.t, time.Now().Before(end), "no adoption")
+					w.Config.Store = store
+					w.Stop()
+					if w.TryStart() == nil {
+						w.Pass(30 * second)
+						go w.Controller.Resume(w.T.Context()) // which hangs after the crash
+						for end := time.Now().Add(15 * minute); store.left.Load() > 0 && w.Controller.Driver().StatusOf("db").Up < 3; w.Pass(5 * second) {
+							require.True(w.T, time.Now().Before(end), "no adoption")
 						}
 					}
 					if crashed = store.left.Load() <= 0; crashed {
 						crashes++
 					}
-					w.config.Store = store.Store
-					w.reload()
-					w.pass(minute)
+					w.Config.Store = store.Store
+					w.Restart()
+					w.Pass(minute)
 					w.press("resume")
-					w.pass(25 * minute)
+					w.Pass(25 * minute)
 					w.expectWell(3, erased)
-					require.Zero(w.t, w.dbDown)
+					require.Zero(w.T, w.dbDown)
 				})
 			}
 			verify.AtLeast(t, "crashes in an adoption", crashes, verify.Target(8, 1))
@@ -257,12 +257,12 @@ func TestAForgottenMinorityReturnsOnlyInEdition3(t *testing.T) {
 	for edition, erased := range map[int]int{2: 2, 3: 1} {
 		t.Run(fmt.Sprint(edition), func(t *testing.T) {
 			play(t, 3, func(w *world) {
-				w.groups[0].Edition = edition
-				backup := w.backUp()
+				w.Groups[0].Edition = edition
+				backup := w.BackUp()
 				w.press("retire?id=db-0")
-				w.pass(6 * minute)
+				w.Pass(6 * minute)
 				w.restore(backup)
-				w.pass(40 * minute)
+				w.Pass(40 * minute)
 				w.expectWell(3, erased)
 			})
 		})
@@ -271,14 +271,16 @@ func TestAForgottenMinorityReturnsOnlyInEdition3(t *testing.T) {
 
 func TestAnAdoptedMemberThatHasLostItsMarksIsNotEmpty(t *testing.T) {
 	play(t, 1, func(w *world) {
-		w.each("db", func(m *machine) { m.started, m.served, m.running, m.founder, m.health = false, false, false, false, "" })
-		w.do(func() { w.checkFails = func(*machine) bool { return true } })
+		w.Each("db", func(m *machine) {
+			m.Started, m.Served, m.Running, m.Founding, m.Health = false, false, false, false, ""
+		})
+		w.Do(func() { w.checkFails = func(*machine) bool { return true } })
 		w.loseStore()
-		w.pass(70 * minute)
-		require.Zero(w.t, w.erased(), w.String())
-		require.False(w.t, w.live("db")[0].founder)
-		w.do(func() { w.checkFails = func(*machine) bool { return false } })
-		w.pass(5 * minute)
+		w.Pass(70 * minute)
+		require.Zero(w.T, w.erased(), w.String())
+		require.False(w.T, w.Live("db")[0].Founding)
+		w.Do(func() { w.checkFails = func(*machine) bool { return false } })
+		w.Pass(5 * minute)
 		w.expectWell(1, 0)
 	})
 }
@@ -286,15 +288,15 @@ func TestAnAdoptedMemberThatHasLostItsMarksIsNotEmpty(t *testing.T) {
 // The members have the second image, and the file names a third that no machine has run.
 func TestAPresumedSpecDoesNotBecomeTheFallback(t *testing.T) {
 	play(t, 3, func(w *world) {
-		backup := w.backUp()
+		backup := w.BackUp()
 		w.db().Shape.Image = "v2"
-		w.reload()
-		w.pass(15 * minute)
+		w.Restart()
+		w.Pass(15 * minute)
 		w.db().Shape.Image = "v3"
 		w.restore(backup)
-		w.pass(45 * minute)
+		w.Pass(45 * minute)
 		w.expectWell(3, 3)
-		fallback, _ := w.c.Fallback("db")
-		require.Equal(w.t, "v1", fallback.Shape.Image)
+		fallback, _ := w.Controller.Fallback("db")
+		require.Equal(w.T, "v1", fallback.Shape.Image)
 	})
 }

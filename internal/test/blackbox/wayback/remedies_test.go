@@ -12,37 +12,38 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/test/memberworld"
 	"github.com/swactor/provisioning/members"
 )
 
 // expectAdvice also makes sure that the status is red.
 func (w *world) expectAdvice(advice string) {
-	w.t.Helper()
+	w.T.Helper()
 	text, red := w.status()
-	require.Contains(w.t, text, advice)
-	require.True(w.t, red, text)
+	require.Contains(w.T, text, advice)
+	require.True(w.T, red, text)
 }
 
 func (w *world) giveUp(prefix string) {
-	for _, m := range w.live(prefix) {
-		require.True(w.t, w.c.Lost(m.key.Token(), "as advised"))
+	for _, m := range w.Live(prefix) {
+		require.True(w.T, w.Controller.Lost(m.Key.Token(), "as advised"))
 	}
 }
 
 func (w *world) setCount(count int) {
 	w.db().Count = count
-	require.NoError(w.t, w.c.Update(w.t.Context(), func(s *provisioning.ClusterShape) { s.Group("db").Count = count }))
-	w.pass(minute)
+	require.NoError(w.T, w.Controller.Update(w.T.Context(), func(s *provisioning.ClusterShape) { s.Group("db").Count = count }))
+	w.Pass(minute)
 }
 
 func TestEachRemedyWorks(t *testing.T) {
 	retire := func(w *world) { w.press("retire?id=db-0") }
-	off, on := func(w *world) { w.each("db", switchOff) }, func(w *world) { w.each("db", switchOn) }
+	off, on := func(w *world) { w.Each("db", switchOff) }, func(w *world) { w.Each("db", switchOn) }
 	checksFail := func(fail bool) func(*world) {
-		return func(w *world) { w.do(func() { w.checkFails = func(*machine) bool { return fail } }) }
+		return func(w *world) { w.Do(func() { w.checkFails = func(*machine) bool { return fail } }) }
 	}
 	image := func(name string) func(*world) {
-		return func(w *world) { w.db().Shape.Image = name; w.reload() }
+		return func(w *world) { w.db().Shape.Image = name; w.Restart() }
 	}
 	for advice, c := range map[string]struct {
 		count, erased   int
@@ -54,46 +55,46 @@ func TestEachRemedyWorks(t *testing.T) {
 		"Repair it":                     {1, 0, checksFail(true), checksFail(false)},
 		"Take the change back, or give": {1, 0, image("v2"), image("v1")},
 		"with a retry of the group": {1, 0, retire, func(w *world) {
-			require.NoError(w.t, members.Retry(w.t.Context(), w.c, "db"))
+			require.NoError(w.T, members.Retry(w.T.Context(), w.Controller, "db"))
 		}},
 		"set the count to 0, then erase the group": {3, 3, off, func(w *world) {
 			w.setCount(0)
 			w.giveUp("db")
-			w.pass(minute)
-			w.do(func() {
-				for _, m := range w.machines {
+			w.Pass(minute)
+			w.Do(func() {
+				for _, m := range w.Machines {
 					m.votes = false // the founders make another database
 				}
 			})
 			w.setCount(3)
 		}},
 		"raise bootTimeout": {3, 1, func(w *world) {
-			w.do(func() { w.copyTime = 40 * minute })
+			w.Do(func() { w.copyTime = 40 * minute })
 			retire(w)
-			w.pass(55 * minute)
+			w.Pass(55 * minute)
 		}, func(w *world) {
-			w.config.GroupRetry = map[provisioning.NodeGroupID]provisioning.RetryPolicy{"db": {BootstrapTimeout: hour}}
-			w.reload()
-			w.pass(65 * minute)
+			w.Config.GroupRetry = map[provisioning.NodeGroupID]provisioning.RetryPolicy{"db": {BootstrapTimeout: hour}}
+			w.Restart()
+			w.Pass(65 * minute)
 		}},
 		"Make room on the disk of db-1": {3, 1, func(w *world) {
-			w.each("db-1", func(m *machine) { m.full = true })
+			w.Each("db-1", func(m *machine) { m.DiskIsFull = true })
 			w.giveUp("db-0")
-			w.pass(25 * minute)
-		}, func(w *world) { w.each("db-1", func(m *machine) { m.full = false }) }},
+			w.Pass(25 * minute)
+		}, func(w *world) { w.Each("db-1", func(m *machine) { m.DiskIsFull = false }) }},
 		"Repair the database so that it admits": {3, 1, func(w *world) {
-			w.do(func() { w.changeFails = func(*machine) bool { return true } })
+			w.Do(func() { w.changeFails = func(*machine) bool { return true } })
 			w.giveUp("db-0")
-			w.pass(25 * minute)
-		}, func(w *world) { w.do(func() { w.changeFails = func(*machine) bool { return false } }) }},
+			w.Pass(25 * minute)
+		}, func(w *world) { w.Do(func() { w.changeFails = func(*machine) bool { return false } }) }},
 	} {
 		t.Run(advice, func(t *testing.T) {
 			play(t, c.count, func(w *world) {
 				c.trouble(w)
-				w.pass(12 * minute)
+				w.Pass(12 * minute)
 				w.expectAdvice(advice)
 				c.remedy(w)
-				w.pass(6 * minute)
+				w.Pass(6 * minute)
 				w.expectWell(c.count, c.erased)
 			})
 		})
@@ -103,31 +104,31 @@ func TestEachRemedyWorks(t *testing.T) {
 // The first member of a rollout has had SIGTERM when another one loses its disk. However its drain ends, the last two disks stay.
 func TestAStoppedMemberKeepsADiskThatIsNeeded(t *testing.T) {
 	for name, end := range map[string]func(*world){
-		"it hangs":     func(w *world) { w.pass(65 * minute) },
-		"it exits":     func(w *world) { w.each("db-0", func(m *machine) { m.stopsSlowly, m.state = false, "ended" }) },
-		"it goes off":  func(w *world) { w.each("db-0", switchOff) },
-		"it has ended": func(w *world) { w.do(func() { w.destroyErr = nil }) },
-		"a restart":    func(w *world) { w.do(func() { w.destroyErr = nil }); w.reload() },
+		"it hangs":     func(w *world) { w.Pass(65 * minute) },
+		"it exits":     func(w *world) { w.Each("db-0", func(m *machine) { m.StopsSlowly, m.State = false, memberworld.Ended }) },
+		"it goes off":  func(w *world) { w.Each("db-0", switchOff) },
+		"it has ended": func(w *world) { w.Do(func() { w.DestroyErr = nil }) },
+		"a restart":    func(w *world) { w.Do(func() { w.DestroyErr = nil }); w.Restart() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			play(t, 3, func(w *world) {
-				leaver := w.live("db-0")[0]
-				w.do(func() {
-					if leaver.stopsSlowly = name != "it has ended" && name != "a restart"; !leaver.stopsSlowly {
-						w.destroyErr = errors.New("the provider is down")
+				leaver := w.Live("db-0")[0]
+				w.Do(func() {
+					if leaver.StopsSlowly = name != "it has ended" && name != "a restart"; !leaver.StopsSlowly {
+						w.DestroyErr = errors.New("the provider is down")
 					}
 				})
 				w.press("retire?id=db-0")
-				w.pass(5 * minute)
-				require.False(w.t, leaver.running || leaver.gone, "set-up")
+				w.Pass(5 * minute)
+				require.False(w.T, leaver.Running || leaver.IsGone(), "set-up")
 				w.giveUp("db-1")
-				w.pass(5 * second)
+				w.Pass(5 * second)
 				end(w)
-				w.pass(5 * minute)
-				require.False(w.t, leaver.gone)
+				w.Pass(5 * minute)
+				require.False(w.T, leaver.IsGone())
 				w.expectAdvice("Switch it on or reboot it")
-				w.each("db-0", func(m *machine) { m.stopsSlowly = false; switchOn(m) })
-				w.pass(15 * minute)
+				w.Each("db-0", func(m *machine) { m.StopsSlowly = false; switchOn(m) })
+				w.Pass(15 * minute)
 				w.expectWell(3, 2)
 			})
 		})
@@ -136,16 +137,16 @@ func TestAStoppedMemberKeepsADiskThatIsNeeded(t *testing.T) {
 
 func TestARebootUndoesTheSignalOfACountOfZero(t *testing.T) {
 	bothSizes(t, func(w *world, count int) {
-		w.groups[0].Edition = 2
-		w.reload()
-		w.each("db", func(m *machine) { m.stopsSlowly = true })
+		w.Groups[0].Edition = 2
+		w.Restart()
+		w.Each("db", func(m *machine) { m.StopsSlowly = true })
 		w.setCount(0)
 		w.setCount(count)
-		w.pass(minute)
-		require.False(w.t, w.serves(), "set-up")
+		w.Pass(minute)
+		require.False(w.T, w.serves(), "set-up")
 		w.expectAdvice("reboot")
-		w.each("db", switchOn)
-		w.pass(5 * minute)
+		w.Each("db", switchOn)
+		w.Pass(5 * minute)
 		w.expectWell(count, 0)
 	})
 }
