@@ -1,12 +1,20 @@
 // Mutate makes small changes to the code and checks that the tests notice them.
 //
-//	mutate -root DIR [-seed N] [-draw N] [-match TEXT] [-known FILE] [-also PACKAGES] [-slow PATTERN] [-args TEXT] file.go...
+//	mutate -root DIR [flags] FILE...
+//	mutate -root DIR [flags] PACKAGE
 //
-// It compiles all mutants of the files into one test binary. An environment
-// variable selects one, so a mutant needs a run of the tests but no build. All
-// files belong to the package in DIR. The tests run in their short form with
-// fixed seeds, so the result is the same in every run. The tests in the _test.go
-// file of the changed file run first.
+// Files and packages are paths from DIR, the root of a module. All files belong to
+// one package, whose tests run together with those of the packages in -also.
+//
+// It compiles all mutants into the test binaries. An environment variable selects
+// one, so a mutant needs a run of the tests but no build. The tests run in their
+// short form with fixed seeds, so the result is the same in every run.
+//
+// Each test first runs without a mutant, which shows how long it takes and which
+// mutants it reaches. A mutant then meets only the tests that reach it, until one
+// fails. Quick tests come first, and those that have noticed other mutants of the
+// same function. So most of the time goes to the mutants that pass all tests. For a
+// first look, -patience gives up on those early.
 //
 // A mutant that no test notices is a survivor. The -known file lists survivors
 // that make no difference, with the reason. Any other survivor is a failure, and
@@ -19,25 +27,30 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
+	"path"
 	"slices"
 	"strings"
-	"sync"
+	"time"
 )
 
 func main() {
 	var o options
-	flag.StringVar(&o.root, "root", ".", "directory of the package")
+	flag.StringVar(&o.root, "root", ".", "root directory of the module")
 	flag.Uint64Var(&o.seed, "seed", 1, "seed of the draw")
 	flag.IntVar(&o.draw, "draw", 0, "how many mutants to draw; 0: all of them")
 	flag.StringVar(&o.match, "match", "", "test only mutants whose name contains this")
 	flag.StringVar(&o.known, "known", "", "file that lists the survivors that make no difference")
 	flag.StringVar(&o.also, "also", "", "packages, relative to the root, whose tests also run, separated by spaces")
-	flag.StringVar(&o.slow, "slow", "", "pattern of the slow tests of the package, which run last")
-	flag.StringVar(&o.args, "args", "", "more arguments for the tests, separated by spaces")
+	flag.StringVar(&o.run, "run", "", "run only the top-level tests that match this pattern")
+	flag.BoolVar(&o.audit, "audit", true, "build all tests but those of the root package with the tag audit")
+	flag.DurationVar(&o.patience, "patience", 0, "call a mutant a survivor once it has passed tests for this long; 0: no limit")
+	flag.IntVar(&o.jobs, "jobs", 2, "how many tests run at a time")
 	flag.IntVar(&o.floor, "floor", 90, "minimum efficacy in percent")
 	list := flag.Bool("list", false, "print the mutants and do nothing")
 	flag.Parse()
-	o.files = flag.Args()
+	for _, name := range flag.Args() {
+		o.files = append(o.files, path.Clean(name))
+	}
 	err := run(os.Stdout, o, *list)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "mutate:", err)
@@ -46,10 +59,12 @@ func main() {
 }
 
 type options struct {
-	root, match, known, also, slow, args string
-	seed                                 uint64
-	draw, floor                          int
-	files                                []string
+	root, match, known, also, run string
+	audit                         bool
+	patience                      time.Duration
+	seed                          uint64
+	draw, floor, jobs             int
+	files                         []string
 }
 
 func run(out io.Writer, o options, list bool) error {
@@ -78,11 +93,16 @@ func run(out io.Writer, o options, list bool) error {
 		return err
 	}
 	defer os.RemoveAll(work) // best effort
-	b, err := build(o, source, work)
+	began := time.Now()
+	tests, err := build(o, source, work)
 	if err != nil {
 		return err
 	}
-	survivors, late := b.tryAll(out, drawn)
+	fmt.Fprintf(out, "%d tests pass without a mutant, after %.0f s\n", len(tests), time.Since(began).Seconds())
+	survivors, late, err := tryAll(out, o, tests, drawn)
+	if err != nil {
+		return err
+	}
 	return validate(out, o, source.mutants, drawn, survivors, late, known)
 }
 
@@ -147,7 +167,7 @@ func validate(out io.Writer, o options, all, drawn, survivors []mutant, late int
 		problems = append(problems, "no test notices "+m.name)
 	}
 	for name := range known {
-		if file, _, _ := strings.Cut(name, " "); !slices.Contains(o.files, file) {
+		if file, _, _ := strings.Cut(name, " "); !slices.Contains(o.files, file) && !slices.Contains(o.files, path.Dir(file)) {
 			continue
 		}
 		named := func(m mutant) bool { return m.name == name }
@@ -183,34 +203,4 @@ func validate(out io.Writer, o options, all, drawn, survivors []mutant, late int
 		return fmt.Errorf("%d problems, efficacy %.1f %%", len(problems), efficacy)
 	}
 	return nil
-}
-
-// tryAll tests every mutant, two at a time.
-func (b *binaries) tryAll(out io.Writer, drawn []mutant) (survivors []mutant, late int) {
-	var mu sync.Mutex
-	var wait sync.WaitGroup
-	open := make(chan mutant)
-	for range 2 {
-		wait.Go(func() {
-			for m := range open {
-				fate := b.try(m)
-				mu.Lock()
-				switch fate {
-				case survived:
-					survivors = append(survivors, m)
-				case timedOut:
-					late++
-				}
-				fmt.Fprintf(out, "%s\t%s\n", fate, m.name)
-				mu.Unlock()
-			}
-		})
-	}
-	for _, m := range drawn {
-		open <- m
-	}
-	close(open)
-	wait.Wait()
-	slices.SortFunc(survivors, func(a, b mutant) int { return a.number - b.number })
-	return survivors, late
 }

@@ -2,10 +2,13 @@ package main
 
 import (
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"testing/fstest"
+	"time"
 )
 
 const (
@@ -75,7 +78,7 @@ func TestFindsWhatNobodyNotices(t *testing.T) {
 	var survived []string
 	for line := range strings.Lines(out.String()) {
 		if strings.HasPrefix(line, "SURVIVED") {
-			survived = append(survived, strings.TrimSpace(line))
+			survived = append(survived, strings.Join(strings.Split(line, "\t")[:2], "\t"))
 		}
 	}
 	slices.Sort(survived)
@@ -84,10 +87,51 @@ func TestFindsWhatNobodyNotices(t *testing.T) {
 	}
 }
 
+func TestAnotherPackageJudgesOneWithoutTests(t *testing.T) {
+	dir := t.TempDir()
+	err := os.CopyFS(dir, fstest.MapFS{
+		"go.mod":        {Data: []byte(sampleModule)},
+		"inner/used.go": {Data: []byte("package inner; func Used(n int) bool { return n > 0 }")},
+		"inner/idle.go": {Data: []byte("package inner; func Idle() bool { return true }")},
+		"outer/outer_test.go": {Data: []byte(`package outer; import ("testing"; "sample/inner")
+			func TestNothing(t *testing.T) {}
+			func TestZero(t *testing.T) { inner.Used(0) }
+			func TestOne(t *testing.T) { if !inner.Used(1) { t.Fail() } }`)},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	err = run(&out, options{root: dir, also: "outer", files: []string{"inner"}}, false)
+	for _, want := range []string{
+		"noticed\tinner/used.go Used: negated: n > 0\tTestOne in outer\t",
+		"SURVIVED\tinner/used.go Used: by one: n > 0\t1 tests reach it\t",
+		"SURVIVED\tinner/idle.go Idle: the other way round: true\t0 tests reach it\t",
+	} {
+		if err == nil || !strings.Contains(out.String(), want) {
+			t.Errorf("%v, there is no %q in\n%s", err, want, &out)
+		}
+	}
+}
+
+func TestTheLikeliestTestRunsFirst(t *testing.T) {
+	m := mutant{number: 1, function: "F"}
+	quick, slow := &test{name: "quick", took: time.Second, reached: []byte{0, 1}}, &test{name: "slow", took: 3 * time.Second, reached: []byte{0, 1}}
+	tr := &trial{tests: []*test{slow, quick}, records: make(map[subject]record)}
+	if got := tr.testsFor(m); got[0] != quick {
+		t.Errorf("the first order is %v", got)
+	}
+	tr.note(quick, m, survived)
+	tr.note(slow, m, noticed)
+	if got := tr.testsFor(m); got[0] != slow {
+		t.Errorf("after the slow test has noticed a mutant, the order is %v", got)
+	}
+}
+
 // TestJudge checks that survivors must be listed with a reason, and that listed
 // mutants must survive.
 func TestJudge(t *testing.T) {
-	one, two := mutant{1, "a.go", "a.go F: negated: x"}, mutant{2, "a.go", "a.go F: negated: y"}
+	one, two := mutant{1, "F", "a.go F: negated: x"}, mutant{2, "F", "a.go F: negated: y"}
 	all := []mutant{one, two}
 	for _, c := range []struct {
 		name      string
@@ -139,18 +183,19 @@ func TestKnownMutantsAreThere(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var files []string
+	packages := make(map[string]bool)
 	for name := range known {
-		if file, _, _ := strings.Cut(name, " "); !slices.Contains(files, file) {
-			files = append(files, file)
+		file, _, _ := strings.Cut(name, " ")
+		packages[path.Dir(file)] = true
+	}
+	for dir := range packages {
+		source, err := load("../../..", []string{dir})
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	source, err := load("../../..", files)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, m := range source.mutants {
-		delete(known, m.name)
+		for _, m := range source.mutants {
+			delete(known, m.name)
+		}
 	}
 	for name := range known {
 		t.Errorf("there is no %s", name)

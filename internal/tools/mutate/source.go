@@ -11,6 +11,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"slices"
 	"sort"
@@ -19,15 +20,15 @@ import (
 
 // mutant is one small change of the code.
 type mutant struct {
-	number int
-	file   string
-	name   string // does not change if other code changes
+	number   int
+	function string
+	name     string // does not change if other code changes
 }
 
 // source is the package with all its mutants.
 type source struct {
-	name    string            // name of the package
-	changed map[string][]byte // changed files by name
+	dir     string            // of the package, from the root
+	changed map[string][]byte // the changed files and the switchboard, by their paths from the root
 	mutants []mutant
 }
 
@@ -53,21 +54,31 @@ type mutator struct {
 	seen   map[string]int
 }
 
-// load reads the package in a directory and creates the mutants of the files.
-func load(dir string, files []string) (*source, error) {
+// load creates the mutants of some files of a package, or of all if it gets the directory.
+func load(root string, files []string) (*source, error) {
 	if len(files) == 0 {
 		return nil, fmt.Errorf("no files named")
 	}
-	exports, names, err := listPackage(dir)
+	dir, isWhole := path.Dir(files[0]), len(files) == 1 && path.Ext(files[0]) != ".go"
+	if isWhole {
+		dir = files[0]
+	}
+	exports, names, err := listPackage(filepath.Join(root, dir))
 	if err != nil {
 		return nil, err
+	}
+	for i, name := range names {
+		names[i] = path.Join(dir, name)
+	}
+	if isWhole {
+		files = names
 	}
 	fset := token.NewFileSet()
 	var parsed []*ast.File
 	texts := make(map[string][]byte)
 	byName := make(map[string]*ast.File)
 	for _, name := range names {
-		text, err := os.ReadFile(filepath.Join(dir, name))
+		text, err := os.ReadFile(filepath.Join(root, name))
 		if err != nil {
 			return nil, err
 		}
@@ -83,7 +94,7 @@ func load(dir string, files []string) (*source, error) {
 	if _, err := config.Check("p", fset, parsed, info); err != nil {
 		return nil, err
 	}
-	s := &source{changed: make(map[string][]byte), name: parsed[0].Name.Name}
+	s := &source{changed: make(map[string][]byte), dir: dir}
 	for _, name := range files {
 		f := byName[name]
 		if f == nil {
@@ -98,6 +109,7 @@ func load(dir string, files []string) (*source, error) {
 		}
 		s.changed[name] = m.apply()
 	}
+	s.changed[path.Join(dir, "mutant__.go")] = fmt.Appendf(nil, switchboard, parsed[0].Name.Name, len(s.mutants))
 	return s, nil
 }
 
@@ -158,7 +170,7 @@ func (m *mutator) add(what string, n ast.Node) int {
 		name += fmt.Sprintf(" (%d)", times)
 	}
 	number := len(m.source.mutants) + 1
-	m.source.mutants = append(m.source.mutants, mutant{number, m.file, name})
+	m.source.mutants = append(m.source.mutants, mutant{number, m.within, name})
 	return number
 }
 
@@ -208,7 +220,7 @@ func (m *mutator) visit(n ast.Node) bool {
 		if value := m.info.Types[n]; value.Value != nil && (n.Name == "true" || n.Name == "false") {
 			op := map[string]string{"true": "!=", "false": "=="}[n.Name]
 			number := m.add("the other way round", n)
-			m.replace(n.Pos(), n.Name, fmt.Sprintf("(mutant__ %s %d)", op, number))
+			m.replace(n.Pos(), n.Name, fmt.Sprintf("(mutant__at(%d) %s %[1]d)", number, op))
 		}
 	case *ast.GenDecl:
 		return n.Tok == token.VAR
@@ -228,7 +240,7 @@ func (m *mutator) negate(cond ast.Expr) {
 	if b, ok := cond.(*ast.BinaryExpr); ok && (logical(b.Op) || opposite(b.Op)) || m.constant(cond) {
 		return // visited separately
 	}
-	m.wrap(cond, fmt.Sprintf("(mutant__ == %d) != (", m.add("negated", cond)), ")")
+	m.wrap(cond, fmt.Sprintf("(mutant__at(%d) == %[1]d) != (", m.add("negated", cond)), ")")
 }
 
 // caseOf creates the mutants of an expression in a case clause: a negated
@@ -264,14 +276,13 @@ func (m *mutator) binary(n *ast.BinaryExpr) {
 	}
 	if logical(n.Op) {
 		for _, side := range []ast.Expr{n.X, n.Y} {
-			format := map[token.Token]string{token.LAND: "(mutant__ == %d || (", token.LOR: "(mutant__ != %d && ("}[n.Op]
-			m.wrap(side, fmt.Sprintf(format, m.add("left out", side)), "))")
+			m.leaveOut(side, n.Op)
 			m.negate(side)
 		}
 		return
 	}
 	if opposite(n.Op) {
-		m.wrap(n, fmt.Sprintf("((mutant__ == %d) != (", m.add("negated", n)), "))")
+		m.wrap(n, fmt.Sprintf("((mutant__at(%d) == %[1]d) != (", m.add("negated", n)), "))")
 	}
 	helper := helpers[n.Op]
 	if helper == "" || !m.numeric(n.X) || !m.numeric(n.Y) {
@@ -283,6 +294,26 @@ func (m *mutator) binary(n *ast.BinaryExpr) {
 	}
 	m.wrap(n, fmt.Sprintf("%s(%d, ", helper, m.add(what, n)), ")")
 	m.replace(n.OpPos, n.Op.String(), ",")
+}
+
+// leaveOut creates a mutant without one operand of && or ||. If that operand has no effects, a test reaches the mutant
+// only when the operand decides the result.
+func (m *mutator) leaveOut(operand ast.Expr, op token.Token) {
+	format := "(mutant__ == %d || mutant__operand(%[1]d, %t, false, "
+	if op == token.LOR {
+		format = "(mutant__ != %d && mutant__operand(%[1]d, %t, true, "
+	}
+	m.wrap(operand, fmt.Sprintf(format, m.add("left out", operand), mayHaveEffects(operand)), "))")
+}
+
+func mayHaveEffects(e ast.Expr) bool {
+	for n := range ast.Preorder(e) {
+		_, isCall := n.(*ast.CallExpr)
+		if unary, ok := n.(*ast.UnaryExpr); isCall || ok && unary.Op == token.ARROW {
+			return true
+		}
+	}
+	return false
 }
 
 // statements creates mutants that omit a statement.
@@ -313,7 +344,7 @@ func (m *mutator) statements(list []ast.Stmt) {
 		default:
 			continue
 		}
-		m.wrap(s, fmt.Sprintf("if mutant__ != %d { ", m.add("left out", s)), " }")
+		m.wrap(s, fmt.Sprintf("if mutant__at(%d) != %[1]d { ", m.add("left out", s)), " }")
 	}
 }
 
@@ -354,23 +385,67 @@ func (m *mutator) apply() []byte {
 	return out.Bytes()
 }
 
-// switchboard is a file added to the package. It selects the active mutant.
-const switchboard = `
+// switchboard is a file added to the package. It selects the active mutant, or notes which mutants a test
+// reaches. It is a format for the name of the package and the number of mutants.
+const switchboard = `package %s
 
 import (
 	"cmp"
 	"os"
 	"strconv"
+	"sync/atomic"
 )
 
 var mutant__, _ = strconv.Atoi(os.Getenv("MUTANT"))
+
+var (
+	mutant__file    = mutant__open(os.Getenv("MUTANTS_REACHED"))
+	mutant__reached [1 + %d]atomic.Bool
+	mutant__mark    = []byte{1}
+)
+
+func mutant__open(name string) *os.File {
+	if name == "" {
+		return nil
+	}
+	f, err := os.OpenFile(name, os.O_WRONLY, 0)
+	if err != nil {
+		panic(err)
+	}
+	return f
+}
+
+// mutant__at notes that mutant n is reached, and returns the active one.
+func mutant__at(n int) int {
+	if mutant__file != nil {
+		mutant__note(n)
+	}
+	return mutant__
+}
+
+func mutant__note(n int) {
+	if mutant__reached[n].Load() {
+		return
+	}
+	mutant__reached[n].Store(true)
+	if _, err := mutant__file.WriteAt(mutant__mark, int64(n)); err != nil {
+		panic(err)
+	}
+}
+
+func mutant__operand[T ~bool](n int, mayHaveEffects bool, decisive, value T) T {
+	if mayHaveEffects || value == decisive {
+		mutant__at(n)
+	}
+	return value
+}
 
 type mutant__number interface {
 	~int | ~int8 | ~int16 | ~int32 | ~int64 | ~uint | ~uint8 | ~uint16 | ~uint32 | ~uint64 | ~float32 | ~float64
 }
 
-func mutant__if[T any](n int, is, otherwise T) T {
-	if mutant__ == n {
+func mutant__if[T comparable](n int, is, otherwise T) T {
+	if is != otherwise && mutant__at(n) == n {
 		return otherwise
 	}
 	return is
@@ -385,14 +460,14 @@ func mutant__plus[T mutant__number](n int, a, b T) T  { return mutant__if(n, a+b
 func mutant__minus[T mutant__number](n int, a, b T) T { return mutant__if(n, a-b, a+b) }
 
 func mutant__times[T mutant__number](n int, a, b T) T {
-	if mutant__ == n {
+	if mutant__at(n) == n {
 		return a / b
 	}
 	return a * b
 }
 
 func mutant__over[T mutant__number](n int, a, b T) T {
-	if mutant__ == n {
+	if mutant__at(n) == n {
 		return a * b
 	}
 	return a / b

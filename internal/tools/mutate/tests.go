@@ -1,180 +1,152 @@
+// This file compiles the tests, finds out which mutants each of them reaches, and runs one.
+
 package main
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"go/ast"
-	"go/parser"
-	"go/token"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 )
 
-// fate is the result of testing a mutant.
-type fate string
-
-const (
-	noticed  fate = "noticed"
-	timedOut fate = "timed out" // counts as noticed
-	survived fate = "SURVIVED"
-)
-
-// binaries are the test binaries that contain all mutants.
-type binaries struct {
-	runs map[string][]testRun // by changed file, in order
-	args []string
-}
-
-// testRun is one run of tests with its time limit.
-type testRun struct {
+// test is a top-level test, example or fuzz target in a binary that contains all mutants.
+type test struct {
 	binary, dir string
-	args        []string
-	limit       time.Duration
+	pkg, name   string
+
+	// These are from its run without a mutant.
+	took    time.Duration
+	reached []byte // 1 at the number of each mutant that could have changed that run
 }
 
-// build compiles the tests and checks that they pass without a mutant.
-func build(o options, s *source, work string) (*binaries, error) {
+func (t *test) String() string { return t.name + " in " + t.pkg }
+
+func (t *test) reaches(m mutant) bool { return m.number < len(t.reached) && t.reached[m.number] != 0 }
+
+// build compiles the tests, and checks that they pass without a mutant.
+func build(o options, s *source, work string) ([]*test, error) {
 	root, err := filepath.Abs(o.root)
 	if err != nil {
 		return nil, err
 	}
-	overlay := struct{ Replace map[string]string }{make(map[string]string)}
-	put := func(name string, text []byte) error {
-		file := filepath.Join(work, name)
-		overlay.Replace[filepath.Join(root, name)] = file
-		return os.WriteFile(file, text, 0o644)
-	}
-	for name, text := range s.changed {
-		if err := put(name, text); err != nil {
-			return nil, err
-		}
-	}
-	if err := put("mutant__.go", []byte("package "+s.name+switchboard)); err != nil {
-		return nil, err
-	}
-	text, err := json.Marshal(overlay)
+	overlay, err := writeOverlay(root, s, work)
 	if err != nil {
 		return nil, err
 	}
-	overlayFile := filepath.Join(work, "overlay.json")
-	if err := os.WriteFile(overlayFile, text, 0o644); err != nil {
-		return nil, err
-	}
-	b := &binaries{runs: make(map[string][]testRun), args: strings.Fields(o.args)}
-	var last []testRun
-	for i, pkg := range append([]string{"."}, strings.Fields(o.also)...) {
-		binary := filepath.Join(work, fmt.Sprintf("tests%d", i))
-		tags := "proof,audit"
-		if i == 0 { // the root has the exhaustive search and the tests of allocations
-			tags = "proof"
+	packages := append(strings.Fields(o.also), s.dir)
+	slices.Sort(packages)
+	var tests []*test
+	for i, pkg := range slices.Compact(packages) {
+		suite := test{binary: filepath.Join(work, fmt.Sprint("tests", i)), dir: filepath.Join(root, pkg), pkg: pkg}
+		tags := "proof"
+		if o.audit && pkg != "." { // the root has the exhaustive search and the tests of allocations
+			tags += ",audit"
 		}
-		c := exec.Command("go", "test", "-tags", tags, "-c", "-overlay", overlayFile, "-o", binary, "./"+pkg)
+		c := exec.Command("go", "test", "-tags", tags, "-vet=off", "-c", "-overlay", overlay, "-o", suite.binary, "./"+pkg)
 		c.Dir, c.Stderr = root, os.Stderr
 		if err := c.Run(); err != nil {
 			return nil, fmt.Errorf("compiling the mutants: %w", err)
 		}
-		last = append(last, testRun{binary: binary, dir: filepath.Join(root, pkg)})
-	}
-	if o.slow != "" {
-		for i := range last {
-			slow := last[i]
-			last[i].args, slow.args = []string{"-test.skip", o.slow}, []string{"-test.run", o.slow}
-			last = append(last, slow)
-		}
-	}
-	for name := range s.changed {
-		beside, err := testsOf(filepath.Join(root, strings.TrimSuffix(name, ".go")+"_test.go"))
+		found, err := suite.list(cmp.Or(o.run, "."))
 		if err != nil {
 			return nil, err
 		}
-		if beside != "" {
-			b.runs[name] = append(b.runs[name], testRun{binary: last[0].binary, dir: root, args: []string{"-test.run", beside}})
-		}
-		b.runs[name] = append(b.runs[name], last...)
+		tests = append(tests, found...)
 	}
-	known := make(map[string]time.Duration)
-	for name := range s.changed {
-		for i := range b.runs[name] {
-			r := &b.runs[name][i]
-			what := fmt.Sprint(*r)
-			if known[what] == 0 {
-				r.limit = 10 * time.Minute
-				start := time.Now()
-				if f, out := b.run(*r, 0); f != survived {
-					return nil, fmt.Errorf("the tests fail without a mutant:\n%s", out)
-				}
-				known[what] = 10*time.Second + 5*time.Since(start)
-			}
-			r.limit = known[what]
-		}
-	}
-	return b, nil
+	return tests, inParallel(o.jobs, tests, (*test).survey)
 }
 
-// testsOf returns a pattern that matches the tests in a file. It is empty if
-// there are none.
-func testsOf(file string) (string, error) {
-	f, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.SkipObjectResolution)
-	if errors.Is(err, os.ErrNotExist) {
-		return "", nil
+// writeOverlay returns the file that makes the go command compile the mutants in place of the code.
+func writeOverlay(root string, s *source, work string) (string, error) {
+	overlay := struct{ Replace map[string]string }{make(map[string]string)}
+	for name, text := range s.changed {
+		file := filepath.Join(work, filepath.Base(name))
+		overlay.Replace[filepath.Join(root, name)] = file
+		if err := os.WriteFile(file, text, 0o644); err != nil {
+			return "", err
+		}
 	}
+	text, err := json.Marshal(overlay)
 	if err != nil {
 		return "", err
 	}
-	var names []string
-	for _, d := range f.Decls {
-		if fn, ok := d.(*ast.FuncDecl); ok && fn.Recv == nil && strings.HasPrefix(fn.Name.Name, "Test") {
-			names = append(names, fn.Name.Name)
-		}
-	}
-	if names == nil {
-		return "", nil
-	}
-	return "^(" + strings.Join(names, "|") + ")$", nil
+	file := filepath.Join(work, "overlay.json")
+	return file, os.WriteFile(file, text, 0o644)
 }
 
-// try runs the tests with a mutant until one notices it.
-func (b *binaries) try(m mutant) fate {
-	for _, r := range b.runs[m.file] {
-		if f, _ := b.run(r, m.number); f != survived {
-			return f
-		}
+var testName = regexp.MustCompile(`(?m)^(Test|Example|Fuzz)\S*$`)
+
+// list returns the tests of the same binary that match a pattern.
+func (t test) list(pattern string) (tests []*test, err error) {
+	if _, err := os.Stat(t.binary); errors.Is(err, os.ErrNotExist) { // the package has no tests
+		return nil, nil
 	}
-	return survived
+	c := exec.Command(t.binary, "-test.list", pattern)
+	c.Dir, c.Stderr = t.dir, os.Stderr
+	out, err := c.Output()
+	if err != nil {
+		return nil, fmt.Errorf("listing the tests of %s: %w", t.pkg, err)
+	}
+	for _, t.name = range testName.FindAllString(string(out), -1) {
+		tests = append(tests, new(t))
+	}
+	return tests, nil
+}
+
+// survey runs the test without a mutant.
+func (t *test) survey() error {
+	file, began := t.binary+"."+t.name, time.Now()
+	if err := os.WriteFile(file, nil, 0o644); err != nil {
+		return err
+	}
+	f, out, err := t.run(10*time.Minute, "MUTANTS_REACHED="+file)
+	if err != nil {
+		return err
+	}
+	if f != survived {
+		return fmt.Errorf("%v fails without a mutant:\n%s", t, out)
+	}
+	t.took = time.Since(began)
+	t.reached, err = os.ReadFile(file)
+	return err
+}
+
+// try runs the test with a mutant.
+func (t *test) try(m mutant) (fate, error) {
+	f, _, err := t.run(10*time.Second+5*t.took, "MUTANT="+strconv.Itoa(m.number))
+	return f, err
 }
 
 // mostMemory is the memory limit of a run in KiB, because a mutant may allocate
 // without end.
 const mostMemory = 6 << 20
 
-// run runs tests with a mutant. Number 0 means no mutant.
-func (b *binaries) run(r testRun, number int) (fate, string) {
-	ctx, stop := context.WithTimeout(context.Background(), r.limit)
+// run runs the test with a variable for the switchboard.
+func (t *test) run(limit time.Duration, variable string) (fate, []byte, error) {
+	ctx, stop := context.WithTimeout(context.Background(), limit)
 	defer stop()
-	c := exec.CommandContext(ctx, "sh", slices.Concat([]string{"-c", fmt.Sprintf(`ulimit -v %d; exec "$0" "$@"`, mostMemory), r.binary,
-		"-test.short", "-test.failfast"}, b.args, r.args)...)
-	c.Dir = r.dir
-	c.Env = append(os.Environ(), "MUTANT="+strconv.Itoa(number))
-	c.WaitDelay = time.Second
-	var out bytes.Buffer
-	c.Stdout, c.Stderr = &out, &out
-	err := c.Run()
+	c := exec.CommandContext(ctx, "sh", "-c", fmt.Sprintf(`ulimit -v %d; exec "$0" "$@"`, mostMemory), t.binary,
+		"-test.short", "-test.failfast", "-test.run", "^"+t.name+"$")
+	c.Dir, c.WaitDelay = t.dir, time.Second
+	c.Env = append(os.Environ(), variable, "RAPID_SEED=1", "RAPID_SHRINKTIME=1ns", "RAPID_NOFAILFILE=true")
+	out, err := c.CombinedOutput()
 	var failed *exec.ExitError
 	switch {
 	case err == nil:
-		return survived, out.String()
+		return survived, out, nil
 	case ctx.Err() != nil:
-		return timedOut, out.String()
-	case !errors.As(err, &failed) && !errors.Is(err, exec.ErrWaitDelay):
-		panic(fmt.Sprintf("mutate: the tests were not run: %v", err)) // the result would be meaningless
+		return timedOut, out, nil
+	case errors.As(err, &failed), errors.Is(err, exec.ErrWaitDelay):
+		return noticed, out, nil
 	}
-	return noticed, out.String()
+	return "", out, fmt.Errorf("running %v: %w", t, err)
 }

@@ -180,6 +180,20 @@ func TestStepsNameTests(t *testing.T) {
 	}
 }
 
+func TestMutantsNameFiles(t *testing.T) {
+	for _, s := range searches {
+		if s.program == nil {
+			continue
+		}
+		packages, files := s.program[slices.Index(s.program, "-also")+1], s.program[slices.Index(s.program, "-known")+2:]
+		for _, name := range append(names(packages), files...) {
+			if _, err := os.Stat(filepath.Join("../../..", name)); err != nil {
+				t.Errorf("%s: %v", s.name, err)
+			}
+		}
+	}
+}
+
 func TestStepsNameTargets(t *testing.T) {
 	for _, s := range steps {
 		if s.make == nil {
