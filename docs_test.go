@@ -138,9 +138,9 @@ func docLadder(t *testing.T, text string) string {
 
 // docExits writes the reasons to leave after the line "<!-- exits -->".
 func docExits(text string) string {
-	turns := map[turnRule]string{atOnce: "at once", inBudget: "in the budget, after a stand-in", atBrake: "at the brake",
-		atBrakeInOutage: "at once; at the brake if a look-up found it in an outage", afterSlot: "when its slot is up"}
-	blames := map[blameRule]string{noFailure: "no", success: "no; its spec has worked", interruption: "no", blamedInMinReady: "within MinReadySeconds", blamedIfYoung: "if young"}
+	turns := map[turnRule]string{atOnce: "at once", inBudget: "in the budget, after a stand-in", atBrake: "when the brake allows",
+		atBrakeInOutage: "at once, but the brake applies if a look-up finds the loss during an outage", afterSlot: "when its slot is up"}
+	blames := map[blameRule]string{noFailure: "no", success: "no; its spec has worked", interruption: "no", blamedInMinReady: "within MinReadySeconds", blamedIfYoung: "in its first half hour"}
 	kept := map[bool]string{false: "goes", true: "stays"}
 	table := "<!-- exits -->\n| reason | when | it goes | counts for HaltAfter | Pause | PauseAll |\n|---|---|---|---|---|---|\n"
 	for _, e := range leaveRules {
