@@ -56,7 +56,7 @@ SHELLCHECKED := .ci/run .ci/install $(wildcard phonehome/scripts/*.sh members/sc
 
 # What ONLY can choose. A suite is a target NAME-test, and a benchmark a target bench-NAME.
 SUITES     := providers guest agents queues cluster crash replicas pgstore fleet ssh
-BENCHMARKS := scale stack peers pace capacity pool replicas pgstore service startup programs clusters
+BENCHMARKS := scale stack peers pace capacity pool replicas pgstore service startup programs clusters idle
 # $(call chosen,NAMES) is ONLY, and stops make if that has a word that is not among NAMES.
 chosen = $(if $(filter-out $(1),$(ONLY)),$(error ONLY="$(ONLY)": choose from $(1)),$(ONLY))
 # $(call unless-skipped,MODULE,TEXT) is TEXT, or nothing if SKIP names the module.
@@ -329,6 +329,11 @@ bench-programs:
 .PHONY: bench-clusters
 bench-clusters:
 	$(GO) test ./clusters -run TestMeasureManyClusters -count 1 -v -timeout 0 -measure
+
+# Compare the CPU time of an idle hour with that of a release (needs git history).
+.PHONY: bench-idle
+bench-idle:
+	$(GO) test ./internal/test/bench/idle -run TestAgainstARelease -count 1 -v -against 8c218144
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (default 10s)

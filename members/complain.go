@@ -38,6 +38,7 @@ func (t *tenant) complain(c *provisioning.Controller, waits []group.Concern, err
 		t.reported, t.reportedAt = err.Error(), now
 		c.ReportTenant(t.ID, err)
 	}
+	t.owesReport = err != nil && err.Error() != t.reported
 }
 
 // timeWaits returns the first wait that has lasted, or "". Each member has its own stopwatch, because several short waits

@@ -32,6 +32,12 @@ type Timed[Boot any] interface {
 	EndAfter(context.Context, Boot) (time.Duration, error)
 }
 
+// Revision changes whenever a record, a list of a provider, the shape or the pause may have changed.
+type Revision struct {
+	Passes, Generation uint64
+	Paused             bool
+}
+
 // Hooks lead into the root package.
 type Hooks[Config, Driver, Key, Kind any, Group ~string] struct {
 	// Configure adds to the terms of a ControllerConfig, and gives it the last word for some groups.
@@ -45,6 +51,8 @@ type Hooks[Config, Driver, Key, Kind any, Group ~string] struct {
 	Forgotten func(*Driver) []Key
 	// AwaitsList reports whether no list of a provider of the group has succeeded yet, so that an old store cannot have shown.
 	AwaitsList func(*Driver, Group) bool
+	// Revision lets a keeper find out cheaply that it need not read the records again.
+	Revision func(*Driver) Revision
 
 	// These are kinds of observations, which observation.go of the root package describes.
 	Adopt, Heard, Rebooted, TakeBack, Missed Kind

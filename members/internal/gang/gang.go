@@ -45,6 +45,12 @@ func (g *Gang) TakeVerdicts() []group.Verdict {
 	return slices.Concat(g.TakeDoomed(), g.TakeHung(false), g.VanishedRanks())
 }
 
+// IsSettled is false while the gang rests, or waits for its turn to rent.
+func (g *Gang) IsSettled() bool {
+	isRenting := g.Renter.Rests() || g.Renter.queued.Runs
+	return g.Plain.IsSettled() && !isRenting && g.describeStreak() == ""
+}
+
 func (g *Gang) ConcernsOfGroup() []group.Concern {
 	return append(g.Plain.ConcernsOfGroup(), g.RankConcerns()...)
 }

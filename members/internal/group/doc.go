@@ -15,7 +15,7 @@
 //   - A machine is up while its last check has passed and is at most 12 seconds old; see also Group.SkipReports.
 //   - That holds even if the machine is outdated, or waits for its turn to leave.
 //   - A machine stays in the variable of its group until the controller suspects it, so one failed check restarts nothing.
-//   - The list is built once a second, and sent when it has changed.
+//   - The list follows a change within a second, and is sent only then.
 //   - A new machine of a listed group starts only once its provider lists its address. Without an address it fails at
 //     the EndpointTimeout.
 //

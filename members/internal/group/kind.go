@@ -21,6 +21,8 @@ type Kind interface {
 	GiveOrder(m *machine.Machine, d *machine.Decision)
 	// TakeVerdicts returns what the controller has to learn after a look.
 	TakeVerdicts() []Verdict
+	// IsSettled reports whether nothing is due, so that a look would find nothing unless a record or a report has changed.
+	IsSettled() bool
 
 	// ConcernsOfGroup, ConcernOf and errors say what is wrong, and what the group waits for (M9).
 	ConcernsOfGroup() []Concern

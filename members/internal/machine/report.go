@@ -36,6 +36,15 @@ type Report struct {
 	Transfer         string
 }
 
+// HasNews reports whether a report differs from the one before in more than its clocks and the way in which it was sent.
+func (r Report) HasNews(before *Report) bool {
+	r.Uptime, r.HeldWith, r.Repeats = before.Uptime, before.HeldWith, before.Repeats
+	if r.Timer > 0 && before.Timer > 0 {
+		r.Timer = before.Timer
+	}
+	return r != *before
+}
+
 // IsFromDisk reports whether the machine has rebooted, and has had no list since.
 func (r *Report) IsFromDisk() bool { return strings.HasSuffix(r.Have, "-disk") }
 

@@ -76,3 +76,8 @@ func (q *Quorum) TakeVerdicts() []group.Verdict {
 }
 
 func (q *Quorum) IsInOutage() bool { return q.tally.isOutage() }
+
+func (q *Quorum) IsSettled() bool {
+	isBusy := q.shortfall.Runs || q.WithholdsList() || slices.ContainsFunc(q.Machines, q.mayBeStranded)
+	return q.Plain.IsSettled() && !isBusy
+}

@@ -130,6 +130,18 @@ func (t *Task) TakeVerdicts() []group.Verdict {
 	return all
 }
 
+// IsSettled holds while all commands work before the deadline, and once the machines are given back.
+func (t *Task) IsSettled() bool {
+	if !t.Plain.IsSettled() || t.Ranks != nil && !t.Ranks.IsSettled() {
+		return false
+	}
+	if t.Slots == 0 {
+		return t.Run.Over || t.Version == ""
+	}
+	isEnding := t.isOverdue() || t.TimersHaveEnded() || t.Run.isCanceling()
+	return t.Runs() && !isEnding
+}
+
 func (t *Task) RemembersRunOf(spec *provisioning.NodeGroupSpec) bool {
 	return spec != nil && t.Run.Work == workOf(spec)
 }

@@ -1,0 +1,106 @@
+// This file lets the keeper skip its steps while nothing changes and nothing is due.
+//
+// A step reads all records of its group, which is most of what an idle cluster would cost. It can find work for three
+// reasons: the controller has changed something, a report has had news, or time has passed. A revision shows the first two.
+// The third matters only to a group that is not settled, such as one with a silent machine; see [group.Kind].
+
+package members
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/audit"
+	"github.com/swactor/provisioning/internal/custody"
+)
+
+// settlingSteps is how many steps follow a change. One group reads what another has found at its last step, so one is not enough.
+const settlingSteps = 3
+
+// revision changes with all that a step reads, apart from the time.
+type revision struct {
+	controller custody.Revision
+	keeper     uint64
+}
+
+// idling is what a tenant needs in order to skip a step.
+type idling struct {
+	revision revision // before the last step
+	steps    int      // since that has changed
+
+	// Only a build with the tag audit uses these.
+	isAudited bool   // the present step could have been skipped
+	findings  string // of the last step
+}
+
+// stir has all tenants take their next steps, because they may need each other.
+func (k *Keeper) stir() { k.changes++ }
+
+func (t *tenant) readRevision() revision {
+	return revision{root.Revision(t.controller.Driver()), t.keeper.changes}
+}
+
+// needsStep is asked once in each lookInterval, and when somebody asks for a step.
+func (t *tenant) needsStep(isAskedFor bool) bool {
+	t.keeper.mu.Lock()
+	defer t.keeper.mu.Unlock()
+	if t.readClock(); isAskedFor || !t.isSettled() {
+		t.keeper.stir()
+	}
+	if present := t.readRevision(); present != t.idling.revision {
+		t.idling.revision, t.idling.steps = present, 0
+	}
+	if t.idling.isAudited = false; t.idling.steps < settlingSteps {
+		t.idling.steps++
+		return true
+	}
+	t.SkipLook()
+	t.idling.isAudited = audit.Enabled
+	return audit.Enabled
+}
+
+// isSettled adds to the answer of the kind what only the keeper knows.
+func (t *tenant) isSettled() bool {
+	isAsked := t.endsRest && t.gang != nil || t.owesCancel()
+	isDue := len(t.waiting) > 0 || t.owesReport || t.isSweepDue(t.Now)
+	mayChangeList := func(id provisioning.NodeGroupID) bool {
+		needed := t.keeper.tenants[id]
+		return needed.foreign || !needed.Kind.IsSettled()
+	}
+	if isAsked || isDue {
+		return false
+	}
+	return t.Kind.IsSettled() && !slices.ContainsFunc(t.Needs, mayChangeList)
+}
+
+// auditEffect panics if a step that could have been skipped has found something to do. That is a bug in the rules of this file.
+func (t *tenant) auditEffect(what string) {
+	if audit.Enabled && t.idling.isAudited && t.isSettled() && t.readRevision() == t.idling.revision {
+		panic(fmt.Sprintf("members: the group %q seemed idle, but a step %s", t.ID, what))
+	}
+}
+
+func (t *tenant) auditCount() {
+	t.keeper.mu.Lock()
+	defer t.keeper.mu.Unlock()
+	t.auditEffect("sets the count")
+}
+
+// auditFindings compares what a look has found with the one before.
+func (t *tenant) auditFindings() {
+	if !audit.Enabled {
+		return
+	}
+	findings := fmt.Sprint(t.List.Version, t.NeedIsDown, t.Slots, t.Orphans, t.Memo, t.Program, t.concerns())
+	if t.task != nil {
+		findings += fmt.Sprint(t.task.Run)
+	}
+	for _, m := range t.Machines {
+		findings += fmt.Sprint(m.Entry, m.NewSpec, t.Decide(m).Order)
+	}
+	if findings != t.idling.findings {
+		t.auditEffect("has found\n" + findings + "\nin place of\n" + t.idling.findings)
+	}
+	t.idling.findings = findings
+}
