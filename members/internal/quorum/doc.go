@@ -72,7 +72,7 @@
 //   - In edition 3, a member that has served has its tolerance after its third exit too, unless its spec can still halt.
 //   - A pause keeps a member whose time is over.
 //   - A quorum of one or two can spare no member. A machine goes only by [provisioning.Controller.Lost],
-//     with its whole group (M7), or if it has never been healthy.
+//     with its whole group (M7), if its provider no longer has it, or if it has never been healthy.
 //
 // Without a majority nobody is blamed, because a database cannot be healthy then:
 //
