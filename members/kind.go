@@ -18,9 +18,11 @@ import (
 	"github.com/swactor/provisioning/members/internal/task"
 )
 
-// kinds leads to the decisions that only one kind has, because they need a call to the controller. Each field is nil in a group
+// kinds leads to the decisions that only one kind has, because they need a call to the controller. Each pointer is nil in a group
 // of another kind, and a task of ranks has two. They never change.
 type kinds struct {
+	Membership Membership
+
 	quorum *quorum.Quorum
 	gang   *gang.Gang
 	task   *task.Task
@@ -28,7 +30,7 @@ type kinds struct {
 
 // chooseKind gives a view its kind.
 func chooseKind(g *Group, view *group.View) (k kinds) {
-	switch {
+	switch k.Membership = g.Membership; {
 	case g.Task != nil:
 		k.task = task.New(view, g.Task.settings(g.Membership == Gang))
 		k.gang = k.task.Ranks

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"go/ast"
@@ -29,6 +30,7 @@ type omissions struct {
 
 var (
 	compileError = regexp.MustCompile(`(?m)^\./([^/:]+_test\.go):(\d+):\d+: .*\n`)
+	nowExported  = regexp.MustCompile(`(?m)^\./([^/:]+_test\.go):(\d+):(\d+): .*but does have `)
 	testName     = regexp.MustCompile(`^(Test|Example|Fuzz)\w*$`)
 )
 
@@ -39,10 +41,15 @@ func compile(ctx context.Context, dir, binary string) (omissions, error) {
 	if err := renameClashes(dir); err != nil {
 		return o, err
 	}
-	for round := 0; ; round++ {
+	for isFirst := true; ; {
 		_, failure := output(ctx, dir, "go", "test", "-c", "-trimpath", "-vet=off", "-ldflags=-w", "-gcflags=-e", "-tags", buildTag, "-o", binary)
 		if failure == nil {
 			return o, nil
+		}
+		if changed, err := followExports(dir, failure.Error()); err != nil {
+			return o, err
+		} else if changed {
+			continue
 		}
 		progress := false
 		for _, match := range compileError.FindAllStringSubmatch(failure.Error(), -1) {
@@ -52,7 +59,7 @@ func compile(ctx context.Context, dir, binary string) (omissions, error) {
 			if err != nil {
 				return o, err
 			}
-			if round == 0 {
+			if isFirst {
 				o.causes[name] += match[0]
 			}
 			if f, ok := gone.(*ast.FuncDecl); ok && testName.MatchString(f.Name.Name) {
@@ -61,10 +68,34 @@ func compile(ctx context.Context, dir, binary string) (omissions, error) {
 			o.files[name] = true
 			progress = progress || gone != nil
 		}
-		if !progress {
+		if isFirst = false; !progress {
 			return o, fmt.Errorf("[build failed] %w", failure)
 		}
 	}
+}
+
+// followExports capitalizes the fields and methods that were exported when their type moved to another package. A bridge
+// can give such a type its old name, but not its fields.
+func followExports(dir, compilerOutput string) (changed bool, err error) {
+	for _, match := range nowExported.FindAllStringSubmatch(compilerOutput, -1) {
+		file := filepath.Join(dir, match[1])
+		line, _ := strconv.Atoi(match[2]) // both have only digits
+		column, _ := strconv.Atoi(match[3])
+		source, err := os.ReadFile(file)
+		if err != nil {
+			return false, err
+		}
+		initial := &bytes.Split(source, []byte("\n"))[line-1][column-1]
+		if *initial < 'a' || *initial > 'z' {
+			continue
+		}
+		*initial -= 'a' - 'A'
+		if err := os.WriteFile(file, source, 0o666); err != nil {
+			return false, err
+		}
+		changed = true
+	}
+	return changed, nil
 }
 
 // blankDeclaration overwrites the declaration at a line with spaces, so that the other lines keep their numbers.
@@ -108,7 +139,7 @@ func declarations(f *ast.File) (nodes []ast.Node) {
 	return nodes
 }
 
-// renameClashes adds an underscore to each helper of the tests whose name the package has since taken.
+// renameClashes adds an underscore to each helper of the tests whose name the package has since taken, or imports.
 func renameClashes(dir string) error {
 	tagged := build.Default
 	tagged.BuildTags = []string{buildTag}
@@ -124,6 +155,10 @@ func renameClashes(dir string) error {
 	if err != nil {
 		return err
 	}
+	isTaken := func(name string) bool {
+		isImported := slices.ContainsFunc(pkg.Imports, func(path string) bool { return filepath.Base(path) == name })
+		return isImported || code.scope.Lookup(name) != nil
+	}
 	for _, f := range tests.files {
 		position := tests.set.File(f.Pos())
 		source, err := os.ReadFile(position.Name())
@@ -132,7 +167,7 @@ func renameClashes(dir string) error {
 		}
 		var ends []int
 		for node := range ast.Preorder(f) {
-			if id, ok := node.(*ast.Ident); ok && code.scope.Lookup(id.Name) != nil && tests.declares(id) {
+			if id, ok := node.(*ast.Ident); ok && isTaken(id.Name) && tests.declares(id) {
 				ends = append(ends, position.Offset(id.End()))
 			}
 		}

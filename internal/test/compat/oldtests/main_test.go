@@ -31,7 +31,7 @@ func expect(t *testing.T, holds bool) { if !holds { t.Fatal("it differs") } }
 func TestPanics(t *testing.T) { go Start(); select {} }
 func TestClash(t *testing.T) { expect(t, wrapped{world{1}}.world.n == 1) }
 func TestPrivate(t *testing.T) { expect(t, text() == "1") }
-func TestBridged(t *testing.T) { expect(t, oldName == 1) }
+func TestBridged(t *testing.T) { expect(t, oldName == 1 && moved{field: 1}.field == 1) }
 func TestFlaky(t *testing.T) { expect(t, os.Mkdir("tried", 0o777) != nil) }
 func TestLimit(t *testing.T) {
 	t.Run("accepted", func(t *testing.T) { expect(t, Limit == 1) })
@@ -53,7 +53,7 @@ func TestAChangeIsFoundAlthoughItsTestHasChangedWithIt(t *testing.T) {
 	}
 	require.NoError(t, filesOf(map[string]string{
 		releasesFile:                        "older\n" + string(tree),
-		"pool/pool.go":                      "package pool\nconst Limit, newName, world = 2, 1, 0\nfunc Start() { panic(`at the start`) }",
+		"pool/pool.go":                      "package pool\nconst Limit, newName, world = 2, 1, 0\ntype moved struct{ Field int }\nfunc Start() { panic(`at the start`) }",
 		"pool/pool_test.go":                 "package pool",
 		bridgesDir + "/pool/bridge_test.go": "package pool\nconst oldName = newName",
 		acceptedFile: `pool TestLimit/accepted promise: README.md "The limit is two."
