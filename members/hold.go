@@ -82,10 +82,10 @@ func (h *holding) endHold(text string) {
 
 // holds is the state of a tenant that holds reports.
 type holds struct {
-	holdings  map[*machine.Machine]*holding
-	tickets   uint64
-	hurriedAt clock.Instant // when a report last caused a look
-	nudged    bool          // Serve is about to be woken
+	holdings   map[*machine.Machine]*holding
+	tickets    uint64
+	hurriedAt  clock.Instant // when a report last caused a look
+	rousesSoon bool          // Serve is about to be woken
 }
 
 func (h *holds) holdingOf(m *machine.Machine) *holding {
@@ -158,16 +158,16 @@ func movesOthers(m *machine.Machine, r machine.Report) bool {
 	return !m.Contact.IsHeard() || r.Running != m.Command.Runs() || r.Exits != m.Report.Exits || r.Served != m.Report.Served || r.Applied != m.Report.Applied
 }
 
-// nudge has Serve take a step soon, which stores the founders and reviews the held reports.
-func (t *tenant) nudge() {
-	if t.nudged {
+// rouseSoon has Serve take a step soon, which stores the founders and reviews the held reports.
+func (t *tenant) rouseSoon() {
+	if t.rousesSoon {
 		return
 	}
-	t.nudged = true
+	t.rousesSoon = true
 	time.AfterFunc(leastLookGap, func() {
 		t.keeper.mu.Lock()
 		defer t.keeper.mu.Unlock()
-		t.nudged = false
+		t.rousesSoon = false
 		t.rouse()
 	})
 }

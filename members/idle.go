@@ -2,7 +2,7 @@
 //
 // A step reads all records of its group, which is most of what an idle cluster would cost. It can find work for three
 // reasons: the controller has changed something, a report has had news, or time has passed. A revision shows the first two.
-// The third matters only to a group that is not settled, such as one with a silent machine; see [group.Kind].
+// The third matters only to a group that is not idle, such as one with a silent machine; see [group.Kind].
 
 package members
 
@@ -15,7 +15,8 @@ import (
 	"github.com/swactor/provisioning/internal/custody"
 )
 
-// settlingSteps is how many steps follow a change. One group reads what another has found at its last step, so one is not enough.
+// settlingSteps is how many steps follow a change. A group finds it in the first and stores it, a second step acts on what is
+// stored, and a group that needs it may see that only in its third.
 const settlingSteps = 3
 
 // revision changes with all that a step reads, apart from the time.
@@ -30,12 +31,13 @@ type idling struct {
 	steps    int      // since that has changed
 
 	// Only a build with the tag audit uses these.
-	isAudited bool   // the present step could have been skipped
-	findings  string // of the last step
+	isAudited  bool   // the present step could have been skipped
+	findings   string // of the last step
+	deliveries int    // to the controller, since the step began
 }
 
-// stir has all tenants take their next steps, because they may need each other.
-func (k *Keeper) stir() { k.changes++ }
+// noteChange has all tenants take their next steps, because they may need each other.
+func (k *Keeper) noteChange() { k.changes++ }
 
 func (t *tenant) readRevision() revision {
 	return revision{root.Revision(t.controller.Driver()), t.keeper.changes}
@@ -45,13 +47,14 @@ func (t *tenant) readRevision() revision {
 func (t *tenant) needsStep(isAskedFor bool) bool {
 	t.keeper.mu.Lock()
 	defer t.keeper.mu.Unlock()
-	if t.readClock(); isAskedFor || !t.isSettled() {
-		t.keeper.stir()
+	if t.readClock(); isAskedFor || !t.isIdle() {
+		t.keeper.noteChange()
 	}
 	if present := t.readRevision(); present != t.idling.revision {
 		t.idling.revision, t.idling.steps = present, 0
 	}
-	if t.idling.isAudited = false; t.idling.steps < settlingSteps {
+	t.idling.isAudited = false
+	if t.idling.steps < settlingSteps {
 		t.idling.steps++
 		return true
 	}
@@ -60,23 +63,23 @@ func (t *tenant) needsStep(isAskedFor bool) bool {
 	return audit.Enabled
 }
 
-// isSettled adds to the answer of the kind what only the keeper knows.
-func (t *tenant) isSettled() bool {
+// isIdle adds to the answer of the kind what only the keeper knows.
+func (t *tenant) isIdle() bool {
 	isAsked := t.endsRest && t.gang != nil || t.owesCancel()
 	isDue := len(t.waiting) > 0 || t.owesReport || t.isSweepDue(t.Now)
 	mayChangeList := func(id provisioning.NodeGroupID) bool {
 		needed := t.keeper.tenants[id]
-		return needed.foreign || !needed.Kind.IsSettled()
+		return needed.foreign || !needed.Kind.IsIdle()
 	}
 	if isAsked || isDue {
 		return false
 	}
-	return t.Kind.IsSettled() && !slices.ContainsFunc(t.Needs, mayChangeList)
+	return t.Kind.IsIdle() && !slices.ContainsFunc(t.Needs, mayChangeList)
 }
 
 // auditEffect panics if a step that could have been skipped has found something to do. That is a bug in the rules of this file.
 func (t *tenant) auditEffect(what string) {
-	if audit.Enabled && t.idling.isAudited && t.isSettled() && t.readRevision() == t.idling.revision {
+	if audit.Enabled && t.idling.isAudited && t.isIdle() && t.readRevision() == t.idling.revision {
 		panic(fmt.Sprintf("members: the group %q seemed idle, but a step %s", t.ID, what))
 	}
 }
@@ -92,7 +95,10 @@ func (t *tenant) auditFindings() {
 	if !audit.Enabled {
 		return
 	}
-	findings := fmt.Sprint(t.List.Version, t.NeedIsDown, t.Slots, t.Orphans, t.Memo, t.Program, t.concerns())
+	if t.idling.deliveries > 0 {
+		t.auditEffect("has news for the controller")
+	}
+	findings := fmt.Sprint(t.Neighbors, t.List.Version, t.NeedIsDown, t.Slots, t.Orphans, t.Memo, t.Program, t.concerns())
 	if t.task != nil {
 		findings += fmt.Sprint(t.task.Run)
 	}

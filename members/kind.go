@@ -5,8 +5,10 @@
 //	quorum, gang    one kind each
 //	task            a kind that may use the rounds of a gang
 //
-// This package has the API and all that has an effect: the handler, the lock, the store and the controller. A further kind
-// would be one more package that implements group.Kind, and one more case in chooseKind.
+// This package has the API and all that has an effect: the handler, the lock, the store and the controller.
+//
+// A further kind would be one more package that implements group.Kind, and a case in chooseKind and in Group.validate. If it
+// needs more than orders and verdicts, add that to the loop, as drain.go does for a quorum and supply.go for a gang.
 
 package members
 
@@ -30,7 +32,8 @@ type kinds struct {
 
 // chooseKind gives a view its kind.
 func chooseKind(g *Group, view *group.View) (k kinds) {
-	switch k.Membership = g.Membership; {
+	k.Membership = g.Membership
+	switch {
 	case g.Task != nil:
 		k.task = task.New(view, g.Task.settings(g.Membership == Gang))
 		k.gang = k.task.Ranks

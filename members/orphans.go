@@ -42,7 +42,8 @@ func (t *tenant) findOrphans() {
 	}
 	// The process that has found the store to be old may have had no slot for these machines. Without a member that
 	// has served, a new one would begin a second database beside them.
-	if t.quorum.Unconfirmed = nil; t.Rules.HoldsStrayOrphans && !slices.ContainsFunc(t.Machines, (*machine.Machine).HasServed) {
+	t.quorum.Unconfirmed = nil
+	if t.Rules.HoldsStrayOrphans && !slices.ContainsFunc(t.Machines, (*machine.Machine).HasServed) {
 		for _, key := range root.Forgotten(driver) {
 			if !slices.Contains(t.Orphans, key) {
 				add(key)
@@ -52,8 +53,8 @@ func (t *tenant) findOrphans() {
 	}
 }
 
-// takeBack asks the controller to put forgotten machines into their slots.
-func (t *tenant) takeBack() {
+// adoptForgotten asks the controller to put forgotten machines into their slots.
+func (t *tenant) adoptForgotten() {
 	if t.quorum == nil || t.Slots == 0 {
 		return
 	}

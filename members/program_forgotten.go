@@ -37,6 +37,6 @@ func (t *tenant) HearForgotten(token string, r *http.Request) {
 		t.keeper.mu.Lock()
 		defer t.keeper.mu.Unlock()
 		t.NotePrograms(&report)
-		t.keeper.stir()
+		t.keeper.noteChange()
 	}
 }

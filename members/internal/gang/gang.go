@@ -45,10 +45,10 @@ func (g *Gang) TakeVerdicts() []group.Verdict {
 	return slices.Concat(g.TakeDoomed(), g.TakeHung(false), g.VanishedRanks())
 }
 
-// IsSettled is false while the gang rests, or waits for its turn to rent.
-func (g *Gang) IsSettled() bool {
+// IsIdle is false while the gang rests, or waits for its turn to rent.
+func (g *Gang) IsIdle() bool {
 	isRenting := g.Renter.Rests() || g.Renter.queued.Runs
-	return g.Plain.IsSettled() && !isRenting && g.describeStreak() == ""
+	return g.Plain.IsIdle() && !isRenting && g.describeStreak() == ""
 }
 
 func (g *Gang) ConcernsOfGroup() []group.Concern {

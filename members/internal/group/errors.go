@@ -21,7 +21,8 @@ func (v *View) AllErrors() (all []Error) {
 	if v.unreachable != nil {
 		all = append(all, ErrorFor(v.unreachable, true, "The list of %s is incomplete: %v", v.ID, v.unreachable))
 	}
-	if all = append(all, v.Kind.Errors()...); v.Failure != nil {
+	all = append(all, v.Kind.Errors()...)
+	if v.Failure != nil {
 		all = append(all, ErrorFor(v.Failure, false, "The group %s cannot go on: %v", v.ID, v.Failure))
 	}
 	return all

@@ -18,7 +18,8 @@ func (v *View) Hear(m *machine.Machine, r machine.Report) (d machine.Decision, e
 	v.Kind.BeforeReport(m, &r)
 	exited = m.Contact.IsHeard() && r.Exits > m.Report.Exits // a new process forgets earlier exits
 	before, wasSilent := m.Report, !m.Reports(v.Now)
-	if v.LastReportAt = v.Now; wasSilent {
+	v.LastReportAt = v.Now
+	if wasSilent {
 		m.Command.SkipSilence(v.Now.Since(m.Contact.HeardAt()))
 	}
 	m.Take(r, v.Now)

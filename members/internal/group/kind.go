@@ -8,7 +8,7 @@ import (
 )
 
 // Kind has the decisions in which groups differ. [Plain] is the simplest, and the others embed it for what they do not change.
-// All methods are pure: they read the View, and return what the keeper has to do.
+// No method has an effect outside the View and the kind itself. They return what the keeper has to do.
 type Kind interface {
 	// Reset forgets all that is not in the memo of the View.
 	Reset()
@@ -21,10 +21,11 @@ type Kind interface {
 	GiveOrder(m *machine.Machine, d *machine.Decision)
 	// TakeVerdicts returns what the controller has to learn after a look.
 	TakeVerdicts() []Verdict
-	// IsSettled reports whether nothing is due, so that a look would find nothing unless a record or a report has changed.
-	IsSettled() bool
+	// IsIdle reports whether nothing is due, so that a look would find nothing unless a record or a report has changed.
+	// A kind with a time limit of its own has to override it.
+	IsIdle() bool
 
-	// ConcernsOfGroup, ConcernOf and errors say what is wrong, and what the group waits for (M9).
+	// ConcernsOfGroup, ConcernOf and Errors say what is wrong, and what the group waits for (M9).
 	ConcernsOfGroup() []Concern
 	ConcernOf(m *machine.Machine) (c Concern, has bool)
 	Errors() []Error

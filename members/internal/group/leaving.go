@@ -11,7 +11,8 @@ import (
 )
 
 // LeaveStage says how far a machine is on its way out. It follows from the stored turn, the record and the last report.
-// A machine can come back from the first two stages, and at most one member of a quorum is beyond them.
+// A machine can come back until the end of AwaitsTurn. Of the members of a quorum that may have data, at most one is beyond that,
+// unless the whole group goes.
 type LeaveStage uint8
 
 const (
@@ -111,7 +112,7 @@ func (v *View) Release(m *machine.Machine, awaited bool) {
 	}
 }
 
-// TakeHung gives up the unhealthy machines whose time to stop is over, each of them once (M7).
+// TakeHung gives up the unhealthy machines whose time to stop is over (M7).
 //
 // A machine may have seemed healthy only because it had just died, or because this process had not heard of
 // it yet. Silence does not show that, since the script stops reporting at SIGTERM. But a machine that has

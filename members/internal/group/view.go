@@ -63,7 +63,7 @@ type facts struct {
 	Tolerance   time.Duration // how long a member of a quorum may be down
 	KeepsFailed bool          // KeepFailedSeconds is set
 	Paused      bool
-	Unlisted    bool // the shape lacks the group or gives it a count of 0, and its machines stay all the same
+	IsRetained  bool // the shape lacks the group or gives it a count of 0, and its machines stay all the same
 	Removed     bool // the shape lacks it, and they go
 	Ends        bool // it is needed, and goes altogether (M13)
 	Awaited     User // for which a drain was last held

@@ -149,7 +149,8 @@ func (c *Conduct) NoteNeeds(isLost bool) {
 func (c *Conduct) NoteStay(now clock.Instant) { c.stayedAt = now }
 
 func (c *Conduct) NoteDelivery(isCut bool) {
-	if c.cutDeliveries++; !isCut {
+	c.cutDeliveries++
+	if !isCut {
 		c.cutDeliveries = 0
 	}
 }

@@ -88,7 +88,7 @@ func (d *Departure) Hangs(isMute bool, now clock.Instant) bool {
 	return d.stopping.HasRun(StopTime, now) || d.mute.HasRun(StopTime, now)
 }
 
-// NoteHung stops both clocks, so that the machine is reported only once.
+// NoteHung ends the watch and the time to stop, so that the next look does not report the machine again.
 func (d *Departure) NoteHung() { d.state, d.stopping = departureReleased, clock.Stopwatch{} }
 
 func (d *Departure) NoteOverdue() { d.overdue = true }
@@ -98,7 +98,8 @@ func (d *Departure) BeginCheck(now clock.Instant) { d.checkedAt = now }
 func (d *Departure) NoteCheck(r Result) { d.check = r }
 
 func (d *Departure) comeBack() {
-	if d.stopping, d.check, d.overdue = (clock.Stopwatch{}), Untried, false; d.IsReleased() {
+	d.stopping, d.check, d.overdue = clock.Stopwatch{}, Untried, false
+	if d.IsReleased() {
 		d.state = departureKept
 	}
 }

@@ -38,7 +38,8 @@ func (e *Exits) HadLimitFor(d time.Duration, now clock.Instant) bool {
 }
 
 func (e *Exits) Add(now clock.Instant) {
-	if e.lastAt = now; !e.ReachLimit() {
+	e.lastAt = now
+	if !e.ReachLimit() {
 		e.ForgetIf(func(at clock.Instant) bool { return now.Since(at) > ExitWindow })
 		e.at = append(e.at, now)
 	}

@@ -57,11 +57,13 @@ func (h *Health) noteCheck(r Result, isUnbroken bool, now clock.Instant) {
 	case Untried:
 		h.doubt()
 	case Passed:
-		if h.state, h.failures, h.wellAt = healthWell, 0, now; !isUnbroken {
+		h.state, h.failures, h.wellAt = healthWell, 0, now
+		if !isUnbroken {
 			h.wellSince = now
 		}
 	case Failed:
-		if h.state, h.failures = healthFaltering, h.failures+1; h.failures >= maxFailures {
+		h.state, h.failures = healthFaltering, h.failures+1
+		if h.failures >= maxFailures {
 			h.state = healthFailing
 		}
 	}
@@ -75,7 +77,8 @@ func (h *Health) doubt() {
 }
 
 func (h *Health) excuse(now clock.Instant) {
-	if h.failures, h.excusedAt = 0, now; h.state != healthWell {
+	h.failures, h.excusedAt = 0, now
+	if h.state != healthWell {
 		h.state = healthUnknown
 	}
 }

@@ -5,12 +5,13 @@
 //
 //	Contact    unheard, followed, heard
 //	Command    waits, admitted, runs, stops, ended
-//	Health     unknown, well, faltering, failing
+//	Health     unknown, well, faltering, failing; its one restart is left, ordered or spent
 //	Program    not in a batch, in turn, at once
 //	Conduct    no fault, or an exit, a hang or a stall, which is open, judged or forgiven
 //	Departure  kept, released, watched, recalled
 //
-// None of this is stored. A new process learns it again from the records and the next reports.
+// None of this is stored. A new process learns it again from the records and the next reports. Two more states are derived
+// from these by package group: the [State] in a list, and the stage of a machine that leaves.
 package machine
 
 import (

@@ -37,7 +37,7 @@ func (r Release) Word(revision int64) string {
 	return fmt.Sprintf("%v.%d", r, revision)
 }
 
-// ParseRelease reads the result of word.
+// ParseRelease reads the result of Word.
 func ParseRelease(text string) (r Release, revision int64, err error) {
 	if text == "" {
 		return Release{}, 0, nil

@@ -15,7 +15,7 @@ import (
 // that it does so because the slot has no data.
 func (q *Quorum) JudgeReturn(key provisioning.ExternalKey, record *lifecycle.Node) (returns, beatsNone bool) {
 	isLaterNews := q.supersedes(key, record) && (q.Rules.AdoptsAlways || q.wouldStrand(key))
-	beatsNone = q.isEmpty(record) && q.wouldStrand(key) && !q.hasRival(key)
+	beatsNone = q.isEmptySlot(record) && q.wouldStrand(key) && !q.hasRival(key)
 	return isLaterNews || beatsNone, beatsNone
 }
 
@@ -38,8 +38,8 @@ func (q *Quorum) hasRival(key provisioning.ExternalKey) bool {
 	return slices.ContainsFunc(q.Machines, func(m *machine.Machine) bool { return m.Attempt() > key.Attempt && !m.Adopted && !q.hasNoData(m) })
 }
 
-// isEmpty reports whether a slot has no machine and expects none, or has one without data.
-func (q *Quorum) isEmpty(record *lifecycle.Node) bool {
+// isEmptySlot reports whether a slot has no machine and expects none, or has one without data.
+func (q *Quorum) isEmptySlot(record *lifecycle.Node) bool {
 	if m := q.ByKey[record.Key]; m != nil {
 		return q.hasNoData(m)
 	}

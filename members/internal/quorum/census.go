@@ -12,10 +12,12 @@ import (
 // isBlank reports whether a member cannot have any data. The record alone does not show that, because a
 // member may have caught up while the service was down, or while its reports were lost.
 func (q *Quorum) isBlank(m *machine.Machine) bool {
+	needsOurOrder := m.Scripted && !m.WasReady && !m.Contact.IsInherited() // so it cannot have started unseen
+	isUnused := !m.Command.IsAdmitted() && (m.Contact.IsHeard() || needsOurOrder)
 	switch {
 	case m.Adopted: // nothing but its own files could say so, and it may have lost those
 		return false
-	case !m.Command.IsAdmitted() && (m.Contact.IsHeard() || m.Scripted && !m.WasReady && !m.Contact.IsInherited()):
+	case isUnused:
 		return true
 	case m.HasServed(), m.WasReady && q.Memo.WasUp: // a founder may have become ready only by waiting
 		return false

@@ -22,7 +22,7 @@ type stay struct {
 const (
 	// OrGiveUp ends a text whose last resort is [provisioning.Controller.Lost].
 	OrGiveUp    = "or give it up, which erases its disk"
-	whyUnlisted = "it has data, and the desired state lacks it; put the group back, or give it a count of 0, which erases the data"
+	whyRetained = "it has data, and the desired state lacks it; put the group back, or give it a count of 0, which erases the data"
 )
 
 // mayBeAwaited reports whether the others may need a member without data to regain their majority. Galera, for example,
@@ -76,8 +76,8 @@ func (q *Quorum) whyAwaitReturn(m *machine.Machine) stay {
 // whyKeepUnknown says why a machine has to stay that is not among the members.
 func (q *Quorum) whyKeepUnknown(key provisioning.ExternalKey) stay {
 	switch {
-	case q.Unlisted:
-		return stay{whyUnlisted, true}
+	case q.IsRetained:
+		return stay{whyRetained, true}
 	case q.Slots == 0:
 		return stay{}
 	}

@@ -83,8 +83,8 @@ func (q *Quorum) Look() {
 			continue
 		}
 		waitsForOthers := q.tally.isOutage() || q.Missing != "" && m.Reports(q.Now)
-		if d.Runs == waitsForOthers {
-			d.Spent, d.Runs, d.Since = d.At(q.Now), !waitsForOthers, q.Now
+		if runs := !waitsForOthers; d.Runs != runs {
+			d.Spent, d.Runs, d.Since = d.At(q.Now), runs, q.Now
 		}
 		all = append(all, d)
 	}

@@ -57,7 +57,8 @@ func (q *Quorum) AfterReport(m *machine.Machine, before *machine.Report, exited 
 }
 
 func (q *Quorum) GiveOrder(m *machine.Machine, d *machine.Decision) {
-	if q.AwaitNeeds(d); m.Command.HasStarted() {
+	q.AwaitNeeds(d)
+	if m.Command.HasStarted() {
 		return
 	}
 	if why := q.whyNotJoin(m); why != "" {
@@ -77,7 +78,7 @@ func (q *Quorum) TakeVerdicts() []group.Verdict {
 
 func (q *Quorum) IsInOutage() bool { return q.tally.isOutage() }
 
-func (q *Quorum) IsSettled() bool {
+func (q *Quorum) IsIdle() bool {
 	isBusy := q.shortfall.Runs || q.WithholdsList() || slices.ContainsFunc(q.Machines, q.mayBeStranded)
-	return q.Plain.IsSettled() && !isBusy
+	return q.Plain.IsIdle() && !isBusy
 }

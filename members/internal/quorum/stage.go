@@ -52,8 +52,8 @@ func (q *Quorum) judgeLeave(m *machine.Machine) verdict {
 	switch stage := q.StageOf(m); {
 	case stage == group.Stays: // the call is from before it came back
 		return q.keepTurn(stay{why: "it no longer has to leave"})
-	case q.Unlisted:
-		return q.keepTurn(stay{whyUnlisted, true})
+	case q.IsRetained:
+		return q.keepTurn(stay{whyRetained, true})
 	case q.Slots == 0 && stage != group.AwaitsUsers:
 		return q.keepTurn(stay{})
 	default:
@@ -70,8 +70,11 @@ func (q *Quorum) judgeUsers(*machine.Machine) verdict {
 
 // judgeTurn gives a member the turn (M7). One without data goes without it.
 func (q *Quorum) judgeTurn(m *machine.Machine) verdict {
-	if s := q.whyNotJudge(); s.why != "" || q.isBlank(m) && !q.mayBeAwaited(m) {
+	if s := q.whyNotJudge(); s.why != "" {
 		return q.keepTurn(s)
+	}
+	if q.isBlank(m) && !q.mayBeAwaited(m) {
+		return q.keepTurn(stay{})
 	}
 	if s := cmp.Or(q.whyKeepFounder(m), q.whyKeepStopped(m), q.whyAwaitReturn(m), q.whyKeep(m), q.whyAwaitRecovery(m)); s.why != "" {
 		return q.keepTurn(s)

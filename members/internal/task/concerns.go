@@ -18,7 +18,8 @@ func (t *Task) ConcernsOfGroup() []group.Concern {
 	}
 	// Shares that have given their machines back still wait for the needed group, but a group with a count of 0 does not.
 	hasWaiters := len(t.Machines) > 0 || t.Runs() && t.isStarved()
-	if all = append(all, t.NeedConcerns(hasWaiters)...); t.Ranks != nil {
+	all = append(all, t.NeedConcerns(hasWaiters)...)
+	if t.Ranks != nil {
 		all = append(all, t.Ranks.RankConcerns()...)
 	}
 	return all

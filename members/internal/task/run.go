@@ -1,4 +1,5 @@
-// This file decides when a run of a task begins and ends (M14).
+// This file decides when a run of a task begins, and when a look ends it (M14). A run also ends with the try of
+// a leader or a gang (try.go), with the failure of its sidecar (needs.go), and at a person's word (cancel.go).
 
 package task
 

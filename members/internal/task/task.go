@@ -70,7 +70,8 @@ func New(view *group.View, s Settings) *Task {
 	if s.IsGang && s.MaxRestarts < machine.MaxExits { // so that the last restart has the successor
 		maxStrikes = 2
 	}
-	if t.blame = gang.NewBlame(view, t, maxStrikes); s.IsGang {
+	t.blame = gang.NewBlame(view, t, maxStrikes)
+	if s.IsGang {
 		t.Ranks = &gang.Gang{Blame: t.blame}
 	}
 	view.SetKind(t, group.Traits{IsFinite: true, HasRounds: true, IsCoupled: s.IsGang, StartsTogether: s.IsGang})
@@ -79,7 +80,8 @@ func New(view *group.View, s Settings) *Task {
 
 func (t *Task) Reset() {
 	t.facts = facts{}
-	if t.blame.Reset(); t.Ranks != nil {
+	t.blame.Reset()
+	if t.Ranks != nil {
 		t.Ranks.Reset()
 	}
 }
@@ -94,7 +96,8 @@ func (t *Task) AfterReport(m *machine.Machine, before *machine.Report, _ bool) {
 	}
 	t.noteWorker(m)
 	t.hearTask(m, before)
-	if t.forgetDone(); t.Ranks != nil {
+	t.forgetDone()
+	if t.Ranks != nil {
 		t.Ranks.JudgeRound(m)
 	}
 }
@@ -130,9 +133,9 @@ func (t *Task) TakeVerdicts() []group.Verdict {
 	return all
 }
 
-// IsSettled holds while all commands work before the deadline, and once the machines are given back.
-func (t *Task) IsSettled() bool {
-	if !t.Plain.IsSettled() || t.Ranks != nil && !t.Ranks.IsSettled() {
+// IsIdle holds while all commands work before the deadline, and once the machines are given back.
+func (t *Task) IsIdle() bool {
+	if !t.Plain.IsIdle() || t.Ranks != nil && !t.Ranks.IsIdle() {
 		return false
 	}
 	if t.Slots == 0 {

@@ -9,8 +9,8 @@ import (
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
-// IsSettled holds while all machines work, and nothing is under way. It errs towards false, which costs only CPU time.
-func (p Plain) IsSettled() bool {
+// IsIdle holds while all machines work, and nothing is under way. It errs towards false, which costs only CPU time.
+func (p Plain) IsIdle() bool {
 	isInDoubt := p.Paused || p.Now < p.MendsUntil || !p.HasListened(ListingTime)
 	hasStrangers := len(p.Orphans) > 0 || len(p.Unlocated) > 0
 	isStored := p.Failure == nil && p.IsStored && p.Stored.Equal(p.Memo)
@@ -32,10 +32,11 @@ func (v *View) hasTimeRunning(m *machine.Machine) bool {
 	return !works || awaitsVerdict
 }
 
-// SkipLook takes the place of a look at a settled group whose records have not changed. It notes that they still hold.
+// SkipLook takes the place of a look at an idle group whose records have not changed. It notes that they still hold.
 func (v *View) SkipLook() {
 	for _, m := range v.Machines {
-		if m.Conduct.NoteStay(v.Now); !m.Scripted {
+		m.Conduct.NoteStay(v.Now)
+		if !m.Scripted {
 			m.NoteHealth(true, v.Now)
 		}
 	}
