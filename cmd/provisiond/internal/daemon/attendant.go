@@ -4,6 +4,7 @@ package daemon
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -61,6 +62,9 @@ func (s attendant) OnTerm(t *leader.Term) {
 	}
 	if s.finisher != nil {
 		s.finisher.story.bill.Open(t.Controller)
+	}
+	if err := t.Fleet.RememberPrivateFiles(); err != nil {
+		slog.Warn("cannot note which files are secrets, so delete each one that the file no longer names", "error", err)
 	}
 	s.cancelAhead(t)
 	s.oldSecrets.begin(t)

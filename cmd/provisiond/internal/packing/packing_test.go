@@ -106,3 +106,27 @@ func TestALargeDirectoryIsRefusedUnlessItsDataIsIgnored(t *testing.T) {
 	assert.ErrorContains(t, err, "data/set")
 	assert.Equal(t, "main", shipped(t, packing.Source{Dir: dir, Ignore: []string{"data"}}))
 }
+
+func TestFormerFilesMoveWithTheProjectAndGoWithTheirFile(t *testing.T) {
+	former := packing.FormerFiles{State: t.TempDir(), Project: t.TempDir()}
+	put(t, former.Project, "code token google.json out/model")
+	t.Setenv("GOOGLE_APPLICATION_CREDENTIALS", filepath.Join(former.Project, "google.json"))
+	require.NoError(t, former.Add([]string{filepath.Join(former.Project, "token"), filepath.Join(former.Project, "out")}))
+	moved := filepath.Join(t.TempDir(), "moved")
+	require.NoError(t, os.Rename(former.Project, moved))
+	former.Project = moved
+	ships := func() string {
+		paths, err := former.Read()
+		require.NoError(t, err)
+		return shipped(t, packing.Source{Dir: moved, Former: paths})
+	}
+	assert.Equal(t, "code out out/model", ships())
+
+	require.NoError(t, os.Remove(filepath.Join(moved, "token")))
+	require.NoError(t, former.Add(nil))
+	put(t, moved, "token")
+	assert.Equal(t, "code out out/model token", ships())
+
+	put(t, former.State, "withheld.json")
+	assert.ErrorContains(t, former.Add(nil), "withheld.json is damaged")
+}

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"sync"
 
@@ -100,30 +99,10 @@ func (w *Writer) Add(file *config.File, over ByGroup) error {
 	maps.Copy(all, over)
 	text, err := json.MarshalIndent(stored{file.Run, all}, "", "  ")
 	if err == nil {
-		err = replace(pathOf(file), append(text, '\n'))
+		err = statedir.Replace(pathOf(file), append(text, '\n'))
 	}
 	if err == nil {
 		w.written = all
 	}
 	return err
-}
-
-// replace leaves either the old content or the new one, even after a power cut.
-func replace(path string, content []byte) error {
-	draft, err := os.OpenFile(path+".draft", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = draft.Write(content)
-	if err = errors.Join(err, draft.Sync(), draft.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(draft.Name(), path); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }
