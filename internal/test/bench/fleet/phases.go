@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log"
 	"net/http"
 	"slices"
 	"time"
@@ -56,7 +57,7 @@ type step struct {
 func (r *run) steps() []step {
 	first := []step{{up, r.bringUp}, {settle, r.withJobs(r.wait(2))}, {steady, r.withJobs(r.wait(3))}}
 	if r.kind == shipped {
-		first = slices.Insert(first, 1, step{settle, r.wait(3)}) // until its first program is steady
+		first[1].run = r.awaitProbe // by then its first program is steady
 		first = append(first, step{deploy, r.deploy}, step{fetch, r.awaitDownloads})
 	}
 	if r.kind == overload {
@@ -112,6 +113,27 @@ func (r *run) wait(intervals int) action {
 		sleep(ctx, time.Duration(intervals)*r.interval)
 		return ctx.Err()
 	}
+}
+
+// awaitProbe returns after the first write that follows a long quiet. A controller tests its store after each minute without
+// a commit, whatever its fleet does, so the steady fleet has to be measured between two such probes.
+func (r *run) awaitProbe(ctx context.Context) error {
+	const quiet, patience = 55 * time.Second, 3 * time.Minute
+	var last int64
+	for began, wroteAt := time.Now(), time.Now(); time.Since(began) < patience && sleep(ctx, time.Second); {
+		switch written, err := r.service.proc("io", "write_bytes"); {
+		case err != nil:
+			return err
+		case written == last:
+		case time.Since(wroteAt) < quiet:
+			last, wroteAt = written, time.Now()
+		default:
+			log.Printf("%v: the service has written %d kB after %.0f s of quiet", r.result, (written-last)>>10, time.Since(wroteAt).Seconds())
+			sleep(ctx, 2*time.Second) // a commit has several writes
+			return ctx.Err()
+		}
+	}
+	return ctx.Err() // if it never gets quiet, the verdict shows that
 }
 
 func (r *run) command(name string) action {
