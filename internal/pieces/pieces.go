@@ -41,3 +41,11 @@ func Intern(piece []byte) []byte {
 	runtime.AddCleanup(shared, func(ref reference) { inUse.CompareAndDelete(hash, ref) }, ref)
 	return shared[:]
 }
+
+// BytesInUse returns the size of the shared pieces that the garbage collector has not freed.
+func BytesInUse() (size int64) {
+	for range inUse.Range {
+		size += Size
+	}
+	return size
+}

@@ -12,6 +12,7 @@ func TestAPieceIsSharedOnlyWhileItIsInUse(t *testing.T) {
 	buffer := make([]byte, Size)
 	first := Intern(buffer)
 	runtime.GC()
+	assert.EqualValues(t, Size, BytesInUse())
 	assert.Same(t, &first[0], &Intern(buffer)[0])
 	buffer[Size-1] = 1
 	assert.Equal(t, buffer, Intern(buffer))
@@ -19,9 +20,6 @@ func TestAPieceIsSharedOnlyWhileItIsInUse(t *testing.T) {
 
 	assert.Eventually(t, func() bool {
 		runtime.GC()
-		for range inUse.Range {
-			return false
-		}
-		return true
+		return BytesInUse() == 0
 	}, time.Minute, time.Millisecond)
 }
