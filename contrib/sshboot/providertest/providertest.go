@@ -113,7 +113,8 @@ func Check(t *testing.T, group provisioning.NodeGroupSpec, class fakebackend.Cla
 func (s *Subject) useProxy(t *testing.T) func(provisioning.ExternalKey, provisioning.OperationKind) {
 	stop := func() {}
 	if s.Fault != nil {
-		stop = s.Proxy.Each(s.Creates, s.Fault)
+		cut := &cutOnArrival{Provider: s.Provider, arrived: make(chan struct{})}
+		s.Provider, stop = cut, s.Proxy.Each(s.Creates, cut.watch(s.Fault))
 	}
 	return func(_ provisioning.ExternalKey, kind provisioning.OperationKind) {
 		stop()
