@@ -27,7 +27,7 @@ const (
 	defaultGrace = 2 * time.Minute
 )
 
-// Features are what later releases have added to the script. The zero value is the script of release 85e4f813.
+// Features are what later releases have added to the script. Without any, it reports once in each interval.
 type Features struct {
 	// ReportsNews makes it report a change at once, and let its routine reports be held or skipped.
 	ReportsNews bool
