@@ -62,7 +62,10 @@ func (t *Task) Look(r *Rollout) {
 		t.Run.Clearing = r.Status.Billed > 0 || t.Slots > 0 || r.Status.Halted > 0
 	}
 	if !t.Run.Clearing && t.Run.MachinesSince.IsZero() {
-		t.Run.MachinesSince = r.oldestRental(t.Wall)
+		t.Run.MachinesSince = t.Wall.Round(0)
+		if !wasClearing { // otherwise a record can only be that of a machine which has just gone
+			t.Run.MachinesSince = r.oldestRental(t.Wall)
+		}
 	}
 	if wasClearing {
 		return

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/lifecycle"
 	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
@@ -55,4 +56,15 @@ func TestAClockThatIsSetBackNeitherProlongsATaskNorEndsItsNextRun(t *testing.T) 
 	v.runAgain()
 	assert.False(t, v.MissesKnownResult())
 	assert.False(t, v.isOverdue())
+}
+
+// The records are read before the status, so they may still have a machine that is no longer billed. If that counted, its
+// log would be printed as the output of the new run.
+func TestAMachineThatHasJustGoneIsNotOfTheNextRun(t *testing.T) {
+	v := New(&group.View{Settings: group.Settings{Count: 1}}, Settings{Version: "v"})
+	v.Version, v.Wall = "v", time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	v.beginRun(true)
+	v.Look(&Rollout{Spec: new(provisioning.NodeGroupSpec), Nodes: []lifecycle.Node{{ReadyAt: v.Wall.Add(-time.Hour)}}})
+	require.False(t, v.Run.Clearing)
+	assert.Equal(t, v.Wall, v.Run.MachinesSince)
 }
