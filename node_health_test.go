@@ -55,6 +55,26 @@ func TestFold_NodeSuspected(t *testing.T) {
 	)
 }
 
+// Only the answer that the machine is gone shortens the tolerance of a node that others wait for.
+func TestMissedNodeIsLookedUpOnce(t *testing.T) {
+	for _, answer := range []FailureClass{ClassNone, ClassRejected, ClassNotStarted, ClassLeaseLost} {
+		n, g, now := lvNode(t, 0)
+		require.Equal(t, NotSuspected, n.foldMissed(now))
+		require.Empty(t, n.foldSuspected(&Observation{Checked: true, In: 10 * time.Minute}, now))
+		suspicion := n.loss
+		require.Equal(t, NotSuspected, n.foldMissed(now.plus(10*time.Minute)), "the usual verdict is due")
+
+		now = now.plus(2 * time.Minute)
+		require.Empty(t, n.foldMissed(now))
+		require.Equal(t, stays, g.leaveRuleOf(n, true, now).why)
+		require.Equal(t, LookupEndpoint, decide(n, n.template, now).operation)
+		n.foldCheck(&Completion{Class: answer}, ftPolicy(), now)
+		if require.Equal(t, answer == ClassLeaseLost, n.hasLeft()); !n.hasLeft() {
+			require.Equal(t, suspicion, n.loss)
+		}
+	}
+}
+
 // Nobody saw whether the provider took the machine, so it is looked up.
 func TestLeaseEndsDuringADowntime(t *testing.T) {
 	for answer, cause := range map[FailureClass]FailureCause{ClassNone: NoCause, ClassLeaseLost: Interrupted} {

@@ -7,6 +7,8 @@ package judge
 import (
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 )
 
 const keptAsBusy offence = "machines kept for a job that their probe does not see"
@@ -20,9 +22,16 @@ const (
 // staleTime is when the job system notices its error, which a scaler must not wait for.
 const staleTime = 9 * time.Hour
 
-func TestProp_AgentsThatSeemBusy(t *testing.T) {
-	falseClaim{name: "agent that only seems busy", hit: (*world).staleNext, needsProbes: true,
-		offences: []offence{keptAsBusy}, figures: []incident{staleMinute, replacedStale}}.judge(t)
+var staleAgents = falseClaim{name: "agent that only seems busy", hit: (*world).staleNext, needsProbes: true,
+	offences: []offence{keptAsBusy}, figures: []incident{staleMinute, replacedStale}}
+
+func TestProp_AgentsThatSeemBusy(t *testing.T) { staleAgents.judge(t) }
+
+// The only machine of this story freezes during a job, while a failed stand-in is kept.
+func TestAKeptStandInIsNoOutage(t *testing.T) {
+	v := play(t, staleAgents.stories().Example(8100155), nil)
+	assert.Positive(t, v.seen["hang"])
+	assert.Empty(t, v.first)
 }
 
 // staleness is part of a machine.
