@@ -4,6 +4,7 @@ package group
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -73,9 +74,23 @@ func (v *View) MayAnswer(r *machine.Report) bool {
 
 // KnowsMore reports whether the list of a machine has an attempt that this process has never seen.
 func (v *View) KnowsMore(r *machine.Report) bool {
+	return newestListed(r) > max(v.List.Newest, v.Newest)
+}
+
+// KnowsAddress reports whether the list of a machine has a member whose record has no address. The store is then a backup
+// from the boot of that member, which the controller cannot notice.
+func (v *View) KnowsAddress(r *machine.Report) bool {
+	return slices.Contains(v.addressless, newestListed(r))
+}
+
+// newestListed returns the last attempt in the list of a machine, or 0 if it has none.
+func newestListed(r *machine.Report) provisioning.NodeAttemptID {
 	attempt, _, _ := strings.Cut(r.Have, "-")
 	newest, err := strconv.ParseUint(attempt, 10, 64)
-	return err == nil && provisioning.NodeAttemptID(newest) > max(v.List.Newest, v.Newest)
+	if err != nil {
+		return 0
+	}
+	return provisioning.NodeAttemptID(newest)
 }
 
 // Overhear takes a report that gets no answer because of a doubt about the store. Otherwise a member that works would

@@ -89,12 +89,6 @@ func (v *View) Roll(whyAwaitWork func() string) {
 	v.DrainsWorkers = v.DrainsWorkers && v.whyNoBatch() == "" && slices.ContainsFunc(v.Machines, v.Kind.IsBehind)
 	v.holdUp = v.chooseBatch(whyAwaitWork)
 	v.bootWorks = slices.ContainsFunc(v.Machines, func(m *machine.Machine) bool { return m.RunsBoot() && m.Passes(v.Now) })
-	v.oldRuns = slices.ContainsFunc(v.Machines, func(m *machine.Machine) bool {
-		mayRun := m.Command.Runs() || m.Command.HasOffer() && !m.Program.Switches()
-		isToStop := m.Reports(v.Now) && m.Report.TakesPrograms && v.Kind.IsBehind(m)
-		isUnheard := v.Program.Rolling && v.MayYetReport(m)
-		return mayRun && isToStop || isUnheard
-	})
 }
 
 // TidyPrograms keeps the programs that a machine may still get, and no others. mayHalt says whether the spec of a machine can still halt.

@@ -36,7 +36,6 @@ type programFacts struct {
 	Forgotten     []string // the tokens of the machines that no slot remembers
 	holdUp        string   // why no batch begins
 	lags          bool     // a machine lacks the wanted command or hooks
-	oldRuns       bool     // a machine of the batch still runs its last release
 	bootWorks     bool     // a machine is healthy with the command of its BootSpec
 	hasWitness    bool     // a machine has had the chance to report a program that the store does not know
 	SomeFail      bool     // see HasFailed
@@ -156,7 +155,7 @@ func (v *View) orderProgram(m *machine.Machine, d *machine.Decision) {
 		d.Why = "the command starts again with the program " + d.Release.String()
 	default:
 		d.Release = v.releaseOf(p)
-		if v.oldRuns && v.restartsTogether() {
+		if v.restartsTogether() && v.oldReleaseRuns() {
 			d.Hold("the other commands of the group have to stop first")
 		}
 	}

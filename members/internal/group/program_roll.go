@@ -12,10 +12,25 @@ import (
 
 func (v *View) restartsTogether() bool { return v.StartsTogether || v.StoredProgram.Together }
 
-// mayRestartNow asks a quorum once more, because another member may have failed since the batch was chosen.
+// oldReleaseRuns does not rely on the last look, because a machine may have been told to start since. A task has none of this:
+// its last run is over before the next begins.
+func (v *View) oldReleaseRuns() bool {
+	return !v.IsFinite && slices.ContainsFunc(v.Machines, func(m *machine.Machine) bool {
+		mayRun := m.Command.Runs() || m.Command.HasOffer() && !m.Program.Switches()
+		isToStop := m.Reports(v.Now) && m.Report.TakesPrograms && v.Kind.IsBehind(m)
+		isUnheard := v.Program.Rolling && v.MayYetReport(m)
+		return mayRun && isToStop || isUnheard
+	})
+}
+
+// mayRestartNow asks a quorum once more, because another member may have failed since the batch was chosen. A rank that
+// was silent then follows its gang.
 func (v *View) mayRestartNow(m *machine.Machine) bool {
-	if m.Program.Place() == machine.NotInBatch || !v.Kind.IsBehind(m) {
+	switch {
+	case !v.Kind.IsBehind(m):
 		return false
+	case m.Program.Place() == machine.NotInBatch:
+		return !m.Command.Runs() && v.gangHasSwitched()
 	}
 	return m.Program.Place() == machine.AtOnce || m.Report.Stopped || v.Kind.WhyNoTurn(m) == ""
 }
@@ -36,7 +51,7 @@ func (v *View) chooseBatch(whyAwaitWork func() string) string {
 	switch {
 	case len(behind) == 0:
 		return ""
-	case v.StartsTogether && slices.ContainsFunc(v.Machines, v.leadsGang):
+	case v.gangHasSwitched():
 		enlist(behind, machine.AtOnce)
 		return ""
 	case why != "" && !v.StoredProgram.Together:
@@ -77,6 +92,10 @@ func (v *View) whyNoBatch() string {
 	return ""
 }
 
+func (v *View) gangHasSwitched() bool {
+	return v.StartsTogether && slices.ContainsFunc(v.Machines, v.leadsGang)
+}
+
 // leadsGang reports whether a rank starts with the wanted release in any case. All others then have to, because a round has one program.
 func (v *View) leadsGang(m *machine.Machine) bool {
 	return v.Rolls(m) && m.Contact.IsHeard() && (m.IsNew() || m.IsUnderWay() || v.hasWanted(m))
@@ -103,12 +122,16 @@ func (v *View) isGood(runDigest string) bool {
 	return good != nil && good.RunDigest == runDigest
 }
 
-// HasDoubtfulCommand reports whether a machine runs neither the wanted command nor the last good one. If it fails its checks,
-// the fault is then more likely in that command than in the check.
+// HasDoubtfulCommand reports whether a machine runs neither the wanted command nor the last good one.
 func (v *View) HasDoubtfulCommand(m *machine.Machine) bool {
 	runs, good := m.Report.Release.RunDigest, v.Programs[v.Program.Good[m.Footing.Platform]]
 	hasWorked := m.RunsBoot() || good != nil && good.RunDigest == runs
 	return !hasWorked && runs != v.Own.RunDigest
+}
+
+// BlamesCommand reports whether failed checks are more likely the fault of a machine's command than of the check.
+func (v *View) BlamesCommand(m *machine.Machine) bool {
+	return v.HasDoubtfulCommand(m) && !slices.Contains(v.Program.Steady, m.Report.Release.RunDigest)
 }
 
 // isDown reports whether a machine needs no turn, because its command keeps exiting or has never worked. A failed check is
@@ -154,7 +177,7 @@ func (v *View) sizeOfBatch(next *machine.Machine) (size int, whyNone string) {
 	// The machines with the wanted release may be unable to recover without a sick one, as when it is needed for a majority.
 	mayNeedNext := func(m *machine.Machine) bool {
 		mayBeSound := m.Program.Track().Crashes == 0 && !m.Report.SetsUp || v.isGood(v.Own.RunDigest)
-		return v.IsSick(next) && (mayBeSound && v.HasDoubtfulCommand(next) || !m.Report.Served)
+		return v.IsSick(next) && (mayBeSound && v.BlamesCommand(next) || !m.Report.Served)
 	}
 	size, down, isProven := 1, 0, false
 	for _, m := range v.Machines {

@@ -124,6 +124,9 @@ func (v *View) judgeProgram() {
 	if v.lags = c.lagging > 0; v.lags && p.Trial != programs.ChangedTrial { // the machines have run before the group had a program
 		v.beginChange()
 	}
+	if v.KeepsData && c.steady > 0 && !slices.Contains(p.Steady, v.Own.RunDigest) {
+		p.Steady = append(p.Steady, v.Own.RunDigest)
+	}
 	isForgiven := c.steady > 0 || c.all == 0
 	p.Failed = c.failed > 0 || p.Failed && !isForgiven
 	isEverywhere := c.steady == c.all && c.all > 0
@@ -159,6 +162,7 @@ func (v *View) hasOnlyWanted() bool {
 func (v *View) forgetPrograms(mayFallBack bool) {
 	p := &v.Program
 	maps.DeleteFunc(p.Good, func(on programs.Platform, _ string) bool { return !mayFallBack && !slices.Contains(v.platforms, on) })
+	p.Steady = slices.DeleteFunc(p.Steady, func(digest string) bool { return !v.isOwn(digest) })
 	p.Known = slices.DeleteFunc(p.Known, func(digest string) bool {
 		for _, good := range p.Good {
 			if kept := v.Programs[good]; kept != nil && (digest == good || digest == kept.RunDigest) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/lifecycle"
 	"github.com/swactor/provisioning/internal/membership"
 	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/machine"
@@ -72,6 +73,8 @@ type facts struct {
 	ByKey     map[provisioning.ExternalKey]*machine.Machine
 	Orphans   []provisioning.ExternalKey // machines of the group that no slot remembers
 	Unlocated []machine.Node             // held machines whose record has no address
+	// addressless has the attempts of all machines without one, held or not.
+	addressless []provisioning.NodeAttemptID
 	// Newest is the last attempt of the group that is on record, with or without an address.
 	Newest provisioning.NodeAttemptID
 	// FirstNewest is what Newest was at the first look, so later attempts are those of this process.
@@ -140,11 +143,14 @@ func (v *View) TakeSpec(spec *provisioning.NodeGroupSpec, isChecked bool) {
 func (v *View) Observe(records []provisioning.ManagedNode) {
 	before := v.ByKey
 	v.Machines, v.ByKey, v.Newest = v.Machines[:0], make(map[provisioning.ExternalKey]*machine.Machine, len(before)), 0
-	v.Unlocated = nil
+	v.Unlocated, v.addressless = nil, nil
 	for i := range records {
 		v.Newest = max(v.Newest, records[i].Attempt)
 		n, ok := machine.NodeOf(&records[i])
 		if !ok {
+			if r := lifecycle.FromRecord(&records[i]); r.HasMachine() {
+				v.addressless = append(v.addressless, n.Attempt())
+			}
 			if n.Leave.Held {
 				v.Unlocated = append(v.Unlocated, n)
 			}

@@ -37,7 +37,7 @@ func (q *Quorum) WhyNoTurn(m *machine.Machine) string {
 // so it is enough that the commands of a majority run. A member that failed while the check still worked does not count,
 // unless m did too.
 func (q *Quorum) whyNotSpareSick(m *machine.Machine) string {
-	if !m.Report.Served || q.SparesNone() || q.HasDoubtfulCommand(m) {
+	if !m.Report.Served || q.SparesNone() || q.BlamesCommand(m) {
 		return ""
 	}
 	voting := 0

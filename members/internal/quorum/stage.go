@@ -177,8 +177,17 @@ func (q *Quorum) whyNotSpare(m *machine.Machine, needsList, sick bool) stay {
 		return stay{why: fmt.Sprintf("the command of %s keeps exiting, so that member goes first", q.Machines[crashing].Key.Node)}
 	case c.flaw != "" && !sick:
 		return stay{why: c.flaw}
+	case c.steady < c.majority && q.blocksJoins(m):
+		return stay{"the store had forgotten it, so it may have data, although it says that it has never caught up. " +
+			"No other member joins meanwhile. Repair it, " + OrGiveUp, true}
 	case c.steady < c.majority:
 		return stay{why: fmt.Sprintf("its disk stays until %d other members are healthy and have applied the list, and that is true of %d", c.majority, c.steady)}
 	}
 	return q.whyAwaitHandover(m)
+}
+
+// blocksJoins reports whether a member that was taken back keeps out the new members that its own turn needs.
+func (q *Quorum) blocksJoins(m *machine.Machine) bool {
+	isJoining := m.Reports(q.Now) && m.Command.HasStarted() && !m.Report.Served
+	return m.Adopted && isJoining && q.cannotRefill()
 }

@@ -80,10 +80,18 @@ func TestRareChanges(t *testing.T) {
 		"the correction of a single database needs a new image":           6700110,
 		"a rank vanishes between a backup and its restore":                6700125,
 		"a member hangs before the check of all breaks":                   6700916,
+		"a restore forgets the address of a new member":                   13100074,
+		"the check breaks before a good program is steady on all":         13100131,
+		"a new rank reports just as its program is stored":                13100324,
+		"a program is confirmed while the check is broken":                13100734,
+		"a rank comes back from a cut as the others switch":               13100791,
+		"a member that was taken back has never caught up":                13100924,
 	} {
-		v := play(t, changeStories.Example(number), nil)
-		require.Empty(t, v.first, name)
-		require.Positive(t, v.seen[deployedProgram], name)
+		t.Run(name, func(t *testing.T) {
+			v := play(t, changeStories.Example(number), nil)
+			require.Empty(t, v.first)
+			require.Positive(t, v.seen[deployedProgram])
+		})
 	}
 }
 

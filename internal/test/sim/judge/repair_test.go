@@ -175,7 +175,7 @@ func (w *world) takeLastResort(g *group, concerns []members.Concern) bool {
 	}
 	for _, m := range g.rented {
 		isOnRecord := m.hasDisk() && (!m.forgotten || w.isListed(m)) // it may have been taken back without a report
-		isStuck := isOnRecord && isNamed(m.key.Node) && w.canNeverLeave(m)
+		isStuck := isOnRecord && isNamed(m.key.Node) && (w.canNeverLeave(m) || w.wasAdoptedEmpty(m))
 		if (isStuck || w.isEmptyOrphan(m)) && w.giveUp(m, step{}) {
 			w.verdict.seen[calledToGiveUp]++
 			return true
@@ -210,8 +210,17 @@ func (w *world) isEmptyOrphan(m *machine) bool {
 	if !m.hasDisk() || !m.forgotten && !isUnlocated {
 		return false
 	}
+	return w.accepts(keptOrphan, m.hasEmptyDisk())
+}
+
+// wasAdoptedEmpty is isEmptyOrphan for a member that was taken back, and whose bad image has never let it join.
+func (w *world) wasAdoptedEmpty(m *machine) bool {
+	return w.accepts(keptOrphan, m.wasAdopted && m.image.flaw != sound && m.hasEmptyDisk())
+}
+
+func (m *machine) hasEmptyDisk() bool {
 	isVoter := func(db *database) bool { return slices.Contains(db.voters, m) }
-	return w.accepts(keptOrphan, len(m.shards) == 0 && !slices.ContainsFunc(m.group.databases, isVoter))
+	return len(m.shards) == 0 && !slices.ContainsFunc(m.group.databases, isVoter)
 }
 
 // isBeyondRepair reports whether a quorum has lost its majority for good.
