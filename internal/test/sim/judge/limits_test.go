@@ -30,16 +30,18 @@ var (
 	// Only SIGTERM closes the worker of a plain queue, and a machine that never answers cannot be billed for ever.
 	cutOutlastsDrain = loss("a job of a plain queue is killed if a network cut outlasts its drain")
 	// A head that has failed may never take a result again. The earlier editions have to stay as they are.
-	replacedHead = loss("a job loses its result if its head is replaced for a fault or before edition 3")
+	replacedHead = lostHead + ", because the result of a job has nowhere to go"
+	lostHead     = loss("a job or a task loses its work if its head is replaced for a fault or before edition 3")
 	// Its provider lists it as dead, which is how a head that will never be back looks too.
 	headIsOff = goneHead + ", and is switched off"
 	// Nobody can tell whether it will come back, and the workers cannot be drained without it.
 	downHead = goneHead + ", and has been down for its tolerance"
-	goneHead = loss("a job is lost if its head is down during a teardown or removal")
+	goneHead = loss("a job is lost if its head has gone or is down during a teardown or removal")
 	// The result has nowhere to go, and no job system is left that knows the job.
-	orphanedJob = loss("a job is killed once its head has gone")
+	orphanedJob = goneHead + ", and its worker is then ended"
 	// The result was still on its way, and after a notice an exit with 0 does not show that the job was finished.
-	unreportedJob = loss("a finished job is repeated if its machine is lost before its result has arrived")
+	unreportedJob = repeatedWork + ", because the result of a job was on its way"
+	repeatedWork  = loss("finished work is repeated if its machine begins to leave or is lost before the result is stored")
 )
 
 // These limits let a bad image end further jobs.
@@ -49,8 +51,8 @@ var (
 	lateDeath = lateHalt + ", because a machine seems to have lasted, which makes the image the fallback"
 	// Machines that had run well and die together look like an outage, so they count as one failure.
 	deathsInWaves = lateHalt + ", because its machines die late and in waves"
-	// This is a fault: the time in which the service was down counts as proof, although nobody has looked.
-	agedUnseen = lateHalt + ", because a machine seems stable after a downtime"
+	// Nothing says whether it has failed within its half hour or after it, so it counts neither for its image nor against it.
+	agedUnseen = lateHalt + ", because the trial of a failed machine has ended in a downtime"
 	// Such a machine has worked for as long as it was needed, just as one with a good image would have.
 	briefTrial = lateHalt + ", because its machines are given back or stopped before its flaw shows"
 )
@@ -58,9 +60,10 @@ var (
 // These limits harm clusters.
 var (
 	// The failure comes within blindTime of the turn, so no report shows it yet.
-	unseenFailure = loss("a quorum loses its majority if a member fails just before the turn of another")
+	unseenFailure = riskyStop + ", because that was seconds ago"
 	// No working check has shown which member hangs, and the new program may be the cure for all of them.
-	blindRestart = loss("a restart can cost a quorum its majority if its check is broken and another member hangs")
+	blindRestart = riskyStop + ", because the check is broken"
+	riskyStop    = loss("stopping a member can cost a quorum its majority if no check has shown yet that another has failed")
 	// Their last reports are younger than lastReportTime, so nothing shows the loss yet.
 	lossInTurn = loss("a leaving member's disk is destroyed if the others have lost theirs in the last seconds")
 	// The service keeps these disks and calls for a person, because it cannot copy data or repair software.
@@ -82,18 +85,18 @@ var (
 // These limits cost a task its work.
 var (
 	// A program that learns of a preemption saves its state and exits with 0 too, and nothing tells the two apart.
-	doneWhileLeaving = loss("finished work of a task is repeated if its machine was leaving")
+	doneWhileLeaving = repeatedWork + ", because a task may only have saved a checkpoint"
 	// Only the machine knew of it. For example, it was lost while the service was down, or a backup was restored.
-	unstoredSuccess = loss("finished work is also repeated if its machine is lost before the store has the success")
+	unstoredSuccess = repeatedWork + ", because only that machine knew of the success of a task"
 	// That looks like an image that does not boot. The user has to call Retry.
 	unluckyTask = badLuck + ", and fails"
 	// Before edition 3, a task has a fallback. The halt may have rented machines for the last job, so all machines go.
 	unluckyHalt = badLuck + ", and goes on with new machines"
-	badLuck     = loss("a task is stopped if three of its machines have accidents")
-	// It is the limit unseenOutage, for a task that has no restart left.
-	unseenOutageInTask = loss("a task can fail if its head is down too briefly to be noticed")
+	badLuck     = loss("a task is stopped if three of its new machines fail for reasons that look like a bad image")
+	// The head was back before the service looked. Edition 3 counts such a failure on purpose, because a job can crash its head.
+	unseenOutageInTask = loss("a task can use up its restarts while the command of its head is down")
 	// It is the limit replacedHead, for the try of a task.
-	replacedSidecar = loss("a task starts again if its head is replaced for a fault or before edition 3")
+	replacedSidecar = lostHead + ", because a task starts again"
 )
 
 // The remaining limits lose neither work nor data. These concern bad images.
@@ -127,7 +130,7 @@ const (
 	// That script does not say when its command has exited, so the order of the reports decides.
 	untimedExit limit = "with the script of an earlier release, a task has the status of a rank that failed later"
 	// That looks like an outage, so each of the five lost tries takes up to two hours.
-	frozenTask limit = "a task whose machines all freeze fails only after hours"
+	frozenTask limit = "a task without a bound whose machines all freeze fails only after hours"
 	// Only a MaxDuration limits the tries that end with the machine of a head. Without one, the operator has to repair the head.
 	spoiledByHead limit = "a task without a bound gets no result while its head keeps failing"
 	// A fault of the program or of a peer can end the same rank first each time, as a bad machine would.
@@ -152,7 +155,7 @@ const (
 	absentAgent limit = "a job waits for an agent that takes no jobs"
 	// A start has switchLimit. Meanwhile its machine counts towards Max, and may still go back into the reserve.
 	slowStart limit = "a job or a gap in the reserve waits for a machine that is slow to start"
-	// MaxInFlight also counts the calls to machines that cannot be reached.
+	// This is a fault: MaxInFlight also counts the calls to machines that cannot be reached.
 	queuedCreate limit = "a create waits behind calls that hang"
 	// Otherwise the group with the longer queue would get each machine that the cap allows.
 	turnOfNeighbor limit = "a job waits while the cap saves for another group"
@@ -168,7 +171,7 @@ const (
 	frozenInOutage limit = "a machine that froze during a job keeps its place for the hour of an outage"
 	// The workers are drained first, or a full queue would hold the head for ever.
 	awaitedJobs limit = "new jobs wait while a planned change of their head waits for the running ones"
-	// Nothing is stored about a shortage, so the new process has to see it last for five minutes again.
+	// This is a fault: nothing is stored about a shortage, so the new process has to see it last for five minutes again.
 	forgottenShortage limit = "a restart lets a group keep its warm machines for longer"
 	// Machines that have failed or got no job say that the next would fare no better, so the tries are spaced out.
 	backOff limit = "a job waits for the pause between two tries"
@@ -206,6 +209,9 @@ const (
 	unseenOutage limit = "an exit counts, because a head that hung is back before the service has looked"
 	// It may need that time to save its work.
 	slowRank limit = "a gang is billed while a healthy rank takes its whole drain to stop"
+	// It had passed a check within hangSighting, and has confirmed its drain. So it may be saving its work, even behind a network cut.
+	// In edition 3 that drain is short.
+	hungRank limit = "a gang is billed for the whole drain of a rank that hangs or falls silent as it leaves"
 	// It cannot run meanwhile, and nobody knows how long that will last.
 	restingTask limit = "a task gives good machines back while it lacks a rank or its head"
 	// It is down or paused, or its store or its provider fails. The bound for machines that end themselves still holds.
@@ -249,6 +255,8 @@ const (
 
 	// blindTime is how long the failure of a member may go unseen.
 	blindTime = 12 * time.Second
+	// hangSighting is how long a command that hangs may count as healthy: three checks, each up to its time limit.
+	hangSighting = 45 * time.Second
 	// lastReportTime is how long a report shows that its machine has a disk, plus the call that relies on it.
 	lastReportTime = blindTime + latency
 	// foundingTime is how long a database has for its first good check. It is two minutes from the start of
@@ -290,23 +298,11 @@ type rareLimit struct {
 // harmlessOffences cost time or money, and neither work nor data.
 var harmlessOffences = []offence{partialGang, purposeless, starvation, lostToTrouble, surplusRent}
 
-const (
-	frozenBesideKept = "The only machine freezes during a job, while a failed stand-in is kept. That counts as an outage, so it keeps its place for an hour."
-	hangBeforeDrain  = "A rank hangs at most 20 seconds before its drain. It still counts as healthy, so its gang waits for the whole drain."
-	silenceInDrain   = "A rank confirms its drain and then falls silent. It may be saving its work behind a network cut, so it gets the whole drain."
-)
-
 var rareLimits = []rareLimit{
-	{[]string{"Clusters/drawn"}, []int{560079, 910458, 910611}, partialGang, hangBeforeDrain},
-	{[]string{"MembersThatReportNews"}, []int{100290}, partialGang, hangBeforeDrain},
-	{[]string{"Clusters/drawn"}, []int{100538, 560011, 730815}, partialGang, silenceInDrain},
-	{[]string{"MembersThatReportNews"}, []int{100258}, partialGang, silenceInDrain},
 	{[]string{"MembersThatReportNews"}, []int{100115}, partialGang,
 		"A rank vanishes as it boots. Lists can lag, so that shows only after 16 minutes. Three tries at a quota follow."},
 	{[]string{"FailingAgents"}, []int{200259}, purposeless,
 		"An agent lingers after its job while those of the new image never connect, so nothing settles the doubt."},
-	{[]string{"AgentsThatSeemBusy"}, []int{8100155}, purposeless, frozenBesideKept},
-	{[]string{"AgentsThatSeemBusy"}, []int{8100155}, starvation, frozenBesideKept},
 	{[]string{"BlockedJobs"}, []int{100048}, lostToTrouble,
 		"A false list meets a network cut, so the silence of the machines seems to prove it. One of them is replaced after its job."},
 	{[]string{"BlockedJobs"}, []int{8200004}, lostToTrouble,

@@ -219,7 +219,7 @@ func (w *world) convergeTask() {
 	calmAt := w.now
 	hasTime := func() bool {
 		waited := w.now - max(calmAt, w.wantedRun().orderedAt)
-		return waited < taskConvergeTime || w.accepts(frozenTask, g.image.flaw == freezes && waited < frozenTaskTime)
+		return waited < taskConvergeTime || w.accepts(frozenTask, !w.isBounded() && g.image.flaw == freezes && waited < frozenTaskTime)
 	}
 	for !hasEnded() && hasTime() {
 		w.run(time.Minute)

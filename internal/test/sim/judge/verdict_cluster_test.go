@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/swactor/provisioning"
+
 	"github.com/swactor/provisioning/members"
 )
 
@@ -68,6 +70,8 @@ type memberStanding struct {
 	passedAt    time.Duration // its last good check
 	letGoBy     *process      // the last process that has begun to end it
 	leftWell    bool          // its command had no fault when it was first let go
+	seemedWell  bool          // or the service could not know better
+	signaledAt  time.Duration // in uptime, when it first got SIGTERM in a drain, or 0
 	ailingSince time.Duration // since when the library may suspect it, or 0
 	ailedAt     time.Duration // in uptime
 	hasFailed   bool          // it has been off, has exited three times, or has ailed for its tolerance
@@ -290,6 +294,7 @@ func (w *world) judgeMemberLeaving(m *machine) {
 		}
 	}
 	m.leftWell = m.leftWell || !m.leaving && w.commandRuns(m)
+	m.seemedWell = m.seemedWell || m.leftWell || !m.leaving && w.now-m.passedAt <= hangSighting
 	m.leaving, m.letGoBy = true, w.process
 }
 
@@ -367,6 +372,13 @@ func (w *world) hasLostMajority(db *database) bool {
 // when it had to leave may take its whole drain to stop, for example to save its work, so that time is left out.
 func (w *world) judgePartialGang(g *group) {
 	if w.accepts(slowRank, g.count(func(m *machine) bool { return m.leftWell && m.draining && m.health == running && w.busy(m) }) > 0) {
+		return
+	}
+	mayBeSaving := func(m *machine) bool {
+		hasTime := m.signaledAt != 0 && w.uptime-m.signaledAt < provisioning.DefaultDrainTimeout
+		return m.seemedWell && m.hasPower() && hasTime
+	}
+	if w.accepts(hungRank, !w.cluster.editions.areAllNew() && g.count(mayBeSaving) > 0) {
 		return
 	}
 	tooLong := lasts(&g.partialFor, true, longestPartial)

@@ -8,8 +8,6 @@ import (
 	"maps"
 	"slices"
 	"time"
-
-	"github.com/swactor/provisioning"
 )
 
 const (
@@ -100,11 +98,10 @@ func (w *world) judgeScalerLeaving(m *machine) {
 	}
 }
 
-// agedInDowntime reports whether the service was down while a machine was ready, and the machine
-// is no longer young. To the library, that time counts as the machine's uptime.
+// agedInDowntime reports whether a machine is older than its trial only with the time for which the service was down.
 func (w *world) agedInDowntime(m *machine) bool {
 	age := w.now - m.bootedAt
-	return m.readyAt != 0 && age >= provisioning.DefaultStableAfter && age > w.uptime-m.readyAt+time.Minute
+	return m.readyAt != 0 && age >= provingTime && w.uptime-m.readyAt < min(provingTime, age-time.Minute)
 }
 
 // judgeBusyDrain judges the drain of an agent with a job. If the policy lets no node be missing, a
