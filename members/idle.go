@@ -9,6 +9,7 @@ package members
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/audit"
@@ -28,16 +29,28 @@ type revision struct {
 // idling is what a tenant needs in order to skip a step.
 type idling struct {
 	revision revision // before the last step
-	steps    int      // since that has changed
+	steps    int      // since that has changed, including the skipped ones
 
 	// Only a build with the tag audit uses these.
-	isAudited  bool   // the present step could have been skipped
-	findings   string // of the last step
-	deliveries int    // to the controller, since the step began
+	isAudited  bool      // the present step could have been skipped
+	auditedAt  time.Time // just before its look
+	findings   string    // of the last step
+	deliveries int       // to the controller, since the step began
 }
 
 // noteChange has all tenants take their next steps, because they may need each other.
 func (k *Keeper) noteChange() { k.changes++ }
+
+// noteSlowStep follows a step. While it has waited for the store, the other groups may have gone idle, and they have yet to
+// see what is stored now. For example, a sidecar goes only once the store has the result of its task.
+func (t *tenant) noteSlowStep(beganAt time.Time) {
+	if time.Since(beganAt) < lookInterval {
+		return
+	}
+	t.keeper.mu.Lock()
+	defer t.keeper.mu.Unlock()
+	t.keeper.noteChange()
+}
 
 func (t *tenant) readRevision() revision {
 	return revision{root.Revision(t.controller.Driver()), t.keeper.changes}
@@ -53,9 +66,9 @@ func (t *tenant) needsStep(isAskedFor bool) bool {
 	if present := t.readRevision(); present != t.idling.revision {
 		t.idling.revision, t.idling.steps = present, 0
 	}
+	t.idling.steps++
 	t.idling.isAudited = false
-	if t.idling.steps < settlingSteps {
-		t.idling.steps++
+	if t.idling.steps <= settlingSteps {
 		return true
 	}
 	t.SkipLook()
@@ -77,9 +90,17 @@ func (t *tenant) isIdle() bool {
 	return t.Kind.IsIdle() && !slices.ContainsFunc(t.Needs, mayChangeList)
 }
 
+// beginAudit asks once more just before the look, because a call or the time may have ended the idleness since needsStep.
+func (t *tenant) beginAudit() {
+	if t.idling.isAudited {
+		t.readClock()
+		t.idling.isAudited, t.idling.auditedAt, t.idling.deliveries = t.isIdle(), t.Wall, 0
+	}
+}
+
 // auditEffect panics if a step that could have been skipped has found something to do. That is a bug in the rules of this file.
 func (t *tenant) auditEffect(what string) {
-	if audit.Enabled && t.idling.isAudited && t.isIdle() && t.readRevision() == t.idling.revision {
+	if audit.Enabled && t.idling.isAudited && t.readRevision() == t.idling.revision {
 		panic(fmt.Sprintf("members: the group %q seemed idle, but a step %s", t.ID, what))
 	}
 }
@@ -87,13 +108,19 @@ func (t *tenant) auditEffect(what string) {
 func (t *tenant) auditCount() {
 	t.keeper.mu.Lock()
 	defer t.keeper.mu.Unlock()
-	t.auditEffect("sets the count")
+	if t.idling.isAudited && t.isIdle() {
+		t.auditEffect("sets the count")
+	}
 }
 
 // auditFindings compares what a look has found with the one before.
 func (t *tenant) auditFindings() {
 	if !audit.Enabled {
 		return
+	}
+	// A real clock may reach a limit during the look. In virtual time, only the look itself can have ended the idleness.
+	if !t.Wall.Equal(t.idling.auditedAt) && !t.isIdle() {
+		t.idling.isAudited = false
 	}
 	if t.idling.deliveries > 0 {
 		t.auditEffect("has news for the controller")
