@@ -38,19 +38,9 @@ type idling struct {
 	deliveries int       // to the controller, since the step began
 }
 
-// noteChange has all tenants take their next steps, because they may need each other.
+// noteChange has all tenants take their next steps, because they may need each other. Call it also after a write to the
+// store, during which the others may have gone idle. For example, a sidecar goes only once the store has the result of its task.
 func (k *Keeper) noteChange() { k.changes++ }
-
-// noteSlowStep follows a step. While it has waited for the store, the other groups may have gone idle, and they have yet to
-// see what is stored now. For example, a sidecar goes only once the store has the result of its task.
-func (t *tenant) noteSlowStep(beganAt time.Time) {
-	if time.Since(beganAt) < lookInterval {
-		return
-	}
-	t.keeper.mu.Lock()
-	defer t.keeper.mu.Unlock()
-	t.keeper.noteChange()
-}
 
 func (t *tenant) readRevision() revision {
 	return revision{root.Revision(t.controller.Driver()), t.keeper.changes}
