@@ -19,6 +19,8 @@ type Rollout struct {
 	Of      int    `json:"of"`
 	Pending bool   `json:"pending,omitempty"` // a change has yet to be steady on all machines
 	Failed  bool   `json:"failed,omitempty"`
+	// FailsOn has the machines on which the program is known not to work, but at most MaxNamed.
+	FailsOn []provisioning.LogicalNodeID `json:"failsOn,omitempty"`
 	// Runs has the release of each machine that has reported one, or "boot" for the command in its spec. It is nil in a
 	// group with more than MaxNamed machines.
 	Runs map[provisioning.LogicalNodeID]string `json:"runs,omitempty"`

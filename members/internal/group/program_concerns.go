@@ -36,8 +36,8 @@ func (v *View) ProgramConcerns(progress string) (all []Concern) {
 		}
 	}
 	if v.Program.Failed && !trouble.needsPerson && !v.AwaitsProgram() {
-		trouble = setback{fmt.Sprintf("The program %s of %s has failed on a machine. Correct it, take the change back, or try again with \"restart %[2]s\"",
-			v.releaseOf(v.Own), v.ID), true}
+		trouble = setback{fmt.Sprintf("The program %s of %s has failed on a machine. %s, or try again with \"restart %[2]s\"",
+			v.releaseOf(v.Own), v.ID, v.wayBack(string(v.ID))), true}
 	}
 	if trouble.why != "" {
 		all = append(all, WaitFor(trouble.why, trouble.needsPerson))
@@ -90,7 +90,7 @@ func (v *View) programTroubleOf(m *machine.Machine) setback {
 	case m.Program.Track().OldCheck.HasRun(machine.ReportLife, v.Now):
 		return setback{fmt.Sprintf("The new health check of %s has not passed on %s, so the old one still counts there. Its errors are in the log of that machine",
 			v.ID, name), m.Program.Track().OldCheck.HasRun(SickTime, v.Now)}
-	case v.HasFailed(m) && !v.AwaitsCorrection(m):
+	case v.needsCorrection(m):
 		return setback{v.describeFailure(m), true}
 	}
 	return setback{}
@@ -108,6 +108,19 @@ func (v *View) AwaitsCorrection(m *machine.Machine) bool {
 	return v.ChangingNeed != "" || v.Own != nil && v.Kind.IsBehind(m)
 }
 
+func (v *View) needsCorrection(m *machine.Machine) bool {
+	return v.HasFailed(m) && !v.AwaitsCorrection(m)
+}
+
+// wayBack says what to do about a program that fails. Only a reload that names a group reads its files again.
+func (v *View) wayBack(slotOrGroup string) string {
+	reload := fmt.Sprintf(`"reload %s"`, v.ID)
+	if v.NeedIsTried {
+		reload = `"reload GROUP" for the group that you have edited`
+	}
+	return fmt.Sprintf(`The command "logs %s" shows why. Correct or undo the edit, then use %s`, slotOrGroup, reload)
+}
+
 func (v *View) describeFailure(m *machine.Machine) string {
 	fault := fmt.Sprintf("%s has passed no health check for %v", m.Key.Node, v.patienceWith(m))
 	if m.Program.Track().Crashes >= machine.MaxExits {
@@ -117,7 +130,7 @@ func (v *View) describeFailure(m *machine.Machine) string {
 	if v.NeedIsTried {
 		text = fmt.Sprintf("The program of %s does not work since a group that it needs has changed: %s", v.ID, fault)
 	}
-	text += ". No machine is replaced for that. Look at its log and correct the program, or drain that machine if it is at fault"
+	text += ". " + v.wayBack(string(m.Key.Node)) + ". No machine is replaced for that, so drain this one if it is at fault"
 	if v.lags {
 		text += fmt.Sprintf(". If the old and the new program cannot work side by side, use \"restart -together %s\"", v.ID)
 	}
@@ -161,6 +174,9 @@ func (v *View) OutlineProgram() *membership.Rollout {
 	for _, m := range v.Machines {
 		if v.hasWanted(m) {
 			o.Have++
+		}
+		if len(o.FailsOn) < membership.MaxNamed && v.needsCorrection(m) {
+			o.FailsOn = append(o.FailsOn, m.Key.Node)
 		}
 		if o.Runs != nil && !m.IsNew() {
 			o.Runs[m.Key.Node] = cmp.Or(v.startedWith(m).String(), "boot")

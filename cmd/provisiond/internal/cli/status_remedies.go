@@ -45,10 +45,10 @@ func (v *statusView) remedies(slots []slotView) (all []string) {
 		add(g.Kept > 0, g.Group, remedies.Kept)
 		if result := v.tasks.find(g.Group).Result; result.Failure != "" {
 			add(!result.Canceled, g.Group, remedies.FailedTask(g.Group))
-		} else if i := slices.IndexFunc(v.Attention, func(c concernView) bool { return c.Group == g.Group && c.Urgency == red }); i >= 0 {
+		} else if alarms := v.alarmsOf(g.Group); len(alarms) > 0 {
 			isGang := v.Groups[g.Group].Membership == members.Gang
 			add(isGang, g.Group, remedies.RenewGang)
-			add(!isGang, g.Group, remedies.GiveUp(v.Attention[i].Node))
+			add(!isGang, g.Group, remedies.GiveUp(alarms[0].Node))
 		}
 		add(g.Capped, g.Group, "maxSpendPerHour sets the spending cap")
 	}
@@ -62,6 +62,16 @@ func (v *statusView) remedies(slots []slotView) (all []string) {
 		add(q.Reason == pool.WaitMax && !needsProbe, q.Group, "jobs.max sets the group's maximum")
 	}
 	return all
+}
+
+// alarmsOf returns the red lines of a group, unless a bad program is its only trouble. The line about that has its own
+// remedy, and a new machine would only cost a disk.
+func (v *statusView) alarmsOf(group provisioning.NodeGroupID) []concernView {
+	alarms := slices.DeleteFunc(slices.Clone(v.Attention), func(c concernView) bool { return c.Group != group || c.Urgency != red })
+	if len(alarms) == 1 && alarms[0].Node == "" && v.Groups[group].hasBadProgram() {
+		return nil
+	}
+	return alarms
 }
 
 // waitsOnRequest reports whether an operator has asked a member of a quorum to leave, and it waits for its turn.

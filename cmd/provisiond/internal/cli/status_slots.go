@@ -43,6 +43,11 @@ func (s *slotView) kind() string {
 	return s.State
 }
 
+// sentence returns the summary without the name of the slot.
+func (s *slotView) sentence() string {
+	return strings.TrimPrefix(strings.TrimPrefix(s.Summary, s.Node+": "), s.Node+" ")
+}
+
 // isWell reports whether there is nothing to say about a slot but that it is ready.
 func (s *slotView) isWell() bool {
 	isOutOfOrder := s.Power == "broken" || s.Activity == "offline"
@@ -60,7 +65,7 @@ func printSlots(table io.Writer, slots []slotView, jobsUnknown map[provisioning.
 		fmt.Fprintln(table, "\nSLOT\tMACHINE\tADDRESS\tAGENT\tWORK\tSTATE")
 	}
 	for _, s := range listed {
-		state := strings.TrimPrefix(strings.TrimPrefix(s.Summary, s.Node+": "), s.Node+" ")
+		state := s.sentence()
 		if s.CrashLoop > 0 && s.State == "ready" { // in any other state, the sentence has the failures
 			state += fmt.Sprintf("; the last %d machines have failed: %s", s.CrashLoop, s.Failure)
 		}

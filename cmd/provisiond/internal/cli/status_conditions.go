@@ -1,0 +1,48 @@
+// This file adds what the keeper knows about a program to the slots of the command status. The controller calls a machine
+// ready for as long as it has no reason to replace it, whatever its command does.
+
+package cli
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/membership"
+)
+
+// withConditions leaves a slot alone if there is more to say about its machine than that it is ready.
+func (v *statusView) withConditions(slots []slotView) []slotView {
+	slots = slices.Clone(slots)
+	for i := range slots {
+		s := &slots[i]
+		isMerelyReady := strings.HasPrefix(s.sentence(), "ready") && s.Leaving == "" && s.CrashLoop == 0
+		if !isMerelyReady {
+			continue
+		}
+		if isKept := !v.tasks.find(s.Group).Result.IdleUntil.IsZero(); isKept {
+			s.State, s.Summary = "kept", "kept for the next run of its task"
+		} else if trouble := v.Groups[s.Group].troubleOf(s.Node); trouble != "" {
+			s.State, s.Summary = "failing", trouble
+		}
+	}
+	return slots
+}
+
+// troubleOf says what is wrong with the program on a machine, or returns "".
+func (g groupView) troubleOf(slot string) string {
+	switch {
+	case g.Program == nil:
+	case slices.Contains(g.Members, memberView{slot, membership.Exited}):
+		return "its command has exited"
+	case slices.Contains(g.Members, memberView{slot, membership.Failing}):
+		return "fails its health check"
+	case slices.Contains(g.Program.FailsOn, provisioning.LogicalNodeID(slot)):
+		return "its program does not work"
+	}
+	return ""
+}
+
+func (g groupView) hasBadProgram() bool {
+	return g.Program != nil && (g.Program.Failed || len(g.Program.FailsOn) > 0)
+}

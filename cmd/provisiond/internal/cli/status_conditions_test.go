@@ -1,0 +1,30 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestASlotWithABadProgramIsNotCalledReady(t *testing.T) {
+	var cluster statusView
+	require.NoError(t, json.Unmarshal([]byte(`{
+		"status": {"groups": [{"group": "web", "desired": 100}]},
+		"groups": {"web": {"program": {"failsOn": ["web-70"]},
+			"members": [{"node": "web-1", "condition": "exited"}, {"node": "web-2", "condition": "failing"}]}},
+		"attention": [{"group": "web", "urgency": 2}]}`), &cluster))
+	slots := make([]slotView, 100)
+	for i := range slots {
+		slots[i] = slotView{Node: fmt.Sprint("web-", i), Group: "web", State: "ready", Summary: fmt.Sprintf("web-%d: ready", i)}
+	}
+	out := printed(t, &cluster, slots, false)
+	assert.Contains(t, out, "97 ready, 3 failing")
+	assert.Regexp(t, `web-1 .*its command has exited\nweb-2 .*fails its health check\nweb-70 .*its program does not work\n`, out)
+	assert.NotContains(t, out, "drain -force")
+
+	cluster.Attention = append(cluster.Attention, concernView{Group: "web", Urgency: red})
+	assert.Contains(t, printed(t, &cluster, slots, false), "drain -force", "the group has a second trouble")
+}
