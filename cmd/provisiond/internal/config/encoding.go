@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"regexp"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/swactor/provisioning/contrib/strictyaml"
@@ -85,10 +86,12 @@ func textsOf(values any) map[string]string {
 	return texts
 }
 
-var windowsShellScript = regexp.MustCompile(`^#![^\n]*[/ ](ba|da)?sh\b[^\n]*\r\n`)
+var shellShebang = regexp.MustCompile(`^#!.*[/ ](ba|da)?sh\b`)
 
 // isWindowsScript reports whether a file is a shell script with CRLF. One that cannot be read is refused when it is packed.
 func isWindowsScript(path string) bool {
 	start, err := readAtMost(path, 256)
-	return err == nil && windowsShellScript.Match(bytes.TrimPrefix(start, []byte("\ufeff")))
+	line, _, _ := strings.Cut(strings.TrimPrefix(string(start), "\ufeff"), "\n")
+	isForShell := shellShebang.MatchString(line) || !strings.HasPrefix(line, "#!") && strings.HasSuffix(path, ".sh")
+	return err == nil && isForShell && strings.HasSuffix(line, "\r")
 }

@@ -100,4 +100,8 @@ func TestAShippedScriptWithCRLFGetsAWarning(t *testing.T) {
 	assert.Empty(t, f.Warnings())
 	write(t, dir, "train.sh", "#!/usr/bin/env bash\r\ntrain\r\n")
 	assert.Contains(t, fmt.Sprint(f.Warnings()), "has the line ends of Windows")
+	write(t, dir, "train.sh", strings.Repeat("train\r\n", 100))
+	assert.Contains(t, fmt.Sprint(f.Warnings()), "has the line ends of Windows", "it needs no #!")
+	write(t, dir, "train.sh", "#!/usr/bin/perl -w\r\ntrain\r\n")
+	assert.Empty(t, f.Warnings())
 }

@@ -25,7 +25,7 @@ func (w *warner) habits() {
 		}
 	}
 	visitCommands(w.source.values, func(key string, command words) {
-		report(key, cmp.Or(command.skippedWords(), command.listOfLines(), command.shellSyntax()))
+		report(key, cmp.Or(command.composeMarker(), command.skippedWords(), command.listOfLines(), command.shellSyntax()))
 		if steps := strings.Split(key, "."); steps[0] == "groups" {
 			if g := w.Group(provisioning.NodeGroupID(steps[1])); g != nil { // nil in a tryout of another group
 				report(key, cmp.Or(g.literalVariable(command), w.unsetVariable(g, command)))
@@ -65,6 +65,18 @@ func (w words) script() int {
 		}
 	}
 	return -1
+}
+
+// composeMarker finds [CMD, curl, localhost] and [CMD-SHELL, "curl localhost"].
+func (w words) composeMarker() string {
+	const problem = "begins with a keyword of Compose, which would be run as a program; "
+	switch w[0] {
+	case "CMD":
+		return problem + "remove CMD"
+	case "CMD-SHELL":
+		return problem + "remove CMD-SHELL, and " + writeAScript
+	}
+	return ""
 }
 
 // skippedWords finds [sh, -ec, train, upload], which succeeds without the upload.

@@ -33,6 +33,7 @@ func TestAListThatIsMeantForAShellGetsAWarning(t *testing.T) {
 			`[sh, -c, '. venv/bin/activate && train', upload]`,
 			`[bash, -c, source venv/bin/activate, python train.py]`,
 		},
+		"begins with a keyword":         {`[CMD, "true"]`, `[CMD-SHELL, "curl localhost || exit 1"]`},
 		"looks like a list of commands": {`[pip install torch, python train.py]`, `[./train --fast, ./upload]`},
 		"has shell syntax":              {`[train, "&&", upload]`, `[train, "|", tee, log]`, `[train, ">/dev/null"]`, `[train, 2>&1]`, `[~/train]`},
 		"": {
@@ -43,6 +44,7 @@ func TestAListThatIsMeantForAShellGetsAWarning(t *testing.T) {
 			`[sh, -c, '. /opt/train', sh, fast]`,
 			`[sh, -c, train, sh]`,
 			`[sh, -c]`,
+			`[cmd, CMD]`,
 			`[sh, /opt/train, -c, config, fast]`,
 			`[bash, --norc, /opt/train, fast]`,
 			`[python, -c, "import train", fast]`,

@@ -20,3 +20,10 @@ func TestEachSynonymNamesOneKeyThatExists(t *testing.T) {
 	check(synonyms, fileSchema().at("groups", "*"), inGroup)
 	check(topSynonyms, fileSchema(), atTop)
 }
+
+func TestAHintAboutFilesSaysWhatIsShipped(t *testing.T) {
+	for key, want := range map[string]string{"working_dir: /app": `begin "command" with "cd DIR &&"`, "files: [app]": "name one directory"} {
+		_, err := parseEdited("", inGroup(key)...)
+		assert.ErrorContains(t, err, want)
+	}
+}
