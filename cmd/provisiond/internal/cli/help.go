@@ -15,9 +15,9 @@ import (
 )
 
 // showHelp succeeds even for an unknown command, because a request for help has the exit status 0 in every release.
-func showHelp(_ context.Context, in *invocation) error {
+func showHelp(ctx context.Context, in *invocation) error {
 	if c := findCommand(in.argument); c != nil {
-		c.printHelp(in.out)
+		c.printHelp(ctx, in)
 		return nil
 	}
 	printOverview(in.out)
@@ -39,8 +39,15 @@ func printOverview(out io.Writer) {
 	fmt.Fprintln(out, `Run "provisiond COMMAND -h" for the flags of a command, and for examples.`)
 }
 
-func (c *command) printHelp(out io.Writer) {
+func (c *command) printHelp(ctx context.Context, in *invocation) {
+	out := in.out
 	fmt.Fprintf(out, "%s\n\n%s\n", c.synopsis(), c.about)
+	if c.listsOffers {
+		fmt.Fprintf(out, "\n%s is one of:\n", c.argument)
+		for _, value := range c.offers(ctx, in).candidates {
+			fmt.Fprintln(out, " ", value.word)
+		}
+	}
 	var examples []helpRow
 	for _, e := range c.examples {
 		examples = append(examples, helpRow{"provisiond " + e.line, "# " + e.purpose})

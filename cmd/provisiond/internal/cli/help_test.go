@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,7 +16,7 @@ func helpFor(t *testing.T, args ...string) string {
 	require.NoError(t, err)
 	require.Equal(t, "help", in.command)
 	var out strings.Builder
-	in.out = &out
+	in.out, in.examples = &out, os.DirFS("../..")
 	require.NoError(t, showHelp(t.Context(), in))
 	for line := range strings.SplitSeq(out.String(), "\n") {
 		assert.LessOrEqual(t, len(line), 80, line)
@@ -49,6 +50,10 @@ func TestEachCommandHasItsOwnHelp(t *testing.T) {
 	}
 }
 
+func TestTheHelpOfInitListsTheExamples(t *testing.T) {
+	assert.Regexp(t, `(?s)NAME is one of:\n.*  etcd\n.*  task\n`, helpFor(t, "help", "init"))
+}
+
 func TestMistakesGetAShortHint(t *testing.T) {
 	for line, want := range map[string]string{
 		"statsu":             `there is no command "statsu"; did you mean "status"?`,
@@ -63,7 +68,12 @@ func TestMistakesGetAShortHint(t *testing.T) {
 		"logs web --follow":  `did you mean "-f"?`,
 		"logs web -n 5":      `not defined: -n`,
 		"teardown -y":        `did you mean "-yes"?`,
-		"-confg a.yaml plan": `did you mean "-config"?`,
+		"-confg a.yaml plan": `did you mean "-config a.yaml"?`,
+		"-confg a plan":      `did you mean "-config"?`,
+		"run -f x.yaml":      `-f; did you mean "-config x.yaml"?`,
+		"teardown -f x.yml":  `-f; did you mean "-config x.yml"?`,
+		"run task.yaml":      `; did you mean "-config task.yaml"?`,
+		"rollback web":       `undo the edit, then run "provisiond reload GROUP"`,
 		"-json status":       `-json; write it after the command`,
 		"-rent web check":    `-rent; it goes after the command check`,
 		"run -yes":           `-yes; it goes after the command erase or teardown`,

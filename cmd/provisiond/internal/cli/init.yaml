@@ -9,10 +9,10 @@ version: 3
 run: RUN
 
 # Where machines report. For a cloud, use an address of this host that they can reach.
-# TLS needs no set-up: the first start draws a CA, and each machine gets it.
+# TLS needs no set-up: the first start creates a CA certificate, and each machine gets it.
 home: {url: "https://127.0.0.1:8443"}
 
-# The status page and the metrics. The first start draws their password, and says where it is.
+# The status page and the metrics. The first start generates a password for them, and says where it is.
 page: {listen: "127.0.0.1:8480"}
 
 # Send the end of the agent's log if a boot fails. A log may hold secrets, so this is off.

@@ -6,6 +6,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -155,7 +156,7 @@ func parseArgs(args []string) (*invocation, error) {
 		return &invocation{command: "help", argument: p.word(1)}, nil
 	default:
 		if err := p.command.checkArguments(p.words[1:]); err != nil {
-			return nil, p.explain(err)
+			return nil, p.explain(fmt.Errorf("%w%s", err, p.fileHint()))
 		}
 		p.in.command, p.in.argument = p.command.name, p.word(1)
 	}
@@ -170,7 +171,7 @@ func parseArgs(args []string) (*invocation, error) {
 // explain adds what the whole line says about a mistake. A mistyped command comes first, because it makes its flags unknown too.
 func (p *parser) explain(err error) error {
 	if name, is := errors.AsType[unknownFlagError](err); is {
-		err = fmt.Errorf("%w%s", err, p.flagHint(string(name)))
+		err = fmt.Errorf("%w%s", err, cmp.Or(p.fileHint(), p.flagHint(string(name))))
 	}
 	switch {
 	case p.command != nil:

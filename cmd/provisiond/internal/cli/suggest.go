@@ -11,6 +11,9 @@ import (
 )
 
 func unknownCommand(typed string) error {
+	if slices.Contains([]string{"rollback", "revert", "undo"}, typed) {
+		return fmt.Errorf(`there is no command %q; to go back, undo the edit, then run "provisiond reload GROUP"`, typed)
+	}
 	var names, meant []string
 	for _, c := range allCommands() {
 		names = append(names, c.name)
@@ -22,6 +25,15 @@ func unknownCommand(typed string) error {
 		meant = similar(typed, names)
 	}
 	return fmt.Errorf("there is no command %q%s", typed, didYouMean("", meant))
+}
+
+// fileHint returns the end of the message about a line that names a YAML file without -config, or "".
+func (p *parser) fileHint() string {
+	isYAML := func(word string) bool { return strings.HasSuffix(word, ".yaml") || strings.HasSuffix(word, ".yml") }
+	if i := slices.IndexFunc(p.words, isYAML); i >= 0 && p.in.path == "" {
+		return didYouMean("-config ", p.words[i:i+1])
+	}
+	return ""
 }
 
 // flagHint returns the end of the message about an unknown flag, or "".
