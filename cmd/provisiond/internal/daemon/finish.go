@@ -214,8 +214,8 @@ func (f *Finisher) explainStay(isIdle bool) {
 	if !f.hasSeenWork {
 		slog.Warn(nothingHasRun)
 	}
-	f.Tell("the tasks have ended, and this command stays to give their machines back after keepFor, unless they confirm a timer for that; " +
-		"for the next run, press Ctrl-C and give it again")
+	f.Tell("the tasks have ended; this command waits to give their machines back after keepFor, or until they report that they will end their own bill. " +
+		"To start another run on them, press Ctrl-C and run this command again")
 }
 
 func isUnderWay(task progress.Task) bool { return !task.Result.Began.IsZero() && !task.Result.Over }

@@ -28,6 +28,7 @@ type Examiner struct {
 	IdentityDir string
 	Store       provisioning.Store         // nil if there is none to go by
 	Reloads     []provisioning.NodeGroupID // as with "reload GROUP"
+	beginsRun   bool                       // as with "run -until-done"
 }
 
 // Examine returns the findings of a file, and its candidate, which is closed. The error says why the file could not run at all.
@@ -44,7 +45,7 @@ func (e Examiner) Examine(ctx context.Context, file *config.File) (*fleet.Candid
 	// Without a state directory, this probably runs in a pipeline that shares the database of the service.
 	isElsewhere := !statedir.Exists(e.IdentityDir)
 	c, err := fleet.Assemble(ctx, file, store, fleet.Options{IdentityDir: e.IdentityDir, Scratch: statedir.Scratch(dir),
-		KeepsUserData: file.Store.Postgres.IsSet(), IdentityIsElsewhere: isElsewhere, Reads: e.Reloads})
+		KeepsUserData: file.Store.Postgres.IsSet() && !e.beginsRun, IdentityIsElsewhere: isElsewhere, Reads: e.Reloads, BeginsRun: e.beginsRun})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -59,8 +60,18 @@ func (e Examiner) Examine(ctx context.Context, file *config.File) (*fleet.Candid
 
 // WithState examines a file with the store from which the next start would continue. reloads is that of [Examiner].
 func WithState(ctx context.Context, file *config.File, reloads ...provisioning.NodeGroupID) (*fleet.Candidate, []findings.Finding, error) {
+	return Examiner{Reloads: reloads}.withState(ctx, file)
+}
+
+// AsJob is [WithState] for a start by "run -until-done", which deploys all directories unless it resumes a run.
+func AsJob(ctx context.Context, file *config.File) (*fleet.Candidate, []findings.Finding, error) {
+	return Examiner{beginsRun: true}.withState(ctx, file)
+}
+
+func (e Examiner) withState(ctx context.Context, file *config.File) (*fleet.Candidate, []findings.Finding, error) {
 	view, ofStore := lookAtStore(ctx, file)
-	c, found, err := Examiner{IdentityDir: file.State, Store: view, Reloads: reloads}.Examine(ctx, file)
+	e.IdentityDir, e.Store = file.State, view
+	c, found, err := e.Examine(ctx, file)
 	return c, slices.Concat(found, ofStore, storage.TryoutFindings(ctx, file.State)), err
 }
 
