@@ -123,3 +123,18 @@ func TestADiskIsErasedOnlyBesideAMajorityOfDisks(t *testing.T) {
 		{"and one that was taken back", steps{a.copies, a.isAdopted, a.hasStopped, turnIsForgotten, b.isGone}, stays},
 	})
 }
+
+// M16. The advice is to erase a disk, so it needs good grounds.
+func TestAnAdoptedMemberThatKeepsOthersOutCallsAPerson(t *testing.T) {
+	stuck, long := all(a.copies, a.isAdopted, a.leaves), all(tick, skip(group.LeastCatchUpTime), twoMinutes)
+	needsMajority := waits("its disk stays until 2")
+	check(t, a.mayLeave, steps{b.isNew}, rows[answer]{
+		{"it never catches up", steps{stuck, long}, callsPerson("No other member joins")},
+		{"it may still catch up", steps{stuck, twoMinutes}, needsMajority},
+		{"it may have done so in silence", steps{stuck, a.isSilent, long}, needsMajority},
+		{"it has served", steps{size(3), a.isAdopted, a.leaves, a.fails, b.lags, long}, needsMajority},
+		{"it has not started", steps{a.isNew, a.isAdopted, a.leaves, long}, needsMajority},
+		{"it was never forgotten", steps{a.copies, a.isUnproven, a.leaves, long}, needsMajority},
+		{"the others can spare it", steps{size(5), stuck, b.lags, long}, goes},
+	})
+}
