@@ -30,11 +30,12 @@ func (t *tenant) complain(c *provisioning.Controller, waits []group.Concern, err
 	if wait := t.timeWaits(waits, now); err == nil && wait != "" {
 		err = errors.New(wait)
 	}
+	isDue := t.reported == "" || now.Since(t.reportedAt) >= group.Patience
 	switch {
 	case err == nil && t.reported != "":
 		t.reported = ""
 		c.ReportTenant(t.ID, nil)
-	case err != nil && (t.reported == "" || t.reported != err.Error() && now.Since(t.reportedAt) >= group.Patience):
+	case err != nil && err.Error() != t.reported && isDue:
 		t.reported, t.reportedAt = err.Error(), now
 		c.ReportTenant(t.ID, err)
 	}

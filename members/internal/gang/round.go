@@ -100,7 +100,9 @@ func (g *Gang) OrderRank(m *machine.Machine) (machine.Order, machine.Round, stri
 		next.Number++
 	}
 	isLate := func(rank *machine.Machine) bool {
-		return rank.Command.Runs() && (!lives || rank.Report.Round != next) || rank.Command.HasOffer() && rank.Command.Offered() != next
+		runsOldRound := rank.Command.Runs() && (!lives || rank.Report.Round != next)
+		mayStartOldRound := rank.Command.HasOffer() && rank.Command.Offered() != next
+		return runsOldRound || mayStartOldRound
 	}
 	if isLate(m) && !m.Leaves() { // a rank that leaves has the time of its drain
 		return machine.OrderStop, next, "the round has ended"

@@ -57,5 +57,6 @@ func (v *View) UpdateFounding(persists, clears bool) {
 
 // Founds reports whether the command of a machine may create an empty database.
 func (v *View) Founds(m *machine.Machine) bool {
-	return len(v.Orphans) == 0 && (!v.Memo.WasUp || !m.Command.HasStarted() && m.Attempt() <= v.Memo.Founders)
+	isLateFounder := !m.Command.HasStarted() && m.Attempt() <= v.Memo.Founders
+	return len(v.Orphans) == 0 && (!v.Memo.WasUp || isLateFounder)
 }

@@ -48,6 +48,7 @@ type News struct{ Proven, Unproven, Alive, Suspected bool }
 // NewsOf compares the last report with the record (M4). excused says that the machine waits for others.
 // The news is repeated with each report until the record shows it, so nothing is lost in a restart.
 func (v *View) NewsOf(m *machine.Machine, excused bool) News {
+	keepsFailing := m.WasReady && m.Health.IsFailing()
 	switch {
 	case m.Leaves():
 		// A member that leaves as planned does not come back by this. The record only learns that it is on again.
@@ -56,7 +57,7 @@ func (v *View) NewsOf(m *machine.Machine, excused bool) News {
 		return News{Proven: m.Report.Health == machine.Passed && (hasRecovered || isOnAgain)}
 	case m.Report.Health == machine.Passed:
 		return News{Proven: m.Unproven, Alive: m.Doubt.Accused}
-	case excused, m.NeedsDrain(), m.WasReady && m.Health.IsFailing() && (v.Kind.IsInOutage() || v.mayMislead()): // M10, M18
+	case excused, m.NeedsDrain(), keepsFailing && (v.Kind.IsInOutage() || v.mayMislead()): // M10, M18
 		return News{Unproven: !m.Unproven, Alive: m.Doubt.Accused}
 	case !m.WasReady: // the time limit of its boot decides, even if a list has seen it reboot
 		return News{Alive: m.Doubt.Accused && v.KeepsData}

@@ -55,7 +55,8 @@ func (v *View) AwaitNeeds(d *machine.Decision) {
 // Excuses reports whether the checks of a machine do not count (M4). The exit of a rank has a verdict of its own.
 func (v *View) Excuses(m *machine.Machine, d machine.Decision) bool {
 	hasEnded := m.Command.HasEnded() || m.Command.Stops()
-	return d.Order != machine.OrderRun || v.HasRounds && hasEnded || v.isExcusedByTrial(m)
+	hasOwnVerdict := v.HasRounds && hasEnded
+	return d.Order != machine.OrderRun || hasOwnVerdict || v.isExcusedByTrial(m)
 }
 
 // ListingTime is how long a new controller may take to list the machines of its providers.
@@ -69,7 +70,8 @@ const ListingTime = 2 * time.Minute
 // the old store has without an address may still turn out to have a working member.
 func (v *View) MayAnswer(r *machine.Report) bool {
 	mayBeOld := v.KnowsMore(r) && !v.HasListened(ListingTime)
-	return !v.Doubted && !mayBeOld && (v.Vacant == 0 || v.Now >= v.MendsUntil)
+	hasAllMembers := v.Vacant == 0 || v.Now >= v.MendsUntil
+	return !v.Doubted && !mayBeOld && hasAllMembers
 }
 
 // KnowsMore reports whether the list of a machine has an attempt that this process has never seen.

@@ -50,7 +50,8 @@ func (v *View) IsHeld(n *machine.Node) bool {
 	}
 	m := v.ByKey[n.Key]
 	isLetGo := n.Leave.Busy || m != nil && m.Departure.IsReleased()
-	return (v.Ends || v.yieldsToWork(n)) && n.MayWork && !isLetGo
+	waitsForUsers := v.Ends || v.yieldsToWork(n)
+	return waitsForUsers && n.MayWork && !isLetGo
 }
 
 func (v *View) TurnHolder() *machine.Machine {
@@ -83,7 +84,9 @@ func (v *View) MayComeBack(m *machine.Machine) bool {
 	if v.IsFinite {                            // it is held only for its outputs
 		return false
 	}
-	return hasWorked && m.Leave.Held && v.StageOf(m) <= AwaitsTurn && m.Leave.Why.IsFault() && !condemned
+	isUntouched := m.Leave.Held && v.StageOf(m) <= AwaitsTurn
+	isExcusable := m.Leave.Why.IsFault() && !condemned
+	return hasWorked && isUntouched && isExcusable
 }
 
 // Release notes that the drain of a machine goes on to the backend. awaited says that other machines

@@ -103,7 +103,8 @@ func (v *View) applyHooks(m *machine.Machine) {
 // Rolls reports whether a change in place is for a machine. A machine with an old image keeps its command until it is
 // replaced, because the new program may need the new image.
 func (v *View) Rolls(m *machine.Machine) bool {
-	return m.Scripted && m.Footing.Fits && (!m.Leaves() || v.IsHeld(&m.Node))
+	isInService := !m.Leaves() || v.IsHeld(&m.Node)
+	return m.Scripted && m.Footing.Fits && isInService
 }
 
 // programFor returns the program whose hooks a machine is to have, or nil if it does without. A new machine also starts with

@@ -98,7 +98,8 @@ func (v *View) gangHasSwitched() bool {
 
 // leadsGang reports whether a rank starts with the wanted release in any case. All others then have to, because a round has one program.
 func (v *View) leadsGang(m *machine.Machine) bool {
-	return v.Rolls(m) && m.Contact.IsHeard() && (m.IsNew() || m.IsUnderWay() || v.hasWanted(m))
+	isCommitted := m.IsNew() || m.IsUnderWay()
+	return v.Rolls(m) && m.Contact.IsHeard() && (isCommitted || v.hasWanted(m))
 }
 
 // StartsWanted reports whether a machine that gets no change in place would start the wanted command.

@@ -16,7 +16,8 @@ import (
 
 // HasTrial reports whether the group is on trial. A task has M14 and M15 instead, and a program in the spec has the halt of its rollout.
 func (v *View) HasTrial() bool {
-	return !v.IsFinite && (v.TriesUsers() || v.changesInPlace() && v.Program.Trial == programs.FirstTrial)
+	triesFirstProgram := v.changesInPlace() && v.Program.Trial == programs.FirstTrial
+	return !v.IsFinite && (v.TriesUsers() || triesFirstProgram)
 }
 
 func (v *View) changesInPlace() bool { return v.Own != nil && !v.ReplacesMachines }

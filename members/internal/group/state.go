@@ -41,7 +41,8 @@ func (v *View) StateOf(n *machine.Node) machine.State {
 	}
 	mayYetReport := !m.Contact.IsHeard() && v.Now.Since(m.Health.WellAt()) < m.ReportLife()
 	isExcusedByOutage := v.KeepsData && m.HasServed() && v.Missing == "" // which has made it unproven
-	if state == machine.Up && !mayYetReport || state == machine.Starting && isExcusedByOutage {
+	hasLapsed := state == machine.Up && !mayYetReport
+	if hasLapsed || state == machine.Starting && isExcusedByOutage {
 		return machine.Suspected
 	}
 	return state

@@ -106,7 +106,9 @@ func (m *Machine) Excuse(now clock.Instant) {
 // HasServed reports whether a member has passed a check. An unproven one may have become ready by waiting, and
 // only its own report tells. That is also true of one that the store had forgotten.
 func (m *Machine) HasServed() bool {
-	return m.Report.Served || m.WasReady && !(m.Unproven && m.Contact.IsHeard()) || m.Adopted && !m.Contact.IsHeard()
+	isProvenByRecord := m.WasReady && !(m.Unproven && m.Contact.IsHeard())
+	isPresumed := m.Adopted && !m.Contact.IsHeard()
+	return m.Report.Served || isProvenByRecord || isPresumed
 }
 
 // HasWorked reports whether the command of a machine has passed a check, or has come to an exit.

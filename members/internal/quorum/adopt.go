@@ -70,7 +70,8 @@ func (q *Quorum) supersedes(key provisioning.ExternalKey, record *lifecycle.Node
 // hasNoData reports whether a machine is known to be blank. One without the script cannot tell.
 func (q *Quorum) hasNoData(m *machine.Machine) bool {
 	hasNeverCaughtUp := q.Memo.WasUp && m.Reports(q.Now) && !m.HasServed()
-	return m.Scripted && !m.Adopted && (q.isBlank(m) || hasNeverCaughtUp)
+	canTell := m.Scripted && !m.Adopted
+	return canTell && (q.isBlank(m) || hasNeverCaughtUp)
 }
 
 // unclearFounder returns a member that was taken back although nothing shows that the group has been up, or nil.

@@ -29,7 +29,8 @@ func (q *Quorum) noteHandover(m *machine.Machine) {
 // owesHandover reports whether a member may have data that no other has.
 func (q *Quorum) owesHandover(m *machine.Machine) bool {
 	t := q.Memo.Turn
-	return len(q.Leave) > 0 && !(t.Attempt == m.Attempt() && (t.HandedOver || t.Taken))
+	isPastIt := t.Attempt == m.Attempt() && (t.HandedOver || t.Taken)
+	return len(q.Leave) > 0 && !isPastIt
 }
 
 // whyNoHandover says why a member that owes a hand-over cannot begin it. The result is empty if it can.

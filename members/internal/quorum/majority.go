@@ -79,7 +79,8 @@ func (q *Quorum) Look() {
 	for _, m := range q.Machines {
 		d, wasDown := q.downtimeOf(m)
 		catchesUp := !m.HasServed() && m.Reports(q.Now) || q.IsOnTrial(m) // the time limit of its boot decides, or a person
-		if m.Passes(q.Now) || catchesUp || !(wasDown || m.SeemsLost || m.HadAccident()) {
+		isSuspected := wasDown || m.SeemsLost || m.HadAccident()
+		if m.Passes(q.Now) || catchesUp || !isSuspected {
 			continue
 		}
 		waitsForOthers := q.tally.isOutage() || q.Missing != "" && m.Reports(q.Now)
@@ -98,7 +99,8 @@ func (q *Quorum) noteFaulty() {
 	checkWorks := q.Rules.HasPrograms && !q.tally.isOutage()
 	for _, m := range q.Machines {
 		fails := m.Report.Served && m.Reports(q.Now) && m.Program.Track().Unwell.HasRun(machine.SilentAfter, q.Now)
-		if checkWorks && fails || q.IsFaulty(m) && !m.Passes(q.Now) {
+		staysFaulty := q.IsFaulty(m) && !m.Passes(q.Now)
+		if checkWorks && fails || staysFaulty {
 			faulty = append(faulty, m.Attempt())
 		}
 	}
@@ -122,7 +124,8 @@ func (q *Quorum) updateOutgrown() {
 
 // hasNoDisk reports whether no machine is left that may have the data.
 func (q *Quorum) hasNoDisk() bool {
-	return q.tally.present == 0 && len(q.Orphans) == 0 && !slices.ContainsFunc(q.Machines, func(m *machine.Machine) bool { return m.Leave.Held && m.HasServed() })
+	isHeldWithData := func(m *machine.Machine) bool { return m.Leave.Held && m.HasServed() }
+	return q.tally.present == 0 && len(q.Orphans) == 0 && !slices.ContainsFunc(q.Machines, isHeldWithData)
 }
 
 // timeLeft returns how long a member that is down still has to recover, or 0.
@@ -143,7 +146,8 @@ func (q *Quorum) takeOverdue() (overdue []*machine.Machine) {
 	for _, m := range q.Machines {
 		d, isDown := q.downtimeOf(m)
 		isJudged := m.Scripted && m.WasReady && !m.Leaves() && !m.Departure.IsOverdue()
-		if isDown && isJudged && d.Runs && d.At(q.Now) >= q.Tolerance+machine.ReportLife && q.HasListened(machine.ReportLife) {
+		isTimeUp := isDown && d.Runs && d.At(q.Now) >= q.Tolerance+machine.ReportLife
+		if isJudged && isTimeUp && q.HasListened(machine.ReportLife) {
 			m.Departure.NoteOverdue()
 			overdue = append(overdue, m)
 		}

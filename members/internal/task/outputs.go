@@ -43,7 +43,8 @@ func (t *Task) OwesOutputs(m *machine.Machine) bool {
 		return false
 	}
 	if !m.Contact.IsHeard() {
-		return m.Scripted && m.Contact.IsInherited() && (m.WasReady || !t.HasListened(machine.ReportLife))
+		mayYetReport := m.WasReady || !t.HasListened(machine.ReportLife)
+		return m.Scripted && m.Contact.IsInherited() && mayYetReport
 	}
 	return m.Report.Unsent || m.Command.HasOffer()
 }
