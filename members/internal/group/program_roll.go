@@ -178,7 +178,10 @@ func (v *View) sizeOfBatch(next *machine.Machine) (size int, whyNone string) {
 	// The machines with the wanted release may be unable to recover without a sick one, as when it is needed for a majority.
 	mayNeedNext := func(m *machine.Machine) bool {
 		mayBeSound := m.Program.Track().Crashes == 0 && !m.Report.SetsUp || v.isGood(v.Own.RunDigest)
-		return v.IsSick(next) && (mayBeSound && v.BlamesCommand(next) || !m.Report.Served)
+		// A command that has just started may have restored the majority, and the checks have yet to show that.
+		isStarting := m.Reports(v.Now) && m.Program.Track().Crashes == 0 && !v.IsSick(m)
+		waitsForNext := mayBeSound && !isStarting && v.BlamesCommand(next)
+		return v.IsSick(next) && (waitsForNext || !m.Report.Served)
 	}
 	size, down, isProven := 1, 0, false
 	for _, m := range v.Machines {

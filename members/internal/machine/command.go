@@ -26,8 +26,9 @@ type Command struct {
 	offered  Round
 	restarts bool
 
-	trying clock.Stopwatch // since it was admitted; a silence does not count
-	boot   bootWait
+	trying   clock.Stopwatch // since it was admitted; a silence does not count
+	rebooted clock.Stopwatch // since the first reboot
+	boot     bootWait
 
 	restartIsNewsUntil clock.Instant
 }
@@ -52,8 +53,12 @@ func (c *Command) HasOffer() bool { return c.offered.Number > 0 }
 // MayRestart reports whether the last answer may have restarted the command.
 func (c *Command) MayRestart() bool { return c.restarts }
 
-// HasTried reports whether the command has had that long since it was admitted.
-func (c *Command) HasTried(d time.Duration, now clock.Instant) bool { return c.trying.HasRun(d, now) }
+// HasTried reports whether the command has had that long since it was admitted. After a power cut it gets a moment more,
+// because its peers may have been off for most of that time. It gets that only once, or reboots could put the end off for ever.
+func (c *Command) HasTried(d time.Duration, now clock.Instant) bool {
+	isJustBack := c.rebooted.Runs && !c.rebooted.HasRun(SilentAfter, now)
+	return c.trying.HasRun(d, now) && !isJustBack
+}
 
 // SkipSilence takes a silence off that time, because a founder that was off has not used it.
 func (c *Command) SkipSilence(d time.Duration) { c.trying.Skip(d) }
@@ -65,7 +70,9 @@ func (c *Command) AllowRestart() { c.restarts = true }
 func (c *Command) HasJustRestarted(now clock.Instant) bool { return now < c.restartIsNewsUntil }
 
 func (c *Command) noteReport(r, before *Report, now clock.Instant) {
-	if r.Exits > before.Exits || r.IsFromDisk() && !before.IsFromDisk() {
+	hasRebooted := r.IsFromDisk() && !before.IsFromDisk()
+	c.rebooted.Set(c.rebooted.Runs || hasRebooted, now)
+	if r.Exits > before.Exits || hasRebooted {
 		c.restartIsNewsUntil = now + clock.Instant(SilentAfter)
 	}
 	c.offered, c.restarts = Round{}, false

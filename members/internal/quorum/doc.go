@@ -40,6 +40,7 @@
 //
 //   - No member that may have data goes unless the steady others are a majority of the group.
 //   - No working member leaves before a member whose command keeps exiting.
+//   - A founder also has 30 seconds after its first reboot, because the others may have been off until then.
 //   - The turn is stored, and judged anew after a restart of the service.
 //   - A member that still works gives its turn back if another member fails before the SIGTERM.
 //   - A count of 0 and a teardown take no turns. They erase the data at once, unless M13 makes them wait.

@@ -86,6 +86,9 @@ func TestRareChanges(t *testing.T) {
 		"a program is confirmed while the check is broken":                13100734,
 		"a rank comes back from a cut as the others switch":               13100791,
 		"a member that was taken back has never caught up":                13100924,
+		"founders come back after most of their time was spent alone":     13700423,
+		"a bad disk size is corrected during the trial of a program":      13700439,
+		"a corrected member has only just restored the majority":          13700521,
 	} {
 		t.Run(name, func(t *testing.T) {
 			v := play(t, changeStories.Example(number), nil)
@@ -327,12 +330,12 @@ func (w *world) tendProgram(g *group) {
 	for _, c := range members.Concerns(p.controller, id) {
 		switch w.logf("the operator reads: %s", c.Text); {
 		case !c.NeedsPerson:
-		case strings.Contains(c.Text, `"reload `) && w.operator.restored:
+		case strings.Contains(c.Text, `confirm it with "reload `) && w.operator.restored:
 			w.verdict.seen[confirmedProgram]++
 			p.request(func() error { return members.ConfirmProgram(p.ctx, p.controller, id) })
 		case w.accepts(unluckyProgram, strings.Contains(c.Text, `try again with "restart `)):
 			w.restartGroup(g, false)
-		case strings.Contains(c.Text, "drain that machine if it is at fault"):
+		case strings.Contains(c.Text, "drain this one if it is at fault"):
 			w.drainFaulty(g, c.Text)
 			w.backport(g)
 		}
