@@ -138,8 +138,11 @@ func (v *View) BlamesCommand(m *machine.Machine) bool {
 // isDown reports whether a machine needs no turn, because its command keeps exiting or has never worked. A failed check is
 // not enough, since the check may be at fault. Neither is a reboot, after which the old command would soon serve again.
 func (v *View) isDown(m *machine.Machine) bool {
-	hasNeverWorked := m.Report.Stopped || !m.Report.Served && !v.isGood(v.startedWith(m).RunDigest)
-	return hasNeverWorked || !m.Command.Runs() && m.Program.Track().Crashes > 1
+	isGood := v.isGood(v.startedWith(m).RunDigest)
+	isBackOnGood := isGood && m.Command.Runs() && !m.Command.Stops() // as when the service restarts in its turn
+	hasNeverWorked := m.Report.Stopped && !isBackOnGood || !m.Report.Served && !isGood
+	isBetweenRuns := !m.Command.Runs() || m.Report.SetsUp
+	return hasNeverWorked || isBetweenRuns && m.Program.Track().Crashes > 1
 }
 
 // IsSick reports whether a machine has failed its checks for so long that its group will not miss it.

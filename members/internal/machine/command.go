@@ -26,7 +26,7 @@ type Command struct {
 	offered  Round
 	restarts bool
 
-	trying   clock.Stopwatch // since it was admitted; a silence does not count
+	trying   clock.Stopwatch // since it was admitted or set up; a silence does not count
 	rebooted clock.Stopwatch // since the first reboot
 	boot     bootWait
 
@@ -53,7 +53,7 @@ func (c *Command) HasOffer() bool { return c.offered.Number > 0 }
 // MayRestart reports whether the last answer may have restarted the command.
 func (c *Command) MayRestart() bool { return c.restarts }
 
-// HasTried reports whether the command has had that long since it was admitted. After a power cut it gets a moment more,
+// HasTried reports whether the command has had that long since it was admitted or set up. After a power cut it gets a moment more,
 // because its peers may have been off for most of that time. It gets that only once, or reboots could put the end off for ever.
 func (c *Command) HasTried(d time.Duration, now clock.Instant) bool {
 	isJustBack := c.rebooted.Runs && !c.rebooted.HasRun(SilentAfter, now)
@@ -74,6 +74,9 @@ func (c *Command) noteReport(r, before *Report, now clock.Instant) {
 	c.rebooted.Set(c.rebooted.Runs || hasRebooted, now)
 	if r.Exits > before.Exits || hasRebooted {
 		c.restartIsNewsUntil = now + clock.Instant(SilentAfter)
+	}
+	if isSetUp := before.SetsUp && !r.SetsUp && r.Running; isSetUp {
+		c.trying = clock.Started(now)
 	}
 	c.offered, c.restarts = Round{}, false
 	switch {

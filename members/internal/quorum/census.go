@@ -49,7 +49,7 @@ func (q *Quorum) hasNeverStarted(m *machine.Machine) bool {
 // cut, unless a majority says that it has never been healthy.
 func (q *Quorum) hasFailedToFound(m *machine.Machine) bool {
 	if m.Reports(q.Now) {
-		return !q.Memo.WasUp && m.Command.HasTried(group.SickTime, q.Now)
+		return !q.Memo.WasUp && m.Command.HasTried(group.SickTime, q.Now) && !q.awaitsSlowFounder()
 	}
 	reporting := 0
 	for _, other := range q.Machines {
@@ -58,6 +58,14 @@ func (q *Quorum) hasFailedToFound(m *machine.Machine) bool {
 		}
 	}
 	return !q.Memo.WasUp && reporting > q.Slots/2 && q.Now.Since(max(m.Contact.HeardAt(), q.ListensSince)) >= group.SickTime
+}
+
+// awaitsSlowFounder reports whether a founder has yet to use its time. The setup of a program may take longer on one
+// machine than on another, and the first cannot pass a check without the others.
+func (q *Quorum) awaitsSlowFounder() bool {
+	return q.Own != nil && slices.ContainsFunc(q.Machines, func(m *machine.Machine) bool {
+		return m.Reports(q.Now) && m.Command.HasStarted() && !m.Command.HasTried(group.SickTime, q.Now)
+	})
 }
 
 // census counts the members that a leaver would rely on.

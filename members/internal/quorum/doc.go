@@ -32,7 +32,7 @@
 //	a member                                   every slot is filled, and all other members are steady
 //	a member that is unhealthy for 2 minutes   the steady members are a majority
 //	a member that has never been healthy       nothing, unless it is silent or a founder
-//	a founder, if the group has never been up  it has reported for 2 minutes since its start
+//	a founder, if the group has never been up  it has reported for 2 minutes since its start or its setup
 //	an orphan                                  all members are steady, and one of them is older than the orphan
 //
 // For example, two members of five hang. If each waited for all others, both would wait for ever. After 2 minutes the
@@ -41,6 +41,7 @@
 //   - No member that may have data goes unless the steady others are a majority of the group.
 //   - No working member leaves before a member whose command keeps exiting.
 //   - A founder also has 30 seconds after its first reboot, because the others may have been off until then.
+//   - With a Program, no founder that reports goes before all those have had their time.
 //   - The turn is stored, and judged anew after a restart of the service.
 //   - A member that still works gives its turn back if another member fails before the SIGTERM.
 //   - A count of 0 and a teardown take no turns. They erase the data at once, unless M13 makes them wait.

@@ -89,6 +89,9 @@ func TestRareChanges(t *testing.T) {
 		"founders come back after most of their time was spent alone":     13700423,
 		"a bad disk size is corrected during the trial of a program":      13700439,
 		"a corrected member has only just restored the majority":          13700521,
+		"a stopped member is back on its old command":                     13900665,
+		"the setup of the founders takes most of their time":              13900736,
+		"a correction comes while a failing setup runs again":             13900465,
 	} {
 		t.Run(name, func(t *testing.T) {
 			v := play(t, changeStories.Example(number), nil)
