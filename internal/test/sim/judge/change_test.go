@@ -92,6 +92,8 @@ func TestRareChanges(t *testing.T) {
 		"a stopped member is back on its old command":                     13900665,
 		"the setup of the founders takes most of their time":              13900736,
 		"a correction comes while a failing setup runs again":             13900465,
+		"the majority needs a member whose image is too old":              13900427,
+		"a member whose image is too old has to hand over":                13900687,
 	} {
 		t.Run(name, func(t *testing.T) {
 			v := play(t, changeStories.Example(number), nil)
@@ -345,12 +347,13 @@ func (w *world) tendProgram(g *group) {
 	}
 }
 
-// backport corrects a program that needs a new image, which a single database cannot get.
+// backport corrects a program that needs a new image, once the service has called for that. A member cannot get
+// that image if it is the only one, or if the majority or its hand-over needs its command.
 func (w *world) backport(g *group) {
 	lacksImage := func(m *machine) bool {
 		return m.hasDisk() && m.disk.installed == g.wanted.code && m.image.number < g.wanted.code.leastImage
 	}
-	if g.role == quorumRole && g.size() == 1 && g.count(lacksImage) > 0 {
+	if g.role == quorumRole && g.count(lacksImage) > 0 {
 		w.verdict.seen[correction]++
 		c := g.newCode(code{})
 		c.leastImage = 0
