@@ -113,8 +113,7 @@ func Check(t *testing.T, group provisioning.NodeGroupSpec, class fakebackend.Cla
 func (s *Subject) useProxy(t *testing.T) func(provisioning.ExternalKey, provisioning.OperationKind) {
 	stop := func() {}
 	if s.Fault != nil {
-		cut := &cutOnArrival{Provider: s.Provider, arrived: make(chan struct{})}
-		s.Provider, stop = cut, s.Proxy.Each(s.Creates, cut.watch(s.Fault))
+		stop = s.Proxy.Each(s.Creates, s.Fault)
 	}
 	return func(_ provisioning.ExternalKey, kind provisioning.OperationKind) {
 		stop()
