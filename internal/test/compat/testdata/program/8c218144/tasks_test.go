@@ -4,7 +4,9 @@
 package compat
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 )
@@ -95,6 +97,10 @@ func (l *lab) takeWorkOver(version string) {
 	l.edit(secondVersion, version)
 	l.start(l.checkout)
 	l.awaitWork()
+	await(l.t, "a rank has reported to the new process", func() bool { // until then it is up by its record, and has no condition
+		groups := l.document(l.checkout, "status -json")["cluster"].(map[string]any)["groups"].(map[string]any)
+		return strings.Contains(fmt.Sprint(groups["train"]), "condition:")
+	})
 	same(l.t, "the checkout's service", released, l.askAboutWork(l.checkout))
 }
 
