@@ -5,8 +5,8 @@ go 1.26.0
 require (
 	github.com/gophercloud/gophercloud/v2 v2.16.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261231135942-e4699719c6af
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261231135942-e4699719c6af
+	github.com/swactor/provisioning v0.0.0-20261231150338-08a982543b99
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261231150338-08a982543b99
 )
 
 require (

@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261231135942-e4699719c6af
+	github.com/swactor/provisioning v0.0.0-20261231150338-08a982543b99
 	golang.org/x/time v0.16.0
 )
 
