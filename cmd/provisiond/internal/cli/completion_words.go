@@ -37,7 +37,7 @@ func cutShellWord(line string) (word, rest string) {
 	if strings.HasPrefix(line, "~/") {
 		line = "$HOME" + line[1:]
 	}
-	var quote string // the one that is open
+	var quote string // the open quotation mark, or ""
 	for line != "" {
 		next, variable := line[:1], leadingVariable.FindString(line)
 		switch {

@@ -88,7 +88,7 @@ func textsOf(values any) map[string]string {
 
 var shellShebang = regexp.MustCompile(`^#!.*[/ ](ba|da)?sh\b`)
 
-// isWindowsScript reports whether a file is a shell script with CRLF. One that cannot be read is refused when it is packed.
+// isWindowsScript reports whether a file is a shell script with CRLF. The packer refuses an unreadable file.
 func isWindowsScript(path string) bool {
 	start, err := readAtMost(path, 256)
 	line, _, _ := strings.Cut(strings.TrimPrefix(string(start), "\ufeff"), "\n")

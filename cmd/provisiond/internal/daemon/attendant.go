@@ -64,7 +64,7 @@ func (s attendant) OnTerm(t *leader.Term) {
 		s.finisher.story.bill.Open(t.Controller)
 	}
 	if err := t.Fleet.RememberPrivateFiles(); err != nil {
-		slog.Warn("cannot note which files are secrets, so delete each one that the file no longer names", "error", err)
+		slog.Warn("cannot note which files are secrets, so delete any secret file that the configuration no longer names", "error", err)
 	}
 	s.cancelAhead(t)
 	s.oldSecrets.begin(t)
