@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261231150338-08a982543b99
+	github.com/swactor/provisioning v0.0.0-20261231150900-b4fbdef58f8e
 	go.yaml.in/yaml/v3 v3.0.5
 )
 
