@@ -40,10 +40,7 @@ func (g *Gang) TakeMissed() (missed []*machine.Machine) {
 		return nil
 	}
 	for _, m := range g.Machines {
-		isTolerated := m.State == machine.Suspected && m.Doubt.State == provisioning.LossReported
-		isDue := g.Now.Since(max(m.Contact.HeardAt(), m.Contact.MissedAt(), g.ListensSince)) >= group.SickTime
-		if isTolerated && isDue {
-			m.Contact.Miss(g.Now)
+		if g.TakeLookUp(m) {
 			missed = append(missed, m)
 		}
 	}

@@ -5,6 +5,7 @@ package group
 import (
 	"time"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
@@ -44,4 +45,16 @@ func (s Silence) explains(m *machine.Machine, now clock.Instant) bool {
 	s = s.at(now)
 	wasWell := (m.Health.WasWell() || !m.Contact.IsHeard()) && s.beganAt.Since(m.Health.WellAt()) < m.ReportLife()
 	return wasWell && !m.Reports(now) && now.Since(s.endedAt) < returnTime
+}
+
+// TakeLookUp reports whether it is time to ask the provider about a silent machine that the controller still tolerates.
+// It does so once in SickTime.
+func (v *View) TakeLookUp(m *machine.Machine) bool {
+	isTolerated := m.State == machine.Suspected && m.Doubt.State == provisioning.LossReported
+	isDue := v.Now.Since(max(m.Contact.HeardAt(), m.Contact.MissedAt(), v.ListensSince)) >= SickTime
+	if !isTolerated || !isDue {
+		return false
+	}
+	m.Contact.Miss(v.Now)
+	return true
 }

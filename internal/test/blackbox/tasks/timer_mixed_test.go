@@ -67,6 +67,25 @@ func TestTheNextRunDoesNotWaitForASidecarThatHasEndedItself(t *testing.T) {
 	})
 }
 
+// The next list of the provider is ten minutes away, which would use up the time of the run.
+func TestTheNextRunDoesNotWaitForAListThatLacksItsSidecar(t *testing.T) {
+	withTimers(t, "", members.Task{MaxDuration: 12 * minute}, func(w *world) {
+		w.Exit = func(m *machine) (int, bool) { return 0, m.Is("g") && m.Age() >= minute }
+		w.Start()
+		w.passUntil(10*minute, func() bool { return w.result().Over })
+		require.NoError(t, w.Controller.PauseAll(w.T.Context()))
+		w.Pass(15 * second)
+		w.Restart()
+		w.retry()
+		w.Pass(5 * second)
+		require.Zero(t, w.In("head").TermAt)
+		w.Take(w.In("head"))
+		require.NoError(t, w.Controller.Resume(w.T.Context()))
+		w.Pass(8 * minute)
+		w.expect(0, 6, 6)
+	})
+}
+
 func TestASharedSidecarThatHasEndedItselfIsReplacedAtOnce(t *testing.T) {
 	withTimers(t, "", members.Task{MaxDuration: 12 * minute, KeepFor: 10 * minute}, func(w *world) {
 		w.Add("other", 1, "", "head")
