@@ -105,7 +105,7 @@ func (t *tenant) auditCount() {
 
 // auditFindings compares what a look has found with the one before.
 func (t *tenant) auditFindings() {
-	if !audit.Enabled {
+	if !audit.Enabled || t.idling.steps < settlingSteps { // neither this step nor the next could be skipped
 		return
 	}
 	// A real clock may reach a limit during the look. In virtual time, only the look itself can have ended the idleness.
