@@ -53,6 +53,8 @@ type Hooks[Config, Driver, Key, Kind any, Group ~string] struct {
 	AwaitsList func(*Driver, Group) bool
 	// Revision lets a keeper find out cheaply that it need not read the records again.
 	Revision func(*Driver) Revision
+	// IsOutdated reports whether the slot of a machine is to have another spec, whether or not its turn has come.
+	IsOutdated func(*Driver, Key) bool
 
 	// These are kinds of observations, which observation.go of the root package describes.
 	Adopt, Heard, Rebooted, TakeBack, Missed Kind

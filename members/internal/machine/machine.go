@@ -40,6 +40,8 @@ type Machine struct {
 	Footing Footing
 	Desired bool // its slot
 	NewSpec bool // its rollout may still halt
+	// Outdated says that a rollout is to replace it. That is known only in a quorum that has never been up.
+	Outdated bool
 }
 
 // New returns a machine that this process sees for the first time. inherited says that an earlier process may have let it start.

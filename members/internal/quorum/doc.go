@@ -10,7 +10,8 @@
 // A new machine that created an empty database beside the real one would split the cluster, or replace its data. So only
 // the first machines of a group are founders, which get SWACTOR_FOUNDING=1.
 //
-//   - The founders of a quorum start together, once the store has their list.
+//   - The founders of a quorum start together, once the store has their list. If their spec changes before any has
+//     been healthy, they are also replaced together.
 //   - Later members start one by one. Each waits until all healthy members have applied a list that has it, which means
 //     that their change commands have succeeded.
 //   - The store remembers that a group has been up, so even after the loss of all its machines no successor founds.

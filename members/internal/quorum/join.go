@@ -68,9 +68,37 @@ func (q *Quorum) whyNotGathered() string {
 		if m.Leaves() || m.Scripted && !m.Reports(q.Now) {
 			return fmt.Sprintf("the founders start together, and %s is not there", m.Key.Node)
 		}
+		if q.isOutdatedFounder(m) {
+			return fmt.Sprintf("the founders start together, and %s has yet to be replaced", m.Key.Node)
+		}
 		if q.AwaitsFirstProgram(m) {
 			return fmt.Sprintf("the founders start together, and %s has yet to fetch its program", m.Key.Node)
 		}
 	}
 	return ""
+}
+
+// isOutdatedFounder reports whether only the trial of its program keeps a founder whose spec has been corrected (M20).
+func (q *Quorum) isOutdatedFounder(m *machine.Machine) bool {
+	return m.Outdated && !q.Memo.WasUp && !m.Leaves() && q.Own != nil && q.IsOnTrial(m)
+}
+
+// outdatedFounders returns the founders that have to go together, as when their image lacks the database. The rollout
+// would wait for ever for a member that is up, and successors that came one by one would each get other peers.
+//
+// The same edit may have corrected the health check of a database that works. So that check gets some time first.
+func (q *Quorum) outdatedFounders() (founders []*machine.Machine) {
+	if q.Paused || !q.HasListened(group.SickTime) {
+		return nil
+	}
+	for _, m := range q.Machines {
+		if !q.isOutdatedFounder(m) {
+			continue
+		}
+		if m.Report.HooksOf != q.Own.Digest {
+			return nil
+		}
+		founders = append(founders, m)
+	}
+	return founders
 }

@@ -72,6 +72,7 @@ func (q *Quorum) TakeVerdicts() []group.Verdict {
 		group.VerdictsOn(q.takeMute(), provisioning.NodeSuspected, "the script that runs its command does not report"),
 		group.VerdictsOn(q.takeCrashed(), provisioning.AgentFailed, group.CrashReason),
 		group.VerdictsOn(q.takeOverdue(), provisioning.AgentFailed, "it has not recovered within "+q.Tolerance.String()),
+		group.VerdictsOn(q.outdatedFounders(), provisioning.RetireRequested, "it is outdated, and its quorum has never been up"),
 		q.TakeHung(false),
 	)
 }

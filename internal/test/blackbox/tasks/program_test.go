@@ -128,6 +128,51 @@ func TestABadFirstProgramIsCorrectedOnItsMachines(t *testing.T) {
 	}
 }
 
+// Founders that were replaced one by one would each get other peers.
+func TestABadFirstSpecIsReplacedOnAllFoundersTogether(t *testing.T) {
+	verify.Slow(t)
+	for name, corrected := range map[string]provisioning.NodeShape{
+		"the image lacks the database": {Image: "v2"},
+		"the machines are too small":   {Image: "v1", InstanceType: "large"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withPrograms(t, func(w *world) {
+				w.Exit = func(m *machine) (int, bool) { return 127, m.Spec.Shape.Image != corrected.Image }
+				w.Healthy = func(m *machine) bool { return assert.ObjectsAreEqual(corrected, m.Spec.Shape) }
+				founders := w.failToFound("check")
+				w.Config.Shape.Group("g").Shape = corrected
+				w.Restart()
+				w.passUntil(10*minute, func() bool { return w.Working() > 0 })
+				assert.Zero(t, kept(founders))
+				w.Pass(minute)
+				assert.Equal(t, 3, w.Working())
+				assert.Len(t, w.Machines, 6)
+			})
+		})
+	}
+}
+
+// The database works, and may have data although no check has shown that.
+func TestFoundersTakeTurnsIfTheirCheckIsCorrectedWithTheirImage(t *testing.T) {
+	verify.Slow(t)
+	withPrograms(t, func(w *world) {
+		founders := w.failToFound("broken")
+		w.Config.Shape.Group("g").Shape.Image = "v2"
+		assert.Equal(t, 2, w.deploy("v1", "check", 30*minute))
+		assert.Zero(t, kept(founders))
+	})
+}
+
+// failToFound starts a quorum, and returns its machines once it has called for a person.
+func (w *world) failToFound(health string) []*machine {
+	w.Add("g", 3, members.Quorum)
+	w.setProgram("g", "v1", health)
+	w.Start()
+	w.Pass(40 * minute)
+	w.expectCall("does not work")
+	return w.Live("g")
+}
+
 // The check stops working on all members, as when its login has expired. The database is well.
 func TestACorrectedCheckTakesEffectWithoutARestart(t *testing.T) {
 	withPrograms(t, func(w *world) {

@@ -94,6 +94,7 @@ func TestRareChanges(t *testing.T) {
 		"a correction comes while a failing setup runs again":             13900465,
 		"the majority needs a member whose image is too old":              13900427,
 		"a member whose image is too old has to hand over":                13900687,
+		"the first image and the first program are both bad":              14900323,
 	} {
 		t.Run(name, func(t *testing.T) {
 			v := play(t, changeStories.Example(number), nil)
