@@ -24,7 +24,8 @@ func TestPlantedBugsAreFound(t *testing.T) {
 			planted, overlay := filepath.Join(t.TempDir(), "service.go"), filepath.Join(t.TempDir(), "overlay.json")
 			require.NoError(t, os.WriteFile(planted, []byte(strings.Replace(source, bug.right, bug.wrong, 1)), 0o600))
 			require.NoError(t, os.WriteFile(overlay, must(json.Marshal(map[string]any{"Replace": map[string]string{"service.go": planted}})), 0o600))
-			out, err := exec.Command("go", "test", "-overlay", overlay, "-run", "TestProp", ".", "-rapid.checks=100", "-rapid.shrinktime=0", "-rapid.nofailfile").CombinedOutput()
+			// Without -rapid.v, only a replay would be printed, and its goroutines may run in another order.
+			out, err := exec.Command("go", "test", "-overlay", overlay, "-run", "TestProp", ".", "-rapid.v", "-rapid.checks=100", "-rapid.shrinktime=0", "-rapid.nofailfile").CombinedOutput()
 			require.Error(t, err)
 			require.Contains(t, string(out), bug.finding)
 		})
