@@ -113,7 +113,7 @@ func (t *tenant) auditFindings() {
 		t.idling.isAudited = false
 	}
 	if t.idling.deliveries > 0 {
-		t.auditEffect("has news for the controller")
+		t.auditEffect("delivers an observation")
 	}
 	findings := fmt.Sprint(t.Neighbors, t.List.Version, t.NeedIsDown, t.Slots, t.Orphans, t.Memo, t.Program, t.concerns())
 	if t.task != nil {
