@@ -29,22 +29,28 @@ func (t *tenant) findOrphans() {
 	for _, stranger := range driver.Strangers() {
 		add(stranger.Key)
 	}
-	for _, key := range root.Adoptable(driver, t.ID) { // a pause may have come and gone between two looks
+	adoptable := root.Adoptable(driver, t.ID)
+	for _, key := range adoptable { // a pause may have come and gone between two looks
 		if !slices.Contains(t.Orphans, key) {
 			add(key)
-		}
-		if t.quorum != nil && t.quorum.IsExpectedBack(key) {
-			t.quorum.ReturnsUntil = t.Now + clock.Instant(machine.ReportInterval) // it may return between the two readings of a look
 		}
 	}
 	if t.quorum == nil {
 		return
 	}
+	// After another restart, a forgotten machine can be taken back only once it is an orphan. The lists must not lose it before that.
+	forgotten := root.Forgotten(driver)
+	isExpected := func(key provisioning.ExternalKey) bool {
+		return groupOf(key.Node) == t.ID && t.quorum.IsExpectedBack(key)
+	}
+	if slices.ContainsFunc(slices.Concat(adoptable, forgotten), isExpected) {
+		t.quorum.ReturnsUntil = t.Now + clock.Instant(machine.ReportInterval) // it may return between the two readings of a look
+	}
 	// The process that has found the store to be old may have had no slot for these machines. Without a member that
 	// has served, a new one would begin a second database beside them.
 	t.quorum.Unconfirmed = nil
 	if t.Rules.HoldsStrayOrphans && !slices.ContainsFunc(t.Machines, (*machine.Machine).HasServed) {
-		for _, key := range root.Forgotten(driver) {
+		for _, key := range forgotten {
 			if !slices.Contains(t.Orphans, key) {
 				add(key)
 				t.quorum.Unconfirmed = append(t.quorum.Unconfirmed, key)
