@@ -136,6 +136,9 @@ func (v *View) orderProgram(m *machine.Machine, d *machine.Decision) {
 	}
 	beginsRun := v.IsFinite && v.Kind.IsBehind(m)
 	switches := m.IsNew() || beginsRun || v.mayRestartNow(m)
+	if !switches && v.wouldMixRound(m) {
+		d.Hold("the round has begun with another program")
+	}
 	if why := v.whyNoProgram(m); why != "" {
 		if switches && !m.Command.Runs() {
 			d.Hold(why)

@@ -102,6 +102,17 @@ func (v *View) leadsGang(m *machine.Machine) bool {
 	return v.Rolls(m) && m.Contact.IsHeard() && (isCommitted || v.hasWanted(m))
 }
 
+// wouldMixRound reports whether a rank would join others that run another program. That happens if it was slow to fetch
+// their program, and yet another is wanted by now.
+func (v *View) wouldMixRound(m *machine.Machine) bool {
+	own := m.Report.Release.RunDigest
+	runsAnother := func(rank *machine.Machine) bool {
+		runs := rank.Report.Release.RunDigest
+		return rank.Command.Runs() && runs != "" && runs != own
+	}
+	return v.StartsTogether && own != "" && !m.Command.Runs() && slices.ContainsFunc(v.Machines, runsAnother)
+}
+
 // StartsWanted reports whether a machine that gets no change in place would start the wanted command.
 func (v *View) StartsWanted(m *machine.Machine) bool {
 	if !m.IsNew() {
@@ -132,15 +143,24 @@ func (v *View) HasDoubtfulCommand(m *machine.Machine) bool {
 
 // BlamesCommand reports whether failed checks are more likely the fault of a machine's command than of the check.
 func (v *View) BlamesCommand(m *machine.Machine) bool {
-	return v.HasDoubtfulCommand(m) && !slices.Contains(v.Program.Steady, m.Report.Release.RunDigest)
+	return v.HasDoubtfulCommand(m) && !slices.Contains(v.Program.Acquitted, m.Report.Release.RunDigest)
+}
+
+// acquit keeps BlamesCommand from blaming a command. Only a quorum needs that, whose member may vote despite its checks.
+func (v *View) acquit(runDigest string) {
+	if p := &v.Program; v.KeepsData && runDigest != "" && !slices.Contains(p.Acquitted, runDigest) {
+		p.Acquitted = append(p.Acquitted, runDigest)
+	}
 }
 
 // isDown reports whether a machine needs no turn, because its command keeps exiting or has never worked. A failed check is
 // not enough, since the check may be at fault. Neither is a reboot, after which the old command would soon serve again.
 func (v *View) isDown(m *machine.Machine) bool {
-	isGood := v.isGood(v.startedWith(m).RunDigest)
-	isBackOnGood := isGood && m.Command.Runs() && !m.Command.Stops() // as when the service restarts in its turn
-	hasNeverWorked := m.Report.Stopped && !isBackOnGood || !m.Report.Served && !isGood
+	runs := v.startedWith(m).RunDigest
+	isGood := v.isGood(runs)
+	isTrusted := isGood || slices.Contains(v.Program.Acquitted, runs)
+	mayWorkAgain := isTrusted && m.Command.Runs() && !m.Command.Stops() // as when the service restarts in its turn
+	hasNeverWorked := m.Report.Stopped && !mayWorkAgain || !m.Report.Served && !isGood
 	isBetweenRuns := !m.Command.Runs() || m.Report.SetsUp
 	return hasNeverWorked || isBetweenRuns && m.Program.Track().Crashes > 1
 }
@@ -172,6 +192,9 @@ func (v *View) chooseTurns(behind []*machine.Machine, whyAwaitWork func() string
 	}
 	if why = cmp.Or(why, v.Kind.WhyNoTurn(next)); why == "" {
 		enlist(behind[:min(size, len(behind))], machine.InTurn)
+		if v.IsSick(next) && !v.IsFaulty(next) && !v.BlamesCommand(next) { // the check fails on a good command already
+			v.acquit(v.Own.RunDigest)
+		}
 	}
 	return why
 }

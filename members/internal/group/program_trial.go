@@ -125,8 +125,10 @@ func (v *View) judgeProgram() {
 	if v.lags = c.lagging > 0; v.lags && p.Trial != programs.ChangedTrial { // the machines have run before the group had a program
 		v.beginChange()
 	}
-	if v.KeepsData && c.steady > 0 && !slices.Contains(p.Steady, v.Own.RunDigest) {
-		p.Steady = append(p.Steady, v.Own.RunDigest)
+	for _, m := range v.Machines {
+		if m.HasPassedFor(v.SteadyAfter(), v.Now) {
+			v.acquit(v.startedWith(m).RunDigest)
+		}
 	}
 	isForgiven := c.steady > 0 || c.all == 0
 	p.Failed = c.failed > 0 || p.Failed && !isForgiven
@@ -163,7 +165,7 @@ func (v *View) hasOnlyWanted() bool {
 func (v *View) forgetPrograms(mayFallBack bool) {
 	p := &v.Program
 	maps.DeleteFunc(p.Good, func(on programs.Platform, _ string) bool { return !mayFallBack && !slices.Contains(v.platforms, on) })
-	p.Steady = slices.DeleteFunc(p.Steady, func(digest string) bool { return !v.isOwn(digest) })
+	p.Acquitted = slices.DeleteFunc(p.Acquitted, func(digest string) bool { return !v.isOwn(digest) })
 	p.Known = slices.DeleteFunc(p.Known, func(digest string) bool {
 		for _, good := range p.Good {
 			if kept := v.Programs[good]; kept != nil && (digest == good || digest == kept.RunDigest) {

@@ -19,7 +19,8 @@ func (q *Quorum) needsRescue(m *machine.Machine) bool {
 		return false
 	}
 	isDown := q.IsSick(m) || m.Program.Track().Crashes > 1 || m.IsUnderWay()
-	return isDown && m.Report.Served && q.HasDoubtfulCommand(m)
+	mayHaveData := m.Report.Served || m.Adopted
+	return isDown && mayHaveData && q.HasDoubtfulCommand(m)
 }
 
 // WhyNoTurn says why a quorum cannot do without the command of a member now, or returns "".
