@@ -321,6 +321,7 @@ func (w *world) judgeQuorum(leaver *machine) {
 	case isMajority(db.voters, func(m *machine) bool { return stays(m) && w.votes(m) }):
 	case w.accepts(unseenFailure, isMajority(db.voters, func(m *machine) bool { return stays(m) && w.now-m.votedAt <= blindTime })):
 		w.verdict.seen[blindTurn]++
+		leaver.hadBlindTurn = true
 	case w.countsAsEmpty(db):
 	default:
 		w.charge(brokenQuorum, "%v leaves no majority of %v", leaver, db.voters)

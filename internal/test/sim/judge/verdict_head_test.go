@@ -69,12 +69,13 @@ type workerStanding struct {
 
 // headStanding is what the verdict needs to know about a head.
 type headStanding struct {
-	orderedAway bool          // the service has been told to let its group go altogether
-	orderedAt   time.Duration // in uptime, when that order last held
-	isLetGo     bool
-	isReplaced  bool // it was let go for a reason of its own, which does not have to wait for jobs
-	wasOff      bool // and has not served since
-	heldFor     time.Duration
+	orderedAway  bool          // the service has been told to let its group go altogether
+	orderedAt    time.Duration // in uptime, when that order last held
+	isLetGo      bool
+	isReplaced   bool // it was let go for a reason of its own, which does not have to wait for jobs
+	hadBlindTurn bool // it was let go seconds after another member had failed
+	wasOff       bool // and has not served since
+	heldFor      time.Duration
 }
 
 // exitStanding is what the verdict needs to know about an exit of an agent.
@@ -204,6 +205,7 @@ func (w *world) endProgram(m *machine, end func()) {
 		switch {
 		case worker.hasHead():
 		case m.givenUp && w.mayRetainHead(): // a person has erased it
+		case w.accepts(unseenFailure, m.hadBlindTurn):
 		case w.accepts(replacedHead, m.isReplaced), w.accepts(headIsOff, m.wasOff), w.accepts(cutOutlastsDrain, w.outlastsDrain(worker)):
 		default:
 			w.charge(killedJob, "%v is ended while %v has a job", m, worker)
