@@ -32,7 +32,7 @@
 //
 //	a member                                   every slot is filled, and all other members are steady
 //	a member that is unhealthy for 2 minutes   the steady members are a majority
-//	a member that has never been healthy       nothing, unless it is silent or a founder
+//	a member that has never been healthy       nothing, unless it is silent or a founder, or a majority may need it
 //	a founder, if the group has never been up  it has reported for 2 minutes since its start or its setup
 //	an orphan                                  all members are steady, and one of them is older than the orphan
 //

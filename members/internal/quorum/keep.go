@@ -28,7 +28,21 @@ const (
 // mayBeAwaited reports whether the others may need a member without data to regain their majority. Galera, for example,
 // restores itself only once all members of its last view are there.
 func (q *Quorum) mayBeAwaited(m *machine.Machine) bool {
-	return m.Command.HasStarted() && q.tally.isOutage()
+	return m.Command.HasStarted() && q.tally.isOutage() || q.mayTipMajority(m)
+}
+
+// mayTipMajority reports whether the quorum would lack a majority without a new member that has begun to vote before a check
+// has shown it. With two of three others up, for example, it would be the third of four. That holds it only for a while, because
+// a member that never catches up has to make room for one that does.
+func (q *Quorum) mayTipMajority(m *machine.Machine) bool {
+	isNarrow := q.tally.up < q.tally.present && q.tally.up <= (q.tally.present+1)/2
+	if !q.Rules.HasPrograms || !isNarrow || !m.Command.Runs() {
+		return false
+	}
+	mayRecover := func(other *machine.Machine) bool {
+		return other.HasServed() && !other.Passes(q.Now) && !q.IsUnhealthyFor(other, q.Tolerance)
+	}
+	return !q.IsSick(m) || slices.ContainsFunc(q.Machines, mayRecover)
 }
 
 // whyKeep says why no turn can come for a member as things are, whether or not it has begun to leave.

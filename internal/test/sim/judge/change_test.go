@@ -100,6 +100,8 @@ func TestRareChanges(t *testing.T) {
 		"a deploy comes before the forgotten members are back":               100528,
 		"founders with a bad program are taken back":                         100568,
 		"the check breaks just before a good program":                        100838,
+		"a new member that has to leave restores the majority":               15100393,
+		"a new member votes although its check is broken":                    15100419,
 	} {
 		t.Run(name, func(t *testing.T) {
 			v := play(t, changeStories.Example(number), nil)
