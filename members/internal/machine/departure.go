@@ -68,17 +68,20 @@ func (d *Departure) Watch() { d.state = departureWatched }
 // Hurry gives a released machine only StopTime from now on, unless that time runs already.
 func (d *Departure) Hurry(now clock.Instant) { d.stopping.Set(true, now) }
 
-// Hold keeps the drain from going on, even after a release.
-func (d *Departure) Hold() {
-	if d.IsReleased() {
+// HoldDrain keeps the drain from going on, even after a release. The SIGTERM may be on its way then, so the machine
+// has to be steady anew before another may leave in reliance on it.
+func (m *Machine) HoldDrain(now clock.Instant) {
+	if d := &m.Departure; d.IsReleased() {
 		d.state, d.stopping = departureRecalled, clock.Stopwatch{}
+		m.Health.BeginAnew(now)
 	}
 }
 
-// ConfirmRecall notes that the backend has withdrawn its order to drain.
-func (d *Departure) ConfirmRecall() {
-	if d.IsRecalled() {
+// ConfirmRecall notes that the backend has withdrawn its order to drain. The machine may have got that until now.
+func (m *Machine) ConfirmRecall(now clock.Instant) {
+	if d := &m.Departure; d.IsRecalled() {
 		d.state = departureKept
+		m.Health.BeginAnew(now)
 	}
 }
 

@@ -44,7 +44,8 @@
 //   - A founder also has 30 seconds after its first reboot, because the others may have been off until then.
 //   - With a Program, no founder that reports goes before all those have had their time.
 //   - The turn is stored, and judged anew after a restart of the service.
-//   - A member that still works gives its turn back if another member fails before the SIGTERM.
+//   - A member that still works gives its turn back if another member fails before the SIGTERM. If that signal may be on
+//     its way, it has to be steady anew before the next turn.
 //   - A count of 0 and a teardown take no turns. They erase the data at once, unless M13 makes them wait.
 //   - In edition 3, a count of 0 erases nothing. The members run on until a person gives each of them up.
 //   - An unhealthy machine gets 2 minutes to stop, and not a whole drain. That also holds in a gang, a task and a needed group.

@@ -19,7 +19,7 @@ func (q *Quorum) Advance(m *machine.Machine) string {
 	isStored := q.IsStored && q.Stored.Turn.Attempt == m.Attempt() && q.Stored.Turn.HandedOver == next.turn.HandedOver
 	switch {
 	case next.why != "":
-		m.Departure.Hold()
+		m.HoldDrain(q.Now)
 		return next.why
 	case needsTurn && !isStored:
 		return "its turn has come, and is being stored"

@@ -75,6 +75,15 @@ func TestTheSignalHasItsOwnCheck(t *testing.T) {
 	})
 }
 
+// M7. The SIGTERM may be on its way, or may even be why the other member has failed a check.
+func TestNobodyReliesOnAMemberWhoseDrainWasJustRecalled(t *testing.T) {
+	check(t, b.mayLeave, steps{a.isLetGo, b.leaves, b.fails, a.isRefused, b.serves}, rows[answer]{
+		{"its last report says nothing", nil, waits("a has been healthy for less than 30s")},
+		{"the signal arrives late", steps{soon, a.isSilent, soon}, waits("a is not healthy")},
+		{"the signal never arrives", steps{after(time.Minute)}, goes},
+	})
+}
+
 // M7
 func TestWhoHasTheTurn(t *testing.T) {
 	ofA, nobody := group.Turn{Attempt: a.attempt()}, group.Turn{}
