@@ -98,7 +98,11 @@ func (w *world) addToBill(m *machine, run *taskRun) {
 	if m.hasTimer {
 		w.accepts(frozenGuest, w.during(withoutService) && m.health != running)
 		w.judgeHours(m, "without a service, its run", run.billedAlive, whole.UnattendedMachineHours)
-		w.judgeHours(m, "without a service, its slot", age-m.timerStood, own.UnattendedMachineHours)
+		timed := age
+		if m.group.role != taskRole { // a sidecar gets the timer for the next run while the last one still clears
+			timed = min(age, w.now-w.wantedRun().orderedAt)
+		}
+		w.judgeHours(m, "without a service, its slot", timed-m.timerStood, own.UnattendedMachineHours)
 	}
 	if hindered := run.hinderedAt - run.beganAt; w.accepts(hinderedService, hindered > s.maxDuration) {
 		whole.MaxDuration, own.MaxDuration = hindered, hindered
