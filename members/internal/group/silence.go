@@ -48,7 +48,7 @@ func (s Silence) explains(m *machine.Machine, now clock.Instant) bool {
 }
 
 // TakeLookUp reports whether it is time to ask the provider about a silent machine that the controller still tolerates.
-// It does so once in SickTime.
+// It notes that time, so the next look-up is due after SickTime.
 func (v *View) TakeLookUp(m *machine.Machine) bool {
 	isTolerated := m.State == machine.Suspected && m.Doubt.State == provisioning.LossReported
 	isDue := v.Now.Since(max(m.Contact.HeardAt(), m.Contact.MissedAt(), v.ListensSince)) >= SickTime

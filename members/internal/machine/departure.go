@@ -77,7 +77,7 @@ func (m *Machine) HoldDrain(now clock.Instant) {
 	}
 }
 
-// ConfirmRecall notes that the backend has withdrawn its order to drain. The machine may have got that until now.
+// ConfirmRecall notes that the backend has withdrawn its order to drain. The order may have reached the machine just before.
 func (m *Machine) ConfirmRecall(now clock.Instant) {
 	if d := &m.Departure; d.IsRecalled() {
 		d.state = departureKept

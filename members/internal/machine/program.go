@@ -81,6 +81,7 @@ type TrackRecord struct {
 	Crashes   int             // the exits since it first passed a check with its release, or else since it got that
 	hasPassed bool            // a check, with its release
 	ChangedAt clock.Instant   // when it last got another release or check
+	FetchedAt clock.Instant   // when it last got another release or other hooks, whose check need not have passed
 	Unwell    clock.Stopwatch // it reports, and its command runs without a good check
 	OldCheck  clock.Stopwatch // it is healthy and has the wanted program, whose own check has not passed yet
 }
@@ -114,6 +115,9 @@ func (p *Program) NoteReport(m *Machine, before *Report, wasSilent, needIsDown b
 	}
 	if m.Report.Release != before.Release || m.Report.CheckOf != before.CheckOf {
 		track.ChangedAt = now
+	}
+	if m.Report.Release != before.Release || m.Report.HooksOf != before.HooksOf {
+		track.FetchedAt = now
 	}
 	switch {
 	case passes && (!track.hasPassed || m.Health.WellFor() >= recoveryTime):

@@ -11,7 +11,7 @@
 // the first machines of a group are founders, which get SWACTOR_FOUNDING=1.
 //
 //   - The founders of a quorum start together, once the store has their list. If their spec changes before any has
-//     been healthy, they are also replaced together.
+//     been healthy, the trial of a program (M20) does not keep them, and they are replaced together.
 //   - Later members start one by one. Each waits until all healthy members have applied a list that has it, which means
 //     that their change commands have succeeded.
 //   - The store remembers that a group has been up, so even after the loss of all its machines no successor founds.

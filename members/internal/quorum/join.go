@@ -78,7 +78,7 @@ func (q *Quorum) whyNotGathered() string {
 	return ""
 }
 
-// isOutdatedFounder reports whether only the trial of its program keeps a founder whose spec has been corrected (M20).
+// isOutdatedFounder reports whether only the trial of its program keeps a founder whose spec has changed (M20).
 func (q *Quorum) isOutdatedFounder(m *machine.Machine) bool {
 	return m.Outdated && !q.Memo.WasUp && !m.Leaves() && q.Own != nil && q.IsOnTrial(m)
 }
@@ -86,19 +86,27 @@ func (q *Quorum) isOutdatedFounder(m *machine.Machine) bool {
 // outdatedFounders returns the founders that have to go together, as when their image lacks the database. The rollout
 // would wait for ever for a member that is up, and successors that came one by one would each get other peers.
 //
-// The same edit may have corrected the health check of a database that works. So that check gets some time first.
+// The same edit may have corrected the health check of a database that works. So the program gets its chance first.
 func (q *Quorum) outdatedFounders() (founders []*machine.Machine) {
-	if q.Paused || !q.HasListened(group.SickTime) {
+	if q.Paused {
 		return nil
 	}
 	for _, m := range q.Machines {
 		if !q.isOutdatedFounder(m) {
 			continue
 		}
-		if m.Report.HooksOf != q.Own.Digest {
+		if !q.hasTriedProgram(m) {
 			return nil
 		}
 		founders = append(founders, m)
 	}
 	return founders
+}
+
+// hasTriedProgram reports whether a founder has had the wanted hooks for SickTime, and is not just busy with its setup.
+func (q *Quorum) hasTriedProgram(m *machine.Machine) bool {
+	track := m.Program.Track()
+	hasHadHooks := m.Report.HooksOf == q.Own.Digest && q.Now.Since(track.FetchedAt) >= group.SickTime
+	staysUnwell := !m.Report.SetsUp && q.IsSick(m)
+	return hasHadHooks && (staysUnwell || track.Crashes > 0 || q.HasFailed(m))
 }

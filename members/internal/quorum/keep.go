@@ -28,12 +28,12 @@ const (
 // mayBeAwaited reports whether the others may need a member without data to regain their majority. Galera, for example,
 // restores itself only once all members of its last view are there.
 func (q *Quorum) mayBeAwaited(m *machine.Machine) bool {
-	return m.Command.HasStarted() && q.tally.isOutage() || q.mayTipMajority(m)
+	return m.Command.HasStarted() && q.tally.isOutage()
 }
 
-// mayTipMajority reports whether the quorum would lack a majority without a new member that has begun to vote before a check
-// has shown it. With two of three others up, for example, it would be the third of four. That holds it only for a while, because
-// a member that never catches up has to make room for one that does.
+// mayTipMajority reports whether the majority may depend on a new member, which can vote before a check has shown that. For
+// example, a fourth member has joined and one of the other three is down. A member that never catches up has to make room,
+// so this ends once it has failed its checks for SickTime, and the members that are down have used up their tolerance.
 func (q *Quorum) mayTipMajority(m *machine.Machine) bool {
 	isNarrow := q.tally.up < q.tally.present && q.tally.up <= (q.tally.present+1)/2
 	if !q.Rules.HasPrograms || !isNarrow || !m.Command.Runs() {

@@ -51,7 +51,8 @@ func (q *Quorum) whyNotSpareSick(m *machine.Machine) string {
 		}
 	}
 	if voting < q.censusWithout(m, false).majority {
-		return fmt.Sprintf("%s may work although it fails its checks, and the others are too few without it", m.Key.Node)
+		return fmt.Sprintf("%s may work although it fails its checks, and the others are too few without it. "+
+			"If the database is down anyway, use \"restart -together %s\"", m.Key.Node, q.ID)
 	}
 	return ""
 }

@@ -74,6 +74,9 @@ func (q *Quorum) judgeTurn(m *machine.Machine) verdict {
 		return q.keepTurn(s)
 	}
 	if q.isBlank(m) && !q.mayBeAwaited(m) {
+		if q.mayTipMajority(m) {
+			return q.keepTurn(stay{why: "it may vote already, and another member is down"})
+		}
 		return q.keepTurn(stay{})
 	}
 	if s := cmp.Or(q.whyKeepFounder(m), q.whyKeepStopped(m), q.whyAwaitReturn(m), q.whyKeep(m), q.whyAwaitRecovery(m)); s.why != "" {

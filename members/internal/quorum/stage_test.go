@@ -49,6 +49,18 @@ func TestAMemberThatKeepsExitingGoesFirst(t *testing.T) {
 	})
 }
 
+// M7
+func TestANewMemberStaysWhileTheMajorityMayNeedIt(t *testing.T) {
+	mayVote := waits("may vote already")
+	check(t, d.mayLeave, steps{d.copies, d.leaves}, rows[answer]{
+		{"all others are up", steps{edition3}, goes},
+		{"one of three is down", steps{edition3, c.fails, twoMinutes}, mayVote},
+		{"that one has used up its tolerance", steps{edition3, c.fails, after(11 * time.Minute)}, goes},
+		{"its own command has exited", steps{edition3, c.fails, d.ends, soon}, goes},
+		{"earlier editions do not wait", steps{c.fails, twoMinutes}, goes},
+	})
+}
+
 // M7, M13
 func TestAWholeGroupTakesNoTurns(t *testing.T) {
 	usersRun := func(s *scene) { s.Ends, s.Awaited.Group = true, "workers" }
