@@ -40,7 +40,7 @@ const pytorchTask = `
     shape: {image: v1}
     membership: gang
     health: {toleranceSeconds: 3m}
-    task: {maxRestarts: 10}
+    task: {maxRestarts: 10, maxDuration: 2h}
     command: [counted, torch-rank]
 `
 
@@ -51,7 +51,7 @@ const mpichTask = `
     shape: {image: v1}
     membership: gang
     health: {toleranceSeconds: 3m}
-    task: {successPolicy: leader}
+    task: {successPolicy: leader, maxDuration: 2h}
     env: {MPI_PROGRAM: darts}
     command: [counted, sh, -c, '[ "$SWACTOR_INDEX" != 0 ] || exec mpi-rank; mpi-rank; exec sleep infinity']
 `

@@ -19,7 +19,7 @@ const torchrunTask = `
     count: 3
     shape: {image: v1}
     membership: gang
-    task: {maxRestarts: 3}
+    task: {maxRestarts: 3, maxDuration: 2h}
     env: {GLOO_SOCKET_IFNAME: eth0, OMP_NUM_THREADS: "1", OPENBLAS_NUM_THREADS: "1"}
     command:
       - counted
