@@ -160,9 +160,18 @@ func (v *View) isDown(m *machine.Machine) bool {
 	isGood := v.isGood(runs)
 	isTrusted := isGood || slices.Contains(v.Program.Acquitted, runs)
 	mayWorkAgain := isTrusted && m.Command.Runs() && !m.Command.Stops() // as when the service restarts in its turn
-	hasNeverWorked := m.Report.Stopped && !mayWorkAgain || !m.Report.Served && !isGood
+	hasNeverWorked := m.Report.Stopped && !mayWorkAgain || !m.Report.Served && !isGood && !v.mayVoteUnchecked(m)
 	isBetweenRuns := !m.Command.Runs() || m.Report.SetsUp
 	return hasNeverWorked || isBetweenRuns && m.Program.Track().Crashes > 1
+}
+
+// mayVoteUnchecked reports whether a member of a quorum has just begun to run a command that works on another member.
+func (v *View) mayVoteUnchecked(m *machine.Machine) bool {
+	provesCommand := func(other *machine.Machine) bool {
+		return other.Passes(v.Now) && v.startedWith(other) == v.startedWith(m)
+	}
+	hasBegun := m.Command.Runs() && !m.Command.Stops() && !m.Report.SetsUp && !v.IsSick(m)
+	return v.KeepsData && hasBegun && slices.ContainsFunc(v.Machines, provesCommand)
 }
 
 // IsSick reports whether a machine has failed its checks for so long that its group will not miss it.

@@ -102,6 +102,7 @@ func TestRareChanges(t *testing.T) {
 		"the check breaks just before a good program":                        100838,
 		"a new member that has to leave restores the majority":               15100393,
 		"a new member votes although its check is broken":                    15100419,
+		"a correction comes just as the founders form their database":        15700879,
 	} {
 		t.Run(name, func(t *testing.T) {
 			v := play(t, changeStories.Example(number), nil)
