@@ -126,7 +126,7 @@ func (v *View) judgeProgram() {
 		v.beginChange()
 	}
 	for _, m := range v.Machines {
-		if m.HasPassedFor(v.SteadyAfter(), v.Now) {
+		if m.Passes(v.Now) {
 			v.acquit(v.startedWith(m).RunDigest)
 		}
 	}

@@ -5,6 +5,7 @@ package quorum
 import (
 	"fmt"
 
+	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
@@ -18,7 +19,8 @@ func (q *Quorum) needsRescue(m *machine.Machine) bool {
 	if m.Footing.Pinned != "" || m.Leaves() && !q.IsHeld(&m.Node) {
 		return false
 	}
-	isDown := q.IsSick(m) || m.Program.Track().Crashes > 1 || m.IsUnderWay()
+	isAtFault := q.BlamesCommand(m) || q.IsFaulty(m) // otherwise it may only lack a majority
+	isDown := q.IsSick(m) && isAtFault || m.Program.Track().Crashes > 1 || m.IsUnderWay()
 	mayHaveData := m.Report.Served || m.Adopted
 	return isDown && mayHaveData && q.HasDoubtfulCommand(m)
 }
@@ -38,7 +40,8 @@ func (q *Quorum) WhyNoTurn(m *machine.Machine) string {
 // so it is enough that the commands of a majority run. A member that failed while the check still worked does not count,
 // unless m did too.
 func (q *Quorum) whyNotSpareSick(m *machine.Machine) string {
-	if !m.Report.Served || q.SparesNone() || q.BlamesCommand(m) {
+	hasTriedCheck := q.Now.Since(m.Program.Track().FetchedAt) >= group.SteadyTime // the new one may pass
+	if !m.Report.Served || q.SparesNone() || q.BlamesCommand(m) && hasTriedCheck {
 		return ""
 	}
 	voting := 0

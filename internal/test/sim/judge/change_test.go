@@ -103,6 +103,8 @@ func TestRareChanges(t *testing.T) {
 		"a new member that has to leave restores the majority":               15100393,
 		"a new member votes although its check is broken":                    15100419,
 		"a correction comes just as the founders form their database":        15700879,
+		"a corrected check comes with a program after a lost store":          16300644,
+		"a member with an old image only lacks a majority":                   16300655,
 	} {
 		t.Run(name, func(t *testing.T) {
 			v := play(t, changeStories.Example(number), nil)
