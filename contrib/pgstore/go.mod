@@ -5,8 +5,8 @@ go 1.26.0
 require (
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261231150900-b4fbdef58f8e
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261231150900-b4fbdef58f8e
+	github.com/swactor/provisioning v0.0.0-20261231174146-33097e6d69d5
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20261231174146-33097e6d69d5
 )
 
 require (
