@@ -98,8 +98,10 @@ func (v *View) gangHasSwitched() bool {
 
 // leadsGang reports whether a rank starts with the wanted release in any case. All others then have to, because a round has one program.
 func (v *View) leadsGang(m *machine.Machine) bool {
-	isCommitted := m.IsNew() || m.IsUnderWay()
-	return v.Rolls(m) && m.Contact.IsHeard() && (isCommitted || v.hasWanted(m))
+	if !v.Rolls(m) || !m.Contact.IsHeard() {
+		return false
+	}
+	return m.IsNew() || m.IsUnderWay() || v.hasWanted(m)
 }
 
 // wouldMixRound reports whether a rank would join others that run another program. That happens if it was slow to fetch
@@ -110,7 +112,8 @@ func (v *View) wouldMixRound(m *machine.Machine) bool {
 		runs := rank.Report.Release.RunDigest
 		return rank.Command.Runs() && runs != "" && runs != own
 	}
-	return v.StartsTogether && own != "" && !m.Command.Runs() && slices.ContainsFunc(v.Machines, runsAnother)
+	wouldStartOwn := own != "" && !m.Command.Runs()
+	return v.StartsTogether && wouldStartOwn && slices.ContainsFunc(v.Machines, runsAnother)
 }
 
 // StartsWanted reports whether a machine that gets no change in place would start the wanted command.
@@ -160,7 +163,9 @@ func (v *View) isDown(m *machine.Machine) bool {
 	isGood := v.isGood(runs)
 	isTrusted := isGood || slices.Contains(v.Program.Acquitted, runs)
 	mayWorkAgain := isTrusted && m.Command.Runs() && !m.Command.Stops() // as when the service restarts in its turn
-	hasNeverWorked := m.Report.Stopped && !mayWorkAgain || !m.Report.Served && !isGood && !v.mayVoteUnchecked(m)
+	failsSinceRestart := m.Report.Stopped && !mayWorkAgain
+	failsSinceBoot := !m.Report.Served && !isGood && !v.mayVoteUnchecked(m)
+	hasNeverWorked := failsSinceRestart || failsSinceBoot
 	isBetweenRuns := !m.Command.Runs() || m.Report.SetsUp
 	return hasNeverWorked || isBetweenRuns && m.Program.Track().Crashes > 1
 }
@@ -170,7 +175,8 @@ func (v *View) mayVoteUnchecked(m *machine.Machine) bool {
 	provesCommand := func(other *machine.Machine) bool {
 		return other.Passes(v.Now) && v.startedWith(other) == v.startedWith(m)
 	}
-	hasBegun := m.Command.Runs() && !m.Command.Stops() && !m.Report.SetsUp && !v.IsSick(m)
+	runsCommand := m.Command.Runs() && !m.Command.Stops() && !m.Report.SetsUp
+	hasBegun := runsCommand && !v.IsSick(m)
 	return v.KeepsData && hasBegun && slices.ContainsFunc(v.Machines, provesCommand)
 }
 

@@ -80,7 +80,8 @@ func (q *Quorum) whyNotGathered() string {
 
 // isOutdatedFounder reports whether only the trial of its program keeps a founder whose spec has changed (M20).
 func (q *Quorum) isOutdatedFounder(m *machine.Machine) bool {
-	return m.Outdated && !q.Memo.WasUp && !m.Leaves() && q.Own != nil && q.IsOnTrial(m)
+	isKeptByTrial := !m.Leaves() && q.Own != nil && q.IsOnTrial(m)
+	return m.Outdated && !q.Memo.WasUp && isKeptByTrial
 }
 
 // outdatedFounders returns the founders that have to go together, as when their image lacks the database. The rollout
@@ -108,5 +109,6 @@ func (q *Quorum) hasTriedProgram(m *machine.Machine) bool {
 	track := m.Program.Track()
 	hasHadHooks := m.Report.HooksOf == q.Own.Digest && q.Now.Since(track.FetchedAt) >= group.SickTime
 	staysUnwell := !m.Report.SetsUp && q.IsSick(m)
-	return hasHadHooks && (staysUnwell || track.Crashes > 0 || q.HasFailed(m))
+	stillFails := staysUnwell || track.Crashes > 0 || q.HasFailed(m)
+	return hasHadHooks && stillFails
 }

@@ -20,7 +20,8 @@ func (q *Quorum) needsRescue(m *machine.Machine) bool {
 		return false
 	}
 	isAtFault := q.BlamesCommand(m) || q.IsFaulty(m) // otherwise it may only lack a majority
-	isDown := q.IsSick(m) && isAtFault || m.Program.Track().Crashes > 1 || m.IsUnderWay()
+	failsChecks := q.IsSick(m) && isAtFault
+	isDown := failsChecks || m.Program.Track().Crashes > 1 || m.IsUnderWay()
 	mayHaveData := m.Report.Served || m.Adopted
 	return isDown && mayHaveData && q.HasDoubtfulCommand(m)
 }
