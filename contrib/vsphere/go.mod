@@ -4,8 +4,8 @@ go 1.26.0
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261231174146-33097e6d69d5
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261231174146-33097e6d69d5
+	github.com/swactor/provisioning v0.0.0-20261231180755-7079cb18315c
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261231180755-7079cb18315c
 	github.com/vmware/govmomi v0.56.2
 )
 
