@@ -50,7 +50,7 @@ func digestOf(root string, s step, seed uint64) (digest, error) {
 			return err
 		case entry.IsDir() && (name == ".git" || name == "bin"):
 			return fs.SkipDir
-		case entry.IsDir() || !isInput(name):
+		case entry.IsDir() || name == ".git" || !isInput(name): // in a linked worktree, .git is a file
 			return nil
 		}
 		return describeFile(hash, files, name)

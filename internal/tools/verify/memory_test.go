@@ -123,6 +123,7 @@ func TestAChangedFileRepeatsTheStepsThatMayReadIt(t *testing.T) {
 		{"go.mod", "a b make"},
 		{"README.md", "make"},
 		{"bin/program", ""},
+		{".git", ""},
 	} {
 		p.add(c.file, "// changed\n")
 		p.expect("a change of "+c.file, c.want)
