@@ -158,11 +158,16 @@ var (
 	aTraceOf    = regexp.MustCompile(`a trace of (\d+) events:`)
 )
 
+// unoptimized nearly halves the time to compile the package under test. It pays where a bug is
+// found sooner than its tests are compiled.
+const unoptimized = "-gcflags=-N -l -dwarf=false"
+
 // build builds the random tests, with an overlay if it is not empty.
-func build(t *testing.T, overlay string) (tests string) {
+func build(t *testing.T, overlay string, flags ...string) (tests string) {
 	t.Helper()
 	tests = filepath.Join(t.TempDir(), "tests")
 	build := exec.Command("go", "test", "-tags", "proof", "-c", "-vet=off", "-overlay", overlay, "-o", tests, ".")
+	build.Args = append(build.Args, flags...)
 	build.Dir = root
 	out, err := build.CombinedOutput()
 	require.NoError(t, err, "%s", out)
@@ -220,7 +225,7 @@ func TestRolloutBugsAreFound(t *testing.T) {
 			if !verify.Full() {
 				return
 			}
-			run := exec.Command(build(t, overlay), "-test.run", "^TestProp_Rollout", "-test.failfast", "-rapid.checks", "500",
+			run := exec.Command(build(t, overlay, unoptimized), "-test.run", "^TestProp_Rollout", "-test.failfast", "-rapid.checks", "500",
 				"-rapid.seed", strconv.FormatUint(verify.Seed(), 10), "-rapid.nofailfile", "-rapid.shrinktime", "1s")
 			run.Dir = t.TempDir()
 			out, err := run.CombinedOutput()
@@ -238,7 +243,7 @@ func TestLeavingBugsAreFound(t *testing.T) {
 	found := 0
 	for _, b := range leavingBugs {
 		if overlay := b.overlay(t); verify.Full() {
-			out, err := exec.Command(build(t, overlay), "-test.run", "^TestExhaustiveLeaving$").CombinedOutput()
+			out, err := exec.Command(build(t, overlay, unoptimized), "-test.run", "^TestExhaustiveLeaving$").CombinedOutput()
 			require.Error(t, err, "%s is not found", b.name)
 			require.Regexp(t, "ends a job|a drain takes more", string(out), b.name)
 			found++
@@ -286,7 +291,7 @@ var rareBugs = map[string]bug{
 func TestRareBugsAreFound(t *testing.T) {
 	for test, b := range rareBugs {
 		if overlay := b.overlay(t); verify.Full() {
-			out, err := exec.Command(build(t, overlay), "-test.run", "^"+test+"$", "-rapid.seed", strconv.FormatUint(verify.Seed(), 10),
+			out, err := exec.Command(build(t, overlay, unoptimized), "-test.run", "^"+test+"$", "-rapid.seed", strconv.FormatUint(verify.Seed(), 10),
 				"-rapid.nofailfile", "-rapid.shrinktime", "1ns").CombinedOutput()
 			require.Error(t, err, "%s is not found", b.name)
 			require.Contains(t, string(out), "--- FAIL: "+test, b.name)

@@ -53,7 +53,7 @@ func findByJudge(t *testing.T, tests, figure string, bugs []judgedBug) {
 			if !verify.Full() {
 				return
 			}
-			run := exec.Command("go", "test", "-tags", "proof", "-vet=off", "-overlay", overlay, "./internal/test/sim/judge", "-run", tests)
+			run := exec.Command("go", "test", "-tags", "proof", "-vet=off", unoptimized, "-overlay", overlay, "./internal/test/sim/judge", "-run", tests)
 			run.Dir = root
 			out, err := run.CombinedOutput()
 			require.Error(t, err, "%s is not found", b.name)

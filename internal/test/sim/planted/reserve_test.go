@@ -45,7 +45,7 @@ func TestReserveBugsAreFound(t *testing.T) {
 	found := 0
 	for _, b := range reserveBugs {
 		if overlay := b.overlay(t); verify.Full() {
-			run := exec.Command("go", "test", "-tags", "proof", "-vet=off", "-overlay", overlay, "./internal/test/sim/judge",
+			run := exec.Command("go", "test", "-tags", "proof", "-vet=off", unoptimized, "-overlay", overlay, "./internal/test/sim/judge",
 				"-run", "^TestProp_Reserve$/"+b.kind, "-stories", "100")
 			run.Dir = root
 			out, err := run.CombinedOutput()
