@@ -68,7 +68,7 @@ func TestAChangeIsFoundAlthoughItsTestHasChangedWithIt(t *testing.T) {
 		"not accepted: pool TestPanics\n", "panic: at the start",
 		"not accepted: pool pool_test.go\n", "undefined: private",
 		"stale line: pool TestClash ", "stale line: pool TestMissing ",
-		"note: pool TestFlaky has failed once",
+		"note: pool TestFlaky has failed once", "--- FAIL: TestFlaky",
 		"pool: 3 pass, 2 fail, 0 skip, 1 left out in 1 files; 5 problems",
 	} {
 		assert.Contains(t, out.String(), want)

@@ -30,8 +30,8 @@ func (r result) report(out io.Writer, accepted []acceptance) tally {
 	for _, problem := range problems {
 		fmt.Fprintln(out, problem)
 	}
-	for _, name := range r.flaky {
-		fmt.Fprintf(out, "note: %s %s has failed once, and then passed\n", r.dir, name)
+	for _, name := range r.flaky.failures() {
+		fmt.Fprintf(out, "note: %s %s has failed once, and then passed\n%s\n", r.dir, name, excerpt(r.flaky[name].output))
 	}
 	count := map[verdict]int{}
 	for _, name := range r.compiled {

@@ -37,7 +37,7 @@ type result struct {
 	omitted  omissions
 	compiled []string // the top-level tests
 	outcomes outcomes
-	flaky    []string
+	flaky    outcomes // the first try of the tests that have passed only the second
 }
 
 func (s suite) run(ctx context.Context, tree string, accepted []acceptance) (r result, err error) {
@@ -66,10 +66,13 @@ func (s suite) run(ctx context.Context, tree string, accepted []acceptance) (r r
 	if err != nil {
 		return r, err
 	}
+	confirmed := again.unaccepted(accepted)
+	r.flaky = maps.Clone(r.outcomes)
+	maps.DeleteFunc(r.flaky, func(name string, _ outcome) bool {
+		return !slices.Contains(suspects, topLevel(name)) || slices.Contains(confirmed, topLevel(name))
+	})
 	maps.DeleteFunc(r.outcomes, func(name string, _ outcome) bool { return slices.Contains(suspects, topLevel(name)) })
 	maps.Copy(r.outcomes, again)
-	confirmed := again.unaccepted(accepted)
-	r.flaky = slices.DeleteFunc(suspects, func(name string) bool { return slices.Contains(confirmed, name) })
 	return r, nil
 }
 
