@@ -13,16 +13,13 @@ import (
 	"github.com/swactor/provisioning/internal/test/verify"
 )
 
-func withoutList(t *testing.T, config agents.Config, test func(*world)) {
-	inWorld(t, config, func(w *world) {
-		w.change(func() { w.System.Unlisted = true })
-		test(w)
-	})
+func withoutList(t *testing.T, config agents.Config, test func(*world), prepare ...func(*world)) {
+	inWorld(t, config, test, append(prepare, func(w *world) { w.change(func() { w.System.Unlisted = true }) })...)
 }
 
 func withAndWithoutProbe(t *testing.T, config agents.Config, test func(*world)) {
 	t.Run("no probe", func(t *testing.T) { withoutList(t, config, test) })
-	t.Run("probe", func(t *testing.T) { withoutList(t, config, func(w *world) { w.useProbe(); test(w) }) })
+	t.Run("probe", func(t *testing.T) { withoutList(t, config, test, addProbe) })
 }
 
 func TestAQueueThatKnowsOnlyItsLength(t *testing.T) {
