@@ -19,8 +19,8 @@ type judgedBug struct {
 
 // quorumBugs are found by the drills of the judge, which are part of its short form.
 var quorumBugs = []judgedBug{
-	{bug{"a sick member leaves one less than a majority", "members/internal/quorum/stage.go",
-		"case c.steady < c.majority:", "case c.steady < c.majority-1:"},
+	{bug{"a majority is counted without the empty slots", "members/internal/quorum/stage.go",
+		"return stages[stage](q, m)", "q.Slots = min(q.Slots, len(q.Machines))\n\t\treturn stages[stage](q, m)"},
 		"quorums broken by the library"},
 	{bug{"each member seems to have applied the list", "members/internal/group/steady.go",
 		"func (v *View) HasApplied(m *machine.Machine) bool {", "func (v *View) HasApplied(m *machine.Machine) bool {\n\tif m != nil {\n\t\treturn true\n\t}\n"},
@@ -34,13 +34,39 @@ var quorumBugs = []judgedBug{
 	{bug{"any report of a loss opens the gate", "fold.go",
 		"o.Checked && n.hasData()", "n.hasData()"},
 		"majorities of disks destroyed"},
+	{bug{"a retained group is not held without its keeper", "controller_drain.go",
+		"return errRetained", "return nil"},
+		"majorities of disks destroyed"},
+}
+
+// maskedBugs cause no offence in the drills, because a second safeguard keeps the disk. So each has a test of its own.
+var maskedBugs = []struct {
+	bug
+	pkg, test string
+}{
+	// The disks are counted again before SIGTERM.
+	{bug{"a sick member leaves one less than a majority", "members/internal/quorum/stage.go",
+		"case c.steady < c.majority:", "case c.steady < c.majority-1:"},
+		"./members/internal/quorum", "TestAMemberLeavesOnlyIfTheOthersCanSpareIt"},
+	// The record of each machine also says that it has data.
 	{bug{"a program without a group forgets that it is retained", "driver_data.go",
 		"range r.storage.shape.Retained {", "range r.storage.shape.Retained[:0] {"},
-		"majorities of disks destroyed"},
+		"./members", "TestTheStoreRemembersThatAQuorumIsRetained"},
 }
 
 func TestQuorumBugsAreFound(t *testing.T) {
 	findByJudge(t, "^TestProp_Clusters$/drills", "planted bugs of quorums that the judge finds", quorumBugs)
+	for _, b := range maskedBugs {
+		t.Run(b.name, func(t *testing.T) {
+			if overlay := b.overlay(t); verify.Full() {
+				run := exec.Command("go", "test", "-vet=off", unoptimized, "-overlay", overlay, b.pkg, "-run", "^"+b.test+"$")
+				run.Dir = root
+				out, err := run.CombinedOutput()
+				require.Error(t, err, "%s is not found", b.name)
+				require.Contains(t, string(out), "--- FAIL: "+b.test)
+			}
+		})
+	}
 }
 
 // findByJudge runs the short form of some tests of the judge with each bug. Its own short form only checks that the bugs
