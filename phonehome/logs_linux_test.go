@@ -40,14 +40,18 @@ func (s *service) output(logs *Logs) string {
 	return text.String()
 }
 
+// awaitUnfinished waits for as long as the log grows, because megabytes take more than a minute on a busy computer.
 func (s *service) awaitUnfinished(line string) {
 	s.t.Helper()
 	after := make(map[p.ExternalKey]int64)
-	s.until(func() bool {
-		log := s.home.Logs.Read(everyMachine, after)[0]
-		after[s.key] = log.End
-		return log.Unfinished == line
-	})
+	for arrived := false; !arrived; {
+		s.until(func() bool {
+			log := s.home.Logs.Read(everyMachine, after)[0]
+			grew := log.End > after[s.key]
+			after[s.key], arrived = log.End, log.Unfinished == line
+			return arrived || grew
+		})
+	}
 }
 
 // The log is cut in the middle of a secret, and the service is restarted before its second half.
