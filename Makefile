@@ -379,7 +379,7 @@ cross: ## test on 32 bits, build for macOS and Windows
 	GOARCH=386 CGO_ENABLED=0 $(GO) build . ./fakebackend ./metrics
 ifeq ($(SHORT),)
 	@mkdir -p bin && printf 'package main\n\nfunc main() {}\n' > bin/nothing.go
-	@if GOARCH=386 CGO_ENABLED=0 $(GO) run bin/nothing.go 2> /dev/null; then GOARCH=386 CGO_ENABLED=0 $(GO) test -tags scripts -run . ./...; \
+	@if GOARCH=386 CGO_ENABLED=0 $(GO) run bin/nothing.go 2> /dev/null; then GOARCH=386 CGO_ENABLED=0 $(GO) test -tags scripts -run . -timeout 30m ./...; \
 	else echo "this kernel cannot run 32-bit programs: no tests"; fi
 endif
 	$(if $(SHORT),,GOOS=darwin GOARCH=arm64 $(GO) build . ./fakebackend ./phonehome/...)
