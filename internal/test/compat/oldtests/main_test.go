@@ -103,3 +103,11 @@ func TestWhatALineAccepts(t *testing.T) {
 	r.omitted.tests = append(r.omitted.tests, "TestGoneToo")
 	assert.Contains(t, strings.Join(r.problems(complete), ""), "has lost more than 25%")
 }
+
+func TestAnAcceptedSubtestIsNotCalledFlaky(t *testing.T) {
+	r := result{flaky: outcomes{"TestA": {verdict: failed}, "TestA/always": {verdict: failed}, "TestA/once": {verdict: failed}}}
+	var out strings.Builder
+	r.report(&out, []acceptance{"TestA/always"})
+	assert.Contains(t, out.String(), "TestA/once has failed once")
+	assert.NotContains(t, out.String(), "TestA/always has failed once")
+}

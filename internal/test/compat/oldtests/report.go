@@ -31,6 +31,9 @@ func (r result) report(out io.Writer, accepted []acceptance) tally {
 		fmt.Fprintln(out, problem)
 	}
 	for _, name := range r.flaky.failures() {
+		if accepts(accepted, name) { // it fails each time, beside a subtest that has failed once
+			continue
+		}
 		fmt.Fprintf(out, "note: %s %s has failed once, and then passed\n%s\n", r.dir, name, excerpt(r.flaky[name].output))
 	}
 	count := map[verdict]int{}
