@@ -11,8 +11,8 @@ require (
 	github.com/prometheus/common v0.74.0
 	github.com/prometheus/prometheus v0.316.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261231213558-6e3e3d9a0147
-	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20261231213558-6e3e3d9a0147
+	github.com/swactor/provisioning v0.0.0-20261231215822-c440bc8d755a
+	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20261231215822-c440bc8d755a
 )
 
 require (

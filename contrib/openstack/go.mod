@@ -5,8 +5,8 @@ go 1.26.0
 require (
 	github.com/gophercloud/gophercloud/v2 v2.16.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20261231213558-6e3e3d9a0147
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261231213558-6e3e3d9a0147
+	github.com/swactor/provisioning v0.0.0-20261231215822-c440bc8d755a
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20261231215822-c440bc8d755a
 )
 
 require (
