@@ -38,7 +38,10 @@ func digestOf(root string, s step, seed uint64) (digest, error) {
 	if err != nil {
 		return "", err
 	}
-	variables := slices.DeleteFunc(os.Environ(), func(entry string) bool { return !testVariable.MatchString(entry) })
+	variables := slices.DeleteFunc(os.Environ(), func(entry string) bool {
+		isOverridden := strings.HasPrefix(entry, "RAPID_SEED=") // make exports one, but each step gets our seed
+		return isOverridden || !testVariable.MatchString(entry)
+	})
 	slices.Sort(variables)
 
 	hash := sha256.New()

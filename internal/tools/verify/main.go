@@ -38,7 +38,7 @@ func main() {
 	root := flag.String("root", ".", "root of the repository")
 	seed := flag.Uint64("seed", 0, "seed of everything random; 0 is 1, or with -hunt a new one")
 	hunt := flag.Bool("hunt", false, "look for bugs that nobody knows yet")
-	only := flag.String("only", "", "run only the steps whose name contains this")
+	only := flag.String("only", "", "run only the step of this name, or else those whose name contains it")
 	log := flag.String("log", "bin/verify.log", "file for the output of the tests, relative to the root")
 	jobs := flag.Int("jobs", 2, "how many steps run at a time; most of them use one core")
 	flag.Parse()
@@ -60,8 +60,12 @@ type row struct {
 // runner runs one step and writes its output.
 type runner func(out io.Writer, root string, s step, seed uint64) error
 
-// named returns the steps whose name contains a text.
+// named returns the steps whose name contains a text. A whole name selects only its own step, because otherwise
+// "the judge" could not run without "the judge, with tasks" and all the others.
 func named(all []step, text string) []step {
+	if i := slices.IndexFunc(all, func(s step) bool { return s.name == text }); i >= 0 {
+		return []step{all[i]}
+	}
 	return slices.DeleteFunc(slices.Clone(all), func(s step) bool { return !strings.Contains(s.name, text) })
 }
 

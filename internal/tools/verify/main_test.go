@@ -117,6 +117,17 @@ func TestStepsKeepTheirOrder(t *testing.T) {
 	}
 }
 
+func TestEachStepCanRunAlone(t *testing.T) {
+	for _, s := range steps {
+		if got := named(steps, s.name); len(got) != 1 || got[0].name != s.name {
+			t.Errorf("%q selects %d steps", s.name, len(got))
+		}
+	}
+	if got := named(steps, "judge"); len(got) < 2 {
+		t.Errorf("a part of several names selects %d steps", len(got))
+	}
+}
+
 func TestUnknownStepFails(t *testing.T) {
 	err := verify(io.Discard, t.TempDir(), "log", named(steps, "no such step"), 1, 1, nil)
 	if err == nil {

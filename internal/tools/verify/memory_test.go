@@ -138,6 +138,8 @@ func TestAChangedSettingRepeatsAStep(t *testing.T) {
 	p.expect("nothing", "a")
 	p.seed++
 	p.expect("a new seed", "a")
+	t.Setenv("RAPID_SEED", "77")
+	p.expect("a seed that no step gets", "")
 	t.Setenv("RAPID_STEPS", "3")
 	p.expect("a new setting of rapid", "a")
 	t.Setenv("GOFLAGS", "-short")
