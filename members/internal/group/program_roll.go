@@ -185,12 +185,22 @@ func (v *View) IsSick(m *machine.Machine) bool {
 	return m.Program.Track().Unwell.HasRun(SickTime, v.Now)
 }
 
-// chooseTurns begins a batch once the last one is steady. A sick machine goes first, and alone.
+// awaitsCorrection reports whether a machine fails its check with a command that has never been good. It may have been down
+// since its restart, which a reboot hides from isDown. In a quorum it may still vote, so there it has to become sick first.
+func (v *View) awaitsCorrection(m *machine.Machine) bool {
+	return !v.KeepsData && m.Report.Health == machine.Failed && v.HasDoubtfulCommand(m)
+}
+
+// chooseTurns begins a batch once the last one is steady. A sick machine goes first, and alone. Next is one that awaits a
+// correction, so that no healthy machine is stopped for an untried program while the last one still keeps another down.
 func (v *View) chooseTurns(behind []*machine.Machine, whyAwaitWork func() string) string {
 	if i := slices.IndexFunc(behind, func(m *machine.Machine) bool { return m.Program.Place() != machine.NotInBatch }); i >= 0 {
 		return fmt.Sprintf("it is the turn of %s", behind[i].Key.Node)
 	}
-	goesFirst := func(m *machine.Machine) bool { return v.isDown(m) && m.Report.FailedTransfers == 0 } // it lacks the program, or it would have a place
+	goesFirst := func(m *machine.Machine) bool {
+		isFetching := v.lacksProgram(m) && m.Report.FailedTransfers == 0
+		return isFetching && (v.isDown(m) || v.awaitsCorrection(m))
+	}
 	if i := slices.IndexFunc(behind, goesFirst); i >= 0 {
 		return notFetched(behind[i])
 	}
@@ -199,7 +209,12 @@ func (v *View) chooseTurns(behind []*machine.Machine, whyAwaitWork func() string
 		return notFetched(next)
 	}
 	isSurelySick := func(m *machine.Machine) bool { return v.IsSick(m) && v.IsFaulty(m) }
-	behind = behind[max(0, slices.IndexFunc(behind, v.IsSick), slices.IndexFunc(behind, isSurelySick)):]
+	for _, hasPriority := range []func(*machine.Machine) bool{isSurelySick, v.IsSick, v.awaitsCorrection} {
+		if i := slices.IndexFunc(behind, hasPriority); i >= 0 {
+			behind = behind[i:]
+			break
+		}
+	}
 	next = behind[0]
 	size, why := v.sizeOfBatch(next)
 	if why == "" && v.IsHead() && !next.Program.Track().Unwell.HasRun(v.Tolerance, v.Now) {

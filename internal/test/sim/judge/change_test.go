@@ -105,6 +105,7 @@ func TestRareChanges(t *testing.T) {
 		"a correction comes just as the founders form their database":        15700879,
 		"a corrected check comes with a program after a lost store":          16300644,
 		"a member with an old image only lacks a majority":                   16300655,
+		"a worker reboots between a bad program and its correction":          16700414,
 	} {
 		t.Run(name, func(t *testing.T) {
 			v := play(t, changeStories.Example(number), nil)
