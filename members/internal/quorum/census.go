@@ -71,16 +71,16 @@ func (q *Quorum) awaitsSlowFounder() bool {
 // census counts the members that a leaver would rely on.
 type census struct {
 	steady   int    // other members that are healthy and have applied the list
+	voters   int    // members that may have data, including the leaver
 	majority int    // of the members, including the leaver
 	flaw     string // why the rest of the group is not complete and steady, or ""
 }
 
 // censusWithout counts all members but the leaver, which may be nil.
 func (q *Quorum) censusWithout(leaver *machine.Machine, needsList bool) (c census) {
-	var voters int
 	for _, m := range q.Machines {
 		if !q.isBlank(m) {
-			voters++
+			c.voters++
 		}
 		if m == leaver {
 			continue
@@ -91,7 +91,7 @@ func (q *Quorum) censusWithout(leaver *machine.Machine, needsList bool) (c censu
 			c.flaw = why
 		}
 	}
-	if c.majority = max(voters, q.Slots)/2 + 1; c.flaw == "" && q.Vacant > 0 {
+	if c.majority = max(c.voters, q.Slots)/2 + 1; c.flaw == "" && q.Vacant > 0 {
 		c.flaw = "a slot of the group has no machine yet"
 	}
 	return c

@@ -180,8 +180,8 @@ func (q *Quorum) whyNotSpare(m *machine.Machine, needsList, sick bool) stay {
 		return stay{why: fmt.Sprintf("the command of %s keeps exiting, so that member goes first", q.Machines[crashing].Key.Node)}
 	case c.flaw != "" && !sick:
 		return stay{why: c.flaw}
-	case c.steady < c.majority && q.blocksJoins(m):
-		return stay{"the store had forgotten it, so it may have data, although it says that it has never caught up. " +
+	case c.steady < c.majority && q.blocksJoins(m, c):
+		return stay{"it may have data, although it says that it has never caught up. " +
 			"No other member joins meanwhile. Repair it, " + OrGiveUp, true}
 	case c.steady < c.majority:
 		return stay{why: fmt.Sprintf("its disk stays until %d other members are healthy and have applied the list, and that is true of %d", c.majority, c.steady)}
@@ -189,8 +189,10 @@ func (q *Quorum) whyNotSpare(m *machine.Machine, needsList, sick bool) stay {
 	return q.whyAwaitHandover(m)
 }
 
-// blocksJoins reports whether a member that was taken back keeps out the new members that its own turn needs.
-func (q *Quorum) blocksJoins(m *machine.Machine) bool {
+// blocksJoins reports whether a member keeps out the new members that its own turn needs. The advice is to give it up, so there
+// has to be a reason to blame this member: the store had forgotten it, or most of those that may have data are steady.
+func (q *Quorum) blocksJoins(m *machine.Machine, others census) bool {
 	isJoining := m.Reports(q.Now) && m.Command.HasStarted() && !m.Report.Served
-	return m.Adopted && isJoining && q.cannotRefill()
+	isToBlame := m.Adopted || others.steady > others.voters/2
+	return isToBlame && isJoining && q.cannotRefill()
 }

@@ -159,3 +159,14 @@ func TestAnAdoptedMemberThatKeepsOthersOutCallsAPerson(t *testing.T) {
 		{"the others can spare it", steps{size(5), stuck, b.lags, long}, goes},
 	})
 }
+
+// Three members grow to five. The turn of a needs d or e, and both wait until a has joined.
+func TestANewMemberThatKeepsAQuorumFromGrowingCallsAPerson(t *testing.T) {
+	long, needsMajority := all(tick, skip(group.LeastCatchUpTime), twoMinutes), waits("its disk stays until 3")
+	check(t, a.mayLeave, steps{count(5), d.isNew, e.isNew, a.copies, a.isUnproven, a.leaves}, rows[answer]{
+		{"it never catches up", steps{long}, callsPerson("No other member joins")},
+		{"it may still catch up", steps{twoMinutes}, needsMajority},
+		{"it may have done so in silence", steps{a.isSilent, long}, needsMajority},
+		{"the others may need its vote", steps{b.lags, long}, needsMajority},
+	})
+}
