@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/bootlog"
+	"github.com/swactor/provisioning/internal/managed"
 	"github.com/swactor/provisioning/internal/membership"
 )
 
@@ -76,6 +78,34 @@ func (t *tenant) HasGivenSecrets(key provisioning.ExternalKey) bool {
 	t.keeper.mu.Lock()
 	defer t.keeper.mu.Unlock()
 	return t.secrets.given[key.Node] == key.Attempt
+}
+
+// standInLogs has an entry for the latest machine of each slot, if the backend collects no logs.
+type standInLogs map[provisioning.LogicalNodeID]standInLog
+
+type standInLog struct {
+	attempt provisioning.NodeAttemptID
+	log     *bootlog.Log
+}
+
+// standInLogOf returns a log without text, which only remembers the secrets that a machine may have. A check keeps the old
+// password after a rotation, and that is just when it may fail and print it. The log is nil until there is a secret.
+func (t *tenant) standInLogOf(key provisioning.ExternalKey) *bootlog.Log {
+	if len(t.secrets.variables) > 0 && key.Attempt > t.standIns[key.Node].attempt {
+		if t.standIns == nil {
+			t.standIns = make(standInLogs)
+		}
+		t.standIns[key.Node] = standInLog{key.Attempt, bootlog.New("")}
+	}
+	return t.standIns[key.Node].log
+}
+
+// HideSecretsOf implements [managed.Tenant].
+func (t *tenant) HideSecretsOf(predecessor managed.Tenant) {
+	was := predecessor.(*tenant)
+	was.keeper.mu.Lock()
+	defer was.keeper.mu.Unlock()
+	t.standIns = maps.Clone(was.standIns)
 }
 
 func (t *tenant) readSecrets() map[string]string {
