@@ -172,12 +172,16 @@ func (v *View) isDown(m *machine.Machine) bool {
 
 // mayVoteUnchecked reports whether a member of a quorum has just begun to run a command that works on another member.
 func (v *View) mayVoteUnchecked(m *machine.Machine) bool {
-	provesCommand := func(other *machine.Machine) bool {
-		return other.Passes(v.Now) && v.startedWith(other) == v.startedWith(m)
-	}
 	runsCommand := m.Command.Runs() && !m.Command.Stops() && !m.Report.SetsUp
 	hasBegun := runsCommand && !v.IsSick(m)
-	return v.KeepsData && hasBegun && slices.ContainsFunc(v.Machines, provesCommand)
+	return v.KeepsData && hasBegun && v.commandWorks(m)
+}
+
+// commandWorks reports whether any machine passes its check with the command that m has.
+func (v *View) commandWorks(m *machine.Machine) bool {
+	return slices.ContainsFunc(v.Machines, func(other *machine.Machine) bool {
+		return other.Passes(v.Now) && v.startedWith(other) == v.startedWith(m)
+	})
 }
 
 // IsSick reports whether a machine has failed its checks for so long that its group will not miss it.
@@ -185,10 +189,12 @@ func (v *View) IsSick(m *machine.Machine) bool {
 	return m.Program.Track().Unwell.HasRun(SickTime, v.Now)
 }
 
-// awaitsCorrection reports whether a machine fails its check with a command that has never been good. It may have been down
-// since its restart, which a reboot hides from isDown. In a quorum it may still vote, so there it has to become sick first.
+// awaitsCorrection reports whether a machine fails its check with a new command that works nowhere. It may have been down
+// since its restart, which a reboot hides from isDown. This only bridges the time until it is sick, so a machine that
+// cannot fetch the correction holds the others up no longer. A member of a quorum may still vote, and has to wait for that.
 func (v *View) awaitsCorrection(m *machine.Machine) bool {
-	return !v.KeepsData && m.Report.Health == machine.Failed && v.HasDoubtfulCommand(m)
+	hasJustFailed := m.Report.Health == machine.Failed && !v.IsSick(m)
+	return !v.KeepsData && hasJustFailed && v.HasDoubtfulCommand(m) && !v.commandWorks(m)
 }
 
 // chooseTurns begins a batch once the last one is steady. A sick machine goes first, and alone. Next is one that awaits a
