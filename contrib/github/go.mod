@@ -8,7 +8,7 @@ require (
 	github.com/getkin/kin-openapi v0.153.0
 	github.com/google/go-github/v93 v93.0.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270101013502-5a51570dc1d0
+	github.com/swactor/provisioning v0.0.0-20270101055611-e6cd154d7711
 )
 
 require (
