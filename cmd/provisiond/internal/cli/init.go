@@ -16,7 +16,6 @@ import (
 	"strings"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/shell"
 )
 
 var (
@@ -71,7 +70,7 @@ func initFile(_ context.Context, in *invocation) error {
 	}
 
 	if in.argument == "" {
-		fmt.Fprintf(in.out, "Wrote %s. Its machines are processes on this computer, so they cost nothing.\nStart them with: %s\n", in.path, commandFor("run", in.path))
+		fmt.Fprintf(in.out, "Wrote %s. Its machines are processes on this computer, so they cost nothing.\nStart them with: %s\n", in.path, in.shellLine("run"))
 		return nil
 	}
 	for _, file := range files {
@@ -79,16 +78,8 @@ func initFile(_ context.Context, in *invocation) error {
 			fmt.Fprintln(in.out, "Wrote", file.path)
 		}
 	}
-	fmt.Fprintf(in.out, "The comment at the top of %s says what it needs. Then test it with: %s\n", filepath.Base(in.path), commandFor("check", in.path))
+	fmt.Fprintf(in.out, "The comment at the top of %s says what it needs. Then test it with: %s\n", filepath.Base(in.path), in.shellLine("check"))
 	return nil
-}
-
-// commandFor returns a command line that reads the file at path. Without -config, it could start the machines of another file.
-func commandFor(command, path string) string {
-	if usual, err := filepath.Abs(localFile); err == nil && path == usual {
-		return "provisiond " + command
-	}
-	return "provisiond " + command + " -config " + shell.Quote(path)
 }
 
 // readExample returns the text of an example, and the files that it names with their paths in dir.
