@@ -194,11 +194,12 @@ func (v *View) IsSick(m *machine.Machine) bool {
 // cannot fetch the correction holds the others up no longer. A member of a quorum may still vote, and has to wait for that.
 func (v *View) awaitsCorrection(m *machine.Machine) bool {
 	hasJustFailed := m.Report.Health == machine.Failed && !v.IsSick(m)
-	return !v.KeepsData && hasJustFailed && v.HasDoubtfulCommand(m) && !v.commandWorks(m)
+	suspectsCommand := hasJustFailed && v.HasDoubtfulCommand(m) && !v.commandWorks(m)
+	return suspectsCommand && !v.KeepsData
 }
 
-// chooseTurns begins a batch once the last one is steady. A sick machine goes first, and alone. Next is one that awaits a
-// correction, so that no healthy machine is stopped for an untried program while the last one still keeps another down.
+// chooseTurns begins a batch once the last one is steady. A sick machine goes first, and alone. A machine that the previous
+// program has broken comes next. It is down already, so trying the new program there stops no healthy machine.
 func (v *View) chooseTurns(behind []*machine.Machine, whyAwaitWork func() string) string {
 	if i := slices.IndexFunc(behind, func(m *machine.Machine) bool { return m.Program.Place() != machine.NotInBatch }); i >= 0 {
 		return fmt.Sprintf("it is the turn of %s", behind[i].Key.Node)
