@@ -8,7 +8,7 @@ require (
 	github.com/getkin/kin-openapi v0.153.0
 	github.com/google/go-github/v93 v93.0.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270101074838-0d1862b3a8a7
+	github.com/swactor/provisioning v0.0.0-20270101083919-60b563e2e667
 )
 
 require (
