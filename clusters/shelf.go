@@ -12,7 +12,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/archive"
-	"github.com/swactor/provisioning/internal/custody"
+	"github.com/swactor/provisioning/internal/seam"
 )
 
 // shelf lends archives to clusters. The loans are not stored, because the entries name the archives.
@@ -191,7 +191,7 @@ func (s *shelf) deletePieces(ctx context.Context, it *item) error {
 }
 
 func (s *shelf) commit(ctx context.Context, records []provisioning.Record) error {
-	for batch := range slices.Chunk(records, custody.PiecesPerCommit) {
+	for batch := range slices.Chunk(records, seam.PiecesPerCommit) {
 		limited, cancel := context.WithTimeout(ctx, commitTimeout)
 		err := s.store.commit(limited, batch)
 		if cancel(); err != nil {

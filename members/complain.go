@@ -4,7 +4,6 @@ package members
 
 import (
 	"errors"
-	"log/slog"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/members/internal/clock"
@@ -67,7 +66,7 @@ func (t *tenant) callPerson(waits []group.Concern, now clock.Instant) {
 	t.calling.Set(wait.NeedsPerson, now)
 	isDue := t.calling.HasRun(machine.SilentAfter, now)
 	if isDue && !t.called {
-		slog.Warn("a group needs a person", "group", t.ID, "reason", wait.Text, "run", t.runID)
+		t.log().Warn("a group needs a person", "group", t.ID, "reason", wait.Text, "run", t.runID)
 	}
 	t.called = isDue
 }

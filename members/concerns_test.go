@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/swactor/provisioning/internal/membership"
+	"github.com/swactor/provisioning/internal/core"
 )
 
 // One new member waits for eight minutes, and the next for five. The two waits overlap.
@@ -41,7 +41,7 @@ func TestABriefConcernQuotesOnlyTheEndOfALongOutput(t *testing.T) {
 		talkative, terse := w.in("q-0"), w.in("q-1")
 		w.set(func() { talkative.hung, talkative.Output, terse.hung, terse.Output = true, long, true, "refused" })
 		w.pass(20 * second)
-		briefs := w.c.Tenant("q").(membership.Outliner).Outline(w.c).Briefs
+		briefs := w.c.Tenant("q").(core.Members).Outline(w.c).Briefs
 		assert.Len(w.t, briefs, 1)
 		assert.Contains(w.t, briefs["q-0"], "q-0 reports, but fails its health check (…Error: context deadline exceeded). It ")
 		texts, _ := w.concerns("q")

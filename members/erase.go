@@ -6,7 +6,7 @@ import (
 	"context"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/erasure"
+	"github.com/swactor/provisioning/internal/sizing"
 )
 
 // Erase destroys the machines of a quorum with their data. It takes two steps to lose data, so give the group a count of 0
@@ -16,7 +16,7 @@ import (
 // [provisioning.ErrControllerClosed] or the cause of ctx, the machines may still be erased.
 func Erase(ctx context.Context, c *provisioning.Controller, group provisioning.NodeGroupID) error {
 	driver := c.Driver()
-	machines := erasure.MachinesOf(c, group) // first, so that it has none of a later shape
+	machines := sizing.MachinesOf(c, group) // first, so that it has none of a later shape
 	t, kept := tenantOf(c, group)
 	isQuorum := kept && t.quorum != nil || driver.StatusOf(group).Retained
 	switch spec := driver.ShapeOf(group).Group(group); {
@@ -28,7 +28,7 @@ func Erase(ctx context.Context, c *provisioning.Controller, group provisioning.N
 		return invalid(group, "ID", "cannot be erased while the cluster is paused, as after a restore; resume it first")
 	}
 	for _, m := range machines {
-		erasure.GiveUp(c, m.Key)
+		sizing.GiveUp(c, m.Key)
 	}
 	return c.WaitStored(ctx)
 }

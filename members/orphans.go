@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/internal/lifecycle"
 	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/machine"
@@ -29,7 +30,7 @@ func (t *tenant) findOrphans() {
 	for _, stranger := range driver.Strangers() {
 		add(stranger.Key)
 	}
-	adoptable := root.Adoptable(driver, t.ID)
+	adoptable := core.Adoptable(t.controller, t.ID)
 	for _, key := range adoptable { // a pause may have come and gone between two looks
 		if !slices.Contains(t.Orphans, key) {
 			add(key)
@@ -39,7 +40,7 @@ func (t *tenant) findOrphans() {
 		return
 	}
 	// After another restart, a forgotten machine can be taken back only once it is an orphan. The lists must not lose it before that.
-	forgotten := root.Forgotten(driver)
+	forgotten := core.Forgotten(t.controller)
 	isExpected := func(key provisioning.ExternalKey) bool {
 		return groupOf(key.Node) == t.ID && t.quorum.IsExpectedBack(key)
 	}
@@ -65,14 +66,14 @@ func (t *tenant) adoptForgotten() {
 		return
 	}
 	driver := t.controller.Driver()
-	forgotten := root.Adoptable(driver, t.ID)
+	forgotten := core.Adoptable(t.controller, t.ID)
 	if t.quorum.ContestedSlot(forgotten) != "" {
 		return
 	}
 	for _, key := range forgotten {
 		record := lifecycle.InSlot(driver, key.Node)
 		if returns, beatsNone := t.quorum.JudgeReturn(key, &record); returns {
-			t.controller.Deliver(provisioning.Observation{Kind: root.Adopt, Node: key.Node, Attempt: key.Attempt, Checked: beatsNone})
+			t.controller.Deliver(provisioning.Observation{Kind: core.Adopt, Node: key.Node, Attempt: key.Attempt, Checked: beatsNone})
 		}
 	}
 }

@@ -8,6 +8,8 @@ package members
 import (
 	"net/http"
 	"slices"
+
+	"github.com/swactor/provisioning/internal/core"
 )
 
 // noteForgotten collects the tokens of those machines. A task has rules of its own; see internal/task/restore.go.
@@ -15,14 +17,14 @@ func (t *tenant) noteForgotten() {
 	if t.Forgotten = nil; t.task != nil {
 		return
 	}
-	for _, key := range slices.Concat(t.Orphans, root.Forgotten(t.controller.Driver())) {
+	for _, key := range slices.Concat(t.Orphans, core.Forgotten(t.controller)) {
 		if groupOf(key.Node) == t.ID {
 			t.Forgotten = append(t.Forgotten, key.Token())
 		}
 	}
 }
 
-// HearForgotten implements [managed.Tenant].
+// HearForgotten implements [core.Members].
 func (t *tenant) HearForgotten(token string, r *http.Request) {
 	t.keeper.mu.Lock()
 	isOurs := slices.Contains(t.Forgotten, token)

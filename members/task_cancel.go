@@ -21,24 +21,19 @@ import (
 // The error wraps [provisioning.ErrInvalidConfig] if the group is no task. Otherwise it is [provisioning.ErrControllerClosed]
 // or the cause of ctx, and the run may still be canceled: ctx ends only the wait.
 func Cancel(ctx context.Context, c *provisioning.Controller, group provisioning.NodeGroupID) error {
-	t, kept := tenantOf(c, group)
-	if !kept || t.task == nil {
-		return invalid(group, "Task", "is not set, so there is nothing to cancel")
+	noTask := invalid(group, "Task", "is not set, so there is nothing to cancel")
+	a := action{
+		admit: func(t *tenant) error {
+			if t.task == nil {
+				return noTask
+			}
+			t.cancelsIn = c // before it serves, so that it rents nothing
+			return nil
+		},
+		apply:    func(*tenant) error { return nil },
+		isStored: func(t *tenant) bool { return !t.owesCancel() && t.task.IsRunStored() },
 	}
-	t.keeper.mu.Lock()
-	t.cancelsIn = c
-	t.keeper.mu.Unlock()
-	select {
-	case <-t.began:
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-	t.keeper.mu.Lock()
-	defer t.keeper.mu.Unlock()
-	if t.controller != c {
-		return provisioning.ErrControllerClosed
-	}
-	return t.awaitStored(ctx, func() bool { return !t.owesCancel() && t.task.IsRunStored() })
+	return a.run(ctx, c, group, noTask)
 }
 
 func (t *tenant) owesCancel() bool { return t.cancelsIn != nil && t.cancelsIn == t.controller }

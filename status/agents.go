@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core"
 )
 
 // briefAbsence is how long an agent may be offline before that needs attention. It may just be starting again.
@@ -22,7 +23,7 @@ func (l workload) keyOf(e *provisioning.Explanation) provisioning.ExternalKey {
 func (l workload) offlineIn(group provisioning.NodeGroupID) offlineAgents {
 	agents, asked := l.offline[group]
 	if !asked {
-		if tenant, ok := l.controller.Tenant(group).(interface{ Offline() offlineAgents }); ok {
+		if tenant, ok := core.As[core.AgentWatcher](l.controller.Tenant(group)); ok {
 			agents = tenant.Offline()
 		}
 		l.offline[group] = agents
@@ -69,9 +70,7 @@ func (l workload) whyReleased(e *provisioning.Explanation) string {
 }
 
 func whyReleased(c *provisioning.Controller, group provisioning.NodeGroupID, key provisioning.ExternalKey) string {
-	if tenant, ok := c.Tenant(group).(interface {
-		WhyReleased(provisioning.ExternalKey) string
-	}); ok {
+	if tenant, ok := core.As[core.Releaser](c.Tenant(group)); ok {
 		return tenant.WhyReleased(key)
 	}
 	return ""

@@ -2,14 +2,17 @@
 
 package status
 
-import "github.com/swactor/provisioning"
+import (
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core"
+)
 
 // endConcerns returns the drains that a job system holds up. In a teardown, which shows no other concern of a keeper, it
 // adds the groups that wait for each other. All of that is work in progress. The lines are not cut, because they end
 // with the reason.
 func (l workload) endConcerns(s provisioning.Status) (all []concern) {
 	for _, g := range s.Groups {
-		if scaler, is := l.controller.Tenant(g.Group).(interface{ HeldUp() string }); is {
+		if scaler, is := core.As[core.Delayer](l.controller.Tenant(g.Group)); is {
 			if why := scaler.HeldUp(); why != "" {
 				all = append(all, concern{Group: g.Group, Text: why})
 			}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/internal/membership"
 )
 
@@ -39,7 +40,7 @@ func groupViews(c *provisioning.Controller, s provisioning.Status, shape provisi
 	}
 	ids := groupIDs(s, shape)
 	for _, id := range ids {
-		if keeper, ok := outlinerOf(c.Tenant(id)); ok {
+		if keeper, ok := core.As[core.Members](c.Tenant(id)); ok {
 			viewOf(id).Outline = keeper.Outline(c)
 		}
 	}
@@ -80,18 +81,6 @@ func groupIDs(s provisioning.Status, shape provisioning.ClusterShape) (ids []pro
 	}
 	slices.Sort(ids)
 	return slices.Compact(ids)
-}
-
-// outlinerOf finds the tenant of a keeper. A program may have wrapped it in a tenant with the method Unwrap.
-func outlinerOf(tenant provisioning.Tenant) (membership.Outliner, bool) {
-	for {
-		wrapper, wraps := tenant.(interface{ Unwrap() provisioning.Tenant })
-		if !wraps {
-			keeper, ok := tenant.(membership.Outliner)
-			return keeper, ok
-		}
-		tenant = wrapper.Unwrap()
-	}
 }
 
 func memberOf(e *provisioning.Explanation, nodes nodeSource, conditions map[provisioning.LogicalNodeID]membership.Condition) member {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/internal/sizing"
 	"github.com/swactor/provisioning/pool"
 )
@@ -28,7 +29,7 @@ const (
 // poolsOf returns the figures of each tenant that has the method Stats of a pool.
 func poolsOf(c *provisioning.Controller, s provisioning.Status) (pools []pool.Stats) {
 	for _, g := range s.Groups {
-		if tenant, ok := c.Tenant(g.Group).(interface{ Stats() pool.Stats }); ok {
+		if tenant, ok := core.As[core.Counter[pool.Stats]](c.Tenant(g.Group)); ok {
 			pools = append(pools, tenant.Stats())
 		}
 	}
@@ -50,9 +51,9 @@ type scalerFacts struct {
 func scalersOf(c *provisioning.Controller, s provisioning.Status) scalers {
 	all := make(scalers)
 	for _, g := range s.Groups {
-		if tenant, ok := c.Tenant(g.Group).(scaler); ok {
+		if tenant, ok := core.As[core.Scaler](c.Tenant(g.Group)); ok {
 			facts := scalerFacts{Places: tenant.Places()}
-			if queue, watches := tenant.(interface{ StandsStill() (is, needsProbe bool) }); watches {
+			if queue, watches := core.As[core.QueueWatcher](c.Tenant(g.Group)); watches {
 				facts.standsStill, facts.NeedsProbe = queue.StandsStill()
 			}
 			all[g.Group] = facts

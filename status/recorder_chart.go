@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/pool"
 )
 
@@ -26,7 +27,7 @@ func countsOf(c *provisioning.Controller, s provisioning.Status) counts {
 	up, ready := s.Up, s.Ready
 	for i := range s.Groups {
 		g := &s.Groups[i]
-		keeper, hasKeeper := outlinerOf(c.Tenant(g.Group))
+		keeper, hasKeeper := core.As[core.Members](c.Tenant(g.Group))
 		if !hasKeeper {
 			continue
 		}

@@ -16,7 +16,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
-	"github.com/swactor/provisioning/internal/routing"
+	"github.com/swactor/provisioning/internal/core"
 )
 
 const (
@@ -59,7 +59,7 @@ type round struct {
 }
 
 // share returns a survey that the scaler has not had yet.
-func (r *Router) share(ctx context.Context, id provisioning.NodeGroupID, call *routing.Call) (result, error) {
+func (r *Router) share(ctx context.Context, id provisioning.NodeGroupID, call *core.Survey) (result, error) {
 	if call.Group != id {
 		return result{}, fmt.Errorf("%w: ci: the scaler of group %q has the System of group %q", provisioning.ErrInvalidConfig, call.Group, id)
 	}
@@ -84,7 +84,7 @@ func (r *Router) share(ctx context.Context, id provisioning.NodeGroupID, call *r
 }
 
 // enter returns the round for a scaler, and whether the round is new.
-func (r *Router) enter(id provisioning.NodeGroupID, scaler routing.Scaler) (current *round, isNew bool, err error) {
+func (r *Router) enter(id provisioning.NodeGroupID, scaler core.Surveyor) (current *round, isNew bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now, joins := time.Now(), r.scalers[id] != scaler

@@ -10,7 +10,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
-	"github.com/swactor/provisioning/internal/routing"
+	"github.com/swactor/provisioning/internal/core"
 )
 
 // Config configures a [Router]. Server is required.
@@ -31,13 +31,13 @@ type Router struct {
 
 	// mu is never held during a call of the server, or while a scaler counts its supply.
 	mu       sync.Mutex
-	groups   []checkedGroup                              // in their order; replaced, and never modified
-	known    map[provisioning.NodeGroupID]checkedGroup   // also those that were removed
-	scalers  map[provisioning.NodeGroupID]routing.Scaler // the last that has surveyed for each group
-	joinedAt time.Time                                   // when a scaler was last added
-	joined   chan struct{}                               // closed and replaced at that time
-	latest   *round                                      // nil before the first survey
-	wakeAt   time.Time                                   // of the latest wake-up, which may still be ahead
+	groups   []checkedGroup                             // in their order; replaced, and never modified
+	known    map[provisioning.NodeGroupID]checkedGroup  // also those that were removed
+	scalers  map[provisioning.NodeGroupID]core.Surveyor // the last that has surveyed for each group
+	joinedAt time.Time                                  // when a scaler was last added
+	joined   chan struct{}                              // closed and replaced at that time
+	latest   *round                                     // nil before the first survey
+	wakeAt   time.Time                                  // of the latest wake-up, which may still be ahead
 }
 
 // New returns a router. The error wraps [provisioning.ErrInvalidConfig].
@@ -46,7 +46,7 @@ func New(config Config) (*Router, error) {
 		return nil, fmt.Errorf("%w: ci: Server is required", provisioning.ErrInvalidConfig)
 	}
 	r := &Router{server: config.Server, warnings: warnings{log: config.Log}, joined: make(chan struct{}),
-		known: make(map[provisioning.NodeGroupID]checkedGroup), scalers: make(map[provisioning.NodeGroupID]routing.Scaler)}
+		known: make(map[provisioning.NodeGroupID]checkedGroup), scalers: make(map[provisioning.NodeGroupID]core.Surveyor)}
 	if err := r.SetGroups(config.Groups); err != nil {
 		return nil, err
 	}

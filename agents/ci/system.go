@@ -7,7 +7,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
-	"github.com/swactor/provisioning/internal/routing"
+	"github.com/swactor/provisioning/internal/core"
 )
 
 type system struct {
@@ -28,7 +28,7 @@ func (s system) Survey(ctx context.Context) (agents.Survey, error) {
 		return agents.Survey{}, err
 	}
 	var found result
-	if call := routing.From(ctx); call != nil {
+	if call := core.SurveyOf(ctx); call != nil {
 		found, err = s.router.share(ctx, s.id, call)
 	} else {
 		found, err = s.router.surveyAlone(ctx)

@@ -8,7 +8,7 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/lifecycle"
-	"github.com/swactor/provisioning/internal/lookup"
+	"github.com/swactor/provisioning/internal/seam"
 )
 
 var (
@@ -46,7 +46,7 @@ func destroyed(m *p.ManagedNode) {
 
 func unproven(m *p.ManagedNode)    { m.Record.Unproven = true }
 func unlisted(m *p.ManagedNode)    { m.Record.Loss.AbsentSince = doubtedAt }
-func unaddressed(m *p.ManagedNode) { m.Record.Connection.Host = lookup.Placeholder(key.Token()) }
+func unaddressed(m *p.ManagedNode) { m.Record.Connection.Host = seam.Placeholder(key.Token()) }
 func deleted(m *p.ManagedNode)     { m.Intent, m.Record.Ready = p.Deleting, false }
 func mayDrain(m *p.ManagedNode)    { m.Retry.DrainBy = minute(60) }
 func asked(m *p.ManagedNode)       { m.Retry.DrainSince = askedAt }

@@ -4,13 +4,6 @@ package membership
 
 import "github.com/swactor/provisioning"
 
-// Settler is the tenant of a keeper.
-type Settler interface {
-	// ShapeIsSettled says that the controller has the shape that goes with the keeper's groups. Without that call, a new
-	// keeper waits for some seconds before it begins a new program or run.
-	ShapeIsSettled()
-}
-
 // Rollout says which program runs where. A release is the digest of a command with its variables and files, and a number
 // that changes with each restart or run.
 type Rollout struct {

@@ -9,14 +9,12 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/archive"
-	"github.com/swactor/provisioning/internal/custody"
+	"github.com/swactor/provisioning/internal/core"
 )
-
-var readMemos = custody.RootMemos.(custody.MemoReader[provisioning.Store, provisioning.Record])
 
 // DeployedFiles returns the archive of the wanted program, or nil if the group has none.
 func DeployedFiles(ctx context.Context, store provisioning.Store, group provisioning.NodeGroupID) (fs.FS, error) {
-	memos, err := readMemos(ctx, store)
+	memos, err := core.ReadMemos(ctx, store)
 	if err != nil {
 		return nil, err
 	}

@@ -27,6 +27,13 @@ func NewBlame(view *group.View, job Job, maxStrikes int) *Blame {
 
 func (b *Blame) Reset() { b.streak = streak{} }
 
+// Succeed follows [group.View.TakeOver]. A corrected program does not answer for the failures of the last.
+func (b *Blame) Succeed(was *Blame) {
+	if b.streak = was.streak; !b.HasProgramOf(was.View) {
+		b.streak.end()
+	}
+}
+
 // streak is a series of failed rounds, or for shares of failed runs. It ends when the group has worked for ExitWindow.
 // A new process forgets it.
 type streak struct {

@@ -30,6 +30,14 @@ func (g *Gang) Reset() {
 	g.Renter = Renter{RentMemo: g.Memo.Rent}
 }
 
+// Succeed follows [group.View.TakeOver]. Another size gets its own time to find machines.
+func (g *Gang) Succeed(was *Gang) {
+	g.Blame.Succeed(was.Blame)
+	if g.Renter = was.Renter; g.Count != was.Count {
+		g.Renter = Renter{RentMemo: g.Memo.Rent}
+	}
+}
+
 func (g *Gang) AfterReport(m *machine.Machine, _ *machine.Report, _ bool) {
 	g.NoteFault(m)
 	g.JudgeRound(m)

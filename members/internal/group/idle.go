@@ -11,7 +11,7 @@ import (
 
 // IsIdle holds while all machines work, and nothing is under way. It errs towards false, which costs only CPU time.
 func (p Plain) IsIdle() bool {
-	isInDoubt := p.Paused || p.Now < p.MendsUntil || !p.HasListened(ListingTime)
+	isInDoubt := p.Paused || p.Now < p.MendsUntil || p.Now.Since(max(p.ListensSince, p.resumedAt)) < ListingTime
 	hasStrangers := len(p.Orphans) > 0 || len(p.Unlocated) > 0
 	isStored := p.Failure == nil && p.IsStored && p.Stored.Equal(p.Memo)
 	switch {

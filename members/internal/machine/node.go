@@ -8,7 +8,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/lifecycle"
-	"github.com/swactor/provisioning/internal/lookup"
+	"github.com/swactor/provisioning/internal/seam"
 )
 
 // State is that of a member in a list. Package members exports the same values.
@@ -79,7 +79,7 @@ func NodeFrom(r *lifecycle.Node) (Node, bool) {
 	case r.Machine.Endpoint != nil && r.Phase != lifecycle.Gone:
 		n.Host = r.Machine.Endpoint.Host
 	case r.Adopted && r.HasMachine(): // it is a member even while it is off (M16)
-		n.Host = lookup.Placeholder(r.Key.Token())
+		n.Host = seam.Placeholder(r.Key.Token())
 	default:
 		return n, false
 	}

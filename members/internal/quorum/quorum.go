@@ -42,6 +42,9 @@ func New(view *group.View, leave []string) *Quorum {
 
 func (q *Quorum) Reset() { q.facts = facts{} }
 
+// Succeed follows [group.View.TakeOver].
+func (q *Quorum) Succeed(was *Quorum) { q.facts, was.Unconfirmed = was.facts, nil }
+
 // BeforeReport notices the end of a silence of all members. The fault was then probably in the network, and the others will
 // report in a moment. Until then they must not look dead beside this one, or their workers would restart (M3).
 func (q *Quorum) BeforeReport(*machine.Machine, *machine.Report) {

@@ -9,7 +9,7 @@ import "github.com/swactor/provisioning/members/internal/group"
 func (t *Task) WantsSlots(isServed, owesCancel bool) (needs, decided bool) {
 	switch {
 	case t.Version == "": // the shape lacks the group, but the service may be about to offer it
-		return false, isServed && t.HasListened(group.AdoptTime)
+		return false, isServed && t.HasHadAdoptTime()
 	case t.HasUnknownProgram():
 		return false, !t.mayRunUnknown() || t.Run.KeepsNone && t.IsRunStored()
 	case t.Run.Over && t.Ranks != nil && len(t.IdleSlots()) > 0:

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"time"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
@@ -15,8 +14,6 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/leader"
 	"github.com/swactor/provisioning/members"
 )
-
-const cancelRetryInterval = 100 * time.Millisecond
 
 // NewToCancel returns a service that rents nothing for a task, and ends it. stored is the file that was last in force.
 // The service keeps that file, because the one on the disk may have an edit that would begin new work.
@@ -46,13 +43,7 @@ func cancelTask(ctx context.Context, t *leader.Term, group provisioning.NodeGrou
 	ctx, cancel := context.WithTimeout(ctx, control.StatusTimeout)
 	defer cancel()
 	slog.Info("a person cancels a task", "group", group)
-	err := members.Cancel(ctx, t.Controller, group)
-	// A host that was offline starts its loop up to a second after it says that it is online again.
-	for errors.Is(t.OrAbsence(err), provisioning.ErrControllerClosed) && ctx.Err() == nil {
-		time.Sleep(cancelRetryInterval)
-		err = members.Cancel(ctx, t.Controller, group)
-	}
-	if err != nil {
+	if err := members.Cancel(ctx, t.Controller, group); err != nil {
 		return fmt.Errorf("the end of %s is not stored yet: %w; give the command again", group, t.OrAbsence(err))
 	}
 	return nil

@@ -15,8 +15,8 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/control"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/leader"
-	"github.com/swactor/provisioning/internal/erasure"
 	"github.com/swactor/provisioning/internal/lifecycle"
+	"github.com/swactor/provisioning/internal/sizing"
 	"github.com/swactor/provisioning/members"
 )
 
@@ -31,7 +31,7 @@ func erasable(t *leader.Term, id provisioning.NodeGroupID) (machines []control.E
 	case g != nil && g.Spec.Count > 0:
 		return nil, fmt.Errorf(`the file in force gives %s a count of %d; set that to 0 or remove the group, and run "provisiond reload" first`, id, g.Spec.Count)
 	}
-	for _, m := range erasure.MachinesOf(t.Controller, id) {
+	for _, m := range sizing.MachinesOf(t.Controller, id) {
 		if m.IsOrphan() && t.Status().Paused {
 			return nil, fmt.Errorf(`%s has forgotten machines, which stay during a pause; run "provisiond resume" first`, id)
 		}
@@ -81,7 +81,7 @@ func (s *Service) serveErase(t *leader.Term, w http.ResponseWriter, r *http.Requ
 
 func giveUp(ctx context.Context, c *provisioning.Controller, machines []control.Erasable) error {
 	for _, m := range machines {
-		erasure.GiveUp(c, m.Key)
+		sizing.GiveUp(c, m.Key)
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()

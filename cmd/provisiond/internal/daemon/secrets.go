@@ -17,6 +17,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/display"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/leader"
+	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/internal/lifecycle"
 	"github.com/swactor/provisioning/internal/registration"
 )
@@ -115,7 +116,7 @@ func holdersOfSecrets(t *leader.Term, group provisioning.NodeGroupID) (keys []pr
 	for _, agent := range registration.Agents(t.Controller, group) {
 		registered[agent.Key] = true
 	}
-	_, isFixed := t.Tenant(group).(secretRenewer)
+	_, isFixed := core.As[core.Members](t.Tenant(group))
 	for _, record := range t.Driver().NodesOf(group) {
 		n := lifecycle.FromRecord(&record)
 		hasStarted := n.MayWork && !n.ReadyAt.IsZero() && !n.Unproven
@@ -126,15 +127,10 @@ func holdersOfSecrets(t *leader.Term, group provisioning.NodeGroupID) (keys []pr
 	return keys
 }
 
-// secretRenewer is the tenant of package members, whose commands get the secrets at each start. An agent gets them once.
-type secretRenewer interface {
-	HasGivenSecrets(provisioning.ExternalKey) bool
-}
-
 // prune drops the machines that work no more, or have got the secrets of the term. The caller holds mu.
 func (o *oldSecrets) prune() {
 	for group := range o.machines {
-		renewer, renews := o.term.Tenant(group).(secretRenewer)
+		renewer, renews := core.As[core.Members](o.term.Tenant(group))
 		o.drop(group, func(key provisioning.ExternalKey) bool {
 			n, _ := lifecycle.Find(o.term.Driver(), key)
 			return !n.MayWork || renews && renewer.HasGivenSecrets(key)
@@ -153,7 +149,7 @@ func (o *oldSecrets) warnings() (all []string) {
 			slots = append(slots, key.Node)
 		}
 		remedy := "To replace them, and erase their disks, run provisiond drain SLOT for one at a time"
-		if _, renews := o.term.Tenant(group).(secretRenewer); renews {
+		if _, renews := core.As[core.Members](o.term.Tenant(group)); renews {
 			remedy = "Each gets the new secrets when its command starts again"
 		}
 		if o.term.Fleet.CheckRestart(group) == nil {

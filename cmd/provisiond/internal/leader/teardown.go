@@ -14,6 +14,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/display"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/remedies"
+	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/members"
 )
 
@@ -131,7 +132,7 @@ func (t *Term) holdUps() string {
 		for _, c := range members.Concerns(t.Controller, g.Group) {
 			fmt.Fprintf(&text, " %s.", display.OneLine(c.Text))
 		}
-		if scaler, is := t.Tenant(g.Group).(interface{ HeldUp() string }); is {
+		if scaler, is := core.As[core.Delayer](t.Tenant(g.Group)); is {
 			if why := scaler.HeldUp(); why != "" {
 				fmt.Fprintf(&text, " %s.", display.OneLine(why))
 			}

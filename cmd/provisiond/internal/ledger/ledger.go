@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/internal/lifecycle"
 	"github.com/swactor/provisioning/internal/registration"
 )
@@ -140,9 +142,7 @@ func (l *Ledger) tenantOf(r *provisioning.Rental) provisioning.Tenant {
 }
 
 func (l *Ledger) askForAgent(r *provisioning.Rental) string {
-	scaler, ok := l.tenantOf(r).(interface {
-		AgentName(provisioning.ExternalKey) string
-	})
+	scaler, ok := core.As[core.AgentNamer](l.tenantOf(r))
 	if !ok {
 		return ""
 	}
@@ -154,9 +154,7 @@ func (l *Ledger) reasonOf(e provisioning.Event) string {
 	if e.Kind != provisioning.EventDeleting || e.Leaving != "undesired" {
 		return e.Reason
 	}
-	scaler, ok := l.tenantOf(e.Rental).(interface {
-		WhyReleased(provisioning.ExternalKey) string
-	})
+	scaler, ok := core.As[core.Releaser](l.tenantOf(e.Rental))
 	if !ok {
 		return e.Reason
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/fakebackend"
-	"github.com/swactor/provisioning/internal/routing"
+	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/internal/test/e2e/page/browser"
 	"github.com/swactor/provisioning/phonehome"
 	"github.com/swactor/provisioning/service"
@@ -55,7 +55,7 @@ func (*scheduler) Enroll(context.Context, string) (map[string]string, error) { r
 func (s *scheduler) Survey(ctx context.Context) (agents.Survey, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	routing.From(ctx).Unmatched = "2 for [<b>linx</b>]"
+	core.SurveyOf(ctx).Unmatched = "2 for [<b>linx</b>]"
 	survey := agents.Survey{Waiting: s.waiting, Agents: make(map[string]agents.State)}
 	for i := range nodeNames {
 		switch name := fmt.Sprint("GPU", i); {

@@ -17,7 +17,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/lookup"
+	"github.com/swactor/provisioning/internal/seam"
 	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/members"
 )
@@ -349,7 +349,7 @@ type keeperTenant struct{ tenant }
 func (t keeperTenant) Unwrap() provisioning.Tenant { return t.Tenant }
 
 func (t keeperTenant) NeedsAddressesOf(group string) bool {
-	return t.Tenant.(lookup.AddressUser).NeedsAddressesOf(group)
+	return t.Tenant.(seam.AddressUser).NeedsAddressesOf(group)
 }
 
 // DrainNode notes nothing, because a machine leaves only once the call has gone on to the backend.

@@ -1,11 +1,11 @@
-// Package erasure gives up the machines that are kept only for their data. Package members and provisiond each decide
+// This file gives up the machines that are kept only for their data. Package members and provisiond each decide
 // whether that is allowed.
-package erasure
+
+package sizing
 
 import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/lifecycle"
-	"github.com/swactor/provisioning/internal/sizing"
 )
 
 // Machine is a machine on record.
@@ -26,7 +26,7 @@ func MachinesOf(c *provisioning.Controller, group provisioning.NodeGroupID) (all
 		if n.Orphan != nil {
 			m.RentedFor = n.Orphan.Node
 		}
-		if id, _, _ := sizing.SlotOf(m.RentedFor); id == group && n.HasMachine() {
+		if id, _, _ := SlotOf(m.RentedFor); id == group && n.HasMachine() {
 			all = append(all, m)
 		}
 	}

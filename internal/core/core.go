@@ -1,0 +1,102 @@
+// Package core is how the packages of this repository reach the controller and each other, beyond the exported API.
+//
+// This file has the private functions of the root package. tenant.go names the optional interfaces of tenants, and [As] finds
+// them behind a user's wrappers.
+package core
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/seam"
+)
+
+type (
+	config     = provisioning.ControllerConfig
+	controller = provisioning.Controller
+	group      = provisioning.NodeGroupID
+	key        = provisioning.ExternalKey
+)
+
+// These are the types of package seam, with their parameters filled in.
+type (
+	Keeper  = seam.Keeper[config, controller, provisioning.NodeGroupSpec, provisioning.ShapeFault, key]
+	Lineage = seam.Lineage[controller, provisioning.Record, group]
+	Terms   = seam.Terms[group]
+	Count   = seam.Resize[group]
+	Memos   = seam.Memos[provisioning.Record]
+)
+
+// The root package cannot import a package that names its types, so this takes a type assertion.
+var root = seam.Root.(seam.Functions[config, controller, provisioning.NodeGroupSpec, provisioning.ShapeFault, key,
+	provisioning.ObservationKind, provisioning.Store, provisioning.Record, group])
+
+// These are kinds of observations, which observation.go of the root package describes.
+var Adopt, Heard, Rebooted, TakeBack, Missed = root.Adopt, root.Heard, root.Rebooted, root.TakeBack, root.Missed
+
+// AddKeeper has NewController bind the keeper of a group.
+func AddKeeper(c *config, id group, k Keeper) { root.AddKeeper(c, id, k) }
+
+// AddTerms adds to the terms of a configuration, which may have several keepers.
+func AddTerms(c *config, terms Terms) { root.AddTerms(c, terms) }
+
+// SetLineage names the keeper that takes part in [Succeed] and [Reconfigure].
+func SetLineage(c *config, l Lineage) { root.SetLineage(c, l) }
+
+// NoteDefaultBudget says that the Surge and MaxUnavailable of a group in the starting shape were filled in for the user.
+func NoteDefaultBudget(c *config, spec provisioning.NodeGroupSpec) { root.NoteDefaultBudget(c, spec) }
+
+// Manage prepares a controller for [Reconfigure], after which any group may need a drain.
+func Manage(c *config) { root.Manage(c) }
+
+// Succeed lets a new controller go on with what a closed one has observed and not stored: the reports of the machines, the
+// deadlines of its keeper, and since when it has seen each orphan. No other controller may have used the store in between.
+// last may be nil.
+func Succeed(c *config, last *controller) { root.Succeed(c, last) }
+
+// Reconfigure gives a controller the shape and the groups of a configuration, with their tenants and policies, in one commit.
+// Both configurations need a Lineage and a call of [Manage], and their other fields must be equal. The controller needs a store.
+//
+// isUnchanged reports whether both have a group with the same settings, whose present tenant then serves on. Reconfigure
+// cancels no call of the backend, and does not ask the Guard. After an error, the old groups stay in force.
+func Reconfigure(ctx context.Context, c *controller, next config, isUnchanged func(group) bool) error {
+	return root.Reconfigure(c, ctx, next, isUnchanged)
+}
+
+// SetCount is Update for a count that only a keeper may set. It does nothing if the shape lacks the group.
+func SetCount(ctx context.Context, c *controller, count Count) error {
+	return root.Resize(c, ctx, count)
+}
+
+// Logger returns the logger of a controller, or the default one.
+func Logger(c *controller) *slog.Logger { return root.Logger(c) }
+
+// IsClosed reports whether Close has been called.
+func IsClosed(c *controller) bool { return root.IsClosed(c) }
+
+// Calls returns the calls of the backend that are running.
+func Calls(c *controller) []seam.Call { return root.Calls(c) }
+
+// Adoptable returns the forgotten machines of a Stateful group that Adopt can put back, the oldest first. A key occurs
+// once for each machine that has it. A machine that is newer than the store counts from the first list on, and any
+// other once it is an orphan. The result is empty unless orphans are destroyed.
+func Adoptable(c *controller, id group) []key { return root.Adoptable(c, id) }
+
+// Forgotten returns the listed machines that were not on record when the process started, and are no orphans yet. If
+// lists lag, one of them may just have been destroyed.
+func Forgotten(c *controller) []key { return root.Forgotten(c) }
+
+// AwaitsList reports whether no list of a provider of the group has succeeded yet, so that an old store cannot have shown.
+func AwaitsList(c *controller, id group) bool { return root.AwaitsList(c, id) }
+
+// Revision lets a keeper find out cheaply that it need not read the records again.
+func Revision(c *controller) seam.Revision { return root.Revision(c) }
+
+// IsOutdated reports whether the slot of a machine is to have another spec, whether or not its turn has come.
+func IsOutdated(c *controller, machine key) bool { return root.IsOutdated(c, machine) }
+
+// ReadMemos returns the memos of a store, and writes nothing. A run that has been torn down has none.
+func ReadMemos(ctx context.Context, store provisioning.Store) (Memos, error) {
+	return root.ReadMemos(ctx, store)
+}

@@ -1,0 +1,84 @@
+// This file names the optional interfaces of tenants. Each tenant asserts at compile time which of them it implements. Those
+// of backends are exported, in backend.go of the root package.
+
+package core
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/archive"
+	"github.com/swactor/provisioning/internal/membership"
+	"github.com/swactor/provisioning/internal/needs"
+	"github.com/swactor/provisioning/internal/seam"
+)
+
+// As returns the outermost layer of a tenant that is a T. A program may wrap a tenant in others that have the method Unwrap.
+// tenant may be nil.
+func As[T any](tenant provisioning.Tenant) (T, bool) { return seam.As[T](tenant) }
+
+// The controller itself asks for these.
+type (
+	Timed       = seam.Timed[provisioning.BootSpec]
+	AddressUser = seam.AddressUser
+)
+
+// Members is the tenant of a keeper of package members.
+type Members interface {
+	// Outline is safe for concurrent use, and the caller owns the result.
+	Outline(*controller) membership.Outline
+	// ShapeIsSettled says that the controller has the shape that goes with the keeper's groups. Without that call, a new
+	// keeper waits for some seconds before it begins a new program or run.
+	ShapeIsSettled()
+	// HasGivenSecrets reports whether a machine has been sent the present secrets. Its command gets them at each start.
+	HasGivenSecrets(key) bool
+	// HearForgotten takes a report that the backend has refused although it has the credential for a token. It ignores
+	// the report unless that is a forgotten machine of its group.
+	HearForgotten(token string, r *http.Request)
+	// UseArchivesOf says that another party stores the files of all programs, before the keeper gets them. Call it before
+	// the controller runs.
+	UseArchivesOf(archive.Source)
+	// HasBadSpec reports whether the group lacks machines because the provider does not accept its spec.
+	HasBadSpec(*controller) bool
+	// WorkOf returns a text that changes whenever the commands of the group have to start again. spec has its defaults.
+	WorkOf(spec provisioning.NodeGroupSpec) string
+	// Began is closed once the keeper has read the store, and can say how the group is doing.
+	Began() <-chan struct{}
+	// IsAtSize reports whether the shape has the count that the group is to have in the end.
+	IsAtSize(*controller) bool
+}
+
+// Discreet is the same tenant, for readers who must not see what a health check has printed. Concern is that of package members.
+type Discreet[Concern any] interface{ ConcernsWithoutOutput() []Concern }
+
+// Pools and scalers implement these. Each is small because a user's tenant may have only some of the methods, as the
+// documentation of package status describes. Stats is that of package pool.
+type (
+	// Counter has the figures of a pool.
+	Counter[Stats any] interface{ Stats() Stats }
+	// JobKeeper also knows the jobs of its machines.
+	JobKeeper[Stats any] interface {
+		Counter[Stats]
+		Jobs() map[key][]string
+	}
+	// ReserveKeeper stops spare machines.
+	ReserveKeeper interface{ Power() map[key]string }
+
+	// Scaler knows how many places for jobs a machine has.
+	Scaler interface{ Places() int }
+	// AgentNamer knows the names of its machines in a job system.
+	AgentNamer interface{ AgentName(key) string }
+	// AgentCloser has a job system that can keep new jobs from a machine.
+	AgentCloser interface{ IsClosed(key) bool }
+	// AgentWatcher knows for how long each agent has been offline.
+	AgentWatcher interface{ Offline() map[key]time.Duration }
+	// QueueWatcher knows whether its queue stands still.
+	QueueWatcher interface{ StandsStill() (is, needsProbe bool) }
+	// Releaser knows why it has given up the slot of a machine.
+	Releaser interface{ WhyReleased(key) string }
+	// Delayer knows what holds up its part of a teardown.
+	Delayer interface{ HeldUp() string }
+	// NeedsUser follows the needs of its group itself.
+	NeedsUser = needs.User
+)

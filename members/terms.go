@@ -1,0 +1,23 @@
+// This file asks the controller for what only a keeper gets; see package internal/core.
+
+package members
+
+import "github.com/swactor/provisioning/internal/core"
+
+func (k *Keeper) terms() (terms core.Terms) {
+	for id, t := range k.tenants { // the controller sorts the lists
+		terms.HoldsStrays = terms.HoldsStrays || t.Rules.HoldsStrayOrphans
+		switch {
+		case t.foreign:
+		case t.quorum != nil:
+			if t.Rules.HoldsEmptiedQuorum {
+				terms.HeldAtZero = append(terms.HeldAtZero, id)
+			}
+		case t.IsHead():
+			terms.Returning = append(terms.Returning, id)
+		case t.runsToEnd():
+			terms.NoFallback = append(terms.NoFallback, id)
+		}
+	}
+	return terms
+}
