@@ -37,6 +37,7 @@ type call struct {
 type blockedCall struct {
 	call
 	hanging  bool
+	ctx      context.Context // nil unless the call honors it
 	wake     *event
 	piece    bool // it runs in a Work, which waits for it
 	answer   answer
@@ -80,10 +81,15 @@ func (b *Backend) serve(ctx context.Context, c *call) answer {
 		b.mu.Lock()
 	}
 	result, blocked := b.play(c, o)
+	if blocked != nil && o.word == cancelable {
+		blocked.ctx = ctx
+	}
 	b.unlockAndReport()
 	if blocked != nil {
 		if blocked.piece {
 			b.idle <- struct{}{}
+		} else if blocked.ctx != nil {
+			defer context.AfterFunc(ctx, func() { b.cancelCall(blocked) })()
 		}
 		result = <-blocked.answered
 	}
@@ -119,7 +125,7 @@ func (b *Backend) play(c *call, o Outcome) (answer, *blockedCall) {
 		return b.conclude(c, Ambiguous()), nil
 	}
 	blocked := &blockedCall{call: *c, piece: b.working, answered: make(chan answer, 1)}
-	if o.word == slow || o.word == doneSlow {
+	if o.isSlow() {
 		blocked.wake = b.schedule(o.after, func() { b.unblock(blocked, OK()) })
 		blocked.wake.wakes = blocked
 	} else {
@@ -134,7 +140,30 @@ func (b *Backend) play(c *call, o Outcome) (answer, *blockedCall) {
 // unlocks it and then calls [Backend.resume].
 func (b *Backend) unblock(c *blockedCall, o Outcome) {
 	b.blocked = slices.DeleteFunc(b.blocked, func(other *blockedCall) bool { return other == c })
+	if c.ctx != nil && c.ctx.Err() != nil {
+		c.answer = answer{err: c.ctx.Err()}
+		b.canceled++
+		return
+	}
 	c.answer = b.conclude(&c.call, o)
+}
+
+// cancelCall ends a call whose context is done, unless it has its answer already.
+func (b *Backend) cancelCall(c *blockedCall) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if slices.Contains(b.blocked, c) {
+		c.wake.void()
+		b.unblock(c, Ambiguous())
+		c.answered <- c.answer
+	}
+}
+
+// Canceled returns the number of calls with the outcome [Cancelable] whose context has ended first.
+func (b *Backend) Canceled() int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.canceled
 }
 
 // resume makes an unblocked call return. If the call runs in a [Work], resume

@@ -48,6 +48,7 @@ const (
 	noJoin
 	throttled
 	invalidSpec
+	cancelable
 )
 
 // words describes every outcome.
@@ -72,6 +73,7 @@ var words = [...]struct {
 	doneHang:      {text: "done-hang"},
 	slow:          {text: "slow", timed: true},
 	doneSlow:      {text: "done-slow", timed: true},
+	cancelable:    {text: "cancelable", timed: true},
 	late:          {text: "late", timed: true},
 	panics:        {text: "panic"},
 	donePanics:    {text: "done-panic"},
@@ -137,6 +139,11 @@ func DoneHang() Outcome { return Outcome{word: doneHang} }
 // Slow has its effect and returns after d. It ignores its context.
 func Slow(d time.Duration) Outcome { return Outcome{word: slow, after: d} }
 
+// Cancelable is [Slow] for a call that honors its context, like a request that waits in the queue of a busy provider. If the
+// context ends first, the call has no effect and returns the context's error, and [Backend.Canceled] counts it. In a [Work],
+// where only the test decides when a call runs, it returns that error after d.
+func Cancelable(d time.Duration) Outcome { return Outcome{word: cancelable, after: d} }
+
 // DoneSlow has its effect at once and returns after d.
 func DoneSlow(d time.Duration) Outcome { return Outcome{word: doneSlow, after: d} }
 
@@ -199,8 +206,10 @@ func (o Outcome) Fits(kind provisioning.OperationKind) error {
 
 // blocks reports whether the call waits for the test or the clock.
 func (o Outcome) blocks() bool {
-	return o.word == hang || o.word == doneHang || o.word == slow || o.word == doneSlow
+	return o.word == hang || o.word == doneHang || o.isSlow()
 }
+
+func (o Outcome) isSlow() bool { return o.word == slow || o.word == doneSlow || o.word == cancelable }
 
 // effective reports whether a call that returns at once has its effect.
 func (o Outcome) effective() bool {
@@ -221,7 +230,7 @@ var ErrOutcome = errors.New("fakebackend: not an outcome")
 //
 //	ok ok-no-endpoint not-ready
 //	definite capacity quota invalid-spec retry-after=30s error ambiguous done-ambiguous done-error
-//	hang done-hang slow=40s done-slow=40s late=180s
+//	hang done-hang slow=40s done-slow=40s cancelable=40s late=180s
 //	panic done-panic lost dead vanish=5s spot-loss=1h refuse busy no-join throttled
 //
 // A duration needs a unit and must not be negative.

@@ -10,7 +10,8 @@ import (
 func TestParseOutcome(t *testing.T) {
 	all := []Outcome{OK(), OKNoEndpoint(), NotReady(), Rejected(), OutOfCapacity(), Quota(), RetryAfter(30 * time.Second), Error(), Ambiguous(),
 		DoneAmbiguous(), DoneError(), Hang(), DoneHang(), Slow(40 * time.Second), DoneSlow(time.Minute), Late(3 * time.Minute), Panic(),
-		DonePanic(), Lost(), Dead(), Vanish(5 * time.Second), SpotLoss(time.Hour), Refuse(), Busy(), NoJoin(), Throttled(), InvalidSpec()}
+		DonePanic(), Lost(), Dead(), Vanish(5 * time.Second), SpotLoss(time.Hour), Refuse(), Busy(), NoJoin(), Throttled(), InvalidSpec(),
+		Cancelable(time.Minute)}
 	require.Len(t, all, len(words), "every outcome is tried")
 	for i, want := range all {
 		require.Equal(t, word(i), want.word)
