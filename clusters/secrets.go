@@ -29,7 +29,8 @@ func (c *cluster) readSecrets(ctx context.Context, e *entry) (secrets, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, secretsTimeout)
 	defer cancel()
-	ids := slices.Sorted(maps.Keys(e.groups()))
+	groups := e.groups()
+	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(groups)), func(id provisioning.NodeGroupID) bool { return !groups[id].hasProgram() })
 	variables, errs := make([]map[string]string, len(ids)), make([]error, len(ids))
 	var reading sync.WaitGroup
 	for i, id := range ids {
@@ -45,14 +46,11 @@ func (c *cluster) readSecrets(ctx context.Context, e *entry) (secrets, error) {
 	return all, nil
 }
 
-// readSecretsOf turns a panic into an error, because the service could not recover from it on this goroutine.
 func (c *cluster) readSecretsOf(ctx context.Context, id provisioning.NodeGroupID) (variables map[string]string, err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("panic: %v", p)
-		}
-	}()
-	variables, err = c.manager.config.Secrets(ctx, c.name, id)
+	err = c.callHook("Secrets", func() (err error) {
+		variables, err = c.manager.config.Secrets(ctx, c.name, id)
+		return err
+	})
 	return maps.Clone(variables), err
 }
 

@@ -39,8 +39,8 @@ type Members interface {
 	// UseArchivesOf says that another party stores the files of all programs, before the keeper gets them. Call it before
 	// the controller runs.
 	UseArchivesOf(archive.Source)
-	// HasBadSpec reports whether the group lacks machines because the provider does not accept its spec.
-	HasBadSpec(*controller) bool
+	// RestsForBadSpec reports whether a gang has given its machines back because the provider does not accept its spec.
+	RestsForBadSpec() bool
 	// WorkOf returns a text that changes whenever the commands of the group have to start again. spec has its defaults.
 	WorkOf(spec provisioning.NodeGroupSpec) string
 	// Began is closed once the keeper has read the store, and can say how the group is doing.

@@ -1,0 +1,104 @@
+// This file calls the hooks of a Config.
+
+package clusters
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"runtime/debug"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/seam"
+	"github.com/swactor/provisioning/service"
+)
+
+// callHook turns a panic into an error (S5). Hooks also run on goroutines of the manager, where the service could not recover.
+func (c *cluster) callHook(name string, hook func() error) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("clusters: the hook %s has panicked: %v", name, p)
+			c.manager.log().Error("a hook has panicked", "cluster", c.name, "error", err, "stack", string(debug.Stack()))
+		}
+	}()
+	return hook()
+}
+
+// configure gets the settings that no Spec changes, unless the cluster has them. After an error, the next try asks again.
+func (c *cluster) configure() error {
+	if c.configured.Load() != nil {
+		return nil
+	}
+	m := c.manager
+	var logEvent func(provisioning.Event) // the hook may choose another logger
+	config := provisioning.ControllerConfig{Backend: m.config.Backend, Defaults: service.SafeGroup,
+		Logger: m.log().With("cluster", c.name), OnEvent: func(e provisioning.Event) { logEvent(e) }}
+	if m.lease != nil {
+		config.Context, config.Overlap = m.lease, leaseOverlap
+	}
+	if hook := m.config.Configure; hook != nil {
+		if err := c.callHook("Configure", func() error { hook(c.name, &config); return nil }); err != nil {
+			return err
+		}
+	}
+	switch {
+	case config.Backend == nil:
+		return fmt.Errorf("%w: clusters: the settings of a cluster lack a backend", provisioning.ErrInvalidConfig)
+	case config.Store != nil || len(config.Shape.Groups)+len(config.GroupRetry)+len(config.Tenants) > 0:
+		return fmt.Errorf("%w: clusters: the settings of a cluster must leave its shape, its store and its groups to the manager", provisioning.ErrInvalidConfig)
+	}
+	logEvent = provisioning.LogEvents(config.Logger)
+	config.Context = seam.WithCaller(cmp.Or(config.Context, context.Background()), seam.Caller{Cluster: c.name, Logger: config.Logger})
+	c.configured.Store(&config)
+	return nil
+}
+
+// settings is for a cluster that has been configured, as by wire.
+func (c *cluster) settings() provisioning.ControllerConfig { return *c.configured.Load() }
+
+// forCalls returns the context for a call of the backend that the manager makes itself.
+func (c *cluster) forCalls(ctx context.Context) context.Context {
+	return seam.WithCaller(ctx, seam.CallerOf(c.settings().Context))
+}
+
+// NameFromContext returns the name of the cluster for which a backend or a provider is called. So one provider of your own can
+// choose the account of each customer. If it cannot read the credentials, it returns [provisioning.NotStarted], and the call is retried.
+//
+// The result is "" for a call that is about the machines of several clusters, such as LeaseEnds.
+func NameFromContext(ctx context.Context) string { return seam.CallerOf(ctx).Cluster }
+
+// approve asks the Guard and Admit about a Spec that differs from the present one. After nil, the Spec has to be accepted.
+func (c *cluster) approve(ctx context.Context, t *trial) error {
+	isSame := t.entry.hasSpecOf(&c.entry)
+	if guard := c.settings().Guard; guard != nil && !isSame {
+		if err := c.callHook("Guard", func() error { return guard(t.plan.Machines) }); err != nil {
+			return fmt.Errorf("%w: %w", provisioning.ErrGuard, err)
+		}
+	}
+	m := c.manager
+	if m.config.Admit == nil || isSame && c.admitted.Load() != nil {
+		return nil
+	}
+	spec := t.entry.copySpec()
+	if err := m.admitting.take(ctx); err != nil {
+		return err
+	}
+	defer m.admitting.end()
+	if err := c.callHook("Admit", func() error { return m.config.Admit(ctx, c.name, spec, m.admittedBeside(c)) }); err != nil {
+		return fmt.Errorf("%w: %w", provisioning.ErrGuard, err)
+	}
+	c.admitted.Store(&spec)
+	return nil
+}
+
+func (m *Manager) admittedBeside(asking *cluster) map[string]Spec {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	others := make(map[string]Spec, len(m.clusters))
+	for name, c := range m.clusters {
+		if spec := c.admitted.Load(); spec != nil && c != asking {
+			others[name] = *spec
+		}
+	}
+	return others
+}

@@ -1,0 +1,49 @@
+// This file notices a program on a backend without phonehome, whose machines would be ready and billed, and never run it.
+//
+// A user's wrappers hide what kind a backend is, so that shows only once a machine is ready.
+
+package clusters
+
+import (
+	"slices"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core"
+	"github.com/swactor/provisioning/internal/lifecycle"
+	programs "github.com/swactor/provisioning/internal/program"
+	"github.com/swactor/provisioning/internal/sizing"
+)
+
+const needsPhonehome = "a program needs a backend of package phonehome, and the handler of the manager"
+
+func (s *snapshot) lacksPhonehome(id provisioning.NodeGroupID) bool {
+	driver := s.controller.Driver()
+	if s.entry.Stage != living || !s.entry.Spec.Groups[id].hasProgram() || driver.StatusOf(id).Ready == 0 {
+		return false
+	}
+	if memo, _, _ := programs.Read(s.controller, id); len(memo.Good) > 0 { // one has worked; the keeper replaces a damaged memo
+		return false
+	}
+	return !slices.ContainsFunc(driver.NodesOf(id), func(record provisioning.ManagedNode) bool { return s.manager.mayHear(&record) })
+}
+
+func (m *Manager) mayHear(record *provisioning.ManagedNode) bool {
+	return m.hasHandler.Load() && lifecycle.MayUsePhonehome(record)
+}
+
+// warnWithoutPhonehome logs one warning in the life of a controller.
+func (c *cluster) warnWithoutPhonehome(controller *provisioning.Controller) {
+	hasWarned := false
+	controller.OnEvent(func(e provisioning.Event) {
+		if e.Kind != provisioning.EventReady || hasWarned {
+			return
+		}
+		id, _, _ := sizing.SlotOf(e.Node)
+		route, isRouted := c.manager.routes.Load(controller.Driver().ShapeOf(id).RunID)
+		hasProgram := isRouted && route.(*wiring).entry.Spec.Groups[id].hasProgram()
+		record, has := controller.Driver().Node(e.Node)
+		if hasWarned = hasProgram && has && !c.manager.mayHear(&record); hasWarned {
+			core.Logger(controller).Warn(needsPhonehome, "group", id)
+		}
+	})
+}
