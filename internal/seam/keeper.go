@@ -45,6 +45,7 @@ type Wish struct {
 	Size      int
 	FromShape bool // Size is the count in the starting shape, or 0 if there is none
 	Dwindles  bool // its count is often between 0 and Size
+	MayPark   bool // an update may set its count to 0 in a pause, which the keeper undoes afterwards
 	// IsGuarded says that the Guard judges the size with the shape of the start, and none of the keeper's counts.
 	IsGuarded bool
 }
