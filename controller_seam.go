@@ -33,7 +33,7 @@ func init() {
 		IsOutdated: func(c *Controller, key ExternalKey) bool { return c.driver.isOutdated(key) },
 		ReadMemos:  memosInStore,
 
-		Adopt: adoptRequested, Heard: nodeHeard, Rebooted: nodeRebooted, TakeBack: requestTakenBack, Missed: nodeMissed,
+		Adopt: adoptRequested, Heard: nodeHeard, Rebooted: nodeRebooted, TakeBack: requestTakenBack, Missed: nodeMissed, Excused: nodeExcused,
 	}
 }
 

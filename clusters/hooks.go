@@ -48,7 +48,7 @@ func (c *cluster) configure() error {
 		return fmt.Errorf("%w: clusters: the settings of a cluster must leave its shape, its store and its groups to the manager", provisioning.ErrInvalidConfig)
 	}
 	logEvent = provisioning.LogEvents(config.Logger)
-	config.Context = seam.WithCaller(cmp.Or(config.Context, context.Background()), seam.Caller{Cluster: c.name, Logger: config.Logger})
+	config.Context = seam.WithCaller(cmp.Or(config.Context, context.Background()), seam.Caller{Cluster: c.name, Logger: config.Logger, Network: &c.manager.outage.network})
 	c.configured.Store(&config)
 	return nil
 }

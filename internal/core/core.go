@@ -33,7 +33,7 @@ var root = seam.Root.(seam.Functions[config, controller, provisioning.NodeGroupS
 	provisioning.ObservationKind, provisioning.Store, provisioning.Record, group])
 
 // These are kinds of observations, which observation.go of the root package describes.
-var Adopt, Heard, Rebooted, TakeBack, Missed = root.Adopt, root.Heard, root.Rebooted, root.TakeBack, root.Missed
+var Adopt, Heard, Rebooted, TakeBack, Missed, Excused = root.Adopt, root.Heard, root.Rebooted, root.TakeBack, root.Missed, root.Excused
 
 // AddKeeper has NewController bind the keeper of a group.
 func AddKeeper(c *config, id group, k Keeper) { root.AddKeeper(c, id, k) }

@@ -35,7 +35,7 @@ type Functions[Config, Controller, Spec, Fault, Key, Kind, Store, Record any, Gr
 	IsOutdated func(*Controller, Key) bool
 	ReadMemos  func(context.Context, Store) (Memos[Record], error)
 
-	Adopt, Heard, Rebooted, TakeBack, Missed Kind
+	Adopt, Heard, Rebooted, TakeBack, Missed, Excused Kind
 }
 
 // Revision changes whenever a record, a list of a provider, the shape or the pause may have changed.

@@ -50,7 +50,7 @@ func TestMessagesNameNothingOfGo(t *testing.T) {
 var notForOperators = []string{
 	// Only a mistake in a program leads to these: in its Config, in a hook, or in the order of its calls.
 	"executor.go ErrNoDeliver", "driver_replay.go bounds", "service/server.go listen",
-	"config.go wakeFor", "service/safe.go unsafeUpdate",
+	"config.go wakeFor", "service/safe.go unsafeUpdate", "clusters/outage.go enter",
 	"internal/sizing/tenant.go Check", "internal/reserve/keeper.go noStopper",
 	"contrib/ec2/access.go checkNetwork", "contrib/ec2/userdata.go addUserData", "contrib/gce/boot.go bootEntry",
 

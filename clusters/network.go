@@ -1,0 +1,68 @@
+// This file notes when each machine has last reported, and tells the controllers whose silence is excused.
+
+package clusters
+
+import (
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/swactor/provisioning/internal/outage"
+)
+
+// contactLife is how long a contact stays without a record, because a backend learns of a machine before its controller does.
+const contactLife = time.Hour
+
+// network implements seam.Network for all clusters. Its maps are keyed by tokens.
+type network struct {
+	mu       sync.Mutex
+	contacts map[string]contact
+	excused  map[string]bool
+}
+
+type contact struct {
+	at      time.Time // of the last report, or else when this process began to listen
+	isHeard bool
+}
+
+func (c contact) reports(now time.Time) bool { return c.isHeard && now.Sub(c.at) < outage.SilentAfter }
+
+func (n *network) Expect(token string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if _, has := n.contacts[token]; !has {
+		n.contacts[token] = contact{at: time.Now()}
+	}
+}
+
+func (n *network) Hear(token string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.contacts[token] = contact{at: time.Now(), isHeard: true}
+}
+
+func (n *network) Excuses(token string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	c, isExpected := n.contacts[token]
+	return n.excused[token] && isExpected && !c.reports(time.Now())
+}
+
+// contactOf returns false for a machine that no backend of package phonehome listens to.
+func (n *network) contactOf(token string) (c contact, isExpected bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	c, isExpected = n.contacts[token]
+	return c, isExpected
+}
+
+// setExcused takes a decision for each machine on record, and forgets the others in time.
+func (n *network) setExcused(excused map[string]bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.excused = excused
+	maps.DeleteFunc(n.contacts, func(token string, c contact) bool {
+		_, isOnRecord := excused[token]
+		return !isOnRecord && time.Since(c.at) > contactLife
+	})
+}
