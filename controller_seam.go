@@ -32,6 +32,8 @@ func init() {
 		Revision:   func(c *Controller) seam.Revision { return c.driver.revision() },
 		IsOutdated: func(c *Controller, key ExternalKey) bool { return c.driver.isOutdated(key) },
 		ReadMemos:  memosInStore,
+		Salvage:    salvage,
+		ListRun:    (*ControllerConfig).listRun,
 
 		Adopt: adoptRequested, Heard: nodeHeard, Rebooted: nodeRebooted, TakeBack: requestTakenBack, Missed: nodeMissed, Excused: nodeExcused,
 	}
@@ -94,6 +96,28 @@ func (c *ControllerConfig) addTerms(terms custodyTerms) {
 		Returning:   sortedSet(c.terms.Returning, terms.Returning...),
 		NoFallback:  sortedSet(c.terms.NoFallback, terms.NoFallback...),
 	}
+}
+
+func (c *ControllerConfig) listRun(ctx context.Context, run string) (all []seam.Listed[ExternalKey], err error) {
+	sources, _ := sourcesOf(c.Backend)
+	if len(sources) == 0 {
+		return nil, ErrNoLister
+	}
+	for _, source := range sources {
+		var found []Machine
+		if err := callWithin(ctx, DefaultInventoryInterval, func(ctx context.Context) (err error) {
+			found, err = source.list(ctx, RunID(run))
+			return err
+		}); err != nil {
+			return nil, err
+		}
+		for _, m := range found {
+			if m.Key.Run == RunID(run) {
+				all = append(all, seam.Listed[ExternalKey]{Key: m.Key, Dead: m.Dead})
+			}
+		}
+	}
+	return all, nil
 }
 
 func (c *Controller) secretsOf(group string) map[string]string {

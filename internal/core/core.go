@@ -26,6 +26,8 @@ type (
 	Terms   = seam.Terms[group]
 	Count   = seam.Resize[group]
 	Memos   = seam.Memos[provisioning.Record]
+	Remains = seam.Remains[group]
+	Listed  = seam.Listed[key]
 )
 
 // The root package cannot import a package that names its types, so this takes a type assertion.
@@ -95,6 +97,15 @@ func Revision(c *controller) seam.Revision { return root.Revision(c) }
 
 // IsOutdated reports whether the slot of a machine is to have another spec, whether or not its turn has come.
 func IsOutdated(c *controller, machine key) bool { return root.IsOutdated(c, machine) }
+
+// Salvage reads the records of a run, and skips the damaged ones.
+func Salvage(records []provisioning.Record) Remains { return root.Salvage(records) }
+
+// ListRun asks each provider of a configuration once for the machines with a key of the run. The error is theirs, or
+// [provisioning.ErrNoLister] if none has a list.
+func ListRun(ctx context.Context, c *config, run provisioning.RunID) ([]Listed, error) {
+	return root.ListRun(c, ctx, string(run))
+}
 
 // ReadMemos returns the memos of a store, and writes nothing. A run that has been torn down has none.
 func ReadMemos(ctx context.Context, store provisioning.Store) (Memos, error) {

@@ -34,6 +34,8 @@ type Functions[Config, Controller, Spec, Fault, Key, Kind, Store, Record any, Gr
 	Revision   func(*Controller) Revision
 	IsOutdated func(*Controller, Key) bool
 	ReadMemos  func(context.Context, Store) (Memos[Record], error)
+	Salvage    func([]Record) Remains[Group]
+	ListRun    func(*Config, context.Context, string) ([]Listed[Key], error)
 
 	Adopt, Heard, Rebooted, TakeBack, Missed, Excused Kind
 }
@@ -46,6 +48,18 @@ type Revision struct {
 
 // Memos is a controller, or the memos that were read from its store.
 type Memos[Record any] interface{ Memos(prefix string) []Record }
+
+// Remains is what the intact records of a damaged store say about its run.
+type Remains[Group ~string] struct {
+	Run      string  // or ""
+	Retained []Group // the groups with data
+}
+
+// Listed is a machine in the list of a provider.
+type Listed[Key any] struct {
+	Key  Key
+	Dead bool
+}
 
 // ArchivePrefix begins the keys of the memos that hold the files of programs. They are large, and nobody modifies them.
 // So a controller does not copy them, and stores them ahead of all other changes, in small commits.

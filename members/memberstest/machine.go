@@ -15,6 +15,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/forgotten"
 )
 
 const (
@@ -31,15 +32,18 @@ type machine struct {
 	disk     disk
 	endpoint provisioning.SSHEndpoint
 	hasBegun atomic.Bool // to run the script of members
+	hasData  atomic.Bool // it is a member of a quorum
 
 	// Provider.mu guards these.
 	cut   context.CancelFunc // nil while it is off
 	ended chan struct{}      // closed at the end of the last boot
 
 	// Only the present boot uses these.
-	boots   int
-	isArmed bool // a later boot starts the script of members
-	notes   notes
+	boots    int
+	isArmed  bool // a later boot starts the script of members
+	notes    notes
+	isLoaded bool // it has fetched the loop
+	badge    string
 }
 
 func newMachine(p *Provider, at fakebackend.Machine, spec provisioning.LogicalNodeSpec) *machine {
@@ -97,6 +101,7 @@ func (m *machine) boot(power context.Context) {
 	var script chan struct{} // closed at its end
 	for power.Err() == nil {
 		isDraining := wanted.Err() != nil
+		b.load()
 		order := b.report(isDraining)
 		switch {
 		case order == "stop":
@@ -127,7 +132,18 @@ func (m *machine) boot(power context.Context) {
 	if script != nil {
 		<-script
 	}
-	m.isArmed = m.isArmed || m.notes.hasData
+	m.isArmed = m.isArmed || m.hasData.Load()
+}
+
+// load fetches the loop of phonehome, of which it needs only the badge.
+func (b *boot) load() {
+	if b.isLoaded {
+		return
+	}
+	loop, _ := b.post("", "script=1", nil)
+	_, rest, _ := strings.Cut(loop, "\n"+forgotten.BadgeVariable+"=")
+	badge, _, _ := strings.Cut(rest, "\n")
+	b.badge, b.isLoaded = strings.Clone(badge), strings.HasSuffix(loop, "# end\n")
 }
 
 // tell sets a flag, and has it reported at once.
@@ -154,6 +170,7 @@ func (b *boot) report(isDraining bool) string {
 	for {
 		log := b.disk.readLog()
 		form := fmt.Sprintf("agent=%x&state=%s&boot=%d&every_boot=done&guarded=1&log=%d&log_cut=0&log_boot=%d", b.agent, state, min(b.boots, 2), len(log), b.logFrom)
+		form += when(b.badge != "", "&badge="+b.badge) + when(b.hasData.Load(), "&data=1")
 		answer, _ := b.post("", form+when(b.boots > 1, "&boot_id="+strconv.Itoa(b.boots)), nil)
 		order := strings.TrimSpace(answer)
 		if !strings.HasPrefix(order, "log") {

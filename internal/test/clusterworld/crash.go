@@ -44,6 +44,21 @@ func (d *Disk) revive(kill func()) {
 	}
 }
 
+// FailIn lets the disk fail once, after so many more steps. With kills, the process ends there. The result reports whether that
+// has happened, and calls the fault off if it has not.
+func (d *Disk) FailIn(steps int, kills bool) (hasFailed func() bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	at := d.steps + steps
+	d.failsAt, d.kills = at, kills
+	return func() bool {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.failsAt = 0
+		return d.steps >= at
+	}
+}
+
 // Commit implements [provisioning.Store].
 func (d *Disk) Commit(ctx context.Context, changes []provisioning.Record) error {
 	if !d.busy.TryLock() {
@@ -67,8 +82,8 @@ func (d *Disk) Commit(ctx context.Context, changes []provisioning.Record) error 
 	return errors.Join(err, errDisk)
 }
 
-// persist repeats a request as a customer would, and starts the service again if it was killed.
-func (w *World) persist(request func() error) error {
+// Persist repeats a request as a customer would, and starts the service again if it was killed.
+func (w *World) Persist(request func() error) error {
 	for {
 		if err := request(); w.Process.Err() != nil {
 			w.Start()
@@ -79,7 +94,7 @@ func (w *World) persist(request func() error) error {
 }
 
 func (w *World) persistentlyAwait(name string) error {
-	return w.persist(func() error { _, err := w.Await(name); return err })
+	return w.Persist(func() error { _, err := w.Await(name); return err })
 }
 
 // live creates, changes and deletes a cluster beside another. A request that has succeeded is never repeated.
@@ -96,7 +111,7 @@ func (w *World) live() {
 		{"a", clusters.Groups{"db": db, "app": Group(2, "app", Client), "g": Group(2, "rank", Gang)}, 8},
 		{"a", clusters.Groups{"db": Group(3, "db2", Quorum), "g": Group(3, "rank", Gang), "job": Group(2, "job", Task)}, 7},
 	} {
-		require.NoError(w.T, w.persist(func() error { return w.Put(step.name, step.groups) }))
+		require.NoError(w.T, w.Persist(func() error { return w.Put(step.name, step.groups) }))
 		require.NoError(w.T, w.persistentlyAwait(step.name))
 		require.Equal(w.T, step.machines, w.Cloud.LiveTotal())
 	}

@@ -76,9 +76,11 @@ func TestAReusedNameGetsNoForgottenMachine(t *testing.T) {
 				w.reach(database(3), "shop")
 				forgotten := w.billed("shop")
 				w.Restore(backup)
-				time.Sleep(time.Minute)
+				w.Cut(func(key provisioning.ExternalKey) bool { return forgotten[key] }) // or the name would be refused
+				time.Sleep(3 * time.Minute)
 
 				require.NoError(t, w.Put("shop", c.groups))
+				w.Cut(nil)
 				time.Sleep(c.after)
 				if c.deletes {
 					w.remove("shop")

@@ -1,0 +1,205 @@
+// This file gives a cluster the machines of an existing run (S7). It only decides whether that is allowed. The new controller
+// then finds machines that its records lack, and goes on as after any restore.
+
+package clusters
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core"
+	"github.com/swactor/provisioning/internal/forgotten"
+	"github.com/swactor/provisioning/internal/sizing"
+)
+
+// ErrNotAdoptable means that [Manager.Adopt] may not give a run to a name. The text of the error says why.
+var ErrNotAdoptable = errors.New("clusters: the run cannot be adopted")
+
+const (
+	// proofTimeout is the time in which each running machine reports: the longest interval of phonehome, and a slow request.
+	proofTimeout = 40 * time.Second
+	// takeoverTimeout is how long Adopt waits for the new controller to find the machines.
+	takeoverTimeout = time.Minute
+)
+
+// Adopt is [Manager.Apply] for a cluster that has machines, but is missing from the store, as when it is younger than a restored
+// backup. Take run from your own record of [Cluster.RunID], or from [Manager.Forgotten]. Adopt also takes the run of a plain
+// controller whose process has ended for good. If the cluster has that run already, it only applies the Spec, so it is safe to repeat.
+//
+// Each quorum takes its members back, with their disks and without a restart of their commands. The cluster is then paused, because
+// going on replaces the machines of all other groups, and runs its tasks again. To go on, call Resume:
+//
+//	err = manager.Adopt(ctx, "acme", run, spec)
+//	acme, err := manager.Get("acme")
+//	err = acme.Controller.Resume(ctx)
+//	acme, err = manager.Wait(ctx, "acme")
+//
+// Adopt waits up to a minute for that pause. If the provider takes longer to list the machines, or the manager does not run yet, the
+// pause comes later, and Wait reports it. A group that runs another Program than that of spec also needs members.ConfirmProgram.
+//
+// A RunID is no secret, so a machine of the run has to report to this manager's handler as proof. That keeps a staging service or
+// another shard from taking it. Adopt waits 40 seconds for the reports; if all machines are off, switch one on. A backend without
+// phonehome has no such proof, so there you have to make sure that no other service has the run.
+//
+// The errors are those of Apply, that of the provider's list, [provisioning.ErrNoLister], and [ErrNotAdoptable] if
+//
+//   - another cluster has the run, or the name has another run,
+//   - the provider lists no machine of the run, in which case the error also wraps [ErrNotFound],
+//   - no machine of the run reports, or
+//   - its machines were rented under another name. Not all can tell; see [ForgottenMachine].
+func (m *Manager) Adopt(ctx context.Context, name string, run provisioning.RunID, spec Spec) error {
+	if run == "" {
+		return fmt.Errorf("%w: clusters: the run to adopt is empty", provisioning.ErrInvalidConfig)
+	}
+	if err := m.inTurn(ctx, name, func(ctx context.Context, c *cluster) error { return c.adopt(ctx, run, spec) }); err != nil {
+		return err
+	}
+	began := time.Now()
+	_ = poll(ctx, func() bool { // the request is accepted, even if ctx ends
+		patience := takeoverTimeout
+		if !m.isRunning() {
+			patience = lookInterval // the goroutine of Run may be about to begin
+		}
+		return !m.isTakingOver(name) || time.Since(began) >= patience
+	})
+	return nil
+}
+
+func (c *cluster) adopt(ctx context.Context, run provisioning.RunID, spec Spec) error {
+	m, had := c.manager, c.entry.Run
+	switch err := c.whyNoChange(); {
+	case err != nil:
+		return err
+	case had == run:
+		return c.apply(ctx, spec)
+	case c.exists() && had != "":
+		return fmt.Errorf("%w: the cluster %q exists, and has the run %s", ErrNotAdoptable, c.name, had)
+	case m.hasRun(run):
+		return runInUse(run)
+	}
+	if err := c.prove(ctx, run, spec); err != nil {
+		return err
+	}
+	if _, isTaken := m.owners.LoadOrStore(run, c); isTaken {
+		return runInUse(run)
+	}
+	c.entry.Run = run
+	defer func() {
+		if s := c.shown.Load(); s == nil || s.entry.Run != run { // the Spec was refused
+			c.entry.Run = had
+			m.owners.Delete(run)
+		}
+	}()
+	return c.apply(ctx, spec)
+}
+
+func runInUse(run provisioning.RunID) error {
+	return fmt.Errorf("%w: another cluster has the run %s", ErrNotAdoptable, run)
+}
+
+func (m *Manager) hasRun(run provisioning.RunID) bool {
+	_, has := m.owners.Load(run)
+	return has
+}
+
+// prove returns nil if the machines of a run belong to this manager and this name, and the Spec keeps their data.
+func (c *cluster) prove(ctx context.Context, run provisioning.RunID, spec Spec) error {
+	var usesPhonehome atomic.Bool
+	listed, err := c.list(forgotten.WatchList(ctx, &usesPhonehome), run)
+	switch {
+	case err != nil:
+		return err
+	case len(listed) == 0:
+		return fmt.Errorf("%w: %w: the provider lists no machine of the run %.130q", ErrNotAdoptable, ErrNotFound, run)
+	case !usesPhonehome.Load() && !slices.ContainsFunc(slices.Collect(maps.Values(spec.Groups)), Group.hasProgram):
+		return c.manager.whyHeld(c.name)
+	}
+	heard, err := c.manager.awaitReports(ctx, listed)
+	if err != nil {
+		return err
+	}
+	if len(heard) == 0 {
+		return fmt.Errorf("%w: no machine of %s reports to this service as forgotten; another service may have them, or they are off", ErrNotAdoptable, run)
+	}
+	var withData []provisioning.NodeGroupID
+	for _, s := range heard {
+		if s.Cluster != "" && s.Cluster != c.name {
+			return fmt.Errorf("%w: the machines of %s were rented under another name than %q", ErrNotAdoptable, run, c.name)
+		}
+		if id, _, _ := sizing.SlotOf(listed[s.Token].Key.Node); s.HasData && !s.IsLeaving {
+			withData = append(withData, id)
+		}
+	}
+	if !slices.ContainsFunc(heard, func(s sighting) bool { return s.Cluster == c.name }) {
+		err = c.manager.whyHeld(c.name)
+	}
+	return errors.Join(err, spec.keepsData(withData))
+}
+
+// list returns the machines of a run by their tokens.
+func (c *cluster) list(ctx context.Context, run provisioning.RunID) (map[string]core.Listed, error) {
+	if err := c.configure(); err != nil {
+		return nil, err
+	}
+	all, err := core.ListRun(c.forCalls(ctx), new(c.settings()), run)
+	if err != nil {
+		return nil, fmt.Errorf("clusters: listing the machines of the run %.130q: %w", run, err)
+	}
+	listed := make(map[string]core.Listed)
+	for _, machine := range all {
+		listed[machine.Key.Token()] = machine
+	}
+	return listed, nil
+}
+
+// awaitReports gives all running machines the time to report, because only some of them may know their name or have data.
+func (m *Manager) awaitReports(ctx context.Context, listed map[string]core.Listed) (heard []sighting, err error) {
+	began := time.Now()
+	err = poll(ctx, func() bool {
+		heard = m.sightings.where(func(s sighting) bool { _, is := listed[s.Token]; return is })
+		awaited, listened := maps.Clone(listed), time.Since(began)
+		for _, s := range heard {
+			delete(awaited, s.Token)
+			listened = max(listened, time.Since(s.firstAt))
+		}
+		maps.DeleteFunc(awaited, func(_ string, machine core.Listed) bool { return machine.Dead })
+		return len(awaited) == 0 || listened >= proofTimeout
+	})
+	return heard, err
+}
+
+// isTakingOver reports whether a controller has yet to list its machines, or to put members back into their slots. A Resume
+// would come too early for the pause, or rent machines for those slots.
+func (m *Manager) isTakingOver(name string) bool {
+	s := m.snapshotOf(name)
+	if m.life.Err() != nil || s == nil || s.controller == nil {
+		return false
+	}
+	if status := s.controller.Status(); status.Observed < status.Generation {
+		return true
+	}
+	for id := range s.entry.Spec.Groups {
+		if core.AwaitsList(s.controller, id) || len(core.Adoptable(s.controller, id)) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// poll returns nil once a condition holds, or the cause of ctx.
+func poll(ctx context.Context, holds func() bool) error {
+	for !holds() {
+		select {
+		case <-time.After(lookInterval / 4):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}

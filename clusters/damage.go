@@ -1,0 +1,110 @@
+// This file lets a Spec repair a cluster whose records are damaged, so that nobody has to restore all customers for one.
+//
+// A damaged entry is replaced, and the records of the controller supply its run. If one of those is damaged, all of them are
+// discarded, and the controller finds its machines as after the loss of a store. Discarding only the record of one node would
+// not cause the pause in which a quorum takes that member back.
+
+package clusters
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core"
+	"github.com/swactor/provisioning/internal/sizing"
+	"github.com/swactor/provisioning/members"
+)
+
+// discardKey is a record without a checksum. It keeps the records of a controller unreadable until all of them are gone.
+const discardKey = runPrefix + "discarded"
+
+// remains returns what the intact records of the controller say.
+func (all records) remains() core.Remains {
+	var ofRun []provisioning.Record
+	for r := range all.Load(context.Background()) {
+		ofRun = append(ofRun, r)
+	}
+	return core.Salvage(ofRun)
+}
+
+// checkRepair says why a Spec cannot repair a cluster, or else whether the records of its controller have to go.
+func (c *cluster) checkRepair(ctx context.Context, spec Spec, all records) (discards bool, err error) {
+	if c.controller != nil { // it could read everything
+		return false, nil
+	}
+	billed, damage := provisioning.BilledInStore(ctx, all)
+	switch {
+	case errors.Is(damage, provisioning.ErrStoreVersion):
+		return false, damage
+	case c.entry.Run == "":
+		return false, fmt.Errorf("%w: no record of the cluster %q names its run; adopt that, or delete the cluster", provisioning.ErrStoreCorrupt, c.name)
+	case damage != nil:
+		listed, err := c.list(ctx, c.entry.Run) // without a list, the machines would leak
+		if err != nil {
+			return false, errors.Join(damage, err)
+		}
+		for _, machine := range listed {
+			billed = append(billed, provisioning.BilledSlot{Key: machine.Key})
+		}
+	}
+	if c.damage != nil {
+		err = c.checkAgainstMachines(spec, billed, all.remains())
+	}
+	return damage != nil, err
+}
+
+// checkAgainstMachines stands in for the comparison with the last Spec, which is lost (S3).
+func (c *cluster) checkAgainstMachines(spec Spec, billed []provisioning.BilledSlot, remains core.Remains) error {
+	hasData := make(map[provisioning.NodeGroupID]bool) // for each group with machines
+	for _, slot := range billed {
+		id, _, _ := sizing.SlotOf(slot.Key.Node)
+		hasData[id] = slices.Contains(remains.Retained, id)
+	}
+	for _, s := range c.manager.sightings.where(func(s sighting) bool { return s.Key.Run == c.entry.Run && s.HasData }) {
+		id, _, _ := sizing.SlotOf(s.Key.Node)
+		hasData[id] = true
+	}
+	var f faults
+	var withData []provisioning.NodeGroupID
+	for _, id := range slices.Sorted(maps.Keys(hasData)) {
+		if _, has := spec.Groups[id]; hasData[id] {
+			withData = append(withData, id)
+		} else {
+			f.check(!has, id, "name", "is missing, and the group has machines; to replace a damaged spec, include it, if only with a count of 0")
+		}
+	}
+	return errors.Join(append(f, spec.keepsData(withData))...)
+}
+
+// keepsData refuses a Spec that lacks a quorum for one of these groups.
+func (s Spec) keepsData(groups []provisioning.NodeGroupID) error {
+	var f faults
+	for _, id := range slices.Compact(slices.Sorted(slices.Values(groups))) {
+		f.check(s.Groups[id].Members.Membership != members.Quorum, id, "Members", "must be a quorum, because the machines of the group have data")
+	}
+	return errors.Join(f...)
+}
+
+// discardDamaged follows the commit of the entry, which is then the only record with the run.
+func (c *cluster) discardDamaged(ctx context.Context) error {
+	if !c.discards {
+		return nil
+	}
+	changes := []provisioning.Record{{Key: discardKey, Value: []byte{0}}}
+	for _, key := range slices.Sorted(maps.Keys(c.store.copy())) {
+		if strings.HasPrefix(key, runPrefix) && key != discardKey {
+			changes = append(changes, provisioning.Record{Key: key})
+		}
+	}
+	if err := c.store.commit(ctx, append(changes, provisioning.Record{Key: discardKey})...); err != nil {
+		return fmt.Errorf("%w: %w", provisioning.ErrStore, err)
+	}
+	c.discards = false
+	c.log().Warn("the damaged records of a cluster were discarded, so it goes on as after a restore")
+	return nil
+}

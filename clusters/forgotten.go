@@ -1,0 +1,182 @@
+// This file keeps track of the machines that report although no cluster knows them, as after a restore of the store.
+
+package clusters
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core"
+	"github.com/swactor/provisioning/internal/forgotten"
+)
+
+// reportLife is how long the report of a forgotten machine counts. It is four of the longest intervals of phonehome.
+const reportLife = 2 * time.Minute
+
+// ForgottenMachine is a machine that reports with a valid credential, but belongs to no cluster of the manager.
+type ForgottenMachine struct {
+	// Token is [provisioning.ExternalKey.Token]. At most providers, the name of the machine begins with its RunID and ends with this.
+	Token string
+	// Key has the RunID, and Cluster the name under which the machine was rented. A machine cannot forge them. Both are zero if it
+	// was rented by release ddca8b1e or by a plain controller, or was forgotten before it had booted.
+	Key     provisioning.ExternalKey
+	Cluster string
+	// HasData says that it calls itself a member of a quorum. A machine of release ddca8b1e never does.
+	HasData bool
+}
+
+// ForgottenError refuses to create a cluster, because members of a forgotten quorum report under its name. The customer would
+// get an empty database beside the real one. Pass the RunID to [Manager.Adopt] if the request is from the owner of that
+// database, or to [provisioning.Reclaim] to destroy it. The refusal ends two minutes after the last report.
+type ForgottenError struct {
+	Cluster string
+	RunID   provisioning.RunID
+}
+
+func (e *ForgottenError) Error() string {
+	return fmt.Sprintf("clusters: the store has forgotten a cluster %q whose machines have data; adopt or reclaim its run %s", e.Cluster, e.RunID)
+}
+
+// Forgotten returns the forgotten machines that have reported in the last two minutes, in the order of their clusters and keys. They
+// stay billed until you pass their run to [Manager.Adopt] or [provisioning.Reclaim].
+//
+// A new process needs one interval of phonehome to hear them, and it never hears a machine that is off. Machines of a run that the
+// manager has are left out, because their cluster deals with them.
+func (m *Manager) Forgotten() []ForgottenMachine {
+	var found []ForgottenMachine
+	known := sync.OnceValue(m.knownTokens)
+	for _, s := range m.sightings.recent() {
+		// A machine that was given back may report until its provider has switched it off.
+		isOnItsWayOut := m.isGivenUp(s) && s.lastAt.Sub(s.firstAt) < reportLife
+		isKnown := m.hasRun(s.Key.Run) || s.Cluster == "" && known()[s.Token]
+		if !isOnItsWayOut && !isKnown {
+			found = append(found, ForgottenMachine{Token: s.Token, Key: s.Key, Cluster: s.Cluster, HasData: s.HasData})
+		}
+	}
+	return found
+}
+
+func (m *Manager) isGivenUp(s sighting) bool { return s.IsLeaving || m.ended.has(s.Key.Run) }
+
+// knownTokens has the machines of all clusters. After a start, they may report before the backend knows them.
+func (m *Manager) knownTokens() map[string]bool {
+	m.mu.Lock()
+	all := slices.Collect(maps.Values(m.clusters))
+	m.mu.Unlock()
+	tokens := make(map[string]bool)
+	for _, c := range all {
+		for _, slot := range c.billed() {
+			tokens[slot.Key.Token()] = true
+		}
+	}
+	return tokens
+}
+
+// billed returns the machines that a cluster knows of, including those that it has only seen in a list. It needs no turn.
+func (c *cluster) billed() []provisioning.BilledSlot {
+	s := c.shown.Load()
+	if s == nil || s.controller == nil {
+		billed, _ := provisioning.BilledInStore(context.Background(), c.store.copy()) // Cluster.Err tells of damage
+		return billed
+	}
+	return appendMissing(s.controller.Billed(), core.Forgotten(s.controller)...)
+}
+
+func appendMissing(billed []provisioning.BilledSlot, keys ...provisioning.ExternalKey) []provisioning.BilledSlot {
+	for _, key := range keys {
+		if !slices.ContainsFunc(billed, func(slot provisioning.BilledSlot) bool { return slot.Key == key }) {
+			billed = append(billed, provisioning.BilledSlot{Key: key})
+		}
+	}
+	return billed
+}
+
+// whyHeld returns a [*ForgottenError] if a new run must not get a name.
+func (m *Manager) whyHeld(name string) error {
+	for _, s := range m.sightings.where(func(s sighting) bool { return s.Cluster == name && s.HasData }) {
+		if s.Cluster != "" && !m.isGivenUp(s) && !m.hasRun(s.Key.Run) {
+			return &ForgottenError{Cluster: name, RunID: s.Key.Run}
+		}
+	}
+	return nil
+}
+
+// watchForgotten runs as long as the manager.
+func (m *Manager) watchForgotten() {
+	var warned map[provisioning.RunID]bool
+	for {
+		select {
+		case <-m.life.Done():
+			return
+		case <-time.After(reportLife / 2):
+		}
+		warned = m.warnOfForgotten(warned)
+		if err := m.ended.sweep(m.life, m.sightings.recent()); err != nil && m.life.Err() == nil {
+			m.log().Warn("the last record of a forgotten cluster cannot be deleted from the store", "error", err)
+		}
+	}
+}
+
+// warnOfForgotten logs each run that is not among those of the last call, and returns the present ones.
+func (m *Manager) warnOfForgotten(last map[provisioning.RunID]bool) map[provisioning.RunID]bool {
+	present := make(map[provisioning.RunID]bool)
+	for _, f := range m.Forgotten() {
+		if run := f.Key.Run; !last[run] && !present[run] {
+			m.log().Warn("machines that the store has forgotten still report, and are billed; adopt or reclaim their run",
+				"cluster", f.Cluster, "run", run, "token", f.Token)
+		}
+		present[f.Key.Run] = true
+	}
+	return present
+}
+
+// sighting is the last report of a machine that the backend did not know.
+type sighting struct {
+	forgotten.Report
+	firstAt, lastAt time.Time
+}
+
+func (s sighting) isOver() bool { return time.Since(s.lastAt) >= reportLife }
+
+// sightings has at most one for each valid credential.
+type sightings struct {
+	mu      sync.Mutex
+	byToken map[string]sighting
+}
+
+// Hear implements [forgotten.Listener].
+func (all *sightings) Hear(r forgotten.Report) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	s, has := all.byToken[r.Token]
+	if !has || s.isOver() {
+		s.firstAt = time.Now()
+	}
+	s.Report, s.lastAt = r, time.Now()
+	all.byToken[r.Token] = s
+}
+
+func (all *sightings) recent() []sighting { return all.where(func(sighting) bool { return true }) }
+
+// where returns some of the recent sightings in order, and drops the old ones.
+func (all *sightings) where(matches func(sighting) bool) (found []sighting) {
+	all.mu.Lock()
+	for token, s := range all.byToken {
+		if s.isOver() {
+			delete(all.byToken, token)
+		} else if matches(s) {
+			found = append(found, s)
+		}
+	}
+	all.mu.Unlock()
+	slices.SortFunc(found, func(a, b sighting) int {
+		return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Key.Run, b.Key.Run), cmp.Compare(a.Key.Attempt, b.Key.Attempt), cmp.Compare(a.Token, b.Token))
+	})
+	return found
+}
