@@ -100,7 +100,7 @@ func (w *outageWatch) survey(now time.Time) (machines []watched, clusters []outa
 				}
 				token := n.Key.Token()
 				c, isExpected := w.network.contactOf(token)
-				m := watched{Machine: describeMachine(s.controller.Driver(), &g, &record, c, now),
+				m := watched{Machine: describeMachine(s.controller.Driver(), &g, &n, c, now),
 					token: token, controller: s.controller, contact: c, hasTimer: n.IsBooting() || n.Doubt.Accused}
 				if machines = append(machines, m); isExpected {
 					expected = append(expected, m.Machine)
@@ -112,8 +112,7 @@ func (w *outageWatch) survey(now time.Time) (machines []watched, clusters []outa
 	return machines, clusters
 }
 
-func describeMachine(driver *provisioning.ClusterDriver, g *Group, record *provisioning.ManagedNode, c contact, now time.Time) outage.Machine {
-	n := lifecycle.FromRecord(record)
+func describeMachine(driver *provisioning.ClusterDriver, g *Group, n *lifecycle.Node, c contact, now time.Time) outage.Machine {
 	lag := now.Sub(driver.Clock(now)) // the times of a record are in the driver's clock
 	m := outage.Machine{Key: n.Key, RentedAt: n.Create.At.Add(lag), Reports: c.reports(now),
 		HasData: n.HasData || g.Members.Membership == members.Quorum, Cost: g.costOfLoss()}
@@ -123,17 +122,21 @@ func describeMachine(driver *provisioning.ClusterDriver, g *Group, record *provi
 	case c.isHeard, n.IsReady():
 		m.HeardAt = c.at
 	}
-	if dueAt := cmp.Or(record.Retry.StageDeadline, toleratedUntil(n.Doubt)); !dueAt.IsZero() && !driver.Paused() {
+	if dueAt := toleratedUntil(n); !dueAt.IsZero() && !driver.Paused() {
 		m.DueAt = dueAt.Add(lag)
 	}
 	return m
 }
 
-func toleratedUntil(d lifecycle.Doubt) time.Time {
-	switch d.State {
-	case provisioning.NoLoss:
+// toleratedUntil returns the earliest time at which a controller gives up a silent node, or zero if it is not suspected.
+func toleratedUntil(n *lifecycle.Node) time.Time {
+	d := n.Doubt
+	switch {
+	case n.IsBooting():
+		return cmp.Or(n.Boot.TimesOutAt, n.Since)
+	case d.State == provisioning.NoLoss:
 		return time.Time{}
-	case provisioning.LossDoubtful:
+	case d.State == provisioning.LossDoubtful:
 		return d.Since.Add(max(d.Tolerance, doubtTime))
 	}
 	return d.Since.Add(d.Tolerance)

@@ -112,9 +112,9 @@ func TestOutageEndsNoWorkOfAnyKind(t *testing.T) {
 		minutes  int
 		restarts []int
 	}{
-		"longer than any limit of a group": {minutes: 130},
-		"a start hears nobody":             {minutes: 20, restarts: []int{0}},
-		"restarts":                         {minutes: 50, restarts: []int{1, 5, 15, 16, 49}},
+		"longer than a boot may take": {minutes: verify.Target(130, 35)},
+		"a start hears nobody":        {minutes: 15, restarts: []int{0}},
+		"restarts":                    {minutes: verify.Target(50, 20), restarts: []int{1, 5, 15, 16, 19}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			play(t, func(t *testing.T, w world) {
@@ -257,6 +257,31 @@ func TestOutageGraceDelaysRepairsOnlyWithoutEvidence(t *testing.T) {
 				} else {
 					require.Less(t, time.Since(beganAt), 14*time.Minute)
 				}
+			})
+		})
+	}
+}
+
+func TestOutageEndsByATrialInAnyKindOfGroup(t *testing.T) {
+	verify.Slow(t)
+	for name, groups := range map[string]clusters.Groups{
+		"tasks": {"job": clusterworld.Group(1, "work", clusterworld.Task)},
+		"gangs": {"ranks": clusterworld.Group(1, "work", clusterworld.Gang)},
+		"heads": {"db": clusterworld.Group(1, "work", clusterworld.Plain), "workers": clusterworld.Group(0, "work", clusterworld.Client)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, func(t *testing.T, w world) {
+				w.startWithGrace(15*time.Minute, 0)
+				names := numbered(3)
+				for _, name := range names {
+					require.NoError(t, w.Put(name, groups))
+				}
+				within(t, 5*time.Minute, "the start", func() bool { return w.countUp(nil, names...) == 3 })
+				frozen := w.freeze(names...)
+				first := within(t, 22*time.Minute, "the trial", func() bool { return w.countUp(frozen, names...) > 0 })
+				require.Greater(t, first, 14*time.Minute)
+				require.Equal(t, 1, w.countUp(frozen, names...))
+				within(t, 8*time.Minute, "the others", func() bool { return w.countUp(frozen, names...) == 3 })
 			})
 		})
 	}
