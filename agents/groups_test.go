@@ -198,3 +198,16 @@ func TestTheManualsServiceFinishesATeardown(t *testing.T) {
 		return scaleSlurm(ctx, service.Server{Addr: "127.0.0.1:0"}, backend, store, "v1")
 	})
 }
+
+func TestAScalerWritesToTheLoggerOfItsController(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1}, func(w *world) {
+		var log jobworld.Buffer
+		w.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		w.start()
+		require.NoError(w.t, w.Controller().Update(w.t.Context(), func(s *p.ClusterShape) {
+			s.Groups[0].Boot = p.BootSpec{StartSwactorCommand: "/usr/local/bin/start-agent"}
+		}))
+		w.run(time.Minute)
+		require.Contains(w.t, log.String(), "does not seem to run the scaler's shim")
+	})
+}

@@ -6,7 +6,6 @@ package agents
 import (
 	"encoding/json"
 	"fmt"
-	"log/slog"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/sizing"
@@ -26,7 +25,7 @@ func (t *term) recallHabits() {
 	for _, memo := range t.controller.Memos(habitsKey(t.config.Group)) {
 		var stored sizing.Habits
 		if err := json.Unmarshal(memo.Value, &stored); err != nil {
-			slog.Warn("the stored boot times of a group are damaged, so its scaler measures them again", "group", t.config.Group, "err", err)
+			t.log().Warn("the stored boot times of a group are damaged, so its scaler measures them again", "group", t.config.Group, "err", err)
 			stored = sizing.Habits{}
 		}
 		t.habits = habitsMemo{true, stored}

@@ -13,7 +13,6 @@ package agents
 import (
 	"encoding/json"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -119,7 +118,7 @@ func (m alarmMemo) alarmAt(waiting int) alarm {
 func (t *term) recallAlarm() {
 	for _, memo := range t.controller.Memos(alarmKey(t.config.Group)) {
 		if err := json.Unmarshal(memo.Value, &t.storedAlarm); err != nil {
-			slog.Warn("the stored warning about a queue is damaged, so its scaler watches the queue anew", "group", t.config.Group, "err", err)
+			t.log().Warn("the stored warning about a queue is damaged, so its scaler watches the queue anew", "group", t.config.Group, "err", err)
 			t.storedAlarm = alarmMemo{}
 		}
 	}

@@ -132,7 +132,7 @@ func (r *Router) lead(ctx context.Context, current *round) {
 			return state >= agents.Idle, state == agents.Idle && !survey.lacksLabel(agent, g.Labels)
 		}))
 	})
-	current.summary = r.warnings.note(current.unmatched, time.Now())
+	current.summary = r.warnings.note(ctx, current.unmatched, time.Now())
 }
 
 // awaitScalers waits until each group has a scaler, or none has joined for joinTimeout.

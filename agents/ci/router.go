@@ -18,7 +18,7 @@ type Config struct {
 	Server Server
 	// Groups are in the order in which they get jobs, so put the cheapest first.
 	Groups []Group
-	// Log gets a warning when jobs begin to wait for labels that fit no group. nil means slog.Default.
+	// Log gets a warning when jobs begin to wait for labels that fit no group. nil means the controller's Logger.
 	Log *slog.Logger
 }
 

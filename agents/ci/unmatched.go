@@ -4,6 +4,7 @@ package ci
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -11,6 +12,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/swactor/provisioning"
 )
 
 const (
@@ -31,12 +34,12 @@ type warnings struct {
 }
 
 // note takes the unmatched jobs of a survey, and returns their description for Stats.
-func (w *warnings) note(jobs []Job, now time.Time) string {
+func (w *warnings) note(ctx context.Context, jobs []Job, now time.Time) string {
 	counts := make(map[string]int)
 	for _, job := range jobs {
 		labels := textOf(job.Labels)
 		if counts[labels]++; counts[labels] == 1 && w.isNew(labels, now) {
-			cmp.Or(w.log, slog.Default()).Warn("a job fits no group, so no machine is rented for it", "job", job.ID, "labels", labels)
+			cmp.Or(w.log, provisioning.LoggerFromContext(ctx)).Warn("a job fits no group, so no machine is rented for it", "job", job.ID, "labels", labels)
 		}
 	}
 	var parts []string

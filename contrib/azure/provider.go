@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"log/slog"
 	"maps"
 	"net/http"
 	"slices"
@@ -306,7 +305,9 @@ func (p *Provider) ListMachines(ctx context.Context, run provisioning.RunID) ite
 		if len(machines) > 0 {
 			states, err = p.listStates(ctx)
 			if r := refusalIn(err); r != nil && r.status == http.StatusForbidden { // the first list still shows which VMs are gone
-				p.statesRefused.Do(func() { slog.Warn("azureprovisioning: the inventory cannot find stopped VMs", "err", err) })
+				p.statesRefused.Do(func() {
+					provisioning.LoggerFromContext(ctx).Warn("azureprovisioning: the inventory cannot find stopped VMs", "err", err)
+				})
 				err = nil
 			}
 		}

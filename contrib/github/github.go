@@ -53,7 +53,7 @@ type Config struct {
 	// Groups are those of the [ci.Router], in the order in which they get jobs. A runner has only the
 	// labels of its group, so list "self-hosted" too.
 	Groups []ci.Group
-	// Log gets a warning for jobs that fit no group. nil means slog.Default.
+	// Log gets a warning for jobs that fit no group. nil means the controller's Logger.
 	Log *slog.Logger
 	// Transport makes the requests. Set it to trust the certificate of an Enterprise Server. nil means
 	// http.DefaultTransport.

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -21,7 +22,7 @@ type Notifier interface {
 	// expected or has joined, so answer from memory what rarely changes.
 	//
 	// The result counts even if there is an error. The first error in a row is logged
-	// to [slog.Default]. [provisioning.ErrStillWorking] is not logged: it says that some
+	// to the Logger of each controller. [provisioning.ErrStillWorking] is not logged: it says that some
 	// ends are not read yet, and that the next call may have them.
 	LeaseEnds(context.Context, []Attempt) (map[provisioning.ProviderLeaseID]time.Time, error)
 }
@@ -48,10 +49,28 @@ func (b *Backend) watchNotices(notifier Notifier) {
 		reported, err = b.reportNotices(notifier, reported)
 		failed := err != nil && !errors.Is(err, provisioning.ErrStillWorking)
 		if failed && !failing && b.ctx.Err() == nil {
-			slog.Warn("sshboot: cannot find out when leases end", "error", err)
+			for _, log := range b.loggers() {
+				log.Warn("sshboot: cannot find out when leases end", "error", err)
+			}
 		}
 		failing = failed
 	}
+}
+
+// loggers returns the distinct loggers of the nodes, in the order of their runs.
+func (b *Backend) loggers() (all []*slog.Logger) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	byRun := make(map[provisioning.RunID]*slog.Logger)
+	for key, n := range b.nodes {
+		byRun[key.Run] = n.log
+	}
+	for _, run := range slices.Sorted(maps.Keys(byRun)) {
+		if !slices.Contains(all, byRun[run]) {
+			all = append(all, byRun[run])
+		}
+	}
+	return all
 }
 
 // reportNotices asks the provider once. It reports the ends that differ from the known

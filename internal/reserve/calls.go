@@ -80,14 +80,14 @@ func (t *Term) launch(key provisioning.ExternalKey, m *machine) {
 		if !t.store(ctx, provisioning.Record{Key: name, Value: announced.text()}) {
 			return
 		}
-		logBegin(key, announced.State)
+		t.logBegin(key, announced.State)
 		result, err := t.carryOut(ctx, key, announced)
 		if !t.store(ctx, provisioning.Record{Key: name, Value: result.text()}) {
 			return
 		}
 		_, ready := t.request(key)
 		if ready { // otherwise the controller's events say why it leaves
-			logEnd(key, announced.State, result.Since.Sub(announced.Since), err)
+			t.logEnd(key, announced.State, result.Since.Sub(announced.Since), err)
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()

@@ -103,10 +103,10 @@ func (t *Term) resume(memos []provisioning.Record, nodes []provisioning.ManagedN
 			t.trouble = trouble{err: err, until: time.Now().Add(errorMemory)}
 		}
 		if stored.State == Broken {
-			logGivenUp(n.Key, cmp.Or(err, errUnfinished))
+			t.logGivenUp(n.Key, cmp.Or(err, errUnfinished))
 		} else if stored.State != Running && (t.backend == nil || leaseIsOver(&n, now)) { // nobody could start it, or nobody should
 			stored.State = Broken
-			logGivenUp(n.Key, errUnwanted)
+			t.logGivenUp(n.Key, errUnwanted)
 		}
 		m := &machine{memo: stored, lease: n.Machine.Lease}
 		if t.machines[n.Key] = m; m.State == Starting {

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"log/slog"
 	"sync"
 	"time"
 
@@ -92,11 +91,11 @@ func (s *Links) keepDialing(ctx context.Context, l *link) {
 		connection, hangUp := context.WithCancel(ctx)
 		s.locked(func() { at, l.hangUp = l.address, hangUp })
 		err := s.connect(connection, l.machine.Key, at, func() {
-			slog.Debug("an SSH link is up", "node", l.machine.Key.Node, "address", at)
+			s.log().Debug("an SSH link is up", "node", l.machine.Key.Node, "address", at)
 			s.locked(func() { l.state, l.failure = up, nil })
 		})
 		hangUp()
-		slog.Debug("an SSH link is down", "node", l.machine.Key.Node, "error", err)
+		s.log().Debug("an SSH link is down", "node", l.machine.Key.Node, "error", err)
 		s.locked(func() {
 			if l.state == up { // that is no trouble unless the next dial fails
 				l.state, delay = unknown, tick

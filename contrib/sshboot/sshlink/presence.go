@@ -5,7 +5,6 @@ package sshlink
 import (
 	"cmp"
 	"context"
-	"log/slog"
 	"slices"
 	"time"
 
@@ -76,9 +75,9 @@ func (s *Links) updatePresence() {
 	switch isAbsent := s.presence.isAbsent; {
 	case isAbsent && !wasAbsent:
 		s.stopLoop()
-		slog.Info("this host has slept or is offline; its machines run on, and stay billed")
+		s.log().Info("this host has slept or is offline; its machines run on, and stay billed")
 	case wasAbsent && !isAbsent:
-		slog.Info("this host is online again")
+		s.log().Info("this host is online again")
 	}
 }
 

@@ -26,6 +26,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"net"
 	"net/netip"
@@ -61,6 +62,7 @@ type Links struct {
 	config  Config
 	connect connector
 	clock   sleepClock
+	logger  *slog.Logger // of the controller, or nil
 
 	mu        sync.Mutex
 	links     map[provisioning.ExternalKey]*link
@@ -80,9 +82,12 @@ func New(config Config) (*Links, error) {
 		return nil, fmt.Errorf("%w: sshlink: Addr: %w", provisioning.ErrInvalidConfig, err)
 	}
 	config.Providers, config.Bounded = maps.Clone(config.Providers), slices.Clone(config.Bounded)
-	return &Links{config: config, connect: tunnel{secret: config.Home.Secret, far: port, near: config.Addr}.serve,
-		clock: sleepClock{Clock: systemClock{}}, links: make(map[provisioning.ExternalKey]*link), stopLoop: func() {}}, nil
+	s := &Links{config: config, clock: sleepClock{Clock: systemClock{}}, links: make(map[provisioning.ExternalKey]*link), stopLoop: func() {}}
+	s.connect = tunnel{secret: config.Home.Secret, far: port, near: config.Addr, log: s.log}.serve
+	return s, nil
 }
+
+func (s *Links) log() *slog.Logger { return cmp.Or(s.logger, slog.Default()) }
 
 // forwardedPort returns the address on which a machine listens, as 127.0.0.1:PORT.
 func forwardedPort(home phonehome.Config) (string, error) {
@@ -102,7 +107,9 @@ func forwardedPort(home phonehome.Config) (string, error) {
 
 // Configure returns a copy of config whose Clock notices a sleep, and whose checks follow rule 6. For that, its Backend has to be a
 // [*phonehome.Backend], or a [provisioning.ByProvider] of those, so add other wrappers afterwards. Call it once, before Run.
+// The links log to the Logger of config.
 func (s *Links) Configure(config provisioning.ControllerConfig) provisioning.ControllerConfig {
+	s.logger = config.Logger
 	if config.Clock != nil {
 		s.clock.Clock = config.Clock
 	}

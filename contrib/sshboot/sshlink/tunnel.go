@@ -32,6 +32,7 @@ const (
 type tunnel struct {
 	secret    []byte
 	far, near string
+	log       func() *slog.Logger
 }
 
 // serve is a connector.
@@ -140,7 +141,7 @@ func (t tunnel) carry(ctx context.Context, far net.Conn) {
 	near, err := new(net.Dialer).DialContext(ctx, "tcp", t.near)
 	if err != nil {
 		if ctx.Err() == nil {
-			slog.Warn("an SSH link cannot reach the service on this host", "error", err)
+			t.log().Warn("an SSH link cannot reach the service on this host", "error", err)
 		}
 		return
 	}
