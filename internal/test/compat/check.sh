@@ -67,9 +67,9 @@ provisiond/cluster   3c5f824+8c8cad2+19ca36e9+85e4f813  check_provisiond Cluster
 provisiond/keys      3c5f824+8c8cad2+19ca36e9+85e4f813  check_provisiond Keys
 provisiond/tasks     3c5f824+8c8cad2+19ca36e9+85e4f813+8c218144  check_provisiond Tasks
 provisiond/defaults  3c5f824+8c8cad2+19ca36e9+85e4f813+8c218144  check_provisiond Defaults
-provisiond/sample    3c5f824+8c8cad2+19ca36e9+85e4f813+8c218144  check_sample
 provisiond/postgres  3c5f824+8c8cad2+19ca36e9  with_postgres check_provisiond Database
 provisiond/unit      19ca36e9                  check_unit
+samples/version-2    3c5f824+8c8cad2+19ca36e9+85e4f813+8c218144  check_sample Sample 8c218144
 manual/demos         19ca36e9                  check_demos
 manual/pool          3c5f824+8c8cad2+19ca36e9  check_copy FirstPool copy_first_pool
 manual/runners       3c5f824+8c8cad2+19ca36e9  check_copy LargeRunners copy_example runners
@@ -234,12 +234,17 @@ check_provisiond() {
 	run_test "$new" "Test$1" -old-provisiond "$cache/provisiond" -new-provisiond "$bin/provisiond" "${@:2}"
 }
 
-# check_sample starts the checkout on the kept state directory of the release. COMPAT_RECORD=1 records a missing one.
+# check_sample SUBJECT NAME starts the checkout on an archive of testdata/samples. With COMPAT_RECORD=1, the release
+# first records a missing one.
 check_sample() {
-	local sample
-	sample=$here/testdata/samples/$(listed_name).tar.gz
-	[ -e "$sample" ] || [ -z "${COMPAT_RECORD:-}" ] || check_provisiond RecordSample -sample "$sample"
-	check_provisiond Sample -sample "$sample"
+	local sample=$here/testdata/samples/$2.tar.gz
+	if [ ! -e "$sample" ] && [ -n "${COMPAT_RECORD:-}" ]; then
+		build_programs
+		cached "$cache/provisiond" build_provisiond "$released"
+		cd "$(mktemp -d "$work/files.XXXXXX")"
+		run_test "$old" "TestRecord$1" -old-provisiond "$cache/provisiond" -sample "$sample"
+	fi
+	check_provisiond "$1" -sample "$sample"
 }
 
 # kept_in_source GREP_ARGUMENT... fails unless grep finds in the checkout all that it finds in the release.
@@ -345,12 +350,14 @@ is_due() {
 		true
 	elif [ "$1" = tests ]; then # the accepted failures are those of one release
 		false
+	elif [ "${1%/*}" = samples ]; then # they are the same for each release
+		false
 	elif [ -n "${COMPAT_RELEASES:-}" ]; then
 		true
 	elif [ "$1" = outcomes ]; then # the stories take a minute for each release
 		[ "${COMPAT_OUTCOMES:-}" = all ] || { [ -z "${SHORT:-}" ] && is_among_last 2; }
 	else
-		[ -z "${SHORT:-}" ] || [ "$2" = "$commit" ]
+		[ -z "${SHORT:-}" ] || [ "$1" = api ]
 	fi
 }
 

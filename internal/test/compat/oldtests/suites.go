@@ -14,6 +14,17 @@ type suite struct {
 var fullSuites = []suite{
 	{dir: "."},
 	{dir: "members"},
+	{dir: "members/memberstest"},
+	{dir: "members/internal/gang"},
+	{dir: "members/internal/group"},
+	{dir: "members/internal/machine"},
+	{dir: "members/internal/quorum"},
+	{dir: "members/internal/task"},
+	{dir: "clusters"},
+	{dir: "internal/archive"},
+	{dir: "internal/outputs"},
+	{dir: "internal/pieces"},
+	{dir: "internal/shipping"},
 	{dir: "internal/test/sim/scenario"},
 	{dir: "internal/test/blackbox"},
 	{dir: "internal/test/blackbox/abuse"},
@@ -27,6 +38,7 @@ var fullSuites = []suite{
 	{dir: "internal/test/blackbox/timers"},
 	{dir: "internal/test/blackbox/together"},
 	{dir: "internal/test/blackbox/trouble"},
+	{dir: "internal/test/blackbox/wiring"},
 	{dir: "agents"},
 	{dir: "pool"},
 	{dir: "service"},
@@ -34,15 +46,18 @@ var fullSuites = []suite{
 	{dir: "phonehome"},
 	{dir: "phonehome/localmachine"},
 	{dir: "contrib/ec2"},
+	{dir: "contrib/sshboot/sshlink"},
 	{dir: "cmd/provisiond"},
 	{dir: "cmd/provisiond/internal/cli"},
 	{dir: "cmd/provisiond/internal/config"},
 	{dir: "cmd/provisiond/internal/fleet"},
+	{dir: "cmd/provisiond/internal/packing"},
 }
 
 // shortSuites are the part of fullSuites that CI can afford.
 var shortSuites = []suite{
 	{dir: "members", only: "Trace"},
+	{dir: "clusters"},
 	{dir: "internal/test/sim/scenario"},
 	{dir: "internal/test/blackbox"},
 }
