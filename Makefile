@@ -357,7 +357,7 @@ api: ## write the exported API to testdata/api
 	$(GO) test ./internal/test/api -update
 
 .PHONY: compat
-compat: ## compare with the releases (needs git history and PostgreSQL; ONLY=api)
+compat: ## compare with the releases (needs git history, PostgreSQL and etcd; ONLY=api)
 	@internal/test/compat/check.sh $(ONLY)
 
 .PHONY: compat-planted

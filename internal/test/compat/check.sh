@@ -12,70 +12,76 @@ checkout=$(cd "$here/../../.." && pwd)
 module=github.com/swactor/provisioning
 caches=${COMPAT_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/provisioning-compat}
 
-# Each check has a name, the directories of testdata/program that make its program, and a
-# command. The last directory is named after the first release that has what it checks.
+# Each check has a name, its directory in testdata/program, and a command. The directory is
+# named after the first release that has what it checks. See program_of for what is built.
 #
 # gce and azure have programs of their own. Those get the same versions of the large SDKs
 # and their dependencies as the modules do, so go takes them from its build cache.
 checks='
-api                  537c920                   check_api
-stores/format-1      537c920                   both_ways States
-stores/format-2      3c5f824                   both_ways Format2
-stores/format-3      3c5f824+8c8cad2+19ca36e9+85e4f813  both_ways Format3
-stores/format-4      3c5f824+8c8cad2+19ca36e9+85e4f813+8c218144  both_ways Format4
-stores/effects       3c5f824+8c8cad2+19ca36e9+85e4f813+8c218144  both_ways Effects
-stores/names         8c218144                  check_names
-stores/fields        85e4f813                  check_fields
-stores/pools         3c5f824                   both_ways Pools
-stores/nodes         3c5f824+8c8cad2           both_ways Nodes
-stores/reserve       3c5f824+8c8cad2+19ca36e9  both_ways Reserve
-stores/sized         3c5f824+8c8cad2+19ca36e9  both_ways Sized
-stores/postgres      3c5f824                   with_postgres both_ways Postgres
-stores/runners       3c5f824                   check_example runners Runners
-stores/queue         3c5f824+8c8cad2           check_example runners Queue
-stores/github        3c5f824+8c8cad2           check_example github GitHub
-agents/scaler        3c5f824+8c8cad2           both_ways Scaler
-agents/shim          3c5f824+8c8cad2           upgrade Shim
-agents/slurm         3c5f824+8c8cad2           both_ways Slurm
-agents/cloud         3c5f824+8c8cad2+19ca36e9  both_ways Cloud
-agents/memos         3c5f824+8c8cad2+19ca36e9  both_ways Memos
-agents/scripts       3c5f824+8c8cad2+19ca36e9  upgrade Scripts
-agents/command       3c5f824+8c8cad2+19ca36e9+85e4f813  upgrade System
-etcd                 537c920                   both_ways Etcd
-labels/providers     537c920                   upgrade Texts
-labels/phonehome     3c5f824                   upgrade Phonehome
-labels/wake          3c5f824+8c8cad2+19ca36e9  upgrade Wake
-labels/paths         19ca36e9                  check_paths
-labels/gce           8c8cad2/gce               both_ways GCE
-labels/azure         8c8cad2/azure             both_ways Azure
-labels/command       3c5f824+8c8cad2           both_ways Command
-routes/page          537c920                   upgrade Routes
-routes/actions       3c5f824                   upgrade Actions
-routes/jobs          3c5f824+8c8cad2           upgrade Jobs
-routes/reserve       3c5f824+8c8cad2+19ca36e9  upgrade ReserveRoutes
-metrics/listed       537c920                   check_metrics
-metrics/scraped      3c5f824                   upgrade Metrics
-metrics/scaler       3c5f824+8c8cad2           upgrade ScalerMetrics
-shapes/json          3c5f824                   upgrade Shapes
-shapes/yaml          3c5f824+8c8cad2           upgrade YAML
-flags/examples       537c920                   check_flags
-flags/command        8c8cad2                   check_account_flags
-provisiond/takeover  3c5f824+8c8cad2+19ca36e9  check_provisiond Takeover
-provisiond/commands  3c5f824+8c8cad2+19ca36e9  check_provisiond Commands
-provisiond/files     3c5f824+8c8cad2+19ca36e9  check_provisiond Files
-provisiond/cluster   3c5f824+8c8cad2+19ca36e9+85e4f813  check_provisiond Cluster
-provisiond/keys      3c5f824+8c8cad2+19ca36e9+85e4f813  check_provisiond Keys
-provisiond/tasks     3c5f824+8c8cad2+19ca36e9+85e4f813+8c218144  check_provisiond Tasks
-provisiond/defaults  3c5f824+8c8cad2+19ca36e9+85e4f813+8c218144  check_provisiond Defaults
-provisiond/postgres  3c5f824+8c8cad2+19ca36e9  with_postgres check_provisiond Database
-provisiond/unit      19ca36e9                  check_unit
-samples/version-2    3c5f824+8c8cad2+19ca36e9+85e4f813+8c218144  check_sample Sample 8c218144
-manual/demos         19ca36e9                  check_demos
-manual/pool          3c5f824+8c8cad2+19ca36e9  check_copy FirstPool copy_first_pool
-manual/runners       3c5f824+8c8cad2+19ca36e9  check_copy LargeRunners copy_example runners
-manual/scaler        3c5f824+8c8cad2+19ca36e9  in_both FirstScaler
-manual/cluster       3c5f824+8c8cad2+19ca36e9+85e4f813  in_both FirstCluster
-tests                8c218144                  check_tests
+api                  537c920        check_api
+stores/format-1      537c920        both_ways States
+stores/format-2      3c5f824        both_ways Format2
+stores/format-3      85e4f813       both_ways Format3
+stores/format-4      8c218144       both_ways Format4
+stores/effects       8c218144       both_ways Effects
+stores/names         8c218144       check_names
+stores/fields        85e4f813       check_fields
+stores/literals      ddca8b1e       check_literals
+stores/pools         3c5f824        both_ways Pools
+stores/nodes         8c8cad2        both_ways Nodes
+stores/reserve       19ca36e9       both_ways Reserve
+stores/sized         19ca36e9       both_ways Sized
+stores/postgres      3c5f824        with_postgres both_ways Postgres
+stores/runners       3c5f824        check_example runners Runners
+stores/queue         8c8cad2        check_example runners Queue
+stores/github        8c8cad2        check_example github GitHub
+stores/dbaas         ddca8b1e       check_example dbaas DBaaS
+agents/scaler        8c8cad2        both_ways Scaler
+agents/shim          8c8cad2        upgrade Shim
+agents/slurm         8c8cad2        both_ways Slurm
+agents/cloud         19ca36e9       both_ways Cloud
+agents/memos         19ca36e9       both_ways Memos
+agents/scripts       19ca36e9       upgrade Scripts
+agents/command       85e4f813       upgrade System
+etcd                 537c920        both_ways Etcd
+labels/providers     537c920        upgrade Texts
+labels/phonehome     3c5f824        upgrade Phonehome
+labels/wake          19ca36e9       upgrade Wake
+labels/paths         19ca36e9       check_paths
+labels/gce           8c8cad2/gce    both_ways GCE
+labels/azure         8c8cad2/azure  both_ways Azure
+labels/command       8c8cad2        both_ways Command
+routes/page          537c920        upgrade Routes
+routes/actions       3c5f824        upgrade Actions
+routes/jobs          8c8cad2        upgrade Jobs
+routes/reserve       19ca36e9       upgrade ReserveRoutes
+metrics/listed       537c920        check_metrics
+metrics/scraped      3c5f824        upgrade Metrics
+metrics/scaler       8c8cad2        upgrade ScalerMetrics
+shapes/json          3c5f824        upgrade Shapes
+shapes/yaml          8c8cad2        upgrade YAML
+flags/examples       537c920        check_flags
+flags/command        8c8cad2        check_account_flags
+provisiond/takeover  19ca36e9       check_provisiond Takeover
+provisiond/commands  19ca36e9       check_provisiond Commands
+provisiond/files     19ca36e9       check_provisiond Files
+provisiond/cluster   85e4f813       check_provisiond Cluster
+provisiond/keys      85e4f813       check_provisiond Keys
+provisiond/tasks     8c218144       check_provisiond Tasks
+provisiond/defaults  8c218144       check_provisiond Defaults
+provisiond/deploy    ddca8b1e       check_provisiond Deploy
+provisiond/digests   ddca8b1e       check_provisiond Digests
+provisiond/postgres  19ca36e9       with_postgres check_provisiond Database
+provisiond/unit      19ca36e9       check_unit
+samples/version-2    8c218144       check_sample Sample 8c218144.tar.gz
+samples/version-3    ddca8b1e       check_sample DeploySample ddca8b1e.tar.xz
+samples/clusters     ddca8b1e       check_sample ClustersSample ddca8b1e-clusters.tar.xz
+manual/demos         19ca36e9       check_demos
+manual/pool          19ca36e9       check_copy FirstPool copy_first_pool
+manual/runners       19ca36e9       check_copy LargeRunners copy_example runners
+manual/scaler        19ca36e9       in_both FirstScaler
+manual/cluster       85e4f813       in_both FirstCluster
+tests                8c218144       check_tests
 outcomes             3c5f824/outcomes+8c8cad2/outcomes  check_outcomes
 '
 
@@ -129,6 +135,21 @@ check_api() {
 		"$apidiff" -m -incompatible "$file" "$work/${file##*/}" 2>"$work/log" | importable "$dir" | unmoved || fail "$(cat "$work/log")"
 	done | tee "$work/broken"
 	[ ! -s "$work/broken" ] # apidiff exits with 0 whatever it finds
+}
+
+# program_of DIR prints the directories of a check's program, joined by "+". Most checks share one program, which has
+# the directories of all releases up to the current one. That of the first release is apart, because it imports etcd
+# and six providers.
+program_of() {
+	local dir dirs=()
+	if [[ $1 == 537c920 || $1 == */* ]]; then
+		echo "$1"
+		return
+	fi
+	while read -r dir; do
+		if [ -d "$here/testdata/program/$dir" ] && git -C "$checkout" merge-base --is-ancestor "$dir" "$commit"; then dirs+=("$dir"); fi
+	done < <(grep '^[^#]' "$here/releases" | tail -n +2)
+	(IFS=+ && echo "${dirs[*]}")
 }
 
 # program_files prints the files of the program of the current check.
@@ -234,10 +255,10 @@ check_provisiond() {
 	run_test "$new" "Test$1" -old-provisiond "$cache/provisiond" -new-provisiond "$bin/provisiond" "${@:2}"
 }
 
-# check_sample SUBJECT NAME starts the checkout on an archive of testdata/samples. With COMPAT_RECORD=1, the release
+# check_sample SUBJECT FILE starts the checkout on an archive of testdata/samples. With COMPAT_RECORD=1, the release
 # first records a missing one.
 check_sample() {
-	local sample=$here/testdata/samples/$2.tar.gz
+	local sample=$here/testdata/samples/$2
 	if [ ! -e "$sample" ] && [ -n "${COMPAT_RECORD:-}" ]; then
 		build_programs
 		cached "$cache/provisiond" build_provisiond "$released"
@@ -272,6 +293,30 @@ check_names() {
 	kept_in_source -o 'json:"[A-Za-z]+' journal.go observation.go event.go backend.go
 	kept_in_source -o '"(agents-|provisiond/)[a-z/-]+"' "${sources[@]}" agents cmd/provisiond/internal
 	kept_in_source -o 'codec\.[A-Za-z]+\(f, 1[0-9]{2}, [^)]+' store.go
+}
+
+# product_code TREE prints the Go and shell code of the library and of provisiond, without the lines that are comments.
+product_code() {
+	(cd "$1" && grep -rhvE '^\s*(#|//)' --include '*.go' --include '*.sh' --exclude '*_test.go' \
+		--exclude-dir '*test' --exclude-dir testdata --exclude-dir examples --exclude-dir tools --exclude-dir bin .)
+}
+
+# list_literals TREE prints the JSON names and the routes of a tree, and those words of testdata/names.txt that it has.
+list_literals() {
+	local name
+	product_code "$1" >"$work/code"
+	grep -oE 'json:"[A-Za-z]+|"(GET|POST) /[a-z./-]+"' "$work/code"
+	while read -r name; do
+		grep -m 1 -oP -- "\Q$name\E((?<!\w)|(?![\w-]))" "$work/code" || true # a longer name is another one
+	done <"$work/names"
+}
+
+# check_literals looks at the whole tree, so code may move between packages.
+check_literals() {
+	grep '^[^#]' "$here/testdata/names.txt" | tr ' ' '\n' >"$work/names"
+	list_literals "$released" | cat - "$work/names" >"$work/old"
+	list_literals "$checkout" >"$work/new"
+	kept "$work/old" "$work/new"
 }
 
 # list_metrics FILE prints each metric with its type, its unit and each of its labels.
@@ -384,6 +429,7 @@ for release in $releases; do
 		since=${program##*+}
 		first=$(git -C "$checkout" rev-parse "${since%/*}^{commit}")
 		is_due "$name" "$first" || continue
+		program=$(program_of "$program")
 		began=$SECONDS result=ok
 		set +e # in a condition, bash would ignore set -e throughout the check
 		(set -e; $command)

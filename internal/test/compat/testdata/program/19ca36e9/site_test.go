@@ -216,7 +216,7 @@ func (s *site) await(what string, holds func() bool) {
 		select {
 		case <-ended:
 			s.t.Fatalf("the service has exited with %d before %s", s.status, what)
-		case <-time.After(200 * time.Millisecond):
+		case <-time.After(min(200*time.Millisecond+time.Since(began)/5, time.Second)): // most looks start a process
 		}
 		if time.Since(began) > longPatience {
 			s.t.Fatal("gave up waiting until", what)

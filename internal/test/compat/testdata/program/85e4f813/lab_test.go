@@ -68,6 +68,7 @@ esac`,
 type lab struct {
 	*site
 	release, checkout string
+	run               p.RunID // of the machines that power switches
 	// steady has the slots that nothing may disturb. A step that changes one on purpose calls accept.
 	steady map[string]occupant
 }
@@ -79,7 +80,7 @@ type occupant struct {
 }
 
 func newLab(t *testing.T, file string) *lab {
-	l := &lab{site: newSite(t), release: *oldService, checkout: *newService, steady: map[string]occupant{}}
+	l := &lab{site: newSite(t), release: *oldService, checkout: *newService, run: "lab", steady: map[string]occupant{}}
 	for name, script := range labScripts {
 		l.write(name, fmt.Sprintf("#!/bin/sh\nLAB='%s'\n%s\n", l.dir, script))
 	}
@@ -158,7 +159,7 @@ func (l *lab) power(turn func(*localmachine.Provider, context.Context, p.FollowR
 		Script: func(p.CreateLeaseRequest) string { return "" }})
 	must(l.t, err)
 	var machines []p.FollowRequest
-	for m, err := range provider.ListMachines(l.t.Context(), "lab") {
+	for m, err := range provider.ListMachines(l.t.Context(), l.run) {
 		if must(l.t, err); slices.Contains(slots, string(m.Key.Node)) {
 			machines = append(machines, p.FollowRequest{Key: m.Key, Lease: m.Lease})
 		}

@@ -50,7 +50,8 @@ func (s *site) choices() (choices map[string]any) {
 	text.Multistream(false) // a checksum follows
 	must(s.t, json.NewDecoder(text).Decode(&choices))
 	delete(choices, "file")
-	for _, group := range choices["groups"].(map[string]any) {
+	groups, _ := choices["groups"].(map[string]any) // only those with user data
+	for _, group := range groups {
 		if data := group.(map[string]any); data["label"] != nil {
 			delete(data["texts"].(map[string]any), "")
 		}

@@ -5,6 +5,7 @@ package compat
 
 import (
 	"flag"
+	"fmt"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -47,10 +48,10 @@ var sampleRecords = map[string]string{
 	"memo/agents-still/stuck/": `"alarm":`, "memo/provisiond/old-secrets": `"db":`,
 }
 
-func (l *lab) expectSampleRecords() {
+func (l *lab) expectRecords(patterns map[string]string) {
 	records := l.records()
-	for key, pattern := range sampleRecords {
-		l.assert(regexp.MustCompile(pattern).Match(records[key]), "the record "+key+" has "+pattern)
+	for key, pattern := range patterns {
+		l.assert(regexp.MustCompile(pattern).Match(records[key]), fmt.Sprintf("the record %s has %s: %.500q", key, pattern, records[key]))
 	}
 }
 
@@ -78,9 +79,14 @@ func TestRecordSample(t *testing.T) {
 	l.end(0, "render-1") // only its disk knows that
 	time.Sleep(10 * time.Second)
 	l.power((*localmachine.Provider).SwitchOff, append([]string{"stuck-0"}, sampleSlots...)...)
-	l.expectSampleRecords()
+	l.expectRecords(sampleRecords)
+	l.saveSample("setup")
+}
+
+// saveSample packs the state of the lab, and some more of its files.
+func (l *lab) saveSample(more ...string) {
 	l.relocate(strings.NewReplacer(l.dir, "@dir", l.home, "@home", l.page, "@page"))
-	l.tar("-czf", *sample, "--exclude=socket", "provisiond.yaml", "provisiond.state", "starts", "secret", "setup")
+	l.tar(append([]string{"-caf", *sample, "--exclude=socket", "provisiond.yaml", "provisiond.state", "starts", "secret"}, more...)...)
 }
 
 // relocate rewrites the paths and addresses in the file and on the machines. The store stays as the release wrote it.
@@ -93,6 +99,8 @@ func (l *lab) relocate(r *strings.Replacer) {
 			switch entry.Name() {
 			case "log": // the service has offsets into it
 				return nil
+			case ".swactor-spare": // it only holds room, and its random bytes would be most of the archive
+				return os.WriteFile(path, make([]byte, len(read(l.t, path))), 0)
 			case "mark": // copies of a machine would end each other's processes
 				return os.Remove(path)
 			}
@@ -109,10 +117,14 @@ func (l *lab) tar(args ...string) {
 
 func openSample(t *testing.T) *lab {
 	l := newTaskLab(t, "")
-	l.tar("-xzf", *sample)
-	l.relocate(strings.NewReplacer("@dir", l.dir, "@home", l.home, "@page", l.page))
-	l.expectSampleRecords()
+	l.loadSample(sampleRecords)
 	return l
+}
+
+func (l *lab) loadSample(records map[string]string) {
+	l.tar("-xf", *sample)
+	l.relocate(strings.NewReplacer("@dir", l.dir, "@home", l.home, "@page", l.page))
+	l.expectRecords(records)
 }
 
 func TestSample(t *testing.T) {

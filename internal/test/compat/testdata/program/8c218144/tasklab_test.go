@@ -33,11 +33,16 @@ until [ -e "$LAB/finish/handover" ]; do sleep 1; done`,
 
 func newTaskLab(t *testing.T, file string) *lab {
 	l := newLab(t, file)
-	for name, script := range taskScripts {
-		l.write("bin/"+name, fmt.Sprintf("#!/bin/sh\nLAB='%s'\n%s\n", l.dir, script))
-	}
+	l.install(taskScripts)
 	l.write("setup", "#!/bin/sh\ntrue\n")
 	return l
+}
+
+// install puts scripts on the PATH.
+func (l *lab) install(scripts map[string]string) {
+	for name, script := range scripts {
+		l.write("bin/"+name, fmt.Sprintf("#!/bin/sh\nLAB='%s'\n%s\n", l.dir, script))
+	}
 }
 
 // end lets the commands of some slots exit.

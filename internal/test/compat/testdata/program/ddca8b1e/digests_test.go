@@ -1,0 +1,47 @@
+// This file checks that a file of version 3 keeps its meaning, and its programs their digests.
+
+package compat
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// pinnedDigests are in the stores and on the machines of ddca8b1e. With any other value, an upgrade restarts a command,
+// replaces a machine or runs a task again. Never change one to make the check pass.
+var pinnedDigests = map[string]string{
+	// The digest of the whole program, and that without its hooks.
+	"memo/members//programs/web/state": `"known":\["8ef160b343b84eb2","d6b9723c99274191"\]`,
+	"memo/members//programs/db/state":  `"known":\["26056e9c7fcf18ca","513b7477fb2eb562"\]`,
+	// The digest of a platform, which also says which specs work in $PHONEHOME.
+	"memo/members//programs/pinned/state": `"good":\{"44f30f6e041ead78":"dfaefe57ac8c8cee"\}`,
+	"memo/members/render/task":            `"version":"b9c9d94622ef6f9c-eede6fccdeab1c96"`,
+	"shape":                               `"AGENTS_FILES":"0643eb89f294bbbbaf53febb67e572fa4e102a90969606424bec6ef337716b02".*"SWACTOR_PROGRAM":"dfaefe57ac8c8cee"`,
+}
+
+func TestDigests(t *testing.T) {
+	fresh := func(program string) (*lab, fileMeaning) {
+		l := newLab(t, serviceFile(t, "version-3"))
+		for name := range strings.FieldsSeq("page lib/größe lib/debug.log .config .hidden") {
+			l.write("app/"+name, name)
+		}
+		var m fileMeaning
+		l.await("the store has the memos", func() bool { // meaning may end the service before it has written them
+			m = l.meaning(program)
+			records := l.records()
+			return !slices.ContainsFunc(slices.Collect(maps.Keys(pinnedDigests)), func(key string) bool { return records[key] == nil })
+		})
+		l.expectRecords(pinnedDigests)
+		return l, m
+	}
+	l, released := fresh(*oldService)
+	choices := l.choices()
+	l.meaning(*newService).expectAs(t, released)
+	same(t, "choices", choices, l.choices())
+
+	l, anew := fresh(*newService) // a start keeps the stored files, so only a new store shows how they are packed
+	anew.expectAs(t, released)
+	same(t, "the choices of a new store", choices, l.choices())
+}
