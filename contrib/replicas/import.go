@@ -30,6 +30,8 @@ func (copied) Commit(context.Context, []provisioning.Record) error { return nil 
 // again. id is the RunID in the store. Call Import before anybody submits a shape for the
 // run: afterwards it returns [provisioning.ErrInUse], also if the run was imported before.
 //
+// It refuses the store of a manager of package clusters, whose runs need that manager.
+//
 // If Import fails with another error, call it again. Until it succeeds, the run cannot be
 // started.
 func (r *Replica) Import(ctx context.Context, id provisioning.RunID, from provisioning.Store) error {
