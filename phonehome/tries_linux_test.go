@@ -392,13 +392,56 @@ func TestACheckThatHangsIsEndedWhole(t *testing.T) {
 	commands.Health = []string{"sh", "-c", `mkdir once || exit 0; echo stuck; (setsid sleep 1000 & echo $! >>$OUT/ids)
 		sleep 1000 | cat & echo $! $$ >>$OUT/ids; wait`}
 	inEachImage(t, func(t *testing.T, image setting, user string) {
-		m := newMember(t, image, user, "", commands)
+		m := newMember(t, image, user, wholeTry, commands)
 		m.begin(false)
 		m.await("health", "passed")
 		require.Len(t, strings.Fields(m.read("../out/ids")), 3)
 		m.do(trainerIsGone)
 		m.expect("")
 	})
+}
+
+// The check is a client that starts its daemon on demand, and gives up its own session too.
+func TestWithoutTheRuleADaemonOutlivesACheckThatHangs(t *testing.T) {
+	commands := shellCommand("echo start >>$OUT/life; exec sleep 1000")
+	commands.Health = []string{"sh", "-c", `mkdir once || exit 0
+		daemon() { setsid sleep 1000 & echo $! >>$OUT/daemons; }; daemon; (daemon)
+		timeout 1000 sleep 1000 & echo $! $$ >>$OUT/ids; (sleep 1000 & echo $! >>$OUT/ids); exec setsid sleep 1000`}
+	inEachImage(t, func(t *testing.T, image setting, user string) {
+		m := newMember(t, image, user, "", commands)
+		m.begin(false)
+		m.await("health", "passed")
+		require.Len(t, strings.Fields(m.read("../out/ids")+m.read("../out/daemons")), 5)
+		m.do(trainerIsGone)
+		m.do(`(for id in $(cat out/daemons); do grep '^State:.[^Z]' /proc/$id/status || exit; done)`)
+	})
+}
+
+// Node.js writes like this dd, and drops the rest when it exits. The relay stands still, as if it had not got the CPU yet.
+func TestABurstOfOutputNeedsNoReader(t *testing.T) {
+	needRoot(t)
+	t.Parallel()
+	const burst = `seq 150000 >rows; until read relay <.swactor-relay; do sleep 0.1; done
+		kill -STOP $relay; dd if=rows bs=1M oflag=nonblock status=none; kill -CONT $relay; exit 9`
+	image := setting{prepare: "true", logs: &Logs{Keep: everyMachine}} // with all tools of this computer
+	s := newServiceIn(t, image, script(burst))
+	s.until(s.gone)
+	require.True(t, strings.HasSuffix(s.output(image.logs), "\n149999\n150000\n"), "the last rows have arrived")
+}
+
+// This is the advice of docs/tasks.md for a larger burst, and for fsync.
+func TestACommandCanWriteToTheLogItself(t *testing.T) {
+	const burst = `seq 300000 >rows; echo start >>$OUT/life
+		dd if=rows bs=4M oflag=nonblock conv=fsync status=none >>"$PHONEHOME/log" 2>&1 && echo saved >>$OUT/life; exec sleep 1000`
+	needRoot(t)
+	t.Parallel()
+	image := setting{prepare: "true", logs: &Logs{Keep: everyMachine, Dir: t.TempDir()}}
+	m := newMember(t, image, "daemon", "", shellCommand(burst))
+	m.answer.Store("order=run")
+	m.expect("start\nsaved\n")
+	m.retire()
+	m.until(m.gone)
+	require.True(t, strings.Contains(m.output(image.logs), m.read("rows")), "all rows have arrived")
 }
 
 func TestOutputThatAFullDiskLosesIsMarked(t *testing.T) {
