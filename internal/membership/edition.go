@@ -1,14 +1,14 @@
 // This file turns the number of an edition into named rules.
 //
-// A program has to go on doing what it did, so a change of behaviour that is no correction becomes a rule of the next
-// edition. All other code asks for a rule, and never for the number. An edition is frozen once a release has it.
+// A program has to go on doing what it did, so the editions are frozen. There will be no further one: a change of behaviour
+// that is no correction becomes an option. All other code asks for a rule, and never for the number.
 
 package membership
 
 // NewestEdition is the highest edition that this release knows.
 const NewestEdition = 3
 
-// Rules are the behaviours that depend on the edition. Each is off in the editions 0 to 2. A new rule also needs a row
+// Rules are the behaviours that depend on the edition. Each is off in the editions 0 to 2. Each has a row
 // in the table "Versions of the file" of docs/reference.md. Switching one must replace no machine, and restart no command.
 type Rules struct {
 	// SetsOptions turns on the options of a group that a program of an earlier edition has to set one by one.

@@ -64,7 +64,7 @@ func TestAQuorumKeepsItsOldBootUntilItsImageChanges(t *testing.T) {
 		assert.Regexp(r.t, "(?s)which its program overrides.*RESTART", r.reload("version: 2", "version: 3", "A: b", "C: d"))
 		program := r.program()
 		assert.Equal(r.t, []string{"env", "-u", "A", "serve"}, program.Command)
-		assert.Contains(r.t, r.reload("version: 3", "version: 2"), "cannot go back")
+		assert.Regexp(r.t, "cannot go back.*put back the commands and the env", r.reload("version: 3", "version: 2"))
 		assert.Equal(r.t, program, r.program())
 		assert.NotContains(r.t, r.reload("C: d", "A: b"), "cannot go back")
 		assert.Equal(r.t, first, r.machines())
@@ -73,6 +73,7 @@ func TestAQuorumKeepsItsOldBootUntilItsImageChanges(t *testing.T) {
 		r.reload()
 		assert.True(r.t, isBare(r.boots()[0].Args))
 		assert.Equal(r.t, program, r.program(), "the end of the old boot restarts nothing")
+		assert.Regexp(r.t, "cannot go back.*copy the data to a new group", r.reload("version: 3", "version: 2"))
 	})
 }
 
