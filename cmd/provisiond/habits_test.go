@@ -1,0 +1,132 @@
+//go:build linux
+
+// These tests have ordinary programs that a well-meant guess would break, such as repeating a setup or following a link.
+
+package main
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// awaitLine returns the nth line of a file that the machines write.
+func (s *site) awaitLine(name string, n int) string {
+	s.t.Helper()
+	s.await(fmt.Sprintf("%s has %d lines", name, n), func() bool { return len(s.lines(name)) >= n })
+	return s.lines(name)[n-1]
+}
+
+// The setups of db and web name a script that uses the variable. Like git clone, mkdir fails the second time.
+func TestNoVariableAndNoUndoRepeatsASetup(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`
+  db:
+    count: 1
+    membership: quorum
+    files: app
+    env: {LOG_LEVEL: info}
+    setup: sh "$SWACTOR_FILES/ctl.sh" init
+    command: sh "$SWACTOR_FILES/ctl.sh" serve DIR/db
+    healthCommand: "true"
+  web: {count: 1, files: app, env: {LOG_LEVEL: info}, setup: mkdir src && chmod +x ctl.sh, command: sh ctl.sh serve DIR/web}
+  undone: {count: 1, setup: mkdir data, command: echo up >>DIR/undone; exec sleep 600}
+version: 3`)
+	s.putAll("app/ctl.sh", `case $1 in
+init) echo schema >table ;;
+serve) echo row >>table; echo "$LOG_LEVEL" $(cat table) >>"$2"; exec sleep 600 ;;
+esac`)
+	s.start()
+	s.run("wait")
+	first, typo := s.machines(), "touch "+s.path("tried")+" && no-such-tool && "
+	s.edit("LOG_LEVEL: info", "LOG_LEVEL: debug")
+	s.edit("mkdir data", typo+"mkdir data")
+	s.run("reload")
+	s.await("the new setup has run", func() bool { return s.has("tried") })
+	s.edit(typo, "")
+	s.run("reload")
+	assert.Equal(t, "debug schema row row", s.awaitLine("db", 2))
+	assert.Equal(t, "debug row row", s.awaitLine("web", 2))
+	s.awaitLine("undone", 2)
+	assert.Equal(t, first, s.machines())
+}
+
+func TestACheckFindsTheFilesThatTheSetupHasMoved(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`
+  web:
+    count: 1
+    files: app
+    setup: mkdir DIR/opt && mv bin/* DIR/opt
+    command: sh DIR/opt/server.sh
+    healthCommand: sh "$SWACTOR_FILES/bin/check.sh"
+version: 3`)
+	s.putAll("app/bin/check.sh", "exit 0", "app/bin/server.sh", "exec sleep 600")
+	s.start()
+	s.run("wait")
+	assert.True(t, s.has("opt/check.sh"))
+}
+
+// It would run on all members at once. The check changes with it, to show when a member has the new hooks.
+func TestAnEditedChangeCommandWaitsForANewList(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`
+  db:
+    count: 3
+    membership: quorum
+    command: exec sleep 600
+    healthCommand: echo check >>DIR/before-$SWACTOR_NODE
+    changeCommand: |
+      if cmp -s "$PHONEHOME/members" DIR/list-$SWACTOR_NODE; then echo same list >>DIR/before-$SWACTOR_NODE; fi
+      cp "$PHONEHOME/members" DIR/list-$SWACTOR_NODE
+version: 3`)
+	nodes := []string{"db-0", "db-1", "db-2"}
+	s.start()
+	s.run("wait")
+	for _, node := range nodes {
+		s.await(node+" has applied the whole list", func() bool {
+			return strings.Count(strings.Join(s.lines("list-"+node), " "), " up") == 3
+		})
+	}
+	s.edit("/before-", "/after-")
+	s.run("reload")
+	for _, node := range nodes {
+		s.awaitLine("after-"+node, 3)
+		assert.NotContains(t, s.lines("after-"+node), "same list", node)
+	}
+}
+
+// The sparse files are above the limit for outputs, so sending one would keep its machine.
+func TestOnlyWhatIsInsideTheOutputsLeavesAMachine(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`
+  cached:
+    task: {outputs: results}
+    secretFiles: {TOKEN: token}
+    command: mkdir cache; echo "$TOKEN" >cache/token; ln -s "$PWD/cache" "$SWACTOR_OUTPUTS"; echo weights >"$SWACTOR_OUTPUTS/model"
+  linked:
+    task: {outputs: results, maxOutputsGB: 1}
+    command: truncate -s 2G DIR/shared; ln -s DIR/shared "$SWACTOR_OUTPUTS/model"
+  silent:
+    task: {outputs: reports/data, maxOutputsGB: 1}
+    setup: mkdir data && truncate -s 2G data/corpus
+    command: test -s data/corpus
+version: 3`)
+	s.put("token", "a-secret")
+	s.exits(0, "run", "-until-done")
+	assert.Empty(t, s.machines())
+	var contents []string
+	require.NoError(t, fs.WalkDir(os.DirFS(s.dir), "results", func(name string, d fs.DirEntry, err error) error {
+		if err == nil && d.Type().IsRegular() {
+			contents = append(contents, s.lines(name)...)
+		}
+		return err
+	}))
+	assert.Contains(t, contents, "weights")
+	assert.NotContains(t, contents, "a-secret")
+}
