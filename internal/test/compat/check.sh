@@ -71,6 +71,8 @@ provisiond/tasks     8c218144       check_provisiond Tasks
 provisiond/defaults  8c218144       check_provisiond Defaults
 provisiond/deploy    ddca8b1e       check_provisiond Deploy
 provisiond/digests   ddca8b1e       check_provisiond Digests
+provisiond/surroundings  8c218144   check_provisiond Surroundings
+provisiond/back      8c218144       check_provisiond WayBack
 provisiond/postgres  19ca36e9       with_postgres check_provisiond Database
 provisiond/unit      19ca36e9       check_unit
 samples/version-2    8c218144       check_sample Sample 8c218144.tar.gz
@@ -391,6 +393,7 @@ is_among_last() { xargs -n 1 <<<"$releases" | tail -n "$1" | grep -qxF "$release
 # is_due NAME FIRST succeeds if this run makes a check against the current release. FIRST is the first release that has it.
 is_due() {
 	git -C "$checkout" merge-base --is-ancestor "$2" "$commit" || return
+	[ "$1" != provisiond/back ] || [ -z "${SHORT:-}" ] || return 1 # it waits for two deploys
 	if is_among_last 1; then
 		true
 	elif [ "$1" = tests ]; then # the accepted failures are those of one release
