@@ -308,8 +308,9 @@ list_literals() {
 	local name
 	product_code "$1" >"$work/code"
 	grep -oE 'json:"[A-Za-z]+|"(GET|POST) /[a-z./-]+"' "$work/code"
+	grep -Ff "$work/names" "$work/code" >"$work/lines"
 	while read -r name; do
-		grep -m 1 -oP -- "\Q$name\E((?<!\w)|(?![\w-]))" "$work/code" || true # a longer name is another one
+		grep -m 1 -oP -- "\Q$name\E((?<!\w)|(?![\w-]))" "$work/lines" || true # a longer name is another one
 	done <"$work/names"
 }
 
