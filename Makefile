@@ -56,7 +56,7 @@ SHELLCHECKED := .ci/run .ci/install $(wildcard phonehome/scripts/*.sh members/sc
 
 # What ONLY can choose. A suite is a target NAME-test, and a benchmark a target bench-NAME.
 SUITES     := providers guest agents queues cluster crash replicas pgstore fleet ssh
-BENCHMARKS := scale stack peers pace capacity pool replicas pgstore service startup programs clusters idle
+BENCHMARKS := scale stack peers pace capacity pool replicas pgstore service startup programs clusters shard idle
 # $(call chosen,NAMES) is ONLY, and stops make if that has a word that is not among NAMES.
 chosen = $(if $(filter-out $(1),$(ONLY)),$(error ONLY="$(ONLY)": choose from $(1)),$(ONLY))
 # $(call unless-skipped,MODULE,TEXT) is TEXT, or nothing if SKIP names the module.
@@ -222,6 +222,12 @@ pgstore-test:
 	$(call unless-skipped,pgstore,cd contrib/pgstore && $(GO) test -parallel 16 -timeout 20m $(SHORT) ./...)
 	cd internal/test/e2e/outage && $(GO) test -parallel 4 .
 
+# Take examples/dbaas through failovers and restores (needs etcd, postgresql and haproxy). make examples has the short form.
+.PHONY: dbaas-test
+dbaas-test:
+	@for program in etcd pg_ctlcluster /usr/sbin/haproxy; do command -v $$program >/dev/null || { echo "$$program is missing: run .ci/install"; exit 1; }; done
+	cd examples/dbaas && $(GO) test -count 1 -timeout 30m -run 'TestShards|TestAForgottenEtcd' . -verify
+
 # Test examples/localfleet, and the status page in a browser (needs chromium).
 .PHONY: fleet-test
 fleet-test:
@@ -329,6 +335,11 @@ bench-programs:
 .PHONY: bench-clusters
 bench-clusters:
 	$(GO) test ./clusters -run TestMeasureManyClusters -count 1 -v -timeout 0 -measure
+
+# Measure how many checked machines one core of a shard serves, with real TLS and PostgreSQL (needs what dbaas-test needs).
+.PHONY: bench-shard
+bench-shard:
+	cd examples/dbaas && $(GO) test -run '^$$' -bench Shard -timeout 20m . $(BENCHFLAGS)
 
 # Compare the CPU time of an idle hour with that of a release (needs git history).
 .PHONY: bench-idle

@@ -1,4 +1,4 @@
-// This file has the routes for the customers. A real service would also check who is asking.
+// This file has the routes for the customers and the operator. A real service would also check who is asking.
 
 package main
 
@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/clusters"
@@ -38,7 +39,7 @@ func summarize(c clusters.Cluster) Summary {
 	return s
 }
 
-// API answers each request with the Summary of its database. With ?wait, it first waits until that is as requested.
+// API answers each request for a database with its Summary. With ?wait, it first waits until that is as requested.
 func (s *Service) API() http.Handler {
 	mux := http.NewServeMux()
 	handle := func(pattern string, act func(r *http.Request, name string) error) {
@@ -64,6 +65,13 @@ func (s *Service) API() http.Handler {
 		return s.Backup(r.Context(), name, r.PathValue("id"))
 	})
 	handle("DELETE /databases/{name}", func(r *http.Request, name string) error { return s.Delete(r.Context(), name) })
+	mux.HandleFunc("GET /healthz", func(http.ResponseWriter, *http.Request) {})
+	mux.HandleFunc("POST /deploy", func(w http.ResponseWriter, r *http.Request) {
+		isSkipped := func(name string) bool { return slices.Contains(r.URL.Query()["skip"], name) }
+		if err := s.Deploy(r.Context(), scripts, slices.DeleteFunc(s.Names(), isSkipped)); err != nil {
+			http.Error(w, err.Error(), statusOf(err))
+		}
+	})
 	return http.MaxBytesHandler(mux, 4<<10)
 }
 

@@ -1,13 +1,10 @@
 package main
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -16,72 +13,34 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func freeAddress() string {
-	l := must(net.Listen("tcp", "127.0.0.1:0"))
-	defer l.Close()
-	return l.Addr().String()
-}
-
 // The service is killed just after it has accepted each request, and a client writes in between.
 func TestRealEtcdThroughKills(t *testing.T) {
 	t.Parallel()
-	if _, err := exec.LookPath("etcd"); err != nil {
-		t.Skip("it needs etcd and etcdctl")
-	}
-	dir, api, home := t.TempDir(), freeAddress(), freeAddress()
-	var service *exec.Cmd
-	start := func() {
-		service = exec.Command(os.Args[0], "-state", dir, "-listen", api, "-home", home)
-		service.Env, service.Stderr = append(os.Environ(), asService+"=1"), t.Output()
-		require.NoError(t, service.Start())
-		require.Eventually(t, func() bool { r, err := http.Get("http://" + api); return err == nil && r.Body.Close() == nil }, time.Minute, 100*time.Millisecond)
-	}
-	kill := func() {
-		require.NoError(t, service.Process.Kill())
-		require.ErrorContains(t, service.Wait(), "killed")
-	}
-	ask := func(method, path, body string, want int) (s Summary) {
-		r := must((&http.Client{Timeout: 8 * time.Minute}).Do(must(http.NewRequest(method, "http://"+api+"/databases/"+path, strings.NewReader(body)))))
-		defer r.Body.Close()
-		text := must(io.ReadAll(r.Body))
-		if require.Equal(t, want, r.StatusCode, "%s", text); want == http.StatusOK {
-			require.NoError(t, json.Unmarshal(text, &s))
-		}
-		return s
-	}
-	etcdctl := func(endpoint string, args ...string) (text string) {
-		require.Eventually(t, func() bool {
-			out, err := exec.Command("etcdctl", append([]string{"--endpoints", endpoint}, args...)...).Output()
-			text = string(out)
-			return err == nil
-		}, time.Minute, time.Second)
-		return text
-	}
+	site := newSite(t)
+	service, api, dir := site.startService(8080, 8443), site.customer(""), site.state
 	writes := 0
 	change := func(path, body string) Summary {
-		ask("PUT", path, body, http.StatusOK)
+		api.ask("PUT", path, body, http.StatusOK)
 		time.Sleep(time.Duration(writes) * time.Second)
-		kill()
-		start()
-		s := ask("GET", "acme?wait", "", http.StatusOK)
+		service.kill()
+		service.start()
+		s := api.ask("GET", "acme?wait", "", http.StatusOK)
 		writes++
-		etcdctl(s.Endpoints[0], "put", fmt.Sprint("key", writes), "written")
+		etcdctl(t, s.Endpoints[0], "put", fmt.Sprint("key", writes), "written")
 		for _, endpoint := range s.Endpoints {
-			require.Equal(t, writes, strings.Count(etcdctl(endpoint, "get", "--prefix", "key"), "written"))
+			require.Equal(t, writes, strings.Count(etcdctl(t, endpoint, "get", "--prefix", "key"), "written"))
 		}
 		return s
 	}
 
-	start()
-	defer kill()
 	defer func() {
-		ask("DELETE", "acme", "", http.StatusOK)
-		kill()
-		start()
-		ask("GET", "acme?wait", "", http.StatusNotFound)
+		api.ask("DELETE", "acme", "", http.StatusOK)
+		service.kill()
+		service.start()
+		api.ask("GET", "acme?wait", "", http.StatusNotFound)
 		require.Empty(t, must(filepath.Glob(dir+"/machines/*-etcd-*")))
 	}()
-	ask("PUT", "acme", `{"size": 1}`, http.StatusBadRequest)
+	api.ask("PUT", "acme", `{"size": 1}`, http.StatusBadRequest)
 	founders := change("acme", `{"size": 3}`).Endpoints
 	require.Equal(t, founders, change("acme", `{"size": 3, "quotaMB": 1024}`).Endpoints)
 	grown := change("acme", `{"size": 4, "quotaMB": 1024}`).Endpoints
