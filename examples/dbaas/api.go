@@ -64,7 +64,9 @@ func (s *Service) API() http.Handler {
 	handle("PUT /databases/{name}/backups/{id}", func(r *http.Request, name string) error {
 		return s.Backup(r.Context(), name, r.PathValue("id"))
 	})
-	handle("DELETE /databases/{name}", func(r *http.Request, name string) error { return s.Delete(r.Context(), name) })
+	handle("DELETE /databases/{name}", func(r *http.Request, name string) error { return s.DeleteDatabase(r.Context(), name) })
+
+	handle("POST /restore/{name}", func(r *http.Request, name string) error { return s.Restore(r.Context(), name) })
 	mux.HandleFunc("GET /healthz", func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc("POST /deploy", func(w http.ResponseWriter, r *http.Request) {
 		isSkipped := func(name string) bool { return slices.Contains(r.URL.Query()["skip"], name) }
@@ -93,6 +95,8 @@ func (s *Service) answer(w http.ResponseWriter, r *http.Request) {
 
 func statusOf(err error) int {
 	switch {
+	case errors.As(err, new(*clusters.ForgottenError)), errors.Is(err, clusters.ErrNotAdoptable):
+		return http.StatusConflict
 	case errors.Is(err, clusters.ErrNotFound):
 		return http.StatusNotFound
 	case errors.Is(err, provisioning.ErrTeardown), errors.Is(err, clusters.ErrNeedsPerson):

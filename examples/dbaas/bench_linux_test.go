@@ -124,7 +124,7 @@ func createDatabases(b *testing.B, machines *memberstest.Provider, home phonehom
 	defer stop()
 	require.NoError(b, pgstore.Migrate(ctx, config.Pool))
 	store, backend, ended := must(pgstore.Open(ctx, config)), must(phonehome.New(machines, home)), make(chan error, 1)
-	s := &Service{Manager: must(clusters.Open(ctx, clusters.Config{Backend: backend, Store: store}))}
+	s := &Service{Manager: must(clusters.Open(ctx, clusters.Config{Backend: backend, Store: store})), RecordDir: b.TempDir()}
 	machines.Connect(s.Handler(backend))
 	go func() { ended <- s.Run(ctx) }()
 	pace := time.Tick(10 * time.Second / time.Duration(*databaseCount)) // so that the reports do not all come at once

@@ -21,6 +21,7 @@ import (
 // server has what a process can prepare before it owns the store.
 type server struct {
 	flags
+	shard string // its name, or ""
 	home  phonehome.Config
 	tls   *tls.Config
 	cloud phonehome.Provider
@@ -51,7 +52,7 @@ func (s *server) serve(ctx context.Context, store provisioning.Store) error {
 	if err != nil {
 		return err
 	}
-	databases := &Service{Manager: manager, BackupDir: filepath.Join(s.dir, "backups")}
+	databases := &Service{Manager: manager, BackupDir: filepath.Join(s.dir, "backups"), RecordDir: filepath.Join(s.dir, "records", s.shard)}
 
 	listener, err := net.Listen("tcp", s.homeAddress)
 	if err != nil {

@@ -42,6 +42,7 @@ func runShard(ctx context.Context, f flags) error {
 	if err != nil {
 		return err
 	}
+	s.shard = match[1]
 	if err := s.writeBalancerCertificate(); err != nil {
 		return err
 	}
