@@ -33,7 +33,7 @@ import (
 	"github.com/swactor/provisioning/phonehome"
 )
 
-var databaseCount = flag.Int("databases", 200, "how many databases of three machines the benchmark runs")
+var databaseCount = flag.Int("databases", 30, "how many databases of three machines the benchmark runs")
 
 // asShard makes the benchmark run the shard. Its value is the name of a file with a handover.
 const asShard = "DBAAS_BENCHMARK_RUNS_SHARD"
