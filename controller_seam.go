@@ -35,6 +35,9 @@ func init() {
 		Salvage:    salvage,
 		ListRun:    (*ControllerConfig).listRun,
 
+		AwaitsFollows: func(c *Controller) bool { return c.follows.queued.Load() > 0 },
+		LacksLimiter:  (*Controller).lacksLimiter,
+
 		Adopt: adoptRequested, Heard: nodeHeard, Rebooted: nodeRebooted, TakeBack: requestTakenBack, Missed: nodeMissed, Excused: nodeExcused,
 	}
 }
@@ -158,6 +161,12 @@ func (c *Controller) runningCalls() (all []seam.Call) {
 		})
 	}
 	return all
+}
+
+func (c *Controller) lacksLimiter() bool {
+	c.driver.world.Lock()
+	defer c.driver.world.Unlock()
+	return slices.ContainsFunc(c.driver.paces(), func(p Pace) bool { return !isLimited(c.backend, p.Provider) })
 }
 
 func (d *ClusterDriver) isOutdated(key ExternalKey) bool {

@@ -206,7 +206,6 @@ func (s *Service) start(name string, shape provisioning.ClusterShape) error {
 		Defaults: service.SafeGroup,
 		Backend:  s.backend,
 		Store:    s.config.Stores.Store(name),
-		Retry:    provisioning.RetryPolicy{OperationTimeout: 10 * time.Minute}, // includes the wait for the limiter
 		OnEvent:  provisioning.LogEvents(logger),
 	}))
 	if err != nil {

@@ -92,6 +92,13 @@ func Forgotten(c *controller) []key { return root.Forgotten(c) }
 // AwaitsList reports whether no list of a provider of the group has succeeded yet, so that an old store cannot have shown.
 func AwaitsList(c *controller, id group) bool { return root.AwaitsList(c, id) }
 
+// AwaitsFollows reports whether a call of Follow waits for RateLimited, so that the backend may still refuse the reports of
+// a healthy machine. It takes no lock.
+func AwaitsFollows(c *controller) bool { return root.AwaitsFollows(c) }
+
+// LacksLimiter reports whether a provider that is not behind RateLimited has throttled an operation.
+func LacksLimiter(c *controller) bool { return root.LacksLimiter(c) }
+
 // Revision lets a keeper find out cheaply that it need not read the records again.
 func Revision(c *controller) seam.Revision { return root.Revision(c) }
 

@@ -12,12 +12,22 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/seam"
 )
 
 // hiding wraps a Stopper for one group. The wrappers of several groups nest.
 type hiding struct {
 	Stopper
+	seam.Local
 	keeper *Keeper
+}
+
+func newHiding(inner Stopper, k *Keeper) *hiding {
+	h := &hiding{Stopper: inner, keeper: k}
+	if seam.IsLocal(inner) { // it adds no request
+		h.Local = seam.NewLocal(h)
+	}
+	return h
 }
 
 // owns reports whether a machine belongs to the group. The name of a node is that of its group, a hyphen and a number.

@@ -60,7 +60,7 @@ func (k *Keeper) Configure(config provisioning.ControllerConfig) provisioning.Co
 func (k *Keeper) wrap(backend provisioning.EffectBackend) provisioning.EffectBackend {
 	switch b := backend.(type) {
 	case Stopper:
-		return &hiding{b, k}
+		return newHiding(b, k)
 	case provisioning.ByProvider:
 		return mapProviders(b, k.wrap)
 	}
@@ -75,7 +75,7 @@ func (k *Keeper) Unwrap(backend provisioning.EffectBackend) provisioning.EffectB
 		if b.keeper.group == k.group {
 			return inner
 		}
-		return &hiding{inner, b.keeper}
+		return newHiding(inner, b.keeper)
 	case provisioning.ByProvider:
 		return mapProviders(b, k.Unwrap)
 	}

@@ -37,6 +37,9 @@ type Functions[Config, Controller, Spec, Fault, Key, Kind, Store, Record any, Gr
 	Salvage    func([]Record) Remains[Group]
 	ListRun    func(*Config, context.Context, string) ([]Listed[Key], error)
 
+	AwaitsFollows func(*Controller) bool
+	LacksLimiter  func(*Controller) bool
+
 	Adopt, Heard, Rebooted, TakeBack, Missed, Excused Kind
 }
 

@@ -99,16 +99,18 @@ func (l *Limiter) Wait(ctx context.Context) error {
 		return errors.New("the wait would exceed the deadline")
 	}
 	l.nextAt = time.Now().Add(wait + l.Every)
-	l.turns++
 	l.mu.Unlock()
 	select {
 	case <-time.After(wait):
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.turns++
 	case <-ctx.Done():
 	}
 	return ctx.Err()
 }
 
-// Turns returns how many turns have been given out.
+// Turns returns how many callers have waited until their turn.
 func (l *Limiter) Turns() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
