@@ -331,10 +331,12 @@ bench-programs:
 	$(GO) run ./internal/test/bench/startup -changes quorum,single,task -runs 3 $(BENCHFLAGS) || missed=1; \
 		$(GO) run ./internal/test/bench/fleet -machines 1000 -kinds supervised,shipped && exit $${missed:-0}
 
-# Check that a manager's cost is linear from 100 to 1,000 clusters of five, in virtual time.
+# Check that a manager's cost is linear from 100 to 1,000 clusters of five, and that 200 clusters fare like one, in virtual time.
 .PHONY: bench-clusters
 bench-clusters:
 	$(GO) test ./clusters -run TestMeasureManyClusters -count 1 -v -timeout 0 -measure
+	$(GO) test ./internal/test/blackbox/fleet -run 'TestTwins|BeyondItsQuota' -count 1 -v -timeout 0 -measure
+	for provider in hetzner vastai; do $(GO) -C contrib/$$provider test -run TestTwins -v -count 1 . || exit; done
 
 # Measure how many checked machines one core of a shard serves, with real TLS and PostgreSQL (needs what dbaas-test needs).
 .PHONY: bench-shard

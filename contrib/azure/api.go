@@ -89,18 +89,23 @@ func eachVM[Page any](ctx context.Context, pager *runtime.Pager[Page], vmsOf fun
 	return nil
 }
 
-// listRun returns the VMs of a run in the resource group, without their states.
-func (p *Provider) listRun(ctx context.Context, run provisioning.RunID) ([]provisioning.Machine, error) {
-	var machines []provisioning.Machine
-	token := provisioning.RunToken(run)
+type machinesByRun map[provisioning.RunID][]provisioning.Machine
+
+// listRuns returns the VMs of some runs in the resource group, without their states.
+func (p *Provider) listRuns(ctx context.Context, runs []provisioning.RunID) (machinesByRun, error) {
+	machines, byToken := make(machinesByRun), make(map[string]provisioning.RunID)
+	for _, run := range runs {
+		byToken[provisioning.RunToken(run)] = run
+	}
 	err := eachVM(ctx, p.vms.NewListPager(p.config.ResourceGroup, nil),
 		func(page armcompute.VirtualMachinesClientListResponse) []*armcompute.VirtualMachine {
 			return page.Value
 		},
 		func(ref vmRef, vm *armcompute.VirtualMachine) {
-			if tag(vm, tagRun) == token {
+			token := tag(vm, tagRun)
+			if run, ours := byToken[token]; ours {
 				key, _ := run.ParseLabel(token + "-" + tag(vm, tagAttempt) + "-" + tag(vm, tagNode)) // zero if somebody has changed the tags
-				machines = append(machines, provisioning.Machine{Lease: ref.lease(), Key: key, CreatedAt: value(value(vm.Properties).TimeCreated)})
+				machines[run] = append(machines[run], provisioning.Machine{Lease: ref.lease(), Key: key, CreatedAt: value(value(vm.Properties).TimeCreated)})
 			}
 		})
 	if err != nil {

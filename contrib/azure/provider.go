@@ -22,6 +22,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/contrib/sshboot"
+	"github.com/swactor/provisioning/sharedlist"
 )
 
 // DefaultSettle is how long a create may take to show its VM. Azure publishes no figure.
@@ -100,6 +101,7 @@ type Provider struct {
 	vms     *armcompute.VirtualMachinesClient
 	arm     *arm.Client // reads resources by their IDs
 	pollGap time.Duration
+	lists   sharedlist.Group[machinesByRun]
 	cloud   sshboot.Cloud // destroys VMs
 
 	statesRefused sync.Once // warns
@@ -300,26 +302,36 @@ func (p *Provider) destroy(ctx context.Context, lease provisioning.ProviderLease
 // credential may not read the second, it logs a warning once, and yields no VM as dead.
 func (p *Provider) ListMachines(ctx context.Context, run provisioning.RunID) iter.Seq2[provisioning.Machine, error] {
 	return func(yield func(provisioning.Machine, error) bool) {
-		var states map[vmRef]state
-		machines, err := p.listRun(ctx, run)
-		if len(machines) > 0 {
-			states, err = p.listStates(ctx)
-			if r := refusalIn(err); r != nil && r.status == http.StatusForbidden { // the first list still shows which VMs are gone
-				p.statesRefused.Do(func() {
-					provisioning.LoggerFromContext(ctx).Warn("azureprovisioning: the inventory cannot find stopped VMs", "err", err)
-				})
-				err = nil
-			}
-		}
+		all, err := p.lists.Do(ctx, run, p.listWithStates)
 		if err != nil {
 			yield(provisioning.Machine{}, err)
 			return
 		}
-		for _, m := range machines {
-			m.Dead = states[parseLease(m.Lease)].dead()
+		for _, m := range all[run] {
 			if !yield(m, nil) {
 				return
 			}
 		}
 	}
+}
+
+func (p *Provider) listWithStates(ctx context.Context, runs []provisioning.RunID) (machinesByRun, error) {
+	all, err := p.listRuns(ctx, runs)
+	if len(all) == 0 {
+		return nil, err
+	}
+	states, err := p.listStates(ctx)
+	if r := refusalIn(err); r != nil && r.status == http.StatusForbidden { // the first list still shows which VMs are gone
+		p.statesRefused.Do(func() {
+			provisioning.LoggerFromContext(ctx).Warn("azureprovisioning: the inventory cannot find stopped VMs", "err", err)
+		})
+	} else if err != nil {
+		return nil, err
+	}
+	for _, machines := range all {
+		for i, m := range machines {
+			machines[i].Dead = states[parseLease(m.Lease)].dead()
+		}
+	}
+	return all, nil
 }

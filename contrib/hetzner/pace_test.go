@@ -2,6 +2,7 @@ package hetznerprovisioning
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/http"
 	"testing"
@@ -92,4 +93,58 @@ func TestRefusedPageIsRepeated(t *testing.T) {
 		_, refused := wire.Requests()
 		require.Greater(t, refused, 1)
 	})
+}
+
+// If each had lists of its own, 300 clusters would use up the hourly budget.
+func TestTwins(t *testing.T) {
+	const servers, losses = 200, 10
+	idleRequests := func(clusters int) (requests int) {
+		synctest.Test(t, func(t *testing.T) {
+			server := newServer()
+			provider, wire := wired(t, server, Config{})
+			backend := providertest.Simulated(t, provider, 0)
+			for i := range clusters {
+				join(t, backend, i, servers/clusters)
+				time.Sleep(5 * time.Minute / time.Duration(clusters))
+			}
+			time.Sleep(17 * time.Minute) // the lists move to one moment
+			before, _ := wire.Requests()
+			time.Sleep(15 * time.Minute)
+			after, _ := wire.Requests()
+			requests = after - before
+
+			for i, m := range server.Live("") {
+				if i%(servers/losses) == 0 {
+					server.Remove(m.ID)
+				}
+			}
+			require.Len(t, server.Live(""), servers-losses)
+			time.Sleep(20 * time.Minute)
+			require.Len(t, server.Live(""), servers)
+		})
+		return requests
+	}
+	one, many := idleRequests(1), idleRequests(100)
+	t.Logf("requests in 15 idle minutes: %d for one cluster, and %d for 100", one, many)
+	require.LessOrEqual(t, many, 2*one)
+}
+
+// join runs one of many clusters on a shared backend until the test ends. None of its lists may fail or have a stranger.
+func join(t *testing.T, backend provisioning.EffectBackend, number, size int) *provisioning.Controller {
+	group := group
+	group.Count = size
+	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: backend,
+		Shape: provisioning.ClusterShape{RunID: provisioning.RunID(fmt.Sprint("c", number)), Groups: []provisioning.NodeGroupSpec{group}},
+		OnEvent: func(e provisioning.Event) {
+			assert.False(t, e.Kind == provisioning.EventOrphan || e.Kind == provisioning.EventListFailed && t.Context().Err() == nil, "%v", e)
+		}})
+	require.NoError(t, err)
+	ended := make(chan error)
+	go func() { ended <- c.Run(t.Context()) }()
+	t.Cleanup(func() {
+		assert.NoError(t, <-ended)
+		_, err := c.Close(context.Background())
+		assert.NoError(t, err)
+	})
+	return c
 }

@@ -24,6 +24,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/contrib/sshboot"
+	"github.com/swactor/provisioning/sharedlist"
 )
 
 // DefaultSettle is how long libvirt may still work on a create that was cut off. Its
@@ -65,6 +66,7 @@ type Config struct {
 type Provider struct {
 	config   Config
 	template *template.Template
+	lists    sharedlist.Group[[]labeledDomain]
 	warnings sshboot.Warnings
 
 	mu   sync.Mutex
@@ -354,34 +356,48 @@ func (p *Provider) DestroyLease(ctx context.Context, req provisioning.DestroyLea
 // ListMachines yields the domains of a run.
 func (p *Provider) ListMachines(ctx context.Context, run provisioning.RunID) iter.Seq2[provisioning.Machine, error] {
 	return func(yield func(provisioning.Machine, error) bool) {
-		domains, err := call(ctx, p, func(conn *libvirt.Libvirt) ([]libvirt.Domain, error) {
-			domains, _, err := conn.ConnectListAllDomains(1, 0)
-			return domains, err
-		})
+		domains, err := p.lists.Do(ctx, run, p.listAll)
+		if err != nil {
+			yield(provisioning.Machine{}, err)
+			return
+		}
 		for _, d := range domains {
-			var text string
-			text, err = call(ctx, p, func(conn *libvirt.Libvirt) (string, error) {
-				return conn.DomainGetMetadata(d, int32(libvirt.DomainMetadataElement), libvirt.OptString{namespace}, 0)
-			})
-			if isCode(err, libvirt.ErrNoDomainMetadata, libvirt.ErrNoDomain) { // it belongs to others, or has just ended
-				err = nil
-				continue
-			}
-			var label string
-			if err == nil {
-				err = xml.Unmarshal([]byte(text), &label)
-			}
-			if err != nil {
-				break
-			}
-			if key, ours := run.ParseLabel(label); ours && !yield(provisioning.Machine{Lease: provisioning.ProviderLeaseID(d.Name), Key: key}, nil) {
+			if key, ours := run.ParseLabel(d.label); ours && !yield(provisioning.Machine{Lease: provisioning.ProviderLeaseID(d.name), Key: key}, nil) {
 				return
 			}
 		}
-		if err != nil {
-			yield(provisioning.Machine{}, err)
-		}
 	}
+}
+
+type labeledDomain struct{ name, label string }
+
+// listAll returns the domains of all runs.
+func (p *Provider) listAll(ctx context.Context, _ []provisioning.RunID) ([]labeledDomain, error) {
+	domains, err := call(ctx, p, func(conn *libvirt.Libvirt) ([]libvirt.Domain, error) {
+		domains, _, err := conn.ConnectListAllDomains(1, 0)
+		return domains, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	var all []labeledDomain
+	for _, d := range domains {
+		text, err := call(ctx, p, func(conn *libvirt.Libvirt) (string, error) {
+			return conn.DomainGetMetadata(d, int32(libvirt.DomainMetadataElement), libvirt.OptString{namespace}, 0)
+		})
+		if isCode(err, libvirt.ErrNoDomainMetadata, libvirt.ErrNoDomain) { // it belongs to others, or has just ended
+			continue
+		}
+		var label string
+		if err == nil {
+			err = xml.Unmarshal([]byte(text), &label)
+		}
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, labeledDomain{d.Name, label})
+	}
+	return all, nil
 }
 
 // Watch reports domains that end, until ctx is done or the connection is lost. Pass

@@ -2,6 +2,7 @@ package vastprovisioning
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/http"
 	"testing"
@@ -79,4 +80,68 @@ func TestListOfTwoPagesEnds(t *testing.T) {
 		require.Less(t, start(t, server, config, 27, 0).Up(), time.Minute)
 		require.Len(t, server.Instances(), 27)
 	})
+}
+
+// Each list has to read all pages of the account, and these controllers have no other way to notice a loss.
+func TestTwins(t *testing.T) {
+	const machines, losses = 200, 10
+	idleRequests := func(clusters int) (requests int) {
+		synctest.Test(t, func(t *testing.T) {
+			server := newServer(machines + 40)
+			server.SetLimited(false)
+			provider := wired(t, server, Config{})
+			wire := provider.config.HTTPClient.Transport.(*providertest.Wire)
+			t.Cleanup(func() { time.Sleep(time.Hour) }) // for requests that are still on the wire
+			backend := providertest.Simulated(t, provider, 0)
+			for i := range clusters {
+				join(t, backend, i, machines/clusters)
+				time.Sleep(5 * time.Minute / time.Duration(clusters))
+			}
+			time.Sleep(2 * time.Minute)
+			require.Len(t, server.Instances(), machines)
+
+			server.SetLimited(true)
+			time.Sleep(15 * time.Minute) // the lists move to one moment
+			before, _ := wire.Requests()
+			time.Sleep(15 * time.Minute)
+			after, _ := wire.Requests()
+			requests = after - before
+
+			for i, instance := range server.Instances() {
+				if i%(machines/losses) == 0 {
+					server.Remove(instance.ID)
+				}
+			}
+			require.Len(t, server.Instances(), machines-losses)
+			time.Sleep(30 * time.Minute)
+			require.Len(t, server.Instances(), machines)
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+			defer cancel()
+			require.NoError(t, join(t, backend, clusters, 2).WaitConverged(ctx, 0))
+		})
+		return requests
+	}
+	one, many := idleRequests(1), idleRequests(100)
+	t.Logf("requests in 15 idle minutes: %d for one cluster, and %d for 100", one, many)
+	require.LessOrEqual(t, many, 2*one)
+}
+
+// join runs one of many clusters on a shared backend until the test ends. None of its lists may fail or have a stranger.
+func join(t *testing.T, backend provisioning.EffectBackend, number, size int) *provisioning.Controller {
+	group := group
+	group.Count = size
+	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: backend,
+		Shape: provisioning.ClusterShape{RunID: provisioning.RunID(fmt.Sprint("c", number)), Groups: []provisioning.NodeGroupSpec{group}},
+		OnEvent: func(e provisioning.Event) {
+			assert.False(t, e.Kind == provisioning.EventOrphan || e.Kind == provisioning.EventListFailed && t.Context().Err() == nil, "%v", e)
+		}})
+	require.NoError(t, err)
+	ended := make(chan error)
+	go func() { ended <- c.Run(t.Context()) }()
+	t.Cleanup(func() {
+		assert.NoError(t, <-ended)
+		_, err := c.Close(context.Background())
+		assert.NoError(t, err)
+	})
+	return c
 }
