@@ -68,3 +68,20 @@ groups:
 		s.run("reload")
 	}
 }
+
+func TestAReloadDoesNotListADeadMachineAsUp(t *testing.T) {
+	s := newSite(t)
+	s.writeGroups(`
+  web:
+    count: 2
+    command: sleep 9999
+    healthCommand: test ! -e ` + s.path("dead-") + `$SWACTOR_HOST
+version: 3`)
+	s.start()
+	s.put("dead-"+s.awaitHosts("web", 2)["web-0"], "")
+	s.awaitHosts("web", 1)
+	for range 3 {
+		s.run("reload")
+		require.NotContains(t, s.hosts("web"), "web-0")
+	}
+}

@@ -52,7 +52,7 @@ func NoteDefaultBudget(c *config, spec provisioning.NodeGroupSpec) { root.NoteDe
 // Manage prepares a controller for [Reconfigure], after which any group may need a drain.
 func Manage(c *config) { root.Manage(c) }
 
-// Succeed lets a new controller go on with what a closed one has observed and not stored: the reports of the machines, the
+// Succeed lets a new controller go on with what a closed one has observed and not stored: the reports and checks of the machines, the
 // deadlines of its keeper, and since when it has seen each orphan. No other controller may have used the store in between.
 // last may be nil.
 func Succeed(c *config, last *controller) { root.Succeed(c, last) }

@@ -17,7 +17,6 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/seam"
 	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/members"
 )
@@ -133,6 +132,7 @@ type clusterSetting struct {
 	addressesChange   bool          // of a machine with data, at each boot
 	keepsBackup       bool          // from the middle of the warm-up
 	restoresPrograms  bool          // a backup has the programs too
+	reloads           bool          // a deploy keeps the process, whose next controller succeeds the last
 	programs          programOrigin
 	editions          editions
 	defect            defect       // or empty
@@ -348,10 +348,6 @@ type keeperTenant struct{ tenant }
 
 func (t keeperTenant) Unwrap() provisioning.Tenant { return t.Tenant }
 
-func (t keeperTenant) NeedsAddressesOf(group string) bool {
-	return t.Tenant.(seam.AddressUser).NeedsAddressesOf(group)
-}
-
 // DrainNode notes nothing, because a machine leaves only once the call has gone on to the backend.
 func (t keeperTenant) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest) error {
 	w := t.caller.world
@@ -400,6 +396,7 @@ func (w *world) loseStore(step) bool {
 	}
 	w.process.die(3 * time.Minute)
 	w.records, w.operator.restored, w.operator.backups = map[string][]byte{}, true, nil
+	w.predecessor = nil
 	w.noteRestore(0)
 	return true
 }

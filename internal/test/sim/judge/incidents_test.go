@@ -146,7 +146,11 @@ func (w *world) deploy(s step) bool {
 	if p == nil {
 		return false
 	}
-	p.close(s.lasts)
+	if w.cluster != nil && w.cluster.reloads {
+		p.handOver(min(s.lasts, 8*time.Second))
+	} else {
+		p.close(s.lasts)
+	}
 	w.deployEdition()
 	return true
 }
@@ -182,7 +186,7 @@ func (w *world) backUp() (restore func()) {
 		if w.process != nil {
 			w.process.die(3 * time.Minute)
 		}
-		w.records, w.operator.restored = backup, true
+		w.records, w.operator.restored, w.predecessor = backup, true, nil
 		restorePrograms()
 		w.noteRestore(takenAt)
 	}

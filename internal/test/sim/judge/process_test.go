@@ -18,6 +18,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/agents/ci"
+	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/phonehome"
 	"github.com/swactor/provisioning/pool"
 )
@@ -88,6 +89,8 @@ func (w *world) start() {
 	if w.cluster != nil {
 		config = p.withKeeper(config)
 	}
+	core.Succeed(&config, w.predecessor)
+	w.predecessor = nil
 	var err error
 	p.controller, err = provisioning.NewController(config)
 	if errors.Is(err, errDiskFull) {

@@ -61,13 +61,14 @@ type world struct {
 	task     taskUser
 	neighbor *neighbor // or nil
 
-	edition   int           // of a cluster
-	pausedFor time.Duration // a cluster with programs
-	operator  operator
-	process   *process // nil while the service is down
-	former    *process // a leader that has lost the run and still lives, or nil
-	records   map[string][]byte
-	uptime    time.Duration // in which the service ran, and its store worked
+	edition     int           // of a cluster
+	pausedFor   time.Duration // a cluster with programs
+	operator    operator
+	process     *process                 // nil while the service is down
+	predecessor *provisioning.Controller // of the next process, in a reload
+	former      *process                 // a leader that has lost the run and still lives, or nil
+	records     map[string][]byte
+	uptime      time.Duration // in which the service ran, and its store worked
 }
 
 // cut is the latest network cut.

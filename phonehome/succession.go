@@ -1,0 +1,29 @@
+// This file passes the silence of a machine on to the next controller of the same process, which may have another backend.
+
+package phonehome
+
+import (
+	"context"
+	"time"
+
+	"github.com/swactor/provisioning/internal/seam"
+)
+
+// listener is the [seam.Listener] of a backend.
+type listener struct{ *Backend }
+
+func (l listener) ContactOf(token string) (seam.Contact, bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	n := l.nodes[token]
+	if n == nil || n.isAsleep() || n.order == wait {
+		return seam.Contact{}, false
+	}
+	return seam.Contact{Silence: time.Since(n.heardAt), IsSuspected: n.suspected}, true
+}
+
+// inheritContact is for a node whose time to report has just begun. The caller holds mu.
+func (n *node) inheritContact(ctx context.Context) {
+	last := seam.CallerOf(ctx).Listeners.Take(n.token)
+	n.heardAt, n.suspected = n.heardAt.Add(-last.Silence), n.suspected || last.IsSuspected
+}
