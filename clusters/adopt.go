@@ -127,19 +127,24 @@ func (c *cluster) prove(ctx context.Context, run provisioning.RunID, spec Spec) 
 	if len(heard) == 0 {
 		return fmt.Errorf("%w: no machine of %s reports to this service as forgotten; another service may have them, or they are off", ErrNotAdoptable, run)
 	}
-	var withData []provisioning.NodeGroupID
 	for _, s := range heard {
 		if s.Cluster != "" && s.Cluster != c.name {
 			return fmt.Errorf("%w: the machines of %s were rented under another name than %q", ErrNotAdoptable, run, c.name)
-		}
-		if id, _, _ := sizing.SlotOf(listed[s.Token].Key.Node); s.HasData && !s.IsLeaving {
-			withData = append(withData, id)
 		}
 	}
 	if !slices.ContainsFunc(heard, func(s sighting) bool { return s.Cluster == c.name }) {
 		err = c.manager.whyHeld(c.name)
 	}
-	return errors.Join(err, spec.keepsData(withData))
+	return errors.Join(err, spec.keepsData(groupsWithData(heard, listed)))
+}
+
+func groupsWithData(heard []sighting, listed map[string]core.Listed) (groups []provisioning.NodeGroupID) {
+	for _, s := range heard {
+		if id, _, _ := sizing.SlotOf(listed[s.Token].Key.Node); s.HasData && !s.IsLeaving {
+			groups = append(groups, id)
+		}
+	}
+	return groups
 }
 
 // list returns the machines of a run by their tokens.

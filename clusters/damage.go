@@ -38,6 +38,7 @@ func (c *cluster) checkRepair(ctx context.Context, spec Spec, all records) (disc
 		return false, nil
 	}
 	billed, damage := provisioning.BilledInStore(ctx, all)
+	withData := all.remains().Retained
 	switch {
 	case errors.Is(damage, provisioning.ErrStoreVersion):
 		return false, damage
@@ -48,37 +49,40 @@ func (c *cluster) checkRepair(ctx context.Context, spec Spec, all records) (disc
 		if err != nil {
 			return false, errors.Join(damage, err)
 		}
+		if c.damage != nil && len(withData) == 0 { // the shape may be lost too, and then only the machines know
+			heard, err := c.manager.awaitReports(ctx, listed)
+			if err != nil {
+				return false, err
+			}
+			withData = groupsWithData(heard, listed)
+		}
 		for _, machine := range listed {
 			billed = append(billed, provisioning.BilledSlot{Key: machine.Key})
 		}
 	}
 	if c.damage != nil {
-		err = c.checkAgainstMachines(spec, billed, all.remains())
+		err = spec.checkAgainstMachines(billed, withData)
 	}
 	return damage != nil, err
 }
 
 // checkAgainstMachines stands in for the comparison with the last Spec, which is lost (S3).
-func (c *cluster) checkAgainstMachines(spec Spec, billed []provisioning.BilledSlot, remains core.Remains) error {
-	hasData := make(map[provisioning.NodeGroupID]bool) // for each group with machines
+func (s Spec) checkAgainstMachines(billed []provisioning.BilledSlot, withData []provisioning.NodeGroupID) error {
+	hasMachines := make(map[provisioning.NodeGroupID]bool)
 	for _, slot := range billed {
 		id, _, _ := sizing.SlotOf(slot.Key.Node)
-		hasData[id] = slices.Contains(remains.Retained, id)
-	}
-	for _, s := range c.manager.sightings.where(func(s sighting) bool { return s.Key.Run == c.entry.Run && s.HasData }) {
-		id, _, _ := sizing.SlotOf(s.Key.Node)
-		hasData[id] = true
+		hasMachines[id] = true
 	}
 	var f faults
-	var withData []provisioning.NodeGroupID
-	for _, id := range slices.Sorted(maps.Keys(hasData)) {
-		if _, has := spec.Groups[id]; hasData[id] {
-			withData = append(withData, id)
+	var quorums []provisioning.NodeGroupID
+	for _, id := range slices.Sorted(maps.Keys(hasMachines)) {
+		if _, has := s.Groups[id]; slices.Contains(withData, id) {
+			quorums = append(quorums, id)
 		} else {
 			f.check(!has, id, "name", "is missing, and the group has machines; to replace a damaged spec, include it, if only with a count of 0")
 		}
 	}
-	return errors.Join(append(f, spec.keepsData(withData))...)
+	return errors.Join(append(f, s.keepsData(quorums))...)
 }
 
 // keepsData refuses a Spec that lacks a quorum for one of these groups.

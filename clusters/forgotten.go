@@ -162,6 +162,13 @@ func (all *sightings) Hear(r forgotten.Report) {
 	all.byToken[r.Token] = s
 }
 
+// drop discards what the machines of a run have reported so far.
+func (all *sightings) drop(run provisioning.RunID) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	maps.DeleteFunc(all.byToken, func(_ string, s sighting) bool { return s.Key.Run == run })
+}
+
 func (all *sightings) recent() []sighting { return all.where(func(sighting) bool { return true }) }
 
 // where returns some of the recent sightings in order, and drops the old ones.

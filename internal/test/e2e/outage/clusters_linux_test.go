@@ -113,6 +113,10 @@ func TestAManagerEndsWithItsLease(t *testing.T) {
 	require.ErrorIs(t, <-ended, provisioning.ErrFenced)
 	db.start()
 
+	pool := db.pool("postgres")
+	require.NoError(t, pgstore.Import(t.Context(), pool, "copy", pgstore.ReadOnly(pool, "clusters")))
+	require.ErrorIs(t, pgstore.Delete(t.Context(), pool, "copy"), pgstore.ErrBilled)
+
 	second, _ := start()
 	require.ErrorIs(t, first.Delete(t.Context(), "a"), provisioning.ErrFenced)
 	require.NoError(t, second.Delete(t.Context(), "a"))
