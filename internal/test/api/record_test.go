@@ -43,7 +43,8 @@ var (
 	// readsRecords has the directories of the packages to which the rule does not apply: the root, the reading of a node, and
 	// those that only show the record to a person. The quickstart also checks it against the provider. sshlink is in a
 	// module that may import nothing internal. It takes only what a look-up needs, and asks the provider whether the machine runs.
-	readsRecords = []string{".", "internal/lifecycle", "status", "examples/quickstart", "examples/localfleet/driving", "contrib/sshboot/sshlink"}
+	// dbaas is there to be copied, so the same holds for it. It takes only the age of a machine.
+	readsRecords = []string{".", "internal/lifecycle", "status", "examples/quickstart", "examples/localfleet/driving", "contrib/sshboot/sshlink", "examples/dbaas"}
 	rawFields    = []string{"Record", "Retry", "Pending", "Intent"}
 	// memoOwners has the first word of the keys of memos, with the directories in or below which their owner is.
 	memoOwners = map[string][]string{
