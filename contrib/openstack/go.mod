@@ -5,8 +5,8 @@ go 1.26.0
 require (
 	github.com/gophercloud/gophercloud/v2 v2.16.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270101083919-60b563e2e667
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270101083919-60b563e2e667
+	github.com/swactor/provisioning v0.0.0-20270101135650-fce8d453a4ae
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270101135650-fce8d453a4ae
 )
 
 require (

@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270101083919-60b563e2e667
+	github.com/swactor/provisioning v0.0.0-20270101135650-fce8d453a4ae
 	golang.org/x/time v0.16.0
 )
 
