@@ -320,5 +320,9 @@ func (s *troubledService) judge() {
 	assert.Equal(t, len(s.disks), s.survivors(s.disks), "no disk is lost")
 	assert.Subset(t, s.billed("c0", "c1", "c2"), s.disks, "each disk is in its customer's cluster")
 	s.Start() // without the goroutines of serve
+	for _, name := range s.Names() {
+		require.NoError(t, s.Delete(s.Process, name))
+	}
+	time.Sleep(2 * time.Minute) // a new process takes longer to drop the record of an outage than DeleteAll waits
 	s.DeleteAll()
 }
