@@ -64,7 +64,8 @@ func (c *cluster) forCalls(ctx context.Context) context.Context {
 // NameFromContext returns the name of the cluster for which a backend or a provider is called. So one provider of your own can
 // choose the account of each customer. If it cannot read the credentials, it returns [provisioning.NotStarted], and the call is retried.
 //
-// The result is "" for a call that is about the machines of several clusters, such as LeaseEnds.
+// The result is "" for a call that is about the machines of several clusters, such as LeaseEnds. It is also "" in your own
+// call of [provisioning.Reclaim], so give that a backend for the right account.
 func NameFromContext(ctx context.Context) string { return seam.CallerOf(ctx).Cluster }
 
 // approve asks the Guard and Admit about a Spec that differs from the present one. After nil, the Spec has to be accepted.
