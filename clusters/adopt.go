@@ -16,6 +16,7 @@ import (
 	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/internal/forgotten"
 	"github.com/swactor/provisioning/internal/sizing"
+	"github.com/swactor/provisioning/members"
 )
 
 // ErrNotAdoptable means that [Manager.Adopt] may not give a run to a name. The text of the error says why.
@@ -51,7 +52,7 @@ const (
 //
 //   - another cluster has the run, or the name has another run,
 //   - the provider lists no machine of the run, in which case the error also wraps [ErrNotFound],
-//   - no machine of the run reports, or
+//   - no machine of the run reports, or none of a group whose machines spec would replace, or
 //   - its machines were rented under another name. Not all can tell; see [ForgottenMachine].
 func (m *Manager) Adopt(ctx context.Context, name string, run provisioning.RunID, spec Spec) error {
 	if run == "" {
@@ -135,7 +136,30 @@ func (c *cluster) prove(ctx context.Context, run provisioning.RunID, spec Spec) 
 	if !slices.ContainsFunc(heard, func(s sighting) bool { return s.Cluster == c.name }) {
 		err = c.manager.whyHeld(c.name)
 	}
+	if id := spec.unprovenGroup(heard, listed); id != "" {
+		return fmt.Errorf("%w: no machine of the group %q reports, so it may be a quorum; switch one on, or leave the group out", ErrNotAdoptable, id)
+	}
 	return errors.Join(err, spec.keepsData(groupsWithData(heard, listed)))
+}
+
+// unprovenGroup returns a group whose machines the Spec would replace, although none of them could say whether it has data, as in a
+// power cut. It returns "" if there is none. The machines of a group without a program may never report.
+func (s Spec) unprovenGroup(heard []sighting, listed map[string]core.Listed) provisioning.NodeGroupID {
+	isSilent := make(map[provisioning.NodeGroupID]bool)
+	for _, machine := range listed {
+		id, _, _ := sizing.SlotOf(machine.Key.Node)
+		isSilent[id] = true
+	}
+	for _, report := range heard {
+		id, _, _ := sizing.SlotOf(listed[report.Token].Key.Node)
+		isSilent[id] = false
+	}
+	for id, g := range s.Groups.inOrder() {
+		if isSilent[id] && g.hasProgram() && g.Members.Membership != members.Quorum {
+			return id
+		}
+	}
+	return ""
 }
 
 func groupsWithData(heard []sighting, listed map[string]core.Listed) (groups []provisioning.NodeGroupID) {

@@ -335,3 +335,32 @@ func TestJobsLeaveNothingBehind(t *testing.T) {
 		require.Less(w.T, moreRecords, records+5)
 	})
 }
+
+func TestATaskRunsAgainAlthoughTheCommitOfItsRemovalHasFailed(t *testing.T) {
+	for step := 1; step <= 6; step++ {
+		play(t, func(w *world) {
+			w.Start()
+			job := groups{"job": group(1, "job", task)}
+			w.Reach("a", job, 0)
+			synctest.Wait()
+			w.Disk.FailIn(step, false)
+			require.ErrorIs(w.T, w.Put("a", nil), provisioning.ErrStore)
+			w.Reach("a", job, 0)
+			require.Equal(w.T, 2, len(w.Started("job")))
+		})
+	}
+}
+
+func TestEditsOfATaskDoNotHideItsFailedBoots(t *testing.T) {
+	play(t, func(w *world) {
+		w.Start()
+		job := group(1, "job", task)
+		job.RetryPolicy.BootstrapTimeout = 10 * time.Second // too short for any machine
+		for range 100 {
+			job.RetryPolicy.DrainTimeout += time.Minute
+			require.NoError(w.T, w.Put("a", groups{"job": job}))
+			time.Sleep(1700 * time.Millisecond)
+		}
+		require.Equal(w.T, 3, w.Cloud.Created("job-0"))
+	})
+}

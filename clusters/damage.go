@@ -54,6 +54,9 @@ func (c *cluster) checkRepair(ctx context.Context, spec Spec, all records) (disc
 			if err != nil {
 				return false, err
 			}
+			if id := spec.unprovenGroup(heard, listed); id != "" {
+				return false, fmt.Errorf("%w: no machine of the group %q reports, so it may be a quorum; switch one on", provisioning.ErrStoreCorrupt, id)
+			}
 			withData = groupsWithData(heard, listed)
 		}
 		for _, machine := range listed {

@@ -178,3 +178,17 @@ func TestADeletedQuorumHoldsNoName(t *testing.T) {
 		w.found("acme")
 	})
 }
+
+func TestAdoptDoesNotTakeASilentQuorumForAPlainGroup(t *testing.T) {
+	play(t, func(t *testing.T, w world) {
+		w.Start()
+		all := clusters.Groups{"db": database(1)["db"], "web": web(1)["web"]}
+		w.reach(all, "acme")
+		member := w.Started("db")[0].Key
+		require.True(t, w.Machines.PowerOff(member))
+		w.Restore(nil)
+		wrong := clusters.Groups{"db": all["web"], "web": all["web"]}
+		require.ErrorIs(t, w.Adopt(w.Process, "acme", member.Run, clusters.Spec{Groups: wrong}), clusters.ErrNotAdoptable)
+		require.NoError(t, w.Adopt(w.Process, "acme", member.Run, clusters.Spec{Groups: all}))
+	})
+}
