@@ -82,7 +82,7 @@ func playBeside(t clusterworld.T, kind members.Group, disturbances []disturbance
 	note := func(what ...any) {
 		mu.Lock()
 		defer mu.Unlock()
-		seen[fmt.Sprint(what)] = append(seen[fmt.Sprint(what)], time.Since(began))
+		seen[fmt.Sprintln(what...)] = append(seen[fmt.Sprintln(what...)], time.Since(began))
 	}
 	w := clusterworld.New(t, func(call fakebackend.Call) fakebackend.Outcome {
 		if !strings.HasPrefix(string(call.Key.Node), "x-") {
