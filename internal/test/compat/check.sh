@@ -292,7 +292,7 @@ check_names() {
 	for dir in members agents phonehome status cmd/provisiond internal/logstore internal/membership internal/registration; do
 		kept_in_source -o 'json:"[A-Za-z]+' "${sources[@]}" "$dir" || fail "these names were in $dir"
 	done
-	kept_in_source -o 'json:"[A-Za-z]+' journal.go observation.go event.go backend.go
+	kept_in_source -o 'json:"[A-Za-z]+' journal.go config.go observation.go event.go backend.go
 	kept_in_source -o '"(agents-|provisiond/)[a-z/-]+"' "${sources[@]}" agents cmd/provisiond/internal
 	kept_in_source -o 'codec\.[A-Za-z]+\(f, 1[0-9]{2}, [^)]+' store.go
 }
