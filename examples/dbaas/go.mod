@@ -8,8 +8,8 @@ replace github.com/swactor/provisioning/contrib/boltstore => ../../contrib/bolts
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270101135650-fce8d453a4ae
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270101135650-fce8d453a4ae
+	github.com/swactor/provisioning v0.0.0-20270101144151-55e6b1eb7f1c
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270101144151-55e6b1eb7f1c
 )
 
 require (
@@ -25,7 +25,7 @@ require (
 
 require (
 	github.com/jackc/pgx/v5 v5.13.0
-	github.com/swactor/provisioning/contrib/pgstore v0.0.0-20270101135650-fce8d453a4ae
+	github.com/swactor/provisioning/contrib/pgstore v0.0.0-20270101144151-55e6b1eb7f1c
 	pgregory.net/rapid v1.3.0
 )
 
