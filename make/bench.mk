@@ -1,0 +1,93 @@
+# Benchmarks
+
+# What ONLY can choose. Each is a target bench-NAME.
+BENCHMARKS := scale stack peers pace capacity pool replicas pgstore service startup programs clusters shard idle
+# -short is a smoke test, -write writes internal/test/bench/RESULTS.md
+BENCHFLAGS ?=
+
+.PHONY: bench
+bench: ## run the Go benchmarks of the root module, or measure some of
+ifdef ONLY
+	@$(MAKE) --no-print-directory $(addprefix bench-,$(call chosen,$(BENCHMARKS)))
+else
+	$(GO) test -run '^$$' -bench . -benchmem ./...
+endif
+
+# Check the whole stack, and the driver up to a million nodes, against their targets.
+.PHONY: bench-scale
+bench-scale: bench-stack
+	$(GO) run ./internal/test/bench $(BENCHFLAGS)
+
+# Check that the whole stack's cost is linear from 1,000 to 10,000 nodes.
+.PHONY: bench-stack
+bench-stack:
+	$(GO) run ./internal/test/bench -stack $(BENCHFLAGS)
+
+# Compare with other libraries (takes minutes to build).
+.PHONY: bench-peers
+bench-peers:
+	cd internal/test/bench/peers && $(GO) vet -tags peers ./... && $(GO) test -tags peers ./...
+	$(GO) run ./internal/test/bench -peers $(BENCHFLAGS)
+
+# Measure how long clusters take at providers that limit their calls.
+.PHONY: bench-pace
+bench-pace:
+	$(GO) test ./internal/test/bench/pace -run 'TestTable|TestDrawn|TestShare' -bench . -benchtime 1x -v -timeout 0 -seeds 8 -drawn 200
+	for provider in azure ec2 gce hetzner vastai; do $(GO) -C contrib/$$provider test -run TestPace -v -count 1 . || exit; done
+
+# Replay spot markets against a Controller and a gang, and measure the CPU time of members (TRACES=directory of trace files; default: invented markets).
+.PHONY: bench-capacity
+bench-capacity:
+	$(GO) test ./internal/test/bench/capacity -run 'TestTable|TestGangs|TestWorkers' -count 1 -v -timeout 0 -measure -traces "$(abspath $(TRACES))"
+
+# Measure the waits, cost and CPU time of a pool, a scaler and a reserve (TRACES=directory of CSV files; default: invented jobs).
+.PHONY: bench-pool
+bench-pool:
+	$(GO) test ./pool ./internal/reserve -run TestMeasure -count 1 -v -timeout 0 -measure -traces "$(abspath $(TRACES))"
+
+# Measure three replicas over etcd: takeovers, commits and memory.
+.PHONY: bench-replicas
+bench-replicas:
+	cd contrib/replicas/etcdtest && $(GO) test -tags proof -run '^$$' -bench . -benchtime 1x -v ./faults
+
+# Compare pgstore with boltstore (needs postgresql and pgbouncer).
+.PHONY: bench-pgstore
+bench-pgstore:
+	cd contrib/pgstore && $(GO) test -run '^$$' -bench . -benchtime 5x
+
+# Check provisiond with 100, 1,000 and 5,000 simulated machines against its targets (needs Linux, and takes about 30 minutes).
+.PHONY: bench-service
+bench-service:
+	$(GO) -C cmd/provisiond build -o "$(CURDIR)/bin/provisiond" .
+	$(GO) run ./internal/test/bench/fleet $(BENCHFLAGS)
+
+# Check how soon the examples of clusters are up on local machines (needs Linux, python3 and etcd, and an idle computer).
+.PHONY: bench-startup
+bench-startup:
+	$(GO) -C cmd/provisiond build -o "$(CURDIR)/bin/provisiond" .
+	$(GO) run ./internal/test/bench/startup $(BENCHFLAGS)
+
+# Check what a change of a program costs, on local machines and on 1,000 simulated ones (needs Linux, etcd and an idle computer,
+# and takes about an hour). The second part runs even if the first misses a target.
+.PHONY: bench-programs
+bench-programs:
+	$(GO) -C cmd/provisiond build -o "$(CURDIR)/bin/provisiond" .
+	$(GO) run ./internal/test/bench/startup -changes quorum,single,task -runs 3 $(BENCHFLAGS) || missed=1; \
+		$(GO) run ./internal/test/bench/fleet -machines 1000 -kinds supervised,shipped && exit $${missed:-0}
+
+# Check that a manager's cost is linear from 100 to 1,000 clusters of five, and that 200 clusters fare like one, in virtual time.
+.PHONY: bench-clusters
+bench-clusters:
+	$(GO) test ./clusters -run TestMeasureManyClusters -count 1 -v -timeout 0 -measure
+	$(GO) test ./internal/test/blackbox/fleet -run 'TestTwins|BeyondItsQuota' -count 1 -v -timeout 0 -measure
+	for provider in hetzner vastai; do $(GO) -C contrib/$$provider test -run TestTwins -v -count 1 . || exit; done
+
+# Measure how many checked machines one core of a shard serves, with real TLS and PostgreSQL (needs what dbaas-test needs).
+.PHONY: bench-shard
+bench-shard:
+	cd examples/dbaas && $(GO) test -run '^$$' -bench Shard -timeout 20m . $(BENCHFLAGS)
+
+# Compare the CPU time of an idle hour with that of a release (needs git history).
+.PHONY: bench-idle
+bench-idle:
+	$(GO) test ./internal/test/bench/idle -run TestAgainstARelease -count 1 -v -against 8c218144

@@ -1,0 +1,98 @@
+# Longer tests
+
+FUZZTIME ?= 10s
+# The packages that drive a cluster from outside. They are tested with the build tag audit,
+# which checks the invariants in pass_audit.go after each pass. Benchmarks, tests of memory and
+# the exhaustive search are in other packages, because the audit would distort them.
+# The slowest come first, so that no core is idle at the end.
+AUDITED := ./internal/test/sim/judge ./internal/test/blackbox/wayback ./agents ./internal/test/blackbox/leaving ./pool ./internal/test/blackbox ./internal/test/blackbox/rollouts \
+           ./internal/test/sim/scenario ./internal/test/sim/crash ./internal/test/blackbox/capacity ./internal/reserve \
+           ./internal/test/blackbox/trouble ./internal/test/blackbox/timers ./internal/test/blackbox/protection ./internal/test/sim/trace ./internal/test/blackbox/embedding
+# The packages that run real scripts, and wait for them for minutes.
+WAITING := ./members ./phonehome ./members/memberstest
+# The slowest of the other packages, which start first.
+SLOWEST := . ./internal/test/blackbox/tasks ./agents/gitea ./fakebackend/... ./phonehome/localmachine ./internal/test/blackbox/together
+# $(call all-but,PACKAGES) is the rest of the root module.
+all-but = $$($(GO) list -tags proof ./... | grep -vxF "$$($(GO) list -tags proof $(1))")
+# The tests that make test-all leaves to make verify ONLY=long. It runs only a smaller form of the first two.
+LONG := TestExhaustiveOneSlot|TestProp_RandomTraces|TestProp_RandomStories|TestExhaustiveWithLists|TestLadderMutants|TestSoak|Test.*LeavesNothingOnTheHeap|TestFromJournal|TestProp_StoriesRepeat
+
+.PHONY: test-all
+test-all: have-curl ## run the fast suite, the real scripts and the short form of the slow tests, as CI does
+	@$(MAKE) --no-print-directory -j 2 waiting-test computing-test shortened-test
+
+# These packages share the cores with all others, so a slow computer may need more than Go's ten minutes.
+.PHONY: waiting-test
+waiting-test:
+	GOGC=400 $(GO) test -timeout 20m -tags proof,scripts -skip '^($(LONG))$$' $(WAITING)
+
+.PHONY: computing-test
+computing-test:
+	GOGC=400 $(GO) test -p 3 -timeout 20m -tags proof,scripts -skip '^($(LONG))$$' $(SLOWEST) $(call all-but,$(AUDITED) $(WAITING))
+	GOGC=400 $(GO) test -p 3 -timeout 20m -tags proof,scripts,audit -skip '^($(LONG))$$' $(AUDITED)
+
+# The smaller forms of two long tests. They mostly use one core, so they run beside computing-test.
+.PHONY: shortened-test
+shortened-test:
+	GOGC=400 $(GO) test -tags proof -short -run '^TestExhaustiveOneSlot$$' .
+	GOGC=400 $(GO) test -tags proof,audit -run '^TestProp_RandomTraces$$' . -rapid.checks 50
+
+# Run the tests that make test-all leaves out or shortens.
+.PHONY: long-test
+long-test:
+	GOGC=400 $(GO) test -tags proof -timeout 30m -run '^($(LONG))$$' $(call all-but,$(AUDITED))
+	GOGC=400 $(GO) test -tags proof,audit -timeout 30m -run '^($(LONG))$$' $(AUDITED)
+
+# Here and in make cross, -run . adds the tests that call verify.Slow.
+.PHONY: race
+race: ## run the tests without the tag proof under the race detector (needs a C compiler)
+	$(GO) test -race -tags scripts -run . -timeout 30m $(SHORT) $(if $(SHORT),. ./fakebackend ./internal/test/blackbox ./internal/test/blackbox/trouble ./examples/processes,./...)
+	cd internal/test/e2e/histories && $(GO) test -race $(SHORT) ./...
+	$(if $(SHORT),,cd contrib/replicas/etcdtest && $(GO) test -race .)
+
+# The modules that are left out here need servers or a browser, so make e2e tests them.
+.PHONY: examples
+examples: ## test provisiond and the other modules that need no server but OpenSSH
+	@printf '%s\n' $(filter-out $(PROVIDERS) contrib/pgstore internal/test/e2e examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test -parallel 4 -timeout 20m $(SHORT) ./...' # most of them wait
+	cd internal/test/e2e && $(GO) test ./stack ./histories
+
+# Build each module and example from a release, as a user would. The short form of make examples builds only a few.
+.PHONY: userbuild-test
+userbuild-test:
+	$(GO) -C internal/tools test -count 1 -timeout 30m ./userbuild
+
+# go vet also checks the types of the tests. With a single analyzer it takes a quarter
+# of the time.
+.PHONY: cross
+cross: ## test on 32 bits, build for macOS and Windows
+	GOARCH=386 CGO_ENABLED=0 $(GO) build . ./fakebackend ./metrics
+ifeq ($(SHORT),)
+	@mkdir -p bin && printf 'package main\n\nfunc main() {}\n' > bin/nothing.go
+	@if GOARCH=386 CGO_ENABLED=0 $(GO) run bin/nothing.go 2> /dev/null; then GOARCH=386 CGO_ENABLED=0 $(GO) test -tags scripts -run . -timeout 30m ./...; \
+	else echo "this kernel cannot run 32-bit programs: no tests"; fi
+endif
+	$(if $(SHORT),,GOOS=darwin GOARCH=arm64 $(GO) build . ./fakebackend ./phonehome/...)
+	GOOS=windows GOARCH=amd64 $(GO) build . ./fakebackend ./phonehome/...
+	$(if $(SHORT),,cd contrib/boltstore && GOOS=darwin GOARCH=arm64 $(GO) vet -bool .)
+	cd contrib/boltstore && GOOS=windows GOARCH=amd64 $(GO) vet -bool .
+	$(if $(SHORT),,cd contrib/command && GOOS=darwin GOARCH=arm64 $(GO) vet -bool ./...)
+	cd contrib/command && GOOS=windows GOARCH=amd64 $(GO) build $(if $(SHORT),./internal/program,./...)
+	$(if $(SHORT),,cd cmd/provisiond && GOOS=darwin GOARCH=arm64 $(GO) vet -bool ./...)
+	$(if $(SHORT),,cd cmd/provisiond && GOOS=linux GOARCH=arm64 CGO_ENABLED=0 $(GO) vet -bool ./...)
+
+.PHONY: fuzz
+fuzz: ## run every fuzz target for FUZZTIME (default 10s)
+	@for package in $$($(GO) list ./...); do \
+		for target in $$($(GO) test -list '^Fuzz' "$$package" | grep '^Fuzz' || true); do \
+			echo "== $$package $$target"; \
+			$(GO) test -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 2s "$$package"; \
+		done; \
+	done
+
+.PHONY: verify
+verify: ## run the full form of the tests, and print their figures (hours, but resumes; ONLY=text)
+	@GOGC=400 $(GO) -C internal/tools run ./verify -root $(CURDIR) -only "$(ONLY)"
+
+.PHONY: hunt
+hunt: ## look for new bugs with a new seed, fuzzing and mutants (SEED=n ONLY=text)
+	@$(GO) -C internal/tools run ./verify -root $(CURDIR) -hunt -log bin/hunt.log -seed "$(or $(SEED),0)" -only "$(ONLY)"
