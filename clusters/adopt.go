@@ -1,4 +1,4 @@
-// This file gives a cluster the machines of an existing run (S7). It only decides whether that is allowed. The new controller
+// This file gives a cluster the machines of an existing run (K7). It only decides whether that is allowed. The new controller
 // then finds machines that its records lack, and goes on as after any restore.
 
 package clusters

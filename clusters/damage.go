@@ -69,7 +69,7 @@ func (c *cluster) checkRepair(ctx context.Context, spec Spec, all records) (disc
 	return damage != nil, err
 }
 
-// checkAgainstMachines stands in for the comparison with the last Spec, which is lost (S3).
+// checkAgainstMachines stands in for the comparison with the last Spec, which is lost (K3).
 func (s Spec) checkAgainstMachines(billed []provisioning.BilledSlot, withData []provisioning.NodeGroupID) error {
 	hasMachines := make(map[provisioning.NodeGroupID]bool)
 	for _, slot := range billed {

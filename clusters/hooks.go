@@ -13,7 +13,7 @@ import (
 	"github.com/swactor/provisioning/service"
 )
 
-// callHook turns a panic into an error (S5). Hooks also run on goroutines of the manager, where the service could not recover.
+// callHook turns a panic into an error (K5). Hooks also run on goroutines of the manager, where the service could not recover.
 func (c *cluster) callHook(name string, hook func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
