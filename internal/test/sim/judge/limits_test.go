@@ -16,10 +16,10 @@ import (
 // A limit is harm that the library does not prevent. Its text is the harm, and its comment is the reason.
 type limit string
 
-// losses has the lines by which docs/results.md names the limits that lose work or data.
+// losses has the lines by which docs/promises.md names the limits that lose work or data.
 var losses = map[string]bool{}
 
-// loss marks a limit that loses work or data. TestResultsNameEachLoss then demands its line in the manual.
+// loss marks a limit that loses work or data. TestPromisesNameEachLoss then demands its line in the manual.
 func loss(line string) limit {
 	losses[line] = true
 	return limit(line)
@@ -28,10 +28,10 @@ func loss(line string) limit {
 // These limits end jobs.
 var (
 	// Only SIGTERM closes the worker of a plain queue, and a machine that never answers cannot be billed for ever.
-	cutOutlastsDrain = loss("a job of a plain queue is killed if a network cut outlasts its drain")
+	cutOutlastsDrain = loss("a job of a plain queue is killed if a network partition outlasts its drain")
 	// A head that has failed may never take a result again. The earlier editions have to stay as they are.
 	replacedHead = lostHead + ", because the result of a job has nowhere to go"
-	lostHead     = loss("a job or a task loses its work if its head is replaced for a fault or before edition 3")
+	lostHead     = loss("a job or a task loses its work if its head fails and is replaced")
 	// Its provider lists it as dead, which is how a head that will never be back looks too.
 	headIsOff = goneHead + ", and is switched off"
 	// Nobody can tell whether it will come back, and the workers cannot be drained without it.
@@ -41,12 +41,12 @@ var (
 	orphanedJob = goneHead + ", and its worker is then ended"
 	// The result was still on its way, and after a notice an exit with 0 does not show that the job was finished.
 	unreportedJob = repeatedWork + ", because the result of a job was on its way"
-	repeatedWork  = loss("finished work is repeated if its machine begins to leave or is lost before the result is stored")
+	repeatedWork  = loss("finished work is repeated if its machine is drained or lost before the result is stored")
 )
 
 // These limits let a bad image end further jobs.
 var (
-	lateHalt = loss("an image that kills jobs is halted late or never")
+	lateHalt = loss("the rollout of an image that kills jobs can be halted late or never")
 	// Half an hour proves an image, and a death in the last checkTime is not known yet.
 	lateDeath = lateHalt + ", because a machine seems to have lasted, which makes the image the fallback"
 	// Machines that had run well and die together look like an outage, so they count as one failure.
@@ -67,9 +67,9 @@ var (
 	// Their last reports are younger than lastReportTime, so nothing shows the loss yet.
 	lossInTurn = loss("a leaving member's disk is destroyed if the others have lost theirs in the last seconds")
 	// The service keeps these disks and calls for a person, because it cannot copy data or repair software.
-	givenUpDisk    = loss("a person has to save and give up a disk that cannot be replaced in turn")
-	loneMember     = givenUpDisk + ", because it is that of a single database"
-	stuckShards    = givenUpDisk + ", because its member cannot run for the hand-over"
+	givenUpDisk    = loss("an operator has to back up and destroy a member that cannot be replaced safely")
+	loneMember     = givenUpDisk + ", because it is a single database"
+	stuckShards    = givenUpDisk + ", because it cannot run for the hand-over"
 	brokenMajority = givenUpDisk + ", because a majority needs a member with a bad image"
 	disarmedMember = givenUpDisk + ", because the script of an earlier release starts nothing after a drain"
 	// Otherwise a quorum with a bad image could never be replaced. Its founders have foundingTime.

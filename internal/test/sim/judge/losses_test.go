@@ -126,17 +126,13 @@ func TestCeilingsOnlyFall(t *testing.T) {
 	}
 }
 
-func TestResultsNameEachLoss(t *testing.T) {
-	page, err := os.ReadFile("../../../../docs/results.md")
+// The manual marks the losses of the judge with a dagger. The first sentence of such an item is the line of the loss.
+func TestPromisesNameEachLoss(t *testing.T) {
+	page, err := os.ReadFile("../../../../docs/promises.md")
 	require.NoError(t, err)
-	_, section, found := strings.Cut(string(page), "\n### What can still be lost\n")
-	require.True(t, found, "the page lacks the section")
-	section, _, _ = strings.Cut(section, "\n#")
 	var named []string
-	for line := range strings.Lines(section) {
-		if item, isItem := strings.CutPrefix(line, "- "); isItem {
-			named = append(named, strings.ToLower(item[:1])+strings.TrimSuffix(item[1:], ".\n"))
-		}
+	for _, item := range regexp.MustCompile(`(?m)^- † (\w)([^.]*)\.`).FindAllStringSubmatch(string(page), -1) {
+		named = append(named, strings.ToLower(item[1])+item[2])
 	}
 	assert.ElementsMatch(t, slices.Collect(maps.Keys(losses)), named)
 }
