@@ -27,6 +27,7 @@ import (
 //   - the refusal of a Config: what a constructor or a validate method says, and what is wrapped together with
 //     ErrInvalidConfig or ErrConfig. A SettingError is for operators wherever it stands.
 //   - what the packages for tests say, and the declarations in notForOperators
+//   - the stable words of package reasons, which programs match
 //
 // The name of an operation, such as CreateLease, is that of a method too, but it gets into a message at run time.
 // So the test also finds each place that prints an OperationKind. A sentence has to use OperationKind.Words.
@@ -69,7 +70,7 @@ var notForOperators = []string{
 }
 
 var (
-	notProduct  = regexp.MustCompile(`^(\..+|examples|testdata|tools|fakebackend|\w*test)$`) // a directory
+	notProduct  = regexp.MustCompile(`^(\..+|examples|testdata|tools|reasons|fakebackend|\w*test)$`) // a directory
 	refuser     = regexp.MustCompile(`^(New\w*|[vV]alidated?)$`)
 	configError = regexp.MustCompile(`^Err(Invalid)?Config$`)
 	// writesSentences has the packages whose texts may begin with a capital letter. Elsewhere, "Resume destroys them" names a method.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/swactor/provisioning/internal/reasons"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
@@ -81,5 +82,5 @@ func (g *Gang) Errors() []group.Error {
 		return nil
 	}
 	hasLasted := g.streak.lastAt.Since(g.streak.beganAt) >= group.VerdictDelay // a gang may need a few rounds to start
-	return []group.Error{group.ErrorFor(errors.New(why), hasLasted, "The gang %s does not work: %s. To try new machines, drain its slots", g.ID, why)}
+	return []group.Error{group.ErrorFor(errors.New(why), reasons.GangFails, hasLasted, "The gang %s does not work: %s. To try new machines, drain its slots", g.ID, why)}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/reasons"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
@@ -22,6 +23,14 @@ type Concern struct {
 	NeedsPerson bool
 	// Wait is set if it has no time limit, and is then reported once it has lasted. That report names the group itself.
 	Wait string
+	// Reason chooses the remedies. Each concern that needs a person has one.
+	Reason reasons.Reason
+}
+
+// Because returns the concern with a reason.
+func (c Concern) Because(r reasons.Reason) Concern {
+	c.Reason = r
+	return c
 }
 
 // WaitFor returns a concern without a time limit, whose text suits that report too.

@@ -3,7 +3,11 @@
 
 package group
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/swactor/provisioning/internal/reasons"
+)
 
 // Error is an error for the controller, and the same for a person.
 type Error struct {
@@ -12,18 +16,18 @@ type Error struct {
 }
 
 // ErrorFor adds to an error the sentence that a person reads.
-func ErrorFor(err error, needsPerson bool, format string, args ...any) Error {
-	return Error{err, Concern{Text: fmt.Sprintf(format, args...), NeedsPerson: needsPerson}}
+func ErrorFor(err error, reason reasons.Reason, needsPerson bool, format string, args ...any) Error {
+	return Error{err, Concern{Text: fmt.Sprintf(format, args...), NeedsPerson: needsPerson, Reason: reason}}
 }
 
 // AllErrors includes those of the kind.
 func (v *View) AllErrors() (all []Error) {
 	if v.unreachable != nil {
-		all = append(all, ErrorFor(v.unreachable, true, "The list of %s is incomplete: %v", v.ID, v.unreachable))
+		all = append(all, ErrorFor(v.unreachable, reasons.NoAddress, true, "The list of %s is incomplete: %v", v.ID, v.unreachable))
 	}
 	all = append(all, v.Kind.Errors()...)
 	if v.Failure != nil {
-		all = append(all, ErrorFor(v.Failure, false, "The group %s cannot go on: %v", v.ID, v.Failure))
+		all = append(all, ErrorFor(v.Failure, reasons.NoProgress, false, "The group %s cannot go on: %v", v.ID, v.Failure))
 	}
 	return all
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/membership"
+	"github.com/swactor/provisioning/internal/reasons"
 	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
@@ -24,7 +25,7 @@ func (v *View) ProgramConcerns(progress string) (all []Concern) {
 	if v.HasUnknownProgram() {
 		return []Concern{WaitFor(fmt.Sprintf("A machine of %s has run the program %s, which the store does not know, as after a restore. "+
 			"It may have migrated the data, so no machine gets another program. Make sure that yours is the latest, and confirm it with \"reload %[1]s\"",
-			v.ID, v.Program.Unknown[0]), true)}
+			v.ID, v.Program.Unknown[0]), true).Because(reasons.UnknownProgram)}
 	}
 	var trouble setback
 	for _, m := range v.Machines {
@@ -37,10 +38,10 @@ func (v *View) ProgramConcerns(progress string) (all []Concern) {
 	}
 	if v.Program.Failed && !trouble.needsPerson && !v.AwaitsProgram() {
 		trouble = setback{fmt.Sprintf("The program %s of %s has failed on a machine. %s, or try again with \"restart %[2]s\"",
-			v.releaseOf(v.Own), v.ID, v.wayBack(string(v.ID))), true}
+			v.releaseOf(v.Own), v.ID, v.wayBack(string(v.ID))), true, reasons.ProgramFails}
 	}
 	if trouble.why != "" {
-		all = append(all, WaitFor(trouble.why, trouble.needsPerson))
+		all = append(all, WaitFor(trouble.why, trouble.needsPerson).Because(trouble.reason))
 	}
 	if progress != "" {
 		c := Concern{Text: progress}
@@ -56,7 +57,7 @@ func (v *View) ProgramConcerns(progress string) (all []Concern) {
 func (v *View) deliveryConcerns() []Concern {
 	for _, m := range v.Machines {
 		if s := v.programTroubleOf(m); m.Report.Delivers() && s.needsPerson {
-			return []Concern{WaitFor(s.why, true)}
+			return []Concern{WaitFor(s.why, true).Because(s.reason)}
 		}
 	}
 	return nil
@@ -73,6 +74,7 @@ func (v *View) lastChangeAt() (last clock.Instant) {
 type setback struct {
 	why         string
 	needsPerson bool
+	reason      reasons.Reason
 }
 
 func (v *View) programTroubleOf(m *machine.Machine) setback {
@@ -81,17 +83,17 @@ func (v *View) programTroubleOf(m *machine.Machine) setback {
 	case !m.Reports(v.Now), v.AwaitsProgram():
 	case failures > 0 && m.Report.Delivers():
 		return setback{fmt.Sprintf("%s cannot deliver its outputs (%s). It stays billed, and tries again. Mend the cause, or give them up with a forced drain, after which an unfinished task runs that part again",
-			name, cmp.Or(m.Report.Transfer, "the connection breaks off")), failures >= maxFailedTransfers}
+			name, cmp.Or(m.Report.Transfer, "the connection breaks off")), failures >= maxFailedTransfers, reasons.UploadFails}
 	case failures > 0:
-		return setback{fmt.Sprintf("%s cannot fetch its program (%s), and tries again", name, m.Report.Transfer), failures >= maxFailedTransfers}
+		return setback{fmt.Sprintf("%s cannot fetch its program (%s), and tries again", name, m.Report.Transfer), failures >= maxFailedTransfers, reasons.FetchFails}
 	case v.needsReboot(m):
 		return setback{fmt.Sprintf("%s has the script of an earlier release, so it goes on with its old program. "+
-			"Reboot that machine once while the service runs, which keeps its disk", name), true}
+			"Reboot that machine once while the service runs, which keeps its disk", name), true, reasons.NeedsReboot}
 	case m.Program.Track().OldCheck.HasRun(machine.ReportLife, v.Now):
 		return setback{fmt.Sprintf("The new health check of %s has not passed on %s, so the old one still counts there. Its errors are in the log of that machine",
-			v.ID, name), m.Program.Track().OldCheck.HasRun(SickTime, v.Now)}
+			v.ID, name), m.Program.Track().OldCheck.HasRun(SickTime, v.Now), reasons.ProgramFails}
 	case v.needsCorrection(m):
-		return setback{v.describeFailure(m), true}
+		return setback{v.describeFailure(m), true, reasons.ProgramFails}
 	}
 	return setback{}
 }

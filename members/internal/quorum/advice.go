@@ -7,32 +7,39 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/swactor/provisioning/internal/reasons"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
-// adviseOnSilent returns one or two sentences, without a final stop.
+// adviseOnSilent returns sentences, without a final stop.
 func adviseOnSilent(silent []*machine.Machine) string {
-	var listed, missing []*machine.Machine
+	byReason := make(map[reasons.Reason][]*machine.Machine)
 	for _, m := range silent {
-		if m.Doubt.IsMissing(&m.Leave) {
-			missing = append(missing, m)
-		} else {
-			listed = append(listed, m)
-		}
+		r := reasonOfSilence(m)
+		byReason[r] = append(byReason[r], m)
 	}
 	var sentences []string
-	if listed != nil {
-		sentences = append(sentences, "Switch on or reboot "+nameMachines(listed))
+	if unheard := byReason[reasons.MembersUnheard]; unheard != nil {
+		sentences = append(sentences, "The store had forgotten "+nameMachines(unheard)+". "+adviceOnIdentity)
 	}
-	if missing != nil {
+	if off := byReason[reasons.MembersOff]; off != nil {
+		sentences = append(sentences, "Switch on or reboot "+nameMachines(off))
+	}
+	if missing := byReason[reasons.MembersMissing]; missing != nil {
 		sentences = append(sentences, "The provider no longer lists "+nameMachines(missing)+", so look there for a way to get the data back")
 	}
 	return strings.Join(sentences, ". ")
 }
 
+const adviceOnIdentity = "A machine can report only to the identity that has rented it, so put identity.pem back if that was lost too. " +
+	"Switch on or reboot such a machine only if the identity is the same"
+
 // adviseOnSilence returns the beginning of a sentence that ends with OrGiveUp.
 func adviseOnSilence(m *machine.Machine) string {
-	if m.Doubt.IsMissing(&m.Leave) {
+	switch reasonOfSilence(m) {
+	case reasons.MembersUnheard:
+		return adviceOnIdentity + ", "
+	case reasons.MembersMissing:
 		return "Its provider no longer lists it. Wait until that is confirmed, "
 	}
 	return "Switch it on or reboot it, "

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning/internal/membership"
+	"github.com/swactor/provisioning/internal/reasons"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
@@ -24,12 +25,13 @@ func (q *Quorum) ConcernsOfGroup() []group.Concern {
 func (q *Quorum) majorityConcerns() []group.Concern {
 	switch {
 	case q.lacksMajority() && !q.restartsAsPlanned():
-		return []group.Concern{group.WaitFor(q.describeOutage(), true)}
+		return []group.Concern{group.WaitFor(q.describeOutage(), true).Because(reasonOfOutage(q.silentInOutage()))}
 	case q.cannotRefill():
-		return []group.Concern{group.WaitFor(q.describeShortfall(), true)}
+		silent, _ := q.membersDown()
+		return []group.Concern{group.WaitFor(q.describeShortfall(), true).Because(reasonOfOutage(silent))}
 	case q.outgrown != "":
 		return []group.Concern{group.WaitFor(fmt.Sprintf("The quorum %s is a member short: the new machines of %s run, but pass no health check in time. "+
-			"If a copy of the data takes that long, raise bootTimeout", q.ID, q.outgrown), true)}
+			"If a copy of the data takes that long, raise bootTimeout", q.ID, q.outgrown), true).Because(reasons.CopyTooSlow)}
 	}
 	return nil
 }
@@ -38,7 +40,7 @@ func (q *Quorum) majorityConcerns() []group.Concern {
 func (q *Quorum) strangerConcerns() (all []group.Concern) {
 	if m := q.unclearFounder(); m != nil {
 		const format = "The quorum %s cannot be founded, because the store had forgotten %s, which may have data. Put the latest store back, %s"
-		all = append(all, group.WaitFor(fmt.Sprintf(format, q.ID, m.Key.Node, OrGiveUp), true))
+		all = append(all, group.WaitFor(fmt.Sprintf(format, q.ID, m.Key.Node, OrGiveUp), true).Because(reasons.ForgottenMachine))
 	}
 	unknown := slices.Clone(q.Orphans)
 	for _, n := range q.Unlocated {
@@ -46,7 +48,7 @@ func (q *Quorum) strangerConcerns() (all []group.Concern) {
 	}
 	for _, key := range unknown {
 		if s := q.whyKeepUnknown(key); s.why != "" {
-			all = append(all, group.WaitFor(fmt.Sprintf("The quorum %s keeps a machine: %s", q.ID, s.why), s.needsPerson))
+			all = append(all, group.WaitFor(fmt.Sprintf("The quorum %s keeps a machine: %s", q.ID, s.why), s.needsPerson).Because(q.reasonToKeep(key)))
 		}
 	}
 	return all
@@ -83,13 +85,19 @@ func (q *Quorum) membersDown() (silent, failing []*machine.Machine) {
 	return silent, failing
 }
 
-func (q *Quorum) describeOutage() string {
-	silent, failing := q.membersDown()
+func (q *Quorum) silentInOutage() []*machine.Machine {
+	silent, _ := q.membersDown()
 	for _, m := range q.Machines { // some databases wait for all members, even for a successor that was still copying
 		if !m.HasServed() && m.IsJoining() && !m.Reports(q.Now) {
 			silent = append(silent, m)
 		}
 	}
+	return silent
+}
+
+func (q *Quorum) describeOutage() string {
+	silent := q.silentInOutage()
+	_, failing := q.membersDown()
 	var remedies []string
 	if q.MendsUntil != 0 || len(q.Orphans) > 0 { // the members on record may have been replaced long ago
 		remedies = append(remedies, "The store has forgotten machines that may have the data, so put the latest store back if you have it")
@@ -128,7 +136,7 @@ func (q *Quorum) ConcernOf(m *machine.Machine) (c group.Concern, has bool) {
 	case q.RestartsForProgram(m):
 	case q.IsHeld(&m.Node):
 		if s := q.judgeLeave(m).stay; s.why != "" {
-			return group.WaitFor(condition+". It cannot leave: "+s.why, s.needsPerson), true
+			return group.WaitFor(condition+". It cannot leave: "+s.why, s.needsPerson).Because(q.reasonToStay(m, s)), true
 		}
 	case state == machine.Up && q.awaitsRestart(m):
 		return group.WaitFor(condition+". A needed group has changed, and a restart for its new addresses has to wait: "+q.whyNotRestart(m), false), true
@@ -137,7 +145,7 @@ func (q *Quorum) ConcernOf(m *machine.Machine) (c group.Concern, has bool) {
 		return group.WaitFor(fmt.Sprintf("%s cannot start: %s", m.Key.Node, q.whyNotJoin(m)), false), true
 	case m.HasServed() && !m.Passes(q.Now):
 		fate := q.fateOf(m)
-		return group.Concern{Text: condition + ". " + fate.why, NeedsPerson: fate.needsPerson}, true
+		return group.Concern{Text: condition + ". " + fate.why, NeedsPerson: fate.needsPerson, Reason: q.reasonToStay(m, fate)}, true
 	case q.HasTrouble(m):
 		return group.Concern{Text: condition + ". It has not been up yet"}, true
 	}

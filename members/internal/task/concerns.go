@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/swactor/provisioning/internal/reasons"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
@@ -74,5 +75,5 @@ func (t *Task) Errors() []group.Error {
 		return nil
 	}
 	why := t.Run.Failure
-	return []group.Error{group.ErrorFor(errors.New("its task has failed: "+why), true, "The task %s has failed: %s. Correct it, or retry it", t.ID, why)}
+	return []group.Error{group.ErrorFor(errors.New("its task has failed: "+why), reasons.TaskFailed, true, "The task %s has failed: %s. Correct it, or retry it", t.ID, why)}
 }
