@@ -75,6 +75,20 @@ func (a *Archive) LeftOut() []string {
 	return slices.Clone(a.leftOut)
 }
 
+// Sums returns the SHA-256 of each file and link by its path, as the manifest has it. a may be nil.
+func (a *Archive) Sums() map[string]string {
+	if a == nil {
+		return nil
+	}
+	sums := make(map[string]string)
+	for _, e := range a.manifest {
+		if e.kind != directory {
+			sums[e.path] = e.sum
+		}
+	}
+	return sums
+}
+
 // Changes returns the sorted paths that were added, changed or removed since was. Either archive may be nil.
 func (a *Archive) Changes(was *Archive) (paths []string) {
 	count := make(map[entry]int)

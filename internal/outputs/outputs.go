@@ -6,6 +6,7 @@
 //   - A delivery deletes nothing. A file replaces a file of the same name, and a link a link. Anything else that is in
 //     the way gets a suffix such as ".~1~".
 //   - No name and no link leads out of the share's directory. Such entries are left out, as are devices and pipes.
+//     An absolute link to a place in the delivery becomes relative.
 //   - The directory of a share never exceeds its limit, however many deliveries add to it. Nor does the staging directory.
 //   - A delivery leaves 1 GiB of the disk free, or a tenth of a disk that is smaller than 10 GiB.
 package outputs
@@ -46,6 +47,8 @@ type Delivery struct {
 	Limit int64
 	// IsLatest makes Dir/Group/latest a link to this run.
 	IsLatest bool
+	// Collection is set if further archives follow that of the outputs.
+	Collection *Collection
 }
 
 // RunDir returns the directory of a run, which has a subdirectory for each share that has delivered.
@@ -88,7 +91,7 @@ func Receive(w http.ResponseWriter, r *http.Request, d Delivery) (leftOut []stri
 func (d Delivery) store(group *os.Root, staging string, body *stream) (leftOut []string, err error) {
 	staged, share := filepath.Join(staging, "files"), filepath.Join(d.Run, strconv.Itoa(d.Index))
 	quota := &quota{limit: cmp.Or(d.Limit, DefaultLimit)}
-	if leftOut, err = unpack(group, staged, body, quota); err != nil {
+	if leftOut, err = unpack(group, staged, body, quota, d.Collection); err != nil {
 		return nil, err
 	}
 	if err := chargeKept(group, staged, share, quota); err != nil {

@@ -27,6 +27,9 @@ func (q *quota) charge(size int64) error {
 	return nil
 }
 
+// refund takes back a charge.
+func (q *quota) refund(size int64) { q.used -= max(size, minCharge) }
+
 // A supply is the bytes or the inodes of a disk. Its total is 0 if the file system does not count them.
 type supply struct{ free, total int64 }
 

@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -18,8 +19,8 @@ import (
 const (
 	// maxPath and maxName are the longest path and the longest element, in bytes, that both Linux and macOS accept.
 	maxPath, maxName = 1023, 255
-	// maxListed is how many omitted entries are named.
-	maxListed = 20
+	// outputsName is the last element of $SWACTOR_OUTPUTS on a machine.
+	outputsName = ".swactor-outputs"
 )
 
 // An omission is the reason why an entry is left out. It does not fail the delivery.
@@ -40,10 +41,11 @@ type unpacker struct {
 	quota   *quota
 	buffer  []byte
 	lastDir string // is known to be a directory, with no link in its path
+	leftOut shortList
 }
 
 // unpack creates dir in parent, fills it from body, and syncs it.
-func unpack(parent *os.Root, dir string, body *stream, quota *quota) (leftOut []string, err error) {
+func unpack(parent *os.Root, dir string, body *stream, quota *quota, collection *Collection) (leftOut []string, err error) {
 	if err := parent.MkdirAll(dir, dirMode); err != nil {
 		return nil, err
 	}
@@ -54,33 +56,43 @@ func unpack(parent *os.Root, dir string, body *stream, quota *quota) (leftOut []
 	defer root.Close()
 
 	u := unpacker{root: root, quota: quota, buffer: make([]byte, 64<<10)}
-	omitted := 0
+	if collection != nil {
+		err = collection.unpack(&u, body)
+	} else if err = u.readArchive(body, u.add); err == nil {
+		err = body.finish()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return u.leftOut.lines(), syncTree(root, ".")
+}
+
+// readArchive calls add for each entry of one archive.
+func (u *unpacker) readArchive(body io.Reader, add func(*tar.Header, io.Reader) error) error {
 	for archive := tar.NewReader(body); ; {
 		header, err := archive.Next()
 		if err == io.EOF {
-			break
+			return nil
 		}
 		if err != nil && !errors.Is(err, tar.ErrInsecurePath) {
-			return nil, err
+			return err
 		}
-		err = u.add(header, archive)
-		if reason, ok := errors.AsType[omission](err); ok {
-			if omitted++; omitted <= maxListed {
-				leftOut = append(leftOut, fmt.Sprintf("%.200q: %s", header.Name, reason))
-			}
-			err = quota.charge(header.Size) // or a stream of such entries would never end
-		}
-		if err != nil {
-			return nil, fmt.Errorf("%.200q: %w", header.Name, withoutPath(err))
+		if err := u.noteOutcome(header, add(header, archive)); err != nil {
+			return err
 		}
 	}
-	if omitted > maxListed {
-		leftOut = append(leftOut, fmt.Sprintf("and %d more", omitted-maxListed))
+}
+
+// noteOutcome lists an omission, and returns any other error with the name of its entry.
+func (u *unpacker) noteOutcome(header *tar.Header, err error) error {
+	if reason, ok := errors.AsType[omission](err); ok {
+		u.leftOut.add(header.Name, string(reason))
+		err = u.quota.charge(header.Size) // or a stream of such entries would never end
 	}
-	if err := body.finish(); err != nil {
-		return nil, err
+	if err != nil {
+		return fmt.Errorf("%.200q: %w", header.Name, withoutPath(err))
 	}
-	return leftOut, syncTree(root, ".")
+	return nil
 }
 
 // add stores one entry, or returns an omission.
@@ -152,6 +164,9 @@ func (u *unpacker) addFile(name string, header *tar.Header, content io.Reader) e
 }
 
 func (u *unpacker) addLink(name, target string) error {
+	if _, inside, isInside := strings.Cut(target+"/", "/"+outputsName+"/"); isInside && path.IsAbs(target) {
+		target = relativeTarget(name, inside)
+	}
 	if !staysInside(name, target) {
 		return badLink
 	}
@@ -162,6 +177,11 @@ func (u *unpacker) addLink(name, target string) error {
 		return omission("this host cannot create the link: " + withoutPath(err).Error())
 	}
 	return nil
+}
+
+// relativeTarget returns the target of a link at name that leads to a path of the delivery.
+func relativeTarget(name, inside string) string {
+	return path.Clean("./" + strings.Repeat("../", strings.Count(name, string(filepath.Separator))) + inside)
 }
 
 // addHardLink stores a copy, which works on every file system.
