@@ -37,7 +37,8 @@ mkdir -p "$SWACTOR_FILES"
 cd "$SWACTOR_FILES" || exit
 if [ ! -e "$shim_installed" ]; then # a machine of a reserve boots twice
 	[ -z "$AGENTS_FILES" ] || shim_unpack
-	(eval "exec $AGENTS_SETUP") </dev/null || shim_fail "the setup has exited with status $?"
+	(export DEBIAN_FRONTEND="${DEBIAN_FRONTEND-noninteractive}" && eval "exec $AGENTS_SETUP") </dev/null ||
+		shim_fail "the setup has exited with status $?"
 	touch "$shim_installed" || exit
 fi
 unset AGENTS_FILES AGENTS_SETUP

@@ -31,9 +31,22 @@ type hookJobs struct {
 // launchHook gives a command its own copy of the files.
 func (s *script) launchHook(args []string, of *program, limit time.Duration) *job {
 	if of.filesDigest == "" {
-		return s.launch(args, of, s.filesDir(), limit)
+		return s.launch(args, s.environment(of, s.filesDir()), limit)
 	}
-	return s.launch(args, of, path.Join(hooksDir, of.filesDigest), limit)
+	return s.launch(args, s.environment(of, path.Join(hooksDir, of.filesDigest)), limit)
+}
+
+// keepsChange reports whether the change command of a new program waits for the restart of the command.
+func (s *script) keepsChange() bool {
+	return s.command.digest != "" && s.command.digest != s.hooks.digest && s.hasRule("change-in-turn")
+}
+
+// changeOf returns the program whose change command counts.
+func (s *script) changeOf() *program {
+	if s.keepsChange() {
+		return s.command
+	}
+	return s.hooks
 }
 
 func (s *script) followChecks(due bool) {
@@ -79,6 +92,7 @@ func (s *script) probe(j **job, of *program) (passed, hasEnded bool) {
 func (s *script) notePass() {
 	s.health, s.fresh, s.proven, s.served = "passed", true, true, true
 	s.stopped = s.stopped && s.isStopping()
+	s.acceptSetup()
 	s.tell(&s.isReady)
 }
 
@@ -107,11 +121,11 @@ func (s *script) finishHooks() {
 func (s *script) beginHooks(due bool) {
 	runs, version := s.job != nil && !s.preparing, s.list.version
 	switch {
-	case len(s.hooks.change) == 0:
+	case len(s.changeOf().change) == 0:
 		s.applied = version
 	case !runs, s.changer != nil, s.applied == version:
 	case due || s.changing != version:
-		s.changer, s.changing = s.launchHook(s.hooks.change, s.hooks, changeLimit), version
+		s.changer, s.changing = s.launchHook(s.changeOf().change, s.changeOf(), changeLimit), version
 	}
 	switch leave := s.told["swactor_leave"]; {
 	case leave == "":

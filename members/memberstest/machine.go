@@ -33,6 +33,8 @@ type machine struct {
 	endpoint provisioning.SSHEndpoint
 	hasBegun atomic.Bool // to run the script of members
 	hasData  atomic.Bool // it is a member of a quorum
+	// isPreparing is set from the start of a setup until that of a command.
+	isPreparing atomic.Bool
 
 	// Provider.mu guards these.
 	cut   context.CancelFunc // nil while it is off
@@ -171,6 +173,7 @@ func (b *boot) report(isDraining bool) string {
 		log := b.disk.readLog()
 		form := fmt.Sprintf("agent=%x&state=%s&boot=%d&every_boot=done&guarded=1&log=%d&log_cut=0&log_boot=%d", b.agent, state, min(b.boots, 2), len(log), b.logFrom)
 		form += when(b.badge != "", "&badge="+b.badge) + when(b.hasData.Load(), "&data=1")
+		form += when(state == "starting" && b.isPreparing.Load(), "&phase=setup")
 		answer, _ := b.post("", form+when(b.boots > 1, "&boot_id="+strconv.Itoa(b.boots)), nil)
 		order := strings.TrimSpace(answer)
 		if !strings.HasPrefix(order, "log") {

@@ -4,6 +4,7 @@ package memberstest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -75,15 +76,36 @@ type tree map[string][]byte
 type disk struct {
 	mu         sync.Mutex
 	files      tree
+	built      map[string]string // the targets of the links in the hooks' copies, by their relative paths
 	workingDir string
 	log        []byte
 }
 
 func (d *disk) resolve(name string) string {
-	if path.IsAbs(name) {
-		return path.Clean(name)
+	if !path.IsAbs(name) {
+		return path.Join(d.workingDir, name)
 	}
-	return path.Join(d.workingDir, name)
+	name = path.Clean(name)
+	if inCopy, isInCopy := strings.CutPrefix(name, hooksDir+"/"); isInCopy {
+		_, relative, _ := strings.Cut(inCopy, "/")
+		if _, exists := d.files[name]; !exists {
+			return cmp.Or(d.built[relative], name)
+		}
+	}
+	return name
+}
+
+// noteBuilt lets the hooks find all files of a directory that were not shipped.
+func (d *disk) noteBuilt(dir string, shipped tree) {
+	built := make(map[string]string)
+	for name := range d.below(dir) {
+		if _, isShipped := shipped[name]; !isShipped {
+			built[name] = path.Join(dir, name)
+		}
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.built = built
 }
 
 func (d *disk) setWorkingDir(dir string) {

@@ -6,15 +6,19 @@ import (
 	"archive/tar"
 	"cmp"
 	"fmt"
+	"io"
 	"io/fs"
+	"maps"
 	"net/http"
 	"path"
+	"slices"
 	"strings"
 	"testing/fstest"
 	"time"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/archive"
+	"github.com/swactor/provisioning/internal/outputs"
 	"github.com/swactor/provisioning/internal/reboot"
 )
 
@@ -42,6 +46,11 @@ func bootProgram(boot *provisioning.BootSpec) *program {
 func (p *program) setHealth(text string) {
 	text, p.once = strings.CutSuffix(text, " # once")
 	p.health = words(text)
+}
+
+// runsAs reports whether two programs differ at most in their hooks.
+func (p *program) runsAs(other *program) bool {
+	return slices.Equal(p.command, other.command) && p.env == other.env && p.setupName() == other.setupName()
 }
 
 type transfers struct {
@@ -102,6 +111,9 @@ func (s *script) fetch(digest string) {
 	if !s.started || s.check.digest == digest {
 		s.check = p
 	}
+	if s.command.digest != "" && p.runsAs(s.command) {
+		s.command = p
+	}
 	s.hooks, s.changing, s.failed = p, "", 0
 	drop(&s.candidate)
 }
@@ -130,15 +142,28 @@ func (p *Provider) unpack(packed, digest string) (tree, error) {
 }
 
 func (s *script) deliver() {
-	outputs := make(fstest.MapFS)
-	for name, data := range s.disk.below(outputsDir) {
-		outputs[name] = &fstest.MapFile{Data: data, Mode: 0o644}
-	}
 	var stream strings.Builder
-	w := tar.NewWriter(&stream)
-	if err := cmp.Or(w.AddFS(outputs), w.Close()); err != nil {
+	query, err := "outputs="+s.outputs, pack(&stream, s.disk.below(outputsDir))
+	if patterns := words(s.told["swactor_collect"]); len(patterns) > 0 {
+		dir := cmp.Or(when(s.ownDirectory, workDir), homeDir)
+		files := s.disk.below(dir)
+		maps.DeleteFunc(files, func(name string, _ []byte) bool {
+			return !slices.ContainsFunc(patterns, func(pattern string) bool { return outputs.Covers(pattern, name) })
+		})
+		query, err = query+"&work="+dir, cmp.Or(err, pack(&stream, files))
+	}
+	if err != nil {
 		s.fail(fmt.Sprint("not all outputs can be read: ", err))
-	} else if _, ok := s.transfer("outputs="+s.outputs, stream.String()); ok {
+	} else if _, ok := s.transfer(query, stream.String()); ok {
 		s.unsent, s.failed = false, 0
 	}
+}
+
+func pack(stream io.Writer, files tree) error {
+	all := make(fstest.MapFS)
+	for name, data := range files {
+		all[name] = &fstest.MapFile{Data: data, Mode: 0o644}
+	}
+	w := tar.NewWriter(stream)
+	return cmp.Or(w.AddFS(all), w.Close())
 }

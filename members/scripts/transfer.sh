@@ -50,6 +50,7 @@ fetch_program() {
 	is_program "$words" || return "$unanswered"
 	eval "$words"
 	has_files "$program_files" || fetch_files "$program_files" || return
+	link_built
 	write_words "$1" "$words"
 }
 
@@ -58,10 +59,41 @@ fetch_files() {
 		remove "$store/$1.copy" && mv "$incoming/copy" "$store/$1.copy" && mv -f "$incoming/archive" "$store/$1.archive"
 }
 
+# pack ARGUMENT... prints an archive. If tar fails, $packed has its status. GNU tar would take a backslash for an escape.
+pack() { TAR_OPTIONS="$TAR_OPTIONS --no-unquote" COPYFILE_DISABLE=1 tar -cf - "$@" || packed=$?; }
+
+# pack_matches PATTERN follows a link only if that is a match itself. The service sorts out the rest; see package outputs.
+pack_matches() {
+	pattern=$1 IFS=
+	set +f
+	set --
+	for path in ./$pattern; do
+		case ${path#.}/ in */../* | */./*) [ "$pattern" = . ] || continue ;; esac # ".*" matches these
+		if [ -d "$path" ]; then
+			pack "$path/."
+		elif [ -e "$path" ]; then
+			set -- "$@" "$path"
+		elif [ -h "$path" ]; then
+			pack "$path"
+		fi
+		[ $# -lt 100 ] || { pack -h "$@" && set --; }
+	done
+	[ $# = 0 ] || pack -h "$@"
+}
+
+# pack_outputs prints the archive of the outputs, and then those of what is collected. Call it in a subshell.
+pack_outputs() {
+	packed=0
+	pack -C "$outputs" .
+	eval "set -- $swactor_collect"
+	! cd "${directory:-.}" 2>/dev/null || for pattern; do pack_matches "$pattern"; done
+	[ "$packed" = 0 ] || printf 'tar=%s ' "$packed" >&3
+}
+
 # print_delivery prints "tar=STATUS " if tar fails, and then what request prints.
 print_delivery() {
-	reply=$({ COPYFILE_DISABLE=1 tar -cf - -C "$outputs" . || printf 'tar=%s ' $? >&3; } |
-		request "outputs=$run" 300 -X POST -H 'Content-Type: application/x-tar' -T -)
+	work=${swactor_collect:+$(encode "$(pwd -P)${directory#.}")}
+	reply=$(pack_outputs | request "outputs=$run${work:+&work=$work}" 300 -X POST -H 'Content-Type: application/x-tar' -T -)
 	printf %s "$reply"
 } 3>&1
 

@@ -117,6 +117,8 @@ func (v *View) ConditionOf(m *machine.Machine) string {
 		return fmt.Sprintf("has not reported for %v", v.Now.Since(m.Contact.HeardAt()).Round(time.Second))
 	case m.Report.SetsUp:
 		return "installs and sets up its program"
+	case m.Report.SetupFailed:
+		return "reports, but its setup has exited with " + machine.DescribeStatus(m.Report.Status)
 	case !m.Command.Runs() && m.Report.Exits > 0:
 		return "reports, but its command has exited with " + machine.DescribeStatus(m.Report.Status)
 	case !m.Command.Runs():

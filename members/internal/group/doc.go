@@ -125,6 +125,8 @@
 //     runs on. After a reboot it starts from its disk.
 //   - An installation touches only the paths that differ. What the machine has written there is moved aside, and never deleted.
 //   - The hooks change at once, with their own copy of the files. A new health check counts once it has passed on the machine.
+//     With ChangeInTurn, a command keeps its change command until it restarts. No hook stands in for another.
+//   - Once another setup has begun, the last one no longer counts as done. If it fails in an undo, the command starts anyway.
 //   - Commands that keep exiting or have never worked restart first. Then comes one machine, and then MaxUnavailable at a
 //     time, each once the last are steady as in M7. A quorum takes turns, and a gang ends its round.
 //   - A batch waits for the end of a pause, for the programs of the needed groups, and for the work of M19.

@@ -127,6 +127,8 @@ func (v *View) describeFailure(m *machine.Machine) string {
 	fault := fmt.Sprintf("%s has passed no health check for %v", m.Key.Node, v.patienceWith(m))
 	if m.Program.Track().Crashes >= machine.MaxExits {
 		fault = fmt.Sprintf("the command or the setup of %s keeps exiting, last with %s", m.Key.Node, machine.DescribeStatus(m.Report.Status))
+	} else if m.Report.SetsUp {
+		fault = fmt.Sprintf("the setup of %s has not finished within its bootTimeout", m.Key.Node)
 	}
 	text := fmt.Sprintf("The program of %s does not work: %s", v.ID, fault)
 	if v.NeedIsTried {

@@ -95,6 +95,9 @@ func (v *View) applyHooks(m *machine.Machine) {
 	if p := v.Programs[m.Report.HooksOf]; m.Report.HooksOf != "" {
 		m.Changes = p != nil && len(p.Change) > 0
 	}
+	if m.Report.HoldsNewChange {
+		m.Changes = m.Report.HasOldChange
+	}
 	if p := cmp.Or(v.Programs[m.Report.CheckOf], v.Own); p != nil {
 		m.RepeatsNoCheck = len(p.Health) == 0 || p.CheckOnce
 	}

@@ -33,7 +33,11 @@ func (v *View) HasApplied(m *machine.Machine) bool {
 }
 
 func NotApplied(m *machine.Machine) string {
-	return fmt.Sprintf("%s has not applied the present list of members", m.Key.Node)
+	text := fmt.Sprintf("%s has not applied the present list of members", m.Key.Node)
+	if advice := AdviseOnChange(m); advice != "" {
+		text += ". " + advice
+	}
+	return text
 }
 
 func (v *View) SteadyAfter() time.Duration { return max(SteadyTime, v.minReady) }

@@ -53,6 +53,9 @@ func (f Fault) IsForgiven() bool { return f.stage == faultForgiven }
 func (m *Machine) Fault() Fault { return m.Conduct.fault }
 
 func (m *Machine) DescribeFault() string {
+	if m.Fault().Kind == FaultExit && m.Report.SetupFailed {
+		return fmt.Sprintf("%s has exited with %s in its setup", m.Key.Node, DescribeStatus(m.Fault().Status))
+	}
 	if m.Fault().Kind == FaultExit {
 		return fmt.Sprintf("%s has exited with %s", m.Key.Node, DescribeStatus(m.Fault().Status))
 	}

@@ -35,6 +35,7 @@ type Machine struct {
 
 	Exits   Exits
 	Listing Listing
+	Setup   Setup
 
 	// Each look compares the machine with the desired state, and sets these.
 	Footing Footing
@@ -76,6 +77,7 @@ func (m *Machine) Take(r Report, now clock.Instant) {
 		m.Health.doubt()
 	}
 	m.Command.noteReport(&r, &m.Report, now)
+	m.Setup.noteReport(&r, &m.Report, now)
 	m.Report = r
 	m.Contact.noteReport(now)
 	m.Listing.noteReport(&r)

@@ -53,7 +53,7 @@ type Node struct {
 
 	FailedMachines int // in a row, in its slot
 
-	bootTimesOutAt time.Time // or zero
+	rentedAt, bootTimesOutAt time.Time // or zero
 
 	// SeemsLost says that it is suspected, or was when it began to leave. The record forgets that; see SetNode.
 	SeemsLost bool
@@ -89,7 +89,7 @@ func NodeFrom(r *lifecycle.Node) (Node, bool) {
 	boot := &r.Spec.Boot
 	n.Scripted, n.Changes, n.RepeatsNoCheck = RunsScript(boot), hasChangeCommand(boot), repeatsNoCheck(boot)
 	n.Interruptible, n.bootTimesOutAt = r.Spec.Shape.Interruptible, r.Boot.TimesOutAt
-	n.HasData = r.HasData
+	n.HasData, n.rentedAt = r.HasData, r.Create.At
 	switch {
 	case r.Phase.HasLeft():
 		n.State = Leaving

@@ -34,6 +34,10 @@ type Report struct {
 	SetsUp, Unsent   bool
 	FailedTransfers  int
 	Transfer         string
+
+	TakesOptions                 bool // it has the field protocol
+	SetupFailed, SetupWaived     bool
+	HoldsNewChange, HasOldChange bool // it has the field kept_change, and that is 1
 }
 
 // HasNews reports whether a report differs from the one before in more than its clocks and the way in which it was sent.

@@ -3,6 +3,7 @@
 package quorum
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -122,6 +123,7 @@ func (q *Quorum) describeShortfall() string {
 		remedy = "Make room on the disk of " + nameMachines([]*machine.Machine{m})
 	default:
 		state += ", the change command of " + string(m.Key.Node) + " has not succeeded"
+		remedy = cmp.Or(group.AdviseOnChange(m), remedy)
 	}
 	if silent, _ := q.membersDown(); len(silent) > 0 {
 		remedy = adviseOnSilent(silent)

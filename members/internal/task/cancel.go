@@ -62,6 +62,6 @@ func (t *Task) runAgain() {
 		t.Run.Done = last.Done
 	}
 	if t.HasOutputs() && len(t.Run.Done) > 0 {
-		t.Run.Continues = last.OutputsName()
+		t.Run.Continues, t.Run.Missing = last.OutputsName(), last.Missing
 	}
 }

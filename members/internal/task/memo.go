@@ -56,6 +56,7 @@ type Memo struct {
 	OverAt    time.Time `json:"overAt,omitzero"`    // when it was over and had its outputs
 	Continues string    `json:"continues,omitzero"` // the directory of the earlier run whose shares it skips
 	Earlier   []string  `json:"earlier,omitempty"`  // the directories of the last runs; never changed in place
+	Missing   Gaps      `json:"missing,omitempty"`
 }
 
 func (t Memo) Clone() Memo {

@@ -107,7 +107,8 @@ func (t *Task) IdleSlots() map[int]bool {
 // mayReuse reports whether the next run can have the present machines.
 func (t *Task) mayReuse(r *Rollout) bool {
 	isUnfit := func(m *machine.Machine) bool {
-		return !m.Footing.Fits || !m.Footing.Bare && m.Report.Release == machine.Release{}
+		hasOnlyBoot := !m.Footing.Bare && m.Report.Release == machine.Release{}
+		return !m.Footing.Fits || hasOnlyBoot || len(t.IgnoredOptions(m)) > 0
 	}
 	stays := func(m *machine.Machine) bool { return !m.Leaves() }
 	hasSpec := r.Status.RolloutSince.IsZero() && r.Status.Halted == 0 && !runsOtherWork(r)
