@@ -23,7 +23,7 @@ func (s *site) awaitLine(name string, n int) string {
 }
 
 // The setups of db and web name a script that uses the variable. Like git clone, mkdir fails the second time.
-func TestNoVariableAndNoUndoRepeatsASetup(t *testing.T) {
+func TestASetupThatWorksOnlyOnceSurvivesAVariableAndAnUndo(t *testing.T) {
 	s := newSite(t)
 	s.writeGroups(`
   db:
@@ -53,6 +53,8 @@ esac`)
 	assert.Equal(t, "debug schema row row", s.awaitLine("db", 2))
 	assert.Equal(t, "debug row row", s.awaitLine("web", 2))
 	s.awaitLine("undone", 2)
+	s.await("the status warns", func() bool { return strings.Contains(s.run("status"), "The setup of undone-0 has failed") })
+	assert.Contains(t, s.run("restart", "web"), "its setup does not run again")
 	assert.Equal(t, first, s.machines())
 }
 
@@ -112,6 +114,9 @@ func TestOnlyWhatIsInsideTheOutputsLeavesAMachine(t *testing.T) {
   linked:
     task: {outputs: results, maxOutputsGB: 1}
     command: truncate -s 2G DIR/shared; ln -s DIR/shared "$SWACTOR_OUTPUTS/model"
+  collected:
+    task: {outputs: results, collect: [results, "*.pt"]}
+    command: mkdir results; echo collected >results/model
   silent:
     task: {outputs: reports/data, maxOutputsGB: 1}
     setup: mkdir data && truncate -s 2G data/corpus
@@ -119,6 +124,7 @@ func TestOnlyWhatIsInsideTheOutputsLeavesAMachine(t *testing.T) {
 version: 3`)
 	s.put("token", "a-secret")
 	s.exits(0, "run", "-until-done")
+	assert.Regexp(t, `(?s)missing from cached-0 .*cache.*linked-0 .*model.*collected-0 .*[*].pt.*silent-0 .no file`, s.run("wait"))
 	assert.Empty(t, s.machines())
 	var contents []string
 	require.NoError(t, fs.WalkDir(os.DirFS(s.dir), "results", func(name string, d fs.DirEntry, err error) error {
@@ -127,6 +133,6 @@ version: 3`)
 		}
 		return err
 	}))
-	assert.Contains(t, contents, "weights")
+	assert.Subset(t, contents, []string{"weights", "collected"})
 	assert.NotContains(t, contents, "a-secret")
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"log/slog"
 
 	"github.com/swactor/provisioning/cmd/provisiond/internal/control"
 )
@@ -26,5 +27,11 @@ func restart(ctx context.Context, in *invocation) error {
 		return err
 	}
 	fmt.Fprintf(in.out, "The commands of %s restart %s, with the present secrets. \"provisiond wait %[1]s\" follows that.\n", in.argument, order)
+	var note string
+	if err := in.service().Get(ctx, in.forGroup("/restart-note.json"), &note); err != nil && !control.IsUnknownRoute(err) {
+		slog.Warn("cannot tell whether the setup runs again", "error", err)
+	} else if note != "" {
+		fmt.Fprintln(in.out, note)
+	}
 	return nil
 }

@@ -87,3 +87,8 @@ func (s *Service) restart(ctx context.Context, t *leader.Term, r request) (*lead
 func serveDirectories(t *leader.Term, w http.ResponseWriter, r *http.Request) {
 	control.SendJSON(w, t.Fleet.DirectoryNotes(r.Context(), groupOf(r)))
 }
+
+// serveRestartNote says whether a restart runs the setup of a group.
+func serveRestartNote(t *leader.Term, w http.ResponseWriter, r *http.Request) {
+	control.SendJSON(w, t.Fleet.RestartNote(groupOf(r)))
+}
