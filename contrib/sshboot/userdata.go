@@ -72,6 +72,7 @@ func (s Secret) UserData(key provisioning.ExternalKey, parts ...string) (string,
 	case len(parts) == 1 && s.isSeed(key, parts[0]):
 		return given[0], nil
 	}
+	parts = withLinkHook(parts)
 	if s != nil {
 		parts = append(parts, s.CloudConfig(key))
 	}

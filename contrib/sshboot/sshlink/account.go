@@ -21,9 +21,11 @@ const user = "swactor-link"
 //
 // The password "*" matches nothing, and unlike the default "!" does not make an sshd without PAM refuse the key. A key cannot have
 // permitopen="none", so it names its own port. The account owns nothing but the file pid, so it cannot change these limits.
+//
+// Under cloud-init it runs twice, because [sshboot.Secret.UserData] copies it into a boothook. The second run must keep the ID in pid.
 const accountScript = `#!/bin/sh
 (umask 22;u=` + user + `;h=/var/lib/$u;useradd -r -d $h -s /bin/sh -p '*' $u;mkdir -p $h/.ssh&&cd $h||exit
-echo x>pid;chown $u pid
+echo>>pid;chown $u pid
 echo 'restrict,port-forwarding,permitlisten="%[1]s",permitopen="%[1]s",command="` + endLastLogin + `" %[2]s'>.ssh/authorized_keys)
 `
 
