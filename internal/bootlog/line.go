@@ -12,7 +12,7 @@ func (l *Log) Line(output string, variables map[string]string) string {
 	if output == "" {
 		return ""
 	}
-	secrets := l.Secrets()
+	secrets := l.SecretsIn(output)
 	for _, name := range slices.Sorted(maps.Keys(variables)) {
 		secrets[variables[name]] = name
 	}
