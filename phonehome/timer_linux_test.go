@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/fixedtimer"
 )
 
 // A local machine runs only Config.Script, and would otherwise power its host off.
@@ -44,9 +45,19 @@ func TestTheTimerCountsItsSleeps(t *testing.T) {
 				sleep() { [ $((slept += $1)) != 20 ] || eval "$during"; }
 				end() { echo $slept; exit; }
 				`
-			out, err := exec.Command(shell, "-c", settings+timerSource, dir, c.during).Output()
+			out, err := exec.Command(shell, "-c", settings+shortTimer, dir, c.during).Output()
 			require.NoError(t, err, name)
 			assert.Equal(t, c.want, strings.TrimSpace(string(out)), "%s in %s", name, shell)
 		}
 	}
+}
+
+func TestAFixedTimerTakesTheRoomOfATasksTimer(t *testing.T) {
+	var fixed provisioning.CreateLeaseRequest
+	fixed.Spec.Boot.Env = fixedtimer.With(nil, time.Hour)
+	ofTask := provisioning.CreateLeaseRequest{EndAfter: time.Hour}
+	assert.Equal(t, Config{}.Script(ofTask), Config{}.Script(fixed))
+	assert.Len(t, Timer(fixed, "true"), len(Timer(ofTask, "true")))
+	assert.NotContains(t, Timer(fixed, "true"), "/phonehome-", "the script of members looks there")
+	assert.LessOrEqual(t, len(Timer(ofTask, "true")), 577, "it is longer than in release ddca8b1e")
 }
