@@ -32,6 +32,12 @@ guest-test:
 laptop-test:
 	cd internal/test/e2e/guest && tree=$$(./debian.sh) && GUEST_TREE=$$tree $(GO) test -count 1 -parallel 32 -timeout 30m ./laptop ./lifetime -verify
 
+# Run a task on an image with a busy apt, a guard on sshd and new coreutils (needs what guest-test needs, dpkg-dev and micromamba).
+.PHONY: untidy-test
+untidy-test:
+	cd internal/test/e2e/guest && GUEST_TREE=$$(./debian.sh) && export GUEST_TREE && mirror=$$(./mirror.sh keyboard-configuration) && \
+		GUEST_TREE=$$(./untidy.sh) && UNTIDY_MIRROR=$$mirror $(GO) test -count 1 -parallel 32 -timeout 30m ./laptop -run Untidy
+
 # Test each kind of shutdown on Debian 12 and 13 (needs what guest-test needs).
 .PHONY: shutdown-test
 shutdown-test:

@@ -283,3 +283,17 @@ func TestInstall_StartsNoProcessForEachFile(t *testing.T) {
 		assert.Less(t, len(steps), 100+len(files)/20)
 	})
 }
+
+// GNU coreutils 9.11 and uutils 0.9 quote such names in the output of "sha256sum -c".
+func TestAFileIsDeletedHoweverItsNameIsPrinted(t *testing.T) {
+	eachSite(t, func(t *testing.T, s site) {
+		s.install(tree{"split=test": "1", "a: OK": "2", "it's  ": "3", "main": "4"}.fs())
+		s.change(tree{"a: OK": "changed"})
+		const quoting = `sha256() { sha256sum "$@" | sed "s/^\(.*\): /'\1': /"; }; install_files`
+		log, err := s.command(tree{"main": "5"}.fs(), quoting).CombinedOutput()
+		require.NoError(t, err, "%s", log)
+		files, aside := s.read()
+		assert.Equal(t, tree{"a: OK": "changed", "main": "5"}, files)
+		assert.Empty(t, aside)
+	})
+}

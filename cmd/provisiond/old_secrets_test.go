@@ -43,3 +43,24 @@ groups:
 	s.run("drain", "-force", "ci-0")
 	s.await("the worker is replaced", func() bool { return !strings.Contains(s.run("status"), ci) })
 }
+
+func TestARotatedSecretStaysHiddenAfterARestart(t *testing.T) {
+	s := newSite(t)
+	s.put("token", "apple-7Hq2xKp9")
+	s.writeGroups(`
+  web:
+    count: 1
+    secretFiles: {TOKEN: token}
+    command: echo "connecting with $TOKEN"; exec sleep 600
+    healthCommand: echo "refused $TOKEN"; test ! -e DIR/sick
+version: 3`)
+	s.start()
+	s.awaitHosts("web", 1)
+	s.kill()
+	s.putAll("token", "melon-Z4vv81Lw", "sick", "")
+	s.start()
+	s.awaitStatus("refused [$TOKEN]")
+	logs := s.logs("web", "connecting")
+	assert.Contains(t, logs, "connecting with [$TOKEN]")
+	assert.NotContains(t, logs+s.log(), "7Hq2xKp9")
+}

@@ -89,6 +89,16 @@ func (a *Archive) Sums() map[string]string {
 	return sums
 }
 
+// Modes returns the type and the permissions of each path, without unpacking anything.
+func (a *Archive) Modes() map[string]fs.FileMode {
+	types := map[kind]fs.FileMode{directory: fs.ModeDir, link: fs.ModeSymlink}
+	modes := make(map[string]fs.FileMode)
+	for _, e := range a.manifest {
+		modes[e.path] = types[e.kind] | fs.FileMode(e.mode)
+	}
+	return modes
+}
+
 // Changes returns the sorted paths that were added, changed or removed since was. Either archive may be nil.
 func (a *Archive) Changes(was *Archive) (paths []string) {
 	count := make(map[entry]int)

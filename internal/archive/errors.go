@@ -26,7 +26,7 @@ type File struct {
 // TooLargeError is the error of [Pack] for files that exceed a limit on their size.
 type TooLargeError struct {
 	Size    int64  // of all files before compression
-	Largest []File // the largest first
+	Largest []File // files and directories, the largest first
 }
 
 func (e *TooLargeError) Error() string {

@@ -143,15 +143,26 @@ func staysInside(name, target string) bool {
 	return !path.IsAbs(target) && !slices.Contains(steps, "..") && fs.ValidPath(path.Join(path.Dir(name), target))
 }
 
+// tooLarge sums the files by their top directory, because a data set often has only small ones. Each sum is named by the
+// longest path that all its files share.
 func (s *selection) tooLarge() error {
-	var files []File
-	for _, h := range s.headers {
-		if h.Size > 0 {
-			files = append(files, File{h.Name, h.Size})
+	var sums []File
+	lastTop := ""
+	for _, h := range s.headers { // the files of a directory follow each other
+		switch top, _, _ := strings.Cut(h.Name, "/"); {
+		case h.Size == 0:
+		case top != lastTop:
+			sums, lastTop = append(sums, File{h.Name, h.Size}), top
+		default:
+			sum := &sums[len(sums)-1]
+			for !strings.HasPrefix(h.Name, sum.Path+"/") {
+				sum.Path = path.Dir(sum.Path)
+			}
+			sum.Size += h.Size
 		}
 	}
-	slices.SortStableFunc(files, func(a, b File) int { return cmp.Compare(b.Size, a.Size) })
-	return &TooLargeError{Size: s.size, Largest: files[:min(len(files), 5)]}
+	slices.SortStableFunc(sums, func(a, b File) int { return cmp.Compare(b.Size, a.Size) })
+	return &TooLargeError{Size: s.size, Largest: sums[:min(len(sums), 5)]}
 }
 
 func (s *selection) pack() (*Archive, error) {

@@ -12,5 +12,7 @@ groups:
     count: 2
     membership: gang # without this line, each machine works and restarts alone
     task: {maxRestarts: 3, maxDuration: 1h, outputs: results}
-    files: task
+    files: task # for your own project, write "."
+    gitignore: true # leaves out what git ignores, and ships the dot files that it tracks
+    shell: bash
     command: ./train.sh

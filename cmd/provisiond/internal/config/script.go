@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/swactor/provisioning/cmd/provisiond/internal/shelltext"
 )
 
 // words are a program and its arguments. The file has them as a list, or as a text for sh.
@@ -15,7 +17,8 @@ func (words) schema() *schema {
 	return &schema{Types: jsonTypes{jsonString, jsonArray}, Items: &schema{Types: verbatim}}
 }
 
-// The parts of a simple command of sh. What they do not match keeps its shell, which is always safe.
+// The parts of a simple command of sh. What they do not match keeps its shell, which is always safe. A parser would match
+// more, and so change the digests of released files.
 const (
 	shSubstitution = `\$\(\([^()'"]*\)\)|\$\((?:[^()'"\\#]|'[^']*'|"[^"(\\]*")*\)`
 	shQuoted       = `'[^']*'|"(?:[^"\\$\x60]|\\.|\$[\w{@*#?]|` + shSubstitution + `)*"`
@@ -45,17 +48,35 @@ func (w *words) ReadText(text string) {
 	*w = words{"sh", "-ec", text}
 }
 
-// execOfName matches a text that begins by running a program whose name needs no expansion.
-var execOfName = regexp.MustCompile(`^exec ([\w./][\w./+-]*)(?:\s|$)`)
-
 // program returns what a command begins with. For a text that does more than to run one program, that is the shell.
 func (w words) program() string {
-	if len(w) == 3 && w[0] == "sh" && w[1] == "-ec" {
-		if found := execOfName.FindStringSubmatch(w[2]); found != nil {
-			return found[1]
+	if len(w) == 3 && slices.Contains(shells, w[0]) && w[1] == "-ec" && strings.HasPrefix(w[2], "exec ") {
+		if calls := shelltext.Calls(w[2]); len(calls) > 0 && calls[0].Program() != "" {
+			return calls[0].Program()
 		}
 	}
 	return w[0]
+}
+
+// shells has the values of the key "shell".
+var shells = []string{"sh", "bash"}
+
+// byKey returns the commands of a group, also those that are empty.
+func (k *groupKeys) byKey() map[string]*words {
+	return map[string]*words{"setup": &k.Setup, "command": &k.Command, "readyCommand": &k.ReadyCommand,
+		"healthCommand": &k.HealthCommand, "changeCommand": &k.ChangeCommand, "leaveCommand": &k.LeaveCommand}
+}
+
+// chooseShell reads the texts of a group anew if they are for bash.
+func (r *reader) chooseShell(group string, keys *groupKeys) {
+	if r.has(group+".shell") && !slices.Contains(shells, keys.Shell) {
+		r.fault(group+".shell", "is not known; write bash or sh, or write the command as a list that begins with another shell")
+	}
+	for key, command := range keys.byKey() {
+		if text := strings.TrimSpace(r.textAt(group + "." + key)); text != "" && keys.Shell == "bash" {
+			*command = words{"bash", "-ec", shelltext.WithExec(text)}
+		}
+	}
 }
 
 // textAt returns the value of a key if that is a text, and otherwise "".

@@ -3,6 +3,7 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -54,7 +55,7 @@ func (f *Fleet) NewLinks() (*sshlink.Links, error) {
 	if !f.hasLinks() {
 		return nil, nil
 	}
-	return sshlink.New(sshlink.Config{Home: f.Access.Home, Addr: f.File.Home.Listen, Providers: f.dialed, Bounded: boundedGroups(f.File)})
+	return sshlink.New(sshlink.Config{Home: f.Access.Home, Addr: cmp.Or(f.HomeAddr, f.File.Home.Listen), Providers: f.dialed, Bounded: boundedGroups(f.File)})
 }
 
 // boundedGroups returns the tasks with a deadline, and the sidecars that only such groups need.

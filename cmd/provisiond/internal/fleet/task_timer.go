@@ -5,9 +5,12 @@ package fleet
 import (
 	"fmt"
 	"slices"
+	"time"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/providers"
+	"github.com/swactor/provisioning/internal/fixedtimer"
 	"github.com/swactor/provisioning/internal/membership"
 )
 
@@ -51,6 +54,40 @@ func fateOf(file *config.File, g *config.Group, kind providers.Kind) string {
 	case g.IsSidecar():
 		return fmt.Sprintf("%s with those of its last task. %s", end.act, end.rest)
 	}
-	after := g.Task().MaxDuration + membership.StopTime(g.DrainTimeout) + membership.PowerOffDelay
-	return fmt.Sprintf("%s %v after the run has begun, and a result or outputs that have not arrived by then are lost. %s", end.act, after, end.rest)
+	return fmt.Sprintf("%s %v after the run has begun, and a result or outputs that have not arrived by then are lost. %s", end.act, firstTimer(g), end.rest)
+}
+
+// firstTimer returns the timer with which the first machine of a task is rented.
+func firstTimer(g *config.Group) time.Duration {
+	return g.Task().MaxDuration + membership.StopTime(g.DrainTimeout) + membership.PowerOffDelay
+}
+
+// EndsItself reports whether the machines of a group get a timer from any of its providers.
+func EndsItself(file *config.File, g *config.Group) bool {
+	return file.Rules.KeepsDeadline && getsTimer(file, g) && slices.ContainsFunc(g.Providers(), func(name provisioning.ProviderKind) bool {
+		_, canEnd := selfEnds[file.Providers[name].Kind]
+		return canEnd
+	})
+}
+
+// timersWithoutRoom has a line for each provider that takes the user data of a group, but not together with its timer.
+// The controller's validation misses that, because only a create asks for a timer.
+func (f *Fleet) timersWithoutRoom() (lines []string) {
+	for i, spec := range f.Shape(f.File.Run).Groups {
+		g, lifetime := f.File.Groups[i], membership.PowerOffDelay
+		if !EndsItself(f.File, g) {
+			continue
+		} else if g.Task() != nil {
+			lifetime = firstTimer(g)
+		}
+		spec.RunID, spec.Boot.Env = f.File.Run, fixedtimer.With(spec.Boot.Env, lifetime)
+		for _, name := range g.Providers() {
+			for _, fault := range f.Backends[name].(provisioning.GroupValidator).ValidateGroup(spec) {
+				if fault.Field == "boot" {
+					lines = append(lines, fmt.Sprintf("%s will get no machine at %s: with its timer, it %s; move lines from userDataFile into setup", spec.GroupID, name, fault.Problem))
+				}
+			}
+		}
+	}
+	return lines
 }

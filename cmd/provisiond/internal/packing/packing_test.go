@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/fleettest"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/packing"
 	"github.com/swactor/provisioning/internal/archive"
 )
@@ -129,4 +130,30 @@ func TestFormerFilesMoveWithTheProjectAndGoWithTheirFile(t *testing.T) {
 
 	put(t, former.State, "withheld.json")
 	assert.ErrorContains(t, former.Add(nil), "withheld.json is damaged")
+}
+
+func TestAPatternMatchesBothFormsOfAnAccentFromTheNextEditOn(t *testing.T) {
+	dir := t.TempDir()
+	put(t, dir, "caf\u00e9 main prive\u0301")
+	source := packing.Source{Dir: dir, Ignore: []string{"cafe\u0301", "priv\u00e9"}}
+	assert.Equal(t, "main", shipped(t, source))
+
+	released, err := archive.Pack(os.DirFS(dir), nil)
+	require.NoError(t, err)
+	source.InForce = released.Digest()
+	assert.Equal(t, "caf\u00e9 main prive\u0301", shipped(t, source))
+	put(t, dir, "new")
+	assert.Equal(t, "main new", shipped(t, source))
+}
+
+func TestManySmallFilesHideNothing(t *testing.T) {
+	dir := t.TempDir()
+	fleettest.Shell(t, dir, `for i in $(seq 30); do echo data/images/$i/__pycache__; done | xargs mkdir -p; ln -s /mnt weights; touch .env`)
+	packed, err := packing.Pack(t.Context(), packing.Source{Dir: dir})
+	require.NoError(t, err)
+	assert.Equal(t, "weights (a link to the outside, or a special file); .env (hidden); 30 paths in data/ (rarely needed)", packed.Omissions.String())
+
+	fleettest.Shell(t, dir, `truncate -s 40M $(seq -f data/images/%g/x 30); truncate -s 50M a b c d e`)
+	_, err = packing.Pack(t.Context(), packing.Source{Dir: dir})
+	assert.ErrorContains(t, err, "the largest are data/images (1200.0 MiB), a (50.0 MiB)")
 }

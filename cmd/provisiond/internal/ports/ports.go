@@ -14,6 +14,7 @@ import (
 	"net/http"
 	"os"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/swactor/provisioning/cmd/provisiond/internal/access"
@@ -29,6 +30,11 @@ type Ports struct {
 	Result   error        // of the service, once Closed is closed
 	Arrivals atomic.Int64 // connections to the port of the machines
 
+	// AvoidsTaken takes any free port in place of a default port that is in use, so that two jobs can run at once.
+	AvoidsTaken bool
+	// HomeAddr is where OpenHome listens, if the file leaves that to the service.
+	HomeAddr string
+
 	access  func() *access.Access
 	servers []*http.Server // on TCP
 	control *http.Server   // nil without a socket
@@ -41,9 +47,12 @@ func New(current func() *access.Access) *Ports {
 
 // OpenHome opens the port of the machines.
 func (p *Ports) OpenHome(file *config.File, handler http.Handler) error {
-	home, err := net.Listen("tcp", file.Home.Listen)
+	home, err := p.listen(file.Home.Listen, file.HomeMayMove())
 	if err != nil {
 		return file.Errorf("home.listen", "%w; stop the program that has this port, which may be another provisiond, or choose another", err)
+	}
+	if file.HomeMayMove() {
+		p.HomeAddr = home.Addr().String()
 	}
 	p.servers = append(p.servers, p.serve(counting{home, &p.Arrivals}, p.tlsConfig(file), handler))
 	return nil
@@ -51,7 +60,7 @@ func (p *Ports) OpenHome(file *config.File, handler http.Handler) error {
 
 // OpenPage opens the port of the page, and returns its URL.
 func (p *Ports) OpenPage(file *config.File, handler http.Handler) (string, error) {
-	page, err := net.Listen("tcp", file.Page.Listen)
+	page, err := p.listen(file.Page.Listen, file.PageMayMove())
 	if err != nil {
 		return "", file.Errorf("page.listen", "%w; choose another port", err)
 	}
@@ -65,6 +74,14 @@ func (p *Ports) OpenPage(file *config.File, handler http.Handler) (string, error
 	}
 	p.servers = append(p.servers, p.serve(page, pageTLS, handler))
 	return fmt.Sprintf("%s://%s/", scheme, page.Addr()), nil
+}
+
+func (p *Ports) listen(address string, mayMove bool) (net.Listener, error) {
+	l, err := net.Listen("tcp", address)
+	if p.AvoidsTaken && mayMove && errors.Is(err, syscall.EADDRINUSE) {
+		return net.Listen("tcp", "127.0.0.1:0") // both defaults are on loopback
+	}
+	return l, err
 }
 
 // OpenSocket opens the socket for commands.

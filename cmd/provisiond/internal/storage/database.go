@@ -153,6 +153,7 @@ func (path BoltFile) Own(ctx context.Context) (*Ownership, error) {
 	if err := os.MkdirAll(filepath.Dir(string(path)), 0o700); err != nil {
 		return nil, err
 	}
+	statedir.HideFromGit(filepath.Dir(string(path)))
 	store, err := boltstore.OpenWait(ctx, string(path))
 	if err != nil {
 		return nil, explainDamage(err)

@@ -1,0 +1,61 @@
+package packing_test
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/fleettest"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/packing"
+)
+
+func TestGitignore(t *testing.T) {
+	dir := t.TempDir()
+	put(t, dir, ".ci/run .ci/new .env dist/js/app dist/map lib/.rc lib/key new/key.pem new/main src/key.pem src/test.pem")
+	fleettest.Shell(t, dir, `mkdir empty
+		(cd lib; git init -q; echo key >.git/info/exclude; git add .; git commit -qm first)
+		git init -q; printf '*.pem\r\ndist/\r\n' >.gitignore; git add -f .ci/run src/test.pem lib`)
+	t.Setenv("GIT_INDEX_FILE", "of-a-hook")
+	for patterns, want := range map[string]string{
+		"":               ".ci .ci/run empty lib lib/.rc new new/main src src/test.pem",
+		"* !src":         "src src/test.pem",
+		"* !**/*.pem":    "src src/test.pem",
+		"* !src/key.pem": "src src/key.pem",
+		"* !dist/js":     "dist dist/js dist/js/app",
+		"* !.env":        ".env",
+	} {
+		assert.Equal(t, want, shipped(t, packing.Source{Dir: dir, Gitignore: true, Ignore: strings.Fields(patterns)}), patterns)
+	}
+	put(t, dir, "new/deep/main new/deep/dist/x")
+	assert.Equal(t, "main", shipped(t, packing.Source{Dir: filepath.Join(dir, "new/deep"), Gitignore: true}))
+	below := packing.Source{Dir: filepath.Join(dir, "src"), Gitignore: true}
+	assert.Equal(t, "test.pem", shipped(t, below))
+	below.Private = []string{filepath.Join(dir, "src/test.pem")}
+	assert.Empty(t, shipped(t, below), "a secret stays even if git tracks it")
+
+	packed, err := packing.Pack(t.Context(), packing.Source{Dir: dir})
+	require.NoError(t, err)
+	names, err := packing.IgnoredByGit(t.Context(), dir, packed.Modes())
+	require.NoError(t, err)
+	assert.Equal(t, []string{"dist", "lib/key", "new/deep/dist", "new/key.pem", "src/key.pem"}, names)
+}
+
+func TestNothingIsShippedIfGitCannotAnswer(t *testing.T) {
+	for script, want := range map[string]string{
+		"touch a/app/.gitignore":             "is in no repository",
+		"git init -q; echo app >.gitignore":  "ignores the whole directory",
+		"git init -q; echo a >.gitignore":    "ignores the whole directory",
+		"git init -q; echo junk >.git/index": "exit status 128",
+	} {
+		dir := t.TempDir()
+		put(t, dir, "a/app/key")
+		source := packing.Source{Dir: filepath.Join(dir, "a/app"), Gitignore: true}
+		require.Equal(t, "key", shipped(t, source), "there is nothing to follow")
+		fleettest.Shell(t, dir, script)
+		_, err := packing.Pack(t.Context(), source)
+		assert.ErrorIs(t, err, packing.ErrGit, script)
+		assert.ErrorContains(t, err, want, script)
+	}
+}
