@@ -1,7 +1,7 @@
 # Benchmarks
 
 # What ONLY can choose. Each is a target bench-NAME.
-BENCHMARKS := scale stack peers pace capacity pool replicas pgstore service startup programs clusters shard idle
+BENCHMARKS := scale stack peers pace capacity pool replicas pgstore service startup programs deploys clusters shard idle
 # -short is a smoke test, -write writes internal/test/bench/RESULTS.md
 BENCHFLAGS ?=
 
@@ -91,3 +91,8 @@ bench-shard:
 .PHONY: bench-idle
 bench-idle:
 	$(GO) test ./internal/test/bench/idle -run TestAgainstARelease -count 1 -v -against 8c218144
+
+# Compare drawn deploys, and the CPU time of a deploy to 400 machines, with those of a release (needs git history).
+.PHONY: bench-deploys
+bench-deploys:
+	$(GO) test ./internal/test/blackbox/deploys -run TestAgainstARelease -count 1 -v -timeout 0 -against ddca8b1e

@@ -27,8 +27,17 @@ func Erase(ctx context.Context, c *provisioning.Controller, group provisioning.N
 	case driver.Paused():
 		return invalid(group, "ID", "cannot be erased while the cluster is paused, as after a restore; resume it first")
 	}
+	sizing.NoteErasure(c, group)
 	for _, m := range machines {
 		sizing.GiveUp(c, m.Key)
 	}
 	return c.WaitStored(ctx)
+}
+
+// AllowFounding is called by [sizing.NoteErasure].
+func (t *tenant) AllowFounding() {
+	t.keeper.mu.Lock()
+	defer t.keeper.mu.Unlock()
+	t.NoteErasure()
+	t.rouse()
 }

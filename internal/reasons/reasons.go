@@ -53,15 +53,17 @@ const (
 
 // The reasons for being blocked that only a keeper knows.
 const (
-	ProgramFails   Reason = "ProgramFails"
-	RestartFails   Reason = "RestartFails" // a program that has worked, so a secret may be wrong
-	UnknownProgram Reason = "UnknownProgram"
-	StrayProgram   Reason = "StrayProgram" // a machine has a program, and its group has none
-	FetchFails     Reason = "FetchFails"
-	UploadFails    Reason = "UploadFails"
-	NeedsReboot    Reason = "NeedsReboot"
-	NoAddress      Reason = "NoAddress"
-	GangFails      Reason = "GangFails"
+	ProgramFails        Reason = "ProgramFails"
+	RestartFails        Reason = "RestartFails" // a program that has worked, so a secret may be wrong
+	CanariesLost        Reason = "CanariesLost" // the program may bring its machines down
+	DeployLacksMajority Reason = "DeployLacksMajority"
+	UnknownProgram      Reason = "UnknownProgram"
+	StrayProgram        Reason = "StrayProgram" // a machine has a program, and its group has none
+	FetchFails          Reason = "FetchFails"
+	UploadFails         Reason = "UploadFails"
+	NeedsReboot         Reason = "NeedsReboot"
+	NoAddress           Reason = "NoAddress"
+	GangFails           Reason = "GangFails"
 
 	// The next four are about members that their quorum cannot do without, as when it has lost its majority.
 	MembersOff     Reason = "MembersOff"

@@ -23,6 +23,7 @@ var (
 	UsePhonehome    = remedy{Action: "UsePhonehome", Text: "use a backend of package phonehome, and serve its machines", Func: "Manager.Handler"}
 	Retry           = remedy{Action: "Retry", Text: "retry the group", Func: "members.Retry"}
 	Restart         = remedy{Action: "Restart", Text: "correct any wrong secret, and restart the commands", Func: "members.Restart"}
+	RestartTogether = remedy{Action: "RestartTogether", Text: "restart all members at once, if the database is down", Func: "members.RestartTogether"}
 	Confirm         = remedy{Action: "Confirm", Text: "confirm that your program is the latest", Func: "members.ConfirmProgram"}
 	Drain           = remedy{Action: "Drain", Text: "drain the machine", Func: "Controller.Retire"}
 	RenewGang       = remedy{Action: "RenewGang", Text: "drain all machines of the gang", Func: "Controller.Retire"}
@@ -63,15 +64,17 @@ var remedies = map[Reason][]remedy{
 	DataRetained:   {Undo, Erase},
 	NoPhonehome:    {UsePhonehome},
 
-	ProgramFails:   {Correct, Restart},
-	RestartFails:   {Restart},
-	UnknownProgram: {Confirm},
-	StrayProgram:   {SetProgram},
-	FetchFails:     {Repair},
-	UploadFails:    {Repair, GiveUp},
-	NeedsReboot:    {Reboot},
-	NoAddress:      {Drain},
-	GangFails:      {Correct, RenewGang},
+	ProgramFails:        {Correct, Restart},
+	RestartFails:        {Restart},
+	CanariesLost:        {Correct, Retry},
+	DeployLacksMajority: {RestartTogether, Correct},
+	UnknownProgram:      {Confirm},
+	StrayProgram:        {SetProgram},
+	FetchFails:          {Repair},
+	UploadFails:         {Repair, GiveUp},
+	NeedsReboot:         {Reboot},
+	NoAddress:           {Drain},
+	GangFails:           {Correct, RenewGang},
 
 	MembersOff:       {SwitchOn, GiveUp, Erase},
 	MembersUnheard:   {RestoreIdentity, SwitchOn, GiveUp, Erase},

@@ -5,6 +5,7 @@ package sizing
 
 import (
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/internal/lifecycle"
 )
 
@@ -39,4 +40,14 @@ func GiveUp(c *provisioning.Controller, key provisioning.ExternalKey) {
 	c.Deliver(order)
 	order.Kind, order.Checked = provisioning.NodeLost, true
 	c.Deliver(order)
+}
+
+// erasable is the tenant of a keeper of package members.
+type erasable interface{ AllowFounding() }
+
+// NoteErasure tells the keeper of a quorum, if it has one, that its data is given up on purpose.
+func NoteErasure(c *provisioning.Controller, group provisioning.NodeGroupID) {
+	if t, has := core.As[erasable](c.Tenant(group)); has {
+		t.AllowFounding()
+	}
 }

@@ -19,9 +19,10 @@ import (
 var lowerRooms = map[string][]string{
 	"clock":     {},
 	"machine":   {"clock"},
-	"group":     {"clock", "machine"},
+	"group":     {"clock", "machine", "permit"},
 	"grouptest": {"machine", "group"},
-	"quorum":    {"clock", "machine", "group"},
+	"permit":    {},
+	"quorum":    {"clock", "machine", "permit", "group"},
 	"gang":      {"clock", "machine", "group"},
 	"task":      {"clock", "machine", "group", "gang"},
 }

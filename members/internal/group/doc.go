@@ -41,6 +41,7 @@
 //     its process group.
 //   - The working members of a quorum restart one at a time. Each waits until no other member has the turn to leave,
 //     every slot is filled, and all others have been healthy for as long as M7 asks.
+//   - A member that fails its checks may still vote. It waits until the last one works again, or has had 2 minutes.
 //
 // Trace: new-head.txt.
 //
@@ -127,8 +128,10 @@
 //   - The hooks change at once, with their own copy of the files. A new health check counts once it has passed on the machine.
 //     With ChangeInTurn, a command keeps its change command until it restarts. No hook stands in for another.
 //   - Once another setup has begun, the last one no longer counts as done. If it fails in an undo, the command starts anyway.
-//   - Commands that keep exiting or have never worked restart first. Then comes one machine, and then MaxUnavailable at a
-//     time, each once the last are steady as in M7. A quorum takes turns, and a gang ends its round.
+//   - A restart needs a stored permit, which its slot holds until it is steady as in M7. Package permit has the rules: one canary
+//     goes first, and then MaxUnavailable at a time. A quorum takes turns, and a gang ends its round instead.
+//   - A working command has the time of a drain to stop. Users with a change command drop it first, which may take 20 seconds.
+//   - A deploy fails if a slot fails for the tolerance in all before it is steady, or if it keeps losing its canary.
 //   - A batch waits for the end of a pause, for the programs of the needed groups, and for the work of M19.
 //   - A change is on trial until most machines have been healthy with it for 30 minutes, and a first program until one is
 //     steady. Meanwhile M4, M5 and M15 replace no machine that reports, also in the groups that need a changed one. Where

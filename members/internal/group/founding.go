@@ -2,7 +2,11 @@
 
 package group
 
-import "github.com/swactor/provisioning/members/internal/machine"
+import (
+	"slices"
+
+	"github.com/swactor/provisioning/members/internal/machine"
+)
 
 // noteUp remembers that the group has been up, once there is a sign of that.
 func (v *View) noteUp() {
@@ -39,12 +43,29 @@ func (v *View) CountForfeited() (n int) {
 	return n
 }
 
+// NoteVanishing remembers that a retained quorum is about to lose its last machines by accident. If its slots came back, it
+// would otherwise found an empty database, and clients would take that for the old one.
+func (v *View) NoteVanishing() {
+	v.isErased = v.isErased && v.Slots == 0
+	isKept := func(m *machine.Machine) bool { return !m.Leave.Forfeited }
+	exists := func(m *machine.Machine) bool { return isKept(m) && !m.Doubt.IsMissing(&m.Leave) }
+	switch {
+	case v.Slots > 0, v.isErased, !v.Rules.HoldsEmptiedQuorum:
+		v.Memo.Vanished = false
+	case slices.ContainsFunc(v.Machines, isKept):
+		v.Memo.Vanished = v.IsRetained && v.Memo.WasUp && !slices.ContainsFunc(v.Machines, exists)
+	}
+}
+
+// NoteErasure takes a person's order to give up the data of the group.
+func (v *View) NoteErasure() { v.isErased = true }
+
 // UpdateFounding keeps the memo of M6 true. persists says that the group has a machine, or is retained. clears
 // says that it gives its machines back in order to begin anew.
 func (v *View) UpdateFounding(persists, clears bool) {
 	// A gang that rests has no slot either, but it keeps its memo, which has the rest.
 	startsAfresh := v.Count == 0 || v.Sidecar || clears
-	mayHaveData := persists || len(v.Orphans) > 0
+	mayHaveData := persists || len(v.Orphans) > 0 || v.Memo.Vanished
 	switch {
 	case v.Doubted: // the store may have forgotten that the group was up, and orphans show only later
 		v.Memo.WasUp, v.Memo.Founders = true, 0

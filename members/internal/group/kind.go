@@ -38,8 +38,6 @@ type Kind interface {
 	ReleaseNumber() (number int64, isStored bool)
 	// IsBehind reports whether a machine has yet to restart for the wanted release.
 	IsBehind(m *machine.Machine) bool
-	// WhyNoTurn says why the group cannot do without the command of a machine now, or returns "".
-	WhyNoTurn(m *machine.Machine) string
 }
 
 // Traits are the lasting properties of a kind, by which the shared rules go. A plain group has none.

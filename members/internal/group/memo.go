@@ -23,12 +23,17 @@ type Memo struct {
 	Home     HomeSpecs                  `json:"home,omitzero"`
 
 	Faulty []provisioning.NodeAttemptID `json:"faulty,omitempty"` // see noteFaulty; never changed in place
+
+	// Vanished says that the provider no longer lists the last machines of a quorum without slots, and nobody has erased it.
+	Vanished bool `json:"vanished,omitzero"`
+
+	Restart AddressPermit `json:"restart,omitzero"`
 }
 
 func (m Memo) Equal(other Memo) bool {
-	sameFounding := m.WasUp == other.WasUp && m.Founders == other.Founders
+	sameFounding := m.WasUp == other.WasUp && m.Founders == other.Founders && m.Vanished == other.Vanished
 	sameLeaving := m.Turn == other.Turn && slices.Equal(m.Down, other.Down) && slices.Equal(m.Faulty, other.Faulty)
-	return sameFounding && sameLeaving && m.Rent == other.Rent && m.Home == other.Home
+	return sameFounding && m.Restart == other.Restart && sameLeaving && m.Rent == other.Rent && m.Home == other.Home
 }
 
 // Turn is the permission for one member to leave.
@@ -37,6 +42,13 @@ type Turn struct {
 	Unhealthy  bool                       `json:"unhealthy,omitzero"`  // the member was, when it got the turn
 	Taken      bool                       `json:"taken,omitzero"`      // its drain has gone on to the backend
 	HandedOver bool                       `json:"handedOver,omitzero"` // its leave command has succeeded
+}
+
+// AddressPermit lets one member restart for the new addresses of a needed group. It lasts until that member works again, or
+// has had its time to start.
+type AddressPermit struct {
+	Attempt   provisioning.NodeAttemptID `json:"attempt"`
+	GrantedAt clock.Instant              `json:"grantedAt"`
 }
 
 // Downtime is for how long a member has been suspected while its quorum had a majority. It is stored, because each

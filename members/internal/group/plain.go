@@ -77,6 +77,6 @@ func (p Plain) RemembersRunOf(*provisioning.NodeGroupSpec) bool { return p.Memo.
 
 func (p Plain) ReleaseNumber() (number int64, isStored bool) { return p.StoredProgram.Restarts, true }
 
-func (p Plain) IsBehind(m *machine.Machine) bool { return p.Rolls(m) && p.HasOtherRelease(m) }
-
-func (Plain) WhyNoTurn(*machine.Machine) string { return "" }
+func (p Plain) IsBehind(m *machine.Machine) bool {
+	return (p.Rolls(m) || p.keepsCommand(m)) && p.HasOtherRelease(m)
+}

@@ -5,12 +5,14 @@ package group
 import (
 	"cmp"
 	"fmt"
+	"time"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/membership"
 	"github.com/swactor/provisioning/internal/reasons"
 	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/machine"
+	"github.com/swactor/provisioning/members/internal/permit"
 )
 
 // maxFailedTransfers is how many fetches or deliveries in a row may fail before a person is called. The machine goes on trying.
@@ -36,6 +38,10 @@ func (v *View) ProgramConcerns(progress string) (all []Concern) {
 			trouble = s
 		}
 	}
+	if lost := v.Program.Losses; permit.HasLostTooMany(lost) && !trouble.needsPerson && !v.AwaitsProgram() {
+		trouble = setback{fmt.Sprintf("The program %s of %s may bring its machines down: %d were lost before it was steady on any. %s. "+
+			"If those were accidents, go on with \"retry %[2]s\"", v.releaseOf(v.Own), v.ID, lost.All, v.wayBack(string(v.ID))), true, reasons.CanariesLost}
+	}
 	if v.Program.Failed && !trouble.needsPerson && !v.AwaitsProgram() {
 		trouble = setback{fmt.Sprintf("The program %s of %s has failed on a machine. %s, or try again with \"restart %[2]s\"",
 			v.releaseOf(v.Own), v.ID, v.wayBack(string(v.ID))), true, reasons.ProgramFails}
@@ -44,13 +50,25 @@ func (v *View) ProgramConcerns(progress string) (all []Concern) {
 		all = append(all, WaitFor(trouble.why, trouble.needsPerson).Because(trouble.reason))
 	}
 	if progress != "" {
-		c := Concern{Text: progress}
+		c := Concern{Text: progress + v.describeDeadline()}
 		if v.holdUp != "" && v.Now.Since(v.lastChangeAt()) > v.SteadyAfter()+machine.ReportLife {
 			c.Wait = progress
 		}
 		all = append(all, c)
 	}
 	return all
+}
+
+// describeDeadline returns a further sentence about a machine that keeps failing with the wanted release, or "".
+func (v *View) describeDeadline() string {
+	for _, m := range v.Machines {
+		t := v.Program.Timers[m.Index]
+		if fails := !t.IsOld && t.Failing >= SteadyTime && !m.Passes(v.Now); fails && !v.Program.Failed {
+			minutes := (v.Tolerance - t.Failing + time.Minute - 1) / time.Minute
+			return fmt.Sprintf(". The deploy fails if %s goes on failing its health check for %d min", m.Key.Node, minutes)
+		}
+	}
+	return ""
 }
 
 // deliveryConcerns is for a group that goes altogether, and may be held by its outputs.
@@ -92,6 +110,9 @@ func (v *View) programTroubleOf(m *machine.Machine) setback {
 	case m.Program.Track().OldCheck.HasRun(machine.ReportLife, v.Now):
 		return setback{fmt.Sprintf("The new health check of %s has not passed on %s, so the old one still counts there. Its errors are in the log of that machine",
 			v.ID, name), m.Program.Track().OldCheck.HasRun(SickTime, v.Now), reasons.ProgramFails}
+	case v.needsCorrection(m) && v.onlyLacksMajority(m):
+		return setback{fmt.Sprintf("The program of %s cannot show on %s whether it works, because no majority passes its health check. "+
+			"If the database is down, use \"restart -together %[1]s\". Otherwise correct the check", v.ID, name), true, reasons.DeployLacksMajority}
 	case v.needsCorrection(m):
 		return setback{v.describeFailure(m), true, reasons.ProgramFails}
 	}
@@ -114,6 +135,12 @@ func (v *View) needsCorrection(m *machine.Machine) bool {
 	return v.HasFailed(m) && !v.AwaitsCorrection(m)
 }
 
+// onlyLacksMajority reports whether a member runs a program that has been good, and may fail because the others still lack it.
+func (v *View) onlyLacksMajority(m *machine.Machine) bool {
+	runs := m.RunsCommand() && m.Program.Track().Crashes == 0
+	return runs && v.Own != nil && v.Kind.IsInOutage() && v.isRollback()
+}
+
 // wayBack says what to do about a program that fails. Only a reload that names a group reads its files again.
 func (v *View) wayBack(slotOrGroup string) string {
 	reload := fmt.Sprintf(`"reload %s"`, v.ID)
@@ -125,6 +152,9 @@ func (v *View) wayBack(slotOrGroup string) string {
 
 func (v *View) describeFailure(m *machine.Machine) string {
 	fault := fmt.Sprintf("%s has passed no health check for %v", m.Key.Node, v.patienceWith(m))
+	if v.hasDeadline(m) && !m.Program.Track().Unwell.HasRun(v.Tolerance-machine.ReportLife, v.Now) {
+		fault = fmt.Sprintf("%s has failed its health check for %v in all, without becoming steady", m.Key.Node, v.Tolerance)
+	}
 	if m.Program.Track().Crashes >= machine.MaxExits {
 		fault = fmt.Sprintf("the command or the setup of %s keeps exiting, last with %s", m.Key.Node, machine.DescribeStatus(m.Report.Status))
 	} else if m.Report.SetsUp {

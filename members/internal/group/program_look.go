@@ -16,7 +16,7 @@ func (v *View) placeMachines(spec *provisioning.NodeGroupSpec, records []provisi
 	if v.Own == nil {
 		return
 	}
-	v.platforms, v.budget = v.platforms[:0], 1
+	v.spec, v.platforms, v.budget = spec, v.platforms[:0], 1
 	if spec != nil {
 		for _, image := range machine.ImagesOf(spec) {
 			v.platforms = append(v.platforms, programs.Platform(HomeDigest(&spec.Boot, image)))
@@ -71,7 +71,7 @@ func (v *View) FollowProgram() bool {
 		p.Trial = programs.ChangedTrial
 	}
 	if v.Slots+v.Count == 0 && len(v.Machines)+len(v.Orphans) == 0 && !v.Doubted {
-		p.Unknown = nil
+		p.Unknown, p.Permits, p.Timers, p.Losses = nil, nil, nil, programs.Losses{}
 	}
 	v.hasWitness = !slices.ContainsFunc(v.Machines, v.MayYetReport) || slices.ContainsFunc(v.Machines, func(m *machine.Machine) bool { return m.Command.HasStarted() })
 	v.holdUp = ""
@@ -84,10 +84,12 @@ func (v *View) FollowProgram() bool {
 }
 
 // Roll judges the wanted program, and chooses the machines that get it next.
-func (v *View) Roll(whyAwaitWork func() string) {
+func (v *View) Roll(around Surroundings) {
+	d := v.reviewDeploy(around)
 	v.judgeProgram()
-	v.DrainsWorkers = v.DrainsWorkers && v.whyNoBatch() == "" && slices.ContainsFunc(v.Machines, v.Kind.IsBehind)
-	v.holdUp = v.chooseBatch(whyAwaitWork)
+	mayBegin := v.whySuspended() == "" && v.ChangingNeed == ""
+	v.DrainsWorkers = v.DrainsWorkers && mayBegin && slices.ContainsFunc(v.Machines, v.Kind.IsBehind)
+	v.holdUp = v.advanceDeploy(d, around)
 	v.bootWorks = slices.ContainsFunc(v.Machines, func(m *machine.Machine) bool { return m.RunsBoot() && m.Passes(v.Now) })
 }
 

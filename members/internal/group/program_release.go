@@ -4,10 +4,13 @@ package group
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/archive"
 	programs "github.com/swactor/provisioning/internal/program"
+	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
@@ -26,11 +29,13 @@ func PackedOf(d programs.Definition, files *archive.Archive) *Packed {
 type programFacts struct {
 	Program programs.Memo
 	// StoredProgram is the memo that the store is known to have. A machine gets only a release of this one.
-	StoredProgram  programs.Memo
-	Programs       map[string]*Packed  // that machines may fetch, by their digests
-	platforms      []programs.Platform // of the desired spec
-	ResumesRollout bool                // an earlier keeper has begun a change
-	budget         int                 // how many machines may be down at once
+	StoredProgram programs.Memo
+	Programs      map[string]*Packed          // that machines may fetch, by their digests
+	platforms     []programs.Platform         // of the desired spec
+	spec          *provisioning.NodeGroupSpec // the desired one, or nil
+	reviewedAt    clock.Instant               // when the timers of the deploy last advanced
+	stuckProxies  []Proxy                     // see awaitsProxies
+	budget        int                         // how many machines may be down at once
 
 	// These are from the last look.
 	Forgotten     []string // the tokens of the machines that no slot remembers
@@ -64,6 +69,17 @@ func (v *View) deliversProgram() bool {
 // IsChanging reports whether the group has yet to be steady on its wanted program.
 func (v *View) IsChanging() bool {
 	return v.Own != nil && (!v.deliversProgram() || v.Program.Rolling || v.lags)
+}
+
+// HoldsUsers reports whether the groups that need this one wait for its change. They do not wait for the new image of a small
+// quorum, because only a person can replace its members.
+func (v *View) HoldsUsers() bool {
+	if !v.IsChanging() {
+		return false
+	}
+	mayAdvance := func(m *machine.Machine) bool { return m.Footing.Fits || v.Kind.IsBehind(m) || !v.isSteady(m) }
+	keepsMembers := v.KeepsData && v.SparesNone() && v.deliversProgram()
+	return !keepsMembers || slices.ContainsFunc(v.Machines, mayAdvance)
 }
 
 func (v *View) releaseOf(p *Packed) machine.Release {
@@ -108,6 +124,15 @@ func (v *View) applyHooks(m *machine.Machine) {
 func (v *View) Rolls(m *machine.Machine) bool {
 	isInService := !m.Leaves() || v.IsHeld(&m.Node)
 	return m.Scripted && m.Footing.Fits && isInService
+}
+
+// keepsCommand reports whether a restart would give a machine the command that it has, so that its image does not matter.
+func (v *View) keepsCommand(m *machine.Machine) bool {
+	if v.Own == nil || v.HasRounds {
+		return false
+	}
+	isInService := !m.Leaves() || v.IsHeld(&m.Node)
+	return isInService && v.startedWith(m).RunDigest == v.Own.RunDigest && v.programFor(m) == v.Own
 }
 
 // programFor returns the program whose hooks a machine is to have, or nil if it does without. A new machine also starts with
@@ -218,6 +243,7 @@ func (v *View) takeProgram() {
 	default:
 		if v.beginChange(); !v.IsFinite {
 			p.Revision++
+			p.EndsHalt = v.changesInPlace() && !slices.Contains(slices.Collect(maps.Values(p.Good)), p.Wanted)
 		}
 	}
 	p.Wanted, p.Unknown = v.Own.Digest, slices.DeleteFunc(p.Unknown, v.isOwn)
@@ -227,6 +253,7 @@ func (v *View) takeProgram() {
 func (v *View) beginChange() {
 	p := &v.Program
 	p.Trial, p.Rolling, p.Failed, p.Together = programs.ChangedTrial, !v.IsFinite, false, false
+	p.Timers, p.Losses, v.stuckProxies = nil, programs.Losses{}, nil
 }
 
 // Restart gives the wanted program a new number.
@@ -239,6 +266,6 @@ func (v *View) ConfirmProgram() {
 	if p := &v.Program; v.HasUnknownProgram() {
 		v.beginChange()
 		p.Known, p.Unknown = append(p.Known, p.Unknown...), nil
-		p.Good = nil // they may be older than the data
+		p.Good, p.Previous = nil, "" // they may be older than the data
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	programs "github.com/swactor/provisioning/internal/program"
 	"github.com/swactor/provisioning/members/internal/machine"
+	"github.com/swactor/provisioning/members/internal/permit"
 )
 
 // HasTrial reports whether the group is on trial. A task has M14 and M15 instead, and a program in the spec has the halt of its rollout.
@@ -49,7 +50,22 @@ func (v *View) HasFailed(m *machine.Machine) bool {
 	if !v.IsOnTrial(m) {
 		return false
 	}
-	return m.Program.Track().Crashes >= machine.MaxExits || m.Program.Track().Unwell.HasRun(v.patienceWith(m), v.Now) && !v.mayCure(m)
+	return m.Program.Track().Crashes >= machine.MaxExits || v.isOutOfTime(m)
+}
+
+// isOutOfTime goes by the stored deadline for a machine that a deploy has reached. Any other has to fail without a break.
+func (v *View) isOutOfTime(m *machine.Machine) bool {
+	unwell := m.Program.Track().Unwell
+	if !v.hasDeadline(m) {
+		return unwell.HasRun(v.patienceWith(m), v.Now) && !v.mayCure(m)
+	}
+	awaitsCure := v.mayCure(m) && unwell.HasRun(min(SickTime, v.Tolerance/2), v.Now)
+	return permit.IsOverdue(v.Program.Timers[m.Index], v.Tolerance) && !awaitsCure
+}
+
+func (v *View) hasDeadline(m *machine.Machine) bool {
+	isPastSetup := m.Report.Served && !m.Report.SetsUp
+	return v.Program.Rolling && v.hasWanted(m) && isPastSetup
 }
 
 // mostHaveWorked reports whether most machines have been healthy for as long as M5 counts exits. The faults of the others
@@ -108,7 +124,7 @@ func (v *View) countPrograms() (c programCount) {
 			c.lagging++
 		case passes:
 			c.passing++
-			if v.WhyUnsteady(m, false) == "" {
+			if v.isSteady(m) {
 				c.steady++
 			}
 			if min(m.Health.WellFor(), m.Health.WellAt().Since(m.Program.Track().ChangedAt)) >= machine.ExitWindow {
@@ -131,12 +147,14 @@ func (v *View) judgeProgram() {
 		}
 	}
 	isForgiven := c.steady > 0 || c.all == 0
-	p.Failed = c.failed > 0 || p.Failed && !isForgiven
+	// A machine that was down gets its program early, and may fail with it until a needed group has its own.
+	fails := c.failed > 0 && (p.Failed || v.ChangingNeed == "")
+	p.Failed = fails || permit.HasLostTooMany(p.Losses) || p.Failed && !isForgiven
 	isEverywhere := c.steady == c.all && c.all > 0
 	if isEverywhere || p.Trial == programs.FirstTrial && c.passing > 0 {
 		v.noteGood()
 	}
-	if isEverywhere || len(v.Machines) == 0 {
+	if v.isDeployOver(isEverywhere) {
 		p.Rolling, p.Together = false, false
 	}
 	// If most machines work for as long as M5 counts exits, the faults of the others are their own.
@@ -146,13 +164,17 @@ func (v *View) judgeProgram() {
 	}
 }
 
-func (v *View) noteGood() {
-	if v.Program.Good == nil {
-		v.Program.Good = make(map[programs.Platform]string)
+// isDeployOver takes whether all machines with the desired image are steady. A Restart is for those with an old image too.
+func (v *View) isDeployOver(isEverywhere bool) bool {
+	isPending := func(m *machine.Machine) bool { return !v.hasWanted(m) || !v.isSteady(m) || m.Footing.Fits }
+	restartsInPlace := func(m *machine.Machine) bool {
+		_, hasPermit := v.permitOf(m)
+		return v.keepsCommand(m) && (hasPermit || v.awaitsRestart(m))
 	}
-	for _, platform := range v.platforms {
-		v.Program.Good[platform] = v.Own.Digest
+	if isEverywhere {
+		return !slices.ContainsFunc(v.Machines, restartsInPlace)
 	}
+	return len(v.Program.Permits) == 0 && !slices.ContainsFunc(v.Machines, isPending)
 }
 
 // hasOnlyWanted reports whether all machines have the desired spec and the wanted program, so that none can report another.

@@ -42,14 +42,22 @@ func NotApplied(m *machine.Machine) string {
 
 func (v *View) SteadyAfter() time.Duration { return max(SteadyTime, v.minReady) }
 
+func (v *View) isSteady(m *machine.Machine) bool {
+	return v.IsHealthy(m) && !v.mayBeRestarting(m) && m.Health.WellFor() >= v.SteadyAfter()
+}
+
+func (v *View) mayBeRestarting(m *machine.Machine) bool {
+	return m.Command.MayRestart() || m.Command.Stops() && v.Own != nil
+}
+
 // WhyUnsteady says why another member may not leave in reliance on this one, or returns "".
 func (v *View) WhyUnsteady(m *machine.Machine, needsList bool) string {
 	switch {
 	case !v.IsHealthy(m):
 		return fmt.Sprintf("%s is not healthy", m.Key.Node)
-	case m.Command.MayRestart(), m.Command.Stops() && v.Own != nil:
+	case v.mayBeRestarting(m):
 		return fmt.Sprintf("%s may be restarting its command", m.Key.Node)
-	case m.Health.WellFor() < v.SteadyAfter():
+	case !v.isSteady(m):
 		return fmt.Sprintf("%s has been healthy for less than %v", m.Key.Node, v.SteadyAfter())
 	case needsList && !v.HasApplied(m):
 		return NotApplied(m)

@@ -19,6 +19,9 @@ type permit struct {
 // IsDropped reports whether the machine lacks the list of its last answer, as when its disk is full.
 func (l *Listing) IsDropped() bool { return l.dropped }
 
+// Sent returns the version in the last answer.
+func (l *Listing) Sent() string { return l.sent }
+
 // RanWith returns the addresses of the needed groups with which the machine is known to have got the order run.
 func (l *Listing) RanWith() string { return l.ranWith }
 

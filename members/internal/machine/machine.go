@@ -6,7 +6,7 @@
 //	Contact    unheard, followed, heard
 //	Command    waits, admitted, runs, stops, ended
 //	Health     unknown, well, faltering, failing; its one restart is left, ordered or spent
-//	Program    not in a batch, in turn, at once
+//	Program    not in a batch, being unlisted, in turn
 //	Conduct    no fault, or an exit, a hang or a stall, which is open, judged or forgiven
 //	Departure  kept, released, watched, recalled
 //

@@ -24,7 +24,7 @@ func (q *Quorum) isBlank(m *machine.Machine) bool {
 	case !m.Scripted:
 		return true
 	case m.Attempt() <= q.Memo.Founders:
-		return q.hasFailedToFound(m)
+		return q.hasFailedToFound(m) && !q.leavesByAccident(m)
 	case q.mayHaveFoundedUnseen(m):
 		return false
 	}
@@ -58,6 +58,14 @@ func (q *Quorum) hasFailedToFound(m *machine.Machine) bool {
 		}
 	}
 	return !q.Memo.WasUp && reporting > q.Slots/2 && q.Now.Since(max(m.Contact.HeardAt(), q.ListensSince)) >= group.SickTime
+}
+
+// leavesByAccident reports whether nothing but a cut, a crash or the like speaks against a founder with a program. Its database
+// may work although its check is wrong, so only a person or a new spec may erase it.
+func (q *Quorum) leavesByAccident(m *machine.Machine) bool {
+	isUnwanted := m.Outdated || !m.Desired || m.Leave.Requested
+	isAccident := m.HadAccident() || m.Leave.Why.IsFault() && (q.IsOnTrial(m) || !m.Reports(q.Now))
+	return q.Own != nil && isAccident && !isUnwanted
 }
 
 // awaitsSlowFounder reports whether a founder has yet to use its time. The setup of a program may take longer on one

@@ -16,7 +16,8 @@
 //     that their change commands have succeeded.
 //   - The store remembers that a group has been up, so even after the loss of all its machines no successor founds.
 //   - It forgets that only once the group has no slot and no machine left, as after a count of 0. A retained quorum
-//     that the shape merely lacks is not forgotten before edition 3.
+//     that the shape merely lacks is not forgotten before edition 3. In edition 3, it is not forgotten if its provider
+//     has lost its last machine, until a person erases it.
 //   - No machine founds while its group has an orphan, which may have the data.
 //   - No machine founds after the store was found to be older than the machines.
 //
@@ -42,7 +43,9 @@
 //   - No member that may have data goes unless the steady others are a majority of the group.
 //   - No working member leaves before a member whose command keeps exiting.
 //   - A founder also has 30 seconds after its first reboot, because the others may have been off until then.
-//   - With a Program, no founder that reports goes before all those have had their time.
+//   - With a Program, no founder that reports goes before all those have had their time. None goes for an accident before
+//     the group has been up, because only its check may be wrong.
+//   - With a Program, a later member that never catches up needs no majority of the slots that it keeps empty.
 //   - The turn is stored, and judged anew after a restart of the service.
 //   - A member that still works gives its turn back if another member fails before the SIGTERM. If that signal may be on
 //     its way, it has to be steady anew before the next turn.

@@ -75,6 +75,7 @@ func (q *Quorum) Look() {
 	q.shortfall.Set(q.Memo.WasUp && isShort && mayRefill, q.Now)
 	q.updateOutgrown()
 	q.noteFaulty()
+	q.reviewRestart()
 	var all []group.Downtime
 	for _, m := range q.Machines {
 		d, wasDown := q.downtimeOf(m)

@@ -84,5 +84,5 @@ func (q *Quorum) IsInOutage() bool { return q.tally.isOutage() }
 
 func (q *Quorum) IsIdle() bool {
 	isBusy := q.shortfall.Runs || q.WithholdsList() || slices.ContainsFunc(q.Machines, q.mayBeStranded)
-	return q.Plain.IsIdle() && !isBusy
+	return q.Plain.IsIdle() && !isBusy && q.Memo.Restart.Attempt == 0
 }

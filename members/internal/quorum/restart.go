@@ -8,9 +8,11 @@
 package quorum
 
 import (
-	"fmt"
+	"slices"
 
+	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
+	"github.com/swactor/provisioning/members/internal/permit"
 )
 
 // mayBeStranded reports whether the order run may restart the command of a member of a quorum.
@@ -18,15 +20,57 @@ func (q *Quorum) mayBeStranded(m *machine.Machine) bool {
 	return m.Command.Runs() && !m.Changes && m.Listing.RanWith() != q.List.Needed
 }
 
-// whyNotRestart says why such a member has to keep running, or returns "". A member that does not work cannot be missed.
+// whyNotRestart says why such a member has to keep running, or returns "". A member that has never served cannot be missed.
 func (q *Quorum) whyNotRestart(m *machine.Machine) string {
-	if !m.Report.Served || m.Health.IsFailing() {
+	if !m.Report.Served {
 		return ""
 	}
-	if holder := q.TurnHolder(); holder != nil && holder != m {
-		return fmt.Sprintf("it is the turn of %s to leave", holder.Key.Node)
+	g := permit.Group{Change: permit.NewAddresses, Release: "addresses", IsQuorum: true, Budget: 1}
+	for _, member := range q.Machines {
+		s := q.SlotOf(member)
+		if q.isRestarting(member) {
+			s.Permit.Release = g.Release
+		}
+		g.Slots = append(g.Slots, s)
 	}
-	return q.censusWithout(m, true).flaw // until they have applied the list, a member that is gone still counts for the majority
+	g.Slots = append(g.Slots, make([]permit.Slot, q.Vacant)...)
+	return q.DescribeWait(g.Ask(slices.Index(q.Machines, m)))
+}
+
+// isRestarting reports whether a member is down for new addresses or for a deploy, and has yet to use its time to start.
+func (q *Quorum) isRestarting(m *machine.Machine) bool {
+	if q.Memo.Restart.Attempt == m.Attempt() {
+		return !q.hasRestarted(m)
+	}
+	hasHadItsTime := q.IsSick(m) || m.Program.Track().Crashes > 0 || !m.Reports(q.Now)
+	return (m.Report.Stopped || m.Program.Switches()) && m.Report.Served && !hasHadItsTime
+}
+
+// hasRestarted reports whether the permit of a member for new addresses is over. Its check may be broken, or may need
+// the other members to restart too, so the time is limited.
+func (q *Quorum) hasRestarted(m *machine.Machine) bool {
+	works := m.Passes(q.Now) && !m.Command.MayRestart()
+	return works || q.Now.Since(q.Memo.Restart.GrantedAt) >= group.SickTime
+}
+
+// reviewRestart passes the permit for new addresses on among the members that fail their checks. Their health cannot show a
+// new process which of them is starting, so that permit is stored before it is used.
+func (q *Quorum) reviewRestart() {
+	isHolder := func(m *machine.Machine) bool { return m.Attempt() == q.Memo.Restart.Attempt && !q.hasRestarted(m) }
+	if slices.ContainsFunc(q.Machines, isHolder) {
+		return
+	}
+	q.Memo.Restart = group.AddressPermit{}
+	for _, m := range q.Machines {
+		if q.needsStoredPermit(m) && q.mayBeStranded(m) && q.whyNotRestart(m) == "" {
+			q.Memo.Restart = group.AddressPermit{Attempt: m.Attempt(), GrantedAt: q.Now}
+			return
+		}
+	}
+}
+
+func (q *Quorum) needsStoredPermit(m *machine.Machine) bool {
+	return m.Report.Served && m.Reports(q.Now) && m.Program.Track().Unwell.HasRun(group.FailingTime, q.Now)
 }
 
 // awaitsRestart reports whether this process has seen the addresses change, and the member may not act on that yet.
@@ -46,10 +90,13 @@ func (q *Quorum) GateRestart(m *machine.Machine) (machine.Order, string) {
 	case !q.mayBeStranded(m):
 		m.Listing.RunWith(q.List.Needed)
 		return machine.OrderRun, q.List.Version
-	case q.whyNotRestart(m) != "":
+	case q.whyNotRestart(m) != "", q.needsStoredPermit(m) && q.Stored.Restart.Attempt != m.Attempt():
 		return machine.OrderWait, q.List.Version
 	}
 	version := q.List.Version + "-restart"
+	if hasSeenChange := m.Listing.RanWith() != ""; hasSeenChange && m.Report.Served {
+		q.Memo.Restart = group.AddressPermit{Attempt: m.Attempt(), GrantedAt: q.Now}
+	}
 	m.Listing.Permit(version, q.List.Needed)
 	m.Command.AllowRestart()
 	return machine.OrderRun, version

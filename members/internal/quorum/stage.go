@@ -145,6 +145,9 @@ func (q *Quorum) needsDisk(leaver *machine.Machine) bool {
 		}
 	}
 	slots := min(q.Slots, cmp.Or(leaver.Departure.LeftFrom(), q.Slots)) // a count that has risen since is no loss
+	if q.hasNeverJoined(leaver) {
+		slots = min(slots, members+1)
+	}
 	return disks <= max(members, slots)/2
 }
 
@@ -163,6 +166,9 @@ func (q *Quorum) whyKeepFounder(m *machine.Machine) stay {
 	if q.mayHaveFoundedUnseen(m) {
 		return stay{"it may have data if the store comes from a backup. " + adviseOnSilence(m) + OrGiveUp, true}
 	}
+	if !q.Memo.WasUp && m.Reports(q.Now) && q.leavesByAccident(m) {
+		return stay{"it is a founder, and may have data although no check has passed. Correct its program or its health check, " + OrGiveUp, q.HasFailed(m) || !q.IsOnTrial(m)}
+	}
 	if !q.Memo.WasUp && m.Reports(q.Now) {
 		return stay{why: fmt.Sprintf("it is a founder, and gets %v to become healthy, because it may have data already", group.SickTime)}
 	}
@@ -180,6 +186,7 @@ func (q *Quorum) whyNotSpare(m *machine.Machine, needsList, sick bool) stay {
 		return stay{why: fmt.Sprintf("the command of %s keeps exiting, so that member goes first", q.Machines[crashing].Key.Node)}
 	case c.flaw != "" && !sick:
 		return stay{why: c.flaw}
+	case c.steady < c.majority && q.blocksJoins(m, c) && q.hasNeverJoined(m): // the slots that it keeps empty do not count
 	case c.steady < c.majority && q.blocksJoins(m, c):
 		return stay{"it may have data, although it says that it has never caught up. " +
 			"No other member joins meanwhile. Repair it, " + OrGiveUp, true}
@@ -195,4 +202,10 @@ func (q *Quorum) blocksJoins(m *machine.Machine, others census) bool {
 	isJoining := m.Reports(q.Now) && m.Command.HasStarted() && !m.Report.Served
 	isToBlame := m.Adopted || others.steady > others.voters/2
 	return isToBlame && isJoining && q.cannotRefill()
+}
+
+// hasNeverJoined reports whether both the record and the machine say that a later member has never caught up.
+func (q *Quorum) hasNeverJoined(m *machine.Machine) bool {
+	isLaterMember := !m.Adopted && m.Attempt() > q.Memo.Founders
+	return q.Own != nil && isLaterMember && !m.HasServed()
 }

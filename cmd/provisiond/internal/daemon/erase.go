@@ -71,6 +71,7 @@ func (s *Service) serveErase(t *leader.Term, w http.ResponseWriter, r *http.Requ
 			return fmt.Errorf("nothing is erased, because %s has got further machines; give the command again", id)
 		}
 		slog.Warn("an operator erases a group", "group", id, "machines", len(machines))
+		sizing.NoteErasure(t.Controller, id)
 		if err := giveUp(ctx, t.Controller, machines); err != nil {
 			return fmt.Errorf("the order is not stored yet, and may still take effect: %w", err)
 		}

@@ -1,5 +1,6 @@
-// Package deploys tests that a good program gets through its deploy, whatever else goes wrong meanwhile. A stricter rule
-// against bad programs must not make these slower, restart more, or call a person. All times are virtual.
+// Package deploys tests that a bad program stops at the first machine, and that a good one gets through its deploy, whatever
+// else goes wrong meanwhile. A stricter rule against bad programs must not make good ones slower, restart more, or call a
+// person. All times are virtual.
 package deploys
 
 import (

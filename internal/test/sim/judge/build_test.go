@@ -23,11 +23,12 @@ const (
 	exitsLater    bug = "exits after minutes" // so it may seem steady, and reach all machines
 	neverServes   bug = "never serves"
 	failsSetup    bug = "fails its setup"
+	killsMachine  bug = "kills its machine"
 	breaksClients bug = "breaks its clients" // as with a new port; it passes its own check
 )
 
 // isFatal reports whether the command does no work at all.
-func (b bug) isFatal() bool { return b == exitsAtOnce || b == neverServes || b == failsSetup }
+func (b bug) isFatal() bool { return b != noBug && b != exitsLater && b != breaksClients }
 
 // A code is a version of the part of a program whose change restarts the command.
 type code struct {
@@ -38,6 +39,9 @@ type code struct {
 
 	wantedFrom, wantedUntil time.Duration // by the operator, the last time
 	hasPassed               bool          // a check, on any machine
+
+	victim         *machine // the last working machine that it has killed
+	restartsAtKill int      // that the operator had asked for by then
 }
 
 func (c *code) bugOn(m *machine) bug {

@@ -21,9 +21,9 @@ import (
 )
 
 func TestProp_ProgramsChangeInPlace(t *testing.T) {
-	seen, runs := judge(t, changeStories, verify.Target(1000, 8), changeOffences)
+	seen, runs := judge(t, deployStories, verify.Target(1000, 8), changeOffences)
 	requireIncidents(t, clusterIncidents, seen, runs/1000) // the short form is too short for all
-	for _, what := range slices.Concat(slices.Sorted(maps.Keys(changes)), []incident{failedFetch, refusedCheck, confirmedProgram, olderProgram}) {
+	for _, what := range slices.Concat(slices.Sorted(maps.Keys(changes)), []incident{failedFetch, refusedCheck, confirmedProgram, olderProgram, killedMachine, slowStop, proxiedStop}) {
 		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/200)
 	}
 	for _, what := range []incident{deployedProgram, correction, restartInPlace} {
@@ -106,6 +106,8 @@ func TestRareChanges(t *testing.T) {
 		"a corrected check comes with a program after a lost store":          16300644,
 		"a member with an old image only lacks a majority":                   16300655,
 		"a worker reboots between a bad program and its correction":          16700414,
+		"a member that never joins keeps two new slots empty":                16300085,
+		"a quorum loses its last machine while the shape lacks it":           16700480,
 	} {
 		t.Run(name, func(t *testing.T) {
 			v := play(t, changeStories.Example(number), nil)
@@ -352,6 +354,8 @@ func (w *world) tendProgram(g *group) {
 			p.request(func() error { return members.ConfirmProgram(p.ctx, p.controller, id) })
 		case w.accepts(unluckyProgram, strings.Contains(c.Text, `try again with "restart `)):
 			w.restartGroup(g, false)
+		case w.accepts(unluckyProgram, strings.Contains(c.Text, `go on with "retry `)):
+			p.request(func() error { return members.Retry(p.ctx, p.controller, id) })
 		case strings.Contains(c.Text, "drain this one if it is at fault"):
 			w.drainFaulty(g, c.Text)
 			w.backport(g)

@@ -132,6 +132,7 @@ type clusterSetting struct {
 	addressesChange   bool          // of a machine with data, at each boot
 	keepsBackup       bool          // from the middle of the warm-up
 	restoresPrograms  bool          // a backup has the programs too
+	stopsSlowly       bool          // a working command takes flushTime to stop for a deploy
 	reloads           bool          // a deploy keeps the process, whose next controller succeeds the last
 	programs          programOrigin
 	editions          editions

@@ -20,6 +20,7 @@ type command struct {
 	warmAt     time.Duration // from when it can pass its check
 	hungUntil  time.Duration
 	isDeaf     bool // to SIGTERM, once its task has ended
+	flushes    bool // it has worked until its SIGTERM, and takes flushTime to stop
 	setsUp     bool // the setup of its program still runs
 	bug        bug  // of its program
 	hasExited  bool

@@ -72,7 +72,7 @@ var (
 	stuckShards    = givenUpDisk + ", because it cannot run for the hand-over"
 	brokenMajority = givenUpDisk + ", because a majority needs a member with a bad image"
 	disarmedMember = givenUpDisk + ", because the script of an earlier release starts nothing after a drain"
-	// Otherwise a quorum with a bad image could never be replaced. Its founders have foundingTime.
+	// Otherwise a quorum with a bad image could never be replaced. Its founders have foundingTime. With a program, it takes an edit.
 	failedFounding = loss("a quorum's data is given up if no member has ever passed a check")
 	// The service sees the same when it restarts while the first machines have an image that never boots, and those have to go.
 	earlyBackup = loss("founders lose their disks if a backup from their first boot is restored while all run and none reports")

@@ -128,7 +128,7 @@ func (w *world) beginStop(m *machine) {
 		w.noteEndOfCommand(m)
 		return
 	}
-	m.command.stopsAt, m.loop.lingered, m.loop.unsteady = w.now+w.signalCommand(m), 0, calmRounds
+	m.command.stopsAt, m.loop.lingered, m.loop.unsteady = w.now+w.timeToStop(m, w.signalCommand(m)), 0, calmRounds
 }
 
 // followStop notes that the command has stopped, or kills it once its time is over.
@@ -137,9 +137,14 @@ func (w *world) followStop(m *machine) {
 	if seconds, err := strconv.Atoi(m.told["swactor_grace"]); err == nil {
 		grace = time.Duration(seconds) * time.Second
 	}
-	if w.now >= m.command.stopsAt || w.accepts(slowCommand, time.Duration(m.loop.lingered)*memberInterval > grace) {
-		m.command, m.lastCheck, m.loop.probeEndsAt = nil, "", 0
+	switch lingered := time.Duration(m.loop.lingered) * memberInterval; {
+	case w.now >= m.command.stopsAt:
+	case lingered > grace:
+		w.judgeKill(m, lingered)
+	default:
+		return
 	}
+	m.command, m.lastCheck, m.loop.probeEndsAt = nil, "", 0
 }
 
 // beginProbe checks the command in the background, after a delay.

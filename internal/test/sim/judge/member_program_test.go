@@ -161,6 +161,8 @@ func (w *world) runCode(m *machine) {
 	switch exit := func() { w.exitCommand(m, 1) }; c.bug {
 	case failsSetup, exitsAtOnce:
 		whileItRuns(setup+time.Second, exit)
+	case killsMachine:
+		whileItRuns(setup+m.between(time.Second, time.Minute), func() { w.killMachine(m) })
 	case exitsLater:
 		whileItRuns(setup+m.between(20*time.Second, 6*time.Minute), exit)
 	}

@@ -17,7 +17,8 @@ const (
 	lostChange    offence = "corrections that do not arrive"
 )
 
-var changeOffences = slices.Concat(clusterOffences, []offence{wastedMachine, wentBack, mismatch, lostChange})
+var changeOffences = slices.Concat(clusterOffences, []offence{wastedMachine, wentBack, mismatch, lostChange,
+	spreadKiller, killedInStop, failedAtProxy, erasedByMistake})
 
 // restartInPlace is counted in verdict.seen.
 const restartInPlace incident = "restart of a working command for a program"
@@ -39,6 +40,7 @@ type changeStanding struct {
 	// failedAlone says that the service has heard it fail a check which a majority passed, and that it still hangs.
 	failedAlone bool
 	aloneFor    time.Duration
+	followedFor time.Duration // as a proxy
 }
 
 // suffersFromProgram reports whether a new machine would fail as this one does. Its exits and checks are then no reason to replace it.
@@ -91,6 +93,8 @@ func (w *world) judgeSwitch(m *machine) {
 	}
 	if m.lastCheck == "passed" {
 		w.judgeBatch(m, next)
+		w.judgeCanary(m, next)
+		w.judgeProxies(m)
 		m.owesPass = true
 	}
 }
@@ -184,6 +188,7 @@ func (w *world) judgeChangeMinute() {
 	lasts(&w.pausedFor, w.isPaused(), forever)
 	passes := func(m *machine) bool { return m.lastCheck == "passed" && w.reachable(m) && w.votes(m) }
 	for _, m := range w.members() {
+		lasts(&m.followedFor, w.followsList(m), forever)
 		hangsInSight := w.isHung(m) && w.serves() && w.reachable(m)
 		isAlone := hangsInSight && m.database != nil && isMajority(m.database.voters, passes)
 		m.failedAlone = lasts(&m.aloneFor, isAlone, 2*time.Minute) || m.failedAlone && w.isHung(m)

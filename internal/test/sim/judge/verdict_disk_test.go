@@ -60,7 +60,9 @@ func (w *world) judgeDestroy(m *machine) {
 	if !db.hasServed || !slices.Contains(db.voters, m) {
 		return
 	}
-	w.verdict.seen[destroyedDisk]++
+	if w.verdict.seen[destroyedDisk]++; !db.hasPassed {
+		w.judgeFounderErased(m)
+	}
 	hasDisk := func(other *machine) bool { return other != m && other.hasDisk() }
 	hadDisk := func(other *machine) bool {
 		return hasDisk(other) || other != m && !other.destroyed && w.now-other.goneAt <= lastReportTime

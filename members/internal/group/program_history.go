@@ -1,0 +1,59 @@
+// This file remembers which commands have worked (M20).
+
+package group
+
+import (
+	"slices"
+
+	programs "github.com/swactor/provisioning/internal/program"
+	"github.com/swactor/provisioning/members/internal/machine"
+	"github.com/swactor/provisioning/members/internal/permit"
+)
+
+// isGood reports whether a command is the last that has worked on the desired spec.
+func (v *View) isGood(runDigest string) bool {
+	return len(v.platforms) > 0 && v.isGoodOn(v.platforms[0], runDigest)
+}
+
+func (v *View) isGoodOn(platform programs.Platform, runDigest string) bool {
+	good := v.Programs[v.Program.Good[platform]]
+	return good != nil && good.RunDigest == runDigest
+}
+
+// isRollback reports whether the wanted command has been good, and replaces another. A mere Restart is none, because it
+// may bring a wrong secret.
+func (v *View) isRollback() bool {
+	hasBeenGood := v.isGood(v.Own.RunDigest) || v.Own.RunDigest == v.Program.Previous
+	return hasBeenGood && slices.ContainsFunc(v.Machines, func(m *machine.Machine) bool {
+		return v.Kind.IsBehind(m) && v.startedWith(m).RunDigest != v.Own.RunDigest
+	})
+}
+
+// HasDoubtfulCommand reports whether a machine runs neither the wanted command nor the last good one.
+func (v *View) HasDoubtfulCommand(m *machine.Machine) bool {
+	runs := m.Report.Release.RunDigest
+	return !m.RunsBoot() && !v.isGoodOn(m.Footing.Platform, runs) && runs != v.Own.RunDigest
+}
+
+// HasUntriedCommand reports whether failed checks are more likely the fault of a machine's command than of the check.
+func (v *View) HasUntriedCommand(m *machine.Machine) bool { return v.historyOf(m) == permit.Untried }
+
+// acquit makes a command [permit.Trusted]. Only a quorum needs that, whose member may vote despite its checks.
+func (v *View) acquit(runDigest string) {
+	if p := &v.Program; v.KeepsData && runDigest != "" && !slices.Contains(p.Acquitted, runDigest) {
+		p.Acquitted = append(p.Acquitted, runDigest)
+	}
+}
+
+func (v *View) noteGood() {
+	p := &v.Program
+	if p.Good == nil {
+		p.Good = make(map[programs.Platform]string)
+	}
+	for _, platform := range v.platforms {
+		if last := v.Programs[p.Good[platform]]; last != nil && last.RunDigest != v.Own.RunDigest {
+			p.Previous = last.RunDigest
+		}
+		p.Good[platform] = v.Own.Digest
+	}
+}

@@ -1,0 +1,119 @@
+// This file keeps requests away from the machines that a deploy has down (M20).
+//
+// A proxy is any machine that needs the group and has a change command. It drops a server before that gets SIGTERM, and has it
+// back once it is healthy. Other users keep all addresses, because they would have to restart for new ones.
+
+package group
+
+import (
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// unlistTime is how long a restart waits for the proxies.
+const unlistTime = 20 * time.Second
+
+// Proxy is a machine of a user, with the last list that it has applied.
+type Proxy struct {
+	attempt provisioning.NodeAttemptID
+	applied string
+}
+
+// OffersLessTo reports whether a deploy may take addresses of this group from another.
+func (v *View) OffersLessTo(user *View) bool {
+	isDeploying := v.HasTrial() || len(v.Program.Permits) > 0
+	return v.Own != nil && isDeploying && !v.StartsTogether && user.FollowsLists()
+}
+
+// FollowsLists reports whether all machines have a change command. A machine that has yet to report has that of the program.
+func (v *View) FollowsLists() bool {
+	lacksHook := func(m *machine.Machine) bool {
+		if v.Own != nil && !m.Command.HasStarted() {
+			return len(v.Own.Change) == 0
+		}
+		return !m.Changes
+	}
+	return len(v.Machines) > 0 && !slices.ContainsFunc(v.Machines, lacksHook)
+}
+
+// Offer returns the section of this group as another group gets it. That never loses its last address.
+func (v *View) Offer(s Section, user *View) Section {
+	if !v.OffersLessTo(user) {
+		return s
+	}
+	offer := Section{Group: s.Group, Members: slices.Clone(s.Members)}
+	for i, member := range s.Members {
+		m := v.ByKey[member.Key]
+		switch isWithdrawn := m != nil && v.isWithdrawn(m); {
+		case isWithdrawn && member.State == machine.Up:
+			offer.Members[i].State = machine.Suspected
+		case !isWithdrawn && slices.Contains(s.Faltering, member.Key.Attempt):
+			offer.Faltering = append(offer.Faltering, member.Key.Attempt)
+		}
+	}
+	if user.HostsOf(offer) == nil {
+		return s
+	}
+	return offer
+}
+
+// isWithdrawn goes by the stored permit, so a new process does not offer a stopped server while it waits for its report.
+// It also covers a machine that the controller would suspect, but for the trial of its program.
+func (v *View) isWithdrawn(m *machine.Machine) bool {
+	_, hasPermit := v.permitOf(m)
+	if !m.Passes(v.Now) {
+		return hasPermit || v.IsSick(m) || m.Program.Track().Crashes > 1
+	}
+	mayBeStopping := m.Command.Stops() || m.Command.MayRestart()
+	return hasPermit && (mayBeStopping || v.permits(&v.Program, m) && v.Kind.IsBehind(m))
+}
+
+// LaggingProxies returns the machines of a user that have yet to apply the offer for a section of this group.
+func (v *View) LaggingProxies(s Section, user *View) (all []Proxy) {
+	offer := v.Offer(s, user)
+	if offer.equal(s) {
+		return nil
+	}
+	isListed := slices.ContainsFunc(user.List.Sections, offer.equal)
+	for _, u := range user.Machines {
+		hasApplied := isListed && u.Report.Applied == user.List.Version && u.Listing.Sent() == user.List.Version
+		sendsRequests := u.Reports(user.Now) && u.RunsCommand()
+		if user.MayYetReport(u) || sendsRequests && !hasApplied {
+			all = append(all, Proxy{u.Attempt(), u.Report.Applied})
+		}
+	}
+	return all
+}
+
+// enlist lets the machines of a batch stop once the proxies have dropped them, and takes all other machines out of it.
+func (v *View) enlist(batch []int, around Surroundings) {
+	var serving []*machine.Machine
+	for i, m := range v.Machines {
+		switch {
+		case !slices.Contains(batch, i):
+			m.Program.Enlist(machine.NotInBatch)
+		case v.restartsTogether(), !m.RunsCommand(), m.Program.Place() == machine.InTurn:
+			m.Program.Enlist(machine.InTurn)
+		default:
+			m.Program.BeginUnlisting(v.Now)
+			serving = append(serving, m)
+		}
+	}
+	if len(serving) > 0 && !v.awaitsProxies(serving, around.LaggingProxies()) {
+		for _, m := range serving {
+			m.Program.Enlist(machine.InTurn)
+		}
+	}
+}
+
+// awaitsProxies gives up on a proxy that lets the time run out, until that applies another list. A broken change command
+// would otherwise delay each batch. Having the present list shows nothing, because the same list returns after each batch.
+func (v *View) awaitsProxies(serving []*machine.Machine, lagging []Proxy) bool {
+	if slices.ContainsFunc(serving, func(m *machine.Machine) bool { return m.Program.IsUnlistedFor(unlistTime, v.Now) }) {
+		v.stuckProxies = lagging
+	}
+	return slices.ContainsFunc(lagging, func(p Proxy) bool { return !slices.Contains(v.stuckProxies, p) })
+}

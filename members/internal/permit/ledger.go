@@ -1,0 +1,148 @@
+// This file keeps what is stored about a deploy: its permits, its lost canaries and its deadline.
+
+package permit
+
+import (
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning/internal/program"
+)
+
+const (
+	// A deploy fails once it has lost so many canaries. The first loss may be an accident, and spot machines are often taken.
+	maxUnexcusedLosses, maxLosses = 2, 20
+	// maxResets gives a command three starts, as the limit on its exits does.
+	maxResets = 2
+)
+
+// Grant gives a batch its permits, and revokes the unused permits of all other slots.
+func (g *Group) Grant(batch []int) {
+	for i := range g.Slots {
+		switch s := &g.Slots[i]; {
+		case g.hasUsedPermit(s):
+		case slices.Contains(batch, i):
+			s.Permit = program.Permit{Attempt: s.Machine, Release: g.Release, Grace: s.Permit.Grace, WasDown: g.wasDown(s), Excused: s.MayBeLost}
+		case s.Permit.Release == g.Release:
+			s.Permit.Release = ""
+		}
+	}
+}
+
+// wasDown reports whether a slot is down for another reason than an earlier permit.
+func (g *Group) wasDown(s *Slot) bool {
+	state := g.StateOf(s)
+	if s.hasPermit() && state != Ready {
+		return s.Permit.WasDown
+	}
+	return state <= Down
+}
+
+// Review brings the permits, the losses and the timers up to date. elapsed is the time since the last review by this process.
+func (g *Group) Review(elapsed time.Duration) {
+	isProven := g.isProven()
+	if g.IsDeploying && !isProven {
+		g.enrollNewMachines()
+	}
+	for i := range g.Slots {
+		s := &g.Slots[i]
+		g.followMachine(s)
+		if g.endsPermit(s, isProven) {
+			s.Permit = program.Permit{}
+		}
+		g.advanceTimer(s, elapsed)
+	}
+	if isProven {
+		g.Losses = program.Losses{}
+	}
+}
+
+// enrollNewMachines makes a canary of each new machine that starts with the wanted release before that is proven. A
+// release that kills its machines could otherwise do so for ever in a slot that happened to be empty.
+func (g *Group) enrollNewMachines() {
+	passing := 0
+	for i := range g.Slots {
+		if g.Slots[i].Health >= Passing {
+			passing++
+		}
+	}
+	for i := range g.Slots {
+		s := &g.Slots[i]
+		isNew := s.MayHaveStarted && !s.HasServed && !s.hasOldRelease()
+		if isNew && s.Permit == (program.Permit{}) {
+			s.Permit = program.Permit{Attempt: s.Machine, Release: g.Release, WasDown: passing <= len(g.Slots)/2}
+		}
+	}
+}
+
+// followMachine counts the loss of a machine with a permit, and passes that permit on to its successor.
+func (g *Group) followMachine(s *Slot) {
+	p := &s.Permit
+	if p.Attempt != 0 && p.Attempt != s.Machine {
+		if p.Release == g.Release && !s.IsSurplus {
+			g.countLoss(p.Excused)
+		}
+		*p = program.Permit{Release: p.Release, WasDown: p.WasDown}
+	}
+	if p.Release == g.Release && s.MayHaveStarted {
+		p.Attempt, p.Excused = s.Machine, p.Excused || s.MayBeLost
+	}
+}
+
+func (g *Group) countLoss(isExcused bool) {
+	g.Losses.All++
+	if !isExcused {
+		g.Losses.Unexcused++
+	}
+}
+
+// endsPermit lets a slot without a machine keep its permit only as the canary. The service cannot tell an accident from a
+// program that kills its machine, so the successor has to show which it was.
+func (g *Group) endsPermit(s *Slot, isProven bool) bool {
+	isCurrent := s.Permit.Release == g.Release
+	mayReturn := s.hasPermit() && g.IsQuorum // a member that was let go can be held again
+	switch {
+	case s.Health == Steady:
+		return !(isCurrent && s.Version == Behind)
+	case s.hasPermit() && s.Health != Absent, mayReturn:
+		return false
+	case s.IsSurplus, s.IsSoldOut && !g.IsQuorum:
+		return true
+	}
+	return isProven || !isCurrent
+}
+
+// advanceTimer counts only the time in which a command runs and fails. A boot, a setup and a silence have limits of their own.
+// It also times the old commands of a quorum, because two members whose checks flap would wait for each other for ever.
+func (g *Group) advanceTimer(s *Slot, elapsed time.Duration) {
+	t := &s.Timer
+	hasSwitched := s.Version != Unknown && t.IsOld != s.hasOldRelease()
+	if isOver := s.Health == Steady || s.IsExcused; isOver || hasSwitched || t.Attempt != s.Machine {
+		*t = program.Timer{}
+	}
+	isTimed := s.Version == Wanted || s.Version == Behind && g.IsQuorum
+	shouldPass := s.Runs && s.HasServed && !s.IsExcused
+	fails := s.Health > Silent && s.Health < Passing
+	if isTimed && shouldPass && fails && !g.IsPaused {
+		t.Attempt, t.IsOld, t.Failing = s.Machine, s.hasOldRelease(), min(t.Failing+elapsed, g.Tolerance)
+	}
+}
+
+// Interrupted returns a timer after its command has had to begin again, as after a reboot. A program that needs eight minutes
+// to warm up needs them again then. The resets are limited, or a program that reboots its machine would never fail.
+func Interrupted(t program.Timer) program.Timer {
+	if t.Failing > 0 && t.Resets < maxResets {
+		t.Failing, t.Resets = 0, t.Resets+1
+	}
+	return t
+}
+
+// IsOverdue reports whether a slot has missed the deadline with the wanted release.
+func IsOverdue(t program.Timer, tolerance time.Duration) bool {
+	return !t.IsOld && t.Failing >= tolerance
+}
+
+// HasLostTooMany reports whether the release probably kills its machines.
+func HasLostTooMany(l program.Losses) bool {
+	return l.Unexcused >= maxUnexcusedLosses || l.All >= maxLosses
+}

@@ -1,0 +1,226 @@
+// Package permit decides which commands of a group may restart, for a new program (M20) or for new addresses (M3). It is
+// pure, and sees slots instead of machines.
+//
+// Suppose that six servers get a new program, and that two may be unavailable. One of them, the canary, gets a permit and
+// restarts. The others wait until it is steady, and then follow two at a time. If the program brings the canary's machine
+// down, its slot keeps the permit, so only its successor gets the program next.
+//
+// At each reconcile, the caller describes its [Group], and then:
+//
+//  1. [Group.Review] ends the permits that are no longer needed, and advances the deadline.
+//  2. [Group.Next] chooses the slots that restart. It sorts them by [Group.StateOf], and puts [Group.Ask] to each.
+//  3. [Group.Grant] gives them their permits, which the caller stores before it sends any SIGTERM.
+package permit
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning/internal/program"
+)
+
+// Group is all that a decision depends on.
+type Group struct {
+	Slots   []Slot
+	Release string // the wanted one, which is never empty
+	Change  Change
+
+	Budget   int // how many slots may be unavailable, at least 1
+	IsQuorum bool
+	Majority int // of a quorum, or 0 if it is too small to spare any member
+
+	IsDeploying bool // the release replaces another on the same image
+	IsPaused    bool
+	IsSuspended bool // the deploy has failed, or a needed group is down
+	NeedChanges bool // a needed group has yet to finish its own deploy
+	UsersWork   bool // a group that needs this one has a job or a task running
+
+	Tolerance time.Duration // for how long a slot may fail before it is steady
+	Losses    program.Losses
+}
+
+// Change is what the commands restart for.
+type Change uint8
+
+const (
+	NewProgram   Change = iota
+	Rollback            // to a command that has been good
+	NewAddresses        // of a needed group; the command stays the same
+)
+
+// Wait says why a slot may not restart. Its zero value is a permit.
+type Wait struct {
+	Reason Reason
+	Slot   int // the position of the slot that the reason is about
+}
+
+// Reason is what a slot waits for.
+type Reason uint8
+
+const (
+	Granted     Reason = iota
+	Suspended          // the deploy is paused or suspended
+	NotFetched         // the slot has yet to download the program
+	NotHeard           // the slot has yet to report to this process
+	NeedChanges        // a needed group goes first
+	Leaving            // the slot has to leave first
+	Unsteady           // the slot has to be steady first
+	OverBudget         // too many others are unavailable
+	NoMajority         // too few others may be voting
+	UsersWork          // the work of the users has to end first
+)
+
+// risksMajority reports whether a restart could cost a quorum a vote for good.
+func (g *Group) risksMajority() bool { return g.IsQuorum && g.Change != NewAddresses }
+
+// isProven reports whether the wanted release is steady on some slot.
+func (g *Group) isProven() bool {
+	for i := range g.Slots {
+		if s := &g.Slots[i]; s.Version == Wanted && s.Health == Steady {
+			return true
+		}
+	}
+	return false
+}
+
+// Next returns the positions of the slots that restart now, and what the first of the others waits for. The slots with the
+// least to lose go first, so a correction is tried where the last program has failed.
+func (g *Group) Next() (batch []int, wait Wait) {
+	r := g.read()
+	var queue []*entry
+	for i := range r.entries {
+		switch e := &r.entries[i]; {
+		case !e.awaitsRestart():
+		case e.restarts:
+			batch = append(batch, i)
+		default:
+			queue = append(queue, e)
+		}
+	}
+	slices.SortStableFunc(queue, func(a, b *entry) int { return cmp.Or(cmp.Compare(a.state, b.state), cmp.Compare(a.rank(), b.rank())) })
+
+	awaitsFetch := false
+	for _, e := range queue {
+		if e.Fetch != Fetched {
+			wait, awaitsFetch = cmp.Or(wait, Wait{NotFetched, e.position}), awaitsFetch || e.keepsPlaceWhileFetching()
+			continue
+		}
+		if awaitsFetch && e.state > Down {
+			break
+		}
+		if refusal := r.ask(e); refusal.Reason != Granted {
+			return batch, refusal
+		}
+		batch, e.restarts, e.wasDown = append(batch, e.position), true, g.wasDown(e.Slot)
+	}
+	return batch, wait
+}
+
+// Ask says whether the slot at a position may restart now, if it is the next.
+func (g *Group) Ask(position int) Wait {
+	r := g.read()
+	return r.ask(&r.entries[position])
+}
+
+// ask has the rules. The more a slot has to lose, the more it waits for.
+func (r *reading) ask(e *entry) Wait {
+	switch {
+	case r.IsPaused, r.IsSuspended:
+		return Wait{Suspended, e.position}
+	case e.state == Broken:
+		return Wait{}
+	case e.state == Down:
+		return r.awaitCanary(e)
+	case e.state.fails():
+		return cmp.Or(r.awaitReports(e), r.awaitNeed(e), r.awaitBatch(e), r.awaitMajority(e), r.awaitUsers(e))
+	}
+	return cmp.Or(r.awaitReports(e), r.awaitNeed(e), r.awaitQuorum(e), r.awaitBatch(e), r.awaitBudget(e), r.awaitUsers(e))
+}
+
+// awaitCanary keeps a release that works nowhere from a slot whose own command may recover. Otherwise an outage of seconds
+// would last until a person acts. A canary that was down before shows nothing, because it may need this slot for a majority.
+func (r *reading) awaitCanary(e *entry) Wait {
+	isDownForDeploy := e.hasPermit() && e.WasStopped
+	if r.isProven || r.Change == Rollback || isDownForDeploy {
+		return Wait{}
+	}
+	return r.awaitAny(e, Unsteady, func(other *entry) bool {
+		speaksAgainstRelease := !other.wasDown || other.FailsAlone
+		return other.restarts && other.state != Ready && speaksAgainstRelease
+	})
+}
+
+func (r *reading) awaitReports(e *entry) Wait {
+	return r.awaitAny(e, NotHeard, func(other *entry) bool { return other.Health == Unheard })
+}
+
+// awaitNeed lets a needed group go first, because the new program may rely on its new version. A sick slot needs its fix more.
+func (r *reading) awaitNeed(e *entry) Wait {
+	return e.waitsIf(r.NeedChanges && e.Health != Sick, NeedChanges)
+}
+
+func (r *reading) awaitUsers(e *entry) Wait { return e.waitsIf(r.UsersWork && e.IsInUse, UsersWork) }
+
+// awaitBatch lets the canary go alone, and then one batch after the other. A batch is closed once any of its slots has started.
+func (r *reading) awaitBatch(e *entry) Wait {
+	room := 1
+	if r.isProven {
+		room = r.Budget
+	}
+	isInBatch := e.Permit.Release == r.Release
+	return r.awaitAny(e, Unsteady, func(other *entry) bool {
+		isOnTrial := other.restarts || other.Version == Wanted && other.Health != Absent && other.Health != Steady
+		if !isOnTrial || r.mayNeed(other, e) {
+			return false
+		}
+		room--
+		return room == 0 || other.Version == Wanted && !isInBatch
+	})
+}
+
+// mayNeed reports whether a slot with the wanted release may be unable to pass its check until e has that release too. For
+// example, all members of a quorum hang. The first to be rolled back has no majority until a second follows.
+func (r *reading) mayNeed(updated, e *entry) bool {
+	if e.Health != Sick {
+		return false
+	}
+	isNewMachine := !updated.HasServed && (!updated.restarts || updated.wasDown)
+	hasHadItsTime := updated.Health <= Silent || updated.Health == Sick && updated.Runs
+	isImprovement := e.History == Untried || r.Change == Rollback && r.IsQuorum
+	return isNewMachine || hasHadItsTime && isImprovement
+}
+
+// awaitBudget does not count an empty slot, because it may be sold out for hours. Until the release is proven, it also waits
+// for a machine that has been silent since an earlier deploy, or each attempt at a fix would take one more down.
+func (r *reading) awaitBudget(e *entry) Wait {
+	unavailable := r.countOthers(e, func(other *entry) bool { return other.restarts || other.Health != Absent && other.state != Ready })
+	return cmp.Or(
+		e.waitsIf(unavailable >= r.Budget, OverBudget),
+		r.awaitAny(e, Unsteady, func(other *entry) bool { return !r.isProven && other.Health == Silent && other.hasPermit() }),
+	)
+}
+
+// awaitQuorum stops a working member only if all others are steady. A change of the members has to end first, because a
+// member that is gone counts for the majority until all have applied the list.
+func (r *reading) awaitQuorum(e *entry) Wait {
+	if !r.IsQuorum {
+		return Wait{}
+	}
+	return cmp.Or(
+		e.waitsIf(e.LeavesNext && r.risksMajority(), Leaving),
+		r.awaitAny(e, Leaving, func(other *entry) bool { return other.LeavesNext }),
+		r.awaitAny(e, Unsteady, func(other *entry) bool { return other.Health != Steady || other.LacksList }),
+	)
+}
+
+// awaitMajority allows for a broken check, with which a failing member still votes. The checks of the others then fail too,
+// so it is enough that a majority runs, and is no less likely to vote. A command that has never worked is not missed.
+func (r *reading) awaitMajority(e *entry) Wait {
+	voters := r.countOthers(e, func(other *entry) bool {
+		isUndisturbed := !other.IsOrdered && !other.LeavesNext
+		isAsLikely := other.state == Ready || other.state >= e.state && other.Health == Sick
+		return other.Runs && isUndisturbed && isAsLikely
+	})
+	return e.waitsIf(r.risksMajority() && e.History != Untried && voters < r.Majority, NoMajority)
+}
