@@ -6,11 +6,65 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os/exec"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/fleettest"
 )
+
+// Each project reads a dot file, and lists its directory into a directory for results that git ignores.
+func TestAProjectRunsWithTheKeysOfInitAndWithoutAChange(t *testing.T) {
+	for interpreter, project := range map[string]struct {
+		files           []string
+		setup, command  string
+		results, listed string
+	}{
+		"python3": {
+			files: []string{".gitignore", ".venv/\n*.pem\nresults/*\n!.gitkeep\n", ".params", "42", "results/.gitkeep", "", ".venv/stale", "", "main.py", `import os
+with open("results/model", "w") as model:
+    print(open(".params").read(), *sorted(os.listdir()), file=model)
+`},
+			setup: "test ! -e .venv; python3 -m venv --without-pip .venv", command: "source .venv/bin/activate; python main.py &>results/log",
+			results: "results", listed: ".gitignore .params .venv main.py notes results",
+		},
+		"node": {
+			files: []string{".gitignore", "node_modules\n*.pem\n/dist\n", ".config/params.json", "42", "node_modules/stale/index.js", "", "main.js", `const fs = require("fs");
+fs.writeFileSync("dist/model", [require("./.config/params.json"), ...fs.readdirSync(".").sort()].join(" ") + "\n");
+`},
+			setup: "mkdir -p dist/{js,css}", command: "set -o pipefail; node main.js |& tee dist/js/log",
+			results: "dist", listed: ".config .gitignore dist main.js notes",
+		},
+	} {
+		t.Run(interpreter, func(t *testing.T) {
+			if _, err := exec.LookPath(interpreter); err != nil {
+				t.Skip(err)
+			}
+			s := newSite(t)
+			s.putAll(append(project.files, "notes", "committed\n", "aws.pem", "a key")...)
+			fleettest.Shell(t, s.dir, "git init -q; git add -A; git commit -qm first; echo edited >notes; echo A=secret >.env")
+			s.run("init", "task")
+			s.remove("task/train.sh", "task")
+			s.edit(`home: {url: "https://127.0.0.1:8443"`, fmt.Sprintf("page: {listen: %q}\nhome: {url: \"https://%s\"", s.page, s.home))
+			s.edit("count: 2", "count: 1")
+			s.edit("files: task", "files: .")
+			s.edit("result.txt", project.results)
+			s.edit("command: ./train.sh", fmt.Sprintf("setup: git reset --hard || true; %s\n    command: %s", project.setup, project.command))
+			assert.NotContains(t, s.run("check", "-strict"), "NOTE")
+
+			stdout, _ := s.exits(0, "run", "-until-done")
+			assert.Contains(t, stdout, "not a git repository")
+			assert.Equal(t, []string{"42 " + project.listed}, s.lines("results/train/latest/0/"+project.results+"/model"))
+			assert.Equal(t, " M notes\n", fleettest.Shell(t, s.dir, "git status --porcelain -uno"))
+			assert.NotContains(t, fleettest.Shell(t, s.dir, "git add -An"), "provisiond.state")
+
+			s.put("new.pem", "another key")
+			_, stderr := s.exits(0, "run", "-until-done")
+			assert.Contains(t, stderr, "nothing has run", "neither its outputs nor an ignored file is an edit")
+		})
+	}
+}
 
 func TestCheckCountsTheTimerAtVastAI(t *testing.T) {
 	s := newSite(t)

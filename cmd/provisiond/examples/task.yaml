@@ -11,7 +11,11 @@ groups:
   train:
     count: 2
     membership: gang # without this line, each machine works and restarts alone
-    task: {maxRestarts: 3, maxDuration: 1h, outputs: results}
+    task:
+      maxRestarts: 3
+      maxDuration: 1h
+      collect: [result.txt] # the files and directories that come back from each machine
+      outputs: results # where they arrive on this computer
     files: task # for your own project, write "."
     gitignore: true # leaves out what git ignores, and ships the dot files that it tracks
     shell: bash

@@ -3,5 +3,5 @@
 set -e
 echo "rank $SWACTOR_INDEX of $SWACTOR_COUNT starts"
 sleep 3
-echo "the result of rank $SWACTOR_INDEX" >"$SWACTOR_OUTPUTS/result.txt"
+echo "the result of rank $SWACTOR_INDEX" >result.txt
 echo "done"
