@@ -18,7 +18,10 @@ type Permit struct {
 	// Grace is the time from SIGTERM to SIGKILL, or 0 for the default of the script.
 	Grace time.Duration `json:"grace,omitzero"`
 
-	WasDown bool `json:"wasDown,omitzero"` // the command did not work before its restart either
+	// WasUsed says that the command may have restarted with this permit, or with an earlier one that has not ended.
+	WasUsed bool `json:"used,omitzero"`
+	// WasDown says that the command kept exiting before, or that the machine came into a group that was mostly down.
+	WasDown bool `json:"wasDown,omitzero"`
 	Excused bool `json:"excused,omitzero"` // the loss of this machine would say little about the release
 }
 

@@ -26,7 +26,7 @@ type deploy struct {
 func (v *View) describeDeploy() *deploy {
 	d := &deploy{Group: permit.Group{
 		Slots: make([]permit.Slot, 0, len(v.Machines)), Release: v.releaseOf(v.Own).String(), Budget: max(1, v.budget),
-		IsPaused: v.Paused, IsSuspended: v.whySuspended() != "", NeedChanges: v.ChangingNeed != "",
+		IsPaused: v.Paused, IsSuspended: v.whySuspended() != "", NeedDeploys: v.ChangingNeed != "",
 		Tolerance: v.Tolerance, Losses: v.Program.Losses,
 	}}
 	hasGoodProgram := len(v.platforms) > 0 && v.Program.Good[v.platforms[0]] != ""
@@ -95,7 +95,7 @@ func (v *View) slotInDeploy(m *machine.Machine) permit.Slot {
 	s.Version, s.History, s.Fetch = v.versionOf(m), v.historyOf(m), v.fetchOf(m)
 	s.Permit, s.Timer = v.Program.Permits[m.Index], v.Program.Timers[m.Index]
 	s.IsInUse = v.IsHead() && !m.Program.Track().Unwell.HasRun(v.Tolerance, v.Now)
-	s.IsExcused = v.NeedIsDown || v.HasRounds && m.Command.HasEnded()
+	s.AwaitsOthers = v.NeedIsDown || v.HasRounds && m.Command.HasEnded()
 	hasWorked := s.Version == permit.Wanted && m.HasPassedFor(SteadyTime, v.Now)
 	isAnnounced := m.Leave.Planned || m.HasNotice()
 	s.MayBeLost = m.Interruptible || isAnnounced || hasWorked
@@ -175,7 +175,7 @@ func (v *View) DescribeWait(w permit.Wait) string {
 		return cmp.Or(v.whySuspended(), notFetched(m))
 	case permit.NotHeard:
 		return NotListened
-	case permit.NeedChanges:
+	case permit.NeedDeploys:
 		return v.ChangingNeed
 	case permit.Leaving:
 		return hasTurn(m) + " to leave"

@@ -22,7 +22,8 @@ func (g *Group) Grant(batch []int) {
 		switch s := &g.Slots[i]; {
 		case g.hasUsedPermit(s):
 		case slices.Contains(batch, i):
-			s.Permit = program.Permit{Attempt: s.Machine, Release: g.Release, Grace: s.Permit.Grace, WasDown: g.wasDown(s), Excused: s.MayBeLost}
+			s.Permit = program.Permit{Attempt: s.Machine, Release: g.Release, Grace: s.Permit.Grace,
+				WasUsed: s.hasRestarted(), WasDown: g.wasDown(s), Excused: s.MayBeLost}
 		case s.Permit.Release == g.Release:
 			s.Permit.Release = ""
 		}
@@ -32,7 +33,7 @@ func (g *Group) Grant(batch []int) {
 // wasDown reports whether a slot is down for another reason than an earlier permit.
 func (g *Group) wasDown(s *Slot) bool {
 	state := g.StateOf(s)
-	if s.hasPermit() && state != Ready {
+	if s.hasRestarted() && state != Ready {
 		return s.Permit.WasDown
 	}
 	return state <= Down
@@ -47,7 +48,11 @@ func (g *Group) Review(elapsed time.Duration) {
 	for i := range g.Slots {
 		s := &g.Slots[i]
 		g.followMachine(s)
-		if g.endsPermit(s, isProven) {
+		switch {
+		case !g.endsPermit(s, isProven):
+		case s.hasPermit() && s.isStopped(): // its machine leaves, and its command keeps its time to stop
+			s.Permit.Release = ""
+		default:
 			s.Permit = program.Permit{}
 		}
 		g.advanceTimer(s, elapsed)
@@ -85,7 +90,7 @@ func (g *Group) followMachine(s *Slot) {
 		*p = program.Permit{Release: p.Release, WasDown: p.WasDown}
 	}
 	if p.Release == g.Release && s.MayHaveStarted {
-		p.Attempt, p.Excused = s.Machine, p.Excused || s.MayBeLost
+		p.Attempt, p.Excused, p.WasUsed = s.Machine, p.Excused || s.MayBeLost, p.WasUsed || g.hasUsedPermit(s)
 	}
 }
 
@@ -97,10 +102,10 @@ func (g *Group) countLoss(isExcused bool) {
 }
 
 // endsPermit lets a slot without a machine keep its permit only as the canary. The service cannot tell an accident from a
-// program that kills its machine, so the successor has to show which it was.
+// program that kills its machine, so the successor has to show which it was. Only a quorum waits for a successor that is sold out.
 func (g *Group) endsPermit(s *Slot, isProven bool) bool {
 	isCurrent := s.Permit.Release == g.Release
-	mayReturn := s.hasPermit() && g.IsQuorum // a member that was let go can be held again
+	mayReturn := s.hasPermit() && g.IsQuorum // a member that leaves stays after all if the others fail meanwhile
 	switch {
 	case s.Health == Steady:
 		return !(isCurrent && s.Version == Behind)
@@ -117,11 +122,11 @@ func (g *Group) endsPermit(s *Slot, isProven bool) bool {
 func (g *Group) advanceTimer(s *Slot, elapsed time.Duration) {
 	t := &s.Timer
 	hasSwitched := s.Version != Unknown && t.IsOld != s.hasOldRelease()
-	if isOver := s.Health == Steady || s.IsExcused; isOver || hasSwitched || t.Attempt != s.Machine {
+	if isOver := s.Health == Steady || s.AwaitsOthers; isOver || hasSwitched || t.Attempt != s.Machine {
 		*t = program.Timer{}
 	}
 	isTimed := s.Version == Wanted || s.Version == Behind && g.IsQuorum
-	shouldPass := s.Runs && s.HasServed && !s.IsExcused
+	shouldPass := s.Runs && s.HasServed && !s.AwaitsOthers
 	fails := s.Health > Silent && s.Health < Passing
 	if isTimed && shouldPass && fails && !g.IsPaused {
 		t.Attempt, t.IsOld, t.Failing = s.Machine, s.hasOldRelease(), min(t.Failing+elapsed, g.Tolerance)

@@ -1,5 +1,5 @@
-// Package permit decides which commands of a group may restart, for a new program (M20) or for new addresses (M3). It is
-// pure, and sees slots instead of machines.
+// Package permit decides which commands of a group may restart, for a new program or for new addresses. It is pure, and
+// sees slots instead of machines. Package group states these rules as M20 and M3.
 //
 // Suppose that six servers get a new program, and that two may be unavailable. One of them, the canary, gets a permit and
 // restarts. The others wait until it is steady, and then follow two at a time. If the program brings the canary's machine
@@ -10,6 +10,8 @@
 //  1. [Group.Review] ends the permits that are no longer needed, and advances the deadline.
 //  2. [Group.Next] chooses the slots that restart. It sorts them by [Group.StateOf], and puts [Group.Ask] to each.
 //  3. [Group.Grant] gives them their permits, which the caller stores before it sends any SIGTERM.
+//
+// A quorum calls Ask once more just before that signal, because another member may have failed since.
 package permit
 
 import (
@@ -33,7 +35,7 @@ type Group struct {
 	IsDeploying bool // the release replaces another on the same image
 	IsPaused    bool
 	IsSuspended bool // the deploy has failed, or a needed group is down
-	NeedChanges bool // a needed group has yet to finish its own deploy
+	NeedDeploys bool // a needed group has yet to finish its own deploy
 	UsersWork   bool // a group that needs this one has a job or a task running
 
 	Tolerance time.Duration // for how long a slot may fail before it is steady
@@ -49,7 +51,7 @@ const (
 	NewAddresses        // of a needed group; the command stays the same
 )
 
-// Wait says why a slot may not restart. Its zero value is a permit.
+// Wait says why a slot may not restart. Its zero value lets it restart.
 type Wait struct {
 	Reason Reason
 	Slot   int // the position of the slot that the reason is about
@@ -63,7 +65,7 @@ const (
 	Suspended          // the deploy is paused or suspended
 	NotFetched         // the slot has yet to download the program
 	NotHeard           // the slot has yet to report to this process
-	NeedChanges        // a needed group goes first
+	NeedDeploys        // a needed group goes first
 	Leaving            // the slot has to leave first
 	Unsteady           // the slot has to be steady first
 	OverBudget         // too many others are unavailable
@@ -84,7 +86,7 @@ func (g *Group) isProven() bool {
 	return false
 }
 
-// Next returns the positions of the slots that restart now, and what the first of the others waits for. The slots with the
+// Next returns the positions of the slots that restart now, and what keeps the others waiting. The slots with the
 // least to lose go first, so a correction is tried where the last program has failed.
 func (g *Group) Next() (batch []int, wait Wait) {
 	r := g.read()
@@ -157,7 +159,7 @@ func (r *reading) awaitReports(e *entry) Wait {
 
 // awaitNeed lets a needed group go first, because the new program may rely on its new version. A sick slot needs its fix more.
 func (r *reading) awaitNeed(e *entry) Wait {
-	return e.waitsIf(r.NeedChanges && e.Health != Sick, NeedChanges)
+	return e.waitsIf(r.NeedDeploys && e.Health != Sick, NeedDeploys)
 }
 
 func (r *reading) awaitUsers(e *entry) Wait { return e.waitsIf(r.UsersWork && e.IsInUse, UsersWork) }
@@ -169,26 +171,30 @@ func (r *reading) awaitBatch(e *entry) Wait {
 		room = r.Budget
 	}
 	isInBatch := e.Permit.Release == r.Release
-	return r.awaitAny(e, Unsteady, func(other *entry) bool {
-		isOnTrial := other.restarts || other.Version == Wanted && other.Health != Absent && other.Health != Steady
-		if !isOnTrial || r.mayNeed(other, e) {
-			return false
-		}
-		room--
-		return room == 0 || other.Version == Wanted && !isInBatch
-	})
+	isOnTrial := func(other *entry) bool {
+		isUnsteady := other.Version == Wanted && other.Health != Absent && other.Health != Steady
+		return (other.restarts || isUnsteady) && !r.mayNeed(other, e)
+	}
+	switch {
+	case r.countOthers(e, isOnTrial) >= room:
+		return r.awaitAny(e, Unsteady, isOnTrial)
+	case isInBatch:
+		return Wait{}
+	}
+	return r.awaitAny(e, Unsteady, func(other *entry) bool { return other.Version == Wanted && isOnTrial(other) })
 }
 
 // mayNeed reports whether a slot with the wanted release may be unable to pass its check until e has that release too. For
-// example, all members of a quorum hang. The first to be rolled back has no majority until a second follows.
+// example, all members of a quorum hang. The first to be rolled back has no majority until a second follows, and
+// a new machine cannot join at all. Nor is it worth waiting for a lost canary if e can only gain.
 func (r *reading) mayNeed(updated, e *entry) bool {
 	if e.Health != Sick {
 		return false
 	}
 	isNewMachine := !updated.HasServed && (!updated.restarts || updated.wasDown)
-	hasHadItsTime := updated.Health <= Silent || updated.Health == Sick && updated.Runs
+	hasHadItsTime := updated.Version == Wanted && updated.Health == Sick && updated.Runs
 	isImprovement := e.History == Untried || r.Change == Rollback && r.IsQuorum
-	return isNewMachine || hasHadItsTime && isImprovement
+	return isNewMachine || isImprovement && (hasHadItsTime || updated.state == Unreachable)
 }
 
 // awaitBudget does not count an empty slot, because it may be sold out for hours. Until the release is proven, it also waits
@@ -215,12 +221,12 @@ func (r *reading) awaitQuorum(e *entry) Wait {
 }
 
 // awaitMajority allows for a broken check, with which a failing member still votes. The checks of the others then fail too,
-// so it is enough that a majority runs, and is no less likely to vote. A command that has never worked is not missed.
+// so it is enough that a majority runs, and is no less likely to vote than e. A command that has never worked is not missed.
 func (r *reading) awaitMajority(e *entry) Wait {
 	voters := r.countOthers(e, func(other *entry) bool {
-		isUndisturbed := !other.IsOrdered && !other.LeavesNext
+		isAboutToStop := other.IsOrdered || other.LeavesNext || other.restarts && other.Version == Behind
 		isAsLikely := other.state == Ready || other.state >= e.state && other.Health == Sick
-		return other.Runs && isUndisturbed && isAsLikely
+		return other.Runs && !isAboutToStop && isAsLikely
 	})
 	return e.waitsIf(r.risksMajority() && e.History != Untried && voters < r.Majority, NoMajority)
 }

@@ -68,7 +68,7 @@ type search struct {
 	queue  []*visit
 }
 
-var earlierPermit = program.Permit{Attempt: 1, Release: "earlier"}
+var earlierPermit = program.Permit{Attempt: 1, Release: "earlier", WasUsed: true}
 
 func explore(given setting) (states int, err error) {
 	s := search{visits: make(map[world]*visit)}
@@ -117,6 +117,12 @@ func (s *search) follow(v *visit) error {
 
 // steps returns what can happen without an accident or a person. Minutes pass only once all else has happened.
 func (w *world) steps() (next []world, err error) {
+	isPermittedVoter := func(n node) bool {
+		return w.isBehind(n) && n.permit.Release == w.release() && w.votes(n) && !n.isUnheard
+	}
+	if isTrusted := w.history != permit.Untried || !w.isUndone; w.isQuorum && isTrusted && w.count(isPermittedVoter) > 1 {
+		return nil, errBudget
+	}
 	for i := range w.size {
 		if w.isOrdered(i) {
 			after := w.stop(i)

@@ -21,17 +21,17 @@ type Slot struct {
 	Runs           bool // it is not in its setup, stopping, or between two runs
 	IsOrdered      bool // the last answer has told it to restart, so it may have stopped since its report
 	WasStopped     bool // by an order, and it has not passed a check since
-	KeepsExiting   bool
-	FailsAlone     bool // it has kept failing, and no lack of a majority explains that
+	KeepsExiting   bool // it has exited at least twice
+	FailsAlone     bool // it has kept failing while it lacked no majority, and has not passed since
 
 	// These are about its place in the cluster.
-	IsSurplus  bool // the group no longer has this slot
-	IsSoldOut  bool // it was refused a machine
-	IsInUse    bool // a restart would end any work of the groups that need it
-	IsExcused  bool // it waits for other machines, so it cannot pass its check
-	MayBeLost  bool // its machine is interruptible, leaves as planned, or has worked with the wanted release
-	LacksList  bool // it has not applied the present list of its quorum
-	LeavesNext bool // it has the turn to leave its quorum
+	IsSurplus    bool // the group no longer has this slot
+	IsSoldOut    bool // it was refused a machine
+	IsInUse      bool // a restart would end any work of the groups that need it
+	AwaitsOthers bool // it waits for other machines, so it cannot pass its check
+	MayBeLost    bool // its machine is interruptible, leaves as planned, or has worked with the wanted release
+	LacksList    bool // it has not applied the present list of its quorum
+	LeavesNext   bool // it has the turn to leave its quorum
 
 	// These are stored.
 	Permit program.Permit
@@ -45,7 +45,7 @@ const (
 	Absent  Health = iota // the slot has no machine in service
 	Unheard               // the service has just started, and the machine has had no time to report
 	Silent                // it does not report
-	Sick                  // its command has run for minutes without passing a check
+	Sick                  // its command has run for two minutes without passing a check
 	Failing               // likewise, for three checks
 	Pending               // it does not pass, but it is too early to tell
 	Passing
@@ -62,7 +62,7 @@ const (
 	Wanted
 )
 
-// History is how the command of a slot has fared on any machine.
+// History is how the present command of a slot has fared on any machine.
 type History uint8
 
 const (
@@ -93,9 +93,9 @@ const (
 	Ready                    // it passes its check
 )
 
-// StateOf is the only reading of a slot by which restarts go.
+// StateOf sums a slot up. Its state gives it its place in the queue, and chooses the rules that apply to it.
 func (g *Group) StateOf(s *Slot) State {
-	hasYetToWork := s.hasPermit() || s.WasStopped || !s.HasServed
+	hasYetToWork := s.hasRestarted() || s.WasStopped || !s.HasServed
 	staysIdle := !s.Runs && (s.WasStopped || s.KeepsExiting)
 	// A member that may vote gets more time, because the check that comes with the new program may pass.
 	keepsFailing := s.Health == Sick || s.Health == Failing && !g.risksMajority()
@@ -130,10 +130,14 @@ func (s State) fails() bool { return s == Doubtful || s == Unready }
 // hasPermit reports whether the present machine has got a permit, for any release, and has not been steady since.
 func (s *Slot) hasPermit() bool { return s.Machine != 0 && s.Permit.Attempt == s.Machine }
 
+// hasRestarted is hasPermit without the permits that were never used.
+func (s *Slot) hasRestarted() bool { return s.hasPermit() && s.Permit.WasUsed }
+
 // isStopped reports whether an order has ended the command, which has not started again.
 func (s *Slot) isStopped() bool { return s.WasStopped && !s.Runs }
 
 // hasUsedPermit reports whether the restart of a slot for the wanted release may have begun. Until then it can be revoked.
+// It also holds for an empty slot that has lost its canary.
 func (g *Group) hasUsedPermit(s *Slot) bool {
 	isUntouched := s.hasOldRelease() && !s.IsOrdered && !s.isStopped()
 	return s.Permit.Release == g.Release && !isUntouched
