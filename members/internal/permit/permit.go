@@ -170,7 +170,6 @@ func (r *reading) awaitBatch(e *entry) Wait {
 	if r.isProven {
 		room = r.Budget
 	}
-	isInBatch := e.Permit.Release == r.Release
 	isOnTrial := func(other *entry) bool {
 		isUnsteady := other.Version == Wanted && other.Health != Absent && other.Health != Steady
 		return (other.restarts || isUnsteady) && !r.mayNeed(other, e)
@@ -178,7 +177,7 @@ func (r *reading) awaitBatch(e *entry) Wait {
 	switch {
 	case r.countOthers(e, isOnTrial) >= room:
 		return r.awaitAny(e, Unsteady, isOnTrial)
-	case isInBatch:
+	case r.isInBatch(e):
 		return Wait{}
 	}
 	return r.awaitAny(e, Unsteady, func(other *entry) bool { return other.Version == Wanted && isOnTrial(other) })
@@ -200,7 +199,11 @@ func (r *reading) mayNeed(updated, e *entry) bool {
 // awaitBudget does not count an empty slot, because it may be sold out for hours. Until the release is proven, it also waits
 // for a machine that has been silent since an earlier deploy, or each attempt at a fix would take one more down.
 func (r *reading) awaitBudget(e *entry) Wait {
-	unavailable := r.countOthers(e, func(other *entry) bool { return other.restarts || other.Health != Absent && other.state != Ready })
+	unavailable := r.countOthers(e, func(other *entry) bool {
+		wasEmpty := r.isInBatch(e) && !other.MayHaveStarted // so a machine that arrives revokes no permit
+		isDown := other.Health != Absent && other.state != Ready
+		return other.restarts || isDown && !wasEmpty
+	})
 	return cmp.Or(
 		e.waitsIf(unavailable >= r.Budget, OverBudget),
 		r.awaitAny(e, Unsteady, func(other *entry) bool { return !r.isProven && other.Health == Silent && other.hasPermit() }),

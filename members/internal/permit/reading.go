@@ -28,6 +28,9 @@ func (g *Group) read() *reading {
 	return r
 }
 
+// isInBatch reports whether an earlier reconcile has chosen a slot.
+func (r *reading) isInBatch(e *entry) bool { return e.Permit.Release == r.Release }
+
 // rank orders the slots of one state. The first is known to be faulty. Then come those with a permit, so that
 // a batch does not change at each reconcile.
 func (e *entry) rank() int {

@@ -5,6 +5,7 @@
 package deploys
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -74,16 +75,25 @@ func (s story) groups(command string) groups {
 	return groups{"db": g}
 }
 
+// lose tells the controller of a preemption after a minute. Its own checks have a jitter that would hide a slower deploy.
+func (w *world) lose(p *process) {
+	w.preempt(p)
+	time.Sleep(time.Minute)
+	c, err := w.Get("c")
+	require.NoError(w.T, err)
+	c.Controller.Lost(p.Key.Token(), "preempted")
+}
+
 func (w *world) suffer(a accident, victim, last *process) {
 	switch a {
 	case shortage:
 		w.isSoldOut.Store(true)
 		time.AfterFunc(20*time.Minute, func() { w.isSoldOut.Store(false) })
-		w.preempt(victim)
+		w.lose(victim)
 	case preemption:
-		w.preempt(victim)
+		w.lose(victim)
 	case bystander:
-		w.preempt(last)
+		w.lose(last)
 	case reboot:
 		w.Machines.PowerOff(victim.Key)
 		time.Sleep(30 * time.Second)
@@ -100,7 +110,6 @@ func (w *world) suffer(a accident, victim, last *process) {
 // play returns how long the deploy takes, and whether it calls a person instead.
 func (s story) play(w *world) (took time.Duration, callsPerson bool) {
 	w.define("reload", succeeds)
-	w.define("v2", w.warmsUp(s.warmUp))
 	w.settle(s.groups("v1"))
 	time.Sleep(time.Duration(s.minReadySeconds) * time.Second)
 	inSlot := make([]*process, s.size)
@@ -126,9 +135,15 @@ func TestDrawnDeploys(t *testing.T) {
 		t.Skip("TestAgainstARelease runs it")
 	}
 	for number := range *stories {
-		play(t, func(t *testing.T, w *world) {
-			took, callsPerson := drawStory(number).play(w)
-			fmt.Printf(outcomeFormat, number, int(took.Seconds()), callsPerson)
+		t.Run(fmt.Sprint(number), func(t *testing.T) {
+			play(t, func(t *testing.T, w *world) {
+				w.define("v2", func(ctx context.Context, p *process) bool {
+					t.Log(time.Now().Format(time.TimeOnly), p.Key.Node, "starts")
+					return w.warmsUp(drawStory(number).warmUp)(ctx, p)
+				})
+				took, callsPerson := drawStory(number).play(w)
+				fmt.Printf(outcomeFormat, number, int(took.Seconds()), callsPerson)
+			})
 		})
 	}
 }
