@@ -8,8 +8,10 @@ package judge
 import (
 	"maps"
 	"slices"
+	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
@@ -114,5 +116,16 @@ func (w *world) judgeFounderErased(m *machine) {
 	isUnwanted := m.image != m.group.image || m.retired || !m.desired() || m.forgotten
 	if w.hasPrograms() && m.disk.fetched.digest != "" && !isUnwanted {
 		w.charge(erasedByMistake, "%v is destroyed, and has data", m)
+	}
+}
+
+// Each of these drawn stories has shown a fault once.
+func TestRareDeploys(t *testing.T) {
+	for name, number := range map[string]int{
+		"a correction comes while the last canary is silent": 21100132,
+		"a machine begins to leave while its command stops":  21100226,
+		"a drain is withdrawn in a network cut":              21100843,
+	} {
+		t.Run(name, func(t *testing.T) { require.Empty(t, play(t, deployStories.Example(number), nil).first) })
 	}
 }

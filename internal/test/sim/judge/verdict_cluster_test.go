@@ -69,6 +69,7 @@ type memberStanding struct {
 	votedAt     time.Duration // when it was last seen to vote
 	passedAt    time.Duration // its last good check
 	letGoBy     *process      // the last process that has begun to end it
+	sparedFor   time.Duration // since then, although an order could have reached it
 	leftWell    bool          // its command had no fault when it was first let go
 	seemedWell  bool          // or the service could not know better
 	signaledAt  time.Duration // in uptime, when it first got SIGTERM in a drain, or 0
@@ -340,6 +341,7 @@ func (w *world) judgeClusterMinute() {
 		w.judgeChangeMinute()
 	}
 	for _, m := range w.members() {
+		w.noteWithdrawnDrain(m)
 		ailsInQuorum := m.ailingSince != 0 && m.group.role == quorumRole && !m.group.isPlain()
 		if db := m.database; ailsInQuorum && db != nil && db.hasPassed && w.hasLostMajority(db) {
 			m.ailingSince += time.Minute // the tolerance stands still
