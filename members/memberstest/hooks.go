@@ -5,6 +5,8 @@ package memberstest
 import (
 	"path"
 	"time"
+
+	"github.com/swactor/provisioning/internal/scriptmodel"
 )
 
 const (
@@ -16,15 +18,13 @@ const (
 type hookJobs struct {
 	prober    *job
 	candidate *job // the check of a new program, which counts once it has passed
-	health    string
 	fresh     bool // health has not been reported yet
 	proven    bool // a check has passed since the start
 
-	changer           *job
-	changing, applied string // versions of the list
+	changer  *job
+	changing string // a version of the list
 
 	leaver    *job
-	handover  string
 	overtaken bool // the turn in which it was started has ended
 }
 
@@ -38,7 +38,7 @@ func (s *script) launchHook(args []string, of *program, limit time.Duration) *jo
 
 // keepsChange reports whether the change command of a new program waits for the restart of the command.
 func (s *script) keepsChange() bool {
-	return s.command.digest != "" && s.command.digest != s.hooks.digest && s.hasRule("change-in-turn")
+	return s.command.digest != "" && s.command.digest != s.hooks.digest && s.HasRule("change-in-turn")
 }
 
 // changeOf returns the program whose change command counts.
@@ -66,7 +66,7 @@ func (s *script) followChecks(due bool) {
 	} else if passed, hasEnded := s.probe(&s.prober, s.check); passed {
 		s.notePass()
 	} else if hasEnded || s.check.once {
-		s.health, s.fresh = "failed", true
+		s.Health, s.fresh = scriptmodel.Failed, true
 	}
 }
 
@@ -90,8 +90,9 @@ func (s *script) probe(j **job, of *program) (passed, hasEnded bool) {
 }
 
 func (s *script) notePass() {
-	s.health, s.fresh, s.proven, s.served = "passed", true, true, true
-	s.stopped = s.stopped && s.isStopping()
+	staysStopped := s.Stopped && s.isStopping()
+	s.Check(true)
+	s.fresh, s.proven, s.Stopped = true, true, staysStopped
 	s.acceptSetup()
 	s.tell(&s.isReady)
 }
@@ -99,7 +100,7 @@ func (s *script) notePass() {
 func (s *script) finishHooks() {
 	if s.changer.hasEnded() {
 		if s.changer.status == 0 {
-			s.applied = s.changing
+			s.Applied = s.changing
 		}
 		s.changer = nil
 	}
@@ -108,34 +109,34 @@ func (s *script) finishHooks() {
 	}
 	switch {
 	case s.leaver.status != 0:
-		s.handover = "failed"
+		s.Handover = scriptmodel.HandoverFailed
 	case s.overtaken:
-		s.handover = "idle"
+		s.Handover = scriptmodel.HandoverIdle
 	default:
-		s.handover = "done"
+		s.Handover = scriptmodel.HandoverDone
 	}
 	s.leaver = nil
 }
 
 // beginHooks repeats a failed command only when an interval begins.
 func (s *script) beginHooks(due bool) {
-	runs, version := s.job != nil && !s.preparing, s.list.version
+	runs, version := s.job != nil && !s.preparing, s.Have
 	switch {
 	case len(s.changeOf().change) == 0:
-		s.applied = version
-	case !runs, s.changer != nil, s.applied == version:
+		s.Applied = version
+	case !runs, s.changer != nil, s.Applied == version:
 	case due || s.changing != version:
 		s.changer, s.changing = s.launchHook(s.changeOf().change, s.changeOf(), changeLimit), version
 	}
-	switch leave := s.told["swactor_leave"]; {
+	switch leave := s.Told["swactor_leave"]; {
 	case leave == "":
-		if s.overtaken = true; s.handover == "done" {
-			s.handover = "idle"
+		if s.overtaken = true; s.Handover == scriptmodel.HandoverDone {
+			s.Handover = scriptmodel.HandoverIdle
 		}
-	case !runs, s.leaver != nil, s.handover == "done":
-	case due || s.handover != "failed":
-		if s.leaver, s.overtaken = s.launchHook(words(leave), s.hooks, 0), false; s.handover != "failed" {
-			s.handover = "running"
+	case !runs, s.leaver != nil, s.Handover == scriptmodel.HandoverDone:
+	case due || s.Handover != scriptmodel.HandoverFailed:
+		if s.leaver, s.overtaken = s.launchHook(words(leave), s.hooks, 0), false; s.Handover != scriptmodel.HandoverFailed {
+			s.Handover = scriptmodel.HandoverRunning
 		}
 	}
 }

@@ -61,9 +61,9 @@ type transfers struct {
 
 // runErrand makes the transfer that is due, if there is one. It takes no time.
 func (s *script) runErrand() {
-	switch wanted := s.told["swactor_program"]; {
-	case s.told["order"] == "", time.Now().Before(s.retryAt):
-	case s.unsent && s.job == nil:
+	switch wanted := s.Told["swactor_program"]; {
+	case !s.Told.Has("version"), time.Now().Before(s.retryAt): // it waits for the first answer
+	case s.Unsent && s.job == nil:
 		s.deliver()
 	case wanted != "" && wanted != s.hooks.digest:
 		s.fetch(wanted)
@@ -108,7 +108,7 @@ func (s *script) fetch(digest string) {
 		}
 		s.disk.install(path.Join(hooksDir, p.filesDigest), nil, p.files)
 	}
-	if !s.started || s.check.digest == digest {
+	if !s.Started || s.check.digest == digest {
 		s.check = p
 	}
 	if s.command.digest != "" && p.runsAs(s.command) {
@@ -143,9 +143,9 @@ func (p *Provider) unpack(packed, digest string) (tree, error) {
 
 func (s *script) deliver() {
 	var stream strings.Builder
-	query, err := "outputs="+s.outputs, pack(&stream, s.disk.below(outputsDir))
-	if patterns := words(s.told["swactor_collect"]); len(patterns) > 0 {
-		dir := cmp.Or(when(s.ownDirectory, workDir), homeDir)
+	query, err := "outputs="+s.Outputs, pack(&stream, s.disk.below(outputsDir))
+	if patterns := words(s.Told["swactor_collect"]); len(patterns) > 0 {
+		dir := cmp.Or(when(s.OwnDirectory, workDir), homeDir)
 		files := s.disk.below(dir)
 		maps.DeleteFunc(files, func(name string, _ []byte) bool {
 			return !slices.ContainsFunc(patterns, func(pattern string) bool { return outputs.Covers(pattern, name) })
@@ -155,7 +155,7 @@ func (s *script) deliver() {
 	if err != nil {
 		s.fail(fmt.Sprint("not all outputs can be read: ", err))
 	} else if _, ok := s.transfer(query, stream.String()); ok {
-		s.unsent, s.failed = false, 0
+		s.Unsent, s.failed = false, 0
 	}
 }
 

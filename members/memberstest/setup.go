@@ -40,9 +40,9 @@ func (n *setupNotes) hasSameInputs(p *program, secrets string) bool {
 
 // followInputs gives a new name its present value. After a reboot, it has no secrets until the command starts.
 func (s *script) followInputs() {
-	lacksSecrets := s.hadSecrets && s.secrets == ""
-	if s.release != "" && !s.preparing && !lacksSecrets {
-		s.writeInputs(strings.Fields(s.told["swactor_inputs"]), s.inputs)
+	lacksSecrets := s.NeedsSecrets && s.secrets == ""
+	if s.Release != "" && !s.preparing && !lacksSecrets {
+		s.writeInputs(strings.Fields(s.Told["swactor_inputs"]), s.inputs)
 	}
 }
 
@@ -59,7 +59,7 @@ func (s *script) writeInputs(names []string, known map[string]string) {
 
 // compareInputs precedes a new release.
 func (s *script) compareInputs() {
-	if !s.hasSameInputs(s.hooks, s.told["secrets"]) {
+	if !s.hasSameInputs(s.hooks, s.Told["secrets"]) {
 		s.retireSetup()
 	}
 }
@@ -67,7 +67,7 @@ func (s *script) compareInputs() {
 // prepare launches the setup, or the command if that counts as done.
 func (s *script) prepare() {
 	if s.isFounder {
-		s.told["founding"] = "1"
+		s.Told["founding"] = "1"
 	}
 	s.env = s.environment(s.command, s.filesDir())
 	if len(s.command.setup) == 0 || s.setUp == s.command.setupName() {
@@ -90,7 +90,7 @@ func (s *script) finishSetup() {
 	switch {
 	case s.job.status == 0:
 		s.setUp, s.former = s.command.setupName(), ""
-		s.writeInputs(slices.AppendSeq(strings.Fields(s.told["swactor_inputs"]), maps.Keys(s.inputs)), nil)
+		s.writeInputs(slices.AppendSeq(strings.Fields(s.Told["swactor_inputs"]), maps.Keys(s.inputs)), nil)
 		s.disk.noteBuilt(s.filesDir(), s.installed)
 	case s.former == s.command.setupName() && s.hasSameInputs(s.command, s.secrets):
 		s.waived = true

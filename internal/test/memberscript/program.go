@@ -6,8 +6,9 @@ import (
 	"archive/tar"
 	"cmp"
 	"fmt"
-	"strconv"
 	"strings"
+
+	"github.com/swactor/provisioning/internal/scriptmodel"
 )
 
 // Programs is what a machine keeps of its programs. Each of their commands has a single word here.
@@ -17,11 +18,9 @@ type Programs struct {
 
 	// Each try has one empty file as its outputs. The name of that file has the command, Signature and the number of the start.
 	Signature string
-	Unsent    bool
 	Failures  int // of deliveries, in a row
 
-	Hooks, check     Program // the last that it has fetched, and the one whose health check counts
-	release, outputs string
+	Hooks, check Program // the last that it has fetched, and the one whose health check counts
 }
 
 // Program is a program that a machine has fetched.
@@ -38,44 +37,29 @@ func (p *Programs) PassesOtherThan(broken string) bool {
 	return p.check.Health != broken
 }
 
-func (p *Programs) describePrograms(f form) {
-	f["release"] = []string{p.release} // even an empty one shows that the script takes programs
-	f.text("program", p.Hooks.Digest)
-	f.text("check", p.check.Digest)
-	f.flag("unsent", p.Unsent)
-	f.text("failed", strconv.Itoa(p.Failures))
-}
-
 func (s *Script) fetch(digest string) {
 	if !s.TakesPrograms || digest == "" || digest == s.Hooks.Digest {
 		return
 	}
 	if text, _ := s.Transfer("program="+digest, ""); text != "" {
-		words := Read(text)
+		words := scriptmodel.Read(text)
 		s.Hooks = Program{digest, words["program_files"], strings.Trim(words["program_command"], "'"), strings.Trim(words["program_health"], "'")}
 	}
 }
 
-// install prepares a start, and reports whether the machine has anything to start.
-func (s *Script) install(a Answer) bool {
+// install chooses the command of a start.
+func (s *Script) install() {
 	switch {
-	case s.Unsent:
-		return false
-	case a.has("swactor_release"):
-		s.release, s.Ran = a["swactor_release"], append(s.Ran, s.Hooks.Command)
+	case s.HasNewRelease():
+		s.Ran = append(s.Ran, s.Hooks.Command)
 	case len(s.Ran) > 0:
 		s.Ran = append(s.Ran, s.Command())
-	case s.LacksCommand:
-		return false
 	default:
 		s.Ran = append(s.Ran, "boot")
 	}
 	if !s.Started {
 		s.check = s.Hooks
 	}
-	s.outputs = a["swactor_outputs"]
-	s.Unsent = s.TakesPrograms && s.outputs != ""
-	return true
 }
 
 // deliver sends the outputs of a try that has ended.
@@ -88,7 +72,7 @@ func (s *Script) deliver() {
 	if err := cmp.Or(archive.WriteHeader(&tar.Header{Name: name, Mode: 0o644}), archive.Close()); err != nil {
 		panic(fmt.Sprint("memberscript: ", err))
 	}
-	if answer, serviceIsUp := s.Transfer("outputs="+s.outputs, stream.String()); answer != "" {
+	if answer, serviceIsUp := s.Transfer("outputs="+s.Outputs, stream.String()); answer != "" {
 		s.Unsent, s.Failures = false, 0
 	} else if serviceIsUp {
 		s.Failures++

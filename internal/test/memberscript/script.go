@@ -1,7 +1,6 @@
-// Package memberscript is a model of the script that package members runs on each machine. members/protocol.go
-// describes its messages.
+// Package memberscript plays the model of package scriptmodel step by step.
 //
-// Package memberstest plays a script that works. This model is for faults: its state is plain data, which a test may
+// Package memberstest plays a script that works. This package is for faults: its state is plain data, which a test may
 // read and damage between two steps, and it can lack what the scripts of earlier releases lack. It starts no
 // goroutine, and does not import package members, so the private tests of that package can use it too.
 //
@@ -14,17 +13,9 @@ package memberscript
 
 import (
 	"cmp"
-	"strings"
 	"time"
-)
 
-const (
-	// Interval is the time between two routine reports.
-	Interval = 5 * time.Second
-
-	maxWait      = 120 // the intervals for which a machine waits for others before it calls itself ready
-	maxRest      = 3   // the intervals between an exit and the next start
-	defaultGrace = 2 * time.Minute
+	"github.com/swactor/provisioning/internal/scriptmodel"
 )
 
 // Features are what later releases have added to the script. Without any, it reports once in each interval.
@@ -45,7 +36,6 @@ type Features struct {
 type Faults struct {
 	FailsChange bool // no new list is applied, unless the test sets Applied
 	FailsLeave  bool
-	DiskIsFull  bool // no new list is saved
 }
 
 // Surroundings connect a script with the world of a test.
@@ -65,16 +55,11 @@ type Script struct {
 	Features
 	Faults
 	Surroundings
-	Report
+	scriptmodel.State
 	Programs
 
-	Ready        bool   // it has told phonehome so
-	HasData      bool   // it has been told so, and then stays armed for a reboot during a drain
-	List, Needed string // the file of members, and the addresses of the needed groups
-	Given        string // Needed at the last start
-	Founding     bool   // at any start
-	NeedsSecrets bool   // so it cannot start without the service after a reboot
-	RebootedIn   Round
+	Founding   bool // at any start
+	RebootedIn scriptmodel.Round
 
 	StartedAt time.Time
 	NoticedAt time.Time // when it has noticed the last exit
@@ -85,11 +70,8 @@ type Script struct {
 	Handovers       int // the tries of the leave command
 	Saved, Killed   int // the checkpoints that were finished, and those that SIGKILL has ended
 
-	told                  Answer // the last one
-	rest, waited, skipped int    // in intervals
-	signaledAt            time.Time
-	hasEnded              bool // the command has exited before, or was stopped
-	hasSecrets            bool
+	rest       int // in intervals
+	signaledAt time.Time
 }
 
 // Age returns the time since the last start.
@@ -99,53 +81,33 @@ func (s *Script) Age() time.Duration { return time.Since(s.StartedAt) }
 func (s *Script) HasExpired() bool { return !s.EndsAt.IsZero() && time.Now().After(s.EndsAt) }
 
 // Tick begins an interval.
-func (s *Script) Tick() { s.rest, s.skipped = s.rest-1, s.skipped+1 }
+func (s *Script) Tick() {
+	s.State.Tick()
+	s.rest--
+}
 
-// Exit ends the command unasked. It then rests, unless it is a rank that has run undisturbed.
+// Exit ends the command unasked.
 func (s *Script) Exit(status int) {
-	s.rest = min(maxRest, 1+2*s.Exits)
-	if s.ReportsNews && s.Round != "" && !s.hasEnded {
-		s.rest = 0
-	}
-	s.Running, s.Health, s.hasEnded = false, Failed, true
-	s.Status, s.Exits, s.NoticedAt = status, s.Exits+1, time.Now()
-}
-
-// Check takes the result of a health check.
-func (s *Script) Check(passes bool) {
-	if s.Health = Failed; passes {
-		s.Health, s.Served, s.Ready, s.Stopped = Passed, true, true, false
+	s.NoticedAt = time.Now()
+	if s.rest = s.NoteExit(status, s.NoticedAt); !s.ReportsNews {
+		s.rest = max(s.rest, 1)
 	}
 }
 
-// Reboot forgets what is not on the disk.
-func (s *Script) Reboot() {
-	s.Running, s.Ready, s.hasSecrets = false, false, false
-	s.Health, s.Exits = Untried, 0
-	newest, _, _ := strings.Cut(s.Have, "-")
-	s.Have, s.Applied = newest+"-disk", newest+"-disk"
-}
-
-// take acts on all of an answer but its order.
-func (s *Script) take(a Answer) {
-	if a["version"] != s.Have && !s.DiskIsFull {
-		s.Have, s.Needed, s.List = a["version"], a["needed"], a["list"]
-	}
+// take plays the hooks and the transfers that an answer asks for.
+func (s *Script) take(a scriptmodel.Answer) {
 	if !s.FailsChange {
 		s.Applied = s.Have
 	}
-	s.HasData = s.HasData || a.has("swactor_data")
-	s.hasSecrets = s.hasSecrets || a.has("secrets")
-	s.Ready = s.Ready || s.TakesPrograms && a.has("swactor_ready")
 	s.renewTimer(a)
-	s.handOver(a.has("swactor_leave"))
+	s.handOver(a.Has("swactor_leave"))
 	s.fetch(a["swactor_program"])
 }
 
-func (s *Script) renewTimer(a Answer) {
+func (s *Script) renewTimer(a scriptmodel.Answer) {
 	const never = 60 * 365 * 24 * time.Hour
 	if !s.EndsAt.IsZero() && !s.HasExpired() && a["swactor_timer"] != "keep" {
-		s.EndsAt = time.Now().Add(a.seconds("swactor_timer", never))
+		s.EndsAt = time.Now().Add(a.Seconds("swactor_timer", never))
 	}
 }
 
@@ -154,62 +116,42 @@ func (s *Script) handOver(isOrdered bool) {
 	switch {
 	case !s.HandsOver:
 	case !isOrdered:
-		s.Handover = HandoverIdle
-	case !s.Running || s.Handover == HandoverDone:
+		s.Handover = scriptmodel.HandoverIdle
+	case !s.Running || s.Handover == scriptmodel.HandoverDone:
 	case s.FailsLeave:
-		s.Handover, s.HandoverOutput, s.Handovers = HandoverFailed, "no peer takes the shard", s.Handovers+1
+		s.Handover, s.HandoverOutput, s.Handovers = scriptmodel.HandoverFailed, "no peer takes the shard", s.Handovers+1
 	default:
-		s.Handover, s.Handovers = HandoverDone, s.Handovers+1
+		s.Handover, s.Handovers = scriptmodel.HandoverDone, s.Handovers+1
 	}
 }
 
-// obey follows the order of an answer, or carries on without one.
-func (s *Script) obey(a Answer, isDue bool) {
-	switch order := a["order"]; {
-	case order == "stop":
-		s.Stopped = s.Stopped || s.Running
-		if !s.writesCheckpoint(a.seconds("swactor_grace", defaultGrace)) {
-			s.stop()
+// obey follows the last order, or carries on without one.
+func (s *Script) obey(isDue bool) {
+	if s.TakesPrograms || s.Order() == "wait" {
+		s.CountWait(isDue)
+	}
+	switch hasCommand := len(s.Ran) > 0 || !s.LacksCommand; {
+	case s.MustStop(s.IsStranded):
+		if s.BeginStop(time.Now()); s.Order() != "stop" || !s.writesCheckpoint(s.Grace()) {
+			s.FinishStop()
 		}
-	case order == "wait":
-		if isDue {
-			s.waited++
-		}
-		s.Ready = s.Ready || s.waited >= maxWait || a.has("swactor_ready")
-	case s.Running:
-		if order == "run" && s.hasLostItsNeeds() {
-			s.stop()
-		}
-	case order == "run" || s.mayStartAlone():
-		s.start(a)
+	case s.MayStart(s.Hooks.Digest, hasCommand && s.rest <= 0):
+		s.start()
 	}
 }
 
-func (s *Script) hasLostItsNeeds() bool {
-	return s.Needed != s.Given && s.IsStranded != nil && s.IsStranded()
+func (s *Script) start() {
+	s.install()
+	hadDirectory, applied := s.OwnDirectory, s.Applied
+	s.Start()
+	s.Starts, s.StartedAt, s.Applied = s.Starts+1, time.Now(), applied // see FailsChange
+	s.Founding = s.Founding || s.Order() != "" && s.Told["founding"] == "1"
+	s.OwnDirectory, s.Unsent = hadDirectory || s.OwnDirectory && s.ReportsNews, s.Unsent && s.TakesPrograms
 }
-
-func (s *Script) mayStartAlone() bool {
-	lacksSecrets := s.NeedsSecrets && !s.hasSecrets
-	return s.Started && s.Round == "" && !lacksSecrets
-}
-
-func (s *Script) start(a Answer) {
-	if s.rest > 0 || !s.install(a) {
-		return
-	}
-	s.Started, s.Running, s.Health = true, true, Untried
-	s.Round, s.Given = Round(a["next"]), s.Needed
-	s.Starts, s.StartedAt = s.Starts+1, time.Now()
-	s.Founding = s.Founding || a["founding"] == "1"
-	s.OwnDirectory = s.OwnDirectory || s.ReportsNews && strings.Contains(a["swactor_rules"], "own-directory")
-}
-
-func (s *Script) stop() { s.Running, s.Health, s.hasEnded = false, Untried, true }
 
 // writesCheckpoint sends SIGTERM if it has not yet, and reports whether the command still runs.
 func (s *Script) writesCheckpoint(grace time.Duration) bool {
-	if !s.Running || s.Checkpoint == 0 {
+	if s.Checkpoint == 0 {
 		return false
 	}
 	s.signaledAt = cmp.Or(s.signaledAt, time.Now())

@@ -90,7 +90,7 @@ func (m *Machine) SwitchOn() {
 	m.reboots++
 	m.Off, m.isSwitchedOff, m.State, m.BootID = false, false, Starting, fmt.Sprint("b", m.reboots)
 	m.isDisarmed = m.isDisarmed && !m.HasData
-	m.Reboot()
+	m.BeginBoot()
 }
 
 // uptime gives each machine a clock of its own.

@@ -6,7 +6,6 @@ package main
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/tls"
@@ -19,6 +18,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"time"
+
+	"github.com/swactor/provisioning/internal/scriptmodel"
 )
 
 const (
@@ -52,9 +53,9 @@ func (r *run) awaitDownloads(ctx context.Context) error {
 
 // fetchProgram returns once the machine has a program with its files, or ctx ends.
 func (m *machine) fetchProgram(ctx context.Context, digest string) {
-	for ; ctx.Err() == nil; sleep(ctx, memberInterval) {
-		words := member{}
-		if words.read(m.send(ctx, loopTimeout, "/members?program="+digest, "")); words["program_files"] == "" {
+	for ; ctx.Err() == nil; sleep(ctx, scriptmodel.Interval) {
+		words := scriptmodel.Read(m.send(ctx, loopTimeout, "/members?program="+digest, ""))
+		if words["program_files"] == "" {
 			continue // post has counted the failure
 		}
 		size, err := m.download(ctx, words["program_files"])
@@ -106,36 +107,5 @@ func (m *machine) download(ctx context.Context, digest string) (size int64, err 
 			return 0, err
 		}
 		sleep(ctx, time.Duration(float64(n*m.started.Load())/linkRate*float64(time.Second)))
-	}
-}
-
-// runProgram reports for a machine whose command stops and starts at once. It calls ready after each start.
-func (m *machine) runProgram(ctx context.Context, ready func()) {
-	var release, program, fetching, state string
-	told, fetched := member{}, make(chan string, 1)
-	for ctx.Err() == nil {
-		m.reportAsMember(ctx, told, fmt.Sprintf("%s&release=%s&program=%s&check=%[3]s", state, release, program))
-		if digest := told["swactor_program"]; fetching == "" && digest != "" && digest != program {
-			fetching = digest
-			go func() { m.fetchProgram(ctx, digest); fetched <- digest }()
-		}
-		switch next := told["swactor_release"]; {
-		case state == justStarted:
-			sleep(ctx, time.Second)
-			state = healthy
-			ready()
-		case state == healthy && told["order"] == "stop":
-			state = stopped
-		case state != healthy && told["order"] == "run" && next+release != "":
-			state, release = justStarted, cmp.Or(next, release)
-		case fetching != "":
-			select {
-			case program = <-fetched:
-				fetching = ""
-			case <-time.After(told.pause()):
-			}
-		default:
-			m.pause(ctx, told.pause())
-		}
 	}
 }

@@ -235,7 +235,7 @@ func TestAnOldScriptIsKnownNotToCollect(t *testing.T) {
 		handler := w.Handler(backend)
 		w.Machines.Connect(http.HandlerFunc(func(answer http.ResponseWriter, r *http.Request) {
 			body, _ := io.ReadAll(r.Body) // it is in memory
-			r.Body = io.NopCloser(strings.NewReader(strings.Replace(string(body), "&protocol=2", "", 1)))
+			r.Body = io.NopCloser(strings.NewReader(strings.Replace(string(body), "protocol=2&", "", 1)))
 			r.URL.RawQuery, _, _ = strings.Cut(r.URL.RawQuery, "&work=")
 			handler.ServeHTTP(answer, r)
 		}))
