@@ -121,7 +121,9 @@ func (w *world) judgeBatch(m *machine, next *code) {
 	}
 	isDown := func(other *machine) bool {
 		isMember := other.hasDisk() && !other.leaving && !other.forgotten
-		return other != m && other.owesPass && isMember
+		// The first call to end such a machine may come some seconds after the service has given it up.
+		isKilled := other.health == hung && other.hasFailed && other.disk.installed != nil && other.disk.installed.bug == killsMachine
+		return other != m && other.owesPass && isMember && !isKilled
 	}
 	if down := g.count(isDown); down >= budget {
 		w.charge(stoppedTwice, "%v restarts for %v, and %d others have not recovered from their restarts", m, next, down)
