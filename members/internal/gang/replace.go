@@ -61,6 +61,8 @@ func (g *Gang) OddRanks(isHalted bool) []*machine.Machine {
 		}
 	}
 	switch {
+	case desired == nil && isHalted:
+		return g.RanksAheadOfFallback()
 	case earlier == nil || desired == nil:
 		return nil
 	case isHalted:

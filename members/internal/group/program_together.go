@@ -80,3 +80,20 @@ func (v *View) StartsWanted(m *machine.Machine) bool {
 	}
 	return m.Footing.BootRuns
 }
+
+// RanksAheadOfFallback is for a gang whose halt rents machines with its old image. These start the last good program. It returns
+// the ranks that had got a later one before the image changed, and so could never share a round with them.
+func (v *View) RanksAheadOfFallback() (ahead []*machine.Machine) {
+	isSuccessor := func(m *machine.Machine) bool { return !m.MayHaveStarted() && !m.Leaves() && v.programFor(m) != nil }
+	i := slices.IndexFunc(v.Machines, isSuccessor)
+	if i < 0 {
+		return nil
+	}
+	for _, m := range v.Machines {
+		runs := m.Report.Release.RunDigest
+		if !m.Leaves() && runs != "" && runs != v.programFor(v.Machines[i]).RunDigest {
+			ahead = append(ahead, m)
+		}
+	}
+	return ahead
+}

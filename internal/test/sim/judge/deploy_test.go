@@ -125,6 +125,7 @@ func TestRareDeploys(t *testing.T) {
 		"a correction comes while the last canary is silent": 21100132,
 		"a machine begins to leave while its command stops":  21100226,
 		"a drain is withdrawn in a network cut":              21100843,
+		"a halt brings ranks with the last good program":     22300645,
 	} {
 		t.Run(name, func(t *testing.T) { require.Empty(t, play(t, deployStories.Example(number), nil).first) })
 	}
