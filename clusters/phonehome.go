@@ -8,15 +8,18 @@ import (
 	"slices"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/internal/assess"
 	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/internal/lifecycle"
 	programs "github.com/swactor/provisioning/internal/program"
 	"github.com/swactor/provisioning/internal/sizing"
 )
 
-const needsPhonehome = "a program needs a backend of package phonehome, and the handler of the manager"
-
 func (s *snapshot) lacksPhonehome(id provisioning.NodeGroupID) bool {
+	if s.controller == nil || s.report.Groups[id].State == condition.Ready { // by the last look, which spares an idle cluster the rest
+		return false
+	}
 	driver := s.controller.Driver()
 	if s.entry.Stage != living || !s.entry.Spec.Groups[id].hasProgram() || driver.StatusOf(id).Ready == 0 {
 		return false
@@ -43,7 +46,7 @@ func (c *cluster) warnWithoutPhonehome(controller *provisioning.Controller) {
 		hasProgram := isRouted && route.(*wiring).entry.Spec.Groups[id].hasProgram()
 		record, has := controller.Driver().Node(e.Node)
 		if hasWarned = hasProgram && has && !c.manager.mayHear(&record); hasWarned {
-			core.Logger(controller).Warn(needsPhonehome, "group", id)
+			core.Logger(controller).Warn(assess.NeedsPhonehome, "group", id)
 		}
 	})
 }

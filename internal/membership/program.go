@@ -2,7 +2,11 @@
 
 package membership
 
-import "github.com/swactor/provisioning"
+import (
+	"time"
+
+	"github.com/swactor/provisioning"
+)
 
 // Rollout says which program runs where. A release is the digest of a command with its variables and files, and a number
 // that changes with each restart or run.
@@ -12,6 +16,8 @@ type Rollout struct {
 	Of      int    `json:"of"`
 	Pending bool   `json:"pending,omitempty"` // a change has yet to be steady on all machines
 	Failed  bool   `json:"failed,omitempty"`
+	// DeployedAt is when it became the wanted one, or zero if an earlier release has stored that.
+	DeployedAt time.Time `json:"deployedAt,omitzero"`
 	// FailsOn has the machines on which the program is known not to work, but at most MaxNamed.
 	FailsOn []provisioning.LogicalNodeID `json:"failsOn,omitempty"`
 	// Runs has the release of each machine that has reported one, or "boot" for the command in its spec. It is nil in a

@@ -13,7 +13,7 @@ type remedy = condition.Remedy
 // The remedies that lose nothing.
 var (
 	Resume          = remedy{Action: "Resume", Text: "resume the paused cluster", Func: "Controller.Resume"}
-	Correct         = remedy{Action: "Correct", Text: "correct the spec or the program", Func: "Manager.Apply"}
+	Correct         = remedy{Action: "Correct", Text: "correct the settings or the program", Func: "Manager.Apply"}
 	Undo            = remedy{Action: "Undo", Text: "take the change back", Func: "Manager.Apply"}
 	RaiseCount      = remedy{Action: "RaiseCount", Text: "give the group a count above 0", Func: "Manager.Apply"}
 	RaiseCap        = remedy{Action: "RaiseCap", Text: "raise the spending cap", Func: "Manager.Apply"}
@@ -24,8 +24,8 @@ var (
 	Retry           = remedy{Action: "Retry", Text: "retry the group", Func: "members.Retry"}
 	Restart         = remedy{Action: "Restart", Text: "correct any wrong secret, and restart the commands", Func: "members.Restart"}
 	RestartTogether = remedy{Action: "RestartTogether", Text: "restart all members at once, if the database is down", Func: "members.RestartTogether"}
-	Confirm         = remedy{Action: "Confirm", Text: "confirm that your program is the latest", Func: "members.ConfirmProgram"}
-	Drain           = remedy{Action: "Drain", Text: "drain the machine", Func: "Controller.Retire"}
+	Confirm         = remedy{Action: "Confirm", Text: "apply your latest program, and then confirm it", Func: "members.ConfirmProgram"}
+	Drain           = remedy{Action: "Drain", Text: "drain the machine, if it is at fault", Func: "Controller.Retire"}
 	RenewGang       = remedy{Action: "RenewGang", Text: "drain all machines of the gang", Func: "Controller.Retire"}
 	ReadLogs        = remedy{Action: "ReadLogs", Text: "look for the cause in the logs of the machines", Func: "Logs.Read"}
 	CheckAccount    = remedy{Action: "CheckAccount", Text: "check the credentials and the account at the provider"}
@@ -64,8 +64,8 @@ var remedies = map[Reason][]remedy{
 	DataRetained:   {Undo, Erase},
 	NoPhonehome:    {UsePhonehome},
 
-	ProgramFails:        {Correct, Restart},
-	RestartFails:        {Restart},
+	ProgramFails:        {Correct, Restart, Drain},
+	RestartFails:        {Restart, Correct, Drain},
 	CanariesLost:        {Correct, Retry},
 	DeployLacksMajority: {RestartTogether, Correct},
 	UnknownProgram:      {Confirm},

@@ -29,7 +29,8 @@ func pureRooms(t *testing.T) []string {
 	kinds, err := filepath.Glob("members/internal/*/*.go")
 	require.NoError(t, err)
 	require.NotEmpty(t, kinds)
-	return append(slices.DeleteFunc(append(all, kinds...), others.MatchString), "internal/fit/fit.go", "internal/codec/codec.go", "internal/pacer/pacer.go", "internal/outage/outage.go")
+	return append(slices.DeleteFunc(append(all, kinds...), others.MatchString), "internal/fit/fit.go", "internal/codec/codec.go", "internal/pacer/pacer.go", "internal/outage/outage.go",
+		"internal/assess/derive.go", "internal/assess/goal.go", "internal/assess/obstacle.go", "internal/assess/memory.go")
 }
 
 // typeImports are the packages that a pure file imports only to name a type.

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// LeastCatchUpTime is the default BootstrapTimeout; see catchesUp.
+	// LeastCatchUpTime is the default BootstrapTimeout; see CatchesUp.
 	LeastCatchUpTime = 30 * time.Minute
 	// RepeatAfter keeps a suspicion alive. Good checks of the backend may withdraw it after half a minute.
 	RepeatAfter = 20 * time.Second
@@ -61,16 +61,16 @@ func (v *View) NewsOf(m *machine.Machine, excused bool) News {
 		return News{Unproven: !m.Unproven, Alive: m.Doubt.Accused}
 	case !m.WasReady: // the time limit of its boot decides, even if a list has seen it reboot
 		return News{Alive: m.Doubt.Accused && v.KeepsData}
-	case v.catchesUp(m):
+	case v.CatchesUp(m):
 	case m.Health.IsFailing():
 		return News{Suspected: !m.SeemsLost || v.Now.Since(m.Health.AccusedAt()) >= RepeatAfter}
 	}
 	return News{}
 }
 
-// catchesUp reports whether a machine that became ready while it waited still has time for its first good check. It gets
+// CatchesUp reports whether a machine that became ready while it waited still has time for its first good check. It gets
 // what its boot would have had.
-func (v *View) catchesUp(m *machine.Machine) bool {
+func (v *View) CatchesUp(m *machine.Machine) bool {
 	return !m.Report.Served && (v.BootTimeout < 0 || v.Now.Since(m.Health.ExcusedAt()) < max(v.BootTimeout, LeastCatchUpTime))
 }
 

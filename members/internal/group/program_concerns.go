@@ -44,7 +44,7 @@ func (v *View) ProgramConcerns(progress string) (all []Concern) {
 	}
 	if v.Program.Failed && !trouble.needsPerson && !v.AwaitsProgram() {
 		trouble = setback{fmt.Sprintf("The program %s of %s has failed on a machine. %s, or try again with \"restart %[2]s\"",
-			v.releaseOf(v.Own), v.ID, v.wayBack(string(v.ID))), true, reasons.ProgramFails}
+			v.releaseOf(v.Own), v.ID, v.wayBack(string(v.ID))), true, v.reasonOfFailure()}
 	}
 	if trouble.why != "" {
 		all = append(all, WaitFor(trouble.why, trouble.needsPerson).Because(trouble.reason))
@@ -114,7 +114,7 @@ func (v *View) programTroubleOf(m *machine.Machine) setback {
 		return setback{fmt.Sprintf("The program of %s cannot show on %s whether it works, because no majority passes its health check. "+
 			"If the database is down, use \"restart -together %[1]s\". Otherwise correct the check", v.ID, name), true, reasons.DeployLacksMajority}
 	case v.needsCorrection(m):
-		return setback{v.describeFailure(m), true, reasons.ProgramFails}
+		return setback{v.describeFailure(m), true, v.reasonOfFailure()}
 	}
 	return setback{}
 }
@@ -141,8 +141,18 @@ func (v *View) onlyLacksMajority(m *machine.Machine) bool {
 	return runs && v.Own != nil && v.Kind.IsInOutage() && v.isRollback()
 }
 
+func (v *View) reasonOfFailure() reasons.Reason {
+	if v.Program.OnlyRestarted && !v.NeedIsTried {
+		return reasons.RestartFails
+	}
+	return reasons.ProgramFails
+}
+
 // wayBack says what to do about a program that fails. Only a reload that names a group reads its files again.
 func (v *View) wayBack(slotOrGroup string) string {
+	if v.reasonOfFailure() == reasons.RestartFails {
+		return fmt.Sprintf(`The command "logs %s" shows why. It was only restarted, so a secret may be wrong. Correct that, then use "restart %s"`, slotOrGroup, v.ID)
+	}
 	reload := fmt.Sprintf(`"reload %s"`, v.ID)
 	if v.NeedIsTried {
 		reload = `"reload GROUP" for the group that you have edited`
@@ -165,7 +175,7 @@ func (v *View) describeFailure(m *machine.Machine) string {
 		text = fmt.Sprintf("The program of %s does not work since a group that it needs has changed: %s", v.ID, fault)
 	}
 	text += ". " + v.wayBack(string(m.Key.Node)) + ". No machine is replaced for that, so drain this one if it is at fault"
-	if v.lags {
+	if v.lags && !v.Program.OnlyRestarted {
 		text += fmt.Sprintf(". If the old and the new program cannot work side by side, use \"restart -together %s\"", v.ID)
 	}
 	return text
@@ -201,6 +211,9 @@ func (v *View) OutlineProgram() *membership.Rollout {
 		return nil
 	}
 	o := &membership.Rollout{Wanted: v.releaseOf(v.Own).String(), Of: len(v.Machines), Failed: v.Program.Failed}
+	if at := v.Program.DeployedAt; at > 0 && !v.AwaitsProgram() {
+		o.DeployedAt = time.Unix(at, 0)
+	}
 	o.Pending = v.IsChanging() && len(v.platforms) > 0
 	if len(v.Machines) <= membership.MaxNamed {
 		o.Runs = make(map[provisioning.LogicalNodeID]string)

@@ -239,7 +239,7 @@ func (v *View) takeProgram() {
 	case v.Own.Digest:
 		return
 	case "":
-		p.Trial = programs.FirstTrial
+		p.Trial, p.DeployedAt = programs.FirstTrial, v.Wall.Unix()
 	default:
 		if v.beginChange(); !v.IsFinite {
 			p.Revision++
@@ -254,11 +254,14 @@ func (v *View) beginChange() {
 	p := &v.Program
 	p.Trial, p.Rolling, p.Failed, p.Together = programs.ChangedTrial, !v.IsFinite, false, false
 	p.Timers, p.Losses, v.stuckProxies = nil, programs.Losses{}, nil
+	p.DeployedAt, p.OnlyRestarted = v.Wall.Unix(), false
 }
 
 // Restart gives the wanted program a new number.
 func (v *View) Restart(together bool) {
+	wasInForce := v.Program.OnlyRestarted || !v.Program.Rolling && !v.Program.Failed
 	v.beginChange()
+	v.Program.OnlyRestarted = wasInForce
 	v.Program.Restarts, v.Program.Together = v.Program.Restarts+1, together
 }
 

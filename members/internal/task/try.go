@@ -167,7 +167,7 @@ func (t *Task) CountFailure(m *machine.Machine) {
 	setTries(&run.Failures, unit, tries{Count: count, Last: t.nameTry(m, m.Report.Round), Out: count > t.settings.MaxRestarts})
 	delete(run.Lost, unit)
 	if run.Failures[unit].Out {
-		t.giveUp(unit, fmt.Sprintf("%s, and no restart is left (of %d)", m.DescribeFault(), t.settings.MaxRestarts), max(m.Fault().Status, statusFailed))
+		t.giveUp(unit, m.DescribeFault()+", and no restart is left", max(m.Fault().Status, statusFailed))
 	}
 }
 

@@ -82,7 +82,7 @@ func TestAFailedTaskCallsForAPerson(t *testing.T) {
 		w.Start()
 		w.Pass(4 * minute)
 		w.expect(7, 1, 1)
-		const failure = "g-0 has exited with status 7, and no restart is left (of 0)"
+		const failure = "g-0 has exited with status 7, and no restart is left"
 		assert.Equal(w.T, []members.Concern{{Text: "The task g has failed: " + failure + ". Correct it, or retry it", NeedsPerson: true}}, members.Concerns(w.Controller, "g"))
 		assert.Contains(w.T, fmt.Sprint(w.Told), failure)
 	})

@@ -281,6 +281,28 @@ func TestAQuorumKeepsItsOldBoot(t *testing.T) {
 	})
 }
 
+func TestAProgramThatOutlivesItsSettingCallsAPerson(t *testing.T) {
+	withPrograms(t, func(w *world) {
+		w.Add("g", 1, members.Quorum)
+		w.Settle(1)
+		backup := w.BackUp()
+		w.deploy("v2", "check", minute)
+		w.Config.Store, w.Groups[0].Program = backup, nil
+		w.Restart()
+		w.Pass(minute)
+		w.expectCall("in place of the command of its boot")
+
+		w.deploy("program", "check", minute)
+		require.NoError(t, members.ConfirmProgram(w.T.Context(), w.Controller, "g"))
+		w.Pass(2 * minute)
+		w.Groups[0].Program = nil
+		w.Restart()
+		w.Pass(minute)
+		w.expectRan("g", "boot v2 program")
+		assert.Empty(t, members.Concerns(w.Controller, "g"), "it runs the command of its boot again")
+	})
+}
+
 func TestFilesAreOnlyForTheirGroupAndGoWithIt(t *testing.T) {
 	withPrograms(t, func(w *world) {
 		w.Add("other", 1, "")

@@ -1,0 +1,119 @@
+// This file keeps the conditions of a cluster up to date.
+
+package clusters
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/internal/assess"
+	"github.com/swactor/provisioning/internal/reasons"
+)
+
+// Conditions returns the condition of each cluster by its name. It never waits, and is cheap enough for each scrape of the metrics.
+func (m *Manager) Conditions() map[string]condition.Condition {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	all := make(map[string]condition.Condition, len(m.clusters))
+	for name, c := range m.clusters {
+		if s := c.shown.Load(); s != nil {
+			all[name] = exportCondition(s.report.Whole)
+		}
+	}
+	return all
+}
+
+func exportCondition(v assess.Verdict) condition.Condition {
+	v.Remedies = slices.Clone(v.Remedies)
+	return v.Condition
+}
+
+// watch looks at a cluster without its turn, which a store that hangs can hold for long.
+type watch struct {
+	mu       sync.Mutex // is held while a snapshot is made and shown
+	observer assess.Observer
+	hasEnded bool
+}
+
+// publish adds the conditions to a snapshot, and shows it. The caller holds watch.mu.
+func (c *cluster) publish(s *snapshot) {
+	w := &c.watch
+	s.report = w.observer.Look(s.controller, s.intent())
+	was := c.shown.Swap(s)
+	if w.hasEnded {
+		return
+	}
+	if was == nil || !isSameNews(was.report.Whole, s.report.Whole) || !maps.EqualFunc(was.report.Groups, s.report.Groups, isSameNews) {
+		c.manager.changes.add(c, s)
+	}
+}
+
+func isSameNews(a, b assess.Verdict) bool {
+	return a.State == b.State && a.Reason == b.Reason && a.RunBegan.Equal(b.RunBegan)
+}
+
+// look returns the snapshot with fresh conditions, or nil if the cluster does not exist.
+func (c *cluster) look() *snapshot {
+	c.watch.mu.Lock()
+	defer c.watch.mu.Unlock()
+	if !c.exists() || c.watch.hasEnded {
+		return nil
+	}
+	s := *c.shown.Load()
+	c.publish(&s)
+	return &s
+}
+
+// watchConditions looks at all clusters until the manager ends. A look waits for neither a store nor a provider.
+func (m *Manager) watchConditions() {
+	for tick := time.Tick(assess.Interval); ; {
+		select {
+		case <-m.life.Done():
+			return
+		case <-tick:
+		}
+		m.mu.Lock()
+		all := maps.Clone(m.clusters)
+		m.mu.Unlock()
+		for _, name := range slices.Sorted(maps.Keys(all)) {
+			if c := all[name]; c.exists() && !c.watch.observer.MaySkip() {
+				c.look()
+			}
+		}
+	}
+}
+
+// endWatch announces the end of a deletion.
+func (c *cluster) endWatch() {
+	c.watch.mu.Lock()
+	defer c.watch.mu.Unlock()
+	if c.exists() && !c.watch.hasEnded {
+		last := &snapshot{entry: c.entry}
+		last.report.Whole.Condition = condition.Condition{State: condition.Ready, Reason: reasons.Deleted, Message: "the cluster is deleted", Since: time.Now()}
+		c.manager.changes.add(c, last)
+	}
+	c.watch.hasEnded = true
+}
+
+func (s *snapshot) intent() assess.Intent {
+	intent := assess.Intent{Managed: true, Deleting: s.entry.Stage != living, Err: s.err, ErrLasts: isLasting(s.err)}
+	for id, g := range s.entry.Spec.Groups.inOrder() {
+		intent.Wants = append(intent.Wants, assess.Want{ID: id, Count: g.Machines.Count - len(g.Machines.Except), Needs: g.Members.Needs,
+			Task: g.Members.Task != nil, Sidecar: g.Members.Sidecar, ReportsProgram: g.hasProgram(), LacksPhonehome: s.lacksPhonehome(id)})
+	}
+	for id := range s.entry.Former.inOrder() {
+		intent.Wants = append(intent.Wants, assess.Want{ID: id})
+	}
+	return intent
+}
+
+func isLasting(err error) bool {
+	_, isRefused := errors.AsType[*provisioning.ShapeError](err)
+	lasting := []error{provisioning.ErrStoreCorrupt, provisioning.ErrStoreVersion, provisioning.ErrInvalidConfig, provisioning.ErrTeardown}
+	return isRefused || slices.ContainsFunc(lasting, func(target error) bool { return errors.Is(err, target) })
+}

@@ -1,0 +1,222 @@
+// This file collects the facts from a controller.
+
+package assess
+
+import (
+	"cmp"
+	"encoding/json"
+	"hash/crc32"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/internal/core"
+	"github.com/swactor/provisioning/internal/lifecycle"
+	"github.com/swactor/provisioning/internal/reasons"
+	"github.com/swactor/provisioning/internal/seam"
+)
+
+const (
+	// Interval is how often the owner of an Observer should look.
+	Interval = 10 * time.Second
+	// maxGap is the time without a look after which the memory is dropped, because a group may have been ready in between.
+	maxGap = 5 * time.Minute
+	// maxSlots is the size of a cluster above which one slot stands for all that do the same.
+	maxSlots = 50_000
+)
+
+// Keeper is the tenant of a keeper of package members.
+type Keeper interface {
+	Findings(*provisioning.Controller) Findings
+	// Want takes the number of slots in the shape.
+	Want(slots int) Want
+	// Changes rises unless all groups of the keeper are idle.
+	Changes() uint64
+}
+
+// Observer follows one cluster, even through several controllers. Its zero value is ready, and it is safe for concurrent use.
+type Observer struct {
+	mu      sync.Mutex
+	memory  Memory
+	restsAt revision // from before the last look, if time alone cannot change its result; otherwise zero
+}
+
+// revision changes with all that a look reads, apart from the intent and the time.
+type revision struct {
+	of         *provisioning.Controller
+	keeper     Keeper // or nil
+	changes    uint64
+	controller seam.Revision
+}
+
+func revisionOf(c *provisioning.Controller, keeper Keeper) revision {
+	r := revision{of: c, keeper: keeper, controller: core.Revision(c)}
+	if keeper != nil {
+		r.changes = keeper.Changes()
+	}
+	return r
+}
+
+// MaySkip reports whether a look with the same controller and intent would find what the last one has. A look reads all
+// records, which would add much to the cost of an idle cluster. The cluster may have only one keeper.
+func (o *Observer) MaySkip() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	rests := o.restsAt != revision{} && time.Since(o.memory.lookedAt) < maxGap/2
+	return rests && revisionOf(o.restsAt.of, o.restsAt.keeper) == o.restsAt
+}
+
+// Look returns the present conditions. c may be nil if the intent has an Err. A caller that has just read the slots of c may pass them.
+func (o *Observer) Look(c *provisioning.Controller, intent Intent, slots ...provisioning.Explanation) (r Report) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	f := &Facts{Intent: intent, Now: time.Now(), Groups: make([]Group, len(intent.Wants))}
+	for i, want := range intent.Wants {
+		f.Groups[i].Want = want
+	}
+	if o.restsAt = (revision{}); c != nil {
+		before := revisionOf(c, keeperOf(c, intent))
+		f.readGroups(c)
+		isUnfinished := func(g Group) bool {
+			merelyRuns := g.Task && g.Busy && !f.Status.Paused
+			return !merelyRuns && f.goalOf(&g).State != condition.Ready
+		}
+		if f.Deleting || slices.ContainsFunc(f.Groups, isUnfinished) {
+			f.readSlots(c, slots)
+		} else if f.Err == nil {
+			o.restsAt = before
+		}
+	}
+	if f.Now.Sub(o.memory.lookedAt) > maxGap {
+		o.memory = Memory{}
+	}
+	r, o.memory = Derive(f, o.memory)
+	return r
+}
+
+// keeperOf returns nil if no group has one.
+func keeperOf(c *provisioning.Controller, intent Intent) Keeper {
+	for _, want := range intent.Wants {
+		if keeper, is := core.As[Keeper](c.Tenant(want.ID)); is {
+			return keeper
+		}
+	}
+	return nil
+}
+
+// IntentOf is for a reader that has nothing but the controller.
+func IntentOf(c *provisioning.Controller) (intent Intent) {
+	var ids []groupID
+	for _, g := range c.Shape().Groups {
+		ids = append(ids, g.GroupID)
+	}
+	slots := make(map[groupID]int)
+	for _, g := range c.Status().Groups {
+		ids, slots[g.Group] = append(ids, g.Group), g.Desired
+	}
+	slices.Sort(ids)
+	for _, id := range slices.Compact(ids) {
+		want := Want{ID: id, Count: slots[id]}
+		if keeper, is := core.As[Keeper](c.Tenant(id)); is {
+			want = keeper.Want(want.Count)
+		} else if c.Tenant(id) != nil {
+			want.Elastic, want.Count = true, min(want.Count, 1)
+		}
+		intent.Wants = append(intent.Wants, want)
+	}
+	return intent
+}
+
+func (f *Facts) readGroups(c *provisioning.Controller) {
+	f.Status = c.Status()
+	f.Deleting = f.Deleting || f.Status.TearingDown
+	for i := range f.Groups {
+		g := &f.Groups[i]
+		g.Status = c.Driver().StatusOf(g.ID)
+		if keeper, is := core.As[Keeper](c.Tenant(g.ID)); is {
+			g.Findings = keeper.Findings(c)
+		} else {
+			g.Up, g.Down = max(0, g.Status.Up-g.Status.Suspected), g.Status.Suspected
+		}
+	}
+}
+
+func (f *Facts) readSlots(c *provisioning.Controller, slots []provisioning.Explanation) {
+	cluster := c.ExplainCluster()
+	if f.ListError = cluster.ListError(); max(f.Status.Desired, f.Status.Billed) > maxSlots {
+		slots = cluster.Rules
+	} else if slots == nil {
+		slots = c.Slots()
+	}
+	groups := make(map[groupID]*Group, len(f.Groups))
+	for i := range f.Groups {
+		groups[f.Groups[i].ID] = &f.Groups[i]
+	}
+	minReady := make(map[groupID]time.Duration)
+	for _, spec := range c.Shape().Groups {
+		if g := groups[spec.GroupID]; g != nil {
+			text, _ := json.Marshal([]any{spec.Provider, spec.Shape, spec.Boot, spec.Capacity}) // an accepted shape can be encoded
+			g.Machines, minReady[g.ID] = crc32.ChecksumIEEE(text), time.Duration(spec.Rollout.MinReadySeconds)*time.Second
+		}
+	}
+	for i := range slots {
+		e := &slots[i]
+		trouble := troubleOfSlot(c.Driver(), e)
+		if f.Deleting {
+			f.Activity.add(e, trouble, 0)
+		}
+		if g := groups[e.Group]; g != nil {
+			g.Activity.add(e, trouble, minReady[e.Group])
+		}
+	}
+}
+
+func (a *Activity) add(e *provisioning.Explanation, trouble Trouble, minReady time.Duration) {
+	a.HeldByPause = a.HeldByPause || e.Paused
+	if trouble.Reason == reasons.InvalidSpec {
+		a.HasBadSpec, a.Trouble = true, trouble
+	}
+	a.Trouble = cmp.Or(a.Trouble, trouble)
+	step := Step{Node: e.Node, Attempt: e.Attempt}
+	switch hasMachine := e.Stage > provisioning.StageLeaseRequested; {
+	case e.Paused, e.Held:
+		return
+	case e.DrainBy.After(e.Now):
+		step.Kind = DrainStep
+	case hasMachine && e.EndsAt.After(e.Now):
+		step.Kind = BootStep
+	case e.Ready && !e.Suspected() && e.Now.Sub(e.Since) < minReady:
+		step.Kind = MinReadyStep
+	default:
+		return
+	}
+	a.Steps = append(a.Steps, step)
+}
+
+func troubleOfSlot(driver *provisioning.ClusterDriver, e *provisioning.Explanation) Trouble {
+	t := Trouble{reasons.MachinesFail, e.Node, e.LastFailure()}
+	if hasFailedCall := e.Failures > 0 && e.LastError != "" && e.LastError != t.Text; hasFailedCall && !e.DrainBy.After(e.Now) {
+		t.Reason, t.Text = reasons.ProviderRefuses, e.LastError
+	}
+	if e.SoldOut {
+		t.Reason, t.Text = reasons.NoCapacity, cmp.Or(t.Text, "all alternatives are closed")
+	}
+	if e.Ready || e.Held || t.Text == "" {
+		return Trouble{}
+	}
+	record, _ := driver.Node(e.Node) // a slot without a node has no refusal
+	switch n := lifecycle.Read(driver, &record); {
+	case n.HasMachine():
+	case n.Create.Refusal == lifecycle.BadSpec:
+		t.Reason = reasons.InvalidSpec
+	case n.Create.Refusal == lifecycle.SoldOut, n.Create.Refusal == lifecycle.Quota:
+		t.Reason = reasons.NoCapacity
+	case n.Create.Refusal != lifecycle.NoRefusal:
+		t.Reason = reasons.ProviderRefuses
+	case n.Create.InFlight: // the memory has the last answer
+		return Trouble{}
+	}
+	return t
+}

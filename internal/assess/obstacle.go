@@ -1,0 +1,104 @@
+// This file finds what only a person can remove. An obstacle that it lacks still shows, because the group stalls.
+
+package assess
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/internal/reasons"
+)
+
+// NeedsPhonehome explains [Want.LacksPhonehome].
+const NeedsPhonehome = "a program needs a backend of package phonehome, and the handler of the manager"
+
+func blocked(reason reasons.Reason, format string, args ...any) Verdict {
+	v := verdictOf(condition.Blocked, reason, format, args...)
+	v.Obstacle = reason
+	return v
+}
+
+func reasonOfError(err error) reasons.Reason {
+	if errors.Is(err, provisioning.ErrStore) {
+		return reasons.StoreFails
+	}
+	return reasons.NotInForce
+}
+
+func (f *Facts) obstacleOfCluster() (v Verdict, has bool) {
+	switch s := &f.Status; {
+	case f.ErrLasts:
+		return blocked(reasons.NotInForce, "cannot go on: %v", f.Err), true
+	case s.PausedAll && (f.Deleting || f.Err != nil):
+		return f.pause(), true
+	case f.Deleting:
+	case s.PauseReason != "":
+		return f.pause(), true
+	case s.Unclaimed > 0:
+		return blocked(reasons.DataRetained, "has machines that may have data, and are in no quorum; put their group back, or give them up"), true
+	}
+	return Verdict{}, false
+}
+
+func (f *Facts) pause() Verdict {
+	if why := f.Status.PauseReason; why != "" {
+		return blocked(reasons.StoreOutdated, "is paused, because %s", why)
+	}
+	return blocked(reasons.Paused, "is held back by the pause")
+}
+
+// obstacleOf is for a group that is not ready. needCalls says that it waits for a group which needs a person. That is then the
+// better answer than an obstacle that may follow from it.
+func (f *Facts) obstacleOf(g *Group, needCalls bool) (v Verdict, has bool) {
+	switch s := &g.Status; {
+	case f.Status.Paused && g.isHeldByPause() && !(f.Managed && f.Deleting):
+		return f.pause(), true
+	case !f.isInForce(), g.Run.Over:
+	case g.LacksPhonehome:
+		return blocked(reasons.NoPhonehome, "cannot get its program: %s", NeedsPhonehome), true
+	case s.Retained && s.Billed > 0:
+		return blocked(reasons.DataRetained, "is to have no machines, and runs on with its data until it is erased"), true
+	case s.Halted > 0 && !g.Task: // a task fails for that, as for a bad spec
+		return blocked(reasons.RolloutHalted, "is halted: %s", s.HaltReason), true
+	case g.callsPerson() && !(g.Task && needCalls):
+		v = blocked(cmp.Or(g.Concerns[0].Reason, reasons.NoProgress), "needs a person: %s", g.Concerns[0].Text)
+		v.Node = g.Concerns[0].Node
+		return v, true
+	case needCalls:
+		return Verdict{}, false
+	case !g.Task && (g.RestsForBadSpec || g.Activity.HasBadSpec):
+		return blocked(reasons.InvalidSpec, "gets no machine, because the provider does not accept its settings%s", g.Activity.Trouble.quote()), true
+	case s.Capped && !f.maySpendLess():
+		return blocked(reasons.SpendingCap, "does not fit under the spending cap"), true
+	}
+	if f.Managed && f.Status.Paused && !f.goesOnInPause(g) {
+		return f.pause(), true
+	}
+	return Verdict{}, false
+}
+
+// callsPerson is false for a task that has failed, which is a result.
+func (g *Group) callsPerson() bool {
+	return len(g.Concerns) > 0 && g.Concerns[0].NeedsPerson && g.Run.Failure == ""
+}
+
+func (g *Group) isHeldByPause() bool {
+	return g.Activity.HeldByPause || g.AwaitsTurn || slices.ContainsFunc(g.Concerns, func(c Concern) bool { return c.Reason == reasons.Paused })
+}
+
+func (f *Facts) goesOnInPause(g *Group) bool {
+	hasMachines := !g.Resizes && g.machinesUp() == g.Status.Desired
+	return !f.Status.PausedAll && (f.Deleting || g.Task && hasMachines)
+}
+
+// maySpendLess reports whether some machines are going to be given back.
+func (f *Facts) maySpendLess() bool {
+	return slices.ContainsFunc(f.Status.Groups, func(s provisioning.GroupStatus) bool {
+		g := f.group(s.Group)
+		isTemporary := g != nil && (g.Task || g.Elastic)
+		return s.Billed > s.Ready || s.Billed > 0 && isTemporary
+	})
+}

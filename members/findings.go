@@ -1,0 +1,92 @@
+// This file tells package assess what only the keeper knows about a group.
+
+package members
+
+import (
+	"slices"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/assess"
+	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+var _ assess.Keeper = (*tenant)(nil)
+
+// Want implements [assess.Keeper].
+func (t *tenant) Want(slots int) assess.Want {
+	t.keeper.mu.Lock()
+	defer t.keeper.mu.Unlock()
+	if t.isSized() && !t.Removed {
+		slots = t.Count
+	}
+	return assess.Want{ID: t.ID, Count: slots, Needs: t.Needs, Task: t.task != nil, Sidecar: t.Sidecar}
+}
+
+// Changes implements [assess.Keeper].
+func (t *tenant) Changes() uint64 {
+	t.keeper.mu.Lock()
+	defer t.keeper.mu.Unlock()
+	return t.keeper.changes
+}
+
+// Findings implements [assess.Keeper].
+func (t *tenant) Findings(c *provisioning.Controller) (f assess.Findings) {
+	r := ResultOf(c, t.ID) // this and the next line take the lock themselves
+	f.Resizes, f.RestsForBadSpec = !t.IsAtSize(c), t.RestsForBadSpec()
+	f.Run = assess.Run{Began: r.Began, Done: r.Done, Over: r.Over, Canceled: r.Canceled, Ended: r.Ended || !r.IdleUntil.IsZero(), Failure: r.Failure}
+	t.keeper.mu.Lock()
+	defer t.keeper.mu.Unlock()
+	for _, m := range t.readSection(c).Members {
+		if m.State == machine.Up {
+			f.Up++
+		} else if m.State != machine.Leaving {
+			f.Down++
+		}
+	}
+	lacksSlots := t.gang != nil && t.Slots < t.Count && !r.Over
+	if f.AwaitsTurn = lacksSlots && !t.Removed; !t.serving || t.controller != c {
+		return f
+	}
+	for _, found := range t.findConcerns() {
+		f.Concerns = append(f.Concerns, assess.Concern{Node: found.Node, Text: found.Text, NeedsPerson: found.NeedsPerson, Reason: found.Reason})
+	}
+	if t.Own != nil && !t.Doubted {
+		f.Program, f.HasProven = *t.OutlineProgram(), len(t.StoredProgram.Good) > 0
+	}
+	awaitsBatch := f.Program.Pending && t.Program.Rolling && !t.Program.Together && slices.ContainsFunc(t.Machines, t.HasOtherRelease)
+	f.AwaitsTurn = f.AwaitsTurn || awaitsBatch
+	f.Busy = awaitsBatch && t.IsHead() && (t.DrainsWorkers || t.findRunningTask() != "")
+	for _, m := range t.Machines {
+		f.Busy = f.Busy || t.isBusy(m)
+		if kind, try, has := t.stepOf(m); has {
+			f.Steps = append(f.Steps, assess.Step{Kind: kind, Node: m.Key.Node, Attempt: m.Attempt(), Try: try})
+		}
+	}
+	return f
+}
+
+func (t *tenant) isBusy(m *machine.Machine) bool {
+	runsTask := t.task != nil && t.task.Runs() && m.Command.Runs() && m.Reports(t.Now)
+	return runsTask || m.Leave.Held && t.StageOf(m) == group.AwaitsUsers
+}
+
+// stepOf returns what a machine is working on. The controller knows of its boot and its drain.
+func (t *tenant) stepOf(m *machine.Machine) (kind assess.StepKind, try int64, has bool) {
+	switch r := &m.Report; {
+	case !m.Reports(t.Now):
+	case r.SetsUp:
+		return assess.SetupStep, int64(r.Exits), true
+	case r.Handover == machine.HandoverRunning:
+		return assess.HandoverStep, 0, true
+	case r.Delivers():
+		return assess.UploadStep, int64(r.FailedTransfers), true
+	case m.Command.Stops():
+		return assess.StopStep, int64(r.Exits), true
+	case m.IsJoining() && m.Command.Runs() && t.CatchesUp(m):
+		return assess.CopyStep, int64(r.Exits), true
+	case m.Passes(t.Now) && m.Health.WellFor() < t.SteadyAfter():
+		return assess.SteadyStep, int64(m.Health.WellAt()) - int64(m.Health.WellFor()), true
+	}
+	return 0, 0, false
+}
