@@ -27,6 +27,7 @@ type member struct {
 	Image     string                     `json:"image,omitempty"`
 	Leaving   provisioning.LeaveReason   `json:"leaving,omitempty"`
 	Condition membership.Condition       `json:"condition,omitempty"`
+	Phase     membership.Phase           `json:"phase,omitempty"`
 }
 
 // groupViews returns the groups that have a keeper, or that are small. slots is empty if they are not drawn.
@@ -65,7 +66,9 @@ func groupViews(c *provisioning.Controller, s provisioning.Status, shape provisi
 		room -= len(group)
 		v := viewOf(group[0].Group)
 		for i := range group {
-			v.Members = append(v.Members, memberOf(&group[i], c.Driver(), v.Conditions))
+			m := memberOf(&group[i], c.Driver(), v.Conditions)
+			m.Phase = v.Phases[m.Node]
+			v.Members = append(v.Members, m)
 		}
 	}
 	return views

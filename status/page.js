@@ -81,7 +81,7 @@ function showBadge({ text, urgency }) {
 
 function show() {
   const s = data.status;
-  byId("run").textContent = s.runId;
+  byId("run").textContent = data.name ? `${data.name} (${s.runId})` : s.runId;
   showBadge(data.badge);
   byId("spend").hidden = !s.maxSpendPerHour;
   byId("spend").value = s.maxSpendPerHour ? (s.spendPerHour || 0) / s.maxSpendPerHour : 0;

@@ -1,18 +1,19 @@
 // This file shows what a group is for, whom it needs, how it is doing as a whole, and who its members are.
 
 /**
- * @typedef {{node: string, address?: string, zone?: string, image?: string, leaving?: string, condition?: string}} Member
+ * @typedef {{node: string, address?: string, zone?: string, image?: string, leaving?: string, condition?: string, phase?: string}} Member
+ * @typedef {{state: string, reason: string, message: string, since: string, remedies?: {text: string}[]}} Condition
  * @typedef {{state: string, up: number, size: number, least: number}} Majority
  * @typedef {{state: string, count: number, began?: string, done: number, failures?: number, excused?: number, canceled?: boolean, failure?: string, ended?: boolean, idleUntil?: string}} Task
- * @typedef {{wanted: string, have: number, of: number, pending?: boolean, failed?: boolean, runs?: Record<string, string>}} Program
+ * @typedef {{wanted: string, have: number, of: number, pending?: boolean, failed?: boolean, deployedAt?: string, runs?: Record<string, string>}} Program
  * @typedef {{reason: string, until: string, awaitsNeed?: boolean}} Rest
  * @typedef {{membership?: string, sidecar?: boolean, needs?: string[], neededBy?: string[], waitsFor?: string,
- *   majority?: Majority, rest?: Rest, task?: Task, program?: Program, members?: Member[]}} Outline
+ *   majority?: Majority, rest?: Rest, task?: Task, program?: Program, members?: Member[], condition?: Condition}} Outline
  * @typedef {{tone: "good" | "busy" | "warning" | "bad", headline: string, detail: string}} Verdict
  */
 
 /** @type {(group: string) => Outline} */
-const outlineOf = group => entryOf(data.groups, group) || {};
+const outlineOf = group => ({ ...entryOf(data.groups, group), condition: entryOf(data.conditions, group) });
 /** Its keeper sets the count of such a group, so a resize would have no effect. @type {(o: Outline) => boolean} */
 const sizesItself = o => Boolean(o.membership === "gang" || o.task || o.sidecar);
 /** @type {(n: number, noun: string) => string} */
@@ -32,7 +33,7 @@ function inOrderOfNeeds(names) {
 
 /** @type {(m: Majority) => Verdict} */
 function judgeMajority({ state, up, size, least }) {
-  const detail = `${up} of ${several(size, "member")} ${up === 1 ? "is" : "are"} up, and it needs ${least}.`;
+  const detail = `${up} of ${several(size, "member")} ${up === 1 || size === 1 ? "is" : "are"} up, and it needs ${least}.`;
   if (state === "founding") return { tone: "busy", headline: "Starting", detail };
   if (state === "lost") return { tone: "bad", headline: "No majority", detail };
   if (state === "doubtful") return { tone: "warning", headline: "May have no majority", detail };
@@ -48,7 +49,7 @@ function judgeTask(t) {
   if (t.canceled) return { tone: "good", headline: "Canceled", detail: "a person has ended it. " + machines + began };
   if (t.state === "failed") return { tone: "bad", headline: "Failed", detail: why + machines + began };
   if (t.state === "succeeded") return { tone: "good", headline: "Succeeded", detail: "its work is done. " + machines + began };
-  let detail = `${count(t.done)} of ${several(t.count, "command")} ${t.done === 1 ? "is" : "are"} done`;
+  let detail = `${count(t.done)} of ${several(t.count, "command")} ${t.done === 1 || t.count === 1 ? "is" : "are"} done`;
   if (t.failures) detail += `, after ${several(t.failures, "failure")}`;
   if (t.excused) detail += `; ${count(t.excused)} of its tries ended early and did not count`;
   detail += "." + began + (why && " It will fail: " + why);
@@ -64,12 +65,19 @@ function judgeRest({ reason, until, awaitsNeed }) {
 }
 
 /** Names the machines that run another program than the wanted one. @type {(p: Program) => Verdict} */
-function judgeProgram({ wanted, have, of, pending, failed, runs }) {
+function judgeProgram({ wanted, have, of, pending, failed, deployedAt, runs }) {
   const others = Object.entries(runs || {}).filter(([, release]) => release !== wanted);
   const detail = `${wanted} is on ${count(have)} of ${several(of, "machine")}.` +
-    others.map(([node, release]) => ` ${node} still has ${release === "boot" ? "the command of its boot" : release}.`).join("");
+    others.map(([node, release]) => ` ${node} still has ${release === "boot" ? "the command of its boot" : release}.`).join("") +
+    (deployedAt ? ` It was deployed at ${clock.format(Date.parse(deployedAt))}.` : "");
   if (failed) return { tone: "bad", headline: "Program has failed", detail };
   return pending ? { tone: "busy", headline: "Program is changing", detail } : { tone: "good", headline: "Program", detail };
+}
+
+/** What blocks a group is in the list of what needs attention. @type {(c: Condition) => Verdict} */
+function judgeCondition({ state, reason, message, since, remedies }) {
+  const detail = `since ${clock.format(Date.parse(since))} (${reason}). To do: ${remedies[0].text}.`;
+  return state === "blocked" ? { tone: "bad", headline: "Blocked", detail } : { tone: "warning", headline: "Stalled", detail: `${detail}\n${message}` };
 }
 
 /** @type {(o: Outline, desired: number) => Verdict[]} */
@@ -80,6 +88,7 @@ function verdictsOf(o, desired) {
     o.program?.of && judgeProgram(o.program),
     o.waitsFor && { tone: "warning", headline: "Lacks " + o.waitsFor, detail: "that group has no member up, so no command can start here." },
     o.sidecar && !desired && { tone: "good", headline: "Idle", detail: "it has machines only while a group that needs it has some." },
+    o.condition?.remedies && judgeCondition(o.condition),
   ].filter(Boolean);
 }
 
@@ -146,7 +155,7 @@ const conditionOf = slot => conditions[data && outlineOf(slot.group).members?.fi
 
 /** "off" says more than "suspected", and "running" more than "ready". @type {(cell: Entry, m: Member, o: Outline) => string} */
 function aboutMember(cell, m, o) {
-  const condition = m.condition === "waiting" && o.waitsFor ? "waits for " + o.waitsFor : conditions[m.condition];
+  const condition = m.phase || (m.condition === "waiting" && o.waitsFor ? "waits for " + o.waitsFor : conditions[m.condition]);
   const isReplaced = condition && ["ready", "suspected", "booting"].includes(cell.state);
   const hasAccident = ["lost", "failed", "unhealthy"].includes(m.leaving) && ["draining", "destroying"].includes(cell.state);
   return [!isReplaced && cell.state + (hasAccident ? ` (${m.leaving})` : ""), condition, activityOf(cell)].filter(Boolean).join(", ");

@@ -22,7 +22,7 @@ const inPlainWords = text => phrases.reduce((result, [phrase, plain]) => result.
 
 /** The fields of the server's answers that hold sentences. */
 const sentenceFields = new Set(["text", "brief", "summary", "sentence", "warning", "reason", "waitingFor", "failure", "lastError",
-  "failedReason", "deleteReason", "haltReason"]);
+  "failedReason", "deleteReason", "haltReason", "message"]);
 
 /** Reads an answer of the server. The log of a machine stays as it is. @type {(r: Response) => Promise<any>} */
 async function readAnswer(r) {

@@ -112,7 +112,8 @@ var stories = map[string]struct {
 }
 
 func TestAlerts(t *testing.T) {
-	tested := []string{"ProvisioningJobWaits", "ProvisioningPoolFails"} // see TestJobThatWaits and TestJobSystemThatIsDown
+	tested := []string{"ProvisioningJobWaits", "ProvisioningPoolFails"}   // see TestJobThatWaits and TestJobSystemThatIsDown
+	tested = append(tested, "ProvisioningBlocked", "ProvisioningStalled") // see TestAlertsOfAManager
 	for _, story := range serviceStories {
 		tested = append(tested, story.alerts...)
 	}

@@ -9,21 +9,28 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/clusters"
+	"github.com/swactor/provisioning/condition"
+	promprovisioning "github.com/swactor/provisioning/contrib/prometheus"
 	"github.com/swactor/provisioning/members"
+	"github.com/swactor/provisioning/status"
 )
 
 // Summary is what a customer sees of a database.
 type Summary struct {
-	Endpoints []string       `json:"endpoints"`
-	Concerns  []string       `json:"concerns,omitempty"`
-	Backup    members.Result `json:"backup,omitzero"`
-	Deleting  bool           `json:"deleting,omitzero"`
+	Condition condition.Condition `json:"condition"`
+	Endpoints []string            `json:"endpoints"`
+	Concerns  []string            `json:"concerns,omitempty"`
+	Backup    members.Result      `json:"backup,omitzero"`
+	Deleting  bool                `json:"deleting,omitzero"`
 }
 
 func summarize(c clusters.Cluster) Summary {
-	s := Summary{Endpoints: []string{}, Deleting: c.Deleting}
+	s := Summary{Condition: c.Condition, Endpoints: []string{}, Deleting: c.Deleting}
 	if c.Err != nil {
 		s.Concerns = []string{c.Err.Error()}
 	}
@@ -67,6 +74,10 @@ func (s *Service) API() http.Handler {
 	handle("DELETE /databases/{name}", func(r *http.Request, name string) error { return s.DeleteDatabase(r.Context(), name) })
 
 	handle("POST /restore/{name}", func(r *http.Request, name string) error { return s.Restore(r.Context(), name) })
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(promprovisioning.NewConditionCollector(s.Conditions))
+	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+	mux.Handle("GET /fleet/", status.ClustersHandler(s.Manager, 0))
 	mux.HandleFunc("GET /healthz", func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc("POST /deploy", func(w http.ResponseWriter, r *http.Request) {
 		isSkipped := func(name string) bool { return slices.Contains(r.URL.Query()["skip"], name) }
