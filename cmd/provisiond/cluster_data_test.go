@@ -117,7 +117,9 @@ func TestASingleDatabaseWaitsForAPerson(t *testing.T) {
 	assert.NotContains(t, lines[1], "drain -force", "the harmless remedy comes first")
 	assert.Contains(t, lines, "> db: "+remedies.GiveUp(""))
 	assert.Empty(t, s.hosts("db"))
-	s.exits(1, "wait")
+	if !testing.Short() { // the quorum gets a minute
+		s.exits(1, "wait")
+	}
 	s.remove("trouble")
 	s.awaitStatus(": converged")
 

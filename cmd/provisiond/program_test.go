@@ -245,6 +245,7 @@ func TestABackupHasTheFilesAndARestoreTakesNoProgramBack(t *testing.T) {
 	s.put("app/version", "v3")
 	restore("monday")
 	assert.Contains(t, s.refuses("wait"), `"reload web"`)
+	assert.Regexp(t, "\n> web: provisiond reload web confirms.*\n\n", s.run("status"), "no other remedy follows")
 	s.run("reload")
 	assert.Contains(t, s.refuses("restart", "web"), "confirmed")
 	s.put("app/version", "v1") // as in the store, so there is nothing to deploy

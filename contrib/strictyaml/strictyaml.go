@@ -101,6 +101,7 @@ var (
 	unknownAnchor = regexp.MustCompile(`unknown anchor '(.*)' referenced`)
 	textAfterEnd  = regexp.MustCompile(`(?:line (\d+): )?did not find expected <document start>`)
 	badCharacter  = regexp.MustCompile(`(?:line (\d+): )?found character that cannot start any token`)
+	badAnchor     = regexp.MustCompile(`did not find expected alphabetic or numeric character`)
 	badEncoding   = regexp.MustCompile(`UTF-8|control characters`)
 	anyProblem    = regexp.MustCompile(`(?s)^(?:yaml: )?(?:line (\d+): )?(.*)`)
 	badIndent     = regexp.MustCompile(`did not find expected (?:key|'-' indicator)|found a tab character`)
@@ -126,6 +127,8 @@ func syntaxError(file []byte, err error) error {
 	m, remedy := anyProblem.FindStringSubmatch(err.Error()), "; check the indentation, the brackets and the quotes here"
 	if badEncoding.MatchString(m[2]) {
 		remedy = "; save the file as plain text in UTF-8"
+	} else if badAnchor.MatchString(m[2]) {
+		m[2], remedy = "", `quote a text that begins with * or &, as in "*.log"`
 	}
 	line, _ := strconv.Atoi(m[1]) // it leaves the first line out
 	return faultAt(max(line, 1), m[2]+remedy)

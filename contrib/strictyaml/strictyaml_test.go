@@ -63,6 +63,7 @@ var typingErrors = []struct{ right, wrong, want string }{
 	{"count: 2", "count: 2\n    <<: *base", "line 3: an anchor contains an alias of itself"},
 	{"count: 2", "count: [*base]", "line 3: an anchor contains an alias of itself"},
 	{"four", "*hunter2", "line 8: an alias has no anchor"},
+	{"four", "[*.log]", "line 8: quote a text that begins with *"},
 	{"four", "!hunter2 ", "line 8: tags are not supported"},
 	{"four", "!!int hunter2", "line 8: tags are not supported"},
 	{"four", "@hunter2", "line 8: indent with spaces instead of tabs, and quote"},

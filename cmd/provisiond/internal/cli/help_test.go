@@ -73,6 +73,7 @@ func TestMistakesGetAShortHint(t *testing.T) {
 		"run -f x.yaml":      `-f; did you mean "-config x.yaml"?`,
 		"teardown -f x.yml":  `-f; did you mean "-config x.yml"?`,
 		"run task.yaml":      `; did you mean "-config task.yaml"?`,
+		"ssh web-0":          `for your own ssh, and "provisiond logs" its output`,
 		"rollback web":       `undo the edit, then run "provisiond reload GROUP"`,
 		"-json status":       `-json; write it after the command`,
 		"-rent web check":    `-rent; it goes after the command check`,

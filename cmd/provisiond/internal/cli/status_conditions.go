@@ -17,25 +17,39 @@ func (v *statusView) withConditions(slots []slotView) []slotView {
 	for i := range slots {
 		s := &slots[i]
 		isMerelyReady := strings.HasPrefix(s.sentence(), "ready") && s.Leaving == "" && s.CrashLoop == 0
+		phase := string(v.Groups[s.Group].member(s.Node).Phase)
 		if !isMerelyReady {
+			if phase != "" {
+				s.Summary = phase + "; " + s.sentence()
+			}
 			continue
 		}
 		if isKept := !v.tasks.find(s.Group).Result.IdleUntil.IsZero(); isKept {
 			s.State, s.Summary = "kept", "kept for the next run of its task"
 		} else if trouble := v.Groups[s.Group].troubleOf(s.Node); trouble != "" {
 			s.State, s.Summary = "failing", trouble
+		} else if phase != "" {
+			s.State, s.Summary = phase, phase
 		}
 	}
 	return slots
+}
+
+// member returns the zero value in a large group.
+func (g groupView) member(slot string) memberView {
+	if i := slices.IndexFunc(g.Members, func(m memberView) bool { return m.Node == slot }); i >= 0 {
+		return g.Members[i]
+	}
+	return memberView{}
 }
 
 // troubleOf says what is wrong with the program on a machine, or returns "".
 func (g groupView) troubleOf(slot string) string {
 	switch {
 	case g.Program == nil:
-	case slices.Contains(g.Members, memberView{slot, membership.Exited}):
+	case g.member(slot).Condition == membership.Exited:
 		return "its command has exited"
-	case slices.Contains(g.Members, memberView{slot, membership.Failing}):
+	case g.member(slot).Condition == membership.Failing:
 		return "fails its health check"
 	case slices.Contains(g.Program.FailsOn, provisioning.LogicalNodeID(slot)):
 		return "its program does not work"

@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -18,8 +19,8 @@ import (
 // remedies returns what the operator can do about each thing that holds the cluster back.
 func (v *statusView) remedies(slots []slotView) (all []string) {
 	add := func(applies bool, group provisioning.NodeGroupID, remedy string) {
-		if applies {
-			all = append(all, fmt.Sprintf("%s: %s", group, remedy))
+		if line := fmt.Sprintf("%s: %s", group, remedy); applies && !slices.Contains(all, line) {
+			all = append(all, line)
 		}
 	}
 	if v.Status.Paused {
@@ -27,6 +28,14 @@ func (v *statusView) remedies(slots []slotView) (all []string) {
 	}
 	if v.Status.TearingDown && v.Status.Billed > 0 {
 		all = append(all, remedies.EndDrain)
+	}
+	hasConditions := false // a service of an earlier release has none
+	for _, g := range v.progress {
+		c := g.Condition
+		hasConditions = hasConditions || c.State != ""
+		for _, remedy := range remedies.ForReason(cmp.Or(g.Obstacle, c.Reason), c.Group, c.Node) {
+			add(remedy != remedies.Pause && c.Group != "", c.Group, remedy)
+		}
 	}
 	for _, g := range v.Status.Groups {
 		isOfGroup := func(c concernView) bool { return c.Group == g.Group && c.Node == "" && c.Urgency == inProgress }
@@ -45,12 +54,12 @@ func (v *statusView) remedies(slots []slotView) (all []string) {
 		add(g.Kept > 0, g.Group, remedies.Kept)
 		if result := v.tasks.find(g.Group).Result; result.Failure != "" {
 			add(!result.Canceled, g.Group, remedies.FailedTask(g.Group))
-		} else if alarms := v.alarmsOf(g.Group); len(alarms) > 0 {
+		} else if alarms := v.alarmsOf(g.Group); len(alarms) > 0 && !hasConditions {
 			isGang := v.Groups[g.Group].Membership == members.Gang
 			add(isGang, g.Group, remedies.RenewGang)
 			add(!isGang, g.Group, remedies.GiveUp(alarms[0].Node))
 		}
-		add(g.Capped, g.Group, "maxSpendPerHour sets the spending cap")
+		add(g.Capped, g.Group, remedies.Cap)
 	}
 	for _, id := range v.strayGroups(slots) {
 		add(true, id, remedies.Erase(id))

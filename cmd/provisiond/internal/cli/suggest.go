@@ -14,6 +14,9 @@ func unknownCommand(typed string) error {
 	if slices.Contains([]string{"rollback", "revert", "undo"}, typed) {
 		return fmt.Errorf(`there is no command %q; to go back, undo the edit, then run "provisiond reload GROUP"`, typed)
 	}
+	if slices.Contains([]string{"ssh", "exec", "shell"}, typed) {
+		return fmt.Errorf(`there is no command %q; "provisiond status" has the address of each machine for your own ssh, and "provisiond logs" its output`, typed)
+	}
 	var names, meant []string
 	for _, c := range allCommands() {
 		names = append(names, c.name)

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -164,11 +165,14 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 			hasNamedOtherHosts = true
 			slog.Warn(`if another host has led during this run, the output lacks what only that host has received; "provisiond logs" prints it there`)
 		}
-		for _, sentence := range f.watch.News(&r) {
-			f.Tell(display.OneLine(sentence))
-		}
 		_, outcome = f.watch.Judge(&r)
 		haveEnded := !slices.ContainsFunc(r.Groups, func(g progress.Group) bool { return g.Phase != progress.Settled })
+		for _, sentence := range f.watch.News(&r) {
+			isInOutcome := outcome != nil && strings.Contains(outcome.Error(), sentence)
+			if returnsNow := haveEnded && r.Billed == 0; !returnsNow || !isInOutcome {
+				f.Tell(display.OneLine(sentence))
+			}
+		}
 		f.story.follow(haveEnded)
 		mayLeaveMachines := r.EndsItself() && f.hasLastLines()
 		mustGiveBack := r.Billed > 0 && !mayLeaveMachines
@@ -214,7 +218,7 @@ func (f *Finisher) explainStay(isIdle bool) {
 	if !f.hasSeenWork {
 		slog.Warn(nothingHasRun)
 	}
-	f.Tell("the tasks have ended; this command waits to give their machines back after keepFor, or until they report that they will end their own bill. " +
+	f.Tell("the tasks have ended; this command waits to give their machines back after keepFor, unless they confirm a timer that shuts them down then. " +
 		"To start another run on them, press Ctrl-C and run this command again")
 }
 

@@ -22,7 +22,7 @@ func (s *Service) serveProgress(t *leader.Term, w http.ResponseWriter, _ *http.R
 // progressOf keeps each result before anybody can act on it.
 func (s *Service) progressOf(t *leader.Term) progress.Report {
 	isReloading := s.reloads.Load() > 0 || !t.IsInForce() // first, so that it covers all of the report
-	r := progress.Of(t.Controller, t.Fleet)
+	r := progress.Of(t.Controller, t.Fleet, &s.observer)
 	r.Reloading = isReloading || s.leader.Term() != t
 	s.keepResults(t)
 	return r

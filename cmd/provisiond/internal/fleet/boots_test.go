@@ -92,6 +92,7 @@ func (r *rehearsal) reload(edits ...string) string {
 	require.NoError(r.t, err)
 	c.choices = c.carried.choices
 	c.compareDirectories(r.t.Context())
+	c.SeeHealth(r.Controller)
 	require.NoError(r.t, c.keepBoots())
 	c.plan, err = r.PlanUpdate(c.Shape("lab"))
 	require.NoError(r.t, err)

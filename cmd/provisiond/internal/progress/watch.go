@@ -68,6 +68,17 @@ func (w *Watch) News(r *Report) (sentences []string) {
 	return sentences
 }
 
+// Pending returns a sentence about each awaited group that is not Settled, or "".
+func (w *Watch) Pending(r *Report) string {
+	var sentences []string
+	for _, g := range w.awaited(r) {
+		if g.Phase != Settled {
+			sentences = append(sentences, fmt.Sprintf("%s %s", g.ID, g.Text))
+		}
+	}
+	return strings.Join(sentences, ". ")
+}
+
 // Judge reports whether the wait is over. The outcome is then nil or a [*Failure].
 //
 // A group that is Stuck ends the wait at once. A task that has failed does not, because the others still use their

@@ -1,0 +1,23 @@
+package fleet
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+
+	"github.com/swactor/provisioning/members"
+)
+
+func TestAPlanSaysThatTheLastMachineThatWorksGoesDown(t *testing.T) {
+	rehearse(t, []string{"version: 1", "version: 3"}, func(r *rehearsal) {
+		ifOnlyTheLastWorked := func(edits ...string) string {
+			was, all := r.last.File, members.List(r.Controller, "app")
+			r.reload(edits...)
+			assert.Empty(r.t, r.last.describeOutages(was), "all machines work")
+			r.last.working["app"] = all[2:]
+			return Describe(was, r.last)
+		}
+		assert.Contains(r.t, ifOnlyTheLastWorked("[serve]", "[serve, v2]"), "only app-2 works")
+		assert.Contains(r.t, ifOnlyTheLastWorked("count: 3", "count: 2"), "gives back every machine that works")
+	})
+}

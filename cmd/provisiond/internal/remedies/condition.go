@@ -1,0 +1,65 @@
+// This file turns the remedies of a condition into commands.
+
+package remedies
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/internal/reasons"
+)
+
+// Cap is for a group that the spending cap holds back.
+const Cap = "maxSpendPerHour sets the spending cap"
+
+// ForReason returns the remedies of a reason in their order, up to the first that erases data. slot may be empty.
+func ForReason(reason condition.Reason, group provisioning.NodeGroupID, slot provisioning.LogicalNodeID) (all []string) {
+	for _, r := range reasons.Remedies(reason) {
+		if all = append(all, cmp.Or(commandOf(reason, r, group, slot), r.Text)); r.Erases {
+			break
+		}
+	}
+	return slices.Compact(all)
+}
+
+// ForWait returns the command that a message lacks, or "". Most messages of a keeper have their own advice.
+func ForWait(c condition.Condition) string {
+	switch c.Reason {
+	case reasons.Paused, reasons.StoreOutdated, reasons.RolloutHalted, reasons.SpendingCap, reasons.DataRetained, reasons.StrayProgram:
+		return strings.Join(ForReason(c.Reason, c.Group, c.Node), ", or else ")
+	}
+	return ""
+}
+
+// commandOf returns "" if the remedy needs neither a command nor a key.
+func commandOf(reason condition.Reason, r condition.Remedy, group provisioning.NodeGroupID, slot provisioning.LogicalNodeID) string {
+	retry := fmt.Sprintf("provisiond retry %s tries again", group)
+	switch reason {
+	case reasons.NoSpareMember:
+		retry = TakeBack(group)
+	case reasons.RolloutHalted: // this sentence has all its remedies, and the log has it too
+		return Halt(group)
+	case reasons.TaskFailed:
+		return FailedTask(group)
+	}
+	return map[condition.Remedy]string{
+		reasons.Resume:          Pause,
+		reasons.Correct:         fmt.Sprintf("correct or undo the edit, then give provisiond reload %s", group),
+		reasons.RaiseCap:        Cap,
+		reasons.RaiseTimeout:    SlowBoot,
+		reasons.SetProgram:      fmt.Sprintf("write version: 3, and give provisiond reload %s until the machine runs what the file says", group),
+		reasons.Retry:           retry,
+		reasons.RestartTogether: fmt.Sprintf("provisiond restart -together %s helps if the database is down", group),
+		reasons.Restart:         fmt.Sprintf("provisiond restart %s tries again, with the present secrets", group),
+		reasons.Confirm:         fmt.Sprintf("provisiond reload %s confirms the program in the file, so make sure that it is the latest", group),
+		reasons.Drain:           "provisiond drain SLOT replaces a machine that is at fault",
+		reasons.RenewGang:       RenewGang,
+		reasons.ReadLogs:        fmt.Sprintf("provisiond logs %s shows the last lines of its machines", group),
+		reasons.GiveUp:          GiveUp(string(slot)),
+		reasons.Erase:           Erase(group),
+	}[r]
+}
