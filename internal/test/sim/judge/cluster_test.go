@@ -17,6 +17,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/assess"
 	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/members"
 )
@@ -134,6 +135,7 @@ type clusterSetting struct {
 	restoresPrograms  bool          // a backup has the programs too
 	stopsSlowly       bool          // a working command takes flushTime to stop for a deploy
 	reloads           bool          // a deploy keeps the process, whose next controller succeeds the last
+	readsConditions   bool          // they are judged, and the operator follows their remedies
 	programs          programOrigin
 	editions          editions
 	defect            defect       // or empty
@@ -234,6 +236,9 @@ func (r role) keepsData() bool { return r == quorumRole || r == headRole }
 func (w *world) openCluster() {
 	w.cut.uptime = -time.Hour // a cut may hit the founders
 	w.edition = w.cluster.editions.first
+	if w.cluster.readsConditions {
+		w.after(assess.Interval, w.watchConditions)
+	}
 	if w.cluster.keepsBackup {
 		w.after(w.cluster.warmUp/2, func() { w.operator.restoreOld = w.backUp() })
 	}
@@ -313,9 +318,11 @@ func (w *world) keptShape() provisioning.ClusterShape {
 
 // keeping is the part of a process that serves a cluster.
 type keeping struct {
-	members   http.Handler
-	lacks     map[*group]bool // its keeper does not know these
-	gangSizes map[*group]int  // in its configuration
+	members    http.Handler
+	lacks      map[*group]bool // its keeper does not know these
+	gangSizes  map[*group]int  // in its configuration
+	observer   assess.Observer
+	conditions assess.Report // of its last look
 	taskClient
 }
 

@@ -71,6 +71,7 @@ type group struct {
 	supplyLedger
 	reserveLedger
 	clusterLedger
+	conditionLedger
 	warmLedger
 	withoutTurn   time.Duration // since its last rent, it has needed another for so long
 	lacksFallback bool          // it has been removed or renamed

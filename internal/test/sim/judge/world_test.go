@@ -238,6 +238,10 @@ func (w *world) converge() {
 		w.convergeTask()
 		return
 	}
+	if w.cluster != nil && w.cluster.readsConditions {
+		w.convergeByRemedies()
+		return
+	}
 	if w.cluster != nil {
 		w.convergeCluster()
 		return

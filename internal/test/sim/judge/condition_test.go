@@ -1,0 +1,197 @@
+//go:build proof
+
+// This file compares the condition of each group with the truth. remedy_test.go has the operator of these stories.
+
+package judge
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	conditions "github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/internal/assess"
+	"github.com/swactor/provisioning/internal/test/verify"
+)
+
+const (
+	falselyReady  offence = "groups that are called ready while their commands do not serve"
+	unnoticedHalt offence = "groups that are called progressing while they do not advance"
+	uselessRemedy offence = "groups that their remedies do not make ready"
+)
+
+var conditionOffences = slices.Compact(slices.Sorted(slices.Values(slices.Concat(changeOffences, taskOffences, []offence{falselyReady, unnoticedHalt, uselessRemedy}))))
+
+const (
+	// truthTime is how long the truth has to hold before the condition must show it.
+	truthTime = 2 * time.Minute
+	// stillTime is how long a group may be progressing while nothing happens to its machines (docs/conditions.md).
+	stillTime = 10*time.Minute + truthTime
+	// fruitlessTime is the same while machines come and go in vain. It adds the first boot, copy and drain of each slot.
+	fruitlessTime = stillTime + time.Hour
+)
+
+func TestProp_ConditionsAreTrue(t *testing.T) {
+	seen, runs := judge(t, conditionStories, verify.Target(1000, 4), conditionOffences)
+	for _, what := range []incident{spellOf(conditions.Ready), spellOf(conditions.Stalled), spellOf(conditions.Blocked), followedRemedy} {
+		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/20)
+	}
+	verify.Note(t, "cases of "+string(lastResort), seen[lastResort])
+}
+
+var conditionStories = rapid.Custom(func(t *rapid.T) story {
+	s := oneOf(t, deployStories, newsStories, taskStories, wayBackStories, clusterStories).Draw(t, "story")
+	s.cluster.readsConditions = true
+	return s
+})
+
+const (
+	alwaysReady       defect = "each group is called ready"
+	alwaysProgressing defect = "each group is called progressing"
+	onlyLastResorts   defect = "the harmless remedies are missing"
+)
+
+func TestFalseConditionsAreNoticed(t *testing.T) {
+	for flaw, want := range map[defect]offence{"": "", alwaysReady: falselyReady, alwaysProgressing: unnoticedHalt, onlyLastResorts: uselessRemedy} {
+		s := rapid.Custom(func(t *rapid.T) story { return drawCluster(t, []role{quorumRole}) }).Example(1)
+		s.cluster.warmUp, s.cluster.readsConditions, s.cluster.defect = 10*time.Minute, true, flaw
+		s.abrupt = want == falselyReady || want == unnoticedHalt // which show before the operator comes
+		s.incidents = incidents{"all off": func(w *world, _ step) bool {
+			for _, m := range w.quorum().rented {
+				w.unplug(m, step{pick: 3})
+			}
+			return true
+		}}
+		s.steps = []step{{incident: "all off"}, {wait: 20 * time.Minute, incident: "all off"}}
+		if v := play(t, s, nil); want == "" {
+			require.Empty(t, v.first)
+		} else {
+			require.Positive(t, v.counts[want], want)
+		}
+	}
+}
+
+func spellOf(state conditions.State) incident { return incident("group that becomes " + state) }
+
+// conditionLedger has the last condition of a group, and what the truth has been meanwhile.
+type conditionLedger struct {
+	shown      conditions.Condition // zero while no process runs
+	trueAt     time.Duration        // when it was last not ready, or rightly so
+	stirredAt  time.Duration        // when it was last not progressing, or a machine was at some step
+	gainedAt   time.Duration        // when it was last not progressing, or has gained something
+	passing    int                  // commands, at the last look
+	gains      map[string]bool
+	tried      map[string]int // by the operator
+	answeredAt time.Duration  // with a remedy
+}
+
+// watchConditions looks as often as a service does.
+func (w *world) watchConditions() {
+	if w.over {
+		return
+	}
+	w.after(assess.Interval, w.watchConditions)
+	var report assess.Report
+	if p := w.process; p != nil && !w.operator.tearsDown {
+		if !p.observer.MaySkip() {
+			p.conditions = p.observer.Look(p.controller, assess.IntentOf(p.controller))
+		}
+		report = p.conditions
+	}
+	for _, g := range w.groups {
+		c := w.cluster.defect.spoil(report.Groups[g.spec.GroupID].Condition)
+		if c.State != "" && (c.State != g.shown.State || c.Reason != g.shown.Reason) {
+			w.logf("%s is %s (%s): %s", g.spec.GroupID, c.State, c.Reason, c.Message)
+			w.verdict.seen[spellOf(c.State)]++
+		}
+		g.shown = c
+		w.judgeReadiness(g)
+		w.judgeProgress(g)
+	}
+}
+
+func (d defect) spoil(c conditions.Condition) conditions.Condition {
+	switch {
+	case c.State == "":
+	case d == alwaysReady:
+		c.State = conditions.Ready
+	case d == alwaysProgressing:
+		c.State = conditions.Progressing
+	case d == onlyLastResorts:
+		c.Remedies = slices.DeleteFunc(slices.Clone(c.Remedies), func(r conditions.Remedy) bool { return !r.Erases })
+	}
+	return c
+}
+
+func (w *world) judgeReadiness(g *group) {
+	if g.shown.State != conditions.Ready || w.doesAsTold(g) {
+		g.trueAt = w.now
+	} else if w.now-g.trueAt > truthTime {
+		w.charge(falselyReady, "%s: %v", g.shown.Message, w.machines)
+	}
+}
+
+// doesAsTold reports whether the commands of a group serve, or have ended if it is a task.
+func (w *world) doesAsTold(g *group) bool {
+	switch {
+	case g.role == taskRole:
+		return g.count(func(m *machine) bool { return w.commandRuns(m) && !m.forgotten }) == 0
+	case g.omission != notOmitted, w.isSidecar(g) && g.count((*machine).isBilled) == 0:
+		return true
+	}
+	return g.count(w.passesCheck) >= g.size()
+}
+
+func (w *world) judgeProgress(g *group) {
+	if w.noteGains(g) || g.shown.State != conditions.Progressing || w.runsTask() {
+		g.gainedAt = w.now
+	}
+	passing := g.count(w.passesCheck)
+	if g.gainedAt == w.now || passing > g.passing || g.count(w.isAtStep) > 0 {
+		g.stirredAt = w.now
+	}
+	g.passing = passing
+	if needed := g.needs; needed != nil && g.shown.Group == needed.spec.GroupID {
+		g.stirredAt, g.gainedAt = w.now, w.now // that group is judged itself
+	}
+	steadyTime := time.Duration(g.spec.Rollout.MinReadySeconds) * time.Second // which is a step with a limit
+	if w.now-g.stirredAt > steadyTime+stillTime || w.now-g.gainedAt > fruitlessTime {
+		w.charge(unnoticedHalt, "it last stirred at %v and gained at %v: %s: %v", g.stirredAt, g.gainedAt, g.shown.Message, w.machines)
+	}
+}
+
+// noteGains reports whether something has happened for the first time: a group has got new work or a new process, a command
+// works, or a machine that has worked is gone.
+func (w *world) noteGains(g *group) (isNews bool) {
+	if g.gains == nil {
+		g.gains, g.tried = map[string]bool{}, map[string]int{}
+	}
+	note := func(what ...any) {
+		key := fmt.Sprint(what...)
+		isNews, g.gains[key] = isNews || !g.gains[key], true
+	}
+	if p := w.process; p != nil {
+		note(p.startedAt, p.told.revision, g.restarts)
+	}
+	for _, m := range g.rented {
+		if w.passesCheck(m) {
+			note(m.key)
+			note(m.key, m.disk.installed)
+		} else if !m.isBilled() && g.gains[fmt.Sprint(m.key)] {
+			note(m.key, "is gone")
+		}
+	}
+	return isNews
+}
+
+func (w *world) runsTask() bool { return w.hasTask() && w.taskGroup().count(w.commandExists) > 0 }
+
+// isAtStep reports whether a machine boots, sets up, copies, hands over or drains.
+func (w *world) isAtStep(m *machine) bool {
+	starts := w.commandExists(m) && (!m.hasServed || m.command.setsUp || w.now-m.command.startedAt < truthTime)
+	return m.isBilled() && (m.readyAt == 0 || starts || m.try != nil || m.draining || m.leaving)
+}

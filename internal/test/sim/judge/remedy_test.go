@@ -1,0 +1,169 @@
+//go:build proof
+
+// This file is an operator who does only what the condition of a blocked group says: its first remedy that can be carried out.
+// It refuses a last resort that would erase a disk which could be saved, so a condition that offers nothing else stays blocked.
+
+package judge
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	conditions "github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/internal/reasons"
+	"github.com/swactor/provisioning/members"
+)
+
+// These are counted in verdict.seen.
+const (
+	followedRemedy incident = "remedy that the operator follows"
+	lastResort     incident = "last resort that the operator takes"
+)
+
+// convergeByRemedies takes the place of convergeCluster.
+func (w *world) convergeByRemedies() {
+	w.run(max(0, slices.Max(w.until[:])-w.now, w.operator.restoredBy-w.now))
+	calmAt := w.now
+	isOpen := func(g *group) bool { return !w.hasSettled(g) || g.shown.State != conditions.Ready }
+	for end := w.now + clusterConvergeTime; w.now < end && slices.ContainsFunc(w.groups, isOpen); {
+		w.run(5 * time.Minute)
+		for _, g := range w.groups {
+			switch c := g.shown; {
+			case w.process == nil || c.State == "" || g.omission != notOmitted:
+			case c.State != conditions.Blocked:
+				w.pursueWishes(g)
+			case c.Group == g.spec.GroupID:
+				if w.followRemedies(g, c) {
+					g.answeredAt = w.now
+				} else if min(time.Since(c.Since), w.now-max(calmAt, g.answeredAt)) > 2*operatorPatience {
+					end = w.now
+				}
+			}
+		}
+	}
+	for _, g := range w.groups {
+		if isOpen(g) {
+			w.charge(uselessRemedy, "%s (%s): %s: %v", g.shown.State, g.shown.Reason, g.shown.Message, w.machines)
+		}
+	}
+}
+
+// pursueWishes ends the mistakes of a story, and repeats the orders that a kill or a restore may have lost.
+func (w *world) pursueWishes(g *group) {
+	if w.correctAll(g); g.role == quorumRole {
+		w.retirePresumed(g)
+	}
+	w.retireAgain(g)
+}
+
+func (w *world) followRemedies(g *group, c conditions.Condition) bool {
+	for _, r := range c.Remedies {
+		if w.carryOut(g, c, r) {
+			w.logf("the operator answers %s of %s with %s", c.Reason, c.Group, r.Action)
+			if w.verdict.seen[followedRemedy]++; r.Erases {
+				w.verdict.seen[lastResort]++
+			}
+			return true
+		}
+	}
+	return false
+}
+
+// carryOut returns false if a remedy is impossible, or has been tried in vain. For example, no story can bring a lost store back.
+func (w *world) carryOut(g *group, c conditions.Condition, r conditions.Remedy) bool {
+	p, id := w.process, g.spec.GroupID
+	isNamed := func(m *machine) bool { return c.Node == "" || c.Node == m.key.Node }
+	isMentioned := func(m *machine) bool { return strings.Contains(c.Message, string(m.key.Node)) }
+	onEach := func(act func(*machine) bool) bool {
+		return g.count(func(m *machine) bool { return m.hasDisk() && act(m) }) > 0
+	}
+	isWorthATry := func(on any) bool {
+		key := fmt.Sprint(r.Action, on, c.Reason, g.image.name, g.deployed, w.now/(2*time.Hour))
+		g.tried[key]++
+		return g.tried[key] == 1
+	}
+	reboot := func(m *machine) bool {
+		if !isWorthATry(m.key) {
+			return false
+		}
+		w.reboot(m, step{})
+		w.switchOn(m)
+		return true
+	}
+	switch r {
+	case reasons.Resume:
+		p.request(func() error { return p.controller.Resume(p.ctx) })
+		return true
+	case reasons.Confirm:
+		if !w.correctAll(g) {
+			p.request(func() error { return members.ConfirmProgram(p.ctx, p.controller, id) })
+		}
+		return true
+	case reasons.Retry:
+		takesBack := c.Reason == reasons.NoSpareMember && onEach(func(m *machine) (was bool) { was, m.retired = m.retired, false; return was })
+		if c.Reason != reasons.NoSpareMember || takesBack {
+			p.request(func() error { return members.Retry(p.ctx, p.controller, id) })
+			return true
+		}
+	case reasons.Repair:
+		return onEach(w.endHang) || w.correctAll(g)
+	case reasons.Correct:
+		return w.correctAll(g)
+	case reasons.Restart, reasons.RestartTogether:
+		return isWorthATry(id) && w.restartGroup(g, r == reasons.RestartTogether)
+	case reasons.Undo:
+		return c.Reason == reasons.NoSpareMember && onEach(w.returnToImageOf)
+	case reasons.SwitchOn:
+		return onEach(func(m *machine) bool { return (m.health != running || m.stopped || m.draining) && reboot(m) })
+	case reasons.Reboot:
+		return onEach(func(m *machine) bool { return isMentioned(m) && reboot(m) })
+	case reasons.Drain:
+		return onEach(func(m *machine) bool { return isMentioned(m) && isWorthATry(m.key) && w.retire(m, step{}) })
+	case reasons.RenewGang:
+		return isWorthATry(id) && w.retireAll(g, step{})
+	case reasons.GiveUp:
+		return slices.ContainsFunc(g.rented, func(m *machine) bool {
+			isOnRecord := m.hasDisk() && (!m.forgotten || w.isListed(m))
+			isStuck := isOnRecord && isNamed(m) && (w.canNeverLeave(m) || w.wasAdoptedEmpty(m))
+			return (isStuck || w.isEmptyOrphan(m)) && w.giveUp(m, step{})
+		})
+	case reasons.Erase:
+		return w.isBeyondRepair(g) && w.erase(g)
+	}
+	return false
+}
+
+// correctAll replaces a bad image or program, and reports whether there was one.
+func (w *world) correctAll(g *group) bool {
+	image, program := g.image, g.deployed
+	if image.flaw != sound {
+		w.newImage(g, sound)
+	}
+	if w.hasPrograms() {
+		w.correct(g)
+		w.backport(g)
+	}
+	return g.image != image || g.deployed != program
+}
+
+// returnToImageOf takes a change of the image back, unless that would bring a bad one back.
+func (w *world) returnToImageOf(m *machine) bool {
+	g := m.group
+	if m.image == g.image || m.image.flaw != sound || m.wasAdopted || w.hasPrograms() && m.image.number < g.wanted.code.leastImage {
+		return false
+	}
+	g.image = m.image
+	w.putImage(g.spec, g.image)
+	w.reshaped(g)
+	return true
+}
+
+func (w *world) endHang(m *machine) bool {
+	hangs := m.command != nil && m.command.hungUntil > w.now
+	if hangs {
+		m.command.hungUntil = w.now
+	}
+	return hangs
+}
