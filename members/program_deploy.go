@@ -29,7 +29,8 @@ func (s surroundings) LaggingProxies() (all []group.Proxy) {
 
 func (s surroundings) IsSoldOut(index int) bool {
 	n := lifecycle.ReadSlot(s.controller, provisioning.NewLogicalNodeID(s.ID, index))
-	return !n.HasMachine() && (n.Create.Refusal != lifecycle.NoRefusal || n.Create.AwaitsAlternative)
+	lasts := slices.Contains([]lifecycle.Refusal{lifecycle.SoldOut, lifecycle.Quota, lifecycle.BadSpec, lifecycle.Capped}, n.Create.Refusal)
+	return !n.HasMachine() && (lasts || n.Create.AwaitsAlternative)
 }
 
 // proxyGroups returns the users from which the deploy of this group may take addresses.

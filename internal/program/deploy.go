@@ -31,11 +31,13 @@ type Losses struct {
 	Unexcused int `json:"unexcused,omitzero"`
 }
 
-// Timer is for how long a machine has been failing in a deploy, without becoming steady.
+// Timer says how a slot has fared in a deploy since it was last steady.
 type Timer struct {
 	Attempt provisioning.NodeAttemptID `json:"attempt"`
 	Failing time.Duration              `json:"failing,omitzero"`
 	Resets  int                        `json:"resets,omitzero"` // how often it has begun again
+	Reboots int                        `json:"reboots,omitzero"`
+	Absent  time.Duration              `json:"absent,omitzero"` // for so long the slot has had a permit, and no machine in service
 	IsOld   bool                       `json:"old,omitzero"`    // it times the command that is to be replaced
 }
 
@@ -45,6 +47,16 @@ const timerPrecision = 30 * time.Second
 // MarshalJSON rounds the time down, because a running timer would otherwise need a write each second.
 func (t Timer) MarshalJSON() ([]byte, error) {
 	type stored Timer
-	t.Failing = t.Failing.Truncate(timerPrecision)
+	t.Failing, t.Absent = t.Failing.Truncate(timerPrecision), t.Absent.Truncate(timerPrecision)
 	return json.Marshal(stored(t))
+}
+
+// CountReboot is for a machine that has the wanted release.
+func (m *Memo) CountReboot(index int, attempt provisioning.NodeAttemptID) {
+	if m.Timers == nil {
+		m.Timers = make(map[int]Timer)
+	}
+	t := m.Timers[index]
+	t.Attempt, t.Reboots = attempt, t.Reboots+1
+	m.Timers[index] = t
 }

@@ -98,6 +98,8 @@ type setback struct {
 func (v *View) programTroubleOf(m *machine.Machine) setback {
 	name := m.Key.Node
 	switch failures := max(m.Report.FailedTransfers, m.Conduct.CutDeliveries()); {
+	case v.keepsRebooting(m) && !v.AwaitsProgram(): // it is silent for most of the time
+		return setback{v.describeFailure(m), true, reasons.ProgramFails}
 	case !m.Reports(v.Now), v.AwaitsProgram():
 	case failures > 0 && m.Report.Delivers():
 		return setback{fmt.Sprintf("%s cannot deliver its outputs (%s). It stays billed, and tries again. Mend the cause, or give them up with a forced drain, after which an unfinished task runs that part again",
@@ -169,6 +171,9 @@ func (v *View) describeFailure(m *machine.Machine) string {
 		fault = fmt.Sprintf("the command or the setup of %s keeps exiting, last with %s", m.Key.Node, machine.DescribeStatus(m.Report.Status))
 	} else if m.Report.SetsUp {
 		fault = fmt.Sprintf("the setup of %s has not finished within its bootTimeout", m.Key.Node)
+	}
+	if v.keepsRebooting(m) {
+		fault = fmt.Sprintf("%s keeps rebooting", m.Key.Node)
 	}
 	text := fmt.Sprintf("The program of %s does not work: %s", v.ID, fault)
 	if v.NeedIsTried {

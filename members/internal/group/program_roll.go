@@ -102,13 +102,17 @@ func (v *View) graceInDeploy(m *machine.Machine) time.Duration {
 }
 
 // noteReportInDeploy does what cannot wait for the next look. wasSilent says that the report ends a silence.
-func (v *View) noteReportInDeploy(m *machine.Machine, wasSilent bool) {
+func (v *View) noteReportInDeploy(m *machine.Machine, before *machine.Report, wasSilent bool) {
 	if p, has := v.permitOf(m); has {
 		p.Grace = v.graceInDeploy(m)
 		v.Program.Permits[m.Index] = p
 	}
 	if t, has := v.Program.Timers[m.Index]; has && (wasSilent || !m.RunsCommand()) {
 		v.Program.Timers[m.Index] = permit.Interrupted(t)
+	}
+	hasRebooted := m.Report.IsFromDisk() && (wasSilent || !before.IsFromDisk())
+	if hasRebooted && v.permits(&v.Program, m) && v.hasWanted(m) {
+		v.Program.CountReboot(m.Index, m.Attempt())
 	}
 }
 
@@ -120,8 +124,8 @@ func (v *View) permitOf(m *machine.Machine) (p programs.Permit, has bool) {
 
 // permits reports whether a memo lets a machine restart for the wanted release.
 func (v *View) permits(memo *programs.Memo, m *machine.Machine) bool {
-	p := memo.Permits[m.Index]
-	return p.Attempt == m.Attempt() && p.Release == v.releaseOf(v.Own).String()
+	p, has := memo.Permits[m.Index]
+	return has && p.Attempt == m.Attempt() && p.Release == v.releaseOf(v.Own).String()
 }
 
 // mayRestartNow is asked for each report. A rank that was silent at the last look follows its gang.

@@ -50,7 +50,11 @@ func (v *View) HasFailed(m *machine.Machine) bool {
 	if !v.IsOnTrial(m) {
 		return false
 	}
-	return m.Program.Track().Crashes >= machine.MaxExits || v.isOutOfTime(m)
+	return m.Program.Track().Crashes >= machine.MaxExits || v.keepsRebooting(m) || v.isOutOfTime(m)
+}
+
+func (v *View) keepsRebooting(m *machine.Machine) bool {
+	return v.Program.Timers[m.Index].Reboots >= permit.MaxReboots
 }
 
 // isOutOfTime goes by the stored deadline for a machine that a deploy has reached. Any other has to fail without a break.
@@ -174,7 +178,8 @@ func (v *View) isDeployOver(isEverywhere bool) bool {
 	if isEverywhere {
 		return !slices.ContainsFunc(v.Machines, restartsInPlace)
 	}
-	return len(v.Program.Permits) == 0 && !slices.ContainsFunc(v.Machines, isPending)
+	awaitsCanary := len(v.Program.Permits) > 0 || v.Program.Losses.All > 0 && v.Slots > 0
+	return !awaitsCanary && !slices.ContainsFunc(v.Machines, isPending)
 }
 
 // hasOnlyWanted reports whether all machines have the desired spec and the wanted program, so that none can report another.

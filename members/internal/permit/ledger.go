@@ -14,6 +14,8 @@ const (
 	maxUnexcusedLosses, maxLosses = 2, 20
 	// maxResets gives a command three starts, as the limit on its exits does.
 	maxResets = 2
+	// MaxReboots fails a program that reboots its machine, and leaves room for a setup that installs a kernel and for accidents.
+	MaxReboots = 5
 )
 
 // Grant gives a batch its permits, and revokes the unused permits of all other slots.
@@ -48,14 +50,9 @@ func (g *Group) Review(elapsed time.Duration) {
 	for i := range g.Slots {
 		s := &g.Slots[i]
 		g.followMachine(s)
-		switch {
-		case !g.endsPermit(s, isProven):
-		case s.hasPermit() && s.isStopped(): // its machine leaves, and its command keeps its time to stop
-			s.Permit.Release = ""
-		default:
-			s.Permit = program.Permit{}
+		if g.advanceTimer(s, elapsed); g.endsPermit(s, isProven) {
+			g.endPermit(s)
 		}
-		g.advanceTimer(s, elapsed)
 	}
 	if isProven {
 		g.Losses = program.Losses{}
@@ -84,9 +81,7 @@ func (g *Group) enrollNewMachines() {
 func (g *Group) followMachine(s *Slot) {
 	p := &s.Permit
 	if p.Attempt != 0 && p.Attempt != s.Machine {
-		if p.Release == g.Release && !s.IsSurplus {
-			g.countLoss(p.Excused)
-		}
+		g.countLoss(s)
 		*p = program.Permit{Release: p.Release, WasDown: p.WasDown}
 	}
 	if p.Release == g.Release && s.MayHaveStarted {
@@ -94,24 +89,43 @@ func (g *Group) followMachine(s *Slot) {
 	}
 }
 
-func (g *Group) countLoss(isExcused bool) {
+// countLoss also excuses a loss while another machine survives the release, as when the canary is slow to start.
+func (g *Group) countLoss(s *Slot) {
+	if s.Permit.Release != g.Release || s.IsSurplus {
+		return
+	}
+	survives := func(other Slot) bool {
+		hasLasted := other.Health == Sick || other.Health >= Passing
+		return other.Version == Wanted && other.Runs && hasLasted
+	}
 	g.Losses.All++
-	if !isExcused {
+	if !s.Permit.Excused && !slices.ContainsFunc(g.Slots, survives) {
 		g.Losses.Unexcused++
 	}
+}
+
+// endPermit only revokes that of a machine that leaves, because its command keeps its time to stop.
+func (g *Group) endPermit(s *Slot) {
+	if !s.hasPermit() || s.Health != Absent {
+		s.Permit = program.Permit{}
+		return
+	}
+	g.countLoss(s)
+	s.Permit.Release = ""
 }
 
 // endsPermit lets a slot without a machine keep its permit only as the canary. The service cannot tell an accident from a
 // program that kills its machine, so the successor has to show which it was. Only a quorum waits for a successor that is sold out.
 func (g *Group) endsPermit(s *Slot, isProven bool) bool {
 	isCurrent := s.Permit.Release == g.Release
-	mayReturn := s.hasPermit() && g.IsQuorum // a member that leaves stays after all if the others fail meanwhile
+	getsNoMachine := s.IsSoldOut || s.Timer.Absent >= g.Tolerance // as when its creates or its destroy keep failing
+	mayReturn := s.hasPermit() && g.IsQuorum                      // a member that leaves stays after all if the others fail meanwhile
 	switch {
 	case s.Health == Steady:
 		return !(isCurrent && s.Version == Behind)
 	case s.hasPermit() && s.Health != Absent, mayReturn:
 		return false
-	case s.IsSurplus, s.IsSoldOut && !g.IsQuorum:
+	case s.IsSurplus, getsNoMachine && !g.IsQuorum:
 		return true
 	}
 	return isProven || !isCurrent
@@ -125,6 +139,9 @@ func (g *Group) advanceTimer(s *Slot, elapsed time.Duration) {
 	if isOver := s.Health == Steady || s.AwaitsOthers; isOver || hasSwitched || t.Attempt != s.Machine {
 		*t = program.Timer{}
 	}
+	if isVacantCanary := s.Health == Absent && s.Permit.Release == g.Release; isVacantCanary && !g.IsPaused {
+		t.Attempt, t.IsOld, t.Absent = s.Machine, s.hasOldRelease(), min(t.Absent+elapsed, g.Tolerance)
+	}
 	isTimed := s.Version == Wanted || s.Version == Behind && g.IsQuorum
 	shouldPass := s.Runs && s.HasServed && !s.AwaitsOthers
 	fails := s.Health > Silent && s.Health < Passing
@@ -134,7 +151,7 @@ func (g *Group) advanceTimer(s *Slot, elapsed time.Duration) {
 }
 
 // Interrupted returns a timer after its command has had to begin again, as after a reboot. A program that needs eight minutes
-// to warm up needs them again then. The resets are limited, or a program that reboots its machine would never fail.
+// to warm up needs them again then. The resets are limited, or a command that is interrupted often would never fail.
 func Interrupted(t program.Timer) program.Timer {
 	if t.Failing > 0 && t.Resets < maxResets {
 		t.Failing, t.Resets = 0, t.Resets+1

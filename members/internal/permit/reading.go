@@ -43,11 +43,11 @@ func (e *entry) rank() int {
 	return 2
 }
 
-// keepsPlaceWhileFetching reports whether working slots wait for the download of this one, which is the cheaper canary.
+// keepsPlaceWhileFetching reports whether working slots wait for the download of this one, which is the cheaper canary. That
+// ends once it is sick, because whatever ails it may also keep it from fetching.
 func (e *entry) keepsPlaceWhileFetching() bool {
-	hasJustFailed := e.Health == Pending || e.Health == Failing
-	isSuspect := e.hasPermit() || e.History == Untried
-	return e.Fetch == Fetching && (e.state <= Down || hasJustFailed && isSuspect)
+	isDown := e.state <= Down || e.hasPermit() && e.state != Ready
+	return e.Fetch == Fetching && isDown && e.Health != Sick
 }
 
 func (e *entry) waitsIf(holds bool, why Reason) Wait {

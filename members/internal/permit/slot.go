@@ -26,7 +26,7 @@ type Slot struct {
 
 	// These are about its place in the cluster.
 	IsSurplus    bool // the group no longer has this slot
-	IsSoldOut    bool // it was refused a machine
+	IsSoldOut    bool // it was refused a machine for a reason that lasts
 	IsInUse      bool // a restart would end any work of the groups that need it
 	AwaitsOthers bool // it waits for other machines, so it cannot pass its check
 	MayBeLost    bool // its machine is interruptible, leaves as planned, or has worked with the wanted release

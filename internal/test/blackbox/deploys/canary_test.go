@@ -10,20 +10,23 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/test/clusterworld"
 	"github.com/swactor/provisioning/members"
 )
+
+func (w *world) crashesMachine(ctx context.Context, p *process) bool {
+	if takes(8*time.Second)(ctx, p) {
+		w.Machines.PowerOff(p.Key)
+	}
+	return false
+}
 
 func TestAProgramThatCrashesItsMachineStopsAtTheFirstSlot(t *testing.T) {
 	for name, kind := range map[string]members.Group{"servers": clusterworld.Plain, "a quorum": clusterworld.Quorum} {
 		t.Run(name, func(t *testing.T) {
 			play(t, func(t *testing.T, w *world) {
-				w.define("v2", func(ctx context.Context, p *process) bool {
-					if takes(8*time.Second)(ctx, p) {
-						w.Machines.PowerOff(p.Key)
-					}
-					return false
-				})
+				w.define("v2", w.crashesMachine)
 				w.settle(groups{"db": group(4, "v1", kind)})
 				w.apply(groups{"db": group(4, "v2", kind)})
 				for range 4 {
@@ -41,6 +44,78 @@ func TestAProgramThatCrashesItsMachineStopsAtTheFirstSlot(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestOneFailedCreateDoesNotMoveTheCanary(t *testing.T) {
+	play(t, func(t *testing.T, w *world) {
+		w.define("v2", w.crashesMachine)
+		w.settle(groups{"db": servers(2, "v1")})
+		w.fault.Store(new(func(c fakebackend.Call) bool { return c.Kind == provisioning.CreateLease && w.refusals.Load() == 0 }))
+		w.apply(groups{"db": servers(2, "v2")})
+		w.requireCall("may bring its machines down")
+		require.NotZero(t, w.refusals.Load())
+		require.Zero(t, w.Cloud.Destroyed("db-1"))
+	})
+}
+
+func TestLostCanariesCountAcrossAShortageThatEmptiesTheGroup(t *testing.T) {
+	play(t, func(t *testing.T, w *world) {
+		w.define("v2", w.crashesMachine)
+		w.settle(groups{"db": servers(1, "v1")})
+		w.isSoldOut.Store(true)
+		w.apply(groups{"db": servers(1, "v2")})
+		time.Sleep(20 * time.Minute)
+		require.NotZero(t, w.refusals.Load())
+		w.isSoldOut.Store(false)
+		w.requireCall("may bring its machines down")
+		require.Len(t, w.started("v2"), 2)
+	})
+}
+
+func TestACanaryThatCannotBeDestroyedDoesNotHoldADeploy(t *testing.T) {
+	play(t, func(t *testing.T, w *world) {
+		w.settle(groups{"db": servers(3, "v1")})
+		w.fault.Store(new(func(c fakebackend.Call) bool { return c.Kind == provisioning.DestroyLease }))
+		w.apply(groups{"db": servers(3, "v2")})
+		w.Machines.PowerOff(w.awaitStart("v2", 1, time.Hour).Key)
+		w.awaitStart("v2", 3, 30*time.Minute)
+		require.NotZero(t, w.refusals.Load())
+	})
+}
+
+func TestLostMachinesDoNotFailADeployWhoseCanaryLives(t *testing.T) {
+	play(t, func(t *testing.T, w *world) {
+		w.define("v2", w.warmsUp(9*time.Minute))
+		w.settle(groups{"db": servers(1, "v1")})
+		w.apply(groups{"db": servers(1, "v2")})
+		time.Sleep(2 * time.Minute)
+		w.apply(groups{"db": servers(3, "v2")})
+		w.awaitStart("v2", 3, time.Hour)
+		time.Sleep(10 * time.Second)
+		for _, p := range w.started("v2")[1:] {
+			require.True(t, w.controller().Lost(p.Key.Token(), "an accident"))
+		}
+		w.wait()
+		require.Len(t, w.started("v1"), 1)
+	})
+}
+
+func TestAProgramThatKeepsRebootingItsMachineFails(t *testing.T) {
+	play(t, func(t *testing.T, w *world) {
+		w.define("install", func(ctx context.Context, p *process) bool {
+			w.crashesMachine(ctx, p)
+			w.Machines.PowerOn(p.Key)
+			return false
+		})
+		w.settle(groups{"db": w.database(3, "v1")})
+		db := w.database(3, "v2")
+		db.Members.Program.Setup = []string{"install"}
+		w.apply(groups{"db": db})
+		w.requireCall("db-0 keeps rebooting")
+		require.Equal(t, 2, w.up())
+		w.define("install", hangs)
+		time.Sleep(time.Minute)
+	})
 }
 
 func TestTwoExitsDoNotSpreadAProgramThatWorksNowhere(t *testing.T) {

@@ -45,7 +45,7 @@ func TestAgainstARelease(t *testing.T) {
 	output(t, "sh", "-ec", buildInRelease, "sh", *against, tree)
 	released, present := filepath.Join(tree, "deploys.test"), os.Args[0]
 
-	t.Run("stories", func(t *testing.T) { compareOutcomes(t, outcomesOf(t, released), outcomesOf(t, present)) })
+	t.Run("stories", func(t *testing.T) { compareOutcomes(t, released, present) })
 	t.Run("cpu", func(t *testing.T) {
 		var before, after []time.Duration
 		for range 3 {
@@ -60,14 +60,27 @@ type outcome struct {
 	callsPerson bool
 }
 
-func outcomesOf(t *testing.T, binary string) []outcome {
-	all := make([]outcome, 200)
-	text := strings.NewReader(output(t, binary, "-test.run", "TestDrawnDeploys", "-stories", fmt.Sprint(len(all))))
+const storyCount = 200
+
+// outcomesOf returns the first n outcomes of the stories whose numbers match a pattern, each of which is played so many times.
+func outcomesOf(t *testing.T, binary, pattern string, times, n int) []outcome {
+	all := make([]outcome, n)
+	text := strings.NewReader(output(t, binary, "-test.run", "TestDrawnDeploys/"+pattern, "-test.count", fmt.Sprint(times), "-stories", fmt.Sprint(storyCount)))
 	for i := range all {
 		_, err := fmt.Fscanf(text, outcomeFormat, new(int), &all[i].seconds, &all[i].callsPerson)
 		require.NoError(t, err)
 	}
 	return all
+}
+
+// rangeOf plays a story again and again. If an accident comes just as a batch begins, chance decides which is first.
+func rangeOf(t *testing.T, binary string, number int) (shortest, longest int) {
+	const times = 8
+	var seconds []int
+	for _, o := range outcomesOf(t, binary, fmt.Sprintf("^%d$", number), times, times) {
+		seconds = append(seconds, o.seconds)
+	}
+	return slices.Min(seconds), slices.Max(seconds)
 }
 
 func costOf(t *testing.T, binary string) time.Duration {
@@ -77,8 +90,9 @@ func costOf(t *testing.T, binary string) time.Duration {
 }
 
 // compareOutcomes allows each batch one report more, because two runs of the same code differ by that much.
-func compareOutcomes(t *testing.T, before, after []outcome) {
+func compareOutcomes(t *testing.T, released, present string) {
 	const reportSeconds, proxySeconds = 5, 20
+	before, after := outcomesOf(t, released, ".", 1, storyCount), outcomesOf(t, present, ".", 1, storyCount)
 	sums := make(map[string][2]int)
 	for number, was := range before {
 		s, is := drawStory(number), after[number]
@@ -94,7 +108,12 @@ func compareOutcomes(t *testing.T, before, after []outcome) {
 		case s.hasProxy:
 			kind, most = "deploys behind a proxy", most+batches*proxySeconds
 		}
-		assert.LessOrEqual(t, is.seconds, most, "story %d took %d s in the release: %+v", number, was.seconds, s)
+		if is.seconds > most {
+			wasShortest, wasLongest := rangeOf(t, released, number)
+			shortest, longest := rangeOf(t, present, number)
+			t.Logf("story %d took %d to %d s, and takes %d to %d s: %+v", number, wasShortest, wasLongest, shortest, longest, s)
+			assert.LessOrEqual(t, shortest-wasLongest, most-was.seconds, "story %d is slower", number)
+		}
 		sums[kind] = [2]int{sums[kind][0] + was.seconds, sums[kind][1] + is.seconds}
 	}
 	require.Len(t, sums, 3)

@@ -42,8 +42,9 @@ type (
 type world struct {
 	*clusterworld.World
 	isSoldOut, checksFail atomic.Bool
-	refusals              atomic.Int32 // of creates
-	serving               sync.Map     // has the keys of machines
+	refusals              atomic.Int32
+	fault                 atomic.Pointer[func(fakebackend.Call) bool] // chooses the calls that fail
+	serving               sync.Map                                    // has the keys of machines
 
 	mu       sync.Mutex
 	commands map[string]command
@@ -59,6 +60,10 @@ func play(t *testing.T, story func(*testing.T, *world)) {
 			if c.Kind == provisioning.CreateLease && w.isSoldOut.Load() {
 				w.refusals.Add(1)
 				return fakebackend.OutOfCapacity()
+			}
+			if fault := w.fault.Load(); fault != nil && (*fault)(c) {
+				w.refusals.Add(1)
+				return fakebackend.Error()
 			}
 			return c.Outcome
 		})
