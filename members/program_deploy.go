@@ -8,11 +8,15 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/lifecycle"
+	"github.com/swactor/provisioning/internal/reserve"
 	"github.com/swactor/provisioning/members/internal/group"
 )
 
 // surroundings implements [group.Surroundings].
-type surroundings struct{ *tenant }
+type surroundings struct {
+	*tenant
+	records []provisioning.ManagedNode // of the present look
+}
 
 func (s surroundings) WhyAwaitWork() string {
 	found := s.findUser(s.controller.Driver())
@@ -22,7 +26,7 @@ func (s surroundings) WhyAwaitWork() string {
 
 func (s surroundings) LaggingProxies() (all []group.Proxy) {
 	for _, user := range s.proxyGroups() {
-		all = append(all, s.View.LaggingProxies(s.readSection(s.controller), user.View)...)
+		all = append(all, s.View.LaggingProxies(s.SectionOf(s.records, reserve.Stored{}), user.View)...)
 	}
 	return all
 }

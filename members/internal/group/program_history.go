@@ -45,6 +45,14 @@ func (v *View) acquit(runDigest string) {
 	}
 }
 
+// hasPassedUnrecorded believes a member that the store had forgotten, if it has passed a check since its last restart. A broken
+// check would otherwise make its command look as if it had never worked, and so safe to stop.
+func (v *View) hasPassedUnrecorded(m *machine.Machine) bool {
+	_, hasPermit := v.permitOf(m)
+	saysSo := m.Report.Served && !m.Report.Stopped
+	return m.Adopted && saysSo && !hasPermit
+}
+
 func (v *View) noteGood() {
 	p := &v.Program
 	if p.Good == nil {

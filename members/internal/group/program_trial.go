@@ -146,7 +146,7 @@ func (v *View) judgeProgram() {
 		v.beginChange()
 	}
 	for _, m := range v.Machines {
-		if m.Passes(v.Now) {
+		if m.Passes(v.Now) || v.hasPassedUnrecorded(m) {
 			v.acquit(v.startedWith(m).RunDigest)
 		}
 	}

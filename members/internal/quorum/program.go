@@ -17,7 +17,9 @@ func (q *Quorum) needsRescue(m *machine.Machine) bool {
 	}
 	isAtFault := q.HasUntriedCommand(m) || q.IsFaulty(m) // otherwise it may only lack a majority
 	failsChecks := q.IsSick(m) && isAtFault
-	isDown := failsChecks || m.Program.Track().Crashes > 1 || m.IsUnderWay()
+	mayExitForHandover := q.TurnHolder() == m && q.owesHandover(m) && !q.HasUntriedCommand(m)
+	keepsExiting := m.Program.Track().Crashes > 1 && !mayExitForHandover
+	isDown := failsChecks || keepsExiting || m.IsUnderWay()
 	mayHaveData := m.Report.Served || m.Adopted
 	return isDown && mayHaveData && q.HasDoubtfulCommand(m)
 }

@@ -122,10 +122,12 @@ func (w *world) judgeFounderErased(m *machine) {
 // Each of these drawn stories has shown a fault once.
 func TestRareDeploys(t *testing.T) {
 	for name, number := range map[string]int{
-		"a correction comes while the last canary is silent": 21100132,
-		"a machine begins to leave while its command stops":  21100226,
-		"a drain is withdrawn in a network cut":              21100843,
-		"a halt brings ranks with the last good program":     22300645,
+		"a correction comes while the last canary is silent":             21100132,
+		"a machine begins to leave while its command stops":              21100226,
+		"a drain is withdrawn in a network cut":                          21100843,
+		"a hand-over crashes a member with an old image":                 23700270,
+		"a restart meets a lost store, a broken check and a lost member": 23700076,
+		"a halt brings ranks with the last good program":                 22300645,
 	} {
 		t.Run(name, func(t *testing.T) { require.Empty(t, play(t, deployStories.Example(number), nil).first) })
 	}
