@@ -193,5 +193,6 @@ func (w *world) runsTask() bool { return w.hasTask() && w.taskGroup().count(w.co
 // isAtStep reports whether a machine boots, sets up, copies, hands over or drains.
 func (w *world) isAtStep(m *machine) bool {
 	starts := w.commandExists(m) && (!m.hasServed || m.command.setsUp || w.now-m.command.startedAt < truthTime)
-	return m.isBilled() && (m.readyAt == 0 || starts || m.try != nil || m.draining || m.leaving)
+	vanishedInBoot := m.readyAt == 0 && slices.Contains(w.held, m) // which the service may learn only from its time limit
+	return vanishedInBoot || m.isBilled() && (m.readyAt == 0 || starts || m.try != nil || m.draining || m.leaving)
 }
