@@ -4,8 +4,8 @@ go 1.26.0
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270101144151-55e6b1eb7f1c
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270101144151-55e6b1eb7f1c
+	github.com/swactor/provisioning v0.0.0-20270101175028-95b1409b0315
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270101175028-95b1409b0315
 )
 
 require (
