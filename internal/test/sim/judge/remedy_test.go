@@ -102,7 +102,7 @@ func (w *world) carryOut(g *group, c conditions.Condition, r conditions.Remedy) 
 		}
 		return true
 	case reasons.Retry:
-		takesBack := c.Reason == reasons.NoSpareMember && onEach(func(m *machine) (was bool) { was, m.retired = m.retired, false; return was })
+		takesBack := c.Reason == reasons.NoSpareMember && onEach((*machine).takeDrainBack)
 		if c.Reason != reasons.NoSpareMember || takesBack {
 			p.request(func() error { return members.Retry(p.ctx, p.controller, id) })
 			return true
@@ -166,4 +166,13 @@ func (w *world) endHang(m *machine) bool {
 		m.command.hungUntil = w.now
 	}
 	return hangs
+}
+
+// takeDrainBack keeps the drain of an adopted member with an old image, which retirePresumed would only repeat.
+func (m *machine) takeDrainBack() bool {
+	if !m.retired || m.wasAdopted && m.image != m.group.image {
+		return false
+	}
+	m.retired = false
+	return true
 }
