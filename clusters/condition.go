@@ -28,6 +28,12 @@ func (m *Manager) Conditions() map[string]condition.Condition {
 	return all
 }
 
+// Inspect returns the parts of [Manager.Get] that status.ClustersHandler shows.
+func (m *Manager) Inspect(name string) (*provisioning.Controller, map[provisioning.NodeGroupID]condition.Condition, error) {
+	c, err := m.Get(name)
+	return c.Controller, c.Conditions, err
+}
+
 func exportCondition(v assess.Verdict) condition.Condition {
 	v.Remedies = slices.Clone(v.Remedies)
 	return v.Condition

@@ -5,7 +5,6 @@ package status
 import (
 	"cmp"
 	_ "embed"
-	"errors"
 	"fmt"
 	"html"
 	"io"
@@ -19,15 +18,15 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/clusters"
 	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/internal/assess"
 )
 
-// Clusters is a [clusters.Manager], or your own view of some of its clusters.
+// Clusters is a Manager of package clusters, or your own view of some of its clusters.
 type Clusters interface {
 	Conditions() map[string]condition.Condition
-	Get(name string) (clusters.Cluster, error)
+	// Inspect returns a controller unless it fails.
+	Inspect(name string) (*provisioning.Controller, map[provisioning.NodeGroupID]condition.Condition, error)
 }
 
 // ClustersHandler returns a page that lists clusters with their conditions, the worst first. Register it for a path that
@@ -81,7 +80,7 @@ func (l *clusterList) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (l *clusterList) serveCluster(w http.ResponseWriter, r *http.Request, name string) {
 	switch p, err := l.pageOf(name); {
-	case errors.Is(err, clusters.ErrNotFound):
+	case err != nil && l.all.Conditions()[name].State == "":
 		http.Error(w, err.Error(), http.StatusNotFound)
 	case err != nil:
 		sendUnavailable(w, r, err)
@@ -94,12 +93,12 @@ func (l *clusterList) serveCluster(w http.ResponseWriter, r *http.Request, name 
 func (l *clusterList) pageOf(name string) (*Page, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	c, err := l.all.Get(name)
+	controller, _, err := l.all.Inspect(name)
 	if err != nil {
 		return nil, err
 	}
 	p, has := l.pages[name]
-	if !has || p.run != c.RunID {
+	if run := controller.Shape().RunID; !has || p.run != run {
 		present := l.all.Conditions()
 		for other, old := range l.pages {
 			if _, exists := present[other]; !exists || other == name {
@@ -107,15 +106,15 @@ func (l *clusterList) pageOf(name string) (*Page, error) {
 				delete(l.pages, other)
 			}
 		}
-		p = clusterPage{NewPage(l.actions, nil), c.RunID}
+		p = clusterPage{NewPage(l.actions, nil), run}
 		p.memory.name = name
 		p.ShowConditions(func() conditions {
-			c, _ := l.all.Get(name) // the next request gets the error
-			return c.Conditions
+			_, groups, _ := l.all.Inspect(name) // the next request gets the error
+			return groups
 		})
 		l.pages[name] = p
 	}
-	p.Show(c.Controller)
+	p.Show(controller)
 	return p.Page, nil
 }
 

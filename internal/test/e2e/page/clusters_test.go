@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/clusters"
 	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/reasons"
@@ -27,8 +26,8 @@ type customers struct {
 
 func (c customers) Conditions() map[string]condition.Condition { return c.byName }
 
-func (c customers) Get(name string) (clusters.Cluster, error) {
-	return clusters.Cluster{Controller: c.controller, Conditions: map[provisioning.NodeGroupID]condition.Condition{"w": c.byName[name]}}, nil
+func (c customers) Inspect(name string) (*provisioning.Controller, map[provisioning.NodeGroupID]condition.Condition, error) {
+	return c.controller, map[provisioning.NodeGroupID]condition.Condition{"w": c.byName[name]}, nil
 }
 
 func TestTheListOf500ClustersHasTheWorstFirst(t *testing.T) {
