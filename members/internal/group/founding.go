@@ -43,17 +43,23 @@ func (v *View) CountForfeited() (n int) {
 	return n
 }
 
-// NoteVanishing remembers that a retained quorum is about to lose its last machines by accident. If its slots came back, it
-// would otherwise found an empty database, and clients would take that for the old one.
-func (v *View) NoteVanishing() {
+// NoteVanishing remembers that a quorum is about to lose its last members by accident. After a slip that takes it out of the
+// shape, it would otherwise found an empty database, and clients would take that for the old one.
+func (v *View) NoteVanishing(isInShape bool) {
 	v.isErased = v.isErased && v.Slots == 0
-	isKept := func(m *machine.Machine) bool { return !m.Leave.Forfeited }
-	exists := func(m *machine.Machine) bool { return isKept(m) && !m.Doubt.IsMissing(&m.Leave) }
+	hasData := func(m *machine.Machine) bool { return m.HasServed() && !m.Leave.Forfeited }
+	exists := func(m *machine.Machine) bool { return hasData(m) && !m.Doubt.IsMissing(&m.Leave) }
+	startsAfresh := v.Memo.Vanished == vanishedInService && isInShape && v.Slots == 0
 	switch {
-	case v.Slots > 0, v.isErased, !v.Rules.HoldsEmptiedQuorum:
-		v.Memo.Vanished = false
-	case slices.ContainsFunc(v.Machines, isKept):
-		v.Memo.Vanished = v.IsRetained && v.Memo.WasUp && !slices.ContainsFunc(v.Machines, exists)
+	case !v.KeepsData, !v.Rules.HoldsEmptiedQuorum:
+		v.Memo.Vanished = ""
+	case v.isErased, startsAfresh, slices.ContainsFunc(v.Machines, exists):
+		v.Memo.Vanished, v.isErased = "", v.isErased || startsAfresh
+	case v.Memo.Vanished == "" && !slices.ContainsFunc(v.Machines, hasData):
+	case v.Slots > 0:
+		v.Memo.Vanished = vanishedInService
+	case v.Memo.Vanished == "":
+		v.Memo.Vanished = vanishedRetained
 	}
 }
 
@@ -65,7 +71,7 @@ func (v *View) NoteErasure() { v.isErased = true }
 func (v *View) UpdateFounding(persists, clears bool) {
 	// A gang that rests has no slot either, but it keeps its memo, which has the rest.
 	startsAfresh := v.Count == 0 || v.Sidecar || clears
-	mayHaveData := persists || len(v.Orphans) > 0 || v.Memo.Vanished
+	mayHaveData := persists || len(v.Orphans) > 0 || v.Memo.Vanished != ""
 	switch {
 	case v.Doubted: // the store may have forgotten that the group was up, and orphans show only later
 		v.Memo.WasUp, v.Memo.Founders = true, 0

@@ -24,8 +24,7 @@ type Memo struct {
 
 	Faulty []provisioning.NodeAttemptID `json:"faulty,omitempty"` // see noteFaulty; never changed in place
 
-	// Vanished says that the provider no longer lists the last machines of a quorum without slots, and nobody has erased it.
-	Vanished bool `json:"vanished,omitzero"`
+	Vanished Vanishing `json:"vanished,omitzero"`
 
 	Restart AddressPermit `json:"restart,omitzero"`
 }
@@ -35,6 +34,14 @@ func (m Memo) Equal(other Memo) bool {
 	sameLeaving := m.Turn == other.Turn && slices.Equal(m.Down, other.Down) && slices.Equal(m.Faulty, other.Faulty)
 	return sameFounding && m.Restart == other.Restart && sameLeaving && m.Rent == other.Rent && m.Home == other.Home
 }
+
+// Vanishing says that the provider no longer lists the last members of a quorum, and that nobody has erased it. It is empty otherwise.
+type Vanishing string
+
+const (
+	vanishedInService Vanishing = "in service" // a later count of 0 is the order to start afresh
+	vanishedRetained  Vanishing = "retained"   // it had no slots by then
+)
 
 // Turn is the permission for one member to leave.
 type Turn struct {

@@ -28,10 +28,11 @@ func (v *View) OffersLessTo(user *View) bool {
 	return v.Own != nil && isDeploying && !v.StartsTogether && user.FollowsLists()
 }
 
-// FollowsLists reports whether all machines have a change command. A machine that has yet to report has that of the program.
+// FollowsLists reports whether all machines have a change command. If their own hooks are not known, those of the program count.
 func (v *View) FollowsLists() bool {
 	lacksHook := func(m *machine.Machine) bool {
-		if v.Own != nil && !m.Command.HasStarted() {
+		hasFormerHooks := m.Report.HooksOf != "" && v.Programs[m.Report.HooksOf] == nil
+		if v.Own != nil && (!m.Command.HasStarted() || hasFormerHooks) {
 			return len(v.Own.Change) == 0
 		}
 		return !m.Changes

@@ -99,6 +99,9 @@ func (v *View) slotInDeploy(m *machine.Machine) permit.Slot {
 	hasWorked := s.Version == permit.Wanted && m.HasPassedFor(SteadyTime, v.Now)
 	isAnnounced := m.Leave.Planned || m.HasNotice()
 	s.MayBeLost = m.Interruptible || isAnnounced || hasWorked
+	if m.Command.HasJustRestarted(v.Now) && s.Health < permit.Passing { // it may need the new program in order to hand over
+		s.LeavesNext = false
+	}
 	if v.Memo.Restart.Attempt == m.Attempt() && s.Health == permit.Sick { // it starts again with new addresses
 		s.Health = permit.Pending
 	}

@@ -3,6 +3,8 @@
 package group
 
 import (
+	"time"
+
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/lifecycle"
 	"github.com/swactor/provisioning/internal/reserve"
@@ -62,10 +64,19 @@ func (v *View) settledStateOf(n *machine.Node) machine.State {
 		return machine.Starting
 	case n.Leave.Why.IsFault(), n.SeemsLost:
 		return machine.Suspected
-	case m != nil && (m.Health.IsFailing() || v.IsUnhealthyFor(m, machine.SilentAfter)): // since it began to leave
+	case m != nil && (m.Health.IsFailing() || v.IsUnhealthyFor(m, v.silenceOfHeld(m))): // since it began to leave
 		return machine.Suspected
 	}
 	return machine.Up
+}
+
+// silenceOfHeld returns for how long a held member may lack a good check. A retained quorum serves on for days, so a short
+// cut has to pass as it would with the checks of the controller.
+func (v *View) silenceOfHeld(m *machine.Machine) time.Duration {
+	if v.IsRetained && !m.Reports(v.Now) {
+		return machine.UncheckedTolerance
+	}
+	return machine.SilentAfter
 }
 
 // hasReturned reports whether a member was taken back or was still booting on record, and works. The controller calls such

@@ -60,6 +60,9 @@ func (c *Command) HasTried(d time.Duration, now clock.Instant) bool {
 	return c.trying.HasRun(d, now) && !isJustBack
 }
 
+// HasRebooted reports whether this process has seen a reboot.
+func (c *Command) HasRebooted() bool { return c.rebooted.Runs }
+
 // SkipSilence takes a silence off that time, because a founder that was off has not used it.
 func (c *Command) SkipSilence(d time.Duration) { c.trying.Skip(d) }
 

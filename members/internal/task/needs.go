@@ -51,6 +51,8 @@ func (t *Task) WatchNeeds(find func(provisioning.ExternalKey) *machine.Machine) 
 			m := find(member.Key)
 			if m != nil && m.Report.BootID != "" {
 				boot = m.Report.BootID
+			} else if m != nil && boot == "" && m.Command.HasRebooted() { // after a cut, its report may come before that ID
+				boot = "later"
 			}
 			isKnown := m == nil || m.Contact.IsHeard() || !m.Scripted
 			joins := member.State == machine.Up && isKnown && member.Index < maxWatched

@@ -150,7 +150,7 @@ func (w *world) judgeProgress(g *group) {
 	if w.noteGains(g) || g.shown.State != conditions.Progressing || w.runsTask() {
 		g.gainedAt = w.now
 	}
-	passing := g.count(w.passesCheck)
+	passing := g.count(func(m *machine) bool { return w.passesCheck(m) && w.reachable(m) }) // so the end of a cut is a recovery
 	if g.gainedAt == w.now || passing > g.passing || g.count(w.isAtStep) > 0 {
 		g.stirredAt = w.now
 	}
@@ -195,4 +195,15 @@ func (w *world) isAtStep(m *machine) bool {
 	starts := w.commandExists(m) && (!m.hasServed || m.command.setsUp || w.now-m.command.startedAt < truthTime)
 	vanishedInBoot := m.readyAt == 0 && slices.Contains(w.held, m) // which the service may learn only from its time limit
 	return vanishedInBoot || m.isBilled() && (m.readyAt == 0 || starts || m.try != nil || m.draining || m.leaving)
+}
+
+// Each of these drawn stories has shown a fault once.
+func TestRareConditions(t *testing.T) {
+	for name, number := range map[string]int{
+		"a program kills a member that owes a hand-over":      73100109,
+		"the shape lacks a quorum whose last machine is gone": 73100921,
+		"the head of a task reboots behind a network cut":     73100710,
+	} {
+		t.Run(name, func(t *testing.T) { require.Empty(t, play(t, conditionStories.Example(number), nil).first) })
+	}
 }

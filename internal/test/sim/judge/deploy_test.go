@@ -125,6 +125,8 @@ func TestRareDeploys(t *testing.T) {
 		"a correction comes while the last canary is silent":             21100132,
 		"a machine begins to leave while its command stops":              21100226,
 		"a drain is withdrawn in a network cut":                          21100843,
+		"a proxy is drained just as a server is unlisted":                23700587,
+		"a short cut hits a quorum that the shape lacks":                 23700678,
 		"a hand-over crashes a member with an old image":                 23700270,
 		"a restart meets a lost store, a broken check and a lost member": 23700076,
 		"a halt brings ranks with the last good program":                 22300645,
