@@ -84,6 +84,8 @@ func goalOfTask(g *Group) Verdict {
 		return ready(reasons.TaskFailed, "has failed: %s", r.Failure)
 	case r.Over:
 		return progressing(reasons.Draining, "is over, and still has machines")
+	case r.Began.IsZero(): // its keeper has yet to read the store, which may have a result
+		return progressing(reasons.Applying, "is waiting, with 0 of %d commands done", g.Count)
 	case g.Busy:
 		return progressing(reasons.TaskRunning, "is running, with %d of %d commands done", r.Done, g.Count)
 	}

@@ -66,6 +66,7 @@ type marks [4]int
 type track struct {
 	spell
 	callsSince time.Time // or zero
+	obstacle   reasons.Reason
 
 	// The rest is zero unless the group is progressing or stalled.
 	aim        aim
@@ -82,6 +83,10 @@ type stepPlace struct {
 
 // follow adds the effect of time to a verdict.
 func (t track) follow(v Verdict, e effort, now time.Time) (Verdict, track) {
+	if t.obstacle == reasons.MembersOff && v.Obstacle == reasons.MembersFail { // they are on again, and need a moment to start
+		t.callsSince = now
+	}
+	t.obstacle = v.Obstacle
 	if t.callsSince = cmp.Or(t.callsSince, now); !v.CallsPerson() {
 		t.callsSince = time.Time{}
 	} else if reasons.MayPass(v.Reason) && now.Sub(t.callsSince) < Grace {
@@ -89,7 +94,7 @@ func (t track) follow(v Verdict, e effort, now time.Time) (Verdict, track) {
 		e.trouble = Trouble{} // its advice would come too early
 	}
 	if v.State != condition.Progressing {
-		return v, track{spell: t.spell, callsSince: t.callsSince}
+		return v, track{spell: t.spell, callsSince: t.callsSince, obstacle: t.obstacle}
 	}
 	if t.note(e, now); now.Sub(t.advancedAt) >= StallAfter {
 		v.State, v.Reason, v.Node = condition.Stalled, cmp.Or(t.trouble.Reason, reasons.NoProgress), t.trouble.Node

@@ -197,7 +197,8 @@ func (a *Activity) add(e *provisioning.Explanation, trouble Trouble, minReady ti
 
 func troubleOfSlot(driver *provisioning.ClusterDriver, e *provisioning.Explanation) Trouble {
 	t := Trouble{reasons.MachinesFail, e.Node, e.LastFailure()}
-	if hasFailedCall := e.Failures > 0 && e.LastError != "" && e.LastError != t.Text; hasFailedCall && !e.DrainBy.After(e.Now) {
+	isAboutMachine := e.DrainBy.After(e.Now) || e.Stage == provisioning.StageBootstrapRunning && e.Intent == provisioning.Active
+	if hasFailedCall := e.Failures > 0 && e.LastError != "" && e.LastError != t.Text; hasFailedCall && !isAboutMachine {
 		t.Reason, t.Text = reasons.ProviderRefuses, e.LastError
 	}
 	if e.SoldOut {

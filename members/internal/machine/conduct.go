@@ -80,6 +80,7 @@ type Conduct struct {
 	hasLostNeed   bool
 	stayedAt      clock.Instant // the last look at which it did not have to leave, or 0
 	cutDeliveries int
+	deliveredAt   clock.Instant
 }
 
 // Failing runs while the command runs and fails its checks.
@@ -157,6 +158,11 @@ func (c *Conduct) NoteDelivery(isCut bool) {
 		c.cutDeliveries = 0
 	}
 }
+
+// NoteArrival follows a delivery that is whole.
+func (c *Conduct) NoteArrival(now clock.Instant) { c.deliveredAt = now }
+
+func (c *Conduct) HasDeliveredSince(t clock.Instant) bool { return c.deliveredAt >= t }
 
 func (c *Conduct) beginTry() { c.hasLostNeed = false }
 

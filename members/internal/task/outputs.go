@@ -75,8 +75,26 @@ func (t *Task) succeedsWith(isDone func(*machine.Machine) bool) bool {
 // AwaitsOutputs reports whether a run is over, but its result is not final yet.
 func (t *Task) AwaitsOutputs() bool { return t.HasOutputs() && t.Run.Over && t.Run.OverAt.IsZero() }
 
+// noteUndelivered names the slots whose machines have fallen silent with outputs. The next report or delivery of the slot takes that back.
+func (t *Task) noteUndelivered() {
+	const gap = "its machine stopped reporting before it had delivered"
+	if !t.HasOutputs() || !t.Run.OverAt.IsZero() {
+		return
+	}
+	for _, m := range t.Machines {
+		hasUnsent := m.Report.Unsent && !m.Conduct.HasDeliveredSince(m.Contact.HeardAt()) && !t.isOfLastRun(m)
+		switch noted := t.Run.Missing.Of(m.Index); {
+		case noted == "" && hasUnsent && !m.Reports(t.Now):
+			t.Run.Missing = t.Run.Missing.With(m.Index, gap)
+		case noted == gap && hasUnsent && m.Reports(t.Now):
+			t.Run.Missing = t.Run.Missing.With(m.Index, "")
+		}
+	}
+}
+
 // NoteEnd starts the time of KeepFor once all outputs have arrived.
 func (t *Task) NoteEnd() {
+	t.noteUndelivered()
 	isDue := t.Run.Over && t.Run.OverAt.IsZero() && (t.HasOutputs() || t.settings.KeepFor > 0)
 	if isDue && !slices.ContainsFunc(t.Machines, t.OwesOutputs) {
 		t.Run.OverAt = t.Wall.Round(0)
