@@ -27,20 +27,22 @@ func docFiles(t *testing.T) map[string]string {
 	return texts
 }
 
-// TestDocs compares the tables and the examples in the documentation with the code.
+// TestDocs compares the ladder and the examples in the documentation with the code.
 // Run go test -run TestDocs -update to write them again.
 func TestDocs(t *testing.T) {
-	examples, outputs := 0, 0
+	ladders, examples, outputs := 0, 0, 0
 	for name, was := range docFiles(t) {
+		ladders += strings.Count(was, ladderBegin)
 		examples += strings.Count(was, "<!-- example: ")
 		outputs += strings.Count(was, "<!-- output: ")
-		is := docOutputs(t, docExamples(t, docExits(docFuncs(t, was))))
+		is := docOutputs(t, docExamples(t, docLadder(t, docExits(docFuncs(t, was)))))
 		if *updateGolden {
 			require.NoError(t, os.WriteFile(name, []byte(is), 0o644))
 			continue
 		}
 		require.True(t, is == was, "%s differs from the code; run this test with -update", name) // the texts are long
 	}
+	require.Equal(t, 1, ladders)
 	require.Contains(t, docFiles(t)["docs/change.md"], "<!-- exits -->\n")
 	require.Positive(t, examples)
 	require.Positive(t, outputs)
@@ -117,6 +119,23 @@ func TestDocsLinks(t *testing.T) {
 	require.Greater(t, followed, 20)
 }
 
+const ladderBegin, ladderEnd = "<!-- ladder -->\n", "<!-- /ladder -->"
+
+// docLadder writes the rules between the two marks, if they are there.
+func docLadder(t *testing.T, text string) string {
+	before, rest, found := strings.Cut(text, ladderBegin)
+	if !found {
+		return text
+	}
+	_, after, found := strings.Cut(rest, ladderEnd)
+	require.True(t, found)
+	table := "| R | rule | action | why |\n|---|---|---|---|\n"
+	for i := range ladder {
+		table += fmt.Sprintf("| %d | `%s` | %s | %s |\n", ladder[i].Number, ladder[i].Name, docAction(&ladder[i]), ladder[i].Why)
+	}
+	return before + ladderBegin + table + ladderEnd + after
+}
+
 // docExits writes the reasons to leave after the line "<!-- exits -->".
 func docExits(text string) string {
 	turns := map[turnRule]string{atOnce: "at once", inBudget: "in the budget, after a stand-in", atBrake: "when the brake allows",
@@ -128,6 +147,20 @@ func docExits(text string) string {
 		table += fmt.Sprintf("| `%s` | %s | %s | %s | %s | %s |\n", e.why, e.when, turns[e.turn], blames[e.blame], kept[pauseGrowth.keeps(&e)], kept[pauseAll.keeps(&e)])
 	}
 	return regexp.MustCompile(`(?m)^<!-- exits -->\n(\|.*\n)*`).ReplaceAllLiteralString(text, table)
+}
+
+func docAction(r *rule) string {
+	switch {
+	case r.action == Dispatch && r.operation == NoOperation:
+		return "Dispatch the remembered one"
+	case r.action == Dispatch:
+		return r.action.String() + " " + r.operation.String()
+	case r.action == Fail:
+		return "fault"
+	case r.until != nil:
+		return "wait"
+	}
+	return r.action.String()
 }
 
 // docExamples writes the body of an Example or Test function after each line
