@@ -28,7 +28,7 @@ func (v *View) awaitsRestart(m *machine.Machine) bool {
 
 // reviewDeploy brings the permits and the deadline up to date. It returns nil if no deploy is under way.
 func (v *View) reviewDeploy(around Surroundings) *deploy {
-	elapsed := min(v.Now.Since(max(v.reviewedAt, v.ListensSince)), machine.ReportLife)
+	elapsed := min(v.Now.Since(cmp.Or(v.reviewedAt, v.Now)), machine.ReportLife) // no report covers a longer gap
 	v.reviewedAt = v.Now
 	p := &v.Program
 	hasRecords := len(p.Permits)+len(p.Timers)+p.Losses.All > 0
