@@ -28,7 +28,9 @@ func CheckPattern(pattern string) error {
 		return errors.New("is empty")
 	case !fs.ValidPath(path.Clean(pattern)), strings.HasPrefix(pattern, "~"):
 		return errors.New("is not inside the working directory")
-	case strings.Contains(pattern, "**"), strings.ContainsAny(pattern, `[{\$`), strings.HasPrefix(pattern, "!"):
+	case strings.Contains(pattern, "**"):
+		return errors.New("has **; name a directory to collect all that is below it")
+	case strings.ContainsAny(pattern, `[{\$`), strings.HasPrefix(pattern, "!"):
 		return errors.New("has special characters other than * and ?")
 	}
 	return nil

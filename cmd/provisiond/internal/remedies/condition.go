@@ -48,7 +48,7 @@ func commandOf(reason condition.Reason, r condition.Remedy, group provisioning.N
 	}
 	return map[condition.Remedy]string{
 		reasons.Resume:          Pause,
-		reasons.Correct:         fmt.Sprintf("correct or undo the edit, then give provisiond reload %s", group),
+		reasons.Correct:         fmt.Sprintf("correct or undo the edit, then run provisiond reload %s", group),
 		reasons.RaiseCap:        Cap,
 		reasons.RaiseTimeout:    SlowBoot,
 		reasons.SetProgram:      fmt.Sprintf("write version: 3, and give provisiond reload %s until the machine runs what the file says", group),
