@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270101175028-95b1409b0315
+	github.com/swactor/provisioning v0.0.0-20270101182810-df2f1ee19b94
 	golang.org/x/time v0.16.0
 )
 

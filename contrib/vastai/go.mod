@@ -4,8 +4,8 @@ go 1.26.0
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270101175028-95b1409b0315
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270101175028-95b1409b0315
+	github.com/swactor/provisioning v0.0.0-20270101182810-df2f1ee19b94
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270101182810-df2f1ee19b94
 )
 
 require (
