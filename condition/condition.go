@@ -47,12 +47,12 @@ type Condition struct {
 
 // Remedy is something that a person can do.
 type Remedy struct {
-	// Action is a stable word, such as "Resume".
+	// Action is a stable word, such as "EndPause".
 	Action string `json:"action"`
 	// Text is an instruction for a person.
 	Text string `json:"text"`
 	// Func names the function to call, such as "Controller.Resume". It is empty if the work is done elsewhere, as at the provider.
-	Func string `json:"func,omitempty"`
+	Func string `json:"-"`
 	// Erases says that data is lost. Such a remedy is a last resort, for when those before it cannot be carried out.
 	Erases bool `json:"erases,omitempty"`
 }

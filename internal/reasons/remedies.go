@@ -12,7 +12,7 @@ type remedy = condition.Remedy
 
 // The remedies that lose nothing.
 var (
-	Resume          = remedy{Action: "Resume", Text: "resume the paused cluster", Func: "Controller.Resume"}
+	Resume          = remedy{Action: "EndPause", Text: "resume the paused cluster", Func: "Controller.Resume"}
 	Correct         = remedy{Action: "Correct", Text: "correct the settings or the program", Func: "Manager.Apply"}
 	Undo            = remedy{Action: "Undo", Text: "take the change back", Func: "Manager.Apply"}
 	RaiseCount      = remedy{Action: "RaiseCount", Text: "give the group a count above 0", Func: "Manager.Apply"}
