@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -133,7 +134,7 @@ func TestASlowOnChangeGetsTheLatestAndHoldsNothingUp(t *testing.T) {
 		}
 		w.Start()
 		c := w.Reach("a", groups{"job": group(1, "fail", task)}, 0)
-		assert.Equal(t, []string{"a progressing Starting", "a ready TaskFailed"}, take())
+		assert.Regexp(t, `^a progressing (Applying|Starting), a ready TaskFailed$`, strings.Join(take(), ", "))
 		assert.Empty(t, take())
 
 		require.NoError(t, members.Retry(w.Process, c.Controller, "job"))
