@@ -8,7 +8,7 @@ require (
 	github.com/getkin/kin-openapi v0.153.0
 	github.com/google/go-github/v93 v93.0.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270101190120-50981f2e4f1d
+	github.com/swactor/provisioning v0.0.0-20270101190520-d2350aa6622a
 )
 
 require (

@@ -4,8 +4,8 @@ go 1.26.0
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270101190120-50981f2e4f1d
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270101190120-50981f2e4f1d
+	github.com/swactor/provisioning v0.0.0-20270101190520-d2350aa6622a
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270101190520-d2350aa6622a
 )
 
 require (

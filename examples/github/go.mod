@@ -10,9 +10,9 @@ replace github.com/swactor/provisioning/contrib/github => ../../contrib/github
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270101190120-50981f2e4f1d
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270101190120-50981f2e4f1d
-	github.com/swactor/provisioning/contrib/github v0.0.0-20270101190120-50981f2e4f1d
+	github.com/swactor/provisioning v0.0.0-20270101190520-d2350aa6622a
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270101190520-d2350aa6622a
+	github.com/swactor/provisioning/contrib/github v0.0.0-20270101190520-d2350aa6622a
 )
 
 require (
