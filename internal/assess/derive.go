@@ -47,7 +47,7 @@ var States = []condition.State{condition.Ready, condition.Progressing, condition
 // Derive returns the conditions, and the memory for the next look. For each group, the first rule that applies decides:
 //
 //  1. It is ready if it matches its Want (goal.go).
-//  2. It is blocked if there is an obstacle, in the group or in one that it waits for (obstacle.go).
+//  2. It is blocked if there is an obstacle, in the group or in a group that it waits for (obstacle.go).
 //  3. If it waits for another group, it is progressing or stalled with that group.
 //  4. It is stalled if it has not advanced for StallAfter, whatever the cause (memory.go).
 //  5. Otherwise it is progressing.
@@ -156,11 +156,13 @@ func (d *derivation) judge(g *Group) (v Verdict, isOwn bool) {
 
 // awaitedBy returns the worst verdict of the groups that g waits for.
 func (d *derivation) awaitedBy(g *Group) (worst Verdict, waits bool) {
-	goesOnAlone := d.Deleting || g.Run.Over || g.Count == 0 && !g.Elastic
+	wantsNoMachines := g.Count == 0 && !g.Elastic
+	goesOnAlone := d.Deleting || g.Run.Over || wantsNoMachines
 	if runs := g.Task && g.Up > 0; goesOnAlone || runs && d.Managed {
 		return Verdict{}, false
 	}
-	awaitsPrograms := d.Managed || g.Program.Pending || g.Task && g.Up == 0
+	isUnstartedTask := g.Task && g.Up == 0
+	awaitsPrograms := d.Managed || g.Program.Pending || isUnstartedTask
 	for _, id := range g.Needs {
 		var v Verdict
 		switch needed := d.group(id); {

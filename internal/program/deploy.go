@@ -18,7 +18,7 @@ type Permit struct {
 	// Grace is the time from SIGTERM to SIGKILL, or 0 for the default of the script.
 	Grace time.Duration `json:"grace,omitzero"`
 
-	// WasUsed says that the command may have restarted with this permit, or with an earlier one that has not ended.
+	// WasUsed says that the command may have restarted with this permit, or with an earlier permit that has not ended.
 	WasUsed bool `json:"used,omitzero"`
 	// WasDown says that the command kept exiting before, or that the machine came into a group that was mostly down.
 	WasDown bool `json:"wasDown,omitzero"`
