@@ -54,6 +54,20 @@ func TestADeadHeadBlocksItsCluster(t *testing.T) {
 	})
 }
 
+func TestAPauseHidesNoFailedDeploy(t *testing.T) {
+	play(t, func(w *world) {
+		w.Start()
+		w.Reach("a", groups{"web": group(2, "web", plain)}, 2)
+		require.NoError(t, w.Put("a", groups{"web": group(2, "crash", plain)}))
+		require.NoError(t, conditionAfter(w, 3*time.Minute, "blocked ProgramFails").Controller.Pause(w.Process))
+		conditionAfter(w, time.Minute, "blocked ProgramFails")
+
+		require.NoError(t, w.Put("a", groups{"web": group(2, "mended", plain)}))
+		require.NoError(t, conditionAfter(w, 3*time.Minute, "blocked Paused").Controller.Resume(w.Process))
+		conditionAfter(w, 5*time.Minute, "ready Available")
+	})
+}
+
 func TestABadTokenStallsAClusterAndItsDeletion(t *testing.T) {
 	for name, hasMachine := range map[string]bool{"never valid": false, "revoked": true} {
 		t.Run(name, func(t *testing.T) {

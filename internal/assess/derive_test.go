@@ -52,6 +52,9 @@ func TestTheStateOverTime(t *testing.T) {
 		"a bad program blocks at once":  {"bbbbbbbbbbbbbb", reasons.ProgramFails, func(_ int, _ *Facts, g *Group) { g.Concerns = call(reasons.ProgramFails) }},
 		"a lost majority gets a minute": {"pbbbbbbbbbbbbb", reasons.MembersOff, func(_ int, _ *Facts, g *Group) { g.Concerns = call(reasons.MembersOff) }},
 		"endless elections stall":       {stalls, reasons.NoProgress, func(m int, _ *Facts, g *Group) { g.Concerns = call(reasons.MembersFail)[:m%2] }},
+		"a pause hides no bad program": {"bbbbbbbbbbbbbb", reasons.ProgramFails, func(_ int, f *Facts, g *Group) {
+			f.Status.Paused, g.AwaitsTurn, g.Concerns = true, true, call(reasons.ProgramFails)
+		}},
 		"a user waits as long as its need": {goesOn, reasons.Starting, func(_ int, f *Facts, g *Group) {
 			g.Steps = boot(1)
 			f.Groups = append(f.Groups, Group{Want: Want{ID: "app", Count: 1, Needs: []groupID{"db"}}})

@@ -55,6 +55,9 @@ func (f *Facts) pause() Verdict {
 func (f *Facts) obstacleOf(g *Group, needCalls bool) (v Verdict, has bool) {
 	switch s := &g.Status; {
 	case f.Status.Paused && g.isHeldByPause() && !(f.Managed && f.Deleting):
+		if g.hasBadProgram() { // its deploy would stand still without the pause too
+			return g.call(), true
+		}
 		return f.pause(), true
 	case !f.isInForce(), g.Run.Over:
 	case g.LacksPhonehome:
@@ -64,9 +67,7 @@ func (f *Facts) obstacleOf(g *Group, needCalls bool) (v Verdict, has bool) {
 	case s.Halted > 0 && !g.Task: // a task fails for that, as for a bad spec
 		return blocked(reasons.RolloutHalted, "is halted: %s", s.HaltReason), true
 	case g.callsPerson() && !(g.Task && needCalls):
-		v = blocked(cmp.Or(g.Concerns[0].Reason, reasons.NoProgress), "needs a person: %s", g.Concerns[0].Text)
-		v.Node = g.Concerns[0].Node
-		return v, true
+		return g.call(), true
 	case needCalls:
 		return Verdict{}, false
 	case !g.Task && (g.RestsForBadSpec || g.Activity.HasBadSpec):
@@ -83,6 +84,19 @@ func (f *Facts) obstacleOf(g *Group, needCalls bool) (v Verdict, has bool) {
 // callsPerson is false for a task that has failed, which is a result.
 func (g *Group) callsPerson() bool {
 	return len(g.Concerns) > 0 && g.Concerns[0].NeedsPerson && g.Run.Failure == ""
+}
+
+// call returns the verdict on a group that calls a person.
+func (g *Group) call() Verdict {
+	v := blocked(cmp.Or(g.Concerns[0].Reason, reasons.NoProgress), "needs a person: %s", g.Concerns[0].Text)
+	v.Node = g.Concerns[0].Node
+	return v
+}
+
+// hasBadProgram is false for a task, whose run fails instead.
+func (g *Group) hasBadProgram() bool {
+	ofProgram := []reasons.Reason{reasons.ProgramFails, reasons.RestartFails, reasons.CanariesLost}
+	return !g.Task && g.callsPerson() && slices.Contains(ofProgram, g.Concerns[0].Reason)
 }
 
 func (g *Group) isHeldByPause() bool {
