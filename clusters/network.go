@@ -48,6 +48,18 @@ func (n *network) Excuses(token string) bool {
 	return n.excused[token] && isExpected && !c.reports(time.Now())
 }
 
+// hasSilence reports whether any machine does not report. No outage can begin without that.
+func (n *network) hasSilence(now time.Time) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, c := range n.contacts {
+		if !c.reports(now) {
+			return true
+		}
+	}
+	return false
+}
+
 // contactOf returns false for a machine that no backend of package phonehome listens to.
 func (n *network) contactOf(token string) (c contact, isExpected bool) {
 	n.mu.Lock()

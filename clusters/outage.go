@@ -59,12 +59,13 @@ func (w *outageWatch) run(ctx context.Context) {
 	ticker := time.NewTicker(surveyInterval)
 	defer ticker.Stop()
 	for beganAt := time.Now(); ctx.Err() == nil; {
-		now := time.Now()
-		machines, clusters := w.survey(now)
-		if now.Sub(beganAt) > outage.SilentAfter {
-			w.enter(w.state.Next(clusters, w.grace, now), machines)
+		if now := time.Now(); w.state.IsOn() || w.network.hasSilence(now) { // a survey copies all records
+			machines, clusters := w.survey(now)
+			if now.Sub(beganAt) > outage.SilentAfter {
+				w.enter(w.state.Next(clusters, w.grace, now), machines)
+			}
+			w.excuse(machines, now)
 		}
-		w.excuse(machines, now)
 		if err := w.save(ctx); err != nil && ctx.Err() == nil {
 			w.manager.log().Warn("the state of an outage cannot be stored, and is tried again", "error", err)
 		}

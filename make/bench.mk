@@ -91,6 +91,7 @@ bench-shard:
 .PHONY: bench-idle
 bench-idle:
 	$(GO) test ./internal/test/bench/idle -run TestAgainstARelease -count 1 -v -against 8c218144
+	$(GO) test ./internal/test/bench/idle -run TestAManagerAgainstARelease -count 1 -v -against ddca8b1e
 
 # Compare drawn deploys, and the CPU time of a deploy to 400 machines, with those of a release (needs git history).
 .PHONY: bench-deploys

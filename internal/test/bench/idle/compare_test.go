@@ -4,6 +4,7 @@
 package idle
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os/exec"
@@ -22,8 +23,6 @@ var against = flag.String("against", "", "the commit to compare with; needs git 
 const (
 	root      = "../../../.."
 	directory = "./internal/test/bench/idle"
-	runs      = 5
-	mostShare = 1.0 / 3
 )
 
 func run(t *testing.T, dir string, words ...string) string {
@@ -40,29 +39,61 @@ func build(t *testing.T, tree string) (binary string) {
 	return binary
 }
 
-func hourOf(t *testing.T, binary string, c cluster) time.Duration {
-	took, err := time.ParseDuration(strings.Fields(run(t, ".", binary, "-test.run", "TestHour/"+c.name, "-hours", "5"))[2])
+func hourOf(t *testing.T, binary, test string, hours int) time.Duration {
+	took, err := time.ParseDuration(strings.Fields(run(t, ".", binary, "-test.run", test, "-hours", fmt.Sprint(hours)))[2])
 	require.NoError(t, err)
 	return took
 }
 
-func TestAgainstARelease(t *testing.T) {
+// comparison has the test binaries of the release and of the working tree.
+type comparison struct{ released, present string }
+
+// newComparison takes the files of this package that the release can compile.
+func newComparison(t *testing.T, files ...string) comparison {
 	if *against == "" {
 		t.Skip("make bench ONLY=idle runs it")
 	}
 	tree := t.TempDir()
-	run(t, root, "sh", "-ec", `git archive "$1" | tar -xC "$2"; mkdir -p "$2/$3"; cp "$3/hour_test.go" "$2/$3"`, "sh", *against, tree, directory)
-	released, present := build(t, tree), build(t, root)
-
+	run(t, root, "sh", "-ec", `git archive "$1" | tar -xC "$2"; mkdir -p "$2/$3"`, "sh", *against, tree, directory)
+	for _, file := range files {
+		run(t, ".", "cp", file, filepath.Join(tree, directory))
+	}
 	fmt.Printf("| cluster | %s | now | share |\n|---|---|---|---|\n", *against)
+	return comparison{build(t, tree), build(t, root)}
+}
+
+// measure runs a test with both binaries in turn, so that each pair meets the same load.
+func (c comparison) measure(t *testing.T, test string, pairs, hours int) (before, after []time.Duration) {
+	for range pairs {
+		before, after = append(before, hourOf(t, c.released, test, hours)), append(after, hourOf(t, c.present, test, hours))
+	}
+	return before, after
+}
+
+func printRow(name string, was, is time.Duration, share float64) {
+	fmt.Printf("| %s | %v | %v | %.2f |\n", name, was.Round(time.Millisecond), is.Round(time.Millisecond), share)
+}
+
+func median[T cmp.Ordered](all []T) T { return slices.Sorted(slices.Values(all))[len(all)/2] }
+
+func TestAgainstARelease(t *testing.T) {
+	both := newComparison(t, "hour_test.go")
 	for _, c := range clusters {
-		var before, after []time.Duration
-		for range runs {
-			before, after = append(before, hourOf(t, released, c)), append(after, hourOf(t, present, c))
-		}
+		before, after := both.measure(t, "TestHour/"+c.name, 5, 5)
 		was, is := slices.Min(before), slices.Min(after) // other programs can only add to the time
 		share := float64(is) / float64(was)
-		fmt.Printf("| %s | %v | %v | %.2f |\n", c.name, was.Round(time.Millisecond), is.Round(time.Millisecond), share)
-		assert.LessOrEqual(t, share, mostShare, c.name)
+		printRow(c.name, was, is, share)
+		assert.LessOrEqual(t, share, 1.0/3, c.name)
 	}
+}
+
+// Two runs of one binary can differ by half on a busy computer. So this takes the median of many short pairs.
+func TestAManagerAgainstARelease(t *testing.T) {
+	before, after := newComparison(t, "hour_test.go", "manager_test.go").measure(t, "TestManagedHour", 41, 2)
+	var shares []float64
+	for i := range before {
+		shares = append(shares, float64(after[i])/float64(before[i]))
+	}
+	printRow(managedCluster, median(before), median(after), median(shares))
+	assert.LessOrEqual(t, median(shares), 1.10)
 }
