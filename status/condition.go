@@ -9,6 +9,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/internal/assess"
+	"github.com/swactor/provisioning/internal/reasons"
 )
 
 type conditions = map[provisioning.NodeGroupID]condition.Condition
@@ -38,15 +39,46 @@ func (h *handler) readConditions(slots []provisioning.Explanation) conditions {
 	return all
 }
 
-// withStuckGroups keeps the page from looking calm while a group is stalled or blocked. Usually another line has the cause already.
-func withStuckGroups(found []concern, all conditions) []concern {
-	if slices.ContainsFunc(found, func(c concern) bool { return c.Urgency > 0 }) {
-		return found
-	}
+// withStuckGroups adds a line for each group that is stalled or blocked, unless the list has its cause already.
+func withStuckGroups(found []concern, all conditions, shape provisioning.ClusterShape) []concern {
 	for _, id := range slices.Sorted(maps.Keys(all)) {
-		if c := all[id]; c.State != condition.Progressing {
-			found = append(found, concern{Urgency: 1, Node: c.Node, Text: c.Message})
+		c := all[id]
+		onlyWaits := c.Group != id && all[c.Group].Reason == c.Reason
+		if c.State == condition.Progressing || onlyWaits || isListed(c, found) {
+			continue
 		}
+		if c.Reason == reasons.DataRetained && c.Node == "" {
+			c.Message = describeRetained(id, shape)
+		}
+		found = append(found, concern{Urgency: urgencyOfStuck(c), Node: c.Node, Text: c.Message + adviceFor(c.Reason)})
 	}
 	return mostUrgent(found)
+}
+
+// isListed reports whether a line has the fact from which a condition follows.
+func isListed(c condition.Condition, found []concern) bool {
+	switch c.Reason {
+	case reasons.Paused, reasons.StoreOutdated, reasons.RolloutHalted, reasons.SpendingCap: // see concernsOf
+		return true
+	case reasons.DataRetained: // a call of the keeper may be about something else
+		return false
+	}
+	isCallOfKeeper := func(line concern) bool { return line.Group != "" && line.Group == c.Group && line.Urgency == 2 }
+	return slices.ContainsFunc(found, isCallOfKeeper)
+}
+
+// urgencyOfStuck leaves some blocked groups amber. Red fails "provisiond status -check", and scripts rely on its success for them.
+func urgencyOfStuck(c condition.Condition) int {
+	if c.State == condition.Stalled || c.Reason == reasons.InvalidSpec || c.Reason == reasons.NeededGroupOff {
+		return 1
+	}
+	return 2
+}
+
+// adviceFor returns a further sentence with the first remedy of a reason, or "". The page has the others with the group.
+func adviceFor(reason condition.Reason) string {
+	if all := reasons.Remedies(reason); len(all) > 0 {
+		return ". To do: " + all[0].Text
+	}
+	return ""
 }

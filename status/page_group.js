@@ -42,7 +42,7 @@ function judgeMajority({ state, up, size, least }) {
 
 /** @type {(t: Task) => Verdict} */
 function judgeTask(t) {
-  let machines = t.ended ? "Its machines are gone." : "Its machines are being given back.";
+  let machines = t.ended ? "Its machines are gone." : "Its machines are still billed.";
   if (t.idleUntil) machines = `Its machines stay billed for the next run until ${clock.format(Date.parse(t.idleUntil))}.`;
   const began = t.began ? ` It began ${ago(t.began)} ago.` : "";
   const why = t.failure ? t.failure.replace(/[.\s]*$/, ". ") : "";
@@ -76,7 +76,7 @@ function judgeProgram({ wanted, have, of, pending, failed, deployedAt, runs }) {
 
 /** What blocks a group is in the list of what needs attention. @type {(c: Condition) => Verdict} */
 function judgeCondition({ state, reason, message, since, remedies }) {
-  const detail = `since ${clock.format(Date.parse(since))} (${reason}). To do: ${remedies[0].text}.`;
+  const detail = `since ${clock.format(Date.parse(since))} (${reason}). To do: ${remedies.map(r => r.text).join("; or else ")}.`;
   return state === "blocked" ? { tone: "bad", headline: "Blocked", detail } : { tone: "warning", headline: "Stalled", detail: `${detail}\n${message}` };
 }
 

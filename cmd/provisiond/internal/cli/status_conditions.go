@@ -18,13 +18,15 @@ func (v *statusView) withConditions(slots []slotView) []slotView {
 		s := &slots[i]
 		isMerelyReady := strings.HasPrefix(s.sentence(), "ready") && s.Leaving == "" && s.CrashLoop == 0
 		phase := string(v.Groups[s.Group].member(s.Node).Phase)
-		if !isMerelyReady {
+		isKept := !v.tasks.find(s.Group).Result.IdleUntil.IsZero()
+		endedEarly := isKept && s.State == "booting" // a short task ends before its machine is ready
+		if !isMerelyReady && !endedEarly {
 			if phase != "" {
 				s.Summary = phase + "; " + s.sentence()
 			}
 			continue
 		}
-		if isKept := !v.tasks.find(s.Group).Result.IdleUntil.IsZero(); isKept {
+		if isKept {
 			s.State, s.Summary = "kept", "kept for the next run of its task"
 		} else if trouble := v.Groups[s.Group].troubleOf(s.Node); trouble != "" {
 			s.State, s.Summary = "failing", trouble
@@ -55,8 +57,4 @@ func (g groupView) troubleOf(slot string) string {
 		return "its program does not work"
 	}
 	return ""
-}
-
-func (g groupView) hasBadProgram() bool {
-	return g.Program != nil && (g.Program.Failed || len(g.Program.FailsOn) > 0)
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -26,5 +27,11 @@ func TestASlotWithABadProgramIsNotCalledReady(t *testing.T) {
 	assert.NotContains(t, out, "drain -force")
 
 	cluster.Attention = append(cluster.Attention, concernView{Group: "web", Urgency: red})
-	assert.Contains(t, printed(t, &cluster, slots, false), "drain -force", "the group has a second trouble")
+	assert.NotContains(t, printed(t, &cluster, slots, false), "drain -force", "only a condition offers that")
+}
+
+func TestStatusDoesNotSayThatAKeptMachineBoots(t *testing.T) {
+	cluster := &statusView{tasks: make(taskList, 1)}
+	cluster.tasks[0].Group, cluster.tasks[0].Result.IdleUntil = "job", time.Now()
+	assert.Equal(t, "kept", cluster.withConditions([]slotView{{Node: "job-0", Group: "job", State: "booting"}})[0].State)
 }

@@ -12,14 +12,20 @@ func TestTheRemediesForAClusterNameTheirCommands(t *testing.T) {
 	var cluster statusView
 	require.NoError(t, json.Unmarshal([]byte(`{
 		"status": {"groups": [{"group": "db", "desired": 1}, {"group": "old", "retained": true}, {"group": "train", "desired": 2}]},
-		"groups": {"train": {"membership": "gang"}},
-		"attention": [{"group": "train", "urgency": 2}]}`), &cluster))
+		"conditions": {
+			"db": {"reason": "NoSpareMember", "group": "db", "node": "db-0"},
+			"old": {"reason": "DataRetained", "group": "old"},
+			"train": {"reason": "GangFails", "group": "train"},
+			"user": {"reason": "GangFails", "group": "train"}}}`), &cluster))
 	var slots []slotView
 	require.NoError(t, json.Unmarshal([]byte(`[
-		{"group": "db", "held": true, "stateful": true, "leaving": "retired"},
 		{"held": true, "machine": {"rentedFor": "db-0"}},
 		{"held": true, "machine": {"rentedFor": "stray-0"}},
 		{"held": true, "machine": {"rentedFor": "stray-1"}}]`), &slots))
-	require.Equal(t, []string{"db: " + remedies.TakeBack("db"), "old: " + remedies.Erase("old"), "train: " + remedies.RenewGang,
-		"stray: " + remedies.Erase("stray")}, cluster.remedies(slots))
+	require.Equal(t, []string{
+		"db: take the change back", "db: " + remedies.TakeBack("db"), "db: " + remedies.GiveUp("db-0"),
+		"old: take the change back", "old: " + remedies.Erase("old"),
+		"train: correct or undo the edit, then run provisiond reload train", "train: " + remedies.RenewGang,
+		"stray: " + remedies.Erase("stray"),
+	}, cluster.remedies(slots))
 }

@@ -72,7 +72,8 @@ func TestStatusDoesNotGuessWhichMachinesAreIdle(t *testing.T) {
 
 func TestStatusNamesTheCommandsAndKeysThatHelp(t *testing.T) {
 	served, err := json.Marshal(map[string]any{
-		"status": provisioning.Status{Groups: []provisioning.GroupStatus{{Group: "bad", Halted: 1, Kept: 1}, {Group: "dear", Capped: true}, {Group: "well"}}},
+		"status":     provisioning.Status{Groups: []provisioning.GroupStatus{{Group: "bad", Halted: 1, Kept: 1}, {Group: "dear", Capped: true}, {Group: "well"}}},
+		"conditions": json.RawMessage(`{"bad": {"reason": "RolloutHalted", "group": "bad"}}`),
 		"pools": []pool.Stats{{Group: "full", Reason: pool.WaitMax}, {Group: "well", Reason: pool.WaitBooting},
 			{Group: "cut", Reason: pool.WaitFailing, SystemFailing: true, Detail: "the token has expired"}},
 	})
