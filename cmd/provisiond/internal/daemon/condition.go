@@ -1,26 +1,33 @@
-// This file has the conditions for the page and the metrics.
+// This file has the conditions for the page, the metrics and the log.
 
 package daemon
 
 import (
 	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/leader"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/progress"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/remedies"
 	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/internal/assess"
+	"github.com/swactor/provisioning/internal/reasons"
 )
 
 // watchConditions looks even while nobody asks, because a stall shows only over time.
 func (s *Service) watchConditions(ctx context.Context) {
+	var logged stuckGroups
 	for tick := time.Tick(assess.Interval); ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick:
-			s.groupConditions()
+			logged = logged.logChanges(slog.Default(), s.groupConditions())
 		}
 	}
 }
@@ -35,4 +42,24 @@ func (s *Service) groupConditions() map[provisioning.NodeGroupID]condition.Condi
 		return s.assess(t).Conditions()
 	}
 	return nil
+}
+
+// stuckGroups has the reason of each group that is stalled or blocked.
+type stuckGroups map[provisioning.NodeGroupID]condition.Reason
+
+// logChanges logs each group that has become stalled or blocked, or has a new reason for it. It returns the groups that are stuck now.
+func (was stuckGroups) logChanges(logger *slog.Logger, all map[provisioning.NodeGroupID]condition.Condition) stuckGroups {
+	now := make(stuckGroups)
+	for _, id := range slices.Sorted(maps.Keys(all)) {
+		switch c := all[id]; {
+		case c.Reason == reasons.Applying: // each change of any group's count passes through this
+			now[id] = was[id]
+		case c.State == condition.Stalled, c.State == condition.Blocked:
+			if now[id] = c.Reason; c.Reason != was[id] {
+				logger.Warn("a group is "+string(c.State), "group", id, "reason", c.Reason, "detail", c.Message,
+					"remedy", strings.Join(remedies.ForReason(c.Reason, c.Group, c.Node), ", or else "))
+			}
+		}
+	}
+	return now
 }

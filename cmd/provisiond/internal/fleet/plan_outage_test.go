@@ -21,3 +21,11 @@ func TestAPlanSaysThatTheLastMachineThatWorksGoesDown(t *testing.T) {
 		assert.Contains(r.t, ifOnlyTheLastWorked("count: 3", "count: 2"), "gives back every machine that works")
 	})
 }
+
+func TestThePlanOfADeployMentionsAPause(t *testing.T) {
+	rehearse(t, []string{"version: 1", "version: 3"}, func(r *rehearsal) {
+		assert.NotContains(r.t, r.reload("[serve]", "[serve, v2]"), "pause")
+		assert.NoError(r.t, r.Pause(r.t.Context()))
+		assert.Regexp(r.t, "provisiond resume ends the pause.*deploys wait", r.reload("[serve, v2]", "[serve, v3]"))
+	})
+}

@@ -23,6 +23,9 @@ var machineSeconds = prometheus.NewDesc("provisioning_machine_seconds_total",
 // Ledger follows the machines of one controller after the other. The zero value is ready to use, and its
 // methods are safe for concurrent use.
 type Ledger struct {
+	// Omits chooses events that are not logged. It may be nil. Set it before the first event.
+	Omits func(provisioning.Event) bool
+
 	mu         sync.Mutex
 	controller *provisioning.Controller // nil between two terms
 	machines   map[provisioning.ExternalKey]billedMachine
@@ -92,7 +95,8 @@ func (l *Ledger) Record(e provisioning.Event, instead func(provisioning.Event)) 
 	if e.Rental != nil {
 		agent, e.Reason = l.follow(e), l.reasonOf(e)
 	}
-	if instead == nil || e.Kind == provisioning.EventMachineGone {
+	isOmitted := instead != nil || l.Omits != nil && l.Omits(e)
+	if !isOmitted || e.Kind == provisioning.EventMachineGone {
 		logEvent(e, agent)
 	}
 	if instead != nil {

@@ -32,6 +32,14 @@ func TestOnlyAnUpdateThatAnEditCausesIsNews(t *testing.T) {
 	assert.Len(t, fleettest.LinesOf(t, log.String(), "UpdateAccepted"), 1)
 }
 
+func TestAnOmittedEventIsNotLogged(t *testing.T) {
+	log, l := captureLog(t), &Ledger{Omits: func(e provisioning.Event) bool { return e.Group == "job" }}
+	l.Record(provisioning.Event{Kind: provisioning.EventTenantFailed, Group: "job"}, nil)
+	assert.Empty(t, log.String())
+	l.Record(provisioning.Event{Kind: provisioning.EventTenantFailed, Group: "db"}, nil)
+	assert.Len(t, fleettest.LinesOf(t, log.String(), "TenantFailed"), 1)
+}
+
 // forgetfulScaler can lose the name of an agent before its machine is gone, as a scaler for Slurm does.
 type forgetfulScaler struct{ name *string }
 
