@@ -8,16 +8,32 @@ package provisioning
 import (
 	"cmp"
 	"slices"
+	"time"
 )
 
 const notAdoptable = "no single forgotten machine with data has this key"
 
-func (c *cluster) adoptable(group NodeGroupID) (found []stranger) {
+// adoptionTime is how long a new node waits before it rents a machine, if it could adopt one instead. The tenant can
+// choose only once the slot exists, as when a quorum is put back after a restore, and it looks every second.
+const adoptionTime = 3 * time.Second
+
+// awaitAdoption is for a node that has just been inserted.
+func (c *cluster) awaitAdoption(n *node, at instant) {
+	if len(c.adoptable(n.group.id, n.id)) > 0 {
+		n.nextEffectAt = at.plus(adoptionTime)
+	}
+}
+
+// adoptable returns the forgotten machines of one slot, or of the whole group if only is empty.
+func (c *cluster) adoptable(group NodeGroupID, only LogicalNodeID) (found []stranger) {
 	ownsOrphans := c.destroysOrphans() && !c.twin.seen
-	if !ownsOrphans || c.working.group(group) == nil || !slices.Contains(c.config.stateful, group) {
+	if !ownsOrphans || !slices.Contains(c.config.stateful, group) || c.working.group(group) == nil {
 		return nil
 	}
 	add := func(s stranger) {
+		if only != "" && s.Key.Node != only {
+			return
+		}
 		if of, index, ok := s.Key.Node.split(); ok && of == group && index < maxIndex && c.isUnused(s.Key.Attempt) {
 			found = append(found, s)
 		}
@@ -59,7 +75,7 @@ func (c *cluster) foldAdoption(o *Observation, at instant) (ignored string) {
 		return ""
 	}
 	group, index, _ := o.Node.split()
-	found := slices.DeleteFunc(c.adoptable(group), func(s stranger) bool { return s.Key.Node != o.Node || s.Key.Attempt != o.Attempt })
+	found := slices.DeleteFunc(c.adoptable(group, o.Node), func(s stranger) bool { return s.Key.Attempt != o.Attempt })
 	if len(found) != 1 {
 		return notAdoptable
 	}
