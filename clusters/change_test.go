@@ -151,7 +151,9 @@ func TestProp_AChangeOfOneGroupDisturbsNoOther(t *testing.T) {
 			beside := playBeside(rt, kind, all)
 			require.ElementsMatch(rt, slices.Collect(maps.Keys(alone)), slices.Collect(maps.Keys(beside)))
 			for what, times := range alone {
-				assert.Equal(rt, fmt.Sprint(times), fmt.Sprint(beside[what]), what)
+				// A simulated machine delays its reports by a millisecond for each earlier attempt, and the groups race for their first attempts.
+				require.Len(rt, beside[what], len(times), what)
+				assert.InDeltaSlice(rt, times, beside[what], float64(10*time.Millisecond), what)
 			}
 		})
 	})
