@@ -115,10 +115,13 @@ func TestASingleDatabaseWaitsForAPerson(t *testing.T) {
 	lines := strings.Split(s.awaitRed("has no majority"), "\n") // this line may come one look later than that of the member
 	assert.Regexp(t, "^! .*db-0", lines[1])
 	assert.NotContains(t, lines[1], "drain -force", "the harmless remedy comes first")
-	assert.Contains(t, lines, "> db: "+remedies.GiveUp(""))
+	if strings.Contains(s.run("status", "-json"), `"Recovering"`) { // on a slow computer, the minute may be over
+		assert.NotContains(t, lines, "> db: "+remedies.GiveUp(""))
+	}
 	assert.Empty(t, s.hosts("db"))
 	if !testing.Short() { // the quorum gets a minute
 		s.exits(1, "wait")
+		s.awaitRed("> db: " + remedies.GiveUp(""))
 	}
 	s.remove("trouble")
 	s.awaitStatus(": converged")

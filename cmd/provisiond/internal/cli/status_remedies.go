@@ -3,7 +3,6 @@
 package cli
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -47,7 +46,6 @@ func (v *statusView) remedies(slots []slotView) []string {
 func (v *statusView) conditions() (all []condition.Condition) {
 	rest := maps.Clone(v.Conditions)
 	for _, g := range v.progress {
-		g.Condition.Reason = cmp.Or(g.Obstacle, g.Condition.Reason)
 		all = append(all, g.Condition)
 		delete(rest, g.ID)
 	}
