@@ -2,9 +2,9 @@
 
 # What ONLY can choose. Each is a target NAME-test.
 SUITES := providers guest agents queues cluster crash replicas pgstore fleet ssh
-# The modules whose real servers make e2e leaves out. .ci/run gets them from internal/tools/unchanged.
+# The parts whose real servers make e2e leaves out. .ci/run gets them from internal/tools/unchanged.
 SKIP :=
-# $(call unless-skipped,MODULE,TEXT) is TEXT, or nothing if SKIP names the module.
+# $(call unless-skipped,PART,TEXT) is TEXT, or nothing if SKIP names the part.
 unless-skipped = $(if $(filter $(1),$(SKIP)),,$(2))
 
 .PHONY: e2e
@@ -23,9 +23,10 @@ providers-test:
 	cd cmd/provisiond && $(GO) test -tags all -run 'Large|GCE|OpenStack' ./internal/config # their SDKs are compiled by now
 
 # Test on Debian with cloud-init, systemd and OpenSSH (needs root, git history and internal/test/e2e/guest/packages).
+# With phonehome in SKIP, only the jobs of provisiond run on guests.
 .PHONY: guest-test
 guest-test:
-	cd internal/test/e2e/guest && tree=$$(./debian.sh) && GUEST_TREE=$$tree $(GO) test -parallel 32 -timeout 20m ./...
+	cd internal/test/e2e/guest && tree=$$(./debian.sh) && GUEST_TREE=$$tree $(GO) test -parallel 32 -timeout 20m $(or $(call unless-skipped,phonehome,./...),./laptop)
 
 # Take jobs through the sleep and the networks of a laptop, in real time (needs what guest-test needs).
 .PHONY: laptop-test
@@ -47,13 +48,14 @@ shutdown-test:
 # Autoscale real Slurm and Gitea servers, also with provisiond (needs root, gitea, moto, postgresql and internal/test/e2e/jobsystems/testdata/packages; the full form also npm).
 # The full form also holds the test server of contrib/github to GitHub's description of its API.
 # Go would not notice a change of provisiond, which the tests build themselves, so no result is cached.
+# With agents in SKIP, only the tests of provisiond run.
 .PHONY: agents-test
 agents-test: $(if $(SHORT),,bin/api.github.com.json)
 	@for program in slurmctld slurmd sbatch munged ip curl git openssl; do PATH=$$PATH:/usr/sbin command -v $$program >/dev/null || { \
 		echo "$$program is missing: install Debian's packages" $$(cat internal/test/e2e/jobsystems/testdata/packages) "(their services need not run)"; exit 1; }; done
 	@command -v gitea >/dev/null || { echo "gitea is missing: run micromamba create -p DIR -c conda-forge gitea=1.25.5, and add DIR/bin to the PATH"; exit 1; }
 	@command -v moto_server >/dev/null || { echo "moto_server is missing: run micromamba create -p DIR -c conda-forge moto=5.1.22, and add DIR/bin to the PATH"; exit 1; }
-	cd internal/test/e2e/jobsystems && $(GO) test -count 1 -parallel 12 -timeout 20m $(SHORT) -skip ^TestQueue .
+	cd internal/test/e2e/jobsystems && $(GO) test -count 1 -parallel 12 -timeout 20m $(SHORT) $(or $(call unless-skipped,agents,-skip ^TestQueue),-run ^TestProvisiond) .
 	$(if $(SHORT),,cd contrib/github && GITHUB_OPENAPI=$(CURDIR)/bin/api.github.com.json $(GO) test .)
 
 bin/api.github.com.json:
@@ -65,7 +67,7 @@ bin/api.github.com.json:
 # the full form also packages-full). No result is cached, for the same reason as in agents-test.
 .PHONY: queues-test
 queues-test:
-	cd internal/test/e2e/jobsystems && $(GO) test -count 1 -parallel 12 -timeout 20m $(SHORT) -run ^TestQueue .
+	$(call unless-skipped,agents,cd internal/test/e2e/jobsystems && $(GO) test -count 1 -parallel 12 -timeout 20m $(SHORT) -run ^TestQueue .)
 
 # Run etcd, NATS, PostgreSQL, Galera, MPICH, PyTorch, Prometheus, RQ, Dask and Kubernetes under provisiond (needs root and what ".ci/install DIR full" installs;
 # the short form only internal/test/e2e/cluster/testdata/packages-short). No result is cached, for the same reason as in agents-test.

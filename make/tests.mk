@@ -1,17 +1,21 @@
 # Longer tests
 
 FUZZTIME ?= 10s
+# The large simulations. They use only virtual time, so CI can give them the CPU time that the other tests leave.
+SIMULATED := ./internal/test/sim/judge ./internal/test/blackbox/wayback ./internal/test/blackbox/leaving ./internal/test/sim/crash
 # The packages that drive a cluster from outside. They are tested with the build tag audit,
 # which checks the invariants in pass_audit.go after each pass. Benchmarks, tests of memory and
 # the exhaustive search are in other packages, because the audit would distort them.
 # The slowest come first, so that no core is idle at the end.
-AUDITED := ./internal/test/sim/judge ./internal/test/blackbox/wayback ./agents ./internal/test/blackbox/leaving ./pool ./internal/test/blackbox ./internal/test/blackbox/rollouts \
-           ./internal/test/sim/scenario ./internal/test/sim/crash ./internal/test/blackbox/capacity ./internal/reserve \
+AUDITED := $(SIMULATED) ./agents ./pool ./internal/test/blackbox ./internal/test/blackbox/rollouts \
+           ./internal/test/sim/scenario ./internal/test/blackbox/capacity ./internal/reserve \
            ./internal/test/blackbox/trouble ./internal/test/blackbox/timers ./internal/test/blackbox/protection ./internal/test/sim/trace ./internal/test/blackbox/embedding
 # The packages that run real scripts, and wait for them for minutes.
 WAITING := ./members ./phonehome ./members/memberstest
 # The slowest of the other packages, which start first.
 SLOWEST := . ./internal/test/blackbox/tasks ./agents/gitea ./fakebackend/... ./phonehome/localmachine ./internal/test/blackbox/together
+# The packages that CI tests under the race detector.
+CONCURRENT := . ./fakebackend ./internal/test/blackbox ./internal/test/blackbox/trouble ./examples/processes
 # $(call all-but,PACKAGES) is the rest of the root module.
 all-but = $$($(GO) list -tags proof ./... | grep -vxF "$$($(GO) list -tags proof $(1))")
 # The tests that make test-all leaves to make verify ONLY=long. It runs only a smaller form of the first two.
@@ -19,7 +23,7 @@ LONG := TestExhaustiveOneSlot|TestProp_RandomTraces|TestProp_RandomStories|TestE
 
 .PHONY: test-all
 test-all: have-curl ## run the fast suite, the real scripts and the short form of the slow tests, as CI does
-	@$(MAKE) --no-print-directory -j 2 waiting-test computing-test shortened-test
+	@$(MAKE) --no-print-directory -j 2 waiting-test computing-test simulation-test
 
 # These packages share the cores with all others, so a slow computer may need more than Go's ten minutes.
 .PHONY: waiting-test
@@ -29,13 +33,14 @@ waiting-test:
 .PHONY: computing-test
 computing-test:
 	GOGC=400 $(GO) test -p 3 -timeout 20m -tags proof,scripts -skip '^($(LONG))$$' $(SLOWEST) $(call all-but,$(AUDITED) $(WAITING))
-	GOGC=400 $(GO) test -p 3 -timeout 20m -tags proof,scripts,audit -skip '^($(LONG))$$' $(AUDITED)
+	GOGC=400 $(GO) test -p 3 -timeout 20m -tags proof,scripts,audit -skip '^($(LONG))$$' $(filter-out $(SIMULATED),$(AUDITED))
 
-# The smaller forms of two long tests. They mostly use one core, so they run beside computing-test.
-.PHONY: shortened-test
-shortened-test:
-	GOGC=400 $(GO) test -tags proof -short -run '^TestExhaustiveOneSlot$$' .
-	GOGC=400 $(GO) test -tags proof,audit -run '^TestProp_RandomTraces$$' . -rapid.checks 50
+# This includes the smaller forms of two long tests. The timeouts allow for the lowest priority.
+.PHONY: simulation-test
+simulation-test:
+	GOGC=400 $(GO) test -timeout 80m -tags proof,scripts,audit -skip '^($(LONG))$$' $(SIMULATED)
+	GOGC=400 $(GO) test -timeout 80m -tags proof -short -run '^TestExhaustiveOneSlot$$' .
+	GOGC=400 $(GO) test -timeout 80m -tags proof,audit -run '^TestProp_RandomTraces$$' . -rapid.checks 50
 
 # Run the tests that make test-all leaves out or shortens.
 .PHONY: long-test
@@ -43,18 +48,29 @@ long-test:
 	GOGC=400 $(GO) test -tags proof -timeout 30m -run '^($(LONG))$$' $(call all-but,$(AUDITED))
 	GOGC=400 $(GO) test -tags proof,audit -timeout 30m -run '^($(LONG))$$' $(AUDITED)
 
-# Here and in make cross, -run . adds the tests that call verify.Slow.
+# Here and in make cross, -run . adds the tests that call verify.Slow. The short form leaves those to slow-race-test.
 .PHONY: race
 race: ## run the tests without the tag proof under the race detector (needs a C compiler)
-	$(GO) test -race -tags scripts -run . -timeout 30m $(SHORT) $(if $(SHORT),. ./fakebackend ./internal/test/blackbox ./internal/test/blackbox/trouble ./examples/processes,./...)
+	$(GO) test -race -tags scripts -timeout 30m $(if $(SHORT),-short $(CONCURRENT),-run . ./...)
 	cd internal/test/e2e/histories && $(GO) test -race $(SHORT) ./...
 	$(if $(SHORT),,cd contrib/replicas/etcdtest && $(GO) test -race .)
+
+.PHONY: slow-race-test
+slow-race-test:
+	$(GO) test -race -tags scripts -run . -timeout 30m -short $(CONCURRENT)
 
 # The modules that are left out here need servers or a browser, so make e2e tests them.
 .PHONY: examples
 examples: ## test provisiond and the other modules that need no server but OpenSSH
 	@printf '%s\n' $(filter-out $(PROVIDERS) contrib/pgstore internal/test/e2e examples/localfleet examples/sshfleet,$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test -parallel 4 -timeout 20m $(SHORT) ./...' # most of them wait
 	cd internal/test/e2e && $(GO) test ./stack ./histories
+
+# Run the tests that make examples leaves out or shortens with SHORT=-short.
+.PHONY: long-examples-test
+long-examples-test:
+	$(GO) -C contrib/github test -run '^TestLoad$$' .
+	$(GO) -C examples/dbaas test -run '^TestPlantedBugsAreFound$$' .
+	$(GO) -C cmd/provisiond test -run '^(TestASingleDatabaseWaitsForAPerson|TestADirectoryIsDeployedOnlyOnRequest)$$' .
 
 # Build each module and example from a release, as a user would. The short form of make examples builds only a few.
 .PHONY: userbuild-test

@@ -32,6 +32,9 @@ type load struct {
 }
 
 func TestLoad(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it simulates thousands of jobs; make verify runs it")
+	}
 	loads := []load{
 		{jobsAnHour: 1000, groups: 10, repos: 10, jobTime: 24 * time.Minute, runners: 400, longestWait: 2 * time.Minute},
 		{jobsAnHour: 1200, groups: 1, repos: 1, jobTime: 15 * time.Minute, runners: 300, longestWait: 2 * time.Minute},

@@ -13,6 +13,9 @@ import (
 
 // Each of these slips in service.go has to fail the property.
 func TestPlantedBugsAreFound(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it builds the example once for each bug; make verify runs it")
+	}
 	source := string(must(os.ReadFile("service.go")))
 	for name, bug := range map[string]struct{ right, wrong, finding string }{
 		"the database is no quorum":       {"Membership: members.Quorum, ", "", "a disk is lost"},

@@ -1,5 +1,5 @@
-// Unchanged prints the modules under contrib whose tests with real servers CI can skip,
-// because neither the module nor its kit has changed since a commit that passed them.
+// Unchanged prints the parts of the project whose tests with real servers CI can skip,
+// because neither the part nor its kit has changed since a commit that passed them.
 //
 //	unchanged -root DIR -since COMMIT
 //
@@ -14,33 +14,41 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 )
 
-// A suite is the tests of one module against its real server.
+// A suite is the tests of one part against its real server.
 type suite struct {
-	module string   // a directory in contrib
-	kit    []string // git pathspecs of the code that it is built on and checked with
+	dir string   // of that part
+	kit []string // git pathspecs of the code that it is built on and checked with
 }
 
+func (s suite) name() string { return path.Base(s.dir) }
+
 // The rest of the library is in no kit. Nearly every commit changes it, and the tests with
-// fake servers, which always run, cover its use of providers and stores.
+// fake servers, which always run, cover its use of these parts.
 var (
 	storeKit    = []string{"store.go", "fakebackend"}
 	providerKit = []string{"backend.go", "fakebackend", "contrib/sshboot",
 		":(exclude)contrib/sshboot/providertest/trouble"} // it runs in virtual time, so no real server meets it
+	agentKit = []string{"internal/test/e2e/jobsystems", "internal/registration", "internal/shell", "internal/sizing", "phonehome",
+		"contrib/command", "cmd/provisiond/examples"}
+	guestKit = []string{"internal/test/e2e/guest", "internal/shell", "contrib/sshboot", "contrib/ec2", "contrib/gce", "members/boot.go", "members/scripts"}
 )
 
 var suites = []suite{
-	{"command", slices.Concat(providerKit, []string{"contrib/hetzner", "internal/test/e2e/clouds/hetzner/hcloud"})},
-	{"ec2", providerKit},
-	{"libvirt", providerKit},
-	{"openstack", providerKit},
-	{"vsphere", providerKit},
-	{"pgstore", storeKit},
-	{"replicas", storeKit},
+	{"contrib/command", slices.Concat(providerKit, []string{"contrib/hetzner", "internal/test/e2e/clouds/hetzner/hcloud"})},
+	{"contrib/ec2", providerKit},
+	{"contrib/libvirt", providerKit},
+	{"contrib/openstack", providerKit},
+	{"contrib/vsphere", providerKit},
+	{"contrib/pgstore", storeKit},
+	{"contrib/replicas", storeKit},
+	{"agents", agentKit},
+	{"phonehome", guestKit},
 }
 
 func main() {
@@ -53,20 +61,20 @@ func main() {
 // checkout is the root directory of a working tree.
 type checkout string
 
-// skippable returns the modules whose suites need not run, and writes each decision to log.
-func (c checkout) skippable(since string, log io.Writer) (modules []string) {
+// skippable returns the parts whose suites need not run, and writes each decision to log.
+func (c checkout) skippable(since string, log io.Writer) (names []string) {
 	for _, s := range suites {
-		switch file, err := c.firstChange(since, append([]string{"contrib/" + s.module}, s.kit...)); {
+		switch file, err := c.firstChange(since, append([]string{s.dir}, s.kit...)); {
 		case err != nil:
-			fmt.Fprintf(log, "%s: running all tests, because the comparison with %q failed: %v\n", s.module, since, err)
+			fmt.Fprintf(log, "%s: running all tests, because the comparison with %q failed: %v\n", s.name(), since, err)
 		case file != "":
-			fmt.Fprintf(log, "%s: running all tests, because %s has changed since %s\n", s.module, file, since)
+			fmt.Fprintf(log, "%s: running all tests, because %s has changed since %s\n", s.name(), file, since)
 		default:
-			fmt.Fprintf(log, "%s: SKIPPING the tests with a real server, because it is unchanged since %s; make verify runs them\n", s.module, since)
-			modules = append(modules, s.module)
+			fmt.Fprintf(log, "%s: SKIPPING the tests with a real server, because it is unchanged since %s; make verify runs them\n", s.name(), since)
+			names = append(names, s.name())
 		}
 	}
-	return modules
+	return names
 }
 
 // firstChange returns a file among paths whose change a test could notice, or "" if there is none.

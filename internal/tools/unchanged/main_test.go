@@ -16,7 +16,8 @@ const (
 	readme  = "contrib/ec2/README.md"
 
 	providers = "command ec2 libvirt openstack vsphere"
-	all       = providers + " pgstore replicas"
+	contrib   = providers + " pgstore replicas"
+	all       = contrib + " agents phonehome"
 )
 
 var files = map[string]string{
@@ -84,8 +85,8 @@ func expectToRun(t *testing.T, since, want string) {
 	var log strings.Builder
 	skipped := checkout(".").skippable(since, &log)
 	for _, s := range suites {
-		skip := !slices.Contains(strings.Fields(want), s.module)
-		if slices.Contains(skipped, s.module) != skip || strings.Contains(log.String(), s.module+": SKIPPING") != skip {
+		skip := !slices.Contains(strings.Fields(want), s.name())
+		if slices.Contains(skipped, s.name()) != skip || strings.Contains(log.String(), s.name()+": SKIPPING") != skip {
 			t.Fatalf("skipped %v, but wanted to run %q:\n%s", skipped, want, &log)
 		}
 	}
@@ -102,17 +103,19 @@ func TestWhatCountsAsAChange(t *testing.T) {
 		"a deleted comment":        {edit(source, " // a remark", ""), ""},
 		"our own versions":         {edit(goMod, "v0.1.0", "v0.0.0-20260101000000-0123456789ab"), ""},
 		"the rest of the library":  {write("pool/pool.go", "package pool"), ""},
-		"a string with slashes":    {edit(source, "//one", "//two"), "ec2"},
-		"a build tag":              {edit(source, "linux", "unix"), "ec2"},
-		"a comment without an end": {edit(source, "// a remark", "/* a remark"), "ec2"},
-		"the output of an example": {edit(example, "one", "two"), "ec2"},
-		"the version of an SDK":    {edit(goMod, "v1.0.0", "v1.1.0"), "ec2"},
-		"a deleted file":           {git("rm", source), "ec2"},
-		"a renamed file":           {git("mv", source, "contrib/ec2/ec2_windows.go"), "ec2"},
+		"a string with slashes":    {edit(source, "//one", "//two"), "ec2 phonehome"},
+		"a build tag":              {edit(source, "linux", "unix"), "ec2 phonehome"},
+		"a comment without an end": {edit(source, "// a remark", "/* a remark"), "ec2 phonehome"},
+		"the output of an example": {edit(example, "one", "two"), "ec2 phonehome"},
+		"the version of an SDK":    {edit(goMod, "v1.0.0", "v1.1.0"), "ec2 phonehome"},
+		"a deleted file":           {git("rm", source), "ec2 phonehome"},
+		"a renamed file":           {git("mv", source, "contrib/ec2/ec2_windows.go"), "ec2 phonehome"},
 		"a new file":               {write("contrib/replicas/etcdtest/a b.go", "package etcdtest"), "replicas"},
-		"the kit of providers":     {edit(script, "one", "two"), providers},
-		"the mode of a script":     {func() error { return os.Chmod(script, 0o755) }, providers},
-		"the kit of all":           {write("fakebackend/check.go", "package fakebackend"), all},
+		"the kit of providers":     {edit(script, "one", "two"), providers + " phonehome"},
+		"the mode of a script":     {func() error { return os.Chmod(script, 0o755) }, providers + " phonehome"},
+		"the kit of contrib":       {write("fakebackend/check.go", "package fakebackend"), contrib},
+		"a job system":             {write("agents/slurm/start.sh", "echo one"), "agents"},
+		"a script of all machines": {write("internal/shell/files.sh", "echo one"), "agents phonehome"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			enterRepository(t)
@@ -136,7 +139,7 @@ func TestEverythingRunsWithoutTheHistory(t *testing.T) {
 // Git accepts a path that matches nothing, so a kit that has moved would never count as changed.
 func TestPathsExist(t *testing.T) {
 	for _, s := range suites {
-		for _, path := range append([]string{"contrib/" + s.module}, s.kit...) {
+		for _, path := range append([]string{s.dir}, s.kit...) {
 			if _, err := os.Stat("../../../" + strings.TrimPrefix(path, ":(exclude)")); err != nil {
 				t.Error(err)
 			}

@@ -31,6 +31,9 @@ func scratch(t *testing.T) string {
 }
 
 func TestReleaseAndPin(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it releases and pins every module; make verify runs it")
+	}
 	dir := scratch(t)
 	git := func(args ...string) string { return run(t, dir, nil, "git", args...) }
 	refuses := func(target, variable, reason string) {
