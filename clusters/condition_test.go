@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/clusters"
 	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/fakebackend"
@@ -182,5 +183,24 @@ func TestARestartWithAWrongSecretAsksForTheSecret(t *testing.T) {
 		isWrong.Store(false)
 		require.NoError(t, members.Restart(w.Process, c.Controller, "web"))
 		conditionAfter(w, 5*time.Minute, "ready Available")
+	})
+}
+
+func TestAForgottenMemberThatCannotReportAsksForTheIdentity(t *testing.T) {
+	play(t, func(w *world) {
+		w.Start()
+		w.Reach("a", groups{}, 0)
+		backup, all := w.Backup(), groups{"db": group(1, "db", quorum)}
+		w.Reach("a", all, 1)
+		w.Cut(func(provisioning.ExternalKey) bool { return true }) // as if it knew another identity
+		w.Restore(backup)
+		require.NoError(t, w.Put("a", all))
+		require.NoError(t, conditionAfter(w, 3*time.Minute, "blocked StoreOutdated").Controller.Resume(w.Process))
+		blocked := conditionAfter(w, 5*time.Minute, "blocked MembersUnheard").Condition
+		assert.Contains(t, blocked.Message, "identity.pem")
+
+		w.Cut(nil)
+		conditionAfter(w, 3*time.Minute, "ready Available")
+		assert.Len(t, w.Started("db"), 1, "the database has run throughout")
 	})
 }

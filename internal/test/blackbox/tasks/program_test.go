@@ -13,7 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/assess"
 	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/members"
 )
@@ -291,6 +293,9 @@ func TestAProgramThatOutlivesItsSettingCallsAPerson(t *testing.T) {
 		w.Restart()
 		w.Pass(minute)
 		w.expectCall("in place of the command of its boot")
+		verdict := new(assess.Observer).Look(w.Controller, assess.IntentOf(w.Controller)).Groups["g"]
+		assert.Equal(t, condition.Blocked, verdict.State)
+		assert.EqualValues(t, "StrayProgram", verdict.Reason)
 
 		w.deploy("program", "check", minute)
 		require.NoError(t, members.ConfirmProgram(w.T.Context(), w.Controller, "g"))
