@@ -5,6 +5,7 @@ package status
 import (
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
@@ -40,17 +41,20 @@ func (h *handler) readConditions(slots []provisioning.Explanation) conditions {
 }
 
 // withStuckGroups adds a line for each group that is stalled or blocked, unless the list has its cause already.
-func withStuckGroups(found []concern, all conditions, shape provisioning.ClusterShape) []concern {
+func withStuckGroups(found []concern, all conditions) []concern {
 	for _, id := range slices.Sorted(maps.Keys(all)) {
 		c := all[id]
 		onlyWaits := c.Group != id && all[c.Group].Reason == c.Reason
 		if c.State == condition.Progressing || onlyWaits || isListed(c, found) {
 			continue
 		}
-		if c.Reason == reasons.DataRetained && c.Node == "" {
-			c.Message = describeRetained(id, shape)
+		if c.Group == "" { // all groups share this condition, so they get one line
+			c.Message = "The cluster" + strings.TrimPrefix(c.Message, string(id))
 		}
-		found = append(found, concern{Urgency: urgencyOfStuck(c), Node: c.Node, Text: c.Message + adviceFor(c.Reason)})
+		line := concern{Urgency: urgencyOfStuck(c), Node: c.Node, Text: c.Message + adviceFor(c.Reason)}
+		if !slices.Contains(found, line) {
+			found = append(found, line)
+		}
 	}
 	return mostUrgent(found)
 }
@@ -58,10 +62,8 @@ func withStuckGroups(found []concern, all conditions, shape provisioning.Cluster
 // isListed reports whether a line has the fact from which a condition follows.
 func isListed(c condition.Condition, found []concern) bool {
 	switch c.Reason {
-	case reasons.Paused, reasons.StoreOutdated, reasons.RolloutHalted, reasons.SpendingCap: // see concernsOf
+	case reasons.Paused, reasons.StoreOutdated, reasons.RolloutHalted, reasons.SpendingCap, reasons.DataRetained: // see concernsOf
 		return true
-	case reasons.DataRetained: // a call of the keeper may be about something else
-		return false
 	}
 	isCallOfKeeper := func(line concern) bool { return line.Group != "" && line.Group == c.Group && line.Urgency == 2 }
 	return slices.ContainsFunc(found, isCallOfKeeper)

@@ -17,16 +17,19 @@ func TestEachCauseOfAStuckGroupHasOneLine(t *testing.T) {
 		"head":   {State: condition.Blocked, Reason: reasons.ProgramFails, Group: "head"},
 		"gpu":    {State: condition.Stalled, Reason: reasons.NoCapacity, Group: "gpu", Message: "gpu is stalled"},
 		"client": {State: condition.Stalled, Reason: reasons.NoCapacity, Group: "gpu"},
+		"x":      {State: condition.Stalled, Reason: reasons.StoreFails, Message: "x is stalled: the disk is full"},
+		"y":      {State: condition.Stalled, Reason: reasons.StoreFails, Message: "y is stalled: the disk is full"},
+		"z":      {State: condition.Blocked, Reason: reasons.DataRetained},
 		"new":    {State: condition.Progressing, Reason: reasons.Starting, Group: "new"},
 		"old":    {State: condition.Blocked, Reason: reasons.DataRetained, Group: "old"},
 		"web":    {State: condition.Blocked, Reason: reasons.NeededGroupOff, Group: "off", Message: "web waits for off"},
 	}
 	require.Equal(t, []concern{
 		call,
-		{Urgency: 2, Text: "The group old is missing from the configuration. Its machines have data, so they stay and are billed. To do: take the change back"},
 		{Urgency: 1, Text: "gpu is stalled. To do: " + reasons.AddCapacity.Text},
 		{Urgency: 1, Text: "web waits for off. To do: " + reasons.RaiseCount.Text},
-	}, withStuckGroups([]concern{call}, all, provisioning.ClusterShape{}))
+		{Urgency: 1, Text: "The cluster is stalled: the disk is full" + adviceFor(reasons.StoreFails)},
+	}, withStuckGroups([]concern{call}, all))
 }
 
 func TestAPauseHidesNoGroupThatIsKeptForItsData(t *testing.T) {
