@@ -23,8 +23,8 @@ func TestTheRemediesForAClusterNameTheirCommands(t *testing.T) {
 		{"held": true, "machine": {"rentedFor": "stray-0"}},
 		{"held": true, "machine": {"rentedFor": "stray-1"}}]`), &slots))
 	require.Equal(t, []string{
-		"db: take the change back", "db: " + remedies.TakeBack("db"), "db: " + remedies.GiveUp("db-0"),
-		"old: take the change back", "old: " + remedies.Erase("old"),
+		"db: put db back in the file as it was, then run provisiond reload", "db: " + remedies.TakeBack("db"), "db: " + remedies.GiveUp("db-0"),
+		"old: put old back in the file as it was, then run provisiond reload", "old: " + remedies.Erase("old"),
 		"train: correct or undo the edit, then run provisiond reload train", "train: " + remedies.RenewGang,
 		"stray: " + remedies.Erase("stray"),
 	}, cluster.remedies(slots))

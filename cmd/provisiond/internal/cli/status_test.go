@@ -83,7 +83,7 @@ func TestStatusNamesTheCommandsAndKeysThatHelp(t *testing.T) {
 	var out bytes.Buffer
 	require.NoError(t, printStatus(&out, &cluster, nil, false))
 	assert.Contains(t, out.String(), `billed.
-> bad: correct the file and reload it, raise rollout.haltAfter, or give provisiond retry bad
+> bad: correct the file and reload it, raise rollout.haltAfter, or run provisiond retry bad
 > bad: provisiond drain SLOT gives a kept machine back early
 > dear: maxSpendPerHour sets the spending cap
 > full: jobs.max sets the group's maximum

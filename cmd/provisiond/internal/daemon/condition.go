@@ -47,7 +47,8 @@ func (s *Service) groupConditions() map[provisioning.NodeGroupID]condition.Condi
 // stuckGroups has the reason of each group that is stalled or blocked.
 type stuckGroups map[provisioning.NodeGroupID]condition.Reason
 
-// logChanges logs each group that has become stalled or blocked, or has a new reason for it. It returns the groups that are stuck now.
+// logChanges logs each group that has become stalled or blocked, has a new reason for it, or has recovered.
+// It returns the groups that are stuck now.
 func (was stuckGroups) logChanges(logger *slog.Logger, all map[provisioning.NodeGroupID]condition.Condition) stuckGroups {
 	now := make(stuckGroups)
 	for _, id := range slices.Sorted(maps.Keys(all)) {
@@ -59,6 +60,8 @@ func (was stuckGroups) logChanges(logger *slog.Logger, all map[provisioning.Node
 				logger.Warn("a group is "+string(c.State), "group", id, "reason", c.Reason, "detail", c.Message,
 					"remedy", strings.Join(remedies.ForReason(c.Reason, c.Group, c.Node), ", or else "))
 			}
+		case was[id] != "":
+			logger.Info("a group is "+string(c.State)+" again", "group", id, "reason", c.Reason)
 		}
 	}
 	return now

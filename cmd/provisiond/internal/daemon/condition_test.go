@@ -24,9 +24,10 @@ func TestTheLogSaysOnceThatAGroupIsStuck(t *testing.T) {
 		{condition.Blocked, reasons.ProgramFails, failure},
 		{condition.Progressing, reasons.Applying, nothing},
 		{condition.Blocked, reasons.ProgramFails, nothing},
-		{condition.Progressing, reasons.Deploying, nothing},
+		{condition.Progressing, reasons.Deploying, "INFO.*is progressing again"},
 		{condition.Blocked, reasons.ProgramFails, failure},
 		{condition.Stalled, reasons.NoCapacity, "is stalled.*raise the quota"},
+		{condition.Ready, reasons.Available, "is ready again"},
 		{condition.Ready, reasons.Available, nothing},
 	} {
 		var out strings.Builder

@@ -49,9 +49,10 @@ func commandOf(reason condition.Reason, r condition.Remedy, group provisioning.N
 	return map[condition.Remedy]string{
 		reasons.Resume:          Pause,
 		reasons.Correct:         fmt.Sprintf("correct or undo the edit, then run provisiond reload %s", group),
+		reasons.Undo:            fmt.Sprintf("put %s back in the file as it was, then run provisiond reload", group),
 		reasons.RaiseCap:        Cap,
 		reasons.RaiseTimeout:    SlowBoot,
-		reasons.SetProgram:      fmt.Sprintf("write version: 3, and give provisiond reload %s until the machine runs what the file says", group),
+		reasons.SetProgram:      fmt.Sprintf("write version: 3, and run provisiond reload %s until the machine runs what the file says", group),
 		reasons.Retry:           retry,
 		reasons.RestartTogether: fmt.Sprintf("provisiond restart -together %s helps if the database is down", group),
 		reasons.Restart:         fmt.Sprintf("provisiond restart %s tries again, with the present secrets", group),

@@ -11,8 +11,8 @@ import (
 	"github.com/swactor/provisioning/internal/outputs"
 )
 
-const largeOutputs = "to get the outputs, raise task.maxOutputsGB and give provisiond reload; " +
-	"to give them up, give provisiond cancel GROUP, and meanwhile provisiond drain -force SLOT"
+const largeOutputs = "to get the outputs, raise task.maxOutputsGB and run provisiond reload; " +
+	"to give them up, run provisiond cancel GROUP, and meanwhile provisiond drain -force SLOT"
 
 // Logger returns the logger for one controller. It logs outputs above their limit once for each slot, although a machine
 // sends them again every few seconds.

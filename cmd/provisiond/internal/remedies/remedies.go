@@ -35,7 +35,7 @@ func GiveUp(slot string) string {
 
 // Halt is for a rollout that has halted.
 func Halt(group provisioning.NodeGroupID) string {
-	return fmt.Sprintf("correct the file and reload it, raise rollout.haltAfter, or give provisiond retry %s", group)
+	return fmt.Sprintf("correct the file and reload it, raise rollout.haltAfter, or run provisiond retry %s", group)
 }
 
 // Failing is for a group whose new machines fail.
@@ -45,7 +45,7 @@ func Failing(group provisioning.NodeGroupID) string {
 
 // FailedTask is for a task that has failed.
 func FailedTask(group provisioning.NodeGroupID) string {
-	return fmt.Sprintf("provisiond logs %s shows its output; correct the file and reload it, or give provisiond retry %[1]s", group)
+	return fmt.Sprintf("provisiond logs %s shows its output; correct the file and reload it, or run provisiond retry %[1]s", group)
 }
 
 // ForEvent returns what the operator can do about an event, or "".
