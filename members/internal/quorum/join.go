@@ -12,14 +12,16 @@ import (
 
 // noteFounders puts the founders of a quorum into the memo once all are there. They start only when that is
 // stored, so that a later process knows which silent machines may have data. A machine that has started without
-// that, as while its group lacked the membership, is a founder too.
+// that, as while its group lacked the membership, is a founder too. So is a silent machine beside it, which may have
+// started at the same time.
 func (q *Quorum) noteFounders() {
 	if q.Memo.WasUp || len(q.Orphans) > 0 {
 		return
 	}
 	areGathered := q.Missing == "" && q.whyNotGathered() == ""
+	haveBegun := slices.ContainsFunc(q.Machines, func(m *machine.Machine) bool { return m.Command.HasStarted() })
 	for _, m := range q.Machines {
-		if areGathered || m.Command.HasStarted() {
+		if areGathered || haveBegun && m.MayHaveStarted() {
 			q.Memo.Founders = max(q.Memo.Founders, m.Attempt())
 		}
 	}
