@@ -84,7 +84,10 @@ func (t *tenant) stepOf(m *machine.Machine) (kind assess.StepKind, try int64, ha
 	case m.Command.Stops():
 		return assess.StopStep, int64(r.Exits), true
 	case m.IsJoining() && m.Command.Runs() && t.CatchesUp(m):
-		return assess.CopyStep, int64(r.Exits), true
+		if try = int64(r.Exits); m.Health.Remedy() == machine.RemedySpent { // a restart for failed checks counts as no exit
+			try++
+		}
+		return assess.CopyStep, try, true
 	case m.Passes(t.Now) && m.Health.WellFor() < t.SteadyAfter():
 		return assess.SteadyStep, int64(m.Health.WellAt()) - int64(m.Health.WellFor()), true
 	}

@@ -125,8 +125,8 @@ func (t *track) note(e effort, now time.Time) {
 		}
 	}
 	t.firstTries = maps.Collect(maps.All(t.firstTries))
-	if e.trouble.Reason == reasons.StoreFails { // all time limits stand still
-		e.steps = nil
+	if e.trouble.Reason == reasons.StoreFails { // all time limits stand still, and no report grows old
+		e.steps, e.isBusy = nil, false
 	}
 	for _, step := range e.steps {
 		place := stepPlace{step.Kind, step.Node}

@@ -28,8 +28,7 @@ func (q *Quorum) majorityConcerns() []group.Concern {
 	case q.lacksMajority() && !q.restartsAsPlanned():
 		return []group.Concern{group.WaitFor(q.describeOutage(), true).Because(reasonOfOutage(q.silentInOutage()))}
 	case q.cannotRefill():
-		silent, _ := q.membersDown()
-		return []group.Concern{group.WaitFor(q.describeShortfall(), true).Because(reasonOfOutage(silent))}
+		return []group.Concern{group.WaitFor(q.describeShortfall(), true).Because(reasonOfOutage(q.silentInOutage()))}
 	case q.outgrown != "":
 		return []group.Concern{group.WaitFor(fmt.Sprintf("The quorum %s is a member short: the new machines of %s run, but pass no health check in time. "+
 			"If a copy of the data takes that long, raise bootTimeout", q.ID, q.outgrown), true).Because(reasons.CopyTooSlow)}
@@ -89,7 +88,8 @@ func (q *Quorum) membersDown() (silent, failing []*machine.Machine) {
 func (q *Quorum) silentInOutage() []*machine.Machine {
 	silent, _ := q.membersDown()
 	for _, m := range q.Machines { // some databases wait for all members, even for a successor that was still copying
-		if !m.HasServed() && m.IsJoining() && !m.Reports(q.Now) {
+		mayVote := m.IsJoining() || m.Contact.HasUnknownPast() // a restored store may not know that it has served
+		if !m.HasServed() && mayVote && !m.Reports(q.Now) {
 			silent = append(silent, m)
 		}
 	}
@@ -125,7 +125,7 @@ func (q *Quorum) describeShortfall() string {
 		state += ", the change command of " + string(m.Key.Node) + " has not succeeded"
 		remedy = cmp.Or(group.AdviseOnChange(m), remedy)
 	}
-	if silent, _ := q.membersDown(); len(silent) > 0 {
+	if silent := q.silentInOutage(); len(silent) > 0 {
 		remedy = adviseOnSilent(silent)
 	}
 	return fmt.Sprintf("The quorum %s may have no majority: %s, and no new member has caught up for %v. %s. If that cannot be done, "+

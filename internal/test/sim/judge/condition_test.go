@@ -190,11 +190,12 @@ func (w *world) noteGains(g *group) (isNews bool) {
 
 func (w *world) runsTask() bool { return w.hasTask() && w.taskGroup().count(w.commandExists) > 0 }
 
-// isAtStep reports whether a machine boots, sets up, copies, hands over or drains.
+// isAtStep reports whether a machine boots, sets up, copies, hands over, stops its command or drains.
 func (w *world) isAtStep(m *machine) bool {
 	starts := w.commandExists(m) && (!m.hasServed || m.command.setsUp || w.now-m.command.startedAt < truthTime)
+	stops := m.isStopping() && m.health == running
 	vanishedInBoot := m.readyAt == 0 && slices.Contains(w.held, m) // which the service may learn only from its time limit
-	return vanishedInBoot || m.isBilled() && (m.readyAt == 0 || starts || m.try != nil || m.draining || m.leaving)
+	return vanishedInBoot || m.isBilled() && (m.readyAt == 0 || starts || stops || m.try != nil || m.draining || m.leaving)
 }
 
 // Each of these drawn stories has shown a fault once.
@@ -203,6 +204,11 @@ func TestRareConditions(t *testing.T) {
 		"a program kills a member that owes a hand-over":      73100109,
 		"the shape lacks a quorum whose last machine is gone": 73100921,
 		"the head of a task reboots behind a network cut":     73100710,
+		"a store fails while a task loses its machines":       100133,
+		"a backup from the first boot meets a new shape":      100379,
+		"the store has forgotten that members have served":    100399,
+		"a worker never passes, even after its restart":       100713,
+		"the last founder is off while its group is mended":   100714,
 	} {
 		t.Run(name, func(t *testing.T) { require.Empty(t, play(t, conditionStories.Example(number), nil).first) })
 	}

@@ -85,7 +85,9 @@ func (w *world) carryOut(g *group, c conditions.Condition, r conditions.Remedy) 
 		return g.tried[key] == 1
 	}
 	reboot := func(m *machine) bool {
-		if !isWorthATry(m.key) {
+		// A program that kills its machine starts again at the boot, and may be quicker than its correction.
+		isRace := m.disk.installed != nil && m.disk.installed.bug == killsMachine
+		if !isWorthATry(m.key) && !(isRace && isWorthATry(fmt.Sprint(m.key, " once more"))) {
 			return false
 		}
 		w.reboot(m, step{})
