@@ -63,9 +63,13 @@ func describeHandover(m *machine.Machine) stay {
 // long as that member has to leave too. If it stays, or if both would wait for each other, it does so for one tolerance.
 func (q *Quorum) mayHandOver(other, waiter *machine.Machine) bool {
 	isRecent := q.Now.Since(other.Departure.HandoverAt()) < q.Tolerance
-	mayRepeat := hidesRepeats(other) && (isRecent || other.Leaves() && !hidesRepeats(waiter))
+	mayRepeat := hidesRepeats(other) && isRecent || holdsUpUntilItLeaves(other, waiter)
 	runs := other.Report.Handover == machine.HandoverRunning || other.Report.Leaver == machine.HandoverRunning
 	return other.Departure.IsToHandOver() || runs || mayRepeat
+}
+
+func holdsUpUntilItLeaves(other, waiter *machine.Machine) bool {
+	return hidesRepeats(other) && other.Leaves() && !hidesRepeats(waiter)
 }
 
 func hidesRepeats(m *machine.Machine) bool {
@@ -79,5 +83,6 @@ func (q *Quorum) whyAwaitHandover(m *machine.Machine) stay {
 		return stay{}
 	}
 	why := fmt.Sprintf("the leave command of %s may still run; a reboot of that machine ends it", q.Machines[i].Key.Node)
-	return stay{why, q.IsUnhealthyFor(m, q.Tolerance)}
+	isDeadlock := holdsUpUntilItLeaves(q.Machines[i], m) && m.KeepsCrashing() // that one lets this one go first
+	return stay{why, isDeadlock || q.IsUnhealthyFor(m, q.Tolerance)}
 }

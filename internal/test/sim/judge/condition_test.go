@@ -143,7 +143,11 @@ func (w *world) doesAsTold(g *group) bool {
 	case g.omission != notOmitted, w.isSidecar(g) && g.count((*machine).isBilled) == 0:
 		return true
 	}
-	return g.count(w.passesCheck) >= g.size()
+	wanted := g.size()
+	if spec := w.process.controller.Driver().ShapeOf(g.spec.GroupID).Group(g.spec.GroupID); spec != nil && w.during(storeFailing) {
+		wanted = min(wanted, spec.Count-len(spec.Except)) // the operator got an error for a higher count
+	}
+	return g.count(w.passesCheck) >= wanted
 }
 
 func (w *world) judgeProgress(g *group) {
@@ -194,8 +198,9 @@ func (w *world) runsTask() bool { return w.hasTask() && w.taskGroup().count(w.co
 func (w *world) isAtStep(m *machine) bool {
 	starts := w.commandExists(m) && (!m.hasServed || m.command.setsUp || w.now-m.command.startedAt < truthTime)
 	stops := m.isStopping() && m.health == running
-	vanishedInBoot := m.readyAt == 0 && slices.Contains(w.held, m) // which the service may learn only from its time limit
-	return vanishedInBoot || m.isBilled() && (m.readyAt == 0 || starts || stops || m.try != nil || m.draining || m.leaving)
+	vanishedInBoot := m.readyAt == 0 && slices.Contains(w.held, m)         // which the service may learn only from its time limit
+	boots := m.readyAt == 0 || m.database != nil && m.database.isUnknown() // as far as a restored store knows
+	return vanishedInBoot || m.isBilled() && (boots || starts || stops || m.try != nil || m.draining || m.leaving)
 }
 
 // Each of these drawn stories has shown a fault once.
@@ -209,6 +214,7 @@ func TestRareConditions(t *testing.T) {
 		"the store has forgotten that members have served":    100399,
 		"a worker never passes, even after its restart":       100713,
 		"the last founder is off while its group is mended":   100714,
+		"a crashing member waits for an old leave command":    88300323,
 	} {
 		t.Run(name, func(t *testing.T) { require.Empty(t, play(t, conditionStories.Example(number), nil).first) })
 	}

@@ -85,9 +85,9 @@ func (w *world) carryOut(g *group, c conditions.Condition, r conditions.Remedy) 
 		return g.tried[key] == 1
 	}
 	reboot := func(m *machine) bool {
-		// A program that kills its machine starts again at the boot, and may be quicker than its correction.
-		isRace := m.disk.installed != nil && m.disk.installed.bug == killsMachine
-		if !isWorthATry(m.key) && !(isRace && isWorthATry(fmt.Sprint(m.key, " once more"))) {
+		// A bad program or image may bring the machine down again before the service has dealt with it.
+		isWorthThisTry := func(try int) bool { return isWorthATry(fmt.Sprint(m.key, "/", try)) }
+		if !slices.ContainsFunc([]int{1, 2, 3}, isWorthThisTry) {
 			return false
 		}
 		w.reboot(m, step{})
