@@ -39,11 +39,15 @@ func (v *View) chooseAll() (batch []int, whyNone string) {
 // its last run is over before the next begins.
 func (v *View) oldReleaseRuns() bool {
 	return !v.IsFinite && slices.ContainsFunc(v.Machines, func(m *machine.Machine) bool {
-		mayRun := m.Command.Runs() || m.Command.HasOffer() && !m.Program.Switches()
 		isToStop := m.Reports(v.Now) && m.Report.TakesPrograms && v.Kind.IsBehind(m)
 		isUnheard := v.Program.Rolling && v.MayYetReport(m)
-		return mayRun && isToStop || isUnheard
+		return mayRunLastRelease(m) && isToStop || isUnheard
 	})
+}
+
+// mayRunLastRelease includes a machine that has been told to start it, and has not reported since.
+func mayRunLastRelease(m *machine.Machine) bool {
+	return m.Command.Runs() || m.Command.HasOffer() && !m.Program.Switches()
 }
 
 func (v *View) gangHasSwitched() bool {
@@ -61,13 +65,21 @@ func (v *View) leadsGang(m *machine.Machine) bool {
 // wouldMixRound reports whether a rank would join others that run another program. That happens if it was slow to fetch
 // their program, and yet another is wanted by now.
 func (v *View) wouldMixRound(m *machine.Machine) bool {
-	own := m.Report.Release.RunDigest
-	runsAnother := func(rank *machine.Machine) bool {
-		runs := rank.Report.Release.RunDigest
-		return rank.Command.Runs() && runs != "" && runs != own
+	runsAnother := func(rank *machine.Machine) bool { return mayRunLastRelease(rank) && v.haveDifferentCommands(m, rank) }
+	return v.StartsTogether && !m.Command.Runs() && slices.ContainsFunc(v.Machines, runsAnother)
+}
+
+// haveDifferentCommands compares the last starts of two ranks. The command of a BootSpec has no digest, so it counts as equal
+// to a program that has been good, which may be the same command after an upgrade.
+func (v *View) haveDifferentCommands(a, b *machine.Machine) bool {
+	ofA, ofB := v.startedWith(a).RunDigest, v.startedWith(b).RunDigest
+	switch {
+	case a.IsNew(), b.IsNew(), ofA == ofB:
+		return false
+	case ofA == "", ofB == "":
+		return !v.isGood(cmp.Or(ofA, ofB))
 	}
-	wouldStartOwn := own != "" && !m.Command.Runs()
-	return v.StartsTogether && wouldStartOwn && slices.ContainsFunc(v.Machines, runsAnother)
+	return true
 }
 
 // StartsWanted reports whether a machine that gets no change in place would start the wanted command.

@@ -214,6 +214,7 @@ func TestRareConditions(t *testing.T) {
 		"the store has forgotten that members have served":    100399,
 		"a worker never passes, even after its restart":       100713,
 		"the last founder is off while its group is mended":   100714,
+		"two ranks with different programs start at once":     88300103,
 		"a crashing member waits for an old leave command":    88300323,
 	} {
 		t.Run(name, func(t *testing.T) { require.Empty(t, play(t, conditionStories.Example(number), nil).first) })
