@@ -8,7 +8,7 @@ require (
 	github.com/getkin/kin-openapi v0.153.0
 	github.com/google/go-github/v93 v93.0.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270101222046-7c565cdf58b9
+	github.com/swactor/provisioning v0.0.0-20270101233109-a13627470d58
 )
 
 require (
