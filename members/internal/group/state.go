@@ -79,12 +79,13 @@ func (v *View) silenceOfHeld(m *machine.Machine) time.Duration {
 	return machine.SilentAfter
 }
 
-// hasReturned reports whether a member was taken back or was still booting on record, and works. The controller calls such
-// members up one by one, and a client that got only the first address would restart although its own servers are well.
+// hasReturned reports whether a member works although its record lags: it was taken back, was still booting on record, or has
+// recovered while it was held. The controller calls such members up one by one, and a client that got only the first address
+// would restart although its own servers are well.
 func (v *View) hasReturned(n *machine.Node) bool {
 	m := v.ByKey[n.Key]
 	if m == nil || !m.Passes(v.Now) {
 		return false
 	}
-	return n.Adopted || m.Contact.IsInherited() && v.KeepsData
+	return n.Adopted || v.KeepsData && (m.Contact.IsInherited() || n.WasReady)
 }

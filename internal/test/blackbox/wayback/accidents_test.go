@@ -6,10 +6,13 @@ package wayback
 
 import (
 	"fmt"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/test/memberscript"
 )
 
@@ -77,6 +80,35 @@ func TestAMemberThatIsRepairedInAPauseKeepsItsDisk(t *testing.T) {
 		w.Pass(minute)
 		w.press("resume")
 		w.Pass(15 * minute)
+		w.expectWell(3, 0)
+	})
+}
+
+// The controller does not notice that members recover while their count is 0. Afterwards it calls them up one by one, and a
+// client that lost its own servers from the list meanwhile would restart.
+func TestAClientKeepsTheServersThatRecoveredAtACountOfZero(t *testing.T) {
+	play(t, 3, func(w *world) {
+		setCount := func(count int) {
+			require.NoError(w.T, w.Controller.Update(w.T.Context(), func(s *provisioning.ClusterShape) { s.Group("db").Count = count }))
+		}
+		w.Do(func() { w.checkFails = func(*machine) bool { return true } })
+		w.Pass(2 * minute)
+		require.Zero(w.T, w.Controller.Driver().StatusOf("db").Up)
+		setCount(0)
+		w.Pass(minute)
+		w.Do(func() { w.checkFails = func(*machine) bool { return false } })
+		w.Pass(3 * minute)
+		app := w.In("app")
+		servers := app.Needed
+		require.Len(w.T, strings.Split(servers, ","), 3)
+
+		setCount(3)
+		w.Pass(time.Millisecond)
+		require.Zero(w.T, w.Controller.Driver().StatusOf("db").Up, "the records lag")
+		for range 60 {
+			w.Pass(second)
+			require.Equal(w.T, servers, app.Needed)
+		}
 		w.expectWell(3, 0)
 	})
 }
