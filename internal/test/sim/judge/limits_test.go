@@ -117,6 +117,8 @@ const (
 const (
 	// Nothing tells the two apart, and only failed machines halt the rollout of an image.
 	blamedImage limit = "a new machine is replaced if a bad program meets a new image"
+	// Its program has never been steady on that image, so it may be the cause, and the member may have to vote before it can leave.
+	blamedProgram limit = "a member whose image keeps crashing gets a program that needs a later image"
 	// The first machine with it has had a fault of its own, and is gone. The operator has to ask for a restart.
 	unluckyProgram limit = "bad luck stops a good program"
 	// Nothing tells its fault from one of the program. The service calls for a person, and names the machine.
