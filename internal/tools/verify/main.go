@@ -30,6 +30,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"text/tabwriter"
 	"time"
 )
@@ -233,7 +234,13 @@ func goTest(out io.Writer, root string, s step, seed uint64) error {
 	c.Dir = filepath.Join(root, filepath.FromSlash(s.dir))
 	c.Env = append(c.Environ(), "RAPID_SEED="+strconv.FormatUint(seed, 10))
 	c.Stdout, c.Stderr = out, out
-	return c.Run()
+	// make passes SIGTERM on. After SIGKILL its recipe would go on, and Run would wait for the end of its output.
+	c.Cancel, c.WaitDelay = func() error { return c.Process.Signal(syscall.SIGTERM) }, time.Minute
+	err := c.Run()
+	if err != nil && ctx.Err() != nil {
+		return fmt.Errorf("not done after %v: %w", s.timeout, ctx.Err())
+	}
+	return err
 }
 
 func arguments(s step, seed uint64) []string {
