@@ -11,8 +11,8 @@ require (
 	github.com/prometheus/common v0.74.0
 	github.com/prometheus/prometheus v0.316.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270102050101-f180ef8c2b1c
-	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270102050101-f180ef8c2b1c
+	github.com/swactor/provisioning v0.0.0-20270102050151-00c9de857cc3
+	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270102050151-00c9de857cc3
 )
 
 require (

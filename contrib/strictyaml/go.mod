@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270102050101-f180ef8c2b1c
+	github.com/swactor/provisioning v0.0.0-20270102050151-00c9de857cc3
 	go.yaml.in/yaml/v3 v3.0.5
 )
 
