@@ -87,5 +87,6 @@ func (v *View) hasReturned(n *machine.Node) bool {
 	if m == nil || !m.Passes(v.Now) {
 		return false
 	}
-	return n.Adopted || v.KeepsData && (m.Contact.IsInherited() || n.WasReady)
+	recordMayLag := m.Contact.IsInherited() || n.WasReady
+	return n.Adopted || v.KeepsData && recordMayLag
 }
