@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270102050151-00c9de857cc3
+	github.com/swactor/provisioning v0.0.0-20270102050435-b298de6f685f
 	golang.org/x/time v0.16.0
 )
 
