@@ -36,6 +36,7 @@ type software struct {
 	copiedAt time.Duration
 	shards   []shard // on its disk
 	disk     scriptFiles
+	hasQuit  bool // its image has made its command crash
 }
 
 // A database keeps its own list of members, as etcd does. A new member gets its vote once it has caught up,
@@ -71,8 +72,8 @@ func (w *world) startCommand(m *machine) {
 		w.inThisBoot(m, lifetime, func() { w.fail(m, hung) })
 	case quits:
 		w.after(lifetime, func() {
-			if m.command == c {
-				w.crashCommand(m)
+			if m.command == c && w.crashCommand(m) {
+				m.hasQuit = true
 			}
 		})
 	}

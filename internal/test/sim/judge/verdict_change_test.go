@@ -145,7 +145,7 @@ func (w *world) judgeInstallation(m *machine, next *code) {
 	case last == nil && next.wantedUntil <= g.establishedFrom && m.image == g.image && !w.accepts(forgottenProgram, w.lacksWitness(g)):
 		w.charge(wentBack, "%v begins with %v, and all machines have worked with a later one", m, next)
 	}
-	hasWorked, keepsCrashing := last != nil && last.bugOn(m) == noBug, g.role == quorumRole && m.image.flaw == quits
+	hasWorked, keepsCrashing := last != nil && last.bugOn(m) == noBug, g.role == quorumRole && m.hasQuit
 	if hasWorked && m.image.number < next.leastImage && !w.accepts(presumedSpec, m.wasAdopted) && !w.accepts(blamedProgram, keepsCrashing) {
 		w.charge(mismatch, "%v gets %v, which needs a later image", m, next)
 	}
