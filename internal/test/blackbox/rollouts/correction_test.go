@@ -13,7 +13,8 @@ import (
 )
 
 // Every machine freezes after five minutes, and the first attempt to fix that does not help. The brake takes this for an
-// outage, so it keeps the frozen stand-in, and replaces one other node at a time. That node has to try the second fix.
+// outage, so it keeps the frozen stand-in, and replaces one other node at a time. When that repair has
+// frozen too, its slot has to try the second fix.
 func TestAFixReachesAGroupWhoseStandInIsFrozenToo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := jobworld.New(t, jobworld.Options{})
@@ -37,30 +38,62 @@ func TestAFixReachesAGroupWhoseStandInIsFrozenToo(t *testing.T) {
 		run(10 * time.Hour)
 		require.Equal(t, size, count(w.Live(), isFixed), w.Controller().ExplainCluster())
 		require.Len(t, w.Live(), size)
-		require.Equal(t, size+1, w.Rented()-count(w.Hosts, isFixed), "machines with a bad image")
+		require.Equal(t, size+2, w.Rented()-count(w.Hosts, isFixed), "machines with a bad image, including one repair")
 	})
 }
 
-// Here the old image works, so a repair must not risk the new one.
+// Here the old image works, so a repair must not risk the new one. That also holds while no node counts as up.
 func TestARepairKeepsTheWorkingSpecBesideAFrozenStandIn(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := jobworld.New(t, jobworld.Options{})
-		w.Group.Count, w.Group.Health.ToleranceSeconds, w.Group.Rollout.MinReadySeconds = size, 3600, 600
-		w.Start()
-		w.Run(time.Hour)
-		old := w.Live()[0]
-		w.SetImage("freezing")
-		w.Run(5 * time.Minute)
-		standIn := w.Hosts[size]
-		w.Do(func() { standIn.Cut = true })
-		w.Run(4 * time.Minute)
-		w.SetImage("untried")
-		_, err := w.Controller().Replace(old.Key.Node, "its disk is slow")
-		require.NoError(t, err)
-		w.Run(20 * time.Minute)
+	for _, c := range []struct {
+		name     string
+		replaced int           // old nodes, a minute apart
+		cutFor   time.Duration // how long the whole network stays down after that; 0: it never is
+		up       int           // nodes at the end of the trouble
+	}{
+		{name: "one repair", replaced: 1, up: size - 1},
+		{name: "all nodes are new", replaced: size},
+		{name: "a short network cut", replaced: 1, cutFor: time.Minute},
+		{name: "a long network cut", cutFor: 6 * time.Hour},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := jobworld.New(t, jobworld.Options{})
+				w.Group.Count, w.Group.Health.ToleranceSeconds, w.Group.Rollout.MinReadySeconds = size, 3600, 600
+				w.BadImage = "untried"
+				w.Start()
+				w.Run(time.Hour)
+				old := w.Live()
+				setCut := func(isCut bool) {
+					w.Isolated.Store(isCut)
+					for _, h := range old {
+						w.Do(func() { h.Cut = isCut })
+					}
+				}
+				w.SetImage("freezing")
+				w.Run(3 * time.Minute)
+				setCut(c.cutFor > 0)
+				w.Run(2 * time.Minute)
+				standIn := w.Hosts[size]
+				w.Do(func() { standIn.Cut = true })
+				w.Run(4 * time.Minute)
+				w.SetImage("untried")
+				for _, h := range old[:c.replaced] {
+					_, err := w.Controller().Replace(h.Key.Node, "its disk is slow")
+					require.NoError(t, err)
+					w.Run(time.Minute)
+				}
+				w.Run(c.cutFor)
+				require.Equal(t, c.up, w.Status().Up)
+				require.True(t, w.Exists(standIn))
+				setCut(false)
+				w.Run(20 * time.Minute)
 
-		require.True(t, w.Exists(standIn))
-		require.Equal(t, size+2, w.Rented())
-		require.Equal(t, old.Image, w.Hosts[size+1].Image)
-	})
+				repairs := w.Hosts[size+1:]
+				require.NotEmpty(t, repairs)
+				for _, h := range repairs {
+					require.Equal(t, old[0].Image, h.Image, h.Key)
+				}
+			})
+		})
+	}
 }
