@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"hash/crc32"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -197,7 +198,8 @@ func (a *Activity) add(e *provisioning.Explanation, trouble Trouble, minReady ti
 
 func troubleOfSlot(driver *provisioning.ClusterDriver, e *provisioning.Explanation) Trouble {
 	t := Trouble{reasons.MachinesFail, e.Node, e.LastFailure()}
-	isAboutMachine := e.DrainBy.After(e.Now) || e.Stage == provisioning.StageBootstrapRunning && e.Intent == provisioning.Active
+	boots := e.Stage == provisioning.StageBootstrapRunning && e.Intent == provisioning.Active
+	isAboutMachine := e.DrainBy.After(e.Now) || boots || strings.HasPrefix(e.LastError, seam.NoEndpointYet)
 	if hasFailedCall := e.Failures > 0 && e.LastError != "" && e.LastError != t.Text; hasFailedCall && !isAboutMachine {
 		t.Reason, t.Text = reasons.ProviderRefuses, e.LastError
 	}
