@@ -24,7 +24,7 @@ func TestProp_NoMachineLeaks(t *testing.T) {
 			shape := provisioning.ClusterShape{RunID: "test", Groups: []provisioning.NodeGroupSpec{{GroupID: "worker"}}}
 			controller, err := provisioning.NewController(provisioning.ControllerConfig{Backend: cloud, Shape: shape})
 			require.NoError(t, err)
-			go cloud.Run(ctx)
+			go cloud.Run(ctx) // advances its clock, so that slow calls end
 			go controller.Run(ctx)
 
 			for _, count := range rapid.SliceOfN(rapid.IntRange(0, 5), 1, 4).Draw(t, "counts") {
