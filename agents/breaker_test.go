@@ -331,6 +331,10 @@ func TestThePaceOfTheTriesDoesNotDependOnTheRestartDelay(t *testing.T) {
 			w.run(2 * time.Hour)
 			require.Equal(w.t, 6, len(w.Hosts)-before, "MaxRestartDelay %v", longest)
 
+			// The tries drift from run to run. Restart between two, because the jobs would wait for one that is under way.
+			tried := w.Rented()
+			w.until(func() bool { return w.Rented() > tried })
+			w.run(10 * time.Minute)
 			w.OnUp = nil
 			w.restart()
 			require.Less(w.t, w.until(w.queueIsEmpty), 2*time.Minute, "after a repair and a restart")
