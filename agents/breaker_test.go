@@ -331,7 +331,8 @@ func TestThePaceOfTheTriesDoesNotDependOnTheRestartDelay(t *testing.T) {
 			w.run(2 * time.Hour)
 			require.Equal(w.t, 6, len(w.Hosts)-before, "MaxRestartDelay %v", longest)
 
-			// The tries drift from run to run. Restart between two, because the jobs would wait for one that is under way.
+			// The scaler rents a machine about every 20 minutes, at times that vary between test runs. Restart halfway
+			// between two of them, because a machine that is still booting would delay the jobs by up to a minute.
 			tried := w.Rented()
 			w.until(func() bool { return w.Rented() > tried })
 			w.run(10 * time.Minute)
