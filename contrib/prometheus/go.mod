@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270102083620-3acf424e1e91
+	github.com/swactor/provisioning v0.0.0-20270102084417-0dd01ec4acff
 	golang.org/x/time v0.16.0
 )
 
