@@ -90,6 +90,10 @@ func TestARepairKeepsTheWorkingSpecBesideAFrozenStandIn(t *testing.T) {
 
 				repairs := w.Hosts[size+1:]
 				require.NotEmpty(t, repairs)
+				if c.cutFor == 0 { // a cut also fails boots
+					require.Len(t, repairs, c.replaced)
+					require.True(t, w.Exists(standIn))
+				}
 				for _, h := range repairs {
 					require.Equal(t, old[0].Image, h.Image, h.Key)
 				}
