@@ -3,22 +3,49 @@
 package rollouts_test
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/internal/test/jobworld"
+	"github.com/swactor/provisioning/pool"
 )
+
+// inEachKindOfGroup runs a test with a fixed group, a pool and a scaler, all of the same size. The last two have
+// further rules for the spec of an empty slot, so what holds for a fixed group need not hold for them.
+func inEachKindOfGroup(t *testing.T, test func(*testing.T, *jobworld.World)) {
+	for _, kind := range []struct {
+		name  string
+		setUp func(*jobworld.World)
+	}{
+		{"fixed", func(w *jobworld.World) { w.Group.Count = size }},
+		{"pool", func(w *jobworld.World) { w.Pool = &pool.Config{Max: size, Warm: size} }},
+		{"scaler", func(w *jobworld.World) { w.Scaler = &agents.Config{Max: size, Warm: size} }},
+	} {
+		t.Run(kind.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := jobworld.New(t, jobworld.Options{})
+				kind.setUp(w)
+				test(t, w)
+			})
+		})
+	}
+}
+
+// retiresSilentStandIns reports whether the group gives up a silent stand-in as soon as its tolerance is over, which
+// frees the slot of the canary. A pool or a scaler does, because it knows that the machine has no job.
+func retiresSilentStandIns(w *jobworld.World) bool { return w.Pool != nil || w.Scaler != nil }
 
 // Every machine freezes after five minutes, and the first attempt to fix that does not help. The brake takes this for an
 // outage, so it keeps the frozen stand-in, and replaces one other node at a time. When that repair has
-// frozen too, its slot has to try the second fix.
+// frozen too, its slot has to try the second fix. A pool or a scaler needs no such repair.
 func TestAFixReachesAGroupWhoseStandInIsFrozenToo(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := jobworld.New(t, jobworld.Options{})
-		w.Group.Count, w.Group.Health.ToleranceSeconds = size, 600
+	inEachKindOfGroup(t, func(t *testing.T, w *jobworld.World) {
+		w.Group.Health.ToleranceSeconds = 600
 		isFixed := func(h *jobworld.Host) bool { return h.Image == "fixed" }
 		run := func(d time.Duration) {
 			for range d / time.Minute {
@@ -38,7 +65,11 @@ func TestAFixReachesAGroupWhoseStandInIsFrozenToo(t *testing.T) {
 		run(10 * time.Hour)
 		require.Equal(t, size, count(w.Live(), isFixed), w.Controller().ExplainCluster())
 		require.Len(t, w.Live(), size)
-		require.Equal(t, size+2, w.Rented()-count(w.Hosts, isFixed), "machines with a bad image, including one repair")
+		badRepairs := 1
+		if retiresSilentStandIns(w) {
+			badRepairs = 0
+		}
+		require.Equal(t, size+1+badRepairs, w.Rented()-count(w.Hosts, isFixed), "machines with a bad image")
 	})
 }
 
@@ -56,9 +87,8 @@ func TestARepairKeepsTheWorkingSpecBesideAFrozenStandIn(t *testing.T) {
 		{name: "a long network cut", cutFor: 6 * time.Hour},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				w := jobworld.New(t, jobworld.Options{})
-				w.Group.Count, w.Group.Health.ToleranceSeconds, w.Group.Rollout.MinReadySeconds = size, 3600, 600
+			inEachKindOfGroup(t, func(t *testing.T, w *jobworld.World) {
+				w.Group.Health.ToleranceSeconds, w.Group.Rollout.MinReadySeconds = 3600, 600
 				w.BadImage = "untried"
 				w.Start()
 				w.Run(time.Hour)
@@ -84,11 +114,18 @@ func TestARepairKeepsTheWorkingSpecBesideAFrozenStandIn(t *testing.T) {
 				}
 				w.Run(c.cutFor)
 				require.Equal(t, c.up, w.Status().Up)
-				require.True(t, w.Exists(standIn))
+				tolerance := time.Duration(w.Group.Health.ToleranceSeconds) * time.Second
+				isRetired := retiresSilentStandIns(w) && c.cutFor > tolerance
+				require.Equal(t, !isRetired, w.Exists(standIn), "the stand-in exists")
 				setCut(false)
 				w.Run(20 * time.Minute)
 
-				repairs := w.Hosts[size+1:]
+				repairs := slices.Clone(w.Hosts[size+1:])
+				if isRetired { // its slot tries the new image until the rollout halts
+					isCanary := func(h *jobworld.Host) bool { return h.Key.Node == standIn.Key.Node && h.Image == "untried" }
+					require.Equal(t, w.Group.Rollout.HaltAfter, count(repairs, isCanary), "canaries")
+					repairs = slices.DeleteFunc(repairs, isCanary)
+				}
 				require.NotEmpty(t, repairs)
 				if c.cutFor == 0 { // a cut also fails boots
 					require.Len(t, repairs, c.replaced)
