@@ -163,7 +163,7 @@ func (f *Facts) readSlots(c *provisioning.Controller, slots []provisioning.Expla
 		}
 	}
 	for i := range slots {
-		e := &slots[i]
+		e := withoutLockedOutDrain(c.Driver(), &slots[i])
 		trouble := troubleOfSlot(c.Driver(), e)
 		if f.Deleting {
 			f.Activity.add(e, trouble, 0)
@@ -172,6 +172,20 @@ func (f *Facts) readSlots(c *provisioning.Controller, slots []provisioning.Expla
 			g.Activity.add(e, trouble, minReady[e.Group])
 		}
 	}
+}
+
+// withoutLockedOutDrain hides a drain that waits for the provider, as after a revoked token. No time limit ends that
+// wait, so it is no progress, and the calls that fail are those to the provider.
+func withoutLockedOutDrain(driver *provisioning.ClusterDriver, e *provisioning.Explanation) *provisioning.Explanation {
+	if !e.DrainBy.After(e.Now) {
+		return e
+	}
+	if record, exists := driver.Node(e.Node); !exists || !lifecycle.Read(driver, &record).Leave.LockedOut {
+		return e
+	}
+	waiting := *e // the caller of Look owns e
+	waiting.DrainBy = time.Time{}
+	return &waiting
 }
 
 func (a *Activity) add(e *provisioning.Explanation, trouble Trouble, minReady time.Duration) {
