@@ -138,3 +138,60 @@ func TestARepairKeepsTheWorkingSpecBesideAFrozenStandIn(t *testing.T) {
 		})
 	}
 }
+
+// A repair can fail young for reasons that say nothing about its image, even while no other node is up.
+func TestAnUnluckyRepairKeepsTheWorkingSpec(t *testing.T) {
+	for _, c := range []struct {
+		name           string
+		othersCutFirst bool // before the repair is ready
+		isLost         bool // otherwise the repair is cut off, until the brake replaces it
+	}{
+		{name: "it is lost while the others are cut off", isLost: true},
+		{name: "it boots and is lost while the others are cut off", othersCutFirst: true, isLost: true},
+		{name: "a long cut reaches it first"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := jobworld.New(t, jobworld.Options{})
+				w.Group.Count, w.Group.Health.ToleranceSeconds, w.Group.Rollout.MinReadySeconds = 2, 600, 600
+				w.BadImage = "untried"
+				lose := func(h *jobworld.Host) {
+					w.Controller().Lost(h.Key.Token(), "its host has failed")
+					w.Run(3 * time.Minute)
+				}
+				cut := func(hosts ...*jobworld.Host) {
+					for _, h := range hosts {
+						w.Do(func() { h.Cut = true })
+					}
+					w.Run(2 * time.Minute)
+				}
+				w.Start()
+				w.Run(time.Hour)
+				w.SetImage("freezing")
+				w.Run(2 * time.Minute)
+				first, other, standIn := w.Hosts[0], w.Hosts[1], w.Hosts[2]
+				if c.othersCutFirst {
+					cut(other, standIn)
+				}
+				lose(first)
+				repair := w.Hosts[3]
+				if !c.isLost {
+					cut(repair)
+				}
+				cut(other, standIn)
+				w.SetImage("untried")
+				require.Zero(t, w.Status().Up)
+				if c.isLost {
+					lose(repair)
+				} else {
+					w.Run(3 * time.Hour)
+				}
+
+				require.False(t, w.Exists(repair), "the repair has failed")
+				successor := w.Hosts[4]
+				require.Equal(t, repair.Key.Node, successor.Key.Node)
+				require.Equal(t, first.Image, successor.Image)
+			})
+		})
+	}
+}
