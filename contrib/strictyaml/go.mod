@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270102133057-1066ed1ef16d
+	github.com/swactor/provisioning v0.0.0-20270102135900-c155640dedab
 	go.yaml.in/yaml/v3 v3.0.5
 )
 
