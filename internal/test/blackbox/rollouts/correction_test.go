@@ -195,3 +195,44 @@ func TestAnUnluckyRepairKeepsTheWorkingSpec(t *testing.T) {
 		})
 	}
 }
+
+// A node that answers shows that the old image can work, even if it is too young to count as up.
+func TestAFrozenRepairKeepsTheSpecWithWhichAnotherNodeAnswers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := jobworld.New(t, jobworld.Options{})
+		w.Group.Count, w.Group.Health.ToleranceSeconds, w.Group.Rollout.MinReadySeconds = 2, 600, 6*3600
+		w.BadImage = "untried"
+		cut := func(h *jobworld.Host) { w.Do(func() { h.Cut = true }) }
+		nextMachine := func() *jobworld.Host {
+			rented := w.Rented()
+			for began := time.Now(); w.Rented() == rented; w.Run(10 * time.Second) {
+				require.Less(t, time.Since(began), 3*time.Hour, "nothing is rented")
+			}
+			return w.Hosts[rented]
+		}
+		w.Start()
+		w.Run(7 * time.Hour)
+		_, err := w.Controller().Replace(w.Hosts[1].Key.Node, "its disk is slow")
+		require.NoError(t, err)
+		w.Run(5 * time.Minute)
+		answering := w.Hosts[2]
+		w.SetImage("freezing")
+		w.Run(2 * time.Minute)
+		standIn := w.Hosts[3]
+		cut(w.Hosts[0])
+		w.Run(7 * time.Minute) // so that the brake replaces this node first
+		cut(standIn)
+		w.Run(2 * time.Minute)
+		w.SetImage("untried")
+		repair := nextMachine()
+		w.Run(2 * time.Minute)
+		cut(repair)
+		successor := nextMachine()
+
+		require.Zero(t, w.Status().Up)
+		require.True(t, w.Exists(standIn))
+		require.True(t, w.Exists(answering))
+		require.Equal(t, repair.Key.Node, successor.Key.Node)
+		require.Equal(t, answering.Image, successor.Image)
+	})
+}
