@@ -8,8 +8,8 @@ replace github.com/swactor/provisioning/contrib/boltstore => ../../contrib/bolts
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270102135900-c155640dedab
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270102135900-c155640dedab
+	github.com/swactor/provisioning v0.0.0-20270102173740-583d6e9a096c
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270102173740-583d6e9a096c
 )
 
 require (
