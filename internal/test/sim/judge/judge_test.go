@@ -45,7 +45,6 @@ import (
 	"log"
 	"maps"
 	"os"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -112,8 +111,6 @@ func judge(t *testing.T, stories *rapid.Generator[story], runs int, offences []o
 	if *storyCount > 0 {
 		runs = *storyCount
 	}
-	// A story runs one goroutine at a time, so further threads only add the cost of waking each other.
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	total, offenders := newVerdict(), 0
 	for i := range runs {
 		number := cmp.Or(*firstStory, int(verify.Seed()%10_000)*100_000+1) + i

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -78,6 +79,10 @@ type cut struct {
 }
 
 func play(t *testing.T, s story, log io.Writer) verdict {
+	// The timeline orders the calls that leave the library, but not what its goroutines do in between. For example, a
+	// scaler may read its supply before or after its next round. Both are right, but they lead to different logs, so a
+	// story needs a single thread to repeat. That also saves the cost of threads that wake each other.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	w := &world{setting: s.setting, log: log, random: rand.New(rand.NewPCG(s.seed, 0)), verdict: newVerdict(), field: s.deployedField(),
 		images: map[string]*image{}, leases: map[provisioning.ProviderLeaseID]*machine{}, records: map[string][]byte{}}
 	w.operator.shape = provisioning.ClusterShape{RunID: "run", Groups: slices.Clone(s.groups)}
