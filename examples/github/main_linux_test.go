@@ -112,6 +112,8 @@ func newService(t *testing.T, org *organization, flags ...string) *service {
 		[]string{"sh", "-c", `while [ "$(curl -fs --noproxy '*' "$0/connect/$ACTIONS_RUNNER_INPUT_JITCONFIG")" = true ]; do sleep 1; done`, org.URL}),
 		func(name string) string { return environment[name] }))
 	o.github.URL = org.URL
+	// A machine ends within a second after its directory is removed. Until then it may write new files there, and TempDir tries only once.
+	t.Cleanup(func() { await(t, "the directory is removed", func() bool { return os.RemoveAll(o.dir) == nil }) })
 	listener := must(net.Listen("tcp", o.listen))
 	defer listener.Close()
 	o.listen = listener.Addr().String()
@@ -122,7 +124,7 @@ func newService(t *testing.T, org *organization, flags ...string) *service {
 
 func (s *service) listener() net.Listener { return must(net.FileListener(s.port)) }
 
-// start returns when the service answers. The machines end when their directory is removed.
+// start returns when the service answers.
 func (s *service) start() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	listener, ended := s.listener(), make(chan error)

@@ -32,6 +32,8 @@ type site struct {
 
 func newSite(t *testing.T, groups string) *site {
 	s := &site{t: t, dir: t.TempDir()}
+	// A machine ends within a second after its directory is removed. Until then it may write new files there, and TempDir tries only once.
+	t.Cleanup(func() { s.await(func() bool { return os.RemoveAll(s.dir) == nil }) })
 	s.config, s.listen = s.dir+"/runners.json", "127.0.0.1:0"
 	require.NoError(t, os.WriteFile(s.config, fmt.Appendf(nil, `{"store": %q, "groups": {%s}}`, s.dir+"/db", groups), 0o600))
 	return s

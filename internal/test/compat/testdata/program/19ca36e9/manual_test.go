@@ -97,7 +97,9 @@ func (s *site) postJob(job poolJob) error {
 func TestLargeRunners(t *testing.T) {
 	must(t, os.WriteFile("runners.json", []byte(`{"run": "compat", "store": "fleet.db", "groups": {
 		"batch": {"image": "v1", "max": 2, "jobsPerRunner": 10, "pool": {"maxJobSeconds": 600}}}}`), 0o600))
-	t.Cleanup(func() { must(t, os.RemoveAll("fleet.db.machines")) })
+	t.Cleanup(func() { // this ends the machines, which may write new files until then
+		await(t, "the machines are removed", func() bool { return os.RemoveAll("fleet.db.machines") == nil })
+	})
 	r := startRunners(t, *newExample, "127.0.0.1:0")
 	defer r.kill()
 	const jobs = 20

@@ -17,7 +17,9 @@ const stubbornJob = `cd '%s'; trap 'echo >>term-%[2]s' TERM; echo >>start-%[2]s;
 func TestQueue(t *testing.T) {
 	dir, err := os.Getwd()
 	must(t, errors.Join(err, os.WriteFile("runners.json", []byte(runnersConfig), 0o600)))
-	t.Cleanup(func() { must(t, os.RemoveAll("fleet.db.machines")) }) // this ends the machines
+	t.Cleanup(func() { // this ends the machines, which may write new files until then
+		await(t, "the machines are removed", func() bool { return os.RemoveAll("fleet.db.machines") == nil })
+	})
 	const jobs = "/groups/batch/jobs/"
 	has := func(file string) func() bool { return func() bool { return readIfExists(t, file) != "" } }
 	arrivals := []string{"c", "a", "d", "b"} // not in the order of their names
