@@ -5,8 +5,8 @@ go 1.26.0
 require (
 	github.com/hetznercloud/hcloud-go/v2 v2.52.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270102225013-e6aaf62e14e6
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270102225013-e6aaf62e14e6
+	github.com/swactor/provisioning v0.0.0-20270103024101-0ab3539eb684
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270103024101-0ab3539eb684
 )
 
 require (

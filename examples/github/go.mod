@@ -10,9 +10,9 @@ replace github.com/swactor/provisioning/contrib/github => ../../contrib/github
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270102225013-e6aaf62e14e6
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270102225013-e6aaf62e14e6
-	github.com/swactor/provisioning/contrib/github v0.0.0-20270102225013-e6aaf62e14e6
+	github.com/swactor/provisioning v0.0.0-20270103024101-0ab3539eb684
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270103024101-0ab3539eb684
+	github.com/swactor/provisioning/contrib/github v0.0.0-20270103024101-0ab3539eb684
 )
 
 require (
