@@ -135,7 +135,7 @@ func (s *service) expectJobOnSameMachine() {
 // expectGivenUp expects that a machine is replaced. It may be running or not, so no job may get it.
 func (s *service) expectGivenUp() {
 	s.t.Helper()
-	s.expectReplaced(time.Hour, 1, "v1")
+	s.expect(time.Hour, "rented [w-0:v1], destroyed [w-0:v1]") // after a Resume, that may have begun already
 	s.assert(s.isOff(s.onlyLease()), "the reserve has a new machine")
 }
 
@@ -148,7 +148,7 @@ var reserveStates = []state{
 			s.cloud.set("stops fail")
 			s.wait(time.Minute)
 		},
-		func(s *service) { s.wait(0); s.must(s.Resume(s.ctx)); s.expectGivenUp() }},
+		func(s *service) { s.expect(0, nothing); s.must(s.Resume(s.ctx)); s.expectGivenUp() }},
 	{"reserve-stopped",
 		func(s *service) { s.fillReserve("") },
 		func(s *service) { s.expect(time.Hour, nothing); s.expectJobOnSameMachine() }},
