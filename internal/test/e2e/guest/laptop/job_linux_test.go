@@ -38,8 +38,11 @@ type job struct {
 }
 
 func newJob(t *testing.T, ranks int, maxDuration time.Duration) *job {
-	l := newLaptop(t)
-	j := &job{l, &guest.EC2{T: t, Publish: func(m *guest.Machine) string { return l.publish(m, 22, 22) }}, ranks}
+	return newJobOn(newLaptop(t), ranks, maxDuration)
+}
+
+func newJobOn(l *laptop, ranks int, maxDuration time.Duration) *job {
+	j := &job{l, &guest.EC2{T: l.T, Publish: func(m *guest.Machine) string { return l.publish(m, 22, 22) }}, ranks}
 	l.useProvider(j.cloud)
 	l.write("train.sh", train)
 	l.write("input", "data\n")
@@ -223,7 +226,8 @@ func TestAJobThatCannotBeReachedCanBeCanceled(t *testing.T) {
 // The files need a minute, and all that the service sends meanwhile waits behind them.
 func TestFilesGetThroughASlowLine(t *testing.T) {
 	onlyInFull(t)
-	j := newJob(t, 1, time.Hour)
+	// While the guests of all other tests boot, the service gets too little CPU time to pack the files within its limit.
+	j := newJobOn(newSerialLaptop(t), 1, time.Hour)
 	weights := make([]byte, 8<<20)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(weights) // it does not fail
 	j.write("weights", string(weights))

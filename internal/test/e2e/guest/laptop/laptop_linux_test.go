@@ -57,6 +57,11 @@ var laptops atomic.Int32
 
 func newLaptop(t *testing.T) *laptop {
 	t.Parallel()
+	return newSerialLaptop(t)
+}
+
+// newSerialLaptop is for a test that runs before the parallel ones.
+func newSerialLaptop(t *testing.T) *laptop {
 	number := laptops.Add(1)
 	l := &laptop{T: t, name: fmt.Sprint("laptop", number), subnet: fmt.Sprint("10.0.", number), dir: t.TempDir()}
 	l.route(`echo 1 >/proc/sys/net/ipv4/ip_forward
