@@ -4,8 +4,8 @@ go 1.26.0
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270103024101-0ab3539eb684
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270103024101-0ab3539eb684
+	github.com/swactor/provisioning v0.0.0-20270103043223-f016f19ded7e
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270103043223-f016f19ded7e
 )
 
 require (
