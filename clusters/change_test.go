@@ -353,6 +353,48 @@ func TestATaskRunsAgainAlthoughTheCommitOfItsRemovalHasFailed(t *testing.T) {
 	}
 }
 
+// Wait asks the controller, which knows that a machine is gone before its records do. Usually they follow within moments.
+// Here a failed commit holds them back until its retry.
+func TestAGroupIsFreeOnceWaitHasSeenItsLastMachineGo(t *testing.T) {
+	for name, next := range map[string]groups{"removed": nil, "another kind": {"db": group(0, "app", plain)}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				destroys, mayDestroy := make(chan struct{}), make(chan struct{})
+				w := clusterworld.New(t, func(call fakebackend.Call) fakebackend.Outcome {
+					if call.Kind == provisioning.DestroyLease {
+						close(destroys)
+						<-mayDestroy
+					}
+					return call.Outcome
+				})
+				w.Start()
+				c := w.Reach("a", groups{"db": group(1, "db", quorum)}, 1)
+				require.NoError(t, w.Put("a", groups{"db": group(0, "db", quorum)}))
+				requireStuck(w, "a", "until it is erased")
+				require.NoError(t, members.Erase(w.Process, c.Controller, "db"))
+
+				<-destroys
+				synctest.Wait()
+				hasFailed := w.Disk.FailIn(1, false)
+				go func() {
+					assert.NoError(t, c.Controller.SetMemos(w.Process, provisioning.Record{Key: "note", Value: []byte{1}}))
+				}()
+				synctest.Wait()
+				require.True(t, hasFailed())
+				close(mayDestroy)
+				synctest.Wait()
+
+				_, err := w.Await("a")
+				require.NoError(t, err)
+				billed, err := provisioning.BilledInStore(w.Process, w.Disk)
+				require.NoError(t, err)
+				require.Len(t, billed, 1, "the records are behind")
+				w.Reach("a", next, 0)
+			})
+		})
+	}
+}
+
 func TestEditsOfATaskDoNotHideItsFailedBoots(t *testing.T) {
 	play(t, func(w *world) {
 		w.Start()
