@@ -8,7 +8,7 @@ require (
 	github.com/getkin/kin-openapi v0.153.0
 	github.com/google/go-github/v93 v93.0.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270103081617-a9633f7f8197
+	github.com/swactor/provisioning v0.0.0-20270103112540-ce65276bdb70
 )
 
 require (
