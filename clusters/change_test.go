@@ -395,6 +395,25 @@ func TestAGroupIsFreeOnceWaitHasSeenItsLastMachineGo(t *testing.T) {
 	}
 }
 
+// The records already show that the quorum is empty, so the request does not wait for the retry of another group's commit.
+func TestRemovingAnEmptyQuorumWaitsForNoOtherCommit(t *testing.T) {
+	play(t, func(w *world) {
+		w.Start()
+		app := group(1, "app", plain)
+		c := w.Reach("a", groups{"db": group(0, "db", quorum), "app": app}, 1)
+		synctest.Wait()
+		hasFailed := w.Disk.FailIn(1, false)
+		_, err := c.Controller.Replace("app-0", "a test")
+		require.NoError(w.T, err)
+		synctest.Wait()
+		require.True(w.T, hasFailed())
+
+		began := time.Now() // of the bubble, where only a wait takes time
+		require.NoError(w.T, w.Put("a", groups{"app": app}))
+		require.Zero(w.T, time.Since(began))
+	})
+}
+
 func TestEditsOfATaskDoNotHideItsFailedBoots(t *testing.T) {
 	play(t, func(w *world) {
 		w.Start()
