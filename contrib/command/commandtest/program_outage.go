@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -28,6 +29,17 @@ echo "commandtest lets this call fail" >&2
 exit 1
 `
 
+// writeBrokenTool writes brokenTool to a file that can be run at once.
+//
+// A process that a parallel test starts meanwhile would inherit the open file, and hold it until
+// its exec. Linux refuses to run a file that is open for writing, so the check would blame the
+// program for never calling its tool. The lock keeps such a process from starting.
+func writeBrokenTool(path string) error {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	return os.WriteFile(path, []byte(brokenTool), 0o700)
+}
+
 // outage is the program with brokenTool.
 type outage struct {
 	*check
@@ -41,7 +53,7 @@ func (c *check) checkOutage(ctx context.Context, dir string) error {
 	if err := os.Mkdir(bin, 0o700); err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(bin, c.Tool), []byte(brokenTool), 0o700); err != nil {
+	if err := writeBrokenTool(filepath.Join(bin, c.Tool)); err != nil {
 		return err
 	}
 	path := os.Getenv("PATH")

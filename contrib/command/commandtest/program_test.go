@@ -6,11 +6,15 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	commandprovisioning "github.com/swactor/provisioning/contrib/command"
@@ -108,4 +112,28 @@ func TestInterruptedCheckGivesBack(t *testing.T) {
 	})
 	require.EqualError(t, err, "commandtest: the check was interrupted: context canceled")
 	require.Zero(t, left)
+}
+
+func TestTheBrokenToolRunsWhileOtherProcessesStart(t *testing.T) {
+	// With many arguments an exec takes longer, and so a child holds the files of its parent longer.
+	arguments := slices.Repeat([]string{"x"}, 10_000)
+	dir := t.TempDir()
+	require.NoError(t, os.Mkdir(filepath.Join(dir, "bin"), 0o700))
+
+	var others sync.WaitGroup
+	defer others.Wait()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	for range 4 {
+		others.Go(func() {
+			for ctx.Err() == nil && assert.NoError(t, exec.Command("true", arguments...).Run()) {
+			}
+		})
+	}
+	for i := range 100 {
+		tool := filepath.Join(dir, "bin", fmt.Sprint(i))
+		require.NoError(t, writeBrokenTool(tool))
+		said, err := exec.Command(tool).CombinedOutput()
+		require.Contains(t, string(said), "lets this call fail", "%v", err)
+	}
 }
