@@ -8,7 +8,7 @@ require (
 	github.com/getkin/kin-openapi v0.153.0
 	github.com/google/go-github/v93 v93.0.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270103140350-afd42963c57a
+	github.com/swactor/provisioning v0.0.0-20270103163712-4ebed6ef836e
 )
 
 require (
