@@ -27,7 +27,7 @@ lint: tidy-check ## run gofmt, go mod tidy, go vet, staticcheck and shellcheck o
 	@unformatted=$$(gofmt -l .); if [ -n "$$unformatted" ]; then echo "not formatted:"; echo "$$unformatted"; exit 1; fi
 	@staticcheck=$$($(GO) -C internal/tools tool -n staticcheck); for dir in . $(NESTED); do echo "== $$dir"; \
 		(cd "$$dir" && $(GO) vet -tags $(LINTED) ./... && "$$staticcheck" -tags $(LINTED) ./...); done; \
-		$(GO) vet -tags audit ./internal/audit; "$$staticcheck" -tags audit ./internal/audit
+		$(GO) vet -tags audit ./internal/core/audit; "$$staticcheck" -tags audit ./internal/core/audit
 
 .PHONY: demo
 demo: ## run provisiond with local machines: init, status, a reload and a teardown
@@ -51,7 +51,7 @@ PROVIDERS := $(patsubst %/go.mod,%,$(shell grep -l 'contrib/sshboot v' contrib/*
 # no more time as long as it has the same versions as the modules of those providers.
 LINTED  := proof,scripts,chromium,nova,moto,hcloud,all
 # The packages that have no tests without the tag proof.
-PROOFS  := ./internal/test/sim/judge ./internal/test/sim/crash ./internal/test/sim/planted ./internal/test/blackbox/wayback
+PROOFS  := ./internal/test/sim/judge ./internal/test/sim/crash ./internal/test/sim/planted ./internal/test/blackbox/members/wayback
 # What make test runs of the slow tests, and their packages: a story with the real scripts, an exhaustive search, crashes,
 # whether the planted bugs still apply, and the judge with a group, a pool, a scaler and a cluster. The root package is
 # not among them, because its tests take a minute to compile with another tag.
@@ -59,7 +59,7 @@ SAMPLES := ExampleTask_run TestExhaustiveStages TestCrashesCostNothing TestCrash
            TestPlantedBugsAreFound TestProp_G16OverPhonehome TestProp_JobService TestProp_JobSystem TestProp_MembersThatReportNews
 SAMPLED := ./members ./members/internal/quorum $(PROOFS)
 # The shell files that make lint checks.
-SHELLCHECKED := .ci/run .ci/install $(wildcard phonehome/scripts/*.sh members/scripts/*.sh internal/shell/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh $(wildcard agents/*.sh) contrib/github/start.sh agents/gitea/start.sh \
+SHELLCHECKED := .ci/run .ci/install $(wildcard phonehome/scripts/*.sh members/scripts/*.sh internal/supervise/shell/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh $(wildcard agents/*.sh) contrib/github/start.sh agents/gitea/start.sh \
                 $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/* internal/test/e2e/cluster/testdata/bin/* internal/test/e2e/cluster/testdata/*/*.sh) internal/tools/tidy.sh cmd/provisiond/demo.sh cmd/provisiond/internal/cli/completions/provisiond.bash \
                 $(wildcard cmd/provisiond/examples/*.sh cmd/provisiond/examples/*/*.sh agents/slurm/*.sh examples/dbaas/etcd/*.sh) internal/test/e2e/guest/mirror.sh internal/test/e2e/guest/untidy.sh internal/test/e2e/guest/kernel/disk.sh contrib/command/testdata/jobs.sh
 # $(call chosen,NAMES) is ONLY, and stops make if that has a word that is not among NAMES.

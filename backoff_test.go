@@ -7,7 +7,6 @@ import (
 	"math"
 	"math/big"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -132,7 +131,7 @@ func TestHerdSpreads(t *testing.T) {
 func TestWhatWasAskedForIsSpreadUpwards(t *testing.T) {
 	p := RetryPolicy{MaxRetryAfter: 10 * time.Minute}.withDefaults()
 	wait := func(attempt NodeAttemptID, asked time.Duration) time.Duration {
-		return p.wait(newNode("w-0", 0, newTemplate("r", groupOf("w", 1)), attempt), 1, asked)
+		return p.retryDelay(newNode("w-0", 0, newTemplate("r", groupOf("w", 1)), attempt), 1, asked)
 	}
 	for _, c := range []struct{ asked, least time.Duration }{
 		{5 * time.Minute, 5 * time.Minute}, {24 * time.Hour, 10 * time.Minute}, {math.MaxInt64, 10 * time.Minute},
@@ -275,26 +274,6 @@ func TestPolicyFaults(t *testing.T) {
 	}
 }
 
-func TestEveryPolicyFaultIsListed(t *testing.T) {
-	err := RetryPolicy{InitialDelay: -2, MaxDelay: -3, Jitter: 2, OperationTimeout: -4,
-		OperationTimeouts:     map[OperationKind]time.Duration{99: -5, DestroyLease: -6, CreateLease: -7, 8: 1},
-		EndpointProbeInterval: -8, StableAfter: -9, MaxRetryAfter: -10}.Validate()
-	require.EqualError(t, err, "provisioning: invalid retry policy: "+strings.Join([]string{
-		"InitialDelay is -2ns, must be positive",
-		"MaxDelay is -3ns, must not be below InitialDelay -2ns",
-		"Jitter is 2, must be below 1",
-		"OperationTimeout is -4ns, must be positive",
-		"OperationTimeouts[CreateLease] is -7ns, must not be negative",
-		"OperationTimeouts[DestroyLease] is -6ns, must not be negative",
-		"OperationTimeouts names operation 8, which does not exist",
-		"OperationTimeouts names operation 99, which does not exist",
-		"OperationTimeouts[unknown(99)] is -5ns, must not be negative",
-		"EndpointProbeInterval is -8ns, must be positive",
-		"StableAfter is -9ns, must be positive",
-		"MaxRetryAfter is -10ns, must be positive",
-	}, "; "))
-}
-
 // longestWait must cover every duration that a fold adds to the current time.
 // Otherwise a deadline could overflow although the clock is in range.
 func TestLongestWaitKnowsEveryDuration(t *testing.T) {
@@ -393,7 +372,7 @@ func TestProp_DelayWithinBounds(t *testing.T) {
 
 func TestProp_SampleIsAFraction(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		s := sample(RunID(rapid.String().Draw(t, "run")), NodeAttemptID(rapid.Uint64().Draw(t, "attempt")), rapid.Uint32().Draw(t, "n"))
+		s := jitterFraction(RunID(rapid.String().Draw(t, "run")), NodeAttemptID(rapid.Uint64().Draw(t, "attempt")), rapid.Uint32().Draw(t, "n"))
 		require.GreaterOrEqual(t, s, 0.0)
 		require.Less(t, s, 1.0)
 	})

@@ -5,6 +5,8 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -119,6 +121,88 @@ func TestDocsLinks(t *testing.T) {
 	require.Greater(t, followed, 20)
 }
 
+// TestDocsArchitectureNamesFilesThatExist covers the names of files and the patterns, such as
+// pass*.go, that TestDocsLinks does not see. The page has to link to a file outside the root.
+func TestDocsArchitectureNamesFilesThatExist(t *testing.T) {
+	linkOutOfRoot := regexp.MustCompile(`\[[^]]*\]\(\.\./[^)]*/[^)]*\)`)
+	page := linkOutOfRoot.ReplaceAllString(docFiles(t)["docs/architecture.md"], "")
+	patterns := regexp.MustCompile(`[\w*]+\.go\b`).FindAllString(page, -1)
+	require.NotEmpty(t, patterns)
+	for _, pattern := range patterns {
+		files, err := filepath.Glob(pattern)
+		require.NoError(t, err)
+		require.NotEmpty(t, files, "docs/architecture.md names %s, which is not in the root", pattern)
+	}
+}
+
+// TestDocsArchitectureNamesCodeThatExists checks the identifiers in the part of the page that is
+// about the root package, and that each component is declared in the file beside it.
+func TestDocsArchitectureNamesCodeThatExists(t *testing.T) {
+	page, _, found := strings.Cut(docFiles(t)["docs/architecture.md"], "\n## The packages around the root\n")
+	require.True(t, found)
+	page = regexp.MustCompile("(?s)"+ladderBegin+".*"+ladderEnd).ReplaceAllString(page, "") // TestDocs checks it.
+
+	files, err := filepath.Glob("*.go")
+	require.NoError(t, err)
+	declared := make(map[string]bool)
+	for _, file := range files {
+		if !strings.HasSuffix(file, "_test.go") {
+			maps.Copy(declared, declaredNames(t, file))
+		}
+	}
+
+	components := regexp.MustCompile("(?m)^\\| `(.+)` \\| \\[[^]]+\\]\\(\\.\\./([^)]+)\\) \\|").FindAllStringSubmatch(page, -1)
+	require.NotEmpty(t, components)
+	for _, row := range components {
+		inFile := declaredNames(t, row[2])
+		for name := range strings.SplitSeq(row[1], "`, `") {
+			require.True(t, inFile[name], "docs/architecture.md says that %s is in %s", name, row[2])
+			declared[name] = true // It may be in a package below internal/core.
+		}
+	}
+
+	for _, match := range regexp.MustCompile("`(\\w+(?:\\.\\w+)?)`").FindAllStringSubmatch(page, -1) {
+		name := match[1]
+		require.True(t, declared[name] || strings.HasSuffix(name, ".go"), "docs/architecture.md names %s, which the root does not declare", name)
+	}
+}
+
+// declaredNames returns the names that a file declares outside of its functions. A field or a method
+// is in the result both on its own and after its type, as in "cluster.advance".
+func declaredNames(t *testing.T, file string) map[string]bool {
+	parsed, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.SkipObjectResolution)
+	require.NoError(t, err)
+	names := make(map[string]bool)
+	var owner string // the type whose declaration is being visited
+	ast.Inspect(parsed, func(node ast.Node) bool {
+		switch node := node.(type) {
+		case *ast.FuncDecl:
+			names[node.Name.Name] = true
+			if node.Recv != nil {
+				receiver := strings.TrimPrefix(types.ExprString(node.Recv.List[0].Type), "*")
+				names[receiver+"."+node.Name.Name] = true
+			}
+			return false
+		case *ast.ValueSpec:
+			for _, name := range node.Names {
+				names[name.Name] = true
+			}
+			return false
+		case *ast.TypeSpec:
+			owner = node.Name.Name
+			names[owner] = true
+		case *ast.Field:
+			for _, name := range node.Names {
+				names[name.Name] = true
+				names[owner+"."+name.Name] = true
+			}
+			return false
+		}
+		return true
+	})
+	return names
+}
+
 const ladderBegin, ladderEnd = "<!-- ladder -->\n", "<!-- /ladder -->"
 
 // docLadder writes the rules between the two marks, if they are there.
@@ -138,13 +222,13 @@ func docLadder(t *testing.T, text string) string {
 
 // docExits writes the reasons to leave after the line "<!-- exits -->".
 func docExits(text string) string {
-	turns := map[turnRule]string{atOnce: "at once", inBudget: "in the budget, after a stand-in", atBrake: "when the brake allows",
+	turns := map[leaveTiming]string{atOnce: "at once", withinAllowance: "in the budget, after a stand-in", atBrake: "when the brake allows",
 		atBrakeInOutage: "at once, but the brake applies if a look-up finds the loss during an outage", afterSlot: "when its slot is up"}
-	blames := map[blameRule]string{noFailure: "no", success: "no; its spec has worked", interruption: "no", blamedInMinReady: "within MinReadySeconds", blamedIfYoung: "in its first half hour"}
+	blames := map[failureRule]string{noFailure: "no", success: "no; its spec has worked", interruption: "no", failureInMinReady: "within MinReadySeconds", failureIfEarly: "in its first half hour"}
 	kept := map[bool]string{false: "goes", true: "stays"}
 	table := "<!-- exits -->\n| reason | when | it goes | counts for HaltAfter | Pause | PauseAll |\n|---|---|---|---|---|---|\n"
 	for _, e := range leaveRules {
-		table += fmt.Sprintf("| `%s` | %s | %s | %s | %s | %s |\n", e.why, e.when, turns[e.turn], blames[e.blame], kept[pauseGrowth.keeps(&e)], kept[pauseAll.keeps(&e)])
+		table += fmt.Sprintf("| `%s` | %s | %s | %s | %s | %s |\n", e.why, e.when, turns[e.timing], blames[e.countsAsFailure], kept[pauseGrowth.prevents(&e)], kept[pauseAll.prevents(&e)])
 	}
 	return regexp.MustCompile(`(?m)^<!-- exits -->\n(\|.*\n)*`).ReplaceAllLiteralString(text, table)
 }

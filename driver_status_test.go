@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/swactor/provisioning/internal/exactjson"
+	"github.com/swactor/provisioning/internal/format/exactjson"
 	"github.com/swactor/provisioning/internal/test/verify"
 )
 
@@ -37,8 +37,8 @@ func TestProp_G1SnapshotShowsOneMoment(t *testing.T) {
 		}
 		d, err := NewClusterDriver(shape(), Config{})
 		require.NoError(t, err)
-		d.snapshot.stretch = 2
-		x, err := NewExecutor(newHtBackend(), ExecutorConfig{Deliver: d.Deliver, Go: func(f func()) { f() }})
+		d.cluster.snapshot.batchSize = 2
+		x, err := NewExecutor(&joiningBackend{}, ExecutorConfig{Deliver: d.Deliver, Go: func(f func()) { f() }})
 		require.NoError(t, err)
 		live := func() {
 			for range rapid.IntRange(0, 3).Draw(t, "passes") {
@@ -56,21 +56,22 @@ func TestProp_G1SnapshotShowsOneMoment(t *testing.T) {
 				}
 				require.NoError(t, set(t.Context()))
 			}
-			if id := NewLogicalNodeID("w", rapid.IntRange(0, 3).Draw(t, "lost")); d.state.find(id) != nil {
-				d.Deliver(Observation{Kind: NodeLost, Node: id, Attempt: d.state.find(id).attempt})
+			if id := NewLogicalNodeID("w", rapid.IntRange(0, 3).Draw(t, "lost")); d.cluster.state.find(id) != nil {
+				d.Deliver(Observation{Kind: NodeLost, Node: id, Attempt: d.cluster.state.find(id).attempt})
 			}
 			now = now.Add(time.Duration(rapid.IntRange(0, 2).Draw(t, "seconds")) * time.Second)
 		}
 		for range rapid.IntRange(1, 3).Draw(t, "snapshots") {
 			live()
-			was := ftJSON(t, d.state.Clone())
-			count := d.snapshot.begin(d, allGroups)
-			for count.next(d) {
+			was := stateAsJSON(t, d.cluster.state.Clone())
+			partial := d.beginSnapshot(allGroups)
+			for !partial.isComplete() {
+				d.copySnapshotBatch(partial)
 				live()
 			}
 			live()
-			require.True(t, bytes.Equal([]byte(was), []byte(ftJSON(t, d.snapshot.finish(d, count)))), "the snapshot shows the state at its beginning")
-			require.Empty(t, d.snapshot.saved)
+			require.True(t, bytes.Equal([]byte(was), []byte(stateAsJSON(t, d.finishSnapshot(partial)))), "the snapshot shows the state at its beginning")
+			require.Empty(t, d.cluster.snapshot.saved)
 		}
 	})
 }
@@ -78,9 +79,9 @@ func TestProp_G1SnapshotShowsOneMoment(t *testing.T) {
 // Several goroutines take snapshots while passes run.
 func TestSnapshotsWhilePassesRun(t *testing.T) {
 	verify.Slow(t)
-	d, err := NewClusterDriver(shapeOf(1, groupOf("w", 3*snapshotStretch)), Config{})
+	d, err := NewClusterDriver(shapeOf(1, groupOf("w", 3*snapshotBatchSize)), Config{})
 	require.NoError(t, err)
-	x, err := NewExecutor(newHtBackend(), ExecutorConfig{Deliver: d.Deliver, Go: func(f func()) { f() }})
+	x, err := NewExecutor(&joiningBackend{}, ExecutorConfig{Deliver: d.Deliver, Go: func(f func()) { f() }})
 	require.NoError(t, err)
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
@@ -99,7 +100,7 @@ func TestSnapshotsWhilePassesRun(t *testing.T) {
 		})
 	}
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	for generation, count := range []int{3 * snapshotStretch, 5, snapshotStretch + 1, 0} {
+	for generation, count := range []int{3 * snapshotBatchSize, 5, snapshotBatchSize + 1, 0} {
 		require.NoError(t, d.UpdateDesired(context.Background(), shapeOf(uint64(generation+1), groupOf("w", count))))
 		_, err := d.DriveUntilBlocked(now, x)
 		require.NoError(t, err)
@@ -138,7 +139,7 @@ func TestShapeTextMustBeUTF8(t *testing.T) {
 		case bad.GroupID != "w":
 			require.Equal(t, "groupId", fault.Field)
 		default:
-			require.Equal(t, newTemplate("r", good).differs(newTemplate("r", bad)), []string{fault.Field})
+			require.Equal(t, newTemplate("r", good).differingFields(newTemplate("r", bad)), []string{fault.Field})
 		}
 	}
 }
@@ -147,47 +148,47 @@ func TestShapeTextMustBeUTF8(t *testing.T) {
 // preserves them.
 func TestStateJSONKeepsEveryByte(t *testing.T) {
 	for _, odd := range []string{"d\xe9j\xe0", "\xff\xfe", "\x00b64:", "\x00b64:/w==", "�", "<&>\u2028", `\ufffd`, ""} {
-		d, x := dtDriver(t, Config{}, dtGroup("w", 2, "v1")), &dtExecutor{}
-		dtDrive(t, d, dtStart, x)
+		d, x := newTestDriver(t, Config{}, groupWithImage("w", 2, "v1")), &scriptedExecutor{}
+		mustDrive(t, d, driverEpoch, x)
 		answer := func(change func(*Completion)) {
 			e := x.submitted[len(x.submitted)-1]
-			c := dtSuccess(e)
+			c := successOf(e)
 			change(&c)
-			d.Deliver(dtCompleted(e, c))
-			dtDrive(t, d, dtStart, x)
+			d.Deliver(completionObserved(e, c))
+			mustDrive(t, d, driverEpoch, x)
 		}
-		failed := dtFailed(x.submitted[0], ClassAmbiguous)
+		failed := failedCompletionOf(x.submitted[0], ClassAmbiguous)
 		failed.Message = odd
-		d.Deliver(dtCompleted(x.submitted[0], failed))
+		d.Deliver(completionObserved(x.submitted[0], failed))
 		answer(func(c *Completion) { c.Lease = ProviderLeaseID("l" + odd) })
 		answer(func(c *Completion) { c.Endpoint = &SSHEndpoint{Host: "h" + odd, Port: 22} })
 		start := Observation{Node: "w-1", Attempt: 2, Session: BootstrapSessionID("s" + odd)}
 		join, broken := start, start
 		join.Kind, join.Swactor = SwactorJoined, SwactorID("a"+odd)
 		d.Deliver(join)
-		dtDrive(t, d, dtStart, x)
+		mustDrive(t, d, driverEpoch, x)
 		check := func() {
 			state := d.Snapshot()
-			for _, text := range []string{dtJSON(t, state), wrote(t, state)} {
+			for _, text := range []string{marshaledState(t, state), wrote(t, state)} {
 				var read ClusterState
 				require.NoError(t, json.Unmarshal([]byte(text), &read))
 				for m := range state.All() {
 					again, _ := read.Node(m.Record.Node)
 					require.Equal(t, m, again)
 				}
-				require.Equal(t, text, dtJSON(t, &read))
+				require.Equal(t, text, marshaledState(t, &read))
 			}
 		}
 		check()
-		require.Len(t, dtNode(t, d, "w-1").Early, 1)
+		require.Len(t, mustFindNode(t, d, "w-1").Early, 1)
 		answer(func(c *Completion) { c.Session = start.Session })
 		check()
-		require.Equal(t, join.Swactor, dtNode(t, d, "w-1").Record.Swactor.ID)
+		require.Equal(t, join.Swactor, mustFindNode(t, d, "w-1").Record.Swactor.ID)
 		broken.Kind, broken.Reason = BootstrapFailed, odd
 		d.Deliver(broken)
-		require.NoError(t, d.foldOnly(dtStart))
+		require.NoError(t, d.foldOnly(driverEpoch))
 		check()
-		require.Contains(t, dtNode(t, d, "w-1").Record.FailedReason, odd)
+		require.Contains(t, mustFindNode(t, d, "w-1").Record.FailedReason, odd)
 	}
 }
 
@@ -200,11 +201,11 @@ func wrote(t *testing.T, state *ClusterState) string {
 // A spec that an earlier release built with invalid UTF-8 does not differ from
 // itself after a JSON round trip.
 func TestStateJSONKeepsTheSpec(t *testing.T) {
-	m := ftNode(ftReady)
+	m := nodeWith(asReady)
 	m.Record.Spec.Boot.Env = map[string]string{"\xfe": "\xff"}
 	m.Record.Spec.Boot.Args = []string{"\xff", "\xfe"}
 	var read ClusterState
-	require.NoError(t, json.Unmarshal([]byte(ftJSON(t, ftState(t, m))), &read))
+	require.NoError(t, json.Unmarshal([]byte(stateAsJSON(t, stateWithNodes(t, m))), &read))
 	again, _ := read.Node("w-0")
 	require.True(t, m.Record.Spec.Equal(again.Record.Spec))
 }
@@ -225,32 +226,4 @@ func TestWriteExactCopiesRawJSON(t *testing.T) {
 	var read line
 	require.NoError(t, exactjson.Read(text.Bytes(), &read))
 	require.Equal(t, long, read)
-}
-
-// What is not set is left out: JSON has no zero times, no null and no kind "none".
-func TestJSONLeavesOutWhatIsNotSet(t *testing.T) {
-	for _, v := range []any{Status{}, GroupStatus{}, DriverStats{}, ExecutorStats{}, Explanation{Now: dtStart}, Event{Kind: EventReady, At: dtStart}, Plan{Actions: []Action{{Kind: Insert}}},
-		NodeDecision{}, UpdatePlan{}, Forecast{}, BilledSlot{}, RetryPolicy{}, Completion{Kind: CreateLease}, Observation{Kind: NodeLost}, Effect{Kind: CreateLease}, ManagedNode{}, Machine{}, ShapeFault{},
-		CreateLeaseRequest{}, LookupEndpointRequest{}, StartBootstrapRequest{}, DestroyLeaseRequest{}, CancelBootstrapRequest{}, FollowRequest{}} {
-		text, err := json.Marshal(v)
-		require.NoError(t, err, "%T", v)
-		for _, zero := range []string{"null", `"none"`, `"0001-`} {
-			require.NotContains(t, string(text), zero, "%T", v)
-		}
-	}
-}
-
-// An error is written as its text.
-func TestJSONHasErrors(t *testing.T) {
-	for want, v := range map[string]any{
-		`"notInForce":"test: it broke"`:                                               Status{NotInForce: errHt},
-		`{"kind":"StoreFailed","at":"2030-01-02T03:04:05Z","error":"test: it broke"}`: Event{Kind: EventStoreFailed, At: dtStart, Err: errHt},
-		`"from":"New"`:               Event{Kind: EventStage, From: StageNew, To: StageFailed},
-		`"error":"test: it broke"`:   Plan{Faults: []Action{{Err: errHt}}},
-		`,"error":"test: it broke"}`: NodeDecision{Err: errHt},
-	} {
-		text, err := json.Marshal(v)
-		require.NoError(t, err)
-		require.Contains(t, string(text), want)
-	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"log"
 	"maps"
 	"sync"
 
@@ -13,6 +14,7 @@ import (
 
 // memory is a complete backend with a map as its provider. Its calls return at
 // once, so it needs no code to wait for earlier calls (B3) or to watch ctx (B7).
+// B1 to B14 are the rules in the comment of [provisioning.EffectBackend].
 type memory struct {
 	mu       sync.Mutex
 	machines map[provisioning.ExternalKey]machine
@@ -104,18 +106,28 @@ func (m *memory) ListMachines(_ context.Context, run provisioning.RunID) iter.Se
 	}
 }
 
-// Write a backend. This one is complete.
+// Write a backend. This one is complete, and its file needs nothing but the library, so you can copy it.
 func ExampleEffectBackend() {
-	backend := newMemory()
-	driver, drive := newCluster(backend, nil)
-	drive(noon)
-	fmt.Println(driver.Converged(1), len(backend.machines))
+	ctx, backend := context.Background(), newMemory()
+	controller, err := provisioning.NewController(provisioning.ControllerConfig{
+		Backend: backend,
+		Shape:   provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{GroupID: "worker", Count: 2}}},
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	go func() { log.Println("stopped:", controller.Run(ctx)) }()
+	if err := controller.WaitConverged(ctx, 0); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(controller.Status().Ready, "machines are ready")
 
-	check(driver.UpdateDesired(context.Background(), workers(2, 0, "v1")))
-	drive(noon)
-	fmt.Println(driver.Converged(2), len(backend.machines))
+	if err := controller.Teardown(ctx); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(len(backend.machines), "are left")
 
 	// Output:
-	// true 1
-	// true 0
+	// 2 machines are ready
+	// 0 are left
 }

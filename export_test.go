@@ -26,7 +26,7 @@ func (d *ClusterDriver) FoldEach(now time.Time, but int, look func(*ClusterState
 	if len(waiting) == 0 {
 		return nil
 	}
-	state, at := d.state.Clone(), d.tickAt(now)
+	state, at := d.cluster.state.Clone(), d.tickAt(now)
 	for _, o := range waiting {
 		if o.Kind == MachinesListed { // only a cluster can fold it, and later folds depend on it
 			return nil
@@ -36,7 +36,7 @@ func (d *ClusterDriver) FoldEach(now time.Time, but int, look func(*ClusterState
 			continue
 		}
 		was := n.clone()
-		n.fold(&o, d.state.find(o.Node).group.tracker.policy, at)
+		n.fold(&o, d.cluster.state.find(o.Node).group.tracker.policy, at)
 		if reflect.DeepEqual(was, n.clone()) {
 			continue
 		}

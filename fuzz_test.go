@@ -52,11 +52,11 @@ func FuzzShapeJSON(f *testing.F) {
 		back, err := readShape(again)
 		require.NoError(t, err)
 		require.Equal(t, shape.Groups == nil, back.Groups == nil)
-		_, err = desired.succeed(back, DefaultMaxNodes)
+		_, err = desired.expandSuccessor(back, DefaultMaxNodes)
 		require.NoError(t, err, "what was written is another content")
 		exact, err := readShape(shapeText(shape))
 		require.NoError(t, err)
-		_, err = desired.succeed(exact, DefaultMaxNodes)
+		_, err = desired.expandSuccessor(exact, DefaultMaxNodes)
 		require.NoError(t, err, "the journal's text is another content")
 	})
 }
@@ -69,18 +69,18 @@ var farIndex = regexp.MustCompile(`(?i)"index"\s*:\s*[0-9]{5}`)
 // can start from it, and its later states pass Check, too.
 func FuzzStateJSON(f *testing.F) {
 	add := func(nodes ...ManagedNode) {
-		state := ftState(f, nodes...)
+		state := stateWithNodes(f, nodes...)
 		require.NoError(f, state.Check())
-		f.Add([]byte(ftJSON(f, state)))
+		f.Add([]byte(stateAsJSON(f, state)))
 	}
 	add()
-	add(ftNode(ftReady), ftMove(ftNode(ftReady, ftPending(BootstrapConvergenceObserved)), "w", 10, 8), ftMove(ftNode(ftRequested, ftPending(CreateLease)), "w-1", 0, 9))
-	add(ftNode(ftLeased, ftBackingOff(time.Second)), ftMove(ftNode(ftReachable, ftPending(StartBootstrap)), "w", 1, 8))
-	add(ftNode(ftJoined, ftFailed), ftMove(ftNode(ftRunning, ftDeleting), "w", 1, 8), ftMove(ftNode(ftFailed, ftDestroyed), "w", 2, 9))
-	add(ftStarting(func(m *ManagedNode) {
-		m.Early = []Observation{ftJoins("agent"), ftProgress(BootstrapStageConverged, 1, 2)}
+	add(nodeWith(asReady), movedToSlot(nodeWith(asReady, withPending(BootstrapConvergenceObserved)), "w", 10, 8), movedToSlot(nodeWith(asRequested, withPending(CreateLease)), "w-1", 0, 9))
+	add(nodeWith(asLeased, backingOffFor(time.Second)), movedToSlot(nodeWith(asReachable, withPending(StartBootstrap)), "w", 1, 8))
+	add(nodeWith(asJoined, asFailed), movedToSlot(nodeWith(asBootstrapping, asDeleting), "w", 1, 8), movedToSlot(nodeWith(asFailed, asDestroyed), "w", 2, 9))
+	add(startingNode(func(m *ManagedNode) {
+		m.Early = []Observation{joinReport("agent"), progressReport(BootstrapStageConverged, 1, 2)}
 	}))
-	add(ftNode(ftRequested, ftAmbiguous(CreateLease), ftDeleting))
+	add(nodeWith(asRequested, withAmbiguous(CreateLease), asDeleting))
 	f.Add([]byte(`{"schema":1,"observedGeneration":18446744073709551615,"nextAttemptId":18446744073709551615,"nodes":null}`))
 	f.Add([]byte(`{"schema":2}`))
 	desired := shapeOf(math.MaxUint64-1, groupOf("w", 2), groupOf("x", 1))
@@ -88,25 +88,25 @@ func FuzzStateJSON(f *testing.F) {
 		if farIndex.Match(data) {
 			return
 		}
-		state := ftState(t, ftNode(ftReady))
-		before := ftJSON(t, state)
+		state := stateWithNodes(t, nodeWith(asReady))
+		before := stateAsJSON(t, state)
 		if err := state.UnmarshalJSON(data); err != nil {
 			require.ErrorIs(t, err, ErrInvalidState)
-			require.Equal(t, before, ftJSON(t, state))
+			require.Equal(t, before, stateAsJSON(t, state))
 			return
 		}
 		require.NoError(t, state.Check())
-		text := ftJSON(t, state)
+		text := stateAsJSON(t, state)
 		var again ClusterState
 		require.NoError(t, again.UnmarshalJSON([]byte(text)))
-		require.Equal(t, text, ftJSON(t, &again))
+		require.Equal(t, text, stateAsJSON(t, &again))
 
-		plan := Decide(state, mustExpand(t, desired), ftNow)
-		require.Equal(t, text, ftJSON(t, state), "only read")
+		plan := Decide(state, mustExpand(t, desired), testNow)
+		require.Equal(t, text, stateAsJSON(t, state), "only read")
 		driver, err := newDriverFrom(&again, desired, Config{})
 		require.NoError(t, err)
-		require.Equal(t, len(plan.Faults), len(driver.Plan(ftNow).Faults))
-		for _, now := range []time.Time{ftNow, ftNow, ftAfter(time.Hour), ftAfter(100 * time.Hour)} {
+		require.Equal(t, len(plan.Faults), len(driver.Plan(testNow).Faults))
+		for _, now := range []time.Time{testNow, testNow, nowPlus(time.Hour), nowPlus(100 * time.Hour)} {
 			_, err = driver.DriveNext(now, fuzzExecutor{})
 			require.NoError(t, err)
 			require.NoError(t, driver.Snapshot().Check(), "after a pass at %v from\n%s", now, text)

@@ -61,8 +61,8 @@ func (s *inSlot) placed(index int) *node {
 	n.template = newTemplate("run", spec)
 	n.id, n.index, n.attempt = NewLogicalNodeID(s.group, index), int32(index), s.attempt
 	n.lease = exIf(n.lease != "", s.lease())
-	for i := range n.early { // the node owns the slice
-		n.early[i] = s.addressed(n.early[i], index)
+	for i := range n.bufferedReports { // the node owns the slice
+		n.bufferedReports[i] = s.addressed(n.bufferedReports[i], index)
 	}
 	return n
 }
@@ -192,7 +192,7 @@ func TestProp_G10SlotsAreIndependent(t *testing.T) {
 			} else if !s.wanted {
 				continue
 			}
-			d := DecideNode(alone, dtDesired(desired, NewLogicalNodeID(s.group, s.index)), exNow)
+			d := DecideNode(alone, desiredSpecOf(desired, NewLogicalNodeID(s.group, s.index)), exNow)
 			if alone != nil {
 				for _, at := range []time.Time{d.Until, exIf(alone.Intent == Active && !alone.Record.Ready, alone.Retry.StageDeadline)} {
 					if at.After(exNow) && (wake.IsZero() || at.Before(wake)) {
@@ -265,8 +265,8 @@ func TestProp_G10SlotsAreIndependent(t *testing.T) {
 			}
 			compared++
 		}
-		require.Equal(t, 100+begun, all.state.NextAttemptID)
-		require.NoError(t, all.state.Check())
+		require.Equal(t, 100+begun, all.cluster.state.NextAttemptID)
+		require.NoError(t, all.cluster.state.Check())
 	})
 	verify.AtLeast(t, "passes of a slot among others and alone", compared, verify.Target(50_000, 0))
 }

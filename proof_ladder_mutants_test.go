@@ -36,6 +36,7 @@ func init() {
 			return errors.New("there is no such mutant")
 		}
 		change()
+		ladderIndex = indexLadder()
 		return nil
 	})
 }
@@ -214,7 +215,10 @@ func (s *lmSearch) verdict(w *exWorld) lmVerdict {
 // difference describes a world in which the changed ladder decides differently.
 func (s *lmSearch) difference(change func()) string {
 	whole := ladder
-	back := func() { ladder = whole }
+	back := func() {
+		ladder = whole
+		ladderIndex = indexLadder()
+	}
 	defer back()
 	verdicts := make([]lmVerdict, len(s.codes))
 	for i, code := range s.codes {
@@ -222,6 +226,7 @@ func (s *lmSearch) difference(change func()) string {
 		verdicts[i] = s.verdict(&w)
 	}
 	change()
+	ladderIndex = indexLadder()
 	for i, code := range s.codes {
 		w := code.decode(s.slots)
 		if would := s.verdict(&w); would != verdicts[i] {

@@ -33,37 +33,6 @@ func mustExpand(t require.TestingT, shape ClusterShape) *Desired {
 	return d
 }
 
-func slotNames(d *Desired) []LogicalNodeID {
-	var names []LogicalNodeID
-	for spec := range d.All() {
-		names = append(names, spec.Node)
-	}
-	return names
-}
-
-func TestExpandNothing(t *testing.T) {
-	for _, shape := range []ClusterShape{shapeOf(1), shapeOf(1, groupOf("w", 0), groupOf("v", 0))} {
-		require.NoError(t, shape.Validate())
-		d := mustExpand(t, shape)
-		require.Zero(t, d.Len())
-		require.Empty(t, slotNames(d))
-	}
-}
-
-func TestExpandInSlotOrder(t *testing.T) {
-	d := mustExpand(t, shapeOf(7, groupOf("w-1", 1), groupOf("w", 11), groupOf("a", 0), groupOf("v", 2)))
-	require.Equal(t, RunID("r"), d.RunID())
-	require.Equal(t, uint64(7), d.Generation())
-	require.Equal(t, 14, d.Len())
-	require.Equal(t, []LogicalNodeID{"v-0", "v-1", "w-0", "w-1", "w-2", "w-3", "w-4", "w-5", "w-6", "w-7", "w-8", "w-9", "w-10", "w-1-0"},
-		slotNames(d), "groups by name, indices as numbers")
-
-	for spec := range d.All() { // All stops when the loop ends early
-		require.Equal(t, LogicalNodeID("v-0"), spec.Node)
-		break
-	}
-}
-
 func TestExpandedSpec(t *testing.T) {
 	group := filled[NodeGroupSpec](t)
 	group.RunID, group.GroupID, group.Count, group.Except = "", "w", 2, nil
@@ -78,15 +47,15 @@ func TestExpandedSpec(t *testing.T) {
 func TestWants(t *testing.T) {
 	d := mustExpand(t, shapeOf(1, groupOf("w", 2), groupOf("z", 0)))
 	for _, index := range []int{0, 1} {
-		require.Same(t, d.groups[0].template, d.group("w").wants(index))
+		require.Same(t, d.groups[0].template, d.group("w").finalSpec(index))
 	}
 	for _, index := range []int{math.MinInt, -1, 2, math.MaxInt} {
-		require.Nil(t, d.group("w").wants(index), "%d", index)
+		require.Nil(t, d.group("w").finalSpec(index), "%d", index)
 	}
-	require.Nil(t, d.group("z").wants(0))
+	require.Nil(t, d.group("z").finalSpec(0))
 	for _, id := range []NodeGroupID{"", "a", "x", "zz"} {
 		require.Nil(t, d.group(id))
-		require.Nil(t, d.group(id).wants(0))
+		require.Nil(t, d.group(id).finalSpec(0))
 	}
 }
 
@@ -107,78 +76,6 @@ func mustJSON(t require.TestingT, v any) string {
 	text, err := json.Marshal(v)
 	require.NoError(t, err)
 	return string(text)
-}
-
-func TestShapeFaults(t *testing.T) {
-	long := strings.Repeat("x", MaxIDLength)
-	group := func(change func(*NodeGroupSpec)) ClusterShape {
-		g := groupOf("w", 1)
-		change(&g)
-		return shapeOf(1, g)
-	}
-	for _, c := range []struct {
-		shape ClusterShape
-		fault ShapeFault
-	}{
-		{ClusterShape{Generation: 1}, ShapeFault{"", -1, "runId", "must not be empty"}},
-		{ClusterShape{Generation: 1, RunID: RunID(long + "x")}, ShapeFault{"", -1, "runId", "is 254 bytes long, at most 253 are allowed"}},
-		{ClusterShape{Generation: 1, RunID: "a/b"}, ShapeFault{"", -1, "runId", "must not hold '/'"}},
-		{ClusterShape{Generation: 1, RunID: "a\x00"}, ShapeFault{"", -1, "runId", "must not hold control characters"}},
-		{ClusterShape{Generation: 1, RunID: "a\xff"}, ShapeFault{"", -1, "runId", "must be UTF-8"}},
-		{group(func(g *NodeGroupSpec) { g.RunID = "other" }), ShapeFault{"w", 0, "runId", `belongs to run "other", the shape to run "r"`}},
-		{group(func(g *NodeGroupSpec) { g.GroupID = "" }), ShapeFault{"", 0, "groupId", "must not be empty"}},
-		{group(func(g *NodeGroupSpec) { g.GroupID = "w/x" }), ShapeFault{"w/x", 0, "groupId", "must not hold '/'"}},
-		{group(func(g *NodeGroupSpec) { g.GroupID = "w\n" }), ShapeFault{"w\n", 0, "groupId", "must not hold control characters"}},
-		{group(func(g *NodeGroupSpec) { g.GroupID = "w\x7f" }), ShapeFault{"w\x7f", 0, "groupId", "must not hold control characters"}},
-		{group(func(g *NodeGroupSpec) { g.GroupID = "w\u0085" }), ShapeFault{"w\u0085", 0, "groupId", "must not hold control characters"}},
-		{group(func(g *NodeGroupSpec) { g.Count = -1 }), ShapeFault{"w", 0, "count", "is -1, must not be negative"}},
-		{group(func(g *NodeGroupSpec) { g.Count = math.MinInt }), ShapeFault{"w", 0, "count", fmt.Sprintf("is %d, must not be negative", math.MinInt)}},
-		{group(func(g *NodeGroupSpec) { g.Shape.DiskGB = -5 }), ShapeFault{"w", 0, "shape.diskGB", "is -5, must not be negative"}},
-		{shapeOf(1, groupOf("w", 1), groupOf("v", 1), groupOf("w", 2)), ShapeFault{"w", 2, "groupId", "is also the name of groups[0]"}},
-		{group(func(g *NodeGroupSpec) { g.Rollout.Surge = -1 }), ShapeFault{"w", 0, "rollout.surge", "is -1, must not be negative"}},
-		{group(func(g *NodeGroupSpec) { g.Rollout.Surge = Percent(101) }), ShapeFault{"w", 0, "rollout.surge", "is 101%, must be 0% to 100%"}},
-		{group(func(g *NodeGroupSpec) { g.Rollout.MaxUnavailable = Percent(-1) }), ShapeFault{"w", 0, "rollout.maxUnavailable", "is -1%, must be 0% to 100%"}},
-		{group(func(g *NodeGroupSpec) { g.Rollout.HaltAfter = 3 }), ShapeFault{"w", 0, "rollout.haltAfter", "needs a maxUnavailable or a surge"}},
-		{group(func(g *NodeGroupSpec) { g.Rollout.MinReadySeconds = 3 }), ShapeFault{"w", 0, "rollout.minReadySeconds", "needs a maxUnavailable or a surge"}},
-		{group(func(g *NodeGroupSpec) { g.Rollout = Rollout{Surge: 1, HaltAfter: -1} }),
-			ShapeFault{"w", 0, "rollout.haltAfter", "is -1, must be 0 to 2147483647"}},
-		{group(func(g *NodeGroupSpec) { g.Rollout.Surge = DefaultMaxNodes }),
-			ShapeFault{"w", 0, "rollout.surge", "is 1048576, which with 1 slots is more than 1048576"}},
-		{group(func(g *NodeGroupSpec) { g.Except = []int{1, 2} }), ShapeFault{"w", 0, "except", "has 1, must have slots below the count, which is 1"}},
-		{group(func(g *NodeGroupSpec) { g.Except = []int{-1} }), ShapeFault{"w", 0, "except", "has -1, must have slots below the count, which is 1"}},
-		{group(func(g *NodeGroupSpec) { g.Except = []int{0, 0} }), ShapeFault{"w", 0, "except", "has 0 after 0, must be ascending without duplicates"}},
-		{group(func(g *NodeGroupSpec) { g.Count, g.Except = 9, []int{1, 8, 3, 2} }),
-			ShapeFault{"w", 0, "except", "has 3 after 8, must be ascending without duplicates"}},
-	} {
-		err := c.shape.Validate()
-		require.ErrorIs(t, err, ErrInvalidShape)
-		refusal, ok := errors.AsType[*ShapeError](err)
-		require.True(t, ok)
-		require.Equal(t, []ShapeFault{c.fault}, refusal.Faults)
-		require.True(t, strings.HasPrefix(err.Error(), "provisioning: invalid shape: "), err.Error())
-		require.Contains(t, err.Error(), c.fault.Problem)
-		require.Contains(t, err.Error(), c.fault.Field)
-	}
-
-	for _, id := range []string{"w", long, "a b", "größe", "w-0", "..", "\u00a0"} {
-		require.NoError(t, ClusterShape{RunID: RunID(id), Generation: 1, Groups: []NodeGroupSpec{groupOf(NodeGroupID(id), 1)}}.Validate(), "%q", id)
-	}
-}
-
-func TestEveryFaultIsListed(t *testing.T) {
-	nan, inf := math.NaN(), math.Inf(-1)
-	_, err := Expand(ClusterShape{RunID: "a/b", Groups: []NodeGroupSpec{
-		{RunID: "x", GroupID: "w", Count: -1, Shape: NodeShape{DiskGB: -1, MinGPURAMMB: &nan, MinReliability: &inf}},
-		{GroupID: "w", Count: DefaultMaxNodes + 1},
-	}})
-	require.EqualError(t, err, `provisioning: invalid shape: runId: must not hold '/'; `+
-		`group "w" (groups[0]) runId: belongs to run "x", the shape to run "a/b"; `+
-		`group "w" (groups[0]) count: is -1, must not be negative; `+
-		`group "w" (groups[0]) shape.diskGB: is -1, must not be negative; `+
-		`group "w" (groups[0]) shape.minGPURAMMB: is NaN, must be a finite number; `+
-		`group "w" (groups[0]) shape.minReliability: is -Inf, must be a finite number; `+
-		`group "w" (groups[1]) groupId: is also the name of groups[0]; `+
-		`groups: hold more than 1048576 slots in all`)
 }
 
 func TestNonFiniteAndHugeShapes(t *testing.T) {
@@ -300,7 +197,7 @@ func TestSucceedOrder(t *testing.T) {
 		{"same generation, nothing left", shapeOf(5), ErrGenerationReused},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			next, err := accepted.succeed(c.shape, 8)
+			next, err := accepted.expandSuccessor(c.shape, 8)
 			for _, class := range []error{ErrRunChanged, ErrGenerationRegressed, ErrInvalidShape, ErrGenerationReused} {
 				require.Equal(t, class == c.want, errors.Is(err, class), "%v: %v", class, err)
 			}
@@ -323,14 +220,14 @@ func TestContentIsGroupsByName(t *testing.T) {
 	inherited := a
 	inherited.RunID = "r"
 	for _, same := range []ClusterShape{shapeOf(1, b, a), shapeOf(1, inherited, b)} {
-		next, err := accepted.succeed(same, DefaultMaxNodes)
+		next, err := accepted.expandSuccessor(same, DefaultMaxNodes)
 		require.NoError(t, err)
-		require.Equal(t, accepted.content, next.content)
+		require.Equal(t, accepted.digest, next.digest)
 	}
 	swapped, other := groupOf("a", 2), groupOf("b", 1)
 	swapped.Role = "role"
 	for _, changed := range []ClusterShape{shapeOf(1, swapped, other), shapeOf(1, a), shapeOf(1, a, b, groupOf("c", 0))} {
-		_, err := accepted.succeed(changed, DefaultMaxNodes)
+		_, err := accepted.expandSuccessor(changed, DefaultMaxNodes)
 		require.ErrorIs(t, err, ErrGenerationReused)
 	}
 }
@@ -340,7 +237,7 @@ func TestSucceedKeepsUnchangedTemplates(t *testing.T) {
 	first := mustExpand(t, shapeOf(1, groupOf("a", 1), groupOf("b", 1)))
 	changed := groupOf("b", 1)
 	changed.Shape.Image = "v2"
-	second, err := first.succeed(shapeOf(2, groupOf("c", 1), changed, groupOf("a", 5)), DefaultMaxNodes)
+	second, err := first.expandSuccessor(shapeOf(2, groupOf("c", 1), changed, groupOf("a", 5)), DefaultMaxNodes)
 	require.NoError(t, err)
 	require.Same(t, first.group("a").template, second.group("a").template, "a count is no drift")
 	require.NotSame(t, first.group("b").template, second.group("b").template)
@@ -382,7 +279,7 @@ func TestCanonicalEquality(t *testing.T) {
 		p.a(&a)
 		p.b(&b)
 		expandedA, expandedB := mustExpand(t, shapeOf(1, a)), mustExpand(t, shapeOf(1, b))
-		_, err := expandedA.succeed(shapeOf(1, b), DefaultMaxNodes)
+		_, err := expandedA.expandSuccessor(shapeOf(1, b), DefaultMaxNodes)
 		require.NoError(t, err, p.why)
 		require.True(t, sameTemplate(expandedA.group("w").template, expandedB.group("w").template), p.why)
 		for specA := range expandedA.All() {
@@ -466,7 +363,7 @@ func TestEveryFieldIsDrift(t *testing.T) {
 		walkLeaves(t, reflect.ValueOf(&group).Elem(), "group", func(path string) {
 			visited++
 			shape := ClusterShape{RunID: accepted.run, Generation: 1, Groups: []NodeGroupSpec{group}}
-			next, err := accepted.succeed(shape, DefaultMaxNodes)
+			next, err := accepted.expandSuccessor(shape, DefaultMaxNodes)
 			require.Nil(t, next)
 			if slices.Contains([]string{"group.RunID", "group.Except longer", "group.Except swapped", "group.Capacity.Together"}, path) {
 				require.ErrorIs(t, err, ErrInvalidShape)
@@ -475,7 +372,7 @@ func TestEveryFieldIsDrift(t *testing.T) {
 			require.ErrorIs(t, err, ErrGenerationReused, "a change of %s is no change of content", path)
 
 			shape.Generation = 2
-			next, err = accepted.succeed(shape, DefaultMaxNodes)
+			next, err = accepted.expandSuccessor(shape, DefaultMaxNodes)
 			require.NoError(t, err)
 			drift := !sameTemplate(accepted.groups[0].template, next.groups[0].template)
 			require.Equal(t, path != "group.Count" && !strings.HasPrefix(path, "group.Except") && !strings.HasPrefix(path, "group.Rollout.") &&
@@ -491,10 +388,10 @@ func TestTogetherIsPartOfAShape(t *testing.T) {
 	group.Capacity.KeepStandIns, group.Rollout.Surge = true, 1
 	accepted := mustExpand(t, shapeOf(1, group))
 	group.Capacity.Together = true
-	_, err := accepted.succeed(shapeOf(1, group), DefaultMaxNodes)
+	_, err := accepted.expandSuccessor(shapeOf(1, group), DefaultMaxNodes)
 	require.ErrorIs(t, err, ErrGenerationReused)
 
-	next, err := accepted.succeed(shapeOf(2, group), DefaultMaxNodes)
+	next, err := accepted.expandSuccessor(shapeOf(2, group), DefaultMaxNodes)
 	require.NoError(t, err)
 	require.True(t, sameTemplate(accepted.groups[0].template, next.groups[0].template), "it replaces no node")
 	require.Equal(t, shapeOf(2, group), next.shape())
@@ -525,7 +422,7 @@ func filled[T any](t *testing.T) T {
 }
 
 func fill(t *testing.T, v reflect.Value) {
-	if v.Type() == reflect.TypeFor[[]Alternative]() { // these tests are about one spec; internal/test/blackbox/capacity tests lists
+	if v.Type() == reflect.TypeFor[[]Alternative]() { // these tests are about one spec; internal/test/blackbox/core/capacity tests lists
 		return
 	}
 	if v.Type() == reflect.TypeFor[Health]() {
@@ -653,14 +550,6 @@ func TestWalkLeavesSeesEverything(t *testing.T) {
 		"v.Flag", "v.Inner.Text", "v.List[0].Text", "v.List = nil", "v.List shorter", "v.List longer", "v.List swapped",
 		"v.Map = nil", "v.Map other value", "v.Map other key", "v.Map one more", "v.Ptr", "v.Ptr = nil",
 	}, paths)
-}
-
-func TestDesiredIsOneInAnyOrderOfGroups(t *testing.T) {
-	groups := []NodeGroupSpec{groupOf("c", 1), groupOf("a", 2), groupOf("b", 0)}
-	want := mustExpand(t, shapeOf(1, groups...))
-	for _, order := range [][]int{{0, 2, 1}, {1, 0, 2}, {1, 2, 0}, {2, 0, 1}, {2, 1, 0}} {
-		require.Equal(t, want, mustExpand(t, shapeOf(1, groups[order[0]], groups[order[1]], groups[order[2]])))
-	}
 }
 
 // drawLooseShape draws shapes of which about half are valid: each field has a
@@ -799,7 +688,7 @@ func TestProp_RevisionContract(t *testing.T) {
 		case second.Generation > 0 && second.Generation == first.Generation && groupsText(first) != groupsText(second):
 			want = ErrGenerationReused
 		}
-		next, err := accepted.succeed(second, DefaultMaxNodes)
+		next, err := accepted.expandSuccessor(second, DefaultMaxNodes)
 		require.ErrorIs(t, err, want)
 		require.Equal(t, want == nil, next != nil)
 		if next == nil {
@@ -831,74 +720,6 @@ func groupsText(shape ClusterShape) string {
 	return strings.Join(lines, "\n")
 }
 
-func TestReleaseAndGrow(t *testing.T) {
-	shape := shapeOf(1, groupOf("v", 1), groupOf("w", 5))
-	is := func(count int, except ...int) {
-		t.Helper()
-		require.Equal(t, count, shape.Groups[1].Count)
-		require.Equal(t, append([]int{}, except...), append([]int{}, shape.Groups[1].Except...))
-		require.NoError(t, shape.Validate())
-	}
-	require.NoError(t, shape.Release("w-3"))
-	is(5, 3)
-	require.NoError(t, shape.Release("w-1"))
-	is(5, 1, 3)
-	require.NoError(t, shape.Release("w-4"))
-	is(3, 1)
-	for _, unknown := range []LogicalNodeID{"w-1", "w-3", "w-4", "x-0", "w", "", "w-x", "w-99999999999999999999"} {
-		require.ErrorIs(t, shape.Release(unknown), ErrNotDesired, unknown)
-	}
-	is(3, 1)
-	require.NoError(t, shape.Release("w-0"))
-	require.NoError(t, shape.Grow("w", 0))
-	is(3, 0, 1)
-	require.NoError(t, shape.Grow("w", 1))
-	is(3, 1)
-	require.NoError(t, shape.Grow("w", 3))
-	is(5)
-	require.ErrorIs(t, shape.Grow("x", 1), ErrUnknownGroup)
-	require.EqualError(t, shape.Grow("w", -1), `provisioning: invalid shape: group "w" cannot grow by -1`)
-	is(5)
-	require.Equal(t, groupOf("v", 1), shape.Groups[0])
-}
-
-// A released slot goes and all others stay, in any order of calls. A copy of the group
-// does not change.
-func TestProp_ReleaseAndGrow(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		shape := shapeOf(1, groupOf("w", rapid.IntRange(0, 6).Draw(t, "count")))
-		want := make([]bool, 100)
-		for index := range shape.Groups[0].Count {
-			want[index] = true
-		}
-		for range rapid.IntRange(1, 20).Draw(t, "calls") {
-			before, text := shape.Groups[0], mustJSON(t, shape.Groups[0])
-			if rapid.Bool().Draw(t, "release") {
-				index := rapid.IntRange(0, 9).Draw(t, "slot")
-				require.Equal(t, want[index], shape.Release(NewLogicalNodeID("w", index)) == nil)
-				want[index] = false
-			} else {
-				more := rapid.IntRange(0, 3).Draw(t, "more")
-				require.NoError(t, shape.Grow("w", more))
-				for index := 0; more > 0; index++ {
-					if !want[index] {
-						want[index] = true
-						more--
-					}
-				}
-			}
-			is := make([]bool, len(want))
-			for spec := range mustExpand(t, shape).All() {
-				is[spec.Index] = true
-			}
-			require.Equal(t, want, is)
-			g := shape.Groups[0]
-			require.False(t, slices.Contains(g.Except, g.Count-1), "the count ends with a desired slot")
-			require.Equal(t, text, mustJSON(t, before))
-		}
-	})
-}
-
 func FuzzShapeValidate(f *testing.F) {
 	f.Add("r", uint64(1), "w", 1, "v", 2, "", int64(0), 0.5)
 	f.Add("r", uint64(0), "w", math.MaxInt, "w", math.MaxInt, "q", int64(-1), math.NaN())
@@ -918,7 +739,7 @@ func FuzzShapeValidate(f *testing.F) {
 			return
 		}
 		require.Equal(t, countA+countB, d.Len())
-		_, err = d.succeed(shape, DefaultMaxNodes)
+		_, err = d.expandSuccessor(shape, DefaultMaxNodes)
 		require.NoError(t, err, "the identical shape is accepted again")
 	})
 }

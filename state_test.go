@@ -21,34 +21,34 @@ import (
 	"pgregory.net/rapid"
 )
 
-// ftNow is the current time in the tests of decisions and folds.
-var ftNow = time.Date(2031, 5, 6, 7, 8, 9, 10, time.UTC)
+// testNow is the current time in the tests of decisions and folds.
+var testNow = time.Date(2031, 5, 6, 7, 8, 9, 10, time.UTC)
 
-func ftAfter(d time.Duration) time.Time { return ftNow.Add(d) }
+func nowPlus(d time.Duration) time.Time { return testNow.Add(d) }
 
 const (
-	ftAttempt      NodeAttemptID      = 7
-	ftSession      BootstrapSessionID = "session-7"
-	ftLease        ProviderLeaseID    = "lease-7"
-	ftNextSequence                    = 4 // NextSequence of a node made by ftNode
+	testAttempt      NodeAttemptID      = 7
+	testSession      BootstrapSessionID = "session-7"
+	testLease        ProviderLeaseID    = "lease-7"
+	testNextSequence                    = 4 // NextSequence of a node made by nodeWith
 )
 
-var ftEndpoint = SSHEndpoint{Host: "192.0.2.7", Port: 22}
+var testEndpoint = SSHEndpoint{Host: "192.0.2.7", Port: 22}
 
-func ftSpec(group NodeGroupID, index int, image string) *LogicalNodeSpec {
+func specWithImage(group NodeGroupID, index int, image string) *LogicalNodeSpec {
 	spec := newTemplate("r", NodeGroupSpec{GroupID: group, Shape: NodeShape{Image: image}}).slot(index)
 	return &spec
 }
 
-// ftWanted is the spec of the nodes that ftNode makes. ftDrifted is a different
+// wantedSpec is the spec of the nodes that nodeWith makes. driftedSpec is a different
 // desired spec.
-var ftWanted, ftDrifted = ftSpec("w", 0, "v1"), ftSpec("w", 0, "v2")
+var wantedSpec, driftedSpec = specWithImage("w", 0, "v1"), specWithImage("w", 0, "v2")
 
-// ftNode returns a new attempt of slot w-0, changed by edits.
-func ftNode(edits ...func(*ManagedNode)) ManagedNode {
+// nodeWith returns a new attempt of slot w-0, changed by edits.
+func nodeWith(edits ...func(*ManagedNode)) ManagedNode {
 	m := ManagedNode{
-		Attempt: ftAttempt, NextSequence: ftNextSequence,
-		Record: NodeRecord{Node: "w-0", Group: "w", Index: 0, Spec: *ftWanted},
+		Attempt: testAttempt, NextSequence: testNextSequence,
+		Record: NodeRecord{Node: "w-0", Group: "w", Index: 0, Spec: *wantedSpec},
 	}
 	for _, edit := range edits {
 		edit(&m)
@@ -56,110 +56,110 @@ func ftNode(edits ...func(*ManagedNode)) ManagedNode {
 	return m
 }
 
-// The edits of ftNode. An edit named after a stage sets everything that a node
+// The edits of nodeWith. An edit named after a stage sets everything that a node
 // in that stage has.
 
-func ftRequested(m *ManagedNode) {
+func asRequested(m *ManagedNode) {
 	m.Record.Stage = StageLeaseRequested
-	m.Retry.CreatesSent, m.Retry.LastCreateAt = 1, ftAfter(-20*time.Second)
+	m.Retry.CreatesSent, m.Retry.LastCreateAt = 1, nowPlus(-20*time.Second)
 }
 
-func ftLeased(m *ManagedNode) {
-	ftRequested(m)
-	m.Record.Stage, m.Record.Lease = StageLeaseCreated, ftLease
-	m.Retry.StageDeadline = ftAfter(5 * time.Minute)
+func asLeased(m *ManagedNode) {
+	asRequested(m)
+	m.Record.Stage, m.Record.Lease = StageLeaseCreated, testLease
+	m.Retry.StageDeadline = nowPlus(5 * time.Minute)
 }
 
-func ftReachable(m *ManagedNode) {
-	ftLeased(m)
-	m.Record.Stage, m.Record.Connection = StageEndpointKnown, new(ftEndpoint)
-	m.Retry.StageDeadline = ftAfter(20 * time.Minute)
+func asReachable(m *ManagedNode) {
+	asLeased(m)
+	m.Record.Stage, m.Record.Connection = StageEndpointKnown, new(testEndpoint)
+	m.Retry.StageDeadline = nowPlus(20 * time.Minute)
 }
 
-func ftRunning(m *ManagedNode) {
-	ftReachable(m)
-	m.Record.Stage, m.ActiveBootstrap = StageBootstrapRunning, ftSession
+func asBootstrapping(m *ManagedNode) {
+	asReachable(m)
+	m.Record.Stage, m.ActiveBootstrap = StageBootstrapRunning, testSession
 	b := &m.Record.Bootstrap
-	b.Session, b.LastStage, b.LastObservedAt = ftSession, BootstrapStageSSHReady, ftAfter(-10*time.Second)
+	b.Session, b.LastStage, b.LastObservedAt = testSession, BootstrapStageSSHReady, nowPlus(-10*time.Second)
 	b.LastStdoutSequence, b.LastStderrSequence = 10, 5
 }
 
-func ftJoined(m *ManagedNode) {
-	ftRunning(m)
+func asJoined(m *ManagedNode) {
+	asBootstrapping(m)
 	m.Record.Stage = StageSwactorJoined
-	m.Record.Swactor.ID, m.Record.Swactor.JoinedAt = "agent-7", ftAfter(-5*time.Second)
+	m.Record.Swactor.ID, m.Record.Swactor.JoinedAt = "agent-7", nowPlus(-5*time.Second)
 }
 
-func ftReady(m *ManagedNode) {
-	ftJoined(m)
+func asReady(m *ManagedNode) {
+	asJoined(m)
 	m.Record.Stage, m.Record.Ready, m.ActiveBootstrap = StageDormant, true, ""
-	m.Record.ReadyAt, m.Record.Swactor.HandedOffAt = ftAfter(-time.Second), ftAfter(-time.Second)
+	m.Record.ReadyAt, m.Record.Swactor.HandedOffAt = nowPlus(-time.Second), nowPlus(-time.Second)
 	m.Retry.StageDeadline = time.Time{}
 }
 
-// ftFailed makes the attempt a failed one that is not yet being deleted.
-func ftFailed(m *ManagedNode) {
+// asFailed makes the attempt a failed one that is not yet being deleted.
+func asFailed(m *ManagedNode) {
 	m.Record.Stage, m.Record.Ready = StageFailed, false
-	m.Record.FailedReason, m.Record.FailedAt, m.Retry.LastError = "the first failure", ftAfter(-time.Second), "the first failure"
+	m.Record.FailedReason, m.Record.FailedAt, m.Retry.LastError = "the first failure", nowPlus(-time.Second), "the first failure"
 	m.Record.FailedCause = OtherCause
-	m.Retry.LastFailureAt = ftAfter(-time.Second)
-	m.Retry.RestartAt = ftAfter(3 * time.Second)
+	m.Retry.LastFailureAt = nowPlus(-time.Second)
+	m.Retry.RestartAt = nowPlus(3 * time.Second)
 	m.Retry.NextEffectAt, m.Retry.StageDeadline = time.Time{}, time.Time{}
 	m.Retry.ConsecutiveFailures++
 }
 
-func ftDeleting(m *ManagedNode) {
+func asDeleting(m *ManagedNode) {
 	m.Intent, m.Record.Ready = Deleting, false
 	m.Retry.NextEffectAt, m.Retry.StageDeadline, m.Early = time.Time{}, time.Time{}, nil
 }
 
-func ftDestroyed(m *ManagedNode) {
-	ftDeleting(m)
-	m.Record.Stage, m.Record.DestroyedAt = StageDestroyed, ftAfter(-time.Second)
+func asDestroyed(m *ManagedNode) {
+	asDeleting(m)
+	m.Record.Stage, m.Record.DestroyedAt = StageDestroyed, nowPlus(-time.Second)
 	m.Record.Lease, m.Record.Connection, m.ActiveBootstrap, m.Pending = "", nil, "", nil
 	m.Retry.Ambiguous = NoOperation
 }
 
-func ftPending(kind OperationKind) func(*ManagedNode) {
+func withPending(kind OperationKind) func(*ManagedNode) {
 	return func(m *ManagedNode) {
-		m.Pending = &PendingOperation{ID: OperationID{Attempt: m.Attempt, Sequence: m.NextSequence - 1}, Kind: kind, Deadline: ftAfter(time.Minute)}
+		m.Pending = &PendingOperation{ID: OperationID{Attempt: m.Attempt, Sequence: m.NextSequence - 1}, Kind: kind, Deadline: nowPlus(time.Minute)}
 	}
 }
 
-// ftResolving makes the pending operation one that resolve-ambiguous
+// asResolving makes the pending operation one that resolve-ambiguous
 // dispatched.
-func ftResolving(m *ManagedNode) {
+func asResolving(m *ManagedNode) {
 	m.Pending.Resolving = true
 	m.Retry.Ambiguous = m.Pending.Kind
 }
 
-func ftAmbiguous(kind OperationKind) func(*ManagedNode) {
+func withAmbiguous(kind OperationKind) func(*ManagedNode) {
 	return func(m *ManagedNode) { m.Retry.Ambiguous = kind }
 }
 
-func ftStage(stage Stage) func(*ManagedNode) { return func(m *ManagedNode) { m.Record.Stage = stage } }
+func inStage(stage Stage) func(*ManagedNode) { return func(m *ManagedNode) { m.Record.Stage = stage } }
 
-func ftBackingOff(d time.Duration) func(*ManagedNode) {
-	return func(m *ManagedNode) { m.Retry.NextEffectAt = ftAfter(d) }
+func backingOffFor(d time.Duration) func(*ManagedNode) {
+	return func(m *ManagedNode) { m.Retry.NextEffectAt = nowPlus(d) }
 }
 
-func ftRestartIn(d time.Duration) func(*ManagedNode) {
-	return func(m *ManagedNode) { m.Retry.RestartAt = ftAfter(d) }
+func restartingIn(d time.Duration) func(*ManagedNode) {
+	return func(m *ManagedNode) { m.Retry.RestartAt = nowPlus(d) }
 }
 
-func ftStageDeadlineIn(d time.Duration) func(*ManagedNode) {
-	return func(m *ManagedNode) { m.Retry.StageDeadline = ftAfter(d) }
+func withStageDeadlineIn(d time.Duration) func(*ManagedNode) {
+	return func(m *ManagedNode) { m.Retry.StageDeadline = nowPlus(d) }
 }
 
-func ftFailures(failures, cleanup uint32) func(*ManagedNode) {
+func withFailureCounts(failures, cleanup uint32) func(*ManagedNode) {
 	return func(m *ManagedNode) { m.Retry.ConsecutiveFailures, m.Retry.CleanupFailures = failures, cleanup }
 }
 
-// ftMove moves a node to another slot and attempt.
-func ftMove(m ManagedNode, group NodeGroupID, index int, attempt NodeAttemptID) ManagedNode {
+// movedToSlot moves a node to another slot and attempt.
+func movedToSlot(m ManagedNode, group NodeGroupID, index int, attempt NodeAttemptID) ManagedNode {
 	m.Attempt = attempt
 	m.Record.Group, m.Record.Index, m.Record.Node = group, index, NewLogicalNodeID(group, index)
-	m.Record.Spec = *ftSpec(group, index, m.Record.Spec.Shape.Image)
+	m.Record.Spec = *specWithImage(group, index, m.Record.Spec.Shape.Image)
 	if m.Record.Lease != "" {
 		m.Record.Lease = ProviderLeaseID(fmt.Sprint("lease-", attempt))
 	}
@@ -171,13 +171,13 @@ func ftMove(m ManagedNode, group NodeGroupID, index int, attempt NodeAttemptID) 
 	return m
 }
 
-func ftImport(t require.TestingT, m ManagedNode) *node {
+func mustImportNode(t require.TestingT, m ManagedNode) *node {
 	n, err := importNode(&m, nil)
 	require.NoError(t, err)
 	return n
 }
 
-func ftState(t require.TestingT, nodes ...ManagedNode) *ClusterState {
+func stateWithNodes(t require.TestingT, nodes ...ManagedNode) *ClusterState {
 	next := NodeAttemptID(1)
 	for i := range nodes {
 		next = max(next, nodes[i].Attempt+1)
@@ -187,21 +187,21 @@ func ftState(t require.TestingT, nodes ...ManagedNode) *ClusterState {
 	return s
 }
 
-func ftJSON(t require.TestingT, s *ClusterState) string {
+func stateAsJSON(t require.TestingT, s *ClusterState) string {
 	data, err := json.Marshal(s)
 	require.NoError(t, err)
 	return string(data)
 }
 
-// ftDrawTime draws a time that an instant can represent, in any zone. If
+// drawTime draws a time that an instant can represent, in any zone. If
 // allowed, one in four is unset.
-func ftDrawTime(t *rapid.T, label string, mayBeUnset bool) time.Time {
-	first, last := instant(1).time(), maxInstant.time()
+func drawTime(t *rapid.T, label string, mayBeUnset bool) time.Time {
+	first, last := instant(1).AsTime(), maxInstant.AsTime()
 	at := rapid.OneOf(
-		rapid.SampledFrom([]time.Time{first, last, time.Unix(0, 0), time.Unix(0, -1), ftNow}),
-		rapid.Custom(func(t *rapid.T) time.Time { return ftAfter(time.Duration(rapid.Int64Range(-1e12, 1e12).Draw(t, "ns"))) }),
+		rapid.SampledFrom([]time.Time{first, last, time.Unix(0, 0), time.Unix(0, -1), testNow}),
+		rapid.Custom(func(t *rapid.T) time.Time { return nowPlus(time.Duration(rapid.Int64Range(-1e12, 1e12).Draw(t, "ns"))) }),
 		rapid.Custom(func(t *rapid.T) time.Time {
-			return instant(rapid.Int64Range(1, math.MaxInt64).Draw(t, "instant")).time()
+			return instant(rapid.Int64Range(1, math.MaxInt64).Draw(t, "instant")).AsTime()
 		}),
 	).Draw(t, label)
 	if mayBeUnset && rapid.IntRange(0, 3).Draw(t, "set") == 0 {
@@ -213,13 +213,13 @@ func ftDrawTime(t *rapid.T, label string, mayBeUnset bool) time.Time {
 	return at.UTC()
 }
 
-func ftDrawCause(t *rapid.T, label string) FailureCause {
+func drawFailureCause(t *rapid.T, label string) FailureCause {
 	return FailureCause(rapid.IntRange(0, int(failureCauses)-1).Draw(t, label))
 }
 
-// ftDrawNode draws a valid node: it satisfies S2 to S8, and S1 and S9 if
+// drawValidNode draws a valid node: it satisfies S2 to S8, and S1 and S9 if
 // attempts differ.
-func ftDrawNode(t *rapid.T, spec LogicalNodeSpec, attempt NodeAttemptID) ManagedNode {
+func drawValidNode(t *rapid.T, spec LogicalNodeSpec, attempt NodeAttemptID) ManagedNode {
 	text := rapid.OneOf(rapid.Just("plain"), rapid.String())
 	count := rapid.OneOf(rapid.Uint32Range(0, 6), rapid.Just[uint32](math.MaxUint32))
 	chance := func(label string) bool { return rapid.Bool().Draw(t, label) }
@@ -229,11 +229,11 @@ func ftDrawNode(t *rapid.T, spec LogicalNodeSpec, attempt NodeAttemptID) Managed
 	r, retry := &m.Record, &m.Retry
 	retry.ConsecutiveFailures = count.Draw(t, "failures")
 	retry.FailuresBeforeReady = count.Draw(t, "failures before ready")
-	retry.LastError, retry.LastFailureAt = text.Draw(t, "last error"), ftDrawTime(t, "last failure", true)
+	retry.LastError, retry.LastFailureAt = text.Draw(t, "last error"), drawTime(t, "last failure", true)
 	retry.FailedMachines = count.Draw(t, "failed machines")
-	retry.EarlierAttempts, retry.LastFailure = count.Draw(t, "earlier attempts"), ftDrawCause(t, "last failure's cause")
-	retry.CreatesSent, retry.LastCreateAt = count.Draw(t, "creates"), ftDrawTime(t, "last create", true)
-	retry.NextEffectAt = ftDrawTime(t, "next effect", true)
+	retry.EarlierAttempts, retry.LastFailure = count.Draw(t, "earlier attempts"), drawFailureCause(t, "last failure's cause")
+	retry.CreatesSent, retry.LastCreateAt = count.Draw(t, "creates"), drawTime(t, "last create", true)
+	retry.NextEffectAt = drawTime(t, "next effect", true)
 	session := BootstrapSessionID("s" + text.Draw(t, "session"))
 
 	r.Stage = rapid.SampledFrom([]Stage{StageNew, StageLeaseRequested, StageLeaseCreated, StageEndpointKnown,
@@ -251,7 +251,7 @@ func ftDrawNode(t *rapid.T, spec LogicalNodeSpec, attempt NodeAttemptID) Managed
 	}
 	if r.Stage >= StageLeaseCreated {
 		r.Lease = ProviderLeaseID(fmt.Sprint(attempt, text.Draw(t, "lease")))
-		retry.StageDeadline = ftDrawTime(t, "stage deadline", true)
+		retry.StageDeadline = drawTime(t, "stage deadline", true)
 	}
 	if r.Stage >= StageEndpointKnown {
 		r.Connection = &SSHEndpoint{Host: text.Draw(t, "host"), Port: rapid.Uint16().Draw(t, "port")}
@@ -262,14 +262,14 @@ func ftDrawNode(t *rapid.T, spec LogicalNodeSpec, attempt NodeAttemptID) Managed
 		b.Session = session
 		b.LastStage = rapid.SampledFrom([]BootstrapStage{BootstrapStageCreated, BootstrapStageConverged, BootstrapStageStreamError}).Draw(t, "bootstrap stage")
 		b.LastStdoutSequence, b.LastStderrSequence = rapid.Uint64().Draw(t, "stdout"), rapid.Uint64().Draw(t, "stderr")
-		b.LastObservedAt = ftDrawTime(t, "observed", false)
+		b.LastObservedAt = drawTime(t, "observed", false)
 	}
 	if r.Stage >= StageSwactorJoined {
-		r.Swactor.ID, r.Swactor.JoinedAt = SwactorID(text.Draw(t, "agent")), ftDrawTime(t, "joined", false)
+		r.Swactor.ID, r.Swactor.JoinedAt = SwactorID(text.Draw(t, "agent")), drawTime(t, "joined", false)
 	}
 	if r.Stage == StageDormant || r.Stage == StageHandedOff {
 		m.ActiveBootstrap = ""
-		r.Ready, r.ReadyAt, r.Swactor.HandedOffAt = true, ftDrawTime(t, "ready", false), ftDrawTime(t, "handed off", false)
+		r.Ready, r.ReadyAt, r.Swactor.HandedOffAt = true, drawTime(t, "ready", false), drawTime(t, "handed off", false)
 		retry.ConsecutiveFailures, retry.StageDeadline = 0, time.Time{}
 	}
 	if !r.Ready && (growth == CreateLease || growth == StartBootstrap) && chance("ambiguous") {
@@ -277,7 +277,7 @@ func ftDrawNode(t *rapid.T, spec LogicalNodeSpec, attempt NodeAttemptID) Managed
 	}
 	pend := func(kind OperationKind, resolving bool) {
 		m.Pending = &PendingOperation{ID: OperationID{Attempt: attempt, Sequence: rapid.Uint64Range(1, m.NextSequence-1).Draw(t, "sequence")},
-			Kind: kind, Resolving: resolving, Deadline: ftDrawTime(t, "operation deadline", false)}
+			Kind: kind, Resolving: resolving, Deadline: drawTime(t, "operation deadline", false)}
 	}
 	if growth != BootstrapConvergenceObserved || r.Stage != StageBootstrapRunning {
 		if chance("pending") {
@@ -285,23 +285,23 @@ func ftDrawNode(t *rapid.T, spec LogicalNodeSpec, attempt NodeAttemptID) Managed
 		}
 	}
 	if (m.Pending != nil && growth == StartBootstrap || retry.Ambiguous == StartBootstrap) && chance("held") {
-		for range rapid.IntRange(1, maxEarly).Draw(t, "how many held") {
+		for range rapid.IntRange(1, maxBufferedReports).Draw(t, "how many held") {
 			m.Early = append(m.Early, Observation{Kind: rapid.SampledFrom([]ObservationKind{BootstrapProgress, SwactorJoined, BootstrapFailed,
 				BootstrapClosed}).Draw(t, "held"), Node: r.Node, Attempt: attempt, Session: session, Swactor: "agent",
 				Reason: text.Draw(t, "reason"), StdoutSequence: rapid.Uint64().Draw(t, "line")})
 		}
 	}
 	if chance("failed") {
-		r.Stage, r.Ready, r.FailedReason, r.FailedAt = StageFailed, false, "because "+text.Draw(t, "reason"), ftDrawTime(t, "failed", false)
-		r.FailedCause, retry.RestartNotBefore = ftDrawCause(t, "cause"), ftDrawTime(t, "not before", true)
-		retry.RestartAt = ftDrawTime(t, "restart", false)
+		r.Stage, r.Ready, r.FailedReason, r.FailedAt = StageFailed, false, "because "+text.Draw(t, "reason"), drawTime(t, "failed", false)
+		r.FailedCause, retry.RestartNotBefore = drawFailureCause(t, "cause"), drawTime(t, "not before", true)
+		retry.RestartAt = drawTime(t, "restart", false)
 		retry.NextEffectAt, retry.StageDeadline = time.Time{}, time.Time{}
 	}
 	if chance("deleting") {
 		m.Intent, r.Ready, retry.StageDeadline, m.Early = Deleting, false, time.Time{}, nil
 		retry.CleanupFailures, retry.CancelsFailed = count.Draw(t, "cleanup failures"), count.Draw(t, "cancels failed")
 		if m.Pending == nil {
-			cleanup := decide(ftImport(t, m), nil, maxInstant)
+			cleanup := decide(mustImportNode(t, m), nil, maxInstant)
 			if cleanup.action == Dispatch && chance("cleaning up") {
 				pend(cleanup.operation, cleanup.Number == ruleResolve)
 			}
@@ -310,15 +310,15 @@ func ftDrawNode(t *rapid.T, spec LogicalNodeSpec, attempt NodeAttemptID) Managed
 			retry.GivenUp = rapid.SampledFrom([]OperationKind{CancelBootstrap, StartBootstrap}).Draw(t, "what")
 		}
 		if chance("destroyed") {
-			r.Stage, r.DestroyedAt = StageDestroyed, ftDrawTime(t, "destroyed at", false)
+			r.Stage, r.DestroyedAt = StageDestroyed, drawTime(t, "destroyed at", false)
 			r.Lease, r.Connection, m.ActiveBootstrap, m.Pending, retry.Ambiguous = "", nil, "", nil, NoOperation
 		}
 	}
 	return m
 }
 
-// ftDrawGroups draws group specs that have little in common.
-func ftDrawGroups(t *rapid.T) []NodeGroupSpec {
+// drawVariedGroups draws group specs that have little in common.
+func drawVariedGroups(t *rapid.T) []NodeGroupSpec {
 	text := rapid.OneOf(rapid.SampledFrom([]string{"", "a", "b"}), rapid.String())
 	// JSON does not distinguish an empty map from nil, and neither does Equal.
 	texts := rapid.OneOf(rapid.Just[map[string]string](nil), rapid.MapOfN(text, text, 1, 3))
@@ -337,9 +337,9 @@ func ftDrawGroups(t *rapid.T) []NodeGroupSpec {
 	return groups
 }
 
-// ftDrawNodes draws the nodes of a valid state, in any order. Some groups have
+// drawValidNodes draws the nodes of a valid state, in any order. Some groups have
 // another spec than in groups.
-func ftDrawNodes(t *rapid.T, groups []NodeGroupSpec) []ManagedNode {
+func drawValidNodes(t *rapid.T, groups []NodeGroupSpec) []ManagedNode {
 	var nodes []ManagedNode
 	attempt := NodeAttemptID(0)
 	for _, g := range groups {
@@ -349,25 +349,25 @@ func ftDrawNodes(t *rapid.T, groups []NodeGroupSpec) []ManagedNode {
 		built := newTemplate("r", g)
 		for _, index := range rapid.SliceOfNDistinct(rapid.IntRange(0, 12), 0, 4, rapid.ID[int]).Draw(t, "indices") {
 			attempt += NodeAttemptID(rapid.IntRange(1, 3).Draw(t, "attempt"))
-			nodes = append(nodes, ftDrawNode(t, built.slot(index), attempt))
+			nodes = append(nodes, drawValidNode(t, built.slot(index), attempt))
 		}
 	}
 	return rapid.Permutation(nodes).Draw(t, "order")
 }
 
-func ftDrawState(t *rapid.T, groups []NodeGroupSpec) *ClusterState {
-	s := ftState(t, ftDrawNodes(t, groups)...)
+func drawValidState(t *rapid.T, groups []NodeGroupSpec) *ClusterState {
+	s := stateWithNodes(t, drawValidNodes(t, groups)...)
 	require.NoError(t, s.Check(), "the generator draws valid states")
 	return s
 }
 
 func TestProp_StateJSONRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		s := ftDrawState(t, ftDrawGroups(t))
-		text := ftJSON(t, s)
+		s := drawValidState(t, drawVariedGroups(t))
+		text := stateAsJSON(t, s)
 		var back ClusterState
 		require.NoError(t, json.Unmarshal([]byte(text), &back))
-		require.Equal(t, text, ftJSON(t, &back), "byte for byte")
+		require.Equal(t, text, stateAsJSON(t, &back), "byte for byte")
 		require.Equal(t, slices.Collect(s.All()), slices.Collect(back.All()))
 		require.Equal(t, s.ObservedGeneration, back.ObservedGeneration)
 		require.Equal(t, s.NextAttemptID, back.NextAttemptID)
@@ -379,25 +379,25 @@ func TestProp_StateJSONRoundTrip(t *testing.T) {
 // order.
 func TestProp_ExportAndImportAreInverse(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		nodes := ftDrawNodes(t, ftDrawGroups(t))
-		s := ftState(t, nodes...)
+		nodes := drawValidNodes(t, drawVariedGroups(t))
+		s := stateWithNodes(t, nodes...)
 		require.Equal(t, len(nodes), s.Len())
 		for _, m := range nodes {
 			exported, ok := s.Node(m.Record.Node)
 			require.True(t, ok)
-			require.Equal(t, ftUTC(m), exported)
-			again := ftImport(t, exported)
+			require.Equal(t, withTimesInUTC(m), exported)
+			again := mustImportNode(t, exported)
 			require.Equal(t, exported, again.export())
 		}
 		slices.SortFunc(nodes, func(a, b ManagedNode) int {
 			return compareSlots(a.Record.Group, a.Record.Index, b.Record.Group, b.Record.Index)
 		})
-		require.Equal(t, ftJSON(t, ftState(t, nodes...)), ftJSON(t, s), "the order of the arguments is no part of a state")
+		require.Equal(t, stateAsJSON(t, stateWithNodes(t, nodes...)), stateAsJSON(t, s), "the order of the arguments is no part of a state")
 	})
 }
 
-// ftUTC returns m with all times in UTC.
-func ftUTC(m ManagedNode) ManagedNode {
+// withTimesInUTC returns m with all times in UTC.
+func withTimesInUTC(m ManagedNode) ManagedNode {
 	for _, at := range []*time.Time{&m.Record.Bootstrap.LastObservedAt, &m.Record.Swactor.JoinedAt, &m.Record.Swactor.HandedOffAt,
 		&m.Record.FailedAt, &m.Record.ReadyAt, &m.Record.DestroyedAt, &m.Record.Loss.Since, &m.Record.Loss.AbsentSince, &m.Record.Loss.LeaseEndsAt, &m.Retry.NextEffectAt, &m.Retry.RestartAt,
 		&m.Retry.RestartNotBefore, &m.Retry.StageDeadline, &m.Retry.LastCreateAt, &m.Retry.LastFailureAt} {
@@ -437,9 +437,9 @@ func TestStateJSONKeepsEveryField(t *testing.T) {
 func TestStateOrder(t *testing.T) {
 	var nodes []ManagedNode
 	for i, slot := range []slotName{{"w-1", 0}, {"w", 10}, {"v", 2}, {"w", 9}, {"w", 0}} {
-		nodes = append(nodes, ftMove(ftNode(), slot.group, slot.index, NodeAttemptID(i+1)))
+		nodes = append(nodes, movedToSlot(nodeWith(), slot.group, slot.index, NodeAttemptID(i+1)))
 	}
-	s := ftState(t, nodes...)
+	s := stateWithNodes(t, nodes...)
 	var names []LogicalNodeID
 	for m := range s.All() {
 		names = append(names, m.Record.Node)
@@ -456,7 +456,7 @@ func TestStateOrder(t *testing.T) {
 
 	places := 0
 	for i, g := range s.groups {
-		require.Equal(t, i, g.rank)
+		require.Equal(t, i, g.sortIndex)
 		for n := range g.between(0, g.end()) {
 			require.Same(t, n, g.at(int(n.index)))
 			require.Same(t, g, n.group)
@@ -475,16 +475,16 @@ type slotName struct {
 // A state sorts its groups, in whatever order the nodes are given, and limits
 // the number of slots in all groups together.
 func TestStateOfManyGroups(t *testing.T) {
-	s := ftState(t, ftMove(ftNode(), "c", 0, 1), ftMove(ftNode(), "a", 1, 2), ftMove(ftNode(), "b", 0, 3), ftMove(ftNode(), "a", 0, 4))
+	s := stateWithNodes(t, movedToSlot(nodeWith(), "c", 0, 1), movedToSlot(nodeWith(), "a", 1, 2), movedToSlot(nodeWith(), "b", 0, 3), movedToSlot(nodeWith(), "a", 0, 4))
 	require.Equal(t, []NodeGroupID{"a", "b", "c"}, slices.Collect(idsOf(s.groups)))
 	for rank, g := range s.groups {
-		require.Equal(t, rank, g.rank)
+		require.Equal(t, rank, g.sortIndex)
 		require.Same(t, g, s.group(g.id))
 	}
 
-	_, err := newClusterState(1, 9, ftMove(ftNode(), "a", maxIndex-2, 1), ftMove(ftNode(), "b", 0, 2))
+	_, err := newClusterState(1, 9, movedToSlot(nodeWith(), "a", maxIndex-2, 1), movedToSlot(nodeWith(), "b", 0, 2))
 	require.NoError(t, err)
-	_, err = newClusterState(1, 9, ftMove(ftNode(), "a", maxIndex-2, 1), ftMove(ftNode(), "b", 1, 2))
+	_, err = newClusterState(1, 9, movedToSlot(nodeWith(), "a", maxIndex-2, 1), movedToSlot(nodeWith(), "b", 1, 2))
 	require.ErrorIs(t, err, ErrInvalidState)
 	require.ErrorContains(t, err, "are more than 16777216")
 }
@@ -492,7 +492,7 @@ func TestStateOfManyGroups(t *testing.T) {
 // A document of a few hundred bytes allocates no memory for slots that are not
 // in it.
 func TestStateOfAHighIndex(t *testing.T) {
-	s := ftState(t, ftMove(ftNode(), "w", 3, 1), ftMove(ftNode(), "w", pageSize, 2), ftMove(ftNode(), "w", maxIndex-1, 3))
+	s := stateWithNodes(t, movedToSlot(nodeWith(), "w", 3, 1), movedToSlot(nodeWith(), "w", pageSize, 2), movedToSlot(nodeWith(), "w", maxIndex-1, 3))
 	text, err := json.Marshal(s)
 	require.NoError(t, err)
 	var before, after runtime.MemStats
@@ -513,13 +513,13 @@ func TestStateOfAHighIndex(t *testing.T) {
 	require.Equal(t, []int{3}, indices(g.between(3, pageSize)))
 	require.Equal(t, []int{pageSize}, indices(g.between(4, maxIndex-1)))
 	require.Empty(t, indices(g.between(4, 4)))
-	require.Len(t, Decide(&read, mustExpand(t, shapeOf(4)), ftNow).Actions, 3)
+	require.Len(t, Decide(&read, mustExpand(t, shapeOf(4)), testNow).Actions, 3)
 	read.remove(read.find("w-16777215"))
 	require.Equal(t, pageSize+1, g.end())
 }
 
 func TestStateRemoveLetsGoOfTheRoom(t *testing.T) {
-	s := ftState(t, ftMove(ftNode(), "w", 0, 1), ftMove(ftNode(), "w", 1, 2), ftMove(ftNode(), "w", 7, 3))
+	s := stateWithNodes(t, movedToSlot(nodeWith(), "w", 0, 1), movedToSlot(nodeWith(), "w", 1, 2), movedToSlot(nodeWith(), "w", 7, 3))
 	g := s.group("w")
 	require.Equal(t, 8, g.end())
 	s.remove(s.find("w-1"))
@@ -535,12 +535,12 @@ func TestStateRemoveLetsGoOfTheRoom(t *testing.T) {
 // Changing the nodes that a state was made from, or the nodes and the clone
 // that it returns, does not change the state.
 func TestStateSharesNothingMutable(t *testing.T) {
-	given := ftNode(ftReachable, ftPending(StartBootstrap))
-	given.Early = []Observation{{Kind: SwactorJoined, Node: given.Record.Node, Attempt: given.Attempt, Session: ftSession, Swactor: "first"}}
+	given := nodeWith(asReachable, withPending(StartBootstrap))
+	given.Early = []Observation{{Kind: SwactorJoined, Node: given.Record.Node, Attempt: given.Attempt, Session: testSession, Swactor: "first"}}
 	given.Record.Spec.Boot.Env = map[string]string{"A": "1"}
 	given.Record.Spec.Boot.Args = []string{"a"}
-	s := ftState(t, given)
-	before := ftJSON(t, s)
+	s := stateWithNodes(t, given)
+	before := stateAsJSON(t, s)
 
 	spoil := func(m *ManagedNode) {
 		m.Early[0].Swactor = "spoilt"
@@ -549,11 +549,11 @@ func TestStateSharesNothingMutable(t *testing.T) {
 	}
 	spoil(&given)
 	given.Record.Spec.Boot.Env["A"], given.Record.Spec.Boot.Args[0] = "spoilt", "spoilt"
-	require.Equal(t, before, ftJSON(t, s), "what it was made from")
+	require.Equal(t, before, stateAsJSON(t, s), "what it was made from")
 
 	exported, _ := s.Node("w-0")
 	spoil(&exported)
-	require.Equal(t, before, ftJSON(t, s), "what it hands out")
+	require.Equal(t, before, stateAsJSON(t, s), "what it hands out")
 
 	clone := s.Clone()
 	require.True(t, reflect.DeepEqual(s, clone))
@@ -563,29 +563,29 @@ func TestStateSharesNothingMutable(t *testing.T) {
 	}{{"the clone", s.Clone(), s}, {"the original", s, clone}} {
 		a, b, direction := pair.spoil, pair.keep, pair.spoilt+" is spoilt"
 		n := a.find("w-0")
-		n.early[0].Swactor = "spoilt" // in place, as keepEarly does in a full list
-		n.keepEarly(Observation{Kind: BootstrapFailed, Session: ftSession})
-		n.beginDelete(leavesUndesired, ftPolicy(), 1)
-		n.record(CancelBootstrap, false, ftPolicy(), 1)
+		n.bufferedReports[0].Swactor = "spoilt" // in place, as bufferReport does in a full list
+		n.bufferReport(Observation{Kind: BootstrapFailed, Session: testSession})
+		n.beginDelete(leavesUndesired, exactPolicy(), 1)
+		n.recordPending(CancelBootstrap, false, exactPolicy(), 1)
 		n.markDestroyed(9)
-		n.givenUp, n.group.rank = CancelBootstrap, 9
+		n.givenUp, n.group.sortIndex = CancelBootstrap, 9
 		a.NextAttemptID, a.ObservedGeneration = 99, 99
 		a.add(a.groupFor("a"), newNode("a-0", 0, n.template, 98))
 		a.remove(n)
-		require.Equal(t, before, ftJSON(t, b), direction)
-		require.Equal(t, 0, b.groups[0].rank, direction)
+		require.Equal(t, before, stateAsJSON(t, b), direction)
+		require.Equal(t, 0, b.groups[0].sortIndex, direction)
 		require.NoError(t, b.Check())
 	}
 }
 
 func TestCloneLeavesTheDriversMarksBehind(t *testing.T) {
-	s := ftState(t, ftNode())
-	s.find("w-0").marks = marks{heldSince: 5, snapshot: 1}
-	s.find("w-0").standing = standing{dirty: true, holdsPermit: true}
+	s := stateWithNodes(t, nodeWith())
+	s.find("w-0").nodeIndexes = nodeIndexes{blockedSince: 5, snapshot: 1}
+	s.find("w-0").nodeFlags = nodeFlags{dirty: true, holdsPermit: true}
 	c := s.Clone()
-	require.Zero(t, c.find("w-0").marks)
-	require.Zero(t, c.find("w-0").standing)
-	require.NotZero(t, s.find("w-0").marks)
+	require.Zero(t, c.find("w-0").nodeIndexes)
+	require.Zero(t, c.find("w-0").nodeFlags)
+	require.NotZero(t, s.find("w-0").nodeIndexes)
 	require.Same(t, c.groups[0], c.find("w-0").group)
 }
 
@@ -604,10 +604,10 @@ func TestNewClusterStateRefuses(t *testing.T) {
 		{"the agent would join as another node", func(m *ManagedNode) { m.Record.Spec.SwarmJoin.ExpectedLogicalNodeID = "w-1" }, "spec is of another slot"},
 		{"no slot has a negative index", func(m *ManagedNode) { m.Record.Index = -1 }, "index is out of range"},
 		{"an index asks for memory", func(m *ManagedNode) { m.Record.Index = maxIndex }, "index is out of range"},
-		{"no such stage", ftStage(stages), "stage or intent does not exist"},
+		{"no such stage", inStage(stages), "stage or intent does not exist"},
 		{"no such intent", func(m *ManagedNode) { m.Intent = intents }, "stage or intent does not exist"},
-		{"no other operation can be ambiguous", ftAmbiguous(DestroyLease), "only a create or a start can be remembered as ambiguous"},
-		{"the number of early observations is bounded", func(m *ManagedNode) { m.Early = make([]Observation, maxEarly+1) }, "too many early observations"},
+		{"no other operation can be ambiguous", withAmbiguous(DestroyLease), "only a create or a start can be remembered as ambiguous"},
+		{"the number of early observations is bounded", func(m *ManagedNode) { m.Early = make([]Observation, maxBufferedReports+1) }, "too many early observations"},
 		{"another attempt's join would be folded", func(m *ManagedNode) {
 			m.Early = []Observation{{Kind: SwactorJoined, Node: m.Record.Node, Attempt: m.Attempt + 1}}
 		}, "not a bootstrap report of this attempt"},
@@ -620,15 +620,15 @@ func TestNewClusterStateRefuses(t *testing.T) {
 		{"a loss is never held", func(m *ManagedNode) {
 			m.Early = []Observation{{Kind: NodeLost, Node: m.Record.Node, Attempt: m.Attempt}}
 		}, "not a bootstrap report of this attempt"},
-		{"an operation belongs to its attempt", func(m *ManagedNode) { ftPending(CreateLease)(m); m.Pending.ID.Attempt++ }, "of another attempt (S2)"},
-		{"an operation is of some kind", ftPending(NoOperation), "the pending operation has an unknown kind"},
-		{"an operation is of a known kind", ftPending(operationKinds), "the pending operation has an unknown kind"},
-		{"an operation ends at its deadline at the latest", func(m *ManagedNode) { ftPending(CreateLease)(m); m.Pending.Deadline = time.Time{} }, "the pending operation has no deadline"},
+		{"an operation belongs to its attempt", func(m *ManagedNode) { withPending(CreateLease)(m); m.Pending.ID.Attempt++ }, "of another attempt (S2)"},
+		{"an operation is of some kind", withPending(NoOperation), "the pending operation has an unknown kind"},
+		{"an operation is of a known kind", withPending(operationKinds), "the pending operation has an unknown kind"},
+		{"an operation ends at its deadline at the latest", func(m *ManagedNode) { withPending(CreateLease)(m); m.Pending.Deadline = time.Time{} }, "the pending operation has no deadline"},
 		{"too early for the clock", func(m *ManagedNode) { m.Retry.NextEffectAt = time.Date(1899, 12, 31, 23, 59, 59, 0, time.UTC) }, "nextEffectAt lies outside the years 1900 to 2191"},
 		{"too late for the clock", func(m *ManagedNode) { m.Record.ReadyAt = time.Date(2193, 1, 1, 0, 0, 0, 0, time.UTC) }, "readyAt lies outside"},
-		{"the one moment that means unset", func(m *ManagedNode) { m.Record.FailedAt = time.Unix(instantEpochUnix, 0) }, "failedAt lies outside"},
+		{"the one moment that means unset", func(m *ManagedNode) { m.Record.FailedAt = instant(1).AsTime().Add(-1) }, "failedAt lies outside"},
 	} {
-		m := ftNode()
+		m := nodeWith()
 		row.edit(&m)
 		s, err := newClusterState(1, 9, m)
 		require.ErrorIs(t, err, ErrInvalidState, row.why)
@@ -636,27 +636,27 @@ func TestNewClusterStateRefuses(t *testing.T) {
 		require.ErrorContains(t, err, string(m.Record.Node), row.why)
 		require.Nil(t, s)
 
-		d := DecideNode(&m, ftWanted, ftNow)
+		d := DecideNode(&m, wantedSpec, testNow)
 		require.Equal(t, "unmatched", d.Rule.Name, "nothing is decided about what cannot be understood: %s", row.why)
 		require.Equal(t, Fail, d.Action)
 		require.ErrorIs(t, d.Err, ErrInvalidState)
 		require.ErrorContains(t, d.Err, row.text)
 	}
 
-	_, err := newClusterState(1, 9, ftNode(), ftNode())
+	_, err := newClusterState(1, 9, nodeWith(), nodeWith())
 	require.ErrorIs(t, err, ErrInvalidState)
 	require.ErrorContains(t, err, "duplicate slot w-0")
 
-	shared := ftMove(ftNode(ftReady), "v", 3, 8)
-	shared.Record.Lease = ftLease
-	_, err = newClusterState(1, 9, ftNode(ftReady), shared)
+	shared := movedToSlot(nodeWith(asReady), "v", 3, 8)
+	shared.Record.Lease = testLease
+	_, err = newClusterState(1, 9, nodeWith(asReady), shared)
 	require.ErrorIs(t, err, ErrInvalidState)
 	require.ErrorContains(t, err, `slots w-0 and v-3 hold the same lease "lease-7"`)
 	shared.Record.Spec.Provider = "another"
-	_, err = newClusterState(1, 9, ftNode(ftReady), shared)
+	_, err = newClusterState(1, 9, nodeWith(asReady), shared)
 	require.NoError(t, err, "two providers may use the same ID")
 
-	_, err = newClusterState(1, 9, ftNode(ftStage(stages), ftAmbiguous(DestroyLease)))
+	_, err = newClusterState(1, 9, nodeWith(inStage(stages), withAmbiguous(DestroyLease)))
 	require.ErrorContains(t, err, "stage or intent does not exist")
 	require.ErrorContains(t, err, "only a create or a start")
 
@@ -668,9 +668,9 @@ func TestNewClusterStateRefuses(t *testing.T) {
 		"joinedAt":       func(m *ManagedNode) *time.Time { return &m.Record.Swactor.JoinedAt }, "handedOffAt": func(m *ManagedNode) *time.Time { return &m.Record.Swactor.HandedOffAt },
 		"failedAt": func(m *ManagedNode) *time.Time { return &m.Record.FailedAt }, "readyAt": func(m *ManagedNode) *time.Time { return &m.Record.ReadyAt },
 		"destroyedAt":      func(m *ManagedNode) *time.Time { return &m.Record.DestroyedAt },
-		"pending deadline": func(m *ManagedNode) *time.Time { ftPending(CreateLease)(m); return &m.Pending.Deadline },
+		"pending deadline": func(m *ManagedNode) *time.Time { withPending(CreateLease)(m); return &m.Pending.Deadline },
 	} {
-		m := ftNode()
+		m := nodeWith()
 		*field(&m) = time.Unix(math.MaxInt64, 0)
 		_, err := newClusterState(1, 9, m)
 		require.ErrorContains(t, err, name+" lies outside")
@@ -679,7 +679,7 @@ func TestNewClusterStateRefuses(t *testing.T) {
 
 // UnmarshalJSON refuses an invalid document and leaves the state unchanged.
 func TestStateJSONRefuses(t *testing.T) {
-	good := ftJSON(t, ftState(t, ftNode(ftRunning), ftMove(ftNode(ftLeased), "w", 1, 8)))
+	good := stateAsJSON(t, stateWithNodes(t, nodeWith(asBootstrapping), movedToSlot(nodeWith(asLeased), "w", 1, 8)))
 	replace := func(old, new string) string {
 		require.Contains(t, good, old)
 		return strings.Replace(good, old, new, 1)
@@ -704,7 +704,7 @@ func TestStateJSONRefuses(t *testing.T) {
 		{"a broken invariant: a session without its facts", replace(`"activeBootstrap":"session-7"`, `"activeBootstrap":"session-8"`), "S5 broken at w-0"},
 	} {
 		t.Run(row.why, func(t *testing.T) {
-			receiver := ftState(t, ftMove(ftNode(ftReady), "v", 3, 2))
+			receiver := stateWithNodes(t, movedToSlot(nodeWith(asReady), "v", 3, 2))
 			before := receiver.Clone()
 			err := receiver.UnmarshalJSON([]byte(row.text))
 			require.ErrorIs(t, err, ErrInvalidState)
@@ -714,13 +714,13 @@ func TestStateJSONRefuses(t *testing.T) {
 		})
 	}
 	for cut := range len(good) {
-		receiver := ftState(t, ftMove(ftNode(ftReady), "v", 3, 2))
+		receiver := stateWithNodes(t, movedToSlot(nodeWith(asReady), "v", 3, 2))
 		before := receiver.Clone()
 		require.ErrorIs(t, receiver.UnmarshalJSON([]byte(good[:cut])), ErrInvalidState, "cut after %d bytes", cut)
 		require.True(t, reflect.DeepEqual(before, receiver))
 	}
 
-	twice := strings.Replace(good, `"nodes":[`, `"nodes":[`+ftNodeJSON(t, ftMove(ftNode(), "w", 1, 6))+`,`, 1)
+	twice := strings.Replace(good, `"nodes":[`, `"nodes":[`+nodeAsJSON(t, movedToSlot(nodeWith(), "w", 1, 6))+`,`, 1)
 	var s ClusterState
 	err := s.UnmarshalJSON([]byte(twice))
 	require.ErrorIs(t, err, ErrInvalidState)
@@ -730,19 +730,19 @@ func TestStateJSONRefuses(t *testing.T) {
 		"provisioning: invalid cluster state: S1 broken at w-1: attempt 8 is not below the allocator 8")
 
 	require.NoError(t, s.UnmarshalJSON([]byte(good)))
-	require.Equal(t, good, ftJSON(t, &s))
+	require.Equal(t, good, stateAsJSON(t, &s))
 }
 
 // A later release with the same schema may add fields to every object of the
 // document.
 func TestStateJSONIgnoresUnknownFields(t *testing.T) {
-	state := ftState(t, ftStarting(func(m *ManagedNode) { m.Early = []Observation{ftJoins("agent")} }), ftMove(ftNode(ftJoined, ftFailed), "w", 1, 8))
-	good := ftJSON(t, state)
+	state := stateWithNodes(t, startingNode(func(m *ManagedNode) { m.Early = []Observation{joinReport("agent")} }), movedToSlot(nodeWith(asJoined, asFailed), "w", 1, 8))
+	good := stateAsJSON(t, state)
 	later := regexp.MustCompile(`\{("[^"]+":)`).ReplaceAllString(good, `{"colour":{"hue":[1,"red"]},$1`)
 	require.Greater(t, strings.Count(later, `"colour"`), 15, "the document, nodes, records, specs, retry states, what is held ...")
 	var read ClusterState
 	require.NoError(t, json.Unmarshal([]byte(later), &read))
-	require.Equal(t, good, ftJSON(t, &read))
+	require.Equal(t, good, stateAsJSON(t, &read))
 }
 
 // States written by earlier releases must load without loss.
@@ -755,7 +755,7 @@ func TestStateOfAnEarlierRelease(t *testing.T) {
 	failed, _ := state.Node("w-1")
 	require.False(t, failed.Retry.LastFailureAt.IsZero())
 
-	again := ftJSON(t, &state)
+	again := stateAsJSON(t, &state)
 	require.Contains(t, again, `no \u003croom\u003e \u0026 \u2028 left`, "JSON may stand in a page of HTML")
 	var before, after any
 	require.NoError(t, json.Unmarshal(written, &before))
@@ -782,7 +782,7 @@ func requireSaid(t *testing.T, before, after any, path string) {
 	}
 }
 
-func ftNodeJSON(t *testing.T, m ManagedNode) string {
+func nodeAsJSON(t *testing.T, m ManagedNode) string {
 	data, err := json.Marshal(m)
 	require.NoError(t, err)
 	return string(data)
@@ -790,77 +790,9 @@ func ftNodeJSON(t *testing.T, m ManagedNode) string {
 
 // Nodes with equal specs share one template.
 func TestImportKeepsOneTemplate(t *testing.T) {
-	s := ftState(t, ftMove(ftNode(), "w", 0, 1), ftMove(ftNode(), "w", 1, 2), ftMove(ftNode(), "v", 0, 3))
+	s := stateWithNodes(t, movedToSlot(nodeWith(), "w", 0, 1), movedToSlot(nodeWith(), "w", 1, 2), movedToSlot(nodeWith(), "v", 0, 3))
 	require.Same(t, s.find("w-0").template, s.find("w-1").template)
 	require.NotSame(t, s.find("w-0").template, s.find("v-0").template)
-}
-
-func TestInstant(t *testing.T) {
-	require.True(t, instant(0).time().IsZero(), "zero is unset")
-	for _, row := range []struct {
-		why  string
-		at   time.Time
-		want instant
-	}{
-		{"the first moment", time.Unix(instantEpochUnix, 1), 1},
-		{"the Unix epoch is an ordinary moment", time.Unix(0, 0), 2208988800e9},
-		{"the Go zero time is not", time.Unix(0, 1), 2208988800e9 + 1},
-		{"before the Unix epoch", time.Unix(-1, 999_999_999), 2208988800e9 - 1},
-	} {
-		got, ok := instantOf(row.at)
-		require.True(t, ok, row.why)
-		require.Equal(t, row.want, got, row.why)
-		require.True(t, got.time().Equal(row.at), row.why)
-		require.Equal(t, time.UTC, got.time().Location())
-		require.Equal(t, row.want, nearestInstant(row.at), row.why)
-	}
-
-	last := maxInstant.time()
-	require.Equal(t, "2192-04-10T23:47:16.854775807Z", last.Format(time.RFC3339Nano))
-	got, ok := instantOf(last)
-	require.True(t, ok, "every stored time can be read back, also one that was limited")
-	require.Equal(t, maxInstant, got)
-
-	for _, row := range []struct {
-		at   time.Time
-		want instant
-	}{
-		{last.Add(1), maxInstant}, {time.Unix(math.MaxInt64, 0), maxInstant}, {time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC), maxInstant},
-		{time.Unix(instantEpochUnix, 0), 1}, {time.Unix(instantEpochUnix-1, 999_999_999), 1}, {time.Time{}, 1},
-		{time.Unix(math.MinInt64, 0), 1}, {time.Date(-9999, 1, 1, 0, 0, 0, 0, time.UTC), 1},
-	} {
-		_, ok := instantOf(row.at)
-		require.False(t, ok, "%v", row.at)
-		require.Equal(t, row.want, nearestInstant(row.at), "%v", row.at)
-	}
-
-	require.Equal(t, instant(8), instant(5).plus(3))
-	require.Equal(t, maxInstant, (maxInstant - 3).plus(3))
-	require.Equal(t, maxInstant, (maxInstant - 3).plus(4), "a sum stays at the largest")
-	require.Equal(t, maxInstant, instant(1).plus(math.MaxInt64))
-
-	require.True(t, instant(5).due(5), "due means not after now")
-	require.True(t, instant(5).due(6))
-	require.False(t, instant(5).due(4))
-	require.False(t, instant(0).due(5), "what is unset never comes")
-	require.True(t, instant(5).ahead(4))
-	require.False(t, instant(5).ahead(5))
-	require.False(t, instant(0).ahead(0))
-}
-
-// A deadline that is set is either due or ahead.
-func TestProp_DueOrAhead(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		near := rapid.Int64Range(1, 5)
-		deadline, now := instant(near.Draw(t, "deadline")), instant(near.Draw(t, "now"))
-		require.NotEqual(t, deadline.due(now), deadline.ahead(now))
-		at := instant(rapid.Int64Range(1, math.MaxInt64).Draw(t, "instant"))
-		back, ok := instantOf(at.time())
-		require.True(t, ok)
-		require.Equal(t, at, back)
-		d := time.Duration(rapid.Int64Min(0).Draw(t, "duration"))
-		require.GreaterOrEqual(t, at.plus(d), at)
-	})
 }
 
 func TestStateNames(t *testing.T) {
@@ -894,21 +826,21 @@ func TestStateFindsEveryGroup(t *testing.T) {
 	}
 }
 
-// noTrouble must stay zero, because many nodes share it.
-func TestNobodyWritesToNoTrouble(t *testing.T) {
-	t.Cleanup(func() { require.Zero(t, noTrouble) })
+// noRareState must stay zero, because many nodes share it.
+func TestNoRareStateStaysEmpty(t *testing.T) {
+	t.Cleanup(func() { require.Zero(t, noRareState) })
 }
 
 // WriteJSON stops at the first error of its writer, and its output can be read
 // back.
 func TestStateWriteJSON(t *testing.T) {
-	s := ftState(t, ftNode(), ftMove(ftNode(ftDestroyed), "w", 3, 8))
+	s := stateWithNodes(t, nodeWith(), movedToSlot(nodeWith(asDestroyed), "w", 3, 8))
 	var text bytes.Buffer
 	require.NoError(t, s.WriteJSON(&text))
-	require.Equal(t, ftJSON(t, s), text.String())
+	require.Equal(t, stateAsJSON(t, s), text.String())
 	var read ClusterState
 	require.NoError(t, json.Unmarshal(text.Bytes(), &read))
-	require.Equal(t, text.String(), ftJSON(t, &read))
+	require.Equal(t, text.String(), stateAsJSON(t, &read))
 
 	full := errors.New("disk full")
 	failing := writerFunc(func([]byte) (int, error) { return 0, full })
@@ -916,9 +848,9 @@ func TestStateWriteJSON(t *testing.T) {
 
 	nodes := make([]ManagedNode, 1000)
 	for i := range nodes {
-		nodes[i] = ftMove(ftNode(), "w", i, NodeAttemptID(i+1))
+		nodes[i] = movedToSlot(nodeWith(), "w", i, NodeAttemptID(i+1))
 	}
-	s = ftState(t, nodes...)
+	s = stateWithNodes(t, nodes...)
 	whole := testing.AllocsPerRun(1, func() { require.NoError(t, s.WriteJSON(io.Discard)) })
 	cut := testing.AllocsPerRun(1, func() { require.ErrorIs(t, s.WriteJSON(failing), full) })
 	require.Less(t, cut, whole/10, "writing stops at the first error")
@@ -928,8 +860,8 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-// ftBroken returns the problems that Check finds.
-func ftBroken(t *testing.T, s *ClusterState) (found []string) {
+// problemsFoundByCheck returns the problems that Check finds.
+func problemsFoundByCheck(t *testing.T, s *ClusterState) (found []string) {
 	err := s.Check()
 	if err == nil {
 		return nil
@@ -951,38 +883,38 @@ func TestCheckNamesWhatIsBroken(t *testing.T) {
 		why       string
 		node      ManagedNode
 	}{
-		{"S1", "no attempt", ftMove(ftNode(), "w", 0, 0)},
-		{"S1", "an attempt not given out yet", ftMove(ftNode(), "w", 0, 50)},
-		{"S1", "an attempt far ahead", ftMove(ftNode(), "w", 0, 500)},
-		{"S2", "no next operation", ftNode(func(m *ManagedNode) { m.NextSequence = 0 })},
-		{"S2", "an operation not numbered yet", ftNode(ftRequested, ftPending(CreateLease), func(m *ManagedNode) { m.Pending.ID.Sequence = m.NextSequence })},
-		{"S2", "operation 0", ftNode(ftRequested, ftPending(CreateLease), func(m *ManagedNode) { m.Pending.ID.Sequence = 0 })},
-		{"S4", "destroyed with a lease", ftNode(ftDestroyed, func(m *ManagedNode) { m.Record.Lease = ftLease })},
-		{"S4", "destroyed with a session", ftNode(ftRunning, ftDestroyed, func(m *ManagedNode) { m.ActiveBootstrap = ftSession })},
-		{"S4", "destroyed with an operation", ftNode(ftDestroyed, ftPending(DestroyLease))},
-		{"S4", "destroyed with a doubt", ftNode(ftDestroyed, ftAmbiguous(CreateLease))},
-		{"S5", "the facts of another session", ftNode(ftRunning, func(m *ManagedNode) { m.Record.Bootstrap.Session = "another" })},
-		{"S5", "no facts", ftNode(ftRunning, ftDeleting, func(m *ManagedNode) { m.Record.Bootstrap.Session = "" })},
-		{"S6", "ready in another stage", ftNode(ftReady, ftStage(StageSwactorJoined))},
-		{"S6", "ready without a lease", ftNode(ftReady, func(m *ManagedNode) { m.Record.Lease = "" })},
-		{"S6", "ready without an endpoint", ftNode(ftReady, func(m *ManagedNode) { m.Record.Connection = nil })},
-		{"S6", "ready without a join", ftNode(ftReady, func(m *ManagedNode) { m.Record.Swactor.JoinedAt = time.Time{} })},
-		{"S6", "ready without a hand-off", ftNode(ftReady, func(m *ManagedNode) { m.Record.Swactor.HandedOffAt = time.Time{} })},
-		{"S6", "ready with a failure counted", ftNode(ftReady, ftFailures(1, 0))},
-		{"S6", "ready with an operation that is no overtaken convergence call", ftNode(ftReady, ftPending(DestroyLease))},
-		{"S7", "failed without a reason", ftNode(ftFailed, func(m *ManagedNode) { m.Record.FailedReason = "" })},
-		{"S7", "failed without a time", ftNode(ftFailed, func(m *ManagedNode) { m.Record.FailedAt = time.Time{} })},
-		{"S7", "failed without a restart time", ftNode(ftFailed, ftDeleting, func(m *ManagedNode) { m.Retry.RestartAt = time.Time{} })},
-		{"S8", "running without a session or a deadline", ftNode(ftRunning, noSession, func(m *ManagedNode) { m.Retry.StageDeadline = time.Time{} })},
-		{"S8", "joined without a session or a deadline", ftNode(ftJoined, noSession, func(m *ManagedNode) { m.Retry.StageDeadline = time.Time{} })},
-		{"S8", "dormant and not ready", ftNode(ftReady, func(m *ManagedNode) { m.Record.Ready = false })},
+		{"S1", "no attempt", movedToSlot(nodeWith(), "w", 0, 0)},
+		{"S1", "an attempt not given out yet", movedToSlot(nodeWith(), "w", 0, 50)},
+		{"S1", "an attempt far ahead", movedToSlot(nodeWith(), "w", 0, 500)},
+		{"S2", "no next operation", nodeWith(func(m *ManagedNode) { m.NextSequence = 0 })},
+		{"S2", "an operation not numbered yet", nodeWith(asRequested, withPending(CreateLease), func(m *ManagedNode) { m.Pending.ID.Sequence = m.NextSequence })},
+		{"S2", "operation 0", nodeWith(asRequested, withPending(CreateLease), func(m *ManagedNode) { m.Pending.ID.Sequence = 0 })},
+		{"S4", "destroyed with a lease", nodeWith(asDestroyed, func(m *ManagedNode) { m.Record.Lease = testLease })},
+		{"S4", "destroyed with a session", nodeWith(asBootstrapping, asDestroyed, func(m *ManagedNode) { m.ActiveBootstrap = testSession })},
+		{"S4", "destroyed with an operation", nodeWith(asDestroyed, withPending(DestroyLease))},
+		{"S4", "destroyed with a doubt", nodeWith(asDestroyed, withAmbiguous(CreateLease))},
+		{"S5", "the facts of another session", nodeWith(asBootstrapping, func(m *ManagedNode) { m.Record.Bootstrap.Session = "another" })},
+		{"S5", "no facts", nodeWith(asBootstrapping, asDeleting, func(m *ManagedNode) { m.Record.Bootstrap.Session = "" })},
+		{"S6", "ready in another stage", nodeWith(asReady, inStage(StageSwactorJoined))},
+		{"S6", "ready without a lease", nodeWith(asReady, func(m *ManagedNode) { m.Record.Lease = "" })},
+		{"S6", "ready without an endpoint", nodeWith(asReady, func(m *ManagedNode) { m.Record.Connection = nil })},
+		{"S6", "ready without a join", nodeWith(asReady, func(m *ManagedNode) { m.Record.Swactor.JoinedAt = time.Time{} })},
+		{"S6", "ready without a hand-off", nodeWith(asReady, func(m *ManagedNode) { m.Record.Swactor.HandedOffAt = time.Time{} })},
+		{"S6", "ready with a failure counted", nodeWith(asReady, withFailureCounts(1, 0))},
+		{"S6", "ready with an operation that is no overtaken convergence call", nodeWith(asReady, withPending(DestroyLease))},
+		{"S7", "failed without a reason", nodeWith(asFailed, func(m *ManagedNode) { m.Record.FailedReason = "" })},
+		{"S7", "failed without a time", nodeWith(asFailed, func(m *ManagedNode) { m.Record.FailedAt = time.Time{} })},
+		{"S7", "failed without a restart time", nodeWith(asFailed, asDeleting, func(m *ManagedNode) { m.Retry.RestartAt = time.Time{} })},
+		{"S8", "running without a session or a deadline", nodeWith(asBootstrapping, noSession, func(m *ManagedNode) { m.Retry.StageDeadline = time.Time{} })},
+		{"S8", "joined without a session or a deadline", nodeWith(asJoined, noSession, func(m *ManagedNode) { m.Retry.StageDeadline = time.Time{} })},
+		{"S8", "dormant and not ready", nodeWith(asReady, func(m *ManagedNode) { m.Record.Ready = false })},
 	} {
-		well, err := newClusterState(1, 50, ftMove(ftNode(ftReady), "v", 0, 1), ftMove(ftNode(ftReady), "x", 0, 2))
+		well, err := newClusterState(1, 50, movedToSlot(nodeWith(asReady), "v", 0, 1), movedToSlot(nodeWith(asReady), "x", 0, 2))
 		require.NoError(t, err)
 		require.NoError(t, well.Check())
 		s, err := newClusterState(1, 50, append(slices.Collect(well.All()), row.node)...)
 		require.NoError(t, err, row.why)
-		found := ftBroken(t, s)
+		found := problemsFoundByCheck(t, s)
 		require.Len(t, found, 1, "%s: %v", row.why, found)
 		problem, ok := strings.CutPrefix(found[0], row.invariant+" broken at w-0: ")
 		require.True(t, ok, "%s: %s", row.why, found[0])
@@ -993,21 +925,21 @@ func TestCheckNamesWhatIsBroken(t *testing.T) {
 // A node that is deleting and ready breaks S3 and also S6, which requires that
 // a ready node is Active. Neither can be broken this way alone.
 func TestCheckDeletingAndReady(t *testing.T) {
-	found := ftBroken(t, ftState(t, ftNode(ftReady, ftDeleting, func(m *ManagedNode) { m.Record.Ready = true })))
+	found := problemsFoundByCheck(t, stateWithNodes(t, nodeWith(asReady, asDeleting, func(m *ManagedNode) { m.Record.Ready = true })))
 	require.Equal(t, []string{"S3 broken at w-0: deleting and ready", "S6 broken at w-0: ready and Deleting"}, found)
 }
 
 func TestCheckAttemptOfTwoSlots(t *testing.T) {
-	found := ftBroken(t, ftState(t, ftMove(ftNode(), "w", 1, 4), ftMove(ftNode(), "w", 0, 4), ftMove(ftNode(), "w", 2, 5)))
+	found := problemsFoundByCheck(t, stateWithNodes(t, movedToSlot(nodeWith(), "w", 1, 4), movedToSlot(nodeWith(), "w", 0, 4), movedToSlot(nodeWith(), "w", 2, 5)))
 	require.Equal(t, []string{"S1 broken at w-1: attempt 4 is also that of w-0"}, found)
 }
 
 // Check reports all broken invariants in slot order.
 func TestCheckTellsAll(t *testing.T) {
-	s := ftState(t, ftMove(ftNode(ftReady, ftFailures(1, 0)), "w", 10, 1), ftMove(ftNode(ftReady, ftFailures(1, 0)), "w", 9, 2),
-		ftMove(ftNode(ftDestroyed, func(m *ManagedNode) { m.Record.Lease, m.NextSequence = ftLease, 0 }), "v", 0, 3))
+	s := stateWithNodes(t, movedToSlot(nodeWith(asReady, withFailureCounts(1, 0)), "w", 10, 1), movedToSlot(nodeWith(asReady, withFailureCounts(1, 0)), "w", 9, 2),
+		movedToSlot(nodeWith(asDestroyed, func(m *ManagedNode) { m.Record.Lease, m.NextSequence = testLease, 0 }), "v", 0, 3))
 	var places []string
-	for _, broken := range ftBroken(t, s) {
+	for _, broken := range problemsFoundByCheck(t, s) {
 		place, _, _ := strings.Cut(broken, ":")
 		places = append(places, place)
 	}
@@ -1018,27 +950,27 @@ func TestCheckTellsAll(t *testing.T) {
 func TestCheckLetsLawfulNodesBe(t *testing.T) {
 	unlimited := func(m *ManagedNode) { m.Retry.StageDeadline = time.Time{} }
 	for why, node := range map[string]ManagedNode{
-		"new":                             ftNode(),
-		"requested":                       ftNode(ftRequested),
-		"backing off":                     ftNode(ftRequested, ftBackingOff(time.Hour)),
-		"a backoff that is over":          ftNode(ftRequested, ftBackingOff(-time.Hour)),
-		"leased":                          ftNode(ftLeased),
-		"reachable":                       ftNode(ftReachable),
-		"running":                         ftNode(ftRunning),
-		"running without a limit":         ftNode(ftRunning, unlimited),
-		"joined":                          ftNode(ftJoined, unlimited),
-		"ready":                           ftNode(ftReady),
-		"ready in HandedOff":              ftNode(ftReady, ftStage(StageHandedOff)),
-		"overtaken":                       ftNode(ftReady, ftPending(BootstrapConvergenceObserved)),
-		"failed":                          ftNode(ftRunning, ftFailed),
-		"deleting":                        ftNode(ftRunning, ftDeleting),
-		"deleting, backing off":           ftNode(ftRunning, ftDeleting, ftBackingOff(time.Hour)),
-		"destroyed":                       ftNode(ftReady, ftDestroyed),
-		"destroyed, to be restarted":      ftNode(ftReady, ftFailed, ftDestroyed),
-		"any pending operation is enough": ftNode(ftRunning, func(m *ManagedNode) { m.ActiveBootstrap = "" }, ftPending(StartBootstrap)),
-		"out of numbers: a fault, and still something to do": ftNode(ftLeased, func(m *ManagedNode) { m.NextSequence = 1<<64 - 1 }),
+		"new":                             nodeWith(),
+		"requested":                       nodeWith(asRequested),
+		"backing off":                     nodeWith(asRequested, backingOffFor(time.Hour)),
+		"a backoff that is over":          nodeWith(asRequested, backingOffFor(-time.Hour)),
+		"leased":                          nodeWith(asLeased),
+		"reachable":                       nodeWith(asReachable),
+		"running":                         nodeWith(asBootstrapping),
+		"running without a limit":         nodeWith(asBootstrapping, unlimited),
+		"joined":                          nodeWith(asJoined, unlimited),
+		"ready":                           nodeWith(asReady),
+		"ready in HandedOff":              nodeWith(asReady, inStage(StageHandedOff)),
+		"overtaken":                       nodeWith(asReady, withPending(BootstrapConvergenceObserved)),
+		"failed":                          nodeWith(asBootstrapping, asFailed),
+		"deleting":                        nodeWith(asBootstrapping, asDeleting),
+		"deleting, backing off":           nodeWith(asBootstrapping, asDeleting, backingOffFor(time.Hour)),
+		"destroyed":                       nodeWith(asReady, asDestroyed),
+		"destroyed, to be restarted":      nodeWith(asReady, asFailed, asDestroyed),
+		"any pending operation is enough": nodeWith(asBootstrapping, func(m *ManagedNode) { m.ActiveBootstrap = "" }, withPending(StartBootstrap)),
+		"out of numbers: a fault, and still something to do": nodeWith(asLeased, func(m *ManagedNode) { m.NextSequence = 1<<64 - 1 }),
 	} {
-		require.NoError(t, ftState(t, node).Check(), why)
+		require.NoError(t, stateWithNodes(t, node).Check(), why)
 	}
 	require.NoError(t, new(ClusterState).Check())
 }

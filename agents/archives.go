@@ -11,9 +11,9 @@ import (
 	"sync"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/archive"
-	"github.com/swactor/provisioning/internal/lifecycle"
-	"github.com/swactor/provisioning/internal/shipping"
+	"github.com/swactor/provisioning/agents/internal/shipping"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
+	"github.com/swactor/provisioning/internal/format/archive"
 )
 
 var errNoFiles = errors.New("the files of the group are not in the store; deploy them again")

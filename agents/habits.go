@@ -8,7 +8,7 @@ import (
 	"fmt"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/sizing"
+	"github.com/swactor/provisioning/internal/scaling/sizing"
 )
 
 // habitsKey is outside registration.Prefix, under which earlier releases expect only enrollments.

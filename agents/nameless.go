@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/sizing"
+	"github.com/swactor/provisioning/internal/scaling/sizing"
 )
 
 // nameless returns the machines that wait for a name, except for stand-ins.

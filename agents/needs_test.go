@@ -1,4 +1,4 @@
-// This file tests needs beside a reserve. The stories with a keeper are in internal/test/blackbox/together.
+// This file tests needs beside a reserve. The stories with a keeper are in internal/test/blackbox/members/together.
 
 package agents_test
 
@@ -16,7 +16,7 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
-	"github.com/swactor/provisioning/internal/needs"
+	"github.com/swactor/provisioning/internal/supervise/needs"
 	"github.com/swactor/provisioning/internal/test/jobworld"
 )
 

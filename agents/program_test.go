@@ -16,7 +16,7 @@ import (
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/agents/slurm"
-	"github.com/swactor/provisioning/internal/archive"
+	"github.com/swactor/provisioning/internal/format/archive"
 	"github.com/swactor/provisioning/internal/test/jobworld"
 )
 

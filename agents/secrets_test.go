@@ -106,9 +106,9 @@ func TestWhichAgentsLeaveALog(t *testing.T) {
 		"it works":                        {image: "v1"},
 	} {
 		t.Run(name, func(t *testing.T) {
+			// Only the process that has rented a machine collects its log, so the first one needs these settings.
+			prepare := func(w *world) { w.BootLogs, w.group.Shape.Image = true, c.image }
 			inWorld(t, agents.Config{Max: 1, Warm: 1}, func(w *world) {
-				w.BootLogs, w.group.Shape.Image = true, c.image
-				w.restart()
 				w.submit(c.jobs, 30*time.Second)
 				w.run(3 * time.Minute)
 				h := w.Hosts[slices.IndexFunc(w.Hosts, func(h *jobworld.Host) bool { return h.Image == c.image })]
@@ -121,7 +121,7 @@ func TestWhichAgentsLeaveALog(t *testing.T) {
 				w.run(7 * time.Minute)
 				require.Zero(w.t, w.Cloud.LiveKey(h.Key))
 				require.Equal(w.t, map[bool]string{true: "cannot use [$TOKEN]"}[c.want], w.Controller().BootLog(h.Key))
-			})
+			}, prepare)
 		})
 	}
 }

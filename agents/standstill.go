@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/sizing"
+	"github.com/swactor/provisioning/internal/scaling/sizing"
 )
 
 const (

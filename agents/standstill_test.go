@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning/agents"
-	"github.com/swactor/provisioning/internal/needs"
+	"github.com/swactor/provisioning/internal/supervise/needs"
 	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/status"
 )

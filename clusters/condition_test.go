@@ -127,6 +127,39 @@ func TestALongSetupAndALongTaskAreProgress(t *testing.T) {
 	})
 }
 
+// The drain of a head waits for the task that needs it, so the head advances only if the task does. Until the task stalls,
+// the head keeps its own reason, or OnChange would be called for it whenever the reason of the task changes.
+func TestAHeadThatWaitsForATaskStallsWithIt(t *testing.T) {
+	play(t, func(w *world) {
+		w.Exec = func(ctx context.Context, p *memberstest.Process) int {
+			if p.Args[0] != "check" {
+				<-ctx.Done()
+			}
+			return 0
+		}
+		w.Start()
+		require.NoError(t, w.Put("a", groups{
+			"db": edit(group(1, "db", plain), func(g *clusters.Group) { g.Members.Edition = 3 }),
+			"job": edit(group(1, "job", task), func(g *clusters.Group) {
+				g.Members.Edition = 3
+				g.Members.Needs = ids{"db"}
+				g.Machines.Health.ToleranceSeconds = 3600
+			}),
+		}))
+		c := conditionAfter(w, 5*time.Minute, "progressing TaskRunning")
+		require.NoError(t, c.Controller.Retire(w.Process, members.List(c.Controller, "db")[0].Key, "routine"))
+		head := conditionAfter(w, 15*time.Minute, "progressing Starting").Conditions["db"]
+		assert.Equal(t, "progressing Starting", brief(head))
+		assert.EqualValues(t, "db", head.Group)
+
+		w.Cut(func(key provisioning.ExternalKey) bool { return key.Node == "job-0" })
+		stalled := conditionAfter(w, 12*time.Minute, "stalled NoProgress")
+		assert.Equal(t, "stalled NoProgress", brief(stalled.Conditions["db"]))
+		assert.Contains(t, stalled.Conditions["db"].Message, "db waits for job")
+		assert.EqualValues(t, "job", stalled.Condition.Group)
+	})
+}
+
 func TestASlowOnChangeGetsTheLatestAndHoldsNothingUp(t *testing.T) {
 	play(t, func(w *world) {
 		calls := make(chan string)
@@ -178,7 +211,7 @@ func TestARestartWithAWrongSecretAsksForTheSecret(t *testing.T) {
 		require.NoError(t, members.Restart(w.Process, c.Controller, "web"))
 		blocked := conditionAfter(w, 3*time.Minute, "blocked RestartFails").Condition
 		assert.Contains(t, blocked.Message, "secret")
-		assert.NotContains(t, blocked.Message, "-together")
+		assert.NotContains(t, blocked.Message, "RestartTogether")
 		require.Equal(t, "members.Restart", blocked.Remedies[0].Func)
 		isWrong.Store(false)
 		require.NoError(t, members.Restart(w.Process, c.Controller, "web"))
@@ -200,7 +233,7 @@ func TestAForgottenMemberThatCannotReportAsksForTheIdentity(t *testing.T) {
 		assert.Contains(t, blocked.Message, "identity.pem")
 
 		w.Cut(nil)
-		conditionAfter(w, 3*time.Minute, "ready Available")
+		conditionAfter(w, 3*time.Minute, "ready Presumed")
 		assert.Len(t, w.Started("db"), 1, "the database has run throughout")
 	})
 }

@@ -16,7 +16,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/core"
-	"github.com/swactor/provisioning/internal/sizing"
+	"github.com/swactor/provisioning/internal/scaling/sizing"
 	"github.com/swactor/provisioning/members"
 )
 

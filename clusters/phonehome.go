@@ -9,11 +9,11 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
-	"github.com/swactor/provisioning/internal/assess"
+	"github.com/swactor/provisioning/internal/conditions/assess"
 	"github.com/swactor/provisioning/internal/core"
-	"github.com/swactor/provisioning/internal/lifecycle"
-	programs "github.com/swactor/provisioning/internal/program"
-	"github.com/swactor/provisioning/internal/sizing"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
+	"github.com/swactor/provisioning/internal/scaling/sizing"
+	programs "github.com/swactor/provisioning/internal/supervise/program"
 )
 
 func (s *snapshot) lacksPhonehome(id provisioning.NodeGroupID) bool {

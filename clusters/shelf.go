@@ -11,8 +11,8 @@ import (
 	"sync"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/archive"
-	"github.com/swactor/provisioning/internal/seam"
+	"github.com/swactor/provisioning/internal/core/seam"
+	"github.com/swactor/provisioning/internal/format/archive"
 )
 
 // shelf lends archives to clusters. The loans are not stored, because the entries name the archives.

@@ -21,12 +21,13 @@ const (
 	Progressing State = "progressing"
 	// Stalled means that the service keeps trying, but that nothing has advanced for ten minutes. A step with a time limit of
 	// its own, such as a boot or a drain, counts as an advance for as long as it runs, unless it repeats a step that has failed.
+	// A manager also calls a group stalled once its lists of machines or the commits to its store have failed for ten minutes.
 	Stalled State = "stalled"
 	// Blocked means that only a person can go on.
 	Blocked State = "blocked"
 )
 
-// Reason is a stable word for the cause of a state, such as "ProviderRefuses" or "TaskFailed". Later releases may add reasons.
+// Reason is a stable word for the cause of a state, such as [ProviderRefuses] or [TaskFailed]. Later releases may add reasons.
 type Reason string
 
 // Condition is how a group or a whole cluster is doing. A cluster has the condition of its worst group, unless it has worse trouble itself.
@@ -43,6 +44,19 @@ type Condition struct {
 	Node  provisioning.LogicalNodeID `json:"node,omitempty"`
 	// Remedies are in the order in which to try them. A condition that is Progressing has none.
 	Remedies []Remedy `json:"remedies,omitempty"`
+	// Losses has an entry for each group that has lost a machine unexpectedly. A group whose machines keep dying is Ready after
+	// each repair, so only these counts show that. A manager sets them in the condition of a whole cluster.
+	Losses []Losses `json:"losses,omitempty"`
+}
+
+// Losses counts the machines of a group that were ready, and then failed, vanished or fell silent for good. It leaves out
+// interruptible machines, those that were replaced on purpose, and those whose end was announced, as by [provisioning.EndExpected].
+type Losses struct {
+	Group provisioning.NodeGroupID `json:"group"`
+	// Lost counts from the start of this process.
+	Lost uint64 `json:"lost"`
+	// Desired is the number of machines that the group is to have, for comparison.
+	Desired int `json:"desired"`
 }
 
 // Remedy is something that a person can do.

@@ -315,6 +315,8 @@ func (b *Backend) create(c *call, o Outcome) answer {
 	case unsettled && b.config.Class == Label:
 		// A machine may exist that the list does not show yet. Do not make a
 		// second one (B3).
+	case (o.word == late || o.effective()) && b.isAtQuota():
+		o = Quota()
 	case o.word == late:
 		b.landLater(a, o.after)
 		a.lastBuy = b.now

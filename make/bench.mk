@@ -1,7 +1,7 @@
 # Benchmarks
 
 # What ONLY can choose. Each is a target bench-NAME.
-BENCHMARKS := scale stack peers pace capacity pool replicas pgstore service startup programs deploys clusters shard idle
+BENCHMARKS := scale stack peers pace capacity pool replicas pgstore service startup programs switchover deploys clusters shard idle
 # -short is a smoke test, -write writes internal/test/bench/RESULTS.md
 BENCHFLAGS ?=
 
@@ -43,7 +43,7 @@ bench-capacity:
 # Measure the waits, cost and CPU time of a pool, a scaler and a reserve (TRACES=directory of CSV files; default: invented jobs).
 .PHONY: bench-pool
 bench-pool:
-	$(GO) test ./pool ./internal/reserve -run TestMeasure -count 1 -v -timeout 0 -measure -traces "$(abspath $(TRACES))"
+	$(GO) test ./pool ./internal/scaling/reserve -run TestMeasure -count 1 -v -timeout 0 -measure -traces "$(abspath $(TRACES))"
 
 # Measure three replicas over etcd: takeovers, commits and memory.
 .PHONY: bench-replicas
@@ -75,11 +75,16 @@ bench-programs:
 	$(GO) run ./internal/test/bench/startup -changes quorum,single,task -runs 3 $(BENCHFLAGS) || missed=1; \
 		$(GO) run ./internal/test/bench/fleet -machines 1000 -kinds supervised,shipped && exit $${missed:-0}
 
+# Measure the pause in writes while PostgreSQL moves to a new machine (needs root, postgresql and an idle computer, and takes about seven minutes).
+.PHONY: bench-switchover
+bench-switchover:
+	cd internal/test/e2e/cluster && $(GO) test -tags proof -count 1 -v -timeout 60m -run '^TestMeasureThePauseOfASwitchover$$' . -verify -measure
+
 # Check that a manager's cost is linear from 100 to 1,000 clusters of five, and that 200 clusters fare like one, in virtual time.
 .PHONY: bench-clusters
 bench-clusters:
 	$(GO) test ./clusters -run TestMeasureManyClusters -count 1 -v -timeout 0 -measure
-	$(GO) test ./internal/test/blackbox/fleet -run 'TestTwins|BeyondItsQuota' -count 1 -v -timeout 0 -measure
+	$(GO) test ./internal/test/blackbox/clusters/fleet -run 'TestTwins|BeyondItsQuota' -count 1 -v -timeout 0 -measure
 	for provider in hetzner vastai; do $(GO) -C contrib/$$provider test -run TestTwins -v -count 1 . || exit; done
 
 # Measure how many checked machines one core of a shard serves, with real TLS and PostgreSQL (needs what dbaas-test needs).
@@ -96,4 +101,4 @@ bench-idle:
 # Compare drawn deploys, and the CPU time of a deploy to 400 machines, with those of a release (needs git history).
 .PHONY: bench-deploys
 bench-deploys:
-	$(GO) test ./internal/test/blackbox/deploys -run TestAgainstARelease -count 1 -v -timeout 0 -against ddca8b1e
+	$(GO) test ./internal/test/blackbox/clusters/deploys -run TestAgainstARelease -count 1 -v -timeout 0 -against ddca8b1e

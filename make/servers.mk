@@ -93,11 +93,11 @@ pgstore-test:
 	$(call unless-skipped,pgstore,cd contrib/pgstore && $(GO) test -parallel 16 -timeout 20m $(SHORT) ./...)
 	cd internal/test/e2e/outage && $(GO) test -parallel 4 .
 
-# Take examples/dbaas through failovers and restores (needs etcd, postgresql and haproxy). make examples has the short form.
+# Take examples/dbaas through failovers, switchovers and restores (needs etcd, postgresql and haproxy). make examples has the short form.
 .PHONY: dbaas-test
 dbaas-test:
 	@for program in etcd pg_ctlcluster /usr/sbin/haproxy; do command -v $$program >/dev/null || { echo "$$program is missing: run .ci/install"; exit 1; }; done
-	cd examples/dbaas && $(GO) test -count 1 -timeout 30m -run 'TestShards|TestAForgottenEtcd' . -verify
+	cd examples/dbaas && $(GO) test -count 1 -timeout 30m -run 'TestShards|Etcd(ComesBack|OutlastsARestore|SwitchesOver)|TestALargeFleet|KilledAtAnyCommit' . -verify
 
 # Test examples/localfleet, and the status page in a browser (needs chromium).
 .PHONY: fleet-test

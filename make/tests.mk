@@ -2,20 +2,20 @@
 
 FUZZTIME ?= 10s
 # The large simulations. They use only virtual time, so CI can give them the CPU time that the other tests leave.
-SIMULATED := ./internal/test/sim/judge ./internal/test/blackbox/wayback ./internal/test/blackbox/leaving ./internal/test/sim/crash
+SIMULATED := ./internal/test/sim/judge ./internal/test/blackbox/members/wayback ./internal/test/blackbox/core/leaving ./internal/test/sim/crash
 # The packages that drive a cluster from outside. They are tested with the build tag audit,
 # which checks the invariants in pass_audit.go after each pass. Benchmarks, tests of memory and
 # the exhaustive search are in other packages, because the audit would distort them.
 # The slowest come first, so that no core is idle at the end.
-AUDITED := $(SIMULATED) ./agents ./pool ./internal/test/blackbox ./internal/test/blackbox/rollouts \
-           ./internal/test/sim/scenario ./internal/test/blackbox/capacity ./internal/reserve \
-           ./internal/test/blackbox/trouble ./internal/test/blackbox/timers ./internal/test/blackbox/protection ./internal/test/sim/trace ./internal/test/blackbox/embedding
+AUDITED := $(SIMULATED) ./agents ./pool ./internal/test/blackbox/core/basics ./internal/test/blackbox/core/rollouts ./internal/test/blackbox/core/unreplaced \
+           ./internal/test/sim/scenario ./internal/test/blackbox/core/capacity ./internal/scaling/reserve \
+           ./internal/test/blackbox/core/trouble ./internal/test/blackbox/core/timers ./internal/test/blackbox/core/protection ./internal/test/sim/trace ./internal/test/blackbox/core/embedding
 # The packages that run real scripts, and wait for them for minutes.
 WAITING := ./members ./phonehome ./members/memberstest
 # The slowest of the other packages, which start first.
-SLOWEST := . ./internal/test/blackbox/tasks ./agents/gitea ./fakebackend/... ./phonehome/localmachine ./internal/test/blackbox/together
+SLOWEST := . ./internal/test/blackbox/members/tasks ./agents/gitea ./fakebackend/... ./phonehome/localmachine ./internal/test/blackbox/members/together
 # The packages that CI tests under the race detector.
-CONCURRENT := . ./fakebackend ./internal/test/blackbox ./internal/test/blackbox/trouble ./examples/processes
+CONCURRENT := . ./fakebackend ./internal/test/blackbox/core/basics ./internal/test/blackbox/core/trouble ./examples/processes
 # $(call all-but,PACKAGES) is the rest of the root module.
 all-but = $$($(GO) list -tags proof ./... | grep -vxF "$$($(GO) list -tags proof $(1))")
 # The tests that make test-all leaves to make verify ONLY=long. It runs only a smaller form of the first two.
@@ -95,6 +95,10 @@ endif
 	cd contrib/command && GOOS=windows GOARCH=amd64 $(GO) build $(if $(SHORT),./internal/program,./...)
 	$(if $(SHORT),,cd cmd/provisiond && GOOS=darwin GOARCH=arm64 $(GO) vet -bool ./...)
 	$(if $(SHORT),,cd cmd/provisiond && GOOS=linux GOARCH=arm64 CGO_ENABLED=0 $(GO) vet -bool ./...)
+
+.PHONY: histories
+histories: ## check that random histories go exactly as in an earlier commit (BASE=HEAD N=100)
+	@$(GO) run ./internal/test/histories -base "$(or $(BASE),HEAD)" -n "$(or $(N),100)"
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (default 10s)

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
-	"github.com/swactor/provisioning/internal/membership"
+	"github.com/swactor/provisioning/internal/supervise/membership"
 	"github.com/swactor/provisioning/members/internal/machine"
 	"github.com/swactor/provisioning/phonehome"
 )

@@ -1,4 +1,4 @@
-// This file gives a group the rules and the options of its edition. The table is in package internal/membership.
+// This file gives a group the rules and the options of its edition. The table is in package internal/supervise/membership.
 
 package members
 
@@ -7,7 +7,7 @@ import (
 	"maps"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/membership"
+	"github.com/swactor/provisioning/internal/supervise/membership"
 )
 
 // withOptions returns the group with the options that its edition turns on for its kind.

@@ -6,15 +6,20 @@ import (
 	"context"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/sizing"
+	"github.com/swactor/provisioning/internal/core"
+	"github.com/swactor/provisioning/internal/scaling/sizing"
 )
 
 // Erase destroys the machines of a quorum with their data. It takes two steps to lose data, so give the group a count of 0
-// first. Erase returns once the order is stored, and is safe to repeat.
+// first. Erase returns once the order is stored, and is safe to repeat. To found a new database, raise the count once the
+// machines are gone.
 //
 // The error wraps [provisioning.ErrInvalidConfig] if the group is desired or is no quorum, or if the cluster is paused. After
 // [provisioning.ErrControllerClosed] or the cause of ctx, the machines may still be erased.
 func Erase(ctx context.Context, c *provisioning.Controller, group provisioning.NodeGroupID) error {
+	if err := core.AwaitSpec(ctx, c); err != nil {
+		return err
+	}
 	driver := c.Driver()
 	machines := sizing.MachinesOf(c, group) // first, so that it has none of a later shape
 	t, kept := tenantOf(c, group)
@@ -31,7 +36,25 @@ func Erase(ctx context.Context, c *provisioning.Controller, group provisioning.N
 	for _, m := range machines {
 		sizing.GiveUp(c, m.Key)
 	}
-	return c.WaitStored(ctx)
+	if err := c.WaitStored(ctx); err != nil {
+		return err
+	}
+	if t, kept := tenantOf(c, group); kept {
+		t.lookAfterErasure(c)
+	}
+	return nil
+}
+
+// lookAfterErasure lets the keeper see the group without slots and without data, which is when it forgets that the group has been
+// up. The caller of Erase may raise the count before the next routine look, and the new machines would then wait for ever to join a
+// database that no longer exists.
+func (t *tenant) lookAfterErasure(c *provisioning.Controller) {
+	t.keeper.mu.Lock()
+	defer t.keeper.mu.Unlock()
+	if t.serves(c) {
+		t.look()
+		t.rouse() // to store the memo
+	}
 }
 
 // AllowFounding is called by [sizing.NoteErasure].

@@ -4,9 +4,11 @@ package members
 
 import (
 	"slices"
+	"time"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/assess"
+	"github.com/swactor/provisioning/internal/conditions/assess"
+	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
@@ -37,8 +39,10 @@ func (t *tenant) Findings(c *provisioning.Controller) (f assess.Findings) {
 	f.Run = assess.Run{Began: r.Began, Done: r.Done, Over: r.Over, Canceled: r.Canceled, Ended: r.Ended || !r.IdleUntil.IsZero(), Failure: r.Failure}
 	t.keeper.mu.Lock()
 	defer t.keeper.mu.Unlock()
+	now := clock.Instant(c.ActiveTime())
+	wall := time.Now()
 	for _, m := range t.readSection(c).Members {
-		if m.State == machine.Up {
+		if m.State == machine.Up && !t.hasUnnoticedSilence(m.Key, now, wall) {
 			f.Up++
 		} else if m.State != machine.Leaving {
 			f.Down++
@@ -51,14 +55,30 @@ func (t *tenant) Findings(c *provisioning.Controller) (f assess.Findings) {
 	for _, found := range t.findConcerns() {
 		f.Concerns = append(f.Concerns, assess.Concern{Node: found.Node, Text: found.Text, NeedsPerson: found.NeedsPerson, Reason: found.Reason})
 	}
-	if t.Own != nil && !t.Doubted {
-		f.Program, f.HasProven = *t.OutlineProgram(), len(t.StoredProgram.Good) > 0
+	f.Warning = t.DescribeFailingChange()
+	if t.Own != nil {
+		rollout := t.OutlineProgram()
+		f.WantedProgram = rollout.Wanted
+		f.Updated = rollout.Have
+		if !t.Doubted {
+			f.Program = *rollout
+			f.HasProven = len(t.StoredProgram.Good) > 0
+		}
 	}
 	awaitsBatch := f.Program.Pending && t.Program.Rolling && !t.Program.Together && slices.ContainsFunc(t.Machines, t.HasOtherRelease)
 	f.AwaitsTurn = f.AwaitsTurn || awaitsBatch
-	f.Busy = awaitsBatch && t.IsHead() && (t.DrainsWorkers || t.findRunningTask() != "")
+	if awaitsBatch && t.IsHead() {
+		f.Busy = t.DrainsWorkers
+		f.AwaitedTask = t.findRunningTask()
+	}
 	for _, m := range t.Machines {
-		f.Busy = f.Busy || t.isBusy(m)
+		f.AwaitsSuccessor = f.AwaitsSuccessor || t.Switchover && m.Leaves() && m.Passes(t.Now)
+		awaitsUser := m.Leave.Held && t.StageOf(m) == group.AwaitsUsers
+		if awaitsUser && t.Awaited.IsTask {
+			f.AwaitedTask = t.Awaited.Group
+		} else if awaitsUser || t.runsTaskOn(m) {
+			f.Busy = true
+		}
 		if kind, try, has := t.stepOf(m); has {
 			f.Steps = append(f.Steps, assess.Step{Kind: kind, Node: m.Key.Node, Attempt: m.Attempt(), Try: try})
 		}
@@ -66,9 +86,15 @@ func (t *tenant) Findings(c *provisioning.Controller) (f assess.Findings) {
 	return f
 }
 
-func (t *tenant) isBusy(m *machine.Machine) bool {
-	runsTask := t.task != nil && t.task.Runs() && m.Command.Runs() && m.Reports(t.Now)
-	return runsTask || m.Leave.Held && t.StageOf(m) == group.AwaitsUsers
+// hasUnnoticedSilence reports whether the last report of a member seems recent only because the clock of the controller
+// stands still, as it does while the store fails. The keeper decides nothing by that, but the group must not be called ready.
+func (t *tenant) hasUnnoticedSilence(key provisioning.ExternalKey, now clock.Instant, wall time.Time) bool {
+	m := t.ByKey[key]
+	return m != nil && m.IsSilentAt(wall) && m.Reports(now)
+}
+
+func (t *tenant) runsTaskOn(m *machine.Machine) bool {
+	return t.task != nil && t.task.Runs() && m.Command.Runs() && m.Reports(t.Now)
 }
 
 // stepOf returns what a machine is working on. The controller knows of its boot and its drain.

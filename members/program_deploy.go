@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/lifecycle"
-	"github.com/swactor/provisioning/internal/reserve"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
+	"github.com/swactor/provisioning/internal/scaling/reserve"
 	"github.com/swactor/provisioning/members/internal/group"
 )
 

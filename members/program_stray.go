@@ -5,10 +5,10 @@ package members
 import (
 	"fmt"
 
+	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/internal/core"
-	"github.com/swactor/provisioning/internal/lifecycle"
-	programs "github.com/swactor/provisioning/internal/program"
-	"github.com/swactor/provisioning/internal/reasons"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
+	programs "github.com/swactor/provisioning/internal/supervise/program"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
@@ -23,7 +23,7 @@ func (t *tenant) strayConcerns() []group.Concern {
 		hasProgram, stays := m.Report.Release.RunDigest != "", m.Desired && !m.Leaves()
 		if hasProgram && stays && !core.IsOutdated(t.controller, m.Key) && !t.runsAsBoot(m) {
 			text := fmt.Sprintf("%s runs the program %v in place of the command of its boot, and its group has no program that could take that back", m.Key.Node, m.Report.Release)
-			return []group.Concern{{Node: m.Key.Node, Text: text, NeedsPerson: true, Reason: reasons.StrayProgram}}
+			return []group.Concern{{Node: m.Key.Node, Text: text, NeedsPerson: true, Reason: condition.StrayProgram}}
 		}
 	}
 	return nil

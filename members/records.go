@@ -5,8 +5,8 @@ package members
 import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/core"
-	"github.com/swactor/provisioning/internal/membership"
-	"github.com/swactor/provisioning/internal/seam"
+	"github.com/swactor/provisioning/internal/core/seam"
+	"github.com/swactor/provisioning/internal/supervise/membership"
 )
 
 // recordCopy has the records of a group as they were at a revision of a driver. Nobody changes them.

@@ -21,8 +21,8 @@ import (
 	"testing/fstest"
 
 	"github.com/stretchr/testify/require"
-	"github.com/swactor/provisioning/internal/archive"
-	programs "github.com/swactor/provisioning/internal/program"
+	"github.com/swactor/provisioning/internal/format/archive"
+	programs "github.com/swactor/provisioning/internal/supervise/program"
 	"github.com/swactor/provisioning/internal/test/verify"
 )
 

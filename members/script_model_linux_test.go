@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	programs "github.com/swactor/provisioning/internal/program"
-	"github.com/swactor/provisioning/internal/scriptmodel"
+	programs "github.com/swactor/provisioning/internal/supervise/program"
+	"github.com/swactor/provisioning/internal/supervise/scriptmodel"
 )
 
 // Both get the same answers, and have to come to the same report. So a new field of the script fails here until the model has it.

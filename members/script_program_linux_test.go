@@ -13,7 +13,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	programs "github.com/swactor/provisioning/internal/program"
+	programs "github.com/swactor/provisioning/internal/supervise/program"
 )
 
 func shellWords(code string) []string { return []string{"sh", "-c", code} }
@@ -96,6 +96,54 @@ func TestScript_NewHooksNeedNoRestart(t *testing.T) {
 		r.await("handover", "done")
 		assert.Equal(t, "/files\n", r.read("starts"))
 	})
+}
+
+func TestScript_ReportsAChangeCommandThatKeepsFailing(t *testing.T) {
+	eachBareShell(t, func(t *testing.T, r *rig) {
+		digest := r.offer(programs.Definition{Command: serving("up"), Change: shellWords(
+			`kind=log; [ ! -p /dev/stdout ] || kind=pipe; echo $kind >>"$OUT/tries"; echo cannot; echo 'reload & go' >&2; [ -e "$OUT/mended" ] || exit 9`)}, nil)
+		r.deploy(digest, "a")
+		r.await("health", "passed")
+		r.want(digest, "version=2-b")
+		report := r.await("change_failed", "1")
+		assert.Equal(t, "cannot\nreload & go\n", report.Get("change_output"))
+		assert.NotContains(t, r.read("tries"), "pipe")
+		assert.GreaterOrEqual(t, strings.Count(r.read("log"), "reload & go"), 3)
+		assert.NotContains(t, r.read("log"), "status 1")
+
+		r.write("mended", "")
+		report = r.await("applied", "2-b")
+		assert.Empty(t, report.Get("change_failed")+report.Get("change_output"))
+
+		// A keeper tries a new change command in this way.
+		r.want(digest, "version=2-b.new")
+		r.await("applied", "2-b.new")
+	})
+}
+
+// The third try is the one whose output is reported. Here it leaves a daemon behind, which needs a file as its output.
+func TestScript_AChangeCommandMayLeaveADaemonInAnyTry(t *testing.T) {
+	for name, status := range map[string]string{"it succeeds": "0", "it fails": "9"} {
+		t.Run(name, func(t *testing.T) {
+			eachBareShell(t, func(t *testing.T, r *rig) {
+				digest := r.offer(programs.Definition{Command: serving("up"), Change: shellWords(`echo >>"$OUT/tries"
+					[ $(wc -l <"$OUT/tries") -eq 3 ] || exit 9
+					{ while [ -e "$OUT/tries" ] && [ ! -e "$OUT/end" ]; do sleep 0.2; done
+						kind=pipe; [ ! -f /dev/stdout ] || kind=file; echo $kind >"$OUT/daemon"; } &
+					echo started; exit ` + status)}, nil)
+				r.deploy(digest, "a")
+				r.await("health", "passed")
+				r.want(digest, "version=2-b")
+				if status == "0" {
+					r.await("applied", "2-b")
+				} else {
+					assert.Equal(t, "started\n", r.await("change_failed", "1").Get("change_output"))
+				}
+				r.write("end", "")
+				r.awaitText("daemon", "file\n")
+			})
+		})
+	}
 }
 
 func TestScript_ASetupIsTheBeginningOfItsTry(t *testing.T) {

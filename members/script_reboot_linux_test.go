@@ -237,7 +237,7 @@ func TestScript_AMachineThatCannotWriteItsListComesBack(t *testing.T) {
 // scriptVariables returns every lower-case word of all scripts that a command is started through.
 func scriptVariables(t *testing.T) map[string]bool {
 	names := make(map[string]bool)
-	for _, pattern := range []string{"scripts/*.sh", "../phonehome/scripts/*.sh", "../internal/shell/*.sh"} {
+	for _, pattern := range []string{"scripts/*.sh", "../phonehome/scripts/*.sh", "../internal/supervise/shell/*.sh"} {
 		files, err := filepath.Glob(pattern)
 		require.NoError(t, err)
 		for _, file := range files {

@@ -13,8 +13,10 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	"github.com/swactor/provisioning/internal/outputs"
-	programs "github.com/swactor/provisioning/internal/program"
+	"github.com/swactor/provisioning/internal/supervise/outputs"
+	programs "github.com/swactor/provisioning/internal/supervise/program"
+	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
 )
 
 // Like npm ci, the setup begins by deleting what the last one has built.
@@ -197,5 +199,32 @@ func TestScript_CollectsOnlyWhatThePatternsName(t *testing.T) {
 		assert.Len(t, byContent[""], 101)
 		delete(byContent, "")
 		assert.Equal(t, map[string][]string{"2": {"-a.pt", ".hidden", `b\n.pt`, "best.pt", "ckpt/w", "last", "log", "my results/edited"}}, byContent)
+	})
+}
+
+func TestScript_SaysWhenALaterRunHasBegun(t *testing.T) {
+	eachBareShell(t, func(t *testing.T, r *rig) {
+		patterns, dir, named := []string{"*.pt"}, t.TempDir(), make(chan string, 100)
+		keeper := &tenant{View: new(group.View)}
+		keeper.Collect, keeper.Own = patterns, &group.Packed{RunDigest: "other"}
+		r.inject("outputs", func(w http.ResponseWriter, request *http.Request, _ []byte) {
+			query := request.URL.Query()
+			d := outputs.Delivery{Dir: dir, Group: "job", Run: query.Get("outputs"), Collection: keeper.collectionOf(query, new(machine.Report))}
+			_, err := outputs.Receive(w, request, d)
+			assert.NoError(t, err)
+			leftovers, err := outputs.Leftovers(d)
+			assert.NoError(t, err)
+			named <- leftovers
+			confirmDelivery(w, nil)
+		})
+		run := func(name, command string) string {
+			r.deploy(r.offer(programs.Definition{Command: shellWords(command)}, tree{"main": name}),
+				"release"+name, "swactor_outputs="+name+" next="+name, assign("swactor_collect", quoteAll(patterns)))
+			r.await("unsent", "")
+			return <-named
+		}
+		assert.Empty(t, run("1", "touch -t 202001010000 old.pt both.pt"))
+		assert.Regexp(t, `^"old.pt": what has arrived is older`, run("2", "touch both.pt new.pt"))
+		assert.FileExists(t, dir+"/job/2/0/old.pt")
 	})
 }

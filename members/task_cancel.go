@@ -6,6 +6,7 @@ import (
 	"context"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core"
 )
 
 // Cancel ends the run of a task, and gives its machines back, also those of [Task.KeepFor]. The commands get SIGTERM, and
@@ -16,11 +17,15 @@ import (
 // ran, so a new one gives the machines up to 30 seconds to report. No command starts meanwhile.
 //
 // Cancel waits until c runs and the request is stored. The machines are gone once [ResultOf] says Ended, which a pause of c delays.
-// If you call it before c runs, nothing is rented for the task.
+// If you call it before c runs, nothing is rented for the task. If a manager of package clusters has accepted a Spec that is not
+// in force yet, Cancel waits for that Spec, and ends its run. If ctx ends during that wait, nothing is canceled.
 //
 // The error wraps [provisioning.ErrInvalidConfig] if the group is no task. Otherwise it is [provisioning.ErrControllerClosed]
-// or the cause of ctx, and the run may still be canceled: ctx ends only the wait.
+// or the cause of ctx, and the run may still be canceled. Repeat the call to be sure.
 func Cancel(ctx context.Context, c *provisioning.Controller, group provisioning.NodeGroupID) error {
+	if err := core.AwaitSpec(ctx, c); err != nil {
+		return err
+	}
 	noTask := invalid(group, "Task", "is not set, so there is nothing to cancel")
 	a := action{
 		admit: func(t *tenant) error {

@@ -6,9 +6,8 @@
 //	...
 //	created := collector.Snapshot().Operations[provisioning.CreateLease].Dispatched
 //
-// The module contrib/prometheus exports a Collector to Prometheus. The module
-// contrib/otel records the same events with OpenTelemetry. In a process that may stand by,
-// both get their status from a [Monitor].
+// The module contrib/prometheus exports a Collector to Prometheus. The module contrib/otel records the same events with
+// OpenTelemetry. If your process can be a standby, give either module a [Monitor] as the source of the status.
 package metrics
 
 import (

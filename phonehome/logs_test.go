@@ -23,7 +23,7 @@ import (
 	"pgregory.net/rapid"
 
 	p "github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/bootlog"
+	"github.com/swactor/provisioning/internal/supervise/bootlog"
 )
 
 func everyMachine(p.ExternalKey) bool { return true }

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	p "github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/reboot"
+	"github.com/swactor/provisioning/internal/supervise/reboot"
 )
 
 func init() { reboot.Register("survivor", "the later loader") }

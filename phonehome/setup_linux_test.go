@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	p "github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/reserve"
+	"github.com/swactor/provisioning/internal/scaling/reserve"
 )
 
 const (

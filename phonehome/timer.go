@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/fixedtimer"
-	"github.com/swactor/provisioning/internal/shell"
+	"github.com/swactor/provisioning/internal/supervise/fixedtimer"
+	"github.com/swactor/provisioning/internal/supervise/shell"
 )
 
 //go:embed scripts/timer.sh

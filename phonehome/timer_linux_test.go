@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/fixedtimer"
+	"github.com/swactor/provisioning/internal/supervise/fixedtimer"
 )
 
 // A local machine runs only Config.Script, and would otherwise power its host off.

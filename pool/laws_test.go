@@ -13,7 +13,7 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
-	"github.com/swactor/provisioning/internal/sizing"
+	"github.com/swactor/provisioning/internal/scaling/sizing"
 	"github.com/swactor/provisioning/internal/test/jobworld"
 	"github.com/swactor/provisioning/internal/test/verify"
 	. "github.com/swactor/provisioning/pool"

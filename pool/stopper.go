@@ -6,7 +6,7 @@ import (
 	"context"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/reserve"
+	"github.com/swactor/provisioning/internal/scaling/reserve"
 )
 
 // Stopper is a backend that can stop the machine of a ready node, and start it again. A pool or a

@@ -1,8 +1,8 @@
-// Package sharedlist lets a provider answer the lists of many runs with one read of its account.
+// Package sharedlist lets a provider serve the ListMachines calls of many runs from one listing of its cloud account.
 //
-// Each controller lists its machines every five minutes. If the provider cannot filter by run, 100 clusters read all pages
-// of the account 100 times. If it has an hourly budget, their lists alone may use that up. Such a provider keeps a [Group],
-// and calls it in its ListMachines.
+// Each controller lists its machines every five minutes. If the provider cannot filter by run, 100 clusters read all
+// pages of the account 100 times. If the cloud limits the requests per hour, those listings alone may use up the limit.
+// Such a provider keeps a [Group], and calls it in its ListMachines.
 package sharedlist
 
 import (
@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/seam"
+	"github.com/swactor/provisioning/internal/core/seam"
 )
 
 // These times are for a list with the default interval as its time limit. They shrink with a shorter limit.

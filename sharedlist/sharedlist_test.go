@@ -16,7 +16,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/seam"
+	"github.com/swactor/provisioning/internal/core/seam"
 	_ "github.com/swactor/provisioning/internal/test/seed"
 	"github.com/swactor/provisioning/sharedlist"
 )

@@ -34,7 +34,7 @@ func capWarning(s provisioning.Status, g *provisioning.NodeGroupSpec, plan provi
 
 	var effects string
 	if replaces && fitting(free) == 0 && g.Rollout.Surge != 0 && g.Rollout.MaxUnavailable == 0 {
-		effects = " No stand-in fits, so the replacements wait until a machine is given back or you raise the cap."
+		effects = " The cap has no room for a stand-in, so the replacements wait until a machine is given back or you raise the cap."
 	} else if replaces && fitting(free) == 0 {
 		effects = " Each new node has to wait until a machine is given back."
 	}

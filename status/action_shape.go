@@ -16,7 +16,7 @@ import (
 	"github.com/swactor/provisioning"
 )
 
-const standInNote = " The list includes stand-ins, which may stay for as long as they are needed."
+const standInNote = " The list includes stand-ins (temporary replacements for other nodes), which may stay for as long as they are needed."
 
 func (r request) rollBack() (change, error) {
 	id := provisioning.NodeGroupID(r.id)

@@ -19,7 +19,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
-	"github.com/swactor/provisioning/internal/assess"
+	"github.com/swactor/provisioning/internal/conditions/assess"
 )
 
 // Clusters is a Manager of package clusters, or your own view of some of its clusters.

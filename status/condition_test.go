@@ -8,27 +8,27 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
-	"github.com/swactor/provisioning/internal/reasons"
+	"github.com/swactor/provisioning/internal/conditions/reasons"
 )
 
 func TestEachCauseOfAStuckGroupHasOneLine(t *testing.T) {
 	call := concern{Urgency: 2, Group: "head", Text: "The program of head does not work"}
 	all := conditions{
-		"head":   {State: condition.Blocked, Reason: reasons.ProgramFails, Group: "head"},
-		"gpu":    {State: condition.Stalled, Reason: reasons.NoCapacity, Group: "gpu", Message: "gpu is stalled"},
-		"client": {State: condition.Stalled, Reason: reasons.NoCapacity, Group: "gpu"},
-		"x":      {State: condition.Stalled, Reason: reasons.StoreFails, Message: "x is stalled: the disk is full"},
-		"y":      {State: condition.Stalled, Reason: reasons.StoreFails, Message: "y is stalled: the disk is full"},
-		"z":      {State: condition.Blocked, Reason: reasons.DataRetained},
-		"new":    {State: condition.Progressing, Reason: reasons.Starting, Group: "new"},
-		"old":    {State: condition.Blocked, Reason: reasons.DataRetained, Group: "old"},
-		"web":    {State: condition.Blocked, Reason: reasons.NeededGroupOff, Group: "off", Message: "web waits for off"},
+		"head":   {State: condition.Blocked, Reason: condition.ProgramFails, Group: "head"},
+		"gpu":    {State: condition.Stalled, Reason: condition.NoCapacity, Group: "gpu", Message: "gpu is stalled"},
+		"client": {State: condition.Stalled, Reason: condition.NoCapacity, Group: "gpu"},
+		"x":      {State: condition.Stalled, Reason: condition.StoreFails, Message: "x is stalled: the disk is full"},
+		"y":      {State: condition.Stalled, Reason: condition.StoreFails, Message: "y is stalled: the disk is full"},
+		"z":      {State: condition.Blocked, Reason: condition.DataRetained},
+		"new":    {State: condition.Progressing, Reason: condition.Starting, Group: "new"},
+		"old":    {State: condition.Blocked, Reason: condition.DataRetained, Group: "old"},
+		"web":    {State: condition.Blocked, Reason: condition.NeededGroupOff, Group: "off", Message: "web waits for off"},
 	}
 	require.Equal(t, []concern{
 		call,
 		{Urgency: 1, Text: "gpu is stalled. To do: " + reasons.AddCapacity.Text},
 		{Urgency: 1, Text: "web waits for off. To do: " + reasons.RaiseCount.Text},
-		{Urgency: 1, Text: "The cluster is stalled: the disk is full" + adviceFor(reasons.StoreFails)},
+		{Urgency: 1, Text: "The cluster is stalled: the disk is full" + adviceFor(condition.StoreFails)},
 	}, withStuckGroups([]concern{call}, all))
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/core"
-	"github.com/swactor/provisioning/internal/membership"
+	"github.com/swactor/provisioning/internal/supervise/membership"
 )
 
 // maxNamedInAll keeps status.json small in a cluster of very many small groups. The later groups have only cells.

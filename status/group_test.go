@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/membership"
+	"github.com/swactor/provisioning/internal/supervise/membership"
 )
 
 func (f *fleet) groups() map[string]groupView {

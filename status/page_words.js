@@ -9,10 +9,10 @@ const phrases = [
   [/\bthe spec (?=that worked|is another)/g, "the configuration "],
   [/\bspec (?=is of another slot)/g, "the configuration "],
   [/\bthe controller (?=does not run|to run|is closed|is already running|has stopped)/g, "the service "],
-  [/\bno controller with the configuration of this pool runs in this process/g, "this process does not drive the pool"],
-  [/\bthis process has no controller at the moment/g, "this process does not drive the run at the moment"],
-  [/^This process had no controller for/, "This process did not drive the run for"],
-  [/^This process goes on with a new controller/, "This process drives the run anew"],
+  [/\bno controller with the configuration of this pool runs in this process/g, "this process is not in charge of the pool"],
+  [/\bthis process has no controller at the moment/g, "this process is not in charge of the cluster at the moment"],
+  [/^This process had no controller for/, "This process was not in charge of the cluster for"],
+  [/^This process goes on with a new controller, as after a reload/, "The configuration was reloaded"],
   [/^Reaped /, "Removed "],
   [/\breap\]$/, "remove]"], // the name of a rule
 ];

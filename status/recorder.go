@@ -62,7 +62,7 @@ func (r *recorder) watch(c *provisioning.Controller) {
 		r.since = s.Now
 		r.restore(c, s)
 	case missed:
-		r.note(s.Now, fmt.Sprintf("This process had no controller for %v, so it knows no events of that time", away.Round(time.Second)), false)
+		r.note(s.Now, fmt.Sprintf("This process had no controller for %v, so the events of that time are missing", away.Round(time.Second)), false)
 	default:
 		r.note(s.Now, "This process goes on with a new controller, as after a reload", false)
 	}

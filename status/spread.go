@@ -39,7 +39,7 @@ func spreadConcerns(slots []provisioning.Explanation, shape provisioning.Cluster
 			continue
 		}
 		if where, names := majorityOf(group, nodes); names != nil {
-			all = append(all, concern{Urgency: 1, Text: cut(fmt.Sprintf("The quorum %s has its majority in %s (%s), so it would not outlast an outage there. "+
+			all = append(all, concern{Urgency: 1, Text: cut(fmt.Sprintf("The quorum %s has its majority in %s (%s), so it would not survive an outage there. "+
 				"Replace one of these members once another alternative has machines; it takes three to spread a quorum",
 				group[0].Group, where.name, strings.Join(names, ", ")))})
 		}

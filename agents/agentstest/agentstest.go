@@ -1,5 +1,5 @@
-// Package agentstest checks that an [agents.System] follows the rules S1 to S4, and an [agents.Namer]
-// also S5 to S7.
+// Package agentstest checks that an [agents.System] follows the rules J1 to J4, and an [agents.Namer]
+// also J5 to J7.
 package agentstest
 
 import (
@@ -25,7 +25,7 @@ type Subject struct {
 	// SingleUse is that of [agents.Config].
 	SingleUse bool
 	// CannotClose says that the system cannot keep jobs from an agent, so its agents finish their
-	// job at SIGTERM instead; see S2. Check then accepts that a drained agent takes a job. It does so too
+	// job at SIGTERM instead; see J2. Check then accepts that a drained agent takes a job. It does so too
 	// if the surveys say it. Prefer that for agents that are reused, because the scaler sees only the surveys.
 	CannotClose bool
 	// Start runs an agent with the variables of Enroll and AGENT_NAME. It need not wait until the
@@ -45,8 +45,9 @@ type Subject struct {
 }
 
 // Check takes two agents and two jobs through their lives, and removes them again. Its error
-// begins with the first rule that the system breaks, such as "agentstest: S2: ", and says what
-// was expected. It wraps the error of the system, if there was one.
+// begins with the first rule that the system breaks, and says what was expected. Errors write the
+// rules with the letter S, so a breach of J2 begins with "agentstest: S2: ". The error wraps
+// that of the system, if there was one.
 //
 // If only SIGTERM closes the agents, a third agent gets it during a job. It has to finish that job, take
 // no other, and exit. With [agents.Survey.Unlisted], only that agent runs, and only the queue shows what it does.
@@ -85,7 +86,8 @@ func Check(ctx context.Context, s Subject) error {
 	return c.cleanUp(ctx)
 }
 
-// rule names a rule of agents.System.
+// rule names a rule of agents.System in an error. The rules J1 to J7 are written as S1 to S7 there,
+// because programs may match the errors of earlier releases.
 type rule string
 
 const (

@@ -1,6 +1,6 @@
-// Package ci serves one CI server with several groups of machines, such as small, large and GPU
-// runners. A [Router] surveys the server once for all groups, and counts each waiting job for one
-// of them:
+// Package ci serves one CI server with several groups of machines, such as small, large and GPU runners. A [Router]
+// surveys the server once for all groups, and assigns each waiting job to one group, so that only that group rents a
+// machine for it:
 //
 //	router, err := ci.New(ci.Config{Server: server, Groups: []ci.Group{
 //		{ID: "small", Labels: []string{"linux"}},
@@ -9,8 +9,8 @@
 //	small, err := agents.New(agents.Config{Group: "small", System: router.System("small"), Max: 20})
 //	large, err := agents.New(agents.Config{Group: "large", System: router.System("large"), Max: 5})
 //
-// Here a job for "linux" rents a small machine. It rents a large one only if there are 20 small ones
-// already, or the provider has none. docs/ci.md is the manual.
+// Here a job for "linux" rents a small machine. It rents a large one only if there are 20 small ones already, or if the
+// provider is out of small ones. docs/ci.md is the manual.
 package ci
 
 import (
@@ -20,7 +20,7 @@ import (
 )
 
 // Server is a CI server that gives a job to any agent that has all its labels. It follows the rules
-// S1 to S4 of [agents.System], and returns the same errors. If one call is throttled, no group
+// J1 to J4 of [agents.System], and returns the same errors. If one call is throttled, no group
 // makes another until the time has passed.
 //
 // An agent runs one job at a time. A Server may also be an [agents.Describer], to say that its

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// freshFor is how long the state of a runner needs no request of its own. A survey may be half a minute old (S1).
+	// freshFor is how long the state of a runner needs no request of its own. A survey may be half a minute old (J1).
 	freshFor = 15 * time.Second
 	// rosterTime limits the further readings and the single requests of one survey. The next survey goes on with them.
 	rosterTime = 15 * time.Second

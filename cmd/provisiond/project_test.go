@@ -46,7 +46,7 @@ fs.writeFileSync("dist/model", [require("./.config/params.json"), ...fs.readdirS
 			fleettest.Shell(t, s.dir, "git init -q; git add -A; git commit -qm first; echo edited >notes; echo A=secret >.env")
 			s.run("init", "task")
 			s.remove("task/train.sh", "task")
-			s.edit(`home: {url: "https://127.0.0.1:8443"`, fmt.Sprintf("page: {listen: %q}\nhome: {url: \"https://%s\"", s.page, s.home))
+			s.useOwnPorts()
 			s.edit("count: 2", "count: 1")
 			s.edit("files: task", "files: .")
 			s.edit("result.txt", project.results)

@@ -114,6 +114,8 @@ var stories = map[string]struct {
 func TestAlerts(t *testing.T) {
 	tested := []string{"ProvisioningJobWaits", "ProvisioningPoolFails"}   // see TestJobThatWaits and TestJobSystemThatIsDown
 	tested = append(tested, "ProvisioningBlocked", "ProvisioningStalled") // see TestAlertsOfAManager
+	tested = append(tested, "ProvisioningLosesMachines")                  // see TestGroupThatKeepsLosingMachines
+	tested = append(tested, outageAlert)                                  // see TestAnOutageWithBlipsPagesOnce
 	for _, story := range serviceStories {
 		tested = append(tested, story.alerts...)
 	}

@@ -20,7 +20,7 @@ import (
 
 var (
 	rentFlag  = flag.Bool("rent", false, "let TestAccount rent VMs with the login of az and the variables in README.md, which costs money")
-	typeFlag  = flag.String("type", "Standard_B2s", "the VM size of TestAccount")
+	typeFlag  = flag.String("type", "Standard_B2s_v2", "the VM size of TestAccount")
 	imageFlag = flag.String("image", ubuntu, "the image of TestAccount")
 	zoneFlag  = flag.String("zone", "", "the availability zone of TestAccount")
 )

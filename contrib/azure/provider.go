@@ -37,7 +37,7 @@ type Config struct {
 	Subscription string
 	// ResourceGroup is the name of the resource group for the VMs. It must exist.
 	ResourceGroup string
-	// Location is the region of the subnet, such as "westeurope". All VMs are made there.
+	// Location is the region of the subnet, such as "swedencentral". All VMs are made there.
 	Location string
 	// Subnet is the resource ID of the subnet for the VMs.
 	Subnet string

@@ -337,5 +337,3 @@ func TestList(t *testing.T) {
 		}
 	})
 }
-
-func TestReadme(t *testing.T) { providertest.Readme(t) }

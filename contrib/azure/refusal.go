@@ -85,19 +85,22 @@ var causes = map[string]error{
 	"platformimagenotfound":                provisioning.ErrInvalidSpec,
 	"galleryimagenotfound":                 provisioning.ErrInvalidSpec,
 	"imagenotfound":                        provisioning.ErrInvalidSpec,
+	"imageversiondeprecated":               provisioning.ErrInvalidSpec,
 	"subscriptionnotauthorizedforimage":    provisioning.ErrInvalidSpec,
 	"vmmarketplaceinvalidinput":            provisioning.ErrInvalidSpec, // the plan is missing or wrong
 	"marketplacepurchaseeligibilityfailed": provisioning.ErrInvalidSpec, // the terms of the image are not accepted
 }
 
 // vagueCodes have many causes. A wrong key or subnet has them too, so the target or the text has to tell.
-var vagueCodes = []string{"operationnotallowed", "invalidparameter", "badrequest", "notfound"}
+// The last one is the answer if the terms of an image are not accepted, but also if the marketplace fails for a moment.
+var vagueCodes = []string{"operationnotallowed", "invalidparameter", "badrequest", "notfound", "resourcepurchasevalidationfailed"}
 
 var (
 	aboutQuota = regexp.MustCompile(`(?i)\bquota\b`)
 	shapeField = regexp.MustCompile(`(?i)^(imageReference|vmSize|osDisk\.diskSizeGB)\b`)
 	aboutShape = regexp.MustCompile(`(?i)smaller than the size .* image|the image .* cannot be found|requested VM size .* is not available in the current region|` +
-		`cannot boot|TrustedLaunch`) // the image has another generation, disk controller or security type than the size
+		`for the VM size is not valid|legal terms|` +
+		`CPU Architecture|cannot boot|TrustedLaunch`) // the image has another architecture, generation, disk controller or security type than the size
 )
 
 // Unwrap returns ErrCapacity, ErrQuota, ErrInvalidSpec or nil.

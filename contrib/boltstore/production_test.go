@@ -40,7 +40,7 @@ func serve(ctx context.Context, backend provisioning.EffectBackend, file, image 
 		Shape: provisioning.ClusterShape{RunID: "farm", Groups: []provisioning.NodeGroupSpec{{
 			GroupID: "worker",
 			Count:   3,
-			Shape:   provisioning.NodeShape{Image: image, InstanceType: "cx23"},
+			Shape:   provisioning.NodeShape{Image: image, InstanceType: "cpx22", Region: "nbg1"},
 			Boot:    provisioning.BootSpec{StartSwactorCommand: "/usr/local/bin/agent"},
 		}}},
 	}))

@@ -11,31 +11,39 @@ import (
 	"github.com/swactor/provisioning/contrib/sshboot"
 )
 
+var fleet = provisioning.ControllerConfig{
+	Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{
+		GroupID: "vm", Count: 2,
+		Shape: provisioning.NodeShape{Image: "debian-13", InstanceType: "cpx22"},
+		Boot:  provisioning.BootSpec{StartSwactorCommand: agent},
+	}}},
+}
+
+func newProvider(secret sshboot.Secret) (sshboot.Provider, error) {
+	return commandprovisioning.New(commandprovisioning.Config{
+		Command: []string{"./hcloud.sh"}, Reads: []string{"image", "instanceType"}, Secret: secret,
+	})
+}
+
+// agent stands in for your own program. Its node is ready once it has printed this line.
+const agent = `sh -c 'echo "joined $(hostname)"; exec sleep infinity'`
+
 // Keep two machines until Ctrl-C, and give them back.
 func Example() {
 	secret, err := sshboot.ReadSecret("secret")
 	if err != nil {
 		log.Fatal(err)
 	}
-	provider, err := commandprovisioning.New(commandprovisioning.Config{
-		Command: []string{"./hcloud.sh"}, Reads: []string{"image", "instanceType"}, Secret: secret,
-	})
+	provider, err := newProvider(secret)
 	if err != nil {
 		log.Fatal(err)
 	}
-	backend, err := sshboot.New(provider, sshboot.Config{Secret: secret})
+	fleet.Backend, err = sshboot.New(provider, sshboot.Config{Secret: secret})
 	if err != nil {
 		log.Fatal(err)
 	}
-	controller, err := provisioning.NewController(provisioning.ControllerConfig{
-		Backend: backend,
-		Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{
-			GroupID: "vm", Count: 2,
-			Shape: provisioning.NodeShape{Image: "debian-13", InstanceType: "cx23"},
-			Boot:  provisioning.BootSpec{StartSwactorCommand: `sh -c 'echo "joined $(hostname)"; exec sleep infinity'`}, // your agent
-		}}},
-		OnEvent: func(e provisioning.Event) { log.Print(e) },
-	})
+	fleet.OnEvent = func(e provisioning.Event) { log.Print(e) }
+	controller, err := provisioning.NewController(fleet)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -45,6 +53,6 @@ func Example() {
 	}
 	stop() // a second Ctrl-C ends the program
 	if err := controller.Teardown(context.Background()); err != nil {
-		log.Fatal(err) // it names the machines that are still billed
+		log.Fatal(err) // the error names the machines that are still billed
 	}
 }

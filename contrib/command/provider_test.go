@@ -311,8 +311,6 @@ func TestReusedID(t *testing.T) {
 	}
 }
 
-// The README shows the example and its script.
-func TestReadme(t *testing.T) {
-	providertest.Readme(t)
+func TestReadmeShowsTheScript(t *testing.T) {
 	require.Contains(t, cloud(".").read(t, "README.md"), cloud(".").read(t, "scripts/hcloud.sh"))
 }

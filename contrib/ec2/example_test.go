@@ -12,37 +12,41 @@ import (
 	"github.com/swactor/provisioning/contrib/sshboot"
 )
 
+var fleet = provisioning.ControllerConfig{
+	Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{
+		GroupID: "vm", Count: 2,
+		Shape: provisioning.NodeShape{Image: os.Getenv("FLEET_IMAGE"), InstanceType: "t3.micro"},
+		Boot:  provisioning.BootSpec{SSHUser: "ec2-user", StartSwactorCommand: agent},
+	}}},
+}
+
+func newProvider(secret sshboot.Secret) (sshboot.Provider, error) {
+	return ec2provisioning.New(ec2provisioning.Config{
+		Region: os.Getenv("AWS_REGION"), Secret: secret, DeleteDisks: true,
+		Lifetime: 24 * time.Hour, FixedLifetime: true,
+		SecurityGroups: []string{os.Getenv("FLEET_GROUP")}, RequireIMDSv2: true,
+	})
+}
+
+// agent stands in for your own program. Its node is ready once it has printed this line.
+const agent = `sh -c 'echo "joined $(hostname)"; exec sleep infinity'`
+
 // Keep two machines until Ctrl-C, and give them back.
 func Example() {
 	secret, err := sshboot.ReadSecret("secret")
 	if err != nil {
 		log.Fatal(err)
 	}
-	provider, err := ec2provisioning.New(ec2provisioning.Config{
-		Region: os.Getenv("AWS_REGION"), Secret: secret, DeleteDisks: true,
-		Lifetime: 24 * time.Hour, FixedLifetime: true,
-		SecurityGroups: []string{os.Getenv("FLEET_GROUP")}, RequireIMDSv2: true,
-	})
+	provider, err := newProvider(secret)
 	if err != nil {
 		log.Fatal(err)
 	}
-	backend, err := sshboot.New(provider, sshboot.Config{Secret: secret})
+	fleet.Backend, err = sshboot.New(provider, sshboot.Config{Secret: secret})
 	if err != nil {
 		log.Fatal(err)
 	}
-	controller, err := provisioning.NewController(provisioning.ControllerConfig{
-		Backend: backend,
-		Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{
-			GroupID: "vm", Count: 2,
-			Shape: provisioning.NodeShape{Image: os.Getenv("FLEET_IMAGE"), InstanceType: "t3.micro"},
-			Boot: provisioning.BootSpec{
-				SSHUser: "ec2-user", // on Amazon Linux
-				// Your agent:
-				StartSwactorCommand: `sh -c 'echo "joined $(hostname)"; exec sleep infinity'`,
-			},
-		}}},
-		OnEvent: func(e provisioning.Event) { log.Print(e) },
-	})
+	fleet.OnEvent = func(e provisioning.Event) { log.Print(e) }
+	controller, err := provisioning.NewController(fleet)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -52,6 +56,6 @@ func Example() {
 	}
 	stop() // a second Ctrl-C ends the program
 	if err := controller.Teardown(context.Background()); err != nil {
-		log.Fatal(err) // it names the machines that are still billed
+		log.Fatal(err) // the error names the machines that are still billed
 	}
 }

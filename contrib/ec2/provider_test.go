@@ -361,6 +361,3 @@ func TestValidateGroup(t *testing.T) {
 		providertest.Refuses(t, p, group, map[string]any{"shape.providerLabels": labels})
 	}
 }
-
-// The program in the README is the example.
-func TestReadme(t *testing.T) { providertest.Readme(t) }

@@ -113,22 +113,27 @@ func (p *Provider) sendChange(ctx context.Context, action powerAction, lease pro
 		return provisioning.NotStarted(err)
 	case unknown(err):
 		return provisioning.LeaseLost(err)
-	case refused.code != "IncorrectInstanceState":
+	case !mayHideAbsence(err):
 		return provisioning.Rejected(err)
 	}
-	// The machine is gone, or the opposite change is not over yet.
-	found, readErr := p.call(ctx, "DescribeInstances", instanceIDs(lease))
-	if readErr == nil && len(found.Found) == 1 && found.Found[0].gone() {
-		return found.Found[0].lost()
+	switch found, readErr := p.instanceByID(ctx, lease); {
+	case found != nil && found.gone():
+		return found.lost()
+	case refused.code == "IncorrectInstanceState": // the opposite change is not over yet
+		return fmt.Errorf("%w: %s", provisioning.ErrStillWorking, errors.Join(err, readErr).Error())
+	case readErr != nil:
+		return provisioning.Rejected(fmt.Errorf("%w; reading the machine failed too: %s", err, readErr.Error()))
+	case found == nil:
+		return provisioning.LeaseLost(err)
 	}
-	return fmt.Errorf("%w: %s", provisioning.ErrStillWorking, errors.Join(err, readErr).Error())
+	return provisioning.Rejected(err)
 }
 
 // readChanges reads all machines that are stopping or starting, unless that was done a moment ago.
 func (p *Provider) readChanges(ctx context.Context) error {
 	began := time.Now()
 	for leases := range slices.Chunk(p.changes.due(), maxFilterValues) {
-		found, err := p.call(ctx, "DescribeInstances", instanceIDs(leases...)) // no filter, as in LookupEndpoint
+		found, err := p.call(ctx, "DescribeInstances", instanceIDs(leases...)) // no filter, as in instanceByID
 		if err != nil {
 			return err
 		}

@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 
+	"google.golang.org/api/compute/v1"
+
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/contrib/sshboot"
 )
@@ -43,7 +45,7 @@ func (p *Provider) rent(ctx context.Context, req provisioning.CreateLeaseRequest
 	return p.insert(ctx, req, lease)
 }
 
-// insert sends one insert and waits for its operation.
+// insert starts one operation that creates the instance, and waits for it.
 //
 // It sends no requestId, because the name keeps Google from making a second instance. An
 // attempt repeats its create after a quota error, and Google ignores an ID that it has seen.
@@ -53,8 +55,8 @@ func (p *Provider) insert(ctx context.Context, req provisioning.CreateLeaseReque
 		return provisioning.NotStarted(err)
 	}
 	zone := req.Spec.Shape.Zone
-	started, err := p.config.Service.Instances.Insert(p.config.Project, zone, wanted).Context(ctx).Do()
-	switch err = callError(err); {
+	started, err := p.sendInsert(ctx, zone, wanted, req.Stateful)
+	switch {
 	case err == nil:
 		err = p.wait(ctx, zone, started)
 	case isRefusal(err):
@@ -83,6 +85,24 @@ func (p *Provider) insert(ctx context.Context, req provisioning.CreateLeaseReque
 		return p.reject(req, result.refusal)
 	}
 	return provisioning.Ambiguous(err)
+}
+
+// sendInsert asks Google for an instance, and returns the operation that it has started.
+//
+// Some instances cannot be moved to another host, such as those of the series H4D, and Google refuses them unless the
+// request says to stop them instead. Their names do not tell, but the refusal does. It has started nothing, so
+// the request is corrected and sent again, unless the user has chosen what happens at a maintenance.
+func (p *Provider) sendInsert(ctx context.Context, zone string, wanted *compute.Instance, stateful bool) (*compute.Operation, error) {
+	send := func() (*compute.Operation, error) {
+		started, err := p.config.Service.Instances.Insert(p.config.Project, zone, wanted).Context(ctx).Do()
+		return started, callError(err)
+	}
+	started, err := send()
+	if wanted.Scheduling.OnHostMaintenance == "" && refusesMigration(err) {
+		stopForMaintenance(wanted.Scheduling, stateful)
+		return send()
+	}
+	return started, err
 }
 
 // reject returns a refusal as Rejected, unless an earlier create may still take effect (B3).

@@ -50,12 +50,17 @@ func (p *Provider) describe(req provisioning.CreateLeaseRequest) (*compute.Insta
 	wanted.Metadata = withEntry(withEntry(wanted.Metadata, entryKey, req.Key.Label()), entry, text)
 	wanted.Scheduling = schedule(wanted.Scheduling, shape.Interruptible, p.config.Lifetime)
 	if wanted.Scheduling.OnHostMaintenance == "" && cannotMigrate(wanted) {
-		// A restarted instance would run without its agent. An instance that stays off is replaced.
-		// But one with data starts its command at each boot, and its group waits for it.
-		wanted.Scheduling.OnHostMaintenance = "TERMINATE"
-		wanted.Scheduling.AutomaticRestart = cmp.Or(wanted.Scheduling.AutomaticRestart, new(req.Stateful))
+		stopForMaintenance(wanted.Scheduling, req.Stateful)
 	}
 	return wanted, nil
+}
+
+// stopForMaintenance has Google stop an instance before a maintenance of its host, instead of moving it.
+func stopForMaintenance(scheduling *compute.Scheduling, stateful bool) {
+	// A restarted instance would run without its agent. An instance that stays off is replaced.
+	// But one with data starts its command at each boot, and its group waits for it.
+	scheduling.OnHostMaintenance = "TERMINATE"
+	scheduling.AutomaticRestart = cmp.Or(scheduling.AutomaticRestart, new(stateful))
 }
 
 // apply adds the optional fields to a new instance. One that is not set leaves the request as it is.
@@ -86,6 +91,9 @@ var gpuType = regexp.MustCompile(`^[ag][2-9]x?-`)
 // host before a maintenance, and refuses one with a GPU unless the request says to stop it
 // instead. That cannot be the default for all, because E2 refuses it. See
 // https://cloud.google.com/compute/docs/gpus/gpu-host-maintenance.
+//
+// This only saves a request in the common case. Other instances cannot migrate either, and
+// sendInsert learns that from Google's refusal.
 func cannotMigrate(in *compute.Instance) bool {
 	return len(in.GuestAccelerators) > 0 || gpuType.MatchString(lastSegment(in.MachineType))
 }

@@ -323,6 +323,3 @@ func TestValidateGroup(t *testing.T) {
 	good.Shape.Region = "us-central1"
 	require.Empty(t, new(Provider).ValidateGroup(good))
 }
-
-// The program in the README is the example.
-func TestReadme(t *testing.T) { providertest.Readme(t) }

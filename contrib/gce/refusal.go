@@ -40,8 +40,17 @@ var aboutShape = regexp.MustCompile(strings.Join([]string{
 	`'compute\.images\.useReadOnly' permission`,   // github.com/skypilot-org/skypilot/issues/4329
 	`boot disk architecture .* is not compatible`, // github.com/related-sciences/gce-github-runner/issues/46
 	`features are not compatible|disk type cannot be used`,
-	`not support live migration`, // see cannotMigrate
+	noMigration.String(),
 }, "|"))
+
+// noMigration matches the three texts with which Google demands that an instance stops for a maintenance.
+var noMigration = regexp.MustCompile(`not support live migration|valid types:\s*\[TERMINATE\]|only supports on_host_maintenance = \S*TERMINATE`)
+
+// refusesMigration reports whether Google has turned an insert down because it cannot move such an instance.
+func refusesMigration(err error) bool {
+	e, ok := errors.AsType[*apiError](err)
+	return ok && e.status == http.StatusBadRequest && noMigration.MatchString(e.message)
+}
 
 // has reports whether the code contains a word in upper case. An answer spells a code as
 // "quotaExceeded" and an operation as "QUOTA_EXCEEDED". An operation may have several codes.

@@ -26,7 +26,7 @@ const (
 	// listEveryPerPage keeps the list within 900 requests an hour, until maxListEvery takes over.
 	listEveryPerPage = 4 * time.Second
 	maxListEvery     = 15 * time.Second
-	// maxListAge is below the half minute that rule S1 of agents.System allows.
+	// maxListAge is below the half minute that rule J1 of agents.System allows.
 	maxListAge = 24 * time.Second
 	// goneMemory is how long the end of a registration is remembered. The scaler removes a name soon after.
 	goneMemory = time.Hour

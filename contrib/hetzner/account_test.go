@@ -16,9 +16,9 @@ import (
 
 var (
 	rentFlag   = flag.Bool("rent", false, "let TestAccount rent servers with HCLOUD_TOKEN and HCLOUD_SSH_KEY, which costs money")
-	typeFlag   = flag.String("type", "cx23", "the server type of TestAccount")
+	typeFlag   = flag.String("type", "cpx22", "the server type of TestAccount")
 	imageFlag  = flag.String("image", "debian-13", "the image of TestAccount")
-	regionFlag = flag.String("region", "", "the location of TestAccount")
+	regionFlag = flag.String("region", "nbg1", "the location of TestAccount")
 )
 
 // With -rent it checks your own project, and otherwise the test server.

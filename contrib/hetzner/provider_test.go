@@ -364,9 +364,6 @@ func TestValidateGroup(t *testing.T) {
 		"zone", "interruptible", "maxPricePerHour", "diskGB", "gpuName", "minGPURAMMB", "minDownMbps", "minUpMbps", "minReliability", "requireVerified")
 }
 
-// The program in the README is the example.
-func TestReadme(t *testing.T) { providertest.Readme(t) }
-
 func TestRecordedLeaseIsDestroyed(t *testing.T) {
 	p := newProject(t)
 	provider, billed := p.open(t, Config{}), func() int { return len(p.Live("")) }

@@ -20,6 +20,8 @@ type refusal struct {
 	status  int // of the HTTP answer, 0 for an action
 	code    hcloud.ErrorCode
 	message string
+	// outOfStock is set if the catalog has shown that an ambiguous answer is a shortage; see checkStock.
+	outOfStock bool
 }
 
 // refusalOf returns the refusal in an answer whose status is an error.
@@ -27,9 +29,9 @@ func refusalOf(answer *hcloud.Response, err error) *refusal {
 	api, fromHetzner := errors.AsType[hcloud.Error](err)
 	if !fromHetzner { // a proxy may have answered
 		text, _ := io.ReadAll(io.LimitReader(answer.Body, 300)) // the status is enough if this fails
-		return &refusal{answer.StatusCode, hcloud.ErrorCode(answer.Status), string(text)}
+		return &refusal{status: answer.StatusCode, code: hcloud.ErrorCode(answer.Status), message: string(text)}
 	}
-	r := &refusal{answer.StatusCode, api.Code, api.Message}
+	r := &refusal{status: answer.StatusCode, code: api.Code, message: api.Message}
 	if details, ok := api.Details.(hcloud.ErrorDetailsInvalidInput); ok {
 		for _, field := range details.Fields {
 			r.message += "; " + field.Name + ": " + strings.Join(field.Messages, ", ")
@@ -59,6 +61,9 @@ func (r *refusal) Unwrap() error {
 	case hcloud.ErrorCodeInvalidServerType:
 		return provisioning.ErrInvalidSpec
 	case hcloud.ErrorCodeNotFound, hcloud.ErrorCodeInvalidInput:
+		if r.outOfStock {
+			return provisioning.ErrCapacity
+		}
 		if aboutShape.MatchString(r.message) {
 			return provisioning.ErrInvalidSpec
 		}

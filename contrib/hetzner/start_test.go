@@ -50,7 +50,7 @@ func TestTheBackendOfTheManualTakesItsGroup(t *testing.T) {
 	require.Empty(t, backend.ValidateGroup(provisioning.NodeGroupSpec{
 		GroupID: "worker",
 		Count:   3,
-		Shape:   provisioning.NodeShape{Image: "debian-12", InstanceType: "cx23"},
+		Shape:   provisioning.NodeShape{Image: "debian-12", InstanceType: "cpx22", Region: "nbg1"},
 		Boot:    provisioning.BootSpec{StartSwactorCommand: "/usr/local/bin/agent"},
 	}))
 }

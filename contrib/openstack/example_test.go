@@ -15,57 +15,65 @@ import (
 	"github.com/swactor/provisioning/contrib/sshboot"
 )
 
-// Keep two servers until Ctrl-C, and give them back.
-func Example() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+var fleet = provisioning.ControllerConfig{
+	Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{
+		GroupID: "vm", Count: 2,
+		Shape: provisioning.NodeShape{Image: os.Getenv("IMAGE"), InstanceType: os.Getenv("FLAVOR")},
+		Boot:  provisioning.BootSpec{StartSwactorCommand: agent},
+	}}},
+}
+
+func newProvider(secret sshboot.Secret) (sshboot.Provider, error) {
 	login, err := openstack.AuthOptionsFromEnv()
 	if err != nil {
-		log.Fatal(err)
+		return nil, err
 	}
 	login.AllowReauth = true // tokens expire
-	cloud, err := openstack.AuthenticatedClient(ctx, login)
+	cloud, err := openstack.AuthenticatedClient(context.Background(), login)
 	if err != nil {
-		log.Fatal(err)
+		return nil, err
 	}
 	compute, err := openstack.NewComputeV2(cloud, gophercloud.EndpointOpts{Region: os.Getenv("OS_REGION_NAME")})
 	if err != nil {
-		log.Fatal(err)
+		return nil, err
 	}
-	secret, err := sshboot.ReadSecret("secret")
-	if err != nil {
-		log.Fatal(err)
-	}
-	provider, err := openstackprovisioning.New(openstackprovisioning.Config{
+	return openstackprovisioning.New(openstackprovisioning.Config{
 		Compute: compute, Secret: secret,
 		Server: servers.CreateOpts{
 			Networks:       []servers.Network{{UUID: os.Getenv("NETWORK")}},
 			SecurityGroups: []string{os.Getenv("SECURITY_GROUP")}, // must let SSH in
 		},
 	})
+}
+
+// agent stands in for your own program. Its node is ready once it has printed this line.
+const agent = `sh -c 'echo "joined $(hostname)"; exec sleep infinity'`
+
+// Keep two servers until Ctrl-C, and give them back.
+func Example() {
+	secret, err := sshboot.ReadSecret("secret")
 	if err != nil {
 		log.Fatal(err)
 	}
-	backend, err := sshboot.New(provider, sshboot.Config{Secret: secret})
+	provider, err := newProvider(secret)
 	if err != nil {
 		log.Fatal(err)
 	}
-	controller, err := provisioning.NewController(provisioning.ControllerConfig{
-		Backend: backend,
-		Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{
-			GroupID: "worker", Count: 2,
-			Shape: provisioning.NodeShape{Image: os.Getenv("IMAGE"), InstanceType: os.Getenv("FLAVOR")},
-			Boot:  provisioning.BootSpec{StartSwactorCommand: `sh -c 'echo "joined $(hostname)"; exec sleep infinity'`}, // your agent
-		}}},
-		OnEvent: func(e provisioning.Event) { log.Print(e) },
-	})
+	fleet.Backend, err = sshboot.New(provider, sshboot.Config{Secret: secret})
 	if err != nil {
 		log.Fatal(err)
 	}
+	fleet.OnEvent = func(e provisioning.Event) { log.Print(e) }
+	controller, err := provisioning.NewController(fleet)
+	if err != nil {
+		log.Fatal(err)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	if err := controller.Run(ctx); err != nil {
 		log.Print(err)
 	}
 	stop() // a second Ctrl-C ends the program
 	if err := controller.Teardown(context.Background()); err != nil {
-		log.Fatal(err) // it names the servers that are still billed
+		log.Fatal(err) // the error names the machines that are still billed
 	}
 }

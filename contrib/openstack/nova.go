@@ -40,7 +40,7 @@ func lost(server *servers.Server) error {
 
 // invalidSpec matches what Nova says about an image or a flavor that it will never take.
 var invalidSpec = regexp.MustCompile(`(Image|Flavor) .* could not be found|Can not find requested image|failed to get image|Invalid (imageRef|flavorRef)|` +
-	`Image .* is not active|too small for requested image|smaller than the minimum size|Only volume-backed servers`)
+	`Image .* is not active|Not authorized for image|too small for requested image|smaller than the minimum size|Only volume-backed servers`)
 
 // overQuota matches the limits of Nova, and those of Neutron and Cinder that it passes on. A full
 // network has room again when a server goes.

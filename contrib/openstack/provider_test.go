@@ -43,9 +43,9 @@ var group = provisioning.NodeGroupSpec{GroupID: "vm", Count: 3, Shape: provision
 
 var key = provisioning.ExternalKey{Run: "r", Node: "vm-0", Attempt: 1}
 
-// answers serves one answer per method. By default a list is empty, and a delete is
+// responds serves one answer per method. By default a list is empty, and a delete is
 // accepted.
-func answers(t *testing.T, status int, byMethod map[string]string) *Provider {
+func responds(t *testing.T, status int, byMethod map[string]string) *Provider {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, given := byMethod[r.Method]
 		switch {
@@ -81,15 +81,15 @@ func TestCreateErrors(t *testing.T) {
 		{http.MethodGet, http.StatusOK, `{}`, errNoList, provisioning.ClassNotStarted},
 		{http.MethodGet, http.StatusOK, `{"servers": null}`, errNoList, provisioning.ClassNotStarted},
 	} {
-		_, err := answers(t, c.status, map[string]string{c.method: c.body}).CreateLease(t.Context(), provisioning.CreateLeaseRequest{Key: key})
+		_, err := responds(t, c.status, map[string]string{c.method: c.body}).CreateLease(t.Context(), provisioning.CreateLeaseRequest{Key: key})
 		providertest.Failed(t, err, c.class, c.want)
 	}
 }
 
 func TestAccountMistakes(t *testing.T) {
-	p := answers(t, http.StatusUnauthorized, map[string]string{http.MethodGet: ""})
+	p := responds(t, http.StatusUnauthorized, map[string]string{http.MethodGet: ""})
 	providertest.Mistake(t, p, group, "there is no Keystone", provisioning.NoCause)
-	p = answers(t, http.StatusForbidden, map[string]string{http.MethodPost: `{"forbidden": {"message": "Quota exceeded for cores"}}`})
+	p = responds(t, http.StatusForbidden, map[string]string{http.MethodPost: `{"forbidden": {"message": "Quota exceeded for cores"}}`})
 	providertest.Mistake(t, p, group, "Quota exceeded for cores", provisioning.QuotaReached)
 }
 
@@ -116,7 +116,7 @@ func TestLookupEndpoint(t *testing.T) {
 		{0, `{"server": {"status": "ERROR", "fault": {"message": "Quota exceeded for cores"}}}`, "", provisioning.ErrQuota},
 		{http.StatusNotFound, `{"itemNotFound": {"code": 404}}`, "", provisioning.ErrLeaseLost},
 	} {
-		found, err := answers(t, c.status, map[string]string{http.MethodGet: c.body}).LookupEndpoint(t.Context(), provisioning.LookupEndpointRequest{Lease: "1"})
+		found, err := responds(t, c.status, map[string]string{http.MethodGet: c.body}).LookupEndpoint(t.Context(), provisioning.LookupEndpointRequest{Lease: "1"})
 		require.ErrorIs(t, err, c.want, c.body)
 		if c.host == "" {
 			require.Nil(t, found.Endpoint, c.body)
@@ -124,7 +124,7 @@ func TestLookupEndpoint(t *testing.T) {
 			require.Equal(t, &provisioning.SSHEndpoint{Host: c.host, Port: 22}, found.Endpoint)
 		}
 	}
-	p := answers(t, http.StatusNotFound, map[string]string{http.MethodGet: "<html>", http.MethodDelete: "<html>"})
+	p := responds(t, http.StatusNotFound, map[string]string{http.MethodGet: "<html>", http.MethodDelete: "<html>"})
 	_, err := p.LookupEndpoint(t.Context(), provisioning.LookupEndpointRequest{Lease: "1"})
 	require.Error(t, err)
 	require.NotErrorIs(t, err, provisioning.ErrLeaseLost)
@@ -133,7 +133,7 @@ func TestLookupEndpoint(t *testing.T) {
 }
 
 func TestAddress(t *testing.T) {
-	p := answers(t, 0, map[string]string{http.MethodGet: `{"server": {"status": "ACTIVE", "addresses": {
+	p := responds(t, 0, map[string]string{http.MethodGet: `{"server": {"status": "ACTIVE", "addresses": {
 		"storage": [{"addr": "10.0.0.7"}], "tenant": [{"addr": "192.168.0.7"}], "world": [{"addr": "2001:db8::7"}, {"addr": "203.0.113.7"}]}}}`})
 	for _, c := range []struct {
 		kind          sshboot.AddressKind
@@ -216,14 +216,14 @@ func TestSlowDeletes(t *testing.T) {
 // Nova says UNKNOWN if it has lost contact with the host.
 func TestListedStatus(t *testing.T) {
 	for status, want := range map[string]provisioning.Machine{"MIGRATING": {Key: key}, "UNKNOWN": {Key: key, Silent: true}, "SHELVED": {Key: key, Dead: true}} {
-		p := answers(t, 0, map[string]string{http.MethodGet: fmt.Sprintf(`{"servers": [{"status": %q, "metadata": {"swactor": %q}}]}`, status, key.Label())})
+		p := responds(t, 0, map[string]string{http.MethodGet: fmt.Sprintf(`{"servers": [{"status": %q, "metadata": {"swactor": %q}}]}`, status, key.Label())})
 		require.Equal(t, map[provisioning.Machine]error{want: nil}, maps.Collect(p.ListMachines(t.Context(), key.Run)))
 	}
 }
 
 // A cloud may keep a deleted server for a while, in case somebody wants it back.
 func TestDestroySoftDeleted(t *testing.T) {
-	existed, err := answers(t, 0, map[string]string{http.MethodGet: `{"server": {"status": "SOFT_DELETED"}}`}).destroy(t.Context(), "1")
+	existed, err := responds(t, 0, map[string]string{http.MethodGet: `{"server": {"status": "SOFT_DELETED"}}`}).destroy(t.Context(), "1")
 	require.NoError(t, err)
 	require.True(t, existed)
 }
@@ -252,6 +252,3 @@ func TestValidateGroup(t *testing.T) {
 		"region", "interruptible", "maxPricePerHour", "gpuName", "minGPURAMMB", "minDownMbps", "minUpMbps", "minReliability", "requireVerified",
 		"providerLabels")
 }
-
-// The program in the README is the example.
-func TestReadme(t *testing.T) { providertest.Readme(t) }

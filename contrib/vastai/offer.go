@@ -34,6 +34,7 @@ func (f Filters) set(field, operator string, value any) {
 
 type offer struct {
 	ID      int64
+	Host    hostID `json:"machine_id"`
 	Rented  bool
 	Price   float64  `json:"dph_total"`          // per hour, with the disk
 	Storage float64  `json:"storage_total_cost"` // per hour
@@ -83,7 +84,7 @@ func (p *Provider) choose(ctx context.Context, req provisioning.CreateLeaseReque
 	if err != nil {
 		return offer{}, provisioning.Rejected(fmt.Errorf("%w: Search: %w", ErrConfig, err))
 	}
-	if chosen, ok := p.offers.take(p.offers.recall(q, req.Now, p.config.Settle), req); ok {
+	if chosen, ok := p.offers.take(p.hosts.withoutBroken(p.offers.recall(q, req.Now, p.config.Settle)), req); ok {
 		return chosen, nil
 	}
 	found, _, err := p.offers.searches.Get(ctx, q)
@@ -91,7 +92,10 @@ func (p *Provider) choose(ctx context.Context, req provisioning.CreateLeaseReque
 		return offer{}, provisioning.NotStarted(err)
 	}
 	p.offers.remember(q, found.offers, req.Now)
-	if chosen, ok := p.offers.take(found.offers, req); ok {
+	if chosen, ok := p.offers.take(p.hosts.withoutBroken(found.offers), req); ok {
+		return chosen, nil
+	}
+	if chosen, ok := p.offers.take(found.offers, req); ok { // only hosts that have failed are left, and one may have been repaired
 		return chosen, nil
 	}
 	return offer{}, provisioning.Rejected(fmt.Errorf("vastprovisioning: no offer fits %s: %w", q, provisioning.ErrCapacity))

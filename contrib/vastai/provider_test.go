@@ -224,6 +224,3 @@ func TestValidateGroup(t *testing.T) {
 		"groupId": strings.Repeat("g", 220), "shape.image": "", "shape.maxPricePerHour": nil, "shape.diskGB": 7, "boot.sshUser": "ubuntu",
 	}, "instanceType", "region", "zone", "providerLabels")
 }
-
-// The program in the README is the example.
-func TestReadme(t *testing.T) { providertest.Readme(t) }

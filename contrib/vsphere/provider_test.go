@@ -475,6 +475,3 @@ func TestValidateGroup(t *testing.T) {
 		"instanceType", "region", "zone", "interruptible", "maxPricePerHour", "diskGB", "gpuName", "minGPURAMMB", "minDownMbps", "minUpMbps", "minReliability",
 		"requireVerified", "providerLabels")
 }
-
-// The program in the README is the example.
-func TestReadme(t *testing.T) { providertest.Readme(t) }

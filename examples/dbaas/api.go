@@ -85,7 +85,18 @@ func (s *Service) API() http.Handler {
 			http.Error(w, err.Error(), statusOf(err))
 		}
 	})
-	return http.MaxBytesHandler(mux, 4<<10)
+	return http.MaxBytesHandler(s.readOnlyInRestore(mux), 4<<10)
+}
+
+// readOnlyInRestore still passes the health check, because the machines have to reach this process through the balancer.
+func (s *Service) readOnlyInRestore(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if isRead := r.Method == http.MethodGet || r.Method == http.MethodHead; s.isRestoring.Load() && !isRead {
+			http.Error(w, "the service is restoring its store; try again later", http.StatusServiceUnavailable)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 func (s *Service) answer(w http.ResponseWriter, r *http.Request) {
@@ -110,7 +121,7 @@ func statusOf(err error) int {
 		return http.StatusConflict
 	case errors.Is(err, clusters.ErrNotFound):
 		return http.StatusNotFound
-	case errors.Is(err, provisioning.ErrTeardown), errors.Is(err, clusters.ErrNeedsPerson):
+	case errors.Is(err, provisioning.ErrTeardown), errors.Is(err, clusters.ErrNeedsPerson), errors.Is(err, provisioning.ErrGuard):
 		return http.StatusConflict
 	case errors.Is(err, provisioning.ErrInvalidConfig):
 		return http.StatusBadRequest

@@ -70,16 +70,40 @@ func etcdctl(t testing.TB, endpoint string, args ...string) (text string) {
 
 // keepWriting writes to a database until check is called. That requires each acknowledged write at each of some endpoints.
 func keepWriting(t testing.TB, endpoints []string) (check func(endpoints []string)) {
+	return keepWritingTo(t, func() []string { return endpoints })
+}
+
+// endpointsOf returns a function that asks the service for the endpoints of a database. While that has none or is down, the function
+// returns the last that it has had.
+func (c customer) endpointsOf(name string) func() []string {
+	last := c.ask("GET", name, "", http.StatusOK).Endpoints
+	return func() []string {
+		if r, err := client.Get(c.url + name); err == nil {
+			defer r.Body.Close()
+			var s Summary
+			if json.NewDecoder(r.Body).Decode(&s) == nil && len(s.Endpoints) > 0 {
+				last = s.Endpoints
+			}
+		}
+		return last
+	}
+}
+
+// keepWritingTo is keepWriting for a database whose endpoints change.
+func keepWritingTo(t testing.TB, present func() []string) (check func(endpoints []string)) {
 	ctx, stop := context.WithCancel(t.Context())
 	var writing sync.WaitGroup
 	var acknowledged []string
+	var longestPause time.Duration
+	lastAt := time.Now()
 	writing.Go(func() {
 		for i := 0; ctx.Err() == nil; i++ {
-			key := fmt.Sprint("key", i)
+			key, endpoints := fmt.Sprint("key", i), present()
 			body := must(json.Marshal(map[string][]byte{"key": []byte(key)}))
 			r, err := client.Post("http://"+endpoints[i%len(endpoints)]+"/v3/kv/put", "application/json", strings.NewReader(string(body)))
 			if err == nil && r.Body.Close() == nil && r.StatusCode == http.StatusOK {
 				acknowledged = append(acknowledged, key)
+				longestPause, lastAt = max(longestPause, time.Since(lastAt)), time.Now()
 			}
 			time.Sleep(200 * time.Millisecond)
 		}
@@ -87,7 +111,7 @@ func keepWriting(t testing.TB, endpoints []string) (check func(endpoints []strin
 	return func(endpoints []string) {
 		stop()
 		writing.Wait()
-		t.Logf("%d writes were acknowledged", len(acknowledged))
+		t.Logf("%d writes were acknowledged, with at most %v between two", len(acknowledged), longestPause)
 		require.NotEmpty(t, acknowledged)
 		require.NotEmpty(t, endpoints)
 		for _, endpoint := range endpoints {

@@ -40,7 +40,7 @@ func TestRealEtcdThroughKills(t *testing.T) {
 		api.ask("GET", "acme?wait", "", http.StatusNotFound)
 		require.Empty(t, must(filepath.Glob(dir+"/machines/*-etcd-*")))
 	}()
-	api.ask("PUT", "acme", `{"size": 1}`, http.StatusBadRequest)
+	api.ask("PUT", "acme", `{"size": 0}`, http.StatusBadRequest)
 	founders := change("acme", `{"size": 3}`).Endpoints
 	require.Equal(t, founders, change("acme", `{"size": 3, "quotaMB": 1024}`).Endpoints)
 	grown := change("acme", `{"size": 4, "quotaMB": 1024}`).Endpoints

@@ -14,7 +14,10 @@ import (
 	"github.com/swactor/provisioning/contrib/boltstore"
 )
 
-type flags struct{ dir, apiAddress, homeAddress, postgresURL, shardURL string }
+type flags struct {
+	dir, apiAddress, homeAddress, postgresURL, shardURL string
+	maxMembers                                          uint
+}
 
 func main() {
 	var f flags
@@ -23,6 +26,7 @@ func main() {
 	flag.StringVar(&f.homeAddress, "home", "127.0.0.1:8443", "the address for the machines")
 	flag.StringVar(&f.postgresURL, "postgres", "", "the URL of the database that has the stores of all shards")
 	flag.StringVar(&f.shardURL, "shard", "", "the URL of this shard at the balancer, such as https://127.0.0.1:8443/a")
+	flag.UintVar(&f.maxMembers, "members", 0, "how many members all databases may have together; 0 means no limit")
 	flag.Parse()
 	run := runAlone
 	if f.postgresURL != "" || f.shardURL != "" {

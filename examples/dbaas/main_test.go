@@ -13,7 +13,7 @@ import (
 // asService makes the test binary run the service, so that a test can kill it.
 const asService = "DBAAS_TEST_RUNS_MAIN"
 
-var full = flag.Bool("verify", false, "run the full forms of the tests with real servers, which take minutes")
+var full = flag.Bool("verify", false, "run the full forms of the tests, which take minutes")
 
 func TestMain(m *testing.M) {
 	if os.Getenv(asService) != "" {

@@ -1,98 +1,108 @@
-// This file brings back a database that the store has forgotten, because the store is lost or comes from an older backup.
-// A name is no proof that machines belong to a customer, so the service records each RunID outside the store. Here a record is
-// a file. A real service would use its table of customers, if that is not restored together with the store.
+// This file brings a store that is lost, or comes from a backup, up to date with the service's own records. The function restore
+// uses nothing else of this service, so you can copy the file.
 
 package main
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
-	"net/url"
-	"os"
-	"path/filepath"
-	"syscall"
+	"maps"
+	"sync"
+	"time"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/clusters"
 	"github.com/swactor/provisioning/members"
 )
 
-type record struct {
-	RunID provisioning.RunID `json:"run"`
-	Database
+// latest is what your own records say about a cluster. The zero value means that it has been deleted.
+type latest struct {
+	RunID provisioning.RunID
+	Spec  clusters.Spec
 }
 
-// Restore puts a database back as it was last requested, on its own machines. It is safe to repeat, and also suits a database
-// of which the store has an earlier state.
-func (s *Service) Restore(ctx context.Context, name string) error {
-	r, err := s.readRecord(name)
-	if err != nil {
-		return err
-	}
-	if err := s.Adopt(ctx, name, r.RunID, r.spec()); err != nil {
-		return err
-	}
-	c, err := s.Get(name)
-	if err != nil {
-		return err
-	}
-	// The cluster has paused at machines or a program that it did not know. The record says that its Spec is the latest.
-	return errors.Join(members.ConfirmProgram(ctx, c.Controller, "etcd"), c.Controller.Resume(ctx))
-}
+// restoring is a key in the context of each request of a restore. Your Admit has to let such requests through.
+type restoring struct{}
 
-// checkRecord returns a [clusters.ForgottenError] if the store lacks the recorded run of a name. Apply does that too, but only
-// once it has heard from the machines.
-func (s *Service) checkRecord(name string) error {
-	switch r, err := s.readRecord(name); {
-	case errors.Is(err, clusters.ErrNotFound):
-		return nil
-	case err != nil || r.RunID == s.runOf(name):
-		return err
-	default:
-		return &clusters.ForgottenError{Cluster: name, RunID: r.RunID}
+// restore is for a manager that is open and serves its handler, but does not run yet. It calls run to start the manager in the
+// background, unless it returns an error first. Give ctx a deadline. If the process ends before restore has returned, the next one
+// has to call it again, with the same store.
+//
+// failed has the clusters that need a person. Once their trouble is mended, call restore for them with a run that does nothing.
+func restore(ctx context.Context, m *clusters.Manager, provider provisioning.Lister, all map[string]latest, run func()) (failed map[string]error, err error) {
+	ctx = context.WithValue(ctx, restoring{}, true) // Admit would add up the counts of the backup
+	failed = make(map[string]error)
+
+	// Correct the stored clusters before the manager runs, or the quorums would take their members back under the old Specs.
+	for name, want := range all {
+		switch stored, _ := m.Get(name); {
+		case stored.RunID == "" || stored.Deleting:
+		case stored.RunID == want.RunID:
+			if err = m.Apply(ctx, name, want.Spec); errors.Is(err, provisioning.ErrInvalidConfig) { // another try would not help
+				failed[name], err = err, nil
+			}
+		default: // This run has been deleted. If it still has machines, your records may be wrong, so it stays.
+			for _, listErr := range provider.ListMachines(ctx, stored.RunID) {
+				failed[name] = cmp.Or(listErr, fmt.Errorf("%w: the deleted run %s has machines", clusters.ErrNotAdoptable, stored.RunID))
+			}
+			if failed[name] == nil {
+				err = m.Delete(ctx, name)
+			}
+		}
+		if err != nil {
+			return nil, fmt.Errorf("restoring %s: %w", name, err)
+		}
 	}
-}
+	run()
 
-// runOf returns "" if the store lacks the name.
-func (s *Service) runOf(name string) provisioning.RunID {
-	c, _ := s.Get(name) // a cluster that cannot start has its RunID too
-	return c.RunID
-}
-
-func (s *Service) recordFile(name string) string {
-	return filepath.Join(s.RecordDir, url.PathEscape(name)+".json")
-}
-
-func (s *Service) readRecord(name string) (r record, err error) {
-	text, err := os.ReadFile(s.recordFile(name))
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENAMETOOLONG) {
-		return r, fmt.Errorf("%w: the record of %q", clusters.ErrNotFound, name)
-	} else if err != nil {
-		return r, err
+	takeOver := func(name string, want latest) error {
+		if stored, _ := m.Get(name); stored.Deleting {
+			if _, err := m.Wait(ctx, name); !errors.Is(err, clusters.ErrNotFound) {
+				return err
+			}
+		}
+		if want.RunID == "" {
+			return nil
+		}
+		err := m.Adopt(ctx, name, want.RunID, want.Spec)                     // for a stored run, this changes nothing
+		for errors.Is(err, provisioning.ErrNotStarted) && ctx.Err() == nil { // its list has had no turn at the rate limiter
+			time.Sleep(time.Second)
+			err = m.Adopt(ctx, name, want.RunID, want.Spec)
+		}
+		if err != nil {
+			return err
+		}
+		c, err := m.WaitListed(ctx, name)
+		if err != nil {
+			return err
+		}
+		for id, g := range want.Spec.Groups {
+			if g.Members.Program != nil && g.Members.Task == nil {
+				err = errors.Join(err, members.ConfirmProgram(ctx, c.Controller, id))
+			}
+		}
+		if err != nil || c.Controller.Status().PauseReason == "" {
+			return err
+		}
+		return c.Controller.Resume(ctx) // it has paused at machines that the store did not know
 	}
-	err = json.Unmarshal(text, &r)
-	return r, err
-}
-
-func (s *Service) writeRecord(name string, db Database) error {
-	text, err := json.Marshal(record{s.runOf(name), db})
-	if err != nil {
-		return err
+	var wg sync.WaitGroup
+	var mu sync.Mutex
+	skipped := maps.Clone(failed)
+	for name, want := range all {
+		if skipped[name] != nil {
+			continue
+		}
+		wg.Go(func() {
+			if err := takeOver(name, want); err != nil {
+				mu.Lock()
+				defer mu.Unlock()
+				failed[name] = err
+			}
+		})
 	}
-	return replaceFile(s.recordFile(name), text)
-}
-
-// removeRecord keeps the record of another run. An old store may have an earlier database of the same name.
-func (s *Service) removeRecord(name string) error {
-	switch r, err := s.readRecord(name); {
-	case errors.Is(err, clusters.ErrNotFound):
-		return nil
-	case err != nil || r.RunID != s.runOf(name):
-		return err
-	default:
-		return os.Remove(s.recordFile(name))
-	}
+	wg.Wait()
+	return failed, nil
 }

@@ -47,18 +47,18 @@ func (s *server) serve(ctx context.Context, store provisioning.Store) error {
 	if err != nil {
 		return err
 	}
+	databases := &Service{BackupDir: filepath.Join(s.dir, "backups"), RecordDir: filepath.Join(s.dir, "records", s.shard), Provider: s.cloud,
+		MaxMembers: int(s.maxMembers)}
 	// If most databases fall silent at once, the fault is probably here. OutageGrace keeps their machines meanwhile.
-	manager, err := clusters.Open(ctx, clusters.Config{Backend: backend, Store: store, OutageGrace: time.Hour})
-	if err != nil {
+	if err := databases.Open(ctx, clusters.Config{Backend: backend, Store: store, OutageGrace: time.Hour}); err != nil {
 		return err
 	}
-	databases := &Service{Manager: manager, BackupDir: filepath.Join(s.dir, "backups"), RecordDir: filepath.Join(s.dir, "records", s.shard)}
 
 	listener, err := net.Listen("tcp", s.homeAddress)
 	if err != nil {
 		return err
 	}
-	machines, listener := service.Limit(listener, manager.Handler(backend))
+	machines, listener := service.Limit(listener, databases.Handler(backend))
 	defer machines.Close()
 	customers := &http.Server{Addr: s.apiAddress, Handler: databases.API(), ReadHeaderTimeout: time.Minute}
 	defer customers.Close()
@@ -69,7 +69,7 @@ func (s *server) serve(ctx context.Context, store provisioning.Store) error {
 	go func() { fail(customers.ListenAndServe()) }()
 	go databases.EndOverdueBackups(running)
 	log.Printf("the databases are at http://%s/databases/NAME", s.apiAddress)
-	if err := manager.Run(running); err != nil || ctx.Err() != nil {
+	if err := databases.Run(running); err != nil || ctx.Err() != nil {
 		return err
 	}
 	return context.Cause(running)

@@ -37,7 +37,7 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 	flags := flag.NewFlagSet("quickstart [flags] [SHAPE.json]", flag.ContinueOnError)
 	seed := flags.Uint64("seed", 1, "`seed` of the faults; runs with the same seed are identical")
 	speed := flags.Float64("speed", 25, "virtual seconds per second of the table")
-	plain := flags.Bool("plain", false, "print lines instead of the table on a terminal")
+	plain := flags.Bool("plain", false, "print a line for each event, instead of the table or the digest")
 	plan := flags.Bool("plan", false, "print what the first pass would do and why, and exit")
 	image := flags.String("image", "", "with -plan: also print what an update of every group to this `image` would change")
 	journal := flags.String("journal", "", "write the journal of the run to this `file`, which must not exist; see examples/replay")
@@ -57,12 +57,16 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 		defer file.Close() // the driver reports failed writes
 		kept = file
 	}
-	var shown view = &lines{out}
+	var shown view
 	switch {
 	case *plan:
 		shown = &lines{io.Discard}
-	case !*plain && *speed > 0 && isTerminal(out):
+	case *plain:
+		shown = &lines{out}
+	case *speed > 0 && isTerminal(out):
 		shown = &table{out, *speed}
+	default:
+		shown = newDigest(out)
 	}
 	s, err := newStory(*seed, shape, shown, kept)
 	if err != nil {

@@ -35,7 +35,7 @@ func newTestStory(t *testing.T, seed uint64, shown view) *story {
 func TestSeeds(t *testing.T) {
 	var all strings.Builder
 	for seed := range 50 {
-		stdout := play(t, "-seed", fmt.Sprint(seed))
+		stdout := play(t, "-plain", "-seed", fmt.Sprint(seed))
 		require.Contains(t, stdout, " lost, 0 left\n", "seed %d", seed)
 		require.True(t, strings.HasSuffix(stdout, "All checks passed.\n"), "seed %d", seed)
 		all.WriteString(stdout)
@@ -89,7 +89,7 @@ func TestBadShape(t *testing.T) {
 func TestYourOwnFleet(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "shape.json")
 	require.NoError(t, os.WriteFile(name, []byte(`{"runId": "r", "generation": 3, "groups": [{"groupId": "a", "count": 2}, {"groupId": "b", "count": 0}]}`), 0o600))
-	out := play(t, name)
+	out := play(t, "-plain", name)
 	require.Regexp(t, `== scale up took .*, 4 machines`, out)
 	require.NotContains(t, out, "bad image")
 }
@@ -202,8 +202,8 @@ func TestValidate(t *testing.T) {
 func TestJournal(t *testing.T) {
 	for seed := range 5 {
 		name := filepath.Join(t.TempDir(), "fleet.jsonl")
-		args := []string{"-seed", fmt.Sprint(seed), "-journal", name}
-		require.Equal(t, play(t, args[:2]...), play(t, args...))
+		args := []string{"-plain", "-seed", fmt.Sprint(seed), "-journal", name}
+		require.Equal(t, play(t, args[:3]...), play(t, args...))
 		require.ErrorIs(t, run(t.Context(), args, io.Discard), os.ErrExist)
 		journal, err := os.Open(name)
 		require.NoError(t, err)

@@ -19,7 +19,7 @@ type view interface {
 	end(ctx context.Context, s *story, c *chapter)
 }
 
-// lines is the view for a pipe. It prints a line per event.
+// lines is the view for -plain. It prints a line per event.
 type lines struct{ out io.Writer }
 
 func (l *lines) begin(s *story, c *chapter) {
@@ -33,17 +33,11 @@ func (l *lines) end(_ context.Context, s *story, c *chapter) {
 func (l *lines) pass(context.Context, *story, time.Time, time.Time) {}
 
 func (l *lines) event(s *story, e provisioning.Event) {
-	text := e.String()
-	switch e.Kind {
-	case provisioning.EventPass:
+	isRoutine := e.Kind == provisioning.EventPass || e.Kind == provisioning.EventObserved && e.Class == provisioning.ClassNone
+	if isRoutine {
 		return
-	case provisioning.EventObserved:
-		if e.Class == provisioning.ClassNone {
-			return
-		}
-		text += ": " + e.Observation.Completion.Message
 	}
-	fmt.Fprintf(l.out, "%s  %s\n", clock(s.age()), plainly(text))
+	fmt.Fprintf(l.out, "%s  %s\n", clock(s.age()), plainly(e.String()))
 }
 
 // plainly removes the prefix of the fake provider from an error text.

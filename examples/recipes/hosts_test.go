@@ -85,7 +85,7 @@ func reconcile(ctx context.Context, backend provisioning.EffectBackend, store pr
 }
 
 func workers(count int, image string) provisioning.ClusterShape {
-	return provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{group("worker", count, image)}}
+	return provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{GroupID: "worker", Count: count, Shape: provisioning.NodeShape{Image: image}}}}
 }
 
 func silenceLog(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 	"unicode"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/lifecycle"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
 )
 
 const usage = `usage: replay [flags] JOURNAL

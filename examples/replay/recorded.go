@@ -104,7 +104,7 @@ func readRecording(journal []byte) (*recording, error) {
 		sum = crc32.Update(crc32.Update(sum, table, text[:cut]), table, []byte("}"))
 		var line recordedLine
 		switch {
-		case number > 1 && bytes.Contains(text, []byte(`{"journal":{`)):
+		case number > 1 && bytes.Contains(text, []byte(`{"journal":{"schema":`)):
 			return stop(provisioning.ErrJournalNextDriver)
 		case !bytes.HasSuffix(text, []byte("\n")):
 			return stop(provisioning.ErrJournalTruncated)

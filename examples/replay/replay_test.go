@@ -249,6 +249,17 @@ func TestWhatIsPrinted(t *testing.T) {
 	require.Regexp(t, `^line 4 differs\nexpected .*"nodes":1.*\nfound .*"nodes":0.*\n$`, stderr)
 }
 
+// A group that is called "journal" is not the head of another driver.
+func TestGroupCalledJournal(t *testing.T) {
+	journal := resealed(`{"journal":{"schema":3},"crc":""}
+{"update":{"groups":{"groupRetry":{"journal":{}}}},"crc":""}
+`)
+	_, err := readRecording(journal)
+	require.NoError(t, err)
+	_, err = readRecording(append(journal, journal...))
+	require.ErrorIs(t, err, provisioning.ErrJournalNextDriver)
+}
+
 // resealed recomputes the checksums of a journal.
 func resealed(journal string) []byte {
 	var sealed []byte

@@ -104,6 +104,8 @@ func (s *Service) Start(ctx context.Context) error {
 			spec.Boot = provisioning.BootSpec{StartSwactorCommand: "sh -c", Args: []string{agent}}
 			spec.Shape.InstanceType = g.InstanceType
 			spec.Health.ToleranceSeconds = 600 // a silent machine is replaced after that
+			// A faulty check must not cost many machines while no others can be rented.
+			spec.Health.MaxUnreplaced = provisioning.Percent(10)
 			switch {
 			case g.Pool != nil: // it chooses the size
 			case len(spec.Except) > 0: // it had a pool

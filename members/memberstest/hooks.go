@@ -6,7 +6,7 @@ import (
 	"path"
 	"time"
 
-	"github.com/swactor/provisioning/internal/scriptmodel"
+	"github.com/swactor/provisioning/internal/supervise/scriptmodel"
 )
 
 const (
@@ -101,6 +101,9 @@ func (s *script) finishHooks() {
 	if s.changer.hasEnded() {
 		if s.changer.status == 0 {
 			s.Applied = s.changing
+			s.ForgetChangeFailures()
+		} else {
+			s.FailChange(s.changer.process.lastOutput())
 		}
 		s.changer = nil
 	}
@@ -122,9 +125,10 @@ func (s *script) finishHooks() {
 func (s *script) beginHooks(due bool) {
 	runs, version := s.job != nil && !s.preparing, s.Have
 	switch {
-	case len(s.changeOf().change) == 0:
+	case len(s.changeOf().change) == 0, s.Applied == version:
 		s.Applied = version
-	case !runs, s.changer != nil, s.Applied == version:
+		s.ForgetChangeFailures()
+	case !runs, s.changer != nil:
 	case due || s.changing != version:
 		s.changer, s.changing = s.launchHook(s.changeOf().change, s.changeOf(), changeLimit), version
 	}

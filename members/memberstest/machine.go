@@ -15,7 +15,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
-	"github.com/swactor/provisioning/internal/forgotten"
+	"github.com/swactor/provisioning/internal/supervise/forgotten"
 )
 
 const (
@@ -37,8 +37,9 @@ type machine struct {
 	isPreparing atomic.Bool
 
 	// Provider.mu guards these.
-	cut   context.CancelFunc // nil while it is off
-	ended chan struct{}      // closed at the end of the last boot
+	cut      context.CancelFunc // nil while it is off
+	ended    chan struct{}      // closed at the end of the last boot
+	isSilent bool
 
 	// Only the present boot uses these.
 	boots    int
@@ -194,9 +195,9 @@ func (b *boot) report(isDraining bool) string {
 func (b *boot) post(path, body string, header http.Header) (answer string, status int) {
 	p := b.provider
 	p.mu.Lock()
-	handler := p.handler
+	handler, isSilent := p.handler, b.isSilent
 	p.mu.Unlock()
-	if handler == nil || b.power.Err() != nil {
+	if handler == nil || isSilent || b.power.Err() != nil {
 		return "", 0
 	}
 	r, err := http.NewRequestWithContext(b.power, http.MethodPost, p.config.Home.URL+path, strings.NewReader(body))

@@ -28,8 +28,9 @@ type Process struct {
 	// SWACTOR_HOSTS_DB and SWACTOR_FOUNDING.
 	Env map[string]string
 
-	life context.Context // ends when the process is killed
-	disk *disk
+	life   context.Context // ends when the process is killed
+	disk   *disk
+	output []byte // the end of what it has written, under the lock of the disk
 }
 
 var errKilled = errors.New("memberstest: the process has ended")
@@ -58,7 +59,18 @@ func (p *Process) Write(text []byte) (int, error) {
 		return 0, errKilled
 	}
 	p.disk.log = append(p.disk.log, text...)
+	p.output = append(p.output, text...)
+	p.output = p.output[max(0, len(p.output)-keptOutput):]
 	return len(text), nil
+}
+
+// keptOutput is more than a report has of the output of a command, in bytes.
+const keptOutput = 1 << 10
+
+func (p *Process) lastOutput() string {
+	p.disk.mu.Lock()
+	defer p.disk.mu.Unlock()
+	return string(p.output)
 }
 
 // The directories of a machine.

@@ -17,9 +17,9 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/archive"
-	"github.com/swactor/provisioning/internal/outputs"
-	"github.com/swactor/provisioning/internal/reboot"
+	"github.com/swactor/provisioning/internal/format/archive"
+	"github.com/swactor/provisioning/internal/supervise/outputs"
+	"github.com/swactor/provisioning/internal/supervise/reboot"
 )
 
 // program never changes.
@@ -115,6 +115,7 @@ func (s *script) fetch(digest string) {
 		s.command = p
 	}
 	s.hooks, s.changing, s.failed = p, "", 0
+	s.ForgetChangeFailures()
 	drop(&s.candidate)
 }
 

@@ -100,6 +100,9 @@ is_waived() { [ -n "$program_setup" ] && [ -z "$preparing" ] && [ -e "$waived_fi
 accept_setup() { ! is_waived || [ ! -e "$former_file" ] || mv -f "$former_file" "$setup_file"; }
 
 # run_setup sets $code at a failure. Many images upgrade their packages just after the first boot.
+#
+# It does not ask whether the setup has met the lock itself. A setup may hide the output and the status of apt, or fail
+# without asking for that lock, as debconf-set-selections does while another apt configures a package.
 run_setup() {
 	apt_polls=0
 	until (export DEBIAN_FRONTEND="${DEBIAN_FRONTEND-noninteractive}" && eval "become_leader $program_setup"); do

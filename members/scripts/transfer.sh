@@ -93,7 +93,8 @@ pack_outputs() {
 # print_delivery prints "tar=STATUS " if tar fails, and then what request prints.
 print_delivery() {
 	work=${swactor_collect:+$(encode "$(pwd -P)${directory#.}")}
-	reply=$(pack_outputs | request "outputs=$run${work:+&work=$work}" 300 -X POST -H 'Content-Type: application/x-tar' -T -)
+	reused_at=${work:+$(tr -cd 0-9 2>/dev/null <"$reused")} # a power cut may have left other bytes
+	reply=$(pack_outputs | request "outputs=$run${work:+&work=$work}${reused_at:+&reused=$reused_at}" 300 -X POST -H 'Content-Type: application/x-tar' -T -)
 	printf %s "$reply"
 } 3>&1
 

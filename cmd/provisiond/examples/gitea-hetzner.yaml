@@ -15,8 +15,9 @@ systems:
     gitea: {url: "https://git.example.com", scope: acme, tokenFile: gitea-token}
 groups:
   linux:
-    shape: {image: debian-12, instanceType: cx33, region: fsn1}
+    shape: {image: debian-12, instanceType: cpx32, region: nbg1}
     userDataFile: install-gitea.sh
+    health: {maxUnreplaced: 10%}
     jobs:
       labels: ["linux:docker://node:22"]
       max: 20

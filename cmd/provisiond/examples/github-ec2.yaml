@@ -20,8 +20,7 @@ systems:
       appKeyFile: github-app.pem
 groups:
   linux:
-    shape: {image: ami-0a1b2c3d, instanceType: m7i.large, interruptible: true, diskGB: 30}
+    shape: {image: ami-0a1b2c3d, instanceType: m7i-flex.large, interruptible: true, diskGB: 30}
     userDataFile: install-github.sh
-    jobs:
-      labels: [self-hosted, linux]
-      max: 30
+    health: {maxUnreplaced: 10%}
+    jobs: {labels: [self-hosted, linux], max: 30}

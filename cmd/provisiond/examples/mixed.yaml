@@ -27,13 +27,15 @@ groups:
     userDataFile: install-slurm.sh
     capacity:
       alternatives: [{name: g6, pricePerHour: 1.1}]
+    health: {maxUnreplaced: 10%}
     jobs: {system: cluster, node: "CPUs=8 RealMemory=30000 Gres=gpu:1", max: 8, maxJobTime: 48h}
   small: # a job goes to the first group that fits, so the cheapest comes first
     capacity:
       alternatives:
-        - {name: hz, provider: hz, shape: {image: debian-12, instanceType: cx33}, pricePerHour: 0.02}
+        - {name: hz, provider: hz, shape: {image: debian-12, instanceType: cpx32}, pricePerHour: 0.06}
         - {name: aws, provider: aws, rank: 1, shape: {image: ami-0e4f5a6b, instanceType: m7i.xlarge}, pricePerHour: 0.23}
     userDataFile: install-gitea.sh
+    health: {maxUnreplaced: 10%}
     jobs: {system: git, labels: [linux], max: 20, warm: 1, zeroAfter: 12h}
     secretFiles: {REGISTRY_PASSWORD: registry-password}
   large:
@@ -43,12 +45,13 @@ groups:
       alternatives: [{name: m7i, pricePerHour: 0.9}]
     userDataFile: install-gitea.sh
     rollout: {surge: 25%, haltAfter: 2}
+    health: {maxUnreplaced: 10%}
     jobs: {system: git, labels: [linux, large], requires: [large], max: 4}
   cache:
     provider: hz
-    shape: {image: debian-12, instanceType: cx23}
+    shape: {image: debian-12, instanceType: cpx22}
     capacity:
-      alternatives: [{name: cx23, pricePerHour: 0.01}]
+      alternatives: [{name: cpx22, pricePerHour: 0.03}]
     userDataFile: install-cache.sh
     command: [sh, -c, 'exec varnishd -F -a :8080 -b mirror.example.com:80 -s "file,/var/cache/packages,$CACHE_SIZE"']
     env: {CACHE_SIZE: 20G}

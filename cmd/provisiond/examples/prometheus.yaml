@@ -16,8 +16,9 @@ systems:
       survey: [./prometheus.sh, "http://127.0.0.1:9090", 'sum(jobs_waiting{queue="render"}) / 10']
 groups:
   render:
-    shape: {image: "123456", instanceType: cx33, region: fsn1}
+    shape: {image: "123456", instanceType: cpx32, region: nbg1}
     command: [render-worker]
+    health: {maxUnreplaced: 10%}
     jobs:
       max: 20
       probe: pgrep -x ffmpeg # it succeeds while the machine runs a job

@@ -13,7 +13,12 @@ member() {
 # finds the others in its own log. Without that log it is no member yet, whatever else it has written.
 if [ "$SWACTOR_FOUNDING" = 0 ] && [ ! -d "$data/member/wal" ]; then
 	until list=$(member list) && echo "$list" | grep -qF "//$me:2380"; do
-		member add "$me" --peer-urls "http://$me:2380" || sleep 3
+		# A single member would lose its majority as soon as a second one had a vote and failed. So that one begins as a learner.
+		case $(echo "$list" | grep -c ', false$') in
+		0) false ;; # no member has answered
+		1) member add "$me" --peer-urls "http://$me:2380" --learner ;;
+		*) member add "$me" --peer-urls "http://$me:2380" ;;
+		esac || sleep 3
 	done
 	state=existing
 	peers=$(echo "$list" | sed -E 's|.*http://([^:]+):2380.*|\1=http://\1:2380|' | paste -sd, -)

@@ -47,7 +47,7 @@ groups:
       orchSwactorAddr: "127.0.0.1:7000"
       joinTokenRef: file:token
     rollout: {maxUnavailable: 10%, surge: 1, minReadySeconds: 30, haltAfter: 3}
-    health: {toleranceSeconds: 600, maxAgeSeconds: 86400, keepFailedSeconds: 3600}
+    health: {toleranceSeconds: 600, maxAgeSeconds: 86400, keepFailedSeconds: 3600, maxUnreplaced: 2}
     capacity: {alternatives: [{name: c, rank: 1, shape: {zone: c}}], spread: true, returnAfterSeconds: 10m, keepStandIns: true}
   - groupId: empty
     count: 0
@@ -77,7 +77,7 @@ func TestEveryFieldIsRead(t *testing.T) {
 		},
 		SwarmJoin: provisioning.SwarmJoinTemplate{OrchSwactorAddr: "127.0.0.1:7000", JoinTokenRef: "file:token"},
 		Rollout:   provisioning.Rollout{MaxUnavailable: provisioning.Percent(10), Surge: 1, MinReadySeconds: 30, HaltAfter: 3},
-		Health:    provisioning.Health{ToleranceSeconds: 600, MaxAgeSeconds: 86400, KeepFailedSeconds: 3600},
+		Health:    provisioning.Health{ToleranceSeconds: 600, MaxAgeSeconds: 86400, KeepFailedSeconds: 3600, MaxUnreplaced: 2},
 		Capacity: provisioning.Capacity{Alternatives: []provisioning.Alternative{{Name: "c", Rank: 1, Shape: provisioning.NodeShape{Zone: "c"}}},
 			Spread: true, ReturnAfterSeconds: 600, KeepStandIns: true},
 	}, {GroupID: "empty", Capacity: provisioning.Capacity{Together: true}}}, groups)

@@ -22,9 +22,9 @@ import (
 // no later entry belongs to the model.
 var layers = []*regexp.Regexp{
 	regexp.MustCompile(``),
-	regexp.MustCompile(`^(backend|executor|config|store|journal|event_log)`),
+	regexp.MustCompile(`^(backend|executor\.go|config|store|event_journal|event_log)`),
 	regexp.MustCompile(`^pass`),
-	regexp.MustCompile(`^(driver|explain)`),
+	regexp.MustCompile(`^driver`),
 	regexp.MustCompile(`^controller`),
 }
 

@@ -27,7 +27,7 @@ import (
 //   - the refusal of a Config: what a constructor or a validate method says, and what is wrapped together with
 //     ErrInvalidConfig or ErrConfig. A SettingError is for operators wherever it stands.
 //   - what the packages for tests say, and the declarations in notForOperators
-//   - the stable words of package reasons, which programs match
+//   - the stable words of conditions, which programs match: the reasons, and the actions of their remedies
 //
 // The name of an operation, such as CreateLease, is that of a method too, but it gets into a message at run time.
 // So the test also finds each place that prints an OperationKind. A sentence has to use OperationKind.Words.
@@ -50,17 +50,20 @@ func TestMessagesNameNothingOfGo(t *testing.T) {
 // notForOperators has a file and a declaration in it.
 var notForOperators = []string{
 	// Only a mistake in a program leads to these: in its Config, in a hook, or in the order of its calls.
-	"executor.go ErrNoDeliver", "driver_replay.go bounds", "service/server.go listen",
-	"config.go wakeFor", "service/safe.go unsafeUpdate", "clusters/outage.go enter",
-	"internal/sizing/tenant.go Check", "internal/reserve/keeper.go noStopper",
+	"executor.go ErrNoDeliver", "driver_replay.go checkSize", "service/server.go listen",
+	"config.go limitsFor", "service/safe.go unsafeUpdate", "clusters/outage.go enter",
+	"internal/scaling/sizing/tenant.go Check", "internal/scaling/reserve/keeper.go noStopper",
 	"contrib/ec2/access.go checkNetwork", "contrib/ec2/userdata.go addUserData", "contrib/gce/boot.go bootEntry",
 
+	// Only the user of a manager gets the Go names in these; see TestOnlyTheVocabularyNamesProvisiond.
+	vocabularyFile + " EndRest", vocabularyFile + " Logs",
+
 	// These are no messages of ours, but texts that are stored or hashed, or the words of another system.
-	"shape_desired.go expand", "journal.go add", "contrib/replicas/answer.go storedTeardown",
+	"shape_desired.go contentDigest", "event_journal.go apply", "contrib/replicas/answer.go storedTeardown",
 	"agents/gitea/client.go errNotFound", "agents/gitea/webhook.go ServeHTTP",
 	"agents/slurm/nodes.go faults", "agents/slurm/nodes.go listNodes",
 	"contrib/ec2/launch.go tagName", "contrib/gce/refusal.go isAbsent", "contrib/github/boot.go Probe",
-	"contrib/libvirt/domain.go DefaultTemplate", "contrib/vsphere/session.go machines",
+	"contrib/libvirt/domain.go DefaultTemplate", "contrib/vastai/api.go cannotStart", "contrib/vsphere/session.go machines",
 
 	// These give the name of an operation to programs: as an attribute of the log, a label of a metric or the name of a span.
 	"event_log.go attrs", "contrib/prometheus/collector.go Collect",
@@ -100,7 +103,7 @@ func goNamesInMessages(tree fs.FS) (map[string][]string, error) {
 			return fs.SkipDir
 		}
 		texts := textsIn[path.Ext(name)]
-		if err != nil || texts == nil && path.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go") {
+		if err != nil || texts == nil && path.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go") || name == "condition/reasons.go" {
 			return err
 		}
 		source, err := fs.ReadFile(tree, name)

@@ -25,17 +25,21 @@ import (
 func pureRooms(t *testing.T) []string {
 	all, err := filepath.Glob("*.go")
 	require.NoError(t, err)
-	others := regexp.MustCompile(`_test\.go$|^(backend|executor|config|store|journal|event_log|driver|explain|controller)`)
+	others := regexp.MustCompile(`_test\.go$|^(backend|executor\.go|config|store|event_journal|event_log|driver|controller)`)
 	kinds, err := filepath.Glob("members/internal/*/*.go")
 	require.NoError(t, err)
 	require.NotEmpty(t, kinds)
-	return append(slices.DeleteFunc(append(all, kinds...), others.MatchString), "internal/fit/fit.go", "internal/codec/codec.go", "internal/pacer/pacer.go", "internal/outage/outage.go",
-		"internal/assess/derive.go", "internal/assess/goal.go", "internal/assess/obstacle.go", "internal/assess/memory.go")
+	return append(slices.DeleteFunc(append(all, kinds...), others.MatchString), "internal/core/fit/fit.go", "internal/format/codec/codec.go", "internal/core/pacer/pacer.go", "internal/core/ration/ration.go",
+		"internal/core/units/instant.go", "internal/core/units/money.go", "internal/core/spend/spend.go", "internal/core/availability/availability.go",
+		"internal/core/slotset/pairs.go", "internal/core/slotset/set.go",
+		"clusters/internal/outage/outage.go", "internal/conditions/wording/wording.go",
+		"internal/conditions/assess/derive.go", "internal/conditions/assess/goal.go", "internal/conditions/assess/obstacle.go", "internal/conditions/assess/memory.go",
+		"internal/conditions/assess/alarms.go", "internal/conditions/assess/pause.go")
 }
 
 // typeImports are the packages that a pure file imports only to name a type.
 var typeImports = map[string]string{
-	"state.go": "io", // the caller's Writer
+	"state_export.go": "io", // the caller's Writer
 }
 
 func TestPureRooms(t *testing.T) {

@@ -35,7 +35,7 @@ import (
 func TestEachFactHasOneReader(t *testing.T) {
 	found := rawReads(t, os.DirFS(root))
 	for _, entry := range slices.Sorted(maps.Keys(found)) {
-		t.Errorf("%s\n\task internal/lifecycle, or the owner of the memos: %s", entry, strings.Join(found[entry], ", "))
+		t.Errorf("%s\n\task internal/core/lifecycle, or the owner of the memos: %s", entry, strings.Join(found[entry], ", "))
 	}
 }
 
@@ -44,12 +44,12 @@ var (
 	// those that only show the record to a person. The quickstart also checks it against the provider. sshlink is in a
 	// module that may import nothing internal. It takes only what a look-up needs, and asks the provider whether the machine runs.
 	// dbaas is there to be copied, so the same holds for it. It takes only the age of a machine.
-	readsRecords = []string{".", "internal/lifecycle", "status", "examples/quickstart", "examples/localfleet/driving", "contrib/sshboot/sshlink", "examples/dbaas"}
+	readsRecords = []string{".", "internal/core/lifecycle", "status", "examples/quickstart", "examples/localfleet/driving", "contrib/sshboot/sshlink", "examples/dbaas"}
 	rawFields    = []string{"Record", "Retry", "Pending", "Intent"}
 	// memoOwners has the first word of the keys of memos, with the directories in or below which their owner is.
 	memoOwners = map[string][]string{
-		"agents": {"agents", "internal/registration"}, "members": {"members", "internal/archive", "internal/program"}, "pool": {"pool"}, "provisiond": {"cmd/provisiond"},
-		"reserve": {"internal/reserve"},
+		"agents": {"agents", "internal/scaling/registration"}, "members": {"members", "internal/format/archive", "internal/supervise/program"}, "pool": {"pool"}, "provisiond": {"cmd/provisiond"},
+		"reserve": {"internal/scaling/reserve"},
 	}
 	// memoKey matches the beginning of a key, such as "agents/" or "agents-quiet/".
 	memoKey = regexp.MustCompile(`^([a-z]+)(-[a-z]+)*/`)
@@ -212,13 +212,13 @@ func TestRawReadsAreFound(t *testing.T) {
 		"pool iterated reads a node",
 		"pool other.direct reads a node",
 		"pool passedOn reads a node",
-		"pool prefix names the memos of internal/reserve",
+		"pool prefix names the memos of internal/scaling/reserve",
 	}, slices.Sorted(maps.Keys(rawReads(t, tree))))
 }
 
 // The reading of a node is below all tenants and what they share, so each of them can use it, and it cannot take their side.
 func TestLayersOfTenants(t *testing.T) {
-	lowestFirst := [][]string{{"internal/lifecycle", "internal/registration"}, {"internal/reserve"}, {"internal/sizing"}, {"pool", "agents", "members"}}
+	lowestFirst := [][]string{{"internal/core/lifecycle", "internal/scaling/registration"}, {"internal/scaling/reserve"}, {"internal/scaling/sizing"}, {"pool", "agents", "members"}}
 	for i, layer := range lowestFirst {
 		for _, dir := range layer {
 			pkg, err := build.ImportDir(filepath.Join(root, dir), 0)

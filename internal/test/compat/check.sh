@@ -27,6 +27,7 @@ stores/effects       8c218144       both_ways Effects
 stores/names         8c218144       check_names
 stores/fields        85e4f813       check_fields
 stores/literals      ddca8b1e       check_literals
+stores/structs       029b608a       check_structs
 stores/pools         3c5f824        both_ways Pools
 stores/nodes         8c8cad2        both_ways Nodes
 stores/reserve       19ca36e9       both_ways Reserve
@@ -55,9 +56,12 @@ routes/page          537c920        upgrade Routes
 routes/actions       3c5f824        upgrade Actions
 routes/jobs          8c8cad2        upgrade Jobs
 routes/reserve       19ca36e9       upgrade ReserveRoutes
+routes/clusters      029b608a       upgrade Conditions
+routes/conditions    029b608a       check_conditions
 metrics/listed       537c920        check_metrics
 metrics/scraped      3c5f824        upgrade Metrics
 metrics/scaler       8c8cad2        upgrade ScalerMetrics
+metrics/alerts       029b608a       check_alerts
 shapes/json          3c5f824        upgrade Shapes
 shapes/yaml          8c8cad2        upgrade YAML
 flags/examples       537c920        check_flags
@@ -71,6 +75,8 @@ provisiond/tasks     8c218144       check_provisiond Tasks
 provisiond/defaults  8c218144       check_provisiond Defaults
 provisiond/deploy    ddca8b1e       check_provisiond Deploy
 provisiond/digests   ddca8b1e       check_provisiond Digests
+provisiond/options   029b608a       check_provisiond Options
+provisiond/blocked   029b608a       check_provisiond BlockedGroup
 provisiond/surroundings  8c218144   check_provisiond Surroundings
 provisiond/back      8c218144       check_provisiond WayBack
 provisiond/postgres  19ca36e9       with_postgres check_provisiond Database
@@ -78,6 +84,8 @@ provisiond/unit      19ca36e9       check_unit
 samples/version-2    8c218144       check_sample Sample 8c218144.tar.gz
 samples/version-3    ddca8b1e       check_sample DeploySample ddca8b1e.tar.xz
 samples/clusters     ddca8b1e       check_sample ClustersSample ddca8b1e-clusters.tar.xz
+samples/setups       029b608a       check_sample SetupsSample 029b608a.tar.xz
+samples/troubles     029b608a       check_sample TroubleSample 029b608a-troubles.json.gz
 manual/demos         19ca36e9       check_demos
 manual/pool          19ca36e9       check_copy FirstPool copy_first_pool
 manual/runners       19ca36e9       check_copy LargeRunners copy_example runners
@@ -258,10 +266,11 @@ check_provisiond() {
 }
 
 # check_sample SUBJECT FILE starts the checkout on an archive of testdata/samples. With COMPAT_RECORD=1, the release
-# first records a missing one.
+# first records a missing one, provided that the sample is named after it.
 check_sample() {
 	local sample=$here/testdata/samples/$2
 	if [ ! -e "$sample" ] && [ -n "${COMPAT_RECORD:-}" ]; then
+		[ "$first" = "$commit" ] || fail "only $since can record $2, so set COMPAT_RELEASES=$since"
 		build_programs
 		cached "$cache/provisiond" build_provisiond "$released"
 		cd "$(mktemp -d "$work/files.XXXXXX")"
@@ -270,9 +279,21 @@ check_sample() {
 	check_provisiond "$1" -sample "$sample"
 }
 
+# relocate TREE COPY makes a copy of a release in which the packages have the paths that they have in the checkout.
+# The imports stay as they are, so the copy can be searched, but not built.
+relocate() {
+	local from to
+	cp -al "$1" "$2"
+	grep '^[^#]' "$here/moved-directories" | while read -r from to; do
+		[ -d "$2/$from" ] || continue
+		mkdir -p "$(dirname "$2/$to")"
+		mv -T "$2/$from" "$2/$to"
+	done
+}
+
 # kept_in_source GREP_ARGUMENT... fails unless grep finds in the checkout all that it finds in the release.
 kept_in_source() {
-	(cd "$released" && grep -rhE "$@") >"$work/old"
+	(cd "$relocated" && grep -rhE "$@") >"$work/old"
 	(cd "$checkout" && grep -rhE "$@" || true) >"$work/new"
 	kept "$work/old" "$work/new"
 }
@@ -284,23 +305,51 @@ check_unit() { kept_in_source '^(Type|Exec[A-Za-z]+|User|StateDirectory|Environm
 check_paths() { kept_in_source -o '(/var/lib|/run)/(swactor|phonehome)[a-z-]*' --exclude '*_test.go' --exclude '*.md' contrib/gce phonehome; }
 
 # No program brings about all that the memos of a reserve and the habits of a scaler can say, so their names are compared.
-check_fields() { kept_in_source -o 'json:"[A-Za-z]+' --include '*.go' --exclude '*_test.go' internal/reserve internal/sizing; }
+check_fields() { kept_in_source -o 'json:"[A-Za-z]+' --include '*.go' --exclude '*_test.go' internal/scaling/reserve internal/scaling/sizing; }
 
 # The same holds for the rarer fields of other memos, files and answers, and for the numbered fields of a node.
 check_names() {
 	local dir sources=(--include '*.go' --exclude '*_test.go')
-	for dir in members agents phonehome status cmd/provisiond internal/logstore internal/membership internal/registration; do
+	for dir in members agents status cmd/provisiond phonehome/internal/logstore internal/supervise/membership internal/scaling/registration; do
 		kept_in_source -o 'json:"[A-Za-z]+' "${sources[@]}" "$dir" || fail "these names were in $dir"
 	done
-	kept_in_source -o 'json:"[A-Za-z]+' journal.go config.go observation.go event.go backend.go
+	# logstore has some of the same names, which would hide their loss here.
+	kept_in_source -o 'json:"[A-Za-z]+' "${sources[@]}" --exclude-dir logstore phonehome || fail "these names were in phonehome"
 	kept_in_source -o '"(agents-|provisiond/)[a-z/-]+"' "${sources[@]}" agents cmd/provisiond/internal
-	kept_in_source -o 'codec\.[A-Za-z]+\(f, 1[0-9]{2}, [^)]+' store.go
+	list_root_names "$relocated" >"$work/old"
+	list_root_names "$checkout" >"$work/new"
+	kept "$work/old" "$work/new"
 }
 
-# product_code TREE prints the Go and shell code of the library and of provisiond, without the lines that are comments.
-product_code() {
-	(cd "$1" && grep -rhvE '^\s*(#|//)' --include '*.go' --include '*.sh' --exclude '*_test.go' \
-		--exclude-dir '*test' --exclude-dir testdata --exclude-dir examples --exclude-dir tools --exclude-dir bin .)
+# list_root_names TREE prints the JSON names of the root package and its components, and the type and number of each newer
+# field of a stored node. It ignores the names of files and of private fields, which may change. Package seam is left out,
+# because it has one of the same names.
+list_root_names() {
+	{ find "$1" -maxdepth 1 -name '*.go'; find "$1" -path "$1/internal/core/*.go" -not -path '*/seam/*'; } | grep -v '_test\.go$' |
+		xargs -d '\n' grep -ohE 'json:"[A-Za-z]+|codec\.[A-Za-z]+\([a-z]+, 1[0-9]{2},' | sed -E 's/\([a-z]+,/(/'
+}
+
+# Programs and alerts match the states, reasons and remedies of conditions by their words.
+check_conditions() { kept_in_source -o '(State = |Reason = |Action: )"[A-Za-z]+"' --include '*.go' --exclude '*_test.go' condition internal/conditions/reasons; }
+
+# Silences and routes of an alert manager match an alert by its name.
+check_alerts() { kept_in_source -o 'alert: [A-Za-z]+' contrib/prometheus/alerts.yml; }
+
+# grep_product GREP_ARGUMENT... searches the Go and shell code of the library and of provisiond.
+grep_product() {
+	grep -r --include '*.go' --include '*.sh' --exclude '*_test.go' \
+		--exclude-dir '*test' --exclude-dir testdata --exclude-dir examples --exclude-dir tools --exclude-dir bin "$@"
+}
+
+# product_code TREE prints that code, without the lines that are comments.
+product_code() { (cd "$1" && grep_product -hvE '^\s*(#|//)' .); }
+
+check_structs() {
+	local old_files new_files
+	cd "$relocated"
+	mapfile -t old_files < <(grep_product -l 'json:"' .)
+	mapfile -t new_files < <(cd "$checkout" && grep_product -l 'json:"' .)
+	awk -f "$here/structs.awk" side=release "${old_files[@]}" side=checkout "${new_files[@]/#./$checkout}"
 }
 
 # list_literals TREE prints the JSON names and the routes of a tree, and those words of testdata/names.txt that it has.
@@ -316,7 +365,8 @@ list_literals() {
 
 # check_literals looks at the whole tree, so code may move between packages.
 check_literals() {
-	grep '^[^#]' "$here/testdata/names.txt" | tr ' ' '\n' >"$work/names"
+	# shellcheck disable=SC2016 # the backquotes enclose a name with spaces
+	grep '^[^#]' "$here/testdata/names.txt" | grep -oE '`[^`]+`|[^ ]+' | tr -d '`' >"$work/names"
 	list_literals "$released" | cat - "$work/names" >"$work/old"
 	list_literals "$checkout" >"$work/new"
 	kept "$work/old" "$work/new"
@@ -427,6 +477,8 @@ for release in $releases; do
 	released=$work/$commit cache=$caches/${commit:0:12}-${inputs:0:12}
 	mkdir -p "$released" "$cache"
 	git -C "$checkout" archive "$commit" | tar -x -C "$released"
+	relocated=$released-relocated
+	relocate "$released" "$relocated"
 	while read -r -u 3 name program command; do
 		[ -n "$name" ] && is_chosen "$name" "$@" || continue
 		! is_chosen "$name" "${COMPAT_SKIP:-}" || continue

@@ -2,7 +2,7 @@
 
 package memberscript
 
-import "github.com/swactor/provisioning/internal/scriptmodel"
+import "github.com/swactor/provisioning/internal/supervise/scriptmodel"
 
 // The types of the model.
 type (

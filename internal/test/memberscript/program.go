@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/swactor/provisioning/internal/scriptmodel"
+	"github.com/swactor/provisioning/internal/supervise/scriptmodel"
 )
 
 // Programs is what a machine keeps of its programs. Each of their commands has a single word here.

@@ -7,7 +7,7 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/swactor/provisioning/internal/scriptmodel"
+	"github.com/swactor/provisioning/internal/supervise/scriptmodel"
 )
 
 // Ask sends a report to the keeper, and returns "" if there is no answer. If the keeper holds the report, Ask returns

@@ -15,7 +15,7 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/swactor/provisioning/internal/scriptmodel"
+	"github.com/swactor/provisioning/internal/supervise/scriptmodel"
 )
 
 // Features are what later releases have added to the script. Without any, it reports once in each interval.

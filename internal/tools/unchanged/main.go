@@ -32,11 +32,11 @@ func (s suite) name() string { return path.Base(s.dir) }
 // fake servers, which always run, cover its use of these parts.
 var (
 	storeKit    = []string{"store.go", "fakebackend"}
-	providerKit = []string{"backend.go", "fakebackend", "contrib/sshboot",
+	providerKit = []string{"backend.go", "fakebackend", "internal/test/answers", "contrib/sshboot",
 		":(exclude)contrib/sshboot/providertest/trouble"} // it runs in virtual time, so no real server meets it
-	agentKit = []string{"internal/test/e2e/jobsystems", "internal/registration", "internal/shell", "internal/sizing", "phonehome",
+	agentKit = []string{"internal/test/e2e/jobsystems", "internal/scaling/registration", "internal/supervise/shell", "internal/scaling/sizing", "phonehome",
 		"contrib/command", "cmd/provisiond/examples"}
-	guestKit = []string{"internal/test/e2e/guest", "internal/shell", "contrib/sshboot", "contrib/ec2", "contrib/gce", "members/boot.go", "members/scripts"}
+	guestKit = []string{"internal/test/e2e/guest", "internal/supervise/shell", "contrib/sshboot", "contrib/ec2", "contrib/gce", "members/boot.go", "members/scripts"}
 )
 
 var suites = []suite{

@@ -115,7 +115,7 @@ func TestWhatCountsAsAChange(t *testing.T) {
 		"the mode of a script":     {func() error { return os.Chmod(script, 0o755) }, providers + " phonehome"},
 		"the kit of contrib":       {write("fakebackend/check.go", "package fakebackend"), contrib},
 		"a job system":             {write("agents/slurm/start.sh", "echo one"), "agents"},
-		"a script of all machines": {write("internal/shell/files.sh", "echo one"), "agents phonehome"},
+		"a script of all machines": {write("internal/supervise/shell/files.sh", "echo one"), "agents phonehome"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			enterRepository(t)

@@ -46,7 +46,7 @@ func TestUserBuild(t *testing.T) {
 	}
 	env := userEnv(t, proxy, "none")
 	t.Run("README", func(t *testing.T) { runReadme(t, env) })
-	for _, name := range []string{"host", "clusters", "processes", "localfleet", "sshfleet", "runners"} {
+	for _, name := range []string{"host", "clusters", "processes", "dbaas", "localfleet", "sshfleet", "runners", "github"} {
 		t.Run(name, func(t *testing.T) { copyOut(t, env, dir+"/examples/"+name) })
 	}
 	for _, file := range files {
@@ -116,8 +116,11 @@ func build(t *testing.T, env []string, dir string) {
 	}
 	// The go command allows imports from internal, because the paths of both modules
 	// begin alike.
-	packages := run(t, service, env, "go", "list", "-f", `{{.Name}}{{"\n"}}{{join .Imports "\n"}}{{"\n"}}{{join .TestImports "\n"}}{{"\n"}}{{join .XTestImports "\n"}}`, path+"/...")
-	for _, name := range strings.Fields(packages) {
+	packages := run(t, service, env, "go", "list", "-f", `{{.Name}}{{"\n"}}{{join .Imports "\n"}}`, path+"/...")
+	ofTests := run(t, service, env, "go", "list", "-f", `{{join .TestImports "\n"}}{{"\n"}}{{join .XTestImports "\n"}}`, path+"/...")
+	// The tests of all providers share one list of answers. No user's program is built with it.
+	isSharedList := func(name string) bool { return name == repository+"/internal/test/answers" }
+	for _, name := range slices.Concat(strings.Fields(packages), slices.DeleteFunc(strings.Fields(ofTests), isSharedList)) {
 		if name == "main" {
 			t.Errorf("%s has a command, but go install refuses modules with replace directives", path)
 		}

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/swactor/provisioning/internal/reasons"
+	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
@@ -70,7 +70,7 @@ func (g *Gang) RankConcerns() []group.Concern {
 	if why == "" || g.Count == 0 || g.HasDoneRanks() {
 		return nil
 	}
-	if rest := describeRest(g.Memo.Rent.Rest, g.Wall); rest != "" {
+	if rest := describeRest(g.Memo.Rent.Rest, g.Wall, g.Reader); rest != "" {
 		why += ". " + rest
 	}
 	return []group.Concern{{Text: fmt.Sprintf("The gang %s is not complete: %s", g.ID, why), Wait: why}}
@@ -82,5 +82,5 @@ func (g *Gang) Errors() []group.Error {
 		return nil
 	}
 	hasLasted := g.streak.lastAt.Since(g.streak.beganAt) >= group.VerdictDelay // a gang may need a few rounds to start
-	return []group.Error{group.ErrorFor(errors.New(why), reasons.GangFails, hasLasted, "The gang %s does not work: %s. To try new machines, drain its slots", g.ID, why)}
+	return []group.Error{group.ErrorFor(errors.New(why), condition.GangFails, hasLasted, "The gang %s does not work: %s. To try new machines, drain its slots", g.ID, why)}
 }

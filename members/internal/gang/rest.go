@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/swactor/provisioning/internal/conditions/wording"
 	"github.com/swactor/provisioning/members/internal/group"
 )
 
@@ -36,7 +37,7 @@ func (r *Renter) limitRest(longest time.Duration) {
 }
 
 // describeRest says why the gang rests and until when, or returns "".
-func describeRest(r group.Rest, now time.Time) string {
+func describeRest(r group.Rest, now time.Time, reader wording.Reader) string {
 	if r == (group.Rest{}) {
 		return ""
 	}
@@ -44,7 +45,8 @@ func describeRest(r group.Rest, now time.Time) string {
 	if until := r.Since.Add(r.Length); now.Before(until) || !r.AwaitsNeed {
 		when = "until " + until.UTC().Format("15:04 MST on January 2")
 	}
-	return fmt.Sprintf("It has given its machines back, because %s. It rests %s, or until a retry; maxRest limits such a rest", r.Why, when)
+	return fmt.Sprintf("It has given its machines back, because %s. It rests %s, or until %s; %s limits such a rest",
+		r.Why, when, reader.EndRest(), reader.Name(wording.MaxRest))
 }
 
 // Rests reports whether the gang has given its machines back, and may not rent yet.

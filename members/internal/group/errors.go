@@ -6,7 +6,7 @@ package group
 import (
 	"fmt"
 
-	"github.com/swactor/provisioning/internal/reasons"
+	"github.com/swactor/provisioning/condition"
 )
 
 // Error is an error for the controller, and the same for a person.
@@ -16,18 +16,18 @@ type Error struct {
 }
 
 // ErrorFor adds to an error the sentence that a person reads.
-func ErrorFor(err error, reason reasons.Reason, needsPerson bool, format string, args ...any) Error {
+func ErrorFor(err error, reason condition.Reason, needsPerson bool, format string, args ...any) Error {
 	return Error{err, Concern{Text: fmt.Sprintf(format, args...), NeedsPerson: needsPerson, Reason: reason}}
 }
 
 // AllErrors includes those of the kind.
 func (v *View) AllErrors() (all []Error) {
 	if v.unreachable != nil {
-		all = append(all, ErrorFor(v.unreachable, reasons.NoAddress, true, "The list of %s is incomplete: %v", v.ID, v.unreachable))
+		all = append(all, ErrorFor(v.unreachable, condition.NoAddress, true, "The list of %s is incomplete: %v", v.ID, v.unreachable))
 	}
 	all = append(all, v.Kind.Errors()...)
 	if v.Failure != nil {
-		all = append(all, ErrorFor(v.Failure, reasons.NoProgress, false, "The group %s cannot go on: %v", v.ID, v.Failure))
+		all = append(all, ErrorFor(v.Failure, condition.NoProgress, false, "The group %s cannot go on: %v", v.ID, v.Failure))
 	}
 	return all
 }

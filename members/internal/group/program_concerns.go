@@ -8,8 +8,9 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/membership"
-	"github.com/swactor/provisioning/internal/reasons"
+	"github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/internal/conditions/wording"
+	"github.com/swactor/provisioning/internal/supervise/membership"
 	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/machine"
 	"github.com/swactor/provisioning/members/internal/permit"
@@ -18,7 +19,8 @@ import (
 // maxFailedTransfers is how many fetches or deliveries in a row may fail before a person is called. The machine goes on trying.
 const maxFailedTransfers = 3
 
-// ProgramConcerns names only the first machine with a trouble, because a bad program gives them all the same.
+// ProgramConcerns names only the first machine with a trouble, because a bad program gives them all the same. It
+// passes over one that the operator has drained already, whose turn may have to wait until the next one is drained too.
 // progress says how far a change is, or is empty.
 func (v *View) ProgramConcerns(progress string) (all []Concern) {
 	if v.Own == nil && !v.HasTrial() {
@@ -26,25 +28,27 @@ func (v *View) ProgramConcerns(progress string) (all []Concern) {
 	}
 	if v.HasUnknownProgram() {
 		return []Concern{WaitFor(fmt.Sprintf("A machine of %s has run the program %s, which the store does not know, as after a restore. "+
-			"It may have migrated the data, so no machine gets another program. Make sure that yours is the latest, and confirm it with \"reload %[1]s\"",
-			v.ID, v.Program.Unknown[0]), true).Because(reasons.UnknownProgram)}
+			"It may have migrated the data, so no machine gets another program. Make sure that yours is the latest, and confirm it with %s",
+			v.ID, v.Program.Unknown[0], v.do(wording.ConfirmProgram)), true).Because(condition.UnknownProgram)}
 	}
 	var trouble setback
 	for _, m := range v.Machines {
-		if s := v.programTroubleOf(m); s.needsPerson {
+		s := v.programTroubleOf(m)
+		if s.needsPerson && !m.Leave.Requested {
 			trouble = s
 			break
-		} else if trouble.why == "" {
+		}
+		if trouble.why == "" || s.needsPerson && !trouble.needsPerson {
 			trouble = s
 		}
 	}
 	if lost := v.Program.Losses; permit.HasLostTooMany(lost) && !trouble.needsPerson && !v.AwaitsProgram() {
-		trouble = setback{fmt.Sprintf("The program %s of %s may bring its machines down: %d were lost before it was steady on any. %s. "+
-			"If those were accidents, go on with \"retry %[2]s\"", v.releaseOf(v.Own), v.ID, lost.All, v.wayBack(string(v.ID))), true, reasons.CanariesLost}
+		trouble = setback{fmt.Sprintf("The program %s of %s may bring its machines down: %d of them were lost before any had stayed healthy with it. %s. "+
+			"If the losses had another cause, go on with %s", v.releaseOf(v.Own), v.ID, lost.All, v.wayBack(string(v.ID)), v.do(wording.Retry)), true, condition.CanariesLost}
 	}
 	if v.Program.Failed && !trouble.needsPerson && !v.AwaitsProgram() {
-		trouble = setback{fmt.Sprintf("The program %s of %s has failed on a machine. %s, or try again with \"restart %[2]s\"",
-			v.releaseOf(v.Own), v.ID, v.wayBack(string(v.ID))), true, v.reasonOfFailure()}
+		trouble = setback{fmt.Sprintf("The program %s of %s has failed on a machine. %s, or try again with %s",
+			v.releaseOf(v.Own), v.ID, v.wayBack(string(v.ID)), v.do(wording.Restart)), true, v.reasonOfFailure()}
 	}
 	if trouble.why != "" {
 		all = append(all, WaitFor(trouble.why, trouble.needsPerson).Because(trouble.reason))
@@ -92,29 +96,30 @@ func (v *View) lastChangeAt() (last clock.Instant) {
 type setback struct {
 	why         string
 	needsPerson bool
-	reason      reasons.Reason
+	reason      condition.Reason
 }
 
 func (v *View) programTroubleOf(m *machine.Machine) setback {
 	name := m.Key.Node
 	switch failures := max(m.Report.FailedTransfers, m.Conduct.CutDeliveries()); {
 	case v.keepsRebooting(m) && !v.AwaitsProgram(): // it is silent for most of the time
-		return setback{v.describeFailure(m), true, reasons.ProgramFails}
+		return setback{v.describeFailure(m), true, condition.ProgramFails}
 	case !m.Reports(v.Now), v.AwaitsProgram():
 	case failures > 0 && m.Report.Delivers():
-		return setback{fmt.Sprintf("%s cannot deliver its outputs (%s). It stays billed, and tries again. Mend the cause, or give them up with a forced drain, after which an unfinished task runs that part again",
-			name, cmp.Or(m.Report.Transfer, "the connection breaks off")), failures >= maxFailedTransfers, reasons.UploadFails}
+		return setback{fmt.Sprintf("%s cannot deliver its outputs (%s). The machine stays billed and keeps trying. "+
+			"Fix the cause, or discard the outputs with a forced drain. If the task has not finished, it then repeats the work of that machine",
+			name, cmp.Or(m.Report.Transfer, "the connection breaks off")), failures >= maxFailedTransfers, condition.UploadFails}
 	case failures > 0:
-		return setback{fmt.Sprintf("%s cannot fetch its program (%s), and tries again", name, m.Report.Transfer), failures >= maxFailedTransfers, reasons.FetchFails}
+		return setback{fmt.Sprintf("%s cannot fetch its program (%s), and tries again", name, m.Report.Transfer), failures >= maxFailedTransfers, condition.FetchFails}
 	case v.needsReboot(m):
-		return setback{fmt.Sprintf("%s has the script of an earlier release, so it goes on with its old program. "+
-			"Reboot that machine once while the service runs, which keeps its disk", name), true, reasons.NeedsReboot}
+		return setback{fmt.Sprintf("%s has the script of an earlier release, which cannot install a new program, so it still runs the old one. "+
+			"Reboot that machine once while the service runs, which keeps its disk", name), true, condition.NeedsReboot}
 	case m.Program.Track().OldCheck.HasRun(machine.ReportLife, v.Now):
 		return setback{fmt.Sprintf("The new health check of %s has not passed on %s, so the old one still counts there. Its errors are in the log of that machine",
-			v.ID, name), m.Program.Track().OldCheck.HasRun(SickTime, v.Now), reasons.ProgramFails}
+			v.ID, name), m.Program.Track().OldCheck.HasRun(SickTime, v.Now), condition.ProgramFails}
 	case v.needsCorrection(m) && v.onlyLacksMajority(m):
-		return setback{fmt.Sprintf("The program of %s cannot show on %s whether it works, because no majority passes its health check. "+
-			"If the database is down, use \"restart -together %[1]s\". Otherwise correct the check", v.ID, name), true, reasons.DeployLacksMajority}
+		return setback{fmt.Sprintf("It is unclear whether the program of %s works on %s, because no majority passes its health check. "+
+			"If the database is down, use %s. Otherwise correct the check", v.ID, name, v.do(wording.RestartTogether)), true, condition.DeployLacksMajority}
 	case v.needsCorrection(m):
 		return setback{v.describeFailure(m), true, v.reasonOfFailure()}
 	}
@@ -143,45 +148,52 @@ func (v *View) onlyLacksMajority(m *machine.Machine) bool {
 	return runs && v.Own != nil && v.Kind.IsInOutage() && v.isRollback()
 }
 
-func (v *View) reasonOfFailure() reasons.Reason {
+func (v *View) reasonOfFailure() condition.Reason {
 	if v.Program.OnlyRestarted && !v.NeedIsTried {
-		return reasons.RestartFails
+		return condition.RestartFails
 	}
-	return reasons.ProgramFails
+	return condition.ProgramFails
 }
 
 // wayBack says what to do about a program that fails. Only a reload that names a group reads its files again.
 func (v *View) wayBack(slotOrGroup string) string {
-	if v.reasonOfFailure() == reasons.RestartFails {
-		return fmt.Sprintf(`The command "logs %s" shows why. It was only restarted, so a secret may be wrong. Correct that, then use "restart %s"`, slotOrGroup, v.ID)
+	if v.reasonOfFailure() == condition.RestartFails {
+		return fmt.Sprintf("%s shows why. The program was restarted but not changed, so a secret may be wrong. Correct that, then use %s",
+			v.Reader.Logs(slotOrGroup), v.do(wording.Restart))
 	}
-	reload := fmt.Sprintf(`"reload %s"`, v.ID)
+	apply := v.do(wording.Apply)
 	if v.NeedIsTried {
-		reload = `"reload GROUP" for the group that you have edited`
+		apply = v.Reader.ApplyToEditedGroup()
 	}
-	return fmt.Sprintf(`The command "logs %s" shows why. Correct or undo the edit, then use %s`, slotOrGroup, reload)
+	return fmt.Sprintf("%s shows why. Correct or undo the edit, then use %s", v.Reader.Logs(slotOrGroup), apply)
 }
 
 func (v *View) describeFailure(m *machine.Machine) string {
 	fault := fmt.Sprintf("%s has passed no health check for %v", m.Key.Node, v.patienceWith(m))
 	if v.hasDeadline(m) && !m.Program.Track().Unwell.HasRun(v.Tolerance-machine.ReportLife, v.Now) {
-		fault = fmt.Sprintf("%s has failed its health check for %v in all, without becoming steady", m.Key.Node, v.Tolerance)
+		fault = fmt.Sprintf("%s has failed its health check for %v in all, and has never stayed healthy for long enough", m.Key.Node, v.Tolerance)
 	}
 	if m.Program.Track().Crashes >= machine.MaxExits {
 		fault = fmt.Sprintf("the command or the setup of %s keeps exiting, last with %s", m.Key.Node, machine.DescribeStatus(m.Report.Status))
 	} else if m.Report.SetsUp {
-		fault = fmt.Sprintf("the setup of %s has not finished within its bootTimeout", m.Key.Node)
+		fault = fmt.Sprintf("the setup of %s has not finished within its %s", m.Key.Node, v.Reader.Name(wording.BootTimeout))
 	}
 	if v.keepsRebooting(m) {
 		fault = fmt.Sprintf("%s keeps rebooting", m.Key.Node)
 	}
+	if v.failsNewHook(m) {
+		fault = fmt.Sprintf("its new change command keeps failing on %s, and the other machines keep the old one", m.Key.Node)
+	}
 	text := fmt.Sprintf("The program of %s does not work: %s", v.ID, fault)
-	if v.NeedIsTried {
+	switch hasOwnChange := v.Program.Rolling && !v.Program.OnlyRestarted && v.Own != nil && v.hasWanted(m); {
+	case v.NeedIsTried && hasOwnChange:
+		text += ". That program has just been changed, and a group that it needs has changed recently too"
+	case v.NeedIsTried:
 		text = fmt.Sprintf("The program of %s does not work since a group that it needs has changed: %s", v.ID, fault)
 	}
-	text += ". " + v.wayBack(string(m.Key.Node)) + ". No machine is replaced for that, so drain this one if it is at fault"
+	text += ". " + v.wayBack(string(m.Key.Node)) + ". Machines are not replaced when a program fails, so drain this one if it is at fault"
 	if v.lags && !v.Program.OnlyRestarted {
-		text += fmt.Sprintf(". If the old and the new program cannot work side by side, use \"restart -together %s\"", v.ID)
+		text += ". If the old and the new program cannot work side by side, use " + v.do(wording.RestartTogether)
 	}
 	return text
 }
@@ -206,7 +218,7 @@ func (v *View) DescribeRollout() string {
 				return text + ": machines with another image or boot keep their command until they are replaced"
 			}
 		}
-		return text + ", and has yet to be steady on all"
+		return text + ", and the deploy ends once all of them have stayed healthy with it"
 	}
 	return ""
 }

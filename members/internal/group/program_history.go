@@ -5,7 +5,7 @@ package group
 import (
 	"slices"
 
-	programs "github.com/swactor/provisioning/internal/program"
+	programs "github.com/swactor/provisioning/internal/supervise/program"
 	"github.com/swactor/provisioning/members/internal/machine"
 	"github.com/swactor/provisioning/members/internal/permit"
 )

@@ -3,11 +3,12 @@
 package group
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/lifecycle"
-	programs "github.com/swactor/provisioning/internal/program"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
+	programs "github.com/swactor/provisioning/internal/supervise/program"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
@@ -85,11 +86,12 @@ func (v *View) FollowProgram() bool {
 
 // Roll judges the wanted program, and chooses the machines that get it next.
 func (v *View) Roll(around Surroundings) {
+	hookHoldUp := v.judgeHook()
 	d := v.reviewDeploy(around)
 	v.judgeProgram()
 	mayBegin := v.whySuspended() == "" && v.ChangingNeed == ""
 	v.DrainsWorkers = v.DrainsWorkers && mayBegin && slices.ContainsFunc(v.Machines, v.Kind.IsBehind)
-	v.holdUp = v.advanceDeploy(d, around)
+	v.holdUp = cmp.Or(hookHoldUp, v.advanceDeploy(d, around))
 	v.bootWorks = slices.ContainsFunc(v.Machines, func(m *machine.Machine) bool { return m.RunsBoot() && m.Passes(v.Now) })
 }
 

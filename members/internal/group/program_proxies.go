@@ -13,7 +13,7 @@ import (
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
-// unlistTime is how long a restart waits for the proxies.
+// unlistTime is how long a restart or a planned stop waits for the proxies.
 const unlistTime = 20 * time.Second
 
 // Proxy is a machine of a user, with the last list that it has applied.
@@ -42,7 +42,7 @@ func (v *View) FollowsLists() bool {
 
 // Offer returns the section of this group as another group gets it. That never loses its last address.
 func (v *View) Offer(s Section, user *View) Section {
-	if !v.OffersLessTo(user) {
+	if s = v.withoutUnlisted(s, user); !v.OffersLessTo(user) {
 		return s
 	}
 	offer := Section{Group: s.Group, Members: slices.Clone(s.Members)}
@@ -80,7 +80,7 @@ func (v *View) LaggingProxies(s Section, user *View) (all []Proxy) {
 	}
 	isListed := slices.ContainsFunc(user.List.Sections, offer.equal)
 	for _, u := range user.Machines {
-		hasApplied := isListed && u.Report.Applied == user.List.Version && u.Listing.Sent() == user.List.Version
+		hasApplied := isListed && withoutHookMark(u.Report.Applied) == user.List.Version && withoutHookMark(u.Listing.Sent()) == user.List.Version
 		sendsRequests := u.Reports(user.Now) && u.RunsCommand()
 		if user.MayYetReport(u) || sendsRequests && !hasApplied {
 			all = append(all, Proxy{u.Attempt(), u.Report.Applied})
@@ -103,7 +103,8 @@ func (v *View) enlist(batch []int, around Surroundings) {
 			serving = append(serving, m)
 		}
 	}
-	if len(serving) > 0 && !v.awaitsProxies(serving, around.LaggingProxies()) {
+	isOverdue := slices.ContainsFunc(serving, func(m *machine.Machine) bool { return m.Program.IsUnlistedFor(unlistTime, v.Now) })
+	if len(serving) > 0 && !v.awaitsProxies(around.LaggingProxies(), isOverdue) {
 		for _, m := range serving {
 			m.Program.Enlist(machine.InTurn)
 		}
@@ -112,8 +113,8 @@ func (v *View) enlist(batch []int, around Surroundings) {
 
 // awaitsProxies gives up on a proxy that lets the time run out, until that applies another list. A broken change command
 // would otherwise delay each batch. Having the present list shows nothing, because the same list returns after each batch.
-func (v *View) awaitsProxies(serving []*machine.Machine, lagging []Proxy) bool {
-	if slices.ContainsFunc(serving, func(m *machine.Machine) bool { return m.Program.IsUnlistedFor(unlistTime, v.Now) }) {
+func (v *View) awaitsProxies(lagging []Proxy, isOverdue bool) bool {
+	if isOverdue {
 		v.stuckProxies = lagging
 	}
 	return slices.ContainsFunc(lagging, func(p Proxy) bool { return !slices.Contains(v.stuckProxies, p) })

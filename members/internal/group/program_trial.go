@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	programs "github.com/swactor/provisioning/internal/program"
+	programs "github.com/swactor/provisioning/internal/supervise/program"
 	"github.com/swactor/provisioning/members/internal/machine"
 	"github.com/swactor/provisioning/members/internal/permit"
 )
@@ -50,7 +50,7 @@ func (v *View) HasFailed(m *machine.Machine) bool {
 	if !v.IsOnTrial(m) {
 		return false
 	}
-	return m.Program.Track().Crashes >= machine.MaxExits || v.keepsRebooting(m) || v.isOutOfTime(m)
+	return m.Program.Track().Crashes >= machine.MaxExits || v.keepsRebooting(m) || v.isOutOfTime(m) || v.failsNewHook(m)
 }
 
 func (v *View) keepsRebooting(m *machine.Machine) bool {

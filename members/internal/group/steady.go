@@ -32,9 +32,9 @@ func (v *View) HasApplied(m *machine.Machine) bool {
 	return !m.Scripted || strings.HasPrefix(m.Report.Applied, v.List.roster)
 }
 
-func NotApplied(m *machine.Machine) string {
+func (v *View) NotApplied(m *machine.Machine) string {
 	text := fmt.Sprintf("%s has not applied the present list of members", m.Key.Node)
-	if advice := AdviseOnChange(m); advice != "" {
+	if advice := v.AdviseOnChange(m); advice != "" {
 		text += ". " + advice
 	}
 	return text
@@ -60,7 +60,7 @@ func (v *View) WhyUnsteady(m *machine.Machine, needsList bool) string {
 	case !v.isSteady(m):
 		return fmt.Sprintf("%s has been healthy for less than %v", m.Key.Node, v.SteadyAfter())
 	case needsList && !v.HasApplied(m):
-		return NotApplied(m)
+		return v.NotApplied(m)
 	}
 	return ""
 }

@@ -5,7 +5,7 @@ package machine
 import (
 	"fmt"
 
-	"github.com/swactor/provisioning/internal/lifecycle"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
 	"github.com/swactor/provisioning/members/internal/clock"
 )
 

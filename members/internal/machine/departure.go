@@ -27,6 +27,7 @@ type Departure struct {
 	stopping clock.Stopwatch // since its StopTime began
 	mute     clock.Stopwatch // it is watched, and has neither confirmed its drain nor reported
 	overdue  bool
+	unlisted clock.Stopwatch // since it was taken out of the lists of its proxies
 
 	check     Result
 	checkedAt clock.Instant
@@ -58,6 +59,17 @@ func (d *Departure) IsToHandOver() bool { return d.isToHandOver }
 
 // HandoverAt returns when the leave command may last have started.
 func (d *Departure) HandoverAt() clock.Instant { return d.handoverAt }
+
+// Unlisted runs from the moment that the machine began to wait for its proxies.
+func (d *Departure) Unlisted() clock.Stopwatch { return d.unlisted }
+
+func (d *Departure) IsUnlisted() bool { return d.unlisted.Runs }
+
+// Unlist takes the machine out of the lists of its proxies, unless it is out already.
+func (d *Departure) Unlist(now clock.Instant) { d.unlisted.Set(true, now) }
+
+// Relist gives the machine back to its proxies.
+func (d *Departure) Relist() { d.unlisted = clock.Stopwatch{} }
 
 // Release lets the drain go on to the backend.
 func (d *Departure) Release(slots int) { d.state, d.leftFrom = departureReleased, slots }
@@ -102,6 +114,7 @@ func (d *Departure) NoteCheck(r Result) { d.check = r }
 
 func (d *Departure) comeBack() {
 	d.stopping, d.check, d.overdue = clock.Stopwatch{}, Untried, false
+	d.Relist()
 	if d.IsReleased() {
 		d.state = departureKept
 	}

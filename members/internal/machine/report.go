@@ -38,6 +38,9 @@ type Report struct {
 	TakesOptions                 bool // it has the field protocol
 	SetupFailed, SetupWaived     bool
 	HoldsNewChange, HasOldChange bool // it has the field kept_change, and that is 1
+
+	ChangeFailed bool
+	ChangeOutput string
 }
 
 // HasNews reports whether a report differs from the one before in more than its clocks and the way in which it was sent.

@@ -25,8 +25,9 @@ func (s *Setup) noteReport(r, before *Report, now clock.Instant) {
 // Lasted returns for how long this process has seen the setup run.
 func (s *Setup) Lasted(now clock.Instant) time.Duration { return now.Since(s.running.StartAt) }
 
-// Warnings has a sentence or "" for a slow setup, a waived one, and options that the machine ignores.
-type Warnings [3]string
+// Warnings has a sentence or "" for a slow setup, a waived one, options that the machine ignores, and a change command
+// that keeps failing.
+type Warnings [4]string
 
 // TakeWarnings returns those whose kind the last call has lacked.
 func (s *Setup) TakeWarnings(all Warnings) (news []string) {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/swactor/provisioning/internal/program"
+	"github.com/swactor/provisioning/internal/supervise/program"
 )
 
 const (
@@ -39,6 +39,19 @@ func (g *Group) wasDown(s *Slot) bool {
 		return s.Permit.WasDown
 	}
 	return state <= Down
+}
+
+// LostCanaries returns the positions of the slots that have the permit of a canary, and no machine in service.
+func (g *Group) LostCanaries() (lost []int) {
+	if g.isProven() {
+		return nil
+	}
+	for i := range g.Slots {
+		if s := &g.Slots[i]; s.Health == Absent && s.Permit.Release == g.Release && !s.IsSurplus {
+			lost = append(lost, i)
+		}
+	}
+	return lost
 }
 
 // Review brings the permits, the losses and the timers up to date. elapsed is the time since the last review by this process.
@@ -125,7 +138,7 @@ func (g *Group) endsPermit(s *Slot, isProven bool) bool {
 		return !(isCurrent && s.Version == Behind)
 	case s.hasPermit() && s.Health != Absent, mayReturn:
 		return false
-	case s.IsSurplus, getsNoMachine && !g.IsQuorum:
+	case s.IsSurplus, getsNoMachine && !g.IsQuorum && !s.IsUncounted:
 		return true
 	}
 	return isProven || !isCurrent

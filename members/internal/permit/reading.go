@@ -2,7 +2,7 @@
 
 package permit
 
-import "github.com/swactor/provisioning/internal/program"
+import "github.com/swactor/provisioning/internal/supervise/program"
 
 // reading is a group with the state of each slot.
 type reading struct {

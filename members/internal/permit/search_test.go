@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/swactor/provisioning/internal/program"
+	"github.com/swactor/provisioning/internal/supervise/program"
 	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/members/internal/permit"
 )

@@ -4,7 +4,7 @@ package permit
 
 import (
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/program"
+	"github.com/swactor/provisioning/internal/supervise/program"
 )
 
 // Slot is one place in a group. It outlasts its machines, and so does its permit.
@@ -27,6 +27,7 @@ type Slot struct {
 	// These are about its place in the cluster.
 	IsSurplus    bool // the group no longer has this slot
 	IsSoldOut    bool // it was refused a machine for a reason that lasts
+	IsUncounted  bool // it has lost a canary, and Group.IsAtLimit does not reflect that yet
 	IsInUse      bool // a restart would end any work of the groups that need it
 	AwaitsOthers bool // it waits for other machines, so it cannot pass its check
 	MayBeLost    bool // its machine is interruptible, leaves as planned, or has worked with the wanted release

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"github.com/swactor/provisioning/internal/lifecycle"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
@@ -44,6 +44,7 @@ func TestWhatAPersonLearnsAboutTheGroup(t *testing.T) {
 		{"the others may wait for a successor", steps{a.copies, a.isSilent, b.fails, soon}, callsPerson("reboot a (vm). Repair")},
 		{"not for one that reports or has not started", steps{twoFail, d.copies, e.isNew, e.isSilent}, callsPerson("stay. Repair")},
 		{"a successor that is ready is named once", steps{a.copies, a.serves, a.isSilent, b.fails, soon}, callsPerson("reboot a (vm). Repair")},
+		{"one was stopped as another was lost", steps{a.stops, b.isGone, c.fails, a.isRefused}, callsPerson("Switch on or reboot a (vm). Repair")},
 		{"a change explains it", steps{twoFail, changes}, noConcern},
 		{"none goes on while the store lacks a program", steps{twoFail, changes, programIsForgotten}, callsPerson("has no majority")},
 		{"the store has been restored", steps{twoFail, wasRestored}, callsPerson("put the latest store back if you have it")},
@@ -74,7 +75,27 @@ func TestWhatAPersonLearnsAboutTheGroup(t *testing.T) {
 		{"the founders gather", steps{neverUp, a.isGone}, waits("it has 2 of 3")},
 		{"they are all there", steps{neverUp, long}, noConcern},
 		{"one of them was taken back", steps{neverUp, a.isAdopted}, callsPerson("cannot be founded")},
+		{"it is silent, so it may only be off", steps{neverUp, a.isAdopted, a.isSilent, soon}, callsPerson("Switch on or reboot a")},
 		{"that is no matter once the group is up", steps{a.isAdopted}, noConcern},
+	})
+}
+
+// A condition shows only the first concern, so its advice has to be the one that helps.
+func TestWhichConcernComesFirst(t *testing.T) {
+	first := func(s *scene) answer {
+		concerns := s.ConcernsOfGroup()
+		require.NotEmpty(s.t, concerns)
+		return answer{concerns[0].Text, concerns[0].NeedsPerson}
+	}
+	cannotFetch := func(m member) step { return func(s *scene) { m.in(s).says.FailedTransfers = 3 } }
+	isDrained := func(m member) step { return all(m.leaves, func(s *scene) { m.in(s).Leave.Requested = true }) }
+	isStored := func(s *scene) { s.StoredProgram.Wanted = s.Own.Digest }
+	check(t, first, steps{newProgram, isStored}, rows[answer]{
+		{"the program may explain a lost majority", steps{b.isGone, c.fails, cannotFetch(c)}, callsPerson("c cannot fetch")},
+		{"a stopped member is needed first", steps{a.stops, b.isGone, c.fails, a.isRefused, cannotFetch(c)}, callsPerson("reboot a (vm)")},
+		{"two machines have a trouble", steps{cannotFetch(a), cannotFetch(b)}, callsPerson("a cannot fetch")},
+		{"the first has been drained", steps{cannotFetch(a), cannotFetch(b), isDrained(a)}, callsPerson("b cannot fetch")},
+		{"both have been drained", steps{cannotFetch(a), cannotFetch(b), isDrained(a), isDrained(b)}, callsPerson("a cannot fetch")},
 	})
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/lifecycle"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
@@ -50,6 +50,14 @@ func TestAQuorumOfTwoSparesNoMember(t *testing.T) {
 		{"it fails", steps{a.fails}, callsPerson("Repair it")},
 		{"it may recover with a needed group", steps{a.fails, needIsDown}, waits("Repair it")},
 		{"it has never been healthy", steps{a.copies, a.leaves}, goes},
+	})
+}
+
+// M10
+func TestASmallQuorumCallsNobodyWhileAMemberMayBeTakenBack(t *testing.T) {
+	check(t, a.mayLeave, steps{size(2), a.isLost, after(tolerance), a.serves}, rows[answer]{
+		{"its backend may still be waiting for a report", steps{after(55 * time.Second)}, waits("about to be taken back")},
+		{"the controller has not taken it back", steps{after(time.Minute)}, callsPerson("It serves on")},
 	})
 }
 

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"github.com/swactor/provisioning/internal/membership"
+	"github.com/swactor/provisioning/internal/supervise/membership"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 

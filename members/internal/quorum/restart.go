@@ -4,12 +4,18 @@
 // keeper cannot know that, because it may not have seen the start. So after each change of the addresses, a working
 // member gets the order wait, and in its turn a permit: one answer with the order run. That answer has a version of its
 // own, so the next report shows whether it has arrived. This also works with the script of an earlier release.
+//
+// Members that are down without the group restart together. If their check needs a majority, as that of etcd does, the
+// first could not pass alone, and each would use up its time to start while the database is down. But a member whose check
+// fails for another reason may still vote, so this file also keeps the evidence of why a check fails.
 
 package quorum
 
 import (
 	"slices"
+	"time"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 	"github.com/swactor/provisioning/members/internal/permit"
@@ -20,9 +26,49 @@ func (q *Quorum) mayBeStranded(m *machine.Machine) bool {
 	return m.Command.Runs() && !m.Changes && m.Listing.RanWith() != q.List.Needed
 }
 
-// whyNotRestart says why such a member has to keep running, or returns "". A member that has never served cannot be missed.
+// failsFor reports whether a member that has served has been failing its checks for that long. The time in which a needed
+// group is down does not count.
+func (q *Quorum) failsFor(m *machine.Machine, d time.Duration) bool {
+	return m.Report.Served && m.Reports(q.Now) && m.Program.Track().Unwell.HasRun(d, q.Now)
+}
+
+// noteFailedFirst remembers the members that fail although they have the present addresses, until they pass a check. The
+// silence of a lost head shows well within SilentAfter, so the failures that it causes are not among them.
+func (q *Quorum) noteFailedFirst() {
+	var failed []provisioning.NodeAttemptID
+	for _, m := range q.Machines {
+		begins := q.List.Needed != "" && !q.mayBeStranded(m) && q.failsFor(m, machine.SilentAfter)
+		if begins || q.hasFailedFirst(m) && !m.Passes(q.Now) {
+			failed = append(failed, m.Attempt())
+		}
+	}
+	q.Memo.FailedFirst = failed
+}
+
+func (q *Quorum) hasFailedFirst(m *machine.Machine) bool {
+	return slices.Contains(q.Memo.FailedFirst, m.Attempt())
+}
+
+// noteOutlivedNeed notices members that work without the needed group. If their check asks for all members, it fails on
+// the others as soon as the first restarts, and that must not make them follow at once.
+func (q *Quorum) noteOutlivedNeed() {
+	q.needDown.Set(q.NeedIsDown, q.Now)
+	if q.needDown.HasRun(machine.SilentAfter, q.Now) {
+		q.outlivedNeed = !slices.ContainsFunc(q.Machines, func(m *machine.Machine) bool { return !m.Passes(q.Now) })
+	} else if !slices.ContainsFunc(q.Machines, q.mayBeStranded) {
+		q.outlivedNeed = false
+	}
+}
+
+// isDownWithoutNeed reports whether a member that may be stranded fails its checks, and nothing else explains that.
+func (q *Quorum) isDownWithoutNeed(m *machine.Machine) bool {
+	return q.failsFor(m, group.FailingTime) && !q.hasFailedFirst(m) && !q.outlivedNeed
+}
+
+// whyNotRestart says why a member that may be stranded has to keep running, or returns "". A member that has never served,
+// or that is down, cannot be missed.
 func (q *Quorum) whyNotRestart(m *machine.Machine) string {
-	if !m.Report.Served {
+	if !m.Report.Served || q.isDownWithoutNeed(m) {
 		return ""
 	}
 	g := permit.Group{Change: permit.NewAddresses, Release: "addresses", IsQuorum: true, Budget: 1}
@@ -70,7 +116,7 @@ func (q *Quorum) reviewRestart() {
 }
 
 func (q *Quorum) needsStoredPermit(m *machine.Machine) bool {
-	return m.Report.Served && m.Reports(q.Now) && m.Program.Track().Unwell.HasRun(group.FailingTime, q.Now)
+	return q.failsFor(m, group.FailingTime) && !q.isDownWithoutNeed(m)
 }
 
 // awaitsRestart reports whether this process has seen the addresses change, and the member may not act on that yet.

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/swactor/provisioning/internal/reasons"
+	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
@@ -42,7 +42,7 @@ func (t *Task) taskConcerns() (all []group.Concern) {
 	switch run := &t.Run; {
 	case run.Failure != "" && run.Over:
 	case run.Failure != "":
-		all = append(all, group.Concern{Text: fmt.Sprintf("The task %s will fail, but its other shares go on: %s", t.ID, run.Failure)})
+		all = append(all, group.Concern{Text: fmt.Sprintf("The task %s will fail, but its other commands keep running until they end: %s", t.ID, run.Failure)})
 	case run.Clearing && run.Halts > 0:
 		all = append(all, group.WaitFor(fmt.Sprintf("The task %s goes on with new machines, because several have failed", t.ID), false))
 	case run.Clearing:
@@ -75,5 +75,5 @@ func (t *Task) Errors() []group.Error {
 		return nil
 	}
 	why := t.Run.Failure
-	return []group.Error{group.ErrorFor(errors.New("its task has failed: "+why), reasons.TaskFailed, true, "The task %s has failed: %s. Correct it, or retry it", t.ID, why)}
+	return []group.Error{group.ErrorFor(errors.New("its task has failed: "+why), condition.TaskFailed, true, "The task %s has failed: %s. Correct it, or retry it", t.ID, why)}
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/lifecycle"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
 	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
@@ -76,7 +76,7 @@ const lingerTime = time.Minute
 // briefTry is how long a command has to run for the loss of its spot machine to pass as a preemption without any notice.
 const briefTry = 10 * time.Minute
 
-// try is a command that runs, or ran when its machine began to leave.
+// try is a command that runs or awaits the verdict on its failure, or that did so when its machine began to leave.
 type try struct {
 	machine *machine.Machine
 	round   machine.Round
@@ -131,22 +131,47 @@ func (t *Task) followTries(r *Rollout) {
 			setTries(&t.Run.Lost, t.unitOf(m), tries{Last: t.nameTry(m, this.round)})
 		}
 	}
+	awaitsVerdict := t.findUnjudged()
 	for _, m := range t.Machines {
 		if !m.Leaves() {
 			m.Conduct.NoteStay(t.Now)
 		}
 		this := try{machine: m, round: m.Report.Round, seenAt: t.Now}
-		if !m.Command.Runs() { // it may crash its machine before the next report
+		if !m.Command.Runs() && m.Command.HasOffer() { // it may crash its machine before the next report
 			this.round = m.Command.Offered()
 		}
 		if last, has := before[m]; has && last.round == this.round {
 			this.seenAt = last.seenAt
 		}
-		if mayRun := m.Command.Runs() && !t.isOfLastRun(m) || m.Command.HasOffer(); mayRun && !m.Leaves() {
+		mayRun := m.Command.Runs() && !t.isOfLastRun(m) || m.Command.HasOffer()
+		if (mayRun || awaitsVerdict[m]) && !m.Leaves() {
 			open = append(open, this)
 		}
 	}
 	t.underWay = open
+}
+
+// findUnjudged returns the machines whose try has failed, but has not been counted yet. A verdict takes a report from
+// the machine of a share, or from all ranks of a gang, and may first wait two minutes for an excuse. If a machine freezes
+// meanwhile, the verdict never comes. The try then has to count as lost, or such a task would be repeated for ever.
+func (t *Task) findUnjudged() map[*machine.Machine]bool {
+	unjudged := make(map[*machine.Machine]bool)
+	for _, m := range t.Machines {
+		fault := m.Fault()
+		if fault.IsFailure() && fault.IsOpen() && !t.isCounted(m, fault.Round) {
+			unjudged[m] = true
+		}
+	}
+	if t.Ranks == nil || len(unjudged) == 0 {
+		return unjudged
+	}
+	// A rank keeps its fault until it starts again, but a round can get a verdict only while it has the same machines.
+	last, _ := t.Ranks.LastRound()
+	hasFailed := slices.ContainsFunc(t.Machines, func(m *machine.Machine) bool { return unjudged[m] && m.Fault().Round == last })
+	for _, m := range t.Machines {
+		unjudged[m] = hasFailed && m.Report.Round == last
+	}
+	return unjudged
 }
 
 // isFrozen reports whether a machine has been silent for the tolerance of its group.

@@ -6,7 +6,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/swactor/provisioning/internal/lifecycle"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 

@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/lifecycle"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 

@@ -5,6 +5,7 @@ package cli
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	_ "embed"
 	"errors"
 	"fmt"
@@ -25,13 +26,16 @@ var (
 	runLine     = regexp.MustCompile(`(?m)^run: \S+`)
 	filesKey    = regexp.MustCompile(`\bfiles: [\w-]+`)
 	wordPattern = regexp.MustCompile(`[\w.-]*\w`)
+	// passwordFile matches the name of a secret file that only the example's own programs use, so that any value will do.
+	passwordFile = regexp.MustCompile(`\b[\w-]+\.password\b`)
 )
 
 // newFile is a file or a directory that init writes.
 type newFile struct {
-	path  string
-	text  []byte
-	isDir bool
+	path     string
+	text     []byte
+	isDir    bool
+	isSecret bool
 }
 
 func initFile(_ context.Context, in *invocation) error {
@@ -45,10 +49,15 @@ func initFile(_ context.Context, in *invocation) error {
 	// Two services with one name would destroy each other's machines, so each file gets its own.
 	run := string(provisioning.NewRunID())[:len("run-")+8]
 	text = append([]byte(schemaComment), runLine.ReplaceAllLiteral(text, []byte("run: "+run))...)
+	text, err := withOwnPort(text)
+	if err != nil {
+		return err
+	}
 	files := []newFile{{path: in.path, text: text}}
 	// Two examples in one directory may share a file.
 	files = append(files, slices.DeleteFunc(companions, newFile.isWritten)...)
-	files, err := appendSchema(files, filepath.Dir(in.path))
+	files = append(files, missingPasswords(text, filepath.Dir(in.path))...)
+	files, err = appendSchema(files, filepath.Dir(in.path))
 	if err != nil {
 		return err
 	}
@@ -128,6 +137,20 @@ func readExample(examples fs.FS, name, dir string) (text []byte, companions []ne
 	return text, companions, nil
 }
 
+// missingPasswords returns a file with a random password for each NAME.password that an example names. A file that exists
+// is left alone, because a database may already have that password.
+func missingPasswords(example []byte, dir string) (files []newFile) {
+	names := passwordFile.FindAllString(string(example), -1)
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		path := filepath.Join(dir, name)
+		if _, err := os.Lstat(path); err != nil { // after any other error than a missing file, create says what is wrong
+			files = append(files, newFile{path: path, text: []byte(rand.Text() + "\n"), isSecret: true})
+		}
+	}
+	return files
+}
+
 func isNamedBy(example []byte, entry fs.DirEntry) bool {
 	if entry.IsDir() {
 		return slices.Contains(filesKey.FindAllString(string(example), -1), "files: "+entry.Name())
@@ -151,7 +174,10 @@ func (f newFile) create() error {
 		return os.Mkdir(f.path, 0o755)
 	}
 	mode := fs.FileMode(0o644)
-	if bytes.HasPrefix(f.text, []byte("#!")) {
+	switch {
+	case f.isSecret:
+		mode = 0o600
+	case bytes.HasPrefix(f.text, []byte("#!")):
 		mode = 0o755
 	}
 	file, err := os.OpenFile(f.path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)

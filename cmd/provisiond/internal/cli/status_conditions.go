@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/membership"
+	"github.com/swactor/provisioning/internal/supervise/membership"
 )
 
 // withConditions leaves a slot alone if there is more to say about its machine than that it is ready.

@@ -10,8 +10,8 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/remedies"
 	"github.com/swactor/provisioning/condition"
-	"github.com/swactor/provisioning/internal/lifecycle"
-	"github.com/swactor/provisioning/internal/sizing"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
+	"github.com/swactor/provisioning/internal/scaling/sizing"
 	"github.com/swactor/provisioning/pool"
 )
 

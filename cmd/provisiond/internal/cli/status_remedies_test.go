@@ -23,6 +23,7 @@ func TestTheRemediesForAClusterNameTheirCommands(t *testing.T) {
 		{"held": true, "machine": {"rentedFor": "stray-0"}},
 		{"held": true, "machine": {"rentedFor": "stray-1"}}]`), &slots))
 	require.Equal(t, []string{
+		"db: " + remedies.UseSwitchover("db"),
 		"db: put db back in the file as it was, then run provisiond reload", "db: " + remedies.TakeBack("db"), "db: " + remedies.GiveUp("db-0"),
 		"old: put old back in the file as it was, then run provisiond reload", "old: " + remedies.Erase("old"),
 		"train: correct or undo the edit, then run provisiond reload train", "train: " + remedies.RenewGang,

@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/swactor/provisioning/contrib/strictyaml"
-	"github.com/swactor/provisioning/internal/strictjson"
+	"github.com/swactor/provisioning/internal/format/strictjson"
 )
 
 var lineEnd = regexp.MustCompile(`\r\n?`)

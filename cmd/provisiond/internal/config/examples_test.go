@@ -44,6 +44,12 @@ func yamlBlocks(page string) (blocks []string) {
 	return blocks
 }
 
+func TestTheExampleOfSwitchoverIsAWholeFile(t *testing.T) {
+	blocks := yamlBlocks(manualPage(t, "switchover.md"))
+	require.Len(t, blocks, 1)
+	require.True(t, parsed(t, blocks[0]).Group("db").HasSwitchover())
+}
+
 // An example is a whole file, or replaces the groups of the last whole file on its page.
 func TestExamplesOfTheManual(t *testing.T) {
 	for _, name := range []string{"reference.md", "slurm.md", "ci.md", "clusters.md", "tasks.md"} {
@@ -59,8 +65,13 @@ func TestExamplesOfTheManual(t *testing.T) {
 	}
 }
 
+// The README says that "init head-and-workers" writes the file that it shows.
 func TestExampleOfTheReadme(t *testing.T) {
-	require.Len(t, parsed(t, head+yamlBlocks(manualPage(t, "../README.md"))[0]).Groups, 2)
+	example, err := os.ReadFile("../../examples/head-and-workers.yaml")
+	require.NoError(t, err)
+	comments := regexp.MustCompile(`(?m)^ *#.*\n| +#.*`)
+	shown := yamlBlocks(manualPage(t, "../README.md"))[0]
+	require.Equal(t, comments.ReplaceAllString(string(example), ""), comments.ReplaceAllString(shown, ""))
 }
 
 func TestMistakeOfTheManual(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/swactor/provisioning/internal/membership"
-	"github.com/swactor/provisioning/internal/outputs"
+	"github.com/swactor/provisioning/internal/supervise/membership"
+	"github.com/swactor/provisioning/internal/supervise/outputs"
 )
 
 // ProgramOptions are the keys of a program whose change neither restarts a command nor deploys a directory.

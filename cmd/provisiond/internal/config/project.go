@@ -17,6 +17,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/display"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/packing"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/statedir"
 )
 
 // shipment is the directory of a group as its machines would get it.
@@ -68,7 +69,7 @@ func (w *warner) repositoryAround(g *Group) {
 	isExposed := func(name provisioning.ProviderKind) bool {
 		return w.Providers[name].Kind == "local" && !w.Providers[name].hidesRepository()
 	}
-	if top := packing.Repository(w.State); top != "" && slices.ContainsFunc(g.Providers(), isExposed) {
+	if top := statedir.Repository(w.State); top != "" && slices.ContainsFunc(g.Providers(), isExposed) {
 		w.note(g.Key, `has local machines inside the repository %s, so git in its commands works on your own checkout; `+
 			`add "gitignore: true", which hides that from new machines`, top)
 	}

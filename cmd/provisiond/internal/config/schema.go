@@ -23,7 +23,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/strictjson"
+	"github.com/swactor/provisioning/internal/format/strictjson"
 )
 
 // Schema returns the JSON Schema of the file. It follows draft 7, which editors support best.

@@ -35,6 +35,7 @@ var libraryTags = map[reflect.Type]map[string]reflect.StructTag{
 	reflect.TypeFor[provisioning.Health](): {
 		"toleranceSeconds":  `doc:"How long a machine may be silent before it is replaced, at least 3m. Default: 10m."`,
 		"maxAgeSeconds":     `doc:"The age at which a machine is replaced, such as 7d."`,
+		"maxUnreplaced":     `doc:"How many machines may be given up on suspicion or as canaries without a successor, such as 3 or 10%. A percentage means at least 2. Default: no limit."`,
 		"keepFailedSeconds": `doc:"How long to keep a failed machine so that you can log in, up to 24h. Not for a quorum, a gang or a task."`,
 	},
 	reflect.TypeFor[provisioning.Capacity](): {

@@ -17,7 +17,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/schematest"
-	"github.com/swactor/provisioning/internal/strictjson"
+	"github.com/swactor/provisioning/internal/format/strictjson"
 )
 
 // validate also sees each file that another test of this package gives to parsed or parseEdited.

@@ -11,7 +11,7 @@ import (
 	"runtime/metrics"
 	"time"
 
-	"github.com/swactor/provisioning/internal/pieces"
+	"github.com/swactor/provisioning/internal/format/pieces"
 )
 
 // givenGCPercent is the value of GOGC. It is negative if the collector is off.

@@ -15,8 +15,7 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/progress"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/remedies"
 	"github.com/swactor/provisioning/condition"
-	"github.com/swactor/provisioning/internal/assess"
-	"github.com/swactor/provisioning/internal/reasons"
+	"github.com/swactor/provisioning/internal/conditions/assess"
 )
 
 // watchConditions looks even while nobody asks, because a stall shows only over time.
@@ -53,7 +52,7 @@ func (was stuckGroups) logChanges(logger *slog.Logger, all map[provisioning.Node
 	now := make(stuckGroups)
 	for _, id := range slices.Sorted(maps.Keys(all)) {
 		switch c := all[id]; {
-		case c.Reason == reasons.Applying: // each change of any group's count passes through this
+		case c.Reason == condition.Applying: // each change of any group's count passes through this
 			now[id] = was[id]
 		case c.State == condition.Stalled, c.State == condition.Blocked:
 			if now[id] = c.Reason; c.Reason != was[id] {

@@ -9,7 +9,6 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
-	"github.com/swactor/provisioning/internal/reasons"
 )
 
 func TestTheLogSaysOnceThatAGroupIsStuck(t *testing.T) {
@@ -20,15 +19,15 @@ func TestTheLogSaysOnceThatAGroupIsStuck(t *testing.T) {
 		reason condition.Reason
 		want   string
 	}{
-		{condition.Progressing, reasons.Deploying, nothing},
-		{condition.Blocked, reasons.ProgramFails, failure},
-		{condition.Progressing, reasons.Applying, nothing},
-		{condition.Blocked, reasons.ProgramFails, nothing},
-		{condition.Progressing, reasons.Deploying, "INFO.*is progressing again"},
-		{condition.Blocked, reasons.ProgramFails, failure},
-		{condition.Stalled, reasons.NoCapacity, "is stalled.*raise the quota"},
-		{condition.Ready, reasons.Available, "is ready again"},
-		{condition.Ready, reasons.Available, nothing},
+		{condition.Progressing, condition.Deploying, nothing},
+		{condition.Blocked, condition.ProgramFails, failure},
+		{condition.Progressing, condition.Applying, nothing},
+		{condition.Blocked, condition.ProgramFails, nothing},
+		{condition.Progressing, condition.Deploying, "INFO.*is progressing again"},
+		{condition.Blocked, condition.ProgramFails, failure},
+		{condition.Stalled, condition.NoCapacity, "is stalled.*raise the quota"},
+		{condition.Ready, condition.Available, "is ready again"},
+		{condition.Ready, condition.Available, nothing},
 	} {
 		var out strings.Builder
 		logged = logged.logChanges(slog.New(slog.NewTextHandler(&out, nil)),

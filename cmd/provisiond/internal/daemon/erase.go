@@ -15,8 +15,8 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/control"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/leader"
-	"github.com/swactor/provisioning/internal/lifecycle"
-	"github.com/swactor/provisioning/internal/sizing"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
+	"github.com/swactor/provisioning/internal/scaling/sizing"
 	"github.com/swactor/provisioning/members"
 )
 
@@ -73,7 +73,7 @@ func (s *Service) serveErase(t *leader.Term, w http.ResponseWriter, r *http.Requ
 		slog.Warn("an operator erases a group", "group", id, "machines", len(machines))
 		sizing.NoteErasure(t.Controller, id)
 		if err := giveUp(ctx, t.Controller, machines); err != nil {
-			return fmt.Errorf("the order is not stored yet, and may still take effect: %w", err)
+			return fmt.Errorf("the request to erase the group is not stored yet, and may still take effect: %w", err)
 		}
 		fmt.Fprintln(out, "The machines are given up. Waiting until the provider has destroyed them.")
 		return s.awaitGone(ctx, machines)

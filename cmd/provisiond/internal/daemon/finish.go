@@ -157,7 +157,7 @@ func (f *Finisher) follow(ctx context.Context) (isOver bool, outcome error) {
 		isFirstLook := f.latest.Swap(&r) == nil
 		if resumesRun := isFirstLook && len(t.Fleet.Directories()) == 0; resumesRun {
 			for _, note := range t.Fleet.DirectoryNotes(ctx, "") {
-				slog.Warn(note + " The interrupted run goes on without it; -retry starts over with it.")
+				slog.Warn(note + " The interrupted run continues without that change. Add -retry to start over with it.")
 			}
 		}
 		mayLackOutput := t.Fleet.File.Store.Postgres.IsSet() && hadMachinesBefore(r.Tasks(), stoodByAt)
@@ -218,7 +218,8 @@ func (f *Finisher) explainStay(isIdle bool) {
 	if !f.hasSeenWork {
 		slog.Warn(nothingHasRun)
 	}
-	f.Tell("the tasks have ended; this command waits to give their machines back after keepFor, unless they confirm a timer that shuts them down then. " +
+	f.Tell("the tasks have ended; their machines are kept until keepFor has passed. This command waits to give them back then, " +
+		"or exits once they confirm that they will shut themselves down. " +
 		"To start another run on them, press Ctrl-C and run this command again")
 }
 

@@ -18,8 +18,8 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/display"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/leader"
 	"github.com/swactor/provisioning/internal/core"
-	"github.com/swactor/provisioning/internal/lifecycle"
-	"github.com/swactor/provisioning/internal/registration"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
+	"github.com/swactor/provisioning/internal/scaling/registration"
 )
 
 const oldSecretsMemo = "provisiond/old-secrets"

@@ -45,6 +45,9 @@ func TestThePlanSaysWhatHappensToACluster(t *testing.T) {
 	third := func(groups string) string { return groups + "}\nversion: 3\nstore: {postgresFile: db" }
 	sidecar := "g: {count: 1, command: [a], sidecar: true}, job: {count: 1, command: [a], needs: [g], task: {}}"
 	single := count(quorum, "1")
+	switching := func(groups string) string {
+		return third(strings.Replace(groups, "}", ", leaveCommand: [a], switchover: true}", 1))
+	}
 	workers := head + ", w: {needs: [g], command: [a], jobs: {max: 1}}}\nsystems: {q: {command: {survey: [a]}}"
 	for _, c := range []struct {
 		was, is  string
@@ -74,6 +77,9 @@ func TestThePlanSaysWhatHappensToACluster(t *testing.T) {
 		{was: single, is: single, replaces: true, want: "g: a quorum of one or two can spare no member.*drain -force.*"},
 		{was: single, is: strings.Replace(single, "}", ", userDataFile: new}", 1), want: "g: only a new machine gets the new user data.*drain -force.*"},
 		{was: quorum, is: strings.Replace(quorum, "}", ", leaveCommand: [a]}", 1), want: "g: leaveCommand changes, also for the machines that run."},
+		{was: third(single), is: switching(single), replaces: true, want: "g: leaveCommand.*\ng: switchover is turned on.*\ng: the members are replaced in turn. Each successor copies.*"},
+		{was: switching(quorum), is: switching(single), want: "g: the count falls from 5 to 1. The members hand over and leave in turn, and the others keep the data."},
+		{was: switching(single), is: third(single), want: "g: leaveCommand.*\ng: switchover is turned off.*"},
 		{was: quorum + app, is: count(quorum, "0") + app, want: "g: .*ERASES THE DATA.*\ng: app needs it, and will wait.*"},
 		{was: count(quorum, "0"), is: quorum, want: "g: its 5 members found a new cluster.*"},
 		{was: quorum, is: quorum, replaces: true, want: "g: the members are replaced in turn.*empty disk.*"},

@@ -10,7 +10,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
-	"github.com/swactor/provisioning/internal/codec"
+	"github.com/swactor/provisioning/internal/format/codec"
 	"github.com/swactor/provisioning/members"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/fleettest"
 	"github.com/swactor/provisioning/fakebackend"
-	"github.com/swactor/provisioning/internal/registration"
+	"github.com/swactor/provisioning/internal/scaling/registration"
 	"github.com/swactor/provisioning/service"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/archive"
+	"github.com/swactor/provisioning/internal/format/archive"
 	"github.com/swactor/provisioning/members"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/findings"
-	"github.com/swactor/provisioning/internal/reserve"
+	"github.com/swactor/provisioning/internal/scaling/reserve"
 	"github.com/swactor/provisioning/phonehome"
 )
 

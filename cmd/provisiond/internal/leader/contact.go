@@ -9,7 +9,7 @@ import (
 
 	"github.com/swactor/provisioning/cmd/provisiond/internal/findings"
 	"github.com/swactor/provisioning/contrib/sshboot/sshlink"
-	"github.com/swactor/provisioning/internal/lifecycle"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
 )
 
 // usualBoot is more than a stock image needs to run its user data.

@@ -15,7 +15,7 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/ledger"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/storage"
 	"github.com/swactor/provisioning/fakebackend"
-	"github.com/swactor/provisioning/internal/program"
+	"github.com/swactor/provisioning/internal/supervise/program"
 	"github.com/swactor/provisioning/members"
 )
 

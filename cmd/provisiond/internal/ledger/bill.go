@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/lifecycle"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
 )
 
 // Bill keeps a record of every machine, so do not use it in a long-lived service. The zero value is ready to use, and

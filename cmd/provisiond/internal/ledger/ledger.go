@@ -13,8 +13,8 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/core"
-	"github.com/swactor/provisioning/internal/lifecycle"
-	"github.com/swactor/provisioning/internal/registration"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
+	"github.com/swactor/provisioning/internal/scaling/registration"
 )
 
 var machineSeconds = prometheus.NewDesc("provisioning_machine_seconds_total",

@@ -24,21 +24,6 @@ import (
 // ErrGit means that [Source.Gitignore] cannot be followed.
 var ErrGit = errors.New("git cannot say what to ship")
 
-// Repository returns the top of the work tree that has an absolute path, or "". It does not need git.
-func Repository(dir string) string {
-	for {
-		if resolved, err := filepath.EvalSymlinks(dir); err == nil { // a state directory may not exist yet
-			dir = resolved
-		}
-		if statedir.Exists(filepath.Join(dir, ".git")) {
-			return dir
-		} else if dir == filepath.Dir(dir) {
-			return ""
-		}
-		dir = filepath.Dir(dir)
-	}
-}
-
 // pathSet ignores the form of accents, because git on macOS lists composed names for decomposed ones.
 type pathSet map[string]bool
 
@@ -62,7 +47,7 @@ type checkout struct {
 
 // readCheckout returns nil outside a repository.
 func readCheckout(ctx context.Context, dir string) (*checkout, error) {
-	if Repository(dir) == "" {
+	if statedir.Repository(dir) == "" {
 		return nil, nil
 	}
 	c := &checkout{tracked: pathSet{}, visible: pathSet{}, ignored: pathSet{}}

@@ -42,6 +42,35 @@ func TestGitignore(t *testing.T) {
 	assert.Equal(t, []string{"dist", "lib/key", "new/deep/dist", "new/key.pem", "src/key.pem"}, names)
 }
 
+func TestAnExactNameShipsAGitDirectoryWhole(t *testing.T) {
+	dir := t.TempDir()
+	put(t, dir, "lib/main lib/key.pem src/main src/key.pem")
+	fleettest.Shell(t, dir, `for top in lib .; do (cd $top; git init -q; echo '*.pem' >.git/info/exclude; git add .; git commit -qm first); done`)
+	ship := func(gitignore bool, patterns string) string {
+		return shipped(t, packing.Source{Dir: dir, Gitignore: gitignore, Ignore: strings.Fields(patterns)})
+	}
+	for _, name := range []string{".git", ".git/refs", "lib/.git"} {
+		assert.Equal(t, ship(false, "**/*.pem !"+name), ship(true, "!"+name), name)
+	}
+	assert.Contains(t, ship(true, "!.git"), ".git/HEAD")
+	assert.NotContains(t, ship(true, "!.git .git/config"), ".git/config")
+	assert.Equal(t, "lib lib/main src src/main", ship(true, "* !src !lib"))
+	assert.NotContains(t, ship(true, "!.*"), ".git/config", "a wildcard names nothing")
+}
+
+func TestAnUpgradeKeepsAnArchiveWithAnEmptyGitDirectoryUntilAnEdit(t *testing.T) {
+	dir := t.TempDir()
+	put(t, dir, "main")
+	fleettest.Shell(t, dir, "git init -q")
+	source := packing.Source{Dir: dir, Gitignore: true, Ignore: []string{"!.gi?"}} // this still gives what "!.git" gave
+	released, err := packing.Pack(t.Context(), source)
+	require.NoError(t, err)
+	source.Ignore, source.InForce = []string{"!.git"}, released.Digest()
+	assert.NotContains(t, shipped(t, source), ".git/HEAD")
+	put(t, dir, "new")
+	assert.Contains(t, shipped(t, source), ".git/HEAD")
+}
+
 func TestNothingIsShippedIfGitCannotAnswer(t *testing.T) {
 	for script, want := range map[string]string{
 		"touch a/app/.gitignore":             "is in no repository",

@@ -12,7 +12,7 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/fleettest"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/packing"
-	"github.com/swactor/provisioning/internal/archive"
+	"github.com/swactor/provisioning/internal/format/archive"
 )
 
 func put(t *testing.T, dir, names string) {

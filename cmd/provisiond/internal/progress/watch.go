@@ -123,7 +123,7 @@ func (w *Watch) outcomeOf(groups []Group) error {
 	}
 	for _, id := range w.tasks {
 		if !slices.ContainsFunc(groups, func(g Group) bool { return g.ID == id && g.Task != nil && g.Task.State == Succeeded }) {
-			return failure(NoResult, "%s has no result, because the file has lost that task or set its count to 0", id)
+			return failure(NoResult, "%s has no result, because that task was removed from the file or got a count of 0", id)
 		}
 	}
 	if isOneTask := len(groups) == 1 && groups[0].Task != nil; isOneTask && groups[0].Task.State == Off {

@@ -14,7 +14,7 @@ import (
 type Azure struct {
 	Subscription    string   `json:"subscription" required:"true" doc:"The ID of the subscription that is billed."`
 	ResourceGroup   string   `json:"resourceGroup" required:"true" doc:"The name of an existing resource group."`
-	Location        string   `json:"location" required:"true" doc:"The region of the subnet, such as westeurope."`
+	Location        string   `json:"location" required:"true" doc:"The region of the subnet, such as swedencentral."`
 	Subnet          string   `json:"subnet" required:"true" doc:"The resource ID of a subnet."`
 	SecurityGroup   string   `json:"securityGroup" doc:"The resource ID of a network security group."`
 	NoPublicAddress bool     `json:"noPublicAddress" doc:"Rents machines without a public address."`
@@ -29,7 +29,7 @@ type Azure struct {
 func (s *Azure) Check(c Checker) {
 	c.Require("subscription", s.Subscription, "the ID of the subscription that is billed")
 	c.Require("resourceGroup", s.ResourceGroup, "the name of an existing resource group")
-	c.Require("location", s.Location, "the region of the subnet, such as westeurope")
+	c.Require("location", s.Location, "the region of the subnet, such as swedencentral")
 	c.Require("subnet", s.Subnet, "the resource ID of a subnet")
 	c.Require("sshKey", s.SSHKey, "a public key as in authorized_keys, because Azure makes no VM without one")
 	if s.Address == sshboot.IPv6Address {

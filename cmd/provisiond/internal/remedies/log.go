@@ -8,7 +8,7 @@ import (
 	"log/slog"
 	"sync"
 
-	"github.com/swactor/provisioning/internal/outputs"
+	"github.com/swactor/provisioning/internal/supervise/outputs"
 )
 
 const largeOutputs = "to get the outputs, raise task.maxOutputsGB and run provisiond reload; " +

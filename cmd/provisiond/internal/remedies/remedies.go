@@ -8,7 +8,7 @@ import (
 	"fmt"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/lifecycle"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
 )
 
 // The remedies that name no group.

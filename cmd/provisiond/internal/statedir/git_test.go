@@ -9,11 +9,21 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOnlyADirectoryOfTheServiceIsHiddenFromGit(t *testing.T) {
-	for name, want := range map[string]bool{MovedStore: true, Logs: true, "provisiond.yaml": false, "run.sh": false, ".git": false} {
+func TestANewOrEmptyDirectoryIsHiddenFromGit(t *testing.T) {
+	for _, dir := range []string{filepath.Join(t.TempDir(), "new", "state"), t.TempDir()} {
+		require.NoError(t, Create(dir))
+		require.NoError(t, Create(dir), "the next start keeps the file")
+		text, err := os.ReadFile(filepath.Join(dir, Gitignore))
+		require.NoError(t, err)
+		assert.Equal(t, "*\n", string(text))
+	}
+}
+
+func TestADirectoryWithFilesIsNotHiddenFromGit(t *testing.T) {
+	for _, name := range []string{Store, Identity, "provisiond.yaml", ".git", ".gitkeep"} {
 		dir := t.TempDir()
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
-		HideFromGit(dir)
-		assert.Equal(t, want, Exists(filepath.Join(dir, Gitignore)), name)
+		require.NoError(t, Create(dir))
+		assert.NoFileExists(t, filepath.Join(dir, Gitignore), name)
 	}
 }

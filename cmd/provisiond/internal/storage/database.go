@@ -150,10 +150,9 @@ func poolConfig(file *config.File) (*pgxpool.Config, error) {
 type BoltFile string
 
 func (path BoltFile) Own(ctx context.Context) (*Ownership, error) {
-	if err := os.MkdirAll(filepath.Dir(string(path)), 0o700); err != nil {
+	if err := statedir.Create(filepath.Dir(string(path))); err != nil {
 		return nil, err
 	}
-	statedir.HideFromGit(filepath.Dir(string(path)))
 	store, err := boltstore.OpenWait(ctx, string(path))
 	if err != nil {
 		return nil, explainDamage(err)

@@ -16,7 +16,7 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/ports"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/statedir"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/storage"
-	"github.com/swactor/provisioning/internal/lifecycle"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
 )
 
 // host is the small service to which the machine of a tryout reports. It has no standby, no reload and no page.

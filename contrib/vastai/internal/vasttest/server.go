@@ -203,7 +203,7 @@ func (s *Server) do(f func()) {
 	f()
 }
 
-const stopped = "stopped" // only the disk is billed; assumed for outbid and sold-out instances
+const stopped = "stopped" // only the disk is billed; assumed for instances that are sold out, or outbid before their start
 
 type object = map[string]any
 
@@ -261,7 +261,7 @@ func (s *Server) search(r *http.Request, _ int64) (int, object) { // openapi sea
 	}
 	for _, o := range s.offers {
 		row := object{
-			"id": float64(o.ID), "gpu_name": o.GPUName, "num_gpus": 1.0, "gpu_ram": o.GPURAM, "disk_space": o.DiskSpace,
+			"id": float64(o.ID), "machine_id": float64(o.ID), "gpu_name": o.GPUName, "num_gpus": 1.0, "gpu_ram": o.GPURAM, "disk_space": o.DiskSpace,
 			"inet_down": o.InetDown, "inet_up": o.InetUp, "reliability": o.Reliability, "reliability2": o.Reliability,
 			"direct_port_count": 100.0, "external": false, "min_bid": o.MinBid, "dph_total": map[bool]float64{false: o.Price, true: o.MinBid}[bid],
 			"end_date": o.EndDate, "verified": o.Verified, "rentable": !s.taken[o.ID] && !s.rented(o.ID), "rented": s.rented(o.ID),
@@ -321,6 +321,7 @@ func (s *Server) create(r *http.Request, ask int64) (int, object) { // openapi c
 	}
 	in.row = object{ // docs, show-instances-v1
 		"id": in.ID, "label": in.Label, "actual_status": "running", "cur_state": "running", "intended_status": "running",
+		"machine_id": o.ID, "image_uuid": c.Image, // each offer has a host of its own
 		"gpu_name": o.GPUName, "num_gpus": 1, "dph_total": in.Price, "is_bid": in.Bid > 0, "end_date": o.EndDate,
 		"start_date": float64(time.Now().UnixMilli()) / 1000, "ssh_host": s.host, "ssh_port": s.port, "ports": ports,
 		"public_ipaddr": s.host + " ", // CLI, vastai/api/instances.py trims all strings

@@ -29,7 +29,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/swactor/provisioning/internal/sizing"
+	"github.com/swactor/provisioning/internal/scaling/sizing"
 )
 
 // Usage describes the argument of [Load], for a flag.

@@ -7,15 +7,25 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
 // An acceptance names a test that may fail, or a file that need not compile. "TestName/..." includes all subtests.
+// It may instead be a percentage; see omittedPercent.
 type acceptance string
 
 func (a acceptance) covers(name string) bool {
 	parent, withSubtests := strings.CutSuffix(string(a), "/...")
 	return name == parent || withSubtests && strings.HasPrefix(name, parent+"/")
+}
+
+// omittedPercent interprets an acceptance such as "40%". That is for a package whose private names have been redesigned,
+// so that no bridge could restore them. It may lose that share of its tests, and its files need no lines of their own.
+func (a acceptance) omittedPercent() (percent int, ok bool) {
+	digits, hasSign := strings.CutSuffix(string(a), "%")
+	percent, err := strconv.Atoi(digits)
+	return percent, hasSign && err == nil
 }
 
 func accepts(accepted []acceptance, name string) bool {

@@ -53,6 +53,7 @@ func TestAChangeIsFoundAlthoughItsTestHasChangedWithIt(t *testing.T) {
 	}
 	require.NoError(t, filesOf(map[string]string{
 		releasesFile:                        "older\n" + string(tree),
+		movesFile:                           "# no package has moved",
 		"pool/pool.go":                      "package pool\nconst Limit, newName, world = 2, 1, 0\ntype moved struct{ Field int }\nfunc Start() { panic(`at the start`) }",
 		"pool/pool_test.go":                 "package pool",
 		bridgesDir + "/pool/bridge_test.go": "package pool\nconst oldName = newName",
@@ -102,6 +103,46 @@ func TestWhatALineAccepts(t *testing.T) {
 
 	r.omitted.tests = append(r.omitted.tests, "TestGoneToo")
 	assert.Contains(t, strings.Join(r.problems(complete), ""), "has lost more than 25%")
+}
+
+func TestAPercentageAcceptsLostTestsButNoFailures(t *testing.T) {
+	r := result{
+		suite:    suite{dir: "pool"},
+		omitted:  omissions{causes: map[string]string{"a_test.go": "undefined"}, tests: []string{"TestGone", "TestGoneToo"}},
+		compiled: []string{"TestA", "TestB"},
+	}
+	problems := func(a acceptance) string { return strings.Join(r.problems([]acceptance{a}), "\n") }
+	assert.Empty(t, problems("50%"))
+	assert.Contains(t, problems("49%"), "has lost more than 49%")
+
+	r.outcomes = outcomes{"TestA": {verdict: failed}}
+	assert.Contains(t, problems("50%"), "not accepted: pool TestA")
+
+	r.omitted.tests = nil
+	assert.Contains(t, problems("50%"), "stale line: pool 50%")
+}
+
+func TestTestsFollowTheirPackage(t *testing.T) {
+	moves, err := parseMoves("# a comment\ninternal/shell  internal/supervise/shell\n")
+	require.NoError(t, err)
+	user := func(dir string) string {
+		return `import "` + modulePath + "/" + dir + `"; const scripts = "../` + dir + `/*.sh"`
+	}
+	release := filesOf(map[string]string{
+		"internal/shell/testdata/a.txt": user("internal/shell"),
+		"internal/shellfish/a_test.go":  user("internal/shellfish"),
+		"members/a_test.go":             user("internal/shell"),
+	})
+	want := filesOf(map[string]string{
+		"internal/supervise/shell/testdata/a.txt": user("internal/shell"),
+		"internal/shellfish/a_test.go":            user("internal/shellfish"),
+		"members/a_test.go":                       user("internal/supervise/shell"),
+	})
+	assert.Equal(t, want, release.relocate(moves))
+	assert.Equal(t, want, want.relocate(moves), "the files of the checkout stay as they are")
+
+	_, err = parseMoves("internal/shell")
+	assert.ErrorContains(t, err, ":1: want the old and the new path")
 }
 
 func TestAnAcceptedSubtestIsNotCalledFlaky(t *testing.T) {

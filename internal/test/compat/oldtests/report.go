@@ -46,7 +46,15 @@ func (r result) report(out io.Writer, accepted []acceptance) tally {
 }
 
 func (r result) problems(accepted []acceptance) (problems []string) {
-	found := maps.Clone(r.omitted.causes)
+	found := map[string]string{}
+	maps.Copy(found, r.omitted.causes)
+	limit := maxOmittedPercent
+	for _, a := range accepted {
+		if percent, ok := a.omittedPercent(); ok {
+			limit = percent
+			clear(found)
+		}
+	}
 	for _, name := range r.outcomes.failures() {
 		found[name] = r.outcomes[name].output
 	}
@@ -57,14 +65,23 @@ func (r result) problems(accepted []acceptance) (problems []string) {
 		}
 	}
 	for _, a := range accepted {
-		if !slices.ContainsFunc(names, a.covers) && !r.hasPassedOver(a) {
+		isNeeded := slices.ContainsFunc(names, a.covers) || r.hasPassedOver(a)
+		if _, ok := a.omittedPercent(); ok {
+			isNeeded = r.hasLostMoreThan(maxOmittedPercent)
+		}
+		if !isNeeded {
 			problems = append(problems, fmt.Sprintf("stale line: %s %s does not fail", r.dir, a))
 		}
 	}
-	if lost := len(r.omitted.tests); lost*100 > (lost+len(r.compiled))*maxOmittedPercent {
-		problems = append(problems, fmt.Sprintf("%s has lost more than %d%% of its tests: declare the old names in %s/%[1]s/bridge_test.go", r.dir, maxOmittedPercent, bridgesDir))
+	if r.hasLostMoreThan(limit) {
+		problems = append(problems, fmt.Sprintf("%s has lost more than %d%% of its tests: declare the old names in %s/%[1]s/bridge_test.go", r.dir, limit, bridgesDir))
 	}
 	return problems
+}
+
+func (r result) hasLostMoreThan(percent int) bool {
+	lost := len(r.omitted.tests)
+	return lost*100 > (lost+len(r.compiled))*percent
 }
 
 // hasPassedOver reports whether the test of a line exists, but was not chosen or has skipped itself.

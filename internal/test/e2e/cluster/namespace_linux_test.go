@@ -78,7 +78,7 @@ func isolated(t *testing.T, programs []string, body func(*lab)) {
 	searched := append(glob(t, "/usr/lib/postgresql/*/bin"), os.Getenv("PATH"), "/usr/sbin")
 
 	cmd := exec.Command("unshare", "--net", "--pid", "--fork", "--mount-proc", "--kill-child", bin+"/isolate",
-		os.Args[0], "-verify", "-test.v", "-test.run=^"+t.Name()+"$")
+		os.Args[0], "-verify", "-test.v", fmt.Sprint("-test.short=", testing.Short()), "-test.run=^"+t.Name()+"$")
 	cmd.Env = []string{"ISOLATED_TEST=" + t.Name(), "DIR=" + dir, "HOME=" + dir, "PROVISIOND=" + binary, "PATH=" + strings.Join(searched, ":")}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setsid: true}
 	runtime.LockOSThread() // the signal is sent when this thread ends

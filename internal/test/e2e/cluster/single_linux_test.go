@@ -1,12 +1,12 @@
 //go:build proof
 
-// This file tests a quorum of one with PostgreSQL, and the script of provisiond's example.
+// This file tests a quorum of one with PostgreSQL, without switchover. Its script is in testdata/single.
 
 package cluster
 
 import (
 	"fmt"
-	"regexp"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -14,9 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-const exampleBackup = "/var/tmp/db-backup.tar"
-
-// single is the database of the example.
+// single is the database of [lab.singleGroup].
 var single = database{
 	name: "a single PostgreSQL", server: "postgres",
 	writers: "db-", readers: "db-",
@@ -77,13 +75,10 @@ func (l *lab) tryImage(db machine, image string) machine {
 	return founder
 }
 
-// saveBackup runs the command from the comment of the example.
+// saveBackup writes the file that testdata/single/start.sh restores.
 func (l *lab) saveBackup(m machine) {
 	l.Helper()
-	example := read(l.T, root+"/cmd/provisiond/examples/postgres.yaml")
-	command := regexp.MustCompile(`pg_basebackup .*`).FindString(example)
-	command = replace(l.T, command, exampleBackup, path("backup"))
-	run(l.T, "sh", "-c", "umask 022; "+replace(l.T, command, "ADDRESS", m.host()))
+	run(l.T, "sh", "-c", `umask 022; pg_basebackup -h "$0" -U postgres -c fast -Ft -X fetch -D - >"$1"`, m.host(), path("backup"))
 }
 
 // requireOnlyForceTakes checks that an outdated database serves on, and that the status names the way to end that.
@@ -99,14 +94,22 @@ func (l *lab) requireOnlyForceTakes(m machine) {
 	require.NoError(l, err)
 }
 
-// singleGroup returns the group of the example. Its tolerance is short, because the machine has to stay even after it.
+// singleGroup returns the group of a single database. Its tolerance is short, because the machine has to stay even after it.
 func (l *lab) singleGroup(image string) string {
-	group := l.exampleGroup("postgres", exampleBackup, path("backup"))
-	return replace(l.T, group, "    count: 1\n", fmt.Sprintf(`    count: 1
+	if len(glob(l.T, path("postgres"))) == 0 {
+		require.NoError(l, os.CopyFS(path("postgres"), os.DirFS("testdata/single")))
+		l.editFile("postgres/start.sh", "/var/tmp/db-backup.tar", path("backup"))
+	}
+	return fmt.Sprintf(`  db:
+    count: 1
     shape: {image: %s}
     health: {toleranceSeconds: 3m}
     env: {PHONEHOME_USER: postgres}
-`, image))
+    membership: quorum
+    files: postgres
+    command: counted sh "$SWACTOR_FILES/start.sh"
+    healthCommand: pg_isready -h "$SWACTOR_HOST"
+`, image)
 }
 
 func (l *lab) beginSingle() []machine {

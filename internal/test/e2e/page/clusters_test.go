@@ -13,7 +13,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/fakebackend"
-	"github.com/swactor/provisioning/internal/reasons"
+	"github.com/swactor/provisioning/internal/conditions/reasons"
 	"github.com/swactor/provisioning/internal/test/e2e/page/browser"
 	"github.com/swactor/provisioning/status"
 )
@@ -37,11 +37,11 @@ func TestTheListOf500ClustersHasTheWorstFirst(t *testing.T) {
 		all[name] = condition.Condition{State: state, Reason: reason, Message: message, Since: time.Now().Add(-time.Hour), Remedies: reasons.Remedies(reason)}
 	}
 	for i := range 497 {
-		add(fmt.Sprintf("customer-%03d", i), condition.Ready, reasons.Available, "the cluster is as desired")
+		add(fmt.Sprintf("customer-%03d", i), condition.Ready, condition.Available, "the cluster is as desired")
 	}
-	add("new", condition.Progressing, reasons.Starting, "w has 1 of 3 machines up")
-	add(markup, condition.Stalled, reasons.ProviderRefuses, "w is stalled: it has 0 of 1 machines up; the last trouble: 401 "+markup)
-	add("zzz", condition.Blocked, reasons.MembersOff, "w needs a person: The quorum w has no majority: 1 of 3 members are up. Their disks stay")
+	add("new", condition.Progressing, condition.Starting, "w has 1 of 3 machines up")
+	add(markup, condition.Stalled, condition.ProviderRefuses, "w is stalled: it has 0 of 1 machines up; the last trouble: 401 "+markup)
+	add("zzz", condition.Blocked, condition.MembersOff, "w needs a person: The quorum w has no majority: 1 of 3 members are up. Their disks stay")
 	_, server := start(t, fakebackend.New(fakebackend.Config{}), func(c *provisioning.Controller) http.Handler {
 		return status.ClustersHandler(customers{all, c}, 0)
 	}, group("w", 1))

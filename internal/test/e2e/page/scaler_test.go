@@ -226,7 +226,7 @@ func TestPageOfAScalerThroughReloads(t *testing.T) {
 	b.Text("byId('close').click()")
 	f.stop()
 	f.start("slurm-v2")
-	b.Sees("byId('events').innerText.split('drives the run anew').length === 3")
+	b.Sees("byId('events').innerText.split('The configuration was reloaded').length === 3")
 	b.Text("document.querySelector('.boot button').click()")
 	shows(b, "logs", crashLog)
 	pictures("halt")

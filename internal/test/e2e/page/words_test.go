@@ -58,7 +58,7 @@ func TestPageHasNoJargon(t *testing.T) {
 	plain := func(text string) string { return b.Text(fmt.Sprintf("inPlainWords(%q)", text)) }
 
 	sentences := []string{provisioning.Event{Kind: provisioning.EventReaped, Node: "w-0"}.String(), "w-0: destroyed [R1 reap]"}
-	for _, dir := range []string{".", "status", "members", "members/internal/*", "pool", "agents", "phonehome", "internal/sizing", "internal/reserve", "internal/needs", "internal/assess", "internal/reasons"} {
+	for _, dir := range []string{".", "status", "members", "members/internal/*", "pool", "agents", "phonehome", "internal/scaling/sizing", "internal/scaling/reserve", "internal/supervise/needs", "internal/conditions/assess", "internal/conditions/reasons"} {
 		paths, err := filepath.Glob(filepath.Join(root, dir, "*.go"))
 		require.NoError(t, err)
 		require.NotEmpty(t, paths, dir)

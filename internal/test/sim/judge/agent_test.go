@@ -57,7 +57,7 @@ func (w *world) hang(m *machine) {
 		j.over = j.over || j.losses == mostLosses
 		w.vacate(j)
 	}
-	if w.usedUp(m) { // S4
+	if w.usedUp(m) { // J4
 		delete(w.system.registrations, m.agentName)
 	}
 	w.after(0, w.attendAll)

@@ -16,20 +16,15 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/members"
 )
 
 func TestProp_ProgramsChangeInPlace(t *testing.T) {
-	seen, runs := judge(t, deployStories, verify.Target(1000, 8), changeOffences)
-	requireIncidents(t, clusterIncidents, seen, runs/1000) // the short form is too short for all
-	for _, what := range slices.Concat(slices.Sorted(maps.Keys(changes)), []incident{failedFetch, refusedCheck, confirmedProgram, olderProgram, killedMachine, slowStop, proxiedStop}) {
-		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/200)
-	}
-	for _, what := range []incident{deployedProgram, correction, restartInPlace} {
-		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/2)
-	}
-	verify.Note(t, "cases of "+string(lostMajority), seen[lostMajority])
+	played := judge(t, deployStories, length{full: 1000, short: 8}, changeOffences)
+	played.hasIncidents(oneIn(1000), clusterIncidents)
+	played.hasCases(oneIn(200), slices.Concat(slices.Sorted(maps.Keys(changes)), []incident{failedFetch, refusedCheck, confirmedProgram, olderProgram, killedMachine, slowStop, proxiedStop})...)
+	played.hasCases(oneIn(2), deployedProgram, correction, restartInPlace)
+	played.noteCases(lostMajority, proxiedLeave)
 }
 
 // Each of these reaches a safeguard that matters in few drawn stories. A pick of 1 takes a bad program back, and 4 corrects it.

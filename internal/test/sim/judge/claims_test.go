@@ -12,8 +12,6 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
-
-	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // A falseClaim is an incident, with the offences that it adds and the figures which show that it has hit.
@@ -42,11 +40,9 @@ func (c falseClaim) stories() *rapid.Generator[story] {
 }
 
 func (c falseClaim) judge(t *testing.T) {
-	seen, runs := judge(t, c.stories(), verify.Target(200, 3), slices.Concat(scalerOffences, c.offences))
-	verify.AtLeast(t, "cases of "+string(c.name), seen[c.name], runs)
-	for _, what := range c.figures {
-		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/10+1)
-	}
+	played := judge(t, c.stories(), length{full: 200, short: 3}, slices.Concat(scalerOffences, c.offences))
+	played.hasCases(perStory(1), c.name)
+	played.hasCases(moreThanOneIn(10), c.figures...)
 }
 
 // isCalm reports whether nothing but a false claim keeps the scaler from serving its jobs.

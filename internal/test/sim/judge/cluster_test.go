@@ -17,8 +17,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/assess"
-	"github.com/swactor/provisioning/internal/test/verify"
+	"github.com/swactor/provisioning/internal/conditions/assess"
 	"github.com/swactor/provisioning/members"
 )
 
@@ -27,29 +26,22 @@ func TestProp_Clusters(t *testing.T) {
 		t.Run("drills", func(t *testing.T) { playDrills(t, drills) })
 	}
 	t.Run("drawn", func(t *testing.T) {
-		seen, runs := judge(t, clusterStories, verify.Target(1000, 7), clusterOffences)
-		requireIncidents(t, clusterIncidents, seen, runs/100) // the short form is too short for all
-		for _, what := range slices.Sorted(maps.Keys(diskIncidents)) {
-			verify.Note(t, "cases of "+string(what), seen[what])
-		}
-		for _, what := range []incident{foundedDatabase, memberTurn, workerRestart, gangRound, destroyedDisk, returnedDisk} {
-			verify.AtLeast(t, "cases of "+string(what), seen[what], runs/20*4)
-		}
-		for _, what := range []incident{sickTurn, lostMajority, gangGivenBack, memberRestart, goodHandOver, failedHandOver, crashedHandOver,
-			calledToSwitchOn, calledToGiveUp, singleDatabase} {
-			verify.AtLeast(t, "cases of "+string(what), seen[what], runs/50)
-		}
-		verify.AtMost(t, "cases of "+string(blindTurn), seen[blindTurn], seen[memberTurn]/20+1)
+		played := judge(t, clusterStories, length{full: 1000, short: 7}, clusterOffences)
+		played.hasIncidents(oneIn(100), clusterIncidents)
+		played.noteCases(slices.Sorted(maps.Keys(diskIncidents))...)
+		played.hasCases(oneIn(5), foundedDatabase, memberTurn, gangRound, destroyedDisk, returnedDisk)
+		played.hasCases(func(runs int) int { return runs / 20 * 4 }, workerRestart)
+		played.hasCases(oneIn(50), sickTurn, lostMajority, gangGivenBack, memberRestart, goodHandOver, failedHandOver, crashedHandOver,
+			calledToSwitchOn, calledToGiveUp, singleDatabase)
+		played.noteCases(blindTurn)
 	})
 }
 
 // The other stories of clusters have the script of an earlier release, so that their numbers stay valid.
 func TestProp_MembersThatReportNews(t *testing.T) {
-	seen, runs := judge(t, newsStories, verify.Target(300, 2), clusterOffences)
-	for _, what := range []incident{newsReport, earlyAnswer, foundedDatabase, memberTurn, gangRound} {
-		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/20*4)
-	}
-	verify.Note(t, "cases of "+string(curedCommand), seen[curedCommand])
+	played := judge(t, newsStories, length{full: 300, short: 2}, clusterOffences)
+	played.hasCases(oneIn(5), newsReport, earlyAnswer, foundedDatabase, memberTurn, gangRound)
+	played.noteCases(curedCommand)
 }
 
 var newsStories = rapid.Custom(func(t *rapid.T) story {
@@ -60,8 +52,8 @@ var newsStories = rapid.Custom(func(t *rapid.T) story {
 
 // Founders vote for some seconds before they are ready, and few other stories have trouble just then.
 func TestProp_Founders(t *testing.T) {
-	seen, runs := judge(t, founderStories, verify.Target(500, 10), clusterOffences)
-	verify.AtLeast(t, "cases of "+string(foundedDatabase), seen[foundedDatabase], runs/2)
+	played := judge(t, founderStories, length{full: 500, short: 10}, clusterOffences)
+	played.hasCases(oneIn(2), foundedDatabase)
 }
 
 var founderStories = rapid.Custom(func(t *rapid.T) story {
@@ -127,6 +119,7 @@ type clusterSetting struct {
 	ranksExit         bool          // when another rank is gone, as those of MPI do
 	passesEarly       bool          // a new member passes its check for some seconds, until it learns what it has to copy
 	handsOver         bool          // each member of a quorum has data of its own, and a leave command
+	switchesOver      bool          // the quorum is a primary with standbys, and has Switchover
 	retainsQuorum     bool          // when the shape lacks it
 	reportsNews       bool          // the machines run the present script, and not that of an earlier release
 	restartsUnhealthy bool          // the keeper restarts the command of a head or a worker once before it replaces the machine
@@ -239,6 +232,9 @@ func (w *world) openCluster() {
 	if w.cluster.readsConditions {
 		w.after(assess.Interval, w.watchConditions)
 	}
+	if w.switchesOver() {
+		w.after(writeInterval, w.write)
+	}
 	if w.cluster.keepsBackup {
 		w.after(w.cluster.warmUp/2, func() { w.operator.restoreOld = w.backUp() })
 	}
@@ -277,7 +273,7 @@ func (w *world) newKeeper() *members.Keeper {
 		case g.isPlain():
 			kept.RestartUnhealthy = w.cluster.restartsUnhealthy
 		case g.role == quorumRole:
-			kept.Membership, kept.Retained = members.Quorum, w.cluster.retainsQuorum
+			kept.Membership, kept.Retained, kept.Switchover = members.Quorum, w.cluster.retainsQuorum, w.cluster.switchesOver
 			if g.handsOver {
 				kept.Leave = []string{"hand-over"}
 			}

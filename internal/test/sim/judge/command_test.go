@@ -35,6 +35,7 @@ type software struct {
 	database *database // on its disk, or nil
 	copiedAt time.Duration
 	shards   []shard // on its disk
+	replica  replica // on its disk, in a quorum with switchover
 	disk     scriptFiles
 	hasQuit  bool // its image has made its command crash
 }
@@ -140,6 +141,8 @@ func (w *world) signalCommand(m *machine) time.Duration {
 func (w *world) attendCommand(m *machine) {
 	switch {
 	case !w.commandRuns(m):
+	case w.switchesOver():
+		w.attendReplica(m)
 	case m.group.role.keepsData():
 		w.attendDatabase(m)
 	case m.group.role == gangRole && w.cluster.ranksExit:
@@ -154,6 +157,8 @@ func (w *world) passesCheck(m *machine) bool {
 	switch {
 	case !w.commandRuns(m) || w.now < m.command.warmAt || m.isBlocked():
 		return false
+	case w.switchesOver():
+		return w.replicaPasses(m)
 	case m.group.role.keepsData():
 		return w.now < m.command.blindUntil || w.votes(m) && m.database.hasServed && (!w.cluster.checksMajority || w.hasMajority(m.database))
 	case m.group.role == workerRole:
@@ -239,6 +244,9 @@ func (w *world) findDatabase(m *machine) {
 func (w *world) applyChange(m *machine) bool {
 	if !w.commandRuns(m) || w.changeFails(m) {
 		return false
+	}
+	if w.switchesOver() {
+		return w.promoteOrphan(m)
 	}
 	if m.group.role == workerRole {
 		m.command.servers = w.machinesIn(m.told["needed"])

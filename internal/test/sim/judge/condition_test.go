@@ -13,9 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/swactor/provisioning"
 	conditions "github.com/swactor/provisioning/condition"
-	"github.com/swactor/provisioning/internal/assess"
-	"github.com/swactor/provisioning/internal/test/verify"
+	"github.com/swactor/provisioning/internal/conditions/assess"
 )
 
 const (
@@ -32,15 +32,14 @@ const (
 	// stillTime is how long a group may be progressing while nothing happens to its machines (docs/conditions.md).
 	stillTime = 10*time.Minute + truthTime
 	// fruitlessTime is the same while machines come and go in vain. It adds the first boot, copy and drain of each slot.
+	// A drain alone may take that hour, so the group also has stillTime after the first drain of a slot.
 	fruitlessTime = stillTime + time.Hour
 )
 
 func TestProp_ConditionsAreTrue(t *testing.T) {
-	seen, runs := judge(t, conditionStories, verify.Target(1000, 4), conditionOffences)
-	for _, what := range []incident{spellOf(conditions.Ready), spellOf(conditions.Stalled), spellOf(conditions.Blocked), followedRemedy} {
-		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/20)
-	}
-	verify.Note(t, "cases of "+string(lastResort), seen[lastResort])
+	played := judge(t, conditionStories, length{full: 1000, short: 4}, conditionOffences)
+	played.hasCases(oneIn(20), spellOf(conditions.Ready), spellOf(conditions.Stalled), spellOf(conditions.Blocked), followedRemedy)
+	played.noteCases(lastResort)
 }
 
 var conditionStories = rapid.Custom(func(t *rapid.T) story {
@@ -86,7 +85,22 @@ type conditionLedger struct {
 	passing    int                  // commands, at the last look
 	gains      map[string]bool
 	tried      map[string]int // by the operator
+	drains     int            // that the operator has ordered as a remedy
 	answeredAt time.Duration  // with a remedy
+	drainedAt  time.Duration  // when the service last called for the drain of a machine that was already gone
+
+	leavesSince  map[*machine]time.Duration
+	firstDrainAt time.Duration // when a machine was last in the first drain of its slot
+
+	workedAt map[*machine]time.Duration // when each machine was last seen to work
+}
+
+// noteDrainCall records a drain that no machine shows. The service cannot tell a machine that is gone from one that is
+// cut off, so it waits for the answer, and that is a step with a time limit.
+func (w *world) noteDrainCall(m *machine) {
+	if m != nil && !m.isBilled() {
+		m.group.drainedAt = w.now
+	}
 }
 
 // watchConditions looks as often as a service does.
@@ -158,14 +172,74 @@ func (w *world) judgeProgress(g *group) {
 	if g.gainedAt == w.now || passing > g.passing || g.count(w.isAtStep) > 0 {
 		g.stirredAt = w.now
 	}
+	if w.awaitsTolerance(g) {
+		g.stirredAt = w.now
+	}
+	g.stirredAt = max(g.stirredAt, g.drainedAt)
 	g.passing = passing
-	if needed := g.needs; needed != nil && g.shown.Group == needed.spec.GroupID {
+	if needed := g.needs; needed != nil && g.shown.Group == needed.spec.GroupID || w.awaitsProgressingTask(g) {
 		g.stirredAt, g.gainedAt = w.now, w.now // that group is judged itself
 	}
 	steadyTime := time.Duration(g.spec.Rollout.MinReadySeconds) * time.Second // which is a step with a limit
-	if w.now-g.stirredAt > steadyTime+stillTime || w.now-g.gainedAt > fruitlessTime {
+	if w.noteLeavers(g); g.count(w.isInFirstDrain) > 0 {
+		g.firstDrainAt = w.now
+	}
+	isFruitless := w.now-g.gainedAt > fruitlessTime && w.now-g.firstDrainAt > stillTime
+	if w.now-g.stirredAt > steadyTime+stillTime || isFruitless {
 		w.charge(unnoticedHalt, "it last stirred at %v and gained at %v: %s: %v", g.stirredAt, g.gainedAt, g.shown.Message, w.machines)
 	}
+}
+
+// awaitsTolerance reports whether a machine has stopped working less than its tolerance ago, while at least half of its group
+// works. The manual counts that as progress. A new process may have to begin the tolerance again.
+func (w *world) awaitsTolerance(g *group) (waits bool) {
+	if g.workedAt == nil {
+		g.workedAt = map[*machine]time.Duration{}
+	}
+	working := 0
+	for _, m := range g.rented {
+		if w.passesCheck(m) && w.reachable(m) {
+			g.workedAt[m] = w.now
+			working++
+		} else if workedAt, hasWorked := g.workedAt[m]; hasWorked && w.process != nil {
+			waits = waits || w.now-max(workedAt, w.process.startedAt) <= tolerance+truthTime
+		}
+	}
+	return waits && 2*working >= g.size()
+}
+
+// noteLeavers records when each machine was first seen to leave.
+func (w *world) noteLeavers(g *group) {
+	if g.leavesSince == nil {
+		g.leavesSince = map[*machine]time.Duration{}
+	}
+	for _, m := range g.rented {
+		if m.leaving && g.leavesSince[m] == 0 {
+			g.leavesSince[m] = w.now
+		}
+	}
+}
+
+// isInFirstDrain reports whether a machine is within the time limit of its drain, and is the first to leave its slot since the
+// group has last gained something. The manual counts that as progress, even after a boot that has used up its own time limit.
+func (w *world) isInFirstDrain(m *machine) bool {
+	g := m.group
+	hasLeftBefore := func(other *machine) bool {
+		return other != m && other.index == m.index && g.leavesSince[other] > g.gainedAt
+	}
+	isInTime := m.isBilled() && m.leaving && w.now-g.leavesSince[m] <= provisioning.DefaultDrainTimeout+truthTime
+	return isInTime && g.count(hasLeftBefore) == 0
+}
+
+// awaitsProgressingTask reports whether a planned change of g has to wait for a task that is progressing by itself.
+func (w *world) awaitsProgressingTask(g *group) bool {
+	if !w.hasTask() {
+		return false
+	}
+	task := w.taskGroup()
+	isDue := func(m *machine) bool { return m.isBilled() && w.retiresByPlan(m) }
+	isProgressing := task.shown.State == conditions.Progressing && task.shown.Group == task.spec.GroupID
+	return task.needs == g && isProgressing && g.count(isDue) > 0
 }
 
 // noteGains reports whether something has happened for the first time: a group has got new work or a new process, a command
@@ -198,9 +272,14 @@ func (w *world) runsTask() bool { return w.hasTask() && w.taskGroup().count(w.co
 func (w *world) isAtStep(m *machine) bool {
 	starts := w.commandExists(m) && (!m.hasServed || m.command.setsUp || w.now-m.command.startedAt < truthTime)
 	stops := m.isStopping() && m.health == running
-	vanishedInBoot := m.readyAt == 0 && slices.Contains(w.held, m)         // which the service may learn only from its time limit
-	boots := m.readyAt == 0 || m.database != nil && m.database.isUnknown() // as far as a restored store knows
-	return vanishedInBoot || m.isBilled() && (boots || starts || stops || m.try != nil || m.draining || m.leaving)
+	vanishedInBoot := m.readyAt == 0 && slices.Contains(w.held, m) // which the service may learn only from its time limit
+	return vanishedInBoot || m.isBilled() && (m.seemsToBoot() || starts || stops || m.try != nil || m.draining || m.leaving)
+}
+
+// seemsToBoot reports whether a machine boots as far as the store knows, which may have been restored or lost.
+func (m *machine) seemsToBoot() bool {
+	hasSlot := !m.forgotten || m.group.role == quorumRole // a quorum takes its forgotten members back
+	return m.readyAt == 0 || m.joinIsForgotten && hasSlot || m.database != nil && m.database.isUnknown()
 }
 
 // Each of these drawn stories has shown a fault once.
@@ -216,6 +295,19 @@ func TestRareConditions(t *testing.T) {
 		"the last founder is off while its group is mended":   100714,
 		"two ranks with different programs start at once":     88300103,
 		"a crashing member waits for an old leave command":    88300323,
+		"a head goes off while the store fails":               95300102,
+		"a head waits for a task that has stalled":            95300182,
+		"workers are gone when a restored store is resumed":   95300189,
+		"a head is gone when a restored store is resumed":     95300192,
+		"a member is gone before its drain":                   95300212,
+		"a member hangs before it is taken back":              95300669,
+		"the store is lost when one founder has started":      95300693,
+		"the members are off when they are taken back":        95301029,
+		"a deploy is blamed for a member that was stopped":    95400212,
+		"the drain of one bad member waits for another":       95400248,
+		"a member is lost while another one stops":            95400697,
+		"a restart works once a faulty machine is drained":    731100053,
+		"hung machines use up their boots and their drains":   731100080,
 	} {
 		t.Run(name, func(t *testing.T) { require.Empty(t, play(t, conditionStories.Example(number), nil).first) })
 	}

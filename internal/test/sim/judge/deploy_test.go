@@ -20,7 +20,7 @@ import (
 const (
 	spreadKiller    offence = "programs that kill their machine in a second slot"
 	killedInStop    offence = "working commands killed before the time of a drain"
-	failedAtProxy   offence = "requests that a proxy sends to a server that a deploy has stopped"
+	failedAtProxy   offence = "requests that a proxy sends to a server that was stopped as planned"
 	erasedByMistake offence = "founders erased for an accident"
 )
 
@@ -31,6 +31,7 @@ const (
 	killedMachine incident = "machine that its program brings down"
 	slowStop      incident = "command that takes minutes to stop for a deploy"
 	proxiedStop   incident = "stop of a server behind a working proxy"
+	proxiedLeave  incident = "planned end of a machine behind a working proxy"
 )
 
 // flushTime is how long a slow command takes to stop. It is longer than stopLimit.
@@ -96,15 +97,28 @@ func (w *world) followsList(m *machine) bool {
 	return hasHook && w.commandRuns(m) && w.reachable(m)
 }
 
-// judgeProxies is called when a deploy stops a working server. Each proxy sends a request to each of its servers then.
-func (w *world) judgeProxies(server *machine) {
+// judgePlannedStop is called before each call that is meant to end a machine. A server that has been well has to leave the
+// lists first, unless something forces it to go, its whole group goes, or it has handed its data over.
+func (w *world) judgePlannedStop(m *machine) {
+	g := m.group
+	isPlanned := m.retired || m.standIn || m.image != g.image || !m.desired()
+	isForced := m.endsAt != 0 || m.hasFailed || m.givenUp || m.forgotten
+	groupGoes := w.operator.tearsDown || m.orderedAway || g.spec.Count == 0
+	isWell := w.passesCheck(m) && w.reachable(m) && w.uptime-m.ailedAt > withdrawalTime
+	if isPlanned && isWell && !m.leaving && !isForced && !groupGoes && !g.handsOver && g.role != gangRole {
+		w.judgeProxies(m, proxiedLeave)
+	}
+}
+
+// judgeProxies is called when a working server is stopped. Each proxy sends a request to each of its servers then.
+func (w *world) judgeProxies(server *machine, kind incident) {
 	isAlternative := func(other *machine) bool { return other != server && w.isDependable(other) }
 	for _, proxy := range w.members() {
 		works := w.followsList(proxy) && !proxy.forgotten && proxy.followedFor >= 2*time.Minute
 		if !works || proxy.group.needs != server.group || !slices.ContainsFunc(proxy.command.servers, isAlternative) {
 			continue
 		}
-		if w.verdict.seen[proxiedStop]++; slices.Contains(proxy.command.servers, server) {
+		if w.verdict.seen[kind]++; slices.Contains(proxy.command.servers, server) {
 			w.charge(failedAtProxy, "%v still sends to %v", proxy, server)
 		}
 	}
@@ -117,6 +131,15 @@ func (w *world) judgeFounderErased(m *machine) {
 	if w.hasPrograms() && m.disk.fetched.digest != "" && !isUnwanted {
 		w.charge(erasedByMistake, "%v is destroyed, and has data", m)
 	}
+}
+
+// Few drawn stories stop a server that has been well for long, behind a proxy that works.
+func TestPlannedStopsBehindAProxy(t *testing.T) {
+	cluster := clusterSetting{roles: []role{quorumRole, workerRole}, workersReload: true, programs: bareBoots}
+	playDrills(t, []drill{
+		{name: "a drain", cluster: cluster, size: 3, shows: proxiedLeave, steps: []step{{wait: 10 * time.Minute, incident: "drain of a group"}}},
+		{name: "a new image", cluster: cluster, size: 3, shows: proxiedLeave, steps: []step{{wait: 10 * time.Minute, incident: "good image"}}},
+	})
 }
 
 // Each of these drawn stories has shown a fault once.

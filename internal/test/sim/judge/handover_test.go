@@ -55,7 +55,11 @@ func (w *world) followTurn(m *machine) {
 		w.logf("%v begins its hand-over", m)
 		m.try = &handOverTry{from: m.command, endsAt: w.now + m.between(time.Second, longestHandOver)}
 		w.judgeBesideHandOver(m, "begins its hand-over")
-		w.moveShard(m, m.try)
+		if w.switchesOver() {
+			w.fence(m)
+		} else {
+			w.moveShard(m, m.try)
+		}
 		if m.handOver != handOverFailed {
 			m.handOver = handOverRunning
 		}
@@ -109,7 +113,7 @@ func (w *world) handOver(m *machine) incident {
 	switch {
 	case w.during(crashingHandOvers) && w.crashCommand(m):
 		return crashedHandOver
-	case !w.canSend(m, m.try), len(m.shards) > 0:
+	case !w.canSend(m, m.try), len(m.shards) > 0, w.switchesOver() && !w.promoteHeir(m):
 		return failedHandOver
 	}
 	return goodHandOver

@@ -15,7 +15,6 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 func TestProp_WorkersThatNeedAHead(t *testing.T) {
@@ -23,11 +22,9 @@ func TestProp_WorkersThatNeedAHead(t *testing.T) {
 		t.Run("drills", playHeadDrills)
 	}
 	t.Run("drawn", func(t *testing.T) {
-		seen, runs := judge(t, headStories, verify.Target(1000, 5), headOffences)
-		verify.AtLeast(t, "jobs", seen["job"], 4*runs)
-		for _, what := range slices.Concat(slices.Sorted(maps.Keys(headIncidents)), headCases) {
-			verify.AtLeast(t, "cases of "+string(what), seen[what], runs/200) // the short form is too short for all
-		}
+		played := judge(t, headStories, length{full: 1000, short: 5}, headOffences)
+		played.atLeast("jobs", played.seen["job"], perStory(4))
+		played.hasCases(oneIn(200), slices.Concat(slices.Sorted(maps.Keys(headIncidents)), headCases)...)
 	})
 }
 

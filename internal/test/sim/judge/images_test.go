@@ -5,7 +5,7 @@
 //
 // To compare two versions of the library, run this with each:
 //
-//	go test -tags proof ./internal/test/sim/judge -run Images -v -verify -stories 100 -from 700001
+//	go test -tags proof ./internal/test/sim/judge -run Images -v -verify -timeout 1h
 
 package judge
 
@@ -44,6 +44,13 @@ const (
 	imageWait     incident = "minute that a job waits below Max, or that a fixed group lacks a node"
 )
 
+// A story meets one of these if the library is wrong about the image under test. They excuse no offence, but they have
+// ceilings as a loss does.
+const (
+	missedImage     limit = "a bad image is not halted within six hours"
+	haltedGoodImage limit = "a good image is halted"
+)
+
 // A groupKind is one of the worlds of the judge.
 type groupKind struct {
 	name     string
@@ -70,23 +77,19 @@ var fixedStories = rapid.Custom(func(t *rapid.T) story {
 func TestProp_Images(t *testing.T) {
 	for _, kind := range groupKinds {
 		for _, f := range slices.Concat([]flaw{sound, freezes, diesLate, flaky, crashes, neverJoins, invalid}, kind.flaws) {
-			if !verify.Full() && *onlyStory+*storyCount == 0 && !slices.Contains([]flaw{freezes, agentsHang, diesLate, flaky}, f) {
+			if !verify.Full() && *onlyStory+*storyCount == 0 && !slices.Contains([]flaw{sound, freezes, agentsHang, diesLate, flaky}, f) {
 				continue // the other tests draw those too
 			}
 			t.Run(kind.name+"/"+string(f), func(t *testing.T) {
-				seen, runs := judge(t, imageStories(kind.stories, f), verify.Target(40, 1), kind.offences)
-				verify.Exactly(t, "images", seen[imageUnderTest], runs)
-				if f == sound {
-					verify.AtMost(t, "images halted", seen[haltedImage], runs/4+1)
-				} else {
-					verify.AtLeast(t, "images halted", seen[haltedImage], runs/4)
-				}
-				verify.Note(t, "images that became the fallback", seen[fallbackImage])
+				played := judge(t, imageStories(kind.stories, f), length{full: 100, short: 1}, kind.offences)
+				verify.Exactly(t, "images", played.seen[imageUnderTest], played.runs)
+				verify.Note(t, "images halted", played.seen[haltedImage])
+				verify.Note(t, "images that became the fallback", played.seen[fallbackImage])
 				if f != invalid {
-					verify.AtLeast(t, "machines with the image", seen[imageMachine], runs)
+					played.atLeast("machines with the image", played.seen[imageMachine], perStory(1))
 				}
-				verify.Note(t, "jobs lost to the image", seen[imageLostJob])
-				verify.Note(t, "hours that jobs waited below Max, or that nodes were missing", seen[imageWait]/60)
+				verify.Note(t, "jobs lost to the image", played.seen[imageLostJob])
+				verify.Note(t, "hours that jobs waited below Max, or that nodes were missing", played.seen[imageWait]/60)
 			})
 		}
 	}
@@ -177,6 +180,9 @@ func (w *world) countImage() {
 	if w.tested.halted {
 		w.verdict.seen[haltedImage] = 1
 	}
+	isGood := w.tested.flaw == sound
+	w.accepts(missedImage, !isGood && !w.tested.halted)
+	w.accepts(haltedGoodImage, isGood && w.tested.halted)
 }
 
 func (v verdict) imageCosts() string {

@@ -105,6 +105,7 @@ const (
 	failingChanges // the change commands of a cluster
 	failingHandOvers
 	crashingHandOvers
+	idleHandOvers // the leave command of a primary exits with 0 at once
 	quorumOmitted
 	failingFetches
 	badProgram     // the operator has yet to correct it

@@ -14,6 +14,19 @@
 //
 //	go test -tags proof ./internal/test/sim/judge -run FailingAgents -v -verify -stories 100 -from 100001
 //
+// # Bounds
+//
+// No story may have an offence. Beyond that, the judge has three kinds of bound, and each test rejects one that could never fail:
+//
+//   - A minimum demands that enough stories reach each kind of trouble, or that enough work gets done (minimums_test.go).
+//   - A ceiling limits how many stories lose work or data, miss a bad image, or halt a good one (ceilings_test.go).
+//   - A known result takes the place of the ceilings in the short form, whose stories are fixed (fixed_test.go). With -stories,
+//     -from or -verify.seed, the short form plays other stories, and the ceilings apply to them.
+//
+// With -verify -v, a test prints each of its figures beside its bound. This lists all ceilings without playing a story:
+//
+//	go test -tags proof ./internal/test/sim/judge -run EachCeilingCanFail -v
+//
 // # Clusters and tasks
 //
 // The machines of a cluster keep their disks when they reboot or are off. Their operator switches them on, and gives one up
@@ -24,6 +37,9 @@
 // A story has edition 2 or 3, or changes between them at each deploy. Its store may be lost or put back, and its program may
 // forget that a group is a quorum. The service may destroy no disk with a shard, and a database that still has a majority of its
 // disks has to serve again.
+//
+// A quorum with switchover is a primary with standbys, and a client writes to it all the time. There may never be two primaries,
+// and no write may be lost while a disk has it.
 //
 // Some clusters have programs, which their operator changes, breaks and corrects. The fault of a program is no reason to end a
 // machine, and a restart has to leave a majority. No machine may get an earlier program unasked, and in the end all need the wanted one.
@@ -70,51 +86,57 @@ func TestMain(m *testing.M) {
 }
 
 func TestProp_G16NoWorkIsKilled(t *testing.T) {
-	seen, runs := judge(t, groupStories, verify.Target(1000, 100), groupOffences)
-	requireIncidents(t, groupIncidents, seen, runs/10+1)
-	verify.AtLeast(t, "jobs", seen["job"], 20*runs)
-	verify.AtLeast(t, "turns in a budget", seen["turn"], runs)
-	verify.AtLeast(t, "turns for old age", seen["old age"], runs/10)
-	verify.AtLeast(t, "returns to a better alternative", seen["return"], runs/10)
+	played := judge(t, groupStories, length{full: 1000, short: 100}, groupOffences)
+	played.hasIncidents(moreThanOneIn(10), groupIncidents)
+	played.atLeast("jobs", played.seen["job"], perStory(20))
+	played.atLeast("turns in a budget", played.seen["turn"], perStory(1))
+	played.atLeast("turns for old age", played.seen["old age"], oneIn(10))
+	played.atLeast("returns to a better alternative", played.seen["return"], oneIn(10))
 }
 
 func TestProp_G16OverPhonehome(t *testing.T) {
-	seen, runs := judge(t, homeStories, verify.Target(1000, 15), groupOffences)
-	requireIncidents(t, groupIncidents, seen, runs/20) // the short form is too short for all
-	verify.AtLeast(t, "jobs", seen["job"], 20*runs)
-	verify.AtLeast(t, "jobs that began before their agent was ready", seen["job before ready"], runs)
-	verify.AtLeast(t, "such jobs whose node left before it was ready", seen["drain of a job before ready"], runs/5)
+	played := judge(t, homeStories, length{full: 1000, short: 15}, groupOffences)
+	played.hasIncidents(oneIn(20), groupIncidents)
+	played.atLeast("jobs", played.seen["job"], perStory(20))
+	played.atLeast("jobs that began before their agent was ready", played.seen["job before ready"], perStory(1))
+	played.atLeast("such jobs whose node left before it was ready", played.seen["drain of a job before ready"], oneIn(5))
 }
 
 func TestProp_JobService(t *testing.T) {
-	seen, runs := judge(t, poolStories, verify.Target(1000, 30), poolOffences)
-	requireIncidents(t, poolIncidents, seen, runs/20)
-	verify.AtLeast(t, "jobs", seen["job"], 30*runs)
-	verify.AtLeast(t, "busy machines that had their turn", seen["turn"], runs/2)
-	for _, what := range []incident{"canceled job", "lost job", "expired job", "resumed claim", "agent that exits",
-		"shared machine", "used-up machine", "scale to zero", "end of a paid hour", "minute at the cap", "silence that a warm machine outlasted"} {
-		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/30)
-	}
-	verify.Note(t, "good images set in a group with HaltAfter", seen["good image that can halt"])
-	verify.Note(t, "those of them with a new machine behind a cut", seen["good image in a cut"])
-	verify.Note(t, "those of them that were halted", seen["halt by a cut"])
-	verify.Note(t, "good images halted by other bad luck", seen["halt by other bad luck"])
+	played := judge(t, poolStories, length{full: 1000, short: 30}, poolOffences)
+	played.hasIncidents(oneIn(20), poolIncidents)
+	played.atLeast("jobs", played.seen["job"], perStory(30))
+	played.atLeast("busy machines that had their turn", played.seen["turn"], oneIn(2))
+	played.hasCases(oneIn(30), "canceled job", "lost job", "expired job", "resumed claim", "agent that exits",
+		"shared machine", "used-up machine", "scale to zero", "end of a paid hour", "minute at the cap", "silence that a warm machine outlasted")
+	verify.Note(t, "good images set in a group with HaltAfter", played.seen["good image that can halt"])
+	verify.Note(t, "those of them with a new machine behind a cut", played.seen["good image in a cut"])
+	verify.Note(t, "those of them that were halted", played.seen["halt by a cut"])
+	verify.Note(t, "good images halted by other bad luck", played.seen["halt by other bad luck"])
 }
 
-// judge plays stories, and demands that none has an offence. It returns how often each incident
-// was seen, and the number of runs.
-func judge(t *testing.T, stories *rapid.Generator[story], runs int, offences []offence) (map[incident]int, int) {
+// judge plays stories, and demands that none has an offence. It returns what they have shown together.
+func judge(t *testing.T, stories *rapid.Generator[story], size length, offences []offence) sample {
 	if *onlyStory != 0 {
 		explain(t, stories.Example(*onlyStory), offences)
 		t.Skip("the story has no offence")
 	}
-	if *storyCount > 0 {
-		runs = *storyCount
+	runs := cmp.Or(*storyCount, verify.Target(size.full, size.short))
+	total := newVerdict()
+	played := sample{t: t, length: size, runs: runs, seen: total.seen}
+	test := strings.TrimPrefix(t.Name(), "TestProp_")
+	played.checkCeilings(measured[test])
+	var known results
+	if playsFixedStories() {
+		known = knownResults[test]
+		known.check(t, runs)
 	}
-	total, offenders := newVerdict(), 0
-	for i := range runs {
-		number := cmp.Or(*firstStory, int(verify.Seed()%10_000)*100_000+1) + i
+	offenders := 0
+	for i, number := range storyNumbers(known, runs) {
 		v := playNumber(t, stories, number)
+		if playsFixedStories() {
+			known.judgeResult(t, number, v.limits)
+		}
 		for _, o := range slices.Sorted(maps.Keys(v.counts)) {
 			require.Contains(t, offences, o)
 			if reason := rareLimitOf(t, number, o); reason != "" {
@@ -137,7 +159,7 @@ func judge(t *testing.T, stories *rapid.Generator[story], runs int, offences []o
 			total.limits[l] += n
 		}
 		for _, l := range slices.Sorted(maps.Keys(v.limits)) {
-			if *storyCount > 0 && l.line() != "" {
+			if *storyCount > 0 && l.hasCeiling() {
 				t.Logf("loss in %d: %s", number, l)
 			}
 		}
@@ -146,15 +168,17 @@ func judge(t *testing.T, stories *rapid.Generator[story], runs int, offences []o
 		}
 	}
 	verify.Note(t, "runs", runs)
-	verify.AtLeast(t, "runs whose deploys change another field than the image", runs-total.seen[specFields[0].incident()], runs/4)
+	played.atLeast("runs whose deploys change another field than the image", runs-total.seen[specFields[0].incident()], oneIn(4))
 	if total.seen[imageUnderTest] == 0 {
 		total.noteCosts(t)
 	}
-	total.judgeLimits(t, runs)
+	if !playsFixedStories() {
+		played.judgeLimits(measured[test], total.limits)
+	}
 	for _, o := range offences {
 		verify.Exactly(t, string(o), total.counts[o], 0)
 	}
-	return total.seen, runs
+	return played
 }
 
 // playNumber plays one of many stories. With -log, it prints the story and its log if it has an offence.
@@ -169,12 +193,6 @@ func playNumber(t *testing.T, stories *rapid.Generator[story], number int) verdi
 		t.Logf("log of %d:\n%v\n%s", number, s, &log)
 	}
 	return v
-}
-
-func requireIncidents(t *testing.T, all incidents, seen map[incident]int, least int) {
-	for _, what := range slices.Sorted(maps.Keys(all)) {
-		require.GreaterOrEqual(t, seen[what], least, "too rare: %s", what)
-	}
 }
 
 // explain fails with the log of a story's worst offence, if it has one.
@@ -196,7 +214,7 @@ func explain(t *testing.T, s story, offences []offence) {
 
 func TestProp_StoriesRepeat(t *testing.T) {
 	for stories, runs := range map[*rapid.Generator[story]]int{groupStories: 5, homeStories: 1, poolStories: 2, agentStories: 1, capStories: 1, routedStories: 1,
-		namerStories: 1, imageStories(poolStories, flaky): 1, withReserve(poolStories): 1, clusterStories: 1, newsStories: 1, wayBackStories: 1, changeStories: 2, headStories: 2, taskStories: 3, boundStories: 1, queueStories(false): 1, queueStories(true): 1} {
+		namerStories: 1, imageStories(poolStories, flaky): 1, withReserve(poolStories): 1, clusterStories: 1, newsStories: 1, wayBackStories: 1, switchoverStories: 1, changeStories: 2, headStories: 2, taskStories: 3, boundStories: 1, queueStories(false): 1, queueStories(true): 1} {
 		for number := range cmp.Or(*storyCount, runs) {
 			var first, second strings.Builder
 			play(t, stories.Example(number), &first)

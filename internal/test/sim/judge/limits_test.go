@@ -3,7 +3,8 @@
 // This file lists what the judge lets pass although a user may mind it: the limits of the library, the time that it gets
 // to act, and what no story shows. A count of 0 means that nothing else has happened. A sentence in the manual excuses
 // nothing, so a verdict that accepts a limit has to name it from this list. If the limit loses work or data, mark it with loss,
-// and give it a ceiling. A new limit needs a reason why the service cannot know better. Otherwise it is a fault, and its comment says so.
+// and give it a cap in ceilings_test.go. A new limit needs a reason why the service cannot know better. If it could,
+// mend the library, or add the limit to shortcomings, so that the manual has to tell users about it.
 
 package judge
 
@@ -24,6 +25,9 @@ func loss(line string) limit {
 	losses[line] = true
 	return limit(line)
 }
+
+// shortcomings are the limits that a better library could avoid. TestPromisesNameEachShortcoming demands their lines in the manual.
+var shortcomings = []limit{queuedCreate, forgottenShortage, staleAddress, serversOneByOne, keptOrphan}
 
 // These limits end jobs.
 var (
@@ -65,21 +69,26 @@ var (
 	blindRestart = riskyStop + ", because the check is broken"
 	riskyStop    = loss("stopping a member can cost a quorum its majority if no check has shown yet that another has failed")
 	// Their last reports are younger than lastReportTime, so nothing shows the loss yet.
-	lossInTurn = loss("a leaving member's disk is destroyed if the others have lost theirs in the last seconds")
+	lossInTurn = loss("a leaving member's disk is destroyed if the other members have lost their disks only seconds before")
 	// The service keeps these disks and calls for a person, because it cannot copy data or repair software.
 	givenUpDisk    = loss("an operator has to back up and destroy a member that cannot be replaced safely")
 	loneMember     = givenUpDisk + ", because it is a single database"
 	stuckShards    = givenUpDisk + ", because it cannot run for the hand-over"
 	brokenMajority = givenUpDisk + ", because a majority needs a member with a bad image"
 	disarmedMember = givenUpDisk + ", because the script of an earlier release starts nothing after a drain"
+	brokenReplica  = givenUpDisk + ", because it cannot take part in a switchover"
+	// The replication is the user's, and the service sees no writes.
+	unreplicatedWrite = loss("writes that only the primary has are lost if its machine is deleted or given up")
+	// A new machine counts as empty until it has passed a check, or a successor with a bad image could never be dropped.
+	unprovenCopy = loss("a successor that has never passed a check can be dropped with the last copy of the data")
 	// Otherwise a quorum with a bad image could never be replaced. Its founders have foundingTime. With a program, it takes an edit.
 	failedFounding = loss("a quorum's data is given up if no member has ever passed a check")
 	// The service sees the same when it restarts while the first machines have an image that never boots, and those have to go.
-	earlyBackup = loss("founders lose their disks if a backup from their first boot is restored while all run and none reports")
+	earlyBackup = loss("a quorum can lose its disks if you restore a backup that was made while it first booted")
 	// It would otherwise hold up its restart or its successor for ever.
 	slowCommand = loss("a cluster's command is killed if it does not stop in time")
 	// The store has lost its spec, and whether it was meant to stay.
-	forgottenMember = loss("a working head or rank is replaced if a restored store has forgotten it")
+	forgottenMember = loss("a working head or rank is replaced if the restored store does not know its machine")
 )
 
 // These limits cost a task its work.
@@ -157,8 +166,8 @@ const (
 	absentAgent limit = "a job waits for an agent that takes no jobs"
 	// A start has switchLimit. Meanwhile its machine counts towards Max, and may still go back into the reserve.
 	slowStart limit = "a job or a gap in the reserve waits for a machine that is slow to start"
-	// This is a fault: MaxInFlight also counts the calls to machines that cannot be reached.
-	queuedCreate limit = "a create waits behind calls that hang"
+	// MaxInFlight also counts the calls to machines that cannot be reached.
+	queuedCreate limit = "a create can wait behind calls that hang"
 	// Otherwise the group with the longer queue would get each machine that the cap allows.
 	turnOfNeighbor limit = "a job waits while the cap saves for another group"
 	// No boot of the image is known, so several silent machines look like a slow image or a network cut.
@@ -173,14 +182,14 @@ const (
 	frozenInOutage limit = "a machine that froze during a job keeps its place for the hour of an outage"
 	// The workers are drained first, or a full queue would hold the head for ever.
 	awaitedJobs limit = "new jobs wait while a planned change of their head waits for the running ones"
-	// This is a fault: nothing is stored about a shortage, so the new process has to see it last for five minutes again.
-	forgottenShortage limit = "a restart lets a group keep its warm machines for longer"
+	// Nothing is stored about a shortage, so the new process has to see it last for five minutes again.
+	forgottenShortage limit = "a restart of the service delays a job that needs the room of another group's idle machines"
 	// Machines that have failed or got no job say that the next would fare no better, so the tries are spaced out.
 	backOff limit = "a job waits for the pause between two tries"
-	// This is a fault: the list goes out before the address of a machine that has rebooted is looked up again.
-	staleAddress limit = "a client restarts with the old address that a restored store has for its server"
-	// This is a fault: a backup from their first boot has the servers as starting, and they are listed as up one by one.
-	serversOneByOne limit = "a client restarts after a restore, although its server works"
+	// The list goes out before the address of a machine that has rebooted is looked up again.
+	staleAddress limit = "after a restore, a client can restart with an old address of its server"
+	// A backup from their first boot has the servers as starting, and they are listed as up one by one.
+	serversOneByOne limit = "after a restore, a client can restart although its server works"
 	// It has no other way to get the new addresses of a group that it needs.
 	smallQuorumRestart limit = "a quorum of one or two is down while a member restarts"
 	// Nothing is left of the earlier database, neither a disk nor a record.
@@ -220,9 +229,9 @@ const (
 	hinderedService limit = "the bill of a task ends later if the service cannot act at the deadline"
 	// Its timer is a process on that machine.
 	frozenGuest limit = "without the service, a machine stays billed while it is frozen or off"
-	// Nothing tells the service that its disk is empty. Before edition 3 it is also a fault: a rollout can replace the older
+	// Nothing tells the service that its disk is empty. Before edition 3, a rollout can also replace the older
 	// members, which vouch for the database, before the forgotten one has gone.
-	keptOrphan limit = "a forgotten member without data stays until a person gives it up"
+	keptOrphan limit = "after a restore, a quorum's member without data can stay until you give it up"
 	// The time of its boot may have run out just before it got ready.
 	lateBoot limit = "a machine of a cluster is replaced although it has just begun to work"
 	// Nothing tells it from an agent that the job system has dismissed, and its probe sees no job.

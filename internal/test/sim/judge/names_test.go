@@ -283,7 +283,7 @@ type namerClient struct {
 
 func (c *namerClient) Names() int { return len(c.nodes) }
 
-// Survey is never stale (S5). Instead of listing nobody, which would dismiss all (S6), the job system
+// Survey is never stale (J5). Instead of listing nobody, which would dismiss all (J6), the job system
 // forgets that its agents have connected, and lists their names as wanted.
 func (c *namerClient) Survey(ctx context.Context) (s agents.Survey, err error) {
 	err = c.call(ctx, " "+string(c.systemClient.group), func() error {

@@ -18,7 +18,6 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/pool"
 )
 
@@ -36,10 +35,10 @@ const (
 )
 
 func TestProp_SharedCap(t *testing.T) {
-	seen, runs := judge(t, capStories, verify.Target(100, 3), slices.Concat(jobOffences, []offence{passedOver}))
-	verify.AtLeast(t, "jobs of the second group", seen[neighborJob], 5*runs)
-	verify.AtLeast(t, "minutes that the first group waited for a turn", seen[ownTurnWait], runs)
-	verify.AtLeast(t, "minutes that the second group waited for a turn", seen[neighborTurnWait], runs)
+	played := judge(t, capStories, length{full: 100, short: 3}, slices.Concat(jobOffences, []offence{passedOver}))
+	played.atLeast("jobs of the second group", played.seen[neighborJob], perStory(5))
+	played.atLeast("minutes that the first group waited for a turn", played.seen[ownTurnWait], perStory(1))
+	played.atLeast("minutes that the second group waited for a turn", played.seen[neighborTurnWait], perStory(1))
 }
 
 var capStories = rapid.Custom(func(t *rapid.T) story {

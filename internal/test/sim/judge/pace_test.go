@@ -14,7 +14,6 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/pool"
 )
 
@@ -40,9 +39,9 @@ const (
 )
 
 func TestProp_FullQueue(t *testing.T) {
-	seen, _ := judge(t, fullStories, verify.Target(100, 3), slices.Concat(jobOffences, []offence{belowPace}))
+	played := judge(t, fullStories, length{full: 100, short: 3}, slices.Concat(jobOffences, []offence{belowPace}))
 	for _, p := range []phase{atRest, inRollout, inHalt} {
-		verify.AtLeast(t, "percent of the allowed jobs that are finished "+string(p), 100*seen[finishedIn+p]/max(1, seen[allowedIn+p]), 90)
+		played.atLeast("percent of the allowed jobs that are finished "+string(p), 100*played.seen[finishedIn+p]/max(1, played.seen[allowedIn+p]), always(90))
 	}
 }
 

@@ -79,6 +79,7 @@ func (b homeBackend) ends(lease provisioning.ProviderLeaseID) (takeTurn func()) 
 	w := b.caller.world
 	if b.caller.leads() {
 		w.judgeLeaving(w.leases[lease])
+		w.noteDrainCall(w.leases[lease])
 	}
 	return func() { w.takeTurn(string(lease)) }
 }

@@ -131,7 +131,7 @@ func isBorrowed() bool {
 	var callers [1]uintptr
 	runtime.Callers(4, callers[:]) // after itself, this function, wait, and Done or Err
 	frame, _ := runtime.CallersFrames(callers[:]).Next()
-	return strings.HasPrefix(frame.Function, "context.") || strings.Contains(frame.Function, "/internal/reserve.")
+	return strings.HasPrefix(frame.Function, "context.") || strings.Contains(frame.Function, "/internal/scaling/reserve.")
 }
 
 func (c *turnContext) wait() {

@@ -213,7 +213,7 @@ func (p *process) Commit(ctx context.Context, changes []provisioning.Record) err
 	return nil
 }
 
-// onEvent adds the library's view to the log, and notes halts for a figure. No verdict
+// onEvent adds the library's view to the log, and notes halts, which the tests of images count. No offence
 // depends on it.
 func (p *process) onEvent(e provisioning.Event) {
 	if e.Kind == provisioning.EventRolloutHalted && len(p.world.groups) == 1 && p.leads() {

@@ -12,8 +12,6 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
-
-	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 const neverSignaled offence = "agents that stay open to jobs while they leave"
@@ -30,14 +28,10 @@ func TestProp_QueuesThatCannotClose(t *testing.T) { judgePlainQueue(t, false) }
 func TestProp_QueuesWithoutAList(t *testing.T)    { judgePlainQueue(t, true) }
 
 func judgePlainQueue(t *testing.T, unlisted bool) {
-	seen, runs := judge(t, queueStories(unlisted), verify.Target(200, 2), append(slices.Clone(scalerOffences), neverSignaled))
-	verify.AtLeast(t, "jobs", seen["job"], 30*runs)
-	for _, what := range []incident{signalInJob, signalInQueue, silentLastJob} {
-		verify.AtLeast(t, "cases of "+string(what), seen[what], runs)
-	}
-	for _, what := range []incident{leavesInCut, "lower Max", "kill", "deploy"} {
-		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/10)
-	}
+	played := judge(t, queueStories(unlisted), length{full: 200, short: 2}, append(slices.Clone(scalerOffences), neverSignaled))
+	played.atLeast("jobs", played.seen["job"], perStory(30))
+	played.hasCases(perStory(1), signalInJob, signalInQueue, silentLastJob)
+	played.hasCases(oneIn(10), leavesInCut, "lower Max", "kill", "deploy")
 }
 
 // queueSetting describes a plain queue.

@@ -9,20 +9,18 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
-
-	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 const handedOver incident = "hand-over to the next controller"
 
 func TestProp_ReloadsDuringChanges(t *testing.T) {
-	seen, runs := judge(t, withReloads(changeStories), verify.Target(300, 3), changeOffences)
-	verify.AtLeast(t, "cases of "+string(handedOver), seen[handedOver], runs)
+	played := judge(t, withReloads(changeStories), length{full: 300, short: 3}, changeOffences)
+	played.hasCases(perStory(1), handedOver)
 }
 
 func TestProp_ReloadsDuringTasks(t *testing.T) {
-	seen, runs := judge(t, withReloads(boundStories), verify.Target(300, 3), taskOffences)
-	verify.AtLeast(t, "cases of "+string(handedOver), seen[handedOver], runs)
+	played := judge(t, withReloads(boundStories), length{full: 300, short: 3}, taskOffences)
+	played.hasCases(perStory(1), handedOver)
 }
 
 // withReloads also puts a reload of the same file between any two steps.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	conditions "github.com/swactor/provisioning/condition"
-	"github.com/swactor/provisioning/internal/reasons"
+	"github.com/swactor/provisioning/internal/conditions/reasons"
 	"github.com/swactor/provisioning/members"
 )
 
@@ -104,8 +104,8 @@ func (w *world) carryOut(g *group, c conditions.Condition, r conditions.Remedy) 
 		}
 		return true
 	case reasons.Retry:
-		takesBack := c.Reason == reasons.NoSpareMember && onEach((*machine).takeDrainBack)
-		if c.Reason != reasons.NoSpareMember || takesBack {
+		takesBack := c.Reason == conditions.NoSpareMember && onEach((*machine).takeDrainBack)
+		if c.Reason != conditions.NoSpareMember || takesBack {
 			p.request(func() error { return members.Retry(p.ctx, p.controller, id) })
 			return true
 		}
@@ -114,15 +114,20 @@ func (w *world) carryOut(g *group, c conditions.Condition, r conditions.Remedy) 
 	case reasons.Correct:
 		return w.correctAll(g)
 	case reasons.Restart, reasons.RestartTogether:
-		return isWorthATry(id) && w.restartGroup(g, r == reasons.RestartTogether)
+		// A restart that has failed on a faulty machine may work once that machine is drained.
+		return isWorthATry(fmt.Sprint(id, "/", g.drains)) && w.restartGroup(g, r == reasons.RestartTogether)
 	case reasons.Undo:
-		return c.Reason == reasons.NoSpareMember && onEach(w.returnToImageOf)
+		return c.Reason == conditions.NoSpareMember && onEach(w.returnToImageOf)
 	case reasons.SwitchOn:
 		return onEach(func(m *machine) bool { return (m.health != running || m.stopped || m.draining) && reboot(m) })
 	case reasons.Reboot:
 		return onEach(func(m *machine) bool { return isMentioned(m) && reboot(m) })
 	case reasons.Drain:
-		return onEach(func(m *machine) bool { return isMentioned(m) && isWorthATry(m.key) && w.retire(m, step{}) })
+		hasDrained := onEach(func(m *machine) bool { return isMentioned(m) && isWorthATry(m.key) && w.retire(m, step{}) })
+		if hasDrained {
+			g.drains++
+		}
+		return hasDrained
 	case reasons.RenewGang:
 		return isWorthATry(id) && w.retireAll(g, step{})
 	case reasons.GiveUp:

@@ -170,6 +170,9 @@ func (w *world) answerCall(g *group) {
 }
 
 func (w *world) takeLastResort(g *group, concerns []members.Concern) bool {
+	if w.switchesOver() {
+		return w.repairReplicas(g)
+	}
 	isNamed := func(slot provisioning.LogicalNodeID) bool {
 		return slices.ContainsFunc(concerns, func(c members.Concern) bool { return c.Node == slot })
 	}
@@ -223,12 +226,23 @@ func (m *machine) hasEmptyDisk() bool {
 	return len(m.shards) == 0 && !slices.ContainsFunc(m.group.databases, isVoter)
 }
 
+// hasLostItsFounders reports whether the store was lost when only a minority of the founders had started. The others
+// are no founders once they are taken back, so they may create no database, and there is none that they could join.
+// No database has served then, so erasing the group loses no data.
+func (g *group) hasLostItsFounders() bool {
+	mayFound := func(m *machine) bool { return m.database != nil || !m.wasAdopted }
+	mayServe := func(db *database) bool { return db.hasServed || isMajority(db.voters, mayFound) }
+	return len(g.databases) > 0 && !slices.ContainsFunc(g.databases, mayServe)
+}
+
 // isBeyondRepair reports whether a quorum has lost its majority for good.
 func (w *world) isBeyondRepair(g *group) bool {
 	mostAre := func(is func(*machine) bool) bool {
 		return slices.ContainsFunc(g.databases, func(db *database) bool { return isMajority(db.voters, is) })
 	}
 	switch {
+	case g.hasLostItsFounders():
+		return true
 	case mostAre((*machine).canRecover):
 		return false
 	case !slices.ContainsFunc(g.databases, (*database).hasMostDisks):

@@ -15,7 +15,6 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/pool"
 )
 
@@ -45,23 +44,21 @@ func TestProp_Reserve(t *testing.T) {
 	for _, kind := range []struct {
 		name     string
 		stories  *rapid.Generator[story]
-		runs     int
+		length   length
 		offences []offence
 	}{
-		{"pool", poolStories, verify.Target(300, 10), poolOffences},
-		{"scaler", agentStories, verify.Target(200, 3), scalerOffences},
-		{"routed", routedStories, verify.Target(60, 1), slices.Concat(scalerOffences, []offence{surplusRent, dearRent})},
+		{"pool", poolStories, length{full: 300, short: 10}, poolOffences},
+		{"scaler", agentStories, length{full: 200, short: 3}, scalerOffences},
+		{"routed", routedStories, length{full: 60, short: 1}, slices.Concat(scalerOffences, []offence{surplusRent, dearRent})},
 	} {
 		t.Run(kind.name, func(t *testing.T) {
-			seen, runs := judge(t, withReserve(kind.stories), kind.runs, slices.Concat(kind.offences, reserveOffences))
-			requireIncidents(t, reserveIncidents, seen, runs/50) // the short form is too short for all
-			verify.AtLeast(t, "jobs", seen["job"], 30*runs)
-			verify.AtLeast(t, "stops", seen[finishedStop], 3*runs)
-			verify.AtLeast(t, "starts", seen[finishedStart], 2*runs)
-			for _, what := range []incident{refusedStop, refusedStart, soldOutStart, lateStop, lateStart, orphanedSwitch, unstoredSwitch,
-				lostSwitch, failedArming, failedWaking, noticedRunner, suspension, replacedStopped, droppedStopped, tornDownStopped} {
-				verify.AtLeast(t, "cases of "+string(what), seen[what], runs/50)
-			}
+			played := judge(t, withReserve(kind.stories), kind.length, slices.Concat(kind.offences, reserveOffences))
+			played.hasIncidents(oneIn(50), reserveIncidents)
+			played.atLeast("jobs", played.seen["job"], perStory(30))
+			played.atLeast("stops", played.seen[finishedStop], perStory(3))
+			played.atLeast("starts", played.seen[finishedStart], perStory(2))
+			played.hasCases(oneIn(50), refusedStop, refusedStart, soldOutStart, lateStop, lateStart, orphanedSwitch, unstoredSwitch,
+				lostSwitch, failedArming, failedWaking, noticedRunner, suspension, replacedStopped, droppedStopped, tornDownStopped)
 		})
 	}
 }
@@ -74,9 +71,9 @@ func TestProp_PostponedStops(t *testing.T) {
 				s.setupTime = oneOf[time.Duration](t, 20, 60, 12) * time.Minute
 				return s
 			})
-			seen, runs := judge(t, slow, verify.Target(50, 2), slices.Concat(offences, reserveOffences, []offence{stopInSetup}))
-			verify.AtLeast(t, "postponed stops", seen[postponedStop], runs)
-			verify.AtLeast(t, "stops", seen[finishedStop], runs/2)
+			played := judge(t, slow, length{full: 50, short: 2}, slices.Concat(offences, reserveOffences, []offence{stopInSetup}))
+			played.atLeast("postponed stops", played.seen[postponedStop], perStory(1))
+			played.atLeast("stops", played.seen[finishedStop], oneIn(2))
 		})
 	}
 	run("pool", poolStories, poolOffences)

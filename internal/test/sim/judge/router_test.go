@@ -19,7 +19,6 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/agents/ci"
-	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 const (
@@ -34,11 +33,10 @@ const (
 )
 
 func TestProp_SeveralGroups(t *testing.T) {
-	seen, runs := judge(t, routedStories, verify.Target(300, 4), slices.Concat(scalerOffences, []offence{surplusRent, dearRent}))
-	requireIncidents(t, routedIncidents, seen, runs/100)
-	verify.AtLeast(t, "jobs", seen["job"], 30*runs)
-	verify.AtLeast(t, "cases of "+string(overflowAtMax), seen[overflowAtMax], runs/4)
-	verify.AtLeast(t, "cases of "+string(overflowSoldOut), seen[overflowSoldOut], runs/4)
+	played := judge(t, routedStories, length{full: 300, short: 4}, slices.Concat(scalerOffences, []offence{surplusRent, dearRent}))
+	played.hasIncidents(oneIn(100), routedIncidents)
+	played.atLeast("jobs", played.seen["job"], perStory(30))
+	played.hasCases(oneIn(4), overflowAtMax, overflowSoldOut)
 }
 
 // A jobKind is the label that a job has besides "linux". The zero value fits every machine.

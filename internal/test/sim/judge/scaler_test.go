@@ -17,27 +17,22 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
-	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 func TestProp_JobSystem(t *testing.T) {
-	seen, runs := judge(t, scalerStories, verify.Target(250, 6), scalerOffences)
-	requireIncidents(t, scalerIncidents, seen, runs/50) // the short form is too short for all
-	verify.AtLeast(t, "jobs", seen["job"], 30*runs)
-	for _, what := range []incident{"stale survey", "lost answer of the job system", "lost variables", "drain of a busy agent",
-		"job on a machine that leaves", "job on a silent machine", "shared machine", "agent that exits", "turn of a busy agent"} {
-		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/20)
-	}
+	played := judge(t, scalerStories, length{full: 250, short: 6}, scalerOffences)
+	played.hasIncidents(oneIn(50), scalerIncidents)
+	played.atLeast("jobs", played.seen["job"], perStory(30))
+	played.hasCases(oneIn(20), "stale survey", "lost answer of the job system", "lost variables", "drain of a busy agent",
+		"job on a machine that leaves", "job on a silent machine", "shared machine", "agent that exits", "turn of a busy agent")
 }
 
 func TestProp_FailingAgents(t *testing.T) {
-	seen, runs := judge(t, agentStories, verify.Target(1000, 5), scalerOffences)
-	requireIncidents(t, agentIncidents, seen, runs/100)
-	verify.AtLeast(t, "jobs", seen["job"], 30*runs)
-	for _, what := range []incident{"slow call", "slow probe", "survey of a former leader", "job in a group that is removed",
-		"minute in which the brake must hold", "minute in which a job waits for a bad boot"} {
-		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/20)
-	}
+	played := judge(t, agentStories, length{full: 1000, short: 5}, scalerOffences)
+	played.hasIncidents(oneIn(100), agentIncidents)
+	played.atLeast("jobs", played.seen["job"], perStory(30))
+	played.hasCases(oneIn(20), "slow call", "slow probe", "survey of a former leader", "job in a group that is removed",
+		"minute in which the brake must hold", "minute in which a job waits for a bad boot")
 }
 
 // The queue is full for six hours, and a new image arrives in the second.
@@ -72,7 +67,8 @@ func TestSingleUseMachinesRunAtTheSpeedOfTheirBoot(t *testing.T) {
 	}
 	s.steps = append(s.steps, step{incident: "count"})
 	require.Empty(t, play(t, s, nil).first)
-	verify.AtLeast(t, "percent of the slots' time that boots and jobs take", int(100*useful/(slots*hours*time.Hour)), 90)
+	played := sample{t: t, length: length{full: 1, short: 1}, runs: 1}
+	played.atLeast("percent of the slots' time that boots and jobs take", int(100*useful/(slots*hours*time.Hour)), always(90))
 }
 
 // scalerStories have one group behind phonehome, which a scaler sizes. The poolSetting has its limits.

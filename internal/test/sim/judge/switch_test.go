@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/reserve"
+	"github.com/swactor/provisioning/internal/scaling/reserve"
 	"github.com/swactor/provisioning/pool"
 )
 

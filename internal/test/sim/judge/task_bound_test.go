@@ -11,18 +11,13 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/members"
 )
 
 func TestProp_BillOfATaskEnds(t *testing.T) {
-	seen, runs := judge(t, boundStories, verify.Target(1000, 8), taskOffences)
-	for _, what := range []incident{endOfService, endedItself, keptDeadline, timeFailure} {
-		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/30)
-	}
-	for _, what := range []incident{crashedHead, sidecarFailure, canceledRun, unknownResult, nearBound} {
-		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/100)
-	}
+	played := judge(t, boundStories, length{full: 1000, short: 8}, taskOffences)
+	played.hasCases(oneIn(30), endOfService, endedItself, keptDeadline, timeFailure)
+	played.hasCases(oneIn(100), crashedHead, sidecarFailure, canceledRun, unknownResult, nearBound)
 }
 
 const endOfService incident = "end of the service"

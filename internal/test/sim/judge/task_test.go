@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/members"
 )
 
@@ -23,17 +23,11 @@ func TestProp_Tasks(t *testing.T) {
 		t.Run("drills", playTaskDrills)
 	}
 	t.Run("drawn", func(t *testing.T) {
-		seen, runs := judge(t, taskStories, verify.Target(1000, 12), taskOffences)
-		requireIncidents(t, taskIncidents, seen, runs/200) // the short form is too short for all
-		for _, what := range commonTaskCases {
-			verify.AtLeast(t, "cases of "+string(what), seen[what], runs/20)
-		}
-		for _, what := range rareTaskCases {
-			verify.AtLeast(t, "cases of "+string(what), seen[what], runs/250)
-		}
-		for _, what := range []incident{blamedForProgram, blamedForPeer} {
-			verify.Note(t, "cases of "+string(what), seen[what])
-		}
+		played := judge(t, taskStories, length{full: 1000, short: 12}, taskOffences)
+		played.hasIncidents(oneIn(200), taskIncidents)
+		played.hasCases(oneIn(20), commonTaskCases...)
+		played.hasCases(oneIn(250), rareTaskCases...)
+		played.noteCases(blamedForProgram, blamedForPeer)
 	})
 }
 
@@ -206,4 +200,13 @@ func (w *world) troubleExit(run *taskRun) {
 			w.operate()
 		}
 	})
+}
+
+// Each of these drawn stories has shown a fault once.
+func TestRareTasks(t *testing.T) {
+	for name, number := range map[string]int{
+		"the ranks freeze before their failure has its verdict": 95300106,
+	} {
+		t.Run(name, func(t *testing.T) { require.Empty(t, play(t, taskStories.Example(number), nil).first) })
+	}
 }

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/swactor/provisioning/internal/membership"
+	"github.com/swactor/provisioning/internal/supervise/membership"
 )
 
 // overBound is a run that has taken more machine-hours than its bound, or a machine that outlasts its part of those.

@@ -94,7 +94,7 @@ func (w *world) judgeSwitch(m *machine) {
 	if m.lastCheck == "passed" {
 		w.judgeBatch(m, next)
 		w.judgeCanary(m, next)
-		w.judgeProxies(m)
+		w.judgeProxies(m, proxiedStop)
 		m.owesPass = true
 	}
 }

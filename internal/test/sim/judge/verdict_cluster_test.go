@@ -76,6 +76,7 @@ type memberStanding struct {
 	ailingSince time.Duration // since when the library may suspect it, or 0
 	ailedAt     time.Duration // in uptime
 	hasFailed   bool          // it has been off, has exited three times, or has ailed for its tolerance
+	wasCounted  bool          // its quorum has switchover, and has been complete and healthy with it and no machine more
 	exitsSeen   int           // of its command, or of the rounds of its gang
 	lastExit    string        // the round of the last of those
 	changeStanding
@@ -185,7 +186,7 @@ func (w *world) noteExit(m *machine) {
 // hasReasonToLeave reports whether the operator, the provider or the machine itself has given one. A reason
 // lasts, because a member may wait for its turn for hours.
 func (w *world) hasReasonToLeave(m *machine) bool {
-	return m.dismissed || m.forgotten || m.standIn || m.leaving || m.orderedAway || w.isNew(m) || w.operator.tearsDown ||
+	return m.dismissed || m.forgotten || m.standIn || w.switchesOver() && !m.wasCounted || m.leaving || m.orderedAway || w.isNew(m) || w.operator.tearsDown ||
 		m.ailingSince != 0 && w.now-m.ailingSince >= tolerance-time.Minute
 }
 
@@ -403,6 +404,9 @@ func (w *world) canActOnGang() bool {
 func (w *world) hasSettled(g *group) bool {
 	if g.role == scaledRole {
 		return w.workersHaveSettled()
+	}
+	if w.switchesOver() {
+		return w.replicasHaveSettled(g)
 	}
 	works := func(m *machine) bool {
 		return w.passesCheck(m) && m.readyAt != 0 && m.desired() && m.image == g.image && !m.retired && !m.forgotten && m.endsAt == 0 &&

@@ -49,6 +49,10 @@ func (g *group) condemn() {
 // judgeDestroy is called when the provider is about to erase a disk on the service's order. A majority of the
 // members that the database itself has on its list must keep their disks.
 func (w *world) judgeDestroy(m *machine) {
+	if w.switchesOver() {
+		w.judgeReplicaDestroy(m)
+		return
+	}
 	db := m.database
 	if m.group.role != quorumRole || db == nil || w.isCondemned(m) {
 		return

@@ -15,7 +15,6 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
-	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 const (
@@ -31,13 +30,11 @@ const (
 var namerOffences = slices.Concat(scalerOffences, []offence{sharedName, needlessLoss, closedInVain, stuckName, lateRequeue, openWithoutEnd, emptyAdvice})
 
 func TestProp_NamedAgents(t *testing.T) {
-	seen, runs := judge(t, namerStories, verify.Target(500, 5), namerOffences)
-	requireIncidents(t, namerIncidents, seen, runs/100)
-	verify.AtLeast(t, "jobs", seen["job"], 30*runs)
-	for _, what := range []incident{"job that was bound to a name", "name with a second holder", "job handed back in a shortage",
-		"job requeued from a lost machine", "survey of a former leader", "rollout that lacks a name"} {
-		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/20)
-	}
+	played := judge(t, namerStories, length{full: 500, short: 5}, namerOffences)
+	played.hasIncidents(oneIn(100), namerIncidents)
+	played.atLeast("jobs", played.seen["job"], perStory(30))
+	played.hasCases(oneIn(20), "job that was bound to a name", "name with a second holder", "job handed back in a shortage",
+		"job requeued from a lost machine", "survey of a former leader", "rollout that lacks a name")
 }
 
 // namerStories are those of failing agents, in a job system that names them.

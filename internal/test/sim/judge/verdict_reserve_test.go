@@ -1,7 +1,7 @@
 //go:build proof
 
-// This file says what the users of a reserve would not accept. The laws R1 to R8 are those of package
-// internal/reserve. The limits on waiting and on idle machines are the same as without a reserve.
+// This file says what the users of a reserve would not accept. The laws V1 to V8 are those of package
+// internal/scaling/reserve. The limits on waiting and on idle machines are the same as without a reserve.
 
 package judge
 
@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/reserve"
+	"github.com/swactor/provisioning/internal/scaling/reserve"
 )
 
 const (
@@ -36,9 +36,9 @@ var reserveOffences = []offence{jobOnStopped, secretOnDisk, unarmedStop, unnotic
 const (
 	// switchLimit is how long a stop or a start may take in all.
 	switchLimit = 10 * time.Minute
-	// settleTime is how long a list may still show a stopped machine as running (R4).
+	// settleTime is how long a list may still show a stopped machine as running (V4).
 	settleTime = 5 * time.Minute
-	// After mostFailures stops or starts, a group keeps no reserve for suspendTime (R6).
+	// After mostFailures stops or starts, a group keeps no reserve for suspendTime (V6).
 	mostFailures = 3
 	suspendTime  = time.Hour
 )
@@ -61,7 +61,7 @@ type reserveStanding struct {
 	woke       bool          // StartMachine has succeeded, and the new address is still unknown
 	unstored   errand        // it had this errand until the last answer, which a crash may make the library forget
 	answerAt   time.Duration // of that answer, in uptime
-	mayBeLost  bool          // its stop or start is overdue, or a process may have ended in its stop (R2)
+	mayBeLost  bool          // its stop or start is overdue, or a process may have ended in its stop (V2)
 	refusedAt  time.Duration // in uptime; when its start last found no capacity
 	ranFor     time.Duration // although it is in the reserve
 	ranUnasked bool
@@ -243,7 +243,7 @@ func (w *world) noteReserves() {
 	}
 }
 
-// rentsForReserve returns how many machines a group may rent for its reserve, and for the jobs whose start may fail (R5).
+// rentsForReserve returns how many machines a group may rent for its reserve, and for the jobs whose start may fail (V5).
 func (w *world) rentsForReserve(g *group) int {
 	_, most := w.wantedReserve(g)
 	stays := func(m *machine) bool {
@@ -267,7 +267,7 @@ func (w *world) placesForReserve(wanted int, counts func(*machine) bool) int {
 	return -waking
 }
 
-// judgeHandout judges a machine that gets a job from a pool, or a secret from a scaler (R1, R2).
+// judgeHandout judges a machine that gets a job from a pool, or a secret from a scaler (V1, V2).
 func (w *world) judgeHandout(m *machine) {
 	if m.errand != inService || m.health == switchedOff || m.stopsOnTheWay > 0 {
 		w.charge(jobOnStopped, "%v is %q and %s, and %d stops are on their way", m, m.errand, m.health, m.stopsOnTheWay)
@@ -312,7 +312,7 @@ func (w *world) judgeReservedLeaving(m *machine) {
 	case m.dear, g.ages && w.now-m.createdAt >= maxAge*9/10, g.floats() && w.moves(g):
 	case m.image == g.image:
 		w.charge(spoiledReserve, "%v is %q, and is as desired", m, m.errand)
-	case g.surge() > 0 && g.spec.Rollout.MaxUnavailable == 0 && !w.hasSuccessor(m): // R7
+	case g.surge() > 0 && g.spec.Rollout.MaxUnavailable == 0 && !w.hasSuccessor(m): // V7
 		w.charge(spoiledReserve, "%v leaves before another image has worked", m)
 	default:
 		w.verdict.seen[replacedStopped]++
@@ -407,7 +407,7 @@ func (w *world) judgeRefill(g *group, acts bool) {
 	}
 }
 
-// capAllowsAll reports whether the cap has room for a machine of any alternative. A stopped one counts in full (R8).
+// capAllowsAll reports whether the cap has room for a machine of any alternative. A stopped one counts in full (V8).
 func (w *world) capAllowsAll() bool {
 	spend := float64(onDemandPrice * (1 + len(w.doubts)))
 	for _, m := range w.held {

@@ -85,7 +85,7 @@ func (w *world) judgeScalerLeaving(m *machine) {
 	troubledFor := w.now - w.system.troubledAt
 	blind := w.suffers(systemDown) || w.suffers(systemThrottles) || lies && !w.accepts(loneAgent, w.pool.Max == 1) && troubledFor < time.Hour
 	blind = blind || w.needsHead() && w.now-w.headServedAt > reactionTime
-	// An agent that is absent and wanted counts as dismissed once its probe sees no job (S6), and a lie looks the same.
+	// An agent that is absent and wanted counts as dismissed once its probe sees no job (J6), and a lie looks the same.
 	if w.namesAgents() && w.scheduler.probes && w.accepts(dismissedByLie, w.suffers(listsNobody) && m.seemedIdle) {
 		return
 	}

@@ -97,6 +97,8 @@ type standing struct {
 	chosen    bool // and nothing forced it to
 	readyAt   time.Duration
 	missedAt  time.Duration // since when the library can know that it takes no jobs
+
+	joinIsForgotten bool // a restore has erased its join, and the library has not seen another since
 }
 
 func (g *group) size() int { return g.spec.Count - len(g.spec.Except) }
@@ -150,6 +152,7 @@ func (w *world) noteBadLuckWithin(m *machine, age time.Duration) {
 
 // noteReady records that the library has seen the join of a machine.
 func (w *world) noteReady(m *machine) {
+	m.joinIsForgotten = false
 	if m.readyAt == 0 {
 		m.readyAt, m.bootedAt = w.uptime, w.now
 	}
@@ -172,6 +175,7 @@ func (w *world) noteRestore(takenAt time.Duration) {
 	for _, g := range w.groups {
 		for _, m := range g.rented {
 			m.forgotten = m.forgotten || m.createdAt >= takenAt
+			m.joinIsForgotten = m.joinIsForgotten || m.readyAt != 0 && m.bootedAt >= takenAt
 			if m.leaving && !m.forgotten && m.createdAt+time.Hour > takenAt { // on record it is new, and then it is lost
 				m.image.unlucky++
 			}
@@ -216,6 +220,7 @@ func (w *world) judgeLeaving(m *machine) {
 		w.noteHeadLeaving(m)
 	}
 	if w.isMember(m) {
+		w.judgePlannedStop(m)
 		w.judgeMemberLeaving(m)
 		return
 	}

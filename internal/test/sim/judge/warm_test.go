@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
-
-	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 const (
@@ -35,10 +33,10 @@ const (
 )
 
 func TestProp_WarmMachinesUnderACap(t *testing.T) {
-	seen, runs := judge(t, warmCapStories, verify.Target(100, 4), slices.Concat(jobOffences, []offence{passedOver, yieldedInVain, staysCold}))
-	verify.AtLeast(t, "minutes in which a job waited for the money of warm machines", seen[waitsForWarm], 4*runs)
-	verify.AtLeast(t, "warm machines that made room", seen[madeRoom], runs)
-	verify.AtLeast(t, "groups that got their warm machines back", seen[warmedUpAgain], runs/2)
+	played := judge(t, warmCapStories, length{full: 100, short: 4}, slices.Concat(jobOffences, []offence{passedOver, yieldedInVain, staysCold}))
+	played.atLeast("minutes in which a job waited for the money of warm machines", played.seen[waitsForWarm], perStory(4))
+	played.atLeast("warm machines that made room", played.seen[madeRoom], perStory(1))
+	played.atLeast("groups that got their warm machines back", played.seen[warmedUpAgain], oneIn(2))
 }
 
 var warmCapStories = rapid.Custom(func(t *rapid.T) story {

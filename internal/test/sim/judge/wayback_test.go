@@ -13,8 +13,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
-
-	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // Each of these stories reaches a safeguard that matters in one of hundreds.
@@ -43,14 +41,10 @@ func TestRareWaysBack(t *testing.T) {
 }
 
 func TestProp_KeptDisksServeAgain(t *testing.T) {
-	seen, runs := judge(t, wayBackStories, verify.Target(1000, 2), clusterOffences)
-	requireIncidents(t, clusterIncidents, seen, runs/500) // the short form is too short for all
-	for _, what := range slices.Concat(slices.Sorted(maps.Keys(lapses)), []incident{adoptedDisk, movedShard, newAddress, changedEdition}) {
-		verify.AtLeast(t, "cases of "+string(what), seen[what], runs/50)
-	}
-	for _, what := range []incident{lostMajority, unrecordedShard} {
-		verify.Note(t, "cases of "+string(what), seen[what])
-	}
+	played := judge(t, wayBackStories, length{full: 1000, short: 2}, clusterOffences)
+	played.hasIncidents(oneIn(500), clusterIncidents)
+	played.hasCases(oneIn(50), slices.Concat(slices.Sorted(maps.Keys(lapses)), []incident{adoptedDisk, movedShard, newAddress, changedEdition})...)
+	played.noteCases(lostMajority, unrecordedShard)
 }
 
 // lapses make the service forget something about a quorum.

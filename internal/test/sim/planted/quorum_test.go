@@ -31,7 +31,7 @@ var quorumBugs = []judgedBug{
 	{bug{"a failed hand-over counts", "members/internal/quorum/handover.go",
 		"m.Report.Handover == machine.HandoverDone", "(m.Report.Handover == machine.HandoverDone || m.Report.Handover == machine.HandoverFailed)"},
 		"disks destroyed before their hand-over"},
-	{bug{"any report of a loss opens the gate", "fold.go",
+	{bug{"any report of a loss opens the gate", "state_fold.go",
 		"o.Checked && n.hasData()", "n.hasData()"},
 		"majorities of disks destroyed"},
 	{bug{"a retained group is not held without its keeper", "controller_drain.go",
@@ -50,7 +50,7 @@ var maskedBugs = []struct {
 		"./members/internal/quorum", "TestAMemberLeavesOnlyIfTheOthersCanSpareIt"},
 	// The record of each machine also says that it has data.
 	{bug{"a program without a group forgets that it is retained", "driver_data.go",
-		"range r.storage.shape.Retained {", "range r.storage.shape.Retained[:0] {"},
+		"range stored.Retained {", "range stored.Retained[:0] {"},
 		"./members", "TestTheStoreRemembersThatAQuorumIsRetained"},
 }
 

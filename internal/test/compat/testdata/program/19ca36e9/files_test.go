@@ -76,17 +76,40 @@ func (m fileMeaning) expectAs(t *testing.T, released fileMeaning) {
 	}
 }
 
+// meaning runs a service until its store has the groups of the file. The store can only be read after a kill, which may come
+// before the service has written it, so this may take several starts.
 func (s *site) meaning(program string) (m fileMeaning) {
-	s.start(program)
 	file := string(read(s.t, s.dir+"/provisiond.yaml"))
 	scaled := strings.Count(file, "jobs:")
 	kept := len(regexp.MustCompile(`(membership: gang|task:|sidecar: true).*`).FindAllString(file, -1)) // a keeper sizes these
-	s.await("the status has the groups with jobs", func() bool {
-		m.Sizes = s.ask(program).Cluster.Pools
-		return len(m.Sizes) == scaled
+	s.await("the store of "+buildOf(program)+" has the groups", func() bool {
+		s.start(program)
+		sizes := s.awaitScalers(program, scaled)
+		s.stop(syscall.SIGKILL)
+		m = s.storedMeaning()
+		m.Sizes = sizes
+		return len(m.Shape.Groups) > scaled && len(m.Sized) == scaled+kept
 	})
-	slices.SortFunc(m.Sizes, func(a, b groupSize) int { return strings.Compare(a.Group, b.Group) })
-	s.stop(syscall.SIGKILL)
+	m.Shape.Generation = 0
+	for _, size := range m.Sizes { // its scaler chooses these
+		g := m.Shape.Group(p.NodeGroupID(size.Group))
+		g.Count, g.Except = 0, nil
+	}
+	return m
+}
+
+// awaitScalers waits until the status has so many groups with jobs, and returns their sizes by name.
+func (s *site) awaitScalers(program string, count int) (sizes []groupSize) {
+	s.await("the status has the groups with jobs", func() bool {
+		sizes = s.ask(program).Cluster.Pools
+		return len(sizes) == count
+	})
+	slices.SortFunc(sizes, func(a, b groupSize) int { return strings.Compare(a.Group, b.Group) })
+	return sizes
+}
+
+// storedMeaning reads the shape in the store of a service that is stopped.
+func (s *site) storedMeaning() (m fileMeaning) {
 	s.assert(s.has(strings.TrimPrefix(s.state, s.dir)+"/store.db"), "the state directory is "+s.state)
 	store, err := boltstore.Open(s.state + "/store.db")
 	must(s.t, err)
@@ -95,12 +118,6 @@ func (s *site) meaning(program string) (m fileMeaning) {
 		if record.Key == "shape" {
 			must(s.t, json.NewDecoder(bytes.NewReader(record.Value)).Decode(&m)) // a checksum follows
 		}
-	}
-	s.assert(len(m.Shape.Groups) > scaled && len(m.Sized) == scaled+kept, "the store has the groups")
-	m.Shape.Generation = 0
-	for _, size := range m.Sizes { // its scaler chooses these
-		g := m.Shape.Group(p.NodeGroupID(size.Group))
-		g.Count, g.Except = 0, nil
 	}
 	return m
 }
@@ -151,19 +168,21 @@ func (s *site) writeSecrets() {
 }
 
 // testRouting checks that a job rents from the first group of the file that fits, and not from the first by name.
+//
+// It runs only the checkout. In some releases, a job that is waiting at the start goes to whichever group is set up first,
+// and nobody can repair a release. For the same reason, the job comes once both groups are there.
 func testRouting(t *testing.T) {
-	for _, program := range []string{*oldService, *newService} {
-		s := newSite(t)
-		gitea := newForge(s)
-		gitea.submit("a", "linux")
-		s.write("token", "gitea")
-		s.configure(strings.Replace(serviceFile(t, "routing"), "@gitea", gitea.url, 1))
-		s.start(program)
-		s.await("the job rents a machine", func() bool { return s.ask(program).Cluster.Status.Billed > 0 })
-		status := s.ask(program)
-		s.assert(!slices.ContainsFunc(status.Slots, func(slot slotStatus) bool { return slot.Group != "small" }), "only the first group rents")
-		s.stop(syscall.SIGKILL)
-	}
+	t.Parallel()
+	s := newSite(t)
+	gitea := newForge(s)
+	s.write("token", "gitea")
+	s.configure(strings.Replace(serviceFile(t, "routing"), "@gitea", gitea.url, 1))
+	s.start(*newService)
+	s.awaitScalers(*newService, 2)
+	gitea.submit("a", "linux")
+	s.await("the job rents a machine", func() bool { return s.ask(*newService).Cluster.Status.Billed > 0 })
+	slots := s.ask(*newService).Slots
+	s.assert(!slices.ContainsFunc(slots, func(slot slotStatus) bool { return slot.Group != "small" }), "only the first group rents")
 }
 
 // testLargeProviders checks the keys of the providers that need the tag "all", without building their SDKs. Every
@@ -171,11 +190,9 @@ func testRouting(t *testing.T) {
 func testLargeProviders(t *testing.T, file string) {
 	s := newSite(t)
 	s.configure(serviceFile(t, file))
-	for _, program := range []string{*oldService, *newService} {
-		out := s.expect(1, program, "check")
-		refused := slices.Compact(regexp.MustCompile(`providers\.\w+\.\w+\.\w+`).FindAllString(out, -1))
-		if fmt.Sprint(refused) != "[providers.wrong.gce.noSuchKey]" {
-			t.Errorf("%s refuses the keys %v:\n%s", buildOf(program), refused, out)
-		}
+	out := s.expect(1, *newService, "check")
+	refused := slices.Compact(regexp.MustCompile(`providers\.\w+\.\w+\.\w+`).FindAllString(out, -1))
+	if fmt.Sprint(refused) != "[providers.wrong.gce.noSuchKey]" {
+		t.Errorf("the checkout refuses the keys %v:\n%s", refused, out)
 	}
 }

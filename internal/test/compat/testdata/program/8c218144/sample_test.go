@@ -93,6 +93,9 @@ func (l *lab) saveSample(more ...string) {
 func (l *lab) relocate(r *strings.Replacer) {
 	for _, root := range []string{l.dir + "/provisiond.yaml", l.state + "/machines"} {
 		must(l.t, filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
+			if err == nil && entry.Type() == fs.ModeSymlink {
+				return relocateLink(path, r)
+			}
 			if err != nil || !entry.Type().IsRegular() {
 				return err
 			}
@@ -107,6 +110,17 @@ func (l *lab) relocate(r *strings.Replacer) {
 			return os.WriteFile(path, []byte(r.Replace(string(read(l.t, path)))), 0)
 		}))
 	}
+}
+
+func relocateLink(path string, r *strings.Replacer) error {
+	target, err := os.Readlink(path)
+	if err != nil {
+		return err
+	}
+	if err := os.Remove(path); err != nil {
+		return err
+	}
+	return os.Symlink(r.Replace(target), path)
 }
 
 func (l *lab) tar(args ...string) {

@@ -1,4 +1,4 @@
-// This file follows "Go back to an earlier release" in docs/provisiond.md. Change both together.
+// This file follows "Go back with provisiond" in docs/upgrade.md. Change both together.
 
 package compat
 

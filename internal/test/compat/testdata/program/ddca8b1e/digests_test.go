@@ -22,18 +22,26 @@ var pinnedDigests = map[string]string{
 }
 
 func TestDigests(t *testing.T) {
-	fresh := func(program string) (*lab, fileMeaning) {
-		l := newLab(t, serviceFile(t, "version-3"))
+	writeFiles := func(l *lab) {
 		for name := range strings.FieldsSeq("page lib/größe lib/debug.log .config .hidden") {
 			l.write("app/"+name, name)
 		}
+	}
+	compareDigests(t, "version-3", writeFiles, pinnedDigests)
+}
+
+// compareDigests serves a file with both builds. Each has to store records that match the pinned patterns.
+func compareDigests(t *testing.T, file string, writeFiles func(*lab), pinned map[string]string) {
+	fresh := func(program string) (*lab, fileMeaning) {
+		l := newLab(t, serviceFile(t, file))
+		writeFiles(l)
 		var m fileMeaning
 		l.await("the store has the memos", func() bool { // meaning may end the service before it has written them
 			m = l.meaning(program)
 			records := l.records()
-			return !slices.ContainsFunc(slices.Collect(maps.Keys(pinnedDigests)), func(key string) bool { return records[key] == nil })
+			return !slices.ContainsFunc(slices.Collect(maps.Keys(pinned)), func(key string) bool { return records[key] == nil })
 		})
-		l.expectRecords(pinnedDigests)
+		l.expectRecords(pinned)
 		return l, m
 	}
 	l, released := fresh(*oldService)

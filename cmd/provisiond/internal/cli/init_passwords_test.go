@@ -1,0 +1,42 @@
+package cli
+
+import (
+	"io"
+	"io/fs"
+	"os"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestInitWritesRandomPasswordsAndKeepsThoseThatExist(t *testing.T) {
+	examples, err := os.OpenRoot("../..")
+	require.NoError(t, err)
+	defer examples.Close()
+	t.Chdir(t.TempDir())
+	initAndRead := func(config string) (admin, app string) {
+		in, err := parseArgs([]string{"init", "postgres", "-config", config})
+		require.NoError(t, err)
+		in.out, in.examples = io.Discard, examples.FS()
+		require.NoError(t, initFile(t.Context(), in))
+		read := func(name string) string {
+			info, err := os.Stat(name)
+			require.NoError(t, err)
+			assert.Equal(t, fs.FileMode(0o600), info.Mode(), name)
+			text, err := os.ReadFile(name)
+			require.NoError(t, err)
+			assert.Regexp(t, `^\w{26,}\n$`, string(text))
+			return string(text)
+		}
+		return read("postgres.password"), read("app.password")
+	}
+
+	admin, app := initAndRead("first.yaml")
+	assert.NotEqual(t, admin, app)
+
+	require.NoError(t, os.Remove("app.password"))
+	secondAdmin, secondApp := initAndRead("second.yaml")
+	assert.Equal(t, admin, secondAdmin)
+	assert.NotEqual(t, app, secondApp)
+}

@@ -1,0 +1,117 @@
+// This file finds what only a person can remove. An obstacle that it lacks still shows, because the group stalls.
+
+package assess
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/condition"
+)
+
+// NeedsPhonehome explains [Want.LacksPhonehome].
+const NeedsPhonehome = "a program needs a backend of package phonehome, and the handler of the manager"
+
+func blocked(reason condition.Reason, format string, args ...any) Verdict {
+	v := verdictOf(condition.Blocked, reason, format, args...)
+	v.Obstacle = reason
+	return v
+}
+
+func reasonOfError(err error) condition.Reason {
+	if errors.Is(err, provisioning.ErrStore) {
+		return condition.StoreFails
+	}
+	return condition.NotInForce
+}
+
+func (f *Facts) obstacleOfCluster() (v Verdict, has bool) {
+	switch s := &f.Status; {
+	case f.ErrLasts:
+		return blocked(condition.NotInForce, "cannot go on: %v", f.Err), true
+	case s.PausedAll && (f.Deleting || f.Err != nil):
+		return f.pause(), true
+	case f.Deleting:
+	case s.PauseReason != "":
+		return f.pause(), true
+	case s.Unclaimed > 0:
+		return blocked(condition.DataRetained, "has machines that may have data but belong to no quorum; put their group back, or destroy them with their disks"), true
+	}
+	return Verdict{}, false
+}
+
+func (f *Facts) pause() Verdict {
+	if why := f.Status.PauseReason; why != "" {
+		return blocked(condition.StoreOutdated, "is paused, because %s", why)
+	}
+	return blocked(condition.Paused, "is held back by the pause")
+}
+
+// obstacleOf is for a group that is not ready. needCalls says that it waits for a group which needs a person. That is then the
+// better answer than an obstacle that may follow from it.
+func (f *Facts) obstacleOf(g *Group, needCalls bool) (v Verdict, has bool) {
+	switch s := &g.Status; {
+	case f.Status.Paused && g.isHeldByPause() && !(f.Managed && f.Deleting):
+		if g.hasBadProgram() { // its deploy would stand still without the pause too
+			return g.call(), true
+		}
+		return f.pause(), true
+	case !f.isInForce(), g.Run.Over:
+	case g.LacksPhonehome:
+		return blocked(condition.NoPhonehome, "cannot get its program: %s", NeedsPhonehome), true
+	case s.Retained && s.Billed > 0:
+		return blocked(condition.DataRetained, "was removed or has a count of 0, but its machines have data and keep running until it is erased"), true
+	case s.Halted > 0 && !g.Task: // a task fails for that, as for a bad spec
+		return blocked(condition.RolloutHalted, "is halted: %s", s.HaltReason), true
+	case g.callsPerson() && !(g.Task && needCalls):
+		return g.call(), true
+	case needCalls:
+		return Verdict{}, false
+	case !g.Task && (g.RestsForBadSpec || g.Activity.HasBadSpec):
+		return blocked(condition.InvalidSpec, "gets no machine, because the provider does not accept its settings%s", g.Activity.Trouble.quote()), true
+	case s.Capped && !f.maySpendLess():
+		return blocked(condition.SpendingCap, "does not fit under the spending cap"), true
+	}
+	if f.Managed && f.Status.Paused && !f.goesOnInPause(g) {
+		return f.pause(), true
+	}
+	return Verdict{}, false
+}
+
+// callsPerson is false for a task that has failed, which is a result.
+func (g *Group) callsPerson() bool {
+	return len(g.Concerns) > 0 && g.Concerns[0].NeedsPerson && g.Run.Failure == ""
+}
+
+// call returns the verdict on a group that calls a person.
+func (g *Group) call() Verdict {
+	v := blocked(cmp.Or(g.Concerns[0].Reason, condition.NoProgress), "needs a person: %s", g.Concerns[0].Text)
+	v.Node = g.Concerns[0].Node
+	return v
+}
+
+// hasBadProgram is false for a task, whose run fails instead.
+func (g *Group) hasBadProgram() bool {
+	ofProgram := []condition.Reason{condition.ProgramFails, condition.RestartFails, condition.CanariesLost}
+	return !g.Task && g.callsPerson() && slices.Contains(ofProgram, g.Concerns[0].Reason)
+}
+
+func (g *Group) isHeldByPause() bool {
+	return g.Activity.HeldByPause || g.AwaitsTurn || slices.ContainsFunc(g.Concerns, func(c Concern) bool { return c.Reason == condition.Paused })
+}
+
+func (f *Facts) goesOnInPause(g *Group) bool {
+	hasMachines := !g.Resizes && g.machinesUp() == g.Status.Desired
+	return !f.Status.PausedAll && (f.Deleting || g.Task && hasMachines)
+}
+
+// maySpendLess reports whether some machines are going to be given back.
+func (f *Facts) maySpendLess() bool {
+	return slices.ContainsFunc(f.Status.Groups, func(s provisioning.GroupStatus) bool {
+		g := f.group(s.Group)
+		isTemporary := g != nil && (g.Task || g.Elastic)
+		return s.Billed > s.Ready || s.Billed > 0 && isTemporary
+	})
+}

@@ -1,0 +1,85 @@
+// This file keeps the rules and indexes in the pages for contributors true of the code.
+
+package api
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func textOfFile(t *testing.T, name string) string {
+	text, err := os.ReadFile(filepath.Join(root, name))
+	require.NoError(t, err)
+	return string(text)
+}
+
+// The store keeps these messages only as text, and code recognizes them there. If one were reworded, the code
+// would no longer recognize what an earlier release has stored. For example, a scaler would never clear a
+// suspicion that it had raised before the upgrade.
+func TestRecognizedTextsNeverChange(t *testing.T) {
+	for _, constant := range []struct{ file, name, text string }{
+		{"agents/stages.go", "listedAs", "the job system lists the agent as "},
+		{"internal/core/seam/backend.go", "NoEndpointYet", "no endpoint yet: "},
+		{"internal/core/seam/backend.go", "NoTurn", "provisioning: given up in the queue of the rate limiter"},
+		{"internal/core/seam/keeper.go", "AwaitsProxies", "its proxies have yet to take it out of their lists"},
+		{"state_fold.go", "noJoinYet", "no join yet: "},
+		{"state_health.go", "listedDead", "the provider lists it as dead"},
+		{"state_health.go", "nodeLost", "the node was lost"},
+	} {
+		declared := regexp.MustCompile(`\b` + constant.name + ` += "(.*?)"`).FindStringSubmatch(textOfFile(t, constant.file))
+		if assert.NotNil(t, declared, "%s does not declare %s", constant.file, constant.name) {
+			assert.Equal(t, constant.text, declared[1], constant.name)
+		}
+	}
+}
+
+func TestContributingListsEachDirectoryOfTests(t *testing.T) {
+	page := textOfFile(t, "docs/CONTRIBUTING.md")
+	entries, err := os.ReadDir(filepath.Join(root, "internal/test"))
+	require.NoError(t, err)
+	for _, entry := range entries {
+		if entry.IsDir() {
+			assert.True(t, strings.Contains(page, "`"+entry.Name()+"/`"), "docs/CONTRIBUTING.md lacks internal/test/%s", entry.Name())
+		}
+	}
+}
+
+// A comment cites a rule in parentheses, as in "(B3)". The reader has to find it through docs/architecture.md.
+func TestTheIndexHasEachCitedRule(t *testing.T) {
+	_, index, found := strings.Cut(textOfFile(t, "docs/architecture.md"), "\n## Numbered rules\n")
+	require.True(t, found)
+	indexed := make(map[string]bool)
+	for _, span := range regexp.MustCompile(`\b([A-Z])(\d+) to [A-Z](\d+)\b`).FindAllStringSubmatch(index, -1) {
+		first, err := strconv.Atoi(span[2])
+		require.NoError(t, err)
+		last, err := strconv.Atoi(span[3])
+		require.NoError(t, err)
+		for number := first; number <= last; number++ {
+			indexed[span[1]+strconv.Itoa(number)] = true
+		}
+	}
+
+	citation, cited := regexp.MustCompile(`//.* \(([A-Z]\d\d?)[),]`), 0
+	require.NoError(t, fs.WalkDir(os.DirFS(root), ".", func(path string, _ fs.DirEntry, err error) error {
+		if path == "bin" { // It may hold the source of other commits.
+			return fs.SkipDir
+		}
+		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
+			return err
+		}
+		for _, rule := range citation.FindAllStringSubmatch(textOfFile(t, path), -1) {
+			cited++
+			assert.True(t, indexed[rule[1]], "%s cites %s, which the index in docs/architecture.md lacks", path, rule[1])
+		}
+		return nil
+	}))
+	require.Greater(t, cited, 100)
+}

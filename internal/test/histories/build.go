@@ -1,0 +1,170 @@
+// This file builds the program that plays the histories, against the working tree or against a commit.
+
+package main
+
+import (
+	"bytes"
+	"crypto/sha256"
+	_ "embed"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// hooksFile is the one file of the program that imports internal packages. Those may move or change from one commit
+// to the next, so each commit is built with its own version of this file, and with the working tree's other files.
+const hooksFile = "hooks.go"
+
+// earlyHooks is hooksFile for the commits that are older than this command. It must not follow later renames.
+//
+//go:embed testdata/early_hooks.txt
+var earlyHooks []byte
+
+// source is the program in the working tree.
+type source struct {
+	dir       string
+	files     []string
+	moduleDir string
+}
+
+// findSource takes the import path or the directory of the program.
+func findSource(pattern string) (source, error) {
+	text, err := output(".", "go", "list", "-json=Dir,GoFiles,Module", pattern)
+	if err != nil {
+		return source{}, err
+	}
+	var listed struct {
+		Dir     string
+		GoFiles []string
+		Module  struct{ Dir string }
+	}
+	err = json.Unmarshal(text, &listed)
+	return source{dir: listed.Dir, files: listed.GoFiles, moduleDir: listed.Module.Dir}, err
+}
+
+// buildWorkingTree builds the program into dir, with further flags for go build.
+func (s source) buildWorkingTree(dir string, flags ...string) (player, error) {
+	p := playerIn(dir)
+	return p, build(s.dir, p.binary, flags...)
+}
+
+// buildCommit builds the program against a commit, unless the cache has it. The directory of the result is named after
+// everything that determines a transcript: the commit, the files of the program, and the version of Go.
+func (s source) buildCommit(revision, cache string) (player, error) {
+	text, err := output(s.moduleDir, "git", "rev-parse", "--verify", revision+"^{commit}")
+	if err != nil {
+		return player{}, err
+	}
+	commit := string(bytes.TrimSpace(text))
+	files, err := s.filesFor(commit)
+	if err != nil {
+		return player{}, err
+	}
+	toolchain, err := output(s.moduleDir, "go", "version")
+	if err != nil {
+		return player{}, err
+	}
+	hash := sha256.New()
+	hash.Write(toolchain)
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		fmt.Fprintf(hash, "%s %q\n", name, files[name])
+	}
+	p := playerIn(filepath.Join(cache, fmt.Sprintf("%.12s-%x", commit, hash.Sum(nil)[:8])))
+	if _, err := os.Stat(p.binary); err == nil {
+		return p, nil
+	}
+	return p, s.buildInCopy(commit, files, p.binary)
+}
+
+// filesFor returns the files of the program for a commit, by their names.
+func (s source) filesFor(commit string) (map[string][]byte, error) {
+	files := make(map[string][]byte)
+	for _, name := range s.files {
+		text, err := os.ReadFile(filepath.Join(s.dir, name))
+		if err != nil {
+			return nil, err
+		}
+		files[name] = text
+	}
+	paths, err := output(s.moduleDir, "git", "ls-tree", "-r", "--name-only", commit)
+	if err != nil {
+		return nil, err
+	}
+	files[hooksFile] = earlyHooks
+	for path := range strings.SplitSeq(string(paths), "\n") {
+		if strings.HasSuffix(path, "/play/"+hooksFile) {
+			files[hooksFile], err = output(s.moduleDir, "git", "show", commit+":"+path)
+			break
+		}
+	}
+	return files, err
+}
+
+// buildInCopy adds the files to a temporary copy of a commit, and builds them there.
+func (s source) buildInCopy(commit string, files map[string][]byte, binary string) error {
+	tree, err := os.MkdirTemp("", "histories")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(tree)
+	if _, err := output(s.moduleDir, "git", "archive", "-o", filepath.Join(tree, "commit.tar"), commit); err != nil {
+		return err
+	}
+	if _, err := output(tree, "tar", "-xf", "commit.tar"); err != nil {
+		return err
+	}
+	dir := filepath.Join(tree, "internal", "play")
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		return err
+	}
+	for name, text := range files {
+		if err := os.WriteFile(filepath.Join(dir, name), text, 0o644); err != nil {
+			return err
+		}
+	}
+	built := filepath.Join(tree, filepath.Base(binary))
+	if err := build(dir, built); err != nil {
+		return err
+	}
+	program, err := os.ReadFile(built)
+	if err != nil {
+		return err
+	}
+	return writeAtomically(binary, program, 0o755)
+}
+
+// build compiles the program in dir. With -trimpath, copies of the repository share Go's build cache.
+func build(dir, binary string, flags ...string) error {
+	_, err := output(dir, "go", slices.Concat([]string{"build", "-trimpath", "-buildvcs=false", "-o", binary}, flags)...)
+	return err
+}
+
+// writeAtomically writes a file of the cache, which the runs in other working trees may be reading.
+func writeAtomically(path string, data []byte, mode os.FileMode) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	temporary := fmt.Sprintf("%s.%d", path, os.Getpid())
+	if err := os.WriteFile(temporary, data, mode); err != nil {
+		return err
+	}
+	return os.Rename(temporary, path)
+}
+
+// output runs a command in dir and returns what it has printed. An error includes its standard error.
+func output(dir, name string, args ...string) ([]byte, error) {
+	var stderr bytes.Buffer
+	cmd := exec.Command(name, args...)
+	cmd.Dir = dir
+	cmd.Stderr = &stderr
+	text, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w\n%s", cmd, err, &stderr)
+	}
+	return text, nil
+}

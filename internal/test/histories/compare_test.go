@@ -1,0 +1,67 @@
+package main
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/internal/test/verify"
+)
+
+// buildWithChange builds the program so that it runs a statement before the first history. By assigning to an
+// exported variable, the statement can change what the library does without depending on the library's source text.
+func buildWithChange(t *testing.T, program source, statement string) player {
+	dir := t.TempDir()
+	file := filepath.Join(dir, "change.go")
+	text := "package main\n\nimport \"github.com/swactor/provisioning\"\n\nfunc init() { " + statement + " }\n"
+	require.NoError(t, os.WriteFile(file, []byte(text), 0o644))
+
+	overlay, err := json.Marshal(map[string]any{"Replace": map[string]string{filepath.Join(program.dir, "change.go"): file}})
+	require.NoError(t, err)
+	overlayFile := filepath.Join(dir, "overlay.json")
+	require.NoError(t, os.WriteFile(overlayFile, overlay, 0o644))
+
+	changed, err := program.buildWorkingTree(dir, "-overlay", overlayFile)
+	require.NoError(t, err)
+	return changed
+}
+
+func TestCompare(t *testing.T) {
+	verify.Slow(t)
+	const count = 30
+	program, err := findSource("./play")
+	require.NoError(t, err)
+	base, err := program.buildWorkingTree(t.TempDir())
+	require.NoError(t, err)
+
+	t.Run("a build agrees with itself", func(t *testing.T) {
+		for _, n := range []int{2, count} { // the second comparison extends the cached digests of the first
+			found, err := compare(base, base, n)
+			require.NoError(t, err)
+			assert.Nil(t, found)
+		}
+	})
+
+	t.Run("a change is noticed", func(t *testing.T) {
+		// The library now takes a zone that is sold out for an exhausted quota.
+		changed := buildWithChange(t, program, "provisioning.ErrCapacity = provisioning.ErrQuota")
+		found, err := compare(base, changed, count)
+		require.NoError(t, err)
+		require.NotNil(t, found)
+		line := found.firstLine()
+		assert.NotContains(t, found.base[line], "quota")
+		assert.Contains(t, found.working[line], "quota")
+	})
+
+	t.Run("a crash is a difference", func(t *testing.T) {
+		crashing := buildWithChange(t, program, "panic(provisioning.ErrQuota)")
+		found, err := compare(base, crashing, count)
+		require.NoError(t, err)
+		require.NotNil(t, found)
+		assert.Contains(t, found.String(), "+ panic: ")
+	})
+}

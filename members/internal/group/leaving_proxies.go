@@ -1,0 +1,80 @@
+// This file keeps requests away from a server that leaves as planned (M19).
+//
+// A proxy learns of a new list only with its next report, and then needs time to reload. So the server leaves the lists at
+// the moment that it is free to go, and its SIGTERM waits until the proxies have applied such a list. As in a deploy, the
+// wait is limited to unlistTime; see program_proxies.go.
+
+package group
+
+import (
+	"slices"
+
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// AwaitProxies is for a machine that nothing else keeps. It takes the machine out of the lists of its proxies, and reports
+// whether its stop has to wait for them. proxies are the groups that need this one, and follow their lists.
+func (v *View) AwaitProxies(m *machine.Machine, proxies []*View) (waits bool) {
+	if !slices.ContainsFunc(proxies, (*View).hasWorkingProxy) || !v.canHandRequestsOver(m) {
+		return false
+	}
+	m.Departure.Unlist(v.Now)
+	var lagging []Proxy
+	for _, user := range proxies {
+		for _, u := range user.Machines {
+			if user.isWorkingProxy(u) && !user.hasAppliedListAfter(u, m.Departure.Unlisted().StartAt) {
+				lagging = append(lagging, Proxy{u.Attempt(), u.Report.Applied})
+			}
+		}
+	}
+	return v.awaitsProxies(lagging, m.Departure.Unlisted().HasRun(unlistTime, v.Now))
+}
+
+// canHandRequestsOver reports whether a wait would save any requests. The machine has to work, nothing may force it to go
+// now, and another server has to stay.
+func (v *View) canHandRequestsOver(m *machine.Machine) bool {
+	canWait := m.Leave.Planned && !m.HasNotice()
+	mayHaveHadSignal := m.Departure.IsReleased() || m.Leave.Busy
+	works := m.Scripted && (m.Passes(v.Now) || v.MayYetReport(m))
+	if !canWait || mayHaveHadSignal || !works || v.Ends || v.HasRounds {
+		return false
+	}
+	return slices.ContainsFunc(v.Machines, func(other *machine.Machine) bool {
+		stays := !other.Leaves() || v.KeepsData // the members of a quorum leave in turn
+		// A stand-in that has just become ready is still booting by the last look.
+		serves := other.Passes(v.Now) || v.settledStateOf(&other.Node) == machine.Up
+		return other != m && stays && serves
+	})
+}
+
+func (v *View) hasWorkingProxy() bool { return slices.ContainsFunc(v.Machines, v.isWorkingProxy) }
+
+// isWorkingProxy reports whether a machine of this group may be sending requests, and is not about to be stopped itself.
+func (v *View) isWorkingProxy(m *machine.Machine) bool {
+	isInService := !m.Leaves() || v.IsHeld(&m.Node)
+	return isInService && (v.MayYetReport(m) || m.Reports(v.Now) && m.RunsCommand())
+}
+
+// withoutUnlisted shows the member of a quorum as leaving that waits for the proxies. Only they see that, because it may
+// still have to give its turn back, and its peers would have removed it from their cluster by then.
+func (v *View) withoutUnlisted(s Section, user *View) Section {
+	if v.Memo.Turn.Attempt == 0 {
+		return s
+	}
+	leaver := v.TurnHolder()
+	if leaver == nil || !leaver.Departure.IsUnlisted() || !user.FollowsLists() {
+		return s
+	}
+	offer := Section{Group: s.Group, Members: slices.Clone(s.Members)}
+	for i, member := range s.Members {
+		if member.Key == leaver.Key {
+			offer.Members[i].State = machine.Leaving
+		} else if slices.Contains(s.Faltering, member.Key.Attempt) {
+			offer.Faltering = append(offer.Faltering, member.Key.Attempt)
+		}
+	}
+	if user.HostsOf(offer) == nil {
+		return s
+	}
+	return offer
+}

@@ -1,0 +1,27 @@
+package group_test
+
+import (
+	"encoding/json"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/members/internal/group"
+)
+
+// Stores have this name. After a rename, an upgrade would forget whose check was broken, and restart those members together.
+func TestFailedFirstKeepsItsStoredName(t *testing.T) {
+	text, err := json.Marshal(group.Memo{FailedFirst: []provisioning.NodeAttemptID{2, 5}})
+	require.NoError(t, err)
+	assert.JSONEq(t, `{"failedFirst":[2,5]}`, string(text))
+}
+
+func TestAMemoStoresNoFieldThatIsUnset(t *testing.T) {
+	for _, memo := range []group.Memo{{}, {FailedFirst: []provisioning.NodeAttemptID{}}} {
+		text, err := json.Marshal(memo)
+		require.NoError(t, err)
+		assert.JSONEq(t, `{}`, string(text))
+	}
+}
