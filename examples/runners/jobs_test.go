@@ -18,7 +18,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/phonehome"
+	"github.com/swactor/provisioning/phonehome/localmachine"
 )
 
 const batch = `"batch": {"image": "v1", "max": 3, "jobsPerRunner": 1, "pool": {"maxUses": 1, "maxJobSeconds": 600}}`
@@ -43,6 +47,21 @@ func (s *site) machines() []string {
 	found, err := filepath.Glob(s.dir + "/db.machines*/*/boot")
 	require.NoError(s.t, err)
 	return found
+}
+
+// switchOff ends the only machine, given by its boot file, and returns once the provider lists it as
+// dead. A service that started earlier would find it alive, and would not list again for five minutes.
+func (s *site) switchOff(boot string) {
+	s.t.Helper()
+	provider, err := localmachine.New(localmachine.Config{Dir: s.dir + "/db.machines", Script: phonehome.Config{}.Script})
+	require.NoError(s.t, err)
+	require.NoError(s.t, os.Remove(boot))
+	s.await(func() bool {
+		for machine, err := range provider.ListMachines(s.t.Context(), "runners") {
+			return assert.NoError(s.t, err) && machine.Dead
+		}
+		return false
+	})
 }
 
 func (s *site) await(f func() bool) {
@@ -198,8 +217,7 @@ func TestAJobWhoseMachineIsLostRunsAgain(t *testing.T) {
 	p := site.start()
 	finish := p.longJob("a")
 	p.stop()
-	require.NoError(t, os.Remove(site.machines()[0]))
-	time.Sleep(3 * time.Second) // it notices within half a second
+	site.switchOff(site.machines()[0])
 	*p = *site.start()
 	site.await(func() bool { text, _ := os.ReadFile(site.dir + "/starts"); return string(text) == "started\nstarted\n" })
 	require.Contains(t, finish(), `"state":"finished"`)
