@@ -6,17 +6,30 @@ import (
 	"bytes"
 	"errors"
 	"io/fs"
+	"log"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning/internal/test/verify"
 )
+
+// TestMain moves the tests into a mount namespace of their own. Other tests create namespaces at the same time, and each of
+// those would get a copy of a mounted disk. That copy would keep the loop device attached after its machine is destroyed.
+func TestMain(m *testing.M) {
+	const marker = "DISKS_HAVE_A_NAMESPACE"
+	// Whoever may not create a namespace may not mount a disk either, and the tests then skip themselves.
+	if probe := exec.Command("unshare", "--mount", "true"); os.Getenv(marker) == "" && probe.Run() == nil {
+		log.Fatal(syscall.Exec(probe.Path, append([]string{"unshare", "--mount"}, os.Args...), append(os.Environ(), marker+"=1")))
+	}
+	m.Run()
+}
 
 func TestASuccessorHasTheDataOfItsSlot(t *testing.T) {
 	c := newCloud(t, "lab-db-0", "lab-db-1")
