@@ -36,10 +36,12 @@ func compareDigests(t *testing.T, file string, writeFiles func(*lab), pinned map
 		l := newLab(t, serviceFile(t, file))
 		writeFiles(l)
 		var m fileMeaning
-		l.await("the store has the memos", func() bool { // meaning may end the service before it has written them
+		// meaning may end the service before it has written these. The task render gets its slot only after its memo is stored.
+		l.await("the store has the memos and the slot of the task", func() bool {
 			m = l.meaning(program)
 			records := l.records()
-			return !slices.ContainsFunc(slices.Collect(maps.Keys(pinned)), func(key string) bool { return records[key] == nil })
+			lacksMemo := slices.ContainsFunc(slices.Collect(maps.Keys(pinned)), func(key string) bool { return records[key] == nil })
+			return !lacksMemo && m.Shape.Group("render").Count > 0
 		})
 		l.expectRecords(pinned)
 		return l, m
