@@ -79,7 +79,7 @@ func TestRealShellsComplete(t *testing.T) {
 			for _, dir := range []string{"bin", "my sité", ".local/share/fish/generated_completions", ".cache/fish/generated_completions"} {
 				require.NoError(t, os.MkdirAll(filepath.Join(s.dir, dir), 0o700))
 			}
-			require.NoError(t, os.WriteFile(filepath.Join(s.dir, "bin/provisiond"), []byte(recorder), 0o700))
+			writeProgram(t, s.path("bin/provisiond"), recorder)
 			s.write(strings.ReplaceAll(twoWorkers, "worker", "web"))
 			require.NoError(t, os.Rename(filepath.Join(s.dir, localFile), filepath.Join(s.dir, "my sité/b.yaml")))
 			s.write(strings.ReplaceAll(twoWorkers, "count: 2", "count: 1"))

@@ -26,6 +26,7 @@ func TestOnlyEraseEndsAQuorum(t *testing.T) {
 	s.writeGroups(database + "version: 3")
 	s.start()
 	hosts := s.awaitHosts("db", 1)
+	s.awaitStarts(1)
 	assert.Contains(t, s.refuses("erase", "-yes", "db"), "gives db a count of 1")
 	assert.Contains(t, s.refuses("erase", "-yes", "bd"), `no machine of "bd"`)
 
@@ -50,11 +51,11 @@ func TestOnlyEraseEndsAQuorum(t *testing.T) {
 		out, err := erase.CombinedOutput()
 		require.NoError(t, err, "%s", out)
 		assert.Empty(t, s.machines())
+		before := len(s.lines("starts"))
 		s.writeGroups(database + "version: 3")
 		s.run("reload")
 		founder := s.awaitHosts("db", 1)["db-0"]
-		starts := s.lines("starts")
-		assert.Equal(t, "1 "+founder, starts[len(starts)-1])
+		assert.Equal(t, "1 "+founder, s.awaitLine("starts", before+1)) // the check may pass before the command has written
 	}
 }
 

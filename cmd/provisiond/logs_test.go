@@ -123,6 +123,11 @@ func TestLogsHasTheExitOfAMemberWhoseMachineIsDestroyedAtOnce(t *testing.T) {
 	s.writeGroups(`  db: {count: 1, healthCommand: ["true"], command: [sh, -c, 'until rm DIR/crash 2>/dev/null; do sleep 0.2; done; echo bad page; exit 3']}`)
 	s.start()
 	s.awaitHosts("db", 1)
+	// A destroy waits for the next report for only an interval and two seconds. The machine keeps the short interval
+	// with which it has booted, so a longer one at the service leaves room for a report that is late.
+	s.edit("interval: 2s", "interval: 30s")
+	s.run("reload")
+	s.awaitHosts("db", 1)
 	first := s.machineOf("db-0")
 	s.touch("crash")
 	s.await("the command has exited", func() bool { return strings.Contains(s.log(), "the command of a machine has exited") })

@@ -107,7 +107,7 @@ systems: {queue: {command: {survey: [sh, -c, '! mv DIR/blip DIR/failed 2>/dev/nu
 func TestTheVariablesKeepAMachineThroughOneFailedCheck(t *testing.T) {
 	s := newSite(t)
 	s.writeGroups(`
-  web: {count: 1, command: [sleep, "600"], healthCommand: [sh, -c, '! rm DIR/blip 2>/dev/null']}
+  web: {count: 1, command: [sleep, "600"], healthCommand: [sh, -c, '! rm DIR/blip 2>/dev/null && echo passed >>DIR/passes']}
   lb:
     count: 1
     needs: [web]
@@ -119,7 +119,9 @@ func TestTheVariablesKeepAMachineThroughOneFailedCheck(t *testing.T) {
 	web := s.awaitHosts("web", 1)["web-0"]
 	s.await("lb has seen a failed check", func() bool { // lb may ask only before and after the failure
 		s.touch("blip")
-		s.awaitHosts("web", 0)
+		// The list of hosts lacks web only until its next check, so a slow test could miss that.
+		s.await("a check has failed", func() bool { return !s.has("blip") })
+		s.awaitLine("passes", len(s.lines("passes"))+1)
 		s.awaitHosts("web", 1)
 		return len(s.lines("changes")) > 0
 	})
