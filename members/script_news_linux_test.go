@@ -160,8 +160,10 @@ func TestScript_ACommandBehindSuGetsSIGTERMItself(t *testing.T) {
 	require.NoError(t, os.WriteFile(su, []byte("#!/bin/sh\n\"$@\" &\ntrap 'kill -KILL $!' TERM\nwait $!\n"), 0o700))
 	l.run()
 	l.awaitUp("g", 0, 0)
+	l.awaitLine("g-0.starts", 1) // or it could get SIGTERM before it has set its trap
 	l.touch("g-1.exit")
 	l.awaitLine("g-0.starts", 2)
+	l.awaitLine("g-1.starts", 2)
 	assert.Len(t, l.lines("g-0.terms"), 1, "at the end of a round")
 
 	require.NoError(t, l.c.Retire(t.Context(), l.awaitUp("g", 1, 0).Key, "routine"))

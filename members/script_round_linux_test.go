@@ -48,8 +48,9 @@ func (r *rig) number(text string) int {
 }
 
 func TestScript_TimesTheExitOfARankDuringACheck(t *testing.T) {
-	// The check ends the command, and notes the time once it has been gone for a while.
-	const check = `test -e armed || exit 0; echo 7 >status; while kill -0 $(cat pid); do sleep 0.1; done; sleep 0.5
+	// The check ends the command, and notes the time a while after the script has noted the exit. A script that
+	// notes it only between two checks lets this one run into its time limit.
+	const check = `test -e armed || exit 0; echo 7 >status; until grep -q "^$(cat pid) " .swactor-exit; do sleep 0.1; done; sleep 0.5
 		cut -d' ' -f1 /proc/uptime | tr -d . >check-ends`
 	eachShellWith(t, Commands{Command: rankOf("echo $$ >pid"), Health: []string{"sh", "-c", check}}, func(t *testing.T, r *rig) {
 		r.beginRound()
