@@ -253,7 +253,8 @@ func TestRecordedLeaseIsDestroyed(t *testing.T) {
 func TestDestroyOutlastsAListThatHangs(t *testing.T) {
 	c := newCloud(t)
 	lease := c.rent(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	// The list that hangs gets half of this time. The rest has to be enough for the destroy and for another list.
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	hangsOnce := on("list", `[ -e "$CLOUD/.hung" ] || { : >"$CLOUD/.hung"; sleep 600; }`)
 	require.NoError(t, c.open(t, hangsOnce).DestroyLease(ctx, destroyOf(lease)))

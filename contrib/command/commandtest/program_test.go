@@ -23,7 +23,7 @@ import (
 
 // checkWith checks testdata/dir.sh after a case of sh, such as "list) exit ;;". It returns what
 // the check has said, and how many machines are left.
-func checkWith(ctx context.Context, t *testing.T, mistake string, logged func(string)) (left int, err error) {
+func checkWith(ctx context.Context, t *testing.T, mistake, dir string, logged func(string)) (left int, err error) {
 	cloud := t.TempDir()
 	bin, err := filepath.Abs("../testdata/bin")
 	require.NoError(t, err)
@@ -31,7 +31,7 @@ func checkWith(ctx context.Context, t *testing.T, mistake string, logged func(st
 		Command: []string{"/bin/sh", "-c", "case $1 in " + mistake + "\nesac\n" + `exec ../testdata/dir.sh "$1"`, "sh"},
 		Env:     []string{"CLOUD=" + cloud, "BIN=" + bin, "PATH=" + bin + ":" + os.Getenv("PATH")},
 		Get:     true, Secret: make(sshboot.Secret, 32), Settle: 200 * time.Millisecond, ListGap: time.Millisecond,
-	}}, t.TempDir(), func(format string, args ...any) { logged(fmt.Sprintf(format, args...)) })
+	}}, dir, func(format string, args ...any) { logged(fmt.Sprintf(format, args...)) })
 	machines, _ := filepath.Glob(cloud + "/[^.]*")
 	return len(machines), err
 }
@@ -78,7 +78,13 @@ func TestCheckProgram(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var warnings, log string
-			left, err := checkWith(t.Context(), t, c.mistake, func(line string) {
+			dir := t.TempDir()
+			left, err := checkWith(t.Context(), t, c.mistake, dir, func(line string) {
+				// The check gives a tool only a second to show that it still runs, and then looks once more. Holding it
+				// up here gives a slow tool the time that it needs.
+				if name == "timeout" && strings.Contains(line, "to see whether cloud outlives") {
+					assert.Eventually(t, func() bool { _, err := os.Stat(dir + "/survived"); return err == nil }, time.Minute, 20*time.Millisecond)
+				}
 				if log += line + "\n"; strings.HasPrefix(line, "Warning") {
 					warnings += line
 				}
@@ -105,7 +111,7 @@ func TestInterruptedCheckGivesBack(t *testing.T) {
 	t.Parallel()
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
-	left, err := checkWith(ctx, t, "", func(line string) {
+	left, err := checkWith(ctx, t, "", t.TempDir(), func(line string) {
 		if strings.HasPrefix(line, "Rented") {
 			interrupt()
 		}
