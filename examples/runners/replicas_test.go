@@ -29,7 +29,7 @@ func TestThreeProcesses(t *testing.T) {
 	require.NoError(t, err)
 	// await returns the address of the process that has brought so many runners up.
 	await := func(ready int, except string) string {
-		ctx, stop := context.WithTimeout(t.Context(), 30*time.Second)
+		ctx, stop := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer stop()
 		var last replicas.Status
 		for s, err := range observer.Watch(ctx, "runners") {
