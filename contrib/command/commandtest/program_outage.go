@@ -17,11 +17,14 @@ import (
 )
 
 // brokenTool takes the place of the tool. It records its arguments and fails. While the file
-// "hold" exists it hangs, and afterwards it leaves a sign that it was still running.
+// "hold" exists it hangs, and afterwards it leaves a sign that it was still running. It looks for
+// that file first, because the check removes it soon after it has seen the call.
 const brokenTool = `#!/bin/sh
 dir=${0%/bin/*}
+held=
+[ ! -e "$dir/hold" ] || held=1
 printf '%s\0' "$*" >>"$dir/calls"
-if [ -e "$dir/hold" ]; then
+if [ -n "$held" ]; then
 	while [ -e "$dir/hold" ]; do sleep 0.1; done
 	: >"$dir/survived"
 fi
