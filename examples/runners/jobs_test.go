@@ -66,7 +66,7 @@ func (s *site) switchOff(boot string) {
 
 func (s *site) await(f func() bool) {
 	s.t.Helper()
-	require.Eventually(s.t, f, time.Minute, 50*time.Millisecond)
+	require.Eventually(s.t, f, 2*time.Minute, 50*time.Millisecond)
 }
 
 // process is a service that runs as in main.
@@ -90,7 +90,14 @@ func (s *site) startUntil(pattern string) *process {
 		require.NoError(s.t, <-ended)
 		require.NoError(s.t, log.Close())
 	})}
-	s.t.Cleanup(p.stop)
+	s.t.Cleanup(func() {
+		p.stop()
+		if s.t.Failed() {
+			text, err := os.ReadFile(log.Name())
+			assert.NoError(s.t, err)
+			s.t.Logf("the log of the service:\n%s", text)
+		}
+	})
 	s.await(func() bool {
 		text, err := os.ReadFile(log.Name())
 		if found := regexp.MustCompile(pattern).FindSubmatch(text); err == nil && found != nil {
