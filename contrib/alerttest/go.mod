@@ -11,8 +11,8 @@ require (
 	github.com/prometheus/common v0.74.0
 	github.com/prometheus/prometheus v0.316.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270104175449-766b03175080
-	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270104175449-766b03175080
+	github.com/swactor/provisioning v0.0.0-20270104200004-d6501acd270b
+	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270104200004-d6501acd270b
 )
 
 require (

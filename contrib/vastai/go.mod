@@ -4,8 +4,8 @@ go 1.26.0
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270104175449-766b03175080
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270104175449-766b03175080
+	github.com/swactor/provisioning v0.0.0-20270104200004-d6501acd270b
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270104200004-d6501acd270b
 )
 
 require (

@@ -10,9 +10,9 @@ replace github.com/swactor/provisioning/contrib/github => ../../contrib/github
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270104175449-766b03175080
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270104175449-766b03175080
-	github.com/swactor/provisioning/contrib/github v0.0.0-20270104175449-766b03175080
+	github.com/swactor/provisioning v0.0.0-20270104200004-d6501acd270b
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270104200004-d6501acd270b
+	github.com/swactor/provisioning/contrib/github v0.0.0-20270104200004-d6501acd270b
 )
 
 require (

@@ -14,10 +14,10 @@ require (
 	github.com/gliderlabs/ssh v0.3.8
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270104175449-766b03175080
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270104175449-766b03175080
-	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270104175449-766b03175080
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270104175449-766b03175080
+	github.com/swactor/provisioning v0.0.0-20270104200004-d6501acd270b
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270104200004-d6501acd270b
+	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270104200004-d6501acd270b
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270104200004-d6501acd270b
 	go.yaml.in/yaml/v3 v3.0.6
 	golang.org/x/crypto v0.59.0
 )

@@ -14,9 +14,9 @@ replace github.com/swactor/provisioning/examples/localfleet => ../localfleet
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270104175449-766b03175080
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270104175449-766b03175080
-	github.com/swactor/provisioning/examples/localfleet v0.0.0-20270104175449-766b03175080
+	github.com/swactor/provisioning v0.0.0-20270104200004-d6501acd270b
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270104200004-d6501acd270b
+	github.com/swactor/provisioning/examples/localfleet v0.0.0-20270104200004-d6501acd270b
 	golang.org/x/crypto v0.59.0
 )
 
@@ -29,8 +29,8 @@ require (
 	github.com/prometheus/client_model v0.6.3 // indirect
 	github.com/prometheus/common v0.74.0 // indirect
 	github.com/prometheus/procfs v0.22.0 // indirect
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270104175449-766b03175080 // indirect
-	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270104175449-766b03175080 // indirect
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270104200004-d6501acd270b // indirect
+	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270104200004-d6501acd270b // indirect
 	go.etcd.io/bbolt v1.5.1 // indirect
 	go.yaml.in/yaml/v3 v3.0.6 // indirect
 	golang.org/x/sys v0.50.0 // indirect
