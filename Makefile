@@ -23,7 +23,6 @@ test: have-curl ## run the fast suite and a sample of each kind of slow test, in
 .PHONY: lint
 lint: tidy-check ## run gofmt, go mod tidy, go vet, staticcheck and shellcheck on every module
 	shellcheck $(SHELLCHECKED)
-	@for patch in internal/test/compat/testdata/planted/*.patch; do git apply --check --unidiff-zero "$$patch" || { echo "out of date: $$patch"; exit 1; }; done
 	@unformatted=$$(gofmt -l .); if [ -n "$$unformatted" ]; then echo "not formatted:"; echo "$$unformatted"; exit 1; fi
 	@staticcheck=$$($(GO) -C internal/tools tool -n staticcheck); for dir in . $(NESTED); do echo "== $$dir"; \
 		(cd "$$dir" && $(GO) vet -tags $(LINTED) ./... && "$$staticcheck" -tags $(LINTED) ./...); done; \
@@ -44,12 +43,12 @@ demo-library: ## run the four examples that show what the library does
 SHORT ?=
 # The other modules of this repository. Code of internal/test/bench/peers that takes
 # long to build has the tag peers, which only make bench ONLY=peers sets.
-NESTED  := internal/tools internal/test/bench/peers internal/test/e2e internal/test/e2e/clouds contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard cmd/*/go.mod contrib/*/go.mod examples/*/go.mod))
+NESTED  := internal/tools internal/test/bench/peers internal/test/compat internal/test/e2e internal/test/e2e/clouds contrib/replicas/etcdtest $(patsubst %/go.mod,%,$(wildcard cmd/*/go.mod contrib/*/go.mod examples/*/go.mod))
 # Those that rent machines.
 PROVIDERS := $(patsubst %/go.mod,%,$(shell grep -l 'contrib/sshboot v' contrib/*/go.mod))
 # The build tags that make lint sets. "all" is for the large providers of cmd/provisiond. Their SDKs cost
 # no more time as long as it has the same versions as the modules of those providers.
-LINTED  := proof,scripts,chromium,nova,moto,hcloud,all
+LINTED  := proof,scripts,planted,chromium,nova,moto,hcloud,all
 # The packages that have no tests without the tag proof.
 PROOFS  := ./internal/test/sim/judge ./internal/test/sim/crash ./internal/test/sim/planted ./internal/test/blackbox/members/wayback
 # What make test runs of the slow tests, and their packages: a story with the real scripts, an exhaustive search, crashes,

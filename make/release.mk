@@ -5,13 +5,14 @@ DISTOSES  ?= linux darwin
 DISTARCHS ?= amd64 arm64
 DISTTAGS  ?= all
 
+# Go would not notice a change of the programs that these tests build themselves, so no result is cached.
 .PHONY: compat
-compat: ## compare with the releases (needs git history, PostgreSQL and etcd; ONLY=api)
-	@internal/test/compat/check.sh $(ONLY)
+compat: ## check that stored data opens and that documented programs work (needs PostgreSQL and etcd)
+	$(GO) -C internal/test/compat test -count 1 -timeout 20m ./...
 
 .PHONY: compat-planted
-compat-planted: ## check that make compat finds planted breaks (ONLY=memos)
-	@internal/test/compat/planted.sh $(ONLY)
+compat-planted: ## check that make compat finds planted breaks
+	$(GO) -C internal/test/compat test -count 1 -timeout 30m -tags planted -run Planted ./...
 
 .PHONY: dist
 dist: ## build provisiond for Linux and macOS into bin/dist, with its unit and checksums

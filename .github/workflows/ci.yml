@@ -10,7 +10,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # make compat builds the releases
+          fetch-depth: 0 # .ci/run looks for what has changed since .ci/baseline
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod

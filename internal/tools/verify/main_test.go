@@ -213,8 +213,7 @@ func TestStepsNameTargets(t *testing.T) {
 		s.make = append([]string{"--dry-run"}, s.make...)
 		var out strings.Builder
 		err := goTest(&out, "../../..", s, 1)
-		runsTests := strings.Contains(out.String(), " test ") || strings.Contains(out.String(), "compat/check.sh")
-		if err != nil || !runsTests {
+		if err != nil || !strings.Contains(out.String(), " test ") {
 			t.Errorf("%s runs no tests: %v\n%s", s.name, err, &out)
 		}
 	}

@@ -24,7 +24,7 @@ import (
 var validate = schematest.Validator(Schema)
 
 func TestTheSchemaAcceptsTheFilesOfTheRepository(t *testing.T) {
-	for _, pattern := range []string{"../../examples/*.yaml", "../../testdata/*/*.yaml", "../cli/*.yaml", "../../../../internal/test/compat/testdata/*/*/provisiond-*.yaml"} {
+	for _, pattern := range []string{"../../examples/*.yaml", "../../testdata/*/*.yaml", "../cli/*.yaml", "testdata/released/*.yaml"} {
 		paths, err := filepath.Glob(pattern)
 		require.NoError(t, err)
 		require.NotEmpty(t, paths, pattern)

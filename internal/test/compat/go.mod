@@ -1,0 +1,6 @@
+// This module is never published. It keeps the dependencies of its tests out of the library's go.mod.
+module github.com/swactor/provisioning/internal/test/compat
+
+go 1.26.7
+
+replace github.com/swactor/provisioning => ../../..
