@@ -5,6 +5,7 @@ package agents_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -113,17 +114,48 @@ func (s *laggingQueue) Survey(ctx context.Context) (agents.Survey, error) {
 	return survey, err
 }
 
-// The job seems to wait while it runs. A machine for it would come just in time for its next run.
+func lagQueue(w *world) { w.Scaler.System = &laggingQueue{System: w.System} }
+
+// The job seems to wait while it runs, and a machine for it would come just in time for its next run. After each crash
+// it seems to be gone. Under a rollout or a maximum age, the breaker also has to keep the slots of the failed machines.
 func TestAJobThatEndsEachAgentIsBrakedAlthoughTheQueueLags(t *testing.T) {
-	inBothModes(t, agents.Config{Max: 4}, func(w *world) {
-		w.useProbe()
-		w.Scaler.System = &laggingQueue{System: w.System}
-		w.restart()
-		w.poison(1)
-		w.run(2 * time.Hour)
-		w.t.Logf("%d rentals in two hours", len(w.Hosts))
-		assert.Error(w.t, w.stats().Err)
-		assert.LessOrEqual(w.t, len(w.Hosts), 30)
+	for turns, begin := range map[string]func(*world){
+		"no turns":      func(*world) {},
+		"a maximum age": func(w *world) { w.group.Health.MaxAgeSeconds = 86400; w.setImage("v1") },
+		"a rollout":     func(w *world) { w.setImage("v2") },
+	} {
+		for longJobs := range 2 {
+			for _, maxRestartDelay := range []time.Duration{0, time.Hour} {
+				t.Run(fmt.Sprintf("%s, %d long jobs, delay %v", turns, longJobs, maxRestartDelay), func(t *testing.T) {
+					inBothModes(t, agents.Config{Max: 4}, func(w *world) {
+						w.submit(longJobs, 3*time.Hour)
+						w.run(30 * time.Minute)
+						begin(w)
+						w.poison(1)
+						w.run(2 * time.Hour)
+						w.t.Logf("%d rentals in two hours", len(w.Hosts))
+						assert.ErrorContains(w.t, w.stats().Err, "crash in their first job")
+						assert.LessOrEqual(w.t, len(w.Hosts), 30)
+					}, addProbe, lagQueue, func(w *world) { w.Config.Retry.MaxRestartDelay = maxRestartDelay })
+				})
+			}
+		}
+	}
+}
+
+// If the slot of a crashed successor went, the smaller group would have the budget for the next turn.
+func TestTheBrakeOnCrashesLetsOldMachinesWorkOn(t *testing.T) {
+	verify.Slow(t)
+	inWorld(t, agents.Config{Max: 6}, func(w *world) {
+		w.group.Rollout = p.Rollout{MaxUnavailable: 1}
+		w.setImage("v1")
+		old := w.fill(5 * time.Minute)
+		w.OnUp = func(h *jobworld.Host) { w.After(40*time.Second, func() { h.Exit("137") }) }
+		w.group.Health.MaxAgeSeconds = 1800
+		w.setImage("v1")
+		w.run(5 * time.Hour)
+		assert.True(w.t, slices.ContainsFunc(w.live(), func(h *jobworld.Host) bool { return slices.Contains(old, h) }), "no old machine is left")
+		assert.LessOrEqual(w.t, len(w.Hosts), 75)
 	})
 }
 
