@@ -144,7 +144,7 @@ func TestAHookMayKeepTheContextOfItsFirstCallForTheOthers(t *testing.T) {
 	})
 }
 
-// This is the remedy of docs/upgrade.md for a slow vault.
+// This is the remedy of the changelog for a slow vault.
 func TestAHookThatKeepsItsAnswerForAFewSecondsMakesOneRequestForAllGroups(t *testing.T) {
 	play(t, func(w *world) {
 		var mu sync.Mutex

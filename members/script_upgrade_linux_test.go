@@ -1,6 +1,6 @@
 //go:build scripts
 
-// This file runs the remedies of docs/upgrade.md on the real scripts. Beside each remedy, it runs a program that
+// This file runs the remedies of docs/programs.md on the real scripts. Beside each remedy, it runs a program that
 // relies on the behavior which makes the remedy necessary.
 
 package members
@@ -20,9 +20,9 @@ import (
 	programs "github.com/swactor/provisioning/internal/supervise/program"
 )
 
-// remedyLines returns the values that the examples under a heading of docs/upgrade.md give a key.
+// remedyLines returns the values that the examples under a heading of docs/programs.md give a key.
 func remedyLines(t *testing.T, heading, key string) []string {
-	page, err := os.ReadFile("../docs/upgrade.md")
+	page, err := os.ReadFile("../docs/programs.md")
 	require.NoError(t, err)
 	_, section, found := strings.Cut(string(page), "\n### "+heading+"\n")
 	require.True(t, found, "the page lacks the heading %q", heading)

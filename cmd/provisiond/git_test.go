@@ -12,11 +12,11 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/fleettest"
 )
 
-// A scheduled job keeps its state in a repository, with the commands that docs/upgrade.md gives for that.
+// A scheduled job keeps its state in a repository, with the commands that docs/provisiond.md gives for that.
 func TestAStateDirectoryCanBeKeptInGit(t *testing.T) {
-	page, err := os.ReadFile("../../docs/upgrade.md")
+	page, err := os.ReadFile("../../docs/provisiond.md")
 	require.NoError(t, err)
-	remedy := regexp.MustCompile("(?s)### You commit the state directory\n.*?```sh\n(.*?)```").FindSubmatch(page)
+	remedy := regexp.MustCompile("(?s)### Commit the state directory\n.*?```sh\n(.*?)```").FindSubmatch(page)
 	require.NotNil(t, remedy)
 
 	const notice = "git ignores the new state directory"

@@ -31,7 +31,7 @@ func TestDocsNameReleasesOnlyWhereUsersUpgrade(t *testing.T) {
 
 	texts := textsForUsers(t, tree)
 	for _, release := range releases {
-		assert.True(t, strings.Contains(texts["docs/upgrade.md"], release), "docs/upgrade.md does not say how to upgrade from %s", release)
+		assert.True(t, strings.Contains(texts["CHANGELOG.md"], "### To upgrade from "+release), "the changelog does not say how to upgrade from %s", release)
 		for name, text := range texts {
 			if name != "docs/upgrade.md" && name != "CHANGELOG.md" {
 				assert.False(t, strings.Contains(text, release), "%s names the release %s; link to docs/upgrade.md instead", name, release)

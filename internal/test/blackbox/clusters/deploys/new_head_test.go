@@ -194,7 +194,7 @@ func TestMembersThatOutliveTheirHeadRestartInTurnAlthoughEachRestartFailsAllChec
 }
 
 // The command of the head keeps running but no longer serves, which only its check shows, until its machine is given up.
-// This is the remedy of docs/upgrade.md.
+// This is the remedy of the changelog.
 func TestMembersRestartTogetherIfTheCheckOfTheirHeadShowsItsFailure(t *testing.T) {
 	play(t, func(t *testing.T, w *world) {
 		d := w.foundWithHead(3, 2)
@@ -212,7 +212,7 @@ func TestMembersRestartTogetherIfTheCheckOfTheirHeadShowsItsFailure(t *testing.T
 }
 
 // These members work without their head, which moves without an outage. A check that asks for the head or for all members
-// would make them look down, so they would restart together. These two checks are the remedy of docs/upgrade.md.
+// would make them look down, so they would restart together. These two checks are the remedy of the changelog.
 func TestMembersThatWorkWithoutTheirHeadRestartInTurnIfTheirCheckSaysSo(t *testing.T) {
 	for name, voters := range map[string]int{"it asks for the member": 1, "it asks for a majority": 2} {
 		t.Run(name, func(t *testing.T) {

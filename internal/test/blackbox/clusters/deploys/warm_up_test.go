@@ -1,4 +1,4 @@
-// This file tests the remedy of docs/upgrade.md for a program whose check flaps while it warms up.
+// This file tests the remedy of the changelog for a program whose check flaps while it warms up.
 
 package deploys
 

@@ -55,7 +55,7 @@ func runOldAndNew(t *testing.T, backend provisioning.EffectBackend, every time.D
 }
 
 // Checks keep only a small share while creates wait, because a larger one makes a scale-up slower. Growing in steps is the
-// remedy of docs/upgrade.md: the checks catch up while the machines of a step boot.
+// remedy of the changelog: the checks catch up while the machines of a step boot.
 func TestDeadAgentsAreSuspectedDuringAScaleUp(t *testing.T) {
 	verify.Slow(t)
 	for name, c := range map[string]struct {
@@ -98,7 +98,7 @@ func TestDeadAgentsAreSuspectedDuringAScaleUp(t *testing.T) {
 }
 
 // The old machines are billed until their drains have had a turn, and drains keep only a small share beside a scale-up. Removing
-// the old group first is the remedy of docs/upgrade.md.
+// the old group first is the remedy of the changelog.
 func TestOneGroupReplacesAnother(t *testing.T) {
 	verify.Slow(t)
 	for name, want := range map[string]struct {
@@ -237,7 +237,7 @@ func (b slowDestroyer) DestroyLease(ctx context.Context, req provisioning.Destro
 	}
 }
 
-// A call that gets its turn in its last ten seconds is cut off at the provider. Repeating it is the remedy of docs/upgrade.md.
+// A call that gets its turn in its last ten seconds is cut off at the provider. Repeating it is the remedy of the changelog.
 func TestOwnCallsThatAreAlsoRepeatedAfterTheirDeadlineAllSucceed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		backend := provisioning.RateLimited(slowDestroyer{fakebackend.New(fakebackend.Config{})}, &clusterworld.Limiter{Every: time.Second})
