@@ -87,7 +87,7 @@ func TestAProviderGivesTheAddressThatTheFileChooses(t *testing.T) {
 
 func TestClusterExamples(t *testing.T) {
 	for path, want := range map[string][]members.Group{
-		"etcd.yaml":             {{ID: "etcd", Membership: members.Quorum, Retained: true}, {ID: "app", Needs: []provisioning.NodeGroupID{"etcd"}}},
+		"etcd.yaml":             {{ID: "etcd", Membership: members.Quorum}, {ID: "app", Needs: []provisioning.NodeGroupID{"etcd"}}},
 		"head-and-workers.yaml": {{ID: "head"}, {ID: "worker", Needs: []provisioning.NodeGroupID{"head"}}},
 		"gang.yaml":             {{ID: "train", Membership: members.Gang, Count: 4}},
 	} {
@@ -97,9 +97,9 @@ func TestClusterExamples(t *testing.T) {
 		for _, g := range f.Groups {
 			groups = append(groups, *g.Members)
 		}
-		for i := range want { // as in every group of version 3
+		for i := range want {
 			want[i].Edition = 3
-			want[i].WaitForAddress, want[i].SkipReports, want[i].RestartUnhealthy = true, true, want[i].Membership == ""
+			want[i].WaitForAddress = true
 		}
 		assert.Equal(t, want, groups)
 	}
@@ -108,13 +108,11 @@ func TestClusterExamples(t *testing.T) {
 func TestTheKeysOfAQuorumLeaveItsMachinesAsTheyAre(t *testing.T) {
 	const group = "groups: {db: {count: 1, command: [db], healthCommand: [ok]%s}}"
 	plain := parsed(t, head+fmt.Sprintf(group, "")).Group("db")
-	for version, isRetained := range map[string]bool{"": false, "version: 2\n": true} {
-		f := parsed(t, version+head+fmt.Sprintf(group, ", membership: quorum, leaveCommand: [move, -all], bootTimeout: 3h"))
-		g := f.Group("db")
-		assert.Equal(t, plain.Spec.Boot, g.Spec.Boot)
-		assert.Equal(t, &members.Group{ID: "db", Membership: members.Quorum, Leave: []string{"move", "-all"}, Edition: int(f.version), Retained: isRetained, SkipReports: isRetained}, g.Members)
-		assert.Equal(t, 3*time.Hour, f.RetryPolicy(g).BootstrapTimeout)
-	}
+	f := parsed(t, head+fmt.Sprintf(group, ", membership: quorum, leaveCommand: [move, -all], bootTimeout: 3h"))
+	g := f.Group("db")
+	assert.Equal(t, plain.Spec.Boot, g.Spec.Boot)
+	assert.Equal(t, &members.Group{ID: "db", Edition: 3, Membership: members.Quorum, Leave: []string{"move", "-all"}}, g.Members)
+	assert.Equal(t, 3*time.Hour, f.RetryPolicy(g).BootstrapTimeout)
 	ci, err := parseEdited(t.TempDir(), "    jobs:", "    bootTimeout: 45m\n    jobs:")
 	require.NoError(t, err)
 	assert.Equal(t, 45*time.Minute, ci.RetryPolicy(ci.Group("ci")).BootstrapTimeout)

@@ -11,17 +11,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// warningsIn returns the guesses about a whole file, which are notes in version 1.
+// warningsIn returns the warnings about a whole file.
 func warningsIn(t *testing.T, dir, text string) (all string) {
 	t.Helper()
 	f, err := Parse([]byte(text), filepath.Join(dir, "p.yaml"))
 	require.NoError(t, err)
-	guesses := f.Warnings()
-	if f.version == firstVersion {
-		require.Empty(t, guesses)
-		guesses = f.Notes()
-	}
-	for _, guess := range guesses {
+	for _, guess := range f.Warnings() {
 		all += guess.String() + "\n"
 	}
 	return all

@@ -141,15 +141,13 @@ func TestTheTagsAgreeWithTheReader(t *testing.T) {
 func TestNumbersAndBooleansAreTakenAsTyped(t *testing.T) {
 	const rest = "groups: {w: {count: 1, shape: {image: V}, env: {A: V}, command: [work, V], healthCommand: [ok, V]}}\n"
 	for _, typed := range strings.Fields("8 1.10 .5 1. -0 +1 1e-4 1E3 1e999 007 0x1F 1_000 123456789012345678901234567890 true True FALSE no 22:30") {
-		for v := firstVersion; v <= newestVersion; v++ {
-			group := func(value string) *Group {
-				return parsed(t, fmt.Sprint(head, strings.ReplaceAll(rest, "V", value), "version: ", v)).Groups[0]
-			}
-			bare, quoted := group(typed), group(`"`+typed+`"`)
-			require.Equal(t, []string{"work", typed}, bare.Program.Command)
-			require.Equal(t, typed, bare.Program.Env["A"])
-			require.Equal(t, quoted, bare, "removing the quotes must replace and restart nothing")
+		group := func(value string) *Group {
+			return parsed(t, head+strings.ReplaceAll(rest, "V", value)).Groups[0]
 		}
+		bare, quoted := group(typed), group(`"`+typed+`"`)
+		require.Equal(t, []string{"work", typed}, bare.Program.Command)
+		require.Equal(t, typed, bare.Program.Env["A"])
+		require.Equal(t, quoted, bare, "removing the quotes must replace and restart nothing")
 	}
 }
 

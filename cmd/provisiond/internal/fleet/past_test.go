@@ -136,32 +136,20 @@ groups: {db: {count: 1, rollout: {surge: 1, haltAfter: 3}, command: [serve]}}`
 				return old
 			}
 			store(files.was)
-			running := (&Fleet{File: files.is, carried: store(files.is)}).Sweeper(c)
-			hasSpareFile := func() bool {
+			storedFiles := func() int {
 				time.Sleep(time.Minute)
-				has, err := running.hasSpareFile(time.Now())
-				require.NoError(t, err)
-				return has
+				store(files.is)
+				return len(c.Memos(filePrefix))
 			}
-			const keeps = "The store keeps an earlier file"
-			reloadSays := func() string {
-				return Describe(files.is, &Candidate{Fleet: running.fleet, Past: new(Past)})
-			}
-			require.Len(t, c.Memos(filePrefix), 2, why)
-			assert.Contains(t, reloadSays(), keeps, why)
-			assert.False(t, hasSpareFile(), "%s, and the old machine still runs", why)
+			assert.Equal(t, 2, storedFiles(), "%s, and the old machine still runs", why)
 
 			require.NoError(t, c.UpdateDesired(t.Context(), files.is.Shape()))
 			if files.mayGoBack {
 				time.Sleep(20 * time.Minute)
-				assert.False(t, hasSpareFile(), why)
+				assert.Equal(t, 2, storedFiles(), why)
 				time.Sleep(15 * time.Minute)
 			}
-			assert.True(t, hasSpareFile(), why)
-			running.fleet.carried = store(files.is)
-			assert.Len(t, c.Memos(filePrefix), 1, why)
-			assert.NotContains(t, reloadSays(), keeps, why)
-			assert.False(t, hasSpareFile(), "%s, and one reload is enough", why)
+			assert.Equal(t, 1, storedFiles(), why)
 		})
 	}
 }

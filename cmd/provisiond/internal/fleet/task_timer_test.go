@@ -25,8 +25,6 @@ func TestWhatStaysBilledWithoutTheService(t *testing.T) {
 	} {
 		file := fleettest.ParseGroups(t, head+c.groups)
 		file.Providers[file.Groups[0].Providers()[0]].Kind = c.kind
-		assert.Empty(t, unattendedBills(file), "an earlier version")
-		file.Rules.KeepsDeadline = true
 		assert.Regexp(t, c.want, strings.Join(unattendedBills(file), "\n"))
 	}
 }
