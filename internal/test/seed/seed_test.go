@@ -32,9 +32,6 @@ func TestEveryUserOfRapidImportsThisPackage(t *testing.T) {
 		require.Contains(t, string(listed), self+".test ")
 		for line := range strings.Lines(string(listed)) {
 			packages := strings.Fields(line)
-			if strings.HasSuffix(packages[0], "/examples/clusters.test") {
-				continue // users copy it, so it sets the seed without an internal package
-			}
 			if strings.HasSuffix(packages[0], ".test") && slices.Contains(packages, "pgregory.net/rapid") {
 				assert.True(t, slices.Contains(packages, self), "with the tags %q, %s has to import %s", tags, packages[0], self)
 			}
