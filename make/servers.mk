@@ -99,11 +99,11 @@ dbaas-test:
 	@for program in etcd pg_ctlcluster /usr/sbin/haproxy; do command -v $$program >/dev/null || { echo "$$program is missing: run .ci/install"; exit 1; }; done
 	cd examples/dbaas && $(GO) test -count 1 -timeout 30m -run 'TestShards|Etcd(ComesBack|OutlastsARestore|SwitchesOver)|TestALargeFleet|KilledAtAnyCommit' . -verify
 
-# Test examples/localfleet, and the status page in a browser (needs chromium).
+# Test the status page in a browser (needs chromium).
 .PHONY: fleet-test
 fleet-test:
 	@command -v chromium >/dev/null || { echo "chromium is missing: install Debian's package chromium"; exit 1; }
-	@printf '%s\n' examples/localfleet internal/test/e2e/page | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test -tags chromium $(SHORT) ./...'
+	cd internal/test/e2e/page && $(GO) test -tags chromium $(SHORT) ./...
 
 .PHONY: screenshot
 screenshot: ## write docs/status.png (needs chromium)

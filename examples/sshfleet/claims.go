@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/swactor/provisioning/examples/localfleet/cli"
 	"github.com/swactor/provisioning/examples/sshfleet/internal/backend"
+	"github.com/swactor/provisioning/examples/sshfleet/internal/cli"
 	"github.com/swactor/provisioning/examples/sshfleet/internal/inventory"
 )
 

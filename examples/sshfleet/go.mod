@@ -10,13 +10,14 @@ replace github.com/swactor/provisioning/contrib/prometheus => ../../contrib/prom
 
 replace github.com/swactor/provisioning/contrib/sshboot => ../../contrib/sshboot
 
-replace github.com/swactor/provisioning/examples/localfleet => ../localfleet
-
 require (
+	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
 	github.com/swactor/provisioning v0.0.0-20270104200004-d6501acd270b
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270104200004-d6501acd270b
+	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270104200004-d6501acd270b
 	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270104200004-d6501acd270b
-	github.com/swactor/provisioning/examples/localfleet v0.0.0-20270104200004-d6501acd270b
+	go.yaml.in/yaml/v3 v3.0.6
 	golang.org/x/crypto v0.59.0
 )
 
@@ -25,14 +26,10 @@ require (
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822 // indirect
 	github.com/pandatix/go-abnf v0.5.5 // indirect
-	github.com/prometheus/client_golang v1.25.0 // indirect
 	github.com/prometheus/client_model v0.6.3 // indirect
 	github.com/prometheus/common v0.74.0 // indirect
 	github.com/prometheus/procfs v0.22.0 // indirect
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270104200004-d6501acd270b // indirect
-	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270104200004-d6501acd270b // indirect
 	go.etcd.io/bbolt v1.5.1 // indirect
-	go.yaml.in/yaml/v3 v3.0.6 // indirect
 	golang.org/x/sys v0.50.0 // indirect
 	google.golang.org/protobuf v1.36.12 // indirect
 )

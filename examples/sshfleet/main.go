@@ -10,8 +10,8 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/swactor/provisioning/examples/localfleet/agent"
-	"github.com/swactor/provisioning/examples/localfleet/cli"
+	"github.com/swactor/provisioning/examples/sshfleet/internal/agent"
+	"github.com/swactor/provisioning/examples/sshfleet/internal/cli"
 )
 
 const usage = `usage: sshfleet COMMAND [flags]

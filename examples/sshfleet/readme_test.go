@@ -17,9 +17,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/swactor/provisioning/examples/localfleet/leftover"
-	"github.com/swactor/provisioning/examples/localfleet/shapefile"
 	"github.com/swactor/provisioning/examples/sshfleet/internal/inventory"
+	"github.com/swactor/provisioning/examples/sshfleet/internal/leftover"
+	"github.com/swactor/provisioning/examples/sshfleet/internal/shapefile"
 )
 
 func TestMain(m *testing.M) { os.Exit(leftover.Run(m)) }

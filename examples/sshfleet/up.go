@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/examples/localfleet/atomicfile"
-	"github.com/swactor/provisioning/examples/localfleet/cli"
-	"github.com/swactor/provisioning/examples/localfleet/driving"
-	"github.com/swactor/provisioning/examples/localfleet/join"
+	"github.com/swactor/provisioning/examples/sshfleet/internal/atomicfile"
 	"github.com/swactor/provisioning/examples/sshfleet/internal/backend"
+	"github.com/swactor/provisioning/examples/sshfleet/internal/cli"
+	"github.com/swactor/provisioning/examples/sshfleet/internal/driving"
 	"github.com/swactor/provisioning/examples/sshfleet/internal/inventory"
+	"github.com/swactor/provisioning/examples/sshfleet/internal/join"
 )
 
 // commandTimeout bounds the start of a host's bootstrap, and its clean-up command.

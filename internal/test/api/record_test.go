@@ -44,7 +44,7 @@ var (
 	// those that only show the record to a person. The quickstart also checks it against the provider. sshlink is in a
 	// module that may import nothing internal. It takes only what a look-up needs, and asks the provider whether the machine runs.
 	// dbaas is there to be copied, so the same holds for it. It takes only the age of a machine.
-	readsRecords = []string{".", "internal/core/lifecycle", "status", "examples/quickstart", "examples/localfleet/driving", "contrib/sshboot/sshlink", "examples/dbaas"}
+	readsRecords = []string{".", "internal/core/lifecycle", "status", "examples/quickstart", "examples/sshfleet/internal/driving", "contrib/sshboot/sshlink", "examples/dbaas"}
 	rawFields    = []string{"Record", "Retry", "Pending", "Intent"}
 	// memoOwners has the first word of the keys of memos, with the directories in or below which their owner is.
 	memoOwners = map[string][]string{

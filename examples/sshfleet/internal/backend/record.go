@@ -6,7 +6,7 @@ import (
 	"io/fs"
 	"sync"
 
-	"github.com/swactor/provisioning/examples/localfleet/atomicfile"
+	"github.com/swactor/provisioning/examples/sshfleet/internal/atomicfile"
 	"github.com/swactor/provisioning/examples/sshfleet/internal/inventory"
 )
 

@@ -17,7 +17,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/contrib/sshboot/remote"
-	"github.com/swactor/provisioning/examples/localfleet/shapefile"
+	"github.com/swactor/provisioning/examples/sshfleet/internal/shapefile"
 )
 
 // Defaults of a host.

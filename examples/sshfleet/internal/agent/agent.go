@@ -17,7 +17,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/contrib/sshboot"
-	"github.com/swactor/provisioning/examples/localfleet/join"
+	"github.com/swactor/provisioning/examples/sshfleet/internal/join"
 )
 
 // Command is the subcommand that runs the agent.

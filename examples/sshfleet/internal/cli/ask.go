@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/examples/localfleet/driving"
-	"github.com/swactor/provisioning/examples/localfleet/shapefile"
+	"github.com/swactor/provisioning/examples/sshfleet/internal/driving"
+	"github.com/swactor/provisioning/examples/sshfleet/internal/shapefile"
 )
 
 // Status implements the command status.
@@ -47,7 +47,7 @@ func Explain(c *Command, args []string) error {
 	}
 	ctx, cancel := c.Context()
 	defer cancel()
-	_, slot, err := driving.LookAt(ctx, c.Dir, rest[0])
+	slot, err := driving.LookAt(ctx, c.Dir, rest[0])
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 	"net"
 
-	"github.com/swactor/provisioning/examples/localfleet/atomicfile"
+	"github.com/swactor/provisioning/examples/sshfleet/internal/atomicfile"
 )
 
 // JoinAddress is where the controller listens for agents, and where agents

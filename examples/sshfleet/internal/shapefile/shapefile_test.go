@@ -37,7 +37,7 @@ groups:
     boot:
       sshUser: root
       verifyCommands: [test -d ., "true"]
-      startSwactorCommand: localfleet agent
+      startSwactorCommand: sshfleet agent
       stdoutSources: [a.log]
       stderrSources: [b.log]
       env: {YES: yes, EMPTY: ""}
@@ -70,7 +70,7 @@ func TestEveryFieldIsRead(t *testing.T) {
 			ProviderLabels: map[string]string{"zone": "007", "spot": "true"},
 		},
 		Boot: provisioning.BootSpec{
-			SSHUser: "root", VerifyCommands: []string{"test -d .", "true"}, StartSwactorCommand: "localfleet agent",
+			SSHUser: "root", VerifyCommands: []string{"test -d .", "true"}, StartSwactorCommand: "sshfleet agent",
 			StdoutSources: []string{"a.log"}, StderrSources: []string{"b.log"},
 			Env: map[string]string{"YES": "yes", "EMPTY": ""}, Args: []string{"-v", "5"},
 			Mounts: []provisioning.Mount{{Source: "/a", Target: "/b", ReadOnly: true}},

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -76,19 +75,4 @@ func find(dir string) ([]string, error) {
 		}
 	}
 	return files, nil
-}
-
-// Processes returns the processes whose file /proc/PID/name contains a text, with that
-// file. Strings in it are separated by spaces.
-func Processes(name, text string) (map[int]string, error) {
-	files, err := filepath.Glob("/proc/[0-9]*/" + name)
-	found := make(map[int]string)
-	for _, file := range files {
-		content, err := os.ReadFile(file) // fails if the process has ended
-		spaced := " " + strings.ReplaceAll(string(content), "\x00", " ")
-		if pid, notNumber := strconv.Atoi(filepath.Base(filepath.Dir(file))); err == nil && notNumber == nil && strings.Contains(spaced, text) {
-			found[pid] = spaced
-		}
-	}
-	return found, err
 }

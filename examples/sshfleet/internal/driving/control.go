@@ -53,17 +53,17 @@ func Look(ctx context.Context, dir string) (f Fleet, err error) {
 }
 
 // LookAt returns the state of one slot.
-func LookAt(ctx context.Context, dir, node string) (Fleet, Slot, error) {
+func LookAt(ctx context.Context, dir, node string) (Slot, error) {
 	f, err := Look(ctx, dir)
+	if err != nil {
+		return Slot{}, err
+	}
 	for _, slot := range f.Slots {
 		if string(slot.Node) == node {
-			return f, slot, nil
+			return slot, nil
 		}
 	}
-	if err == nil {
-		err = fmt.Errorf("fleet: no slot %q", node)
-	}
-	return f, Slot{}, err
+	return Slot{}, fmt.Errorf("fleet: no slot %q", node)
 }
 
 // PlanUpdate returns what would change if the shape had these groups.

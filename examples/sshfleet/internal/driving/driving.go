@@ -30,8 +30,8 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/contrib/boltstore"
 	promprovisioning "github.com/swactor/provisioning/contrib/prometheus"
-	"github.com/swactor/provisioning/examples/localfleet/atomicfile"
-	"github.com/swactor/provisioning/examples/localfleet/shapefile"
+	"github.com/swactor/provisioning/examples/sshfleet/internal/atomicfile"
+	"github.com/swactor/provisioning/examples/sshfleet/internal/shapefile"
 	"github.com/swactor/provisioning/metrics"
 	"github.com/swactor/provisioning/status"
 )
@@ -83,10 +83,8 @@ func Flags(flags *flag.FlagSet) *Options {
 // Controller drives the run of a directory.
 type Controller struct {
 	Host *provisioning.Controller // set by Drive
-	// NewRun is the ID of the run if a new one begins. It is empty during a
-	// teardown.
-	NewRun provisioning.RunID
 
+	newRun  provisioning.RunID // the ID of the run if a new one begins; empty for a teardown
 	program Program
 	options Options
 	log     *slog.Logger
@@ -116,7 +114,7 @@ func Open(program Program, options *Options) (*Controller, error) {
 		if ctl.watcher, ctl.groups, err = shapefile.Watch(options.Shape); err != nil {
 			return nil, err
 		}
-		ctl.options, ctl.NewRun, patience = *options, provisioning.NewRunID(), killedTimeout
+		ctl.options, ctl.newRun, patience = *options, provisioning.NewRunID(), killedTimeout
 	}
 	level := slog.LevelInfo
 	if ctl.options.Verbose {
@@ -129,7 +127,7 @@ func Open(program Program, options *Options) (*Controller, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	var err error
-	ctl.store, err = boltstore.OpenWait(ctx, StorePath(program.Dir))
+	ctl.store, err = boltstore.OpenWait(ctx, filepath.Join(program.Dir, "fleet.db"))
 	if errors.Is(err, provisioning.ErrInUse) {
 		return nil, fmt.Errorf("fleet: a controller is running in this directory: %s", program.Dir)
 	}
@@ -138,9 +136,6 @@ func Open(program Program, options *Options) (*Controller, error) {
 
 // Close closes the store.
 func (ctl *Controller) Close() error { return ctl.store.Close() }
-
-// StorePath returns the path of the store.
-func StorePath(dir string) string { return filepath.Join(dir, "fleet.db") }
 
 // RunPath returns the path of a file about the run.
 func RunPath(dir, name string) string { return filepath.Join(dir, "fleet.run", name) }
@@ -160,7 +155,7 @@ func (ctl *Controller) repairable(err error) error {
 func (ctl *Controller) connect(config provisioning.ControllerConfig) (err error) {
 	config.Store, config.OnEvent = ctl.store, ctl.counts.OnEvent
 	config.MaxInFlight, config.MaxNodes = ctl.options.MaxInFlight, shapefile.MaxNodes
-	config.Shape = provisioning.ClusterShape{RunID: ctl.NewRun, Groups: ctl.groups} // generation 0: it takes effect if the file has changed
+	config.Shape = provisioning.ClusterShape{RunID: ctl.newRun, Groups: ctl.groups} // generation 0: it takes effect if the file has changed
 	if ctl.watcher == nil {
 		// The machines must go even if the backend would refuse their groups now.
 		config.Backend = struct{ provisioning.EffectBackend }{config.Backend}
