@@ -29,10 +29,9 @@ func TestExampleFiles(t *testing.T) {
 	_, err := shapefile.Read("fleet.yaml")
 	require.NoError(t, err)
 	_, err = inventory.Read("hosts.yaml")
-	refused, ok := err.(*shapefile.Error)
-	require.True(t, ok, "%v", err)
-	for _, fault := range refused.Faults {
-		require.Contains(t, fault.Problem, "no such file", "%v", fault)
+	require.Error(t, err)
+	for fault := range strings.Lines(err.Error()) {
+		require.Contains(t, fault, "no such file")
 	}
 }
 

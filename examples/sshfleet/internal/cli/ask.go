@@ -109,7 +109,7 @@ func Plan(c *Command, args []string) error {
 
 func planNew(groups []provisioning.NodeGroupSpec) (provisioning.UpdatePlan, error) {
 	shape := provisioning.ClusterShape{RunID: "plan", Generation: 1}
-	driver, err := provisioning.NewClusterDriver(shape, provisioning.Config{MaxNodes: shapefile.MaxNodes})
+	driver, err := provisioning.NewClusterDriver(shape, provisioning.Config{})
 	if err != nil {
 		return provisioning.UpdatePlan{}, err
 	}

@@ -154,7 +154,7 @@ func (ctl *Controller) repairable(err error) error {
 // none, or if the last one has been torn down.
 func (ctl *Controller) connect(config provisioning.ControllerConfig) (err error) {
 	config.Store, config.OnEvent = ctl.store, ctl.counts.OnEvent
-	config.MaxInFlight, config.MaxNodes = ctl.options.MaxInFlight, shapefile.MaxNodes
+	config.MaxInFlight = ctl.options.MaxInFlight
 	config.Shape = provisioning.ClusterShape{RunID: ctl.newRun, Groups: ctl.groups} // generation 0: it takes effect if the file has changed
 	if ctl.watcher == nil {
 		// The machines must go even if the backend would refuse their groups now.

@@ -1,5 +1,5 @@
-// Package inventory reads the inventory file, which lists the hosts. It is as
-// strict as package shapefile, because a mistake could lead to the wrong host.
+// Package inventory reads the inventory file, which lists the hosts. It reads
+// strictly, because a mistake could lead to the wrong host.
 package inventory
 
 import (
@@ -17,7 +17,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/contrib/sshboot/remote"
-	"github.com/swactor/provisioning/examples/sshfleet/internal/shapefile"
+	"github.com/swactor/provisioning/contrib/strictyaml"
 )
 
 // Defaults of a host.
@@ -62,18 +62,30 @@ type host struct {
 	Gone    bool              `json:"gone"`
 }
 
+// isText reports whether a value is a text even if it looks like a number or a boolean.
+func isText(path []string) bool {
+	return len(path) != 3 || path[2] != "port" && path[2] != "gone" // hosts, an index and a key
+}
+
 // Read reads an inventory and the keys that it names. Paths are relative to the
-// inventory. The hosts are sorted by name. The error is a [*shapefile.Error]
-// with all faults, or that of reading the file.
+// inventory. The hosts are sorted by name. The error has a line for each fault.
 func Read(path string) ([]*Host, error) {
-	text, err := shapefile.ReadFile(path)
+	file, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
-	var doc document
-	d, err := shapefile.Decode(path, text, &doc)
+	text, err := strictyaml.ToJSONWithTexts(file, isText)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	var doc document
+	parsed, found := provisioning.ParseDocument(text, &doc)
+	var faults []error
+	faultAt := func(field, problem string) {
+		faults = append(faults, fmt.Errorf("%s:%d: %s: %s", path, parsed.Line(field), cmp.Or(field, "the file"), problem))
+	}
+	for _, f := range found {
+		faultAt(f.Path, f.Problem)
 	}
 	beside := func(name string) string {
 		if filepath.IsAbs(name) {
@@ -82,18 +94,18 @@ func Read(path string) ([]*Host, error) {
 		return filepath.Join(filepath.Dir(path), name)
 	}
 	if len(doc.Hosts) == 0 {
-		d.Fault("hosts", "an inventory needs at least one host")
+		faultAt("hosts", "an inventory needs at least one host")
 	}
 	var known ssh.HostKeyCallback
 	if doc.KnownHosts != "" {
 		if known, err = knownhosts.New(beside(doc.KnownHosts)); err != nil {
-			d.Fault("knownHosts", err.Error())
+			faultAt("knownHosts", err.Error())
 		}
 	}
 	var hosts []*Host
 	names, places := make(map[string]bool), make(map[string]bool)
 	for i, entry := range doc.Hosts {
-		fault := func(field, problem string) { d.Fault(fmt.Sprintf("hosts[%d].%s", i, field), problem) }
+		fault := func(field, problem string) { faultAt(fmt.Sprintf("hosts[%d].%s", i, field), problem) }
 		for _, required := range [][2]string{{"host", entry.Host}, {"user", entry.User}, {"key", entry.Key}} {
 			if required[1] == "" {
 				fault(required[0], "is missing")
@@ -139,7 +151,7 @@ func Read(path string) ([]*Host, error) {
 		}
 		hosts = append(hosts, h)
 	}
-	if err := d.Err(); err != nil {
+	if err := errors.Join(faults...); err != nil {
 		return nil, err
 	}
 	slices.SortFunc(hosts, func(a, b *Host) int { return cmp.Compare(a.Name, b.Name) })

@@ -22,11 +22,11 @@ type Watcher struct {
 
 // Watch reads a file and returns a watcher for it. Errors are those of [Read].
 func Watch(path string) (*Watcher, []provisioning.NodeGroupSpec, error) {
-	text, err := ReadFile(path)
+	text, err := readFile(path)
 	if err != nil {
 		return nil, nil, err
 	}
-	groups, err := Parse(path, text)
+	groups, err := parse(path, text)
 	return &Watcher{path: path, settled: text, fresh: text}, groups, err
 }
 
@@ -34,7 +34,7 @@ func Watch(path string) (*Watcher, []provisioning.NodeGroupSpec, error) {
 // If it has become invalid or unreadable, Look returns the error once, and
 // again only after another change.
 func (w *Watcher) Look() (groups []provisioning.NodeGroupSpec, changed bool, err error) {
-	text, err := ReadFile(w.path)
+	text, err := readFile(w.path)
 	if err != nil {
 		known := err.Error() == w.complaint
 		w.complaint, w.fresh = err.Error(), nil
@@ -50,6 +50,6 @@ func (w *Watcher) Look() (groups []provisioning.NodeGroupSpec, changed bool, err
 		return nil, false, nil
 	}
 	w.complaint, w.settled = "", text
-	groups, err = Parse(w.path, text)
+	groups, err = parse(w.path, text)
 	return groups, err == nil, err
 }
