@@ -91,7 +91,7 @@ func (s *Service) patchGroup(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	var change Change
-	if err := decode(body, &change); err != nil {
+	if err := parse(body, &change); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), 30*time.Second) // longer than a takeover
