@@ -33,6 +33,7 @@ require (
 )
 
 require (
+	github.com/google/renameio/v2 v2.0.2
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/prometheus/client_golang v1.25.0
 	github.com/swactor/provisioning/contrib/pgstore v0.0.0-20270104200004-d6501acd270b

@@ -15,6 +15,8 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/google/renameio/v2"
+
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/clusters"
 )
@@ -85,7 +87,10 @@ func (s *Service) writeRecord(name string, db Database) error {
 	if err != nil {
 		return err
 	}
-	return replaceFile(s.recordFile(name), text)
+	if err := os.MkdirAll(s.RecordDir, 0o700); err != nil {
+		return err
+	}
+	return renameio.WriteFile(s.recordFile(name), text, 0o600, renameio.WithTempDir(s.RecordDir))
 }
 
 // removeRecord keeps the record of another run. An old store may have an earlier database of the same name.

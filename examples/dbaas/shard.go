@@ -14,6 +14,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/google/renameio/v2"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/swactor/provisioning"
@@ -79,9 +80,9 @@ func (s *server) writeBalancerCertificate() error {
 	if err != nil {
 		return err
 	}
-	return replaceFile(filepath.Join(s.dir, "balancer.pem"), slices.Concat(
+	return renameio.WriteFile(filepath.Join(s.dir, "balancer.pem"), slices.Concat(
 		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate.Certificate[0]}),
 		[]byte(s.home.CA),
 		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}),
-	))
+	), 0o600, renameio.WithTempDir(s.dir))
 }

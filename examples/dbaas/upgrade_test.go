@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"os"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,9 +24,10 @@ func TestDatabasesOfAnEarlierBinaryKeepTheirMachines(t *testing.T) {
 		etcd := &members.Program{Files: release(24 * time.Hour), Env: map[string]string{"ETCD_QUOTA_BACKEND_BYTES": "0"},
 			Commands: members.Commands{Command: script("start"), Health: script("check"), Change: script("prune")}}
 		earlier := clusters.Group{Machines: provisioning.NodeGroupSpec{Count: 3}, Members: members.Group{Membership: members.Quorum, Program: etcd}}
+		require.NoError(t, os.MkdirAll(s.RecordDir, 0o700))
 		for _, name := range []string{"a", "b", "c"} {
 			require.NoError(t, s.Apply(ctx, name, clusters.Spec{Groups: clusters.Groups{"etcd": earlier}}))
-			require.NoError(t, replaceFile(s.recordFile(name), fmt.Appendf(nil, `{"run":%q,"size":3,"quotaMB":0}`, s.runOf(name))))
+			require.NoError(t, os.WriteFile(s.recordFile(name), fmt.Appendf(nil, `{"run":%q,"size":3,"quotaMB":0}`, s.runOf(name)), 0o600))
 			must(s.Wait(ctx, name))
 		}
 		machines := s.cloud.Machines()
