@@ -5,13 +5,7 @@ package githubprovisioning
 
 import (
 	"context"
-	"crypto"
 	"crypto/rsa"
-	"crypto/sha256"
-	"crypto/x509"
-	"encoding/base64"
-	"encoding/json"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"regexp"
@@ -19,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/golang-jwt/jwt/v5"
 	"github.com/google/go-github/v93/github"
 )
 
@@ -43,14 +38,8 @@ func newApp(id string, key []byte, scope scope) (*app, error) {
 	if !appIDPattern.MatchString(a.id) {
 		return nil, invalid("AppID", "must be the App ID or the client ID from the settings of the App")
 	}
-	if block, _ := pem.Decode(key); block != nil {
-		if pkcs1, err := x509.ParsePKCS1PrivateKey(block.Bytes); err == nil { // as GitHub hands it out
-			a.key = pkcs1
-		} else if pkcs8, err := x509.ParsePKCS8PrivateKey(block.Bytes); err == nil {
-			a.key, _ = pkcs8.(*rsa.PrivateKey)
-		}
-	}
-	if a.key == nil {
+	var err error
+	if a.key, err = jwt.ParseRSAPrivateKeyFromPEM(key); err != nil {
 		return nil, invalid("AppKey", "must be a private RSA key, as in the App's .pem file")
 	}
 	return a, nil
@@ -78,11 +67,11 @@ func (a *app) token(ctx context.Context, api *github.Client, refused string) (st
 
 // fetch looks the installation up each time, because it gets a new ID if the App is installed again.
 func (a *app) fetch(ctx context.Context, api *github.Client) (*github.InstallationToken, error) {
-	jwt, err := a.sign(time.Now())
+	signed, err := a.sign(time.Now())
 	if err != nil {
 		return nil, fmt.Errorf("cannot sign with the key of App %s: %w", a.id, err)
 	}
-	ctx = withHeaders(ctx, headers{token: jwt})
+	ctx = withHeaders(ctx, headers{token: signed})
 	var installation *github.Installation
 	if a.scope.isOrg {
 		installation, _, err = api.Apps.GetOrganizationInstallation(ctx, a.scope.owner)
@@ -109,13 +98,6 @@ func (a *app) sign(now time.Time) (string, error) {
 	if number, err := strconv.ParseInt(a.id, 10, 64); err == nil { // an App ID
 		issuer = number
 	}
-	claims, err := json.Marshal(map[string]any{"iss": issuer, "iat": now.Add(-time.Minute).Unix(), "exp": now.Add(8 * time.Minute).Unix()})
-	if err != nil {
-		return "", err
-	}
-	encode := base64.RawURLEncoding.EncodeToString
-	text := encode([]byte(`{"alg":"RS256","typ":"JWT"}`)) + "." + encode(claims)
-	digest := sha256.Sum256([]byte(text))
-	signature, err := rsa.SignPKCS1v15(nil, a.key, crypto.SHA256, digest[:])
-	return text + "." + encode(signature), err
+	claims := jwt.MapClaims{"iss": issuer, "iat": now.Add(-time.Minute).Unix(), "exp": now.Add(8 * time.Minute).Unix()}
+	return jwt.NewWithClaims(jwt.SigningMethodRS256, claims).SignedString(a.key)
 }

@@ -6,6 +6,7 @@ replace github.com/swactor/provisioning => ../..
 
 require (
 	github.com/getkin/kin-openapi v0.153.0
+	github.com/golang-jwt/jwt/v5 v5.3.1
 	github.com/google/go-github/v93 v93.0.0
 	github.com/stretchr/testify v1.12.1
 	github.com/swactor/provisioning v0.0.0-20270104200004-d6501acd270b
