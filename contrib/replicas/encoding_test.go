@@ -29,9 +29,16 @@ func TestEveryPartOfAShapeRefusesUnknownFields(t *testing.T) {
 	check(reflect.TypeFor[provisioning.ClusterShape]())
 }
 
-// A new field that is written although it is not set would make the first release refuse
-// every shape.
-func TestShapeOfTheFirstReleaseKeepsItsEncoding(t *testing.T) {
+func TestARequestWithALaterShapeIsRead(t *testing.T) {
+	q := decodeRequest("key", []byte(`{"kind":"submit with later fields","laterShape":{"runId":"a","groups":[{"groupId":"w","shape":{"zone":"b"}}]}}`))
+	require.NoError(t, q.unreadable)
+	require.Equal(t, submit, q.Kind)
+	require.Equal(t, "b", q.Shape.Groups[0].Shape.Zone)
+}
+
+// A new field that is written although it is not set would make the previous release refuse
+// every shape during a deploy.
+func TestAShapeWithoutNewFieldsKeepsItsEncoding(t *testing.T) {
 	const text = `{"kind":"submit","shape":{"runId":"a","generation":1,"groups":[{"runId":"a","groupId":"w","role":"r","count":2,"except":[1],"provider":"p",
 		"shape":{"image":"i","instanceType":"t","region":"r","interruptible":true,"maxPricePerHour":1,"diskGB":1,"gpuName":"g","minGPURAMMB":1,
 			"minDownMbps":1,"minUpMbps":1,"minReliability":1,"requireVerified":true,"providerLabels":{"a":"b"}},

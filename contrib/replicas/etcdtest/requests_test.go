@@ -93,20 +93,18 @@ func TestShapeOfALaterRelease(t *testing.T) {
 	require.ErrorIs(t, <-updated, replicas.ErrVersion)
 }
 
-// The first release would drop the zone without an error, as an owner and as a caller.
-func TestFirstReleaseGetsNoLaterField(t *testing.T) {
+// Any other caller could drop the zone without an error.
+func TestOnlyAStrictCallerGetsTheShape(t *testing.T) {
 	p, ctx := newService(t, fakebackend.Config{}).start(), withinAMinute(t)
 	zoned := shape("a", 1, 1)
 	zoned.Groups[0].Shape.Zone = "b"
 	require.NoError(t, p.Submit(ctx, zoned))
-	sent := <-p.client.Watch(ctx, "provisioning/requests/", clientv3.WithPrefix(), clientv3.WithRev(1))
-	require.Contains(t, string(sent.Events[0].Kv.Value), `{"kind":"submit with later fields","laterShape":`)
-	require.Contains(t, p.askRaw(1, `{"kind":"read"}`), "the release of the caller would drop")
+	require.Contains(t, p.askRaw(1, `{"kind":"read"}`), "the release of the caller may drop")
 	require.NoError(t, p.Update(ctx, "a", func(s *provisioning.ClusterShape) {
 		require.Equal(t, "b", s.Groups[0].Shape.Zone)
 		s.Groups[0].Shape.Zone = ""
 	}))
-	require.Contains(t, p.askRaw(2, `{"kind":"read"}`), `{"kind":"read","shape":`)
+	require.Contains(t, p.askRaw(2, `{"kind":"read","strict":true}`), `"shape":{"runId":"a"`)
 }
 
 func TestUpdatesTakeTurns(t *testing.T) {
