@@ -19,12 +19,12 @@ import (
 
 // These tests have what the real server of make e2e ONLY=agents does not do on request.
 
-func open(t *testing.T, handler http.HandlerFunc) *gitea.System {
+func open(t *testing.T, handler http.HandlerFunc) *gitea.Server {
 	server := httptest.NewServer(handler)
 	t.Cleanup(server.Close)
-	system, err := gitea.New(gitea.Config{URL: server.URL + "/", Token: "secret", Labels: []string{"linux"}, Client: server.Client()})
+	forge, err := gitea.NewServer(gitea.ServerConfig{URL: server.URL + "/", Token: "secret", Client: server.Client()})
 	require.NoError(t, err)
-	return system
+	return forge
 }
 
 // pagedRunners serves six runners in pages of two. change edits the list after each request.
@@ -60,11 +60,11 @@ func TestNoRunnerSlipsBetweenPages(t *testing.T) {
 
 func TestAnAnswerThatIsNoListIsNoEmptySurvey(t *testing.T) {
 	for _, body := range []string{"", "{}", "<html>Sign in"} {
-		system := open(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, body) })
-		_, err := system.Survey(t.Context())
+		server := open(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, body) })
+		_, err := server.Survey(t.Context())
 		assert.Error(t, err, body)
-		assert.Error(t, system.Drain(t.Context(), "a"), body)
-		_, err = system.Enroll(t.Context(), "a")
+		assert.Error(t, server.Drain(t.Context(), "a"), body)
+		_, err = server.Enroll(t.Context(), "a", []string{"linux"})
 		assert.Error(t, err, body)
 	}
 }
@@ -81,14 +81,13 @@ func TestAProxyThrottles(t *testing.T) {
 	assert.NotContains(t, err.Error(), "secret")
 }
 
-func TestNewRefusesABadConfig(t *testing.T) {
-	for _, config := range []gitea.Config{
-		{URL: "git.example.com", Token: "t", Labels: []string{"a"}},
-		{URL: "https://user:password@git.example.com", Token: "t", Labels: []string{"a"}},
-		{URL: "https://git.example.com", Labels: []string{"a"}},
-		{URL: "https://git.example.com", Token: "t"},
+func TestNewServerRefusesABadConfig(t *testing.T) {
+	for _, config := range []gitea.ServerConfig{
+		{URL: "git.example.com", Token: "t"},
+		{URL: "https://user:password@git.example.com", Token: "t"},
+		{URL: "https://git.example.com"},
 	} {
-		_, err := gitea.New(config)
+		_, err := gitea.NewServer(config)
 		assert.ErrorIs(t, err, provisioning.ErrInvalidConfig, config)
 	}
 }

@@ -41,9 +41,8 @@ type Server struct {
 	actions string // the path of the scope's API
 	holder  string // whose token that API needs, in words
 
-	// These are pointers, so that a Server stays comparable.
-	roster *roster
-	queue  *queue
+	roster roster
+	queue  queue
 }
 
 // scopePattern has the characters that Gitea allows in names.
@@ -67,7 +66,7 @@ func NewServer(config ServerConfig) (*Server, error) {
 
 	// People copy the address of a repository from their browser or from git.
 	scope := strings.TrimSuffix(strings.TrimPrefix(strings.TrimSpace(config.Scope), config.URL+"/"), "/")
-	at := func(actions, holder string) *Server { return &Server{config, actions, holder, new(roster), new(queue)} }
+	at := func(actions, holder string) *Server { return &Server{config: config, actions: actions, holder: holder} }
 	switch {
 	case config.Scope == "":
 		return at("/api/v1/admin/actions", "an administrator, with write:admin, unless you set a scope"), nil
@@ -92,14 +91,6 @@ func (*Server) Label(typed string) (string, error) {
 		return "", errors.New("gitea: a label is NAME, NAME:host or NAME:docker://IMAGE")
 	}
 	return name, nil
-}
-
-// nameOf leaves a label as it is if Label refuses it, because [New] has always accepted those.
-func (s *Server) nameOf(label string) string {
-	if name, err := s.Label(label); err == nil {
-		return name
-	}
-	return label
 }
 
 // Survey returns the runners and the queued jobs of the scope. Of a long queue it reads both ends and ten more pages.
@@ -155,7 +146,11 @@ func (s *Server) Enroll(ctx context.Context, name string, labels []string) (map[
 	file := runnerFile{Address: s.config.URL, Ephemeral: true}
 	var names []string
 	for _, label := range labels {
-		names = append(names, s.nameOf(label))
+		labelName, err := s.Label(label)
+		if err != nil {
+			return nil, err
+		}
+		names = append(names, labelName)
 		if !strings.Contains(label, ":") {
 			label += ":host"
 		}

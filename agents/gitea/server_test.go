@@ -45,15 +45,9 @@ func TestLabelsAsTheRunnerSpellsThem(t *testing.T) {
 	server, err := gitea.NewServer(gitea.ServerConfig{URL: url, Token: "t"})
 	require.NoError(t, err)
 	for _, label := range []string{"linux", "linux:docker://node:20", "linux:host", " linux"} {
-		system, err := gitea.New(gitea.Config{URL: url, Token: "t", Labels: []string{label}})
-		require.NoError(t, err, label)
-		survey, err := system.Survey(t.Context())
-		require.NoError(t, err, label)
-		assert.Equal(t, 1, survey.Waiting, label)
-
 		router, err := ci.New(ci.Config{Server: server, Groups: []ci.Group{{ID: "w", Labels: []string{label}, Requires: []string{label}}}})
 		require.NoError(t, err, label)
-		survey, err = router.System("w").Survey(t.Context())
+		survey, err := router.System("w").Survey(t.Context())
 		require.NoError(t, err, label)
 		assert.Equal(t, 1, survey.Waiting, label)
 	}
@@ -62,15 +56,6 @@ func TestLabelsAsTheRunnerSpellsThem(t *testing.T) {
 		assert.ErrorIs(t, err, provisioning.ErrInvalidConfig, label)
 		assert.ErrorContains(t, err, "NAME:docker://IMAGE", label)
 	}
-}
-
-// Services depend on both: a job that calls a reusable workflow has no labels.
-func TestASystemCountsJobsWithoutLabelsOrWithAColon(t *testing.T) {
-	system, err := gitea.New(gitea.Config{URL: serveQueue(t, adminActions, `[]`, `["os:linux"]`, `["os"]`), Token: "t", Labels: []string{"os:linux"}})
-	require.NoError(t, err)
-	survey, err := system.Survey(t.Context())
-	require.NoError(t, err)
-	assert.Equal(t, 2, survey.Waiting)
 }
 
 func TestScopesAsPeopleTypeThem(t *testing.T) {

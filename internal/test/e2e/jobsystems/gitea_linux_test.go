@@ -13,7 +13,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
 	"github.com/swactor/provisioning/agents/agentstest"
-	"github.com/swactor/provisioning/agents/gitea"
+	"github.com/swactor/provisioning/agents/ci"
 )
 
 const (
@@ -51,8 +51,9 @@ func startGitea(t *testing.T) *giteaServer {
 	return s
 }
 
-func giteaSystem(token string) *gitea.System {
-	return must(gitea.New(gitea.Config{URL: giteaURL, Token: token, Labels: []string{label, "linux"}}))
+func giteaSystem(id provisioning.NodeGroupID, token string) agents.System {
+	server := routedServer{Token: token}.server()
+	return must(ci.New(ci.Config{Server: server, Groups: []ci.Group{{ID: id, Labels: []string{label, "linux"}}}})).System(id)
 }
 
 func workflow(name, labels string) object {
@@ -115,16 +116,16 @@ func TestGiteaFollowsTheRules(t *testing.T) {
 	isolated(t, func(t *testing.T) {
 		ctx, srv := t.Context(), startGitea(t)
 		token := giteaToken.FindString(run(t, "gitea", "admin", "user", "generate-access-token",
-			"--username", "ci", "--token-name", "scaler", "--scopes", "write:admin")) // what Config asks for
-		system := giteaSystem(token)
+			"--username", "ci", "--token-name", "scaler", "--scopes", "write:admin")) // what ServerConfig asks for
+		system := giteaSystem("ci", token)
 		check(t, srv, agentstest.Subject{System: system, SingleUse: true, CannotClose: true}, os.Args[0], "runner")
 
 		// A wrong token will not get better.
-		_, err := giteaSystem("wrong").Enroll(ctx, "refused")
+		_, err := giteaSystem("ci", "wrong").Enroll(ctx, "refused")
 		assert.ErrorIs(t, err, provisioning.ErrRejected)
 
 		// Both lists have several pages.
-		want := agents.Survey{Waiting: 2, Agents: map[string]agents.State{}}
+		want := agents.Survey{Waiting: 2, Agents: map[string]agents.State{}, Free: map[string]int{}}
 		srv.dispatch("foreign", "foreign")
 		for i := range 7 {
 			name := fmt.Sprint("runner-", i)

@@ -145,7 +145,7 @@ func (g group) scaler(router *ci.Router) *agents.Scaler {
 	} else if g.Labels != nil {
 		config.System = router.System(g.ID)
 	} else {
-		config.System = giteaSystem(g.GiteaToken)
+		config.System = giteaSystem(g.ID, g.GiteaToken)
 	}
 	return must(agents.New(config))
 }
