@@ -45,9 +45,8 @@ type Subject struct {
 }
 
 // Check takes two agents and two jobs through their lives, and removes them again. Its error
-// begins with the first rule that the system breaks, and says what was expected. Errors write the
-// rules with the letter S, so a breach of J2 begins with "agentstest: S2: ". The error wraps
-// that of the system, if there was one.
+// begins with the first rule that the system breaks, and says what was expected. For example, a breach
+// of J2 begins with "agentstest: J2: ". The error wraps that of the system, if there was one.
 //
 // If only SIGTERM closes the agents, a third agent gets it during a job. It has to finish that job, take
 // no other, and exit. With [agents.Survey.Unlisted], only that agent runs, and only the queue shows what it does.
@@ -86,15 +85,14 @@ func Check(ctx context.Context, s Subject) error {
 	return c.cleanUp(ctx)
 }
 
-// rule names a rule of agents.System in an error. The rules J1 to J7 are written as S1 to S7 there,
-// because programs may match the errors of earlier releases.
+// rule names a rule of agents.System in an error.
 type rule string
 
 const (
-	surveys   rule = "S1"
-	drains    rule = "S2"
-	removes   rule = "S3"
-	singleUse rule = "S4"
+	surveys   rule = "J1"
+	drains    rule = "J2"
+	removes   rule = "J3"
+	singleUse rule = "J4"
 )
 
 func (r rule) broken(what string, cause error) error {

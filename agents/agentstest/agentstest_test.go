@@ -116,16 +116,16 @@ func TestASoundSystemPasses(t *testing.T) {
 
 func TestCheckNamesTheRule(t *testing.T) {
 	for flaw, rule := range map[string]string{
-		"overlooks the queue":                  "S1",
-		"counts a job that runs":               "S1",
-		"lists a busy agent as idle":           "S1",
-		"drains a busy agent":                  "S2",
-		"never ends a drain":                   "S2",
-		"refuses an unknown name":              "S3",
-		"removes nothing":                      "S3",
-		"removes by prefix":                    "S3",
-		"leaves the registration to the agent": "S4",
-		"keeps a used agent":                   "S4",
+		"overlooks the queue":                  "J1",
+		"counts a job that runs":               "J1",
+		"lists a busy agent as idle":           "J1",
+		"drains a busy agent":                  "J2",
+		"never ends a drain":                   "J2",
+		"refuses an unknown name":              "J3",
+		"removes nothing":                      "J3",
+		"removes by prefix":                    "J3",
+		"leaves the registration to the agent": "J4",
+		"keeps a used agent":                   "J4",
 	} {
 		s := &server{flaw: flaw, singleUse: true}
 		require.ErrorContains(t, check(t, s), "agentstest: "+rule+": ", flaw)
@@ -140,10 +140,10 @@ func TestADrainMustCloseTheAgent(t *testing.T) {
 		server
 		want string
 	}{
-		{server{flaw: "closes only an idle agent"}, "S2: Drain must close a busy agent"},
-		{server{flaw: "lists a closed agent as idle", singleUse: true}, "S2: an agent that Drain has closed must be offline"},
-		{server{flaw: "gives jobs to a closed agent"}, "S2: a drained agent must get no job"},
-		{server{flaw: "gives jobs to a closed agent", singleUse: true}, "S2: a drained agent must get no job"},
+		{server{flaw: "closes only an idle agent"}, "J2: Drain must close a busy agent"},
+		{server{flaw: "lists a closed agent as idle", singleUse: true}, "J2: an agent that Drain has closed must be offline"},
+		{server{flaw: "gives jobs to a closed agent"}, "J2: a drained agent must get no job"},
+		{server{flaw: "gives jobs to a closed agent", singleUse: true}, "J2: a drained agent must get no job"},
 	} {
 		require.ErrorContains(t, check(t, &c.server), c.want, c.flaw)
 		require.Zero(t, c.queued, c.flaw)

@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	listsNames rule = "S5"
-	dismisses  rule = "S6"
-	settles    rule = "S7"
+	listsNames rule = "J5"
+	dismisses  rule = "J6"
+	settles    rule = "J7"
 )
 
 // namerCheck is the state of one Check of a Namer.

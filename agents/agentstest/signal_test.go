@@ -142,12 +142,12 @@ func TestASoundQueuePasses(t *testing.T) {
 
 func TestAWorkerMustFinishItsJobAtSIGTERM(t *testing.T) {
 	for flaw, want := range map[string]string{
-		"dies":                          "S2: an agent must finish its job at SIGTERM",
-		"gives up after 25 seconds":     "S2: an agent must finish its job at SIGTERM",
-		"puts its job back":             "S2: SIGTERM must not put the job back",
-		"ignores the signal":            "S2: after SIGTERM, an agent must take no further job",
+		"dies":                          "J2: an agent must finish its job at SIGTERM",
+		"gives up after 25 seconds":     "J2: an agent must finish its job at SIGTERM",
+		"puts its job back":             "J2: SIGTERM must not put the job back",
+		"ignores the signal":            "J2: after SIGTERM, an agent must take no further job",
 		"never exits":                   "and exit when its job is over",
-		"fetches a job before it exits": "S2: after SIGTERM, an agent must leave the waiting jobs",
+		"fetches a job before it exits": "J2: after SIGTERM, an agent must leave the waiting jobs",
 	} {
 		for _, unlisted := range []bool{false, true} {
 			require.ErrorContains(t, (&queue{flaw: flaw, unlisted: unlisted}).check(t), want, flaw)
