@@ -1,7 +1,7 @@
 # Benchmarks
 
 # What ONLY can choose. Each is a target bench-NAME.
-BENCHMARKS := scale stack peers pace capacity pool replicas pgstore service startup programs switchover deploys clusters shard idle
+BENCHMARKS := scale stack peers pace capacity pool replicas pgstore service startup programs switchover clusters shard idle
 # -short is a smoke test, -write writes internal/test/bench/RESULTS.md
 BENCHFLAGS ?=
 
@@ -92,13 +92,7 @@ bench-clusters:
 bench-shard:
 	cd examples/dbaas && $(GO) test -run '^$$' -bench Shard -timeout 20m . $(BENCHFLAGS)
 
-# Compare the CPU time of an idle hour with that of a release (needs git history).
+# Measure the CPU time of an idle hour.
 .PHONY: bench-idle
 bench-idle:
-	$(GO) test ./internal/test/bench/idle -run TestAgainstARelease -count 1 -v -against 8c218144
-	$(GO) test ./internal/test/bench/idle -run TestAManagerAgainstARelease -count 1 -v -against ddca8b1e
-
-# Compare drawn deploys, and the CPU time of a deploy to 400 machines, with those of a release (needs git history).
-.PHONY: bench-deploys
-bench-deploys:
-	$(GO) test ./internal/test/blackbox/clusters/deploys -run TestAgainstARelease -count 1 -v -timeout 0 -against ddca8b1e
+	$(GO) test ./internal/test/bench/idle -count 5 -v -hours 5

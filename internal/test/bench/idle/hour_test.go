@@ -1,7 +1,6 @@
 //go:build unix
 
-// This file plays an idle hour. It is also compiled in the tree of a release, so it uses only what that release has.
-
+// Package idle measures what an idle cluster costs.
 package idle
 
 import (

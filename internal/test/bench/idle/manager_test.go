@@ -1,6 +1,6 @@
 //go:build unix
 
-// This file plays an idle hour under a manager. It is also compiled in the tree of a release.
+// This file plays an idle hour under a manager.
 
 package idle
 
