@@ -16,6 +16,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/contrib/sshboot/internal/stdinscript"
 	"github.com/swactor/provisioning/contrib/sshboot/remote"
 	"github.com/swactor/provisioning/fakebackend"
 )
@@ -126,7 +127,7 @@ func TestNothingIsOnACommandLine(t *testing.T) {
 	defer m.mu.Unlock()
 	require.NotEmpty(t, m.commands)
 	for _, command := range m.commands {
-		require.Equal(t, remote.Shell, command)
+		require.Equal(t, stdinscript.Shell, command)
 	}
 }
 
@@ -325,7 +326,7 @@ func TestCancelOvertakesStart(t *testing.T) {
 	home := t.TempDir()
 	s := newSession(t, "touch started")
 	for _, script := range []string{s.script("cancel", nil), s.script("start", s.startVariables())} {
-		require.Equal(t, "cancelled\n", runShell(t, home, remote.Shell, script))
+		require.Equal(t, "cancelled\n", runShell(t, home, stdinscript.Shell, script))
 	}
 	require.NoFileExists(t, home+"/started")
 }
@@ -342,7 +343,7 @@ func TestAgentIsOnRecordBeforeItRuns(t *testing.T) {
 	runShell(t, home, "install slow mv", "")
 
 	s := newSession(t, `{ echo $$; cat ~/.swactor/*/pid; } >~/seen`)
-	require.Equal(t, "started\n", runShell(t, home, "PATH=$HOME:$PATH; "+remote.Shell, s.script("start", s.startVariables())))
+	require.Equal(t, "started\n", runShell(t, home, "PATH=$HOME:$PATH; "+stdinscript.Shell, s.script("start", s.startVariables())))
 	runShell(t, home, "until [ -s .swactor/*/exit ] && [ ! -e .swactor/*/stdout.pipe ] && [ ! -e .swactor/*/stderr.pipe ]; do sleep 0.01; done", "")
 
 	require.FileExists(t, home+"/delayed")
@@ -355,12 +356,12 @@ func TestCancelSparesTheSessionOfTheServer(t *testing.T) {
 	t.Parallel()
 	home := t.TempDir()
 	s := newSession(t, "sleep 67890")
-	require.NoError(t, os.WriteFile(home+"/start", []byte(remote.Input(s.script("start", s.startVariables()))), 0o600))
-	require.NoError(t, os.WriteFile(home+"/cancel", []byte(remote.Input(s.script("cancel", nil))+strings.Repeat("\n", 1000)), 0o600))
+	require.NoError(t, os.WriteFile(home+"/start", []byte(stdinscript.Input(s.script("start", s.startVariables()))), 0o600))
+	require.NoError(t, os.WriteFile(home+"/cancel", []byte(stdinscript.Input(s.script("cancel", nil))+strings.Repeat("\n", 1000)), 0o600))
 	// With set -m, each command has a process group of its own.
 	require.NoError(t, os.WriteFile(home+"/server", []byte(`set -m; sleep 78901 & other=$!
-		(`+remote.Shell+`) <start; while [ ! -s .swactor/*/pid ]; do sleep 0.01; done
-		(`+remote.Shell+`) <cancel | grep -v tick
+		(`+stdinscript.Shell+`) <start; while [ ! -s .swactor/*/pid ]; do sleep 0.01; done
+		(`+stdinscript.Shell+`) <cancel | grep -v tick
 		while kill -0 "$(cat .swactor/*/pid)" 2>/dev/null; do sleep 0.01; done; echo ended
 		kill $other && echo spared`), 0o600))
 	require.Regexp(t, "^started\ncancelled\nended\nspared\n", runShell(t, home, "exec bash server", ""))
@@ -371,7 +372,7 @@ func runShell(t *testing.T, home, command, script string) string {
 	cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", command)
 	cmd.Env, cmd.Dir = []string{"HOME=" + home, "PATH=" + os.Getenv("PATH")}, home
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	cmd.Stdin = strings.NewReader(remote.Input(script))
+	cmd.Stdin = strings.NewReader(stdinscript.Input(script))
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, string(out))
 	return string(out)

@@ -251,14 +251,3 @@ func Refuses(t *testing.T, provider provisioning.GroupValidator, group provision
 		require.Equal(t, field, faults[0].Field)
 	}
 }
-
-// Readme checks that the program in README.md is the example in example_test.go.
-func Readme(t *testing.T) {
-	readme, err := os.ReadFile("README.md")
-	require.NoError(t, err)
-	example, err := os.ReadFile("example_test.go")
-	require.NoError(t, err)
-	_, program, _ := strings.Cut(string(readme), "func main() {")
-	program, _, _ = strings.Cut(program, "```")
-	require.Contains(t, string(example), "func Example() {"+program)
-}

@@ -59,7 +59,7 @@ func (b *Bastion) connect(ctx context.Context) (login *Conn, err error) {
 	defer func() { b.login <- login }()
 	if login != nil {
 		select {
-		case <-login.Cut():
+		case <-login.closed:
 			login.Close()
 		default:
 			return login, nil

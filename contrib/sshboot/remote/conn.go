@@ -142,10 +142,6 @@ func (c *Conn) Close() {
 	c.running.Wait()
 }
 
-// Cut returns a channel that is closed when the connection has ended for any
-// reason.
-func (c *Conn) Cut() <-chan struct{} { return c.closed }
-
 func (c *Conn) cut() {
 	c.close.Do(func() { close(c.closed) })
 	c.client.Close() // fails if the connection has ended already
@@ -255,14 +251,9 @@ func (c *Conn) session(ctx context.Context, command string, stdin io.Reader, std
 	return err
 }
 
-// Answers reports whether an SSH server answers at an endpoint within 10 seconds. The
-// port may be open long before, for example that of a virtual machine that boots.
-func Answers(ctx context.Context, endpoint provisioning.SSHEndpoint) bool {
-	return Probe(ctx, Config{}, endpoint) == nil
-}
-
-// Probe is like [Answers], with the Dialer and the ConnectTimeout of a Config. It returns
-// why no SSH server answers, or nil.
+// Probe returns nil if an SSH server answers at an endpoint, or else why none does. The port may be
+// open long before, for example that of a virtual machine that boots. Probe uses only the Dialer and
+// the ConnectTimeout of config.
 func Probe(ctx context.Context, config Config, endpoint provisioning.SSHEndpoint) error {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(config.ConnectTimeout, DefaultConnectTimeout))
 	defer cancel()

@@ -43,14 +43,14 @@ func TestAnswers(t *testing.T) {
 		"SSH-2.0-OpenSSH_9.9 p1\r\n": true,
 	} {
 		lines <- line
-		require.Equal(t, answers, Answers(t.Context(), endpoint), "%q", line)
+		require.Equal(t, answers, Probe(t.Context(), Config{}, endpoint) == nil, "%q", line)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
-	require.False(t, Answers(ctx, endpoint), "it does not wait longer than ctx for a silent server")
+	require.Error(t, Probe(ctx, Config{}, endpoint), "it does not wait longer than ctx for a silent server")
 	close(lines)
 	require.NoError(t, listener.Close())
-	require.False(t, Answers(t.Context(), endpoint))
+	require.Error(t, Probe(t.Context(), Config{}, endpoint))
 }
 
 // OpenSSH drops what a client sends before the command has started. A script that was

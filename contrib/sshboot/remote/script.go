@@ -9,13 +9,9 @@ import (
 	"strings"
 	"sync"
 	"time"
-)
 
-// Shell is the command that runs a script. It reads [Input] from its input, and
-// the script reads the rest. So no part of a script appears on a command line,
-// which every user of the machine can read, and the login shell need not be a
-// POSIX shell.
-const Shell = `exec sh -c 'read -r n; s=$(dd ibs=1 obs=64k count="$n" 2>/dev/null); eval "$s"'`
+	"github.com/swactor/provisioning/contrib/sshboot/internal/stdinscript"
+)
 
 const (
 	// pace is the polling interval of scripts that wait. They get a line of
@@ -28,13 +24,6 @@ const (
 	maxScripts = 6
 )
 
-// Input returns the input for [Shell] that runs a script. The braces make the
-// script one command, so that a truncated script does not run at all.
-func Input(script string) string {
-	script = "{\n" + script + "\n}"
-	return fmt.Sprintf("%d\n%s", len(script), script)
-}
-
 // frame is a random line that a script prints to both of its outputs before
 // anything else. The output before it comes from the startup files of the login
 // shell.
@@ -43,7 +32,7 @@ type frame string
 func newFrame() frame { return frame("swactor-" + rand.Text()) }
 
 func (f frame) input(script string) string {
-	return Input(fmt.Sprintf("printf '\\n%%s\\n' %[1]s; printf '\\n%%s\\n' %[1]s >&2\n%[2]s", f, script))
+	return stdinscript.Input(fmt.Sprintf("printf '\\n%%s\\n' %[1]s; printf '\\n%%s\\n' %[1]s >&2\n%[2]s", f, script))
 }
 
 // within returns a function that passes the lines after the frame to line.
@@ -90,7 +79,7 @@ func (c *Conn) Script(ctx context.Context, script string, ask func(line string) 
 	go io.WriteString(in, f.input(script)) // ends when the pipe is closed
 	var mu sync.Mutex
 	var lines []string
-	err = c.lines(ctx, Shell, out, f.within(func(line string) {
+	err = c.lines(ctx, stdinscript.Shell, out, f.within(func(line string) {
 		if ask != nil {
 			if answer, asked := ask(line); asked {
 				io.WriteString(in, answer)
@@ -133,5 +122,5 @@ func (c *Conn) Poll(ctx context.Context, script string, period time.Duration, st
 			<-ticker.C
 		}
 	}()
-	return c.lines(ctx, Shell, out, f.within(stdout), f.within(stderr))
+	return c.lines(ctx, stdinscript.Shell, out, f.within(stdout), f.within(stderr))
 }
