@@ -902,17 +902,14 @@ func TestCheckPassesReference(t *testing.T) {
 	}
 }
 
-func TestCheckStrict(t *testing.T) {
+func TestCheckFindsDrainsThatNeedAnAgentOrASpec(t *testing.T) {
 	for flaw, name := range map[string]string{
 		"a drain needs an agent": "drain-unjoined",
 		"work is found by agent": "drain-orphan",
 		"work is found by spec":  "drain-orphan",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			require.Equal(t, []string{name}, report(flaw, func(s *Subject, _ *reference) { s.Strict = true }, name).broken(), flaw)
-			lenient := report(flaw, nil)
-			require.Empty(t, lenient.broken(), flaw)
-			require.Contains(t, lenient.skipped(), name, flaw)
+			require.Equal(t, []string{name}, report(flaw, nil, name).broken(), flaw)
 		})
 	}
 }
@@ -984,7 +981,7 @@ func fakeReport(class Class, script func(*Backend, provisioning.LogicalNodeID)) 
 			}
 		}
 		return Subject{
-			Backend: Drainer{b}, Classes: []Class{Token, Name, Label}, Strict: true,
+			Backend: Drainer{b}, Classes: []Class{Token, Name, Label},
 			Live:    func(key provisioning.ExternalKey) (int, error) { return b.LiveKey(key), nil },
 			Agents:  b.agents,
 			Kill:    func(key provisioning.ExternalKey) error { b.Kill(key.Node); return nil },

@@ -49,7 +49,7 @@ func TestCheckDestroysUnlisted(t *testing.T) {
 	hide := func(u *unlisting, key provisioning.ExternalKey) error { u.hidden = key; return nil }
 	for name, c := range map[string]struct {
 		class            Class
-		flawed, lenient  bool
+		flawed           bool
 		unlist           func(*unlisting, provisioning.ExternalKey) error
 		problem, skipped string
 	}{
@@ -57,7 +57,6 @@ func TestCheckDestroysUnlisted(t *testing.T) {
 		"right, of class label":   {class: Label},
 		"flawed, with Unlist":     {class: Name, flawed: true, unlist: hide, problem: leak},
 		"flawed, of class label":  {class: Label, flawed: true, problem: leak},
-		"flawed, without Strict":  {class: Label, flawed: true, lenient: true, skipped: "would fail with Subject.Strict:\n" + leak},
 		"flawed, without a means": {class: Name, flawed: true, skipped: "applies only if Subject.Unlist is set"},
 		"Unlist fails": {problem: "Subject.Unlist failed: boom",
 			unlist: func(*unlisting, provisioning.ExternalKey) error { return errors.New("boom") }},
@@ -73,7 +72,7 @@ func TestCheckDestroysUnlisted(t *testing.T) {
 				got := run(func() (Subject, func()) {
 					u := &unlisting{Lister: Lister{New(Config{Class: c.class})}, trustsList: c.flawed}
 					s := Subject{
-						Backend: u, Classes: []Class{c.class}, Strict: !c.lenient,
+						Backend: u, Classes: []Class{c.class},
 						Live:    func(key provisioning.ExternalKey) (int, error) { return u.LiveKey(key), nil },
 						Advance: func(d time.Duration) { u.AdvanceTo(u.Now().Add(d)) },
 					}

@@ -119,7 +119,7 @@ func TestCheck(t *testing.T) {
 			return func(key provisioning.ExternalKey) error { s.edit(key.Name(63), change); return nil }
 		}
 		return providertest.Subject{
-			Provider: p, Proxy: proxy, Creates: calls(http.MethodPut), Destroys: calls(http.MethodDelete), Fault: late, Strict: true,
+			Provider: p, Proxy: proxy, Creates: calls(http.MethodPut), Destroys: calls(http.MethodDelete), Fault: late,
 			Live: func(key provisioning.ExternalKey) (int, error) {
 				return len(slices.DeleteFunc(s.names(), func(name string) bool { return name != key.Name(63) })), nil
 			},

@@ -155,7 +155,6 @@ func (m *moto) testCheck(t *testing.T) {
 				m.call("ec2", "Action=TerminateInstances&InstanceId.1="+m.billed(key.Token())[0])
 				return nil
 			},
-			Strict: true,
 			Unlist: func(key provisioning.ExternalKey) error {
 				m.call("ec2", "Action=DeleteTags&Tag.1.Key="+tagKey+"&ResourceId.1="+m.billed(key.Token())[0])
 				return nil

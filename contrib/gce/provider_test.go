@@ -51,7 +51,7 @@ func TestCheck(t *testing.T) {
 		provider, err := New(Config{Service: service, Project: gcetest.Project, Secret: secret, Settle: settle})
 		require.NoError(t, err)
 		return providertest.Subject{
-			Provider: provider, Proxy: proxy, Fault: late, Strict: true,
+			Provider: provider, Proxy: proxy, Fault: late,
 			Creates: inserts, Destroys: func(r *http.Request) bool { return r.Method == http.MethodDelete },
 			Live: func(key provisioning.ExternalKey) (int, error) {
 				return len(slices.DeleteFunc(server.Instances(), func(other string) bool { return other != id(key) })), nil

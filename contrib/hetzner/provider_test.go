@@ -80,7 +80,6 @@ func TestCheck(t *testing.T) {
 			Live: func(key provisioning.ExternalKey) (int, error) { return len(p.Live(key.Name(63))), nil },
 			Kill: func(key provisioning.ExternalKey) error { p.SetStatus(p.Live(key.Name(63))[0].ID, "off"); return nil },
 
-			Strict: true,
 			Unlist: func(key provisioning.ExternalKey) error { clear(p.Live(key.Name(63))[0].Labels); return nil },
 		}
 	})

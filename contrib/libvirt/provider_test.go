@@ -104,7 +104,6 @@ func TestCheck(t *testing.T) {
 			},
 			Kill:       func(key provisioning.ExternalKey) error { return live.DomainDestroy(domainOf(key)) },
 			LoseAnswer: w.Lose,
-			Strict:     true,
 			Unlist: func(key provisioning.ExternalKey) error {
 				return live.DomainSetMetadata(domainOf(key), int32(libvirt.DomainMetadataElement), nil, nil, libvirt.OptString{namespace}, 0)
 			},

@@ -99,7 +99,7 @@ func TestCheck(t *testing.T) {
 		proxy.Hide(labelOf, settle/5)
 		direct := open(t, nova, settle)
 		return providertest.Subject{
-			Provider: p, Proxy: proxy, Creates: calls(http.MethodPost), Destroys: calls(http.MethodDelete), Strict: true,
+			Provider: p, Proxy: proxy, Creates: calls(http.MethodPost), Destroys: calls(http.MethodDelete),
 			Live: func(key provisioning.ExternalKey) (int, error) {
 				// A server that is deleted while it is scheduled can show again for a moment.
 				for ; ; time.Sleep(settle / 10) {

@@ -87,8 +87,6 @@ func TestCheck(t *testing.T) {
 			Provider: m.open(t, settle), Proxy: m.proxy, Creates: creates, Destroys: func(r *http.Request) bool { return r.Method == http.MethodDelete },
 			Live: func(key provisioning.ExternalKey) (int, error) { return len(m.of(key)), nil },
 			Kill: func(key provisioning.ExternalKey) error { m.Outbid(m.of(key)[0].ID); return nil },
-
-			Strict: true,
 		}
 	})
 }

@@ -191,7 +191,6 @@ func TestCheck(t *testing.T) {
 				finish(t, object.NewVirtualMachine(v.client, of(key)[0].Self).PowerOff)
 				return nil
 			},
-			Strict: true,
 			Unlist: func(key provisioning.ExternalKey) error {
 				v.mu.Lock()
 				delete(v.annotations, key.Name(63))

@@ -32,7 +32,7 @@ type Subject struct {
 // removes the file, and reports a failure whatever the program did.
 const loseAnswer = `for verb; do :; done; [ -e "$0/$verb" ] || exec "$@"; rm "$0/$verb"; "$@" >/dev/null; exit 1`
 
-// Check runs [fakebackend.Check] with Strict for a provider with the given settings, without
+// Check runs [fakebackend.Check] for a provider with the given settings, without
 // the case about agents and those in skip. The cases run at the same time. They make about 150
 // machines and connect to none, and they wait for the settle time, so set a short one.
 //
@@ -48,7 +48,7 @@ func Check(t *testing.T, config commandprovisioning.Config, group provisioning.N
 		provider, err := commandprovisioning.New(config)
 		require.NoError(t, err)
 		return providertest.Subject{
-			Provider: provider, Live: s.Live, Kill: s.Kill, Unlist: s.Unlist, Strict: true,
+			Provider: provider, Live: s.Live, Kill: s.Kill, Unlist: s.Unlist,
 			LoseAnswer: func(_ provisioning.ExternalKey, kind provisioning.OperationKind) {
 				verb := program.Create
 				if kind == provisioning.DestroyLease {

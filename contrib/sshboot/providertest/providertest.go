@@ -87,9 +87,7 @@ type Subject struct {
 	// LoseAnswer is for a provider that does not speak HTTP, such as one that runs a program.
 	// It is as in [fakebackend.Subject]. With it, Proxy, Creates, Destroys and Fault are not used.
 	LoseAnswer func(provisioning.ExternalKey, provisioning.OperationKind)
-	// Strict and Unlist are as in [fakebackend.Subject]. Set Strict for every new provider, and
-	// Unlist unless its class is Label.
-	Strict bool
+	// Unlist is as in [fakebackend.Subject]. Set it unless the provider's class is Label.
 	Unlist func(provisioning.ExternalKey) error
 }
 
@@ -107,7 +105,7 @@ func Check(t *testing.T, group provisioning.NodeGroupSpec, class fakebackend.Cla
 		}
 		return fakebackend.Subject{
 			Backend: Booted{s.Provider}, Group: group, Settle: settle, Classes: []fakebackend.Class{class},
-			Live: s.Live, Kill: s.Kill, LoseAnswer: s.LoseAnswer, Strict: s.Strict, Unlist: s.Unlist,
+			Live: s.Live, Kill: s.Kill, LoseAnswer: s.LoseAnswer, Unlist: s.Unlist,
 		}
 	}, append(skip, "agents")...)
 }
