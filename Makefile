@@ -59,7 +59,7 @@ SAMPLES := ExampleTask_run TestExhaustiveStages TestCrashesCostNothing TestCrash
 SAMPLED := ./members ./members/internal/quorum $(PROOFS)
 # The shell files that make lint checks.
 SHELLCHECKED := .ci/run .ci/install $(wildcard phonehome/scripts/*.sh members/scripts/*.sh internal/supervise/shell/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh $(wildcard agents/*.sh) contrib/github/start.sh agents/gitea/start.sh \
-                $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/* internal/test/e2e/cluster/testdata/bin/* internal/test/e2e/cluster/testdata/*/*.sh) internal/tools/tidy.sh cmd/provisiond/demo.sh cmd/provisiond/internal/cli/completions/provisiond.bash \
+                $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/* internal/test/e2e/cluster/testdata/bin/* internal/test/e2e/cluster/testdata/*/*.sh) internal/tools/tidy.sh cmd/provisiond/demo.sh \
                 $(wildcard cmd/provisiond/examples/*.sh cmd/provisiond/examples/*/*.sh agents/slurm/*.sh examples/dbaas/etcd/*.sh) internal/test/e2e/guest/mirror.sh internal/test/e2e/guest/untidy.sh internal/test/e2e/guest/kernel/disk.sh contrib/command/testdata/jobs.sh
 # $(call chosen,NAMES) is ONLY, and stops make if that has a word that is not among NAMES.
 chosen = $(if $(filter-out $(1),$(ONLY)),$(error ONLY="$(ONLY)": choose from $(1)),$(ONLY))

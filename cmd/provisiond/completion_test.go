@@ -19,8 +19,8 @@ import (
 
 // recorder stands for provisiond in the PATH of a shell. It passes on what completion needs, and writes down all other lines.
 const recorder = `#!/bin/sh
-case $1 in
-__complete | completion) exec "$PROVISIOND" "$@" ;;
+case $* in
+*--generate-shell-completion | completion*) exec "$PROVISIOND" "$@" ;;
 *) IFS='|' && echo "$*" >>entered ;;
 esac
 `
@@ -95,26 +95,24 @@ func TestRealShellsComplete(t *testing.T) {
 			enter(shell.setup + "; provisiond ready")
 			for _, c := range [][2]string{
 				{"provisiond stat\t-j\t", "status|-json"},
-				{"true; A=b ~/bin/provisiond run --u\t", "run|--until-done"},
+				{"true; A=b bin/provisiond run --u\t", "run|--until-done"},
 				{"provisiond init slurm\t", "init|slurm-ec2"},
-				{"provisiond run -log-level=w\t-log-format j\t", "run|-log-level=warn|-log-format|json"},
-				{"provisiond check -rent=\t", "check|-rent=worker"},
+				{"provisiond run -log-level w\t-log-format j\t", "run|-log-level|warn|-log-format|json"},
+				{"provisiond check -rent \t", "check|-rent|worker"},
 				{"provisiond logs \t", "logs|worker"},
 				{"provisiond drain \t", "drain"},
-				{"provisiond resume my\t", "resume|my"},
 				{"provisiond backup my\t", "backup|my sité"},
 				{"provisiond -config my\tb\tlogs \t", "-config|my sité/b.yaml|logs|web"},
-				{"provisiond logs -config=my\tb\t\t", "logs|-config=my sité/b.yaml|web"},
-				{"provisiond logs -config ~/'my sité'/b.yaml w\t", "logs|-config|" + s.dir + "/my sité/b.yaml|web"},
-				{"provisiond logs < provisiond.y\tw\t", "logs|worker"},
+				{"provisiond logs -config=provisiond.yaml w\t", "logs|-config=provisiond.yaml|worker"},
+				{"provisiond logs -config 'my sité'/b.yaml w\t", "logs|-config|my sité/b.yaml|web"},
 				{"provisiond logs -config missing w\t", "logs|-config|missing|w"},
 				{"provisiond logs -config \"$(echo >>ran once)\" \t", "logs|-config|"},
 			} {
 				assert.Equal(t, c[1], enter(c[0]), "%q", c[0])
 			}
-			if name != "fish" { // it hides the words after the cursor from a completion
-				const rest, left = " -config my\\ sité/b.yaml", "\x02"
-				assert.Equal(t, "logs|web|-config|my sité/b.yaml", enter("provisiond logs w"+rest+strings.Repeat(left, len([]rune(rest)))+"\t"))
+			for _, rest := range []string{">no", "2> no", "< provisiond.yaml >>no", "# no no"} {
+				const clearLine = "\x15"
+				assert.Equal(t, "resume", enter("provisiond teardown -yes "+rest+"\t"+clearLine+"provisiond resume"), "Tab runs no command after %s", rest)
 			}
 			assert.Len(t, s.lines("ran"), 1, "Enter runs a substitution, and Tab does not")
 			assert.False(t, s.has("provisiond.state"))
@@ -128,25 +126,25 @@ func TestRealShellsComplete(t *testing.T) {
 func TestCompletionFollowsTheService(t *testing.T) {
 	s := newSite(t)
 	awaitOffer := func(line, want string) {
-		s.await(line+"offers "+want, func() bool { return s.run("__complete", line, line) == "words\n"+want })
+		s.await(line+" offers "+want, func() bool { return s.run(line, "--generate-shell-completion") == want })
 	}
 	s.writeGroups(database + "version: 3")
 	s.start()
 	s.awaitHosts("db", 1)
-	awaitOffer("provisiond erase ", "")
+	awaitOffer("erase", "")
 
 	s.writeGroups("  next: {count: 0, command: [sleep, '600']}\nversion: 3")
-	awaitOffer("provisiond reload ", "next\tgroup\n")
-	awaitOffer("provisiond restart ", "db\tgroup\n")
+	awaitOffer("reload", "next:group\n")
+	awaitOffer("restart", "db:group\n")
 	s.run("reload")
-	awaitOffer("provisiond erase ", "db\tkept for its data\n")
+	awaitOffer("erase", "db:kept for its data\n")
 }
 
 func TestExitStatusesOfHelpAndMisuse(t *testing.T) {
 	s := newSite(t)
 	for status, lines := range map[int][]string{
-		0:   {"-h", "usage", "wait -h", "help logs", "help statsu", "statsu -h", "teardown -yes -h -nope", "drain -version"},
-		2:   {"", "statsu", "wiat", "logs", "backup -1", "status -nope -h", "run -untildone", "__complete"},
+		0:   {"-h", "help", "wait -h", "help logs", "help statsu", "statsu -h", "teardown -yes -h -nope", "-version teardown -yes"},
+		2:   {"", "statsu", "wiat", "logs", "backup -1", "status -nope -h", "-v run", "completion csh", "run -untildone"},
 		125: {"wait a b", "wait -timeout 10", "run -until-done -rety", "rnu --until-done"},
 	} {
 		for _, line := range lines {

@@ -4,10 +4,8 @@ package cli
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
@@ -15,12 +13,6 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/findings"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/tryout"
 )
-
-func checkFlags(f *flag.FlagSet, in *invocation) {
-	f.StringVar(&in.rent, "rent", "", "rent one machine of this `GROUP`, and give it back")
-	f.BoolVar(&in.strict, "strict", false, "also fail on a warning")
-	f.DurationVar(&in.timeout, "timeout", 15*time.Minute, "with -rent, give up after this `DURATION` (default 15m)")
-}
 
 func check(ctx context.Context, in *invocation) error {
 	file, err := config.Load(in.path)

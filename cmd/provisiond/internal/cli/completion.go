@@ -1,144 +1,135 @@
-// This file has the command completion, and answers the scripts that it prints.
+// This file connects our names to the completion of package urfave/cli.
 //
-// The scripts know no command and no flag. At each Tab they run
-//
-//	provisiond __complete LINE-UP-TO-THE-CURSOR WHOLE-LINE
-//
-// The first line of the answer is an offerKind. Each further line has a word, a tab and a description. Users save
-// the scripts and keep them through upgrades, so this exchange must not change.
+// At each Tab, the library's scripts run the line up to the cursor, followed by --generate-shell-completion. They leave
+// out the word at the cursor unless it begins with a dash, and keep those words of the answer that match it.
 
 package cli
 
 import (
-	"cmp"
 	"context"
-	"embed"
-	"flag"
+	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/swactor/provisioning/cmd/provisiond/internal/display"
+	"github.com/urfave/cli/v3"
 )
-
-const completionRequest = "__complete"
 
 // completionTimeout is how long a service that hangs may block the user's prompt.
 const completionTimeout = time.Second
 
-var (
-	shells = []string{"bash", "zsh", "fish"}
+// plainWord matches the words that need no quotes in any shell, and cannot be taken for a flag. No others are
+// offered, because some names come from a provider or a job system, and bash puts them on the line as they are.
+var plainWord = regexp.MustCompile(`^[\w/][\w./-]*$`)
 
-	//go:embed completions
-	completionScripts embed.FS
-
-	// plainWord matches the words that need no quotes in any shell, and cannot be taken for a flag. No others are
-	// offered, because some names come from a provider or a job system, and bash puts them on the line as they are.
-	plainWord = regexp.MustCompile(`^[\w/][\w./-]*$`)
-)
-
-// offerKind says whether the shell gets a list of words, or has to complete a path itself.
-type offerKind string
-
-const (
-	listedWords    offerKind = "words"
-	fileNames      offerKind = "files"
-	directoryNames offerKind = "directories"
-)
-
-// offer is what may stand at one place of a command line. The zero value is an empty list.
-type offer struct {
-	kind       offerKind
-	candidates []candidate
+// scriptEndings has the shells that we support, and what follows the library's script for each.
+var scriptEndings = map[string]string{
+	"bash": `
+# The function above passes the line to eval. A Tab after "provisiond teardown -yes >" would run that command, with the
+# request for completions as the name of its output. So a line with an operator or a comment only completes files.
+__provisiond_complete_plain_line() {
+  [[ $COMP_LINE == *[$'<>()|&;#\x60\n']* ]] || __provisiond_bash_autocomplete
+}
+complete -o bashdefault -o default -F __provisiond_complete_plain_line provisiond
+`,
+	"zsh": "",
+	"fish": `
+# Unlike the other shells, fish does not fall back to the names of files.
+complete -c provisiond -o config -l config -r -F
+complete -c provisiond -n '__fish_seen_subcommand_from backup' -F
+`,
 }
 
-type candidate struct{ word, description string }
+// configureCompletionCommand adjusts the library's command, which has a subcommand for each shell.
+func configureCompletionCommand(cmd *cli.Command) {
+	cmd.Hidden = false
+	cmd.Category = utilities
+	cmd.Usage = "print the completion script for bash, zsh or fish"
+	cmd.Description = `Prints a script with which the Tab key completes commands, flags, groups and
+slots. Slots come from the running service, so only root and its own user get
+them. To load the script, add a line to the startup file of your shell:
 
-func (o *offer) add(word, description string) {
-	o.candidates = append(o.candidates, candidate{word, description})
-}
+  ~/.bashrc                    eval "$(provisiond completion bash)"
+  ~/.zshrc, after compinit     eval "$(provisiond completion zsh)"
+  ~/.config/fish/config.fish   provisiond completion fish | source
 
-func showCompletionScript(_ context.Context, in *invocation) error {
-	if !slices.Contains(shells, in.argument) {
-		return fmt.Errorf("there is no completion for %q; choose %s", in.argument, oneOf(shells))
-	}
-	script, err := completionScripts.ReadFile("completions/provisiond." + in.argument)
-	if err != nil {
-		return err
-	}
-	_, err = in.out.Write(script)
-	return err
-}
-
-func answerShell(out io.Writer, examples fs.FS, toCursor, wholeLine string) {
-	ctx, cancel := context.WithTimeout(context.Background(), completionTimeout)
-	defer cancel()
-	complete(ctx, examples, toCursor, wholeLine).print(out)
-}
-
-func (o offer) print(out io.Writer) {
-	fmt.Fprintln(out, cmp.Or(o.kind, listedWords))
-	for _, c := range o.candidates {
-		fmt.Fprintf(out, "%s\t%s\n", c.word, display.OneLine(c.description))
-	}
-}
-
-// complete returns what may replace the word at the cursor.
-func complete(ctx context.Context, examples fs.FS, toCursor, wholeLine string) offer {
-	args, endsInRedirection := shellArgs(toCursor)
-	if endsInRedirection {
-		return offer{kind: fileNames}
-	} else if len(args) == 0 {
-		return offer{}
-	}
-	p, typed := scan(args[:len(args)-1]), args[len(args)-1]
-	offers, prefix := p.completerFor(typed)
-	if offers == nil {
-		return offer{}
-	}
-	allArgs, _ := shellArgs(wholeLine)
-	path := cmp.Or(scan(allArgs).in.path, p.in.path, defaultFile(p.word(0))) // -config may follow the cursor
-	all := offers(ctx, &invocation{path: path, examples: examples})
-
-	matches, seen := offer{kind: all.kind}, make(map[string]bool)
-	for _, c := range all.candidates {
-		if word := prefix + c.word; strings.HasPrefix(word, typed) && plainWord.MatchString(c.word) && !seen[word] {
-			seen[word] = true
-			matches.add(word, c.description)
+Examples:
+  provisiond completion bash  # print the script for bash`
+	cmd.ArgValidator = func(_ context.Context, c *cli.Command) error {
+		if c == cmd || c.Args().Present() {
+			return &usageError{errors.New("completion needs one shell: bash, zsh or fish"), cmd}
 		}
+		return nil
 	}
-	return matches
-}
-
-// completerFor returns the completer for the next argument, or nil. prefix goes before each of its words.
-func (p *parser) completerFor(typed string) (offers completer, prefix string) {
-	switch {
-	case p.pending != nil:
-		return flagValues[valueName(p.pending)], ""
-	case strings.HasPrefix(typed, "-") && !p.escaped:
-		name, value, hasValue := splitFlag(typed)
-		if !hasValue {
-			return p.offerFlags, strings.TrimSuffix(typed, name)
-		} else if f := p.flags.Lookup(name); f != nil {
-			return flagValues[valueName(f)], strings.TrimSuffix(typed, value)
-		}
-	case len(p.words) == 0:
-		return offerCommands, ""
-	case len(p.words) == 1 && p.command != nil:
-		return p.command.offers, ""
-	}
-	return nil, ""
-}
-
-func (p *parser) offerFlags(context.Context, *invocation) (o offer) {
-	p.flags.VisitAll(func(f *flag.Flag) {
-		_, usage := flag.UnquoteUsage(f)
-		o.add(f.Name, usage)
+	cmd.Commands = slices.DeleteFunc(cmd.Commands, func(shell *cli.Command) bool {
+		_, isSupported := scriptEndings[shell.Name]
+		return !isSupported
 	})
-	o.add("help", "explain the command, with examples")
-	return o
+	for _, shell := range cmd.Commands {
+		printScript := shell.Action
+		shell.Action = func(ctx context.Context, shell *cli.Command) error {
+			if err := printScript(ctx, shell); err != nil {
+				return err
+			}
+			_, err := io.WriteString(shell.Root().Writer, scriptEndings[shell.Name])
+			return err
+		}
+	}
+}
+
+// completion answers a script. arguments lists the values of the command's argument, and may be nil.
+//
+// The library's own answer knows no values, and writes each long flag with two dashes, so "-j" would match nothing.
+func (in *invocation) completion(arguments completer) cli.ShellCompleteFunc {
+	return func(ctx context.Context, cmd *cli.Command) {
+		ctx, cancel := context.WithTimeout(ctx, completionTimeout)
+		defer cancel()
+		offers, prefix := in.completerFor(cmd, arguments)
+		if offers == nil {
+			return
+		}
+		seen := make(map[string]bool)
+		for _, c := range offers(ctx, in) {
+			if plainWord.MatchString(c.word) && !seen[c.word] {
+				seen[c.word] = true
+				fmt.Fprintln(in.out, strings.TrimSuffix(prefix+c.word+":"+display.OneLine(c.description), ":"))
+			}
+		}
+	}
+}
+
+// completerFor returns the completer for the word at the cursor, or nil. prefix goes before each of its words.
+//
+// "-f<Tab>" and "-f <Tab>" send the same request, so a flag counts as finished once it has its whole name.
+func (in *invocation) completerFor(cmd *cli.Command, arguments completer) (offers completer, prefix string) {
+	var last string // before the request
+	if len(in.args) > 1 {
+		last = in.args[len(in.args)-2]
+	}
+	if strings.HasPrefix(last, "-") {
+		name, value, _ := strings.Cut(strings.TrimLeft(last, "-"), "=")
+		flag, isKnown := findFlag(flagsOf(cmd), name).(cli.DocGenerationFlag)
+		if !isKnown {
+			return offerFlags(cmd), strings.TrimSuffix(last, name)
+		} else if flag.TakesValue() && value == "" {
+			return flagValues[name], ""
+		}
+	}
+	if cmd.Args().Present() {
+		return nil, ""
+	}
+	return arguments, ""
+}
+
+func offerFlags(cmd *cli.Command) completer {
+	return func(context.Context, *invocation) (o offer) {
+		for _, f := range flagsOf(cmd) {
+			o.add(f.Names()[0], strings.ReplaceAll(f.(cli.DocGenerationFlag).GetUsage(), "`", ""))
+		}
+		return o
+	}
 }

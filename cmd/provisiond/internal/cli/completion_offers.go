@@ -4,32 +4,30 @@ package cli
 
 import (
 	"context"
-	"io/fs"
 	"os"
-	"path"
 	"slices"
-	"strings"
 
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/progress"
 )
+
+// offer is what may stand at one place of a command line.
+type offer []candidate
+
+type candidate struct{ word, description string }
+
+func (o *offer) add(word, description string) { *o = append(*o, candidate{word, description}) }
 
 // completer lists the values of an argument or a flag. It may read the file and ask the service, but opens no store and
 // no provider. It reports no errors, which would land in the middle of the user's line: it offers less, and the
 // command says what is wrong when it runs.
 type completer func(context.Context, *invocation) offer
 
-// flagValues has a completer for each name that the usage of a flag gives to its value.
+// flagValues has the completers of the flags, by name. For a flag without one, the shell completes the name of a file.
 var flagValues = map[string]completer{
-	"FILE":     offerPaths(fileNames),
-	"GROUP":    offerGroupsOfFile,
-	"FORMAT":   offerWords(string(textLog), string(logfmtLog), string(jsonLog)),
-	"LEVEL":    offerWords("debug", "info", "warn", "error"),
-	"DURATION": nil,
-}
-
-func offerPaths(kind offerKind) completer {
-	return func(context.Context, *invocation) offer { return offer{kind: kind} }
+	"rent":       offerGroupsOfFile,
+	"log-format": offerWords(logFormats...),
+	"log-level":  offerWords("debug", "info", "warn", "error"),
 }
 
 func offerWords(words ...string) completer {
@@ -41,19 +39,15 @@ func offerWords(words ...string) completer {
 	}
 }
 
-func offerCommands(context.Context, *invocation) (o offer) {
-	for _, c := range allCommands() {
-		o.add(c.name, c.summary)
+func offerCommands(_ context.Context, in *invocation) (o offer) {
+	for _, c := range in.root.Commands {
+		o.add(c.Name, c.Usage)
 	}
 	return o
 }
 
-func offerExamples(_ context.Context, in *invocation) (o offer) {
-	files, _ := fs.Glob(in.examples, "examples/*.yaml") // only a malformed pattern is an error
-	for _, file := range files {
-		o.add(strings.TrimSuffix(path.Base(file), ".yaml"), "")
-	}
-	return o
+func offerExamples(ctx context.Context, in *invocation) offer {
+	return offerWords(exampleNames(in.examples)...)(ctx, in)
 }
 
 // The descriptions of a group.
@@ -95,8 +89,7 @@ func offerGroups(ctx context.Context, in *invocation) (o offer) {
 }
 
 func offerTasks(ctx context.Context, in *invocation) offer {
-	groups := offerGroups(ctx, in).candidates
-	return offer{candidates: slices.DeleteFunc(groups, func(c candidate) bool { return c.description != aTask })}
+	return slices.DeleteFunc(offerGroups(ctx, in), func(c candidate) bool { return c.description != aTask })
 }
 
 func offerRetainedGroups(ctx context.Context, in *invocation) (o offer) {

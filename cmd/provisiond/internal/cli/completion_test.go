@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"context"
-	"io"
 	"net/http"
 	"os"
 	"strings"
@@ -30,50 +28,53 @@ func serveSocket(t *testing.T, handler http.HandlerFunc) {
 	t.Cleanup(func() { assert.NoError(t, server.Close()) })
 }
 
-// offered completes a line at its "|", or else at its end.
-func offered(ctx context.Context, line string) string {
-	before, after, _ := strings.Cut("provisiond "+line, "|")
-	o := complete(ctx, nil, before, before+after)
-	text := string(o.kind)
-	for _, c := range o.candidates {
-		text += " " + c.word
-	}
-	return strings.TrimSpace(text)
+// answer returns what a script gets for a line. That lacks the word at the cursor, unless it begins with a dash.
+func answer(t *testing.T, line string) string {
+	r := read(t, append(words(t, line), "--generate-shell-completion")...)
+	require.False(t, r.hasRun, line)
+	require.Zero(t, r.status, line)
+	require.Empty(t, r.stderr, line)
+	return r.stdout
 }
 
 func TestCompletionWithoutAService(t *testing.T) {
 	enterSite(t)
+	const commands = "init check run status logs hosts wait plan reload restart retry drain pause resume cancel erase teardown " +
+		"backup schema version help completion"
 	for line, want := range map[string]string{
-		"re":                    "reload restart retry resume",
-		"-config b.yaml st":     "status",
-		"help te":               "teardown",
-		"logs -":                "-all -config -f -log-format -log-level -version -help",
-		"run --u":               "--until-done",
-		"run -log-format ":      "text logfmt json",
-		"run -log-level=w":      "-log-level=warn",
-		"run -config ":          "files",
-		"run --config=a":        "files",
-		"status > ":             "files",
-		"logs 2>log w":          "web",
-		"backup ":               "directories",
-		"check -rent ":          "web train",
-		"logs -f ":              "web train",
-		"logs -- w":             "web",
-		"cancel ":               "train",
-		"-config b.yaml logs ":  "other",
-		"logs | -config=b.yaml": "other",
-		"logs -config missing ": "",
-		"logs -config . ":       "",
-		"logs web ":             "",
-		"logs -- -":             "",
-		"wait -timeout ":        "",
-		"wait -nope=":           "",
-		"drain ":                "",
-		"erase ":                "",
-		"statsu ":               "",
-		"teardown -yes -force ": "",
+		"":                      commands,
+		"-config b.yaml":        commands,
+		"help":                  commands,
+		"completion":            "bash zsh fish",
+		"logs -":                "-f -all -help -config -log-format -log-level",
+		"run --u":               "--until-done --retry --help --config --log-format --log-level",
+		"run -log-format":       "text logfmt json",
+		"run -log-level=":       "debug info warn error",
+		"check -rent":           "web train",
+		"logs -f":               "web train",
+		"cancel":                "train",
+		"-config b.yaml logs":   "other",
+		"logs -config=b.yaml":   "other",
+		"run -config":           "",
+		"backup":                "",
+		"logs -config missing":  "",
+		"logs -config .":        "",
+		"logs web":              "",
+		"logs web -f":           "",
+		"wait -timeout":         "",
+		"drain":                 "",
+		"erase":                 "",
+		"statsu":                "",
+		"teardown -yes -force":  "",
+		"teardown -yes -config": "",
+		"teardown -yes -- a":    "",
 	} {
-		assert.Equal(t, want, offered(t.Context(), line), line)
+		var offered []string
+		for entry := range strings.Lines(answer(t, line)) {
+			word, _, _ := strings.Cut(strings.TrimSpace(entry), ":")
+			offered = append(offered, word)
+		}
+		assert.Equal(t, want, strings.Join(offered, " "), line)
 	}
 	assert.NoDirExists(t, "provisiond.state")
 }
@@ -88,9 +89,7 @@ func TestCompletionOffersOnlyPlainNames(t *testing.T) {
 		}
 		control.SendJSON(w, slots)
 	})
-	var out strings.Builder
-	complete(t.Context(), nil, "provisiond drain ", "").print(&out)
-	assert.Equal(t, "words\nweb-0\ttwo lines\ncpu3.lab\tthe agent of web-0\n/orphans-0\t\n", out.String())
+	assert.Equal(t, "web-0:two lines\ncpu3.lab:the agent of web-0\n/orphans-0\n", answer(t, "drain"))
 }
 
 func TestCompletionUsesTheFileIfTheServiceHangs(t *testing.T) {
@@ -100,27 +99,6 @@ func TestCompletionUsesTheFileIfTheServiceHangs(t *testing.T) {
 		asked <- r.URL.Path
 		<-r.Context().Done()
 	})
-	var out strings.Builder
-	answerShell(&out, nil, "provisiond logs ", "provisiond logs ")
-	assert.Equal(t, "words\nweb\tgroup\ntrain\ttask\n", out.String())
+	assert.Equal(t, "web:group\ntrain:task\n", answer(t, "logs"))
 	assert.Equal(t, progressRoute, <-asked)
-}
-
-func TestCompletionNamesItsShells(t *testing.T) {
-	err := showCompletionScript(t.Context(), &invocation{argument: "csh", out: io.Discard})
-	assert.EqualError(t, err, `there is no completion for "csh"; choose bash, zsh or fish`)
-}
-
-func TestShellArgs(t *testing.T) {
-	t.Setenv("HOME", "/my home")
-	for line, want := range map[string][]string{
-		``:                           {""},
-		" a \\\n b ":                 {"a", "b", ""},
-		`a\ b 'c "d' "é 'f" "" "g `:  {"a b", `c "d`, "é 'f", "", "g "},
-		`~/a "${HOME}"b $HOME/c`:     {"/my home/a", "/my homeb", "/my home/c"},
-		`'$HOME' \$HOME '~/' $(a) \`: {"$HOME", "$HOME", "~/", "$(a)", `\`},
-	} {
-		args, _ := shellArgs(" provisiond " + line)
-		assert.Equal(t, want, args, line)
-	}
 }

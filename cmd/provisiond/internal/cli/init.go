@@ -91,6 +91,14 @@ func initFile(_ context.Context, in *invocation) error {
 	return nil
 }
 
+func exampleNames(examples fs.FS) (names []string) {
+	files, _ := fs.Glob(examples, "examples/*.yaml") // only a malformed pattern is an error
+	for _, file := range files {
+		names = append(names, strings.TrimSuffix(filepath.Base(file), ".yaml"))
+	}
+	return names
+}
+
 // readExample returns the text of an example, and the files that it names with their paths in dir.
 //
 // Each NAME.yaml in the directory examples is an example. Any other file belongs to the examples that name it,
@@ -100,16 +108,8 @@ func readExample(examples fs.FS, name, dir string) (text []byte, companions []ne
 	if err != nil {
 		return nil, nil, err
 	}
-	var names []string
-	var others []fs.DirEntry
-	for _, entry := range entries {
-		if name, isExample := strings.CutSuffix(entry.Name(), ".yaml"); isExample {
-			names = append(names, name)
-		} else {
-			others = append(others, entry)
-		}
-	}
-	if !slices.Contains(names, name) {
+	others := slices.DeleteFunc(entries, func(entry fs.DirEntry) bool { return strings.HasSuffix(entry.Name(), ".yaml") })
+	if names := exampleNames(examples); !slices.Contains(names, name) {
 		return nil, nil, fmt.Errorf("there is no example %q; choose one of %s", name, strings.Join(names, ", "))
 	}
 	if text, err = fs.ReadFile(examples, "examples/"+name+".yaml"); err != nil {

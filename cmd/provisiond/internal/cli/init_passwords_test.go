@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"io"
 	"io/fs"
 	"os"
 	"testing"
@@ -11,15 +10,9 @@ import (
 )
 
 func TestInitWritesRandomPasswordsAndKeepsThoseThatExist(t *testing.T) {
-	examples, err := os.OpenRoot("../..")
-	require.NoError(t, err)
-	defer examples.Close()
 	t.Chdir(t.TempDir())
 	initAndRead := func(config string) (admin, app string) {
-		in, err := parseArgs([]string{"init", "postgres", "-config", config})
-		require.NoError(t, err)
-		in.out, in.examples = io.Discard, examples.FS()
-		require.NoError(t, initFile(t.Context(), in))
+		succeed(t, "init", "postgres", "-config", config)
 		read := func(name string) string {
 			info, err := os.Stat(name)
 			require.NoError(t, err)

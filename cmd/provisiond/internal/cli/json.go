@@ -1,17 +1,12 @@
-// This file has the flag -json of plan, status and hosts.
+// This file prints what plan, status and hosts answer with -json.
 
 package cli
 
 import (
 	"encoding/json"
-	"flag"
 
 	"github.com/swactor/provisioning/cmd/provisiond/internal/display"
 )
-
-func jsonFlag(f *flag.FlagSet, in *invocation) {
-	f.BoolVar(&in.json, "json", false, "print JSON, for scripts")
-}
 
 // printJSON prints a document that is also safe to show on a terminal.
 func (in *invocation) printJSON(document any) error {

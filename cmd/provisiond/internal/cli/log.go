@@ -5,15 +5,15 @@ package cli
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"log"
 	"log/slog"
-	"os"
+	"slices"
 	"time"
 
 	"github.com/swactor/provisioning/cmd/provisiond/internal/display"
+	"github.com/urfave/cli/v3"
 )
 
 // logFormat is a value of -log-format.
@@ -25,6 +25,8 @@ const (
 	jsonLog   logFormat = "json"
 )
 
+var logFormats = []string{string(textLog), string(logfmtLog), string(jsonLog)}
+
 // logSettings are flags of every command, because teardown and check also rent or destroy machines.
 type logSettings struct {
 	format   logFormat
@@ -32,20 +34,28 @@ type logSettings struct {
 	hasLevel bool // the command line names it
 }
 
-func (l *logSettings) addFlags(flags *flag.FlagSet) {
-	l.format = textLog
-	flags.Func("log-format", "log in this `FORMAT`: text, logfmt or json", func(value string) error {
-		if l.format = logFormat(value); l.format != textLog && l.format != logfmtLog && l.format != jsonLog {
-			return errors.New("write text, logfmt or json")
-		}
-		return nil
-	})
-	flags.Func("log-level", "log from this `LEVEL` up: debug, info, warn or error", func(value string) error {
-		if l.hasLevel = true; l.level.UnmarshalText([]byte(value)) != nil {
-			return errors.New("write debug, info, warn or error")
-		}
-		return nil
-	})
+func checkLogFormat(value string) error {
+	if !slices.Contains(logFormats, value) {
+		return errors.New("write text, logfmt or json")
+	}
+	return nil
+}
+
+func checkLogLevel(value string) error {
+	if new(slog.Level).UnmarshalText([]byte(value)) != nil {
+		return errors.New("write debug, info, warn or error")
+	}
+	return nil
+}
+
+func (l *logSettings) setFormat(_ context.Context, _ *cli.Command, value string) error {
+	l.format = logFormat(value)
+	return nil
+}
+
+func (l *logSettings) setLevel(_ context.Context, _ *cli.Command, value string) error {
+	l.hasLevel = true
+	return l.level.UnmarshalText([]byte(value))
 }
 
 // apply sets the default logger, which the library and the providers use too.
@@ -69,9 +79,9 @@ func logDespiteLevel(text string) {
 
 // printFailure prints the error that ends the program. It keeps to the format of the log, so that a program
 // which reads that does not drop its most important line.
-func (l logSettings) printFailure(err error) {
+func (l logSettings) printFailure(out io.Writer, err error) {
 	if l.format == textLog {
-		fmt.Fprintln(os.Stderr, "provisiond:", display.Printable(err.Error()))
+		fmt.Fprintln(out, "provisiond:", display.Printable(err.Error()))
 		return
 	}
 	slog.Error("the command has failed", "error", err)

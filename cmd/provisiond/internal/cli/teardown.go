@@ -6,7 +6,6 @@ import (
 	"bufio"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -23,11 +22,6 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/tryout"
 	"github.com/swactor/provisioning/members"
 )
-
-func teardownFlags(f *flag.FlagSet, in *invocation) {
-	f.BoolVar(&in.yes, "yes", false, "do not ask for confirmation")
-	f.BoolVar(&in.force, "force", false, "destroy all machines at once, with their jobs; stop the service first")
-}
 
 // teardown asks the service. If none runs, this process serves until the machines are gone.
 func teardown(ctx context.Context, in *invocation) error {
