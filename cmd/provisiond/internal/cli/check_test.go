@@ -107,13 +107,9 @@ func TestCheckWarnsOfAQueueWithNeitherAProbeNorAList(t *testing.T) {
 	} {
 		text := fmt.Sprintf("providers: {here: {local: {}}}\nsystems: {q: {command: {survey: [echo, '%s']}}}\n"+
 			"groups: {w: {command: [work], jobs: {max: 1, %s}}}\n", c.answer, c.keys)
-		for _, version := range []int{1, 2} {
-			out, err := checkText(t, fmt.Sprintf("%sversion: %d\n", text, version))
-			assert.NoError(t, err)
-			assert.Contains(t, out, "waiting jobs: 7")
-			assert.Equal(t, c.warns, strings.Contains(out, "groups.w.jobs: has no probe"), "%+v: %s", c, out)
-			// A pipeline with check -strict has to keep passing for a file of version 1.
-			assert.Equal(t, c.warns && version == 2, regexp.MustCompile("WARN .*has no probe").MatchString(out), "%+v: %s", c, out)
-		}
+		out, err := checkText(t, text)
+		assert.NoError(t, err)
+		assert.Contains(t, out, "waiting jobs: 7")
+		assert.Equal(t, c.warns, regexp.MustCompile("WARN .*groups.w.jobs: has no probe").MatchString(out), "%+v: %s", c, out)
 	}
 }

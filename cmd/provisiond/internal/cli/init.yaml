@@ -2,7 +2,7 @@
 # docs/reference.md has all keys. For a cloud or a job system, start from an example instead,
 # as with "provisiond init slurm-ec2" or "provisiond init gitea-hetzner".
 
-# The version of this file. It chooses the defaults, so an upgrade of provisiond does not change them.
+# The number of the format of this file.
 version: 3
 
 # The name of this fleet. It is in the labels of its machines, so no other service may use it.

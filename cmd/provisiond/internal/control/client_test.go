@@ -11,16 +11,23 @@ import (
 )
 
 // After an upgrade of the program, the old service runs until it is restarted.
-func TestCommandsWorkWithAServiceThatKnowsNoMemberships(t *testing.T) {
+func TestOnlyAnUnknownRouteAsksForARestart(t *testing.T) {
 	file := fleettest.ParseGroups(t, "")
 	require.NoError(t, os.WriteFile(file.Path, file.Text, 0o600))
 	require.NoError(t, os.Mkdir(file.State, 0o700))
 	socket, err := Listen(file.State)
 	require.NoError(t, err)
-	server := &http.Server{Handler: http.NotFoundHandler()}
+	mux := http.NewServeMux()
+	mux.HandleFunc("/members.json", func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "there is no group db", http.StatusNotFound)
+	})
+	server := &http.Server{Handler: mux}
 	go server.Serve(socket)
 	defer server.Close()
-	kinds, err := Client{ConfigPath: file.Path}.Memberships(t.Context())
-	assert.NoError(t, err)
-	assert.Empty(t, kinds)
+	client := Client{ConfigPath: file.Path}
+
+	_, err = client.Memberships(t.Context())
+	assert.EqualError(t, err, "the service that runs is too old for this command; restart it")
+	assert.True(t, IsRefused(err), "teardown -force must not take this service for a stopped one")
+	assert.EqualError(t, client.Get(t.Context(), "/members.json", new([]Target)), "there is no group db")
 }
