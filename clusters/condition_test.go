@@ -139,9 +139,8 @@ func TestAHeadThatWaitsForATaskStallsWithIt(t *testing.T) {
 		}
 		w.Start()
 		require.NoError(t, w.Put("a", groups{
-			"db": edit(group(1, "db", plain), func(g *clusters.Group) { g.Members.Edition = 3 }),
+			"db": group(1, "db", plain),
 			"job": edit(group(1, "job", task), func(g *clusters.Group) {
-				g.Members.Edition = 3
 				g.Members.Needs = ids{"db"}
 				g.Machines.Health.ToleranceSeconds = 3600
 			}),

@@ -5,10 +5,22 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
 func (w *world) inOwnDirectory() int { return w.count(func(p *program) bool { return p.OwnDirectory }) }
+
+// moveToHome leaves a group as the releases without $PHONEHOME/work did: its commands run in $PHONEHOME, and its memo
+// says nothing about that. The service has to restart next.
+func (w *world) moveToHome(id provisioning.NodeGroupID) {
+	memo := provisioning.Record{Key: "members/" + string(id) + "/state", Value: []byte(`{"wasUp":true}`)}
+	require.NoError(w.t, w.c.SetMemos(w.t.Context(), memo))
+	w.stop()
+	for _, p := range w.live() {
+		w.set(func() { p.OwnDirectory = false })
+	}
+}
 
 func TestAGroupThatExistsMovesOnlyWithANewSpec(t *testing.T) {
 	for g, moved := range map[*storyGroup]int{new(needing("app", 3)): 3, new(quorumOf(3)): 0} {
@@ -16,7 +28,7 @@ func TestAGroupThatExistsMovesOnlyWithANewSpec(t *testing.T) {
 			w.start()
 			w.until(10*minute, w.hasReplaced(3, 3))
 			w.pass(minute)
-			w.declare = func(g *Group) { g.Edition = 3 }
+			w.moveToHome(g.id)
 			w.restart()
 			w.pass(minute)
 			require.Equal(t, 3, w.starts())
@@ -38,7 +50,6 @@ func TestAGroupThatExistsMovesOnlyWithANewSpec(t *testing.T) {
 
 func TestANewGroupStaysInItsOwnDirectory(t *testing.T) {
 	play(t, func(w *world) {
-		w.declare = func(g *Group) { g.Edition = 3 }
 		w.start()
 		w.until(10*minute, w.hasReplaced(3, 3))
 		w.restart()

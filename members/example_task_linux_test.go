@@ -31,7 +31,7 @@ func ExampleTask() {
 	check(err)
 	backend, err := phonehome.New(provider, home)
 	check(err)
-	keeper, err := members.New(members.Group{ID: "render", Edition: 3, Count: 2, Task: &members.Task{MaxRestarts: 3, MaxDuration: 2 * time.Minute}})
+	keeper, err := members.New(members.Group{ID: "render", Count: 2, Task: &members.Task{MaxRestarts: 3, MaxDuration: 2 * time.Minute}})
 	check(err)
 	routes.Handle("/home", backend)
 	routes.Handle("/home/members", keeper.Handler(backend.Authenticate))

@@ -17,8 +17,8 @@ import (
 // workers get these addresses in $SWACTOR_HOSTS_DB.
 func Example() {
 	keeper, err := members.New(
-		members.Group{ID: "db", Membership: members.Quorum, Edition: 3},
-		members.Group{ID: "worker", Needs: []provisioning.NodeGroupID{"db"}, Edition: 3},
+		members.Group{ID: "db", Membership: members.Quorum},
+		members.Group{ID: "worker", Needs: []provisioning.NodeGroupID{"db"}},
 	)
 	check(err)
 

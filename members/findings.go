@@ -35,7 +35,7 @@ func (t *tenant) Changes() uint64 {
 // Findings implements [assess.Keeper].
 func (t *tenant) Findings(c *provisioning.Controller) (f assess.Findings) {
 	r := ResultOf(c, t.ID) // this and the next line take the lock themselves
-	f.Resizes, f.RestsForBadSpec = !t.IsAtSize(c), t.RestsForBadSpec()
+	f.Resizes, f.RestsForBadSpec = !t.IsAtSize(c), t.restsForBadSpec()
 	f.Run = assess.Run{Began: r.Began, Done: r.Done, Over: r.Over, Canceled: r.Canceled, Ended: r.Ended || !r.IdleUntil.IsZero(), Failure: r.Failure}
 	t.keeper.mu.Lock()
 	defer t.keeper.mu.Unlock()

@@ -98,7 +98,7 @@ func TestACountOfZeroNeedsNoHandover(t *testing.T) {
 func TestOnlyAQuorumHasData(t *testing.T) {
 	for _, g := range []Group{
 		{ID: "g", Leave: []string{"leave"}},
-		{ID: "g", Membership: Gang, Retained: true},
+		{ID: "g", Membership: Gang},
 		{ID: "g", Membership: Quorum, Leave: []string{""}},
 		{ID: "g", Membership: Quorum, Leave: []string{"leave", "a\x00b"}},
 	} {

@@ -103,7 +103,6 @@ func TestARepeatedReportDoesNotKeepAMachineUp(t *testing.T) {
 
 func TestHowOftenASteadyMachineReports(t *testing.T) {
 	play(t, func(w *world) {
-		w.skips = true
 		w.shape.Group("checked").Boot = Boot(Commands{Command: []string{"program"}, Health: []string{"check"}})
 		w.shape.Group("once").Boot = Boot(Commands{Command: []string{"program"}, Health: []string{"check"}, CheckOnce: true})
 		w.settle()

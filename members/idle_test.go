@@ -46,7 +46,7 @@ func (s *slowStore) Commit(ctx context.Context, changes []provisioning.Record) e
 }
 
 func (w *idleWorld) add(count int, g members.Group) {
-	g.Edition, g.Program = 3, &members.Program{Commands: members.Commands{Command: []string{"work"}, Health: []string{"check"}}}
+	g.Program = &members.Program{Commands: members.Commands{Command: []string{"work"}, Health: []string{"check"}}}
 	w.Groups = append(w.Groups, g)
 	w.AddSpec(g.ID, count, provisioning.BootSpec{})
 }

@@ -7,19 +7,16 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
-// playRestarts runs a story with a head, and three workers that have RestartUnhealthy.
+// playRestarts runs a story with a head, and three workers.
 func playRestarts(t *testing.T, tolerance time.Duration, story func(*world)) {
-	workers := needing("w", 3, "head")
-	workers.restarts = true
 	play(t, func(w *world) {
 		w.shape.Group("w").Health.ToleranceSeconds = int(tolerance.Seconds())
 		w.settle()
 		story(w)
-	}, needing("head", 1), workers)
+	}, needing("head", 1), needing("w", 3, "head"))
 }
 
 // loseSessions lets the workers of some slots fail their checks until they start again. Call the result in each interval.
@@ -129,26 +126,16 @@ func TestAnImageThatHangsAfterEachStartIsHaltedDespiteRestarts(t *testing.T) {
 					}
 				})
 				w.until(10*minute, func() bool { return w.in("w-0").image == "v1" && w.in("w-0").works() })
-			}, storyGroup{id: "w", count: 1, restarts: true})
+			}, storyGroup{id: "w", count: 1})
 		})
 	}
 }
 
 func TestTheThirdExitCountsAtOnceIfNothingCouldExcuseIt(t *testing.T) {
-	for restarts, delay := range map[bool]time.Duration{true: 0, false: group.VerdictDelay} {
-		play(t, func(w *world) {
-			w.shape.Group("w").Shape.Image = "bad"
-			w.start()
-			w.until(10*minute, func() bool { return w.count(func(p *program) bool { return p.Exits == machine.MaxExits }) == 1 })
-			assert.InDelta(t, delay, w.until(10*minute, func() bool { return w.failures == 1 }), float64(machine.ReportInterval))
-		}, storyGroup{id: "w", count: 1, restarts: restarts})
-	}
-}
-
-func TestRestartUnhealthyIsNotForAQuorumOrAGang(t *testing.T) {
-	for _, membership := range []Membership{Quorum, Gang} {
-		_, err := New(Group{ID: "g", Membership: membership, RestartUnhealthy: true})
-		assert.ErrorIs(t, err, provisioning.ErrInvalidConfig)
-		assert.ErrorContains(t, err, "RestartUnhealthy")
-	}
+	play(t, func(w *world) {
+		w.shape.Group("w").Shape.Image = "bad"
+		w.start()
+		w.until(10*minute, func() bool { return w.count(func(p *program) bool { return p.Exits == machine.MaxExits }) == 1 })
+		assert.InDelta(t, 0, w.until(10*minute, func() bool { return w.failures == 1 }), float64(machine.ReportInterval))
+	}, storyGroup{id: "w", count: 1})
 }

@@ -13,10 +13,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestScript_Edition3KeepsItsDirectoryAndItsRulesThroughAReboot(t *testing.T) {
+func TestScript_AMachineKeepsItsDirectoryAndItsRulesThroughAReboot(t *testing.T) {
 	command := Commands{Command: commandOf(`${PWD#$PHONEHOME} $PYTHONUNBUFFERED $(ls -A; touch checkpoint)`), Health: []string{"test", "-e", "checkpoint"}}
 	limits := Commands{Command: commandOf("$(ulimit -S -n) $(ulimit -H -n)")}
-	l := newLab(t, []Group{{ID: "app", Edition: 3}, {ID: "job", Edition: 3, Task: &Task{}}}, []int{1, 1}, []Commands{command, limits})
+	l := newLab(t, []Group{{ID: "app"}, {ID: "job", Task: &Task{}}}, []int{1, 1}, []Commands{command, limits})
 	l.run()
 	app := l.awaitUp("app", 0, 0)
 	soft, hard, _ := strings.Cut(l.awaitLine("job-0.starts", 1), " ")
@@ -59,7 +59,7 @@ func TestScript_ChecksHaveTheSecretsAgainAfterItsDeath(t *testing.T) {
 
 func TestScript_MachinesOf8c218144KeepTheirFilesAndTheirDirectory(t *testing.T) {
 	command := Commands{Command: commandOf("$SWACTOR_FOUNDING ${PWD##*/}")}
-	l := newLab(t, []Group{{ID: "db", Membership: Quorum, Edition: 3}, {ID: "app", Edition: 3}}, []int{1, 1}, []Commands{command, command})
+	l := newLab(t, []Group{{ID: "db", Membership: Quorum}, {ID: "app"}}, []int{1, 1}, []Commands{command, command})
 	l.release = "8c218144"
 	l.old.Store(true)
 	l.run()

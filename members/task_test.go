@@ -17,7 +17,6 @@ func TestNewRefusesATaskOrASidecarThatCannotWork(t *testing.T) {
 		"Sidecar is not possible in a gang":   {{ID: "g", Task: &Task{}, Sidecar: true}},
 		"Task has a negative limit":           {{ID: "g", Task: &Task{MaxRestarts: -1}}},
 		"must be at most 5000":                {{ID: "g", Task: &Task{}, Count: 5001}},
-		"RestartUnhealthy is not for a task":  {{ID: "g", Task: &Task{}, RestartUnhealthy: true}},
 		`names the task "g"`:                  {{ID: "g", Task: &Task{}}, {ID: "next", Needs: []provisioning.NodeGroupID{"g"}}},
 	} {
 		_, err := New(groups...)

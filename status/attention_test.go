@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/fakebackend"
 )
 
 func (f *fleet) attention() string {
@@ -66,16 +65,6 @@ func TestStalledRolloutSaysWhatToChange(t *testing.T) {
 		require.Contains(t, stalled, "rollout.maxUnavailable")
 		require.Contains(t, read(t, f.page).Attention, concern{Urgency: 1, Text: "The rollout of w is stalled: " + stalled})
 	})
-}
-
-func TestThePageSaysWhomAGroupWaitsFor(t *testing.T) {
-	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: fakebackend.New(fakebackend.Config{})})
-	require.NoError(t, err)
-	p := NewPage(0, nil)
-	p.ShowWaits(func(*provisioning.Controller) []string { return []string{"The group worker waits for head"} })
-	p.Show(c)
-	defer p.Show(nil)
-	require.Contains(t, ask(p, "GET", "/status.json").Body.String(), `{"urgency":0,"text":"The group worker waits for head"}`)
 }
 
 func TestALongSentenceHasItsWholeRuleOrNone(t *testing.T) {

@@ -262,7 +262,7 @@ func TestRefusedActionsChangeNothing(t *testing.T) {
 		} {
 			require.Equal(t, code, f.post(path), path)
 		}
-		basic, readOnly := HandlerWithActions(f.Controller), Handler(f.Controller)
+		basic, readOnly := HandlerWith(f.Controller, Pause|Resume|Replace|Retry), Handler(f.Controller)
 		for _, path := range []string{"/pause-all", "/retire?id=w-0", "/roll-back?id=w", "/release?id=w-0", "/resize?id=w&count=1", "/end-drain?id=w-0"} {
 			require.Equal(t, http.StatusNotFound, ask(basic, http.MethodPost, path).Code, path)
 			require.Equal(t, http.StatusMethodNotAllowed, ask(readOnly, http.MethodPost, path).Code, path)

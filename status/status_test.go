@@ -208,7 +208,7 @@ func TestHandlerIsReadOnly(t *testing.T) {
 func TestActions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, fakebackend.Config{}, group("w", 2))
-		h := HandlerWithActions(c.Controller)
+		h := HandlerWith(c.Controller, Pause|Resume|Replace|Retry)
 		defer c.run()()
 		require.NoError(t, c.WaitConverged(t.Context(), 1))
 		require.False(t, read(t, h).Status.Paused)

@@ -16,7 +16,7 @@ type Rollout struct {
 	Of      int    `json:"of"`
 	Pending bool   `json:"pending,omitempty"` // a change has yet to be steady on all machines
 	Failed  bool   `json:"failed,omitempty"`
-	// DeployedAt is when it became the wanted one, or zero if an earlier release has stored that.
+	// DeployedAt is when it became the wanted one, or zero if that is unknown.
 	DeployedAt time.Time `json:"deployedAt,omitzero"`
 	// FailsOn has the machines on which the program is known not to work, but at most MaxNamed.
 	FailsOn []provisioning.LogicalNodeID `json:"failsOn,omitempty"`

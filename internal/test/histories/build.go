@@ -5,7 +5,6 @@ package main
 import (
 	"bytes"
 	"crypto/sha256"
-	_ "embed"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -19,11 +18,6 @@ import (
 // hooksFile is the one file of the program that imports internal packages. Those may move or change from one commit
 // to the next, so each commit is built with its own version of this file, and with the working tree's other files.
 const hooksFile = "hooks.go"
-
-// earlyHooks is hooksFile for the commits that are older than this command. It must not follow later renames.
-//
-//go:embed testdata/early_hooks.txt
-var earlyHooks []byte
 
 // source is the program in the working tree.
 type source struct {
@@ -95,14 +89,13 @@ func (s source) filesFor(commit string) (map[string][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	files[hooksFile] = earlyHooks
 	for path := range strings.SplitSeq(string(paths), "\n") {
 		if strings.HasSuffix(path, "/play/"+hooksFile) {
 			files[hooksFile], err = output(s.moduleDir, "git", "show", commit+":"+path)
-			break
+			return files, err
 		}
 	}
-	return files, err
+	return nil, fmt.Errorf("the commit %s has no %s, so it is too old to compare with", commit, hooksFile)
 }
 
 // buildInCopy adds the files to a temporary copy of a commit, and builds them there.

@@ -95,9 +95,10 @@ func (v *View) patienceWith(m *machine.Machine) time.Duration {
 	return LeastCatchUpTime
 }
 
-// mayCure reports whether a machine still has the restart of RestartUnhealthy. A worker often needs it after its head has restarted.
+// mayCure reports whether a machine still has the restart of M4. A worker often needs it after its head has restarted.
 func (v *View) mayCure(m *machine.Machine) bool {
-	return v.RestartUnhealthy && m.Report.Served && m.Health.Remedy() != machine.RemedySpent
+	isPlain := !v.IsCoupled && !v.HasRounds
+	return isPlain && m.Report.Served && m.Health.Remedy() != machine.RemedySpent
 }
 
 // programCount counts the machines that a change in place is for, except for those that have yet to start.

@@ -25,13 +25,13 @@ func TestWhichForgottenMachineReturns(t *testing.T) {
 		return returns
 	}
 	check(t, returns, nil, rows[bool]{
-		{"the machine on record is gone", steps{edition3, a.isUnlisted}, true},
-		{"the machine on record exists", steps{edition3, leaveCommand}, false},
-		{"the record is later news", steps{edition3, a.isNew, a.serves, a.isUnlisted}, false},
-		{"the record is no older", steps{edition3, a.rents(55), a.serves, a.isUnlisted}, false},
-		{"an old store has its slot as vacant", steps{edition3, a.isGone, oldStore}, true},
-		{"a sound store has it so", steps{edition3, a.isGone}, false},
-		{"the old store has got as far as its attempt", steps{edition3, a.isGone, b.rents(55), b.serves, serviceRestarts, oldStore}, false},
+		{"the machine on record is gone", steps{a.isUnlisted}, true},
+		{"the machine on record exists", steps{leaveCommand}, false},
+		{"the record is later news", steps{a.isNew, a.serves, a.isUnlisted}, false},
+		{"the record is no older", steps{a.rents(55), a.serves, a.isUnlisted}, false},
+		{"an old store has its slot as vacant", steps{a.isGone, oldStore}, true},
+		{"a sound store has it so", steps{a.isGone}, false},
+		{"the old store has got as far as its attempt", steps{a.isGone, b.rents(55), b.serves, serviceRestarts, oldStore}, false},
 
 		{"before edition 3, the others replace it", steps{a.isUnlisted}, false},
 		{"one healthy older member is enough for that", steps{a.isUnlisted, c.fails, twoMinutes}, false},
@@ -97,12 +97,10 @@ func TestTwoForgottenMachinesContestASlot(t *testing.T) {
 func TestWhichForgottenMachineIsExpectedBack(t *testing.T) {
 	unheard := all(a.isSilent, serviceRestarts)
 	check(t, func(s *scene) bool { return s.IsExpectedBack(a.key(55)) }, nil, rows[bool]{
-		{"the machine on record may be gone", steps{edition3, unheard}, true},
-		{"before edition 3, the others replace it", steps{unheard}, false},
-		{"unless they lack its shards", steps{leaveCommand, unheard}, true},
-		{"a list would have shown that by now", steps{edition3, unheard, after(group.SilenceTime)}, false},
-		{"the machine on record reports", steps{edition3, b.isSilent, serviceRestarts}, false},
-		{"the machine on record is no older", steps{edition3, a.rents(55), unheard}, false},
+		{"the machine on record may be gone", steps{unheard}, true},
+		{"a list would have shown that by now", steps{unheard, after(group.SilenceTime)}, false},
+		{"the machine on record reports", steps{b.isSilent, serviceRestarts}, false},
+		{"the machine on record is no older", steps{a.rents(55), unheard}, false},
 
 		{"it follows one that has returned", steps{a.isNew, b.isAdopted}, true},
 		{"none has returned", steps{a.isNew, b.isNew}, false},

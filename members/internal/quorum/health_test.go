@@ -62,13 +62,13 @@ func TestWhichExitsFailAMember(t *testing.T) {
 		{"a later outage only delays the verdict", steps{a.exitsThrice, after(20 * time.Second), outage(time.Minute)}, "a fails at 1m20s"},
 		{"a needed group was down", steps{needIsDown, a.exitsThrice, func(s *scene) { s.NeedIsDown = false }}, ""},
 
-		{"edition 3 gives it its tolerance", steps{edition3, a.exitsThrice, justBefore(tolerance), a.exits}, ""},
-		{"an exit after that fails it", steps{edition3, a.exitsThrice, twoMinutes, a.exits, after(3 * time.Minute), a.exits}, "a fails at 5m0s"},
-		{"as long a time without an exit forgives all", steps{edition3, a.exitsThrice, after(tolerance), a.exits}, ""},
-		{"a pause begins the tolerance anew", steps{edition3, a.exitsThrice, paused, twoMinutes, a.exits, resumed, after(3 * time.Minute), a.exits}, ""},
-		{"no exit in a pause fails it", steps{edition3, a.exitsThrice, twoMinutes, a.exits, after(3 * time.Minute), paused, a.exits}, ""},
-		{"it has never served", steps{edition3, a.copies, a.exitsThrice}, "a fails at 42s"},
-		{"its spec may be at fault", steps{edition3, newSpec, a.exitsThrice}, "a fails at 42s"},
-		{"it was taken back, so its spec is only presumed", steps{edition3, newSpec, a.isAdopted, a.exitsThrice}, ""},
+		{"edition 3 gives it its tolerance", steps{a.exitsThrice, justBefore(tolerance), a.exits}, ""},
+		{"an exit after that fails it", steps{a.exitsThrice, twoMinutes, a.exits, after(3 * time.Minute), a.exits}, "a fails at 5m0s"},
+		{"as long a time without an exit forgives all", steps{a.exitsThrice, after(tolerance), a.exits}, ""},
+		{"a pause begins the tolerance anew", steps{a.exitsThrice, paused, twoMinutes, a.exits, resumed, after(3 * time.Minute), a.exits}, ""},
+		{"no exit in a pause fails it", steps{a.exitsThrice, twoMinutes, a.exits, after(3 * time.Minute), paused, a.exits}, ""},
+		{"it has never served", steps{a.copies, a.exitsThrice}, "a fails at 42s"},
+		{"its spec may be at fault", steps{newSpec, a.exitsThrice}, "a fails at 42s"},
+		{"it was taken back, so its spec is only presumed", steps{newSpec, a.isAdopted, a.exitsThrice}, ""},
 	})
 }

@@ -126,13 +126,12 @@ func TestAPlannedLeaveWaitsForWorkers(t *testing.T) {
 	ends := func(s *scene) { s.Ends = true }
 	notice := func(s *scene) { a.in(s).Leave.LeaseEndsAt = time.Unix(1, 0) }
 	check(t, func(s *scene) bool { return s.Retires(a.in(s).Machine) }, steps{a.leaves}, rows[bool]{
-		{"it works, and can wait", steps{edition3, needed}, true},
-		{"earlier editions do not wait", steps{needed}, false},
-		{"nobody needs it", steps{edition3}, false},
-		{"it does not work", steps{edition3, needed, a.fails}, false},
-		{"it has failed", steps{edition3, needed, a.leavesAs(lifecycle.Failed)}, false},
-		{"its provider does not wait", steps{edition3, needed, notice}, false},
-		{"the whole group waits instead", steps{edition3, needed, ends}, false},
+		{"it works, and can wait", steps{needed}, true},
+		{"nobody needs it", nil, false},
+		{"it does not work", steps{needed, a.fails}, false},
+		{"it has failed", steps{needed, a.leavesAs(lifecycle.Failed)}, false},
+		{"its provider does not wait", steps{needed, notice}, false},
+		{"the whole group waits instead", steps{needed, ends}, false},
 	})
 	s := &scene{t: t}
 	s.play(size(3), needed)

@@ -28,12 +28,11 @@ func TestWhoCountsForTheMajority(t *testing.T) {
 // M20
 func TestWhichMembersAreStoredAsFaulty(t *testing.T) {
 	check(t, func(s *scene) bool { return s.IsFaulty(a.in(s).Machine) }, nil, rows[bool]{
-		{"it fails a check that a majority passes", steps{edition3, a.fails, twoMinutes}, true},
-		{"the others may fail it in a moment", steps{edition3, a.fails, soon}, false},
-		{"most fail it", steps{edition3, a.fails, b.fails, twoMinutes}, false},
-		{"it may pass in silence", steps{edition3, a.fails, tick, a.isSilent, twoMinutes}, false},
-		{"it still copies", steps{edition3, a.copies, twoMinutes}, false},
-		{"earlier editions have no programs", steps{a.fails, twoMinutes}, false},
+		{"it fails a check that a majority passes", steps{a.fails, twoMinutes}, true},
+		{"the others may fail it in a moment", steps{a.fails, soon}, false},
+		{"most fail it", steps{a.fails, b.fails, twoMinutes}, false},
+		{"it may pass in silence", steps{a.fails, tick, a.isSilent, twoMinutes}, false},
+		{"it still copies", steps{a.copies, twoMinutes}, false},
 	})
 }
 

@@ -19,7 +19,7 @@ func TestAChangeOfTheProgramLeavesAMajority(t *testing.T) {
 	setsUp := func(s *scene) { b.in(s).says.SetsUp = true }
 	mayRestart := func(s *scene) { b.in(s).Command.AllowRestart() }
 	hasTurn := func(s *scene) answer { return waits(s.WhyNoTurn(a.in(s).Machine)) }
-	check(t, hasTurn, steps{edition3, newProgram}, rows[answer]{
+	check(t, hasTurn, steps{newProgram}, rows[answer]{
 		{"all others are steady", nil, goes},
 		{"one lacks the list", steps{b.lags}, waits("b has not applied")},
 		{"one is about to leave", steps{b.getsTurn}, waits("turn of b")},
@@ -34,7 +34,7 @@ func TestAChangeOfTheProgramLeavesAMajority(t *testing.T) {
 		{"one has never served", steps{b.copies, checkBreaks}, tooFew},
 		{"one failed while the check still worked", steps{b.fails, twoMinutes, checkBreaks}, tooFew},
 		{"it has recovered in between", steps{b.fails, twoMinutes, b.serves, tick, checkBreaks}, goes},
-		{"both failed then", steps{size(5), edition3, newProgram, a.fails, b.fails, twoMinutes, c.ends}, goes},
+		{"both failed then", steps{size(5), newProgram, a.fails, b.fails, twoMinutes, c.ends}, goes},
 
 		{"a member that has never served is not missed", steps{a.copies, checkBreaks, b.ends}, goes},
 		{"nor is one whose program has never worked", steps{a.runs("bad"), checkBreaks, b.ends}, goes},

@@ -14,7 +14,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/core/lifecycle"
-	"github.com/swactor/provisioning/internal/supervise/membership"
 	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/grouptest"
@@ -184,7 +183,6 @@ func count(n int) step {
 	return func(s *scene) { s.Slots, s.Vacant = n, max(n-len(s.Machines), 0) }
 }
 
-func edition3(s *scene)     { s.Rules = membership.RulesOf(3) }
 func leaveCommand(s *scene) { s.Leave = []string{"move-shards"} }
 func paused(s *scene)       { s.Paused = true }
 func resumed(s *scene)      { s.Paused = false }

@@ -53,11 +53,10 @@ func TestAMemberThatKeepsExitingGoesFirst(t *testing.T) {
 func TestANewMemberStaysWhileTheMajorityMayNeedIt(t *testing.T) {
 	mayVote := waits("may vote already")
 	check(t, d.mayLeave, steps{d.copies, d.leaves}, rows[answer]{
-		{"all others are up", steps{edition3}, goes},
-		{"one of three is down", steps{edition3, c.fails, twoMinutes}, mayVote},
-		{"that one has used up its tolerance", steps{edition3, c.fails, after(11 * time.Minute)}, goes},
-		{"its own command has exited", steps{edition3, c.fails, d.ends, soon}, goes},
-		{"earlier editions do not wait", steps{c.fails, twoMinutes}, goes},
+		{"all others are up", nil, goes},
+		{"one of three is down", steps{c.fails, twoMinutes}, mayVote},
+		{"that one has used up its tolerance", steps{c.fails, after(11 * time.Minute)}, goes},
+		{"its own command has exited", steps{c.fails, d.ends, soon}, goes},
 	})
 }
 

@@ -17,7 +17,7 @@ func (t *Task) adoptRun(m *machine.Machine, r *machine.Report) {
 	}
 	isLater := r.Release.RunDigest == t.Own.RunDigest && r.Release.Number > t.Run.Began.UnixMilli()
 	if isLater && t.IsCurrent() {
-		t.Run = Memo{Version: t.Version, Began: time.UnixMilli(r.Release.Number), BeganActive: t.Now, Reuses: true}
+		t.Run = Memo{Version: t.Version, Began: time.UnixMilli(r.Release.Number), BeganActive: t.Now, Count: t.Count, Reuses: true}
 	}
 }
 

@@ -53,6 +53,5 @@ func (t *Task) hasDesiredRun() bool { return t.Version == t.Run.Version && !t.Ha
 // HasNewCount reports whether the shares of an open run no longer add up to its work: share 0 of 4 is not share 0 of 2. A
 // gang needs no new run for that, because all its ranks start again.
 func (t *Task) HasNewCount() bool {
-	differs := t.Run.Count != 0 && t.Run.Count != t.Count
-	return differs && !t.Run.Over && t.Ranks == nil
+	return t.Run.Count != t.Count && !t.Run.Over && t.Ranks == nil
 }

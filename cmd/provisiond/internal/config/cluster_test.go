@@ -98,7 +98,6 @@ func TestClusterExamples(t *testing.T) {
 			groups = append(groups, *g.Members)
 		}
 		for i := range want {
-			want[i].Edition = 3
 			want[i].WaitForAddress = true
 		}
 		assert.Equal(t, want, groups)
@@ -111,7 +110,7 @@ func TestTheKeysOfAQuorumLeaveItsMachinesAsTheyAre(t *testing.T) {
 	f := parsed(t, head+fmt.Sprintf(group, ", membership: quorum, leaveCommand: [move, -all], bootTimeout: 3h"))
 	g := f.Group("db")
 	assert.Equal(t, plain.Spec.Boot, g.Spec.Boot)
-	assert.Equal(t, &members.Group{ID: "db", Edition: 3, Membership: members.Quorum, Leave: []string{"move", "-all"}}, g.Members)
+	assert.Equal(t, &members.Group{ID: "db", Membership: members.Quorum, Leave: []string{"move", "-all"}}, g.Members)
 	assert.Equal(t, 3*time.Hour, f.RetryPolicy(g).BootstrapTimeout)
 	ci, err := parseEdited(t.TempDir(), "    jobs:", "    bootTimeout: 45m\n    jobs:")
 	require.NoError(t, err)

@@ -52,7 +52,7 @@ func (f *Fleet) withNeeds(groups []members.Group) []members.Group {
 	}
 	for _, id := range f.needs.held {
 		if !isScaled[id] && !slices.ContainsFunc(groups, func(g members.Group) bool { return g.ID == id }) {
-			groups = append(groups, members.Group{ID: id, Edition: 3})
+			groups = append(groups, members.Group{ID: id})
 		}
 	}
 	return groups

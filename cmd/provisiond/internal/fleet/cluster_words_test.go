@@ -130,6 +130,6 @@ func TestAGroupStaysWithTheKeeperWhileAMachineMayAskForItsList(t *testing.T) {
 		assert.Equal(t, c.carried, len(old.members) == 1, why)
 		assert.Equal(t, c.carried, old.files["1"], why)
 	}
-	assert.Equal(t, members.Group{ID: "g", Edition: 3, Needs: []provisioning.NodeGroupID{"g"}}, leftOver(*was.Groups[0].Members, true), "it keeps its own list")
-	assert.Equal(t, members.Group{ID: "g", Edition: 3, Membership: members.Gang}, leftOver(*was.Groups[0].Members, false), "it rents nothing more")
+	assert.Equal(t, members.Group{ID: "g", Needs: []provisioning.NodeGroupID{"g"}}, leftOver(*was.Groups[0].Members, true), "it keeps its own list")
+	assert.Equal(t, members.Group{ID: "g", Membership: members.Gang}, leftOver(*was.Groups[0].Members, false), "it rents nothing more")
 }

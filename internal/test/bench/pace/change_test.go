@@ -29,7 +29,7 @@ func TestRecovery(t *testing.T) {
 			require.NoError(t, err)
 			_, _, err = s.converge(slow * time.Hour)
 			require.NoError(t, err)
-			before, _ := s.driver.Progress()
+			before := s.ready()
 			took, up, err := s.converge(time.Hour)
 			require.NoError(t, err)
 			require.True(t, up)
@@ -72,7 +72,7 @@ func TestReplaceAll(t *testing.T) {
 			for ready < c.new {
 				_, _, err := s.converge(time.Second)
 				require.NoError(t, err)
-				ready, _ = s.driver.Progress()
+				ready = s.ready()
 				require.Less(t, s.now.Sub(began).Seconds(), c.most*c.least)
 			}
 			t.Logf("up after %v, %.2f times the bound", s.now.Sub(began), s.now.Sub(began).Seconds()/c.least)

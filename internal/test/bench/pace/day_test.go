@@ -44,8 +44,7 @@ func TestDay(t *testing.T) {
 		}
 		_, _, err := s.converge(at - s.now.Sub(s.start))
 		require.NoError(t, err)
-		ready, _ := s.driver.Progress()
-		up, allowed = append(up, float64(ready)), append(allowed, most)
+		up, allowed = append(up, float64(s.ready())), append(allowed, most)
 	}
 	require.NotZero(t, s.refused)
 	last := len(up) - 1

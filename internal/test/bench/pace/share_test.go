@@ -30,8 +30,10 @@ func (s *simulation) await(t *testing.T, done func() bool) time.Duration {
 }
 
 func (s *simulation) awaitReady(t *testing.T, nodes int) time.Duration {
-	return s.await(t, func() bool { ready, _ := s.driver.Progress(); return ready == nodes })
+	return s.await(t, func() bool { return s.ready() == nodes })
 }
+
+func (s *simulation) ready() int { return s.driver.ExplainCluster(s.now).Ready }
 
 func within(t *testing.T, what string, took, bound time.Duration, limit float64) {
 	t.Helper()

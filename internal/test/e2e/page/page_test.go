@@ -134,7 +134,10 @@ func TestPageShowsMarkupAsText(t *testing.T) {
 // The buttons change the cluster after a confirmation.
 func TestPageWithActions(t *testing.T) {
 	fake := fakebackend.New(fakebackend.Config{})
-	_, server := start(t, fake, status.HandlerWithActions, group("w", 2))
+	withActions := func(c *provisioning.Controller) http.Handler {
+		return status.HandlerWith(c, status.Pause|status.Resume|status.Replace|status.Retry)
+	}
+	_, server := start(t, fake, withActions, group("w", 2))
 	b := browser.Open(t, server.URL)
 	b.Sees(stateIs + "'converged'")
 	b.Sees("byId('pause-all').hidden")

@@ -50,7 +50,7 @@ type keeper struct {
 
 func (k keeper) Bind(config *provisioning.ControllerConfig, _ bool) seam.Wish {
 	r := k.role
-	size := seam.Wish{IsSized: r.Sized, Size: r.Size, FromShape: r.Size == 0, Dwindles: r.Dwindles, MayPark: r.MayPark, IsGuarded: r.GuardsSize}
+	size := seam.Wish{IsSized: r.Sized, Size: r.Size, FromShape: r.Size == 0, Dwindles: r.Dwindles}
 	if g := config.Shape.Group(k.tenant.group); g != nil && size.FromShape {
 		size.Size = g.Count
 	}
@@ -113,8 +113,8 @@ func succeed(config *provisioning.ControllerConfig, last *provisioning.Controlle
 }
 
 // setCount resizes a group as its keeper does.
-func setCount(c *provisioning.Controller, id provisioning.NodeGroupID, count int, skipsGuard bool) error {
-	return core.SetCount(context.Background(), c, core.Count{Group: id, Count: count, IsApproved: skipsGuard})
+func setCount(c *provisioning.Controller, id provisioning.NodeGroupID, count int) error {
+	return core.SetCount(context.Background(), c, core.Count{Group: id, Count: count})
 }
 
 // adoptable returns the forgotten machines with data that a group can take back.

@@ -180,7 +180,7 @@ func (p *process) resizeGroup() {
 	h := p.h
 	id := pick(h.dice, groupIDs...)
 	if r := h.setup.Roles[id]; r.HasKeeper && r.Sized {
-		p.note("resized", setCount(p.controller, id, h.IntN(p.sizes[id]+1), h.oneIn(2)))
+		p.note("resized", setCount(p.controller, id, h.IntN(p.sizes[id]+1)))
 		return
 	}
 	grows := h.oneIn(2)

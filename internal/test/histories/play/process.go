@@ -202,8 +202,8 @@ func (p *process) spawn(call func()) {
 }
 
 func (p *process) onEvent(e provisioning.Event) {
-	ready, desired := p.driver.Progress() // a hook must see the result of its pass
-	p.note("event", e, ready, desired)
+	cluster := p.driver.ExplainCluster(p.Now()) // a hook must see the result of its pass
+	p.note("event", e, cluster.Ready, cluster.Desired)
 	if p.h.setup.LogsEvents {
 		p.note("event", e.String())
 		provisioning.LogEvents(p.config.Logger)(e)

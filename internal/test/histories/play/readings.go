@@ -41,7 +41,7 @@ func (p *process) readEverything() {
 	p.note("Snapshot", snapshot, snapshot.Check())
 	p.note("Plan", d.Plan(now))
 	p.note("Billed", d.Billed(), d.Strangers())
-	p.note("Converged", d.Converged(d.Generation()), d.Generation(), d.ObservedGeneration(), d.Paused(), d.JournalErr())
+	p.note("Converged", d.Converged(d.Generation()), d.Generation(), d.Paused(), d.JournalErr())
 	for _, id := range groupIDs {
 		p.note("StatusOf", d.StatusOf(id), d.Covers(id), d.AwaitsCanary(id), d.Untried(id), len(d.NodesOf(id)))
 	}

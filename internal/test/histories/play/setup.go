@@ -51,8 +51,6 @@ type role struct {
 	NoFallback bool `json:",omitzero"`
 	Size       int  `json:",omitzero"` // 0 means the Count in the shape
 	Dwindles   bool `json:",omitzero"`
-	MayPark    bool `json:",omitzero"`
-	GuardsSize bool `json:",omitzero"`
 
 	Retry *provisioning.RetryPolicy `json:",omitzero"`
 }
@@ -104,8 +102,6 @@ func (h *history) drawRole() role {
 	if r.HasKeeper && r.Sized {
 		r.Size = h.IntN(4)
 		r.Dwindles = h.oneIn(2)
-		r.MayPark = h.oneIn(2)
-		r.GuardsSize = h.oneIn(2)
 	}
 	if h.oneIn(4) {
 		r.Retry = new(h.drawRetryPolicy())

@@ -180,7 +180,7 @@ var changeStories = rapid.Custom(func(t *rapid.T) story {
 
 func (s *story) usePrograms(origin programOrigin) {
 	s.incidents, s.abrupt = changeIncidents, false
-	s.cluster.programs, s.cluster.editions, s.cluster.reportsNews = origin, edition3, true
+	s.cluster.programs, s.cluster.reportsNews = origin, true
 	for i := range s.groups {
 		if origin == bareBoots {
 			s.groups[i].Boot = members.Boot(members.Commands{})

@@ -46,7 +46,7 @@ func TestProp_MembersThatReportNews(t *testing.T) {
 
 var newsStories = rapid.Custom(func(t *rapid.T) story {
 	s := oneOf(t, clusterStories, founderStories, clusterStories).Draw(t, "cluster")
-	s.cluster.reportsNews, s.cluster.restartsUnhealthy = true, oneOf(t, true, false)
+	s.cluster.reportsNews = true
 	return s
 })
 
@@ -112,27 +112,24 @@ const (
 
 // clusterSetting describes the software on the machines.
 type clusterSetting struct {
-	roles             []role        // of the groups; the later ones need the first if that keeps a database
-	warmUp            time.Duration // some stories begin before the founders do
-	checksMajority    bool          // a member of a quorum fails its check while there is no majority
-	workersReload     bool          // they have a change command
-	ranksExit         bool          // when another rank is gone, as those of MPI do
-	passesEarly       bool          // a new member passes its check for some seconds, until it learns what it has to copy
-	handsOver         bool          // each member of a quorum has data of its own, and a leave command
-	switchesOver      bool          // the quorum is a primary with standbys, and has Switchover
-	retainsQuorum     bool          // when the shape lacks it
-	reportsNews       bool          // the machines run the present script, and not that of an earlier release
-	restartsUnhealthy bool          // the keeper restarts the command of a head or a worker once before it replaces the machine
-	addressesChange   bool          // of a machine with data, at each boot
-	keepsBackup       bool          // from the middle of the warm-up
-	restoresPrograms  bool          // a backup has the programs too
-	stopsSlowly       bool          // a working command takes flushTime to stop for a deploy
-	reloads           bool          // a deploy keeps the process, whose next controller succeeds the last
-	readsConditions   bool          // they are judged, and the operator follows their remedies
-	programs          programOrigin
-	editions          editions
-	defect            defect       // or empty
-	task              *taskSetting // nil unless the last group is a task
+	roles            []role        // of the groups; the later ones need the first if that keeps a database
+	warmUp           time.Duration // some stories begin before the founders do
+	checksMajority   bool          // a member of a quorum fails its check while there is no majority
+	workersReload    bool          // they have a change command
+	ranksExit        bool          // when another rank is gone, as those of MPI do
+	passesEarly      bool          // a new member passes its check for some seconds, until it learns what it has to copy
+	handsOver        bool          // each member of a quorum has data of its own, and a leave command
+	switchesOver     bool          // the quorum is a primary with standbys, and has Switchover
+	reportsNews      bool          // the machines run the present script, and not that of an earlier release
+	addressesChange  bool          // of a machine with data, at each boot
+	keepsBackup      bool          // from the middle of the warm-up
+	restoresPrograms bool          // a backup has the programs too
+	stopsSlowly      bool          // a working command takes flushTime to stop for a deploy
+	reloads          bool          // a deploy keeps the process, whose next controller succeeds the last
+	readsConditions  bool          // they are judged, and the operator follows their remedies
+	programs         programOrigin
+	defect           defect       // or empty
+	task             *taskSetting // nil unless the last group is a task
 }
 
 var clusterStories = rapid.Custom(func(t *rapid.T) story {
@@ -146,7 +143,7 @@ func drawCluster(t *rapid.T, roles []role) story {
 	s.phonesHome, s.checks = true, true
 	s.cluster = &clusterSetting{roles: roles, warmUp: oneOf[time.Duration](t, 10, 0, 40) * time.Minute,
 		checksMajority: oneOf(t, true, false), workersReload: oneOf(t, false, true, false), ranksExit: oneOf(t, true, false),
-		passesEarly: oneOf(t, false, true), handsOver: oneOf(t, false, true, false), retainsQuorum: oneOf(t, true, true, false)}
+		passesEarly: oneOf(t, false, true), handsOver: oneOf(t, false, true, false)}
 	for i, r := range roles {
 		g := s.cluster.specOf(r)
 		g.Count, g.Rollout.MinReadySeconds = oneOf(t, r.counts()...), oneOf(t, 0, 0, 120)
@@ -167,7 +164,6 @@ func drawCluster(t *rapid.T, roles []role) story {
 		s.steps[i].wait /= 3
 		s.steps[i].lasts = min(s.steps[i].lasts, longestCut)
 	}
-	s.drawEditions()
 	return s
 }
 
@@ -206,7 +202,7 @@ func (c *clusterSetting) drawOwnIncidents(t *rapid.T) []incident {
 	if c.handsOver {
 		own = append(own, oneOf[incident](t, "failing hand-overs", "crashing hand-overs"))
 	}
-	if c.retainsQuorum && oneOf(t, false, true) {
+	if oneOf(t, false, true) {
 		own = append(own, oneOf[incident](t, "shape without the quorum", "program without the quorum"))
 	}
 	return own
@@ -228,7 +224,6 @@ func (r role) keepsData() bool { return r == quorumRole || r == headRole }
 // openCluster gives the groups their roles.
 func (w *world) openCluster() {
 	w.cut.uptime = -time.Hour // a cut may hit the founders
-	w.edition = w.cluster.editions.first
 	if w.cluster.readsConditions {
 		w.after(assess.Interval, w.watchConditions)
 	}
@@ -253,10 +248,6 @@ func (w *world) openCluster() {
 	}
 }
 
-func (w *world) restartsUnhealthy(g *group) bool {
-	return (w.cluster.restartsUnhealthy || w.hasNewRules()) && g.isPlain()
-}
-
 // isPlain reports whether the keeper runs the commands of a group without turns or rounds.
 func (g *group) isPlain() bool {
 	return g.role == headRole || g.role == workerRole || g.omission == lacksMembership
@@ -268,12 +259,11 @@ func (w *world) newKeeper() *members.Keeper {
 		if g.omission == omittedWithKeeper {
 			continue
 		}
-		kept := members.Group{ID: g.spec.GroupID, Edition: w.edition, Sidecar: w.isSidecar(g), Program: w.programOf(g)}
+		kept := members.Group{ID: g.spec.GroupID, Sidecar: w.isSidecar(g), Program: w.programOf(g)}
 		switch {
 		case g.isPlain():
-			kept.RestartUnhealthy = w.cluster.restartsUnhealthy
 		case g.role == quorumRole:
-			kept.Membership, kept.Retained, kept.Switchover = members.Quorum, w.cluster.retainsQuorum, w.cluster.switchesOver
+			kept.Membership, kept.Switchover = members.Quorum, w.cluster.switchesOver
 			if g.handsOver {
 				kept.Leave = []string{"hand-over"}
 			}

@@ -47,7 +47,7 @@ var drills = []drill{
 		shows: returnedDisk,
 	},
 	{
-		name: "a program that lacks its quorum", cluster: clusterSetting{roles: []role{quorumRole}, retainsQuorum: true}, size: 3,
+		name: "a program that lacks its quorum", cluster: clusterSetting{roles: []role{quorumRole}}, size: 3,
 		steps: []step{{incident: "program without the quorum", lasts: 5 * time.Minute}},
 		shows: foundedDatabase,
 	},

@@ -17,12 +17,11 @@ import (
 // In each of these drills, a job of half an hour runs from the start, and a second worker is idle. Only a deploy finds
 // neither.
 var headDrills = []struct {
-	name     string
-	head     role
-	system   schedulerSetting
-	editions editions
-	steps    []step
-	shows    incident // besides its steps
+	name   string
+	head   role
+	system schedulerSetting
+	steps  []step
+	shows  incident // besides its steps
 }{
 	{
 		name: "a new head", head: headRole,
@@ -31,13 +30,13 @@ var headDrills = []struct {
 		shows:  lostItsHead,
 	},
 	{
-		name: "a planned change during a job", head: headRole, editions: edition3,
+		name: "a planned change during a job", head: headRole,
 		system: schedulerSetting{drain: closes, head: &headSetting{}},
 		steps:  []step{{incident: "new image of the head"}, {wait: 5 * time.Minute, incident: "cancel all"}},
 		shows:  plannedMinute,
 	},
 	{
-		name: "a rollout of a quorum during a job", head: quorumRole, editions: edition3,
+		name: "a rollout of a quorum during a job", head: quorumRole,
 		system: schedulerSetting{drain: closes, head: &headSetting{}},
 		steps:  []step{{incident: "new image of the head"}, {wait: 14 * time.Minute, incident: "cancel all"}},
 		shows:  lastHeadMinute,
@@ -91,7 +90,6 @@ func playHeadDrills(t *testing.T) {
 			s := newHeadStory(setting{seed: 2, abrupt: true, unreachable: provisioning.ClassNotStarted, expired: provisioning.ClassRejected,
 				dialTimeout: time.Second}, &d.system, d.head)
 			s.pool.Warm, s.pool.jobGap, s.cluster.warmUp, s.steps = 1, 100*time.Hour, 15*time.Minute, d.steps
-			s.cluster.editions = d.editions
 			if d.system.head.triesDeploys {
 				s.pool.Warm, s.pool.IdleTime, s.cluster.warmUp = 0, time.Minute, headWarmUp
 			}

@@ -56,7 +56,7 @@ var headStories = rapid.Custom(func(t *rapid.T) story {
 	s := newHeadStory(drawSetting(t), system, oneOf(t, headRole, quorumRole, headRole))
 	s.abrupt = oneOf(t, true, false, true)
 	s.cluster.warmUp = oneOf(t, 8*time.Minute, headWarmUp, 0, 8*time.Minute, headWarmUp)
-	s.cluster.checksMajority, s.cluster.restartsUnhealthy = oneOf(t, true, false), oneOf(t, true, false)
+	s.cluster.checksMajority = oneOf(t, true, false)
 
 	p, g := s.pool, &s.groups[0]
 	p.Max, p.Warm, p.IdleTime = oneOf(t, 2, 4, 3, 1), oneOf(t, 0, 1), oneOf(t, time.Minute, 10*time.Minute)
@@ -82,7 +82,6 @@ var headStories = rapid.Custom(func(t *rapid.T) story {
 		last.incident, last.wait = s.bySeed(teardownTrouble, 1031), time.Duration(rapid.IntRange(0, 9).Draw(t, "wait"))*20*time.Second
 		head.inTeardown = last
 	}
-	s.drawEditions()
 	return s
 })
 
@@ -196,9 +195,9 @@ func (w *world) restartHead(step) (restarted bool) {
 	return restarted
 }
 
-// mayRetainHead reports whether the head is a quorum that edition 3 keeps, so that its removal is only a slip.
+// mayRetainHead reports whether the head is a quorum, so that its removal is only a slip.
 func (w *world) mayRetainHead() bool {
-	return w.head().role == quorumRole && !w.cluster.editions.areAllOld()
+	return w.head().role == quorumRole
 }
 
 func (w *world) emptyHead(s step) bool {

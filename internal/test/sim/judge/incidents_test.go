@@ -152,7 +152,6 @@ func (w *world) deploy(s step) bool {
 	} else {
 		p.close(s.lasts)
 	}
-	w.deployEdition()
 	return true
 }
 

@@ -34,9 +34,8 @@
 // story too. Some safeguards matter in few random stories, and the short form reaches those by drills, which are stories
 // that are written down.
 //
-// A story has edition 2 or 3, or changes between them at each deploy. Its store may be lost or put back, and its program may
-// forget that a group is a quorum. The service may destroy no disk with a shard, and a database that still has a majority of its
-// disks has to serve again.
+// The store of a story may be lost or put back, and its program may forget that a group is a quorum. The service may destroy
+// no disk with a shard, and a database that still has a majority of its disks has to serve again.
 //
 // A quorum with switchover is a primary with standbys, and a client writes to it all the time. There may never be two primaries,
 // and no write may be lost while a disk has it.
@@ -45,12 +44,11 @@
 // machine, and a restart has to leave a majority. No machine may get an earlier program unasked, and in the end all need the wanted one.
 //
 // Where scaled workers need a head, the job system lives on that head, and a worker reaches it only at the addresses that it
-// was started with. A job counts as killed if a teardown, a removal or a count of 0 ends its head, and in edition 3 also
-// if a planned change does.
+// was started with. A job counts as killed if a teardown, a removal, a count of 0 or a planned change ends its head.
 //
 // A task is judged by what its programs did and by the result that its user reads. It "ran again" if it started after the
 // service had learned of its success. Its result is "wrong" if it lacks the work or a cause, changes, or never comes. A
-// machine "outlasts" it if it is billed ten minutes after its work. In edition 3, a run with a MaxDuration also has to stay
+// machine "outlasts" it if it is billed ten minutes after its work. A run with a MaxDuration also has to stay
 // within the machine-hours that provisiond's plan prints. If its machines have timers, that includes a service that ends for good.
 package judge
 

@@ -33,7 +33,7 @@ var shortcomings = []limit{queuedCreate, forgottenShortage, staleAddress, server
 var (
 	// Only SIGTERM closes the worker of a plain queue, and a machine that never answers cannot be billed for ever.
 	cutOutlastsDrain = loss("a job of a plain queue is killed if a network partition outlasts its drain")
-	// A head that has failed may never take a result again. The earlier editions have to stay as they are.
+	// A head that has failed may never take a result again.
 	replacedHead = lostHead + ", because the result of a job has nowhere to go"
 	lostHead     = loss("a job or a task loses its work if its head fails and is replaced")
 	// Its provider lists it as dead, which is how a head that will never be back looks too.
@@ -98,12 +98,7 @@ var (
 	// Only the machine knew of it. For example, it was lost while the service was down, or a backup was restored.
 	unstoredSuccess = repeatedWork + ", because only that machine knew of the success of a task"
 	// That looks like an image that does not boot. The user has to call Retry.
-	unluckyTask = badLuck + ", and fails"
-	// Before edition 3, a task has a fallback. The halt may have rented machines for the last job, so all machines go.
-	unluckyHalt = badLuck + ", and goes on with new machines"
-	badLuck     = loss("a task is stopped if three of its new machines fail for reasons that look like a bad image")
-	// The head was back before the service looked. Edition 3 counts such a failure on purpose, because a job can crash its head.
-	unseenOutageInTask = loss("a task can use up its restarts while the command of its head is down")
+	unluckyTask = loss("a task is stopped if three of its new machines fail for reasons that look like a bad image")
 	// It is the limit replacedHead, for the try of a task.
 	replacedSidecar = lostHead + ", because a task starts again"
 )
@@ -220,17 +215,13 @@ const (
 	unseenOutage limit = "an exit counts, because a head that hung is back before the service has looked"
 	// It may need that time to save its work.
 	slowRank limit = "a gang is billed while a healthy rank takes its whole drain to stop"
-	// It had passed a check within hangSighting, and has confirmed its drain. So it may be saving its work, even behind a network cut.
-	// In edition 3 that drain is short.
-	hungRank limit = "a gang is billed for the whole drain of a rank that hangs or falls silent as it leaves"
 	// It cannot run meanwhile, and nobody knows how long that will last.
 	restingTask limit = "a task gives good machines back while it lacks a rank or its head"
 	// It is down or paused, or its store or its provider fails. The bound for machines that end themselves still holds.
 	hinderedService limit = "the bill of a task ends later if the service cannot act at the deadline"
 	// Its timer is a process on that machine.
 	frozenGuest limit = "without the service, a machine stays billed while it is frozen or off"
-	// Nothing tells the service that its disk is empty. Before edition 3, a rollout can also replace the older
-	// members, which vouch for the database, before the forgotten one has gone.
+	// Nothing tells the service that its disk is empty.
 	keptOrphan limit = "after a restore, a quorum's member without data can stay until you give it up"
 	// The time of its boot may have run out just before it got ready.
 	lateBoot limit = "a machine of a cluster is replaced although it has just begun to work"
@@ -266,8 +257,6 @@ const (
 
 	// blindTime is how long the failure of a member may go unseen.
 	blindTime = 12 * time.Second
-	// hangSighting is how long a command that hangs may count as healthy: three checks, each up to its time limit.
-	hangSighting = 45 * time.Second
 	// lastReportTime is how long a report shows that its machine has a disk, plus the call that relies on it.
 	lastReportTime = blindTime + latency
 	// foundingTime is how long a database has for its first good check. It is two minutes from the start of
@@ -287,8 +276,6 @@ const (
 	storeTime = 3 * time.Second
 	// tieTime is how close two exits may be for either to count as the first.
 	tieTime = 70 * time.Millisecond
-	// headSighting is how long a head has to stay down for the service to see why a task has exited.
-	headSighting = 20 * time.Second
 	// releaseTime is how long a machine may be billed after its work has ended, while the service can reach it and its
 	// provider. It allows for a drain of five minutes, and for a call that has to be repeated.
 	releaseTime = 10 * time.Minute
@@ -347,9 +334,9 @@ var rareLimits = []rareLimit{
 //   - A queue without a list has no agents that run and do not work, because nothing would show that.
 //   - Only the groups of scalers are removed or renamed. If a deploy drops the scaler, the old agents get no new jobs, and
 //     the operator waits for the running ones before a teardown, and deletes their registrations.
-//   - A quorum has one, three, four or five members, no secrets, and disks that are never full and lose no write. Before
-//     edition 3, a program lacks its quorum only while the store knows that group's machines. That is so in each edition for a
-//     program without the membership, and no new member joins meanwhile. Members that have joined find each other at new addresses.
+//   - A quorum has one, three, four or five members, no secrets, and disks that are never full and lose no write. A
+//     program lacks the membership of its quorum only while the store knows that group's machines, and no new member joins
+//     meanwhile. Members that have joined find each other at new addresses.
 //     A machine gets no new address before its user data has run, and no program loses both the store and the membership.
 //   - Workers need one head or one quorum of three. They have no reserve and no cap, a story of theirs has no restore, and its
 //     spells take at most 15 minutes. A head that restarts in place keeps its registrations.

@@ -257,7 +257,7 @@ func TestARaisedCeilingIsNoticed(t *testing.T) {
 	}
 	assert.Empty(t, raised("250, counts{unluckyTask: 4}", "1000, counts{unluckyTask: 20}"), "a longer run")
 	assert.Equal(t, []limit{"unluckyTask"}, raised("250, counts{unluckyTask: 4}", "250, counts{unluckyTask: 5}"))
-	assert.Equal(t, []limit{"unluckyHalt"}, raised("250, nil", "250, counts{unluckyHalt: 1}"))
+	assert.Equal(t, []limit{"unluckyTask"}, raised("250, nil", "250, counts{unluckyTask: 1}"))
 	assert.NotEmpty(t, raised("250, nil", "100, nil"), "a shorter run")
 }
 

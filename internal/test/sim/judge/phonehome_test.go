@@ -7,7 +7,6 @@ package judge
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -163,7 +162,7 @@ func (w *world) phone(m *machine) {
 		if w.isPlainQueue() && !w.isMember(m) {
 			w.signalWorker(m)
 		}
-		if w.endProgram(m, func() { m.draining, m.signaledAt = true, cmp.Or(m.signaledAt, w.uptime) }); !m.joined && w.busy(m) {
+		if w.endProgram(m, func() { m.draining = true }); !m.joined && w.busy(m) {
 			w.verdict.seen["drain of a job before ready"]++
 		}
 		w.terminate(m)

@@ -28,7 +28,7 @@ const (
 	omittedFromShape
 	omittedWithKeeper // the keeper lacks the group too, so nothing but the store says that it has data
 	lacksMembership   // the keeper has it as an ordinary group
-	lacksCount        // the shape has it with a count of 0, which erases nothing in edition 3
+	lacksCount        // the shape has it with a count of 0, which erases nothing
 )
 
 // quorum returns the quorum of the story, or nil.
@@ -65,20 +65,14 @@ func omitQuorum(how omission) func(*world, step) bool {
 
 // survives reports whether the manual promises that a slip erases nothing.
 func (w *world) survives(g *group, how omission) bool {
-	switch how {
-	case lacksCount:
-		return w.hasNewRules() && w.cluster.isRetained() && w.hasStoredQuorum(g) || w.cluster.editions.areAllNew()
-	case omittedFromShape:
-		return w.cluster.isRetained()
-	}
-	return w.cluster.isRetained() && w.hasStoredQuorum(g)
+	return how == lacksCount || how == omittedFromShape || w.hasStoredQuorum(g)
 }
 
-// holdsStrays reports whether the present slip erases nothing even without the store. That takes a group of edition 3.
+// holdsStrays reports whether the present slip erases nothing even without the store.
 func (w *world) holdsStrays() bool {
 	how := w.quorum().omission
 	hasKeeper := how != omittedWithKeeper || len(w.groups) > 1
-	return w.cluster.editions.areAllNew() && hasKeeper && how != lacksMembership
+	return hasKeeper && how != lacksMembership
 }
 
 // hasStoredQuorum reports whether the store knows the machines of a quorum, and no restore is about to change that.
@@ -98,7 +92,7 @@ func (w *world) giveUp(m *machine, _ step) bool {
 }
 
 // erase gives up the data of a group, as the manual says: the operator sets the count to 0, gives up the
-// members if edition 3 may hold them, and sets the count back a little after the last machine has gone.
+// members, and sets the count back a little after the last machine has gone.
 func (w *world) erase(g *group) bool {
 	count := g.spec.Count
 	if count == 0 || !g.role.keepsData() || g.omission != notOmitted {
@@ -111,10 +105,8 @@ func (w *world) erase(g *group) bool {
 	var await func()
 	await = func() {
 		w.condemnAtZero(g) // the service may have rented another before it got the order
-		if !w.cluster.editions.areAllOld() {
-			for _, m := range g.rented {
-				w.giveUp(m, step{})
-			}
+		for _, m := range g.rented {
+			w.giveUp(m, step{})
 		}
 		if !lasts(&emptyFor, w.serves() && g.omission == notOmitted && g.count((*machine).isBilled) == 0, time.Minute) {
 			w.after(time.Minute, await)
@@ -127,9 +119,9 @@ func (w *world) erase(g *group) bool {
 	return true
 }
 
-// condemnAtZero records that a count of 0 is an order to erase, unless edition 3 holds the group.
+// condemnAtZero records that a count of 0 is an order to erase, unless the group is a quorum.
 func (w *world) condemnAtZero(g *group) {
-	if g.role != quorumRole || !w.cluster.editions.areAllNew() {
+	if g.role != quorumRole {
 		g.condemn()
 	}
 }

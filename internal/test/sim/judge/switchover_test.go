@@ -93,7 +93,7 @@ var switchoverStories = rapid.Custom(func(t *rapid.T) story {
 	random := s.generator(1087 + uint64(s.steps[0].pick)<<32 + uint64(s.steps[1].pick)<<40) // rapid prefers the first values of a list
 	c, g := s.cluster, &s.groups[0]
 	s.incidents, s.abrupt = switchoverIncidents, false
-	c.switchesOver, c.handsOver, c.reportsNews, c.keepsBackup, c.editions = true, true, true, true, edition3
+	c.switchesOver, c.handsOver, c.reportsNews, c.keepsBackup = true, true, true, true
 	c.warmUp, c.passesEarly = 6*time.Minute, false
 	g.Count, g.Rollout.Surge, g.Capacity.KeepStandIns = anyOf(random, 1, 1, 1, 2, 2, 3), 1, true
 

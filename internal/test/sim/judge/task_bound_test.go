@@ -1,6 +1,6 @@
 //go:build proof
 
-// This file draws tasks of edition 3 with a MaxDuration. Nobody repairs their heads, and their service may end for good.
+// This file draws tasks with a MaxDuration. Nobody repairs their heads, and their service may end for good.
 // verdict_bound_test.go checks their bill.
 
 package judge
@@ -43,7 +43,7 @@ var boundStories = rapid.Custom(func(t *rapid.T) story {
 
 	s := newTaskStory(drawn.setting, task, 0, hasHead)
 	s.groups[len(s.groups)-1], s.steps, s.incidents = drawn.groups[len(drawn.groups)-1], drawn.steps, boundIncidents
-	s.abrupt, s.cluster.editions, s.cluster.warmUp, s.cluster.ranksExit = false, edition3, drawn.cluster.warmUp, drawn.cluster.ranksExit
+	s.abrupt, s.cluster.warmUp, s.cluster.ranksExit = false, drawn.cluster.warmUp, drawn.cluster.ranksExit
 	if random.IntN(6) == 0 {
 		s.steps[random.IntN(len(s.steps))].incident = "cancel"
 	}

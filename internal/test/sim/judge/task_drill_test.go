@@ -18,10 +18,9 @@ var taskDrills = []struct {
 	name string
 	task taskSetting
 	// isSlow gives the machines the script of an earlier release, which takes seconds to get an order.
-	isSlow   bool
-	editions editions
-	steps    []step
-	shows    incident // besides its steps
+	isSlow bool
+	steps  []step
+	shows  incident // besides its steps
 }{
 	{
 		name: "a drain of a gang that checkpoints", task: taskSetting{isGang: true, program: program{ending: succeeds, checkpoints: true}},
@@ -50,7 +49,7 @@ var taskDrills = []struct {
 	},
 	{
 		name: "a drain of a sidecar", task: taskSetting{isGang: true, hasSidecar: true, program: program{ending: succeeds}},
-		editions: edition3, steps: []step{{incident: "drain of a group"}},
+		steps: []step{{incident: "drain of a group"}},
 		shows: gangSuccess,
 	},
 	{
@@ -69,17 +68,15 @@ var taskDrills = []struct {
 	},
 	{
 		name: "a job that crashes its sidecar", task: taskSetting{isGang: true, hasSidecar: true, maxRestarts: 1, maxDuration: 20 * time.Minute, program: program{ending: crashesItsHead}},
-		editions: edition3,
-		shows:    programFailure,
+		shows: programFailure,
 	},
 	{
 		name: "a head that nobody repairs", task: taskSetting{hasSidecar: true, headImage: refused, maxDuration: 6 * time.Minute, program: program{ending: succeeds}},
-		editions: edition3,
-		shows:    timeFailure,
+		shows: timeFailure,
 	},
 	{
 		name: "a service that ends for good", task: taskSetting{hasSidecar: true, hasTimers: true, maxDuration: 6 * time.Minute, program: program{ending: succeeds}},
-		editions: edition3, steps: []step{{incident: endOfService}},
+		steps: []step{{incident: endOfService}},
 		shows: unknownResult,
 	},
 	{
@@ -96,7 +93,7 @@ func playTaskDrills(t *testing.T) {
 			s := newTaskStory(setting{seed: 4, unreachable: provisioning.ClassNotStarted, expired: provisioning.ClassRejected, dialTimeout: time.Second},
 				&d.task, 3, d.task.hasSidecar)
 			s.cluster.warmUp, s.cluster.reportsNews, s.steps = 4*time.Minute, !d.isSlow, d.steps
-			s.cluster.editions, s.incidents = d.editions, boundIncidents
+			s.incidents = boundIncidents
 			v := play(t, s, nil)
 			if *logs {
 				play(t, s, t.Output())

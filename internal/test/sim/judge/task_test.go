@@ -83,7 +83,6 @@ var taskStories = rapid.Custom(func(t *rapid.T) story {
 	if random.IntN(20) == 0 { // a bad machine is replaced only if it is hit early, and its task has restarts left
 		task.maxRestarts, s.cluster.warmUp, s.steps[0] = 3, 4*time.Minute, step{incident: "bad machine", pick: random.IntN(maxRanks)}
 	}
-	s.drawEditions()
 	return s
 })
 

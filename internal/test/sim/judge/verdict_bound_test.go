@@ -36,7 +36,7 @@ type bill struct {
 
 // isBounded reports whether the task has to end without any help.
 func (w *world) isBounded() bool {
-	return w.cluster.editions.areAllNew() && w.cluster.task.maxDuration > 0
+	return w.cluster.task.maxDuration > 0
 }
 
 // payerOf returns the run to which a machine is billed. For a sidecar, that is the last run that has begun.

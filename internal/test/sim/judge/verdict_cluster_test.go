@@ -9,8 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/swactor/provisioning"
-
 	"github.com/swactor/provisioning/members"
 )
 
@@ -71,8 +69,6 @@ type memberStanding struct {
 	letGoBy     *process      // the last process that has begun to end it
 	sparedFor   time.Duration // since then, although an order could have reached it
 	leftWell    bool          // its command had no fault when it was first let go
-	seemedWell  bool          // or the service could not know better
-	signaledAt  time.Duration // in uptime, when it first got SIGTERM in a drain, or 0
 	ailingSince time.Duration // since when the library may suspect it, or 0
 	ailedAt     time.Duration // in uptime
 	hasFailed   bool          // it has been off, has exited three times, or has ailed for its tolerance
@@ -242,7 +238,7 @@ func (w *world) mayCure(m *machine) bool {
 	w.verdict.seen[curedCommand]++
 	hasFailedLong := m.ailingSince != 0 && w.now-m.ailingSince >= tolerance-time.Minute
 	hasFailedLong = hasFailedLong || w.hasPrograms() && w.now-m.passedAt >= tolerance-time.Minute
-	if !w.restartsUnhealthy(m.group) || !hasFailedLong || m.wasStopped {
+	if !m.group.isPlain() || !hasFailedLong || m.wasStopped {
 		w.charge(needlessCure, "%v has failed its checks since %v", m, m.ailingSince)
 	}
 	return hasFailedLong
@@ -296,7 +292,6 @@ func (w *world) judgeMemberLeaving(m *machine) {
 		}
 	}
 	m.leftWell = m.leftWell || !m.leaving && w.commandRuns(m)
-	m.seemedWell = m.seemedWell || m.leftWell || !m.leaving && w.now-m.passedAt <= hangSighting
 	m.leaving, m.letGoBy = true, w.process
 }
 
@@ -376,13 +371,6 @@ func (w *world) hasLostMajority(db *database) bool {
 // when it had to leave may take its whole drain to stop, for example to save its work, so that time is left out.
 func (w *world) judgePartialGang(g *group) {
 	if w.accepts(slowRank, g.count(func(m *machine) bool { return m.leftWell && m.draining && m.health == running && w.busy(m) }) > 0) {
-		return
-	}
-	mayBeSaving := func(m *machine) bool {
-		hasTime := m.signaledAt != 0 && w.uptime-m.signaledAt < provisioning.DefaultDrainTimeout
-		return m.seemedWell && m.hasPower() && hasTime
-	}
-	if w.accepts(hungRank, !w.cluster.editions.areAllNew() && g.count(mayBeSaving) > 0) {
 		return
 	}
 	tooLong := lasts(&g.partialFor, true, longestPartial)

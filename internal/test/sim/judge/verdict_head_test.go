@@ -129,7 +129,7 @@ func (w *world) awaitsJobs(head *machine) bool {
 }
 
 func (w *world) retiresByPlan(head *machine) bool {
-	return w.hasNewRules() && (head.retired || head.image != head.group.image)
+	return head.retired || head.image != head.group.image
 }
 
 // hasOnlyRetiringHead reports whether a worker has to be drained before the turn of the last member that it knows.
@@ -363,4 +363,11 @@ func (w *world) workersHaveSettled() bool {
 		w.submit()
 	}
 	return hasWorked && !slices.ContainsFunc(w.machines, func(m *machine) bool { return m.worker.starts > 0 && !m.hasHead() })
+}
+
+// mayNotAwaitWork reports whether a head may go at once, although that ends the work of its users.
+func (w *world) mayNotAwaitWork(head *machine) bool {
+	isDown := head.health != running || head.stopped || head.wasOff
+	hasFault := isDown || head.hasFailed || head.endsAt != 0
+	return hasFault || w.isNew(head) || head.forgotten
 }

@@ -78,9 +78,7 @@ type partStanding struct {
 	wasHeard bool     // the service has answered a report of its success
 	heardBy  *process // the last process that has done so while no machine of the try was leaving
 	isKnown  bool     // the service has had the time to store that
-	// outageSeen says that it has exited for lack of its head, and the service could see that the head was down.
-	outageSeen bool
-	// lacksExcuse says that it has exited for lack of its head, whose machine was still there. That counts in edition 3.
+	// lacksExcuse says that it has exited for lack of its head, whose machine was still there. That counts as a failure.
 	lacksExcuse bool
 	headStops   int // when it started
 }
@@ -219,17 +217,7 @@ func (w *world) noteProgramExit(p *part) {
 	}
 	isAway := func(head *machine) bool { return head.health != running || head.stopped || head.draining }
 	hasLostHead := slices.ContainsFunc(p.command.servers, isAway) || stopsOf(p.command.servers) > p.headStops
-	if p.lacksExcuse = !hasLostHead && !w.cluster.editions.areAllOld(); w.cluster.editions.areAllNew() {
-		p.outageSeen = hasLostHead
-		return
-	}
-	process := w.process
-	w.after(headSighting, func() {
-		isWatched := process != nil && w.process == process && w.storeHasWorkedFor(headSighting)
-		p.outageSeen = isWatched && !slices.ContainsFunc(p.command.servers, func(head *machine) bool {
-			return head.command != nil && head.command.startedAt > p.exitedAt || w.passesCheck(head)
-		})
-	})
+	p.lacksExcuse = !hasLostHead
 }
 
 func stopsOf(machines []*machine) (stops int) {
@@ -249,11 +237,6 @@ func (w *world) noteLostPart(m *machine) {
 // hasFailed reports whether a program has failed by itself, and not because its peer or its head was away.
 func (p *part) hasFailed() bool {
 	return p.hasHung || p.lacksExcuse || p.exitedAt != 0 && slices.Contains([]int{statusBug, statusBadMachine, statusKilled}, p.command.status)
-}
-
-// seemsFailed also holds for a program whose head was away unseen.
-func (p *part) seemsFailed() bool {
-	return p.hasFailed() || p.exitedAt != 0 && p.command.status == statusNoHead && !p.outageSeen
 }
 
 // triesBeyond returns the tries of a gang, or of each share, that have had a certain part after so many others had.
@@ -318,7 +301,7 @@ func (m *machine) hadAccident() bool { return m.unlucky || m.hadTrouble || m.isB
 
 // hasBadLuck counts only the machines that have never worked.
 func (w *world) hasBadLuck(run *taskRun) bool {
-	if head := w.groups[0]; w.isSidecar(head) && !w.cluster.editions.areAllOld() {
+	if head := w.groups[0]; w.isSidecar(head) {
 		if head.count(func(m *machine) bool { return m.hadAccident() && !m.disk.hasServed }) >= haltAfter {
 			return true
 		}
@@ -328,7 +311,7 @@ func (w *world) hasBadLuck(run *taskRun) bool {
 
 // mayFail reports whether a run has any cause to fail.
 func (w *world) mayFail(run *taskRun) bool {
-	hasNoRestart := w.triesBeyond(run, w.cluster.task.maxRestarts, (*part).seemsFailed) != nil
+	hasNoRestart := w.triesBeyond(run, w.cluster.task.maxRestarts, (*part).hasFailed) != nil
 	lacksMachines := w.hasLostRounds(run) || w.hasBadMachines(run) || w.hasBadLuck(run)
 	isStopped := w.isOverdue(run) || run.mayBeCanceled || w.hasBadSidecar()
 	return hasNoRestart || lacksMachines || isStopped
@@ -413,7 +396,6 @@ func (w *world) judgeFailure(run *taskRun, r members.Result) {
 	case isOther && w.hasBadMachines(run):
 		seen[imageFailure]++
 	case w.accepts(untimedExit, !w.cluster.reportsNews && w.hasNoRestartLeft(run, r.Status, (*part).hasFailed, forever)):
-	case w.accepts(unseenOutageInTask, w.hasNoRestartLeft(run, r.Status, (*part).seemsFailed, forever) && !w.hasNoRestartLeft(run, r.Status, (*part).hasFailed, forever)):
 	case w.accepts(unluckyTask, isOther && w.hasBadLuck(run)):
 	default:
 		w.charge(wrongResult, "nothing explains the result %+v", r)
@@ -506,10 +488,9 @@ func (w *world) judgeSuccessor(m *machine) {
 	switch seen := w.verdict.seen; {
 	case last.isBad:
 		seen[blamedRightly]++
-	case w.triesBeyond(run, 0, (*part).seemsFailed) == nil && run.image.flaw == sound:
+	case w.triesBeyond(run, 0, (*part).hasFailed) == nil && run.image.flaw == sound:
 		mayHaveRested := m.group.needs != nil || w.hasLostMachine(run)
-		mayHaveHalted := !w.cluster.editions.areAllNew() && len(w.task.runs) > 1 && w.failedMachines(run, (*machine).hadAccident) >= haltAfter
-		if !w.accepts(restingTask, mayHaveRested) && !w.accepts(unluckyHalt, mayHaveHalted) {
+		if !w.accepts(restingTask, mayHaveRested) {
 			w.charge(stoppedCommand, "%v is replaced, although nothing has failed", last)
 		}
 	case w.accepts(wrongBlame, run.program.ending != succeeds || run.image.flaw != sound):

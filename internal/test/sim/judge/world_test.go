@@ -62,7 +62,6 @@ type world struct {
 	task     taskUser
 	neighbor *neighbor // or nil
 
-	edition     int           // of a cluster
 	pausedFor   time.Duration // a cluster with programs
 	operator    operator
 	process     *process                 // nil while the service is down

@@ -198,7 +198,7 @@ func (r *runner) expectObserved(words []string) error {
 	if err != nil {
 		return err
 	}
-	return expectNumber("observed", word, r.driver.ObservedGeneration())
+	return expectNumber("observed", word, r.driver.ExplainCluster(r.now()).Observed)
 }
 
 func (r *runner) expectAttempts(words []string) error {
@@ -221,9 +221,9 @@ func (r *runner) expectProgress(words []string) error {
 	if !ok || err != nil || err2 != nil {
 		return wrong("ready and desired, like 2/3", quoted(word))
 	}
-	ready, desired := r.driver.Progress()
-	if uint64(ready) != wantReady || uint64(desired) != wantDesired {
-		return wrong(fmt.Sprintf("progress=%d/%d", wantReady, wantDesired), fmt.Sprintf("%d/%d", ready, desired))
+	e := r.driver.ExplainCluster(r.now())
+	if uint64(e.Ready) != wantReady || uint64(e.Desired) != wantDesired {
+		return wrong(fmt.Sprintf("progress=%d/%d", wantReady, wantDesired), fmt.Sprintf("%d/%d", e.Ready, e.Desired))
 	}
 	return nil
 }

@@ -326,16 +326,17 @@ func (w *World) checkConverged(state *provisioning.ClusterState) error {
 		}
 	}
 	generation := w.working.shape.Generation
-	if state.ObservedGeneration != generation || w.Driver.ObservedGeneration() != generation {
-		return invariant.Wrong(fmt.Sprintf("generation %d to be observed", generation), fmt.Sprint(state.ObservedGeneration, w.Driver.ObservedGeneration()))
+	cluster := w.Driver.ExplainCluster(w.Now())
+	if state.ObservedGeneration != generation || cluster.Observed != generation {
+		return invariant.Wrong(fmt.Sprintf("generation %d to be observed", generation), fmt.Sprint(state.ObservedGeneration, cluster.Observed))
 	}
 	latest := generation == w.target.shape.Generation
 	converged := latest && fulfilled == wanted && state.Len() == wanted
 	if got := w.Driver.Converged(generation); got != converged {
 		return invariant.Wrong(fmt.Sprintf("converged %v: %d of %d fulfilled, %d nodes", converged, fulfilled, wanted, state.Len()), fmt.Sprint(got))
 	}
-	if gotReady, gotWanted := w.Driver.Progress(); gotReady != ready || gotWanted != wanted {
-		return invariant.Wrong(fmt.Sprintf("%d of %d ready", ready, wanted), fmt.Sprintf("%d of %d", gotReady, gotWanted))
+	if cluster.Ready != ready || cluster.Desired != wanted {
+		return invariant.Wrong(fmt.Sprintf("%d of %d ready", ready, wanted), fmt.Sprintf("%d of %d", cluster.Ready, cluster.Desired))
 	}
 	return nil
 }

@@ -234,8 +234,8 @@ func (w *World) Refuse(r Refusal, groups []Group) error {
 // known returns everything that a refused update could change.
 func (w *World) known() string {
 	requeue, stored := w.Driver.RequeueAt()
-	ready, desired := w.Driver.Progress()
+	cluster := w.Driver.ExplainCluster(w.Now())
 	return fmt.Sprintf("%s, requeue %v %v, generation %d, observed %d, converged %v, %d of %d ready, %v",
-		w.State(), requeue.Sub(w.Now()), stored, w.Driver.Generation(), w.Driver.ObservedGeneration(), w.Driver.Converged(w.target.shape.Generation),
-		ready, desired, w.Driver.Plan(w.Now()).Actions)
+		w.State(), requeue.Sub(w.Now()), stored, w.Driver.Generation(), cluster.Observed, w.Driver.Converged(w.target.shape.Generation),
+		cluster.Ready, cluster.Desired, w.Driver.Plan(w.Now()).Actions)
 }

@@ -1,9 +1,10 @@
-// Package baseline has programs that work with release 029b608a, and that a new rule about blame, restores or alarms could
-// easily make worse. For example, a rule that spares working machines during a false alarm may also slow down the repair of
+// Package baseline has ordinary programs that a new rule about blame, restores or alarms could easily
+// make worse. For example, a rule that spares working machines during a false alarm may also slow down the repair of
 // machines that really hang.
 //
-// Many tests state what their program took with that release. If a change exceeds such a figure, make the change opt-in
-// instead of raising the figure; see "Corrections" in docs/CONTRIBUTING.md. All times are virtual.
+// Many tests limit the time or the number of machines that their program takes. A safer default may be slower or dearer, so a
+// change may raise such a limit if its commit says what users gain. But each program still has to come to its end without a
+// person, and to lose nothing. All times are virtual.
 package baseline
 
 import (

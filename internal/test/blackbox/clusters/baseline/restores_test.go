@@ -152,10 +152,9 @@ func TestAChangeThatReplacedNoMemberReplacesNoneAfterARestore(t *testing.T) {
 		"a better alternative": withAlternatives(1),
 		"the program":          func(g *clusters.Group) { g.Members.Program.Command = []string{"db", "-v"} },
 		"WaitForAddress":       func(g *clusters.Group) { g.Members.WaitForAddress = true },
-		"limits and the edition": func(g *clusters.Group) {
+		"limits": func(g *clusters.Group) {
 			g.Machines.Health.ToleranceSeconds = 900
 			g.RetryPolicy.DrainTimeout = time.Hour
-			g.Members.Edition = 3
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

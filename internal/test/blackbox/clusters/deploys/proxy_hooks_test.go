@@ -19,7 +19,6 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
-	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/internal/test/clusterworld"
 	"github.com/swactor/provisioning/members"
 	"github.com/swactor/provisioning/phonehome"
@@ -75,10 +74,6 @@ func TestAChangeCommandThatKeepsFailingIsNamed(t *testing.T) {
 				require.Equal(t, condition.Ready, w.conditionOf("proxy").State)
 				require.Contains(t, w.conditionOf("proxy").Message, want)
 				require.Contains(t, w.Conditions()["c"].Message, want)
-
-				discreet, _ := core.As[core.Discreet[members.Concern]](w.controller().Tenant("proxy"))
-				require.Contains(t, fmt.Sprint(discreet.WarningsWithoutOutput()), "The change command of proxy-0")
-				require.NotContains(t, fmt.Sprint(discreet.WarningsWithoutOutput()), "cannot reload")
 
 				w.define("reload", succeeds)
 				time.Sleep(2 * time.Minute)

@@ -106,7 +106,7 @@ func TestAdoptTakesTheRunOfAPlainController(t *testing.T) {
 		backend, err := phonehome.New(w.Provider, clusterworld.Home)
 		require.NoError(t, err)
 		db := database(3)["db"].Members
-		db.ID, db.Edition = "db", 3
+		db.ID = "db"
 		keeper, err := members.New(db)
 		require.NoError(t, err)
 		plain, err := provisioning.NewController(service.Safe(keeper.Configure(provisioning.ControllerConfig{Backend: backend, Store: new(fakebackend.Store),

@@ -139,7 +139,8 @@ func TestProp_G7ControlledHost(t *testing.T) {
 			}
 		})
 		fake.At(at.Add(time.Hour), func() {
-			ready, wanted := controller.Driver().Progress()
+			e := controller.Driver().ExplainCluster(fake.Now())
+			ready, wanted := e.Ready, e.Desired
 			s := controller.Status()
 			if ready != 3 || wanted != 3 || s.Ready != 3 || s.Desired != 3 || !s.Converged || !controller.Driver().Converged(desired.Generation) {
 				t.Fatalf("%d of %d ready, %+v", ready, wanted, s)
@@ -356,7 +357,7 @@ func TestControlFromAnyGoroutine(t *testing.T) {
 				}
 				controller.Driver().Plan(time.Now())
 				controller.Explain(slot)
-				controller.Driver().Progress()
+				controller.Driver().ExplainCluster(time.Now())
 				controller.Status()
 				controller.Billed()
 			}

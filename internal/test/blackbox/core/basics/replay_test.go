@@ -406,8 +406,7 @@ func TestForgedJournals(t *testing.T) {
 	report, err := provisioning.Replay(bytes.NewReader(jnSeal([]string{strings.Replace(wide, `"count":2`, `"count":1048577`, 1)})),
 		provisioning.ReplayOptions{MaxNodes: 2 << 20})
 	require.NoError(t, err)
-	_, desired := report.Driver.Progress()
-	require.Zero(t, desired, "there was no pass")
+	require.Zero(t, report.Driver.ExplainCluster(report.Last).Desired, "there was no pass")
 }
 
 // The length of a line is bounded.

@@ -206,8 +206,8 @@ func TestEveryInvalidShapeIsRefused(t *testing.T) {
 			world.drive()
 			known := func() []any {
 				at, stored := driver.RequeueAt()
-				ready, desired := driver.Progress()
-				return []any{trace.JSON(driver.Snapshot()), at, stored, ready, desired, driver.Generation(), driver.ObservedGeneration(), driver.Converged(1), driver.Plan(world.fake.Now())}
+				e := driver.ExplainCluster(world.fake.Now())
+				return []any{trace.JSON(driver.Snapshot()), at, stored, e.Ready, e.Desired, driver.Generation(), e.Observed, driver.Converged(1), driver.Plan(world.fake.Now())}
 			}
 			before, effects := known(), driver.Stats().Dispatched
 			s.found(t, driver.UpdateDesired(context.Background(), s.shape))

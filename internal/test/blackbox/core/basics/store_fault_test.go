@@ -266,8 +266,7 @@ func TestFileIsChangedBack(t *testing.T) {
 		d := stOpen(t, &store.Store, stShape(0, 1, "a"))
 		_, err := d.DriveNext(stNow, stIdle)
 		require.NoError(t, err)
-		_, desired := d.Progress()
-		require.Equal(t, 1, desired)
+		require.Equal(t, 1, d.ExplainCluster(stNow).Desired)
 		if commits = all; killed == nil {
 			require.Positive(t, commits)
 			return

@@ -45,7 +45,6 @@ func TestAWrongSpecChangesNothing(t *testing.T) {
 		}
 		w.refuses(edited(func(g *clusters.Group) { g.Members.Leave = nil }), "Switchover", "needs a leave command")
 		w.refuses(edited(func(g *clusters.Group) { g.Members.Membership = "" }), "Switchover", "is only for a quorum")
-		w.refuses(edited(func(g *clusters.Group) { g.Members.Edition = 2 }), "Switchover", "needs edition 3")
 		err := w.Put("a", edited(func(g *clusters.Group) { g.Machines.Rollout.MaxUnavailable = 1 }))
 		assert.ErrorIs(t, err, provisioning.ErrInvalidConfig)
 		assert.ErrorContains(t, err, "is not possible with switchover")

@@ -3,7 +3,6 @@
 package tasks
 
 import (
-	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -49,7 +48,6 @@ func TestAJobThatCrashesItsHeadUsesUpItsRestarts(t *testing.T) {
 	playEachKindWithNewScript(t, func(w *world, kind members.Membership) {
 		w.addSidecar()
 		w.addTask(2, kind, members.Task{MaxRestarts: 3}, "head")
-		w.useEdition(3)
 		w.overloadHead(16 * minute)
 		w.Start()
 		assert.Zero(w.T, w.resultWithin(100*minute).Excused)
@@ -58,20 +56,6 @@ func TestAJobThatCrashesItsHeadUsesUpItsRestarts(t *testing.T) {
 }
 
 func isOfTask(m *machine) bool { return m.Is("g") }
-
-func TestAnEarlierEditionShowsItsExcusedTries(t *testing.T) {
-	playEachKindWithNewScript(t, func(w *world, kind members.Membership) {
-		w.addSidecar()
-		w.addTask(1, kind, members.Task{}, "head")
-		w.overloadHead(4 * minute)
-		w.Start()
-		w.passUntil(15*minute, func() bool { return w.result().Excused == 2 })
-		w.Pass(5 * second)
-		w.Restart()
-		w.Pass(3 * minute)
-		assert.Equal(w.T, [3]int{2, 0, 3}, [3]int{w.result().Excused, w.result().Failures, w.In("g").Starts}, "excused, failed and started")
-	})
-}
 
 func TestAHeadThatLeavesOrRebootsExcusesOneTry(t *testing.T) {
 	verify.Slow(t)
@@ -89,7 +73,6 @@ func TestAHeadThatLeavesOrRebootsExcusesOneTry(t *testing.T) {
 			playEachKindWithNewScript(t, func(w *world, kind members.Membership) {
 				w.addSidecar()
 				w.addTask(1, kind, members.Task{}, "head")
-				w.useEdition(3)
 				w.Settle(2)
 				w.Exit = func(m *machine) (int, bool) { return 3, m.Is("g") && m.Age() > minute }
 				lose(w, w.In("head"))
@@ -104,7 +87,6 @@ func TestASidecarThatNeverComesUpFailsItsTask(t *testing.T) {
 	playEachKindWithNewScript(t, func(w *world, kind members.Membership) {
 		w.addSidecar()
 		w.addTask(2, kind, members.Task{MaxRestarts: 3}, "head")
-		w.useEdition(3)
 		w.Exit = func(m *machine) (int, bool) { return 127, m.Is("head") }
 		w.Start()
 		w.Pass(4 * minute)
@@ -135,14 +117,12 @@ func TestABadProgramOfASidecarFailsItsTask(t *testing.T) {
 func TestALongJobOutlastsAnOutage(t *testing.T) {
 	verify.Slow(t)
 	for _, c := range []struct {
-		edition        int
 		worked, outage time.Duration
 		status         int
-	}{{2, 40 * minute, 3 * minute, 1}, {3, 40 * minute, 3 * minute, 0}, {3, hour, 14 * minute, 0}, {3, 2 * hour, 17 * minute, 1}} {
-		t.Run(fmt.Sprint(c.edition, c.outage), func(t *testing.T) {
+	}{{40 * minute, 3 * minute, 0}, {hour, 14 * minute, 0}, {2 * hour, 17 * minute, 1}} {
+		t.Run(c.outage.String(), func(t *testing.T) {
 			playEachKindWithNewScript(t, func(w *world, kind members.Membership) {
 				w.addTask(2, kind, members.Task{MaxRestarts: 3})
-				w.useEdition(c.edition)
 				w.Start()
 				w.Pass(c.worked)
 				down := time.Now()
@@ -163,7 +143,6 @@ func TestALongJobOutlastsAnOutage(t *testing.T) {
 func TestABugAtTheStartFailsWithoutPauses(t *testing.T) {
 	playEachKindWithNewScript(t, func(w *world, kind members.Membership) {
 		w.addTask(1, kind, members.Task{MaxRestarts: 3})
-		w.useEdition(3)
 		w.Exit = exitAtOnce(7)
 		w.Start()
 		w.resultWithin(bootTime + 2*minute)
@@ -171,14 +150,13 @@ func TestABugAtTheStartFailsWithoutPauses(t *testing.T) {
 	})
 }
 
-func TestARankThatLeavesHasTheTimeOfThoseThatStay(t *testing.T) {
+func TestARankThatLeavesHasItsDrainTimeoutOrTheTimeOfThoseThatStay(t *testing.T) {
 	for _, c := range []struct {
-		edition     int
-		drain, want time.Duration
-	}{{2, 0, hour}, {3, 0, 2 * minute}, {3, 7 * minute, 7 * minute}} {
+		general, drain, want time.Duration
+	}{{0, 0, 2 * minute}, {0, 7 * minute, 7 * minute}, {9 * minute, 0, 9 * minute}, {9 * minute, 7 * minute, 7 * minute}} {
 		withNewScript(t, func(w *world) {
 			w.addTask(2, members.Gang, members.Task{})
-			w.useEdition(c.edition)
+			w.Config.Retry.DrainTimeout = c.general
 			w.Config.GroupRetry = map[provisioning.NodeGroupID]provisioning.RetryPolicy{"g": {DrainTimeout: c.drain}}
 			w.Settle(2)
 			leaver := w.In("g-1")
@@ -278,6 +256,31 @@ func TestASuccessBeforeTheDeadlineCountsAfterIt(t *testing.T) {
 				m.Cut = false
 				w.Pass(minute)
 				w.expect(c.status, 2, 2)
+			})
+		})
+	}
+}
+
+// The manual advises a DrainTimeout in the Retry of the controller, which is above the longest job.
+func TestAGangKeepsTheTimeForItsCheckpoint(t *testing.T) {
+	for name, end := range map[string]func(*world){
+		"a teardown":  func(w *world) { go w.Controller.Teardown(w.T.Context()) },
+		"a new image": func(w *world) { w.Config.Shape.Group("g").Shape.Image = "v2"; w.Restart() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withNewScript(t, func(w *world) {
+				w.Add("g", 2, members.Gang)
+				w.Config.Retry.DrainTimeout = 2 * hour
+				w.Settle(2)
+				ranks := w.Live("g")
+				w.Each("g", func(m *machine) { m.IgnoresTerm = true }) // it writes its checkpoint
+				end(w)
+				w.Pass(10 * minute)
+				for _, m := range ranks {
+					assert.NotZero(t, m.TermAt)
+					assert.True(t, m.Running, "%v is killed", m.Key.Node)
+					assert.Zero(t, m.GoneAt)
+				}
 			})
 		})
 	}

@@ -64,7 +64,6 @@ func TestMixedPlannedChange(t *testing.T) {
 				w.Add("db", 1, members.Quorum)
 				w.Add("head", 1, "", "db")
 				w.addTask(2, members.Gang, members.Task{Version: "1", MaxRestarts: 5}, "head")
-				w.useEdition(3)
 				w.Settle(4)
 				old := w.In("head")
 				w.Config.Shape.Group("head").Shape.Image = "v2"

@@ -11,36 +11,26 @@ import (
 	"github.com/swactor/provisioning/members"
 )
 
-func (w *world) useEdition(edition int) {
-	for i := range w.Groups {
-		w.Groups[i].Edition = edition
-	}
-}
-
 func TestANewImageOfASidecarWaitsForTheRun(t *testing.T) {
-	for edition, want := range map[int]struct{ machines, starts int }{2: {4, 6}, 3: {3, 3}} {
-		play(t, func(w *world) {
-			w.addSidecar()
-			w.addTask(2, members.Gang, members.Task{Version: "as written"}, "head")
-			w.useEdition(edition)
-			w.Exit = func(m *machine) (int, bool) { return 0, m.Is("g") && m.Age() >= 10*minute }
-			w.Settle(3)
-			w.Config.Shape.Group("head").Shape.Image, w.Config.Shape.Group("g").Shape.Image = "v2", "v2"
-			for range 2 {
-				w.Restart()
-				w.Pass(minute)
-			}
-			w.Pass(18 * minute)
-			w.expect(0, want.machines, want.starts)
-		})
-	}
+	play(t, func(w *world) {
+		w.addSidecar()
+		w.addTask(2, members.Gang, members.Task{Version: "as written"}, "head")
+		w.Exit = func(m *machine) (int, bool) { return 0, m.Is("g") && m.Age() >= 10*minute }
+		w.Settle(3)
+		w.Config.Shape.Group("head").Shape.Image, w.Config.Shape.Group("g").Shape.Image = "v2", "v2"
+		for range 2 {
+			w.Restart()
+			w.Pass(minute)
+		}
+		w.Pass(18 * minute)
+		w.expect(0, 3, 3)
+	})
 }
 
 func TestASidecarThatBreaksWhileItWaitsIsReplaced(t *testing.T) {
 	play(t, func(w *world) {
 		w.addSidecar()
 		w.addTask(1, "", members.Task{}, "head")
-		w.useEdition(3)
 		w.Settle(2)
 		old := w.In("head")
 		w.Config.Shape.Group("head").Shape.Image = "v2"
@@ -57,7 +47,6 @@ func TestASidecarThatBreaksWhileItWaitsIsReplaced(t *testing.T) {
 func TestNoAgeEndsATask(t *testing.T) {
 	play(t, func(w *world) {
 		w.addTask(1, "", members.Task{})
-		w.useEdition(3)
 		w.Config.Shape.Group("g").Health.MaxAgeSeconds = 1200
 		w.Exit = func(m *machine) (int, bool) { return 0, m.Age() >= 30*minute }
 		w.Start()
@@ -70,7 +59,6 @@ func TestNoAgeEndsATask(t *testing.T) {
 func TestAccidentsCostATaskNoHealthyMachine(t *testing.T) {
 	play(t, func(w *world) {
 		w.addTask(4, "", members.Task{})
-		w.useEdition(3)
 		w.Exit = func(m *machine) (int, bool) { return 0, m.Age() > 5*minute }
 		w.Start()
 		w.Pass(10 * minute)

@@ -335,16 +335,15 @@ func TestFilesAreOnlyForTheirGroupAndGoWithIt(t *testing.T) {
 
 func TestAProgramThatCannotRunIsRefused(t *testing.T) {
 	for want, spoil := range map[string]func(*members.Group){
-		"needs edition 3": func(g *members.Group) { g.Edition = 2 },
-		"has no command":  func(g *members.Group) { g.Program.Command = nil },
-		"NUL byte":        func(g *members.Group) { g.Program.Setup = []string{"a\x00"} },
-		"not UTF-8":       func(g *members.Group) { g.Program.Env["A"] = "\xff" },
-		"64 KiB":          func(g *members.Group) { g.Program.Env["A"] = strings.Repeat("a", 64<<10) },
-		"underscores":     func(g *members.Group) { g.Program.Env["A;B"] = "" },
-		"sets itself":     func(g *members.Group) { g.Program.Env["SWACTOR_INDEX"] = "" },
-		"need a program":  func(g *members.Group) { g.Program, g.Task = nil, &members.Task{Outputs: "results"} },
+		"has no command": func(g *members.Group) { g.Program.Command = nil },
+		"NUL byte":       func(g *members.Group) { g.Program.Setup = []string{"a\x00"} },
+		"not UTF-8":      func(g *members.Group) { g.Program.Env["A"] = "\xff" },
+		"64 KiB":         func(g *members.Group) { g.Program.Env["A"] = strings.Repeat("a", 64<<10) },
+		"underscores":    func(g *members.Group) { g.Program.Env["A;B"] = "" },
+		"sets itself":    func(g *members.Group) { g.Program.Env["SWACTOR_INDEX"] = "" },
+		"need a program": func(g *members.Group) { g.Program, g.Task = nil, &members.Task{Outputs: "results"} },
 	} {
-		g := members.Group{ID: "g", Edition: 3, Program: &members.Program{Commands: members.Commands{Command: []string{"a"}}, Env: map[string]string{}}}
+		g := members.Group{ID: "g", Program: &members.Program{Commands: members.Commands{Command: []string{"a"}}, Env: map[string]string{}}}
 		spoil(&g)
 		_, err := members.New(g)
 		assert.ErrorIs(t, err, provisioning.ErrInvalidConfig)

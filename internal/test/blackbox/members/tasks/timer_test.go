@@ -3,7 +3,6 @@
 package tasks
 
 import (
-	"cmp"
 	"os"
 	"path/filepath"
 	"testing"
@@ -25,7 +24,6 @@ func withTimers(t *testing.T, kind members.Membership, task members.Task, story 
 		w.addSidecar()
 		w.addTask(2, kind, task, "head")
 		w.setProgram("g", "v1", "check")
-		w.useEdition(3)
 		story(w)
 	})
 }
@@ -36,7 +34,7 @@ func TestOnlyATaskWithADeadlineAndItsSidecarsGetTimers(t *testing.T) {
 	play(t, func(w *world) {
 		w.StartsTimers = true
 		for _, g := range []members.Group{
-			{ID: "timed-task", Task: limited, Needs: needs{"timed-sidecar", "head", "shared", "patient", "old-sidecar"}},
+			{ID: "timed-task", Task: limited, Needs: needs{"timed-sidecar", "head", "shared", "patient"}},
 			{ID: "timed-gang", Task: limited, Membership: members.Gang, Needs: needs{"timed-sidecar"}},
 			{ID: "timed-sidecar", Sidecar: true, Needs: needs{"timed-inner"}},
 			{ID: "timed-inner", Sidecar: true},
@@ -48,12 +46,9 @@ func TestOnlyATaskWithADeadlineAndItsSidecarsGetTimers(t *testing.T) {
 			{ID: "patient", Sidecar: true},
 			{ID: "quorum", Membership: members.Quorum},
 			{ID: "gang", Membership: members.Gang},
-			{ID: "old-task", Task: limited, Edition: 2},
-			{ID: "old-sidecar", Sidecar: true, Edition: 2},
 			{ID: "unscripted", Task: limited},
 		} {
 			w.Add(g.ID, 1, "")
-			g.Edition = cmp.Or(g.Edition, 3)
 			w.Groups[len(w.Groups)-1] = g
 		}
 		agent := provisioning.BootSpec{StartSwactorCommand: "agent"}

@@ -70,7 +70,7 @@ func (w *world) setProgram(id provisioning.NodeGroupID, command, health string) 
 	p := &members.Program{Commands: members.Commands{Command: []string{command}, Health: []string{health}}}
 	for i := range w.Groups {
 		if g := &w.Groups[i]; g.ID == id {
-			g.Edition, g.Program = 3, p
+			g.Program = p
 		}
 	}
 	if len(w.Machines) == 0 {

@@ -51,7 +51,7 @@ func TestMixedPlannedChange(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBothKindsOfQueue(t, patientBroker, 28*minute, func(w *world, j *job) {
+			inBothKindsOfQueue(t, oneBroker, 28*minute, func(w *world, j *job) {
 				story(w)
 				w.Pass(32 * minute)
 				w.requireDone(j)

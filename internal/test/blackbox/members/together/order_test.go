@@ -184,7 +184,6 @@ func TestAQuorumThatTheShapeLacksStaysForBothSides(t *testing.T) {
 	play(t, func(w *world) {
 		w.Add("db", 1, "")
 		w.Add("broker", 3, members.Quorum, "db")
-		w.Groups[1].Retained = true
 		w.addWorkers(agents.Config{Max: 1, Warm: 1})
 		w.Start()
 		w.Pass(9 * minute)

@@ -11,18 +11,13 @@ import (
 	"github.com/swactor/provisioning/members"
 )
 
-func patientBroker(w *world) {
-	oneBroker(w)
-	w.Groups[0].Edition = 3
-}
-
 func (w *world) retireBroker() {
 	require.NoError(w.T, w.Controller.Retire(w.T.Context(), w.In("broker").Key, "routine"))
 }
 
 func TestAPlannedChangeOfABrokerWaitsForTheJobs(t *testing.T) {
 	for _, change := range []func(*world){func(w *world) { w.deploy("broker", "v2") }, (*world).retireBroker} {
-		inBothKindsOfQueue(t, patientBroker, 10*minute, func(w *world, j *job) {
+		inBothKindsOfQueue(t, oneBroker, 10*minute, func(w *world, j *job) {
 			old := w.In("broker")
 			change(w)
 			w.Pass(2 * minute)
@@ -38,8 +33,8 @@ func TestAPlannedChangeOfABrokerWaitsForTheJobs(t *testing.T) {
 
 func TestABrokerComesBackWhileItWaits(t *testing.T) {
 	for name, c := range map[string]struct{ add, change, undo func(*world) }{
-		"image": {patientBroker, func(w *world) { w.deploy("broker", "v2") }, func(w *world) { w.deploy("broker", "v1") }},
-		"drain": {patientBroker, (*world).retireBroker, func(w *world) { require.NoError(w.T, members.Retry(w.T.Context(), w.Controller, "broker")) }},
+		"image": {oneBroker, func(w *world) { w.deploy("broker", "v2") }, func(w *world) { w.deploy("broker", "v1") }},
+		"drain": {oneBroker, (*world).retireBroker, func(w *world) { require.NoError(w.T, members.Retry(w.T.Context(), w.Controller, "broker")) }},
 		"count": {oneBroker, func(w *world) { w.setCount("broker", 0) }, func(w *world) { w.setCount("broker", 1) }},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -253,20 +253,15 @@ func TestACrashAtAnyCommitOfAnAdoption(t *testing.T) {
 	}
 }
 
-func TestAForgottenMinorityReturnsOnlyInEdition3(t *testing.T) {
-	for edition, erased := range map[int]int{2: 2, 3: 1} {
-		t.Run(fmt.Sprint(edition), func(t *testing.T) {
-			play(t, 3, func(w *world) {
-				w.Groups[0].Edition = edition
-				backup := w.BackUp()
-				w.press("retire?id=db-0")
-				w.Pass(6 * minute)
-				w.restore(backup)
-				w.Pass(40 * minute)
-				w.expectWell(3, erased)
-			})
-		})
-	}
+func TestAForgottenMinorityReturns(t *testing.T) {
+	play(t, 3, func(w *world) {
+		backup := w.BackUp()
+		w.press("retire?id=db-0")
+		w.Pass(6 * minute)
+		w.restore(backup)
+		w.Pass(40 * minute)
+		w.expectWell(3, 1)
+	})
 }
 
 func TestAnAdoptedMemberThatHasLostItsMarksIsNotEmpty(t *testing.T) {

@@ -76,7 +76,7 @@ func TestTheMarkEndsWithItsMachine(t *testing.T) {
 func TestAnOrphanStaysAlthoughTheShapeLacksItsGroup(t *testing.T) {
 	play(t, 1, func(w *world) {
 		groups, specs := w.Groups, w.Config.Shape.Groups
-		w.Groups, w.Config.Shape.Groups = []members.Group{{ID: "app", Edition: 3}}, specs[1:]
+		w.Groups, w.Config.Shape.Groups = []members.Group{{ID: "app"}}, specs[1:]
 		w.loseStore()
 		w.Pass(70 * minute)
 		w.expectAdvice("give each of them up")
@@ -89,8 +89,8 @@ func TestAnOrphanStaysAlthoughTheShapeLacksItsGroup(t *testing.T) {
 
 func TestACountOfZeroErasesNothing(t *testing.T) {
 	bothSizes(t, func(w *world, count int) {
-		w.db().Count, w.Groups[0].Retained = 0, true
-		for _, w.Groups[0].Edition = range []int{3, 2} { // a lower edition takes no protection away
+		w.db().Count = 0
+		for range 2 {
 			w.Restart()
 			w.Pass(10 * minute)
 			w.expectAdvice("db")
@@ -107,7 +107,7 @@ func TestACountOfZeroErasesNothing(t *testing.T) {
 func TestAQuorumThatIsPutBackRightAfterALostStoreFoundsNothing(t *testing.T) {
 	for name, slip := range map[string]func(*world){
 		"missing": func(w *world) {
-			w.Groups, w.Config.Shape.Groups = []members.Group{{ID: "app", Edition: 3}}, w.Config.Shape.Groups[1:]
+			w.Groups, w.Config.Shape.Groups = []members.Group{{ID: "app"}}, w.Config.Shape.Groups[1:]
 		},
 		"count 0": func(w *world) { w.db().Count = 0 },
 	} {

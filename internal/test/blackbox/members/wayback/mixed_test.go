@@ -94,7 +94,7 @@ func TestMixedTeardown(t *testing.T) {
 		"count 0":     func(w *world) { w.setCount(0); w.press("pause") },
 		"no lookups":  func(w *world) { w.failLookups("db"); w.loseStore(); w.Pass(minute) },
 		"strays": func(w *world) {
-			w.Groups, w.Config.Shape.Groups = []members.Group{{ID: "app", Edition: 3}}, w.Config.Shape.Groups[1:]
+			w.Groups, w.Config.Shape.Groups = []members.Group{{ID: "app"}}, w.Config.Shape.Groups[1:]
 			w.loseStore()
 			w.Pass(5 * minute)
 		},
@@ -217,9 +217,6 @@ func TestMixedStories(t *testing.T) {
 		"count 0 in a turn":   {3, 1, func(w *world) { w.signalFirst(); w.setCount(0); w.Each("db-0", exit); w.Pass(minute); w.setCount(3) }},
 		"count 0, lost store": {3, 0, func(w *world) { w.setCount(0); w.loseStore(); w.Pass(10 * minute); w.setCount(3) }},
 		"growth in a turn, restart": {3, 1, func(w *world) {
-			w.Groups[0].Edition = 0
-			w.Restart()
-			w.Pass(minute)
 			w.signalFirst()
 			w.db().Count = 5
 			w.Restart()
@@ -257,8 +254,7 @@ func TestMixedStories(t *testing.T) {
 			w.setCount(3)
 			w.Do(func() { w.DestroyErr = nil })
 		}},
-		"backup at count 0, edition 0": {3, 3, func(w *world) { w.restoreCountOfZero(0) }},
-		"backup at count 0, edition 3": {3, 3, func(w *world) { w.restoreCountOfZero(3) }},
+		"backup at count 0": {3, 3, (*world).restoreCountOfZero},
 		"a single adoption in a cut": {1, 0, func(w *world) {
 			w.Each("", func(m *machine) { m.Cut = true })
 			w.loseStore()
@@ -277,8 +273,8 @@ func TestMixedStories(t *testing.T) {
 	}
 }
 
-func (w *world) restoreCountOfZero(edition int) {
-	w.Groups[0].Edition, w.db().Count = edition, 0
+func (w *world) restoreCountOfZero() {
+	w.db().Count = 0
 	w.Restart()
 	w.Each("db", func(m *machine) { m.votes = false })
 	w.giveUp("db")

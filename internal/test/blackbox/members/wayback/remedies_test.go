@@ -134,19 +134,3 @@ func TestAStoppedMemberKeepsADiskThatIsNeeded(t *testing.T) {
 		})
 	}
 }
-
-func TestARebootUndoesTheSignalOfACountOfZero(t *testing.T) {
-	bothSizes(t, func(w *world, count int) {
-		w.Groups[0].Edition = 2
-		w.Restart()
-		w.Each("db", func(m *machine) { m.StopsSlowly = true })
-		w.setCount(0)
-		w.setCount(count)
-		w.Pass(minute)
-		require.False(w.T, w.serves(), "set-up")
-		w.expectAdvice("reboot")
-		w.Each("db", switchOn)
-		w.Pass(5 * minute)
-		w.expectWell(count, 0)
-	})
-}

@@ -77,7 +77,7 @@ func playNow(t *testing.T, count int, story func(*world)) {
 		w.IsStranded = func(m *machine) bool { return !w.reaches(m) }
 		w.Script.HandsOver, w.Config.Defaults = true, service.SafeGroup
 		w.Groups = []members.Group{
-			{ID: "db", Membership: members.Quorum, Edition: 3},
+			{ID: "db", Membership: members.Quorum},
 			{ID: "app", Needs: []provisioning.NodeGroupID{"db"}},
 		}
 		w.AddSpec("db", count, dbBoot)

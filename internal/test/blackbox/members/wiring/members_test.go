@@ -12,7 +12,7 @@ import (
 
 // Where a test ignores an error, a refusal by the library is a right result too.
 
-var quorum = members.Group{ID: "db", Membership: members.Quorum, Retained: true}
+var quorum = members.Group{ID: "db", Membership: members.Quorum}
 
 func gang(count int) members.Group {
 	return members.Group{ID: "train", Membership: members.Gang, Count: count}
@@ -44,7 +44,7 @@ func TestARetainedQuorumThatIsOnlyNeededKeepsItsDisk(t *testing.T) {
 }
 
 func TestAnAcceptedCountOfAGangTakesEffect(t *testing.T) {
-	playIn(3, t, func(w *world) {
+	play(t, func(w *world) {
 		must(w.T, w.start(w.config(group("train", 4, "v1")), gang(4)))
 		w.settle(4)
 		if w.controller.Update(w.Context(), func(s *provisioning.ClusterShape) { s.Group("train").Count = 2 }) == nil {
@@ -64,7 +64,7 @@ func TestAGangThatIsTakenOutOfTheShapeGoes(t *testing.T) {
 }
 
 func TestAShapeThatTheGuardRefusesChangesNothing(t *testing.T) {
-	playIn(3, t, func(w *world) {
+	play(t, func(w *world) {
 		must(w.T, w.start(w.config(group("train", 8, "v1")), gang(0)))
 		w.settle(8)
 		config := w.config(group("train", 6, "v2"))
@@ -98,7 +98,7 @@ func TestAGuardDoesNotKeepAnEndedTaskBilled(t *testing.T) {
 }
 
 func TestASingleDatabaseGetsNoSecondMachineIfSafeComesFirst(t *testing.T) {
-	playIn(3, t, func(w *world) {
+	play(t, func(w *world) {
 		if w.run(w.keeper(quorum).Configure(service.Safe(w.config(group("db", 1, "v1"))))) == nil {
 			w.settle(1)
 			_ = w.setImage("db", "v2")

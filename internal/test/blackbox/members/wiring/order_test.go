@@ -15,7 +15,7 @@ import (
 )
 
 func TestAnIgnoredShapeStaysIgnored(t *testing.T) {
-	playIn(3, t, func(w *world) {
+	play(t, func(w *world) {
 		for i, size := range []int{4, 2, 2} {
 			t.Log("start", i)
 			config := w.config(group("train", size, "v1"))
@@ -27,7 +27,7 @@ func TestAnIgnoredShapeStaysIgnored(t *testing.T) {
 }
 
 func TestARefusedSizeStaysRefused(t *testing.T) {
-	playIn(3, t, func(w *world) {
+	play(t, func(w *world) {
 		must(w.T, w.start(w.config(group("train", 4, "v1")), gang(0)))
 		w.settle(4)
 		config := w.config(group("train", 2, "v2"))
@@ -54,7 +54,7 @@ func TestAScalerInEitherOrder(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			got := make(map[string]string)
 			for _, order := range []string{"aks", "ask", "sak", "kas", "ksa", "ska"} {
-				playIn(3, t, func(w *world) {
+				play(t, func(w *world) {
 					scaler, err := agents.New(agents.Config{Group: "train", System: idleSystem{}, Max: 8, MaxJobTime: time.Hour})
 					must(w.T, err)
 					config := w.config(group("web", 1, "v1"), group("train", 0, "v1"))
@@ -84,7 +84,7 @@ func TestListsThatAreSetAfterTheKeeper(t *testing.T) {
 		"Tenants":  func(c *provisioning.ControllerConfig) { c.Tenants = nil },
 	} {
 		t.Run(name, func(t *testing.T) {
-			playIn(3, t, func(w *world) {
+			play(t, func(w *world) {
 				config := w.keeper(quorum).Configure(w.config(group("db", 1, "v1"), group("web", 1, "v1")))
 				if set(&config); w.run(config) != nil {
 					return

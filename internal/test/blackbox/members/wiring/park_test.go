@@ -12,29 +12,24 @@ func (w *world) park() error {
 	return w.controller.Update(w.Context(), func(s *provisioning.ClusterShape) { s.Group("train").Count = 0 })
 }
 
-func TestReleasedPauseAndCountOfZeroParkAGang(t *testing.T) {
+func TestACountOfZeroIsRefusedInAPauseToo(t *testing.T) {
 	eachKind(t, func(w *world, of func(int) []members.Group) {
 		config := w.config(web, group("train", 0, "v1"))
 		must(w.T, w.start(config, of(2)...))
 		w.settle(3)
 		must(w.T, w.controller.Pause(w.Context()))
-		err, left := w.park(), 3
-		if w.edition == 3 {
-			require.ErrorContains(w.T, err, "cannot become 0")
-		} else if must(w.T, err); of(2)[0].Membership == members.Gang { // any other keeper would undo it at once
-			left = 1
-		}
-		w.settle(left)
+		require.ErrorContains(w.T, w.park(), "cannot become 0")
+		w.settle(3)
 		must(w.T, w.start(config, of(2)...))
-		w.settle(left)
+		w.settle(3)
 		must(w.T, w.controller.Resume(w.Context()))
 		w.settle(3)
-		require.Equal(w.T, 3-left, w.destroyed("train"))
+		require.Zero(w.T, w.destroyed("train"))
 	})
 }
 
 func TestNoOtherCountOfZeroInAPauseCostsAGang(t *testing.T) {
-	playIn(0, t, func(w *world) {
+	play(t, func(w *world) {
 		config := w.config(web, group("train", 0, "v1"))
 		must(w.T, w.start(config, gang(2)))
 		w.settle(3)
@@ -43,9 +38,8 @@ func TestNoOtherCountOfZeroInAPauseCostsAGang(t *testing.T) {
 		must(w.T, w.controller.Driver().UpdateDesired(w.Context(), config.Shape))
 		w.settle(3)
 
-		// These machines would go only at the Resume, just when the keeper rents again.
 		must(w.T, w.controller.PauseAll(w.Context()))
-		must(w.T, w.park())
+		require.ErrorContains(w.T, w.park(), "cannot become 0")
 		must(w.T, w.controller.Resume(w.Context()))
 		w.settle(3)
 		require.Zero(w.T, w.destroyed("train"))

@@ -81,7 +81,7 @@ func (r *reloader) stop() {
 func (r *reloader) start() {
 	backend, err := phonehome.New(ageless{r.machines}, clusterworld.Home)
 	require.NoError(r.t, err)
-	keeper, err := members.New(members.Group{ID: "web", Edition: 3,
+	keeper, err := members.New(members.Group{ID: "web",
 		Program: &members.Program{Commands: members.Commands{Command: []string{r.command}, Health: []string{"check"}}}})
 	require.NoError(r.t, err)
 	config := service.Safe(keeper.Configure(provisioning.ControllerConfig{Backend: backend, Store: r.store, Journal: &r.journal,

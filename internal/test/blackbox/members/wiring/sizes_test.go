@@ -69,7 +69,6 @@ func TestReleasedCountsInTheStartingShape(t *testing.T) {
 
 func TestTheSizeIsStoredGuardedAndAwaited(t *testing.T) {
 	eachKind(t, func(w *world, of func(int) []members.Group) {
-		w.edition = 3
 		for _, size := range []int{2, 6} {
 			must(w.T, w.start(w.config(web, group("train", size, "v1")), of(0)...))
 			must(w.T, w.controller.WaitConverged(w.Context(), 0))
@@ -98,7 +97,7 @@ func TestTheSizeIsStoredGuardedAndAwaited(t *testing.T) {
 func TestEachOrderOfTheWiringGivesTheSameShape(t *testing.T) {
 	var want []provisioning.NodeGroupSpec
 	for _, order := range []string{"dks", "dsk", "kds", "ksd", "sdk", "skd"} {
-		playIn(3, t, func(w *world) {
+		play(t, func(w *world) {
 			config := w.config(group("db", 3, "v1"), group("head", 1, "v1"), group("train", 2, "v1"), web)
 			given := config.Shape.Groups
 			config.Defaults = nil
@@ -124,7 +123,7 @@ func TestEachOrderOfTheWiringGivesTheSameShape(t *testing.T) {
 }
 
 func TestFieldsMayBeSetAfterTheKeeper(t *testing.T) {
-	playIn(3, t, func(w *world) {
+	play(t, func(w *world) {
 		late := w.config(group("db", 1, "v1"), group("train", 2, "v1"))
 		config := w.keeper(quorum, gang(0)).Configure(provisioning.ControllerConfig{})
 		config.Backend, config.Store, config.Shape, config.Defaults = late.Backend, late.Store, late.Shape, late.Defaults
@@ -137,7 +136,7 @@ func TestFieldsMayBeSetAfterTheKeeper(t *testing.T) {
 	})
 }
 
-func TestAnUnsafeUpdateIsRefusedOrWarnedOf(t *testing.T) {
+func TestAnUnsafeUpdateIsRefused(t *testing.T) {
 	for field, change := range map[string]func(*provisioning.ClusterShape){
 		"rollout.surge":       func(s *provisioning.ClusterShape) { s.Group("db").Rollout.Surge = 1 },
 		"shape.interruptible": func(s *provisioning.ClusterShape) { s.Group("db").Shape.Interruptible = true },
@@ -149,12 +148,8 @@ func TestAnUnsafeUpdateIsRefusedOrWarnedOf(t *testing.T) {
 			err := w.controller.Update(w.Context(), change)
 			w.settle(3)
 			w.stop()
-			if require.Zero(w.T, w.destroyed("train")); w.edition == 3 {
-				require.ErrorContains(w.T, err, field)
-			} else {
-				require.NoError(w.T, err)
-				require.Contains(w.T, w.log.String(), "field="+field)
-			}
+			require.Zero(w.T, w.destroyed("train"))
+			require.ErrorContains(w.T, err, field)
 		})
 	}
 }

@@ -4,9 +4,6 @@ package wiring
 import (
 	"context"
 	"fmt"
-	"log/slog"
-	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,21 +20,11 @@ type world struct {
 	provider   *fakebackend.Backend
 	store      *fakebackend.Store
 	controller *provisioning.Controller
-	edition    int             // of all groups
-	log        strings.Builder // the warnings
 }
 
-// play runs a story with the first edition and the third.
 func play(t *testing.T, story func(*world)) {
-	for _, edition := range []int{0, 3} {
-		t.Run(fmt.Sprint("edition ", edition), func(t *testing.T) { playIn(edition, t, story) })
-	}
-}
-
-func playIn(edition int, t *testing.T, story func(*world)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{T: t, edition: edition, provider: fakebackend.New(fakebackend.Config{DistinctAddresses: true}), store: &fakebackend.Store{}}
-		slog.SetDefault(slog.New(slog.NewTextHandler(&w.log, &slog.HandlerOptions{Level: slog.LevelWarn})))
+		w := &world{T: t, provider: fakebackend.New(fakebackend.Config{DistinctAddresses: true}), store: &fakebackend.Store{}}
 		defer w.stop()
 		story(w)
 	})
@@ -53,10 +40,6 @@ func (w *world) config(groups ...provisioning.NodeGroupSpec) provisioning.Contro
 }
 
 func (w *world) keeper(groups ...members.Group) *members.Keeper {
-	groups = slices.Clone(groups)
-	for i := range groups {
-		groups[i].Edition = w.edition
-	}
 	keeper, err := members.New(groups...)
 	must(w.T, err)
 	return keeper

@@ -136,7 +136,7 @@ func TestAKeptMachinePowersOffWithoutTheService(t *testing.T) {
 			UserData: func(req provisioning.CreateLeaseRequest) (string, error) { return kind.userData(home, setup, req) }}
 		backend, err := phonehome.New(cloud, home)
 		require.NoError(t, err)
-		keeper, err := members.New(members.Group{ID: "g", Count: 1, Edition: 3, Task: &members.Task{MaxDuration: 9 * time.Hour, KeepFor: 80 * time.Second},
+		keeper, err := members.New(members.Group{ID: "g", Count: 1, Task: &members.Task{MaxDuration: 9 * time.Hour, KeepFor: 80 * time.Second},
 			Program: &members.Program{Commands: members.Commands{Command: []string{"true"}}}})
 		require.NoError(t, err)
 		mux.Handle("/home", backend)

@@ -33,7 +33,7 @@ mountpoint -q /data && eval "$1" && curl -ksS -o /dev/null "$PHONEHOME_URL" && e
 
 func TestAShutdownStopsTheCommandFirstAndOnce(t *testing.T) {
 	t.Parallel()
-	task, quorum := members.Group{Edition: 3, Task: &members.Task{}}, members.Group{Membership: members.Quorum}
+	task, quorum := members.Group{Task: &members.Task{}}, members.Group{Membership: members.Quorum}
 	all := []memberSetting{
 		{group: task, user: "daemon", lacksCloudInit: true},
 		{group: quorum, user: "root", lacksCloudInit: true},
@@ -43,11 +43,9 @@ func TestAShutdownStopsTheCommandFirstAndOnce(t *testing.T) {
 	all = all[:verify.Target(len(all), 2)]
 	verify.Note(t, "kinds of machine that reboot twice", len(all))
 	for _, s := range all {
-		t.Run(fmt.Sprintf("edition %d as %s, cloud-init %t", s.group.Edition, s.user, !s.lacksCloudInit), func(t *testing.T) {
+		t.Run(fmt.Sprintf("task %t as %s, cloud-init %t", s.group.Task != nil, s.user, !s.lacksCloudInit), func(t *testing.T) {
 			withService := "pgrep -fx '/bin/sleep 7777'"
-			if s.group.Edition < 3 { // such a command may wait for the end of a service
-				withService = "systemctl stop helper docker; while " + withService + "; do sleep 1; done"
-			} else if s.user == "root" { // as the manual advises
+			if s.user == "root" { // as the manual advises
 				withService += " && systemctl stop --job-mode=ignore-dependencies helper"
 			}
 			s.setup, s.command = withDataDisk, []string{"sh", "-c", `sh -c "$0" sh "$1"; true`, savesAtSIGTERM, withService}

@@ -9,13 +9,11 @@ import (
 	"github.com/swactor/provisioning/fakebackend"
 )
 
-func TestAnUnknownEditionOrAMisplacedMaxRestIsRefused(t *testing.T) {
+func TestAMisplacedMaxRestIsRefused(t *testing.T) {
 	for _, c := range []struct {
 		field string
 		group Group
 	}{
-		{"Edition", Group{ID: "g", Edition: -1}},
-		{"Edition", Group{ID: "g", Edition: 4}},
 		{"MaxRest", Group{ID: "g", Membership: Gang, MaxRest: -1}},
 		{"MaxRest", Group{ID: "g", MaxRest: minute}},
 	} {
@@ -24,18 +22,6 @@ func TestAnUnknownEditionOrAMisplacedMaxRestIsRefused(t *testing.T) {
 		require.ErrorAs(t, err, &refused)
 		assert.Equal(t, c.field, refused.Field)
 	}
-}
-
-func TestAChangeOfTheEditionReplacesAndRestartsNothing(t *testing.T) {
-	play(t, func(w *world) {
-		w.settle()
-		for _, edition := range []int{3, 0} {
-			w.declare = func(g *Group) { g.Edition = edition }
-			w.restart()
-			w.pass(3 * minute)
-		}
-		assert.Equal(t, [3]int{8, 8, 8}, [3]int{w.rented, w.starts(), w.working()})
-	}, quorumOf(3), gangOf(2), needing("app", 1, "q"), needing("alone", 1), storyGroup{id: "job", count: 1, task: &Task{}})
 }
 
 func TestMaxRestAlsoShortensARestThatHasBegun(t *testing.T) {
