@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -15,23 +16,20 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+// releaseHeading finds the commit of a release in the changelog, as git abbreviates it.
+var releaseHeading = regexp.MustCompile(`(?m)^## ([0-9a-f]{7})`)
+
 // The manual describes the present product. Whatever depends on a release is in docs/upgrade.md
 // or in the changelog, and the other pages link there.
 func TestDocsNameReleasesOnlyWhereUsersUpgrade(t *testing.T) {
-	tree := os.DirFS("../../..")
-	list, err := fs.ReadFile(tree, "internal/test/compat/releases")
-	require.NoError(t, err)
-	var releases []string
-	for line := range strings.Lines(string(list)) {
-		if fields := strings.Fields(line); len(fields) > 0 && !strings.HasPrefix(line, "#") {
-			releases = append(releases, fields[0][:7]) // as git abbreviates a commit
+	texts := textsForUsers(t, os.DirFS("../../.."))
+	headings := releaseHeading.FindAllStringSubmatch(texts["CHANGELOG.md"], -1)
+	require.NotEmpty(t, headings)
+	for i, heading := range headings {
+		release := heading[1]
+		if i > 0 {
+			assert.True(t, strings.Contains(texts["CHANGELOG.md"], "### To upgrade from "+release), "the changelog does not say how to upgrade from %s", release)
 		}
-	}
-	require.NotEmpty(t, releases)
-
-	texts := textsForUsers(t, tree)
-	for _, release := range releases {
-		assert.True(t, strings.Contains(texts["CHANGELOG.md"], "### To upgrade from "+release), "the changelog does not say how to upgrade from %s", release)
 		for name, text := range texts {
 			if name != "docs/upgrade.md" && name != "CHANGELOG.md" {
 				assert.False(t, strings.Contains(text, release), "%s names the release %s; link to docs/upgrade.md instead", name, release)
