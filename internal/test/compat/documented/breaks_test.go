@@ -1,0 +1,6 @@
+//go:build linux
+
+package documented
+
+// breaks lists what the checkout deliberately breaks of the frozen release.
+var breaks = []deliberateBreak{}

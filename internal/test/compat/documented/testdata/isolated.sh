@@ -1,0 +1,4 @@
+#!/bin/sh
+# Usage: isolated.sh COMMAND...
+# Runs a command whose only network is a loopback of its own. Whatever it has started ends with it.
+exec unshare --map-root-user --net --pid --mount-proc --kill-child sh -c 'PATH=$PATH:/usr/sbin:/sbin ip link set lo up && "$@"; exit' sh "$@"
