@@ -4,3 +4,7 @@ module github.com/swactor/provisioning/internal/test/compat
 go 1.26.7
 
 replace github.com/swactor/provisioning => ../../..
+
+require github.com/stretchr/testify v1.12.1
+
+require go.yaml.in/yaml/v3 v3.0.5 // indirect
