@@ -14,7 +14,7 @@
 //  2. Run `make release VERSION=v0.1.0`. It sets the require lines, commits them, and tags the modules.
 //  3. Run the `git push --atomic` command that it prints. Never move a published tag: the checksum database remembers its
 //     contents. Then run `gh workflow run release --ref v0.1.0`, which attaches the output of `make dist` to the release.
-//  4. Add the release to those that `make compat` checks, and write it into .ci/baseline.
+//  4. Record its fixtures and freeze its docs, as internal/test/compat/README.md says, and write it into .ci/baseline.
 package main
 
 import (
