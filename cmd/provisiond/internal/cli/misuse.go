@@ -57,8 +57,9 @@ func (in *invocation) checkWords(_ context.Context, cmd *cli.Command) error {
 			break
 		}
 		name, _, _ := strings.Cut(arg, "=")
-		trimmed := strings.TrimSpace(name)
-		if len(trimmed) > 1 && trimmed[0] == '-' && (trimmed != name || slices.Contains(words, arg)) {
+		trimmed := strings.TrimSpace(arg)
+		looksLikeFlag := strings.HasPrefix(trimmed, "-") && trimmed != "-"
+		if looksLikeFlag && (name != strings.TrimSpace(name) || slices.Contains(words, arg)) {
 			return &usageError{fmt.Errorf(`%q is not a flag; if it is a name, write "--" before it`, arg), cmd}
 		}
 	}

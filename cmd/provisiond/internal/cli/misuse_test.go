@@ -58,6 +58,7 @@ func TestMistakesRunNothingAndGetAShortHint(t *testing.T) {
 		"teardown -yes ' --'":     `" --" is not a flag; if it is a name, write "--" before it`,
 		"drain web-0 '-force '":   `"-force " is not a flag; if it is a name, write "--" before it`,
 		"backup -1":               `"-1" is not a flag; if it is a name, write "--" before it`,
+		"reload -=":               `"-=" is not a flag; if it is a name, write "--" before it`,
 		"completion":              `completion needs one shell: bash, zsh or fish`,
 		"completion pwsh":         `completion needs one shell: bash, zsh or fish`,
 		"completion bash zsh":     `completion needs one shell: bash, zsh or fish`,
