@@ -63,3 +63,10 @@ func TestAQuestionRunsNoCommand(t *testing.T) {
 		assert.Contains(t, r.stdout, want, line)
 	}
 }
+
+func TestALineWithoutACommandGetsTheOverview(t *testing.T) {
+	r := read(t)
+	assert.Equal(t, 2, r.status)
+	assert.Empty(t, r.stdout)
+	assert.Contains(t, r.stderr, helpFor(t, "help")+"\nprovisiond: a command is missing\n")
+}

@@ -85,7 +85,8 @@ func (in *invocation) explainUsageError(_ context.Context, cmd *cli.Command, err
 
 // refuseMissingCommand shows the overview to a user who has only typed "provisiond".
 func refuseMissingCommand(_ context.Context, root *cli.Command) error {
-	cli.HelpPrinter(root.ErrWriter, cli.RootCommandHelpTemplate+"\n", root)
+	cli.HelpPrinter(root.ErrWriter, cli.RootCommandHelpTemplate, root)
+	fmt.Fprintln(root.ErrWriter)
 	return &usageError{errors.New("a command is missing"), root}
 }
 
