@@ -7,4 +7,7 @@ replace github.com/swactor/provisioning => ../../..
 
 require github.com/stretchr/testify v1.12.1
 
-require go.yaml.in/yaml/v3 v3.0.5 // indirect
+require (
+	github.com/swactor/provisioning v0.0.0-20270104200004-d6501acd270b
+	go.yaml.in/yaml/v3 v3.0.5 // indirect
+)

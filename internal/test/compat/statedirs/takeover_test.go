@@ -1,0 +1,118 @@
+//go:build linux
+
+package statedirs
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/swactor/provisioning"
+)
+
+// fixtures has the scenarios of each release that had provisiond.
+var fixtures = map[string][]string{
+	"19ca36e9": {"runners"},
+	"85e4f813": {"cluster-1"},
+	"8c218144": {"cluster-2"},
+	"ddca8b1e": {"cluster-3"},
+	"029b608a": {"cluster-3"},
+	"b6ea7df5": {"runners", "cluster-1", "cluster-3", "cloud-1", "cloud-2", "tasks-2", "tasks-3", "switchover", "unreplaced"},
+}
+
+// TestTakeover starts the checkout on the state directory of a release, beside machines that run the release's scripts.
+func TestTakeover(t *testing.T) {
+	t.Parallel()
+	for release, names := range fixtures {
+		for _, name := range names {
+			t.Run(release+"-"+name, func(t *testing.T) {
+				t.Parallel()
+				l, recorded := open(t, release+"-"+name)
+				l.revive(recorded.Tapes)
+				l.takeOver(recorded)
+				scenarios[name].proceed(l)
+				l.expectSteady()
+			})
+		}
+	}
+}
+
+// TestRestore does what the manual says after the loss of the state directory, with the backup of a release.
+func TestRestore(t *testing.T) {
+	t.Parallel()
+	for _, fixture := range []string{"85e4f813-cluster-1", "b6ea7df5-cluster-3"} {
+		t.Run(fixture, func(t *testing.T) {
+			t.Parallel()
+			l, recorded := open(t, fixture)
+			password := l.read("provisiond.state/page-password")
+			must(t, os.Rename(l.state+"/machines", l.dir+"/backup/machines"))
+			l.remove("provisiond.state")
+			must(t, os.Rename(l.dir+"/backup", l.state))
+			l.revive(recorded.Tapes)
+			l.takeOver(recorded)
+			l.assert(l.read("provisiond.state/page-password") == password, "the page keeps its password")
+		})
+	}
+}
+
+func TestEachArchiveIsTested(t *testing.T) {
+	archives, err := filepath.Glob("testdata/*.tar.*")
+	must(t, err)
+	for _, archive := range archives {
+		name, _, _ := strings.Cut(filepath.Base(archive), ".")
+		release, scenario, _ := strings.Cut(name, "-")
+		if !slices.Contains(fixtures[release], scenario) && powerCuts[name] == nil {
+			t.Errorf("no test opens %s", archive)
+		}
+	}
+}
+
+// open unpacks a fixture for the checkout's provisiond.
+func open(t *testing.T, fixture string) (*lab, notes) {
+	program, err := buildCheckout()
+	must(t, err)
+	l := newLab(t, program, fixture)
+	return l, l.unpack(fixture)
+}
+
+// revive boots each machine that has a tape for the first time again, and waits until it is where the recording has ended.
+func (l *lab) revive(played tapes) {
+	recorded := l.occupants()
+	l.relay.play(played)
+	for _, m := range l.machines() {
+		tape := played[m.key.Token()]
+		if tape == nil {
+			continue
+		}
+		l.remove("starts/" + m.slot())
+		must(l.t, os.RemoveAll(m.dir))
+		provider, err := l.provider(filepath.Dir(m.dir), tape.UserData, "woken_agent="+tape.Agent) // or it would draw another ID
+		must(l.t, err)
+		_, err = provider.CreateLease(l.t.Context(), provisioning.CreateLeaseRequest{Key: m.key})
+		must(l.t, err)
+	}
+	l.relay.awaitCaughtUp()
+	l.await("the same commands run as in the recording", func() bool { return maps.Equal(l.occupants(), recorded) })
+}
+
+// takeOver expects that the checkout finds the whole fleet, serves its machines, and disturbs none.
+func (l *lab) takeOver(recorded notes) {
+	var was status
+	must(l.t, json.Unmarshal(recorded.Status, &was))
+	l.freeze()
+	l.start()
+	l.relay.awaitServed()
+	l.awaitNoObjection(func() string {
+		got, want := l.status().facts(), was.facts()
+		if slices.Equal(got, want) {
+			return ""
+		}
+		return fmt.Sprintf("the status has\n%s\nand had\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+	})
+	l.expectEmptyPlan()
+}
