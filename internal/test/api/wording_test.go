@@ -76,7 +76,7 @@ func TestTheVocabularyNamesWhatExists(t *testing.T) {
 }
 
 var (
-	commandName = regexp.MustCompile(`\bname: "(\w+)", run:`)
+	commandName = regexp.MustCompile(`\bName: +"(\w+)",\n`)
 	// settingKey leaves out the keys that are plain words too, such as collect.
 	settingKey = regexp.MustCompile(`Setting\{"([a-z.]+[A-Z]\w*)"`)
 )
@@ -154,7 +154,7 @@ func TestProvisiondInMessagesIsFound(t *testing.T) {
 	} {
 		source := &fstest.MapFile{Data: []byte("package p\nvar text = " + message)}
 		found, err := provisiondInMessages(fstest.MapFS{
-			commandsFile:          {Data: []byte(`name: "retry", run: retry`)},
+			commandsFile:          {Data: []byte("Name: \"retry\",\n")},
 			vocabularyFile:        {Data: []byte(`Setting{"bootTimeout", "A.B"}; Setting{"collect", "A.C"}`)},
 			"cmd/provisiond/p.go": source,
 			"members/p.go":        source,
