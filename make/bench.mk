@@ -73,7 +73,7 @@ bench-startup:
 bench-programs:
 	$(GO) -C cmd/provisiond build -o "$(CURDIR)/bin/provisiond" .
 	$(GO) run ./internal/test/bench/startup -changes quorum,single,task -runs 3 $(BENCHFLAGS) || missed=1; \
-		$(GO) run ./internal/test/bench/fleet -machines 1000 -kinds supervised,shipped && exit $${missed:-0}
+		$(GO) run ./internal/test/bench/fleet -machines 1000 -kinds booted,shipped && exit $${missed:-0}
 
 # Measure the pause in writes while PostgreSQL moves to a new machine (needs root, postgresql and an idle computer, and takes about seven minutes).
 .PHONY: bench-switchover

@@ -15,9 +15,7 @@ const (
 	// maxGrowth is by how much the CPU time may grow faster than the fleet: ten times the machines may cost 15 times as much.
 	maxGrowth       = 1.5
 	maxKBPerMachine = 100
-	// maxSupervision is the CPU time for a steady supervised machine, over that for a plain one.
-	maxSupervision = 2
-	// maxProgram is the CPU time for a steady machine with a program, over that for a supervised one without.
+	// maxProgram is the CPU time for a steady machine with a program, over that for one without.
 	maxProgram = 1.1
 	// maxArchives is the memory that a deploy may add to the service, over the size of its archive.
 	maxArchives = 4
@@ -42,8 +40,8 @@ func printFigures(w io.Writer, results []result) {
 		}
 	}
 	for _, r := range results {
-		if plain := findRun(results, fixed, r.size); plain != nil && r.kind.isSupervised() {
-			fmt.Fprintf(w, "\n%v: %.2f times the CPU time of plain machines\n", r, r.machineHour()/plain.machineHour())
+		if plain := findRun(results, fixed, r.size); plain != nil && r.kind != fixed && !r.kind.hasJobs() {
+			fmt.Fprintf(w, "\n%v: %.2f times the CPU time of the fixed group\n", r, r.machineHour()/plain.machineHour())
 		}
 	}
 }
@@ -65,11 +63,8 @@ func judge(results []result) (all []verdict) {
 			all = append(all, r.judgeGrowth(base)...)
 		}
 		smaller[r.kind] = r
-		if plain := findRun(results, fixed, r.size); plain != nil && r.kind == supervised {
-			all = append(all, verdict{r.String(), "CPU time over that of plain machines", r.machineHour() / plain.machineHour(), maxSupervision})
-		}
-		if base := findRun(results, supervised, r.size); base != nil && r.kind == shipped {
-			all = append(all, verdict{r.String(), "CPU time over that of version 2", r.machineHour() / base.machineHour(), maxProgram})
+		if base := findRun(results, booted, r.size); base != nil && r.kind == shipped {
+			all = append(all, verdict{r.String(), "CPU time over that without a program", r.machineHour() / base.machineHour(), maxProgram})
 		}
 	}
 	return all
@@ -94,7 +89,7 @@ func (r result) judgeCounts() (all []verdict) {
 		add("extra memory of a deploy, in archives", float64(r.phases[fetch].peakKB-r.phases[steady].residentKB)/(archiveSize>>10), maxArchives)
 		add("reports that were late during a deploy", float64(r.lateReports+r.phases[deploy].timedOut+r.phases[fetch].timedOut), 0)
 		fallthrough
-	case fixed, supervised, checked:
+	case fixed, checked, booted:
 		add("bytes written by the steady fleet", float64(r.phases[steady].written), 0)
 	case jobs:
 		add("requests of a survey for a queue ten times as long", float64(r.queueRequests[1]), float64(r.queueRequests[0]))

@@ -57,10 +57,10 @@ func TestEachTargetCanBeMissed(t *testing.T) {
 	}
 }
 
-func TestSupervisionMayCostTwiceAsMuch(t *testing.T) {
-	results := []result{linear(supervised, 1000), linear(fixed, 1000)}
-	results[0].phases[steady] = usage{wall: time.Minute, cpu: 1900 * time.Millisecond}
+func TestAProgramMayCostATenthMore(t *testing.T) {
+	results := []result{linear(shipped, 1000), linear(booted, 1000)}
+	results[0].phases[steady] = usage{wall: time.Minute, cpu: 1050 * time.Millisecond}
 	require.NoError(t, printVerdicts(io.Discard, judge(results)))
-	results[0].phases[steady] = usage{wall: time.Minute, cpu: 2100 * time.Millisecond}
+	results[0].phases[steady] = usage{wall: time.Minute, cpu: 1150 * time.Millisecond}
 	require.ErrorContains(t, printVerdicts(io.Discard, judge(results)), "1 of")
 }

@@ -1,12 +1,11 @@
 //go:build linux
 
 // Fleet measures a provisiond binary with many machines. It plays the provider, the machines and Gitea on the
-// loopback interface, and uses only the service's file, commands and protocols. So it also runs against an
-// earlier release.
+// loopback interface, and uses only the service's file, commands and protocols.
 //
 //	make bench ONLY=service
 //	make bench ONLY=service BENCHFLAGS='-machines 100,1000 -kinds jobs -page-time 400ms'
-//	make bench ONLY=service BENCHFLAGS='-machines 200 -kinds fixed,supervised'
+//	make bench ONLY=service BENCHFLAGS='-machines 200 -kinds fixed,checked'
 //
 // It logs each phase, prints the figures as a table, and exits with 1 if one of them misses its target. The targets
 // are counts and ratios of CPU time, because wall time says little on a shared computer.
@@ -15,13 +14,13 @@
 // is one run, with a steady phase of 30 s, and the simulation shares the two cores with the service. A teardown of 5,000
 // machines with jobs overloads those cores, so some machines have to repeat a report.
 //
-// The benchmark fails if a steady supervised machine costs more than twice as much as a plain one, if ten times the machines
-// cost more than 15 times the CPU time, or a further machine more than 100 kB. It also fails if a steady fixed fleet writes
-// to the disk, a reload refuses a report, a longer queue takes more requests, or a machine is rented in vain or left behind.
+// The benchmark fails if ten times the machines cost more than 15 times the CPU time, or a further machine more than 100 kB.
+// It also fails if a steady fixed fleet writes to the disk, a reload refuses a report, a longer queue takes more requests,
+// or a machine is rented in vain or left behind.
 // One run gives the service a third of the CPU time that it needs, and checks that it still rents and answers status.
 //
 // The kind shipped belongs to "make bench ONLY=programs". It fails if a steady machine with a program costs more than 1.1
-// times as much as one of version 2, or if a deploy delays a report or takes more memory than four times its archive.
+// times as much as one without, or if a deploy delays a report or takes more memory than four times its archive.
 package main
 
 import (
@@ -44,17 +43,17 @@ import (
 type kind string
 
 const (
-	fixed      kind = "fixed"      // a group with a count
-	supervised kind = "supervised" // the same group in version 2, which runs the script of package members
-	checked    kind = "checked"    // likewise, with a healthCommand
-	shipped    kind = "shipped"    // the supervised group in version 3 with files, which then grow to 32 MiB
-	jobs       kind = "jobs"       // a single-use runner for each job
-	overload   kind = "overload"   // likewise, but the service gets less CPU time than the reports need
+	fixed    kind = "fixed"    // a group with a count
+	checked  kind = "checked"  // the same group with a healthCommand
+	booted   kind = "booted"   // the fixed group without a program, so that its command is a part of its boot
+	shipped  kind = "shipped"  // the fixed group with files, which then grow to 32 MiB
+	jobs     kind = "jobs"     // a single-use runner for each job
+	overload kind = "overload" // likewise, but the service gets less CPU time than the reports need
 )
 
-var allKinds = []kind{fixed, supervised, checked, shipped, jobs, overload}
+var allKinds = []kind{fixed, checked, booted, shipped, jobs, overload}
 
-func (k kind) isSupervised() bool { return k == supervised || k == checked || k == shipped }
+func (k kind) hasJobs() bool { return k == jobs || k == overload }
 
 // settings are the flags.
 type settings struct {
@@ -84,7 +83,7 @@ func parseFlags() (s settings, err error) {
 	flag.StringVar(&s.binary, "provisiond", "bin/provisiond", "the path of the program to measure")
 	flag.StringVar(&s.dir, "dir", "", "keep the state and the log of each run below this directory")
 	sizes := flag.String("machines", "100,1000,5000", "the sizes of the fleet")
-	kinds := flag.String("kinds", "fixed,supervised,checked,jobs,overload", "the runs to make; all but fixed and jobs run only at the middle size")
+	kinds := flag.String("kinds", "fixed,checked,jobs,overload", "the runs to make; all but fixed and jobs run only at the middle size")
 	flag.StringVar((*string)(&s.fault), "fault", "", fmt.Sprint("what happens to the first create, one of ", faults))
 	flag.BoolVar(&s.webhook, "webhook", true, "send an event when jobs are queued")
 	flag.DurationVar(&s.interval, "interval", 10*time.Second, "the time between two reports; the steady fleet is measured for three")

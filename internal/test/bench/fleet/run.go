@@ -94,18 +94,18 @@ page: {listen: %q, passwordFile: secret}
 providers: {free: {command: {program: [%q, provider, %q], shell: true}}}
 `, home, r.interval, page, program, provider.URL)
 	group := fmt.Sprintf("work: {command: [work], count: %d}", r.size)
-	if r.kind == checked {
+	r.fleet.hasProgram = r.kind != booted
+	switch r.kind {
+	case checked:
 		group = fmt.Sprintf("work: {command: [work], healthCommand: [check], count: %d}", r.size)
-	}
-	r.fleet.supervised, r.fleet.hasProgram = r.kind.isSupervised(), r.kind == shipped
-	if r.kind == shipped {
-		r.head, group = "version: 3\n"+r.head, fmt.Sprintf("work: {command: [work], files: app, count: %d}", r.size)
+	case booted:
+		group = fmt.Sprintf("work: {command: [work], inPlace: false, count: %d}", r.size)
+	case shipped:
+		group = fmt.Sprintf("work: {command: [work], files: app, count: %d}", r.size)
 		if err := r.writeProgram(1 << 10); err != nil {
 			return err
 		}
-	} else if r.fleet.supervised {
-		r.head = "version: 2\n" + r.head
-	} else if r.kind != fixed {
+	case jobs, overload:
 		r.forge = &forge{pageTime: r.pageTime, notify: func() { r.sendWebhook(ctx) }}
 		r.fleet.forge = r.forge
 		gitea := httptest.NewServer(r.forge.handler())
