@@ -43,8 +43,6 @@ func (t *Task) taskConcerns() (all []group.Concern) {
 	case run.Failure != "" && run.Over:
 	case run.Failure != "":
 		all = append(all, group.Concern{Text: fmt.Sprintf("The task %s will fail, but its other commands keep running until they end: %s", t.ID, run.Failure)})
-	case run.Clearing && run.Halts > 0:
-		all = append(all, group.WaitFor(fmt.Sprintf("The task %s goes on with new machines, because several have failed", t.ID), false))
 	case run.Clearing:
 		all = append(all, group.WaitFor(fmt.Sprintf("The task %s runs again once the machines of its last run are gone", t.ID), false))
 	}

@@ -35,8 +35,8 @@ func MishapOf(e *provisioning.Event) (Mishap, bool) {
 	return Mishap{}, false
 }
 
-// failedBoots counts the machines of a run that have failed before any has worked. The controller halts a bad spec only
-// if an earlier spec has worked, so a bad first image needs this count.
+// failedBoots counts the machines of a run that have failed before any has worked. The rollout of a task never
+// halts, so a bad image needs this count.
 type failedBoots struct {
 	Count int    `json:"count,omitzero"`
 	Last  string `json:"last,omitzero"` // the reason

@@ -18,10 +18,6 @@ const (
 	statusFailed   = 1   // if no command has given a status
 	statusTimedOut = 124 // as with timeout(1)
 	statusCanceled = 130 // as after Ctrl-C
-
-	// sparedHalts is how many halts a run outlasts once it has worked. One power cut under three new machines halts a rollout,
-	// and says nothing about the image. But an image that works on few machines has to fail the task in the end.
-	sparedHalts = 2
 )
 
 // Rollout is what the controller says about the group of a task.
@@ -148,17 +144,16 @@ func (t *Task) judgeRun(r *Rollout) {
 	} else if run.Work == "" {
 		run.Boots.count(r)
 	}
-	// A halt brings back the spec that worked last. Its command may be that of the last task, and would succeed.
+	// A task has no fallback, so only a loaded store can have a halt, and the first pass ends it. That halt has brought back
+	// the spec that worked last, whose command may be that of the last task, and would succeed.
 	bringsOtherWork := r.Status.Halted > 0 && (r.Fallback == nil || workOf(r.Fallback) != run.Work)
 	switch {
 	case len(t.OverSlots(run)) == t.Count:
 		run.Over = true
 	case t.hasLostResult():
 		run.end(resultUnknown, statusFailed)
-	case bringsOtherWork && run.Work != "" && run.Halts < sparedHalts: // all machines go, because some may have that spec already
-		run.Clearing, run.Halts = true, run.Halts+1
-	case bringsOtherWork:
-		run.end("its machines fail: "+r.Status.HaltReason, statusFailed)
+	case bringsOtherWork: // all machines go, because some may have that spec already
+		run.Clearing = true
 	case run.Boots.isHopeless(r):
 		run.end("none of its machines has come up: "+run.Boots.Last, statusFailed)
 	case t.hasTimedOut():

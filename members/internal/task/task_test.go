@@ -20,7 +20,7 @@ import (
 func TestTheLargestTaskFitsIntoAMemo(t *testing.T) {
 	const attempt = 1_900_000_000_000 // attempts may jump to the Unix time in milliseconds
 	v := New(&group.View{Settings: group.Settings{Count: MaxCount}}, Settings{MaxRestarts: math.MaxInt})
-	v.Version, v.Run.Version = "v", "v"
+	v.Version, v.Run = "v", Memo{Version: "v", Count: MaxCount}
 	for i := range v.Count {
 		m := &machine.Machine{Node: machine.Node{Entry: machine.Entry{Index: i, Key: provisioning.ExternalKey{Attempt: attempt}}}}
 		m.Report.Round.Number = 10
