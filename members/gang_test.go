@@ -95,7 +95,8 @@ func TestEachEndOfARoundRestartsAllRanksOnce(t *testing.T) {
 		w.restart()
 		w.pass(minute)
 		assert.Zero(w.t, w.LiveTotal())
-		assert.Empty(w.t, w.c.Memos("members/"))
+		onlyDirectory := provisioning.Record{Key: "members/g/state", Value: []byte(`{"home":"none"}`)}
+		assert.Equal(w.t, []provisioning.Record{onlyDirectory}, w.c.Memos("members/"))
 	}, gangOf(4))
 }
 
@@ -119,6 +120,7 @@ func TestOnlyARankThatConfirmsItsDrainGetsAllOfIt(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			play(t, func(w *world) {
+				w.adjust = func(c *provisioning.ControllerConfig) { c.Retry.DrainTimeout = hour }
 				w.stopTime = 10 * minute
 				w.settle()
 				leaver := w.in("g-0")
@@ -284,8 +286,8 @@ func TestAGangWhoseCountIsRefusedSaysSo(t *testing.T) {
 		}
 		w.restart()
 		w.pass(minute)
-		require.Len(w.t, w.told, 1)
-		assert.Contains(w.t, w.told[0], "the count of the gang cannot be set to 3")
+		assert.ErrorIs(w.t, w.c.Status().NotInForce, provisioning.ErrGuard)
+		assert.True(w.t, w.hasReplaced(2, 2)(), "it keeps its size")
 	}, gangOf(2))
 }
 

@@ -83,11 +83,13 @@ func TestAMemberThatCannotHandOverWaitsForAPerson(t *testing.T) {
 	}
 }
 
-func TestACountOfZeroNeedsNoHandover(t *testing.T) {
+func TestAnErasureNeedsNoHandover(t *testing.T) {
 	play(t, func(w *world) {
 		w.settle()
 		all := w.live()
 		w.setCount("q", 0)
+		w.pass(minute)
+		require.NoError(w.t, Erase(w.t.Context(), w.c, "q"))
 		w.until(minute, func() bool { return w.LiveTotal() == 0 })
 		for _, p := range all {
 			assert.Zero(w.t, p.Handovers)
@@ -98,7 +100,7 @@ func TestACountOfZeroNeedsNoHandover(t *testing.T) {
 func TestOnlyAQuorumHasData(t *testing.T) {
 	for _, g := range []Group{
 		{ID: "g", Leave: []string{"leave"}},
-		{ID: "g", Membership: Gang},
+		{ID: "g", Membership: Gang, Leave: []string{"leave"}},
 		{ID: "g", Membership: Quorum, Leave: []string{""}},
 		{ID: "g", Membership: Quorum, Leave: []string{"leave", "a\x00b"}},
 	} {

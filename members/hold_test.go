@@ -98,7 +98,7 @@ func TestARepeatedReportDoesNotKeepAMachineUp(t *testing.T) {
 		synctest.Wait()
 		time.Sleep(lookInterval)
 		assert.Equal(t, []State{Suspected}, w.states("w"))
-	}, needing("w", 1))
+	}, needing("w", 1, "w")) // a machine without a list may skip reports
 }
 
 func TestHowOftenASteadyMachineReports(t *testing.T) {

@@ -38,7 +38,7 @@ func TestNewRefuses(t *testing.T) {
 }
 
 func TestConfigureFillsInACopy(t *testing.T) {
-	k, err := New(Group{ID: "q", Membership: Quorum}, Group{ID: "g", Membership: Gang, Count: 4, Needs: ids{"head"}})
+	k, err := New(Group{ID: "q", Membership: Quorum}, Group{ID: "g", Membership: Gang, Count: 4, Needs: ids{"head"}}, Group{ID: "head"})
 	require.NoError(t, err)
 	zones := provisioning.Capacity{Alternatives: []provisioning.Alternative{{Name: "a"}}}
 	given := provisioning.ControllerConfig{Backend: fakebackend.New(fakebackend.Config{}), Shape: provisioning.ClusterShape{

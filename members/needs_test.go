@@ -107,13 +107,13 @@ func TestTheThirdExitInHalfAnHourFailsTheMachine(t *testing.T) {
 			w.pass(16 * minute)
 		}
 		require.Equal(w.t, 5, p.Starts)
-		require.Equal(w.t, 2, w.rented)
+		require.Equal(w.t, 3, w.rented)
 		p.crashes = true
 		w.pass(minute)
 		p.crashes = true
 		took := w.until(5*minute, func() bool { return w.LiveKey(p.key) == 0 })
 		assert.GreaterOrEqual(w.t, took, group.VerdictDelay)
-	}, needing("w", 2))
+	}, needing("head", 1), needing("w", 2, "head"))
 }
 
 func TestACrashingImageIsHalted(t *testing.T) {

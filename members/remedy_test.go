@@ -62,16 +62,6 @@ func TestAFailingCommandIsRestartedAtTheEndOfTheTolerance(t *testing.T) {
 	}
 }
 
-func TestAFailingCommandIsNotRestartedUnlessItsGroupAsks(t *testing.T) {
-	play(t, func(w *world) {
-		w.settle()
-		sick := w.in("w-0")
-		w.hang("w-0")
-		w.until(2*hour, func() bool { return w.rented == 2 })
-		assert.Equal(t, 1, sick.Starts)
-	}, needing("w", 1))
-}
-
 func TestAMachineThatARestartDoesNotCureIsReplaced(t *testing.T) {
 	for _, reloads := range []bool{false, true} {
 		t.Run(fmt.Sprint("reloads=", reloads), func(t *testing.T) {

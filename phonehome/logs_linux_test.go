@@ -101,7 +101,7 @@ func TestTheScriptSendsTheEndOfAFailure(t *testing.T) {
 	})
 }
 
-func TestTheScriptOfAnEarlierReleaseSendsEachLineOnce(t *testing.T) {
+func TestTheScriptOfAnEarlierReleaseIsServedWithoutItsLog(t *testing.T) {
 	t.Parallel()
 	loop, err := os.ReadFile("testdata/loop-85e4f813.txt")
 	require.NoError(t, err)
@@ -118,11 +118,8 @@ func TestTheScriptOfAnEarlierReleaseSendsEachLineOnce(t *testing.T) {
 	}}, script(printing))
 	s.until(s.isReady)
 	require.False(t, s.last().log.seeks)
-	for n := 1; n <= 3; n++ {
-		s.print(n, numberedLines(600*n-599, 600*n))
-		s.until(func() bool { return strings.HasSuffix(s.output(logs), fmt.Sprintln(600*n)) })
-	}
+	s.print(1, numberedLines(1, 600))
 	s.retire()
 	s.until(s.gone)
-	require.Equal(t, numberedLines(1, 1800)+"bye\n", s.output(logs))
+	require.Empty(t, logs.Read(everyMachine, nil), "its script cannot send a part of its log")
 }

@@ -38,8 +38,6 @@ type writer struct {
 	log, kept  string // the files log and log.1
 	cut, start int    // the fields log_cut and log_boot
 	bootID     string
-	isOld      bool   // it has the script of an earlier release
-	meanwhile  string // is written between the next report and its part
 	losesParts bool
 	sent       int // bytes
 }
@@ -67,17 +65,13 @@ func (w *writer) connect(b *Backend) {
 // report returns the order.
 func (w *writer) report(state string) string {
 	report := fmt.Sprintf("agent=a&state=%s&log=%d&boot_id=%s", state, len(w.log), w.bootID)
-	if !w.isOld {
-		report += fmt.Sprintf("&log_cut=%d&log_kept=%d&log_boot=%d", w.cut, len(w.kept), w.start)
-	}
+	report += fmt.Sprintf("&log_cut=%d&log_kept=%d&log_boot=%d", w.cut, len(w.kept), w.start)
 	for asked := 0; ; asked++ {
 		_, answer := send(w.backend, request(config.Credential(w.key), report))
-		w.log, w.meanwhile = w.log+w.meanwhile, ""
 		if !strings.HasPrefix(answer, "log") {
 			return answer
 		}
 		require.Less(w.t, asked, 300)
-		require.True(w.t, !w.isOld || asked == 0 && answer == "log", "an earlier script would miss its order")
 		part, from := w.log[max(0, len(w.log)-4096):], ""
 		if words := strings.Fields(answer); len(words) == 3 {
 			first, _ := strconv.Atoi(words[1])
@@ -165,17 +159,16 @@ func TestAMachineSendsItsLogOnlyWhileItIsRead(t *testing.T) {
 }
 
 func TestTheLastLinesOfAFailureOutlastTheMachine(t *testing.T) {
-	for _, isOld := range []bool{false, true} {
-		logs := new(Logs)
-		w := newWriter(t, logs)
-		w.log, w.isOld = numberedLines(1, 5000)+"out of memory", isOld
-		w.report("ended&status=1")
-		w.destroy()
-		require.Equal(t, bootlog.MaxSize, w.sent)
-		require.Equal(t, "[19813 bytes are left out]\n"+numberedLines(4185, 5000)+"out of memory\n", textOf(logs, key))
-	}
 	logs := new(Logs)
 	w := newWriter(t, logs)
+	w.log = numberedLines(1, 5000) + "out of memory"
+	w.report("ended&status=1")
+	w.destroy()
+	require.Equal(t, bootlog.MaxSize, w.sent)
+	require.Equal(t, "[19813 bytes are left out]\n"+numberedLines(4185, 5000)+"out of memory\n", textOf(logs, key))
+
+	logs = new(Logs)
+	w = newWriter(t, logs)
 	w.log = "all is well\n"
 	w.report("ended&status=0")
 	w.destroy()
@@ -279,30 +272,10 @@ func TestProp_AKeptLogIsWhole(t *testing.T) {
 	})
 }
 
-func TestProp_AnEarlierScriptRepeatsNoLine(t *testing.T) {
-	verify.Slow(t)
-	rapid.Check(t, func(t *rapid.T) {
-		logs := &Logs{Keep: everyMachine}
-		w := newWriter(t, logs)
-		w.isOld = true
-		whole := numberedLines(1, 3000)
-		for rest := whole; rest != ""; {
-			before := rapid.IntRange(0, min(len(rest), 2000)).Draw(t, "before the report")
-			after := rapid.IntRange(min(1, len(rest)-before), min(len(rest)-before, 800)).Draw(t, "after it")
-			w.meanwhile = rest[before : before+after]
-			w.print(rest[:before])
-			rest = rest[before+after:]
-		}
-		w.report("ended&status=0")
-		require.Equal(t, whole, textOf(logs, key))
-	})
-}
-
 func TestProp_AnyBytesAreFitForATerminal(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		logs := &Logs{Keep: everyMachine}
 		w := newWriter(t, logs)
-		w.isOld = rapid.Bool().Draw(t, "old")
 		for _, noise := range rapid.SliceOfN(rapid.SliceOf(rapid.Byte()), 1, 5).Draw(t, "noise") {
 			w.print(strings.Repeat(string(noise)+"\u202e\u009b\x1b]0;title", rapid.IntRange(1, 300).Draw(t, "times")))
 			log := logs.Read(everyMachine, nil)[0]

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning"
 	_ "github.com/swactor/provisioning/internal/test/seed"
 	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/machine"
@@ -13,7 +14,7 @@ import (
 
 func TestProp_OnlyThreeExitsInHalfAnHourFailAMachine(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		v := NewPlain(new(View))
+		v := NewPlain(&View{Settings: Settings{Needs: []provisioning.NodeGroupID{"head"}}})
 		v.Machines = []*machine.Machine{{Node: machine.Node{Entry: machine.Entry{State: machine.Up}, Scripted: true, WasReady: true}}}
 		v.Hear(v.Machines[0], machine.Report{})
 		var exits []clock.Instant

@@ -33,14 +33,14 @@ func TestWhichForgottenMachineReturns(t *testing.T) {
 		{"a sound store has it so", steps{a.isGone}, false},
 		{"the old store has got as far as its attempt", steps{a.isGone, b.rents(55), b.serves, serviceRestarts, oldStore}, false},
 
-		{"before edition 3, the others replace it", steps{a.isUnlisted}, false},
-		{"one healthy older member is enough for that", steps{a.isUnlisted, c.fails, twoMinutes}, false},
-		{"they lack its shards", steps{a.isUnlisted, leaveCommand}, true},
-		{"most of them are gone", steps{a.isUnlisted, b.isUnlisted}, true},
-		{"most of them were forgotten", steps{a.isUnlisted, b.isAdopted}, true},
-		{"most of them have no data", steps{a.isUnlisted, b.isNew}, true},
-		{"none of them is older", steps{a.isUnlisted, b.rents(55), b.serves, c.isNew, c.serves}, true},
-		{"none of them is healthy", steps{a.isUnlisted, b.fails, c.fails, twoMinutes}, true},
+		{"the others can do without it", steps{a.isNew}, false},
+		{"one healthy older member is enough for that", steps{a.isNew, c.fails, twoMinutes}, false},
+		{"they lack its shards", steps{a.isNew, leaveCommand}, true},
+		{"most of them are gone", steps{a.isNew, b.isUnlisted}, true},
+		{"most of them were forgotten", steps{a.isNew, b.isAdopted}, true},
+		{"most of them have no data", steps{a.isNew, b.isNew}, true},
+		{"none of them is older", steps{a.isNew, b.rents(55), b.serves, c.rents(55), c.serves}, true},
+		{"none of them is healthy", steps{a.isNew, b.fails, c.fails, twoMinutes}, true},
 	})
 }
 

@@ -50,25 +50,23 @@ func TestASilentMemberIsSuspected(t *testing.T) {
 // M5, M10
 func TestWhichExitsFailAMember(t *testing.T) {
 	outage := func(d time.Duration) step { return all(b.fails, c.fails, after(d), b.serves, c.serves) }
-	newSpec := func(s *scene) { a.in(s).NewSpec = true }
 	verdictsLater := func(s *scene) string {
 		s.play(twoMinutes)
 		return verdicts(s)
 	}
 	check(t, verdictsLater, nil, rows[string]{
-		{"the third, once no outage has shown", steps{a.exitsThrice}, "a fails at 42s"},
-		{"an outage shows a moment after them", steps{a.exitsThrice, soon, outage(30 * time.Second)}, ""},
-		{"a short outage excuses nothing", steps{a.exitsThrice, outage(29 * time.Second)}, "a fails at 42s"},
-		{"a later outage only delays the verdict", steps{a.exitsThrice, after(20 * time.Second), outage(time.Minute)}, "a fails at 1m20s"},
-		{"a needed group was down", steps{needIsDown, a.exitsThrice, func(s *scene) { s.NeedIsDown = false }}, ""},
+		{"the third, once no outage has shown", steps{a.hasNewSpec, a.exitsThrice}, "a fails at 42s"},
+		{"an outage shows a moment after them", steps{a.hasNewSpec, a.exitsThrice, soon, outage(30 * time.Second)}, ""},
+		{"a short outage excuses nothing", steps{a.hasNewSpec, a.exitsThrice, outage(29 * time.Second)}, "a fails at 42s"},
+		{"a later outage only delays the verdict", steps{a.hasNewSpec, a.exitsThrice, after(20 * time.Second), outage(time.Minute)}, "a fails at 1m20s"},
+		{"a needed group was down", steps{a.hasNewSpec, needIsDown, a.exitsThrice, func(s *scene) { s.NeedIsDown = false }}, ""},
 
-		{"edition 3 gives it its tolerance", steps{a.exitsThrice, justBefore(tolerance), a.exits}, ""},
+		{"a spec that has worked gets its tolerance", steps{a.exitsThrice, justBefore(tolerance), a.exits}, ""},
 		{"an exit after that fails it", steps{a.exitsThrice, twoMinutes, a.exits, after(3 * time.Minute), a.exits}, "a fails at 5m0s"},
 		{"as long a time without an exit forgives all", steps{a.exitsThrice, after(tolerance), a.exits}, ""},
 		{"a pause begins the tolerance anew", steps{a.exitsThrice, paused, twoMinutes, a.exits, resumed, after(3 * time.Minute), a.exits}, ""},
 		{"no exit in a pause fails it", steps{a.exitsThrice, twoMinutes, a.exits, after(3 * time.Minute), paused, a.exits}, ""},
 		{"it has never served", steps{a.copies, a.exitsThrice}, "a fails at 42s"},
-		{"its spec may be at fault", steps{newSpec, a.exitsThrice}, "a fails at 42s"},
-		{"it was taken back, so its spec is only presumed", steps{newSpec, a.isAdopted, a.exitsThrice}, ""},
+		{"it was taken back, so its spec is only presumed", steps{a.hasNewSpec, a.isAdopted, a.exitsThrice}, ""},
 	})
 }

@@ -238,6 +238,7 @@ func (m member) isGone(s *scene) {
 func (m member) isNew(s *scene)       { s.play(m.rents(100 + m.attempt())) }
 func (m member) hasNoScript(s *scene) { m.in(s).Scripted, m.in(s).Contact = false, machine.Contact{} }
 func (m member) isAdopted(s *scene)   { m.in(s).Adopted = true }
+func (m member) hasNewSpec(s *scene)  { m.in(s).NewSpec = true }
 func (m member) isUnlisted(s *scene)  { m.in(s).Doubt.Unlisted = true }
 func (m member) isSuspected(s *scene) { m.in(s).SeemsLost = true }
 

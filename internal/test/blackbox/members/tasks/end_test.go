@@ -142,7 +142,7 @@ func TestNothingOutsideItsVersionDisturbsATask(t *testing.T) {
 }
 
 // The successor of a preempted share gets the new zone, which the provider refuses. The halt brings back the same job.
-func TestAHaltOfAChangeOutsideTheVersionDoesNotFailTheTask(t *testing.T) {
+func TestACorrectedChangeOutsideTheVersionDoesNotFailTheTask(t *testing.T) {
 	play(t, func(w *world) {
 		w.addTask(2, "", members.Task{})
 		w.Create = func(c fakebackend.Call) fakebackend.Outcome {
@@ -155,9 +155,10 @@ func TestAHaltOfAChangeOutsideTheVersionDoesNotFailTheTask(t *testing.T) {
 		require.NoError(w.T, w.Controller.Update(w.T.Context(), func(s *provisioning.ClusterShape) { s.Group("g").Shape.Zone = "typo" }))
 		w.Take(w.In("g-0"))
 		w.Pass(15 * minute)
-		require.NotZero(w.T, w.Controller.Driver().StatusOf("g").Halted)
+		require.Len(w.T, w.Live("g"), 1, "a task has no fallback")
+		require.NoError(w.T, w.Controller.Update(w.T.Context(), func(s *provisioning.ClusterShape) { s.Group("g").Shape.Zone = "" }))
 		w.Exit = exitAtOnce(0)
-		w.Pass(minute)
+		w.Pass(5 * minute)
 		w.expect(0, 3, 3)
 	})
 }

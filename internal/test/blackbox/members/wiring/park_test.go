@@ -35,7 +35,7 @@ func TestNoOtherCountOfZeroInAPauseCostsAGang(t *testing.T) {
 		w.settle(3)
 		must(w.T, w.controller.Pause(w.Context()))
 		must(w.T, w.controller.UpdateDesired(w.Context(), config.Shape))
-		must(w.T, w.controller.Driver().UpdateDesired(w.Context(), config.Shape))
+		require.ErrorContains(w.T, w.controller.Driver().UpdateDesired(w.Context(), config.Shape), "cannot become 0")
 		w.settle(3)
 
 		must(w.T, w.controller.PauseAll(w.Context()))
