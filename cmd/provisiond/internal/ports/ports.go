@@ -12,10 +12,11 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"os"
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	systemd "github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/swactor/provisioning/cmd/provisiond/internal/access"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
@@ -153,16 +154,7 @@ func shutDown(grace time.Duration, servers ...*http.Server) {
 
 // NotifyReady tells systemd that the service has started.
 func NotifyReady() {
-	socket := os.Getenv("NOTIFY_SOCKET")
-	if socket == "" {
-		return
-	}
-	conn, err := net.Dial("unixgram", socket)
-	if err == nil {
-		_, err = conn.Write([]byte("READY=1"))
-		err = errors.Join(err, conn.Close())
-	}
-	if err != nil {
+	if _, err := systemd.SdNotify(false, systemd.SdNotifyReady); err != nil {
 		slog.Warn("cannot notify systemd", "error", err)
 	}
 }
