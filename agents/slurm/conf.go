@@ -31,7 +31,7 @@ type CloudConfig struct {
 	Patience time.Duration
 	// Pause is how long the nodes without a machine then stay closed. 0 means 5 minutes.
 	Pause time.Duration
-	// Configless is for machines that fetch slurm.conf from slurmctld, as those of [BootConfigless] do. Each then
+	// Configless is for machines that fetch slurm.conf from slurmctld, as those of [BootConfiglessPortable] do. Each then
 	// gets the address of the first SlurmctldHost in SLURM_CONF_SERVER, and Check demands enable_configless.
 	Configless bool
 	// FirstNumber is the number of the first node, and Digits pads each number with leading zeros. With

@@ -171,11 +171,11 @@ func TestAConfiglessMachineLearnsWhereSlurmctldIs(t *testing.T) {
 }
 
 func TestConfiglessMachinesGetThePrologOfTheManual(t *testing.T) {
-	assert.Contains(t, slurm.BootConfigless().Args, fromManual(t, "prolog"))
+	assert.Contains(t, slurm.BootConfiglessPortable().Args, fromManual(t, "prolog"))
 }
 
 func TestAConfiglessMachineNamesTheProgramThatItLacks(t *testing.T) {
-	args := slurm.BootConfigless().Args
+	args := slurm.BootConfiglessPortable().Args
 	start := exec.Command("sh", args[4:]...) // the shim comes before
 	start.Env = []string{"PATH=" + t.TempDir()}
 	out, err := start.CombinedOutput()
@@ -186,10 +186,10 @@ func TestAConfiglessMachineNamesTheProgramThatItLacks(t *testing.T) {
 // The limit cannot be raised in every test environment, so a function plays ulimit, and fails as in a container.
 func TestSlurmdGetsItsNameAndMayLockMemory(t *testing.T) {
 	bin := t.TempDir()
-	for _, program := range []string{"slurmd", "hostname", "munged", "sinfo", "pgrep", "base64", "install", "systemctl"} {
+	for _, program := range []string{"slurmd", "hostname", "munged", "sinfo", "pgrep", "base64", "install", "systemctl", "rm"} {
 		require.NoError(t, os.WriteFile(bin+"/"+program, []byte("#!/bin/sh\necho "+program+` "$@"`), 0o700))
 	}
-	for _, boot := range []provisioning.BootSpec{slurm.Boot("--conf-server", "head"), slurm.BootConfigless()} {
+	for _, boot := range []provisioning.BootSpec{slurm.Boot("--conf-server", "head"), slurm.BootConfiglessPortable()} {
 		args := boot.Args[4:] // the shim comes before
 		args[1] = `ulimit() { echo ulimit "$@"; false; }; ` + args[1]
 		start := exec.Command("sh", args...)
@@ -206,7 +206,7 @@ while [ $# -gt 2 ]; do shift; done
 if [ -e "$2" ] && [ -p "$1" ]; then echo "install: No such file or directory" >&2; exit 1; fi
 cat "$1" >"$2"`
 
-func TestOnlyThePortableScriptReplacesTheKeyWithTheRustCoreutils(t *testing.T) {
+func TestAConfiglessMachineReplacesTheKeyWithTheRustCoreutils(t *testing.T) {
 	start := func(boot provisioning.BootSpec) (key, out string, err error) {
 		root := t.TempDir()
 		for _, dir := range []string{"/bin", "/etc/munge", "/etc/slurm"} {
@@ -226,7 +226,9 @@ func TestOnlyThePortableScriptReplacesTheKeyWithTheRustCoreutils(t *testing.T) {
 		require.NoError(t, readErr)
 		return string(written), string(said), err
 	}
-	_, out, err := start(slurm.BootConfigless())
+	withoutRemoval := slurm.BootConfiglessPortable()
+	withoutRemoval.Args[5] = strings.Replace(withoutRemoval.Args[5], "rm -f", ":", 1)
+	_, out, err := start(withoutRemoval)
 	require.Error(t, err)
 	assert.Contains(t, out, "install: No such file")
 
@@ -243,6 +245,5 @@ func TestStartScriptsStayTheSame(t *testing.T) {
 		return fmt.Sprintf("%.6x", sha256.Sum256(text))
 	}
 	assert.Equal(t, "7b79aad5756d", digest(slurm.Boot()))
-	assert.Equal(t, "6afa9dc856d8", digest(slurm.BootConfigless()))
 	assert.Equal(t, "3c62d011faa6", digest(slurm.BootConfiglessPortable()))
 }

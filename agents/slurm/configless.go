@@ -14,7 +14,7 @@ import (
 	"github.com/swactor/provisioning/agents"
 )
 
-// KeyVariable is the secret in which [BootConfigless] expects the cluster's munge key, in base64.
+// KeyVariable is the secret in which [BootConfiglessPortable] expects the cluster's munge key, in base64.
 const KeyVariable = "MUNGE_KEY"
 
 // serverVariable tells a machine where to fetch slurm.conf. Slurm's own commands read it too.
@@ -29,27 +29,15 @@ var (
 	commentLines = regexp.MustCompile(`(?m)^(#.*)?\n`)
 )
 
-// BootConfigless is like [Boot] for an image that has systemd, munge, slurmd and sinfo, but neither slurm.conf
+// BootConfiglessPortable is like [Boot] for an image that has systemd, munge, slurmd and sinfo, but neither slurm.conf
 // nor the munge key. The machine installs the key, restarts munged, and lets slurmd fetch slurm.conf from
 // slurmctld. Unless the image has a file /etc/slurm/hosts-prolog, it also writes the prolog of docs/slurm.md there.
+// The script works with the GNU and the Rust coreutils.
 //
 // Set [CloudConfig.Configless], and pass the key to [agents.Scaler.SetSecrets] as [KeyVariable]. The key is then
 // in neither the store nor the user data, and jobs do not inherit it.
-//
-// It fails on an image with the Rust coreutils, such as Ubuntu 25.10, so use [BootConfiglessPortable] for a new group.
-func BootConfigless() provisioning.BootSpec { return bootConfigless(configlessSource) }
-
-// BootConfiglessPortable is [BootConfigless] with a script that also works with the Rust coreutils. It is another
-// spec, so a group that changes from one to the other replaces its machines.
 func BootConfiglessPortable() provisioning.BootSpec {
-	// Their install fails if it reads from a pipe and the target exists, and the package munge always leaves a key.
-	// See https://github.com/uutils/coreutils/issues/12407.
-	const installKey = `printf %s "$MUNGE_KEY"`
-	return bootConfigless(strings.Replace(configlessSource, installKey, "rm -f /etc/munge/munge.key\n"+installKey, 1))
-}
-
-func bootConfigless(script string) provisioning.BootSpec {
-	boot := agents.Boot("sh", "-c", commentLines.ReplaceAllString(script, ""), "slurmd", hostsProlog)
+	boot := agents.Boot("sh", "-c", commentLines.ReplaceAllString(configlessSource, ""), "slurmd", hostsProlog)
 	boot.Env[agents.ProbeVariable] = Probe
 	return boot
 }

@@ -3,13 +3,16 @@
 # text of the prolog.
 #
 # The script and the prolog are part of the spec of a group, so any change of a command replaces all machines.
-# BootConfigless removes the comment lines of this file.
+# BootConfiglessPortable removes the comment lines of this file.
 set -e
 for program in munged slurmd sinfo pgrep; do
 	command -v $program >/dev/null || { echo "cannot start slurmd: $program is not installed" >&2; exit 1; }
 done
 : "${MUNGE_KEY:?}" "${SLURM_CONF_SERVER:?}"
 
+# The install of the Rust coreutils fails if it reads from a pipe and the target exists, and the package munge always
+# leaves a key. See https://github.com/uutils/coreutils/issues/12407.
+rm -f /etc/munge/munge.key
 # printf is built into the shell, so the key is on no command line. The package has started munged with a random key.
 printf %s "$MUNGE_KEY" | base64 -d | install -m 400 -o munge -g munge /dev/stdin /etc/munge/munge.key
 unset MUNGE_KEY

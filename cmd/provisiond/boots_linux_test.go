@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAGroupWithoutKeysIsSupervisedInVersion2(t *testing.T) {
+func TestAGroupWithoutKeysIsSupervised(t *testing.T) {
 	s := newSite(t)
 	s.put("token", "the-token\n")
 	s.writeGroups(`
@@ -18,7 +18,6 @@ func TestAGroupWithoutKeysIsSupervisedInVersion2(t *testing.T) {
     secretFiles: {TOKEN: token}
     command: [sh, -c, 'echo "$SWACTOR_HOST $TOKEN" >>DIR/starts; until rm DIR/crash 2>/dev/null; do sleep 0.2; done']
     readyCommand: [sh, -c, 'echo tried >>DIR/probes; test -e DIR/loaded']
-version: 2
 `)
 	s.start()
 	s.await("the readyCommand has failed twice", func() bool { return len(s.lines("probes")) >= 2 })

@@ -24,7 +24,7 @@ func (s *site) awaitRed(text string) (out string) {
 	return out
 }
 
-// The edit loses the group, its provider, its secret and the line "version" together.
+// The edit loses the group, its provider and its secret together.
 func TestAQuorumThatTheFileLacksGoesOnServing(t *testing.T) {
 	s := newSite(t)
 	require.NoError(t, os.WriteFile(filepath.Join(s.dir, "token"), []byte("the-token\n"), 0o600))
@@ -35,7 +35,6 @@ func TestAQuorumThatTheFileLacksGoesOnServing(t *testing.T) {
     secretFiles: {TOKEN: token}
     command: [sh, -c, 'echo "$SWACTOR_INDEX $TOKEN" >>DIR/starts; until rm DIR/crash-$SWACTOR_INDEX 2>/dev/null; do sleep 1; done']
     healthCommand: ["true"]
-version: 2
 `
 	s.writeGroups(quorum)
 	s.start()
@@ -48,7 +47,7 @@ version: 2
 	assert.Contains(t, plan, "No machine that exists now is replaced")
 	assert.NotRegexp(t, "ERASES|db leaves", plan)
 	s.awaitRed("The group db is missing")
-	s.run("reload") // now the last two files have version 1
+	s.run("reload") // now the last two files lack it
 	s.kill()
 	assert.Regexp(t, "(?s)db: .*ERASES THE DATA.*Type its name", s.refuses("teardown"))
 	s.start()
@@ -61,7 +60,7 @@ version: 2
 	assert.Regexp(t, "(?s)db: .*ERASES THE DATA.*Type its name", s.refuses("teardown"))
 
 	s.writeGroups(strings.Replace(quorum, "count: 3", "count: 0", 1))
-	assert.Contains(t, s.run("plan"), "ERASES THE DATA")
+	assert.Contains(t, s.run("plan"), "a count of 0 erases no quorum")
 	s.writeGroups(quorum)
 	plan = s.run("reload")
 	assert.Contains(t, plan, "db: it is back in the file")
@@ -71,7 +70,7 @@ version: 2
 	assert.Equal(t, machines, s.machines())
 
 	s.kill() // a start is no different from a reload
-	s.writeGroups("  {}\nversion: 2")
+	s.writeGroups("  {}")
 	s.start()
 	s.awaitRed("The group db is missing")
 	assert.Contains(t, s.log(), "lacks the quorum db, so its machines stay")
@@ -79,20 +78,6 @@ version: 2
 	s.await("one machine is given up", func() bool { return len(s.machines()) == 2 })
 	s.run("teardown", "-yes")
 	assert.Empty(t, s.machines())
-}
-
-func TestAStartWarnsThatVersion1ErasesAMissingQuorum(t *testing.T) {
-	s := newSite(t)
-	s.writeGroups(`  db: {count: 1, membership: quorum, command: [sleep, "600"], healthCommand: ["true"]}`)
-	s.start()
-	s.awaitHosts("db", 1)
-	s.kill()
-	s.writeGroups("  {}")
-	const warning = "lacks the quorum db, so all its members go at once, which ERASES THE DATA"
-	assert.Contains(t, s.refuses("check", "-strict"), warning)
-	s.start()
-	s.awaitMachines(0)
-	assert.Contains(t, s.log(), warning)
 }
 
 func TestASingleDatabaseWaitsForAPerson(t *testing.T) {

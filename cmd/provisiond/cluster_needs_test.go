@@ -157,8 +157,7 @@ func TestAFixedGroupWaitsForItsUsersAndIsLetGoWithoutThem(t *testing.T) {
 
 func TestADeployToAnEmptyGroupIsTriedAtOnce(t *testing.T) {
 	s := newSite(t)
-	s.write(strings.ReplaceAll(`version: 2
-providers: {here: {local: {}}}
+	s.write(strings.ReplaceAll(`providers: {here: {local: {}}}
 systems:
   queue: {command: {survey: [sh, ./w.sh]}}
 groups:

@@ -59,14 +59,14 @@ func TestOnlyEraseEndsAQuorum(t *testing.T) {
 	}
 }
 
-func TestVersion2KeepsAQuorumWithoutItsMembershipAndAnnouncesAnErasure(t *testing.T) {
+func TestAQuorumThatLosesItsMembershipStaysOne(t *testing.T) {
 	s := newSite(t)
-	s.writeGroups(database + "version: 2")
+	s.writeGroups(database)
 	s.start()
 	s.awaitHosts("db", 1)
 	first := s.machines()
 	s.edit("membership: quorum", "shape: {image: v2}")
-	assert.Regexp(t, "NOTE .*stays a quorum", s.run("check", "-strict"))
+	assert.Regexp(t, "WARN .*stays a quorum", s.refuses("check", "-strict"))
 	assert.Regexp(t, "(?s)stays a quorum.*can spare no member", s.run("reload"))
 	s.kill()
 	s.start()
@@ -76,14 +76,6 @@ func TestVersion2KeepsAQuorumWithoutItsMembershipAndAnnouncesAnErasure(t *testin
 	s.await("the member starts again", func() bool { return len(s.lines("starts")) == 2 })
 	assert.Contains(t, s.lines("starts")[1], s.awaitHosts("db", 1)["db-0"])
 	assert.Equal(t, first, s.machines())
-
-	s.edit("count: 1", "count: 0")
-	assert.Regexp(t, "NOTE .*ERASES THE DATA", s.run("check", "-strict"))
-	assert.Contains(t, s.run("plan", "-json"), `"erases": true`)
-	s.kill()
-	s.start()
-	s.awaitMachines(0)
-	assert.Regexp(t, "WARN.*count: is 0.*ERASES THE DATA", s.log())
 }
 
 func TestAQuorumIsTakenBackWithoutTheStore(t *testing.T) {

@@ -292,26 +292,6 @@ version: 3`)
 	assert.Contains(t, s.refuses("restart", "worker"), "has jobs")
 }
 
-func TestADatabaseOfVersion2KeepsItsDiskThroughAChange(t *testing.T) {
-	s := newSite(t)
-	s.writeGroups(`
-  db: {count: 1, membership: quorum, env: {OLD: a}, healthCommand: ["true"], command: 'echo >>data; echo "$OLD/$NEW $(wc -l <data)" >>DIR/starts; exec sleep 600'}
-version: 2`)
-	s.start()
-	s.run("wait")
-	first := s.machines()
-	assert.Contains(t, s.refuses("restart", "db"), `"version: 3"`)
-	s.edit("version: 2", "version: 3")
-	s.run("reload")
-	s.run("wait")
-	assert.Contains(t, s.run("status"), "db keeps the boot of its machines")
-	s.edit("OLD: a", "NEW: b")
-	s.run("reload")
-	s.awaitStarts(2)
-	assert.Equal(t, []string{"a/ 1", "/b 2"}, s.starts())
-	assert.Equal(t, first, s.machines())
-}
-
 func TestCheckRentInstallsTheFilesAndRunsTheSetup(t *testing.T) {
 	s := newSite(t)
 	s.writeGroups(`

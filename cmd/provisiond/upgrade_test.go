@@ -3,76 +3,76 @@
 package main
 
 import (
+	"bytes"
+	"compress/gzip"
+	"errors"
+	"os"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/statedir"
+	"github.com/swactor/provisioning/contrib/boltstore"
+	"github.com/swactor/provisioning/fakebackend"
 )
 
-func TestAChangeOfTheVersionRestartsNoCommand(t *testing.T) {
+func TestThePageHasTheOutputOfACheckAndTheLogDoesNot(t *testing.T) {
 	s := newSite(t)
-	s.writeGroups(`
-  db: {count: 1, membership: quorum, healthCommand: ["true"], command: &work [sh, -c, 'echo started >>DIR/starts; exec sleep 600']}
-  gang: {count: 2, membership: gang, needs: [db], command: *work}
-  job: {count: 1, task: {}, command: *work}
-  plain: {count: 1, command: *work}
-version: 2
-`)
-	s.start()
-	s.awaitMachines(5)
-	machines := s.machines()
-	for _, change := range [][2]string{{"2", "3"}, {"3", "1"}, {"1", "3"}} {
-		s.edit("version: "+change[0], "version: "+change[1])
-		assert.Contains(t, s.run("reload"), "No machine that exists now is replaced")
-		for _, group := range []string{"db", "gang", "job", "plain"} {
-			s.run("logs", group) // which waits for the next report
-		}
-		s.awaitMachines(5)
-	}
-	assert.Equal(t, machines, s.machines())
-	assert.Len(t, s.lines("starts"), 5)
-}
-
-func TestVersion1KeepsTheOutputOfACheckFromThePort(t *testing.T) {
-	s := newSite(t)
-	s.writeGroups(`
-  app: {count: 1, command: [sleep, "600"], healthCommand: [sh, -c, 'seq -s, 40; echo private-0815; false']}
-version: 1
-`)
+	s.writeGroups(`  app: {count: 1, command: [sleep, "600"], healthCommand: [sh, -c, 'seq -s, 40; echo private-0815; false']}`)
 	s.start()
 	s.awaitStatus("private-0815")
-	password := s.lines("provisiond.state/" + statedir.Password)[0]
-	for _, route := range []string{"/status.json?fresh", "/slots.json", "/slot.json?id=app-0"} {
-		_, body := s.get(route, password)
-		assert.Contains(t, body, "fails its health check", route)
-		assert.NotContains(t, body, "private-0815", route)
-	}
-	for _, edit := range [][2]string{{"version: 1", "showBootLog: true"}, {"showBootLog: true", "version: 2"}} {
-		s.edit(edit[0], edit[1])
-		s.run("reload")
-		s.awaitStatus("private-0815")
-		_, body := s.get("/slots.json", password)
-		assert.Contains(t, body, "private-0815", edit[1])
-	}
+	_, body := s.get("/slots.json", s.lines("provisiond.state/" + statedir.Password)[0])
+	assert.Contains(t, body, "private-0815")
 	assert.NotContains(t, s.log(), "private-0815")
 }
 
-func TestCheckAndPlanAnnounceANewFormatOfTheStore(t *testing.T) {
+// The store has the text as if a release without the check had admitted it.
+func TestTheTextInForceIsNeverRefused(t *testing.T) {
 	s := newSite(t)
-	const quorum, advice = `  db: {count: 1, membership: quorum, command: [sleep, "600"], healthCommand: ["true"]}`, `cannot be undone; run "provisiond backup`
-	s.writeGroups(quorum)
-	assert.NotContains(t, s.run("check"), advice, "there is no store yet")
-	s.writeGroups("  {}")
+	s.writeGroups(`  app: {count: 1, command: [sleep, "600"], env: {SWACTOR_HOST: mine}}`)
+	const mistake = "groups.app.env.SWACTOR_HOST: is set by the service"
+	assert.Contains(t, s.refuses("run"), mistake)
+	assert.NoDirExists(t, s.path("provisiond.state"))
+
+	s.storeFile()
+	assert.Regexp(t, "WARN.*"+mistake, s.run("check"))
 	s.start()
-	assert.NotContains(t, s.run("reload"), advice)
-	s.writeGroups(quorum)
-	assert.Contains(t, s.run("plan"), advice)
+	s.awaitHosts("app", 1)
+	machines := s.machines()
+	assert.Contains(t, s.refuses("check", "-strict"), mistake)
+	s.run("reload")
 	s.kill()
-	assert.Contains(t, s.run("check", "-strict"), advice)
-	assert.Contains(t, s.refuses("plan"), advice)
 	s.start()
-	s.awaitHosts("db", 1)
-	assert.NotContains(t, s.run("check")+s.run("plan"), advice)
+
+	s.edit("count: 1", "count: 2")
+	assert.Contains(t, s.refuses("check"), mistake)
+	assert.Contains(t, s.refuses("reload"), mistake)
+	assert.Equal(t, machines, s.machines())
+	s.edit("count: 2", "count: 1")
+	s.kill()
+	s.run("teardown", "-yes")
+	assert.Empty(t, s.machines())
+}
+
+// storeFile makes a store that has only the file.
+func (s *site) storeFile() {
+	text, err := os.ReadFile(s.path(localFile))
+	require.NoError(s.t, err)
+	var packed bytes.Buffer
+	w := gzip.NewWriter(&packed)
+	_, err = w.Write(text)
+	require.NoError(s.t, errors.Join(err, w.Close()))
+	require.NoError(s.t, statedir.Create(s.path("provisiond.state")))
+	store, err := boltstore.OpenWait(s.t.Context(), s.path("provisiond.state/"+statedir.Store))
+	require.NoError(s.t, err)
+	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: fakebackend.New(fakebackend.Config{}), Store: store,
+		Shape: provisioning.ClusterShape{RunID: "lab"}, OnEvent: func(provisioning.Event) {}})
+	require.NoError(s.t, err)
+	go c.Run(s.t.Context())
+	require.NoError(s.t, c.SetMemos(s.t.Context(), provisioning.Record{Key: "provisiond/file/0000000000000001", Value: packed.Bytes()}))
+	_, err = c.Close(s.t.Context())
+	require.NoError(s.t, errors.Join(err, store.Close()))
 }
 
 // The worker ends only with its head, which waits for it.
@@ -112,7 +112,7 @@ func TestTheVariablesKeepAMachineThroughOneFailedCheck(t *testing.T) {
     count: 1
     needs: [web]
     command: [sleep, "600"]
-    changeCommand: [sh, -c, 'grep -q " up" members || echo "hosts=$SWACTOR_HOSTS_WEB" >>DIR/changes']
+    changeCommand: [sh, -c, 'grep -q " up" "$PHONEHOME/members" || echo "hosts=$SWACTOR_HOSTS_WEB" >>DIR/changes']
 `)
 	s.start()
 	s.awaitHosts("lb", 1)

@@ -10,8 +10,7 @@ import (
 func TestAHaltBringsTheOldUserDataBackAfterARestart(t *testing.T) {
 	s := newSite(t)
 	s.put("setup.sh", "#!/bin/sh\necho good >>"+s.path("setups")+"\n")
-	s.write(`version: 2
-providers: {here: {local: {}}}
+	s.write(`providers: {here: {local: {}}}
 groups:
   app: {count: 1, userDataFile: setup.sh, rollout: {haltAfter: 1}, command: [sleep, "600"]}
 `)

@@ -8,14 +8,13 @@ import (
 	"slices"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/examine"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/findings"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/tryout"
 )
 
 func check(ctx context.Context, in *invocation) error {
-	file, err := config.Load(in.path)
+	file, err := in.service().File(ctx)
 	if err != nil {
 		return err
 	}

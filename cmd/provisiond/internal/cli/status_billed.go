@@ -37,7 +37,7 @@ func showStatusOrStore(ctx context.Context, in *invocation) error {
 func (in *invocation) showStored(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, control.StatusTimeout)
 	defer cancel()
-	file, err := config.Load(in.path)
+	file, err := in.service().File(ctx)
 	if err != nil {
 		return err
 	}

@@ -65,7 +65,7 @@ func (in *invocation) endLeftTryout(ctx context.Context) error {
 	if err != nil || !statedir.HasTryout(state) {
 		return err
 	}
-	file, err := config.Load(in.path)
+	file, err := in.service().File(ctx)
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (in *invocation) endLeftTryout(ctx context.Context) error {
 }
 
 func (in *invocation) tearDownAlone(ctx context.Context) error {
-	file, err := config.Load(in.path)
+	file, err := in.service().File(ctx)
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (in *invocation) tearDownAlone(ctx context.Context) error {
 }
 
 func (in *invocation) tearDownByForce(ctx context.Context) error {
-	file, err := config.Load(in.path)
+	file, err := in.service().File(ctx)
 	if err != nil {
 		return err
 	}

@@ -65,8 +65,7 @@ groups:
 		{"provider: hz, shape: {region: fsn1}", "provider: hz, shape: {region: ash}, count: 1, needs: [a]", "hz.hetzner"},
 	} {
 		text := fmt.Sprintf(file, c.a, c.b)
-		parsed(t, text)
-		if _, err := Parse([]byte(text+"version: 2"), "p.yaml"); c.refused == "" {
+		if _, err := Parse([]byte(text), "p.yaml"); c.refused == "" {
 			assert.NoError(t, err, c)
 		} else {
 			assert.Regexp(t, `^p.yaml:\d: providers.`+c.refused+`.address: is missing, and the group . has to reach a across [^\n]*$`, err, c)

@@ -17,6 +17,7 @@ import (
 	"github.com/swactor/provisioning/agents/gitea"
 	"github.com/swactor/provisioning/agents/slurm"
 	githubprovisioning "github.com/swactor/provisioning/contrib/github"
+	"github.com/swactor/provisioning/members"
 	"github.com/swactor/provisioning/phonehome"
 )
 
@@ -81,7 +82,10 @@ groups:
 	backend, err := phonehome.New(provider, home)
 	require.NoError(t, err)
 	routes.Handle("/", backend)
-	controller, err := provisioning.NewController(provisioning.ControllerConfig{Backend: provisioning.ByProvider{"here": backend}, Shape: f.Shape()})
+	keeper, err := members.New(*f.Groups[0].Members, *f.Groups[1].Members)
+	require.NoError(t, err)
+	routes.Handle("/home/members", keeper.Handler(backend.Authenticate))
+	controller, err := provisioning.NewController(keeper.Configure(provisioning.ControllerConfig{Backend: provisioning.ByProvider{"here": backend}, Shape: f.Shape()}))
 	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()

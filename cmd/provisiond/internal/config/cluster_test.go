@@ -35,7 +35,6 @@ func TestANeededGroupKeepsItsBoot(t *testing.T) {
 	const db = head + "groups:\n  db: {count: 1, command: [db], readyCommand: [ok]}\n"
 	needed := parsed(t, db+"  app: {count: 1, command: [app], needs: [db]}").Group("db")
 	assert.Equal(t, parsed(t, db).Group("db").Spec.Boot, needed.Spec.Boot)
-	assert.Nil(t, needed.Members)
 }
 
 func TestDefaultsOfACluster(t *testing.T) {

@@ -30,22 +30,19 @@ func TestKeysOfWorkers(t *testing.T) {
 }
 
 func TestTheDefaultsOfRestartsAndDeploys(t *testing.T) {
-	const needs, version2 = "groups: {head: {count: 1, command: [serve]}, g: {needs: [head], ", "version: 2\nsystems:"
 	for _, c := range []struct {
-		edits      []string
-		maxExits   int
-		tryDeploys bool
+		edits    []string
+		maxExits int
 	}{
-		{nil, 1, false},
-		{[]string{"groups: {g: {", needs}, 3, false},
-		{[]string{"systems:", version2}, 3, true},
-		{[]string{"systems:", version2, "max: 3", "max: 3, maxExits: 0"}, 0, true},
-		{[]string{"systems:", version2, "max: 3", "max: 3, singleUse: true"}, 0, true},
+		{nil, 3},
+		{[]string{"max: 3", "max: 3, maxExits: 1"}, 1},
+		{[]string{"max: 3", "max: 3, maxExits: 0"}, 0},
+		{[]string{"max: 3", "max: 3, singleUse: true"}, 0},
 	} {
 		g := parsed(t, editedQueueFile(c.edits...)).Group("g")
 		settings := g.ScalerConfig(nil, time.Now())
 		assert.Equal(t, c.maxExits, settings.MaxExits, c.edits)
-		assert.Equal(t, c.tryDeploys, settings.TryDeploys, c.edits)
+		assert.True(t, settings.TryDeploys, c.edits)
 		assert.Equal(t, agents.Boot("work", "-v"), g.Spec.Boot, c.edits)
 	}
 }

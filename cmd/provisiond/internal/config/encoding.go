@@ -10,46 +10,60 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+
 	"github.com/swactor/provisioning/contrib/strictyaml"
-	"github.com/swactor/provisioning/internal/format/strictjson"
 )
+
+// toText returns the content of a file in UTF-8, without a byte order mark. Bytes of another encoding, such as
+// Windows-1252, become U+FFFD, which does no harm in a comment.
+func toText(content []byte) []byte {
+	// These decoders replace what they cannot read, so there is no error.
+	text, _, _ := transform.Bytes(transform.Chain(unicode.BOMOverride(transform.Nop), unicode.UTF8.NewDecoder()), content)
+	return text
+}
 
 var lineEnd = regexp.MustCompile(`\r\n?`)
 
-// plainText converts UTF-16 and the line ends of other systems. The YAML parser does that itself, so this is for
+// withLineFeeds converts the line ends of other systems. The YAML parser does that itself, so this is for
 // code that searches the text.
-func plainText(text []byte) []byte {
-	return lineEnd.ReplaceAll(strictjson.FromUTF16(text), []byte("\n"))
+func withLineFeeds(text []byte) []byte { return lineEnd.ReplaceAll(text, []byte("\n")) }
+
+func toJSON(text []byte) ([]byte, error) { return strictyaml.ToJSONWithTexts(text, isVerbatim) }
+
+var (
+	comment     = regexp.MustCompile(`(^|\s)#.*`)
+	hiddenBlank = regexp.MustCompile(`[\x{a0}\x{2000}-\x{200b}\x{202f}\x{3000}]`)
+	curlyQuote  = regexp.MustCompile(`(^\s*-|:|[\[{])\s*[“”„‘’]`)
+)
+
+// checkCharacters finds a value in an unknown encoding, and what comes along when a file is copied from a web page or
+// a chat. YAML takes that as part of a value, or blames another line, so it takes the place of all other faults.
+func (r *reader) checkCharacters() {
+	refuse := func(line int, problem string) { r.faults = []Fault{{File: r.path, Line: line, Problem: problem}} }
+	for i, line := range bytes.Split(withLineFeeds(r.text), []byte("\n")) {
+		if problem := pastedIn(comment.ReplaceAll(line, nil)); problem != "" {
+			refuse(i+1, problem)
+			return
+		}
+	}
+	// Only the parser knows whether a # begins a comment, or lies within a value.
+	if before, _, found := bytes.Cut(r.converted, []byte(string(utf8.RuneError))); found {
+		refuse(1+bytes.Count(before, []byte("\n")), "a character has an unknown encoding; save the file as plain text in UTF-8")
+	}
 }
 
-// toJSON also takes a file in a legacy encoding such as Windows-1252, if that shows only in its comments. In a
-// value, it would have to guess which encoding is meant.
-func toJSON(text []byte) ([]byte, error) {
-	if utf8.Valid(strictjson.FromUTF16(text)) {
-		return strictyaml.ToJSONWithTexts(text, isVerbatim)
+func pastedIn(line []byte) (problem string) {
+	switch {
+	case bytes.HasPrefix(line, []byte("```")):
+		return "this is the fence of a Markdown block; remove the line"
+	case hiddenBlank.Match(line):
+		return "the line has a no-break space or another special blank; type its blanks again"
+	case curlyQuote.Match(line):
+		return `a value begins with a curly quote; use the straight one, "`
 	}
-	unknown := []byte(string(utf8.RuneError))
-	converted, err := strictyaml.ToJSONWithTexts(bytes.ToValidUTF8(text, unknown), isVerbatim)
-	if before, _, found := bytes.Cut(converted, unknown); found {
-		return nil, encodingError{line: 1 + bytes.Count(before, []byte("\n"))}
-	}
-	return converted, err
-}
-
-// encodingError has the method Fault, like the errors of strictyaml.
-type encodingError struct{ line int }
-
-func (encodingError) Error() string {
-	return "a character has an unknown encoding; save the file as plain text in UTF-8"
-}
-
-func (e encodingError) Fault() (line int, problem string) { return e.line, e.Error() }
-
-// pasted finds what Parse refuses in plain UTF-8, but has always accepted in other encodings.
-func (w *warner) pasted() {
-	if line, problem := findPasted(plainText(w.Text)); problem != "" {
-		w.notes = append(w.notes, Fault{File: w.source.path, Line: line, Problem: problem})
-	}
+	return ""
 }
 
 var trailingBlanks = regexp.MustCompile(`(?m)[ \t]+$`)
@@ -58,7 +72,7 @@ var trailingBlanks = regexp.MustCompile(`(?m)[ \t]+$`)
 // That happens only in a block after | or >. Parse cannot trim those itself, because an upgrade would then restart
 // their commands.
 func (w *warner) untidy() {
-	text := plainText(w.Text)
+	text := withLineFeeds(w.source.text)
 	tidy := append(bytes.TrimRight(trailingBlanks.ReplaceAll(text, nil), "\n"), '\n')
 	if bytes.Equal(text, tidy) {
 		return
@@ -91,7 +105,7 @@ var shellShebang = regexp.MustCompile(`^#!.*[/ ](ba|da)?sh\b`)
 // isWindowsScript reports whether a file is a shell script with CRLF. The packer refuses an unreadable file.
 func isWindowsScript(path string) bool {
 	start, err := readAtMost(path, 256)
-	line, _, _ := strings.Cut(strings.TrimPrefix(string(start), "\ufeff"), "\n")
+	line, _, _ := strings.Cut(string(toText(start)), "\n")
 	isForShell := shellShebang.MatchString(line) || !strings.HasPrefix(line, "#!") && strings.HasSuffix(path, ".sh")
 	return err == nil && isForShell && strings.HasSuffix(line, "\r")
 }

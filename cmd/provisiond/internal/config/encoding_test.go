@@ -24,15 +24,16 @@ func inUTF16(order binary.AppendByteOrder) func(string) string {
 }
 
 var waysToSave = map[string]func(string) string{
-	"CRLF":             strings.NewReplacer("\n", "\r\n").Replace,
-	"CR":               strings.NewReplacer("\n", "\r").Replace,
-	"byte order mark":  func(text string) string { return "\ufeff" + text },
-	"UTF-16LE":         inUTF16(binary.LittleEndian),
-	"UTF-16BE":         inUTF16(binary.BigEndian),
-	"Windows-1252":     func(text string) string { return "# 5 \x80 f\xfcr alle\n" + text },
-	"no final newline": strings.TrimSpace,
-	"final blanks":     func(text string) string { return text + "\n  \n" },
-	"document markers": func(text string) string { return "---\n" + text + "...\n" },
+	"CRLF":                          strings.NewReplacer("\n", "\r\n").Replace,
+	"CR":                            strings.NewReplacer("\n", "\r").Replace,
+	"byte order mark":               func(text string) string { return "\ufeff" + text },
+	"UTF-16LE":                      inUTF16(binary.LittleEndian),
+	"UTF-16BE":                      inUTF16(binary.BigEndian),
+	"Windows-1252":                  func(text string) string { return "# 5 \x80 f\xfcr alle\n" + text },
+	"a mark, and then Windows-1252": func(text string) string { return "\ufeff# f\xfcr alle\n" + text },
+	"no final newline":              strings.TrimSpace,
+	"final blanks":                  func(text string) string { return text + "\n  \n" },
+	"document markers":              func(text string) string { return "---\n" + text + "...\n" },
 }
 
 const blockHead = head + "version: 3\ngroups:\n  w:\n    count: 1\n"
@@ -72,9 +73,11 @@ func TestTheEncodingOfAValueIsNotGuessed(t *testing.T) {
 	assert.EqualError(t, err, "p.yaml:9: a character has an unknown encoding; save the file as plain text in UTF-8")
 }
 
-func TestAHiddenBlankInUTF16GetsANote(t *testing.T) {
-	f := parsed(t, waysToSave["UTF-16LE"](blockHead+"    command: train\u00a0--fast\n"))
-	assert.Contains(t, fmt.Sprint(f.Notes()), "p.yaml:8: the line has a no-break space")
+func TestAHiddenBlankIsFoundHoweverTheFileIsSaved(t *testing.T) {
+	for way, save := range waysToSave {
+		_, err := Parse([]byte(save(blockHead+"    command: train\u00a0--fast\n")), "p.yaml")
+		assert.Regexp(t, "^p.yaml:[89]: the line has a no-break space", err, way)
+	}
 }
 
 func TestAValueThatAnEditorWouldTidyStaysAndGetsANote(t *testing.T) {

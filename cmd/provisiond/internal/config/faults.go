@@ -45,6 +45,7 @@ func (*Error) Unwrap() error { return provisioning.ErrInvalidConfig }
 type source struct {
 	path   string // for messages
 	dir    string // absolute
+	text   []byte // in UTF-8
 	doc    *provisioning.Document
 	values any // the whole text as decoded JSON, which tells a written 0 from a key that is left out
 }

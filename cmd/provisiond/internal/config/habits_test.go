@@ -9,13 +9,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// assertHabit expects one warning in version 3 that is a note in version 2, or neither if want is empty.
+// assertHabit expects one warning, or none if want is empty.
 func assertHabit(t *testing.T, rest, key, want string) {
 	t.Helper()
-	second, third := parsed(t, head+rest+"\nversion: 2"), parsed(t, head+rest+"\nversion: 3")
-	assert.Empty(t, second.Warnings(), rest)
-	assert.Equal(t, third.Warnings(), second.Notes(), rest)
-	if warnings := third.Warnings(); want == "" {
+	f := parsed(t, head+rest)
+	assert.Empty(t, f.Notes(), rest)
+	if warnings := f.Warnings(); want == "" {
 		assert.Empty(t, warnings, rest)
 	} else if assert.Len(t, warnings, 1, rest) {
 		assert.Contains(t, warnings[0].String(), key+": "+want, rest)

@@ -11,12 +11,6 @@ import (
 	"github.com/swactor/provisioning"
 )
 
-// Load is Read for a command: its error says how to get a file if there is none.
-func Load(path string) (*File, error) {
-	file, err := Read(path)
-	return file, ExplainMissing(err, path)
-}
-
 // ExplainMissing adds the remedy to the error for a missing file, and returns any other as it is.
 func ExplainMissing(err error, path string) error {
 	if errors.Is(err, fs.ErrNotExist) {

@@ -23,7 +23,7 @@ func TestOnlyAMungeKeyChangesTheStartScript(t *testing.T) {
 	require.Equal(t, slurm.Boot(), without.Spec.Boot)
 	require.Empty(t, without.Secrets)
 
-	want := slurm.BootConfigless()
+	want := slurm.BootConfiglessPortable()
 	want.Env["SITE"] = "a"
 	require.Equal(t, want, parsed(t, slurmFile(withKey, ", env: {SITE: a}")).Groups[0].Spec.Boot)
 

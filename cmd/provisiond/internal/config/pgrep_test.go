@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-func TestACheckThatFindsItselfIsAWarningFromVersion3On(t *testing.T) {
+func TestACheckThatFindsItselfGetsAWarning(t *testing.T) {
 	mentions := func(faults []Fault) bool { return strings.Contains(fmt.Sprint(faults), "pgrep") }
 	for check, want := range map[string]bool{
 		"[pgrep, -f, app]":                      true,
@@ -19,9 +19,6 @@ func TestACheckThatFindsItselfIsAWarningFromVersion3On(t *testing.T) {
 		"[sh, -c, 'pgrep app && test -f well']": false,
 	} {
 		text := head + fmt.Sprintf(withCommand["groups.w.healthCommand"], check)
-		second, third := parsed(t, text+"\nversion: 2"), parsed(t, text+"\nversion: 3")
-		assert.False(t, mentions(second.Warnings()), check)
-		assert.Equal(t, want, mentions(second.Notes()), check)
-		assert.Equal(t, want, mentions(third.Warnings()), check)
+		assert.Equal(t, want, mentions(parsed(t, text).Warnings()), check)
 	}
 }

@@ -35,25 +35,22 @@ func TestAnAddressThatIsOfNoUseGetsAWarning(t *testing.T) {
 		cannotBind     = "the command of g seems to listen on that address"
 	)
 	for why, c := range map[string]struct {
-		version               int
 		provider, group, want string
 	}{
-		"a DNS name":               {1, ec2, etcd, "providers.p.ec2.address: is public by default in version 1, and " + cannotBind},
-		"the default of version 2": {2, ec2, etcd, ""},
-		"a private address":        {1, "ec2: {region: eu-west-1, address: private}", etcd, ""},
-		"IPv6":                     {2, "ec2: {region: eu-west-1, address: ipv6}", redis, ""},
-		"a translated address":     {2, publicEC2, redis, "address: is public, and " + cannotBind},
-		"all interfaces":           {2, publicEC2, wildcard, ""},
-		"all interfaces for some":  {2, publicEC2, half, cannotBind},
-		"a port in a variable":     {2, publicEC2, port, ""},
-		"a name that peers reach":  {1, ec2, gang, ""},
-		"an address of its own":    {2, "hetzner: {tokenFile: token, address: public}", redis, ""},
-		"a gang on vast.ai":        {1, vast, gang, "groups.g: has to be reached by other machines"},
-		"a gang of one":            {2, vast, "count: 1, membership: gang, command: [train]", ""},
-		"workers on vast.ai":       {2, vast, "count: 4, command: [work]", ""},
+		"the default":             {ec2, etcd, ""},
+		"a private address":       {"ec2: {region: eu-west-1, address: private}", etcd, ""},
+		"IPv6":                    {"ec2: {region: eu-west-1, address: ipv6}", redis, ""},
+		"a translated address":    {publicEC2, redis, "address: is public, and " + cannotBind},
+		"all interfaces":          {publicEC2, wildcard, ""},
+		"all interfaces for some": {publicEC2, half, cannotBind},
+		"a port in a variable":    {publicEC2, port, ""},
+		"an address of its own":   {"hetzner: {tokenFile: token, address: public}", redis, ""},
+		"a gang on vast.ai":       {vast, gang, "groups.g: has to be reached by other machines"},
+		"a gang of one":           {vast, "count: 1, membership: gang, command: [train]", ""},
+		"workers on vast.ai":      {vast, "count: 4, command: [work]", ""},
 	} {
-		got := warningsIn(t, "", fmt.Sprintf("version: %d\nrun: lab\nhome: {url: \"https://10.0.0.5:8443\"}\nproviders: {p: {%s}}\n"+
-			"groups: {g: {shape: {image: a, instanceType: m7i.large}, %s}}", c.version, c.provider, c.group))
+		got := warningsIn(t, "", fmt.Sprintf("run: lab\nhome: {url: \"https://fleet.invalid:8443\"}\nproviders: {p: {%s}}\n"+
+			"groups: {g: {shape: {image: a, instanceType: m7i.large}, %s}}", c.provider, c.group))
 		assert.Contains(t, got, c.want, why)
 		assert.Equal(t, c.want == "", got == "", "%s: %s", why, got)
 	}

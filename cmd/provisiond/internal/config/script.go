@@ -70,7 +70,7 @@ func (k *groupKeys) byKey() map[string]*words {
 // chooseShell reads the texts of a group anew if they are for bash.
 func (r *reader) chooseShell(group string, keys *groupKeys) {
 	if r.has(group+".shell") && !slices.Contains(shells, keys.Shell) {
-		r.fault(group+".shell", "is not known; write bash or sh, or write the command as a list that begins with another shell")
+		r.unknown(group+".shell", "is not known; write bash or sh, or write the command as a list that begins with another shell")
 	}
 	for key, command := range keys.byKey() {
 		if text := strings.TrimSpace(r.textAt(group + "." + key)); text != "" && keys.Shell == "bash" {

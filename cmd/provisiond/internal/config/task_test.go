@@ -13,9 +13,12 @@ import (
 	"github.com/swactor/provisioning/members"
 )
 
+// localHead has machines that cost nothing, so a task needs no limit.
+var localHead = strings.Replace(head, "command: {program: [rent]}", "local: {}", 1)
+
 func groupWith(t *testing.T, keys string) *Group {
 	t.Helper()
-	return parsed(t, head+"version: 2\ngroups: {g: {count: 2, command: [train], "+keys+"}}").Groups[0]
+	return parsed(t, localHead+"groups: {g: {count: 2, command: [train], "+keys+"}}").Groups[0]
 }
 
 func TestTheKeysOfATask(t *testing.T) {
@@ -58,7 +61,7 @@ func TestWhatATaskCannotBeCombinedWith(t *testing.T) {
 		"billedPer: 1h":                                                "g.billedPer: is for a gang",
 		"billedPer: -1h, membership: gang":                             "g.billedPer: must not be negative",
 	} {
-		_, err := Parse([]byte(head+"groups: {g: {count: 3, command: [a], "+keys+"}}"), "p.yaml")
+		_, err := Parse([]byte(localHead+"groups: {g: {count: 3, command: [a], "+keys+"}}"), "p.yaml")
 		assert.ErrorContains(t, err, want, keys)
 	}
 }
@@ -71,20 +74,16 @@ func TestTheVersionOfATask(t *testing.T) {
 	assert.NotEqual(t, version, groupWith(t, keys).TaskVersion("v"))
 	for _, edit := range [][2]string{{"count: 2", "count: 3"}, {"[train]", "[train, -v]"}, {"A: a", "A: b"}, {"self/a-*", "self/b-*"}} {
 		text := strings.Replace("groups: {g: {count: 2, command: [train], "+keys+"}}", edit[0], edit[1], 1)
-		assert.NotEqual(t, version, parsed(t, head+text).Groups[0].TaskVersion("u"), edit)
+		assert.NotEqual(t, version, parsed(t, localHead+text).Groups[0].TaskVersion("u"), edit)
 	}
 	for _, other := range []string{"healthCommand: [a]", "drainTimeout: 5m", "capacity: {alternatives: [{name: a}, {name: b, shape: {zone: b}}]}"} {
-		inVersion1 := parsed(t, head+"groups: {g: {count: 2, command: [train], "+keys+", "+other+"}}").Groups[0]
-		assert.Equal(t, version, inVersion1.TaskVersion("u"), other)
+		g := parsed(t, localHead+"groups: {g: {count: 2, command: [train], "+keys+", "+other+"}}").Groups[0]
+		assert.Equal(t, version, g.TaskVersion("u"), other)
 	}
 }
 
-func TestRanksThatStayGetAWrittenDrainTimeoutOnlyInVersion2(t *testing.T) {
-	const gang = "groups: {g: {count: 3, command: [a], membership: gang, drainTimeout: 1h}}"
-	first, second := parsed(t, head+gang).Groups[0], parsed(t, head+"version: 2\n"+gang).Groups[0]
-	assert.Zero(t, first.Members.StopTimeout)
-	assert.Equal(t, time.Hour, second.Members.StopTimeout)
-	assert.Equal(t, first.Spec, second.Spec)
+func TestRanksThatStayGetAWrittenDrainTimeout(t *testing.T) {
+	assert.Equal(t, time.Hour, groupWith(t, "membership: gang, drainTimeout: 1h").Members.StopTimeout)
 	assert.Zero(t, groupWith(t, "membership: gang").Members.StopTimeout)
 	assert.Zero(t, groupWith(t, "drainTimeout: 1h").Members.StopTimeout)
 }
@@ -104,32 +103,29 @@ groups: {g: {count: 2, command: [a], membership: gang, shape: {image: a, instanc
 
 func TestOnlyTasksAndSidecarsEnd(t *testing.T) {
 	const groups = "groups: {t: {count: 1, command: [a], task: {}, needs: [h]}, none: {count: 0, command: [a]}, h: {count: 1, command: [a], sidecar: %v}}"
-	f := parsed(t, head+fmt.Sprintf(groups, true))
+	f := parsed(t, localHead+fmt.Sprintf(groups, true))
 	require.NoError(t, f.CheckEnds())
 	alone, runsCommand := f.Group("h").Alone()
 	assert.True(t, runsCommand)
 	assert.False(t, alone.IsSidecar(), "it would get no machine in a tryout")
 	assert.True(t, f.Group("h").IsSidecar())
-	assert.ErrorContains(t, parsed(t, head+fmt.Sprintf(groups, false)).CheckEnds(), "groups.h: never ends")
+	assert.ErrorContains(t, parsed(t, localHead+fmt.Sprintf(groups, false)).CheckEnds(), "groups.h: never ends")
 }
 
 func TestATaskThatCostsMoneyNamesItsLimit(t *testing.T) {
 	const paid, free = "command: {program: [rent]}", "local: {}"
 	for _, c := range []struct {
-		version               int
 		provider, task, fault string
 		limit                 time.Duration
 		hasNote               bool
 	}{
-		{version: 3, provider: paid, fault: "g.task.maxDuration: is missing"},
-		{version: 3, provider: paid, task: "maxDuration: forever", fault: `"6h", or never`},
-		{version: 3, provider: paid, task: "maxDuration: never"},
-		{version: 3, provider: paid, task: "maxDuration: 2d", limit: 48 * time.Hour},
-		{version: 3, provider: free, hasNote: true},
-		{version: 2, provider: paid, hasNote: true},
-		{version: 2, provider: paid, task: "maxDuration: never"},
+		{provider: paid, fault: "g.task.maxDuration: is missing"},
+		{provider: paid, task: "maxDuration: forever", fault: `"6h", or never`},
+		{provider: paid, task: "maxDuration: never"},
+		{provider: paid, task: "maxDuration: 2d", limit: 48 * time.Hour},
+		{provider: free, hasNote: true},
 	} {
-		text := fmt.Sprintf("%sversion: %d\ngroups: {g: {command: [train], task: {%s}}}", strings.Replace(head, paid, c.provider, 1), c.version, c.task)
+		text := fmt.Sprintf("%sgroups: {g: {command: [train], task: {%s}}}", strings.Replace(head, paid, c.provider, 1), c.task)
 		f, err := Parse([]byte(text), "p.yaml")
 		if c.fault != "" {
 			assert.ErrorContains(t, err, c.fault, text)
@@ -144,7 +140,7 @@ func TestATaskThatCostsMoneyNamesItsLimit(t *testing.T) {
 
 func TestATaskHasOneMachineByDefault(t *testing.T) {
 	for keys, want := range map[string]int{"": 1, "membership: gang": 1, "count: 0": 0} {
-		g := parsed(t, head+"groups: {g: {command: [train], task: {}, "+keys+"}}").Groups[0]
+		g := parsed(t, localHead+"groups: {g: {command: [train], task: {}, "+keys+"}}").Groups[0]
 		assert.Equal(t, []int{want, want}, []int{g.Spec.Count, g.Members.Count}, keys)
 	}
 }

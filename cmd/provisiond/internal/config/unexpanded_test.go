@@ -39,7 +39,7 @@ func TestAVariableOfTheServiceWithoutAShellGetsAWarning(t *testing.T) {
 		`[awk, $1, $AGENT_NAMES, SWACTOR_INDEX]`:        "",
 	} {
 		for key, rest := range withCommand {
-			warnings := parsed(t, head+fmt.Sprintf(rest, command)+"\nversion: 2").Warnings()
+			warnings := parsed(t, head+fmt.Sprintf(rest, command)).Warnings()
 			if variable == "" {
 				assert.Empty(t, warnings, command)
 				continue
@@ -48,14 +48,4 @@ func TestAVariableOfTheServiceWithoutAShellGetsAWarning(t *testing.T) {
 			assert.Contains(t, warnings[0].String(), fmt.Sprintf("p.yaml:4: %s: has $%s, which no shell expands here", key, variable))
 		}
 	}
-}
-
-func TestAGuessIsANoteInVersion1(t *testing.T) {
-	guess := head + fmt.Sprintf(withCommand["groups.w.command"], "[work, $SWACTOR_NODE]")
-	first, second := parsed(t, guess), parsed(t, guess+"\nversion: 2")
-	assert.Empty(t, first.Warnings())
-	assert.Len(t, first.Notes(), 1)
-	assert.Equal(t, first.Notes(), second.Warnings())
-	assert.Empty(t, second.Notes())
-	assert.Len(t, parsed(t, head+fmt.Sprintf(withCommand["systems.q.command.survey"], "[count, $AGENT_GROUP]")).Warnings(), 1)
 }

@@ -13,6 +13,23 @@ import (
 
 const oneWorker = head + "groups: {worker: {count: 1, command: [work]}}\n"
 
+func TestEachVersionMeansTheSame(t *testing.T) {
+	want := parsed(t, oneWorker)
+	require.True(t, want.RequireSetup)
+	require.False(t, parsed(t, oneWorker+"requireSetup: false").RequireSetup)
+	require.Empty(t, want.Warnings())
+	for version, warnings := range map[int]string{
+		1: "[p.yaml:5: version: is 1, but every file has the rules of version 3; read docs/upgrade.md, and write 3]",
+		2: "[p.yaml:5: version: is 2, but every file has the rules of version 3; read docs/upgrade.md, and write 3]",
+		3: "[]",
+	} {
+		f := parsed(t, fmt.Sprint(oneWorker, "version: ", version))
+		require.Equal(t, want.Groups, f.Groups)
+		require.True(t, f.RequireSetup)
+		require.Equal(t, warnings, fmt.Sprint(f.Warnings()))
+	}
+}
+
 func TestALaterVersionIsTheOnlyFault(t *testing.T) {
 	var manyKeys strings.Builder
 	for i := range 2 * maxDecodeFaults {
@@ -44,7 +61,7 @@ func TestTheFirstFileHasTheNewestVersion(t *testing.T) {
 }
 
 func TestNoMachineWaitsForAnAddressThatMayNeverCome(t *testing.T) {
-	f := parsed(t, oneWorker+"version: 2")
+	f := parsed(t, oneWorker)
 	require.EqualValues(t, "command", f.Providers["here"].Kind)
 	require.False(t, f.Groups[0].Members.WaitForAddress)
 }

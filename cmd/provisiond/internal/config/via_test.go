@@ -8,18 +8,18 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func parseWithHome(version int, home, provider string) (*File, error) {
-	return Parse(fmt.Appendf(nil, `version: %d
+func parseWithHome(home, provider string) (*File, error) {
+	return Parse(fmt.Appendf(nil, `version: 3
 run: lab
 home: {%s}
 providers: {p: {%s}}
 groups: {g: {count: 1, command: [work], shape: {image: a, instanceType: b.c}}}
-`, version, home, provider), "/etc/p.yaml")
+`, home, provider), "/etc/p.yaml")
 }
 
 func TestViaSSHNeedsNoAddress(t *testing.T) {
 	const ec2 = "ec2: {region: eu-west-1}"
-	f, err := parseWithHome(3, "via: ssh", ec2)
+	f, err := parseWithHome("via: ssh", ec2)
 	require.NoError(t, err)
 	assert.Equal(t, "https://127.0.0.1:8481", f.Home.URL)
 	assert.Equal(t, "127.0.0.1:8481", f.Home.Listen)
@@ -31,7 +31,7 @@ func TestViaSSHNeedsNoAddress(t *testing.T) {
 		"via: ssh, tls: proxy":                   "home.tls: does not go with",
 		`url: "https://127.0.0.1:8443"`:          "via: ssh",
 	} {
-		_, err := parseWithHome(3, home, ec2)
+		_, err := parseWithHome(home, ec2)
 		assert.ErrorContains(t, err, want, home)
 	}
 }
@@ -51,15 +51,11 @@ func TestAPrivateHomeThatMachinesCannotReachIsNamed(t *testing.T) {
 		{"172.31.0.5", "ec2: {region: eu-west-1}", 0},
 	} {
 		home := fmt.Sprintf(`url: "https://%s:8443"`, c.host)
-		f, err := parseWithHome(3, home, c.provider)
+		f, err := parseWithHome(home, c.provider)
 		require.NoError(t, err)
 		require.Len(t, f.Warnings(), c.found, "%v", c)
 		for _, warning := range f.Warnings() {
 			assert.Regexp(t, "home.url: .*via: ssh", warning.String())
 		}
-		earlier, err := parseWithHome(2, home, c.provider)
-		require.NoError(t, err)
-		assert.Empty(t, earlier.Warnings(), "check -strict has accepted it")
-		assert.Equal(t, f.Warnings(), earlier.Notes())
 	}
 }

@@ -85,6 +85,7 @@ func (r *reader) warm(key string, text json.RawMessage, most int) []period {
 	var list []periodKeys
 	doc, faults := provisioning.ParseDocument(text, &list)
 	if text[0] != '[' || len(list) > maxPeriods {
+		r.isUnreadable = true
 		r.fault(key, `must be a number, or a list of up to %d periods; write 2, or [{count: 2, days: mon-fri, from: "08:00", to: "19:00", zone: Europe/Berlin}]`, maxPeriods)
 		return nil
 	}
@@ -117,6 +118,7 @@ func (r *reader) warm(key string, text json.RawMessage, most int) []period {
 			var err error
 			// LoadLocation takes "" for UTC, and "Local" would differ between the hosts of one service.
 			if p.zone, err = time.LoadLocation(keys.Zone); err != nil || keys.Zone == "" || keys.Zone == "Local" {
+				r.isUnreadable = true // no other clock may take its place
 				fault("zone", "must say whose clock the period follows; write a zone such as Europe/Berlin, America/New_York or UTC")
 			}
 		}

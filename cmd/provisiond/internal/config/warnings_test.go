@@ -99,7 +99,7 @@ func TestAValueThatMisleadsGetsAWarning(t *testing.T) {
 		inJobs(`warm: [{count: 1, from: "09:00", to: "05:00", zone: UTC}, {count: 2, from: "22:00", to: "6:00", zone: UTC}]`),
 		inGroup("rollout: {surge: 0, maxUnavailable: 1, minReadySeconds: 0}"),
 		inGroup("rollout: {maxUnavailable: 0}"),
-		inGroup(`env: {PATH: "/opt/bin:/bin", PS1: "$USER"}`),
+		inGroup(`env: {PATH: "/opt/bin:/bin", PROMPT: "~"}`),
 		inGroup(priced + "30"),
 		{"git.example.com", "localhost:3000", "ec2: {region: eu-west-1}", "local: {}"},
 	} {

@@ -60,7 +60,7 @@ func (d *flakyDatabase) Close() {}
 // runOnFlakyDatabase returns a service that leads, within the process of the test.
 func runOnFlakyDatabase(s *site) (*Service, *flakyDatabase) {
 	s.write("groups: {}\n")
-	file, err := config.Load(filepath.Join(s.dir, fleettest.File))
+	file, err := config.Read(filepath.Join(s.dir, fleettest.File))
 	require.NoError(s.t, err)
 	store, err := boltstore.OpenWait(s.t.Context(), filepath.Join(s.dir, statedir.Store))
 	require.NoError(s.t, err)

@@ -8,7 +8,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"iter"
 	"os"
 	"slices"
@@ -119,13 +118,8 @@ func (v outsideView) Load(ctx context.Context) iter.Seq2[provisioning.Record, er
 func (outsideView) Commit(context.Context, []provisioning.Record) error { return nil }
 
 func (v outsideView) read(ctx context.Context) (storage.Snapshot, error) {
-	all, err := storage.Read(ctx, v.file)
-	if errors.Is(err, provisioning.ErrInUse) {
-		all, err = control.Client{ConfigPath: v.file.Path}.Records(ctx)
-	}
-	if errors.Is(err, fs.ErrNotExist) { // it has never run
-		return nil, nil
-	} else if err != nil {
+	all, err := control.ReadStore(ctx, v.file)
+	if err != nil || len(all) == 0 { // without records, it has never run
 		return nil, err
 	} else if !v.file.Store.Postgres.IsSet() {
 		return all.ForRunOf(ctx, v.file)

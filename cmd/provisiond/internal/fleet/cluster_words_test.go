@@ -1,9 +1,6 @@
 package fleet
 
 import (
-	"encoding/json"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -12,25 +9,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/fleettest"
-	"github.com/swactor/provisioning/members"
 )
-
-// Another shape for the same file would replace every machine at an upgrade.
-func TestAFileWithoutTheClusterKeysKeepsItsShape(t *testing.T) {
-	text, err := os.ReadFile("testdata/no-cluster.yaml")
-	require.NoError(t, err)
-	file, err := config.Parse(text, filepath.Join(t.TempDir(), fleettest.File))
-	require.NoError(t, err)
-	f := openFleet(t, file, carried{})
-	got, err := json.MarshalIndent(f.Shape("lab"), "", "  ")
-	require.NoError(t, err)
-	want, err := os.ReadFile("testdata/no-cluster.json")
-	require.NoError(t, err)
-	assert.Equal(t, string(want), string(got)+"\n")
-	settings := f.ControllerConfig(nil)
-	assert.Empty(t, settings.Tenants)
-	assert.Empty(t, settings.Sized, "the store has these too")
-}
 
 func TestThePlanSaysWhatHappensToACluster(t *testing.T) {
 	const (
@@ -41,12 +20,10 @@ func TestThePlanSaysWhatHappensToACluster(t *testing.T) {
 		app    = ", app: {count: 1, command: [a], needs: [g]}"
 	)
 	count := func(groups, n string) string { return strings.Replace(groups, "count: 5", "count: "+n, 1) }
-	newest := func(groups string) string { return groups + "}\nversion: 2\nsystems: {" }
-	third := func(groups string) string { return groups + "}\nversion: 3\nstore: {postgresFile: db" }
 	sidecar := "g: {count: 1, command: [a], sidecar: true}, job: {count: 1, command: [a], needs: [g], task: {}}"
 	single := count(quorum, "1")
 	switching := func(groups string) string {
-		return third(strings.Replace(groups, "}", ", leaveCommand: [a], switchover: true}", 1))
+		return strings.Replace(groups, "}", ", leaveCommand: [a], switchover: true}", 1)
 	}
 	workers := head + ", w: {needs: [g], command: [a], jobs: {max: 1}}}\nsystems: {q: {command: {survey: [a]}}"
 	for _, c := range []struct {
@@ -59,28 +36,21 @@ func TestThePlanSaysWhatHappensToACluster(t *testing.T) {
 		{was: plain, is: count(plain, "0"), replaces: true},
 		{was: quorum, is: count(quorum, "3"), want: "g: the count falls from 5 to 3. The members leave in turn.*"},
 		{was: quorum, is: count(quorum, "7"), want: "g: the count rises from 5 to 7.*"},
-		{was: quorum, is: count(quorum, "0"), want: "g: .*ERASES THE DATA.*"},
-		{was: quorum, is: count(plain, "0"), want: "g: it is no longer a quorum.*\ng: .*ERASES THE DATA.*"},
-		{was: quorum, is: "", want: "g: .*ERASES THE DATA.*"},
-		{was: quorum, is: newest(""), want: "g: the file lacks this quorum, so its machines keep running.*"},
-		{was: newest(quorum), is: "", want: "g: the file lacks this quorum.*"},
-		{was: newest(count(quorum, "0")), is: newest("")},
-		{was: newest(quorum), is: newest(count(quorum, "0")), want: "g: .*ERASES THE DATA.*"},
-		{was: quorum + app, is: third(count(quorum, "0") + app), inUse: "g", want: "g: a count of 0 erases no quorum.*provisiond erase g.*"},
-		{was: third(count(quorum, "0")), is: third(count(quorum, "0"))},
-		{was: third(count(quorum, "0")), is: third(quorum), inUse: "g", want: "g: it goes on with the machines that it still has.*"},
-		{was: workers, is: third(workers), replaces: true, want: "g: its only machine.*\ng: the machines of w finish their jobs and go first.*"},
-		{was: sidecar, is: sidecar, replaces: true, inUse: "job", want: ".*\ng: it does not wait for the task job, whose commands START AGAIN.*"},
-		{was: sidecar, is: third(sidecar), replaces: true, inUse: "job", want: ".*\ng: it keeps its machines until the run of job is over."},
+		{was: quorum, is: "", want: "g: the file lacks this quorum.*"},
+		{was: count(quorum, "0"), is: ""},
+		{was: quorum + app, is: count(quorum, "0") + app, inUse: "g", want: "g: a count of 0 erases no quorum.*provisiond erase g.*"},
+		{was: count(quorum, "0"), is: count(quorum, "0")},
+		{was: count(quorum, "0"), is: quorum, inUse: "g", want: "g: it goes on with the machines that it still has.*"},
+		{was: workers, is: workers, replaces: true, want: "g: its only machine.*\ng: the machines of w finish their jobs and go first.*"},
+		{was: sidecar, is: sidecar, replaces: true, inUse: "job", want: ".*\ng: it keeps its machines until the run of job is over."},
 		{was: quorum, is: count(quorum, "2"), want: "g: the count falls from 5 to 2. The members leave in turn.*"},
 		{was: quorum, is: single, want: "g: the count falls from 5 to 1, but .* waits for you.*drain -force.*"},
 		{was: single, is: single, replaces: true, want: "g: a quorum of one or two can spare no member.*drain -force.*"},
 		{was: single, is: strings.Replace(single, "}", ", userDataFile: new}", 1), want: "g: only a new machine gets the new user data.*drain -force.*"},
 		{was: quorum, is: strings.Replace(quorum, "}", ", leaveCommand: [a]}", 1), want: "g: leaveCommand changes, also for the machines that run."},
-		{was: third(single), is: switching(single), replaces: true, want: "g: leaveCommand.*\ng: switchover is turned on.*\ng: the members are replaced in turn. Each successor copies.*"},
+		{was: single, is: switching(single), replaces: true, want: "g: leaveCommand.*\ng: switchover is turned on.*\ng: the members are replaced in turn. Each successor copies.*"},
 		{was: switching(quorum), is: switching(single), want: "g: the count falls from 5 to 1. The members hand over and leave in turn, and the others keep the data."},
-		{was: switching(single), is: third(single), want: "g: leaveCommand.*\ng: switchover is turned off.*"},
-		{was: quorum + app, is: count(quorum, "0") + app, want: "g: .*ERASES THE DATA.*\ng: app needs it, and will wait.*"},
+		{was: switching(single), is: single, want: "g: leaveCommand.*\ng: switchover is turned off.*"},
 		{was: count(quorum, "0"), is: quorum, want: "g: its 5 members found a new cluster.*"},
 		{was: quorum, is: quorum, replaces: true, want: "g: the members are replaced in turn.*empty disk.*"},
 		{was: plain, is: quorum, replaces: true, want: "g: it becomes a quorum.*\ng: the members are replaced in turn.*"},
@@ -91,7 +61,6 @@ func TestThePlanSaysWhatHappensToACluster(t *testing.T) {
 		{was: gang, is: strings.Replace(gang, "}", ", maxRest: 5m}", 1), want: "g: maxRest changes from the default to 5m0s."},
 		{was: gang, is: "", want: "g: all ranks stop, and their disks are erased."},
 		{was: head + app, is: head + app, replaces: true, want: "g: its only machine is replaced, which erases the data on its disk."},
-		{was: workers, is: workers, replaces: true, want: "g: its only machine.*\ng: it does not wait for the jobs of w.*"},
 		{was: workers, is: strings.Replace(workers, "count: 1", "count: 0", 1), want: "g: .*\ng: the machines of w finish their jobs and go first.\n.*"},
 		{was: plain + app, is: plain + app, replaces: true, want: "g: its machines are replaced without the turns of a quorum.*"},
 		{was: head + app, is: head + strings.Replace(app, "[g]", "[g, app]", 1), want: `app: needs changes from \[g\] to \[app g\].*`},
@@ -114,11 +83,9 @@ func TestAGroupStaysWithTheKeeperWhileAMachineMayAskForItsList(t *testing.T) {
 		boots   []provisioning.BootSpec
 		carried bool
 	}{
-		"its rollout goes on":     {plain, []provisioning.BootSpec{newBoot, oldBoot}, true},
-		"its rollout is over":     {plain, []provisioning.BootSpec{newBoot}, false},
-		"it leaves":               {fleettest.ParseGroups(t, ""), []provisioning.BootSpec{oldBoot}, true},
-		"it has left":             {fleettest.ParseGroups(t, ""), nil, false},
-		"it has another key left": {fleettest.ParseGroups(t, "g: {count: 3, command: [a], healthCommand: [a]}"), []provisioning.BootSpec{oldBoot}, false},
+		"the file has it": {plain, []provisioning.BootSpec{newBoot, oldBoot}, false},
+		"it leaves":       {fleettest.ParseGroups(t, ""), []provisioning.BootSpec{oldBoot}, true},
+		"it has left":     {fleettest.ParseGroups(t, ""), nil, false},
 	} {
 		// The file has been stored already, so the group is in the one before the last.
 		p := &Past{files: []storedFile{{c.file, "2"}, {was, "1"}}, boots: make(map[provisioning.NodeGroupID][][]string)}
@@ -130,6 +97,4 @@ func TestAGroupStaysWithTheKeeperWhileAMachineMayAskForItsList(t *testing.T) {
 		assert.Equal(t, c.carried, len(old.members) == 1, why)
 		assert.Equal(t, c.carried, old.files["1"], why)
 	}
-	assert.Equal(t, members.Group{ID: "g", Needs: []provisioning.NodeGroupID{"g"}}, leftOver(*was.Groups[0].Members, true), "it keeps its own list")
-	assert.Equal(t, members.Group{ID: "g", Membership: members.Gang}, leftOver(*was.Groups[0].Members, false), "it rents nothing more")
 }

@@ -27,7 +27,7 @@ func TestAReloadLetsAFixedGroupFinish(t *testing.T) {
 			file, err := config.Parse([]byte(`run: lab
 home: {url: "https://127.0.0.1:8443"}
 providers: {here: {local: {}}}
-groups: {`+group+"}\n"), "/etc/p.yaml")
+groups: {`+strings.Replace(group, "count:", "inPlace: false, count:", 1)+"}\n"), "/etc/p.yaml")
 			require.NoError(t, err)
 			return file
 		}

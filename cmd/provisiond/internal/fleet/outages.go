@@ -137,7 +137,7 @@ func (o *outages) addKeeper(f *Fleet, earlier []*config.Group) error {
 	var faults []error
 	for _, g := range slices.Concat(f.File.Groups, earlier) {
 		present := f.File.Group(g.Spec.GroupID)
-		if g.Members == nil || !startsCommands(g, f.File) {
+		if g.Members == nil || present == nil && !isRetained(g, f.File) {
 			continue
 		}
 		err := f.giveSecrets(g)

@@ -75,13 +75,13 @@ func TestAFileIsKeptWhileItIsTheLastToDescribeAMachine(t *testing.T) {
 	add, remove, err := p.memos(next, []byte("the secret"), c)
 	require.NoError(t, err)
 	assert.Equal(t, []provisioning.Record{{Key: filePrefix + "0000000000000009"}}, remove)
-	require.Len(t, add, 3)
-	assert.Equal(t, provisioning.Record{Key: choicesMemo}, add[2], "there are none to store")
+	require.Len(t, add, 4)
+	assert.Equal(t, []string{choicesMemo, formatMemo}, []string{add[2].Key, add[3].Key})
 	assert.NotContains(t, string(add[0].Value), "the secret")
 	assert.Equal(t, "provisiond/file/0000000000000010", add[1].Key)
-	stored, err := unpack(add[1].Value, next.Path)
+	stored, err := unpack(add[1])
 	require.NoError(t, err)
-	assert.Equal(t, next.Text, stored.Text)
+	assert.Equal(t, next.Text, stored)
 }
 
 // The service reloads to drop what is done. An earlier host is never done, so it would reload each minute.
@@ -96,7 +96,6 @@ func TestAnEarlierHostCausesNoReload(t *testing.T) {
 	assert.False(t, (&Sweeper{fleet: &Fleet{File: file, carried: old}, controller: c}).isDoneWithPast(time.Now()))
 }
 
-// An earlier release refuses a store that has a file with a key that it does not know.
 func TestAStoredFileGoesWithTheLastMachineThatNeedsIt(t *testing.T) {
 	const plain = `run: lab
 home: {url: "https://10.0.0.5:8443"}
@@ -108,13 +107,9 @@ groups: {db: {count: 1, rollout: {surge: 1, haltAfter: 3}, command: [serve]}}`
 		return file
 	}
 	withHealth := read("[serve]", "[serve], healthCommand: [check]")
-	for why, files := range map[string]struct {
-		was, is   *config.File
-		mayGoBack bool // a halt would rent machines of the earlier file, until the new ones have worked
-	}{
-		"a group has lost its keys of a cluster": {was: withHealth, is: read(), mayGoBack: true},
-		"a group of a cluster has left":          {was: withHealth, is: read("db:", "other:")},
-		"the service has moved":                  {was: read(), is: read("10.0.0.5", "10.0.0.6", "count: 1", "count: 0")},
+	for why, files := range map[string]struct{ was, is *config.File }{
+		"a group of a cluster has left": {was: withHealth, is: read("db:", "other:")},
+		"the service has moved":         {was: read(), is: read("10.0.0.5", "10.0.0.6", "count: 1", "count: 0")},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			backend := fakebackend.New(fakebackend.Config{JoinAfter: time.Second})
@@ -139,16 +134,13 @@ groups: {db: {count: 1, rollout: {surge: 1, haltAfter: 3}, command: [serve]}}`
 			storedFiles := func() int {
 				time.Sleep(time.Minute)
 				store(files.is)
-				return len(c.Memos(filePrefix))
+				stored, err := fileMemos(c)
+				require.NoError(t, err)
+				return len(stored)
 			}
 			assert.Equal(t, 2, storedFiles(), "%s, and the old machine still runs", why)
 
 			require.NoError(t, c.UpdateDesired(t.Context(), files.is.Shape()))
-			if files.mayGoBack {
-				time.Sleep(20 * time.Minute)
-				assert.Equal(t, 2, storedFiles(), why)
-				time.Sleep(15 * time.Minute)
-			}
 			assert.Equal(t, 1, storedFiles(), why)
 		})
 	}

@@ -43,7 +43,7 @@ func TestAHeadOrAGangThatGoesFirstGetsAWarning(t *testing.T) {
 }
 
 func TestThePlanTellsUserDataFromVariables(t *testing.T) {
-	rehearse(t, []string{"version: 1", "version: 2", "count: 3", "count: 3, userDataFile: setup.sh"}, func(r *rehearsal) {
+	rehearse(t, []string{"count: 3", "count: 3, inPlace: false, userDataFile: setup.sh"}, func(r *rehearsal) {
 		r.put("setup.sh", "#!/bin/sh\necho second\n")
 		assert.Contains(t, r.reload(), "differs: user data\n")
 		assert.Contains(t, r.reload("count: 3", "count: 3, env: {A: a}"), "differs: env\n")

@@ -9,7 +9,7 @@ import (
 )
 
 func TestAPlanSaysThatTheLastMachineThatWorksGoesDown(t *testing.T) {
-	rehearse(t, []string{"version: 1", "version: 3"}, func(r *rehearsal) {
+	rehearse(t, nil, func(r *rehearsal) {
 		ifOnlyTheLastWorked := func(edits ...string) string {
 			was, all := r.last.File, members.List(r.Controller, "app")
 			r.reload(edits...)
@@ -23,7 +23,7 @@ func TestAPlanSaysThatTheLastMachineThatWorksGoesDown(t *testing.T) {
 }
 
 func TestThePlanOfADeployMentionsAPause(t *testing.T) {
-	rehearse(t, []string{"version: 1", "version: 3"}, func(r *rehearsal) {
+	rehearse(t, nil, func(r *rehearsal) {
 		assert.NotContains(r.t, r.reload("[serve]", "[serve, v2]"), "pause")
 		assert.NoError(r.t, r.Pause(r.t.Context()))
 		assert.Regexp(r.t, "provisiond resume ends the pause.*deploys wait", r.reload("[serve, v2]", "[serve, v3]"))

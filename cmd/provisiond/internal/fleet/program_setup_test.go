@@ -7,7 +7,7 @@ import (
 )
 
 func TestThePlanSaysWhetherTheSetupRuns(t *testing.T) {
-	rehearse(t, []string{"version: 1", "version: 3", "count: 3", "count: 3, setup: get $V, env: {V: one, LEVEL: info}"}, func(r *rehearsal) {
+	rehearse(t, []string{"count: 3", "count: 3, setup: get $V, env: {V: one, LEVEL: info}"}, func(r *rehearsal) {
 		assert.Contains(r.t, r.reload("V: one", "V: two"), "its setup does not run again. It mentions V,")
 		assert.NotContains(r.t, r.reload("setup:", "setupInputs: [V], changeInTurn: true, setup:"), "RESTART")
 		assert.Equal(r.t, []any{[]string{"V"}, true}, []any{r.program().SetupInputs, r.program().ChangeInTurn})
@@ -18,7 +18,7 @@ func TestThePlanSaysWhetherTheSetupRuns(t *testing.T) {
 }
 
 func TestThePlanSaysThatAChangeCommandNeedsBothImages(t *testing.T) {
-	rehearse(t, []string{"version: 1", "version: 3", "readyCommand", "membership: quorum, changeCommand: prune1, healthCommand"}, func(r *rehearsal) {
+	rehearse(t, []string{"readyCommand", "membership: quorum, changeCommand: prune1, healthCommand"}, func(r *rehearsal) {
 		assert.NotContains(r.t, r.reload("prune1", "prune2"), "both images")
 		assert.Contains(r.t, r.reload("prune2", "prune3", "image: a", "image: b"), "both images")
 	})

@@ -11,22 +11,16 @@ import (
 
 // program returns what the keeper would get for the group.
 func (r *rehearsal) program() *members.Program {
-	g := r.last.File.Groups[0]
-	if g.Members == nil {
-		g = r.last.carried.members[0]
-	}
-	return r.last.choices.withProgram(g).Program
+	return r.last.choices.withProgram(r.last.File.Groups[0]).Program
 }
 
-func TestAGroupIsReplacedOneLastTimeOnItsWayToVersion3(t *testing.T) {
-	for _, from := range []string{"version: 1", "version: 2"} {
-		rehearse(t, []string{"version: 1", from}, func(r *rehearsal) {
+func TestAGroupOfAnEarlierReleaseIsReplacedOneLastTime(t *testing.T) {
+	for _, name := range []string{"version-1", "version-2"} {
+		takeOver(t, name, func(r *rehearsal) {
 			first := r.machines()
-			assert.Contains(r.t, r.reload(from, "version: 3"), "app keeps the boot of its machines")
+			assert.Contains(r.t, r.reload(), "app keeps the boot of its machines")
 			r.reload("image: a", "image: bad")
 			r.reload("image: bad", "image: a")
-			r.reload("version: 3", from)
-			r.reload(from, "version: 3")
 			assert.Equal(r.t, first, r.machines())
 
 			assert.Regexp(r.t, "(?s)one last time.*3 to replace", r.reload("[serve]", "[serve, v2]"))
@@ -39,46 +33,41 @@ func TestAGroupIsReplacedOneLastTimeOnItsWayToVersion3(t *testing.T) {
 	}
 }
 
-func TestAGroupKeepsItsProgramOnTheWayBack(t *testing.T) {
-	for _, edit := range [][]string{{"version: 3", "version: 2"}, {"version: 3", "version: 1"}, {"count: 3", "count: 3, inPlace: false"}} {
-		rehearse(t, []string{"version: 1", "version: 3"}, func(r *rehearsal) {
-			first, program := r.machines(), r.program()
-			assert.Contains(r.t, r.reload(edit...), "app keeps the boot of its machines")
-			r.reload("image: a", "image: bad", "[serve]", "[other]")
-			assert.NotNil(r.t, r.program(), "a halt rents machines with the bare boot")
-			r.reload("image: bad", "image: a", "[other]", "[serve]")
-			assert.Equal(r.t, first, r.machines(), edit)
-			assert.Equal(r.t, program, r.program())
+func TestAGroupKeepsItsProgramWhenItGivesUpChangesInPlace(t *testing.T) {
+	rehearse(t, nil, func(r *rehearsal) {
+		first, program := r.machines(), r.program()
+		assert.Contains(r.t, r.reload("count: 3", "count: 3, inPlace: false"), "app keeps the boot of its machines")
+		r.reload("image: a", "image: bad", "[serve]", "[other]")
+		assert.NotNil(r.t, r.program(), "a halt rents machines with the bare boot")
+		r.reload("image: bad", "image: a", "[other]", "[serve]")
+		assert.Equal(r.t, first, r.machines())
+		assert.Equal(r.t, program, r.program())
 
-			assert.Contains(r.t, r.reload("[serve]", "[other]"), "3 to replace")
-			r.reload()
-			assert.Empty(r.t, r.last.choices.Programs)
-			assert.Contains(r.t, r.boots()[0].Args, "other")
-		})
-	}
+		assert.Contains(r.t, r.reload("[serve]", "[other]"), "3 to replace")
+		r.reload()
+		assert.Empty(r.t, r.last.choices.Programs)
+		assert.Contains(r.t, r.boots()[0].Args, "other")
+	})
 }
 
 func TestAQuorumKeepsItsOldBootUntilItsImageChanges(t *testing.T) {
-	rehearse(t, []string{"version: 1", "version: 2", "readyCommand", "membership: quorum, env: {A: b}, healthCommand"}, func(r *rehearsal) {
+	takeOver(t, "quorum-2", func(r *rehearsal) {
 		first := r.machines()
-		assert.Regexp(r.t, "(?s)which its program overrides.*RESTART", r.reload("version: 2", "version: 3", "A: b", "C: d"))
+		assert.NotContains(r.t, r.reload(), "RESTART")
+		assert.Regexp(r.t, "(?s)which its program overrides.*RESTART", r.reload("A: b", "C: d"))
 		program := r.program()
 		assert.Equal(r.t, []string{"env", "-u", "A", "serve"}, program.Command)
-		assert.Regexp(r.t, "cannot go back.*put back the commands and the env", r.reload("version: 3", "version: 2"))
-		assert.Equal(r.t, program, r.program())
-		assert.NotContains(r.t, r.reload("C: d", "A: b"), "cannot go back")
 		assert.Equal(r.t, first, r.machines())
 
-		r.reload("version: 2", "version: 3", "A: b", "C: d", "image: a", "image: b")
+		r.reload("image: a", "image: b")
 		r.reload()
 		assert.True(r.t, isBare(r.boots()[0].Args))
 		assert.Equal(r.t, program, r.program(), "the end of the old boot restarts nothing")
-		assert.Regexp(r.t, "cannot go back.*copy the data to a new group", r.reload("version: 3", "version: 2"))
 	})
 }
 
 func TestADirectoryIsReadOnlyOnRequest(t *testing.T) {
-	rehearse(t, []string{"version: 1", "version: 3", "count: 3", "count: 3, files: ., inPlace: false, secretFiles: {KEY: old}"}, func(r *rehearsal) {
+	rehearse(t, []string{"count: 3", "count: 3, files: ., inPlace: false, secretFiles: {KEY: old}"}, func(r *rehearsal) {
 		first := r.machines()
 		r.put("old", "a secret")
 		r.put("notes", "1")

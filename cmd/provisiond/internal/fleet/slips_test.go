@@ -203,28 +203,21 @@ func TestAQuorumKeepsItsProtectionThroughLaterFiles(t *testing.T) {
 	type edit struct{ from, to string }
 	noVersion, noMembership := edit{"version:", "#"}, edit{"membership: quorum, ", ""}
 	newImage, zero, renamed := edit{"image: a", "image: b"}, edit{"count: 1", "count: 0"}, edit{"{db:", "{bd:"}
-	for _, c := range []struct {
-		version string
-		edits   []edit
-		stays   bool
-	}{
-		{"3", []edit{noVersion, noMembership, newImage, zero, renamed, {}}, true},
-		{"3", []edit{renamed, noVersion, zero, noMembership, {"{bd:", "{db:"}}, true},
-		{"2", []edit{newImage, noMembership, noVersion, {}, renamed, {}}, true},
-		{"2", []edit{{"membership: quorum", "task: {}"}, newImage, {}}, true},
-		{"2", []edit{{"membership: quorum", "rollout: {surge: 1}"}, newImage, {}}, true},
-		{"2", []edit{noMembership, zero}, false},
-		{"1", []edit{noMembership, newImage}, false},
+	for _, edits := range [][]edit{
+		{noVersion, noMembership, newImage, zero, renamed, {}},
+		{renamed, noVersion, zero, noMembership, {"{bd:", "{db:"}},
+		{{"version: 3", "version: 2"}, newImage, noMembership, {}, renamed, {}},
+		{{"version: 3", "version: 1"}, noMembership, zero},
 	} {
-		text := strings.Replace(singleDatabase, "3", c.version, 1)
+		text := singleDatabase
 		withData(t, t.TempDir(), text, func(s *dataSite) {
 			disk := s.disks()[0]
-			for _, e := range c.edits {
+			for _, e := range edits {
 				require.Contains(s.t, text, e.from)
 				text = strings.Replace(text, e.from, e.to, 1)
 				require.NoError(s.t, s.start(text, 5*time.Minute), text)
 			}
-			assert.Equal(s.t, c.stays, slices.Contains(s.disks(), disk), "%v", c)
+			assert.Contains(s.t, s.disks(), disk, "%v", edits)
 		})
 	}
 }
@@ -239,16 +232,13 @@ func TestAQuorumWithMachinesBecomesNoOtherKindOfGroup(t *testing.T) {
 	})
 }
 
-func TestForgottenMachinesOfAGroupThatTheFileLacks(t *testing.T) {
-	for version, losses := range map[string]int{"2": 1, "3": 0} {
-		text := strings.Replace(singleDatabase, "3", version, 1)
-		withData(t, t.TempDir(), text, func(s *dataSite) {
-			s.store = new(fakebackend.Store)
-			head, _, _ := strings.Cut(text, "groups:")
-			for range 2 {
-				require.NoError(s.t, s.start(head+"groups: {}", 2*time.Hour))
-			}
-			assert.Equal(s.t, losses, s.losses, "version %s", version)
-		})
-	}
+func TestForgottenMachinesOfAGroupThatTheFileLacksStay(t *testing.T) {
+	withData(t, t.TempDir(), singleDatabase, func(s *dataSite) {
+		s.store = new(fakebackend.Store)
+		head, _, _ := strings.Cut(singleDatabase, "groups:")
+		for range 2 {
+			require.NoError(s.t, s.start(head+"groups: {}", 2*time.Hour))
+		}
+		assert.Zero(s.t, s.losses)
+	})
 }

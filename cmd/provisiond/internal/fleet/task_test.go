@@ -6,31 +6,23 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
-	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/fleettest"
 	"github.com/swactor/provisioning/members"
 )
 
 func TestTheUserDataIsPartOfTheVersionOfATask(t *testing.T) {
-	for _, version := range []string{"version: 1", "version: 2"} {
-		edits := []string{"version: 1", version, "readyCommand: [probe]", "task: {}, userDataFile: setup.sh"}
-		rehearse(t, edits, func(r *rehearsal) {
-			versionOfTask := func() string { return r.last.choices.versionOf(r.last.File.Groups[0]) }
-			first := versionOfTask()
-			r.put("setup.sh", secondScript)
-			r.keepsUserData = true
-			r.reload()
-			assert.Equal(r.t, first, versionOfTask(), "a takeover may have an old copy")
-			assert.Len(r.t, r.last.editedUserData(), 1)
-			r.keepsUserData = false
-			r.reload()
-			second := versionOfTask()
-			assert.NotEqual(r.t, first, second)
-			r.reload(version, "version: 2")
-			r.reload("version: 2", "version: 1")
-			assert.Equal(r.t, second, versionOfTask())
-		})
-	}
+	rehearse(t, []string{"readyCommand: [probe]", "task: {}, userDataFile: setup.sh"}, func(r *rehearsal) {
+		versionOfTask := func() string { return r.last.choices.versionOf(r.last.File.Groups[0]) }
+		first := versionOfTask()
+		r.put("setup.sh", secondScript)
+		r.keepsUserData = true
+		r.reload()
+		assert.Equal(r.t, first, versionOfTask(), "a takeover may have an old copy")
+		assert.Len(r.t, r.last.editedUserData(), 1)
+		r.keepsUserData = false
+		r.reload()
+		assert.NotEqual(r.t, first, versionOfTask())
+	})
 }
 
 func TestThePlanSaysWhatHappensToATask(t *testing.T) {
@@ -49,13 +41,5 @@ func TestThePlanSaysWhatHappensToATask(t *testing.T) {
 		"becomes a task":                     {was: plain, is: task},
 	} {
 		assert.Regexp(t, want, strings.Join(change.sentences(), "\n"))
-	}
-}
-
-func TestAGroupThatLosesItsKeysStillSuitsTheKeeper(t *testing.T) {
-	was := members.Group{ID: "g", Membership: members.Gang, Count: 2, Task: &members.Task{}, StopTimeout: time.Hour, BilledPer: time.Hour}
-	for _, stays := range []bool{true, false} {
-		_, err := members.New(leftOver(was, stays))
-		require.NoError(t, err)
 	}
 }

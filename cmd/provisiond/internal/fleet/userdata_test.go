@@ -17,11 +17,7 @@ import (
 
 const firstScript, secondScript = "#!/bin/sh\necho first\n", "#!/bin/sh\necho second\n"
 
-var (
-	withUserData = []string{"count: 3", "count: 3, userDataFile: setup.sh"}
-	inVersion2   = []string{"version: 1", "version: 2"}
-	bothEdits    = append(withUserData[:2:2], inVersion2...)
-)
+var withUserData = []string{"count: 3", "count: 3, userDataFile: setup.sh"}
 
 // scripts returns the stored user data for the spec of each machine, without repeats.
 func (r *rehearsal) scripts() map[string]int {
@@ -44,8 +40,8 @@ func (r *rehearsal) storedChoices() string {
 }
 
 func TestChangedUserDataIsRolledOut(t *testing.T) {
-	rehearse(t, inVersion2, func(r *rehearsal) {
-		assert.Empty(r.t, r.storedChoices())
+	rehearse(t, nil, func(r *rehearsal) {
+		assert.NotContains(r.t, r.storedChoices(), "groups")
 		assert.Regexp(r.t, "(?s)app: its user data changes, and is rolled out.*3 to replace", r.reload(withUserData...))
 		assert.Equal(r.t, map[string]int{firstScript: 3}, r.scripts())
 		assert.Contains(r.t, r.reload(), "The file has not changed")
@@ -62,15 +58,13 @@ func TestChangedUserDataIsRolledOut(t *testing.T) {
 }
 
 func TestTakingUserDataBackReplacesNoOldMachine(t *testing.T) {
-	rehearse(t, withUserData, func(r *rehearsal) {
+	takeOver(t, "userdata-1", func(r *rehearsal) {
 		first := r.machines()
-		r.reload(inVersion2...)
+		r.reload()
 		r.put("setup.sh", secondScript)
 		r.reload("image: a", "image: bad")
 		require.True(r.t, r.isHalted())
-		r.reload("version: 2", "version: 1")
-		assert.Equal(r.t, map[string]int{firstScript: 3}, r.scripts(), "the fallback keeps its text in version 1 too")
-		r.reload(inVersion2...)
+		assert.Equal(r.t, map[string]int{firstScript: 3}, r.scripts(), "the fallback keeps its text")
 		r.put("setup.sh", firstScript)
 		r.reload("image: bad", "image: a")
 		assert.False(r.t, r.isHalted())
@@ -78,33 +72,24 @@ func TestTakingUserDataBackReplacesNoOldMachine(t *testing.T) {
 	})
 }
 
-func TestVersion1OnlySaysThatUserDataHasChanged(t *testing.T) {
-	rehearse(t, nil, func(r *rehearsal) {
-		const says = "app: its user data changes. Only new machines get it"
+// Version 1 has stored only a digest.
+func TestUserDataThatWasEditedBeforeAnUpgradeReachesOnlyNewMachines(t *testing.T) {
+	takeOver(t, "userdata-1", func(r *rehearsal) {
 		first := r.machines()
-		assert.Empty(r.t, r.storedChoices())
-		assert.Contains(r.t, r.reload(withUserData...), says)
 		r.put("setup.sh", secondScript)
-		assert.Contains(r.t, r.reload(), says)
-		assert.NotContains(r.t, r.storedChoices(), "echo")
-		assert.NotContains(r.t, r.reload(), says)
+		assert.Contains(r.t, r.reload(), "This time only new machines get it")
+		assert.Equal(r.t, first, r.machines())
 
 		r.put("setup.sh", firstScript)
-		assert.Contains(r.t, r.reload(inVersion2...), "This time only new machines get it")
-		assert.Equal(r.t, first, r.machines())
+		assert.Contains(r.t, r.reload(), "3 to replace")
 	})
 }
 
+// The machines have got the label of the second text under version 2, and then the third text under version 1.
 func TestAGroupKeepsTheLabelOfItsUserData(t *testing.T) {
-	rehearse(t, bothEdits, func(r *rehearsal) {
-		r.put("setup.sh", secondScript)
-		r.reload()
+	takeOver(t, "userdata-relabeled", func(r *rehearsal) {
 		labeled := r.machines()
-		r.reload("version: 2", "version: 1")
-		assert.NotContains(r.t, r.storedChoices(), "echo")
-		r.put("setup.sh", "#!/bin/sh\necho third\n")
 		r.reload()
-		r.reload(inVersion2...)
 		assert.Equal(r.t, labeled, r.machines())
 
 		r.put("setup.sh", secondScript) // whose digest is the label that now stands for the third text
@@ -114,7 +99,7 @@ func TestAGroupKeepsTheLabelOfItsUserData(t *testing.T) {
 }
 
 func TestATakeoverKeepsTheUserDataOfTheLeader(t *testing.T) {
-	rehearse(t, bothEdits, func(r *rehearsal) {
+	rehearse(t, withUserData, func(r *rehearsal) {
 		first := r.machines()
 		r.put("setup.sh", secondScript)
 		r.keepsUserData = true
@@ -142,7 +127,7 @@ func TestChoicesFromBeforeAnEarlierReleaseRanAreIgnored(t *testing.T) {
 }
 
 func TestAPlanNamesTheChangedUserDataOfAProvider(t *testing.T) {
-	rehearse(t, inVersion2, func(r *rehearsal) {
+	rehearse(t, nil, func(r *rehearsal) {
 		const says = "The user data of the provider here changes. Only new machines get it"
 		first := r.machines()
 		assert.Contains(r.t, r.reload("{local: {}}", "{local: {}, userDataFile: setup.sh}"), says)
@@ -154,14 +139,14 @@ func TestAPlanNamesTheChangedUserDataOfAProvider(t *testing.T) {
 }
 
 func TestUserDataThatTheStoreCannotTakeIsRefused(t *testing.T) {
-	rehearse(t, bothEdits, func(r *rehearsal) {
+	rehearse(t, withUserData, func(r *rehearsal) {
 		var noise strings.Builder
 		for noise.Len() < config.MaxSize-100 {
 			noise.WriteString(rand.Text())
 		}
 		r.put("setup.sh", "#!/bin/sh\n#"+noise.String())
 		_, err := r.last.Past.choose(r.last.File, false)
-		assert.Regexp(r.t, "provisiond.yaml:5: groups: have 6.. KiB of user data.*put large things into the image", err)
+		assert.Regexp(r.t, "provisiond.yaml:4: groups: have 6.. KiB of user data.*put large things into the image", err)
 	})
 }
 
@@ -169,8 +154,7 @@ func TestAPlanSaysWhatBecomesOfADeployToAnEmptyQueueGroup(t *testing.T) {
 	queue := []string{"count: 3", "jobs: {max: 3}", ", readyCommand: [probe]", "", "groups:", "systems: {q: {command: {survey: [echo, \"0\"]}}}\ngroups:"}
 	rehearse(t, queue, func(r *rehearsal) {
 		assert.NotContains(r.t, r.reload("max: 3", "max: 4"), "has no machine")
-		assert.Contains(r.t, r.reload("image: a", "image: b"), "app has no machine to try the new spec on, so the next jobs may get the old one")
-		assert.NotContains(r.t, r.reload(inVersion2...), "app has no machine")
+		assert.Contains(r.t, r.reload("image: a", "image: b"), "app has no machine, so it rents one to try the new spec")
 		assert.Contains(r.t, r.reload("max: 4}", "max: 4}, userDataFile: setup.sh"), "app has no machine, so it rents one to try the new spec")
 	})
 }

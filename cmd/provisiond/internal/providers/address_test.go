@@ -4,14 +4,15 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/swactor/provisioning/contrib/sshboot"
 )
 
-func TestOnlyAPublicAddressOfGCEOrAzureIsTranslated(t *testing.T) {
-	for _, s := range []Settings{&GCE{}, &Azure{}} {
-		assert.Equal(t, Translated, RouteOf(s, false), "%T", s)
-		assert.Equal(t, Direct, RouteOf(s, true), "%T", s)
+func TestOnlyAPublicAddressOfEC2GCEOrAzureIsTranslated(t *testing.T) {
+	const public = sshboot.PublicAddress
+	for _, s := range []Settings{&EC2{Address: public}, &GCE{Address: public}, &Azure{Address: public}} {
+		assert.Equal(t, Translated, RouteOf(s), "%T", s)
 	}
-	for _, s := range []Settings{&GCE{NoPublicAddress: true}, &Azure{NoPublicAddress: true}, &OpenStack{}, &Libvirt{}, &Local{}} {
-		assert.Equal(t, Direct, RouteOf(s, false), "%T", s)
+	for _, s := range []Settings{&EC2{}, &GCE{}, &Azure{}, &Hetzner{Address: public}, &OpenStack{}, &Libvirt{}, &Local{}} {
+		assert.Equal(t, Direct, RouteOf(s), "%T", s)
 	}
 }

@@ -1,7 +1,7 @@
 # dstack's fleet with EFA, and its task that runs MPI from rank 0.
 # Not supported: workers that start first, a machine type by its GPU, a container, and a fleet that stays for the
 # next task: another command rents new machines.
-version: 2
+version: 3
 run: nccl
 home: {url: "https://10.0.0.5:8443"}
 providers:

@@ -1,6 +1,6 @@
 # SkyPilot's example of a training job on two machines.
 # Not supported: a machine type by its GPU.
-version: 2
+version: 3
 run: resnet
 home: {url: "https://10.0.0.5:8443"}
 providers:
