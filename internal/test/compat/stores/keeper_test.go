@@ -120,6 +120,26 @@ var keeperScenarios = []scenario{
 		underWay: []string{"hand-over w-0 v1"},
 	},
 	{
+		name:    "has-handed-over",
+		program: keeperProgram("database", three, members.Group{Membership: members.Quorum, Leave: []string{succeeds}}),
+		trouble: destroysFail,
+		reach: fromReady(3, func(w *world) {
+			w.cloud.suffer(destroysFail)
+			w.retire("w-0")
+		}),
+		underWay: []string{"destroy w-0 v1"},
+	},
+	{
+		name: "turn-of-a-sick-member", program: quorumProgram, trouble: destroysFail,
+		reach: fromReady(3, func(w *world) {
+			w.cloud.suffer(secondIsSick)
+			w.wait(2 * time.Minute)
+			w.cloud.suffer(destroysFail)
+			w.retire("w-1")
+		}),
+		underWay: []string{"destroy w-1 v1"},
+	},
+	{
 		name:    "sick-single-database",
 		program: keeperProgram(failsChecks, p.NodeGroupSpec{Count: 1}, members.Group{Membership: members.Quorum}),
 		reach:   waitFor(5 * time.Minute),
@@ -141,5 +161,6 @@ var keeperScenarios = []scenario{
 	})},
 	{name: "share-is-done", program: taskProgram(secondIsDone, ""), reach: waitFor(10 * time.Minute), then: expectResult(members.Result{Done: 1})},
 	{name: "task-has-ended", program: taskProgram(succeeds, ""), reach: waitFor(10 * time.Minute), then: expectResult(members.Result{Ended: true, Done: 3})},
+	{name: "rank-is-done", program: taskProgram(secondIsDone, members.Gang), reach: waitFor(2 * time.Minute), then: expectResult(members.Result{Done: 1})},
 	{name: "second-round", program: taskProgram(secondFailsOnce, members.Gang), reach: waitFor(15 * time.Minute), then: expectResult(members.Result{Failures: 1})},
 }

@@ -27,6 +27,8 @@ var clusterScenarios = []scenario{
 		then:     func(w *world) { w.awaitDeletion("shop") },
 	},
 	{name: "canceled-task", program: manager, reach: cancelTask, then: keepCancellation},
+	{name: "task-loses-machines", program: manager, reach: disturbTask},
+	{name: "task-reuses-machine", program: manager, reach: reuseMachine},
 	{name: "drain-awaits-proxy", program: manager, reach: drainBehindProxy, underWay: []string{"drain web-2"}},
 	{name: "retained-quorum", program: manager, reach: retainQuorum},
 	{name: "switchover", program: manager, reach: beginSwitchover, underWay: []string{"hand-over db-0 v1"}},
@@ -145,6 +147,33 @@ func cancelTask(w *world) {
 
 func keepCancellation(w *world) {
 	w.assert(members.ResultOf(w.get("shop").Controller, "train").Canceled, "the task stays canceled")
+}
+
+// disturbTask takes away the machine of a task, and then that of the group which it needs.
+func disturbTask(w *world) {
+	task := running("render", 1, "")
+	task.Members.Needs = []p.NodeGroupID{"head"}
+	task.Members.Task = &members.Task{MaxRestarts: 3, MaxDuration: 6 * time.Hour}
+	w.apply("shop", clusters.Groups{"head": running("serve", 1, ""), "render": task})
+	w.awaitStart("render")
+	for _, command := range []string{"render", "serve"} {
+		w.wait(time.Minute)
+		key := w.startsOf(command)[0].Key
+		w.cloud.vanish(key.Node)
+		w.assert(w.get("shop").Controller.Lost(key.Token(), "it was reclaimed"), "the loss is taken")
+		w.wait(5 * time.Minute)
+	}
+}
+
+// reuseMachine runs a second version of a task on the machine that the first one has kept.
+func reuseMachine(w *world) {
+	for _, command := range []string{succeeds, "render"} {
+		task := running(command, 1, "")
+		task.Members.Task = &members.Task{MaxDuration: 6 * time.Hour, KeepFor: time.Hour}
+		w.apply("shop", clusters.Groups{"render": task})
+		w.wait(5 * time.Minute)
+	}
+	w.assert(len(w.startsOf("render")) == 1 && w.startsOf("render")[0].Key.Attempt == 1, "the second run has the first machine")
 }
 
 // drainBehindProxy lets a server leave while its proxy has not applied the new list.

@@ -125,6 +125,17 @@ var poolScenarios = []scenario{
 		then: expectLastJob,
 	},
 	{
+		name: "machine-used-up", program: poolProgram,
+		reach: withJobs([]string{"a", "b"}, func(w *world, claims []*pool.Claim) {
+			w.must(claims[1].Done(w.ctx))
+			third := w.acquire("c")[0]
+			w.assert(third.Key == claims[0].Key, "the third job has the same machine")
+			w.must(third.Done(w.ctx))
+			w.wait(15 * time.Minute)
+		}),
+		then: expectLastJob,
+	},
+	{
 		name: "pool-rollout-behind-jobs", program: poolProgram,
 		reach: withJobs([]string{"a", "b", "c", "d"}, func(w *world, _ []*pool.Claim) {
 			w.setImage("v2")

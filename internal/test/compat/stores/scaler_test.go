@@ -99,6 +99,15 @@ var scalerScenarios = []scenario{
 		underWay: []string{"close w-0-*"},
 	},
 	{
+		name: "agent-is-drained", program: coolingAgents, trouble: destroysFail,
+		reach: submit([]string{"a"}, func(w *world) {
+			w.endJobs()
+			w.cloud.suffer(destroysFail)
+			w.awaitChange("destroy w-0 v1")
+		}),
+		underWay: []string{"destroy w-0 v1"},
+	},
+	{
 		name: "agent-cools", program: coolingAgents,
 		reach: submit([]string{"a"}, func(w *world) {
 			w.endJobs()
