@@ -62,7 +62,8 @@ func newLab(t *testing.T, program, fixture string) *lab {
 	must(t, err)
 	sum := crc32.ChecksumIEEE([]byte(fixture))
 	l := &lab{t: t, program: program, dir: dir, state: dir + "/provisiond.state", host: fmt.Sprintf("127.255.%d.%d", sum>>8%254+1, sum%254+1)}
-	t.Cleanup(func() { must(t, os.RemoveAll(dir)) })
+	// A machine that the mock of EC2 was just starting ends once its directory is gone, and may write to it until then.
+	t.Cleanup(func() { l.await("the lab is removed", func() bool { return os.RemoveAll(dir) == nil }) })
 	l.serveMocks()
 	l.relay = newRelay(l)
 	t.Cleanup(l.close)

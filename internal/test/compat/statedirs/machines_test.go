@@ -78,10 +78,11 @@ func (l *lab) switchOff(machines ...machine) {
 	l.await("the machines are off", func() bool {
 		machines = slices.DeleteFunc(slices.Clone(machines), func(m machine) bool {
 			err := l.providerOf(m).SwitchOff(context.Background(), provisioning.FollowRequest{Key: m.key}) // also after the end of the test
-			if !errors.Is(err, provisioning.ErrStillWorking) {
+			isEnding := errors.Is(err, provisioning.ErrStillWorking)
+			if !isEnding && !errors.Is(err, provisioning.ErrLeaseLost) { // the mock of EC2 may still have been destroying it
 				must(l.t, err)
 			}
-			return err == nil
+			return !isEnding
 		})
 		return len(machines) == 0
 	})

@@ -19,7 +19,7 @@ var buildDir string
 
 func TestMain(m *testing.M) {
 	// The tests mostly wait for machines, so more of them can run than a small computer has cores.
-	err := flag.Set("test.parallel", "6")
+	err := flag.Set("test.parallel", "8")
 	if err == nil {
 		buildDir, err = os.MkdirTemp("", "provisiond")
 	}
