@@ -4,8 +4,8 @@
 SUITES := providers guest agents queues cluster crash replicas pgstore fleet ssh
 # The parts whose real servers make e2e leaves out. .ci/run gets them from internal/tools/unchanged.
 SKIP :=
-# $(call unless-skipped,PART,TEXT) is TEXT, or nothing if SKIP names the part.
-unless-skipped = $(if $(filter $(1),$(SKIP)),,$(2))
+# $(call unless-skipped,PARTS,TEXT) is TEXT, or nothing if SKIP names all of those parts.
+unless-skipped = $(if $(filter-out $(SKIP),$(1)),$(2))
 
 .PHONY: e2e
 e2e: ## test with real servers and processes (needs root): all suites, or some of
@@ -26,7 +26,8 @@ providers-test:
 # With phonehome in SKIP, only the jobs of provisiond run on guests.
 .PHONY: guest-test
 guest-test:
-	cd internal/test/e2e/guest && tree=$$(./debian.sh) && GUEST_TREE=$$tree $(GO) test -parallel 32 -timeout 20m $(or $(call unless-skipped,phonehome,./...),./laptop)
+	$(call unless-skipped,phonehome provisiond,cd internal/test/e2e/guest && tree=$$(./debian.sh) && \
+		GUEST_TREE=$$tree $(GO) test -parallel 32 -timeout 20m $(or $(call unless-skipped,phonehome,./...),./laptop))
 
 # Take jobs through the sleep and the networks of a laptop, in real time (needs what guest-test needs).
 .PHONY: laptop-test
@@ -55,7 +56,8 @@ agents-test: $(if $(SHORT),,bin/api.github.com.json)
 		echo "$$program is missing: install Debian's packages" $$(cat internal/test/e2e/jobsystems/testdata/packages) "(their services need not run)"; exit 1; }; done
 	@command -v gitea >/dev/null || { echo "gitea is missing: run micromamba create -p DIR -c conda-forge gitea=1.25.5, and add DIR/bin to the PATH"; exit 1; }
 	@command -v moto_server >/dev/null || { echo "moto_server is missing: run micromamba create -p DIR -c conda-forge moto=5.1.22, and add DIR/bin to the PATH"; exit 1; }
-	cd internal/test/e2e/jobsystems && $(GO) test -count 1 -parallel 12 -timeout 20m $(SHORT) $(or $(call unless-skipped,agents,-skip ^TestQueue),-run ^TestProvisiond) .
+	$(call unless-skipped,agents provisiond,cd internal/test/e2e/jobsystems && \
+		$(GO) test -count 1 -parallel 12 -timeout 20m $(SHORT) $(or $(call unless-skipped,agents,-skip ^TestQueue),-run ^TestProvisiond) .)
 	$(if $(SHORT),,cd contrib/github && GITHUB_OPENAPI=$(CURDIR)/bin/api.github.com.json $(GO) test .)
 
 bin/api.github.com.json:
@@ -73,7 +75,7 @@ queues-test:
 # the short form only internal/test/e2e/cluster/testdata/packages-short). No result is cached, for the same reason as in agents-test.
 .PHONY: cluster-test
 cluster-test:
-	cd internal/test/e2e/cluster && $(GO) test -tags proof -count 1 -v -timeout 60m $(SHORT) . -verify
+	$(call unless-skipped,cluster provisiond,cd internal/test/e2e/cluster && $(GO) test -tags proof -count 1 -v -timeout 60m $(SHORT) . -verify)
 
 # Kill a controller again and again: 20,000 simulated and 1,000 real crashes.
 .PHONY: crash-test
@@ -91,7 +93,7 @@ replicas-test:
 .PHONY: pgstore-test
 pgstore-test:
 	$(call unless-skipped,pgstore,cd contrib/pgstore && $(GO) test -parallel 16 -timeout 20m $(SHORT) ./...)
-	cd internal/test/e2e/outage && $(GO) test -parallel 4 .
+	$(call unless-skipped,outage,cd internal/test/e2e/outage && $(GO) test -parallel 4 .)
 
 # Take examples/dbaas through failovers, switchovers and restores (needs etcd, postgresql and haproxy). make examples has the short form.
 .PHONY: dbaas-test
@@ -103,7 +105,7 @@ dbaas-test:
 .PHONY: fleet-test
 fleet-test:
 	@command -v chromium >/dev/null || { echo "chromium is missing: install Debian's package chromium"; exit 1; }
-	cd internal/test/e2e/page && $(GO) test -tags chromium $(SHORT) ./...
+	$(call unless-skipped,page,cd internal/test/e2e/page && $(GO) test -tags chromium $(SHORT) ./...)
 
 .PHONY: screenshot
 screenshot: ## write docs/status.png (needs chromium)
@@ -113,4 +115,4 @@ screenshot: ## write docs/status.png (needs chromium)
 .PHONY: ssh-test
 ssh-test:
 	@test -x /usr/sbin/sshd || { echo "sshd is missing: install Debian's package openssh-server"; exit 1; }
-	cd examples/sshfleet && $(GO) test -timeout 20m $(SHORT) ./...
+	$(call unless-skipped,sshfleet,cd examples/sshfleet && $(GO) test -timeout 20m $(SHORT) ./...)

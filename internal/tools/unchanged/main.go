@@ -1,4 +1,4 @@
-// Unchanged prints the parts of the project whose tests with real servers CI can skip,
+// Unchanged prints the parts of the project whose tests with real servers or in real time CI can skip,
 // because neither the part nor its kit has changed since a commit that passed them.
 //
 //	unchanged -root DIR -since COMMIT
@@ -20,7 +20,7 @@ import (
 	"strings"
 )
 
-// A suite is the tests of one part against its real server.
+// A suite is the tests of one part against its real server, or in real time.
 type suite struct {
 	dir string   // of that part
 	kit []string // git pathspecs of the code that it is built on and checked with
@@ -37,6 +37,8 @@ var (
 	agentKit = []string{"internal/test/e2e/jobsystems", "internal/scaling/registration", "internal/supervise/shell", "internal/scaling/sizing", "phonehome",
 		"contrib/command", "cmd/provisiond/examples"}
 	guestKit = []string{"internal/test/e2e/guest", "internal/supervise/shell", "contrib/sshboot", "contrib/ec2", "contrib/gce", "members/boot.go", "members/scripts"}
+	// The examples run their machines as local processes.
+	exampleKit = []string{"phonehome", "internal/supervise/shell"}
 )
 
 var suites = []suite{
@@ -49,6 +51,14 @@ var suites = []suite{
 	{"contrib/replicas", storeKit},
 	{"agents", agentKit},
 	{"phonehome", guestKit},
+	{"cmd/provisiond", []string{":(exclude)cmd/provisiond/*_test.go", ":(exclude)cmd/provisiond/*testdata*"}}, // its own tests always run
+	{"internal/test/e2e/cluster", []string{"members/scripts", "phonehome/scripts", "internal/supervise/shell"}},
+	{"internal/test/e2e/page", []string{"status"}},
+	{"internal/test/e2e/outage", []string{"contrib/alerttest", "contrib/prometheus", "contrib/pgstore"}},
+	{"examples/dbaas", slices.Concat(exampleKit, []string{"clusters", "members/scripts"})},
+	{"examples/runners", slices.Concat(exampleKit, []string{"pool"})},
+	{"examples/sshfleet", []string{"contrib/sshboot"}},
+	{"examples/survive", storeKit},
 }
 
 func main() {
@@ -70,7 +80,7 @@ func (c checkout) skippable(since string, log io.Writer) (names []string) {
 		case file != "":
 			fmt.Fprintf(log, "%s: running all tests, because %s has changed since %s\n", s.name(), file, since)
 		default:
-			fmt.Fprintf(log, "%s: SKIPPING the tests with a real server, because it is unchanged since %s; make verify runs them\n", s.name(), since)
+			fmt.Fprintf(log, "%s: SKIPPING the tests with a real server or in real time, because it is unchanged since %s; make verify runs them\n", s.name(), since)
 			names = append(names, s.name())
 		}
 	}

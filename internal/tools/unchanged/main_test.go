@@ -17,7 +17,7 @@ const (
 
 	providers = "command ec2 libvirt openstack vsphere"
 	contrib   = providers + " pgstore replicas"
-	all       = contrib + " agents phonehome"
+	all       = contrib + " agents phonehome provisiond cluster page outage dbaas runners sshfleet survive"
 )
 
 var files = map[string]string{
@@ -102,7 +102,7 @@ func TestWhatCountsAsAChange(t *testing.T) {
 		"a longer comment":         {edit(source, "rents.", "rents\n// machines."), ""},
 		"a deleted comment":        {edit(source, " // a remark", ""), ""},
 		"our own versions":         {edit(goMod, "v0.1.0", "v0.0.0-20260101000000-0123456789ab"), ""},
-		"the rest of the library":  {write("pool/pool.go", "package pool"), ""},
+		"the rest of the library":  {write("decide.go", "package provisioning"), ""},
 		"a string with slashes":    {edit(source, "//one", "//two"), "ec2 phonehome"},
 		"a build tag":              {edit(source, "linux", "unix"), "ec2 phonehome"},
 		"a comment without an end": {edit(source, "// a remark", "/* a remark"), "ec2 phonehome"},
@@ -111,11 +111,14 @@ func TestWhatCountsAsAChange(t *testing.T) {
 		"a deleted file":           {git("rm", source), "ec2 phonehome"},
 		"a renamed file":           {git("mv", source, "contrib/ec2/ec2_windows.go"), "ec2 phonehome"},
 		"a new file":               {write("contrib/replicas/etcdtest/a b.go", "package etcdtest"), "replicas"},
-		"the kit of providers":     {edit(script, "one", "two"), providers + " phonehome"},
-		"the mode of a script":     {func() error { return os.Chmod(script, 0o755) }, providers + " phonehome"},
-		"the kit of contrib":       {write("fakebackend/check.go", "package fakebackend"), contrib},
+		"the kit of providers":     {edit(script, "one", "two"), providers + " phonehome sshfleet"},
+		"the mode of a script":     {func() error { return os.Chmod(script, 0o755) }, providers + " phonehome sshfleet"},
+		"the kit of contrib":       {write("fakebackend/check.go", "package fakebackend"), contrib + " survive"},
 		"a job system":             {write("agents/slurm/start.sh", "echo one"), "agents"},
-		"a script of all machines": {write("internal/supervise/shell/files.sh", "echo one"), "agents phonehome"},
+		"a script of all machines": {write("internal/supervise/shell/files.sh", "echo one"), "agents phonehome cluster dbaas runners"},
+		"provisiond":               {write("cmd/provisiond/internal/fleet/fleet.go", "package fleet"), "provisiond"},
+		"a test of provisiond":     {write("cmd/provisiond/internal/fleet/fleet_test.go", "package fleet"), ""},
+		"the data of such a test":  {write("cmd/provisiond/internal/fleet/testdata/a.yaml", "one"), ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			enterRepository(t)
@@ -140,8 +143,8 @@ func TestEverythingRunsWithoutTheHistory(t *testing.T) {
 func TestPathsExist(t *testing.T) {
 	for _, s := range suites {
 		for _, path := range append([]string{s.dir}, s.kit...) {
-			if _, err := os.Stat("../../../" + strings.TrimPrefix(path, ":(exclude)")); err != nil {
-				t.Error(err)
+			if files, err := checkout("../../..").git("ls-files", strings.TrimPrefix(path, ":(exclude)")); files == "" {
+				t.Errorf("%s matches no file: %v", path, err)
 			}
 		}
 	}
