@@ -29,6 +29,10 @@ var breaks = []deliberateBreak{
 		names:     []string{"gitea.New", "gitea.Config", "gitea.System"},
 	},
 	{
+		changelog: "`slurm.BootConfigless`",
+		names:     []string{"slurm.BootConfigless"},
+	},
+	{
 		changelog: "`remote.Answers`, `Input`, `Shell`, `Conn.Cut` or `providertest.Readme`",
 		names:     []string{"remote.Answers", "remote.Input", "remote.Shell", "remote.Conn.Cut", "providertest.Readme"},
 	},
