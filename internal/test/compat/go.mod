@@ -10,6 +10,7 @@ replace (
 	github.com/swactor/provisioning/contrib/command => ../../../contrib/command
 	github.com/swactor/provisioning/contrib/ec2 => ../../../contrib/ec2
 	github.com/swactor/provisioning/contrib/gce => ../../../contrib/gce
+	github.com/swactor/provisioning/contrib/github => ../../../contrib/github
 	github.com/swactor/provisioning/contrib/hetzner => ../../../contrib/hetzner
 	github.com/swactor/provisioning/contrib/libvirt => ../../../contrib/libvirt
 	github.com/swactor/provisioning/contrib/openstack => ../../../contrib/openstack
@@ -33,6 +34,7 @@ require (
 	github.com/swactor/provisioning/contrib/command v0.0.0-20270104200004-d6501acd270b
 	github.com/swactor/provisioning/contrib/ec2 v0.0.0-20270104200004-d6501acd270b
 	github.com/swactor/provisioning/contrib/gce v0.0.0-20270104200004-d6501acd270b
+	github.com/swactor/provisioning/contrib/github v0.0.0-20270104200004-d6501acd270b
 	github.com/swactor/provisioning/contrib/hetzner v0.0.0-20270104200004-d6501acd270b
 	github.com/swactor/provisioning/contrib/libvirt v0.0.0-20270104200004-d6501acd270b
 	github.com/swactor/provisioning/contrib/openstack v0.0.0-20270104200004-d6501acd270b
@@ -141,4 +143,8 @@ require (
 	sigs.k8s.io/yaml v1.6.0 // indirect
 )
 
-require go.yaml.in/yaml/v3 v3.0.6 // indirect
+require (
+	github.com/google/go-github/v93 v93.0.0 // indirect
+	github.com/google/go-querystring v1.2.0 // indirect
+	go.yaml.in/yaml/v3 v3.0.6 // indirect
+)
