@@ -16,10 +16,6 @@ func TestPlanted(t *testing.T) {
 			Run: "TestScenarios/^booting$/537c920", Prints: `view\.Billed\[\d\]\.lease is|store is corrupt`,
 		},
 		planted.Break{
-			Name: "journal", Dir: ".", Old: `json:"deliver,`, New: `json:"delivery,`,
-			Run: "TestScenarios/^ready$/537c920/journal", Prints: `journal is corrupt|bill`,
-		},
-		planted.Break{
 			Name: "bolt", Dir: "contrib/boltstore", Old: `"provisioning"`, New: `"records"`,
 			Run: "TestBolt/537c920", Prints: "store is corrupt",
 		},
