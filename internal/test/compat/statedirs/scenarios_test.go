@@ -83,6 +83,7 @@ func arrangeRunners(l *lab) {
 
 func proceedRunners(l *lab) {
 	l.expect(0, "reload") // it reads the user data again
+	l.expect(0, "wait web")
 	stopped := l.awaitSlot("a runner is stopped", isStopped)
 	starts := len(l.history(stopped.Node))
 	l.allow("ci")
@@ -116,6 +117,9 @@ func arrangeCluster(l *lab) {
 }
 
 func proceedCluster(l *lab) {
+	l.expect(0, "wait db")
+	l.expect(0, "wait app")
+
 	// A command starts again even without an answer, but then with its old secret.
 	l.write("secret", "renewed\n")
 	l.expect(0, "reload")
@@ -164,6 +168,7 @@ func arrangeCloud(l *lab) {
 // proceedCloud expects that a new machine gets the same kind of address as those of the release.
 func proceedCloud(network string) func(*lab) {
 	return func(l *lab) {
+		l.expect(0, "wait head")
 		l.expect(0, "wait prepare")
 		l.expectLog("prepare-0")
 		old := l.awaitReady("head-0").Machine

@@ -19,6 +19,7 @@ type status struct {
 			Paused bool
 			Groups []groupStatus
 		}
+		Groups map[string]struct{ Program struct{ Pending bool } }
 	}
 	Slots []slotStatus
 	Tasks []taskStatus
@@ -88,7 +89,7 @@ func find[T any](list []T, is func(T) bool) (found T) {
 func (s status) facts() []string {
 	facts := []string{fmt.Sprint("paused: ", s.Cluster.Status.Paused)}
 	for _, g := range s.Cluster.Status.Groups {
-		facts = append(facts, fmt.Sprintf("%+v", g))
+		facts = append(facts, fmt.Sprintf("%+v, deploying: %t", g, s.Cluster.Groups[g.Group].Program.Pending))
 	}
 	for _, slot := range s.Slots {
 		if slot.Machine.ID != "" {
