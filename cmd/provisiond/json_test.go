@@ -14,8 +14,8 @@ import (
 
 func TestPlanAndHostsPrintJSON(t *testing.T) {
 	s := newSite(t)
-	s.writeGroups(`  head: {count: 1, command: [sleep, "600"], healthCommand: ["true"]}
-  app: {count: 0, needs: [head], command: [sleep, "601"]}
+	s.writeGroups(`  head: {count: 1, inPlace: false, command: [sleep, "600"], healthCommand: ["true"]}
+  app: {count: 0, inPlace: false, needs: [head], command: [sleep, "601"]}
 `)
 	plan := func(status int) (p fleet.Plan) {
 		out, _ := s.exits(status, "plan", "-json")

@@ -82,15 +82,15 @@ groups:
 
 func TestLogsHasTheLastWordsOfAMachineThatNobodyRead(t *testing.T) {
 	s := newSite(t)
-	s.writeGroups(`  crash: {count: 1, command: [sh, -c, 'mkdir DIR/first 2>/dev/null && printf "no space left" && exit 3; echo fine; exec sleep 600']}`)
+	s.writeGroups(`  crash: {count: 1, inPlace: false, command: [sh, -c, '[ "$SWACTOR_ATTEMPT" = 1 ] && printf "no space left" && exit 3; echo fine; exec sleep 600']}`)
 	s.start()
-	s.await("the machine has failed", func() bool { return strings.Contains(s.log(), "status 3") })
-	assert.Regexp(t, `no space left\n==> crash-0, attempt \d+ <==\n(?s:.*)fine\n`, s.logs("crash-0", "fine"))
+	s.await("the machine has failed", func() bool { return strings.Contains(s.log(), "AttemptFailed") })
+	assert.Regexp(t, `(?s:no space left.*){3}\n==> crash-0, attempt \d+ <==\n(?s:.*)fine\n`, s.logs("crash-0", "fine"))
 }
 
 func TestLogsFollowsAcrossARestartAndToASuccessor(t *testing.T) {
 	s := newSite(t)
-	s.writeGroups(`  w: {count: 1, command: [sh, -c, 'for n in 1 2 3; do until [ -e DIR/$n ]; do sleep 0.2; done; echo line $n; done; exec sleep 600']}`)
+	s.writeGroups(`  w: {count: 1, rollout: {maxUnavailable: 1}, command: [sh, -c, 'for n in 1 2 3; do until [ -e DIR/$n ]; do sleep 0.2; done; echo line $n; done; exec sleep 600']}`)
 	s.start()
 	s.awaitMachines(1)
 	followed := s.followLogs("w-0")

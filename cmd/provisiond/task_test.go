@@ -137,7 +137,7 @@ func TestAGangRunsOnceThroughAnInterruptAKillAndARestore(t *testing.T) {
 
 func TestTheOutputOfAGangThatBecomesATaskIsPrinted(t *testing.T) {
 	s := newSite(t)
-	s.writeGroups(`  train: {count: 1, membership: gang, command: [sh, -c, 'echo early; touch DIR/began; until [ -e DIR/finish ]; do sleep 0.2; done; echo late']}`)
+	s.writeGroups(`  train: {count: 1, inPlace: false, membership: gang, command: [sh, -c, 'echo early; touch DIR/began; until [ -e DIR/finish ]; do sleep 0.2; done; echo late']}`)
 	s.start()
 	s.await("the command has started", func() bool { return s.has("began") })
 	s.kill()
@@ -161,7 +161,7 @@ func TestTheOutputOfAnOldVersionIsNotPrinted(t *testing.T) {
 	s.writeGroups(`  train: {count: 1, task: {}, command: [echo, new]}`)
 	stdout, _ := s.exits(0, "run", "-until-done")
 	assert.Equal(t, "train-0 | new\n", stdout)
-	assert.Contains(t, s.run("logs", "train"), "train-0 | old\n")
+	assert.Contains(t, s.run("logs", "-all", "train"), "train-0 | old\n")
 }
 
 func TestOnlyAFailedShareRunsAgain(t *testing.T) {
@@ -323,7 +323,7 @@ func TestAStoppedServiceHasNoSuccessWhileASidecarIsBilled(t *testing.T) {
 
 func TestWaitForADeploy(t *testing.T) {
 	s := newSite(t)
-	s.write(fmt.Sprintf("providers: {here: {local: {}}}\ngroups:\n  web: {count: 1, rollout: {haltAfter: 1}, command: [sleep, \"600\"], "+
+	s.write(fmt.Sprintf("providers: {here: {local: {}}}\ngroups:\n  web: {count: 1, inPlace: false, rollout: {haltAfter: 1}, command: [sleep, \"600\"], "+
 		"readyCommand: [test, -e, %s/ready]}\n", s.dir))
 	s.exits(progress.NoResult, "wait", "-no-such-flag")
 	_, stderr := s.exits(progress.NoResult, "wait", "wep")
@@ -375,7 +375,7 @@ func TestACountOf0EndsARunWithoutAResult(t *testing.T) {
 	s.launch("run", "-until-done")
 	s.awaitStarts(1)
 	s.edit("count: 1", "count: 2")
-	assert.Regexp(t, "RUNS AGAIN.*under way is stopped.*\nNo other machine is replaced", s.run("plan"))
+	assert.Regexp(t, "RUNS AGAIN.*under way is stopped.*\nNo machine that exists now is replaced", s.run("plan"))
 	assert.Regexp(t, `"group": "train",\s+"rents": 0,\s+"replaces": 0,\s+"givesBack": 0,\s+"runsAgain": true`, s.run("plan", "-json"))
 	s.edit("count: 2", "count: 0")
 	assert.Contains(t, s.run("reload"), "the task is stopped")

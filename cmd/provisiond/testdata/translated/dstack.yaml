@@ -11,7 +11,7 @@ groups:
   mpi:
     count: 2
     membership: gang
-    task: {successPolicy: leader}
+    task: {maxDuration: 1h, successPolicy: leader}
     shape: {image: ami-0a1b2c3d, instanceType: p5.48xlarge}
     env: {NCCL_DEBUG: INFO}
     command:

@@ -10,7 +10,7 @@ groups:
   train:
     count: 2
     membership: gang
-    task: {}
+    task: {maxDuration: 12h}
     shape: {image: ami-0a1b2c3d, instanceType: p3.2xlarge}
     userDataFile: setup.sh
     command:

@@ -27,7 +27,7 @@ func TestProvisiondFinishesATaskAfterATakeover(t *testing.T) {
 			d := &daemon{t: t, name: name}
 			d.write("run: farm", `home: {url: "https://`+host+`:8443", listen: "127.0.0.1:800`+number+`", interval: 3s}`,
 				`page: {listen: "127.0.0.1:900`+number+`"}`, "store: {postgresFile: database}", providersKey,
-				fmt.Sprintf("groups: {train: {count: 1, shape: {image: v0}, task: {maxRestarts: 0}, command: [sh, -c, %q]}}", script))
+				fmt.Sprintf("groups: {train: {count: 1, shape: {image: v0}, task: {maxRestarts: 0, maxDuration: 1h}, command: [sh, -c, %q]}}", script))
 			return d
 		}
 		exits := func(status int, p *process) { require.Equal(t, status, p.wait(), p.output()) }
