@@ -153,3 +153,22 @@ func TestAnUnsafeUpdateIsRefused(t *testing.T) {
 		})
 	}
 }
+
+// The stored shape wins at a start, and it may have been accepted under other rules. A pool has to go on renting beside it.
+func TestAFlawOfTheStoredShapeBlocksOnlyChangesOfItsGroup(t *testing.T) {
+	play(t, func(w *world) {
+		db := group("db", 1, "v1")
+		db.Rollout.MaxUnavailable = 1
+		config := w.config(db, web)
+		must(w.T, w.start(config))
+		must(w.T, w.controller.Update(w.Context(), func(s *provisioning.ClusterShape) { s.Group("db").Shape.Interruptible = true }))
+		w.settle(2)
+
+		must(w.T, w.start(config, quorum))
+		require.True(w.T, w.controller.Driver().ShapeOf("db").Group("db").Shape.Interruptible, "set-up")
+		must(w.T, w.controller.Update(w.Context(), func(s *provisioning.ClusterShape) { s.Group("web").Count = 2 }))
+		w.settle(3)
+		require.ErrorContains(w.T, w.setImage("db", "v2"), "shape.interruptible")
+		must(w.T, w.controller.Update(w.Context(), func(s *provisioning.ClusterShape) { s.Group("db").Shape.Interruptible = false }))
+	})
+}
