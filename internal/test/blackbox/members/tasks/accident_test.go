@@ -14,43 +14,35 @@ import (
 	"github.com/swactor/provisioning/members"
 )
 
-// The first job proves its image. Each accident under the second job halts the rollout, which brings that image back.
-func TestATaskThatHasWorkedOutlastsTwoHalts(t *testing.T) {
+// The first job proves its image. Accidents under the second job must not halt the rollout, which would bring that image back.
+func TestATaskThatHasWorkedOutlastsAccidents(t *testing.T) {
 	verify.Slow(t)
-	for halts, status := range map[int]int{2: 0, 3: 1} {
-		playEachKind(t, func(w *world, kind members.Membership) {
-			w.addTask(3, kind, members.Task{})
-			w.Exit = func(m *machine) (int, bool) { return 0, m.Age() > 40*minute }
-			w.Start()
-			w.Pass(45 * minute)
-			w.expect(0, 3, 3)
+	playEachKind(t, func(w *world, kind members.Membership) {
+		w.addTask(3, kind, members.Task{})
+		w.Exit = func(m *machine) (int, bool) { return 0, m.Age() > 40*minute }
+		w.Start()
+		w.Pass(45 * minute)
+		w.expect(0, 3, 3)
 
-			halted := 0
-			w.Config.Shape.Group("g").Shape.Image = "v2"
-			w.Config.OnEvent = func(e provisioning.Event) {
-				if e.Kind == provisioning.EventRolloutHalted {
-					w.Do(func() { halted++ })
-				}
+		w.Config.Shape.Group("g").Shape.Image = "v2"
+		w.Config.OnEvent = func(e provisioning.Event) { assert.NotEqual(w.T, provisioning.EventRolloutHalted, e.Kind) }
+		w.Restart()
+		for i := range 2 {
+			w.awaitStart(6 + 3*i)
+			w.Pass(15 * second)
+			for _, m := range w.Live("g") {
+				w.killScript(m)
 			}
+			w.Pass(30 * second)
 			w.Restart()
-			for i := range halts {
-				w.awaitStart(6 + 3*i)
-				w.Pass(15 * second)
-				for _, m := range w.Live("g") {
-					w.killScript(m)
-				}
-				w.Pass(30 * second)
-				w.Restart()
-				require.Equal(w.T, i+1, halted)
-			}
-			w.Exit = exitAtOnce(0)
-			w.Pass(10 * minute)
-			w.expect(status, len(w.Machines), 12)
-			for _, m := range w.Machines[3:] {
-				assert.False(w.T, m.Started && m.Spec.Shape.Image == "v1", "%v has run the last job", m.Key)
-			}
-		})
-	}
+		}
+		w.Exit = exitAtOnce(0)
+		w.Pass(10 * minute)
+		w.expect(0, len(w.Machines), 12)
+		for _, m := range w.Machines[3:] {
+			assert.False(w.T, m.Started && m.Spec.Shape.Image == "v1", "%v has run the last job", m.Key)
+		}
+	})
 }
 
 func TestADrainOfAFrozenMachineIsALostTry(t *testing.T) {

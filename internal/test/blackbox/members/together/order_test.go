@@ -40,12 +40,12 @@ func TestABrokerThatGoesWaitsForTheJobsAndTheirRemoval(t *testing.T) {
 	removal := func(w *world) { w.update(func(s *provisioning.ClusterShape) { s.Groups = s.Groups[:0] }) }
 	quorum := func(w *world) { w.Add("broker", 3, members.Quorum) }
 	for name, c := range map[string]struct{ add, end func(*world) }{
-		"teardown":            {oneBroker, (*world).tearDown},
-		"count 0":             {oneBroker, func(w *world) { w.setCount("broker", 0) }},
-		"removal":             {oneBroker, removal},
-		"removal of only it":  {oneBroker, func(w *world) { w.remove("broker") }},
-		"teardown of a gang":  {func(w *world) { w.Add("broker", 2, members.Gang) }, (*world).tearDown},
-		"count 0 of a quorum": {quorum, func(w *world) { w.setCount("broker", 0) }},
+		"teardown":             {oneBroker, (*world).tearDown},
+		"count 0":              {oneBroker, func(w *world) { w.setCount("broker", 0) }},
+		"removal":              {oneBroker, removal},
+		"removal of only it":   {oneBroker, func(w *world) { w.remove("broker") }},
+		"teardown of a gang":   {func(w *world) { w.Add("broker", 2, members.Gang) }, (*world).tearDown},
+		"teardown of a quorum": {quorum, (*world).tearDown},
 		"count 0 in a pause": {oneBroker, func(w *world) {
 			require.NoError(w.T, w.Controller.Pause(w.T.Context()))
 			w.setCount("broker", 0)
