@@ -26,7 +26,7 @@ var headDrills = []struct {
 	{
 		name: "a new head", head: headRole,
 		system: schedulerSetting{drain: onlyLooks, queue: &queueSetting{unlisted: true}, head: &headSetting{}},
-		steps:  []step{{incident: "drain of the head"}, {wait: 20 * time.Minute, incident: "burst"}},
+		steps:  []step{{incident: "lost head"}, {wait: 20 * time.Minute, incident: "burst"}},
 		shows:  lostItsHead,
 	},
 	{
