@@ -13,7 +13,7 @@ func TestPlanted(t *testing.T) {
 	planted.Check(t,
 		planted.Break{
 			Name: "records", Dir: ".", Old: "(f, 15, &n.lease)", New: "(f, 115, &n.lease)",
-			Run: "TestScenarios/^booting$/537c920", Prints: `view\.Billed\[\d\]\.lease is|store is corrupt`,
+			Run: "TestScenarios/^ready$/537c920", Prints: "ready without a lease",
 		},
 		planted.Break{
 			Name: "bolt", Dir: "contrib/boltstore", Old: `"provisioning"`, New: `"records"`,
@@ -25,7 +25,7 @@ func TestPlanted(t *testing.T) {
 		},
 		planted.Break{
 			Name: "etcd", Dir: "contrib/replicas", Old: `Prefix, "provisioning/"`, New: `Prefix, "clusters/"`,
-			Run: "TestEtcd/537c920", Prints: "no such run|unknown run|not found",
+			Run: "TestEtcd/537c920", Prints: "no such run",
 		},
 		planted.Break{
 			Name: "pool", Dir: "pool", Old: `"pool/"`, New: `"claims/"`,
@@ -53,7 +53,7 @@ func TestPlanted(t *testing.T) {
 		},
 		planted.Break{
 			Name: "runners", Dir: "examples/runners", Old: `json:"progress"`, New: `json:"status"`,
-			Run: "TestRunners/b6ea7df5", Prints: `job running\.\w+ is|jobs/running has status`,
+			Run: "TestRunners", Prints: `no longer stores "memo/\w+: progress"`,
 		},
 		planted.Break{
 			Name: "dbaas", Dir: "examples/dbaas", Old: `json:"run"`, New: `json:"runID"`,
