@@ -63,7 +63,7 @@ func (v *View) TakeNeighbors(n Neighbors) {
 func (v *View) FollowProgram() bool {
 	p := &v.Program
 	if v.KnowsShape() || len(v.Machines) == 0 { // a new program may need the image of that shape
-		isFirst := p.Wanted == ""
+		isFirst := p.Wanted == "" && !v.specLacksScript()
 		if v.takeProgram(); isFirst && slices.ContainsFunc(v.Machines, (*machine.Machine).HasOtherBoot) {
 			v.beginChange()
 		}
