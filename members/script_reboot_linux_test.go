@@ -178,7 +178,7 @@ func TestScript_AMachineComesBackUnlessItDrains(t *testing.T) {
 // The service has seen no member up, so its answer still says that the command may found a cluster.
 func TestScript_AMachineThatRebootsBeforeItIsReadyDoesNotFoundAgain(t *testing.T) {
 	l := newLab(t, []Group{{ID: "head"}}, []int{1}, []Commands{{
-		Command: commandOf(`$SWACTOR_FOUNDING $(ls ../per-boot | wc -l)`),
+		Command: commandOf(`$SWACTOR_FOUNDING $(ls "$PHONEHOME/../per-boot" | wc -l)`),
 		Health:  []string{"sh", "-c", `test -e "$OUT/caught up"`},
 	}})
 	l.run()

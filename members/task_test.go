@@ -33,11 +33,12 @@ func TestTheVersionOfATaskNeverChanges(t *testing.T) {
 }
 
 func TestTheMemoOfATaskKeepsItsForm(t *testing.T) {
-	const text = `{"version":"v","began":"2030-01-02T03:04:05Z","beganActive":6,"clearing":true,"halts":1,"work":"w",` +
+	const text = `{"version":"v","began":"2030-01-02T03:04:05Z","beganActive":6,"clearing":true,"work":"w",` +
 		`"boots":{"count":1,"last":"l","invalid":["a"]},"done":{"1":7},"round":2,"layout":9,` +
 		`"failures":{"0":{"count":4,"last":"2-9","out":true}},"lost":{"0":{"count":1,"gone":2,"last":"1-9"}},"over":true,"failure":"f","status":3}`
 	var memo task.Memo
-	require.NoError(t, json.Unmarshal([]byte(text), &memo))
+	withRetiredField := `{"halts":1,` + text[1:]
+	require.NoError(t, json.Unmarshal([]byte(withRetiredField), &memo))
 	again, err := json.Marshal(memo)
 	require.NoError(t, err)
 	assert.JSONEq(t, text, string(again))
