@@ -1,6 +1,7 @@
 package stores
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -73,8 +74,10 @@ func startPostgres(t *testing.T) *postgres {
 		fixture.Must(t, os.Chown(dir, int(s.account.Uid), int(s.account.Gid)))
 	}
 	s.run(t, "", "initdb", "-D", "data", "-U", "test", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync")
-	s.run(t, "", "pg_ctl", "start", "-w", "-D", "data", "-l", "log", "-o", fmt.Sprintf("-c listen_addresses= -c fsync=off -k '%s'", dir))
-	t.Cleanup(func() { s.run(t, "", "pg_ctl", "stop", "-D", "data", "-m", "immediate") })
+	server := s.command(t, "postgres", "-D", "data", "-k", dir, "-c", "listen_addresses=", "-c", "fsync=off")
+	fixture.Must(t, server.Start())
+	t.Cleanup(func() { fixture.Must(t, errors.Join(server.Process.Signal(syscall.SIGINT), server.Wait())) })
+	eventually(t, "PostgreSQL is ready", func() bool { return s.command(t, "pg_isready", "-d", s.address("postgres")).Run() == nil })
 	return s
 }
 
@@ -88,9 +91,8 @@ func nobody(t *testing.T) *syscall.Credential {
 	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
 }
 
-// run returns the output of one of PostgreSQL's programs.
-func (s *postgres) run(t *testing.T, input, program string, args ...string) string {
-	t.Helper()
+// command returns one of PostgreSQL's programs. It ends with the test's process, even if that panics.
+func (s *postgres) command(t *testing.T, program string, args ...string) *exec.Cmd {
 	debian, err := filepath.Glob("/usr/lib/postgresql/*/bin/" + program)
 	fixture.Must(t, err)
 	if len(debian) > 0 {
@@ -99,9 +101,16 @@ func (s *postgres) run(t *testing.T, input, program string, args ...string) stri
 	command := exec.Command(program, args...)
 	command.Dir = s.dir
 	command.Env = []string{"PATH=" + os.Getenv("PATH"), "PGCLIENTENCODING=UTF8"}
-	command.SysProcAttr = &syscall.SysProcAttr{Credential: s.account}
-	command.Stdin = strings.NewReader(input)
+	command.SysProcAttr = &syscall.SysProcAttr{Credential: s.account, Pdeathsig: syscall.SIGQUIT}
 	command.Stderr = t.Output()
+	return command
+}
+
+// run returns the output of a program.
+func (s *postgres) run(t *testing.T, input, program string, args ...string) string {
+	t.Helper()
+	command := s.command(t, program, args...)
+	command.Stdin = strings.NewReader(input)
 	output, err := command.Output()
 	fixture.Must(t, err)
 	return string(output)
