@@ -35,7 +35,7 @@ var quorumBugs = []judgedBug{
 		"o.Checked && n.hasData()", "n.hasData()"},
 		"majorities of disks destroyed"},
 	{bug{"a retained group is not held without its keeper", "controller_drain.go",
-		"return errRetained", "return nil"},
+		"return errHeldAtZero", "return nil"},
 		"majorities of disks destroyed"},
 }
 
