@@ -133,7 +133,7 @@ func (r *relay) forward(w http.ResponseWriter, request *http.Request, c call) {
 	switch answer.Code {
 	case http.StatusOK:
 		r.heard.note(c, answer.Body.Bytes())
-	case http.StatusBadRequest, http.StatusUnauthorized, http.StatusNotFound, http.StatusMethodNotAllowed:
+	case http.StatusBadRequest, http.StatusNotFound, http.StatusMethodNotAllowed: // not 401, which is also the answer before the service leads
 		r.refusals = append(r.refusals, fmt.Sprintf("%s %s: status %d: %s", c.route, c.form.Encode(), answer.Code, answer.Body))
 	}
 	unlock()
