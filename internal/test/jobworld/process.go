@@ -8,7 +8,6 @@ import (
 	"errors"
 	"net/http"
 	"sync/atomic"
-	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -214,17 +213,6 @@ func (w *World) Deploy(change func(*provisioning.NodeGroupSpec)) {
 // SetImage deploys an image.
 func (w *World) SetImage(image string) {
 	w.Deploy(func(g *provisioning.NodeGroupSpec) { g.Shape.Image = image })
-}
-
-// StoredFormat returns the version of the records that a store demands of its readers, or 0 if it is empty.
-func StoredFormat(t *testing.T, store provisioning.Store) int {
-	for record, err := range store.Load(t.Context()) {
-		require.NoError(t, err)
-		if record.Key == "format" {
-			return int(record.Value[1]) // after the tag of its only field
-		}
-	}
-	return 0
 }
 
 // store is the store as one process sees it.

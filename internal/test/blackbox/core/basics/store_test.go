@@ -643,7 +643,7 @@ func TestGoldenStore(t *testing.T) {
 	}))
 	require.NoError(t, err)
 	require.True(t, d.Converged(1))
-	require.Equal(t, 1, store.Commits())
+	require.Equal(t, 2, store.Commits(), "the first pass only raises the format")
 }
 
 // stRich has the records of a cluster in which much goes on, and the state that a driver

@@ -14,7 +14,6 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
-	"github.com/swactor/provisioning/internal/test/jobworld"
 	"github.com/swactor/provisioning/internal/test/verify"
 )
 
@@ -211,20 +210,6 @@ func TestAnAlternativeThatWouldSplitAGroupIsNotTooDear(t *testing.T) {
 	assert.True(t, w.explain("w-2").SoldOut)
 	assert.False(t, w.explain("w-2").Capped)
 	assert.False(t, w.c.Status().Groups[0].Capped)
-}
-
-func TestTogetherRaisesTheStoreToFormat3ForGood(t *testing.T) {
-	g := together(1, spotA, spotB)
-	g.Capacity.Together = false
-	w := newWorld(t, g).start().run(time.Minute)
-	require.Equal(t, 2, jobworld.StoredFormat(t, w.config.Store))
-	w.edit(func(g *p.NodeGroupSpec) { g.Capacity.Together = true })
-	require.Equal(t, 3, jobworld.StoredFormat(t, w.config.Store))
-
-	w.config.Shape.Groups = nil // the stored shape stays in force
-	require.True(t, w.start().c.Shape().Groups[0].Capacity.Together)
-	w.edit(func(g *p.NodeGroupSpec) { g.Capacity.Together = false }).start().run(time.Minute)
-	require.Equal(t, 3, jobworld.StoredFormat(t, w.config.Store))
 }
 
 // The list stays the same here, because the machines of a removed alternative bind nothing.

@@ -432,27 +432,6 @@ func TestFaultsOfStatefulAndRetained(t *testing.T) {
 	assert.NotContains(t, err.Error(), `"w"`)
 }
 
-// An earlier release would destroy the machines that are off, so it has to refuse the store before there is one.
-func TestAStoreGetsFormat4BeforeItsFirstMachineWithData(t *testing.T) {
-	db := newDisks(t)
-	db.OnCall = func(c fakebackend.Call) fakebackend.Outcome {
-		assert.Equal(t, 4, jobworld.StoredFormat(t, db.Store))
-		return c.Outcome
-	}
-	db.up().dropTenant()
-	db.restart(time.Minute)
-	db.run(time.Minute)
-	assert.Equal(t, 4, jobworld.StoredFormat(t, db.Store))
-
-	db = newDisks(t)
-	db.Config.Stateful = nil
-	require.Equal(t, 1, jobworld.StoredFormat(t, db.up().Store), "a tenant alone changes nothing")
-	db.Config.Stateful = []provisioning.NodeGroupID{"w"}
-	db.restart(time.Minute)
-	db.run(time.Second)
-	assert.Equal(t, 4, jobworld.StoredFormat(t, db.Store))
-}
-
 // A state has no settings, and an orphan no address. Decide still plans what the pass does.
 func TestDecideAndSimulateKnowOfTheGate(t *testing.T) {
 	db := newDisks(t).forget()

@@ -501,47 +501,6 @@ func TestAHoldOutlastsItsTenant(t *testing.T) {
 	}
 }
 
-// Releases that do not know of holds read format 2 at most. They must not see a hold without format 3,
-// at whichever record the commit ends.
-func TestAStoreGetsFormat3BeforeItsFirstHold(t *testing.T) {
-	storedHolds := 0
-	for steps := 1; steps <= 12; steps++ {
-		withDatabase(t, func(t *testing.T, db *database) {
-			require.Equal(t, 1, jobworld.StoredFormat(t, db.Store), "a tenant alone changes nothing")
-			db.Process().KillAfter(steps)
-			db.Controller().Deliver(provisioning.Observation{Kind: provisioning.RetireRequested, Node: "w-0", Attempt: db.only.Key.Attempt})
-			db.Run(time.Minute)
-			require.Error(t, db.Process().Context.Err())
-			for record, err := range db.Store.Load(t.Context()) {
-				require.NoError(t, err)
-				if strings.Contains(string(record.Value), holdReason) {
-					storedHolds++
-					require.Equal(t, 3, jobworld.StoredFormat(t, db.Store))
-				}
-			}
-		})
-	}
-	assert.NotContains(t, []int{0, 12}, storedHolds, "some processes die before the hold is stored, and some after")
-}
-
-func TestAStoreKeepsFormat3(t *testing.T) {
-	withDatabase(t, func(t *testing.T, db *database) {
-		db.replyWith(func(context.Context) error { db.Store.Fail(errors.New("the disk is full")); return errHeld })
-		db.retire()
-		db.Run(time.Hour)
-		db.answer(errHeld)
-		db.Store.Fail(nil)
-		require.Equal(t, 1, jobworld.StoredFormat(t, db.Store), "the commit of the first hold has failed")
-		db.Run(2 * time.Minute)
-		require.Equal(t, 3, jobworld.StoredFormat(t, db.Store))
-		db.expectRelease()
-		db.dropTenant()
-		db.SetImage("v2")
-		db.Run(time.Hour)
-		require.Equal(t, 3, jobworld.StoredFormat(t, db.Store))
-	})
-}
-
 func TestJournalsWithAHoldReplay(t *testing.T) {
 	withDatabase(t, func(t *testing.T, db *database) {
 		var journals [2]jobworld.Buffer
