@@ -121,5 +121,5 @@ func TestTheScriptOfAnEarlierReleaseIsServedWithoutItsLog(t *testing.T) {
 	s.print(1, numberedLines(1, 600))
 	s.retire()
 	s.until(s.gone)
-	require.Empty(t, logs.Read(everyMachine, nil), "its script cannot send a part of its log")
+	require.Empty(t, s.output(logs), "its script cannot send a part of its log")
 }
