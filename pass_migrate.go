@@ -16,16 +16,20 @@ func (c *cluster) migrate(n *node, now instant) {
 	}
 	n.downSince = cmp.Or(n.downSince, now)
 
-	// Only a ready node offsets failures. In any other, the field holds the failures of its slot, which
-	// belong in the count of its group if they speak against the target of the rollout.
+	// Only a ready node offsets failures. In any other, the field holds the failures of its slot.
 	if n.offsetFailures > 0 {
-		rollout := n.group.rolloutState
-		leftInGoodHealth := n.readyAt != 0 && n.failedAt == 0
-		if rollout.haltedAfter == 0 && rollout.isTargetSpec(n) && !leftInGoodHealth {
-			rollout.failureCount += n.offsetFailures
-			rollout.lastFailure = cmp.Or(n.failedReason, rollout.lastFailure)
-		}
-		c.setRolloutState(n.group, rollout)
+		c.setRolloutState(n.group, n.group.rolloutState.withSlotFailures(n))
 		c.change(n, now, func() { n.offsetFailures = 0 })
 	}
+}
+
+// withSlotFailures returns r with the failures that the record of n has for its slot, if they speak
+// against the target.
+func (r rolloutState) withSlotFailures(n *node) rolloutState {
+	leftInGoodHealth := n.readyAt != 0 && n.failedAt == 0
+	if r.haltedAfter == 0 && r.isTargetSpec(n) && !leftInGoodHealth {
+		r.failureCount += n.offsetFailures
+		r.lastFailure = cmp.Or(n.failedReason, r.lastFailure)
+	}
+	return r
 }
