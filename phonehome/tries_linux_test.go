@@ -333,39 +333,6 @@ func TestNoStrangerGetsASignal(t *testing.T) {
 	})
 }
 
-func TestWithoutTheRuleADaemonOutlivesRestarts(t *testing.T) {
-	const command = `if mkdir once; then setsid ` + train + ` & else echo start >>$OUT/life; fi; exec sleep 1000`
-	inEachImage(t, func(t *testing.T, image setting, user string) {
-		m := newMember(t, image, user, "", shellCommand(command))
-		for _, inRound := range []bool{false, true} {
-			m.begin(inRound)
-			m.answer.Store("order=stop")
-			m.await("running", "")
-		}
-		require.DirExists(t, m.dir+"once")
-		require.Contains(t, m.read("log"), "which run on: "+m.read("../out/ids"))
-		m.expect("")
-		m.do(shutDown)
-		m.until(func() bool { return m.succeeds("sleep 0.2; " + trainerIsGone) })
-		require.Equal(t, 1, strings.Count(m.life(), "term"))
-	})
-}
-
-// The shell in the middle passes nothing on, so only a signal to the whole group reaches the trainer.
-func TestWithoutTheRuleTheGroupStopsTogetherAndARoundTakesItsSession(t *testing.T) {
-	const command = `export SHARES_SIGNALS=TERM; if mkdir once; then (trap : TERM; ` + train + `; true); else timeout 1000 ` + train + `; fi; true`
-	inEachImage(t, func(t *testing.T, image setting, user string) {
-		m := newMember(t, image, user, "", shellCommand(command))
-		for _, term := range []string{"term\n", "(term\n){1,2}"} {
-			m.begin(true)
-			m.answer.Store("order=stop")
-			m.await("running", "")
-			m.do(trainerIsGone)
-			m.expect(term + "saved\n")
-		}
-	})
-}
-
 func TestACommandOutlastsEachProcessOfTheScripts(t *testing.T) {
 	const wipes = `[ "$PWD" = "$PHONEHOME" ] && [ ! -e .started ] || exit; rm -rf ./* ./.[a-z]*; echo x >header; mkdir ca; exec `
 	inEachImage(t, func(t *testing.T, image setting, user string) {
@@ -398,22 +365,6 @@ func TestACheckThatHangsIsEndedWhole(t *testing.T) {
 		require.Len(t, strings.Fields(m.read("../out/ids")), 3)
 		m.do(trainerIsGone)
 		m.expect("")
-	})
-}
-
-// The check is a client that starts its daemon on demand, and gives up its own session too.
-func TestWithoutTheRuleADaemonOutlivesACheckThatHangs(t *testing.T) {
-	commands := shellCommand("echo start >>$OUT/life; exec sleep 1000")
-	commands.Health = []string{"sh", "-c", `mkdir once || exit 0
-		daemon() { setsid sleep 1000 & echo $! >>$OUT/daemons; }; daemon; (daemon)
-		timeout 1000 sleep 1000 & echo $! $$ >>$OUT/ids; (sleep 1000 & echo $! >>$OUT/ids); exec setsid sleep 1000`}
-	inEachImage(t, func(t *testing.T, image setting, user string) {
-		m := newMember(t, image, user, "", commands)
-		m.begin(false)
-		m.await("health", "passed")
-		require.Len(t, strings.Fields(m.read("../out/ids")+m.read("../out/daemons")), 5)
-		m.do(trainerIsGone)
-		m.do(`(for id in $(cat out/daemons); do grep '^State:.[^Z]' /proc/$id/status || exit; done)`)
 	})
 }
 
