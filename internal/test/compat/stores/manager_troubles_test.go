@@ -127,8 +127,10 @@ func stuckInSetup() clusters.Groups {
 
 // cutNetwork silences four clusters, until the grace is over and the first trial has cost a machine.
 func cutNetwork(w *world) {
+	web := running("serve", 1, "")
+	web.RetryPolicy.DrainTimeout = 10 * time.Second // with the default of an hour, the machine would go just as the second trial begins
 	for _, name := range []string{"a", "b", "c"} {
-		w.reach(name, clusters.Groups{"web": running("serve", 1, "")})
+		w.reach(name, clusters.Groups{"web": web})
 	}
 	w.apply("d", stuckInSetup()) // its boot gets the time of the outage back
 	w.wait(2 * time.Minute)
