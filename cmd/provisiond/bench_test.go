@@ -20,10 +20,10 @@ func TestTheBenchmarkRunsToItsEnd(t *testing.T) {
 	program, err := os.Executable()
 	require.NoError(t, err)
 	cmd := exec.CommandContext(t.Context(), "go", "run", "./internal/test/bench/fleet", "-provisiond", program, "-dir", t.TempDir(),
-		"-machines", "3", "-kinds", "jobs,supervised", "-interval", "300ms", "-boot", "0", "-job", "3s", "-patience", "5m")
+		"-machines", "3", "-kinds", "jobs,booted", "-interval", "300ms", "-boot", "0", "-job", "3s", "-patience", "5m")
 	cmd.Dir = "../.."
 	cmd.Env = append(cmd.Environ(), "BE_PROVISIOND=1")
 	out, err := cmd.CombinedOutput()
 	require.Contains(t, string(out), "ok    3 jobs: machines left: 0", err)
-	require.Contains(t, string(out), "ok    3 supervised: machines left: 0", err)
+	require.Contains(t, string(out), "ok    3 booted: machines left: 0", err)
 }
