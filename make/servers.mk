@@ -12,12 +12,10 @@ e2e: ## test with real servers and processes (needs root): all suites, or some o
 	@$(MAKE) --no-print-directory $(addsuffix -test,$(or $(call chosen,$(SUITES)),$(SUITES)))
 
 # Test the providers against real servers (needs root, OpenSSH, moto and contrib/{libvirt,command}/testdata/packages).
-# A provider in SKIP is still tested against its fake server. libvirt and vsphere have none.
 .PHONY: providers-test
 providers-test:
 	@command -v moto_server >/dev/null || { echo "moto_server is missing: run micromamba create -p DIR -c conda-forge moto=5.1.22, and add DIR/bin to the PATH"; exit 1; }
-	@printf '%s\n' $(filter-out $(addprefix contrib/,$(filter libvirt vsphere,$(SKIP))),$(PROVIDERS)) | xargs -P 2 -I{} $(GO) -C {} test \
-		-tags '$(call unless-skipped,openstack,nova),$(call unless-skipped,ec2,moto)' $(if $(filter command,$(SKIP)),-skip TestVirsh) \
+	@printf '%s\n' $(filter-out $(addprefix contrib/,$(SKIP)),$(PROVIDERS)) | xargs -P 2 -I{} $(GO) -C {} test -tags nova,moto \
 		-parallel 8 -timeout $(if $(SHORT),30m,2h) $(SHORT) ./...
 	$(call unless-skipped,command,cd internal/test/e2e/clouds && $(GO) test -tags hcloud -parallel 8 $(SHORT) ./hetzner/hcloud)
 	cd cmd/provisiond && $(GO) test -tags all -run 'Large|GCE|OpenStack' ./internal/config # their SDKs are compiled by now

@@ -59,10 +59,13 @@ race: ## run the tests without the tag proof under the race detector (needs a C 
 slow-race-test:
 	$(GO) test -race -tags scripts -run . -timeout 30m -short $(CONCURRENT)
 
-# The modules that are left out here need servers or a browser, so make e2e tests them. SKIP leaves out examples too.
+# These modules need servers or a browser, so make e2e or make compat tests them.
+WITH_SERVERS := $(PROVIDERS) contrib/pgstore internal/test/compat internal/test/e2e examples/sshfleet
+
 .PHONY: examples
 examples: ## test provisiond and the other modules that need no server but OpenSSH
-	@printf '%s\n' $(filter-out $(PROVIDERS) contrib/pgstore internal/test/compat internal/test/e2e examples/sshfleet $(addprefix examples/,$(SKIP)),$(NESTED)) | xargs -P 2 -I{} sh -c 'cd {} && $(GO) test -parallel 4 -timeout 20m $(SHORT) ./...' # most of them wait
+	@printf '%s\n' $(filter-out $(WITH_SERVERS) $(SKIP:%=examples/%) $(SKIP:%=contrib/%/etcdtest),$(NESTED)) | xargs -P 2 -I{} sh -c \
+		'cd {} && $(GO) test -parallel 4 -timeout 20m $(SHORT) $(if $(filter userbuild,$(SKIP)),-skip TestUserBuild) ./...' # most of them wait
 	cd internal/test/e2e && $(GO) test ./stack ./histories
 
 # Run the tests that make examples leaves out or shortens with SHORT=-short.

@@ -28,8 +28,8 @@ type suite struct {
 
 func (s suite) name() string { return path.Base(s.dir) }
 
-// The rest of the library is in no kit. Nearly every commit changes it, and the tests with
-// fake servers, which always run, cover its use of these parts.
+// The rest of the library is in no kit. Nearly every commit changes it, and the tests in
+// virtual time and those of provisiond, which always run, cover its use of these parts.
 var (
 	storeKit    = []string{"store.go", "fakebackend"}
 	providerKit = []string{"backend.go", "fakebackend", "internal/test/answers", "contrib/sshboot",
@@ -42,10 +42,14 @@ var (
 )
 
 var suites = []suite{
+	{"contrib/azure", providerKit},
 	{"contrib/command", slices.Concat(providerKit, []string{"contrib/hetzner", "internal/test/e2e/clouds/hetzner/hcloud"})},
 	{"contrib/ec2", providerKit},
+	{"contrib/gce", providerKit},
+	{"contrib/hetzner", providerKit},
 	{"contrib/libvirt", providerKit},
 	{"contrib/openstack", providerKit},
+	{"contrib/vastai", providerKit},
 	{"contrib/vsphere", providerKit},
 	{"contrib/pgstore", storeKit},
 	{"contrib/replicas", storeKit},
@@ -59,6 +63,7 @@ var suites = []suite{
 	{"examples/runners", slices.Concat(exampleKit, []string{"pool"})},
 	{"examples/sshfleet", []string{"contrib/sshboot"}},
 	{"examples/survive", storeKit},
+	{"internal/tools/userbuild", []string{"internal/tools/release", "*go.mod"}}, // it compiles the library anew for each module proxy
 }
 
 func main() {

@@ -15,9 +15,9 @@ const (
 	script  = "contrib/sshboot/start.sh"
 	readme  = "contrib/ec2/README.md"
 
-	providers = "command ec2 libvirt openstack vsphere"
+	providers = "azure command ec2 gce hetzner libvirt openstack vastai vsphere"
 	contrib   = providers + " pgstore replicas"
-	all       = contrib + " agents phonehome provisiond cluster page outage dbaas runners sshfleet survive"
+	all       = contrib + " agents phonehome provisiond cluster page outage dbaas runners sshfleet survive userbuild"
 )
 
 var files = map[string]string{
@@ -107,7 +107,7 @@ func TestWhatCountsAsAChange(t *testing.T) {
 		"a build tag":              {edit(source, "linux", "unix"), "ec2 phonehome"},
 		"a comment without an end": {edit(source, "// a remark", "/* a remark"), "ec2 phonehome"},
 		"the output of an example": {edit(example, "one", "two"), "ec2 phonehome"},
-		"the version of an SDK":    {edit(goMod, "v1.0.0", "v1.1.0"), "ec2 phonehome"},
+		"the version of an SDK":    {edit(goMod, "v1.0.0", "v1.1.0"), "ec2 phonehome userbuild"},
 		"a deleted file":           {git("rm", source), "ec2 phonehome"},
 		"a renamed file":           {git("mv", source, "contrib/ec2/ec2_windows.go"), "ec2 phonehome"},
 		"a new file":               {write("contrib/replicas/etcdtest/a b.go", "package etcdtest"), "replicas"},
