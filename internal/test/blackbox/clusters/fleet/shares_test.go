@@ -189,7 +189,8 @@ func TestOwnCallsThatAreRepeatedWhileThrottledAllSucceed(t *testing.T) {
 			calls.Go(func() {
 				err := provisioning.ErrThrottled
 				for errors.Is(err, provisioning.ErrThrottled) {
-					ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+					// A call whose turn came at the very instant of its deadline might be cut off at the provider instead.
+					ctx, cancel := context.WithTimeout(t.Context(), time.Minute-time.Millisecond)
 					err = destroy(ctx, backend, i)
 					cancel()
 				}
