@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/members"
 	"github.com/swactor/provisioning/internal/test/verify"
 )
 
@@ -56,7 +57,10 @@ func TestTrouble(t *testing.T) {
 		w.put(1, "v2")
 		old, successor := w.advanceTo(promoted)
 		w.destroy(successor)
+		w.run(20 * time.Second)                 // until then, its last report could still let the old member stop
 		w.with(func() { w.leave = trustsHeir }) // so the command still succeeds
+		isListedAsLeaving := func() bool { return members.List(w.cluster("a").Controller, "db")[0].State == members.Leaving }
+		require.True(t, w.until(5*time.Minute, isListedAsLeaving), w.describe("a"))
 		require.True(t, w.until(time.Hour, func() (is bool) { w.with(func() { is = old.isPrimary() }); return is }), w.describe("a"))
 		w.with(func() { w.leave = 0 })
 		w.reach("a", 1, "v2")
