@@ -66,6 +66,27 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 	})
 }
 
+// A service sets its groups just after Run. A probe that came in between would take the start for a failure.
+func TestAGroupThatIsAboutToBeSetIsNoError(t *testing.T) {
+	inWorld(t, agents.Config{Max: 1}, func(w *world) {
+		t := w.t
+		require.NoError(t, w.Controller().UpdateDesired(t.Context(), p.ClusterShape{Groups: []p.NodeGroupSpec{}}))
+		w.start()
+		w.run(2 * time.Second)
+		require.NoError(t, w.stats().Err)
+		w.run(time.Minute)
+		require.ErrorIs(t, w.stats().Err, p.ErrUnknownGroup)
+
+		w.start()
+		w.run(2 * time.Second)
+		w.setImage("v1")
+		for range 30 {
+			require.NoError(t, w.stats().Err)
+			w.run(time.Second)
+		}
+	})
+}
+
 // Job systems and stores keep both, so a later release has to produce and read the same.
 func TestTheFormOfNamesAndMemos(t *testing.T) {
 	inWorld(t, agents.Config{Max: 1}, func(w *world) {
