@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning/condition"
-	"github.com/swactor/provisioning/members"
 	"github.com/swactor/provisioning/internal/test/verify"
+	"github.com/swactor/provisioning/members"
 )
 
 func TestTrouble(t *testing.T) {
