@@ -64,8 +64,8 @@ WITH_SERVERS := $(PROVIDERS) contrib/pgstore internal/test/compat internal/test/
 
 .PHONY: examples
 examples: ## test provisiond and the other modules that need no server but OpenSSH
-	@printf '%s\n' $(filter-out $(WITH_SERVERS) $(SKIP:%=examples/%) $(SKIP:%=contrib/%/etcdtest),$(NESTED)) | xargs -P 2 -I{} sh -c \
-		'cd {} && $(GO) test -parallel 4 -timeout 20m $(SHORT) $(if $(filter userbuild,$(SKIP)),-skip TestUserBuild) ./...' # most of them wait
+	@printf '%s\n' $(filter-out $(WITH_SERVERS) $(SKIP:%=examples/%) $(SKIP:%=contrib/%/etcdtest) $(filter contrib/alerttest,$(SKIP:%=contrib/%)),$(NESTED)) | xargs -P 2 -I{} sh -c \
+		'cd {} && $(GO) test -parallel 4 -timeout 20m $(SHORT) $(if $(filter userbuild,$(SKIP)),-skip "TestUserBuild|TestReleaseAndPin") ./...' # most of them wait
 	cd internal/test/e2e && $(GO) test ./stack ./histories
 
 # Run the tests that make examples leaves out or shortens with SHORT=-short.

@@ -53,6 +53,7 @@ var suites = []suite{
 	{"contrib/vsphere", providerKit},
 	{"contrib/pgstore", storeKit},
 	{"contrib/replicas", storeKit},
+	{"contrib/alerttest", []string{"contrib/prometheus", "metrics", "internal/conditions"}}, // it runs the rule engine of Prometheus
 	{"agents", agentKit},
 	{"phonehome", guestKit},
 	{"cmd/provisiond", []string{":(exclude)cmd/provisiond/*_test.go", ":(exclude)cmd/provisiond/*testdata*"}}, // its own tests always run

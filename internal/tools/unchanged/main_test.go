@@ -17,7 +17,7 @@ const (
 
 	providers = "azure command ec2 gce hetzner libvirt openstack vastai vsphere"
 	contrib   = providers + " pgstore replicas"
-	all       = contrib + " agents phonehome provisiond cluster page outage dbaas runners sshfleet survive userbuild"
+	all       = contrib + " alerttest agents phonehome provisiond cluster page outage dbaas runners sshfleet survive userbuild"
 )
 
 var files = map[string]string{
@@ -114,6 +114,7 @@ func TestWhatCountsAsAChange(t *testing.T) {
 		"the kit of providers":     {edit(script, "one", "two"), providers + " phonehome sshfleet"},
 		"the mode of a script":     {func() error { return os.Chmod(script, 0o755) }, providers + " phonehome sshfleet"},
 		"the kit of contrib":       {write("fakebackend/check.go", "package fakebackend"), contrib + " survive"},
+		"the metrics":              {write("metrics/metrics.go", "package metrics"), "alerttest"},
 		"a job system":             {write("agents/slurm/start.sh", "echo one"), "agents"},
 		"a script of all machines": {write("internal/supervise/shell/files.sh", "echo one"), "agents phonehome cluster dbaas runners"},
 		"provisiond":               {write("cmd/provisiond/internal/fleet/fleet.go", "package fleet"), "provisiond"},
