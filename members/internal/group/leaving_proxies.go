@@ -36,12 +36,13 @@ func (v *View) canHandRequestsOver(m *machine.Machine) bool {
 	canWait := m.Leave.Planned && !m.HasNotice()
 	mayHaveHadSignal := m.Departure.IsReleased() || m.Leave.Busy
 	works := m.Scripted && (m.Passes(v.Now) || v.MayYetReport(m))
-	if !canWait || mayHaveHadSignal || !works || v.Ends || v.HasRounds {
-		return false
-	}
+	return canWait && !mayHaveHadSignal && works && !v.Ends && !v.HasRounds && v.HasOtherServer(m)
+}
+
+// HasOtherServer reports whether another machine stays that can take the requests of m.
+func (v *View) HasOtherServer(m *machine.Machine) bool {
 	return slices.ContainsFunc(v.Machines, func(other *machine.Machine) bool {
 		stays := !other.Leaves() || v.KeepsData // the members of a quorum leave in turn
-		// A stand-in that has just become ready is still booting by the last look.
 		serves := other.Passes(v.Now) || v.settledStateOf(&other.Node) == machine.Up
 		return other != m && stays && serves
 	})
