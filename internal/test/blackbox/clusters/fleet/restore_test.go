@@ -114,6 +114,7 @@ func TestWaitListedFindsEachClusterThatPauses(t *testing.T) {
 		names := numbered(10)
 		w.Start()
 		w.reach(clusters.Groups{"g": {Machines: provisioning.NodeGroupSpec{Count: 1, Boot: provisioning.BootSpec{StartSwactorCommand: "my-agent"}}}}, names...)
+		synctest.Wait() // a cluster is ready a moment before that is stored
 		backup := w.Backup()
 		for _, name := range names {
 			c := w.get(name).Controller
