@@ -86,8 +86,6 @@ type Subject struct {
 	// LoseAnswer is for a provider that does not speak HTTP, such as one that runs a program.
 	// It is as in [fakebackend.Subject]. With it, Proxy, Creates, Destroys and Fault are not used.
 	LoseAnswer func(provisioning.ExternalKey, provisioning.OperationKind)
-	// Deprecated: Each check is strict, so leave this out.
-	Strict bool
 	// Unlist is as in [fakebackend.Subject]. Set it unless the provider's class is Label.
 	Unlist func(provisioning.ExternalKey) error
 }

@@ -25,6 +25,11 @@ var breaks = []deliberateBreak{
 		names:     []string{"status.HandlerWithActions", "status.Page.ShowWaits"},
 	},
 	{
+		changelog: "`Strict` in a `fakebackend.Subject` or a `providertest.Subject`",
+		names:     []string{"fakebackend.Subject.Strict", "providertest.Subject.Strict"},
+		steps:     []edit{{"example_test.go", "Strict:  true, // otherwise a few cases only warn", ""}},
+	},
+	{
 		changelog: "`gitea.New`, `gitea.Config` or `gitea.System`",
 		names:     []string{"gitea.New", "gitea.Config", "gitea.System"},
 	},
