@@ -36,7 +36,9 @@ func (v *View) canHandRequestsOver(m *machine.Machine) bool {
 	canWait := m.Leave.Planned && !m.HasNotice()
 	mayHaveHadSignal := m.Departure.IsReleased() || m.Leave.Busy
 	works := m.Scripted && (m.Passes(v.Now) || v.MayYetReport(m))
-	return canWait && !mayHaveHadSignal && works && !v.Ends && !v.HasRounds && v.HasOtherServer(m)
+	canServeOn := canWait && works && !mayHaveHadSignal
+	stopsAsAWhole := v.Ends || v.HasRounds
+	return canServeOn && !stopsAsAWhole && v.HasOtherServer(m)
 }
 
 // HasOtherServer reports whether another machine stays that can take the requests of m.
