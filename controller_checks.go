@@ -28,9 +28,6 @@ const (
 	// for suspicionLapseTime, so the next check has to come well before that.
 	maxCheckInterval = suspicionLapseTime / 2
 
-	// checksToRecover is how many good checks in a row withdraw a suspicion.
-	checksToRecover = 2
-
 	// minToleranceIntervals is the shortest Health.ToleranceSeconds, in check intervals. With less,
 	// a node could not pass checksToRecover checks before it is replaced.
 	minToleranceIntervals = checksToRecover + 1
@@ -44,11 +41,11 @@ type nodeChecker struct {
 }
 
 func newNodeChecker(config *ControllerConfig) (_ nodeChecker, faults []error) {
-	if config.CheckInterval < 0 || config.CheckInterval > maxCheckInterval {
-		fault := fmt.Errorf("%w: CheckInterval is %v, must be 0 to %v", ErrInvalidConfig, config.CheckInterval, maxCheckInterval)
+	if config.CheckInterval > maxCheckInterval {
+		fault := fmt.Errorf("%w: CheckInterval is %v, must be at most %v, or negative for no checks", ErrInvalidConfig, config.CheckInterval, maxCheckInterval)
 		return nodeChecker{}, []error{fault}
 	}
-	if !offers[Checker](config.Backend) {
+	if config.CheckInterval < 0 || !offers[Checker](config.Backend) {
 		return nodeChecker{}, nil
 	}
 	return nodeChecker{backend: config.Backend.(Checker), interval: cmp.Or(config.CheckInterval, time.Minute)}, nil
@@ -166,6 +163,13 @@ func (c *Controller) reportCheck(n *checkedNode, err error, now time.Time) {
 	n.leaveFirstRound()
 
 	suspicion := c.driver.suspicion(n.key, now)
+	if err == nil && suspicion.isFirstToPass {
+		c.Deliver(passedCheck(n.key))
+	}
+	if err != nil && suspicion.ignoredFor > 0 {
+		c.ignoreCheck(n.key, err, suspicion.ignoredFor, now)
+		return
+	}
 	if err == nil && suspicion.suspected {
 		n.countGoodCheck()
 	} else {
@@ -185,6 +189,24 @@ func (c *Controller) reportCheck(n *checkedNode, err error, now time.Time) {
 		n.resetGoodChecks()
 		c.Deliver(Observation{Kind: NodeAlive, Node: n.key.Node, Attempt: n.key.Attempt})
 	}
+}
+
+// ignoreCheck drops a failed check in a group in which none has passed. It warns once, when that has
+// gone on for the tolerance of the group.
+func (c *Controller) ignoreCheck(key ExternalKey, err error, tolerance time.Duration, now time.Time) {
+	group, _, _ := key.Node.split()
+	if c.checks.isDueForWarning(group, tolerance, c.driver.tickAt(now)) {
+		reason := "no health check of this group has ever passed, so its failures replace no machine; mend the check, or set a tolerance to make them count"
+		c.driver.reportFailure(Event{Kind: EventChecksIgnored, Group: group, Reason: reason}, err)
+		c.driver.Trigger() // The pass delivers the event.
+		c.loop.wake()
+	}
+}
+
+// passedCheck returns the observation for the first check that has passed in the group of an attempt.
+func passedCheck(key ExternalKey) Observation {
+	group, _, _ := key.Node.split()
+	return Observation{Kind: checkPassed, Node: LogicalNodeID(group)}
 }
 
 // isExcused reports whether a manager of package clusters puts the silence of a machine down to an
@@ -219,6 +241,10 @@ type checkSchedule struct {
 
 	// rounds holds the first rounds that are not over yet.
 	rounds []*firstRound
+
+	// warnAt says for each group whose failed checks are ignored when that is worth a warning. It is
+	// maxInstant once the warning has been given.
+	warnAt map[NodeGroupID]instant
 
 	// inherited holds the nodes of the previous controller that have not been added here yet.
 	inherited map[NodeAttemptID]*checkedNode
@@ -271,12 +297,23 @@ func (n *checkedNode) leaveFirstRound() {
 }
 
 func newCheckSchedule(interval time.Duration) checkSchedule {
-	return checkSchedule{interval: interval, known: make(map[NodeAttemptID]struct{})}
+	return checkSchedule{interval: interval, known: make(map[NodeAttemptID]struct{}), warnAt: make(map[NodeGroupID]instant)}
+}
+
+// isDueForWarning is called for each check that is ignored. It returns true once for each group, when
+// the first of them is a tolerance ago.
+func (s *checkSchedule) isDueForWarning(group NodeGroupID, tolerance time.Duration, driverNow instant) bool {
+	s.warnAt[group] = cmp.Or(s.warnAt[group], driverNow.Plus(tolerance))
+	isDue := s.warnAt[group].Due(driverNow)
+	if isDue {
+		s.warnAt[group] = maxInstant
+	}
+	return isDue
 }
 
 // add schedules the nodes and begins the rounds that the passes have asked for. Each new node gets
 // its own offset within the interval, so that 10,000 nodes are not all checked at the same moment
-// after a restart.
+// after a restart. One node of each unproven group is checked at once.
 func (s *checkSchedule) add(requests checksToStart, driverNow instant) {
 	newRounds := make(map[NodeGroupID]*firstRound)
 	for _, request := range requests.groups {
@@ -292,6 +329,11 @@ func (s *checkSchedule) add(requests checksToStart, driverNow instant) {
 
 		group, _, _ := key.Node.split()
 		offset := time.Duration(jitterFraction(key.Run, key.Attempt, 0) * float64(s.interval))
+		if requests.unproven[group] {
+			// Until a check has passed, a machine that dies would never be replaced.
+			delete(requests.unproven, group)
+			offset = 0
+		}
 		n := &checkedNode{key: key, dueAt: driverNow.Plus(offset), round: newRounds[group]}
 		s.applyInherited(n)
 		if n.round != nil {
@@ -444,6 +486,11 @@ type suspicionState struct {
 	// the checks do not, so good checks withdraw its suspicion only after it has stopped repeating
 	// it.
 	recentlyReportedByService bool
+
+	// isFirstToPass is true if no check has passed in the group of the node yet. If its failed checks
+	// are ignored for that reason, ignoredFor is its tolerance, and otherwise 0.
+	isFirstToPass bool
+	ignoredFor    time.Duration
 }
 
 // suspicion returns the suspicionState of an attempt, which is zero if it needs no more checks.
@@ -464,7 +511,13 @@ func (d *ClusterDriver) suspicion(key ExternalKey, now time.Time) suspicionState
 	recentFor := min(2*lossWindow, max(loss.tolerance, n.tolerance())/2)
 	byService := loss.reportedAt != 0 && !loss.checked
 
+	var ignoredFor time.Duration
+	if !n.group.heedsFailedChecks() {
+		ignoredFor = n.tolerance()
+	}
 	return suspicionState{
+		isFirstToPass:             !n.group.rolloutState.checkHasPassed && n.group.tracker.want.template != nil,
+		ignoredFor:                ignoredFor,
 		suspected:                 suspected,
 		needsReport:               !suspected || repeatMatters,
 		recentlyReportedByService: byService && loss.reportedAt.Plus(recentFor).Ahead(driverNow),

@@ -102,6 +102,7 @@ func sooner(a, b time.Time) time.Time {
 // WaitConverged waits until the cluster has converged to the shape of that generation, or to the
 // latest one if generation is 0. It returns [ErrSuperseded] once there is a later generation,
 // [ErrControllerClosed] if the controller is closed first, and the cause of ctx when ctx is done.
+// It returns [ErrRolloutHalted] if a rollout has halted, unless that resumes by itself.
 //
 // Everything that was delivered before the call counts, including a Replace, even if no pass has
 // seen it yet. With generation 0, WaitConverged also waits until each gang, task or sidecar of
@@ -117,7 +118,14 @@ func (c *Controller) WaitConverged(ctx context.Context, generation uint64) error
 		if generation > 0 && latest > generation {
 			return false, fmt.Errorf("%w: %d, waited for %d", ErrSuperseded, latest, generation)
 		}
-		return folded && sized && c.driver.Converged(cmp.Or(generation, latest)), nil
+		awaited := cmp.Or(generation, latest)
+		switch {
+		case !folded:
+			return false, nil
+		case c.driver.Converged(awaited):
+			return sized, nil
+		}
+		return false, c.driver.haltErr(awaited)
 	})
 }
 
@@ -175,7 +183,12 @@ func (c *Controller) WaitStored(ctx context.Context) error {
 //
 // With a [Store] and a [Lister], an earlier process may have left machines that are not on record.
 // So Teardown also waits for the first complete list of the machines since this process started.
-// While lists fail, it waits until ctx is done.
+// While lists fail, it waits until ctx is done. It also does while they are those of another account;
+// see [Lister].
+//
+// If the cluster has paused for an [ErrStoreRolledBack], the machines that the store does not know may
+// be those of another service. Teardown spares them, and returns ErrForgottenMachines. To destroy them
+// too, call Resume first, or [Reclaim] afterwards.
 //
 // A provider may carry out a create later than its backend expects (B3). Teardown does not wait for
 // that. If the outcome of a create was unknown, call [Reclaim] after the settle time of the
@@ -265,6 +278,9 @@ func (c *Controller) incompleteTeardown(reason error) error {
 	if len(billed) == 0 && c.driver.awaitsLists() {
 		return fmt.Errorf("provisioning: the teardown is incomplete: %w; it waits for %s%s",
 			reason, blockReasonTexts[byListing].sentence, loop.listErrorClause())
+	}
+	if len(billed) > 0 {
+		reason = fmt.Errorf("%w%s", reason, loop.listErrorClause())
 	}
 	return withBilled(reason, billed)
 }

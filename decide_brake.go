@@ -126,13 +126,15 @@ func (b *brake) enqueue(n *node, rule *leaveRule) (waiting bool) {
 	// A successor that seems lost in its turn still has the place of its slot, and goes first.
 	// Otherwise the head of the queue would wait for a replacement that can never end.
 	// Next come the nodes that Health.MaxUnreplaced never holds back, so that they do not wait
-	// behind a node that the limit keeps.
-	priority := instant(2)
+	// behind a node that the limit keeps, and then those for which the limit is one higher.
+	priority := instant(3)
 	switch {
 	case b.isReplacing(n):
 		priority = 0
 	case n.unreplaced:
 		priority = 1
+	case n.group != nil && n.group.rolloutState.leeway.isNewTrouble(n.loss.since):
+		priority = 2
 	}
 	heap := &b.waiting[queue]
 	heap.kind = brakeHeap // The zero brake has not set up its heaps.
@@ -239,6 +241,10 @@ func (b *brake) review(n *node, now instant) {
 		// If the new spec has a typo, no successor will ever come.
 		b.endReplacement(n)
 
+	case n.hasLongHadNoMachine(now):
+		// Its host may be gone for good. Health.MaxUnreplaced says whether another may be tried.
+		b.endReplacement(n)
+
 	case r.duringOutage:
 		// The other suspected machines may still be working. None of the delays below is
 		// reason enough to give up another one.
@@ -261,10 +267,10 @@ func (b *brake) review(n *node, now instant) {
 }
 
 // endIfRefused ends the replacement in the slot of n if the provider refuses the spec of its
-// successor, and reports whether it did. review has the same rule, but runs only when n changes,
-// and the refusal may have been the answer to another slot.
-func (b *brake) endIfRefused(n *node) (ended bool) {
-	if !b.isReplacing(n) || !n.awaitsRefusedSpec() {
+// successor or has long had no machine for it, and reports whether it did. review has the same rules,
+// but runs only when n changes, and the refusal may have been the answer to another slot.
+func (b *brake) endIfRefused(n *node, now instant) (ended bool) {
+	if !b.isReplacing(n) || !n.awaitsRefusedSpec() && !n.hasLongHadNoMachine(now) {
 		return false
 	}
 	b.endReplacement(n)

@@ -21,8 +21,8 @@
 // failed boot or a Retire. It skips the third if beginDelete itself calls node.leave, as for a slot
 // that is no longer desired.
 //
-// A reason may go away until node.leave records it. After that, only a node whose drain is held can
-// come back; see node.mayRecover.
+// A reason may go away until node.leave records it. After that, only a node whose drain is held or
+// revocable can come back; see node.mayRecover.
 //
 // The table leaveRules has a row for each reason to leave. The row says when the node may go,
 // whether a pause keeps it, whether it is drained, and whether it counts as a failure of its spec.
@@ -50,8 +50,8 @@ import (
 )
 
 // LeaveReason says why a node leaves: "lost", "failed", "replaced", "retired", "finished",
-// "ending", "orphan", "undesired", "suspected", "noticed", "outdated", "aged" or "outranked".
-// It is empty for a node that stays. docs/change.md describes the reasons. Later releases may
+// "ending", "orphan", "undesired", "suspected", "noticed", "drained", "outdated", "aged" or
+// "outranked". It is empty for a node that stays. docs/change.md describes the reasons. Later releases may
 // add more.
 type LeaveReason string
 
@@ -67,6 +67,7 @@ const (
 	leavesUndesired LeaveReason = "undesired"
 	leavesSuspected LeaveReason = "suspected"
 	leavesNoticed   LeaveReason = "noticed"
+	leavesDrained   LeaveReason = "drained"
 	leavesOutdated  LeaveReason = "outdated"
 	leavesAged      LeaveReason = "aged"
 	leavesOutranked LeaveReason = "outranked"
@@ -201,6 +202,15 @@ var leaveRules = []leaveRule{
 		dueAt:           (*desiredGroup).noticedAt,
 		timing:          withinAllowance,
 		countsAsFailure: interruption,
+		preventedBy:     pauseGrowth,
+	},
+	{
+		why:             leavesDrained,
+		when:            "it has answered again after a suspicion, and its drain may have reached it",
+		text:            "it may take no work, because its drain may have reached it while it was silent",
+		dueAt:           (*desiredGroup).drainedAt,
+		timing:          withinAllowance,
+		countsAsFailure: noFailure,
 		preventedBy:     pauseGrowth,
 	},
 	{

@@ -378,7 +378,7 @@ func TestEachLeaveRuleIsActedOn(t *testing.T) {
 		require.False(t, e.dueAt != nil && e.skipIfHealthy, "%s: dueAt is asked about every ready node", e.why)
 		require.False(t, found && !e.skipIfHealthy && e.timing != withinAllowance, "%s: a sound node leaves only in the budget", e.why)
 		require.False(t, found && e.timing == atOnce && e.preventedBy != noPause && e.why != leavesUndesired, "%s: applyLeaveDeadlines knows no pause", e.why)
-		if found && !e.skipIfHealthy && e.why != leavesNoticed && e.why != leavesOutranked {
+		if followsUpdate := !slices.Contains([]LeaveReason{leavesNoticed, leavesOutranked, leavesDrained}, e.why); found && !e.skipIfHealthy && followsUpdate {
 			require.NotEmpty(t, e.setting, "%s: a guard has to see it", e.why)
 		}
 		if found && e.why != leavesUndesired && e.why != leavesOutdated {

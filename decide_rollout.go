@@ -68,14 +68,33 @@ type driverFacts struct {
 	// noFallback is true if the group must never go back to an earlier spec.
 	noFallback bool
 
+	// hasData is true if the group is in ControllerConfig.Stateful.
+	hasData bool
+
+	// servesOneRun is true if the group is in ControllerConfig.KeepOutdated, or is in
+	// seam.Terms.Sidecars. Its machines are rented for a run, which can wait for them.
+	servesOneRun bool
+
+	// awaitsPlacement is true if a slot waits for an alternative to open, or for the spending cap.
+	awaitsPlacement bool
+
+	// isCapped is true if the cap is the reason for that. It is set only during a halt for a shortage.
+	isCapped bool
+
 	// unverified is true while a process that has just started cannot know yet whether the nodes
 	// that seem to be up are still alive. See groupTracker.awaitsSecondList.
 	unverified bool
 }
 
-// facts returns the driverFacts of the group, apart from unverified, which depends on the inventory.
+// facts returns the driverFacts of the group, apart from the two that depend on the whole cluster.
 func (t *groupTracker) facts() driverFacts {
-	return driverFacts{returnOptions: t.waitlist.returnOptions, noFallback: t.noFallback}
+	return driverFacts{
+		returnOptions:   t.waitlist.returnOptions,
+		noFallback:      t.noFallback,
+		hasData:         t.data != nil && slices.Contains(t.data.groups, t.want.id),
+		servesOneRun:    t.keepOutdated || t.sidecar,
+		awaitsPlacement: len(t.waitlist.unmet) > 0,
+	}
 }
 
 // A rolloutTracker is the rolloutDecision that a driver keeps for a group from one pass to the next.
@@ -123,8 +142,9 @@ func (g *desiredGroup) viewWith(facts driverFacts, nodes *nodeGroup, now instant
 	v.want = g.withSurge(nodes)
 	waiting := v.countRoles(nodes, now)
 	v.state = nodes.rolloutState.next(&v.want, nodes, &v.roles, facts, now)
+	v.want.extraSurge = int(v.state.extraSurge)
 	v.targets = v.nextTargets(&v.state, nodes, facts.returnOptions)
-	for _, n := range v.selectWithinAllowance(nodes, slices.Values(waiting), now) {
+	for _, n := range v.selectWithinAllowance(&v.state, nodes, slices.Values(waiting), now) {
 		v.selected[n] = true
 	}
 	for _, n := range v.selectForReturn(nodes, facts.returnOptions) {
@@ -203,6 +223,9 @@ type rolloutState struct {
 	// has no Surge. See desiredGroup.withSurge.
 	savedSurgeStart int
 
+	// extraSurge is the number of surge slots beyond Rollout.Surge; see nextExtraSurge.
+	extraSurge uint32
+
 	// covers pairs each stand-in that has been kept (Capacity.KeepStandIns) with the slot whose
 	// work it does. See decide_standins.go.
 	covers *slotset.Pairs
@@ -244,9 +267,26 @@ type rolloutState struct {
 	// again.
 	rejected specSet
 
+	// mostUp is the largest number of nodes that have been up at once since the last rollout finished,
+	// less those that have left since for other reasons. It is 0 if there is nothing to replace, and
+	// under a bare driver.
+	mostUp uint32
+
+	// targetWasReady is true once a node has become ready with the target; see cluster.recordBoot.
+	targetWasReady bool
+
+	shortage shortage
+	boots    bootLimit
+
+	// The remaining fields are here because this is the stored record of a group.
+
 	// unreplaced counts the machines that a sized group has given up, less the new ones that have come
-	// up since; see decide_unreplaced.go. It is here because this is the stored record of a group.
+	// up since; see decide_unreplaced.go.
 	unreplaced uint32
+	leeway     leeway
+
+	// checkHasPassed is true once a node of the group has passed a health check.
+	checkHasPassed bool
 }
 
 // next returns the state that follows from r, given the desired group and its current counts.
@@ -262,6 +302,8 @@ func (r rolloutState) next(g *desiredGroup, nodes *nodeGroup, counts *roleCounts
 		r.savedSurgeStart = g.surgeStart()
 	}
 
+	r.extraSurge = r.nextExtraSurge(g, nodes, counts, facts)
+
 	// A new spec starts a new rollout. A higher HaltAfter resumes one that is halted.
 	specChanged := !r.continuesWith(g.template)
 	switch {
@@ -275,6 +317,12 @@ func (r rolloutState) next(g *desiredGroup, nodes *nodeGroup, counts *roleCounts
 		r.finished = isFirstSpec && !r.hasDifferentFallback(g.template)
 		r.haltedAfter = 0
 		r.forgetTrial()
+		r.targetWasReady = false
+		r.shortage = shortage{}
+		r.boots = bootLimit{doublings: r.boots.needed, needed: r.boots.needed}
+	case r.resumesAt(g, counts, facts).Due(now):
+		r.writeOffEmptySlots(counts, facts)
+		fallthrough
 	case r.haltedAfter > 0 && g.rollout.HaltAfter > r.haltedAfter:
 		r.haltedAfter = 0
 		r.lastFailure = ""
@@ -307,6 +355,9 @@ func (r rolloutState) next(g *desiredGroup, nodes *nodeGroup, counts *roleCounts
 		r.finished = false
 		r.haltedAfter = g.rollout.HaltAfter
 	}
+	r.mostUp = r.nextMostUp(g, counts)
+	r.shortage.hasHalted = r.shortage.hasHalted && r.haltedAfter > 0
+	r.reviewShortage(g, counts, facts, now)
 
 	// Forget the evidence that can no longer matter.
 	if !r.canHalt(g) {
@@ -323,10 +374,41 @@ func (r rolloutState) next(g *desiredGroup, nodes *nodeGroup, counts *roleCounts
 	return r
 }
 
+// nextExtraSurge returns the new value of extraSurge.
+//
+// Suppose that the count falls from 8 to 4, and rises again while the four machines are finishing
+// long jobs. Their slots cannot be used until then, although those machines were given back and are
+// no surge. So each such slot gets a stand-in outside of Rollout.Surge. The further surge slots stay
+// in use until they are empty again.
+func (r *rolloutState) nextExtraSurge(g *desiredGroup, nodes *nodeGroup, counts *roleCounts, facts driverFacts) uint32 {
+	usualEnd := g.surgeStart() + g.statedSurge()
+	hasPlainSurge := g.hasDefaults && g.statedSurge() != 0 && !g.migrates()
+	switch {
+	case !hasPlainSurge || r.sized || facts.hasData:
+		return 0
+	case counts.wantedAgain == 0 && nodes.end() <= usualEnd:
+		return 0
+	}
+	return uint32(max(min(max(int(r.extraSurge), counts.wantedAgain), maxIndex-usualEnd), 0))
+}
+
+// nextMostUp returns the new value of mostUp.
+func (r *rolloutState) nextMostUp(g *desiredGroup, counts *roleCounts) uint32 {
+	if !g.hasDefaults || r.finished {
+		return 0
+	}
+	return uint32(min(max(int(r.mostUp), counts.up), g.size))
+}
+
+func (r *rolloutState) lowerMostUp()       { r.mostUp-- }
+func (r *rolloutState) setLeeway(l leeway) { r.leeway = l }
+func (r *rolloutState) recordPassedCheck() { r.checkHasPassed = true }
+
 // resumed returns r without its halt, for an operator who asks for a retry.
 func (r rolloutState) resumed(now instant) rolloutState {
 	r.haltedAfter = 0
 	r.lastFailure = ""
+	r.shortage = shortage{}
 	r.changedAt = now
 	return r
 }
@@ -375,9 +457,10 @@ func (r *rolloutState) enclosingList(spec *template) *template {
 
 // isStored reports whether the Store needs a record of r. If the group has no policy and the
 // rollout is finished, it does not, because the nodes' own specs say everything but
-// r.unreplaced.
+// what the group has lost and how long it boots.
 func (r *rolloutState) isStored() bool {
-	return *r != rolloutState{} && (!r.finished || r.hasPolicy || r.unreplaced > 0)
+	hasHistory := r.unreplaced > 0 || r.leeway != leeway{} || r.boots != bootLimit{}
+	return *r != rolloutState{} && (!r.finished || r.hasPolicy || hasHistory)
 }
 
 // templateToStore returns the template that the Store has to keep because the record of r refers to
@@ -398,13 +481,40 @@ const (
 
 // minAvailable returns how many nodes have to stay up while a rollout replaces the others.
 // A percentage in MaxUnavailable is rounded down, so with 25% of 10 nodes, 8 have to.
-func (g *desiredGroup) minAvailable() int {
-	maxUnavailable := g.rollout.MaxUnavailable.of(g.size, roundDown)
+func (g *desiredGroup) minAvailable() int { return g.minAvailableOf(g.size) }
+
+func (g *desiredGroup) minAvailableOf(size int) int {
+	maxUnavailable := g.rollout.MaxUnavailable.of(size, roundDown)
 	if g.rollout.Surge == 0 {
 		// Without a surge, the rollout could never begin unless one node may go.
 		maxUnavailable = max(maxUnavailable, 1)
 	}
-	return max(g.size-maxUnavailable, 0)
+	return max(size-maxUnavailable, 0)
+}
+
+// mustStayUp is minAvailable at this point of a rollout.
+//
+// Under the default budget, a group that gets only 8 of its 10 machines has to be updated too, because
+// nobody has asked for a rule that prevents that. So slots that are stuck do not count. That does not
+// go for those that a rollout has emptied, or a shortage would cost one machine after the other.
+func (d *rolloutDecision) mustStayUp(state *rolloutState, nodes *nodeGroup) int {
+	want := &d.want
+	if !want.excusesMissing || state.mostUp == 0 {
+		return want.minAvailable()
+	}
+	stuck := d.roles.stuck
+	if nodes.tracker.facts().awaitsPlacement {
+		stuck = max(stuck, want.size-d.roles.rented)
+	}
+	return want.minAvailableOf(max(int(state.mostUp), want.size-stuck))
+}
+
+// isStuck reports whether the slot of n keeps failing, or fails to give back a machine that has failed.
+func (n *node) isStuck() bool {
+	mayBeUpAgain := n.ready || n.leaving.revocable
+	getsNoMachine := n.isSoldOut() || n.wasRefused() || n.ambiguous == CreateLease
+	failsToLeave := n.cleanupFailures > 0 && n.recordedLeaveRule().timing != withinAllowance
+	return !mayBeUpAgain && (getsNoMachine || n.failedMachines > 1 || failsToLeave)
 }
 
 // availableAt returns when the ready node n will have been ready for Rollout.MinReadySeconds, and so
@@ -416,9 +526,16 @@ func (g *desiredGroup) availableAt(n *node) instant {
 	return n.readyAt.Plus(time.Duration(g.rollout.MinReadySeconds) * time.Second)
 }
 
-// surge returns how many surge slots the group may use. A percentage is rounded up, so 25% of 10
-// nodes is 3.
+// surge returns how many surge slots the group may use.
 func (g *desiredGroup) surge() int {
+	if stated := g.statedSurge(); stated > 0 {
+		return stated + g.extraSurge
+	}
+	return 0
+}
+
+// statedSurge returns Rollout.Surge as a number. A percentage is rounded up, so 25% of 10 nodes is 3.
+func (g *desiredGroup) statedSurge() int {
 	if g.size == 0 || g.rollout.Surge == 0 {
 		return 0
 	}
@@ -452,8 +569,8 @@ func (g *desiredGroup) inUse(index int) bool {
 	return g.inShape(effective) || effective >= g.surgeStart() && effective < g.surgeEnd()
 }
 
-// withSurge returns a copy of g in which surgeOffset and covers are filled in. They depend on the
-// observed nodes, and so are not part of the shape.
+// withSurge returns a copy of g in which surgeOffset, extraSurge and covers are filled in. They
+// depend on the observed nodes, and so are not part of the shape.
 //
 // The offset keeps the surge slots from moving down when the group shrinks. Suppose that the count
 // falls from 10 to 6. If the surge now began at slot 6, the node there, which the user has just
@@ -461,6 +578,7 @@ func (g *desiredGroup) inUse(index int) bool {
 // an offset of 4, until no node is left above the count.
 func (g desiredGroup) withSurge(nodes *nodeGroup) desiredGroup {
 	g.surgeOffset = g.surgeOffsetAmong(nodes)
+	g.extraSurge = int(nodes.rolloutState.extraSurge)
 	g.covers = g.validCovers(nodes.rolloutState.covers)
 	return g
 }

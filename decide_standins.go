@@ -264,6 +264,15 @@ func (g *desiredGroup) rankOf(n *node) rank {
 	return noRank
 }
 
+// hasRankBelow reports whether the desired list has an alternative with a worse rank than that of n.
+func (g *desiredGroup) hasRankBelow(n *node) bool {
+	if !g.template.isList() {
+		return false
+	}
+	own := g.rankOf(n)
+	return slices.ContainsFunc(g.template.alternatives, func(a alternative) bool { return a.rank() > own })
+}
+
 // ranksAbove reports whether a is not nil and has a better rank than r.
 func (a *alternative) ranksAbove(r rank) bool { return a != nil && a.rank() < r }
 

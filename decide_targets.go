@@ -39,9 +39,18 @@ type rolloutRole struct {
 	// new spec: it has a notice, is too old, is draining, or is kept for inspection.
 	needsStandIn bool
 
+	// wantedAgain is for a node that is draining because its slot was not desired, and now is again.
+	wantedAgain bool
+
 	// interrupted is for a regular slot that is not ready after its provider took the machine back.
 	// It causes no stand-in to be rented, but one that is already booting may stay.
 	interrupted bool
+
+	rented  bool // a regular slot that has a machine
+	soldOut bool // a regular slot that was refused one; see node.isSoldOut
+	stuck   bool // a regular slot that is not going to be up soon; see mustStayUp
+
+	fallbackSoldOut bool // it was refused one with another spec than the desired one
 
 	refused   bool // updated, and its create was refused; see node.wasRefused
 	outranked bool // up, and due to return to a better rank; see decide_standins.go
@@ -81,6 +90,10 @@ func (g *desiredGroup) rolloutRole(n *node, now instant) rolloutRole {
 	}
 
 	// The other flags describe whether the node has to be replaced.
+	role.rented = regular && n.lease != ""
+	role.soldOut = regular && n.isSoldOut()
+	role.fallbackSoldOut = role.soldOut && !updated && (!n.isLive() || n.setback != NoCause) // not just its last attempt
+	role.stuck = regular && n.isStuck()
 	rule := &noLeaveRule
 	if n.ready {
 		rule = g.mostUrgentLeaveRule(n, true, now)
@@ -97,6 +110,7 @@ func (g *desiredGroup) rolloutRole(n *node, now instant) rolloutRole {
 	leavesWithoutRollout := needsAllowance && rule.why != leavesOutdated
 	role.outdated = regular && n.ready && !updated && rule.why != leavesLost
 	role.needsStandIn = regular && (leavesWithoutRollout || n.drainInProgress() || n.isKeptForInspection())
+	role.wantedAgain = regular && n.leaving.why == leavesUndesired && n.drainInProgress()
 	role.interrupted = regular && !n.ready && (n.failedCause == Interrupted || n.lastFailure == Interrupted)
 	role.refused = updated && n.wasRefused()
 
@@ -164,8 +178,13 @@ type roleCounts struct {
 	offsetting       int
 	outdated         int
 	needsStandIn     int
+	wantedAgain      int
 	interrupted      int
 	outranked        int
+	rented           int
+	soldOut          int
+	fallbackSoldOut  int
+	stuck            int
 
 	// refused holds the indexes of the refused slots, in ascending order.
 	refused []int32
@@ -183,8 +202,13 @@ func (c *roleCounts) change(index int32, from, to rolloutRole) {
 	c.offsetting += countChange(from.offsetting, to.offsetting)
 	c.outdated += countChange(from.outdated, to.outdated)
 	c.needsStandIn += countChange(from.needsStandIn, to.needsStandIn)
+	c.wantedAgain += countChange(from.wantedAgain, to.wantedAgain)
 	c.interrupted += countChange(from.interrupted, to.interrupted)
 	c.outranked += countChange(from.outranked, to.outranked)
+	c.rented += countChange(from.rented, to.rented)
+	c.soldOut += countChange(from.soldOut, to.soldOut)
+	c.fallbackSoldOut += countChange(from.fallbackSoldOut, to.fallbackSoldOut)
+	c.stuck += countChange(from.stuck, to.stuck)
 	if from.refused == to.refused {
 		return
 	}
@@ -264,6 +288,7 @@ func (d *rolloutDecision) baseTargets(state *rolloutState, nodes *nodeGroup) slo
 		return slotTargets{}
 	}
 	targets := slotTargets{keepSurge: true}
+	surge := min(want.surge(), want.statedSurge()+roles.wantedAgain)
 
 	canGoBack := !state.finished && state.hasDifferentFallback(want.template)
 	if state.sized && canGoBack {
@@ -282,11 +307,11 @@ func (d *rolloutDecision) baseTargets(state *rolloutState, nodes *nodeGroup) slo
 	specRefused := canGoBack && len(roles.refused) > 0 && roles.updatedUp == 0
 	untriedInPool := state.awaitsFirstBoot(want, roles) && want.size > want.rollout.HaltAfter
 	if roles.outdated == 0 && !specRefused && !untriedInPool {
-		targets.surgeSlots = min(roles.needsStandIn, want.surge())
+		targets.surgeSlots = min(roles.needsStandIn, surge)
 		return targets
 	}
 
-	targets.surgeSlots = min(want.size-roles.updatedRegularUp, want.surge())
+	targets.surgeSlots = min(want.size-roles.updatedRegularUp, surge)
 	if roles.updatedUp == 0 {
 		targets.repairSpec = state.fallback
 	}
@@ -456,15 +481,15 @@ func (d *rolloutDecision) leaveRuleInRollout(n *node, selected bool, now instant
 }
 
 // selectWithinAllowance returns the nodes that may be taken down now. waiting yields the candidates
-// in their replacementOrder. They are selected for as long as minAvailable other nodes are up, so a
+// in their replacementOrder. They are selected for as long as mustStayUp other nodes are up, so a
 // node that is not up itself uses none of the allowance. If 9 nodes are up and 8 have to be, that
 // selects all candidates that are not up, and one that is.
 //
 // A halt replaces nothing, and does not use waiting. It gives back ready stand-ins instead, for as
 // long as the group has its full size without them.
-func (d *rolloutDecision) selectWithinAllowance(nodes *nodeGroup, waiting iter.Seq[*node], now instant) []*node {
+func (d *rolloutDecision) selectWithinAllowance(state *rolloutState, nodes *nodeGroup, waiting iter.Seq[*node], now instant) []*node {
 	want := &d.want
-	mustStayUp := want.minAvailable()
+	mustStayUp := d.mustStayUp(state, nodes)
 	if d.targets.isHalted() {
 		mustStayUp = want.size
 		waiting = want.readyStandIns(nodes)

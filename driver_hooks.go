@@ -15,10 +15,10 @@ func (d *ClusterDriver) addHook(hook func(Event)) {
 }
 
 // announce queues EventStarted. It names the run, because a Controller may have chosen the RunID.
-func (d *ClusterDriver) announce() {
+func (d *ClusterDriver) announce(interfaces string) {
 	d.inputMu.Lock()
 	defer d.inputMu.Unlock()
-	reason := fmt.Sprintf("run %s with %d slots on record", d.latest.run, d.cluster.state.Len())
+	reason := fmt.Sprintf("run %s with %d slots on record; %s", d.latest.run, d.cluster.state.Len(), interfaces)
 	d.events.add(Event{Kind: EventStarted, Generation: d.latest.generation, Reason: reason})
 }
 
@@ -86,6 +86,10 @@ type eventQueue struct {
 	waiting  []Event // oldest first
 	nextHook int     // the index of the hook that gets waiting[0] next
 
+	// onlyWarnings is true while the only hook is the default of a Controller, so that the passes need
+	// not describe what goes well.
+	onlyWarnings bool
+
 	// callBeganAt is when the running call of a hook began, or 0 if none is running. A hook that
 	// blocks holds up all passes, so DriverStats and Explain show it.
 	callBeganAt instant
@@ -94,8 +98,15 @@ type eventQueue struct {
 	lastPanic string // the text and the stack of the last panic
 }
 
+// setFirstHook adds the hook of the configuration.
+func (q *eventQueue) setFirstHook(hook func(Event), onlyWarnings bool) {
+	q.addHook(hook)
+	q.onlyWarnings = onlyWarnings
+}
+
 func (q *eventQueue) addHook(hook func(Event)) {
 	if hook != nil {
+		q.onlyWarnings = false
 		q.hooks = append(q.hooks, hook)
 	}
 }

@@ -111,6 +111,7 @@ func ExampleEffectBackend() {
 	ctx, backend := context.Background(), newMemory()
 	controller, err := provisioning.NewController(provisioning.ControllerConfig{
 		Backend: backend,
+		Store:   provisioning.NoStore, // machines in a map end with the process; those of a cloud need a real store
 		Shape:   provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{GroupID: "worker", Count: 2}}},
 	})
 	if err != nil {

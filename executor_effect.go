@@ -117,7 +117,7 @@ type Effect struct {
 	// next two fields can be true only then. If either is, the controller keeps the hold without
 	// asking the tenant.
 	drainHeld         bool
-	retained          bool // the group is in ControllerConfig.Retained, and the shape lacks it
+	retained          bool // the group has data, and the shape lacks it
 	onlyFlaggedAsData bool // the machine has data, but its group is no longer Stateful
 
 	// adopted is true if the slot has adopted the machine of an old attempt, which the executor

@@ -164,8 +164,8 @@ type adoption struct {
 // machine without a record, it becomes an orphan.
 func (c *cluster) moveIntoSlot(a *adoption, now instant) (displaced stranger) {
 	// Leases move between nodes here, but no machine is rented or gone, so there are no events.
-	wasEnabled := c.outbox.enabled
-	c.outbox.setEnabled(false)
+	enabled, warns := c.outbox.enabled, c.outbox.warns
+	c.outbox.setListeners(false, false)
 
 	if orphan := a.orphan; orphan != nil {
 		c.change(orphan, now, func() {
@@ -195,7 +195,7 @@ func (c *cluster) moveIntoSlot(a *adoption, now instant) (displaced stranger) {
 		n.data = c.dataFlagOf(n, withoutData)
 	})
 	c.rollouts.markDirty(a.slot.group)
-	c.outbox.setEnabled(wasEnabled)
+	c.outbox.setListeners(warns, !enabled)
 	return displaced
 }
 

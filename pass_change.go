@@ -26,6 +26,7 @@ func (c *cluster) mayChange(n *node, now instant, apply func() bool) {
 	var before nodeBefore
 	before.copyFrom(n)
 	priorHealth := n.priorHealth()
+	wasSuspected := n.loss.state != NoLoss
 	var progress attemptProgress
 	if n.tracksProgress() { // A node that only gets its placement in this change starts from zero.
 		progress = n.progress()
@@ -51,7 +52,8 @@ func (c *cluster) mayChange(n *node, now instant, apply func() bool) {
 	if n.unreplaced || before.unreplaced {
 		n.group.tracker.unreplaced.update(n)
 	}
-	if c.outbox.enabled {
+	n.group.tracker.countRepairRole(n)
+	if c.outbox.enabled || c.outbox.warns && n.rareState != &noRareState { // A node in trouble has a rareState.
 		c.emitChanges(n, &before, now)
 	}
 	if before.kept != n.isKeptForInspection() {
@@ -60,6 +62,11 @@ func (c *cluster) mayChange(n *node, now instant, apply func() bool) {
 	n.group.tracker.trackLongBackoff(n)
 	if n.ready && !before.ready {
 		c.shortenBackoffs(n, now)
+		c.recordBoot(n, now)
+		c.takeOverRepair(n, now)
+	}
+	if before.ready && !n.ready {
+		c.lowerMostUp(n, wasSuspected)
 	}
 	c.recordSpecOutcome(n, priorHealth, now)
 }
@@ -136,8 +143,9 @@ func (c *cluster) refreshNode(n *node, now instant) (hasNextStep bool) {
 	c.monitoring.requestFollow(n)
 	c.counts.update(n, next.Number == ruleSteady)
 	c.outages.update(n)
+	n.group.tracker.countRepairRole(n)
 	c.brakes.requeue(n, now)
-	c.brakes.endIfRefused(n)
+	c.brakes.endIfRefused(n, now)
 	c.timers.trackDrain(n)
 	c.refreshHealth(n)
 
@@ -162,7 +170,7 @@ func (n *node) nextWake(next decision, isBlocked bool, now instant) instant {
 	} else {
 		at = next.wakeAt(n, now)
 	}
-	return firstAhead(now, at, n.group.tracker.want.roleChangesAt(n, now), n.stableSuccessorAt())
+	return firstAhead(now, at, n.group.tracker.want.roleChangesAt(n, now), n.stableSuccessorAt(), n.nextDrainedReview(now))
 }
 
 // A snapshot lets ClusterDriver.Snapshot copy the state while passes go on.

@@ -4,7 +4,6 @@
 package provisioning
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -33,6 +32,9 @@ type checksToStart struct {
 
 	// groups are waiting for their first checks after a restart.
 	groups []firstChecks
+
+	// unproven has the groups of nodes whose failed checks do not count yet.
+	unproven map[NodeGroupID]bool
 }
 
 // firstChecks asks a Controller to deliver GroupChecked once each node of the group has been
@@ -50,17 +52,22 @@ func (m *monitoringRequests) enable(canFollow bool) {
 
 // requestChecks asks for regular checks of n, if it is ready and its group is checked.
 func (m *monitoringRequests) requestChecks(n *node, config *Config) {
-	if m.enabled && n.ready && config.checksNodesOf(&n.group.tracker.want) {
-		m.toCheck.nodes = append(m.toCheck.nodes, n.key())
+	if !m.enabled || !n.ready || !config.checksNodesOf(&n.group.tracker.want) {
+		return
+	}
+	m.toCheck.nodes = append(m.toCheck.nodes, n.key())
+	if !n.group.heedsFailedChecks() {
+		if m.toCheck.unproven == nil {
+			m.toCheck.unproven = make(map[NodeGroupID]bool)
+		}
+		m.toCheck.unproven[n.group.id] = true
 	}
 }
 
-// requestFirstChecks asks for a GroupChecked for the group. A group with data is checked even if
-// its Health has no tolerance, and gets statefulTolerance then.
+// requestFirstChecks asks for a GroupChecked for the group.
 func (m *monitoringRequests) requestFirstChecks(want *desiredGroup) {
 	if m.enabled {
-		tolerance := cmp.Or(want.health.tolerance(), statefulTolerance)
-		m.toCheck.groups = append(m.toCheck.groups, firstChecks{group: want.id, tolerance: tolerance})
+		m.toCheck.groups = append(m.toCheck.groups, firstChecks{group: want.id, tolerance: want.health.tolerance()})
 	}
 }
 
@@ -89,9 +96,25 @@ func (m *monitoringRequests) takeFollows() []*node {
 }
 
 // checksNodesOf reports whether the ready nodes of a group get health checks. That takes a backend
-// that is a Checker, and a group that has a tolerance or has data.
+// that is a Checker, and a group that is desired or has data.
 func (c *Config) checksNodesOf(want *desiredGroup) bool {
 	return c.hasChecker && (want.health.ToleranceSeconds > 0 || slices.Contains(c.stateful, want.id))
+}
+
+// heedsFailedChecks reports whether a failed check counts against a node of g; see
+// Health.ToleranceSeconds.
+func (g *nodeGroup) heedsFailedChecks() bool {
+	want := &g.tracker.want
+	return g.rolloutState.checkHasPassed || want.stated.Health.ToleranceSeconds > 0 || want.template == nil
+}
+
+// foldCheckPassed folds a checkPassed.
+func (c *cluster) foldCheckPassed(id NodeGroupID) {
+	if g := c.state.group(id); g != nil && g.tracker.want.template != nil {
+		next := g.rolloutState
+		next.recordPassedCheck()
+		c.setRolloutState(g, next)
+	}
 }
 
 // awaitFirstChecks is called in the first pass after a restart. Agents may have died while no

@@ -23,12 +23,48 @@ func (c *cluster) mayDestroyStranger(m *Machine, began instant) bool {
 }
 
 // destroysOrphans reports whether new orphans are destroyed, rather than only reported.
-//
-// The machines of a rival are normally safe because finding it pauses the cluster. A Teardown
-// destroys orphans in spite of that pause, so it must not take on new ones once a rival is seen.
 func (c *cluster) destroysOrphans() bool {
-	mayBeOfRival := c.inventory.rival.seen && c.desired.teardown
-	return c.config.Orphans == OrphansDestroyed && !mayBeOfRival
+	return c.config.Orphans == OrphansDestroyed && !c.mayOrphansBeForeign()
+}
+
+// mayOrphansBeForeign reports whether a teardown has to leave the orphans alone. The machines of
+// another service are normally safe because finding them pauses the cluster. But a teardown does not
+// wait for the end of a pause, and is no consent to destroy what the Store has never known.
+func (c *cluster) mayOrphansBeForeign() bool {
+	return c.tearsDownAfterRollback() || c.desired.teardown && c.inventory.rival.seen
+}
+
+func (c *cluster) tearsDownAfterRollback() bool {
+	return c.desired.teardown && c.gate.afterRollback && !c.config.supervisorOptions.OwnsRun
+}
+
+// spareOrphansInTeardown turns the orphans that a pause has been holding back into strangers again.
+func (c *cluster) spareOrphansInTeardown(now instant) {
+	orphans := c.state.byID[orphanGroup]
+	if orphans == nil || !c.tearsDownAfterRollback() {
+		return
+	}
+	for n := range orphans.between(0, orphans.end()) {
+		if n.lease == "" || !n.canBeSpared() || n.leaving.dataAbandoned {
+			continue
+		}
+		machine := Machine{Lease: n.lease, Key: *n.orphan, Provider: n.template.spec.Provider, Region: n.template.spec.Shape.Region}
+		c.inventory.addStranger(stranger{Machine: machine, since: n.rentedAt, reported: true, unrecorded: true})
+		c.change(n, now, func() { n.spare() })
+		c.inventory.waitingOrphans.update(n)
+	}
+}
+
+// canBeSpared reports whether n is an orphan with no call in flight, and none with an unknown outcome.
+func (n *node) canBeSpared() bool {
+	return n.orphan != nil && n.pending == NoOperation && n.ambiguous == NoOperation
+}
+
+// spare makes the orphan n forget its lease, so that its cleanup has nothing to destroy.
+func (n *node) spare() {
+	n.lease = ""
+	n.leaving = leaving{why: n.leaving.why}
+	n.drainClock = drainClock{}
 }
 
 // isDuplicate reports whether m, a stranger with the key of a live attempt, is a second machine of

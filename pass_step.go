@@ -15,6 +15,7 @@ func (c *cluster) failOverdueAttempts(now instant) {
 	c.work.sortDirty()
 	for _, n := range c.work.dirty {
 		if n.stageOverdue(now) && !n.operationOverdue(now) && !n.survivesStageDeadline() {
+			c.recordBootTimeout(n, now)
 			c.change(n, now, func() { n.foldStageDeadline(n.group.tracker.policy, now) })
 		}
 	}
@@ -204,9 +205,8 @@ func (c *cluster) markDestroyed(n *node, now instant) {
 		n.markDestroyed(now)
 		c.budget.Withhold(n.placed().price)
 
-		// An earlier process may have scheduled the destroy of an orphan. If this process only reports
-		// orphans, that node ends without a destroy, so its machine may still exist; see spareOrphans.
-		mayStillExist := n.orphan != nil && c.config.Orphans == OrphansReported
+		// An orphan that was spared ends without a destroy, so its machine may still exist; see node.spare.
+		mayStillExist := n.orphan != nil && !c.destroysOrphans()
 		if !mayStillExist {
 			c.inventory.recordDestroyed(n)
 		}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/swactor/provisioning/internal/conditions/wording"
 )
@@ -19,10 +20,73 @@ const atUnreplacedLimit = "its group has too many machines without a successor"
 //
 // The count of a sized group is in another record than the flag. If a crash stores only one of the
 // two, the count may be off by the machines of that commit until the group is complete again.
-func (c *cluster) markUnreplaced(n *node) {
+func (c *cluster) markUnreplaced(n *node, now instant) {
 	if n.group.tracker.want.limitsUnreplaced() && !n.unreplaced {
+		c.spendLeeway(n.group, n.loss.since, now)
+		c.brakes.markDirty(n.group)
 		n.unreplaced = true
 		c.addUnreplaced(n.group, +1)
+	}
+}
+
+func (c *cluster) setLeeway(g *nodeGroup, l leeway) {
+	if next := g.rolloutState; l != next.leeway {
+		next.setLeeway(l)
+		c.setRolloutState(g, next)
+	}
+}
+
+// spendLeeway is called just before the count of g rises by one.
+func (c *cluster) spendLeeway(g *nodeGroup, troubleSince, now instant) {
+	c.setLeeway(g, g.rolloutState.leeway.afterLoss(now, g.excessUnreplaced(), troubleSince))
+}
+
+// updateLeeway brings the leeway of g up to date, and has the group woken for its next probe.
+func (c *cluster) updateLeeway(g *nodeGroup, now instant) {
+	var next leeway
+	if tracker := &g.tracker; tracker.want.limitsUnreplaced() {
+		anyWaits := tracker.brake.waiting[suspectedQueue].Len() > 0 || tracker.repairs[awaitsAnswer] > 0
+		next = g.rolloutState.leeway.asOf(now, g.excessUnreplaced(), anyWaits)
+	}
+	c.setLeeway(g, next)
+	c.groupTimers.update(g, now)
+}
+
+// silentDrainExtension is by how much a drain is extended at a time while its machine is kept.
+const silentDrainExtension = time.Minute
+
+// reviewSilentDrain gives up a silent machine whose drain has run out, which makes it count for the
+// limit. It extends the drain instead if the group is at that limit, or if the machine may be
+// answering again.
+func (c *cluster) reviewSilentDrain(n *node, now instant) {
+	c.change(n, now, func() {
+		if n.leaving.goodChecks > 0 || n.group.isAtLimitFor(n.failedAt) {
+			n.drainBy = now.Plus(silentDrainExtension)
+			return
+		}
+		c.spendLeeway(n.group, n.failedAt, now)
+		n.makeIrrevocable()
+		n.pendingDeadline = min(n.pendingDeadline, now)
+	})
+}
+
+// giveUpDrainedNodes makes the dirty nodes leave that may take no work and have waited for the budget in
+// vain, as far as the limit allows.
+func (c *cluster) giveUpDrainedNodes(now instant) {
+	var due []*node
+	for _, n := range c.work.dirty {
+		if n.hasWaitedSinceDrain(now) && !c.gate.growthPaused {
+			due = append(due, n)
+		}
+	}
+	slices.SortFunc(due, compareNodes)
+	for _, n := range due {
+		if !n.group.isAtLimitFor(0) {
+			c.change(n, now, func() {
+				c.markUnreplaced(n, now)
+				n.leaveFor(leavesDrained, n.group.tracker.policy, now)
+			})
+		}
 	}
 }
 
@@ -46,6 +110,7 @@ func (c *cluster) applyUnreplacedLimit(g *nodeGroup) {
 	want := &g.tracker.want
 	if !want.limitsUnreplaced() {
 		c.forgiveUnreplaced(g, 0)
+		c.setLeeway(g, leeway{})
 		return
 	}
 	c.forgiveUnreplaced(g, want.count)
@@ -73,11 +138,35 @@ func (c *cluster) acceptSuccessors(now instant) {
 		case isUp && !onTrial, tracker.isSized && n.hasServedItsPurpose():
 			c.change(n, now, func() { n.unreplaced = false })
 			c.addUnreplaced(g, -1)
+			if n.failuresBeforeReady <= 1 { // One failure is that of the machine that was given up.
+				c.setLeeway(g, g.rolloutState.leeway.afterSuccess(now))
+			}
 		case isUp && tracker.isSized && !hasPlace && tracker.unreplaced.hasMoreReadyThan(int(g.rolloutState.unreplaced)):
 			// Each missing machine has a successor on trial already, so this is simply one more machine.
 			// If it kept the flag, the limit would not protect it.
 			c.change(n, now, func() { n.unreplaced = false })
 		}
+	}
+}
+
+// takeOverRepair is called when n has become ready. If it has had to wait for its machine, as under a
+// quota, it may have won the room that a repair has freed. It is then the successor, in place of the
+// slot that goes on waiting.
+func (c *cluster) takeOverRepair(n *node, now instant) {
+	tracker := &n.group.tracker
+	hasWaited := n.readyAt == now && n.failuresBeforeReady > 1
+	if tracker.repairs[failsSuccessor] == 0 || n.unreplaced || !hasWaited || !tracker.want.isRegular(int(n.index)) {
+		return
+	}
+	var waiting *node
+	for other := range tracker.unreplaced.nodes {
+		if other.repairRole == failsSuccessor && other.lease == "" && (waiting == nil || other.index < waiting.index) {
+			waiting = other
+		}
+	}
+	if waiting != nil {
+		c.change(waiting, now, func() { waiting.unreplaced = false })
+		c.change(n, now, func() { n.unreplaced = true })
 	}
 }
 
@@ -94,7 +183,7 @@ func (c *cluster) foldUnreplaced(o *Observation, now instant) (ignored string) {
 	case n == nil:
 		return UnknownNode
 	case o.Kind == canaryLost:
-		c.change(n, now, func() { c.markUnreplaced(n) })
+		c.change(n, now, func() { c.markUnreplaced(n, now) })
 	case n.attempt != o.Attempt:
 		return StaleAttempt
 	case n.isLeaving():
@@ -105,7 +194,7 @@ func (c *cluster) foldUnreplaced(o *Observation, now instant) (ignored string) {
 		return atUnreplacedLimit
 	default:
 		c.change(n, now, func() {
-			c.markUnreplaced(n)
+			c.markUnreplaced(n, now)
 			why := leavesRetired // Its agent is online, for example, but takes no jobs.
 			if n.loss.wasReported() {
 				why = leavesSuspected
@@ -123,35 +212,45 @@ func (c *cluster) foldUnreplaced(o *Observation, now instant) (ignored string) {
 // foldGroupSupplied folds a groupSupplied. The group can miss no more machines than its present slots lack.
 func (c *cluster) foldGroupSupplied(id NodeGroupID) {
 	if g := c.state.group(id); g != nil {
-		c.forgiveUnreplaced(g, max(g.tracker.want.size-g.countMachines(), 0))
+		c.forgiveUnreplaced(g, max(g.tracker.want.size-g.tracker.repairs[inService], 0))
 		c.brakes.markDirty(g)
 	}
 }
 
 // describeUnreplacedLimit returns [GroupStatus.AtLimit].
 func (g *nodeGroup) describeUnreplacedLimit(reader wording.Reader) string {
-	if !g.isAtUnreplacedLimit() {
+	if !g.isAtLimitFor(0) {
 		return ""
 	}
-	text := "1 machine was given up and has no successor yet"
-	if count := g.countUnreplaced(); count > 1 {
-		text = fmt.Sprintf("%d machines were given up and have no successors yet", count)
-	}
-	text += ", and " + reader.Name(wording.MaxUnreplaced) + " allows no more"
-
-	kept := 0
+	kept := g.tracker.repairs[awaitsAnswer]
 	for n := range g.between(0, g.end()) {
 		if n.loss.wasReported() && n.loss.state != LossConfirmed && !n.isLeaving() && !n.unreplaced {
 			kept++
 		}
 	}
+	text := "1 machine was given up and has no successor yet"
+	if count := g.countUnreplaced(); count > 1 {
+		text = fmt.Sprintf("%d machines were given up and have no successors yet", count)
+	}
+	switch {
+	case g.keepsLastMachine() && kept > 0:
+		return text + ", so the last machine is kept until one is up, although it is suspected; " + g.whyNoSuccessors()
+	case g.keepsLastMachine() && g.excessUnreplaced() < 0:
+		return "" // That is any repair in a group of two.
+	}
+
+	text += ", and " + reader.Name(wording.MaxUnreplaced) + " allows no more"
 	switch {
 	case kept == 1:
 		text += ", so 1 suspected machine is kept"
 	case kept > 1:
 		text += fmt.Sprintf(", so %d suspected machines are kept", kept)
 	}
-	return text + "; " + g.whyNoSuccessors()
+	text += "; " + g.whyNoSuccessors()
+	if probeAt := g.rolloutState.leeway.probeAt; kept > 0 && probeAt != 0 {
+		text += "; one more is tried at " + probeAt.AsTime().UTC().Format(wording.Minute)
+	}
+	return text
 }
 
 // whyNoSuccessors describes the first slot of g whose successor is failing. If there is none, it

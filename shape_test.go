@@ -773,3 +773,8 @@ func TestShare(t *testing.T) {
 	}
 	require.JSONEq(t, `{"surge": "1", "haltAfter": 3}`, mustJSON(t, Rollout{Surge: 1, HaltAfter: 3}))
 }
+
+// expandSuccessor is Config.expandSuccessor for a bare driver.
+func (d *Desired) expandSuccessor(shape ClusterShape, maxNodes int) (*Desired, error) {
+	return (&Config{MaxNodes: maxNodes}).expandSuccessor(d, shape)
+}

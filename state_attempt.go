@@ -26,7 +26,9 @@ func (n *node) recordPending(kind OperationKind, resolving bool, policy *RetryPo
 		if n.drainSince == 0 { // The time to answer counts from the first call.
 			n.drainBy = now.Plus(n.drainLimit(policy))
 		}
-		n.pendingDeadline = min(n.pendingDeadline, n.drainEnd())
+		if !n.mayReturn() { // Its drain may be extended, and a call that is cut off may have arrived.
+			n.pendingDeadline = min(n.pendingDeadline, n.drainEnd())
+		}
 	}
 	if kind == CreateLease && !resolving {
 		n.lastCreateIsFinal = false
@@ -117,7 +119,7 @@ func deadlineAfter(now instant, timeout time.Duration) instant {
 // it includes the retries of StartBootstrap.
 func (n *node) reachEndpoint(policy *RetryPolicy, now instant) {
 	n.stage = StageEndpointKnown
-	n.stageDeadline = deadlineAfter(now, policy.BootstrapTimeout)
+	n.stageDeadline = deadlineAfter(now, n.bootstrapTimeout(policy))
 }
 
 // handOff completes the boot, and makes the node ready. A BootstrapConvergenceObserved that is
@@ -238,8 +240,8 @@ func (n *node) failAfterCall(result *Completion, policy *RetryPolicy, now instan
 // There are two backoffs, and the longer one applies. Failures of any kind double a delay of up to
 // MaxDelay, a minute by default. But a broken image would then rent a machine every minute, each of
 // which costs money. So attempts that had a machine also double a second delay, which can grow to
-// MaxRestartDelay. That one applies only if MaxRestartDelay is above MaxDelay, which by default it
-// is not, and an interruption by the provider does not count for it.
+// MaxRestartDelay. That one applies only if MaxRestartDelay is above MaxDelay, as it is under a
+// Controller, and an interruption by the provider does not count for it.
 func (n *node) recordFailure(f failure, policy *RetryPolicy, now instant) {
 	switch {
 	case n.wasStable(policy, now):

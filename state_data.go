@@ -46,24 +46,18 @@ package provisioning
 import (
 	"cmp"
 	"slices"
-	"time"
 
 	"github.com/swactor/provisioning/internal/core/seam"
 )
 
 // A dataPolicy says which groups have data. groupTracker.data is nil if none has.
 type dataPolicy struct {
-	groups  []NodeGroupID // ControllerConfig.Stateful
-	checked bool          // the backend is a Checker
+	groups []NodeGroupID // ControllerConfig.Stateful
 }
-
-// statefulTolerance is the tolerance of a checked group with data whose Health sets none. It leaves
-// time for a reboot.
-const statefulTolerance = 10 * time.Minute
 
 // A dataFlag is what the stored record of a machine says about its data. It lets the protection
 // outlast a deploy that drops the group from ControllerConfig.Stateful by mistake; see
-// [ControllerConfig.Retained].
+// [ControllerConfig.Stateful].
 type dataFlag uint8
 
 // These values are stored as bits, so they cannot change. retentionPolicy.flagFor chooses among them.
@@ -235,8 +229,12 @@ func (n *node) foldRequestTakenBack() {
 }
 
 // mayRecover reports whether n is leaving for a reason that is over, and can go on as if it had not.
-// That is possible for a protected node, and for a held one in a group of seam.Terms.Returning.
+// That is possible for a protected node, for a held one in a group of seam.Terms.Returning, and for
+// one whose drain is revocable.
 func (n *node) mayRecover() bool {
+	if n.isDueToReturn() {
+		return true
+	}
 	if !n.hasDrainHold() || !n.hasData() && !n.group.tracker.recovers {
 		return false
 	}
@@ -274,6 +272,7 @@ func (n *node) recover(policy *RetryPolicy, now instant) {
 		n.failedMachines = max(n.failedMachines, 1) - 1
 		n.past = nil
 	}
+	n.unreplaced = n.unreplaced && !n.leaving.revocable
 	n.intent = Active
 	n.stage = StageDormant
 	n.ready = true
@@ -287,8 +286,11 @@ func (n *node) recover(policy *RetryPolicy, now instant) {
 	if leaseEndsAt != 0 {
 		n.mutableRareState().loss.leaseEndsAt = leaseEndsAt
 	}
-	if n.readyAt == 0 {
+	switch {
+	case n.readyAt == 0:
 		n.resumeBoot(policy, now)
+	case n.mayBeDrained:
+		n.readyAt = now // See drainedPatience.
 	}
 }
 
@@ -306,7 +308,7 @@ func (n *node) resumeBoot(policy *RetryPolicy, now instant) {
 	// The service may have restarted during the hold. So the start is repeated as after a restart:
 	// the backend adopts the session, and reports the join again if there was one (B12).
 	n.stage = StageBootstrapRunning
-	n.stageDeadline = deadlineAfter(now, policy.BootstrapTimeout)
+	n.stageDeadline = deadlineAfter(now, n.bootstrapTimeout(policy))
 	n.swactor = ""
 	n.joinedAt = 0
 	n.repeatStart()

@@ -109,6 +109,7 @@ func TestANodeThatHasLeftBeforeItsGroupHadDataEndsAtTheGate(t *testing.T) {
 	s := newDataStory(t, nil)
 	s.run(5*time.Minute, true)
 	n, at := s.d.cluster.state.find("w-0").clone(), nearestInstant(s.now)
+	n.data = noDataFlag
 	n.endAsLost(lossFailure(listedDead), exactPolicy(), at)
 	n.beginDelete(leavesLost, exactPolicy(), at)
 	require.Equal(t, DestroyLease, decide(n, n.template, at).operation)

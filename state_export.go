@@ -92,6 +92,7 @@ func (n *node) exportRecord(r *NodeRecord) {
 	r.Adopted = n.adopted
 	r.NeedsAddress = n.needsAddress
 	r.Unreplaced = n.unreplaced
+	r.MayBeDrained = n.mayBeDrained
 }
 
 // exportRetry fills in r.
@@ -190,6 +191,7 @@ func importColdFields(m *ManagedNode, problems *importProblems) *coldFields {
 		adopted:             r.Adopted,
 		needsAddress:        r.NeedsAddress,
 		unreplaced:          r.Unreplaced,
+		mayBeDrained:        r.MayBeDrained,
 		data:                r.dataFlag(),
 		earlierAttempts:     m.Retry.EarlierAttempts,
 		stdoutSequence:      r.Bootstrap.LastStdoutSequence,
@@ -496,7 +498,26 @@ type rolloutText struct {
 	Rejected specSet   `json:"rejected,omitempty"`
 	TrialAt  time.Time `json:"trialAt,omitzero"`
 
-	Unreplaced uint32 `json:"unreplaced,omitempty"`
+	ExtraSurge uint32 `json:"extraSurge,omitempty"`
+	MostUp     uint32 `json:"mostUp,omitempty"`
+	WasReady   bool   `json:"wasReady,omitempty"`
+
+	ShortSince     time.Time `json:"shortSince,omitzero"`
+	ShortageHalts  uint32    `json:"shortageHalts,omitempty"`
+	HaltedForShort bool      `json:"haltedForShortage,omitempty"`
+	ShortOfAll     bool      `json:"shortOfAll,omitempty"`
+
+	BootDoublings uint8     `json:"bootDoublings,omitempty"`
+	BootsNeeded   uint8     `json:"bootDoublingsNeeded,omitempty"`
+	BootRaisedAt  time.Time `json:"bootRaisedAt,omitzero"`
+
+	Unreplaced uint32    `json:"unreplaced,omitempty"`
+	Extra      uint32    `json:"extra,omitempty"`
+	Probes     uint32    `json:"probes,omitempty"`
+	LimitAt    time.Time `json:"limitAt,omitzero"`
+	ProbeAt    time.Time `json:"probeAt,omitzero"`
+
+	CheckPassed bool `json:"checkPassed,omitempty"`
 
 	Capacity *capacityText `json:"capacity,omitempty"`
 }
@@ -562,8 +583,24 @@ func (r *rolloutState) exportText(group NodeGroupID) rolloutText {
 		Rejected: r.rejected,
 		TrialAt:  r.trialAt.AsTime(),
 		Capacity: r.exportCapacity(),
+
+		ExtraSurge:     r.extraSurge,
+		MostUp:         r.mostUp,
+		WasReady:       r.targetWasReady,
+		ShortSince:     r.shortage.since.AsTime(),
+		ShortageHalts:  r.shortage.halts,
+		HaltedForShort: r.shortage.hasHalted,
+		ShortOfAll:     r.shortage.isGeneral,
+		BootDoublings:  r.boots.doublings,
+		BootsNeeded:    r.boots.needed,
+		BootRaisedAt:   r.boots.raisedAt.AsTime(),
+		Unreplaced:     r.unreplaced,
+		Extra:          r.leeway.extra,
+		Probes:         r.leeway.probes,
+		LimitAt:        r.leeway.reachedAt.AsTime(),
+		ProbeAt:        r.leeway.probeAt.AsTime(),
+		CheckPassed:    r.checkHasPassed,
 	}
-	text.Unreplaced = r.unreplaced
 	if r.fallback != nil {
 		text.Worked = &r.fallback.spec
 	}
@@ -575,13 +612,22 @@ func (r *rolloutState) exportText(group NodeGroupID) rolloutText {
 func (r *rolloutState) importText(text *rolloutText) (valid bool) {
 	digest, err := hex.DecodeString(text.To)
 	changedAt, changedAtOK := instantOf(text.Since)
-	trialAt, trialAtOK := instantOf(text.TrialAt)
+	timesOK := changedAtOK
+	optional := func(t time.Time) instant {
+		at, ok := instantOf(t)
+		timesOK = timesOK && (ok || t.IsZero())
+		return at
+	}
+	trialAt := optional(text.TrialAt)
+	shortage := shortage{since: optional(text.ShortSince), halts: text.ShortageHalts, hasHalted: text.HaltedForShort, isGeneral: text.ShortOfAll}
+	boots := bootLimit{doublings: text.BootDoublings, needed: text.BootsNeeded, raisedAt: optional(text.BootRaisedAt)}
+	leeway := leeway{extra: text.Extra, probes: text.Probes, reachedAt: optional(text.LimitAt), probeAt: optional(text.ProbeAt)}
 	switch {
 	case err != nil, len(digest) != len(r.targetDigest):
 		return false
-	case !changedAtOK, !trialAtOK && !text.TrialAt.IsZero():
+	case !timesOK:
 		return false
-	case text.SurgeAt < 0, text.SurgeAt > maxIndex, text.Halted < 0, !text.Rejected.valid():
+	case text.SurgeAt < 0, text.SurgeAt > maxIndex, text.ExtraSurge > maxIndex, text.Halted < 0, !text.Rejected.valid():
 		return false
 	case text.Halted > 0 && text.Worked == nil: // A halted rollout needs a fallback.
 		return false
@@ -602,7 +648,14 @@ func (r *rolloutState) importText(text *rolloutText) (valid bool) {
 	r.excusedLosses = text.Excused
 	r.rejected = text.Rejected
 	r.trialAt = trialAt
+	r.extraSurge = text.ExtraSurge
+	r.mostUp = text.MostUp
+	r.targetWasReady = text.WasReady
+	r.shortage = shortage
+	r.boots = boots
 	r.unreplaced = text.Unreplaced
+	r.leeway = leeway
+	r.checkHasPassed = text.CheckPassed
 	if text.Worked != nil {
 		r.fallback = text.Worked.template()
 	}

@@ -794,9 +794,11 @@ func (n *node) foldLost(o *Observation, policy *RetryPolicy, now instant) (ignor
 		state := n.mutableRareState()
 		state.leaving.exited = true
 		state.leaving.keptUntil = keptUntil
-	case o.Checked && n.hasData():
-		// A person has given the machine up; see Controller.Lost.
-		n.abandonData(now)
+	case o.Checked: // See Controller.Lost.
+		n.mutableRareState().leaving.isReportedLost = true
+		if n.hasData() {
+			n.abandonData(now)
+		}
 	}
 	return ""
 }
@@ -837,6 +839,9 @@ func (n *node) foldProven(proven bool, now instant) {
 // foldReplace folds a ReplaceRequested. That counts as a failure of the attempt, so the next one
 // waits for its restart delay.
 func (n *node) foldReplace(o *Observation, policy *RetryPolicy, now instant) (ignored string) {
+	if wasRevocable := n.makeIrrevocable(); wasRevocable {
+		return ""
+	}
 	switch {
 	case n.intent == Deleting:
 		return AlreadyDeleting
@@ -852,6 +857,9 @@ func (n *node) foldReplace(o *Observation, policy *RetryPolicy, now instant) (ig
 
 // foldRetire folds a RetireRequested, which ends the attempt without a failure.
 func (n *node) foldRetire(o *Observation, policy *RetryPolicy, now instant) (ignored string) {
+	if wasRevocable := n.makeIrrevocable(); wasRevocable {
+		return ""
+	}
 	if n.isLeaving() {
 		return AlreadyDeleting
 	}

@@ -186,11 +186,7 @@ func (n *node) tolerance() time.Duration {
 	if n.group == nil {
 		return 0
 	}
-	tolerance := n.group.tracker.want.health.tolerance()
-	if tolerance == 0 && n.isStateful() && n.group.tracker.data.checked {
-		return statefulTolerance
-	}
-	return tolerance
+	return n.group.tracker.want.health.tolerance()
 }
 
 // isReadyWith reports whether n is ready, has a spec that want allows, and does not seem lost.
@@ -263,6 +259,8 @@ func (n *node) foldAlive(o *Observation, now instant) (ignored string) {
 	switch {
 	case n.lastCheckDue && o.Checked:
 		n.classifyLastCheck(true, now)
+	case n.mayReturn() && !o.Checked:
+		n.leaving.goodChecks = checksToRecover
 	case canWithdraw:
 		n.clearLoss()
 	case n.pollsForEndpoint():

@@ -68,6 +68,10 @@ type Leaving struct {
 	// Forfeited is true if a person has given that machine up, or if it is gone. Nothing can hold
 	// it any more.
 	Forfeited bool `json:"forfeited,omitzero"`
+	// Revocable is true if the node leaves on suspicion, and returns to service if that ends before
+	// its drain is answered; see [Drainer]. RevocableByCheck is true if good health checks can end it.
+	Revocable        bool `json:"revocable,omitzero"`
+	RevocableByCheck bool `json:"revocableByCheck,omitzero"`
 }
 
 // leaving is the internal form of Leaving, which describes the fields. The rest of Leaving is in
@@ -82,6 +86,19 @@ type leaving struct {
 	awaitsSlot       bool
 	protectionLifted bool // Leaving.WasLetGo
 	dataAbandoned    bool // Leaving.Forfeited
+	revocable        bool
+	revocableByCheck bool
+
+	// hasKnownJob is true if the last answer to the drain was ErrStillWorking. It is not stored.
+	hasKnownJob bool
+
+	// isReportedLost is true after Controller.Lost, which overrules a doubt about the account. It is
+	// not stored.
+	isReportedLost bool
+
+	// goodChecks counts the checks in a row that a node with a revocable drain has passed. It is not
+	// stored.
+	goodChecks uint8
 
 	// reasonIsOver is true if the drain is held and an observation has ended the reason to leave, so
 	// that node.recover can bring the node back. It is not stored.
@@ -116,6 +133,9 @@ func (s *rareState) exportLeaving() Leaving {
 		Held:         s.drainHold,
 		WasLetGo:     s.leaving.protectionLifted,
 		Forfeited:    s.leaving.dataAbandoned,
+
+		Revocable:        s.leaving.revocable,
+		RevocableByCheck: s.leaving.revocableByCheck,
 	}
 }
 
@@ -132,6 +152,8 @@ func (s *rareState) importLeaving(from *Leaving, toInstant func(field string, t 
 		awaitsSlot:       from.AwaitsSlot,
 		protectionLifted: from.WasLetGo,
 		dataAbandoned:    from.Forfeited,
+		revocable:        from.Revocable,
+		revocableByCheck: from.RevocableByCheck,
 		joinUnknownUntil: toInstant("leaving.unheardUntil", from.UnheardUntil),
 		lastCall:         toInstant("leaving.lastCall", from.LastCall),
 		keptUntil:        toInstant("leaving.keptUntil", from.KeptUntil),
@@ -164,7 +186,8 @@ func (s *rareState) wakeAt(now instant) instant {
 // node that never answers is destroyed after 60 minutes, and one that first answers after 20
 // minutes has until minute 80. A silent node gets as much time as a busy one, because a dead agent
 // looks the same as one that is working behind a network cut. The time to answer is doubled, once,
-// if a call fails with NotStarted.
+// if a call fails with NotStarted. The time to finish begins anew with each answer that names a job,
+// up to RetryPolicy.MaxDrainTimeout.
 //
 // [RetryState] and [Leaving] have the exported forms of the fields.
 type drainClock struct {
@@ -296,7 +319,7 @@ func (n *node) updateDrainDeadline(result *Completion, policy *RetryPolicy, now 
 
 	case n.busy, n.drainTimeout == 0:
 		// Once the node has reported work, or if the drain has no drainTimeout, the only answer
-		// that moves the deadline is a hold, which is handled above.
+		// that moves the deadline is a hold, which is handled above, or a known job; see below.
 
 	case result.Working:
 		n.busy = true
@@ -307,6 +330,21 @@ func (n *node) updateDrainDeadline(result *Completion, policy *RetryPolicy, now 
 		n.extended = true
 		n.drainBy = n.drainBy.Plus(n.drainTimeout)
 	}
+
+	reportsJob := result.Working && !result.NotExited && result.Held == ""
+	n.leaving.hasKnownJob = n.busy && reportsJob && !n.hasDrainHold()
+	if n.leaving.hasKnownJob && policy.MaxDrainTimeout > n.drainTimeout {
+		nextCall := now.Plus(policy.providerWait(n, 0, result.RetryAfter))
+		n.drainBy = max(n.drainBy, min(nextCall.Plus(n.drainTimeout), n.drainSince.Plus(policy.MaxDrainTimeout)))
+	}
+}
+
+// latestDrainEnd returns when the drain of n runs out if the node keeps answering as it last has.
+func (n *node) latestDrainEnd() instant {
+	if policy := n.group.tracker.policy; n.leaving.hasKnownJob && n.drainBy != 0 && policy.MaxDrainTimeout > n.drainTimeout {
+		return max(n.drainBy, n.drainSince.Plus(policy.MaxDrainTimeout))
+	}
+	return n.drainBy
 }
 
 // foldDrain folds the result of DrainNode.
@@ -314,6 +352,7 @@ func (n *node) foldDrain(result *Completion, policy *RetryPolicy, now instant) {
 	if n.drainBy == 0 {
 		return // The drain has ended during the call, for example because the machine was lost.
 	}
+	n.foldRevocableDrain(result, now)
 	switch {
 	case result.Held != "":
 		n.resetCleanupBackoff()
@@ -405,6 +444,7 @@ func (n *node) endDrain(now instant) {
 		return
 	}
 	n.drainClock = drainClock{drainSince: n.drainSince}
+	n.makeIrrevocable()
 	n.loss = loss{}
 	n.resetCleanupBackoff()
 	if n.pending == DrainNode {
@@ -434,6 +474,9 @@ func (n *node) recordMachineLost(now instant) {
 // stoppedAt. If DrainTimeout has changed with the restart, the drain may get more time, but never
 // less.
 func (n *node) resumeDrain(policy *RetryPolicy, stoppedAt, now instant) {
+	if n.leaving.revocable && n.pending == DrainNode {
+		n.mayBeDrained = true
+	}
 	if n.isDrainCall(n.pending) && n.drainSince == 0 {
 		// The first call was in flight, and may have reached the node. The drain starts now.
 		n.drainSince = now
@@ -574,14 +617,15 @@ func (n *node) foldLeaseEnds(o *Observation, policy *RetryPolicy, now instant) (
 }
 
 // noticedAt returns from when the rollout should replace n because its lease is about to end. It
-// returns 0 if n is not ready, has no notice, or is in a group without a rolling update.
+// returns 0 if n is not ready, has no notice, or is in a group whose spec sets no budget. The
+// default budget has no stand-in, so it would only end a node whose lease may yet be renewed.
 //
 // That is standInLead before the last call, or before the end of the lease if there is no last
 // call. In a group whose leases are all short, each successor would then be replaced as soon as it
 // is ready. So the lead is at most a quarter of the time from getting ready to the last call. For
 // example, a node that gets ready 40 minutes before its last call is due after 30 of them.
 func (g *desiredGroup) noticedAt(n *node) instant {
-	if !n.ready || n.loss.leaseEndsAt == 0 || !g.rollout.isRolling() {
+	if !n.ready || n.loss.leaseEndsAt == 0 || !g.rollout.isRolling() || g.hasDefaultBudget() {
 		return 0
 	}
 	if lastCall := n.leaving.lastCall; lastCall != 0 {

@@ -94,6 +94,7 @@ type coldFields struct {
 	adopted          bool         // see NodeRecord.Adopted
 	needsAddress     bool         // see NodeRecord.NeedsAddress
 	unreplaced       bool         // see NodeRecord.Unreplaced and decide_unreplaced.go
+	mayBeDrained     bool         // see NodeRecord.MayBeDrained and state_return.go
 	data             dataFlag
 	specOutcome      specOutcome // passed from leave to recordSpecOutcome within one change; not stored
 	earlierAttempts  uint32
@@ -308,6 +309,9 @@ type nodeIndexes struct {
 	rolloutRole rolloutRole
 	hasRole     bool
 
+	// repairRole is what the node contributes to groupTracker.repairs.
+	repairRole repairRole
+
 	// limiterCalls is how many calls the node's rate limiter had let through when the last
 	// operation was dispatched, or 0 if there was no limiter. See rateLimits.recordDispatch.
 	limiterCalls uint32
@@ -328,6 +332,7 @@ const (
 	bySlot                    // an orphan, until its slot has a node that is up, or for orphanSlotTimeout
 	byCheck                   // until the nodes of its group have been checked once
 	byPlacement               // until an alternative may be tried and is within the spending cap
+	byAccount                 // until a list of its provider is believed again
 )
 
 // isQueue reports whether the nodes that are blocked for this reason wait in a nodeQueue.
@@ -624,12 +629,14 @@ type groupTracker struct {
 	data         *dataPolicy // for the whole cluster, because an orphan is not in the group of its machine
 	isSized      bool        // see ControllerConfig.Sized
 	keepOutdated bool        // see ControllerConfig.KeepOutdated
+	sidecar      bool        // see seam.Terms.Sidecars
 	recovers     bool        // a held node without data may come back; see seam.Terms.Returning
 	noFallback   bool        // see seam.Terms.NoFallback
 	switchover   bool        // see seam.Terms.Switchover
 
 	brake        brake
 	unreplaced   unreplacedSet
+	repairs      [repairRoles]int // how many nodes have each repairRole
 	outageCounts outageCounts
 
 	// nodeCounts maintains these. The first three are the group's part of its counts of the same

@@ -1,5 +1,5 @@
 # shellcheck shell=sh disable=SC2154,SC2034
-# This part precedes restart.sh for Config.EndLeftovers. It has processes.sh as the text $shim_processes, and evaluates
+# This part precedes restart.sh if the group has a probe. It has processes.sh as the text $shim_processes, and evaluates
 # that only in subshells, because its variables would overwrite those of the agent's environment.
 
 # shim_new_stamp prints the limit, in KiB, that marks the processes of the next start.

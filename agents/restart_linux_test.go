@@ -36,7 +36,7 @@ func TestTheRestartLoopInEachShell(t *testing.T) {
 		return answer{order: orderRun, pause: pause, variables: map[string]string{"HOST": host}}.text()
 	}
 	dialog := []struct{ report, answer string }{
-		{"state=waiting", answer{order: orderRun, pause: pause, script: restartLoop, variables: map[string]string{"TOKEN": token, "HOST": "a"}}.text()},
+		{"state=waiting", answer{order: orderRun, pause: pause, script: restartScript(true), variables: map[string]string{"TOKEN": token, "HOST": "a"}}.text()},
 		{"state=running&start=1&exits=1&status=3&probe=1", say(orderRest)},
 		{"state=running&start=1&exits=1&status=3&probe=1", strings.TrimSuffix(runAt("lost"), "# end\n")},
 		{"state=running&start=1&exits=1&status=3&probe=1", runAt("b")},
@@ -97,17 +97,18 @@ func TestTheRestartLoopInEachShell(t *testing.T) {
 	}
 }
 
-// The first start leaves a daemon behind. Each start notes whether that still runs.
-func TestLeftoversEndOnlyIfAskedAndWithoutAJob(t *testing.T) {
+// The first start leaves a process behind. Each start notes whether that still runs. The probe sees a job after the
+// first exit, and none after the second. Without a probe, the process may be a job that has outlived its agent.
+func TestLeftoversEndOnceTheProbeSeesNoJob(t *testing.T) {
 	const agent = `if mkfifo up 2>/dev/null; then
 		(setsid sh -c 'trap "rm runs; exit" TERM; touch runs; echo >up; while [ -e up ]; do sleep 0.1; done' >/dev/null 2>&1 &); read _ <up
 	fi; [ -e runs ] && echo runs >>seen || echo gone >>seen`
-	const shim = `dir=.; probe() { [ "$shim_starts" = 1 ]; echo "&probe=$?"; }
+	const shim = `dir=.; probe() { [ -n "$AGENTS_PROBE" ] || return 0; (eval "$AGENTS_PROBE"); echo "&probe=$?"; }
 		report() { order=run answer=; [ "$shim_starts" != 3 ] || order=exit; }; answer=$0; eval "#$answer"`
-	for ends, want := range map[bool]string{false: "runs\nruns\nruns\n", true: "runs\nruns\ngone\n"} {
-		run := answer{order: orderRun, script: (&Config{EndLeftovers: ends}).restartScript()}
+	for probe, want := range map[string]string{"": "runs\nruns\nruns\n", `[ "$shim_starts" = 1 ]`: "runs\nruns\ngone\n"} {
+		run := answer{order: orderRun, script: restartScript(probe != "")}
 		cmd := exec.CommandContext(t.Context(), "sh", "-c", shim, run.text(), "sh", "-c", agent)
-		cmd.Dir = t.TempDir()
+		cmd.Dir, cmd.Env = t.TempDir(), append(os.Environ(), ProbeVariable+"="+probe)
 		output, err := cmd.CombinedOutput()
 		require.NoError(t, err, "%s", output)
 		seen, err := os.ReadFile(filepath.Join(cmd.Dir, "seen"))

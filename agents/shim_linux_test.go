@@ -94,7 +94,7 @@ func startLocalFarm(t *testing.T, config agents.Config, intercept func(http.Hand
 	require.NoError(t, err)
 	routes.Handle("POST /home", backend)
 	routes.Handle("POST /home/agents", intercept(agents.Handler(backend.Authenticate, f.scaler)))
-	f.controller, err = p.NewController(f.scaler.Configure(p.ControllerConfig{Backend: backend, Shape: p.ClusterShape{RunID: "farm"},
+	f.controller, err = p.NewController(f.scaler.Configure(p.ControllerConfig{Backend: backend, Store: p.NoStore, Shape: p.ClusterShape{RunID: "farm"},
 		Retry: p.RetryPolicy{InitialDelay: 200 * time.Millisecond, MaxDelay: time.Second}, OnEvent: func(e p.Event) { f.events.Write([]byte(e.String() + "\n")) }}))
 	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)

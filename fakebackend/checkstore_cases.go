@@ -196,9 +196,14 @@ func checkFenced(k *storeKit) error {
 	old := k.store
 	k.store = next
 	err = old.Commit(k.ctx, []provisioning.Record{{Key: "a"}, recordOf("b", "1")})
+	leased, isLeased := old.(provisioning.LeasedStore)
+	isStillLeased := isLeased && leased.Context().Err() == nil
 	closeStore(old) // it may report the takeover, but must not release the store
-	if !errors.Is(err, provisioning.ErrFenced) {
+	switch {
+	case !errors.Is(err, provisioning.ErrFenced):
 		return fmt.Errorf("a commit of the old owner returned %v", err)
+	case isStillLeased:
+		return errors.New("the Context of the old owner has not ended")
 	}
 	return checkInUse(k)
 }

@@ -12,13 +12,14 @@ import (
 	"github.com/swactor/provisioning/fakebackend"
 )
 
-// A job of two hours outlasts the default DrainTimeout.
+// A job of two hours outlasts a DrainTimeout of one.
 func ExampleBackend_StartJob() {
 	fake := fakebackend.New(fakebackend.Config{})
 	work := fake.NewWork()
 	controller, err := provisioning.NewController(provisioning.ControllerConfig{
 		Shape:   provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{GroupID: "w", Count: 2}}},
 		Backend: fakebackend.Drainer{Backend: fake}, Go: work.Go, Clock: work.Clock(nil),
+		Retry: provisioning.RetryPolicy{DrainTimeout: time.Hour},
 	})
 	if err != nil {
 		panic(err)

@@ -13,7 +13,7 @@ AUDITED := $(SIMULATED) ./agents ./pool ./internal/test/blackbox/core/basics ./i
 # The packages that run real scripts, and wait for them for minutes.
 WAITING := ./members ./phonehome ./members/memberstest
 # The slowest of the other packages, which start first.
-SLOWEST := . ./internal/test/blackbox/members/tasks ./agents/gitea ./fakebackend/... ./phonehome/localmachine ./internal/test/blackbox/members/together
+SLOWEST := . ./internal/test/blackbox/core/defaults ./internal/test/blackbox/clusters/defaults ./internal/test/blackbox/members/tasks ./agents/gitea ./fakebackend/... ./phonehome/localmachine ./internal/test/blackbox/members/together
 # The packages that CI tests under the race detector.
 CONCURRENT := . ./fakebackend ./internal/test/blackbox/core/basics ./internal/test/blackbox/core/trouble ./examples/processes
 # $(call all-but,PACKAGES) is the rest of the root module.

@@ -40,6 +40,7 @@ func ExampleTask() {
 	boot.Env["OUT"] = dir
 	controller, err := provisioning.NewController(keeper.Configure(provisioning.ControllerConfig{
 		Backend: backend,
+		Store:   provisioning.NoStore, // a service would open one with contrib/boltstore
 		Shape:   provisioning.ClusterShape{RunID: "demo", Groups: []provisioning.NodeGroupSpec{{GroupID: "render", Boot: boot}}},
 	}))
 	check(err)

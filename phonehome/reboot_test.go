@@ -18,9 +18,7 @@ func init() { reboot.Register("survivor", "the later loader") }
 
 // followSurvivor returns a new process that follows a machine whose agent starts at every boot.
 func followSurvivor(t *testing.T) *followed {
-	c := config
-	c.RequireSetup = true
-	b, err := New(addressless{}, c)
+	b, err := New(addressless{}, config)
 	require.NoError(t, err)
 	f := &followed{Backend: b}
 	require.NoError(t, b.Follow(t.Context(), p.FollowRequest{Key: key, Swactor: "a",

@@ -12,7 +12,7 @@ import (
 
 const (
 	// setupFailedStatus is what a machine reports as the exit status of an agent that it has not started
-	// because of [Config.RequireSetup].
+	// because its set-up has failed.
 	setupFailedStatus = "78"
 	// setupMemory is how long a failure outlasts its machine. A single-use machine that fails its job
 	// is gone within seconds, and nobody would see it.
@@ -50,7 +50,7 @@ type pastSetup struct {
 }
 
 // SetupFailures returns a reason for each machine whose set-up has failed, such as "cloud-init reports an
-// error in its module scripts_user". Unless [Config.RequireSetup] is set, these machines take work, so show
+// error in its module scripts_user". With [Config.IgnoreSetupErrors], these machines take work, so show
 // them to the operator. The machine that was destroyed last stays in the result for ten minutes.
 func (b *Backend) SetupFailures() map[provisioning.ExternalKey]string {
 	b.mu.Lock()

@@ -39,12 +39,11 @@ func withCloudInitSince(t *testing.T, image setting, inStage time.Duration) (_ s
 
 func (s *service) setupFailure() string { return s.backend.Load().SetupFailures()[s.key] }
 
-func TestARequiredSetupIsAwaitedAndJudged(t *testing.T) {
+func TestTheSetupIsAwaitedAndJudged(t *testing.T) {
 	t.Parallel()
 	inEachShell(t, func(t *testing.T, image setting) {
 		for result, want := range map[string]any{goodResult: nil, failedResult: "the node was lost: the set-up has failed: " + moduleFailed} {
 			image, finish := withSlowCloudInit(t, image)
-			image.requireSetup = true
 			s := newServiceIn(t, image, idle)
 			s.until(func() bool { return s.reports.Load() >= 4 })
 			require.True(t, s.last().waits)
@@ -59,6 +58,7 @@ func TestAMachineIsNotStoppedWhileCloudInitRuns(t *testing.T) {
 	needRoot(t)
 	t.Parallel()
 	image, finish := withSlowCloudInit(t, imageWith(t, "dash"))
+	image.ignoreSetupErrors = true
 	s := newServiceIn(t, image, idle)
 	s.until(s.isReady)
 	for range 2 {
@@ -86,6 +86,7 @@ func TestAMachineWhoseCloudInitNeverEndsIsStopped(t *testing.T) {
 	t.Parallel()
 	const interrupted = "cloud-init was interrupted before it had finished"
 	image, finish := withCloudInitSince(t, imageWith(t, "dash"), 61*time.Minute)
+	image.ignoreSetupErrors = true
 	s := newServiceIn(t, image, idle)
 	s.until(s.isReady)
 	require.False(t, s.last().setupRuns)
@@ -99,10 +100,42 @@ func TestAMachineWhoseCloudInitNeverEndsIsStopped(t *testing.T) {
 	require.Equal(t, interrupted, s.setupFailure())
 }
 
+// The service stops ignoring errors while the machine runs, as at an upgrade.
+func TestAMachineThatWasAdmittedWithAFailedSetupStays(t *testing.T) {
+	needRoot(t)
+	t.Parallel()
+	image, finish := withSlowCloudInit(t, imageWith(t, "dash"))
+	image.ignoreSetupErrors = true
+	finish(failedResult)
+	s := newServiceIn(t, image, idle)
+	s.until(s.isReady)
+
+	s.home.IgnoreSetupErrors = false
+	s.restart()
+	s.awaitReports()
+	require.NoError(t, s.stopMachine())
+	require.NoError(t, s.startMachine())
+	require.Equal(t, moduleFailed, s.setupFailure())
+	require.Nil(t, s.failure.Load())
+}
+
+func TestAStoppedMachineWhoseNextBootFailsGetsNoWork(t *testing.T) {
+	needRoot(t)
+	t.Parallel()
+	image, finish := withSlowCloudInit(t, imageWith(t, "dash"))
+	finish(goodResult)
+	s := newServiceIn(t, image, idle)
+	s.until(s.isReady)
+	require.NoError(t, s.stopMachine())
+	finish(failedResult)
+	require.ErrorIs(t, s.startMachine(), p.ErrRejected)
+}
+
 func TestACloudInitThatWasKilledHasFailed(t *testing.T) {
 	needRoot(t)
 	t.Parallel()
 	image, _ := withSlowCloudInit(t, imageWith(t, "dash"))
+	image.ignoreSetupErrors = true
 	image.prepare += " && echo 'echo degraded' >$PATH/systemctl && chmod +x $PATH/systemctl"
 	s := newServiceIn(t, image, script("exit 127"))
 	s.until(s.gone)
@@ -112,7 +145,7 @@ func TestACloudInitThatWasKilledHasFailed(t *testing.T) {
 func TestALocalMachineIgnoresTheErrorsOfItsHost(t *testing.T) {
 	needRoot(t)
 	t.Parallel()
-	image, finish := withSlowCloudInit(t, setting{prepare: "export PHONEHOME=$PWD/home", requireSetup: true})
+	image, finish := withSlowCloudInit(t, setting{prepare: "export PHONEHOME=$PWD/home"})
 	finish(failedResult)
 	s := newServiceIn(t, image, idle)
 	s.until(s.isReady)
@@ -126,7 +159,7 @@ func TestTheLogHasTheEndOfAFailedSetup(t *testing.T) {
 	cloudInit.prepare += " && unset PHONEHOME_CONSOLE"
 	finish(failedResult)
 	for _, image := range []setting{cloudInit, {prepare: "seq 9000; echo no such package >&2; export setup_exit=1"}} {
-		image.logs, image.requireSetup = new(Logs), true
+		image.logs = new(Logs)
 		s := newServiceIn(t, image, idle)
 		s.until(s.gone)
 		require.Contains(t, s.output(image.logs), "phonehome: set-up: 9000\nphonehome: set-up: no such package\n")

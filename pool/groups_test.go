@@ -145,7 +145,7 @@ func TestDeletingAGroupWithItsPoolKillsNoJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cloud, deploy := abandoned(t)
 		c, _ := deploy()
-		require.NoError(t, c.UpdateDesired(t.Context(), provisioning.ClusterShape{}))
+		require.NoError(t, c.UpdateDesired(t.Context(), provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{}}))
 		time.Sleep(20 * time.Minute)
 		c, journal := deploy()
 		time.Sleep(time.Hour)
@@ -176,13 +176,14 @@ func TestAGroupThatHasLostItsPoolMayGetASizeOfItsOwn(t *testing.T) {
 	})
 }
 
-func TestATeardownDoesNotWaitForAMissingPool(t *testing.T) {
+func TestATeardownWithoutThePoolLetsItsJobsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cloud, deploy := abandoned(t)
 		c, _ := deploy()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), 90*time.Minute)
 		defer cancel()
 		require.NoError(t, c.Teardown(ctx))
 		require.Zero(t, cloud.LiveTotal())
+		require.Empty(t, cloud.Jobs(fakebackend.JobKilled))
 	})
 }

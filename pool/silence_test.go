@@ -58,7 +58,7 @@ func TestASilentStandInWithoutAJobGoes(t *testing.T) {
 		n, _ := s.Controller.Driver().Node("w-3")
 		require.True(t, n.Record.Ready)
 		w.Isolated.Store(true)
-		time.Sleep(15 * time.Minute)
+		time.Sleep(18 * time.Minute)
 		assert.NotContains(t, w.living(), p.ExternalKey{Run: "r", Node: "w-3", Attempt: n.Attempt})
 		assert.Zero(t, count(long, func(c *Claim) bool { return c.Renew() != nil }))
 	})
@@ -141,7 +141,7 @@ func TestEachWarmMachineHasItsOwnTolerance(t *testing.T) {
 		time.Sleep(6 * time.Minute)
 		require.Len(t, warm, 3)
 		assert.Subset(t, w.living(), warm)
-		time.Sleep(5 * time.Minute)
+		time.Sleep(10 * time.Minute)
 		assert.NotSubset(t, w.living(), warm)
 	})
 }

@@ -27,10 +27,9 @@ func TestAJobSurvivesADeploy(t *testing.T) {
 		jobs, err := pool.New(pool.Config{Group: "ci", Max: 4, MaxJobTime: 2 * time.Hour})
 		require.NoError(t, err)
 		controller, err := provisioning.NewController(service.Safe(jobs.Configure(provisioning.ControllerConfig{
-			Backend:  fakebackend.Checker{Drainer: fakebackend.Drainer{Backend: provider}},
-			Store:    &fakebackend.Store{},
-			Defaults: service.SafeGroup,
-			Shape:    provisioning.ClusterShape{RunID: "test", Groups: []provisioning.NodeGroupSpec{{GroupID: "ci"}}},
+			Backend: fakebackend.Checker{Drainer: fakebackend.Drainer{Backend: provider}},
+			Store:   &fakebackend.Store{},
+			Shape:   provisioning.ClusterShape{RunID: "test", Groups: []provisioning.NodeGroupSpec{{GroupID: "ci"}}},
 		})))
 		require.NoError(t, err)
 		go func() { assert.NoError(t, controller.Run(ctx)) }()

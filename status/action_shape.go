@@ -109,7 +109,7 @@ func (r request) editSize(id provisioning.NodeGroupID, edit func(provisioning.Cl
 		r.addSurge(&c, &from)
 		c.text += standInNote
 	}
-	if err == nil && to < sizeOf(&from) && from.Rollout != (provisioning.Rollout{}) {
+	if err == nil && to < sizeOf(&from) {
 		c.text += " Nodes that wait for their turn to leave may get it sooner."
 	}
 	return c, err

@@ -27,7 +27,7 @@ func TestAttentionSaysWhatARolloutWaitsFor(t *testing.T) {
 		elapse(5 * time.Minute)
 		f.update(func(g *provisioning.NodeGroupSpec) { g.Shape.Image = "bad" })
 		require.Contains(t, f.attention(), "The rollout of w waits for w-1 (draining)")
-		elapse(2 * time.Hour)
+		elapse(28 * time.Hour) // The job has a day.
 		require.Contains(t, f.attention(), `halted. Its image is "bad"`)
 		f.update(func(g *provisioning.NodeGroupSpec) { g.Shape.Image, g.Rollout.MinReadySeconds = "v2", 1000 })
 		require.Contains(t, f.attention(), "waits until its new nodes count as up")

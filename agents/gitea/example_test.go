@@ -31,7 +31,7 @@ func scaleGitea(ctx context.Context, server service.Server, backend *phonehome.B
 		return err
 	}
 
-	config := provisioning.ControllerConfig{Shape: provisioning.ClusterShape{RunID: "acme-ci"}, Backend: backend, Store: store, Defaults: service.SafeGroup}
+	config := provisioning.ControllerConfig{Shape: provisioning.ClusterShape{RunID: "acme-ci"}, Backend: backend, Store: store}
 	var scalers []*agents.Scaler
 	for _, g := range groups {
 		scaler, err := agents.New(agents.Config{Group: g.ID, System: router.System(g.ID), Max: 10, MaxJobTime: 3 * time.Hour})

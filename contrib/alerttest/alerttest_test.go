@@ -51,10 +51,16 @@ var stories = map[string]struct {
 		w.fake.Script("worker-3", provisioning.CreateLease, fakebackend.Repeat(1000, fakebackend.Rejected())...)
 		w.update(func(g *provisioning.NodeGroupSpec) { g.Count = 4 })
 	}, []string{"ProvisioningNotReady"}},
-	"an image without a rollout does not boot": {func(w *world) {
+	"an image does not boot": {func(w *world) {
 		w.fails(provisioning.StartBootstrap, fakebackend.NoJoin())
 		w.update(func(g *provisioning.NodeGroupSpec) { g.Shape.Image = "broken" })
-	}, []string{"ProvisioningNotReady", "ProvisioningAttemptsFail"}},
+	}, []string{"ProvisioningNotReady", "ProvisioningRolloutSlow", "ProvisioningRolloutHalted"}},
+	"an image that all nodes get at once does not boot": {func(w *world) {
+		w.fails(provisioning.StartBootstrap, fakebackend.NoJoin())
+		w.update(func(g *provisioning.NodeGroupSpec) {
+			g.Shape.Image, g.Rollout = "broken", provisioning.Rollout{MaxUnavailable: provisioning.Percent(100), HaltAfter: -1}
+		})
+	}, []string{"ProvisioningNotReady", "ProvisioningAttemptsFail", "ProvisioningRolloutSlow"}},
 	"the provider is sold out": {func(w *world) {
 		w.fails(provisioning.CreateLease, fakebackend.OutOfCapacity())
 		w.update(func(g *provisioning.NodeGroupSpec) { g.Count = 4 })
@@ -150,13 +156,15 @@ func newWorld(t *testing.T, drains bool) *world {
 	}})
 	work, counts := w.fake.NewWork(), new(metrics.Collector)
 	var backend provisioning.EffectBackend = fakebackend.Lister{Backend: w.fake}
+	var retry provisioning.RetryPolicy
 	if drains {
 		backend = fakebackend.Drainer{Backend: w.fake}
+		retry.DrainTimeout = time.Hour // by default, a known job gets a day
 	}
 	var err error
 	w.controller, err = provisioning.NewController(provisioning.ControllerConfig{
 		Shape:   provisioning.ClusterShape{RunID: "demo", Generation: 1, Groups: []provisioning.NodeGroupSpec{{GroupID: "worker", Count: 3}}},
-		Backend: backend, Clock: work.Clock(nil), Go: work.Go, Store: &w.store,
+		Backend: backend, Clock: work.Clock(nil), Go: work.Go, Store: &w.store, Retry: retry,
 		OnEvent: func(e provisioning.Event) {
 			counts.OnEvent(e)
 			if w.onEvent != nil {

@@ -33,10 +33,9 @@ func serve(ctx context.Context, backend provisioning.EffectBackend, file, image 
 	defer store.Close()
 
 	controller, err := provisioning.NewController(service.Safe(provisioning.ControllerConfig{
-		Backend:  backend,
-		Store:    store,
-		Defaults: service.SafeGroup,
-		Retry:    provisioning.RetryPolicy{DrainTimeout: 2 * time.Hour}, // longer than your longest job
+		Backend: backend,
+		Store:   store,
+		Retry:   provisioning.RetryPolicy{DrainTimeout: 2 * time.Hour}, // longer than your longest job
 		Shape: provisioning.ClusterShape{RunID: "farm", Groups: []provisioning.NodeGroupSpec{{
 			GroupID: "worker",
 			Count:   3,

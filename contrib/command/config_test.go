@@ -95,7 +95,7 @@ func TestPhoneHome(t *testing.T) {
 	defer server.Close()
 
 	agent := provisioning.BootSpec{StartSwactorCommand: `sh -c 'trap ": >drained; exit" TERM; : >ready; while sleep 0.1; do :; done'`}
-	controller, err := provisioning.NewController(provisioning.ControllerConfig{Backend: backend, Shape: provisioning.ClusterShape{
+	controller, err := provisioning.NewController(provisioning.ControllerConfig{Backend: backend, Store: provisioning.NoStore, Shape: provisioning.ClusterShape{
 		RunID: first.Key.Run, Groups: []provisioning.NodeGroupSpec{{GroupID: "vm", Count: 1, Boot: agent}}}})
 	require.NoError(t, err)
 	ctx, stop := context.WithTimeout(t.Context(), 2*time.Minute)

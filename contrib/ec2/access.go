@@ -61,7 +61,7 @@ func (c *Config) addAccess(form url.Values, zone string) {
 	default:
 		add("IamInstanceProfile.Name", c.InstanceProfile)
 	}
-	if c.RequireIMDSv2 {
+	if !c.AllowIMDSv1 {
 		add("MetadataOptions.HttpTokens", "required")
 	}
 }

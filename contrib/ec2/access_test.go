@@ -14,7 +14,7 @@ import (
 func TestPlainFields(t *testing.T) {
 	var config Config
 	require.NoError(t, json.Unmarshal([]byte(`{"subnet": "subnet-a", "zoneSubnets": {"eu-central-1b": "subnet-b"},
-		"securityGroups": ["sg-1", "sg-2"], "instanceProfile": "agent", "requireIMDSv2": true}`), &config))
+		"securityGroups": ["sg-1", "sg-2"], "instanceProfile": "agent"}`), &config))
 	// added returns the parameters that a create without the fields lacks.
 	added := func(zone string) map[string]string {
 		shape := group.Shape
@@ -24,7 +24,7 @@ func TestPlainFields(t *testing.T) {
 		return form
 	}
 	want := map[string]string{
-		"SubnetId": "subnet-a", "SecurityGroupId.1": "sg-1", "SecurityGroupId.2": "sg-2", "IamInstanceProfile.Name": "agent", "MetadataOptions.HttpTokens": "required",
+		"SubnetId": "subnet-a", "SecurityGroupId.1": "sg-1", "SecurityGroupId.2": "sg-2", "IamInstanceProfile.Name": "agent",
 	}
 	require.Equal(t, want, added(""))
 	want["SubnetId"] = "subnet-b"
@@ -42,7 +42,14 @@ func TestPlainFields(t *testing.T) {
 func TestFieldsMakeTheSameRequestAsLaunch(t *testing.T) {
 	require.Equal(t,
 		launched(t, Config{Launch: parameters("SubnetId=subnet-a", "SecurityGroupId.1=sg-1", "MetadataOptions.HttpTokens=required")}, group.Shape, ""),
-		launched(t, Config{Subnet: "subnet-a", SecurityGroups: []string{"sg-1"}, RequireIMDSv2: true}, group.Shape, ""))
+		launched(t, Config{Subnet: "subnet-a", SecurityGroups: []string{"sg-1"}}, group.Shape, ""))
+}
+
+func TestMetadataNeedsASessionToken(t *testing.T) {
+	const options = "MetadataOptions."
+	require.Equal(t, map[string]string{"HttpTokens": "required"}, launched(t, Config{}, group.Shape, options))
+	require.Empty(t, launched(t, Config{AllowIMDSv1: true}, group.Shape, options))
+	require.Equal(t, map[string]string{"HttpTokens": "optional"}, launched(t, Config{Launch: parameters(options + "HttpTokens=optional")}, group.Shape, options))
 }
 
 // Its machines would end up in the default VPC.

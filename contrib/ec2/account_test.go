@@ -26,7 +26,7 @@ var (
 
 // With -rent it checks your own account, and otherwise the test server.
 func TestAccount(t *testing.T) {
-	config := Config{Lifetime: time.Hour, DeleteDisks: true, Subnet: *subnetFlag, SecurityGroups: strings.Fields(os.Getenv("FLEET_GROUP")), RequireIMDSv2: true}
+	config := Config{Lifetime: time.Hour, Subnet: *subnetFlag, SecurityGroups: strings.Fields(os.Getenv("FLEET_GROUP"))}
 	account := providertest.Account{Settle: DefaultSettle, Group: group}
 	account.Group.Shape.InstanceType, account.Group.Boot.SSHUser = *typeFlag, *userFlag
 	if !*rentFlag {

@@ -49,7 +49,7 @@ func TestPace(t *testing.T) {
 		virtual(t, fmt.Sprint(count), func(t *testing.T) {
 			s, g := ec2test.New(), group
 			g.Count = count
-			c := providertest.Start(t, provisioning.ControllerConfig{}, wired(t, s, Config{DeleteDisks: true, Lifetime: 24 * time.Hour, FixedLifetime: true}), g, boot)
+			c := providertest.Start(t, provisioning.ControllerConfig{}, wired(t, s, Config{Lifetime: 24 * time.Hour, FixedLifetime: true}), g, boot)
 			providertest.Within(t, "up", c.Up(), time.Duration(count-5)*time.Second/2+boot, 1.25)
 			time.Sleep(time.Hour)
 			providertest.Within(t, "down", c.Down(), max(time.Second, time.Duration(count-100)*time.Second/5), 1.25)

@@ -61,14 +61,19 @@ func (p *Provider) describeImage(ctx context.Context, id string) (image, error) 
 
 var volumeParameter = regexp.MustCompile(`^BlockDeviceMapping\.\d+\.Ebs\.`)
 
-// addDisks adds what DiskGB and Config.DeleteDisks ask for. If they ask for anything, it
-// reports whether the form then describes a volume.
+// addDisks sets the size of the root volume, and has the volumes deleted with their machine. If it
+// has to do either, it reports whether the form then describes a volume.
 func (p *Provider) addDisks(ctx context.Context, form url.Values, shape provisioning.NodeShape) (hasVolumes bool, err error) {
-	if shape.DiskGB == 0 && !p.config.DeleteDisks {
+	if shape.DiskGB == 0 && p.config.KeepDisks {
 		return false, nil
 	}
 	ami, err := p.image(ctx, shape.Image)
-	if err != nil {
+	switch {
+	case denied(err) && shape.DiskGB != 0:
+		return false, fmt.Errorf("ec2: grant ec2:DescribeImages, which is needed to set the size of the root volume: %w", err)
+	case denied(err):
+		return false, fmt.Errorf("ec2: grant ec2:DescribeImages, which is needed to delete volumes with their machine: %w", err)
+	case err != nil:
 		return false, err
 	}
 	if ami.RootType == "instance-store" { // such a machine always terminates, and EC2 may refuse the parameter
@@ -78,7 +83,7 @@ func (p *Provider) addDisks(ctx context.Context, form url.Values, shape provisio
 		form.Set(mapping(form, ami.RootDevice)+"Ebs.VolumeSize", strconv.FormatInt(shape.DiskGB, 10))
 	}
 	for _, device := range ami.Devices { // EC2 deletes the other volumes of a create by default
-		if device.EBS == nil || !p.config.DeleteDisks {
+		if device.EBS == nil || p.config.KeepDisks {
 			continue
 		}
 		m := mapping(form, device.Name)
@@ -91,6 +96,19 @@ func (p *Provider) addDisks(ctx context.Context, form url.Values, shape provisio
 		}
 	}
 	return slices.ContainsFunc(slices.Collect(maps.Keys(form)), volumeParameter.MatchString), nil
+}
+
+// explainDeniedTags adds the remedy to the error of a create, if the role may lack the permission to tag
+// volumes. Not every refusal names the action that was denied.
+func (p *Provider) explainDeniedTags(err error) error {
+	if p.config.KeepDisks || !denied(err) {
+		return err
+	}
+	namesAnotherAction := strings.Contains(err.Error(), "to perform: ") && !strings.Contains(err.Error(), "ec2:CreateTags")
+	if namesAnotherAction {
+		return err
+	}
+	return fmt.Errorf("ec2: if the role may not tag volumes, grant ec2:CreateTags for them too: %w", err)
 }
 
 // mapping returns the prefix of the parameters of a device. It adds a device that the

@@ -22,9 +22,9 @@ var fleet = provisioning.ControllerConfig{
 
 func newProvider(secret sshboot.Secret) (sshboot.Provider, error) {
 	return ec2provisioning.New(ec2provisioning.Config{
-		Region: os.Getenv("AWS_REGION"), Secret: secret, DeleteDisks: true,
+		Region: os.Getenv("AWS_REGION"), Secret: secret,
 		Lifetime: 24 * time.Hour, FixedLifetime: true,
-		SecurityGroups: []string{os.Getenv("FLEET_GROUP")}, RequireIMDSv2: true,
+		SecurityGroups: []string{os.Getenv("FLEET_GROUP")},
 	})
 }
 
@@ -45,6 +45,7 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
+	fleet.Store = provisioning.NoStore // only for a trial; a service uses contrib/boltstore
 	fleet.OnEvent = func(e provisioning.Event) { log.Print(e) }
 	controller, err := provisioning.NewController(fleet)
 	if err != nil {

@@ -51,7 +51,7 @@ func launched(t *testing.T, config Config, shape provisioning.NodeShape, prefix 
 
 func TestTagsAreMerged(t *testing.T) {
 	key := providertest.Request(group.Shape).Key
-	config := Config{Launch: parameters(
+	config := Config{KeepDisks: true, Launch: parameters(
 		"TagSpecification.1.ResourceType=volume", "TagSpecification.1.Tag.1.Key=Cost", "TagSpecification.1.Tag.1.Value=7",
 		"TagSpecification.2.ResourceType=instance", "TagSpecification.2.Tag.1.Key=Name", "TagSpecification.2.Tag.1.Value=mine",
 		"TagSpecification.2.Tag.2.Key=swactor:key", "TagSpecification.2.Tag.2.Value=mine")}
@@ -59,7 +59,7 @@ func TestTagsAreMerged(t *testing.T) {
 		"1.ResourceType": "instance", "1.Tag.1.Key": "Name", "1.Tag.1.Value": "mine", "1.Tag.2.Key": tagKey, "1.Tag.2.Value": key.Label(),
 		"2.ResourceType": "volume", "2.Tag.1.Key": "Cost", "2.Tag.1.Value": "7"}
 	require.Equal(t, want, launched(t, config, group.Shape, "TagSpecification."))
-	config.DeleteDisks = true
+	config.KeepDisks = false
 	maps.Copy(want, map[string]string{"2.Tag.2.Key": "Name", "2.Tag.2.Value": key.Name(63), "2.Tag.3.Key": tagKey, "2.Tag.3.Value": key.Label()})
 	require.Equal(t, want, launched(t, config, group.Shape, "TagSpecification."))
 }
@@ -68,15 +68,15 @@ func TestTagsAreMerged(t *testing.T) {
 func TestDisksAreMerged(t *testing.T) {
 	const mappings = "BlockDeviceMapping."
 	shape := group.Shape
-	require.Empty(t, launched(t, Config{}, shape, mappings))
+	require.Empty(t, launched(t, Config{KeepDisks: true}, shape, mappings))
 	shape.DiskGB = 50
 	require.Equal(t, map[string]string{"1.DeviceName": "/dev/xvda", "1.Ebs.VolumeSize": "50", "1.Ebs.Encrypted": "true"},
-		launched(t, Config{Launch: parameters(mappings+"1.DeviceName=/dev/xvda", mappings+"1.Ebs.Encrypted=true")}, shape, mappings))
+		launched(t, Config{KeepDisks: true, Launch: parameters(mappings+"1.DeviceName=/dev/xvda", mappings+"1.Ebs.Encrypted=true")}, shape, mappings))
 	require.Equal(t, map[string]string{"1.DeviceName": "/dev/sdc", "1.Ebs.DeleteOnTermination": "false",
 		"2.DeviceName": "/dev/xvda", "2.Ebs.VolumeSize": "50", "2.Ebs.DeleteOnTermination": "true"},
-		launched(t, Config{DeleteDisks: true, Launch: parameters(mappings+"1.DeviceName=/dev/sdc", mappings+"1.Ebs.DeleteOnTermination=false")}, shape, mappings))
+		launched(t, Config{Launch: parameters(mappings+"1.DeviceName=/dev/sdc", mappings+"1.Ebs.DeleteOnTermination=false")}, shape, mappings))
 
-	form := launched(t, Config{DeleteDisks: true}, provisioning.NodeShape{Image: "ami-store", InstanceType: "c3.large"}, "")
+	form := launched(t, Config{}, provisioning.NodeShape{Image: "ami-store", InstanceType: "c3.large"}, "")
 	require.NotContains(t, form, "InstanceInitiatedShutdownBehavior")
 	require.NotContains(t, form, "TagSpecification.2.ResourceType", "it has no volume")
 }
@@ -87,9 +87,37 @@ func TestImageIsGoneAfterCreate(t *testing.T) {
 	made, err := r.open(t, Config{}).CreateLease(t.Context(), req)
 	require.NoError(t, err)
 	r.Refuse("DescribeImages", "InvalidAMIID.Unavailable")
-	found, err := r.open(t, Config{DeleteDisks: true}).CreateLease(t.Context(), providertest.Again(req, time.Minute))
+	found, err := r.open(t, Config{}).CreateLease(t.Context(), providertest.Again(req, time.Minute))
 	require.NoError(t, err)
 	require.Equal(t, made, found)
+}
+
+// The last process has sent the create with other parameters.
+func TestCreateOfOtherSettingsIsAdopted(t *testing.T) {
+	for _, mayDescribeImages := range []bool{true, false} {
+		r, req := newRegion(t), providertest.Request(group.Shape)
+		made, err := r.open(t, Config{KeepDisks: true, AllowIMDSv1: true}).CreateLease(t.Context(), req)
+		require.NoError(t, err)
+		if !mayDescribeImages {
+			r.Refuse("DescribeImages", unauthorized.code)
+		}
+		found, err := r.open(t, Config{}).CreateLease(t.Context(), providertest.Again(req, time.Minute))
+		require.NoError(t, err)
+		require.Equal(t, made, found)
+		require.Len(t, r.Billed(), 1)
+	}
+}
+
+func TestMissingPermissionForDisksIsNamed(t *testing.T) {
+	for action, permission := range map[string]string{"DescribeImages": "ec2:DescribeImages", "RunInstances": "ec2:CreateTags"} {
+		r := newRegion(t)
+		r.Refuse(action, unauthorized.code)
+		_, err := r.open(t, Config{}).CreateLease(t.Context(), providertest.Request(group.Shape))
+		require.ErrorIs(t, err, provisioning.ErrRejected)
+		require.ErrorContains(t, err, "grant "+permission)
+	}
+	other := &refusal{code: unauthorized.code, message: "User: fleet is not authorized to perform: iam:PassRole on resource: agent"}
+	require.Same(t, other, new(Provider).explainDeniedTags(other))
 }
 
 func TestUserDataIsMerged(t *testing.T) {
@@ -111,7 +139,8 @@ func TestUserDataIsMerged(t *testing.T) {
 }
 
 func TestScriptNeedsNoSecret(t *testing.T) {
-	p, err := New(Config{Region: "eu-central-1", Script: func(provisioning.CreateLeaseRequest) string { return "#!/bin/sh\nagent" }})
+	script := func(provisioning.CreateLeaseRequest) string { return "#!/bin/sh\nagent" }
+	p, err := New(Config{Region: "eu-central-1", Script: script, KeepDisks: true}) // which needs no call of EC2
 	require.NoError(t, err)
 	form, err := p.launch(t.Context(), providertest.Request(group.Shape))
 	require.NoError(t, err)

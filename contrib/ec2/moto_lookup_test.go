@@ -70,7 +70,7 @@ func (m *moto) testTemplate(t *testing.T) {
 		"TagSpecification.1.ResourceType=instance", "TagSpecification.1.Tag.1.Key=team", "TagSpecification.1.Tag.1.Value=physics",
 		"UserData="+base64.StdEncoding.EncodeToString([]byte("#!/bin/sh\nmount /scratch\n")))
 	r := &region{url: m.bare}
-	p := r.open(t, Config{LaunchTemplate: "mpi:$Latest", Subnet: subnet, DeleteDisks: true, RequireIMDSv2: true})
+	p := r.open(t, Config{LaunchTemplate: "mpi:$Latest", Subnet: subnet})
 	req := providertest.Request(provisioning.NodeShape{Image: "ami-1", InstanceType: "t3.micro", DiskGB: 55, Zone: "eu-central-1b"})
 	req.Key.Run = "template"
 	made, err := p.CreateLease(t.Context(), req)

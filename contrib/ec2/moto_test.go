@@ -176,7 +176,7 @@ func (m *moto) testFleet(t *testing.T) {
 // The root volume has the size and the zone of the shape, and goes with the machine. A
 // volume that the user keeps has the tag of the attempt.
 func (m *moto) testShape(t *testing.T) {
-	p := (&region{url: m.bare}).open(t, Config{DeleteDisks: true, Launch: parameters(
+	p := (&region{url: m.bare}).open(t, Config{Launch: parameters(
 		"BlockDeviceMapping.1.DeviceName=/dev/sdf", "BlockDeviceMapping.1.Ebs.VolumeSize=123", "BlockDeviceMapping.1.Ebs.DeleteOnTermination=false")})
 	req := providertest.Request(provisioning.NodeShape{Image: "ami-1", InstanceType: "t3.micro", DiskGB: 77, Zone: "eu-central-1b"})
 	volumes := "Action=DescribeVolumes&" + filter("tag:"+tagKey, req.Key.Label()).Encode()
@@ -200,7 +200,7 @@ func (m *moto) testAccess(t *testing.T) {
 	security := elements(m.call("ec2", "Action=CreateSecurityGroup&GroupName=fleet&GroupDescription=fleet&VpcId="+vpc), "groupId")[0]
 	profile := elements(m.call("iam", "Action=CreateInstanceProfile&InstanceProfileName=agent"), "Arn")[0]
 	p := (&region{url: m.bare}).open(t, Config{
-		ZoneSubnets: map[string]string{"eu-central-1b": subnet}, SecurityGroups: []string{security}, InstanceProfile: "agent", RequireIMDSv2: true})
+		ZoneSubnets: map[string]string{"eu-central-1b": subnet}, SecurityGroups: []string{security}, InstanceProfile: "agent"})
 	made, err := p.CreateLease(t.Context(), providertest.Request(provisioning.NodeShape{Image: "ami-1", InstanceType: "t3.micro", Zone: "eu-central-1b"}))
 	require.NoError(t, err)
 	text := m.call("ec2", "Action=DescribeInstances&InstanceId.1="+string(made.Lease))
@@ -212,7 +212,7 @@ func (m *moto) testAccess(t *testing.T) {
 
 // A machine is stopped, started and stopped again, and its volume goes when it is destroyed.
 func (m *moto) testSwitch(t *testing.T) {
-	p, create := (&region{url: m.bare}).open(t, Config{DeleteDisks: true}), providertest.Request(group.Shape)
+	p, create := (&region{url: m.bare}).open(t, Config{}), providertest.Request(group.Shape)
 	create.Key.Run = "switch"
 	made, err := p.CreateLease(t.Context(), create)
 	require.NoError(t, err)
@@ -250,7 +250,7 @@ func (m *moto) testSignature(t *testing.T) {
 	m.call("iam", "Action=CreateUser&UserName=fleet")
 	m.call("iam", "Action=PutUserPolicy&UserName=fleet&PolicyName=fleet&PolicyDocument="+url.QueryEscape(`{"Version": "2012-10-17", "Statement": [{"Effect": "Allow",
 		"Resource": "*", "Action": ["ec2:RunInstances", "ec2:CreateTags", "ec2:DescribeInstances", "ec2:TerminateInstances",
-		"ec2:StopInstances", "ec2:StartInstances"]}]}`))
+		"ec2:DescribeImages", "ec2:StopInstances", "ec2:StartInstances"]}]}`))
 	text := m.call("iam", "Action=CreateAccessKey&UserName=fleet")
 	m.post("/moto-api/reset-auth", "", "0")
 	p, key := (&region{url: m.bare}).open(t, Config{}), Credentials{AccessKeyID: elements(text, "AccessKeyId")[0], SecretAccessKey: "mistyped"}

@@ -102,7 +102,7 @@ func (p *Provider) readInterruptions(ctx context.Context) error {
 			}
 		}
 	})
-	if refused, ok := errors.AsType[*refusal](err); ok && refused.code == "UnauthorizedOperation" {
+	if denied(err) {
 		p.notices.denied, p.notices.deniedAt = err, time.Now()
 	}
 	return err

@@ -163,7 +163,7 @@ func TestWithPhonehome(t *testing.T) {
 		group := group
 		group.Boot.StartSwactorCommand = "agent"
 		controller, err := provisioning.NewController(provisioning.ControllerConfig{
-			Backend: backend, Shape: provisioning.ClusterShape{RunID: "home", Groups: []provisioning.NodeGroupSpec{group}}})
+			Backend: backend, Store: provisioning.NoStore, Shape: provisioning.ClusterShape{RunID: "home", Groups: []provisioning.NodeGroupSpec{group}}})
 		require.NoError(t, err)
 		var running sync.WaitGroup
 		ctx, stop := context.WithCancel(t.Context())

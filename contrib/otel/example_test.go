@@ -25,7 +25,7 @@ func Example() {
 		Backend: fakebackend.New(fakebackend.Config{}), // use your backend here
 		OnEvent: recorder.OnEvent,
 		Shape: provisioning.ClusterShape{RunID: "demo", Generation: 1, Groups: []provisioning.NodeGroupSpec{
-			{GroupID: "worker", Count: 1, Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3}},
+			{GroupID: "worker", Count: 1, Rollout: provisioning.Rollout{Surge: 1}},
 		}},
 	})
 	check(err)

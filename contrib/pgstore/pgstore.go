@@ -98,7 +98,7 @@ type Store struct {
 	closing    sync.Once
 }
 
-var _ provisioning.Store = (*Store)(nil)
+var _ provisioning.LeasedStore = (*Store)(nil)
 
 // Open makes this process the owner of a store, which it creates if necessary. The store
 // renews its lease until Close, even after ctx is done. Prefer [Lead]. If you make the

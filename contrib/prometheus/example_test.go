@@ -11,7 +11,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"strings"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -36,14 +35,13 @@ func Example() {
 			"spot":      spot,
 		},
 		MaxInFlight: 100,
-		Retry:       provisioning.RetryPolicy{MaxRestartDelay: time.Hour},
 		OnEvent: func(e provisioning.Event) {
 			counts.OnEvent(e)
 			logEvent(e)
 		},
 		Shape: provisioning.ClusterShape{RunID: "demo", Generation: 1, Groups: []provisioning.NodeGroupSpec{
-			{GroupID: "control", Provider: "on-demand", Count: 1, Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3}},
-			{GroupID: "worker", Provider: "spot", Count: 3, Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3}},
+			{GroupID: "control", Provider: "on-demand", Count: 1, Rollout: provisioning.Rollout{Surge: 1}},
+			{GroupID: "worker", Provider: "spot", Count: 3, Rollout: provisioning.Rollout{Surge: 1}},
 		}},
 	})
 	check(err)

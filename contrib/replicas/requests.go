@@ -59,13 +59,18 @@ const (
 // Submit makes shape the desired state of its run, or starts the run. It returns nil
 // once the owner has stored the shape, and otherwise the error of
 // [provisioning.Controller.UpdateDesired]. So of two shapes the one with the higher
-// generation stays, whichever replicas they come from.
+// generation stays, whichever replicas they come from. Groups must not be nil; for a run
+// without groups, pass an empty list.
 //
 // The owner answers, so Submit waits while another replica takes the run over. If ctx
 // is done first, it is unknown whether the shape is accepted: submit it again.
 func (r *Replica) Submit(ctx context.Context, shape provisioning.ClusterShape) error {
 	if _, err := provisioning.Expand(shape); err != nil {
 		return err
+	}
+	if shape.Groups == nil { // The owner would start an unknown run before it refuses the shape.
+		return &provisioning.ShapeError{Faults: []provisioning.ShapeFault{{Position: -1, Field: "groups",
+			Problem: "is nil; for a run without groups, write an empty list"}}}
 	}
 	return r.ask(ctx, shape.RunID, &request{Kind: submit, Shape: &shape})
 }

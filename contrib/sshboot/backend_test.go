@@ -55,7 +55,7 @@ func TestCheck(t *testing.T) {
 // keyOf returns a key that no other test uses. A cancel ends all processes on this
 // computer that belong to its key.
 func keyOf(t *testing.T) provisioning.ExternalKey {
-	return provisioning.ExternalKey{Run: provisioning.RunID(t.Name()), Node: "w-0", Attempt: 1}
+	return provisioning.ExternalKey{Run: provisioning.RunID(strings.ReplaceAll(t.Name(), "/", ".")), Node: "w-0", Attempt: 1}
 }
 
 // boot rents a machine and starts its agent. The reports of its bootstrap go to seen.

@@ -109,3 +109,22 @@ func TestWaitingCallsHoldNoPermit(t *testing.T) {
 		require.Empty(t, b.creates)
 	}
 }
+
+// The controller keeps a silent machine that answers again only if no drain can have reached it.
+func TestDrainSaysThatItHasNotArrived(t *testing.T) {
+	t.Parallel()
+	c := newCloud(t)
+	b := c.open(Config{})
+	req, seen := boot(t, c, b, agent)
+	await(t, seen, provisioning.SwactorJoined)
+	stranger := req.Key
+	stranger.Attempt++
+	_, err := c.CreateLease(t.Context(), provisioning.CreateLeaseRequest{Key: stranger})
+	require.NoError(t, err)
+
+	err = b.DrainNode(t.Context(), provisioning.DrainNodeRequest{Key: req.Key, Endpoint: *c.find(stranger).endpoint()})
+	require.ErrorIs(t, err, remote.ErrHostKey)
+	var failed *net.OpError
+	require.ErrorAs(t, err, &failed)
+	require.Equal(t, "dial", failed.Op)
+}

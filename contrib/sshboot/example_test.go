@@ -26,6 +26,7 @@ func Example() {
 	defer backend.Close()
 	controller, err := provisioning.NewController(provisioning.ControllerConfig{
 		Backend: backend,
+		Store:   new(fakebackend.Store), // with real machines, use package boltstore
 		Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{
 			GroupID: "worker", Count: 3,
 			// The agent has joined when it prints "joined" and its ID.

@@ -63,6 +63,7 @@ func (c *cloud) open(config Config) *Backend {
 	config.Secret, config.Progress = secret, 10*time.Millisecond
 	b, err := New(c, config)
 	require.NoError(c.t, err)
+	b.cloudInitDir = "cloud-init" // in the home directory, because this computer may have its own
 	c.t.Cleanup(b.Close)
 	return b
 }

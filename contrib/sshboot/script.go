@@ -74,7 +74,11 @@ func (m *Machine) script(key provisioning.ExternalKey, name string, set variable
 	if place == "" {
 		place = fmt.Sprintf("d=$PWD/.swactor/%[1]s work=$PWD mark=SWACTOR_SESSION=%[1]s\nheld() { mkdir -p \"$d\"; }\n", Session(key))
 	}
-	return Script(set, place+file("agent")+file(name))
+	functions := file("agent")
+	if name == "drain" {
+		functions += file("terminate")
+	}
+	return Script(set, place+functions+file(name))
 }
 
 func (s *session) script(name string, set variables) string {

@@ -33,7 +33,7 @@ func live(t *testing.T, spec provisioning.BootSpec, retry provisioning.RetryPoli
 	retry.MaxDelay, retry.EndpointProbeInterval = 100*time.Millisecond, 50*time.Millisecond
 	var err error
 	l.Controller, err = provisioning.NewController(provisioning.ControllerConfig{
-		Backend: l.backend, Retry: retry, InventoryInterval: 500 * time.Millisecond, SettleTime: 100 * time.Millisecond,
+		Backend: l.backend, Store: provisioning.NoStore, Retry: retry, InventoryInterval: 500 * time.Millisecond, SettleTime: 100 * time.Millisecond,
 		Shape: provisioning.ClusterShape{RunID: keyOf(t).Run, Groups: []provisioning.NodeGroupSpec{{GroupID: "w", Count: 1, Boot: spec}}},
 		OnEvent: func(e provisioning.Event) {
 			l.mu.Lock()

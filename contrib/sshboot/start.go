@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -55,10 +54,9 @@ func (s *session) open(ctx context.Context) error {
 // start waits for cloud-init, runs the verify commands and starts the agent. The machine
 // records each step, so a repeated start continues where the last one was cut off.
 func (s *session) start(ctx context.Context) error {
-	minutes := strconv.Itoa(int(math.Ceil(s.backend.config.CloudInitTimeout.Minutes())))
-	state, err := s.await(ctx, "state", variables{"minutes": minutes})
+	state, err := s.awaitSetup(ctx)
 	if err != nil {
-		return failed(fmt.Errorf("sshboot: cannot look at the machine: %w", err))
+		return err
 	}
 	if state == "new" {
 		s.stage(provisioning.BootstrapStageBootChecking)

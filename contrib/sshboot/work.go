@@ -29,9 +29,15 @@ func (b *Backend) CheckNode(ctx context.Context, req provisioning.CheckNodeReque
 	return err
 }
 
-// DrainNode keeps new jobs from the node and then reports whether one still runs.
-// It waits for a job that has outlived its agent, but not for the jobs of a machine that
-// has rebooted or is gone.
+// DrainNode keeps new jobs from the node, and returns [provisioning.ErrStillWorking] while
+// a job of [Backend.Work] runs. It waits for a job that has outlived its agent, but not for
+// the jobs of a machine that has rebooted or is gone.
+//
+// Then it sends the agent SIGTERM, and returns [provisioning.ErrNotExited] until the agent's
+// processes have ended. It does not wait for a process that ignores the signal.
+//
+// If the call has certainly not reached the machine, the error is a NotStarted, or wraps a
+// [*net.OpError] whose Op is "dial".
 func (b *Backend) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest) error {
 	ctx, leave, err := b.enter(ctx, b.ends)
 	if err != nil {
@@ -44,11 +50,14 @@ func (b *Backend) DrainNode(ctx context.Context, req provisioning.DrainNodeReque
 	return b.drain(ctx, Attempt{Key: req.Key, Spec: req.Spec, Lease: req.Lease, Endpoint: &req.Endpoint})
 }
 
-// drain keeps new jobs from a machine, and returns ErrStillWorking while one runs.
+// drain carries out DrainNode, and the first step of a cancel.
 func (b *Backend) drain(ctx context.Context, attempt Attempt) error {
-	said, err := b.run(ctx, attempt, "drain", nil, "idle", "working")
-	if said.word == "working" {
+	said, err := b.run(ctx, attempt, "drain", nil, "idle", "working", "exiting")
+	switch said.word {
+	case "working":
 		return provisioning.ErrStillWorking
+	case "exiting":
+		return provisioning.ErrNotExited
 	}
 	return err
 }

@@ -50,7 +50,10 @@ func TestSilenceIsASuspicion(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var drains atomic.Int32
 			server := newServer(10)
-			start(t, server, countDrains(&drains), 3, 0).Up()
+			cluster := start(t, server, countDrains(&drains), 3, 0)
+			cluster.Up()
+			// The default tolerance would outlast a late heartbeat, even if that were taken for silence.
+			require.NoError(t, cluster.Update(t.Context(), func(s *provisioning.ClusterShape) { s.Groups[0].Health.ToleranceSeconds = 60 }))
 			for range 3 { // one list meets a late heartbeat
 				server.SetStatus(1001, status)
 				time.Sleep(provisioning.DefaultInventoryInterval)

@@ -130,7 +130,7 @@ func TestTwins(t *testing.T) {
 func join(t *testing.T, backend provisioning.EffectBackend, number, size int) *provisioning.Controller {
 	group := group
 	group.Count = size
-	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: backend,
+	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: backend, Store: provisioning.NoStore,
 		Shape: provisioning.ClusterShape{RunID: provisioning.RunID(fmt.Sprint("c", number)), Groups: []provisioning.NodeGroupSpec{group}},
 		OnEvent: func(e provisioning.Event) {
 			assert.False(t, e.Kind == provisioning.EventOrphan || e.Kind == provisioning.EventListFailed && t.Context().Err() == nil, "%v", e)

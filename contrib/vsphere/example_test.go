@@ -50,6 +50,7 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
+	fleet.Store = provisioning.NoStore // only for a trial; a service uses contrib/boltstore
 	fleet.OnEvent = func(e provisioning.Event) { log.Print(e) }
 	controller, err := provisioning.NewController(fleet)
 	if err != nil {

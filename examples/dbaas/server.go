@@ -49,8 +49,7 @@ func (s *server) serve(ctx context.Context, store provisioning.Store) error {
 	}
 	databases := &Service{BackupDir: filepath.Join(s.dir, "backups"), RecordDir: filepath.Join(s.dir, "records", s.shard), Provider: s.cloud,
 		MaxMembers: int(s.maxMembers)}
-	// If most databases fall silent at once, the fault is probably here. OutageGrace keeps their machines meanwhile.
-	if err := databases.Open(ctx, clusters.Config{Backend: backend, Store: store, OutageGrace: time.Hour}); err != nil {
+	if err := databases.Open(ctx, clusters.Config{Backend: backend, Store: store}); err != nil {
 		return err
 	}
 

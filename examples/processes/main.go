@@ -98,11 +98,12 @@ func run(ctx context.Context, out io.Writer) (err error) {
 			Generation: 1,
 			Groups: []provisioning.NodeGroupSpec{{
 				GroupID: "worker", Count: nodes, Provider: "processes",
-				Rollout:   provisioning.Rollout{Surge: 1, HaltAfter: 3},
+				Rollout:   provisioning.Rollout{Surge: 1},
 				SwarmJoin: provisioning.SwarmJoinTemplate{OrchSwactorAddr: b.home.Addr().String()},
 			}},
 		},
 		Backend: b,
+		Store:   provisioning.NoStore, // a crash leaks nothing here, because the machines end with this process
 		Retry: provisioning.RetryPolicy{
 			InitialDelay: 200 * time.Millisecond, MaxDelay: time.Second, MaxRestartDelay: time.Minute,
 			EndpointProbeInterval: 20 * time.Millisecond, OperationTimeout: 10 * time.Second,

@@ -22,9 +22,8 @@ import (
 
 func serve(ctx context.Context, backend provisioning.EffectBackend, store provisioning.Store, shapes <-chan provisioning.ClusterShape) error {
 	controller, err := provisioning.NewController(service.Safe(provisioning.ControllerConfig{
-		Backend:  backend,
-		Store:    store, // there is no Shape, so the stored one stays in force
-		Defaults: service.SafeGroup,
+		Backend: backend,
+		Store:   store, // there is no Shape, so the stored one stays in force
 	}))
 	if err != nil {
 		return err

@@ -44,7 +44,7 @@ func incident(t *testing.T) string {
 		Retry: provisioning.RetryPolicy{InitialDelay: 40 * time.Second, Jitter: -1},
 	})
 	require.NoError(t, err)
-	require.ErrorIs(t, controller.UpdateDesired(context.Background(), provisioning.ClusterShape{RunID: "r", Generation: 1}), provisioning.ErrGenerationReused)
+	require.ErrorIs(t, controller.UpdateDesired(context.Background(), provisioning.ClusterShape{RunID: "r", Generation: 1, Groups: []provisioning.NodeGroupSpec{}}), provisioning.ErrGenerationReused)
 	stopped := make(chan error)
 	backend.At(backend.Now().Add(2*time.Minute), func() {
 		go func() { _, err := controller.Close(t.Context()); stopped <- err }()

@@ -65,7 +65,6 @@ func NewService(groups map[provisioning.NodeGroupID]Group, log *slog.Logger) (*S
 func (s *Service) Configure(config provisioning.ControllerConfig) provisioning.ControllerConfig {
 	events := provisioning.LogEvents(s.log)
 	config.Retry.DrainTimeout = 6 * time.Hour // no job takes longer
-	config.Retry.MaxRestartDelay = time.Hour  // see docs/start.md
 	config.CheckInterval = 2 * time.Second    // a check of phonehome makes no request
 	config.OnEvent = func(e provisioning.Event) {
 		s.counts.OnEvent(e)
@@ -97,15 +96,12 @@ func (s *Service) Start(ctx context.Context) error {
 		for id, g := range s.groups {
 			if shape.Group(id) == nil {
 				shape.Groups = append(shape.Groups, provisioning.NodeGroupSpec{GroupID: id,
-					Shape: provisioning.NodeShape{Image: g.Image}, Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3}})
+					Shape: provisioning.NodeShape{Image: g.Image}, Rollout: provisioning.Rollout{Surge: 1}})
 			}
 			spec := shape.Group(id)
 			// A new agent or instance type is rolled out like an image.
 			spec.Boot = provisioning.BootSpec{StartSwactorCommand: "sh -c", Args: []string{agent}}
 			spec.Shape.InstanceType = g.InstanceType
-			spec.Health.ToleranceSeconds = 600 // a silent machine is replaced after that
-			// A faulty check must not cost many machines while no others can be rented.
-			spec.Health.MaxUnreplaced = provisioning.Percent(10)
 			switch {
 			case g.Pool != nil: // it chooses the size
 			case len(spec.Except) > 0: // it had a pool

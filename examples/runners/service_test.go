@@ -167,7 +167,8 @@ func TestBadImage(t *testing.T) {
 	n.runFor(6 * time.Hour)
 	require.Equal(t, 3, n.Status().Groups[0].Up, "the old runners still work")
 	require.Equal(t, 3, n.fake.LiveTotal())
-	require.Equal(t, []string{"ProvisioningAttemptsFail", "ProvisioningRolloutHalted"}, n.alerts.Fired())
+	// The boot limit doubles, so the three canaries take three and a half hours.
+	require.Equal(t, []string{"ProvisioningRolloutHalted", "ProvisioningRolloutSlow"}, n.alerts.Fired())
 }
 
 func TestRedeployWhileItScalesUp(t *testing.T) {

@@ -4,7 +4,7 @@ groups:
   - groupId: trainer
     role: trainer
     count: 2
-    rollout: {maxUnavailable: 1, haltAfter: 3} # or surge: 1, if a host is free for one more node
+    rollout: {maxUnavailable: 1} # or surge: 1, if a host is free for one more node
     provider: ssh
     shape:
       image: trainer:v1 # passed to the agent as SSHFLEET_IMAGE, beside SSHFLEET_HOST; a change replaces the nodes of the group
@@ -24,7 +24,7 @@ groups:
   - groupId: worker
     role: worker
     count: 1
-    rollout: {maxUnavailable: 1, haltAfter: 3}
+    rollout: {maxUnavailable: 1}
     provider: ssh
     shape:
       image: worker:v1

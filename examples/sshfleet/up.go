@@ -33,7 +33,6 @@ const listEvery = time.Minute
 // shape take long.
 var policy = provisioning.RetryPolicy{
 	InitialDelay: time.Second, MaxDelay: 30 * time.Second, Jitter: 0.3, OperationTimeout: time.Minute,
-	MaxRestartDelay: time.Hour, // for a shape that fails on every host
 	OperationTimeouts: map[provisioning.OperationKind]time.Duration{
 		provisioning.StartBootstrap: commandTimeout, provisioning.DestroyLease: commandTimeout,
 	},

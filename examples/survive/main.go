@@ -92,9 +92,11 @@ func service(dir string) error {
 		return nil
 	}
 	go func() {
-		if controller.WaitConverged(ctx, 0) == nil {
-			fmt.Println(done)
+		if err := controller.WaitConverged(ctx, 0); err != nil {
+			fmt.Println(err) // such as a halted rollout, during which the old machines are still repaired
+			return
 		}
+		fmt.Println(done)
 	}()
 	return controller.Run(ctx)
 }
@@ -111,7 +113,7 @@ func configure(dir string, run provisioning.RunID, groups ...provisioning.NodeGr
 // group returns a group whose machines take some time to boot.
 func group(id provisioning.NodeGroupID, count int, image, boot string) provisioning.NodeGroupSpec {
 	return provisioning.NodeGroupSpec{GroupID: id, Count: count, Shape: provisioning.NodeShape{Image: image},
-		Rollout: provisioning.Rollout{Surge: 1, HaltAfter: 3},
+		Rollout: provisioning.Rollout{Surge: 1},
 		Boot:    provisioning.BootSpec{Env: map[string]string{"BOOT_TIME": boot}}}
 }
 

@@ -33,6 +33,7 @@ func Example() {
 	defer server.Close()
 
 	controller, err := provisioning.NewController(provisioning.ControllerConfig{Backend: backend,
+		Store: provisioning.NoStore, // a service would open one with contrib/boltstore
 		Shape: provisioning.ClusterShape{RunID: "demo", Groups: []provisioning.NodeGroupSpec{{GroupID: "worker", Count: 2,
 			Boot: provisioning.BootSpec{StartSwactorCommand: `sh -c 'touch ready && exec sleep 3600'`}}}}})
 	check(err)

@@ -22,6 +22,5 @@ groups:
     env:
       CELERY_WORKER_DISABLE_PREFETCH: "true" # --disable-prefetch of Celery 5.6, in a form that older versions ignore
       CELERY_BROKER_URL: redis://127.0.0.1:6379
-    health: {maxUnreplaced: 10%}
     # The probe succeeds while a task holds the lock of celery_probe.py.
     jobs: {max: 4, idleTime: 10m, probe: flock --nonblock --conflict-exit-code 0 working false}

@@ -27,5 +27,4 @@ groups:
     needs: [scheduler]
     # It exits when its scheduler is gone, and starts again once there is one.
     command: dask worker "$SWACTOR_HOSTS_SCHEDULER:8786" --name "$AGENT_NAME" --nthreads 1 --local-directory . --no-nanny --no-dashboard
-    health: {maxUnreplaced: 10%}
     jobs: {max: 4, perMachine: 1, idleTime: 10m} # perMachine is the number of threads

@@ -17,7 +17,6 @@ groups:
   linux:
     shape: {image: debian-12, instanceType: cpx32, region: nbg1}
     userDataFile: install-gitea.sh
-    health: {maxUnreplaced: 10%}
     jobs:
       labels: ["linux:docker://node:22"]
       max: 20

@@ -22,5 +22,4 @@ groups:
   linux:
     shape: {image: ami-0a1b2c3d, instanceType: m7i-flex.large, interruptible: true, diskGB: 30}
     userDataFile: install-github.sh
-    health: {maxUnreplaced: 10%}
     jobs: {labels: [self-hosted, linux], max: 30}

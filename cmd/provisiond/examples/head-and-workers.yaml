@@ -18,6 +18,5 @@ groups:
   worker:
     count: 3
     needs: [head]
-    health: {maxUnreplaced: 10%}
     # It exits when its head is gone, as many real workers do. It starts again, on the same machine, once there is a new head.
     command: while curl -fsSm 5 "http://$SWACTOR_HOSTS_HEAD:8786"; do sleep 5; done

@@ -21,5 +21,4 @@ groups:
   cpu:
     shape: {image: ami-0a1b2c3d, instanceType: m7i.xlarge}
     command: [/usr/local/bin/htcondor.sh, agent]
-    health: {maxUnreplaced: 10%}
     jobs: {max: 50, perMachine: 4}

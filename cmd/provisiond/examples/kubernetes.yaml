@@ -32,7 +32,6 @@ groups:
     secretFiles: {KUBECONFIG_TEXT: node.secret}
     files: kubernetes-node
     command: ./start.sh
-    health: {maxUnreplaced: 10%}
     jobs: {max: 10, perMachine: 16, idleTime: 10m, maxExits: 10}
   api:
     count: 1 # so there are never two, and its programs need no leader election

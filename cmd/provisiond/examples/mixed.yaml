@@ -27,7 +27,6 @@ groups:
     userDataFile: install-slurm.sh
     capacity:
       alternatives: [{name: g6, pricePerHour: 1.1}]
-    health: {maxUnreplaced: 10%}
     jobs: {system: cluster, node: "CPUs=8 RealMemory=30000 Gres=gpu:1", max: 8, maxJobTime: 48h}
   small: # a job goes to the first group that fits, so the cheapest comes first
     capacity:
@@ -35,7 +34,6 @@ groups:
         - {name: hz, provider: hz, shape: {image: debian-12, instanceType: cpx32}, pricePerHour: 0.06}
         - {name: aws, provider: aws, rank: 1, shape: {image: ami-0e4f5a6b, instanceType: m7i.xlarge}, pricePerHour: 0.23}
     userDataFile: install-gitea.sh
-    health: {maxUnreplaced: 10%}
     jobs: {system: git, labels: [linux], max: 20, warm: 1, zeroAfter: 12h}
     secretFiles: {REGISTRY_PASSWORD: registry-password}
   large:
@@ -45,7 +43,6 @@ groups:
       alternatives: [{name: m7i, pricePerHour: 0.9}]
     userDataFile: install-gitea.sh
     rollout: {surge: 25%, haltAfter: 2}
-    health: {maxUnreplaced: 10%}
     jobs: {system: git, labels: [linux, large], requires: [large], max: 4}
   cache:
     provider: hz

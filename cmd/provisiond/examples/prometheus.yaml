@@ -18,7 +18,6 @@ groups:
   render:
     shape: {image: "123456", instanceType: cpx32, region: nbg1}
     command: [render-worker]
-    health: {maxUnreplaced: 10%}
     jobs:
       max: 20
       probe: pgrep -x ffmpeg # it succeeds while the machine runs a job

@@ -26,5 +26,4 @@ groups:
     needs: [broker]
     files: rq-redis-worker # add the code of your jobs to this directory
     command: ./start.sh default
-    health: {maxUnreplaced: 10%}
     jobs: {max: 4, idleTime: 10m}

@@ -18,5 +18,4 @@ groups:
     command: ./start.sh default
     env:
       RQ_REDIS_URL: redis://127.0.0.1:6379
-    health: {maxUnreplaced: 10%}
     jobs: {max: 4, idleTime: 10m}

@@ -22,7 +22,6 @@ groups:
   cpu:
     shape: {image: ami-0a1b2c3d, instanceType: m7i.2xlarge}
     userDataFile: install-slurm.sh
-    health: {maxUnreplaced: 10%}
     jobs:
       node: CPUs=8 RealMemory=31000
       max: 50

@@ -18,7 +18,6 @@ groups:
     files: web
     command: exec python3 server.py
     healthCommand: curl -fsSm 5 "http://$SWACTOR_HOST:8000"
-    health: {maxUnreplaced: 10%}
   proxy:
     count: 1
     needs: [web]

@@ -229,6 +229,7 @@ func TestRefusals(t *testing.T) {
 		require.ErrorAs(t, p.Submit(ctx, invalid), &faults)
 		require.NotEmpty(t, faults.Faults)
 	}
+	require.ErrorIs(t, p.Submit(ctx, provisioning.ClusterShape{RunID: "a"}), provisioning.ErrInvalidShape, "its groups are nil")
 	require.ErrorIs(t, p.Pause(ctx, "a"), replicas.ErrUnknownRun)
 	_, err := p.Status(ctx, "a")
 	require.ErrorIs(t, err, replicas.ErrUnknownRun)
@@ -241,6 +242,16 @@ func TestRefusals(t *testing.T) {
 	require.ErrorIs(t, p.Import(ctx, "a/b", new(fakebackend.Store)), replicas.ErrUnknownRun)
 	require.ErrorIs(t, p.Replace(ctx, "a", "a-7", ""), provisioning.ErrUnknownSlot)
 	require.ErrorIs(t, p.Retry(ctx, "a", "b"), provisioning.ErrUnknownGroup)
+}
+
+func TestAnUpdateMayLeaveNilGroups(t *testing.T) {
+	p := newService(t, fakebackend.Config{}).start()
+	ctx := t.Context()
+	require.NoError(t, p.Update(ctx, "a", func(s *provisioning.ClusterShape) { s.MaxSpendPerHour = 5 }), "it starts the run")
+	require.NoError(t, p.Submit(ctx, shape("a", 2, 1)))
+	p.awaitStatus("a", ready(1))
+	require.NoError(t, p.Update(ctx, "a", func(s *provisioning.ClusterShape) { s.Groups = nil }))
+	p.awaitStatus("a", ready(0))
 }
 
 // Each update changes what the one before has left, although all begin at once, before

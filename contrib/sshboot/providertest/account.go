@@ -92,6 +92,7 @@ func checkAccount(ctx context.Context, t *testing.T, account Account) error {
 		return fmt.Errorf("nothing was rented: %w", err)
 	}
 	controller, err := provisioning.NewController(provisioning.ControllerConfig{
+		Store:   provisioning.NoStore, // the check cleans up by the list of its run
 		Backend: c, OnEvent: c.onEvent, Retry: provisioning.RetryPolicy{EndpointTimeout: c.Boot, DrainTimeout: time.Minute},
 		Shape: provisioning.ClusterShape{RunID: c.run, Groups: []provisioning.NodeGroupSpec{c.Group}},
 	})

@@ -108,6 +108,7 @@ func startTwoClouds(t *testing.T, run provisioning.RunID, provider sshboot.Provi
 	var err error
 	c.Controller, err = provisioning.NewController(provisioning.ControllerConfig{
 		Backend: provisioning.ByProvider{tested: Booted{provider}, spare: fakebackend.Lister{Backend: c.spare}}, Go: work.Go, Clock: work.Clock(nil),
+		Store: provisioning.NoStore,
 		Shape: provisioning.ClusterShape{RunID: run, Groups: []provisioning.NodeGroupSpec{group}},
 		Retry: provisioning.RetryPolicy{InitialDelay: 30 * time.Second, MaxDelay: 5 * time.Minute}, // few calls, because each takes real time
 		OnEvent: func(e provisioning.Event) {

@@ -27,7 +27,7 @@ type Cluster struct {
 }
 
 // Start runs a controller for a group until the test ends. It sets Backend and Shape of the
-// configuration. boot is the time from the end of a create until SSH answers.
+// configuration, whose Store may be nil. boot is the time from the end of a create until SSH answers.
 func Start(t *testing.T, config provisioning.ControllerConfig, provider sshboot.Provider, group provisioning.NodeGroupSpec, boot time.Duration) *Cluster {
 	t.Helper()
 	config.Backend = simulate(t, provider, boot)
@@ -107,6 +107,9 @@ func simulate(t *testing.T, provider sshboot.Provider, boot time.Duration) *simu
 	t.Cleanup(backend.Close)
 	return &simulated{Booted: Booted{backend}, backend: backend, provider: provider, boot: boot}
 }
+
+// Simulated lets a controller do without a store.
+func (s *simulated) Simulated() bool { return true }
 
 func (s *simulated) CreateLease(ctx context.Context, req provisioning.CreateLeaseRequest) (provisioning.CreateLeaseResult, error) {
 	result, err := s.backend.CreateLease(ctx, req)

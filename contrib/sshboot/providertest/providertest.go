@@ -180,10 +180,13 @@ func (c clock) Sleep(ctx context.Context, until time.Time, wake <-chan struct{})
 // Fleet brings up the machines of a group. Then it ends one machine with each of the
 // given functions and waits until it is replaced. At last it tears everything down.
 // billed returns the machines that cost money. Fleet sets Shape and OnEvent of the
-// configuration. A machine that vanishes is found in a list, so use a fast Clock or a short
-// InventoryInterval and SettleTime.
+// configuration, whose Store may be nil. A machine that vanishes is found in a list, so use a
+// fast Clock or a short InventoryInterval and SettleTime.
 func Fleet[ID comparable](t *testing.T, config provisioning.ControllerConfig, group provisioning.NodeGroupSpec, billed func() []ID, end ...func(ID)) {
 	changed := make(chan struct{}, 1)
+	if config.Store == nil {
+		config.Store = provisioning.NoStore
+	}
 	config.Shape = provisioning.ClusterShape{RunID: "fleet", Groups: []provisioning.NodeGroupSpec{group}}
 	config.OnEvent = func(provisioning.Event) {
 		select {

@@ -17,7 +17,8 @@
 #   stdout stderr  the output of the agent, see log.sh
 #   jobs/          a file for each running job, which names its boot
 #   draining       no new job begins
-#   cancelled      the session was canceled
+#   signaled.* heir.*  how far a drain has got, see terminate.sh
+#   cancelled      the session was canceled, or a drain has ended the agent of a unit
 set -u
 login_umask=$(umask)
 umask 077

@@ -1,5 +1,6 @@
 # Stops new jobs, and then looks for one that still runs. If the disk is too full for the
-# mark, it is too full for the record of a job.
+# mark, it is too full for the record of a job. Once the jobs are over, it asks the agent
+# to exit, because that may have work of its own.
 
 # deserted succeeds if the session has no process left. A job may outlive its agent, but
 # what has killed both has left the record behind. Without /proc, ours cannot see jobs.
@@ -17,4 +18,5 @@ for record in "$d"/jobs/*; do
 		break
 	fi
 done
+[ "$answer" = working ] || agent_ends || answer=exiting
 echo "$answer"

@@ -12,9 +12,10 @@ import (
 	"github.com/swactor/provisioning/service"
 )
 
-// These stand for the New of a provider with that Script, and for your groups.
+// These stand for the New of a provider with that Script, for a store such as boltstore, and for your groups.
 var (
 	openProvider func(script func(provisioning.CreateLeaseRequest) string) phonehome.Provider
+	store        provisioning.Store
 	shape        provisioning.ClusterShape
 )
 
@@ -37,7 +38,7 @@ func Example() {
 	// The key is the Provider of the groups, which may be empty if there is only one.
 	links, err := sshlink.New(sshlink.Config{Home: home, Providers: map[provisioning.ProviderKind]phonehome.Provider{"": provider}})
 	check(err)
-	controller, err := provisioning.NewController(links.Configure(provisioning.ControllerConfig{Backend: backend, Shape: shape}))
+	controller, err := provisioning.NewController(links.Configure(provisioning.ControllerConfig{Backend: backend, Store: store, Shape: shape}))
 	check(err)
 	check(links.Run(context.Background(), controller))
 }

@@ -119,7 +119,7 @@ func (w *world) start(t *testing.T, count int, bounded ...provisioning.NodeGroup
 	require.NoError(t, err)
 	w.links.connect = w.connect
 	w.Controller, err = provisioning.NewController(w.links.Configure(provisioning.ControllerConfig{
-		Backend: provisioning.ByProvider{"cloud": w.backend}, Clock: w, InventoryInterval: -1,
+		Backend: provisioning.ByProvider{"cloud": w.backend}, Store: provisioning.NoStore, Clock: w, InventoryInterval: -1,
 		Retry: provisioning.RetryPolicy{DrainTimeout: time.Minute},
 		OnEvent: func(e provisioning.Event) {
 			if e.Kind == provisioning.EventAttemptFailed {

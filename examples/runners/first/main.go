@@ -77,7 +77,7 @@ done`
 		return err
 	}
 	controller, err := provisioning.NewController(service.Safe(jobs.Configure(provisioning.ControllerConfig{
-		Backend: backend, Store: store, Defaults: service.SafeGroup,
+		Backend: backend, Store: store,
 		Shape: provisioning.ClusterShape{RunID: "jobs", Groups: []provisioning.NodeGroupSpec{{
 			GroupID: "batch", // it has no Count, because the pool chooses that
 			Boot:    provisioning.BootSpec{StartSwactorCommand: "sh", Args: []string{"-c", agent}},

@@ -10,6 +10,7 @@ import (
 
 	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/internal/conditions/reasons"
+	"github.com/swactor/provisioning/internal/conditions/wording"
 )
 
 // Report has the conditions at one moment. It never changes.
@@ -237,6 +238,9 @@ func (f *Facts) effortOf(g *Group) effort {
 		trouble = Trouble{condition.NoProgress, g.Concerns[0].Node, g.Concerns[0].Text}
 	}
 	trouble.Text = cmp.Or(g.Status.Stalled, trouble.Text)
+	if at := g.Status.ResumesAt; !at.IsZero() {
+		trouble = Trouble{Reason: condition.NoCapacity, Text: g.Status.HaltReason + ", so the rollout waits until " + at.UTC().Format(wording.Minute)}
+	}
 	if limit, waits := g.troubleAtLimit(); waits && f.Err == nil && f.Status.StoreErr() == nil {
 		trouble = limit
 	}

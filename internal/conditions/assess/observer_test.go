@@ -39,6 +39,7 @@ func TestOnlyAFailedLookUpIsARefusal(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c, err := provisioning.NewController(provisioning.ControllerConfig{
 				Backend: addressless{fakebackend.New(fakebackend.Config{OnCall: createWithoutAddress}), lookupErr},
+				Store:   provisioning.NoStore,
 				Shape:   provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{GroupID: "db", Count: 1}}},
 			})
 			require.NoError(t, err)

@@ -63,7 +63,7 @@ func (f *Facts) obstacleOf(g *Group, needCalls bool) (v Verdict, has bool) {
 		return blocked(condition.NoPhonehome, "cannot get its program: %s", NeedsPhonehome), true
 	case s.Retained && s.Billed > 0:
 		return blocked(condition.DataRetained, "was removed or has a count of 0, but its machines have data and keep running until it is erased"), true
-	case s.Halted > 0 && !g.Task: // a task fails for that, as for a bad spec
+	case s.Halted > 0 && s.ResumesAt.IsZero() && !g.Task: // a task fails for that, as for a bad spec
 		return blocked(condition.RolloutHalted, "is halted: %s", s.HaltReason), true
 	case g.callsPerson() && !(g.Task && needCalls):
 		return g.call(), true

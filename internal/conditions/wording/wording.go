@@ -75,3 +75,6 @@ func (r Reader) EndRest() string { return r.choose("a retry", "you call members.
 func (r Reader) Logs(slotOrGroup string) string {
 	return r.choose(fmt.Sprintf(`The command "logs %s"`, slotOrGroup), fmt.Sprintf("The log of %s (see Logs.Read)", slotOrGroup))
 }
+
+// Minute is the layout of a time at which something is tried again.
+const Minute = "2006-01-02 15:04 MST"

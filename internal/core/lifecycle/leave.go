@@ -105,7 +105,7 @@ type Leave struct {
 	LeaseOver   bool
 }
 
-var plannedReasons = []provisioning.LeaveReason{"undesired", "outdated", "aged", "outranked"}
+var plannedReasons = []provisioning.LeaveReason{"undesired", "drained", "outdated", "aged", "outranked"}
 
 func leaveOf(m *provisioning.ManagedNode) Leave {
 	l := &m.Record.Leaving

@@ -5,6 +5,7 @@ package seam
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
 )
@@ -131,3 +132,34 @@ func WatchOf(ctx context.Context) *Watch {
 	}
 	return new(Watch)
 }
+
+type revocableKey struct{}
+
+// WithRevocableDrain returns a context for the drain of a machine that stays if it is heard from first. A backend must not
+// keep such an order for a machine that is silent.
+func WithRevocableDrain(ctx context.Context) context.Context {
+	return context.WithValue(ctx, revocableKey{}, true)
+}
+
+// IsRevocableDrain reports whether ctx comes from WithRevocableDrain.
+func IsRevocableDrain(ctx context.Context) bool { return ctx.Value(revocableKey{}) != nil }
+
+// WithheldDrain is the error of a revocable drain for which the backend has given no order.
+type WithheldDrain struct{ Err error }
+
+func (w WithheldDrain) Error() string { return w.Err.Error() }
+func (w WithheldDrain) Unwrap() error { return w.Err }
+
+type witnessKey struct{}
+
+// AsWitness returns a context for a check that is to show whether a machine exists. A backend that would pass it without
+// asking the machine has to return ErrNoEvidence.
+func AsWitness(ctx context.Context) context.Context {
+	return context.WithValue(ctx, witnessKey{}, true)
+}
+
+// IsWitness reports whether ctx comes from AsWitness.
+func IsWitness(ctx context.Context) bool { return ctx.Value(witnessKey{}) != nil }
+
+// ErrNoEvidence is the result of such a check for a machine that is not meant to answer.
+var ErrNoEvidence = errors.New("the machine does not run")

@@ -82,6 +82,8 @@ func (h *hiding) CheckNode(ctx context.Context, req provisioning.CheckNodeReques
 		s, err = h.status(ctx, req.Key)
 	}
 	switch {
+	case err == nil && s.State != Running && seam.IsWitness(ctx):
+		return seam.ErrNoEvidence
 	case err != nil, s.State == Stopped:
 		return err
 	case s.State == Running:
@@ -159,3 +161,5 @@ func (h *hiding) BootLog(key provisioning.ExternalKey) string {
 	}
 	return ""
 }
+
+func (h *hiding) Simulated() bool { return seam.IsSimulated(h.Stopper) }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core/seam"
 )
 
 // Stopper is described as pool.Stopper, which has the same methods.
@@ -135,6 +136,8 @@ type refusing struct {
 	provisioning.EffectBackend
 	keeper *Keeper
 }
+
+func (r refusing) Simulated() bool { return seam.IsSimulated(r.EffectBackend) }
 
 func (r refusing) ValidateGroup(group provisioning.NodeGroupSpec) []provisioning.ShapeFault {
 	return r.keeper.Check(group)

@@ -132,3 +132,5 @@ func (b *provider) noteAddress(call string, key p.ExternalKey, to p.SSHEndpoint)
 		b.w.Do(func() { onAddress(call, key, to) })
 	}
 }
+
+func (*provider) Simulated() bool { return true }

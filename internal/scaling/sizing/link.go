@@ -30,14 +30,12 @@ type View struct {
 	layout
 	generation   uint64
 	tries        int  // overdue creates that may wait beside each machine that is needed
-	hasPolicy    bool // for rollouts
 	takesTurns   bool // it has a maximum age, or a rollout that is not halted
 	halts        bool // failures can halt its rollout
 	halted       bool
 	capped       bool // the spending cap holds a slot back
 	hasCap       bool
-	hasLimit     bool // Health.MaxUnreplaced is set
-	atLimit      bool // the group had reached it at the last sweep
+	atLimit      bool // the group had reached Health.MaxUnreplaced at the last sweep
 	isShort      bool // it had given up machines without a successor then
 	awaitsCanary bool
 	paused       bool
@@ -83,13 +81,13 @@ func (l *Link) Read(sweep bool) View {
 	if driver.Generation() != v.generation {
 		*v = l.readShape()
 	}
-	if sweep && (v.hasPolicy || v.hasCap || v.hasLimit) {
+	if sweep && v.Spec != nil {
 		l.status = driver.StatusOf(l.group)
 	}
 	v.halted, v.capped = v.halts && l.status.Halted > 0, v.hasCap && l.status.Capped
-	v.atLimit = v.hasLimit && l.status.AtLimit != ""
-	v.isShort = v.hasLimit && l.status.Unreplaced > 0
-	v.takesTurns = v.hasPolicy && (v.Spec.Health.MaxAgeSeconds > 0 || !l.status.RolloutSince.IsZero() && !v.halted)
+	v.atLimit = l.status.AtLimit != ""
+	v.isShort = l.status.Unreplaced > 0
+	v.takesTurns = v.Spec != nil && (v.Spec.Health.MaxAgeSeconds > 0 || !l.status.RolloutSince.IsZero() && !v.halted)
 	v.seats, v.awaitsCanary, v.paused = seatsOf(driver.Covers(l.group)), driver.AwaitsCanary(l.group), driver.Paused()
 	v.Active = l.controller.ActiveTime()
 	return *v
@@ -98,13 +96,12 @@ func (l *Link) Read(sweep bool) View {
 func (l *Link) readShape() View {
 	shape := l.controller.Driver().ShapeOf(l.group)
 	v := View{Run: shape.RunID, generation: shape.Generation, hasCap: shape.MaxSpendPerHour > 0, maxSpend: shape.MaxSpendPerHour}
-	switch g := shape.Group(l.group); {
+	switch g := l.controller.Driver().EffectiveGroup(l.group); {
 	case g != nil:
 		v.count, v.except, v.Boot, v.Spec = g.Count, g.Except, g.Boot, g
 		v.MinReady, v.Returns = time.Duration(g.Rollout.MinReadySeconds)*time.Second, g.Capacity.ReturnAfterSeconds > 0
 		v.tries = max(1, len(g.Capacity.Alternatives)-1)
-		v.hasPolicy, v.halts = g.Rollout != (provisioning.Rollout{}), g.Rollout.HaltAfter > 0
-		v.hasLimit = g.Health.MaxUnreplaced != 0
+		v.halts = g.Rollout.HaltAfter > 0
 		for _, a := range g.Capacity.Alternatives {
 			v.prices = append(v.prices, a.PricePerHour)
 		}

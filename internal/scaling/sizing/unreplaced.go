@@ -2,7 +2,7 @@
 //
 // A plan may give up a suspected machine because jobs need its place, and that does not wait for the brake of the
 // controller. With a faulty health check and a provider that is sold out, a full group would lose all such machines.
-// So if the group has a limit, the plan only asks for the place. The controller has the count, and decides. If both
+// So the plan only asks for the place. The controller has the count, and decides. If both
 // decided, they could use up the last of the limit at the same moment.
 //
 // A machine that the jobs do not need is released as ever, because it needs no successor.
@@ -10,7 +10,7 @@
 package sizing
 
 // mustAsk reports whether only the controller may give up the machine of a slot. One whose agent has never connected is no loss.
-func (p *planner) mustAsk(s *slot) bool { return p.view.hasLimit && !s.unproven }
+func (p *planner) mustAsk(s *slot) bool { return !s.unproven }
 
 // ask asks the controller to give up the machine of a slot, unless the answer is known. A pause keeps suspected machines.
 func (p *planner) ask(s *slot) {
@@ -21,7 +21,7 @@ func (p *planner) ask(s *slot) {
 
 // askForPlaces asks for the places of the idle machines whose tolerance is over, if waiting jobs have no other room.
 func (p *planner) askForPlaces() {
-	if !p.view.hasLimit || !p.jobsLackRoom() {
+	if !p.jobsLackRoom() {
 		return
 	}
 	for _, s := range p.all.inOrder() {

@@ -43,8 +43,6 @@ func TestOnlyTheVocabularyNamesProvisiond(t *testing.T) {
 var mayNameKeys = []string{
 	// This text is stored with a node, and becomes a part of the result of a task.
 	"phonehome/node.go delay",
-	// These refuse a shape, whose own JSON has the same keys.
-	"shape.go validate",
 	// Only a scaler says this, and a manager has no scalers.
 	"agents/nameless.go namelessErr",
 }

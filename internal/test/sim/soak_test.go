@@ -168,7 +168,8 @@ func soak(t *testing.T, seed uint64, days, settled int) {
 		}
 		return shape
 	}
-	controller, err := provisioning.NewController(provisioning.ControllerConfig{Shape: update(), Backend: backend, Retry: provisioning.RetryPolicy{BootstrapTimeout: 5 * time.Minute}})
+	controller, err := provisioning.NewController(provisioning.ControllerConfig{Shape: update(), Backend: backend, Store: provisioning.NoStore,
+		Retry: provisioning.RetryPolicy{BootstrapTimeout: 5 * time.Minute}})
 	require.NoError(t, err)
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 1)

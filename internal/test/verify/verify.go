@@ -44,7 +44,7 @@ func NotWithRace(t testing.TB) {
 
 // Target returns the first number in the full form of a test and the second in
 // its short form.
-func Target[N int | uint64 | float64](full, short N) N {
+func Target[N any](full, short N) N {
 	if Full() {
 		return full
 	}

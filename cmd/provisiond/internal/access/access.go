@@ -47,7 +47,7 @@ func Read(file *config.File, dir string, billed bool, spare *Access, scratch sta
 	if a.Home, a.TLS, err = phonehome.OpenIdentity(dir, file.Home.URL, billed, oldHosts...); err != nil {
 		return nil, err
 	}
-	a.Home.Interval, a.Home.BootLogs, a.Home.RequireSetup = file.Home.Interval, file.ShowBootLog, file.RequireSetup
+	a.Home.Interval, a.Home.BootLogs, a.Home.IgnoreSetupErrors = file.Home.Interval, file.ShowBootLog, !file.RequireSetup
 	switch file.Home.TLS {
 	case config.TLSProxy:
 		a.Home.CA, a.TLS = "", nil

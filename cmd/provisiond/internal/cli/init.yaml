@@ -26,5 +26,3 @@ groups:
   worker:
     count: 2
     command: [sleep, "86400"]
-    # A faulty check or a bad program costs at most a tenth of the machines, or two, until they have successors.
-    health: {maxUnreplaced: 10%}

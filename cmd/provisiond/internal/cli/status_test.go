@@ -2,16 +2,23 @@ package cli
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/progress"
+	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/pool"
+	"github.com/swactor/provisioning/status"
 )
 
 func printed(t *testing.T, cluster *statusView, slots []slotView, all bool) string {
@@ -117,4 +124,33 @@ func TestAFailedTaskHidesNoOtherFaultFromACheck(t *testing.T) {
 
 	cluster.Attention = append(cluster.Attention, concernView{Urgency: red, Group: "db", Text: "The quorum db has no majority. Their disks stay"})
 	assert.EqualError(t, cluster.check(), "somebody has to act: needs attention. The quorum db has no majority\nsomebody has to act: the task job has failed")
+}
+
+func TestAHaltForAShortagePassesTheCheck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cloud := fakebackend.New(fakebackend.Config{OnCall: func(c fakebackend.Call) fakebackend.Outcome {
+			if c.Kind == provisioning.CreateLease && c.Spec.Shape.Image == "rare" {
+				return fakebackend.OutOfCapacity()
+			}
+			return c.Outcome
+		}})
+		c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: cloud, OnEvent: func(provisioning.Event) {},
+			Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{GroupID: "w", Count: 3}}}})
+		require.NoError(t, err)
+		go c.Run(t.Context())
+		defer c.Close(context.Background())
+		time.Sleep(time.Hour)
+		require.NoError(t, c.Update(t.Context(), func(s *provisioning.ClusterShape) { s.Groups[0].Shape.Image = "rare" }))
+		time.Sleep(30 * time.Minute)
+		require.NotZero(t, c.Driver().StatusOf("w").ResumesAt)
+
+		page := httptest.NewRecorder()
+		status.Handler(c).ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/status.json", nil))
+		var cluster statusView
+		require.NoError(t, json.Unmarshal(page.Body.Bytes(), &cluster))
+		out := printed(t, &cluster, nil, false)
+		assert.Contains(t, out, "The rollout of w waits until")
+		assert.NotRegexp(t, "provisiond retry|correct the file|haltAfter", out)
+		assert.NoError(t, cluster.check(), out)
+	})
 }

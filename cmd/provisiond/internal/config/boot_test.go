@@ -85,7 +85,7 @@ groups:
 	keeper, err := members.New(*f.Groups[0].Members, *f.Groups[1].Members)
 	require.NoError(t, err)
 	routes.Handle("/home/members", keeper.Handler(backend.Authenticate))
-	controller, err := provisioning.NewController(keeper.Configure(provisioning.ControllerConfig{Backend: provisioning.ByProvider{"here": backend}, Shape: f.Shape()}))
+	controller, err := provisioning.NewController(keeper.Configure(provisioning.ControllerConfig{Backend: provisioning.ByProvider{"here": backend}, Store: provisioning.NoStore, Shape: f.Shape()}))
 	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()

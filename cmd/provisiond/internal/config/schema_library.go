@@ -30,12 +30,12 @@ var libraryTags = map[reflect.Type]map[string]reflect.StructTag{
 		"surge":           `doc:"How many additional machines a rollout may rent, such as 1 or 25%. Not for a quorum, a gang or a task."`,
 		"maxUnavailable":  `doc:"How many machines may be missing during a rollout, such as 1 or 25%."`,
 		"minReadySeconds": `doc:"How long a new machine has to be ready before it counts as up."`,
-		"haltAfter":       `doc:"The number of failures after which a rollout halts and rolls back. Default: 3."`,
+		"haltAfter":       `doc:"The number of failures after which a rollout halts and rolls back, or -1 for never. Default: 3."`,
 	},
 	reflect.TypeFor[provisioning.Health](): {
 		"toleranceSeconds":  `doc:"How long a machine may be silent before it is replaced, at least 3m. Default: 10m."`,
 		"maxAgeSeconds":     `doc:"The age at which a machine is replaced, such as 7d."`,
-		"maxUnreplaced":     `doc:"How many machines may be given up on suspicion or as canaries without a successor, such as 3 or 10%. A percentage means at least 2. Default: no limit."`,
+		"maxUnreplaced":     `doc:"How many machines may be given up on suspicion or as canaries without a successor, such as 3 or 10%. A percentage means at least 2, and 100% means no limit. Default: 10%."`,
 		"keepFailedSeconds": `doc:"How long to keep a failed machine so that you can log in, up to 24h. Not for a quorum, a gang or a task."`,
 	},
 	reflect.TypeFor[provisioning.Capacity](): {

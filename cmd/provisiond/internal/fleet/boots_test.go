@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -25,18 +26,37 @@ func (r *rehearsal) supervised() (n int) {
 	return n
 }
 
+// halts returns the failures that have halted the rollout of each group.
+func (r *rehearsal) halts() (halts []int) {
+	for _, g := range r.Status().Groups {
+		halts = append(halts, g.Halted)
+	}
+	return halts
+}
+
+// withEarlierDefaults spells out the defaults that release b6ea7df5 has stored, and that a controller now applies by itself.
+func withEarlierDefaults(shape provisioning.ClusterShape) provisioning.ClusterShape {
+	for i, g := range shape.Groups {
+		shape.Groups[i].Rollout.HaltAfter = cmp.Or(g.Rollout.HaltAfter, 3)
+		shape.Groups[i].Health.ToleranceSeconds = cmp.Or(g.Health.ToleranceSeconds, 600)
+	}
+	return shape
+}
+
 func TestAnUpgradeChangesNoSpecAndReplacesNoMachine(t *testing.T) {
 	entries, err := os.ReadDir(recordings)
 	require.NoError(t, err)
 	require.NotEmpty(t, entries)
 	for _, entry := range entries {
 		takeOver(t, strings.TrimSuffix(entry.Name(), ".json.gz"), func(r *rehearsal) {
-			machines, shape := r.machines(), r.Shape()
+			machines, shape, halts := r.machines(), r.Shape(), r.halts()
 			require.NotEmpty(r.t, machines)
-			for range 2 { // the second start finds what this release has stored
+			shape.Generation++ // the shape loses the defaults that the earlier release has written into it
+			for range 2 {      // the second start finds what this release has stored
 				r.reload()
-				assert.Equal(r.t, shape, r.Shape())
+				assert.Equal(r.t, shape, withEarlierDefaults(r.Shape()))
 				assert.Equal(r.t, machines, r.machines())
+				assert.Equal(r.t, halts, r.halts())
 			}
 		})
 	}
@@ -48,7 +68,11 @@ func TestAFileWithoutTheClusterKeysKeepsItsShape(t *testing.T) {
 	require.NoError(t, err)
 	takeOver(t, "no-cluster", func(r *rehearsal) {
 		r.reload()
-		got, err := json.MarshalIndent(r.last.Shape("lab"), "", "  ")
+		shape := r.last.Shape("lab")
+		for i, g := range shape.Groups {
+			shape.Groups[i].Rollout = r.Shape().Group(g.GroupID).Rollout // the controller has added the surge
+		}
+		got, err := json.MarshalIndent(withEarlierDefaults(shape), "", "  ")
 		require.NoError(r.t, err)
 		assert.Equal(r.t, string(want), string(got)+"\n")
 	})

@@ -91,7 +91,7 @@ func TestAnEarlierHostCausesNoReload(t *testing.T) {
 	old, err := p.carryOver(file)
 	require.NoError(t, err)
 	require.Equal(t, []string{"10.0.0.5"}, old.hosts)
-	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: noBackend{}})
+	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: noBackend{}, Store: provisioning.NoStore})
 	require.NoError(t, err)
 	assert.False(t, (&Sweeper{fleet: &Fleet{File: file, carried: old}, controller: c}).isDoneWithPast(time.Now()))
 }

@@ -55,7 +55,7 @@ func (l *Leader) tearDown(t *Term) {
 func (l *Leader) RunTeardown(out io.Writer, serve func() error) error {
 	l.tearsDown.Store(true)
 	l.Narrate = func(e provisioning.Event) {
-		if e.Kind == provisioning.EventTenantFailed || e.Kind == provisioning.EventStoreFailed || e.Kind == provisioning.EventListFailed {
+		if e.Kind == provisioning.EventTenantFailed || e.Kind == provisioning.EventStoreFailed {
 			fmt.Fprintln(out, display.Printable(e.String()))
 		}
 	}
@@ -111,7 +111,11 @@ func (t *Term) progress() string {
 			trouble = fmt.Sprintf(" %s: %s; \"provisiond status\" says what happens next.", slot.Node, display.Printable(slot.LastError))
 		}
 	}
+	listError := display.OneLine(t.ExplainCluster().ListError())
 	switch {
+	case listError != "":
+		return fmt.Sprintf("%s left in the store, and the teardown waits for the list of a provider: %s. %s.",
+			display.MachinesAre(status.Billed), listError, remedies.NewCredentials)
 	case status.Billed == 0:
 		return ""
 	case blind != nil:

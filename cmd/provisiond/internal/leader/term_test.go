@@ -38,7 +38,7 @@ func TestTheEndOfABusyTermCancelsOnlyCreatesThatHang(t *testing.T) {
 			file := fleettest.Parse(t)
 			shape := file.Shape()
 			shape.Groups[0].Count = 1
-			c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: slowCreates{takes: takes}, Shape: shape})
+			c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: slowCreates{takes: takes}, Store: provisioning.NoStore, Shape: shape})
 			require.NoError(t, err)
 			busy := &Term{Controller: c}
 			busy.run(t.Context())

@@ -97,7 +97,7 @@ func (l *Ledger) Record(e provisioning.Event, instead func(provisioning.Event)) 
 	}
 	isOmitted := instead != nil || l.Omits != nil && l.Omits(e)
 	if !isOmitted || e.Kind == provisioning.EventMachineGone {
-		logEvent(e, agent)
+		logEvent(e, l.haltedGroup(e), agent)
 	}
 	if instead != nil {
 		instead(e)
@@ -134,11 +134,25 @@ func (l *Ledger) follow(e provisioning.Event) (agent string) {
 	return agent
 }
 
-// tenantOf returns nil between two terms. Callers ask the tenant without the lock, so a scrape never waits for a scaler.
-func (l *Ledger) tenantOf(r *provisioning.Rental) provisioning.Tenant {
+// current returns nil between two terms. Callers ask the controller without the lock, so a scrape never waits for a scaler.
+func (l *Ledger) current() *provisioning.Controller {
 	l.mu.Lock()
-	c := l.controller
-	l.mu.Unlock()
+	defer l.mu.Unlock()
+	return l.controller
+}
+
+// haltedGroup returns the zero value unless the event is the halt of a rollout.
+func (l *Ledger) haltedGroup(e provisioning.Event) provisioning.GroupStatus {
+	c := l.current()
+	if c == nil || e.Kind != provisioning.EventRolloutHalted {
+		return provisioning.GroupStatus{}
+	}
+	return c.Driver().StatusOf(e.Group)
+}
+
+// tenantOf returns nil between two terms.
+func (l *Ledger) tenantOf(r *provisioning.Rental) provisioning.Tenant {
+	c := l.current()
 	if c == nil {
 		return nil
 	}

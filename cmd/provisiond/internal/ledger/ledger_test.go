@@ -26,9 +26,9 @@ func captureLog(t *testing.T) *bytes.Buffer {
 
 func TestOnlyAnUpdateThatAnEditCausesIsNews(t *testing.T) {
 	log := captureLog(t)
-	logEvent(provisioning.Event{Kind: provisioning.EventUpdateAccepted, Group: "ci", Reason: "ci: count 0 -> 3"}, "")
+	logEvent(provisioning.Event{Kind: provisioning.EventUpdateAccepted, Group: "ci", Reason: "ci: count 0 -> 3"}, provisioning.GroupStatus{}, "")
 	assert.Empty(t, log.String())
-	logEvent(provisioning.Event{Kind: provisioning.EventUpdateAccepted, Reason: "ci: image v1 -> v2"}, "")
+	logEvent(provisioning.Event{Kind: provisioning.EventUpdateAccepted, Reason: "ci: image v1 -> v2"}, provisioning.GroupStatus{}, "")
 	assert.Len(t, fleettest.LinesOf(t, log.String(), "UpdateAccepted"), 1)
 }
 

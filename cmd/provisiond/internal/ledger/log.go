@@ -5,15 +5,20 @@ package ledger
 import (
 	"context"
 	"log/slog"
+	"strings"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/remedies"
 )
 
 // logEvent logs an event with the name of its agent, which may be empty, and with a remedy if it waits for the operator.
-func logEvent(e provisioning.Event, agent string) {
+// The remedy for a halt depends on the status of its group.
+func logEvent(e provisioning.Event, group provisioning.GroupStatus, agent string) {
+	if e.Kind == provisioning.EventStarted { // The rest names the Go interfaces of the backend.
+		e.Reason, _, _ = strings.Cut(e.Reason, "; ")
+	}
 	logger := slog.Default()
-	if remedy := remedies.ForEvent(e); remedy != "" {
+	if remedy := remedies.ForEvent(e, group); remedy != "" {
 		logger = logger.With("remedy", remedy)
 	}
 	// A group that follows its jobs changes its count and drops a slot for nearly every job.

@@ -77,6 +77,13 @@ func (w *reclaimWatch) DestroyLease(ctx context.Context, req provisioning.Destro
 	return err
 }
 
+// HasReclaimed reports whether a backend of WatchReclaim has destroyed a machine that is not logged yet.
+func (l *Ledger) HasReclaimed() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.reclaimed) > 0
+}
+
 // forgetReclaimed drops the line that waits for a machine. The caller holds mu.
 func (l *Ledger) forgetReclaimed(r *provisioning.Rental) {
 	l.reclaimed = slices.DeleteFunc(l.reclaimed, func(e provisioning.Event) bool { return e.Rental.Lease == r.Lease && e.Rental.Key == r.Key })
@@ -87,7 +94,7 @@ func (l *Ledger) LogReclaimed() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range l.reclaimed {
-		logEvent(e, "")
+		logEvent(e, provisioning.GroupStatus{}, "")
 	}
 	l.reclaimed = nil
 }

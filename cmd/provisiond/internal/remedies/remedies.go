@@ -21,6 +21,10 @@ const (
 	Probe = "add jobs.probe, such as \"pgrep -x ffmpeg\", which tells a worker with a job from a stuck one"
 	// RenewGang is for a gang whose ranks all keep failing.
 	RenewGang = "provisiond drain SLOT, for each of its slots, gives the gang new machines"
+	// Shortage is for a halt that ends by itself.
+	Shortage = "the group goes back to the spec that has worked, and provisiond status says when the new one is tried again"
+	// NewCredentials is for a teardown, during which no reload reads them again.
+	NewCredentials = "After a change of the credentials, stop provisiond, and run provisiond teardown again"
 	// EndDrain is for a drain that others wait for.
 	EndDrain = "provisiond drain -force SLOT ends a drain at once, which kills the work on that machine"
 )
@@ -48,13 +52,18 @@ func FailedTask(group provisioning.NodeGroupID) string {
 	return fmt.Sprintf("provisiond logs %s shows its output; correct the file and reload it, or run provisiond retry %[1]s", group)
 }
 
-// ForEvent returns what the operator can do about an event, or "".
-func ForEvent(e provisioning.Event) string {
+// ForEvent returns what the operator can do about an event, or "". group is the status of the group of the event.
+func ForEvent(e provisioning.Event, group provisioning.GroupStatus) string {
 	switch e.Kind {
 	case provisioning.EventPaused:
 		return Pause
 	case provisioning.EventRolloutHalted:
+		if !group.ResumesAt.IsZero() {
+			return Shortage
+		}
 		return Halt(e.Group)
+	case provisioning.EventChecksIgnored:
+		return "health.toleranceSeconds sets the tolerance"
 	case provisioning.EventDrainExpired:
 		return "drainTimeout sets the limit of a fixed group, and jobs.maxJobTime that of any other"
 	case provisioning.EventKept:

@@ -85,7 +85,7 @@ func TestTheWaitForATurnGetsNoProgramKilled(t *testing.T) {
 	for machines, within := range map[int]time.Duration{1000: createTime + 2*time.Second, 3000: 3*createTime + time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			cloud := &slowCloud{EffectBackend: fakebackend.New(fakebackend.Config{}), limit: newLimit()}
-			controller, err := provisioning.NewController(provisioning.ControllerConfig{Backend: cloud, Shape: provisioning.ClusterShape{
+			controller, err := provisioning.NewController(provisioning.ControllerConfig{Backend: cloud, Store: provisioning.NoStore, Shape: provisioning.ClusterShape{
 				RunID: "r", Groups: []provisioning.NodeGroupSpec{{GroupID: "g", Count: machines, Shape: provisioning.NodeShape{Image: "v1"}}}}})
 			require.NoError(t, err)
 			ctx, stop := context.WithTimeout(t.Context(), within)

@@ -136,7 +136,7 @@ func TestDebian(t *testing.T) {
 	defer backend.Close()
 	news := make(chan string, 100)
 	controller, err := provisioning.NewController(provisioning.ControllerConfig{
-		Backend: backend, Shape: provisioning.ClusterShape{RunID: "debian", Groups: []provisioning.NodeGroupSpec{p.group}},
+		Backend: backend, Store: provisioning.NoStore, Shape: provisioning.ClusterShape{RunID: "debian", Groups: []provisioning.NodeGroupSpec{p.group}},
 		OnEvent: func(e provisioning.Event) {
 			if e.Kind == provisioning.EventReady || e.Kind == provisioning.EventAttemptFailed {
 				news <- e.String()

@@ -139,7 +139,7 @@ func shape(run provisioning.RunID, count int) provisioning.ClusterShape {
 // In the end nothing is left.
 func TestFleet(t *testing.T) {
 	ctx, events := t.Context(), make(chan string, 10_000)
-	f, err := newFleet(provisioning.ControllerConfig{Shape: shape("fleet", 3), OnEvent: func(e provisioning.Event) {
+	f, err := newFleet(provisioning.ControllerConfig{Store: provisioning.NoStore, Shape: shape("fleet", 3), OnEvent: func(e provisioning.Event) {
 		if e.Kind != provisioning.EventPass {
 			t.Log(e)
 			events <- e.String()

@@ -106,6 +106,7 @@ func silenceLog(t *testing.T) {
 // runController runs a controller with the settings for production, until the test ends.
 func runController(t *testing.T, config p.ControllerConfig) *p.Controller {
 	config.OnEvent, config.Tick = func(p.Event) {}, time.Hour
+	config.Store = p.NoStore
 	c, err := p.NewController(service.Safe(config))
 	require.NoError(t, err)
 	ended := make(chan error)

@@ -30,7 +30,7 @@ func (b *product) drive(groups ...p.NodeGroupSpec) {
 	var err error
 	b.controller, err = p.NewController(p.ControllerConfig{
 		Shape: p.ClusterShape{RunID: "sim", Groups: groups}, Retry: production, Tick: time.Hour,
-		Backend: b, Clock: b, Go: func(call func()) { b.after(callTime, call) },
+		Backend: b, Store: p.NoStore, Clock: b, Go: func(call func()) { b.after(callTime, call) },
 	})
 	check(err)
 	ctx, stop := context.WithCancel(context.Background())

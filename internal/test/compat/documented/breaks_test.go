@@ -13,6 +13,26 @@ var breaks = []deliberateBreak{
 		},
 	},
 	{
+		// The examples of the providers need this step too, but the suite only compiles them.
+		changelog: "a `Controller` without a `Store`",
+		steps: []edit{
+			addNoStore("example_backend_test.go", "ControllerConfig{\n\t\tBackend: backend,"),
+			addNoStore("examples/processes/main.go", "Backend: b,"),
+			addNoStore("members/example_task_linux_test.go", "Backend: backend,"),
+			addNoStore("phonehome/localmachine/example_test.go", "Backend: backend,"),
+		},
+	},
+	{
+		changelog: "no `DrainTimeout` or `MaxRestartDelay`",
+		steps: []edit{
+			{"example_test.go", "fakebackend.Drainer{Backend: fake},", "fakebackend.Drainer{Backend: fake}, Retry: provisioning.RetryPolicy{DrainTimeout: time.Hour},"},
+		},
+	},
+	{
+		changelog: "`Retained` in a `ControllerConfig`",
+		names:     []string{"provisioning.ControllerConfig.Retained"},
+	},
+	{
 		changelog: "`ClusterDriver.Progress` or `ObservedGeneration`",
 		names:     []string{"provisioning.ClusterDriver.Progress", "provisioning.ClusterDriver.ObservedGeneration"},
 	},
@@ -41,4 +61,32 @@ var breaks = []deliberateBreak{
 		changelog: "`remote.Answers`, `Input`, `Shell`, `Conn.Cut` or `providertest.Readme`",
 		names:     []string{"remote.Answers", "remote.Input", "remote.Shell", "remote.Conn.Cut", "providertest.Readme"},
 	},
+	{
+		changelog: "`RequireSetup` in a `phonehome.Config`",
+		names:     []string{"phonehome.Config.RequireSetup"},
+		steps:     []edit{{"docs/boot.md", "home.RequireSetup = true", ""}},
+	},
+	{
+		changelog: "`DeleteDisks` or `RequireIMDSv2` in the `Config` of `contrib/ec2`",
+		names:     []string{"ec2provisioning.Config.DeleteDisks", "ec2provisioning.Config.RequireIMDSv2"},
+		steps: []edit{
+			{"contrib/ec2/README.md", " DeleteDisks: true,", ""},
+			{"contrib/ec2/README.md", " RequireIMDSv2: true,", ""},
+			{"contrib/ec2/README.md", "RequireIMDSv2:   true,", ""},
+			{"contrib/ec2/example_test.go", " DeleteDisks: true,", ""},
+			{"contrib/ec2/example_test.go", " RequireIMDSv2: true,", ""},
+			{"docs/boot.md", " DeleteDisks: true,\n\tRequireIMDSv2: true", ""},
+			{"examples/runners/README.md", "DeleteDisks:   true,", ""},
+			{"examples/runners/README.md", "RequireIMDSv2: true,", ""},
+		},
+	},
+	{
+		changelog: "`EndLeftovers` in an `agents.Config`",
+		names:     []string{"agents.Config.EndLeftovers"},
+	},
+}
+
+// addNoStore returns the edit that sets the Store of a ControllerConfig after another of its fields.
+func addNoStore(file, after string) edit {
+	return edit{file, after, after + " Store: provisioning.NoStore,"}
 }

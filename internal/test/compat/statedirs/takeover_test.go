@@ -3,6 +3,7 @@
 package statedirs
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -13,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/contrib/boltstore"
 )
 
 // fixtures has the scenarios of each release that had provisiond.
@@ -40,6 +42,57 @@ func TestTakeover(t *testing.T) {
 			})
 		}
 	}
+}
+
+// TestTwoStartsStoreNoDefault expects that the store gains no policy which the file lacks, and that a start on what the
+// first one has written disturbs no machine either.
+func TestTwoStartsStoreNoDefault(t *testing.T) {
+	t.Parallel()
+	for _, fixture := range []string{"b6ea7df5-runners", "b6ea7df5-cluster-3"} {
+		t.Run(fixture, func(t *testing.T) {
+			t.Parallel()
+			l, recorded := open(t, fixture)
+			before := l.storedShape()
+			l.revive(recorded.Tapes)
+			for range 2 {
+				l.takeOver(recorded)
+				l.expectSteady()
+				l.kill()
+
+				after := l.storedShape()
+				l.assert(len(after.Groups) == len(before.Groups), "the store has the same groups")
+				for _, now := range after.Groups {
+					was := before.Group(now.GroupID)
+					l.assert(was != nil && now.Count == was.Count, "%s keeps its count", now.GroupID)
+					l.assert(isUnsetOr(now.Rollout.MaxUnavailable, was.Rollout.MaxUnavailable), "%s gains no maxUnavailable", now.GroupID)
+					l.assert(isUnsetOr(now.Rollout.HaltAfter, was.Rollout.HaltAfter), "%s gains no haltAfter", now.GroupID)
+					l.assert(isUnsetOr(now.Health.ToleranceSeconds, was.Health.ToleranceSeconds), "%s gains no tolerance", now.GroupID)
+					l.assert(isUnsetOr(now.Health.MaxUnreplaced, was.Health.MaxUnreplaced), "%s gains no maxUnreplaced", now.GroupID)
+				}
+			}
+		})
+	}
+}
+
+func isUnsetOr[T comparable](value, other T) bool {
+	var unset T
+	return value == unset || value == other
+}
+
+// storedShape reads the shape from the store. The service must not be running.
+func (l *lab) storedShape() provisioning.ClusterShape {
+	store, err := boltstore.OpenWait(l.t.Context(), l.state+"/store.db")
+	must(l.t, err)
+	defer func() { must(l.t, store.Close()) }()
+	var stored struct{ Shape provisioning.ClusterShape }
+	for record, err := range store.Load(l.t.Context()) {
+		must(l.t, err)
+		if record.Key == "shape" {
+			must(l.t, json.NewDecoder(bytes.NewReader(record.Value)).Decode(&stored)) // a checksum follows
+		}
+	}
+	l.assert(len(stored.Shape.Groups) > 0, "the store has a shape with groups")
+	return stored.Shape
 }
 
 // TestRestore does what the manual says after the loss of the state directory, with the backup of a release.

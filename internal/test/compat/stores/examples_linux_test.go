@@ -85,6 +85,10 @@ func TestRunners(t *testing.T) {
 		for _, file := range fixture.Released(t, "runners.json.gz") {
 			released.add(t, fixture.Decode[runnersJobs](t, file.Content).Records, file.Release)
 		}
+		// The example leaves these settings to the defaults. TestStoredNamesAreStillInUse covers their names.
+		for _, name := range []string{"haltAfter", "health", "maxUnreplaced", "toleranceSeconds"} {
+			delete(released, "shape: "+name)
+		}
 		written.expectAll(t, released)
 	}
 }

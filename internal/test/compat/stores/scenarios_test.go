@@ -3,6 +3,7 @@
 package stores
 
 import (
+	"cmp"
 	"encoding/json"
 	"maps"
 	"path"
@@ -21,6 +22,8 @@ import (
 type scenario struct {
 	name    string
 	program program
+	// upgraded, if not nil, takes the place of program after the kill, for an upgrade that comes with an edit.
+	upgraded *program
 	// reach leads from an empty store to that state. Only the recorder runs it.
 	reach func(*world)
 	// trouble goes on after the upgrade.
@@ -99,7 +102,8 @@ func (s scenario) open(t *testing.T, kept snapshot) {
 	if kept.Seen != nil { // the first snapshots of a manager lack it, and have a function then instead
 		virtual("records", func(t *testing.T) {
 			time.Sleep(time.Until(kept.At))
-			fixture.Whole(t, "view", kept.Seen, viewOf(t, s.program, kept.Records))
+			view := viewOf(t, s.program, kept.Records)
+			fixture.Whole(t, "view", withoutDroppedDefaults(t, kept.Seen, view), view)
 		})
 	}
 	t.Run("state", func(t *testing.T) {
@@ -125,7 +129,7 @@ func (s scenario) open(t *testing.T, kept snapshot) {
 }
 
 func (s scenario) resume(t *testing.T, kept snapshot) *world {
-	w := restore(t, s.program, kept)
+	w := restore(t, *cmp.Or(s.upgraded, &s.program), kept)
 	w.cloud.suffer(s.trouble)
 	w.start()
 	return w

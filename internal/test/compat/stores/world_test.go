@@ -73,7 +73,7 @@ type registration struct {
 	Job            string
 }
 
-// A program is what a user has written. It is the same before and after an upgrade.
+// A program is what a user has written. It is the same before and after an upgrade, unless its scenario has another.
 type program struct {
 	// install, if not nil, chooses the software of new machines.
 	install func(*world)

@@ -51,7 +51,7 @@ func TestNoPlannedStopBehindHaproxyFailsARequest(t *testing.T) {
 			servers = serversAmong(l.settle(3, servers...))
 		})
 		l.requestDuring(proxy, "a maximum age", func() {
-			reload("health: {", "health: {maxAgeSeconds: 30, ")
+			reload("count: 2", "health: {maxAgeSeconds: 30}\n    count: 2")
 			await(l.T, "a server is gone", func() error {
 				return unless(slices.ContainsFunc(servers, func(m machine) bool { return !m.isBilled() }), "all are billed")
 			})

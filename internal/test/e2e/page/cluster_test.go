@@ -125,6 +125,7 @@ func TestPageShowsACluster(t *testing.T) {
 			cut = recordScene(page)
 		})
 	render := group("render", 2)
+	render.Rollout.HaltAfter = -1 // so that it reaches its MaxDuration
 	render.Boot = members.Boot(members.Commands{Command: []string{"render"}})
 	inVirtualTime(t,
 		[]members.Group{{ID: "render", Task: &members.Task{MaxDuration: time.Minute}}, {ID: "train", Membership: members.Gang}},

@@ -49,6 +49,7 @@ func (p *process) newConfig() provisioning.ControllerConfig {
 		config.Defaults = withDefaultRollout
 	}
 	if !s.HasStore {
+		config.Store = provisioning.NoStore
 		if !h.oneIn(4) { // otherwise the attempts of two processes collide
 			config.FirstAttempt = max(s.FirstAttempt, h.cloud.lastAttempt+1)
 		}
@@ -83,7 +84,6 @@ func (p *process) withRoles(config provisioning.ControllerConfig) provisioning.C
 		}
 		addIf(r.Sized, &config.Sized)
 		addIf(r.Stateful, &config.Stateful)
-		addIf(r.Retained, &config.Retained)
 		addIf(r.AskDuringBoot, &config.AskDuringBoot)
 		addIf(r.KeepOutdated, &config.KeepOutdated)
 		if r.HasTenant {

@@ -48,7 +48,7 @@ type keeper struct {
 	role   role
 }
 
-func (k keeper) Bind(config *provisioning.ControllerConfig, _ bool) seam.Wish {
+func (k keeper) Bind(config *provisioning.ControllerConfig) seam.Wish {
 	r := k.role
 	size := seam.Wish{IsSized: r.Sized, Size: r.Size, FromShape: r.Size == 0, Dwindles: r.Dwindles}
 	if g := config.Shape.Group(k.tenant.group); g != nil && size.FromShape {

@@ -41,7 +41,6 @@ type role struct {
 	HasKeeper     bool `json:",omitzero"`
 	Sized         bool `json:",omitzero"`
 	Stateful      bool `json:",omitzero"`
-	Retained      bool `json:",omitzero"`
 	AskDuringBoot bool `json:",omitzero"`
 	KeepOutdated  bool `json:",omitzero"`
 
@@ -94,8 +93,8 @@ func (h *history) drawRole() role {
 		role{}, role{}, role{},
 		role{HasTenant: true, AskDuringBoot: h.oneIn(2)},
 		role{HasTenant: true, Sized: true},
-		role{HasTenant: true, Stateful: true, Retained: h.oneIn(2)},
-		role{HasTenant: true, HasKeeper: true, Stateful: true, Retained: true, HeldAtZero: h.oneIn(2), NoFallback: h.oneIn(2)},
+		role{HasTenant: true, Stateful: true},
+		role{HasTenant: true, HasKeeper: true, Stateful: true, HeldAtZero: h.oneIn(2), NoFallback: h.oneIn(2)},
 		role{HasTenant: true, HasKeeper: true, Sized: h.oneIn(2), Returning: h.oneIn(2)},
 	)
 	r.KeepOutdated = h.oneIn(12)

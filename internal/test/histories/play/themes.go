@@ -54,7 +54,7 @@ func (h *history) useAllAbilities() {
 func (h *history) giveGroupsData() {
 	h.useAllAbilities()
 	for _, id := range groupIDs {
-		h.setup.Roles[id] = role{HasTenant: true, HasKeeper: h.oneIn(2), Stateful: true, Retained: h.oneIn(2), AskDuringBoot: h.oneIn(2)}
+		h.setup.Roles[id] = role{HasTenant: true, HasKeeper: h.oneIn(2), Stateful: true, AskDuringBoot: h.oneIn(2)}
 		h.answers[id] = pick(h.dice, holds, holdsStopped, holdsStopped)
 	}
 }

@@ -73,7 +73,7 @@ func HeldBack(action provisioning.ActionKind, node *provisioning.ManagedNode, wa
 	return false
 }
 
-var keptByPauseAll = []provisioning.LeaveReason{"orphan", "undesired", "suspected", "noticed", "outdated", "aged", "outranked"}
+var keptByPauseAll = []provisioning.LeaveReason{"orphan", "undesired", "suspected", "noticed", "drained", "outdated", "aged", "outranked"}
 
 // mayWork reports whether the agent of a node has joined, or may have.
 func mayWork(node *provisioning.ManagedNode) bool {

@@ -87,7 +87,10 @@ func (b backend) CreateLease(_ context.Context, req provisioning.CreateLeaseRequ
 	exists := slices.ContainsFunc(billed, func(m *machine) bool { return m.key == req.Key })
 	image := b.imageOf(req.Spec.Shape, req.Spec.Boot)
 	if !b.caller.dead {
-		defer func() { b.noteCreate(req, err) }()
+		defer func() {
+			b.noteCreate(req, err)
+			image.wasSoldOut = image.wasSoldOut || errors.Is(err, provisioning.ErrCapacity) || errors.Is(err, provisioning.ErrQuota)
+		}()
 		if b.during(silentZone) && req.Spec.Shape.Zone == "a" {
 			b.sleep(b.dialTimeout)
 			return result, provisioning.Ambiguous(errNoRoute)

@@ -77,6 +77,11 @@ var measured = map[string]measurement{
 	"WarmMachinesUnderACap":      {40, nil},
 	"WorkersThatNeedAHead/drawn": {200, counts{replacedHead: 23, slowCommand: 9, orphanedJob: 6, briefTrial: 2, failedFounding: 1, unseenFailure: 1}},
 
+	"Defaults/fixed":     {150, nil},
+	"Defaults/phonehome": {150, nil},
+	"Defaults/pool":      {150, counts{briefTrial: 6}},
+	"Defaults/scaler":    {100, counts{briefTrial: 12}},
+
 	"LimitOnUnreplacedMachines/fixed":    {120, nil},
 	"LimitOnUnreplacedMachines/pool":     {120, counts{briefTrial: 7}},
 	"LimitOnUnreplacedMachines/programs": {60, counts{slowCommand: 4, loneMember: 2, forgottenMember: 1, stuckShards: 1}},

@@ -284,8 +284,8 @@ func (w *world) newKeeper() *members.Keeper {
 
 // writtenShape returns the operator's shape with its slips.
 func (w *world) writtenShape() provisioning.ClusterShape {
-	shape := w.operator.shape
-	shape.Groups = slices.DeleteFunc(slices.Clone(shape.Groups), func(spec provisioning.NodeGroupSpec) bool {
+	shape := w.asOffered(w.operator.shape)
+	shape.Groups = slices.DeleteFunc(shape.Groups, func(spec provisioning.NodeGroupSpec) bool {
 		how := w.group(spec.GroupID).omission
 		return how == omittedFromShape || how == omittedWithKeeper
 	})

@@ -27,7 +27,6 @@ type results map[int][]limit
 var knownResults = map[string]results{
 	"BlockedJobs":          {100002: {briefTrial}},
 	"Clusters/drawn":       {100002: {slowCommand}, 100003: {slowCommand}, 100004: {slowCommand}},
-	"ConditionsAreTrue":    {100004: {slowCommand}},
 	"FailingAgents":        {100004: {briefTrial, agedUnseen}},
 	"JobService":           {100011: {briefTrial}},
 	"JobThatEndsEachAgent": {100002: {briefTrial}},

@@ -102,9 +102,6 @@ func imageStories(stories *rapid.Generator[story], f flaw) *rapid.Generator[stor
 		s := stories.Draw(t, "story")
 		s.abrupt, s.incidents = true, maps.Clone(s.incidents)
 		s.incidents[imageUnderTest] = testImage(f)
-		if r := &s.groups[0].Rollout; r.HaltAfter == 0 {
-			r.Surge, r.HaltAfter = 1, haltAfter
-		}
 		calm := oneOf(t, true, false) && f != sound
 		steps := []step{{incident: imageUnderTest}}
 		var at, last time.Duration

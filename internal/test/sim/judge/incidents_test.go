@@ -195,7 +195,7 @@ func (w *world) backUp() (restore func()) {
 func rollOut(f flaw) func(*world, step) bool {
 	return func(w *world, s step) bool {
 		g := w.groups[s.pick%len(w.groups)]
-		if f != sound && (g.spec.Rollout.HaltAfter == 0 || g.lacksFallback) {
+		if f != sound && g.lacksFallback {
 			return false
 		}
 		w.newImage(g, f)

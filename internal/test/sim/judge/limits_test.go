@@ -107,6 +107,8 @@ var (
 const (
 	// A machine behind a network cut looks like a machine that does not boot. The operator has to call Retry.
 	unluckyImage limit = "bad luck halts a good image"
+	// Another try would cost it its only machine again. The operator has to call Retry.
+	soldOutImage limit = "a shortage halts the rollout of a group of one"
 	// Once HaltAfter machines have come up, further boots that fail look like an outage.
 	luckyImage limit = "an image that fails two boots in three is not halted"
 	// A single-use agent that has exited with 0 and is not listed looks like one that has done its job.
@@ -171,6 +173,8 @@ const (
 	firstBootAtMax limit = "the very first boot of a full group holds its job"
 	// Max is a promise about money, so it counts that machine too.
 	keptDud limit = "a machine that is kept for inspection has the last place"
+	// The check may be wrong, and then each further machine that is given up is lost.
+	keptAtLimit limit = "a machine that is down keeps its place while the successors of others do not last"
 	// A list of the provider can lag, so the machine gets firstReportTime to show that it lives.
 	lossAtStart limit = "after a restart, the job of a dead machine is requeued late"
 	// Its probe last saw a job, which may go on behind a network cut.

@@ -29,13 +29,14 @@ const (
 
 // An image is a version of the spec. It differs from the others in the specField of its story.
 type image struct {
-	name     string
-	number   int
-	value    string // of that field
-	flaw     flaw
-	unlucky  int           // machines that had trouble from outside while they were new
-	random   *rand.Rand    // decides which boots of a flaky image fail
-	lifetime time.Duration // of its machines, if they die late
+	name       string
+	number     int
+	value      string // of that field
+	flaw       flaw
+	unlucky    int           // machines that had trouble from outside while they were new
+	random     *rand.Rand    // decides which boots of a flaky image fail
+	lifetime   time.Duration // of its machines, if they die late
+	wasSoldOut bool          // a create with it was refused for a shortage or a quota
 	trial
 }
 
@@ -148,7 +149,7 @@ func (w *world) join(m *machine) {
 		return
 	}
 	w.logf("%v joins", m)
-	m.joined, m.idleAt = true, w.now
+	m.joined, m.idleAt, m.group.emptied = true, w.now, max(m.group.emptied-1, 0)
 	w.reportJoin(m)
 	w.takeJob(m)
 	if w.scheduler != nil && !w.isNeighbor(m) {

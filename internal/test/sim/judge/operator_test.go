@@ -59,6 +59,9 @@ func (w *world) reshaped(g *group) {
 	w.logf("%s is to have %d except %v with %s", g.spec.GroupID, g.spec.Count, g.spec.Except, g.image.name)
 	w.operator.revision++
 	last := len(g.shapes) - 1
+	if last >= 0 {
+		g.emptied = max(g.emptied-max(g.shapes[last].count-len(g.shapes[last].except)-g.size(), 0), 0)
+	}
 	uncovers := g.floats() && last >= 0 && (g.spec.Count < g.shapes[last].count || len(g.spec.Except) > len(g.shapes[last].except))
 	g.shapes = append(g.shapes, pastShape{count: g.spec.Count, except: slices.Clone(g.spec.Except), from: w.uptime})
 	for _, m := range w.ownMachines() {
@@ -90,11 +93,11 @@ func (w *world) operate() {
 	case !o.tearsDown && p.told.revision != o.revision:
 		p.told.revision = o.revision
 		if w.pool != nil {
-			p.request(func() error { return p.setGroup(o.shape) })
+			p.request(func() error { return p.setGroup(w.asOffered(o.shape)) })
 		} else if w.cluster != nil {
 			p.request(func() error { return c.UpdateDesired(p.ctx, w.keptShape()) })
 		} else {
-			p.request(func() error { return c.UpdateDesired(p.ctx, o.shape) })
+			p.request(func() error { return c.UpdateDesired(p.ctx, w.asOffered(o.shape)) })
 		}
 	case o.tearsDown && !p.told.teardown && p.nap != nil:
 		p.told.teardown = true
@@ -113,11 +116,17 @@ func (w *world) operate() {
 	}
 }
 
-// retry ends the halt of a good image that had enough bad luck to deserve one.
+// retry ends the halt of a good image that had enough bad luck to deserve one, or was sold out.
 func (w *world) retry() {
 	for _, g := range w.groups {
-		if p := w.process; p != nil && w.accepts(unluckyImage, g.image.flaw == sound && g.image.unlucky >= haltAfter) {
+		p := w.process
+		if p != nil && (w.accepts(unluckyImage, g.image.flaw == sound && g.image.unlucky >= haltAfter) || w.accepts(soldOutImage, w.awaitsRetryAfterShortage(g))) {
 			p.request(func() error { return p.controller.Retry(g.spec.GroupID) })
 		}
 	}
+}
+
+// awaitsRetryAfterShortage reports whether a group of one has gone back to its last image, because its new one was sold out.
+func (w *world) awaitsRetryAfterShortage(g *group) bool {
+	return g.size() == 1 && w.pool == nil && g.spec.Rollout.Surge == 0 && g.image.flaw == sound && g.image.wasSoldOut
 }

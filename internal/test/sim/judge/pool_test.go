@@ -43,7 +43,7 @@ func (p *process) withPool(config provisioning.ControllerConfig) provisioning.Co
 	var err error
 	p.pool, err = pool.New(s.Config)
 	require.NoError(p.world.t, err)
-	config.Retry = s.retry
+	config.Retry = s.offeredRetry()
 	config = p.pool.Configure(config)
 	config.Tenants[s.Group] = tenant{config.Tenants[s.Group], s.Group, p}
 	return config

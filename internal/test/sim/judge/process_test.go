@@ -71,6 +71,9 @@ func (w *world) start() {
 		OnEvent: p.onEvent,
 		Go:      func(call func()) { w.after(0, func() { spawn(call) }) },
 	}
+	if !w.checks && w.cluster == nil {
+		config.CheckInterval = -1
+	}
 	if w.phonesHome {
 		config.Backend = p.newHomeBackend()
 	}

@@ -185,9 +185,7 @@ func (s *schedulerSetting) boot() provisioning.BootSpec {
 // withScalers makes the scalers of a process, and returns the configuration for its controller.
 func (p *process) withScalers(config provisioning.ControllerConfig) provisioning.ControllerConfig {
 	s := p.world.pool
-	if config.Retry = s.retry; s.defaultBoot {
-		config.Retry.BootstrapTimeout = 0
-	}
+	config.Retry = s.offeredRetry()
 	head := cmp.Or(p.world.scheduler.head, &headSetting{})
 	for _, id := range p.world.scaledGroups() {
 		scaler, err := agents.New(agents.Config{Group: id, System: p.systemOf(id), Max: s.Max, Warm: s.Warm, Reserve: s.Reserve,

@@ -155,6 +155,8 @@ func drawGroup(t *rapid.T, id provisioning.NodeGroupID, tolerates bool) provisio
 	if r != (provisioning.Rollout{}) {
 		r.HaltAfter, r.MinReadySeconds = haltAfter, oneOf(t, 0, 60, 300)
 		h.MaxAgeSeconds = oneOf(t, 0, 0, int(maxAge.Seconds()))
+	} else {
+		r = defaultRollout
 	}
 	return provisioning.NodeGroupSpec{GroupID: id, Count: oneOf(t, 4, 1, 2, 3, 6, maxCount), Rollout: r, Health: h,
 		Boot: provisioning.BootSpec{StartSwactorCommand: "agent"}}

@@ -8,8 +8,6 @@ package judge
 import (
 	"slices"
 	"time"
-
-	"github.com/swactor/provisioning"
 )
 
 // provingTime is how long an image has to be set before one finished machine makes it the fallback.
@@ -153,7 +151,7 @@ func (w *world) noteTrial(m *machine) {
 		w.forgiveImage(image, image == m.group.image && m.uses == w.pool.MaxUses && w.now-image.setAt >= provingTime)
 	case m.retired, m.standIn && m.drained: // it has left for a reason that does not count
 	case m.health == dead && m.price == spotPrice: // the provider seems to have taken it back
-	case m.failed, w.now-m.createdAt >= w.pool.retry.BootstrapTimeout:
+	case m.failed, w.now-m.createdAt >= w.bootLimit(m):
 		image.failures++
 	}
 }
@@ -170,9 +168,6 @@ func (w *world) judgeTurn(m *machine) {
 	g, r := m.group, m.group.spec.Rollout
 	m.closedAt = w.now
 	w.verdict.seen["turn"]++
-	if r == (provisioning.Rollout{}) { // without a policy, all go at once
-		return
-	}
 	for _, first := range w.machines {
 		if !first.drainsAfterTurn() {
 			continue
@@ -209,7 +204,7 @@ func (w *world) poolUnrest(g *group) offence {
 func (w *world) countHalts() {
 	seen := w.verdict.seen
 	for _, image := range w.images {
-		if image.flaw != sound || image.setAt == 0 || w.groups[0].spec.Rollout.HaltAfter == 0 {
+		if image.flaw != sound || image.setAt == 0 {
 			continue
 		}
 		seen["good image that can halt"]++

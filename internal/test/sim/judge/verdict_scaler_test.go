@@ -300,7 +300,7 @@ func (w *world) judgeAgentBill(m *machine) {
 	getsNoMachine := w.during(soldOut) || w.during(networkCut) || w.refusedSlots() > 0
 	switch {
 	case w.accepts(lostScaler, m.group.hasLostScaler()):
-		needed, stay = false, w.pool.MaxJobTime+drainMargin+w.pool.retry.BootstrapTimeout+m.group.keepTime()
+		needed, stay = false, w.pool.MaxJobTime+drainMargin+w.bootLimit(m)+m.group.keepTime()
 	case w.isCutOff(m):
 		needed = true
 	case w.seemsBusy(m): // see judgeStaleAgents

@@ -86,6 +86,7 @@ func (w *world) limitsAllowRent(emptySlots int) bool {
 		isDead = isDead && !w.accepts(silentInDowntime, !m.leaving && overdueFor <= m.unheardFor)
 		isDead = isDead && !w.accepts(keptDud, m.leaving && w.now-m.leftAt < g.keepTime()) // a downtime may have delayed that
 		isDead = isDead && !w.accepts(frozenInOutage, m.inOutage && w.probeLastSawJob(m) && w.now-m.silentAt < tolerance+outageTime)
+		isDead = isDead && !w.mayBeKeptAtLimit(m)
 		if m.errand == inReserve && m.isReserved() && m.group == g && !createsFail { // it has to start, or to make room
 			continue
 		}
@@ -198,13 +199,15 @@ func (w *world) purpose(m *machine) (needed bool, stay time.Duration) {
 	case m.errand != inService:
 		return w.purposeInReserve(m)
 	case m.readyAt == 0 && m.silentAt != 0:
-		return false, w.pool.retry.BootstrapTimeout + w.cancelTime() + overdueTime + g.keepTime()
+		return false, w.bootLimit(m) + w.cancelTime() + overdueTime + g.keepTime()
 	case m.leaving && m.silentAt != 0:
 		return false, overdueTime + g.keepTime()
 	case m.leaving:
 		return false, g.keepTime()
 	case m.readyAt == 0:
-		return false, w.pool.retry.BootstrapTimeout + g.keepTime()
+		return false, w.bootLimit(m) + g.keepTime()
+	case m.silentAt != 0 && w.mayBeKeptAtLimit(m):
+		return true, 0
 	case m.silentAt != 0:
 		down := func(m *machine) bool { return m.silentAt != 0 && (m.health != gone || w.now-m.goneAt < outageTime) }
 		if m.inOutage = m.inOutage || g.count(down) > 1; w.accepts(seemingOutage, m.inOutage) {

@@ -66,6 +66,7 @@ type group struct {
 	rented    []*machine                  // including those that are gone
 	changedAt time.Duration               // when a machine last came or went, or an invalid image was tried
 	ages      bool                        // it has had a maximum age
+	emptied   int                         // the machines that the library has chosen to end, less those that have joined since
 	overdrawn bool                        // the library took it below its budget, and it has not recovered
 
 	supplyLedger
@@ -105,9 +106,6 @@ func (g *group) size() int { return g.spec.Count - len(g.spec.Except) }
 
 // budget returns how many nodes have to work in a group of this size.
 func (g *group) budget(size int) int {
-	if g.spec.Rollout == (provisioning.Rollout{}) {
-		return 0
-	}
 	return size - int(g.spec.Rollout.MaxUnavailable)
 }
 
@@ -173,6 +171,7 @@ func (w *world) noteList() {
 func (w *world) noteRestore(takenAt time.Duration) {
 	w.noteClusterRestore(takenAt)
 	for _, g := range w.groups {
+		g.emptied = 0
 		for _, m := range g.rented {
 			m.forgotten = m.forgotten || m.createdAt >= takenAt
 			m.joinIsForgotten = m.joinIsForgotten || m.readyAt != 0 && m.bootedAt >= takenAt
@@ -268,7 +267,9 @@ func (w *world) judgeLeaving(m *machine) {
 		size = min(size, s.count-len(s.except))
 	}
 	left := g.count(func(m *machine) bool { return m.joined && !m.chosen && (m.missedAt == 0 || w.recent(m.missedAt)) })
-	if left < g.budget(size) {
+	// Under the default budget, slots that have no machine for other reasons do not count.
+	isExcused := w.hasDefaultBudget(g.spec) && g.emptied == 0
+	if g.emptied++; left < g.budget(size) && !isExcused {
 		g.overdrawn = true
 		w.charge(belowBudget, "%v leaves %d of %d nodes", m, left, size)
 	}
@@ -294,6 +295,11 @@ func (w *world) unrest(g *group) offence {
 		least, most = g.budget(g.size()), g.size()+int(g.spec.Rollout.Surge)
 		if g.spec.Rollout.Surge == 0 {
 			least = 0 // every repair is a canary
+		}
+		// No successor comes up, so Health.MaxUnreplaced keeps machines that may only be cut off.
+		kept := g.count(func(m *machine) bool { return m.health == hung })
+		if w.accepts(keptAtLimit, kept > 0) {
+			billed -= kept
 		}
 	}
 	switch {

@@ -158,7 +158,7 @@ func (w *world) needsPlaceOfSilentLeaver(g *group) bool {
 // awaitsLateBoot reports whether a machine has missed its boot, and may still count as coming.
 func (w *world) awaitsLateBoot(*group) bool {
 	return slices.ContainsFunc(w.held, func(m *machine) bool {
-		return m.readyAt == 0 && !w.boots(m) && m.bootedFor <= w.pool.retry.BootstrapTimeout+overdueTime
+		return m.readyAt == 0 && !w.boots(m) && m.bootedFor <= w.bootLimit(m)+overdueTime
 	})
 }
 

@@ -32,7 +32,7 @@ var quorumBugs = []judgedBug{
 		"m.Report.Handover == machine.HandoverDone", "(m.Report.Handover == machine.HandoverDone || m.Report.Handover == machine.HandoverFailed)"},
 		"disks destroyed before their hand-over"},
 	{bug{"any report of a loss opens the gate", "state_fold.go",
-		"o.Checked && n.hasData()", "n.hasData()"},
+		"case o.Checked: // See Controller.Lost.", "default:"},
 		"majorities of disks destroyed"},
 	{bug{"a retained group is not held without its keeper", "controller_drain.go",
 		"return errHeldAtZero", "return nil"},

@@ -42,6 +42,9 @@ func JSON(v any) string {
 // Steady is a backend that never fails and does not record its calls.
 type Steady struct{}
 
+// Simulated lets a controller go without a store.
+func (Steady) Simulated() bool { return true }
+
 func (Steady) CreateLease(_ context.Context, r provisioning.CreateLeaseRequest) (provisioning.CreateLeaseResult, error) {
 	return provisioning.CreateLeaseResult{Lease: provisioning.ProviderLeaseID(r.Key.Node), Endpoint: &provisioning.SSHEndpoint{Host: "h", Port: 22}}, nil
 }

@@ -51,7 +51,7 @@ func TestTheHaltOfABadImageIsFinalAndSparesTheOldMachines(t *testing.T) {
 				old := s.cloud.Machines()
 				s.inject(answer(c.kind, c.outcome, hasNewImage), lateAddresses)
 				s.deployNewImage()
-				within(t, 2*time.Hour, "the halt", s.isHalted)
+				within(t, 4*time.Hour, "the halt", s.isHalted) // The time limit of a boot doubles twice.
 				time.Sleep(14 * time.Hour)
 
 				require.True(t, s.isHalted())
@@ -73,7 +73,7 @@ func TestABadImageHaltsAlthoughItsErrorsCouldBeTheProviders(t *testing.T) {
 		cancelLimit int
 		want        cost
 	}{
-		"its sshd refuses connections":              {kind: provisioning.StartBootstrap, outcome: fakebackend.Refuse(), want: cost{92, 3}},
+		"its sshd refuses connections":              {kind: provisioning.StartBootstrap, outcome: fakebackend.Refuse(), want: cost{212, 3}},
 		"each look-up of its address fails":         {kind: provisioning.LookupEndpoint, outcome: fakebackend.Error(), want: cost{32, 3}},
 		"the clean-up rejects it":                   {kind: cleanUp, outcome: fakebackend.Rejected(), want: cost{6.5, 4}},
 		"the clean-up fails":                        {kind: cleanUp, outcome: fakebackend.Error(), want: cost{6.5, 4}},

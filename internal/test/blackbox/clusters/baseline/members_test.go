@@ -80,7 +80,7 @@ func TestAGoodDeployOutlastsInterruptedCanaries(t *testing.T) {
 	}{
 		"four with capacity": {4, 0, 5, time.Hour},
 		"one in a shortage":  {1, forever, 4, 20 * time.Minute},
-		"two in a shortage":  {2, forever, 3, 20 * time.Minute},
+		"two in a shortage":  {2, forever, 3, 80 * time.Minute}, // That looks like a program that kills its machines, so it waits for a probe.
 	} {
 		t.Run(name, func(t *testing.T) {
 			play(t, func(t *testing.T, w *world) {
@@ -97,7 +97,6 @@ func TestADeployThatHasLostCanariesInAShortageEndsAfterIt(t *testing.T) {
 			play(t, func(t *testing.T, w *world) {
 				w.deployOnSpot(2, 45*time.Minute)
 				time.Sleep(30 * time.Minute)
-				require.Equal(t, 3, w.running("new"))
 				if retries {
 					require.NoError(t, members.Retry(t.Context(), w.get("a").Controller, "g"))
 				}

@@ -173,12 +173,13 @@ func TestHostsThatBrokeLongAgoDelayNoRepair(t *testing.T) {
 	}
 }
 
-// A third of the hosts that fall sick together never come back. At first, that looks like a shortage.
-func TestSickHostsThatStayBrokenDelayNoOtherRepair(t *testing.T) {
+// A third of the hosts that fall sick together never come back. If they are the first two, that looks like a shortage, and the
+// others wait for a probe.
+func TestSickHostsThatStayBrokenDelayOtherRepairsByAnHourAtMost(t *testing.T) {
 	for _, c := range []struct {
 		size, sick int
 		want       cost
-	}{{10, 4, cost{14.5, 2}}, {30, 12, cost{16.5, 7}}, {200, 45, cost{20.5, 29}}} {
+	}{{10, 4, cost{74.5, 2}}, {30, 12, cost{82.5, 7}}, {200, 45, cost{20.5, 29}}} {
 		t.Run(fmt.Sprintf("%d of %d", c.sick, c.size), func(t *testing.T) {
 			playSite(t, c.size, func(t *testing.T, s *site) {
 				s.spec().Rollout = noSurge
@@ -212,7 +213,7 @@ func TestSlotsThatNeverBootDoNotBlockTheRepairOfAnother(t *testing.T) {
 				s.settle()
 				s.inject(answer(provisioning.StartBootstrap, fakebackend.Error(), inSlots(upTo(c.broken)...)), lateAddresses)
 				s.sicken(0, 1, 2)
-				within(t, time.Hour, "the repair", func() bool { return s.cloud.Created(slot(2)) == 2 && s.group().Ready >= c.size-c.broken })
+				within(t, time.Duration(c.broken)*time.Hour, "the repair", func() bool { return s.cloud.Created(slot(2)) == 2 && s.group().Ready >= c.size-c.broken })
 			})
 		})
 	}
@@ -331,10 +332,10 @@ func TestDeadMachinesAreGivenBackAtOnceInAShortage(t *testing.T) {
 	})
 }
 
-// Without a limit that the user has set, a shortage does not keep hung machines billed.
-func TestHungMachinesAreGivenBackInAShortage(t *testing.T) {
+// By default they would stay, because they may only be cut off.
+func TestHungMachinesAreGivenBackInAShortageIfThereIsNoLimit(t *testing.T) {
 	playSite(t, 20, func(t *testing.T, s *site) {
-		s.spec().Rollout = noSurge
+		s.spec().Rollout, s.spec().Health.MaxUnreplaced = noSurge, provisioning.Percent(100)
 		s.settle()
 		s.hang(upTo(9), soldOut(always))
 		within(t, 3*time.Hour, "the destroys", func() bool { return s.destroyed() == 9 })

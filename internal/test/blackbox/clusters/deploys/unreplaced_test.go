@@ -33,13 +33,13 @@ func (w *world) serversLeft() (n int) {
 
 // A similar fault: https://github.com/cockroachdb/cockroach/issues/44596
 func TestAProgramThatKillsItsMachineStopsAtTheLimitInAShortage(t *testing.T) {
-	for limit, left := range map[provisioning.Share]int{0: 0, provisioning.Percent(10): 8} {
+	for limit, left := range map[provisioning.Share]int{provisioning.Percent(100): 0, 0: 8} {
 		play(t, func(t *testing.T, w *world) {
 			w.define("v2", w.crashesMachine)
 			w.settle(spotServers(10, "v1", limit))
 			w.isSoldOut.Store(true)
 			w.apply(spotServers(10, "v2", limit))
-			time.Sleep(time.Hour)
+			time.Sleep(55 * time.Minute)
 			assert.Equal(t, left, w.serversLeft(), "with a limit of %v", limit)
 		})
 	}
@@ -77,14 +77,14 @@ func TestLostCanariesAndSuspectedMachinesShareTheLimit(t *testing.T) {
 		w.isSoldOut.Store(true)
 		first := w.started("v1")[0].Key
 		w.Cut(func(key provisioning.ExternalKey) bool { return key == first })
-		time.Sleep(20 * time.Minute)
+		time.Sleep(80 * time.Minute) // A silent machine counts once its drain has run out.
 		w.apply(spotServers(8, "v2", 2))
-		time.Sleep(time.Hour)
+		time.Sleep(55 * time.Minute)
 		assert.Len(t, w.started("v2"), 1)
 	})
 }
 
-// Whatever keeps the successors away, the program costs no more servers than the limit. Once it is
+// Whatever keeps the successors away, the program costs no more servers than the limit and a probe. Once it is
 // corrected and the faults stop, all servers get it.
 func TestProp_AKillingProgramCostsNoMoreThanTheLimit(t *testing.T) {
 	verify.Slow(t)
@@ -119,7 +119,7 @@ func TestProp_AKillingProgramCostsNoMoreThanTheLimit(t *testing.T) {
 				corrected = min(len(w.started("v3")), w.serversLeft())
 			}
 		})
-		require.GreaterOrEqual(r, fewest, count-limit, "servers that were left")
+		require.GreaterOrEqual(r, fewest, count-limit-1, "servers that were left")
 		require.Equal(r, count, corrected, "servers with the corrected program")
 	})
 }

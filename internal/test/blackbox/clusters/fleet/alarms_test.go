@@ -339,7 +339,7 @@ func TestAPauseHidesNoOtherReason(t *testing.T) {
 			w.reach(bareMachines(3), "a")
 			time.Sleep(time.Hour)
 			require.NoError(t, w.Put("a", clusters.Groups{"w": {Machines: provisioning.NodeGroupSpec{Count: 3, Shape: provisioning.NodeShape{Image: "bad"}}}}))
-			w.conditionAfter(3*time.Hour, condition.Blocked, condition.RolloutHalted)
+			w.conditionAfter(4*time.Hour, condition.Blocked, condition.RolloutHalted)
 			w.pause()
 			w.Cloud.Kill("w-0") // the pause now holds a repair back
 			w.conditionAfter(20*time.Minute, condition.Blocked, condition.RolloutHalted)

@@ -3,6 +3,7 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -26,7 +27,7 @@ import (
 
 // runController runs a controller with the safe defaults until the test ends.
 func runController(t *testing.T, config provisioning.ControllerConfig) *provisioning.Controller {
-	config.OnEvent = func(provisioning.Event) {}
+	config.OnEvent, config.Store = func(provisioning.Event) {}, cmp.Or(config.Store, provisioning.NoStore)
 	c, err := provisioning.NewController(service.Safe(config))
 	require.NoError(t, err)
 	var running sync.WaitGroup

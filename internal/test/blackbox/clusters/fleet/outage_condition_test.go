@@ -106,7 +106,7 @@ func TestAnOutageHidesNoMachineThatIsListedAsOff(t *testing.T) {
 
 func TestNoConditionNamesAnOutageWithoutAGrace(t *testing.T) {
 	play(t, func(t *testing.T, w world) {
-		w.startWithGrace(0, 0)
+		w.startWithGrace(-1, 0)
 		w.reach(database(1), numbered(3)...)
 		w.cutAll()
 		time.Sleep(3 * time.Minute)

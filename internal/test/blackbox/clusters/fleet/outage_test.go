@@ -156,7 +156,7 @@ func TestOutageKeepsAMachineThatCannotWithdrawASuspicion(t *testing.T) {
 
 func TestOutageIsOnlyLoggedWithoutAGrace(t *testing.T) {
 	play(t, func(t *testing.T, w world) {
-		log := w.startWithGrace(0, 3)
+		log := w.startWithGrace(-1, 3)
 		frozen := w.freeze(w.Names()...)
 		time.Sleep(5 * time.Minute)
 		require.Empty(t, w.Keys(outageRecord))
@@ -167,7 +167,7 @@ func TestOutageIsOnlyLoggedWithoutAGrace(t *testing.T) {
 
 func TestOutageGraceCanBeSetDuringTheCut(t *testing.T) {
 	play(t, func(t *testing.T, w world) {
-		w.startWithGrace(0, 3)
+		w.startWithGrace(-1, 3)
 		machines := w.cutAll()
 		time.Sleep(7 * time.Minute)
 		w.startWithGrace(time.Hour, 0)
@@ -189,12 +189,12 @@ func TestOutageRecordIsNoObstacle(t *testing.T) {
 		require.Equal(t, machines, w.billed(w.Names()...))
 		require.NotEmpty(t, w.Keys(outageRecord))
 
-		w.startWithGrace(0, 0)
+		w.startWithGrace(-1, 0)
 		within(t, time.Minute, "the deletion", func() bool { return w.Keys(outageRecord) == nil })
 	})
 }
 
-func TestOutageCostsOneMachineAfterItsGrace(t *testing.T) {
+func TestOutageRisksOneMachineAfterItsGrace(t *testing.T) {
 	play(t, func(t *testing.T, w world) {
 		log := w.startWithGrace(15*time.Minute, 2)
 		require.NoError(t, w.Put("a-job", clusters.Groups{"job": clusterworld.Group(1, "work", clusterworld.Task)}))
@@ -207,7 +207,7 @@ func TestOutageCostsOneMachineAfterItsGrace(t *testing.T) {
 		w.Cut(nil)
 		time.Sleep(5 * time.Minute)
 		require.Equal(t, 1, log.count("one silent machine is replaced"))
-		require.Equal(t, 2, w.survivors(machines))
+		require.Equal(t, 3, w.survivors(machines), "it has returned before its drain ran out")
 		require.Equal(t, 3, w.countUp(nil, w.Names()...))
 		require.Len(t, w.Started("work"), 1, "a job is the last choice")
 	})
@@ -319,9 +319,4 @@ func TestOutageIgnoresMachinesWithoutPhonehome(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		require.Zero(t, log.count("fallen silent"))
 	})
-}
-
-func TestOutageGraceMustNotBeNegative(t *testing.T) {
-	_, err := clusters.Open(t.Context(), clusters.Config{Backend: fakebackend.New(fakebackend.Config{}), Store: new(fakebackend.Store), OutageGrace: -1})
-	require.ErrorIs(t, err, provisioning.ErrInvalidConfig)
 }

@@ -37,6 +37,7 @@ func TestFrozenMachinesAreReplacedHoweverManyFreeze(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			play(t, func(t *testing.T, w world) {
+				w.Config.OutageGrace = -1
 				w.Start()
 				w.reach(web(1), numbered(c.clusters)...)
 				blocked := make(map[provisioning.RunID]bool)

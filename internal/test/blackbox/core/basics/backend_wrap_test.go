@@ -388,7 +388,7 @@ func TestGroupValidator(t *testing.T) {
 	mux := provisioning.ByProvider{"picky": provisioning.RateLimited(picky, opLimiter(nil)), "easy": &opBackend{}}
 	good := opGroup("b", "picky", 1)
 	good.Shape.Image = "v1"
-	h, err := provisioning.NewController(provisioning.ControllerConfig{Backend: mux, Shape: opShape(1, opGroup("a", "easy", 1), good)})
+	h, err := provisioning.NewController(provisioning.ControllerConfig{Backend: mux, Store: provisioning.NoStore, Shape: opShape(1, opGroup("a", "easy", 1), good)})
 	require.NoError(t, err)
 	controller = h
 	var refused *provisioning.ShapeError
@@ -424,8 +424,8 @@ func TestProviderOfAGroupChanges(t *testing.T) {
 	old.At(noon.Add(time.Minute), func() { check(controller.UpdateDesired(context.Background(), opShape(2, opGroup("w", "new", 2)))) })
 	old.At(noon.Add(time.Hour), stop)
 	require.NoError(t, controller.Run(ctx))
-	require.Equal(t, []string{"Ready w-0#1 2/0", "Ready w-1#2 2/0", "Destroyed w-0#1 0/0", "Destroyed w-1#2 0/0",
-		"Ready w-0#3 0/2", "Ready w-1#4 0/2"}, order)
+	require.Equal(t, []string{"Ready w-0#1 2/0", "Ready w-1#2 2/0", "Destroyed w-0#1 1/0", "Ready w-0#3 1/1",
+		"Destroyed w-1#2 0/1", "Ready w-1#4 0/2"}, order)
 	for _, node := range []provisioning.LogicalNodeID{"w-0", "w-1"} {
 		require.Equal(t, 1, old.Created(node))
 		require.Equal(t, 1, old.Destroyed(node))

@@ -189,6 +189,8 @@ func workerKey(index int, attempt provisioning.NodeAttemptID) provisioning.Exter
 	return provisioning.ExternalKey{Run: workerShape(1, 0).RunID, Node: provisioning.NewLogicalNodeID("w", index), Attempt: attempt}
 }
 
+func (*memoryBackend) Simulated() bool { return true }
+
 func billedSlotOf(key provisioning.ExternalKey) provisioning.BilledSlot {
 	return provisioning.BilledSlot{Key: key, Lease: memoryLeaseOf(key)}
 }

@@ -32,7 +32,7 @@ func TestReasonForNoEndpointIsShown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		failed := make(chan string, 1)
 		c, err := provisioning.NewController(provisioning.ControllerConfig{
-			Backend: unroutedBackend{fakebackend.New(fakebackend.Config{})}, Context: t.Context(),
+			Backend: unroutedBackend{fakebackend.New(fakebackend.Config{})}, Store: provisioning.NoStore, Context: t.Context(),
 			Shape: provisioning.ClusterShape{RunID: "r", Groups: []provisioning.NodeGroupSpec{{GroupID: "w", Count: 1}}},
 			OnEvent: func(e provisioning.Event) {
 				if e.Kind == provisioning.EventAttemptFailed {

@@ -774,7 +774,7 @@ func TestExplainNamesWhatTheControllerKnows(t *testing.T) {
 }
 
 // The store is lost, and the machines still run. A teardown does not claim that nothing
-// is left, and destroys the machines once it may.
+// is left, and leaves the machines to Reclaim.
 func TestTeardownAfterTheStoreWasLost(t *testing.T) {
 	t.Parallel()
 	for _, wait := range []time.Duration{time.Second, 20 * time.Minute} {
@@ -784,14 +784,9 @@ func TestTeardownAfterTheStoreWasLost(t *testing.T) {
 		next := ltStart(t, fake, provisioning.ControllerConfig{Store: &fakebackend.Store{}}, 3)
 		require.NoError(t, next.run(wait))
 		require.True(t, next.Status().Paused)
-		err := next.Teardown(t.Context())
-		if wait == time.Second { // they may still belong to a create that was carried out late
-			require.ErrorIs(t, err, provisioning.ErrForgottenMachines)
-			require.Equal(t, 3, fake.LiveTotal())
-			require.NoError(t, provisioning.Reclaim(t.Context(), fakebackend.Lister{Backend: fake}, "r"))
-		} else {
-			require.NoError(t, err)
-		}
+		require.ErrorIs(t, next.Teardown(t.Context()), provisioning.ErrForgottenMachines)
+		require.Equal(t, 3, fake.LiveTotal())
+		require.NoError(t, provisioning.Reclaim(t.Context(), fakebackend.Lister{Backend: fake}, "r"))
 		require.Zero(t, fake.LiveTotal())
 	}
 }

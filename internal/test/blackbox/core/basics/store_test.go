@@ -601,7 +601,7 @@ func TestNewRunID(t *testing.T) {
 		require.NoError(t, err)
 		return c.Status().RunID
 	}
-	require.NotEqual(t, run(nil), run(nil))
+	require.NotEqual(t, run(provisioning.NoStore), run(provisioning.NoStore))
 	store := &fakebackend.Store{}
 	require.Equal(t, run(store), run(store))
 	require.Regexp(t, `^run-[a-z2-7]{26}$`, provisioning.NewRunID())
@@ -772,7 +772,7 @@ func TestLaterFormat(t *testing.T) {
 	require.NoError(t, json.Unmarshal(text, &records))
 	for i, r := range records {
 		if r.Key == "format" {
-			records[i] = stSealed(r.Key, []byte{2, 5}) // field 1 is the number 5
+			records[i] = stSealed(r.Key, []byte{2, 6}) // field 1 is the number 6
 		}
 	}
 	store := &fakebackend.Store{}

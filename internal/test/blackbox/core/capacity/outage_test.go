@@ -113,7 +113,7 @@ func TestFailuresInChangingSurgeSlotsHalt(t *testing.T) {
 		w := newWorld(t, g).start().run(time.Hour)
 		machines := w.Machines()
 		w.failIn(p.StartBootstrap, fakebackend.NoJoin(), "a", "d")
-		w.edit(func(g *p.NodeGroupSpec) { g.Shape.Image = "v2" }).run(3 * time.Hour)
+		w.edit(func(g *p.NodeGroupSpec) { g.Shape.Image = "v2" }).run(5 * time.Hour)
 		require.Equal(t, 3, w.c.Status().Groups[0].Halted)
 		require.Equal(t, machines, w.Machines())
 	}

@@ -2,7 +2,6 @@ package embedding_test
 
 import (
 	"bytes"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -94,17 +93,10 @@ func TestNewDefaultsRefuseNoRepeatedShape(t *testing.T) {
 	require.NotZero(t, controller.Shape().Groups[0].Rollout)
 }
 
-func TestSafeWarnsOnceOfAnUpdateThatDropsItsSettings(t *testing.T) {
-	log := captureLog(t)
+func TestSafeAppliesToLaterShapes(t *testing.T) {
 	controller := newController(t, service.Safe(p.ControllerConfig{Shape: workers("r", 3, "v1")}))
-	require.NoError(t, controller.Update(t.Context(), func(s *p.ClusterShape) { s.Groups[0].Count++ }))
-	require.Empty(t, log.String())
-	for _, image := range []string{"v2", "v3"} {
-		require.NoError(t, controller.UpdateDesired(t.Context(), workers("r", 3, image)))
-		require.Zero(t, controller.Shape().Groups[0].Rollout, "a program may clear it on purpose")
-	}
-	require.Equal(t, 1, strings.Count(log.String(), "level=WARN"), log.String())
-	require.Contains(t, log.String(), "group=w")
+	require.NoError(t, controller.UpdateDesired(t.Context(), workers("r", 3, "v2")))
+	require.Equal(t, p.Rollout{Surge: 1}, controller.Shape().Groups[0].Rollout)
 }
 
 // A surge would be a second head, or a member too many.

@@ -31,7 +31,6 @@ var waysToAnEnd = []struct {
 	{"Retire", "retired", func(db *disks) { db.up().tell(provisioning.RetireRequested, db.only) }},
 	{"Replace", "replaced", func(db *disks) { db.up().tell(provisioning.ReplaceRequested, db.only) }},
 	{"a lower count", "undesired", func(db *disks) { db.up().setCount("w", 0) }},
-	{"a slip in the name", "undesired", func(db *disks) { db.up().rename("w", "x") }},
 	{"a new image", "outdated", func(db *disks) { db.up().setImage("v2") }},
 	{"its age", "aged", func(db *disks) {
 		db.spec().Health.MaxAgeSeconds, db.spec().Rollout.MaxUnavailable = 3600, 1
@@ -332,13 +331,13 @@ func TestATeardownAsksTheTenant(t *testing.T) {
 // newRetained returns a world whose tenant agrees to everything.
 func newRetained(t *testing.T) *disks {
 	db := newDisks(t)
-	db.Config.Retained, db.answer = db.Config.Stateful, nil
+	db.answer = nil
 	return db
 }
 
 // dropTenant lets the next process be a program that knows nothing of the data.
 func (db *disks) dropTenant() {
-	db.Config.Tenants, db.Config.Stateful, db.Config.Retained = nil, nil, nil
+	db.Config.Tenants, db.Config.Stateful = nil, nil
 }
 
 func TestARetainedGroupOutlastsASlip(t *testing.T) {
@@ -412,23 +411,14 @@ func TestTheStoreRemembersARetainedGroupThatHasOnlyOrphans(t *testing.T) {
 	db.expectHeld()
 }
 
-func TestAProgramThatHasTheGroupDecidesWhetherItIsRetained(t *testing.T) {
-	db := newRetained(t).up()
-	db.Config.Retained = nil
-	db.restart(time.Minute)
-	db.rename("w", "x")
-	db.expectDestroyed(time.Minute)
-}
-
 // This part tests the settings, the store, and the tools that read a state.
 
-func TestFaultsOfStatefulAndRetained(t *testing.T) {
+func TestAStatefulGroupNeedsATenant(t *testing.T) {
 	db := newDisks(t)
-	db.Config.Stateful, db.Config.Retained = []provisioning.NodeGroupID{"w", "x"}, []provisioning.NodeGroupID{"w", "y"}
+	db.Config.Stateful = []provisioning.NodeGroupID{"w", "x"}
 	_, err := provisioning.NewController(db.Config)
 	require.ErrorIs(t, err, provisioning.ErrInvalidConfig)
 	assert.ErrorContains(t, err, `Stateful names the group "x", which has no tenant`)
-	assert.ErrorContains(t, err, `Retained names the group "y", which is not Stateful`)
 	assert.NotContains(t, err.Error(), `"w"`)
 }
 

@@ -3,6 +3,7 @@
 package leaving_test
 
 import (
+	"cmp"
 	"context"
 	"testing"
 	"testing/synctest"
@@ -25,6 +26,7 @@ type stoppedService struct {
 }
 
 func (s *stoppedService) open() {
+	s.config.Store = cmp.Or(s.config.Store, provisioning.NoStore)
 	c, err := provisioning.NewController(s.config)
 	require.NoError(s.t, err)
 	s.Controller = c
@@ -57,6 +59,7 @@ func eachDowntime(t *testing.T, test func(t *testing.T, s *stoppedService, down 
 				s := &stoppedService{t: t, fake: fakebackend.New(fakebackend.Config{Start: time.Now(), JoinAfter: time.Minute})}
 				go s.fake.Run(t.Context())
 				s.config = provisioning.ControllerConfig{Backend: fakebackend.Drainer{Backend: s.fake}, Store: &fakebackend.Store{},
+					Retry: provisioning.RetryPolicy{DrainTimeout: time.Hour},
 					Shape: provisioning.ClusterShape{RunID: "r", Groups: []provisioning.NodeGroupSpec{{GroupID: "w", Count: 1}}}}
 				s.open()
 				defer s.close()

@@ -147,8 +147,9 @@ func TestTimeOfADrain(t *testing.T) {
 		}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, group("w", 1, recommended)).up()
-			w.MayKill = true
+			w := newWorld(t, group("w", 1, recommended))
+			w.Config.Retry.DrainTimeout = time.Hour
+			w.up().MayKill = true
 			m := w.job("w-0", day)
 			w.setCount("w", 0)
 			w.run(30 * time.Minute)

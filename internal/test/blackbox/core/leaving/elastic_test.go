@@ -319,7 +319,9 @@ func TestUsedMachinesProveTheSpecOnlyIfTheirHealthIsGood(t *testing.T) {
 	}{"healthy": {600, false, true}, "suspected": {600, true, false}, "not watched": {0, false, false}} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, group("w", 1, recommended))
-			w.Config.Backend = silentV2{w, c.silent}
+			if w.Config.Backend = (silentV2{w, c.silent}); c.tolerance == 0 {
+				w.Config.CheckInterval = -1
+			}
 			w.up().setCount("w", 0)
 			w.run(time.Minute)
 			w.onReady = func(m *machine) {

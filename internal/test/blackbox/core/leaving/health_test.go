@@ -56,19 +56,17 @@ func (w *world) setHealth(health provisioning.Health) {
 	w.update(func(s *provisioning.ClusterShape) { s.Group("w").Health = health })
 }
 
-func TestNoChecksWithoutATolerance(t *testing.T) {
+func TestASuspicionEndsWithTheChecks(t *testing.T) {
 	w := newCheckedWorld(t, 3, recommended)
-	w.Config.Shape.Groups[0].Health = provisioning.Health{}
 	w.up()
-	require.Zero(t, w.checks)
-
-	w.setHealth(provisioning.Health{ToleranceSeconds: 600})
 	w.sicken("w-0")
-	w.setHealth(provisioning.Health{})
+	w.Config.CheckInterval = -1
+	w.restart(time.Second)
+	checks := w.checks
 	w.run(time.Hour)
-	require.Equal(t, 3, w.checks)
+	require.Equal(t, checks, w.checks)
 	require.Equal(t, 3, w.rented("v1"))
-	require.True(t, w.c.Status().Converged, "the suspicion ends with the checks")
+	require.True(t, w.c.Status().Converged)
 }
 
 func TestChecksOfHealthyNodesCostNoPassAndNoCommit(t *testing.T) {
@@ -269,11 +267,10 @@ func TestInvalidHealthIsRefused(t *testing.T) {
 		"three times the check interval": {Health: provisioning.Health{ToleranceSeconds: 179}},
 		"is -1":                          {Health: provisioning.Health{ToleranceSeconds: -1}},
 		"must be 0 to 86400":             {Health: provisioning.Health{KeepFailedSeconds: 86401}},
-		"needs a rollout":                {Health: provisioning.Health{MaxAgeSeconds: 3600}},
 		"at least twice":                 {Health: provisioning.Health{MaxAgeSeconds: 599}, Rollout: provisioning.Rollout{Surge: 1, MinReadySeconds: 300}},
 	} {
 		w := newCheckedWorld(t, 1, g.Rollout)
-		w.Config.Shape.Groups[0].Health = g.Health
+		w.Config.Shape.Groups[0].Health, w.Config.Store = g.Health, provisioning.NoStore
 		_, err := provisioning.NewController(w.Config)
 		require.ErrorIs(t, err, provisioning.ErrInvalidShape)
 		require.ErrorContains(t, err, problem)
@@ -281,7 +278,7 @@ func TestInvalidHealthIsRefused(t *testing.T) {
 	w := newCheckedWorld(t, 1, recommended)
 	w.Config.CheckInterval = time.Hour
 	_, err := provisioning.NewController(w.Config)
-	require.ErrorIs(t, err, provisioning.ErrInvalidConfig)
+	require.ErrorContains(t, err, "CheckInterval is 1h")
 }
 
 // If thousands of machines hang, a round of checks takes longer than a suspicion needs to lapse.

@@ -553,11 +553,14 @@ func TestDecideAndSimulateKnowOfAHold(t *testing.T) {
 func TestAHoldDoesNotBlockTheBrake(t *testing.T) {
 	withDatabase(t, func(t *testing.T, db *database) {
 		db.Deploy(func(g *provisioning.NodeGroupSpec) { g.Count = 6 })
+		db.Config.CheckInterval = -1 // Good checks would withdraw the suspicions.
+		db.Group.Count = 6
+		db.Start()
 		db.Run(time.Hour)
 		for _, m := range db.Cloud.Machines()[:2] {
 			db.Controller().Deliver(provisioning.Observation{Kind: provisioning.NodeSuspected, Node: m.Key.Node, Attempt: m.Key.Attempt})
 		}
-		db.Run(2 * time.Minute)
+		db.Run(11 * time.Minute)
 		for _, e := range db.Controller().Slots()[:2] {
 			assert.Contains(t, e.String(), holdReason)
 		}

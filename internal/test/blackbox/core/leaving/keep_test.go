@@ -14,7 +14,7 @@ const keepTime = 6 * time.Hour
 
 func keepingWorld(t *testing.T, rollout provisioning.Rollout) *world {
 	g := group("w", 5, rollout)
-	g.Health.KeepFailedSeconds = int(keepTime.Seconds())
+	g.Health = provisioning.Health{ToleranceSeconds: 60, KeepFailedSeconds: int(keepTime.Seconds())}
 	return newWorld(t, g).up()
 }
 

@@ -165,7 +165,7 @@ func TestDeadAgentsAreReplacedInTime(t *testing.T) {
 		began := w.Now()
 		for first := true; first || !w.c.Status().Converged && w.Now().Sub(began) < day; first = false {
 			w.reportAll(time.Minute, func(m *machine) bool { return int(m.Key.Attempt) <= dead })
-			if dead == 1 && w.Now().Sub(began) == 10*time.Minute {
+			if dead == 1 && w.Now().Sub(began) == 15*time.Minute {
 				assert.True(t, w.c.Status().Groups[0].Up == 40, "no stand-in: %v", w.c.ExplainCluster())
 			}
 		}
@@ -200,6 +200,7 @@ func TestBrakeDoublesItsPlaces(t *testing.T) {
 	for share, want := range map[float64][]int{0: {1, 3, 7}, 1: {7, 7, 7}} {
 		w := newWorld(t, group("w", 20, provisioning.Rollout{}))
 		w.Config.MaxLossShare = share
+		w.Config.Shape.Groups[0].Health = provisioning.Health{ToleranceSeconds: 60, MaxUnreplaced: provisioning.Percent(100)}
 		w.up()
 		for range 2 { // it starts anew
 			before := w.rented("v1")

@@ -79,7 +79,9 @@ func TestSuspicionDoesNotLapseInADowntime(t *testing.T) {
 }
 
 func TestRefusedSpecDoesNotBlockTheBrake(t *testing.T) {
-	w := newWorld(t, group("w", 3, provisioning.Rollout{MaxUnavailable: 1, HaltAfter: 3})).up()
+	g := group("w", 3, provisioning.Rollout{MaxUnavailable: 1, HaltAfter: 3})
+	g.Health.MaxUnreplaced = provisioning.Percent(100) // The limit would keep the last machine.
+	w := newWorld(t, g).up()
 	w.OnCall = failing(provisioning.CreateLease, "typo", fakebackend.Rejected())
 	w.setImage("typo")
 	w.run(time.Hour)

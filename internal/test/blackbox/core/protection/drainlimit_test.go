@@ -13,11 +13,12 @@ import (
 	"github.com/swactor/provisioning/internal/test/jobworld"
 )
 
-// withLongJob gives a story a fixed group whose machine has a job of a day.
+// withLongJob gives a story a fixed group whose machine has a job of a day. That job gets no more than the DrainTimeout.
 func withLongJob(t *testing.T, configure func(*p.ControllerConfig), story func(*jobworld.World)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := jobworld.New(t, jobworld.Options{})
 		w.Group.Count, w.MayKill = 1, true
+		w.Config.Retry.MaxDrainTimeout = time.Minute
 		configure(&w.Config)
 		w.Start()
 		w.Run(5 * time.Minute)

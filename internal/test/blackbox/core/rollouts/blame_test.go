@@ -237,7 +237,7 @@ func TestTheReasonOfAHaltQuotesTheErrorOfTheProvider(t *testing.T) {
 		playTrial(t, row.kind.String()+" "+row.outcome.String(), func(t *testing.T, w *trial) {
 			w.failNew(row.kind, row.outcome, always)
 			w.deploy()
-			time.Sleep(2 * time.Hour)
+			time.Sleep(4 * time.Hour) // Each boot that runs out of time doubles the limit.
 			require.Contains(t, w.requireHaltAfter(3), "could not "+row.kind.Words()+": fakebackend")
 		})
 	}

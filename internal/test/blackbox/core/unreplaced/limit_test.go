@@ -16,6 +16,8 @@ import (
 	"github.com/swactor/provisioning/pool"
 )
 
+var noLimit = provisioning.Percent(100)
+
 var tenWithLimit = setting{Kind: fixedGroup, Size: 10, Limit: provisioning.Percent(10)}
 
 // reachLimit accuses four machines while the provider is sold out.
@@ -29,7 +31,7 @@ func (w *world) reachLimit() {
 // A similar fault: https://github.com/openshift/machine-api-operator/pull/902
 func TestAFaultyCheckInAShortageCostsOnlyTheLimit(t *testing.T) {
 	verify.Slow(t)
-	for limit, lost := range map[provisioning.Share]int{0: 45, 3: 3, provisioning.Percent(10): 10} {
+	for limit, lost := range map[provisioning.Share]int{noLimit: 45, 3: 3, provisioning.Percent(10): 10} {
 		play(t, setting{Kind: fixedGroup, Size: 100, Limit: limit}, func(t *testing.T, w *world) {
 			w.Do(func() { w.isSoldOut = true })
 			w.accuse(45)
@@ -56,17 +58,17 @@ func TestRestartsDoNotLetMoreMachinesGo(t *testing.T) {
 	}
 	tenth := provisioning.Percent(10)
 	assert.LessOrEqual(t, destroyed(tenth, true), destroyed(tenth, false)+1)
-	assert.Greater(t, destroyed(0, true), 5, "without the limit")
+	assert.Greater(t, destroyed(noLimit, true), 5, "without the limit")
 }
 
-func TestNeitherTimeNorARestartLiftsTheLimit(t *testing.T) {
+func TestARestartDoesNotLiftTheLimit(t *testing.T) {
 	verify.Slow(t)
 	forEachKind(t, tenWithLimit, func(t *testing.T, w *world) {
 		w.reachLimit()
 		for range 2 {
 			w.Start()
 			w.submit(20)
-			w.Run(time.Hour)
+			w.Run(20 * time.Minute)
 		}
 		assert.Equal(t, 8, w.inService())
 		assert.Equal(t, 2, w.Status().Unreplaced)
@@ -157,7 +159,7 @@ func (w *world) unreplacedSlots() (indexes []int) {
 }
 
 func TestAHigherLimitTakesEffectAtOnce(t *testing.T) {
-	for limit, left := range map[provisioning.Share]int{3: 7, 0: 6} {
+	for limit, left := range map[provisioning.Share]int{3: 7, noLimit: 6} {
 		forEachKind(t, tenWithLimit, func(t *testing.T, w *world) {
 			w.reachLimit()
 			w.Deploy(func(g *provisioning.NodeGroupSpec) { g.Health.MaxUnreplaced = limit })
@@ -179,11 +181,11 @@ func TestAPoolWhoseMaxIsLoweredGoesOnWithItsRepairs(t *testing.T) {
 	})
 }
 
-// Each drain takes an hour. If only the slots counted, the third machine would have to wait for that.
+// Each drain takes hours. If only the slots counted, the second machine would have to wait for that.
 func TestAStandInCountsAsASuccessor(t *testing.T) {
-	for surge, givenUp := range map[provisioning.Share]int{0: 1, 2: 3} {
+	for surge, givenUp := range map[provisioning.Share]int{0: 1, 2: 4} {
 		play(t, setting{Kind: fixedGroup, Size: 10, Limit: 1, Surge: surge}, func(t *testing.T, w *world) {
-			w.cutOff(4)
+			w.afflict(4, func(h *jobworld.Host) { w.accused[h.Key] = true; w.Begin(h, 5*time.Hour) })
 			w.Run(time.Hour)
 			assert.Len(t, w.givenUp, givenUp, "with a surge of %v", surge)
 		})
@@ -204,7 +206,7 @@ func TestASuccessorThatHangsIsReplacedAtTheLimit(t *testing.T) {
 
 // In an outage the brake waits for an hour, but jobs that have no other room need not.
 func TestAFullPoolMakesRoomForJobsWithinTheLimit(t *testing.T) {
-	for limit, missed := range map[provisioning.Share]int{0: 5, 2: 2} {
+	for limit, missed := range map[provisioning.Share]int{noLimit: 5, 2: 2} {
 		play(t, setting{Kind: warmPool, Size: 6, Limit: limit}, func(t *testing.T, w *world) {
 			w.Do(func() { w.isSoldOut = true })
 			w.cutOff(5)
@@ -270,7 +272,7 @@ func TestTheLimitAppliesToASuspectedStandIn(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			forEachKind(t, s.Setting, func(t *testing.T, w *world) {
 				s.tell(w)
-				require.LessOrEqual(t, w.missed, int(s.Setting.Limit))
+				require.LessOrEqual(t, w.excess, int(s.Setting.Limit))
 				w.endFaults()
 				w.requireComplete(40 * time.Hour)
 			})

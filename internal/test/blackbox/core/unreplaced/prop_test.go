@@ -74,7 +74,7 @@ func (s story) tell(w *world) {
 	}
 }
 
-// Whenever the service gives a machine up, the group lacks no more than the limit, apart from the
+// Whenever the service gives a machine up, the group lacks no more than the limit and its leeway, apart from the
 // machines that have died. Once the faults stop, it gets exactly its machines.
 func TestProp_AGroupLosesNoMoreThanItsLimit(t *testing.T) {
 	verify.Slow(t)
@@ -88,7 +88,7 @@ func TestProp_AGroupLosesNoMoreThanItsLimit(t *testing.T) {
 			s.tell(w)
 			w.endFaults()
 			isComplete = w.becomesComplete(40 * time.Hour) // A scaler doubts a list without any agent for a day.
-			missed, explanation = w.missed, w.Controller().ExplainCluster().String()
+			missed, explanation = w.excess, w.Controller().ExplainCluster().String()
 		})
 		require.LessOrEqual(r, missed, int(s.Setting.Limit), "working machines that were given up without successors")
 		require.True(r, isComplete, explanation)
@@ -102,11 +102,11 @@ func TestWithoutTheLimitTheStoriesCostMoreMachines(t *testing.T) {
 	for number := 0; number < 100 && len(violated) < len(allKinds); number++ {
 		s := stories.Example(number)
 		unlimited := s.Setting
-		if unlimited.Limit = 0; violated[unlimited.Kind] {
+		if unlimited.Limit = noLimit; violated[unlimited.Kind] {
 			continue
 		}
 		play(t, unlimited, func(_ *testing.T, w *world) {
-			if s.tell(w); w.missed > int(s.Setting.Limit) {
+			if s.tell(w); w.excess > int(s.Setting.Limit) {
 				violated[w.Kind] = true
 			}
 		})

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"math/bits"
 	"os"
 	"testing"
 	"testing/synctest"
@@ -64,7 +65,11 @@ type world struct {
 	givenUp map[provisioning.ExternalKey]bool // the service has tried to drain or destroy them
 	taken   int                               // machines that the provider has taken since the group was last complete
 	missed  int                               // the most machines that the group has lacked apart from those
+	excess  int                               // the same, less the leeway at that time
 	jobs    int
+
+	beganAt   time.Time
+	successes int // machines that have come up since then
 }
 
 // play tells a story about a group that has been up for long enough to trust its spec.
@@ -89,6 +94,7 @@ func play(t *testing.T, s setting, story func(*testing.T, *world)) {
 		w.Start()
 		w.Run(40 * time.Minute)
 		require.Equal(t, s.Size, w.inService())
+		w.Do(func() { w.beganAt, w.OnUp = w.Now(), func(*jobworld.Host) { w.successes++ } })
 		story(t, w)
 	})
 }
@@ -113,7 +119,9 @@ func (b backend) CheckNode(ctx context.Context, req provisioning.CheckNodeReques
 }
 
 func (b backend) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest) error {
-	b.w.noteGivenUp(req.Key)
+	if h := b.w.Host(req.Key); jobworld.Read(b.w.World, func() bool { return !h.Cut || b.w.Kind != fixedGroup }) { // Otherwise it may return.
+		b.w.noteGivenUp(req.Key)
+	}
 	return b.Backend.DrainNode(ctx, req)
 }
 
@@ -140,7 +148,10 @@ func (w *world) noteGivenUp(key provisioning.ExternalKey) {
 			w.taken = 0
 		}
 		w.givenUp[key] = true
-		w.missed = max(w.missed, w.Size-w.taken-len(w.working()))
+		lacks := w.Size - w.taken - len(w.working())
+		probes := bits.Len(uint(w.Now().Sub(w.beganAt).Hours())+1) - 1
+		const newTrouble = 1
+		w.missed, w.excess = max(w.missed, lacks), max(w.excess, lacks-probes-w.successes-newTrouble)
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
@@ -102,7 +103,12 @@ func TestMixedTeardown(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			play(t, 3, func(w *world) {
 				trouble(w)
-				go w.Controller.Teardown(w.T.Context())
+				go func() {
+					if errors.Is(w.Controller.Teardown(w.T.Context()), provisioning.ErrForgottenMachines) {
+						assert.Equal(w.T, "doubt", name, "only the pause spares a machine")
+						assert.NoError(w.T, w.Controller.Resume(w.T.Context()))
+					}
+				}()
 				n := 0
 				for ; n < 140 && len(w.Live("")) > 0; n++ {
 					w.Pass(minute)

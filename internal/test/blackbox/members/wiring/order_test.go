@@ -80,7 +80,7 @@ func TestListsThatAreSetAfterTheKeeper(t *testing.T) {
 	own := []provisioning.NodeGroupID{"web"}
 	for name, set := range map[string]func(*provisioning.ControllerConfig){
 		"nothing":  func(*provisioning.ControllerConfig) {},
-		"Stateful": func(c *provisioning.ControllerConfig) { c.Stateful, c.Retained = own, own },
+		"Stateful": func(c *provisioning.ControllerConfig) { c.Stateful = own },
 		"Tenants":  func(c *provisioning.ControllerConfig) { c.Tenants = nil },
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -160,7 +160,7 @@ func TestReloadsDoNotKeepAnOrphan(t *testing.T) {
 }
 
 func TestReloadsDoNotPutOffARepair(t *testing.T) {
-	compareWithReloads(t, time.Minute, func(r *reloader) {
+	compareWithReloads(t, 75*time.Second, func(r *reloader) {
 		key := members.List(r.Controller, "web")[0].Key
 		r.silent.Store(new("Bearer " + clusterworld.Home.Credential(key)))
 	}, func(r *reloader) bool { return r.cloud.LiveTotal() == 3 }) // its stand-in is rented

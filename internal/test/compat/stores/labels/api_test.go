@@ -79,7 +79,7 @@ func TestEC2(t *testing.T) {
 			credentials := func(context.Context) (ec2.Credentials, error) {
 				return ec2.Credentials{AccessKeyID: "test", SecretAccessKey: "test"}, nil
 			}
-			return ec2.New(ec2.Config{URL: url, Region: "north", Secret: []byte(secret), Credentials: credentials})
+			return ec2.New(ec2.Config{URL: url, Region: "north", Secret: []byte(secret), Credentials: credentials, KeepDisks: true}) // the server knows no image
 		})))
 		fixture.Must(t, err)
 		all := marks{"ClientToken": form.Get("ClientToken")}

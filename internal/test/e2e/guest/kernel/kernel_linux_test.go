@@ -161,7 +161,7 @@ func TestADatabaseSurvivesAPowerCutAndAFullDisk(t *testing.T) {
 	go server.ServeTLS(listener, "", "") // until Close
 	defer server.Close()
 
-	c, err := provisioning.NewController(keeper.Configure(provisioning.ControllerConfig{Backend: backend,
+	c, err := provisioning.NewController(keeper.Configure(provisioning.ControllerConfig{Backend: backend, Store: provisioning.NoStore,
 		Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{GroupID: "db", Count: 1,
 			Boot: members.Boot(members.Commands{Command: []string{"sh", "-c", command}, Health: []string{"test", "-e", healthy}})}}}}))
 	require.NoError(t, err)

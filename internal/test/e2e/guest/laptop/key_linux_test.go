@@ -38,7 +38,7 @@ func bootWithLink(t *testing.T) (*guest.Machine, ssh.Signer) {
 	require.NoError(t, err)
 	group := provisioning.NodeGroupSpec{GroupID: "worker", Count: 1, Boot: provisioning.BootSpec{StartSwactorCommand: "sh -c 'touch ready; exec sleep infinity'"}}
 	controller, err := provisioning.NewController(links.Configure(provisioning.ControllerConfig{
-		Backend: backend, Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{group}}}))
+		Backend: backend, Store: provisioning.NoStore, Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{group}}}))
 	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()

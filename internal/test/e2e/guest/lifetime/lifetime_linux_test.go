@@ -27,6 +27,7 @@ func boot(t *testing.T, own string) *guest.Machine {
 	provider, err := ec2.New(ec2.Config{
 		Region: "north", URL: "http://127.0.0.1:1", Secret: make(sshboot.Secret, 32), Lifetime: time.Hour,
 		UserData:    own,
+		KeepDisks:   true, // the server knows no image
 		Credentials: func(context.Context) (ec2.Credentials, error) { return ec2.Credentials{}, nil },
 		HTTPClient: &http.Client{Transport: &providertest.Wire{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			encoded = r.PostFormValue("UserData")

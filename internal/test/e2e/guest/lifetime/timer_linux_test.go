@@ -41,6 +41,7 @@ func refusing(read func(*http.Request)) *http.Client {
 func ofEC2(home phonehome.Config, setup string, req provisioning.CreateLeaseRequest) (string, error) {
 	var encoded string
 	provider, err := ec2.New(ec2.Config{Region: "north", URL: "http://127.0.0.1:1", UserData: setup, Script: home.Script,
+		KeepDisks:   true, // the server knows no image
 		Credentials: func(context.Context) (ec2.Credentials, error) { return ec2.Credentials{}, nil },
 		HTTPClient:  refusing(func(r *http.Request) { encoded = r.PostFormValue("UserData") })})
 	if err != nil {
@@ -143,7 +144,7 @@ func TestAKeptMachinePowersOffWithoutTheService(t *testing.T) {
 		mux.Handle("/home/members", keeper.Handler(backend.Authenticate))
 		group := provisioning.NodeGroupSpec{GroupID: "g", Shape: provisioning.NodeShape{Zone: "north-a"},
 			Boot: provisioning.BootSpec{Env: map[string]string{phonehome.UserVariable: "job"}}}
-		c, err := provisioning.NewController(keeper.Configure(provisioning.ControllerConfig{Backend: backend,
+		c, err := provisioning.NewController(keeper.Configure(provisioning.ControllerConfig{Backend: backend, Store: provisioning.NoStore,
 			Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{group}}}))
 		require.NoError(t, err)
 		go c.Run(t.Context())

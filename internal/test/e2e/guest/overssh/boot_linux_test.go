@@ -121,9 +121,11 @@ func TestOrphanIsDrained(t *testing.T) {
 	s.stop()
 	s.open()
 	s.startJob()
-	s.config.Store, s.config.FirstAttempt, s.group.Count = nil, 100, 0
+	s.config.Store, s.config.FirstAttempt, s.group.Count = provisioning.NoStore, 100, 0
 	s.config.InventoryInterval, s.config.SettleTime, s.config.Orphans = time.Second, time.Second, provisioning.OrphansDestroyed
 	s.start()
+	require.Eventually(t, s.Driver().Paused, patience, 250*time.Millisecond, "a machine that no store knows pauses the cluster")
+	require.NoError(t, s.Resume(t.Context()))
 	s.drains()
 }
 

@@ -30,3 +30,11 @@ func TestUnitsAreLeftAlone(t *testing.T) {
 			print map { $o->{$_} } grep { $ARGV[0] =~ $_ } keys %$o' "$(systemctl show --value -p Id `+units+`)"`))
 	}
 }
+
+func TestFailedCloudInitFailsTheBoot(t *testing.T) {
+	s := newService(t, "debian")
+	s.userData = append(s.userData, "#!/bin/sh\nexit 1")
+	s.start()
+	s.sees("cloud-init reports an error in its module scripts.user")
+	require.NotContains(t, s.log(), "Ready w-0#1")
+}

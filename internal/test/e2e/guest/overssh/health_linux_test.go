@@ -102,6 +102,44 @@ write_files: [{path: /etc/systemd/logind.conf.d/kill.conf, content: "[Login]\nKi
 	})
 }
 
+// busyAgent has a job of its own. It exits after that job if it has had SIGTERM.
+const busyAgent = `#cloud-config
+write_files:
+  - path: /opt/busy
+    permissions: "0755"
+    content: |
+      #!/bin/sh
+      trap 'echo TERM >>/tmp/signals' TERM
+      echo >>/tmp/starts
+      echo joined a
+      until [ -e /tmp/finish ] && [ -e /tmp/signals ]; do sleep 0.5; done
+      echo finished >/tmp/job
+      exit 1
+`
+
+// The signal ends the first process of these commands, and systemd would then kill the others, or start the unit again.
+func TestDrainWaitsForTheAgentOfAUnit(t *testing.T) {
+	t.Parallel()
+	for user, command := range map[string]string{"root": "cd /opt && V=1 ./busy", "debian": "cd /opt && sudo ./busy"} {
+		t.Run(user, func(t *testing.T) {
+			s := newService(t, user)
+			s.userData, s.group.Boot.StartSwactorCommand, s.ssh.Systemd = []string{busyAgent}, command, true
+			s.start()
+			s.ready()
+			drain := func() error { return s.backend.DrainNode(t.Context(), provisioning.DrainNodeRequest{Key: first}) }
+			require.ErrorIs(t, drain(), provisioning.ErrNotExited)
+			s.prints("cat /tmp/signals", "TERM")
+			time.Sleep(15 * time.Second) // longer than the TimeoutStopSec of the unit
+			require.ErrorIs(t, drain(), provisioning.ErrNotExited)
+
+			s.run("touch /tmp/finish")
+			require.Eventually(t, func() bool { return drain() == nil }, patience, time.Second)
+			s.prints("systemctl show --value -p ActiveState $(cat ~"+user+"/.swactor/*/unit)", "inactive")
+			require.Equal(t, "finished\nTERM\n1", s.run("cat /tmp/job /tmp/signals; wc -l </tmp/starts"))
+		})
+	}
+}
+
 // systemd gives up on an agent that keeps failing, and the node is replaced.
 func TestUnitThatKeepsFailing(t *testing.T) {
 	s := newService(t, "root")
@@ -165,7 +203,7 @@ func TestMachineOfTheRelease(t *testing.T) {
 		require.ErrorIs(t, s.backend.DrainNode(t.Context(), drain), provisioning.ErrStillWorking)
 		s.finishJob()
 		require.Eventually(t, func() bool { return s.backend.DrainNode(t.Context(), drain) == nil }, patience, time.Second)
-		s.run(killAgent)
+		s.run("! " + agents)
 		require.ErrorIs(t, s.check(), sshboot.ErrNoAgent)
 	})
 }

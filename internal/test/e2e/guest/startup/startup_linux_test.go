@@ -85,7 +85,7 @@ func bootTwo(ctx context.Context, t *testing.T) (*provisioning.Controller, *gues
 	backend, err := phonehome.New(cloud, home)
 	require.NoError(t, err)
 	mux.Handle("/home", backend)
-	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: backend,
+	c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: backend, Store: provisioning.NoStore,
 		Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{GroupID: "w", Count: 2,
 			Shape: provisioning.NodeShape{Image: "projects/debian-cloud/global/images/family/debian-12", InstanceType: "e2-small", Zone: "us-central1-a"},
 			Boot:  provisioning.BootSpec{StartSwactorCommand: "agent", Env: map[string]string{phonehome.UserVariable: "ci", "GREETING": "it's 5 €"}}}}}})

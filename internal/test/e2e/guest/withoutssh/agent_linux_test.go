@@ -39,7 +39,7 @@ func tryBoot(t *testing.T, userData string, boot provisioning.BootSpec) *oneNode
 	cloud, backend := serve(t, http.NewServeMux(), userData)
 	n := &oneNode{cloud: cloud, backend: backend}
 	var err error
-	n.Controller, err = provisioning.NewController(provisioning.ControllerConfig{Backend: backend,
+	n.Controller, err = provisioning.NewController(provisioning.ControllerConfig{Backend: backend, Store: provisioning.NoStore,
 		Retry: provisioning.RetryPolicy{MaxDelay: 2 * time.Second},
 		Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{GroupID: "w", Count: 1, Boot: boot}}},
 		OnEvent: func(e provisioning.Event) {

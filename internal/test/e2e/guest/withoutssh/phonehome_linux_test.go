@@ -51,7 +51,7 @@ func serveThrough(t *testing.T, mux *http.ServeMux, front http.Handler, userData
 	web.StartTLS()
 	t.Cleanup(web.Close)
 	home := phonehome.Config{URL: fmt.Sprintf("https://example.com:%d/home", listener.Addr().(*net.TCPAddr).Port), Secret: make([]byte, 32),
-		RequireSetup: true, Interval: 2 * time.Second, CA: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: web.Certificate().Raw}))}
+		Interval: 2 * time.Second, CA: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: web.Certificate().Raw}))}
 	cloud := &guest.Cloud{T: t}
 	cloud.UserData = func(req provisioning.CreateLeaseRequest) (string, error) {
 		if cloud.Boot != nil { // a startup script runs at each boot
@@ -81,7 +81,7 @@ func TestPhoneHome(t *testing.T) {
 	})
 	jobs, err := pool.New(pool.Config{Group: "w", Max: 1, MaxJobTime: time.Hour})
 	require.NoError(t, err)
-	c, err := provisioning.NewController(jobs.Configure(provisioning.ControllerConfig{Backend: backend,
+	c, err := provisioning.NewController(jobs.Configure(provisioning.ControllerConfig{Backend: backend, Store: provisioning.NoStore,
 		Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{GroupID: "w",
 			Boot: provisioning.BootSpec{StartSwactorCommand: "sh -c", Args: []string{agent}, Env: map[string]string{"GREETING": "it's 5 €"}}}}}}))
 	require.NoError(t, err)

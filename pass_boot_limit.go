@@ -1,0 +1,39 @@
+// This file keeps the bootLimit of each group up to date. state_boot_limit.go explains it.
+
+package provisioning
+
+import "time"
+
+// recordBootTimeout is called when the stage deadline of n has passed, before its attempt fails.
+func (c *cluster) recordBootTimeout(n *node, now instant) {
+	next, policy := n.group.rolloutState, n.group.tracker.policy
+	limit := &next.boots
+	canGrow := limit.doublings < maxBootDoublings && policy.bootstrapTimeoutAfter(limit.doublings+1) > n.bootstrapTimeout(policy)
+	wasBooting := n.endpoint != nil && next.isTargetSpec(n)
+	hasWorseRank := n.group.tracker.want.hasRankBelow(n) // Trying that is quicker than waiting here.
+	mayNeedLonger := wasBooting && !next.targetWasReady && n.rentedAt >= limit.raisedAt
+	if canGrow && mayNeedLonger && !hasWorseRank {
+		next.doubleBootLimit(now)
+		c.setRolloutState(n.group, next)
+	}
+}
+
+// recordBoot is called when n has become ready. The first machine with the target spec settles the
+// limit. It is likely to be the fastest, so the others get twice its time if the limit allows that.
+func (c *cluster) recordBoot(n *node, now instant) {
+	g := n.group
+	if g.rolloutState.targetWasReady || n.readyAt != now || !g.rolloutState.isTargetSpec(n) {
+		return
+	}
+	policy := g.tracker.policy
+	if !g.tracker.want.hasDefaults && policy.MaxBootstrapTimeout <= policy.BootstrapTimeout {
+		return // Nothing would read the result, so it is not worth a record.
+	}
+	next := g.rolloutState
+	doublings := next.boots.doublings
+	for took := time.Duration(now - n.rentedAt); doublings > 0 && policy.bootstrapTimeoutAfter(doublings-1)/2 >= took; {
+		doublings--
+	}
+	next.recordFirstBoot(doublings)
+	c.setRolloutState(g, next)
+}
