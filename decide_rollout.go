@@ -400,6 +400,7 @@ func (r *rolloutState) nextMostUp(g *desiredGroup, counts *roleCounts) uint32 {
 	return uint32(min(max(int(r.mostUp), counts.up), g.size))
 }
 
+func (r *rolloutState) raiseMostUp()       { r.mostUp++ }
 func (r *rolloutState) lowerMostUp()       { r.mostUp-- }
 func (r *rolloutState) setLeeway(l leeway) { r.leeway = l }
 func (r *rolloutState) recordPassedCheck() { r.checkHasPassed = true }

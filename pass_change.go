@@ -64,6 +64,9 @@ func (c *cluster) mayChange(n *node, now instant, apply func() bool) {
 		c.shortenBackoffs(n, now)
 		c.recordBoot(n, now)
 		c.takeOverRepair(n, now)
+		if before.revocable {
+			c.restoreMostUp(n.group)
+		}
 	}
 	if before.ready && !n.ready {
 		c.lowerMostUp(n, wasSuspected)
@@ -77,6 +80,7 @@ type nodeBefore struct {
 	unreplaced bool
 	ready      bool
 	suspected  bool // its machine seemed lost
+	revocable  bool // it was leaving, but could still return
 	kept       bool // its machine was kept for inspection
 	givenUp    OperationKind
 	lease      ProviderLeaseID
@@ -90,6 +94,7 @@ func (b *nodeBefore) copyFrom(n *node) {
 	b.ready = n.ready
 	b.unreplaced = n.unreplaced
 	b.suspected = n.loss.state != NoLoss
+	b.revocable = n.leaving.revocable
 	b.kept = n.isKeptForInspection()
 	b.givenUp = n.givenUp
 	b.lease = n.lease

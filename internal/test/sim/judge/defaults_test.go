@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
@@ -148,4 +149,9 @@ func TestProp_LimitOnUnreplacedMachines(t *testing.T) {
 			judge(t, withUnreplacedLimit(kind.stories), length{full: 200, short: kind.short}, kind.offences)
 		})
 	}
+}
+
+// A network cut holds up the drain of a rollout, and costs another node, which returns afterwards.
+func TestANodeThatReturnsDoesNotWidenTheBudget(t *testing.T) {
+	assert.Empty(t, playNumber(t, withoutSettings(homeStories), 1381099).counts)
 }
