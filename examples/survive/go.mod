@@ -8,8 +8,8 @@ replace github.com/swactor/provisioning/contrib/boltstore => ../../contrib/bolts
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270105131921-801f35ace232
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270105131921-801f35ace232
+	github.com/swactor/provisioning v0.0.0-20270105133556-2066dfad7e0b
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270105133556-2066dfad7e0b
 )
 
 require (
