@@ -78,7 +78,8 @@ func (c *Controller) listsFail(provider ProviderKind) bool {
 func isUndelivered(err error) bool {
 	op, isNetworkError := errors.AsType[*net.OpError](err)
 	_, isWithheld := errors.AsType[seam.WithheldDrain](err)
-	return neverReachedNode(err) || isWithheld || isNetworkError && op.Op == "dial"
+	failedToDial := isNetworkError && op.Op == "dial"
+	return neverReachedNode(err) || isWithheld || failedToDial
 }
 
 // revocableDrainOf returns nil unless the attempt with this key may return to service.

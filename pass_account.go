@@ -32,7 +32,8 @@ func (a *accountGuard) setAwaitsFirstLists(awaits bool) { a.awaitsFirstLists = a
 // that has changed.
 func (a *accountGuard) setDoubted(listed providers, isDoubted bool) (changed bool) {
 	rest, wasDoubted := withoutLister(a.doubted, listed)
-	if a.doubted = rest; isDoubted {
+	a.doubted = rest
+	if isDoubted {
 		a.doubted = append(rest, slices.Clone(listed))
 	}
 	return isDoubted != wasDoubted

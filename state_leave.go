@@ -186,7 +186,7 @@ func (s *rareState) wakeAt(now instant) instant {
 // node that never answers is destroyed after 60 minutes, and one that first answers after 20
 // minutes has until minute 80. A silent node gets as much time as a busy one, because a dead agent
 // looks the same as one that is working behind a network cut. The time to answer is doubled, once,
-// if a call fails with NotStarted. The time to finish begins anew with each answer that names a job,
+// if a call fails with NotStarted. Each answer that reports a job gives the node another DrainTimeout,
 // up to RetryPolicy.MaxDrainTimeout.
 //
 // [RetryState] and [Leaving] have the exported forms of the fields.
