@@ -8,6 +8,7 @@ package fleet
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -268,18 +269,22 @@ func (neverIdle) DrainNode(context.Context, provisioning.DrainNodeRequest) error
 }
 
 // Busy machines are asked again and again. With one turn in four for the first calls of their drains, the scale-up would take
-// 13 minutes.
+// 13 minutes. In about one run of 50, the scheduler has one machine's call throttled for as long, so the test takes a median.
 func TestMachinesThatKeepDrainingHardlySlowAScaleUpDown(t *testing.T) {
 	verify.Slow(t)
-	synctest.Test(t, func(t *testing.T) {
-		c := runOldAndNew(t, neverIdle{slowCloud(t)}, time.Second, 150)
-		require.NoError(t, c.Update(t.Context(), func(s *provisioning.ClusterShape) {
-			s.Group("old").Count = 0
-			s.Group("new").Count = 50
-		}))
-		took := within(t, time.Hour, "the scale-up", func() bool { return c.Driver().StatusOf("new").Ready == 50 })
-		t.Logf("the new group is ready after %v", took)
-		require.Equal(t, 150, c.Driver().StatusOf("old").Billed)
-		assert.Less(t, took, 11*time.Minute)
-	})
+	took := make([]time.Duration, 7)
+	for run := range took {
+		synctest.Test(t, func(t *testing.T) {
+			c := runOldAndNew(t, neverIdle{slowCloud(t)}, time.Second, 150)
+			require.NoError(t, c.Update(t.Context(), func(s *provisioning.ClusterShape) {
+				s.Group("old").Count = 0
+				s.Group("new").Count = 50
+			}))
+			took[run] = within(t, time.Hour, "the scale-up", func() bool { return c.Driver().StatusOf("new").Ready == 50 })
+			require.Equal(t, 150, c.Driver().StatusOf("old").Billed)
+		})
+	}
+	slices.Sort(took)
+	t.Logf("the new group is ready after %v", took)
+	assert.Less(t, took[len(took)/2], 9*time.Minute)
 }
