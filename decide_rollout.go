@@ -461,7 +461,8 @@ func (r *rolloutState) enclosingList(spec *template) *template {
 // what the group has lost and how long it boots.
 func (r *rolloutState) isStored() bool {
 	hasHistory := r.unreplaced > 0 || r.leeway != leeway{} || r.boots != bootLimit{}
-	return *r != rolloutState{} && (!r.finished || r.hasPolicy || hasHistory)
+	followsFromNodes := r.finished && !r.hasPolicy && !hasHistory
+	return *r != rolloutState{} && !followsFromNodes
 }
 
 // templateToStore returns the template that the Store has to keep because the record of r refers to
@@ -515,7 +516,8 @@ func (n *node) isStuck() bool {
 	mayBeUpAgain := n.ready || n.leaving.revocable
 	getsNoMachine := n.isSoldOut() || n.wasRefused() || n.ambiguous == CreateLease
 	failsToLeave := n.cleanupFailures > 0 && n.recordedLeaveRule().timing != withinAllowance
-	return !mayBeUpAgain && (getsNoMachine || n.failedMachines > 1 || failsToLeave)
+	keepsFailing := getsNoMachine || n.failedMachines > 1 || failsToLeave
+	return keepsFailing && !mayBeUpAgain
 }
 
 // availableAt returns when the ready node n will have been ready for Rollout.MinReadySeconds, and so

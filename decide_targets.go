@@ -92,7 +92,8 @@ func (g *desiredGroup) rolloutRole(n *node, now instant) rolloutRole {
 	// The other flags describe whether the node has to be replaced.
 	role.rented = regular && n.lease != ""
 	role.soldOut = regular && n.isSoldOut()
-	role.fallbackSoldOut = role.soldOut && !updated && (!n.isLive() || n.setback != NoCause) // not just its last attempt
+	presentAttemptFailed := !n.isLive() || n.setback != NoCause // soldOut alone may be due to an earlier one
+	role.fallbackSoldOut = role.soldOut && !updated && presentAttemptFailed
 	role.stuck = regular && n.isStuck()
 	rule := &noLeaveRule
 	if n.ready {

@@ -87,7 +87,8 @@ func (l *Link) Read(sweep bool) View {
 	v.halted, v.capped = v.halts && l.status.Halted > 0, v.hasCap && l.status.Capped
 	v.atLimit = l.status.AtLimit != ""
 	v.isShort = l.status.Unreplaced > 0
-	v.takesTurns = v.Spec != nil && (v.Spec.Health.MaxAgeSeconds > 0 || !l.status.RolloutSince.IsZero() && !v.halted)
+	isRollingOut := !l.status.RolloutSince.IsZero() && !v.halted
+	v.takesTurns = v.Spec != nil && (v.Spec.Health.MaxAgeSeconds > 0 || isRollingOut)
 	v.seats, v.awaitsCanary, v.paused = seatsOf(driver.Covers(l.group)), driver.AwaitsCanary(l.group), driver.Paused()
 	v.Active = l.controller.ActiveTime()
 	return *v
