@@ -22,13 +22,20 @@ func (s *site) useAccount(dir string) {
 	require.NoError(s.t, os.Symlink(dir, link))
 }
 
+// startInAccount starts two machines. Only their reports show that another account is the wrong one,
+// so the interval is long enough that a busy computer does not make them silent.
+func (s *site) startInAccount(dir string) {
+	s.useAccount(dir)
+	s.write(twoWorkers)
+	s.edit("interval: 200ms", "interval: 5s")
+	s.start()
+	s.awaitMachines(2)
+}
+
 func TestATeardownInAnotherAccountForgetsNoMachine(t *testing.T) {
 	const cause = "the credentials are probably those of another account"
 	s := newSite(t)
-	s.useAccount(s.path("work"))
-	s.write(twoWorkers)
-	s.start()
-	s.awaitMachines(2)
+	s.startInAccount(s.path("work"))
 	machines := s.machines()
 	s.kill()
 	s.useAccount(s.path("private"))
@@ -43,7 +50,10 @@ func TestATeardownInAnotherAccountForgetsNoMachine(t *testing.T) {
 		command.Stdout, command.Stderr = out, out
 		require.NoError(t, command.Start())
 		printed := func() string { return strings.Join(s.lines("out"), "\n") }
-		s.await("the teardown names the credentials", func() bool { return strings.Contains(printed(), cause) })
+		s.await("the teardown names the credentials", func() bool {
+			require.NotContains(t, printed(), "All machines are given back")
+			return strings.Contains(printed(), cause)
+		})
 		s.awaitStatus(cause)
 		require.NoError(t, command.Process.Signal(syscall.SIGINT))
 		assert.Error(t, command.Wait())
@@ -66,10 +76,7 @@ func TestATeardownInAnotherAccountForgetsNoMachine(t *testing.T) {
 func TestAForcedTeardownSaysThatItHasFoundNoneOfItsMachines(t *testing.T) {
 	const doubt = "the credentials may be those of another account"
 	s := newSite(t)
-	s.useAccount(s.path("work"))
-	s.write(twoWorkers)
-	s.start()
-	s.awaitMachines(2)
+	s.startInAccount(s.path("work"))
 	s.kill()
 	s.useAccount(s.path("private"))
 	assert.Contains(t, s.run("teardown", "-force", "-yes"), doubt)
