@@ -92,6 +92,11 @@ func playTrace(t *testing.T, text string) string {
 	tr := &trace{names: make(map[*program]string), rentals: make(map[provisioning.LogicalNodeID]int), switches: make(map[*program]func())}
 	play(t, func(w *world) {
 		tr.world, w.timesExits, w.restartsStranded = w, true, true
+		// With the default tolerance, the first member to get ready is checked at once, and keeps that phase. Here they all
+		// get ready at the same instant, so the output would vary. The tolerance that is stated here equals the default.
+		for i := range w.shape.Groups {
+			w.shape.Groups[i].Health.ToleranceSeconds = 600
+		}
 		for line := range strings.Lines(text) {
 			if strings.HasPrefix(line, "\t") {
 				continue
