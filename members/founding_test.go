@@ -61,7 +61,7 @@ func TestFoundersThatAreNotReadyYetLeaveInTurn(t *testing.T) {
 	}
 }
 
-func TestFoundersThatNeverBecomeHealthyAreReplaced(t *testing.T) {
+func TestFoundersThatNeverBecomeHealthyOutlastANewImage(t *testing.T) {
 	for name, oneIsSilent := range map[string]bool{"all report": false, "one is silent": true} {
 		t.Run(name, func(t *testing.T) {
 			play(t, func(w *world) {
@@ -70,15 +70,32 @@ func TestFoundersThatNeverBecomeHealthyAreReplaced(t *testing.T) {
 					w.cutOff("q-0")
 				}
 				w.setImage("q", "v2")
-				w.pass(minute)
+				w.pass(hour)
 				require.Equal(w.t, old, w.live())
-				w.until(15*minute, func() bool { return w.hasNoneOf(old) })
+				require.Contains(w.t, Concerns(w.c, "q")[0].Text, "erase the group")
+
+				w.setCount("q", 0)
+				require.NoError(w.t, Erase(w.t.Context(), w.c, "q"))
+				w.until(15*minute, func() bool { return len(w.c.Billed()) == 0 })
 				w.catchUp = 0
+				w.setCount("q", 3)
 				w.until(10*minute, w.hasReplaced(6, 3))
 				assert.Equal(w.t, 3, w.founders())
 			}, quorumOf(3))
 		})
 	}
+}
+
+func TestAnUpdateThatWouldEraseRunningFoundersIsRefused(t *testing.T) {
+	play(t, func(w *world) {
+		old := w.startFounders(24 * hour)
+		w.pass(5 * minute)
+		err := w.c.Update(w.t.Context(), func(s *provisioning.ClusterShape) { s.Group("q").Shape.Image = "v2" })
+		require.ErrorIs(w.t, err, provisioning.ErrGuard)
+		require.ErrorContains(w.t, err, "erase the group")
+		w.pass(10 * minute)
+		require.Equal(w.t, old, w.live())
+	}, quorumOf(3))
 }
 
 func TestSilentFoundersKeepTheirDisksWhenTheirBootsTimeOut(t *testing.T) {

@@ -62,6 +62,9 @@ func raiseAlarms(f *Facts, derived Report, before Memory, last alarmMemory) (Rep
 			shown.Whole = v
 		}
 	}
+	if len(f.Forgotten) > 0 && !f.Deleting && !shown.Whole.isAlarm() {
+		shown.Whole = forgottenRun(f.Forgotten)
+	}
 	next.whole = last.whole.enter(shown.Whole.State, f.Now)
 	shown.Whole.Since = next.whole.since
 	return shown, next

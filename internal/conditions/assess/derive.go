@@ -30,6 +30,8 @@ type Verdict struct {
 	Obstacle condition.Reason
 	// RunBegan tells the results of two runs of a task apart.
 	RunBegan time.Time
+
+	hasWorkingMember bool // in the group that is the cause
 }
 
 // CallsPerson reports whether there is an Obstacle.
@@ -96,6 +98,9 @@ func verdictOf(state condition.State, reason condition.Reason, format string, ar
 func (v Verdict) about(subject string) Verdict {
 	if v.Message = subject + " " + v.Phrase; v.State != condition.Progressing {
 		v.Remedies = reasons.Remedies(v.Reason)
+	}
+	if v.hasWorkingMember {
+		v.Remedies = slices.DeleteFunc(v.Remedies, func(r condition.Remedy) bool { return r == reasons.Erase })
 	}
 	return v
 }

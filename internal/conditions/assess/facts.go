@@ -22,6 +22,8 @@ type Intent struct {
 	// Err says why the intent is not in force, and ErrLasts that another try will not help.
 	Err      error
 	ErrLasts bool
+	// Forgotten has the machines of other runs that report under the name of the cluster, in the order of their runs.
+	Forgotten []provisioning.ExternalKey
 	// Managed selects what Manager.Wait promises beyond the command wait of provisiond:
 	//
 	//   - A program has to be steady once, so that a bad change which follows has something to fall back on.
@@ -76,6 +78,8 @@ type Findings struct {
 	Warning string
 	// Busy says that a task runs, or that a change waits for the drains of another group. That may take any time.
 	Busy bool
+	// HasWorkingMember says that a member of a quorum passes its checks.
+	HasWorkingMember bool
 	// AwaitedTask is a task whose run has to end before a change of this group may go on, or "".
 	AwaitedTask groupID
 

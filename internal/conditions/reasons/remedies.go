@@ -40,6 +40,7 @@ var (
 	AskProvider     = remedy{Action: "AskProvider", Text: "ask the provider for the missing machines"}
 	RepairStore     = remedy{Action: "RepairStore", Text: "repair the store"}
 	RestoreStore    = remedy{Action: "RestoreStore", Text: "put the latest store back"}
+	AdoptRun        = remedy{Action: "AdoptRun", Text: "delete the new cluster unless you need its data, and adopt the forgotten run", Func: "Manager.Adopt"}
 	RestoreIdentity = remedy{Action: "RestoreIdentity", Text: "put back the identity.pem with which the machines were rented"}
 )
 
@@ -69,8 +70,9 @@ func WrittenFor(reader wording.Reader, all []condition.Remedy) []condition.Remed
 
 // The last resorts.
 var (
-	GiveUp = remedy{Action: "GiveUp", Text: "give the machine up, which erases its disk", Func: "Controller.Lost", Erases: true}
-	Erase  = remedy{Action: "Erase", Text: "set the count to 0 and erase the group, with its data", Func: "members.Erase", Erases: true}
+	Reclaim = remedy{Action: "Reclaim", Text: "reclaim the forgotten run, which erases its disks", Func: "provisioning.Reclaim", Erases: true}
+	GiveUp  = remedy{Action: "GiveUp", Text: "give the machine up, which erases its disk", Func: "Controller.Lost", Erases: true}
+	Erase   = remedy{Action: "Erase", Text: "set the count to 0 and erase the group, with its data", Func: "members.Erase", Erases: true}
 )
 
 // remedies has a last resort only where a disk is itself in the way, and the other remedies may be impossible.
@@ -90,6 +92,7 @@ var remedies = map[condition.Reason][]remedy{
 	condition.Paused:         {Resume},
 	condition.DownInPause:    {Resume},
 	condition.StoreOutdated:  {RestoreStore, Resume},
+	condition.ForgottenRun:   {RestoreStore, AdoptRun, Reclaim},
 	condition.NotInForce:     {Correct},
 	condition.InvalidSpec:    {Correct},
 	condition.SpendingCap:    {RaiseCap},

@@ -31,6 +31,8 @@ type Command struct {
 	boot     bootWait
 
 	restartIsNewsUntil clock.Instant
+	// These run from the last two exits that this process has seen happen.
+	lastExit, exitBefore clock.Stopwatch
 }
 
 // IsAdmitted reports whether the command has started, or has been allowed to.
@@ -72,11 +74,23 @@ func (c *Command) AllowRestart() { c.restarts = true }
 // HasJustRestarted reports whether an exit or a reboot is so recent that the clients of the machine may not have noticed it yet.
 func (c *Command) HasJustRestarted(now clock.Instant) bool { return now < c.restartIsNewsUntil }
 
+// crashLoopTime is well above two of the longest pauses that the script makes between the starts of a command.
+const crashLoopTime = 5 * time.Minute
+
+// KeepsExiting reports whether the command had exited twice shortly before a moment. Unlike [Exits], it knows no excuses.
+func (c *Command) KeepsExiting(at clock.Instant) bool {
+	return c.exitBefore.Runs && !c.exitBefore.HasRun(crashLoopTime, at)
+}
+
 func (c *Command) noteReport(r, before *Report, now clock.Instant) {
 	hasRebooted := r.IsFromDisk() && !before.IsFromDisk()
 	c.rebooted.Set(c.rebooted.Runs || hasRebooted, now)
 	if r.Exits > before.Exits || hasRebooted {
 		c.restartIsNewsUntil = now + clock.Instant(SilentAfter)
+	}
+	if r.Exits > before.Exits && before.Started {
+		c.exitBefore = c.lastExit
+		c.lastExit = clock.Started(now)
 	}
 	if isSetUp := before.SetsUp && !r.SetsUp && r.Running; isSetUp {
 		c.trying = clock.Started(now)

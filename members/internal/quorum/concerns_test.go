@@ -51,7 +51,8 @@ func TestWhatAPersonLearnsAboutTheGroup(t *testing.T) {
 		{"an orphan may have the data", steps{twoFail, a.hasOrphan(55)}, callsPerson("put the latest store back if you have it")},
 		{"they recover with a needed group", steps{twoFail, needIsDown, long}, waits("waits for head")},
 		{"a machine that is off does not", steps{twoFail, a.isSilent, needIsDown, soon}, callsPerson("has no majority")},
-		{"the last resort is an erasure", steps{twoFail}, callsPerson("to 0, then erase the group")},
+		{"the last resort is an erasure", steps{twoFail, c.fails}, callsPerson("to 0, then erase the group")},
+		{"not while a member works", steps{twoFail}, callsPerson("give up only the members that are down")},
 
 		{"most slots stay empty", steps{a.isGone, b.isGone, long}, callsPerson("1 of its 3 slots have a member that is up, and no new")},
 		{"a pause explains that", steps{a.isGone, b.isGone, paused, long}, noConcern},

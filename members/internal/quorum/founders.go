@@ -24,7 +24,7 @@ func (q *Quorum) clearWayForFounders() []group.Verdict {
 	var spare, due []*machine.Machine
 	for _, m := range q.Machines {
 		switch {
-		case m.Leaves():
+		case m.Leaves(), q.isKeptFromShape(m):
 		case m.Surge == seam.SpareStandIn && !m.Command.IsAdmitted():
 			spare = append(spare, m)
 		case m.Surge == seam.AwaitsStandIn && !q.isOutdatedFounder(m): // otherwise its program gets a chance first

@@ -10,6 +10,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/clusters"
+	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/members"
 )
 
@@ -109,9 +110,87 @@ func TestNoAccidentErasesADatabaseWhoseCheckIsWrong(t *testing.T) {
 	}
 }
 
-func TestThePlanSaysThatANewShapeErasesFoundersWithoutAPassedCheck(t *testing.T) {
+func TestANewShapeErasesNoDatabaseWhoseCheckIsWrong(t *testing.T) {
+	for name, mend := range map[string]func(*world, clusters.Group){
+		"the check is corrected": func(w *world, _ clusters.Group) {
+			w.checksFail.Store(false)
+			w.wait()
+		},
+		"the group is erased": func(w *world, db clusters.Group) {
+			db.Machines.Count = 0
+			w.apply(groups{"db": db})
+			require.NoError(w.T, members.Erase(w.Process, w.controller(), "db"))
+			w.wait()
+			w.checksFail.Store(false)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, func(t *testing.T, w *world) {
+				db := w.foundWithWrongCheck(3)
+				db.Machines.Shape.InstanceType = "larger"
+				_, err := w.Plan(t.Context(), "c", clusters.Spec{Groups: groups{"db": db}})
+				require.ErrorIs(t, err, provisioning.ErrInvalidConfig)
+				err = w.Put("c", groups{"db": db})
+				require.ErrorIs(t, err, provisioning.ErrInvalidConfig)
+				require.ErrorContains(t, err, "erase the group")
+				time.Sleep(time.Hour)
+				w.requireNoneDestroyed()
+				mend(w, db)
+				w.settle(groups{"db": db})
+			})
+		})
+	}
+}
+
+func (w *world) requireNoneDestroyed() {
+	w.T.Helper()
+	for _, p := range w.started("v1") {
+		require.Zero(w.T, w.Cloud.DestroyedKey(p.Key))
+	}
+}
+
+// A new process has heard no founder yet, so it accepts the Spec.
+func TestFoundersThatRunOutlastAShapeThatWasAccepted(t *testing.T) {
+	for name, change := range map[string]func(*provisioning.NodeGroupSpec){
+		"a larger machine": func(s *provisioning.NodeGroupSpec) { s.Shape.InstanceType = "larger" },
+		"a lower count":    func(s *provisioning.NodeGroupSpec) { s.Count = 3 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, func(t *testing.T, w *world) {
+				db := w.foundWithWrongCheck(5)
+				change(&db.Machines)
+				w.Start()
+				w.apply(groups{"db": db})
+				time.Sleep(10 * time.Minute)
+				for _, p := range w.started("v1") {
+					w.Machines.PowerOff(p.Key)
+					w.Machines.PowerOn(p.Key)
+				}
+				time.Sleep(time.Hour)
+				w.requireNoneDestroyed()
+				c := w.Conditions()["c"]
+				require.Equal(t, condition.DataRetained, c.Reason, c.Message)
+				require.Contains(t, c.Message, "erase the group")
+				w.checksFail.Store(false)
+				time.Sleep(time.Minute)
+				w.wait()
+			})
+		})
+	}
+}
+
+func TestANewShapeReplacesFoundersThatKeepExiting(t *testing.T) {
 	play(t, func(t *testing.T, w *world) {
-		db := w.foundWithWrongCheck(1)
+		w.define("v1", func(ctx context.Context, p *process) bool {
+			if p.Spec.Shape.InstanceType == "" {
+				takes(7*time.Second)(ctx, p)
+				return false
+			}
+			return w.warmsUp(0)(ctx, p)
+		})
+		db := w.database(3, "v1")
+		w.apply(groups{"db": db})
+		time.Sleep(35 * time.Minute)
 		erases := func(instanceType string) []provisioning.NodeGroupID {
 			db.Machines.Shape.InstanceType = instanceType
 			plan, err := w.Plan(t.Context(), "c", clusters.Spec{Groups: groups{"db": db}})
@@ -121,10 +200,8 @@ func TestThePlanSaysThatANewShapeErasesFoundersWithoutAPassedCheck(t *testing.T)
 		require.Empty(t, erases(""))
 		require.Equal(t, []provisioning.NodeGroupID{"db"}, erases("larger"))
 		w.apply(groups{"db": db})
-		w.awaitStart("v1", 2, 10*time.Minute)
-		require.Equal(t, 1, w.Cloud.Destroyed("db-0"))
-		w.checksFail.Store(false)
-		time.Sleep(time.Minute)
+		time.Sleep(10 * time.Minute)
+		require.Equal(t, 3, w.up())
 		require.Empty(t, erases("largest"))
 	})
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/clusters"
+	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/test/clusterworld"
 	"github.com/swactor/provisioning/internal/test/verify"
@@ -90,7 +91,8 @@ func TestAReusedNameGetsNoForgottenMachine(t *testing.T) {
 				time.Sleep(time.Hour)
 				require.Equal(t, 3, w.survivors(forgotten))
 				if !c.deletes {
-					require.Equal(t, 3, w.countUp(forgotten, "shop"), "members with disks of their own")
+					require.Zero(t, w.countUp(nil, "shop"), "it neither gets the forgotten members, nor founds a database beside them")
+					require.Equal(t, condition.ForgottenRun, w.get("shop").Condition.Reason)
 				}
 			})
 		})

@@ -140,6 +140,8 @@ func (w *world) serve(ctx context.Context, p *memberstest.Process, s *server, wa
 	for copied := time.Duration(0); ; {
 		peers, _ := w.peers(p)
 		switch primary := primaryAmong(peers); {
+		case s.image == w.sickImage && w.sickExits:
+			return false
 		case s.gone, s.image == w.sickImage:
 		case !s.hasData && primary != nil && (!w.stuckCopies || s.image == "v1"):
 			if copied += 3 * time.Second; copied >= w.copyTime || p.Env["SWACTOR_FOUNDING"] == "1" {

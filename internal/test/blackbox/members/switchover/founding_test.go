@@ -13,6 +13,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/clusters"
+	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/members"
 )
@@ -44,24 +45,42 @@ func (w *world) drainOldest() {
 	require.NoError(w.T, w.cluster("a").Controller.Retire(w.Process, w.living("a")[0].key, "drain"))
 }
 
+// crash lets the sick founders exit again and again, because a new image replaces none whose command runs.
+func (w *world) crash() {
+	w.with(func() { w.sickExits = true })
+	w.run(time.Minute)
+}
+
 func (w *world) cure() { w.with(func() { w.sickImage = "" }) }
 
 func TestFoundersAreReplaced(t *testing.T) {
 	verify.Slow(t)
 	for _, count := range []int{1, 2, 3} {
 		playUnfounded(t, "new image", count, func(_ *testing.T, w *world) {
+			w.crash()
 			w.put(count, "v2")
 			w.found(count, "v2", 2*count+1)
 		})
 		playUnfounded(t, "new image after an hour", count, func(_ *testing.T, w *world) {
+			w.crash()
 			w.run(time.Hour)
 			w.put(count, "v2")
 			w.found(count, "v2", 2*count+1)
 		})
 		playUnfounded(t, "new image at the quota", count, func(_ *testing.T, w *world) {
+			w.crash()
 			w.Cloud.SetQuota(count)
 			w.put(count, "v2")
 			w.found(count, "v2", 2*count+1)
+		})
+		playUnfounded(t, "new image while the commands run", count, func(t *testing.T, w *world) {
+			founders := w.living("a")
+			w.put(count, "v2")
+			w.awaitPerson(condition.DataRetained)
+			require.Subset(t, w.living("a"), founders)
+			w.cure()
+			w.reach("a", count, "v2")
+			assert.Zero(t, w.lost("a"))
 		})
 		playUnfounded(t, "drain", count, func(_ *testing.T, w *world) {
 			w.drainOldest()
@@ -70,6 +89,7 @@ func TestFoundersAreReplaced(t *testing.T) {
 			w.found(count, "v1", count+2)
 		})
 		playUnfounded(t, "drain and then a new image", count, func(_ *testing.T, w *world) {
+			w.crash()
 			w.drainOldest()
 			w.run(5 * time.Minute)
 			w.put(count, "v2")
@@ -94,6 +114,7 @@ func TestFoundersAreReplaced(t *testing.T) {
 			w.found(count, "v1", 2*count+2)
 		})
 		playUnfounded(t, "a founder is off during its boot", count, func(t *testing.T, w *world) {
+			w.crash()
 			w.put(count, "v2")
 			isRented := func() bool { all := w.living("a"); return len(all) > 0 && int(all[len(all)-1].key.Attempt) > count+1 }
 			require.True(t, w.until(time.Hour, isRented), w.describe("a"))
@@ -102,6 +123,7 @@ func TestFoundersAreReplaced(t *testing.T) {
 			w.reach("a", count, "v2")
 		})
 		playUnfounded(t, "the founders wait for a needed group", count, func(t *testing.T, w *world) {
+			w.crash()
 			putWithNeed := func(image string) {
 				groups := spec(count, image)
 				db := groups["db"]
@@ -120,6 +142,7 @@ func TestFoundersAreReplaced(t *testing.T) {
 			w.found(count, "v3", 3*count+2)
 		})
 		playUnfounded(t, "a founder keeps exiting", count, func(_ *testing.T, w *world) {
+			w.crash()
 			w.put(count, "bad")
 			w.run(15 * time.Minute)
 			w.put(count, "v2")

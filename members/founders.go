@@ -1,0 +1,48 @@
+// This file has the two questions about the founders of a quorum that reach beyond the keeper: whether they may start, and
+// whether a new shape may replace them (M6).
+
+package members
+
+import (
+	"fmt"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/supervise/membership"
+	programs "github.com/swactor/provisioning/internal/supervise/program"
+)
+
+// FoundUnless implements [core.Members].
+func (t *tenant) FoundUnless(objects func() membership.Objection) { t.objects = objects }
+
+// askOwner finds out whether the founders may start.
+func (t *tenant) askOwner() {
+	t.quorum.Objection = membership.Objection{}
+	if t.objects != nil && !t.Memo.WasUp {
+		t.quorum.Objection = t.objects()
+	}
+}
+
+// JudgePlan implements [core.Members].
+func (t *tenant) JudgePlan(plan provisioning.UpdatePlan) error {
+	t.keeper.mu.Lock()
+	defer t.keeper.mu.Unlock()
+	if t.quorum == nil || !t.serving {
+		return nil
+	}
+	if why := t.quorum.WhyRefuseShape(); why != "" && programs.ErasesFounders(t.controller, t.ID, plan) {
+		return fmt.Errorf("the change would replace all machines of the quorum %s at once: %s", t.ID, why)
+	}
+	return nil
+}
+
+type guard = func(provisioning.UpdatePlan) error
+
+// guardBefore has JudgePlan asked before the guard of the program, which may be nil.
+func (t *tenant) guardBefore(next guard) guard {
+	return func(plan provisioning.UpdatePlan) error {
+		if err := t.JudgePlan(plan); err != nil || next == nil {
+			return err
+		}
+		return next(plan)
+	}
+}

@@ -1,0 +1,56 @@
+// This file keeps a new shape from erasing a database that has never passed a health check (M6).
+//
+// Founders have no majority with which to take turns, so a new image would replace them all at once. That is right if the image
+// lacks the database. But if their commands run, only the check may be wrong, and the disks may have the data of several hours.
+
+package quorum
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+const whyKeepUnchecked = "no member has ever passed its health check, but their commands run, so their disks may have data. " +
+	"If only the check is wrong, correct that first. Otherwise " + howToStartAfresh
+
+// runsUnchecked reports whether a founder may be serving although its group has never been up. A silent one is taken at its last word.
+// A command that is down for a moment counts too, or a reboot of all founders would erase them.
+func (q *Quorum) runsUnchecked(m *machine.Machine) bool {
+	mayHaveData := m.Command.HasStarted() && !m.Leave.Forfeited
+	isFailing := m.Report.SetsUp || m.Command.KeepsExiting(m.Contact.HeardAt())
+	return !q.Memo.WasUp && mayHaveData && !isFailing
+}
+
+// staysUnchecked reports whether such a founder has had its time to become healthy.
+func (q *Quorum) staysUnchecked(m *machine.Machine) bool {
+	return q.runsUnchecked(m) && m.Command.HasTried(group.SickTime, q.Now)
+}
+
+// WhyRefuseShape says why the founders must not be replaced, or returns "". In their first minutes they are expected to become
+// healthy, and then to leave in turn, so a shape is accepted and isKeptFromShape protects them.
+func (q *Quorum) WhyRefuseShape() string {
+	if slices.ContainsFunc(q.Machines, func(m *machine.Machine) bool { return m.Command.Runs() && q.staysUnchecked(m) }) {
+		return whyKeepUnchecked
+	}
+	return ""
+}
+
+// isKeptFromShape reports whether a founder stays although the shape has no place for it. A person's drain still ends it.
+func (q *Quorum) isKeptFromShape(m *machine.Machine) bool {
+	isUnwanted := m.Outdated || !m.Desired
+	mayHaveData := m.Command.IsAdmitted() && !m.Leave.Requested
+	return isUnwanted && mayHaveData && slices.ContainsFunc(q.Machines, q.runsUnchecked)
+}
+
+// uncheckedConcerns calls a person once the founders that keep a shape waiting have had their time.
+func (q *Quorum) uncheckedConcerns() []group.Concern {
+	if !slices.ContainsFunc(q.Machines, q.staysUnchecked) || !slices.ContainsFunc(q.Machines, q.isKeptFromShape) {
+		return nil
+	}
+	text := fmt.Sprintf("The quorum %s keeps its old machines: %s", q.ID, whyKeepUnchecked)
+	return []group.Concern{group.WaitFor(text, true).Because(condition.DataRetained)}
+}
