@@ -31,5 +31,5 @@ func DescribeForgotten(machines []provisioning.ExternalKey) string {
 		slots = append(slots[:membership.MaxNamed], fmt.Sprintf("and %d more", more))
 	}
 	return fmt.Sprintf("the store has forgotten the run %s, whose machines (%s) still report under this name and are billed. "+
-		"To go on with them, delete this cluster and adopt that run. To give them back, with their disks, reclaim that run", run, strings.Join(slots, ", "))
+		"If you need them, delete this cluster and adopt that run. Otherwise reclaim that run, which gives them back with their disks", run, strings.Join(slots, ", "))
 }
