@@ -46,7 +46,7 @@ func (t *term) tick(m *machine, elapsed time.Duration, now time.Time) {
 		if !t.gathers {
 			m.clock.ran += elapsed
 		}
-	case f.listed.isOnline():
+	case f.listed.isOnline(), m.sharesExits() && f.contact == inTouch:
 		m.clock = clock{}
 	case m.stage == stopped:
 	case f.secret == underWay, f.phase == waiting && f.contact == inTouch: // it is not to blame for Enroll, the store or a lost answer

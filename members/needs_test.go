@@ -14,7 +14,6 @@ import (
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/supervise/bootlog"
 	"github.com/swactor/provisioning/internal/test/verify"
-	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
@@ -98,7 +97,7 @@ func TestAHungCommandIsSuspectedUntilItRecovers(t *testing.T) {
 	}, needing("w", 3))
 }
 
-func TestTheThirdExitInHalfAnHourFailsTheMachine(t *testing.T) {
+func TestTheToleranceBeginsAtTheThirdExitInHalfAnHour(t *testing.T) {
 	play(t, func(w *world) {
 		w.settle()
 		p := w.in("w-0")
@@ -110,9 +109,13 @@ func TestTheThirdExitInHalfAnHourFailsTheMachine(t *testing.T) {
 		require.Equal(w.t, 3, w.rented)
 		p.crashes = true
 		w.pass(minute)
+		for range 4 {
+			p.crashes = true
+			w.pass(3 * minute)
+			require.Equal(w.t, 1, w.LiveKey(p.key))
+		}
 		p.crashes = true
-		took := w.until(5*minute, func() bool { return w.LiveKey(p.key) == 0 })
-		assert.GreaterOrEqual(w.t, took, group.VerdictDelay)
+		w.until(minute, func() bool { return w.LiveKey(p.key) == 0 })
 	}, needing("head", 1), needing("w", 2, "head"))
 }
 

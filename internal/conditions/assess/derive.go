@@ -242,6 +242,15 @@ func (f *Facts) effortOf(g *Group) effort {
 	if trouble.Text == "" && len(g.Concerns) > 0 {
 		trouble = Trouble{condition.NoProgress, g.Concerns[0].Node, g.Concerns[0].Text}
 	}
+	steps, isBusy := g.stepsUnderWay(), g.Busy
+	if i := slices.IndexFunc(g.Concerns, func(c Concern) bool { return c.Reason == condition.CommandExits }); i >= 0 {
+		// The boot of a test is no progress, and machines that fail only follow from the exits.
+		steps = nil
+		isBusy = false
+		if trouble.Reason == condition.NoProgress || trouble.Reason == condition.MachinesFail {
+			trouble = Trouble{Reason: condition.CommandExits, Text: g.Concerns[i].Text}
+		}
+	}
 	trouble.Text = cmp.Or(g.Status.Stalled, trouble.Text)
 	if at := g.Status.ResumesAt; !at.IsZero() {
 		trouble = Trouble{Reason: condition.NoCapacity, Text: g.Status.HaltReason + ", so the rollout waits until " + at.UTC().Format(wording.Minute)}
@@ -252,8 +261,8 @@ func (f *Facts) effortOf(g *Group) effort {
 	return effort{
 		aim:     aim{count: g.Count, program: g.WantedProgram, run: g.Run.Began.UnixNano(), machines: g.Machines},
 		marks:   marks{g.machinesUp(), g.Updated, g.Run.Done, -g.surplus()},
-		steps:   g.stepsUnderWay(),
-		isBusy:  g.Busy,
+		steps:   steps,
+		isBusy:  isBusy,
 		trouble: trouble,
 	}
 }

@@ -84,6 +84,7 @@ var remedies = map[condition.Reason][]remedy{
 	condition.ProviderRefuses: {CheckAccount},
 	condition.NoCapacity:      {AddCapacity},
 	condition.MachinesFail:    {ReadLogs},
+	condition.CommandExits:    {ReadLogs},
 	condition.StoreFails:      {RepairStore},
 	condition.NoProgress:      {ReadLogs},
 

@@ -8,6 +8,9 @@ type Instant time.Duration
 
 func (t Instant) Since(earlier Instant) time.Duration { return time.Duration(t - earlier) }
 
+// AsTime is for a package that compares times only with each other. The result is not the time of day.
+func (t Instant) AsTime() time.Time { return time.Unix(0, int64(t)) }
+
 // Stopwatch measures for how long a condition has held.
 type Stopwatch struct {
 	Runs    bool

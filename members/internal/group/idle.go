@@ -15,7 +15,7 @@ func (p Plain) IsIdle() bool {
 	hasStrangers := len(p.Orphans) > 0 || len(p.Unlocated) > 0
 	isStored := p.Failure == nil && p.IsStored && p.Stored.Equal(p.Memo)
 	switch {
-	case isInDoubt, hasStrangers, !isStored, p.IsChanging(), len(p.Machines) != p.Slots:
+	case isInDoubt, hasStrangers, !isStored, p.IsChanging(), p.Memo.ExitTest != 0 && p.Slots > 0, len(p.Machines) != p.Slots:
 		return false
 	case p.Slots == 0: // it waits for nothing, like a task that is over
 		return true

@@ -34,7 +34,8 @@ func TestTheDefaultsOfRestartsAndDeploys(t *testing.T) {
 		edits    []string
 		maxExits int
 	}{
-		{nil, 3},
+		{nil, agents.AutoExits},
+		{[]string{"max: 3", "max: 3, maxExits: 3"}, 3},
 		{[]string{"max: 3", "max: 3, maxExits: 1"}, 1},
 		{[]string{"max: 3", "max: 3, maxExits: 0"}, 0},
 		{[]string{"max: 3", "max: 3, singleUse: true"}, 0},

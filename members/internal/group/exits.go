@@ -1,0 +1,108 @@
+// This file replaces the machines of a plain group whose command keeps exiting (M5).
+
+package group
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/internal/supervise/exits"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// These are the reasons of the verdicts.
+const (
+	CrashReason    = "its command has exited three times in half an hour"
+	ownFaultReason = "its command keeps exiting, and works on other machines"
+	testReason     = "its command keeps exiting, and only a new machine can show whether this one is at fault"
+)
+
+func (p Plain) noteExit(m *machine.Machine) {
+	m.Exits.Add(p.Now)
+	m.ExitRecord.Add(p.Now.AsTime())
+}
+
+// takeCrashed returns the machines whose spec has yet to work, and whose command has exited too often, each of them once.
+// It also forgets the exits that no longer count against any machine.
+func (p Plain) takeCrashed() (crashed []*machine.Machine) {
+	for _, m := range p.Machines {
+		switch {
+		case p.awaitsWork(m):
+		case p.ExcusesExits(m):
+			m.ForgetExits()
+		case m.SpecHasWorked:
+			if m.Exits.ReachLimit() && !m.ExitRecord.KeepsExiting() {
+				m.Exits.Forget()
+			}
+		case p.HasExitedTooOften(m):
+			m.ForgetExits()
+			crashed = append(crashed, m)
+		}
+	}
+	return crashed
+}
+
+// awaitsWork reports whether a machine leaves as planned, and its exits decide whether it is still of use; see isOfUse.
+func (p Plain) awaitsWork(m *machine.Machine) bool {
+	return p.yieldsToWork(&m.Node) && !p.NeedIsDown && !p.IsOnTrial(m)
+}
+
+// compareExits returns the verdicts on the machines whose spec has worked. Call it after takeCrashed.
+func (p Plain) compareExits() (verdicts []Verdict) {
+	g := exits.Group{Newest: p.Newest, IsFilling: p.Vacant > 0, Tolerance: p.exitTolerance(), Test: p.Memo.ExitTest}
+	var compared []*machine.Machine
+	for _, m := range p.Machines {
+		if isNew := !m.Report.Served && m.Exits.Count() == 0; isNew || m.Leaves() {
+			g.IsFilling = true
+			continue
+		}
+		entry := exits.Machine{Record: &m.ExitRecord, Attempt: m.Attempt(), IsSpared: p.Paused || !m.SpecHasWorked}
+		if m.Passes(p.Now) {
+			entry.WellFor = m.Health.WellFor()
+		}
+		g.Machines = append(g.Machines, entry)
+		compared = append(compared, m)
+	}
+	for _, v := range g.Judge(p.Now.AsTime()) {
+		reason := ownFaultReason
+		if v.IsTest {
+			reason = testReason
+		}
+		verdicts = append(verdicts, Verdict{compared[v.Index], provisioning.AgentFailed, reason})
+	}
+	p.Memo.ExitTest = g.Test
+	return verdicts
+}
+
+func (p Plain) exitTolerance() time.Duration { return max(p.Tolerance, p.verdictAfter()) }
+
+// sharesExits reports whether a machine is kept because its command works on no other either. Its failed checks are
+// then no reason for a suspicion.
+func sharesExits(m *machine.Machine) bool {
+	return m.SpecHasWorked && m.ExitRecord.IsShared() && !m.Leaves()
+}
+
+// exitConcerns says why machines are kept although their command keeps exiting, and what ends that.
+func (p Plain) exitConcerns() []Concern {
+	kept := 0
+	for _, m := range p.Machines {
+		if sharesExits(m) && !m.HasPassedFor(SickTime, p.Now) {
+			kept++
+		}
+	}
+	if kept == 0 {
+		return nil
+	}
+	next := fmt.Sprintf("After %v of that, one machine is replaced as a test", p.exitTolerance())
+	if p.Memo.ExitTest != 0 {
+		next = fmt.Sprintf("One machine has been replaced as a test, and the others follow once the command has worked on a new one for %v", exits.ProofTime)
+	}
+	const cause = "although it has worked before, so check what it depends on, such as a database"
+	return []Concern{{
+		Text:   fmt.Sprintf("The command of %s keeps exiting on %d of %d machines, %s. They are kept, and it starts again. %s", p.ID, kept, len(p.Machines), cause, next),
+		Wait:   "its command keeps exiting, " + cause,
+		Reason: condition.CommandExits,
+	}}
+}
