@@ -47,6 +47,7 @@ func (c *Controller) runLoop(ctx context.Context, done func() bool) error {
 		if err != nil {
 			return err
 		}
+		c.origin.reviewIfDue(now)
 		pass, err := c.driver.driveAt(ctx, nil, c.executor)
 		if errors.Is(err, ErrFenced) {
 			// Another process owns the cluster now, so no more calls may reach the provider.
@@ -58,12 +59,13 @@ func (c *Controller) runLoop(ctx context.Context, done func() bool) error {
 		if err := followUps.count(pass.isFollowUp); err != nil {
 			return err
 		}
+		reviewAt := c.origin.reviewIfDue(now)
 		c.loop.notifyWaiters()
 		if done() {
 			return nil
 		}
 
-		backgroundDue := c.doBackgroundWork(ctx, now)
+		backgroundDue := sooner(reviewAt, c.doBackgroundWork(ctx, now))
 		if !pass.again {
 			c.sleep(ctx, now, backgroundDue)
 		}
@@ -190,6 +192,11 @@ func (c *Controller) WaitStored(ctx context.Context) error {
 // be those of another service. Teardown spares them, and returns ErrForgottenMachines. To destroy them
 // too, call Resume first, or [Reclaim] afterwards.
 //
+// A copy of the store must not give back the machines of its original; see [Hold]. So behind a new
+// URL or secret, Teardown changes nothing and returns [ErrUnclaimed] at once, unless a machine has been
+// heard or [Controller.Claim] has been called. If only the store has moved, Teardown begins, and listens
+// for 100 seconds before it returns that error. The teardown then goes on when the hold ends.
+//
 // A provider may carry out a create later than its backend expects (B3). Teardown does not wait for
 // that. If the outcome of a create was unknown, call [Reclaim] after the settle time of the
 // provider.
@@ -200,10 +207,14 @@ func (c *Controller) Teardown(ctx context.Context) error {
 		}
 		return c.incompleteTeardown(ErrControllerClosed)
 	}
+	if err := c.origin.whyNoTeardown(); err != nil {
+		return withBilled(err, c.Billed())
+	}
 	c.syncDriverClock()
 	if err := c.driver.Teardown(ctx); err != nil {
 		return err
 	}
+	c.origin.hasNews.Store(true)
 	c.loop.wake()
 	c.loop.notifyWaiters()
 
@@ -214,7 +225,15 @@ func (c *Controller) Teardown(ctx context.Context) error {
 		if c.driver.isTornDown() {
 			return c.driver.unrecordedErr()
 		}
+		if err := c.origin.whyNoTeardown(); err != nil {
+			return withBilled(err, c.Billed())
+		}
 	}
+}
+
+// teardownIsOver reports whether the cluster is torn down, or only a person can let that go on.
+func (c *Controller) teardownIsOver() bool {
+	return c.driver.isTornDown() || c.origin.whyNoTeardown() != nil
 }
 
 // runOrAwaitTeardown runs the loop until the cluster is torn down, or waits for that if somebody
@@ -227,7 +246,7 @@ func (c *Controller) runOrAwaitTeardown(ctx context.Context) error {
 		return c.runTeardownLoop(loopCtx, release)
 	case errors.Is(err, ErrControllerRunning):
 		return c.loop.await(ctx, func() (bool, error) {
-			return c.driver.isTornDown() || !c.loop.isClaimed(), nil
+			return c.teardownIsOver() || !c.loop.isClaimed(), nil
 		})
 	}
 	return err
@@ -241,7 +260,7 @@ func (c *Controller) runTeardownLoop(ctx context.Context, release func()) error 
 	go func() {
 		var err error
 		defer func() { result <- err }() // This also runs if OnEvent calls runtime.Goexit.
-		err = c.runLoop(ctx, c.driver.isTornDown)
+		err = c.runLoop(ctx, c.teardownIsOver)
 		if err == nil && !c.driver.isTornDown() {
 			err = context.Cause(ctx)
 		}
@@ -315,6 +334,7 @@ func withBilled(reason error, billed []BilledSlot) error {
 func (c *Controller) Close(ctx context.Context) ([]BilledSlot, error) {
 	c.loop.close()
 	c.driver.closed.Store(true)
+	c.origin.evidence.Leave()
 	released := c.loop.interrupt()
 
 	// Close the executor before waiting for the loop. If a pass makes its calls inline, it ends

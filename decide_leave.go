@@ -321,6 +321,7 @@ const (
 	noPause     pause = iota
 	pauseGrowth       // see ClusterDriver.Pause
 	pauseAll          // see ClusterDriver.PauseAll
+	pauseHeld         // see Hold; it is never stored
 )
 
 // prevents reports whether the pause keeps a node that may have work from leaving by this rule.

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/clusters"
 )
 
@@ -44,9 +45,11 @@ func (s *Service) Run(ctx context.Context) error {
 	defer stop()
 	var running sync.WaitGroup
 	var runErr error
-	err := s.restoreAll(ctx, func() {
-		running.Go(func() { runErr = s.Manager.Run(ctx); stop() })
+	running.Go(func() {
+		defer stop()
+		runErr = s.Manager.Run(ctx)
 	})
+	err := s.restoreAll(ctx)
 	if ctx.Err() != nil { // the mark stays for the next process
 		err = nil
 	} else if err != nil {
@@ -57,25 +60,25 @@ func (s *Service) Run(ctx context.Context) error {
 }
 
 // restoreAll puts each database back as it was last requested, on its own machines, and then lets the customers make changes again.
-func (s *Service) restoreAll(ctx context.Context, run func()) error {
+func (s *Service) restoreAll(ctx context.Context) error {
 	all, err := s.latestOfAll()
 	if err != nil {
 		return err
 	}
 	limited, cancel := context.WithTimeout(ctx, restoreTimeout)
 	defer cancel()
-	failed, err := restore(limited, s.Manager, s.Provider, all, run)
-	if err := cmp.Or(err, ctx.Err()); err != nil {
-		return err
+	failures := restore(limited, s.Manager, s.Provider, all)
+	if ctx.Err() != nil || errors.Is(failures, provisioning.ErrStore) { // the next process has to try again
+		return cmp.Or(ctx.Err(), failures)
 	}
-	for name, err := range failed {
-		slog.Error("a database is not restored", "name", name, "error", err)
+	if failures != nil {
+		slog.Error("some databases are not restored", "error", failures)
 	}
 	if err := os.Remove(s.restoreMark()); err != nil {
 		return err
 	}
 	s.isRestoring.Store(false)
-	slog.Info("the restore has ended", "restored", len(all)-len(failed), "failed", len(failed))
+	slog.Info("the restore has ended", "databases", len(all))
 	return nil
 }
 
@@ -85,6 +88,5 @@ func (s *Service) Restore(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	failed, err := restore(ctx, s.Manager, s.Provider, map[string]latest{name: {r.RunID, r.spec()}}, func() {})
-	return cmp.Or(err, failed[name])
+	return restore(ctx, s.Manager, s.Provider, map[string]latest{name: {r.RunID, r.spec()}})
 }

@@ -119,7 +119,7 @@ func (d *derivation) ofCluster() Verdict {
 		}
 	}
 	v, d.next.cluster = d.last.cluster.follow(v, e, d.Now)
-	return v.about("the cluster")
+	return d.withRemediesOfHold(v.about("the cluster"))
 }
 
 // ofGroup may be called repeatedly. It calls itself for the groups that g waits for, which form no cycle; see awaitedTask.
@@ -139,13 +139,14 @@ func (d *derivation) ofGroup(g *Group) Verdict {
 	}
 	t.spell = t.enter(v.State, d.Now)
 	v.Since, v.RunBegan = t.since, g.Run.Began
-	d.verdicts[g.ID], d.next.groups[g.ID] = v.about(string(g.ID)), t
+	d.verdicts[g.ID], d.next.groups[g.ID] = d.withRemediesOfHold(v.about(string(g.ID))), t
 	return d.verdicts[g.ID]
 }
 
 // judge applies the first three rules. isOwn is false for a verdict that is taken from the cluster or another group.
 func (d *derivation) judge(g *Group) (v Verdict, isOwn bool) {
-	if d.Err != nil || d.Managed && d.cluster.Reason == condition.StoreOutdated {
+	hasPausedItself := d.Status.Hold != "" || d.cluster.Reason == condition.StoreOutdated
+	if d.Err != nil || d.Managed && hasPausedItself {
 		return d.cluster, false
 	}
 	goal := d.goalOf(g)

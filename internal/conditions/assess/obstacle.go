@@ -9,6 +9,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/internal/conditions/reasons"
 )
 
 // NeedsPhonehome explains [Want.LacksPhonehome].
@@ -31,6 +32,8 @@ func (f *Facts) obstacleOfCluster() (v Verdict, has bool) {
 	switch s := &f.Status; {
 	case f.ErrLasts:
 		return blocked(condition.NotInForce, "cannot go on: %v", f.Err), true
+	case s.Hold != "":
+		return f.pause(), true
 	case s.PausedAll && (f.Deleting || f.Err != nil):
 		return f.pause(), true
 	case f.Deleting:
@@ -42,11 +45,23 @@ func (f *Facts) obstacleOfCluster() (v Verdict, has bool) {
 	return Verdict{}, false
 }
 
+// pause returns the verdict on a cluster or a group that a pause holds back. Only a hold that still listens can end without a person.
 func (f *Facts) pause() Verdict {
+	if f.Status.Hold == provisioning.HeldListening {
+		return progressing(condition.Recovering, "waits for the list and the reports of its machines, because its store may be a copy or a backup")
+	}
 	if why := f.Status.PauseReason; why != "" {
 		return blocked(condition.StoreOutdated, "is paused, because %s", why)
 	}
 	return blocked(condition.Paused, "is held back by the pause")
+}
+
+// withRemediesOfHold corrects the remedies of a cluster that has heard no machine, which neither another store nor a resume would help.
+func (f *Facts) withRemediesOfHold(v Verdict) Verdict {
+	if v.Reason == condition.StoreOutdated && f.Status.Hold == provisioning.HeldUnheard {
+		v.Remedies = []condition.Remedy{reasons.RestoreHome, reasons.SwitchOn, reasons.Claim}
+	}
+	return v
 }
 
 // obstacleOf is for a group that is not ready. needCalls says that it waits for a group which needs a person. That is then the

@@ -41,6 +41,8 @@ var (
 	RepairStore     = remedy{Action: "RepairStore", Text: "repair the store"}
 	RestoreStore    = remedy{Action: "RestoreStore", Text: "put the latest store back"}
 	AdoptRun        = remedy{Action: "AdoptRun", Text: "delete the new cluster unless you need its data, and adopt the forgotten run", Func: "Manager.Adopt"}
+	RestoreHome     = remedy{Action: "RestoreHome", Text: "if this service is no copy, let the machines reach it at their address and with their secret"}
+	Claim           = remedy{Action: "Claim", Text: "claim the machines, if you are sure that no other service has them", Func: "Manager.Claim"}
 	RestoreIdentity = remedy{Action: "RestoreIdentity", Text: "put back the identity.pem with which the machines were rented"}
 )
 

@@ -12,10 +12,13 @@ import (
 
 // Local is embedded in a backend that answers checks, follows, bootstraps and drains in this process, so that RateLimited
 // lets them pass. If one of them needs a request after all, it calls [TakeTurn].
-type Local struct{ backend any }
+type Local struct {
+	backend any
+	home    Home // or nil
+}
 
 // NewLocal returns the Local for a backend, which must be a pointer.
-func NewLocal(backend any) Local { return Local{backend} }
+func NewLocal(backend any) Local { return Local{backend: backend} }
 
 func (l Local) owner() any { return l.backend }
 

@@ -27,6 +27,7 @@ func newHiding(inner Stopper, k *Keeper) *hiding {
 	if seam.IsLocal(inner) { // it adds no request
 		h.Local = seam.NewLocal(h)
 	}
+	h.Local = h.WithHome(seam.HomeOf(inner))
 	return h
 }
 
@@ -60,6 +61,9 @@ func (h *hiding) ListMachines(ctx context.Context, run provisioning.RunID) iter.
 		for listed, err := range h.Stopper.ListMachines(ctx, run) {
 			// A list may outlast its Run, and only the term of the next one knows the later stops.
 			if err == nil && h.keeper.latest().explains(listed, began) {
+				if reader := seam.ListReaderOf(ctx); reader != nil && listed.Dead {
+					reader.NoteStopped(listed.Key.Token())
+				}
 				listed.Dead, listed.Silent = false, false
 			}
 			if !yield(listed, err) {

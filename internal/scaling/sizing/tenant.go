@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/internal/scaling/reserve"
 	"github.com/swactor/provisioning/internal/scaling/room"
 )
@@ -180,6 +181,8 @@ func SlotOf(node provisioning.LogicalNodeID) (group provisioning.NodeGroupID, in
 // Serve calls serve once the last controller has stopped. onEvent gets the events of the group's
 // nodes. A free turn is taken even if ctx is done, because a teardown without machines ends at once,
 // and may still need its tenant. running is false then.
+//
+// Serve waits while the controller is held, because the jobs, the agents and the machines may be those of another service.
 func (t *Tenant) Serve(ctx context.Context, c *provisioning.Controller, onEvent func(provisioning.Event), serve func(s *Session, running bool)) {
 	select {
 	case t.turn <- struct{}{}:
@@ -211,6 +214,9 @@ func (t *Tenant) Serve(ctx context.Context, c *provisioning.Controller, onEvent 
 			t.Note(index)
 		}
 	})
+	if core.AwaitRelease(ctx, c) != nil { // the lists need the reserve, so it is attached even in a hold
+		return
+	}
 	s := &Session{Link: &Link{controller: c, group: t.group, reserve: stopped}, yielder: yielder{board: room.From(ctx)}, tenant: t, beganAt: time.Now()}
 	s.hadGroup = s.readShape().Err == nil // its user may remove it as soon as the tenant serves
 	// It waits for a pass that the hook may miss, and for memos that an earlier Run has left queued.

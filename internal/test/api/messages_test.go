@@ -58,6 +58,9 @@ var notForOperators = []string{
 	// Only the user of a manager gets the Go names in these; see TestOnlyTheVocabularyNamesProvisiond.
 	vocabularyFile + " EndRest", vocabularyFile + " Logs",
 
+	// provisiond recognizes this error, and names its own command instead.
+	"hold.go ErrUnclaimed",
+
 	// These are no messages of ours, but texts that are stored or hashed, or the words of another system.
 	"shape_desired.go contentDigest", "event_journal.go apply", "contrib/replicas/answer.go storedTeardown",
 	"agents/gitea/client.go errNotFound", "agents/gitea/webhook.go ServeHTTP",

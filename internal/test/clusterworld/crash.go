@@ -59,6 +59,14 @@ func (d *Disk) FailIn(steps int, kills bool) (hasFailed func() bool) {
 	}
 }
 
+// Place implements [provisioning.PlacedStore].
+func (d *Disk) Place() provisioning.Place {
+	if placed, tells := d.Store.(provisioning.PlacedStore); tells {
+		return placed.Place()
+	}
+	return provisioning.Place{}
+}
+
 // Commit implements [provisioning.Store].
 func (d *Disk) Commit(ctx context.Context, changes []provisioning.Record) error {
 	if !d.busy.TryLock() {

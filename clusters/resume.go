@@ -1,0 +1,155 @@
+// This file lets the clusters go on after their store has been restored or moved. Their controllers decide when to hold
+// still; see provisioning.Hold.
+
+package clusters
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core"
+	"github.com/swactor/provisioning/members"
+)
+
+// Resume ends a restore of the store. A backup has old Specs and clusters that have been deleted since, so a cluster whose
+// machines are not just as the store has them waits until you say what is wanted:
+//
+//  1. Open the manager on the backup, serve its handler, and run it.
+//  2. Call [Manager.Adopt] with the run and the latest Spec of each cluster, and [Manager.Delete] for those that are gone.
+//  3. Call Resume.
+//
+// If the process ends in between, repeat all steps. examples/dbaas has a function to copy.
+//
+// Resume applies only to the clusters that this process has been given a Spec for. Each goes on once it has listed and heard its
+// machines. The program of its Spec then replaces any that the store does not know, and so do new machines for those that the store
+// has forgotten, except for the members of a quorum. Resume deletes no cluster, and ends no pause that you have asked for.
+//
+// It returns once those clusters act again, so give ctx a deadline. The error names each cluster that is still waiting, and the
+// manager goes on with it after ctx has ended. For a cluster that has heard no machine, it wraps [provisioning.ErrUnclaimed]. So a
+// staging service may call Resume on a copy of the store, and gets only that error.
+func (m *Manager) Resume(ctx context.Context) error {
+	if err := poll(ctx, m.isRunning); err != nil {
+		return err
+	}
+	all := []error{context.Cause(m.life)}
+	for _, r := range m.beginToResume() {
+		if err := r.await(ctx); err != nil {
+			all = append(all, fmt.Errorf("cluster %q: %w", r.cluster.name, err))
+		}
+	}
+	return errors.Join(all...)
+}
+
+// A resumption is the part of one cluster in a call of Resume.
+type resumption struct {
+	cluster *cluster
+	done    chan struct{}
+	err     error // set before done is closed
+}
+
+// beginToResume returns the resumptions in the order of their clusters.
+func (m *Manager) beginToResume() (all []*resumption) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, c := range m.clusters {
+		if !c.isCurrent.Load() || m.life.Err() != nil {
+			continue
+		}
+		r := &resumption{cluster: c, done: make(chan struct{})}
+		all = append(all, r)
+		m.supervisors.Go(func() {
+			defer close(r.done)
+			r.err = c.resume(m.life)
+			c.look() // or its condition would name the hold for some seconds more
+		})
+	}
+	slices.SortFunc(all, func(a, b *resumption) int { return strings.Compare(a.cluster.name, b.cluster.name) })
+	return all
+}
+
+func (r *resumption) await(ctx context.Context) error {
+	select {
+	case <-r.done:
+	case <-ctx.Done():
+	}
+	select {
+	case <-r.done:
+		return r.err
+	default:
+	}
+	s := r.cluster.look()
+	if s == nil { // it has been deleted meanwhile
+		return nil
+	}
+	return fmt.Errorf("%w: %w", context.Cause(ctx), &conditionError{s.report.Whole.Condition, s.err})
+}
+
+func (c *cluster) resume(ctx context.Context) error {
+	listed, err := c.manager.WaitListed(ctx, c.name)
+	if errors.Is(err, ErrNotFound) || listed.Deleting {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	for id, g := range listed.Spec.Groups.inOrder() {
+		if g.hasProgram() && g.Members.Task == nil {
+			if err := members.ConfirmProgram(ctx, listed.Controller, id); err != nil {
+				return err
+			}
+		}
+	}
+	if err := core.EndRestore(ctx, listed.Controller); err != nil {
+		return err
+	}
+	var hold provisioning.Hold
+	err = poll(ctx, func() bool {
+		hold = c.shown.Load().controller.Status().Hold
+		return hold != provisioning.HeldListening
+	})
+	if err == nil && hold == provisioning.HeldUnheard {
+		return provisioning.ErrUnclaimed
+	}
+	return err
+}
+
+// Claim says that no other service has the machines of any cluster. A manager with a new URL, secret or store acts only once it
+// has heard a machine, because it may be running on a copy of the store. Claim is for the case in which none can report any more,
+// as when a test has got a new tunnel and only wants to delete its clusters.
+//
+// Call it only when a person has made sure: on a copy, the manager then destroys the machines of the original. A backup also needs
+// [Manager.Resume]. Claim is safe to repeat. Its error names each cluster whose claim may not be stored, or that has no controller.
+func (m *Manager) Claim(ctx context.Context) error {
+	var all []error
+	for _, name := range m.Names() {
+		err := m.inTurn(ctx, name, func(ctx context.Context, c *cluster) error {
+			switch {
+			case !c.exists() || c.entry.Stage == erasing: // it has been deleted meanwhile
+				return nil
+			case c.controller == nil:
+				return c.shown.Load().err
+			}
+			defer c.look()
+			return c.controller.Claim(ctx)
+		})
+		if err != nil {
+			all = append(all, fmt.Errorf("cluster %q: %w", name, err))
+		}
+	}
+	return errors.Join(all...)
+}
+
+// whyNoDeletion refuses a deletion that would only wait for a claim. If it were stored, a later claim or a few stray reports would
+// carry it out.
+func (c *cluster) whyNoDeletion() error {
+	if c.entry.Stage != living || c.controller == nil {
+		return nil
+	}
+	if err := core.WhyNoTeardown(c.controller.Controller); err != nil {
+		return fmt.Errorf("clusters: the cluster %q is not deleted: %w", c.name, err)
+	}
+	return nil
+}
