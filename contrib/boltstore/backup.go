@@ -4,12 +4,14 @@ package boltstore
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
 	"iter"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 
 	"github.com/swactor/provisioning"
 )
@@ -17,6 +19,9 @@ import (
 // Backup writes the records, as they are between two commits, to a new store at path.
 // Commits wait while the records are read and checked, but not while the copy is
 // written. The file appears when it is complete, and only its owner can read it.
+//
+// The backup gets a mark, by which a controller that starts on it knows that its records
+// are old; see [provisioning.Place].
 //
 // Backup replaces no file: the error is then [fs.ErrExist].
 func (s *Store) Backup(ctx context.Context, path string) error {
@@ -32,7 +37,7 @@ func (s *Store) Backup(ctx context.Context, path string) error {
 		if err != nil {
 			return err
 		}
-		return errors.Join(backup.Commit(ctx, records), backup.Close())
+		return errors.Join(backup.fill(ctx, records), backup.Close())
 	})
 	if err != nil {
 		return err
@@ -40,33 +45,62 @@ func (s *Store) Backup(ctx context.Context, path string) error {
 	return syncDir(filepath.Dir(path))
 }
 
-// ReadOnly returns the store or backup at path for [provisioning.BilledInStore]. Unlike
-// [Open], it needs no permission to write, and a missing file is an error and not an empty
-// store. Load returns the errors of Open, also [provisioning.ErrInUse]. Commit returns
-// [fs.ErrPermission].
-func ReadOnly(path string) provisioning.Store { return readOnly(path) }
-
-type readOnly string
-
-func (path readOnly) Load(ctx context.Context) iter.Seq2[provisioning.Record, error] {
-	return yieldAll(ctx, path.records)
+// fill makes an empty store a backup. Its stamp has no path, so it may be restored anywhere.
+func (s *Store) fill(ctx context.Context, records []provisioning.Record) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.commit(ctx, records, stamp{backupMark: rand.Text()})
 }
 
-func (path readOnly) records(ctx context.Context) (_ []provisioning.Record, err error) {
-	if err := checkRegular(string(path)); err != nil {
-		return nil, err
+// ReadOnly returns the store or backup at path for [provisioning.BilledInStore]. Unlike
+// [Open], it needs no permission to write, and a missing file is an error and not an empty
+// store. Load returns the errors of Open, also [provisioning.ErrInUse], but it reads a copy
+// too. Commit returns [fs.ErrPermission]. The result is a [provisioning.PlacedStore], whose
+// place has only the mark that the last Load has found.
+func ReadOnly(path string) provisioning.Store { return &readOnly{path: path} }
+
+type readOnly struct {
+	path  string
+	stamp atomic.Pointer[stamp]
+}
+
+func (s *readOnly) Load(ctx context.Context) iter.Seq2[provisioning.Record, error] {
+	return yieldAll(ctx, s.records)
+}
+
+func (s *readOnly) records(ctx context.Context) (records []provisioning.Record, err error) {
+	var found stamp
+	err = withLocked(s.path, func(file *os.File) (err error) {
+		records, found, err = readRecords(ctx, file)
+		return err
+	})
+	s.stamp.Store(&found)
+	return records, err
+}
+
+func (s *readOnly) Place() (place provisioning.Place) {
+	if found := s.stamp.Load(); found != nil {
+		place.BackupMark = found.backupMark
 	}
-	file, err := os.Open(string(path))
+	return place
+}
+
+func (s *readOnly) Commit(context.Context, []provisioning.Record) error {
+	return fmt.Errorf("store %s is read-only: %w", s.path, fs.ErrPermission)
+}
+
+// withLocked lets use read the file at path while no other process has it.
+func withLocked(path string, use func(*os.File) error) (err error) {
+	if err := checkRegular(path); err != nil {
+		return err
+	}
+	file, err := os.Open(path)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
 	if err := lock(file); err != nil {
-		return nil, err
+		return err
 	}
-	return readRecords(ctx, file)
-}
-
-func (path readOnly) Commit(context.Context, []provisioning.Record) error {
-	return fmt.Errorf("store %s is read-only: %w", path, fs.ErrPermission)
+	return use(file)
 }

@@ -28,15 +28,17 @@ const retryInterval = 50 * time.Millisecond
 // Store is a [provisioning.Store] in a file. Its methods may be called
 // concurrently.
 type Store struct {
-	path string
+	path  string
+	place provisioning.Place
 
 	mu     sync.Mutex
 	file   *os.File // the file of db; nil after Close
 	db     *bbolt.DB
+	stamp  stamp // in the file
 	broken error // the panic after which db must not be used
 }
 
-var _ provisioning.Store = (*Store)(nil)
+var _ provisioning.PlacedStore = (*Store)(nil)
 
 // Open opens the store in the file at path. If there is no file, Open creates it.
 // Only the owner of the file can read it. Close the store to let another process
@@ -49,6 +51,10 @@ var _ provisioning.Store = (*Store)(nil)
 // the store is open, in this process or another, and
 // [provisioning.ErrStoreVersion] if a later version of this package wrote the
 // file. It changes no file that it refuses.
+//
+// Open also refuses a plain copy of a store while the original exists on this
+// host, with a [*CopyError]. A store that was moved opens, and so does a file
+// that [Store.Backup] has written.
 func Open(path string) (*Store, error) {
 	return open(context.Background(), path)
 }
@@ -82,8 +88,12 @@ func open(ctx context.Context, path string) (*Store, error) {
 		return nil, err
 	}
 	// The file is locked before it is read, because its owner may be writing to it.
+	var found stamp
 	if err = lock(file); err == nil {
-		err = read(ctx, file, func(_, _ []byte) {})
+		found, err = read(ctx, file, skipRecord)
+	}
+	if err == nil {
+		err = found.refuseCopy(ctx, file)
 	}
 	// An earlier process may have been killed after it created the file and before
 	// it synced the directory. A power loss would then remove the file with all
@@ -108,7 +118,7 @@ func open(ctx context.Context, path string) (*Store, error) {
 	if err != nil { // bbolt has closed the file
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
-	return &Store{path: path, file: file, db: db}, nil
+	return &Store{path: path, place: provisioning.Place{Location: path, BackupMark: found.backupMark}, file: file, db: db, stamp: found}, nil
 }
 
 // checkRegular refuses a directory or a pipe, which could block its reader forever.
@@ -189,15 +199,16 @@ func (s *Store) records(ctx context.Context) ([]provisioning.Record, error) {
 	if s.file == nil {
 		return nil, s.closed()
 	}
-	return readRecords(ctx, s.file)
+	records, _, err := readRecords(ctx, s.file)
+	return records, err
 }
 
-func readRecords(ctx context.Context, file *os.File) ([]provisioning.Record, error) {
+func readRecords(ctx context.Context, file *os.File) ([]provisioning.Record, stamp, error) {
 	var records []provisioning.Record
-	err := read(ctx, file, func(key, value []byte) {
+	found, err := read(ctx, file, func(key, value []byte) {
 		records = append(records, provisioning.Record{Key: string(key), Value: value})
 	})
-	return records, err
+	return records, found, err
 }
 
 // Commit stores all changes or none, in one transaction. If it returns nil, they
@@ -208,9 +219,14 @@ func readRecords(ctx context.Context, file *os.File) ([]provisioning.Record, err
 //
 // If somebody has deleted the file, Commit and Close write it again. If another file
 // is in its place, they return [provisioning.ErrFenced].
-func (s *Store) Commit(ctx context.Context, changes []provisioning.Record) (err error) {
+func (s *Store) Commit(ctx context.Context, changes []provisioning.Record) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	return s.commit(ctx, changes, s.stamp.at(s.path))
+}
+
+// commit also stores the stamp. Open does not, because it has to work on a full disk. The caller holds mu.
+func (s *Store) commit(ctx context.Context, changes []provisioning.Record, next stamp) (err error) {
 	if s.file == nil {
 		return s.closed()
 	}
@@ -253,11 +269,15 @@ func (s *Store) Commit(ctx context.Context, changes []provisioning.Record) (err 
 				return fmt.Errorf("record %.100q: %w", r.Key, err)
 			}
 		}
-		return nil
+		if next == s.stamp {
+			return nil
+		}
+		return next.put(b)
 	})
 	if err != nil {
 		return fmt.Errorf("commit to %s: %w", s.path, err)
 	}
+	s.stamp = next
 	return nil
 }
 

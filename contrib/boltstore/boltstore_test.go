@@ -232,12 +232,15 @@ func TestMissingDirectory(t *testing.T) {
 // The file of a release can be read for ever. Add one for each format, and never change
 // one.
 func TestGoldenFile(t *testing.T) {
-	file, err := os.ReadFile("testdata/format-1.db")
-	require.NoError(t, err)
-	path := filepath.Join(t.TempDir(), "store.db")
-	require.NoError(t, os.WriteFile(path, file, 0o600))
-	s := mustOpen(t, path)
-	require.Equal(t, map[string]string{"": "empty key", "empty value": "", "nodes/w-0": "\x00\xff"}, load(t, s))
-	commit(t, s, put("nodes/w-0", "changed"))
-	require.Equal(t, "changed", load(t, s)["nodes/w-0"])
+	for name, mark := range map[string]string{"format-1.db": "", "format-2.db": "MARK"} {
+		file, err := os.ReadFile("testdata/" + name)
+		require.NoError(t, err)
+		path := filepath.Join(t.TempDir(), "store.db")
+		require.NoError(t, os.WriteFile(path, file, 0o600))
+		s := mustOpen(t, path)
+		require.Equal(t, map[string]string{"": "empty key", "empty value": "", "nodes/w-0": "\x00\xff"}, load(t, s))
+		commit(t, s, put("nodes/w-0", "changed"))
+		require.Equal(t, "changed", load(t, s)["nodes/w-0"])
+		require.Equal(t, mark, s.Place().BackupMark)
+	}
 }

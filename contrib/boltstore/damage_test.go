@@ -238,12 +238,12 @@ func TestLaterFormat(t *testing.T) {
 	s := mustOpen(t, path)
 	require.NoError(t, s.db.Update(func(tx *bbolt.Tx) error {
 		b := tx.Bucket([]byte(bucketName))
-		require.NoError(t, b.Put([]byte(formatKey), seal([]byte(formatKey), []byte("2"))))
+		require.NoError(t, b.Put([]byte(formatKey), seal([]byte(formatKey), []byte("3"))))
 		_, err := b.CreateBucket([]byte("records of another form"))
 		require.NoError(t, err)
 		_, err = tx.CreateBucket([]byte("second bucket"))
 		return err
 	}))
 	require.NoError(t, s.Close())
-	refused(t, path, provisioning.ErrStoreVersion, "has format 2, this version of boltstore reads format 1")
+	refused(t, path, provisioning.ErrStoreVersion, "has format 3, this version of boltstore reads up to format 2")
 }

@@ -15,7 +15,8 @@ import (
 )
 
 // A store is a bbolt file with one bucket. The first record of the bucket is the
-// format number. All other records are the driver's, with a prefix before the
+// format number. The stamp follows, from format 2 and the first commit on; see
+// place.go. All other records are the driver's, with a prefix before the
 // key, because bbolt allows no empty key. Each value begins with a checksum.
 //
 // A later format must keep the bucket, the format record and its checksum, and
@@ -25,7 +26,9 @@ const (
 	bucketName   = "provisioning"
 	formatKey    = "format"
 	recordPrefix = "r"
-	format       = "1"
+	stampKey     = "place"
+	format       = "2"
+	firstFormat  = "1"
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -79,18 +82,22 @@ type reader struct {
 	path     string
 	pageSize int64
 	used     []bool // by page number
+	stamp    stamp
 }
 
 // read calls visit for each of the driver's records, in order of their keys. It
-// checks the whole file. The key and the value stay valid.
-func read(ctx context.Context, file *os.File, visit func(key, value []byte)) error {
+// checks the whole file, and returns its stamp. The key and the value stay valid.
+func read(ctx context.Context, file *os.File, visit func(key, value []byte)) (stamp, error) {
 	info, err := file.Stat()
 	if err != nil {
-		return err
+		return stamp{}, err
 	}
 	r := &reader{ctx: ctx, file: file, path: file.Name()}
-	return r.read(info.Size(), visit)
+	err = r.read(info.Size(), visit)
+	return r.stamp, err
 }
+
+func skipRecord(_, _ []byte) {}
 
 func (r *reader) read(size int64, visit func(key, value []byte)) error {
 	if size == 0 {
@@ -162,6 +169,9 @@ func (r *reader) bucket(page uint64, value []byte, visit func(key, value []byte)
 			first = false
 			return r.format(page, key, value)
 		}
+		if string(key) == stampKey {
+			return r.takeStamp(page, value)
+		}
 		if key[0] != recordPrefix[0] {
 			return r.corrupt("page %d: unknown record %.100q", page, key)
 		}
@@ -179,8 +189,16 @@ func (r *reader) format(page uint64, key, value []byte) error {
 	if string(key) != formatKey || err != nil {
 		return r.corrupt("page %d: the format record is missing", page)
 	}
-	if string(value) != format {
-		return fmt.Errorf("%w: %s has format %d, this version of boltstore reads format %s", provisioning.ErrStoreVersion, r.path, found, format)
+	if string(value) != format && string(value) != firstFormat {
+		return fmt.Errorf("%w: %s has format %d, this version of boltstore reads up to format %s", provisioning.ErrStoreVersion, r.path, found, format)
+	}
+	return nil
+}
+
+func (r *reader) takeStamp(page uint64, value []byte) error {
+	var ok bool
+	if r.stamp, ok = parseStamp(value); !ok {
+		return r.corrupt("page %d: the record %q is damaged", page, stampKey)
 	}
 	return nil
 }

@@ -28,11 +28,13 @@ var (
 const (
 	importSQL = `WITH fence AS (INSERT INTO provisioning_stores AS s (name, head) VALUES ($1, 1)
 			ON CONFLICT (name) DO UPDATE SET head = 1, owner = DEFAULT WHERE s.head = 0 AND s.expires <= clock_timestamp() RETURNING head),
-		written AS (INSERT INTO provisioning_records (name, key, value) SELECT $1, k, v FROM fence, unnest($2::bytea[], $3::bytea[]) AS r (k, v))
+		written AS (INSERT INTO provisioning_records (name, key, value) SELECT $1, k, v FROM fence, unnest($2::bytea[], $3::bytea[]) AS r (k, v)),
+		marked AS (INSERT INTO provisioning_records (name, key, value) SELECT ` + markName + `, $4::bytea, convert_to($5::text, 'UTF8') FROM fence WHERE $5::text <> ''
+			ON CONFLICT (name, key) DO UPDATE SET value = excluded.value)
 		SELECT ` + durable + ` FROM fence`
 
 	deleteSQL = `WITH fence AS (DELETE FROM provisioning_stores WHERE` + owned + `RETURNING head),
-		deleted AS (DELETE FROM provisioning_records WHERE name = $1 AND EXISTS (SELECT FROM fence))
+		deleted AS (DELETE FROM provisioning_records WHERE (name = $1 OR name = ` + markName + ` AND key = $4::bytea) AND EXISTS (SELECT FROM fence))
 		SELECT ` + durable + ` WHERE EXISTS (SELECT FROM fence) OR NOT EXISTS (SELECT FROM provisioning_stores WHERE name = $1)`
 )
 
@@ -67,7 +69,8 @@ func (s readOnly) Commit(context.Context, []provisioning.Record) error {
 
 // Import copies another store into a new one, so that its next owner continues with the same
 // machines. No controller may use the old store now or later. Import copies all records or
-// none. After a failure, call it again.
+// none. After a failure, call it again. If the old store is a backup with a mark, the new one
+// gets that mark; see [provisioning.Place].
 //
 // It returns [provisioning.ErrInUse] if the new store has other records or an owner,
 // [ErrEmpty] if the old one has no records, and the errors of [Open].
@@ -90,7 +93,7 @@ func Import(ctx context.Context, pool *pgxpool.Pool, name string, from provision
 			return err
 		}
 		c := columnsOf(all)
-		if err := db.row(ctx, bulkTimeout, importSQL, []any{name, c.keys, c.values}, nil); !errors.Is(err, pgx.ErrNoRows) {
+		if err := db.row(ctx, bulkTimeout, importSQL, []any{name, c.keys, c.values, []byte(name), markOf(from)}, nil); !errors.Is(err, pgx.ErrNoRows) {
 			return err
 		}
 		there, err := db.load(ctx, name)
@@ -126,7 +129,7 @@ func Delete(ctx context.Context, pool *pgxpool.Pool, name string) (err error) {
 	case len(billed) > 0:
 		return fmt.Errorf("%w: %q has %d, such as %v", ErrBilled, name, len(billed), billed[0])
 	}
-	if err = s.db.row(ctx, bulkTimeout, deleteSQL, s.args(), nil); errors.Is(err, pgx.ErrNoRows) {
+	if err = s.db.row(ctx, bulkTimeout, deleteSQL, s.args([]byte(name)), nil); errors.Is(err, pgx.ErrNoRows) {
 		return fmt.Errorf("%w: %q", provisioning.ErrInUse, name)
 	}
 	return err

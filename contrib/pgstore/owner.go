@@ -70,6 +70,9 @@ func (s *Store) claim(ctx context.Context) (err error) {
 	case held:
 		return provisioning.ErrInUse
 	}
+	if s.place, err = s.readPlace(ctx); err != nil {
+		return err
+	}
 	var head int64
 	sentAt := time.Now()
 	err = s.db.row(ctx, s.config.statementTimeout(), claimSQL, []any{s.config.Name, s.owner, s.config.Lease}, &s.epoch, &head, nil)

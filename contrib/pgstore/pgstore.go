@@ -91,6 +91,7 @@ type Store struct {
 	owner  string // random, because a restored database repeats epochs
 	epoch  int64
 	lease  *lease
+	place  provisioning.Place
 
 	head       atomic.Int64 // the number of the last commit that the database has confirmed
 	committing sync.Mutex
@@ -98,7 +99,10 @@ type Store struct {
 	closing    sync.Once
 }
 
-var _ provisioning.LeasedStore = (*Store)(nil)
+var (
+	_ provisioning.LeasedStore = (*Store)(nil)
+	_ provisioning.PlacedStore = (*Store)(nil)
+)
 
 // Open makes this process the owner of a store, which it creates if necessary. The store
 // renews its lease until Close, even after ctx is done. Prefer [Lead]. If you make the
