@@ -119,7 +119,7 @@ func (c *cluster) reclaimLate(ctx context.Context, run provisioning.RunID) error
 	}
 	ctx, cancel := context.WithTimeout(ctx, sweepInterval)
 	defer cancel()
-	if err := provisioning.Reclaim(c.forCalls(ctx), c.settings().Backend, run); !errors.Is(err, provisioning.ErrNoLister) {
+	if err := provisioning.Reclaim(c.forCalls(ctx), c.paced(c.settings().Backend), run); !errors.Is(err, provisioning.ErrNoLister) {
 		return err
 	}
 	return nil // there is no way to find them

@@ -1,22 +1,51 @@
-// This file notices that the clusters of an account need a shared rate limiter.
+// This file gives the clusters that use one backend a common rate limit, which is learned from the provider's refusals.
 
 package clusters
 
-import "github.com/swactor/provisioning/internal/core"
+import (
+	"maps"
+	"reflect"
+	"sync"
+	"weak"
 
-// adviseLimiter warns if a provider throttles several clusters that have no limiter, and reports whether it has warned.
-// One cluster finds the limit well by itself, but many take each other's calls for a lower limit.
-func (m *Manager) adviseLimiter() bool {
-	throttled := 0
-	for _, name := range m.Names() {
-		if s := m.snapshotOf(name); s != nil && s.controller != nil && core.LacksLimiter(s.controller) {
-			throttled++
-		}
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core"
+	"github.com/swactor/provisioning/internal/core/turns"
+)
+
+type pace = turns.Pace[provisioning.ExternalKey]
+
+// paces has one pace for each backend that a cluster uses. The hook Configure may give each cluster a backend of its
+// own, so the entries whose pace nothing uses any more are swept out.
+type paces struct {
+	mu        sync.Mutex
+	byBackend map[any]weak.Pointer[pace]
+	sweepAt   int // a length of byBackend
+}
+
+// paced returns the backend with which to call the provider. It is as it was if the user has limited it.
+func (c *cluster) paced(backend provisioning.EffectBackend) provisioning.EffectBackend {
+	return core.WithSharedPace(backend, c.manager.paces.of)
+}
+
+func (p *paces) of(backend any) *pace {
+	key := backend
+	if !reflect.ValueOf(backend).Comparable() { // such as a struct with a map, whose values cannot be told apart
+		key = reflect.TypeOf(backend)
 	}
-	if throttled < 2 {
-		return false
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if found := p.byBackend[key].Value(); found != nil {
+		return found
 	}
-	m.log().Warn("the provider throttles several clusters, and each has to find the limit alone; let them share a rate limiter",
-		"clusters", throttled, "see", "provisioning.RateLimited")
-	return true
+	if p.byBackend == nil {
+		p.byBackend = make(map[any]weak.Pointer[pace])
+	}
+	if len(p.byBackend) >= p.sweepAt {
+		maps.DeleteFunc(p.byBackend, func(_ any, w weak.Pointer[pace]) bool { return w.Value() == nil })
+		p.sweepAt = 2 * len(p.byBackend)
+	}
+	fresh := turns.NewPace[provisioning.ExternalKey]()
+	p.byBackend[key] = weak.Make(fresh)
+	return fresh
 }

@@ -124,5 +124,5 @@ func adoptable(c *provisioning.Controller, id provisioning.NodeGroupID) []provis
 
 // keeperView returns what a keeper can read about the machine with that key and its group.
 func keeperView(c *provisioning.Controller, id provisioning.NodeGroupID, key provisioning.ExternalKey) []any {
-	return []any{core.Adoptable(c, id), core.Forgotten(c), core.AwaitsList(c, id), core.IsOutdated(c, key), core.LacksLimiter(c), len(core.Calls(c))}
+	return []any{core.Adoptable(c, id), core.Forgotten(c), core.AwaitsList(c, id), core.IsOutdated(c, key), len(core.Calls(c))}
 }

@@ -1,12 +1,11 @@
-// This file tests a manager whose clusters share one RateLimited backend.
+// This file tests a manager whose clusters share one account, with RateLimited or without it.
 
 package fleet
 
 import (
 	"context"
 	"iter"
-	"log/slog"
-	"strings"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/clusters"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/test/clusterworld"
 	"github.com/swactor/provisioning/internal/test/verify"
@@ -203,30 +203,60 @@ func TestAClusterBeyondItsQuotaStarvesNoOther(t *testing.T) {
 	require.Greater(t, refused.Load(), int64(30))
 }
 
-func TestAThrottledManagerAsksForALimiterOnce(t *testing.T) {
-	for name, c := range map[string]struct {
-		clusters   int
-		hasLimiter bool
-		lines      int
-	}{"many clusters": {3, false, 1}, "one cluster": {1, false, 0}, "a limiter that is too fast": {3, true, 0}} {
+func TestClustersWithoutALimiterLearnTheLimitTogether(t *testing.T) {
+	verify.Slow(t)
+	for name, wrap := range map[string]func(*phonehome.Backend) provisioning.EffectBackend{
+		"one backend": nil,
+		"ByProvider":  func(b *phonehome.Backend) provisioning.EffectBackend { return provisioning.ByProvider{"": b} },
+		"a wrapper that is not comparable": func(b *phonehome.Backend) provisioning.EffectBackend {
+			return struct{ provisioning.ByProvider }{provisioning.ByProvider{"": b}}
+		},
+	} {
 		t.Run(name, func(t *testing.T) {
 			play(t, func(t *testing.T, w world) {
-				var log strings.Builder
-				w.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 				account := w.openAccount(time.Second)
-				if c.hasLimiter {
-					w.Limit(time.Millisecond)
-				}
+				w.Wrap = wrap
 				w.Start()
-				w.reach(web(6), numbered(c.clusters)...)
-				time.Sleep(3 * time.Minute)
-				require.NoError(t, w.Stop())
-				_, refused := account.count()
-				require.Positive(t, refused)
-				require.Equal(t, c.lines, strings.Count(log.String(), "provisioning.RateLimited"))
+				took := w.reach(web(2), numbered(50)...)
+				requests, refused := account.count()
+				t.Logf("%d of %d requests refused, up after %v", refused, requests, took)
+				assert.Less(t, refused, requests-refused, "alone, each cluster would have eight refused for each good one")
+				assert.Less(t, took, 7*time.Minute)
 			})
 		})
 	}
+}
+
+// throttledClusters is a provider that refuses each create for some clusters, as if they had an account of their own.
+type throttledClusters struct {
+	phonehome.Provider
+	names []string
+}
+
+func (p throttledClusters) CreateLease(ctx context.Context, req provisioning.CreateLeaseRequest) (provisioning.CreateLeaseResult, error) {
+	if slices.Contains(p.names, clusters.NameFromContext(ctx)) {
+		return provisioning.CreateLeaseResult{}, provisioning.ErrThrottled
+	}
+	return p.Provider.CreateLease(ctx, req)
+}
+
+func TestClustersThatAreAlwaysThrottledDoNotStopTheOthers(t *testing.T) {
+	verify.Slow(t)
+	beside := func(throttled ...string) (took time.Duration) {
+		play(t, func(t *testing.T, w world) {
+			w.Provider = throttledClusters{w.Provider, throttled}
+			w.Start()
+			for _, name := range throttled {
+				require.NoError(t, w.Put(name, web(3)))
+			}
+			time.Sleep(20 * time.Minute)
+			took = w.reach(web(10), "other")
+		})
+		return took
+	}
+	alone := beside()
+	compare(t, "a new cluster, alone and beside one that is throttled", alone, beside("a"), 1.2)
+	compare(t, "a new cluster, alone and beside two", alone, beside("a", "b"), 10)
 }
 
 // The library's own wrappers make no request, so they keep the exemption of phonehome.

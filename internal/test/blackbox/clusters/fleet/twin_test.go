@@ -86,7 +86,7 @@ func TestTwinsBehindALimiter(t *testing.T) {
 	assert.Zero(t, one.refused+many.refused)
 }
 
-// Each cluster has to find the limit by itself, so the times have no target.
+// The clusters have to find the limit first, so the times have no target.
 func TestTwinsWithoutALimiter(t *testing.T) {
 	if !*measure {
 		t.Skip("run make bench ONLY=clusters")
