@@ -6,6 +6,7 @@ package storage
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -94,7 +95,7 @@ func Check(ctx context.Context, file *config.File) error {
 	if file.Store.Postgres.IsSet() {
 		return checkDatabase(ctx, file)
 	}
-	return checkNotMoved(file)
+	return cmp.Or(checkNotMoved(file), refuseCopy(ctx, file))
 }
 
 // checkDatabase returns why a start would refuse the database. It writes nothing.
@@ -155,7 +156,7 @@ func (path BoltFile) Own(ctx context.Context) (*Ownership, error) {
 	}
 	store, err := boltstore.OpenWait(ctx, string(path))
 	if err != nil {
-		return nil, explainDamage(err)
+		return nil, explainCopy(explainDamage(err))
 	}
 	return &Ownership{Store: store, View: ReadOnly{store}, Lease: context.Background(), Release: store.Close}, nil
 }
@@ -203,7 +204,7 @@ func (p postgres) Own(ctx context.Context) (*Ownership, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Ownership{Store: Remote{store}, View: p.View(), Lease: store.Context(), Overlap: p.Lease, Release: store.Close}, nil
+	return &Ownership{Store: placed{Remote{store}, store.Place()}, View: p.View(), Lease: store.Context(), Overlap: p.Lease, Release: store.Close}, nil
 }
 
 func (p postgres) View() provisioning.Store {
@@ -261,6 +262,14 @@ func (r Remote) Load(ctx context.Context) iter.Seq2[provisioning.Record, error] 
 		}
 	}
 }
+
+// placed gives a wrapper or a snapshot the place of its store.
+type placed struct {
+	provisioning.Store
+	place provisioning.Place
+}
+
+func (p placed) Place() provisioning.Place { return p.place }
 
 // ReadOnly is a store for a controller that never runs, and only shows what is stored. It drops the
 // commit with which each controller begins.

@@ -396,7 +396,7 @@ func TestAGroupThatUsesUpMachinesStaysReadyAndCountsThem(t *testing.T) {
 		w.Config.Configure = func(_ string, config *provisioning.ControllerConfig) { config.OnEvent = nil }
 		w.Start()
 		w.reach(web(1), "a")
-		time.Sleep(time.Hour)
+		time.Sleep(200 * time.Minute) // a test whose machine fares no better is repeated only after an hour
 		_, err := w.Await("a")
 		require.NoError(t, err)
 		destroyed := w.Cloud.Destroyed("web-0") + w.Cloud.Destroyed("web-1")
