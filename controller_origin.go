@@ -252,6 +252,10 @@ func (w *originWatch) review(now time.Time) {
 	ownership := w.judgeOwnership(survey)
 	if ownership == "" {
 		w.record.Owner = w.present()
+	}
+	if w.mayHaveHiddenHome() {
+		w.evidence.AwaitProof(seam.AnyMove)
+	} else if ownership == "" {
 		w.evidence.AwaitProof("")
 	}
 	w.setHold(cmp.Or(ownership, w.judgeAge(survey, ownership == "")), now)

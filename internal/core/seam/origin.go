@@ -56,6 +56,9 @@ func ListReaderOf(ctx context.Context) ListReader {
 // A Move identifies the change from the origin that a store remembers to the present one.
 type Move string
 
+// AnyMove is awaited by a controller that does not know its home yet.
+const AnyMove Move = "any"
+
 // Evidence is what the controllers on one store have found out about it. Those of a manager share one, because a store is
 // copied or restored as a whole. The zero value is ready for use, and it is safe for concurrent use.
 type Evidence struct {
@@ -152,7 +155,7 @@ func (e *Evidence) IsAwaited(m Move) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for s := range e.sharers {
-		if s.awaits == m {
+		if s.awaits == m || s.awaits == AnyMove {
 			return true
 		}
 	}
