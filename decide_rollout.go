@@ -600,5 +600,8 @@ func (g *desiredGroup) surgeOffsetAmong(nodes *nodeGroup) int {
 	if g.rollout.Surge == 0 || nodes.end() <= g.count {
 		return 0
 	}
+	if n := nodes.at(g.count); n != nil && nodes.tracker.switchover && n.isJustAdopted() {
+		return 0 // It is a successor from after the group has shrunk, both of which the Store has forgotten.
+	}
 	return max(nodes.rolloutState.savedSurgeStart-g.count, 0)
 }

@@ -56,10 +56,12 @@ func (c *cluster) adoptable(group NodeGroupID, only LogicalNodeID) (machines []s
 	// A machine that was rented after the Store was backed up can be adopted as soon as a list shows
 	// it. It is recognized by its attempt number, which is at least firstAttempt. But finding such
 	// a machine pauses the cluster, and if the service restarts during that pause, the new
-	// firstAttempt is above that number. So during a pause, any unrecorded machine qualifies.
+	// firstAttempt is above that number. So during a pause, any unrecorded machine qualifies. So
+	// does one that its slot has forgotten by mistake.
 	for lease, m := range c.inventory.strangers {
 		newerThanStore := m.unrecorded && (m.Key.Attempt >= c.inventory.firstAttempt || c.gate.growthPaused)
-		if newerThanStore && c.inventory.leases.owner(lease) == nil {
+		isLaterNews := newerThanStore || c.inventory.vanished.wasForgotten(m.Key.Attempt)
+		if isLaterNews && c.inventory.leases.owner(lease) == nil {
 			consider(m)
 		}
 	}
@@ -225,6 +227,25 @@ func inferSpec(want *template, m *Machine, capped bool) (*template, placement) {
 	spec.Shape.Region = m.Region
 	return spec.template(), placement{}
 }
+
+// presumeAnew repeats inferSpec for the machines that were adopted in the present pause. The shape was
+// then still that of the backup, so they would now be replaced although they have the latest spec.
+func (c *cluster) presumeAnew(g *nodeGroup, now instant) {
+	for n := range g.between(0, g.end()) {
+		if !n.isJustAdopted() {
+			continue
+		}
+		listed := n.asStranger(n.key()).Machine
+		spec, placed := inferSpec(g.tracker.want.template, &listed, c.budget.IsCapped())
+		c.change(n, now, func() {
+			n.template = spec
+			n.setPlacement(placed)
+		})
+	}
+}
+
+// isJustAdopted reports whether n has an adopted machine, and has not been ready with it yet.
+func (n *node) isJustAdopted() bool { return n.adopted && n.readyAt == 0 && n.lease != "" }
 
 // dropMachine makes n forget its machine, without doing anything to that machine.
 func (n *node) dropMachine() {

@@ -1,0 +1,176 @@
+// This file lets the living members say what has become of a member that only an old store still has (M23).
+//
+// Suppose that db-1 has replaced db-0 since the backup. The restored store waits for db-0, which no longer exists, and its provider
+// needs a quarter of an hour to confirm that. Meanwhile the database would seem to be down, and its clients would get the old address.
+// But db-1 still has the list that it got from the lost store, and that does not name db-0.
+
+package quorum
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/members/internal/clock"
+	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// catchUpTime is well above the time in which the lists of a provider confirm that a machine is gone.
+const catchUpTime = 30 * time.Minute
+
+// fate is what the living members say about an unheard one.
+type fate uint8
+
+const (
+	unknownFate fate = iota // they still count on it, or disagree, or are too few
+	hasHandedOver
+	hasLeft
+)
+
+// hearsay is what this process has made of the lists that the members had at its start.
+type hearsay struct {
+	resumed clock.Stopwatch // the controller is neither held nor paused for its store
+	reader  group.EchoReader
+	echoes  []group.Echo // of the healthy members; empty unless those are a majority
+}
+
+// isOnlyOnRecord reports whether nothing but an old store speaks for a machine.
+func (q *Quorum) isOnlyOnRecord(m *machine.Machine) bool {
+	isOfEarlierProcess := m.Contact.IsInherited() || m.Attempt() <= q.FirstNewest // its address may have been looked up only now
+	return q.MayBeOld && m.Scripted && isOfEarlierProcess && !m.Contact.IsHeard()
+}
+
+// isUnaccountedFor leaves out the machines whose end the store knows already.
+func (q *Quorum) isUnaccountedFor(m *machine.Machine) bool {
+	hasHandedOver := q.TurnHolder() == m && q.Memo.Turn.HandedOver
+	isOnItsWay := m.Leave.Forfeited || m.Leave.WasLetGo || hasHandedOver
+	return q.isOnlyOnRecord(m) && (!isOnItsWay || m.HasVanished)
+}
+
+// lookAtHearsay reads the lists of the healthy members. One member may have an old list, but no list changes without a majority
+// of those in it.
+func (q *Quorum) lookAtHearsay() {
+	h := &q.hearsay
+	h.resumed.Set(!q.Doubted && !q.Held, q.Now)
+	h.echoes = nil
+	if !h.resumed.Runs || !slices.ContainsFunc(q.Machines, q.isUnaccountedFor) {
+		return
+	}
+	voters := 0
+	for _, m := range q.Machines {
+		if !m.Passes(q.Now) || m.Contact.FirstList() == "" {
+			continue
+		}
+		if echo := h.reader.Read(q.View, m.Contact.FirstList()); echo.States != nil {
+			h.echoes = append(h.echoes, echo)
+			voters = max(voters, echo.CountUp())
+		}
+	}
+	if len(h.echoes) <= voters/2 || !q.HasListened(machine.ReportLife) {
+		h.echoes = nil
+	}
+	q.noteForgottenHandover()
+}
+
+// fateByHearsay needs all lists to agree.
+func (q *Quorum) fateByHearsay(m *machine.Machine) fate {
+	if len(q.hearsay.echoes) == 0 || !q.isUnaccountedFor(m) {
+		return unknownFate
+	}
+	said := q.fateIn(q.hearsay.echoes[0], m)
+	if slices.ContainsFunc(q.hearsay.echoes, func(e group.Echo) bool { return q.fateIn(e, m) != said }) {
+		return unknownFate
+	}
+	return said
+}
+
+// fateIn reads one list. One that lacks a member may also be from before that joined. It is not if it has a younger machine.
+// Otherwise the group has to have shrunk since, which the present count must bear out.
+func (q *Quorum) fateIn(e group.Echo, m *machine.Machine) fate {
+	hasShrunk := m.HasServed() && len(e.States) >= q.Slots
+	switch state, isNamed := e.States[m.Attempt()]; {
+	case state == machine.Leaving:
+		return hasHandedOver
+	case !isNamed && (e.Newest > m.Attempt() || hasShrunk):
+		return hasLeft
+	}
+	return unknownFate
+}
+
+// handedOver returns a member that the lost store has let go, or nil. A list shows a member as leaving only after its hand-over.
+func (q *Quorum) handedOver() *machine.Machine {
+	for _, m := range q.Machines {
+		if q.fateByHearsay(m) == hasHandedOver && !m.HasVanished {
+			return m
+		}
+	}
+	return nil
+}
+
+// takeHandedOver returns that member if it has yet to begin to leave.
+func (q *Quorum) takeHandedOver() []*machine.Machine {
+	if m := q.handedOver(); m != nil && !m.Leaves() {
+		return []*machine.Machine{m}
+	}
+	return nil
+}
+
+// noteForgottenHandover gives that member its turn back, because it has stopped and cannot repeat its leave command. All later
+// checks of stage.go still apply, so its disk stays until the others work without it.
+func (q *Quorum) noteForgottenHandover() {
+	m := q.handedOver()
+	if m == nil || !m.Leaves() {
+		return
+	}
+	if holder := q.TurnHolder(); holder != nil && holder != m {
+		return
+	}
+	q.Memo.Turn = group.Turn{Attempt: m.Attempt(), HandedOver: true}
+	if q.Switchover {
+		q.noteTurn(m)
+	}
+}
+
+// Departed returns the members that the controller is to forget: they do not report, their provider does not list them, and the
+// others say that they have left. All three may be wrong together, so such a machine is never destroyed.
+func (q *Quorum) Departed() (keys []provisioning.ExternalKey) {
+	if q.Switchover && slices.ContainsFunc(q.Machines, q.lagsOnRecord) {
+		return nil
+	}
+	for _, m := range q.Machines {
+		if m.HasVanished && q.fateByHearsay(m) != unknownFate {
+			keys = append(keys, m.Key)
+		}
+	}
+	return keys
+}
+
+// lagsOnRecord reports whether a machine may have taken the place of a departed one, but is still booting on record. The controller
+// would fill the empty slot meanwhile, and then retire a good member as one too many.
+func (q *Quorum) lagsOnRecord(m *machine.Machine) bool {
+	mayWork := m.Passes(q.Now) || !q.hearsay.resumed.HasRun(group.ListingTime, q.Now)
+	return !m.WasReady && !m.HasVanished && !m.Leaves() && mayWork
+}
+
+// AwaitsHearsay reports whether the machines keep the lists that they have, because those may be better than ours.
+func (q *Quorum) AwaitsHearsay() bool {
+	return !q.hearsay.resumed.HasRun(group.ListingTime, q.Now) && slices.ContainsFunc(q.Machines, q.isUnaccountedFor)
+}
+
+// catchesUp reports whether all that is wrong may be that an old store has members which are long gone. If the lists of the others
+// cannot settle that, those of the provider will, so nobody has to be called.
+func (q *Quorum) catchesUp() bool {
+	if !q.MayBeOld || q.hearsay.resumed.HasRun(catchUpTime, q.Now) {
+		return false
+	}
+	silent := q.silentInOutage()
+	mayExist := func(m *machine.Machine) bool { return !m.IsGoneUnheard() }
+	return len(silent) > 0 && !slices.ContainsFunc(silent, mayExist) && q.HasWorkingMember()
+}
+
+func (q *Quorum) describeCatchingUp() string {
+	return fmt.Sprintf("The quorum %s catches up after a restore: the provider no longer lists %s, and further lists have to confirm that",
+		q.ID, nameMachines(q.silentInOutage()))
+}
