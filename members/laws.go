@@ -19,6 +19,7 @@
 //	           M17  Stages                each step that cannot be undone has its own check
 //	           M18  A machine's word      a report outranks a list, and a reboot the record
 //	           M22  Switchover            a successor comes before a member leaves
+//	           M23  Hearsay               the living members outrank an old store
 //	gang       M8   Rounds and renting    all ranks run and are rented, or none
 //	           M15  Blame                 only the machine at fault is replaced
 //	task       M14  The end               a task ends, and stays ended

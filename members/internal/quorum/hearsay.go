@@ -72,6 +72,9 @@ func (q *Quorum) lookAtHearsay() {
 		h.echoes = nil
 	}
 	q.noteForgottenHandover()
+	for _, m := range q.departed() {
+		q.Memo.Dismissed = max(q.Memo.Dismissed, m.Attempt())
+	}
 }
 
 // fateByHearsay needs all lists to agree.
@@ -133,18 +136,24 @@ func (q *Quorum) noteForgottenHandover() {
 	}
 }
 
-// Departed returns the members that the controller is to forget: they do not report, their provider does not list them, and the
-// others say that they have left. All three may be wrong together, so such a machine is never destroyed.
-func (q *Quorum) Departed() (keys []provisioning.ExternalKey) {
-	if q.Switchover && slices.ContainsFunc(q.Machines, q.lagsOnRecord) {
+// departed returns the members that do not report, that their provider does not list, and that have left according to the others.
+func (q *Quorum) departed() []*machine.Machine {
+	if len(q.hearsay.echoes) == 0 || q.Switchover && slices.ContainsFunc(q.Machines, q.lagsOnRecord) {
 		return nil
 	}
-	for _, m := range q.Machines {
-		if m.HasVanished && q.fateByHearsay(m) != unknownFate {
-			keys = append(keys, m.Key)
-		}
-	}
-	return keys
+	mayExist := func(m *machine.Machine) bool { return !m.HasVanished || q.fateByHearsay(m) == unknownFate }
+	return slices.DeleteFunc(slices.Clone(q.Machines), mayExist)
+}
+
+// Dismissed returns the departed members that the controller is to forget. All evidence may be wrong together, so the store first
+// has to know that they must not be destroyed if they turn up again.
+func (q *Quorum) Dismissed() []*machine.Machine {
+	return slices.DeleteFunc(q.departed(), func(m *machine.Machine) bool { return m.Attempt() > q.Stored.Dismissed })
+}
+
+// MayBeDismissed reports whether a machine that no slot has may have been forgotten by mistake. It may then have the latest data.
+func (q *Quorum) MayBeDismissed(key provisioning.ExternalKey) bool {
+	return key.Attempt <= q.Memo.Dismissed
 }
 
 // lagsOnRecord reports whether a machine may have taken the place of a departed one, but is still booting on record. The controller

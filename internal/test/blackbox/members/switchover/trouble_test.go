@@ -149,10 +149,6 @@ func TestAnAccidentAtEachStep(t *testing.T) {
 			w.put(1, "v2")
 			w.run(5 * time.Minute)
 			require.NoError(t, w.cluster("a").Controller.Resume(w.Process))
-			if at == stopped { // the store has forgotten the hand-over, so the old member has to repeat it
-				w.awaitPerson(condition.MembersOff)
-				w.powerCycle(w.living("a")[0], time.Second)
-			}
 			w.reach("a", 1, "v2")
 			assert.Zero(t, w.lost("a"))
 		})
