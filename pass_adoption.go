@@ -244,9 +244,6 @@ func (c *cluster) presumeAnew(g *nodeGroup, now instant) {
 	}
 }
 
-// isJustAdopted reports whether n has an adopted machine, and has not been ready with it yet.
-func (n *node) isJustAdopted() bool { return n.adopted && n.readyAt == 0 && n.lease != "" }
-
 // dropMachine makes n forget its machine, without doing anything to that machine.
 func (n *node) dropMachine() {
 	n.endOperation()

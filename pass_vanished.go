@@ -36,6 +36,9 @@ func (inv *machineInventory) recordListed(n *node, isListed bool) {
 	inv.vanished[n.attempt] = false
 }
 
+// recordForgotten records that the slot of a vanished machine has forgotten it.
+func (inv *machineInventory) recordForgotten(attempt NodeAttemptID) { inv.vanished[attempt] = true }
+
 // foldForgetting folds a forgetRequested.
 func (c *cluster) foldForgetting(o *Observation, now instant) (ignored string) {
 	n := c.state.find(o.Node)
@@ -49,7 +52,7 @@ func (c *cluster) foldForgetting(o *Observation, now instant) (ignored string) {
 	case !c.inventory.vanished.has(n.attempt):
 		return notVanished
 	}
-	c.inventory.vanished[n.attempt] = true
+	c.inventory.recordForgotten(n.attempt)
 	c.unblock(n, now)
 	c.change(n, now, func() {
 		n.endAsLost(lossFailure(o.Reason), n.group.tracker.policy, now)
@@ -57,11 +60,4 @@ func (c *cluster) foldForgetting(o *Observation, now instant) (ignored string) {
 		n.dropMachine()
 	})
 	return ""
-}
-
-// hasVanished implements core.HasVanished.
-func (d *ClusterDriver) hasVanished(key ExternalKey) bool {
-	d.stateMu.Lock()
-	defer d.stateMu.Unlock()
-	return d.cluster.inventory.vanished.has(key.Attempt)
 }

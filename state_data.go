@@ -106,6 +106,9 @@ func (n *node) mayHaveRun() bool {
 	return n.endpoint != nil || n.orphan != nil || n.adopted || n.leaving.joinUnknown || n.leaving.hadWork
 }
 
+// isJustAdopted reports whether n has an adopted machine, and has not been ready with it yet.
+func (n *node) isJustAdopted() bool { return n.adopted && n.readyAt == 0 && n.lease != "" }
+
 // isProtected reports whether the machine of n has data and its drain is held.
 func (n *node) isProtected() bool { return n.hasDrainHold() && n.hasData() }
 

@@ -139,7 +139,7 @@ func TestABadFirstSpecIsReplacedOnAllFoundersTogether(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withPrograms(t, func(w *world) {
-				w.Exit = func(m *machine) (int, bool) { return 127, m.Spec.Shape.Image != corrected.Image }
+				w.Exit = func(m *machine) (int, bool) { return 127, !assert.ObjectsAreEqual(corrected, m.Spec.Shape) }
 				w.Healthy = func(m *machine) bool { return assert.ObjectsAreEqual(corrected, m.Spec.Shape) }
 				founders := w.failToFound("check")
 				w.Config.Shape.Group("g").Shape = corrected
