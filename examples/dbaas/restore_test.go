@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -37,8 +38,7 @@ var histories = []history{
 	{after: Database{Size: 3, Image: "patched"}},
 }
 
-// A patch moves these to other slots. After a restore they serve at once, but are not ready until the provider's lists have lacked
-// their old machines for a quarter of an hour.
+// A patch moves these to other slots, so the backup knows only machines that are gone.
 var smallHistories = []history{
 	{before: Database{Size: 1, Image: "old"}, after: Database{Size: 1, Image: "patched"}},
 	{before: Database{Size: 2, Image: "old"}, after: Database{Size: 2, Image: "patched"}},
@@ -49,6 +49,7 @@ type fleet struct {
 	*simulation
 	t            *testing.T
 	backup       *fakebackend.Store
+	isMarked     bool // the backup says that it is one, unlike the snapshot of a disk
 	names        []string
 	latest       []fakebackend.Machine
 	callInterval time.Duration // of the limiter
@@ -88,6 +89,9 @@ func simulateFleet(t *testing.T, customers int, histories []history) *fleet {
 func (f *fleet) putBackupBack() {
 	f.stop()
 	f.store = f.backup.Snapshot()
+	if f.isMarked {
+		f.store = f.backup.Backup()
+	}
 	require.NoError(f.t, os.WriteFile(f.restoreMark(), nil, 0o600))
 }
 
@@ -162,10 +166,30 @@ func (s *mortalStore) Commit(ctx context.Context, changes []provisioning.Record)
 	return errors.New("the process is dead")
 }
 
-func TestARestoreThatIsKilledAtAnyCommitReplacesNoMember(t *testing.T) {
+// withAndWithoutMark tells a story about a backup, and about the snapshot of a disk.
+func withAndWithoutMark(t *testing.T, story func(t *testing.T, isMarked bool)) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	for name, isMarked := range map[string]bool{"a backup": true, "a snapshot": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) { story(t, isMarked) })
+		})
+	}
+}
+
+// requireNoneBlocked watches the conditions for a time.
+func (f *fleet) requireNoneBlocked(length time.Duration) {
+	for began := time.Now(); time.Since(began) < length; time.Sleep(10 * time.Second) {
+		for name, c := range f.Conditions() {
+			require.NotEqual(f.t, condition.Blocked, c.State, "%s, after %v: %s", name, time.Since(began), c.Message)
+		}
+	}
+}
+
+func TestARestoreThatIsKilledAtAnyCommitReplacesNoMember(t *testing.T) {
+	withAndWithoutMark(t, func(t *testing.T, isMarked bool) {
 		f, stride, kills := simulateFleet(t, len(histories), histories), 23, 0
+		f.isMarked = isMarked
 		if *full {
 			stride = 1
 		}
@@ -181,6 +205,46 @@ func TestARestoreThatIsKilledAtAnyCommitReplacesNoMember(t *testing.T) {
 		require.GreaterOrEqual(t, kills*stride, 100)
 		f.restart()
 		time.Sleep(15 * time.Minute) // time for a wrong repair
+		f.requireRestored("in the end")
+	})
+}
+
+// The service runs on the backup with its old Specs, until somebody remembers to ask for the restore.
+func TestALateRestoreReplacesNoMember(t *testing.T) {
+	withAndWithoutMark(t, func(t *testing.T, isMarked bool) {
+		all := slices.Concat(histories, smallHistories)
+		f := simulateFleet(t, len(all), all)
+		f.isMarked = isMarked
+		f.putBackupBack()
+		require.NoError(t, os.Remove(f.restoreMark()))
+		f.restart()
+		time.Sleep(30 * time.Minute)
+
+		require.NoError(t, os.WriteFile(f.restoreMark(), nil, 0o600))
+		f.startUntil(0)
+		f.requireNoneBlocked(15 * time.Minute)
+		f.requireRestored("in the end")
+	})
+}
+
+func TestARestoreThroughKillsBlocksNoDatabase(t *testing.T) {
+	withAndWithoutMark(t, func(t *testing.T, isMarked bool) {
+		all := slices.Concat(histories, smallHistories)
+		customers := len(all)
+		if *full {
+			customers = 200
+		}
+		f, kills := simulateFleet(t, customers, all), 0
+		f.isMarked = isMarked
+		f.callInterval = time.Second / 20
+		f.putBackupBack()
+		began := time.Now()
+		for commit := 3; f.startUntil(commit); commit *= 3 {
+			kills++
+		}
+		t.Logf("the restore has ended after %v and %d kills", time.Since(began), kills)
+		require.GreaterOrEqual(t, kills, 3)
+		f.requireNoneBlocked(15 * time.Minute)
 		f.requireRestored("in the end")
 	})
 }

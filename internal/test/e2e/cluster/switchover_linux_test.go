@@ -68,6 +68,28 @@ func TestPostgreSQLSurvivesTheLossOfEitherMachineInAHandOver(t *testing.T) {
 	})
 }
 
+// The backup knows only the old primary, which is gone. Both clients write throughout.
+func TestPostgreSQLOutlastsARestoreFromBeforeItsSwitchover(t *testing.T) {
+	long(t, postgresPrograms, func(l *lab) {
+		s := l.beginSwitchovers()
+		l.do("backup", path("monday"))
+		l.edit("image: v1", "image: v2")
+		s.move(func() { l.do("reload") })
+		primary, machines := s.primary, localMachines("db-")
+
+		l.killService()
+		l.restoreStore()
+		l.startService()
+		await(l.T, "the service has paused by itself", func() error { return l.statusHas("The cluster is paused, because") })
+		s.awaitWrites()
+		l.do("resume")
+		require.Equal(l, primary, s.awaitSettled(""))
+		s.awaitWrites()
+		require.Equal(l, machines, localMachines("db-"))
+		s.judge(1)
+	})
+}
+
 // make bench ONLY=switchover runs this. The pause of the app includes its restart with the new address.
 func TestMeasureThePauseOfASwitchover(t *testing.T) {
 	if !*measures && os.Getenv("ISOLATED_TEST") == "" {
