@@ -382,11 +382,11 @@ func (w *originWatch) judgeOwnership(survey func() *machineSurvey) Hold {
 // can. The others may have been rented by an earlier copy of the same store.
 func (w *originWatch) hasHeard(s *machineSurvey) bool {
 	var tokens []string
-	for _, m := range s.recorded {
-		tokens = append(tokens, m.token)
-	}
-	if !w.hasOtherHome() {
-		tokens = append(tokens, s.unrecorded...)
+	hasOtherHome := w.hasOtherHome()
+	for _, m := range s.machines {
+		if m.isKnown || !hasOtherHome {
+			tokens = append(tokens, m.token)
+		}
 	}
 	return slices.ContainsFunc(w.homes, func(home seam.Home) bool { return home.HasHeard(tokens) })
 }
@@ -494,13 +494,14 @@ func (w *originWatch) settle(survey func() *machineSurvey, now time.Time) {
 func (w *originWatch) whyNoTeardown() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	isInVain := w.hold == HeldUnheard || w.hasOtherHome() || w.isUnprovenBackup() && !w.mayHaveHiddenHome()
-	if w.hold == "" || !isInVain {
-		return nil
-	}
-	s := w.survey()
-	if w.isUnprovenBackup() || !s.isEmpty() && !w.hadWrongAddress(s) {
+	switch {
+	case w.hold == "", w.mayHaveHiddenHome():
+	case w.isUnprovenBackup():
 		return ErrUnclaimed
+	case w.hold == HeldUnheard, w.hasOtherHome():
+		if s := w.survey(); len(s.machines) > 0 && !w.hadWrongAddress(s) {
+			return ErrUnclaimed
+		}
 	}
 	return nil
 }

@@ -60,11 +60,11 @@ type listedMachines struct {
 	byLease map[ProviderLeaseID]bool // those whose provider does not know their key
 }
 
-func (l *listedMachines) find(n *node) (isListed, isDead bool) {
-	if isDead, isListed = l.byKey[n.key()]; isListed {
+func (l *listedMachines) find(key ExternalKey, lease ProviderLeaseID) (isListed, isDead bool) {
+	if isDead, isListed = l.byKey[key]; isListed {
 		return true, isDead
 	}
-	isDead, isListed = l.byLease[n.lease]
+	isDead, isListed = l.byLease[lease]
 	return isListed, isDead
 }
 
@@ -75,14 +75,14 @@ type machineSurvey struct {
 	isConverged   bool
 	lacksMachines bool // the cluster is paused for machines that the store does not know
 
-	// recorded has the machines that the slots have rented. unrecorded has the tokens of the other
-	// machines of the run.
-	recorded   []surveyedMachine
-	unrecorded []string
+	// machines has those that are on record or listed, in no particular order.
+	machines []surveyedMachine
 }
 
+// A surveyedMachine is taken to have worked, and perhaps to have data, if the store does not know it.
 type surveyedMachine struct {
 	token       string
+	isKnown     bool // the store has it as the machine of a slot, and has not only just adopted it
 	isInherited bool // this process has not rented it
 	isListed    bool
 	isDead      bool
@@ -94,32 +94,20 @@ type surveyedMachine struct {
 func (d *ClusterDriver) survey(listed *listedMachines) (s machineSurvey) {
 	d.stateMu.Lock()
 	defer d.stateMu.Unlock()
-	c := &d.cluster
-	s.isListed = !c.inventory.hasUnlisted()
-	for n := range c.state.inOrder() {
-		isJustAdopted := n.adopted && n.readyAt == 0
-		switch {
-		case !n.isBilled():
-		case n.orphan != nil, isJustAdopted:
-			s.unrecorded = append(s.unrecorded, n.billedSlot().Key.Token())
-		default:
-			m := surveyedMachine{
-				token:       n.key().Token(),
-				isInherited: n.attempt < c.inventory.firstAttempt || n.adopted,
-				hasData:     n.hasData(),
-				hasWorked:   n.readyAt != 0 || n.hasData() && n.swactor != "",
-				works:       n.ready && n.isLive() && !n.isLeaving() && n.loss.state == NoLoss,
-			}
-			m.isListed, m.isDead = listed.find(n)
-			s.recorded = append(s.recorded, m)
+	inventory := &d.cluster.inventory
+	s.isListed = !inventory.hasUnlisted()
+	for n := range d.cluster.state.inOrder() {
+		if n.isBilled() {
+			s.machines = append(s.machines, n.survey(listed, inventory.firstAttempt))
 		}
 	}
-	for _, m := range c.inventory.strangers {
+	for _, m := range inventory.strangers {
 		if m.hasKey() {
-			s.unrecorded = append(s.unrecorded, m.Key.Token())
+			s.machines = append(s.machines, surveyedMachine{
+				token: m.Key.Token(), isInherited: true, isListed: true, isDead: m.Dead, hasData: true, hasWorked: true,
+			})
 		}
 	}
-	slices.Sort(s.unrecorded)
 
 	d.inputMu.Lock()
 	defer d.inputMu.Unlock()
@@ -129,13 +117,27 @@ func (d *ClusterDriver) survey(listed *listedMachines) (s machineSurvey) {
 	return s
 }
 
-// hasAny reports whether a machine on record matches, or there is one that is not on record.
-func (s *machineSurvey) hasAny(matches func(surveyedMachine) bool) bool {
-	return len(s.unrecorded) > 0 || slices.ContainsFunc(s.recorded, matches)
+func (n *node) survey(listed *listedMachines, firstAttempt NodeAttemptID) surveyedMachine {
+	key := n.billedSlot().Key
+	isJustAdopted := n.adopted && n.readyAt == 0
+	isKnown := n.orphan == nil && !isJustAdopted
+	hasJoinedWithData := n.hasData() && n.swactor != ""
+	isUndisturbed := n.isLive() && !n.isLeaving() && n.loss.state == NoLoss
+	m := surveyedMachine{
+		token:       key.Token(),
+		isKnown:     isKnown,
+		isInherited: n.attempt < firstAttempt || n.adopted || !isKnown,
+		hasData:     n.hasData(),
+		hasWorked:   n.readyAt != 0 || hasJoinedWithData || !isKnown,
+		works:       n.ready && isUndisturbed,
+	}
+	m.isListed, m.isDead = listed.find(key, n.lease)
+	return m
 }
 
-// isEmpty reports whether neither the records nor the lists have a machine.
-func (s *machineSurvey) isEmpty() bool { return len(s.recorded)+len(s.unrecorded) == 0 }
+func (s *machineSurvey) hasAny(matches func(surveyedMachine) bool) bool {
+	return slices.ContainsFunc(s.machines, matches)
+}
 
 // hasWorked reports whether some machine has been ready, or may have been.
 func (s *machineSurvey) hasWorked() bool {
@@ -144,7 +146,8 @@ func (s *machineSurvey) hasWorked() bool {
 
 // isAsStored reports whether the store describes the machines so well that there is nothing to do.
 func (s *machineSurvey) isAsStored() bool {
-	return s.isListed && s.isConverged && !s.hasAny(func(m surveyedMachine) bool { return !m.isListed || m.isDead })
+	differs := func(m surveyedMachine) bool { return !m.isKnown || !m.isListed || m.isDead }
+	return s.isListed && s.isConverged && !s.hasAny(differs)
 }
 
 // isAccountedFor reports whether no machine is left about which an old store could be wrong.

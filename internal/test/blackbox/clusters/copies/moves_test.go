@@ -137,6 +137,27 @@ func TestADeployToAnotherPathStopsNothing(t *testing.T) {
 	}
 }
 
+// A held cluster destroys no orphan, so it cannot find out in that way that one is gone.
+func TestAnOrphanThatIsGoneHoldsNoDeploy(t *testing.T) {
+	play(t, func(t *testing.T, w *world) {
+		w.begin(map[string]clusters.Groups{"c": servers(0)})
+		snapshot := w.store().Snapshot()
+		w.put("c", servers(1))
+		time.Sleep(time.Minute)
+		w.restartOn(snapshot)
+		w.put("c", servers(0))
+		time.Sleep(20 * time.Minute)
+		require.Equal(t, 1, get(t, w.Manager, "c").Controller.Status().Orphans)
+
+		w.stop()
+		w.Machines.PowerOff(w.Cloud.Machines()[0].Key)
+		w.Cloud.Remove("app-0")
+		w.restartOn(w.store().CopyTo("release-2"))
+		time.Sleep(20 * time.Minute)
+		require.Empty(t, holdOf(t, w.Manager, "c"))
+	})
+}
+
 // The lists fail for two hours after a planned move, and the only server of one cluster hangs.
 func TestAMomentsTroubleStopsNoRepair(t *testing.T) {
 	play(t, func(t *testing.T, w *world) {
