@@ -116,7 +116,7 @@ func (f *fleet) requireRestored(when string) {
 		c, err := f.Wait(f.t.Context(), name)
 		require.NoError(f.t, err, when)
 		require.False(f.t, c.Controller.Status().Paused, when)
-		require.Equal(f.t, condition.Presumed, c.Condition.Reason, when)
+		require.Equal(f.t, condition.Presumed, c.Condition.Reason, "%s, %s", name, when)
 	}
 	require.Equal(f.t, f.latest, f.cloud.Machines(), when)
 	require.Empty(f.t, f.Forgotten(), when)
@@ -244,6 +244,7 @@ func TestARestoreThroughKillsBlocksNoDatabase(t *testing.T) {
 		}
 		t.Logf("the restore has ended after %v and %d kills", time.Since(began), kills)
 		require.GreaterOrEqual(t, kills, 3)
+		f.restart() // the last process would still be killed at its commit
 		f.requireNoneBlocked(15 * time.Minute)
 		f.requireRestored("in the end")
 	})
