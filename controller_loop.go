@@ -214,8 +214,7 @@ func (c *Controller) Teardown(ctx context.Context) error {
 	if err := c.driver.Teardown(ctx); err != nil {
 		return err
 	}
-	c.origin.hasNews.Store(true)
-	c.loop.wake()
+	c.origin.requestReview() // This also wakes the loop.
 	c.loop.notifyWaiters()
 
 	for {

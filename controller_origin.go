@@ -51,7 +51,7 @@ const (
 // [ErrControllerClosed], or an [ErrStore] if the claim is in force but may not be stored.
 func (c *Controller) Claim(ctx context.Context) error {
 	return c.applyUpdate(func() error {
-		c.origin.tell(func(w *originWatch) { w.isClaimed = true })
+		c.origin.noteClaim()
 		return c.driver.storeSettings(ctx)
 	})
 }
@@ -116,7 +116,7 @@ func (w *originWatch) start(c *Controller, config *ControllerConfig) {
 	w.place = placeOf(config.Store)
 	w.homes = homesOf(config.Backend)
 	w.record = c.driver.origin
-	c.driver.onRollback = w.noteRollback
+	c.driver.setRollbackHook(w.noteRollback)
 
 	// A store that has never told its place, as under an earlier release, may have got its mark long ago.
 	if w.place != (Place{}) && w.place.BackupMark != w.record.SeenMark {
@@ -129,10 +129,7 @@ func (w *originWatch) start(c *Controller, config *ControllerConfig) {
 		w.record.Age = cmp.Or(w.record.Age, ageSettling)
 	}
 
-	w.evidence = cmp.Or(config.evidence, new(seam.Evidence)).Join(w.record.Restores, func() {
-		w.hasNews.Store(true)
-		c.loop.wake()
-	})
+	w.evidence = cmp.Or(config.evidence, new(seam.Evidence)).Join(w.record.Restores, w.requestReview)
 	if w.record.Proven != "" {
 		w.evidence.Prove(w.record.Proven)
 	}
@@ -140,20 +137,32 @@ func (w *originWatch) start(c *Controller, config *ControllerConfig) {
 }
 
 // tell changes what the watch knows, and acts on it at once.
-func (w *originWatch) tell(change func(*originWatch)) {
+func (w *originWatch) tell(change func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	change(w)
+	change()
 	w.review(w.controller.clock.Now())
 }
 
 // noteResume is called when a person has said that the shape is the latest.
-func (w *originWatch) noteResume() { w.tell(func(w *originWatch) { w.isResumed = true }) }
+func (w *originWatch) noteResume() { w.tell(func() { w.isResumed = true }) }
+
+// noteClaim is called when a person has said that the machines are ours.
+func (w *originWatch) noteClaim() { w.tell(func() { w.isClaimed = true }) }
+
+// noteSpec is called when a manager has put a Spec in force that it was given in this process.
+func (w *originWatch) noteSpec() { w.tell(func() { w.isVouched = true }) }
+
+// requestReview makes the loop review the hold before its next pass. It takes no lock.
+func (w *originWatch) requestReview() {
+	w.hasNews.Store(true)
+	w.controller.loop.wake()
+}
 
 // noteRollback is called by a pass that has found machines which the store lacks, before its commit.
 // That proves nothing about the store of a manager if the run has only just been adopted.
 func (w *originWatch) noteRollback() {
-	w.tell(func(w *originWatch) {
+	w.tell(func() {
 		if w.record.Age == ageCurrent && w.isManaged && w.mayBeRestored(w.controller.clock.Now()) {
 			w.evidence.NoteRestore()
 		}

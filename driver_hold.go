@@ -24,6 +24,9 @@ func (d *ClusterDriver) setHold(hold Hold, origin storedOrigin) (changed bool) {
 	return true
 }
 
+// setRollbackHook sets d.onRollback. No pass may have run yet.
+func (d *ClusterDriver) setRollbackHook(hook func()) { d.onRollback = hook }
+
 // storeSettings commits the pause and the origin, if they have changed.
 func (d *ClusterDriver) storeSettings(ctx context.Context) error {
 	if d.storage == nil {
@@ -119,8 +122,7 @@ func (d *ClusterDriver) survey(listed *listedMachines) (s machineSurvey) {
 
 func (n *node) survey(listed *listedMachines, firstAttempt NodeAttemptID) surveyedMachine {
 	key := n.billedSlot().Key
-	isJustAdopted := n.adopted && n.readyAt == 0
-	isKnown := n.orphan == nil && !isJustAdopted
+	isKnown := n.orphan == nil && !n.isJustAdopted()
 	hasJoinedWithData := n.hasData() && n.swactor != ""
 	isUndisturbed := n.isLive() && !n.isLeaving() && n.loss.state == NoLoss
 	m := surveyedMachine{

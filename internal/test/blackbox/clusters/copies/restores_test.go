@@ -215,3 +215,29 @@ func TestAdoptWorksBeforeRun(t *testing.T) {
 		require.Equal(t, machines, w.Cloud.Machines())
 	})
 }
+
+// The quorum has taken its members back under the image of the backup. The next process gets the latest Spec before its first pass.
+func TestASpecBeforeRunCorrectsWhatWasPresumed(t *testing.T) {
+	play(t, func(t *testing.T, w *world) {
+		patched := database(3)
+		db := patched["db"]
+		db.Machines.Shape.Image = "patched"
+		patched["db"] = db
+		w.begin(map[string]clusters.Groups{"db": database(3)})
+		backup := w.store().Backup()
+		w.Reach("db", patched, 3)
+		machines := w.Cloud.Machines()
+		w.restartOn(backup)
+		time.Sleep(time.Minute)
+		w.stop()
+
+		s := w.open(backup, clusterworld.Home, nil)
+		w.Machines.Connect(s.handler)
+		require.NoError(t, s.Apply(t.Context(), "db", clusters.Spec{Groups: patched}))
+		s.run()
+		require.NoError(t, s.Resume(within(t, 5*time.Minute)))
+		time.Sleep(30 * time.Minute)
+		require.Equal(t, machines, w.Cloud.Machines())
+		requireAllReady(t, s.Manager)
+	})
+}
