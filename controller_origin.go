@@ -498,6 +498,13 @@ func (w *originWatch) settle(survey func() *machineSurvey, now time.Time) {
 	}
 }
 
+// lastLocation implements core.LastLocation.
+func (w *originWatch) lastLocation() string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.record.Owner.Place.Location
+}
+
 // whyNoTeardown returns ErrUnclaimed if a teardown would wait for a person. With the same home, a
 // report is likely to come soon, so it is worth the wait.
 func (w *originWatch) whyNoTeardown() error {

@@ -5,8 +5,10 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -24,6 +26,11 @@ func (s *site) copyProject() *site {
 	require.NoError(s.t, os.Symlink(s.path("provisiond.state/machines"), other.path("provisiond.state/machines")))
 	other.write(twoWorkers)
 	return other
+}
+
+// awaitBilled asks the provider, and not the service.
+func (s *site) awaitBilled(n int) {
+	s.await(fmt.Sprint(n, " machines exist"), func() bool { return len(s.machines()) == n })
 }
 
 // stoppedSite has two machines that have worked, and no service.
@@ -51,4 +58,59 @@ func TestACopiedProjectIsRefusedBesideItsOriginal(t *testing.T) {
 		}
 	}
 	assert.Equal(t, before, s.machines())
+}
+
+func TestAMovedProjectGoesOnByItself(t *testing.T) {
+	s := stoppedSite(t)
+	before, moved := s.machines(), s.copyProject()
+	moved.home, moved.page = s.home, s.page
+	moved.write(twoWorkers)
+	s.remove("provisiond.state/store.db")
+	assert.Contains(t, moved.refuses("teardown", "-yes", "-force"), "provisiond resume -force", "nothing shows yet that it is no copy from another host")
+	moved.start()
+	moved.run("wait")
+	assert.Equal(t, before, s.machines())
+	moved.edit("count: 2", "count: 1")
+	moved.run("reload")
+	s.awaitBilled(1)
+}
+
+// moveHome gives a stopped service an address that its machines do not know.
+func (s *site) moveHome() {
+	for old := s.home; s.home == old || s.page == old; {
+		s.chooseAddresses()
+	}
+	s.write(twoWorkers)
+}
+
+func TestATeardownBehindANewAddressNeedsAClaim(t *testing.T) {
+	s := stoppedSite(t)
+	s.moveHome()
+	out := s.refuses("teardown", "-yes")
+	assert.Contains(t, out, `run "provisiond resume -force"`)
+	assert.NotContains(t, out, "call Claim")
+	s.start()
+	assert.Contains(t, s.refuses("teardown", "-yes"), `run "provisiond resume -force"`)
+	assert.NotContains(t, s.run("status", "-json"), `"tearingDown": true`)
+	s.kill()
+	require.Len(t, s.machines(), 2)
+
+	assert.Contains(t, s.run("resume", "-force"), "The service does not run")
+	s.launch("teardown", "-yes")
+	s.await("the teardown has begun", func() bool { return strings.Contains(s.log(), "2 machines are left") })
+	for _, slot := range []string{"worker-0", "worker-1"} { // their drains cannot reach them
+		s.run("drain", "-force", slot)
+	}
+	s.awaitBilled(0)
+}
+
+func TestResumeByForceEndsTheHoldOfAServiceThatRuns(t *testing.T) {
+	s := stoppedSite(t)
+	s.moveHome()
+	s.edit("count: 2", "count: 3")
+	s.start()
+	s.awaitStatus("copy or a backup")
+	require.Len(t, s.machines(), 2)
+	assert.Equal(t, "Resumed.\n", s.run("resume", "-force"))
+	s.awaitBilled(3)
 }

@@ -261,6 +261,7 @@ func TestABackupHasTheFilesAndARestoreTakesNoProgramBack(t *testing.T) {
 	s.run("backup", "tuesday")
 	require.NoError(t, os.RemoveAll(s.path("app")))
 	restore("tuesday")
+	s.run("wait") // an edit before the machine has reported would need a resume
 	assert.Contains(t, s.refuses("reload", "web"), "no such directory")
 	assert.Contains(t, s.run("retry", "web"), "keeps its stored files")
 	s.edit("count: 1", "count: 2")

@@ -163,7 +163,9 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	}
 	collectCapacity(&status, gauge)
 	gauge(converged, one[status.Converged])
-	if status.Paused {
+	if status.Hold == provisioning.HeldListening { // it follows each move of the store, and needs no person yet
+		gauge(paused, 1, "")
+	} else if status.Paused {
 		gauge(paused, 1, status.PauseReason)
 	}
 	gauge(generationDesired, float64(status.Generation))

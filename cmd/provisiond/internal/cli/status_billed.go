@@ -111,6 +111,7 @@ func (in *invocation) countUnknown(ctx context.Context, cluster json.RawMessage)
 	var view struct {
 		Status struct {
 			PauseReason                           string
+			Hold                                  provisioning.Hold
 			Billed, Forgotten, Orphans, Strangers int
 		}
 	}
@@ -120,7 +121,7 @@ func (in *invocation) countUnknown(ctx context.Context, cluster json.RawMessage)
 	s := view.Status
 	c := control.Census{Known: max(0, s.Billed-s.Orphans), Unknown: s.Forgotten + s.Orphans + s.Strangers}
 	var err error
-	if s.PauseReason != "" {
+	if s.PauseReason != "" && (s.Hold == "" || c.Unknown > 0) {
 		err = in.service().Get(ctx, "/census.json", &c)
 	} else if c.Unknown == 0 {
 		return "", nil

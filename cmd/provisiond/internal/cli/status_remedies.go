@@ -27,15 +27,19 @@ func (h *hints) add(applies bool, group provisioning.NodeGroupID, text string) {
 // remedies returns those of the conditions, between the hints on the whole cluster and those on other facts.
 func (v *statusView) remedies(slots []slotView) []string {
 	var all hints
-	if v.Status.Paused {
+	switch s := &v.Status; {
+	case s.Hold == provisioning.HeldListening: // a person can do nothing yet
+	case s.Hold == provisioning.HeldUnheard:
+		all = append(all, remedies.Claim)
+	case s.Paused:
 		all = append(all, remedies.Pause)
 	}
 	if v.Status.TearingDown && v.Status.Billed > 0 {
 		all = append(all, remedies.EndDrain)
 	}
 	for _, c := range v.conditions() {
-		for _, remedy := range remedies.ForReason(c.Reason, c.Group, c.Node) {
-			all.add(remedy != remedies.Pause && c.Group != "", c.Group, remedy)
+		for _, remedy := range remedies.For(c) {
+			all.add(remedy != remedies.Pause && remedy != remedies.Claim && c.Group != "", c.Group, remedy)
 		}
 	}
 	v.explainFacts(&all, slots)

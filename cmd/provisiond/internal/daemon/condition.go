@@ -57,7 +57,7 @@ func (was stuckGroups) logChanges(logger *slog.Logger, all map[provisioning.Node
 		case c.State == condition.Stalled, c.State == condition.Blocked:
 			if now[id] = c.Reason; c.Reason != was[id] {
 				logger.Warn("a group is "+string(c.State), "group", id, "reason", c.Reason, "detail", c.Message,
-					"remedy", strings.Join(remedies.ForReason(c.Reason, c.Group, c.Node), ", or else "))
+					"remedy", strings.Join(remedies.For(c), ", or else "))
 			}
 		case was[id] != "":
 			logger.Info("a group is "+string(c.State)+" again", "group", id, "reason", c.Reason)

@@ -24,6 +24,8 @@ import (
 // the file has to do without the group first.
 func erasable(t *leader.Term, id provisioning.NodeGroupID) (machines []control.Erasable, err error) {
 	switch g := t.Fleet.File.Group(id); {
+	case t.Status().Hold != "":
+		return nil, errors.New(`the run is held, because its store may be a copy or a backup; "provisiond status" says what ends that`)
 	case t.Status().PauseReason != "":
 		return nil, errors.New(`the run is paused, because it has found machines that the store lacks; put the latest store back, or run "provisiond resume" first`)
 	case g != nil && g.Membership() != members.Quorum:

@@ -43,7 +43,9 @@ func Rename(ctx context.Context, store provisioning.Store, file *config.File) er
 		return err
 	}
 	name := old.Status().RunID
-	err = old.Teardown(ctx)
+	if err = old.Claim(ctx); err == nil { // it has no machine and no provider, so even a copy can do no harm
+		err = old.Teardown(ctx)
+	}
 	if _, closeErr := old.Close(ctx); err != nil || closeErr != nil {
 		return fmt.Errorf("cannot end the run %s: %w", name, errors.Join(err, closeErr))
 	}

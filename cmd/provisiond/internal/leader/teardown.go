@@ -27,8 +27,8 @@ func (l *Leader) TearDown(ctx context.Context, t *Term) error {
 		return nil
 	}
 	// It is stored first. Otherwise only this process would know of it, and carry it out whenever it leads again.
-	if err := t.Driver().Teardown(ctx); err != nil {
-		return fmt.Errorf("cannot store the teardown; give the command again once the store works: %w", err)
+	if err := storeTeardown(ctx, t.Controller); err != nil {
+		return err
 	}
 	l.tearDown(t)
 	return nil
@@ -43,7 +43,7 @@ func (l *Leader) tearDown(t *Term) {
 		}
 	}
 	go func() {
-		err := t.Teardown(context.Background()) // until Close
+		err := l.awaitTeardown(t)
 		if err == nil {
 			err = ErrTornDown
 		}
@@ -54,6 +54,7 @@ func (l *Leader) tearDown(t *Term) {
 // RunTeardown makes each term a teardown, and shows the progress of serve, which calls Run or Hold.
 func (l *Leader) RunTeardown(out io.Writer, serve func() error) error {
 	l.tearsDown.Store(true)
+	l.isCommand.Store(true)
 	l.Narrate = func(e provisioning.Event) {
 		if e.Kind == provisioning.EventTenantFailed || e.Kind == provisioning.EventStoreFailed {
 			fmt.Fprintln(out, display.Printable(e.String()))
@@ -118,6 +119,10 @@ func (t *Term) progress() string {
 			display.MachinesAre(status.Billed), listError, remedies.NewCredentials)
 	case status.Billed == 0:
 		return ""
+	case status.Hold == provisioning.HeldListening:
+		return display.MachinesAre(status.Billed) + " left. The store has moved or was restored, so the teardown first waits for their reports."
+	case status.Hold != "":
+		return fmt.Sprintf("%s left, and may be those of another service, because none has reported here; %s.", display.MachinesAre(status.Billed), remedies.Claim)
 	case blind != nil:
 		return fmt.Sprintf("%s left, and may have jobs: %s", display.MachinesAre(status.Billed), display.Printable(blind.Error())) + strings.Replace(t.holdUps(), " ", "\n", 1)
 	case status.PausedAll:

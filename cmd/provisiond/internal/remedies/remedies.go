@@ -14,6 +14,8 @@ import (
 // The remedies that name no group.
 const (
 	Pause = "provisiond resume ends the pause"
+	// Claim is for a service whose machines do not report to it, and may be those of another.
+	Claim = "provisiond resume -force claims the machines, so make sure first that no other service has them"
 	Kept  = "provisiond drain SLOT gives a kept machine back early"
 	// SlowBoot is for a boot that has timed out.
 	SlowBoot = "bootTimeout sets how long a new machine may take to get ready"

@@ -47,6 +47,14 @@ type Ownership struct {
 	Release func() error
 }
 
+// Location says where the store is, or is "" if it cannot tell.
+func (o *Ownership) Location() string {
+	if store, tells := o.Store.(provisioning.PlacedStore); tells {
+		return store.Place().Location
+	}
+	return ""
+}
+
 // Open returns the database that a file names. monitor may be nil.
 func Open(ctx context.Context, file *config.File, monitor *metrics.Monitor) (Database, error) {
 	if !file.Store.Postgres.IsSet() {

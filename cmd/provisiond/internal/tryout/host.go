@@ -30,6 +30,7 @@ type host struct {
 func newHost(file *config.File) *host {
 	h := &host{file: file, teardowns: make(chan chan<- error)}
 	h.leader.Ledger, h.leader.SkipsDrain = new(ledger.Ledger), wasNeverReady
+	h.leader.Claims = true // its run has a random name, and a copy of its store is refused
 	h.ports = ports.New(h.leader.Access.Load)
 	return h
 }
