@@ -35,8 +35,9 @@ func (m *Manager) Resume(ctx context.Context) error {
 	if err := poll(ctx, m.isRunning); err != nil {
 		return err
 	}
-	all := []error{context.Cause(m.life)}
-	for _, r := range m.beginToResume() {
+	resumptions := m.beginToResume()
+	all := []error{context.Cause(m.life)} // a manager that has ended begins none
+	for _, r := range resumptions {
 		if err := r.await(ctx); err != nil {
 			all = append(all, fmt.Errorf("cluster %q: %w", r.cluster.name, err))
 		}

@@ -19,7 +19,7 @@ func (c *Candidate) CheckFounders(running *provisioning.Controller) error {
 			continue
 		}
 		if err := keeper.JudgePlan(c.plan); err != nil {
-			faults = append(faults, c.File.Errorf(g.Key, "%w", invalidEdit("cannot change like this, because "+err.Error())))
+			faults = append(faults, c.File.Errorf(g.Key, "%w", invalidEdit("is refused, because "+err.Error())))
 		}
 	}
 	return errors.Join(faults...)

@@ -47,7 +47,7 @@ func (w *world) loseStore(backup *fakebackend.Store) map[string]latest {
 	return all
 }
 
-// resume lets the time pass until the steps of a restore have returned. A cluster may be blocked until then.
+// resume lets the time pass until the steps of a restore have returned. Until then, a cluster may be blocked for lack of them.
 func (w *world) resume(all map[string]latest) error {
 	m, done := w.Manager, make(chan error, 1)
 	ctx, cancel := context.WithTimeout(w.Process, 10*time.Minute)
@@ -67,6 +67,7 @@ func (w *world) resume(all map[string]latest) error {
 	w.with(func() {
 		for _, d := range w.databases {
 			delete(d.blocked, condition.StoreOutdated)
+			delete(d.blocked, condition.UnknownProgram)
 		}
 	})
 	return <-done
@@ -176,6 +177,31 @@ func TestTheLatestSpecMayComeLongAfterTheStart(t *testing.T) {
 		w.reachUnattended(1, "v2")
 		assert.Equal(t, present, w.living("a"))
 	})
+}
+
+func TestARestoreThatIsKilledAtAnyRecordReplacesNoMember(t *testing.T) {
+	verify.Slow(t)
+	for at, hasHappened := 1, true; hasHappened; at++ {
+		hasHappened = false
+		play(t, fmt.Sprint(at), 1, func(t *testing.T, w *world) {
+			backup := w.store().Backup()
+			w.put(1, "v2")
+			w.reach("a", 1, "v2")
+			present, all := w.living("a"), w.loseStore(backup)
+			hasFailed := w.Disk.FailIn(at, true)
+			isRestored := w.resume(all) == nil && w.Process.Err() == nil
+			w.until(time.Minute, func() bool { return w.Process.Err() != nil })
+			if hasHappened = hasFailed(); hasHappened {
+				w.restartService(time.Second)
+			}
+			if !isRestored {
+				require.NoError(t, w.resume(all))
+			}
+			w.run(time.Minute)
+			w.reachUnattended(1, "v2")
+			assert.True(t, slices.Equal(present, w.living("a")), w.describe("a"))
+		})
+	}
 }
 
 // A history is what happens to a cluster between the backup and the loss of the store.
