@@ -416,7 +416,7 @@ func (w *originWatch) judgeUnheard(s *machineSurvey) Hold {
 	case s.hasAny(isAwaited):
 		w.emptySince = time.Time{}
 		return HeldUnheard
-	case !s.hasAny(func(m surveyedMachine) bool { return !m.isListed }):
+	case !s.hasAny(func(m surveyedMachine) bool { return !m.isListed }), w.isRestoredInPlace():
 		return ""
 	}
 
@@ -436,6 +436,14 @@ func (w *originWatch) judgeUnheard(s *machineSurvey) Hold {
 		return HeldListening
 	}
 	return ""
+}
+
+// isRestoredInPlace reports whether a backup has taken the place of its store, under the same home. No
+// other service can be meant then, so machines that the provider no longer lists are not worth a wait.
+// Their loss still holds the controller until it is resumed; see judgeAge.
+func (w *originWatch) isRestoredInPlace() bool {
+	stored := w.record.Owner.Place.Location
+	return stored != "" && stored == w.place.Location && !w.hasOtherHome()
 }
 
 // hadWrongAddress reports whether somebody seems to have corrected the URL of a service that no machine

@@ -114,3 +114,15 @@ func TestResumeByForceEndsTheHoldOfAServiceThatRuns(t *testing.T) {
 	assert.Equal(t, "Resumed.\n", s.run("resume", "-force"))
 	s.awaitBilled(3)
 }
+
+func TestARestoreRentsNothingAgainUntilAResume(t *testing.T) {
+	s := stoppedSite(t)
+	s.run("backup", "monday")
+	s.run("teardown", "-yes")
+	require.NoError(t, os.Rename(s.path("monday/store.db"), s.path("provisiond.state/store.db")))
+	s.start()
+	s.awaitStatus("copy or a backup")
+	assert.Empty(t, s.machines())
+	assert.Contains(t, s.run("resume"), "Resumed.")
+	assert.NotContains(t, s.run("status"), "copy or a backup")
+}

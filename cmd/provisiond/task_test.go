@@ -122,6 +122,7 @@ func TestAGangRunsOnceThroughAnInterruptAKillAndARestore(t *testing.T) {
 
 	state := filepath.Join(s.dir, "provisiond.state")
 	require.NoError(t, os.Rename(filepath.Join(s.dir, "midway", statedir.Store), filepath.Join(state, statedir.Store)))
+	s.run("resume", "-force") // the machines of the backup are gone
 	s.exits(0, "run", "-until-done")
 	s.exits(0, "wait")
 	assert.ElementsMatch(t, []string{"0", "1"}, s.starts())

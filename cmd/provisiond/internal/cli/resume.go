@@ -51,7 +51,7 @@ func (in *invocation) awaitRelease(ctx context.Context) error {
 		case s.Hold != provisioning.HeldListening || time.Now().After(deadline):
 			return fmt.Errorf("the service stays held, because %s; %s", s.PauseReason, remedies.Claim)
 		case !hasWaited:
-			fmt.Fprintln(in.out, "The store may be a copy or a backup, so the service first waits for a machine to report here.")
+			fmt.Fprintln(in.out, "The store may be a copy or a backup, so the service first waits for the list and the reports of its machines.")
 		}
 		select {
 		case <-ctx.Done():
