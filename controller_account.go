@@ -20,8 +20,8 @@ import (
 	"github.com/swactor/provisioning/internal/core/seam"
 )
 
-// maxWitnesses is how many of the missing machines have a say.
-const maxWitnesses = 8
+// maxVoters is how many of the missing machines have a say.
+const maxVoters = 8
 
 // A listDoubt says why a list is not believed. The zero value means that it is.
 type listDoubt struct {
@@ -44,20 +44,20 @@ func (c *Controller) doubtList(ctx context.Context, listing *Listing) listDoubt 
 	doubt := listDoubt{missing: len(missing.machines)}
 	var answering *CheckNodeRequest
 	votes := 0
-	for witnesses := range slices.Chunk(missing.machines, maxWitnesses) {
-		for i, err := range c.checkWitnesses(ctx, witnesses) {
+	for voters := range slices.Chunk(missing.machines, maxVoters) {
+		for i, err := range c.checkVoters(ctx, voters) {
 			switch {
 			case errors.Is(err, seam.ErrNoEvidence):
 				continue
 			case err == nil:
 				doubt.answered++
-				answering = &witnesses[i]
+				answering = &voters[i]
 			case missing.mayBeUnheard && neverReachedNode(err) && !errors.Is(err, errNoChecker):
 				doubt.unasked++
 			}
 			votes++
 		}
-		if votes >= maxWitnesses {
+		if votes >= maxVoters {
 			break
 		}
 	}
@@ -71,12 +71,12 @@ func (c *Controller) doubtList(ctx context.Context, listing *Listing) listDoubt 
 	return doubt
 }
 
-// checkWitnesses checks some machines at once, and returns the result for each.
-func (c *Controller) checkWitnesses(ctx context.Context, witnesses []CheckNodeRequest) []error {
-	results := make([]error, len(witnesses))
+// checkVoters checks some machines at once, and returns the result for each.
+func (c *Controller) checkVoters(ctx context.Context, voters []CheckNodeRequest) []error {
+	results := make([]error, len(voters))
 	var checks sync.WaitGroup
-	for i, witness := range witnesses {
-		checks.Go(func() { results[i] = c.checker.checkNow(seam.AsWitness(ctx), witness) })
+	for i, voter := range voters {
+		checks.Go(func() { results[i] = c.checker.checkNow(seam.AsVoter(ctx), voter) })
 	}
 	checks.Wait()
 	return results

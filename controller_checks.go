@@ -177,7 +177,7 @@ func (c *Controller) reportCheck(n *checkedNode, err error, now time.Time) {
 	}
 
 	switch {
-	case err != nil && suspicion.suspected && c.isExcused(n.key):
+	case err != nil && suspicion.suspected && c.isCutOff(n.key):
 		// Do not repeat the suspicion while the service's own network may be to blame. A suspicion
 		// that began with a check then cannot become final, because that takes a failed check after
 		// the tolerance; see loss.awaitsCheck. The provider is still asked about the machine.
@@ -207,12 +207,6 @@ func (c *Controller) ignoreCheck(key ExternalKey, err error, tolerance time.Dura
 func passedCheck(key ExternalKey) Observation {
 	group, _, _ := key.Node.split()
 	return Observation{Kind: checkPassed, Node: LogicalNodeID(group)}
-}
-
-// isExcused reports whether a manager of package clusters puts the silence of a machine down to an
-// outage of the service's own network. A failed check proves nothing then.
-func (c *Controller) isExcused(key ExternalKey) bool {
-	return c.caller.Network != nil && c.caller.Network.Excuses(key.Token())
 }
 
 // neverReachedNode reports whether a check has failed without asking its node.

@@ -37,6 +37,8 @@ func (c *Controller) Run(ctx context.Context) error {
 func (c *Controller) runLoop(ctx context.Context, done func() bool) error {
 	stopTenants := c.tenants.startServing(ctx, c.caller)
 	defer stopTenants()
+	leaveHearing := c.joinHearing()
+	defer leaveHearing()
 	defer func() { c.driver.recordLoopEnd(c.clock.Now()) }()
 
 	// This does not use DriveUntilBlocked. Under a steady stream of observations there is always
@@ -79,6 +81,7 @@ func (c *Controller) doBackgroundWork(ctx context.Context, now time.Time) time.T
 	next := c.startDueFollows(now)
 	next = sooner(next, c.startDueLists(now))
 	next = sooner(next, c.runChecks(now))
+	next = sooner(next, c.tendOutage(now))
 	next = sooner(next, c.cancelOverdueCalls(now))
 	return sooner(next, c.driver.probeStore(ctx, c.storeProbeInterval))
 }

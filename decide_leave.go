@@ -341,7 +341,9 @@ func (c leaveCandidate) isLost() bool      { return c.loss.state == LossConfirme
 func (c leaveCandidate) isEnding() bool    { return c.leaving.lastCall.Due(c.now) }
 func (c leaveCandidate) isUndesired() bool { return !c.wanted }
 func (c leaveCandidate) isSuspected() bool { return c.loss.isSuspicionFinal() }
-func (c leaveCandidate) isOutdated() bool  { return !c.matchesSpec(c.desired.template) }
+func (c leaveCandidate) isOutdated() bool {
+	return !c.matchesSpec(c.desired.template) && !c.isWitness()
+}
 
 // has reports whether the node has the reason that the rule describes.
 func (c leaveCandidate) has(rule *leaveRule) bool {
@@ -510,6 +512,8 @@ func (n *node) deleteReason(rule *leaveRule, desired *Desired) string {
 		return n.failedReason
 	case rule.text != "" && !reapedAfterFailure:
 		return withReason(rule.text, n.leaving.note)
+	case n.isWitness():
+		return witnessLeaves
 	case n.orphan != nil:
 		return fmt.Sprintf("it stands for an orphan, the machine of %s, attempt %d", n.orphan.Node, n.orphan.Attempt)
 	}

@@ -379,6 +379,9 @@ func (d *rolloutDecision) needsNode(index int) bool {
 // slot is not desired now. n is the slot's node or nil, and selected says whether n has been
 // selected for replacement.
 func (d *rolloutDecision) specFor(index int, n *node, selected bool) *template {
+	if d.want.template == nil && n != nil && n.isWitness() {
+		return n.witnessSpec()
+	}
 	if !selected {
 		return d.targetSpec(index, n)
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning/internal/core/fit"
+	"github.com/swactor/provisioning/internal/core/seam"
 )
 
 // mayDestroyStranger reports whether m, a stranger in a list that began at the time began, should
@@ -90,7 +91,8 @@ func (c *cluster) scheduleOrphanDestroy(m *Machine, rentedAt, now instant) (sche
 	}
 	n := c.addOrphanNode(m, attempt)
 	n.rentedAt = rentedAt
-	if c.config.supervisorOptions.HoldsStrays && c.desired.group(n.groupOfMachine()) == nil {
+	isOfUnknownGroup := c.desired.group(n.groupOfMachine()) == nil && !seam.IsWitness(m.Key.Node)
+	if c.config.supervisorOptions.HoldsStrays && isOfUnknownGroup {
 		// Its group is not in the shape, so we cannot tell whether it has data, and assume so.
 		n.data = withData
 	}
@@ -98,7 +100,8 @@ func (c *cluster) scheduleOrphanDestroy(m *Machine, rentedAt, now instant) (sche
 
 	// A duplicate is not drained, because its key also names the machine that is to stay.
 	isDuplicate := c.state.isLiveAttempt(m.Key)
-	if !isDuplicate && (!m.Dead || n.hasData()) {
+	mayHaveWork := !m.Dead && !seam.IsWitness(m.Key.Node)
+	if !isDuplicate && (mayHaveWork || n.hasData()) {
 		group, _, _ := m.Key.Node.split()
 		c.inventory.rival.recordOrphan(m.Key, now)
 		n.leaveFor(leavesOrphan, c.policyOf(group), now)
@@ -122,19 +125,25 @@ func (c *cluster) scheduleOrphanDestroy(m *Machine, rentedAt, now instant) (sche
 // addOrphanNode adds a node for m at the end of orphanGroup, which it creates if necessary. The
 // spec of the node has just enough to route calls to the right provider.
 func (c *cluster) addOrphanNode(m *Machine, attempt NodeAttemptID) *node {
-	if g := c.state.byID[orphanGroup]; g != nil {
-		c.counts.uncountIfUnused(g)
-	}
-	c.state.addGroups(slices.Values([]NodeGroupID{orphanGroup}))
-	g := c.state.byID[orphanGroup]
-	c.configure(g)
-
+	g := c.openPrivateGroup(orphanGroup)
 	index := g.end()
 	spec := LogicalNodeSpec{RunID: m.Key.Run, GroupID: orphanGroup, Provider: m.Provider, Shape: NodeShape{Region: m.Region}}
 	n := newNode(NewLogicalNodeID(orphanGroup, index), index, spec.template(), attempt)
 	n.mutableRareState().orphan = new(m.Key)
 	c.addNode(g, n)
 	return n
+}
+
+// openPrivateGroup returns a group that no shape has, and creates it if necessary. The caller has to
+// add a node to it.
+func (c *cluster) openPrivateGroup(id NodeGroupID) *nodeGroup {
+	if g := c.state.byID[id]; g != nil {
+		c.counts.uncountIfUnused(g)
+	}
+	c.state.addGroups(slices.Values([]NodeGroupID{id}))
+	g := c.state.byID[id]
+	c.configure(g)
+	return g
 }
 
 // pauseBlocksOrphans reports whether a pause holds back all calls for orphans. After a rollback of

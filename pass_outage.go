@@ -101,7 +101,7 @@ func (c *cluster) classifyLosses(now instant) {
 		if !isDue(n) {
 			continue
 		}
-		if c.outages.isOutage(n.group, c.config.MaxLossShare) {
+		if c.outages.isOutage(n.group, c.config.MaxLossShare) && !c.isSingledOutByWitness(n) {
 			c.declareOutage(n.group, now)
 		} else {
 			c.change(n, now, func() { n.classifyLoss(false, n.group.tracker.policy, now) })
@@ -112,13 +112,14 @@ func (c *cluster) classifyLosses(now instant) {
 // declareOutage treats the suspected nodes of g as part of an outage. That includes those whose own
 // wait is not over yet, and those that were taken for single losses and are waiting at the brake.
 //
-// This visits every node of the group. But it leaves no live node in LossReported, so it is not
+// This visits every node of the group. But it leaves no node in LossReported that would lead here, so it is not
 // called for the group again until a new suspicion has waited out its tolerance.
 func (c *cluster) declareOutage(g *nodeGroup, now instant) {
 	g.tracker.brake.enterOutage()
 	for n := range g.between(0, g.end()) {
 		takenForSingleLoss := n.loss.state == LossUnchecked && n.loss.reportedAt != 0
-		if n.isLive() && (n.loss.state == LossReported || takenForSingleLoss) {
+		isUndoubted := n.loss.state == LossReported || takenForSingleLoss
+		if n.isLive() && isUndoubted && !c.isSingledOutByWitness(n) {
 			c.change(n, now, func() { n.classifyLoss(true, g.tracker.policy, now) })
 		}
 	}

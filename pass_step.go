@@ -14,7 +14,10 @@ import (
 func (c *cluster) failOverdueAttempts(now instant) {
 	c.work.sortDirty()
 	for _, n := range c.work.dirty {
-		if n.stageOverdue(now) && !n.operationOverdue(now) && !n.survivesStageDeadline() {
+		switch isOverdue := n.stageOverdue(now) && !n.operationOverdue(now) && !n.survivesStageDeadline(); {
+		case isOverdue && n.isWitness():
+			c.dismissWitness(n, now)
+		case isOverdue:
 			c.recordBootTimeout(n, now)
 			c.change(n, now, func() { n.foldStageDeadline(n.group.tracker.policy, now) })
 		}

@@ -98,6 +98,10 @@ type loss struct {
 	// checked is true if the suspicion needs a failed health check to become final; see awaitsCheck.
 	checked bool
 
+	// witnessed is true if the machine has stayed silent while a witness has reported. The fault is
+	// then not in the service's network, however many machines are silent.
+	witnessed bool
+
 	// tolerance is how long the node is left alone to recover, as set by the first report of the
 	// suspicion. 0 means lossWindow.
 	tolerance time.Duration
@@ -285,7 +289,7 @@ func (n *node) foldMissed(now instant) (ignored string) {
 
 // foldExcused folds a nodeExcused: the machine has been unable to reach the service for o.In, so its
 // silence is not its fault. A suspicion of it then needs a failed check to become final, and a boot
-// gets the time back.
+// or a drain gets the time back.
 func (n *node) foldExcused(o *Observation) {
 	// Most nodes that are blocked get the time back anyway, when they are unblocked.
 	getsTimeBackLater := n.blockedBy != notBlocked && !n.deadlineRunsWhileBlocked()
@@ -294,6 +298,8 @@ func (n *node) foldExcused(o *Observation) {
 		n.loss.checked = true
 	case n.stageDeadline != 0 && !getsTimeBackLater:
 		n.stageDeadline = n.stageDeadline.Plus(max(o.In, 0))
+	case n.drainInProgress() && n.suspendedSince == 0:
+		n.drainBy = n.drainBy.Plus(max(o.In, 0))
 	}
 }
 

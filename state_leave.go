@@ -43,6 +43,9 @@ type Leaving struct {
 	// Checked is true if the suspicion began with a failed health check, or if it needs one to take
 	// effect because the machine could not reach the service for a while.
 	Checked bool `json:"checked,omitzero"`
+	// Witnessed is true if the machine has stayed silent while a witness has reported; see
+	// [ControllerConfig.OutageGrace].
+	Witnessed bool `json:"witnessed,omitzero"`
 	// KeptUntil is the end of the time for which the machine is kept for inspection; see
 	// [Health.KeepFailedSeconds].
 	KeptUntil time.Time `json:"keptUntil,omitzero"`
@@ -124,6 +127,7 @@ func (s *rareState) exportLeaving() Leaving {
 		SuspectedAt:  s.loss.reportedAt.AsTime(),
 		Tolerance:    s.loss.tolerance,
 		Checked:      s.loss.checked,
+		Witnessed:    s.loss.witnessed,
 		KeptUntil:    s.leaving.keptUntil.AsTime(),
 		LeaseOver:    s.loss.leaseOver,
 		DrainTimeout: s.drainTimeout,
@@ -163,6 +167,7 @@ func (s *rareState) importLeaving(from *Leaving, toInstant func(field string, t 
 	s.loss.leaseOver = from.LeaseOver
 	s.loss.tolerance = from.Tolerance
 	s.loss.checked = from.Checked
+	s.loss.witnessed = from.Witnessed
 
 	s.drainTimeout = from.DrainTimeout
 	s.busy = from.Busy

@@ -510,6 +510,9 @@ type nodeGroup struct {
 	// names.
 	sortIndex int
 
+	// isWitness is true for a private group whose only node is a witness; see pass_witness.go.
+	isWitness bool
+
 	// pages holds the node with index i at pages[i/pageSize][i%pageSize], and nil for an empty
 	// slot. Neither pages nor any page ends with nil. So a page without nodes is nil, and a single
 	// node with a high index needs little memory.

@@ -161,7 +161,7 @@ func TestA1_ACutOfAllMachinesEndsNoShortJob(t *testing.T) {
 		w.run(55 * time.Minute)
 		w.cut(old, false)
 		w.run(10 * time.Minute)
-		require.Len(w.t, w.Hosts, 3, "no machine is replaced")
+		require.Len(w.t, w.Workers(), 3, "no machine is replaced")
 		require.NoError(w.t, w.stats().Err)
 	})
 }

@@ -12,10 +12,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/core/seam"
 	"github.com/swactor/provisioning/status"
 )
 
@@ -26,6 +28,7 @@ type farm struct {
 	cloud   *fakebackend.Backend
 	store   fakebackend.Store
 	backend *Backend
+	serving atomic.Pointer[Backend] // the same, for the witnesses
 	retry   p.RetryPolicy
 	key     p.ExternalKey
 	failure atomic.Value // of the first attempt
@@ -37,16 +40,35 @@ func inFarm(t *testing.T, retry p.RetryPolicy, test func(*farm)) {
 		f := &farm{t: t, cloud: fakebackend.New(fakebackend.Config{}), retry: retry}
 		f.start()
 		defer f.stop()
+		go f.runWitnesses()
 		time.Sleep(time.Minute)
 		f.key = f.cloud.Machines()[0].Key
 		test(f)
 	})
 }
 
+// runWitnesses plays the loader of each witness, which reaches the service and must never get the rest of the script.
+func (f *farm) runWitnesses() {
+	for tick := time.Tick(10 * time.Second); ; {
+		select {
+		case <-f.t.Context().Done():
+			return
+		case <-tick:
+		}
+		for _, m := range f.cloud.Machines() {
+			if seam.IsWitness(m.Key.Node) {
+				_, answer := send(f.serving.Load(), request(config.Credential(m.Key), "script=1"))
+				assert.Equal(f.t, "wait", answer)
+			}
+		}
+	}
+}
+
 func (f *farm) start() {
 	var err error
 	f.backend, err = New(fakebackend.Lister{Backend: f.cloud}, config)
 	require.NoError(f.t, err)
+	f.serving.Store(f.backend)
 	f.Controller, err = p.NewController(p.ControllerConfig{Backend: f.backend, Store: &f.store, Retry: f.retry, OnEvent: noteFailure(&f.failure),
 		Shape: p.ClusterShape{RunID: "farm", Groups: []p.NodeGroupSpec{{
 			GroupID: "w", Count: 1, Shape: p.NodeShape{Image: "v1"}, Boot: p.BootSpec{StartSwactorCommand: "agent"},
@@ -173,7 +195,7 @@ func TestAMachineThatIsNeverReadyIsExplained(t *testing.T) {
 		"no report":            {"", 0, "the machine has not reported", 30 * time.Minute},
 		"cloud-init hangs":     {"starting&waits=cloud-init", 1000, "the machine waits for cloud-init", 30 * time.Minute},
 		"the agent hangs":      {"starting", 1000, "the agent has not created the file ready", 30 * time.Minute},
-		"it then falls silent": {"starting", 3, "the agent has not created the file ready", 90 * time.Minute},
+		"it then falls silent": {"starting", 3, "the agent has not created the file ready", 95 * time.Minute}, // with the wait for a witness
 	} {
 		t.Run(name, func(t *testing.T) {
 			inFarm(t, p.RetryPolicy{}, func(f *farm) {

@@ -113,6 +113,7 @@ func (s *Links) Configure(config provisioning.ControllerConfig) provisioning.Con
 	if config.Clock != nil {
 		s.clock.Clock = config.Clock
 	}
+	config.OutageGrace = -1 // A witness would get no link, so rule 6 takes the place of that wait.
 	config.Clock, config.Backend = &s.clock, s.withPatience(config.Backend)
 	return config
 }

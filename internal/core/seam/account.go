@@ -153,16 +153,16 @@ type WithheldDrain struct{ Err error }
 func (w WithheldDrain) Error() string { return w.Err.Error() }
 func (w WithheldDrain) Unwrap() error { return w.Err }
 
-type witnessKey struct{}
+type voterKey struct{}
 
-// AsWitness returns a context for a check that is to show whether a machine exists. A backend that would pass it without
+// AsVoter returns a context for a check that is to show whether a machine exists. A backend that would pass it without
 // asking the machine has to return ErrNoEvidence.
-func AsWitness(ctx context.Context) context.Context {
-	return context.WithValue(ctx, witnessKey{}, true)
+func AsVoter(ctx context.Context) context.Context {
+	return context.WithValue(ctx, voterKey{}, true)
 }
 
-// IsWitness reports whether ctx comes from AsWitness.
-func IsWitness(ctx context.Context) bool { return ctx.Value(witnessKey{}) != nil }
+// IsVoter reports whether ctx comes from AsVoter.
+func IsVoter(ctx context.Context) bool { return ctx.Value(voterKey{}) != nil }
 
 // ErrNoEvidence is the result of such a check for a machine that is not meant to answer.
 var ErrNoEvidence = errors.New("the machine does not run")

@@ -86,7 +86,7 @@ func (h *hiding) CheckNode(ctx context.Context, req provisioning.CheckNodeReques
 		s, err = h.status(ctx, req.Key)
 	}
 	switch {
-	case err == nil && s.State != Running && seam.IsWitness(ctx):
+	case err == nil && s.State != Running && seam.IsVoter(ctx):
 		return seam.ErrNoEvidence
 	case err != nil, s.State == Stopped:
 		return err

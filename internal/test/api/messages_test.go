@@ -51,7 +51,7 @@ func TestMessagesNameNothingOfGo(t *testing.T) {
 var notForOperators = []string{
 	// Only a mistake in a program leads to these: in its Config, in a hook, or in the order of its calls.
 	"executor.go ErrNoDeliver", "driver_replay.go checkSize", "service/server.go listen",
-	"config.go limitsFor", "config.go wholeShapeFaults", "clusters/outage.go enter",
+	"config.go limitsFor", "config.go wholeShapeFaults",
 	"internal/scaling/sizing/tenant.go Check", "internal/scaling/reserve/keeper.go noStopper",
 	"contrib/ec2/access.go checkNetwork", "contrib/ec2/userdata.go addUserData", "contrib/gce/boot.go bootEntry",
 

@@ -19,9 +19,10 @@ import (
 
 // network is between the machines and the service.
 type network struct {
-	mu    sync.Mutex
-	isCut func(provisioning.ExternalKey) bool
-	keys  map[string]provisioning.ExternalKey // by the header Authorization
+	mu        sync.Mutex
+	isCut     func(provisioning.ExternalKey) bool
+	isBlocked func(*http.Request) bool
+	keys      map[string]provisioning.ExternalKey // by the header Authorization
 }
 
 // Cut keeps some machines from reaching the service, also after a restart. They keep running. nil ends the cut.
@@ -31,9 +32,22 @@ func (w *World) Cut(which func(provisioning.ExternalKey) bool) {
 	w.network.isCut, w.network.keys = which, make(map[string]provisioning.ExternalKey)
 }
 
+// Block keeps some requests of all machines from reaching the service, as a wrong rule of a proxy does. nil ends that.
+func (w *World) Block(which func(*http.Request) bool) {
+	w.network.mu.Lock()
+	defer w.network.mu.Unlock()
+	w.network.isBlocked = which
+}
+
+func (w *World) isBlocked(r *http.Request) bool {
+	w.network.mu.Lock()
+	defer w.network.mu.Unlock()
+	return w.network.isBlocked != nil && w.network.isBlocked(r)
+}
+
 func (w *World) overNetwork(service http.Handler) http.Handler {
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
-		if w.isCut(r.Header.Get("Authorization")) {
+		if w.isCut(r.Header.Get("Authorization")) || w.isBlocked(r) {
 			http.Error(rw, "bad gateway", http.StatusBadGateway)
 			return
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/core/seam"
 )
 
 // Host is the machine of one attempt. Its methods need the lock of the world.
@@ -198,4 +199,9 @@ func (w *World) killJobs(h *Host, how string) {
 			h.Key.Node, h.Key.Attempt, w.Now().Format(time.Stamp), how, h.Drained))
 	}
 	h.DropJobs()
+}
+
+// Workers returns Hosts without the witnesses. The caller holds the lock.
+func (w *World) Workers() []*Host {
+	return slices.DeleteFunc(slices.Clone(w.Hosts), func(h *Host) bool { return seam.IsWitness(h.Key.Node) })
 }

@@ -86,15 +86,15 @@ func (b backend) CreateLease(_ context.Context, req provisioning.CreateLeaseRequ
 	found := slices.IndexFunc(billed, func(m *machine) bool { return m.key == req.Key && b.listed(m) })
 	exists := slices.ContainsFunc(billed, func(m *machine) bool { return m.key == req.Key })
 	image := b.imageOf(req.Spec.Shape, req.Spec.Boot)
-	if !b.caller.dead {
+	if !b.caller.dead && !isWitness(req.Key) {
 		defer func() {
 			b.noteCreate(req, err)
 			image.wasSoldOut = image.wasSoldOut || errors.Is(err, provisioning.ErrCapacity) || errors.Is(err, provisioning.ErrQuota)
 		}()
-		if b.during(silentZone) && req.Spec.Shape.Zone == "a" {
-			b.sleep(b.dialTimeout)
-			return result, provisioning.Ambiguous(errNoRoute)
-		}
+	}
+	if !b.caller.dead && b.during(silentZone) && req.Spec.Shape.Zone == "a" {
+		b.sleep(b.dialTimeout)
+		return result, provisioning.Ambiguous(errNoRoute)
 	}
 	err = b.callProvider(func() error {
 		switch {
@@ -111,11 +111,13 @@ func (b backend) CreateLease(_ context.Context, req provisioning.CreateLeaseRequ
 			return provisioning.Rejected(errNoImage)
 		case b.during(soldOut), b.isSoldOut(req.Spec.GroupID), b.lacks(req.Spec.Shape.Zone):
 			return provisioning.Rejected(provisioning.ErrCapacity)
-		case b.during(atQuota) && len(b.machines) >= b.quota:
+		case b.during(atQuota) && len(b.machines)+len(b.witnesses) >= b.quota:
 			if b.cluster != nil && b.cluster.defect == hidesTheRefusal {
 				return provisioning.Ambiguous(errSystem)
 			}
 			return provisioning.Rejected(provisioning.ErrQuota)
+		case isWitness(req.Key):
+			result.Lease = b.rentWitness(req, image).lease
 		default:
 			result.Lease = b.rent(req, image).lease
 		}
@@ -233,6 +235,9 @@ func (b backend) CancelBootstrap(ctx context.Context, req provisioning.CancelBoo
 }
 
 func (b backend) DestroyLease(_ context.Context, req provisioning.DestroyLeaseRequest) error {
+	if isWitness(req.Key) {
+		return b.destroyWitness(req)
+	}
 	if m := b.leases[req.Lease]; m != nil && b.pool != nil && !b.isHead(m) && b.caller.leads() {
 		b.judgeLeaving(m) // it gets no more jobs, even if the provider refuses
 		m.knownLost = true

@@ -87,9 +87,9 @@ func (w *world) isNeighbor(m *machine) bool { return w.neighbor != nil && m.grou
 // billed returns the machines of all groups.
 func (w *world) billed() []*machine {
 	if w.neighbor == nil {
-		return w.ownMachines()
+		return slices.Concat(w.ownMachines(), w.witnesses)
 	}
-	return slices.Concat(w.machines, w.neighbor.machines)
+	return slices.Concat(w.machines, w.neighbor.machines, w.witnesses)
 }
 
 // neighborSpend returns what the second group takes of the cap.

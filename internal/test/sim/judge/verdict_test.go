@@ -170,6 +170,9 @@ func (w *world) noteList() {
 // noteRestore records that the library has lost all that it learned since a backup.
 func (w *world) noteRestore(takenAt time.Duration) {
 	w.noteClusterRestore(takenAt)
+	for _, m := range w.witnesses {
+		m.forgotten = m.forgotten || m.createdAt >= takenAt
+	}
 	for _, g := range w.groups {
 		g.emptied = 0
 		for _, m := range g.rented {

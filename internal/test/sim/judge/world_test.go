@@ -42,6 +42,7 @@ type world struct {
 	tested     *image     // whose costs are counted, or nil
 	machines   []*machine // that are billed, oldest first
 	heads      []*machine // likewise, if the machines are workers that need these
+	witnesses  []*machine // likewise
 	leases     map[provisioning.ProviderLeaseID]*machine
 	admittedAt time.Duration // of the last call that was not throttled
 	until      [spells]time.Duration

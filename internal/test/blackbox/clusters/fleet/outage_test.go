@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -17,13 +18,17 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/clusters"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/core/seam"
 	"github.com/swactor/provisioning/internal/test/clusterworld"
 	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/members"
 	"github.com/swactor/provisioning/phonehome"
 )
 
-const outageRecord = "archive/outage/0"
+// outageRecords returns the keys of the memos about an outage.
+func (w world) outageRecords() []string {
+	return slices.DeleteFunc(w.Keys("cluster/"), func(key string) bool { return !strings.HasSuffix(key, "provisioning/outage") })
+}
 
 // messages is a log handler that keeps the texts.
 type messages struct {
@@ -60,7 +65,14 @@ func (w world) startWithGrace(grace time.Duration, count int) *messages {
 // cutAll also cuts off the machines that are yet to be rented. It returns the present ones.
 func (w world) cutAll() keys {
 	w.Cut(func(provisioning.ExternalKey) bool { return true })
-	return w.billed(w.Names()...)
+	return w.working()
+}
+
+// working returns the machines of all clusters, apart from a witness.
+func (w world) working() keys {
+	machines := w.billed(w.Names()...)
+	maps.DeleteFunc(machines, func(key provisioning.ExternalKey, _ bool) bool { return seam.IsWitness(key.Node) })
+	return machines
 }
 
 // freeze silences the present machines of some clusters, and returns them.
@@ -79,7 +91,7 @@ func (w world) endCut(machines keys) {
 	require.Equal(w.T, len(machines), w.survivors(machines))
 	require.Equal(w.T, machines, w.billed(w.Names()...))
 	require.Equal(w.T, len(machines), w.countUp(nil, w.Names()...))
-	require.Empty(w.T, w.Keys(outageRecord))
+	require.Empty(w.T, w.outageRecords())
 }
 
 func TestOutageCostsManyClustersAsLittleAsOne(t *testing.T) {
@@ -154,14 +166,14 @@ func TestOutageKeepsAMachineThatCannotWithdrawASuspicion(t *testing.T) {
 	})
 }
 
-func TestOutageIsOnlyLoggedWithoutAGrace(t *testing.T) {
+func TestANegativeGraceKeepsNoMachineAndRentsNoWitness(t *testing.T) {
 	play(t, func(t *testing.T, w world) {
-		log := w.startWithGrace(-1, 3)
+		w.startWithGrace(-1, 3)
 		frozen := w.freeze(w.Names()...)
 		time.Sleep(5 * time.Minute)
-		require.Empty(t, w.Keys(outageRecord))
+		require.Empty(t, w.outageRecords())
+		require.Equal(t, frozen, w.billed(w.Names()...))
 		within(t, 8*time.Minute, "the repairs", func() bool { return w.countUp(frozen, w.Names()...) == 3 })
-		require.Equal(t, 1, log.count("OutageGrace"))
 	})
 }
 
@@ -176,21 +188,17 @@ func TestOutageGraceCanBeSetDuringTheCut(t *testing.T) {
 	})
 }
 
-// Without a grace, a manager treats the record as release ddca8b1e does.
-func TestOutageRecordIsNoObstacle(t *testing.T) {
+func TestADamagedRecordOfAnOutageIsNoObstacle(t *testing.T) {
 	play(t, func(t *testing.T, w world) {
 		log := w.startWithGrace(time.Hour, 3)
 		machines := w.cutAll()
-		time.Sleep(3 * time.Minute)
-		require.NoError(t, w.Disk.Commit(t.Context(), []provisioning.Record{{Key: outageRecord, Value: []byte("{")}}))
+		time.Sleep(2 * time.Minute)
+		require.Len(t, w.outageRecords(), 3)
+		require.NoError(t, w.get("c0").Controller.SetMemos(t.Context(), provisioning.Record{Key: "provisioning/outage", Value: []byte("{")}))
 		w.Start()
-		time.Sleep(12 * time.Minute)
+		time.Sleep(15 * time.Minute)
 		require.Equal(t, 1, log.count("damaged"))
-		require.Equal(t, machines, w.billed(w.Names()...))
-		require.NotEmpty(t, w.Keys(outageRecord))
-
-		w.startWithGrace(-1, 0)
-		within(t, time.Minute, "the deletion", func() bool { return w.Keys(outageRecord) == nil })
+		w.endCut(machines)
 	})
 }
 
@@ -214,28 +222,27 @@ func TestOutageRisksOneMachineAfterItsGrace(t *testing.T) {
 }
 
 // The machines are really dead, and their successors work. A usual repair takes 12 minutes.
-func TestOutageGraceDelaysRepairsOnlyWithoutEvidence(t *testing.T) {
+func TestOutageGraceDelaysNoRepairOfDeadMachines(t *testing.T) {
 	verify.Slow(t)
-	const grace = 25 * time.Minute
 	for name, c := range map[string]struct {
 		clusters, frozen   int
 		atProvider         func(*fakebackend.Backend, provisioning.LogicalNodeID) int
 		newcomer, restarts bool
-		waits              bool
 	}{
 		"2 of 2":                   {clusters: 2, frozen: 2},
 		"3 of 6":                   {clusters: 6, frozen: 3},
 		"a zone is gone":           {clusters: 4, frozen: 3, atProvider: (*fakebackend.Backend).Remove},
 		"a zone is listed as dead": {clusters: 4, frozen: 3, atProvider: (*fakebackend.Backend).Kill},
 		"a newcomer works":         {clusters: 3, frozen: 3, newcomer: true},
-		"a zone is still listed":   {clusters: 5, frozen: 3, waits: true},
-		"restarts":                 {clusters: 3, frozen: 3, restarts: true, waits: true},
+		"a zone is still listed":   {clusters: 5, frozen: 3},
+		"restarts":                 {clusters: 3, frozen: 3, restarts: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			play(t, func(t *testing.T, w world) {
-				w.startWithGrace(grace, c.clusters)
+				w.startWithGrace(0, c.clusters)
 				names := numbered(c.frozen)
-				frozen, beganAt, startedAt := w.freeze(names...), time.Now(), time.Now()
+				frozen := w.freeze(names...)
+				startedAt := time.Now()
 				time.Sleep(3 * time.Minute)
 				for key := range frozen {
 					if c.atProvider != nil {
@@ -245,23 +252,19 @@ func TestOutageGraceDelaysRepairsOnlyWithoutEvidence(t *testing.T) {
 				if c.newcomer {
 					require.NoError(t, w.Put("newcomer", web(1)))
 				}
-				within(t, grace+5*time.Minute, "the repairs", func() bool {
-					if c.restarts && time.Since(startedAt) >= 12*time.Minute {
+				within(t, 11*time.Minute, "the repairs", func() bool {
+					if c.restarts && time.Since(startedAt) >= 5*time.Minute {
 						w.Start()
 						startedAt = time.Now()
 					}
 					return w.countUp(frozen, names...) == c.frozen
 				})
-				if c.waits {
-					require.Greater(t, time.Since(beganAt), grace)
-				} else {
-					require.Less(t, time.Since(beganAt), 14*time.Minute)
-				}
 			})
 		})
 	}
 }
 
+// No witness gets through, but the successors do.
 func TestOutageEndsByATrialInAnyKindOfGroup(t *testing.T) {
 	verify.Slow(t)
 	for name, groups := range map[string]clusters.Groups{
@@ -277,7 +280,8 @@ func TestOutageEndsByATrialInAnyKindOfGroup(t *testing.T) {
 					require.NoError(t, w.Put(name, groups))
 				}
 				within(t, 5*time.Minute, "the start", func() bool { return w.countUp(nil, names...) == 3 })
-				frozen := w.freeze(names...)
+				frozen := w.billed(names...)
+				w.Cut(func(key provisioning.ExternalKey) bool { return frozen[key] || seam.IsWitness(key.Node) })
 				first := within(t, 22*time.Minute, "the trial", func() bool { return w.countUp(frozen, names...) > 0 })
 				require.Greater(t, first, 14*time.Minute)
 				require.Equal(t, 1, w.countUp(frozen, names...))
@@ -294,7 +298,7 @@ func TestOutageEndsWhenMostClustersReport(t *testing.T) {
 		time.Sleep(15 * time.Minute)
 		w.freeze("c0")
 		time.Sleep(110 * time.Second)
-		require.Equal(t, machines, w.billed(w.Names()...), "the last cluster has two minutes to follow")
+		require.Equal(t, machines, w.working(), "the last cluster has two minutes to follow")
 		within(t, 3*time.Minute, "its repair", func() bool { return w.countUp(machines, "c0") == 1 })
 	})
 }

@@ -94,7 +94,8 @@ func TestAMachineThatFreezesBeforeItsVerdictIsALostTry(t *testing.T) {
 	}
 }
 
-// Each machine freezes a minute after its start. That looks like an outage, so one machine is replaced in an hour.
+// Each machine freezes a minute after its start. A witness shows that the fault is theirs, so they are replaced. The task
+// fails before the three shares have had their five tries each.
 func TestFrozenSharesDoNotEachUseUpTheirTries(t *testing.T) {
 	verify.Slow(t)
 	play(t, func(w *world) {
@@ -105,7 +106,7 @@ func TestFrozenSharesDoNotEachUseUpTheirTries(t *testing.T) {
 		}
 		w.Start()
 		w.Pass(7 * hour)
-		w.expect(1, len(w.Machines), 7)
+		w.expect(1, len(w.Machines), 11)
 		assert.Contains(w.T, w.result().Failure, "5 tries in a row are lost")
 	})
 }

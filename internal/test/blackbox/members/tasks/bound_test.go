@@ -206,7 +206,7 @@ func TestASuccessBehindANetworkCutCounts(t *testing.T) {
 		w.Pass(10 * second)
 		w.reconnect(m)
 		w.Pass(5 * minute)
-		w.expect(0, 1, 1)
+		w.expect(0, 2, 1) // the second machine is a witness
 	})
 }
 
@@ -255,7 +255,11 @@ func TestASuccessBeforeTheDeadlineCountsAfterIt(t *testing.T) {
 				w.Pass(c.cut)
 				m.Cut = false
 				w.Pass(minute)
-				w.expect(c.status, 2, 2)
+				machines := 2
+				if kind != members.Gang && c.downtime == 0 { // the other share has ended, so nobody reports, and a witness is rented
+					machines++
+				}
+				w.expect(c.status, machines, 2)
 			})
 		})
 	}
