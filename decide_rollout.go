@@ -397,7 +397,11 @@ func (r *rolloutState) nextMostUp(g *desiredGroup, counts *roleCounts) uint32 {
 	if !g.hasDefaults || r.finished {
 		return 0
 	}
-	return uint32(min(max(int(r.mostUp), counts.up), g.size))
+	up := counts.up
+	if r.mostUp == 0 { // A node that is leaving for its age has used the same allowance.
+		up += counts.hadTurn
+	}
+	return uint32(min(max(int(r.mostUp), up), g.size))
 }
 
 func (r *rolloutState) raiseMostUp()       { r.mostUp++ }
@@ -512,9 +516,11 @@ func (d *rolloutDecision) mustStayUp(state *rolloutState, nodes *nodeGroup) int 
 }
 
 // isStuck reports whether the slot of n keeps failing, or fails to give back a machine that has failed.
-func (n *node) isStuck() bool {
+// A refusal does not count if desired has other alternatives; see driverFacts.awaitsPlacement.
+func (n *node) isStuck(desired *template) bool {
 	mayBeUpAgain := n.ready || n.leaving.revocable
-	getsNoMachine := n.isSoldOut() || n.wasRefused() || n.ambiguous == CreateLease
+	mayGoElsewhere := n.isSoldOut() && len(desired.alternatives) > 1
+	getsNoMachine := (n.isSoldOut() || n.wasRefused()) && !mayGoElsewhere || n.ambiguous == CreateLease
 	failsToLeave := n.cleanupFailures > 0 && n.recordedLeaveRule().timing != withinAllowance
 	keepsFailing := getsNoMachine || n.failedMachines > 1 || failsToLeave
 	return keepsFailing && !mayBeUpAgain

@@ -47,6 +47,7 @@ type rolloutRole struct {
 	interrupted bool
 
 	rented  bool // a regular slot that has a machine
+	hadTurn bool // a regular slot whose machine is leaving within the allowance
 	soldOut bool // a regular slot that was refused one; see node.isSoldOut
 	stuck   bool // a regular slot that is not going to be up soon; see mustStayUp
 
@@ -91,10 +92,11 @@ func (g *desiredGroup) rolloutRole(n *node, now instant) rolloutRole {
 
 	// The other flags describe whether the node has to be replaced.
 	role.rented = regular && n.lease != ""
+	role.hadTurn = role.rented && n.isLeaving() && n.recordedLeaveRule().timing == withinAllowance
 	role.soldOut = regular && n.isSoldOut()
 	presentAttemptFailed := !n.isLive() || n.setback != NoCause // soldOut alone may be due to an earlier one
 	role.fallbackSoldOut = role.soldOut && !updated && presentAttemptFailed
-	role.stuck = regular && n.isStuck()
+	role.stuck = regular && n.isStuck(g.template)
 	rule := &noLeaveRule
 	if n.ready {
 		rule = g.mostUrgentLeaveRule(n, true, now)
@@ -183,6 +185,7 @@ type roleCounts struct {
 	interrupted      int
 	outranked        int
 	rented           int
+	hadTurn          int
 	soldOut          int
 	fallbackSoldOut  int
 	stuck            int
@@ -207,6 +210,7 @@ func (c *roleCounts) change(index int32, from, to rolloutRole) {
 	c.interrupted += countChange(from.interrupted, to.interrupted)
 	c.outranked += countChange(from.outranked, to.outranked)
 	c.rented += countChange(from.rented, to.rented)
+	c.hadTurn += countChange(from.hadTurn, to.hadTurn)
 	c.soldOut += countChange(from.soldOut, to.soldOut)
 	c.fallbackSoldOut += countChange(from.fallbackSoldOut, to.fallbackSoldOut)
 	c.stuck += countChange(from.stuck, to.stuck)

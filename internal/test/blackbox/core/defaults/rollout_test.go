@@ -310,3 +310,26 @@ func TestAGroupOfOneGetsItsImageAfterAShortageOfAllMachines(t *testing.T) {
 		w.minutesUntil(70*time.Minute, func() bool { return w.workingWith("v2") == 1 })
 	})
 }
+
+func TestARolloutCountsAMachineThatIsDrainingForItsAge(t *testing.T) {
+	ages := func(g *provisioning.NodeGroupSpec) { g.Health.MaxAgeSeconds = int(day.Seconds()) }
+	play(t, program{Size: 10, Edit: ages}, func(t *testing.T, w *world) {
+		w.losesDrainAnswers = true
+		w.minutesUntil(day, func() bool { return w.Controller().Status().Ready == 9 })
+		w.sellOut()
+		w.SetImage("v2")
+		w.Run(2 * time.Hour)
+		assert.Equal(t, 9, w.Controller().Driver().StatusOf("w").Up)
+	})
+}
+
+func TestASlotThatHasAnotherAlternativeDoesNotWidenTheBudget(t *testing.T) {
+	play(t, program{Size: 10, Edit: threeZones}, func(t *testing.T, w *world) {
+		w.refuseWhen(fakebackend.OutOfCapacity(), func(c fakebackend.Call) bool { return c.Spec.Shape.Zone == "a" && c.Spec.Shape.Image == "v2" })
+		w.Take(w.Live()[0].Key)
+		w.minutesUntil(time.Hour, func() bool { return w.Controller().Status().Ready == 9 })
+		w.SetImage("v2")
+		assert.Equal(t, 9, w.fewestWorking(2*time.Hour))
+		assert.Equal(t, 10, w.workingWith("v2"))
+	})
+}
