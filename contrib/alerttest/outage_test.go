@@ -8,10 +8,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning/clusters"
 	"github.com/swactor/provisioning/condition"
+	promprovisioning "github.com/swactor/provisioning/contrib/prometheus"
+	"github.com/swactor/provisioning/metrics"
 )
 
 const outageAlert = "ProvisioningServiceOutage"
@@ -123,4 +126,21 @@ func TestANewInstanceThatIsReachedLatePagesNobody(t *testing.T) {
 		f.scrapeEvery15Seconds(5 * time.Minute)
 		require.Empty(t, f.prometheus.Fired())
 	})
+}
+
+// provisiond has one cluster, and exports the metrics of its controller beside its condition.
+func TestAnOutageOfASingleClusterPagesOnce(t *testing.T) {
+	for _, count := range []int{1, 3} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFleet(t)
+			f.settle(map[string]clusters.Group{"a": servers(count, "serve")})
+			registry := prometheus.NewPedanticRegistry()
+			registry.MustRegister(promprovisioning.NewConditionCollector(f.Conditions),
+				promprovisioning.NewCollector(new(metrics.Collector), f.get("a").Controller.Status))
+			f.prometheus.gatherer = registry
+			f.machines.Connect(nil)
+			f.scrapeEvery15Seconds(40 * time.Minute)
+			require.Equal(t, []string{outageAlert}, f.prometheus.Fired())
+		})
+	}
 }
