@@ -438,12 +438,14 @@ func (w *originWatch) judgeUnheard(s *machineSurvey) Hold {
 	return ""
 }
 
-// isRestoredInPlace reports whether a backup has taken the place of its store, under the same home. No
-// other service can be meant then, so machines that the provider no longer lists are not worth a wait.
-// Their loss still holds the controller until it is resumed; see judgeAge.
+// isRestoredInPlace reports whether a backup has taken the place of its store, under the same home.
+// Machines that the provider no longer lists are then not worth a wait. Their loss still holds the
+// controller until it is resumed; see judgeAge. A manager does wait, because a staging service may run
+// the same container, and its Resume and Delete come from code and not from a person.
 func (w *originWatch) isRestoredInPlace() bool {
 	stored := w.record.Owner.Place.Location
-	return stored != "" && stored == w.place.Location && !w.hasOtherHome()
+	isInPlace := stored != "" && stored == w.place.Location
+	return isInPlace && !w.hasOtherHome() && !w.isManaged
 }
 
 // hadWrongAddress reports whether somebody seems to have corrected the URL of a service that no machine

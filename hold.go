@@ -40,7 +40,7 @@ var ErrUnclaimed = errors.New("provisioning: the machines may be those of anothe
 func (h Hold) reason() string {
 	switch h {
 	case HeldListening:
-		return "its store may be a copy or a backup, so it waits for the list and the reports of its machines"
+		return "its store may be a copy or a backup, so it waits until its machines are listed, and one has reported here"
 	case HeldUnheard:
 		return "its store, its address or its secret has changed, and no machine has reported here since. If another service has " +
 			"the machines, stop this one and delete its store. Otherwise let one of them report, or claim them"

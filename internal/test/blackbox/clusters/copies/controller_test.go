@@ -87,6 +87,22 @@ func TestWithoutAHomeABackupWaitsForAPerson(t *testing.T) {
 	})
 }
 
+func TestABackupOfARunThatIsOverNeedsOnlyAResume(t *testing.T) {
+	playJobs(t, true, nil, func(t *testing.T, w *jobworld.World) {
+		backup := w.Store.Backup()
+		require.NoError(t, w.Controller().Teardown(t.Context()))
+		w.Stop()
+		w.Store = backup
+		c := w.Start().Controller
+		w.Run(5 * time.Minute)
+		require.NotEmpty(t, c.Status().Hold)
+		require.Zero(t, w.Cloud.LiveTotal())
+
+		require.NoError(t, c.Resume(t.Context()))
+		require.Empty(t, c.Status().Hold)
+	})
+}
+
 func TestATeardownBehindANewHomeFailsAtOnce(t *testing.T) {
 	playJobs(t, true, nil, func(t *testing.T, w *jobworld.World) {
 		w.Stop()

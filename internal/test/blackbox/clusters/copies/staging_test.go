@@ -137,13 +137,16 @@ func TestAnEmptyListDoesNotArmACopy(t *testing.T) {
 	play(t, func(t *testing.T, w *world) {
 		w.begin(map[string]clusters.Groups{"db": database(1)})
 		machines := w.Cloud.Machines()
-		lagging := &laggingList{Provider: w.Provider, until: time.Now().Add(time.Minute)}
-		w.Provider = lagging
-		staging := w.serve(w.store().CopyTo("staging"), clusterworld.Home, nil)
-		require.NoError(t, staging.Delete(t.Context(), "db"))
-		time.Sleep(2 * time.Hour)
-		require.Positive(t, lagging.emptyLists.Load())
-		require.Equal(t, machines, w.Cloud.Machines())
+		for _, store := range []*fakebackend.Store{w.store().CopyTo("staging"), w.store().Backup()} {
+			lagging := &laggingList{Provider: w.Machines, until: time.Now().Add(time.Minute)}
+			w.Provider = lagging
+			staging := w.serve(store, clusterworld.Home, nil)
+			require.NoError(t, staging.Delete(t.Context(), "db"))
+			time.Sleep(2 * time.Hour)
+			require.Positive(t, lagging.emptyLists.Load())
+			require.Equal(t, machines, w.Cloud.Machines())
+			staging.stop()
+		}
 	})
 }
 
