@@ -98,7 +98,8 @@ func (e *evidence) hearsRun(run Run, now time.Time) bool { return e.isRecent(e.r
 
 // countVotes records whether most clusters are silent, given the number of the silent ones. A large cluster counts no
 // more than a small one, so that the firewall of one customer delays no repair of another.
-func (e *evidence) countVotes(silent int, now time.Time) (reporting int) {
+func (e *evidence) countVotes(silent int, now time.Time) {
+	reporting := 0
 	for run := range e.runs {
 		if e.hearsRun(run, now) {
 			reporting++
@@ -113,5 +114,15 @@ func (e *evidence) countVotes(silent int, now time.Time) (reporting int) {
 			e.service = streak{} // It is that of the few which get through.
 		}
 	}
-	return reporting
+}
+
+// hasLastingRun reports whether some cluster has been getting through for a while. One that has only just begun to may
+// merely be the first after the end of an outage.
+func (e *evidence) hasLastingRun(now time.Time) bool {
+	for _, s := range e.runs {
+		if e.isRecent(s.lastAt, now) && s.lastAt.Sub(s.firstAt) >= provenAfter*e.unit() {
+			return true
+		}
+	}
+	return false
 }

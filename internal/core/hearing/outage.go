@@ -80,7 +80,7 @@ type news struct {
 func (o *outage) review(clusters []Cluster, e *evidence, now time.Time) (r result) {
 	s := survey{outage: o, evidence: e, clusters: clusters, now: now}
 	silent := s.find(s.isSilent)
-	reporting := e.countVotes(s.countSilentClusters(silent), now)
+	e.countVotes(s.countSilentClusters(silent), now)
 
 	var cutOff []subject
 	if !s.hears() {
@@ -100,7 +100,7 @@ func (o *outage) review(clusters []Cluster, e *evidence, now time.Time) (r resul
 	r.order = s.planWitness(awaiting, needsProof)
 
 	if len(cutOff) > 0 {
-		r.news.givenUp = s.beginTrial(cutOff, reporting > 0 || o.witness.isUnavailable())
+		r.news.givenUp = s.beginTrial(cutOff, e.hasLastingRun(now) || o.witness.isUnavailable())
 		o.isBlamed = o.isBlamed || len(silent) >= many || s.isWitnessOverdue()
 		if o.isBlamed && !o.isLogged {
 			o.isLogged = true

@@ -393,3 +393,19 @@ func lingering(length time.Duration) func(context.Context, *memberstest.Process)
 		return 0
 	}
 }
+
+// The machines never come back in the same second, and the network may also return only for a moment.
+func TestTheFirstClusterToReturnCondemnsNoOther(t *testing.T) {
+	verify.Slow(t)
+	play(t, func(t *testing.T, w world) {
+		machines := w.begin(t, layout{2, 2, job()})
+		first := w.billed("c0")
+		w.cutAll()
+		time.Sleep(95 * time.Minute)
+		w.Cut(func(key provisioning.ExternalKey) bool { return !first[key] })
+		time.Sleep(90 * time.Second)
+		w.Cut(nil)
+		time.Sleep(10 * time.Minute)
+		require.Equal(t, machines, w.billed(w.Names()...))
+	})
+}
