@@ -226,7 +226,8 @@ func (n *node) mayFinishInPeace() bool {
 	rule, tracker := n.recordedLeaveRule(), &n.group.tracker
 	isPlanned := rule.timing == withinAllowance && rule.why != leavesNoticed
 	isSurplus := rule.why == leavesUndesired && !tracker.isSized && tracker.want.size > 0
-	return isPlanned || isSurplus
+	isRequested := rule.why == leavesReplaced || rule.why == leavesRetired
+	return isPlanned || isSurplus || isRequested && n.hasDrainHold()
 }
 
 // harmOfLoss is the share of its group that n is, plus 1 if a job may end with its machine.
@@ -258,8 +259,21 @@ func (d *ClusterDriver) hasLiveWitness() bool {
 	return n != nil && !n.isLeaving()
 }
 
-// setCutOff tells Explain which machines are cut off. It returns those of them whose suspicion could become final without
-// a failed check, in slot order.
+// lastCutOff returns what setCutOff was given. The caller must not modify it.
+func (d *ClusterDriver) lastCutOff() map[hearing.ID]bool {
+	d.stateMu.Lock()
+	defer d.stateMu.Unlock()
+	return d.cluster.cutOff
+}
+
+// cutOffMachines implements core.CutOff.
+func (c *Controller) cutOffMachines() func(ExternalKey) bool {
+	cutOff := c.driver.lastCutOff()
+	return func(key ExternalKey) bool { return cutOff[hearingID(key)] }
+}
+
+// setCutOff tells Explain and the tenants which machines are cut off. It returns those of them whose suspicion could become
+// final without a failed check, in slot order.
 func (d *ClusterDriver) setCutOff(cutOff map[hearing.ID]bool) (unchecked []hearing.ID) {
 	d.stateMu.Lock()
 	defer d.stateMu.Unlock()

@@ -80,6 +80,20 @@ func (d *Departure) Watch() { d.state = departureWatched }
 // Hurry gives a released machine only StopTime from now on, unless that time runs already.
 func (d *Departure) Hurry(now clock.Instant) { d.stopping.Set(true, now) }
 
+// ExcuseSilence lets the time to stop begin anew, because the machine cannot reach the service. One that has not got its
+// signal may have been hurried only for that silence, so it is merely watched from now on.
+func (d *Departure) ExcuseSilence(hasSignal bool, now clock.Instant) {
+	d.mute = clock.Stopwatch{}
+	switch {
+	case !d.stopping.Runs:
+	case hasSignal:
+		d.stopping = clock.Started(now)
+	default:
+		d.stopping = clock.Stopwatch{}
+		d.Watch()
+	}
+}
+
 // HoldDrain keeps the drain from going on, even after a release. The SIGTERM may be on its way then, so the machine
 // has to be steady anew before another may leave in reliance on it.
 func (m *Machine) HoldDrain(now clock.Instant) {

@@ -5,6 +5,7 @@ package fleet
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"strings"
 	"sync"
@@ -407,5 +408,62 @@ func TestTheFirstClusterToReturnCondemnsNoOther(t *testing.T) {
 		w.Cut(nil)
 		time.Sleep(10 * time.Minute)
 		require.Equal(t, machines, w.billed(w.Names()...))
+	})
+}
+
+// withNewImage returns the groups with a new image for one of them.
+func withNewImage(groups clusters.Groups, id provisioning.NodeGroupID) clusters.Groups {
+	g := groups[id]
+	g.Machines.Shape.Image = "v2"
+	next := maps.Clone(groups)
+	next[id] = g
+	return next
+}
+
+func TestAHeadThatWaitsForAJobOutlastsAnOutage(t *testing.T) {
+	verify.Slow(t)
+	groups := clusters.Groups{
+		"db":  working(1, clusterworld.Plain),
+		"job": working(1, members.Group{Task: &members.Task{}, Needs: []provisioning.NodeGroupID{"db"}}),
+	}
+	for name, change := range map[string]func(world) error{
+		"a new image": func(w world) error { return w.Put("c0", withNewImage(groups, "db")) },
+		"a request": func(w world) error {
+			_, err := w.get("c0").Controller.Replace("db-0", "its disk is slow")
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, func(t *testing.T, w world) {
+				machines := w.begin(t, layout{1, 2, groups})
+				require.NoError(t, change(w))
+				time.Sleep(5 * time.Minute)
+				w.cutAll()
+				time.Sleep(70 * time.Minute)
+				w.Cut(nil)
+				time.Sleep(10 * time.Minute)
+				require.Equal(t, machines, w.billed("c0"))
+				require.Len(t, w.Started("work"), 2)
+			})
+		})
+	}
+}
+
+// The ranks learn of the deploy only after the outage, and then take ten minutes to save a checkpoint.
+func TestAGangKeepsItsTimeToStopThroughAnOutage(t *testing.T) {
+	verify.Slow(t)
+	play(t, func(t *testing.T, w world) {
+		w.Exec = lingering(10 * time.Minute)
+		w.Config.Configure = func(_ string, c *provisioning.ControllerConfig) { c.Retry.DrainTimeout = 30 * time.Minute }
+		groups := clusters.Groups{"ranks": working(2, clusterworld.Gang)}
+		old := w.begin(t, layout{1, 2, groups})
+		w.cutAll()
+		time.Sleep(5 * time.Minute)
+		require.NoError(t, w.Put("c0", withNewImage(groups, "ranks")))
+		time.Sleep(15 * time.Minute)
+		w.Cut(nil)
+		time.Sleep(8 * time.Minute)
+		require.Equal(t, 2, w.survivors(old))
+		within(t, 10*time.Minute, "the deploy", func() bool { return w.countUp(old, "c0") == 2 })
 	})
 }

@@ -37,6 +37,7 @@ type reloader struct {
 	journal  bytes.Buffer
 	command  string
 	silent   atomic.Pointer[string] // the credential of a machine that is cut off
+	isDeaf   atomic.Bool            // all machines are
 }
 
 // ageless is a provider that lists no times of creation.
@@ -94,7 +95,7 @@ func (r *reloader) start() {
 	mux.Handle("/home/members", keeper.Handler(backend.Authenticate))
 	r.Controller = c
 	r.machines.Connect(http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
-		if cut := r.silent.Load(); cut != nil && *cut == request.Header.Get("Authorization") {
+		if cut := r.silent.Load(); r.isDeaf.Load() || cut != nil && *cut == request.Header.Get("Authorization") {
 			w.WriteHeader(http.StatusBadGateway)
 			return
 		}
@@ -181,5 +182,26 @@ func TestAMachineRecoversBetweenReloads(t *testing.T) {
 		}
 		require.Zero(t, r.Status().SeemLost)
 		require.Zero(t, r.cloud.Destroyed("web-0"))
+	})
+}
+
+// Somebody who looks for the fault in a certificate reloads often, and the check of a machine may be due just then.
+func TestReloadsInAnOutageCostNoMachine(t *testing.T) {
+	verify.Slow(t)
+	synctest.Test(t, func(t *testing.T) {
+		r := newReloader(t)
+		machines := r.cloud.Machines()
+		r.isDeaf.Store(true)
+		time.Sleep(62 * time.Minute)
+		for range 30 {
+			r.stop()
+			r.start()
+			time.Sleep(62 * time.Second)
+		}
+		for _, m := range machines {
+			explanation, _ := r.Explain(m.Key.Node)
+			require.Contains(t, explanation.String(), "hears no other machine")
+			require.Equal(t, 1, r.cloud.LiveKey(m.Key))
+		}
 	})
 }
