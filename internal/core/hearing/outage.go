@@ -54,6 +54,10 @@ type subject struct {
 	cluster *Cluster
 }
 
+// isKnownToExist is false for a machine that only the records of a paused cluster have. After a restore of the store,
+// many of those are long gone, and their silence says nothing about the network.
+func (m subject) isKnownToExist() bool { return m.IsHeard || !m.cluster.IsPaused }
+
 // A survey is one look at the clusters.
 type survey struct {
 	*outage
@@ -80,7 +84,8 @@ type news struct {
 func (o *outage) review(clusters []Cluster, e *evidence, now time.Time) (r result) {
 	s := survey{outage: o, evidence: e, clusters: clusters, now: now}
 	silent := s.find(s.isSilent)
-	e.countVotes(s.countSilentClusters(silent), now)
+	voters := s.find(func(m subject) bool { return s.isSilent(m) && m.isKnownToExist() })
+	e.countVotes(s.countSilentClusters(voters), now)
 
 	var cutOff []subject
 	if !s.hears() {
@@ -101,7 +106,7 @@ func (o *outage) review(clusters []Cluster, e *evidence, now time.Time) (r resul
 
 	if len(cutOff) > 0 {
 		r.news.givenUp = s.beginTrial(cutOff, e.hasLastingRun(now) || o.witness.isUnavailable())
-		o.isBlamed = o.isBlamed || len(silent) >= many || s.isWitnessOverdue()
+		o.isBlamed = o.isBlamed || len(voters) >= many || s.isWitnessOverdue()
 		if o.isBlamed && !o.isLogged {
 			o.isLogged = true
 			r.news.blamedMachines = len(cutOff)

@@ -58,7 +58,7 @@ func TestAnUnattendedRestoreRepeatsNoOldOrder(t *testing.T) {
 
 				w.Cloud.Remove("db-1") // the cluster that is as stored needs nobody
 				time.Sleep(time.Hour)
-				require.Equal(t, 2, w.Cloud.Created("db-1"))
+				require.Equal(t, rentals+1, w.rentals.Load(), "the machines that only the backup has call for no witness")
 				require.Equal(t, condition.Ready, get(t, w.Manager, "same").Condition.State)
 			})
 		})
