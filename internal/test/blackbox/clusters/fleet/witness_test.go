@@ -449,6 +449,21 @@ func TestAHeadThatWaitsForAJobOutlastsAnOutage(t *testing.T) {
 	}
 }
 
+// At any other time, a gang that waits this long gives its machines back.
+func TestAnIncompleteGangWaitsForTheEndOfAnOutage(t *testing.T) {
+	verify.Slow(t)
+	play(t, func(t *testing.T, w world) {
+		old := w.begin(t, layouts()["a gang"])
+		w.cutAll()
+		w.Cloud.Remove("ranks-1")
+		time.Sleep(150 * time.Minute)
+		require.Equal(t, 3, w.survivors(old))
+		w.Cut(nil)
+		within(t, 15*time.Minute, "the next round", func() bool { return w.countUp(nil, "c0") == 4 })
+		require.Equal(t, 3, w.survivors(old))
+	})
+}
+
 // The ranks learn of the deploy only after the outage, and then take ten minutes to save a checkpoint.
 func TestAGangKeepsItsTimeToStopThroughAnOutage(t *testing.T) {
 	verify.Slow(t)
