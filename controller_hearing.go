@@ -61,6 +61,12 @@ func observationAbout(id hearing.ID, kind ObservationKind) Observation {
 // isCutOff reports whether an outage of the service may explain the silence of a machine. A failed check proves nothing then.
 func (c *Controller) isCutOff(key ExternalKey) bool { return c.outageVerdict().CutOff[hearingID(key)] }
 
+// asksForPlaceInOutage reports whether o is the request of a pool or a scaler for the place of a machine that is cut off.
+// Its successor could not report either, so the request is dropped. It is repeated for as long as jobs need the place.
+func (c *Controller) asksForPlaceInOutage(o *Observation) bool {
+	return o.Kind == nodeInTheWay && c.isCutOff(ExternalKey{Node: o.Node, Attempt: o.Attempt})
+}
+
 // groupsInOutage implements core.GroupsInOutage.
 func (c *Controller) groupsInOutage() (groups []NodeGroupID) {
 	for _, id := range c.outageVerdict().Blamed {
