@@ -79,7 +79,7 @@ func (b backend) callNode(lease provisioning.ProviderLeaseID, effect func(*machi
 	return effect(m)
 }
 
-func (b backend) listed(m *machine) bool { return b.now >= m.createdAt+listLag }
+func (w *world) listed(m *machine) bool { return w.now >= m.createdAt+listLag }
 
 func (b backend) CreateLease(_ context.Context, req provisioning.CreateLeaseRequest) (result provisioning.CreateLeaseResult, err error) {
 	billed := b.billed()
@@ -92,6 +92,11 @@ func (b backend) CreateLease(_ context.Context, req provisioning.CreateLeaseRequ
 			image.wasSoldOut = image.wasSoldOut || errors.Is(err, provisioning.ErrCapacity) || errors.Is(err, provisioning.ErrQuota)
 		}()
 	}
+	defer func() {
+		if err != nil && !b.caller.dead && isWitness(req.Key) {
+			b.noteRefusedWitness()
+		}
+	}()
 	if !b.caller.dead && b.during(silentZone) && req.Spec.Shape.Zone == "a" {
 		b.sleep(b.dialTimeout)
 		return result, provisioning.Ambiguous(errNoRoute)
@@ -165,16 +170,21 @@ func (w *world) rent(req provisioning.CreateLeaseRequest, image *image) *machine
 
 func (b backend) LookupEndpoint(_ context.Context, req provisioning.LookupEndpointRequest) (result provisioning.LookupEndpointResult, err error) {
 	m := b.leases[req.Lease]
-	err = b.callProvider(func() error {
-		if m.health == dead || m.health == gone || m.health == switchedOff {
-			return provisioning.ErrLeaseLost
-		}
-		if b.now >= m.createdAt+addressAfter {
-			result.Endpoint = &provisioning.SSHEndpoint{Host: m.host(), Port: 22}
-		}
-		return nil
+	err = b.callProvider(func() (err error) {
+		result, err = b.endpointOf(m)
+		return err
 	})
 	return result, err
+}
+
+func (w *world) endpointOf(m *machine) (result provisioning.LookupEndpointResult, err error) {
+	if m.health == dead || m.health == gone || m.health == switchedOff {
+		return result, provisioning.ErrLeaseLost
+	}
+	if w.now >= m.createdAt+addressAfter {
+		result.Endpoint = &provisioning.SSHEndpoint{Host: m.host(), Port: 22}
+	}
+	return result, nil
 }
 
 func (b backend) StartBootstrap(_ context.Context, req provisioning.StartBootstrapRequest) (result provisioning.StartBootstrapResult, err error) {
@@ -248,6 +258,7 @@ func (b backend) DestroyLease(_ context.Context, req provisioning.DestroyLeaseRe
 		b.noteDestroy(req.Key)
 		for _, m := range slices.Clone(b.billed()) {
 			if m.key == req.Key || m.lease == req.Lease {
+				b.judgeOutageDestroy(m)
 				b.stop(m, provisioning.DestroyLease)
 				b.judgeDestroy(m)
 				b.setHealth(m, gone)
@@ -262,7 +273,7 @@ func (w *world) stop(m *machine, by provisioning.OperationKind) {
 	w.judgeLeaving(m)
 	w.logf("%v: %v", m, by)
 	hasJob := w.busy(m) && !w.accepts(slowCommand, w.isMember(m))
-	if hasJob && !w.accepts(cutOutlastsDrain, w.outlastsDrain(m)) && !w.mayEndOrphanedJob(m) {
+	if hasJob && !w.accepts(cutOutlastsDrain, w.outlastsDrain(m)) && !w.mayEndOrphanedJob(m) && !w.mayEndInOutage(m) {
 		w.charge(killedJob, "%v ends a job on %v", by, m)
 	}
 	w.endProgram(m, func() { m.stopped, m.leftJobs, m.group.changedAt = true, false, w.now })
@@ -272,11 +283,7 @@ func (b backend) ListMachines(context.Context, provisioning.RunID) iter.Seq2[pro
 	return func(yield func(provisioning.Machine, error) bool) {
 		var list []provisioning.Machine
 		err := b.callProvider(func() error {
-			for _, m := range b.billed() {
-				if b.listed(m) {
-					list = append(list, provisioning.Machine{Lease: m.lease, Key: m.key, Dead: m.health == dead || m.health == switchedOff, CreatedAt: epoch.Add(m.createdAt)})
-				}
-			}
+			list = b.listMachines()
 			return nil
 		})
 		if err != nil {
@@ -291,4 +298,13 @@ func (b backend) ListMachines(context.Context, provisioning.RunID) iter.Seq2[pro
 			}
 		}
 	}
+}
+
+func (w *world) listMachines() (list []provisioning.Machine) {
+	for _, m := range w.billed() {
+		if w.listed(m) {
+			list = append(list, provisioning.Machine{Lease: m.lease, Key: m.key, Dead: m.health == dead || m.health == switchedOff, CreatedAt: epoch.Add(m.createdAt)})
+		}
+	}
+	return list
 }

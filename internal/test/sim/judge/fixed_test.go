@@ -27,6 +27,7 @@ type results map[int][]limit
 var knownResults = map[string]results{
 	"BlockedJobs":          {100002: {briefTrial}},
 	"Clusters/drawn":       {100002: {slowCommand}, 100003: {slowCommand}, 100004: {slowCommand}},
+	"Doubts":               {100017: {copyOfIdleRun}, 100018: {slowCommand}},
 	"FailingAgents":        {100004: {briefTrial, agedUnseen}},
 	"JobService":           {100011: {briefTrial}},
 	"JobThatEndsEachAgent": {100002: {briefTrial}},

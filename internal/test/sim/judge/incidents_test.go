@@ -175,6 +175,7 @@ func (w *world) restore(s step) bool {
 // backUp takes a backup, and returns a function that starts the service from it.
 func (w *world) backUp() (restore func()) {
 	backup, takenAt, restorePrograms := maps.Clone(w.records), w.now, w.backUpPrograms()
+	mark := w.backupMark
 	w.operator.backups = append(w.operator.backups, takenAt)
 	return func() {
 		i := slices.Index(w.operator.backups, takenAt)
@@ -187,6 +188,7 @@ func (w *world) backUp() (restore func()) {
 			w.process.die(3 * time.Minute)
 		}
 		w.records, w.operator.restored, w.predecessor = backup, true, nil
+		w.backupMark = mark
 		restorePrograms()
 		w.noteRestore(takenAt)
 	}
@@ -290,6 +292,9 @@ func (w *world) cutFor(s step, lasts time.Duration) bool {
 		return false
 	}
 	w.until[networkCut], w.cut.stride = w.now+lasts, 1+s.pick%3/2
+	w.cut.beganAt = w.now
+	w.cut.beganInUptime = w.uptime
+	w.cut.lacksWitness = false
 	for _, m := range w.machines {
 		if !w.reachable(m) {
 			w.noteSilence(m)

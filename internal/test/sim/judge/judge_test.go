@@ -50,6 +50,12 @@
 // service had learned of its success. Its result is "wrong" if it lacks the work or a cause, changes, or never comes. A
 // machine "outlasts" it if it is billed ten minutes after its work. A run with a MaxDuration also has to stay
 // within the machine-hours that provisiond's plan prints. If its machines have timers, that includes a service that ends for good.
+//
+// # Doubts
+//
+// One test adds the service's own trouble to the stories of the others. While the service hears no machine, it may destroy none
+// merely for its silence. A copy of its store may make no call that changes anything. After a move or a restore, its operator
+// ends a hold only when the status asks for that, and the story still has to converge.
 package judge
 
 import (
@@ -212,7 +218,7 @@ func explain(t *testing.T, s story, offences []offence) {
 
 func TestProp_StoriesRepeat(t *testing.T) {
 	for stories, runs := range map[*rapid.Generator[story]]int{groupStories: 5, homeStories: 1, poolStories: 2, agentStories: 1, capStories: 1, routedStories: 1,
-		namerStories: 1, imageStories(poolStories, flaky): 1, withReserve(poolStories): 1, clusterStories: 1, newsStories: 1, wayBackStories: 1, switchoverStories: 1, changeStories: 2, headStories: 2, taskStories: 3, boundStories: 1, queueStories(false): 1, queueStories(true): 1} {
+		namerStories: 1, imageStories(poolStories, flaky): 1, withReserve(poolStories): 1, clusterStories: 1, newsStories: 1, wayBackStories: 1, switchoverStories: 1, changeStories: 2, headStories: 2, taskStories: 3, boundStories: 1, queueStories(false): 1, queueStories(true): 1, doubtStories: 3} {
 		for number := range cmp.Or(*storyCount, runs) {
 			var first, second strings.Builder
 			play(t, stories.Example(number), &first)

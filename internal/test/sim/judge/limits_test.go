@@ -27,7 +27,7 @@ func loss(line string) limit {
 }
 
 // shortcomings are the limits that a better library could avoid. TestPromisesNameEachShortcoming demands their lines in the manual.
-var shortcomings = []limit{queuedCreate, forgottenShortage, staleAddress, serversOneByOne, keptOrphan}
+var shortcomings = []limit{queuedCreate, forgottenShortage, staleAddress, serversOneByOne, keptOrphan, unheardAfterMove, blockedAfterRestore}
 
 // These limits end jobs.
 var (
@@ -46,6 +46,20 @@ var (
 	// The result was still on its way, and after a notice an exit with 0 does not show that the job was finished.
 	unreportedJob = repeatedWork + ", because the result of a job was on its way"
 	repeatedWork  = loss("finished work is repeated if its machine is drained or lost before the result is stored")
+)
+
+// These limits concern a service that has cause to doubt itself.
+var (
+	// A successor may need the quota of the silent machine, and nothing else can test the network.
+	blindOutage = loss("one machine an hour is replaced after the first hour if no witness can be rented")
+	// Somebody has asked for the end of the bill, and a machine that never answers cannot be billed for ever.
+	drainInOutage = loss("a job can end with a drain that gets no time back")
+	// A witness would boot the same image, and a bad one has to halt as fast as ever.
+	earlyOutage = loss("an outage looks like a bad image if the store knows no machine that has reported")
+	// No machine could report to a copy of that store, so it looks like an ordinary deploy to another path or address.
+	copyOfIdleRun = loss("only the home or only the location differs while the run has no running machine")
+	// It looks like a service whose first address was wrong, and has been corrected.
+	copyOfNewRun = loss("the copy of a single controller has another URL and was made before any machine was ready")
 )
 
 // These limits let a bad image end further jobs.
@@ -189,6 +203,12 @@ const (
 	staleAddress limit = "after a restore, a client can restart with an old address of its server"
 	// A backup from their first boot has the servers as starting, and they are listed as up one by one.
 	serversOneByOne limit = "after a restore, a client can restart although its server works"
+	// Its members have been listed as leaving, and are listed as up one by one.
+	returningQuorum limit = "a client can restart when its quorum is put back into the shape"
+	// A copy would hear just as little. The operator has to claim the machines.
+	unheardAfterMove limit = "after a move, a new address or a restore, a service whose machines are all silent repairs nothing"
+	// The members cannot always say who has left, and the lists of the provider can lag.
+	blockedAfterRestore limit = "after a restore, a quorum can be blocked for a quarter of an hour"
 	// It has no other way to get the new addresses of a group that it needs.
 	smallQuorumRestart limit = "a quorum of one or two is down while a member restarts"
 	// Nothing is left of the earlier database, neither a disk nor a record.
@@ -347,6 +367,8 @@ var rareLimits = []rareLimit{
 //   - A task has at most four machines and one head, and its spells take at most 15 minutes. Its store is restored only after
 //     its result was kept. A program exits with 0 before it is done only for a checkpoint, after a SIGTERM for one of its ranks.
 //     Only a task with a bound has a sidecar with a bad image, or harms its head. No task has outputs or keeps its machines.
+//   - Only the stories with doubts have outages of hours in every kind of group, and a store that knows its place. They have one
+//     controller, and no manager. A copy gets no report, lives for at most 25 minutes, and its calls have no effect.
 //   - Of a scaler's rollout, the judge checks the canary, but not the rest of the budget.
 
 // accepts returns applies, and records that the story has met the limit.

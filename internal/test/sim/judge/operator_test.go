@@ -85,9 +85,14 @@ func (w *world) operate() {
 	} else if w.during(paused) {
 		want, set = pause, c.Pause
 	}
-	if p.told.pace != want || o.restored && w.now%(20*time.Minute) == 0 {
+	if w.doubting != nil && want == resume {
+		p.told.pace = want
+	} else if p.told.pace != want || o.restored && w.now%(20*time.Minute) == 0 {
 		p.told.pace = want
 		p.request(func() error { return set(p.ctx) })
+	}
+	if w.doubting != nil {
+		w.answerStatus(p, want == resume)
 	}
 	switch {
 	case !o.tearsDown && p.told.revision != o.revision:
@@ -104,6 +109,10 @@ func (w *world) operate() {
 		p.request(func() error {
 			err := c.Teardown(p.ctx)
 			if o.restored && errors.Is(err, provisioning.ErrForgottenMachines) { // the next lists make them orphans
+				p.told.teardown = false
+				return nil
+			}
+			if w.doubting != nil && errors.Is(err, provisioning.ErrUnclaimed) { // the status asks for the claim
 				p.told.teardown = false
 				return nil
 			}

@@ -26,6 +26,7 @@ import (
 type process struct {
 	world        *world
 	startedAt    time.Duration
+	place        provisioning.Place // of its store
 	controller   *provisioning.Controller
 	pool         *pool.Pool         // or nil
 	scalers      []*agents.Scaler   // the first is that of the present group
@@ -62,7 +63,7 @@ func (w *world) start() {
 		return
 	}
 	w.logf("the service starts")
-	p := &process{world: w, startedAt: w.now}
+	p := &process{world: w, startedAt: w.now, place: w.placeOfStore()}
 	p.ctx, p.cancel = context.WithCancel(w.t.Context())
 	config := provisioning.ControllerConfig{
 		Shape: provisioning.ClusterShape{RunID: "run"}, Backend: backend{w, p}, Store: p, Clock: p, MaxInFlight: w.maxInFlight,
@@ -73,6 +74,9 @@ func (w *world) start() {
 	}
 	if !w.checks && w.cluster == nil {
 		config.CheckInterval = -1
+	}
+	if w.hasDefect(lacksGrace) {
+		config.OutageGrace = -1
 	}
 	if w.phonesHome {
 		config.Backend = p.newHomeBackend()
@@ -180,9 +184,13 @@ func (n *nap) rouse(now time.Duration) bool {
 }
 
 func (p *process) Load(context.Context) iter.Seq2[provisioning.Record, error] {
+	return load(p.world.records)
+}
+
+func load(records map[string][]byte) iter.Seq2[provisioning.Record, error] {
 	return func(yield func(provisioning.Record, error) bool) {
-		for _, key := range slices.Sorted(maps.Keys(p.world.records)) {
-			if !yield(provisioning.Record{Key: key, Value: p.world.records[key]}, nil) {
+		for _, key := range slices.Sorted(maps.Keys(records)) {
+			if !yield(provisioning.Record{Key: key, Value: records[key]}, nil) {
 				return
 			}
 		}

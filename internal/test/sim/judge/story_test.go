@@ -53,6 +53,7 @@ type setting struct {
 	router       *routerSetting            // nil unless several groups share that job system
 	pool         *poolSetting              // nil unless a pool sizes the group
 	cluster      *clusterSetting           // nil unless the machines need each other
+	doubting     *doubtSetting             // nil unless the service may have cause to doubt itself
 	hasReserve   bool                      // at first; the poolSetting has its present size
 	setupTime    time.Duration             // for which cloud-init runs on a new machine, and postpones its stop
 	paced        bool                      // the queue is always full, and the finished jobs are counted

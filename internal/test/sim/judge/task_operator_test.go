@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/members"
 )
 
@@ -233,6 +234,9 @@ func (w *world) convergeTask() {
 	}
 	if w.operator.backups != nil { // the restore may still be to come
 		w.run(15 * time.Minute)
+	}
+	if w.operator.restored && w.storeMoves > 0 { // at another place, one list does not show that the machines on record are gone
+		w.run(2 * provisioning.DefaultSettleTime)
 	}
 	w.deploy(step{lasts: 10 * time.Second})
 	w.run(4 * time.Minute)

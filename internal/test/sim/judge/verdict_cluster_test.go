@@ -205,7 +205,8 @@ func (w *world) mayRestartWorker(m *machine) bool {
 	p, ran := w.process, w.commandRuns(m)
 	for _, server := range m.command.servers {
 		seemsToBoot := server.database != nil && server.database.isUnrecorded && p != nil && w.now-p.startedAt < time.Minute
-		if !w.isDependable(server) || w.accepts(serversOneByOne, seemsToBoot) {
+		hasJustReturned := w.until[quorumOmitted] != 0 && (w.now-w.until[quorumOmitted]).Abs() < time.Minute
+		if !w.isDependable(server) || w.accepts(serversOneByOne, seemsToBoot) || w.accepts(returningQuorum, hasJustReturned) {
 			continue
 		}
 		if !w.hasReasonToLeave(server) {

@@ -99,7 +99,8 @@ type standing struct {
 	readyAt   time.Duration
 	missedAt  time.Duration // since when the library can know that it takes no jobs
 
-	joinIsForgotten bool // a restore has erased its join, and the library has not seen another since
+	joinIsForgotten  bool // a restore has erased its join, and the library has not seen another since
+	leavesForSilence bool // it began to leave in an outage of the service, without another cause
 }
 
 func (g *group) size() int { return g.spec.Count - len(g.spec.Except) }
@@ -156,6 +157,9 @@ func (w *world) noteReady(m *machine) {
 	}
 }
 
+// isReadyOnRecord reports whether the present store knows that a machine has been ready.
+func (m *machine) isReadyOnRecord() bool { return m.readyAt != 0 && !m.forgotten && !m.joinIsForgotten }
+
 // noteList records that a list has shown the library which machines have ended.
 func (w *world) noteList() {
 	for _, g := range w.groups {
@@ -202,7 +206,8 @@ func (w *world) judgeRent(m *machine) {
 		w.charge(rentedTwice, "%v is the second machine of its slot", m)
 	}
 	largest := slices.MaxFunc(g.shapes, func(a, b pastShape) int { return a.count - b.count })
-	if m.index >= largest.count+int(g.spec.Rollout.Surge) {
+	wantedAgain := g.count(func(other *machine) bool { return billed(other) && other.dismissed && other.desired() }) // each gets a stand-in
+	if m.index >= largest.count+int(g.spec.Rollout.Surge)+wantedAgain {
 		w.charge(rentedTwice, "%v is beyond the Surge", m)
 	}
 	switch {
@@ -218,6 +223,7 @@ func (w *world) judgeRent(m *machine) {
 
 // judgeLeaving judges the first call that is meant to end a machine.
 func (w *world) judgeLeaving(m *machine) {
+	w.noteLeavingInOutage(m)
 	if w.isHead(m) {
 		w.noteHeadLeaving(m)
 	}
@@ -250,7 +256,7 @@ func (w *world) judgeLeaving(m *machine) {
 		w.judgePoolLeaving(m)
 		return
 	}
-	m.chosen = m.takesJobs() && m.readyAt != 0 && !w.recent(m.readyAt) && !m.dismissed && !m.forgotten
+	m.chosen = m.takesJobs() && m.isReadyOnRecord() && !w.recent(m.readyAt) && !m.dismissed
 	if !m.chosen {
 		return
 	}

@@ -62,6 +62,9 @@ func (w *world) runLoader(m *machine) {
 
 func (b backend) destroyWitness(req provisioning.DestroyLeaseRequest) error {
 	return b.callProvider(func() error {
+		if b.hasDefect(keepsWitness) {
+			return nil
+		}
 		b.witnesses = slices.DeleteFunc(b.witnesses, func(m *machine) bool {
 			if m.key == req.Key || m.lease == req.Lease {
 				b.logf("%v is destroyed", m)

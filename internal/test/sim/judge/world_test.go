@@ -58,6 +58,7 @@ type world struct {
 	headLedger
 	deafness
 	switchboard
+	storage
 	system   jobSystem
 	routed   routedLedger
 	task     taskUser
@@ -76,6 +77,11 @@ type world struct {
 type cut struct {
 	stride int           // between the slots that it hits
 	uptime time.Duration // at its end
+
+	beganAt       time.Duration
+	beganInUptime time.Duration
+	lacksWitness  bool          // the provider has refused one
+	jobsWaitedFor time.Duration // without a break, during the cut
 }
 
 func play(t *testing.T, s story, log io.Writer) verdict {
@@ -192,6 +198,7 @@ func (w *world) everyMinute() {
 	if w.during(networkCut) {
 		w.cut.uptime = w.uptime
 	}
+	lasts(&w.cut.jobsWaitedFor, w.isInOutage() && w.waitingJobs() > 0, 0)
 	w.operate()
 	for _, m := range w.ownMachines() {
 		if !w.reachable(m) && m.errand == inService {

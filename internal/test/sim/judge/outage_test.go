@@ -1,0 +1,106 @@
+//go:build proof
+
+// This file cuts the service off from all machines, old and new, and says what it must not do meanwhile.
+
+package judge
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+)
+
+// A successor could not report either, so the group would give up a machine that works, and get nothing for it.
+func TestWaitingJobsTakeNoSilentMachineInAnOutage(t *testing.T) {
+	for name, number := range map[string]int{"an outage": 100040, "a cut of hours": 100069, "an outage with a restart": 100011} {
+		v := play(t, doubtStories.Example(number), nil)
+		assert.Positive(t, v.seen[rentedWitness], name)
+		assert.Empty(t, v.first, name)
+	}
+}
+
+const lostInOutage offence = "working machines destroyed while the service hears none"
+
+// keptInOutage is counted in verdict.seen.
+const keptInOutage incident = "machine that works after an outage beyond its tolerance"
+
+// blindGrace is how long a service keeps its silent machines if it can rent no witness.
+const blindGrace = time.Hour
+
+// beginOutage is a network cut that hits all machines, and may last for hours.
+func (w *world) beginOutage(s step) bool {
+	if !w.cutFor(step{}, s.lasts) {
+		return false
+	}
+	w.after(s.lasts, func() {
+		for _, m := range w.ownMachines() {
+			if s.lasts > tolerance && m.createdAt < w.cut.beganAt && m.takesJobs() {
+				w.verdict.seen[keptInOutage]++
+			}
+		}
+	})
+	return true
+}
+
+// isInOutage is false in the stories without doubts, whose verdicts know only of cuts.
+func (w *world) isInOutage() bool {
+	return w.doubting != nil && w.during(networkCut) && w.cut.stride == 1
+}
+
+// noteRefusedWitness is called when a create for a witness has failed.
+func (w *world) noteRefusedWitness() { w.cut.lacksWitness = true }
+
+// mayLackWitness reports whether the provider or the spending cap may have denied the service its witness.
+func (w *world) mayLackWitness() bool {
+	return w.cut.lacksWitness || w.pool != nil && w.pool.spendCap > 0 && len(w.witnesses) == 0
+}
+
+// mayEndInOutage reports whether the manual lets a machine that works go in an outage.
+func (w *world) mayEndInOutage(m *machine) bool {
+	if !w.isInOutage() {
+		return false
+	}
+	isWoundUp := w.operator.tearsDown || m.group.size() == 0 || m.forgotten
+	isBlind := w.mayLackWitness() && w.now-w.cut.beganAt >= blindGrace-checkTime
+	knowsNoReport := !slices.ContainsFunc(w.machines, (*machine).isReadyOnRecord)
+	return w.accepts(drainInOutage, isWoundUp) || w.accepts(blindOutage, isBlind) || w.accepts(earlyOutage, knowsNoReport)
+}
+
+// hasCauseBesideSilence reports whether a machine would have to go even if the service heard it.
+func (w *world) hasCauseBesideSilence(m *machine) bool {
+	g := m.group
+	isOrderedAway := m.retired || m.givenUp || m.endsAt != 0 || w.operator.tearsDown
+	isOld := g.ages && w.now-m.createdAt >= maxAge*9/10
+	isOutOfShape := m.image != g.image || m.standIn || m.forgotten || m.dear || isOld
+	if w.pool == nil || w.isMember(m) {
+		return isOrderedAway || isOutOfShape || !m.desired()
+	}
+	isSpare := !w.busy(m) && w.cut.jobsWaitedFor < callLag
+	return isOrderedAway || isOutOfShape || isSpare || w.usedUp(m)
+}
+
+// works reports whether a machine has been ready, and its agent or its command still runs.
+func (w *world) works(m *machine) bool {
+	return m.takesJobs() && m.readyAt != 0 && (!w.isMember(m) || w.commandRuns(m))
+}
+
+// noteLeavingInOutage is called for each call that is meant to end a machine, and judges the cause of the first.
+func (w *world) noteLeavingInOutage(m *machine) {
+	if m.leaving || !w.isInOutage() || w.recent(w.cut.beganInUptime) {
+		return
+	}
+	losesPeer := m.group.role.hasRounds() && (w.isPartial(m.group) || slices.ContainsFunc(w.machines, func(peer *machine) bool {
+		return peer.group == m.group && (!w.works(peer) || w.hasCauseBesideSilence(peer))
+	}))
+	m.leavesForSilence = !w.hasCauseBesideSilence(m) && !losesPeer
+}
+
+// judgeOutageDestroy is called when the provider is about to destroy a machine on the service's order.
+func (w *world) judgeOutageDestroy(m *machine) {
+	w.noteLeavingInOutage(m)
+	if w.isInOutage() && m.leavesForSilence && w.works(m) && !w.mayEndInOutage(m) {
+		w.charge(lostInOutage, "%v is destroyed, %v after the service has last heard a machine", m, w.now-w.cut.beganAt)
+	}
+}
