@@ -24,6 +24,10 @@ const (
 	lastRetryAfter  = 60
 )
 
+// enoughRefusals in a row show that no witness can be had. They take at least seven minutes. A single one shows nothing,
+// because another group or alternative may have room, and the process may have begun long after the outage.
+const enoughRefusals = 5
+
 const (
 	// WitnessLife is how long a witness gets to report. It is the default time limit of a boot.
 	WitnessLife = 30 * time.Minute
@@ -83,7 +87,9 @@ type witnessPlan struct {
 }
 
 // isUnavailable reports whether each witness was refused, by its provider or by the spending cap.
-func (p *witnessPlan) isUnavailable() bool { return p.failures > 0 && p.firstRentedAt.IsZero() }
+func (p *witnessPlan) isUnavailable() bool {
+	return p.failures >= enoughRefusals && p.firstRentedAt.IsZero()
+}
 
 func (s *survey) isWitnessOverdue() bool {
 	first := s.witness.firstRentedAt

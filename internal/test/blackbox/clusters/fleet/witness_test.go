@@ -482,3 +482,25 @@ func TestAGangKeepsItsTimeToStopThroughAnOutage(t *testing.T) {
 		within(t, 10*time.Minute, "the deploy", func() bool { return w.countUp(old, "c0") == 2 })
 	})
 }
+
+// A new process does not know that witnesses have been rented for an hour, and its first one happens to be sold out.
+func TestOneRefusedWitnessDoesNotShortenTheGrace(t *testing.T) {
+	verify.Slow(t)
+	var isSoldOut atomic.Bool
+	refuseOnce := func(call fakebackend.Call) fakebackend.Outcome {
+		if call.Kind == provisioning.CreateLease && isSoldOut.Swap(false) {
+			return fakebackend.OutOfCapacity()
+		}
+		return call.Outcome
+	}
+	playAt(t, refuseOnce, func(t *testing.T, w world) {
+		machines := w.begin(t, layout{1, 1, job()})
+		w.cutAll()
+		time.Sleep(105 * time.Minute)
+		isSoldOut.Store(true)
+		w.Start()
+		w.outlast(t, 15*time.Minute)
+		require.False(t, isSoldOut.Load())
+		w.endCut(machines)
+	})
+}
