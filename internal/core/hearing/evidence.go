@@ -43,6 +43,10 @@ type evidence struct {
 	// mostFellAt is since when most clusters have been silent, or zero.
 	mostFellAt time.Time
 
+	// awaitsLateReturns is true in a long outage. Its end reaches the machines as unevenly as its beginning did, and by
+	// then they have no tolerance left.
+	awaitsLateReturns bool
+
 	// A machine whose trouble began before provenAt is at fault itself. If it began before witnessedAt, a new machine has
 	// shown that too.
 	provenAt    time.Time
@@ -60,8 +64,19 @@ func (e *evidence) gap() time.Duration { return min(3*max(e.interval, minUnit), 
 
 func (e *evidence) isRecent(at, now time.Time) bool { return now.Sub(at) < e.gap() }
 
-func (e *evidence) isSteady(s streak, now time.Time) bool {
-	return e.isRecent(s.lastAt, now) && s.lastAt.Sub(s.firstAt) >= steadyAfter*e.unit()
+// hasLasted reports whether s goes on, and has done so for a number of units.
+func (e *evidence) hasLasted(s streak, units time.Duration, now time.Time) bool {
+	return e.isRecent(s.lastAt, now) && s.lastAt.Sub(s.firstAt) >= units*e.unit()
+}
+
+func (e *evidence) isSteady(s streak, now time.Time) bool { return e.hasLasted(s, steadyAfter, now) }
+
+// isProof reports whether s counts against the machines that are silent.
+func (e *evidence) isProof(s streak, now time.Time) bool {
+	if e.awaitsLateReturns {
+		return e.hasLasted(s, provenAfter, now)
+	}
+	return e.isSteady(s, now)
 }
 
 // extend returns s after a report at the time now.
@@ -84,10 +99,10 @@ func (e *evidence) record(r Report, now time.Time) {
 	}
 	e.service = e.extend(e.service, now)
 	proved := now.Add(-provenAfter * e.unit())
-	if e.isSteady(e.service, now) {
+	if e.isProof(e.service, now) {
 		e.provenAt = proved
 	}
-	if e.isSteady(e.witness, now) {
+	if e.isProof(e.witness, now) {
 		e.witnessedAt = proved
 	}
 }
@@ -120,7 +135,7 @@ func (e *evidence) countVotes(silent int, now time.Time) {
 // merely be the first after the end of an outage.
 func (e *evidence) hasLastingRun(now time.Time) bool {
 	for _, s := range e.runs {
-		if e.isRecent(s.lastAt, now) && s.lastAt.Sub(s.firstAt) >= provenAfter*e.unit() {
+		if e.hasLasted(s, provenAfter, now) {
 			return true
 		}
 	}

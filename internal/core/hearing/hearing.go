@@ -6,7 +6,8 @@
 //  1. Silence counts against a machine only if the service has heard another one meanwhile. Until then the machine is
 //     cut off. No failed check makes its suspicion final, and its boot or drain gets the lost time back.
 //  2. Evidence is two minutes of reports without a gap, because only some machines get through in a shorter return of the
-//     network. It condemns the machines that have been in trouble for five minutes.
+//     network. It condemns the machines that have been in trouble for five minutes. After ten minutes without any report,
+//     evidence takes five minutes, because the machines do not all return at once.
 //  3. If no machine reports for three minutes, the service rents a witness, which runs no command and only reports.
 //  4. A few machines may get past a wrong firewall rule. So while most clusters, and at least three, are silent, only the
 //     machines that were rented since are evidence.

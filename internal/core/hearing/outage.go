@@ -100,6 +100,8 @@ func (o *outage) review(clusters []Cluster, e *evidence, now time.Time) (r resul
 		*o = outage{trial: o.trial, witness: o.witness}
 	}
 
+	e.awaitsLateReturns = slices.ContainsFunc(cutOff, s.isInLongOutage)
+
 	awaiting := slices.DeleteFunc(slices.Clone(cutOff), func(m subject) bool { return m.cluster.IsPaused || s.isPastGrace(m) })
 	needsProof := len(silent)+len(cutOff) > 0 || o.isResuming(e, now)
 	r.order = s.planWitness(awaiting, needsProof)
@@ -142,7 +144,7 @@ func (s *survey) find(has func(subject) bool) (found []subject) {
 // hears reports whether machines reach the service. In an outage, a few reports do not show that.
 func (s *survey) hears() bool {
 	if s.isOn() {
-		return s.evidence.isSteady(s.evidence.service, s.now)
+		return s.evidence.isProof(s.evidence.service, s.now)
 	}
 	return s.evidence.isRecent(s.evidence.service.lastAt, s.now)
 }
@@ -152,6 +154,16 @@ func (s *survey) isPastGrace(m subject) bool {
 }
 
 func (s *survey) isOverdue(m subject) bool { return !s.evidence.isRecent(m.HeardAt, s.now) }
+
+// isInLongOutage reports whether the service has heard nobody, since the trouble of m began, for longer than a witness
+// needs to report.
+func (s *survey) isInLongOutage(m subject) bool {
+	deafUntil := s.evidence.service.firstAt
+	if s.hearsNobody() {
+		deafUntil = s.now
+	}
+	return deafUntil.Sub(m.troubleSince()) >= (lookUpAfter+overdueAfter)*s.evidence.unit()
+}
 
 // mayBeExcused reports whether an outage would explain the silence of m.
 func (s *survey) mayBeExcused(m subject) bool {

@@ -297,8 +297,8 @@ func TestOutageEndsWhenMostClustersReport(t *testing.T) {
 		machines := w.cutAll()
 		time.Sleep(15 * time.Minute)
 		w.freeze("c0")
-		time.Sleep(110 * time.Second)
-		require.Equal(t, machines, w.working(), "the last cluster has two minutes to follow")
+		time.Sleep(290 * time.Second)
+		require.Equal(t, machines, w.working(), "the last cluster has five minutes to follow")
 		within(t, 3*time.Minute, "its repair", func() bool { return w.countUp(machines, "c0") == 1 })
 	})
 }

@@ -504,3 +504,25 @@ func TestOneRefusedWitnessDoesNotShortenTheGrace(t *testing.T) {
 		w.endCut(machines)
 	})
 }
+
+// A record of DNS has been corrected, and one machine has the old one in its cache for four more minutes. The other
+// stays silent.
+func TestMachinesGetFiveMinutesToReturnFromAnOutage(t *testing.T) {
+	verify.Slow(t)
+	for _, restarts := range []bool{false, true} {
+		play(t, func(t *testing.T, w world) {
+			w.begin(t, layout{3, 3, job()})
+			late, frozen := w.billed("c0"), w.billed("c1")
+			w.cutAll()
+			time.Sleep(25 * time.Minute)
+			w.Cut(func(key provisioning.ExternalKey) bool { return late[key] || frozen[key] })
+			if restarts {
+				w.Start()
+			}
+			time.Sleep(4 * time.Minute)
+			w.Cut(func(key provisioning.ExternalKey) bool { return frozen[key] })
+			within(t, 10*time.Minute, "the repair", func() bool { return w.countUp(frozen, "c1") == 1 })
+			require.Equal(t, late, w.billed("c0"), "with restarts %v", restarts)
+		})
+	}
+}
