@@ -247,3 +247,15 @@ func TestAHoldEndsWhenTheOldAddressIsBack(t *testing.T) {
 		require.EqualValues(t, 1, w.jobs.Load())
 	})
 }
+
+// The service has moved, and its address follows only later. The silent machines would be kept even after a claim.
+func TestAHoldAnnouncesNoReplacementInAnOutage(t *testing.T) {
+	play(t, func(t *testing.T, w *world) {
+		w.begin(map[string]clusters.Groups{"job": job(1, "9h")})
+		w.Cut(func(provisioning.ExternalKey) bool { return true })
+		w.restartOn(w.store().CopyTo("elsewhere"))
+		time.Sleep(4 * time.Minute)
+		explanation, _ := get(t, w.Manager, "job").Controller.Explain("job-0")
+		require.Contains(t, explanation.String(), "suspected, and stays for now")
+	})
+}
