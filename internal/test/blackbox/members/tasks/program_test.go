@@ -109,7 +109,7 @@ func TestATrialEnds(t *testing.T) {
 		w.deploy("v2", "check", 35*minute)
 		bad := w.In("g-1")
 		w.Do(func() { w.Exit = func(m *machine) (int, bool) { return 1, m == bad } })
-		w.Pass(6 * minute)
+		w.Pass(16 * minute) // its spec has worked, so it gets the tolerance of its group
 		assert.NotEqual(t, bad.Key, w.In("g-1").Key)
 	})
 }
