@@ -101,6 +101,17 @@ func (t *Task) hearTask(m *machine.Machine, before *machine.Report) {
 	}
 }
 
+// rehearLeader is called before the report of another rank is judged. The last report of the leader may only have been
+// overheard, as in a hold, and its success would make the failures of the others meaningless.
+func (t *Task) rehearLeader(m *machine.Machine) {
+	if !t.settings.Leader || m.Index == 0 {
+		return
+	}
+	if leader := t.Machines[0]; leader.Index == 0 && leader.Contact.IsHeard() {
+		t.hearTask(leader, &leader.Report)
+	}
+}
+
 // hearRank leaves failures to JudgeRound.
 func (t *Task) hearRank(m *machine.Machine, hasRebooted bool) {
 	if !hasRebooted && !(m.Report.HasExited() && m.Report.Status == 0) {

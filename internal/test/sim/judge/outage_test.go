@@ -21,6 +21,13 @@ func TestWaitingJobsTakeNoSilentMachineInAnOutage(t *testing.T) {
 	}
 }
 
+// The service hears the leader's success during a hold, and the failure of another rank first after it.
+func TestAHoldHidesNoSuccessOfALeader(t *testing.T) {
+	v := play(t, doubtStories.Example(1391437), nil)
+	assert.Positive(t, v.seen[movedStore])
+	assert.Empty(t, v.first)
+}
+
 const lostInOutage offence = "working machines destroyed while the service hears none"
 
 // keptInOutage is counted in verdict.seen.
@@ -78,7 +85,8 @@ func (w *world) hasCauseBesideSilence(m *machine) bool {
 		return isOrderedAway || isOutOfShape || !m.desired()
 	}
 	isSpare := !w.busy(m) && w.cut.jobsWaitedFor < callLag
-	return isOrderedAway || isOutOfShape || isSpare || w.usedUp(m)
+	isForOldHead := g.needs != nil && slices.ContainsFunc(w.heads, func(head *machine) bool { return head.leaving || w.hasCauseBesideSilence(head) })
+	return isOrderedAway || isOutOfShape || isSpare || isForOldHead || w.usedUp(m)
 }
 
 // works reports whether a machine has been ready, and its agent or its command still runs.

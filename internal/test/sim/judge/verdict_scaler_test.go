@@ -118,7 +118,8 @@ func (w *world) judgeBusyDrain(m *machine) {
 	if r := g.spec.Rollout; r.Surge == 0 || r.MaxUnavailable > 0 || m.image == g.image || hasOtherReason || !w.fit(m) || !w.isConnected(m) {
 		return
 	}
-	if w.verdict.seen["turn of a busy agent"]++; !m.superseded {
+	hasOldStandIn := g.count(func(other *machine) bool { return other.standIn && !other.leaving && w.isConnected(other) }) > 0
+	if w.verdict.seen["turn of a busy agent"]++; !m.superseded && !hasOldStandIn {
 		w.charge(withoutCanary, "%v works", m)
 	}
 }
