@@ -39,6 +39,7 @@ func sample(t *testing.T) ([]byte, map[string]string) {
 	require.NoError(t, s.Close())
 	file, err := os.ReadFile(path)
 	require.NoError(t, err)
+	require.NoError(t, os.Remove(path)) // Open refuses a copy beside its original
 	return file, want
 }
 
@@ -51,6 +52,7 @@ func smallSample(t *testing.T) ([]byte, map[string]string) {
 	require.NoError(t, s.Close())
 	file, err := os.ReadFile(path)
 	require.NoError(t, err)
+	require.NoError(t, os.Remove(path))
 	return file[:8*minPageSize], map[string]string{"a": "1"}
 }
 
