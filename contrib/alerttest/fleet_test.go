@@ -246,9 +246,22 @@ func TestAlertsOfTwentyClusters(t *testing.T) {
 func TestGroupThatKeepsLosingMachines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t)
+		f.settle(map[string]clusters.Group{"shop": servers(3, "serve")})
+		for range 7 {
+			f.kill(f.machinesOf("shop")[0])
+			f.scrapeFor(16 * time.Minute)
+		}
+		require.Equal(t, []string{"ProvisioningLosesMachines"}, f.prometheus.Fired())
+	})
+}
+
+// Its machines are kept, because the command works on none of them. It is healthy most of the time.
+func TestCommandThatKeepsDying(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
 		f.settle(map[string]clusters.Group{"shop": servers(3, "leaky")})
 		f.scrapeFor(90 * time.Minute)
-		require.Equal(t, []string{"ProvisioningLosesMachines"}, f.prometheus.Fired())
+		require.Equal(t, []string{"ProvisioningStalled"}, f.prometheus.Fired())
 	})
 }
 

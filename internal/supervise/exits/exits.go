@@ -73,13 +73,15 @@ func (s *series) postpone(now time.Time) {
 // Record has the exits of one machine. The zero value has none.
 type Record struct {
 	all      series
-	own      series // those since the command has worked elsewhere
-	isNews   bool   // the last exit has not been judged
+	own      series        // those since the command has worked elsewhere
+	lastGap  time.Duration // between the last two exits
+	isNews   bool          // the last exit has not been judged
 	isShared bool
 }
 
 // Add notes an exit. Leave out one that has a known excuse.
 func (r *Record) Add(now time.Time) {
+	r.lastGap = min(now.Sub(r.all.lastAt), ProofTime)
 	r.all.add(now)
 	r.own.add(now)
 	r.isNews = true
@@ -87,6 +89,10 @@ func (r *Record) Add(now time.Time) {
 
 // KeepsExiting reports whether the command has reached the limit, and has not lasted for ProofTime since.
 func (r *Record) KeepsExiting() bool { return r.all.hasLimit() }
+
+// RecoveryTime is how long the command has to work before it seems to have recovered. One that ran for five minutes before
+// its last exit shows nothing by doing so again.
+func (r *Record) RecoveryTime() time.Duration { return 2 * r.lastGap }
 
 // Since returns the time of the first exit that counts. Call it only if KeepsExiting holds.
 func (r *Record) Since() time.Time { return r.all.at[0] }

@@ -88,7 +88,7 @@ func sharesExits(m *machine.Machine) bool {
 func (p Plain) exitConcerns() []Concern {
 	kept := 0
 	for _, m := range p.Machines {
-		if sharesExits(m) && !m.HasPassedFor(SickTime, p.Now) {
+		if sharesExits(m) && !m.HasPassedFor(max(SickTime, m.ExitRecord.RecoveryTime()), p.Now) {
 			kept++
 		}
 	}
