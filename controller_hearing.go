@@ -27,17 +27,39 @@ type outageWatch struct {
 	stored     *hearing.Memo
 }
 
+// begin prepares the watch for a new loop. It returns the stored memo, or nil.
+func (w *outageWatch) begin(memos []Record) (*hearing.Memo, error) {
+	w.dueAt = time.Time{}
+	w.stored = nil
+	if len(memos) == 0 {
+		return nil, nil
+	}
+	w.stored = new(hearing.Memo)
+	return w.stored, json.Unmarshal(memos[0].Value, w.stored)
+}
+
+// isDue reports whether it is time to look at the verdict. That is also so if the clock has been set back.
+func (w *outageWatch) isDue(now time.Time, period time.Duration) bool {
+	left := w.dueAt.Sub(now)
+	return left <= 0 || left > period
+}
+
+// noteVerdict is called when a verdict has been carried out.
+func (w *outageWatch) noteVerdict(verdict *hearing.Verdict, nextAt time.Time) {
+	w.dueAt = nextAt
+	w.isActive = !verdict.IsEmpty() || w.stored != nil
+}
+
+func (w *outageWatch) noteRefund()                   { w.refundedAt = time.Now() }
+func (w *outageWatch) noteStored(memo *hearing.Memo) { w.stored = memo }
+
 // joinHearing is called when the loop begins. It returns the function to call when the loop ends.
 func (c *Controller) joinHearing() (leave func()) {
-	c.outage.stored = nil
-	for _, record := range c.driver.findMemos(outageMemo) {
-		c.outage.stored = new(hearing.Memo)
-		if err := json.Unmarshal(record.Value, c.outage.stored); err != nil {
-			orDefaultLogger(c.caller.Logger).Warn("the record of an outage is damaged, so the silent machines are judged anew", "error", err)
-		}
+	stored, err := c.outage.begin(c.driver.findMemos(outageMemo))
+	if err != nil {
+		orDefaultLogger(c.caller.Logger).Warn("the record of an outage is damaged, so the silent machines are judged anew", "error", err)
 	}
-	c.outage.dueAt = time.Time{}
-	return c.caller.Hearing.Join(c.hearingRun(), c.describeToHearing, c.outage.stored)
+	return c.caller.Hearing.Join(c.hearingRun(), c.describeToHearing, stored)
 }
 
 // hearing returns nil for a nil controller.
@@ -79,13 +101,12 @@ func (c *Controller) groupsInOutage() (groups []NodeGroupID) {
 // is early enough.
 func (c *Controller) tendOutage(now time.Time) time.Time {
 	w, period := &c.outage, c.caller.Hearing.Period()
-	if left := w.dueAt.Sub(now); left <= 0 || left > period { // The clock may have been set back.
+	if w.isDue(now, period) {
 		verdict := c.outageVerdict()
 		c.excuseCutOff(&verdict, period)
 		c.tendWitness(&verdict)
 		c.storeOutage(&verdict)
-		w.dueAt = now.Add(period)
-		w.isActive = !verdict.IsEmpty() || w.stored != nil
+		w.noteVerdict(&verdict, now.Add(period))
 	}
 	if !w.isActive {
 		return time.Time{}
@@ -107,7 +128,7 @@ func (c *Controller) excuseCutOff(verdict *hearing.Verdict, period time.Duration
 		refund.In = min(sinceRefund, time.Since(delay.Since))
 		c.Deliver(refund)
 	}
-	c.outage.refundedAt = time.Now()
+	c.outage.noteRefund()
 }
 
 // tendWitness takes the next step towards a witness, passes on what one has shown, or gives it back.
@@ -149,7 +170,7 @@ func (c *Controller) storeOutage(verdict *hearing.Verdict) {
 		orDefaultLogger(c.caller.Logger).Warn("the state of an outage cannot be stored", "error", err)
 		return
 	}
-	c.outage.stored = is
+	c.outage.noteStored(is)
 	c.loop.wake()
 }
 
@@ -283,11 +304,15 @@ func (c *Controller) cutOffMachines() func(ExternalKey) bool {
 func (d *ClusterDriver) setCutOff(cutOff map[hearing.ID]bool) (unchecked []hearing.ID) {
 	d.stateMu.Lock()
 	defer d.stateMu.Unlock()
-	d.cluster.cutOff = cutOff
+	return d.cluster.setCutOff(cutOff)
+}
+
+func (c *cluster) setCutOff(cutOff map[hearing.ID]bool) (unchecked []hearing.ID) {
+	c.cutOff = cutOff
 	if len(cutOff) == 0 {
 		return nil
 	}
-	for n := range d.cluster.state.inOrder() {
+	for n := range c.state.inOrder() {
 		if n.ready && n.loss.reportedAt != 0 && !n.loss.checked && cutOff[hearingID(n.key())] {
 			unchecked = append(unchecked, hearingID(n.key()))
 		}
