@@ -104,6 +104,9 @@ func TestALongOutageCostsNoMachineAndNoJob(t *testing.T) {
 				for _, slot := range w.get("c0").Controller.Slots() {
 					require.NotContains(t, slot.String(), "replace")
 				}
+				for group := range l.groups {
+					require.NotContains(t, fmt.Sprint(members.Concerns(w.get("c0").Controller, group)), "erase the group")
+				}
 				w.endCut(machines)
 				require.Len(t, w.Started("work"), starts)
 				require.Equal(t, len(machines), w.Cloud.LiveTotal())
