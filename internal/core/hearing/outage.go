@@ -92,6 +92,9 @@ func (o *outage) review(clusters []Cluster, e *evidence, now time.Time) (r resul
 		if len(silent) > 0 && !o.isOn() {
 			// A process that was frozen itself has not waited for all that time.
 			o.since = latest(e.service.lastAt, now.Add(-e.gap()-noticeAfter*e.unit()))
+			if slices.ContainsFunc(silent, s.isPastGrace) && now.Sub(o.trial.At) >= trialPeriod {
+				o.trial = Trial{At: now} // The grace has ended under a process that left no memo, and that may just have begun a trial.
+			}
 		}
 		cutOff = s.find(s.isCutOff)
 	}

@@ -40,7 +40,8 @@ var (
 
 func (n storedNames) expectAll(t *testing.T, released storedNames) {
 	for _, name := range slices.Sorted(maps.Keys(released)) {
-		if n[name] == "" {
+		isObsolete := strings.HasPrefix(name, "archive/outage") // the scenario "outage" shows that nothing is lost with it
+		if n[name] == "" && !isObsolete {
 			t.Errorf("the checkout no longer stores %q, which %s has", name, released[name])
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -150,9 +151,15 @@ func spaceTrials(w *world) {
 		}
 		return count
 	}
-	trial := regexp.MustCompile(`"trial":"\w+"`).Find(w.restored[outageRecord])
+	countSuspected := func() (count int) {
+		for _, controller := range controllersOf(w.manager()) {
+			count += controller.Driver().StatusOf("web").Suspected
+		}
+		return count
+	}
+	suspected := countSuspected()
 	w.wait(55 * time.Minute)
-	isSameTrial := bytes.Contains(w.records()[outageRecord], trial)
+	isSameTrial := suspected > 0 && countSuspected() == suspected
 	w.assert(isSameTrial && countFirstMachines() == 3, "the three other silent machines are kept, and none is on trial")
 	w.await(time.Hour, "the next trial follows", func() bool { return countFirstMachines() == 2 })
 }
@@ -165,15 +172,19 @@ func mendNetwork(w *world) {
 	w.network.connect(nil)
 	w.wait(10 * time.Minute)
 	w.start() // which connects the machines again
-	w.awaitRecord(time.Hour, outageRecord, `"endsAt"`)
 	w.wait(time.Minute)
+	w.assert(w.hasOutageOnRecord(), "the outage is not over yet")
 }
 
-const outageRecord = "archive/outage/0"
+func (w *world) hasOutageOnRecord() bool {
+	isOutage := func(key string) bool { return strings.Contains(key, "/outage") }
+	return slices.ContainsFunc(slices.Collect(maps.Keys(w.records())), isOutage)
+}
 
 func endOutage(w *world) {
-	w.await(5*time.Minute, "the outage is over", func() bool { return w.records()[outageRecord] == nil })
-	w.assert(len(w.cloud.noted()) == 0, "all machines are kept")
+	w.wait(5 * time.Minute)
+	w.assert(!w.hasOutageOnRecord(), "the outage is over")
+	w.expectChanges()
 }
 
 // replaceController makes the manager replace a controller that has just seen an orphan. The next one has that in its journal.

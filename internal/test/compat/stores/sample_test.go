@@ -52,7 +52,7 @@ func TestManagerAfterAPowerCut(t *testing.T) {
 		w.expectReport()
 		w.assert(w.get("closed").Deleting, "the deletion goes on")
 		w.wait(5 * time.Minute)
-		w.expectChanges() // the machines are silent, so their drains take a while
+		w.expectChanges("rent db/witness-0") // the machines are silent, so their drains take a while
 		w.awaitDeletion("closed")
 		w.awaitChange("destroy cache-0")
 		w.assert(!slices.Contains(w.cloud.noted(), "destroy db-0"), "the database keeps its disk")

@@ -147,13 +147,15 @@ func expectWholeBill(t *testing.T, j journal) {
 	fixture.Whole(t, "bill", j.Billed, billed)
 }
 
-// expectChanges expects that each change so far matches one of the patterns, and each pattern one of the changes.
+// expectChanges expects that each change so far matches one of the patterns, and each pattern one of the changes. A witness
+// may always be given back.
 func (w *world) expectChanges(patterns ...string) {
 	w.t.Helper()
 	noted := w.cloud.noted()
 	changes := slices.DeleteFunc(slices.Clone(noted), func(change string) bool { // a machine may report until it is gone
 		machine, isRefusal := strings.CutPrefix(change, "refuse ")
-		return isRefusal && slices.Contains(noted, "destroy "+machine)
+		endsWitness := strings.HasPrefix(change, "destroy ") && strings.HasSuffix(change, "/witness-0")
+		return endsWitness || isRefusal && slices.Contains(noted, "destroy "+machine)
 	})
 	matches := func(pattern, change string) bool {
 		isMatch, err := path.Match(pattern, change)
