@@ -133,7 +133,7 @@ func (f *fleet) awaitAllReady() {
 		return true
 	}
 	for began := time.Now(); !isReady(); time.Sleep(10 * time.Second) {
-		require.Less(f.t, time.Since(began), time.Hour, "waiting until all databases are ready")
+		require.Less(f.t, time.Since(began), time.Hour, "waiting until all databases are ready: %v", f.Conditions())
 	}
 }
 
