@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -47,14 +48,14 @@ func TestCompare(t *testing.T) {
 	})
 
 	t.Run("a change is noticed", func(t *testing.T) {
-		// The library now takes a zone that is sold out for an exhausted quota.
+		// The library can no longer tell a zone that is sold out from an exhausted quota.
 		changed := buildWithChange(t, program, "provisioning.ErrCapacity = provisioning.ErrQuota")
 		found, err := compare(base, changed, count)
 		require.NoError(t, err)
 		require.NotNil(t, found)
 		line := found.firstLine()
-		assert.NotContains(t, found.base[line], "quota")
-		assert.Contains(t, found.working[line], "quota")
+		const quota = `"cause":"quota reached"`
+		assert.NotEqual(t, strings.Contains(found.base[line], quota), strings.Contains(found.working[line], quota), found)
 	})
 
 	t.Run("a crash is a difference", func(t *testing.T) {

@@ -10,7 +10,7 @@ const needlessWait = "minutes in which jobs wait although a machine could be had
 // judge finds them only because it asks for the cause of a wait.
 var (
 	scalerWaitBug = judgedBug{bug{"a scaler ignores its queue for eight minutes", "agents/size.go",
-		"\treturn t.brake(d, now)", "\tif now.Minute()%30 < 8 {\n\t\td.Waiting = 0\n\t}\n\treturn t.brake(d, now)"}, needlessWait}
+		"\treturn t.brakeForExits(", "\tif now.Minute()%30 < 8 {\n\t\td.Waiting = 0\n\t}\n\treturn t.brakeForExits("}, needlessWait}
 	poolWaitBug = judgedBug{bug{"a pool adds no slot for eight minutes", "internal/scaling/sizing/plan.go",
 		"\tif p.rests {", "\tif p.rests || p.now.Minute()%30 < 8 {"}, needlessWait}
 )
