@@ -27,7 +27,8 @@ func loss(line string) limit {
 }
 
 // shortcomings are the limits that a better library could avoid. TestPromisesNameEachShortcoming demands their lines in the manual.
-var shortcomings = []limit{queuedCreate, forgottenShortage, staleAddress, serversOneByOne, keptOrphan, unheardAfterMove, blockedAfterRestore}
+var shortcomings = []limit{queuedCreate, forgottenShortage, staleAddress, serversOneByOne, keptOrphan, unheardAfterMove, blockedAfterRestore,
+	repeatedShrink}
 
 // These limits end jobs.
 var (
@@ -203,6 +204,8 @@ const (
 	staleAddress limit = "after a restore, a client can restart with an old address of its server"
 	// A backup from their first boot has the servers as starting, and they are listed as up one by one.
 	serversOneByOne limit = "after a restore, a client can restart although its server works"
+	// The backup has a rank that has left since, and its departure ends a round.
+	repeatedShrink limit = "after a restore, a gang that has shrunk since the backup starts another round"
 	// Its members have been listed as leaving, and are listed as up one by one.
 	returningQuorum limit = "a client can restart when its quorum is put back into the shape"
 	// A copy would hear just as little. The operator has to claim the machines.

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -71,6 +72,15 @@ func (w *world) reshaped(g *group) {
 	}
 }
 
+// heedRefusal starts a quorum afresh whose founders run without ever passing a check, as the refusal of its new shape advises.
+func (w *world) heedRefusal(err error) error {
+	isAdvice := err != nil && strings.Contains(err.Error(), "no member has ever passed its health check")
+	if isAdvice && w.erase(w.quorum()) {
+		return nil
+	}
+	return err
+}
+
 // operate tells the process what it does not know yet.
 func (w *world) operate() {
 	p, o := w.process, &w.operator
@@ -100,7 +110,7 @@ func (w *world) operate() {
 		if w.pool != nil {
 			p.request(func() error { return p.setGroup(w.asOffered(o.shape)) })
 		} else if w.cluster != nil {
-			p.request(func() error { return c.UpdateDesired(p.ctx, w.keptShape()) })
+			p.request(func() error { return w.heedRefusal(c.UpdateDesired(p.ctx, w.keptShape())) })
 		} else {
 			p.request(func() error { return c.UpdateDesired(p.ctx, w.asOffered(o.shape)) })
 		}

@@ -251,7 +251,7 @@ func (w *world) mayEndRound(m *machine) bool {
 	return len(ranks) != w.process.gangSizes[m.group] || slices.ContainsFunc(ranks, func(rank *machine) bool {
 		hasEnded := rank.round == m.round && !w.commandExists(rank)
 		return hasEnded || rank.health != running || rank.stopped || w.hasReasonToLeave(rank)
-	})
+	}) || w.accepts(repeatedShrink, m.group.count(func(rank *machine) bool { return rank.isBackOnRecord && !rank.desired() }) > 0)
 }
 
 // judgeMemberLeaving judges a call that is meant to end a machine. The order to drain dies with its

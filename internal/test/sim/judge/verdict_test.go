@@ -100,6 +100,7 @@ type standing struct {
 	missedAt  time.Duration // since when the library can know that it takes no jobs
 
 	joinIsForgotten  bool // a restore has erased its join, and the library has not seen another since
+	isBackOnRecord   bool // it is gone, and a restore has put it back into the store
 	leavesForSilence bool // it began to leave in an outage of the service, without another cause
 }
 
@@ -181,6 +182,7 @@ func (w *world) noteRestore(takenAt time.Duration) {
 		g.emptied = 0
 		for _, m := range g.rented {
 			m.forgotten = m.forgotten || m.createdAt >= takenAt
+			m.isBackOnRecord = m.health == gone && !m.forgotten && m.goneAt >= takenAt
 			m.joinIsForgotten = m.joinIsForgotten || m.readyAt != 0 && m.bootedAt >= takenAt
 			if m.leaving && !m.forgotten && m.createdAt+time.Hour > takenAt { // on record it is new, and then it is lost
 				m.image.unlucky++
