@@ -11,8 +11,8 @@ require (
 	github.com/prometheus/common v0.74.0
 	github.com/prometheus/prometheus v0.316.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270105133556-2066dfad7e0b
-	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270105133556-2066dfad7e0b
+	github.com/swactor/provisioning v0.0.0-20270106073427-0601338fd1d2
+	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270106073427-0601338fd1d2
 )
 
 require (

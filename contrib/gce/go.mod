@@ -5,8 +5,8 @@ go 1.26.0
 require (
 	cloud.google.com/go/auth v0.24.1-0.20261001053825-dbc26066f70a
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270105133556-2066dfad7e0b
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270105133556-2066dfad7e0b
+	github.com/swactor/provisioning v0.0.0-20270106073427-0601338fd1d2
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270106073427-0601338fd1d2
 	golang.org/x/oauth2 v0.38.0
 	google.golang.org/api v0.317.0
 )

@@ -9,7 +9,7 @@ require (
 	github.com/golang-jwt/jwt/v5 v5.3.1
 	github.com/google/go-github/v93 v93.0.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270105133556-2066dfad7e0b
+	github.com/swactor/provisioning v0.0.0-20270106073427-0601338fd1d2
 )
 
 require (

@@ -8,9 +8,9 @@ replace github.com/swactor/provisioning/contrib/boltstore => ../../contrib/bolts
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270105133556-2066dfad7e0b
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270105133556-2066dfad7e0b
-	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270105133556-2066dfad7e0b
+	github.com/swactor/provisioning v0.0.0-20270106073427-0601338fd1d2
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270106073427-0601338fd1d2
+	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270106073427-0601338fd1d2
 )
 
 require (
@@ -36,7 +36,7 @@ require (
 	github.com/google/renameio/v2 v2.0.2
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/prometheus/client_golang v1.25.0
-	github.com/swactor/provisioning/contrib/pgstore v0.0.0-20270105133556-2066dfad7e0b
+	github.com/swactor/provisioning/contrib/pgstore v0.0.0-20270106073427-0601338fd1d2
 	pgregory.net/rapid v1.3.0
 )
 

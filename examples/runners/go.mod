@@ -18,12 +18,12 @@ require (
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270105133556-2066dfad7e0b
-	github.com/swactor/provisioning/contrib/alerttest v0.0.0-20270105133556-2066dfad7e0b
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270105133556-2066dfad7e0b
-	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270105133556-2066dfad7e0b
-	github.com/swactor/provisioning/contrib/replicas v0.0.0-20270105133556-2066dfad7e0b
-	github.com/swactor/provisioning/contrib/replicas/etcdtest v0.0.0-20270105133556-2066dfad7e0b
+	github.com/swactor/provisioning v0.0.0-20270106073427-0601338fd1d2
+	github.com/swactor/provisioning/contrib/alerttest v0.0.0-20270106073427-0601338fd1d2
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270106073427-0601338fd1d2
+	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270106073427-0601338fd1d2
+	github.com/swactor/provisioning/contrib/replicas v0.0.0-20270106073427-0601338fd1d2
+	github.com/swactor/provisioning/contrib/replicas/etcdtest v0.0.0-20270106073427-0601338fd1d2
 	go.etcd.io/etcd/client/v3 v3.7.4
 )
 
@@ -69,7 +69,7 @@ require (
 	github.com/soheilhy/cmux v0.1.5 // indirect
 	github.com/spf13/cobra v1.10.2 // indirect
 	github.com/spf13/pflag v1.0.10 // indirect
-	github.com/swactor/provisioning/contrib/pgstore v0.0.0-20270105133556-2066dfad7e0b
+	github.com/swactor/provisioning/contrib/pgstore v0.0.0-20270106073427-0601338fd1d2
 	github.com/tmc/grpc-websocket-proxy v0.0.0-20220101234140-673ab2c3ae75 // indirect
 	github.com/xiang90/probing v0.0.0-20221125231312-a49e3df8f510 // indirect
 	go.etcd.io/bbolt v1.5.1 // indirect

@@ -15,10 +15,10 @@ replace github.com/swactor/provisioning/contrib/strictyaml => ../../contrib/stri
 require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270105133556-2066dfad7e0b
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270105133556-2066dfad7e0b
-	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270105133556-2066dfad7e0b
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270105133556-2066dfad7e0b
+	github.com/swactor/provisioning v0.0.0-20270106073427-0601338fd1d2
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270106073427-0601338fd1d2
+	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270106073427-0601338fd1d2
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270106073427-0601338fd1d2
 	golang.org/x/crypto v0.59.0
 )
 
@@ -32,7 +32,7 @@ require (
 	github.com/prometheus/client_model v0.6.3 // indirect
 	github.com/prometheus/common v0.74.0 // indirect
 	github.com/prometheus/procfs v0.22.0 // indirect
-	github.com/swactor/provisioning/contrib/strictyaml v0.0.0-20270105133556-2066dfad7e0b
+	github.com/swactor/provisioning/contrib/strictyaml v0.0.0-20270106073427-0601338fd1d2
 	go.etcd.io/bbolt v1.5.1 // indirect
 	golang.org/x/sys v0.50.0 // indirect
 	google.golang.org/protobuf v1.36.12 // indirect

@@ -6,7 +6,7 @@ replace github.com/swactor/provisioning => ../../../..
 
 require (
 	github.com/go-logr/logr v1.4.3
-	github.com/swactor/provisioning v0.0.0-20270105133556-2066dfad7e0b
+	github.com/swactor/provisioning v0.0.0-20270106073427-0601338fd1d2
 	k8s.io/apimachinery v0.37.2
 	k8s.io/client-go v0.37.2
 	sigs.k8s.io/controller-runtime v0.25.2

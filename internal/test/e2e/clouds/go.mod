@@ -3,21 +3,21 @@ module github.com/swactor/provisioning/contrib
 
 go 1.26.0
 
-require github.com/swactor/provisioning v0.0.0-20270105133556-2066dfad7e0b
+require github.com/swactor/provisioning v0.0.0-20270106073427-0601338fd1d2
 
 replace github.com/swactor/provisioning => ../../../..
 
-require github.com/swactor/provisioning/contrib/ec2 v0.0.0-20270105133556-2066dfad7e0b
+require github.com/swactor/provisioning/contrib/ec2 v0.0.0-20270106073427-0601338fd1d2
 
 replace github.com/swactor/provisioning/contrib/ec2 => ../../../../contrib/ec2
 
-require github.com/swactor/provisioning/contrib/hetzner v0.0.0-20270105133556-2066dfad7e0b
+require github.com/swactor/provisioning/contrib/hetzner v0.0.0-20270106073427-0601338fd1d2
 
 replace github.com/swactor/provisioning/contrib/hetzner => ../../../../contrib/hetzner
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270105133556-2066dfad7e0b
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270106073427-0601338fd1d2
 )
 
 require (
@@ -71,12 +71,12 @@ require (
 
 replace github.com/swactor/provisioning/contrib/sshboot => ../../../../contrib/sshboot
 
-require github.com/swactor/provisioning/contrib/command v0.0.0-20270105133556-2066dfad7e0b
+require github.com/swactor/provisioning/contrib/command v0.0.0-20270106073427-0601338fd1d2
 
 replace github.com/swactor/provisioning/contrib/command => ../../../../contrib/command
 
 require (
-	github.com/swactor/provisioning/contrib/gce v0.0.0-20270105133556-2066dfad7e0b
+	github.com/swactor/provisioning/contrib/gce v0.0.0-20270106073427-0601338fd1d2
 	golang.org/x/oauth2 v0.38.0
 	google.golang.org/api v0.317.0
 )
