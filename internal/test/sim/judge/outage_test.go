@@ -69,7 +69,7 @@ func (w *world) mayEndInOutage(m *machine) bool {
 	if !w.isInOutage() {
 		return false
 	}
-	isWoundUp := w.operator.tearsDown || m.group.size() == 0 || m.forgotten
+	isWoundUp := w.operator.tearsDown || m.group.size() == 0 || m.forgotten || m.retired
 	isBlind := w.mayLackWitness() && w.now-w.cut.beganAt >= blindGrace-checkTime
 	knowsNoReport := !slices.ContainsFunc(w.machines, (*machine).isReadyOnRecord)
 	return w.accepts(drainInOutage, isWoundUp) || w.accepts(blindOutage, isBlind) || w.accepts(earlyOutage, knowsNoReport)
