@@ -57,7 +57,7 @@ func (w *outageWatch) noteStored(memo *hearing.Memo) { w.stored = memo }
 func (c *Controller) joinHearing() (leave func()) {
 	stored, err := c.outage.begin(c.driver.findMemos(outageMemo))
 	if err != nil {
-		orDefaultLogger(c.caller.Logger).Warn("the record of an outage is damaged, so the silent machines are judged anew", "error", err)
+		orDefaultLogger(c.caller.Logger).Warn("the record of an outage is damaged, so the service assumes that the outage has not ended", "error", err)
 	}
 	return c.caller.Hearing.Join(c.hearingRun(), c.describeToHearing, stored)
 }
