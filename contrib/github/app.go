@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
-	"github.com/google/go-github/v93/github"
+	"github.com/google/go-github/v94/github"
 )
 
 // renewBefore is how long before its end a token is replaced.
@@ -81,7 +81,7 @@ func (a *app) fetch(ctx context.Context, api *github.Client) (*github.Installati
 	if err != nil {
 		return nil, fmt.Errorf("cannot find the installation of App %s at %s: %w", a.id, a.scope.owner, err)
 	}
-	token, _, err := api.Apps.CreateInstallationToken(ctx, installation.GetID(), &github.InstallationTokenOptions{})
+	token, _, err := api.Apps.CreateInstallationToken(ctx, installation.GetID(), github.CreateInstallationTokenRequest{})
 	if err == nil && token.GetToken() == "" {
 		err = errors.New("the answer has none")
 	}

@@ -11,7 +11,7 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/google/go-github/v93/github"
+	"github.com/google/go-github/v94/github"
 )
 
 const (

@@ -1,6 +1,6 @@
 module github.com/swactor/provisioning/contrib/libvirt
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/digitalocean/go-libvirt v0.0.0-20261013170128-efbbdf578ac8
@@ -9,13 +9,13 @@ require (
 	github.com/swactor/provisioning v0.0.0-20270106073427-0601338fd1d2
 	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270106073427-0601338fd1d2
 	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270106073427-0601338fd1d2
-	golang.org/x/crypto v0.59.0
+	golang.org/x/crypto v0.62.0
 )
 
 require (
 	go.etcd.io/bbolt v1.5.1 // indirect
-	go.yaml.in/yaml/v3 v3.0.5 // indirect
-	golang.org/x/sys v0.50.0 // indirect
+	go.yaml.in/yaml/v3 v3.0.6 // indirect
+	golang.org/x/sys v0.51.0 // indirect
 )
 
 replace github.com/swactor/provisioning => ../..

@@ -1,15 +1,18 @@
 module github.com/swactor/provisioning/contrib/sshboot
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/stretchr/testify v1.12.1
 	github.com/swactor/provisioning v0.0.0-20270106073427-0601338fd1d2
-	go.yaml.in/yaml/v3 v3.0.5
-	golang.org/x/crypto v0.59.0
+	go.yaml.in/yaml/v4 v4.0.0
+	golang.org/x/crypto v0.62.0
 	pgregory.net/rapid v1.3.0
 )
 
-require golang.org/x/sys v0.50.0 // indirect
+require (
+	go.yaml.in/yaml/v3 v3.0.6 // indirect
+	golang.org/x/sys v0.51.0 // indirect
+)
 
 replace github.com/swactor/provisioning => ../..

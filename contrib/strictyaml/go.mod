@@ -1,11 +1,13 @@
 module github.com/swactor/provisioning/contrib/strictyaml
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/stretchr/testify v1.12.1
 	github.com/swactor/provisioning v0.0.0-20270106073427-0601338fd1d2
-	go.yaml.in/yaml/v3 v3.0.5
+	go.yaml.in/yaml/v4 v4.0.0
 )
+
+require go.yaml.in/yaml/v3 v3.0.6 // indirect
 
 replace github.com/swactor/provisioning => ../..

@@ -5,15 +5,13 @@ package strictyaml
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"regexp"
-	"sort"
-	"strconv"
-	"unicode/utf8"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 // maxSize limits a file and its JSON, in bytes. It is the limit of ParseShape.
@@ -84,7 +82,7 @@ func parse(file []byte) (root *yaml.Node, err error) {
 		case errors.Is(err, io.EOF):
 			return root, nil
 		case err != nil:
-			return nil, syntaxError(file, err)
+			return nil, syntaxError(err, root != nil)
 		}
 		switch content := document.Content[0]; {
 		case content.ShortTag() == "!!null" && content.Value == "":
@@ -96,52 +94,40 @@ func parse(file []byte) (root *yaml.Node, err error) {
 	}
 }
 
-// The parser has no types for its errors.
+// The parser tells its problems apart only in words.
 var (
-	unknownAnchor = regexp.MustCompile(`unknown anchor '(.*)' referenced`)
-	textAfterEnd  = regexp.MustCompile(`(?:line (\d+): )?did not find expected <document start>`)
-	badCharacter  = regexp.MustCompile(`(?:line (\d+): )?found character that cannot start any token`)
+	unknownAnchor = regexp.MustCompile(`^unknown anchor`)
+	textAfterEnd  = regexp.MustCompile(`did not find expected <document start>`)
+	badCharacter  = regexp.MustCompile(`found character that cannot start any token`)
 	badAnchor     = regexp.MustCompile(`did not find expected alphabetic or numeric character`)
 	badEncoding   = regexp.MustCompile(`UTF-8|control characters`)
-	anyProblem    = regexp.MustCompile(`(?s)^(?:yaml: )?(?:line (\d+): )?(.*)`)
 	badIndent     = regexp.MustCompile(`did not find expected (?:key|'-' indicator)|found a tab character`)
 )
 
 // syntaxError rewrites the errors of the parser that would puzzle, mislead or leak.
-func syntaxError(file []byte, err error) error {
-	if m := unknownAnchor.FindStringSubmatch(err.Error()); m != nil { // the name may be a password that begins with *
-		before, _, _ := bytes.Cut(file, []byte("*"+m[1]))
-		return faultAt(1+bytes.Count(before, []byte("\n")), "an alias has no anchor; quote a text that begins with *")
+func syntaxError(err error, afterFirstDocument bool) error {
+	found, ok := errors.AsType[*yaml.LoadError](err)
+	if !ok {
+		return faultAt(0, err.Error())
 	}
-	if m := textAfterEnd.FindStringSubmatch(err.Error()); m != nil {
-		before, _ := strconv.Atoi(m[1]) // it counts from 0 here, and leaves the 0 out
-		return faultAt(before+1, "text follows the end of the document; check the indentation and the brackets")
+	line := max(found.Mark.Line, 1)
+	switch problem := found.Message; {
+	case unknownAnchor.MatchString(problem) && afterFirstDocument: // anchors end with their document
+		return faultAt(line, "this line is in a second document; join it with the first")
+	case unknownAnchor.MatchString(problem): // the name may be a password that begins with *
+		return faultAt(line, "an alias has no anchor; quote a text that begins with *")
+	case textAfterEnd.MatchString(problem):
+		return faultAt(line, "text follows the end of the document; check the indentation and the brackets")
+	case badCharacter.MatchString(problem):
+		return faultAt(line, "indent with spaces instead of tabs, and quote a text that begins with @, % or `")
+	case badIndent.MatchString(problem):
+		return faultAt(line, "the line does not fit below those above; check the quotes, and indent with spaces")
+	case badAnchor.MatchString(problem):
+		return faultAt(line, `quote a text that begins with * or &, as in "*.log"`)
+	case badEncoding.MatchString(problem):
+		return faultAt(line, problem+"; save the file as plain text in UTF-8")
+	default:
+		// An open bracket or quote shows only at the end of the file, so the line where it begins is of more use.
+		return faultAt(cmp.Or(found.ContextMark.Line, line), problem+"; check the indentation, the brackets and the quotes here")
 	}
-	if m := badCharacter.FindStringSubmatch(err.Error()); m != nil {
-		line, _ := strconv.Atoi(m[1]) // it leaves the first line out
-		return faultAt(max(line, 1), "indent with spaces instead of tabs, and quote a text that begins with @, % or `")
-	}
-	if badIndent.MatchString(err.Error()) && utf8.Valid(file) { // it names the start of the block, which may be far above
-		return faultAt(firstLineWith(file, err), "the line does not fit below those above; check the quotes, and indent with spaces")
-	}
-	m, remedy := anyProblem.FindStringSubmatch(err.Error()), "; check the indentation, the brackets and the quotes here"
-	if badEncoding.MatchString(m[2]) {
-		remedy = "; save the file as plain text in UTF-8"
-	} else if badAnchor.MatchString(m[2]) {
-		m[2], remedy = "", `quote a text that begins with * or &, as in "*.log"`
-	}
-	line, _ := strconv.Atoi(m[1]) // it leaves the first line out
-	return faultAt(max(line, 1), m[2]+remedy)
-}
-
-// firstLineWith returns how many lines of a file the parser needs to fail with err.
-func firstLineWith(file []byte, err error) int {
-	lines := bytes.SplitAfter(file, []byte("\n"))
-	return sort.Search(len(lines), func(n int) bool {
-		for in := yaml.NewDecoder(bytes.NewReader(bytes.Join(lines[:n], nil))); ; {
-			if found := in.Decode(new(yaml.Node)); found != nil {
-				return found.Error() == err.Error()
-			}
-		}
-	})
 }

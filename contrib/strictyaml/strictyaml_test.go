@@ -46,10 +46,10 @@ func TestFileAsPeopleTypeIt(t *testing.T) {
 
 var typingErrors = []struct{ right, wrong, want string }{
 	{typed, typed + "---\n" + typed, "line 16: a second document"},
-	{"  - groupId: b", "---\n  - groupId: b", "line 13: a second document"},
+	{"  - groupId: b", "---\n  - groupId: b", "line 15: this line is in a second document"},
 	{typed, "  groups:\n  - {groupId: a, count: 2}\n- {groupId: b, count: 3}\n", "line 3: text follows the end"},
 	{typed, "{groups: []}}", "line 1: text follows the end"},
-	{typed, typed + "...\ngroups: []\n", "line 17: text follows the end"},
+	{typed, typed + "...\ngroups: []\n", "line 17: a second document"},
 	{typed, typed + "groups: []\n", "line 16: a key is repeated; the first is in line 2"},
 	{typed, "# nothing\n", "it is empty"},
 	{"groupId: b", "groupId: a", "(line 13)"},

@@ -341,7 +341,7 @@ func TestGoTest(t *testing.T) {
 	require.NoError(t, err)
 	dir := t.TempDir()
 	for name, text := range map[string]string{
-		"go.mod":   "module example.com/fleet\n\ngo 1.26.0\n\nrequire github.com/swactor/provisioning v0.0.0\n\nreplace github.com/swactor/provisioning => " + root + "\n",
+		"go.mod":   "module example.com/fleet\n\ngo 1.27.0\n\nrequire github.com/swactor/provisioning v0.0.0\n\nreplace github.com/swactor/provisioning => " + root + "\n",
 		"go.sum":   string(sums),
 		"fleet.go": "package fleet\n",
 		// A file that the go command ignores comes first.

@@ -1,6 +1,6 @@
 module github.com/swactor/provisioning/examples/sshfleet
 
-go 1.26.0
+go 1.27.0
 
 replace github.com/swactor/provisioning => ../..
 
@@ -19,21 +19,21 @@ require (
 	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270106073427-0601338fd1d2
 	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270106073427-0601338fd1d2
 	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270106073427-0601338fd1d2
-	golang.org/x/crypto v0.59.0
+	github.com/swactor/provisioning/contrib/strictyaml v0.0.0-20270106073427-0601338fd1d2
+	golang.org/x/crypto v0.62.0
 )
-
-require go.yaml.in/yaml/v3 v3.0.6 // indirect
 
 require (
 	github.com/beorn7/perks v1.0.1 // indirect
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822 // indirect
-	github.com/pandatix/go-abnf v0.5.5 // indirect
+	github.com/pandatix/go-abnf v0.6.0 // indirect
 	github.com/prometheus/client_model v0.6.3 // indirect
-	github.com/prometheus/common v0.74.0 // indirect
-	github.com/prometheus/procfs v0.22.0 // indirect
-	github.com/swactor/provisioning/contrib/strictyaml v0.0.0-20270106073427-0601338fd1d2
+	github.com/prometheus/common v0.75.0 // indirect
+	github.com/prometheus/procfs v0.23.0 // indirect
 	go.etcd.io/bbolt v1.5.1 // indirect
-	golang.org/x/sys v0.50.0 // indirect
+	go.yaml.in/yaml/v3 v3.0.6 // indirect
+	go.yaml.in/yaml/v4 v4.0.0 // indirect
+	golang.org/x/sys v0.51.0 // indirect
 	google.golang.org/protobuf v1.36.12 // indirect
 )

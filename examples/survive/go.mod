@@ -1,6 +1,6 @@
 module github.com/swactor/provisioning/examples/survive
 
-go 1.26.0
+go 1.27.0
 
 replace github.com/swactor/provisioning => ../..
 
@@ -14,6 +14,6 @@ require (
 
 require (
 	go.etcd.io/bbolt v1.5.1 // indirect
-	go.yaml.in/yaml/v3 v3.0.5 // indirect
-	golang.org/x/sys v0.49.0 // indirect
+	go.yaml.in/yaml/v3 v3.0.6 // indirect
+	golang.org/x/sys v0.51.0 // indirect
 )

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	sampleModule = "module sample\n\ngo 1.26.0\n"
+	sampleModule = "module sample\n\ngo 1.27.0\n"
 	sampleCode   = `package sample
 
 type kind uint8

@@ -30,7 +30,7 @@ func newProject(t *testing.T) *project {
 		target("make", "all"),
 	}}
 	p.must(os.Symlink(t.TempDir(), p.root)) // go list has to spell the paths as we do
-	p.add("go.mod", "module example.com/m\n\ngo 1.26.0\n")
+	p.add("go.mod", "module example.com/m\n\ngo 1.27.0\n")
 	p.add("a/a_test.go", "//go:build proof\n\npackage a_test\n\nimport _ \"example.com/m/lib\"\n")
 	p.add("b/b_test.go", "package b\n")
 	p.add("lib/lib.go", "package lib\n\nimport _ \"embed\"\n\n//go:embed boot.sh\nvar script string\n")

@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 // Validator returns a function that checks YAML against a JSON Schema. Its first call reads the schema, and checks
