@@ -44,7 +44,7 @@ func (v *View) canHandRequestsOver(m *machine.Machine) bool {
 // HasOtherServer reports whether another machine stays that can take the requests of m.
 func (v *View) HasOtherServer(m *machine.Machine) bool {
 	return slices.ContainsFunc(v.Machines, func(other *machine.Machine) bool {
-		stays := !other.Leaves() || v.KeepsData // the members of a quorum leave in turn
+		stays := !other.Leaves() || v.KeepsData || v.IsDrainedAtWork(other) // the latter two leave in turn
 		serves := other.Passes(v.Now) || v.settledStateOf(&other.Node) == machine.Up
 		return other != m && stays && serves
 	})

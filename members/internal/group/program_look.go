@@ -17,12 +17,11 @@ func (v *View) placeMachines(spec *provisioning.NodeGroupSpec, records []provisi
 	if v.Own == nil {
 		return
 	}
-	v.spec, v.platforms, v.budget = spec, v.platforms[:0], 1
+	v.spec, v.platforms = spec, v.platforms[:0]
 	if spec != nil {
 		for _, image := range machine.ImagesOf(spec) {
 			v.platforms = append(v.platforms, programs.Platform(HomeDigest(&spec.Boot, image)))
 		}
-		v.budget = max(1, nodesOf(spec.Rollout.MaxUnavailable, v.Slots))
 	}
 	if slices.ContainsFunc(v.Machines, func(m *machine.Machine) bool { return m.Footing.Platform == "" || m.Adopted }) {
 		for i := range records {
