@@ -4,6 +4,12 @@ package provisioning
 
 import "time"
 
+// hasOpenBootLimit reports whether no earlier boot shows how long the next one needs. That always holds
+// for a group with data, because a new member first copies that data, which grows.
+func (g *nodeGroup) hasOpenBootLimit() bool {
+	return !g.rolloutState.targetWasReady || g.tracker.facts().hasData
+}
+
 // recordBootTimeout is called when the stage deadline of n has passed, before its attempt fails.
 func (c *cluster) recordBootTimeout(n *node, now instant) {
 	next, policy := n.group.rolloutState, n.group.tracker.policy
@@ -11,7 +17,7 @@ func (c *cluster) recordBootTimeout(n *node, now instant) {
 	canGrow := limit.doublings < maxBootDoublings && policy.bootstrapTimeoutAfter(limit.doublings+1) > n.bootstrapTimeout(policy)
 	wasBooting := n.endpoint != nil && next.isTargetSpec(n)
 	hasWorseRank := n.group.tracker.want.hasRankBelow(n) // Trying that is quicker than waiting here.
-	mayNeedLonger := wasBooting && !next.targetWasReady && n.rentedAt >= limit.raisedAt
+	mayNeedLonger := wasBooting && n.group.hasOpenBootLimit() && n.rentedAt >= limit.raisedAt
 	if canGrow && mayNeedLonger && !hasWorseRank {
 		next.doubleBootLimit(now)
 		c.setRolloutState(n.group, next)
@@ -20,9 +26,11 @@ func (c *cluster) recordBootTimeout(n *node, now instant) {
 
 // recordBoot is called when n has become ready. The first machine with the target spec settles the
 // limit. It is likely to be the fastest, so the others get twice its time if the limit allows that.
+// In a group with data, each later machine settles a raised limit anew.
 func (c *cluster) recordBoot(n *node, now instant) {
 	g := n.group
-	if g.rolloutState.targetWasReady || n.readyAt != now || !g.rolloutState.isTargetSpec(n) {
+	settlesLimit := !g.rolloutState.targetWasReady || g.rolloutState.boots.doublings > 0 && g.hasOpenBootLimit()
+	if !settlesLimit || n.readyAt != now || !g.rolloutState.isTargetSpec(n) {
 		return
 	}
 	policy := g.tracker.policy

@@ -69,6 +69,8 @@ func TestEachRemedyWorks(t *testing.T) {
 			w.setCount(3)
 		}},
 		"raise bootTimeout": {3, 1, func(w *world) {
+			w.Config.GroupRetry = map[provisioning.NodeGroupID]provisioning.RetryPolicy{"db": {BootstrapTimeout: 30 * minute}}
+			w.Restart()
 			w.Do(func() { w.copyTime = 40 * minute })
 			retire(w)
 			w.Pass(55 * minute)
@@ -133,4 +135,14 @@ func TestAStoppedMemberKeepsADiskThatIsNeeded(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The first successor runs out of time, and the second gets an hour.
+func TestADatabaseThatHasGrownIsRepaired(t *testing.T) {
+	play(t, 3, func(w *world) {
+		w.Do(func() { w.copyTime = 45 * minute })
+		w.giveUp("db-0")
+		w.Pass(85 * minute)
+		w.expectWell(3, 1)
+	})
 }
