@@ -46,17 +46,33 @@ func (p *Provider) uploadSeed(conn *libvirt.Libvirt, key provisioning.ExternalKe
 	if err != nil {
 		return "", err
 	}
-	volume, err := conn.StorageVolCreateXML(pool, fmt.Sprintf(`<volume><name>%s</name><capacity>%d</capacity>
-		<target><format type='raw'/><permissions><mode>0600</mode></permissions></target></volume>`, seedName(key), image.Len()), 0)
+	volume, err := upload(conn, pool, seedName(key), image)
 	if err != nil {
 		return "", err
 	}
-	if err := conn.StorageVolUpload(volume, image, 0, uint64(image.Len()), 0); err != nil {
-		return "", err
-	}
 	path, err := conn.StorageVolGetPath(volume)
+	return seedDisk(path), err
+}
+
+// seedDisk returns the disk element of a seed.
+func seedDisk(path string) string {
 	return fmt.Sprintf(`<disk type='file' device='disk'><driver name='qemu' type='raw'/><source file='%s'/>
-		<target dev='vdz' bus='virtio'/><readonly/></disk>`, escape(path)), err
+		<target dev='vdz' bus='virtio'/><readonly/></disk>`, escape(path))
+}
+
+// upload makes a volume with the given contents.
+func upload(conn *libvirt.Libvirt, pool libvirt.StoragePool, name string, contents *bytes.Buffer) (libvirt.StorageVol, error) {
+	volume, err := conn.StorageVolCreateXML(pool, volumeXML(name, "raw", contents.Len()), 0)
+	if err != nil {
+		return volume, err
+	}
+	return volume, conn.StorageVolUpload(volume, contents, 0, uint64(contents.Len()), 0)
+}
+
+// volumeXML describes a volume that only its owner can read. A copy is at least as large as its original.
+func volumeXML(name, format string, capacity int) string {
+	return fmt.Sprintf(`<volume><name>%s</name><capacity>%d</capacity>
+		<target><format type='%s'/><permissions><mode>0600</mode></permissions></target></volume>`, escape(name), capacity, escape(format))
 }
 
 // removeSeed deletes the seed of an attempt. A domain that runs has it open and keeps it.
@@ -85,15 +101,15 @@ func (p *Provider) inPool(ctx context.Context, do func(*libvirt.Libvirt, libvirt
 	if p.config.Pool == "" {
 		return nil
 	}
-	_, err := call(ctx, p, func(conn *libvirt.Libvirt) (none struct{}, err error) {
+	err := p.do(ctx, func(conn *libvirt.Libvirt) error {
 		pool, err := conn.StoragePoolLookupByName(p.config.Pool)
 		if err != nil {
-			return none, err
+			return err
 		}
 		if active, err := conn.StoragePoolIsActive(pool); err != nil || active == 0 {
-			return none, err
+			return err
 		}
-		return none, do(conn, pool)
+		return do(conn, pool)
 	})
 	if isCode(err, libvirt.ErrNoStoragePool) {
 		return nil

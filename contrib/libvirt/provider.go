@@ -1,6 +1,6 @@
 // Package libvirtprovisioning rents virtual machines of a host with libvirt, such as one
-// that runs QEMU. It needs no disk space of its own there: a machine is one transient
-// domain.
+// that runs QEMU. A machine is a transient domain, which leaves nothing behind. One with data
+// is a persistent domain with disks of its own; see [provisioning.CreateLeaseRequest.Stateful].
 package libvirtprovisioning
 
 import (
@@ -40,7 +40,8 @@ type Config struct {
 	Secret sshboot.Secret
 	// Pool names a storage pool of the type dir, best the one with the images. Set it
 	// for images with cloud-init: the seed is then a disk, which passes through the pool.
-	// Without it, the seed is a credential of systemd.
+	// Without it, the seed is a credential of systemd. The disks of machines with data are
+	// in this pool, or else in that of their image.
 	Pool string
 	// UserData is merged with the seed; see [sshboot.Secret.UserData]. It needs Pool.
 	UserData string
@@ -173,6 +174,12 @@ func call[T any](ctx context.Context, p *Provider, do func(*libvirt.Libvirt) (T,
 	}
 }
 
+// do is call for a function without a result.
+func (p *Provider) do(ctx context.Context, action func(*libvirt.Libvirt) error) error {
+	_, err := call(ctx, p, func(conn *libvirt.Libvirt) (struct{}, error) { return struct{}{}, action(conn) })
+	return err
+}
+
 // isCode reports whether err is an answer of libvirt with one of these codes.
 func isCode(err error, codes ...libvirt.ErrorNumber) bool {
 	answer, ok := errors.AsType[libvirt.Error](err)
@@ -230,6 +237,12 @@ func (p *Provider) CreateLease(ctx context.Context, req provisioning.CreateLease
 	if err == nil {
 		return provisioning.CreateLeaseResult{Lease: lease}, nil
 	}
+	if unfinished, is := errors.AsType[*unfinishedError](err); is {
+		if _, refused := errors.AsType[libvirt.Error](unfinished.cause); refused {
+			return none, provisioning.LeaseLostWith(lease, withCause(unfinished.cause, req.Spec.Shape))
+		}
+		return none, provisioning.Ambiguous(err)
+	}
 	if _, refused := errors.AsType[libvirt.Error](err); !refused || settling != nil || isCode(err, libvirt.ErrDomExist, libvirt.ErrStorageVolExist) {
 		return none, err // an earlier create may have won
 	}
@@ -252,6 +265,9 @@ func (p *Provider) start(ctx context.Context, req provisioning.CreateLeaseReques
 	}
 	if err != nil {
 		return provisioning.NotStarted(err)
+	}
+	if req.Stateful {
+		return p.startPersistent(ctx, req.Key, text, seed)
 	}
 	if seed != nil {
 		disk, err := call(ctx, p, func(conn *libvirt.Libvirt) (string, error) { return p.uploadSeed(conn, req.Key, seed) })
@@ -336,11 +352,14 @@ func (p *Provider) LookupEndpoint(ctx context.Context, req provisioning.LookupEn
 	return none, nil
 }
 
-// DestroyLease ends the domain, and deletes what is left of it in the pool.
+// DestroyLease ends the domain, and deletes the files that were made for it. Disks that you have attached stay.
 func (p *Provider) DestroyLease(ctx context.Context, req provisioning.DestroyLeaseRequest) error {
-	_, err := call(ctx, p, func(conn *libvirt.Libvirt) (struct{}, error) {
-		return struct{}{}, conn.DomainDestroyFlags(domainOf(req.Key), libvirt.DomainDestroyDefault)
+	err := p.do(ctx, func(conn *libvirt.Libvirt) error {
+		return conn.DomainDestroyFlags(domainOf(req.Key), libvirt.DomainDestroyDefault)
 	})
+	if isOff := isCode(err, libvirt.ErrOperationInvalid); err == nil || isOff {
+		err = p.do(ctx, func(conn *libvirt.Libvirt) error { return undefine(conn, req.Key) }) // a transient domain is gone by now
+	}
 	if err != nil && !isCode(err, libvirt.ErrNoDomain) {
 		return err
 	}
@@ -353,7 +372,7 @@ func (p *Provider) DestroyLease(ctx context.Context, req provisioning.DestroyLea
 	return sshboot.Settling(p.config.Settle, req.CreatesSent, req.LastCreateAt, req.Now)
 }
 
-// ListMachines yields the domains of a run.
+// ListMachines yields the domains of a run. A persistent one that is off is dead.
 func (p *Provider) ListMachines(ctx context.Context, run provisioning.RunID) iter.Seq2[provisioning.Machine, error] {
 	return func(yield func(provisioning.Machine, error) bool) {
 		domains, err := p.lists.Do(ctx, run, p.listAll)
@@ -362,14 +381,17 @@ func (p *Provider) ListMachines(ctx context.Context, run provisioning.RunID) ite
 			return
 		}
 		for _, d := range domains {
-			if key, ours := run.ParseLabel(d.label); ours && !yield(provisioning.Machine{Lease: provisioning.ProviderLeaseID(d.name), Key: key}, nil) {
+			if key, ours := run.ParseLabel(d.label); ours && !yield(provisioning.Machine{Lease: provisioning.ProviderLeaseID(d.name), Key: key, Dead: d.isOff}, nil) {
 				return
 			}
 		}
 	}
 }
 
-type labeledDomain struct{ name, label string }
+type labeledDomain struct {
+	name, label string
+	isOff       bool
+}
 
 // listAll returns the domains of all runs.
 func (p *Provider) listAll(ctx context.Context, _ []provisioning.RunID) ([]labeledDomain, error) {
@@ -395,27 +417,37 @@ func (p *Provider) listAll(ctx context.Context, _ []provisioning.RunID) ([]label
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, labeledDomain{d.Name, label})
+		all = append(all, labeledDomain{name: d.Name, label: label, isOff: d.ID < 0})
 	}
 	return all, nil
 }
 
-// Watch reports domains that end, until ctx is done or the connection is lost. Pass
-// it the method Lost of your [provisioning.Controller]. The error is never nil. The next
-// call connects again.
+// Watch reports transient domains that end, until ctx is done or the connection is lost. Pass
+// it the method Lost of your [provisioning.Controller]. It never reports a persistent domain,
+// whose data Lost would give up. The error is never nil. The next call connects again.
 func (p *Provider) Watch(ctx context.Context, lost func(token, reason string) bool) error {
 	conn, err := p.connection()
 	if err != nil {
 		return err
 	}
-	events, err := conn.LifecycleEvents(ctx)
+	subscription, unsubscribe := context.WithCancel(ctx)
+	defer unsubscribe()
+	events, err := conn.LifecycleEvents(subscription)
 	if err != nil {
 		return err
 	}
+	var failure error
 	for e := range events {
-		if event := libvirt.DomainEventType(e.Event); event == libvirt.DomainEventStopped || event == libvirt.DomainEventCrashed {
+		if event := libvirt.DomainEventType(e.Event); event != libvirt.DomainEventStopped && event != libvirt.DomainEventCrashed {
+			continue
+		}
+		switch isKept, err := isPersistent(conn, e.Dom); {
+		case err != nil:
+			failure = fmt.Errorf("libvirtprovisioning: the connection was lost, or libvirt does not say whether %s is only off: %w", e.Dom.Name, err)
+			unsubscribe()
+		case !isKept:
 			lost(e.Dom.Name[max(0, len(e.Dom.Name)-provisioning.TokenLength):], fmt.Sprintf("libvirt: the domain %s has ended", e.Dom.Name))
 		}
 	}
-	return cmp.Or(context.Cause(ctx), errors.New("libvirtprovisioning: the connection was lost"))
+	return cmp.Or(context.Cause(ctx), failure, errors.New("libvirtprovisioning: the connection was lost"))
 }

@@ -149,8 +149,3 @@ groups: {g: {count: 1, command: [a], shape: {image: 70a599e0-31e7-49b7-b260-868f
 		require.True(t, cloud.asked)
 	})
 }
-
-func TestAQuorumOnLibvirtGetsAWarning(t *testing.T) {
-	require.Contains(t, warningsOf(t, t.TempDir(), "ec2: {region: eu-west-1}", "libvirt: "+settingsOf["libvirt"], "systems:", "#", ", instanceType: m7i.large", "",
-		"jobs: {labels: [linux], max: 9}", "count: 3\n    command: [db]\n    healthCommand: [ok]\n    membership: quorum"), "libvirt erases a machine")
-}

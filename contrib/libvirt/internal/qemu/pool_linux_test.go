@@ -55,9 +55,10 @@ func newPooled(t *testing.T, config libvirtprovisioning.Config, command string, 
 	out, err := exec.Command(command, append(args, p.group.Shape.Image)...).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	require.NoError(t, p.live.ConnectToURI(libvirt.QEMUSystem))
-	p.pool, err = p.live.StoragePoolCreateXML(fmt.Sprintf("<pool type='dir'><name>%s</name><target><path>%s</path></target></pool>", t.Name(), dir), 0)
+	config.Pool = strings.ReplaceAll(t.Name(), "/", "-")
+	p.pool, err = p.live.StoragePoolCreateXML(fmt.Sprintf("<pool type='dir'><name>%s</name><target><path>%s</path></target></pool>", config.Pool, dir), 0)
 	require.NoError(t, err)
-	config.Secret, config.Settle, config.Pool = secret, settle, t.Name()
+	config.Secret, config.Settle = secret, settle
 	config.Connect = func() (*libvirt.Libvirt, error) {
 		conn := libvirt.NewWithDialer(p.wire)
 		return conn, conn.ConnectToURI(libvirt.QEMUSystem)
