@@ -49,7 +49,8 @@ type vcenter struct {
 	mu          sync.Mutex
 	annotations map[string]string // by the name of a machine
 	faults      map[string]types.BaseMethodFault
-	lasting     bool // a fault is not used up
+	calls       map[string]int // by method
+	lasting     bool           // a fault is not used up
 }
 
 func newVCenter(t *testing.T) *vcenter {
@@ -58,7 +59,7 @@ func newVCenter(t *testing.T) *vcenter {
 	require.NoError(t, model.Create())
 	t.Cleanup(model.Remove)
 	v := &vcenter{ManagedObjectReference: types.ManagedObjectReference{Type: "Annotations", Value: "annotations"},
-		annotations: make(map[string]string), faults: make(map[string]types.BaseMethodFault)}
+		annotations: make(map[string]string), calls: make(map[string]int), faults: make(map[string]types.BaseMethodFault)}
 	model.Map().Handler = v.handle
 	model.Map().AddHandler(v)
 	model.Map().Put(&searchIndex{model.Map().Get(*model.ServiceContent.SearchIndex).(*simulator.SearchIndex)})
@@ -85,6 +86,7 @@ func (v *vcenter) handle(_ *simulator.Context, method *simulator.Method) (mo.Ref
 	if clone, ok := method.Body.(*types.CloneVM_Task); ok {
 		v.annotations[clone.Name] = clone.Spec.Config.Annotation
 	}
+	v.calls[method.Name]++
 	fault := v.faults[method.Name]
 	if !v.lasting {
 		delete(v.faults, method.Name)
@@ -111,6 +113,12 @@ type searchIndex struct{ *simulator.SearchIndex }
 func (i searchIndex) FindChild(ctx *simulator.Context, req *types.FindChild) (found soap.HasFault) {
 	ctx.WithLock(req.Entity, func() { found = i.SearchIndex.FindChild(ctx, req) })
 	return found
+}
+
+func (v *vcenter) callsOf(method string) int {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.calls[method]
 }
 
 // fail makes the next call of a method fail.
@@ -241,30 +249,6 @@ func TestFleet(t *testing.T) {
 		powerOff(vm)
 		finish(t, object.NewVirtualMachine(v.client, vm).Destroy)
 	})
-}
-
-// A machine that is powered off is reported with the token of its attempt, which a
-// Controller expects.
-func TestWatch(t *testing.T) {
-	v := newVCenter(t)
-	p, req := v.open(t, v.url, time.Minute), providertest.Request(group.Shape)
-	ctx, stop := context.WithCancel(t.Context())
-	reported, watched := make(chan string, 10), make(chan error, 1)
-	go func() {
-		watched <- p.Watch(ctx, func(token, reason string) bool { reported <- token + " " + reason; return true })
-	}()
-	for lost := ""; lost == ""; { // Watch may not listen yet
-		_, err := p.CreateLease(t.Context(), req)
-		require.NoError(t, err)
-		finish(t, object.NewVirtualMachine(v.client, v.machines(t)[0].Self).PowerOff)
-		select {
-		case lost = <-reported:
-			require.Equal(t, req.Key.Token()+" "+errOff.Error(), lost)
-		case <-time.After(10 * time.Millisecond):
-		}
-	}
-	stop()
-	require.ErrorIs(t, <-watched, context.Canceled)
 }
 
 func TestErrors(t *testing.T) {

@@ -81,6 +81,10 @@ var breaks = []deliberateBreak{
 		},
 	},
 	{
+		changelog: "a call of `Watch` in `contrib/vsphere`",
+		names:     []string{"vsphereprovisioning.Provider.Watch"},
+	},
+	{
 		changelog: "`EndLeftovers` in an `agents.Config`",
 		names:     []string{"agents.Config.EndLeftovers"},
 	},
