@@ -268,7 +268,8 @@ func TestOnlyAMachineWithDataStopsAtPoweroff(t *testing.T) {
 		{want: "terminate"},
 		{stateful: true, want: "stop"},
 		{stateful: true, spot: true, want: "terminate"},
-		{stateful: true, lifetime: time.Hour, want: "terminate"},
+		{lifetime: time.Hour, want: "terminate"},
+		{stateful: true, lifetime: time.Hour, want: "stop"},
 	} {
 		r, req := newRegion(t), providertest.Request(group.Shape)
 		req.Stateful, req.Spec.Shape.Interruptible = c.stateful, c.spot

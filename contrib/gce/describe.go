@@ -49,10 +49,21 @@ func (p *Provider) describe(req provisioning.CreateLeaseRequest) (*compute.Insta
 	wanted.Disks = ownDisks(wanted.Disks, mergeLabels(shape.ProviderLabels, ours))
 	wanted.Metadata = withEntry(withEntry(wanted.Metadata, entryKey, req.Key.Label()), entry, text)
 	wanted.Scheduling = schedule(wanted.Scheduling, shape.Interruptible, p.config.Lifetime)
+	if req.Stateful && p.config.Lifetime > 0 && !shape.Interruptible {
+		stopAtEnd(wanted)
+	}
 	if wanted.Scheduling.OnHostMaintenance == "" && cannotMigrate(wanted) {
 		stopForMaintenance(wanted.Scheduling, req.Stateful)
 	}
 	return wanted, nil
+}
+
+// stopAtEnd has Google keep the disks of an instance with data when its lifetime ends. Its group may not have let it go by then.
+func stopAtEnd(in *compute.Instance) {
+	in.Scheduling.InstanceTerminationAction = "STOP"
+	if slices.ContainsFunc(in.Disks, func(disk *compute.AttachedDisk) bool { return disk != nil && disk.Type == "SCRATCH" }) {
+		in.Scheduling.OnInstanceStopAction = &compute.SchedulingOnInstanceStopAction{DiscardLocalSsd: true} // Google offers no other choice
+	}
 }
 
 // stopForMaintenance has Google stop an instance before a maintenance of its host, instead of moving it.

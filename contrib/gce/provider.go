@@ -79,7 +79,8 @@ type Config struct {
 	NoCloudInit bool
 	// Lifetime limits the bill if your service never comes back: Google deletes each
 	// instance after it has run for this long. With sshboot or phonehome, its node is drained and
-	// replaced before that. It is 30 s to 120 days, or zero for no limit.
+	// replaced before that. It is 30 s to 120 days, or zero for no limit. An instance with data is only
+	// stopped, so its disks stay billed.
 	Lifetime time.Duration
 	// Address is the kind of address that the controller connects to.
 	Address sshboot.AddressKind
