@@ -196,7 +196,9 @@ func tagsOf(req provisioning.CreateLeaseRequest, own map[string]*string) map[str
 // set is kept.
 func tieParts(vm *armcompute.VirtualMachine) {
 	storage := vm.Properties.StorageProfile
-	storage.OSDisk.DeleteOption = cmp.Or(storage.OSDisk.DeleteOption, new(armcompute.DiskDeleteOptionTypesDelete))
+	if value(storage.OSDisk.CreateOption) != armcompute.DiskCreateOptionTypesAttach {
+		storage.OSDisk.DeleteOption = cmp.Or(storage.OSDisk.DeleteOption, new(armcompute.DiskDeleteOptionTypesDelete))
+	}
 	for _, disk := range storage.DataDisks {
 		if disk != nil && value(disk.CreateOption) != armcompute.DiskCreateOptionTypesAttach {
 			disk.DeleteOption = cmp.Or(disk.DeleteOption, new(armcompute.DiskDeleteOptionTypesDelete))

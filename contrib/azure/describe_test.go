@@ -92,6 +92,14 @@ func TestMerge(t *testing.T) {
 	})
 }
 
+func TestAttachedDisksAreNotTiedToTheVM(t *testing.T) {
+	attach := new(compute.DiskCreateOptionTypesAttach)
+	storage := &compute.StorageProfile{OSDisk: &compute.OSDisk{CreateOption: attach}, DataDisks: []*compute.DataDisk{{CreateOption: attach}}}
+	tieParts(&compute.VirtualMachine{Properties: &compute.VirtualMachineProperties{StorageProfile: storage, NetworkProfile: new(compute.NetworkProfile)}})
+	require.Nil(t, storage.OSDisk.DeleteOption)
+	require.Nil(t, storage.DataDisks[0].DeleteOption)
+}
+
 func TestPhonehome(t *testing.T) {
 	home := phonehome.Config{URL: "https://127.0.0.1:1/home", Secret: make([]byte, 32)}
 	simulate(t, Config{Script: home.Script, SSHKey: publicKey}, func(t *testing.T, s *subscription, p *Provider) {

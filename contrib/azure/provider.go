@@ -100,6 +100,7 @@ type Provider struct {
 	config  Config
 	vms     *armcompute.VirtualMachinesClient
 	arm     *arm.Client // reads resources by their IDs
+	sizes   sizes
 	pollGap time.Duration
 	lists   sharedlist.Group[machinesByRun]
 	cloud   sshboot.Cloud // destroys VMs
@@ -169,10 +170,13 @@ func New(config Config) (*Provider, error) {
 	options.Retry = policy.RetryOptions{MaxRetries: -1} // the driver has to know of each create
 	options.DisableRPRegistration = true                // a registration repeats the create too
 	options.Telemetry.ApplicationID = cmp.Or(options.Telemetry.ApplicationID, sshboot.UserAgent)
-	p := &Provider{config: config, pollGap: pollGap}
+	p := &Provider{config: config, pollGap: pollGap, sizes: sizes{lock: make(chan struct{}, 1)}}
 	var err error
 	if p.vms, err = armcompute.NewVirtualMachinesClient(config.Subscription, signer, &options); err == nil {
 		p.arm, err = arm.NewClient("azureprovisioning", "v0.0.0", signer, &options)
+	}
+	if err == nil {
+		p.sizes.client, err = armcompute.NewResourceSKUsClient(config.Subscription, signer, &options)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
@@ -199,6 +203,7 @@ func (p *Provider) CreateLease(ctx context.Context, req provisioning.CreateLease
 			return created(ref, req.Spec.Shape, await(ctx, poller, p.pollGap))
 		}
 		err = interpret(err)
+		p.checkSize(ctx, refusalIn(err), vm)
 		switch r := refusalIn(err); {
 		case r == nil || !r.final():
 			return none, err

@@ -30,6 +30,8 @@ type refusal struct {
 
 	status  int    // of the HTTP answer
 	request string // its ID, which Azure's support asks for
+	// sizeIsClosed is set if the list of sizes has shown that an answer is no shortage; see checkSize.
+	sizeIsClosed bool
 }
 
 // interpret gives an error of the SDK its class. The result is Throttled if the API gets too
@@ -108,6 +110,8 @@ func (r *refusal) Unwrap() error {
 	switch code := strings.ToLower(r.Code); {
 	case r.status == http.StatusTooManyRequests: // its text speaks of a quota too
 		return nil
+	case r.sizeIsClosed:
+		return provisioning.ErrInvalidSpec
 	case causes[code] != nil:
 		return causes[code]
 	case strings.HasSuffix(code, "publicipcountlimitreached"), // also for static addresses alone

@@ -109,6 +109,8 @@ func callOf(r *http.Request) string {
 		return "operation"
 	case strings.HasSuffix(p, "/resources"):
 		return "resources"
+	case strings.HasSuffix(p, "/skus"):
+		return "skus"
 	}
 	return "network"
 }
@@ -160,6 +162,8 @@ func (s *subscription) serve(w http.ResponseWriter, r *http.Request, call string
 			all = append(all, object{"id": id})
 		}
 		return json.NewEncoder(w).Encode(object{"value": all})
+	case "skus":
+		return json.NewEncoder(w).Encode(object{"value": s.skus})
 	case "network":
 		ip := maps.Clone(s.parts[r.URL.Path])
 		if ip == nil {

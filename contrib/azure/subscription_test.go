@@ -42,6 +42,7 @@ type subscription struct {
 	unlimited              bool          // no request is throttled
 	full                   bool          // the quota is used up
 	soldOut                string        // a zone
+	skus                   []object      // the sizes, with their restrictions
 
 	mu         sync.Mutex
 	machines   map[string]*machine
