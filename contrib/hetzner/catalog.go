@@ -41,18 +41,13 @@ func (p *Provider) checkStock(ctx context.Context, createErr error, serverType, 
 	if r.outOfStock {
 		r.message += "; the catalog lists this type there, so it is probably out of stock"
 	} else if err != nil {
+		r.stockIsUnknown = types == nil
 		r.message += "; the catalog could not be read to see whether it is only out of stock: " + err.Error()
 	}
 }
 
 // locationOf returns the name or ID of the location in the fields of a create, or "" if Hetzner may choose one.
 func locationOf(fields map[string]any) string {
-	if datacenter := fields["datacenter"]; datacenter != nil {
-		if location, _, named := strings.Cut(fmt.Sprint(datacenter), "-dc"); named { // such as nbg1-dc3
-			return location
-		}
-		return fmt.Sprint("datacenter ", datacenter) // an ID, which the catalog does not have
-	}
 	if location := fields["location"]; location != nil {
 		return fmt.Sprint(location)
 	}

@@ -68,12 +68,11 @@ func TestOnlyTheCatalogProvesAShortage(t *testing.T) {
 	}{
 		"by name":                      {serverType: "cx23", fields: map[string]any{"location": "fsn1"}, want: provisioning.ErrCapacity},
 		"by ID":                        {serverType: "9", fields: map[string]any{"location": 1}, want: provisioning.ErrCapacity},
-		"in a datacenter":              {serverType: "cx23", fields: map[string]any{"datacenter": "fsn1-dc14"}, want: provisioning.ErrCapacity},
 		"about to be withdrawn":        {serverType: "cx23", fields: map[string]any{"location": "nbg1"}, want: provisioning.ErrCapacity},
 		"withdrawn":                    {serverType: "cx23", fields: map[string]any{"location": "hel1"}, want: provisioning.ErrInvalidSpec},
-		"in another datacenter":        {serverType: "cx23", fields: map[string]any{"datacenter": "ash-dc1"}, want: provisioning.ErrInvalidSpec},
+		"in another location":          {serverType: "cx23", fields: map[string]any{"location": "ash"}, want: provisioning.ErrInvalidSpec},
 		"another type":                 {serverType: "cx22", want: provisioning.ErrInvalidSpec},
-		"the catalog cannot be loaded": {serverType: "cx23", unreadable: true, want: provisioning.ErrInvalidSpec},
+		"the catalog cannot be loaded": {serverType: "cx23", unreadable: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

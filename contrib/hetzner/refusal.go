@@ -22,6 +22,8 @@ type refusal struct {
 	message string
 	// outOfStock is set if the catalog has shown that an ambiguous answer is a shortage; see checkStock.
 	outOfStock bool
+	// stockIsUnknown is set if there was no catalog to tell.
+	stockIsUnknown bool
 }
 
 // refusalOf returns the refusal in an answer whose status is an error.
@@ -64,7 +66,7 @@ func (r *refusal) Unwrap() error {
 		if r.outOfStock {
 			return provisioning.ErrCapacity
 		}
-		if aboutShape.MatchString(r.message) {
+		if aboutShape.MatchString(r.message) && !r.stockIsUnknown {
 			return provisioning.ErrInvalidSpec
 		}
 	}
