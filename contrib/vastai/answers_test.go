@@ -46,9 +46,10 @@ const (
 
 var vastAnswers = answers.Table[reply]{
 	Answers: map[answers.Entry][]answers.Answer[reply]{
-		answers.MissingImage:      answers.From(selfTest, whileLoading("manifest unknown"), reply{state: state{"loading", "stopped", "manifest unknown"}}),
-		answers.ForbiddenImage:    answers.From(selfTest, whileLoading("Error response from daemon: pull access denied")),
-		answers.WrongArchitecture: answers.From(selfTest, whileLoading("no matching manifest for linux/amd64")),
+		answers.MissingImage:   answers.From(selfTest, whileLoading("manifest unknown"), reply{state: state{"loading", "stopped", "manifest unknown"}}),
+		answers.ForbiddenImage: answers.From(selfTest, whileLoading("Error response from daemon: pull access denied")),
+		// Another host may have the right processor. TestOnlyABadImageHaltsARollout has an image that fits none.
+		answers.WrongArchitecture: {{Form: whileLoading("no matching manifest for linux/amd64"), Source: selfTest, Means: answers.SoldOut}},
 		answers.BadCredentials:    answers.From(createReference, refusal(401, `{"success": false}`)),
 		answers.NotPermitted:      answers.From(createReference, refusal(403, `{"success": false, "error": "invalid_args"}`)),
 		answers.WrongSetting:      answers.From(createReference, refusal(400, `{"success": false, "error": "invalid_args"}`)),
@@ -67,7 +68,7 @@ var vastAnswers = answers.Table[reply]{
 	NoneKnown: map[answers.Entry]string{
 		answers.ImageTooLarge: "no answer is known that tells it from a host whose own disk is full",
 		answers.MissingType:   "a search for a GPU that does not exist finds no offer, as in a shortage",
-		answers.UnfitType:     "an image that needs a newer driver fails only on some hosts, so it counts as a failed boot",
+		answers.UnfitType:     "an image that needs a newer driver fails only on some hosts, so it counts as a broken host",
 		answers.Quota:         "the reference for a create does not list the answer for a lack of credit",
 		answers.FullNetwork:   "a machine has no address of its own",
 		answers.InternalError: "the reference for a create lists none",

@@ -21,14 +21,15 @@ const (
 	maxExcuses = 6
 )
 
-// aboutImage matches the reasons for a failed start that lie in the image: its program cannot be run, its
-// user does not exist, or it demands a newer driver.
-var aboutImage = regexp.MustCompile(`(?i)\bexec: |exec format error|unable to find user|unsatisfied condition`)
+// aboutImage matches the reasons for a failed start that lie in the image: its program or its user does not exist.
+// A driver that is too old and another architecture are none of them, because hosts differ in both.
+var aboutImage = regexp.MustCompile(`(?i)\bexec: |unable to find user`)
 
 // hosts remembers the recent failed starts that were blamed on their hosts. The zero value is ready for use.
 type hosts struct {
 	mu       sync.Mutex
 	failures map[int64]*failedStart // by the ID of the instance
+	stalls   stalls
 }
 
 type failedStart struct {
@@ -57,6 +58,7 @@ func (h *hosts) judge(list []instance) {
 	}
 	for n := range list {
 		i := &list[n]
+		i.isStuck = h.stalls.observe(*i)
 		if !i.cannotStart() || aboutImage.MatchString(i.Message) {
 			continue
 		}

@@ -1,6 +1,7 @@
 package vastprovisioning
 
 import (
+	"fmt"
 	"net/http"
 	"slices"
 	"sync"
@@ -114,6 +115,56 @@ func TestMachineThatStillLoadsIsKept(t *testing.T) {
 	}
 }
 
+var (
+	inFailedPull  = state{"loading", "running", "failed to register layer: write /usr/lib/libcudnn.so: input/output error"}
+	withOldDriver = state{"created", "running", onBrokenHost.message + ": nvidia-container-cli: requirement error: unsatisfied condition: cuda>=12.8"}
+	onOtherCPU    = state{"loading", "running", "no matching manifest for linux/arm64/v8 in the manifest list entries"}
+	inWrongFormat = state{"created", "running", onBrokenHost.message + ": exec /bin/sh: exec format error"}
+)
+
+func TestHostThatFailsWhileItLoadsIsLeftSoon(t *testing.T) {
+	for _, message := range []func() string{
+		func() string { return inFailedPull.message },
+		func() string { return "docker_build() error writing dockerfile" },
+		func() string { return "write /var/lib/docker/tmp/GetImageBlob1: no space left on device\n" },
+		func() string {
+			return "#6 ERROR: process did not complete successfully\n------\n > [2/4] RUN apt-get update:"
+		},
+		func() string { return fmt.Sprint("Error response from daemon: i/o timeout at ", time.Now()) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := startFleet(t, 20, false, func(n int, host int64) state {
+				return failing(1, 1, state{"loading", "running", message()})(n, host)
+			})
+			require.Less(t, f.Up(), 10*time.Minute, message())
+			require.Len(t, f.rented(), 3)
+		})
+	}
+}
+
+func TestSlowHostIsKept(t *testing.T) {
+	for _, message := range []func(time.Duration) string{
+		func(time.Duration) string { return "#7 41.2 Setting up liberror-perl (0.17029-2) ..." },
+		func(time.Duration) string { return "error-pages: Pulling fs layer" },
+		func(time.Duration) string { return "Downloading the model for error correction" },
+		func(time.Duration) string { return "#7 12.9 Failed to fetch an index, so the old one is used" },
+		func(d time.Duration) string { return fmt.Sprint("Error: retrying\nDownloading for ", d) },
+		func(d time.Duration) string { return []string{inFailedPull.message, "Extracting"}[d/(2*time.Minute)%2] },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			f := startFleet(t, 20, false, func(int, int64) state {
+				if d := time.Since(began); d < 40*time.Minute {
+					return state{"loading", "running", message(d)}
+				}
+				return started
+			})
+			f.Up()
+			require.Len(t, f.rented(), 2, message(0))
+		})
+	}
+}
+
 func TestOnlyABadImageHaltsARollout(t *testing.T) {
 	const always = 1000
 	for name, c := range map[string]struct {
@@ -121,11 +172,17 @@ func TestOnlyABadImageHaltsARollout(t *testing.T) {
 		fate  func(int, int64) state
 		halts int // after how many new machines at most, or 0 if the rollout has to end
 	}{
-		"three hosts are broken":           {fate: failing(3, 5, onBrokenHost)},
-		"three machines are outbid":        {spot: true, fate: failing(3, 5, outbidAfterStart)},
-		"the image fails on every host":    {fate: failing(3, always, onBrokenHost), halts: maxExcuses + 4},
-		"the image has no program":         {fate: failing(3, always, state{"created", "running", onBrokenHost.message + `: exec: "sh": not found`}), halts: 4},
-		"the container of the image exits": {fate: failing(3, always, state{"exited", "running", started.message}), halts: 4},
+		"three hosts are broken":            {fate: failing(3, 5, onBrokenHost)},
+		"three hosts fail to pull":          {fate: failing(3, 5, inFailedPull)},
+		"three hosts have an old driver":    {fate: failing(3, 5, withOldDriver)},
+		"three hosts have another CPU":      {fate: failing(3, 5, onOtherCPU)},
+		"three hosts cannot run the format": {fate: failing(3, 5, inWrongFormat)},
+		"no host can pull the image":        {fate: failing(3, always, inFailedPull), halts: maxExcuses + 4},
+		"no host has the CPU of the image":  {fate: failing(3, always, onOtherCPU), halts: maxExcuses + 4},
+		"three machines are outbid":         {spot: true, fate: failing(3, 5, outbidAfterStart)},
+		"the image fails on every host":     {fate: failing(3, always, onBrokenHost), halts: maxExcuses + 4},
+		"the image has no program":          {fate: failing(3, always, state{"created", "running", onBrokenHost.message + `: exec: "sh": not found`}), halts: 4},
+		"the container of the image exits":  {fate: failing(3, always, state{"exited", "running", started.message}), halts: 4},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
