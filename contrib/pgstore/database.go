@@ -55,15 +55,36 @@ type database struct {
 	setsIsolation atomic.Bool
 }
 
+// access says what a caller does with a database.
+type access int
+
+const (
+	reads  access = iota // any server will do
+	writes               // it needs the primary
+)
+
+var errReplica = errors.New("the server is not the primary")
+
+// requirePrimary makes pgx go on to the next host of a URL. After a failover, the first one is often a replica.
+func requirePrimary(ctx context.Context, conn *pgconn.PgConn) error {
+	if err := pgconn.ValidateConnectTargetSessionAttrsPrimary(ctx, conn); !errors.Is(err, pgconn.ErrStandbyConnection) {
+		return err
+	}
+	return errReplica
+}
+
 // connect returns a database for a validated configuration. It connects at the first
 // statement, and gives each login at most maxLogin.
-func connect(config Config, maxLogin time.Duration) (*database, error) {
+func connect(config Config, need access, maxLogin time.Duration) (*database, error) {
 	settings := config.Pool.Config()
 	settings.MaxConns, settings.MinConns, settings.MinIdleConns = connections, 0, 0
 	settings.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false } // run tries again instead
 	conn := settings.ConnConfig
 	conn.DefaultQueryExecMode = pgx.QueryExecModeExec // it prepares nothing
 	conn.ConnectTimeout = min(cmp.Or(conn.ConnectTimeout, loginTimeout), maxLogin)
+	if need == writes && conn.ValidateConnect == nil {
+		conn.ValidateConnect = requirePrimary
+	}
 	onNotice := conn.OnNotice
 	conn.OnNotice = func(c *pgconn.PgConn, notice *pgconn.Notice) {
 		noteWarning(c, notice)
@@ -92,12 +113,12 @@ func noteWarning(c *pgconn.PgConn, notice *pgconn.Notice) {
 }
 
 // withDatabase calls use with a database that holds no lease, and closes it.
-func withDatabase(config Config, use func(*database) error) error {
+func withDatabase(config Config, need access, use func(*database) error) error {
 	config, err := config.validated()
 	if err != nil {
 		return err
 	}
-	db, err := connect(config, bulkTimeout)
+	db, err := connect(config, need, bulkTimeout)
 	if err != nil {
 		return err
 	}

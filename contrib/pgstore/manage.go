@@ -50,7 +50,7 @@ type readOnly struct {
 
 func (s readOnly) Load(ctx context.Context) iter.Seq2[provisioning.Record, error] {
 	return yieldAll(func() (all snapshot, err error) {
-		err = withDatabase(Config{Pool: s.pool, Name: s.name}, func(db *database) (err error) {
+		err = withDatabase(Config{Pool: s.pool, Name: s.name}, reads, func(db *database) (err error) {
 			if err = db.checkSchema(ctx); err == nil {
 				all, err = db.load(ctx, s.name)
 			}
@@ -88,7 +88,7 @@ func Import(ctx context.Context, pool *pgxpool.Pool, name string, from provision
 	if _, err := provisioning.BilledInStore(ctx, all); err != nil { // no owner could read the records
 		return err
 	}
-	return withDatabase(Config{Pool: pool, Name: name}, func(db *database) error {
+	return withDatabase(Config{Pool: pool, Name: name}, writes, func(db *database) error {
 		if err := db.checkSchema(ctx); err != nil {
 			return err
 		}
@@ -115,7 +115,7 @@ func byKey(s snapshot) snapshot {
 // cannot tell, and the errors of [Open].
 func Delete(ctx context.Context, pool *pgxpool.Pool, name string) (err error) {
 	config := Config{Pool: pool, Name: name}
-	if err := withDatabase(config, func(db *database) error { return db.checkSchema(ctx) }); err != nil { // Open would not wait for a server that wakes up
+	if err := withDatabase(config, writes, func(db *database) error { return db.checkSchema(ctx) }); err != nil { // Open would not wait for a server that wakes up
 		return err
 	}
 	s, err := Open(ctx, config)

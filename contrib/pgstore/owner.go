@@ -64,9 +64,9 @@ func (s *Store) claim(ctx context.Context) (err error) {
 	}
 	s.db.admitted.Store(true)
 	switch {
-	case replica: // say so now, not when the owner has died
+	case replica: // a pooler may have changed its server; say so now, not when the owner has died
 		s.db.pool.Reset()
-		return errors.New("the server is not the primary")
+		return errReplica
 	case held:
 		return provisioning.ErrInUse
 	}

@@ -129,7 +129,7 @@ func open(ctx context.Context, config Config, claim func(*Store, context.Context
 	if err != nil {
 		return nil, err
 	}
-	db, err := connect(config, config.renewEvery()) // a host that is dead must not use up the lease
+	db, err := connect(config, writes, config.renewEvery()) // a host that is dead must not use up the lease
 	if err != nil {
 		return nil, err
 	}

@@ -50,7 +50,7 @@ var errNoTables = fmt.Errorf("%w: the tables are missing; call pgstore.Migrate",
 // returns [provisioning.ErrStoreVersion] if the tables are of a later release, and
 // [provisioning.ErrInvalidConfig] if the password, the database or a privilege is wrong.
 func Migrate(ctx context.Context, pool *pgxpool.Pool) error {
-	return withDatabase(Config{Pool: pool, Name: "schema"}, func(db *database) error {
+	return withDatabase(Config{Pool: pool, Name: "schema"}, writes, func(db *database) error {
 		if err := db.checkSchema(ctx); !errors.Is(err, errNoTables) {
 			return err
 		}
