@@ -35,7 +35,9 @@ type Store struct {
 	file   *os.File // the file of db; nil after Close
 	db     *bbolt.DB
 	stamp  stamp // in the file
-	broken error // the panic after which db must not be used
+	broken error // the failure after which db must not be used
+
+	doubtedMeta []byte // the meta pages, while they may not be on the disk
 }
 
 var _ provisioning.PlacedStore = (*Store)(nil)
@@ -118,7 +120,11 @@ func open(ctx context.Context, path string) (*Store, error) {
 	if err != nil { // bbolt has closed the file
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
-	return &Store{path: path, place: provisioning.Place{Location: path, BackupMark: found.backupMark}, file: file, db: db, stamp: found}, nil
+	s := &Store{path: path, place: provisioning.Place{Location: path, BackupMark: found.backupMark}, file: file, db: db, stamp: found}
+	if err := s.doubtMeta(); err != nil { // the last commit of an earlier process may have failed
+		return nil, errors.Join(err, db.Close())
+	}
+	return s, nil
 }
 
 // checkRegular refuses a directory or a pipe, which could block its reader forever.
@@ -245,6 +251,9 @@ func (s *Store) commit(ctx context.Context, changes []provisioning.Record, next 
 	if err := s.putBack(ctx); err != nil {
 		return err
 	}
+	if err := s.secureMeta(); err != nil {
+		return fmt.Errorf("commit to %s: %w", s.path, err)
+	}
 
 	// bbolt reads the file through a memory map. A bad sector, or a file that was
 	// cut while it is open, causes a fault there, which would end the process.
@@ -275,7 +284,8 @@ func (s *Store) commit(ctx context.Context, changes []provisioning.Record, next 
 		return next.put(b)
 	})
 	if err != nil {
-		return fmt.Errorf("commit to %s: %w", s.path, err)
+		s.broken = s.doubtMeta()
+		return errors.Join(fmt.Errorf("commit to %s: %w", s.path, err), s.broken)
 	}
 	s.stamp = next
 	return nil
@@ -315,7 +325,7 @@ func (s *Store) putBack(ctx context.Context) error {
 		return errors.Join(err, os.Remove(s.path))
 	}
 	old := s.db
-	s.file, s.db = next.file, next.db
+	s.file, s.db, s.doubtedMeta = next.file, next.db, next.doubtedMeta
 	return old.Close()
 }
 
