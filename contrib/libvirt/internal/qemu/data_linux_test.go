@@ -6,7 +6,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -46,7 +48,6 @@ func runOn(t *testing.T, provider *libvirtprovisioning.Provider, key provisionin
 		conn, err := remote.Dial(ctx, remote.Config{Key: secret.LoginKey()},
 			remote.Target{Endpoint: *found.Endpoint, User: "root", HostKeys: []ssh.PublicKey{secret.HostKey(key).PublicKey()}})
 		if err != nil {
-			t.Log(err)
 			continue
 		}
 		defer conn.Close()
@@ -56,8 +57,22 @@ func runOn(t *testing.T, provider *libvirtprovisioning.Provider, key provisionin
 	}
 }
 
+// rebootHost starts libvirt as after a boot. No domain may run.
+func (p *pooled) rebootHost(t *testing.T) {
+	require.NoError(t, p.live.Disconnect())
+	pid, err := os.ReadFile("/run/libvirtd.pid")
+	require.NoError(t, err)
+	daemon, err := strconv.Atoi(strings.TrimSpace(string(pid)))
+	require.NoError(t, err)
+	require.NoError(t, syscall.Kill(daemon, syscall.SIGKILL))
+	require.NoError(t, os.RemoveAll("/run/libvirt/qemu"))
+	require.Eventually(t, func() bool { return exec.Command("libvirtd", "-d").Run() == nil }, 5*time.Minute, time.Second, "the old one has the PID file")
+	p.live = libvirt.NewWithDialer(newWire())
+	require.NoError(t, p.live.ConnectToURI(libvirt.QEMUSystem))
+}
+
 // The machine's disk is in the pool of its image, because the provider has none.
-func TestDataOutlivesAPowerCutAndItsImage(t *testing.T) {
+func TestDataOutlivesARebootOfTheHostAndItsImage(t *testing.T) {
 	p := newPooled(t, libvirtprovisioning.Config{}, "cp", guest+"/image.qcow2")
 	backend, provider, err := open(newWire())
 	require.NoError(t, err)
@@ -76,10 +91,8 @@ func TestDataOutlivesAPowerCutAndItsImage(t *testing.T) {
 	require.ErrorIs(t, err, provisioning.ErrLeaseLost)
 	require.NoError(t, os.WriteFile(p.group.Shape.Image, []byte("a newer image"), 0o600))
 
-	startsWithHost, err := p.live.DomainGetAutostart(domain)
-	require.NoError(t, err)
-	require.EqualValues(t, 1, startsWithHost)
-	require.NoError(t, p.live.DomainCreate(domain))
+	require.NoError(t, provider.Close())
+	p.rebootHost(t)
 	require.Equal(t, "precious", runOn(t, provider, req.Key, "cat /data"))
 	require.Equal(t, []provisioning.Machine{{Lease: made.Lease, Key: req.Key}}, listed(t, provider, req.Key.Run))
 
