@@ -131,6 +131,30 @@ func TestADiskIsNotFormattedTwice(t *testing.T) {
 	require.True(t, bytes.Equal(before, c.contents("lab-db-0")), "the disk has changed")
 }
 
+func TestADiskWithTwoSignaturesIsNotFormatted(t *testing.T) {
+	c := newCloud(t, "lab-db-0")
+	before := c.contents("lab-db-0")
+	copy(before[65600:], "_BHRfS_M") // that of btrfs
+	require.NoError(t, os.WriteFile(c.volume("lab-db-0"), before, 0o600))
+	require.EqualError(t, exec.Command("blkid", "-p", c.volume("lab-db-0")).Run(), "exit status 8")
+
+	out, err := c.format("lab-db-0")
+	require.Error(t, err)
+	require.Contains(t, out, "is not empty")
+	require.True(t, bytes.Equal(before, c.contents("lab-db-0")), "the disk has changed")
+}
+
+// A directory stands for the disk: it can be opened but not read, and blkid takes it for empty.
+func TestADiskThatCannotBeReadIsNotFormatted(t *testing.T) {
+	c, bin := newCloud(t), t.TempDir()
+	require.EqualError(t, exec.Command("blkid", "-p", c.dir).Run(), "exit status 2")
+	require.NoError(t, os.WriteFile(filepath.Join(bin, "mkfs.ext4"), []byte("#!/bin/sh\necho formatting\nexit 1\n"), 0o700))
+
+	out, err := exec.Command("env", "PATH="+bin+":"+os.Getenv("PATH"), "sh", filepath.Join(c.dir, "format-disk.sh"), c.dir, "lab-db-0").CombinedOutput()
+	require.Error(t, err)
+	require.NotContains(t, string(out), "formatting")
+}
+
 // cloud is a directory with a file for each volume, and with the scripts that its machines run.
 type cloud struct {
 	t   *testing.T
