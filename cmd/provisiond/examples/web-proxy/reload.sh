@@ -28,5 +28,6 @@ within 10 has_reloaded || {
 	exit 1
 }
 
-# The old worker ends with its last request. One that takes longer than this has reached its server, which finishes it.
-within 5 old_worker_has_ended || echo "the old worker of haproxy still has requests"
+# The old worker ends with its last connection. A request that takes longer than this has reached its server, which
+# finishes it, and later requests go to the new worker.
+within 5 old_worker_has_ended || echo "the old worker of haproxy still has connections"
