@@ -10,7 +10,7 @@
 #   provisiond run
 #   provisiond drain db-0
 #   provisiond hosts db
-#   (umask 077; PGPASSWORD=$(cat postgres.password) pg_basebackup -h ADDRESS -U postgres -c fast -Ft -X fetch -D - >backup.tar)
+#   (umask 077; PGPASSWORD=$(cat postgres.password) pg_basebackup -h ADDRESS -U postgres -c fast -Ft -X fetch -D - >backup.new && sync backup.new && mv backup.new backup.tar)
 version: 3
 run: postgres
 home: {url: "https://127.0.0.1:8443"}

@@ -64,4 +64,5 @@ done <<LIST
 $others
 LIST
 
-promote "$SWACTOR_HOST"
+# The server first replays all the log that it has received. start.sh rebuilds its indexes if that is necessary.
+is_true "$SWACTOR_HOST" 'select pg_promote()' || fail "this server has not been promoted yet"

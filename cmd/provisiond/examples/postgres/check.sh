@@ -5,7 +5,11 @@
 . "$SWACTOR_FILES/common.sh"
 
 is_healthy() {
-	is_primary "$SWACTOR_HOST" || { [ -e "$data/standby.signal" ] && read_upstream && keeps_up "$SWACTOR_HOST" "$upstream"; }
+	if is_primary "$SWACTOR_HOST"; then
+		is_settled "$SWACTOR_HOST"
+	else
+		[ -e "$data/standby.signal" ] && read_upstream && keeps_up "$SWACTOR_HOST" "$upstream"
+	fi
 }
 
 [ -d "$data" ] || fail "the database has yet to be created, copied or restored"
@@ -17,4 +21,4 @@ for _ in 1 2 3 4 5 6; do
 	[ ! -e "$state/handing-over" ] || fail "this server is handing over"
 	sleep 0.5
 done
-is_healthy || fail "this server is neither a primary, nor a standby that keeps up with one"
+is_healthy || fail "this server is neither a primary that is open to clients, nor a standby that keeps up with one"

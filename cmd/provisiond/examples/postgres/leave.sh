@@ -17,6 +17,30 @@ await() {
 	done
 }
 
+# A physical copy lacks some things, and a hand-over would lose them.
+refuse_losses() {
+	if ! may_lose slots; then
+		slots=$(sql "$SWACTOR_HOST" "select string_agg(slot_name, ', ') from pg_replication_slots")
+		[ -z "$slots" ] || fail "a hand-over would lose the replication slots $slots; drop them, or add env: {MAY_LOSE: slots}"
+	fi
+	if ! may_lose unlogged; then
+		unlogged=$(in_databases "$SWACTOR_HOST" datallowconn unlogged.sql)
+		[ -z "$unlogged" ] || fail "a hand-over would reset $unlogged; use SET LOGGED or TRUNCATE, or add env: {MAY_LOSE: unlogged}"
+	fi
+	files=$(unreplicated_files)
+	[ -z "$files" ] || fail "a hand-over would lose the unlogged rows or the replication slots in $files"
+}
+
+# refuse_misfit ADDRESS STEP fails unless the successor can read every database as this server does, if need be after a
+# rebuild of its indexes. Such a rebuild has to connect to all of them.
+refuse_misfit() {
+	databases=datallowconn
+	[ "$2" != rebuild ] || databases="datname <> 'template0'"
+	needs=$(in_databases "$SWACTOR_HOST" "$databases" needs.sql)
+	checked=$(in_databases "$1" "$databases" fit.sql) || fail "the successor at $1 cannot take over, so this server goes on taking writes"
+	[ "$checked" = "$needs" ] || fail "the successor at $1 has yet to replay a change of the schema"
+}
+
 # fence turns this primary into a standby of its successor. The files come before the shutdown, so that no later start
 # accepts writes.
 fence() {
@@ -24,8 +48,13 @@ fence() {
 	# shellcheck disable=SC2046 # an attempt and an address for each member
 	set -- $(echo "$others" | awk '$3 != "leaving" { print $1, $2 }')
 	[ $# = 2 ] || fail "these scripts are for a count of 1, and need exactly one successor, but there are $(($# / 2))"
+	step=$(pending_step "$2")
+	refuse_misfit "$2" "$step"
+	refuse_losses
 	sql "$SWACTOR_HOST" checkpoint # leaves little for the shutdown to write
 	keeps_up "$2" "$SWACTOR_HOST" || fail "the successor at $2 does not keep up, so this server goes on taking writes"
+	# This server will replay the successor's new indexes, so it has to rebuild them if it ever takes over again.
+	[ "$step" != rebuild ] || write_file "$data/libraries" unknown
 	touch "$state/handing-over"
 	write_upstream "$1" "$2"
 	touch "$data/standby.signal"
@@ -35,6 +64,9 @@ fence() {
 
 # A standby asks its upstream for log only after it has replayed all of its own, which matters after a crash.
 has_replayed_own_log() { is_true "$SWACTOR_HOST" 'select pg_is_in_recovery() and pg_last_wal_receive_lsn() is not null'; }
+
+is_unfenced() { [ ! -e "$data/standby.signal" ]; }
+has_restarted() { is_unfenced || has_replayed_own_log; }
 
 # A promotion begins a new timeline. PostgreSQL follows onto it only if it has no log beyond the point of the promotion,
 # so this proves that the new primary lacks no write, even if somebody else has promoted it.
@@ -55,11 +87,13 @@ if [ ! -e "$state/handing-over" ]; then
 	exit 0
 fi
 
-await "this server has restarted as a standby" has_replayed_own_log
+await "this server has restarted as a standby" has_restarted
+! is_unfenced || fail "start.sh has lifted the fence, because the hand-over would have lost something"
 if is_standby "$upstream"; then
 	end=$(sql "$SWACTOR_HOST" 'select pg_last_wal_replay_lsn()')
 	await "the successor at $upstream has every write" is_true "$upstream" "select pg_last_wal_replay_lsn() >= '$end'"
-	promote "$upstream"
+	sql "$upstream" 'select pg_promote(wait => false)' >/dev/null
 fi
 await "the successor at $upstream is a primary that has every write of this server" follows_new_primary
+await "the successor at $upstream has rebuilt its indexes and restarted, as its log shows" is_settled "$upstream"
 rm "$state/handing-over"

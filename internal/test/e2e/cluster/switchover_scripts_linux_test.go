@@ -103,10 +103,7 @@ func TestOnlyACompleteCopyOfPostgreSQLIsPromoted(t *testing.T) {
 		second.succeed("change")
 		second.awaitRole("primary")
 
-		// This is the command from the comment of the example.
-		_, backup, _ := strings.Cut(read(l.T, path("provisiond.yaml")), "#   (umask")
-		backup, _, _ = strings.Cut(backup, "\n")
-		run(l.T, "sh", "-c", `cd "$DIR"; (umask`+replace(l.T, backup, "ADDRESS", second.host))
+		require.NoError(l, second.backUp())
 		second.mustQuery("insert into numbers values (2)")
 
 		program, err := exec.LookPath("pg_basebackup")
@@ -125,8 +122,7 @@ func TestOnlyACompleteCopyOfPostgreSQLIsPromoted(t *testing.T) {
 		require.Error(l, third.run("check"))
 		require.NoDirExists(l, filepath.Join(third.home, "data"))
 
-		run(l.T, "chown", strconv.Itoa(nobody), path("backup.tar"))
-		require.NoError(l, os.Rename(path("backup.tar"), filepath.Join(third.home, "backup.tar")))
+		third.supply("backup.tar")
 		third.awaitRole("primary")
 		require.Equal(l, "1", third.rows())
 	})
@@ -149,30 +145,68 @@ type scripted struct {
 	index, attempt int
 	host, home     string
 	isFounder      bool
+	bin            string    // a directory that comes first in its PATH
+	variables      []string  // further ones
 	command        *exec.Cmd // nil until it has been started
 }
 
 func (l *lab) newMember(index, attempt int) *scripted {
 	m := &scripted{l: l, index: index, attempt: attempt, host: fmt.Sprint("127.0.1.", attempt), home: path(fmt.Sprint("member-", attempt))}
-	run(l.T, "install", "-d", "-o", strconv.Itoa(nobody), m.home)
+	m.bin = filepath.Join(m.home, "bin")
+	run(l.T, "install", "-d", "-o", strconv.Itoa(nobody), m.home, m.bin)
 	return m
 }
 
 // beginPair returns a primary and its healthy successor. Both have a table with the number 1.
 func (l *lab) beginPair() (primary, successor *scripted) {
 	l.Helper()
-	l.do("init", "postgres")
-	primary, successor = l.newMember(0, 1), l.newMember(1, 2)
-	setList(primary)
-	primary.isFounder = true
-	primary.start()
-	primary.awaitRole("primary")
-	primary.isFounder = false
-	primary.mustQuery("create table numbers as select 1 as n")
-	setList(primary, successor)
-	successor.start()
-	successor.succeed("check")
+	primary, successor = l.newPair()
+	primary.found()
+	successor.follow(primary)
 	return primary, successor
+}
+
+// newPair writes the example, and returns two machines that have yet to start.
+func (l *lab) newPair() (first, second *scripted) {
+	l.Helper()
+	l.do("init", "postgres")
+	return l.newMember(0, 1), l.newMember(1, 2)
+}
+
+// found creates the database, and a table with the number 1.
+func (m *scripted) found() {
+	m.l.Helper()
+	setList(m)
+	m.isFounder = true
+	m.start()
+	m.awaitRole("primary")
+	m.isFounder = false
+	m.mustQuery("create table numbers as select 1 as n")
+}
+
+// follow returns once the machine is a healthy successor.
+func (m *scripted) follow(primary *scripted) {
+	m.l.Helper()
+	setList(primary, m)
+	m.start()
+	m.succeed("check")
+}
+
+// backUp runs the command from the comment of the example.
+func (m *scripted) backUp() error {
+	_, command, _ := strings.Cut(read(m.l.T, path("provisiond.yaml")), "#   (umask")
+	command, _, _ = strings.Cut(command, "\n")
+	command = `cd "$DIR"; PATH=` + m.bin + `:$PATH; (umask` + replace(m.l.T, command, "ADDRESS", m.host)
+	if out, err := exec.Command("sh", "-c", command).CombinedOutput(); err != nil {
+		return fmt.Errorf("%w: %s", err, out)
+	}
+	return nil
+}
+
+// supply moves a backup to where the machine waits for one.
+func (m *scripted) supply(backup string) {
+	run(m.l.T, "chown", strconv.Itoa(nobody), path(backup))
+	require.NoError(m.l, os.Rename(path(backup), filepath.Join(m.home, "backup.tar")))
 }
 
 // setList gives each of the machines a list with all of them.
@@ -197,11 +231,11 @@ func (m *scripted) environment() []string {
 	if m.isFounder {
 		founding = "1"
 	}
-	return []string{
-		"PATH=" + os.Getenv("PATH"), "PHONEHOME=" + m.home, "SWACTOR_FILES=" + path("postgres"), "SWACTOR_HOST=" + m.host,
+	return append([]string{
+		"PATH=" + m.bin + ":" + os.Getenv("PATH"), "PHONEHOME=" + m.home, "SWACTOR_FILES=" + path("postgres"), "SWACTOR_HOST=" + m.host,
 		fmt.Sprint("SWACTOR_NODE=db-", m.index), fmt.Sprint("SWACTOR_INDEX=", m.index), "SWACTOR_FOUNDING=" + founding,
 		"PGPASSWORD=" + m.l.password("postgres"), `APP_PASSWORD=it's a \ password`,
-	}
+	}, m.variables...)
 }
 
 // shell returns a command that runs sh as the service would.
