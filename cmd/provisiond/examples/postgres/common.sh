@@ -10,6 +10,7 @@
 #   data/libraries        The versions of the libraries that have sorted the text in the indexes.
 #   upstream              The attempt and the address of the member that this one copies, follows or hands over to.
 #   handing-over          This member was the primary, and has yet to see that its upstream has taken over with all writes.
+#                         It has the MAY_LOSE of leave.sh, because a deploy does not restart start.sh during a hand-over.
 set -eu
 
 state=$PHONEHOME # to use another disk, name a directory on it that this user owns

@@ -55,7 +55,7 @@ fence() {
 	keeps_up "$2" "$SWACTOR_HOST" || fail "the successor at $2 does not keep up, so this server goes on taking writes"
 	# This server will replay the successor's new indexes, so it has to rebuild them if it ever takes over again.
 	[ "$step" != rebuild ] || write_file "$data/libraries" unknown
-	touch "$state/handing-over"
+	write_file "$state/handing-over" "${MAY_LOSE:-}"
 	write_upstream "$1" "$2"
 	touch "$data/standby.signal"
 	sync "$data/standby.signal" "$data"

@@ -83,6 +83,8 @@ remove_stale_pid_file() {
 # start, the state is "shut down", and leave.sh has promoted nobody.
 lift_harmful_fence() {
 	[ -e "$data/standby.signal" ] && [ "$(control 'Database cluster state')" = 'shut down' ] || return 0
+	[ -e "$state/handing-over" ] || return 0
+	MAY_LOSE=$(cat "$state/handing-over")
 	[ -n "$(unreplicated_files)" ] || return 0
 	rm "$data/standby.signal"
 	sync "$data"

@@ -152,11 +152,7 @@ func TestPostgreSQLDoesNotHandOverWhatACopyLacks(t *testing.T) {
 		heir.requireStandby()
 
 		old.mustQuery("select pg_create_logical_replication_slot('changes', 'pgoutput')")
-		old.crash()
-		old.variables = []string{"MAY_LOSE=unlogged,slots"}
-		old.start()
-		old.awaitRole("primary")
-		old.mustQueryIn("app", "insert into sessions values (3)")
+		old.variables = []string{"MAY_LOSE=unlogged,slots"} // as in a deploy, the command of a member that leaves does not get it
 		old.succeed("leave")
 		heir.awaitRole("primary")
 	})
