@@ -45,7 +45,7 @@ type Condition struct {
 	// Remedies are in the order in which to try them. A condition that is Progressing has none.
 	Remedies []Remedy `json:"remedies,omitempty"`
 	// Losses has an entry for each group that has lost a machine unexpectedly. A group whose machines keep dying is Ready after
-	// each repair, so only these counts show that. A manager sets them in the condition of a whole cluster.
+	// each repair, so only these counts show that. A manager and provisiond set them in the condition of a whole cluster.
 	Losses []Losses `json:"losses,omitempty"`
 }
 

@@ -59,12 +59,17 @@ func (l *lossLedger) isUnreplaced(slot provisioning.LogicalNodeID) bool {
 }
 
 // of returns the counts of those wanted groups that have lost a machine.
-func (l *lossLedger) of(wants []Want) (all []condition.Losses) {
+func (l *lossLedger) of(groups []Group) (all []condition.Losses) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, want := range wants {
-		if lost := l.byGroup[want.ID]; lost > 0 {
-			all = append(all, condition.Losses{Group: want.ID, Lost: lost, Desired: want.Count})
+	for i := range groups {
+		g := &groups[i]
+		desired := g.Count
+		if g.Elastic { // its Count is only what has to be up
+			desired = g.Status.Desired
+		}
+		if lost := l.byGroup[g.ID]; lost > 0 {
+			all = append(all, condition.Losses{Group: g.ID, Lost: lost, Desired: desired})
 		}
 	}
 	return all

@@ -69,6 +69,7 @@ func (s attendant) OnTerm(t *leader.Term) {
 	s.cancelAhead(t)
 	s.oldSecrets.begin(t)
 	s.outages = t.Fleet.Outages()
+	s.observer.CountLosses(t.Controller)
 	s.monitor.Lead(t.Controller)
 	s.page.Show(t.Controller)
 }
