@@ -172,21 +172,22 @@ func TestScript_CollectsOnlyWhatThePatternsName(t *testing.T) {
 		r.inject("outputs", func(w http.ResponseWriter, request *http.Request, _ []byte) {
 			d := d
 			d.Collection = &outputs.Collection{Patterns: patterns, WorkDir: request.URL.Query().Get("work"), Shipped: shipped}
-			leftOut, err := outputs.Receive(w, request, d)
+			receipt, err := outputs.Receive(w, request, d)
 			assert.NoError(t, err)
 			gaps, err := outputs.Gaps(d)
 			assert.NoError(t, err)
-			missing <- append(leftOut, gaps...)
+			missing <- append(receipt.LeftOut, gaps...)
 			confirmDelivery(w, nil)
 		})
 		r.deploy(r.offer(programs.Definition{Command: shellWords(`
 			mkdir many "$OUT/disk"; for n in $(seq 101); do : >many/$n; done
 			for name in token "my results/edited" ./-a.pt 'b\n.pt' .hidden "$OUT/disk/w" "$SWACTOR_OUTPUTS/log"; do printf 2 >"$name"; done
-			ln -s "$OUT/disk" ckpt; ln -s "$OUT/disk/w" best.pt; ln -s nowhere gone.pt; ln -s "$PWD/token" "my results"
+			ln -s "$OUT/disk" ckpt; ln -s "$OUT/disk/w" best.pt; ln -s nowhere gone.pt; ln -s "$PWD/token" "$OUT/disk" "my results"
+			ln -s ../token "my results/near"; ln -s edited "my results/inner"; ln -s "$OUT/disk/w" "$SWACTOR_OUTPUTS/-far one"
 			ln -s "$PWD/ckpt" "$SWACTOR_OUTPUTS"; ln -s "$SWACTOR_OUTPUTS/log" "$SWACTOR_OUTPUTS/last"`)}, files),
 			"a", "swactor_outputs=1 next=1", assign("swactor_collect", quoteAll(patterns)))
 		r.await("unsent", "")
-		assert.Equal(t, []string{`"my results/token": the link could lead outside the directory`, `"absent": no new or changed file matches it`,
+		assert.Equal(t, []string{`"my results/disk": the link could lead out of what is delivered`, `"absent": no new or changed file matches it`,
 			`"gone.pt": the link leads nowhere`}, <-missing)
 
 		byContent, share := make(map[string][]string), os.DirFS(d.Dir+"/job/1/0")
@@ -198,23 +199,26 @@ func TestScript_CollectsOnlyWhatThePatternsName(t *testing.T) {
 		}))
 		assert.Len(t, byContent[""], 101)
 		delete(byContent, "")
-		assert.Equal(t, map[string][]string{"2": {"-a.pt", ".hidden", `b\n.pt`, "best.pt", "ckpt/w", "last", "log", "my results/edited"}}, byContent)
+		assert.Equal(t, map[string][]string{"2": {"-a.pt", "-far one", ".hidden", `b\n.pt`, "best.pt", "ckpt/w", "last", "log",
+			"my results/edited", "my results/inner", "my results/near", "my results/token"}}, byContent)
+		for _, link := range []string{"last", "my results/inner"} {
+			_, err := fs.ReadLink(share, link)
+			assert.NoError(t, err, "a copy would count twice towards the limit")
+		}
 	})
 }
 
-func TestScript_SaysWhenALaterRunHasBegun(t *testing.T) {
+func TestScript_DeliversNoFileOfAnEarlierRun(t *testing.T) {
 	eachBareShell(t, func(t *testing.T, r *rig) {
-		patterns, dir, named := []string{"*.pt"}, t.TempDir(), make(chan string, 100)
+		patterns, dir, named := []string{"*.pt", "r"}, t.TempDir(), make(chan string, 100)
 		keeper := &tenant{View: new(group.View)}
 		keeper.Collect, keeper.Own = patterns, &group.Packed{RunDigest: "other"}
 		r.inject("outputs", func(w http.ResponseWriter, request *http.Request, _ []byte) {
 			query := request.URL.Query()
 			d := outputs.Delivery{Dir: dir, Group: "job", Run: query.Get("outputs"), Collection: keeper.collectionOf(query, new(machine.Report))}
-			_, err := outputs.Receive(w, request, d)
+			receipt, err := outputs.Receive(w, request, d)
 			assert.NoError(t, err)
-			leftovers, err := outputs.Leftovers(d)
-			assert.NoError(t, err)
-			named <- leftovers
+			named <- strings.Join(receipt.Leftovers, "; ")
 			confirmDelivery(w, nil)
 		})
 		run := func(name, command string) string {
@@ -223,8 +227,26 @@ func TestScript_SaysWhenALaterRunHasBegun(t *testing.T) {
 			r.await("unsent", "")
 			return <-named
 		}
-		assert.Empty(t, run("1", "touch -t 202001010000 old.pt both.pt"))
-		assert.Regexp(t, `^"old.pt": what has arrived is older`, run("2", "touch both.pt new.pt"))
-		assert.FileExists(t, dir+"/job/2/0/old.pt")
+		assert.Empty(t, run("1", "mkdir r; touch -t 202001010000 old.pt both.pt; touch r/recent"))
+		assert.Equal(t, `"old.pt", "r/recent": left out, because an earlier run on the same machine has written that`,
+			run("2", "touch both.pt new.pt; cp -p old.pt r/copied"))
+		files, err := filepath.Glob(dir + "/job/2/0/*.pt")
+		require.NoError(t, err)
+		assert.Equal(t, []string{dir + "/job/2/0/both.pt", dir + "/job/2/0/new.pt"}, files)
+		assert.FileExists(t, dir+"/job/2/0/r/copied")
+		assert.NoFileExists(t, dir+"/job/2/0/r/recent")
+	})
+}
+
+func TestScript_ReportsOutputsThatNobodyTakes(t *testing.T) {
+	eachBareShell(t, func(t *testing.T, r *rig) {
+		run := func(number, command string) string {
+			r.deploy(r.offer(programs.Definition{Command: shellWords(command)}, nil), "release"+number, "swactor_rules=watched-outputs next="+number)
+			report := r.await("exits", number)
+			assert.Equal(t, "0", report.Get("status"))
+			return report.Get("written") + report.Get("untaken")
+		}
+		assert.Equal(t, "11", run("1", `touch "${SWACTOR_OUTPUTS:?}/.model"`))
+		assert.Empty(t, run("2", `mkdir "${SWACTOR_OUTPUTS:?}/logs"`), "the next run has no file")
 	})
 }

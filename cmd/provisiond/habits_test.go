@@ -6,8 +6,9 @@ package main
 
 import (
 	"fmt"
-	"io/fs"
 	"os"
+	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -103,36 +104,51 @@ version: 3`)
 	}
 }
 
-// The sparse files are above the limit for outputs, so sending one would keep its machine.
-func TestOnlyWhatIsInsideTheOutputsLeavesAMachine(t *testing.T) {
+// The sparse file is above the limit for outputs, so sending it would keep its machine.
+func TestNoTaskBothSucceedsAndLosesItsOutputs(t *testing.T) {
 	s := newSite(t)
 	s.writeGroups(`
+  plain:
+    task: {}
+    command: echo plain >"$SWACTOR_OUTPUTS/model"
+  booted:
+    task: {}
+    inPlace: false
+    command: echo booted >"$SWACTOR_OUTPUTS/model"
+  idle: {task: {}, command: "true"}
+  linked:
+    task: {outputs: results}
+    command: echo linked >DIR/shared; ln -s DIR/shared "$SWACTOR_OUTPUTS/model"
+  collected:
+    task: {collect: [results, "*.pt"]}
+    command: mkdir results; echo collected >results/model
   cached:
     task: {outputs: results}
     secretFiles: {TOKEN: token}
     command: mkdir cache; echo "$TOKEN" >cache/token; ln -s "$PWD/cache" "$SWACTOR_OUTPUTS"; echo weights >"$SWACTOR_OUTPUTS/model"
-  linked:
-    task: {outputs: results, maxOutputsGB: 1}
-    command: truncate -s 2G DIR/shared; ln -s DIR/shared "$SWACTOR_OUTPUTS/model"
-  collected:
-    task: {outputs: results, collect: [results, "*.pt"]}
-    command: mkdir results; echo collected >results/model
   silent:
     task: {outputs: reports/data, maxOutputsGB: 1}
     setup: mkdir data && truncate -s 2G data/corpus
     command: test -s data/corpus
 version: 3`)
 	s.put("token", "a-secret")
-	s.exits(0, "run", "-until-done")
-	assert.Regexp(t, `(?s)missing from cached-0 .*cache.*linked-0 .*model.*collected-0 .*[*].pt.*silent-0 .no file`, s.run("wait"))
+	s.start()
+	stdout, stderr := s.exits(1, "wait", "cached")
+	assert.Regexp(t, `not all outputs of cached-0 have arrived.*stay billed until.*"cache": the link`, stdout+stderr)
+	stdout, stderr = s.exits(1, "wait", "silent")
+	assert.Regexp(t, `have delivered no file.*stay billed until`, stdout+stderr)
+	assert.NotContains(t, s.run("wait", "idle"), "outputs")
+	for task, file := range map[string]string{"plain": "model", "booted": "model", "linked": "model", "collected": "results/model"} {
+		dir := regexp.MustCompile(`its outputs are in ([^;\s]*Z)`).FindStringSubmatch(s.run("wait", task))
+		require.NotNil(t, dir, task)
+		content, err := os.ReadFile(filepath.Join(dir[1], "0", file))
+		require.NoError(t, err)
+		assert.Equal(t, task+"\n", string(content))
+	}
+	assert.Equal(t, []string{"weights"}, s.lines("results/cached/latest/0/model"))
+	assert.NoFileExists(t, filepath.Join(s.dir, "results/cached/latest/0/cache/token"))
+	assert.Len(t, s.machines(), 2)
+	s.run("cancel", "cached")
+	s.run("cancel", "silent")
 	assert.Empty(t, s.machines())
-	var contents []string
-	require.NoError(t, fs.WalkDir(os.DirFS(s.dir), "results", func(name string, d fs.DirEntry, err error) error {
-		if err == nil && d.Type().IsRegular() {
-			contents = append(contents, s.lines(name)...)
-		}
-		return err
-	}))
-	assert.Subset(t, contents, []string{"weights", "collected"})
-	assert.NotContains(t, contents, "a-secret")
 }

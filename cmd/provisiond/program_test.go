@@ -112,10 +112,14 @@ func TestAJobSaysWhatMayBeWrongWithItsFiles(t *testing.T) {
 	s := newSite(t)
 	s.writeGroups("  train: {files: app, command: sh job.sh, task: {outputs: results}}\nversion: 3")
 	s.putAll("app/job.sh", "echo trained >model\r\n", "app/.env", "")
-	_, stderr := s.exits(0, "run", "-until-done")
+	s.launch("run", "-until-done")
+	s.await("it keeps its machine", func() bool { return strings.Contains(s.log(), "their machines are kept for now") })
+	s.run("cancel", "train")
+	assert.Equal(t, 1, exitStatus(t, s.service.Wait()))
+	stderr := s.log()
 	assert.Contains(t, stderr, "has the line ends of Windows")
 	assert.Contains(t, stderr, "train: left out of its files: .env")
-	assert.Regexp(t, `has succeeded; no output files .*\$SWACTOR_OUTPUTS`, stderr)
+	assert.Regexp(t, `have delivered no file; no output files .*\$SWACTOR_OUTPUTS`, stderr)
 }
 
 func TestRetryGivesAnInterruptedRunTheEditedFiles(t *testing.T) {

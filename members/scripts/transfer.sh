@@ -62,7 +62,32 @@ fetch_files() {
 # pack ARGUMENT... prints an archive. If tar fails, $packed has its status. GNU tar would take a backslash for an escape.
 pack() { TAR_OPTIONS="$TAR_OPTIONS --no-unquote" COPYFILE_DISABLE=1 tar -cf - "$@" || packed=$?; }
 
-# pack_matches PATTERN follows a link only if that is a match itself. The service sorts out the rest; see package outputs.
+# print_outer_links DIRECTORY prints the links below it that lead to a file elsewhere.
+print_outer_links() {
+	tree=$(pwd -P)/${1#./}
+	find "$1/." -type l ! -path "*$newline*" 2>/dev/null | while IFS= read -r link; do
+		[ -f "$link" ] || continue
+		case $(readlink -f "$link") in "${tree%/.}"/*) ;; *) printf '%s\n' "$link" ;; esac
+	done
+}
+
+pack_targets() { pack -h "$@" && return "$packed"; }
+
+# pack_linked DIRECTORY packs those files under the names of their links.
+pack_linked() { print_outer_links "$1" | with_paths pack_targets || packed=$?; }
+
+# print_change_times PATTERN... tells the service which files an earlier run has left. It delivers any that the list lacks.
+print_change_times() (
+	IFS=
+	set +f
+	! cd "${directory:-.}" || for pattern; do
+		# shellcheck disable=SC2086 # it is a pattern
+		find -H ./$pattern -name .. -prune -o ! -type d ! -path "*$newline*" -exec stat -c '%Z %n' {} +
+	done
+	echo
+) 2>/dev/null
+
+# pack_matches PATTERN follows a link to a directory only if that is a match itself. The service sorts out the rest; see package outputs.
 pack_matches() {
 	pattern=$1 IFS=
 	set +f
@@ -71,6 +96,7 @@ pack_matches() {
 		case ${path#.}/ in */../* | */./*) [ "$pattern" = . ] || continue ;; esac # ".*" matches these
 		if [ -d "$path" ]; then
 			pack "$path/."
+			pack_linked "$path"
 		elif [ -e "$path" ]; then
 			set -- "$@" "$path"
 		elif [ -h "$path" ]; then
@@ -82,10 +108,13 @@ pack_matches() {
 }
 
 # pack_outputs prints the archive of the outputs, and then those of what is collected. Call it in a subshell.
+# shellcheck disable=SC2120 # it sets its own arguments
 pack_outputs() {
 	packed=0
-	pack -C "$outputs" .
 	eval "set -- $swactor_collect"
+	[ -z "$reused_at" ] || print_change_times "$@"
+	pack -C "$outputs" .
+	pack_linked "${outputs##*/}"
 	! cd "${directory:-.}" 2>/dev/null || for pattern; do pack_matches "$pattern"; done
 	[ "$packed" = 0 ] || printf 'tar=%s ' "$packed" >&3
 }
@@ -94,7 +123,7 @@ pack_outputs() {
 print_delivery() {
 	work=${swactor_collect:+$(encode "$(pwd -P)${directory#.}")}
 	reused_at=${work:+$(tr -cd 0-9 2>/dev/null <"$reused")} # a power cut may have left other bytes
-	reply=$(pack_outputs | request "outputs=$run${work:+&work=$work}${reused_at:+&reused=$reused_at}" 300 -X POST -H 'Content-Type: application/x-tar' -T -)
+	reply=$(pack_outputs | request "outputs=$run${work:+&work=$work}${reused_at:+&reused=$reused_at&times=1}" 300 -X POST -H 'Content-Type: application/x-tar' -T -)
 	printf %s "$reply"
 } 3>&1
 

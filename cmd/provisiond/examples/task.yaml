@@ -15,7 +15,7 @@ groups:
       maxRestarts: 3
       maxDuration: 1h
       collect: [result.txt] # the files and directories that come back from each machine
-      outputs: results # where they arrive on this computer
+      outputs: results # where they arrive on this computer, instead of the state directory
     files: task # for your own project, write "."
     gitignore: true # leaves out what git ignores, and ships the dot files that it tracks
     shell: bash

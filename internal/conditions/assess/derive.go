@@ -198,7 +198,7 @@ func (v Verdict) awaitedIn(id groupID) Verdict {
 // awaitedNeeds returns the needed groups that lack something without which g cannot go on.
 func (f *Facts) awaitedNeeds(g *Group) (awaited []*Group) {
 	wantsNoMachines := g.Count == 0 && !g.Elastic
-	goesOnAlone := f.Deleting || g.Run.Over || wantsNoMachines
+	goesOnAlone := f.Deleting || g.Run.Over || g.Run.Canceled || wantsNoMachines
 	if runs := g.Task && g.Up > 0; goesOnAlone || runs && f.Managed {
 		return nil
 	}

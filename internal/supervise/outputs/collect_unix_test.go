@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"slices"
 	"testing"
 	"testing/iotest"
@@ -24,7 +22,7 @@ import (
 func TestAnAbsoluteLinkThatStaysInsideBecomesRelative(t *testing.T) {
 	d, dir := newShare(t)
 	leftOut := deliver(t, d, "a/w=1", "a/best -> /h/.swactor-outputs/a/w", "all -> /h/.swactor-outputs", "key -> /h/.swactor-outputs/../header")
-	assert.Equal(t, []string{`"key": the link could lead outside the directory`}, leftOut)
+	assert.Equal(t, []string{`"key": the link could lead out of what is delivered`}, leftOut)
 	assert.Equal(t, []string{"a/", "a/best -> ../a/w", "a/w=1", "all -> ."}, list(t, dir))
 }
 
@@ -32,11 +30,11 @@ func TestCollectedFilesJoinTheOutputs(t *testing.T) {
 	d, dir := newShare(t)
 	d.Collection = &outputs.Collection{Patterns: []string{"r", "r/*", "log", "input"}, WorkDir: "/w",
 		Shipped: map[string]string{"input": fmt.Sprintf("%x", sha256.Sum256([]byte("same")))}}
-	leftOut, err := receive(d, slices.Concat(pack(t, "log=1", "best -> /w/r/a", "other -> /w/private"), make([]byte, 9000),
+	receipt, err := receive(d, slices.Concat(pack(t, "log=1", "best -> /w/r/a", "other -> /w/private"), make([]byte, 9000),
 		pack(t, "r/a=2", "r/b -> ../big"), pack(t, "r/a=2", "r/b/c=3", "log=4", "input=same", "r/copy => input")))
 	require.NoError(t, err)
 	assert.Equal(t, []string{"best -> r/a", "log=1", "r/", "r/a=2", "r/b/", "r/b/c=3", "r/copy=same"}, list(t, dir))
-	assert.Regexp(t, `^\["log": another entry .* "other": the link could`, fmt.Sprint(leftOut))
+	assert.Regexp(t, `^\["log": another entry .* "other": the link could`, fmt.Sprint(receipt.LeftOut))
 	gaps, err := outputs.Gaps(d)
 	require.NoError(t, err)
 	assert.Equal(t, []string{`"input": no new or changed file matches it`}, gaps)
@@ -55,23 +53,47 @@ func TestACollectionArrivesWholeAndWithinTheLimit(t *testing.T) {
 	assert.NoDirExists(t, dir)
 }
 
-func TestLeftoversAreDeliveredAndNamed(t *testing.T) {
+func TestAFileTakesThePlaceOfItsLink(t *testing.T) {
 	d, dir := newShare(t)
-	d.Collection = &outputs.Collection{Patterns: []string{"r"}}
-	_, err := receive(d, append(pack(t, "log=1"), pack(t, "r/1=", "r/2=", "r/3=", "r/4=", "r/5=", "r/6=", "r/7=", "r/l -> 1")...))
+	receipt, err := receive(d, slices.Concat(pack(t, "./a/best -> /disk/w", "./last -> ../work/w"),
+		pack(t, ".swactor-outputs/./a/best=1", ".swactor-outputs/./last => .swactor-outputs/./a/best")))
 	require.NoError(t, err)
-	leftovers := func(reusedAt time.Time) string {
-		d.Collection.ReusedAt = reusedAt
-		text, err := outputs.Leftovers(d)
+	assert.Zero(t, receipt)
+	assert.Equal(t, []string{"a/", "a/best=1", "last=1"}, list(t, dir))
+}
+
+func TestOnlyWhatMayBeDataIsALoss(t *testing.T) {
+	for collected, isLoss := range map[string]bool{
+		"r/l -> /disk/ckpt": true, "r/l -> ../ckpt": true, "log=2": true, "r/../../up=1": true,
+		"r/l -> deleted": false, "r/l -> ../log": false, "log=1": false, "r/pipe": false,
+	} {
+		d, _ := newShare(t)
+		d.Collection = &outputs.Collection{Patterns: []string{"r", "log"}, WorkDir: "/w"}
+		receipt, err := receive(d, append(pack(t, "log=1"), pack(t, "r/", collected)...))
 		require.NoError(t, err)
-		return text
+		assert.Equal(t, isLoss, receipt.HasLoss, collected)
 	}
+}
+
+func TestOnlyCertainLeftoversAreLeftOut(t *testing.T) {
 	written := time.Unix(1e9, 0) // see pack
-	assert.Empty(t, leftovers(time.Time{}), "the first run of a machine may unpack old files")
-	assert.Empty(t, leftovers(written), "they were written in the first second of the run")
-	require.NoError(t, os.Chtimes(filepath.Join(dir, "r/2"), time.Time{}, written.Add(time.Hour)))
-	assert.Regexp(t, `^"r/1", "r/3", "r/4", "r/5", "r/6" and 1 more: what has arrived is older than this run`, leftovers(written.Add(time.Second)))
-	assert.FileExists(t, filepath.Join(dir, "r/1"))
+	collect := func(reusedAt time.Time) (leftovers, files []string) {
+		d, dir := newShare(t)
+		d.Collection = &outputs.Collection{Patterns: []string{"*"}, ReusedAt: reusedAt, HasChangeTimes: true}
+		const changeTimes = "1000000000 ./old\n1000000000 ./log\n1000000001 ./copied\n1000000001 ./linked\n\n"
+		receipt, err := receive(d, slices.Concat([]byte(changeTimes), pack(t, "log=1"), pack(t, "old=2", "linked => old", "copied=3", "unlisted=4")))
+		require.NoError(t, err)
+		assert.False(t, receipt.HasLoss)
+		return receipt.Leftovers, list(t, dir)
+	}
+	for _, reusedAt := range []time.Time{{}, written} {
+		leftovers, files := collect(reusedAt)
+		assert.Empty(t, leftovers)
+		assert.Len(t, files, 5)
+	}
+	leftovers, files := collect(written.Add(time.Second))
+	assert.Regexp(t, `^\["old": left out, .* "unlisted": what has arrived is older than this run`, fmt.Sprint(leftovers))
+	assert.Equal(t, []string{"copied=3", "linked=2", "log=1", "unlisted=4"}, files)
 }
 
 func TestCheckPattern(t *testing.T) {

@@ -42,10 +42,21 @@ func Gaps(d Delivery) ([]string, error) {
 	for _, pattern := range unmatched {
 		lines = append(lines, fmt.Sprintf("%.200q: no new or changed file matches it", pattern))
 	}
-	if isEmpty && len(lines) == 0 {
+	if isEmpty && !d.MayBeEmpty && len(lines) == 0 {
 		lines = append(lines, "no file has arrived")
 	}
 	return append(lines, broken.lines()...), nil
+}
+
+// HasFile reports whether a regular file is below a directory.
+func HasFile(dir string) (found bool, err error) {
+	err = filepath.WalkDir(dir+string(filepath.Separator), func(_ string, entry fs.DirEntry, err error) error {
+		if found = err == nil && entry.Type().IsRegular(); found {
+			return fs.SkipAll
+		}
+		return withoutPath(err)
+	})
+	return found, err
 }
 
 // sharePrefix returns the directory of the share, with a final separator.

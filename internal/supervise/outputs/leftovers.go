@@ -1,51 +1,85 @@
-// This file names the collected files that an earlier run has probably left on a kept machine.
+// This file finds the collected files that an earlier run has left on a kept machine.
 //
-// They are delivered all the same, because a run may have resumed from them, or found them up to date.
+// An archive has only the time at which a file was modified, and "cp -p" or a download gives a new file an old one. So the
+// machine first lists when each inode has changed, which no program can set. A line is "SECONDS NAME", and an empty one ends the list.
 
 package outputs
 
 import (
+	"bufio"
 	"fmt"
-	"io/fs"
-	"path/filepath"
+	"path"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 )
 
-// maxLeftovers is how many files Leftovers names. It counts the others.
-const maxLeftovers = 5
+const (
+	// maxTimeLine has room for any path of Linux.
+	maxTimeLine = 8 << 10
+	// maxTimeList is how many bytes of the list are kept in memory. Later files count as unlisted.
+	maxTimeList = 32 << 20
+	// maxLeftovers is how many files a line names. It counts the others.
+	maxLeftovers = 5
+)
 
-// Leftovers returns a printable line about the collected files in the share of d that were last modified before their run began.
-// It returns "" if there are none, or if the machine has had no earlier run.
-func Leftovers(d Delivery) (string, error) {
-	c := d.Collection
-	if c == nil || c.ReusedAt.IsZero() {
-		return "", nil
-	}
-	var named []string
-	share, count := d.sharePrefix(), 0
-	err := filepath.WalkDir(share, func(file string, entry fs.DirEntry, err error) error {
-		if err != nil || !entry.Type().IsRegular() {
-			return withoutPath(err)
+type leftovers struct {
+	reusedAt  time.Time
+	changedAt map[string]int64 // in Unix time
+	stale     []string
+	doubtful  []string // they are old, but not in the list
+}
+
+func (l *leftovers) readChangeTimes(r *bufio.Reader, limit int64) error {
+	l.changedAt = make(map[string]int64)
+	for size := int64(0); size <= limit; {
+		line, err := r.ReadSlice('\n')
+		if err != nil || len(line) == 1 {
+			return err
 		}
-		name := filepath.ToSlash(file[len(share):])
-		if !slices.ContainsFunc(c.Patterns, func(pattern string) bool { return Covers(pattern, name) }) {
-			return nil
+		seconds, name, _ := strings.Cut(string(line[:len(line)-1]), " ")
+		at, err := strconv.ParseInt(seconds, 10, 64)
+		if size += int64(len(line)); err == nil && size <= maxTimeList {
+			l.changedAt[path.Clean(name)] = at
 		}
-		info, err := entry.Info()
-		if err == nil && info.ModTime().Before(c.ReusedAt) {
-			if count++; count <= maxLeftovers {
-				named = append(named, fmt.Sprintf("%.200q", name))
-			}
-		}
-		return withoutPath(err)
-	})
-	if err != nil || count == 0 {
-		return "", err
 	}
-	text := strings.Join(named, ", ")
-	if count > maxLeftovers {
-		text += fmt.Sprintf(" and %d more", count-maxLeftovers)
+	return ErrTooLarge
+}
+
+// take reports whether a collected file is certainly of an earlier run. One that may be new is delivered, because it would be lost otherwise.
+func (l *leftovers) take(name string, modifiedAt time.Time) bool {
+	if l.reusedAt.IsZero() || !modifiedAt.Before(l.reusedAt) {
+		return false
 	}
-	return text + ": what has arrived is older than this run, so an earlier run on the same machine has probably left it", nil
+	switch changedAt, isListed := l.changedAt[name]; {
+	case !isListed:
+		l.doubtful = append(l.doubtful, name)
+	case changedAt < l.reusedAt.Unix():
+		l.stale = append(l.stale, name)
+		return true
+	}
+	return false
+}
+
+func (l *leftovers) lines() (lines []string) {
+	if len(l.stale) > 0 {
+		lines = append(lines, nameSome(l.stale)+": left out, because an earlier run on the same machine has written that")
+	}
+	if len(l.doubtful) > 0 {
+		lines = append(lines, nameSome(l.doubtful)+": what has arrived is older than this run, so an earlier run on the same machine has probably left it")
+	}
+	return lines
+}
+
+func nameSome(names []string) string {
+	var quoted []string
+	for _, name := range slices.Sorted(slices.Values(names))[:min(len(names), maxLeftovers)] {
+		quoted = append(quoted, fmt.Sprintf("%.200q", name))
+	}
+	text := strings.Join(quoted, ", ")
+	if more := len(names) - maxLeftovers; more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	return text
 }

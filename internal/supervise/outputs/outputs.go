@@ -6,7 +6,8 @@
 //   - A delivery deletes nothing. A file replaces a file of the same name, and a link a link. Anything else that is in
 //     the way gets a suffix such as ".~1~".
 //   - No name and no link leads out of the share's directory. Such entries are left out, as are devices and pipes.
-//     An absolute link to a place in the delivery becomes relative.
+//     An absolute link to a place in the delivery becomes relative. If a link leads to a file elsewhere on the machine,
+//     the machine sends that file too, which takes the place of the link.
 //   - The directory of a share never exceeds its limit, however many deliveries add to it. Nor does the staging directory.
 //   - A delivery leaves 1 GiB of the disk free, or a tenth of a disk that is smaller than 10 GiB.
 package outputs
@@ -47,29 +48,40 @@ type Delivery struct {
 	Limit int64
 	// IsLatest makes Dir/Group/latest a link to this run.
 	IsLatest bool
-	// Collection is set if further archives follow that of the outputs.
+	// MayBeEmpty says that it is no gap if no file arrives.
+	MayBeEmpty bool
+	// Collection is set if the machine also sends files of its working directory.
 	Collection *Collection
+}
+
+// A Receipt says what a delivery has not stored. Its lines are printable, and a long list is shortened.
+type Receipt struct {
+	// LeftOut has a line for each entry that could not be stored, with the reason.
+	LeftOut []string
+	// HasLoss says that one of those may stand for data, which only the machine has then.
+	HasLoss bool
+	// Leftovers names the collected files of earlier runs.
+	Leftovers []string
 }
 
 // RunDir returns the directory of a run, which has a subdirectory for each share that has delivered.
 func RunDir(dir, group, run string) string { return filepath.Join(dir, group, run) }
 
-// Receive stores the tar stream in the body of r, and returns once it is synced. leftOut has a printable line for each
-// entry that was not stored, with the reason. A long list is shortened.
+// Receive stores the tar stream in the body of r, and returns once it is synced.
 //
 // The caller writes the response: Receive uses w only to extend the server's deadlines while data flows. Concurrent
 // deliveries of one share take turns. An error wraps [ErrCut], [ErrTooLarge], [ErrDiskFull], or an error of package tar
 // or of the file system.
-func Receive(w http.ResponseWriter, r *http.Request, d Delivery) (leftOut []string, err error) {
+func Receive(w http.ResponseWriter, r *http.Request, d Delivery) (Receipt, error) {
 	if !filepath.IsLocal(d.Group) || !filepath.IsLocal(d.Run) || d.Run == latest {
-		return nil, fmt.Errorf("run %q of group %q cannot name a directory: %w", d.Run, d.Group, fs.ErrInvalid)
+		return Receipt{}, fmt.Errorf("run %q of group %q cannot name a directory: %w", d.Run, d.Group, fs.ErrInvalid)
 	}
 	body := openStream(w, r)
 	defer body.allowResponse()
 
 	group, err := openDir(filepath.Join(d.Dir, d.Group))
 	if err != nil {
-		return nil, err
+		return Receipt{}, err
 	}
 	defer group.Close()
 
@@ -77,39 +89,39 @@ func Receive(w http.ResponseWriter, r *http.Request, d Delivery) (leftOut []stri
 	staging := ".incoming-" + strconv.Itoa(d.Index)
 	unlock, err := lock(r.Context(), filepath.Join(group.Name(), staging))
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrCut, err)
+		return Receipt{}, fmt.Errorf("%w: %w", ErrCut, err)
 	}
 	defer unlock()
 	if err := group.RemoveAll(staging); err != nil {
-		return nil, err
+		return Receipt{}, err
 	}
-	leftOut, err = d.store(group, staging, body)
-	return leftOut, errors.Join(err, group.RemoveAll(staging))
+	receipt, err := d.store(group, staging, body)
+	return receipt, errors.Join(err, group.RemoveAll(staging))
 }
 
 // store unpacks body below staging, and then moves it to the directory of the share.
-func (d Delivery) store(group *os.Root, staging string, body *stream) (leftOut []string, err error) {
+func (d Delivery) store(group *os.Root, staging string, body *stream) (receipt Receipt, err error) {
 	staged, share := filepath.Join(staging, "files"), filepath.Join(d.Run, strconv.Itoa(d.Index))
 	quota := &quota{limit: cmp.Or(d.Limit, DefaultLimit)}
-	if leftOut, err = unpack(group, staged, body, quota, d.Collection); err != nil {
-		return nil, err
+	if receipt, err = unpack(group, staged, body, quota, cmp.Or(d.Collection, new(Collection))); err != nil {
+		return Receipt{}, err
 	}
 	if err := chargeKept(group, staged, share, quota); err != nil {
-		return nil, err
+		return Receipt{}, err
 	}
 	if err := group.MkdirAll(d.Run, dirMode); err != nil {
-		return nil, err
+		return Receipt{}, err
 	}
 	if err := merge(group, staged, share); err != nil {
-		return nil, err
+		return Receipt{}, err
 	}
 	if d.IsLatest {
 		// Some file systems have no links, and the outputs have arrived all the same.
 		if err := linkLatest(group, staging, d.Run); err != nil {
-			leftOut = append(leftOut, fmt.Sprintf("the link %q: %v", latest, err))
+			receipt.LeftOut = append(receipt.LeftOut, fmt.Sprintf("the link %q: %v", latest, err))
 		}
 	}
-	return leftOut, errors.Join(syncDir(group.Open, d.Run), syncDir(group.Open, "."))
+	return receipt, errors.Join(syncDir(group.Open, d.Run), syncDir(group.Open, "."))
 }
 
 // linkLatest points the group's link at run, in one step.

@@ -80,15 +80,15 @@ func newShare(t *testing.T) (outputs.Delivery, string) {
 	return d, filepath.Join(outputs.RunDir(d.Dir, d.Group, d.Run), "0")
 }
 
-func receive(d outputs.Delivery, archive []byte) ([]string, error) {
+func receive(d outputs.Delivery, archive []byte) (outputs.Receipt, error) {
 	body := iotest.DataErrReader(bytes.NewReader(archive))
 	return outputs.Receive(httptest.NewRecorder(), httptest.NewRequest("POST", "/", body), d)
 }
 
 func deliver(t require.TestingT, d outputs.Delivery, entries ...string) (leftOut []string) {
-	leftOut, err := receive(d, pack(t, entries...))
+	receipt, err := receive(d, pack(t, entries...))
 	require.NoError(t, err)
-	return leftOut
+	return receipt.LeftOut
 }
 
 func TestADeliveryKeepsFilesDirectoriesAndLinks(t *testing.T) {

@@ -3,7 +3,6 @@
 package outputs
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -46,14 +45,6 @@ func (s *stream) Read(p []byte) (n int, err error) {
 		return n, nil
 	}
 	return n, fmt.Errorf("%w: %w", ErrCut, err)
-}
-
-// finish reads what follows the archive, so that a request that the machine has aborted is no success.
-func (s *stream) finish() error {
-	if _, err := io.CopyN(io.Discard, s, maxPadding); !errors.Is(err, io.EOF) {
-		return err
-	}
-	return nil
 }
 
 // allowResponse sets deadlines again. The server may read some more of the body before it writes the response.

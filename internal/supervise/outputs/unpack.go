@@ -30,7 +30,7 @@ func (o omission) Error() string { return string(o) }
 
 const (
 	badName     omission = "the name leads outside the directory, or is not valid on this host"
-	badLink     omission = "the link could lead outside the directory"
+	badLink     omission = "the link could lead out of what is delivered"
 	badHardLink omission = "it is a hard link to no file of this delivery"
 	badType     omission = "it is not a file, a directory or a link"
 	nameTaken   omission = "another entry has its name, or the name of its directory"
@@ -42,29 +42,25 @@ type unpacker struct {
 	buffer  []byte
 	lastDir string // is known to be a directory, with no link in its path
 	leftOut shortList
+	hasLoss bool
 }
 
 // unpack creates dir in parent, fills it from body, and syncs it.
-func unpack(parent *os.Root, dir string, body *stream, quota *quota, collection *Collection) (leftOut []string, err error) {
+func unpack(parent *os.Root, dir string, body *stream, quota *quota, collection *Collection) (Receipt, error) {
 	if err := parent.MkdirAll(dir, dirMode); err != nil {
-		return nil, err
+		return Receipt{}, err
 	}
 	root, err := parent.OpenRoot(dir)
 	if err != nil {
-		return nil, err
+		return Receipt{}, err
 	}
 	defer root.Close()
 
-	u := unpacker{root: root, quota: quota, buffer: make([]byte, 64<<10)}
-	if collection != nil {
-		err = collection.unpack(&u, body)
-	} else if err = u.readArchive(body, u.add); err == nil {
-		err = body.finish()
+	c := newCollector(collection, &unpacker{root: root, quota: quota, buffer: make([]byte, 64<<10)})
+	if err := c.read(body); err != nil {
+		return Receipt{}, err
 	}
-	if err != nil {
-		return nil, err
-	}
-	return u.leftOut.lines(), syncTree(root, ".")
+	return Receipt{LeftOut: c.leftOut.lines(), HasLoss: c.hasLoss, Leftovers: c.leftovers.lines()}, syncTree(root, ".")
 }
 
 // readArchive calls add for each entry of one archive.
@@ -87,6 +83,7 @@ func (u *unpacker) readArchive(body io.Reader, add func(*tar.Header, io.Reader) 
 func (u *unpacker) noteOutcome(header *tar.Header, err error) error {
 	if reason, ok := errors.AsType[omission](err); ok {
 		u.leftOut.add(header.Name, string(reason))
+		u.hasLoss = u.hasLoss || reason != badType
 		err = u.quota.charge(header.Size) // or a stream of such entries would never end
 	}
 	if err != nil {

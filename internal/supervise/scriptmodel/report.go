@@ -114,6 +114,8 @@ func (s *State) Describe(d *Details, add func(name, value string)) {
 	flag("setup_failed", d.SetupFailed)
 	flag("setup_waived", d.SetupWaived)
 	flag("unsent", s.Unsent)
+	flag("written", s.Written)
+	flag("untaken", s.Written && s.Outputs == "")
 	if d.HoldsNewChange {
 		add("kept_change", choose(d.HasOldChange, "1", ""))
 	}

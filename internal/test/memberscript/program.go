@@ -19,6 +19,8 @@ type Programs struct {
 	// Each try has one empty file as its outputs. The name of that file has the command, Signature and the number of the start.
 	Signature string
 	Failures  int // of deliveries, in a row
+	// DeliversNoFile leaves that file out, and LinksOutside adds a link to a directory that stays on the machine.
+	DeliversNoFile, LinksOutside bool
 
 	Hooks, check Program // the last that it has fetched, and the one whose health check counts
 }
@@ -69,7 +71,14 @@ func (s *Script) deliver() {
 	}
 	var stream strings.Builder
 	archive, name := tar.NewWriter(&stream), fmt.Sprintf("%s-%s-%d", s.Command(), s.Signature, s.Starts)
-	if err := cmp.Or(archive.WriteHeader(&tar.Header{Name: name, Mode: 0o644}), archive.Close()); err != nil {
+	var err error
+	if !s.DeliversNoFile {
+		err = archive.WriteHeader(&tar.Header{Name: name, Mode: 0o644})
+	}
+	if s.LinksOutside {
+		err = cmp.Or(err, archive.WriteHeader(&tar.Header{Name: "link", Typeflag: tar.TypeSymlink, Linkname: "/disk"}))
+	}
+	if err = cmp.Or(err, archive.Close()); err != nil {
 		panic(fmt.Sprint("memberscript: ", err))
 	}
 	if answer, serviceIsUp := s.Transfer("outputs="+s.Outputs, stream.String()); answer != "" {

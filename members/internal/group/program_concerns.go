@@ -24,7 +24,7 @@ const maxFailedTransfers = 3
 // progress says how far a change is, or is empty.
 func (v *View) ProgramConcerns(progress string) (all []Concern) {
 	if v.Own == nil && !v.HasTrial() {
-		return nil
+		return v.deliveryConcerns()
 	}
 	if v.HasUnknownProgram() {
 		return []Concern{WaitFor(fmt.Sprintf("A machine of %s has run the program %s, which the store does not know, as after a restore. "+
@@ -75,7 +75,7 @@ func (v *View) describeDeadline() string {
 	return ""
 }
 
-// deliveryConcerns is for a group that goes altogether, and may be held by its outputs.
+// deliveryConcerns is for a group that has no program or goes altogether, and may be held by its outputs.
 func (v *View) deliveryConcerns() []Concern {
 	for _, m := range v.Machines {
 		if s := v.programTroubleOf(m); m.Report.Delivers() && s.needsPerson {

@@ -32,6 +32,7 @@ type Report struct {
 	Revision         int64  // the last part of that field
 	HooksOf, CheckOf string // the fields program and check
 	SetsUp, Unsent   bool
+	Written, Untaken bool
 	FailedTransfers  int
 	Transfer         string
 

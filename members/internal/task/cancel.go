@@ -55,11 +55,11 @@ func (t *Task) Retry() {
 
 // runAgain follows a run that is over with a run of the same version.
 func (t *Task) runAgain() {
-	last := t.Run
+	last, delivered := t.Run, t.deliveredShares()
 	t.beginRun(true)
 	hasSameShares := t.Ranks == nil && cmp.Or(last.Count, t.Count) == t.Count
 	if last.Failure != "" && hasSameShares {
-		t.Run.Done = last.Done
+		t.Run.Done = delivered
 	}
 	if t.HasOutputs() && len(t.Run.Done) > 0 {
 		t.Run.Continues, t.Run.Missing = last.OutputsName(), last.Missing

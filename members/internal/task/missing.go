@@ -18,8 +18,8 @@ const maxGaps, maxGapText, maxGapSlots = 4, 2000, 5
 type Gaps []gap
 
 type gap struct {
-	Text  string `json:"text"`
-	Slots []byte `json:"slots"` // a big-endian number with a bit for each index
+	Text  string  `json:"text"`
+	Slots SlotSet `json:"slots"`
 }
 
 // With returns the gaps after another delivery of a slot. text is empty if that has lacked nothing.
@@ -28,7 +28,7 @@ func (all Gaps) With(index int, text string) (next Gaps) {
 		text = strings.ToValidUTF8(text[:maxGapText], "") + "... (the log of the service has the rest)"
 	}
 	for _, g := range all {
-		if g = g.withBit(index, 0); len(g.Slots) > 0 {
+		if g.Slots = g.Slots.With(index, false); !g.Slots.IsEmpty() {
 			next = append(next, g)
 		}
 	}
@@ -40,22 +40,16 @@ func (all Gaps) With(index int, text string) (next Gaps) {
 		text = "see the log of the service"
 	}
 	if i := slices.IndexFunc(next, hasText); i >= 0 {
-		next[i] = next[i].withBit(index, 1)
+		next[i].Slots = next[i].Slots.With(index, true)
 		return next
 	}
-	return append(next, gap{Text: text}.withBit(index, 1))
-}
-
-func (g gap) bits() *big.Int { return new(big.Int).SetBytes(g.Slots) }
-
-func (g gap) withBit(index int, bit uint) gap {
-	return gap{g.Text, new(big.Int).SetBit(g.bits(), index, bit).Bytes()}
+	return append(next, gap{text, SlotSet{}.With(index, true)})
 }
 
 // Of returns the text of a slot, or "".
 func (all Gaps) Of(index int) string {
 	for _, g := range all {
-		if g.bits().Bit(index) == 1 {
+		if g.Slots.Has(index) {
 			return g.Text
 		}
 	}
@@ -66,19 +60,47 @@ func (all Gaps) Of(index int) string {
 func (all Gaps) Describe(group provisioning.NodeGroupID) string {
 	var parts []string
 	for _, g := range all {
-		var names []string
-		bits, count := g.bits(), 0
-		for index := range bits.BitLen() {
-			if count += int(bits.Bit(index)); bits.Bit(index) == 1 && count <= maxGapSlots {
-				names = append(names, fmt.Sprintf("%s-%d", group, index))
-			}
-		}
-		slots := strings.Join(names, ", ")
-		if count > maxGapSlots {
-			slots += fmt.Sprintf(" and %d more", count-maxGapSlots)
-		}
-		parts = append(parts, fmt.Sprintf("%s (%s)", slots, g.Text))
+		parts = append(parts, fmt.Sprintf("%s (%s)", g.Slots.Describe(group), g.Text))
 	}
 	slices.Sort(parts)
 	return strings.Join(parts, ", ")
+}
+
+// SlotSet is a big-endian number with a bit for each index. It is never changed in place.
+type SlotSet []byte
+
+func (s SlotSet) bits() *big.Int { return new(big.Int).SetBytes(s) }
+
+func (s SlotSet) IsEmpty() bool { return len(s) == 0 }
+
+func (s SlotSet) Has(index int) bool {
+	at := len(s) - 1 - index/8
+	return at >= 0 && s[at]>>(index%8)&1 == 1
+}
+
+func (s SlotSet) With(index int, isMember bool) SlotSet {
+	var bit uint
+	if isMember {
+		bit = 1
+	}
+	return new(big.Int).SetBit(s.bits(), index, bit).Bytes()
+}
+
+// Describe names the first slots, and counts the others.
+func (s SlotSet) Describe(group provisioning.NodeGroupID) string {
+	var names []string
+	count := 0
+	for index := range 8 * len(s) {
+		if !s.Has(index) {
+			continue
+		}
+		if count++; count <= maxGapSlots {
+			names = append(names, fmt.Sprintf("%s-%d", group, index))
+		}
+	}
+	text := strings.Join(names, ", ")
+	if count > maxGapSlots {
+		text += fmt.Sprintf(" and %d more", count-maxGapSlots)
+	}
+	return text
 }

@@ -73,9 +73,16 @@ func (t *Task) succeedsWith(isDone func(*machine.Machine) bool) bool {
 }
 
 // AwaitsOutputs reports whether a run is over, but its result is not final yet.
-func (t *Task) AwaitsOutputs() bool { return t.HasOutputs() && t.Run.Over && t.Run.OverAt.IsZero() }
+func (t *Task) AwaitsOutputs() bool {
+	return t.Run.Over && t.Run.OverAt.IsZero() && (t.HasOutputs() || t.lacksOutputs())
+}
 
-// noteUndelivered names the slots whose machines have fallen silent with outputs. The next report or delivery of the slot takes that back.
+// awaitsEnd reports whether a run is over, and NoteEnd has yet to note that.
+func (t *Task) awaitsEnd() bool {
+	return t.AwaitsOutputs() || t.Run.Over && t.Run.OverAt.IsZero() && t.settings.KeepFor > 0
+}
+
+// noteUndelivered names the slots whose machines have fallen silent with outputs. The next delivery of the slot takes that back.
 func (t *Task) noteUndelivered() {
 	const gap = "its machine stopped reporting before it had delivered"
 	if !t.HasOutputs() || !t.Run.OverAt.IsZero() {
@@ -83,6 +90,9 @@ func (t *Task) noteUndelivered() {
 	}
 	for _, m := range t.Machines {
 		hasUnsent := m.Report.Unsent && !m.Conduct.HasDeliveredSince(m.Contact.HeardAt()) && !t.isOfLastRun(m)
+		if hasUnsent && m.Report.Written && !m.Reports(t.Now) && t.isOfRun(m) {
+			t.Run.Untaken = t.Run.Untaken.With(m.Index, true)
+		}
 		switch noted := t.Run.Missing.Of(m.Index); {
 		case noted == "" && hasUnsent && !m.Reports(t.Now):
 			t.Run.Missing = t.Run.Missing.With(m.Index, gap)
@@ -92,27 +102,29 @@ func (t *Task) noteUndelivered() {
 	}
 }
 
-// NoteEnd starts the time of KeepFor once all outputs have arrived.
+// NoteEnd gives the run its verdict, and starts the time of KeepFor, once all outputs have arrived.
 func (t *Task) NoteEnd() {
 	t.noteUndelivered()
-	isDue := t.Run.Over && t.Run.OverAt.IsZero() && (t.HasOutputs() || t.settings.KeepFor > 0)
-	if isDue && !slices.ContainsFunc(t.Machines, t.OwesOutputs) {
+	if t.awaitsEnd() && !slices.ContainsFunc(t.Machines, t.OwesOutputs) {
+		t.judgeOutputs()
 		t.Run.OverAt = t.Wall.Round(0)
 	}
 }
 
 // IdleSlots returns the slots whose machines stay even if they have nothing more to do. Such a machine gets no successor.
 func (t *Task) IdleSlots() map[int]bool {
-	if t.settings.KeepFor == 0 || t.Run.Clearing || t.Run.KeepsNone {
+	keptFor := t.KeptFor()
+	if keptFor == 0 && t.Run.RescueUntil.IsZero() || t.Run.Clearing || t.Run.KeepsNone {
 		return nil
 	}
-	isExpired := !t.Run.OverAt.IsZero() && t.Wall.Sub(t.Run.OverAt).Abs() >= t.settings.KeepFor
+	isExpired := !t.Run.OverAt.IsZero() && t.Wall.Sub(t.Run.OverAt).Abs() >= keptFor
 	if isExpired && !slices.ContainsFunc(t.Machines, t.MayYetReport) { // see adoptRun
 		return nil
 	}
 	slots := make(map[int]bool)
 	for _, m := range t.Machines {
-		if m.MayHaveStarted() && !m.Leaves() && m.Index < t.Count {
+		isWanted := keptFor > 0 || t.mayHoldResults(m.Index)
+		if isWanted && m.MayHaveStarted() && !m.Leaves() && m.Index < t.Count {
 			slots[m.Index] = true
 		}
 	}
@@ -154,7 +166,7 @@ func (t *Task) orderTask(m *machine.Machine, d *machine.Decision) {
 	case m.Report.Unsent && m.Leaves() && !m.Departure.IsReleased():
 		d.Order, d.Why = machine.OrderStop, "its machine has to leave"
 	case t.HasUnknownProgram():
-	case isOver && t.settings.KeepFor > 0, t.isOfLastRun(m) && t.IsRunStored():
+	case isOver && (t.KeptFor() > 0 || t.mayHoldResults(m.Index)), t.isOfLastRun(m) && t.IsRunStored():
 		d.Order, d.Why = machine.OrderStop, "its run is over"
 	}
 }

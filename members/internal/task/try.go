@@ -143,6 +143,9 @@ func (t *Task) noteDone(m *machine.Machine) {
 			run.Failures[m.Index] = tries{Count: failed.Count}
 		}
 	}
+	if t.lacksOutputs() {
+		t.beginRescue()
+	}
 	if t.settings.Leader && m.Index == 0 {
 		run.end("", 0)
 	}

@@ -35,9 +35,6 @@ func (r *reader) programOptions(g *Group, keys groupKeys) {
 			r.fault(fmt.Sprintf("%s.setupInputs[%d]", g.Key, i), "is no name for env or secretFiles; write only the name, such as VERSION")
 		}
 	}
-	if len(keys.Task.Collect) > 0 && !r.has(g.Key+".task.outputs") {
-		r.fault(g.Key+".task.collect", "has no place to deliver to; add outputs, which names a directory of this host")
-	}
 	for i, pattern := range keys.Task.Collect {
 		if err := outputs.CheckPattern(pattern); err != nil {
 			r.fault(fmt.Sprintf("%s.task.collect[%d]", g.Key, i), `%v; write a directory or a pattern, such as results or "runs/*/*.pt"`, err)
@@ -75,12 +72,8 @@ func (w *warner) missingResults(g *Group) {
 	if _, err := os.Stat(g.Program.Dir); g.Program.Dir != "" && err != nil { // its scripts are unknown, and the packer says why
 		return
 	}
-	const variable = "SWACTOR_OUTPUTS"
-	isUsed := g.wordsOf(slices.Concat(g.Program.Command, g.Program.Setup))[variable]
-	switch isSet := g.Task().Outputs != ""; {
-	case isUsed && !isSet && !g.hasVariable(variable):
-		w.note(g.Key+".task", "has no outputs, so $SWACTOR_OUTPUTS is empty, and the results are deleted with the machine; add outputs")
-	case isSet && !isUsed && len(g.Program.Collect) == 0:
+	isUsed := g.wordsOf(slices.Concat(g.Program.Command, g.Program.Setup))["SWACTOR_OUTPUTS"]
+	if w.namesOutputs(g) && !isUsed && len(g.Program.Collect) == 0 {
 		w.note(g.Key+".task.outputs", "is a directory of this host that gets only what is written to $SWACTOR_OUTPUTS, which the command does not mention; "+
 			`name results in the working directory with collect, as in "collect: [results]"`)
 	}

@@ -18,7 +18,7 @@ func TestANoteSuggestsAnOptionOfTheProgram(t *testing.T) {
 		"command: a" + task + ", outputs: r}":                      "name results in the working directory with collect",
 		"command: a" + task + ", outputs: r, collect: [r]}":        none,
 		"command: python train.py" + task + ", outputs: r}":        none,
-		"command: python train.py" + task + "}":                    "has no outputs",
+		"command: python train.py" + task + "}":                    none,
 		"command: a, setup: get $V, env: {V: a, W: b}":             `add "setupInputs: \[V]"`,
 		"command: a, setup: get $V, env: {V: a}" + task + "}":      none,
 		"command: a, setup: get $V, env: {V: a}, setupInputs: [V]": none,
@@ -37,7 +37,6 @@ func TestAnOptionThatCannotWorkIsRefused(t *testing.T) {
 	for keys, want := range map[string]string{
 		"setupInputs: [V]":                    "has no setup to repeat",
 		"setup: a, setupInputs: [$V]":         "setupInputs[0]: is no name",
-		"task: {collect: [a]}":                "add outputs",
 		"task: {outputs: r, collect: [../a]}": "collect[0]: is not inside the working directory",
 	} {
 		_, err := Parse([]byte(head+"version: 3\ngroups: {g: {count: 1, command: a, "+keys+"}}"), "p.yaml")

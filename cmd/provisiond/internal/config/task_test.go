@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -28,6 +29,7 @@ func TestTheKeysOfATask(t *testing.T) {
 		"task: {maxRestarts: 0, maxDuration: 12h, successPolicy: leader}": {MaxDuration: 12 * time.Hour, Leader: true},
 	} {
 		g := groupWith(t, keys)
+		want.Outputs, want.OutputsAreOptional = filepath.Join(parsed(t, localHead+"groups: {}").State, "outputs"), true
 		assert.Equal(t, &want, g.Task(), keys)
 		assert.Equal(t, 2, g.Members.Count, keys)
 		assert.Equal(t, provisioning.Percent(100), g.Spec.Rollout.MaxUnavailable, keys)

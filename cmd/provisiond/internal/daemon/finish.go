@@ -218,9 +218,9 @@ func (f *Finisher) explainStay(isIdle bool) {
 	if !f.hasSeenWork {
 		slog.Warn(nothingHasRun)
 	}
-	f.Tell("the tasks have ended; their machines are kept until keepFor has passed. This command waits to give them back then, " +
+	f.Tell("the tasks have ended; their machines are kept for now. This command waits to give them back, " +
 		"or exits once they confirm that they will shut themselves down. " +
-		"To start another run on them, press Ctrl-C and run this command again")
+		`To start another run on them, press Ctrl-C and run this command again. "provisiond cancel GROUP" gives them back at once`)
 }
 
 func isUnderWay(task progress.Task) bool { return !task.Result.Began.IsZero() && !task.Result.Over }

@@ -16,10 +16,10 @@ func TestTheMostThatARunCanCost(t *testing.T) {
 		sidecars = "needs: [a, b]}, a: {count: 1, sidecar: true, command: a, needs: [b]}, b: {count: 1, sidecar: true, command: b"
 	)
 	for keys, want := range map[string]string{
-		"task: {maxDuration: 6h}": `a run takes at most 6\.2 machine-hours\. Beyond`,
-		"task: {maxDuration: 6h, keepFor: 1h}, drainTimeout: 1h, count: 2": `at most 16\.3 machine-hours\. Beyond`,
+		"task: {maxDuration: 6h}": `a run takes at most 6\.2 machine-hours, plus the time to deliver its outputs\. Beyond`,
+		"task: {maxDuration: 6h, keepFor: 1h}, drainTimeout: 1h, count: 2": `at most 16\.3 machine-hours, plus the time to deliver its outputs\. Beyond`,
 		"task: {maxDuration: 6h, outputs: out}, " + prices:                 `\(12\.40 at the highest pricePerHour\), plus the time to deliver`,
-		"task: {maxDuration: 6h}, " + prices + ", " + sidecars:             `with its sidecars takes at most 18\.9 machine-hours\. Beyond`,
+		"task: {maxDuration: 6h}, " + prices + ", " + sidecars:             `with its sidecars takes at most 18\.9 machine-hours, plus the time to deliver its outputs\. Beyond`,
 		"task: {maxDuration: never}":                                       "nothing limits",
 		"task: {maxDuration: 6h}, count: 0":                                "^$",
 	} {

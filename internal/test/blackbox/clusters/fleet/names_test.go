@@ -151,10 +151,10 @@ func TestAForgottenDeletionSharesNoOutputs(t *testing.T) {
 	play(t, func(t *testing.T, w world) {
 		for range 2 {
 			w.Restore(nil)
-			w.reach(clusters.Groups{"g": clusterworld.Group(1, "job", members.Group{Task: &members.Task{Outputs: dir}})}, "job")
+			w.reach(clusters.Groups{"g": clusterworld.Group(1, "export", members.Group{Task: &members.Task{Outputs: dir}})}, "job")
 			w.remove("job")
 		}
-		jobs := w.Started("job")
+		jobs := w.Started("export")
 		require.Len(t, jobs, 2)
 		require.NotEqual(t, jobs[0].Key.Run, jobs[1].Key.Run)
 		for _, job := range jobs {

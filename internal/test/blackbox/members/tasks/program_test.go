@@ -335,13 +335,13 @@ func TestFilesAreOnlyForTheirGroupAndGoWithIt(t *testing.T) {
 
 func TestAProgramThatCannotRunIsRefused(t *testing.T) {
 	for want, spoil := range map[string]func(*members.Group){
-		"has no command": func(g *members.Group) { g.Program.Command = nil },
-		"NUL byte":       func(g *members.Group) { g.Program.Setup = []string{"a\x00"} },
-		"not UTF-8":      func(g *members.Group) { g.Program.Env["A"] = "\xff" },
-		"64 KiB":         func(g *members.Group) { g.Program.Env["A"] = strings.Repeat("a", 64<<10) },
-		"underscores":    func(g *members.Group) { g.Program.Env["A;B"] = "" },
-		"sets itself":    func(g *members.Group) { g.Program.Env["SWACTOR_INDEX"] = "" },
-		"need a program": func(g *members.Group) { g.Program, g.Task = nil, &members.Task{Outputs: "results"} },
+		"has no command":  func(g *members.Group) { g.Program.Command = nil },
+		"NUL byte":        func(g *members.Group) { g.Program.Setup = []string{"a\x00"} },
+		"not UTF-8":       func(g *members.Group) { g.Program.Env["A"] = "\xff" },
+		"64 KiB":          func(g *members.Group) { g.Program.Env["A"] = strings.Repeat("a", 64<<10) },
+		"underscores":     func(g *members.Group) { g.Program.Env["A;B"] = "" },
+		"sets itself":     func(g *members.Group) { g.Program.Env["SWACTOR_INDEX"] = "" },
+		"needs a program": func(g *members.Group) { g.Program, g.Task = nil, &members.Task{KeepFor: hour} },
 	} {
 		g := members.Group{ID: "g", Program: &members.Program{Commands: members.Commands{Command: []string{"a"}}, Env: map[string]string{}}}
 		spoil(&g)
