@@ -84,21 +84,39 @@ func TestScript_ASetupFollowsItsInputs(t *testing.T) {
 	})
 }
 
-func TestScript_ASetupOutlastsABusyApt(t *testing.T) {
+// lockApt takes the lock that the script gets as apt_locks=lock.
+func (r *rig) lockApt(t *testing.T) (release func()) {
+	lock, err := os.Create(filepath.Join(r.dir, "lock"))
+	require.NoError(t, err)
+	require.NoError(t, syscall.FcntlFlock(lock.Fd(), syscall.F_SETLK, &syscall.Flock_t{Type: syscall.F_WRLCK}))
+	return func() { assert.NoError(t, lock.Close()) }
+}
+
+func TestScript_ASetupWaitsForABusyApt(t *testing.T) {
 	eachBareShell(t, func(t *testing.T, r *rig) {
-		lock, err := os.Create(filepath.Join(r.dir, "lock"))
-		require.NoError(t, err)
-		require.NoError(t, syscall.FcntlFlock(lock.Fd(), syscall.F_SETLK, &syscall.Flock_t{Type: syscall.F_WRLCK}))
-		d := programs.Definition{Command: serving("up"), Setup: shellWords(`echo $DEBIAN_FRONTEND >>"$OUT/setups"; test -e "$OUT/open"`)}
+		release := r.lockApt(t)
+		d := programs.Definition{Command: serving("up"), Setup: shellWords(`echo $DEBIAN_FRONTEND $(cat "$APT_CONFIG") >>"$OUT/setups"; test -e "$OUT/open"`)}
 		r.deploy(r.offer(d, nil), "a", "apt_locks='missing lock'")
-		r.eventually("it waits", func() bool { return strings.Contains(r.read("log"), "once apt is free") })
+		r.eventually("it waits", func() bool { return strings.Contains(r.read("log"), "apt is locked") })
 		r.write("open", "")
-		require.NoError(t, lock.Close())
+		release()
 		assert.Equal(t, "0", r.await("health", "passed").Get("exits"))
 
-		d.Env = map[string]string{"DEBIAN_FRONTEND": "teletype"}
+		d.Env = map[string]string{"DEBIAN_FRONTEND": "teletype", "APT_CONFIG": "/dev/null"}
 		r.deploy(r.offer(d, tree{"new": "files"}), "b")
-		r.awaitText("setups", "noninteractive\nnoninteractive\nteletype\n")
+		r.awaitText("setups", "noninteractive DPkg::Lock::Timeout \"1800\";\nteletype\n")
+	})
+}
+
+func TestScript_ASetupThatFailsBesideABusyAptRunsOnce(t *testing.T) {
+	eachBareShell(t, func(t *testing.T, r *rig) {
+		d := programs.Definition{Command: serving("up"), Setup: shellWords(`echo migrate >>"$OUT/setups"; until [ -e "$OUT/open" ]; do sleep 0.1; done; exit 3`)}
+		r.deploy(r.offer(d, nil), "a", "apt_locks=lock next=1")
+		r.awaitText("setups", "migrate\n")
+		defer r.lockApt(t)()
+		r.write("open", "")
+		assert.Equal(t, "3", r.await("exits", "1").Get("status"))
+		assert.Equal(t, "migrate\n", r.read("setups"))
 	})
 }
 

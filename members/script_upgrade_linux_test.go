@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -130,25 +129,4 @@ func TestScript_AHookCanBuildWithoutTouchingTheFilesOfTheCommand(t *testing.T) {
 			})
 		})
 	}
-}
-
-// TestScript_ASetupOutlastsABusyApt has the program that needs the second run, although it never asks for the lock.
-func TestScript_AStepOfTheCommandFailsAtOnceBesideABusyApt(t *testing.T) {
-	const heading = "A failed setup must not run again"
-	setup := remedyLines(t, heading, "setup")[0]
-	command := remedyLines(t, heading, "command")[0]
-	step := func(name string, status int) string {
-		return fmt.Sprintf("#!/bin/sh\necho %s >>\"$OUT/steps\"\nexit %d\n", name, status)
-	}
-	files := tree{"install.sh": step("install", 0), "migrate.sh": step("migrate", 3), "report.sh": step("report", 0)}
-	eachBareShell(t, func(t *testing.T, r *rig) {
-		lock, err := os.Create(filepath.Join(r.dir, "lock"))
-		require.NoError(t, err)
-		defer lock.Close()
-		require.NoError(t, syscall.FcntlFlock(lock.Fd(), syscall.F_SETLK, &syscall.Flock_t{Type: syscall.F_WRLCK}))
-
-		r.deploy(r.offer(programs.Definition{Setup: asInFile(setup), Command: asInFile(command)}, files), "a", "apt_locks=lock next=1")
-		assert.Equal(t, "3", r.await("exits", "1").Get("status"))
-		assert.Equal(t, "install\nmigrate\n", r.read("steps"))
-	})
 }

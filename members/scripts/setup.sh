@@ -10,6 +10,7 @@ busy_file=./.swactor-preparing   # exists until a try has come to its command; h
 noted_inputs=- # the names that $inputs_file is known to have
 
 cannot_install=74 # an exit status from sysexits.h
+apt_file=$home/.swactor-apt.conf # lets the apt of a setup wait for an upgrade that begins meanwhile
 apt_locks='/var/lib/dpkg/lock-frontend /var/lib/dpkg/lock /var/lib/apt/lists/lock /var/cache/apt/archives/lock'
 
 # names_setup FILE
@@ -99,21 +100,22 @@ is_waived() { [ -n "$program_setup" ] && [ -z "$preparing" ] && [ -e "$waived_fi
 # accept_setup follows a good check, so that not every later start repeats a setup that was waived.
 accept_setup() { ! is_waived || [ ! -e "$former_file" ] || mv -f "$former_file" "$setup_file"; }
 
-# run_setup sets $code at a failure. Many images upgrade their packages just after the first boot.
-#
-# It does not ask whether the setup has met the lock itself. A setup may hide the output and the status of apt, or fail
-# without asking for that lock, as debconf-set-selections does while another apt configures a package.
+# run_setup sets $code at a failure. Many images upgrade their packages just after the first boot, so it waits for that.
+# It never repeats the setup, which may have a step that must run only once.
 run_setup() {
 	apt_polls=0
-	until (export DEBIAN_FRONTEND="${DEBIAN_FRONTEND-noninteractive}" && eval "become_leader $program_setup"); do
-		code=$?
-		apt_is_busy || return 1
-		say "the setup has failed while apt was locked, so it runs again once apt is free"
-		while sleep "$pause" && apt_is_busy; do :; done
-	done
+	! apt_is_busy || say "apt is locked, so the setup waits until it is free"
+	while apt_is_busy; do sleep "$pause"; done
+	(
+		export DEBIAN_FRONTEND="${DEBIAN_FRONTEND-noninteractive}"
+		[ -n "$APT_CONFIG" ] || ! echo 'DPkg::Lock::Timeout "1800";' >"$apt_file" || export APT_CONFIG="$apt_file"
+		eval "become_leader $program_setup"
+	) && return
+	code=$?
+	return 1
 }
 
-# apt_is_busy gives up after half an hour in all. It only reads the table of locks, so it gets in nobody's way.
+# apt_is_busy gives up after half an hour. It only reads the table of locks, so it gets in nobody's way.
 # shellcheck disable=SC2086 # one word for each file
 apt_is_busy() {
 	inodes=$(stat -c ':%i ' $apt_locks)
