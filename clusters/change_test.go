@@ -196,7 +196,7 @@ func TestATaskThatIsAddedAgainRunsAgain(t *testing.T) {
 			t.Run(fmt.Sprint(gap, "/", how), func(t *testing.T) {
 				play(t, func(w *world) {
 					w.Start()
-					kind := members.Group{Task: &members.Task{KeepFor: time.Hour}}
+					kind := members.Group{Task: &members.Task{MaxDuration: -1, KeepFor: time.Hour}}
 					if how == "gang" {
 						kind.Membership = members.Gang
 					}

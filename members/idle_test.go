@@ -141,7 +141,7 @@ func (w *idleWorld) succeed() { w.Each("g", func(m *guest) { m.Exit(0) }) }
 func TestAnIdleKeeperReactsInTime(t *testing.T) {
 	verify.Slow(t)
 	quorum, gang, head := withClient(3, members.Quorum), withClient(2, members.Gang), withClient(1, "")
-	shares := withSidecar("", members.Task{})
+	shares := withSidecar("", members.Task{MaxDuration: -1})
 	empty := func(s *provisioning.NodeGroupSpec) { s.Count = 0 }
 	for _, c := range []struct {
 		name     string
@@ -153,7 +153,7 @@ func TestAnIdleKeeperReactsInTime(t *testing.T) {
 		{"failed check", head, "machine 1 of client-0 knows of a suspect", func(w *idleWorld) { w.Healthy = func(m *guest) bool { return !m.Is("g") } }},
 		{"power cut", gang, "machine 2 of g-0 is rented", func(w *idleWorld) { w.In("g-0").SwitchOff() }},
 		{"success", shares, "machine 1 of sidecar-0 is gone", (*idleWorld).succeed},
-		{"end of KeepFor", withSidecar("", members.Task{KeepFor: 127 * time.Second}), "machine 1 of g-0 is gone", (*idleWorld).succeed},
+		{"end of KeepFor", withSidecar("", members.Task{MaxDuration: -1, KeepFor: 127 * time.Second}), "machine 1 of g-0 is gone", (*idleWorld).succeed},
 		{"deadline", withSidecar(members.Gang, members.Task{MaxDuration: 427 * time.Second}), "machine 1 of g-0 is gone", func(*idleWorld) {}},
 		{"Cancel", shares, "machine 1 of sidecar-0 is gone", func(w *idleWorld) { w.call(members.Cancel) }},
 		{"Restart", head, "machine 1 of g-0 runs start 2", func(w *idleWorld) { w.call(members.Restart) }},

@@ -320,7 +320,7 @@ func TestScript_AnotherUserInstallsAndDelivers(t *testing.T) {
 		Commands: Commands{Command: []string{"./job"}}, Setup: shellWords("id -un >user"),
 		Files: tree{"job": "#!/bin/sh\n" + `cp user "$SWACTOR_OUTPUTS"; rm -rf ./*; cd "$SWACTOR_OUTPUTS"; echo late >locked; chmod 0 locked`}.fs(),
 	}
-	l := newLab(t, []Group{{ID: "job", Program: p, Task: &Task{Outputs: results}}}, []int{1}, []Commands{{}}, "PHONEHOME_USER", "nobody")
+	l := newLab(t, []Group{{ID: "job", Program: p, Task: &Task{MaxDuration: -1, Outputs: results}}}, []int{1}, []Commands{{}}, "PHONEHOME_USER", "nobody")
 	require.NoError(t, os.Chmod(filepath.Dir(l.dir), 0o755))
 	l.run()
 	has := func(path, text string) func() bool {

@@ -16,7 +16,7 @@ import (
 func TestScript_AMachineKeepsItsDirectoryAndItsRulesThroughAReboot(t *testing.T) {
 	command := Commands{Command: commandOf(`${PWD#$PHONEHOME} $PYTHONUNBUFFERED $(ls -A; touch checkpoint)`), Health: []string{"test", "-e", "checkpoint"}}
 	limits := Commands{Command: commandOf("$(ulimit -S -n) $(ulimit -H -n)")}
-	l := newLab(t, []Group{{ID: "app"}, {ID: "job", Task: &Task{}}}, []int{1, 1}, []Commands{command, limits})
+	l := newLab(t, []Group{{ID: "app"}, {ID: "job", Task: &Task{MaxDuration: -1}}}, []int{1, 1}, []Commands{command, limits})
 	l.run()
 	app := l.awaitUp("app", 0, 0)
 	soft, hard, _ := strings.Cut(l.awaitLine("job-0.starts", 1), " ")

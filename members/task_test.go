@@ -12,12 +12,13 @@ import (
 
 func TestNewRefusesATaskOrASidecarThatCannotWork(t *testing.T) {
 	for want, groups := range map[string][]Group{
-		"Task is not possible in a quorum":    {{ID: "g", Membership: Quorum, Task: &Task{}}},
+		"Task is not possible in a quorum":    {{ID: "g", Membership: Quorum, Task: &Task{MaxDuration: -1}}},
 		"Sidecar is not possible in a quorum": {{ID: "g", Membership: Quorum, Sidecar: true}},
-		"Sidecar is not possible in a gang":   {{ID: "g", Task: &Task{}, Sidecar: true}},
-		"Task has a negative limit":           {{ID: "g", Task: &Task{MaxRestarts: -1}}},
-		"must be at most 5000":                {{ID: "g", Task: &Task{}, Count: 5001}},
-		`names the task "g"`:                  {{ID: "g", Task: &Task{}}, {ID: "next", Needs: []provisioning.NodeGroupID{"g"}}},
+		"Sidecar is not possible in a gang":   {{ID: "g", Task: &Task{MaxDuration: -1}, Sidecar: true}},
+		"Task has a negative limit":           {{ID: "g", Task: &Task{MaxDuration: -1, MaxRestarts: -1}}},
+		"Task.MaxDuration is missing":         {{ID: "g", Task: &Task{}}},
+		"must be at most 5000":                {{ID: "g", Task: &Task{MaxDuration: -1}, Count: 5001}},
+		`names the task "g"`:                  {{ID: "g", Task: &Task{MaxDuration: -1}}, {ID: "next", Needs: []provisioning.NodeGroupID{"g"}}},
 	} {
 		_, err := New(groups...)
 		require.ErrorIs(t, err, provisioning.ErrInvalidConfig, want)
@@ -29,7 +30,7 @@ func TestNewRefusesATaskOrASidecarThatCannotWork(t *testing.T) {
 func TestTheVersionOfATaskNeverChanges(t *testing.T) {
 	spec := provisioning.NodeGroupSpec{Shape: provisioning.NodeShape{Image: "v1"}, Boot: Boot(Commands{Command: []string{"train", "-n"}})}
 	spec.Boot.Env["A"] = "1"
-	assert.Equal(t, "8-bb438f04f4a45aff", newTenant(new(Keeper), Group{Count: 8, Task: &Task{}}).task.VersionOf(&spec))
+	assert.Equal(t, "8-bb438f04f4a45aff", newTenant(new(Keeper), Group{Count: 8, Task: &Task{MaxDuration: -1}}).task.VersionOf(&spec))
 }
 
 func TestTheMemoOfATaskKeepsItsForm(t *testing.T) {

@@ -124,7 +124,7 @@ func groupFrom(t *testing.T, words []string) storyGroup {
 		case "leave":
 			g.leave = []string{"move-shards"}
 		case "task":
-			g.task = &Task{MaxRestarts: numberFrom(t, value)}
+			g.task = &Task{MaxDuration: -1, MaxRestarts: numberFrom(t, value)}
 		default:
 			t.Fatalf("a group has no setting %q", word)
 		}

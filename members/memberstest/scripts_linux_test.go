@@ -92,7 +92,7 @@ func story(t *testing.T, provider phonehome.Provider, home phonehome.Config, con
 	c, before := deploy("db", "two", members.Group{Membership: members.Quorum}), read("seen")
 	reboot(members.List(c, "db")[0].Key)
 	require.Eventually(t, func() bool { return read("seen") != before }, 5*time.Minute, time.Second)
-	c = deploy("job", "three", members.Group{WaitForAddress: true, Task: &members.Task{MaxRestarts: 1, Outputs: dir}})
+	c = deploy("job", "three", members.Group{WaitForAddress: true, Task: &members.Task{MaxDuration: -1, MaxRestarts: 1, Outputs: dir}})
 	result := members.ResultOf(c, "job")
 	require.Equal(t, []any{1, 1, "setup,job,job,"}, []any{result.Done, result.Failures, read(string(c.Status().RunID) + "/job/latest/0/past")})
 	return read("seen")

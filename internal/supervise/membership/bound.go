@@ -27,7 +27,7 @@ func StopTime(stop time.Duration) time.Duration { return cmp.Or(max(stop, 0), de
 // machine at a time, and the deadline is that of the run.
 type Bound struct {
 	Count       int
-	MaxDuration time.Duration // or 0 for no limit
+	MaxDuration time.Duration // no limit unless it is positive
 	Stop        time.Duration // see StopTime
 	KeepFor     time.Duration
 	Sidecars    []SidecarBound

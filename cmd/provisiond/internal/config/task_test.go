@@ -24,8 +24,8 @@ func groupWith(t *testing.T, keys string) *Group {
 
 func TestTheKeysOfATask(t *testing.T) {
 	for keys, want := range map[string]members.Task{
-		"task: {}":                   {MaxRestarts: 3},
-		"task: {}, membership: gang": {MaxRestarts: 3},
+		"task: {}":                   {MaxRestarts: 3, MaxDuration: noLimit},
+		"task: {}, membership: gang": {MaxRestarts: 3, MaxDuration: noLimit},
 		"task: {maxRestarts: 0, maxDuration: 12h, successPolicy: leader}": {MaxDuration: 12 * time.Hour, Leader: true},
 	} {
 		g := groupWith(t, keys)
@@ -123,9 +123,9 @@ func TestATaskThatCostsMoneyNamesItsLimit(t *testing.T) {
 	}{
 		{provider: paid, fault: "g.task.maxDuration: is missing"},
 		{provider: paid, task: "maxDuration: forever", fault: `"6h", or never`},
-		{provider: paid, task: "maxDuration: never"},
+		{provider: paid, task: "maxDuration: never", limit: noLimit},
 		{provider: paid, task: "maxDuration: 2d", limit: 48 * time.Hour},
-		{provider: free, hasNote: true},
+		{provider: free, limit: noLimit, hasNote: true},
 	} {
 		text := fmt.Sprintf("%sgroups: {g: {command: [train], task: {%s}}}", strings.Replace(head, paid, c.provider, 1), c.task)
 		f, err := Parse([]byte(text), "p.yaml")

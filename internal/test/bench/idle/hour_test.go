@@ -37,7 +37,7 @@ var clusters = []cluster{
 	{"quorum-of-3-with-2-clients", []members.Group{{ID: "db", Membership: members.Quorum}, {ID: "app", Needs: []p.NodeGroupID{"db"}}}, []int{3, 2}},
 	{"head-with-20-workers", []members.Group{{ID: "head"}, {ID: "worker", Needs: []p.NodeGroupID{"head"}}}, []int{1, 20}},
 	{"gang-of-8", []members.Group{{ID: "rank", Membership: members.Gang}}, []int{8}},
-	{"task-of-8-shares", []members.Group{{ID: "share", Task: &members.Task{}}}, []int{8}},
+	{"task-of-8-shares", []members.Group{{ID: "share", Task: &members.Task{MaxDuration: -1}}}, []int{8}},
 }
 
 // machine starts its command when it may, and is always healthy. It does little itself, because its time is measured too.

@@ -49,7 +49,7 @@ func shopSpec(page string) clusters.Spec {
 	return clusters.Spec{Groups: clusters.Groups{
 		"db":     withFiles("database", "schema", members.Group{Membership: members.Quorum}),
 		"web":    withFiles("serve", page, members.Group{Needs: []p.NodeGroupID{"db"}}),
-		"report": withFiles(succeeds, "schema", members.Group{Needs: []p.NodeGroupID{"db"}, Task: &members.Task{}}),
+		"report": withFiles(succeeds, "schema", members.Group{Needs: []p.NodeGroupID{"db"}, Task: &members.Task{MaxDuration: -1}}),
 	}}
 }
 

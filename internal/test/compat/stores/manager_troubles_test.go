@@ -97,7 +97,7 @@ func restartInTurn(w *world) {
 
 func renderTask() clusters.Groups {
 	task := running("render", 1, "")
-	task.Members.Task = &members.Task{}
+	task.Members.Task = &members.Task{MaxDuration: -1}
 	return clusters.Groups{"render": task, "idle": running("serve", 0, "")}
 }
 
@@ -282,7 +282,7 @@ func finishRepair(w *world) {
 // optionsSpec has the rarer options of a program, and a group without one. It has no machines.
 func optionsSpec() clusters.Spec {
 	task := running("render", 0, "")
-	task.Members.Task = &members.Task{Outputs: "results"}
+	task.Members.Task = &members.Task{MaxDuration: -1, Outputs: "results"}
 	task.Members.Needs = []p.NodeGroupID{"head"}
 	program := task.Members.Program
 	program.Setup = []string{"install"}

@@ -46,7 +46,7 @@ func TestManagerAfterAPowerCut(t *testing.T) {
 		w.expectSpec("shop", withRealCommands(clusters.Spec{Groups: clusters.Groups{
 			"db":     withFiles("database", "schema", members.Group{Membership: members.Quorum}),
 			"web":    withFiles("serve", "second", members.Group{}),
-			"report": withFiles("produce", "schema", members.Group{Needs: []p.NodeGroupID{"db"}, Task: &members.Task{Outputs: "results"}}),
+			"report": withFiles("produce", "schema", members.Group{Needs: []p.NodeGroupID{"db"}, Task: &members.Task{MaxDuration: -1, Outputs: "results"}}),
 		}}))
 		w.expectSpec("settings", withRealCommands(settingsSpec()))
 		w.expectReport()

@@ -6,6 +6,7 @@
 package judge
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"testing"
@@ -164,7 +165,7 @@ func (w *world) openTask(all incidents) {
 // keepTask completes the configuration of the task for a new keeper.
 func (w *world) keepTask(kept *members.Group) {
 	s, g := w.cluster.task, w.taskGroup()
-	kept.Count, kept.Task = g.spec.Count, &members.Task{MaxRestarts: s.maxRestarts, MaxDuration: s.maxDuration, Leader: s.hasLeader}
+	kept.Count, kept.Task = g.spec.Count, &members.Task{MaxRestarts: s.maxRestarts, MaxDuration: cmp.Or(s.maxDuration, -1), Leader: s.hasLeader}
 	if s.isGang {
 		kept.Membership, kept.StopTimeout = members.Gang, s.drainTimeout
 	}

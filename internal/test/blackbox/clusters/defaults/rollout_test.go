@@ -90,7 +90,7 @@ func TestATaskWaitsForASidecarWhoseNewSpecIsSoldOut(t *testing.T) {
 		}
 		groups := func(image string) clusters.Groups {
 			task := needs("cache")
-			task.Task = &members.Task{}
+			task.Task = &members.Task{MaxDuration: -1}
 			return clusters.Groups{"job": servers(1, image+"-job", task), "cache": servers(1, image, members.Group{Sidecar: true})}
 		}
 		w.begin(groups("v1"))

@@ -18,7 +18,7 @@ func TestTheResultNamesASlotThatWasLostWithItsOutputs(t *testing.T) {
 		w.define("train", func(ctx context.Context, p *process) bool {
 			return p.WriteFile(p.Env["SWACTOR_OUTPUTS"]+"/model", nil) == nil && takes(2*time.Minute)(ctx, p)
 		})
-		job := group(2, "train", members.Group{Task: &members.Task{Leader: true, Outputs: t.TempDir()}})
+		job := group(2, "train", members.Group{Task: &members.Task{MaxDuration: -1, Leader: true, Outputs: t.TempDir()}})
 		job.Members.Program.Health = nil
 		w.apply(groups{"job": job})
 		w.awaitStart("train", 2, time.Hour)
@@ -54,7 +54,7 @@ func TestMissingOutputsOutlastAFailingStoreAndARestart(t *testing.T) {
 		w.Disk.Store = store
 		w.Start()
 		w.define("train", takes(2*time.Minute))
-		job := group(1, "train", members.Group{Task: &members.Task{Outputs: t.TempDir()}})
+		job := group(1, "train", members.Group{Task: &members.Task{MaxDuration: -1, Outputs: t.TempDir()}})
 		job.Members.Program.Health, job.Members.Program.Collect = nil, []string{"*.pt"}
 		w.apply(groups{"job": job})
 		w.awaitStart("train", 1, time.Hour)

@@ -172,7 +172,7 @@ func (w *world) jobResult() members.Result {
 func TestALongerBootTimeoutReachesASetupThatRuns(t *testing.T) {
 	play(t, func(t *testing.T, w *world) {
 		w.define("download", takes(1000*time.Hour))
-		job := withSetup(trainingJob(members.Task{}), "download")
+		job := withSetup(trainingJob(members.Task{MaxDuration: -1}), "download")
 		w.apply(groups{"job": job})
 		time.Sleep(14 * time.Minute)
 		require.NotContains(t, w.concernTexts("job"), "BootstrapTimeout")
@@ -193,7 +193,7 @@ func TestTheResultOfATaskNamesItsSetup(t *testing.T) {
 	for want, setup := range map[string]command{"status 1 in its setup": fails, "setup has not finished, and bootTimeout": takes(time.Hour)} {
 		play(t, func(t *testing.T, w *world) {
 			w.define("download", setup)
-			job := withSetup(trainingJob(members.Task{}), "download")
+			job := withSetup(trainingJob(members.Task{MaxDuration: -1}), "download")
 			job.RetryPolicy.BootstrapTimeout, job.Machines.Rollout.HaltAfter = 2*time.Minute, 2
 			w.apply(groups{"job": job})
 			require.Contains(t, w.jobResult().Failure, want)
@@ -211,7 +211,7 @@ func TestTheResultOfATaskNamesWhatIsMissing(t *testing.T) {
 			w.define("train", func(_ context.Context, p *process) bool { // the first try leaves nothing
 				return len(w.started("train")) > 1 && p.WriteFile("results/model", nil) == nil && p.WriteFile("token", nil) == nil
 			})
-			job := trainingJob(members.Task{Outputs: t.TempDir(), MaxRestarts: 1})
+			job := trainingJob(members.Task{MaxDuration: -1, Outputs: t.TempDir(), MaxRestarts: 1})
 			job.Members.Program.Collect, job.Members.Program.Files = strings.Fields(patterns), fstest.MapFS{"input.csv": {}}
 			w.settle(groups{"job": job})
 			w.Start()
@@ -240,7 +240,7 @@ func TestAnOldScriptIsKnownNotToCollect(t *testing.T) {
 			handler.ServeHTTP(answer, r)
 		}))
 		w.define("train", takes(5*time.Minute))
-		job := trainingJob(members.Task{Outputs: t.TempDir(), KeepFor: time.Hour})
+		job := trainingJob(members.Task{MaxDuration: -1, Outputs: t.TempDir(), KeepFor: time.Hour})
 		job.Members.Program.Collect = []string{"results"}
 		w.apply(groups{"job": job})
 		first := w.awaitStart("train", 1, time.Hour)

@@ -151,7 +151,7 @@ func TestAForgottenDeletionSharesNoOutputs(t *testing.T) {
 	play(t, func(t *testing.T, w world) {
 		for range 2 {
 			w.Restore(nil)
-			w.reach(clusters.Groups{"g": clusterworld.Group(1, "export", members.Group{Task: &members.Task{Outputs: dir}})}, "job")
+			w.reach(clusters.Groups{"g": clusterworld.Group(1, "export", members.Group{Task: &members.Task{MaxDuration: -1, Outputs: dir}})}, "job")
 			w.remove("job")
 		}
 		jobs := w.Started("export")

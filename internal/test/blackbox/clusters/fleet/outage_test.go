@@ -114,10 +114,10 @@ func TestOutageEndsNoWorkOfAnyKind(t *testing.T) {
 	head := of(1, clusterworld.Plain)
 	kinds := []clusters.Groups{
 		{"db": head, "workers": of(0, clusterworld.Client)},
-		{"db": head, "job": of(1, members.Group{Task: &members.Task{}, Needs: clusterworld.Client.Needs})},
+		{"db": head, "job": of(1, members.Group{Task: &members.Task{MaxDuration: -1}, Needs: clusterworld.Client.Needs})},
 		{"job": of(1, clusterworld.Task)},
 		{"ranks": of(1, clusterworld.Gang)},
-		{"ranks": of(2, members.Group{Task: &members.Task{}, Membership: members.Gang})},
+		{"ranks": of(2, members.Group{Task: &members.Task{MaxDuration: -1}, Membership: members.Gang})},
 		{"db": of(1, clusterworld.Quorum)},
 	}
 	for name, c := range map[string]struct {

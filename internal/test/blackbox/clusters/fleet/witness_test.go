@@ -46,7 +46,7 @@ func layouts() map[string]layout {
 	return map[string]layout{
 		"a task":      {1, 1, job()},
 		"a head":      {1, 4, clusters.Groups{"db": working(1, clusterworld.Plain), "workers": working(3, clusterworld.Client)}},
-		"a gang":      {1, 4, clusters.Groups{"ranks": working(4, members.Group{Task: &members.Task{}, Membership: members.Gang})}},
+		"a gang":      {1, 4, clusters.Groups{"ranks": working(4, members.Group{Task: &members.Task{MaxDuration: -1}, Membership: members.Gang})}},
 		"a quorum":    {1, 3, database(3)},
 		"one server":  {1, 1, web(1)},
 		"two servers": {1, 2, web(2)},
@@ -427,7 +427,7 @@ func TestAHeadThatWaitsForAJobOutlastsAnOutage(t *testing.T) {
 	verify.Slow(t)
 	groups := clusters.Groups{
 		"db":  working(1, clusterworld.Plain),
-		"job": working(1, members.Group{Task: &members.Task{}, Needs: []provisioning.NodeGroupID{"db"}}),
+		"job": working(1, members.Group{Task: &members.Task{MaxDuration: -1}, Needs: []provisioning.NodeGroupID{"db"}}),
 	}
 	for name, change := range map[string]func(world) error{
 		"a new image": func(w world) error { return w.Put("c0", withNewImage(groups, "db")) },

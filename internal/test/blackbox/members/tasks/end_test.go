@@ -245,7 +245,7 @@ func TestAGroupBecomesATaskAndBack(t *testing.T) {
 			playEachKind(t, func(w *world, kind members.Membership) {
 				w.Add("g", 2, kind)
 				w.Settle(2)
-				w.taskGroup().Task, w.Config.Shape.Group("g").Shape.Image = &members.Task{}, image
+				w.taskGroup().Task, w.Config.Shape.Group("g").Shape.Image = &members.Task{MaxDuration: -1}, image
 				w.Restart()
 				w.Pass(4 * minute)
 				w.Exit = exitAtOnce(0)
@@ -309,7 +309,7 @@ func TestASidecarStaysForEachGroupThatNeedsIt(t *testing.T) {
 			play(t, func(w *world) {
 				w.addSidecar()
 				if w.Add("other", 1, "", "head"); other == "a task" {
-					w.Groups[1].Task = &members.Task{}
+					w.Groups[1].Task = &members.Task{MaxDuration: -1}
 				}
 				w.addTask(1, "", members.Task{}, "head")
 				w.Exit = exitAtOnce(0)

@@ -341,7 +341,7 @@ func TestAProgramThatCannotRunIsRefused(t *testing.T) {
 		"64 KiB":          func(g *members.Group) { g.Program.Env["A"] = strings.Repeat("a", 64<<10) },
 		"underscores":     func(g *members.Group) { g.Program.Env["A;B"] = "" },
 		"sets itself":     func(g *members.Group) { g.Program.Env["SWACTOR_INDEX"] = "" },
-		"needs a program": func(g *members.Group) { g.Program, g.Task = nil, &members.Task{KeepFor: hour} },
+		"needs a program": func(g *members.Group) { g.Program, g.Task = nil, &members.Task{MaxDuration: -1, KeepFor: hour} },
 	} {
 		g := members.Group{ID: "g", Program: &members.Program{Commands: members.Commands{Command: []string{"a"}}, Env: map[string]string{}}}
 		spoil(&g)

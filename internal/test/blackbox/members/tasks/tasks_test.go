@@ -1,6 +1,7 @@
 package tasks
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"testing"
@@ -18,6 +19,7 @@ import (
 func (w *world) addTask(count int, kind members.Membership, task members.Task, needs ...provisioning.NodeGroupID) {
 	w.Add("g", count, kind, needs...)
 	g := &w.Groups[len(w.Groups)-1]
+	task.MaxDuration = cmp.Or(task.MaxDuration, -1) // most stories need no deadline
 	g.Count, g.Task = count, &task
 }
 

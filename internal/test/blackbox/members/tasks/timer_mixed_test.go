@@ -113,7 +113,7 @@ func TestATaskWithoutTimersDoesNotExpire(t *testing.T) {
 		w.Settle(3)
 		w.Stop()
 		takeAll()
-		w.task().MaxDuration = 0
+		w.task().MaxDuration = -1
 		w.Start()
 		w.Pass(95 * minute)
 		require.Equal(t, 3, w.Working())

@@ -42,7 +42,7 @@ func TestOnlyATaskWithADeadlineAndItsSidecarsGetTimers(t *testing.T) {
 			{ID: "service", Needs: needs{"shared"}},
 			{ID: "shared", Sidecar: true, Needs: needs{"shared-inner"}},
 			{ID: "shared-inner", Sidecar: true},
-			{ID: "endless", Task: &members.Task{}, Needs: needs{"patient"}},
+			{ID: "endless", Task: &members.Task{MaxDuration: -1}, Needs: needs{"patient"}},
 			{ID: "patient", Sidecar: true},
 			{ID: "quorum", Membership: members.Quorum},
 			{ID: "gang", Membership: members.Gang},
@@ -65,7 +65,7 @@ func TestOnlyATaskWithADeadlineAndItsSidecarsGetTimers(t *testing.T) {
 
 func TestWithoutTheServiceTheBillEndsAndTheResultIsUnknown(t *testing.T) {
 	verify.Slow(t)
-	for name, later := range map[string]time.Duration{"the same limit": 10 * minute, "a longer one": 9 * hour, "none": 0} {
+	for name, later := range map[string]time.Duration{"the same limit": 10 * minute, "a longer one": 9 * hour, "none": -1} {
 		for _, kind := range []members.Membership{"", members.Gang} {
 			t.Run(name+" "+string(kind), func(t *testing.T) {
 				withTimers(t, kind, members.Task{MaxDuration: 10 * minute, MaxRestarts: 3}, func(w *world) {
@@ -167,7 +167,7 @@ func TestAnswersPutTheTimersOffUntilTheOutputsHaveArrived(t *testing.T) {
 }
 
 func TestANewLimitReachesTheTimers(t *testing.T) {
-	for _, limit := range []time.Duration{3 * hour, 0} {
+	for _, limit := range []time.Duration{3 * hour, -1} {
 		withTimers(t, "", members.Task{MaxDuration: 10 * minute}, func(w *world) {
 			w.Exit = func(m *machine) (int, bool) { return 0, m.Is("g") && m.Age() >= 80*minute }
 			w.Settle(3)

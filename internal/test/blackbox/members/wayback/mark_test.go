@@ -19,8 +19,10 @@ func TestTheMarkOutlastsEachEdit(t *testing.T) {
 		"plain":       func(w *world) { w.Groups = []members.Group{{ID: "db"}, w.Groups[1]} },
 		"only needed": func(w *world) { w.Groups = w.Groups[1:] },
 		"no tenant":   func(w *world) { w.Groups = []members.Group{{ID: "app"}} },
-		"task":        func(w *world) { w.Groups = []members.Group{{ID: "db", Task: &members.Task{}}, {ID: "app"}} },
-		"gang":        func(w *world) { w.Groups = []members.Group{{ID: "db", Membership: members.Gang}, w.Groups[1]} },
+		"task": func(w *world) {
+			w.Groups = []members.Group{{ID: "db", Task: &members.Task{MaxDuration: -1}}, {ID: "app"}}
+		},
+		"gang": func(w *world) { w.Groups = []members.Group{{ID: "db", Membership: members.Gang}, w.Groups[1]} },
 	} {
 		t.Run(name, func(t *testing.T) {
 			play(t, 3, func(w *world) {

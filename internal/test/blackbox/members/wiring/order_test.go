@@ -48,7 +48,7 @@ type idleSystem struct{ agents.System }
 
 func TestAScalerInEitherOrder(t *testing.T) {
 	needs := func(id provisioning.NodeGroupID) []provisioning.NodeGroupID { return []provisioning.NodeGroupID{id} }
-	for name, g := range map[string]members.Group{"gang": gang(2), "task": {ID: "train", Count: 2, Task: &members.Task{}},
+	for name, g := range map[string]members.Group{"gang": gang(2), "task": {ID: "train", Count: 2, Task: &members.Task{MaxDuration: -1}},
 		"quorum": {ID: "train", Membership: members.Quorum}, "client": {ID: "train", Needs: needs("web")},
 		"sidecar": {ID: "train", Sidecar: true, Count: 1}, "needed": {ID: "web", Needs: needs("train")}} {
 		t.Run(name, func(t *testing.T) {

@@ -16,8 +16,8 @@ func (w *world) offer(groups ...provisioning.NodeGroupSpec) error {
 }
 
 func eachKind(t *testing.T, story func(w *world, of func(count int) []members.Group)) {
-	for name, g := range map[string]members.Group{"gang": {Membership: members.Gang}, "shares": {Task: &members.Task{}},
-		"gang task": {Membership: members.Gang, Task: &members.Task{}}, "sidecar": {Sidecar: true}} {
+	for name, g := range map[string]members.Group{"gang": {Membership: members.Gang}, "shares": {Task: &members.Task{MaxDuration: -1}},
+		"gang task": {Membership: members.Gang, Task: &members.Task{MaxDuration: -1}}, "sidecar": {Sidecar: true}} {
 		t.Run(name, func(t *testing.T) {
 			play(t, func(w *world) {
 				story(w, func(count int) []members.Group {

@@ -33,7 +33,7 @@ mountpoint -q /data && eval "$1" && curl -ksS -o /dev/null "$PHONEHOME_URL" && e
 
 func TestAShutdownStopsTheCommandFirstAndOnce(t *testing.T) {
 	t.Parallel()
-	task, quorum := members.Group{Task: &members.Task{}}, members.Group{Membership: members.Quorum}
+	task, quorum := members.Group{Task: &members.Task{MaxDuration: -1}}, members.Group{Membership: members.Quorum}
 	all := []memberSetting{
 		{group: task, user: "daemon", lacksCloudInit: true},
 		{group: quorum, user: "root", lacksCloudInit: true},
