@@ -6,6 +6,7 @@ import (
 	"context"
 	"net/http"
 	"path/filepath"
+	"slices"
 	"sync"
 
 	"github.com/swactor/provisioning"
@@ -25,6 +26,7 @@ type host struct {
 	leader    leader.Leader
 	ports     *ports.Ports
 	teardowns chan chan<- error // each request has room for its answer
+	isDeaf    bool              // the service has the port, so no machine can report
 }
 
 func newHost(file *config.File) *host {
@@ -37,6 +39,16 @@ func newHost(file *config.File) *host {
 
 // wasNeverReady reports whether a machine cannot have a job. If it has never reported, its drain would last for hours.
 func wasNeverReady(n provisioning.ManagedNode) bool { return lifecycle.FromRecord(&n).ReadyAt.IsZero() }
+
+// lacksJobSystem chooses the machines whose drain would only wait, because nobody can ask them to finish their work. file may be nil.
+func lacksJobSystem(file *config.File) func(provisioning.ManagedNode) bool {
+	return func(n provisioning.ManagedNode) bool {
+		hasJobs := func(g *config.Group) bool {
+			return g.Spec.GroupID == lifecycle.FromRecord(&n).Spec.GroupID && g.Jobs != nil
+		}
+		return wasNeverReady(n) || file == nil || !slices.ContainsFunc(file.Groups, hasJobs)
+	}
+}
 
 // run returns nil when ctx ends, and [leader.ErrTornDown] after a teardown.
 func (h *host) run(ctx context.Context) (err error) {
@@ -53,11 +65,16 @@ func (h *host) lead(ctx context.Context, openPort func() error) error {
 	if err != nil {
 		return err
 	}
+	if h.isDeaf {
+		h.leader.SkipsDrain, openPort = lacksJobSystem(c.Past.Last()), func() error { return nil }
+	}
 	t, err := h.leader.Begin(ctx, c, openPort)
 	if err != nil {
 		return err
 	}
-	ports.NotifyReady()
+	if !h.isDeaf {
+		ports.NotifyReady()
+	}
 	for {
 		select {
 		case <-ctx.Done():
