@@ -16,7 +16,6 @@ groups:
       maxDuration: 1h
       collect: [result.txt] # the files and directories that come back from each machine
       outputs: results # where they arrive on this computer, instead of the state directory
-    files: task # for your own project, write "."
-    gitignore: true # leaves out what git ignores, and ships the dot files that it tracks
+    files: task # for your own project, write "."; what git ignores stays on this computer
     shell: bash
     command: ./train.sh

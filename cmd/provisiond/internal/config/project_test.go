@@ -33,7 +33,7 @@ func projectNotes(t *testing.T, dir, keys string) (notes, digest string) {
 	assert.Empty(t, f.Warnings(), "check -strict has to pass for %s", keys)
 	packed, err := packing.Pack(t.Context(), f.Groups[0].Source(f))
 	require.NoError(t, err)
-	for _, note := range f.ProjectNotes(t.Context(), map[provisioning.NodeGroupID]packing.Packed{"job": packed}) {
+	for _, note := range f.ProjectNotes(map[provisioning.NodeGroupID]packing.Packed{"job": packed}) {
 		notes += note.Problem + "\n"
 	}
 	return notes, packed.Digest()
@@ -72,14 +72,6 @@ func TestACommandThatCannotStartGetsANote(t *testing.T) {
 	})
 }
 
-func TestARepositoryGetsNotes(t *testing.T) {
-	assertProjectNotes(t, "git init -q; echo key >.gitignore; touch key main", map[string][]string{
-		"^ships what git ignores: key;.*\n.*your own checkout": {"command: a"},
-		"^has local machines inside the repository":            {"command: a, gitignore: false", "command: a, ignore: [key]"},
-		"^$": {"command: a, gitignore: true"},
-	})
-}
-
 func TestTheNoteAboutAnotherJobKeepsThatOutOfTheArchive(t *testing.T) {
 	dir := t.TempDir()
 	fleettest.Shell(t, dir, "touch token main compose.yaml")
@@ -98,7 +90,8 @@ func TestShellAndGitignoreChangeAProgramOnlyIfTheyAreOn(t *testing.T) {
 	program := func(keys string) config.Program {
 		return parseJob(t, "/project", "setup: a; b, command: train &>log, healthCommand: [sh, -ec, probe], "+keys).Groups[0].Program
 	}
-	assert.Equal(t, program(""), program("shell: sh, gitignore: false"))
+	assert.Equal(t, program(""), program("shell: sh"))
+	assert.Equal(t, program("").Keys, program("gitignore: false").Keys, "an upgrade must not read the directory")
 	assert.NotEqual(t, program("").Keys, program("gitignore: true").Keys, "a reload has to read the directory")
 	bash := program("shell: bash")
 	assert.Equal(t, [][]string{{"bash", "-ec", "a; b"}, {"bash", "-ec", "exec train &>log"}, {"sh", "-ec", "probe"}}, [][]string{bash.Setup, bash.Command, bash.Health})

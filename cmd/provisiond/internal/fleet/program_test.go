@@ -4,7 +4,9 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/cmd/provisiond/internal/fleettest"
 	"github.com/swactor/provisioning/internal/format/archive"
 	"github.com/swactor/provisioning/members"
 )
@@ -87,5 +89,44 @@ func TestADirectoryIsReadOnlyOnRequest(t *testing.T) {
 		assert.NotEmpty(r.t, r.Memos(archive.Prefix("app")))
 		r.reload()
 		assert.Empty(r.t, r.Memos(archive.Prefix("app")), "its machines are gone")
+	})
+}
+
+func TestFilesFollowGitUnlessTheFileSaysOtherwise(t *testing.T) {
+	rehearse(t, nil, func(r *rehearsal) {
+		fleettest.Shell(r.t, r.dir, "git init -q; mkdir app; touch app/main app/key app/late; echo key >.git/info/exclude")
+		assert.Contains(r.t, r.reload("count: 3", "count: 3, files: app"), "left out of its files: key (ignored by git)")
+		assert.Contains(r.t, r.reload("files: app", "files: app, gitignore: false"), "with changes in key.")
+		assert.Contains(r.t, r.reload(", gitignore: false", ""), "with changes in key.")
+
+		// Without git, the directory would still give the archive in force. That must not pass for one of an earlier release.
+		r.reads = []provisioning.NodeGroupID{"app"}
+		fleettest.Shell(r.t, r.dir, "rm app/key; echo late >.git/info/exclude")
+		assert.Contains(r.t, r.reload(), "with changes in late.")
+	})
+}
+
+func TestAnArchiveOfAnEarlierReleaseKeepsWhatGitIgnoresUntilAnEdit(t *testing.T) {
+	rehearse(t, nil, func(r *rehearsal) {
+		fleettest.Shell(r.t, r.dir, "mkdir app; touch app/main app/key")
+		r.reload("count: 3", "count: 3, files: app")
+		past, err := pastOf(r.Controller, r.last.File)
+		require.NoError(r.t, err)
+		released := past.choices.Programs["app"]
+		released.Git = ""
+		past.choices.Programs["app"] = released
+		require.NoError(r.t, r.SetMemos(r.t.Context(), past.choices.memo(past.choices.File)))
+		fleettest.Shell(r.t, r.dir, "git init -q; echo key >.gitignore")
+
+		const exposed = "have what git ignores until the next edit: key."
+		assert.Contains(r.t, r.reload(), exposed)
+		r.reads = []provisioning.NodeGroupID{"app"}
+		for range 2 {
+			assert.Regexp(r.t, "(?s)its files have not changed.*"+exposed, r.reload())
+		}
+		r.put("app/main", "edited")
+		plan := r.reload()
+		assert.Contains(r.t, plan, "key (ignored by git)")
+		assert.NotContains(r.t, plan, exposed)
 	})
 }

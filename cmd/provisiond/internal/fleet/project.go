@@ -2,22 +2,16 @@
 
 package fleet
 
-import (
-	"context"
-
-	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
-)
+import "github.com/swactor/provisioning/cmd/provisiond/internal/config"
 
 // ProjectNotes returns the notes about the shell and the directory of each group. It packs no directory itself, so
 // before an examination it covers only those that are about to be deployed.
-func (c *Candidate) ProjectNotes(ctx context.Context) []config.Fault {
-	ctx, cancel := context.WithTimeout(ctx, checkPatience)
-	defer cancel()
+func (c *Candidate) ProjectNotes() []config.Fault {
 	packed := c.Directories()
 	for id, d := range c.directories {
 		if d.Err == nil {
 			packed[id] = d.Packed
 		}
 	}
-	return c.File.ProjectNotes(ctx, packed)
+	return c.File.ProjectNotes(packed)
 }

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"os"
 	"os/exec"
@@ -21,8 +20,21 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/statedir"
 )
 
-// ErrGit means that [Source.Gitignore] cannot be followed.
+// ErrGit means that [Source.Git] cannot be followed.
 var ErrGit = errors.New("git cannot say what to ship")
+
+// GitRule says when to follow git, which is to leave out what it ignores, and to ship the dot files that it tracks.
+// Stores have these words.
+type GitRule string
+
+const (
+	// GitWherePresent follows the repository around the directory. If there is none, or if it ignores the directory itself,
+	// as with the output of a build, this rule follows the repositories inside the directory.
+	GitWherePresent GitRule = "auto"
+	// GitRequired refuses a directory of which git ignores everything, and one with a .gitignore that is in no repository.
+	GitRequired GitRule = "required"
+	GitOff      GitRule = "off"
+)
 
 // pathSet ignores the form of accents, because git on macOS lists composed names for decomposed ones.
 type pathSet map[string]bool
@@ -36,8 +48,9 @@ func (s pathSet) addWithParents(name string) {
 	}
 }
 
-// checkout is git's view of a directory. Nil tracks nothing, and ignores nothing.
+// checkout is git's view of a directory. The zero value tracks nothing, and ignores nothing.
 type checkout struct {
+	entered []string // the directories about which git was asked
 	tracked pathSet
 	// visible also has the untracked files that are not ignored. So a secret that appears after git's look counts as ignored.
 	visible pathSet
@@ -45,19 +58,46 @@ type checkout struct {
 	ignored pathSet
 }
 
-// readCheckout returns nil outside a repository.
-func readCheckout(ctx context.Context, dir string) (*checkout, error) {
-	if statedir.Repository(dir) == "" {
-		return nil, nil
+// enter adds git's view of root, or of a repository below it, if the rule follows git there. The error wraps [ErrGit].
+func (c *checkout) enter(ctx context.Context, root, dir string, rule GitRule) error {
+	if rule == GitOff || statedir.Repository(filepath.Join(root, dir)) == "" {
+		return nil
 	}
-	c := &checkout{tracked: pathSet{}, visible: pathSet{}, ignored: pathSet{}}
-	if err := c.read(ctx, dir, "."); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrGit, err)
+	if len(c.entered) == 0 {
+		c.tracked, c.visible, c.ignored = pathSet{}, pathSet{}, pathSet{}
 	}
-	if len(c.ignored) > 0 && len(c.visible) == 0 {
-		return nil, fmt.Errorf("%w: it ignores the whole directory", ErrGit)
+	if err := c.read(ctx, root, dir); err != nil {
+		return fmt.Errorf("%w: %w", ErrGit, err)
 	}
-	return c, nil
+	if showsNothing := dir == "." && len(c.ignored) > 0 && len(c.visible) == 0; showsNothing {
+		if rule == GitRequired {
+			return fmt.Errorf("%w: it ignores the whole directory", ErrGit)
+		}
+		switch isIgnored, err := isItselfIgnored(ctx, root); {
+		case err != nil:
+			return fmt.Errorf("%w: %w", ErrGit, err)
+		case isIgnored:
+			return nil
+		}
+		for _, name := range slices.Sorted(maps.Keys(c.ignored)) { // git has listed only files
+			c.ignored.addWithParents(path.Dir(name))
+		}
+	}
+	c.entered = append(c.entered, dir)
+	return nil
+}
+
+// isItselfIgnored tells a directory that a pattern names from one that merely has no other files than ignored ones.
+func isItselfIgnored(ctx context.Context, dir string) (bool, error) {
+	dir, err := filepath.EvalSymlinks(dir)
+	if err != nil || isTopOfRepository(dir) {
+		return false, err
+	}
+	_, err = runGit(ctx, filepath.Dir(dir), "check-ignore", "--quiet", "--no-index", "./"+filepath.Base(dir))
+	if exit, is := errors.AsType[*exec.ExitError](err); is && exit.ExitCode() == 1 {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 // read adds a directory below root, with its submodules and the other repositories in it.
@@ -94,38 +134,36 @@ func isTopOfRepository(dir string) bool {
 	return err == nil && info.IsDir() && statedir.Exists(filepath.Join(dir, ".git"))
 }
 
-// listFiles starts no monitor that the repository names. It drops the variables with which a hook of git would point it
-// at another repository.
 func listFiles(ctx context.Context, dir string, options ...string) ([]string, error) {
-	git := exec.CommandContext(ctx, "git", append([]string{"-C", dir, "-c", "core.fsmonitor=", "ls-files", "-z", "--exclude-standard"}, options...)...)
+	out, err := runGit(ctx, dir, append([]string{"ls-files", "-z", "--exclude-standard"}, options...)...)
+	return strings.FieldsFunc(out, func(r rune) bool { return r == 0 }), err
+}
+
+// runGit starts no monitor that the repository names. It drops the variables with which a hook of git would point it
+// at another repository.
+func runGit(ctx context.Context, dir string, arguments ...string) (string, error) {
+	git := exec.CommandContext(ctx, "git", append([]string{"-C", dir, "-c", "core.fsmonitor="}, arguments...)...)
 	git.Env = slices.DeleteFunc(os.Environ(), func(variable string) bool {
 		name, _, _ := strings.Cut(variable, "=")
 		return slices.Contains([]string{"GIT_DIR", "GIT_COMMON_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE"}, name)
 	})
 	out, err := git.Output()
 	if exit, is := errors.AsType[*exec.ExitError](err); is {
-		return nil, fmt.Errorf("%w: %s", err, strings.Join(strings.Fields(string(exit.Stderr)), " "))
+		return "", fmt.Errorf("%w: %s", err, strings.Join(strings.Fields(string(exit.Stderr)), " "))
 	}
-	return strings.FieldsFunc(string(out), func(r rune) bool { return r == 0 }), err
+	return string(out), err
 }
 
-func (c *checkout) tracks(name string) bool { return c != nil && c.tracked.has(name) }
+// covers reports whether git has a say about a path.
+func (c *checkout) covers(name string) bool {
+	return slices.ContainsFunc(c.entered, func(dir string) bool { return dir == "." || strings.HasPrefix(name, dir+"/") })
+}
+
+func (c *checkout) tracks(name string) bool { return c.tracked.has(name) }
 
 func (c *checkout) ignores(name string, isDir bool) bool {
-	if c == nil || name == "." || c.visible.has(name) {
+	if name == "." || !c.covers(name) || c.visible.has(name) {
 		return false
 	}
 	return !isDir || c.ignored.has(name) || c.ignores(path.Dir(name), true)
-}
-
-// IgnoredByGit returns the paths of an archive of dir that git ignores, in order. A directory stands for all that it holds.
-// The error wraps [ErrGit].
-func IgnoredByGit(ctx context.Context, dir string, shipped map[string]fs.FileMode) (names []string, err error) {
-	c, err := readCheckout(ctx, dir)
-	for _, name := range slices.Sorted(maps.Keys(shipped)) {
-		if c.ignores(name, shipped[name].IsDir()) && !c.ignores(path.Dir(name), true) {
-			names = append(names, name)
-		}
-	}
-	return names, err
 }

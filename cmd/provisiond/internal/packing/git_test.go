@@ -26,46 +26,88 @@ func TestGitignore(t *testing.T) {
 		"* !dist/js":     "dist dist/js dist/js/app",
 		"* !.env":        ".env",
 	} {
-		assert.Equal(t, want, shipped(t, packing.Source{Dir: dir, Gitignore: true, Ignore: strings.Fields(patterns)}), patterns)
+		for _, rule := range []packing.GitRule{packing.GitWherePresent, packing.GitRequired} {
+			assert.Equal(t, want, shipped(t, packing.Source{Dir: dir, Git: rule, Ignore: strings.Fields(patterns)}), patterns)
+		}
 	}
 	put(t, dir, "new/deep/main new/deep/dist/x")
-	assert.Equal(t, "main", shipped(t, packing.Source{Dir: filepath.Join(dir, "new/deep"), Gitignore: true}))
-	below := packing.Source{Dir: filepath.Join(dir, "src"), Gitignore: true}
+	assert.Equal(t, "main", shipped(t, packing.Source{Dir: filepath.Join(dir, "new/deep"), Git: packing.GitRequired}))
+	below := packing.Source{Dir: filepath.Join(dir, "src"), Git: packing.GitRequired}
 	assert.Equal(t, "test.pem", shipped(t, below))
 	below.Private = []string{filepath.Join(dir, "src/test.pem")}
 	assert.Empty(t, shipped(t, below), "a secret stays even if git tracks it")
 
-	packed, err := packing.Pack(t.Context(), packing.Source{Dir: dir})
+	released, err := packing.Pack(t.Context(), packing.Source{Dir: dir, Git: packing.GitOff})
 	require.NoError(t, err)
-	names, err := packing.IgnoredByGit(t.Context(), dir, packed.Modes())
+	kept, err := packing.Pack(t.Context(), packing.Source{Dir: dir, Git: packing.GitWherePresent, Inherited: released.Digest()})
 	require.NoError(t, err)
-	assert.Equal(t, []string{"dist", "lib/key", "new/deep/dist", "new/key.pem", "src/key.pem"}, names)
+	assert.Equal(t, released.Digest(), kept.Digest())
+	assert.Equal(t, []string{"dist", "lib/key", "new/deep/dist", "new/key.pem", "src/key.pem"}, kept.Exposed)
+}
+
+func TestByDefaultGitIsFollowedWhereverItHasASay(t *testing.T) {
+	const inner = "(cd a/app/lib; git init -q; echo key >.gitignore)"
+	for script, want := range map[string]string{
+		"echo key >a/app/.gitignore":                           "key lib lib/key lib/main",
+		"git init -q; echo key >.gitignore":                    "lib lib/main",
+		"git init -q; echo app/ >.gitignore":                   "key lib lib/key lib/main",
+		"git init -q; echo /a >.gitignore":                     "key lib lib/key lib/main",
+		"git init -q; printf 'key\nlib\n' >.gitignore":         "",
+		"cd a/app; git init -q; echo '*' >.gitignore":          "",
+		"git init -q; echo app >.gitignore; git add -f a/*/l*": "lib lib/key lib/main",
+		inner: "key lib lib/main",
+		"git init -q; echo app >.gitignore; " + inner: "key lib lib/main",
+	} {
+		dir := t.TempDir()
+		put(t, dir, "a/app/key a/app/lib/key a/app/lib/main")
+		fleettest.Shell(t, dir, "ln -s a/app link; "+script)
+		for _, name := range []string{"a/app", "link"} {
+			assert.Equal(t, want, shipped(t, packing.Source{Dir: filepath.Join(dir, name), Git: packing.GitWherePresent}), script)
+		}
+	}
+}
+
+func TestWithoutGitARepositoryShipsOnlyWhatAnEarlierReleaseHasDeployed(t *testing.T) {
+	dir := t.TempDir()
+	put(t, dir, "app/main")
+	fleettest.Shell(t, dir, "git init -q app")
+	t.Setenv("PATH", "")
+	for _, name := range []string{".", "app"} {
+		source := packing.Source{Dir: filepath.Join(dir, name), Git: packing.GitOff}
+		released, err := packing.Pack(t.Context(), source)
+		require.NoError(t, err)
+		source.Git, source.Inherited = packing.GitWherePresent, released.Digest()
+		assert.Contains(t, shipped(t, source), "main")
+		put(t, source.Dir, "new")
+		_, err = packing.Pack(t.Context(), source)
+		assert.ErrorIs(t, err, packing.ErrGit, name)
+	}
 }
 
 func TestAnExactNameShipsAGitDirectoryWhole(t *testing.T) {
 	dir := t.TempDir()
 	put(t, dir, "lib/main lib/key.pem src/main src/key.pem")
 	fleettest.Shell(t, dir, `for top in lib .; do (cd $top; git init -q; echo '*.pem' >.git/info/exclude; git add .; git commit -qm first); done`)
-	ship := func(gitignore bool, patterns string) string {
-		return shipped(t, packing.Source{Dir: dir, Gitignore: gitignore, Ignore: strings.Fields(patterns)})
+	ship := func(git packing.GitRule, patterns string) string {
+		return shipped(t, packing.Source{Dir: dir, Git: git, Ignore: strings.Fields(patterns)})
 	}
 	for _, name := range []string{".git", ".git/refs", "lib/.git"} {
-		assert.Equal(t, ship(false, "**/*.pem !"+name), ship(true, "!"+name), name)
+		assert.Equal(t, ship(packing.GitOff, "**/*.pem !"+name), ship(packing.GitWherePresent, "!"+name), name)
 	}
-	assert.Contains(t, ship(true, "!.git"), ".git/HEAD")
-	assert.NotContains(t, ship(true, "!.git .git/config"), ".git/config")
-	assert.Equal(t, "lib lib/main src src/main", ship(true, "* !src !lib"))
-	assert.NotContains(t, ship(true, "!.*"), ".git/config", "a wildcard names nothing")
+	assert.Contains(t, ship(packing.GitWherePresent, "!.git"), ".git/HEAD")
+	assert.NotContains(t, ship(packing.GitWherePresent, "!.git .git/config"), ".git/config")
+	assert.Equal(t, "lib lib/main src src/main", ship(packing.GitWherePresent, "* !src !lib"))
+	assert.NotContains(t, ship(packing.GitWherePresent, "!.*"), ".git/config", "a wildcard names nothing")
 }
 
 func TestAnUpgradeKeepsAnArchiveWithAnEmptyGitDirectoryUntilAnEdit(t *testing.T) {
 	dir := t.TempDir()
 	put(t, dir, "main")
 	fleettest.Shell(t, dir, "git init -q")
-	source := packing.Source{Dir: dir, Gitignore: true, Ignore: []string{"!.gi?"}} // this still gives what "!.git" gave
+	source := packing.Source{Dir: dir, Git: packing.GitRequired, Ignore: []string{"!.gi?"}} // this still gives what "!.git" gave
 	released, err := packing.Pack(t.Context(), source)
 	require.NoError(t, err)
-	source.Ignore, source.InForce = []string{"!.git"}, released.Digest()
+	source.Ignore, source.Inherited = []string{"!.git"}, released.Digest()
 	assert.NotContains(t, shipped(t, source), ".git/HEAD")
 	put(t, dir, "new")
 	assert.Contains(t, shipped(t, source), ".git/HEAD")
@@ -80,7 +122,7 @@ func TestNothingIsShippedIfGitCannotAnswer(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		put(t, dir, "a/app/key")
-		source := packing.Source{Dir: filepath.Join(dir, "a/app"), Gitignore: true}
+		source := packing.Source{Dir: filepath.Join(dir, "a/app"), Git: packing.GitRequired}
 		require.Equal(t, "key", shipped(t, source), "there is nothing to follow")
 		fleettest.Shell(t, dir, script)
 		_, err := packing.Pack(t.Context(), source)

@@ -50,7 +50,7 @@ func TestIgnore(t *testing.T) {
 		"* !.config **/key":  ".config .config/app",
 		"* !src/__pycache__": "src src/__pycache__ src/__pycache__/x",
 	} {
-		assert.Equal(t, want, shipped(t, packing.Source{Dir: dir, Ignore: strings.Fields(patterns)}), patterns)
+		assert.Equal(t, want, shipped(t, packing.Source{Dir: dir, Git: packing.GitOff, Ignore: strings.Fields(patterns)}), patterns)
 	}
 	for _, pattern := range []string{"", "!", "[", "![z-a]", "a\nb"} {
 		assert.Error(t, packing.CheckPattern(pattern), pattern)
@@ -140,7 +140,7 @@ func TestAPatternMatchesBothFormsOfAnAccentFromTheNextEditOn(t *testing.T) {
 
 	released, err := archive.Pack(os.DirFS(dir), nil)
 	require.NoError(t, err)
-	source.InForce = released.Digest()
+	source.Inherited = released.Digest()
 	assert.Equal(t, "caf\u00e9 main prive\u0301", shipped(t, source))
 	put(t, dir, "new")
 	assert.Equal(t, "main new", shipped(t, source))
