@@ -27,7 +27,7 @@ func TestABackupOfARunningServiceRestoresItsMachines(t *testing.T) {
 
 	entries, err := os.ReadDir(s.path("saved"))
 	require.NoError(t, err)
-	require.Len(t, entries, 3)
+	require.Len(t, entries, 4)
 	for _, entry := range entries {
 		info, err := entry.Info()
 		require.NoError(t, err)

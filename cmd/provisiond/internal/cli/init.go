@@ -56,7 +56,8 @@ func initFile(_ context.Context, in *invocation) error {
 	files := []newFile{{path: in.path, text: text}}
 	// Two examples in one directory may share a file.
 	files = append(files, slices.DeleteFunc(companions, newFile.isWritten)...)
-	files = append(files, missingPasswords(text, filepath.Dir(in.path))...)
+	passwords := missingPasswords(text, filepath.Dir(in.path))
+	files = append(files, passwords...)
 	files, err = appendSchema(files, filepath.Dir(in.path))
 	if err != nil {
 		return err
@@ -76,6 +77,9 @@ func initFile(_ context.Context, in *invocation) error {
 			err = errors.Join(err, os.Remove(written.path))
 		}
 		return err
+	}
+	if err := hideFromGit(passwords); err != nil {
+		return fmt.Errorf("the example is written, but git does not ignore its passwords: %w", err)
 	}
 
 	if in.argument == "" {
@@ -149,6 +153,31 @@ func missingPasswords(example []byte, dir string) (files []newFile) {
 		}
 	}
 	return files
+}
+
+// hideFromGit adds each file to the .gitignore beside it. It does so outside a repository too, because "git init" may follow.
+func hideFromGit(secrets []newFile) error {
+	for _, secret := range secrets {
+		path, line := filepath.Join(filepath.Dir(secret.path), ".gitignore"), "/"+filepath.Base(secret.path)
+		text, err := os.ReadFile(path)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		} else if slices.Contains(strings.Fields(string(text)), line) {
+			continue
+		}
+		if len(text) > 0 && !bytes.HasSuffix(text, []byte("\n")) {
+			line = "\n" + line
+		}
+		file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+		if err != nil {
+			return err
+		}
+		_, err = fmt.Fprintln(file, line)
+		if err := errors.Join(err, file.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func isNamedBy(example []byte, entry fs.DirEntry) bool {

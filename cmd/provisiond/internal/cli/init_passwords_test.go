@@ -25,6 +25,7 @@ func TestInitWritesRandomPasswordsAndKeepsThoseThatExist(t *testing.T) {
 		return read("postgres.password"), read("app.password")
 	}
 
+	require.NoError(t, os.WriteFile(".gitignore", []byte("mine"), 0o600))
 	admin, app := initAndRead("first.yaml")
 	assert.NotEqual(t, admin, app)
 
@@ -32,4 +33,8 @@ func TestInitWritesRandomPasswordsAndKeepsThoseThatExist(t *testing.T) {
 	secondAdmin, secondApp := initAndRead("second.yaml")
 	assert.Equal(t, admin, secondAdmin)
 	assert.NotEqual(t, app, secondApp)
+
+	ignored, err := os.ReadFile(".gitignore")
+	require.NoError(t, err)
+	assert.Equal(t, "mine\n/app.password\n/postgres.password\n", string(ignored))
 }

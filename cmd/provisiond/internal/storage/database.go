@@ -58,6 +58,9 @@ func (o *Ownership) Location() string {
 // Open returns the database that a file names. monitor may be nil.
 func Open(ctx context.Context, file *config.File, monitor *metrics.Monitor) (Database, error) {
 	if !file.Store.Postgres.IsSet() {
+		if err := refuseSecondStore(ctx, file); err != nil {
+			return nil, err
+		}
 		return BoltFile(filepath.Join(file.State, statedir.Store)), nil
 	}
 	db, err := connect(ctx, file)
