@@ -51,9 +51,9 @@ func TestScript_AnUndoRepeatsTheSetup(t *testing.T) {
 
 func TestScript_ASetupFollowsItsInputs(t *testing.T) {
 	eachBareShell(t, func(t *testing.T, r *rig) {
-		var digest, starts, inputs string
+		var digest, starts, inputs, rules string
 		secret := "one"
-		want := func(more string) { r.want(digest, assign("swactor_inputs", inputs), "secrets=TOKEN="+secret, more) }
+		want := func(more string) { r.want(digest, assign("swactor_inputs", inputs), "secrets=TOKEN="+secret, rules, more) }
 		awaitStart := func(built string) {
 			t.Helper()
 			starts += built + "\n"
@@ -81,6 +81,10 @@ func TestScript_ASetupFollowsItsInputs(t *testing.T) {
 		deploy("d", "it's", "debug")
 		awaitStart("it's debug two")
 		assert.Regexp(t, `^TOKEN=\w{64}\nVERSION=\w{64}\n$`, r.read(".swactor-inputs"))
+
+		inputs, rules = "TOKEN", `swactor_rules="$swactor_rules all-inputs"`
+		deploy("e", "3", "debug")
+		awaitStart("3 debug two") // the machine has kept the name
 	})
 }
 

@@ -42,7 +42,11 @@ func (n *setupNotes) hasSameInputs(p *program, secrets string) bool {
 func (s *script) followInputs() {
 	lacksSecrets := s.NeedsSecrets && s.secrets == ""
 	if s.Release != "" && !s.preparing && !lacksSecrets {
-		s.writeInputs(strings.Fields(s.Told["swactor_inputs"]), s.inputs)
+		names := strings.Fields(s.Told["swactor_inputs"])
+		if s.HasRule("all-inputs") {
+			names = slices.AppendSeq(names, maps.Keys(s.inputs))
+		}
+		s.writeInputs(names, s.inputs)
 	}
 }
 

@@ -43,7 +43,13 @@ write_inputs() {
 follow_inputs() {
 	[ "$swactor_inputs" != "$noted_inputs" ] && [ -n "$release" ] && [ -z "$preparing" ] || return 0
 	[ -n "$given_secrets" ] || [ ! -e "${prefix}secrets" ] || return 0
-	write_inputs "$swactor_inputs" && noted_inputs=$swactor_inputs
+	write_inputs "$(print_input_names)" && noted_inputs=$swactor_inputs
+}
+
+# print_input_names may add those that the service no longer knows, because the removal of a variable is a change too.
+# shellcheck disable=SC2086 # one line for each name
+print_input_names() {
+	{ printf '%s\n' $swactor_inputs && has_rule all-inputs && sed 's/=.*//' "$inputs_file" 2>/dev/null; } | sort -u
 }
 
 # compare_inputs is only for a new release, which comes in turn. After a crash or a power cut, all machines would

@@ -17,7 +17,7 @@ import (
 
 // ProgramOptions are the keys of a program whose change neither restarts a command nor deploys a directory.
 type ProgramOptions struct {
-	SetupInputs, Collect []string
+	SetupInputs, Collect []string // as in [members.Program], so an empty SetupInputs differs from nil
 	ChangeInTurn         bool
 }
 
@@ -56,10 +56,6 @@ func (w *warner) missingOptions(g *Group) {
 	if g.Task() != nil {
 		w.missingResults(g)
 	}
-	keepsMachines := p.InPlace && (g.Task() == nil || g.Task().KeepFor > 0)
-	if names := g.UnlistedInputs(g.InputNames()); keepsMachines && len(names) > 0 && len(p.SetupInputs) == 0 {
-		w.note(g.Key+".setup", `mentions %[1]s, but does not run again for a new value; if it should, add "setupInputs: [%[1]s]"`, strings.Join(names, ", "))
-	}
 	// A quorum is left out, because a broken hook would hold up its turns.
 	restartsInTurn := p.InPlace && g.Task() == nil && g.Membership() == "" && g.Spec.Count > 1
 	isDecided := slices.Contains(w.source.doc.Keys(g.Key), "changeInTurn")
@@ -84,10 +80,15 @@ func (g *Group) InputNames() []string {
 	return slices.Sorted(slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(g.Program.Env)), maps.Keys(g.Secrets))))
 }
 
-// UnlistedInputs returns those of the names that the setup mentions, and that setupInputs lacks.
+// IsInputOfSetup reports whether a new value of a variable or a secret runs the setup again.
+func (o ProgramOptions) IsInputOfSetup(name string) bool {
+	return o.SetupInputs == nil || slices.Contains(o.SetupInputs, name)
+}
+
+// UnlistedInputs returns those of the names that the setup mentions, and that setupInputs leaves out.
 func (g *Group) UnlistedInputs(names []string) []string {
 	mentioned := g.wordsOf(g.Program.Setup)
-	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !mentioned[name] || slices.Contains(g.Program.SetupInputs, name) })
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !mentioned[name] || g.Program.IsInputOfSetup(name) })
 }
 
 var identifier, pathLike = regexp.MustCompile(`\w+`), regexp.MustCompile(`[\pL\pN_./+-]+`)

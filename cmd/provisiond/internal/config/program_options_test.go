@@ -19,7 +19,7 @@ func TestANoteSuggestsAnOptionOfTheProgram(t *testing.T) {
 		"command: a" + task + ", outputs: r, collect: [r]}":        none,
 		"command: python train.py" + task + ", outputs: r}":        none,
 		"command: python train.py" + task + "}":                    none,
-		"command: a, setup: get $V, env: {V: a, W: b}":             `add "setupInputs: \[V]"`,
+		"command: a, setup: get $V, env: {V: a, W: b}":             none,
 		"command: a, setup: get $V, env: {V: a}" + task + "}":      none,
 		"command: a, setup: get $V, env: {V: a}, setupInputs: [V]": none,
 		"command: a, setup: get, setupInputs: [V]":                 "neither env nor secretFiles",

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -26,7 +27,7 @@ func (c *Candidate) setupNotes(old, g *config.Group, plan *ProgramPlan) (notes [
 	}
 	was, is, hasNewCommand := &old.Program, &g.Program, plan.Was != plan.Is
 	const harmless = "%s changes from %v to %v, which by itself runs nothing again"
-	add(!slices.Equal(was.SetupInputs, is.SetupInputs), harmless, "setupInputs", was.SetupInputs, is.SetupInputs)
+	add(!reflect.DeepEqual(was.SetupInputs, is.SetupInputs), harmless, "setupInputs", describeList(was.SetupInputs), describeList(is.SetupInputs))
 	add(!slices.Equal(was.Collect, is.Collect), harmless, "task.collect", was.Collect, is.Collect)
 	add(was.ChangeInTurn != is.ChangeInTurn, harmless, "changeInTurn", was.ChangeInTurn, is.ChangeInTurn)
 
@@ -45,6 +46,13 @@ func (c *Candidate) setupNotes(old, g *config.Group, plan *ProgramPlan) (notes [
 			"It has to work on both images, or the quorum stays a member short")
 	}
 	return notes
+}
+
+func describeList(inputs []string) string {
+	if inputs == nil {
+		return "all variables and secrets"
+	}
+	return fmt.Sprint(inputs)
 }
 
 func imageSet(g *config.Group) map[string]bool {
@@ -81,13 +89,13 @@ func (f *Fleet) RestartNote(id provisioning.NodeGroupID) string {
 // describeInputs takes the names whose values have changed, and those that may have. Only a machine knows which secrets its setup had.
 func describeInputs(g *config.Group, changed, doubtful []string) string {
 	listed := func(names []string) []string {
-		return slices.DeleteFunc(slices.Clone(g.Program.SetupInputs), func(name string) bool { return !slices.Contains(names, name) })
+		return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !g.Program.IsInputOfSetup(name) })
 	}
 	if names := listed(changed); len(names) > 0 {
 		return "its setup runs again for the new value of " + strings.Join(names, ", ")
 	}
 	text := "its setup does not run again"
-	if names := listed(slices.Collect(maps.Keys(g.Secrets))); len(names) > 0 {
+	if names := listed(slices.Sorted(maps.Keys(g.Secrets))); len(names) > 0 {
 		text = "its setup runs again only where it had another value of " + strings.Join(names, " or ")
 	}
 	if names := g.UnlistedInputs(slices.Concat(changed, doubtful)); len(names) > 0 {

@@ -8,8 +8,12 @@ import (
 
 func TestThePlanSaysWhetherTheSetupRuns(t *testing.T) {
 	rehearse(t, []string{"count: 3", "count: 3, setup: get $V, env: {V: one, LEVEL: info}"}, func(r *rehearsal) {
-		assert.Contains(r.t, r.reload("V: one", "V: two"), "its setup does not run again. It mentions V,")
-		assert.NotContains(r.t, r.reload("setup:", "setupInputs: [V], changeInTurn: true, setup:"), "RESTART")
+		assert.Contains(r.t, r.reload("V: one", "V: next"), "its setup runs again for the new value of V")
+		assert.Nil(r.t, r.program().SetupInputs)
+		assert.Contains(r.t, r.reload("setup:", "setupInputs: [], setup:"), "setupInputs changes from all variables and secrets to [],")
+		assert.Equal(r.t, []string{}, r.program().SetupInputs)
+		assert.Contains(r.t, r.reload("V: next", "V: two"), "its setup does not run again. It mentions V,")
+		assert.NotContains(r.t, r.reload("setupInputs: []", "setupInputs: [V], changeInTurn: true"), "RESTART")
 		assert.Equal(r.t, []any{[]string{"V"}, true}, []any{r.program().SetupInputs, r.program().ChangeInTurn})
 		assert.Contains(r.t, r.reload("LEVEL: info", "LEVEL: debug"), "its setup does not run again.\n")
 		assert.Contains(r.t, r.reload("V: two", "V: three"), "its setup runs again for the new value of V")

@@ -55,7 +55,7 @@ func installs(rest command) command {
 
 func installing(version string) groups {
 	g := withSetup(group(1, "serve", clusterworld.Quorum), "install")
-	g.Members.Program.Env, g.Members.Program.SetupInputs = map[string]string{"VERSION": version}, []string{"VERSION"}
+	g.Members.Program.Env = map[string]string{"VERSION": version}
 	return groups{"db": g}
 }
 
@@ -106,6 +106,60 @@ func TestASetupThatFailsInAnUndoIsWaivedWithAWarning(t *testing.T) {
 	})
 }
 
+func TestEachChangeOfAVariableRepeatsTheSetupUnlessItsInputsAreListed(t *testing.T) {
+	type env = map[string]string
+	for name, c := range map[string]struct {
+		inputs []string
+		setups []int // after each deploy
+	}{
+		"by default": {nil, []int{1, 2, 3, 4, 5}},
+		"one":        {[]string{"A"}, []int{1, 2, 2, 2, 3}},
+		"none":       {[]string{}, []int{1, 1, 1, 1, 1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, func(t *testing.T, w *world) {
+				w.define("install", succeeds)
+				for i, variables := range []env{{"A": "1"}, {"A": "2"}, {"A": "2", "B": ""}, {"A": "2"}, nil} {
+					g := withSetup(servers(1, "serve"), "install")
+					g.Members.Program.Env, g.Members.Program.SetupInputs = variables, c.inputs
+					w.settle(groups{"app": g})
+					w.Start()
+					time.Sleep(time.Minute)
+					require.Len(t, w.started("install"), c.setups[i], variables)
+				}
+			})
+		})
+	}
+}
+
+// The service has forgotten the program with that variable by the time of the undo.
+func TestTheUndoOfANewVariableRepeatsTheSetup(t *testing.T) {
+	play(t, func(t *testing.T, w *world) {
+		w.define("install", installs(succeeds))
+		without := groups{"db": withSetup(group(1, "serve", clusterworld.Quorum), "install")}
+		w.settle(without)
+		w.apply(installing("2"))
+		p := w.awaitStart("serve", 2, time.Hour)
+		require.Equal(t, "2", w.fileOf(p, "deps"))
+		w.settle(without)
+		require.Empty(t, w.fileOf(p, "deps"))
+	})
+}
+
+func TestInputsThatBeginToCountRunNothingAgain(t *testing.T) {
+	play(t, func(t *testing.T, w *world) {
+		w.define("install", succeeds)
+		before := installing("1")
+		before["db"].Members.Program.SetupInputs = []string{} // the machine gets the answers of an earlier release
+		w.settle(before)
+		w.settle(installing("1"))
+		require.Len(t, w.started("serve"), 1)
+		require.NoError(t, members.Restart(t.Context(), w.wait(), "db"))
+		w.awaitStart("serve", 2, time.Hour)
+		require.Len(t, w.started("install"), 1)
+	})
+}
+
 func TestASecretRepeatsASetupOnlyInARestart(t *testing.T) {
 	play(t, func(t *testing.T, w *world) {
 		rotate := func(token string) {
@@ -119,6 +173,8 @@ func TestASecretRepeatsASetupOnlyInARestart(t *testing.T) {
 		all := installing("1")
 		w.settle(all)
 		all["db"].Members.Program.SetupInputs = []string{"TOKEN"}
+		w.settle(all)
+		all["db"].Members.Program.SetupInputs = nil
 		w.settle(all)
 		require.Len(t, w.started("serve"), 1)
 
