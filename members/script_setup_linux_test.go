@@ -53,7 +53,9 @@ func TestScript_ASetupFollowsItsInputs(t *testing.T) {
 	eachBareShell(t, func(t *testing.T, r *rig) {
 		var digest, starts, inputs, rules string
 		secret := "one"
-		want := func(more string) { r.want(digest, assign("swactor_inputs", inputs), "secrets=TOKEN="+secret, rules, more) }
+		want := func(more string) {
+			r.want(digest, assign("swactor_inputs", inputs), "secrets=TOKEN="+secret, rules, more)
+		}
 		awaitStart := func(built string) {
 			t.Helper()
 			starts += built + "\n"

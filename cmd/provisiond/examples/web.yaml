@@ -25,4 +25,3 @@ groups:
     command: sh start.sh
     healthCommand: curl -fsSm 5 "http://$SWACTOR_HOST:8081"
     changeCommand: sh "$SWACTOR_FILES/reload.sh"
-    changeInTurn: true # with several proxies, an edit of their scripts has to work on one before the others get it

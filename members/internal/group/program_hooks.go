@@ -1,4 +1,4 @@
-// This file tries a new change command on one machine before the others get it, in a group with ChangeInTurn (M20).
+// This file tries a new change command on one machine before the others get it, in a group with HoldsChange (M20).
 //
 // A change command runs only when the list changes, so a broken one would get through its deploy, and fail on all machines
 // at once days later. The canary therefore gets its list once more under another version. That makes the script of any
@@ -51,7 +51,7 @@ func (v *View) hookStage() hookStage {
 // triesHook reports whether the wanted change command has yet to earn its way to the other machines. A new image has no good
 // program to compare with, and its rollout does not wait for a hook.
 func (v *View) triesHook() bool {
-	if !v.ChangeInTurn || !v.changesInPlace() || v.HasRounds || v.Program.Together || len(v.platforms) == 0 {
+	if !v.HoldsChange || !v.changesInPlace() || v.HasRounds || v.Program.Together || len(v.platforms) == 0 {
 		return false
 	}
 	good := v.Programs[v.Program.Good[v.platforms[0]]]

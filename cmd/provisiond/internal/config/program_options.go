@@ -18,7 +18,8 @@ import (
 // ProgramOptions are the keys of a program whose change neither restarts a command nor deploys a directory.
 type ProgramOptions struct {
 	SetupInputs, Collect []string // as in [members.Program], so an empty SetupInputs differs from nil
-	ChangeInTurn         bool
+	// ChangeInTurn and ChangeAtOnce say that the key changeInTurn is true or false. Without the key, neither is set.
+	ChangeInTurn, ChangeAtOnce bool
 }
 
 func (r *reader) programOptions(g *Group, keys groupKeys) {
@@ -26,7 +27,8 @@ func (r *reader) programOptions(g *Group, keys groupKeys) {
 		r.refuse(g.Key, "is not possible with jobs, whose machines are replaced for each change; remove it", "setupInputs", "changeInTurn")
 		return
 	}
-	g.Program.ProgramOptions = ProgramOptions{SetupInputs: keys.SetupInputs, Collect: keys.Task.Collect, ChangeInTurn: keys.ChangeInTurn}
+	g.Program.ProgramOptions = ProgramOptions{SetupInputs: keys.SetupInputs, Collect: keys.Task.Collect,
+		ChangeInTurn: keys.ChangeInTurn, ChangeAtOnce: !keys.ChangeInTurn && r.has(g.Key+".changeInTurn")}
 	if len(keys.SetupInputs) > 0 && !r.has(g.Key+".setup") {
 		r.fault(g.Key+".setupInputs", "has no setup to repeat; add setup, or remove it")
 	}
@@ -55,12 +57,6 @@ func (w *warner) missingOptions(g *Group) {
 	}
 	if g.Task() != nil {
 		w.missingResults(g)
-	}
-	// A quorum is left out, because a broken hook would hold up its turns.
-	restartsInTurn := p.InPlace && g.Task() == nil && g.Membership() == "" && g.Spec.Count > 1
-	isDecided := slices.Contains(w.source.doc.Keys(g.Key), "changeInTurn")
-	if restartsInTurn && !isDecided && g.wordsOf(p.Change)["SWACTOR_FILES"] {
-		w.note(g.Key+".changeCommand", `gets new files on all machines at once, so a bad one would not stop at the first; to prevent that, add "changeInTurn: true"`)
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 func TestANoteSuggestsAnOptionOfTheProgram(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "train.py"), []byte(`save(os.environ["SWACTOR_OUTPUTS"])`), 0o600))
-	const none, task, proxy = `^\[]$`, ", task: {maxDuration: 1h", `command: a, needs: [g], changeCommand: render "$SWACTOR_FILES"`
+	const none, task = `^\[]$`, ", task: {maxDuration: 1h"
 	for keys, want := range map[string]string{
 		"command: a" + task + ", outputs: r}":                      "name results in the working directory with collect",
 		"command: a" + task + ", outputs: r, collect: [r]}":        none,
@@ -23,8 +23,6 @@ func TestANoteSuggestsAnOptionOfTheProgram(t *testing.T) {
 		"command: a, setup: get $V, env: {V: a}" + task + "}":      none,
 		"command: a, setup: get $V, env: {V: a}, setupInputs: [V]": none,
 		"command: a, setup: get, setupInputs: [V]":                 "neither env nor secretFiles",
-		proxy:                           `add "changeInTurn: true"`,
-		proxy + ", changeInTurn: false": none,
 	} {
 		f, err := Parse([]byte(head+"version: 3\ngroups: {g: {count: 2, files: ., "+keys+"}}"), filepath.Join(dir, "p.yaml"))
 		require.NoError(t, err, keys)

@@ -29,7 +29,7 @@ func (c *Candidate) setupNotes(old, g *config.Group, plan *ProgramPlan) (notes [
 	const harmless = "%s changes from %v to %v, which by itself runs nothing again"
 	add(!reflect.DeepEqual(was.SetupInputs, is.SetupInputs), harmless, "setupInputs", describeList(was.SetupInputs), describeList(is.SetupInputs))
 	add(!slices.Equal(was.Collect, is.Collect), harmless, "task.collect", was.Collect, is.Collect)
-	add(was.ChangeInTurn != is.ChangeInTurn, harmless, "changeInTurn", was.ChangeInTurn, is.ChangeInTurn)
+	add(changesInTurn(old) != changesInTurn(g), harmless, "changeInTurn", changesInTurn(old), changesInTurn(g))
 
 	if len(is.Setup) > 0 {
 		const usual = provisioning.DefaultBootstrapTimeout
@@ -46,6 +46,11 @@ func (c *Candidate) setupNotes(old, g *config.Group, plan *ProgramPlan) (notes [
 			"It has to work on both images, or the quorum stays a member short")
 	}
 	return notes
+}
+
+// changesInTurn is the key changeInTurn with its default.
+func changesInTurn(g *config.Group) bool {
+	return g.Program.ChangeInTurn || !g.Program.ChangeAtOnce && g.Membership() != members.Quorum
 }
 
 func describeList(inputs []string) string {

@@ -27,3 +27,11 @@ func TestThePlanSaysThatAChangeCommandNeedsBothImages(t *testing.T) {
 		assert.Contains(r.t, r.reload("prune2", "prune3", "image: a", "image: b"), "both images")
 	})
 }
+
+func TestChangeInTurnFalseOptsOut(t *testing.T) {
+	rehearse(t, []string{"count: 3", "count: 3, changeCommand: render"}, func(r *rehearsal) {
+		assert.False(r.t, r.program().ChangeAtOnce)
+		assert.Contains(r.t, r.reload("count: 3", "count: 3, changeInTurn: false"), "changeInTurn changes from true to false")
+		assert.True(r.t, r.program().ChangeAtOnce)
+	})
+}

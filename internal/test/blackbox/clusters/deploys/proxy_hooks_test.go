@@ -1,4 +1,4 @@
-// This file tests what happens to a change command that fails: it is named, and with ChangeInTurn it stays on one machine.
+// This file tests what happens to a change command that fails: it is named, and a new one stays on one machine.
 
 package deploys
 
@@ -83,14 +83,14 @@ func TestAChangeCommandThatKeepsFailingIsNamed(t *testing.T) {
 	}
 }
 
-// inTurn returns three proxies with ChangeInTurn. Their hook runs the command that their file "script" names, unless it has another name.
+// inTurn returns three proxies without any option. Their hook runs the command that their file "script" names, unless it has another name.
 func (w *world) inTurn(hook, script string) groups {
 	w.define("run script", func(ctx context.Context, p *process) bool {
 		name, err := p.ReadFile(p.Env["SWACTOR_FILES"] + "/script")
 		return err == nil && w.run(ctx, &process{Key: p.Key, Args: []string{string(name)}})
 	})
 	proxy := users(3, "proxy", hook)
-	proxy.Members.Program.ChangeInTurn, proxy.Members.Program.Files = true, fstest.MapFS{"script": {Data: []byte(script)}}
+	proxy.Members.Program.Files = fstest.MapFS{"script": {Data: []byte(script)}}
 	return groups{"db": servers(2, "v1"), "proxy": proxy}
 }
 
@@ -142,7 +142,7 @@ func TestWithChangeInTurnAGoodHookCostsOneRun(t *testing.T) {
 					w.define("new", succeeds)
 					w.settle(with(w, "old"))
 					next, began, oldRuns := with(w, "new"), time.Now(), len(w.started("old"))
-					next["proxy"].Members.Program.ChangeInTurn = isInTurn
+					next["proxy"].Members.Program.ChangeAtOnce = !isInTurn
 					w.settle(next)
 					took[i] = time.Since(began)
 					require.Len(t, w.started("new"), i)

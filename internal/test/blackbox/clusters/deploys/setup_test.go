@@ -320,7 +320,7 @@ func TestWithChangeInTurnABadTemplateStopsAtTheFirstProxy(t *testing.T) {
 		})
 		with := func(backends int, template string) groups {
 			lb := withSetup(clusterworld.Group(2, template, clusterworld.Client), "build")
-			lb.Members.Program.Change, lb.Members.Program.ChangeInTurn = []string{"render"}, true
+			lb.Members.Program.Change = []string{"render"}
 			return groups{"db": servers(backends, "v1"), "lb": lb}
 		}
 		w.settle(with(1, "good"))
