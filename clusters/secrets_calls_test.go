@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/clusters"
 	"github.com/swactor/provisioning/internal/test/clusterworld"
 )
 
@@ -35,7 +36,7 @@ func manyGroups(n int) groups {
 	return all
 }
 
-// The hook creates the password of a cluster when it is first asked. It is safe only for different clusters at once.
+// The hook creates the password of a cluster when it is first asked. Two first calls at once would create two.
 func TestTheGroupsOfAClusterGetThePasswordThatAHookCreates(t *testing.T) {
 	play(t, func(w *world) {
 		var vault sync.Map
@@ -58,22 +59,61 @@ func TestTheGroupsOfAClusterGetThePasswordThatAHookCreates(t *testing.T) {
 	})
 }
 
-func TestAVaultMayTakeOneRequestAtATimeForACluster(t *testing.T) {
+func TestABatchOfJobsIsAcceptedInTimeThatGrowsLinearly(t *testing.T) {
 	play(t, func(w *world) {
-		var session sync.Mutex
+		const jobs, latency = 30, 200 * time.Millisecond
 		w.Config.Secrets = func(ctx context.Context, _ string, _ provisioning.NodeGroupID) (map[string]string, error) {
-			if !session.TryLock() {
-				return nil, errors.New("the session is busy")
-			}
-			defer session.Unlock()
-			return nil, roundTrip(ctx, 20*time.Millisecond)
+			return nil, roundTrip(ctx, latency)
 		}
 		w.Start()
-		w.Reach("a", manyGroups(5), 0)
+		w.Reach("a", groups{"db": group(0, "db", plain)}, 0)
+		began := time.Now()
+		for id, job := range manyGroups(jobs) {
+			require.NoError(w.T, w.Update(w.T.Context(), "a", func(spec *clusters.Spec) error {
+				spec.Groups[id] = job
+				return nil
+			}))
+		}
+		require.Less(w.T, time.Since(began), 3*jobs*latency)
 	})
 }
 
-// Together, the calls take far longer than any limit of the manager.
+func TestTheErrorOfAnyGroupRefusesASpec(t *testing.T) {
+	play(t, func(w *world) {
+		sealed := errors.New("sealed")
+		w.Config.Secrets = func(_ context.Context, _ string, id provisioning.NodeGroupID) (map[string]string, error) {
+			if id >= "g02" {
+				return nil, sealed
+			}
+			return nil, nil
+		}
+		w.Start()
+		err := w.Put("a", manyGroups(5))
+		require.ErrorIs(w.T, err, sealed)
+		require.ErrorContains(w.T, err, `"g02"`)
+	})
+}
+
+func TestAnUpdateOfOneGroupGivesAnotherItsRotatedSecret(t *testing.T) {
+	play(t, func(w *world) {
+		var rotations atomic.Int64
+		w.Config.Secrets = func(context.Context, string, provisioning.NodeGroupID) (map[string]string, error) {
+			return map[string]string{"PW": fmt.Sprint("password-", rotations.Load())}, nil
+		}
+		w.Start()
+		w.Reach("a", groups{"app": group(1, "app", plain)}, 1)
+		rotations.Add(1)
+		require.NoError(w.T, w.Update(w.T.Context(), "a", func(spec *clusters.Spec) error {
+			spec.Groups["job"] = group(0, "job", plain)
+			return nil
+		}))
+		require.Equal(w.T, 1, w.Cloud.Remove("app-0"))
+		time.Sleep(20 * time.Minute)
+		require.Equal(w.T, "password-1", w.Started("app")[1].Env["PW"])
+	})
+}
+
+// One after the other, the calls would take far longer than any limit of the manager.
 func TestASlowVaultDoesNotLimitTheNumberOfGroups(t *testing.T) {
 	play(t, func(w *world) {
 		w.Config.Secrets = func(ctx context.Context, _ string, id provisioning.NodeGroupID) (map[string]string, error) {
@@ -141,30 +181,5 @@ func TestAHookMayKeepTheContextOfItsFirstCallForTheOthers(t *testing.T) {
 		}
 		w.Start()
 		w.Reach("a", manyGroups(3), 0)
-	})
-}
-
-// This is the remedy of the changelog for a slow vault.
-func TestAHookThatKeepsItsAnswerForAFewSecondsMakesOneRequestForAllGroups(t *testing.T) {
-	play(t, func(w *world) {
-		var mu sync.Mutex
-		var readAt time.Time
-		w.Config.Secrets = func(ctx context.Context, _ string, _ provisioning.NodeGroupID) (map[string]string, error) {
-			mu.Lock()
-			isFresh := time.Since(readAt) < 5*time.Second
-			mu.Unlock()
-			if isFresh {
-				return nil, nil
-			}
-			err := roundTrip(ctx, 2*time.Second)
-			mu.Lock()
-			defer mu.Unlock()
-			readAt = time.Now()
-			return nil, err
-		}
-		w.Start()
-		began := time.Now()
-		require.NoError(w.T, w.Put("a", manyGroups(20)))
-		require.Less(w.T, time.Since(began), 3*time.Second)
 	})
 }
