@@ -33,7 +33,6 @@ type Setting struct{ key, field string }
 // The settings that messages mention.
 var (
 	BootTimeout    = Setting{"bootTimeout", "RetryPolicy.BootstrapTimeout"}
-	ChangeAtOnce   = Setting{"changeInTurn: false", "Program.ChangeAtOnce"}
 	ChangeInTurn   = Setting{"changeInTurn", "Program.ChangeInTurn"}
 	Collect        = Setting{"collect", "Program.Collect"}
 	MaxRest        = Setting{"maxRest", "Group.MaxRest"}

@@ -8,6 +8,10 @@
 // failing, the other machines run the old one in the same way. The deploy fails only if that succeeds, and only after
 // the tolerance of the group, because a change command may fail for as long as its restarted server warms up.
 //
+// A machine normally gets a new change command together with its new command. But its restart waits for the deploy of a
+// needed group, which may be moving to a port that only the new change command knows. So during such a deploy, the change
+// command goes ahead of the restart, first on the canary and then on the others.
+//
 // Nothing of this is stored. A new process repeats the trial, or finds its result in the reports.
 
 package group
@@ -68,7 +72,37 @@ func (v *View) runsWantedCommand(m *machine.Machine) bool {
 }
 
 func (v *View) hasNewHook(m *machine.Machine) bool {
-	return v.runsWantedCommand(m) && !v.lacksProgram(m)
+	return v.runsWantedCommand(m) && !v.lacksProgram(m) || v.hasHookAhead(m)
+}
+
+// letsHookGoAhead is false with ChangeInTurn, which promises that no change command runs beside an older command.
+func (v *View) letsHookGoAhead() bool {
+	return !v.ChangeInTurn && v.ChangingNeed != "" && !v.Program.Failed
+}
+
+// hasHookAhead reports whether a machine that could hold the new change command back has it beside its old command.
+func (v *View) hasHookAhead(m *machine.Machine) bool {
+	couldHold := !v.ChangeInTurn && m.Report.TakesOptions && !m.RunsBoot()
+	return couldHold && m.Report.HooksOf == v.Own.Digest && !m.Report.HoldsNewChange && !v.runsWantedCommand(m)
+}
+
+// KeepsOldHook reports whether a machine has to keep the change command of its running command until that restarts.
+func (v *View) KeepsOldHook(m *machine.Machine) bool {
+	switch {
+	case !v.HoldsChange:
+		return false
+	case v.runsWantedCommand(m), !v.Rolls(m):
+		return true
+	case v.letsHookGoAhead() && (!v.triesHook() || v.isHookCanary(m)):
+		return false
+	}
+	// A trial that has not succeeded by the end of the other deploy begins anew, because it may need the new command.
+	isUndecided := v.triesHook() && v.hookStage() != hookPending
+	return isUndecided || !v.hasHookAhead(m)
+}
+
+func (v *View) isHookCanary(m *machine.Machine) bool {
+	return v.hookTrial.digest == v.Own.Digest && m.Attempt() == v.hookTrial.canary
 }
 
 // worksWithOldHook reports whether the trial protects a machine. It cannot protect one that takes the new change command as soon
@@ -107,19 +141,23 @@ func (v *View) judgeHook() (holdUp string) {
 }
 
 // chooseHookCanary gives the new command to no second machine while one has it, because it may be what has brought that one
-// down. It returns nil until the first machine has restarted, if the program has a new command too.
+// down. It returns nil until the first machine has restarted, if the program has a new command too and its hook cannot go ahead.
 func (v *View) chooseHookCanary() (best *machine.Machine) {
 	rank := func(m *machine.Machine) int {
 		isCanary := m.Attempt() == v.hookTrial.canary || strings.HasSuffix(m.Report.Have, v.hookMark(newHook))
 		switch {
-		case !v.Rolls(m) || !m.Report.TakesPrograms || !v.runsWantedCommand(m):
+		case !v.Rolls(m) || !m.Report.TakesPrograms:
+			return 0
+		case v.hasHookAhead(m):
+			return 4
+		case !v.runsWantedCommand(m) && !v.letsHookGoAhead():
 			return 0
 		case v.hasNewHook(m) && m.Passes(v.Now) && isCanary:
-			return 6
+			return 7
 		case v.hasNewHook(m) && m.Passes(v.Now):
-			return 5
+			return 6
 		case v.hasNewHook(m):
-			return 4
+			return 5
 		case isCanary && m.Reports(v.Now): // it may be fetching the program, or have the last command that has failed
 			return 3
 		case m.Passes(v.Now):
@@ -140,11 +178,12 @@ func (v *View) chooseHookCanary() (best *machine.Machine) {
 
 // stageOfHook waits while a needed group is down, because no change command may be able to succeed then.
 func (v *View) stageOfHook(canary *machine.Machine) hookStage {
-	isAsked := strings.HasSuffix(canary.Report.Have, v.hookMark(newHook))
+	mark := v.trialMark(canary)
+	isAsked := strings.HasSuffix(canary.Report.Have, mark)
 	switch {
 	case !v.hasNewHook(canary), v.NeedIsDown, !isAsked && !canary.Passes(v.Now):
 		return hookPending
-	case strings.HasSuffix(canary.Report.Applied, v.hookMark(newHook)) && canary.Passes(v.Now):
+	case strings.HasSuffix(canary.Report.Applied, mark) && canary.Passes(v.Now):
 		return hookPassed
 	case !isAsked || !canary.ChangeKeepsFailing(v.Now):
 		return hookRuns
@@ -154,7 +193,7 @@ func (v *View) stageOfHook(canary *machine.Machine) hookStage {
 		switch {
 		case !v.worksWithOldHook(m), !m.Reports(v.Now), !m.RunsCommand():
 		case !m.Changes, strings.HasSuffix(m.Report.Applied, v.hookMark(oldHook)):
-			if canary.ChangeHasFailedFor(v.Tolerance, v.Now) {
+			if canary.ChangeHasFailedFor(v.Tolerance, v.Now) && !v.hasHookAhead(canary) {
 				return hookFailed
 			}
 			return hookCompared
@@ -174,9 +213,18 @@ func (v *View) stageOfHook(canary *machine.Machine) hookStage {
 const (
 	hookMarkStart    = "."
 	newHook, oldHook = "new", "old"
+	hookAhead        = "ahead" // the new one, beside the old command
 )
 
 func (v *View) hookMark(which string) string { return hookMarkStart + which + v.Own.Digest }
+
+// trialMark differs for a hook that has gone ahead. The machine may go back to the old one, whose success must not count.
+func (v *View) trialMark(canary *machine.Machine) string {
+	if v.hasHookAhead(canary) {
+		return v.hookMark(hookAhead)
+	}
+	return v.hookMark(newHook)
+}
 
 // withoutHookMark returns the version of the list that a machine has got under this name.
 func withoutHookMark(version string) string {
@@ -189,9 +237,10 @@ func withoutHookMark(version string) string {
 func (v *View) VersionFor(m *machine.Machine) string {
 	switch stage, r := v.hookStage(), &m.Report; {
 	case stage >= hookRuns && v.triesHook() && m.Attempt() == v.hookTrial.canary && v.hasNewHook(m):
-		return v.List.Version + v.hookMark(newHook)
+		return v.List.Version + v.trialMark(m)
 	case stage >= hookCompared && v.triesHook() && m.Changes && v.worksWithOldHook(m):
 		return v.List.Version + v.hookMark(oldHook)
+	case r.HoldsNewChange && strings.Contains(r.Have, hookMarkStart+hookAhead): // it has gone back, and may be tried again
 	case m.Changes && r.Applied == r.Have && withoutHookMark(r.Have) == v.List.Version:
 		return r.Have
 	}
@@ -204,12 +253,13 @@ func (v *View) withholdsHook(m *machine.Machine) bool {
 	if !v.triesHook() || !v.Rolls(m) || !v.runsWantedCommand(m) || !v.lacksProgram(m) {
 		return false
 	}
-	isCanary := v.hookTrial.digest == v.Own.Digest && m.Attempt() == v.hookTrial.canary
-	return !isCanary && !v.mayRestartNow(m)
+	return !v.isHookCanary(m) && !v.mayRestartNow(m)
 }
 
 // hasUntriedHook reports whether a machine must not count as steady yet, so that no further one restarts.
-func (v *View) hasUntriedHook(m *machine.Machine) bool { return v.triesHook() && v.hasNewHook(m) }
+func (v *View) hasUntriedHook(m *machine.Machine) bool {
+	return v.triesHook() && v.hasNewHook(m) && !v.hasHookAhead(m)
+}
 
 func (v *View) failsNewHook(m *machine.Machine) bool {
 	return v.hookStage() == hookFailed && m.Attempt() == v.hookTrial.canary

@@ -4,7 +4,7 @@ import (
 	"context"
 	"runtime"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"testing"
 	"time"
 
@@ -62,22 +62,83 @@ func TestAProxyWhoseChangeCommandFailsDoesNotSlowADeploy(t *testing.T) {
 	})
 }
 
+// movingTo returns servers, and proxies that get their port. The hook of those succeeds if works says so. ports has the last
+// port that each machine has applied.
+func (w *world) movingTo(proxies int, command, port string, ports *sync.Map, works func(*process) bool) groups {
+	w.define("render", func(_ context.Context, p *process) bool {
+		if !works(p) {
+			return false
+		}
+		ports.Store(p.Key, p.Env["PORT"])
+		return true
+	})
+	w.define("proxy", func(ctx context.Context, p *process) bool {
+		ports.Store(p.Key, p.Env["PORT"])
+		return p.WriteFile("running", []byte(p.Env["PORT"])) == nil && w.warmsUp(0)(ctx, p)
+	})
+	proxy := users(proxies, "proxy", "render")
+	proxy.Members.Program.Env = map[string]string{"PORT": port}
+	return groups{"db": servers(3, command), "proxy": proxy}
+}
+
+func countPort(ports *sync.Map, port string) (n int) {
+	for _, applied := range ports.Range {
+		if applied == port {
+			n++
+		}
+	}
+	return n
+}
+
 // One edit moves the servers to a new port, and tells the proxy.
 func TestAProxyHasANewPortBeforeTheLastOldServerIsGone(t *testing.T) {
+	for _, proxies := range []int{1, 3} {
+		play(t, func(t *testing.T, w *world) {
+			ports, always := new(sync.Map), func(*process) bool { return true }
+			w.settle(w.movingTo(proxies, "v1", "80", ports, always))
+			w.apply(w.movingTo(proxies, "v2", "8080", ports, always))
+			w.awaitStart("v2", 3, time.Hour)
+			require.Equal(t, proxies, countPort(ports, "8080"))
+
+			w.Start()
+			for i := range 30 { // the proxies restart in turn, and none goes back to its old hook meanwhile
+				if time.Sleep(10 * time.Second); i == 5 {
+					w.drain("db-0")
+				}
+				require.Equal(t, proxies, countPort(ports, "8080"))
+			}
+			w.wait()
+		})
+	}
+}
+
+func TestABadHookStopsAtOneProxyWhileTheServersDeployToo(t *testing.T) {
 	play(t, func(t *testing.T, w *world) {
-		var port atomic.Value
-		render := func(_ context.Context, p *process) bool { port.Store(p.Env["PORT"]); return true }
-		w.define("render", render)
-		w.define("proxy", func(ctx context.Context, p *process) bool { return render(ctx, p) && w.warmsUp(0)(ctx, p) })
-		on := func(command, port string) groups {
-			proxy := users(1, "proxy", "render")
-			proxy.Members.Program.Env = map[string]string{"PORT": port}
-			return groups{"db": servers(3, command), "proxy": proxy}
+		ports, onlyOld := new(sync.Map), func(p *process) bool { return p.Env["PORT"] == "80" }
+		w.settle(w.movingTo(3, "v1", "80", ports, onlyOld))
+		w.apply(w.movingTo(3, "v2", "bad", ports, onlyOld))
+		_, err := w.Await("c")
+		require.ErrorContains(t, err, "its new change command keeps failing")
+		require.Len(t, w.started("v2"), 3)
+
+		ports.Clear()
+		w.drain("db-0")
+		time.Sleep(10 * time.Minute)
+		require.Equal(t, 2, countPort(ports, "80"), "the others go on following the list")
+	})
+}
+
+func TestAHookThatNeedsItsNewCommandFailsNoDeployBesideThatOfTheServers(t *testing.T) {
+	play(t, func(t *testing.T, w *world) {
+		ports := new(sync.Map)
+		fitsCommand := func(p *process) bool {
+			running, err := p.ReadFile("running")
+			return err == nil && string(running) == p.Env["PORT"]
 		}
-		w.settle(on("v1", "80"))
-		w.apply(on("v2", "8080"))
-		w.awaitStart("v2", 3, time.Hour)
-		require.Equal(t, "8080", port.Load())
+		w.define("v2", w.warmsUp(5*time.Minute)) // so the hook fails for longer than its tolerance
+		w.settle(w.movingTo(3, "v1", "80", ports, fitsCommand))
+		w.settle(w.movingTo(3, "v2", "8080", ports, fitsCommand))
+		require.Equal(t, 3, countPort(ports, "8080"))
 	})
 }
 
