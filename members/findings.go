@@ -56,6 +56,7 @@ func (t *tenant) Findings(c *provisioning.Controller) (f assess.Findings) {
 		f.Concerns = append(f.Concerns, assess.Concern{Node: found.Node, Text: found.Text, NeedsPerson: found.NeedsPerson, Reason: found.Reason})
 	}
 	f.HasWorkingMember = t.quorum != nil && t.quorum.HasWorkingMember()
+	f.SwitchesOver = t.Switchover
 	f.Warning = t.DescribeFailingChange()
 	if t.Own != nil {
 		rollout := t.OutlineProgram()

@@ -32,6 +32,7 @@ type Verdict struct {
 	RunBegan time.Time
 
 	hasWorkingMember bool // in the group that is the cause
+	mayNamePrimary   bool // its Node may have the only complete copy of a database
 }
 
 // CallsPerson reports whether there is an Obstacle.
@@ -99,9 +100,9 @@ func (v Verdict) about(subject string) Verdict {
 	if v.Message = subject + " " + v.Phrase; v.State != condition.Progressing {
 		v.Remedies = reasons.Remedies(v.Reason)
 	}
-	if v.hasWorkingMember {
-		v.Remedies = slices.DeleteFunc(v.Remedies, func(r condition.Remedy) bool { return r == reasons.Erase })
-	}
+	v.Remedies = slices.DeleteFunc(v.Remedies, func(r condition.Remedy) bool {
+		return r == reasons.Erase && v.hasWorkingMember || r == reasons.GiveUp && v.mayNamePrimary
+	})
 	return v
 }
 

@@ -80,6 +80,8 @@ type Findings struct {
 	Busy bool
 	// HasWorkingMember says that a member of a quorum passes its checks.
 	HasWorkingMember bool
+	// SwitchesOver says that a member which hands its data over may be the primary of a database.
+	SwitchesOver bool
 	// AwaitedTask is a task whose run has to end before a change of this group may go on, or "".
 	AwaitedTask groupID
 

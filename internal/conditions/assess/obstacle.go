@@ -105,6 +105,7 @@ func (g *Group) call() Verdict {
 	v := blocked(cmp.Or(g.Concerns[0].Reason, condition.NoProgress), "needs a person: %s", g.Concerns[0].Text)
 	v.Node = g.Concerns[0].Node
 	v.hasWorkingMember = g.HasWorkingMember
+	v.mayNamePrimary = g.SwitchesOver && v.Reason == condition.HandoverFails
 	return v
 }
 

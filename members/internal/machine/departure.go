@@ -34,6 +34,7 @@ type Departure struct {
 
 	isToHandOver bool
 	handoverAt   clock.Instant
+	failing      clock.Stopwatch // its leave command has failed in the present turn, and has not succeeded since
 }
 
 func (d *Departure) IsReleased() bool { return d.state == departureReleased || d.IsWatched() }
@@ -59,6 +60,11 @@ func (d *Departure) IsToHandOver() bool { return d.isToHandOver }
 
 // HandoverAt returns when the leave command may last have started.
 func (d *Departure) HandoverAt() clock.Instant { return d.handoverAt }
+
+// HandoverKeepsFailing reports whether the leave command has been failing for some time.
+func (d *Departure) HandoverKeepsFailing(limit time.Duration, now clock.Instant) bool {
+	return d.failing.HasRun(limit, now)
+}
 
 // Unlisted runs from the moment that the machine began to wait for its proxies.
 func (d *Departure) Unlisted() clock.Stopwatch { return d.unlisted }
@@ -136,7 +142,8 @@ func (d *Departure) comeBack() {
 
 func (d *Departure) noteAnswer(ordersLeave bool) { d.isToHandOver = ordersLeave }
 
-func (d *Departure) noteReport(isFirst bool, now clock.Instant) {
+func (d *Departure) noteReport(r *Report, isFirst bool, now clock.Instant) {
+	d.failing.Set(d.isToHandOver && r.Handover == HandoverFailed, now)
 	if isFirst || d.isToHandOver {
 		d.handoverAt = now
 	}

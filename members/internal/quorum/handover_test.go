@@ -28,6 +28,8 @@ func TestTheLeaveCommandRunsOnlyInAStoredTurn(t *testing.T) {
 func TestAMemberStaysUntilItHasHandedOver(t *testing.T) {
 	handsOver := waits("it hands its data over")
 	givesTurnBack := all(b.fails, a.isRefused, a.handover("idle", "idle"), b.serves, twoMinutes)
+	isOrdered := func(s *scene) { a.in(s).NoteAnswer(s.List.Version, true) }
+	fails := a.handover(machine.HandoverFailed, "idle")
 	check(t, a.mayLeave, steps{leaveCommand, a.leaves}, rows[answer]{
 		{"the command has yet to succeed", steps{a.getsTurn, soon}, handsOver},
 		{"it has succeeded", steps{a.getsTurn, a.hasHandedOver}, goes},
@@ -36,7 +38,9 @@ func TestAMemberStaysUntilItHasHandedOver(t *testing.T) {
 		{"the success has to be stored", steps{a.getsTurn, tick, slowStore, a.hasHandedOver}, waits("being stored")},
 		{"the success of another does not count", steps{a.getsTurn, b.hasHandedOver}, handsOver},
 		{"nor does one in an earlier turn", steps{a.getsTurn, a.hasHandedOver, givesTurnBack}, handsOver},
-		{"it has failed", steps{a.handover(machine.HandoverFailed, "idle")}, callsPerson("has failed")},
+		{"it has just failed", steps{isOrdered, fails}, waits("has failed")},
+		{"it keeps failing", steps{isOrdered, fails, twoMinutes}, callsPerson("has failed")},
+		{"it has failed in an earlier turn", steps{fails, twoMinutes}, waits("has failed")},
 		{"the database does not run", steps{a.ends}, waits("until its command runs")},
 		{"the majority matters more", steps{a.getsTurn, a.fails, b.fails}, waits("its disk stays")},
 		{"it is off", steps{a.isLost, after(tolerance)}, callsPerson("Switch it on")},

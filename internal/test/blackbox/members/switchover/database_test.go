@@ -39,6 +39,7 @@ type leaveFlaw int
 const (
 	doesNothing leaveFlaw = iota + 1
 	trustsHeir            // it succeeds without asking whether the heir takes writes
+	refuses               // it fails before it has changed anything
 )
 
 func isPrefix(a, b []int) bool {
@@ -190,6 +191,10 @@ func (w *world) handOver(p *memberstest.Process, s *server, wait func(time.Durat
 	peers, _ := w.peers(p)
 	if w.leave == doesNothing {
 		return true
+	}
+	if w.leave == refuses {
+		w.phase = refused
+		return false
 	}
 	if s.isPrimary() {
 		for _, o := range peers {

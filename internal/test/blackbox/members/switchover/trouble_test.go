@@ -94,6 +94,47 @@ func TestTrouble(t *testing.T) {
 	})
 }
 
+func TestALeaveCommandThatFails(t *testing.T) {
+	play(t, "for 90 seconds calls nobody", 1, func(t *testing.T, w *world) {
+		w.with(func() { w.leave = refuses })
+		w.put(1, "v2")
+		w.advanceTo(refused)
+		w.run(90 * time.Second)
+		w.with(func() { w.leave = 0 })
+		w.reachUnattended(1, "v2")
+	})
+	play(t, "for good brings no offer to erase the primary", 1, func(t *testing.T, w *world) {
+		w.with(func() { w.leave = refuses })
+		w.put(1, "v2")
+		w.awaitPerson(condition.HandoverFails)
+		c := w.Conditions()["a"]
+		assert.NotContains(t, c.Message, "erases")
+		assert.False(t, slices.ContainsFunc(c.Remedies, func(r condition.Remedy) bool { return r.Erases }))
+		assert.Zero(t, w.db("a").worst)
+	})
+}
+
+// The old member may have the permit to restart, and its slot gets no other machine.
+func TestADeployEndsAfterTheLossOfTheOldMember(t *testing.T) {
+	verify.Slow(t)
+	for after := 26 * time.Second; after <= time.Minute; after += 2 * time.Second { // only some moments have that
+		play(t, after.String(), 1, func(t *testing.T, w *world) {
+			w.with(func() { w.copyTime = 20 * time.Second })
+			old := w.living("a")[0]
+			require.NoError(t, w.cluster("a").Controller.Retire(t.Context(), old.key, "routine"))
+			w.advanceTo(caughtUp)
+			next := spec(1, "v1")
+			next["db"].Members.Program.Commands.Command = []string{"serve", "2"}
+			require.NoError(t, w.Put("a", next))
+			w.run(after)
+			w.with(func() { old.gone = true })
+			w.cluster("a").Controller.Lost(old.key.Token(), "given up")
+			w.run(time.Minute)
+			w.reach("a", 1, "v1")
+		})
+	}
+}
+
 // Only a machine that is off or has stopped may need a person, who switches it on.
 func TestAnAccidentAtEachStep(t *testing.T) {
 	verify.Slow(t)
