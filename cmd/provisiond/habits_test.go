@@ -23,7 +23,7 @@ func (s *site) awaitLine(name string, n int) string {
 	return s.lines(name)[n-1]
 }
 
-// The setups of db and web name a script that uses the variable, and say that it is no input. Like git clone, mkdir fails the second time.
+// The setups of db and web name a script that uses the variable. It is no input of a quorum, and web says so itself. Like git clone, mkdir fails the second time.
 func TestASetupThatWorksOnlyOnceSurvivesAVariableAndAnUndo(t *testing.T) {
 	s := newSite(t)
 	s.writeGroups(`
@@ -33,7 +33,6 @@ func TestASetupThatWorksOnlyOnceSurvivesAVariableAndAnUndo(t *testing.T) {
     files: app
     env: {LOG_LEVEL: info}
     setup: sh "$SWACTOR_FILES/ctl.sh" init
-    setupInputs: []
     command: sh "$SWACTOR_FILES/ctl.sh" serve DIR/db
     healthCommand: "true"
   web: {count: 1, files: app, env: {LOG_LEVEL: info}, setup: mkdir src && chmod +x ctl.sh, setupInputs: [], command: sh ctl.sh serve DIR/web}

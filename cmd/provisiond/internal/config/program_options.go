@@ -13,6 +13,7 @@ import (
 
 	"github.com/swactor/provisioning/internal/supervise/membership"
 	"github.com/swactor/provisioning/internal/supervise/outputs"
+	"github.com/swactor/provisioning/members"
 )
 
 // ProgramOptions are the keys of a program whose change neither restarts a command nor deploys a directory.
@@ -29,6 +30,9 @@ func (r *reader) programOptions(g *Group, keys groupKeys) {
 	}
 	g.Program.ProgramOptions = ProgramOptions{SetupInputs: keys.SetupInputs, Collect: keys.Task.Collect,
 		ChangeInTurn: keys.ChangeInTurn, ChangeAtOnce: !keys.ChangeInTurn && r.has(g.Key+".changeInTurn")}
+	if keys.Membership == members.Quorum && keys.SetupInputs == nil {
+		g.Program.SetupInputs = []string{}
+	}
 	if len(keys.SetupInputs) > 0 && !r.has(g.Key+".setup") {
 		r.fault(g.Key+".setupInputs", "has no setup to repeat; add setup, or remove it")
 	}

@@ -55,7 +55,7 @@ func installs(rest command) command {
 
 func installing(version string) groups {
 	g := withSetup(group(1, "serve", clusterworld.Quorum), "install")
-	g.Members.Program.Env = map[string]string{"VERSION": version}
+	g.Members.Program.Env, g.Members.Program.SetupInputs = map[string]string{"VERSION": version}, []string{"VERSION"}
 	return groups{"db": g}
 }
 
