@@ -123,7 +123,7 @@ func syntaxError(err error, afterFirstDocument bool) error {
 	case badIndent.MatchString(problem):
 		return faultAt(line, "the line does not fit below those above; check the quotes, and indent with spaces")
 	case badAnchor.MatchString(problem):
-		return faultAt(line, `quote a text that begins with * or &, as in "*.log"`)
+		return faultAt(line, "quote a text that begins with * or &")
 	case badEncoding.MatchString(problem):
 		return faultAt(line, problem+"; save the file as plain text in UTF-8")
 	default:
