@@ -66,11 +66,13 @@ func TestNoDatabaseIsFoundedBesideAForgottenOne(t *testing.T) {
 	}
 }
 
-func TestTheFirstDatabaseOfAProcessIsFoundedAsFastAsALaterOne(t *testing.T) {
+// A new process listens for forgotten databases while the founders boot. That may make them miss one report, but not two.
+func TestTheFirstDatabaseOfAProcessIsFoundedAtMostOneReportLater(t *testing.T) {
 	play(t, func(t *testing.T, w world) {
 		w.Start()
-		first := w.reach(database(1), "first")
-		require.InDelta(t, w.reach(database(1), "second"), first, float64(10*time.Second))
+		const reportInterval = 10 * time.Second
+		first, later := w.reach(database(1), "first"), w.reach(database(1), "second")
+		require.LessOrEqual(t, (first - later).Round(reportInterval), reportInterval)
 	})
 }
 
