@@ -35,6 +35,9 @@ func (c *cluster) foldWitnessRequest(o *Observation, now instant) (ignored strin
 	if len(options) == 0 {
 		return witnessOverCap
 	}
+	if c.inventory.hasUnlisted() {
+		c.state.skipPossiblyUsedAttempts(c.inventory.firstListDeadline)
+	}
 	attempt, err := c.newAttempt()
 	if err != nil {
 		return err.Error()

@@ -4,6 +4,7 @@ package fleet
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -114,6 +115,29 @@ func TestALongOutageCostsNoMachineAndNoJob(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A slot cannot take a forgotten machine back while another node has its attempt number.
+func TestAWitnessTakesNoNumberOfAForgottenMachine(t *testing.T) {
+	play(t, func(t *testing.T, w world) {
+		w.begin(t, layout{1, 1, web(1)})
+		backup := w.Backup()
+		w.reach(web(2), "c0")
+		forgotten := w.Cloud.Machines()[1].Key
+		w.Cloud.FailLists(errors.New("the list fails"))
+		w.cutAll()
+		var attempt atomic.Uint64
+		w.Config.Configure = func(_ string, config *provisioning.ControllerConfig) {
+			config.OnEvent = func(e provisioning.Event) {
+				if e.Kind == provisioning.EventAttemptStarted && seam.IsWitness(e.Node) {
+					attempt.Store(uint64(e.Attempt))
+				}
+			}
+		}
+		w.Restore(backup)
+		within(t, 15*time.Minute, "a witness", func() bool { return attempt.Load() != 0 })
+		require.Greater(t, attempt.Load(), uint64(forgotten.Attempt))
+	})
 }
 
 func TestAFrozenMachineWaitsNoLongerForBeingTheOnlyOne(t *testing.T) {
