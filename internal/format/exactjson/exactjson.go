@@ -25,8 +25,7 @@ func Write(to *bytes.Buffer, v any) error {
 	if err := encoder.Encode(v); err != nil {
 		return err
 	}
-	// encoding/json writes invalid UTF-8 as \ufffd.
-	if text := to.Bytes()[start:]; bytes.Contains(text, []byte(`\ufffd`)) || bytes.Contains(text, []byte(`\u0000b64:`)) {
+	if mayBeInexact(to.Bytes()[start:]) {
 		to.Truncate(start)
 		if err := encoder.Encode(MapTexts(reflect.ValueOf(v), exactText).Interface()); err != nil {
 			return err
@@ -34,6 +33,12 @@ func Write(to *bytes.Buffer, v any) error {
 	}
 	to.Truncate(to.Len() - 1) // remove the newline
 	return nil
+}
+
+// mayBeInexact reports whether JSON has a string that begins with exactPrefix, or the character U+FFFD. That is what
+// encoding/json makes of invalid UTF-8, and it does not promise whether it escapes the character.
+func mayBeInexact(text []byte) bool {
+	return bytes.Contains(text, []byte("\ufffd")) || bytes.Contains(text, []byte(`\ufffd`)) || bytes.Contains(text, []byte(`\u0000b64:`))
 }
 
 // Read reads the output of Write.
