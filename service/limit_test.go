@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -85,7 +86,10 @@ func serveLimited(t *testing.T, release <-chan struct{}) *pipes {
 		}
 	}))
 	go server.Serve(l)
-	t.Cleanup(func() { assert.NoError(t, server.Close()) })
+	t.Cleanup(func() {
+		assert.NoError(t, server.Close())
+		time.Sleep(time.Second) // net/http lingers over a connection whose request it has not read to the end
+	})
 	return p
 }
 
