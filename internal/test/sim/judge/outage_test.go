@@ -56,6 +56,12 @@ func (w *world) isInOutage() bool {
 	return w.doubting != nil && w.during(networkCut) && w.cut.stride == 1
 }
 
+// canTellHealth reports whether the service can know if a machine works. In an outage, one that hangs is as silent as all others.
+func (w *world) canTellHealth(m *machine) bool {
+	isHiddenByOutage := m.health == hung && w.isInOutage()
+	return w.reachable(m) || m.health != running && !isHiddenByOutage
+}
+
 // noteRefusedWitness is called when a create for a witness has failed.
 func (w *world) noteRefusedWitness() { w.cut.lacksWitness = true }
 

@@ -7,6 +7,7 @@ package judge
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -163,7 +164,7 @@ func (w *world) answerCall(g *group) {
 
 func (w *world) takeLastResort(g *group, concerns []members.Concern) bool {
 	if w.switchesOver() {
-		return w.repairReplicas(g)
+		return w.repairReplicas(g) || isNeverFounded(g, concerns) && w.erase(g)
 	}
 	isNamed := func(slot provisioning.LogicalNodeID) bool {
 		return slices.ContainsFunc(concerns, func(c members.Concern) bool { return c.Node == slot })
@@ -181,6 +182,12 @@ func (w *world) takeLastResort(g *group, concerns []members.Concern) bool {
 		return true
 	}
 	return false
+}
+
+// isNeverFounded reports whether the service asks if a database was new when the store forgot its members, and it was.
+func isNeverFounded(g *group, concerns []members.Concern) bool {
+	asks := slices.ContainsFunc(concerns, func(c members.Concern) bool { return strings.Contains(c.Text, "none may found a database") })
+	return asks && g.count(func(m *machine) bool { return m.hasDisk() && m.replica.hasData }) == 0
 }
 
 // canRecover reports whether a member works for good once it is switched on.

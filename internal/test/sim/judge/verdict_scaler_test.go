@@ -295,7 +295,7 @@ func (g *group) lastsAsBadBoot(m *machine) bool {
 
 // judgeAgentBill looks for a machine that stays although no job needs it.
 func (w *world) judgeAgentBill(m *machine) {
-	canGo := w.serves() && w.systemWorks() && w.mayCallProvider() && (w.reachable(m) || m.health != running)
+	canGo := w.serves() && w.systemWorks() && w.mayCallProvider() && w.canTellHealth(m)
 	needed, stay := w.purpose(m)
 	alone := m.hangs && w.pool.Max > 1 && !slices.ContainsFunc(w.machines, w.isConnected)
 	getsNoMachine := w.during(soldOut) || w.during(networkCut) || w.refusedSlots() > 0

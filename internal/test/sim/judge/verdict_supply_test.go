@@ -168,7 +168,7 @@ func (w *world) restartDelay(index int) (last *machine, delay time.Duration) {
 // judgeBill looks for a machine that stays although no job needs it. Its time begins anew
 // whenever the library is unable to give it back.
 func (w *world) judgeBill(m *machine) {
-	canGo := w.serves() && w.mayCallProvider() && (w.reachable(m) || m.health != running)
+	canGo := w.serves() && w.mayCallProvider() && w.canTellHealth(m)
 	needed, stay := w.purpose(m)
 	if stay += reactionTime; w.maxInFlight > 0 { // its calls may queue behind some that hang
 		stay += 2 * reactionTime

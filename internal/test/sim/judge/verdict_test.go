@@ -96,6 +96,8 @@ type standing struct {
 	unlucky   bool
 	leaving   bool // the library has begun to end it
 	chosen    bool // and nothing forced it to
+	mayReturn bool // it has left during a network cut, and so stays if it answers again
+	isAgedOut bool // it was chosen for its age
 	readyAt   time.Duration
 	missedAt  time.Duration // since when the library can know that it takes no jobs
 
@@ -240,6 +242,7 @@ func (w *world) judgeLeaving(m *machine) {
 	w.logf("%v leaves", m)
 	g := m.group
 	m.leaving, m.leftAt, g.changedAt = true, w.now, w.now
+	m.mayReturn = m.takesJobs() && !w.reachable(m)
 	if m.missedAt == 0 {
 		m.missedAt = w.uptime
 	}
@@ -270,6 +273,7 @@ func (w *world) judgeLeaving(m *machine) {
 	case g.floats() && g.count(func(m *machine) bool { return m.joined && (m.missedAt == 0 || w.recent(m.missedAt)) }) > g.size():
 	case g.ages && w.now-m.createdAt >= maxAge*9/10:
 		w.verdict.seen["old age"]++
+		m.isAgedOut = true
 	default:
 		w.charge(needlessEnd, "%v works, and is as desired", m)
 	}
@@ -277,13 +281,29 @@ func (w *world) judgeLeaving(m *machine) {
 	for _, s := range w.recentShapes(g) {
 		size = min(size, s.count-len(s.except))
 	}
-	left := g.count(func(m *machine) bool { return m.joined && !m.chosen && (m.missedAt == 0 || w.recent(m.missedAt)) })
-	// Under the default budget, slots that have no machine for other reasons do not count.
-	isExcused := w.hasDefaultBudget(g.spec) && g.emptied == 0
+	left := g.count(w.countsAsUp)
+	// Under the default budget, slots that have no machine for other reasons do not count. To a rollout, age is such a reason.
+	emptied := g.emptied
+	if m.image != g.image {
+		emptied -= g.count(g.hasLeftEmptySlotForAge)
+	}
+	isExcused := w.hasDefaultBudget(g.spec) && emptied <= 0
 	if g.emptied++; left < g.budget(size) && !isExcused {
 		g.overdrawn = true
 		w.charge(belowBudget, "%v leaves %d of %d nodes", m, left, size)
 	}
+}
+
+// countsAsUp reports whether the library may take a machine for one that serves.
+func (w *world) countsAsUp(m *machine) bool {
+	hasReturned := m.mayReturn && m.takesJobs() && w.reachable(m)
+	return hasReturned || m.joined && !m.chosen && (m.missedAt == 0 || w.recent(m.missedAt))
+}
+
+// hasLeftEmptySlotForAge reports whether a machine has gone for its age, and its slot has got no other.
+func (g *group) hasLeftEmptySlotForAge(m *machine) bool {
+	isSuccessor := func(other *machine) bool { return other.index == m.index && other.createdAt > m.createdAt }
+	return m.isAgedOut && m.health == gone && !slices.ContainsFunc(g.rented, isSuccessor)
 }
 
 func (w *world) judgeMinute(g *group) {
