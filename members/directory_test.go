@@ -23,7 +23,7 @@ func (w *world) moveToHome(id provisioning.NodeGroupID) {
 }
 
 func TestAGroupThatExistsMovesOnlyWithANewSpec(t *testing.T) {
-	for g, moved := range map[*storyGroup]int{new(needing("app", 3)): 3, new(quorumOf(3)): 0} {
+	for g, want := range map[*storyGroup]struct{ standIns, moved int }{new(needing("app", 3)): {1, 3}, new(quorumOf(3)): {0, 0}} {
 		play(t, func(w *world) {
 			w.start()
 			w.until(10*minute, w.hasReplaced(3, 3))
@@ -36,14 +36,14 @@ func TestAGroupThatExistsMovesOnlyWithANewSpec(t *testing.T) {
 			w.restart() // the choice is stored
 			w.pass(minute)
 			w.retireAll(g.id)
-			w.until(60*minute, w.hasReplaced(6, 3))
+			w.until(60*minute, w.hasReplaced(6+want.standIns, 3))
 			assert.Zero(t, w.inOwnDirectory())
 
 			w.setImage(g.id, "v2")
 			w.until(60*minute, func() bool {
 				return len(w.live()) == 3 && w.count(func(p *program) bool { return p.image == "v2" && p.works() }) == 3
 			})
-			assert.Equal(t, moved, w.inOwnDirectory())
+			assert.Equal(t, want.moved, w.inOwnDirectory())
 		}, *g)
 	}
 }

@@ -32,7 +32,7 @@ func TestAHandoverThatFailsOrCrashesLosesNothing(t *testing.T) {
 			w.set(func() { leaver.crashes = true })
 			w.restart()
 		}
-		w.pass(2 * minute)
+		w.pass(3 * minute) // each process gives the leave command some time before it calls a person
 		require.Equal(w.t, 3, w.working())
 		assert.Equal(w.t, 4, leaver.Exits)
 		assert.Zero(w.t, w.in("q-1").Handovers, "one member hands over at a time")

@@ -147,7 +147,9 @@ func TestAStopThatSavesNoRequestDoesNotWait(t *testing.T) {
 			require.True(w.T, w.Machines.PowerOff(w.started("proxy")[0].Key))
 		}},
 		"a proxy that leaves too": {groups: withProxy(), act: func(w *world) {
-			w.drain("proxy-0")
+			key := w.started("proxy")[0].Key // without a notice, the only proxy would work until it has a stand-in
+			w.controller().Deliver(provisioning.Observation{Kind: provisioning.LeaseEnds, Node: key.Node, Attempt: key.Attempt, In: 30 * time.Second})
+			w.drain(key.Node)
 			time.Sleep(time.Second)
 			drain(w)
 		}},

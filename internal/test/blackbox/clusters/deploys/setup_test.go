@@ -59,6 +59,13 @@ func installing(version string) groups {
 	return groups{"db": g}
 }
 
+// serverWith returns a plain group, in which each variable is an input of the setup.
+func serverWith(variables map[string]string) groups {
+	g := withSetup(servers(1, "serve"), "install")
+	g.Members.Program.Env = variables
+	return groups{"db": g}
+}
+
 func TestAnUndoneSetupLeavesWhatANewMachineWouldHave(t *testing.T) {
 	for end, newSetup := range map[string]command{"fails": fails, "hangs": takes(time.Hour), "succeeds": succeeds} {
 		for _, cut := range []string{"never", "before the undo", "in the undo"} {
@@ -136,13 +143,25 @@ func TestEachChangeOfAVariableRepeatsTheSetupUnlessItsInputsAreListed(t *testing
 func TestTheUndoOfANewVariableRepeatsTheSetup(t *testing.T) {
 	play(t, func(t *testing.T, w *world) {
 		w.define("install", installs(succeeds))
-		without := groups{"db": withSetup(group(1, "serve", clusterworld.Quorum), "install")}
-		w.settle(without)
-		w.apply(installing("2"))
+		w.settle(serverWith(nil))
+		w.apply(serverWith(map[string]string{"VERSION": "2"}))
 		p := w.awaitStart("serve", 2, time.Hour)
 		require.Equal(t, "2", w.fileOf(p, "deps"))
-		w.settle(without)
+		w.settle(serverWith(nil))
 		require.Empty(t, w.fileOf(p, "deps"))
+	})
+}
+
+func TestAVariableRepeatsNoSetupOfAQuorumByDefault(t *testing.T) {
+	play(t, func(t *testing.T, w *world) {
+		w.define("install", succeeds)
+		for _, version := range []string{"1", "2"} {
+			all := installing(version)
+			all["db"].Members.Program.SetupInputs = nil
+			w.settle(all)
+		}
+		require.Len(t, w.started("serve"), 2)
+		require.Len(t, w.started("install"), 1)
 	})
 }
 
@@ -170,7 +189,7 @@ func TestASecretRepeatsASetupOnlyInARestart(t *testing.T) {
 		}
 		rotate("first-token")
 		w.define("install", succeeds)
-		all := installing("1")
+		all := serverWith(map[string]string{"VERSION": "1"})
 		w.settle(all)
 		all["db"].Members.Program.SetupInputs = []string{"TOKEN"}
 		w.settle(all)
