@@ -132,7 +132,9 @@ func build(t *testing.T, env []string, dir string) {
 
 // install installs provisiond as a user does, outside the checkout, and lets it write and check its first file.
 func install(t *testing.T, env []string, dir string) {
-	run(t, dir, nil, "go", "mod", "download") // other modules come from the module cache
+	// Other modules come from the module cache. In a workspace, go mod download would also fetch all those that nothing imports.
+	run(t, dir, nil, "go", "mod", "graph")
+	run(t, dir, nil, "go", "list", "-deps", ".")
 	home := t.TempDir()
 	run(t, home, append(env, "GOBIN="+home), "go", "install", repository+"/cmd/provisiond@"+released)
 	run(t, home, nil, home+"/provisiond", "init")
