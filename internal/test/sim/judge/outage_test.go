@@ -28,6 +28,13 @@ func TestAHoldHidesNoSuccessOfALeader(t *testing.T) {
 	assert.Empty(t, v.first)
 }
 
+// The count falls, and then a member is adopted, so the surge moves down. It was in the slot that a kept stand-in covers.
+func TestASurgeThatMovesUpdatesACoveredSlot(t *testing.T) {
+	v := play(t, doubtStories.Example(1394012), nil)
+	assert.Positive(t, v.seen[loweredCopy])
+	assert.Empty(t, v.first)
+}
+
 const lostInOutage offence = "working machines destroyed while the service hears none"
 
 // keptInOutage is counted in verdict.seen.
