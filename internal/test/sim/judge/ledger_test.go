@@ -270,7 +270,7 @@ func (w *world) due(m *machine) bool {
 
 // boots reports whether a machine still has time to get ready.
 func (w *world) boots(m *machine) bool {
-	return m.readyAt == 0 && !m.leaving && w.now-m.createdAt < w.bootLimit(m)
+	return m.readyAt == 0 && !m.leaving && w.now-m.createdAt < w.bootLimit(m)+w.timeInOutage(m)
 }
 
 // drainsAfterTurn reports whether a job keeps a machine that was closed by choice.

@@ -63,6 +63,14 @@ func (w *world) isInOutage() bool {
 	return w.doubting != nil && w.during(networkCut) && w.cut.stride == 1
 }
 
+// timeInOutage returns how long a machine has existed during the last outage. A boot gets that time back.
+func (w *world) timeInOutage(m *machine) time.Duration {
+	if w.doubting == nil || w.cut.stride != 1 {
+		return 0
+	}
+	return max(min(w.now, w.until[networkCut])-max(m.createdAt, w.cut.beganAt), 0)
+}
+
 // canTellHealth reports whether the service can know if a machine works. In an outage, one that hangs is as silent as all others.
 func (w *world) canTellHealth(m *machine) bool {
 	isHiddenByOutage := m.health == hung && w.isInOutage()
@@ -91,7 +99,8 @@ func (w *world) mayEndInOutage(m *machine) bool {
 // hasCauseBesideSilence reports whether a machine would have to go even if the service heard it.
 func (w *world) hasCauseBesideSilence(m *machine) bool {
 	g := m.group
-	isOrderedAway := m.retired || m.givenUp || m.endsAt != 0 || w.operator.tearsDown
+	outlivesTask := w.isSidecar(g) && w.isSpare(m)
+	isOrderedAway := m.retired || m.givenUp || m.endsAt != 0 || w.operator.tearsDown || outlivesTask
 	isOld := g.ages && w.now-m.createdAt >= maxAge*9/10
 	isOutOfShape := m.image != g.image || m.standIn || m.forgotten || m.dear || isOld
 	if w.pool == nil || w.isMember(m) {
