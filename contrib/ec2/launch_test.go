@@ -160,6 +160,14 @@ func TestUserDataOfAnotherFormat(t *testing.T) {
 	require.Contains(t, log.String(), "Lifetime is ignored")
 }
 
+func TestUserDataWithCertificatesIsCompressed(t *testing.T) {
+	certificates := make([]byte, maxUserData*3/4)
+	rand.NewChaCha8([32]byte{}).Read(certificates)
+	config := Config{Launch: ownUserData("#!/bin/sh\n# " + base64.StdEncoding.EncodeToString(certificates)), UserData: "#!/bin/sh"}
+	_, err := newRegion(t).open(t, config).CreateLease(t.Context(), providertest.Request(group.Shape))
+	require.NoError(t, err)
+}
+
 func TestBadUserData(t *testing.T) {
 	noise := make([]byte, maxUserData)
 	rand.NewChaCha8([32]byte{}).Read(noise)

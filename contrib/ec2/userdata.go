@@ -85,7 +85,7 @@ func (p *Provider) userData(key provisioning.ExternalKey, launch, template, scri
 		return []byte(text), nil
 	}
 	var packed bytes.Buffer
-	w := gzip.NewWriter(&packed)
+	w, _ := gzip.NewWriterLevel(&packed, gzip.BestCompression) // the default level does not shrink base64, such as certificates
 	w.Write([]byte(text)) // a Buffer does not fail
 	w.Close()
 	if packed.Len() > maxUserData {
