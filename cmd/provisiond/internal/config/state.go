@@ -56,7 +56,13 @@ func isOccupied(path string) bool {
 }
 
 // Shelves returns the places of the file's state directory in the repositories around it, whether it uses one or not.
-func (f *File) Shelves() []statedir.Shelf { return statedir.Shelves(stateBeside(f.Dir(), f.Path)) }
+// A File that only names a state directory, and was not read, has none.
+func (f *File) Shelves() []statedir.Shelf {
+	if f.source == nil {
+		return nil
+	}
+	return statedir.Shelves(stateBeside(f.Dir(), f.Path))
+}
 
 // hiddenState warns of an outdated store that would come back into use if "git clean" deleted the present one.
 func (w *warner) hiddenState() {
