@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning/internal/supervise/outputs"
 	programs "github.com/swactor/provisioning/internal/supervise/program"
 )
 
@@ -266,6 +267,24 @@ func TestScript_EveryEndDeliversTheOutputs(t *testing.T) {
 		assert.Empty(t, r.await("unsent", "").Get("failed"))
 		assert.Equal(t, "x", r.delivered("second/tries"))
 		assert.Equal(t, starts, r.read("starts"))
+	})
+}
+
+// A task of provisiond delivers even if it has no results, and its image may have only sh, curl and coreutils.
+func TestScript_DeliversNothingWithoutTar(t *testing.T) {
+	eachBareShell(t, func(t *testing.T, r *rig) {
+		require.NoError(t, os.WriteFile(filepath.Join(r.dir, "tar"), []byte("#!/bin/sh\nexit 127\n"), 0o755))
+		delivery := outputs.Delivery{Dir: t.TempDir(), Group: "job", Run: "first"}
+		r.inject("outputs", func(w http.ResponseWriter, request *http.Request, _ []byte) {
+			if _, err := outputs.Receive(w, request, delivery); assert.NoError(t, err) {
+				confirmDelivery(w, nil)
+			}
+		})
+		digest := r.offer(programs.Definition{Command: shellWords(gate)}, nil)
+		r.deploy(digest, "1", "swactor_outputs=first", "next=once")
+		r.await("unsent", "1")
+		r.write("open", "")
+		assert.Empty(t, r.await("unsent", "").Get("failed"))
 	})
 }
 

@@ -107,13 +107,18 @@ pack_matches() {
 	[ $# = 0 ] || pack -h "$@"
 }
 
+# pack_written prints an empty archive itself, so that a task without results needs no tar.
+pack_written() {
+	if entries=$(ls -A "$outputs") && [ -z "$entries" ]; then head -c 1024 /dev/zero; else pack -C "$outputs" .; fi
+}
+
 # pack_outputs prints the archive of the outputs, and then those of what is collected. Call it in a subshell.
 # shellcheck disable=SC2120 # it sets its own arguments
 pack_outputs() {
 	packed=0
 	eval "set -- $swactor_collect"
 	[ -z "$reused_at" ] || print_change_times "$@"
-	pack -C "$outputs" .
+	pack_written
 	pack_linked "${outputs##*/}"
 	! cd "${directory:-.}" 2>/dev/null || for pattern; do pack_matches "$pattern"; done
 	[ "$packed" = 0 ] || printf 'tar=%s ' "$packed" >&3
