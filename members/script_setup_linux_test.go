@@ -259,6 +259,16 @@ func TestScript_DeliversNoFileOfAnEarlierRun(t *testing.T) {
 		assert.Equal(t, []string{dir + "/job/2/0/both.pt", dir + "/job/2/0/new.pt"}, files)
 		assert.FileExists(t, dir+"/job/2/0/r/copied")
 		assert.NoFileExists(t, dir+"/job/2/0/r/recent")
+
+		// After a typo in a pattern, the next run may find its work done. No other directory has those results.
+		patterns = []string{"r", "modle"}
+		run("3", "touch model")
+		patterns = []string{"r", "model"}
+		assert.Contains(t, run("4", "true"), `"model": what has arrived is older than this run`)
+		assert.FileExists(t, dir+"/job/4/0/model")
+		assert.NoFileExists(t, dir+"/job/4/0/r/recent")
+		run("5", "true")
+		assert.NoFileExists(t, dir+"/job/5/0/model")
 	})
 }
 

@@ -77,10 +77,13 @@ pack_targets() { pack -h "$@" && return "$packed"; }
 pack_linked() { print_outer_links "$1" | with_paths pack_targets || packed=$?; }
 
 # print_change_times PATTERN... tells the service which files an earlier run has left. It delivers any that the list lacks.
+# So the list skips a pattern that the last run did not have, whose files may never have been delivered.
 print_change_times() (
 	IFS=
 	set +f
+	before=$(cat "$collected-before")
 	! cd "${directory:-.}" || for pattern; do
+		case $newline$before$newline in *"$newline$pattern$newline"*) ;; *) continue ;; esac
 		# shellcheck disable=SC2086 # it is a pattern
 		find -H ./$pattern -name .. -prune -o ! -type d ! -path "*$newline*" -exec stat -c '%Z %n' {} +
 	done
@@ -132,6 +135,8 @@ print_delivery() {
 	printf %s "$reply"
 } 3>&1
 
+note_collected() { [ -z "$release" ] || eval "printf '%s\\n' $swactor_collect" >"$collected"; }
+
 # deliver lets a success outlast a power cut only together with its outputs. A failure of tar counts only if the service
 # has read to the end, because tar also fails when the connection does.
 deliver() {
@@ -140,7 +145,10 @@ deliver() {
 	reply=$(print_delivery)
 	text=${reply%???}
 	case $reply in
-	"# delivered$newline"*200) printf %s "${text#*"$newline"}" && return ;;
+	"# delivered$newline"*200)
+		note_collected
+		printf %s "${text#*"$newline"}" && return
+		;;
 	*507) printf %s "${text#tar=* }" ;;
 	'tar=141 '*) return "$unanswered" ;;
 	tar=*'# delivered'*200 | tar=*400) echo "not all outputs can be read" ;;
