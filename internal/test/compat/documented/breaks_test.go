@@ -81,6 +81,10 @@ var breaks = []deliberateBreak{
 		},
 	},
 	{
+		changelog: "a setup outside a quorum that is slow", // an empty list now differs from none, so JSON keeps it
+		names:     []string{"members.Program.SetupInputs"},
+	},
+	{
 		changelog: "a call of `Watch` in `contrib/vsphere`",
 		names:     []string{"vsphereprovisioning.Provider.Watch"},
 	},
