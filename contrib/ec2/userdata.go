@@ -85,7 +85,8 @@ func (p *Provider) userData(key provisioning.ExternalKey, launch, template, scri
 		return []byte(text), nil
 	}
 	var packed bytes.Buffer
-	w, _ := gzip.NewWriterLevel(&packed, gzip.BestCompression) // the default level does not shrink base64, such as certificates
+	// The default level does not shrink base64, such as that of certificates.
+	w, _ := gzip.NewWriterLevel(&packed, gzip.BestCompression)
 	w.Write([]byte(text)) // a Buffer does not fail
 	w.Close()
 	if packed.Len() > maxUserData {

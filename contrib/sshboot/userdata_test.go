@@ -77,7 +77,7 @@ func TestReadSecret(t *testing.T) {
 // Other user data stays the same, because a provider may compare a repeated create with the first.
 func TestOnlyAnEmptyKeyOfTheSeedIsPreset(t *testing.T) {
 	for part, empty := range map[string]bool{
-		"ssh_authorized_keys:":                                  true,
+		"ssh_authorized_keys:": true,
 		"ssh_authorized_keys: # none yet\r\n\r\nruncmd: []\r\n": true,
 		"ssh_authorized_keys: ~\n":                              true,
 		"ssh_authorized_keys:\n  {% for key in keys %}\n":       true,

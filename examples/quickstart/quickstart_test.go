@@ -74,8 +74,8 @@ func TestBadShape(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "shape.json")
 	for text, want := range map[string]string{
 		"": "is empty",
-		`{"runId": "r", "generation": 1, "groups": [{"groupId": "w", "cuont": 1}]}`:  `did you mean "count"`,
-		`{"runId": "r", "groups": []}`:                                               "no group",
+		`{"runId": "r", "generation": 1, "groups": [{"groupId": "w", "cuont": 1}]}`: `did you mean "count"`,
+		`{"runId": "r", "groups": []}`: "no group",
 		`{"runId": "r", "generation": 1, "groups": [{"groupId": "w", "count": -1}]}`: "must not be negative",
 	} {
 		require.NoError(t, os.WriteFile(name, []byte(text), 0o600))
