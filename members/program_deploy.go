@@ -31,6 +31,8 @@ func (s surroundings) LaggingProxies() (all []group.Proxy) {
 	return all
 }
 
+func (s surroundings) IsScaled() bool { return s.scaler != nil }
+
 func (s surroundings) IsSoldOut(index int) bool {
 	n := lifecycle.ReadSlot(s.controller, provisioning.NewLogicalNodeID(s.ID, index))
 	lasts := slices.Contains([]lifecycle.Refusal{lifecycle.SoldOut, lifecycle.Quota, lifecycle.BadSpec, lifecycle.Capped}, n.Create.Refusal)

@@ -2,14 +2,20 @@
 //
 // The controller begins a requested drain at once, and a deploy does not ask it before a restart. So a loop over the slots of a
 // group, or one drain beside a deploy, could stop every server. Such a drain is held until the group can spare the machine.
+// If the drain comes first, the deploy spares the last server instead.
 
 package group
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/swactor/provisioning/members/internal/machine"
+	"github.com/swactor/provisioning/members/internal/permit"
 )
+
+// vacancyTime is how long a deploy waits for a slot to get a machine, because its destroy or its creates may keep failing.
+const vacancyTime = 10 * time.Minute
 
 // Successors says whether a group can get other machines.
 type Successors struct {
@@ -19,9 +25,33 @@ type Successors struct {
 
 // IsDrainedAtWork reports whether a person has asked a machine to leave that still works, and that nothing forces to go now.
 func (v *View) IsDrainedAtWork(m *machine.Machine) bool {
-	hasServers := !v.IsCoupled && !v.IsFinite && !v.Sidecar
 	canWait := m.Scripted && m.Leave.Requested && m.Desired && !m.HasNotice() && !v.Ends
-	return hasServers && canWait && (v.staysAtWork(m) || v.MayYetReport(m) && !m.Leave.Busy)
+	return v.hasServers() && canWait && (v.staysAtWork(m) || v.MayYetReport(m) && !m.Leave.Busy)
+}
+
+func (v *View) hasServers() bool { return !v.IsCoupled && !v.IsFinite && !v.Sidecar }
+
+// expectsRelief reports whether only one server works, and a slot without a machine in service can get one. d may be nil.
+func (v *View) expectsRelief(d *deploy, around Surroundings) bool {
+	if d == nil || !v.hasServers() || v.Slots <= v.budget || around.IsScaled() {
+		return false
+	}
+	isFilled, working := make(map[int]bool), 0
+	for i, m := range v.Machines {
+		isFilled[m.Index] = d.Slots[i].Health != permit.Absent
+		if d.StateOf(&d.Slots[i]) == permit.Ready {
+			working++
+		}
+	}
+	if working != 1 {
+		return false
+	}
+	for index := range v.spec.Count {
+		if isDesired(v.spec, index) && !isFilled[index] && !around.IsSoldOut(index) {
+			return true
+		}
+	}
+	return false
 }
 
 // WhyNotSpared says why the group cannot do without a machine yet, or returns "".

@@ -11,6 +11,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/clusters"
+	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/members"
 )
 
@@ -85,19 +86,46 @@ func TestADrainAndADeployLeaveAServer(t *testing.T) {
 		for slot := range 2 {
 			t.Run(fmt.Sprint("db-", slot, " after ", after), func(t *testing.T) {
 				play(t, func(t *testing.T, w *world) {
-					w.watchTraffic()
+					f := w.watchTraffic()
+					w.define("new server", w.commands["server"])
 					site := func(db clusters.Group) groups { return groups{"db": db, "proxy": users(1, "proxy", "reload")} }
-					w.settle(site(servers(2, "v1")))
+					w.settle(site(servers(2, "server")))
 					drained := members.List(w.controller(), "db")[slot]
-					w.apply(site(servers(2, "v2")))
+					w.apply(site(servers(2, "new server")))
 					require.Positive(t, w.fewestServing(after, false))
 					w.retire(drained)
 					require.Equal(t, 1, w.fewestServing(8*time.Minute, false))
 					w.requireGone(drained)
 					require.Equal(t, 2, w.countServing())
+					require.GreaterOrEqual(t, len(f.stopped()), 2)
+					for i, s := range f.stopped() {
+						require.False(t, s.wasListed, "stop %d", i)
+					}
 				})
 			})
 		}
+	}
+}
+
+func TestADeploySparesTheLastServerWhileASuccessorCanBeHad(t *testing.T) {
+	createFails := func(c fakebackend.Call) bool { return c.Kind == provisioning.CreateLease }
+	for name, c := range map[string]struct {
+		refuse      func(*world)
+		least, most time.Duration // until the restart
+	}{
+		"it is sold out":   {func(w *world) { w.isSoldOut.Store(true) }, 0, 2 * time.Minute},
+		"its creates fail": {func(w *world) { w.fault.Store(&createFails) }, 9 * time.Minute, 12 * time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, func(t *testing.T, w *world) {
+				w.settle(groups{"db": servers(2, "v1")})
+				c.refuse(w)
+				w.retire(members.List(w.controller(), "db")[0])
+				w.apply(groups{"db": servers(2, "v2")})
+				require.Positive(t, w.fewestServing(c.least, false))
+				w.awaitStart("v2", 1, c.most-c.least)
+			})
+		})
 	}
 }
 
