@@ -62,6 +62,36 @@ func TestNoPlannedStopBehindHaproxyFailsARequest(t *testing.T) {
 	})
 }
 
+// A site of two servers can spare only one, so each of these stops has to wait for another.
+func TestStopsThatOverlapBehindHaproxyFailNoRequest(t *testing.T) {
+	isolated(t, []string{"haproxy", "python3"}, func(l *lab) {
+		l.writeWebExample()
+		l.edit("count: 3", "count: 2")
+		l.startService()
+		servers := serversAmong(l.settle(3))
+		l.do("wait", "-timeout", patience.String())
+		proxy := l.awaitHead("proxy")
+
+		l.requestDuring(proxy, "a drain of both servers", func() {
+			l.drain(servers...)
+			servers = serversAmong(l.settle(3, servers...))
+		})
+		// The deploy begins with one of the two, so the drain meets both the server that restarts and the one that serves.
+		for i := range servers {
+			l.requestDuring(proxy, fmt.Sprintf("a drain of server %d during a deploy", i), func() {
+				program := read(l.T, path("web/server.py")) + "# This line makes a new version.\n"
+				write(l.T, path("web/server.py"), program)
+				l.do("reload", "web")
+				_, err := l.try("wait", "-timeout", "1s")
+				require.Error(l, err, "the deploy is over before the drain")
+				l.drain(servers[i])
+				l.do("wait", "-timeout", patience.String())
+				servers = serversAmong(l.settle(3, servers[i]))
+			})
+		}
+	})
+}
+
 // The test plays the service, and replaces all servers at once. So no server of the old worker is left.
 func TestConnectionsToHaproxyOutlastAllItsServers(t *testing.T) {
 	isolated(t, []string{"haproxy", "python3"}, func(l *lab) {
