@@ -130,13 +130,18 @@ func TestNoTaskBothSucceedsAndLosesItsOutputs(t *testing.T) {
     task: {outputs: reports/data, maxOutputsGB: 1}
     setup: mkdir data && truncate -s 2G data/corpus
     command: test -s data/corpus
+  mistyped:
+    task: {collect: [checkpoint]}
+    command: mkdir checkpoints; echo weights >checkpoints/model
 version: 3`)
 	s.put("token", "a-secret")
 	s.start()
 	stdout, stderr := s.exits(1, "wait", "cached")
 	assert.Regexp(t, `not all outputs of cached-0 have arrived.*stay billed until.*"cache": the link`, stdout+stderr)
-	stdout, stderr = s.exits(1, "wait", "silent")
-	assert.Regexp(t, `have delivered no file.*stay billed until`, stdout+stderr)
+	for _, task := range []string{"silent", "mistyped"} {
+		stdout, stderr = s.exits(1, "wait", task)
+		assert.Regexp(t, `have delivered no file.*stay billed until`, stdout+stderr, task)
+	}
 	assert.NotContains(t, s.run("wait", "idle"), "outputs")
 	for task, file := range map[string]string{"plain": "model", "booted": "model", "linked": "model", "collected": "results/model"} {
 		dir := regexp.MustCompile(`its outputs are in ([^;\s]*Z)`).FindStringSubmatch(s.run("wait", task))
@@ -147,8 +152,9 @@ version: 3`)
 	}
 	assert.Equal(t, []string{"weights"}, s.lines("results/cached/latest/0/model"))
 	assert.NoFileExists(t, filepath.Join(s.dir, "results/cached/latest/0/cache/token"))
-	assert.Len(t, s.machines(), 2)
-	s.run("cancel", "cached")
-	s.run("cancel", "silent")
+	assert.Len(t, s.machines(), 3)
+	for _, task := range []string{"cached", "silent", "mistyped"} {
+		s.run("cancel", task)
+	}
 	assert.Empty(t, s.machines())
 }
