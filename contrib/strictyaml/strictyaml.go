@@ -101,6 +101,8 @@ var (
 	badCharacter  = regexp.MustCompile(`found character that cannot start any token`)
 	badAnchor     = regexp.MustCompile(`did not find expected alphabetic or numeric character`)
 	badEncoding   = regexp.MustCompile(`UTF-8|control characters`)
+	badColon      = regexp.MustCompile(`mapping values are not allowed`)
+	badEscape     = regexp.MustCompile(`found unknown escape character`)
 	badIndent     = regexp.MustCompile(`did not find expected (?:key|'-' indicator)|found a tab character`)
 )
 
@@ -122,6 +124,10 @@ func syntaxError(file []byte, err error, afterFirstDocument bool) error {
 		return faultAt(line, "indent with spaces instead of tabs, and quote a text that begins with @, % or `")
 	case badIndent.MatchString(problem):
 		return faultAt(line, "the line does not fit below those above; check the quotes, and indent with spaces")
+	case badColon.MatchString(problem): // after a line such as count:3, the parser objects only to the next key
+		return faultAt(line, "a colon is out of place; quote a text that contains one, or check the indentation and the space after the colon in the line above")
+	case badEscape.MatchString(problem):
+		return faultAt(line, "a backslash between double quotes begins no known escape; double it, or use single quotes")
 	case badAnchor.MatchString(problem):
 		return faultAt(line, "quote a text that begins with * or &")
 	case badEncoding.MatchString(problem):
