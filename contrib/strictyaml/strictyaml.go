@@ -82,7 +82,7 @@ func parse(file []byte) (root *yaml.Node, err error) {
 		case errors.Is(err, io.EOF):
 			return root, nil
 		case err != nil:
-			return nil, syntaxError(file, err, root != nil)
+			return nil, syntaxError(err, file, root != nil)
 		}
 		switch content := document.Content[0]; {
 		case content.ShortTag() == "!!null" && content.Value == "":
@@ -107,7 +107,7 @@ var (
 )
 
 // syntaxError rewrites the errors of the parser that would puzzle, mislead or leak.
-func syntaxError(file []byte, err error, afterFirstDocument bool) error {
+func syntaxError(err error, file []byte, afterFirstDocument bool) error {
 	found, ok := errors.AsType[*yaml.LoadError](err)
 	if !ok {
 		return faultAt(0, err.Error())
@@ -133,8 +133,15 @@ func syntaxError(file []byte, err error, afterFirstDocument bool) error {
 	case badEncoding.MatchString(problem):
 		return faultAt(line, problem+"; save the file as plain text in UTF-8")
 	default:
-		// An open bracket or quote shows only after the last line, so the line where it begins is of more use.
-		lastLine := 1 + bytes.Count(bytes.TrimRight(file, "\r\n"), []byte("\n"))
-		return faultAt(min(cmp.Or(found.ContextMark.Line, line), lastLine), problem+"; check the indentation, the brackets and the quotes here")
+		// An open bracket or quote shows only at the end of the file, so the line where it begins is of more use.
+		line = min(cmp.Or(found.ContextMark.Line, line), lastLine(file))
+		return faultAt(line, problem+"; check the indentation, the brackets and the quotes here")
 	}
+}
+
+var lineBreak = regexp.MustCompile(`\r\n|[\r\n\x{85}\x{2028}\x{2029}]`)
+
+// lastLine returns the number of the last line that is not blank. The parser puts the end of a file into a later one.
+func lastLine(file []byte) int {
+	return len(lineBreak.FindAllIndex(bytes.TrimRight(file, " \t\r\n"), -1)) + 1
 }

@@ -71,6 +71,7 @@ var typingErrors = []struct{ right, wrong, want string }{
 	{"role: worker", "role: hunter2: a", "line 15: a colon is out of place; quote a text"},
 	{"groupId: a", "groupId:a", "line 5: a colon is out of place"},
 	{"four", `"hunter2\."`, "line 8: a backslash between double quotes"},
+	{"role: worker", "role: [\n", "line 15: did not find expected node content"},
 	{"    role: worker", "   role: worker", "line 15: the line does not fit"},
 	{"    role: worker\n", "   role: worker", "line 15: the line does not fit"},
 	{"      args:", "     args:", "line 9: the line does not fit"},
