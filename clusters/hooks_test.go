@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"log/slog"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -69,6 +70,28 @@ func TestAdmitSeesSpecsBeforeTheirCommit(t *testing.T) {
 		_, err := w.Await(names[0])
 		require.ErrorIs(w.T, err, clusters.ErrNotFound)
 		w.Reach("new", one, 5)
+	})
+}
+
+func TestAdmitRefusesALargeSpecBeforeItIsPlanned(t *testing.T) {
+	play(t, func(w *world) {
+		w.Config.Admit = withinQuota(20_000)
+		w.Start()
+		specOf := func(count int) clusters.Spec { return clusters.Spec{Groups: groups{"w": group(count, "app", plain)}} }
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		_, planErr := w.Plan(w.Process, "c", specOf(1_000_000))
+		applyErr := w.Apply(w.Process, "c", specOf(1_000_000))
+		runtime.ReadMemStats(&after)
+		require.ErrorIs(w.T, planErr, errQuota)
+		require.ErrorIs(w.T, applyErr, errQuota)
+		require.Less(w.T, after.TotalAlloc-before.TotalAlloc, uint64(20<<20))
+
+		for _, name := range []string{"a", "b"} { // the first plan reserves nothing
+			plan, err := w.Plan(w.Process, name, specOf(15_000))
+			require.NoError(w.T, err)
+			require.Len(w.T, plan.Machines.Inserts, 15_000)
+		}
 	})
 }
 
