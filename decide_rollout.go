@@ -35,6 +35,7 @@ package provisioning
 import (
 	"cmp"
 	"crypto/sha256"
+	"iter"
 	"slices"
 	"time"
 
@@ -116,7 +117,8 @@ type rolloutTracker struct {
 }
 
 // A groupView is the rolloutDecision of a group, computed from scratch from all of its nodes. Decide
-// and Explain use it, because they may be given a state or a shape that no pass has seen.
+// and Explain use it, because they may be given a state or a shape that no pass has seen. If one has,
+// viewAtRest takes a shortcut.
 type groupView struct {
 	rolloutDecision
 
@@ -135,22 +137,48 @@ func (g *desiredGroup) view(nodes *nodeGroup, now instant) groupView {
 // viewWith returns the groupView of nodes, given facts. Unless the group has a rollout policy or is
 // halted, there is nothing to compute: the target of every desired slot is simply the desired spec.
 func (g *desiredGroup) viewWith(facts driverFacts, nodes *nodeGroup, now instant) groupView {
-	if !g.rollout.isRolling() && nodes.rolloutState.haltedAfter == 0 {
+	if g.needsNoRollout(nodes) {
 		return groupView{rolloutDecision: rolloutDecision{want: *g}}
 	}
-	v := groupView{selected: make(map[*node]bool)}
+	var v groupView
 	v.want = g.withSurge(nodes)
 	waiting := v.countRoles(nodes, now)
+	v.decide(facts, nodes, slices.Values(waiting), now)
+	return v
+}
+
+// viewAtRest is like view, but takes the counts from the tracker of nodes, so its cost does not grow
+// with the group. The cluster must be at rest, and g must be what the last pass has seen.
+func (g *desiredGroup) viewAtRest(nodes *nodeGroup, now instant) groupView {
+	if g.needsNoRollout(nodes) {
+		return g.view(nodes, now)
+	}
+	tracker := &nodes.tracker
+	var v groupView
+	v.want = g.withSurge(nodes)
+	v.roles = tracker.roles
+	v.migrations = tracker.migrations
+	v.decide(tracker.facts(), nodes, tracker.waiting.ascending(), now)
+	return v
+}
+
+func (g *desiredGroup) needsNoRollout(nodes *nodeGroup) bool {
+	return !g.rollout.isRolling() && nodes.rolloutState.haltedAfter == 0
+}
+
+// decide fills in the rest of v from its counts. waiting yields the nodes that are waiting to be
+// selected, in their replacementOrder.
+func (v *groupView) decide(facts driverFacts, nodes *nodeGroup, waiting iter.Seq[*node], now instant) {
+	v.selected = make(map[*node]bool)
 	v.state = nodes.rolloutState.next(&v.want, nodes, &v.roles, facts, now)
 	v.want.extraSurge = int(v.state.extraSurge)
 	v.targets = v.nextTargets(&v.state, nodes, facts.returnOptions)
-	for _, n := range v.selectWithinAllowance(&v.state, nodes, slices.Values(waiting), now) {
+	for _, n := range v.selectWithinAllowance(&v.state, nodes, waiting, now) {
 		v.selected[n] = true
 	}
 	for _, n := range v.selectForReturn(nodes, facts.returnOptions) {
 		v.selected[n] = true
 	}
-	return v
 }
 
 // countRoles fills in v.roles and v.migrations. It returns the nodes that are waiting to be

@@ -124,6 +124,32 @@ func (h *nodeHeap) drain() iter.Seq[*node] {
 	}
 }
 
+// ascending yields the nodes in order, and leaves them in the heap. The first costs nothing, and the
+// second takes a sort of all.
+func (h *nodeHeap) ascending() iter.Seq[*node] {
+	return func(yield func(*node) bool) {
+		if len(h.entries) == 0 || !yield(h.entries[0].node) {
+			return
+		}
+		for _, entry := range slices.SortedFunc(slices.Values(h.entries[1:]), h.compare) {
+			if !yield(entry.node) {
+				return
+			}
+		}
+	}
+}
+
+// compare is less in the form that package slices takes.
+func (h *nodeHeap) compare(a, b heapEntry) int {
+	switch {
+	case h.less(a, b):
+		return -1
+	case h.less(b, a):
+		return +1
+	}
+	return 0
+}
+
 // sift moves the unused index hole up or down to where entry belongs, and stores entry there.
 func (h *nodeHeap) sift(hole int, entry heapEntry) {
 	for hole > 0 {
