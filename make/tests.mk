@@ -100,8 +100,8 @@ endif
 	$(if $(SHORT),,cd cmd/provisiond && GOOS=linux GOARCH=arm64 CGO_ENABLED=0 $(GO) vet -bool ./...)
 
 .PHONY: histories
-histories: ## check that random histories go exactly as in an earlier commit (BASE=HEAD N=100)
-	@$(GO) run ./internal/test/histories -base "$(or $(BASE),HEAD)" -n "$(or $(N),100)"
+histories: ## check that random histories go exactly as in an earlier commit (BASE=HEAD N=100; STORIES=1 for those of the judge)
+	@$(GO) run ./internal/test/histories -base "$(or $(BASE),HEAD)" -n "$(or $(N),100)" $(if $(STORIES),-stories)
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (default 10s)

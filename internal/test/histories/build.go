@@ -4,10 +4,8 @@ package main
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -47,32 +45,22 @@ func (s source) buildWorkingTree(dir string, flags ...string) (player, error) {
 	return p, build(s.dir, p.binary, flags...)
 }
 
-// buildCommit builds the program against a commit, unless the cache has it. The directory of the result is named after
-// everything that determines a transcript: the commit, the files of the program, and the version of Go.
+// buildCommit builds the program against a commit, unless the cache has it.
 func (s source) buildCommit(revision, cache string) (player, error) {
-	text, err := output(s.moduleDir, "git", "rev-parse", "--verify", revision+"^{commit}")
+	commit, err := findCommit(s.moduleDir, revision)
 	if err != nil {
 		return player{}, err
 	}
-	commit := string(bytes.TrimSpace(text))
-	files, err := s.filesFor(commit)
+	files, err := s.filesFor(commit.hash)
 	if err != nil {
 		return player{}, err
 	}
-	toolchain, err := output(s.moduleDir, "go", "version")
+	dir, err := commit.dirIn(cache, files)
 	if err != nil {
 		return player{}, err
 	}
-	hash := sha256.New()
-	hash.Write(toolchain)
-	for _, name := range slices.Sorted(maps.Keys(files)) {
-		fmt.Fprintf(hash, "%s %q\n", name, files[name])
-	}
-	p := playerIn(filepath.Join(cache, fmt.Sprintf("%.12s-%x", commit, hash.Sum(nil)[:8])))
-	if _, err := os.Stat(p.binary); err == nil {
-		return p, nil
-	}
-	return p, s.buildInCopy(commit, files, p.binary)
+	p := playerIn(dir)
+	return p, commit.buildOnce(p.binary, func(tree, binary string) error { return buildWith(files, tree, binary) })
 }
 
 // filesFor returns the files of the program for a commit, by their names.
@@ -98,19 +86,8 @@ func (s source) filesFor(commit string) (map[string][]byte, error) {
 	return nil, fmt.Errorf("the commit %s has no %s, so it is too old to compare with", commit, hooksFile)
 }
 
-// buildInCopy adds the files to a temporary copy of a commit, and builds them there.
-func (s source) buildInCopy(commit string, files map[string][]byte, binary string) error {
-	tree, err := os.MkdirTemp("", "histories")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(tree)
-	if _, err := output(s.moduleDir, "git", "archive", "-o", filepath.Join(tree, "commit.tar"), commit); err != nil {
-		return err
-	}
-	if _, err := output(tree, "tar", "-xf", "commit.tar"); err != nil {
-		return err
-	}
+// buildWith adds the files to a copy of the repository, and builds them there.
+func buildWith(files map[string][]byte, tree, binary string) error {
 	dir := filepath.Join(tree, "internal", "play")
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
@@ -120,15 +97,7 @@ func (s source) buildInCopy(commit string, files map[string][]byte, binary strin
 			return err
 		}
 	}
-	built := filepath.Join(tree, filepath.Base(binary))
-	if err := build(dir, built); err != nil {
-		return err
-	}
-	program, err := os.ReadFile(built)
-	if err != nil {
-		return err
-	}
-	return writeAtomically(binary, program, 0o755)
+	return build(dir, binary)
 }
 
 // build compiles the program in dir. With -trimpath, copies of the repository share Go's build cache.

@@ -12,17 +12,23 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 )
 
-// player is the program, built against one version of the library.
-type player struct{ binary string }
+// player is a program, built against one version of the library.
+type player struct {
+	binary string
+	flags  []string // for each run
+}
 
-func playerIn(dir string) player { return player{filepath.Join(dir, "play.exe")} } // Windows needs the suffix
+func playerIn(dir string, flags ...string) player {
+	return player{binary: filepath.Join(dir, "play.exe"), flags: flags} // Windows needs the suffix
+}
 
 func (p player) command(from, to int, flags ...string) *exec.Cmd {
-	cmd := exec.Command(p.binary, append(flags, "-from", strconv.Itoa(from), "-to", strconv.Itoa(to))...)
+	cmd := exec.Command(p.binary, slices.Concat(p.flags, flags, []string{"-from", strconv.Itoa(from), "-to", strconv.Itoa(to)})...)
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", "GOGC=800") // a history has one thread, and keeps little memory
 	return cmd
 }
@@ -30,7 +36,7 @@ func (p player) command(from, to int, flags ...string) *exec.Cmd {
 // digests yields one line for each seed in the range, as soon as it is known. An error ends the sequence.
 func (p player) digests(from, to int) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
-		var stderr bytes.Buffer
+		var stderr, remarks bytes.Buffer
 		cmd := p.command(from, to)
 		cmd.Stderr = &stderr
 		stdout, err := cmd.StdoutPipe()
@@ -42,7 +48,12 @@ func (p player) digests(from, to int) iter.Seq2[string, error] {
 			return
 		}
 		seed := from
-		for lines := bufio.NewScanner(stdout); lines.Scan(); seed++ {
+		for lines := bufio.NewScanner(stdout); lines.Scan(); {
+			if !strings.HasPrefix(lines.Text(), strconv.Itoa(seed)+" ") { // a test binary also prints its verdict
+				fmt.Fprintln(&remarks, lines.Text())
+				continue
+			}
+			seed++
 			if !yield(lines.Text(), nil) {
 				_ = cmd.Process.Kill() // it may have ended already
 				_ = cmd.Wait()         // which can only report the kill
@@ -50,7 +61,7 @@ func (p player) digests(from, to int) iter.Seq2[string, error] {
 			}
 		}
 		if err := cmd.Wait(); err != nil || seed != to {
-			yield("", fmt.Errorf("%s has stopped in history %d (%s):\n%s", p.binary, seed, cmd.ProcessState, &stderr))
+			yield("", fmt.Errorf("%s has stopped in history %d (%s):\n%s%s", p.binary, seed, cmd.ProcessState, &remarks, &stderr))
 		}
 	}
 }

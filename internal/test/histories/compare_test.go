@@ -16,19 +16,21 @@ import (
 // buildWithChange builds the program so that it runs a statement before the first history. By assigning to an
 // exported variable, the statement can change what the library does without depending on the library's source text.
 func buildWithChange(t *testing.T, program source, statement string) player {
-	dir := t.TempDir()
-	file := filepath.Join(dir, "change.go")
 	text := "package main\n\nimport \"github.com/swactor/provisioning\"\n\nfunc init() { " + statement + " }\n"
-	require.NoError(t, os.WriteFile(file, []byte(text), 0o644))
-
-	overlay, err := json.Marshal(map[string]any{"Replace": map[string]string{filepath.Join(program.dir, "change.go"): file}})
-	require.NoError(t, err)
-	overlayFile := filepath.Join(dir, "overlay.json")
-	require.NoError(t, os.WriteFile(overlayFile, overlay, 0o644))
-
-	changed, err := program.buildWorkingTree(dir, "-overlay", overlayFile)
+	changed, err := program.buildWorkingTree(t.TempDir(), overlay(t, filepath.Join(program.dir, "change.go"), text)...)
 	require.NoError(t, err)
 	return changed
+}
+
+// overlay returns the flags with which Go builds as if a file had this text.
+func overlay(t *testing.T, file, text string) []string {
+	dir := t.TempDir()
+	replacement, overlayFile := filepath.Join(dir, "replacement"), filepath.Join(dir, "overlay.json")
+	require.NoError(t, os.WriteFile(replacement, []byte(text), 0o644))
+	replacements, err := json.Marshal(map[string]any{"Replace": map[string]string{file: replacement}})
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(overlayFile, replacements, 0o644))
+	return []string{"-overlay", overlayFile}
 }
 
 func TestCompare(t *testing.T) {

@@ -82,6 +82,7 @@ func (b backend) callNode(lease provisioning.ProviderLeaseID, effect func(*machi
 func (w *world) listed(m *machine) bool { return w.now >= m.createdAt+listLag }
 
 func (b backend) CreateLease(_ context.Context, req provisioning.CreateLeaseRequest) (result provisioning.CreateLeaseResult, err error) {
+	b.transcribeCall("CreateLease", []any{req.Key, req.Spec, req.AdoptOnly})
 	billed := b.billed()
 	found := slices.IndexFunc(billed, func(m *machine) bool { return m.key == req.Key && b.listed(m) })
 	exists := slices.ContainsFunc(billed, func(m *machine) bool { return m.key == req.Key })
@@ -169,6 +170,7 @@ func (w *world) rent(req provisioning.CreateLeaseRequest, image *image) *machine
 }
 
 func (b backend) LookupEndpoint(_ context.Context, req provisioning.LookupEndpointRequest) (result provisioning.LookupEndpointResult, err error) {
+	b.transcribeCall("LookupEndpoint", req.Key)
 	m := b.leases[req.Lease]
 	err = b.callProvider(func() (err error) {
 		result, err = b.endpointOf(m)
@@ -188,6 +190,7 @@ func (w *world) endpointOf(m *machine) (result provisioning.LookupEndpointResult
 }
 
 func (b backend) StartBootstrap(_ context.Context, req provisioning.StartBootstrapRequest) (result provisioning.StartBootstrapResult, err error) {
+	b.transcribeCall("StartBootstrap", req.Key)
 	err = b.callNode(req.Lease, func(m *machine) error {
 		m.sink, result.Session = req.Sink, m.session()
 		if !m.started {
@@ -223,6 +226,7 @@ func (b backend) CheckNode(_ context.Context, req provisioning.CheckNodeRequest)
 }
 
 func (b backend) DrainNode(_ context.Context, req provisioning.DrainNodeRequest) error {
+	b.transcribeCall("DrainNode", req.Key)
 	if !b.caller.dead {
 		b.judgeLeaving(b.leases[req.Lease])
 	}
@@ -235,6 +239,7 @@ func (b backend) DrainNode(_ context.Context, req provisioning.DrainNodeRequest)
 }
 
 func (b backend) CancelBootstrap(ctx context.Context, req provisioning.CancelBootstrapRequest) error {
+	b.transcribeCall("CancelBootstrap", req.Key)
 	if err := ctx.Err(); err != nil { // B7
 		return err
 	}
@@ -245,6 +250,7 @@ func (b backend) CancelBootstrap(ctx context.Context, req provisioning.CancelBoo
 }
 
 func (b backend) DestroyLease(_ context.Context, req provisioning.DestroyLeaseRequest) error {
+	b.transcribeCall("DestroyLease", req.Key)
 	if isWitness(req.Key) {
 		return b.destroyWitness(req)
 	}
@@ -281,6 +287,7 @@ func (w *world) stop(m *machine, by provisioning.OperationKind) {
 
 func (b backend) ListMachines(context.Context, provisioning.RunID) iter.Seq2[provisioning.Machine, error] {
 	return func(yield func(provisioning.Machine, error) bool) {
+		b.transcribeCall("ListMachines", nil)
 		var list []provisioning.Machine
 		err := b.callProvider(func() error {
 			list = b.listMachines()

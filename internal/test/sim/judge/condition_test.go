@@ -122,6 +122,9 @@ func (w *world) watchConditions() {
 			w.logf("%s is %s (%s): %s", g.spec.GroupID, c.State, c.Reason, c.Message)
 			w.verdict.seen[spellOf(c.State)]++
 		}
+		if w.isTranscribed() && (c.Message != g.shown.Message || !slices.Equal(c.Remedies, g.shown.Remedies)) {
+			w.logf("    = %s: %s %v", g.spec.GroupID, c.Message, c.Remedies)
+		}
 		g.shown = c
 		w.judgeReadiness(g)
 		w.judgeProgress(g)

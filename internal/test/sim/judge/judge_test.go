@@ -221,8 +221,8 @@ func TestProp_StoriesRepeat(t *testing.T) {
 		namerStories: 1, imageStories(poolStories, flaky): 1, withReserve(poolStories): 1, clusterStories: 1, newsStories: 1, wayBackStories: 1, switchoverStories: 1, changeStories: 2, headStories: 2, taskStories: 3, boundStories: 1, queueStories(false): 1, queueStories(true): 1, doubtStories: 3} {
 		for number := range cmp.Or(*storyCount, runs) {
 			var first, second strings.Builder
-			play(t, stories.Example(number), &first)
-			play(t, stories.Example(number), &second)
+			transcribe(t, stories.Example(number), &first)
+			transcribe(t, stories.Example(number), &second)
 			require.Equal(t, first.String(), second.String())
 		}
 	}

@@ -327,6 +327,7 @@ func (w *world) holdReport(m *machine) {
 		answer := httptest.NewRecorder()
 		p.members.ServeHTTP(answer, &http.Request{Method: http.MethodPost, URL: new(url.URL), Header: m.header, Body: http.NoBody, Form: form, PostForm: form})
 		w.post("hold "+string(m.lease), func() {
+			w.transcribeAnswer(m, answer)
 			if answer.Body.String() == "# same\n" && w.process == p && m.stops == boot && form.Get("round") == m.round {
 				w.noteHeard(m, form)
 			}

@@ -92,6 +92,7 @@ func (w *world) fetch(m *machine, query string) (body string, status int) {
 	}
 	answer := httptest.NewRecorder()
 	w.process.members.ServeHTTP(answer, &http.Request{Method: http.MethodPost, URL: &url.URL{RawQuery: query}, Header: m.header, Body: http.NoBody})
+	w.transcribeAnswer(m, answer)
 	return answer.Body.String(), answer.Code
 }
 

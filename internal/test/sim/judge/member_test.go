@@ -247,6 +247,7 @@ func (w *world) postToKeeper(m *machine, form url.Values) (string, bool) {
 	answer := httptest.NewRecorder()
 	w.process.members.ServeHTTP(answer, &http.Request{Method: http.MethodPost, URL: new(url.URL), Header: m.header, Body: http.NoBody, Form: form, PostForm: form})
 	synctest.Wait()
+	w.transcribeAnswer(m, answer)
 	lacksGroup := answer.Code == http.StatusNotFound && w.process.lacks[m.group]
 	if !lacksGroup && !slices.Contains([]int{http.StatusOK, http.StatusUnauthorized, http.StatusServiceUnavailable}, answer.Code) {
 		w.charge(failedRequest, "%v reports %v, and gets %q", m, form, answer.Body)

@@ -142,6 +142,7 @@ func (w *world) phone(m *machine) {
 	answer := httptest.NewRecorder()
 	w.process.home.ServeHTTP(answer, &http.Request{Method: http.MethodPost, Header: m.header, Body: io.NopCloser(strings.NewReader(body))})
 	synctest.Wait()
+	w.transcribeAnswer(m, answer)
 	if answer.Code != http.StatusOK {
 		w.charge(failedRequest, "%v reports %q, and gets %q", m, body, answer.Body)
 	}

@@ -114,7 +114,10 @@ func (w *world) postReport(m *machine, report string, take func(answer shimAnswe
 	spawn(func() {
 		answer := httptest.NewRecorder()
 		agents.Handler(p.home.Authenticate, p.scalers...).ServeHTTP(answer, request)
-		w.post("shim "+string(m.lease), func() { take(readAnswer(answer.Body.String()), !p.leads()) })
+		w.post("shim "+string(m.lease), func() {
+			w.transcribeAnswer(m, answer)
+			take(readAnswer(answer.Body.String()), !p.leads())
+		})
 	})
 }
 
