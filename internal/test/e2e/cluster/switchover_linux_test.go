@@ -207,7 +207,7 @@ func (s *switchovers) killServiceInHandOver() {
 
 // localMachines returns the directories of the local machines whose slot begins with the prefix.
 func localMachines(prefix string) []string {
-	dirs, _ := filepath.Glob(path("provisiond.state", "machines", "*", "*"+prefix+"*")) // the pattern is valid
+	dirs, _ := filepath.Glob(path("provisiond.state", "machines", "*", "*-"+prefix+"*")) // the pattern is valid
 	return dirs
 }
 
