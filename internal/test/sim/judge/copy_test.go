@@ -195,7 +195,13 @@ func (c *staging) Drain(_ context.Context, name string) error {
 	return c.judgeCall("drains the agent", name)
 }
 
+// Remove may take an agent that has no machine. A copy that finds no machine at all is not held in a teardown.
 func (c *staging) Remove(_ context.Context, name string) error {
+	r := c.world.system.registrations[name]
+	hasMachine := r != nil && r.machine != nil && r.machine.health != gone
+	if c.hasSeenNone.Load() && !hasMachine {
+		return provisioning.NotStarted(errCopy)
+	}
 	return c.judgeCall("removes the agent", name)
 }
 

@@ -74,7 +74,8 @@ func (w *world) bootLimit(m *machine) time.Duration {
 func (w *world) mayBeKeptAtLimit(m *machine) bool {
 	var provenAt time.Duration
 	for _, other := range m.group.rented {
-		if other.readyAt != 0 && cmp.Or(other.silentAt, w.now)-other.bootedAt > tolerance+checkTime && w.now-other.bootedAt > tolerance+checkTime {
+		upUntil := min(cmp.Or(other.silentAt, w.now), cmp.Or(other.leftAt, w.now), w.now)
+		if other.readyAt != 0 && upUntil-other.bootedAt > tolerance+checkTime {
 			provenAt = max(provenAt, other.createdAt)
 		}
 	}
