@@ -267,6 +267,9 @@ func (n *node) harmOfLoss() float64 {
 	return share
 }
 
+// maxWitnessFailures is how many creates of a witness may fail before it makes way for one with another spec.
+const maxWitnessFailures = 5
+
 func (n *node) witnessState() hearing.WitnessState {
 	switch {
 	case n.isLeaving():
@@ -275,6 +278,8 @@ func (n *node) witnessState() hearing.WitnessState {
 		return hearing.Rented
 	case n.setback == QuotaReached:
 		return hearing.Refused
+	case n.wasRefused() && n.failures >= maxWitnessFailures:
+		return hearing.Failing
 	}
 	return hearing.Requested
 }

@@ -49,6 +49,7 @@ const (
 	NoWitness WitnessState = iota
 	Requested              // its provider has not answered yet
 	Refused                // its provider has refused it, and would be asked again
+	Failing                // its creates keep failing for another reason, such as a missing image
 	Rented
 	Leaving
 )
@@ -83,12 +84,13 @@ type witnessPlan struct {
 	firstRentedAt time.Time // of any witness
 	nextAt        time.Time
 	tries         int
-	failures      int // the witnesses in a row that were refused or lost
+	failures      int // the witnesses in a row that have shown nothing
+	refusals      int // those of them that were not Failing, which may be due to the outage itself
 }
 
 // isUnavailable reports whether each witness was refused, by its provider or by the spending cap.
 func (p *witnessPlan) isUnavailable() bool {
-	return p.failures >= enoughRefusals && p.firstRentedAt.IsZero()
+	return p.refusals >= enoughRefusals && p.firstRentedAt.IsZero()
 }
 
 func (s *survey) isWitnessOverdue() bool {
@@ -121,7 +123,7 @@ func (s *survey) planWitness(awaiting []subject, needsProof bool) Order {
 		// The controller has yet to carry it out.
 
 	case p.run != "":
-		s.recordEnd()
+		s.recordEnd(NoWitness)
 
 	case s.isWitnessDue():
 		return s.placeOrder(LookUp, awaiting)
@@ -145,11 +147,11 @@ func (s *survey) findHolder() (holder *Cluster) {
 func (s *survey) follow(c *Cluster) {
 	p := &s.witness
 	switch {
-	case c.Witness.State != Refused:
+	case c.Witness.State != Refused && c.Witness.State != Failing:
 		p.run = c.Run
 		p.order = Order{}
 	case p.run != "":
-		s.recordEnd()
+		s.recordEnd(c.Witness.State)
 	}
 	if c.Witness.State == Rented {
 		p.rentedAt = c.Witness.RentedAt
@@ -158,14 +160,18 @@ func (s *survey) follow(c *Cluster) {
 }
 
 // recordEnd sets the time of the next witness. One that was refused or lost has shown nothing, so its successor comes soon.
-func (s *survey) recordEnd() {
+func (s *survey) recordEnd(last WitnessState) {
 	p := &s.witness
 	if hasHadItsTime := !p.rentedAt.IsZero() && s.now.Sub(p.rentedAt) >= WitnessLife/2; hasHadItsTime {
 		p.failures = 0
+		p.refusals = 0
 		p.nextAt = p.rentedAt.Add(WitnessPeriod)
 	} else {
 		delay := min(firstRetryAfter<<min(p.failures, 8), lastRetryAfter)
 		p.failures++
+		if last != Failing {
+			p.refusals++
+		}
 		p.nextAt = s.now.Add(time.Duration(delay) * s.evidence.unit())
 	}
 	p.run = ""

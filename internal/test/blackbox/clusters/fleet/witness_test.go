@@ -310,6 +310,36 @@ func TestWithoutRoomForAWitnessTheGraceIsAnHour(t *testing.T) {
 	}
 }
 
+// The first witness is sold out, so the second gets the spec of a deploy, whose image does not exist.
+func TestAWitnessThatIsRejectedMakesWayForAnotherSpec(t *testing.T) {
+	var isSoldOut atomic.Bool
+	refuse := func(call fakebackend.Call) fakebackend.Outcome {
+		switch {
+		case call.Kind != provisioning.CreateLease:
+		case call.Spec.Shape.Image == "missing":
+			return fakebackend.Rejected()
+		case isSoldOut.Swap(false):
+			return fakebackend.OutOfCapacity()
+		}
+		return call.Outcome
+	}
+	playAt(t, refuse, func(t *testing.T, w world) {
+		groups := web(1)
+		server := groups["web"]
+		server.Machines.Rollout.Surge = 1
+		groups["web"] = server
+		w.begin(t, layout{1, 1, groups})
+		server.Machines.Shape.Image = "missing"
+		require.NoError(t, w.Put("c0", clusters.Groups{"web": server}))
+		time.Sleep(time.Minute)
+
+		isSoldOut.Store(true)
+		w.freeze("c0")
+		within(t, 15*time.Minute, "a witness", func() bool { return len(w.witnesses()) == 1 })
+		require.False(t, isSoldOut.Load())
+	})
+}
+
 // The host of the service has lost its whole network, so no witness can be rented. That is no refusal.
 func TestAnOutageThatIncludesTheProviderCostsNoMachine(t *testing.T) {
 	verify.Slow(t)
