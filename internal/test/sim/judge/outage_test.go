@@ -35,6 +35,20 @@ func TestASurgeThatMovesUpdatesACoveredSlot(t *testing.T) {
 	assert.Empty(t, v.first)
 }
 
+// Three of four shares have failed for good with their machines. Those get no successors, which the last one must not wait for.
+func TestTheLastFrozenMachineOfATaskGoes(t *testing.T) {
+	v := play(t, doubtStories.Example(1396194), nil)
+	assert.Positive(t, v.seen[rentedWitness])
+	assert.Empty(t, v.first)
+}
+
+// The store goes back while the shape lacks the quorum, so the two members that it has forgotten cannot return yet.
+func TestARetainedQuorumRemovesNoForgottenMember(t *testing.T) {
+	v := play(t, doubtStories.Example(1396288), nil)
+	assert.Positive(t, v.seen["shape without the quorum"])
+	assert.Empty(t, v.first)
+}
+
 const lostInOutage offence = "working machines destroyed while the service hears none"
 
 // keptInOutage is counted in verdict.seen.
