@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"os"
@@ -252,17 +253,24 @@ func scriptVariables(t *testing.T) map[string]bool {
 }
 
 func TestScript_AllCommandsGetTheEnvAsWritten(t *testing.T) {
-	const odd = "it's \"$1\"\n\\ \n"
-	want := make(map[string]string)
-	for name := range scriptVariables(t) {
-		if !strings.HasSuffix(name, "_proxy") {
-			want[name] = "x"
+	names := slices.Sorted(maps.Keys(scriptVariables(t)))
+	withOddValues := []string{"script", "direct", "version", "timeout", "environment"}
+	require.Subset(t, names, withOddValues)
+	for some := range slices.Chunk(names, len(names)/2+1) { // a boot has no room for all of them
+		want := make(map[string]string)
+		for _, name := range some {
+			if !strings.HasSuffix(name, "_proxy") {
+				want[name] = "x"
+			}
 		}
+		for _, name := range withOddValues {
+			want[name] = "it's \"$1\"\n\\ \n"
+		}
+		t.Run("from "+some[0], func(t *testing.T) { checkEnvOfAllCommands(t, want) })
 	}
-	for _, name := range []string{"script", "direct", "version", "timeout", "environment"} {
-		require.Contains(t, want, name)
-		want[name] = odd
-	}
+}
+
+func checkEnvOfAllCommands(t *testing.T, want map[string]string) {
 	var env []string
 	for name, value := range want {
 		env = append(env, name, value)
