@@ -5,7 +5,7 @@
 
 /** @type {[RegExp, string][]} */
 const phrases = [
-  [/\b(new|desired|latest|earlier|another|any|its|invalid) spec(?![-\w])/g, "$1 configuration"],
+  [/\b(new|desired|latest|earlier|another|any|its|their|invalid) spec(?![-\w])/g, "$1 configuration"],
   [/\bthe spec (?=that worked|is another)/g, "the configuration "],
   [/\bspec (?=is of another slot)/g, "the configuration "],
   [/\bthe controller (?=does not run|to run|is closed|is already running|has stopped)/g, "the service "],
