@@ -77,6 +77,12 @@ func (w *world) isInOutage() bool {
 	return w.doubting != nil && w.during(networkCut) && w.cut.stride == 1
 }
 
+// mayReturnFromOutage reports whether an outage has ended so recently that silent machines still have time to report.
+func (w *world) mayReturnFromOutage() bool {
+	const returnTime = 6 * time.Minute
+	return w.doubting != nil && w.cut.stride == 1 && w.now < w.until[networkCut]+returnTime
+}
+
 // timeInOutage returns how long a machine has existed during the last outage. A boot gets that time back.
 func (w *world) timeInOutage(m *machine) time.Duration {
 	if w.doubting == nil || w.cut.stride != 1 {
@@ -122,7 +128,8 @@ func (w *world) hasCauseBesideSilence(m *machine) bool {
 	}
 	isSpare := !w.busy(m) && w.cut.jobsWaitedFor < callLag
 	isForOldHead := g.needs != nil && slices.ContainsFunc(w.heads, func(head *machine) bool { return head.leaving || w.hasCauseBesideSilence(head) })
-	return isOrderedAway || isOutOfShape || isSpare || isForOldHead || w.usedUp(m)
+	neverConnects := w.scheduler != nil && m.connectedAt == 0 && m.image.flaw != sound
+	return isOrderedAway || isOutOfShape || neverConnects || isSpare || isForOldHead || w.usedUp(m)
 }
 
 // works reports whether a machine has been ready, and its agent or its command still runs.

@@ -152,6 +152,9 @@ func (w *world) phone(m *machine) {
 	} else if order == "drain" || order == "stop" {
 		m.startsAtBoot = m.startsAtBoot && m.disk.hasData
 	}
+	if isReprieved := order == "run" && m.letGoBy == w.process && !m.draining; isReprieved { // the order to stop has never reached it
+		m.letGoBy = nil
+	}
 	switch w.obeySwitch(m, order); {
 	case state == "ended":
 		if order == "run" && m.missedAt == 0 { // the library knows of the exit

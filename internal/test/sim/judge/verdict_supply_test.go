@@ -86,7 +86,7 @@ func (w *world) limitsAllowRent(emptySlots int) bool {
 		isDead = isDead && !w.accepts(silentInDowntime, !m.leaving && overdueFor <= m.unheardFor)
 		isDead = isDead && !w.accepts(keptDud, m.leaving && w.now-m.leftAt < g.keepTime()) // a downtime may have delayed that
 		isDead = isDead && !w.accepts(frozenInOutage, m.inOutage && w.probeLastSawJob(m) && w.now-m.silentAt < tolerance+outageTime)
-		isDead = isDead && !w.mayBeKeptAtLimit(m)
+		isDead = isDead && !w.mayBeKeptAtLimit(m) && !w.mayReturnFromOutage()
 		if m.errand == inReserve && m.isReserved() && m.group == g && !createsFail { // it has to start, or to make room
 			continue
 		}
