@@ -152,7 +152,9 @@ func (w *world) phone(m *machine) {
 	} else if order == "drain" || order == "stop" {
 		m.startsAtBoot = m.startsAtBoot && m.disk.hasData
 	}
-	if isReprieved := order == "run" && m.letGoBy == w.process && !m.draining; isReprieved { // the order to stop has never reached it
+	// The order to drain a member may be withdrawn before it arrives, as in a network cut. That member counts for the majority
+	// again, and its next drain is judged anew.
+	if order == "run" && m.letGoBy == w.process && !m.draining {
 		m.letGoBy = nil
 	}
 	switch w.obeySwitch(m, order); {

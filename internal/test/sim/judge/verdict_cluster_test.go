@@ -67,7 +67,6 @@ type memberStanding struct {
 	votedAt     time.Duration // when it was last seen to vote
 	passedAt    time.Duration // its last good check
 	letGoBy     *process      // the last process that has begun to end it
-	sparedFor   time.Duration // since then, although an order could have reached it
 	leftWell    bool          // its command had no fault when it was first let go
 	ailingSince time.Duration // since when the library may suspect it, or 0
 	ailedAt     time.Duration // in uptime
@@ -338,7 +337,6 @@ func (w *world) judgeClusterMinute() {
 		w.judgeChangeMinute()
 	}
 	for _, m := range w.members() {
-		w.noteWithdrawnDrain(m)
 		ailsInQuorum := m.ailingSince != 0 && m.group.role == quorumRole && !m.group.isPlain()
 		if db := m.database; ailsInQuorum && db != nil && db.hasPassed && w.hasLostMajority(db) {
 			m.ailingSince += time.Minute // the tolerance stands still

@@ -7,7 +7,6 @@ package judge
 
 import (
 	"slices"
-	"time"
 )
 
 const (
@@ -103,16 +102,6 @@ func (w *world) noteReturn(m *machine) {
 	if m.leaving && m.rebooted && m.group.role == quorumRole && slices.Contains(w.listedAsUp(m), m) {
 		w.logf("%v is back", m)
 		m.leaving, m.letGoBy, m.dismissed = false, nil, true
-	}
-}
-
-// noteWithdrawnDrain is called once a minute. The order to drain a member may be withdrawn before it arrives, as in a network
-// cut. That member counts for the majority again, and its next drain is judged anew.
-func (w *world) noteWithdrawnDrain(m *machine) {
-	isLetGo := m.group.role == quorumRole && m.letGoBy != nil && m.letGoBy == w.process
-	staysUp := isLetGo && w.votes(m) && w.reachable(m) && slices.Contains(w.listedAsUp(m), m)
-	if lasts(&m.sparedFor, staysUp, 2*time.Minute) {
-		m.letGoBy = nil
 	}
 }
 
