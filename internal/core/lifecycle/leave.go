@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core/seam"
 )
 
 // Doubt says whether the machine seems lost. Most of that is forgotten when the node leaves.
@@ -103,6 +104,9 @@ type Leave struct {
 	// passed while no process ran.
 	LeaseEndsAt time.Time
 	LeaseOver   bool
+
+	// AwaitsProxies says that its drain is held only until its proxies have dropped it.
+	AwaitsProxies bool
 }
 
 var plannedReasons = []provisioning.LeaveReason{"undesired", "drained", "outdated", "aged", "outranked"}
@@ -114,8 +118,9 @@ func leaveOf(m *provisioning.ManagedNode) Leave {
 		Planned: requested || slices.Contains(plannedReasons, l.Reason), Requested: requested, WasLetGo: l.WasLetGo, Forfeited: l.Forfeited,
 		Why: whyOf(l.Reason), Deleting: m.Intent == provisioning.Deleting,
 		Held: l.Held != "", Busy: l.Busy, Kept: !l.KeptUntil.IsZero(), Exited: l.Exited, HadWork: l.HadWork,
-		LockedOut:   m.Record.Connection == nil && !l.StoodSince.IsZero() && l.Held == "",
-		LeaseEndsAt: m.Record.Loss.LeaseEndsAt, LeaseOver: l.LeaseOver,
+		AwaitsProxies: strings.HasSuffix(l.Held, seam.AwaitsProxies),
+		LockedOut:     m.Record.Connection == nil && !l.StoodSince.IsZero() && l.Held == "",
+		LeaseEndsAt:   m.Record.Loss.LeaseEndsAt, LeaseOver: l.LeaseOver,
 	}
 }
 
