@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"time"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
@@ -24,13 +25,20 @@ func (c Client) File(ctx context.Context) (*config.File, error) {
 	})
 }
 
+// lockWait is how long a store may be locked while no service answers. Another command may be reading it, or the service
+// may be starting or ending.
+const lockWait = 5 * time.Second
+
 // ReadStore is [storage.Read], but asks the service if that has locked the store. A store that does not exist has no records.
 func ReadStore(ctx context.Context, file *config.File) (storage.Snapshot, error) {
 	all, err := storage.Read(ctx, file)
-	if errors.Is(err, provisioning.ErrInUse) {
+	deadline := time.Now().Add(lockWait)
+	for errors.Is(err, provisioning.ErrInUse) && time.Now().Before(deadline) {
 		all, err = Client{ConfigPath: file.Path}.askForRecords(ctx)
-	}
-	if errors.Is(err, ErrNotRunning) { // it has just ended, or does not answer yet
+		if !errors.Is(err, ErrNotRunning) {
+			break
+		}
+		time.Sleep(50 * time.Millisecond)
 		all, err = storage.Read(ctx, file)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
