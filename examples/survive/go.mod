@@ -8,8 +8,8 @@ replace github.com/swactor/provisioning/contrib/boltstore => ../../contrib/bolts
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270108101048-f52d02912bd5
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270108101048-f52d02912bd5
+	github.com/swactor/provisioning v0.0.0-20270108105227-a33eeeb919e4
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270108105227-a33eeeb919e4
 )
 
 require (
