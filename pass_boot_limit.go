@@ -26,7 +26,7 @@ func (c *cluster) recordBootTimeout(n *node, now instant) {
 
 // recordBoot is called when n has become ready. The first machine with the target spec settles the
 // limit. It is likely to be the fastest, so the others get twice its time if the limit allows that.
-// In a group with data, each later machine settles a raised limit anew.
+// In a group with data, each later machine that comes up sets a raised limit again, by its own boot time.
 func (c *cluster) recordBoot(n *node, now instant) {
 	g := n.group
 	settlesLimit := !g.rolloutState.targetWasReady || g.rolloutState.boots.doublings > 0 && g.hasOpenBootLimit()

@@ -101,7 +101,9 @@ func (v Verdict) about(subject string) Verdict {
 		v.Remedies = reasons.Remedies(v.Reason)
 	}
 	v.Remedies = slices.DeleteFunc(v.Remedies, func(r condition.Remedy) bool {
-		return r == reasons.Erase && v.hasWorkingMember || r == reasons.GiveUp && v.mayNamePrimary
+		erasesWorkingMember := r == reasons.Erase && v.hasWorkingMember
+		erasesPrimary := r == reasons.GiveUp && v.mayNamePrimary
+		return erasesWorkingMember || erasesPrimary
 	})
 	return v
 }
@@ -199,7 +201,8 @@ func (v Verdict) awaitedIn(id groupID) Verdict {
 // awaitedNeeds returns the needed groups that lack something without which g cannot go on.
 func (f *Facts) awaitedNeeds(g *Group) (awaited []*Group) {
 	wantsNoMachines := g.Count == 0 && !g.Elastic
-	goesOnAlone := f.Deleting || g.Run.Over || g.Run.Canceled || wantsNoMachines
+	isEnding := f.Deleting || g.Run.Over || g.Run.Canceled
+	goesOnAlone := isEnding || wantsNoMachines
 	if runs := g.Task && g.Up > 0; goesOnAlone || runs && f.Managed {
 		return nil
 	}

@@ -215,7 +215,9 @@ func (c *collector) isCollected(name string) bool {
 func (c *collector) leavesCollection(link *tar.Header) bool {
 	dir := path.Dir(link.Name)
 	target := path.Join(dir, link.Linkname)
-	return !path.IsAbs(link.Linkname) && c.seen[dir] && !c.seen[target] && !c.isCollected(target)
+	isInCollectedDir := c.seen[dir]
+	targetArrives := c.seen[target] || c.isCollected(target)
+	return !path.IsAbs(link.Linkname) && isInCollectedDir && !targetArrives
 }
 
 func (c *collector) finish() error {

@@ -55,7 +55,7 @@ func TestACollectionArrivesWholeAndWithinTheLimit(t *testing.T) {
 
 func TestAFileTakesThePlaceOfItsLink(t *testing.T) {
 	d, dir := newShare(t)
-	receipt, err := receive(d, slices.Concat(pack(t, "./a/best -> /disk/w", "./last -> ../work/w"),
+	receipt, err := receive(d, slices.Concat(pack(t, "./a/best -> /disk/w", "./last -> ../other/w"),
 		pack(t, ".swactor-outputs/./a/best=1", ".swactor-outputs/./last => .swactor-outputs/./a/best")))
 	require.NoError(t, err)
 	assert.Zero(t, receipt)

@@ -25,8 +25,10 @@ type Successors struct {
 
 // IsDrainedAtWork reports whether a person has asked a machine to leave that still works, and that nothing forces to go now.
 func (v *View) IsDrainedAtWork(m *machine.Machine) bool {
-	canWait := m.Scripted && m.Leave.Requested && m.Desired && !m.HasNotice() && !v.Ends
-	return v.hasServers() && canWait && (v.staysAtWork(m) || v.MayYetReport(m) && !m.Leave.Busy)
+	isDrained := m.Scripted && m.Leave.Requested
+	mustGoNow := !m.Desired || m.HasNotice() || v.Ends
+	mayWork := v.staysAtWork(m) || v.MayYetReport(m) && !m.Leave.Busy
+	return v.hasServers() && isDrained && !mustGoNow && mayWork
 }
 
 func (v *View) hasServers() bool { return !v.IsCoupled && !v.IsFinite && !v.Sidecar }
@@ -70,7 +72,7 @@ func (v *View) WhyNotSpared(m *machine.Machine, successors Successors) string {
 	if others >= needed {
 		return ""
 	}
-	return fmt.Sprintf("its group needs %d at work without it, and has %d", needed, others)
+	return fmt.Sprintf("its group needs %d at work without it, and has %d; it stops when enough others work, or if you force its drain", needed, others)
 }
 
 // staysAtWork reports whether a machine works, and has not had its turn to stop. One whose drain is held still counts.

@@ -96,7 +96,7 @@ func (v *View) KeepsOldHook(m *machine.Machine) bool {
 	case v.letsHookGoAhead() && (!v.triesHook() || v.isHookCanary(m)):
 		return false
 	}
-	// A trial that has not succeeded by the end of the other deploy begins anew, because it may need the new command.
+	// A trial that has not succeeded by the end of the other deploy starts over, because it may need the new command.
 	isUndecided := v.triesHook() && v.hookStage() != hookPending
 	return isUndecided || !v.hasHookAhead(m)
 }

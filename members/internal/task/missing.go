@@ -28,7 +28,8 @@ func (all Gaps) With(index int, text string) (next Gaps) {
 		text = strings.ToValidUTF8(text[:maxGapText], "") + "... (the log of the service has the rest)"
 	}
 	for _, g := range all {
-		if g.Slots = g.Slots.With(index, false); !g.Slots.IsEmpty() {
+		g.Slots = g.Slots.With(index, false)
+		if !g.Slots.IsEmpty() {
 			next = append(next, g)
 		}
 	}
@@ -94,7 +95,8 @@ func (s SlotSet) Describe(group provisioning.NodeGroupID) string {
 		if !s.Has(index) {
 			continue
 		}
-		if count++; count <= maxGapSlots {
+		count++
+		if count <= maxGapSlots {
 			names = append(names, fmt.Sprintf("%s-%d", group, index))
 		}
 	}

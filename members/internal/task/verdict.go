@@ -34,7 +34,8 @@ func (t *Memo) NoteArrival(index int, a Arrival) {
 	if t.Missing.Of(index) != a.Missing {
 		t.Missing = t.Missing.With(index, a.Missing)
 	}
-	if t.Untaken = t.Untaken.With(index, a.HasLoss); t.Yield != SomeFiles {
+	t.Untaken = t.Untaken.With(index, a.HasLoss)
+	if t.Yield != SomeFiles {
 		t.Yield = a.Yield
 	}
 }
@@ -65,7 +66,7 @@ func (t *Task) lacksFiles() bool { return t.settings.NeedsFiles && t.Run.Yield =
 // lacksOutputs reports whether the run cannot succeed with what has arrived so far.
 func (t *Task) lacksOutputs() bool { return t.lacksFiles() || !t.Run.Untaken.IsEmpty() }
 
-// beginRescue starts the time for which machines stay, or starts it anew.
+// beginRescue starts the time for which machines stay. If that time is running already, it starts over.
 func (t *Task) beginRescue() {
 	length := RescueTime
 	if t.HasDeadline() {

@@ -154,7 +154,7 @@ func (l *lab) connect(proxy string, count int) (visitors []visitor) {
 	return visitors
 }
 
-// requestGreeting connects anew only after an answer has announced the end of the connection.
+// requestGreeting reconnects only after an answer has announced the end of the connection.
 func (v *visitor) requestGreeting() error {
 	_, err := io.WriteString(v, "GET / HTTP/1.1\r\nHost: site\r\n\r\n")
 	if err := errors.Join(err, v.SetReadDeadline(time.Now().Add(patience))); err != nil {

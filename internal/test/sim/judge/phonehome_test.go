@@ -153,7 +153,7 @@ func (w *world) phone(m *machine) {
 		m.startsAtBoot = m.startsAtBoot && m.disk.hasData
 	}
 	// The order to drain a member may be withdrawn before it arrives, as in a network cut. That member counts for the majority
-	// again, and its next drain is judged anew.
+	// again, and its next drain is judged like a first one.
 	if order == "run" && m.letGoBy == w.process && !m.draining {
 		m.letGoBy = nil
 	}

@@ -30,7 +30,7 @@ func (w *world) countServing() (count int) {
 	return count
 }
 
-// fewestServing watches the servers for that long. With restarts, the service starts anew about once a minute.
+// fewestServing watches the servers for that long. With restarts, the service restarts about once a minute.
 func (w *world) fewestServing(length time.Duration, restarts bool) int {
 	fewest := w.countServing()
 	for step := range int(length / (time.Second / 2)) {
