@@ -285,3 +285,36 @@ func TestARetryDoesNotCancelADrainThatWaitsForProxies(t *testing.T) {
 		require.Len(t, f.stopped(), 1)
 	})
 }
+
+// The controller cancels the boot of a server that is no longer wanted, and that stops it without a wait for the proxies.
+// Its first check may pass just before the order arrives.
+func TestAServerWhoseBootIsCanceledIsNeverOffered(t *testing.T) {
+	crossings := 0
+	for wantedFor := 38 * time.Second; wantedFor <= 48*time.Second; wantedFor += 250 * time.Millisecond {
+		play(t, func(t *testing.T, w *world) {
+			w.watchTraffic()
+			proxy := users(1, "proxy", "reload")
+			w.settle(groups{"db": servers(2, "server"), "proxy": proxy})
+			w.apply(groups{"db": servers(3, "server"), "proxy": proxy})
+			time.Sleep(wantedFor)
+			w.apply(groups{"db": servers(2, "server"), "proxy": proxy})
+
+			hasJoinedLate := false
+			for range 400 {
+				time.Sleep(25 * time.Millisecond)
+				n, exists := w.controller().Driver().Node("db-2")
+				if !exists || n.Intent != provisioning.Deleting || !n.Record.ReadyAt.IsZero() {
+					continue
+				}
+				hasJoinedLate = hasJoinedLate || !n.Retry.DrainBy.IsZero()
+				for _, m := range members.List(w.controller(), "db") {
+					require.False(t, m.Key.Node == "db-2" && m.State == members.Up, "it was wanted for %v", wantedFor)
+				}
+			}
+			if hasJoinedLate {
+				crossings++
+			}
+		})
+	}
+	require.Positive(t, crossings, "no check has passed between the cancel and its arrival")
+}
