@@ -21,6 +21,15 @@ func TestWaitingJobsTakeNoSilentMachineInAnOutage(t *testing.T) {
 	}
 }
 
+// Each of these machines has booted just before the outage, and the job system has yet to list its agent.
+func TestAScalerFailsNoNewMachineInAnOutage(t *testing.T) {
+	for name, number := range map[string]int{"it cannot ask for its variables": 1399038, "the list lags, and it has a job": 1399110} {
+		v := play(t, doubtStories.Example(number), nil)
+		assert.Positive(t, v.seen[rentedWitness], name)
+		assert.Empty(t, v.first, name)
+	}
+}
+
 // The service hears the leader's success during a hold, and the failure of another rank first after it.
 func TestAHoldHidesNoSuccessOfALeader(t *testing.T) {
 	v := play(t, doubtStories.Example(1391437), nil)
@@ -127,7 +136,8 @@ func (w *world) hasCauseBesideSilence(m *machine) bool {
 		return isOrderedAway || isOutOfShape || !m.desired()
 	}
 	isSpare := !w.busy(m) && w.cut.jobsWaitedFor < callLag
-	isForOldHead := g.needs != nil && slices.ContainsFunc(w.heads, func(head *machine) bool { return head.leaving || w.hasCauseBesideSilence(head) })
+	headLeaves := func(head *machine) bool { return head.leaving || w.hasCauseBesideSilence(head) }
+	isForOldHead := g.needs != nil && (w.headGoes() || slices.ContainsFunc(w.heads, headLeaves))
 	neverConnects := w.scheduler != nil && m.connectedAt == 0 && m.image.flaw != sound
 	return isOrderedAway || isOutOfShape || neverConnects || isSpare || isForOldHead || w.usedUp(m)
 }
