@@ -9,10 +9,12 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
+	"io"
 	"log"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strings"
 	"sync"
@@ -37,7 +39,17 @@ func TestMain(m *testing.M) {
 		log.Fatal(err)
 	}
 	m.Run()
+	for _, text := range failures.Range {
+		fmt.Print(text)
+	}
 }
+
+// failures has the failed assertions of each test. They are repeated at the end, because the logs of the machines and the
+// output of the other tests bury them.
+var failures sync.Map
+
+// failedAssertion matches what testify prints for one.
+var failedAssertion = regexp.MustCompile(`(?m)^ +\tError Trace:.*\n(?: +\t.*\n)*`)
 
 // buildService returns the path of provisiond. $PROVISIOND can name a binary to test, such as one from make dist.
 var buildService = sync.OnceValues(func() (string, error) {
@@ -88,7 +100,8 @@ func isolated(t *testing.T, programs []string, body func(*lab)) {
 	cmd.Stderr = cmd.Stdout
 	require.NoError(t, cmd.Start())
 	var passed bool
-	lines := bufio.NewScanner(out)
+	var output strings.Builder
+	lines := bufio.NewScanner(io.TeeReader(out, &output))
 	for lines.Scan() {
 		switch line := lines.Text(); {
 		case strings.HasPrefix(line, verify.Mark): // make verify finds a figure only at the start of a line
@@ -99,6 +112,7 @@ func isolated(t *testing.T, programs []string, body func(*lab)) {
 			fmt.Fprintln(t.Output(), line)
 		}
 	}
+	failures.Store(t.Name(), strings.Join(failedAssertion.FindAllString(output.String(), -1), ""))
 	require.NoError(t, lines.Err())
 	require.NoError(t, cmd.Wait())
 	require.True(t, passed, "the test has not run in its namespaces")
