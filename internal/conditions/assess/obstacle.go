@@ -48,7 +48,11 @@ func (f *Facts) obstacleOfCluster() (v Verdict, has bool) {
 // pause returns the verdict on a cluster or a group that a pause holds back. Only a hold that still listens can end without a person.
 func (f *Facts) pause() Verdict {
 	if f.Status.Hold == provisioning.HeldListening {
-		return progressing(condition.Recovering, "waits for the list and the reports of its machines, because its store may be a copy or a backup")
+		const waits = "waits for the list and the reports of its machines, because its store may be a copy or a backup"
+		if f.ListError != "" {
+			return progressing(condition.Recovering, waits+"; the last list has failed: %s", f.ListError)
+		}
+		return progressing(condition.Recovering, waits)
 	}
 	if why := f.Status.PauseReason; why != "" {
 		return blocked(condition.StoreOutdated, "is paused, because %s", why)
