@@ -56,6 +56,14 @@ func (c *Controller) Claim(ctx context.Context) error {
 	})
 }
 
+// vouch implements core.Vouch.
+func (c *Controller) vouch(ctx context.Context) error {
+	return c.applyUpdate(func() error {
+		c.origin.noteSpec()
+		return c.driver.storeSettings(ctx)
+	})
+}
+
 // endRestore implements core.EndRestore.
 func (c *Controller) endRestore(ctx context.Context) error {
 	return c.applyUpdate(func() error {

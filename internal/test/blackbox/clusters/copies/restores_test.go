@@ -241,3 +241,19 @@ func TestASpecBeforeRunCorrectsWhatWasPresumed(t *testing.T) {
 		requireAllReady(t, s.Manager)
 	})
 }
+
+// The caller repeats an Apply only after an error, so a success has to outlast the process.
+func TestAnApplyEndsASuspicionForGood(t *testing.T) {
+	play(t, func(t *testing.T, w *world) {
+		snapshot := w.outliveBackup((*fakebackend.Store).Snapshot)
+		w.Disk.Latency = 10 * time.Millisecond
+		w.restartOn(snapshot)
+		time.Sleep(5 * time.Minute)
+		require.Equal(t, provisioning.HeldOutdated, holdOf(t, w.Manager, "gone"))
+
+		w.put("gone", headAndWorkers(3))
+		w.restartOn(w.store().Snapshot()) // as after kill -9
+		time.Sleep(5 * time.Minute)
+		require.Empty(t, holdOf(t, w.Manager, "gone"))
+	})
+}
