@@ -131,11 +131,12 @@ func (s *survey) planWitness(awaiting []subject, needsProof bool) Order {
 	return Order{}
 }
 
-// findHolder returns the cluster whose witness counts, or nil. There may be several after a restart.
+// findHolder returns the cluster whose witness counts, or nil. There may be several after a restart. A paused cluster
+// gives its witness back, because the time limit that would end it does not run in a pause.
 func (s *survey) findHolder() (holder *Cluster) {
 	for i := range s.clusters {
 		c := &s.clusters[i]
-		isWanted := c.Witness.State != NoWitness && c.Witness.State != Leaving
+		isWanted := c.Witness.State != NoWitness && c.Witness.State != Leaving && !c.IsPaused
 		if isWanted && (holder == nil || c.Run == s.witness.run) {
 			holder = c
 		}

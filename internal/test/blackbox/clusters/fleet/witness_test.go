@@ -214,6 +214,23 @@ func TestAPausedClusterRentsNoWitness(t *testing.T) {
 	})
 }
 
+func TestAPauseKeepsNoWitness(t *testing.T) {
+	for name, pause := range map[string]func(*provisioning.Controller, context.Context) error{
+		"Pause": (*provisioning.Controller).Pause, "PauseAll": (*provisioning.Controller).PauseAll,
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, func(t *testing.T, w world) {
+				machines := w.begin(t, layout{1, 1, job()})
+				w.cutAll()
+				within(t, 10*time.Minute, "a witness", func() bool { return len(w.witnesses()) == 1 })
+				require.NoError(t, pause(w.get("c0").Controller, t.Context()))
+				time.Sleep(40 * time.Minute)
+				require.Equal(t, machines, w.billed("c0"))
+			})
+		})
+	}
+}
+
 func TestAMachineThatIsGoneNeedsNoWitness(t *testing.T) {
 	var witnesses atomic.Int32
 	count := func(call fakebackend.Call) fakebackend.Outcome {
