@@ -50,6 +50,13 @@ func (d *ClusterDriver) doubts() (isHeld, isBehind bool) {
 	return d.hold != "", d.pause.afterRollback || isPausedAndVolatile
 }
 
+// awaitsOwnership reports whether there is a hold, and that has yet to show whose the machines are.
+func (d *ClusterDriver) awaitsOwnership() bool {
+	d.inputMu.Lock()
+	defer d.inputMu.Unlock()
+	return d.hold == HeldListening || d.hold == HeldUnheard
+}
+
 // mayBeOld implements core.MayBeOld.
 func (d *ClusterDriver) mayBeOld() bool {
 	d.inputMu.Lock()

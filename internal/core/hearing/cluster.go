@@ -28,6 +28,9 @@ type Cluster struct {
 	IsPaused bool          // so it can neither rent a witness nor replace a machine
 	Machines []Machine     // in slot order
 	Witness  Witness
+
+	// MayReportElsewhere is true while the controller is held because the machines may be those of another service.
+	MayReportElsewhere bool
 }
 
 // A Machine is one that is expected to report, and that its silence would end.

@@ -13,6 +13,7 @@
 //     machines that were rented since are evidence.
 //  5. When the grace is over, one machine an hour loses its protection, so that its successor tests the network. That is
 //     a trial.
+//  6. Nothing is evidence against the machines of a cluster that waits to hear whose they are.
 //
 // The backends pass each report to a [Hearing], and the controllers carry out its verdicts. All clusters of a manager share
 // one. This file has the locks and reads the clock, and the others are pure.

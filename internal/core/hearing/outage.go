@@ -232,10 +232,11 @@ func (s *survey) verdictOn(c *Cluster, isDeaf, awaitsEvidence bool) (v Verdict) 
 		if m.IsOff {
 			groupsWithMachineOff = append(groupsWithMachineOff, m.Group)
 		}
-		if s.isRefutedByWitness(m) {
+		isElsewhere := s.mayReportElsewhere(m)
+		if s.isRefutedByWitness(m) && !isElsewhere {
 			v.Witnessed = append(v.Witnessed, m.ID)
 		}
-		isCutOff := isDeaf && s.isCutOff(m)
+		isCutOff := isElsewhere || isDeaf && s.isCutOff(m)
 		mayBeHeldUp := awaitsEvidence && !m.hasWorked() && c.Grace >= 0 && !s.isPastGrace(m)
 		if isCutOff || mayBeHeldUp {
 			s.excuse(m, &v)
@@ -250,6 +251,13 @@ func (s *survey) verdictOn(c *Cluster, isDeaf, awaitsEvidence bool) (v Verdict) 
 		v.Memo = &Memo{IsBlamed: s.isBlamed, Trial: s.trial}
 	}
 	return v
+}
+
+// mayReportElsewhere reports whether m may be silent only because it has another address of the service. Suppose that
+// somebody mistypes the URL, and then creates a cluster. Its machines get the new URL and report, which says nothing about
+// the older ones. If their suspicions became final, they would be replaced as soon as the URL is corrected.
+func (s *survey) mayReportElsewhere(m subject) bool {
+	return m.cluster.MayReportElsewhere && m.cluster.Grace >= 0 && s.isOverdue(m) && !m.IsOff
 }
 
 func (s *survey) isRefutedByWitness(m subject) bool {

@@ -4,6 +4,7 @@ package copies_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/clusters"
+	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/internal/test/clusterworld"
@@ -257,5 +259,47 @@ func TestAHoldAnnouncesNoReplacementInAnOutage(t *testing.T) {
 		time.Sleep(4 * time.Minute)
 		explanation, _ := get(t, w.Manager, "job").Controller.Explain("job-0")
 		require.Contains(t, explanation.String(), "suspected, and stays for now")
+	})
+}
+
+// The machines of a new cluster get the mistyped address, and report there. That says nothing about those of the old ones.
+func TestANewClusterCondemnsNoHeldOne(t *testing.T) {
+	play(t, func(t *testing.T, w *world) {
+		w.begin(map[string]clusters.Groups{"db": database(3), "ray": headAndWorkers(2), "lone": servers(1), "job": job(1, "9h")})
+		machines := w.Cloud.Machines()
+		w.stop()
+		for _, m := range machines {
+			w.Machines.SetSilent(m.Key, true)
+		}
+		mistyped := w.serve(w.store(), otherURL, nil)
+		w.Machines.Connect(mistyped.handler)
+		require.NoError(t, mistyped.Apply(t.Context(), "new", clusters.Spec{Groups: servers(1)}))
+		time.Sleep(2 * time.Hour)
+		require.Equal(t, condition.Ready, get(t, mistyped.Manager, "new").Condition.State)
+		require.Equal(t, provisioning.HeldUnheard, holdOf(t, mistyped.Manager, "job"))
+		require.NoError(t, mistyped.Delete(t.Context(), "new"))
+		time.Sleep(5 * time.Minute)
+		mistyped.stop()
+
+		w.Start()
+		for _, m := range machines {
+			w.Machines.SetSilent(m.Key, false)
+		}
+		time.Sleep(90 * time.Minute)
+		require.Equal(t, machines, w.Cloud.Machines())
+		require.EqualValues(t, 1, w.jobs.Load())
+	})
+}
+
+func TestAHoldNamesAListThatKeepsFailing(t *testing.T) {
+	play(t, func(t *testing.T, w *world) {
+		w.begin(map[string]clusters.Groups{"app": servers(1)})
+		w.stop()
+		w.Cloud.FailLists(errors.New("the token has expired"))
+		w.restartOn(w.store().Backup())
+		time.Sleep(time.Hour)
+		c := get(t, w.Manager, "app")
+		require.Contains(t, c.Condition.Message, "the token has expired")
+		require.Equal(t, condition.Stalled, c.Condition.State)
 	})
 }
