@@ -219,15 +219,13 @@ func TestPostgreSQLStartsAgainAfterAPowerCut(t *testing.T) {
 	})
 }
 
-// useBuild gives the machine the PostgreSQL with the "old" or the "new" ICU. The mount lets its user reach the directory.
+// useBuild gives the machine the PostgreSQL with the "old" or the "new" ICU.
 func (m *scripted) useBuild(age string) {
 	link, err := exec.LookPath("postgres-with-" + age + "-icu")
 	require.NoError(m.l, err)
 	program, err := filepath.EvalSymlinks(link)
 	require.NoError(m.l, err)
-	prefix := filepath.Join(m.home, "build")
-	run(m.l.T, "mount", "--bind", "--mkdir", filepath.Dir(filepath.Dir(program)), prefix)
-	m.bin = filepath.Join(prefix, "bin")
+	m.bin = filepath.Dir(program)
 }
 
 // fake gives the machine its own version of a program.
