@@ -48,6 +48,8 @@ func (t *term) tick(m *machine, elapsed time.Duration, now time.Time) {
 		}
 	case f.listed.isOnline(), m.sharesExits() && f.contact == inTouch:
 		m.clock = clock{}
+	case f.due == overdue && f.contact == inTouch && t.isCutOff(m): // its silence was the proof, and that was an outage of the service
+		m.clock = clock{}
 	case m.stage == stopped:
 	case f.secret == underWay, f.phase == waiting && f.contact == inTouch: // it is not to blame for Enroll, the store or a lost answer
 	default:

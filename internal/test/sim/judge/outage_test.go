@@ -30,6 +30,13 @@ func TestAScalerFailsNoNewMachineInAnOutage(t *testing.T) {
 	}
 }
 
+// The job system begins to list all agents as offline during the outage, and goes on after it.
+func TestSilenceInAnOutageProvesNoFalseList(t *testing.T) {
+	v := play(t, doubtStories.Example(1412837), nil)
+	assert.Positive(t, v.seen[rentedWitness])
+	assert.Empty(t, v.first)
+}
+
 // The service hears the leader's success during a hold, and the failure of another rank first after it.
 func TestAHoldHidesNoSuccessOfALeader(t *testing.T) {
 	v := play(t, doubtStories.Example(1391437), nil)
@@ -127,6 +134,9 @@ func (w *world) mayEndInOutage(m *machine) bool {
 
 // hasCauseBesideSilence reports whether a machine would have to go even if the service heard it.
 func (w *world) hasCauseBesideSilence(m *machine) bool {
+	if m.wasOffInOutage { // the provider may have listed it as dead
+		return true
+	}
 	g := m.group
 	outlivesTask := w.isSidecar(g) && w.isSpare(m)
 	isOrderedAway := m.retired || m.givenUp || m.endsAt != 0 || w.operator.tearsDown || outlivesTask

@@ -96,6 +96,7 @@ func (w *world) unplug(m *machine, s step) {
 	w.halt(m, switchedOff)
 	m.dismissed = m.dismissed || m.group.role != quorumRole // it is replaced as soon as the provider calls it dead
 	m.hasFailed = true
+	m.wasOffInOutage = w.isInOutage() && m.group.role != quorumRole
 	if s.pick%5 == 1 && m.group.role == quorumRole { // a watcher of the provider's events
 		w.report(m, provisioning.Observation{Kind: provisioning.NodeLost, Reason: "it was stopped"})
 	}

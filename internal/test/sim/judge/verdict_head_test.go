@@ -205,12 +205,21 @@ func (w *world) endProgram(m *machine, end func()) {
 		switch {
 		case worker.hasHead():
 		case m.givenUp && w.mayRetainHead(): // a person has erased it
-		case w.accepts(unseenFailure, m.hadBlindTurn):
+		case w.accepts(unseenFailure, m.hadBlindTurn || w.hasJustLostMajority(m)):
 		case w.accepts(replacedHead, m.isReplaced), w.accepts(headIsOff, m.wasOff), w.accepts(cutOutlastsDrain, w.outlastsDrain(worker)):
 		default:
 			w.charge(killedJob, "%v is ended while %v has a job", m, worker)
 		}
 	}
+}
+
+// hasJustLostMajority reports whether the others of a member have no majority, but had one seconds ago. A member can fail
+// while the order to stop another is on its way.
+func (w *world) hasJustLostMajority(leaver *machine) bool {
+	votes := func(m *machine) bool { return m != leaver && w.votes(m) }
+	hasJustVoted := func(m *machine) bool { return m != leaver && w.now-m.votedAt <= blindTime+home.Interval }
+	db := leaver.database
+	return db != nil && !isMajority(db.voters, votes) && isMajority(db.voters, hasJustVoted)
 }
 
 // mayEndOrphanedJob reports whether a job has lost its head, and nothing else can protect it. The worker of a plain

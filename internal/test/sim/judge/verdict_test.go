@@ -104,6 +104,7 @@ type standing struct {
 	joinIsForgotten  bool // a restore has erased its join, and the library has not seen another since
 	isBackOnRecord   bool // it is gone, and a restore has put it back into the store
 	leavesForSilence bool // it began to leave in an outage of the service, without another cause
+	wasOffInOutage   bool
 }
 
 func (g *group) size() int { return g.spec.Count - len(g.spec.Except) }
