@@ -176,7 +176,7 @@ func (c *Controller) storeOutage(verdict *hearing.Verdict) {
 
 // describeToHearing joins the records of the machines with what the backends have heard from them.
 func (c *Controller) describeToHearing() hearing.Cluster {
-	described := hearing.Cluster{Grace: c.outage.grace, IsPaused: c.driver.Paused(), MayReportElsewhere: c.driver.awaitsOwnership()}
+	described := hearing.Cluster{Grace: c.outage.grace, IsPaused: c.driver.Paused(), AwaitsReports: c.driver.awaitsReports()}
 	if c.caller.Listeners.IsEmpty() {
 		return described
 	}

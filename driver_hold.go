@@ -50,8 +50,8 @@ func (d *ClusterDriver) doubts() (isHeld, isBehind bool) {
 	return d.hold != "", d.pause.afterRollback || isPausedAndVolatile
 }
 
-// awaitsOwnership reports whether there is a hold, and that has yet to show whose the machines are.
-func (d *ClusterDriver) awaitsOwnership() bool {
+// awaitsReports reports whether a hold listens to the machines, or has heard none of them.
+func (d *ClusterDriver) awaitsReports() bool {
 	d.inputMu.Lock()
 	defer d.inputMu.Unlock()
 	return d.hold == HeldListening || d.hold == HeldUnheard

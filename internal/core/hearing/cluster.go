@@ -29,8 +29,8 @@ type Cluster struct {
 	Machines []Machine     // in slot order
 	Witness  Witness
 
-	// MayReportElsewhere is true while the controller is held because the machines may be those of another service.
-	MayReportElsewhere bool
+	// AwaitsReports is true while a hold listens to the machines, or has heard none of them.
+	AwaitsReports bool
 }
 
 // A Machine is one that is expected to report, and that its silence would end.

@@ -40,6 +40,9 @@ type evidence struct {
 	witness streak
 	runs    map[Run]streak // without the witness
 
+	// holds has the first and the last survey at which each cluster was found to await its reports.
+	holds map[Run]streak
+
 	// mostFellAt is since when most clusters have been silent, or zero.
 	mostFellAt time.Time
 
@@ -53,7 +56,9 @@ type evidence struct {
 	witnessedAt time.Time
 }
 
-func newEvidence() evidence { return evidence{runs: make(map[Run]streak)} }
+func newEvidence() evidence {
+	return evidence{runs: make(map[Run]streak), holds: make(map[Run]streak)}
+}
 
 func (e *evidence) unit() time.Duration {
 	return min(max(cmp.Or(e.interval, maxUnit), minUnit), maxUnit)
@@ -107,7 +112,21 @@ func (e *evidence) record(r Report, now time.Time) {
 	}
 }
 
-func (e *evidence) forget(run Run) { delete(e.runs, run) }
+func (e *evidence) forget(run Run) {
+	delete(e.runs, run)
+	delete(e.holds, run)
+}
+
+func (e *evidence) noteHold(run Run, now time.Time) {
+	e.holds[run] = streak{firstAt: cmp.Or(e.holds[run].firstAt, now), lastAt: now}
+}
+
+// awaitsRun reports whether a cluster awaits its reports, or has done so until just now. One report ends the holds of all
+// clusters, but a corrected address may reach the other machines minutes later.
+func (e *evidence) awaitsRun(run Run, now time.Time) bool {
+	hold, wasHeld := e.holds[run]
+	return wasHeld && now.Sub(hold.lastAt) <= min(hold.lastAt.Sub(hold.firstAt), provenAfter*e.unit())
+}
 
 func (e *evidence) hearsRun(run Run, now time.Time) bool { return e.isRecent(e.runs[run].lastAt, now) }
 

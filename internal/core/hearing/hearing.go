@@ -13,7 +13,8 @@
 //     machines that were rented since are evidence.
 //  5. When the grace is over, one machine an hour loses its protection, so that its successor tests the network. That is
 //     a trial.
-//  6. Nothing is evidence against the machines of a cluster that waits to hear whose they are.
+//  6. Nothing is evidence against the machines of a cluster that is held until it hears them. After that hold they get as long
+//     again to report, but at most five minutes.
 //
 // The backends pass each report to a [Hearing], and the controllers carry out its verdicts. All clusters of a manager share
 // one. This file has the locks and reads the clock, and the others are pure.
@@ -144,7 +145,7 @@ func (h *Hearing) beginSurvey() (members map[Run]*member, isDue bool) {
 	h.surveyedAt = now
 	members = make(map[Run]*member)
 	for run, m := range h.members {
-		if h.outage.isUnsettled() || !h.evidence.hearsRun(run, now) {
+		if h.outage.isUnsettled() || !h.evidence.hearsRun(run, now) || h.evidence.awaitsRun(run, now) {
 			members[run] = m
 		}
 	}

@@ -83,6 +83,11 @@ type news struct {
 // review brings o up to date. clusters has all of them if o.isUnsettled, and otherwise those that do not report.
 func (o *outage) review(clusters []Cluster, e *evidence, now time.Time) (r result) {
 	s := survey{outage: o, evidence: e, clusters: clusters, now: now}
+	for _, c := range clusters {
+		if c.AwaitsReports {
+			e.noteHold(c.Run, now)
+		}
+	}
 	silent := s.find(s.isSilent)
 	voters := s.find(func(m subject) bool { return s.isSilent(m) && m.isKnownToExist() })
 	e.countVotes(s.countSilentClusters(voters), now)
@@ -257,7 +262,7 @@ func (s *survey) verdictOn(c *Cluster, isDeaf, awaitsEvidence bool) (v Verdict) 
 // somebody mistypes the URL, and then creates a cluster. Its machines get the new URL and report, which says nothing about
 // the older ones. If their suspicions became final, they would be replaced as soon as the URL is corrected.
 func (s *survey) mayReportElsewhere(m subject) bool {
-	return m.cluster.MayReportElsewhere && m.cluster.Grace >= 0 && s.isOverdue(m) && !m.IsOff
+	return s.evidence.awaitsRun(m.cluster.Run, s.now) && m.cluster.Grace >= 0 && s.isOverdue(m) && !m.IsOff
 }
 
 func (s *survey) isRefutedByWitness(m subject) bool {

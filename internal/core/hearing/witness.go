@@ -93,6 +93,20 @@ func (p *witnessPlan) isUnavailable() bool {
 	return p.refusals >= enoughRefusals && p.firstRentedAt.IsZero()
 }
 
+// abandon forgets a witness that a pause has ended. It shows neither that the network fails nor that no witness can be had.
+func (p *witnessPlan) abandon() {
+	if p.firstRentedAt.Equal(p.rentedAt) {
+		p.firstRentedAt = time.Time{}
+	}
+	p.clearWitness()
+}
+
+func (p *witnessPlan) clearWitness() {
+	p.run = ""
+	p.order = Order{}
+	p.rentedAt = time.Time{}
+}
+
 func (s *survey) isWitnessOverdue() bool {
 	first := s.witness.firstRentedAt
 	return !first.IsZero() && s.now.Sub(first) >= overdueAfter*s.evidence.unit() && s.hearsNobody()
@@ -114,6 +128,9 @@ func (s *survey) planWitness(awaiting []subject, needsProof bool) Order {
 	case holder != nil:
 		s.follow(holder)
 
+	case slices.ContainsFunc(s.clusters, func(c Cluster) bool { return c.Run == p.run && c.IsPaused }):
+		p.abandon()
+
 	case p.order.Step == LookUp && waited >= s.evidence.unit():
 		p.order = Order{}
 		p.run = ""
@@ -132,7 +149,7 @@ func (s *survey) planWitness(awaiting []subject, needsProof bool) Order {
 }
 
 // findHolder returns the cluster whose witness counts, or nil. There may be several after a restart. A paused cluster
-// gives its witness back, because the time limit that would end it does not run in a pause.
+// dismisses its witness, because the time limit that would end it does not run in a pause.
 func (s *survey) findHolder() (holder *Cluster) {
 	for i := range s.clusters {
 		c := &s.clusters[i]
@@ -175,14 +192,14 @@ func (s *survey) recordEnd(last WitnessState) {
 		}
 		p.nextAt = s.now.Add(time.Duration(delay) * s.evidence.unit())
 	}
-	p.run = ""
-	p.order = Order{}
-	p.rentedAt = time.Time{}
+	p.clearWitness()
 }
 
+// isWitnessDue waits for the end of the last witness, unless its cluster is paused. A held cluster destroys nothing, so
+// that wait might never end.
 func (s *survey) isWitnessDue() bool {
 	hasWaited := s.isOn() && s.now.Sub(s.since) >= lookUpAfter*s.evidence.unit()
-	isLastOneBilled := slices.ContainsFunc(s.clusters, func(c Cluster) bool { return c.Witness.State == Leaving })
+	isLastOneBilled := slices.ContainsFunc(s.clusters, func(c Cluster) bool { return c.Witness.State == Leaving && !c.IsPaused })
 	return hasWaited && !s.now.Before(s.witness.nextAt) && !isLastOneBilled
 }
 

@@ -268,12 +268,13 @@ func TestANewClusterCondemnsNoHeldOne(t *testing.T) {
 		w.begin(map[string]clusters.Groups{"db": database(3), "ray": headAndWorkers(2), "lone": servers(1), "job": job(1, "9h")})
 		machines := w.Cloud.Machines()
 		w.stop()
-		for _, m := range machines {
-			w.Machines.SetSilent(m.Key, true)
-		}
+		w.setSilent(machines, true)
 		mistyped := w.serve(w.store(), otherURL, nil)
 		w.Machines.Connect(mistyped.handler)
 		require.NoError(t, mistyped.Apply(t.Context(), "new", clusters.Spec{Groups: servers(1)}))
+		time.Sleep(4 * time.Minute)
+		explanation, _ := get(t, mistyped.Manager, "job").Controller.Explain("job-0")
+		require.Contains(t, explanation.String(), "its cluster is held")
 		time.Sleep(2 * time.Hour)
 		require.Equal(t, condition.Ready, get(t, mistyped.Manager, "new").Condition.State)
 		require.Equal(t, provisioning.HeldUnheard, holdOf(t, mistyped.Manager, "job"))
@@ -282,12 +283,34 @@ func TestANewClusterCondemnsNoHeldOne(t *testing.T) {
 		mistyped.stop()
 
 		w.Start()
-		for _, m := range machines {
-			w.Machines.SetSilent(m.Key, false)
-		}
+		w.setSilent(machines, false)
 		time.Sleep(90 * time.Minute)
 		require.Equal(t, machines, w.Cloud.Machines())
 		require.EqualValues(t, 1, w.jobs.Load())
+	})
+}
+
+// The service has a new URL and a new cluster. When the old URL is forwarded to it, one machine gets through before the others.
+func TestTheFirstReportAfterAMoveCondemnsNoOtherMachine(t *testing.T) {
+	twoJobs := clusters.Groups{"a": job(1, "9h")["job"], "b": job(1, "9h")["job"]}
+	play(t, func(t *testing.T, w *world) {
+		w.begin(map[string]clusters.Groups{"one": twoJobs, "two": twoJobs})
+		machines := w.Cloud.Machines()
+		w.stop()
+		w.setSilent(machines, true)
+		moved := w.serve(w.store(), otherURL, nil)
+		w.Machines.Connect(moved.handler)
+		require.NoError(t, moved.Apply(t.Context(), "new", clusters.Spec{Groups: servers(1)}))
+		time.Sleep(30 * time.Minute)
+		require.Equal(t, provisioning.HeldUnheard, holdOf(t, moved.Manager, "one"))
+
+		w.setSilent(machines[:1], false)
+		time.Sleep(4 * time.Minute)
+		w.setSilent(machines[:3], false) // the last one has really frozen
+		time.Sleep(30 * time.Minute)
+		require.True(t, w.exists(machines[:3]...))
+		require.False(t, w.exists(machines[3]))
+		require.EqualValues(t, 5, w.jobs.Load())
 	})
 }
 

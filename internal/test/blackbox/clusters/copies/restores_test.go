@@ -257,3 +257,31 @@ func TestAnApplyEndsASuspicionForGood(t *testing.T) {
 		require.Empty(t, holdOf(t, w.Manager, "gone"))
 	})
 }
+
+// The backup has a witness in a cluster that has been deleted since. That cluster stays held, and so never destroys it.
+func TestTheWitnessOfAHeldClusterBlocksNoOther(t *testing.T) {
+	play(t, func(t *testing.T, w *world) {
+		w.begin(map[string]clusters.Groups{"a": servers(1), "b": servers(1)})
+		w.Cut(func(provisioning.ExternalKey) bool { return true })
+		time.Sleep(6 * time.Minute)
+		require.Equal(t, 3, w.Cloud.LiveTotal())
+		backup := w.store().Backup()
+		gone, kept := "a", "b"
+		if len(get(t, w.Manager, kept).Controller.Billed()) == 2 {
+			gone, kept = kept, gone
+		}
+		w.Cut(nil)
+		time.Sleep(10 * time.Minute)
+		require.NoError(t, w.Delete(w.Process, gone))
+		time.Sleep(10 * time.Minute)
+
+		w.restartOn(backup)
+		time.Sleep(time.Hour)
+		require.Empty(t, holdOf(t, w.Manager, kept))
+		frozen := w.Cloud.Machines()
+		require.Len(t, frozen, 1)
+		w.setSilent(frozen, true)
+		time.Sleep(90 * time.Minute) // the drain of a silent server takes an hour
+		require.False(t, w.exists(frozen...))
+	})
+}

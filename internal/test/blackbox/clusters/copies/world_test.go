@@ -218,3 +218,9 @@ func (l *laggingList) ListMachines(ctx context.Context, run provisioning.RunID) 
 	l.emptyLists.Add(1)
 	return func(func(provisioning.Machine, error) bool) {}
 }
+
+func (w *world) setSilent(machines []fakebackend.Machine, isSilent bool) {
+	for _, m := range machines {
+		w.Machines.SetSilent(m.Key, isSilent)
+	}
+}

@@ -231,6 +231,35 @@ func TestAPauseKeepsNoWitness(t *testing.T) {
 	}
 }
 
+// One machine has frozen, and the network is fine.
+func TestAWitnessThatAPauseHasEndedBlamesNobody(t *testing.T) {
+	play(t, func(t *testing.T, w world) {
+		w.begin(t, layout{1, 1, web(1)})
+		w.freeze("c0")
+		within(t, 10*time.Minute, "a witness", func() bool { return len(w.witnesses()) == 1 })
+		time.Sleep(20 * time.Second)
+		require.NoError(t, w.get("c0").Controller.Pause(t.Context()))
+		time.Sleep(time.Hour)
+		require.NotEqual(t, condition.ServiceOutage, w.get("c0").Condition.Reason)
+	})
+}
+
+// Five refusals would shorten the grace to an hour.
+func TestAPauseIsNoRefusalOfAWitness(t *testing.T) {
+	play(t, func(t *testing.T, w world) {
+		machines := w.begin(t, layout{1, 1, job()})
+		w.cutAll()
+		for range 5 {
+			within(t, 15*time.Minute, "a witness", func() bool { return len(w.witnesses()) == 1 })
+			require.NoError(t, w.get("c0").Controller.Pause(t.Context()))
+			time.Sleep(12 * time.Minute)
+			require.NoError(t, w.get("c0").Controller.Resume(t.Context()))
+		}
+		time.Sleep(80 * time.Minute)
+		require.Equal(t, 1, w.survivors(machines))
+	})
+}
+
 func TestAMachineThatIsGoneNeedsNoWitness(t *testing.T) {
 	var witnesses atomic.Int32
 	count := func(call fakebackend.Call) fakebackend.Outcome {
