@@ -66,7 +66,8 @@ func (w *world) reshaped(g *group) {
 	uncovers := g.floats() && last >= 0 && (g.spec.Count < g.shapes[last].count || len(g.spec.Except) > len(g.shapes[last].except))
 	g.shapes = append(g.shapes, pastShape{count: g.spec.Count, except: slices.Clone(g.spec.Except), from: w.uptime})
 	for _, m := range w.ownMachines() {
-		m.dismissed = m.dismissed || !m.desired() && (!m.standIn || m.leaving || uncovers && m.group == g)
+		m.dismissed = m.dismissed || !m.desired() && (!m.standIn || uncovers && m.group == g)
+		m.dismissed = m.dismissed || m.standIn && m.leaving
 		m.dismissed = m.dismissed || w.isMember(m) && m.image != m.group.image // it stays outdated while it waits for its turn
 		m.standIn = m.standIn && !m.desired()
 	}
