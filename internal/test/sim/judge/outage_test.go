@@ -65,6 +65,13 @@ func TestARetainedQuorumRemovesNoForgottenMember(t *testing.T) {
 	assert.Empty(t, v.first)
 }
 
+// The backup is from before the founders had addresses. They have frozen since, and one reports last after their reboots.
+func TestAnUnheardFounderOfABackupIsNotTakenForEmpty(t *testing.T) {
+	v := play(t, doubtStories.Example(1415031), nil)
+	assert.Positive(t, v.seen[calledToResume])
+	assert.Empty(t, v.first)
+}
+
 const lostInOutage offence = "working machines destroyed while the service hears none"
 
 // keptInOutage is counted in verdict.seen.
