@@ -139,6 +139,12 @@ func (w *world) moveStore(s step) bool {
 	return true
 }
 
+// doubtsEmptyList reports whether a service still listens for machines of its store, although all of them are gone.
+func (w *world) doubtsEmptyList(*group) bool {
+	hasNoMachine := !slices.ContainsFunc(w.ownMachines(), (*machine).isBilled)
+	return w.doubting != nil && hasNoMachine && w.serves() && w.process.controller.Status().Hold == provisioning.HeldListening
+}
+
 // withMark gives a mark to the backup that a restore takes. restore is nil if the story cannot have one.
 func withMark(restore func(*world, step) bool) func(*world, step) bool {
 	return func(w *world, s step) bool {

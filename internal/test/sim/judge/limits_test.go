@@ -182,6 +182,8 @@ const (
 	queuedCreate limit = "a create can wait behind calls that hang"
 	// Otherwise the group with the longer queue would get each machine that the cap allows.
 	turnOfNeighbor limit = "a job waits while the cap saves for another group"
+	// A list may lag, and a copy of the store that believed it would rent under the keys of the original.
+	emptyListAfterMove limit = "a moved store whose machines are all gone rents nothing until its lists have settled"
 	// No boot of the image is known, so several silent machines look like a slow image or a network cut.
 	manyBadBoots limit = "several machines of an image that never joins hold their jobs"
 	// Nothing tells it from a slow boot, and there is no room for a second machine.

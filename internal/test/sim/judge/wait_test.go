@@ -30,6 +30,7 @@ var excuses = []excuse{
 	{slowStart, switchLimit, func(_ *world, g *group) bool { return g.count((*machine).isWaking) > 0 }},
 	{queuedCreate, queuedCallLag, (*world).mayLackPermit},
 	{turnOfNeighbor, savingTime, (*world).savesForNeighbor},
+	{emptyListAfterMove, provisioning.DefaultSettleTime + provisioning.DefaultInventoryInterval, (*world).doubtsEmptyList},
 }
 
 // savingTime is how long a cap sets money aside for the turn of another group.
