@@ -261,11 +261,11 @@ type slotTargets struct {
 	finishingSpec  *template
 	rolloutBeganAt instant
 
-	// allSilentAt is when the last ready node of the group began to seem lost. It is set only if
-	// all of them seem lost, and stand-ins with an earlier spec are among them and fill the surge.
-	// Otherwise it is 0. No surge slot is then free to try the new spec, so specForRepair may give
-	// it to a regular slot.
-	allSilentAt instant
+	// lastSilenceAt is the latest time at which a ready node of the group began to seem lost. It is
+	// set only if stand-ins with an earlier spec seem lost and fill the surge, and no node with the
+	// fallback answers. Otherwise it is 0. No surge slot is then free to try the new spec, so
+	// specForRepair may give it to a regular slot.
+	lastSilenceAt instant
 }
 
 // isHalted reports whether the rollout is halted, which is when the targets have a fallback.
@@ -320,8 +320,8 @@ func (d *rolloutDecision) baseTargets(state *rolloutState, nodes *nodeGroup) slo
 	if roles.updatedUp == 0 {
 		targets.repairSpec = state.fallback
 	}
-	if roles.up == 0 && roles.silentOldStandIn >= max(targets.surgeSlots, 1) {
-		targets.allSilentAt = want.lastSilenceAmong(nodes)
+	if roles.silentOldStandIn >= max(targets.surgeSlots, 1) {
+		targets.lastSilenceAt = want.lastSilenceAmong(nodes, state.fallback)
 	}
 	if specRefused {
 		targets.repairSpecBelow = want.lowestRetryingSlot(roles)
@@ -329,18 +329,18 @@ func (d *rolloutDecision) baseTargets(state *rolloutState, nodes *nodeGroup) slo
 	return targets
 }
 
-// lastSilenceAmong returns when the last of the ready nodes began to seem lost, or 0 if one of them
-// does not seem lost.
-func (g *desiredGroup) lastSilenceAmong(nodes *nodeGroup) instant {
+// lastSilenceAmong returns the latest time at which a ready node began to seem lost, or 0 if one that
+// does not seem lost shows that the fallback can work.
+func (g *desiredGroup) lastSilenceAmong(nodes *nodeGroup, fallback *template) instant {
 	var last instant
 	for n := range nodes.between(0, nodes.end()) {
-		if !n.ready || !g.inUse(int(n.index)) {
-			continue
-		}
-		if n.loss.state == NoLoss {
+		switch {
+		case !n.ready || !g.inUse(int(n.index)):
+		case n.loss.state != NoLoss:
+			last = max(last, n.loss.since)
+		case n.matchesSpec(fallback):
 			return 0
 		}
-		last = max(last, n.loss.since)
 	}
 	return last
 }
@@ -437,7 +437,7 @@ func (d *rolloutDecision) specForRepair(index int, n *node) *template {
 	case underWay && targets.letsFinish(n):
 		return targets.finishingSpec
 
-	case targets.allSilentAt != 0 && n != nil && !updated && n.isHungRepair(targets.allSilentAt):
+	case targets.lastSilenceAt != 0 && n != nil && !updated && n.isHungRepair(targets.lastSilenceAt):
 		// The brake keeps the silent stand-ins until a repair lasts, so no surge slot will try the
 		// new spec. This slot has to, or the fix for a fallback that hangs would never be tried.
 		return desired

@@ -72,6 +72,13 @@ func TestAnUnheardFounderOfABackupIsNotTakenForEmpty(t *testing.T) {
 	assert.Empty(t, v.first)
 }
 
+// An image that freezes has become the fallback, and its silent stand-in fills the surge. One older machine still works.
+func TestTheFixForAFallbackThatFreezesIsTriedBesideAWorkingMachine(t *testing.T) {
+	v := play(t, doubtStories.Example(1416655), nil)
+	assert.Positive(t, v.seen["image that freezes"])
+	assert.Empty(t, v.first)
+}
+
 const lostInOutage offence = "working machines destroyed while the service hears none"
 
 // keptInOutage is counted in verdict.seen.
@@ -141,11 +148,11 @@ func (w *world) mayEndInOutage(m *machine) bool {
 
 // hasCauseBesideSilence reports whether a machine would have to go even if the service heard it.
 func (w *world) hasCauseBesideSilence(m *machine) bool {
-	if m.wasOffInOutage { // the provider may have listed it as dead
+	if m.wasOffInOutage || m.hangs { // the provider or the job system may have said so
 		return true
 	}
 	g := m.group
-	outlivesTask := w.isSidecar(g) && w.isSpare(m)
+	outlivesTask := w.isSidecar(g) && (w.isSpare(m) || w.hasTaskFailedAndGone())
 	isOrderedAway := m.retired || m.givenUp || m.endsAt != 0 || w.operator.tearsDown || outlivesTask
 	isOld := g.ages && w.now-m.createdAt >= maxAge*9/10
 	isOutOfShape := m.image != g.image || m.standIn || m.forgotten || m.dear || isOld
@@ -157,6 +164,10 @@ func (w *world) hasCauseBesideSilence(m *machine) bool {
 	isForOldHead := g.needs != nil && (w.headGoes() || slices.ContainsFunc(w.heads, headLeaves))
 	neverConnects := w.scheduler != nil && m.connectedAt == 0 && m.image.flaw != sound
 	return isOrderedAway || isOutOfShape || neverConnects || isSpare || isForOldHead || w.usedUp(m)
+}
+
+func (w *world) hasTaskFailedAndGone() bool {
+	return w.wantedRun().read.Failure != "" && w.taskGroup().count((*machine).isBilled) == 0
 }
 
 // works reports whether a machine has been ready, and its agent or its command still runs.
