@@ -50,7 +50,10 @@ func (v *vast) create(r *http.Request) (err error) {
 	assert.Contains(v, order.Env, "-p 10022:10022")
 	assert.LessOrEqual(v, len(order.OnStart), 4048)
 	v.Log("characters in the start script:", len(order.OnStart))
-	if v.machine, err = guest.BootWithoutCloudInit(v.T, order.OnStart); err != nil {
+	// A container has no ssh.service. Here it would fail for lack of keys, and each failure removes /run/sshd, which the
+	// server of the start script needs.
+	const withoutService = "#!/bin/sh\nsystemctl mask --now ssh.service\n"
+	if v.machine, err = guest.BootWithoutCloudInit(v.T, withoutService+order.OnStart); err != nil {
 		return err
 	}
 	v.instance = fmt.Sprintf(`{"id": 1, "label": %q, "actual_status": "running", "public_ipaddr": %q, "ports": {"10022/tcp": [{"HostPort": "41234"}]}}`,
