@@ -426,6 +426,8 @@ func (d *rolloutDecision) specForRepair(index int, n *node) *template {
 	desired, targets := d.want.template, &d.targets
 	updated := n != nil && n.matchesSpec(desired)
 	underWay := n != nil && n.isLive() && (n.isBilled() || !n.wasRefused())
+	hasEarlierSpec := n != nil && !updated
+	surgeIsSilent := targets.lastSilenceAt != 0
 
 	switch {
 	case updated && underWay:
@@ -437,7 +439,7 @@ func (d *rolloutDecision) specForRepair(index int, n *node) *template {
 	case underWay && targets.letsFinish(n):
 		return targets.finishingSpec
 
-	case targets.lastSilenceAt != 0 && n != nil && !updated && n.isHungRepair(targets.lastSilenceAt):
+	case surgeIsSilent && hasEarlierSpec && n.isHungRepair(targets.lastSilenceAt):
 		// The brake keeps the silent stand-ins until a repair lasts, so no surge slot will try the
 		// new spec. This slot has to, or the fix for a fallback that hangs would never be tried.
 		return desired

@@ -262,7 +262,9 @@ func (s *survey) verdictOn(c *Cluster, isDeaf, awaitsEvidence bool) (v Verdict) 
 // somebody mistypes the URL, and then creates a cluster. Its machines get the new URL and report, which says nothing about
 // the older ones. If their suspicions became final, they would be replaced as soon as the URL is corrected.
 func (s *survey) mayReportElsewhere(m subject) bool {
-	return s.evidence.awaitsRun(m.cluster.Run, s.now) && m.cluster.Grace >= 0 && s.isOverdue(m) && !m.IsOff
+	isAwaited := s.evidence.awaitsRun(m.cluster.Run, s.now) && m.cluster.Grace >= 0
+	isMerelySilent := s.isOverdue(m) && !m.IsOff
+	return isAwaited && isMerelySilent
 }
 
 func (s *survey) isRefutedByWitness(m subject) bool {
