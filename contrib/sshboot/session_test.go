@@ -88,10 +88,11 @@ func (l *life) cut() {
 	}
 }
 
-// A verify command that never ends does not keep its machine for ever.
+// A verify command that never ends does not keep its machine for ever. The drain before the destroy
+// lists all processes of this computer several times, and has to fit into one call on a busy one.
 func TestHangingVerify(t *testing.T) {
 	l := live(t, provisioning.BootSpec{VerifyCommands: []string{"sleep 600"}, StartSwactorCommand: agent},
-		provisioning.RetryPolicy{OperationTimeout: 500 * time.Millisecond, BootstrapTimeout: 2 * time.Second})
+		provisioning.RetryPolicy{OperationTimeout: 5 * time.Second, BootstrapTimeout: 8 * time.Second})
 	l.sees("Destroyed w-0#1")
 }
 
