@@ -62,9 +62,12 @@ slow-race-test:
 # These modules need servers or a browser, so make e2e or make compat tests them.
 WITH_SERVERS := $(PROVIDERS) contrib/pgstore internal/test/compat internal/test/e2e examples/sshfleet
 
+# How many modules make examples tests at once.
+MODULES_AT_ONCE ?= 2
+
 .PHONY: examples
 examples: ## test provisiond and the other modules that need no server but OpenSSH
-	@printf '%s\n' $(filter-out $(WITH_SERVERS) $(SKIP:%=examples/%) $(SKIP:%=contrib/%/etcdtest) $(filter contrib/alerttest,$(SKIP:%=contrib/%)),$(NESTED)) | xargs -P 2 -I{} sh -c \
+	@printf '%s\n' $(filter-out $(WITH_SERVERS) $(SKIP:%=examples/%) $(SKIP:%=contrib/%/etcdtest) $(filter contrib/alerttest,$(SKIP:%=contrib/%)),$(NESTED)) | xargs -P $(MODULES_AT_ONCE) -I{} sh -c \
 		'cd {} && $(GO) test -parallel 4 -timeout 20m $(SHORT) $(if $(filter userbuild,$(SKIP)),-skip "TestUserBuild|TestReleaseAndPin") ./...' # most of them wait
 	cd internal/test/e2e && $(GO) test ./stack ./histories
 
