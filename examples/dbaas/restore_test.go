@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -96,11 +98,16 @@ func (f *fleet) putBackupBack() {
 }
 
 // startUntil starts the service behind a limiter, and kills it right after a commit, unless that is 0.
-// It returns once the process is dead or has restored all databases, and reports which.
+// It returns once the process is dead or has restored all databases, and reports which. A process
+// that has restored them is not killed any more.
 func (f *fleet) startUntil(lastCommit int) (isKilled bool) {
+	store := &mortalStore{Store: f.store}
+	store.isMortal.Store(lastCommit > 0)
+	defer func() { store.isMortal.Store(isKilled) }()
 	process := f.restartWith(func(config *clusters.Config, kill context.CancelFunc) {
 		config.Backend = provisioning.RateLimited(config.Backend, limiter(time.Tick(f.callInterval)))
-		config.Store = &mortalStore{Store: f.store, last: f.store.Commits() + lastCommit, isMortal: lastCommit > 0, kill: kill}
+		store.last, store.kill = f.store.Commits()+lastCommit, kill
+		config.Store = store
 	})
 	for synctest.Wait(); process.Err() == nil && f.isRestoring.Load(); synctest.Wait() {
 		time.Sleep(time.Second)
@@ -124,16 +131,14 @@ func (f *fleet) requireRestored(when string) {
 
 // awaitAllReady does not use Wait, which calls a person if the limiter keeps a member's look-up waiting for a minute.
 func (f *fleet) awaitAllReady() {
-	isReady := func() bool {
-		for _, c := range f.Conditions() {
-			if c.State != condition.Ready {
-				return false
-			}
+	for began := time.Now(); ; time.Sleep(10 * time.Second) {
+		conditions := f.Conditions()
+		maps.DeleteFunc(conditions, func(_ string, c condition.Condition) bool { return c.State == condition.Ready })
+		if len(conditions) == 0 {
+			return
 		}
-		return true
-	}
-	for began := time.Now(); !isReady(); time.Sleep(10 * time.Second) {
-		require.Less(f.t, time.Since(began), time.Hour, "waiting until all databases are ready: %v", f.Conditions())
+		name := slices.Min(slices.Collect(maps.Keys(conditions)))
+		require.Less(f.t, time.Since(began), time.Hour, "%s is not ready: %v", name, conditions[name])
 	}
 }
 
@@ -151,12 +156,12 @@ func (l limiter) Wait(ctx context.Context) error {
 type mortalStore struct {
 	*fakebackend.Store
 	last     int
-	isMortal bool
+	isMortal atomic.Bool
 	kill     func()
 }
 
 func (s *mortalStore) Commit(ctx context.Context, changes []provisioning.Record) error {
-	isDead := func() bool { return s.isMortal && s.Commits() >= s.last }
+	isDead := func() bool { return s.isMortal.Load() && s.Commits() >= s.last }
 	if !isDead() {
 		if err := s.Store.Commit(ctx, changes); !isDead() {
 			return err
@@ -244,7 +249,6 @@ func TestARestoreThroughKillsBlocksNoDatabase(t *testing.T) {
 		}
 		t.Logf("the restore has ended after %v and %d kills", time.Since(began), kills)
 		require.GreaterOrEqual(t, kills, 3)
-		f.restart() // the last process would still be killed at its commit
 		f.requireNoneBlocked(15 * time.Minute)
 		f.requireRestored("in the end")
 	})
