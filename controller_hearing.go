@@ -251,6 +251,9 @@ func (c *cluster) phaseInOutage(n *node) (phase hearing.Phase, isAtRisk bool) {
 // because it may be what limits the bill.
 func (n *node) mayFinishInPeace() bool {
 	rule, tracker := n.recordedLeaveRule(), &n.group.tracker
+	if tracker.want.count == 0 { // A pool keeps its count while it shrinks, but a task whose run is over does not.
+		return false
+	}
 	isPlanned := rule.timing == withinAllowance && rule.why != leavesNoticed
 	isSurplus := rule.why == leavesUndesired && !tracker.isSized && tracker.want.size > 0
 	isRequested := rule.why == leavesReplaced || rule.why == leavesRetired

@@ -127,6 +127,7 @@ func (l *Link) Apply(ctx context.Context, p Plan) (err error) {
 		const why = "it has no job, and does not answer"
 		switch driver := l.controller.Driver(); {
 		case driver.Paused(): // a pause keeps silent machines, but not lost ones
+		case core.CutOff(l.controller)(key): // its silence may be the fault of the service, and says nothing against its spec
 		case lifecycle.InSlot(driver, key.Node).HasData: // from before its group was scaled; Lost would be the word of a person
 			l.controller.Deliver(provisioning.Observation{Kind: provisioning.NodeLost, Node: key.Node, Attempt: key.Attempt, Reason: why})
 		default:

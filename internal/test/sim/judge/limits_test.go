@@ -186,6 +186,8 @@ const (
 	emptyListAfterMove limit = "a moved store whose machines are all gone rents nothing until its lists have settled"
 	// No boot of the image is known, so several silent machines look like a slow image or a network cut.
 	manyBadBoots limit = "several machines of an image that never joins hold their jobs"
+	// A larger group would get the fallback in its further slots, and the deploy would stay untried.
+	deployOnTrial limit = "jobs wait while HaltAfter machines try a deploy"
 	// Nothing tells it from a slow boot, and there is no room for a second machine.
 	firstBootAtMax limit = "the very first boot of a full group holds its job"
 	// Max is a promise about money, so it counts that machine too.
@@ -226,6 +228,8 @@ const (
 	unsettledDoubt limit = "offline agents keep their machines while no new agent comes online"
 	// That looks like an outage, in which successors would fare no better.
 	seemingOutage limit = "machines that fail together stay for longer than one would"
+	// Nothing else can tell a machine that has frozen from an outage of the service.
+	unwitnessedFreeze limit = "the only machine stays for an hour of silence if no witness can be rented"
 	// The machine may still reach its queue, and nothing else knows its job.
 	frozenWorker limit = "a frozen machine of a plain queue, or without its head, stays until its drain times out"
 	// Their slots have to stay, or the budget would let the working machines go one after the other.
@@ -338,6 +342,8 @@ var rareLimits = []rareLimit{
 		"A job starts in one group in the very second of a survey, and another group rents a machine for it."},
 	{[]string{"Reserve/pool"}, []int{200002}, starvation,
 		"Four frozen machines of a full pool each stay for five minutes after their last claim has expired, and those waits add up."},
+	{[]string{"Doubts"}, []int{1416889}, starvation,
+		"Most machines of a pool freeze, and so do two successors. MaxUnreplaced keeps the others, although one successor has lasted."},
 	{[]string{"Images/pool/freezing", "Images/pool/quitting"}, []int{800054}, purposeless,
 		"Most machines of a pool hang, which counts as an outage, so one of them stays for over 90 minutes."},
 	{[]string{"Images/scaler/hanging"}, []int{800066}, neverHalted,

@@ -6,6 +6,7 @@ package judge
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -79,6 +80,22 @@ func TestTheFixForAFallbackThatFreezesIsTriedBesideAWorkingMachine(t *testing.T)
 	assert.Empty(t, v.first)
 }
 
+// A new version ends the run while its machines are silent. Their drains get no time back, or the bill would have no bound.
+func TestAnOutageDoesNotProlongTheBillOfAFormerRun(t *testing.T) {
+	v := play(t, doubtStories.Example(1418439), nil)
+	assert.Positive(t, v.seen[rentedWitness])
+	assert.Empty(t, v.first)
+}
+
+// Max is lowered, so a silent machine has to go. That is no failure of it, which would close its alternative.
+func TestAPoolThatShrinksInAnOutageBlamesNoMachine(t *testing.T) {
+	var log strings.Builder
+	v := play(t, doubtStories.Example(1417110), &log)
+	assert.Positive(t, v.seen[rentedWitness])
+	assert.Empty(t, v.first)
+	assert.False(t, strings.Contains(log.String(), "it has no job, and does not answer"), "a machine has been called lost")
+}
+
 const lostInOutage offence = "working machines destroyed while the service hears none"
 
 // keptInOutage is counted in verdict.seen.
@@ -128,7 +145,10 @@ func (w *world) canTellHealth(m *machine) bool {
 }
 
 // noteRefusedWitness is called when a create for a witness has failed.
-func (w *world) noteRefusedWitness() { w.cut.lacksWitness = true }
+func (w *world) noteRefusedWitness() {
+	w.cut.lacksWitness = true
+	w.cut.refusedAt = w.now
+}
 
 // mayLackWitness reports whether the provider or the spending cap may have denied the service its witness.
 func (w *world) mayLackWitness() bool {
@@ -160,10 +180,11 @@ func (w *world) hasCauseBesideSilence(m *machine) bool {
 		return isOrderedAway || isOutOfShape || !m.desired()
 	}
 	isSpare := !w.busy(m) && w.cut.jobsWaitedFor < callLag
+	isAboveMax := m.resized && w.recent(w.resizedAt)
 	headLeaves := func(head *machine) bool { return head.leaving || w.hasCauseBesideSilence(head) }
 	isForOldHead := g.needs != nil && (w.headGoes() || slices.ContainsFunc(w.heads, headLeaves))
 	neverConnects := w.scheduler != nil && m.connectedAt == 0 && m.image.flaw != sound
-	return isOrderedAway || isOutOfShape || neverConnects || isSpare || isForOldHead || w.usedUp(m)
+	return isOrderedAway || isOutOfShape || neverConnects || isSpare || isAboveMax || isForOldHead || w.usedUp(m)
 }
 
 func (w *world) hasTaskFailedAndGone() bool {

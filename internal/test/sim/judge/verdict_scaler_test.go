@@ -235,6 +235,14 @@ func (w *world) judgeScalerMinute() {
 	}
 }
 
+// triesDeploy reports whether TryDeploys keeps the group small, because no agent of its new image has connected.
+func (w *world) triesDeploy() bool {
+	g, head := w.groups[0], w.scheduler.head
+	hasConnected := func(m *machine) bool { return m.image == g.image && m.connectedAt != 0 }
+	isOlder := func(m *machine) bool { return m.image != g.image }
+	return head != nil && head.triesDeploys && slices.ContainsFunc(g.rented, isOlder) && !slices.ContainsFunc(g.rented, hasConnected)
+}
+
 // judgeQueue looks for jobs that wait for a machine that nobody rents.
 func (w *world) judgeQueue() {
 	if w.router != nil {
@@ -248,6 +256,9 @@ func (w *world) judgeQueue() {
 		waiting = min(waiting, 1)
 	}
 	w.accepts(backOff, waiting < w.waitingJobs())
+	if most := haltAfter * w.pool.places(); w.accepts(deployOnTrial, waiting > most && w.triesDeploy()) {
+		waiting = most
+	}
 	short := waiting > 0 && w.serves() && w.systemWorks() && w.machinesAreToBeHad() && !w.lacksNames()
 	if short {
 		stuck := w.sleepingSlots() + w.refusedSlots()

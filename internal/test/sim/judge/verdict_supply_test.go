@@ -213,6 +213,9 @@ func (w *world) purpose(m *machine) (needed bool, stay time.Duration) {
 		if m.inOutage = m.inOutage || g.count(down) > 1; w.accepts(seemingOutage, m.inOutage) {
 			return !m.standIn && w.roomOn(w.fit) < wanted, tolerance + withdrawalTime + outageTime
 		}
+		if w.accepts(unwitnessedFreeze, w.cut.refusedAt > m.silentAt) {
+			return false, tolerance + withdrawalTime + blindGrace
+		}
 		return false, tolerance + withdrawalTime
 	case !w.fit(m):
 		return m.endsAt != 0 && !w.usedUp(m), 0

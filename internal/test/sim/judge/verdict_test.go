@@ -271,7 +271,7 @@ func (w *world) judgeLeaving(m *machine) {
 	case m.image != g.image, m.standIn:
 	case m.dear:
 		w.verdict.seen["return"]++
-	case g.floats() && g.count(func(m *machine) bool { return m.joined && (m.missedAt == 0 || w.recent(m.missedAt)) }) > g.size():
+	case g.floats() && g.count(func(m *machine) bool { return w.hasReturned(m) || w.seemsJoined(m) }) > g.size():
 	case g.ages && w.now-m.createdAt >= maxAge*9/10:
 		w.verdict.seen["old age"]++
 		m.isAgedOut = true
@@ -297,8 +297,13 @@ func (w *world) judgeLeaving(m *machine) {
 
 // countsAsUp reports whether the library may take a machine for one that serves.
 func (w *world) countsAsUp(m *machine) bool {
-	hasReturned := m.mayReturn && m.takesJobs() && w.reachable(m)
-	return hasReturned || m.joined && !m.chosen && (m.missedAt == 0 || w.recent(m.missedAt))
+	return w.hasReturned(m) || w.seemsJoined(m) && !m.chosen
+}
+
+func (w *world) hasReturned(m *machine) bool { return m.mayReturn && m.takesJobs() && w.reachable(m) }
+
+func (w *world) seemsJoined(m *machine) bool {
+	return m.joined && (m.missedAt == 0 || w.recent(m.missedAt))
 }
 
 // hasLeftEmptySlotForAge reports whether a machine has gone for its age, and its slot has got no other.

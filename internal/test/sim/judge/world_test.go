@@ -81,6 +81,7 @@ type cut struct {
 	beganAt       time.Duration
 	beganInUptime time.Duration
 	lacksWitness  bool          // the provider has refused one
+	refusedAt     time.Duration // the last witness, also outside of a cut
 	jobsWaitedFor time.Duration // without a break, during the cut
 }
 
