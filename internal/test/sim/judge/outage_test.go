@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+
+	"github.com/swactor/provisioning/members"
 )
 
 // A successor could not report either, so the group would give up a machine that works, and get nothing for it.
@@ -187,8 +189,11 @@ func (w *world) hasCauseBesideSilence(m *machine) bool {
 	return isOrderedAway || isOutOfShape || neverConnects || isSpare || isAboveMax || isForOldHead || w.usedUp(m)
 }
 
+// hasTaskFailedAndGone also asks the service, because the user reads the result only once a minute.
 func (w *world) hasTaskFailedAndGone() bool {
-	return w.wantedRun().read.Failure != "" && w.taskGroup().count((*machine).isBilled) == 0
+	g := w.taskGroup()
+	hasFailed := w.wantedRun().read.Failure != "" || w.serves() && members.ResultOf(w.process.controller, g.spec.GroupID).Failure != ""
+	return hasFailed && g.count((*machine).isBilled) == 0
 }
 
 // works reports whether a machine has been ready, and its agent or its command still runs.
