@@ -209,8 +209,9 @@ func (s *survey) beginTrial(cutOff []subject, isBlind bool) (chosen subject) {
 		grace = blindGrace
 	}
 	candidates := slices.DeleteFunc(slices.Clone(cutOff), func(m subject) bool {
-		wouldBeReplaced := m.Phase == Serving && !m.SuspectedAt.IsZero() && !m.cluster.IsPaused
-		return !wouldBeReplaced || !s.isOverdue(m)
+		isSuspected := m.Phase == Serving && !m.SuspectedAt.IsZero()
+		wouldGo := (isSuspected || m.Phase == Draining) && !m.cluster.IsPaused
+		return !wouldGo || !s.isOverdue(m)
 	})
 	isDue := func(m subject) bool { return m.cluster.isPastGrace(m.Machine, grace, s.now) }
 	if s.now.Sub(s.trial.At) < trialPeriod || !slices.ContainsFunc(candidates, isDue) {

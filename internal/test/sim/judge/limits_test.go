@@ -344,6 +344,8 @@ var rareLimits = []rareLimit{
 		"Four frozen machines of a full pool each stay for five minutes after their last claim has expired, and those waits add up."},
 	{[]string{"Doubts"}, []int{1416889}, starvation,
 		"Most machines of a pool freeze, and so do two successors. MaxUnreplaced keeps the others, although one successor has lasted."},
+	{[]string{"Doubts"}, []int{1421058}, starvation,
+		"A worker hangs while a cut hides most of its quorum. That counts as an outage of the cluster, so it keeps its place for an hour."},
 	{[]string{"Images/pool/freezing", "Images/pool/quitting"}, []int{800054}, purposeless,
 		"Most machines of a pool hang, which counts as an outage, so one of them stays for over 90 minutes."},
 	{[]string{"Images/scaler/hanging"}, []int{800066}, neverHalted,

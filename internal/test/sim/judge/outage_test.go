@@ -98,6 +98,13 @@ func TestAPoolThatShrinksInAnOutageBlamesNoMachine(t *testing.T) {
 	assert.False(t, strings.Contains(log.String(), "it has no job, and does not answer"), "a machine has been called lost")
 }
 
+// The only machine freezes, and reaches its maximum age within the hour. The cap has no room for a witness.
+func TestADrainIsNotHeldForADayWithoutAWitness(t *testing.T) {
+	v := play(t, doubtStories.Example(1420076), nil)
+	assert.Positive(t, v.seen["hang"])
+	assert.Empty(t, v.first)
+}
+
 const lostInOutage offence = "working machines destroyed while the service hears none"
 
 // keptInOutage is counted in verdict.seen.
