@@ -63,6 +63,7 @@ type workerStanding struct {
 	wasStranded    bool          // its head has moved or was to go, which is a reason to end it
 	headWent       bool          // altogether, or was to
 	headStayedDown bool          // for its tolerance, when it was to go
+	headWasCutOff  bool          // for MaxJobTime, by an outage of the service, when it was to go
 	strandedFor    time.Duration // and the service could have begun to
 	idleInEnd      time.Duration // it has had no job while its head was to go
 }
@@ -117,6 +118,9 @@ func (w *world) noteHead() {
 			w.verdict.seen[lostItsHead]++
 		}
 		m.worker.headStayedDown = m.worker.headStayedDown || w.headGoes() && w.now-w.headServedAt >= tolerance-time.Minute
+		if w.headGoes() && w.isInOutage() && w.now-w.cut.beganAt >= w.pool.MaxJobTime-time.Minute {
+			m.worker.headWasCutOff = true
+		}
 		if m.worker.headWent = m.worker.headWent || drainsWorkers; hasMoved || m.worker.headWent || w.hasOnlyRetiringHead(m, isReliable) {
 			m.worker.wasStranded, m.wasUnwanted = true, true
 		}
@@ -230,7 +234,8 @@ func (w *world) mayEndOrphanedJob(m *machine) bool {
 	}
 	// The SIGTERM of a single head that is replaced may still be on its way.
 	lacksHead := !m.hasHead() || w.head().role == headRole && m.worker.heads[0].isReplaced
-	return w.accepts(orphanedJob, lacksHead && (!w.scheduler.probes || m.worker.headWent)) || w.accepts(downHead, m.worker.headStayedDown)
+	return w.accepts(orphanedJob, lacksHead && (!w.scheduler.probes || m.worker.headWent)) || w.accepts(downHead, m.worker.headStayedDown) ||
+		w.accepts(drainInOutage, m.worker.headWasCutOff)
 }
 
 // judgeAddresses demands one head that the service may take to be up.
