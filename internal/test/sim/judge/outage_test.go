@@ -105,6 +105,13 @@ func TestADrainIsNotHeldForADayWithoutAWitness(t *testing.T) {
 	assert.Empty(t, v.first)
 }
 
+// A head hangs for three minutes at the end of a cut, just as the teardown begins. The cut is no part of its tolerance.
+func TestAHeadThatHangsAfterAnOutageKeepsItsJobs(t *testing.T) {
+	v := play(t, doubtStories.Example(1424105), nil)
+	assert.Positive(t, v.seen[rentedWitness])
+	assert.Empty(t, v.first)
+}
+
 const lostInOutage offence = "working machines destroyed while the service hears none"
 
 // keptInOutage is counted in verdict.seen.
