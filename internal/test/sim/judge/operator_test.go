@@ -127,7 +127,7 @@ func (w *world) operate() {
 				p.told.teardown = false
 				return nil
 			}
-			o.tornDown = w.process == p
+			o.tornDown = o.tornDown || w.process == p // the call of a former leader may return later
 			return err
 		})
 	}
