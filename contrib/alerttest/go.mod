@@ -11,8 +11,8 @@ require (
 	github.com/prometheus/common v0.75.0
 	github.com/prometheus/prometheus v0.317.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270108131027-f5e747267986
-	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270108131027-f5e747267986
+	github.com/swactor/provisioning v0.0.0-20270108154151-06fffbd69b0b
+	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270108154151-06fffbd69b0b
 )
 
 require (
