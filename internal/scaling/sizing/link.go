@@ -125,10 +125,12 @@ func (l *Link) Apply(ctx context.Context, p Plan) (err error) {
 	}
 	for _, key := range p.lost {
 		const why = "it has no job, and does not answer"
-		switch driver := l.controller.Driver(); {
+		driver := l.controller.Driver()
+		n := lifecycle.InSlot(driver, key.Node)
+		switch {
 		case driver.Paused(): // a pause keeps silent machines, but not lost ones
-		case core.CutOff(l.controller)(key): // its silence may be the fault of the service, and says nothing against its spec
-		case lifecycle.InSlot(driver, key.Node).HasData: // from before its group was scaled; Lost would be the word of a person
+		case n.Phase == lifecycle.Suspected && core.CutOff(l.controller)(key): // its silence may be the fault of the service, and says nothing against its spec
+		case n.HasData: // from before its group was scaled; Lost would be the word of a person
 			l.controller.Deliver(provisioning.Observation{Kind: provisioning.NodeLost, Node: key.Node, Attempt: key.Attempt, Reason: why})
 		default:
 			l.controller.Lost(key.Token(), why)
