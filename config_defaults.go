@@ -2,8 +2,6 @@
 
 package provisioning
 
-import "slices"
-
 // hasDefaults reports whether the driver belongs to a Controller, which chooses the policies that a
 // group leaves unset. A bare driver does what the shape says, and no more.
 func (c *Config) hasDefaults() bool { return c.policyDefaults != groupPolicy{} }
@@ -17,10 +15,10 @@ func (c *Config) expand(shape ClusterShape, maxNodes int, found ...ShapeFault) (
 	for i := range desired.groups {
 		g := &desired.groups[i]
 		defaults := c.policyDefaults
-		if slices.Contains(c.supervisorOptions.Gangs, g.id) {
+		if c.terms[g.id].Gang {
 			defaults.Health.MaxUnreplaced = Percent(100)
 		}
-		g.applyDefaults(&defaults, slices.Contains(c.stateful, g.id))
+		g.applyDefaults(&defaults, c.terms[g.id].Stateful)
 	}
 	return desired, nil
 }

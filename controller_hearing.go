@@ -89,7 +89,7 @@ func (c *Controller) asksForPlaceInOutage(o *Observation) bool {
 	return o.Kind == nodeInTheWay && c.isCutOff(ExternalKey{Node: o.Node, Attempt: o.Attempt})
 }
 
-// groupsInOutage implements core.GroupsInOutage.
+// groupsInOutage implements core.Seam.GroupsInOutage.
 func (c *Controller) groupsInOutage() (groups []NodeGroupID) {
 	for _, id := range c.outageVerdict().Blamed {
 		groups = append(groups, NodeGroupID(id))
@@ -255,7 +255,7 @@ func (n *node) mayFinishInPeace() bool {
 		return false
 	}
 	isPlanned := rule.timing == withinAllowance && rule.why != leavesNoticed
-	isSurplus := rule.why == leavesUndesired && !tracker.isSized && tracker.want.size > 0
+	isSurplus := rule.why == leavesUndesired && !tracker.terms.Sized && tracker.want.size > 0
 	isRequested := rule.why == leavesReplaced || rule.why == leavesRetired
 	return isPlanned || isSurplus || isRequested && n.hasDrainHold()
 }
@@ -264,7 +264,7 @@ func (n *node) mayFinishInPeace() bool {
 func (n *node) harmOfLoss() float64 {
 	tracker := &n.group.tracker
 	share := 1 / float64(max(tracker.want.size, 1))
-	if tracker.isSized {
+	if tracker.terms.Sized {
 		return share + 1
 	}
 	return share
@@ -301,7 +301,7 @@ func (d *ClusterDriver) lastCutOff() map[hearing.ID]bool {
 	return d.cluster.cutOff
 }
 
-// cutOffMachines implements core.CutOff.
+// cutOffMachines implements core.Seam.CutOff.
 func (c *Controller) cutOffMachines() func(ExternalKey) bool {
 	cutOff := c.driver.lastCutOff()
 	return func(key ExternalKey) bool { return cutOff[hearingID(key)] }

@@ -52,7 +52,7 @@ func (s *listSchedule) failure(now time.Time) seam.ListFailure {
 }
 
 // listFailureOf returns the longest failure among the providers at which a group has machines. It
-// implements core.ListFailureOf.
+// implements core.Seam.ListFailureOf.
 func (c *Controller) listFailureOf(group NodeGroupID) (longest seam.ListFailure) {
 	now := c.clock.Now()
 	for _, schedule := range c.lists {

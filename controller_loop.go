@@ -531,13 +531,13 @@ func (l *loopControl) await(ctx context.Context, done func() (bool, error)) erro
 	}
 }
 
-// setSpecExpected implements core.ExpectSpec.
+// setSpecExpected implements core.Seam.ExpectSpec.
 func (l *loopControl) setSpecExpected(isExpected bool) {
 	l.specExpected.Store(isExpected)
 	l.notifyWaiters()
 }
 
-// awaitSpec implements core.AwaitSpec.
+// awaitSpec implements core.Seam.AwaitSpec.
 func (l *loopControl) awaitSpec(ctx context.Context) error {
 	return l.await(ctx, func() (bool, error) { return !l.specExpected.Load(), nil })
 }

@@ -56,7 +56,7 @@ func (c *Controller) Claim(ctx context.Context) error {
 	})
 }
 
-// vouch implements core.Vouch.
+// vouch implements core.Seam.Vouch.
 func (c *Controller) vouch(ctx context.Context) error {
 	return c.applyUpdate(func() error {
 		c.origin.noteSpec()
@@ -64,7 +64,7 @@ func (c *Controller) vouch(ctx context.Context) error {
 	})
 }
 
-// endRestore implements core.EndRestore.
+// endRestore implements core.Seam.EndRestore.
 func (c *Controller) endRestore(ctx context.Context) error {
 	return c.applyUpdate(func() error {
 		c.driver.endPauseAfterRollback()
@@ -73,7 +73,7 @@ func (c *Controller) endRestore(ctx context.Context) error {
 	})
 }
 
-// awaitRelease implements core.AwaitRelease.
+// awaitRelease implements core.Seam.AwaitRelease.
 func (c *Controller) awaitRelease(ctx context.Context) error {
 	return c.loop.await(ctx, func() (bool, error) { return c.origin.isReleased.Load(), nil })
 }
@@ -120,7 +120,7 @@ func (w *originWatch) start(c *Controller, config *ControllerConfig) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.controller = c
-	w.isManaged = config.evidence != nil
+	w.isManaged = config.host.Evidence != nil
 	w.place = placeOf(config.Store)
 	w.homes = homesOf(config.Backend)
 	w.record = c.driver.origin
@@ -137,7 +137,7 @@ func (w *originWatch) start(c *Controller, config *ControllerConfig) {
 		w.record.Age = cmp.Or(w.record.Age, ageSettling)
 	}
 
-	w.evidence = cmp.Or(config.evidence, new(seam.Evidence)).Join(w.record.Restores, w.requestReview)
+	w.evidence = cmp.Or(config.host.Evidence, new(seam.Evidence)).Join(w.record.Restores, w.requestReview)
 	if w.record.Proven != "" {
 		w.evidence.Prove(w.record.Proven)
 	}
@@ -516,7 +516,7 @@ func (w *originWatch) settle(survey func() *machineSurvey, now time.Time) {
 	}
 }
 
-// lastLocation implements core.LastLocation.
+// lastLocation implements core.Seam.LastLocation.
 func (w *originWatch) lastLocation() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -72,8 +72,8 @@ type driverFacts struct {
 	// hasData is true if the group is in ControllerConfig.Stateful.
 	hasData bool
 
-	// servesOneRun is true if the group is in ControllerConfig.KeepOutdated, or is in
-	// seam.Terms.Sidecars. Its machines are rented for a run, which can wait for them.
+	// servesOneRun is true if the group is in ControllerConfig.KeepOutdated, or is a
+	// sidecar. Its machines are rented for a run, which can wait for them.
 	servesOneRun bool
 
 	// awaitsPlacement is true if a slot waits for an alternative to open, or for the spending cap.
@@ -91,9 +91,9 @@ type driverFacts struct {
 func (t *groupTracker) facts() driverFacts {
 	return driverFacts{
 		returnOptions:   t.waitlist.returnOptions,
-		noFallback:      t.noFallback,
-		hasData:         t.data != nil && slices.Contains(t.data.groups, t.want.id),
-		servesOneRun:    t.keepOutdated || t.sidecar,
+		noFallback:      t.terms.NoFallback,
+		hasData:         t.allTerms[t.want.id].Stateful,
+		servesOneRun:    t.terms.KeepOutdated || t.terms.Sidecar,
 		awaitsPlacement: len(t.waitlist.unmet) > 0,
 	}
 }
@@ -634,7 +634,7 @@ func (g *desiredGroup) surgeOffsetAmong(nodes *nodeGroup) int {
 	if g.rollout.Surge == 0 || nodes.end() <= g.count {
 		return 0
 	}
-	if n := nodes.at(g.count); n != nil && nodes.tracker.switchover && n.isJustAdopted() {
+	if n := nodes.at(g.count); n != nil && nodes.tracker.terms.Switchover && n.isJustAdopted() {
 		return 0 // It is a successor from after the group has shrunk, both of which the Store has forgotten.
 	}
 	return max(nodes.rolloutState.savedSurgeStart-g.count, 0)

@@ -493,7 +493,7 @@ func canVacate(n *node) bool {
 		return true
 	}
 	tracker := &n.group.tracker
-	awaitsSuccessor := n.unreplaced && !tracker.isSized
+	awaitsSuccessor := n.unreplaced && !tracker.terms.Sized
 	return n.isLeaving() && !tracker.brake.isReplacing(n) && !awaitsSuccessor
 }
 

@@ -12,7 +12,7 @@ package provisioning
 // leaves only because its slot is not desired, or has been adopted and is not ready yet. It may take
 // over a vacant slot as if it were up.
 func (n *node) isMemberWithoutSlot() bool {
-	if !n.group.tracker.switchover {
+	if !n.group.tracker.terms.Switchover {
 		return false
 	}
 	if !n.isLeaving() {
@@ -24,7 +24,7 @@ func (n *node) isMemberWithoutSlot() bool {
 
 // yieldsEmptySlot reports whether n is in a group with switchover and has no machine, so that a
 // stand-in may take its slot over.
-func (n *node) yieldsEmptySlot() bool { return n.group.tracker.switchover && !n.isBilled() }
+func (n *node) yieldsEmptySlot() bool { return n.group.tracker.terms.Switchover && !n.isBilled() }
 
 // keepsSlotFrom reports whether leaver keeps its slot from the candidate with this effective index.
 // leaver may be nil.
@@ -33,6 +33,6 @@ func (n *node) yieldsEmptySlot() bool { return n.group.tracker.switchover && !n.
 // cannot copy from it. If that one took the slot over while it boots, the member would have to hand
 // over to it as soon as it has recovered.
 func (d *rolloutDecision) keepsSlotFrom(candidate int, leaver *node) bool {
-	mayRecover := leaver != nil && leaver.group.tracker.switchover && leaver.isProtected()
+	mayRecover := leaver != nil && leaver.group.tracker.terms.Switchover && leaver.isProtected()
 	return mayRecover && d.migrations.bootingCandidates.Has(candidate)
 }

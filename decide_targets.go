@@ -106,7 +106,7 @@ func (g *desiredGroup) rolloutRole(n *node, now instant) rolloutRole {
 		role.outranked = role.up
 		return role
 	}
-	if rule.why == leavesOutdated && n.group.tracker.keepOutdated {
+	if rule.why == leavesOutdated && n.group.tracker.terms.KeepOutdated {
 		return role
 	}
 	needsAllowance := rule.timing == withinAllowance

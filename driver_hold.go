@@ -7,6 +7,8 @@ package provisioning
 import (
 	"context"
 	"slices"
+
+	"github.com/swactor/provisioning/internal/core/seam"
 )
 
 // setHold puts a hold in force from the next pass on, and has the next commit store the origin. The
@@ -42,12 +44,15 @@ func (d *ClusterDriver) storeSettings(ctx context.Context) error {
 	return d.commit(ctx, nil)
 }
 
-// doubts implements core.Doubts.
-func (d *ClusterDriver) doubts() (isHeld, isBehind bool) {
+func (d *ClusterDriver) doubts() seam.Doubts {
 	d.inputMu.Lock()
 	defer d.inputMu.Unlock()
 	isPausedAndVolatile := d.pause.level != noPause && d.cluster.config.volatile
-	return d.hold != "", d.pause.afterRollback || isPausedAndVolatile
+	return seam.Doubts{
+		IsHeld:   d.hold != "",
+		IsBehind: d.pause.afterRollback || isPausedAndVolatile,
+		MayBeOld: d.origin.Age != ageCurrent,
+	}
 }
 
 // awaitsReports reports whether a hold listens to the machines, or has heard none of them.
@@ -55,13 +60,6 @@ func (d *ClusterDriver) awaitsReports() bool {
 	d.inputMu.Lock()
 	defer d.inputMu.Unlock()
 	return d.hold == HeldListening || d.hold == HeldUnheard
-}
-
-// mayBeOld implements core.MayBeOld.
-func (d *ClusterDriver) mayBeOld() bool {
-	d.inputMu.Lock()
-	defer d.inputMu.Unlock()
-	return d.origin.Age != ageCurrent
 }
 
 // listedMachines says for each machine in the latest lists whether it is dead.

@@ -214,9 +214,12 @@ func (t *memoTable) markArchivesStored(chunks []Record, version memoVersion) {
 // memoValues maps the keys of memos to their values.
 type memoValues map[string][]byte
 
+// memoReader is an alias, so that package internal/core can name the same type.
+type memoReader = interface{ Memos(prefix string) []Record }
+
 // memosInStore reads the memos from a Store without making a driver. A run that has been torn down
 // has none.
-func memosInStore(ctx context.Context, store Store) (seam.Memos[Record], error) {
+func memosInStore(ctx context.Context, store Store) (memoReader, error) {
 	r, err := readStore(ctx, store)
 	if err != nil {
 		return nil, err
@@ -227,7 +230,7 @@ func memosInStore(ctx context.Context, store Store) (seam.Memos[Record], error) 
 	return memoValues(r.memos), nil
 }
 
-// Memos implements [seam.Memos].
+// Memos is like [Controller.Memos].
 func (v memoValues) Memos(prefix string) []Record { return sortByKey(v.find(prefix)) }
 
 // find returns the memos whose keys begin with prefix, in no particular order. The values are

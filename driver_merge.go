@@ -33,7 +33,7 @@ func (c *Config) baseOf(shape ClusterShape) baseShape {
 
 // hasTenantSize reports whether the rules of config_sizes.go apply to a group instead of those here.
 func (c *Config) hasTenantSize(group NodeGroupID) bool {
-	return slices.Contains(c.sized, group) || c.isTenantless(group)
+	return c.terms[group].Sized || c.isTenantless(group)
 }
 
 // A keptGroup is a group for which a start has kept something that its shape does not say.

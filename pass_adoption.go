@@ -40,7 +40,7 @@ func (c *cluster) adoptable(group NodeGroupID, only LogicalNodeID) (machines []s
 	// The machines may be somebody else's if orphans are only reported, or if another service is
 	// using our RunID.
 	ownsOrphans := c.destroysOrphans() && !c.inventory.rival.seen
-	if !ownsOrphans || !slices.Contains(c.config.stateful, group) || c.desired.group(group) == nil {
+	if !ownsOrphans || !c.config.terms[group].Stateful || c.desired.group(group) == nil {
 		return nil
 	}
 	consider := func(m stranger) {

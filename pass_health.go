@@ -5,7 +5,6 @@ package provisioning
 
 import (
 	"fmt"
-	"slices"
 	"time"
 )
 
@@ -98,7 +97,7 @@ func (m *monitoringRequests) takeFollows() []*node {
 // checksNodesOf reports whether the ready nodes of a group get health checks. That takes a backend
 // that is a Checker, and a group that is desired or has data.
 func (c *Config) checksNodesOf(want *desiredGroup) bool {
-	return c.hasChecker && (want.health.ToleranceSeconds > 0 || slices.Contains(c.stateful, want.id))
+	return c.hasChecker && (want.health.ToleranceSeconds > 0 || c.terms[want.id].Stateful)
 }
 
 // heedsFailedChecks reports whether a failed check counts against a node of g; see

@@ -36,7 +36,7 @@ func (c *cluster) mayOrphansBeForeign() bool {
 }
 
 func (c *cluster) tearsDownAfterRollback() bool {
-	return c.desired.teardown && c.gate.afterRollback && !c.config.supervisorOptions.OwnsRun
+	return c.desired.teardown && c.gate.afterRollback && !c.config.runTerms.ownsRun
 }
 
 // spareOrphansInTeardown turns the orphans that a pause has been holding back into strangers again.
@@ -92,7 +92,7 @@ func (c *cluster) scheduleOrphanDestroy(m *Machine, rentedAt, now instant) (sche
 	n := c.addOrphanNode(m, attempt)
 	n.rentedAt = rentedAt
 	isOfUnknownGroup := c.desired.group(n.groupOfMachine()) == nil && !seam.IsWitness(m.Key.Node)
-	if c.config.supervisorOptions.HoldsStrays && isOfUnknownGroup {
+	if c.config.runTerms.holdsStrays && isOfUnknownGroup {
 		// Its group is not in the shape, so we cannot tell whether it has data, and assume so.
 		n.data = withData
 	}

@@ -254,7 +254,7 @@ func (c *cluster) recordAttemptStart(n *node, now instant) {
 	n.answeredAt = now
 	n.setback = NoCause
 	n.data = c.dataFlagOf(n, withoutData)
-	if tracker := &n.group.tracker; tracker.isSized && tracker.want.limitsUnreplaced() {
+	if tracker := &n.group.tracker; tracker.terms.Sized && tracker.want.limitsUnreplaced() {
 		n.unreplaced = true // Any new machine of such a group may be a successor.
 	}
 	if c.outbox.enabled {

@@ -92,7 +92,7 @@ func (c *cluster) giveUpDrainedNodes(now instant) {
 
 // addUnreplaced changes the stored count of g, if g is a sized group.
 func (c *cluster) addUnreplaced(g *nodeGroup, delta int) {
-	if g.tracker.isSized {
+	if g.tracker.terms.Sized {
 		c.setRolloutState(g, g.rolloutState.withUnreplaced(int(g.rolloutState.unreplaced)+delta))
 	}
 }
@@ -135,13 +135,13 @@ func (c *cluster) acceptSuccessors(now instant) {
 		switch {
 		case !tracker.want.limitsUnreplaced():
 			c.change(n, now, func() { n.unreplaced = false })
-		case isUp && !onTrial, tracker.isSized && n.hasServedItsPurpose():
+		case isUp && !onTrial, tracker.terms.Sized && n.hasServedItsPurpose():
 			c.change(n, now, func() { n.unreplaced = false })
 			c.addUnreplaced(g, -1)
 			if n.failuresBeforeReady <= 1 { // One failure is that of the machine that was given up.
 				c.setLeeway(g, g.rolloutState.leeway.afterSuccess(now))
 			}
-		case isUp && tracker.isSized && !hasPlace && tracker.unreplaced.hasMoreReadyThan(int(g.rolloutState.unreplaced)):
+		case isUp && tracker.terms.Sized && !hasPlace && tracker.unreplaced.hasMoreReadyThan(int(g.rolloutState.unreplaced)):
 			// Each missing machine has a successor on trial already, so this is simply one more machine.
 			// If it kept the flag, the limit would not protect it.
 			c.change(n, now, func() { n.unreplaced = false })

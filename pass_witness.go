@@ -127,6 +127,6 @@ func (c *cluster) foldWitnessed(o *Observation, now instant) (ignored string) {
 // its doubt, because its silent machines may have jobs and cannot return to service, and it can rent others meanwhile.
 func (c *cluster) isSingledOutByWitness(n *node) bool {
 	tracker := &n.group.tracker
-	isOfMembers := tracker.keepOutdated || tracker.sidecar || slices.Contains(c.config.supervisorOptions.Gangs, n.group.id)
-	return n.loss.witnessed && (!tracker.isSized || isOfMembers)
+	isOfMembers := tracker.terms.KeepOutdated || tracker.terms.Sidecar || tracker.terms.Gang
+	return n.loss.witnessed && (!tracker.terms.Sized || isOfMembers)
 }

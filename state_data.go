@@ -45,15 +45,9 @@ package provisioning
 
 import (
 	"cmp"
-	"slices"
 
 	"github.com/swactor/provisioning/internal/core/seam"
 )
-
-// A dataPolicy says which groups have data. groupTracker.data is nil if none has.
-type dataPolicy struct {
-	groups []NodeGroupID // ControllerConfig.Stateful
-}
 
 // A dataFlag is what the stored record of a machine says about its data. It lets the protection
 // outlast a deploy that drops the group from ControllerConfig.Stateful by mistake; see
@@ -83,10 +77,13 @@ func (n *node) hasData() bool { return n.data&withData != 0 || n.isStateful() }
 
 // isStateful reports whether the present configuration says that the group of the machine has data.
 func (n *node) isStateful() bool {
-	if n.group == nil || n.group.tracker.data == nil {
+	switch {
+	case n.group == nil:
 		return false
+	case n.orphan == nil:
+		return n.group.tracker.terms.Stateful
 	}
-	return slices.Contains(n.group.tracker.data.groups, n.groupOfMachine())
+	return n.group.tracker.allTerms[n.groupOfMachine()].Stateful
 }
 
 // groupOfMachine returns the group for which the machine of n was rented. That differs from n.group
@@ -238,7 +235,7 @@ func (n *node) mayRecover() bool {
 	if n.isDueToReturn() {
 		return true
 	}
-	if !n.hasDrainHold() || !n.hasData() && !n.group.tracker.recovers {
+	if !n.hasDrainHold() || !n.hasData() && !n.group.tracker.terms.Returning {
 		return false
 	}
 	// If the drain has got past the tenant, the agent may have been told to end.

@@ -17,7 +17,7 @@ type dataStory struct {
 }
 
 func newDataStory(t *testing.T, n *node) *dataStory {
-	config, err := Config{Drains: true, stateful: []NodeGroupID{"w"}}.validated()
+	config, err := Config{Drains: true, terms: termsByGroup{"w": {Stateful: true}}}.validated()
 	require.NoError(t, err)
 	desired, err := Expand(driverShape(1, groupWithImage("w", 1, "v1")))
 	require.NoError(t, err)

@@ -628,14 +628,9 @@ type groupTracker struct {
 	previousCount int
 
 	// These come from the configuration; see cluster.configure.
-	policy       *RetryPolicy
-	data         *dataPolicy // for the whole cluster, because an orphan is not in the group of its machine
-	isSized      bool        // see ControllerConfig.Sized
-	keepOutdated bool        // see ControllerConfig.KeepOutdated
-	sidecar      bool        // see seam.Terms.Sidecars
-	recovers     bool        // a held node without data may come back; see seam.Terms.Returning
-	noFallback   bool        // see seam.Terms.NoFallback
-	switchover   bool        // see seam.Terms.Switchover
+	policy   *RetryPolicy
+	terms    groupTerms
+	allTerms termsByGroup // for an orphan, which is not in the group of its machine
 
 	brake        brake
 	unreplaced   unreplacedSet

@@ -24,12 +24,12 @@ import (
 const discardKey = runPrefix + "discarded"
 
 // remains returns what the intact records of the controller say.
-func (all records) remains() core.Remains {
+func (all records) remains() (run provisioning.RunID, withData []provisioning.NodeGroupID) {
 	var ofRun []provisioning.Record
 	for r := range all.Load(context.Background()) {
 		ofRun = append(ofRun, r)
 	}
-	return core.Salvage(ofRun)
+	return core.Root.Salvage(ofRun)
 }
 
 // checkRepair says why a Spec cannot repair a cluster, or else whether the records of its controller have to go.
@@ -38,7 +38,7 @@ func (c *cluster) checkRepair(ctx context.Context, spec Spec, all records) (disc
 		return false, nil
 	}
 	billed, damage := provisioning.BilledInStore(ctx, all)
-	withData := all.remains().Retained
+	_, withData := all.remains()
 	switch {
 	case errors.Is(damage, provisioning.ErrStoreVersion):
 		return false, damage

@@ -25,7 +25,7 @@ type paces struct {
 
 // paced returns the backend with which to call the provider. It is as it was if the user has limited it.
 func (c *cluster) paced(backend provisioning.EffectBackend) provisioning.EffectBackend {
-	return core.WithSharedPace(backend, c.manager.paces.of)
+	return core.Root.WithSharedPace(backend, c.manager.paces.of)
 }
 
 func (p *paces) of(backend any) *pace {

@@ -63,12 +63,12 @@ func (s *snapshot) isListed() bool {
 
 // awaitsList reports whether a provider of some group has yet to be listed. The snapshot has a controller.
 func (s *snapshot) awaitsList() bool {
-	return s.hasGroup(func(id provisioning.NodeGroupID) bool { return core.AwaitsList(s.controller, id) })
+	return s.hasGroup(func(id provisioning.NodeGroupID) bool { return core.Root.AwaitsList(s.controller, id) })
 }
 
 // hasAdoptable reports whether a quorum has forgotten machines that it may yet take back. The snapshot has a controller.
 func (s *snapshot) hasAdoptable() bool {
-	return s.hasGroup(func(id provisioning.NodeGroupID) bool { return len(core.Adoptable(s.controller, id)) > 0 })
+	return s.hasGroup(func(id provisioning.NodeGroupID) bool { return len(core.Root.Adoptable(s.controller, id)) > 0 })
 }
 
 func (s *snapshot) hasGroup(matches func(provisioning.NodeGroupID) bool) bool {

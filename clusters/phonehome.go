@@ -46,7 +46,7 @@ func (c *cluster) warnWithoutPhonehome(controller *provisioning.Controller) {
 		hasProgram := isRouted && route.(*wiring).entry.Spec.Groups[id].hasProgram()
 		record, has := controller.Driver().Node(e.Node)
 		if hasWarned = hasProgram && has && !c.manager.mayHear(&record); hasWarned {
-			core.Logger(controller).Warn(assess.NeedsPhonehome, "group", id)
+			core.Root.Logger(controller).Warn(assess.NeedsPhonehome, "group", id)
 		}
 	})
 }

@@ -103,7 +103,7 @@ func (c *cluster) resume(ctx context.Context) error {
 			}
 		}
 	}
-	if err := core.EndRestore(ctx, listed.Controller); err != nil {
+	if err := core.Root.EndRestore(ctx, listed.Controller); err != nil {
 		return err
 	}
 	var hold provisioning.Hold
@@ -149,7 +149,7 @@ func (c *cluster) whyNoDeletion() error {
 	if c.entry.Stage != living || c.controller == nil {
 		return nil
 	}
-	if err := core.WhyNoTeardown(c.controller.Controller); err != nil {
+	if err := core.Root.WhyNoTeardown(c.controller.Controller); err != nil {
 		return fmt.Errorf("clusters: the cluster %q is not deleted: %w", c.name, err)
 	}
 	return nil

@@ -49,7 +49,7 @@ func (a *action) run(ctx context.Context, c *provisioning.Controller, group prov
 			again = time.After(lookInterval)
 		}
 		hasLoopEnded := !serves && hasServed && !c.Status().Running
-		if core.IsClosed(c) || hasLoopEnded && time.Since(servedAt) >= loopGrace {
+		if core.Root.IsClosed(c) || hasLoopEnded && time.Since(servedAt) >= loopGrace {
 			return provisioning.ErrControllerClosed
 		}
 		t.rouse()

@@ -17,7 +17,7 @@ import (
 // The error wraps [provisioning.ErrInvalidConfig] if the group is desired or is no quorum, or if the cluster is paused. After
 // [provisioning.ErrControllerClosed] or the cause of ctx, the machines may still be erased.
 func Erase(ctx context.Context, c *provisioning.Controller, group provisioning.NodeGroupID) error {
-	if err := core.AwaitSpec(ctx, c); err != nil {
+	if err := core.Root.AwaitSpec(ctx, c); err != nil {
 		return err
 	}
 	driver := c.Driver()

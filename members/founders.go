@@ -34,15 +34,3 @@ func (t *tenant) JudgePlan(plan provisioning.UpdatePlan) error {
 	}
 	return nil
 }
-
-type guard = func(provisioning.UpdatePlan) error
-
-// guardBefore has JudgePlan asked before the guard of the program, which may be nil.
-func (t *tenant) guardBefore(next guard) guard {
-	return func(plan provisioning.UpdatePlan) error {
-		if err := t.JudgePlan(plan); err != nil || next == nil {
-			return err
-		}
-		return next(plan)
-	}
-}

@@ -17,7 +17,7 @@ func (t *tenant) noteForgotten() {
 	if t.Forgotten = nil; t.task != nil {
 		return
 	}
-	for _, key := range slices.Concat(t.Orphans, core.Forgotten(t.controller)) {
+	for _, key := range slices.Concat(t.Orphans, core.Root.Forgotten(t.controller)) {
 		if groupOf(key.Node) == t.ID {
 			t.Forgotten = append(t.Forgotten, key.Token())
 		}

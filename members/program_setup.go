@@ -11,7 +11,7 @@ import (
 // followSetup takes a report. It passes a raised limit on to the controller, and logs each new warning.
 func (t *tenant) followSetup(m *machine.Machine) {
 	// A rollout shortens the boot of an outdated machine on purpose.
-	if more := m.TakeExtension(t.BootLimit()); more > 0 && !core.IsOutdated(t.controller, m.Key) {
+	if more := m.TakeExtension(t.BootLimit()); more > 0 && !core.Root.StandingOf(t.controller, m.Key).IsOutdated {
 		t.idling.deliveries++
 		t.controller.Deliver(provisioning.Observation{Kind: core.Excused, Node: m.Key.Node, Attempt: m.Attempt(), In: more})
 		return // the record still has the old deadline

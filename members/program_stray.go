@@ -21,7 +21,7 @@ func (t *tenant) strayConcerns() []group.Concern {
 	}
 	for _, m := range t.Machines {
 		hasProgram, stays := m.Report.Release.RunDigest != "", m.Desired && !m.Leaves()
-		if hasProgram && stays && !core.IsOutdated(t.controller, m.Key) && !t.runsAsBoot(m) {
+		if hasProgram && stays && !core.Root.StandingOf(t.controller, m.Key).IsOutdated && !t.runsAsBoot(m) {
 			text := fmt.Sprintf("%s runs the program %v in place of the command of its boot, and its group has no program that could take that back", m.Key.Node, m.Report.Release)
 			return []group.Concern{{Node: m.Key.Node, Text: text, NeedsPerson: true, Reason: condition.StrayProgram}}
 		}

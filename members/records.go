@@ -24,7 +24,7 @@ func (t *tenant) copyRecords(driver *provisioning.ClusterDriver) []provisioning.
 		t.copied = recordCopy{}
 		return driver.NodesOf(t.ID)
 	}
-	if revision := core.Revision(t.controller); t.copied.driver != driver || t.copied.revision != revision {
+	if revision := core.Root.Revision(t.controller); t.copied.driver != driver || t.copied.revision != revision {
 		t.copied = recordCopy{driver, revision, driver.NodesOf(t.ID)}
 	}
 	return t.copied.records

@@ -23,7 +23,7 @@ import (
 // The error wraps [provisioning.ErrInvalidConfig] if the group is no task. Otherwise it is [provisioning.ErrControllerClosed]
 // or the cause of ctx, and the run may still be canceled. Repeat the call to be sure.
 func Cancel(ctx context.Context, c *provisioning.Controller, group provisioning.NodeGroupID) error {
-	if err := core.AwaitSpec(ctx, c); err != nil {
+	if err := core.Root.AwaitSpec(ctx, c); err != nil {
 		return err
 	}
 	noTask := invalid(group, "Task", "is not set, so there is nothing to cancel")

@@ -32,7 +32,7 @@ func (f *Facts) readPresumption(c *provisioning.Controller, id groupID) (p Presu
 	if !f.Managed {
 		return p
 	}
-	p.Unlisted = core.AwaitsList(c, id)
+	p.Unlisted = core.Root.AwaitsList(c, id)
 	if adopter, is := core.As[Adopter](c.Tenant(id)); is {
 		p.Adopted = adopter.AdoptedMember()
 	}

@@ -78,7 +78,7 @@ func (t *Term) launch(key provisioning.ExternalKey, m *machine) {
 	announced, name := m.memo, t.prefix+key.Token()
 	go func() {
 		defer cancel()
-		if core.AwaitRelease(ctx, t.controller) != nil { // the start of the last process may be on record in a copy of its store
+		if core.Root.AwaitRelease(ctx, t.controller) != nil { // the start of the last process may be on record in a copy of its store
 			return
 		}
 		if !t.store(ctx, provisioning.Record{Key: name, Value: announced.text()}) {

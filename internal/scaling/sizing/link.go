@@ -129,7 +129,7 @@ func (l *Link) Apply(ctx context.Context, p Plan) (err error) {
 		n := lifecycle.InSlot(driver, key.Node)
 		switch {
 		case driver.Paused(): // a pause keeps silent machines, but not lost ones
-		case n.Phase == lifecycle.Suspected && core.CutOff(l.controller)(key): // its silence may be the fault of the service, and says nothing against its spec
+		case n.Phase == lifecycle.Suspected && core.Root.CutOff(l.controller)(key): // its silence may be the fault of the service, and says nothing against its spec
 		case n.HasData: // from before its group was scaled; Lost would be the word of a person
 			l.controller.Deliver(provisioning.Observation{Kind: provisioning.NodeLost, Node: key.Node, Attempt: key.Attempt, Reason: why})
 		default:

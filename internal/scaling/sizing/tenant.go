@@ -105,7 +105,9 @@ func (t *Tenant) Resize(most, warm, reserved int) error {
 // Configure returns a copy of config in which self sizes the group, and a drain outlasts every job. It replaces
 // an earlier tenant of the group, because a service may make a new pool for each controller and keep its config.
 func (t *Tenant) Configure(config provisioning.ControllerConfig, self provisioning.Tenant) provisioning.ControllerConfig {
-	if last := config.Tenants[t.group]; last != nil && last != self {
+	last := config.Tenants[t.group]
+	_, isOfKeeper := core.As[core.Members](last) // a keeper finds out by itself whether it can share the group
+	if last != nil && last != self && !isOfKeeper {
 		cmp.Or(config.Logger, slog.Default()).Warn("a pool or scaler replaces the one that was configured for its group", "group", t.group)
 		config = t.withoutLast(config)
 	}
@@ -214,7 +216,7 @@ func (t *Tenant) Serve(ctx context.Context, c *provisioning.Controller, onEvent 
 			t.Note(index)
 		}
 	})
-	if core.AwaitRelease(ctx, c) != nil { // the lists need the reserve, so it is attached even in a hold
+	if core.Root.AwaitRelease(ctx, c) != nil { // the lists need the reserve, so it is attached even in a hold
 		return
 	}
 	s := &Session{Link: &Link{controller: c, group: t.group, reserve: stopped}, yielder: yielder{board: room.From(ctx)}, tenant: t, beganAt: time.Now()}

@@ -155,7 +155,7 @@ func (s *Session) lacking(now time.Time) (least float64) {
 // Apply is [Link.Apply], and also gives up what the jobs of other groups need.
 func (s *Session) Apply(ctx context.Context, p Plan) error {
 	for _, key := range p.yielded {
-		core.Logger(s.controller).Info("a machine is released, because its agent takes no jobs and another machine needs its place", "group", s.group, "node", key.Node)
+		core.Root.Logger(s.controller).Info("a machine is released, because its agent takes no jobs and another machine needs its place", "group", s.group, "node", key.Node)
 	}
 	if p.spares != nil {
 		p.release = slices.Concat(p.release, s.yield(p.spares))
@@ -177,7 +177,7 @@ func (s *Session) yield(have *spares) (seats []int) {
 	if answer.Give >= 0 {
 		m := have.machines[answer.Give]
 		left, s.given, seats = stock{max(0, left.warm-m.stock.warm), left.stopped - m.stock.stopped}, m.key, append(seats, m.seat)
-		core.Logger(s.controller).Info("a machine without work makes room for the jobs of another group", "group", s.group, "node", m.key.Node)
+		core.Root.Logger(s.controller).Info("a machine without work makes room for the jobs of another group", "group", s.group, "node", m.key.Node)
 	}
 	if s.limit != nil {
 		left = stock{min(left.warm, s.limit.warm), min(left.stopped, s.limit.stopped)}

@@ -14,7 +14,7 @@ import (
 
 // DeployedFiles returns the archive of the wanted program, or nil if the group has none.
 func DeployedFiles(ctx context.Context, store provisioning.Store, group provisioning.NodeGroupID) (fs.FS, error) {
-	memos, err := core.ReadMemos(ctx, store)
+	memos, err := core.Root.ReadMemos(ctx, store)
 	if err != nil {
 		return nil, err
 	}

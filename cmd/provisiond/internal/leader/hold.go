@@ -18,7 +18,7 @@ var ErrUnclaimed = errors.New("the machines may be those of another service, bec
 
 // storeTeardown stores nothing that a person would have to release, because a teardown cannot be taken back.
 func storeTeardown(ctx context.Context, c *provisioning.Controller) error {
-	if !c.Status().TearingDown && core.WhyNoTeardown(c) != nil {
+	if !c.Status().TearingDown && core.Root.WhyNoTeardown(c) != nil {
 		return ErrUnclaimed
 	}
 	if err := c.Driver().Teardown(ctx); err != nil {
@@ -32,7 +32,7 @@ func storeTeardown(ctx context.Context, c *provisioning.Controller) error {
 func (l *Leader) awaitTeardown(t *Term) error {
 	ctx := context.Background() // until Close
 	if !l.isCommand.Load() {
-		if err := core.AwaitRelease(ctx, t.Controller); err != nil {
+		if err := core.Root.AwaitRelease(ctx, t.Controller); err != nil {
 			return err
 		}
 	}

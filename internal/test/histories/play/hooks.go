@@ -15,25 +15,10 @@ import (
 	"github.com/swactor/provisioning/internal/core/seam"
 )
 
-type groupList = []provisioning.NodeGroupID
-
-// addKeeper makes a tenant the keeper of its group.
+// addKeeper makes a tenant the supervisor of its group.
 func addKeeper(config *provisioning.ControllerConfig, t tenant, r role) {
-	core.AddKeeper(config, t.group, keeper{t, r})
-	terms := core.Terms{HoldsStrays: t.process.h.setup.HoldsStrays}
-	if r.HeldAtZero {
-		terms.HeldAtZero = groupList{t.group}
-	}
-	if r.Returning {
-		terms.Returning = groupList{t.group}
-	}
-	if r.NoFallback {
-		terms.NoFallback = groupList{t.group}
-	}
-	core.AddTerms(config, terms)
+	core.Root.AddKeeper(config, keeper{&supervisor{tenant: t, role: r}})
 }
-
-var _ core.Timed = tenant{}
 
 // EndAfter asks for machines that end their own bill, in one of the groups.
 func (t tenant) EndAfter(context.Context, provisioning.BootSpec) (time.Duration, error) {
@@ -43,47 +28,70 @@ func (t tenant) EndAfter(context.Context, provisioning.BootSpec) (time.Duration,
 	return 0, nil
 }
 
-type keeper struct {
-	tenant tenant
-	role   role
+type supervisor struct {
+	tenant
+	role role
+	size int
 }
 
-func (k keeper) Bind(config *provisioning.ControllerConfig) seam.Wish {
-	r := k.role
-	size := seam.Wish{IsSized: r.Sized, Size: r.Size, FromShape: r.Size == 0, Dwindles: r.Dwindles}
-	if g := config.Shape.Group(k.tenant.group); g != nil && size.FromShape {
-		size.Size = g.Count
-	}
-	return size
+func (s *supervisor) Terms() seam.Terms {
+	r := s.role
+	return seam.Terms{Sized: r.Sized, HeldAtZero: r.HeldAtZero, Returning: r.Returning, NoFallback: r.NoFallback}
 }
 
-func (keeper) JudgeSpec(spec provisioning.NodeGroupSpec, _ float64) []provisioning.ShapeFault {
+func (s *supervisor) AskedSize() seam.AskedSize {
+	return seam.AskedSize{Size: s.size, FromShape: s.role.Size == 0, Dwindles: s.role.Dwindles}
+}
+
+func (*supervisor) RetryPolicy(own, _ provisioning.RetryPolicy) provisioning.RetryPolicy { return own }
+func (*supervisor) FillIn(spec provisioning.NodeGroupSpec) provisioning.NodeGroupSpec    { return spec }
+func (*supervisor) AtStart(spec provisioning.NodeGroupSpec) provisioning.NodeGroupSpec   { return spec }
+func (*supervisor) JudgePlan(provisioning.UpdatePlan) error                              { return nil }
+
+func (*supervisor) JudgeSpec(spec provisioning.NodeGroupSpec, _ float64) []provisioning.ShapeFault {
 	if spec.Shape.Image == imageUnknown {
 		return []provisioning.ShapeFault{{Field: "shape.image", Problem: "is unknown to the keeper"}}
 	}
 	return nil
 }
 
-func (keeper) JudgeCount(count int) []provisioning.ShapeFault {
+func (*supervisor) JudgeCount(count int) []provisioning.ShapeFault {
 	if count%2 == 1 {
 		return []provisioning.ShapeFault{{Field: "count", Problem: "is set by the keeper"}}
 	}
 	return nil
 }
 
-func (k keeper) LastWord(_ context.Context, key provisioning.ExternalKey) error {
-	return k.tenant.beforeDestroy(key)
+func (s *supervisor) LastWord(_ context.Context, key provisioning.ExternalKey) error {
+	return s.beforeDestroy(key)
 }
 
-func (k keeper) SetSize(size int, _ func())             { k.tenant.process.sizes[k.tenant.group] = size }
-func (keeper) Secrets() map[string]string               { return nil }
-func (keeper) HasResized(*provisioning.Controller) bool { return false }
-func (keeper) IsAtSize(*provisioning.Controller) bool   { return true }
+func (s *supervisor) SetSize(size int, _ func())             { s.process.sizes[s.group] = size }
+func (*supervisor) Secrets() map[string]string               { return nil }
+func (*supervisor) HasResized(*provisioning.Controller) bool { return false }
+func (*supervisor) IsAtSize(*provisioning.Controller) bool   { return true }
 
-// lineage deletes the memos of a group that leaves the shape.
-type lineage struct{}
+// A keeper has at most one group.
+type keeper struct{ supervisor *supervisor }
 
-func (lineage) Obsolete(c *provisioning.Controller, isWanted func(provisioning.NodeGroupID) bool) map[provisioning.NodeGroupID][]provisioning.Record {
+func (k keeper) Bind(config provisioning.ControllerConfig) (map[provisioning.NodeGroupID]provisioning.Tenant, error) {
+	s := k.supervisor
+	if s == nil {
+		return nil, nil
+	}
+	s.size = s.role.Size
+	if g := config.Shape.Group(s.group); g != nil && s.size == 0 {
+		s.size = g.Count
+	}
+	return map[provisioning.NodeGroupID]provisioning.Tenant{s.group: s}, nil
+}
+
+func (k keeper) HoldsStrays() bool {
+	return k.supervisor != nil && k.supervisor.process.h.setup.HoldsStrays
+}
+
+// Obsolete deletes the memos of a group that leaves the shape.
+func (keeper) Obsolete(c *provisioning.Controller, isWanted func(provisioning.NodeGroupID) bool) map[provisioning.NodeGroupID][]provisioning.Record {
 	deletions := make(map[provisioning.NodeGroupID][]provisioning.Record)
 	for _, id := range groupIDs {
 		for _, memo := range c.Memos(string(id)) {
@@ -95,34 +103,34 @@ func (lineage) Obsolete(c *provisioning.Controller, isWanted func(provisioning.N
 	return deletions
 }
 
-func (lineage) Succeed(core.Lineage, map[provisioning.NodeGroupID]seam.Fate) {}
+func (keeper) Succeed(any, map[provisioning.NodeGroupID]seam.Fate) {}
 
 // allowReconfiguring prepares a configuration for reconfigure.
 func allowReconfiguring(config *provisioning.ControllerConfig) {
-	core.Manage(config)
-	core.SetLineage(config, lineage{})
+	core.Root.HostOf(config).Reconfigures = true
+	core.Root.AddKeeper(config, keeper{})
 }
 
 func reconfigure(c *provisioning.Controller, next provisioning.ControllerConfig, isUnchanged func(provisioning.NodeGroupID) bool) error {
-	return core.Reconfigure(context.Background(), c, next, isUnchanged)
+	return core.Root.Reconfigure(context.Background(), c, next, isUnchanged)
 }
 
 // succeed lets a new controller go on with what a closed one has observed.
 func succeed(config *provisioning.ControllerConfig, last *provisioning.Controller) {
-	core.Succeed(config, last)
+	core.Root.Succeed(config, last)
 }
 
 // setCount resizes a group as its keeper does.
 func setCount(c *provisioning.Controller, id provisioning.NodeGroupID, count int) error {
-	return core.SetCount(context.Background(), c, core.Count{Group: id, Count: count})
+	return core.Root.SetCount(context.Background(), c, id, count, nil)
 }
 
 // adoptable returns the forgotten machines with data that a group can take back.
 func adoptable(c *provisioning.Controller, id provisioning.NodeGroupID) []provisioning.ExternalKey {
-	return core.Adoptable(c, id)
+	return core.Root.Adoptable(c, id)
 }
 
 // keeperView returns what a keeper can read about the machine with that key and its group.
 func keeperView(c *provisioning.Controller, id provisioning.NodeGroupID, key provisioning.ExternalKey) []any {
-	return []any{core.Adoptable(c, id), core.Forgotten(c), core.AwaitsList(c, id), core.IsOutdated(c, key), len(core.Calls(c))}
+	return []any{core.Root.Adoptable(c, id), core.Root.Forgotten(c), core.Root.AwaitsList(c, id), core.Root.StandingOf(c, key).IsOutdated, len(core.Root.Calls(c))}
 }

@@ -96,7 +96,7 @@ func (w *world) start() {
 	if w.cluster != nil {
 		config = p.withKeeper(config)
 	}
-	core.Succeed(&config, w.predecessor)
+	core.Root.Succeed(&config, w.predecessor)
 	w.predecessor = nil
 	var err error
 	p.controller, err = provisioning.NewController(config)

@@ -59,7 +59,7 @@ func TestARestartIsNotHeld(t *testing.T) {
 			s := w.serve(c.store, c.home, c.wrap)
 			for range 3 {
 				require.Empty(t, holdOf(t, s.Manager, "app"), c.name)
-				require.False(t, core.MayBeOld(get(t, s.Manager, "app").Controller), c.name)
+				require.False(t, core.Root.Doubts(get(t, s.Manager, "app").Controller).MayBeOld, c.name)
 				time.Sleep(time.Second)
 			}
 			s.stop()
@@ -130,7 +130,7 @@ func TestADeployToAnotherPathStopsNothing(t *testing.T) {
 				w.put("c", c.after)
 				time.Sleep(20 * time.Minute)
 				require.Empty(t, holdOf(t, w.Manager, "c"))
-				require.False(t, core.MayBeOld(get(t, w.Manager, "c").Controller))
+				require.False(t, core.Root.Doubts(get(t, w.Manager, "c").Controller).MayBeOld)
 				time.Sleep(90 * time.Minute)
 				require.Equal(t, c.billed, w.Cloud.LiveTotal())
 				requireAllReady(t, w.Manager)

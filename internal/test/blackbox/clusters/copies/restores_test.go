@@ -91,7 +91,7 @@ func TestResumeEndsARestoreAndLaterRestartsAreOrdinary(t *testing.T) {
 			play(t, func(t *testing.T, w *world) {
 				w.restartOn(w.outliveBackup(backUp))
 				time.Sleep(5 * time.Minute)
-				require.True(t, core.MayBeOld(get(t, w.Manager, "changed").Controller))
+				require.True(t, core.Root.Doubts(get(t, w.Manager, "changed").Controller).MayBeOld)
 				require.NoError(t, w.Delete(w.Process, "job"))
 				w.put("changed", servers(1))
 				require.NoError(t, w.Resume(within(t, time.Minute)))
@@ -107,14 +107,14 @@ func TestResumeEndsARestoreAndLaterRestartsAreOrdinary(t *testing.T) {
 					w.Start()
 					for _, name := range w.Names() {
 						require.Empty(t, holdOf(t, w.Manager, name), name)
-						require.False(t, core.MayBeOld(get(t, w.Manager, name).Controller), name)
+						require.False(t, core.Root.Doubts(get(t, w.Manager, name).Controller).MayBeOld, name)
 					}
 					time.Sleep(time.Hour)
 					requireAllReady(t, w.Manager)
 					require.Equal(t, 4, w.Cloud.LiveTotal())
 				}
 				w.restartOn(w.store().Backup())
-				require.True(t, core.MayBeOld(get(t, w.Manager, "same").Controller), "a backup of the restored store")
+				require.True(t, core.Root.Doubts(get(t, w.Manager, "same").Controller).MayBeOld, "a backup of the restored store")
 			})
 		})
 	}

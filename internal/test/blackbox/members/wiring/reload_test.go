@@ -87,7 +87,7 @@ func (r *reloader) start() {
 	require.NoError(r.t, err)
 	config := service.Safe(keeper.Configure(provisioning.ControllerConfig{Backend: backend, Store: r.store, Journal: &r.journal,
 		Logger: slog.New(slog.DiscardHandler), Shape: provisioning.ClusterShape{RunID: "r", Groups: []provisioning.NodeGroupSpec{{GroupID: "web", Count: 2}}}}))
-	core.Succeed(&config, r.Controller)
+	core.Root.Succeed(&config, r.Controller)
 	c, err := provisioning.NewController(config)
 	require.NoError(r.t, err)
 	mux := http.NewServeMux()
