@@ -90,7 +90,7 @@ func (a *action) advance(t *tenant, c *provisioning.Controller) (isDone bool, er
 	return t.controller == c && a.isStored(t), nil
 }
 
-func (t *tenant) serves(c *provisioning.Controller) bool { return t.serving && t.controller == c }
+func (t *tenant) serves(c *provisioning.Controller) bool { return t.IsServed && t.controller == c }
 
 func (k *shared) watchNews() <-chan struct{} {
 	if k.news == nil {

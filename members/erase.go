@@ -23,7 +23,7 @@ func Erase(ctx context.Context, c *provisioning.Controller, group provisioning.N
 	driver := c.Driver()
 	machines := sizing.MachinesOf(c, group) // first, so that it has none of a later shape
 	t, kept := tenantOf(c, group)
-	isQuorum := kept && t.quorum != nil || driver.StatusOf(group).Retained
+	isQuorum := kept && t.KeepsData || driver.StatusOf(group).Retained
 	switch spec := driver.ShapeOf(group).Group(group); {
 	case !isQuorum:
 		return invalid(group, "Membership", "is not quorum, so the group has nothing to erase")

@@ -22,7 +22,7 @@ func (t *tenant) Want(slots int) assess.Want {
 	if t.isSized() && !t.Removed {
 		slots = t.Count
 	}
-	return assess.Want{ID: t.ID, Count: slots, Needs: t.Needs, Task: t.task != nil, Sidecar: t.Sidecar}
+	return assess.Want{ID: t.ID, Count: slots, Needs: t.Needs, Task: t.IsFinite, Sidecar: t.Sidecar}
 }
 
 // Changes implements [assess.Keeper].
@@ -35,10 +35,11 @@ func (t *tenant) Changes() uint64 {
 // Findings implements [assess.Keeper].
 func (t *tenant) Findings(c *provisioning.Controller) (f assess.Findings) {
 	r := ResultOf(c, t.ID) // this and the next line take the lock themselves
-	f.Resizes, f.RestsForBadSpec = !t.IsAtSize(c), t.restsForBadSpec()
+	f.Resizes = !t.IsAtSize(c)
 	f.Run = assess.Run{Began: r.Began, Done: r.Done, Over: r.Over, Canceled: r.Canceled, Ended: r.Ended || !r.IdleUntil.IsZero(), Failure: r.Failure}
 	t.keeper.mu.Lock()
 	defer t.keeper.mu.Unlock()
+	f.RestsForBadSpec = t.Kind.RestsForBadSpec()
 	now := clock.Instant(c.ActiveTime())
 	wall := time.Now()
 	for _, m := range t.readSection(c).Members {
@@ -48,14 +49,15 @@ func (t *tenant) Findings(c *provisioning.Controller) (f assess.Findings) {
 			f.Down++
 		}
 	}
-	lacksSlots := t.gang != nil && t.Slots < t.Count && !r.Over
-	if f.AwaitsTurn = lacksSlots && !t.Removed; !t.serving || t.controller != c {
+	lacksSlots := t.StartsTogether && t.Slots < t.Count && !r.Over
+	f.AwaitsTurn = lacksSlots && !t.Removed
+	if !t.serves(c) {
 		return f
 	}
 	for _, found := range t.findConcerns() {
 		f.Concerns = append(f.Concerns, assess.Concern{Node: found.Node, Text: found.Text, NeedsPerson: found.NeedsPerson, Reason: found.Reason})
 	}
-	f.HasWorkingMember = t.quorum != nil && t.quorum.HasWorkingMember()
+	f.HasWorkingMember = t.Kind.HasWorkingMember()
 	f.SwitchesOver = t.Switchover
 	f.Warning = t.DescribeFailingChange()
 	if t.Own != nil {
@@ -96,7 +98,7 @@ func (t *tenant) hasUnnoticedSilence(key provisioning.ExternalKey, now clock.Ins
 }
 
 func (t *tenant) runsTaskOn(m *machine.Machine) bool {
-	return t.task != nil && t.task.Runs() && m.Command.Runs() && m.Reports(t.Now)
+	return t.Kind.Stage().Runs && m.Command.Runs() && m.Reports(t.Now)
 }
 
 // stepOf returns what a machine is working on. The controller knows of its boot and its drain.

@@ -14,22 +14,22 @@ import (
 // FoundUnless implements [core.Members].
 func (t *tenant) FoundUnless(objects func() membership.Objection) { t.objects = objects }
 
-// askOwner finds out whether the founders may start.
-func (t *tenant) askOwner() {
-	t.quorum.Objection = membership.Objection{}
-	if t.objects != nil && !t.Memo.WasUp {
-		t.quorum.Objection = t.objects()
+// ObjectionToFounders implements [quorum.Keeper].
+func (t *tenant) ObjectionToFounders() membership.Objection {
+	if t.objects == nil {
+		return membership.Objection{}
 	}
+	return t.objects()
 }
 
 // JudgePlan implements [core.Members].
 func (t *tenant) JudgePlan(plan provisioning.UpdatePlan) error {
 	t.keeper.mu.Lock()
 	defer t.keeper.mu.Unlock()
-	if t.quorum == nil || !t.serving {
+	if !t.IsServed {
 		return nil
 	}
-	if why := t.quorum.WhyRefuseShape(); why != "" && programs.ErasesFounders(t.controller, t.ID, plan) {
+	if why := t.Kind.WhyRefuseShape(); why != "" && programs.ErasesFounders(t.controller, t.ID, plan) {
 		return fmt.Errorf("the change would replace all machines of the quorum %s at once: %s", t.ID, why)
 	}
 	return nil

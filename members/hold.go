@@ -16,6 +16,7 @@ import (
 	"github.com/swactor/provisioning/internal/supervise/membership"
 	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/machine"
+	"github.com/swactor/provisioning/members/internal/task"
 )
 
 const (
@@ -40,11 +41,11 @@ type gist struct {
 	machine.Decision
 	version, leave, host string
 	ready                bool
-	term                 term
+	term                 task.Term
 }
 
 func (a *answer) gist() gist {
-	return gist{a.Decision, a.version, a.leave, a.host, a.ready, a.limits.term}
+	return gist{a.Decision, a.version, a.leave, a.host, a.ready, a.limits.Term}
 }
 
 // acceptTicket reports whether a report is to be taken. It then takes the place of the one that is held.
@@ -100,8 +101,8 @@ func (t *tenant) giveTicket(m *machine.Machine, a *answer) string {
 	h := t.holdingOf(m)
 	h.answered = a.gist()
 	m.NoteAnswer(a.version, a.leave != "")
-	awaitsOrder := a.Order == machine.OrderWait && !m.Command.Runs() || t.gang != nil
-	awaitsRestart := t.isHurried() && t.task == nil && m.Command.Runs() && t.Kind.IsBehind(m)
+	awaitsOrder := a.Order == machine.OrderWait && !m.Command.Runs() || t.StartsTogether
+	awaitsRestart := t.isHurried() && !t.IsFinite && m.Command.Runs() && t.Kind.IsBehind(m)
 	if (awaitsOrder || awaitsRestart) && !m.Leaves() {
 		t.tickets++
 		h.ticket = fmt.Sprintf("%x-%x", int64(t.Now), t.tickets) // the time tells it from those of an earlier process
@@ -135,7 +136,7 @@ func (t *tenant) reviewHolds() {
 }
 
 func (t *tenant) endsHold(m *machine.Machine, h *holding) bool {
-	if !t.serving || m.Leaves() {
+	if !t.IsServed || m.Leaves() {
 		return true
 	}
 	d := t.Decide(m)
@@ -144,7 +145,7 @@ func (t *tenant) endsHold(m *machine.Machine, h *holding) bool {
 
 // isHurried reports whether a person is likely to wait for the next step of a program. A look at a large group costs too much for that.
 func (t *tenant) isHurried() bool {
-	return t.Own != nil && len(t.Machines) <= membership.MaxNamed && (t.task != nil || t.IsChanging())
+	return t.Own != nil && len(t.Machines) <= membership.MaxNamed && (t.IsFinite || t.IsChanging())
 }
 
 // movesProgram reports whether a report may begin a batch, or end a run.
@@ -174,7 +175,7 @@ func (t *tenant) rouseSoon() {
 
 // find returns a machine that reports, or nil. One that boots quickly may be newer than the last look.
 func (t *tenant) find(key provisioning.ExternalKey) *machine.Machine {
-	if !t.serving {
+	if !t.IsServed {
 		return nil
 	}
 	t.readClock()

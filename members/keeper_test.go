@@ -37,23 +37,31 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-func TestConfigureFillsInACopy(t *testing.T) {
+func TestTheKeeperFillsInACopy(t *testing.T) {
 	k, err := New(Group{ID: "q", Membership: Quorum}, Group{ID: "g", Membership: Gang, Count: 4, Needs: ids{"head"}}, Group{ID: "head"})
 	require.NoError(t, err)
 	zones := provisioning.Capacity{Alternatives: []provisioning.Alternative{{Name: "a"}}}
 	given := provisioning.ControllerConfig{Backend: fakebackend.New(fakebackend.Config{}), Shape: provisioning.ClusterShape{
 		Groups: []provisioning.NodeGroupSpec{{GroupID: "q", Count: 3}, {GroupID: "g", Capacity: zones}, {GroupID: "head", Count: 1}},
 	}}
+	shapeOf := func(config provisioning.ControllerConfig) provisioning.ClusterShape {
+		c, err := provisioning.NewController(config)
+		require.NoError(t, err)
+		defer c.Close(t.Context())
+		return c.Shape()
+	}
 	config := k.Configure(given)
-	assert.EqualValues(t, 1, config.Shape.Group("q").Rollout.MaxUnavailable)
-	assert.EqualValues(t, 1, config.Shape.Group("head").Rollout.MaxUnavailable)
-	assert.Equal(t, provisioning.Percent(100), config.Shape.Group("g").Rollout.MaxUnavailable)
-	assert.True(t, config.Shape.Group("g").Capacity.Together)
-	assert.Equal(t, 4, config.Shape.Group("g").Count)
+	shape := shapeOf(config)
+	assert.EqualValues(t, 1, shape.Group("q").Rollout.MaxUnavailable)
+	assert.EqualValues(t, 1, shape.Group("head").Rollout.MaxUnavailable)
+	assert.Equal(t, provisioning.Percent(100), shape.Group("g").Rollout.MaxUnavailable)
+	assert.True(t, shape.Group("g").Capacity.Together)
+	assert.Equal(t, 4, shape.Group("g").Count)
 	assert.Zero(t, given.Shape.Group("q").Rollout)
+	assert.Zero(t, given.Shape.Group("g").Count)
 
 	given.Shape.Group("head").Count = 0
-	assert.EqualValues(t, 1, k.Configure(given).Shape.Group("head").Rollout.MaxUnavailable, "its count may be raised later")
+	assert.EqualValues(t, 1, shapeOf(k.Configure(given)).Group("head").Rollout.MaxUnavailable, "its count may be raised later")
 
 	other, err := New(Group{ID: "q"})
 	require.NoError(t, err)

@@ -11,7 +11,7 @@ var _ assess.Adopter = (*tenant)(nil)
 
 // AdoptedMember implements [assess.Adopter].
 func (t *tenant) AdoptedMember() provisioning.LogicalNodeID {
-	if t.quorum == nil {
+	if !t.KeepsData {
 		return ""
 	}
 	t.keeper.mu.Lock()

@@ -14,7 +14,8 @@ import (
 
 // noteForgotten collects the tokens of those machines. A task has rules of its own; see internal/task/restore.go.
 func (t *tenant) noteForgotten() {
-	if t.Forgotten = nil; t.task != nil {
+	t.Forgotten = nil
+	if t.IsFinite {
 		return
 	}
 	for _, key := range slices.Concat(t.Orphans, core.Root.Forgotten(t.controller)) {
@@ -32,7 +33,8 @@ func (t *tenant) HearForgotten(token string, r *http.Request) {
 	if !isOurs {
 		return
 	}
-	if r.Body = http.MaxBytesReader(nil, r.Body, maxReport); r.ParseForm() != nil {
+	r.Body = http.MaxBytesReader(nil, r.Body, maxReport)
+	if r.ParseForm() != nil {
 		return
 	}
 	if report, err := parseReport(r.PostForm); err == nil { // it may also be a request for the script

@@ -12,8 +12,7 @@ import (
 func (t *tenant) followSetup(m *machine.Machine) {
 	// A rollout shortens the boot of an outdated machine on purpose.
 	if more := m.TakeExtension(t.BootLimit()); more > 0 && !core.Root.StandingOf(t.controller, m.Key).IsOutdated {
-		t.idling.deliveries++
-		t.controller.Deliver(provisioning.Observation{Kind: core.Excused, Node: m.Key.Node, Attempt: m.Attempt(), In: more})
+		t.observe(provisioning.Observation{Kind: core.Excused, Node: m.Key.Node, Attempt: m.Attempt(), In: more})
 		return // the record still has the old deadline
 	}
 	for _, text := range m.Setup.TakeWarnings(t.WarningsOf(m)) {

@@ -16,7 +16,7 @@ import (
 // strayConcerns names a machine that has got a program in place, although its group has none any more, as after a restore.
 // That program overrides its boot for good, and only another program can take it back.
 func (t *tenant) strayConcerns() []group.Concern {
-	if t.Own != nil || t.task != nil || !t.declared {
+	if t.Own != nil || t.IsFinite || !t.declared {
 		return nil
 	}
 	for _, m := range t.Machines {

@@ -5,6 +5,7 @@ package members
 import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/core"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
 	"github.com/swactor/provisioning/internal/core/seam"
 	"github.com/swactor/provisioning/internal/supervise/membership"
 )
@@ -20,7 +21,7 @@ type recordCopy struct {
 // every second, although they seldom change. At other times the copy is not worth its memory.
 func (t *tenant) copyRecords(driver *provisioning.ClusterDriver) []provisioning.ManagedNode {
 	isLargeDeploy := t.Program.Rolling && len(t.Machines) > membership.MaxNamed
-	if !isLargeDeploy || !t.serving || t.controller.Driver() != driver {
+	if !isLargeDeploy || !t.IsServed || t.controller.Driver() != driver {
 		t.copied = recordCopy{}
 		return driver.NodesOf(t.ID)
 	}
@@ -28,4 +29,47 @@ func (t *tenant) copyRecords(driver *provisioning.ClusterDriver) []provisioning.
 		t.copied = recordCopy{driver, revision, driver.NodesOf(t.ID)}
 	}
 	return t.copied.records
+}
+
+// controllerRecords implements [group.Records].
+type controllerRecords struct {
+	*provisioning.ClusterDriver
+	controller *provisioning.Controller
+}
+
+func (t *tenant) useController(c *provisioning.Controller) {
+	t.controller = c
+	t.Records = controllerRecords{c.Driver(), c}
+}
+
+func (r controllerRecords) Fallback(id provisioning.NodeGroupID) (provisioning.NodeGroupSpec, bool) {
+	return r.controller.Fallback(id)
+}
+
+func (r controllerRecords) Read(record *provisioning.ManagedNode) lifecycle.Node {
+	return lifecycle.Read(r.ClusterDriver, record)
+}
+
+func (r controllerRecords) ReadSlot(slot provisioning.LogicalNodeID) lifecycle.Node {
+	return lifecycle.ReadSlot(r.controller, slot)
+}
+
+func (r controllerRecords) InSlot(slot provisioning.LogicalNodeID) lifecycle.Node {
+	return lifecycle.InSlot(r.ClusterDriver, slot)
+}
+
+func (r controllerRecords) StandingOf(key provisioning.ExternalKey) seam.Standing {
+	return core.Root.StandingOf(r.controller, key)
+}
+
+func (r controllerRecords) Adoptable(id provisioning.NodeGroupID) []provisioning.ExternalKey {
+	return core.Root.Adoptable(r.controller, id)
+}
+
+func (r controllerRecords) ForgottenKeys() []provisioning.ExternalKey {
+	return core.Root.Forgotten(r.controller)
+}
+
+func (r controllerRecords) AwaitsList(id provisioning.NodeGroupID) bool {
+	return core.Root.AwaitsList(r.controller, id)
 }

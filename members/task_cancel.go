@@ -36,19 +36,16 @@ func Cancel(ctx context.Context, c *provisioning.Controller, group provisioning.
 			return nil
 		},
 		apply:    func(*tenant) error { return nil },
-		isStored: func(t *tenant) bool { return !t.owesCancel() && t.task.IsRunStored() },
+		isStored: func(t *tenant) bool { return !t.OwesCancel() && t.task.IsRunStored() },
 	}
 	return a.run(ctx, c, group, noTask)
 }
 
-func (t *tenant) owesCancel() bool { return t.cancelsIn != nil && t.cancelsIn == t.controller }
+// OwesCancel implements [task.Keeper].
+func (t *tenant) OwesCancel() bool { return t.cancelsIn != nil && t.cancelsIn == t.controller }
 
-// followCancel waits for the shape of a new keeper, whose version would otherwise begin a run just after the canceled one.
-func (t *tenant) followCancel() {
-	if t.owesCancel() && t.KnowsShape() {
-		t.task.CancelRun()
-		t.cancelsIn = nil
-		t.tellWaiters() // there may be nothing new to store
-	}
-	t.task.FinishCancel()
+// NoteCancel implements [task.Keeper].
+func (t *tenant) NoteCancel() {
+	t.cancelsIn = nil
+	t.tellWaiters() // there may be nothing new to store
 }

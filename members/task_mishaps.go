@@ -21,8 +21,8 @@ type mishapBoxes struct {
 // mishapBox names a task, and a group that it watches: its own, or a sidecar.
 type mishapBox struct{ reader, group provisioning.NodeGroupID }
 
-// takeMishaps returns those of a group since the last call. The first call only begins to collect them.
-func (t *tenant) takeMishaps(group provisioning.NodeGroupID) []task.Mishap {
+// TakeMishaps implements [task.Keeper].
+func (t *tenant) TakeMishaps(group provisioning.NodeGroupID) []task.Mishap {
 	b, box := &t.keeper.mishaps, mishapBox{t.ID, group}
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -328,7 +328,7 @@ func (tr *trace) eventsBetween(was, is *program) (events []event) {
 	add(is.drainedAt != was.drainedAt, stageEnds, "SIGTERM")
 
 	start := "started"
-	if is.Founding && !was.Founding && tr.keeper.tenants[groupOf(is.key.Node)].quorum != nil {
+	if is.Founding && !was.Founding && tr.keeper.tenants[groupOf(is.key.Node)].KeepsData {
 		start += " as founders"
 	}
 	if is.Round != "" {

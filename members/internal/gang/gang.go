@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
@@ -16,6 +18,9 @@ import (
 type Gang struct {
 	*Blame
 	Renter Renter
+
+	isAskedToWake bool // see EndRestSoon
+	specs         specDigest
 }
 
 // New makes a group a gang that runs for ever.
@@ -31,10 +36,13 @@ func (g *Gang) Reset() {
 	g.Renter = Renter{RentMemo: g.Memo.Rent}
 }
 
-// Succeed follows [group.View.TakeOver]. Another size gets its own time to find machines.
-func (g *Gang) Succeed(was *Gang) {
+// SucceedKind gives another size its own time to find machines.
+func (g *Gang) SucceedKind(last group.Kind) {
+	was := last.(*Gang)
 	g.Blame.Succeed(was.Blame)
-	if g.Renter = was.Renter; g.Count != was.Count {
+	g.isAskedToWake = was.isAskedToWake
+	g.Renter = was.Renter
+	if g.Count != was.Count {
 		g.Renter = Renter{RentMemo: g.Memo.Rent}
 	}
 }
@@ -51,12 +59,35 @@ func (g *Gang) GiveOrder(m *machine.Machine, d *machine.Decision) {
 }
 
 func (g *Gang) TakeVerdicts() []group.Verdict {
-	return slices.Concat(g.TakeDoomed(), g.TakeHung(false), g.VanishedRanks())
+	return slices.Concat(g.TakeDoomed(), g.TakeHung(false), g.MissingRanks())
+}
+
+// MissingRanks gives up the ranks that have vanished, and has the controller ask the provider about the silent ones.
+func (g *Gang) MissingRanks() []group.Verdict {
+	return append(g.VanishedRanks(), group.VerdictsOn(g.TakeMissed(), core.Missed, "")...)
+}
+
+func (g *Gang) JudgesSpecOf(*machine.Machine) bool { return true }
+
+func (g *Gang) Misfits() []group.Verdict {
+	if g.Paused {
+		return nil
+	}
+	odd := g.OddRanks(g.Records.StatusOf(g.ID).Halted > 0)
+	return group.VerdictsOn(odd, provisioning.RetireRequested, "other ranks have another image, which goes with another program")
+}
+
+// WorkOf includes the size, because all ranks start again when that changes.
+func (g *Gang) WorkOf(*provisioning.NodeGroupSpec) string {
+	if g.Own == nil {
+		return ""
+	}
+	return fmt.Sprint(g.Count, "-", g.Own.RunDigest)
 }
 
 // IsIdle is false while the gang rests, or waits for its turn to rent.
 func (g *Gang) IsIdle() bool {
-	isRenting := g.Renter.Rests() || g.Renter.queued.Runs
+	isRenting := g.Renter.Rests() || g.Renter.queued.Runs || g.isAskedToWake
 	return g.Plain.IsIdle() && !isRenting && g.describeStreak() == ""
 }
 

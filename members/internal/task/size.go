@@ -2,7 +2,13 @@
 
 package task
 
-import "github.com/swactor/provisioning/members/internal/group"
+import (
+	"time"
+
+	"github.com/swactor/provisioning/members/internal/clock"
+	"github.com/swactor/provisioning/members/internal/gang"
+	"github.com/swactor/provisioning/members/internal/group"
+)
 
 // WantsSlots is false for a task that is over, or waits for the machines of its last run to go. decided is false while the
 // count has to stay as it is, for example until the store has the result. owesCancel says that a cancellation has yet to reach the memo.
@@ -42,4 +48,50 @@ func (t *Task) SlotsOfShares(needs bool) (count int, except []int) {
 		count, except = count-1, except[:len(except)-1]
 	}
 	return count, except
+}
+
+func (t *Task) WantsMachines() (d group.Demand) {
+	d.Needs, d.IsDecided = t.WantsSlots(t.IsServed, t.Keeper.OwesCancel())
+	return d
+}
+
+func (t *Task) ChooseCount(d group.Demand, now clock.Instant, wall time.Time) (r group.Resize, isDue bool) {
+	if t.Ranks != nil {
+		return t.Ranks.ChooseCount(d, now, wall)
+	}
+	r.Count, r.Except = t.SlotsOfShares(d.Needs)
+	return r, d.IsDecided && t.DiffersFromShape(r)
+}
+
+// IsAtSize allows for the shares that are over, and for the machines that are kept for the next run.
+func (t *Task) IsAtSize(slots int, d group.Demand) bool {
+	if t.Count > 0 && (t.Run.Clearing || !t.IsPresentRun()) {
+		return false
+	}
+	idle := len(t.IdleSlots())
+	switch {
+	case !d.Needs || t.Run.Over:
+		return slots == idle && (d.IsDecided || idle > 0)
+	case t.Ranks != nil:
+		return slots == t.Count
+	}
+	return slots >= t.Count-len(t.OverSlots(&t.StoredRun))
+}
+
+// AsGang returns nil for shares. Only ranks are rented together, and can rest.
+func (t *Task) AsGang() *gang.Gang { return t.Ranks }
+
+func (t *Task) Rests() bool           { return t.Ranks != nil && t.Ranks.Rests() }
+func (t *Task) RestsForBadSpec() bool { return t.Ranks != nil && t.Ranks.RestsForBadSpec() }
+
+func (t *Task) EndRest() {
+	if t.Ranks != nil {
+		t.Ranks.EndRest()
+	}
+}
+
+func (t *Task) EndRestSoon() {
+	if t.Ranks != nil {
+		t.Ranks.EndRestSoon()
+	}
 }
