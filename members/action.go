@@ -39,7 +39,9 @@ func (a *action) run(ctx context.Context, c *provisioning.Controller, group prov
 		}
 		t.keeper.mu.Lock()
 		isDone, err := a.advance(t, c)
-		serves, hasServed, news := t.serves(c), t.controller != nil || t.stopped.controller == c, t.keeper.watchNews()
+		serves := t.serves(c)
+		hasServed := t.controller != nil || t.stopped.controller == c
+		news := t.keeper.watchNews()
 		t.keeper.mu.Unlock()
 		if isDone || err != nil {
 			return err
@@ -90,8 +92,6 @@ func (a *action) advance(t *tenant, c *provisioning.Controller) (isDone bool, er
 	return t.controller == c && a.isStored(t), nil
 }
 
-func (t *tenant) serves(c *provisioning.Controller) bool { return t.IsServed && t.controller == c }
-
 func (k *shared) watchNews() <-chan struct{} {
 	if k.news == nil {
 		k.news = make(chan struct{})
@@ -99,8 +99,8 @@ func (k *shared) watchNews() <-chan struct{} {
 	return k.news
 }
 
-func (t *tenant) tellWaiters() {
-	if k := t.keeper; k.news != nil {
+func (b *base) tellWaiters() {
+	if k := b.keeper; k.news != nil {
 		close(k.news)
 		k.news = nil
 	}

@@ -40,7 +40,7 @@ func Erase(ctx context.Context, c *provisioning.Controller, group provisioning.N
 		return err
 	}
 	if t, kept := tenantOf(c, group); kept {
-		t.lookAfterErasure(c)
+		t.roster.lookAfterErasure(c)
 	}
 	return nil
 }
@@ -48,19 +48,19 @@ func Erase(ctx context.Context, c *provisioning.Controller, group provisioning.N
 // lookAfterErasure lets the keeper see the group without slots and without data, which is when it forgets that the group has been
 // up. The caller of Erase may raise the count before the next routine look, and the new machines would then wait for ever to join a
 // database that no longer exists.
-func (t *tenant) lookAfterErasure(c *provisioning.Controller) {
-	t.keeper.mu.Lock()
-	defer t.keeper.mu.Unlock()
-	if t.serves(c) {
-		t.look()
-		t.rouse() // to store the memo
+func (ro *roster) lookAfterErasure(c *provisioning.Controller) {
+	ro.keeper.mu.Lock()
+	defer ro.keeper.mu.Unlock()
+	if ro.serves(c) {
+		ro.look()
+		ro.rouse() // to store the memo
 	}
 }
 
 // AllowFounding is called by [sizing.NoteErasure].
-func (t *tenant) AllowFounding() {
-	t.keeper.mu.Lock()
-	defer t.keeper.mu.Unlock()
-	t.NoteErasure()
-	t.rouse()
+func (ro *roster) AllowFounding() {
+	ro.keeper.mu.Lock()
+	defer ro.keeper.mu.Unlock()
+	ro.NoteErasure()
+	ro.rouse()
 }

@@ -235,7 +235,7 @@ func TestScript_CollectsOnlyWhatThePatternsName(t *testing.T) {
 func TestScript_DeliversNoFileOfAnEarlierRun(t *testing.T) {
 	eachBareShell(t, func(t *testing.T, r *rig) {
 		patterns, dir, named := []string{"*.pt", "r"}, t.TempDir(), make(chan string, 100)
-		keeper := &tenant{View: new(group.View)}
+		keeper := &transfers{base: &base{View: new(group.View)}}
 		keeper.Collect, keeper.Own = patterns, &group.Packed{RunDigest: "other"}
 		r.inject("outputs", func(w http.ResponseWriter, request *http.Request, _ []byte) {
 			query := request.URL.Query()

@@ -29,23 +29,25 @@ func Cancel(ctx context.Context, c *provisioning.Controller, group provisioning.
 	noTask := invalid(group, "Task", "is not set, so there is nothing to cancel")
 	a := action{
 		admit: func(t *tenant) error {
-			if t.task == nil {
+			if !t.IsFinite {
 				return noTask
 			}
-			t.cancelsIn = c // before it serves, so that it rents nothing
+			t.runs.askToCancel(c) // before it serves, so that it rents nothing
 			return nil
 		},
 		apply:    func(*tenant) error { return nil },
-		isStored: func(t *tenant) bool { return !t.OwesCancel() && t.task.IsRunStored() },
+		isStored: func(t *tenant) bool { return !t.runs.OwesCancel() && t.runs.isRunStored() },
 	}
 	return a.run(ctx, c, group, noTask)
 }
 
+func (ru *runs) askToCancel(c *provisioning.Controller) { ru.cancelsIn = c }
+
 // OwesCancel implements [task.Keeper].
-func (t *tenant) OwesCancel() bool { return t.cancelsIn != nil && t.cancelsIn == t.controller }
+func (ru *runs) OwesCancel() bool { return ru.cancelsIn != nil && ru.cancelsIn == ru.controller }
 
 // NoteCancel implements [task.Keeper].
-func (t *tenant) NoteCancel() {
-	t.cancelsIn = nil
-	t.tellWaiters() // there may be nothing new to store
+func (ru *runs) NoteCancel() {
+	ru.cancelsIn = nil
+	ru.tellWaiters() // there may be nothing new to store
 }

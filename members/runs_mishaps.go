@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/task"
 )
 
@@ -22,12 +23,14 @@ type mishapBoxes struct {
 type mishapBox struct{ reader, group provisioning.NodeGroupID }
 
 // TakeMishaps implements [task.Keeper].
-func (t *tenant) TakeMishaps(group provisioning.NodeGroupID) []task.Mishap {
-	b, box := &t.keeper.mishaps, mishapBox{t.ID, group}
+func (ru *runs) TakeMishaps(watched provisioning.NodeGroupID) []task.Mishap {
+	b := &ru.keeper.mishaps
+	box := mishapBox{ru.ID, watched}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if c := t.controller; b.source != c {
-		b.source, b.all = c, make(map[mishapBox][]task.Mishap)
+	if c := ru.controller; b.source != c {
+		b.source = c
+		b.all = make(map[mishapBox][]task.Mishap)
 		c.OnEvent(func(e provisioning.Event) { b.add(c, &e) })
 	}
 	found := b.all[box]
@@ -43,7 +46,7 @@ func (b *mishapBoxes) add(source *provisioning.Controller, e *provisioning.Event
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for box, found := range b.all {
-		if source == b.source && box.group == groupOf(e.Node) {
+		if source == b.source && box.group == group.Of(e.Node) {
 			b.all[box] = append(found, m)
 		}
 	}

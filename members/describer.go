@@ -32,25 +32,35 @@ func Concerns(c *provisioning.Controller, group provisioning.NodeGroupID) []Conc
 	}
 	t.keeper.mu.Lock()
 	defer t.keeper.mu.Unlock()
-	return t.concerns()
+	return t.describer.concerns()
 }
 
-func (t *tenant) concerns() (all []Concern) {
-	for _, found := range t.findConcerns() {
+// describer says how a group is doing: to a program, to package assess and to the status page.
+type describer struct {
+	*base
+	roster    *roster
+	relations *relations
+	deploys   *deploys
+	sizer     *sizer
+	runs      *runs
+}
+
+func (ds *describer) concerns() (all []Concern) {
+	for _, found := range ds.findConcerns() {
 		all = append(all, exportConcern(found))
 	}
 	return all
 }
 
-func (t *tenant) findConcerns() []group.Concern {
-	if !t.IsServed {
+func (ds *describer) findConcerns() []group.Concern {
+	if !ds.IsServed {
 		return nil
 	}
-	all := slices.Concat(t.GroupConcerns(), t.MemberConcerns(), t.strayConcerns())
-	for _, e := range t.AllErrors() {
+	all := slices.Concat(ds.GroupConcerns(), ds.MemberConcerns(), ds.deploys.strayConcerns())
+	for _, e := range ds.AllErrors() {
 		all = append(all, e.Concern)
 	}
-	all = t.Kind.AddAdvice(all)
+	all = ds.Kind.AddAdvice(all)
 	urgent := slices.DeleteFunc(slices.Clone(all), func(c group.Concern) bool { return !c.NeedsPerson })
 	return append(urgent, slices.DeleteFunc(all, func(c group.Concern) bool { return c.NeedsPerson })...)
 }

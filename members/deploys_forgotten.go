@@ -10,26 +10,27 @@ import (
 	"slices"
 
 	"github.com/swactor/provisioning/internal/core"
+	"github.com/swactor/provisioning/members/internal/group"
 )
 
 // noteForgotten collects the tokens of those machines. A task has rules of its own; see internal/task/restore.go.
-func (t *tenant) noteForgotten() {
-	t.Forgotten = nil
-	if t.IsFinite {
+func (de *deploys) noteForgotten() {
+	de.Forgotten = nil
+	if de.IsFinite {
 		return
 	}
-	for _, key := range slices.Concat(t.Orphans, core.Root.Forgotten(t.controller)) {
-		if groupOf(key.Node) == t.ID {
-			t.Forgotten = append(t.Forgotten, key.Token())
+	for _, key := range slices.Concat(de.Orphans, core.Root.Forgotten(de.controller)) {
+		if group.Of(key.Node) == de.ID {
+			de.Forgotten = append(de.Forgotten, key.Token())
 		}
 	}
 }
 
 // HearForgotten implements [core.Members].
-func (t *tenant) HearForgotten(token string, r *http.Request) {
-	t.keeper.mu.Lock()
-	isOurs := slices.Contains(t.Forgotten, token)
-	t.keeper.mu.Unlock()
+func (de *deploys) HearForgotten(token string, r *http.Request) {
+	de.keeper.mu.Lock()
+	isOurs := slices.Contains(de.Forgotten, token)
+	de.keeper.mu.Unlock()
 	if !isOurs {
 		return
 	}
@@ -38,9 +39,9 @@ func (t *tenant) HearForgotten(token string, r *http.Request) {
 		return
 	}
 	if report, err := parseReport(r.PostForm); err == nil { // it may also be a request for the script
-		t.keeper.mu.Lock()
-		defer t.keeper.mu.Unlock()
-		t.NotePrograms(&report)
-		t.keeper.noteChange()
+		de.keeper.mu.Lock()
+		defer de.keeper.mu.Unlock()
+		de.NotePrograms(&report)
+		de.keeper.noteChange()
 	}
 }

@@ -12,9 +12,7 @@ import (
 	"maps"
 	"time"
 
-	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/supervise/membership"
-	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/machine"
 	"github.com/swactor/provisioning/members/internal/task"
 )
@@ -81,71 +79,63 @@ func (h *holding) endHold(text string) {
 	}
 }
 
-// holds is the state of a tenant that holds reports.
-type holds struct {
-	holdings   map[*machine.Machine]*holding
-	tickets    uint64
-	hurriedAt  clock.Instant // when a report last caused a look
-	rousesSoon bool          // Serve is about to be woken
-}
-
-func (h *holds) holdingOf(m *machine.Machine) *holding {
-	if h.holdings[m] == nil {
-		h.holdings[m] = new(holding)
+func (re *reports) holdingOf(m *machine.Machine) *holding {
+	if re.holdings[m] == nil {
+		re.holdings[m] = new(holding)
 	}
-	return h.holdings[m]
+	return re.holdings[m]
 }
 
 // giveTicket notes an answer, and returns its ticket if the machine may have to act on another one at any moment.
-func (t *tenant) giveTicket(m *machine.Machine, a *answer) string {
-	h := t.holdingOf(m)
+func (re *reports) giveTicket(m *machine.Machine, a *answer) string {
+	h := re.holdingOf(m)
 	h.answered = a.gist()
 	m.NoteAnswer(a.version, a.leave != "")
-	awaitsOrder := a.Order == machine.OrderWait && !m.Command.Runs() || t.StartsTogether
-	awaitsRestart := t.isHurried() && !t.IsFinite && m.Command.Runs() && t.Kind.IsBehind(m)
+	awaitsOrder := a.Order == machine.OrderWait && !m.Command.Runs() || re.StartsTogether
+	awaitsRestart := re.isHurried() && !re.IsFinite && m.Command.Runs() && re.Kind.IsBehind(m)
 	if (awaitsOrder || awaitsRestart) && !m.Leaves() {
-		t.tickets++
-		h.ticket = fmt.Sprintf("%x-%x", int64(t.Now), t.tickets) // the time tells it from those of an earlier process
+		re.tickets++
+		h.ticket = fmt.Sprintf("%x-%x", int64(re.Now), re.tickets) // the time tells it from those of an earlier process
 	}
 	return h.ticket
 }
 
 // awaitChange returns the answer to a held report, at the latest after an interval.
-func (t *tenant) awaitChange(request context.Context, hold <-chan string) string {
+func (re *reports) awaitChange(request context.Context, hold <-chan string) string {
 	select {
 	case text := <-hold:
 		return text
 	case <-request.Done():
 		return changedAnswer
-	case <-time.After(t.keeper.pause):
+	case <-time.After(re.keeper.pause):
 		return sameAnswer
 	}
 }
 
 // reviewHolds ends the held reports of the machines that have a new order or have to leave, and all of them once the
 // keeper has ended. A new list can wait for the next report. Otherwise all ranks would fetch each list of a gang that gathers.
-func (t *tenant) reviewHolds() {
-	t.keeper.mu.Lock()
-	defer t.keeper.mu.Unlock()
-	maps.DeleteFunc(t.holdings, func(m *machine.Machine, _ *holding) bool { return t.ByKey[m.Key] != m })
-	for _, m := range t.Machines {
-		if h := t.holdings[m]; h != nil && h.hold != nil && t.endsHold(m, h) {
+func (re *reports) reviewHolds() {
+	re.keeper.mu.Lock()
+	defer re.keeper.mu.Unlock()
+	maps.DeleteFunc(re.holdings, func(m *machine.Machine, _ *holding) bool { return re.ByKey[m.Key] != m })
+	for _, m := range re.Machines {
+		if h := re.holdings[m]; h != nil && h.hold != nil && re.endsHold(m, h) {
 			h.endHold(changedAnswer)
 		}
 	}
 }
 
-func (t *tenant) endsHold(m *machine.Machine, h *holding) bool {
-	if !t.IsServed || m.Leaves() {
+func (re *reports) endsHold(m *machine.Machine, h *holding) bool {
+	if !re.IsServed || m.Leaves() {
 		return true
 	}
-	d := t.Decide(m)
+	d := re.Decide(m)
 	return d.Order != h.answered.Order || d.Program != h.answered.Program
 }
 
 // isHurried reports whether a person is likely to wait for the next step of a program. A look at a large group costs too much for that.
-func (t *tenant) isHurried() bool {
-	return t.Own != nil && len(t.Machines) <= membership.MaxNamed && (t.IsFinite || t.IsChanging())
+func (re *reports) isHurried() bool {
+	return re.Own != nil && len(re.Machines) <= membership.MaxNamed && (re.IsFinite || re.IsChanging())
 }
 
 // movesProgram reports whether a report may begin a batch, or end a run.
@@ -157,31 +147,4 @@ func movesProgram(m *machine.Machine, r machine.Report) bool {
 // movesOthers reports whether a report may change the orders of the other members of a quorum or a gang.
 func movesOthers(m *machine.Machine, r machine.Report) bool {
 	return !m.Contact.IsHeard() || r.Running != m.Command.Runs() || r.Exits != m.Report.Exits || r.Served != m.Report.Served || r.Applied != m.Report.Applied
-}
-
-// rouseSoon has Serve take a step soon, which stores the founders and reviews the held reports.
-func (t *tenant) rouseSoon() {
-	if t.rousesSoon {
-		return
-	}
-	t.rousesSoon = true
-	time.AfterFunc(leastLookGap, func() {
-		t.keeper.mu.Lock()
-		defer t.keeper.mu.Unlock()
-		t.rousesSoon = false
-		t.rouse()
-	})
-}
-
-// find returns a machine that reports, or nil. One that boots quickly may be newer than the last look.
-func (t *tenant) find(key provisioning.ExternalKey) *machine.Machine {
-	if !t.IsServed {
-		return nil
-	}
-	t.readClock()
-	if t.ByKey[key] == nil && t.Now.Since(t.hurriedAt) >= leastLookGap {
-		t.hurriedAt = t.Now
-		t.look()
-	}
-	return t.ByKey[key]
 }

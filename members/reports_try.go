@@ -25,15 +25,15 @@ type tryRules struct {
 	shutdown     time.Duration // from SIGTERM to SIGKILL in a shutdown, or 0 for the default
 }
 
-func (t *tenant) tryRulesOf(m *machine.Machine) tryRules {
+func (re *reports) tryRulesOf(m *machine.Machine) tryRules {
 	return tryRules{
-		highLimits:   t.IsFinite,
-		markedLines:  t.IsFinite,
-		hasOutputs:   t.IsFinite,
-		changeInTurn: t.KeepsOldHook(m),
-		allInputs:    t.Own != nil && t.SetupInputs == nil,
-		ownDirectory: !m.Command.HasStarted() && !t.staysAtHome(m),
-		shutdown:     t.drainTimeout,
+		highLimits:   re.IsFinite,
+		markedLines:  re.IsFinite,
+		hasOutputs:   re.IsFinite,
+		changeInTurn: re.KeepsOldHook(m),
+		allInputs:    re.Own != nil && re.SetupInputs == nil,
+		ownDirectory: !m.Command.HasStarted() && !re.staysAtHome(m),
+		shutdown:     re.drainTimeout,
 	}
 }
 
@@ -59,10 +59,10 @@ func (r tryRules) assignments() (lines string) {
 	return lines
 }
 
-func (t *tenant) staysAtHome(m *machine.Machine) bool {
-	if home := t.Memo.Home; home == group.HomeForNone || home == group.HomeForAll {
+func (re *reports) staysAtHome(m *machine.Machine) bool {
+	if home := re.Memo.Home; home == group.HomeForNone || home == group.HomeForAll {
 		return home == group.HomeForAll
 	}
-	n := lifecycle.InSlot(t.controller.Driver(), m.Key.Node)
-	return slices.Contains(strings.Fields(string(t.Memo.Home)), group.HomeDigest(&n.Spec.Boot, n.Spec.Shape.Image))
+	n := lifecycle.InSlot(re.controller.Driver(), m.Key.Node)
+	return slices.Contains(strings.Fields(string(re.Memo.Home)), group.HomeDigest(&n.Spec.Boot, n.Spec.Shape.Image))
 }

@@ -12,25 +12,25 @@ import (
 )
 
 // FoundUnless implements [core.Members].
-func (t *tenant) FoundUnless(objects func() membership.Objection) { t.objects = objects }
+func (wi *wiring) FoundUnless(objects func() membership.Objection) { wi.objects = objects }
 
 // ObjectionToFounders implements [quorum.Keeper].
-func (t *tenant) ObjectionToFounders() membership.Objection {
-	if t.objects == nil {
+func (wi *wiring) ObjectionToFounders() membership.Objection {
+	if wi.objects == nil {
 		return membership.Objection{}
 	}
-	return t.objects()
+	return wi.objects()
 }
 
 // JudgePlan implements [core.Members].
-func (t *tenant) JudgePlan(plan provisioning.UpdatePlan) error {
-	t.keeper.mu.Lock()
-	defer t.keeper.mu.Unlock()
-	if !t.IsServed {
+func (wi *wiring) JudgePlan(plan provisioning.UpdatePlan) error {
+	wi.keeper.mu.Lock()
+	defer wi.keeper.mu.Unlock()
+	if !wi.IsServed {
 		return nil
 	}
-	if why := t.Kind.WhyRefuseShape(); why != "" && programs.ErasesFounders(t.controller, t.ID, plan) {
-		return fmt.Errorf("the change would replace all machines of the quorum %s at once: %s", t.ID, why)
+	if why := wi.Kind.WhyRefuseShape(); why != "" && programs.ErasesFounders(wi.controller, wi.ID, plan) {
+		return fmt.Errorf("the change would replace all machines of the quorum %s at once: %s", wi.ID, why)
 	}
 	return nil
 }

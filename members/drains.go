@@ -1,0 +1,173 @@
+// This file answers the controller when a machine has to leave (M7, M13).
+
+package members
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
+	"github.com/swactor/provisioning/internal/core/seam"
+	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// drains answers the controller about the machines that leave. The view has what it finds out about each of them.
+type drains struct {
+	*base
+	roster    *roster
+	relations *relations
+}
+
+// DrainNode implements [provisioning.Tenant]. A machine first waits for the groups that need it, then for its quorum
+// or its disruption budget, and last for its proxies.
+func (dr *drains) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest) error {
+	if err := dr.awaitFirstLook(ctx); err != nil {
+		return err
+	}
+	if dr.KeepsData || dr.DeliversOutputs {
+		dr.followHeld(ctx, req)
+	}
+	if dr.KeepsData {
+		dr.checkHeld(ctx, req)
+	}
+	why := cmp.Or(dr.relations.whyAwaitUsers(req.Key), dr.whyKeepProgram(req.Key), dr.whyAwaitOutputs(req.Key))
+	switch {
+	case why != "":
+		dr.checkHeld(ctx, req) // so that the lists show whether it is up
+	case dr.Kind.Turns() != nil:
+		why = dr.advanceMember(req.Key)
+	default:
+		why = dr.whyAwaitSuccessor(req.Key)
+		if why == "" {
+			why = dr.letGo(req.Key)
+		}
+	}
+	if why != "" {
+		return fmt.Errorf("%w: %s", provisioning.ErrDrainHeld, why)
+	}
+	return nil
+}
+
+// letGo releases a machine that is no member of a quorum, or says why it has to wait.
+func (dr *drains) letGo(key provisioning.ExternalKey) string {
+	dr.keeper.mu.Lock()
+	defer dr.keeper.mu.Unlock()
+	m := dr.roster.refresh(key)
+	if m == nil {
+		return ""
+	}
+	if dr.relations.scaler == nil && dr.IsDrainedAtWork(m) {
+		if why := dr.WhyNotSpared(m, dr.readSuccessors()); why != "" {
+			return why
+		}
+	}
+	if dr.awaitProxies(m) {
+		return seam.AwaitsProxies
+	}
+	dr.Release(m, dr.Needed || dr.HasRounds)
+	return ""
+}
+
+func (dr *drains) readSuccessors() group.Successors {
+	driver := dr.controller.Driver()
+	successors := group.Successors{IsHalted: driver.StatusOf(dr.ID).Halted > 0}
+	records := driver.NodesOf(dr.ID)
+	for i := range records {
+		if n := lifecycle.Read(driver, &records[i]); !n.HasMachine() && n.Create.Refusal != lifecycle.NoRefusal {
+			successors.Refused++
+		}
+	}
+	return successors
+}
+
+// awaitProxies is [group.View.AwaitProxies] for the groups that need this one and have a change command.
+func (dr *drains) awaitProxies(m *machine.Machine) (waits bool) {
+	if !dr.Needed {
+		return false
+	}
+	var proxies []*group.View
+	for _, id := range slices.Sorted(maps.Keys(dr.peers)) {
+		if user := dr.peers[id]; dr.IsNeededBy(user.View) && user.FollowsLists() {
+			proxies = append(proxies, user.View)
+		}
+	}
+	if proxies == nil {
+		return false
+	}
+	dr.readClock() // a list from before this moment may still have the machine
+	if !dr.Ends && !dr.HasOtherServer(m) {
+		dr.roster.refreshStarting()
+	}
+	return dr.AwaitProxies(m, proxies)
+}
+
+// takeDrainsBack lets the machines stay that a person has asked to leave, and to which nothing has been done yet.
+func (dr *drains) takeDrainsBack() {
+	if dr.IsFinite {
+		return
+	}
+	for _, m := range dr.Machines {
+		awaitsTurn := m.Leave.Held && dr.StageOf(m) <= group.AwaitsTurn && !m.Departure.IsUnlisted()
+		if m.Leave.Requested && awaitsTurn {
+			dr.deliver(m, core.TakeBack, "")
+		}
+	}
+}
+
+// whyAwaitSuccessor holds an orphan whose successor has to wait for a needed group, or has had no time to start since. The
+// controller would give it an hour. But after a restore, the orphans may be the only clients that know their database (M16).
+func (dr *drains) whyAwaitSuccessor(key provisioning.ExternalKey) string {
+	dr.keeper.mu.Lock()
+	defer dr.keeper.mu.Unlock()
+	hasWaited := dr.Supplied.Runs && !dr.Supplied.HasRun(max(dr.BootTimeout, group.LeastCatchUpTime), dr.Now)
+	if !hasWaited || !slices.Contains(dr.Orphans, key) {
+		return ""
+	}
+	isWaitingSuccessor := func(m *machine.Machine) bool { return m.Key.Node == key.Node && !m.Leaves() && !m.Report.Served }
+	isUntouched := func(record provisioning.ManagedNode) bool {
+		n := lifecycle.FromRecord(&record)
+		return *n.Orphan == key && !n.Leave.Busy && !n.Leave.Exited
+	}
+	if !slices.ContainsFunc(dr.Machines, isWaitingSuccessor) || !slices.ContainsFunc(dr.controller.Driver().NodesOf(orphanGroup), isUntouched) {
+		return ""
+	}
+	return fmt.Sprintf("it may still work, and the new machine of %s has to wait for a needed group", key.Node)
+}
+
+// whyKeepProgram holds a planned replacement while the successor could get no program.
+func (dr *drains) whyKeepProgram(key provisioning.ExternalKey) string {
+	dr.keeper.mu.Lock()
+	defer dr.keeper.mu.Unlock()
+	if !dr.HasUnknownProgram() || dr.Slots == 0 {
+		return ""
+	}
+	m := dr.roster.refresh(key)
+	canWait := m != nil && m.Leave.Planned && dr.StageOf(m) <= group.AwaitsTurn && !m.Departure.IsReleased()
+	if !canWait && !slices.Contains(dr.Orphans, key) {
+		return ""
+	}
+	return "a machine of its group has a program that the store does not know"
+}
+
+// whyAwaitOutputs holds the drain of a machine until it has delivered. The keeper stops its command meanwhile; see orderTask.
+func (dr *drains) whyAwaitOutputs(key provisioning.ExternalKey) string {
+	if !dr.DeliversOutputs {
+		return ""
+	}
+	dr.keeper.mu.Lock()
+	defer dr.keeper.mu.Unlock()
+	switch m := dr.roster.refresh(key); {
+	case m == nil, m.Departure.IsReleased():
+	case dr.Kind.OwesOutputs(m):
+		return "it has yet to deliver its outputs"
+	case m.Report.Unsent:
+		dr.log().Warn("a machine goes without having delivered its outputs, because it no longer reports", "node", key.Node, "attempt", key.Attempt, "run", key.Run)
+	}
+	return ""
+}

@@ -1,0 +1,86 @@
+// This file passes the drain and the destroy of a machine with data to the turns of its group (M7, M17).
+
+package members
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
+)
+
+// advanceMember says why a machine of a quorum has to stay, or lets it go and returns "".
+func (dr *drains) advanceMember(key provisioning.ExternalKey) string {
+	dr.keeper.mu.Lock()
+	defer dr.keeper.mu.Unlock()
+	dr.roster.look()
+	m := dr.ByKey[key]
+	if m == nil {
+		return dr.Kind.Turns().WhyKeepStranger(key)
+	}
+	before := dr.Memo.Turn
+	why := dr.whyMemberAwaitsProxies(m)
+	if why == "" {
+		why = dr.Kind.Turns().Advance(m)
+	}
+	if dr.Memo.Turn != before {
+		dr.rouse()
+	}
+	return why
+}
+
+// whyMemberAwaitsProxies is the last step in the turn of a member. With a leave command it does not wait, because clients could
+// then go on writing to a member that has handed its data over.
+func (dr *drains) whyMemberAwaitsProxies(m *machine.Machine) string {
+	switch {
+	case !dr.Needed || dr.Kind.Turns().HasLeaveCommand() || dr.StageOf(m) > group.HandsOver:
+	case dr.StageOf(m) == group.HandsOver && dr.Kind.Turns().MayGo(m):
+		if dr.awaitProxies(m) {
+			return "it has its turn, and waits until its proxies have dropped it" // not seam.AwaitsProxies, because it has data
+		}
+	default:
+		m.Departure.Relist()
+	}
+	return ""
+}
+
+// LastWord is asked just before a machine with data is destroyed. Only a quorum objects.
+func (dr *drains) LastWord(ctx context.Context, key provisioning.ExternalKey) error {
+	if dr.Kind.Turns() == nil {
+		return nil
+	}
+	for !dr.knowsDisks(key) {
+		select {
+		case <-time.After(leastLookGap):
+			if dr.isReplaced.Load() { // it will hear nothing more
+				return errors.New("members: the settings of its group have just changed")
+			}
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	dr.keeper.mu.Lock()
+	defer dr.keeper.mu.Unlock()
+	if m := dr.ByKey[key]; m != nil {
+		if why := dr.Kind.Turns().Advance(m); why != "" {
+			return fmt.Errorf("%w: %s", provisioning.ErrDrainHeld, why)
+		}
+	}
+	return nil
+}
+
+// knowsDisks takes a look. It is false while a new process would keep a disk only because it has yet to hear the others.
+func (dr *drains) knowsDisks(key provisioning.ExternalKey) bool {
+	dr.keeper.mu.Lock()
+	defer dr.keeper.mu.Unlock()
+	if dr.controller == nil {
+		return false
+	}
+	dr.roster.look()
+	m := dr.ByKey[key]
+	return m == nil || dr.HasListened(machine.ReportLife) || dr.Kind.Turns().MayGo(m)
+}
