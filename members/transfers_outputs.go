@@ -48,9 +48,9 @@ func (tr *transfers) receiveOutputs(w http.ResponseWriter, r *http.Request, key 
 	isCut := errors.Is(err, outputs.ErrCut)
 	tr.keeper.mu.Lock()
 	if m != nil {
-		m.Conduct.NoteDelivery(isCut)
+		m.Tries.NoteDelivery(isCut)
 		if err == nil {
-			m.Conduct.NoteArrival(tr.Now)
+			m.Tries.NoteArrival(tr.Now)
 		}
 	}
 	tr.keeper.mu.Unlock()

@@ -54,12 +54,12 @@ func (g *Gang) AfterReport(m *machine.Machine, _ *machine.Report, _ bool) {
 
 func (g *Gang) GiveOrder(m *machine.Machine, d *machine.Decision) {
 	d.Order, d.Round, d.Why = g.OrderRank(m)
-	g.HoldDoomed(m, d)
+	g.HoldIfReplaced(m, d)
 	g.AwaitNeeds(d)
 }
 
 func (g *Gang) TakeVerdicts() []group.Verdict {
-	return slices.Concat(g.TakeDoomed(), g.TakeHung(false), g.MissingRanks())
+	return slices.Concat(g.DueReplacements(), g.TakeHung(false), g.MissingRanks())
 }
 
 // MissingRanks gives up the ranks that have vanished, and has the controller ask the provider about the silent ones.

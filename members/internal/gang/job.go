@@ -16,8 +16,8 @@ type Job interface {
 	HasExcuse(m *machine.Machine) bool
 	// AwaitsVerdict reports whether such an excuse may still show.
 	AwaitsVerdict(m *machine.Machine) bool
-	// DeservesStrike is false if the first fault of a round says nothing about its machine.
-	DeservesStrike(suspect *machine.Machine, faulty int) bool
+	// MayBeBlamed is false if the first fault of a round says nothing about its machine.
+	MayBeBlamed(suspect *machine.Machine, faulty int) bool
 	// CountFailure and CountExcused take the verdict on a round, and the rank that has failed first.
 	CountFailure(first *machine.Machine)
 	CountExcused(first *machine.Machine)
@@ -44,7 +44,7 @@ func (e endless) HasExcuse(*machine.Machine) bool { return e.g.NeedIsDown }
 
 func (endless) AwaitsVerdict(*machine.Machine) bool { return false }
 
-func (endless) DeservesStrike(suspect *machine.Machine, _ int) bool {
+func (endless) MayBeBlamed(suspect *machine.Machine, _ int) bool {
 	return suspect.Fault().IsFailure()
 }
 

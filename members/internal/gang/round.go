@@ -84,7 +84,7 @@ func (g *Gang) WhyIncomplete() string {
 	}
 	for _, m := range g.Machines {
 		switch {
-		case m.Leaves(), m.LacksAddress, m.IsDoomed():
+		case m.Leaves(), m.LacksAddress, m.MustBeReplaced():
 			return fmt.Sprintf("the gang waits for the successor of %s", m.Key.Node)
 		case m.Scripted && !m.Reports(g.Now), !m.Scripted && !m.WasReady:
 			return fmt.Sprintf("the gang waits to hear from %s", m.Key.Node)

@@ -22,7 +22,8 @@ const (
 
 // NoteFault follows a report of a rank.
 func (g *Gang) NoteFault(m *machine.Machine) {
-	if m.Conduct.NoteReport(&m.Report, false, g.job.HasExcuse(m), g.Now); m.Fault().Kind == machine.NoFault {
+	m.Tries.NoteReport(&m.Report, false, g.job.HasExcuse(m), g.Now)
+	if m.Fault().Kind == machine.NoFault {
 		g.noteHang(m)
 	}
 }
@@ -32,17 +33,17 @@ func (g *Gang) NoteFault(m *machine.Machine) {
 // The controller alone would not end a hang. The other ranks wait for the rank that hangs, and so fail their checks
 // too, which the controller takes for an outage.
 func (g *Gang) noteHang(m *machine.Machine) {
-	if !m.Conduct.Failing().Runs || !m.Health.IsFailing() || m.Command.Stops() {
+	if !m.Tries.Failing().Runs || !m.Health.IsFailing() || m.Command.Stops() {
 		return
 	}
 	kind, limit := machine.FaultHang, g.Tolerance
-	if m.Conduct.PassedIn() != m.Report.Round { // it gets what its boot had, or a program that loads for long could never begin
+	if m.Tries.PassedIn() != m.Report.Round { // it gets what its boot had, or a program that loads for long could never begin
 		kind, limit = machine.FaultStall, max(limit, g.BootTimeout, group.LeastCatchUpTime)
 	}
 	hasLimit := m.Report.Served && (kind == machine.FaultHang || g.BootTimeout >= 0)
-	if overdue := hasLimit && m.Conduct.Failing().HasRun(limit, g.Now); overdue || !g.RoundLives() {
-		m.Conduct.NoteFault(machine.Fault{Kind: kind, Round: m.Report.Round, At: m.Conduct.Failing().StartAt, SeenAt: g.Now, Overdue: overdue})
-		m.Conduct.ForgiveIf(g.job.HasExcuse(m))
+	if overdue := hasLimit && m.Tries.Failing().HasRun(limit, g.Now); overdue || !g.RoundLives() {
+		m.Tries.NoteFault(machine.Fault{Kind: kind, Round: m.Report.Round, At: m.Tries.Failing().StartAt, SeenAt: g.Now, Overdue: overdue})
+		m.Tries.ForgiveIf(g.job.HasExcuse(m))
 	}
 }
 
@@ -78,12 +79,12 @@ func (g *Gang) JudgeRound(m *machine.Machine) {
 	g.CountFault(first)
 	for _, rank := range g.Machines {
 		if rank.Report.Round != last { // the round has failed without it
-			delete(g.streak.strikes, rank)
+			delete(g.streak.faults, rank)
 		}
 	}
-	if suspect != nil && g.job.DeservesStrike(suspect, len(faulty)) {
+	if suspect != nil && g.job.MayBeBlamed(suspect, len(faulty)) {
 		g.limitSuspects(suspect, len(faulty))
-		g.Strike(suspect)
+		g.CountAgainst(suspect)
 	}
 	g.job.CountFailure(first)
 }
@@ -154,29 +155,29 @@ func oddOneOf(faulty []*machine.Machine) *machine.Machine {
 	return nil
 }
 
-// limitSuspects clears the strikes of all other ranks once too many have one. Bad machines are rare, so faults that wander
+// limitSuspects forgets the faults of all other ranks once too many have been blamed. Bad machines are rare, so faults that wander
 // from rank to rank are the program's. That is likelier still if all ranks fail, and only their order sets one apart.
 func (g *Gang) limitSuspects(suspect *machine.Machine, faulty int) {
 	limit := max(1, g.Count/2)
 	if faulty == g.Count {
 		limit = max(1, g.Count/8)
 	}
-	others := slices.DeleteFunc(slices.Clone(g.Machines), func(m *machine.Machine) bool { return m == suspect || g.streak.strikes[m] == 0 })
+	others := slices.DeleteFunc(slices.Clone(g.Machines), func(m *machine.Machine) bool { return m == suspect || g.streak.faults[m] == 0 })
 	if len(others) >= limit {
 		for _, m := range others {
-			delete(g.streak.strikes, m)
+			delete(g.streak.faults, m)
 		}
 	}
 }
 
-// startsLater reports whether a rank with a strike still has to let the others begin a round. A program that fails
+// startsLater reports whether a rank that has been blamed still has to let the others begin a round. A program that fails
 // everywhere after the same time then fails first on another machine, while a bad machine stays the first.
 func (g *Gang) startsLater(m *machine.Machine, next machine.Round) bool {
 	s := &g.streak
 	goesFirst := func(other *machine.Machine) bool {
-		return other.Scripted && s.strikes[other] == 0 && other.Report.Round != next
+		return other.Scripted && s.faults[other] == 0 && other.Report.Round != next
 	}
-	isSuspect := s.strikes[m] > 0 && g.Now.Since(s.lastAt) <= machine.ExitWindow
+	isSuspect := s.faults[m] > 0 && g.Now.Since(s.lastAt) <= machine.ExitWindow
 	return isSuspect && m.Report.Round != next && slices.ContainsFunc(g.Machines, goesFirst)
 }
 
@@ -184,7 +185,7 @@ func (g *Gang) startsLater(m *machine.Machine, next machine.Round) bool {
 // with two exceptions. Only failed machines halt the rollout of a bad image, and new machines cure full disks.
 func (g *Gang) blameProgram(first *machine.Machine) {
 	s := &g.streak
-	if slices.ContainsFunc(g.Machines, (*machine.Machine).IsDoomed) || s.strikes[first] > 1 && !s.hasReplaced(first) {
+	if slices.ContainsFunc(g.Machines, (*machine.Machine).MustBeReplaced) || s.faults[first] > 1 && !s.hasReplaced(first) {
 		return
 	}
 	s.unexplained = s.failures > machine.MaxExits && first.Fault().IsFailure()
@@ -192,7 +193,7 @@ func (g *Gang) blameProgram(first *machine.Machine) {
 	isWorn := s.unexplained && g.Now.Since(s.beganAt) >= wornTime
 	for _, m := range g.Machines {
 		if isBadSpec && m.NewSpec || isWorn {
-			g.condemn(m, "the rounds of its gang fail again and again; last, "+s.cause)
+			g.orderReplacement(m, "the rounds of its gang fail again and again; last, "+s.cause)
 		}
 	}
 	if isWorn {

@@ -34,7 +34,7 @@ func TestSuspectOf(t *testing.T) {
 		var faulty []*machine.Machine
 		for i, f := range c.faults {
 			m := &machine.Machine{Node: machine.Node{Entry: machine.Entry{Index: i}}}
-			m.Conduct.NoteFault(f)
+			m.Tries.NoteFault(f)
 			faulty = append(faulty, m)
 		}
 		got := nobody

@@ -28,14 +28,14 @@ func (p Plain) IsIdle() bool {
 // hasTimeRunning reports whether some limit may be running out for a machine. Its silence shows here too.
 func (v *View) hasTimeRunning(m *machine.Machine) bool {
 	works := m.State == machine.Up && m.HasPassedFor(v.SteadyAfter(), v.Now) && v.HasApplied(m)
-	awaitsVerdict := m.Exits.ReachLimit() || m.Fault().Kind != machine.NoFault || m.IsDoomed()
+	awaitsVerdict := m.Exits.ReachLimit() || m.Fault().Kind != machine.NoFault || m.MustBeReplaced()
 	return !works || awaitsVerdict
 }
 
 // SkipLook takes the place of a look at an idle group whose records have not changed. It notes that they still hold.
 func (v *View) SkipLook() {
 	for _, m := range v.Machines {
-		m.Conduct.NoteStay(v.Now)
+		m.Tries.NoteStay(v.Now)
 		if !m.Scripted {
 			m.NoteHealth(true, v.Now)
 		}

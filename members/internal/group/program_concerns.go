@@ -101,7 +101,7 @@ type setback struct {
 
 func (v *View) programTroubleOf(m *machine.Machine) setback {
 	name := m.Key.Node
-	switch failures := max(m.Report.FailedTransfers, m.Conduct.CutDeliveries()); {
+	switch failures := max(m.Report.FailedTransfers, m.Tries.CutDeliveries()); {
 	case v.keepsRebooting(m) && !v.AwaitsProgram(): // it is silent for most of the time
 		return setback{v.describeFailure(m), true, condition.ProgramFails}
 	case !m.Reports(v.Now), v.AwaitsProgram():

@@ -38,10 +38,10 @@ func (v *View) HasDoubtfulCommand(m *machine.Machine) bool {
 // HasUntriedCommand reports whether failed checks are more likely the fault of a machine's command than of the check.
 func (v *View) HasUntriedCommand(m *machine.Machine) bool { return v.historyOf(m) == permit.Untried }
 
-// acquit makes a command [permit.Trusted]. Only a quorum needs that, whose member may vote despite its checks.
-func (v *View) acquit(runDigest string) {
-	if p := &v.Program; v.KeepsData && runDigest != "" && !slices.Contains(p.Acquitted, runDigest) {
-		p.Acquitted = append(p.Acquitted, runDigest)
+// trustCommand makes a command [permit.Trusted]. Only a quorum needs that, whose member may vote despite its checks.
+func (v *View) trustCommand(runDigest string) {
+	if p := &v.Program; v.KeepsData && runDigest != "" && !slices.Contains(p.Trusted, runDigest) {
+		p.Trusted = append(p.Trusted, runDigest)
 	}
 }
 

@@ -148,7 +148,7 @@ func (v *View) judgeProgram() {
 	}
 	for _, m := range v.Machines {
 		if m.Passes(v.Now) || v.hasPassedUnrecorded(m) {
-			v.acquit(v.startedWith(m).RunDigest)
+			v.trustCommand(v.startedWith(m).RunDigest)
 		}
 	}
 	isForgiven := c.steady > 0 || c.all == 0
@@ -193,7 +193,7 @@ func (v *View) hasOnlyWanted() bool {
 func (v *View) forgetPrograms(mayFallBack bool) {
 	p := &v.Program
 	maps.DeleteFunc(p.Good, func(on programs.Platform, _ string) bool { return !mayFallBack && !slices.Contains(v.platforms, on) })
-	p.Acquitted = slices.DeleteFunc(p.Acquitted, func(digest string) bool { return !v.isOwn(digest) })
+	p.Trusted = slices.DeleteFunc(p.Trusted, func(digest string) bool { return !v.isOwn(digest) })
 	p.Known = slices.DeleteFunc(p.Known, func(digest string) bool {
 		for _, good := range p.Good {
 			if kept := v.Programs[good]; kept != nil && (digest == good || digest == kept.RunDigest) {

@@ -39,17 +39,17 @@ func (t *Task) judgeShare(m *machine.Machine) {
 	if !m.Fault().IsOpen() || t.AwaitsVerdict(m) {
 		return
 	}
-	m.Conduct.NoteJudged()
+	m.Tries.NoteJudged()
 	t.blame.CountFault(m)
 	t.CountFailure(m)
 	// Nothing tells a single machine from its program, and if most shares fail, they would on any machine.
 	if t.Count > 1 && 2*len(t.Run.Failures) <= t.Count {
-		t.blame.Strike(m)
+		t.blame.CountAgainst(m)
 	}
 }
 
-// DeservesStrike is false if the first fault of a round says nothing about its machine.
-func (t *Task) DeservesStrike(suspect *machine.Machine, faulty int) bool {
+// MayBeBlamed is false if the first fault of a round says nothing about its machine.
+func (t *Task) MayBeBlamed(suspect *machine.Machine, faulty int) bool {
 	// A launcher such as mpiexec exits for the fault of any rank, while the commands of the others only wait for it.
 	isLauncher := t.settings.Leader && suspect.Index == 0 && suspect.Fault().Kind == machine.FaultExit
 	return t.Count > 1 && (!isLauncher || faulty > 1)

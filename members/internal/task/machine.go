@@ -134,7 +134,7 @@ func (t *Task) followTries(r *Rollout) {
 	awaitsVerdict := t.findUnjudged()
 	for _, m := range t.Machines {
 		if !m.Leaves() {
-			m.Conduct.NoteStay(t.Now)
+			m.Tries.NoteStay(t.Now)
 		}
 		this := try{machine: m, round: m.Report.Round, seenAt: t.Now}
 		if !m.Command.Runs() && m.Command.HasOffer() { // it may crash its machine before the next report

@@ -89,7 +89,7 @@ func (t *Task) noteUndelivered() {
 		return
 	}
 	for _, m := range t.Machines {
-		hasUnsent := m.Report.Unsent && !m.Conduct.HasDeliveredSince(m.Contact.HeardAt()) && !t.isOfLastRun(m)
+		hasUnsent := m.Report.Unsent && !m.Tries.HasDeliveredSince(m.Contact.HeardAt()) && !t.isOfLastRun(m)
 		if hasUnsent && m.Report.Written && !m.Reports(t.Now) && t.isOfRun(m) {
 			t.Run.Untaken = t.Run.Untaken.With(m.Index, true)
 		}

@@ -78,7 +78,7 @@ func shareRound(m *machine.Machine) machine.Round {
 
 // hearTask takes the last report of a machine. before is the report that it has replaced.
 func (t *Task) hearTask(m *machine.Machine, before *machine.Report) {
-	m.Conduct.ForgiveIf(t.isOfLastRun(m))
+	m.Tries.ForgiveIf(t.isOfLastRun(m))
 	if t.forgetDone(); !t.hasWork(m) || t.isOfLastRun(m) {
 		return
 	}

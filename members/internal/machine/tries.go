@@ -50,7 +50,7 @@ func (f Fault) IsOpen() bool { return f.stage == faultOpen }
 func (f Fault) IsForgiven() bool { return f.stage == faultForgiven }
 
 // Fault returns that of the last start.
-func (m *Machine) Fault() Fault { return m.Conduct.fault }
+func (m *Machine) Fault() Fault { return m.Tries.fault }
 
 func (m *Machine) DescribeFault() string {
 	if m.Fault().Kind == FaultExit && m.Report.SetupFailed {
@@ -62,19 +62,19 @@ func (m *Machine) DescribeFault() string {
 	return fmt.Sprintf("%s has failed its health checks", m.Key.Node)
 }
 
-// Doom is the verdict that a machine has to go. The zero value lets it stay.
-type Doom struct {
+// A Replacement is the decision that a machine has to go, because its faults are its own. The zero value lets it stay.
+type Replacement struct {
 	Why   string
 	DueAt clock.Instant
 }
 
-// Conduct is what is known about the commands of a machine in a gang or a task.
-type Conduct struct {
-	fault    Fault
-	doom     Doom
-	failing  clock.Stopwatch
-	passedIn Round
-	boot     bootClock
+// Tries is what is known about the starts of the command on a machine of a gang or a task.
+type Tries struct {
+	fault       Fault
+	replacement Replacement
+	failing     clock.Stopwatch
+	passedIn    Round
+	boot        bootClock
 
 	// Only a task has these.
 	hasLostNeed   bool
@@ -84,23 +84,23 @@ type Conduct struct {
 }
 
 // Failing runs while the command runs and fails its checks.
-func (c *Conduct) Failing() clock.Stopwatch { return c.failing }
+func (c *Tries) Failing() clock.Stopwatch { return c.failing }
 
 // PassedIn returns the last round in which the machine has passed a check.
-func (c *Conduct) PassedIn() Round { return c.passedIn }
+func (c *Tries) PassedIn() Round { return c.passedIn }
 
-func (c *Conduct) Doom() Doom { return c.doom }
+func (c *Tries) Replacement() Replacement { return c.replacement }
 
-func (m *Machine) IsDoomed() bool { return m.Conduct.doom.Why != "" }
+func (m *Machine) MustBeReplaced() bool { return m.Tries.replacement.Why != "" }
 
 // HasLostNeed reports whether a needed machine has left or rebooted since this one was last told to start.
-func (c *Conduct) HasLostNeed() bool { return c.hasLostNeed }
+func (c *Tries) HasLostNeed() bool { return c.hasLostNeed }
 
 // CutDeliveries returns how many deliveries in a row have broken off.
-func (c *Conduct) CutDeliveries() int { return c.cutDeliveries }
+func (c *Tries) CutDeliveries() int { return c.cutDeliveries }
 
 // NoteReport follows a report, and notes an exit. A share may start again in the same round, and then its last fault is over.
-func (c *Conduct) NoteReport(r *Report, isShare, hasExcuse bool, now clock.Instant) {
+func (c *Tries) NoteReport(r *Report, isShare, hasExcuse bool, now clock.Instant) {
 	isStillFailing := r.Repeats && r.Health == Untried && c.failing.Runs
 	c.failing.Set(r.Running && (r.Health == Failed || isStillFailing), now)
 	if r.Health == Passed {
@@ -118,41 +118,44 @@ func (c *Conduct) NoteReport(r *Report, isShare, hasExcuse bool, now clock.Insta
 	}
 }
 
-func (c *Conduct) noteExit(r *Report, hasExcuse bool, now clock.Instant) {
+func (c *Tries) noteExit(r *Report, hasExcuse bool, now clock.Instant) {
 	f := &c.fault
 	if f.Kind == NoFault || f.Kind == FaultStall && !f.Overdue {
 		c.NoteFault(Fault{Kind: FaultExit, Round: r.Round, exits: r.Exits, Status: r.Status, At: now, SeenAt: now})
 		c.ForgiveIf(hasExcuse)
 	}
 	if f.Kind == FaultExit && r.ExitUptime > 0 && r.Uptime > 0 {
-		f.At, f.Timed = min(f.At, c.boot.instantOf(r.ExitUptime)), true
+		f.At = min(f.At, c.boot.instantOf(r.ExitUptime))
+		f.Timed = true
 	}
 }
 
-func (c *Conduct) NoteFault(f Fault) { c.fault = f }
+func (c *Tries) NoteFault(f Fault) { c.fault = f }
 
-func (c *Conduct) NoteJudged() { c.fault.stage = max(c.fault.stage, faultJudged) }
+func (c *Tries) NoteJudged() { c.fault.stage = max(c.fault.stage, faultJudged) }
 
-func (c *Conduct) ForgiveIf(hasExcuse bool) {
+func (c *Tries) ForgiveIf(hasExcuse bool) {
 	if hasExcuse {
 		c.fault.stage = faultForgiven
 	}
 }
 
-func (c *Conduct) Condemn(why string, dueAt clock.Instant) { c.doom = Doom{why, dueAt} }
+func (c *Tries) OrderReplacement(why string, dueAt clock.Instant) {
+	c.replacement = Replacement{why, dueAt}
+}
 
-func (c *Conduct) Acquit() { c.doom = Doom{} }
+func (c *Tries) CancelReplacement() { c.replacement = Replacement{} }
 
 // NoteNeeds takes whether a needed machine has left or rebooted since the last look, which excuses the present try.
-func (c *Conduct) NoteNeeds(isLost bool) {
+func (c *Tries) NoteNeeds(isLost bool) {
 	c.hasLostNeed = c.hasLostNeed || isLost
 	c.ForgiveIf(c.hasLostNeed)
 }
 
 // NoteStay notes that the machine does not have to leave yet.
-func (c *Conduct) NoteStay(now clock.Instant) { c.stayedAt = now }
+func (c *Tries) NoteStay(now clock.Instant) { c.stayedAt = now }
 
-func (c *Conduct) NoteDelivery(isCut bool) {
+func (c *Tries) NoteDelivery(isCut bool) {
 	c.cutDeliveries++
 	if !isCut {
 		c.cutDeliveries = 0
@@ -160,14 +163,14 @@ func (c *Conduct) NoteDelivery(isCut bool) {
 }
 
 // NoteArrival follows a delivery that is whole.
-func (c *Conduct) NoteArrival(now clock.Instant) { c.deliveredAt = now }
+func (c *Tries) NoteArrival(now clock.Instant) { c.deliveredAt = now }
 
-func (c *Conduct) HasDeliveredSince(t clock.Instant) bool { return c.deliveredAt >= t }
+func (c *Tries) HasDeliveredSince(t clock.Instant) bool { return c.deliveredAt >= t }
 
-func (c *Conduct) beginTry() { c.hasLostNeed = false }
+func (c *Tries) beginTry() { c.hasLostNeed = false }
 
 // excuse spares no rank that hangs while it stops, because that one waits for nobody.
-func (c *Conduct) excuse(stops bool, now clock.Instant) { c.failing.Set(c.failing.Runs && stops, now) }
+func (c *Tries) excuse(stops bool, now clock.Instant) { c.failing.Set(c.failing.Runs && stops, now) }
 
 // WorksIn reports whether the command of a rank runs in a round, and has neither had SIGTERM nor a fault.
 func (m *Machine) WorksIn(r Round) bool {
@@ -182,5 +185,5 @@ func (m *Machine) HasSucceededBeforeLeaving() bool {
 	if !m.Report.HasExited() || m.Report.Status != 0 || m.HasNotice() {
 		return false
 	}
-	return m.Leave.Why == lifecycle.Unhealthy || m.Conduct.stayedAt != 0 && m.Fault().At <= m.Conduct.stayedAt
+	return m.Leave.Why == lifecycle.Unhealthy || m.Tries.stayedAt != 0 && m.Fault().At <= m.Tries.stayedAt
 }

@@ -15,26 +15,26 @@ import (
 	"github.com/swactor/provisioning/internal/format/archive"
 )
 
-// shelf lends archives to clusters. The loans are not stored, because the entries name the archives.
-type shelf struct {
+// archiveStore counts the clusters that refer to each archive. The counts are not stored, because the entries name the archives.
+type archiveStore struct {
 	store *sharedStore
 	turn  turn          // of a write or a deletion
-	freed chan struct{} // signals that an archive has lost its last borrower
+	freed chan struct{} // signals that an archive has lost its last user
 
-	mu    sync.Mutex
-	items map[string]*item    // by their digests
-	loans map[string][]string // the digests that each cluster has borrowed
+	mu         sync.Mutex
+	items      map[string]*item    // by their digests
+	references map[string][]string // the digests that each cluster refers to
 }
 
 type item struct {
-	archive   *archive.Archive // nil if the store has only some pieces
-	isStored  bool
-	keys      []string // that the store may have
-	borrowers int
+	archive  *archive.Archive // nil if the store has only some pieces
+	isStored bool
+	keys     []string // that the store may have
+	users    int
 }
 
-func newShelf(store *sharedStore, pieces map[string][]provisioning.Record) *shelf {
-	s := &shelf{store: store, turn: newTurn(), freed: make(chan struct{}, 1), items: make(map[string]*item), loans: make(map[string][]string)}
+func newArchiveStore(store *sharedStore, pieces map[string][]provisioning.Record) *archiveStore {
+	s := &archiveStore{store: store, turn: newTurn(), freed: make(chan struct{}, 1), items: make(map[string]*item), references: make(map[string][]string)}
 	for digest, records := range pieces {
 		slices.SortFunc(records, func(a, b provisioning.Record) int { return strings.Compare(a.Key, b.Key) })
 		files, err := archive.Assemble(records, digest) // a crash leaves pieces, and a cluster that needs them says so
@@ -51,7 +51,7 @@ func keysOf(records []provisioning.Record) (keys []string) {
 }
 
 // find is an [archive.Source].
-func (s *shelf) find(digest string) (*archive.Archive, error) {
+func (s *archiveStore) find(digest string) (*archive.Archive, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if it := s.items[digest]; it != nil && it.archive != nil {
@@ -60,11 +60,11 @@ func (s *shelf) find(digest string) (*archive.Archive, error) {
 	return nil, fmt.Errorf("%w %.12s", archive.ErrNotStored, digest)
 }
 
-// lend adds the archives that an entry names to the loans of its cluster. The entry gets the shared copies in place of its own.
-func (s *shelf) lend(cluster string, e *entry) {
+// retain notes that a cluster refers to the archives that its entry names. The entry gets the shared copies in place of its own.
+func (s *archiveStore) retain(cluster string, e *entry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.addLoans(cluster, e.digests())
+	s.addReferences(cluster, e.digests())
 	shared := make(archives)
 	for _, digest := range e.Files {
 		it := s.items[digest]
@@ -78,60 +78,63 @@ func (s *shelf) lend(cluster string, e *entry) {
 	e.archives = shared
 }
 
-// lendAll is for a cluster whose entry cannot be read, and so may name any archive.
-func (s *shelf) lendAll(cluster string) {
+// retainAll is for a cluster whose entry cannot be read, and so may name any archive.
+func (s *archiveStore) retainAll(cluster string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.addLoans(cluster, slices.Collect(maps.Keys(s.items)))
+	s.addReferences(cluster, slices.Collect(maps.Keys(s.items)))
 }
 
-func (s *shelf) addLoans(cluster string, digests []string) {
+func (s *archiveStore) addReferences(cluster string, digests []string) {
 	for _, digest := range digests {
 		if s.items[digest] == nil {
 			s.items[digest] = new(item)
 		}
-		if !slices.Contains(s.loans[cluster], digest) {
-			s.loans[cluster] = append(s.loans[cluster], digest)
-			s.items[digest].borrowers++
+		if !slices.Contains(s.references[cluster], digest) {
+			s.references[cluster] = append(s.references[cluster], digest)
+			s.items[digest].users++
 		}
 	}
 }
 
-// takeBack ends the loans of a cluster, except for some.
-func (s *shelf) takeBack(cluster string, except []string) {
+// release drops the references of a cluster, except for some.
+func (s *archiveStore) release(cluster string, except []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	loans := s.loans[cluster]
-	delete(s.loans, cluster)
-	for _, digest := range loans {
+	references := s.references[cluster]
+	delete(s.references, cluster)
+	for _, digest := range references {
 		if slices.Contains(except, digest) {
-			s.loans[cluster] = append(s.loans[cluster], digest)
-		} else if s.items[digest].borrowers--; s.items[digest].borrowers == 0 {
+			s.references[cluster] = append(s.references[cluster], digest)
+			continue
+		}
+		s.items[digest].users--
+		if s.items[digest].users == 0 {
 			signal(s.freed)
 		}
 	}
 }
 
-// save returns once the store has some archives that are on loan.
-func (s *shelf) save(ctx context.Context, lent archives) error {
-	for _, digest := range slices.Sorted(maps.Keys(lent)) {
+// save returns once the store has some archives that a cluster refers to.
+func (s *archiveStore) save(ctx context.Context, retained archives) error {
+	for _, digest := range slices.Sorted(maps.Keys(retained)) {
 		if s.isStored(digest) { // without a wait for the writes of other archives
 			continue
 		}
-		if err := s.write(ctx, lent[digest]); err != nil {
+		if err := s.write(ctx, retained[digest]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *shelf) isStored(digest string) bool {
+func (s *archiveStore) isStored(digest string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.items[digest].isStored
 }
 
-func (s *shelf) write(ctx context.Context, files *archive.Archive) error {
+func (s *archiveStore) write(ctx context.Context, files *archive.Archive) error {
 	if err := s.turn.take(ctx); err != nil {
 		return err
 	}
@@ -156,8 +159,8 @@ func (s *shelf) write(ctx context.Context, files *archive.Archive) error {
 	return nil
 }
 
-// sweep deletes the archives without a borrower. A cluster that borrows one meanwhile stores it again.
-func (s *shelf) sweep(ctx context.Context) error {
+// sweep deletes the archives without a user. A cluster that refers to one meanwhile stores it again.
+func (s *archiveStore) sweep(ctx context.Context) error {
 	if err := s.turn.take(ctx); err != nil {
 		return err
 	}
@@ -165,7 +168,7 @@ func (s *shelf) sweep(ctx context.Context) error {
 	unused := make(map[string]*item)
 	s.mu.Lock()
 	for digest, it := range s.items {
-		if it.borrowers == 0 {
+		if it.users == 0 {
 			unused[digest], it.isStored = it, false
 		}
 	}
@@ -177,12 +180,12 @@ func (s *shelf) sweep(ctx context.Context) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.items, func(digest string, it *item) bool { return unused[digest] != nil && it.borrowers == 0 })
+	maps.DeleteFunc(s.items, func(digest string, it *item) bool { return unused[digest] != nil && it.users == 0 })
 	return nil
 }
 
 // deletePieces is called in the turn, which guards the keys.
-func (s *shelf) deletePieces(ctx context.Context, it *item) error {
+func (s *archiveStore) deletePieces(ctx context.Context, it *item) error {
 	var deletions []provisioning.Record
 	for _, key := range it.keys {
 		deletions = append(deletions, provisioning.Record{Key: key})
@@ -190,7 +193,7 @@ func (s *shelf) deletePieces(ctx context.Context, it *item) error {
 	return s.commit(ctx, deletions)
 }
 
-func (s *shelf) commit(ctx context.Context, records []provisioning.Record) error {
+func (s *archiveStore) commit(ctx context.Context, records []provisioning.Record) error {
 	for batch := range slices.Chunk(records, seam.PiecesPerCommit) {
 		limited, cancel := context.WithTimeout(ctx, commitTimeout)
 		err := s.store.commit(limited, batch)
