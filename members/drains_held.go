@@ -9,7 +9,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/core/lifecycle"
-	"github.com/swactor/provisioning/internal/supervise/reboot"
+	"github.com/swactor/provisioning/internal/supervise/relay"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
@@ -37,7 +37,7 @@ func (dr *drains) followHeld(ctx context.Context, req provisioning.DrainNodeRequ
 		return
 	}
 	if isRecalled {
-		ctx = reboot.WithReprieve(ctx)
+		ctx = relay.WithReprieve(ctx)
 	}
 	if err := follower.Follow(ctx, followRequest(c, req)); err != nil {
 		dr.log().Warn("a member that has to leave cannot be followed, so it counts as silent", "node", req.Key.Node, "error", err, "run", req.Key.Run)

@@ -41,6 +41,15 @@ func Cancel(ctx context.Context, c *provisioning.Controller, group provisioning.
 	return a.run(ctx, c, group, noTask)
 }
 
+// CancelAhead implements [core.Members].
+func (ru *runs) CancelAhead(c *provisioning.Controller) {
+	ru.keeper.mu.Lock()
+	defer ru.keeper.mu.Unlock()
+	if ru.task != nil {
+		ru.askToCancel(c)
+	}
+}
+
 func (ru *runs) askToCancel(c *provisioning.Controller) { ru.cancelsIn = c }
 
 // OwesCancel implements [task.Keeper].

@@ -18,12 +18,13 @@ import (
 	"unicode/utf8"
 
 	"github.com/stretchr/testify/require"
-	_ "github.com/swactor/provisioning/internal/test/seed"
-	"github.com/swactor/provisioning/internal/test/verify"
 	"pgregory.net/rapid"
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/supervise/bootlog"
+	"github.com/swactor/provisioning/internal/supervise/relay"
+	_ "github.com/swactor/provisioning/internal/test/seed"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 func everyMachine(p.ExternalKey) bool { return true }
@@ -338,9 +339,9 @@ func TestTheSecretsOfAMachineOutlastItsBackend(t *testing.T) {
 
 // authenticate returns what the handler of a scaler or a keeper gets.
 func (w *writer) authenticate() *bootlog.Log {
-	var call bootlog.Call
+	var call relay.Caller
 	r := request(config.Credential(w.key), "")
-	_, ok := w.backend.Authenticate(r.WithContext(bootlog.With(r.Context(), &call)))
+	_, ok := w.backend.Authenticate(r.WithContext(relay.AskCaller(r.Context(), &call)))
 	require.True(w.t, ok)
 	return call.Log
 }

@@ -12,6 +12,7 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/supervise/reboot"
+	"github.com/swactor/provisioning/internal/supervise/relay"
 )
 
 func init() { reboot.Register("survivor", "the later loader") }
@@ -57,10 +58,11 @@ func TestTheLoopOfAnEarlierReleaseIsArmedOnlyWithConsent(t *testing.T) {
 		require.Equal(t, "run", f.report("ready&boot=1"))
 
 		r := request(config.Credential(key), "")
-		r = r.WithContext(reboot.With(r.Context()))
+		var caller relay.Caller
+		r = r.WithContext(relay.AskCaller(r.Context(), &caller))
 		_, ok := f.Authenticate(r)
 		require.True(t, ok)
-		reboot.Offered(r.Context()).Give("the prologue, ")
+		caller.Consent.Give("the prologue, ")
 		require.Regexp(t, `(?s)^arm\n.*'the prologue, the later loader'`, f.report("ready&boot=1"))
 		require.Equal(t, "run", f.report("ready&boot=1&arm=done"))
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
-	"github.com/swactor/provisioning/internal/supervise/forgotten"
+	"github.com/swactor/provisioning/internal/supervise/relay"
 )
 
 const (
@@ -144,7 +144,7 @@ func (b *boot) load() {
 		return
 	}
 	loop, _ := b.post("", "script=1", nil)
-	_, rest, _ := strings.Cut(loop, "\n"+forgotten.BadgeVariable+"=")
+	_, rest, _ := strings.Cut(loop, "\n"+relay.BadgeVariable+"=")
 	badge, _, _ := strings.Cut(rest, "\n")
 	b.badge, b.isLoaded = strings.Clone(badge), strings.HasSuffix(loop, "# end\n")
 }

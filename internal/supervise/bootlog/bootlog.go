@@ -2,12 +2,11 @@
 // fit to be shown.
 //
 // Package phonehome fetches the log. But under package agents only the scaler knows whether the agent
-// has come up, and which secrets it has got. Neither package imports the other, so the scaler's handler
-// puts a [Call] into the context of a request, and the backend that authenticates the request fills it in.
+// has come up, and which secrets it has got. Neither package imports the other, so the log
+// travels with each request; see package relay.
 package bootlog
 
 import (
-	"context"
 	"maps"
 	"slices"
 	"strings"
@@ -122,32 +121,4 @@ func (l *Log) change(f func()) {
 
 func lastBytes(text string, n int) string {
 	return strings.ToValidUTF8(text[max(0, len(text)-n):], "")
-}
-
-// Call is one authentication of a machine's request.
-type Call struct {
-	Log *Log // set by the backend; nil if it collects none
-	// Unknown is the token of a machine that has the right credential, and that the backend does not know.
-	Unknown string
-}
-
-type contextKey struct{}
-
-// With returns a context that carries the call.
-func With(ctx context.Context, call *Call) context.Context {
-	return context.WithValue(ctx, contextKey{}, call)
-}
-
-// Offer gives the log to the call of a context, if that has one.
-func Offer(ctx context.Context, log *Log) {
-	if call, ok := ctx.Value(contextKey{}).(*Call); ok {
-		call.Log = log
-	}
-}
-
-// OfferUnknown gives a token to the call of a context, if that has one.
-func OfferUnknown(ctx context.Context, token string) {
-	if call, ok := ctx.Value(contextKey{}).(*Call); ok {
-		call.Unknown = token
-	}
 }

@@ -6,7 +6,6 @@
 package reboot
 
 import (
-	"context"
 	"slices"
 	"sync/atomic"
 )
@@ -81,36 +80,3 @@ func (c *Consent) BootID() (id string) {
 	}
 	return id
 }
-
-type key struct{}
-
-// With returns a context for the request of a machine. The function that authenticates the request passes it to Offer.
-func With(ctx context.Context) context.Context {
-	return context.WithValue(ctx, key{}, new(*Consent))
-}
-
-// Offer leaves the Consent of the machine in a context that With has made, and ignores other contexts.
-func Offer(ctx context.Context, c *Consent) {
-	if offered, ok := ctx.Value(key{}).(**Consent); ok {
-		*offered = c
-	}
-}
-
-// Offered returns what Offer has left in the context, or nil.
-func Offered(ctx context.Context) *Consent {
-	if offered, ok := ctx.Value(key{}).(**Consent); ok {
-		return *offered
-	}
-	return nil
-}
-
-type reprieveKey struct{}
-
-// WithReprieve returns a context for Follow that withdraws the order to drain. The machine has had to keep its data after
-// all, and its agent could otherwise not start in the next boot.
-func WithReprieve(ctx context.Context) context.Context {
-	return context.WithValue(ctx, reprieveKey{}, true)
-}
-
-// HasReprieve reports whether a context comes from WithReprieve.
-func HasReprieve(ctx context.Context) bool { return ctx.Value(reprieveKey{}) != nil }

@@ -4,7 +4,6 @@ package daemon
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/control"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/leader"
+	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/members"
 )
 
@@ -25,13 +25,8 @@ func NewToCancel(stored *config.File, task provisioning.NodeGroupID) *Service {
 
 // cancelAhead is for a controller that has yet to run.
 func (s *Service) cancelAhead(t *leader.Term) {
-	if s.cancels == "" {
-		return
-	}
-	ended, cancel := context.WithCancel(context.Background())
-	cancel() // so that Cancel records the request and returns at once
-	if err := members.Cancel(ended, t.Controller, s.cancels); err != nil && !errors.Is(err, context.Canceled) {
-		slog.Warn("cannot cancel the task", "group", s.cancels, "error", err)
+	if keeper, isKept := core.As[core.Members](t.Tenant(s.cancels)); isKept {
+		keeper.CancelAhead(t.Controller)
 	}
 }
 

@@ -58,7 +58,7 @@ func (s *service) start(groups string) *Term {
 	controller, err := provisioning.NewController(settings)
 	require.NoError(s.t, err)
 	term := &Term{Controller: controller, Fleet: c.Fleet, Ended: make(chan error, 2)}
-	unused, err := term.queueFile(s.t.Context(), c)
+	unused, err := term.queueFile(c)
 	require.NoError(s.t, err)
 	s.Ledger.Open(controller, file.Shape().Groups)
 	s.term.Store(term)

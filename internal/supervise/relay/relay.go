@@ -1,0 +1,94 @@
+// Package relay has all values that travel in contexts between package phonehome and the packages above it. phonehome imports
+// none of those, and a context also passes through a user's wrappers.
+//
+//	in the context of   set by                       read by                      value
+//	a request           phonehome's Authenticate     a keeper, scaler or manager  [Caller]
+//	a request           a manager                    phonehome                    [Listener]
+//	a list              a manager                    phonehome                    the flag of [WatchList]
+//	a call of Follow    a keeper                     phonehome                    [WithReprieve]
+package relay
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/supervise/bootlog"
+	"github.com/swactor/provisioning/internal/supervise/reboot"
+)
+
+// Caller is what the backend that authenticates a request knows about the machine, apart from its key.
+type Caller struct {
+	Log     *bootlog.Log    // nil if the backend collects none
+	Consent *reboot.Consent // nil unless the backend is phonehome, and knows the machine
+	// Unknown is the token of a machine that has the right credential, and that the backend does not know.
+	Unknown string
+}
+
+type callerKey struct{}
+
+// AskCaller returns a context for the request of a machine. Authenticating the request then fills caller in.
+func AskCaller(ctx context.Context, caller *Caller) context.Context {
+	return context.WithValue(ctx, callerKey{}, caller)
+}
+
+// TellCaller does nothing unless ctx comes from AskCaller.
+func TellCaller(ctx context.Context, caller Caller) {
+	if asked, isAsked := ctx.Value(callerKey{}).(*Caller); isAsked {
+		*asked = caller
+	}
+}
+
+// BadgeVariable holds the signed key and cluster of a machine in its script.
+const BadgeVariable = "cluster_badge"
+
+// Forgotten is a request with a valid credential from a machine that the backend does not know.
+type Forgotten struct {
+	Token string
+	// Key and Cluster are signed by the service. They are zero for a machine without a valid badge.
+	Key     provisioning.ExternalKey
+	Cluster string
+
+	HasData   bool // it calls itself a member of a quorum
+	IsLeaving bool // its agent is being drained, or has ended
+}
+
+// Listener takes the requests of forgotten machines. Hear must not block or call the backend.
+type Listener interface{ Hear(Forgotten) }
+
+type listenerKey struct{}
+
+// WithListener returns a context for the request of a machine.
+func WithListener(ctx context.Context, l Listener) context.Context {
+	return context.WithValue(ctx, listenerKey{}, l)
+}
+
+// ListenerOf returns nil unless a manager serves the request.
+func ListenerOf(ctx context.Context) Listener {
+	l, _ := ctx.Value(listenerKey{}).(Listener)
+	return l
+}
+
+type listKey struct{}
+
+// WatchList returns a context for a list. phonehome sets usesPhonehome if any of the machines is its own.
+func WatchList(ctx context.Context, usesPhonehome *atomic.Bool) context.Context {
+	return context.WithValue(ctx, listKey{}, usesPhonehome)
+}
+
+// WatcherOf returns the flag of [WatchList], or nil.
+func WatcherOf(ctx context.Context) *atomic.Bool {
+	flag, _ := ctx.Value(listKey{}).(*atomic.Bool)
+	return flag
+}
+
+type reprieveKey struct{}
+
+// WithReprieve returns a context for Follow that withdraws the order to drain. The machine has had to keep its data after
+// all, and its agent could otherwise not start in the next boot.
+func WithReprieve(ctx context.Context) context.Context {
+	return context.WithValue(ctx, reprieveKey{}, true)
+}
+
+// HasReprieve reports whether a context comes from WithReprieve.
+func HasReprieve(ctx context.Context) bool { return ctx.Value(reprieveKey{}) != nil }
