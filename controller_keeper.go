@@ -4,6 +4,11 @@
 // shapes are unsafe for it. If Keeper.Configure wrote all that into the configuration, the result
 // would depend on what the program sets before and after that call. So Configure only adds the
 // keeper and its tenants, and NewController asks for the rest when the configuration is complete.
+//
+// A keeper manages several groups. For each it provides a supervisor, which is a Tenant with more
+// rights. A controller first calls Bind, and then Terms, RetryPolicy, AtStart and AskedSize. Once the
+// Store has said which sizes are in force, it calls SetSize, and Succeed if there is an earlier
+// keeper. Only then does a supervisor serve.
 
 package provisioning
 
@@ -104,7 +109,11 @@ func (c *ControllerConfig) termsOf(supervisors map[NodeGroupID]supervisor) terms
 	terms.edit(func(t *groupTerms) { t.Sized = true }, c.Sized...)
 	terms.edit(func(t *groupTerms) { t.Stateful = true }, c.Stateful...)
 	terms.edit(func(t *groupTerms) { t.KeepOutdated = true }, c.KeepOutdated...)
+
+	// A group with data must also outlast a shape that lacks it.
 	terms.edit(func(t *groupTerms) { t.Retained = true }, terms.stateful()...)
+
+	// The host has the last word.
 	for _, group := range c.host.Unsized {
 		terms.edit(func(t *groupTerms) { t.Sized = false }, NodeGroupID(group))
 	}

@@ -240,7 +240,7 @@ type alternativeChooser struct {
 	// has been listed. Its budget has no reservation either.
 
 	availability      availability.Table
-	sized             bool        // whether the group is in ControllerConfig.Sized
+	sized             bool        // whether the terms of the group say Sized
 	unlisted          []providers // see machineInventory.unlisted
 	firstListDeadline instant     // see machineInventory.firstListDeadline
 }

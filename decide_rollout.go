@@ -28,7 +28,7 @@
 //   - The allowance is the number of nodes that may be taken down now, which is how many more are
 //     up than have to be.
 //   - The fallback is the last spec that is known to work, and a halt brings it back.
-//   - A sized group is one in ControllerConfig.Sized, such as a pool, whose count follows its work.
+//   - A sized group is one whose terms say Sized, such as a pool, whose count follows its work.
 
 package provisioning
 
@@ -69,11 +69,11 @@ type driverFacts struct {
 	// noFallback is true if the group must never go back to an earlier spec.
 	noFallback bool
 
-	// hasData is true if the group is in ControllerConfig.Stateful.
+	// hasData is true if the terms of the group say Stateful.
 	hasData bool
 
-	// servesOneRun is true if the group is in ControllerConfig.KeepOutdated, or is a
-	// sidecar. Its machines are rented for a run, which can wait for them.
+	// servesOneRun is true if the terms of the group say KeepOutdated or
+	// Sidecar. Its machines are rented for a run, which can wait for them.
 	servesOneRun bool
 
 	// awaitsPlacement is true if a slot waits for an alternative to open, or for the spending cap.
@@ -244,7 +244,7 @@ type rolloutState struct {
 	// hasPolicy is true if the group has a Rollout with a MaxUnavailable or a Surge.
 	hasPolicy bool
 
-	// sized is true if the group is in ControllerConfig.Sized and has a Rollout.HaltAfter.
+	// sized is true if the terms of the group say Sized, and it has a Rollout.HaltAfter.
 	sized bool
 
 	// savedSurgeStart is the index of the first surge slot when next last ran, or 0 if the group

@@ -1,6 +1,7 @@
 // This file has the terms of the groups, which are the rules that differ from group to group without
 // being part of a shape. For example, one group has data, and another is sized by a pool. A
-// Controller collects them in controller_keeper.go. A bare driver has none.
+// Controller collects them in controller_keeper.go. A bare driver has only those that its Store
+// remembers.
 
 package provisioning
 

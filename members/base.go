@@ -31,11 +31,11 @@ type base struct {
 	declared bool                                 // it was given to New; otherwise it is only needed
 
 	// These come from the configuration of the controller.
-	foreign      bool                        // the group has another tenant, so this one never serves
-	checker      provisioning.Checker        // the backend, or nil
-	follower     provisioning.Follower       // the backend, or nil
-	drainTimeout time.Duration               // 0 unless the group sets one
-	logger       atomic.Pointer[slog.Logger] // nil for the default
+	hasOtherTenant bool                        // so this one never serves
+	checker        provisioning.Checker        // the backend, or nil
+	follower       provisioning.Follower       // the backend, or nil
+	drainTimeout   time.Duration               // 0 unless the group sets one
+	logger         atomic.Pointer[slog.Logger] // nil for the default
 
 	controller *provisioning.Controller // the last one that it has served, or nil
 	runID      provisioning.RunID       // of that controller
@@ -98,13 +98,14 @@ func (b *base) useController(c *provisioning.Controller) {
 func (b *base) serves(c *provisioning.Controller) bool { return b.IsServed && b.controller == c }
 
 // readClock sets Now. The controller's clock stands still while the store fails, and a report from before
-// such an outage would look fresh after it. So the health of all members has to be shown again then.
+// such an outage would look fresh after it. So after such a lag, readClock also makes all members show their health again.
 func (b *base) readClock() {
 	wall := time.Now()
 	b.Now = clock.Instant(b.controller.ActiveTime())
 	b.Wall = wall
-	// The monotonic clock stands still while the host sleeps.
-	lag := max(wall.Sub(b.wallAt), wall.Round(0).Sub(b.wallAt)) - b.Now.Since(b.activeAt)
+	monotonicElapsed := wall.Sub(b.wallAt) // this clock stands still while the host sleeps
+	wallElapsed := wall.Round(0).Sub(b.wallAt)
+	lag := max(monotonicElapsed, wallElapsed) - b.Now.Since(b.activeAt)
 	if lag > group.MaxLag {
 		b.ListenAnew()
 	}
@@ -121,7 +122,8 @@ func (b *base) alignClocks(wall time.Time, active clock.Instant) {
 	b.activeAt = active
 }
 
-// carryOut passes verdicts on. The controller keeps a failed machine for inspection only if it is unproven.
+// carryOut passes verdicts on. If failed machines are kept for inspection, it first calls the machine unproven, because the
+// controller keeps no other.
 func (b *base) carryOut(verdicts []group.Verdict) {
 	for _, v := range verdicts {
 		if v.Kind == provisioning.AgentFailed && b.KeepsFailed {

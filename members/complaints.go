@@ -15,18 +15,18 @@ import (
 type complaints struct {
 	*base
 
-	waiting    map[provisioning.LogicalNodeID]clock.Stopwatch // of each member that waits, and under "" of the group
-	calling    clock.Stopwatch                                // only a person can end the wait
-	called     bool                                           // that is in the log
-	reported   string                                         // the last error that the controller has got
-	owesReport bool                                           // the error has changed since
-	reportedAt clock.Instant
+	waiting       map[provisioning.LogicalNodeID]clock.Stopwatch // of each member that waits, and under "" of the group
+	needsPerson   clock.Stopwatch                                // only a person can end the wait
+	hasLoggedNeed bool                                           // that is in the log
+	reported      string                                         // the last error that the controller has got
+	owesReport    bool                                           // the error has changed since
+	reportedAt    clock.Instant
 }
 
 func (co *complaints) succeed(was *complaints) {
 	co.waiting = was.waiting
-	co.calling = was.calling
-	co.called = was.called
+	co.needsPerson = was.needsPerson
+	co.hasLoggedNeed = was.hasLoggedNeed
 	co.reported = was.reported
 	co.reportedAt = was.reportedAt
 }
@@ -34,7 +34,7 @@ func (co *complaints) succeed(was *complaints) {
 // forgetWaits has each wait timed from its next sighting.
 func (co *complaints) forgetWaits() {
 	co.waiting = nil
-	co.calling = clock.Stopwatch{}
+	co.needsPerson = clock.Stopwatch{}
 }
 
 // forgetReport is for a new controller, which has not been told of any error.
@@ -58,7 +58,8 @@ func (co *complaints) noteFailure(failure error) (all error) {
 // few seconds, so a new text is reported only after a while.
 func (co *complaints) complain(c *provisioning.Controller, waits []group.Concern, err error, now clock.Instant) {
 	co.callPerson(waits, now)
-	if wait := co.timeWaits(waits, now); err == nil && wait != "" {
+	wait := co.timeWaits(waits, now)
+	if err == nil && wait != "" {
 		err = errors.New(wait)
 	}
 	isDue := co.reported == "" || now.Since(co.reportedAt) >= group.Patience
@@ -96,10 +97,10 @@ func (co *complaints) callPerson(waits []group.Concern, now clock.Instant) {
 	if len(waits) > 0 {
 		wait = waits[0]
 	}
-	co.calling.Set(wait.NeedsPerson, now)
-	isDue := co.calling.HasRun(machine.SilentAfter, now)
-	if isDue && !co.called {
+	co.needsPerson.Set(wait.NeedsPerson, now)
+	isDue := co.needsPerson.HasRun(machine.SilentAfter, now)
+	if isDue && !co.hasLoggedNeed {
 		co.log().Warn("a group needs a person", "group", co.ID, "reason", wait.Text, "run", co.runID)
 	}
-	co.called = isDue
+	co.hasLoggedNeed = isDue
 }

@@ -46,9 +46,9 @@ func (de *deploys) succeed(was *deploys) {
 
 // resumeProgram is beginProgram for a successor. Its memo may be ahead of the store, and the reports that have changed it will
 // not be news again.
-func (de *deploys) resumeProgram(isFresh bool) {
+func (de *deploys) resumeProgram(memosAreStored bool) {
 	memo := de.Program
-	de.beginProgram(isFresh)
+	de.beginProgram(memosAreStored)
 	if memo.Wanted != "" {
 		de.Program = memo
 	}
@@ -109,7 +109,8 @@ func (de *deploys) lookAtProgram(records []provisioning.ManagedNode) {
 		return
 	}
 	de.noteForgotten()
-	if !de.FollowProgram() {
+	isWanted := de.FollowProgram()
+	if !isWanted {
 		return
 	}
 	if !de.IsFinite {

@@ -24,7 +24,7 @@ import (
 const sweepInterval = 10 * time.Minute
 
 // beginProgram reads the store. What cannot be read counts as lost, so machines that have it report an unknown program.
-func (de *deploys) beginProgram(isFresh bool) {
+func (de *deploys) beginProgram(memosAreStored bool) {
 	de.programText = nil
 	de.ownIsStored = false
 	de.sweptAt = clock.Instant(de.controller.ActiveTime())
@@ -50,7 +50,7 @@ func (de *deploys) beginProgram(isFresh bool) {
 	if err != nil {
 		de.log().Warn("what the store has about a program cannot be read", "group", de.ID, "error", err, "run", de.runID)
 	}
-	if isFresh { // otherwise an earlier Serve has set the memo, and that write may still be open
+	if memosAreStored { // otherwise an earlier Serve has set the memo, and that write may still be open
 		de.StoredProgram = memo.Clone()
 	}
 }
@@ -62,8 +62,10 @@ func (de *deploys) loadArchive(digest string) (*archive.Archive, error) {
 	return archive.Load(de.controller, de.ID, digest)
 }
 
-// storeProgram returns once the memo is stored. A crash must never leave a memo whose program is missing, so the files come
-// first, then the words, then the memo, and the deletions last.
+// storeProgram returns once the memo is stored. It stores nothing until a look has made the program of this keeper the wanted one.
+//
+// A crash must never leave a memo whose program is missing, so the files come
+// first, then the definition, then the memo, and the deletions last.
 func (de *deploys) storeProgram(ctx context.Context, c *provisioning.Controller) error {
 	de.keeper.mu.Lock()
 	memo := de.Program.Clone()

@@ -58,7 +58,7 @@ func (de *deploys) awaitsPermits() bool {
 	return slices.ContainsFunc(de.Needs, hasYetToBegin) && de.FollowsLists()
 }
 
-// updateProxies follows that reading.
+// updateProxies rebuilds the lists of the proxies, once this group has read its permits.
 func (de *deploys) updateProxies() {
 	for _, user := range de.proxyGroups() {
 		if user.serves(de.controller) {
@@ -94,7 +94,7 @@ func (s surroundings) CountLostCanary(index int) (isCounted bool) {
 		return true
 	}
 	if !n.IsReady() { // otherwise its successor has come up since the last look
-		s.controller.Deliver(provisioning.Observation{Kind: core.CanaryLost, Node: slot})
+		s.observe(provisioning.Observation{Kind: core.CanaryLost, Node: slot})
 	}
 	return false
 }

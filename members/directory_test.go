@@ -23,7 +23,7 @@ func (w *world) moveToHome(id provisioning.NodeGroupID) {
 }
 
 func TestAGroupThatExistsMovesOnlyWithANewSpec(t *testing.T) {
-	for g, want := range map[*storyGroup]struct{ standIns, moved int }{new(needing("app", 3)): {1, 3}, new(quorumOf(3)): {0, 0}} {
+	for g, want := range map[*storyGroup]struct{ redactors, moved int }{new(needing("app", 3)): {1, 3}, new(quorumOf(3)): {0, 0}} {
 		play(t, func(w *world) {
 			w.start()
 			w.until(10*minute, w.hasReplaced(3, 3))
@@ -36,7 +36,7 @@ func TestAGroupThatExistsMovesOnlyWithANewSpec(t *testing.T) {
 			w.restart() // the choice is stored
 			w.pass(minute)
 			w.retireAll(g.id)
-			w.until(60*minute, w.hasReplaced(6+want.standIns, 3))
+			w.until(60*minute, w.hasReplaced(6+want.redactors, 3))
 			assert.Zero(t, w.inOwnDirectory())
 
 			w.setImage(g.id, "v2")

@@ -24,8 +24,9 @@ type drains struct {
 	relations *relations
 }
 
-// DrainNode implements [provisioning.Tenant]. A machine first waits for the groups that need it, then for its quorum
-// or its disruption budget, and last for its proxies.
+// DrainNode implements [provisioning.Tenant]. A machine first waits for the groups that need it, for a program that its
+// successor can get, and for the delivery of its outputs. It then waits for its turn in a quorum, or else for its successor and its
+// disruption budget. Last, it waits for its proxies.
 func (dr *drains) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest) error {
 	if err := dr.awaitFirstLook(ctx); err != nil {
 		return err
@@ -33,10 +34,13 @@ func (dr *drains) DrainNode(ctx context.Context, req provisioning.DrainNodeReque
 	if dr.KeepsData || dr.DeliversOutputs {
 		dr.followHeld(ctx, req)
 	}
-	if dr.KeepsData {
+	if dr.KeepsData { // the other members rely on it until its turn
 		dr.checkHeld(ctx, req)
 	}
-	why := cmp.Or(dr.relations.whyAwaitUsers(req.Key), dr.whyKeepProgram(req.Key), dr.whyAwaitOutputs(req.Key))
+	forUsers := dr.relations.whyAwaitUsers(req.Key)
+	forProgram := dr.whyKeepProgram(req.Key)
+	forOutputs := dr.whyAwaitOutputs(req.Key)
+	why := cmp.Or(forUsers, forProgram, forOutputs)
 	switch {
 	case why != "":
 		dr.checkHeld(ctx, req) // so that the lists show whether it is up
@@ -125,14 +129,14 @@ func (dr *drains) takeDrainsBack() {
 func (dr *drains) whyAwaitSuccessor(key provisioning.ExternalKey) string {
 	dr.keeper.mu.Lock()
 	defer dr.keeper.mu.Unlock()
-	hasWaited := dr.Supplied.Runs && !dr.Supplied.HasRun(max(dr.BootTimeout, group.LeastCatchUpTime), dr.Now)
-	if !hasWaited || !slices.Contains(dr.Orphans, key) {
+	needWasMissing := dr.Supplied.Runs && !dr.Supplied.HasRun(max(dr.BootTimeout, group.LeastCatchUpTime), dr.Now)
+	if !needWasMissing || !slices.Contains(dr.Orphans, key) {
 		return ""
 	}
 	isWaitingSuccessor := func(m *machine.Machine) bool { return m.Key.Node == key.Node && !m.Leaves() && !m.Report.Served }
 	isUntouched := func(record provisioning.ManagedNode) bool {
 		n := lifecycle.FromRecord(&record)
-		return *n.Orphan == key && !n.Leave.Busy && !n.Leave.Exited
+		return n.Orphan != nil && *n.Orphan == key && !n.Leave.Busy && !n.Leave.Exited
 	}
 	if !slices.ContainsFunc(dr.Machines, isWaitingSuccessor) || !slices.ContainsFunc(dr.controller.Driver().NodesOf(orphanGroup), isUntouched) {
 		return ""

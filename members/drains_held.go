@@ -1,4 +1,5 @@
-// This file keeps in touch with a machine whose drain is held. The controller no longer follows or checks such a machine.
+// This file keeps in touch with a machine whose drain is held. The controller ignores the health of such a machine, and follows
+// it only if it has been ready.
 
 package members
 

@@ -36,24 +36,28 @@ func (dr *drains) advanceMember(key provisioning.ExternalKey) string {
 // whyMemberAwaitsProxies is the last step in the turn of a member. With a leave command it does not wait, because clients could
 // then go on writing to a member that has handed its data over.
 func (dr *drains) whyMemberAwaitsProxies(m *machine.Machine) string {
-	switch {
-	case !dr.Needed || dr.Kind.Turns().HasLeaveCommand() || dr.StageOf(m) > group.HandsOver:
-	case dr.StageOf(m) == group.HandsOver && dr.Kind.Turns().MayGo(m):
-		if dr.awaitProxies(m) {
-			return "it has its turn, and waits until its proxies have dropped it" // not seam.AwaitsProxies, because it has data
-		}
-	default:
-		m.Departure.Relist()
+	turns := dr.Kind.Turns()
+	stage := dr.StageOf(m)
+	if !dr.Needed || turns.HasLeaveCommand() || stage > group.HandsOver {
+		return ""
+	}
+	if stage < group.HandsOver || !turns.MayGo(m) {
+		m.Departure.Relist() // it stays for now, so its proxies may use it again
+		return ""
+	}
+	if dr.awaitProxies(m) {
+		return "it has its turn, and waits until its proxies have dropped it" // not seam.AwaitsProxies, because it has data
 	}
 	return ""
 }
 
-// LastWord is asked just before a machine with data is destroyed. Only a quorum objects.
+// LastWord is asked just before a machine with data is destroyed. Only a quorum objects, and only for a member. Any other
+// machine has had its verdict in its drain, and later failures of members do not change that.
 func (dr *drains) LastWord(ctx context.Context, key provisioning.ExternalKey) error {
 	if dr.Kind.Turns() == nil {
 		return nil
 	}
-	for !dr.knowsDisks(key) {
+	for !dr.hasHeardEnough(key) {
 		select {
 		case <-time.After(leastLookGap):
 			if dr.isReplaced.Load() { // it will hear nothing more
@@ -73,8 +77,8 @@ func (dr *drains) LastWord(ctx context.Context, key provisioning.ExternalKey) er
 	return nil
 }
 
-// knowsDisks takes a look. It is false while a new process would keep a disk only because it has yet to hear the others.
-func (dr *drains) knowsDisks(key provisioning.ExternalKey) bool {
+// hasHeardEnough takes a look. It is false while a new process would keep a disk only because it has yet to hear the others.
+func (dr *drains) hasHeardEnough(key provisioning.ExternalKey) bool {
 	dr.keeper.mu.Lock()
 	defer dr.keeper.mu.Unlock()
 	if dr.controller == nil {

@@ -7,7 +7,6 @@
 package members
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -53,8 +52,9 @@ func (idl *idler) readRevision() revision {
 	return revision{core.Root.Revision(idl.controller), idl.keeper.changes}
 }
 
-// needsStep is asked once in each lookInterval, and when somebody asks for a step.
-func (idl *idler) needsStep(isAskedFor bool) bool {
+// planStep reports whether a step is due. It is called once in each lookInterval, and when somebody asks for a step. A tenant that
+// is not idle counts as a change, so it keeps all tenants of its keeper stepping.
+func (idl *idler) planStep(isAskedFor bool) bool {
 	idl.keeper.mu.Lock()
 	defer idl.keeper.mu.Unlock()
 	idl.readClock()
@@ -81,58 +81,10 @@ func (idl *idler) isIdle() bool {
 	isDue := idl.complaints.areDue() || idl.deploys.isSweepDue(idl.Now)
 	mayChangeList := func(id provisioning.NodeGroupID) bool {
 		needed := idl.peers[id]
-		return needed.foreign || !needed.Kind.IsIdle()
+		return needed.hasOtherTenant || !needed.Kind.IsIdle()
 	}
 	if isAsked || isDue {
 		return false
 	}
 	return idl.Kind.IsIdle() && !slices.ContainsFunc(idl.Needs, mayChangeList)
-}
-
-// beginAudit asks once more just before the look, because a call or the time may have ended the idleness since needsStep.
-func (idl *idler) beginAudit() {
-	if idl.isAudited {
-		idl.readClock()
-		idl.isAudited = idl.isIdle()
-		idl.auditedAt = idl.Wall
-		idl.delivered = idl.deliveries
-	}
-}
-
-// auditEffect panics if a step that could have been skipped has found something to do. That is a bug in the rules of this file.
-func (idl *idler) auditEffect(what string) {
-	if audit.Enabled && idl.isAudited && idl.readRevision() == idl.revision {
-		panic(fmt.Sprintf("members: the group %q seemed idle, but a step %s", idl.ID, what))
-	}
-}
-
-func (idl *idler) auditCount() {
-	idl.keeper.mu.Lock()
-	defer idl.keeper.mu.Unlock()
-	if idl.isAudited && idl.isIdle() {
-		idl.auditEffect("sets the count")
-	}
-}
-
-// auditFindings compares what a look has found with the one before.
-func (idl *idler) auditFindings() {
-	if !audit.Enabled || idl.steps < settlingSteps { // neither this step nor the next could be skipped
-		return
-	}
-	// A real clock may reach a limit during the look. In virtual time, only the look itself can have ended the idleness.
-	if !idl.Wall.Equal(idl.auditedAt) && !idl.isIdle() {
-		idl.isAudited = false
-	}
-	if idl.deliveries > idl.delivered {
-		idl.auditEffect("delivers an observation")
-	}
-	findings := fmt.Sprint(idl.Neighbors, idl.List.Version, idl.NeedIsDown, idl.Slots, idl.Orphans, idl.Memo, idl.Program, idl.describer.concerns())
-	findings += idl.runs.describeRun()
-	for _, m := range idl.Machines {
-		findings += fmt.Sprint(m.Entry, m.NewSpec, idl.Decide(m).Order)
-	}
-	if findings != idl.findings {
-		idl.auditEffect("has found\n" + findings + "\nin place of\n" + idl.findings)
-	}
-	idl.findings = findings
 }

@@ -34,7 +34,7 @@ func (me *memos) loadMemoOf(c *provisioning.Controller) (m group.Memo) {
 func (me *memos) storeMemo(ctx context.Context, c *provisioning.Controller) (err error) {
 	me.keeper.mu.Lock()
 	m := me.Memo
-	me.IsStored = me.IsStored && me.Stored.Equal(m)
+	me.IsStored = me.IsStored && me.Stored.Equal(m) // from here until the write ends, nobody knows which one the store has
 	done := me.IsStored || !me.declared
 	me.keeper.mu.Unlock()
 	if done {

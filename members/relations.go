@@ -35,7 +35,7 @@ const removalTime = 5 * time.Minute
 type relations struct {
 	*base
 
-	scaler     needs.User      // the other tenant of a foreign group, if it follows the needs of the group
+	scaler     needs.User      // the other tenant of the group, if it follows the needs of the group
 	hasExisted bool            // this process has seen the group in the shape, or with a machine
 	removing   clock.Stopwatch // runs while a needed group waits only for the scaler to deregister its agents
 }
@@ -52,7 +52,7 @@ func (rel *relations) goesAltogether(driver *provisioning.ClusterDriver) bool {
 	if spec == nil {
 		return !driver.StatusOf(rel.ID).Retained
 	}
-	isEmptied := spec.Count <= len(spec.Except) && !rel.foreign && rel.Count == 0
+	isEmptied := spec.Count <= len(spec.Except) && !rel.hasOtherTenant && rel.Count == 0
 	return isEmptied && !driver.StatusOf(rel.ID).Retained
 }
 
@@ -81,7 +81,7 @@ func (rel *relations) whyAwaitUsers(key provisioning.ExternalKey) string {
 	return rel.Awaited.DescribeWait()
 }
 
-// findUser returns the first group that needs this one, and has not finished.
+// findUser returns the first group that needs this one, and has not finished. It also times the removals of the scalers up to that one.
 func (rel *relations) findUser(driver *provisioning.ClusterDriver) group.User {
 	if task := rel.findRunningTask(); task != "" && !rel.Ends {
 		return group.User{Group: task, FoundAt: rel.Now, IsTask: true}

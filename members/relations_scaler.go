@@ -19,7 +19,7 @@ import (
 // adopt lets another tenant of the group follow its needs, and reports whether that one can.
 func (rel *relations) adopt(other provisioning.Tenant) bool {
 	scaler, follows := core.As[core.NeedsUser](other)
-	isPlain := rel.declared && !rel.IsCoupled && rel.Own == nil
+	isPlain := rel.declared && !rel.IsCoupled && !rel.isSized() && rel.Own == nil
 	if !follows || !isPlain || !scaler.UseNeeds(rel) {
 		return false
 	}
@@ -58,7 +58,9 @@ func (rel *relations) readNeeds(c *provisioning.Controller) needs.State {
 		}
 		// A new process may learn of the needs before its shape has the group, and that must not end any job.
 		needed.relations.noteExistence(section, driver)
-		if goes := needed.Ends || needed.relations.goesAltogether(driver); goes && (needed.relations.hasExisted || rel.goesAltogether(driver)) {
+		goes := needed.Ends || needed.relations.goesAltogether(driver)
+		isMerelyLate := !needed.relations.hasExisted && !rel.goesAltogether(driver)
+		if goes && !isMerelyLate {
 			s.Going = cmp.Or(s.Going, id)
 			s.Gone = s.Gone || !slices.ContainsFunc(section.Members, needed.MayAnswerAgain)
 		} else if needed.AwaitsScalers() {

@@ -32,7 +32,7 @@ func (re *reports) answer(key provisioning.ExternalKey, r machine.Report, log *b
 	re.keeper.mu.Lock()
 	defer re.keeper.mu.Unlock()
 	log = re.secrets.guardLog(key, &r, log)
-	m := re.roster.find(key)
+	m := re.roster.findOrLook(key)
 	if m == nil || m.WithPast(r).HasNews(&m.Report) {
 		re.keeper.noteChange()
 	}
@@ -43,8 +43,9 @@ func (re *reports) answer(key provisioning.ExternalKey, r machine.Report, log *b
 		re.hearStranger(key, &r)
 		return answer{}, false
 	}
-	if !re.holdingOf(m).acceptTicket(r.HeldWith) {
-		return answer{hold: answeredAtOnce()}, true
+	isInOrder := re.holdingOf(m).acceptTicket(r.HeldWith)
+	if !isInOrder {
+		return answer{hold: askAgain()}, true
 	}
 
 	re.secrets.blank(&r, log)
@@ -76,7 +77,7 @@ func (re *reports) answer(key provisioning.ExternalKey, r machine.Report, log *b
 func (re *reports) hearStranger(key provisioning.ExternalKey, r *machine.Report) {
 	re.Kind.HearStranger(key)
 	if r.Started && re.IsUnlocated(key) {
-		re.controller.Deliver(provisioning.Observation{Kind: core.Adopt, Node: key.Node, Attempt: key.Attempt})
+		re.observe(provisioning.Observation{Kind: core.Adopt, Node: key.Node, Attempt: key.Attempt})
 	}
 }
 
@@ -143,7 +144,8 @@ func (re *reports) tell(m *machine.Machine, n group.News) {
 // followSetup takes a report. It passes a raised limit on to the controller, and logs each new warning.
 func (re *reports) followSetup(m *machine.Machine) {
 	// A rollout shortens the boot of an outdated machine on purpose.
-	if more := m.TakeExtension(re.BootLimit()); more > 0 && !core.Root.StandingOf(re.controller, m.Key).IsOutdated {
+	more := m.TakeExtension(re.BootLimit())
+	if more > 0 && !core.Root.StandingOf(re.controller, m.Key).IsOutdated {
 		re.observe(provisioning.Observation{Kind: core.Excused, Node: m.Key.Node, Attempt: m.Attempt(), In: more})
 		return // the record still has the old deadline
 	}
@@ -167,19 +169,13 @@ func (re *reports) compose(m *machine.Machine, d machine.Decision) answer {
 	amended := group.Amendment{Order: d.Order, Version: re.List.Version}
 	re.Kind.Amend(m, &amended)
 	a.Order = amended.Order
-	a.version = amended.Version
+	a.version = re.listVersionFor(m, amended.Version)
 	a.outputs = amended.Outputs
 	a.ready = a.ready || amended.MustBeReady
 	if amended.Leave != nil {
 		a.leave = assign("swactor_leave", quoteAll(amended.Leave))
 	}
 
-	if a.version == re.List.Version {
-		a.version = re.VersionFor(m)
-	}
-	if re.keepsItsList(m) {
-		a.version = m.Report.Have
-	}
 	if m.Report.Have != a.version {
 		a.list = re.List.Text
 	}
@@ -188,6 +184,17 @@ func (re *reports) compose(m *machine.Machine, d machine.Decision) answer {
 		a.host = m.Host
 	}
 	return a
+}
+
+// listVersionFor returns the version of the list that a machine is to have. ofKind is the one that the kind has chosen.
+func (re *reports) listVersionFor(m *machine.Machine, ofKind string) string {
+	switch {
+	case re.keepsItsList(m):
+		return m.Report.Have
+	case ofKind != re.List.Version:
+		return ofKind
+	}
+	return re.VersionFor(m)
 }
 
 // keepsItsList reports whether a running command is better off with the list that it has, because an old store may name a member

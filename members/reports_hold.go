@@ -59,13 +59,13 @@ func (h *holding) acceptTicket(ticket string) bool {
 // beginHold holds a report, unless its answer differs from the one that the machine has.
 func (h *holding) beginHold(a *answer) <-chan string {
 	if a.gist() != h.answered {
-		return answeredAtOnce()
+		return askAgain()
 	}
 	h.hold = make(chan string, 1)
 	return h.hold
 }
 
-func answeredAtOnce() <-chan string {
+func askAgain() <-chan string {
 	hold := make(chan string, 1)
 	hold <- changedAnswer
 	return hold

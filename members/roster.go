@@ -129,8 +129,8 @@ func (ro *roster) findOrphans() {
 	ro.Kind.ExpectOrphans(adoptable)
 }
 
-// find returns a machine that reports, or nil. One that boots quickly may be newer than the last look.
-func (ro *roster) find(key provisioning.ExternalKey) *machine.Machine {
+// findOrLook returns a machine that reports, or nil. One that boots quickly may be newer than the last look.
+func (ro *roster) findOrLook(key provisioning.ExternalKey) *machine.Machine {
 	if !ro.IsServed {
 		return nil
 	}
@@ -164,22 +164,23 @@ func (ro *roster) refreshStarting() {
 	}
 }
 
-// readRecords returns the records of the group, and updates ends. The shape is read second, or the records could show
+// readRecords returns the records of the group, and sets Ends to go with them. The shape is read second, or the records could show
 // machines that leave for a reason which it lacks, and they would drop out of the lists for a moment.
 func (ro *roster) readRecords(driver *provisioning.ClusterDriver) []provisioning.ManagedNode {
 	records := ro.copyRecords(driver)
-	ro.Ends = ro.Needed && !ro.foreign && (ro.relations.goesAltogether(driver) || !ro.KeepsData && ro.IsPastReturn(records))
+	ro.Ends = ro.Needed && !ro.hasOtherTenant && (ro.relations.goesAltogether(driver) || !ro.KeepsData && ro.IsPastReturn(records))
 	return records
 }
 
-// readSection returns the present members of the group.
+// readSection returns the present members of the group. Its callers may come before a look, so it brings the two facts up to
+// date that the section depends on: Ends, and the turn of a switchover.
 func (ro *roster) readSection(c *provisioning.Controller) group.Section {
 	records := ro.readRecords(c.Driver())
 	if ro.Switchover && ro.epoch == 0 { // before its first look, only the store says which member the clients may have
 		ro.Memo = ro.memos.loadMemoOf(c)
 	}
 	var stops reserve.Stored
-	if ro.foreign { // only a pool or a scaler has a reserve
+	if ro.hasOtherTenant { // only a pool or a scaler has a reserve
 		stops = reserve.ReadStored(c, ro.ID)
 	}
 	return ro.SectionOf(records, stops)

@@ -36,14 +36,15 @@ func (ru *runs) succeed(was *runs) {
 	ru.cancelsIn = cmp.Or(was.cancelsIn, ru.cancelsIn)
 }
 
-// resumeTask is beginTask for a successor, whose memo may be ahead of the store.
-func (ru *runs) resumeTask(isFresh bool) {
+// resumeTask is beginTask for a successor, whose memo may be ahead of the store. So it takes only StoredRun from the
+// controller, and keeps Run.
+func (ru *runs) resumeTask(memosAreStored bool) {
 	if ru.task == nil {
 		return
 	}
 	run := ru.task.Run
 	ru.task.Run = task.Memo{}
-	ru.beginTask(isFresh)
+	ru.beginTask(memosAreStored)
 	ru.task.Run = run
 }
 
@@ -61,9 +62,9 @@ func (ru *runs) describeRun() string {
 // removed, or is no task for a while, has its result again when it comes back.
 func (ru *runs) taskKey() string { return "members/" + string(ru.ID) + "/task" }
 
-// beginTask reads the memo. isFresh says that the controller is new, and so has read it from the store. Otherwise an
-// earlier Serve has set it, and that write may still be open.
-func (ru *runs) beginTask(isFresh bool) {
+// beginTask reads the memo. Unless memosAreStored is set, an earlier Serve may have set it, and that write may
+// still be open.
+func (ru *runs) beginTask(memosAreStored bool) {
 	ru.storedText = nil
 	if ru.task == nil {
 		return
@@ -76,7 +77,7 @@ func (ru *runs) beginTask(isFresh bool) {
 			continue
 		}
 		ru.task.Run.Count = cmp.Or(ru.task.Run.Count, ru.Count) // an earlier release has not stored it
-		if isFresh {
+		if memosAreStored {
 			ru.task.StoredRun = ru.task.Run.Clone()
 			ru.storedText = record.Value
 		}

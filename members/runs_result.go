@@ -1,4 +1,7 @@
 // This file turns the memo of a task into its result.
+//
+// A run ends in three steps. Run.Over says that the kind has decided it. Result.Over also waits for the outputs and for the store.
+// Result.Ended also waits until the machines are gone.
 
 package members
 

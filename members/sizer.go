@@ -70,11 +70,13 @@ func (sz *sizer) AtStart(spec provisioning.NodeGroupSpec) provisioning.NodeGroup
 	return spec
 }
 
+// JudgeCount refuses any count, because only a new keeper changes the size.
 func (sz *sizer) JudgeCount(count int) []provisioning.ShapeFault {
 	const format = "cannot become %d in an update, because the keeper has the size %d; restart with a keeper of the new size, or remove the group"
 	return []provisioning.ShapeFault{{Field: "count", Problem: fmt.Sprintf(format, count, sz.Count)}}
 }
 
+// SetSize does nothing while the tenant serves, because its size is fixed for that time.
 func (sz *sizer) SetSize(size int, changed func()) {
 	sz.keeper.mu.Lock()
 	defer sz.keeper.mu.Unlock()
@@ -185,7 +187,7 @@ func (sz *sizer) demandOfUsers() group.Demand {
 func (sz *sizer) demandAsUser(driver *provisioning.ClusterDriver) group.Demand {
 	if !sz.isSized() {
 		spec := driver.ShapeOf(sz.ID).Group(sz.ID)
-		return group.Demand{Needs: spec != nil && (sz.foreign || spec.Count > len(spec.Except)), IsDecided: true}
+		return group.Demand{Needs: spec != nil && (sz.hasOtherTenant || spec.Count > len(spec.Except)), IsDecided: true}
 	}
 	if sz.controller == nil || sz.controller.Driver() != driver { // its Serve has yet to begin
 		return group.Demand{}

@@ -27,7 +27,7 @@ func (tr *transfers) receiveOutputs(w http.ResponseWriter, r *http.Request, key 
 		return
 	}
 	tr.keeper.mu.Lock()
-	m := tr.roster.find(key)
+	m := tr.roster.findOrLook(key)
 	isKnown := m != nil || slices.Contains(tr.Orphans, key) // a forgotten machine goes soon
 	d := outputs.Delivery{Dir: tr.given.Task.Outputs, Group: string(tr.ID), Run: tr.runs.task.Run.DirectoryFor(run), Limit: tr.given.Task.MaxOutputs,
 		IsLatest: run == tr.runs.task.Run.OutputsName(), MayBeEmpty: tr.given.Task.OutputsAreOptional}
@@ -84,7 +84,7 @@ func (tr *transfers) collectionOf(query url.Values, r *machine.Report) *outputs.
 	if at, err := strconv.ParseInt(query.Get("reused"), 10, 64); err == nil { // a first run sends none, nor does an older script
 		c.ReusedAt = time.Unix(at, 0)
 	}
-	if r.Release.RunDigest == tr.Own.RunDigest { // an earlier run had other files
+	if tr.Own != nil && r.Release.RunDigest == tr.Own.RunDigest { // an earlier run had other files
 		c.Shipped = tr.Own.Archive.Sums()
 	}
 	return c
@@ -101,7 +101,7 @@ const storePatience = 4 * time.Minute
 // inspect logs what a delivery lacks. yield is what the run had before.
 func (tr *transfers) inspect(key provisioning.ExternalKey, d outputs.Delivery, receipt outputs.Receipt, yield task.Yield) (task.Arrival, error) {
 	dir := outputs.RunDir(d.Dir, d.Group, d.Run)
-	if yield != "" { // otherwise other slots may have delivered unnoticed, as before a restore
+	if isFirstArrival := yield == ""; !isFirstArrival { // otherwise other slots may have delivered unnoticed, as before a restore
 		dir = filepath.Join(dir, strconv.Itoa(d.Index))
 	}
 	hasFile, err := outputs.HasFile(dir)

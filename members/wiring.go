@@ -47,8 +47,8 @@ func (wi *wiring) takePlace(self provisioning.Tenant, tenants map[provisioning.N
 	}
 }
 
-// rivalIn returns the other tenant that has the group in the end. A program may also wrap this one in a tenant of its own, so an unknown
-// one that has come after Configure is no rival.
+// rivalIn returns the tenant that the group had before Configure, or else one that has replaced this one since. A program may also
+// wrap this one in a tenant without the method Unwrap. So an unknown tenant is a rival only if somebody sets the count of the group.
 func (wi *wiring) rivalIn(config *provisioning.ControllerConfig) (rival provisioning.Tenant, hasRival bool) {
 	if wi.hasEarlier {
 		return wi.earlier, true
@@ -58,7 +58,7 @@ func (wi *wiring) rivalIn(config *provisioning.ControllerConfig) (rival provisio
 	if isOfKeeper {
 		return last, inner.base != wi.base
 	}
-	return last, slices.Contains(config.Sized, wi.ID) // as by a pool or a scaler
+	return last, wi.isSized() || slices.Contains(config.Sized, wi.ID)
 }
 
 // Bind returns the tenants that have no rival. A group that the keeper has declared can have one only if that is a scaler which
@@ -71,12 +71,14 @@ func (k boundKeeper) Bind(config provisioning.ControllerConfig) (map[provisionin
 	for _, id := range slices.Sorted(maps.Keys(k.tenants)) {
 		t := k.tenants[id]
 		rival, hasRival := t.wiring.rivalIn(&config)
-		t.foreign = hasRival
+		t.hasOtherTenant = hasRival
 		t.wiring.readConfig(&config)
-		switch {
-		case !hasRival:
+		if !hasRival {
 			serving[id] = t
-		case t.declared && !t.relations.adopt(rival):
+			continue
+		}
+		isShared := t.relations.adopt(rival)
+		if t.declared && !isShared {
 			faults = append(faults, fmt.Errorf("%w: the group %q has a keeper, and another tenant that cannot share it", provisioning.ErrInvalidConfig, id))
 		}
 	}
@@ -95,7 +97,7 @@ func (wi *wiring) readConfig(config *provisioning.ControllerConfig) {
 	wi.logger.Store(config.Logger)
 	spec := config.Shape.Group(wi.ID)
 	isMissing := spec == nil && len(config.Shape.Groups) > 0
-	if isMissing && !wi.foreign && (wi.Needed || wi.KeepsData) {
+	if isMissing && !wi.hasOtherTenant && (wi.Needed || wi.KeepsData) {
 		wi.warn("groupId", "is not in the starting shape; check its spelling, unless an update adds it")
 	}
 	wi.sizer.readSize(spec)
@@ -188,11 +190,15 @@ func (wi *wiring) JudgeSpec(spec provisioning.NodeGroupSpec, maxSpendPerHour flo
 	if wi.Switchover {
 		flaws = membership.SwitchoverFlaws(spec)
 	}
+	if !wi.KeepsData {
+		return flaws
+	}
+	programLacksCheck := wi.Own != nil && len(wi.Own.Health) == 0
+	bootLacksCheck := wi.Own == nil && machine.LacksCheck(&spec.Boot)
 	switch {
-	case !wi.KeepsData:
-	case wi.Own != nil && len(wi.Own.Health) == 0, wi.Own == nil && wi.Switchover && machine.LacksCheck(&spec.Boot):
+	case programLacksCheck || bootLacksCheck && wi.Switchover:
 		flaws = append(flaws, provisioning.ShapeFault{Field: "health command", Problem: membership.LacksHealthCommand})
-	case wi.Own == nil && machine.LacksCheck(&spec.Boot): // no refusal, because adding one would replace the machines
+	case bootLacksCheck: // no refusal, because adding one would replace the machines
 		wi.warn("health command", membership.LacksHealthCommand)
 	}
 	return flaws

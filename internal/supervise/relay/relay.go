@@ -1,5 +1,6 @@
-// Package relay has all values that travel in contexts between package phonehome and the packages above it. phonehome imports
-// none of those, and a context also passes through a user's wrappers.
+// Package relay has the values that travel in contexts between package phonehome and the packages above it, apart from the
+// seam.Caller that each backend gets. phonehome imports none of those packages, and a context also passes through a
+// user's wrappers.
 //
 //	in the context of   set by                       read by                      value
 //	a request           phonehome's Authenticate     a keeper, scaler or manager  [Caller]
@@ -32,11 +33,12 @@ func AskCaller(ctx context.Context, caller *Caller) context.Context {
 	return context.WithValue(ctx, callerKey{}, caller)
 }
 
-// TellCaller does nothing unless ctx comes from AskCaller.
-func TellCaller(ctx context.Context, caller Caller) {
+// CallerOf returns the value to fill in. Unless ctx comes from AskCaller, that is a new one which nobody reads.
+func CallerOf(ctx context.Context) *Caller {
 	if asked, isAsked := ctx.Value(callerKey{}).(*Caller); isAsked {
-		*asked = caller
+		return asked
 	}
+	return new(Caller)
 }
 
 // BadgeVariable holds the signed key and cluster of a machine in its script.

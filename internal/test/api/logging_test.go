@@ -16,7 +16,7 @@ import (
 )
 
 // A service with many clusters has to know which of them a line is about. So a library takes its logger from the
-// controller, with LoggerFromContext or core.Logger. Only a line that no controller has caused may go to slog.Default().
+// controller, with LoggerFromContext or core.Root.Logger. Only a line that no controller has caused may go to slog.Default().
 func TestLibrariesUseNoGlobalLogFunction(t *testing.T) {
 	require.Empty(t, globalLogFunctions(t, os.DirFS(root)))
 }

@@ -1,4 +1,4 @@
-// This file rents all machines of a gang or none (M8). supply.go in package members feeds it, and carries out its decisions.
+// This file rents all machines of a gang or none (M8). supply.go feeds it, and sizer.go in package members carries out its decisions.
 //
 // A try lasts from the moment that a gang stops working, or begins to rent, until it works or gives its machines back.
 // This file decides when a try has failed, and rest.go how long the gang then rests.

@@ -12,7 +12,7 @@ import (
 )
 
 // Kind has the decisions in which groups differ. [Plain] is the simplest, and the others embed it for what they do not change.
-// No method has an effect outside the View and the kind itself. They return what the keeper has to do.
+// No method changes the controller, the store or a machine. They return what the keeper has to do.
 type Kind interface {
 	// Reset forgets all that is not in the memo of the View.
 	Reset()
@@ -71,7 +71,7 @@ type ReportRules interface {
 	AfterReport(m *machine.Machine, before *machine.Report, exited bool)
 	// GiveOrder turns the order run into the order that the machine gets. It changes nothing else.
 	GiveOrder(m *machine.Machine, d *machine.Decision)
-	// Amend has the last word on an answer.
+	// Amend sets the parts of an answer that depend on the kind. The keeper may still change Version.
 	Amend(m *machine.Machine, a *Amendment)
 }
 
@@ -102,7 +102,7 @@ type LeaveRules interface {
 type Turns interface {
 	// Advance says why a member has to stay, or lets it go and returns "".
 	Advance(m *machine.Machine) string
-	// MayGo reports whether Advance would let a member go.
+	// MayGo reports whether a member may take its next step of leaving. Unlike Advance, it gives nobody the turn.
 	MayGo(m *machine.Machine) bool
 	// WhyKeepStranger is like Advance for a machine that is no member.
 	WhyKeepStranger(key provisioning.ExternalKey) string
@@ -174,7 +174,7 @@ type RunStage struct {
 	IsOver    bool
 	HasFailed bool
 	Clears    bool // the machines of its last run have yet to go
-	IsWanted  bool // the shape has the group
+	IsWanted  bool // the shape has the group, and its size is not 0
 }
 
 // StatusRules say how a group is doing.

@@ -62,7 +62,7 @@ func (m *Machine) DescribeFault() string {
 	return fmt.Sprintf("%s has failed its health checks", m.Key.Node)
 }
 
-// A Replacement is the decision that a machine has to go, because its faults are its own. The zero value lets it stay.
+// A Replacement is the decision that a machine has to go. The zero value lets it stay.
 type Replacement struct {
 	Why   string
 	DueAt clock.Instant
