@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/swactor/provisioning/internal/supervise/shell"
 	"github.com/swactor/provisioning/members"
 	"github.com/swactor/provisioning/phonehome"
 )
@@ -21,7 +22,7 @@ func TestOnlyTheLinesOfTheCommandGoIntoAPipe(t *testing.T) {
 		picker := make(runPicker)
 		for _, line := range lines {
 			line, isOutput := strings.CutPrefix(line+"\n", "+")
-			picked := picker.pick(members.Result{Began: time.UnixMilli(2000)}, phonehome.Log{}, line, func(kind lineKind, _ string) bool { return kind == outputLine })
+			picked := picker.pick(members.Result{Began: time.UnixMilli(2000)}, phonehome.Log{}, line, func(kind shell.LineKind, _ string) bool { return kind == shell.OutputLine })
 			assert.Equal(t, isOutput, picked == line, "%s: %s", why, line)
 		}
 	}
