@@ -22,12 +22,11 @@ func SwitchoverFlaws(spec provisioning.NodeGroupSpec) (flaws []provisioning.Shap
 	return append(flaws, Quorum.Flaws(&spec, 0)...)
 }
 
-// WhyKeepSwitchover says why a quorum cannot do without switchover yet, and what to do about that. The result is the problem of
-// that setting, or "". The same edit changes the count from was to is.
+// whyKeepSwitchover is for an edit that turns switchover off, and changes the count from was to is.
 //
 // Without switchover, a quorum has no place for a member beyond its count. If a single database is in db-1, it would rent db-0,
 // give its clients both addresses, and then ask a person to give up the primary.
-func WhyKeepSwitchover(records []provisioning.ManagedNode, was, is int) string {
+func whyKeepSwitchover(records []provisioning.ManagedNode, was, is int) string {
 	var machines, highest int
 	var inHighest provisioning.LogicalNodeID
 	isStopping := false

@@ -14,10 +14,8 @@ func (p *Past) checkSwitchovers(file *config.File) error {
 	var faults []error
 	for _, was := range p.quorumsInUse() {
 		is := file.Group(was.Spec.GroupID)
-		if is == nil || !was.HasSwitchover() || is.HasSwitchover() {
-			continue
-		}
-		if why := membership.WhyKeepSwitchover(p.store.Driver().NodesOf(was.Spec.GroupID), was.Spec.Count, is.Spec.Count); why != "" {
+		edit := membership.Edit{Was: was.Protection(), Is: is.Protection()}
+		if why := edit.WhyKeepSwitchover(p.store.Driver().NodesOf(was.Spec.GroupID)); why != "" {
 			faults = append(faults, file.Errorf(is.Key+".switchover", "%w", invalidEdit(why)))
 		}
 	}
