@@ -143,7 +143,8 @@ func (v *View) countPrograms() (c programCount) {
 // judgeProgram notes in the memo whether the wanted program has worked or failed, and ends its trial.
 func (v *View) judgeProgram() {
 	p, c := &v.Program, v.countPrograms()
-	if v.lags = c.lagging > 0; v.lags && p.Trial != programs.ChangedTrial { // the machines have run before the group had a program
+	v.lags = c.lagging > 0
+	if v.lags && p.Trial != programs.ChangedTrial { // the machines have run before the group had a program
 		v.beginChange()
 	}
 	for _, m := range v.Machines {
