@@ -1,5 +1,5 @@
 // Package shell has the parts that the scripts of phonehome, members and agents share. Each script carries its own
-// copy, because a machine may fetch them from different releases. It also reads what they write to a log.
+// copy, because a machine may fetch them from different releases. [LogReader] classifies the lines of their logs.
 package shell
 
 import (
