@@ -1,9 +1,9 @@
-// This file says which edits would take the protection of its data away from a group that has machines.
+// This file says which edits would leave the data of a quorum unprotected.
 //
 // The data belongs to the machines, so it is still there after a slip in a name or a lost line. Both package clusters and
-// provisiond ask here before they apply an edit. They differ only in their answer to a loss. A caller of package clusters
-// gets an error. provisiond may find the edit when it starts, and has to serve the members then, so it goes on as if a lost
-// group or a lost membership were still in its file.
+// provisiond ask here before they apply an edit. Both refuse to turn off a switchover that is needed, and package clusters
+// also refuses a lost group or membership. provisiond may find such an edit when it starts, and has to serve the members
+// then. So it goes on as if they were still in its file, and refuses only a file that is invalid with them.
 
 package membership
 
@@ -20,7 +20,7 @@ type Protection struct {
 // Loss is what an edit takes from a quorum.
 type Loss int
 
-// The losses, of which an edit causes at most one.
+// The losses. [Edit.Loss] returns the first that applies.
 const (
 	NoLoss            Loss = iota
 	LosesGroup             // the description is gone
@@ -46,11 +46,11 @@ func (e Edit) Loss() Loss {
 	return NoLoss
 }
 
-// EndsQuorum reports whether the group is a quorum only before the edit.
+// EndsQuorum reports whether the group was a quorum before the edit, and is none after it.
 func (e Edit) EndsQuorum() bool { return e.Loss() == LosesGroup || e.Loss() == LosesMembership }
 
-// WhyKeepSwitchover says why the edit cannot turn switchover off yet, and what to do about that. The result is the problem of
-// that setting, or "". records are those of the group.
+// WhyKeepSwitchover says why the edit cannot turn switchover off yet, and what to do about that. It returns "" if the edit
+// may go ahead. The text continues a sentence that begins with the name of the setting. records are those of the group.
 func (e Edit) WhyKeepSwitchover(records []provisioning.ManagedNode) string {
 	if e.Loss() != MayLoseSwitchover {
 		return ""

@@ -22,7 +22,7 @@ func SwitchoverFlaws(spec provisioning.NodeGroupSpec) (flaws []provisioning.Shap
 	return append(flaws, Quorum.Flaws(&spec, 0)...)
 }
 
-// whyKeepSwitchover is for an edit that turns switchover off, and changes the count from was to is.
+// whyKeepSwitchover implements [Edit.WhyKeepSwitchover]. was and is are the counts before and after the edit.
 //
 // Without switchover, a quorum has no place for a member beyond its count. If a single database is in db-1, it would rent db-0,
 // give its clients both addresses, and then ask a person to give up the primary.
