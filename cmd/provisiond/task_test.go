@@ -213,6 +213,18 @@ func TestAServiceShowsAFailedTaskAndRetriesIt(t *testing.T) {
 	assert.Len(t, s.starts(), 3)
 }
 
+// The keeper sizes a task. A plan that took the new count for its size would promise to delete a machine of the run.
+func TestThePlanOfATaskWithANewCountShowsNoSize(t *testing.T) {
+	s := newSite(t)
+	s.writeTask("count: 2, task: {}", "")
+	s.start()
+	s.awaitStarts(2)
+	s.edit("count: 2,", "count: 1,")
+	plan := s.run("plan")
+	assert.Contains(t, plan, "RUNS AGAIN")
+	assert.NotContains(t, plan, "to delete")
+}
+
 func TestASidecarGoesWithItsTask(t *testing.T) {
 	s := newSite(t)
 	s.writeTask("count: 1, needs: [head], task: {}", "  head: {count: 1, command: [sleep, \"600\"]}\n")
