@@ -34,6 +34,7 @@ type cluster struct {
 	binary, dir string
 	machines    int
 	began       time.Time
+	isTornDown  bool
 }
 
 // play measures a story once, and gives its machines back. It keeps the directory if anything has failed.
@@ -72,7 +73,10 @@ func (c *cluster) run(ctx context.Context, s story, edits []edit) (time.Duration
 	// The machines outlive the service, so they are given back even after an interrupt.
 	ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
 	defer cancel()
-	_, teardownErr := c.command(ending, "teardown", "-yes")
+	var teardownErr error
+	if !c.isTornDown {
+		_, teardownErr = c.command(ending, "teardown", "-yes")
+	}
 	_ = service.Process.Kill() // it has exited unless the teardown has failed
 	_ = service.Wait()
 	return took, errors.Join(err, teardownErr)
@@ -136,6 +140,20 @@ func (c *cluster) comeUp(ctx context.Context) (time.Duration, error) {
 			return 0, errors.Join(timeout, err)
 		}
 	}
+}
+
+// tearDown returns how long a teardown takes that begins at a random point between two reports.
+func (c *cluster) tearDown(ctx context.Context) (time.Duration, error) {
+	if _, err := c.comeUp(ctx); err != nil {
+		return 0, err
+	}
+	if err := sleep(ctx, rand.N(2*reportInterval)); err != nil {
+		return 0, err
+	}
+	began := time.Now()
+	_, err := c.command(ctx, "teardown", "-yes")
+	c.isTornDown = err == nil
+	return time.Since(began), err
 }
 
 // recoverFromCrash kills the command of one rank, at a random point between two reports. It returns the time until each

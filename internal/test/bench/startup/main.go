@@ -1,7 +1,7 @@
 //go:build linux
 
-// Startup measures how soon the examples of "provisiond init" are up on local machines, and how soon a gang runs
-// again after a crash. It uses only the service's commands and the list of processes, so it also runs against
+// Startup measures how soon the examples of "provisiond init" are up on local machines, how long a teardown takes, and how
+// soon a gang runs again after a crash. It uses only the service's commands and the list of processes, so it also runs against
 // another build.
 //
 //	make bench ONLY=startup
@@ -39,6 +39,8 @@ type story struct {
 
 var stories = []story{
 	{"head-and-workers", "a head and three workers are up", 4, 6 * time.Second, (*cluster).comeUp},
+	// The workers go before the head, and each machine gets its order with one of its reports, which are 10 seconds apart.
+	{"head-and-workers", "they are torn down", 4, 25 * time.Second, (*cluster).tearDown},
 	{"etcd", "three members of etcd and their client are up", 4, 10 * time.Second, (*cluster).comeUp},
 	{"gang", "from a rank's crash until all four ranks run again", 4, 3 * time.Second, (*cluster).recoverFromCrash},
 }
@@ -65,11 +67,11 @@ func benchmark() error {
 	}
 	var chosen []story
 	for name := range strings.SplitSeq(*examples, ",") {
-		i := slices.IndexFunc(stories, func(s story) bool { return s.example == name })
-		if i < 0 {
+		ofExample := slices.DeleteFunc(slices.Clone(stories), func(s story) bool { return s.example != name })
+		if len(ofExample) == 0 {
 			return fmt.Errorf("-examples: %q is not head-and-workers, etcd or gang", name)
 		}
-		chosen = append(chosen, stories[i])
+		chosen = append(chosen, ofExample...)
 	}
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
