@@ -1,8 +1,9 @@
-// This file lets a quorum with switchover be founded although the controller has rented a stand-in (M6, M22).
+// This file lets a quorum with switchover be founded although the controller has rented a stand-in (M6, M22). A stand-in is a
+// machine beyond the count, which is to succeed a member.
 //
-// The controller rents one for any member that leaves, because it cannot know whether that member has data. That is right even for
-// a founder, which may still become healthy and then needs a successor. But if the founder goes without ever having been healthy,
-// its slot gets a new machine, and the stand-in would be a founder too many.
+// The controller rents one for any member that leaves, because it cannot know whether that member has data. That is right even
+// for a founder, which may still become healthy and then needs a successor. But if the founder goes without ever having been
+// healthy, its slot gets a new machine, and the stand-in would be a founder too many.
 
 package quorum
 
@@ -25,6 +26,7 @@ func (q *Quorum) clearWayForFounders() []group.Verdict {
 	for _, m := range q.Machines {
 		switch {
 		case m.Leaves(), q.isKeptFromShape(m):
+			// It is on its way already, or may have data.
 		case m.Surge == seam.SpareStandIn && !m.Command.IsAdmitted():
 			spare = append(spare, m)
 		case m.Surge == seam.AwaitsStandIn && !q.isOutdatedFounder(m): // otherwise its program gets a chance first

@@ -3,6 +3,10 @@
 // Suppose that db-1 has replaced db-0 since the backup. The restored store waits for db-0, which no longer exists, and its provider
 // needs a quarter of an hour to confirm that. Meanwhile the database would seem to be down, and its clients would get the old address.
 // But db-1 still has the list that it got from the lost store, and that does not name db-0.
+//
+// We call such a list an echo, and what the echoes say hearsay. lookAtHearsay collects them, and fateByHearsay reads them. A member
+// that has handed over gets its turn back. One that has left, and that the provider does not list, is dismissed: the controller
+// forgets it without a destroy.
 
 package quorum
 
@@ -17,7 +21,8 @@ import (
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
-// catchUpTime is well above the time in which the lists of a provider confirm that a machine is gone.
+// catchUpTime is how long after the resume nobody is called about unlisted members; see catchesUp. It is well above the time in
+// which the lists of a provider confirm that a machine is gone.
 const catchUpTime = 30 * time.Minute
 
 // fate is what the living members say about an unheard one.
@@ -36,21 +41,23 @@ type hearsay struct {
 	echoes  []group.Echo // of the healthy members; empty unless those are a majority
 }
 
-// isOnlyOnRecord reports whether nothing but an old store speaks for a machine.
+// isOnlyOnRecord reports whether we know a machine only from a store that is known to be old, and have never heard from it.
 func (q *Quorum) isOnlyOnRecord(m *machine.Machine) bool {
 	isOfEarlierProcess := m.Contact.IsInherited() || m.Attempt() <= q.FirstNewest // its address may have been looked up only now
 	return q.MayBeOld && m.Scripted && isOfEarlierProcess && !m.Contact.IsHeard()
 }
 
-// isUnaccountedFor leaves out the machines whose end the store knows already.
+// isUnaccountedFor reports whether hearsay has to tell what has become of a machine. That is so if it is only on record, unless
+// the store already has it on its way out and its provider still lists it.
 func (q *Quorum) isUnaccountedFor(m *machine.Machine) bool {
 	hasHandedOver := q.TurnHolder() == m && q.Memo.Turn.HandedOver
 	isOnItsWay := m.Leave.Forfeited || m.Leave.WasLetGo || hasHandedOver
 	return q.isOnlyOnRecord(m) && (!isOnItsWay || m.HasVanished)
 }
 
-// lookAtHearsay reads the lists of the healthy members. One member may have an old list, but no list changes without a majority
-// of those in it.
+// lookAtHearsay reads the lists that the healthy members had at the start of this process, and updates the memo by them. One
+// member may have an old list, but no list changes without a majority of those in it. So the lists count only if such a
+// majority has them.
 func (q *Quorum) lookAtHearsay() {
 	h := &q.hearsay
 	h.resumed.Set(!q.Doubted && !q.Held, q.Now)
@@ -71,13 +78,15 @@ func (q *Quorum) lookAtHearsay() {
 	if len(h.echoes) <= voters/2 || !q.HasListened(machine.ReportLife) {
 		h.echoes = nil
 	}
+
+	// Both steps go by the echoes, so they come after those are settled.
 	q.noteForgottenHandover()
 	for _, m := range q.departed() {
 		q.Memo.Dismissed = max(q.Memo.Dismissed, m.Attempt())
 	}
 }
 
-// fateByHearsay needs all lists to agree.
+// fateByHearsay returns what has become of a member. The result is unknownFate unless all echoes agree.
 func (q *Quorum) fateByHearsay(m *machine.Machine) fate {
 	if len(q.hearsay.echoes) == 0 || !q.isUnaccountedFor(m) {
 		return unknownFate
@@ -89,8 +98,8 @@ func (q *Quorum) fateByHearsay(m *machine.Machine) fate {
 	return said
 }
 
-// fateIn reads one list. One that lacks a member may also be from before that joined. It is not if it has a younger machine.
-// Otherwise the group has to have shrunk since, which the present count must bear out.
+// fateIn returns what one list says about a member. A list that lacks the member may be from before that joined. This is ruled
+// out if the list has a younger machine. Otherwise the group has to have shrunk since, which the present count must bear out.
 func (q *Quorum) fateIn(e group.Echo, m *machine.Machine) fate {
 	hasShrunk := m.HasServed() && len(e.States) >= q.Slots
 	switch state, isNamed := e.States[m.Attempt()]; {
@@ -112,7 +121,7 @@ func (q *Quorum) handedOver() *machine.Machine {
 	return nil
 }
 
-// takeHandedOver returns that member if it has yet to begin to leave.
+// takeHandedOver returns the result of handedOver as a list, if that member has yet to begin to leave.
 func (q *Quorum) takeHandedOver() []*machine.Machine {
 	if m := q.handedOver(); m != nil && !m.Leaves() {
 		return []*machine.Machine{m}
@@ -120,8 +129,9 @@ func (q *Quorum) takeHandedOver() []*machine.Machine {
 	return nil
 }
 
-// noteForgottenHandover gives that member its turn back, because it has stopped and cannot repeat its leave command. All later
-// checks of stage.go still apply, so its disk stays until the others work without it.
+// noteForgottenHandover gives the result of handedOver its turn back, with the hand-over done, because it has stopped and
+// cannot repeat its leave command. All later checks of stage.go still apply, so its disk stays until the others work without
+// it.
 func (q *Quorum) noteForgottenHandover() {
 	m := q.handedOver()
 	if m == nil || !m.Leaves() {
@@ -168,8 +178,8 @@ func (q *Quorum) AwaitsHearsay() bool {
 	return !q.hearsay.resumed.HasRun(group.ListingTime, q.Now) && slices.ContainsFunc(q.Machines, q.isUnaccountedFor)
 }
 
-// catchesUp reports whether all that is wrong may be that an old store has members which are long gone. If the lists of the others
-// cannot settle that, those of the provider will, so nobody has to be called.
+// catchesUp reports whether an outage may be only apparent, because an old store has members that are long gone. If the lists
+// of the others cannot settle that, those of the provider will, so nobody has to be called.
 func (q *Quorum) catchesUp() bool {
 	if !q.MayBeOld || q.hearsay.resumed.HasRun(catchUpTime, q.Now) {
 		return false

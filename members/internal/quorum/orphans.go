@@ -1,4 +1,8 @@
 // This file waits for the members that the store has forgotten, and has the controller take them back (M16).
+//
+// After a restore, our list of members may lack a machine that is in fact a member. A change command that got this list would
+// remove it from the database. So whenever there is a sign of such a machine, expectReturns withholds the list for a while.
+// Corrections tells the controller which machines to take back, as adopt.go decides.
 
 package quorum
 
@@ -16,6 +20,9 @@ import (
 // expectReturns withholds the list for that long, because it may lack a member.
 func (q *Quorum) expectReturns(within time.Duration) { q.ReturnsUntil = q.Now + clock.Instant(within) }
 
+// ExpectOrphans withholds the list while a forgotten machine is expected back. If no member has served, it also counts the
+// forgotten machines as orphans before the provider's lists have confirmed them. adoptable has the machines that could return
+// now.
 func (q *Quorum) ExpectOrphans(adoptable []provisioning.ExternalKey) {
 	// After another restart, a forgotten machine can be taken back only once it is an orphan. The lists must not lose it before that.
 	forgotten := q.Records.ForgottenKeys()
@@ -42,8 +49,8 @@ func (q *Quorum) ExpectOrphans(adoptable []provisioning.ExternalKey) {
 	}
 }
 
-// Corrections puts forgotten machines into their slots, and has the controller forget the members that have left since its
-// store was backed up (M23).
+// Corrections returns the observations that put forgotten machines into their slots, and those that make the controller forget
+// the members that have left since its store was backed up (M23).
 func (q *Quorum) Corrections() []provisioning.Observation {
 	all := q.adoptions()
 	for _, m := range q.Dismissed() {
@@ -53,6 +60,8 @@ func (q *Quorum) Corrections() []provisioning.Observation {
 	return all
 }
 
+// adoptions returns an observation for each forgotten machine that goes back into its slot now. None does while a slot is
+// contested.
 func (q *Quorum) adoptions() (all []provisioning.Observation) {
 	if q.Slots == 0 {
 		return nil
@@ -70,15 +79,16 @@ func (q *Quorum) adoptions() (all []provisioning.Observation) {
 	return all
 }
 
-// HearStranger allows for a machine that was forgotten by mistake. No successor may join before a list has brought it back,
-// because only a person could choose between the two.
+// HearStranger withholds the list if a machine reports that may have been dismissed by mistake. No successor may join before a
+// list of the provider has brought it back, because only a person could choose between the two.
 func (q *Quorum) HearStranger(key provisioning.ExternalKey) {
 	if q.MayBeOld && q.MayBeDismissed(key) {
 		q.expectReturns(machine.ReportLife)
 	}
 }
 
-// Preview notices that a machine knows of a member that the provider has yet to tell us of, as with expired credentials.
+// Preview withholds the list if a report shows that its machine knows of a member that the provider has yet to tell us of, as
+// with expired credentials.
 func (q *Quorum) Preview(r *machine.Report) {
 	if q.KnowsAddress(r) || q.KnowsMore(r) && q.Records.AwaitsList(q.ID) {
 		q.expectReturns(machine.ReportLife)

@@ -1,9 +1,13 @@
-// This file says what a deploy means for a quorum, apart from the turns of package permit (M20).
+// This file says what a deploy means for a quorum, apart from the order of the restarts, which package permit decides (M20).
+//
+// A machine with an old image normally keeps its command until it is replaced. But if a bad program has broken a member, the
+// quorum may need that member before it can replace anything, so the member gets the correction.
 
 package quorum
 
 import "github.com/swactor/provisioning/members/internal/machine"
 
+// IsBehind reports whether a member has yet to restart for the wanted release.
 func (q *Quorum) IsBehind(m *machine.Machine) bool {
 	return q.Plain.IsBehind(m) || q.needsRescue(m) && q.HasOtherRelease(m)
 }
@@ -24,8 +28,8 @@ func (q *Quorum) needsRescue(m *machine.Machine) bool {
 	return isDown && mayHaveData && q.HasDoubtfulCommand(m)
 }
 
-// restartsAsPlanned reports whether a change explains each member that is down, as in a quorum of one. If that change
-// fails, it has a concern of its own.
+// restartsAsPlanned reports whether a change of the program explains each member that is down, as when the only member of a
+// quorum restarts. If that change fails, it has a concern of its own.
 func (q *Quorum) restartsAsPlanned() bool {
 	if !q.IsChanging() || q.HasUnknownProgram() || q.outage.HasRun(q.Tolerance, q.Now) {
 		return false

@@ -1,9 +1,10 @@
 // This file lets the members of a quorum restart one at a time when a needed group has moved (M3).
 //
-// The script decides whether its command has lost all addresses of a group, and restarts it at the order run. The
-// keeper cannot know that, because it may not have seen the start. So after each change of the addresses, a working
-// member gets the order wait, and in its turn a permit: one answer with the order run. That answer has a version of its
-// own, so the next report shows whether it has arrived. This also works with the script of an earlier release.
+// A command is stranded if it has lost all addresses of a needed group. The script decides that, and restarts the command at
+// the order run. The keeper cannot know it, because it may not have seen the start. If all members got that order at once, the
+// database could go down. So after each change of the addresses, a working member gets the order wait, and when it is next, a
+// permit: one answer with the order run. That answer has a version of its own, so the next report shows whether it has
+// arrived. This also works with the script of an earlier release. GateRestart gives these orders.
 //
 // Members that are down without the group restart together. If their check needs a majority, as that of etcd does, the
 // first could not pass alone, and each would use up its time to start while the database is down. But a member whose check
@@ -21,7 +22,8 @@ import (
 	"github.com/swactor/provisioning/members/internal/permit"
 )
 
-// mayBeStranded reports whether the order run may restart the command of a member of a quorum.
+// mayBeStranded reports whether the command of a member may run with outdated addresses of the needed groups, so that the order
+// run may restart it.
 func (q *Quorum) mayBeStranded(m *machine.Machine) bool {
 	return m.Command.Runs() && !m.Changes && m.Listing.RanWith() != q.List.Needed
 }
@@ -49,8 +51,8 @@ func (q *Quorum) hasFailedFirst(m *machine.Machine) bool {
 	return slices.Contains(q.Memo.FailedFirst, m.Attempt())
 }
 
-// noteOutlivedNeed notices members that work without the needed group. If their check asks for all members, it fails on
-// the others as soon as the first restarts, and that must not make them follow at once.
+// noteOutlivedNeed records whether all members work without a needed group that is down. If their check asks for all members,
+// it fails on the others as soon as the first restarts, and that must not make them follow at once.
 func (q *Quorum) noteOutlivedNeed() {
 	q.needDown.Set(q.NeedIsDown, q.Now)
 	if q.needDown.HasRun(machine.SilentAfter, q.Now) {
@@ -71,6 +73,8 @@ func (q *Quorum) whyNotRestart(m *machine.Machine) string {
 	if !m.Report.Served || q.isDownWithoutNeed(m) {
 		return ""
 	}
+
+	// Package permit has the rules for restarts, so describe the group to it as if the addresses were a deploy.
 	g := permit.Group{Change: permit.NewAddresses, Release: "addresses", IsQuorum: true, Budget: 1}
 	for _, member := range q.Machines {
 		s := q.SlotOf(member)
@@ -115,6 +119,8 @@ func (q *Quorum) reviewRestart() {
 	}
 }
 
+// needsStoredPermit reports whether a member fails its checks but may still vote, so that it restarts only with the permit of
+// reviewRestart.
 func (q *Quorum) needsStoredPermit(m *machine.Machine) bool {
 	return q.failsFor(m, group.FailingTime) && !q.isDownWithoutNeed(m)
 }
@@ -124,12 +130,14 @@ func (q *Quorum) awaitsRestart(m *machine.Machine) bool {
 	return m.Listing.RanWith() != "" && q.mayBeStranded(m) && q.whyNotRestart(m) != ""
 }
 
-// GateRestart returns the order and the version of the list for a machine that is to run.
+// GateRestart returns the order and the version of the list for a machine that is to run. The order is wait if run could
+// restart a member that may not restart yet. Otherwise such a member gets its permit, which GateRestart records.
 func (q *Quorum) GateRestart(m *machine.Machine) (machine.Order, string) {
-	m.Listing.ConfirmPermit(m.Report.Have)
+	m.Listing.ConfirmPermit(m.Report.Have) // first, because a permit that has arrived changes mayBeStranded
 	switch {
 	case q.WithholdsList(): // a command that starts now gets the addresses of an earlier list
-		if m.Listing.RunWith(""); q.mayBeStranded(m) {
+		m.Listing.RunWith("") // before mayBeStranded, which reads it
+		if q.mayBeStranded(m) {
 			return machine.OrderWait, m.Report.Have
 		}
 		return machine.OrderRun, m.Report.Have

@@ -17,15 +17,15 @@ import (
 const whyKeepUnchecked = "no member has ever passed its health check, but their commands run, so their disks may have data. " +
 	"If only the check is wrong, correct that first. Otherwise " + howToStartAfresh
 
-// runsUnchecked reports whether a founder may be serving although its group has never been up. A silent one is taken at its last word.
-// A command that is down for a moment counts too, or a reboot of all founders would erase them.
+// runsUnchecked reports whether a founder may be serving although its group has never been up. A silent one is judged by its
+// last report. A command that is down for a moment counts too, or a reboot of all founders would erase them.
 func (q *Quorum) runsUnchecked(m *machine.Machine) bool {
 	mayHaveData := m.Command.HasStarted() && !m.Leave.Forfeited
 	isFailing := m.Report.SetsUp || m.Command.KeepsExiting(m.Contact.HeardAt())
 	return !q.Memo.WasUp && mayHaveData && !isFailing
 }
 
-// staysUnchecked reports whether such a founder has had its time to become healthy.
+// staysUnchecked reports whether a founder still runs unchecked after it has had SickTime to become healthy.
 func (q *Quorum) staysUnchecked(m *machine.Machine) bool {
 	return q.runsUnchecked(m) && m.Command.HasTried(group.SickTime, q.Now)
 }
