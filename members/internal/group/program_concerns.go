@@ -1,4 +1,8 @@
 // This file says how far the change of a program is, and what is wrong with it (M9, M20).
+//
+// A program that fails replaces no machine and is not rolled back, so a person has to learn of it, and of what to do.
+// programTroubleOf finds what is wrong on one machine, and ProgramConcerns chooses what to report for the group.
+// DescribeRollout and OutlineProgram give the progress, as a sentence and as data.
 
 package group
 
@@ -19,9 +23,12 @@ import (
 // maxFailedTransfers is how many fetches or deliveries in a row may fail before a person is called. The machine goes on trying.
 const maxFailedTransfers = 3
 
-// ProgramConcerns names only the first machine with a trouble, because a bad program gives them all the same. It
-// passes over one that the operator has drained already, whose turn may have to wait until the next one is drained too.
-// progress says how far a change is, or is empty.
+// ProgramConcerns returns at most one concern about what is wrong with the program, followed by one with progress, which says
+// how far a change is. progress may be empty.
+//
+// It names only one machine, because a bad program gives them all the same trouble. It prefers the first that needs a person,
+// but passes over one that the operator has drained already, whose turn to leave may have to wait until the next one is
+// drained too.
 func (v *View) ProgramConcerns(progress string) (all []Concern) {
 	if v.Own == nil && !v.HasTrial() {
 		return v.deliveryConcerns()
@@ -67,15 +74,17 @@ func (v *View) ProgramConcerns(progress string) (all []Concern) {
 func (v *View) describeDeadline() string {
 	for _, m := range v.Machines {
 		t := v.Program.Timers[m.Index]
-		if fails := !t.IsOld && t.Failing >= SteadyTime && !m.Passes(v.Now); fails && !v.Program.Failed {
-			minutes := (v.Tolerance - t.Failing + time.Minute - 1) / time.Minute
+		fails := !t.IsOld && t.Failing >= SteadyTime && !m.Passes(v.Now)
+		if fails && !v.Program.Failed {
+			minutes := (v.Tolerance - t.Failing + time.Minute - 1) / time.Minute // rounded up
 			return fmt.Sprintf(". The deploy fails if %s goes on failing its health check for %d min", m.Key.Node, minutes)
 		}
 	}
 	return ""
 }
 
-// deliveryConcerns is for a group that has no program or goes altogether, and may be held by its outputs.
+// deliveryConcerns returns a concern about the first machine that needs a person while it delivers its outputs. It is for a
+// group that has no program or goes altogether, and may be held by those outputs.
 func (v *View) deliveryConcerns() []Concern {
 	for _, m := range v.Machines {
 		if s := v.programTroubleOf(m); m.Report.Delivers() && s.needsPerson {
@@ -85,6 +94,7 @@ func (v *View) deliveryConcerns() []Concern {
 	return nil
 }
 
+// lastChangeAt returns when any machine last got another release or health check.
 func (v *View) lastChangeAt() (last clock.Instant) {
 	for _, m := range v.Machines {
 		last = max(last, m.Program.Track().ChangedAt)
@@ -99,12 +109,16 @@ type setback struct {
 	reason      condition.Reason
 }
 
+// programTroubleOf returns what is wrong with the program of a machine. If several things are, the first case wins.
 func (v *View) programTroubleOf(m *machine.Machine) setback {
 	name := m.Key.Node
-	switch failures := max(m.Report.FailedTransfers, m.Tries.CutDeliveries()); {
-	case v.keepsRebooting(m) && !v.AwaitsProgram(): // it is silent for most of the time
+	failures := max(m.Report.FailedTransfers, m.Tries.CutDeliveries())
+	switch {
+	case v.keepsRebooting(m) && !v.AwaitsProgram():
+		// This comes before the next case, because such a machine is silent for most of the time.
 		return setback{v.describeFailure(m), true, condition.ProgramFails}
 	case !m.Reports(v.Now), v.AwaitsProgram():
+		// Its last report is out of date, or another program is about to be stored.
 	case failures > 0 && m.Report.Delivers():
 		return setback{fmt.Sprintf("%s cannot deliver its outputs (%s). The machine stays billed and keeps trying. "+
 			"Fix the cause, or discard the outputs with a forced drain. If the task has not finished, it then repeats the work of that machine",
@@ -126,6 +140,7 @@ func (v *View) programTroubleOf(m *machine.Machine) setback {
 	return setback{}
 }
 
+// needsReboot reports whether a machine should get the wanted program, but has a script that is too old to install it.
 func (v *View) needsReboot(m *machine.Machine) bool {
 	if v.Own == nil || v.IsFinite || m.Report.TakesPrograms {
 		return false
@@ -138,6 +153,7 @@ func (v *View) AwaitsCorrection(m *machine.Machine) bool {
 	return v.ChangingNeed != "" || v.Own != nil && v.Kind.IsBehind(m)
 }
 
+// needsCorrection reports whether the program has failed on a machine, and no other program is on its way.
 func (v *View) needsCorrection(m *machine.Machine) bool {
 	return v.HasFailed(m) && !v.AwaitsCorrection(m)
 }
@@ -148,6 +164,8 @@ func (v *View) onlyLacksMajority(m *machine.Machine) bool {
 	return runs && v.Own != nil && v.Kind.IsInOutage() && v.isRollback()
 }
 
+// reasonOfFailure returns RestartFails if the program was only restarted and no needed group is on trial, and ProgramFails
+// otherwise.
 func (v *View) reasonOfFailure() condition.Reason {
 	if v.Program.OnlyRestarted && !v.NeedIsTried {
 		return condition.RestartFails
@@ -168,7 +186,9 @@ func (v *View) wayBack(slotOrGroup string) string {
 	return fmt.Sprintf("%s shows why. Correct or undo the edit, then use %s", v.Reader.Logs(slotOrGroup), apply)
 }
 
+// describeFailure says how the program fails on a machine, and what a person can do about it.
 func (v *View) describeFailure(m *machine.Machine) string {
+	// Of the faults that apply, the last one is named.
 	fault := fmt.Sprintf("%s has passed no health check for %v", m.Key.Node, v.patienceWith(m))
 	if v.hasDeadline(m) && !m.Program.Track().Unwell.HasRun(v.Tolerance-machine.ReportLife, v.Now) {
 		fault = fmt.Sprintf("%s has failed its health check for %v in all, and has never stayed healthy for long enough", m.Key.Node, v.Tolerance)
@@ -185,7 +205,9 @@ func (v *View) describeFailure(m *machine.Machine) string {
 		fault = fmt.Sprintf("its new change command keeps failing on %s, and the other machines keep the old one", m.Key.Node)
 	}
 	text := fmt.Sprintf("The program of %s does not work: %s", v.ID, fault)
-	switch hasOwnChange := v.Program.Rolling && !v.Program.OnlyRestarted && v.Own != nil && v.hasWanted(m); {
+	deploysChange := v.Program.Rolling && !v.Program.OnlyRestarted
+	hasOwnChange := deploysChange && v.Own != nil && v.hasWanted(m)
+	switch {
 	case v.NeedIsTried && hasOwnChange:
 		text += ". That program has just been changed, and a group that it needs has changed recently too"
 	case v.NeedIsTried:
@@ -203,26 +225,26 @@ func (v *View) HasProgramToShow() bool {
 	return v.Own != nil && len(v.Machines) > 0 && !v.AwaitsProgram()
 }
 
-// DescribeRollout returns "" unless a change is under way.
+// DescribeRollout says how many machines have the wanted program, and what the deploy waits for. It returns "" unless a
+// change in place is under way.
 func (v *View) DescribeRollout() string {
-	switch {
-	case !v.HasProgramToShow():
-	case v.IsChanging() && v.changesInPlace():
-		o := v.OutlineProgram()
-		text := fmt.Sprintf("The program %s of %s is on %d of %d machines", o.Wanted, v.ID, o.Have, o.Of)
-		if v.holdUp != "" {
-			return text + ": " + v.holdUp
-		}
-		for _, m := range v.Machines {
-			if !m.Footing.Fits {
-				return text + ": machines with another image or boot keep their command until they are replaced"
-			}
-		}
-		return text + ", and the deploy ends once all of them have stayed healthy with it"
+	if !v.HasProgramToShow() || !v.IsChanging() || !v.changesInPlace() {
+		return ""
 	}
-	return ""
+	o := v.OutlineProgram()
+	text := fmt.Sprintf("The program %s of %s is on %d of %d machines", o.Wanted, v.ID, o.Have, o.Of)
+	if v.holdUp != "" {
+		return text + ": " + v.holdUp
+	}
+	for _, m := range v.Machines {
+		if !m.Footing.Fits {
+			return text + ": machines with another image or boot keep their command until they are replaced"
+		}
+	}
+	return text + ", and the deploy ends once all of them have stayed healthy with it"
 }
 
+// OutlineProgram returns the state of the deploy as data for a status, or nil if the group has no program.
 func (v *View) OutlineProgram() *membership.Rollout {
 	if v.Own == nil {
 		return nil

@@ -1,4 +1,10 @@
 // This file remembers which commands have worked (M20).
+//
+// That decides how careful a deploy has to be. A machine that fails with a command that has never worked loses little in a
+// restart, but a member of a quorum that fails with a good command may only have a broken check, and still vote.
+//
+// The memo has the good program of each platform, which is the last that has worked there, and the command that was good
+// before. For a quorum it also has the trusted commands, against which failed checks say nothing.
 
 package group
 
@@ -15,6 +21,7 @@ func (v *View) isGood(runDigest string) bool {
 	return len(v.platforms) > 0 && v.isGoodOn(v.platforms[0], runDigest)
 }
 
+// isGoodOn reports whether a command is the last that has worked on a platform.
 func (v *View) isGoodOn(platform programs.Platform, runDigest string) bool {
 	good := v.Programs[v.Program.Good[platform]]
 	return good != nil && good.RunDigest == runDigest
@@ -45,14 +52,16 @@ func (v *View) trustCommand(runDigest string) {
 	}
 }
 
-// hasPassedUnrecorded believes a member that the store had forgotten, if it has passed a check since its last restart. A broken
-// check would otherwise make its command look as if it had never worked, and so safe to stop.
+// hasPassedUnrecorded reports whether a member that the store had forgotten says that it has passed a check since its last
+// restart. Its command is trusted on that word. A broken check would otherwise make the command look as if it had never
+// worked, and so safe to stop.
 func (v *View) hasPassedUnrecorded(m *machine.Machine) bool {
 	_, hasPermit := v.permitOf(m)
 	saysSo := m.Report.Served && !m.Report.Stopped
 	return m.Adopted && saysSo && !hasPermit
 }
 
+// noteGood records the wanted program as the good one on each desired platform, and the command that it replaces as Previous.
 func (v *View) noteGood() {
 	p := &v.Program
 	if p.Good == nil {

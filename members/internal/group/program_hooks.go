@@ -1,4 +1,5 @@
-// This file tries a new change command on one machine before the others get it, in a group with HoldsChange (M20).
+// This file tries a new change command on one machine, the canary, before the others get it, in a group with HoldsChange (M20).
+// The names here call the change command the hook.
 //
 // A change command runs only when the list changes, so a broken one would get through its deploy, and fail on all machines
 // at once days later. The canary therefore gets its list once more under another version. That makes the script of any
@@ -33,6 +34,7 @@ type hookTrial struct {
 	canary provisioning.NodeAttemptID // or 0
 }
 
+// hookStage says how far a hookTrial is. Stages are compared, so their order matters.
 type hookStage uint8
 
 const (
@@ -44,7 +46,7 @@ const (
 	hookPassed                    // it has succeeded, or the old command fails too
 )
 
-// hookStage returns hookPending for a program that no look has seen yet.
+// hookStage returns how far the trial of the wanted change command is. That is hookPending until a look has seen the program.
 func (v *View) hookStage() hookStage {
 	if v.Own == nil || v.hookTrial.digest != v.Own.Digest {
 		return hookPending
@@ -52,30 +54,40 @@ func (v *View) hookStage() hookStage {
 	return v.hookTrial.stage
 }
 
-// triesHook reports whether the wanted change command has yet to earn its way to the other machines. A new image has no good
-// program to compare with, and its rollout does not wait for a hook.
+// triesHook reports whether the wanted change command has yet to pass its trial before the other machines get it. A new image
+// has no good program to compare with, and its rollout does not wait for a hook.
 func (v *View) triesHook() bool {
-	if !v.HoldsChange || !v.changesInPlace() || v.HasRounds || v.Program.Together || len(v.platforms) == 0 {
+	takesTurns := v.changesInPlace() && !v.HasRounds && !v.Program.Together
+	if !v.HoldsChange || !takesTurns || len(v.platforms) == 0 {
 		return false
 	}
 	good := v.Programs[v.Program.Good[v.platforms[0]]]
-	return len(v.Own.Change) > 0 && good != nil && !good.hasHookOf(v.Own) && v.hookStage() < hookUnneeded
+	isNewHook := len(v.Own.Change) > 0 && good != nil && !good.hasHookOf(v.Own)
+	return isNewHook && v.hookStage() < hookUnneeded
 }
 
-// hasHookOf reports whether two programs have the same change command, with the same files and variables.
+// hasHookOf reports whether two programs have the same change command, with the same files, setup and variables.
 func (p *Packed) hasHookOf(other *Packed) bool {
-	return slices.Equal(p.Change, other.Change) && p.Files == other.Files && slices.Equal(p.Setup, other.Setup) && maps.Equal(p.Env, other.Env)
+	return slices.Equal(p.Change, other.Change) &&
+		p.Files == other.Files &&
+		slices.Equal(p.Setup, other.Setup) &&
+		maps.Equal(p.Env, other.Env)
 }
 
+// runsWantedCommand reports whether a machine last started the wanted command. Unlike hasWanted, it ignores the number of the
+// release.
 func (v *View) runsWantedCommand(m *machine.Machine) bool {
 	return v.startedWith(m).RunDigest == v.Own.RunDigest
 }
 
+// hasNewHook reports whether a machine has the wanted change command, with the wanted command or ahead of it.
 func (v *View) hasNewHook(m *machine.Machine) bool {
 	return v.runsWantedCommand(m) && !v.lacksProgram(m) || v.hasHookAhead(m)
 }
 
-// letsHookGoAhead is false with ChangeInTurn, which promises that no change command runs beside an older command.
+// letsHookGoAhead reports whether machines may get the new change command before their restart, because that waits for the
+// deploy of a needed group. It is false with ChangeInTurn, which promises that no change command runs beside an older
+// command.
 func (v *View) letsHookGoAhead() bool {
 	return !v.ChangeInTurn && v.ChangingNeed != "" && !v.Program.Failed
 }
@@ -83,7 +95,8 @@ func (v *View) letsHookGoAhead() bool {
 // hasHookAhead reports whether a machine that could hold the new change command back has it beside its old command.
 func (v *View) hasHookAhead(m *machine.Machine) bool {
 	couldHold := !v.ChangeInTurn && m.Report.TakesOptions && !m.RunsBoot()
-	return couldHold && m.Report.HooksOf == v.Own.Digest && !m.Report.HoldsNewChange && !v.runsWantedCommand(m)
+	letsHookCount := couldHold && !v.lacksProgram(m) && !m.Report.HoldsNewChange
+	return letsHookCount && !v.runsWantedCommand(m)
 }
 
 // KeepsOldHook reports whether a machine has to keep the change command of its running command until that restarts.
@@ -105,15 +118,19 @@ func (v *View) isHookCanary(m *machine.Machine) bool {
 	return v.hookTrial.digest == v.Own.Digest && m.Attempt() == v.hookTrial.canary
 }
 
-// worksWithOldHook reports whether the trial protects a machine. It cannot protect one that takes the new change command as soon
-// as it has fetched the program, because its script is of an early release, or because it runs the command of its boot.
+// worksWithOldHook reports whether a machine other than the canary works with the old change command, so that the trial
+// protects it. The trial cannot protect one that takes the new change command as soon as it has fetched the program, because
+// its script is of an early release, or because it runs the command of its boot.
 func (v *View) worksWithOldHook(m *machine.Machine) bool {
 	hasOldHook := v.lacksProgram(m) || m.Report.HoldsNewChange && !v.hasNewHook(m)
-	return v.Rolls(m) && m.Report.TakesPrograms && m.Report.Served && !v.IsSick(m) && hasOldHook && m.Attempt() != v.hookTrial.canary
+	takesPart := v.Rolls(m) && m.Report.TakesPrograms
+	works := takesPart && m.Report.Served && !v.IsSick(m)
+	return works && hasOldHook && m.Attempt() != v.hookTrial.canary
 }
 
 // judgeHook advances the trial. It says what the deploy waits for, or returns "".
 func (v *View) judgeHook() (holdUp string) {
+	// Only a passed trial keeps its stage. Any other is reset first, because triesHook goes by the stage.
 	t := &v.hookTrial
 	if t.digest != v.Own.Digest || t.stage != hookPassed {
 		*t = hookTrial{digest: v.Own.Digest, canary: t.canary}
@@ -121,7 +138,7 @@ func (v *View) judgeHook() (holdUp string) {
 	if !v.triesHook() || slices.ContainsFunc(v.Machines, v.MayYetReport) {
 		return ""
 	}
-	canary := v.chooseHookCanary()
+	canary := v.chooseHookCanary() // It prefers the last canary, so that is cleared only afterwards.
 	t.canary = 0
 	if canary != nil {
 		t.canary = canary.Attempt()
@@ -140,34 +157,49 @@ func (v *View) judgeHook() (holdUp string) {
 	return fmt.Sprintf("its change command has yet to succeed on %s", canary.Key.Node)
 }
 
-// chooseHookCanary gives the new command to no second machine while one has it, because it may be what has brought that one
-// down. It returns nil until the first machine has restarted, if the program has a new command too and its hook cannot go ahead.
+// These rank the machines as the canary of a change command. The highest wins.
+const (
+	candidateUnfit          = iota
+	candidateReports        // it fails its check, but the program may bring the health check that it lacks
+	candidatePasses         // it passes its check
+	candidateWasCanary      // it may be fetching the program, or have the last command that has failed
+	candidateHookAhead      // it has the new hook beside its old command
+	candidateHasHook        // it has the new hook with the wanted command
+	candidatePassesWithHook // it also passes its check
+	candidatePassesAsCanary // it is also the canary already
+)
+
+// chooseHookCanary returns the machine that is to try the new change command. It chooses no second machine while one has that
+// command, because the command may be what has brought that one down.
+//
+// It returns nil if no machine is fit. That is so until the first machine has restarted, if the program has a new command too
+// and its hook cannot go ahead.
 func (v *View) chooseHookCanary() (best *machine.Machine) {
 	rank := func(m *machine.Machine) int {
 		isCanary := m.Attempt() == v.hookTrial.canary || strings.HasSuffix(m.Report.Have, v.hookMark(newHook))
 		switch {
 		case !v.Rolls(m) || !m.Report.TakesPrograms:
-			return 0
+			return candidateUnfit
 		case v.hasHookAhead(m):
-			return 4
+			return candidateHookAhead
 		case !v.runsWantedCommand(m) && !v.letsHookGoAhead():
-			return 0
+			return candidateUnfit
 		case v.hasNewHook(m) && m.Passes(v.Now) && isCanary:
-			return 7
+			return candidatePassesAsCanary
 		case v.hasNewHook(m) && m.Passes(v.Now):
-			return 6
+			return candidatePassesWithHook
 		case v.hasNewHook(m):
-			return 5
-		case isCanary && m.Reports(v.Now): // it may be fetching the program, or have the last command that has failed
-			return 3
+			return candidateHasHook
+		case isCanary && m.Reports(v.Now):
+			return candidateWasCanary
 		case m.Passes(v.Now):
-			return 2
-		case m.Reports(v.Now): // the program may bring the health check that it lacks
-			return 1
+			return candidatePasses
+		case m.Reports(v.Now):
+			return candidateReports
 		}
-		return 0
+		return candidateUnfit
 	}
-	highest := 0
+	highest := candidateUnfit
 	for _, m := range v.Machines {
 		if r := rank(m); r > highest {
 			best, highest = m, r
@@ -176,7 +208,8 @@ func (v *View) chooseHookCanary() (best *machine.Machine) {
 	return best
 }
 
-// stageOfHook waits while a needed group is down, because no change command may be able to succeed then.
+// stageOfHook works the stage of the trial out from the reports. The trial is pending while a needed group is down, because
+// no change command may be able to succeed then.
 func (v *View) stageOfHook(canary *machine.Machine) hookStage {
 	mark := v.trialMark(canary)
 	isAsked := strings.HasSuffix(canary.Report.Have, mark)
@@ -188,11 +221,15 @@ func (v *View) stageOfHook(canary *machine.Machine) hookStage {
 	case !isAsked || !canary.ChangeKeepsFailing(v.Now):
 		return hookRuns
 	}
+
+	// The new command keeps failing on the canary, so find out how the old one fares on the others.
 	failing, undecided := 0, 0
 	for _, m := range v.Machines {
 		switch {
 		case !v.worksWithOldHook(m), !m.Reports(v.Now), !m.RunsCommand():
+			// It shows nothing about the old command.
 		case !m.Changes, strings.HasSuffix(m.Report.Applied, v.hookMark(oldHook)):
+			// It has no old command, or that has succeeded, so the new one is worse.
 			if canary.ChangeHasFailedFor(v.Tolerance, v.Now) && !v.hasHookAhead(canary) {
 				return hookFailed
 			}
@@ -211,14 +248,17 @@ func (v *View) stageOfHook(canary *machine.Machine) hookStage {
 
 // A mark is appended to the version of a list, after hookMarkStart. It says which of these commands is to run.
 const (
-	hookMarkStart    = "."
-	newHook, oldHook = "new", "old"
-	hookAhead        = "ahead" // the new one, beside the old command
+	hookMarkStart = "."
+	newHook       = "new"
+	oldHook       = "old"
+	hookAhead     = "ahead" // the new one, beside the old command
 )
 
+// hookMark returns the mark for newHook, oldHook or hookAhead in the trial of the wanted program.
 func (v *View) hookMark(which string) string { return hookMarkStart + which + v.Own.Digest }
 
-// trialMark differs for a hook that has gone ahead. The machine may go back to the old one, whose success must not count.
+// trialMark returns the mark under which the canary gets its list. A hook that has gone ahead has its own mark, because the
+// machine may go back to the old hook, whose success must not count.
 func (v *View) trialMark(canary *machine.Machine) string {
 	if v.hasHookAhead(canary) {
 		return v.hookMark(hookAhead)
@@ -235,12 +275,17 @@ func withoutHookMark(version string) string {
 // VersionFor returns the name under which a machine gets the present list. A mark stays until the list changes, because its
 // removal would run the change command once more.
 func (v *View) VersionFor(m *machine.Machine) string {
-	switch stage, r := v.hookStage(), &m.Report; {
-	case stage >= hookRuns && v.triesHook() && m.Attempt() == v.hookTrial.canary && v.hasNewHook(m):
+	r := &m.Report
+	stage := v.hookStage()
+	isTrying := stage >= hookRuns && v.triesHook()
+	isComparing := isTrying && stage >= hookCompared
+	switch {
+	case isTrying && m.Attempt() == v.hookTrial.canary && v.hasNewHook(m):
 		return v.List.Version + v.trialMark(m)
-	case stage >= hookCompared && v.triesHook() && m.Changes && v.worksWithOldHook(m):
+	case isComparing && m.Changes && v.worksWithOldHook(m):
 		return v.List.Version + v.hookMark(oldHook)
-	case r.HoldsNewChange && strings.Contains(r.Have, hookMarkStart+hookAhead): // it has gone back, and may be tried again
+	case r.HoldsNewChange && strings.Contains(r.Have, hookMarkStart+hookAhead):
+		// It has gone back to the old hook. It loses its mark, so that it can be tried again.
 	case m.Changes && r.Applied == r.Have && withoutHookMark(r.Have) == v.List.Version:
 		return r.Have
 	}
@@ -250,17 +295,20 @@ func (v *View) VersionFor(m *machine.Machine) string {
 // withholdsHook reports whether a machine must not fetch the wanted program yet, because its command is unchanged and the new
 // hook would count at once. With another command, the script itself keeps the old hook until the restart.
 func (v *View) withholdsHook(m *machine.Machine) bool {
-	if !v.triesHook() || !v.Rolls(m) || !v.runsWantedCommand(m) || !v.lacksProgram(m) {
+	isInTrial := v.triesHook() && v.Rolls(m)
+	if !isInTrial || !v.runsWantedCommand(m) || !v.lacksProgram(m) {
 		return false
 	}
 	return !v.isHookCanary(m) && !v.mayRestartNow(m)
 }
 
-// hasUntriedHook reports whether a machine must not count as steady yet, so that no further one restarts.
+// hasUntriedHook reports whether a machine has the wanted command with a change command that is still on trial. It must not
+// count as steady yet, so that no further machine restarts.
 func (v *View) hasUntriedHook(m *machine.Machine) bool {
 	return v.triesHook() && v.hasNewHook(m) && !v.hasHookAhead(m)
 }
 
+// failsNewHook reports whether a machine is the canary of a change command that has failed its trial.
 func (v *View) failsNewHook(m *machine.Machine) bool {
 	return v.hookStage() == hookFailed && m.Attempt() == v.hookTrial.canary
 }

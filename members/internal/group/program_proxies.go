@@ -1,7 +1,10 @@
 // This file keeps requests away from the machines that a deploy has down (M20).
 //
-// A proxy is any machine that needs the group and has a change command. It drops a server before that gets SIGTERM, and has it
-// back once it is healthy. Other users keep all addresses, because they would have to restart for new ones.
+// A user of a group is another group that needs it, and a proxy is a machine of a user that has a change command. A proxy
+// drops a server before that gets SIGTERM, and has it back once it is healthy. Other users keep all addresses, because they
+// would have to restart for new ones.
+//
+// Offer withdraws the servers of a batch from the list of a proxy, and enlist delays their stop until that list is applied.
 
 package group
 
@@ -22,10 +25,11 @@ type Proxy struct {
 	applied string
 }
 
-// OffersLessTo reports whether a deploy may take addresses of this group from another.
+// OffersLessTo reports whether a deploy of this group may withdraw addresses from the list of user.
 func (v *View) OffersLessTo(user *View) bool {
 	isDeploying := v.HasTrial() || len(v.Program.Permits) > 0
-	return v.Own != nil && isDeploying && !v.StartsTogether && user.FollowsLists()
+	mayWithdraw := v.Own != nil && isDeploying && !v.StartsTogether
+	return mayWithdraw && user.FollowsLists()
 }
 
 // FollowsLists reports whether all machines have a change command. If their own hooks are not known, those of the program count.
@@ -40,9 +44,11 @@ func (v *View) FollowsLists() bool {
 	return len(v.Machines) > 0 && !slices.ContainsFunc(v.Machines, lacksHook)
 }
 
-// Offer returns the section of this group as another group gets it. That never loses its last address.
+// Offer returns s, the section of this group in a list, as user is to get it. A proxy sees the servers that are withdrawn as
+// suspected, unless that would leave it without any address.
 func (v *View) Offer(s Section, user *View) Section {
-	if s = v.withoutUnlisted(s, user); !v.OffersLessTo(user) {
+	s = v.withoutUnlisted(s, user)
+	if !v.OffersLessTo(user) {
 		return s
 	}
 	offer := Section{Group: s.Group, Members: slices.Clone(s.Members)}
@@ -61,15 +67,19 @@ func (v *View) Offer(s Section, user *View) Section {
 	return offer
 }
 
-// isWithdrawn goes by the stored permit, so a new process does not offer a stopped server while it waits for its report.
-// It also covers a machine that the controller would suspect, but for the trial of its program.
+// isWithdrawn reports whether the proxies should send no requests to a machine, because a deploy has it down or is about to.
+// It goes by the permit, which is stored, so a new process does not offer a stopped server while it waits for its report. It
+// also covers a machine that the controller would suspect, but for the trial of its program.
 func (v *View) isWithdrawn(m *machine.Machine) bool {
 	_, hasPermit := v.permitOf(m)
 	if !m.Passes(v.Now) {
 		return hasPermit || v.IsSick(m) || m.Program.Track().Crashes > 1
 	}
 	mayBeStopping := m.Command.Stops() || m.Command.MayRestart()
-	return hasPermit && (mayBeStopping || v.permits(&v.Program, m) && v.Kind.IsBehind(m))
+	if !hasPermit {
+		return false
+	}
+	return mayBeStopping || v.permits(&v.Program, m) && v.Kind.IsBehind(m)
 }
 
 // LaggingProxies returns the machines of a user that have yet to apply the offer for a section of this group.
@@ -80,7 +90,8 @@ func (v *View) LaggingProxies(s Section, user *View) (all []Proxy) {
 	}
 	isListed := slices.ContainsFunc(user.List.Sections, offer.equal)
 	for _, u := range user.Machines {
-		hasApplied := isListed && withoutHookMark(u.Report.Applied) == user.List.Version && withoutHookMark(u.Listing.Sent()) == user.List.Version
+		hasApplied := isListed && withoutHookMark(u.Report.Applied) == user.List.Version &&
+			withoutHookMark(u.Listing.Sent()) == user.List.Version
 		sendsRequests := u.Reports(user.Now) && u.RunsCommand()
 		if user.MayYetReport(u) || sendsRequests && !hasApplied {
 			all = append(all, Proxy{u.Attempt(), u.Report.Applied})
@@ -89,7 +100,9 @@ func (v *View) LaggingProxies(s Section, user *View) (all []Proxy) {
 	return all
 }
 
-// enlist lets the machines of a batch stop once the proxies have dropped them, and takes all other machines out of it.
+// enlist sets the place of each machine in the batch, which has positions in Machines. A machine that serves gets its turn to
+// stop once the proxies have dropped it, or after unlistTime. The others in the batch get theirs at once, as do all in a
+// group that restarts together.
 func (v *View) enlist(batch []int, around Surroundings) {
 	var serving []*machine.Machine
 	for i, m := range v.Machines {
@@ -111,8 +124,9 @@ func (v *View) enlist(batch []int, around Surroundings) {
 	}
 }
 
-// awaitsProxies gives up on a proxy that lets the time run out, until that applies another list. A broken change command
-// would otherwise delay each batch. Having the present list shows nothing, because the same list returns after each batch.
+// awaitsProxies reports whether a stop has to wait for one of the lagging proxies. If isOverdue, it gives up on them, and
+// remembers each as stuck until that applies another list. A broken change command would otherwise delay each batch. Having
+// the present list shows nothing, because the same list returns after each batch.
 func (v *View) awaitsProxies(lagging []Proxy, isOverdue bool) bool {
 	if isOverdue {
 		v.stuckProxies = lagging

@@ -1,4 +1,8 @@
 // This file restarts all commands of a group at once, in a gang or because a person has asked for that (M20).
+//
+// The old and the new program must not run side by side then. So chooseAll puts all machines into one batch, and none of them
+// starts again while oldReleaseRuns. In a gang, a machine is a rank, and one common run of all commands is a round. The rest
+// of the file keeps a round from mixing two programs when ranks are silent, slow or new.
 
 package group
 
@@ -9,21 +13,25 @@ import (
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
+// restartsTogether reports whether all commands of the group restart at once, instead of in batches.
 func (v *View) restartsTogether() bool { return v.StartsTogether || v.StoredProgram.Together }
 
-// chooseAll returns the positions of all machines that are behind, or says why none restarts.
+// chooseAll returns the positions of all machines that await their restart. If they have to wait, it says why, and returns
+// only those whose restart is under way already.
 func (v *View) chooseAll() (batch []int, whyNone string) {
 	var whyNotFetched string
 	for i, m := range v.Machines {
 		if !v.awaitsRestart(m) {
 			continue
 		}
-		if batch = append(batch, i); whyNotFetched == "" && v.lacksProgram(m) {
+		batch = append(batch, i)
+		if whyNotFetched == "" && v.lacksProgram(m) {
 			whyNotFetched = notFetched(m)
 		}
 	}
 	switch {
 	case len(batch) == 0, v.gangHasSwitched():
+		// No machine waits, or all have to follow a rank that has gone ahead.
 	case v.StoredProgram.Together:
 		whyNone = whyNotFetched
 	default:
@@ -35,8 +43,9 @@ func (v *View) chooseAll() (batch []int, whyNone string) {
 	return batch, whyNone
 }
 
-// oldReleaseRuns does not rely on the last look, because a machine may have been told to start since. A task has none of this:
-// its last run is over before the next begins.
+// oldReleaseRuns reports whether some machine that has to stop may still run its old command. It does not rely on the last
+// look, because a machine may have been told to start since. It is false in a task, whose last run is over before the next
+// begins.
 func (v *View) oldReleaseRuns() bool {
 	return !v.IsFinite && slices.ContainsFunc(v.Machines, func(m *machine.Machine) bool {
 		isToStop := m.Reports(v.Now) && m.Report.TakesPrograms && v.Kind.IsBehind(m)
@@ -45,11 +54,13 @@ func (v *View) oldReleaseRuns() bool {
 	})
 }
 
-// mayRunLastRelease includes a machine that has been told to start it, and has not reported since.
+// mayRunLastRelease reports whether a machine may be running the release that it last reported. That includes a machine that
+// has been told to start it, and has not reported since.
 func mayRunLastRelease(m *machine.Machine) bool {
 	return m.Command.Runs() || m.Command.HasOffer() && !m.Program.Switches()
 }
 
+// gangHasSwitched reports whether the group is a gang in which some rank starts with the wanted release in any case.
 func (v *View) gangHasSwitched() bool {
 	return v.StartsTogether && slices.ContainsFunc(v.Machines, v.leadsGang)
 }
@@ -69,8 +80,8 @@ func (v *View) wouldMixRound(m *machine.Machine) bool {
 	return v.StartsTogether && !m.Command.Runs() && slices.ContainsFunc(v.Machines, runsAnother)
 }
 
-// haveDifferentCommands compares the last starts of two ranks. The command of a BootSpec has no digest, so it counts as equal
-// to a program that has been good, which may be the same command after an upgrade.
+// haveDifferentCommands reports whether two ranks last started different commands. The command of a BootSpec has no digest,
+// so it counts as equal to a program that has been good, which may be the same command after an upgrade.
 func (v *View) haveDifferentCommands(a, b *machine.Machine) bool {
 	ofA, ofB := v.startedWith(a).RunDigest, v.startedWith(b).RunDigest
 	switch {
@@ -93,8 +104,8 @@ func (v *View) StartsWanted(m *machine.Machine) bool {
 	return m.Footing.BootRuns
 }
 
-// RanksAheadOfFallback is for a gang whose halt rents machines with its old image. These start the last good program. It returns
-// the ranks that had got a later one before the image changed, and so could never share a round with them.
+// RanksAheadOfFallback returns the ranks that could never share a round with the machines that a halted rollout rents. Those
+// have the old image, and start the last good program. These ranks had got a later program before the image changed.
 func (v *View) RanksAheadOfFallback() (ahead []*machine.Machine) {
 	isSuccessor := func(m *machine.Machine) bool { return !m.MayHaveStarted() && !m.Leaves() && v.programFor(m) != nil }
 	i := slices.IndexFunc(v.Machines, isSuccessor)

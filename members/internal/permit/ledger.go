@@ -1,4 +1,8 @@
-// This file keeps what is stored about a deploy: its permits, its lost canaries and its deadline.
+// This file keeps what is stored about a deploy up to date: its permits, its lost canaries and its timers.
+//
+// A bad release shows itself in one of two ways. Its command may run and fail its check, and the timer of the slot then
+// reaches the tolerance, which is the deadline. Or it may take the whole machine down. The service cannot tell that from an
+// accident, so it counts the loss, and passes the permit on to the successor in the same slot.
 
 package permit
 
@@ -10,8 +14,10 @@ import (
 )
 
 const (
-	// A deploy fails once it has lost so many canaries. The first loss may be an accident, and spot machines are often taken.
-	maxUnexcusedLosses, maxLosses = 2, 20
+	// maxUnexcusedLosses is how many canaries a deploy loses without an excuse before it fails. The first may be an accident.
+	maxUnexcusedLosses = 2
+	// maxLosses is that limit for all losses. It is high because spot machines are often taken.
+	maxLosses = 20
 	// maxResets gives a command three starts, as the limit on its exits does.
 	maxResets = 2
 	// MaxReboots fails a program that reboots its machine, and leaves room for a setup that installs a kernel and for accidents.
@@ -23,9 +29,16 @@ func (g *Group) Grant(batch []int) {
 	for i := range g.Slots {
 		switch s := &g.Slots[i]; {
 		case g.hasUsedPermit(s):
+			// It is too late to change this permit.
 		case slices.Contains(batch, i):
-			s.Permit = program.Permit{Attempt: s.Machine, Release: g.Release, Grace: s.Permit.Grace,
-				WasUsed: s.hasRestarted(), WasDown: g.wasDown(s), Excused: s.MayBeLost}
+			s.Permit = program.Permit{
+				Attempt: s.Machine,
+				Release: g.Release,
+				Grace:   s.Permit.Grace,
+				WasUsed: s.hasRestarted(),
+				WasDown: g.wasDown(s),
+				Excused: s.MayBeLost,
+			}
 		case s.Permit.Release == g.Release:
 			s.Permit.Release = ""
 		}
@@ -62,8 +75,10 @@ func (g *Group) Review(elapsed time.Duration) {
 	}
 	for i := range g.Slots {
 		s := &g.Slots[i]
+		// The order matters: endsPermit reads the permit and the timer that these two update.
 		g.followMachine(s)
-		if g.advanceTimer(s, elapsed); g.endsPermit(s, isProven) {
+		g.advanceTimer(s, elapsed)
+		if g.endsPermit(s, isProven) {
 			g.endPermit(s)
 		}
 	}
@@ -90,19 +105,24 @@ func (g *Group) enrollNewMachines() {
 	}
 }
 
-// followMachine counts the loss of a machine with a permit, and passes that permit on to its successor.
+// followMachine keeps the permit of a slot with the slot's present machine. If the machine that had the permit is gone, it
+// counts the loss, and the successor takes the permit over once it may have started.
 func (g *Group) followMachine(s *Slot) {
 	p := &s.Permit
 	if p.Attempt != 0 && p.Attempt != s.Machine {
-		g.countLoss(s)
+		g.countLoss(s) // This comes first, because it reads the excuse of the lost machine.
 		*p = program.Permit{Release: p.Release, WasDown: p.WasDown}
 	}
 	if p.Release == g.Release && s.MayHaveStarted {
-		p.Attempt, p.Excused, p.WasUsed = s.Machine, p.Excused || s.MayBeLost, p.WasUsed || g.hasUsedPermit(s)
+		p.WasUsed = p.WasUsed || g.hasUsedPermit(s)
+		p.Excused = p.Excused || s.MayBeLost
+		p.Attempt = s.Machine
 	}
 }
 
-// countLoss also excuses a loss while another machine survives the release, as when the canary is slow to start.
+// countLoss counts the loss of a slot's machine against the wanted release, if the slot has a permit for that and is still
+// desired. The loss is excused if the permit says so, or if another machine survives the release, as when the canary is slow
+// to start.
 func (g *Group) countLoss(s *Slot) {
 	if s.Permit.Release != g.Release || s.IsSurplus {
 		return
@@ -117,7 +137,8 @@ func (g *Group) countLoss(s *Slot) {
 	}
 }
 
-// endPermit only revokes that of a machine that leaves, because its command keeps its time to stop.
+// endPermit takes the permit from a slot. If its machine is leaving, that may count as a loss, and the permit is only
+// revoked, because the command keeps its time to stop.
 func (g *Group) endPermit(s *Slot) {
 	if !s.hasPermit() || s.Health != Absent {
 		s.Permit = program.Permit{}
@@ -127,15 +148,18 @@ func (g *Group) endPermit(s *Slot) {
 	s.Permit.Release = ""
 }
 
-// endsPermit lets a slot without a machine keep its permit only as the canary. The service cannot tell an accident from a
-// program that kills its machine, so the successor has to show which it was. Only a quorum waits for a successor that is sold out.
+// endsPermit reports whether the permit of a slot has to end now. A machine in service keeps its permit until it is steady.
+//
+// A slot without a machine keeps its permit only as the canary. The service cannot tell an accident from a program that kills
+// its machine, so the successor has to show which it was. Only a quorum waits for a successor that is sold out.
 func (g *Group) endsPermit(s *Slot, isProven bool) bool {
 	isCurrent := s.Permit.Release == g.Release
 	getsNoMachine := s.IsSoldOut || s.Timer.Absent >= g.Tolerance // as when its creates or its destroy keep failing
 	mayReturn := s.hasPermit() && g.IsQuorum                      // a member that leaves stays after all if the others fail meanwhile
 	switch {
 	case s.Health == Steady:
-		return !(isCurrent && s.Version == Behind)
+		hasYetToRestart := isCurrent && s.Version == Behind
+		return !hasYetToRestart
 	case s.hasPermit() && s.Health != Absent, mayReturn:
 		return false
 	case s.IsSurplus, getsNoMachine && !g.IsQuorum && !s.IsUncounted:
@@ -144,30 +168,43 @@ func (g *Group) endsPermit(s *Slot, isProven bool) bool {
 	return isProven || !isCurrent
 }
 
-// advanceTimer counts only the time in which a command runs and fails. A boot, a setup and a silence have limits of their own.
-// It also times the old commands of a quorum, because two members whose checks flap would wait for each other for ever.
+// advanceTimer adds elapsed to the timer of a slot while its command runs and fails, or while it lacks the successor of a
+// canary. A boot, a setup and a silence do not count as failing, because they have limits of their own.
+//
+// In a quorum it also times the old commands, because two members whose checks flap would wait for each other for ever.
 func (g *Group) advanceTimer(s *Slot, elapsed time.Duration) {
 	t := &s.Timer
 	hasSwitched := s.Version != Unknown && t.IsOld != s.hasOldRelease()
-	if isOver := s.Health == Steady || s.AwaitsOthers; isOver || hasSwitched || t.Attempt != s.Machine {
+	isOver := s.Health == Steady || s.AwaitsOthers
+	if isOver || hasSwitched || t.Attempt != s.Machine {
 		*t = program.Timer{}
 	}
-	if isVacantCanary := s.Health == Absent && s.Permit.Release == g.Release; isVacantCanary && !g.IsPaused {
-		t.Attempt, t.IsOld, t.Absent = s.Machine, s.hasOldRelease(), min(t.Absent+elapsed, g.Tolerance)
+
+	isVacantCanary := s.Health == Absent && s.Permit.Release == g.Release
+	if isVacantCanary && !g.IsPaused {
+		t.Attempt = s.Machine
+		t.IsOld = s.hasOldRelease()
+		t.Absent = min(t.Absent+elapsed, g.Tolerance)
 	}
+
 	isTimed := s.Version == Wanted || s.Version == Behind && g.IsQuorum
 	shouldPass := s.Runs && s.HasServed && !s.AwaitsOthers
 	fails := s.Health > Silent && s.Health < Passing
-	if isTimed && shouldPass && fails && !g.IsPaused {
-		t.Attempt, t.IsOld, t.Failing = s.Machine, s.hasOldRelease(), min(t.Failing+elapsed, g.Tolerance)
+	countsAsFailing := isTimed && shouldPass && fails
+	if countsAsFailing && !g.IsPaused {
+		t.Attempt = s.Machine
+		t.IsOld = s.hasOldRelease()
+		t.Failing = min(t.Failing+elapsed, g.Tolerance)
 	}
 }
 
-// Interrupted returns a timer after its command has had to begin again, as after a reboot. A program that needs eight minutes
-// to warm up needs them again then. The resets are limited, or a command that is interrupted often would never fail.
+// Interrupted returns t with its failing time reset, for a command that has had to begin again, as after a reboot. A program
+// that needs eight minutes to warm up needs them again then. The resets are limited, or a command that is interrupted often
+// would never fail.
 func Interrupted(t program.Timer) program.Timer {
 	if t.Failing > 0 && t.Resets < maxResets {
-		t.Failing, t.Resets = 0, t.Resets+1
+		t.Failing = 0
+		t.Resets++
 	}
 	return t
 }

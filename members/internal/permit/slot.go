@@ -1,4 +1,8 @@
 // This file has what is known about a slot, and the function that sums it up.
+//
+// Failed checks alone do not say whether a restart is safe. A command that keeps exiting serves nobody, but a member of a
+// quorum whose check is broken may still vote. So the caller supplies the facts as a Slot, and StateOf reduces them to a
+// State, which says how much a restart would put at risk.
 
 package permit
 
@@ -47,7 +51,7 @@ const (
 	Unheard               // the service has just started, and the machine has had no time to report
 	Silent                // it does not report
 	Sick                  // its command has run for two minutes without passing a check
-	Failing               // likewise, for three checks
+	Failing               // its command has failed three checks in a row
 	Pending               // it does not pass, but it is too early to tell
 	Passing
 	Steady // it has passed for long enough
@@ -89,12 +93,13 @@ const (
 	Broken                   // it is down, and has no good command to come back with
 	Down                     // it is down, but may come back by itself
 	Doubtful                 // it runs and keeps failing its check, probably by its own fault
-	Unready                  // likewise, but the check may be at fault, so it may serve or vote
+	Unready                  // it runs and keeps failing its check, but the check may be at fault, so it may serve or vote
 	Starting                 // it has only just begun to run or to fail
 	Ready                    // it passes its check
 )
 
-// StateOf sums a slot up. Its state gives it its place in the queue, and chooses the rules that apply to it.
+// StateOf returns what a restart of a slot would put at risk. That gives the slot its place in the queue, and chooses the
+// rules that apply to it.
 func (g *Group) StateOf(s *Slot) State {
 	hasYetToWork := s.hasRestarted() || s.WasStopped || !s.HasServed
 	staysIdle := !s.Runs && (s.WasStopped || s.KeepsExiting)
@@ -103,6 +108,8 @@ func (g *Group) StateOf(s *Slot) State {
 	flaps := s.Timer.IsOld && s.Timer.Failing >= g.Tolerance && s.Runs
 	hasFailedBefore := s.FailsAlone && !(s.hasPermit() && s.Version == Wanted) // its restart may have cured that
 	failsSinceLastDeploy := s.WasStopped && s.hasOldRelease()
+
+	// The first case that matches decides.
 	switch {
 	case s.Health <= Silent:
 		return Unreachable
@@ -126,19 +133,20 @@ func (g *Group) DoubtsCheck(s *Slot) bool {
 	return g.StateOf(s).fails() && s.History != Untried && !s.FailsAlone
 }
 
+// fails reports whether a slot in this state runs, and keeps failing its check.
 func (s State) fails() bool { return s == Doubtful || s == Unready }
 
 // hasPermit reports whether the present machine has got a permit, for any release, and has not been steady since.
 func (s *Slot) hasPermit() bool { return s.Machine != 0 && s.Permit.Attempt == s.Machine }
 
-// hasRestarted is hasPermit without the permits that were never used.
+// hasRestarted reports whether the present machine has a permit, for any release, with which it may have restarted.
 func (s *Slot) hasRestarted() bool { return s.hasPermit() && s.Permit.WasUsed }
 
 // isStopped reports whether an order has ended the command, which has not started again.
 func (s *Slot) isStopped() bool { return s.WasStopped && !s.Runs }
 
-// hasUsedPermit reports whether the restart of a slot for the wanted release may have begun. Until then it can be revoked.
-// It also holds for an empty slot that has lost its canary.
+// hasUsedPermit reports whether the restart of a slot for the wanted release may have begun. Until then the permit can be
+// revoked. It also holds for an empty slot that has lost its canary.
 func (g *Group) hasUsedPermit(s *Slot) bool {
 	isUntouched := s.hasOldRelease() && !s.IsOrdered && !s.isStopped()
 	return s.Permit.Release == g.Release && !isUntouched
@@ -146,4 +154,5 @@ func (g *Group) hasUsedPermit(s *Slot) bool {
 
 func (s *Slot) hasOldRelease() bool { return s.Version == Kept || s.Version == Behind }
 
+// awaitsRestart reports whether a slot has to restart, and has a machine that can take the order.
 func (s *Slot) awaitsRestart() bool { return s.Version == Behind && s.Health > Silent }
