@@ -1,7 +1,8 @@
-// This file reads the list that a machine has got from another process.
+// This file finds out which members are in a list that a machine has got from an earlier process. We call that an echo. It shows
+// what the earlier process knew, which an old store may lack (M23).
 //
-// A report has only the version of that list, but the version has a digest of the text. So a process can find out whom the list
-// names, by trying those that can be made of the machines on record.
+// A report has only the version of the list, but the version contains a digest of its text. So we guess a list from the machines
+// on record, and vary the guess until its digest matches.
 
 package group
 
@@ -13,10 +14,10 @@ import (
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
-// These keep a search below 400 lists.
+// These limits keep a search below 400 lists.
 const (
-	maxEchoed       = 9
-	maxWrongGuesses = 2
+	maxEchoed       = 9 // the members in a guess
+	maxWrongGuesses = 2 // the members whose state may differ from the guess
 )
 
 // unnamed stands for the state of a member that a list lacks.
@@ -38,22 +39,25 @@ func (e Echo) CountUp() (n int) {
 	return n
 }
 
-// EchoReader remembers its results for as long as they would be the same. Its zero value is ready.
+// EchoReader turns the versions of lists into echoes. It caches its results until the guess or the sections of the needed groups
+// change. Its zero value is ready to use.
 type EchoReader struct {
 	guess  []machine.Entry
 	needed []Section
 	read   map[string]Echo // by version
 }
 
-// Read fails for a list that has a machine which the store lacks, or that differs too much from the obvious guess: that the members
-// which the provider lists are up, and that the others are gone.
+// Read returns the echo of the list with the given version. It returns the zero Echo if that list has a machine which the store
+// lacks, or if the search would exceed the limits above. The list of v has to begin with the section of its own group.
 func (r *EchoReader) Read(v *View, version string) Echo {
 	if len(v.List.Sections) == 0 {
 		return Echo{}
 	}
-	guess, needed := v.guessList(), v.List.Sections[1:]
+	guess := v.guessList()
+	needed := v.List.Sections[1:]
 	isSame := slices.Equal(guess, r.guess) && slices.EqualFunc(needed, r.needed, Section.equal)
 	if !isSame || r.read == nil {
+		// The guess is copied before the search, which changes it.
 		*r = EchoReader{guess: slices.Clone(guess), needed: needed, read: make(map[string]Echo)}
 	}
 	echo, isRead := r.read[version]
@@ -67,7 +71,8 @@ func (r *EchoReader) Read(v *View, version string) Echo {
 	return echo
 }
 
-// guessList has an entry for each machine of an earlier process.
+// guessList returns the obvious guess, with an entry for each machine of an earlier process. A machine is taken to be up, unless
+// it has never reported to this process and its provider no longer lists it.
 func (v *View) guessList() (guess []machine.Entry) {
 	for _, m := range v.Machines {
 		e := m.Entry
@@ -82,11 +87,13 @@ func (v *View) guessList() (guess []machine.Entry) {
 	return guess
 }
 
+// named returns a copy of guess without the members that the list is taken to lack.
 func named(guess []machine.Entry) []machine.Entry {
 	return slices.DeleteFunc(slices.Clone(guess), func(e machine.Entry) bool { return e.State == unnamed })
 }
 
-// vary changes the states of up to changes entries from an index on, until the list has the version. It reports whether it has.
+// vary searches for the list with the given version, and reports whether it has found it. It may change the states of up to
+// changes entries in guess[from:]. After a success guess holds that list, and otherwise it is as before.
 func (v *View) vary(guess []machine.Entry, from, changes int, version string) bool {
 	sections := slices.Clone(v.List.Sections)
 	sections[0] = Section{Group: v.ID, Members: named(guess)}

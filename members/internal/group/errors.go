@@ -9,18 +9,18 @@ import (
 	"github.com/swactor/provisioning/condition"
 )
 
-// Error is an error for the controller, and the same for a person.
+// Error pairs an error, which goes to the controller, with a concern that says the same to a person.
 type Error struct {
 	Err error
 	Concern
 }
 
-// ErrorFor adds to an error the sentence that a person reads.
+// ErrorFor returns an Error for err. format and args make the sentence that a person reads.
 func ErrorFor(err error, reason condition.Reason, needsPerson bool, format string, args ...any) Error {
 	return Error{err, Concern{Text: fmt.Sprintf(format, args...), NeedsPerson: needsPerson, Reason: reason}}
 }
 
-// AllErrors includes those of the kind.
+// AllErrors returns the present errors of the group, including those of its kind.
 func (v *View) AllErrors() (all []Error) {
 	if v.unreachable != nil {
 		all = append(all, ErrorFor(v.unreachable, condition.NoAddress, true, "The list of %s is incomplete: %v", v.ID, v.unreachable))

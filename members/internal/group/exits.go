@@ -1,4 +1,10 @@
 // This file replaces the machines of a plain group whose command keeps exiting (M5).
+//
+// A new machine helps only if the old one, or its spec, is at fault. So there are two cases:
+//
+//   - The spec has never worked. The third exit in half an hour then fails the machine; see takeCrashed.
+//   - The spec has worked before, so the cause may be elsewhere, such as a database that is down. Package exits then compares
+//     the machine with the others of its group; see compareExits.
 
 package group
 
@@ -19,20 +25,23 @@ const (
 	testReason     = "its command keeps exiting, and only a new machine can show whether this one is at fault"
 )
 
+// noteExit records an exit twice: in Exits for takeCrashed, and in ExitRecord for compareExits.
 func (p Plain) noteExit(m *machine.Machine) {
 	m.Exits.Add(p.Now)
 	m.ExitRecord.Add(p.Now.AsTime())
 }
 
-// takeCrashed returns the machines whose spec has yet to work, and whose command has exited too often, each of them once.
-// It also forgets the exits that no longer count against any machine.
+// takeCrashed returns the machines whose spec has yet to work, and whose command has exited too often. It forgets their exits, so
+// that it returns each of them once. It also forgets the exits that no longer count against a machine.
 func (p Plain) takeCrashed() (crashed []*machine.Machine) {
 	for _, m := range p.Machines {
 		switch {
 		case p.awaitsWork(m):
+			// Its exits are kept. This case comes first, because the next one excuses every machine that leaves.
 		case p.ExcusesExits(m):
 			m.ForgetExits()
 		case m.SpecHasWorked:
+			// compareExits judges this machine.
 			if m.Exits.ReachLimit() && !m.ExitRecord.KeepsExiting() {
 				m.Exits.Forget()
 			}
@@ -44,7 +53,8 @@ func (p Plain) takeCrashed() (crashed []*machine.Machine) {
 	return crashed
 }
 
-// awaitsWork reports whether a machine leaves as planned, and its exits decide whether it is still of use; see isOfUse.
+// awaitsWork reports whether a machine leaves as planned, and its exits still matter. They decide whether it goes on waiting for
+// the work of its users; see isOfUse.
 func (p Plain) awaitsWork(m *machine.Machine) bool {
 	return p.yieldsToWork(&m.Node) && !p.NeedIsDown && !p.IsOnTrial(m)
 }
@@ -76,10 +86,11 @@ func (p Plain) compareExits() (verdicts []Verdict) {
 	return verdicts
 }
 
+// exitTolerance returns the tolerance that package exits applies. It is at least the time that an excuse may take to show.
 func (p Plain) exitTolerance() time.Duration { return max(p.Tolerance, p.verdictAfter()) }
 
-// sharesExits reports whether a machine is kept because its command works on no other either. Its failed checks are
-// then no reason for a suspicion.
+// sharesExits reports whether a machine is kept because its command works on no other machine either. Its failed checks are
+// then no reason to suspect it.
 func sharesExits(m *machine.Machine) bool {
 	return m.SpecHasWorked && m.ExitRecord.IsShared() && !m.Leaves()
 }

@@ -1,4 +1,7 @@
-// This file says how a kind of group plugs into the rules that all groups share.
+// This file defines Kind, through which a quorum, a gang or a task changes the rules that all groups share.
+//
+// A kind does that in two ways. Its methods make the decisions that differ, and are divided by subject into the interfaces below.
+// Its Traits are flags that the shared rules read.
 
 package group
 
@@ -14,9 +17,9 @@ import (
 // Kind has the decisions in which groups differ. [Plain] is the simplest, and the others embed it for what they do not change.
 // No method changes the controller, the store or a machine. They return what the keeper has to do.
 type Kind interface {
-	// Reset forgets all that is not in the memo of the View.
+	// Reset makes the kind forget all that is not in the memo of the View.
 	Reset()
-	// SucceedKind follows [View.TakeOver]. was has the same Traits.
+	// SucceedKind takes over the state of the previous kind, which has the same Traits. It is called after [View.TakeOver].
 	SucceedKind(was Kind)
 	// IsIdle reports whether nothing is due, so that a look would find nothing unless a record or a report has changed.
 	// A kind with a time limit of its own has to override it.
@@ -30,19 +33,21 @@ type Kind interface {
 	StatusRules
 }
 
-// LookRules are the parts of a look in which groups differ, in the order in which the keeper calls them.
+// LookRules are the steps of a look in which groups differ, in the order in which the keeper calls them. In a look, the keeper
+// reads the records of a group and brings its View up to date.
 type LookRules interface {
 	// JudgesSpecOf reports whether the failure of a machine may count against its spec, so that NewSpec has to be known.
 	JudgesSpecOf(m *machine.Machine) bool
 	// FollowSpec takes the desired state of the group, which may be nil.
 	FollowSpec(spec *provisioning.NodeGroupSpec)
-	// ExpectOrphans is called once Orphans is up to date, and may add to it. adoptable has those that could return now.
+	// ExpectOrphans may add machines to Orphans, which the keeper has just filled. adoptable has the orphans that could return
+	// to their slots now.
 	ExpectOrphans(adoptable []provisioning.ExternalKey)
-	// LookAtRecords does all that the records and the time decide. The list is still that of the last look.
+	// LookAtRecords applies the rules that depend on the records and the time. The list is still that of the last look.
 	LookAtRecords(l Look)
-	// LookAtNeeds is called once the list is up to date.
+	// LookAtNeeds applies the rules that depend on the needed groups. It is called once the list is up to date.
 	LookAtNeeds()
-	// FollowNeededProgram is called once Neighbors is up to date.
+	// FollowNeededProgram reacts to the programs of the needed groups. It is called once Neighbors is up to date.
 	FollowNeededProgram()
 	// Misfits returns the machines that have to go because they cannot take the wanted program.
 	Misfits() []Verdict
@@ -61,15 +66,15 @@ type Look struct {
 
 // ReportRules turn a report into an answer, in the order in which the keeper calls them.
 type ReportRules interface {
-	// HearStranger takes the place of all others for a machine that is no member.
+	// HearStranger notes a report from a machine that is no member. The methods below are not called for such a report.
 	HearStranger(key provisioning.ExternalKey)
-	// Preview gets a report even if the keeper cannot answer it.
+	// Preview shows the kind a report before the keeper decides whether it may answer.
 	Preview(r *machine.Report)
 	// BeforeReport and AfterReport are called around the moment at which a machine takes its report. before is the report
 	// that it has replaced, and exited says that the command has exited in between.
 	BeforeReport(m *machine.Machine, r *machine.Report)
 	AfterReport(m *machine.Machine, before *machine.Report, exited bool)
-	// GiveOrder turns the order run into the order that the machine gets. It changes nothing else.
+	// GiveOrder changes d, which starts with OrderRun, into the decision that the machine gets. It changes nothing but d.
 	GiveOrder(m *machine.Machine, d *machine.Decision)
 	// Amend sets the parts of an answer that depend on the kind. The keeper may still change Version.
 	Amend(m *machine.Machine, a *Amendment)
@@ -88,9 +93,9 @@ type Amendment struct {
 
 // LeaveRules say when a machine may go.
 type LeaveRules interface {
-	// Turns returns nil unless the machines leave one at a time.
+	// Turns returns the rules by which the machines leave one at a time, or nil if they do not.
 	Turns() Turns
-	// OwesOutputs reports whether a machine has to stay until it has delivered.
+	// OwesOutputs reports whether a machine has to stay until it has delivered its outputs.
 	OwesOutputs(m *machine.Machine) bool
 	// Retires reports whether a member is about to be replaced, so that new users should not rely on it alone (M19).
 	Retires(m *machine.Machine) bool
@@ -98,7 +103,7 @@ type LeaveRules interface {
 	WhyRefuseShape() string
 }
 
-// Turns decide which member of a group with data may leave (M7).
+// Turns decide which member of a group with data may leave (M7). The turn is the permission to do so, and one member has it at a time.
 type Turns interface {
 	// Advance says why a member has to stay, or lets it go and returns "".
 	Advance(m *machine.Machine) string
@@ -183,15 +188,16 @@ type StatusRules interface {
 	ConcernsOfGroup() []Concern
 	ConcernOf(m *machine.Machine) (c Concern, has bool)
 	Errors() []Error
-	// AddAdvice has the last word on all concerns of the group.
+	// AddAdvice gets all concerns of the group, and returns them as they are to be shown.
 	AddAdvice(all []Concern) []Concern
 	// IsInOutage reports whether no machine could pass its check now, so that a failure says nothing about it (M4).
 	IsInOutage() bool
-	// AwaitsHearsay reports whether the list may name a member that is long gone, because the store is old (M23).
+	// AwaitsHearsay reports whether the list may name a member that is long gone, because the store is old. Hearsay is what
+	// the living members know about it (M23).
 	AwaitsHearsay() bool
 	// HasWorkingMember reports whether an erasure of the group would destroy data that is in use.
 	HasWorkingMember() bool
-	// OutlineMajority returns nil unless the group needs a majority.
+	// OutlineMajority describes the majority of the group, or returns nil if the group needs none.
 	OutlineMajority() *membership.Majority
 	// RestsForBadSpec reports whether the group has given its machines back because the provider does not accept its spec.
 	RestsForBadSpec() bool
@@ -211,8 +217,11 @@ type Traits struct {
 	IsFinite bool
 }
 
-// SetKind is called by the constructor of a kind.
-func (v *View) SetKind(k Kind, t Traits) { v.Kind, v.Traits = k, t }
+// SetKind attaches a kind and its traits to the view. The constructor of each kind calls it.
+func (v *View) SetKind(k Kind, t Traits) {
+	v.Kind = k
+	v.Traits = t
+}
 
 // Verdict is what the controller has to learn about a machine. AgentFailed has it replaced, and NodeLost ends it without a drain.
 type Verdict struct {

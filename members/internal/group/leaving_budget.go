@@ -1,8 +1,10 @@
 // This file keeps enough servers of a plain group at work while a person drains them.
 //
-// The controller begins a requested drain at once, and a deploy does not ask it before a restart. So a loop over the slots of a
-// group, or one drain beside a deploy, could stop every server. Such a drain is held until the group can spare the machine.
-// If the drain comes first, the deploy spares the last server instead.
+// The controller begins a requested drain at once, and a deploy does not ask the controller before a restart. So a loop that
+// drains each slot of a group, or one drain during a deploy, could stop every server. Two rules prevent that:
+//
+//   - The drain is held until the group can spare the machine; see IsDrainedAtWork and WhyNotSpared.
+//   - If the drain comes first, the deploy spares the last server instead; see expectsRelief.
 
 package group
 
@@ -14,7 +16,8 @@ import (
 	"github.com/swactor/provisioning/members/internal/permit"
 )
 
-// vacancyTime is how long a deploy waits for a slot to get a machine, because its destroy or its creates may keep failing.
+// vacancyTime is how long a deploy waits for a slot to get a machine. The wait needs a limit, because the destroy or the creates
+// of that slot may keep failing.
 const vacancyTime = 10 * time.Minute
 
 // Successors says whether a group can get other machines.
@@ -23,7 +26,8 @@ type Successors struct {
 	IsHalted bool // the rollout, which then rents no stand-in
 }
 
-// IsDrainedAtWork reports whether a person has asked a machine to leave that still works, and that nothing forces to go now.
+// IsDrainedAtWork reports whether a person has drained a server that may still work, and that nothing forces to go now. Such a
+// drain can wait until the group can spare the machine.
 func (v *View) IsDrainedAtWork(m *machine.Machine) bool {
 	isDrained := m.Scripted && m.Leave.Requested
 	mustGoNow := !m.Desired || m.HasNotice() || v.Ends
@@ -31,14 +35,18 @@ func (v *View) IsDrainedAtWork(m *machine.Machine) bool {
 	return v.hasServers() && isDrained && !mustGoNow && mayWork
 }
 
+// hasServers reports whether the machines of the group serve independently and for good, unlike those of a quorum, a gang, a task
+// or a sidecar.
 func (v *View) hasServers() bool { return !v.IsCoupled && !v.IsFinite && !v.Sidecar }
 
-// expectsRelief reports whether only one server works, and a slot without a machine in service can get one. d may be nil.
+// expectsRelief reports whether the only working server can expect a second one, which we call its relief. That is so if some
+// desired slot has no machine in service, and is not sold out. A deploy then waits before it restarts that server. d may be nil.
 func (v *View) expectsRelief(d *deploy, around Surroundings) bool {
 	if d == nil || !v.hasServers() || v.Slots <= v.budget || around.IsScaled() {
 		return false
 	}
-	isFilled, working := make(map[int]bool), 0
+	isFilled := make(map[int]bool)
+	working := 0
 	for i, m := range v.Machines {
 		isFilled[m.Index] = d.Slots[i].Health != permit.Absent
 		if d.StateOf(&d.Slots[i]) == permit.Ready {
@@ -56,7 +64,9 @@ func (v *View) expectsRelief(d *deploy, around Surroundings) bool {
 	return false
 }
 
-// WhyNotSpared says why the group cannot do without a machine yet, or returns "".
+// WhyNotSpared says why the group cannot do without a machine yet, or returns "". With 3 slots and a MaxUnavailable of 1, for
+// example, two other machines have to be at work. A slot that is refused a machine lowers that number. But one other machine is
+// always needed, unless MaxUnavailable covers all slots and no stand-in is to be expected.
 func (v *View) WhyNotSpared(m *machine.Machine, successors Successors) string {
 	needed := v.Slots - v.budget - successors.Refused
 	getsStandIn := v.hasSurge && successors == Successors{}
@@ -75,7 +85,8 @@ func (v *View) WhyNotSpared(m *machine.Machine, successors Successors) string {
 	return fmt.Sprintf("its group needs %d at work without it, and has %d; it stops when enough others work, or if you force its drain", needed, others)
 }
 
-// staysAtWork reports whether a machine works, and has not had its turn to stop. One whose drain is held still counts.
+// staysAtWork reports whether a machine works, and is not about to stop or restart. It still counts while a drain that a person
+// has asked for is held.
 func (v *View) staysAtWork(m *machine.Machine) bool {
 	isLetGo := m.Leave.Busy || m.Departure.IsReleased() || m.Departure.IsUnlisted()
 	goesAnyway := m.Leaves() && !m.Leave.Requested

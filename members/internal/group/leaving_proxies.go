@@ -1,8 +1,9 @@
 // This file keeps requests away from a server that leaves as planned (M19).
 //
-// A proxy learns of a new list only with its next report, and then needs time to reload. So the server leaves the lists at
-// the moment that it is free to go, and its SIGTERM waits until the proxies have applied such a list. As in a deploy, the
-// wait is limited to unlistTime; see program_proxies.go.
+// A proxy is a machine that needs the group of the server, and follows its list with a change command, as a load balancer does.
+// It learns of a new list only with its next report, and then needs time to reload. So the server leaves the lists at the moment
+// that it is free to go, and its SIGTERM waits until the proxies have applied such a list. As in a deploy, the wait is limited to
+// unlistTime; see program_proxies.go.
 
 package group
 
@@ -12,8 +13,8 @@ import (
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
-// AwaitProxies is for a machine that nothing else keeps. It takes the machine out of the lists of its proxies, and reports
-// whether its stop has to wait for them. proxies are the groups that need this one, and follow their lists.
+// AwaitProxies takes a machine out of the lists of its proxies, and reports whether its stop has to wait for them. Call it only
+// once nothing else holds the machine. proxies are the groups that need this one, and follow their lists.
 func (v *View) AwaitProxies(m *machine.Machine, proxies []*View) (waits bool) {
 	if !slices.ContainsFunc(proxies, (*View).hasWorkingProxy) || !v.canHandRequestsOver(m) {
 		return false
@@ -44,7 +45,8 @@ func (v *View) canHandRequestsOver(m *machine.Machine) bool {
 // HasOtherServer reports whether another machine stays that can take the requests of m.
 func (v *View) HasOtherServer(m *machine.Machine) bool {
 	return slices.ContainsFunc(v.Machines, func(other *machine.Machine) bool {
-		stays := !other.Leaves() || v.KeepsData || v.IsDrainedAtWork(other) // the latter two leave in turn
+		// A member of a quorum and a drained server stay until the group can spare them.
+		stays := !other.Leaves() || v.KeepsData || v.IsDrainedAtWork(other)
 		serves := other.Passes(v.Now) || v.settledStateOf(&other.Node) == machine.Up
 		return other != m && stays && serves
 	})
@@ -58,8 +60,11 @@ func (v *View) isWorkingProxy(m *machine.Machine) bool {
 	return isInService && (v.MayYetReport(m) || m.Reports(v.Now) && m.RunsCommand())
 }
 
-// withoutUnlisted shows the member of a quorum as leaving that waits for the proxies. Only they see that, because it may
-// still have to give its turn back, and its peers would have removed it from their cluster by then.
+// withoutUnlisted returns the section s of a quorum as the group user is to see it. If the holder of the turn waits for its
+// proxies, they see it as leaving, unless that would leave them without an address.
+//
+// Only the proxies see that. The member may still have to give its turn back, and its peers would have removed it from their
+// cluster by then.
 func (v *View) withoutUnlisted(s Section, user *View) Section {
 	if v.Memo.Turn.Attempt == 0 {
 		return s

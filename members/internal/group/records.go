@@ -1,4 +1,5 @@
-// This file says what a kind may read beyond its own view.
+// This file has what a kind may read beyond its own view: the records of the controller, and the views of the other groups.
+// It also tells the members of a group from its orphans, which are the machines of the group that no slot remembers.
 
 package group
 
@@ -54,7 +55,8 @@ func (v *View) IsForgotten(key provisioning.ExternalKey) bool {
 	return Of(key.Node) == v.ID && v.ByKey[key] == nil
 }
 
-// AddOrphan ignores a second machine of a member's attempt, which a repeated create has made.
+// AddOrphan adds a machine to Orphans if it belongs to this group and is no member. So it ignores a second machine with the key
+// of a member, which a repeated create has made.
 func (v *View) AddOrphan(key provisioning.ExternalKey) {
 	if v.IsForgotten(key) {
 		v.Orphans = append(v.Orphans, key)

@@ -1,4 +1,7 @@
 // This file tells the silence of one machine from that of all, which says nothing about any of them (M2).
+//
+// Suppose that the network of the service is cut for 20 seconds. A report is normally too old by then, even if its machine is well.
+// Silence remembers that gap, so that the lists can show such machines as up until they have had time to report again.
 
 package group
 
@@ -24,7 +27,8 @@ type Silence struct {
 	lastReportAt     clock.Instant
 }
 
-// at returns the silence as it is now. One that follows the last before all had time to report continues it.
+// at returns the silence brought up to now. If a gap begins before all machines have had time to report after the last one, the
+// two count as one silence.
 func (s Silence) at(now clock.Instant) Silence {
 	if now.Since(s.lastReportAt) >= longestGap {
 		if s.lastReportAt.Since(s.endedAt) >= returnTime {
@@ -35,8 +39,9 @@ func (s Silence) at(now clock.Instant) Silence {
 	return s
 }
 
+// Hear notes a report from any machine.
 func (s *Silence) Hear(now clock.Instant) {
-	*s = s.at(now)
+	*s = s.at(now) // This comes first, because it measures the gap since the previous report.
 	s.lastReportAt = now
 }
 

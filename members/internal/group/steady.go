@@ -1,4 +1,7 @@
 // This file says on which machines a group may rely while another one leaves or restarts (M7, M20).
+//
+// One good check is not enough for that. A machine is steady once it has been healthy without a break for SteadyAfter, and is not
+// restarting its command. WhyUnsteady says what a machine still lacks.
 
 package group
 
@@ -18,9 +21,10 @@ const (
 	SickTime = 2 * time.Minute
 )
 
+// NotListened is the reason for a wait while the keeper has not listened for long enough to judge the members.
 const NotListened = "the service has to hear from all members first"
 
-// IsHealthy reports whether a member works, and has not been let go.
+// IsHealthy reports whether a member works, and has neither been let go nor got the turn to leave.
 func (v *View) IsHealthy(m *machine.Machine) bool {
 	if m.Leaves() {
 		return m.Passes(v.Now) && v.IsHeld(&m.Node) && v.Memo.Turn.Attempt != m.Attempt()
@@ -28,10 +32,13 @@ func (v *View) IsHealthy(m *machine.Machine) bool {
 	return m.Passes(v.Now) && !m.SeemsLost
 }
 
+// HasApplied reports whether a machine has applied the present list, apart from suspicions; see List.roster. It is true for a
+// machine without the script, which gets no list.
 func (v *View) HasApplied(m *machine.Machine) bool {
 	return !m.Scripted || strings.HasPrefix(m.Report.Applied, v.List.roster)
 }
 
+// NotApplied returns the reason for a wait until a machine has applied the list, with advice if there is any.
 func (v *View) NotApplied(m *machine.Machine) string {
 	text := fmt.Sprintf("%s has not applied the present list of members", m.Key.Node)
 	if advice := v.AdviseOnChange(m); advice != "" {
@@ -40,6 +47,7 @@ func (v *View) NotApplied(m *machine.Machine) string {
 	return text
 }
 
+// SteadyAfter returns how long a machine has to be healthy before others may rely on it. MinReadySeconds can lengthen that time.
 func (v *View) SteadyAfter() time.Duration { return max(SteadyTime, v.minReady) }
 
 func (v *View) isSteady(m *machine.Machine) bool {

@@ -1,4 +1,7 @@
 // This file passes a view on to the next tenant of its group, which may have other settings.
+//
+// Without that, each change of the settings would lose all that the machines have reported. The new view takes the state of the
+// old one in TakeOver, and Resume then accounts for the time in which neither has listened.
 
 package group
 
@@ -18,30 +21,40 @@ func (v *View) HasProgramOf(other *View) bool {
 	return v.Own.Digest == other.Own.Digest
 }
 
-// TakeOver takes all that another view knows. That one is left with copies, because a call may still be using it.
+// TakeOver gives v all that the view was knows. was is left with copies of its machines, because a call may still be using it.
 func (v *View) TakeOver(was *View) {
 	v.facts = was.facts
-	v.Program, v.platforms = was.Program.Clone(), slices.Clone(was.platforms)
+	v.Program = was.Program.Clone()
+	v.platforms = slices.Clone(was.platforms)
 	if v.Own == nil {
 		v.programFacts = programFacts{Neighbors: was.Neighbors}
 	}
-	was.Machines, was.ByKey, was.Orphans, was.Forgotten = nil, make(map[provisioning.ExternalKey]*machine.Machine), nil, nil
+
+	// These belong to v now.
+	was.Machines = nil
+	was.ByKey = make(map[provisioning.ExternalKey]*machine.Machine)
+	was.Orphans = nil
+	was.Forgotten = nil
 	for _, m := range v.Machines {
-		same := new(*m)
-		was.Machines, was.ByKey[m.Key] = append(was.Machines, same), same
+		copied := new(*m) // The copy is made before AwaitProgram changes m.
+		was.Machines = append(was.Machines, copied)
+		was.ByKey[m.Key] = copied
 		if !v.HasProgramOf(was) {
 			m.AwaitProgram()
 		}
 	}
 }
 
-// Resume follows TakeOver once reports arrive again. stored is the memo in the store, and gap is for how long nobody has listened.
+// Resume puts a view back to work after TakeOver, once reports arrive again. stored is the memo in the store, and gap is for how
+// long nobody has listened.
 func (v *View) Resume(stored Memo, gap time.Duration, hasNewController bool) {
-	v.Stored, v.IsStored, v.resumedAt = stored, v.IsStored && v.Stored.Equal(stored), v.Now
+	v.IsStored = v.IsStored && v.Stored.Equal(stored) // This needs the old v.Stored, so it comes first.
+	v.Stored = stored
+	v.resumedAt = v.Now
 	for _, m := range v.Machines {
 		m.Contact.Resume(gap, hasNewController)
 	}
-	if gap >= machine.ReportInterval { // a machine may seem silent only because of that
+	if gap >= machine.ReportInterval { // A machine may seem silent only because of the gap.
 		v.ListenAnew()
 	}
 }
