@@ -1,4 +1,5 @@
-// This file tells the renter whether the ranks work, and whether they make progress (M8).
+// This file tells the renter whether the ranks work, and whether they make progress (M8). A gang that idles for too long
+// gives its machines back, so ranks that may still be working behind a network cut must not count as idle.
 
 package gang
 
@@ -27,7 +28,8 @@ func (g *Gang) Activity() Activity {
 	return Works
 }
 
-// isKnownToIdle is false for a silent rank that ran when it was last heard, because it runs on without the service (M2).
+// isKnownToIdle reports whether it is safe to assume that the command of a rank does not run. That is not so for a silent
+// rank that ran when it was last heard, because it runs on without the service (M2).
 func isKnownToIdle(m *machine.Machine) bool {
 	switch {
 	case !m.Scripted:
@@ -35,6 +37,7 @@ func isKnownToIdle(m *machine.Machine) bool {
 	case m.Contact.IsHeard():
 		return !m.Command.Runs()
 	}
+	// This process has never heard the rank, but an earlier process may have started it.
 	return !m.Contact.IsInherited() || !m.WasReady || m.Unproven
 }
 

@@ -1,4 +1,5 @@
-// This file says what a gang does with a report, and at a look.
+// This file makes a gang a [group.Kind]. Its methods are the entry points that the keeper calls for each report and at each
+// look. They pass the work on to the rounds (round.go), the blame (verdict.go, blame.go) and the renter (supply.go).
 
 package gang
 
@@ -31,12 +32,14 @@ func New(view *group.View) *Gang {
 	return g
 }
 
+// Reset forgets the failures so far, and all about the renting that is not in the memo.
 func (g *Gang) Reset() {
 	g.Blame.Reset()
 	g.Renter = Renter{RentMemo: g.Memo.Rent}
 }
 
-// SucceedKind gives another size its own time to find machines.
+// SucceedKind takes over the state of the gang that g replaces. If the size has changed, the renter keeps only its memo, so
+// that the new size gets its own time to find machines.
 func (g *Gang) SucceedKind(last group.Kind) {
 	was := last.(*Gang)
 	g.Blame.Succeed(was.Blame)
@@ -47,17 +50,20 @@ func (g *Gang) SucceedKind(last group.Kind) {
 	}
 }
 
+// AfterReport notes the fault that a report shows, if any, and judges the round if that is over.
 func (g *Gang) AfterReport(m *machine.Machine, _ *machine.Report, _ bool) {
-	g.NoteFault(m)
+	g.NoteFault(m) // This comes first, because the verdict has to include the fault of m.
 	g.JudgeRound(m)
 }
 
+// GiveOrder tells a rank whether to run, wait or stop, and in which round.
 func (g *Gang) GiveOrder(m *machine.Machine, d *machine.Decision) {
 	d.Order, d.Round, d.Why = g.OrderRank(m)
 	g.HoldIfReplaced(m, d)
 	g.AwaitNeeds(d)
 }
 
+// TakeVerdicts reports the ranks that are to blame, that do not stop in time, or that are missing.
 func (g *Gang) TakeVerdicts() []group.Verdict {
 	return slices.Concat(g.DueReplacements(), g.TakeHung(false), g.MissingRanks())
 }
@@ -67,8 +73,10 @@ func (g *Gang) MissingRanks() []group.Verdict {
 	return append(g.VanishedRanks(), group.VerdictsOn(g.TakeMissed(), core.Missed, "")...)
 }
 
+// JudgesSpecOf is always true, because blameProgram needs NewSpec for every rank.
 func (g *Gang) JudgesSpecOf(*machine.Machine) bool { return true }
 
+// Misfits retires the ranks that cannot share a round with the others; see OddRanks. It retires none during a pause.
 func (g *Gang) Misfits() []group.Verdict {
 	if g.Paused {
 		return nil
@@ -77,7 +85,8 @@ func (g *Gang) Misfits() []group.Verdict {
 	return group.VerdictsOn(odd, provisioning.RetireRequested, "other ranks have another image, which goes with another program")
 }
 
-// WorkOf includes the size, because all ranks start again when that changes.
+// WorkOf returns a text that changes with the program and with the size, because all ranks start again for either. It returns
+// "" for a gang without a Program.
 func (g *Gang) WorkOf(*provisioning.NodeGroupSpec) string {
 	if g.Own == nil {
 		return ""
@@ -85,7 +94,8 @@ func (g *Gang) WorkOf(*provisioning.NodeGroupSpec) string {
 	return fmt.Sprint(g.Count, "-", g.Own.RunDigest)
 }
 
-// IsIdle is false while the gang rests, or waits for its turn to rent.
+// IsIdle reports whether a look would find nothing to do. That is not so while the gang rests, waits for its turn to rent, or
+// has the error that its rounds keep failing, because time alone can end each of these.
 func (g *Gang) IsIdle() bool {
 	isRenting := g.Renter.Rests() || g.Renter.queued.Runs || g.isAskedToWake
 	return g.Plain.IsIdle() && !isRenting && g.describeStreak() == ""
@@ -107,6 +117,7 @@ func (g *Gang) RankConcerns() []group.Concern {
 	return []group.Concern{{Text: fmt.Sprintf("The gang %s is not complete: %s", g.ID, why), Wait: why}}
 }
 
+// Errors returns an error while the rounds keep failing and no machine is to blame.
 func (g *Gang) Errors() []group.Error {
 	why := g.describeStreak()
 	if why == "" {

@@ -1,4 +1,5 @@
-// This file says what the rounds have to know about the work that they run.
+// This file defines Job, which lets the same rounds and the same blame serve two kinds of work. A task ends, and has a
+// limited number of restarts. Any other gang starts again whatever its commands do.
 
 package gang
 
@@ -16,10 +17,12 @@ type Job interface {
 	HasExcuse(m *machine.Machine) bool
 	// AwaitsVerdict reports whether such an excuse may still show.
 	AwaitsVerdict(m *machine.Machine) bool
-	// MayBeBlamed is false if the first fault of a round says nothing about its machine.
+	// MayBeBlamed reports whether the first fault of a round says anything about its machine, the suspect. faulty is the
+	// number of ranks that have a fault.
 	MayBeBlamed(suspect *machine.Machine, faulty int) bool
-	// CountFailure and CountExcused take the verdict on a round, and the rank that has failed first.
+	// CountFailure records a round that has failed without an excuse. first is the suspect, or else the first rank to fail.
 	CountFailure(first *machine.Machine)
+	// CountExcused records a round whose failure is excused. first is a rank whose fault has been forgiven.
 	CountExcused(first *machine.Machine)
 }
 

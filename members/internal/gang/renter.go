@@ -1,7 +1,10 @@
-// This file rents all machines of a gang or none (M8). supply.go feeds it, and sizer.go in package members carries out its decisions.
+// This file rents all machines of a gang or none (M8), because an incomplete gang costs money and does nothing. supply.go
+// gives the Renter a Supply, and sizer.go in package members sets the count that the Renter chooses.
 //
-// A try lasts from the moment that a gang stops working, or begins to rent, until it works or gives its machines back.
-// This file decides when a try has failed, and rest.go how long the gang then rests.
+// A try lasts from the moment that a gang stops working, or begins to rent, until it works or gives its machines back. This
+// file decides when a try has failed, and rest.go how long the gang then rests. For example, a gang of eight gets seven
+// machines, and the last one is sold out. After RefusalTime, Size returns 0. After the rest it returns 8 again, once the gang
+// has its turn, that is, once no other gang is ahead of it.
 
 package gang
 
@@ -16,6 +19,7 @@ import (
 )
 
 const (
+	// RefusalTime is how long a slot may be refused a machine before the gang gives the others back.
 	RefusalTime = 90 * time.Second
 	// RejectionTime takes the place of RefusalTime if the provider names no cause, because that may pass by itself.
 	RejectionTime = 5 * time.Minute
@@ -30,31 +34,33 @@ const (
 type Activity uint8
 
 const (
+	// Idles means that the gang cannot work, because it lacks a rank or a needed group.
 	Idles Activity = iota
+	// Works means that it has what it needs to work. Its rounds may still fail, which is a matter for Blame.
 	Works
 	// MayWork is for a time that must not count against a gang, and does not clear it either. Its ranks may be
 	// at work behind a network cut, or it waits for a drain or for the result of a call.
 	MayWork
 )
 
-// Supply says how a gang's renting goes.
+// A Supply is all that a Renter knows about the slots and the ranks of its gang at one moment.
 type Supply struct {
 	Now  clock.Instant
 	Wall time.Time
 
-	Wanted       int    // 0 if the group is not in the desired state
-	Count        int    // in the desired state
+	Wanted       int    // the size of the gang, or 0 if it is not in the desired state or needs no machines
+	Count        int    // the count that the desired state has now
 	Spec         string // a digest of what it and its needed groups rent; empty while it works
 	Alternatives int
 	BilledPer    time.Duration
 	MaxRest      time.Duration // or 0
 	Paused       bool
-	Halted       bool // its rollout
+	Halted       bool // its rollout is halted
 
 	// Machines has the attempt of each slot whose machine has not begun to leave, and 0 for any other slot.
 	Machines []provisioning.NodeAttemptID
 	Rented   int    // how many those are
-	Billed   bool   // for any machine, even one that leaves
+	Billed   bool   // some machine is billed, even if it leaves
 	Vacant   bool   // a slot has no machine, for any reason
 	Refusal  string // why a slot is refused a machine, or ""
 	Unnamed  bool   // the provider has named no cause for any refusal
@@ -71,26 +77,27 @@ type Supply struct {
 // Renter chooses the count of a gang.
 type Renter struct {
 	group.RentMemo
-	looked    bool
+	looked    bool // observe has been called, last at lookedAt
 	lookedAt  clock.Instant
-	halted    bool
+	halted    bool            // Supply.Halted at that call
 	queued    clock.Stopwatch // it is ready to rent, and waits for other gangs
 	gathering clock.Stopwatch // it rents, and lacks machines
-	refused   clock.Stopwatch
+	refused   clock.Stopwatch // it lacks machines, and a slot has been refused one
 
 	machines []provisioning.NodeAttemptID // at the last look
-	// veterans is the newest machine from before the try. Such a machine is no dud if it goes.
+	// veterans is the newest machine from before the try. Such a machine is no dud if it goes; see countDuds.
 	veterans provisioning.NodeAttemptID
 }
 
 // ToStore returns the memo with whole minutes, so that a wait costs one write a minute, and a short one none.
 func (r *Renter) ToStore() group.RentMemo {
 	m := r.RentMemo
-	m.Stalled, m.Idled = m.Stalled.Truncate(time.Minute), m.Idled.Truncate(time.Minute)
+	m.Stalled = m.Stalled.Truncate(time.Minute)
+	m.Idled = m.Idled.Truncate(time.Minute)
 	if m.Idled > 0 { // it estimates the bill, which is better too high than too low
 		m.Idled += time.Minute
 	}
-	if m == (group.RentMemo{Spec: m.Spec, Arrived: m.Arrived}) {
+	if m == (group.RentMemo{Spec: m.Spec, Arrived: m.Arrived}) { // these two alone are not worth a write
 		return group.RentMemo{}
 	}
 	return m
@@ -99,12 +106,13 @@ func (r *Renter) ToStore() group.RentMemo {
 // Wake ends the rest, and forgets the tries so far.
 func (r *Renter) Wake() { r.RentMemo = group.RentMemo{Spec: r.Spec} }
 
-// Size returns the count that the gang should have. HasTurn says that no other gang is ahead.
+// Size records s, and returns the count that the gang should have. hasTurn says that no other gang is ahead; see HasTurn.
 func (r *Renter) Size(s Supply, hasTurn bool) int {
 	r.observe(s)
 	// The last machines must be gone before the next try, or they would tie it to their alternative.
 	mayBegin := s.Count > 0 || !s.Billed && !r.Rests()
 	ready := s.Count < s.Wanted && !s.Paused && mayBegin
+	// Read this before it is set. hasTurn was worked out before this call, so it counts only if the gang was in the queue by then.
 	wasQueued := r.queued.Runs
 	r.queued.Set(ready, s.Now)
 
@@ -114,7 +122,7 @@ func (r *Renter) Size(s Supply, hasTurn bool) int {
 	case r.WhyGiveBack(s) != "":
 		return 0
 	case ready && wasQueued && hasTurn:
-		r.gathering = clock.Started(s.Now) // before the next gang asks
+		r.gathering = clock.Started(s.Now) // This starts now, so that the next gang to ask has to wait.
 		return s.Wanted
 	}
 	return s.Count
@@ -122,12 +130,14 @@ func (r *Renter) Size(s Supply, hasTurn bool) int {
 
 // observe brings the clocks and the counts up to date.
 func (r *Renter) observe(s Supply) {
-	r.countDuds(s)
+	r.countDuds(s) // This comes first, because it reads r.looked and r.Spec as the last call has left them.
 	passed := s.Now.Since(r.lookedAt)
 	if !r.looked {
-		passed, r.halted = 0, s.Halted
+		passed = 0
+		r.halted = s.Halted
 	}
-	r.looked, r.lookedAt = true, s.Now
+	r.looked = true
+	r.lookedAt = s.Now
 
 	lacks := s.Rented < s.Count && s.Activity != Works
 	// A create that is due or under way may be refused again, so only a machine ends a refusal.
@@ -146,9 +156,11 @@ func (r *Renter) observe(s Supply) {
 			r.Rest = group.Rest{}
 		}
 	case isNewChance:
-		r.Stalled, r.Duds = 0, 0
+		r.Stalled = 0
+		r.Duds = 0
 	case s.Arrived > r.Arrived:
-		r.Arrived, r.Stalled = s.Arrived, 0
+		r.Arrived = s.Arrived
+		r.Stalled = 0
 	case s.Activity == Idles && !s.Paused:
 		r.Stalled += passed
 		if s.Rented > 0 {
@@ -157,7 +169,7 @@ func (r *Renter) observe(s Supply) {
 	}
 }
 
-// countDuds counts the machines that have left before the gang has worked with them.
+// countDuds counts the duds, which are the machines that have left before the gang has worked with them.
 func (r *Renter) countDuds(s Supply) {
 	// A new spec replaces the machines that are there, and so does a process that starts with one.
 	hasNewSpec := s.Spec != r.Spec && (r.Spec != "" || !r.looked)
@@ -181,9 +193,11 @@ func (r *Renter) WhyGiveBack(s Supply) string {
 	}
 	switch {
 	case s.Count == 0, s.Paused:
+		// There is nothing to give back, or the count has to stay.
 	case s.Refusal != "" && r.refused.HasRun(limit, s.Now):
 		return s.Refusal
 	case s.Activity != Idles:
+		// The remaining reasons apply only to a gang that is known to idle.
 	case r.Duds > max(s.Count, BootsToTry):
 		return fmt.Sprintf("%d machines have failed before it could start", r.Duds)
 	case r.hasStalled(s):
@@ -192,6 +206,7 @@ func (r *Renter) WhyGiveBack(s Supply) string {
 	return ""
 }
 
+// hasStalled reports whether the gang has idled for StallLimit without a new rank.
 func (r *Renter) hasStalled(s Supply) bool { return s.StallLimit > 0 && r.Stalled >= s.StallLimit }
 
 // HasTurn reports whether gangs[i] may begin to rent. The gang that has waited longest is first. Two gangs

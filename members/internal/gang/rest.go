@@ -1,4 +1,7 @@
-// This file decides how long a gang rests after it has given its machines back (M8).
+// This file decides how long a gang rests after it has given its machines back (M8). A try that fails can cost money, so the
+// rest has to keep a gang that never starts cheaper than one that runs. GaveBack begins the rest. After tries that have
+// rented something, it takes the longer of a backoff that doubles (nextBackoff) and a time that makes up for their cost
+// (payback).
 
 package gang
 
@@ -11,9 +14,10 @@ import (
 )
 
 const (
+	// RestTime is the usual length of the first rest.
 	RestTime = 5 * time.Minute
-	// LongestRest holds on demand, unless two billing periods are longer. A program may not have told us that its provider
-	// bills each started hour, and one try an hour then still costs less than the gang.
+	// LongestRest limits the backoff for on-demand machines, unless two billing periods are longer. A program may not have told
+	// us that its provider bills each started hour, and one try an hour then still costs less than the gang.
 	LongestRest = time.Hour
 	// restsPerPeriod keeps the number of tries small where a long period is billed, such as a day.
 	restsPerPeriod = 12
@@ -21,7 +25,8 @@ const (
 	cheapTry = 30 * time.Minute
 )
 
-// isRestOver is also true if the clock has been set back to before the rest, which could otherwise last for years.
+// isRestOver reports whether a rest has had its time, and no longer waits for a needed group. The time also counts as over if
+// the clock has been set back to before the rest, which could otherwise last for years.
 func isRestOver(r group.Rest, s Supply) bool {
 	passed := s.Wall.Sub(r.Since)
 	isTimeUp := passed >= r.Length || passed < 0
@@ -54,18 +59,20 @@ func (r *Renter) Rests() bool { return r.Rest != group.Rest{} }
 
 // GaveBack notes that the count has fallen to 0 for the reason why, and begins a rest unless the next alternative is worth a try.
 func (r *Renter) GaveBack(s Supply, why string) {
-	stalled := r.hasStalled(s)
+	stalled := r.hasStalled(s) // Read this before Stalled is reset.
 	r.Tries++
 	r.Rentals += s.Rented
-	r.Stalled, r.Duds, r.machines = 0, 0, nil
+	r.Stalled = 0
+	r.Duds = 0
+	r.machines = nil
 
-	isFree := r.Rentals == 0 && !s.HasSidecar // which is rented anew for each try
+	isFree := r.Rentals == 0 && !s.HasSidecar // a sidecar is rented again for each try
 	hasTriedAll := r.Tries%max(1, s.Alternatives) == 0
 	beganPeriods := s.BilledPer > 0 && !isFree
 	if !hasTriedAll && !beganPeriods && !stalled { // a stall says nothing against the alternative
 		return
 	}
-	isFirst := r.Backoff == 0
+	isFirst := r.Backoff == 0 // Read this before Backoff grows.
 	r.Rest = group.Rest{Why: why, Since: s.Wall, Length: RestTime, AwaitsNeed: stalled && s.LacksNeed}
 	if !isFree {
 		r.Backoff = nextBackoff(r.Backoff, s)
@@ -75,7 +82,10 @@ func (r *Renter) GaveBack(s Supply, why string) {
 		r.Rest.Length = 0
 	}
 	r.limitRest(s.MaxRest)
-	r.Idled, r.Rentals = 0, 0
+
+	// These are reset last, because payback reads them.
+	r.Idled = 0
+	r.Rentals = 0
 }
 
 // nextBackoff doubles the rest up to its limit. A spot market changes by the minute, so there the rest grows only for
@@ -89,7 +99,7 @@ func nextBackoff(last time.Duration, s Supply) time.Duration {
 	return min(max(first, 2*last), max(longest, 2*s.BilledPer))
 }
 
-// payback returns the rest after which dear tries have cost two thirds of what the running gang would have.
+// payback returns the rest after which the tries have cost two thirds of what the running gang would have, or 0 if they were cheap.
 //
 // Suppose that eight machines do not boot in half an hour, and neither do their successors. Where started hours are billed,
 // that one hour has cost as much as two of the running gang. So the next try begins three hours after this one did.
@@ -104,5 +114,6 @@ func (r *Renter) payback(s Supply) time.Duration {
 	if cost <= max(cheapTry, s.BilledPer) {
 		return 0
 	}
-	return cost*3/2 - r.Idled
+	triesAndRest := cost * 3 / 2 // so that cost is two thirds of it
+	return triesAndRest - r.Idled
 }

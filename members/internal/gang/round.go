@@ -1,4 +1,9 @@
-// This file runs a gang in rounds (M8).
+// This file runs a gang in rounds (M8). The ranks connect to each other at their start, so they have to start and stop
+// together.
+//
+// Each rank reports the last round that it has started, and LastRound works out from those reports whether that round still
+// lives. Suppose that one rank exits in round 4. OrderRank then stops the others. Once none of them runs and the gang is
+// complete, it starts all of them in round 5.
 
 package gang
 
@@ -9,21 +14,24 @@ import (
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
-// layout changes with the count, and with each machine that comes, begins to leave or is gone. Every
+// layout returns a digest of the machines of the gang. A round lives only while its layout is the present one. The digest
+// changes with the count, and with each machine that comes, begins to leave or is gone; see holders for the exception. Every
 // report of a rank needs it, so it mixes whole numbers and formats nothing.
 func (g *Gang) layout() uint64 {
-	h, p := mix(0, uint64(g.Count)), g.job.Progress()
+	h := mix(0, uint64(g.Count))
+	p := g.job.Progress()
 	if p.Run != 0 { // the exits of the last run belong to no round of this one
 		h = mix(h, uint64(p.Run))
 	}
 	if len(p.Done) > 0 {
+		// This has to give the same digest as the loop below for a complete gang, or the first rank to be done would end the round.
 		for index, attempt := range g.holders() {
 			h = mix(mix(h, uint64(index)<<1), attempt)
 		}
 		return h
 	}
 	for _, m := range g.Machines {
-		place := uint64(m.Index) << 1
+		place := uint64(m.Index) << 1 // The lowest bit says whether the machine leaves.
 		if m.Leaves() {
 			place++
 		}
@@ -32,6 +40,7 @@ func (g *Gang) layout() uint64 {
 	return h
 }
 
+// mix adds x to the hash h.
 func mix(h, x uint64) uint64 {
 	h = (h ^ x) * 0x9e3779b97f4a7c15 // 2^64 divided by the golden ratio
 	return h ^ h>>32
@@ -54,8 +63,8 @@ func (g *Gang) holders() []uint64 {
 	return attempts
 }
 
-// LastRound returns the last round that a rank has started. It lives while its machines are the same, and
-// each rank that has started it still works, or is done with its task.
+// LastRound returns the highest round number that a rank has started, with the present layout. That round lives while its
+// machines are the same, and each rank that has started it still works, or is done with its task.
 func (g *Gang) LastRound() (last machine.Round, lives bool) {
 	p := g.job.Progress()
 	last = machine.Round{Number: p.Round.Number, Layout: g.layout()}
@@ -99,6 +108,7 @@ func (g *Gang) OrderRank(m *machine.Machine) (machine.Order, machine.Round, stri
 	if !lives {
 		next.Number++
 	}
+	// A rank is late if it runs, or may just have started, in any other round than the one that the gang is to run.
 	isLate := func(rank *machine.Machine) bool {
 		runsOldRound := rank.Command.Runs() && (!lives || rank.Report.Round != next)
 		mayStartOldRound := rank.Command.HasOffer() && rank.Command.Offered() != next
@@ -116,7 +126,9 @@ func (g *Gang) OrderRank(m *machine.Machine) (machine.Order, machine.Round, stri
 	if late := slices.IndexFunc(g.Machines, isLate); late >= 0 {
 		return machine.OrderWait, next, fmt.Sprintf("%s still runs the last round", g.Machines[late].Key.Node)
 	}
-	if i := slices.IndexFunc(g.Machines, func(rank *machine.Machine) bool { return rank.Report.Delivers() }); i >= 0 && !lives { // the last round has its verdict only then
+	// The last round gets its verdict only once all outputs have arrived, so the next one has to wait for them.
+	delivers := func(rank *machine.Machine) bool { return rank.Report.Delivers() }
+	if i := slices.IndexFunc(g.Machines, delivers); i >= 0 && !lives {
 		return machine.OrderWait, next, fmt.Sprintf("%s still delivers its outputs", g.Machines[i].Key.Node)
 	}
 	if g.startsLater(m, next) {
@@ -125,9 +137,11 @@ func (g *Gang) OrderRank(m *machine.Machine) (machine.Order, machine.Round, stri
 	return machine.OrderRun, next, ""
 }
 
+// RoundLives reports whether the last round is still under way; see LastRound.
 func (g *Gang) RoundLives() bool {
 	_, lives := g.LastRound()
 	return lives
 }
 
+// HasDoneRanks reports whether any rank of a task is on record as having succeeded.
 func (g *Gang) HasDoneRanks() bool { return len(g.job.Progress().Done) > 0 }

@@ -1,4 +1,6 @@
-// This file tells the renter of a gang how its renting goes, and passes on the count that the renter chooses (M8).
+// This file connects a gang with its Renter (M8), which decides from a Supply alone. ChooseCount fills that in two steps:
+// readSupply reads what the controller knows about the slots, and addRanks adds what the reports show. It then passes on the
+// count that the Renter chooses.
 
 package gang
 
@@ -25,6 +27,8 @@ func (g *Gang) EndRestSoon() { g.isAskedToWake = true }
 
 func (g *Gang) RestsForBadSpec() bool { return g.Memo.Rent.Rest.Why == refusalTexts[lifecycle.BadSpec] }
 
+// ChooseCount returns the count that the renter chooses, and whether it has to be set. If that count is 0 although the gang
+// wants machines, the caller has to call r.BeginRest once it has set the count.
 func (g *Gang) ChooseCount(d group.Demand, now clock.Instant, wall time.Time) (r group.Resize, isDue bool) {
 	s := g.readSupply(now, wall)
 	if !d.Needs {
@@ -36,6 +40,8 @@ func (g *Gang) ChooseCount(d group.Demand, now clock.Instant, wall time.Time) (r
 		g.Renter.Wake()
 	}
 	g.addRanks(&s)
+
+	// Size comes first, because it updates the clocks and counts that WhyGiveBack and ToStore read.
 	r.Count = g.Renter.Size(s, g.hasTurn(now))
 	why := g.Renter.WhyGiveBack(s)
 	g.Memo.Rent = g.Renter.ToStore()
@@ -52,6 +58,7 @@ func (g *Gang) ChooseCount(d group.Demand, now clock.Instant, wall time.Time) (r
 // AsGang lets the other gangs of the keeper find g. A kind that has ranks offers the same method.
 func (g *Gang) AsGang() *Gang { return g }
 
+// hasTurn reports whether no other gang of the keeper has to rent before g; see HasTurn.
 func (g *Gang) hasTurn(now clock.Instant) bool {
 	var renters []*Renter
 	for _, peer := range g.PeersInOrder() {
@@ -85,7 +92,7 @@ func (g *Gang) readSupply(now clock.Instant, wall time.Time) Supply {
 	s.Count = spec.Count
 	s.Alternatives = len(spec.Capacity.Alternatives)
 	s.Machines = make([]provisioning.NodeAttemptID, spec.Count)
-	var named lifecycle.Refusal // the cause; one that lasts comes before a lack of capacity
+	var named lifecycle.Refusal // the cause that a refusal has named; one that lasts comes before a lack of capacity
 	var rejected, closed, probing bool
 	for i := range spec.Count {
 		n := g.Records.ReadSlot(provisioning.NewLogicalNodeID(g.ID, i))
@@ -99,6 +106,7 @@ func (g *Gang) readSupply(now clock.Instant, wall time.Time) Supply {
 			s.Rented++
 			probing = probing || n.Phase == lifecycle.Booting
 		case n.HasMachine():
+			// The machine leaves, so the slot counts neither as rented nor as refused.
 		case n.Create.InFlight:
 			probing = true
 		case refusal == lifecycle.Quota, refusal == lifecycle.BadSpec, refusal == lifecycle.Capped:
@@ -201,7 +209,8 @@ func stallLimit(v *group.View) time.Duration {
 	return limit
 }
 
-// specDigest is a digest that holds for one generation of the desired state. A gang that does not work needs it once a second.
+// A specDigest caches the result of digestSpecs for one generation of the desired state. A gang that does not work needs it
+// once a second.
 type specDigest struct {
 	records    group.Records
 	generation uint64

@@ -1,4 +1,8 @@
-// This file finds the rank whose fault has ended a round (M15).
+// This file finds the rank whose fault has ended a round (M15). When one rank crashes, its peers fail a moment later, so the
+// fact that a rank has failed says little. What counts is which one failed first, or differently from the others.
+//
+// NoteFault records the fault of each rank as its reports arrive. Once no rank runs, JudgeRound collects those faults
+// (faultyIn), picks a suspect (suspectOf), and counts the failure against it (blame.go).
 
 package gang
 
@@ -16,11 +20,15 @@ const (
 	timedTie   = 50 * time.Millisecond                // if both machines have said when their commands exited
 	untimedTie = machine.ReportInterval + time.Second // if only their reports are known
 
+	// Faults count as the program's once more than one rank in so many has been blamed; see limitSuspects.
+	ranksPerSuspect          = 2
+	ranksPerSuspectIfAllFail = 8
+
 	// wornTime is how long the rounds may fail before all machines go. Their disks may be full.
 	wornTime = 6 * time.Hour
 )
 
-// NoteFault follows a report of a rank.
+// NoteFault records the exit or the hang that the last report of a rank shows, if any.
 func (g *Gang) NoteFault(m *machine.Machine) {
 	m.Tries.NoteReport(&m.Report, false, g.job.HasExcuse(m), g.Now)
 	if m.Fault().Kind == machine.NoFault {
@@ -36,12 +44,17 @@ func (g *Gang) noteHang(m *machine.Machine) {
 	if !m.Tries.Failing().Runs || !m.Health.IsFailing() || m.Command.Stops() {
 		return
 	}
-	kind, limit := machine.FaultHang, g.Tolerance
-	if m.Tries.PassedIn() != m.Report.Round { // it gets what its boot had, or a program that loads for long could never begin
-		kind, limit = machine.FaultStall, max(limit, g.BootTimeout, group.LeastCatchUpTime)
+	kind := machine.FaultHang
+	limit := g.Tolerance
+	if m.Tries.PassedIn() != m.Report.Round {
+		// The rank has passed no check in this round. It gets as long as its boot had, or a program that loads for long
+		// could never begin.
+		kind = machine.FaultStall
+		limit = max(limit, g.BootTimeout, group.LeastCatchUpTime)
 	}
 	hasLimit := m.Report.Served && (kind == machine.FaultHang || g.BootTimeout >= 0)
-	if overdue := hasLimit && m.Tries.Failing().HasRun(limit, g.Now); overdue || !g.RoundLives() {
+	overdue := hasLimit && m.Tries.Failing().HasRun(limit, g.Now)
+	if overdue || !g.RoundLives() {
 		m.Tries.NoteFault(machine.Fault{Kind: kind, Round: m.Report.Round, At: m.Tries.Failing().StartAt, SeenAt: g.Now, Overdue: overdue})
 		m.Tries.ForgiveIf(g.job.HasExcuse(m))
 	}
@@ -63,7 +76,8 @@ func (g *Gang) JudgeRound(m *machine.Machine) {
 	if !isOver || last == g.streak.judged || g.job.AwaitsVerdict(m) {
 		return
 	}
-	g.streak.judged, g.streak.unexplained = last, false
+	g.streak.judged = last
+	g.streak.unexplained = false
 	faulty := g.faultyIn(last)
 	if len(faulty) == 0 {
 		isExcused := func(rank *machine.Machine) bool {
@@ -76,7 +90,7 @@ func (g *Gang) JudgeRound(m *machine.Machine) {
 	}
 	suspect := suspectOf(faulty)
 	first := cmp.Or(suspect, faulty[0])
-	g.CountFault(first)
+	g.CountFault(first) // This may begin a new streak, so it comes before any change to the faults.
 	for _, rank := range g.Machines {
 		if rank.Report.Round != last { // the round has failed without it
 			delete(g.streak.faults, rank)
@@ -86,7 +100,7 @@ func (g *Gang) JudgeRound(m *machine.Machine) {
 		g.limitSuspects(suspect, len(faulty))
 		g.CountAgainst(suspect)
 	}
-	g.job.CountFailure(first)
+	g.job.CountFailure(first) // This comes last, because blameProgram has to see whether the suspect is being replaced.
 }
 
 // faultyIn returns the ranks that may have made a round fail, in the order of their faults. There are none if a reboot or
@@ -115,13 +129,16 @@ func (g *Gang) faultyIn(r machine.Round) (faulty []*machine.Machine) {
 	return faulty
 }
 
-// suspectOf returns the rank whose fault has caused the others, or nil if none stands out.
+// suspectOf returns the rank whose fault has caused the others, or nil if none stands out. faulty must be in the order of the
+// faults, and must not be empty.
 func suspectOf(faulty []*machine.Machine) *machine.Machine {
-	first, tie := faulty[0], timedTie
+	first := faulty[0]
+	tie := timedTie
 	if slices.ContainsFunc(faulty, func(m *machine.Machine) bool { return !m.Fault().Timed }) {
 		tie = untimedTie
 	}
-	early := slices.DeleteFunc(slices.Clone(faulty), func(m *machine.Machine) bool { return m.Fault().At.Since(first.Fault().At) > tie })
+	isLater := func(m *machine.Machine) bool { return m.Fault().At.Since(first.Fault().At) > tie }
+	early := slices.DeleteFunc(slices.Clone(faulty), isLater)
 	odd := oddOneOf(faulty)
 	switch {
 	case first.Fault().Kind == machine.FaultStall && len(faulty) > 1: // it has merely started first
@@ -158,11 +175,12 @@ func oddOneOf(faulty []*machine.Machine) *machine.Machine {
 // limitSuspects forgets the faults of all other ranks once too many have been blamed. Bad machines are rare, so faults that wander
 // from rank to rank are the program's. That is likelier still if all ranks fail, and only their order sets one apart.
 func (g *Gang) limitSuspects(suspect *machine.Machine, faulty int) {
-	limit := max(1, g.Count/2)
+	limit := max(1, g.Count/ranksPerSuspect)
 	if faulty == g.Count {
-		limit = max(1, g.Count/8)
+		limit = max(1, g.Count/ranksPerSuspectIfAllFail)
 	}
-	others := slices.DeleteFunc(slices.Clone(g.Machines), func(m *machine.Machine) bool { return m == suspect || g.streak.faults[m] == 0 })
+	isSuspectOrUnblamed := func(m *machine.Machine) bool { return m == suspect || g.streak.faults[m] == 0 }
+	others := slices.DeleteFunc(slices.Clone(g.Machines), isSuspectOrUnblamed)
 	if len(others) >= limit {
 		for _, m := range others {
 			delete(g.streak.faults, m)
@@ -181,8 +199,12 @@ func (g *Gang) startsLater(m *machine.Machine, next machine.Round) bool {
 	return isSuspect && m.Report.Round != next && slices.ContainsFunc(g.Machines, goesFirst)
 }
 
-// blameProgram follows a failed round of a gang that is no task, unless a machine stands out. The machines then stay,
-// with two exceptions. Only failed machines halt the rollout of a bad image, and new machines cure full disks.
+// blameProgram puts a failed round of a gang that is no task down to its program, unless a machine stands out. The machines
+// then stay, with two exceptions:
+//
+//   - Those whose rollout can still halt go after MaxExits failures or one hang, because only failed machines halt the
+//     rollout of a bad image.
+//   - All go after wornTime, because new machines cure full disks.
 func (g *Gang) blameProgram(first *machine.Machine) {
 	s := &g.streak
 	if slices.ContainsFunc(g.Machines, (*machine.Machine).MustBeReplaced) || s.faults[first] > 1 && !s.hasReplaced(first) {

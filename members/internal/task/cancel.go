@@ -1,4 +1,8 @@
-// This file ends a task at a person's word, and runs it again (M14).
+// This file cancels a task, and runs it again, when a person asks for that (M14).
+//
+// A command may have succeeded just before the cancellation, and that result should not be thrown away. So there are two
+// steps. CancelRun marks the run, and no command starts from then on. FinishCancel ends it once no report can still show a
+// success.
 
 package task
 
@@ -8,7 +12,8 @@ import (
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
-// CancelRun also ends a desired run that has yet to begin, as in a pause.
+// CancelRun marks the run as being canceled, and keeps no idle machine from then on. If the desired run has yet to begin, as
+// in a pause, it records that run as canceled at once, so that it does not begin later.
 func (t *Task) CancelRun() {
 	if t.Version != "" && !t.hasDesiredRun() {
 		t.beginRun(false)
@@ -34,12 +39,14 @@ func (t *Task) mayHearOfSuccess() bool {
 	})
 }
 
+// endAsCanceled ends the run with statusCanceled.
 func (t *Task) endAsCanceled() {
 	run := &t.Run
 	if run.MachinesSince.IsZero() {
 		run.MachinesSince = t.Wall.Round(0)
 	}
-	run.Canceled, run.Clearing = true, false
+	run.Canceled = true
+	run.Clearing = false
 	run.end("it was canceled", statusCanceled)
 }
 
@@ -53,15 +60,19 @@ func (t *Task) Retry() {
 	}
 }
 
-// runAgain follows a run that is over with a run of the same version.
+// runAgain begins another run of the version whose run is over. After a failure, it skips the shares that are done and have
+// delivered, and its outputs then go to the same directory.
 func (t *Task) runAgain() {
-	last, delivered := t.Run, t.deliveredShares()
+	// Read these before beginRun replaces the memo.
+	last := t.Run
+	delivered := t.deliveredShares()
 	t.beginRun(true)
 	hasSameShares := t.Ranks == nil && cmp.Or(last.Count, t.Count) == t.Count
 	if last.Failure != "" && hasSameShares {
 		t.Run.Done = delivered
 	}
 	if t.HasOutputs() && len(t.Run.Done) > 0 {
-		t.Run.Continues, t.Run.Missing = last.OutputsName(), last.Missing
+		t.Run.Continues = last.OutputsName()
+		t.Run.Missing = last.Missing
 	}
 }

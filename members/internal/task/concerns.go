@@ -1,4 +1,5 @@
-// This file says in sentences what is wrong with a task, and what it waits for (M9).
+// This file says in sentences what is wrong with a task, and what it waits for, so that no wait is silent (M9). A run that
+// has failed is an error. Anything else, such as a pause before a restart, is a concern.
 
 package task
 
@@ -12,6 +13,8 @@ import (
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
+// ConcernsOfGroup returns the concerns about the run and its program. Unless the run is over, it adds those about needed
+// groups and missing ranks.
 func (t *Task) ConcernsOfGroup() []group.Concern {
 	all := append(t.taskConcerns(), t.ProgramConcerns(t.describeProgress())...)
 	if t.IsCurrent() && t.Run.Over { // it lacks nothing
@@ -34,7 +37,8 @@ func (t *Task) describeProgress() string {
 	return t.DescribeRollout()
 }
 
-// taskConcerns has none for a task that runs well or has succeeded. One that has failed is among the errors.
+// taskConcerns returns the concerns about the run itself. A run that goes well has none, and Errors reports one that has
+// failed.
 func (t *Task) taskConcerns() (all []group.Concern) {
 	if !t.IsCurrent() {
 		return nil
@@ -61,6 +65,7 @@ func (t *Task) taskConcerns() (all []group.Concern) {
 	return all
 }
 
+// ConcernOf returns the concern about a machine, unless that has no work left.
 func (t *Task) ConcernOf(m *machine.Machine) (c group.Concern, has bool) {
 	if !t.hasWork(m) { // its command is done, for example
 		return group.Concern{}, false

@@ -1,5 +1,9 @@
 // This file finds the machines of a task that never come up, or that crash under their command (M14). The controller would
 // replace those for ever, so the task has to fail at some point.
+//
+// Until a machine of the run has worked, failedBoots counts those that fail. followTries watches the tries that are under
+// way, and decides whether one whose machine leaves counts as lost. It takes several lost tries in a row to fail a task;
+// try.go has the limits.
 
 package task
 
@@ -24,7 +28,7 @@ type Mishap struct {
 	reason      string
 }
 
-// MishapOf returns false for any other event.
+// MishapOf returns the mishap that an event reports, or false if it reports none.
 func MishapOf(e *provisioning.Event) (Mishap, bool) {
 	switch {
 	case e.Kind == provisioning.EventAttemptFailed:
@@ -45,6 +49,7 @@ type failedBoots struct {
 	BadSpecs []string `json:"invalid,omitempty"`
 }
 
+// count adds the mishaps of r in which a machine has failed, other than by an interruption. See BadSpecs for invalid specs.
 func (b *failedBoots) count(r *Rollout) {
 	mayBeValid := func(a provisioning.Alternative) bool { return !slices.Contains(b.BadSpecs, a.Name) }
 	for _, m := range r.Mishaps {
@@ -56,13 +61,14 @@ func (b *failedBoots) count(r *Rollout) {
 			counts = !slices.ContainsFunc(r.Spec.Capacity.Alternatives, mayBeValid)
 		}
 		if counts {
-			b.Count, b.Last = b.Count+1, m.reason
+			b.Count++
+			b.Last = m.reason
 		}
 	}
 }
 
-// isHopeless is false while any slot still has its first machine. Of a thousand machines, a few may well fail while the
-// others boot, or wait for the last rank.
+// isHopeless reports whether HaltAfter machines have failed, and no slot still has its first machine. The second condition is
+// there because, of a thousand machines, a few may well fail while the others boot, or wait for the last rank.
 func (b *failedBoots) isHopeless(r *Rollout) bool {
 	isFirst := func(n lifecycle.Node) bool { return n.HasMachine() && !n.Phase.HasLeft() && n.Failure.Machines == 0 }
 	limit := r.Spec.Rollout.HaltAfter
@@ -100,6 +106,8 @@ func (t *Task) followTries(r *Rollout) {
 	for _, m := range r.Mishaps {
 		ended[m.attempt] = ended[m.attempt] || m.scriptEnded
 	}
+
+	// 1. Judge the tries of the last look whose machines leave or are gone. A try stays open while it is too early to tell.
 	var open []try
 	before := make(map[*machine.Machine]try, len(t.underWay))
 	for _, this := range t.underWay {
@@ -122,15 +130,20 @@ func (t *Task) followTries(r *Rollout) {
 		case hasStoppedWorking && !m.MayBeTaken(), hasEndedScript && this.mayHaveCrashed():
 			t.countLost(m, this.round, lossCrash)
 		case isUnwell && !m.MayBeTaken():
+			// The machine is silent, and lingerTime has yet to show whether it hangs.
 			open = append(open, this)
-		case !isGone && m.Leave.Why == lifecycle.Lost && this.leaving.StartAt == t.Now: // the event of its script may be a moment behind the record
+		case !isGone && m.Leave.Why == lifecycle.Lost && this.leaving.StartAt == t.Now:
+			// The event of its script may be a moment behind the record, so wait for a later look.
 			open = append(open, this)
 		case this.mayHaveCrashed():
 			t.countLost(m, this.round, lossGone)
-		default: // the row is broken
+		default:
+			// The machine was drained or seems to have been taken. That is no crash, so the row of lost tries starts over.
 			setTries(&t.Run.Lost, t.unitOf(m), tries{Last: t.nameTry(m, this.round)})
 		}
 	}
+
+	// 2. Add the tries of the machines that stay. findUnjudged has to see what step 1 has counted.
 	awaitsVerdict := t.findUnjudged()
 	for _, m := range t.Machines {
 		if !m.Leaves() {
@@ -179,7 +192,7 @@ func (t *Task) isFrozen(m *machine.Machine) bool {
 	return t.Now.Since(max(m.Contact.HeardAt(), t.ListensSince)) >= t.Tolerance
 }
 
-// hasOnlyFrozenShares reports whether shares are left, and none of them is alive. The controller then suspects an outage,
+// hasOnlyFrozenShares reports whether shares are left, and all of them are frozen. The controller then suspects an outage,
 // and replaces one machine an hour. So fifty shares would be billed for ten days if each had to use up its own tries.
 func (t *Task) hasOnlyFrozenShares() bool {
 	frozen := 0

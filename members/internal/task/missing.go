@@ -1,4 +1,5 @@
-// This file remembers what the outputs of a run lack, so that its result can say so (M20).
+// This file remembers what the outputs of a run lack, so that its result can say so (M20). That has to fit into the memo even
+// with thousands of shares. So Gaps keeps each text once, with the slots that it applies to as a set of bits.
 
 package task
 
@@ -12,11 +13,16 @@ import (
 )
 
 // These keep the memo and the result short, even if each of thousands of shares lacks something else.
-const maxGaps, maxGapText, maxGapSlots = 4, 2000, 5
+const (
+	maxGaps     = 4    // different texts, after which a gap only refers to the log
+	maxGapText  = 2000 // bytes that are kept of a text
+	maxGapSlots = 5    // slots that a description names
+)
 
 // Gaps has what the last delivery of each slot has lacked. It is never changed in place.
 type Gaps []gap
 
+// A gap says what is missing, and from which slots.
 type gap struct {
 	Text  string  `json:"text"`
 	Slots SlotSet `json:"slots"`
@@ -79,6 +85,7 @@ func (s SlotSet) Has(index int) bool {
 	return at >= 0 && s[at]>>(index%8)&1 == 1
 }
 
+// With returns a copy of the set in which index is a member or not, as isMember says.
 func (s SlotSet) With(index int, isMember bool) SlotSet {
 	var bit uint
 	if isMember {

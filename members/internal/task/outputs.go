@@ -1,4 +1,8 @@
 // This file keeps the machines of a task until their outputs have arrived, and then for the next run (M20).
+//
+// So a run ends in two steps. Memo.Over is set when its work has ended. NoteEnd sets Memo.OverAt once no machine owes outputs
+// any more, and KeepFor counts from then. IdleSlots says which machines stay, and mayReuse whether the next run can have
+// them.
 
 package task
 
@@ -24,6 +28,8 @@ func (t *Task) HasOutputs() bool { return t.settings.HasOutputs }
 // OutputsName names the directory of the present run.
 func (t *Memo) OutputsName() string { return cmp.Or(t.Continues, t.Began.UTC().Format(runLayout)) }
 
+// DirectoryFor returns the directory for a delivery whose machine has reported that name. It accepts only the names of the
+// present run and of the last few.
 func (t *Memo) DirectoryFor(reported string) string {
 	if reported == t.OutputsName() || slices.Contains(t.Earlier, reported) {
 		return reported
@@ -39,6 +45,7 @@ func (t *Task) OwesOutputs(m *machine.Machine) bool {
 	// A delivery puts the timer off, and may leave no bandwidth for reports.
 	hasExpired := isSilentSince(t.View, t.Expiry, m) && (!m.Report.Unsent || m.Doubt.Unlisted)
 	isSilent := hasExpired || t.isFrozen(m)
+
 	if !t.HasOutputs() || isGone || isSilent {
 		return false
 	}
@@ -52,20 +59,22 @@ func (t *Task) OwesOutputs(m *machine.Machine) bool {
 // deliversSuccess reports whether the run lacks nothing but the outputs of commands that have succeeded.
 func (t *Task) deliversSuccess() bool { return t.succeedsWith(t.deliversItsSuccess) }
 
+// deliversItsSuccess reports whether the command of m has succeeded in this run, and only its outputs have yet to arrive.
 func (t *Task) deliversItsSuccess(m *machine.Machine) bool {
 	hasSucceeded := m.Report.HasExited() && m.Report.Status == 0 && !t.isOfLastRun(m)
 	stands := !m.Leaves() || t.Ranks == nil && m.HasSucceededBeforeLeaving()
 	return hasSucceeded && stands && m.Report.Unsent
 }
 
-// succeedsWith reports whether the work of the run would be over if certain machines were done.
+// succeedsWith reports whether the work of the run would be over if the machines for which isDone holds were done.
 func (t *Task) succeedsWith(isDone func(*machine.Machine) bool) bool {
 	lacking := t.Count - len(t.OverSlots(&t.Run))
 	for _, m := range t.Machines {
 		if !isDone(m) || !t.hasWork(m) {
 			continue
 		}
-		if lacking--; lacking == 0 || t.settings.Leader && m.Index == 0 {
+		lacking--
+		if lacking == 0 || t.settings.Leader && m.Index == 0 {
 			return true
 		}
 	}
@@ -82,7 +91,8 @@ func (t *Task) awaitsEnd() bool {
 	return t.AwaitsOutputs() || t.Run.Over && t.Run.OverAt.IsZero() && t.settings.KeepFor > 0
 }
 
-// noteUndelivered names the slots whose machines have fallen silent with outputs. The next delivery of the slot takes that back.
+// noteUndelivered records in the memo which machines have fallen silent with outputs. The next delivery of the slot takes
+// that back.
 func (t *Task) noteUndelivered() {
 	const gap = "its machine stopped reporting before it had delivered"
 	if !t.HasOutputs() || !t.Run.OverAt.IsZero() {
@@ -90,7 +100,8 @@ func (t *Task) noteUndelivered() {
 	}
 	for _, m := range t.Machines {
 		hasUnsent := m.Report.Unsent && !m.Tries.HasDeliveredSince(m.Contact.HeardAt()) && !t.isOfLastRun(m)
-		if hasUnsent && m.Report.Written && !m.Reports(t.Now) && t.isOfRun(m) {
+		isSilentWithFiles := hasUnsent && m.Report.Written && !m.Reports(t.Now)
+		if isSilentWithFiles && t.isOfRun(m) {
 			t.Run.Untaken = t.Run.Untaken.With(m.Index, true)
 		}
 		switch noted := t.Run.Missing.Of(m.Index); {
@@ -114,7 +125,8 @@ func (t *Task) NoteEnd() {
 // IdleSlots returns the slots whose machines stay even if they have nothing more to do. Such a machine gets no successor.
 func (t *Task) IdleSlots() map[int]bool {
 	keptFor := t.KeptFor()
-	if keptFor == 0 && t.Run.RescueUntil.IsZero() || t.Run.Clearing || t.Run.KeepsNone {
+	hasNoReasonToKeep := keptFor == 0 && t.Run.RescueUntil.IsZero()
+	if hasNoReasonToKeep || t.Run.Clearing || t.Run.KeepsNone {
 		return nil
 	}
 	isExpired := !t.Run.OverAt.IsZero() && t.Wall.Sub(t.Run.OverAt).Abs() >= keptFor
@@ -124,11 +136,12 @@ func (t *Task) IdleSlots() map[int]bool {
 	slots := make(map[int]bool)
 	for _, m := range t.Machines {
 		isWanted := keptFor > 0 || t.mayHoldResults(m.Index)
-		if isWanted && m.MayHaveStarted() && !m.Leaves() && m.Index < t.Count {
+		stays := isWanted && m.MayHaveStarted() && !m.Leaves()
+		if stays && m.Index < t.Count {
 			slots[m.Index] = true
 		}
 	}
-	if t.Ranks != nil && len(slots) < t.Count {
+	if t.Ranks != nil && len(slots) < t.Count { // a gang keeps all its machines or none
 		return nil
 	}
 	return slots
@@ -150,12 +163,14 @@ func (t *Task) isOfLastRun(m *machine.Machine) bool {
 	return t.Run.Reuses && !m.IsNew() && m.Report.Release.Number != t.Run.Began.UnixMilli()
 }
 
-// orderTask stops the commands that no drain will stop, because their machines stay.
+// orderTask adds the orders that a task with outputs or kept machines needs, and holds a start that is not due. Above all, it
+// stops the commands that no drain will stop, because their machines stay.
 func (t *Task) orderTask(m *machine.Machine, d *machine.Decision) {
 	isOver := t.Run.Over && t.IsRunStored()
 	switch {
 	case m.Report.Delivers():
-		d.Order, d.Why = machine.OrderWait, ""
+		d.Order = machine.OrderWait
+		d.Why = ""
 	case !m.Command.Runs() && t.awaitsNeededProgram:
 		d.Hold(t.ChangingNeed)
 	case !m.Command.Runs():
@@ -164,10 +179,13 @@ func (t *Task) orderTask(m *machine.Machine, d *machine.Decision) {
 			d.Hold(why)
 		}
 	case m.Report.Unsent && m.Leaves() && !m.Departure.IsReleased():
-		d.Order, d.Why = machine.OrderStop, "its machine has to leave"
+		d.Order = machine.OrderStop
+		d.Why = "its machine has to leave"
 	case t.HasUnknownProgram():
+		// The command may belong to a later run than the store knows, so the next case must not stop it.
 	case isOver && (t.KeptFor() > 0 || t.mayHoldResults(m.Index)), t.isOfLastRun(m) && t.IsRunStored():
-		d.Order, d.Why = machine.OrderStop, "its run is over"
+		d.Order = machine.OrderStop
+		d.Why = "its run is over"
 	}
 }
 

@@ -1,4 +1,8 @@
 // This file keeps a restored store from stopping or repeating the later runs of a task with a program (M20).
+//
+// A store that comes from a backup may lack the last runs. Two things can show that. A kept machine may report a later run,
+// which adoptRun then takes over. Or the Known result may be later than the store and of another version, and then the task
+// waits for a confirmation.
 
 package task
 
@@ -9,8 +13,8 @@ import (
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
-// adoptRun follows the first report of a kept machine that has a later run of the same program. The controller cannot notice
-// such a restore, because no machine has changed.
+// adoptRun replaces the memo if the first report of a kept machine shows a later run of the same program. The controller
+// cannot notice such a restore, because no machine has changed.
 func (t *Task) adoptRun(m *machine.Machine, r *machine.Report) {
 	if t.Own == nil || m.Contact.IsHeard() || !m.Contact.IsInherited() {
 		return
@@ -30,7 +34,8 @@ func (t *Task) missesOtherFiles() bool {
 	return hasFiles && isLater && known.Version != t.Version
 }
 
-// awaitConfirmation treats the version of that result as a program that the store does not know.
+// awaitConfirmation treats the version of the Known result as a program that the store does not know. Once that version is
+// among the known programs, it begins the run.
 func (t *Task) awaitConfirmation() {
 	switch p, version := &t.Program, t.settings.Known.Version; {
 	case slices.Contains(p.Known, version):

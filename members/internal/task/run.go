@@ -1,5 +1,11 @@
-// This file decides when a run of a task begins, and when a look ends it (M14). A run also ends with the try of
-// a leader or a gang (try.go), with the failure of its sidecar (needs.go), and at a person's word (cancel.go).
+// This file decides when a run of a task begins, and when a look ends it (M14).
+//
+// Look is the entry point. It calls chooseRun, which begins a run if the desired version has had none. If the run cannot use
+// the machines that are there, it is clearing until those are gone. From then on, judgeRun checks at each look whether it is
+// over.
+//
+// A run also ends with the try of a leader or a gang (try.go), with the failure of its sidecar (needs.go), and when a person
+// cancels it (cancel.go).
 
 package task
 
@@ -38,11 +44,13 @@ func (t *Task) HasFailedRun() bool {
 	return t.IsCurrent() && t.Run.Over && hasFailed
 }
 
-// Look does all that the records and the time decide.
+// Look applies the rules that depend on the records and the time. It begins a run, counts the tries that are lost with their
+// machines, and ends the run.
 func (t *Task) Look(r *Rollout) {
 	t.blame.FollowSpec(r.Spec)
-	t.followTimers()
-	if t.Version = t.VersionOf(r.Spec); t.Version != "" {
+	t.followTimers() // This comes before chooseRun, which may replace the memo that says when the timers end.
+	t.Version = t.VersionOf(r.Spec)
+	if t.Version != "" {
 		t.reusable = t.Own != nil && t.mayReuse(r) && !t.TimersHaveEnded()
 		t.chooseRun(r)
 	}
@@ -63,7 +71,7 @@ func (t *Task) Look(r *Rollout) {
 			t.Run.MachinesSince = r.oldestRental(t.Wall)
 		}
 	}
-	if wasClearing {
+	if wasClearing { // even if it has just ended, because r may still describe the machines of the last run
 		return
 	}
 	t.forgetDone()
@@ -72,7 +80,7 @@ func (t *Task) Look(r *Rollout) {
 	t.judgeRun(r)
 }
 
-// oldestRental returns now if the group has no machine.
+// oldestRental returns the earliest time at which a node of the group was created or became ready, or now if there is none.
 func (r *Rollout) oldestRental(now time.Time) time.Time {
 	oldest := now.Round(0)
 	for _, n := range r.Nodes {
@@ -85,27 +93,36 @@ func (r *Rollout) oldestRental(now time.Time) time.Time {
 	return oldest
 }
 
-// chooseRun begins a new run if the desired version has had none.
+// chooseRun begins a new run if the desired version has had none. If the Known result shows that it has had one which the
+// store lacks, it takes over that result instead. The first case that applies decides.
 func (t *Task) chooseRun(r *Rollout) {
 	switch run := &t.Run; {
 	case t.MissesKnownResult():
-		if known := t.settings.Known; !run.IsRunOf(known) {
+		known := t.settings.Known
+		if !run.IsRunOf(known) {
 			*run = Memo{Version: known.Version, Began: known.Began}
 		}
-		run.Clearing, run.MachinesSince, t.Unreadable = false, t.settings.Known.MachinesSince, false
-		run.Canceled, run.KeepsNone = t.settings.Known.Canceled, t.settings.Known.Canceled
-		run.end(t.settings.Known.Failure, t.settings.Known.Status)
+		run.Clearing = false
+		run.MachinesSince = known.MachinesSince
+		run.Canceled = known.Canceled
+		run.KeepsNone = known.Canceled
+		run.end(known.Failure, known.Status)
+		t.Unreadable = false
 	case t.missesOtherFiles():
 		t.awaitConfirmation()
 	case t.Doubted, t.hasDesiredRun():
-	case t.Paused && t.reusable: // a pause holds it, as it would hold new machines
-	case t.TimersHaveEnded() && !t.HasListened(machine.ReportLife): // a machine that is still there may know of a later run
+		// The store cannot be trusted, or the version has its run already.
+	case t.Paused && t.reusable:
+		// A pause holds a run on kept machines, as it would hold new machines.
+	case t.TimersHaveEnded() && !t.HasListened(machine.ReportLife):
+		// A machine that is still there may know of a later run.
 	case t.Unreadable:
 		t.beginRun(false)
 		run.end("its stored state cannot be read, so it may have run already", statusFailed)
 	case run.Version == "" && r.Status.Billed == 0:
 		t.beginRun(false)
-	case t.KnowsShape(): // a group that becomes a task keeps its machines, if they do the same work
+	case t.KnowsShape():
+		// A group that becomes a task keeps its machines, if they do the same work.
 		t.beginRun(run.Version != "" || runsOtherWork(r))
 	}
 }
@@ -117,8 +134,11 @@ func (t *Task) MissesKnownResult() bool {
 	return known.IsFinal && known.Version == t.Version && isLater
 }
 
-// beginRun gives the new run a later time than all earlier runs, even if the clock was set back. Otherwise the Known
-// result of the last run would seem newer, and would end this run.
+// beginRun replaces the memo with that of a new run of the desired version. clears says that the present machines have to go
+// first, unless they can be reused.
+//
+// The new run gets a later time than all earlier runs, even if the clock was set back. Otherwise the Known result of the last
+// run would seem newer, and would end this run.
 func (t *Task) beginRun(clears bool) {
 	began := t.Wall.Round(0)
 	for _, earlier := range []time.Time{t.Run.Began, t.settings.Known.Began} {
@@ -131,7 +151,10 @@ func (t *Task) beginRun(clears bool) {
 	if t.HasOutputs() && last.Version != "" {
 		t.Run.Earlier = append([]string{last.OutputsName()}, last.Earlier[:min(len(last.Earlier), maxEarlierRuns-1)]...)
 	}
-	t.Unreadable, t.underWay, t.starved, t.hearing = false, nil, clock.Stopwatch{}, clock.Stopwatch{}
+	t.Unreadable = false
+	t.underWay = nil
+	t.starved = clock.Stopwatch{}
+	t.hearing = clock.Stopwatch{}
 	t.blame.Reset()
 }
 
@@ -140,7 +163,8 @@ func (t *Task) judgeRun(r *Rollout) {
 	run := &t.Run
 	hasWorked := func(m *machine.Machine) bool { return m.HasWorked() && !t.isOfLastRun(m) }
 	if run.Work == "" && r.Status.Halted == 0 && slices.ContainsFunc(t.Machines, hasWorked) {
-		run.Work, run.Boots = workOf(r.Spec), failedBoots{}
+		run.Work = workOf(r.Spec)
+		run.Boots = failedBoots{}
 	} else if run.Work == "" {
 		run.Boots.count(r)
 	}
@@ -149,6 +173,7 @@ func (t *Task) judgeRun(r *Rollout) {
 	bringsOtherWork := r.Status.Halted > 0 && (r.Fallback == nil || workOf(r.Fallback) != run.Work)
 	switch {
 	case len(t.OverSlots(run)) == t.Count:
+		// This case comes first, so that finished work wins over a deadline. It keeps the Failure of a share that has given up.
 		run.Over = true
 	case t.hasLostResult():
 		run.end(resultUnknown, statusFailed)
@@ -164,7 +189,8 @@ func (t *Task) judgeRun(r *Rollout) {
 // MaxCount keeps the memo of a task within the limit of the controller, even if each share has failed and rebooted.
 const MaxCount = 5000
 
-// HasBegunRun is also true while a run has no machine, because a sidecar may have its results so far.
+// HasBegunRun reports whether an open run has worked, or has a command that may have started. It stays true while such a run
+// has no machine, because a sidecar may have its results so far.
 func (t *Task) HasBegunRun() bool {
 	mayRun := func(m *machine.Machine) bool {
 		if t.isOfLastRun(m) {

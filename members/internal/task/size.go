@@ -1,4 +1,6 @@
-// This file says which slots of a task are to have machines (M14).
+// This file says which slots of a task are to have machines (M14). WantsSlots says whether the task needs any. The gang then
+// chooses the count for ranks, and SlotsOfShares for shares. For example, once the store has share 1 of 3 as done, the group
+// gets a Count of 3 with 1 in Except, so that only that machine goes.
 
 package task
 
@@ -10,8 +12,9 @@ import (
 	"github.com/swactor/provisioning/members/internal/group"
 )
 
-// WantsSlots is false for a task that is over, or waits for the machines of its last run to go. decided is false while the
-// count has to stay as it is, for example until the store has the result. owesCancel says that a cancellation has yet to reach the memo.
+// WantsSlots reports whether the task needs machines. It needs none if it is over, or waits for the machines of its last run
+// to go. decided is false while the count has to stay as it is, for example until the store has the result. owesCancel says
+// that a cancellation has yet to reach the memo.
 func (t *Task) WantsSlots(isServed, owesCancel bool) (needs, decided bool) {
 	switch {
 	case t.Version == "": // the shape lacks the group, but the service may be about to offer it
@@ -44,8 +47,10 @@ func (t *Task) SlotsOfShares(needs bool) (count int, except []int) {
 			except = append(except, i)
 		}
 	}
-	for len(except) > 0 && except[len(except)-1] == count-1 { // as ClusterShape.Release does
-		count, except = count-1, except[:len(except)-1]
+	// Exceptions at the end lower the count instead, as in ClusterShape.Release.
+	for len(except) > 0 && except[len(except)-1] == count-1 {
+		count--
+		except = except[:len(except)-1]
 	}
 	return count, except
 }
@@ -55,6 +60,7 @@ func (t *Task) WantsMachines() (d group.Demand) {
 	return d
 }
 
+// ChooseCount returns the count that the group is to have, and whether it has to be set.
 func (t *Task) ChooseCount(d group.Demand, now clock.Instant, wall time.Time) (r group.Resize, isDue bool) {
 	if t.Ranks != nil {
 		return t.Ranks.ChooseCount(d, now, wall)
@@ -63,7 +69,8 @@ func (t *Task) ChooseCount(d group.Demand, now clock.Instant, wall time.Time) (r
 	return r, d.IsDecided && t.DiffersFromShape(r)
 }
 
-// IsAtSize allows for the shares that are over, and for the machines that are kept for the next run.
+// IsAtSize reports whether so many slots are what the task wants in the end. It allows for the shares that are over, and for
+// the machines that are kept for the next run.
 func (t *Task) IsAtSize(slots int, d group.Demand) bool {
 	if t.Count > 0 && (t.Run.Clearing || !t.IsPresentRun()) {
 		return false
@@ -78,7 +85,7 @@ func (t *Task) IsAtSize(slots int, d group.Demand) bool {
 	return slots >= t.Count-len(t.OverSlots(&t.StoredRun))
 }
 
-// AsGang returns nil for shares. Only ranks are rented together, and can rest.
+// AsGang returns the gang of the ranks, or nil for shares. Only ranks are rented together, and can rest.
 func (t *Task) AsGang() *gang.Gang { return t.Ranks }
 
 func (t *Task) Rests() bool           { return t.Ranks != nil && t.Ranks.Rests() }

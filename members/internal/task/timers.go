@@ -1,5 +1,9 @@
-// This file decides which machines have a timer that ends their bill. Those are the machines of a task with a deadline, and of
-// a sidecar that only such tasks need (M21).
+// This file decides which machines have a timer that ends their bill. Those are the machines of a task with a deadline, and
+// of a sidecar that only such tasks need (M21).
+//
+// A sidecar is no task, so Timers works on a group of any kind. Tasks finds the tasks whose end a group follows, and LimitsOf
+// returns the times for an answer. TakeVerdicts replaces a sidecar that has ended itself, and machines that should no longer
+// have a timer.
 
 package task
 
@@ -17,7 +21,7 @@ import (
 // Timers answers for the machines of a group of any kind.
 type Timers struct{ *group.View }
 
-// own returns nil unless the group is a task.
+// own returns the task that the group is, or nil if it is of another kind.
 func (ts Timers) own() *Task {
 	t, _ := ts.Kind.(*Task)
 	return t
@@ -78,6 +82,8 @@ type Term struct {
 	isFinal bool
 }
 
+// LimitsOf returns the deadline and the timer for the next answer to m. If the memo may be about another run than the
+// machine, it lets the machine keep those that it has; see keepTimer.
 func (ts Timers) LimitsOf(m *machine.Machine) (l Limits) {
 	tasks := ts.Tasks()
 	isLeftOver := ts.Removed && m.Report.Timer > 0 // the service may end before it has given the machine back
@@ -89,7 +95,8 @@ func (ts Timers) LimitsOf(m *machine.Machine) (l Limits) {
 
 	// The machine may know of a later run than the store does. While a run clears, it is of the last one.
 	mayBeOld := func(t *Task) bool { return !t.IsCurrent() && (t == own || !t.IsServed) }
-	if isLeftOver || own != nil && own.Run.Clearing || slices.ContainsFunc(tasks, mayBeOld) {
+	isClearing := own != nil && own.Run.Clearing
+	if isLeftOver || isClearing || slices.ContainsFunc(tasks, mayBeOld) {
 		l.Deadline.IsKept = true
 		l.Timer = ts.keepTimer(&m.Report)
 		return l
@@ -168,7 +175,8 @@ func (ts Timers) takeExpired() (verdicts []group.Verdict) {
 func (ts Timers) retireTimed() []group.Verdict {
 	i := slices.IndexFunc(ts.Machines, func(m *machine.Machine) bool { return m.Report.Timer > 0 })
 	isChanging := func(m *machine.Machine) bool { return m.Leaves() || !m.WasReady }
-	if i < 0 || ts.Paused || ts.Vacant != 0 || slices.ContainsFunc(ts.Machines, isChanging) {
+	hasToWait := ts.Paused || ts.Vacant != 0
+	if i < 0 || hasToWait || slices.ContainsFunc(ts.Machines, isChanging) {
 		return nil
 	}
 	return group.VerdictsOn(ts.Machines[i:i+1], provisioning.RetireRequested, "it was rented for a task, with a timer that can end it")

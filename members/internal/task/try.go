@@ -1,5 +1,9 @@
-// This file counts how the tries of a task end (M14). A try is a round of a gang, or one start of a share. It is done,
-// has failed, or is lost together with a machine. A report of a share takes constant time.
+// This file counts how the tries of a task end (M14). A try is a round of a gang, or one start of a share. It is done
+// (noteDone), has failed (CountFailure), or is lost together with a machine (countLost). Too many failed or lost tries lead
+// to giveUp.
+//
+// A machine repeats its report, and a new process hears it again. So each try has a name, and the memo keeps the last name
+// that it has counted. A report of a share takes constant time.
 
 package task
 
@@ -29,7 +33,7 @@ type tries struct {
 	Out   bool   `json:"out,omitzero"`  // the count has reached its limit
 }
 
-// unitOf returns the slot of a share, and 0 for all ranks of a gang.
+// unitOf returns the key under which the tries of m are counted. That is the slot of a share, and 0 for all ranks of a gang.
 func (t *Task) unitOf(m *machine.Machine) int {
 	if t.Ranks != nil {
 		return 0
@@ -37,6 +41,7 @@ func (t *Task) unitOf(m *machine.Machine) int {
 	return m.Index
 }
 
+// nameTry returns the name of the try that m makes in round r. All ranks of a gang have the same name for it.
 func (t *Task) nameTry(m *machine.Machine, r machine.Round) string {
 	if t.Ranks != nil {
 		return r.String()
@@ -44,6 +49,7 @@ func (t *Task) nameTry(m *machine.Machine, r machine.Round) string {
 	return fmt.Sprintf("%d-%d", uint64(m.Attempt()), r.Number)
 }
 
+// IsOver reports whether the command of a slot must not start again, because it is done or has no tries left.
 func (t *Task) IsOver(index int) bool { return t.Run.isOver(index) }
 
 // OverSlots returns the slots that are over in a memo, in order.
@@ -56,7 +62,8 @@ func (t *Task) OverSlots(run *Memo) (slots []int) {
 	return slots
 }
 
-// hasWork reports whether the command of a machine may start. A stand-in above the count has no share.
+// hasWork reports whether the run is under way, and the slot of m still has work in it. A stand-in above the count has no
+// share.
 func (t *Task) hasWork(m *machine.Machine) bool {
 	return t.Runs() && m.Index < t.Count && !t.IsOver(m.Index)
 }
@@ -68,7 +75,8 @@ func (t *Task) awaitsCount(m *machine.Machine) bool {
 	return is.Failures[unit].Count > stored.Failures[unit].Count || is.Lost[unit].Count > stored.Lost[unit].Count
 }
 
-// shareRound numbers the starts on the machine of a share. A command with a round never starts without an order.
+// shareRound returns the round that a share runs in, or is to start next. It numbers the starts on that machine. Shares have
+// rounds because a command with a round never starts without an order.
 func shareRound(m *machine.Machine) machine.Round {
 	if m.Command.Runs() {
 		return machine.Round{Number: max(m.Report.Round.Number, 1)}
@@ -76,10 +84,11 @@ func shareRound(m *machine.Machine) machine.Round {
 	return machine.Round{Number: m.Report.Round.Number + 1}
 }
 
-// hearTask takes the last report of a machine. before is the report that it has replaced.
+// hearTask records the end of a try, if the last report of m shows one. before is the report that it has replaced.
 func (t *Task) hearTask(m *machine.Machine, before *machine.Report) {
 	m.Tries.ForgiveIf(t.isOfLastRun(m))
-	if t.forgetDone(); !t.hasWork(m) || t.isOfLastRun(m) {
+	t.forgetDone() // This comes before hasWork, because it may give a rank that was done its work back.
+	if !t.hasWork(m) || t.isOfLastRun(m) {
 		return
 	}
 	hasRebooted := m.Report.Cause == machine.CauseReboot && (before.Cause != machine.CauseReboot || before.Round != m.Report.Round)
@@ -94,6 +103,7 @@ func (t *Task) hearTask(m *machine.Machine, before *machine.Report) {
 	case hasRebooted:
 		t.countLost(m, m.Report.Round, lossReboot)
 	case !m.Report.HasExited(), m.Report.Unsent, t.isCounted(m, m.Report.Round):
+		// The try has not ended, its outputs have yet to arrive, or it has been counted.
 	case m.Report.Status == 0:
 		t.noteDone(m)
 	default:
@@ -101,8 +111,9 @@ func (t *Task) hearTask(m *machine.Machine, before *machine.Report) {
 	}
 }
 
-// rehearLeader is called before the report of another rank is judged. The last report of the leader may only have been
-// overheard, as in a hold, and its success would make the failures of the others meaningless.
+// rehearLeader applies the last report of the leader again, before the report of another rank m is judged. The keeper may
+// have taken the leader's report without acting on it, as in a hold, and its success would make the failures of the others
+// meaningless.
 func (t *Task) rehearLeader(m *machine.Machine) {
 	if !t.settings.Leader || m.Index == 0 {
 		return
@@ -112,7 +123,8 @@ func (t *Task) rehearLeader(m *machine.Machine) {
 	}
 }
 
-// hearRank leaves failures to JudgeRound.
+// hearRank records the success or the reboot of a rank. It leaves failures to JudgeRound, which needs the reports of all
+// ranks.
 func (t *Task) hearRank(m *machine.Machine, hasRebooted bool) {
 	if !hasRebooted && !(m.Report.HasExited() && m.Report.Status == 0) {
 		return
@@ -131,6 +143,7 @@ func (t *Task) hearRank(m *machine.Machine, hasRebooted bool) {
 	}
 }
 
+// noteDone records that the slot of m has succeeded. The success of a leader ends the run.
 func (t *Task) noteDone(m *machine.Machine) {
 	run := &t.Run
 	if run.Done == nil {
@@ -210,16 +223,20 @@ func (t *Task) countLost(m *machine.Machine, r machine.Round, what loss) {
 	if m.Interruptible {
 		goneLimit = maxGoneSpot
 	}
-	row.Last, row.Out = t.nameTry(m, r), row.Count >= maxLost || row.Gone >= goneLimit
-	if setTries(&t.Run.Lost, unit, row); row.Out {
+	row.Last = t.nameTry(m, r)
+	row.Out = row.Count >= maxLost || row.Gone >= goneLimit
+	setTries(&t.Run.Lost, unit, row) // This comes before hasOnlyFrozenShares, which has to see this share as over.
+	if row.Out {
 		const format = "%s %s, so %d tries in a row are lost; the program may crash its machine, or switch it off"
 		why := fmt.Sprintf(format, m.Key.Node, what, row.Count+row.Gone)
-		if t.giveUp(unit, why, statusFailed); t.hasOnlyFrozenShares() {
+		t.giveUp(unit, why, statusFailed)
+		if t.hasOnlyFrozenShares() {
 			t.Run.end(why, statusFailed)
 		}
 	}
 }
 
+// setTries sets the entry of a unit, and makes the map if it is nil.
 func setTries(all *map[int]tries, unit int, t tries) {
 	if *all == nil {
 		*all = make(map[int]tries)
@@ -227,12 +244,14 @@ func setTries(all *map[int]tries, unit int, t tries) {
 	(*all)[unit] = t
 }
 
-// giveUp takes a gang or a share that may not try again. The other shares go on, and with a leader only its share matters.
+// giveUp records that a gang or a share may not try again. For a gang or a leader, that ends the run. Any other share lets
+// the rest go on, and the first such failure becomes that of the run. With a leader, only the leader's share matters.
 func (t *Task) giveUp(unit int, why string, status int) {
 	switch run := &t.Run; {
 	case t.Ranks != nil, t.settings.Leader && unit == 0:
 		run.end(why, status)
 	case run.Failure == "" && !t.settings.Leader:
-		run.Failure, run.Status = why, status
+		run.Failure = why
+		run.Status = status
 	}
 }

@@ -1,5 +1,8 @@
-// This file fails a run whose commands have succeeded, but whose results are only on its machines (M14). It keeps those
-// for a while, so that a person can fetch the results.
+// This file fails a run whose commands have succeeded, but whose results are only on its machines (M14). Giving those back
+// would erase the results, so they stay for RescueTime, in which a person can fetch them.
+//
+// Outputs are untaken if only their machine has them, as when a command writes outputs and the task has no directory for
+// them. NoteArrival and noteUntaken collect the slots with such outputs, and judgeOutputs gives the verdict at the end.
 
 package task
 
@@ -29,7 +32,7 @@ type Arrival struct {
 	Yield   Yield
 }
 
-// NoteArrival takes the last delivery of a slot.
+// NoteArrival records what the last delivery of a slot has brought, and what it has lacked.
 func (t *Memo) NoteArrival(index int, a Arrival) {
 	if t.Missing.Of(index) != a.Missing {
 		t.Missing = t.Missing.With(index, a.Missing)
@@ -46,11 +49,13 @@ func (t *Task) IsArrivalStored(index int) bool {
 	return is.Yield == stored.Yield && is.Untaken.Has(index) == stored.Untaken.Has(index) && is.Missing.Of(index) == stored.Missing.Of(index)
 }
 
-// noteUntaken takes a report. A machine that delivers nothing says itself whether its command has written outputs.
+// noteUntaken records whether the last report of m shows untaken outputs. A machine that delivers nothing says itself whether
+// its command has written any. If the task takes outputs, a report can only add the slot, and a delivery has to remove it.
 func (t *Task) noteUntaken(m *machine.Machine) {
 	isUntaken := m.Report.Untaken || m.Report.Written && !t.HasOutputs()
 	awaitsDelivery := t.HasOutputs() && !isUntaken
-	if t.Runs() && t.isOfRun(m) && !awaitsDelivery && isUntaken != t.Run.Untaken.Has(m.Index) {
+	reportCounts := t.Runs() && t.isOfRun(m) && !awaitsDelivery
+	if reportCounts && isUntaken != t.Run.Untaken.Has(m.Index) {
 		t.Run.Untaken = t.Run.Untaken.With(m.Index, isUntaken)
 	}
 }
@@ -60,7 +65,8 @@ func (t *Task) isOfRun(m *machine.Machine) bool {
 	return m.Index < t.Count && !t.Run.Clearing && !t.isOfLastRun(m)
 }
 
-// lacksFiles goes by the whole run, because it is usual that only one rank writes the result.
+// lacksFiles reports whether the task needs files, and its deliveries have had none. It goes by the whole run, because it is
+// usual that only one rank writes the result.
 func (t *Task) lacksFiles() bool { return t.settings.NeedsFiles && t.Run.Yield == NoFile }
 
 // lacksOutputs reports whether the run cannot succeed with what has arrived so far.
@@ -78,10 +84,14 @@ func (t *Task) beginRescue() {
 // mayHoldResults reports whether the machine of a slot stays although the run has no verdict yet.
 func (t *Task) mayHoldResults(index int) bool {
 	isPending := t.Run.OverAt.IsZero() && t.Wall.Before(t.Run.RescueUntil)
-	return isPending && (t.lacksFiles() || t.Run.Untaken.Has(index) || t.Run.Over && t.lacksOutputs())
+	if !isPending {
+		return false
+	}
+	return t.lacksFiles() || t.Run.Untaken.Has(index) || t.Run.Over && t.lacksOutputs()
 }
 
-// judgeOutputs follows once a run is over, and nothing more can arrive.
+// judgeOutputs turns a success into a failure if outputs are lacking, and then begins the RescueTime. Call it once the run is
+// over, and nothing more can arrive.
 func (t *Task) judgeOutputs() {
 	switch run := &t.Run; {
 	case run.Failure != "" || !t.lacksOutputs():

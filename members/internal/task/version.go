@@ -1,4 +1,6 @@
-// This file names the work of a task. A new name begins a new run (M14).
+// This file names the work of a task, because a task that has ended runs again only under a new name or by Retry (M14). That
+// name is its version. Unless the settings give one, it is made from the count and from what the machines run. So a new image
+// begins a new run, and a new zone does not.
 
 package task
 
@@ -13,8 +15,8 @@ import (
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
-// VersionOf returns "" if the group is not desired. It adds the program only if the spec lacks its command, so that a task
-// does not run again merely because it gets a Program.
+// VersionOf returns the version that spec asks for, or "" if the group is not desired. It adds the program only if the spec
+// lacks its command, so that a task does not run again merely because it gets a Program.
 func (t *Task) VersionOf(spec *provisioning.NodeGroupSpec) string {
 	switch {
 	case spec == nil || t.Count == 0:
@@ -48,6 +50,7 @@ func (t *Task) IsCurrent() bool {
 	return t.Version != "" && t.hasDesiredRun() && isTrusted
 }
 
+// hasDesiredRun reports whether the memo is about the desired version, and its shares still add up to the work.
 func (t *Task) hasDesiredRun() bool { return t.Version == t.Run.Version && !t.HasNewCount() }
 
 // HasNewCount reports whether the shares of an open run no longer add up to its work: share 0 of 4 is not share 0 of 2. A
