@@ -1,7 +1,7 @@
 // This file decides how long a gang rests after it has given its machines back (M8). A try that fails can cost money, so the
-// rest has to keep a gang that never starts cheaper than one that runs. GaveBack begins the rest. After tries that have
-// rented something, it takes the longer of a backoff that doubles (nextBackoff) and a time that makes up for their cost
-// (payback).
+// rest has to keep a gang that never starts cheaper than one that runs. GaveBack begins the rest. After tries that have rented
+// something, or if the gang has a sidecar, it takes the longer of a backoff that doubles (nextBackoff) and a time that makes up
+// for their cost (payback).
 
 package gang
 
@@ -16,8 +16,9 @@ import (
 const (
 	// RestTime is the usual length of the first rest.
 	RestTime = 5 * time.Minute
-	// LongestRest limits the backoff for on-demand machines, unless two billing periods are longer. A program may not have told
-	// us that its provider bills each started hour, and one try an hour then still costs less than the gang.
+	// LongestRest limits the backoff, unless two billing periods are longer. A spot market has a lower limit; see nextBackoff.
+	// A program may not have told us that its provider bills each started hour, and one try an hour then still costs less than
+	// the gang.
 	LongestRest = time.Hour
 	// restsPerPeriod keeps the number of tries small where a long period is billed, such as a day.
 	restsPerPeriod = 12

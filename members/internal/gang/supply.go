@@ -27,8 +27,8 @@ func (g *Gang) EndRestSoon() { g.isAskedToWake = true }
 
 func (g *Gang) RestsForBadSpec() bool { return g.Memo.Rent.Rest.Why == refusalTexts[lifecycle.BadSpec] }
 
-// ChooseCount returns the count that the renter chooses, and whether it has to be set. If that count is 0 although the gang
-// wants machines, the caller has to call r.BeginRest once it has set the count.
+// ChooseCount returns the count that the renter chooses, and whether it has to be set. If the caller sets it to 0 although the
+// gang wants machines, it has to call r.BeginRest afterwards.
 func (g *Gang) ChooseCount(d group.Demand, now clock.Instant, wall time.Time) (r group.Resize, isDue bool) {
 	s := g.readSupply(now, wall)
 	if !d.Needs {

@@ -41,7 +41,8 @@ type hearsay struct {
 	echoes  []group.Echo // of the healthy members; empty unless those are a majority
 }
 
-// isOnlyOnRecord reports whether we know a machine only from a store that is known to be old, and have never heard from it.
+// isOnlyOnRecord reports whether this process has a machine only from a store that is known to be old, and has never heard from
+// it.
 func (q *Quorum) isOnlyOnRecord(m *machine.Machine) bool {
 	isOfEarlierProcess := m.Contact.IsInherited() || m.Attempt() <= q.FirstNewest // its address may have been looked up only now
 	return q.MayBeOld && m.Scripted && isOfEarlierProcess && !m.Contact.IsHeard()
@@ -56,8 +57,8 @@ func (q *Quorum) isUnaccountedFor(m *machine.Machine) bool {
 }
 
 // lookAtHearsay reads the lists that the healthy members had at the start of this process, and updates the memo by them. One
-// member may have an old list, but no list changes without a majority of those in it. So the lists count only if such a
-// majority has them.
+// member may have an old list, but no list changes without a majority of those in it. So the echoes count only if they come
+// from a majority of the members that they have as up.
 func (q *Quorum) lookAtHearsay() {
 	h := &q.hearsay
 	h.resumed.Set(!q.Doubted && !q.Held, q.Now)

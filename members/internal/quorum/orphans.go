@@ -1,8 +1,8 @@
 // This file waits for the members that the store has forgotten, and has the controller take them back (M16).
 //
 // After a restore, our list of members may lack a machine that is in fact a member. A change command that got this list would
-// remove it from the database. So whenever there is a sign of such a machine, expectReturns withholds the list for a while.
-// Corrections tells the controller which machines to take back, as adopt.go decides.
+// remove it from the database. So while such a machine is expected back, expectReturns withholds the list. Corrections tells
+// the controller which machines to take back, as adopt.go decides.
 
 package quorum
 

@@ -130,8 +130,8 @@ func (q *Quorum) awaitsRestart(m *machine.Machine) bool {
 	return m.Listing.RanWith() != "" && q.mayBeStranded(m) && q.whyNotRestart(m) != ""
 }
 
-// GateRestart returns the order and the version of the list for a machine that is to run. The order is wait if run could
-// restart a member that may not restart yet. Otherwise such a member gets its permit, which GateRestart records.
+// GateRestart returns the order and the version of the list for a machine that is to run. A member that may be stranded gets
+// the order wait until it may restart. It then gets its permit, which GateRestart records.
 func (q *Quorum) GateRestart(m *machine.Machine) (machine.Order, string) {
 	m.Listing.ConfirmPermit(m.Report.Have) // first, because a permit that has arrived changes mayBeStranded
 	switch {

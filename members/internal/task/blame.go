@@ -1,6 +1,7 @@
 // This file says when the failure of a try gets its verdict, and whether it counts against a machine (M15). Workers also exit
-// when their head dies, and that must cost neither a restart nor a machine. So a task with needs waits before it judges a
-// failure. The gang judges whole rounds, and asks the task through gang.Job. A share is judged here, by judgeShare.
+// when the machine of their head is lost or reboots, and that must cost neither a restart nor a machine. So a task with needs
+// waits before it judges a failure. The gang judges whole rounds, and asks the task through gang.Job. A share is judged here,
+// by judgeShare.
 
 package task
 

@@ -1,8 +1,8 @@
 // This file keeps the machines of a task until their outputs have arrived, and then for the next run (M20).
 //
-// So a run ends in two steps. Memo.Over is set when its work has ended. NoteEnd sets Memo.OverAt once no machine owes outputs
-// any more, and KeepFor counts from then. IdleSlots says which machines stay, and mayReuse whether the next run can have
-// them.
+// So a run with outputs or kept machines ends in two steps. Memo.Over is set when its work has ended. NoteEnd sets Memo.OverAt
+// once no machine owes outputs any more, and KeepFor counts from then. IdleSlots says which machines stay, and mayReuse whether
+// the next run can have them.
 
 package task
 

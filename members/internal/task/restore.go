@@ -1,8 +1,8 @@
 // This file keeps a restored store from stopping or repeating the later runs of a task with a program (M20).
 //
-// A store that comes from a backup may lack the last runs. Two things can show that. A kept machine may report a later run,
-// which adoptRun then takes over. Or the Known result may be later than the store and of another version, and then the task
-// waits for a confirmation.
+// A store that comes from a backup may lack the last runs. This file handles two signs of that. A kept machine may report a
+// later run, which adoptRun then takes over. Or the Known result may be later than the store and of another version, and then a
+// task whose program has files waits for a confirmation.
 
 package task
 

@@ -12,9 +12,9 @@ import (
 	"github.com/swactor/provisioning/members/internal/group"
 )
 
-// WantsSlots reports whether the task needs machines. It needs none if it is over, or waits for the machines of its last run
-// to go. decided is false while the count has to stay as it is, for example until the store has the result. owesCancel says
-// that a cancellation has yet to reach the memo.
+// WantsSlots reports whether the task needs machines. As a rule it needs none if it is over, or waits for the machines of its
+// last run to go. decided is false while the count has to stay as it is, for example until the store has the result. owesCancel
+// says that a cancellation has yet to reach the memo.
 func (t *Task) WantsSlots(isServed, owesCancel bool) (needs, decided bool) {
 	switch {
 	case t.Version == "": // the shape lacks the group, but the service may be about to offer it

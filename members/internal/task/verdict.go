@@ -1,5 +1,5 @@
 // This file fails a run whose commands have succeeded, but whose results are only on its machines (M14). Giving those back
-// would erase the results, so they stay for RescueTime, in which a person can fetch them.
+// would erase the results, so the machines stay for up to RescueTime, in which a person can fetch the results.
 //
 // Outputs are untaken if only their machine has them, as when a command writes outputs and the task has no directory for
 // them. NoteArrival and noteUntaken collect the slots with such outputs, and judgeOutputs gives the verdict at the end.
