@@ -48,7 +48,8 @@ type EchoReader struct {
 }
 
 // Read returns the echo of the list with the given version. It returns the zero Echo if that list has a machine which the store
-// lacks, or if the search would exceed the limits above. The list of v has to begin with the section of its own group.
+// lacks, if the needed groups have changed since by more than a suspicion, or if the search would exceed the limits above. The
+// list of v has to begin with the section of its own group.
 func (r *EchoReader) Read(v *View, version string) Echo {
 	if len(v.List.Sections) == 0 {
 		return Echo{}

@@ -74,7 +74,8 @@ type ReportRules interface {
 	// that it has replaced, and exited says that the command has exited in between.
 	BeforeReport(m *machine.Machine, r *machine.Report)
 	AfterReport(m *machine.Machine, before *machine.Report, exited bool)
-	// GiveOrder changes d, which starts with OrderRun, into the decision that the machine gets. It changes nothing but d.
+	// GiveOrder changes d, which starts with OrderRun, into the decision of the kind. It changes nothing but d. The
+	// program of the group may still change that decision; see Decide.
 	GiveOrder(m *machine.Machine, d *machine.Decision)
 	// Amend sets the parts of an answer that depend on the kind. The keeper may still change Version.
 	Amend(m *machine.Machine, a *Amendment)

@@ -40,7 +40,8 @@ func (v *View) IsDrainedAtWork(m *machine.Machine) bool {
 func (v *View) hasServers() bool { return !v.IsCoupled && !v.IsFinite && !v.Sidecar }
 
 // expectsRelief reports whether the only working server can expect a second one, which we call its relief. That is so if some
-// desired slot has no machine in service, and is not sold out. A deploy then waits before it restarts that server. d may be nil.
+// desired slot has no machine in service, and is not sold out. A deploy then waits before it restarts that server. It does not
+// if the machines belong to a scaler, or if MaxUnavailable covers all slots. d may be nil.
 func (v *View) expectsRelief(d *deploy, around Surroundings) bool {
 	if d == nil || !v.hasServers() || v.Slots <= v.budget || around.IsScaled() {
 		return false

@@ -160,7 +160,7 @@ func (v *View) judgeHook() (holdUp string) {
 // These rank the machines as the canary of a change command. The highest wins.
 const (
 	candidateUnfit          = iota
-	candidateReports        // it fails its check, but the program may bring the health check that it lacks
+	candidateReports        // it does not pass its check, but the program may bring the health check that it lacks
 	candidatePasses         // it passes its check
 	candidateWasCanary      // it may be fetching the program, or have the last command that has failed
 	candidateHookAhead      // it has the new hook beside its old command
@@ -222,14 +222,14 @@ func (v *View) stageOfHook(canary *machine.Machine) hookStage {
 		return hookRuns
 	}
 
-	// The new command keeps failing on the canary, so find out how the old one fares on the others.
+	// The new change command keeps failing on the canary, so find out how the old one fares on the others.
 	failing, undecided := 0, 0
 	for _, m := range v.Machines {
 		switch {
 		case !v.worksWithOldHook(m), !m.Reports(v.Now), !m.RunsCommand():
-			// It shows nothing about the old command.
+			// It shows nothing about the old change command.
 		case !m.Changes, strings.HasSuffix(m.Report.Applied, v.hookMark(oldHook)):
-			// It has no old command, or that has succeeded, so the new one is worse.
+			// It has no old change command, or that has succeeded, so the new one is worse.
 			if canary.ChangeHasFailedFor(v.Tolerance, v.Now) && !v.hasHookAhead(canary) {
 				return hookFailed
 			}

@@ -1,10 +1,12 @@
 // This file brings the program of a group up to date at each look (M20). A look is one pass of the keeper over a group, in
 // which it reads the records of the controller and decides what no single report can.
 //
-// Early in a look, placeMachines finds out which machines have the desired image. At its end the keeper calls, in this order:
+// Early in a look, placeMachines finds out which machines have the desired image and BootSpec. At the end of the look the keeper
+// calls these methods, in this order:
 //
-//  1. TakeNeighbors, with what the programs of the other groups mean for this one.
-//  2. FollowProgram, which makes the configured program the wanted one. The look ends here until that is stored.
+//  1. TakeNeighbors, with what the programs of the other groups mean for this one. A group without a program stops here.
+//  2. FollowProgram, which makes the configured program the wanted one. The look ends here until that is stored, and also
+//     while the store is in doubt or the group has no desired spec.
 //  3. Roll, which judges that program and advances its deploy. A task leaves this step out.
 //  4. TidyPrograms, which forgets the programs that are no longer needed.
 
@@ -113,7 +115,7 @@ func (v *View) FollowProgram() bool {
 
 // Roll judges the wanted program, and chooses the machines that get it next.
 func (v *View) Roll(around Surroundings) {
-	// The order matters. The trial of the hook decides which slots are steady in the review. The review updates the timers
+	// The order matters. The trial of the hook can keep a slot from being steady in the review. The review updates the timers
 	// and the losses, by which the program is judged. That verdict may suspend the deploy before it advances.
 	hookHoldUp := v.judgeHook()
 	d := v.reviewDeploy(around)

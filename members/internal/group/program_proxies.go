@@ -1,10 +1,11 @@
 // This file keeps requests away from the machines that a deploy has down (M20).
 //
-// A user of a group is another group that needs it, and a proxy is a machine of a user that has a change command. A proxy
-// drops a server before that gets SIGTERM, and has it back once it is healthy. Other users keep all addresses, because they
-// would have to restart for new ones.
+// A user of a group is another group that needs it, and its machines are proxies if all of them have a change command. A
+// proxy drops a server before that gets SIGTERM, and has it back once it is healthy. Other users keep all addresses, because
+// they would have to restart for new ones.
 //
-// Offer withdraws the servers of a batch from the list of a proxy, and enlist delays their stop until that list is applied.
+// Offer withdraws the servers of a batch from the list of a proxy, and enlist delays their stop until that list is applied,
+// but for at most unlistTime.
 
 package group
 

@@ -139,7 +139,7 @@ func (v *View) countPrograms() (c programCount) {
 		m.Program.TimeOldCheck(passes && lacksOnlyCheck, v.Now)
 		switch {
 		case !m.Contact.IsHeard():
-			// Nothing is known about it, so it only keeps the program from being steady everywhere.
+			// Nothing is known about it, so it counts only in c.all, and keeps the program from being steady everywhere.
 		case hasWanted && !v.lacksProgram(m) && v.HasFailed(m):
 			c.failed++
 		case !hasWanted, m.Report.Served && !v.hasWantedHooks(m):
@@ -172,7 +172,7 @@ func (v *View) judgeProgram() {
 		}
 	}
 
-	// A failure stands until some machine is steady with the program, or none is left to count.
+	// A failure stands at least until some machine is steady with the program, or none is left to count.
 	isForgiven := c.steady > 0 || c.all == 0
 	// A machine that was down gets its program early, and may fail with it until a needed group has its own.
 	fails := c.failed > 0 && (p.Failed || v.ChangingNeed == "")

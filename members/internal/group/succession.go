@@ -21,7 +21,8 @@ func (v *View) HasProgramOf(other *View) bool {
 	return v.Own.Digest == other.Own.Digest
 }
 
-// TakeOver gives v all that the view was knows. was is left with copies of its machines, because a call may still be using it.
+// TakeOver moves all that the old view, was, knows into v. The old view is left with copies of its machines, because a call may
+// still be using it.
 func (v *View) TakeOver(was *View) {
 	v.facts = was.facts
 	v.Program = was.Program.Clone()

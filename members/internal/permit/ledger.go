@@ -1,8 +1,9 @@
 // This file keeps what is stored about a deploy up to date: its permits, its lost canaries and its timers.
 //
-// A bad release shows itself in one of two ways. Its command may run and fail its check, and the timer of the slot then
-// reaches the tolerance, which is the deadline. Or it may take the whole machine down. The service cannot tell that from an
-// accident, so it counts the loss, and passes the permit on to the successor in the same slot.
+// This file covers two ways in which a bad release shows itself, and package group counts the exits and the reboots. The command
+// may run and fail its check, and the timer of the slot then reaches the tolerance, which is the deadline. Or it may take the
+// whole machine down. The service cannot tell that from an accident, so it counts the loss, and passes the permit on to the
+// successor in the same slot.
 
 package permit
 
@@ -14,7 +15,7 @@ import (
 )
 
 const (
-	// maxUnexcusedLosses is how many canaries a deploy loses without an excuse before it fails. The first may be an accident.
+	// maxUnexcusedLosses is the number of unexcused losses of canaries at which a deploy fails. The first may be an accident.
 	maxUnexcusedLosses = 2
 	// maxLosses is that limit for all losses. It is high because spot machines are often taken.
 	maxLosses = 20
@@ -105,8 +106,8 @@ func (g *Group) enrollNewMachines() {
 	}
 }
 
-// followMachine keeps the permit of a slot with the slot's present machine. If the machine that had the permit is gone, it
-// counts the loss, and the successor takes the permit over once it may have started.
+// followMachine keeps the permit of a slot with the slot's present machine. If the machine that had a permit for the wanted
+// release is gone, it counts the loss, and the successor takes the permit over once it may have started.
 func (g *Group) followMachine(s *Slot) {
 	p := &s.Permit
 	if p.Attempt != 0 && p.Attempt != s.Machine {

@@ -51,7 +51,7 @@ const (
 	Unheard               // the service has just started, and the machine has had no time to report
 	Silent                // it does not report
 	Sick                  // its command has run for two minutes without passing a check
-	Failing               // its command has failed three checks in a row
+	Failing               // its command has run for three checks without passing one
 	Pending               // it does not pass, but it is too early to tell
 	Passing
 	Steady // it has passed for long enough
