@@ -17,7 +17,7 @@ var taskBugs = []judgedBug{
 	{bug{"the store lacks the shares that are done", "members/internal/task/memo.go",
 		"`json:\"done,omitempty\"`", "`json:\"-\"`"}, ranAgain},
 	{bug{"a retry forgets the shares that are done", "members/internal/task/cancel.go",
-		"t.Run.Done = delivered", "t.Run.Done = delivered[:0]"}, ranAgain},
+		"t.Run.Done = delivered", "clear(delivered)"}, ranAgain},
 	{bug{"a kept result is ignored", "members/internal/task/run.go",
 		"case t.MissesKnownResult():", "case false:"}, wrongResult},
 	{bug{"a checkpoint counts as a success", "members/internal/task/try.go",
