@@ -1,4 +1,4 @@
-// This file keeps the secret and the certificate authority of a service in a directory.
+// This file makes and reads the secret and the certificate authority of a service, and keeps them in a directory.
 
 package phonehome
 
@@ -24,11 +24,11 @@ import (
 	"github.com/swactor/provisioning"
 )
 
-// Errors of [OpenIdentity].
+// Errors of [OpenIdentity] and [ParseIdentity].
 var (
 	// ErrIdentityLost: the directory has no identity, although machines depend on one.
 	ErrIdentityLost = errors.New("phonehome: the identity is missing while machines are billed")
-	// ErrIdentityDamaged: the file of the identity cannot be used. It is never replaced.
+	// ErrIdentityDamaged: the text of the identity cannot be used. It is never replaced.
 	ErrIdentityDamaged = errors.New("phonehome: the identity is damaged")
 )
 
@@ -54,9 +54,9 @@ const (
 // the error is then [ErrIdentityLost] if the file is missing. Other errors are [ErrIdentityDamaged],
 // [provisioning.ErrInvalidConfig] for the URL, and those of the file system.
 func OpenIdentity(dir, address string, billed bool, oldHosts ...string) (Config, *tls.Config, error) {
-	u, err := url.Parse(address)
-	if err != nil || !isSecure(address) {
-		return Config{}, nil, fmt.Errorf("%w: phonehome: URL must begin with https:// and a host", provisioning.ErrInvalidConfig)
+	u, err := parseServiceURL(address)
+	if err != nil {
+		return Config{}, nil, err
 	}
 	file := filepath.Join(dir, identityFile)
 	text, err := os.ReadFile(file)
@@ -73,6 +73,34 @@ func OpenIdentity(dir, address string, billed bool, oldHosts ...string) (Config,
 	if err != nil {
 		return Config{}, nil, fmt.Errorf("%w: restore %s: %w", ErrIdentityDamaged, file, err)
 	}
+	return id.configs(address, u, oldHosts)
+}
+
+// ParseIdentity is like [OpenIdentity], but takes the text that [NewIdentity] has returned, or the contents
+// of an identity.pem. The errors are [ErrIdentityDamaged], also for an empty text, and
+// [provisioning.ErrInvalidConfig] for the URL.
+func ParseIdentity(text []byte, address string, oldHosts ...string) (Config, *tls.Config, error) {
+	u, err := parseServiceURL(address)
+	if err != nil {
+		return Config{}, nil, err
+	}
+	id, err := parseIdentity(text)
+	if err != nil {
+		return Config{}, nil, fmt.Errorf("%w: %w", ErrIdentityDamaged, err)
+	}
+	return id.configs(address, u, oldHosts)
+}
+
+func parseServiceURL(address string) (*url.URL, error) {
+	u, err := url.Parse(address)
+	if err != nil || !isSecure(address) {
+		return nil, fmt.Errorf("%w: phonehome: URL must begin with https:// and a host", provisioning.ErrInvalidConfig)
+	}
+	return u, nil
+}
+
+// configs returns the settings of the backend and of the server at address, which has been parsed as u.
+func (id identity) configs(address string, u *url.URL, oldHosts []string) (Config, *tls.Config, error) {
 	config := Config{URL: address, Secret: id.secret}
 	if u.Scheme == "http" {
 		return config, nil, nil
@@ -103,13 +131,18 @@ func encodeBlock(kind string, content []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: content})
 }
 
-// drawIdentity returns the text of a new file. The CA is as small as it can be, because it travels in the
-// user data, of which vast.ai takes only 4,048 characters.
-func drawIdentity() ([]byte, error) {
+// NewIdentity draws an identity for replicas that share no directory, but a store of secrets, as in
+// Kubernetes. The result is the text of an identity.pem, and contains private keys. Store it before you use
+// it, in such a way that the first of two replicas wins, and give the stored text to [ParseIdentity].
+//
+// Machines can never report to another identity than the one that they were started with. So if the stored
+// one is missing while [provisioning.BilledInStore] finds machines, restore it instead of drawing another.
+func NewIdentity() ([]byte, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err
 	}
+	// The CA is as small as it can be, because it travels in the user data, of which vast.ai takes only 4,048 characters.
 	template := &x509.Certificate{Subject: pkix.Name{CommonName: "phonehome CA"}, NotBefore: validFrom, NotAfter: validUntil,
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}
 	ca, caErr := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
@@ -122,7 +155,7 @@ func drawIdentity() ([]byte, error) {
 // createIdentity writes a new identity, and returns what the file then has. The file appears whole or
 // not at all. If two processes start at once, the first wins: a link, unlike a rename, replaces nothing.
 func createIdentity(file string) ([]byte, error) {
-	text, err := drawIdentity()
+	text, err := NewIdentity()
 	if err != nil {
 		return nil, err
 	}

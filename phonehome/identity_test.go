@@ -81,9 +81,9 @@ func TestAnIdentityIsNeverReplaced(t *testing.T) {
 	require.ErrorIs(t, err, p.ErrInvalidConfig)
 	require.NoDirExists(t, dir)
 
-	whole, err := drawIdentity()
+	whole, err := NewIdentity()
 	require.NoError(t, err)
-	another, err := drawIdentity()
+	another, err := NewIdentity()
 	require.NoError(t, err)
 	key, ca := bytes.Index(whole, []byte("-----BEGIN PRIVATE")), bytes.Index(whole, []byte("-----BEGIN CERT"))
 	file := filepath.Join(t.TempDir(), identityFile)
@@ -97,4 +97,37 @@ func TestAnIdentityIsNeverReplaced(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, text, string(left), name)
 	}
+}
+
+func TestAnIdentityMovesBetweenATextAndADirectory(t *testing.T) {
+	text, err := NewIdentity()
+	require.NoError(t, err)
+	parsed, server, err := ParseIdentity(text, privateURL, "old.example.com")
+	require.NoError(t, err)
+
+	dir := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "identity.pem"), text, 0o600))
+	opened, _, err := OpenIdentity(dir, privateURL, true)
+	require.NoError(t, err)
+	require.Equal(t, opened, parsed)
+
+	roots := x509.NewCertPool()
+	require.True(t, roots.AppendCertsFromPEM([]byte(parsed.CA)))
+	leaf, err := x509.ParseCertificate(server.Certificates[0].Certificate[0])
+	require.NoError(t, err)
+	for _, host := range []string{"10.0.0.5", "old.example.com"} {
+		_, err = leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: host})
+		require.NoError(t, err)
+	}
+}
+
+func TestParseIdentityRefusesBadInput(t *testing.T) {
+	text, err := NewIdentity()
+	require.NoError(t, err)
+	for _, damaged := range [][]byte{nil, text[:len(text)/2], bytes.ReplaceAll(text, []byte(secretBlock), []byte("OTHER"))} {
+		_, _, err = ParseIdentity(damaged, privateURL)
+		require.ErrorIs(t, err, ErrIdentityDamaged)
+	}
+	_, _, err = ParseIdentity(text, "http://10.0.0.5/home")
+	require.ErrorIs(t, err, p.ErrInvalidConfig)
 }
