@@ -83,7 +83,7 @@ func (c *Controller) doBackgroundWork(ctx context.Context, now time.Time) time.T
 	next = sooner(next, c.runChecks(now))
 	next = sooner(next, c.tendOutage(now))
 	next = sooner(next, c.cancelOverdueCalls(now))
-	return sooner(next, c.driver.probeStore(ctx, c.storeProbeInterval))
+	return sooner(next, c.driver.probeStore(ctx, c.probes))
 }
 
 // sleep waits until a pass or background work is due, or until the loop is woken. It waits for at
