@@ -67,6 +67,9 @@ func TestADeletionAfterATakeoverLeaksNoMachine(t *testing.T) {
 			_, err := w.Await("c")
 			require.ErrorIs(t, err, clusters.ErrNotFound)
 			require.NoError(t, w.Put("c", oneServer()), "the name is free")
+			err = w.Adopt(w.Process, "other", late.Key.Run, clusters.Spec{Groups: oneServer()})
+			require.ErrorIs(t, err, clusters.ErrNotAdoptable)
+			require.ErrorIs(t, err, clusters.ErrNotFound)
 
 			time.Sleep(5 * time.Minute)
 			if restarts {
