@@ -20,7 +20,7 @@ const database = `
     healthCommand: ["true"]
 `
 
-// This follows the recipes of docs/clusters.md.
+// This follows the recipes of docs/members.md.
 func TestOnlyEraseEndsAQuorum(t *testing.T) {
 	s := newSite(t)
 	s.writeGroups(database + "version: 3")

@@ -52,7 +52,7 @@ func TestTheExampleOfSwitchoverIsAWholeFile(t *testing.T) {
 
 // An example is a whole file, or replaces the groups of the last whole file on its page.
 func TestExamplesOfTheManual(t *testing.T) {
-	for _, name := range []string{"reference.md", "slurm.md", "ci.md", "clusters.md", "tasks.md"} {
+	for _, name := range []string{"reference.md", "slurm.md", "ci.md", "members.md", "tasks.md"} {
 		blocks, before := yamlBlocks(manualPage(t, name)), ""
 		require.Greater(t, len(blocks), 1, name)
 		for _, block := range blocks {

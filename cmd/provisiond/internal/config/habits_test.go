@@ -90,7 +90,7 @@ func TestAVariableThatDoesNotArriveGetsAWarning(t *testing.T) {
 
 func TestNoVariableOfTheManualCountsAsUnset(t *testing.T) {
 	var manual string
-	for _, page := range []string{"reference.md", "boot.md", "clusters.md", "tasks.md", "programs.md"} {
+	for _, page := range []string{"reference.md", "boot.md", "members.md", "tasks.md", "programs.md"} {
 		manual += manualPage(t, page)
 	}
 	names := regexp.MustCompile(`SWACTOR_\w+`).FindAllString(manual, -1)

@@ -28,7 +28,7 @@ func TestPrometheusFollowsARollout(t *testing.T) {
 }
 
 func (l *lab) startPrometheus() {
-	_, config, _ := strings.Cut(read(l.T, root+"/docs/clusters.md"), "\nscrape_configs:\n")
+	_, config, _ := strings.Cut(read(l.T, root+"/docs/members.md"), "\nscrape_configs:\n")
 	config, _, _ = strings.Cut(config, "```")
 	config = replace(l.T, config, "/etc/prometheus/page-password", path(passwordFile))
 	write(l.T, path("prometheus.yml"), "global: {scrape_interval: 5s}\nscrape_configs:\n"+config)

@@ -36,7 +36,7 @@ func TestASinglePostgreSQLComesBackWithoutTheService(t *testing.T) {
 	})
 }
 
-// This follows the steps of docs/clusters.md.
+// This follows the steps of docs/members.md.
 func TestASinglePostgreSQLMovesToANewImage(t *testing.T) {
 	long(t, postgresPrograms, func(l *lab) {
 		old := l.beginSingle()[0]

@@ -32,7 +32,7 @@ func (w *world) restore(backup []provisioning.Record) {
 	w.Restore(backup)
 }
 
-// resumeIfOutdated is the last step of a restore in docs/fleet.md.
+// resumeIfOutdated is the last step of a restore in docs/manager.md.
 func (w *world) resumeIfOutdated() {
 	w.t.Helper()
 	if c, err := w.Await("a"); err != nil && c.Condition.Reason == "StoreOutdated" {

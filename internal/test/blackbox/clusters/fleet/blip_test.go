@@ -59,7 +59,7 @@ func TestNoBlipCostsAMachine(t *testing.T) {
 	}
 }
 
-// The zone is dead, and an operator follows docs/fleet.md to end the wait.
+// The zone is dead, and an operator follows docs/manager.md to end the wait.
 func TestAProbeMayBeDeletedOnceTheRepairsHaveBegun(t *testing.T) {
 	play(t, func(t *testing.T, w world) {
 		w.startWithGrace(time.Hour, 4)
