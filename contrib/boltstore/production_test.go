@@ -36,7 +36,7 @@ func serve(ctx context.Context, backend provisioning.EffectBackend, file, image 
 		Backend: backend,
 		Store:   store,
 		Retry:   provisioning.RetryPolicy{DrainTimeout: 2 * time.Hour}, // longer than your longest job
-		Shape: provisioning.ClusterShape{RunID: "farm", Groups: []provisioning.NodeGroupSpec{{
+		Shape: provisioning.ClusterShape{Groups: []provisioning.NodeGroupSpec{{ // the first start generates the RunID
 			GroupID: "worker",
 			Count:   3,
 			Shape:   provisioning.NodeShape{Image: image, InstanceType: "cpx22", Region: "nbg1"},
@@ -134,5 +134,8 @@ func TestProductionConfiguration(t *testing.T) {
 
 		require.NoError(t, serve(t.Context(), backend, file, "v2", true))
 		require.Zero(t, provider.LiveTotal())
+
+		require.NoError(t, os.Remove(file))
+		require.NotEqual(t, first[0].Key.Run, deploy("v1")[0].Key.Run, "each new store gets a run of its own")
 	})
 }
