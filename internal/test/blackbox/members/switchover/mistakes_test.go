@@ -68,7 +68,6 @@ func TestSwitchoverCannotBeTurnedOffInTheMiddle(t *testing.T) {
 	}
 }
 
-// These are the steps of docs/upgrade.md.
 func TestTheRefusalNamesTheWayOut(t *testing.T) {
 	verify.Slow(t)
 	for _, count := range []int{1, 2} {
