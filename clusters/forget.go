@@ -47,8 +47,8 @@ func (m *Manager) Forget(ctx context.Context, name string) (billed []provisionin
 }
 
 const (
-	// abandonedDigest takes the place of a digest in the keys of the runs that Forget has ended. Release ddca8b1e refuses a key with
-	// a new prefix, but takes these for an unused archive, and deletes them.
+	// abandonedDigest takes the place of a digest in the keys of the runs that Forget has ended. The keys lie among those of the
+	// archives because a manager without Forget refuses a key with an unknown prefix, but deletes an unused archive.
 	abandonedDigest = "abandoned"
 	// endedLife is how long a run is remembered after its end, its last report and the start of the process.
 	endedLife = 24 * time.Hour

@@ -1,8 +1,8 @@
 // This file keeps a release from using a store whose files it would misread.
 //
-// Release b6ea7df5 takes a file without "version" for version 1. As a standby it would then replace machines, or erase a
-// quorum that the file lacks. It knows no number for the format of provisiond's memos. But like every release, it refuses
-// a store with a file that it cannot read, and asks for an upgrade. So the format has the form of such a file.
+// A release from before format 4 takes a file without "version" for version 1. As a standby it would then replace machines,
+// or erase a quorum that the file lacks. It knows no number for the format of provisiond's memos. But like every release, it
+// refuses a store with a file that it cannot read, and asks for an upgrade. So the format has the form of such a file.
 
 package fleet
 
@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// formatMemo lies among the stored files, and is packed like one. It is absent from the stores of b6ea7df5 and earlier releases.
+	// formatMemo lies among the stored files, and is packed like one. It is absent from stores that are older than format 4.
 	formatMemo = filePrefix + "format"
 	// formatText is its content. Raise the number when a release stores something that this one would misread.
 	formatText = "version: 4\n"
