@@ -5,6 +5,7 @@ package protection_test
 import (
 	"context"
 	"iter"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -90,6 +91,55 @@ func TestAMachineThatAnswersOutranksAList(t *testing.T) {
 			})
 		})
 	}
+}
+
+// blackout lists all machines as dead from a time on. The checks of all but the survivor hang.
+type blackout struct {
+	jobworld.Backend
+	from     time.Time
+	survivor p.NodeAttemptID
+}
+
+func (b blackout) ListMachines(ctx context.Context, run p.RunID) iter.Seq2[p.Machine, error] {
+	return func(yield func(p.Machine, error) bool) {
+		for m, err := range b.Backend.ListMachines(ctx, run) {
+			m.Dead = m.Dead || m.Key.Attempt <= b.survivor && !time.Now().Before(b.from)
+			if !yield(m, err) {
+				return
+			}
+		}
+	}
+}
+
+func (b blackout) CheckNode(ctx context.Context, req p.CheckNodeRequest) error {
+	takes := 100 * time.Millisecond
+	if req.Key.Attempt < b.survivor && !time.Now().Before(b.from) {
+		takes = time.Hour
+	}
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(takes):
+		return b.Backend.CheckNode(ctx, req)
+	}
+}
+
+// The checks that hang use up the time of the first list before the survivor has its turn.
+func TestAMachineIsNotDeadBeforeItsCheckHasBegun(t *testing.T) {
+	const count = 70
+	synctest.Test(t, func(t *testing.T) {
+		w := jobworld.New(t, jobworld.Options{})
+		w.Group.Count = count
+		from := time.Now().Add(20*time.Minute - time.Second)
+		w.Wrap = func(b jobworld.Backend) jobworld.Backend { return blackout{b, from, count} }
+		w.Start()
+		w.Run(19 * time.Minute)
+		last := slices.IndexFunc(w.Hosts, func(h *jobworld.Host) bool { return h.Key.Attempt == count })
+		w.Do(func() { w.Begin(w.Hosts[last], 5*time.Minute) })
+		w.Run(6 * time.Minute)
+		assert.Equal(t, 1, w.Done)
+		assert.Equal(t, count-1, w.Saw(p.EventAttemptFailed))
+	})
 }
 
 // credulous is a backend whose checks pass for a while, whatever has become of the machine.
