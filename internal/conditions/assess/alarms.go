@@ -44,7 +44,7 @@ func raiseAlarms(f *Facts, derived Report, before Memory, last alarmMemory) (Rep
 	var behindPause Report
 	behindPause, next.pause = lookBehindPause(f, before, last.pause)
 
-	shown := Report{Whole: derived.Whole, Groups: make(map[groupID]Verdict, len(f.Groups)), beforeAlarms: &derived}
+	shown := Report{Whole: derived.Whole, Groups: make(map[groupID]Verdict, len(f.Groups))}
 	if v := behindPause.Whole; shown.Whole.Reason == condition.Paused && v.isAlarm() && v.Group == "" {
 		shown.Whole = v
 	}

@@ -18,7 +18,7 @@ type Report struct {
 	Whole  Verdict
 	Groups map[groupID]Verdict
 
-	beforeAlarms *Report // nil unless raiseAlarms has made this report
+	beforeAlarms *Report // what a wait goes by; nil unless Observer.show has made this report
 }
 
 // Verdict is a condition, with what the readers in this repository need besides.
@@ -52,7 +52,7 @@ var States = []condition.State{condition.Ready, condition.Progressing, condition
 
 // Derive returns the conditions, and the memory for the next look. For each group, the first rule that applies decides:
 //
-//  1. It is ready if it matches its Want (goal.go).
+//  1. It is ready if it matches its Want (goal.go). Just after a start, its records may say that or a halt (restart.go).
 //  2. It is blocked if there is an obstacle, in the group or in a group that it waits for (obstacle.go).
 //  3. If it waits for a group that it needs, it is progressing or stalled with that group. If it waits for a task that
 //     needs it, it advances as long as that task does, and stalls with it.
@@ -151,6 +151,9 @@ func (d *derivation) judge(g *Group) (v Verdict, isOwn bool) {
 	hasPausedItself := d.Status.Hold != "" || d.cluster.Reason == condition.StoreOutdated
 	if d.Err != nil || d.Managed && hasPausedItself {
 		return d.cluster, false
+	}
+	if recorded := g.Presumption.Recorded; recorded != nil {
+		return *recorded, true
 	}
 	goal := d.goalOf(g)
 	if goal.State == condition.Ready {

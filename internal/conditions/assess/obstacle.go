@@ -82,8 +82,8 @@ func (f *Facts) obstacleOf(g *Group, needCalls bool) (v Verdict, has bool) {
 		return blocked(condition.NoPhonehome, "cannot get its program: %s", NeedsPhonehome), true
 	case s.Retained && s.Billed > 0:
 		return blocked(condition.DataRetained, "was removed or has a count of 0, but its machines have data and keep running until it is erased"), true
-	case s.Halted > 0 && s.ResumesAt.IsZero() && !g.Task: // a task fails for that, as for a bad spec
-		return blocked(condition.RolloutHalted, "is halted: %s", s.HaltReason), true
+	case g.isHalted():
+		return g.halt(), true
 	case g.callsPerson() && !(g.Task && needCalls):
 		return g.call(), true
 	case needCalls:
@@ -97,6 +97,14 @@ func (f *Facts) obstacleOf(g *Group, needCalls bool) (v Verdict, has bool) {
 		return f.pause(), true
 	}
 	return Verdict{}, false
+}
+
+// isHalted reports whether a rollout has halted until a person acts. A task fails for that instead, as for a bad spec.
+func (g *Group) isHalted() bool { return g.Status.Halted > 0 && g.Status.ResumesAt.IsZero() && !g.Task }
+
+// halt returns the verdict on a group that is halted.
+func (g *Group) halt() Verdict {
+	return blocked(condition.RolloutHalted, "is halted: %s", g.Status.HaltReason)
 }
 
 // callsPerson is false for a task that has failed, which is a result.

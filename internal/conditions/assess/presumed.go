@@ -19,6 +19,7 @@ import (
 type Presumption struct {
 	Unlisted bool                       // no list of its provider has arrived since the start
 	Adopted  provisioning.LogicalNodeID // the first member whose spec nobody knows, or ""
+	Recorded *Verdict                   // what its records say while a new process lacks the facts, or nil; see restart.go
 }
 
 // Adopter is a tenant that takes forgotten machines back.
@@ -46,6 +47,8 @@ func (p Presumption) qualify(v Verdict, subject string, group groupID) Verdict {
 		return v
 	case p.Unlisted:
 		v.Phrase = "is ready by its records, but its machines have yet to be listed at the provider"
+	case p.Recorded != nil && p.Adopted == "":
+		v.Phrase = "is ready by its records, but the service has just started and has yet to confirm them"
 	case p.Adopted != "":
 		v.Phrase = fmt.Sprintf("works, but %s was adopted after the store had forgotten it, so its image and machine type are unknown. "+
 			"Unless you know that they are the latest, drain that member", p.Adopted)
