@@ -8,12 +8,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/clusters"
 	"github.com/swactor/provisioning/condition"
-	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/members"
-	"github.com/swactor/provisioning/phonehome"
 )
 
 // openOnly ends the process, and opens a manager that does not run.
@@ -94,21 +91,10 @@ func TestARestartKeepsAHealthyClusterReady(t *testing.T) {
 }
 
 func TestARestartKeepsAHaltedRolloutBlocked(t *testing.T) {
-	failBadImage := func(c fakebackend.Call) fakebackend.Outcome {
-		if c.Kind == provisioning.StartBootstrap && c.Spec.Shape.Image == "bad" {
-			return fakebackend.Error()
-		}
-		return c.Outcome
-	}
-	withImage := func(image string) clusters.Spec {
-		return clusters.Spec{Groups: groups{"app": {Machines: provisioning.NodeGroupSpec{Count: 3, Shape: provisioning.NodeShape{Image: image}}}}}
-	}
 	play(t, func(w *world) {
-		cloud := fakebackend.New(fakebackend.Config{OnCall: failBadImage})
-		w.Wrap = func(*phonehome.Backend) provisioning.EffectBackend { return cloud }
-		w.Start()
+		startWithAgents(w)
 		for _, image := range []string{"good", "bad"} {
-			require.NoError(w.T, w.Apply(w.Process, "a", withImage(image)))
+			applyAgents(w, 3, image)
 			time.Sleep(10 * time.Minute)
 		}
 		before := conditionAfter(w, 0, "blocked RolloutHalted")
@@ -118,7 +104,7 @@ func TestARestartKeepsAHaltedRolloutBlocked(t *testing.T) {
 		}
 
 		openOnly(w)
-		require.NoError(w.T, w.Apply(w.T.Context(), "a", withImage("corrected")))
+		applyAgents(w, 3, "corrected")
 		conditionAfter(w, 0, "progressing Applying")
 	})
 }

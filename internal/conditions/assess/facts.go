@@ -125,6 +125,14 @@ type Activity struct {
 	HasBadSpec  bool
 	Trouble     Trouble
 	Refusal     Trouble // a call that the provider refuses, and that no pause holds back
+
+	LongestDrain Drain // zero if no drain is counting down
+}
+
+// Drain is the wait for a machine to finish its work.
+type Drain struct {
+	Node   provisioning.LogicalNodeID
+	EndsAt time.Time // at the latest
 }
 
 // Trouble is a failure after which the service tries again. Its zero value is none.
