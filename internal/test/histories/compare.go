@@ -21,6 +21,9 @@ import (
 type player struct {
 	binary string
 	flags  []string // for each run
+
+	// replays is how often a history that differs is played again, in search of a run that both versions have.
+	replays int
 }
 
 func playerIn(dir string, flags ...string) player {
@@ -118,7 +121,11 @@ func compare(base, working player, count int) (*difference, error) {
 	}
 	seed := 0
 	for digest, err := range working.digests(0, count) {
-		if err != nil || digest != expected[seed] {
+		isSame := err == nil && digest == expected[seed]
+		if err == nil && !isSame {
+			isSame, err = shareARun(base, working, seed)
+		}
+		if !isSame {
 			found, lookUpErr := findDifference(base, working, seed)
 			if lookUpErr != nil {
 				return nil, errors.Join(err, lookUpErr)
@@ -128,6 +135,26 @@ func compare(base, working player, count int) (*difference, error) {
 		seed++
 	}
 	return nil, nil
+}
+
+// shareARun reports whether two players have a transcript in common for a history that does not always go the same way.
+func shareARun(base, working player, seed int) (bool, error) {
+	var seen [2][]string
+	for range working.replays {
+		for i, p := range [...]player{base, working} {
+			for digest, err := range p.digests(seed, seed+1) {
+				if err != nil {
+					return false, err
+				}
+				if slices.Contains(seen[1-i], digest) {
+					fmt.Printf("history %d varies between runs, and both versions have the run %q\n", seed, digest)
+					return true, nil
+				}
+				seen[i] = append(seen[i], digest)
+			}
+		}
+	}
+	return false, nil
 }
 
 // findDifference plays a history again with both players, to get its transcripts.

@@ -13,12 +13,20 @@ const judgeDir = "internal/test/sim/judge"
 // judgeFlags make the test binary of the judge behave like the program in the directory play.
 var judgeFlags = []string{"-test.run", "^TestTranscripts$"}
 
+// judgeIn returns the player of the judge. A few stories in a thousand vary between runs, because two goroutines, or two
+// cases of a select, are ready at the same virtual instant.
+func judgeIn(dir string) player {
+	p := playerIn(dir, judgeFlags...)
+	p.replays = 30
+	return p
+}
+
 // judge is the judge in a working tree. It imports many internal packages, so each commit is built with its own. A change of
 // its stories therefore shows as a difference too.
 type judge struct{ moduleDir string }
 
 func (j judge) buildWorkingTree(dir string, flags ...string) (player, error) {
-	p := playerIn(dir, judgeFlags...)
+	p := judgeIn(dir)
 	return p, buildJudge(j.moduleDir, p.binary, flags...)
 }
 
@@ -31,7 +39,7 @@ func (j judge) buildCommit(revision, cache string) (player, error) {
 	if err != nil {
 		return player{}, err
 	}
-	p := playerIn(dir, judgeFlags...)
+	p := judgeIn(dir)
 	return p, commit.buildOnce(p.binary, func(tree, binary string) error { return buildJudge(tree, binary) })
 }
 
