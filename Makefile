@@ -39,6 +39,10 @@ demo-library: ## run the four examples that show what the library does
 	cd examples/survive && $(GO) run .
 	GO=$(GO) examples/runners/demo.sh
 
+.PHONY: demo-operator
+demo-operator: have-kubernetes ## run examples/operator with a real API server, two replicas and local machines
+	cd examples/operator && $(GO) run ./demo
+
 # -short makes examples, race, e2e and cross shorter, as in .ci/run
 SHORT ?=
 # The other modules of this repository. Code of internal/test/bench/peers that takes
@@ -48,7 +52,7 @@ NESTED  := internal/tools internal/test/bench/peers internal/test/compat interna
 PROVIDERS := $(patsubst %/go.mod,%,$(shell grep -l 'contrib/sshboot v' contrib/*/go.mod))
 # The build tags that make lint sets. "all" is for the large providers of cmd/provisiond. Their SDKs cost
 # no more time as long as it has the same versions as the modules of those providers.
-LINTED  := proof,scripts,planted,chromium,nova,moto,hcloud,all
+LINTED  := proof,scripts,planted,chromium,nova,moto,hcloud,apiserver,all
 # The packages that have no tests without the tag proof.
 PROOFS  := ./internal/test/sim/judge ./internal/test/sim/crash ./internal/test/sim/planted ./internal/test/blackbox/members/wayback
 # What make test runs of the slow tests, and their packages: a story with the real scripts, an exhaustive search, crashes,
@@ -77,6 +81,12 @@ help:
 .PHONY: have-curl
 have-curl:
 	@command -v curl >/dev/null || { echo "curl is missing: the machines of the tests phone home with it"; exit 1; }
+
+.PHONY: have-kubernetes
+have-kubernetes:
+	@command -v etcd >/dev/null || { echo "etcd is missing: install Debian's package etcd-server"; exit 1; }
+	@for program in kube-apiserver kube-controller-manager kubectl; do command -v $$program >/dev/null || { \
+		echo "$$program is missing: run micromamba create -p DIR -c conda-forge kubernetes=1.34.3, and add DIR/bin to the PATH"; exit 1; }; done
 
 .PHONY: tidy-check
 tidy-check:

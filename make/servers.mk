@@ -1,7 +1,7 @@
 # Tests with real servers
 
 # What ONLY can choose. Each is a target NAME-test.
-SUITES := providers guest agents queues cluster crash replicas pgstore fleet ssh
+SUITES := providers guest agents queues cluster crash replicas pgstore fleet ssh kube
 # The parts whose real servers make e2e leaves out. .ci/run gets them from internal/tools/unchanged.
 SKIP :=
 # $(call unless-skipped,PARTS,TEXT) is TEXT, or nothing if SKIP names all of those parts.
@@ -114,3 +114,10 @@ screenshot: ## write docs/status.png (needs chromium)
 ssh-test:
 	@test -x /usr/sbin/sshd || { echo "sshd is missing: install Debian's package openssh-server"; exit 1; }
 	$(call unless-skipped,sshfleet,cd examples/sshfleet && $(GO) test -timeout 20m $(SHORT) ./...)
+
+# Test contrib/kube and examples/operator, also with a real API server (needs what make demo-operator needs). The full form
+# kills or suspends the leader 100 times. Go would not notice a change of the operator that the demo builds, so no result is cached.
+.PHONY: kube-test
+kube-test: have-kubernetes
+	@printf '%s\n' $(call unless-skipped,operator,examples/operator) $(call unless-skipped,kube,contrib/kube) | \
+		xargs -P 2 -I{} $(GO) -C {} test -tags apiserver -count 1 -timeout 60m $(SHORT) ./...

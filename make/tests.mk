@@ -60,7 +60,7 @@ slow-race-test:
 	$(GO) test -race -tags scripts -run . -timeout 30m -short $(CONCURRENT)
 
 # These modules need servers or a browser, so make e2e or make compat tests them.
-WITH_SERVERS := $(PROVIDERS) contrib/pgstore internal/test/compat internal/test/e2e examples/sshfleet
+WITH_SERVERS := $(PROVIDERS) contrib/pgstore internal/test/compat internal/test/e2e examples/sshfleet contrib/kube examples/operator
 
 # How many modules make examples tests at once.
 MODULES_AT_ONCE ?= 2

@@ -53,6 +53,7 @@ var suites = []suite{
 	{"contrib/vsphere", providerKit},
 	{"contrib/pgstore", storeKit},
 	{"contrib/replicas", storeKit},
+	{"contrib/kube", slices.Concat(storeKit, []string{"clusters", "condition"})},
 	{"contrib/alerttest", []string{"contrib/prometheus", "metrics", "internal/conditions"}}, // it runs the rule engine of Prometheus
 	{"agents", agentKit},
 	{"phonehome", guestKit},
@@ -61,6 +62,7 @@ var suites = []suite{
 	{"internal/test/e2e/page", []string{"status"}},
 	{"internal/test/e2e/outage", []string{"contrib/alerttest", "contrib/prometheus", "contrib/pgstore"}},
 	{"examples/dbaas", slices.Concat(exampleKit, []string{"clusters", "members/scripts"})},
+	{"examples/operator", slices.Concat(exampleKit, []string{"contrib/kube"})},
 	{"examples/runners", slices.Concat(exampleKit, []string{"pool"})},
 	{"examples/sshfleet", []string{"contrib/sshboot"}},
 	{"examples/survive", storeKit},

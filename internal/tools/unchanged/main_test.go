@@ -16,8 +16,8 @@ const (
 	readme  = "contrib/ec2/README.md"
 
 	providers = "azure command ec2 gce hetzner libvirt openstack vastai vsphere"
-	contrib   = providers + " pgstore replicas"
-	all       = contrib + " alerttest agents phonehome provisiond cluster page outage dbaas runners sshfleet survive userbuild"
+	contrib   = providers + " pgstore replicas kube"
+	all       = contrib + " alerttest agents phonehome provisiond cluster page outage dbaas operator runners sshfleet survive userbuild"
 )
 
 var files = map[string]string{

@@ -1,0 +1,362 @@
+// These tests lose, copy and restore objects and stores, and follow the commands that the conditions show.
+
+package kube_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/contrib/kube"
+)
+
+// resumeAfterAdoption ends the pause of the fleet "a". The members of a quorum stay, and other machines are replaced.
+func (s *site) resumeAfterAdoption() {
+	s.Helper()
+	s.expect("a", condition.StoreOutdated, 3)
+	s.requireFirstMachines()
+	s.follow("a", "/resume=")
+	if !s.spec.Quorum {
+		s.expect("a", condition.Available, 3)
+		return
+	}
+	s.expect("a", condition.Presumed, 3)
+	s.requireFirstMachines()
+}
+
+func TestADeletedDatabaseWaitsForAPolicy(t *testing.T) {
+	withFleet(t, database, func(s *site) {
+		s.delete("a")
+		s.expect("a", kube.DeletionProtected, 3)
+		s.annotate("a", "deletion-policy=delete")
+		s.expect("a", kube.DeletionProtected, 3)
+		s.requireFirstMachines()
+
+		s.follow("a", "=Delete")
+		s.expectGone("a", 0)
+	})
+}
+
+func TestARetainedDatabaseGoesToANewObjectFromGit(t *testing.T) {
+	withFleet(t, database, func(s *site) {
+		s.delete("a")
+		s.expect("a", kube.DeletionProtected, 3)
+		s.follow("a", "=Retain")
+		s.expectGone("a", 3)
+
+		s.create("a", database)
+		require.Contains(t, s.expect("a", condition.Available, 3).Finalizers, kube.Finalizer)
+		s.requireFirstMachines()
+	})
+}
+
+func TestAnEditBeforeTheDeletionDoesNotLiftTheProtection(t *testing.T) {
+	for name, spec := range map[string]FleetSpec{"no quorum": workers, "no members": {Command: "db", Quorum: true}} {
+		t.Run(name, func(t *testing.T) {
+			withFleet(t, database, func(s *site) {
+				s.edit("a", func(f *Fleet) { f.Spec = spec })
+				time.Sleep(time.Minute)
+				s.delete("a")
+				s.expect("a", kube.DeletionProtected, 3)
+			})
+		})
+	}
+}
+
+func TestAFleetWithoutDataGoesAtOnce(t *testing.T) {
+	for name, spec := range map[string]FleetSpec{"plain": plain, "program": workers, "empty quorum": {Command: "db", Quorum: true}} {
+		t.Run(name, func(t *testing.T) {
+			withFleet(t, spec, func(s *site) {
+				s.delete("a")
+				s.expectGone("a", 0)
+			})
+		})
+	}
+}
+
+func TestARemovedFinalizerKeepsTheMachines(t *testing.T) {
+	withEachKind(t, func(s *site) {
+		s.edit("a", func(f *Fleet) { f.Finalizers = nil })
+		s.replica.Stop()
+		s.start()
+		require.Empty(s.T, s.expect("a", condition.Available, 3).Finalizers)
+		s.follow("a", "/owner-")
+		require.Contains(s.T, s.expect("a", condition.Available, 3).Finalizers, kube.Finalizer)
+
+		s.edit("a", func(f *Fleet) { f.Finalizers = nil })
+		time.Sleep(time.Minute)
+		s.delete("a")
+		s.expectGone("a", 3)
+		require.Equal(s.T, 1.0, gauge(s.T, "provisioning_kube_clusters_without_object"))
+
+		s.create("a", s.spec)
+		s.expect("a", condition.Available, 3)
+		s.requireFirstMachines()
+		require.Zero(s.T, gauge(s.T, "provisioning_kube_clusters_without_object"))
+	})
+}
+
+func TestAWipedStoreRentsNothingTwice(t *testing.T) {
+	withEachKind(t, func(s *site) {
+		s.start()
+		s.deleteSecret("fleets-store")
+		s.expect("a", kube.NewStore, 3)
+		s.follow("a", "/confirm-new=")
+		s.resumeAfterAdoption()
+		s.annotate("a", "deletion-policy=Delete")
+		s.delete("a")
+		s.expectGone("a", 0)
+	})
+}
+
+func TestADeletionAfterAWipeFindsTheMachines(t *testing.T) {
+	withEachKind(t, func(s *site) {
+		s.replica.Stop()
+		s.deleteSecret("fleets-store")
+		s.delete("a")
+		s.install()
+		if s.spec.Quorum {
+			s.expect("a", kube.DeletionProtected, 3)
+			s.follow("a", "=Delete")
+		}
+		s.expectGone("a", 0)
+	})
+}
+
+func TestADatabaseOutlastsTheLossOfTheOperatorsNamespace(t *testing.T) {
+	withFleet(t, database, func(s *site) {
+		identity := s.secret("fleets-identity")
+		s.replica.Kill()
+		for _, secret := range s.Secrets("ops") {
+			s.deleteSecret(secret.GetName())
+		}
+		s.install()
+		s.expect("a", kube.NotAdoptable, 3)
+
+		s.deleteSecret("fleets-identity")
+		s.Restore(identity)
+		s.replica.Stop()
+		s.start()
+		s.resumeAfterAdoption()
+	})
+}
+
+func TestALostIdentityIsNotReplaced(t *testing.T) {
+	withFleet(t, database, func(s *site) {
+		identity := s.secret("fleets-identity")
+		s.deleteSecret("fleets-identity")
+		s.replica.Stop()
+		s.start()
+		s.expect("a", kube.IdentityLost, 3)
+		s.Restore(identity)
+		s.expect("a", condition.Available, 3)
+		s.requireFirstMachines()
+	})
+}
+
+func TestADamagedStoreIsReplacedOnRequest(t *testing.T) {
+	withFleet(t, database, func(s *site) {
+		s.replica.Stop()
+		head := s.secret("fleets-store")
+		head.Data["log"] = []byte("garbage")
+		require.NoError(t, s.Update(t.Context(), head))
+		s.start()
+		s.expect("a", kube.StoreUnreadable, 3)
+		s.follow("a", "delete secret")
+		s.expect("a", kube.NewStore, 3)
+		s.follow("a", "/confirm-new=")
+		s.resumeAfterAdoption()
+	})
+}
+
+func TestADatabaseIsFoundAfterARebuildFromGit(t *testing.T) {
+	withFleet(t, database, func(old *site) {
+		old.replica.Kill()
+		s := old.newSite()
+		s.moveHere()
+		s.Restore(old.secret("fleets-identity"))
+		s.create("a", database)
+		s.start()
+		s.expect("a", kube.NewStore, 3)
+		s.follow("a", "/confirm-new=")
+		s.resumeAfterAdoption()
+	})
+}
+
+func TestWithoutPhonehomeOnlyAPersonGivesARunToACopy(t *testing.T) {
+	withFleet(t, plain, func(old *site) {
+		old.replica.Kill()
+		s := old.newSite()
+		s.Restore(old.get("a"))
+		s.install()
+		s.expect("a", kube.Unproven, 3)
+		s.follow("a", "/owner=")
+		s.resumeAfterAdoption()
+	})
+}
+
+func TestARestoreIntoANewClusterKeepsADatabase(t *testing.T) {
+	withFleet(t, database, func(old *site) {
+		old.replica.Kill()
+		s := old.newSite()
+		s.moveHere()
+		s.Restore(old.Secrets("ops")...)
+		s.start()
+		time.Sleep(time.Hour) // The objects may come much later than the store.
+		s.Restore(old.get("a"))
+		s.expect("a", condition.Available, 3)
+		s.requireFirstMachines()
+	})
+}
+
+func TestAnOldBackupDoesNotShrinkAFleet(t *testing.T) {
+	withEachKind(t, func(old *site) {
+		backup := old.Secrets("ops")
+		old.edit("a", func(f *Fleet) { f.Spec.Count = 5 })
+		latest := old.expect("a", condition.Available, 5)
+		old.replica.Kill()
+
+		s := old.newSite()
+		s.moveHere()
+		s.Restore(backup...)
+		s.start()
+		time.Sleep(time.Hour)
+		s.Restore(latest)
+		s.expect("a", condition.StoreOutdated, 5)
+		require.Zero(s.T, s.cloud.Destroyed("m-4"))
+
+		s.follow("a", "/resume=")
+		time.Sleep(settleTime)
+		require.EqualValues(s.T, "True", s.Ready(named("a")).Status)
+		require.Equal(s.T, 5, s.cloud.LiveTotal())
+		s.requireFirstMachines()
+	})
+}
+
+// The copy even has the identity, a policy that allows the deletion, and the answers that production once gave.
+func TestAFullCopyInASecondClusterCannotHurtTheOriginal(t *testing.T) {
+	withEachKind(t, func(production *site) {
+		production.annotate("a", "deletion-policy=Delete")
+		copied := production.get("a")
+		copied.Spec.Count = 1
+		for _, action := range []string{"claim", "resume"} {
+			copied.Annotations["provisioning.swactor.io/"+action] = string(production.secret("fleets-store").UID)
+		}
+
+		staging := production.newSite()
+		staging.Restore(append(production.Secrets("ops"), copied)...)
+		staging.start()
+		staging.expect("a", condition.StoreOutdated, 3)
+		staging.annotate("a", "claim="+string(production.secret("fleets-store").UID))
+		staging.delete("a")
+		staging.expect("a", kube.Unclaimed, 3)
+		staging.follow("a", "=Retain")
+		staging.expectGone("a", 3)
+
+		production.expect("a", condition.Available, 3)
+		production.requireFirstMachines()
+	})
+}
+
+func TestAClaimLetsARestoredStoreDelete(t *testing.T) {
+	withEachKind(t, func(old *site) {
+		old.annotate("a", "deletion-policy=Delete")
+		old.replica.Kill()
+		s := old.newSite()
+		s.Restore(append(old.Secrets("ops"), old.get("a"))...)
+		s.start()
+		time.Sleep(time.Minute)
+		s.delete("a")
+		s.expect("a", kube.Unclaimed, 3)
+		s.follow("a", "/claim=")
+		s.expectGone("a", 0)
+	})
+}
+
+func TestACopyOfAnObjectCannotHurtTheOriginal(t *testing.T) {
+	withEachKind(t, func(production *site) {
+		production.annotate("a", "deletion-policy=Delete")
+		staging := production.newSite()
+		reason := kube.Unproven
+		if production.spec.Quorum {
+			staging.Restore(production.secret("fleets-identity"))
+			reason = kube.NotAdoptable
+		}
+		staging.install()
+		staging.Restore(production.get("a"))
+		staging.expect("a", reason, 3)
+		staging.delete("a")
+		staging.expectGone("a", 3)
+
+		renamed := production.get("a")
+		renamed.Name = "b"
+		production.Restore(renamed)
+		production.expect("b", reason, 3)
+		production.delete("b")
+		production.expectGone("b", 3)
+
+		production.expect("a", condition.Available, 3)
+		production.requireFirstMachines()
+	})
+}
+
+func TestARestoredObjectOfADeletedDatabaseFoundsNothing(t *testing.T) {
+	withFleet(t, database, func(s *site) {
+		backup := s.get("a")
+		s.annotate("a", "deletion-policy=Delete")
+		s.delete("a")
+		s.expectGone("a", 0)
+		s.Restore(backup)
+		s.expect("a", kube.MachinesGone, 0)
+		s.follow("a", "/run-")
+		s.expect("a", condition.Available, 3)
+	})
+}
+
+func TestAnObjectThatNamesAnotherRunWaitsForAChoice(t *testing.T) {
+	withEachKind(t, func(s *site) {
+		s.annotate("a", "run=run-other")
+		s.expect("a", kube.OtherRun, 3)
+		s.follow("a", "/run-")
+		s.expect("a", condition.Available, 3)
+		s.requireFirstMachines()
+	})
+}
+
+// A person confirms a new store while all members are cut off, and the object has lost its run. So a second run begins.
+func TestAForgottenRunIsAdoptedOrReclaimed(t *testing.T) {
+	rentTwice := func(s *site) {
+		s.replica.Kill()
+		s.deleteSecret("fleets-store")
+		s.annotate("a", "run-")
+		for _, machine := range s.cloud.Machines() {
+			s.machines.SetSilent(machine.Key, true)
+		}
+		s.install()
+		s.expect("a", condition.Available, 6)
+		for _, machine := range s.cloud.Machines() {
+			s.machines.SetSilent(machine.Key, false)
+		}
+		s.expect("a", condition.ForgottenRun, 6)
+	}
+	t.Run("adopt", func(t *testing.T) {
+		withFleet(t, database, func(s *site) {
+			run := s.get("a").Annotations[kube.RunAnnotation]
+			rentTwice(s)
+			s.follow("a", "/adopt=")
+			s.expect("a", condition.StoreOutdated, 3)
+			for _, machine := range s.cloud.Machines() {
+				require.EqualValues(t, run, machine.Key.Run)
+			}
+		})
+	})
+	t.Run("reclaim", func(t *testing.T) {
+		withFleet(t, database, func(s *site) {
+			rentTwice(s)
+			s.follow("a", "/reclaim=")
+			s.expect("a", condition.Available, 3)
+		})
+	})
+}

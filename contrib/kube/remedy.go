@@ -1,0 +1,177 @@
+// This file turns the remedies of a condition into commands of kubectl.
+
+package kube
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/clusters"
+	"github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/members"
+)
+
+// groupActions has the action for each [condition.Remedy.Func] that takes a group.
+var groupActions = map[string]actionKey{
+	"members.Retry":           actionRetry,
+	"members.Restart":         actionRestart,
+	"members.RestartTogether": actionRestartTogether,
+	"members.ConfirmProgram":  actionConfirmProgram,
+	"members.Erase":           actionErase,
+	"Logs.Read":               actionLogs,
+}
+
+// verdictOf returns the condition of a cluster.
+func (s *syncer) verdictOf(c clusters.Cluster) *verdict {
+	v := &verdict{Condition: c.Condition}
+	for _, r := range c.Condition.Remedies {
+		v.offer(s.translate(r, c))
+	}
+	if c.Deleting && v.isStalled() {
+		v.offer(s.annotateRemedy("let the object go before the deletion has ended", DeletionPolicyAnnotation+"="+policyRetain))
+	}
+	return v
+}
+
+func (s *syncer) translate(r condition.Remedy, c clusters.Cluster) remedy {
+	if key, takesGroup := groupActions[r.Func]; takesGroup {
+		return s.actionRemedy(r.Text, key, cmp.Or(string(c.Condition.Group), "GROUP"))
+	}
+	switch r.Func {
+	case "Manager.Apply":
+		return s.editRemedy(r.Text)
+	case "Manager.Claim":
+		return s.actionRemedy(r.Text, actionClaim, s.storeUID())
+	case "Controller.Resume":
+		return s.actionRemedy(resumeText(r, c), actionResume, s.storeUID())
+	case "Controller.Retire":
+		return s.actionRemedy(r.Text, actionDrain, machinesAtFault(r, c))
+	case "Controller.Lost":
+		return s.actionRemedy(r.Text, actionGiveUp, machinesAtFault(r, c))
+	case "Manager.Adopt":
+		return s.actionRemedy("delete the new cluster with its data, and adopt the forgotten run", actionAdopt, s.firstForgottenRun())
+	case "provisioning.Reclaim":
+		return s.actionRemedy(r.Text, actionReclaim, s.firstForgottenRun())
+	}
+	if r.Action == "RestoreStore" || r.Action == "RestoreIdentity" {
+		return s.fleets.restoreRemedy(r.Text + ", if you have a backup of it")
+	}
+	return remedy{text: r.Text}
+}
+
+func resumeText(r condition.Remedy, c clusters.Cluster) string {
+	if c.Condition.Reason != condition.StoreOutdated {
+		return r.Text
+	}
+	return "if the spec is the latest, and no other operator has these machines, resume the cluster. " +
+		"Machines that the store lacks are then replaced, unless they are members of a quorum"
+}
+
+func (s *syncer) firstForgottenRun() string {
+	if runs := s.forgottenRuns(); len(runs) > 0 {
+		return string(runs[0])
+	}
+	return "RUN"
+}
+
+// machinesAtFault returns the machines that a remedy is about. Where the condition names no slot, those are the ones that are not
+// up. It never guesses a machine that works, unless a whole gang is to go.
+func machinesAtFault(r condition.Remedy, c clusters.Cluster) string {
+	var keys []provisioning.ExternalKey
+	if c.Controller != nil {
+		keys = billedIn(c.Controller, c.Condition.Group)
+	}
+	switch slot := c.Condition.Node; {
+	case len(keys) == 0, r.Action == "RenewGang":
+	case slot != "":
+		keys = slices.DeleteFunc(keys, func(key provisioning.ExternalKey) bool { return key.Node != slot })
+	default:
+		for _, m := range members.List(c.Controller, c.Condition.Group) {
+			keys = slices.DeleteFunc(keys, func(key provisioning.ExternalKey) bool { return key == m.Key && m.State == members.Up })
+		}
+	}
+	return cmp.Or(formatMachines(keys...), "SLOT/ATTEMPT")
+}
+
+// billedIn returns the machines of a group that cost money or may do so.
+func billedIn(c *provisioning.Controller, group provisioning.NodeGroupID) (keys []provisioning.ExternalKey) {
+	inGroup := clusters.Cluster{RunID: c.Status().RunID}.InGroup(group)
+	for _, slot := range c.Billed() {
+		if inGroup(slot.Key) {
+			keys = append(keys, slot.Key)
+		}
+	}
+	return keys
+}
+
+func (s *syncer) editRemedy(text string) remedy {
+	return remedy{text, kubectl(s.tracked.key, "edit", s.resource())}
+}
+
+// annotateRemedy takes changes as kubectl does: KEY=VALUE sets an annotation, and KEY- removes it.
+func (s *syncer) annotateRemedy(text string, changes ...string) remedy {
+	return remedy{text, annotateCommand(s.resource(), s.tracked.key, changes...)}
+}
+
+// actionRemedy also makes a copy the owner, because its actions would be dropped otherwise.
+func (s *syncer) actionRemedy(text string, key actionKey, value string) remedy {
+	request := string(key) + "=" + value
+	if !s.isOwner() {
+		return s.annotateRemedy(text, s.ownership(), request)
+	}
+	return s.annotateRemedy(text, request)
+}
+
+// ownership is the annotation with which a person says that the object is the original.
+func (s *syncer) ownership() string { return OwnerAnnotation + "=" + string(s.object.GetUID()) }
+
+// resource names the kind in a form that kubectl resolves whatever its plural is.
+func (s *syncer) resource() string { return s.fleets.gvk.GroupKind().String() }
+
+func (f *Fleets) restoreRemedy(text string) remedy {
+	return remedy{text, "kubectl -n " + f.config.Namespace + " replace --force -f BACKUP.yaml"}
+}
+
+func annotateCommand(resource string, key client.ObjectKey, changes ...string) string {
+	return kubectl(key, "annotate", resource, append([]string{"--overwrite"}, changes...)...)
+}
+
+func deleteCommand(resource string, key client.ObjectKey) string {
+	return kubectl(key, "delete", resource)
+}
+
+// kubectl returns a command line for one object.
+func kubectl(key client.ObjectKey, verb, resource string, args ...string) string {
+	words := []string{"kubectl"}
+	if key.Namespace != "" {
+		words = append(words, "-n", key.Namespace)
+	}
+	words = append(words, verb, resource, key.Name)
+	words = append(words, args...)
+	for i, word := range words {
+		words[i] = quote(word)
+	}
+	return strings.Join(words, " ")
+}
+
+var plainWord = regexp.MustCompile(`^[A-Za-z0-9_./=,-]+$`)
+
+// quote keeps a word from meaning anything to a shell, and a command on its line. No valid value has a control character.
+func quote(word string) string {
+	if plainWord.MatchString(word) {
+		return word
+	}
+	printable := strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return '?'
+		}
+		return r
+	}, truncate(word, maxSummary))
+	return "'" + strings.ReplaceAll(printable, "'", `'\''`) + "'"
+}
