@@ -75,6 +75,11 @@ var actions = []action{
 	{key: actionAdopt, run: (*syncer).replaceRun},
 }
 
+// refuse returns the error of an action that must not be tried again.
+func refuse(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", provisioning.ErrInvalidConfig, fmt.Sprintf(format, args...))
+}
+
 func (s *syncer) requestedActions() []action {
 	return slices.DeleteFunc(slices.Clone(actions), func(a action) bool {
 		_, isRequested := s.object.GetAnnotations()[string(a.key)]
@@ -88,7 +93,7 @@ func (s *syncer) dropCopiedActions(ctx context.Context) error {
 		return nil
 	}
 	for _, a := range s.requestedActions() {
-		if err := s.endAction(ctx, a, invalid("the object did not own its cluster yet")); err != nil {
+		if err := s.endAction(ctx, a, refuse("the object did not own its cluster yet")); err != nil {
 			return err
 		}
 	}
@@ -115,9 +120,9 @@ func (s *syncer) runAction(ctx context.Context, a action, hasSpec bool) error {
 	case err != nil:
 		return err
 	case a.needsSpec && !hasSpec && !c.Deleting:
-		return invalid("the spec of the object is not in force")
+		return refuse("the spec of the object is not in force")
 	case a.key != actionAdopt && s.namedRun() != c.RunID:
-		return invalid("the object does not own the stored run")
+		return refuse("the object does not own the stored run")
 	}
 	ctx, cancel := context.WithTimeout(ctx, actionTimeout)
 	defer cancel()
@@ -160,7 +165,7 @@ func checkGroup(c clusters.Cluster, group string) error {
 	_, isDesired := c.Spec.Groups[provisioning.NodeGroupID(group)]
 	_, isLeaving := c.Conditions[provisioning.NodeGroupID(group)]
 	if !isDesired && !isLeaving {
-		return invalid("the cluster has no group %.130q", group)
+		return refuse("the cluster has no group %.130q", group)
 	}
 	return nil
 }
@@ -169,7 +174,7 @@ func (s *syncer) storeUID() string { return string(s.term.store.UID()) }
 
 func (s *syncer) checkStoreUID(value string) error {
 	if value != s.storeUID() {
-		return invalid("the value must be the UID of the Secret %s", s.fleets.config.storeKey())
+		return refuse("the value must be the UID of the secret %s", s.fleets.config.storeKey())
 	}
 	return nil
 }
@@ -225,7 +230,7 @@ func (s *syncer) giveUp(ctx context.Context, c clusters.Cluster, machines string
 }
 
 func noSuchMachine(key provisioning.ExternalKey) error {
-	return invalid("the cluster has no machine %.200q", formatMachines(key))
+	return refuse("the cluster has no machine %.200q", formatMachines(key))
 }
 
 func formatMachines(keys ...provisioning.ExternalKey) string {
@@ -241,7 +246,7 @@ func parseMachines(run provisioning.RunID, text string) (keys []provisioning.Ext
 		slot, number, _ := strings.Cut(name, "/")
 		attempt, err := strconv.ParseUint(number, 10, 64)
 		if err != nil {
-			return nil, invalid("%.200q is not a machine, such as db-0/7", name)
+			return nil, refuse("%.200q is not a machine, such as db-0/7", name)
 		}
 		keys = append(keys, provisioning.ExternalKey{Run: run, Node: provisioning.LogicalNodeID(slot), Attempt: provisioning.NodeAttemptID(attempt)})
 	}
@@ -252,7 +257,7 @@ func parseMachines(run provisioning.RunID, text string) (keys []provisioning.Ext
 func (s *syncer) reclaim(ctx context.Context, _ clusters.Cluster, run string) error {
 	backend, isConfigured := s.term.backends.Load(s.tracked.cluster)
 	if !isConfigured || !slices.Contains(s.forgottenRuns(), provisioning.RunID(run)) {
-		return invalid("no machine of the run %.130q reports under the name of this object", run)
+		return refuse("no machine of the run %.130q reports under the name of this object", run)
 	}
 	return provisioning.Reclaim(ctx, backend.(provisioning.EffectBackend), provisioning.RunID(run))
 }
@@ -262,7 +267,7 @@ func (s *syncer) replaceRun(ctx context.Context, c clusters.Cluster, value strin
 	run := provisioning.RunID(value)
 	isKnown := run == s.namedRun() || slices.Contains(s.forgottenRuns(), run)
 	if !isKnown || run == c.RunID {
-		return invalid("the run %.130q is no forgotten run of this object", run)
+		return refuse("the run %.130q is no forgotten run of this object", run)
 	}
 	err := s.term.Delete(ctx, s.tracked.cluster)
 	if errors.Is(err, provisioning.ErrUnclaimed) {

@@ -32,7 +32,7 @@ func (s *syncer) showLogs(ctx context.Context, c clusters.Cluster, group string)
 		return err
 	}
 	if s.term.home == nil || s.term.home.logs == nil {
-		return invalid("only a backend of package phonehome collects logs")
+		return refuse("only a backend of package phonehome collects logs")
 	}
 	inGroup := c.InGroup(provisioning.NodeGroupID(group))
 	s.term.home.logs.Read(inGroup, nil) // This asks the machines for their logs.
@@ -42,7 +42,7 @@ func (s *syncer) showLogs(ctx context.Context, c clusters.Cluster, group string)
 
 	logs := slices.DeleteFunc(s.term.home.logs.Read(inGroup, nil), func(log phonehome.Log) bool { return len(log.Text) == 0 })
 	if len(logs) == 0 {
-		return invalid("no machine of the group %q has sent a log", group)
+		return refuse("no machine of the group %q has sent a log", group)
 	}
 	for _, log := range logs[max(0, len(logs)-maxLogEvents):] {
 		tail := log.Text[max(0, len(log.Text)-maxLogTail):]

@@ -60,17 +60,17 @@ func (c Config) validate() error {
 	hasBackend := c.Clusters.Backend != nil
 	switch home := c.Phonehome; {
 	case len(validation.IsDNS1123Label(c.Namespace)) > 0:
-		return invalid("the Namespace %q is not a DNS label", c.Namespace)
+		return configError("the Namespace %q is not a DNS label", c.Namespace)
 	case len(validation.IsDNS1123Label(c.Name)) > 0:
-		return invalid("the Name %q is not a DNS label", c.Name)
+		return configError("the Name %q is not a DNS label", c.Name)
 	case hasBackend == (home != nil):
-		return invalid("set either Phonehome or Clusters.Backend")
+		return configError("set either Phonehome or Clusters.Backend")
 	case home != nil && home.Provider == nil:
-		return invalid("Phonehome lacks a Provider")
+		return configError("Phonehome lacks a Provider")
 	case c.Clusters.Store != nil:
-		return invalid("Clusters.Store must be nil, because the records are kept in Secrets")
+		return configError("Clusters.Store must be nil, because the records are kept in Secrets")
 	case c.Lease != 0 && c.Lease < time.Second:
-		return invalid("the Lease of %v is shorter than a second", c.Lease)
+		return configError("the Lease of %v is shorter than a second", c.Lease)
 	case home != nil:
 		return checkURL(home.URL)
 	}
@@ -94,6 +94,7 @@ func (c Config) identityKey() client.ObjectKey {
 	return client.ObjectKey{Namespace: c.Namespace, Name: c.Name + "-identity"}
 }
 
-func invalid(format string, args ...any) error {
+// configError is for a mistake in the program.
+func configError(format string, args ...any) error {
 	return fmt.Errorf("%w: kube: %s", provisioning.ErrInvalidConfig, fmt.Sprintf(format, args...))
 }

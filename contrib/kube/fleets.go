@@ -46,7 +46,7 @@ type Fleets struct {
 // becomes a standby and competes again.
 func New(mgr manager.Manager, kind Object, config Config) (*Fleets, error) {
 	if mgr == nil || kind == nil {
-		return nil, invalid("a manager and a kind are required")
+		return nil, configError("a manager and a kind are required")
 	}
 	if err := config.validate(); err != nil {
 		return nil, err
@@ -56,7 +56,7 @@ func New(mgr manager.Manager, kind Object, config Config) (*Fleets, error) {
 		return nil, fmt.Errorf("%w: kube: %w", provisioning.ErrInvalidConfig, err)
 	}
 	if !mgr.GetScheme().Recognizes(schema.GroupVersionKind{Version: "v1", Kind: "Secret"}) {
-		return nil, invalid("the scheme of the manager lacks the types of core/v1")
+		return nil, configError("the scheme of the manager lacks the types of core/v1")
 	}
 
 	f := &Fleets{config: config.withDefaults(), mgr: mgr, kind: kind, gvk: gvk, recorder: mgr.GetEventRecorder(config.Name)}

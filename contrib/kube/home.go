@@ -52,7 +52,7 @@ func (f *Fleets) openHome(ctx context.Context, store provisioning.Store) (*home,
 	}
 	config, secure, err := phonehome.ParseIdentity(identity, settings.URL)
 	if err != nil {
-		return nil, fmt.Errorf("the Secret %s: %w", f.config.identityKey(), err)
+		return nil, fmt.Errorf("the secret %s: %w", f.config.identityKey(), err)
 	}
 	config.Logs = cmp.Or(f.config.Clusters.Logs, new(phonehome.Logs))
 	provider, err := settings.Provider(&config)
@@ -83,7 +83,7 @@ func (f *Fleets) loadIdentity(ctx context.Context, store provisioning.Store) ([]
 
 	billed, err := provisioning.BilledInStore(ctx, store)
 	if len(billed) > 0 {
-		return nil, fmt.Errorf("%w: there is no Secret %s", phonehome.ErrIdentityLost, key)
+		return nil, fmt.Errorf("%w: there is no secret %s", phonehome.ErrIdentityLost, key)
 	}
 	if err != nil {
 		return nil, err

@@ -138,17 +138,17 @@ func (f *Fleets) obstacleOf(err error) *verdict {
 	case isNew:
 		confirm := annotateCommand("secret", store, secretstore.ConfirmAnnotation+"="+string(unconfirmed.UID))
 		return blocked(NewStore, "the operator has no records, so it calls no provider yet").
-			offer(f.restoreRemedy("if it has had machines before, restore its Secrets from a backup")).
+			offer(f.restoreRemedy("if it has had machines before, restore its store and its identity from a backup")).
 			offer(remedy{text: "if this is its first start, or there is no backup, confirm the new store. " +
 				"An object that has lost its annotation " + RunAnnotation + " may then get new machines with empty disks", command: confirm})
 	case errors.Is(err, provisioning.ErrStoreCorrupt):
 		return blocked(StoreUnreadable, "%v", err).
-			offer(f.restoreRemedy("restore all Secrets of the store from one backup")).
+			offer(f.restoreRemedy("restore all parts of the store from one backup")).
 			offer(remedy{text: "without a backup, begin a new store, into which the objects adopt their machines", command: deleteCommand("secret", store)})
 	case errors.Is(err, provisioning.ErrStoreVersion):
 		return blocked(StoreUnreadable, "%v; deploy the later release of the operator again", err)
 	case errors.Is(err, phonehome.ErrIdentityLost), errors.Is(err, phonehome.ErrIdentityDamaged):
-		return blocked(IdentityLost, "%v", err).offer(f.restoreRemedy("restore the Secret " + f.config.identityKey().Name + " from a backup"))
+		return blocked(IdentityLost, "%v", err).offer(f.restoreRemedy("restore the secret " + f.config.identityKey().Name + " from a backup"))
 	}
 	return stalled(NoLeader, "the operator cannot take the lead, so the machines run unattended: %v", err)
 }

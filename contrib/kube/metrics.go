@@ -13,9 +13,9 @@ import (
 var (
 	leaderDesc    = prometheus.NewDesc("provisioning_kube_leader", "1 if this process leads, and 0 otherwise.", nil, nil)
 	obstacleDesc  = prometheus.NewDesc("provisioning_kube_obstacle", "1 while no process can lead for this reason.", []string{"reason"}, nil)
-	missingDesc   = prometheus.NewDesc("provisioning_kube_clusters_without_object", "Clusters that run although their object is gone.", nil, nil)
-	forgottenDesc = prometheus.NewDesc("provisioning_kube_forgotten_machines", "Machines that report, but belong to no cluster.", nil, nil)
-	machinesDesc  = prometheus.NewDesc("provisioning_kube_machines", "Machines of a cluster that are desired, up or billed.", []string{"name", "state"}, nil)
+	missingDesc   = prometheus.NewDesc("provisioning_kube_clusters_without_object", "The clusters that run although their object is gone.", nil, nil)
+	forgottenDesc = prometheus.NewDesc("provisioning_kube_forgotten_machines", "The machines that report, but belong to no cluster.", nil, nil)
+	machinesDesc  = prometheus.NewDesc("provisioning_kube_machines", "The machines of a cluster that are desired, up or billed.", []string{"name", "state"}, nil)
 )
 
 // A collector exports no counts in a standby, which does not know them.

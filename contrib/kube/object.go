@@ -40,12 +40,6 @@ const (
 	DeletionPolicyAnnotation = prefix + "deletion-policy"
 )
 
-// The values of DeletionPolicyAnnotation.
-const (
-	policyDelete = "Delete"
-	policyRetain = "Retain"
-)
-
 // maxClusterName is the limit of package clusters.
 const maxClusterName = 128
 

@@ -70,7 +70,7 @@ func resumeText(r condition.Remedy, c clusters.Cluster) string {
 		return r.Text
 	}
 	return "if the spec is the latest, and no other operator has these machines, resume the cluster. " +
-		"Machines that the store lacks are then replaced, unless they are members of a quorum"
+		"That replaces the machines that the store lacks, unless they are members of a quorum"
 }
 
 func (s *syncer) firstForgottenRun() string {

@@ -19,13 +19,6 @@ import (
 	"github.com/swactor/provisioning/condition"
 )
 
-// The types of the conditions in a [Status]. Exactly one of them is true, as the tools that follow kstatus expect.
-const (
-	ConditionReady       = "Ready"       // the cluster matches the spec
-	ConditionReconciling = "Reconciling" // the operator is working on it
-	ConditionStalled     = "Stalled"     // it makes no progress, or needs a person
-)
-
 const (
 	// reportGap is the least time between two writes of a status that differ only in their counts or their message.
 	reportGap = 10 * time.Second

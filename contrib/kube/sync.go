@@ -42,7 +42,7 @@ var errSuperseded = errors.New("kube: the object has changed")
 // server, the store or a hook, and another try may succeed.
 func (f *Fleets) Sync(ctx context.Context, object Object, spec clusters.Spec) (clusters.Cluster, error) {
 	if !f.isKind(object) {
-		return clusters.Cluster{}, invalid("Sync got a %T, but these fleets are for a %T", object, f.kind)
+		return clusters.Cluster{}, configError("the object is a %T, but these fleets are for a %T", object, f.kind)
 	}
 	s := &syncer{fleets: f, term: f.currentTerm(), tracked: f.objects.track(object), object: object, spec: spec}
 	c, err := s.run(ctx)

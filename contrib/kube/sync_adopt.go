@@ -66,7 +66,7 @@ func (s *syncer) notAdoptable(run provisioning.RunID, err error) *verdict {
 	if errors.Is(err, provisioning.ErrInvalidConfig) || errors.Is(err, provisioning.ErrGuard) {
 		return v.offer(s.editRemedy("correct the spec"))
 	}
-	return v.offer(s.fleets.restoreRemedy("unless this object is a copy, restore the Secrets of the operator, and then restart it"))
+	return v.offer(s.fleets.restoreRemedy("unless this object is a copy, restore the store and the identity of the operator, and then restart it"))
 }
 
 // tryToAdopt begins an adoption if one is due. It returns the error of the last one, or nil if none has failed.

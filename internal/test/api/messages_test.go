@@ -47,6 +47,9 @@ func TestMessagesNameNothingOfGo(t *testing.T) {
 	}
 }
 
+// stableWords has the files that define the words of conditions.
+var stableWords = []string{"condition/reasons.go", "contrib/kube/words.go"}
+
 // notForOperators has a file and a declaration in it.
 var notForOperators = []string{
 	// Only a mistake in a program leads to these: in its Config, in a hook, or in the order of its calls.
@@ -106,7 +109,7 @@ func goNamesInMessages(tree fs.FS) (map[string][]string, error) {
 			return fs.SkipDir
 		}
 		texts := textsIn[path.Ext(name)]
-		if err != nil || texts == nil && path.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go") || name == "condition/reasons.go" {
+		if err != nil || texts == nil && path.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go") || slices.Contains(stableWords, name) {
 			return err
 		}
 		source, err := fs.ReadFile(tree, name)

@@ -116,7 +116,7 @@ func TestWhatCountsAsAChange(t *testing.T) {
 		"the kit of contrib":       {write("fakebackend/check.go", "package fakebackend"), contrib + " survive"},
 		"the metrics":              {write("metrics/metrics.go", "package metrics"), "alerttest"},
 		"a job system":             {write("agents/slurm/start.sh", "echo one"), "agents"},
-		"a script of all machines": {write("internal/supervise/shell/files.sh", "echo one"), "agents phonehome cluster dbaas runners"},
+		"a script of all machines": {write("internal/supervise/shell/files.sh", "echo one"), "agents phonehome cluster dbaas operator runners"},
 		"provisiond":               {write("cmd/provisiond/internal/fleet/fleet.go", "package fleet"), "provisiond"},
 		"a test of provisiond":     {write("cmd/provisiond/internal/fleet/fleet_test.go", "package fleet"), ""},
 		"the data of such a test":  {write("cmd/provisiond/internal/fleet/testdata/a.yaml", "one"), ""},

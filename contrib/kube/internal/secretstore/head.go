@@ -62,10 +62,10 @@ func readHead(ctx context.Context, config Config) (head, error) {
 		return head{}, err
 	}
 	if err := json.Unmarshal(h.secret.Data[stateKey], &h.state); err != nil {
-		return head{}, fmt.Errorf("%w: the Secret %s has no readable state: %w", provisioning.ErrStoreCorrupt, config.Key, err)
+		return head{}, fmt.Errorf("%w: the secret %s has no readable state: %w", provisioning.ErrStoreCorrupt, config.Key, err)
 	}
 	if h.state.Format > format {
-		return head{}, fmt.Errorf("%w: the Secret %s has the format %d", provisioning.ErrStoreVersion, config.Key, h.state.Format)
+		return head{}, fmt.Errorf("%w: the secret %s has the format %d", provisioning.ErrStoreVersion, config.Key, h.state.Format)
 	}
 	return h, nil
 }

@@ -137,7 +137,7 @@ func (o *Opener) takeOver(ctx context.Context, h head, stored contents, unused [
 
 // placeOf takes each restored head for a backup, because nothing says how old it is.
 func placeOf(state headState) provisioning.Place {
-	place := provisioning.Place{Location: "the Secret with the UID " + string(state.UID)}
+	place := provisioning.Place{Location: "the secret with the UID " + string(state.UID)}
 	if state.UID != state.Founded {
 		place.BackupMark = string(state.UID)
 	}

@@ -86,7 +86,7 @@ func readContents(ctx context.Context, config Config, h head) (all contents, unu
 	}
 	all.log, err = decode(h.log())
 	if err != nil {
-		return contents{}, nil, fmt.Errorf("%w: the log in the Secret %s: %w", provisioning.ErrStoreCorrupt, config.Key, err)
+		return contents{}, nil, fmt.Errorf("%w: the log in the secret %s: %w", provisioning.ErrStoreCorrupt, config.Key, err)
 	}
 	all.apply(all.log)
 	return all, slices.Sorted(maps.Keys(pieces)), nil
@@ -97,14 +97,14 @@ func takeSegment(pieces map[string][]byte, names []string) (changes, error) {
 	var text []byte
 	for _, name := range names {
 		if len(pieces[name]) == 0 {
-			return nil, fmt.Errorf("the Secret %s is missing or empty", name)
+			return nil, fmt.Errorf("the secret %s is missing or empty", name)
 		}
 		text = append(text, pieces[name]...)
 		delete(pieces, name)
 	}
 	segment, err := decode(text)
 	if err != nil {
-		return nil, fmt.Errorf("the Secrets %s: %w", strings.Join(names, ", "), err)
+		return nil, fmt.Errorf("the secrets %s: %w", strings.Join(names, ", "), err)
 	}
 	return segment, nil
 }
@@ -121,7 +121,7 @@ func (s *Store) createPieces(ctx context.Context, text []byte) (names []string, 
 		name := s.config.Key.Name + "-" + strings.ToLower(rand.Text()[:12])
 		names = append(names, name)
 		if err := s.createPiece(ctx, name, piece); err != nil {
-			return names, fmt.Errorf("creating a Secret in %s: %w", s.config.Key.Namespace, err)
+			return names, fmt.Errorf("creating a secret in %s: %w", s.config.Key.Namespace, err)
 		}
 	}
 	return names, nil

@@ -173,7 +173,7 @@ func (s *Store) write(ctx context.Context, segments [][]string, log []byte) erro
 			err = s.resolveConflict(ctx)
 		}
 		if err != nil {
-			return fmt.Errorf("writing the Secret %s: %w", s.config.Key, err)
+			return fmt.Errorf("writing the secret %s: %w", s.config.Key, err)
 		}
 	}
 	return context.Cause(s.lease)
@@ -191,11 +191,11 @@ func (s *Store) resolveConflict(ctx context.Context) error {
 	ours := s.head.state
 	switch {
 	case apierrors.IsNotFound(err):
-		s.lease.end(fmt.Errorf("%w, or soon may: the Secret %s was deleted", provisioning.ErrFenced, s.config.Key))
+		s.lease.end(fmt.Errorf("%w, or soon may: the secret %s was deleted", provisioning.ErrFenced, s.config.Key))
 	case err != nil:
 		return err
 	case found.secret.UID != ours.UID, found.state.Sequence < ours.Sequence:
-		s.lease.end(fmt.Errorf("%w, or soon may: the Secret %s was replaced or restored", provisioning.ErrFenced, s.config.Key))
+		s.lease.end(fmt.Errorf("%w, or soon may: the secret %s was replaced or restored", provisioning.ErrFenced, s.config.Key))
 	case found.state.Owner != ours.Owner:
 		s.lease.end(provisioning.ErrFenced)
 	default:
