@@ -8,6 +8,7 @@ import (
 	"io"
 	"log"
 	"os"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -48,6 +49,10 @@ func serve(ctx context.Context, backend provisioning.EffectBackend, store provis
 func reconcile(ctx context.Context, backend provisioning.EffectBackend, store provisioning.Store, shape provisioning.ClusterShape) (converged bool, billed int, next time.Time, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute) // a large cluster may always have a call running
 	defer cancel()
+	shape.Groups = slices.Clone(shape.Groups) // the caller owns the original
+	for i, group := range shape.Groups {
+		shape.Groups[i] = service.SafeGroup(group) // a bare driver would give a bad image to all machines at once
+	}
 	logEvent := provisioning.LogEvents(nil)
 	var storeErr error
 	driver, err := provisioning.NewClusterDriver(shape, provisioning.Config{
@@ -147,5 +152,35 @@ func TestReconcileRepairsDeploysAndGivesBack(t *testing.T) {
 
 		converge(workers(0, "v2"))
 		require.Zero(t, provider.LiveTotal())
+	})
+}
+
+func TestReconcileKeepsWorkingMachinesDuringABadRollout(t *testing.T) {
+	silenceLog(t)
+	synctest.Test(t, func(t *testing.T) {
+		provider := fakebackend.New(fakebackend.Config{OnCall: func(c fakebackend.Call) fakebackend.Outcome {
+			if c.Kind == provisioning.StartBootstrap && c.Spec.Shape.Image == "bad" {
+				return fakebackend.Error()
+			}
+			return c.Outcome
+		}})
+		store := new(fakebackend.Store)
+		go provider.Run(t.Context())
+		reconcileForAWhile := func(shape provisioning.ClusterShape) (converged bool) {
+			for range 20 {
+				var err error
+				converged, _, _, err = reconcile(t.Context(), provider, store, shape)
+				require.NoError(t, err)
+				time.Sleep(time.Minute)
+			}
+			return converged
+		}
+		require.True(t, reconcileForAWhile(workers(3, "v1")))
+		working := provider.Machines()
+
+		bad := workers(3, "bad")
+		require.False(t, reconcileForAWhile(bad))
+		require.Equal(t, working, provider.Machines())
+		require.Equal(t, workers(3, "bad"), bad, "the shape of the caller is unchanged")
 	})
 }
