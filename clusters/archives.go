@@ -1,4 +1,8 @@
-// This file keeps each archive once, in memory and in the store, however many clusters have those files.
+// This file keeps each archive once, in memory and in the store, however many clusters have those files. An archive is the
+// packed Files of a program. It is named by its digest, and stored in several records, its pieces.
+//
+// A cluster retains the archives of a new entry, saves them, stores the entry, and then releases those that it no longer
+// needs. Manager.Run sweeps out the archives that no cluster refers to.
 
 package clusters
 
@@ -18,19 +22,20 @@ import (
 // archiveStore counts the clusters that refer to each archive. The counts are not stored, because the entries name the archives.
 type archiveStore struct {
 	store *sharedStore
-	turn  turn          // of a write or a deletion
+	turn  turn          // is held while an archive is written or deleted
 	freed chan struct{} // signals that an archive has lost its last user
 
-	mu         sync.Mutex
+	mu         sync.Mutex          // guards the maps, and the items except for their keys
 	items      map[string]*item    // by their digests
 	references map[string][]string // the digests that each cluster refers to
 }
 
+// An item is the state of one archive.
 type item struct {
 	archive  *archive.Archive // nil if the store has only some pieces
 	isStored bool
-	keys     []string // that the store may have
-	users    int
+	keys     []string // the pieces that the store may have; the turn guards them
+	users    int      // the number of clusters that refer to it
 }
 
 func newArchiveStore(store *sharedStore, pieces map[string][]provisioning.Record) *archiveStore {
@@ -78,13 +83,15 @@ func (s *archiveStore) retain(cluster string, e *entry) {
 	e.archives = shared
 }
 
-// retainAll is for a cluster whose entry cannot be read, and so may name any archive.
+// retainAll notes that a cluster refers to every archive. It is for a cluster whose entry cannot be read, and so may name
+// any.
 func (s *archiveStore) retainAll(cluster string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.addReferences(cluster, slices.Collect(maps.Keys(s.items)))
 }
 
+// addReferences counts a cluster as a user of each digest, unless it is one already. The caller holds mu.
 func (s *archiveStore) addReferences(cluster string, digests []string) {
 	for _, digest := range digests {
 		if s.items[digest] == nil {
@@ -97,7 +104,7 @@ func (s *archiveStore) addReferences(cluster string, digests []string) {
 	}
 }
 
-// release drops the references of a cluster, except for some.
+// release drops the references of a cluster, other than those to the digests in except.
 func (s *archiveStore) release(cluster string, except []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -115,7 +122,7 @@ func (s *archiveStore) release(cluster string, except []string) {
 	}
 }
 
-// save returns once the store has some archives that a cluster refers to.
+// save writes those of the archives that the store lacks. A cluster must have retained them.
 func (s *archiveStore) save(ctx context.Context, retained archives) error {
 	for _, digest := range slices.Sorted(maps.Keys(retained)) {
 		if s.isStored(digest) { // without a wait for the writes of other archives
@@ -134,6 +141,7 @@ func (s *archiveStore) isStored(digest string) bool {
 	return s.items[digest].isStored
 }
 
+// write stores one archive, unless another cluster has done so during the wait for the turn.
 func (s *archiveStore) write(ctx context.Context, files *archive.Archive) error {
 	if err := s.turn.take(ctx); err != nil {
 		return err
@@ -149,7 +157,7 @@ func (s *archiveStore) write(ctx context.Context, files *archive.Archive) error 
 		return err
 	}
 	pieces := files.RecordsAt(archivePrefix)
-	it.keys = keysOf(pieces)
+	it.keys = keysOf(pieces) // This precedes the commit, which may fail after it has stored some of them.
 	if err := s.commit(ctx, pieces); err != nil {
 		return err
 	}
@@ -169,7 +177,8 @@ func (s *archiveStore) sweep(ctx context.Context) error {
 	s.mu.Lock()
 	for digest, it := range s.items {
 		if it.users == 0 {
-			unused[digest], it.isStored = it, false
+			unused[digest] = it
+			it.isStored = false // This precedes the deletion, so that save cannot rely on pieces that are about to go.
 		}
 	}
 	s.mu.Unlock()
@@ -184,7 +193,7 @@ func (s *archiveStore) sweep(ctx context.Context) error {
 	return nil
 }
 
-// deletePieces is called in the turn, which guards the keys.
+// deletePieces deletes all pieces of an archive that the store may have. The caller holds the turn.
 func (s *archiveStore) deletePieces(ctx context.Context, it *item) error {
 	var deletions []provisioning.Record
 	for _, key := range it.keys {
@@ -193,11 +202,13 @@ func (s *archiveStore) deletePieces(ctx context.Context, it *item) error {
 	return s.commit(ctx, deletions)
 }
 
+// commit stores records in batches, each with its own timeout.
 func (s *archiveStore) commit(ctx context.Context, records []provisioning.Record) error {
 	for batch := range slices.Chunk(records, seam.PiecesPerCommit) {
 		limited, cancel := context.WithTimeout(ctx, commitTimeout)
 		err := s.store.commit(limited, batch)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			return err
 		}
 	}

@@ -1,4 +1,5 @@
-// This file calls Config.OnChange.
+// This file calls Config.OnChange. The hook may be slow and may use the manager, so a cluster only queues its latest
+// snapshot, and one goroutine makes the calls.
 
 package clusters
 
@@ -9,7 +10,7 @@ import "sync"
 type changes struct {
 	wake chan struct{}
 
-	mu     sync.Mutex
+	mu     sync.Mutex // guards order and latest
 	order  []*cluster
 	latest map[*cluster]*snapshot
 }
@@ -18,6 +19,7 @@ func newChanges() *changes {
 	return &changes{wake: make(chan struct{}, 1), latest: make(map[*cluster]*snapshot)}
 }
 
+// add queues a snapshot. If the cluster is queued already, it keeps its place, and s replaces its older snapshot.
 func (q *changes) add(c *cluster, s *snapshot) {
 	if q == nil {
 		return
@@ -31,7 +33,8 @@ func (q *changes) add(c *cluster, s *snapshot) {
 	signal(q.wake)
 }
 
-// take returns nil if the queue is empty.
+// take removes the first cluster from the queue, and returns it with its latest snapshot. It returns nil if the queue is
+// empty.
 func (q *changes) take() (*cluster, *snapshot) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -40,15 +43,22 @@ func (q *changes) take() (*cluster, *snapshot) {
 	}
 	c := q.order[0]
 	s := q.latest[c]
-	q.order[0], q.order = nil, q.order[1:]
+	q.order[0] = nil // The array must not keep a deleted cluster alive.
+	q.order = q.order[1:]
 	delete(q.latest, c)
 	return c, s
 }
 
+// deliverChanges calls Config.OnChange for each queued cluster, until the manager ends.
 func (m *Manager) deliverChanges() {
 	for m.changes != nil && m.life.Err() == nil {
-		if c, s := m.changes.take(); c != nil {
-			_ = c.callHook("OnChange", func() error { m.config.OnChange(c.name, s.export()); return nil }) // it logs a panic
+		c, s := m.changes.take()
+		if c != nil {
+			// The only error is a panic, which callHook logs.
+			_ = c.callHook("OnChange", func() error {
+				m.config.OnChange(c.name, s.export())
+				return nil
+			})
 			continue
 		}
 		select {

@@ -23,7 +23,7 @@ import (
 // discardKey is a record without a checksum. It keeps the records of a controller unreadable until all of them are gone.
 const discardKey = runPrefix + "discarded"
 
-// remains returns what the intact records of the controller say.
+// remains returns the run and the groups with data, as far as the intact records of the controller tell them.
 func (all records) remains() (run provisioning.RunID, withData []provisioning.NodeGroupID) {
 	var ofRun []provisioning.Record
 	for r := range all.Load(context.Background()) {
@@ -32,7 +32,8 @@ func (all records) remains() (run provisioning.RunID, withData []provisioning.No
 	return core.Root.Salvage(ofRun)
 }
 
-// checkRepair says why a Spec cannot repair a cluster, or else whether the records of its controller have to go.
+// checkRepair reports whether the records of the controller are damaged, so that they have to be discarded. The error says
+// why spec cannot repair the cluster.
 func (c *cluster) checkRepair(ctx context.Context, spec Spec, all records) (discards bool, err error) {
 	if c.controller != nil { // it could read everything
 		return false, nil
@@ -69,7 +70,8 @@ func (c *cluster) checkRepair(ctx context.Context, spec Spec, all records) (disc
 	return damage != nil, err
 }
 
-// checkAgainstMachines stands in for the comparison with the last Spec, which is lost (K3).
+// checkAgainstMachines refuses a Spec that lacks a group with machines, or in which a group with data is no quorum. It
+// stands in for the comparison with the last Spec, which is lost (K3).
 func (s Spec) checkAgainstMachines(billed []provisioning.BilledSlot, withData []provisioning.NodeGroupID) error {
 	hasMachines := make(map[provisioning.NodeGroupID]bool)
 	for _, slot := range billed {
@@ -97,11 +99,13 @@ func (s Spec) keepsData(groups []provisioning.NodeGroupID) error {
 	return errors.Join(f...)
 }
 
-// discardDamaged follows the commit of the entry, which is then the only record with the run.
+// discardDamaged deletes all records of the controller if c.discards is set. Call it only after the entry has been stored,
+// because that is then the only record with the run.
 func (c *cluster) discardDamaged(ctx context.Context) error {
 	if !c.discards {
 		return nil
 	}
+	// The store may keep any first part of a failed commit, so discardKey is written first and deleted last.
 	changes := []provisioning.Record{{Key: discardKey, Value: []byte{0}}}
 	for _, key := range slices.Sorted(maps.Keys(c.store.copy())) {
 		if strings.HasPrefix(key, runPrefix) && key != discardKey {

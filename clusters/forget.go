@@ -40,7 +40,8 @@ func (m *Manager) Forget(ctx context.Context, name string) (billed []provisionin
 			billed = appendMissing(billed, s.Key)
 		}
 		c.log().Warn("a cluster is forgotten before its deletion has ended, so its machines may still be billed", "machines", billed)
-		c.entry.Stage, c.isAbandoned = erasing, true
+		c.entry.Stage = erasing
+		c.isAbandoned = true
 		return c.accept(ctx)
 	})
 	return billed, err
@@ -57,9 +58,9 @@ const (
 // endedRuns has the runs of deleted clusters. Only those of Forget are stored, because the machines of the others go within moments.
 type endedRuns struct {
 	store *sharedStore
-	turn  turn // of a commit
+	turn  turn // is held during a commit
 
-	mu   sync.Mutex
+	mu   sync.Mutex // guards runs
 	runs map[provisioning.RunID]endedRun
 }
 
@@ -80,6 +81,7 @@ func abandonedKey(run provisioning.RunID) string {
 	return archivePrefix + abandonedDigest + "/" + string(run)
 }
 
+// note remembers a run for endedLife from now. Once mayBeStored has been true for a run, it stays so.
 func (e *endedRuns) note(run provisioning.RunID, mayBeStored bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -93,7 +95,8 @@ func (e *endedRuns) has(run provisioning.RunID) bool {
 	return has
 }
 
-// abandon stores a run.
+// abandon remembers a run that Forget has ended, also in the store. It notes the run before the commit, because one that
+// fails may still have stored it.
 func (e *endedRuns) abandon(ctx context.Context, run provisioning.RunID) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()

@@ -29,8 +29,8 @@ type lateRuns struct {
 	manager  *Manager
 	openedAt time.Time
 
-	mu   sync.Mutex
-	runs map[provisioning.RunID]*cluster // which has only its name and its settings
+	mu   sync.Mutex                      // guards runs
+	runs map[provisioning.RunID]*cluster // each cluster has only its name and its settings
 }
 
 func newLateRuns(m *Manager, stored []provisioning.Record) *lateRuns {
@@ -72,7 +72,7 @@ func (l *lateRuns) has(run provisioning.RunID) bool {
 	return l.runs[run] != nil
 }
 
-// watch runs as long as the manager.
+// watch sweeps each run once in every sweepInterval, until ctx ends.
 func (l *lateRuns) watch(ctx context.Context) {
 	for {
 		select {

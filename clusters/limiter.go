@@ -13,21 +13,23 @@ import (
 	"github.com/swactor/provisioning/internal/core/turns"
 )
 
+// A pace is such a rate limit.
 type pace = turns.Pace[provisioning.ExternalKey]
 
 // paces has one pace for each backend that a cluster uses. The hook Configure may give each cluster a backend of its
 // own, so the entries whose pace nothing uses any more are swept out.
 type paces struct {
-	mu        sync.Mutex
+	mu        sync.Mutex // guards the rest
 	byBackend map[any]weak.Pointer[pace]
-	sweepAt   int // a length of byBackend
+	sweepAt   int // the length of byBackend at which it is swept next
 }
 
-// paced returns the backend with which to call the provider. It is as it was if the user has limited it.
+// paced wraps a backend in the shared rate limit. It returns the backend as it is if the user has limited it already.
 func (c *cluster) paced(backend provisioning.EffectBackend) provisioning.EffectBackend {
 	return core.Root.WithSharedPace(backend, c.manager.paces.of)
 }
 
+// of returns the pace of a backend, and creates it if there is none.
 func (p *paces) of(backend any) *pace {
 	key := backend
 	if !reflect.ValueOf(backend).Comparable() { // such as a struct with a map, whose values cannot be told apart

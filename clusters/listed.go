@@ -58,7 +58,9 @@ func (s *snapshot) isListed() bool {
 		return false
 	}
 	status := s.controller.Status()
-	return status.Running && status.Observed >= status.Generation && !s.awaitsList() // until then, it may have had other groups
+	hasCaughtUp := status.Running && status.Observed >= status.Generation
+	// Ask again, because the controller may have had other groups until it caught up.
+	return hasCaughtUp && !s.awaitsList()
 }
 
 // awaitsList reports whether a provider of some group has yet to be listed. The snapshot has a controller.

@@ -53,8 +53,8 @@ func (p *part) finishProbe(ctx context.Context) error {
 	return err
 }
 
-// withdrawProbe keeps a queued clock from overwriting a later one, and from outliving its cluster. If a commit has taken it along
-// already, that commit ends before the next begins.
+// withdrawProbe takes a queued probe back, so that its clock neither overwrites a later one nor outlives its cluster. If a
+// commit includes it already, that commit ends before the next begins. The caller holds the turn.
 func (p *part) withdrawProbe() {
 	if p.probe != nil {
 		p.all.withdraw(p.probe)

@@ -52,7 +52,8 @@ type resumption struct {
 	err     error // set before done is closed
 }
 
-// beginToResume returns the resumptions in the order of their clusters.
+// beginToResume starts a resumption for each cluster whose Spec this process has been given, and returns them in the order
+// of their names. They run until the manager ends at the latest, whether or not the caller waits.
 func (m *Manager) beginToResume() (all []*resumption) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -72,11 +73,13 @@ func (m *Manager) beginToResume() (all []*resumption) {
 	return all
 }
 
+// await returns the result of the resumption. If ctx ends first, the error says what the cluster is waiting for.
 func (r *resumption) await(ctx context.Context) error {
 	select {
 	case <-r.done:
 	case <-ctx.Done():
 	}
+	// If both have happened, the result wins.
 	select {
 	case <-r.done:
 		return r.err
@@ -89,6 +92,8 @@ func (r *resumption) await(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", context.Cause(ctx), &conditionError{s.report.Whole.Condition, s.err})
 }
 
+// resume ends the restore of one cluster. It waits for the list of its machines, confirms the programs of all groups but
+// tasks, and then lets the controller go on. It returns ErrUnclaimed if that has heard no machine. It runs without the turn.
 func (c *cluster) resume(ctx context.Context) error {
 	listed, err := c.manager.WaitListed(ctx, c.name)
 	if errors.Is(err, ErrNotFound) || listed.Deleting {
