@@ -13,7 +13,7 @@ import (
 	"github.com/swactor/provisioning/internal/core/turns"
 )
 
-// A pace is such a rate limit.
+// A pace is the rate limit that the clusters on one backend share.
 type pace = turns.Pace[provisioning.ExternalKey]
 
 // paces has one pace for each backend that a cluster uses. The hook Configure may give each cluster a backend of its
@@ -24,7 +24,8 @@ type paces struct {
 	sweepAt   int // the length of byBackend at which it is swept next
 }
 
-// paced wraps a backend in the shared rate limit. It returns the backend as it is if the user has limited it already.
+// paced wraps a backend in the shared rate limit. It leaves a result of provisioning.RateLimited as it is, and treats each
+// backend of a provisioning.ByProvider separately.
 func (c *cluster) paced(backend provisioning.EffectBackend) provisioning.EffectBackend {
 	return core.Root.WithSharedPace(backend, c.manager.paces.of)
 }

@@ -18,10 +18,11 @@ import (
 )
 
 // lacksPhonehome reports whether a group has a program and a ready machine, but no machine whose reports could reach the
-// manager.
+// manager. It is false during a deletion, and once a program has worked in the group.
 func (s *snapshot) lacksPhonehome(id provisioning.NodeGroupID) bool {
 	if s.controller == nil || s.report.Groups[id].State == condition.Ready {
-		// The report is that of the last look. Trusting it spares an idle cluster the checks below.
+		// The report is still that of the last look, or empty in a call of show. Trusting it spares an idle cluster the
+		// checks below.
 		return false
 	}
 	driver := s.controller.Driver()
@@ -29,7 +30,7 @@ func (s *snapshot) lacksPhonehome(id provisioning.NodeGroupID) bool {
 		return false
 	}
 	if memo, _, _ := programs.Read(s.controller, id); len(memo.Good) > 0 {
-		// A program has worked on this backend. The error is ignored because the keeper replaces a damaged memo.
+		// A program has worked in this group. The error is ignored because the keeper replaces a damaged memo.
 		return false
 	}
 	return !slices.ContainsFunc(driver.NodesOf(id), func(record provisioning.ManagedNode) bool { return s.manager.mayHear(&record) })

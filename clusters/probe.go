@@ -54,7 +54,7 @@ func (p *part) finishProbe(ctx context.Context) error {
 }
 
 // withdrawProbe takes a queued probe back, so that its clock neither overwrites a later one nor outlives its cluster. If a
-// commit includes it already, that commit ends before the next begins. The caller holds the turn.
+// commit includes it already, that commit ends before the next begins. The caller holds the turn of the part.
 func (p *part) withdrawProbe() {
 	if p.probe != nil {
 		p.all.withdraw(p.probe)
