@@ -12,8 +12,8 @@
 //  2. When its probe is due, it commits the same record. The store returns at once if it has the
 //     record already.
 //
-// All idle clusters have the same beat, so the first to take step 2 commits for all of them. Each
-// still learns the result of a commit that has its own clock.
+// All idle clusters have the same beat, so the first to take step 2 commits for the others too, as
+// many as fit into one commit. Each still learns the result of a commit that has its own clock.
 
 package provisioning
 

@@ -83,6 +83,6 @@ func TestTheMessagesNameAStandInAndTheDrainOfASilentMachine(t *testing.T) {
 
 		require.NoError(w.T, w.Delete(w.Process, "a"))
 		c = conditionAfter(w, time.Minute, "progressing Deleting")
-		require.Contains(w.T, c.Condition.Message, "waits for the drain of app-0, which may last until 2000-01-01 01:")
+		require.Contains(w.T, c.Condition.Message, "waits for the drain of app-0, whose present deadline is 2000-01-01 01:")
 	})
 }

@@ -135,7 +135,7 @@ func encodeBlock(kind string, content []byte) []byte {
 // Kubernetes. The result is the text of an identity.pem, and contains private keys. Store it before you use
 // it, in such a way that the first of two replicas wins, and give the stored text to [ParseIdentity].
 //
-// Machines can never report to another identity than the one that they were started with. So if the stored
+// A machine trusts only the identity that it was started with. So if the stored
 // one is missing while [provisioning.BilledInStore] finds machines, restore it instead of drawing another.
 func NewIdentity() ([]byte, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

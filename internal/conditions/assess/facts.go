@@ -132,7 +132,7 @@ type Activity struct {
 // Drain is the wait for a machine to finish its work.
 type Drain struct {
 	Node   provisioning.LogicalNodeID
-	EndsAt time.Time // at the latest
+	EndsAt time.Time // a job that goes on, or an outage, can put it off
 }
 
 // Trouble is a failure after which the service tries again. Its zero value is none.

@@ -26,15 +26,15 @@ type Recorder interface {
 // restart remembers which groups are still shown by their records. A group that has left it never comes back, so the
 // records hide no later trouble.
 type restart struct {
-	of     *provisioning.Controller
+	first  *provisioning.Controller // a later one replaces a controller that has failed, so its records may be outdated
 	groups []groupID
 }
 
 // recordedFacts returns a copy of f in which some groups have a verdict from their records, or nil if none has.
 func (r *restart) recordedFacts(c *provisioning.Controller, f *Facts) *Facts {
-	if c != r.of {
-		*r = restart{of: c}
-		if c != nil && core.Root.ContinuesRun(c) {
+	if r.first == nil && c != nil {
+		r.first = c
+		if core.Root.ContinuesRun(c) {
 			for _, want := range f.Wants {
 				r.groups = append(r.groups, want.ID)
 			}
@@ -42,7 +42,7 @@ func (r *restart) recordedFacts(c *provisioning.Controller, f *Facts) *Facts {
 	}
 	candidates := r.groups
 	r.groups = nil
-	isInTrouble := f.Err != nil || f.Status.StoreErr() != nil
+	isInTrouble := f.Err != nil || f.Status.StoreErr() != nil || c != r.first
 	if len(candidates) == 0 || isInTrouble || f.Deleting {
 		return nil
 	}
