@@ -17,6 +17,7 @@ func TestASecretIsKnownByItsNameOrItsValue(t *testing.T) {
 	}
 	for variable, value := range map[string]string{
 		"BYPASS": "cache", "PROXY_PASS": "http://app:80", "RENDER_PASS": "2", "CACHE_KEY": "v1", "PWD": "/srv", "JOB_PWD": "/srv",
+		"HTPASSWD": "/etc/nginx/htpasswd", "FIRST_PASS": "yes",
 		"COMMIT": strings.Repeat("a", 40), "CA": "-----BEGIN CERTIFICATE-----\nAAAA",
 	} {
 		assert.False(t, looksSecret(variable, value), variable)
