@@ -97,7 +97,7 @@ var (
 	// A new machine counts as empty until it has passed a check, or a successor with a bad image could never be dropped.
 	unprovenCopy = loss("a successor that has never passed a check can be dropped with the last copy of the data")
 	// Otherwise a quorum with a bad image could never be replaced. Its founders have foundingTime. With a program, it takes an edit.
-	failedFounding = loss("a quorum's data is given up if no member has ever passed a check")
+	failedFounding = loss("a quorum's data can be given up if no member has ever passed a check")
 	// The service sees the same when it restarts while the first machines have an image that never boots, and those have to go.
 	earlyBackup = loss("a quorum can lose its disks if you restore a backup that was made while it first booted")
 	// It would otherwise hold up its restart or its successor for ever.
