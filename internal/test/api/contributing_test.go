@@ -27,6 +27,8 @@ func textOfFile(t *testing.T, name string) string {
 func TestRecognizedTextsNeverChange(t *testing.T) {
 	for _, constant := range []struct{ file, name, text string }{
 		{"agents/stages.go", "listedAs", "the job system lists the agent as "},
+		{"executor.go", "droppedCall", "the executor was closed"},
+		{"executor.go", "interruptedCall", "interrupted by a stop: "},
 		{"internal/core/seam/backend.go", "NoEndpointYet", "no endpoint yet: "},
 		{"internal/core/seam/backend.go", "NoTurn", "provisioning: given up in the queue of the rate limiter"},
 		{"internal/core/seam/keeper.go", "AwaitsProxies", "its proxies have yet to take it out of their lists"},
