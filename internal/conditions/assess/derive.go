@@ -135,7 +135,7 @@ func (d *derivation) ofGroup(g *Group) Verdict {
 	if isOwn {
 		v.Group = g.ID
 		e := d.effortOf(g)
-		e.isBusy = e.isBusy || d.awaitedTask(g).State == condition.Progressing
+		e.isBusy = e.isBusy || d.awaitedTask(g).State == condition.Progressing || g.movesUpInQuota(d.last.lookedAt)
 		v, t = t.follow(v, e, d.Now)
 	} else {
 		t = t.skip(d.Now.Sub(d.last.lookedAt))

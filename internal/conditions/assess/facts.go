@@ -30,6 +30,8 @@ type Intent struct {
 	//   - A pause blocks all but a running task or a deletion, even if it holds no slot back yet.
 	//   - A running task is not blocked by the groups that it needs.
 	Managed bool
+	// Quotas is shared with the other clusters of the manager. It is nil without one.
+	Quotas *QuotaQueue
 }
 
 // Want is the intent for one group. A group that has been removed has only its ID.
@@ -67,6 +69,10 @@ type Group struct {
 	Casualties  Casualties       // read only for a manager whose cluster is paused
 
 	Presumption Presumption
+
+	// QuotaMovedAt is when the queue last moved in which one of its slots waits, or zero; see quota.go.
+	QuotaMovedAt time.Time
+	quota        quota
 }
 
 // Findings is what a keeper knows about its group. Without a keeper, only Up and Down are set.
