@@ -27,6 +27,7 @@ func (s *Service) watch(ctx context.Context) {
 			a.Renew(now)
 		}
 		s.leader.LogFindings(now)
+		s.refusal.review()
 		s.oldSecrets.store(ctx, s.leader.Term())
 		s.keepResults(s.leader.Term())
 		if t := s.leader.Term(); t != nil && slices.ContainsFunc(s.leader.Findings(now), hasSecretAgain) {
@@ -45,8 +46,9 @@ func hasSecretAgain(f findings.Finding) bool {
 	return err == nil
 }
 
-// warnings returns the findings and the old secrets as sentences for the page.
-func (s *Service) warnings(*provisioning.Controller) (all []string) {
+// warnings returns a failed reload, the findings and the old secrets as sentences for the page.
+func (s *Service) warnings(*provisioning.Controller) []string {
+	all := s.refusal.warnings()
 	for _, f := range s.leader.Findings(time.Now()) {
 		all = append(all, f.Err.Error())
 	}

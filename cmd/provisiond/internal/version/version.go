@@ -64,6 +64,21 @@ func builtProviders() (kinds []string) {
 // Line returns the name of the program with its version and its commit.
 func Line() string { return thisBuild().String() }
 
+// Brief is like Line, but shortens the commit, so that it fits on the screen of a phone.
+func Brief() string { return thisBuild().brief() }
+
+// brief leaves out a commit that a pseudo-version has already, and otherwise has as much of it as such a version would.
+func (b build) brief() string {
+	commit, changes, isDirty := strings.Cut(b.revision, "+")
+	b.revision = commit[:min(len(commit), 12)]
+	if strings.Contains(b.version, b.revision) {
+		b.revision = ""
+	} else if isDirty {
+		b.revision += "+" + changes
+	}
+	return b.String()
+}
+
 // Details returns the Line, the version of Go, and the providers that are built in, each on a line.
 func Details() string {
 	return fmt.Sprintf("%s\nbuilt with %s for %s/%s\nproviders: %s\n",

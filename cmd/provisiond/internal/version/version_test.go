@@ -14,3 +14,10 @@ func TestABuildNamesItsVersionAndCommit(t *testing.T) {
 	info.Settings = []debug.BuildSetting{{Key: "vcs.modified", Value: "true"}, {Key: "vcs.revision", Value: "0a1b"}}
 	assert.Equal(t, "provisiond v0.2.0 0a1b+dirty", buildOf(info).String())
 }
+
+func TestThePageHasAShortCommit(t *testing.T) {
+	const commit = "0123456789abcdef0123456789abcdef01234567"
+	assert.Equal(t, "provisiond (devel)", build{"(devel)", ""}.brief())
+	assert.Equal(t, "provisiond v0.2.0 0123456789ab+dirty", build{"v0.2.0", commit + "+dirty"}.brief())
+	assert.Equal(t, "provisiond v0.0.0-20270101000000-0123456789ab", build{"v0.0.0-20270101000000-0123456789ab", commit}.brief())
+}
