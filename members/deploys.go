@@ -25,7 +25,7 @@ type deploys struct {
 	// requests counts the calls that have changed the memo, and storedRequests those whose change the store has.
 	requests, storedRequests uint64
 
-	deployEvents []core.DeployEvent // the oldest first
+	deployEvents []core.CommandEvent // the oldest first
 
 	// Only Serve uses these.
 	programText []byte // the encoding of StoredProgram, or nil if the store may have something else

@@ -15,15 +15,6 @@ import (
 // maxDeployEvents is how many events a group keeps for the status page.
 const maxDeployEvents = 12
 
-var _ core.Supervisor = (*tenant)(nil)
-
-// DeployEvents implements [core.Supervisor].
-func (de *deploys) DeployEvents() []core.DeployEvent {
-	de.keeper.mu.Lock()
-	defer de.keeper.mu.Unlock()
-	return slices.Clone(de.deployEvents)
-}
-
 // announceDeploy compares the memo that has just been stored with the one before it. A task announces its runs itself.
 func (de *deploys) announceDeploy(was *programs.Memo) {
 	is := &de.StoredProgram
@@ -62,5 +53,5 @@ func (de *deploys) addDeployEvent(text string, isFailure bool) {
 	if len(de.deployEvents) == maxDeployEvents {
 		de.deployEvents = slices.Delete(de.deployEvents, 0, 1)
 	}
-	de.deployEvents = append(de.deployEvents, core.DeployEvent{At: de.Wall, Text: text, IsFailure: isFailure})
+	de.deployEvents = append(de.deployEvents, core.CommandEvent{At: de.Wall, Text: text, IsFailure: isFailure})
 }

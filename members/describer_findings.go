@@ -43,7 +43,7 @@ func (ds *describer) Findings(c *provisioning.Controller) (f assess.Findings) {
 	now := clock.Instant(c.ActiveTime())
 	wall := time.Now()
 	for _, m := range ds.roster.readSection(c).Members {
-		if m.State == machine.Up && !ds.hasUnnoticedSilence(m.Key, now, wall) {
+		if m.State == machine.Up && !hasUnnoticedSilence(ds.ByKey[m.Key], now, wall) {
 			f.Up++
 		} else if m.State != machine.Leaving {
 			f.Down++
@@ -88,13 +88,6 @@ func (ds *describer) Findings(c *provisioning.Controller) (f assess.Findings) {
 		}
 	}
 	return f
-}
-
-// hasUnnoticedSilence reports whether the last report of a member seems recent only because the clock of the controller
-// stands still, as it does while the store fails. The keeper decides nothing by that, but the group must not be called ready.
-func (ds *describer) hasUnnoticedSilence(key provisioning.ExternalKey, now clock.Instant, wall time.Time) bool {
-	m := ds.ByKey[key]
-	return m != nil && m.IsSilentAt(wall) && m.Reports(now)
 }
 
 func (ds *describer) runsTaskOn(m *machine.Machine) bool {

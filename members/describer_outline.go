@@ -79,26 +79,6 @@ func (ds *describer) outlineMember(m *machine.Machine) membership.Condition {
 	return ""
 }
 
-// Unwell implements [core.Supervisor]. A list calls a ready member starting while it is unproven, as a canary is that has
-// reported during the stop of its old command. It stays so for as long as the new command fails. A task has its result instead.
-func (ds *describer) Unwell() (nodes []provisioning.LogicalNodeID) {
-	ds.keeper.mu.Lock()
-	defer ds.keeper.mu.Unlock()
-	if !ds.IsServed || ds.IsFinite || ds.Missing != "" {
-		return nil
-	}
-	for _, m := range ds.Machines {
-		if !m.WasReady || !m.Unproven || m.Leaves() || m.Passes(ds.Now) {
-			continue
-		}
-		hasStoppedWorking := m.Report.Served && (m.Report.Health == machine.Failed || ds.IsOnTrial(m))
-		if hasStoppedWorking || m.Report.Exits > 0 {
-			nodes = append(nodes, m.Key.Node)
-		}
-	}
-	return nodes
-}
-
 func (ds *describer) outlinePhases() map[provisioning.LogicalNodeID]membership.Phase {
 	if len(ds.Machines) > membership.MaxNamed {
 		return nil

@@ -16,9 +16,10 @@ import (
 // reports answers the machines of a group.
 type reports struct {
 	*base
-	roster  *roster
-	secrets *secrets
-	deploys *deploys
+	roster   *roster
+	secrets  *secrets
+	deploys  *deploys
+	ailments *ailments
 
 	holdings map[*machine.Machine]*holding // see reports_hold.go
 	tickets  uint64                        // counts those that were given
@@ -90,7 +91,8 @@ func (re *reports) hear(m *machine.Machine, r machine.Report, log *bootlog.Log) 
 	d, exited := re.Hear(m, r)
 	if exited {
 		log.NoteExit()
-		re.logExit(m.Key, r.Status)
+		re.logExit(m.Key, &r)
+		re.ailments.announceExit(m)
 	}
 	if key := m.Key; d.Order == machine.OrderStop && m.Health.Remedy() == machine.RemedyOrdered {
 		re.log().Warn("the command of a machine keeps failing its health check, so it is restarted", "node", key.Node, "attempt", key.Attempt, "run", key.Run)
@@ -101,12 +103,12 @@ func (re *reports) hear(m *machine.Machine, r machine.Report, log *bootlog.Log) 
 	return d, news
 }
 
-func (re *reports) logExit(key provisioning.ExternalKey, status int) {
-	if status == 0 && re.IsFinite {
+func (re *reports) logExit(key provisioning.ExternalKey, r *machine.Report) {
+	if r.Status == 0 && re.IsFinite {
 		re.log().Info("the command of a machine is done", "node", key.Node, "attempt", key.Attempt, "run", key.Run)
 		return
 	}
-	re.log().Warn("the command of a machine has exited", "node", key.Node, "attempt", key.Attempt, "status", status, "run", key.Run)
+	re.log().Warn("the "+r.Exiter()+" of a machine has exited", "node", key.Node, "attempt", key.Attempt, "status", r.Status, "run", key.Run)
 }
 
 // tellOfLife passes on what a report shows about its machine: it is not gone, and after a reboot it may have another address (M18).

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core"
 )
 
 // Monitor has the status of a run in a process that may stand by. Exporters need a function
@@ -48,12 +49,15 @@ func (m *Monitor) set(r role) {
 
 // Status returns the status of the controller while this process leads. Otherwise the status
 // has Standby set, and its StoreErr repeats the error of the last call of StandBy.
+//
+// The counts are those of the status page. Unlike in [provisioning.Controller.Status], a machine is not ready or up while
+// it seems lost, or while package members knows that its command does not work. A failing command counts as suspected.
 func (m *Monitor) Status() provisioning.Status {
 	standby := provisioning.Status{Standby: true}
 	switch r := m.role.Load(); {
 	case r == nil:
 	case r.controller != nil:
-		return r.controller.Status()
+		return core.WorkingStatus(r.controller)
 	default:
 		standby.Driver.StoreError = r.storeError
 	}

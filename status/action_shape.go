@@ -24,7 +24,7 @@ func (r request) rollBack() (change, error) {
 	c, plan, err := r.editGroup(id, func(s provisioning.ClusterShape) error {
 		worked, ok := r.controller.Fallback(id)
 		if !ok {
-			return refuse(http.StatusConflict, "group %s has no earlier spec that worked", id)
+			return refuse(http.StatusConflict, "group %s has no earlier configuration that worked", id)
 		}
 		from, to = *s.Group(id), worked
 		to.Count, to.Except = from.Count, from.Except
@@ -41,7 +41,7 @@ func (r request) rollBack() (change, error) {
 	if plan.ReadyLost > plan.InTurn {
 		pace = "all at once"
 	}
-	c.text = fmt.Sprintf("Group %s goes back to the spec that worked%s. Nodes with another spec are replaced %s, "+
+	c.text = fmt.Sprintf("Group %s goes back to the configuration that worked%s. Nodes with another configuration are replaced %s, "+
 		"including those that start before you confirm. %s", id, image, pace, c.text)
 	r.addSurge(&c, &from)
 	if from.Rollout.Surge != 0 {
@@ -133,7 +133,7 @@ func (r request) editGroup(id provisioning.NodeGroupID, edit func(provisioning.C
 		planned[slot.Node] = slot.Group == id
 	}
 	c := change{
-		text: r.drainNote(id),
+		text: r.drainNote(id, true),
 		ends: func(e *provisioning.Explanation) bool { return planned[e.Node] && e.Intent == provisioning.Active },
 		apply: func(ctx context.Context) error {
 			stale := false

@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -115,6 +116,9 @@ type slotView struct {
 	Machine     machine `json:"machine,omitzero"`
 	Failure     string  `json:"failure,omitempty"`
 	CrashLoop   int     `json:"crashLoop,omitempty"`
+	// These are Summary and the reason for the deletion without the Failure, if they quote it. It may have many lines.
+	BriefSummary string `json:"briefSummary,omitempty"`
+	BriefReason  string `json:"briefReason,omitempty"`
 	work
 }
 
@@ -136,7 +140,19 @@ func slotViewOf(e *provisioning.Explanation, nodes nodeSource, load workload) sl
 		e.DeleteReason = why
 	}
 	line := entryOf(e, nodes, load.of(e))
-	return slotView{*e, line.State, line.remark.sentenceOf(e), line.Machine, failureOf(e), crashLoop(e, nodes), line.work}
+	v := slotView{explanation: *e, State: line.State, Summary: line.remark.sentenceOf(e), Machine: line.Machine,
+		Failure: failureOf(e), CrashLoop: crashLoop(e, nodes), work: line.work}
+	v.BriefSummary = withoutFailure(v.Summary, v.Failure)
+	v.BriefReason = withoutFailure(e.DeleteReason, v.Failure)
+	return v
+}
+
+// withoutFailure returns a text with a reference in place of the failure that it quotes, or "" if it quotes none.
+func withoutFailure(text, failure string) string {
+	if failure == "" || !strings.Contains(text, ": "+failure) {
+		return ""
+	}
+	return strings.Replace(text, ": "+failure, ": see the failure", 1)
 }
 
 // slotViews returns the content of slots.json, in slot order.

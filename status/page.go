@@ -16,8 +16,6 @@ var (
 	clusterScript string
 	//go:embed page_group.js
 	groupScript string
-	//go:embed page_words.js
-	wordsScript string
 	//go:embed page_chart.js
 	chartScript string
 	//go:embed page_slot.js
@@ -25,5 +23,5 @@ var (
 	//go:embed page_action.js
 	actionScript string
 
-	page = []byte(strings.NewReplacer("/* style */", style, "/* scripts */", clusterScript+groupScript+wordsScript+chartScript+slotScript+actionScript).Replace(markup))
+	page = []byte(strings.NewReplacer("/* style */", style, "/* scripts */", clusterScript+groupScript+chartScript+slotScript+actionScript).Replace(markup))
 )

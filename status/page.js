@@ -48,13 +48,13 @@ const urlOf = path => new URL(path, location.origin + location.pathname);
 async function ask(path, args, method = "GET") {
   const r = await fetch(urlOf(path + "?" + new URLSearchParams(args)), { method, signal: AbortSignal.timeout(20000) });
   if (!r.ok) return { refused: await reasonOf(r) };
-  return r.status === 204 ? {} : readAnswer(r);
+  return r.status === 204 ? {} : r.json();
 }
 
 /** Returns why a request was refused. A proxy may answer with a whole web page instead. @type {(r: Response) => Promise<string>} */
 async function reasonOf(r) {
   const text = r.headers.get("Content-Type")?.startsWith("text/plain") ? (await r.text()).trim() : "";
-  return inPlainWords(text.slice(0, 2000)) || `status ${r.status} ${r.statusText}`.trim();
+  return text.slice(0, 2000) || `status ${r.status} ${r.statusText}`.trim();
 }
 
 /**
@@ -114,7 +114,7 @@ function showEvents(list, events) {
   showList(list, events, (li, e) => {
     li.dataset.bad = e.bad ? 1 : 0;
     make("time", li, clock.format(new Date(e.at)) + " ");
-    li.append(e.text.replace(/^\w+/, kind => kind.replace(/\B[A-Z]/g, letter => " " + letter.toLowerCase())));
+    li.append(e.words || e.text);
     if (e.slots > 1) make("b", li, ` and ${count(e.slots - 1)} more`);
   }, !events.length && "None");
 }
@@ -136,7 +136,6 @@ function showList(list, items, fill, note) {
 function showGroups() {
   const states = new Map(data.slots.map(g => [g.group, g.states])), seen = new Set(), totals = new Map();
   const known = new Map((data.status.groups || []).map(g => [g.group, g]));
-  const whole = { ...data.status }; // the counts of the cluster
   let previous = null; // the box of the last group
   // The status lacks machines without a group, and may lack a task that has ended.
   for (const name of inOrderOfNeeds([...known.keys(), ...Object.keys(data.groups || {}), ...states.keys()])) {
@@ -177,10 +176,8 @@ function showGroups() {
     const pool = poolOf(name);
     showCells(parts, states.get(name) || "", entryOf(data.activity, name) || "", pool?.queueUnknown, totals, Boolean(outline.members));
     if (outline.members) showMembers(parts.slots, outline);
-    const counts = g && withoutDown(g, parts.slots);
     const isOver = sizesItself(outline) && !g?.desired; // "0 of 0 ready" would say nothing about a task that has ended
-    parts.text.textContent = g && !isOver ? aboutGroup(counts) : g?.billed ? `${count(g.billed)} billed` : "";
-    if (g) for (const key of ["ready", "up"]) whole[key] -= g[key] - counts[key];
+    parts.text.textContent = g && !isOver ? aboutGroup(g) : g?.billed ? `${count(g.billed)} billed` : "";
     parts.pool.hidden = !pool;
     parts.pool.textContent = pool ? `${aboutJobs(pool)}\n${aboutMachines(pool, parts.slots)}` : "";
     offerRetry(parts.retry, name, g?.halted);
@@ -192,7 +189,7 @@ function showGroups() {
     parts.box.remove();
     groups.delete(name);
   }
-  byId("counts").textContent = aboutCounts(whole);
+  byId("counts").textContent = aboutCounts(data.status);
   document.body.toggleAttribute("data-cluster", Object.values(data.groups || {}).some(o => o.needs || o.membership || o.task));
   redraw(byId("legend"), next => {
     const activities = new Map([["busy", "ready busy"], ["idle", "ready idle"], ["agent not online", "ready no-agent"]]);
@@ -318,7 +315,7 @@ function showCells(parts, runs, activityRuns, queueUnknown, totals, isNamed) {
   const activities = new Map(lettersOf(activityRuns));
   let at = 0;
   for (const [index, letter] of lettersOf(runs)) {
-    const cell = parts.slots[at++] ??= isNamed ? makeMember(parts.cells) : make("i", parts.cells);
+    const cell = parts.slots[at++] ??= isNamed ? makeMember(parts.cells) : makeCell(parts.cells);
     cell.index = index;
     cell.state = data.states[letter.charCodeAt(0) - 97];
     cell.activity = { b: "busy", i: "idle" }[activities.get(index)];
@@ -331,6 +328,14 @@ function showCells(parts, runs, activityRuns, queueUnknown, totals, isNamed) {
   parts.cells.classList.toggle("few", !isNamed && data.status.desired <= 200);
 }
 
+/** Returns a cell of a large group. Tab reaches one cell of each group, and the arrow keys the others. @type {(parent: HTMLElement) => HTMLElement} */
+function makeCell(parent) {
+  const cell = make("i", parent);
+  cell.role = "button";
+  cell.tabIndex = -1;
+  return cell;
+}
+
 const nameOf = cell => cell.parentNode.dataset.group + "-" + cell.index;
 
 // drawCells colors the cells and dims those that the search does not find.
@@ -340,7 +345,10 @@ function drawCells() {
       const matches = !matching || matching.get(name)?.get(cell.index) === "y";
       const look = lookOf(cell) + (matches ? "" : " other") + (name + "-" + cell.index === chosen ? " chosen" : "");
       if (cell.look !== look) cell.className = cell.look = look;
+      const label = `${name}-${cell.index}: ${[cell.state, activityOf(cell)].filter(Boolean).join(", ")}`;
+      if (cell.label !== label) cell.title = cell.label = label;
     }
+    if (parts.slots[0]?.role) parts.slots[0].tabIndex = 0;
   }
 }
 
@@ -368,7 +376,7 @@ async function update() {
   try {
     const r = await fetch(urlOf("status.json"), { headers: tag ? { "If-None-Match": tag } : {}, signal: AbortSignal.timeout(10000) });
     if (r.status === 200) {
-      data = await readAnswer(r);
+      data = await r.json();
       tag = r.headers.get("ETag");
       ahead = Date.parse(data.status.now) - Date.now();
     } else if (r.status !== 304) throw new Unavailable(await reasonOf(r));

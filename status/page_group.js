@@ -127,17 +127,6 @@ function offerRetry(button, group, halted) {
   offer(button, "retry", group, hasFailed || rest || halted || getsNoTurn);
 }
 
-/**
- * Returns the counts of a group without the members that its cells show as down. The status still has a member as ready
- * that fails its checks for want of a majority, and "1 of 3 ready" would then stand above three members that are down.
- * @type {<Counts extends {ready: number, up: number, suspected?: number}>(g: Counts, cells: {state: string}[]) => Counts}
- */
-function withoutDown(g, cells) {
-  const inState = (...states) => cells.filter(cell => states.includes(cell.state)).length, suspected = inState("suspected");
-  if (!suspected) return g;
-  return { ...g, suspected, ready: Math.min(g.ready, inState("ready")), up: Math.min(g.up, inState("ready", "outdated", "held")) };
-}
-
 /** Returns the cell of a new row, which is a button so that the keyboard reaches it. @type {(table: HTMLElement) => HTMLElement} */
 function makeMember(table) {
   const row = make("button", table, undefined, "member"), cell = make("i", row);

@@ -62,9 +62,19 @@ function showLogs(logs, failure) {
   if (logs.length) byId("failure-help").hidden = true;
 }
 
+/** Puts a search into the address of the page, so that it outlasts a reload. @type {(text: string) => void} */
+function keepInAddress(text) {
+  const args = new URLSearchParams(location.search);
+  if (text === (args.get("q") || "")) return;
+  if (text) args.set("q", text);
+  else args.delete("q");
+  history.replaceState(null, "", "?" + args);
+}
+
 /** Lists the matches, dims all other cells, and returns the first match. @type {() => Promise<Entry | undefined>} */
 async function search() {
   const text = byId("search").value.trim();
+  keepInAddress(text);
   const answer = text ? await ask("search.json", { q: text }) : {};
   if (text !== byId("search").value.trim()) return;
   matching = answer.cells && new Map(Object.entries(answer.cells).map(([group, runs]) => [group, new Map(lettersOf(runs))]));
@@ -103,12 +113,11 @@ async function explain() {
     make("span", li, job, "job");
   });
   // A failure may have many lines of output, so it stands only once.
-  const brief = text => e.failure ? text?.replace(": " + e.failure, ": see the failure") : text;
-  redraw(byId("slot-text"), next => next.append(e.refused && logs.length ? "The slot is gone, but the log of its last failed boot is kept." : e.refused || brief(e.summary)));
+  redraw(byId("slot-text"), next => next.append(e.refused && logs.length ? "The slot is gone, but the log of its last failed boot is kept." : e.refused || e.briefSummary || e.summary));
   byId("details").hidden = Boolean(e.refused);
   showFailure(e);
   showLogs(logs.refused ? [] : logs, e.failure);
-  showFacts(byId("slot-facts"), [["agent", e.agent || lackOfName(e)], ...factsOf(e.machine), ["image", e.image], ["stands in for", e.covers], [e.held ? "was to leave because" : "leaves because", brief(e.deleteReason) || e.leaving],
+  showFacts(byId("slot-facts"), [["agent", e.agent || lackOfName(e)], ...factsOf(e.machine), ["image", e.image], ["stands in for", e.covers], [e.held ? "was to leave because" : "leaves because", e.briefReason || e.deleteReason || e.leaving],
     ["not ready for", e.notReadySince && ago(e.notReadySince)], ["last error", e.lastError !== e.failure && e.lastError]]);
   showFacts(byId("slot-details"), [["stage", e.stage], ["rule", e.sentence?.slice(e.summary.length + 2, -1)],
     ["attempt", e.attempt], ["waits for", e.waitingFor]]);
@@ -140,7 +149,15 @@ byId("groups").onclick = e => {
   const node = e.target.index !== undefined ? nameOf(e.target) : e.target.closest("[data-node]")?.dataset.node;
   if (node) choose(node);
 };
-byId("groups").onmouseover = e => { if (e.target.index !== undefined) e.target.title = nameOf(e.target) + ": " + [e.target.state, activityOf(e.target)].filter(Boolean).join(", "); };
+byId("groups").onkeydown = e => {
+  const cell = e.target;
+  if (cell.index === undefined) return;
+  const neighbor = { ArrowLeft: cell.previousSibling, ArrowRight: cell.nextSibling, Home: cell.parentNode.firstChild, End: cell.parentNode.lastChild }[e.key];
+  if (neighbor) neighbor.focus();
+  else if (e.key === "Enter" || e.key === " ") choose(nameOf(cell));
+  else return;
+  e.preventDefault();
+};
 for (const list of ["attention", "events", "restored", "matches", "forgotten"]) byId(list).onclick = byId(list).onkeydown = e => {
   const li = e.target.closest("li[data-node]");
   if (li && (e.type === "click" || e.key === "Enter")) choose(li.dataset.node);

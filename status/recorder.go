@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
+	"unicode"
 
 	"github.com/swactor/provisioning"
 )
@@ -36,6 +38,7 @@ type recorder struct {
 type event struct {
 	At    time.Time                  `json:"at"` // of the first one
 	Text  string                     `json:"text"`
+	Words string                     `json:"words,omitempty"` // Text for a person, if that begins with the name of a kind of event
 	Node  provisioning.LogicalNodeID `json:"node,omitempty"`
 	Slots int                        `json:"slots"` // number of the events
 	Bad   bool                       `json:"bad,omitempty"`
@@ -62,9 +65,9 @@ func (r *recorder) watch(c *provisioning.Controller) {
 		r.since = s.Now
 		r.restore(c, s)
 	case missed:
-		r.note(s.Now, fmt.Sprintf("This process had no controller for %v, so the events of that time are missing", away.Round(time.Second)), false)
+		r.note(s.Now, fmt.Sprintf("This process was not in charge of the cluster for %v, so the events of that time are missing", away.Round(time.Second)), false)
 	default:
-		r.note(s.Now, "This process goes on with a new controller, as after a reload", false)
+		r.note(s.Now, "The configuration was reloaded", false)
 	}
 	if changes := imageChanges(r.images, desiredImages(c)); changes != "" { // c has accepted its shape before it had any hook
 		r.note(s.Now, changes, false)
@@ -127,7 +130,28 @@ func (r *recorder) onEvent(e provisioning.Event) {
 			break
 		}
 	}
-	r.push(event{At: e.At, Text: cut(e.String()), Node: e.Node, Slots: 1, Bad: bad, cause: why, divides: divides})
+	r.push(event{At: e.At, Text: cut(e.String()), Words: cut(inWords(e)), Node: e.Node, Slots: 1, Bad: bad, cause: why, divides: divides})
+}
+
+// inWords returns the text of an event with its kind spelled as words, such as "Attempt failed" for AttemptFailed.
+func inWords(e provisioning.Event) string {
+	kind := e.Kind.String()
+	rest, hasKind := strings.CutPrefix(e.String(), kind)
+	if !hasKind {
+		return rest
+	}
+	if e.Kind == provisioning.EventReaped {
+		return "Removed" + rest
+	}
+	var words strings.Builder
+	for i, letter := range kind {
+		if i > 0 && unicode.IsUpper(letter) {
+			words.WriteByte(' ')
+			letter = unicode.ToLower(letter)
+		}
+		words.WriteRune(letter)
+	}
+	return words.String() + rest
 }
 
 // note records a line that is no event of a controller, such as an action.

@@ -21,21 +21,8 @@ const (
 // counts are the slots that are desired, billed, up with any spec, and ready.
 type counts [4]int64
 
-// countsOf takes a member of a quorum for ready and up only while its keeper does. The controller does not suspect members
-// that fail their checks for want of a majority, so its counts would even rise in an outage.
-func countsOf(c *provisioning.Controller, s provisioning.Status) counts {
-	up, ready := s.Up, s.Ready
-	for i := range s.Groups {
-		g := &s.Groups[i]
-		keeper, hasKeeper := core.As[core.Members](c.Tenant(g.Group))
-		if !hasKeeper {
-			continue
-		}
-		if majority := keeper.Outline(c).Majority; majority != nil {
-			up, ready = up-max(0, g.Up-majority.Up), ready-max(0, g.Ready-majority.Up)
-		}
-	}
-	return counts{int64(s.Desired), int64(s.Billed), int64(up), int64(ready)}
+func countsOf(s provisioning.Status) counts {
+	return counts{int64(s.Desired), int64(s.Billed), int64(s.Up), int64(s.Ready)}
 }
 
 // point has a time in milliseconds since 1970 and the counts from then on.
@@ -133,12 +120,15 @@ func (r *recorder) sample() {
 	if c == nil {
 		return
 	}
-	s := c.Status()
+	for _, keeper := range core.Supervisors(c) { // a command fails and recovers without any pass
+		keeper.WatchAilments(r, r.queueSample)
+	}
+	s := core.WorkingStatus(c)
 	if s.Driver.Passes == 0 && s.Billed > 0 { // restored nodes are not counted as up yet, which would look like an outage
 		return
 	}
 	r.logs.collect(c, s)
-	counted := countsOf(c, s)
+	counted := countsOf(s)
 	var pools []pool.Stats
 	if s.Running { // the tenants of a controller that does not run know no jobs
 		pools = poolsOf(c, s)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/core"
 )
 
 // deploy ends the process, and starts another one on its store ten minutes later.
@@ -31,7 +32,7 @@ func TestPageAfterADeploy(t *testing.T) {
 		f.startJob("w-1")
 		require.Equal(t, http.StatusNoContent, f.post("/replace?id=w-1"))
 		elapse(5 * time.Minute)
-		before, counted := read(t, f.page).Events, countsOf(f.Controller, f.Status())
+		before, counted := read(t, f.page).Events, countsOf(core.WorkingStatus(f.Controller))
 
 		f, stop := f.deploy()
 		defer stop()

@@ -69,7 +69,7 @@ func TestReloadKeepsTheHistory(t *testing.T) {
 		require.Equal(t, before.History, after.History, "a reload is no outage")
 		require.Empty(t, get[chart](&s.fleet, "/status.json").Gaps)
 		require.Equal(t, before.Events, after.Events[1:])
-		require.Contains(t, after.Events[0].Text, "new controller")
+		require.Contains(t, after.Events[0].Text, "was reloaded")
 
 		require.Equal(t, http.StatusForbidden, ask(s, "POST", "/retire?id=w-0", "Sec-Fetch-Site", "cross-site").Code)
 		require.Equal(t, http.StatusNoContent, s.post("/retire?id=w-0&confirm="+shown.Confirm), "an open dialog still holds")
@@ -101,7 +101,7 @@ func TestPageWithoutAControllerSaysWhy(t *testing.T) {
 		s.start()
 		after := read(t, s)
 		require.Equal(t, 2, after.Status.Billed)
-		require.Contains(t, after.Events[0].Text, "had no controller for 1m5s")
+		require.Contains(t, after.Events[0].Text, "was not in charge of the cluster for 1m5s")
 		require.Equal(t, []gap{{left.UnixMilli(), time.Now().UnixMilli()}}, get[chart](&s.fleet, "/status.json").Gaps)
 	})
 }

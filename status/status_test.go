@@ -238,8 +238,8 @@ func TestHealth(t *testing.T) {
 			t.Helper()
 			require.Equal(t, want+"\n", ask(h, http.MethodGet, "/healthz").Body.String())
 		}
-		requireHealth("the controller does not run")
-		require.Equal(t, concern{Urgency: 2, Text: "the controller does not run"}, read(t, h).Attention[0])
+		requireHealth("the service does not run")
+		require.Equal(t, concern{Urgency: 2, Text: "the service does not run"}, read(t, h).Attention[0])
 		block := make(chan struct{})
 		c.OnEvent(func(e provisioning.Event) {
 			if e.Kind == provisioning.EventPaused {
@@ -258,7 +258,7 @@ func TestHealth(t *testing.T) {
 		synctest.Wait()
 		requireHealth("ok")
 		stop()
-		requireHealth("the controller does not run")
+		requireHealth("the service does not run")
 	})
 	now := time.Now()
 	require.EqualError(t, health(provisioning.Status{Running: true, Overdue: 2 * time.Minute}), "a pass is overdue")

@@ -217,7 +217,7 @@ func TestADirectoryIsDeployedOnlyOnRequest(t *testing.T) {
 	s.run("reload", "web")
 	assert.Contains(t, s.refuses("wait"), "does not work")
 	status := s.refuses("status", "-check")
-	assert.Regexp(t, `"logs web-0".*undo the edit, then use "reload web"`, status)
+	assert.Regexp(t, `"provisiond logs web-0".*undo the edit, then use "provisiond reload web"`, status)
 	assert.Regexp(t, `\nweb-0 .*(its command has exited|its program does not work)`, status)
 	assert.NotContains(t, status, "drain -force")
 	assert.Regexp(t, `"failsOn": \[\s*"web-0"`, s.run("status", "-json"))
@@ -248,7 +248,7 @@ func TestABackupHasTheFilesAndARestoreTakesNoProgramBack(t *testing.T) {
 	}
 	s.put("app/version", "v3")
 	restore("monday")
-	assert.Contains(t, s.refuses("wait"), `"reload web"`)
+	assert.Contains(t, s.refuses("wait"), `"provisiond reload web"`)
 	assert.Regexp(t, "\n> web: provisiond reload web confirms.*\n\n", s.run("status"), "no other remedy follows")
 	s.run("reload")
 	assert.Contains(t, s.refuses("restart", "web"), "confirmed")

@@ -1,6 +1,6 @@
 // Package wording has the words in which a message tells its reader what to do.
 //
-// The same advice needs different words for different readers. An operator of provisiond runs "retry web" and raises the key
+// The same advice needs different words for different readers. An operator of provisiond runs "provisiond retry web" and raises the key
 // bootTimeout. The author of a Go service has neither, and calls members.Retry and raises RetryPolicy.BootstrapTimeout. So a message
 // asks its [Reader] for such a name while it is put together. A finished text must never be translated, because it may quote the
 // output of a user's command.
@@ -58,9 +58,9 @@ var (
 )
 
 // Do names an action on a group, in a form that can follow "use" or "with". It is either the command in quotation marks, as in
-// "retry web", or the function.
+// "provisiond retry web", or the function.
 func (r Reader) Do(a Action, group string) string {
-	return r.choose(fmt.Sprintf(`"%s %s"`, a.command, group), a.function)
+	return r.choose(fmt.Sprintf(`"provisiond %s %s"`, a.command, group), a.function)
 }
 
 // ApplyToEditedGroup is like [Reader.Do] with [Apply], for a message that does not know which group has been edited.
@@ -73,7 +73,7 @@ func (r Reader) EndRest() string { return r.choose("a retry", "you call members.
 
 // Logs begins a sentence about the logs of a slot or a group. A verb such as "shows" follows it.
 func (r Reader) Logs(slotOrGroup string) string {
-	return r.choose(fmt.Sprintf(`The command "logs %s"`, slotOrGroup), fmt.Sprintf("The log of %s (see Logs.Read)", slotOrGroup))
+	return r.choose(fmt.Sprintf(`The command "provisiond logs %s"`, slotOrGroup), fmt.Sprintf("The log of %s (see Logs.Read)", slotOrGroup))
 }
 
 // Minute is the layout of a time at which something is tried again.

@@ -18,12 +18,24 @@ import (
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
-// These are the reasons of the verdicts.
+// These are the reasons of the verdicts. Each takes the name of what exits.
 const (
-	CrashReason    = "its command has exited three times in half an hour"
-	ownFaultReason = "its command keeps exiting, and works on other machines"
-	testReason     = "its command keeps exiting, and only a new machine can show whether this one is at fault"
+	crashReason    = "its %s has exited three times in half an hour"
+	ownFaultReason = "its %s keeps exiting, and works on other machines"
+	testReason     = "its %s keeps exiting, and only a new machine can show whether this one is at fault"
 )
+
+// CrashVerdicts returns the verdicts on machines whose command or setup has exited too often.
+func CrashVerdicts(crashed []*machine.Machine) (all []Verdict) {
+	for _, m := range crashed {
+		all = append(all, verdictOnExits(m, crashReason))
+	}
+	return all
+}
+
+func verdictOnExits(m *machine.Machine, reason string) Verdict {
+	return Verdict{m, provisioning.AgentFailed, fmt.Sprintf(reason, m.Report.Exiter())}
+}
 
 // noteExit records an exit twice: in Exits for takeCrashed, and in ExitRecord for compareExits.
 func (p Plain) noteExit(m *machine.Machine) {
@@ -80,7 +92,7 @@ func (p Plain) compareExits() (verdicts []Verdict) {
 		if v.IsTest {
 			reason = testReason
 		}
-		verdicts = append(verdicts, Verdict{compared[v.Index], provisioning.AgentFailed, reason})
+		verdicts = append(verdicts, verdictOnExits(compared[v.Index], reason))
 	}
 	p.Memo.ExitTest = g.Test
 	return verdicts
@@ -98,9 +110,11 @@ func sharesExits(m *machine.Machine) bool {
 // exitConcerns says why machines are kept although their command keeps exiting, and what ends that.
 func (p Plain) exitConcerns() []Concern {
 	kept := 0
+	exiter := ""
 	for _, m := range p.Machines {
 		if sharesExits(m) && !m.HasPassedFor(max(SickTime, m.ExitRecord.RecoveryTime()), p.Now) {
 			kept++
+			exiter = m.Report.Exiter()
 		}
 	}
 	if kept == 0 {
@@ -112,8 +126,8 @@ func (p Plain) exitConcerns() []Concern {
 	}
 	const cause = "although it has worked before, so check what it depends on, such as a database"
 	return []Concern{{
-		Text:   fmt.Sprintf("The command of %s keeps exiting on %d of %d machines, %s. They are kept, and it starts again. %s", p.ID, kept, len(p.Machines), cause, next),
-		Wait:   "its command keeps exiting, " + cause,
+		Text:   fmt.Sprintf("The %s of %s keeps exiting on %d of %d machines, %s. They are kept, and it starts again. %s", exiter, p.ID, kept, len(p.Machines), cause, next),
+		Wait:   "its " + exiter + " keeps exiting, " + cause,
 		Reason: condition.CommandExits,
 	}}
 }

@@ -150,3 +150,11 @@ func DescribeStatus(status int) string {
 	}
 	return fmt.Sprintf("status %d", status)
 }
+
+// Exiter names what has exited last, for a message: the setup or the command.
+func (r *Report) Exiter() string {
+	if r.SetupFailed {
+		return "setup"
+	}
+	return "command"
+}

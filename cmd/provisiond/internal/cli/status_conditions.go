@@ -1,14 +1,10 @@
-// This file adds what the keeper knows about a program to the slots of the command status. The controller calls a machine
-// ready for as long as it has no reason to replace it, whatever its command does.
+// This file adds the phases of programs, and the machines that a task keeps, to the slots of the command status.
 
 package cli
 
 import (
 	"slices"
 	"strings"
-
-	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/supervise/membership"
 )
 
 // withConditions leaves a slot alone if there is more to say about its machine than that it is ready.
@@ -28,8 +24,6 @@ func (v *statusView) withConditions(slots []slotView) []slotView {
 		}
 		if isKept {
 			s.State, s.Summary = "kept", "kept for the next run of its task"
-		} else if trouble := v.Groups[s.Group].troubleOf(s.Node); trouble != "" {
-			s.State, s.Summary = "failing", trouble
 		} else if phase != "" {
 			s.State, s.Summary = phase, phase
 		}
@@ -43,18 +37,4 @@ func (g groupView) member(slot string) memberView {
 		return g.Members[i]
 	}
 	return memberView{}
-}
-
-// troubleOf says what is wrong with the program on a machine, or returns "".
-func (g groupView) troubleOf(slot string) string {
-	switch {
-	case g.Program == nil:
-	case g.member(slot).Condition == membership.Exited:
-		return "its command has exited"
-	case g.member(slot).Condition == membership.Failing:
-		return "fails its health check"
-	case slices.Contains(g.Program.FailsOn, provisioning.LogicalNodeID(slot)):
-		return "its program does not work"
-	}
-	return ""
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestASlotWithABadProgramIsNotCalledReady(t *testing.T) {
+func TestStatusPrintsTheStatesOfTheServiceAsTheyAre(t *testing.T) {
 	var cluster statusView
 	require.NoError(t, json.Unmarshal([]byte(`{
 		"status": {"groups": [{"group": "web", "desired": 100}]},
@@ -21,9 +21,11 @@ func TestASlotWithABadProgramIsNotCalledReady(t *testing.T) {
 	for i := range slots {
 		slots[i] = slotView{Node: fmt.Sprint("web-", i), Group: "web", State: "ready", Summary: fmt.Sprintf("web-%d: ready", i)}
 	}
+	slots[70].State = "suspected"
+	slots[70].Summary = "web-70 reports, but its command has exited with status 1"
 	out := printed(t, &cluster, slots, false)
-	assert.Contains(t, out, "97 ready, 3 failing")
-	assert.Regexp(t, `web-1 .*its command has exited\nweb-2 .*fails its health check\nweb-70 .*its program does not work\n`, out)
+	assert.Contains(t, out, "99 ready, 1 suspected")
+	assert.Regexp(t, `web-70 .*its command has exited with status 1\n`, out)
 	assert.NotContains(t, out, "drain -force")
 
 	cluster.Attention = append(cluster.Attention, concernView{Group: "web", Urgency: red})

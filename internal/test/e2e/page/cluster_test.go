@@ -9,6 +9,7 @@ import (
 	"iter"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -149,7 +150,8 @@ func TestPageShowsACluster(t *testing.T) {
 			b.Sees("document.documentElement.scrollWidth <= innerWidth")
 			b.Picture(fmt.Sprint(name, "-", width))
 		}
-		require.NotRegexp(t, jargon, b.Text("document.body.innerText"))
+		const providersWords = "fakebackend: invalid spec"
+		require.NotRegexp(t, jargon, strings.ReplaceAll(b.Text("document.body.innerText"), providersWords, ""))
 	}
 
 	look("healthy", healthy, "converged", map[string]string{

@@ -206,3 +206,22 @@ func TestPageShowsARollout(t *testing.T) {
 	b.Sees(cells(".other") + " === 0")
 	b.Picture("status")
 }
+
+// The cells of a large group have labels and take the keyboard, and a search outlasts a reload of the page.
+func TestPageServesTheKeyboardAndKeepsItsSearch(t *testing.T) {
+	_, server := start(t, fakebackend.New(fakebackend.Config{}), status.Handler, group("w", 40))
+	b := browser.Open(t, server.URL)
+	b.Sees(cells(".ready") + " === 40")
+	require.Equal(t, "1", b.Text(cells(`[tabindex="0"]`)))
+	b.Text(`document.querySelector('.cells i[tabindex="0"]').focus()`)
+	for _, key := range []string{"End", "ArrowLeft", "Enter"} {
+		b.Text(fmt.Sprintf("document.activeElement.dispatchEvent(new KeyboardEvent('keydown', {key: %q, bubbles: true}))", key))
+	}
+	require.Equal(t, "button w-38: ready", b.Text("document.activeElement.role + ' ' + document.activeElement.title"))
+	shows(b, "slot-name", "w-38")
+
+	find(b, "w-17", "w-17")
+	b.Go(b.Text("location.href"))
+	shows(b, "found", "1 found")
+	require.Equal(t, "w-17", b.Text("byId('search').value"))
+}

@@ -344,12 +344,12 @@ func (w *world) tendProgram(g *group) {
 	for _, c := range members.Concerns(p.controller, id) {
 		switch w.logf("the operator reads: %s", c.Text); {
 		case !c.NeedsPerson:
-		case strings.Contains(c.Text, `confirm it with "reload `) && w.operator.restored:
+		case strings.Contains(c.Text, `confirm it with "provisiond reload `) && w.operator.restored:
 			w.verdict.seen[confirmedProgram]++
 			p.request(func() error { return members.ConfirmProgram(p.ctx, p.controller, id) })
-		case w.accepts(unluckyProgram, strings.Contains(c.Text, `try again with "restart `)):
+		case w.accepts(unluckyProgram, strings.Contains(c.Text, `try again with "provisiond restart `)):
 			w.restartGroup(g, false)
-		case w.accepts(unluckyProgram, strings.Contains(c.Text, `go on with "retry `)):
+		case w.accepts(unluckyProgram, strings.Contains(c.Text, `go on with "provisiond retry `)):
 			p.request(func() error { return members.Retry(p.ctx, p.controller, id) })
 		case strings.Contains(c.Text, "drain this one if it is at fault"):
 			w.drainFaulty(g, c.Text)

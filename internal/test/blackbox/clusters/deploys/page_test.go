@@ -67,7 +67,7 @@ func TestAMachineThatOnlyWaitsForANeededGroupIsNotDrawnAsSuspected(t *testing.T)
 		w.define("v1", hangs)
 		w.apply(groups{"db": servers(1, "v1"), "app": users(1, "app")})
 		time.Sleep(20 * time.Minute)
-		require.Equal(t, "ready", shownState(t, status.Handler(w.controller()), "app-0"))
+		require.Equal(t, "booting", shownState(t, status.Handler(w.controller()), "app-0"))
 	})
 }
 
