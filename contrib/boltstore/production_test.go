@@ -26,6 +26,9 @@ import (
 )
 
 func serve(ctx context.Context, backend provisioning.EffectBackend, file, image string, teardown bool) error {
+	if _, err := os.Stat(file); teardown && err != nil {
+		return err // a new store would have nothing to give back, and report success
+	}
 	store, err := boltstore.OpenWait(ctx, file) // waits until the last process has ended
 	if err != nil {
 		return err
@@ -136,6 +139,7 @@ func TestProductionConfiguration(t *testing.T) {
 		require.Zero(t, provider.LiveTotal())
 
 		require.NoError(t, os.Remove(file))
+		require.ErrorIs(t, serve(t.Context(), backend, file, "v2", true), os.ErrNotExist)
 		require.NotEqual(t, first[0].Key.Run, deploy("v1")[0].Key.Run, "each new store gets a run of its own")
 	})
 }
