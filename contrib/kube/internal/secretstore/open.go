@@ -46,6 +46,9 @@ type Opener struct {
 
 	seen   heartbeat
 	seenAt time.Time // when seen was first read
+
+	// missingAt is when a head that had been seen was first found to be missing, or zero.
+	missingAt time.Time
 }
 
 // NewOpener returns an Opener that has not yet seen the store.
@@ -82,16 +85,29 @@ func (o *Opener) Open(ctx context.Context) (*Store, error) {
 func (o *Opener) observe(ctx context.Context) (head, error) {
 	h, err := readHead(ctx, o.config)
 	if apierrors.IsNotFound(err) {
+		if o.awaitsRestore() {
+			return head{}, provisioning.ErrInUse
+		}
 		h, err = createHead(ctx, o.config)
 	}
 	if err != nil {
 		return head{}, asInUse(err)
 	}
+	o.missingAt = time.Time{}
 	if h.heartbeat() != o.seen {
 		o.seen = h.heartbeat()
 		o.seenAt = time.Now()
 	}
 	return h, nil
+}
+
+// awaitsRestore is for a head that is missing. A restore first deletes the old one, and would fail if a new one took its place
+// at once.
+func (o *Opener) awaitsRestore() bool {
+	if o.missingAt.IsZero() {
+		o.missingAt = time.Now()
+	}
+	return o.seen != heartbeat{} && time.Since(o.missingAt) < o.config.Lease/2
 }
 
 // explain does not call a store corrupt if another process has just replaced the segments that h names.
