@@ -1,7 +1,7 @@
 # Benchmarks
 
 # What ONLY can choose. Each is a target bench-NAME.
-BENCHMARKS := scale stack peers pace capacity pool replicas pgstore service startup programs switchover clusters shard idle
+BENCHMARKS := scale stack peers pace capacity pool replicas pgstore service startup programs switchover clusters shard idle kube
 # -short is a smoke test, -write writes internal/test/bench/RESULTS.md
 BENCHFLAGS ?=
 
@@ -96,3 +96,8 @@ bench-shard:
 .PHONY: bench-idle
 bench-idle:
 	$(GO) test ./internal/test/bench/idle -count 5 -v -hours 5
+
+# Count the writes of an operator to the API server, and check that its cost is linear from 200 to 2,000 fleets (needs what make demo-operator needs).
+.PHONY: bench-kube
+bench-kube: have-kubernetes
+	$(GO) -C contrib/kube test -tags apiserver -run Measure -count 1 -v -timeout 0 . -measure

@@ -56,12 +56,15 @@ type action struct {
 
 	// needsSpec says that the action vouches for the stored Spec, so that has to be the one of the object.
 	needsSpec bool
+
+	// takesOtherRun says that the action also works while the object names another run than the store has.
+	takesOtherRun bool
 }
 
 // actions are in the order in which they are carried out.
 var actions = []action{
 	{key: actionPause, run: (*syncer).pause},
-	{key: actionClaim, run: (*syncer).claim},
+	{key: actionClaim, run: (*syncer).claim, takesOtherRun: true},
 	{key: actionConfirmProgram, run: onGroup(members.ConfirmProgram), needsSpec: true},
 	{key: actionResume, run: (*syncer).resume, needsSpec: true},
 	{key: actionRetry, run: onGroup(members.Retry)},
@@ -72,7 +75,7 @@ var actions = []action{
 	{key: actionGiveUp, run: (*syncer).giveUp},
 	{key: actionErase, run: onGroup(members.Erase)},
 	{key: actionReclaim, run: (*syncer).reclaim},
-	{key: actionAdopt, run: (*syncer).replaceRun},
+	{key: actionAdopt, run: (*syncer).replaceRun, takesOtherRun: true},
 }
 
 // refuse returns the error of an action that must not be tried again.
@@ -118,10 +121,10 @@ func (s *syncer) runAction(ctx context.Context, a action, hasSpec bool) error {
 	c, err := s.term.Get(s.tracked.cluster)
 	switch {
 	case err != nil:
-		return err
+		return refuse("the cluster does not run: %v", err)
 	case a.needsSpec && !hasSpec && !c.Deleting:
 		return refuse("the spec of the object is not in force")
-	case a.key != actionAdopt && s.namedRun() != c.RunID:
+	case !a.takesOtherRun && s.namedRun() != c.RunID:
 		return refuse("the object does not own the stored run")
 	}
 	ctx, cancel := context.WithTimeout(ctx, actionTimeout)
@@ -132,12 +135,7 @@ func (s *syncer) runAction(ctx context.Context, a action, hasSpec bool) error {
 // endAction removes a request, and says in an event what became of it.
 func (s *syncer) endAction(ctx context.Context, a action, refusal error) error {
 	value := s.annotation(string(a.key))
-	err := s.patch(ctx, func() {
-		removeAnnotation(s.object, string(a.key))
-		if a.key == actionAdopt && refusal == nil {
-			setAnnotation(s.object, RunAnnotation, value)
-		}
-	})
+	err := s.patch(ctx, func() { removeAnnotation(s.object, string(a.key)) })
 	switch {
 	case err != nil:
 		return err
@@ -262,12 +260,21 @@ func (s *syncer) reclaim(ctx context.Context, _ clusters.Cluster, run string) er
 	return provisioning.Reclaim(ctx, backend.(provisioning.EffectBackend), provisioning.RunID(run))
 }
 
-// replaceRun deletes the stored cluster to make room for another run, which endAction then names in the object.
+// replaceRun deletes the stored cluster to make room for another run. The object names that run first, so that a crash in
+// between leads back here.
 func (s *syncer) replaceRun(ctx context.Context, c clusters.Cluster, value string) error {
 	run := provisioning.RunID(value)
 	isKnown := run == s.namedRun() || slices.Contains(s.forgottenRuns(), run)
 	if !isKnown || run == c.RunID {
 		return refuse("the run %.130q is no forgotten run of this object", run)
+	}
+	if run != s.namedRun() {
+		if err := s.patch(ctx, func() { setAnnotation(s.object, RunAnnotation, value) }); err != nil {
+			return err
+		}
+	}
+	if holdOf(c) == provisioning.HeldListening {
+		return errors.New("the store may be a copy, so no cluster is deleted until the machines are listed and heard")
 	}
 	err := s.term.Delete(ctx, s.tracked.cluster)
 	if errors.Is(err, provisioning.ErrUnclaimed) {

@@ -48,8 +48,8 @@ type Phonehome struct {
 	// listen, so the port can serve as a readiness probe. If Listen is empty, serve [Fleets] yourself.
 	Listen string
 
-	// Provider opens the provider, whose machines have to run home.Script. It is called each time this process becomes the
-	// leader. It may first change other fields of home, such as the Interval.
+	// Provider opens the provider, whose machines have to run home.Script. It is called when this process first leads, and
+	// again after an error or with another identity. It may first change other fields of home, such as the Interval.
 	Provider func(home *phonehome.Config) (phonehome.Provider, error)
 
 	// Limiter, if not nil, keeps the calls of all clusters within a rate limit; see [provisioning.RateLimited].

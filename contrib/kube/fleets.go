@@ -33,6 +33,7 @@ type Fleets struct {
 	gvk      schema.GroupVersionKind
 	recorder events.EventRecorder
 	objects  tracker
+	account  *account // nil until it is needed; only campaign uses it
 
 	term     atomic.Pointer[term]    // nil unless this process leads
 	obstacle atomic.Pointer[verdict] // why no process can lead, or nil

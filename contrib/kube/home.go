@@ -3,6 +3,7 @@
 package kube
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -21,6 +22,14 @@ import (
 
 // identityFile is the key of the identity in its Secret.
 const identityFile = "identity.pem"
+
+// An account is a provider that has been opened for an identity. It outlasts a term, because a provider may hold connections.
+type account struct {
+	identity []byte
+	config   phonehome.Config
+	secure   *tls.Config
+	provider phonehome.Provider
+}
 
 // A home is what the machines of a term report to.
 type home struct {
@@ -50,18 +59,15 @@ func (f *Fleets) openHome(ctx context.Context, store provisioning.Store) (*home,
 	if err != nil {
 		return nil, err
 	}
-	config, secure, err := phonehome.ParseIdentity(identity, settings.URL)
-	if err != nil {
-		return nil, fmt.Errorf("the secret %s: %w", f.config.identityKey(), err)
-	}
-	config.Logs = cmp.Or(f.config.Clusters.Logs, new(phonehome.Logs))
-	provider, err := settings.Provider(&config)
-	if err != nil {
-		return nil, fmt.Errorf("opening the provider: %w", err)
+	if f.account == nil || !bytes.Equal(f.account.identity, identity) {
+		f.account, err = f.openAccount(identity)
+		if err != nil {
+			return nil, err
+		}
 	}
 
-	h := &home{logs: config.Logs, secure: secure}
-	h.backend, err = phonehome.New(provider, config)
+	h := &home{logs: f.account.config.Logs, secure: f.account.secure}
+	h.backend, err = phonehome.New(f.account.provider, f.account.config)
 	if err == nil && settings.Listen != "" {
 		h.listener, err = net.Listen("tcp", settings.Listen)
 	}
@@ -69,6 +75,19 @@ func (f *Fleets) openHome(ctx context.Context, store provisioning.Store) (*home,
 		return nil, err
 	}
 	return h, nil
+}
+
+func (f *Fleets) openAccount(identity []byte) (*account, error) {
+	config, secure, err := phonehome.ParseIdentity(identity, f.config.Phonehome.URL)
+	if err != nil {
+		return nil, fmt.Errorf("the secret %s: %w", f.config.identityKey(), err)
+	}
+	config.Logs = cmp.Or(f.config.Clusters.Logs, new(phonehome.Logs))
+	provider, err := f.config.Phonehome.Provider(&config)
+	if err != nil {
+		return nil, fmt.Errorf("opening the provider: %w", err)
+	}
+	return &account{identity: identity, config: config, secure: secure, provider: provider}, nil
 }
 
 // loadIdentity creates the identity at the first start. Machines cannot report to another one, so it refuses to replace that

@@ -27,6 +27,7 @@ func (s *site) resumeAfterAdoption() {
 }
 
 func TestADeletedDatabaseWaitsForAPolicy(t *testing.T) {
+	t.Parallel()
 	withFleet(t, database, func(s *site) {
 		s.delete("a")
 		s.expect("a", kube.DeletionProtected, 3)
@@ -40,6 +41,7 @@ func TestADeletedDatabaseWaitsForAPolicy(t *testing.T) {
 }
 
 func TestARetainedDatabaseGoesToANewObjectFromGit(t *testing.T) {
+	t.Parallel()
 	withFleet(t, database, func(s *site) {
 		s.delete("a")
 		s.expect("a", kube.DeletionProtected, 3)
@@ -53,6 +55,7 @@ func TestARetainedDatabaseGoesToANewObjectFromGit(t *testing.T) {
 }
 
 func TestAnEditBeforeTheDeletionDoesNotLiftTheProtection(t *testing.T) {
+	t.Parallel()
 	for name, spec := range map[string]FleetSpec{"no quorum": workers, "no members": {Command: "db", Quorum: true}} {
 		t.Run(name, func(t *testing.T) {
 			withFleet(t, database, func(s *site) {
@@ -66,6 +69,7 @@ func TestAnEditBeforeTheDeletionDoesNotLiftTheProtection(t *testing.T) {
 }
 
 func TestAFleetWithoutDataGoesAtOnce(t *testing.T) {
+	t.Parallel()
 	for name, spec := range map[string]FleetSpec{"plain": plain, "program": workers, "empty quorum": {Command: "db", Quorum: true}} {
 		t.Run(name, func(t *testing.T) {
 			withFleet(t, spec, func(s *site) {
@@ -99,6 +103,7 @@ func TestARemovedFinalizerKeepsTheMachines(t *testing.T) {
 }
 
 func TestAWipedStoreRentsNothingTwice(t *testing.T) {
+	t.Parallel()
 	withEachKind(t, func(s *site) {
 		s.start()
 		s.deleteSecret("fleets-store")
@@ -112,6 +117,7 @@ func TestAWipedStoreRentsNothingTwice(t *testing.T) {
 }
 
 func TestADeletionAfterAWipeFindsTheMachines(t *testing.T) {
+	t.Parallel()
 	withEachKind(t, func(s *site) {
 		s.replica.Stop()
 		s.deleteSecret("fleets-store")
@@ -126,6 +132,7 @@ func TestADeletionAfterAWipeFindsTheMachines(t *testing.T) {
 }
 
 func TestADatabaseOutlastsTheLossOfTheOperatorsNamespace(t *testing.T) {
+	t.Parallel()
 	withFleet(t, database, func(s *site) {
 		identity := s.secret("fleets-identity")
 		s.replica.Kill()
@@ -144,6 +151,7 @@ func TestADatabaseOutlastsTheLossOfTheOperatorsNamespace(t *testing.T) {
 }
 
 func TestALostIdentityIsNotReplaced(t *testing.T) {
+	t.Parallel()
 	withFleet(t, database, func(s *site) {
 		identity := s.secret("fleets-identity")
 		s.deleteSecret("fleets-identity")
@@ -157,6 +165,7 @@ func TestALostIdentityIsNotReplaced(t *testing.T) {
 }
 
 func TestADamagedStoreIsReplacedOnRequest(t *testing.T) {
+	t.Parallel()
 	withFleet(t, database, func(s *site) {
 		s.replica.Stop()
 		head := s.secret("fleets-store")
@@ -172,6 +181,7 @@ func TestADamagedStoreIsReplacedOnRequest(t *testing.T) {
 }
 
 func TestADatabaseIsFoundAfterARebuildFromGit(t *testing.T) {
+	t.Parallel()
 	withFleet(t, database, func(old *site) {
 		old.replica.Kill()
 		s := old.newSite()
@@ -186,6 +196,7 @@ func TestADatabaseIsFoundAfterARebuildFromGit(t *testing.T) {
 }
 
 func TestWithoutPhonehomeOnlyAPersonGivesARunToACopy(t *testing.T) {
+	t.Parallel()
 	withFleet(t, plain, func(old *site) {
 		old.replica.Kill()
 		s := old.newSite()
@@ -198,6 +209,7 @@ func TestWithoutPhonehomeOnlyAPersonGivesARunToACopy(t *testing.T) {
 }
 
 func TestARestoreIntoANewClusterKeepsADatabase(t *testing.T) {
+	t.Parallel()
 	withFleet(t, database, func(old *site) {
 		old.replica.Kill()
 		s := old.newSite()
@@ -212,6 +224,7 @@ func TestARestoreIntoANewClusterKeepsADatabase(t *testing.T) {
 }
 
 func TestAnOldBackupDoesNotShrinkAFleet(t *testing.T) {
+	t.Parallel()
 	withEachKind(t, func(old *site) {
 		backup := old.Secrets("ops")
 		old.edit("a", func(f *Fleet) { f.Spec.Count = 5 })
@@ -237,6 +250,7 @@ func TestAnOldBackupDoesNotShrinkAFleet(t *testing.T) {
 
 // The copy even has the identity, a policy that allows the deletion, and the answers that production once gave.
 func TestAFullCopyInASecondClusterCannotHurtTheOriginal(t *testing.T) {
+	t.Parallel()
 	withEachKind(t, func(production *site) {
 		production.annotate("a", "deletion-policy=Delete")
 		copied := production.get("a")
@@ -261,6 +275,7 @@ func TestAFullCopyInASecondClusterCannotHurtTheOriginal(t *testing.T) {
 }
 
 func TestAClaimLetsARestoredStoreDelete(t *testing.T) {
+	t.Parallel()
 	withEachKind(t, func(old *site) {
 		old.annotate("a", "deletion-policy=Delete")
 		old.replica.Kill()
@@ -276,6 +291,7 @@ func TestAClaimLetsARestoredStoreDelete(t *testing.T) {
 }
 
 func TestACopyOfAnObjectCannotHurtTheOriginal(t *testing.T) {
+	t.Parallel()
 	withEachKind(t, func(production *site) {
 		production.annotate("a", "deletion-policy=Delete")
 		staging := production.newSite()
@@ -303,6 +319,7 @@ func TestACopyOfAnObjectCannotHurtTheOriginal(t *testing.T) {
 }
 
 func TestARestoredObjectOfADeletedDatabaseFoundsNothing(t *testing.T) {
+	t.Parallel()
 	withFleet(t, database, func(s *site) {
 		backup := s.get("a")
 		s.annotate("a", "deletion-policy=Delete")
@@ -316,6 +333,7 @@ func TestARestoredObjectOfADeletedDatabaseFoundsNothing(t *testing.T) {
 }
 
 func TestAnObjectThatNamesAnotherRunWaitsForAChoice(t *testing.T) {
+	t.Parallel()
 	withEachKind(t, func(s *site) {
 		s.annotate("a", "run=run-other")
 		s.expect("a", kube.OtherRun, 3)
@@ -327,6 +345,7 @@ func TestAnObjectThatNamesAnotherRunWaitsForAChoice(t *testing.T) {
 
 // A person confirms a new store while all members are cut off, and the object has lost its run. So a second run begins.
 func TestAForgottenRunIsAdoptedOrReclaimed(t *testing.T) {
+	t.Parallel()
 	rentTwice := func(s *site) {
 		s.replica.Kill()
 		s.deleteSecret("fleets-store")
@@ -358,5 +377,31 @@ func TestAForgottenRunIsAdoptedOrReclaimed(t *testing.T) {
 			s.follow("a", "/reclaim=")
 			s.expect("a", condition.Available, 3)
 		})
+	})
+}
+
+func TestAnOldBackupMakesRoomForALaterRunOfTheSameName(t *testing.T) {
+	t.Parallel()
+	withFleet(t, database, func(old *site) {
+		backup := old.Secrets("ops")
+		old.annotate("a", "deletion-policy=Delete")
+		old.delete("a")
+		old.expectGone("a", 0)
+		old.create("a", database)
+		latest := old.expect("a", condition.Available, 3)
+		old.replica.Kill()
+
+		s := old.newSite()
+		s.moveHere()
+		s.Restore(append(backup, latest)...)
+		s.start()
+		s.expect("a", kube.OtherRun, 3)
+		s.follow("a", "/claim=")
+		s.expect("a", kube.OtherRun, 3)
+		s.follow("a", "/adopt=")
+		s.expect("a", condition.StoreOutdated, 3)
+		s.follow("a", "/resume=")
+		s.expect("a", condition.Presumed, 3)
+		require.EqualValues(t, 6, s.founders.Load(), "each of the two databases was founded once")
 	})
 }

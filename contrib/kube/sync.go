@@ -23,6 +23,9 @@ const (
 
 	// recheckInterval is the time between two looks at something that ends without notice, such as a full quota.
 	recheckInterval = 30 * time.Second
+
+	// stallAfter is how long a failure may last before the object is stalled, as for the conditions of a cluster.
+	stallAfter = 10 * time.Minute
 )
 
 // errSuperseded ends a Sync whose object has changed or gone meanwhile. The watch of the controller brings any later version.
@@ -79,12 +82,26 @@ func (s *syncer) run(ctx context.Context) (clusters.Cluster, error) {
 		return clusters.Cluster{}, errSuperseded
 	}
 	c := s.ownCluster()
-	if failure != nil && c.Err == nil {
-		v = progressing(Retrying, "%v", failure)
+	if failure == nil {
+		s.tracked.failingSince = time.Time{}
+	} else if c.Err == nil { // Otherwise the condition of the cluster tells of it.
+		v = s.retrying(failure)
 	}
 	s.tracked.noteVerdict(v)
 	c, err := s.report(ctx, c, v)
 	return c, errors.Join(failure, err)
+}
+
+// retrying is for a failure that another try may end.
+func (s *syncer) retrying(failure error) *verdict {
+	s.wake(recheckInterval) // The backoff of the controller would grow to a quarter of an hour.
+	if s.tracked.failingSince.IsZero() {
+		s.tracked.failingSince = time.Now()
+	}
+	if time.Since(s.tracked.failingSince) >= stallAfter {
+		return stalled(Retrying, "%v", failure)
+	}
+	return progressing(Retrying, "%v", failure)
 }
 
 // checkLatest asks the API server once about each version of the object (O8). The cache of a new leader may be older than the
@@ -194,9 +211,12 @@ func (s *syncer) otherRun(ctx context.Context, stored clusters.Cluster) (*verdic
 	if err := s.runActions(ctx, false); err != nil {
 		return nil, err
 	}
-	return blocked(OtherRun, "the object names the run %.130q, but the store has the run %s under this name", s.namedRun(), stored.RunID).
-		offer(s.annotateRemedy("take the stored run", RunAnnotation+"-")).
-		offer(s.actionRemedy("delete the stored run with its data, and adopt the one that the object names", actionAdopt, string(s.namedRun()))), nil
+	v := blocked(OtherRun, "the object names the run %.130q, but the store has the run %s under this name", s.namedRun(), stored.RunID)
+	v.offer(s.annotateRemedy("take the stored run", RunAnnotation+"-"))
+	if holdOf(stored) != "" {
+		v.offer(s.actionRemedy("the store is a copy or a backup. If no other operator has the stored run, claim it before you delete it", actionClaim, s.storeUID()))
+	}
+	return v.offer(s.actionRemedy("delete the stored run with its data, and adopt the one that the object names", actionAdopt, string(s.namedRun()))), nil
 }
 
 // patch writes a change of the metadata, unless the object has changed otherwise.

@@ -51,11 +51,7 @@ func (s *syncer) delete(ctx context.Context, c clusters.Cluster) (*verdict, erro
 	}
 
 	// A deletion cannot be taken back. A copy must not store one, or a later claim would carry it out.
-	var hold provisioning.Hold
-	if c.Controller != nil {
-		hold = c.Controller.Status().Hold
-	}
-	if hold == provisioning.HeldListening {
+	if holdOf(c) == provisioning.HeldListening {
 		s.wake(wakeDelay)
 		return progressing(Listening, "the store may be a copy, so the deletion waits until the machines are listed and heard"), nil
 	}
@@ -74,6 +70,13 @@ func (s *syncer) delete(ctx context.Context, c clusters.Cluster) (*verdict, erro
 	return progressing(condition.Deleting, "the cluster is being deleted"), nil
 }
 
+func holdOf(c clusters.Cluster) provisioning.Hold {
+	if c.Controller == nil {
+		return ""
+	}
+	return c.Controller.Status().Hold
+}
+
 func (s *syncer) noteDeletion(run provisioning.RunID) {
 	s.tracked.deleting = run
 	s.tracked.deletingIn = s.term
@@ -83,10 +86,13 @@ func (s *syncer) noteDeletion(run provisioning.RunID) {
 // object, because that of a restored store may be older.
 func (s *syncer) mayHaveData(ctx context.Context, c clusters.Cluster) bool {
 	quorums := append(quorumsOf(c.Spec), quorumsOf(s.spec)...)
-	if c.Controller == nil { // Its records are damaged, so c.Spec may be empty.
+	switch {
+	case c.Controller == nil:
+		isDamaged := len(c.Spec.Groups) == 0
+		return isDamaged || len(quorums) > 0
+	case c.Controller.Status().Unclaimed > 0: // Machines say that they have data, although no Spec does.
 		return true
-	}
-	if len(quorums) == 0 {
+	case len(quorums) == 0:
 		return false
 	}
 	for _, id := range quorums {

@@ -23,7 +23,7 @@ import (
 	"github.com/swactor/provisioning/fakebackend"
 )
 
-// gauge returns the sum of the samples of a metric.
+// gauge returns the sum of the samples of a metric. The registry is global, so its callers must not run in parallel.
 func gauge(t *testing.T, name string) (sum float64) {
 	t.Helper()
 	families, err := metrics.Registry.Gather()
@@ -66,6 +66,7 @@ func TestAFleetGrowsAndShows(t *testing.T) {
 }
 
 func TestAnObjectNamesItsRunBeforeAMachineIsRented(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var s *site
 		var creates atomic.Int32
@@ -89,6 +90,7 @@ func TestAnObjectNamesItsRunBeforeAMachineIsRented(t *testing.T) {
 }
 
 func TestARefusedSpecShowsAndChangesNothing(t *testing.T) {
+	t.Parallel()
 	changes := map[string]func(*Fleet){
 		"negative count": func(f *Fleet) { f.Spec.Count = -1 },
 		"too large":      func(f *Fleet) { f.Spec.Command = strings.Repeat("x", 600<<10) },
@@ -114,6 +116,7 @@ func TestARefusedSpecShowsAndChangesNothing(t *testing.T) {
 }
 
 func TestAnObjectThatWasNeverAcceptedLeavesNothing(t *testing.T) {
+	t.Parallel()
 	withFleet(t, plain, func(s *site) {
 		s.create("b", FleetSpec{Count: -1})
 		require.Empty(t, s.expect("b", kube.SpecRefused, 3).Finalizers)
@@ -123,6 +126,7 @@ func TestAnObjectThatWasNeverAcceptedLeavesNothing(t *testing.T) {
 }
 
 func TestASpecIsAdmittedOnceTheQuotaHasRoom(t *testing.T) {
+	t.Parallel()
 	withFleet(t, plain, func(s *site) {
 		s.config.Clusters.Admit = func(_ context.Context, _ string, _ clusters.Spec, others map[string]clusters.Spec) error {
 			if len(others) > 0 {
@@ -139,7 +143,29 @@ func TestASpecIsAdmittedOnceTheQuotaHasRoom(t *testing.T) {
 	})
 }
 
+func TestAFailingHookStallsAFleetUntilItWorks(t *testing.T) {
+	t.Parallel()
+	withFleet(t, workers, func(s *site) {
+		var works atomic.Bool
+		s.config.Clusters.Secrets = func(_ context.Context, cluster string, _ provisioning.NodeGroupID) (map[string]string, error) {
+			if cluster == "team_b" && !works.Load() {
+				return nil, errors.New("the vault is sealed")
+			}
+			return nil, nil
+		}
+		s.replica.Stop()
+		s.start()
+		s.create("b", workers)
+		b := s.expect("b", kube.Retrying, 3)
+		require.True(t, meta.IsStatusConditionTrue(b.Status.Conditions, kube.ConditionStalled))
+		require.Contains(t, s.Ready(b).Message, "the vault is sealed")
+		works.Store(true)
+		s.expect("b", condition.Available, 6)
+	})
+}
+
 func TestLongNamesGetClustersOfTheirOwn(t *testing.T) {
+	t.Parallel()
 	withFleet(t, plain, func(s *site) {
 		long := strings.Repeat("n", 252)
 		s.create(long+"1", FleetSpec{Count: 1})
@@ -149,6 +175,7 @@ func TestLongNamesGetClustersOfTheirOwn(t *testing.T) {
 }
 
 func TestAnOutdatedObjectChangesNothing(t *testing.T) {
+	t.Parallel()
 	withEachKind(t, func(s *site) {
 		outdated := s.get("a")
 		s.edit("a", func(f *Fleet) { f.Spec.Count = 5 })
@@ -166,6 +193,7 @@ func TestAnOutdatedObjectChangesNothing(t *testing.T) {
 }
 
 func TestAChangeOfLeaderKeepsAFleetReady(t *testing.T) {
+	t.Parallel()
 	withEachKind(t, func(s *site) {
 		first := s.replica
 		second := s.start()
@@ -203,6 +231,7 @@ func TestAnOutageOfTheAPIServerLosesNothing(t *testing.T) {
 type otherKind struct{ Fleet }
 
 func TestWrongSettingsAreRefused(t *testing.T) {
+	t.Parallel()
 	changes := map[string]func(*kube.Config){
 		"no namespace": func(c *kube.Config) { c.Namespace = "" },
 		"wrong name":   func(c *kube.Config) { c.Name = "My Fleets" },

@@ -39,11 +39,12 @@ type tracked struct {
 	cluster string
 
 	// Only Sync uses these fields, and its calls for one object do not overlap.
-	latest     version            // what the API server had when it was last asked
-	replaced   []string           // the resource versions that the writes of the last Sync have replaced
-	reportedAt time.Time          // when the status was last written
-	deleting   provisioning.RunID // the run that deletingIn has been seen to delete
-	deletingIn *term
+	latest       version            // what the API server had when it was last asked
+	replaced     []string           // the resource versions that the writes of the last Sync have replaced
+	reportedAt   time.Time          // when the status was last written
+	failingSince time.Time          // when the present series of failures began, or zero
+	deleting     provisioning.RunID // the run that deletingIn has been seen to delete
+	deletingIn   *term
 
 	adoption  atomic.Pointer[adoption]            // the last one, or nil
 	condition atomic.Pointer[condition.Condition] // what the object shows in place of the condition of its cluster, or nil

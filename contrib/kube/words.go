@@ -16,7 +16,7 @@ const (
 	Listening condition.Reason = "Listening" // the leader first has to hear the machines
 	Adopting  condition.Reason = "Adopting"  // the store lacks the run of the object, and its machines are being looked for
 	NameInUse condition.Reason = "NameInUse" // an earlier cluster of this name is being deleted
-	Retrying  condition.Reason = "Retrying"  // a request or a hook has failed, and is tried again
+	Retrying  condition.Reason = "Retrying"  // a request or a hook has failed, and is tried again; after ten minutes, the object is stalled
 )
 
 // With these reasons, all objects are stalled, because no process can lead.
