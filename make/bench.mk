@@ -100,4 +100,4 @@ bench-idle:
 # Count the writes of an operator to the API server, and check that its cost is linear from 200 to 2,000 fleets (needs what make demo-operator needs).
 .PHONY: bench-kube
 bench-kube: have-kubernetes
-	$(GO) -C contrib/kube test -tags apiserver -run Measure -count 1 -v -timeout 0 . -measure
+	$(GO) -C contrib/kube test -tags apiserver -run 'Measure|ManyFleets' -count 1 -v -timeout 0 . -measure

@@ -28,7 +28,6 @@ const (
 // A cost is what it takes to bring some fleets up. The time and the memory include the API server and the provider.
 type cost struct {
 	writesPerMachine float64
-	idleWrites       int
 	cpu              time.Duration
 	megabytes        float64
 }
@@ -47,53 +46,64 @@ func megabytesInUse() float64 {
 	return float64(stats.HeapAlloc+stats.StackInuse) / 1e6
 }
 
-func measure(t *testing.T, fleets int) (c cost) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newWorld(t, plain, fakebackend.Config{}).newSite()
-		s.install()
-		time.Sleep(time.Minute)
+// awaitAvailable looks once a second.
+func (s *site) awaitAvailable(name string) {
+	began := time.Now()
+	for s.Ready(named(name)).Reason != string(condition.Available) {
+		require.Less(s.T, time.Since(began), time.Hour)
+		time.Sleep(time.Second)
+	}
+}
 
-		writes := s.Writes()
-		megabytes := megabytesInUse()
-		cpu := cpuTime(t)
-		for i := range fleets {
-			s.create(fmt.Sprint("f", i), FleetSpec{Count: fleetSize})
-		}
-		for i := range fleets {
-			for began := time.Now(); s.Ready(named(fmt.Sprint("f", i))).Reason != string(condition.Available); time.Sleep(time.Second) {
-				require.Less(t, time.Since(began), time.Hour)
-			}
-		}
-		time.Sleep(15 * time.Second) // Events and counts may follow.
-		require.Equal(t, fleets*fleetSize, s.cloud.LiveTotal())
-		c.cpu = cpuTime(t) - cpu
-		c.megabytes = megabytesInUse() - megabytes
-		c.writesPerMachine = float64(s.Writes()-writes) / float64(fleets*fleetSize)
+// bringUp installs an operator, and creates all fleets at once.
+func (s *site) bringUp(fleets int) cost {
+	s.install()
+	time.Sleep(time.Minute)
+	writes := s.Writes()
+	megabytes := megabytesInUse()
+	cpu := cpuTime(s.T)
 
-		time.Sleep(settleTime)
-		writes = s.Writes()
-		time.Sleep(time.Hour)
-		c.idleWrites = s.Writes() - writes
-	})
-	t.Logf("%d fleets: %.2f writes for each machine, %.1f s of CPU time, %.0f MB, and %d writes in an idle hour",
-		fleets, c.writesPerMachine, c.cpu.Seconds(), c.megabytes, c.idleWrites)
+	for i := range fleets {
+		s.create(fmt.Sprint("f", i), FleetSpec{Count: fleetSize})
+	}
+	for i := range fleets {
+		s.awaitAvailable(fmt.Sprint("f", i))
+	}
+	time.Sleep(15 * time.Second) // Events and counts may follow.
+	require.Equal(s.T, fleets*fleetSize, s.cloud.LiveTotal())
+
+	c := cost{
+		writesPerMachine: float64(s.Writes()-writes) / float64(fleets*fleetSize),
+		cpu:              cpuTime(s.T) - cpu,
+		megabytes:        megabytesInUse() - megabytes,
+	}
+	s.Logf("%d fleets: %.2f writes for each machine, %.1f s of CPU time, %.0f MB", fleets, c.writesPerMachine, c.cpu.Seconds(), c.megabytes)
+	require.LessOrEqual(s.T, c.writesPerMachine, maxWritesPerMachine)
 	return c
 }
 
 func TestManyFleetsWriteLittle(t *testing.T) {
-	c := measure(t, 200)
-	require.LessOrEqual(t, c.writesPerMachine, maxWritesPerMachine)
-	require.LessOrEqual(t, c.idleWrites, maxIdleWrites)
+	synctest.Test(t, func(t *testing.T) {
+		s := newWorld(t, plain, fakebackend.Config{}).newSite()
+		s.bringUp(200)
+		before := s.Writes()
+		time.Sleep(time.Hour)
+		t.Log("writes in an idle hour:", s.Writes()-before)
+		require.LessOrEqual(t, s.Writes()-before, maxIdleWrites)
+	})
 }
 
 func TestMeasureTheGrowthOfTheCost(t *testing.T) {
 	if !*measures {
 		t.Skip("it needs -measure")
 	}
-	few := measure(t, 200)
-	many := measure(t, 2000)
+	measure := func(fleets int) (c cost) {
+		synctest.Test(t, func(t *testing.T) { c = newWorld(t, plain, fakebackend.Config{}).newSite().bringUp(fleets) })
+		return c
+	}
+	few := measure(200)
+	many := measure(2000)
 	const limit = 15.0 // for ten times the fleets
-	require.LessOrEqual(t, many.writesPerMachine, maxWritesPerMachine)
 	require.Less(t, many.cpu.Seconds()/few.cpu.Seconds(), limit)
 	require.Less(t, many.megabytes/few.megabytes, limit)
 }

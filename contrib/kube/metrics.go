@@ -78,8 +78,11 @@ func (c collector) Collect(samples chan<- prometheus.Metric) {
 	gauge(forgottenDesc, len(t.Forgotten()))
 	c.conditions.Collect(samples)
 	for _, name := range t.Names() {
-		if cluster, _ := t.lookUp(name); cluster.Controller != nil {
-			status := cluster.Controller.Status()
+		cluster, _ := t.lookUp(name)
+		if cluster.Controller == nil {
+			continue
+		}
+		if status := cluster.Controller.Status(); hasCounted(status) {
 			gauge(machinesDesc, status.Desired, name, "desired")
 			gauge(machinesDesc, status.Up, name, "up")
 			gauge(machinesDesc, status.Billed+unrecorded(status), name, "billed")

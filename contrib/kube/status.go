@@ -89,6 +89,9 @@ func (s *Status) headline() headline {
 	return h
 }
 
+// hasCounted reports whether a status has counts. Those of a new leader are 0 until its first pass.
+func hasCounted(s provisioning.Status) bool { return s.Driver.Passes > 0 }
+
 // unrecorded counts the machines of a run that are billed although they have no slot.
 func unrecorded(s provisioning.Status) int { return s.Forgotten + s.Orphans + s.Strangers }
 
@@ -124,14 +127,21 @@ func (s *syncer) report(ctx context.Context, c clusters.Cluster, v *verdict) (cl
 	s.object.ClusterStatus().DeepCopyInto(&next)
 	next.setConditions(v, s.object.GetGeneration())
 	if c.Controller != nil {
-		now := c.Controller.Status()
-		next.Replicas = int32(now.Billed + unrecorded(now))
-		next.ReadyReplicas = int32(now.Up)
-		if unrecorded(now) > 0 { // No event says that such a machine has gone.
-			s.wake(recheckInterval)
-		}
+		s.count(&next, c.Controller.Status())
 	}
 	return c, s.writeStatus(ctx, next, v)
+}
+
+func (s *syncer) count(next *Status, now provisioning.Status) {
+	if !hasCounted(now) {
+		s.wake(wakeDelay)
+		return
+	}
+	next.Replicas = int32(now.Billed + unrecorded(now))
+	next.ReadyReplicas = int32(now.Up)
+	if unrecorded(now) > 0 { // No event says that such a machine has gone.
+		s.wake(recheckInterval)
+	}
 }
 
 func (s *syncer) writeStatus(ctx context.Context, next Status, v *verdict) error {

@@ -1,3 +1,5 @@
+//go:build unix
+
 // Command demo runs the operator with a real control plane on loopback, two replicas and local machines. It takes a fleet through
 // its life, and then leaves the control plane to you until you press Ctrl-C. Run it in the directory of the operator.
 package main
@@ -52,7 +54,7 @@ func tour(ctx context.Context, s *stage) error {
 	if err != nil {
 		return err
 	}
-	fmt.Println("\nA new store needs a confirmation, and the condition of the fleet has the command. The first start then takes about 80 seconds.")
+	fmt.Println("\nA new store needs a confirmation, and the condition of the fleet has the command. The first start then takes about a minute.")
 	return show(ctx, s,
 		commands[len(commands)-1],
 		"kubectl wait fleet/web --for=condition=Ready --timeout=10m",

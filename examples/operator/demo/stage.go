@@ -1,3 +1,5 @@
+//go:build unix
+
 // This file sets up a control plane with the operator's manifests, and runs replicas of the operator beside it.
 
 package main
@@ -78,6 +80,7 @@ func (s *stage) start(replica *exec.Cmd, logName string) error {
 	defer log.Close()
 	replica.Stdout = log
 	replica.Stderr = log
+	replica.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Otherwise Ctrl-C would reach it too.
 	if err := replica.Start(); err != nil {
 		return err
 	}
