@@ -46,6 +46,9 @@ func TestReplicaProcess(t *testing.T) {
 	config.Clusters.Configure = func(_ string, c *provisioning.ControllerConfig) {
 		c.SettleTime = marketSettleTime
 		c.InventoryInterval = 2 * marketSettleTime
+		if testing.Short() { // The default makes each interrupted create wait for a minute.
+			c.Overlap = marketSettleTime
+		}
 	}
 	_, err = setUp(mgr, config)
 	require.NoError(t, err)
@@ -99,7 +102,7 @@ func newCrashTest(t *testing.T) *crashTest {
 }
 
 func (c *crashTest) startReplica() {
-	replica := exec.Command(os.Args[0], "-test.run=^TestReplicaProcess$")
+	replica := exec.Command(os.Args[0], "-test.run=^TestReplicaProcess$", fmt.Sprint("-test.short=", testing.Short()))
 	replica.Env = append(os.Environ(), marketVariable+"="+c.url, "KUBECONFIG="+c.plane.Kubeconfig)
 	replica.Stdout = c.log
 	replica.Stderr = c.log

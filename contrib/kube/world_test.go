@@ -113,7 +113,7 @@ var (
 )
 
 // settleTime is long enough for each test to come to rest.
-const settleTime = 30 * time.Minute
+const settleTime = 15 * time.Minute
 
 // A world is one account at a provider. It has phonehome if its first fleet has a program.
 type world struct {
