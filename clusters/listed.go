@@ -28,15 +28,14 @@ func (m *Manager) WaitListed(ctx context.Context, name string) (Cluster, error) 
 	if c == nil {
 		return Cluster{}, notFound(name)
 	}
-	unlistedAt := time.Now()
 	err := poll(ctx, func() bool {
 		switch s := c.shown.Load(); {
 		case s == nil || m.find(name) != c:
 			return true
 		case !s.isListed():
-			unlistedAt = time.Now()
+			c.listed.Store(nil)
 			return false
-		case s.hasAdoptable() && time.Since(unlistedAt) < takeoverTimeout:
+		case c.timeListed(s) < takeoverTimeout && s.hasAdoptable():
 			return false
 		default: // the pause begins at the end of the pass that has seen the list
 			return s.controller.WaitStored(ctx) == nil
@@ -50,6 +49,23 @@ func (m *Manager) WaitListed(ctx context.Context, name string) (Cluster, error) 
 		return s.export(), errors.Join(err, &conditionError{s.report.Whole.Condition, s.err})
 	}
 	return s.export(), nil
+}
+
+// A listing says since when WaitListed has found a controller listed.
+type listing struct {
+	of    *provisioning.Controller
+	since time.Time
+}
+
+// timeListed returns for how long the controller of a listed snapshot has been found so. The time goes on between the calls of
+// WaitListed, so that a caller with a short deadline succeeds by asking again.
+func (c *cluster) timeListed(s *snapshot) time.Duration {
+	last := c.listed.Load()
+	if last == nil || last.of != s.controller {
+		last = &listing{s.controller, time.Now()}
+		c.listed.Store(last)
+	}
+	return time.Since(last.since)
 }
 
 // isListed reports whether the controller works on the present Spec, and has had a list from the providers of all its groups.

@@ -150,12 +150,36 @@ func (m *Manager) Claim(ctx context.Context) error {
 
 // whyNoDeletion refuses a deletion that would only wait for a claim. If it were stored, a later claim or a few stray reports would
 // carry it out.
-func (c *cluster) whyNoDeletion() error {
-	if c.entry.Stage != living || c.controller == nil {
+func (c *cluster) whyNoDeletion(ctx context.Context) error {
+	if c.entry.Stage != living {
 		return nil
 	}
-	if err := core.Root.WhyNoTeardown(c.controller.Controller); err != nil {
+	if err := c.whyNoTeardown(ctx); err != nil {
 		return fmt.Errorf("clusters: the cluster %q is not deleted: %w", c.name, err)
 	}
 	return nil
+}
+
+// whyNoTeardown asks the controller of the cluster. A copy often has none, because it cannot read the secrets of the original,
+// and a deletion would need no secrets. So a controller that never runs is asked in its place. Damaged records cannot
+// answer, and the result is nil for them, because such a cluster could otherwise never be deleted.
+func (c *cluster) whyNoTeardown(ctx context.Context) error {
+	if c.controller != nil {
+		return core.Root.WhyNoTeardown(c.controller.Controller)
+	}
+	if c.damage != nil {
+		return nil
+	}
+	w, err := c.wire(&c.entry)
+	if err != nil {
+		return err
+	}
+	w.config.Store = placedRecords{c.store.copy(), c.store.place()}
+	core.Root.HostOf(&w.config).Evidence = &c.manager.evidence
+	substitute, err := newSilentController(w.config)
+	if err != nil {
+		return nil
+	}
+	defer substitute.Close(ctx) // it has made no call
+	return core.Root.WhyNoTeardown(substitute)
 }

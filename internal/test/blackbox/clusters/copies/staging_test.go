@@ -3,6 +3,8 @@
 package copies_test
 
 import (
+	"context"
+	"errors"
 	"net/http"
 	"sync/atomic"
 	"testing"
@@ -179,5 +181,21 @@ func TestAMachineOfAnEarlierCopyProvesNothing(t *testing.T) {
 		time.Sleep(time.Hour)
 		require.Equal(t, provisioning.HeldUnheard, holdOf(t, second.Manager, "app"))
 		require.Equal(t, machines, w.Cloud.Machines())
+	})
+}
+
+// Staging cannot read the secrets of production, so its clusters get no controller.
+func TestACopyWithoutItsSecretsStoresNoDeletion(t *testing.T) {
+	play(t, func(t *testing.T, w *world) {
+		w.begin(map[string]clusters.Groups{"c": database(3)})
+		backend, err := phonehome.New(w.Provider, otherURL)
+		require.NoError(t, err)
+		noAccess := func(context.Context, string, provisioning.NodeGroupID) (map[string]string, error) {
+			return nil, errors.New("no access")
+		}
+		staging, err := clusters.Open(t.Context(), clusters.Config{Backend: backend, Store: w.store().Snapshot(), Secrets: noAccess})
+		require.NoError(t, err)
+		require.ErrorIs(t, staging.Delete(t.Context(), "c"), provisioning.ErrUnclaimed)
+		require.NotEqual(t, condition.Deleting, staging.Conditions()["c"].Reason)
 	})
 }

@@ -66,13 +66,38 @@ func TestNoDatabaseIsFoundedBesideAForgottenOne(t *testing.T) {
 	}
 }
 
-// A new process listens for forgotten databases while the founders boot. That may make them miss one report, but not two.
-func TestTheFirstDatabaseOfAProcessIsFoundedAtMostOneReportLater(t *testing.T) {
+// The address of the service leads to it only minutes after its start, and the new machines are the first to notice.
+func TestALateAddressFoundsNoSecondDatabase(t *testing.T) {
+	for phase := time.Duration(0); phase < 10*time.Second; phase += 3 * time.Second {
+		lateAddress(t, phase)
+	}
+}
+
+func lateAddress(t *testing.T, phase time.Duration) {
+	play(t, func(t *testing.T, w world) {
+		w.Start()
+		w.reach(database(3), "acme")
+		machines := w.billed("acme")
+		w.Cut(func(provisioning.ExternalKey) bool { return true })
+		w.Restore(nil)
+		require.NoError(t, w.Put("acme", database(3)))
+		time.Sleep(4*time.Minute + phase)
+		w.Cut(func(key provisioning.ExternalKey) bool { return machines[key] })
+		time.Sleep(2 * time.Second)
+		w.Cut(nil)
+		time.Sleep(10 * time.Minute)
+		require.Equal(t, condition.ForgottenRun, w.Conditions()["acme"].Reason)
+		require.Len(t, w.Started("db"), 3)
+	})
+}
+
+// A new process listens for forgotten databases while the founders boot, and for one interval after their first report.
+func TestTheFirstDatabaseOfAProcessIsFoundedAtMostTwoReportsLater(t *testing.T) {
 	play(t, func(t *testing.T, w world) {
 		w.Start()
 		const reportInterval = 10 * time.Second
 		first, later := w.reach(database(1), "first"), w.reach(database(1), "second")
-		require.LessOrEqual(t, (first - later).Round(reportInterval), reportInterval)
+		require.LessOrEqual(t, (first - later).Round(reportInterval), 2*reportInterval)
 	})
 }
 
