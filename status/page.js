@@ -114,7 +114,7 @@ function showEvents(list, events) {
   showList(list, events, (li, e) => {
     li.dataset.bad = e.bad ? 1 : 0;
     make("time", li, clock.format(new Date(e.at)) + " ");
-    li.append(e.words || e.text);
+    li.append(e.lead ? e.text.replace(/^\w+/, e.lead) : e.text);
     if (e.slots > 1) make("b", li, ` and ${count(e.slots - 1)} more`);
   }, !events.length && "None");
 }

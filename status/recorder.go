@@ -38,7 +38,7 @@ type recorder struct {
 type event struct {
 	At    time.Time                  `json:"at"` // of the first one
 	Text  string                     `json:"text"`
-	Words string                     `json:"words,omitempty"` // Text for a person, if that begins with the name of a kind of event
+	Lead  string                     `json:"lead,omitempty"` // for a person, in place of the name of the kind with which Text begins
 	Node  provisioning.LogicalNodeID `json:"node,omitempty"`
 	Slots int                        `json:"slots"` // number of the events
 	Bad   bool                       `json:"bad,omitempty"`
@@ -130,18 +130,18 @@ func (r *recorder) onEvent(e provisioning.Event) {
 			break
 		}
 	}
-	r.push(event{At: e.At, Text: cut(e.String()), Words: cut(inWords(e)), Node: e.Node, Slots: 1, Bad: bad, cause: why, divides: divides})
+	r.push(event{At: e.At, Text: cut(e.String()), Lead: leadOf(e), Node: e.Node, Slots: 1, Bad: bad, cause: why, divides: divides})
 }
 
-// inWords returns the text of an event with its kind spelled as words, such as "Attempt failed" for AttemptFailed.
-func inWords(e provisioning.Event) string {
+// leadOf spells the kind of an event as words, such as "Attempt failed" for AttemptFailed. It returns "" if the text of the
+// event does not begin with its kind.
+func leadOf(e provisioning.Event) string {
 	kind := e.Kind.String()
-	rest, hasKind := strings.CutPrefix(e.String(), kind)
-	if !hasKind {
-		return rest
+	if !strings.HasPrefix(e.String(), kind) {
+		return ""
 	}
 	if e.Kind == provisioning.EventReaped {
-		return "Removed" + rest
+		return "Removed"
 	}
 	var words strings.Builder
 	for i, letter := range kind {
@@ -151,7 +151,7 @@ func inWords(e provisioning.Event) string {
 		}
 		words.WriteRune(letter)
 	}
-	return words.String() + rest
+	return words.String()
 }
 
 // note records a line that is no event of a controller, such as an action.
