@@ -45,6 +45,9 @@ type headState struct {
 	// Sequence grows with each write. It shows a standby that the owner is alive, and the owner that etcd has been restored.
 	Sequence uint64 `json:"sequence,omitempty"`
 
+	// WentBack gets another random value whenever the head is found with an older state than it has had under the same UID.
+	WentBack string `json:"wentBack,omitempty"`
+
 	// Segments has the names of the pieces of each segment, the oldest first.
 	Segments [][]string `json:"segments,omitempty"`
 }

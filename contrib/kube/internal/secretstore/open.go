@@ -9,6 +9,7 @@ import (
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
@@ -19,11 +20,15 @@ import (
 // can give that answer in advance.
 const ConfirmAnnotation = "provisioning.swactor.io/confirm-new"
 
+// KindAnnotation has the kind of the objects whose records a store holds. The first owner sets it on the head.
+const KindAnnotation = "provisioning.swactor.io/kind"
+
 // Config says where a store is. All fields are required.
 type Config struct {
 	Reader client.Reader // must not read from a cache
 	Writer client.Writer
 	Key    client.ObjectKey // of the head
+	Kind   string           // see KindAnnotation
 
 	// Lease is how long others wait after the last write of this process before they take the store over.
 	Lease time.Duration
@@ -39,6 +44,16 @@ func (e *UnconfirmedError) Error() string {
 	return fmt.Sprintf("secretstore: the store is new, and lacks the annotation %s=%s", ConfirmAnnotation, e.UID)
 }
 
+// An OtherKindError means that the [KindAnnotation] of a store differs from that of the Config. Objects of two kinds may have
+// the same name, and would then share a cluster.
+type OtherKindError struct {
+	Kind string // of the store
+}
+
+func (e *OtherKindError) Error() string {
+	return fmt.Sprintf("secretstore: the store belongs to the kind %.300q", e.Kind)
+}
+
 // An Opener watches a store until it can take it over. It compares no clocks with other processes: a lease is over once the
 // Opener has seen the head stand still for the length of that lease. It is not safe for concurrent use.
 type Opener struct {
@@ -46,6 +61,12 @@ type Opener struct {
 
 	seen   heartbeat
 	seenAt time.Time // when seen was first read
+
+	// reached is the highest sequence that the head with the UID of seen is known to have had.
+	reached uint64
+
+	// last is the store that Open has last returned, or nil. It may have written more than the Opener has seen.
+	last *Store
 
 	// missingAt is when a head that had been seen was first found to be missing, or zero.
 	missingAt time.Time
@@ -55,7 +76,7 @@ type Opener struct {
 func NewOpener(config Config) *Opener { return &Opener{config: config} }
 
 // Open takes the store over, and creates its head if there is none. It does not wait, so repeat it after
-// [provisioning.ErrInUse]. The other errors are an [*UnconfirmedError], [provisioning.ErrStoreCorrupt],
+// [provisioning.ErrInUse]. The other errors are an [*UnconfirmedError], an [*OtherKindError], [provisioning.ErrStoreCorrupt],
 // [provisioning.ErrStoreVersion], and those of the API server.
 func (o *Opener) Open(ctx context.Context) (*Store, error) {
 	h, err := o.observe(ctx)
@@ -66,7 +87,12 @@ func (o *Opener) Open(ctx context.Context) (*Store, error) {
 	if isNew && h.secret.Annotations[ConfirmAnnotation] != string(h.secret.UID) {
 		return nil, &UnconfirmedError{UID: h.secret.UID}
 	}
-	if h.mayHaveOwner() && time.Since(o.seenAt) < max(h.state.Lease, o.config.Lease) {
+	kind := h.secret.Annotations[KindAnnotation]
+	if kind != "" && kind != o.config.Kind {
+		return nil, &OtherKindError{Kind: kind}
+	}
+	mayHaveOwner := h.mayHaveOwner() || h.state.Sequence < o.reached
+	if mayHaveOwner && time.Since(o.seenAt) < max(h.state.Lease, o.config.Lease) {
 		return nil, provisioning.ErrInUse
 	}
 	if isNew {
@@ -78,7 +104,12 @@ func (o *Opener) Open(ctx context.Context) (*Store, error) {
 	if err != nil {
 		return nil, o.explain(ctx, h, err)
 	}
-	return o.takeOver(ctx, h, stored, unused)
+	witnesses, witnessed, err := readWitnesses(ctx, o.config, h.state)
+	if err != nil {
+		return nil, err
+	}
+	o.reached = max(o.reached, witnessed)
+	return o.takeOver(ctx, h, stored, append(unused, witnesses...))
 }
 
 // observe reads or creates the head, and notes whether it has changed.
@@ -94,11 +125,23 @@ func (o *Opener) observe(ctx context.Context) (head, error) {
 		return head{}, asInUse(err)
 	}
 	o.missingAt = time.Time{}
+	o.noteSequence(h)
 	if h.heartbeat() != o.seen {
 		o.seen = h.heartbeat()
 		o.seenAt = time.Now()
 	}
 	return h, nil
+}
+
+// noteSequence brings o.reached up to date with a head that has just been read.
+func (o *Opener) noteSequence(h head) {
+	if h.secret.UID != o.seen.uid {
+		o.reached = 0
+	}
+	if o.last != nil && o.last.uid == h.secret.UID {
+		o.reached = max(o.reached, o.last.confirmed.Load())
+	}
+	o.reached = max(o.reached, h.state.Sequence)
 }
 
 // awaitsRestore is for a head that is missing. A restore first deletes the old one, and would fail if a new one took its place
@@ -128,9 +171,13 @@ func (o *Opener) takeOver(ctx context.Context, h head, stored contents, unused [
 	state.UID = h.secret.UID
 	state.Owner = rand.Text()
 	state.Lease = o.config.Lease
-	state.Sequence++
+	if state.Sequence < o.reached {
+		state.WentBack = rand.Text()
+	}
+	state.Sequence = o.reached + 1
 
 	next := h.with(state, h.log())
+	metav1.SetMetaDataAnnotation(&next.secret.ObjectMeta, KindAnnotation, o.config.Kind)
 	sentAt := time.Now()
 	if err := o.config.Writer.Update(ctx, next.secret); err != nil {
 		return nil, asInUse(err)
@@ -147,15 +194,17 @@ func (o *Opener) takeOver(ctx context.Context, h head, stored contents, unused [
 		contents:  stored,
 		garbage:   unused,
 	}
+	s.confirmed.Store(state.Sequence)
+	o.last = s
 	s.renewing.Go(s.keepLease)
 	return s, nil
 }
 
 // placeOf takes each restored head for a backup, because nothing says how old it is.
 func placeOf(state headState) provisioning.Place {
-	place := provisioning.Place{Location: "the secret with the UID " + string(state.UID)}
+	place := provisioning.Place{Location: "the secret with the UID " + string(state.UID), BackupMark: state.WentBack}
 	if state.UID != state.Founded {
-		place.BackupMark = string(state.UID)
+		place.BackupMark += string(state.UID)
 	}
 	return place
 }

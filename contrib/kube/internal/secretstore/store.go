@@ -9,11 +9,13 @@ package secretstore
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -41,6 +43,9 @@ type Store struct {
 	place    provisioning.Place
 	lease    *lease
 	renewing sync.WaitGroup
+
+	isClosed  atomic.Bool
+	confirmed atomic.Uint64 // the sequence of the last write that was confirmed
 
 	// turn guards the rest. It is no mutex, because it is held during requests, and a wait for it has to end with a context.
 	turn      chan struct{}
@@ -165,6 +170,7 @@ func (s *Store) write(ctx context.Context, segments [][]string, log []byte) erro
 		err := s.config.Writer.Update(ctx, next.secret)
 		if err == nil {
 			s.head = next
+			s.confirmed.Store(state.Sequence)
 			s.writtenAt = sentAt
 			s.lease.extend(sentAt)
 			return nil
@@ -241,7 +247,8 @@ func (s *Store) Close() error {
 	wasOwner := s.lease.Err() == nil
 	s.lease.end(errClosed)
 	s.renewing.Wait()
-	if !wasOwner {
+	wasClosed := s.isClosed.Swap(true)
+	if wasClosed {
 		return nil
 	}
 
@@ -251,6 +258,29 @@ func (s *Store) Close() error {
 		return err
 	}
 	defer s.endTurn()
+	err := s.leaveWitness(ctx)
+	if wasOwner {
+		err = errors.Join(err, s.handOver(ctx))
+	}
+	return err
+}
+
+// leaveWitness creates a witness, unless the head has been replaced or has a later owner. The caller has the turn.
+func (s *Store) leaveWitness(ctx context.Context) error {
+	found, err := readHead(ctx, s.config)
+	if err != nil {
+		return client.IgnoreNotFound(err)
+	}
+	ours := s.head.state
+	hasSuccessor := found.state.Owner != ours.Owner && found.state.Sequence > ours.Sequence
+	if hasSuccessor || found.secret.UID != ours.UID {
+		return nil
+	}
+	return createWitness(ctx, s.config, ours)
+}
+
+// handOver removes this process from the head as its owner. The caller has the turn.
+func (s *Store) handOver(ctx context.Context) error {
 	for {
 		found, err := readHead(ctx, s.config)
 		if err != nil || found.state.Owner != s.head.state.Owner {

@@ -275,6 +275,36 @@ func TestARestoredStoreHasAnotherPlace(t *testing.T) {
 	})
 }
 
+func TestAStoreThatGoesBackInPlaceGetsANewMark(t *testing.T) {
+	for name, hasWitness := range map[string]bool{"a new process finds the witness": true, "the last owner remembers": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newSubject(t, newFakeClient())
+				store := s.open()
+				backup := s.head().Data
+				require.NoError(t, put(t, store, "key", []byte("value")))
+				require.NoError(t, store.Close())
+				s.editHead(func(head *corev1.Secret) { head.Data = backup })
+				if hasWitness {
+					s.Opener = NewOpener(s.config)
+				} else { // A snapshot of etcd takes the witness away.
+					require.NoError(t, s.client.DeleteAllOf(t.Context(), new(corev1.Secret), client.InNamespace("default"), witnessSelector(store.head.state)))
+				}
+
+				require.NoError(t, s.expire())
+				restored := s.open()
+				require.NotEmpty(t, restored.Place().BackupMark)
+				require.NoError(t, put(t, restored, "key", nil))
+				witnesses, _, err := readWitnesses(t.Context(), s.config, store.head.state)
+				require.NoError(t, err)
+				require.Empty(t, witnesses)
+				require.NoError(t, restored.Close())
+				require.Equal(t, restored.Place(), s.open().Place())
+			})
+		})
+	}
+}
+
 func TestDamageIsReported(t *testing.T) {
 	setState := func(text string) func(subject, *Store) {
 		return func(s subject, _ *Store) {
@@ -307,7 +337,7 @@ func TestDamageIsReported(t *testing.T) {
 	}
 }
 
-// Each later release has to open the Secrets in the file, so never write it anew.
+// Each later release has to open the Secrets in the file, so never write it again.
 func TestFormat1StillOpens(t *testing.T) {
 	text, err := os.ReadFile("testdata/format-1.yaml")
 	require.NoError(t, err)
