@@ -1,4 +1,4 @@
-// This file carries out the actions that a person asks for with annotations.
+// This file defines the actions that a person asks for with annotations.
 
 package kube
 
@@ -9,17 +9,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
-
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/clusters"
 	"github.com/swactor/provisioning/members"
 )
-
-// actionTimeout is how long one try of an action may keep a worker.
-const actionTimeout = 20 * time.Second
 
 // An actionKey is the annotation that asks for an action. Its value says what to act on.
 type actionKey string
@@ -47,6 +41,7 @@ const (
 	// The value is a run.
 	actionAdopt   actionKey = prefix + "adopt"
 	actionReclaim actionKey = prefix + "reclaim"
+	actionDiscard actionKey = prefix + "discard"
 )
 
 // An action may be repeated after a crash. An error that wraps [provisioning.ErrInvalidConfig] refuses it for good.
@@ -56,6 +51,10 @@ type action struct {
 
 	// needsSpec says that the action vouches for the stored Spec, so that has to be the one of the object.
 	needsSpec bool
+
+	// disturbs says that the action stops commands or destroys machines. A held store would keep that order, and carry it out
+	// whenever its hold ends, as at a fail-over.
+	disturbs bool
 
 	// takesOtherRun says that the action also works while the object names another run than the store has.
 	takesOtherRun bool
@@ -68,83 +67,20 @@ var actions = []action{
 	{key: actionConfirmProgram, run: onGroup(members.ConfirmProgram), needsSpec: true},
 	{key: actionResume, run: (*syncer).resume, needsSpec: true},
 	{key: actionRetry, run: onGroup(members.Retry)},
-	{key: actionRestart, run: onGroup(members.Restart)},
-	{key: actionRestartTogether, run: onGroup(members.RestartTogether)},
+	{key: actionRestart, run: onGroup(members.Restart), disturbs: true},
+	{key: actionRestartTogether, run: onGroup(members.RestartTogether), disturbs: true},
 	{key: actionLogs, run: (*syncer).showLogs},
-	{key: actionDrain, run: (*syncer).drain},
-	{key: actionGiveUp, run: (*syncer).giveUp},
-	{key: actionErase, run: onGroup(members.Erase)},
+	{key: actionDrain, run: (*syncer).drain, disturbs: true},
+	{key: actionGiveUp, run: (*syncer).giveUp, disturbs: true},
+	{key: actionErase, run: onGroup(members.Erase), needsSpec: true, disturbs: true},
 	{key: actionReclaim, run: (*syncer).reclaim},
+	{key: actionDiscard, run: (*syncer).discard, needsSpec: true},
 	{key: actionAdopt, run: (*syncer).replaceRun, takesOtherRun: true},
 }
 
 // refuse returns the error of an action that must not be tried again.
 func refuse(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", provisioning.ErrInvalidConfig, fmt.Sprintf(format, args...))
-}
-
-func (s *syncer) requestedActions() []action {
-	return slices.DeleteFunc(slices.Clone(actions), func(a action) bool {
-		_, isRequested := s.object.GetAnnotations()[string(a.key)]
-		return !isRequested
-	})
-}
-
-// dropCopiedActions removes the requests that came with a backup or a manifest, and so were meant for another object (O8).
-func (s *syncer) dropCopiedActions(ctx context.Context) error {
-	if s.isOwner() {
-		return nil
-	}
-	for _, a := range s.requestedActions() {
-		if err := s.endAction(ctx, a, refuse("the object did not own its cluster yet")); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// runActions carries out each requested action, and then removes its annotation. hasSpec says that the Spec of the object is in force.
-func (s *syncer) runActions(ctx context.Context, hasSpec bool) error {
-	for _, a := range s.requestedActions() {
-		err := s.runAction(ctx, a, hasSpec)
-		if err != nil && !errors.Is(err, provisioning.ErrInvalidConfig) {
-			return fmt.Errorf("the action %s: %w", a.key, err)
-		}
-		if err := s.endAction(ctx, a, err); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (s *syncer) runAction(ctx context.Context, a action, hasSpec bool) error {
-	c, err := s.term.Get(s.tracked.cluster)
-	switch {
-	case err != nil:
-		return refuse("the cluster does not run: %v", err)
-	case a.needsSpec && !hasSpec && !c.Deleting:
-		return refuse("the spec of the object is not in force")
-	case !a.takesOtherRun && s.namedRun() != c.RunID:
-		return refuse("the object does not own the stored run")
-	}
-	ctx, cancel := context.WithTimeout(ctx, actionTimeout)
-	defer cancel()
-	return a.run(s, ctx, c, s.annotation(string(a.key)))
-}
-
-// endAction removes a request, and says in an event what became of it.
-func (s *syncer) endAction(ctx context.Context, a action, refusal error) error {
-	value := s.annotation(string(a.key))
-	err := s.patch(ctx, func() { removeAnnotation(s.object, string(a.key)) })
-	switch {
-	case err != nil:
-		return err
-	case refusal != nil:
-		s.fleets.emit(s.tracked, corev1.EventTypeWarning, "ActionRefused", fmt.Sprintf("%s=%.130q: %v", a.key, value, refusal))
-	default:
-		s.fleets.emit(s.tracked, corev1.EventTypeNormal, "ActionDone", fmt.Sprintf("%s=%.130q", a.key, value))
-	}
-	return nil
 }
 
 // A groupAction is a function of package members.
@@ -185,6 +121,10 @@ func (s *syncer) claim(ctx context.Context, c clusters.Cluster, storeUID string)
 	if err := s.checkStoreUID(storeUID); err != nil {
 		return err
 	}
+	if c.Controller == nil {
+		s.isClaimed = true
+		return nil
+	}
 	return c.Controller.Claim(ctx)
 }
 
@@ -195,6 +135,13 @@ func (s *syncer) resume(ctx context.Context, c clusters.Cluster, storeUID string
 	}
 	if _, err := s.term.WaitListed(ctx, s.tracked.cluster); err != nil {
 		return err
+	}
+	hasVanished, err := s.hasVanished(ctx, c)
+	if err != nil {
+		return err
+	}
+	if hasVanished {
+		return refuse("the provider lists no machine of the run, so new members would wait for a quorum that is gone")
 	}
 	return c.Controller.Resume(ctx)
 }
@@ -254,7 +201,7 @@ func parseMachines(run provisioning.RunID, text string) (keys []provisioning.Ext
 // reclaim destroys a run only if its machines report under the name of the object, so nobody can destroy those of another.
 func (s *syncer) reclaim(ctx context.Context, _ clusters.Cluster, run string) error {
 	backend, isConfigured := s.term.backends.Load(s.tracked.cluster)
-	if !isConfigured || !slices.Contains(s.forgottenRuns(), provisioning.RunID(run)) {
+	if !isConfigured || !s.isReporting(provisioning.RunID(run)) {
 		return refuse("no machine of the run %.130q reports under the name of this object", run)
 	}
 	return provisioning.Reclaim(ctx, backend.(provisioning.EffectBackend), provisioning.RunID(run))
@@ -264,15 +211,66 @@ func (s *syncer) reclaim(ctx context.Context, _ clusters.Cluster, run string) er
 // between leads back here.
 func (s *syncer) replaceRun(ctx context.Context, c clusters.Cluster, value string) error {
 	run := provisioning.RunID(value)
-	isKnown := run == s.namedRun() || slices.Contains(s.forgottenRuns(), run)
-	if !isKnown || run == c.RunID {
-		return refuse("the run %.130q is no forgotten run of this object", run)
+	if run == c.RunID {
+		return refuse("the store has the run %s already", run)
+	}
+	if err := s.proveRun(ctx, run); err != nil {
+		return err
 	}
 	if run != s.namedRun() {
 		if err := s.patch(ctx, func() { setAnnotation(s.object, RunAnnotation, value) }); err != nil {
 			return err
 		}
 	}
+	return s.deleteStored(ctx, c)
+}
+
+// proveRun returns nil if a run belongs to the object and has machines. Its annotation alone may come from an old export.
+func (s *syncer) proveRun(ctx context.Context, run provisioning.RunID) error {
+	isReporting := s.isReporting(run)
+	switch {
+	case isReporting:
+	case s.term.restOfHearing() > 0:
+		return errPostponed
+	case s.term.home != nil || run != s.namedRun():
+		return refuse("no machine of the run %.130q reports under the name of this object", run)
+	}
+
+	isListed, err := s.isListed(ctx, run)
+	switch {
+	case errors.Is(err, provisioning.ErrNoLister) && isReporting:
+		return nil
+	case errors.Is(err, provisioning.ErrNoLister):
+		return refuse("the backend is no Lister, so nothing shows that the run %.130q has machines", run)
+	case err != nil:
+		return err
+	case !isListed:
+		return refuse("the provider lists no machine of the run %.130q", run)
+	}
+	return nil
+}
+
+// discard deletes a restored cluster whose machines are gone, so that the object begins again. The object gives up the run last.
+// After a crash in between, it shows MachinesGone again.
+func (s *syncer) discard(ctx context.Context, c clusters.Cluster, run string) error {
+	if provisioning.RunID(run) != c.RunID {
+		return refuse("the store has the run %s under this name", c.RunID)
+	}
+	hasVanished, err := s.hasVanished(ctx, c)
+	if err != nil {
+		return err
+	}
+	if !hasVanished {
+		return refuse("only a restored quorum can be discarded, and only if no machine of its run is left")
+	}
+	if err := s.deleteStored(ctx, c); err != nil {
+		return err
+	}
+	s.wake(wakeDelay)
+	return s.patch(ctx, func() { removeAnnotation(s.object, RunAnnotation) })
+}
+
+func (s *syncer) deleteStored(ctx context.Context, c clusters.Cluster) error {
 	if holdOf(c) == provisioning.HeldListening {
 		return errors.New("the store may be a copy, so no cluster is deleted until the machines are listed and heard")
 	}

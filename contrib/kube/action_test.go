@@ -1,6 +1,7 @@
 package kube_test
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -165,5 +166,145 @@ func TestTheTextOfAUserStaysTextInACommand(t *testing.T) {
 			"kubectl -n team annotate Fleet.example.com a --overwrite provisioning.swactor.io/run-",
 			`kubectl -n team annotate Fleet.example.com a --overwrite 'provisioning.swactor.io/adopt=it'\''s $(odd)?  kubectl delete'`,
 		}, commands)
+	})
+}
+
+func TestARunWithoutMachinesDoesNotReplaceTheStoredOne(t *testing.T) {
+	t.Parallel()
+	withEachKind(t, func(s *site) {
+		s.annotate("a", "run=run-deleted")
+		message := s.Ready(s.expectSoon("a", kube.OtherRun, 3)).Message
+		if s.spec.Quorum {
+			require.NotContains(s.T, message, "/adopt=")
+		}
+		s.annotate("a", "adopt=run-deleted")
+		s.expectSoon("a", kube.OtherRun, 3)
+		require.Len(s.T, s.notesOf("ActionRefused"), 1)
+		s.requireFirstMachines()
+	})
+}
+
+func TestWithoutPhonehomeAListedRunReplacesTheStoredOne(t *testing.T) {
+	t.Parallel()
+	withFleet(t, plain, func(s *site) {
+		s.cloud.Add(provisioning.ExternalKey{Run: "run-other", Node: "m-0", Attempt: 1})
+		s.annotate("a", "run=run-other")
+		s.expectSoon("a", kube.OtherRun, 4)
+		s.follow("a", "/adopt=")
+		s.expect("a", condition.StoreOutdated, 1)
+	})
+}
+
+func TestAQuorumIsNotErasedWhileTheSpecIsRefused(t *testing.T) {
+	t.Parallel()
+	withFleet(t, database, func(s *site) {
+		s.edit("a", func(f *Fleet) { f.Spec.Count = 0 })
+		s.expectSoon("a", condition.DataRetained, 3)
+		s.edit("a", func(f *Fleet) { f.Spec = workers })
+		s.annotate("a", "erase=m")
+		s.expectSoon("a", kube.SpecRefused, 3)
+		require.Len(t, s.notesOf("ActionRefused"), 1)
+	})
+}
+
+func TestAPauseWorksWhileTheSecretsFail(t *testing.T) {
+	t.Parallel()
+	withFleet(t, database, func(s *site) {
+		isSealed := s.sealSecrets()
+		isSealed.Store(false)
+		s.restart()
+		time.Sleep(time.Minute)
+		isSealed.Store(true)
+		s.annotate("a", "pause=now")
+		s.expectSoon("a", kube.Retrying, 3)
+		require.Len(t, s.notesOf("ActionDone"), 1)
+		s.machines.PowerOff(s.cloud.Machines()[0].Key)
+		time.Sleep(40 * time.Minute)
+		s.requireFirstMachines()
+	})
+}
+
+func TestAPauseWaitsForAClusterThatDoesNotRun(t *testing.T) {
+	t.Parallel()
+	withFleet(t, database, func(s *site) {
+		isSealed := s.sealSecrets()
+		s.restart()
+		s.annotate("a", "pause=now")
+		time.Sleep(settleTime)
+		require.Contains(t, s.Ready(s.get("a")).Message, "/pause-")
+		isSealed.Store(false)
+		s.edit("a", func(f *Fleet) { f.Spec.Count = 5 })
+		time.Sleep(3 * time.Minute)
+		require.Len(t, s.notesOf("ActionDone"), 1)
+		require.Equal(t, 3, s.cloud.LiveTotal())
+	})
+}
+
+func TestAnActionThatWaitsNeverComesAsASurprise(t *testing.T) {
+	t.Parallel()
+	ends := map[string]func(*site){
+		"withdrawn":    func(s *site) { s.follow("a", "/resume-") },
+		"too late":     func(*site) { time.Sleep(settleTime) },
+		"another spec": func(s *site) { s.edit("a", func(f *Fleet) { f.Spec.Count = 6 }) },
+	}
+	for name, end := range ends {
+		t.Run(name, func(t *testing.T) {
+			withFleet(t, plain, func(s *site) {
+				s.annotate("a", "pause=now")
+				time.Sleep(time.Minute)
+				s.edit("a", func(f *Fleet) { f.Spec.Count = 5 })
+				s.cloud.FailLists(errors.New("the provider is down"))
+				s.restart()
+				s.annotate("a", "resume="+string(s.secret("fleets-store").UID))
+				s.expectSoon("a", kube.Retrying, 3)
+
+				end(s)
+				time.Sleep(time.Minute)
+				s.cloud.FailLists(nil)
+				require.Len(t, s.expect("a", condition.Paused, 3).Annotations, 2)
+				require.Equal(t, name != "withdrawn", len(s.notesOf("ActionRefused")) == 1)
+			})
+		})
+	}
+}
+
+func TestAQuorumWithoutACountIsResumedAfterAWipe(t *testing.T) {
+	t.Parallel()
+	withFleet(t, database, func(s *site) {
+		s.edit("a", func(f *Fleet) { f.Spec.Count = 0 })
+		time.Sleep(time.Minute)
+		s.replica.Stop()
+		s.deleteSecret("fleets-store")
+		s.install()
+		s.expectSoon("a", condition.StoreOutdated, 3)
+		s.follow("a", "/resume=")
+		time.Sleep(3 * time.Minute)
+		require.Len(t, s.notesOf("ActionDone"), 1)
+		s.requireFirstMachines()
+	})
+}
+
+func TestAHeldCopyKeepsNoOrderForAFailOver(t *testing.T) {
+	t.Parallel()
+	withFleet(t, database, func(production *site) {
+		s := production.newSite()
+		s.Restore(append(production.Secrets("ops"), production.get("a"))...)
+		s.start()
+		s.expectSoon("a", condition.StoreOutdated, 3)
+		orders := []string{"give-up=m-0/1", "drain=m-1/2", "restart=m", "restart-together=m"}
+		for _, order := range orders {
+			s.annotate("a", order)
+		}
+		time.Sleep(time.Minute)
+		refusals := s.notesOf("ActionRefused")
+		require.Len(t, refusals, len(orders))
+		for _, refusal := range refusals {
+			require.Contains(t, refusal, "the cluster is held")
+		}
+
+		production.replica.Kill()
+		s.moveHere()
+		s.expectSoon("a", condition.Available, 3)
+		s.requireFirstMachines()
 	})
 }

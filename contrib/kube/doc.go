@@ -23,4 +23,6 @@
 //     or if a person says so.
 //   - O7. One process at a time calls the provider, with or without the leader election of controller-runtime.
 //   - O8. An outdated version of an object changes nothing, and the annotations that a copy brings along start no action.
+//   - O9. An object becomes the owner of an existing cluster only once its Spec has been accepted, or if a person says so. Only
+//     the owner can delete the cluster, and a copy does not inherit the policy "Delete".
 package kube

@@ -17,6 +17,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client/apiutil"
 	"sigs.k8s.io/controller-runtime/pkg/controller"
 	"sigs.k8s.io/controller-runtime/pkg/manager"
+	"sigs.k8s.io/controller-runtime/pkg/predicate"
 	"sigs.k8s.io/controller-runtime/pkg/source"
 
 	"github.com/swactor/provisioning"
@@ -41,7 +42,7 @@ type Fleets struct {
 
 // New adds the clusters of a kind of object to a manager of controller-runtime. kind is an empty object, and the scheme of the
 // manager has to know it and the Secrets of core/v1. The error wraps [provisioning.ErrInvalidConfig], unless the manager has
-// already stopped.
+// already stopped. A manager may have several kinds, but each needs its own Name, and only one may use Phonehome.
 //
 // Once the manager runs, this process competes for the store. If it loses the store later, as while the API server is down, it
 // becomes a standby and competes again.
@@ -61,7 +62,11 @@ func New(mgr manager.Manager, kind Object, config Config) (*Fleets, error) {
 	}
 
 	f := &Fleets{config: config.withDefaults(), mgr: mgr, kind: kind, gvk: gvk, recorder: mgr.GetEventRecorder(config.Name)}
+	if err := f.enroll(); err != nil {
+		return nil, err
+	}
 	if err := mgr.Add(runnable{f}); err != nil {
+		f.withdraw()
 		return nil, err
 	}
 	return f, nil
@@ -71,7 +76,7 @@ func New(mgr manager.Manager, kind Object, config Config) (*Fleets, error) {
 // cluster changes, with 32 workers. Call Builder once, add any watches of your own, and call Complete.
 func (f *Fleets) Builder() *builder.Builder {
 	return builder.ControllerManagedBy(f.mgr).
-		For(f.newObject()).
+		For(f.newObject(), builder.WithPredicates(predicate.Funcs{UpdateFunc: f.objects.noteUpdate})).
 		WatchesRawSource(source.Func(f.objects.useQueue)).
 		WithOptions(controller.Options{MaxConcurrentReconciles: workers})
 }
@@ -86,6 +91,7 @@ func (f *Fleets) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "this process serves no machines at present", http.StatusServiceUnavailable)
 		return
 	}
+	t.reports.note(t.home.backend, r)
 	t.handler.ServeHTTP(w, r)
 }
 
@@ -102,13 +108,20 @@ func (f *Fleets) newObject() Object { return f.kind.DeepCopyObject().(Object) }
 
 func (f *Fleets) isKind(object Object) bool { return reflect.TypeOf(object) == reflect.TypeOf(f.kind) }
 
+// kindName names the kind in a form that kubectl resolves whatever its plural is.
+func (f *Fleets) kindName() string { return f.gvk.GroupKind().String() }
+
 func (f *Fleets) log() *slog.Logger { return f.config.Clusters.Logger }
 
 // runnable keeps the method Start out of the API of Fleets.
 type runnable struct{ *Fleets }
 
+// ServesMachines tells package kubetest which Fleets of a replica get the requests of the machines.
+func (r runnable) ServesMachines() bool { return r.config.Phonehome != nil }
+
 // Start implements [manager.Runnable].
 func (r runnable) Start(ctx context.Context) error {
+	defer r.withdraw()
 	unregister := r.registerMetrics()
 	defer unregister()
 	var watching sync.WaitGroup

@@ -12,16 +12,10 @@ import (
 	"net/http"
 	"sync"
 
-	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/phonehome"
 	"github.com/swactor/provisioning/service"
 )
-
-// identityFile is the key of the identity in its Secret.
-const identityFile = "identity.pem"
 
 // An account is a provider that has been opened for an identity. It outlasts a term, because a provider may hold connections.
 type account struct {
@@ -34,6 +28,7 @@ type account struct {
 // A home is what the machines of a term report to.
 type home struct {
 	backend *phonehome.Backend
+	limited provisioning.EffectBackend // the backend behind Phonehome.Limiter
 	logs    *phonehome.Logs
 	secure  *tls.Config // nil for plain HTTP
 
@@ -74,6 +69,7 @@ func (f *Fleets) openHome(ctx context.Context, store provisioning.Store) (*home,
 	if err != nil {
 		return nil, err
 	}
+	h.limited = provisioning.RateLimited(h.backend, settings.Limiter)
 	return h, nil
 }
 
@@ -88,31 +84,6 @@ func (f *Fleets) openAccount(identity []byte) (*account, error) {
 		return nil, fmt.Errorf("opening the provider: %w", err)
 	}
 	return &account{identity: identity, config: config, secure: secure, provider: provider}, nil
-}
-
-// loadIdentity creates the identity at the first start. Machines cannot report to another one, so it refuses to replace that
-// of a store with machines.
-func (f *Fleets) loadIdentity(ctx context.Context, store provisioning.Store) ([]byte, error) {
-	key := f.config.identityKey()
-	secret := new(corev1.Secret)
-	err := f.mgr.GetAPIReader().Get(ctx, key, secret)
-	if !apierrors.IsNotFound(err) {
-		return secret.Data[identityFile], err
-	}
-
-	billed, err := provisioning.BilledInStore(ctx, store)
-	if len(billed) > 0 {
-		return nil, fmt.Errorf("%w: there is no secret %s", phonehome.ErrIdentityLost, key)
-	}
-	if err != nil {
-		return nil, err
-	}
-	identity, err := phonehome.NewIdentity()
-	if err != nil {
-		return nil, err
-	}
-	secret = &corev1.Secret{Namespace: key.Namespace, Name: key.Name, Immutable: new(true), Data: map[string][]byte{identityFile: identity}}
-	return identity, f.mgr.GetClient().Create(ctx, secret)
 }
 
 // serve calls end once the server has failed or is closed.

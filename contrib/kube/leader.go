@@ -30,6 +30,8 @@ type term struct {
 	home    *home
 	handler http.Handler
 
+	reports reportWatch
+
 	// backends has the EffectBackend of each cluster by its name, because the hook Configure may choose one.
 	backends sync.Map
 }
@@ -40,6 +42,7 @@ func (f *Fleets) campaign(ctx context.Context) {
 		Reader: f.mgr.GetAPIReader(),
 		Writer: f.mgr.GetClient(),
 		Key:    f.config.storeKey(),
+		Kind:   f.kindName(),
 		Lease:  f.config.Lease,
 	})
 	var failingSince time.Time
@@ -105,7 +108,7 @@ func (f *Fleets) lead(ctx context.Context, store *secretstore.Store) error {
 			return err
 		}
 		defer t.home.close()
-		config.Backend = provisioning.RateLimited(t.home.backend, f.config.Phonehome.Limiter)
+		config.Backend = t.home.limited
 		config.Logs = t.home.logs
 	}
 	t.Manager, err = clusters.Open(life, config)
@@ -121,6 +124,8 @@ func (f *Fleets) lead(ctx context.Context, store *secretstore.Store) error {
 	defer f.term.Store(nil)
 	if t.home != nil {
 		t.home.serve(f, end)
+		stopKeeping := f.keepIdentity(ctx, t)
+		defer stopKeeping()
 	}
 	f.log().Info("this process leads")
 	f.obstacle.Store(nil)
@@ -132,6 +137,7 @@ func (f *Fleets) lead(ctx context.Context, store *secretstore.Store) error {
 func (f *Fleets) obstacleOf(err error) *verdict {
 	store := f.config.storeKey()
 	unconfirmed, isNew := errors.AsType[*secretstore.UnconfirmedError](err)
+	other, isOfOtherKind := errors.AsType[*secretstore.OtherKindError](err)
 	switch {
 	case errors.Is(err, provisioning.ErrInUse), errors.Is(err, provisioning.ErrFenced):
 		return nil
@@ -141,6 +147,11 @@ func (f *Fleets) obstacleOf(err error) *verdict {
 			offer(f.restoreRemedy("if it has had machines before, restore its store and its identity from a backup")).
 			offer(remedy{text: "if this is its first start, or there is no backup, confirm the new store. " +
 				"An object that has lost its annotation " + RunAnnotation + " may then get new machines with empty disks", command: confirm})
+	case isOfOtherKind:
+		rename := annotateCommand("secret", store, secretstore.KindAnnotation+"="+f.kindName())
+		return blocked(NoLeader, "the store %s belongs to the kind %.300q", store, other.Kind).
+			offer(remedy{text: "give this operator another name or namespace"}).
+			offer(remedy{text: "if the kind has only been renamed, and its old operator has stopped, give the store to the new one", command: rename})
 	case errors.Is(err, provisioning.ErrStoreCorrupt):
 		return blocked(StoreUnreadable, "%v", err).
 			offer(f.restoreRemedy("restore all parts of the store from one backup")).

@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/contrib/kube"
 )
@@ -24,6 +26,16 @@ func (s *site) resumeAfterAdoption() {
 	}
 	s.expect("a", condition.Presumed, 3)
 	s.requireFirstMachines()
+}
+
+// restoreSecrets replaces the Secrets with those of a backup, and restarts the operator.
+func (s *site) restoreSecrets(backup []client.Object) {
+	s.replica.Stop()
+	for _, secret := range s.Secrets("ops") {
+		s.deleteSecret(secret.GetName())
+	}
+	s.Restore(backup...)
+	s.start()
 }
 
 func TestADeletedDatabaseWaitsForAPolicy(t *testing.T) {
@@ -154,8 +166,8 @@ func TestALostIdentityIsNotReplaced(t *testing.T) {
 	t.Parallel()
 	withFleet(t, database, func(s *site) {
 		identity := s.secret("fleets-identity")
-		s.deleteSecret("fleets-identity")
 		s.replica.Stop()
+		s.deleteSecret("fleets-identity")
 		s.start()
 		s.expect("a", kube.IdentityLost, 3)
 		s.Restore(identity)
@@ -264,6 +276,7 @@ func TestAFullCopyInASecondClusterCannotHurtTheOriginal(t *testing.T) {
 		staging.start()
 		staging.expect("a", condition.StoreOutdated, 3)
 		staging.annotate("a", "claim="+string(production.secret("fleets-store").UID))
+		staging.annotate("a", "deletion-policy=Delete")
 		staging.delete("a")
 		staging.expect("a", kube.Unclaimed, 3)
 		staging.follow("a", "=Retain")
@@ -277,12 +290,12 @@ func TestAFullCopyInASecondClusterCannotHurtTheOriginal(t *testing.T) {
 func TestAClaimLetsARestoredStoreDelete(t *testing.T) {
 	t.Parallel()
 	withEachKind(t, func(old *site) {
-		old.annotate("a", "deletion-policy=Delete")
 		old.replica.Kill()
 		s := old.newSite()
 		s.Restore(append(old.Secrets("ops"), old.get("a"))...)
 		s.start()
 		time.Sleep(time.Minute)
+		s.annotate("a", "deletion-policy=Delete")
 		s.delete("a")
 		s.expect("a", kube.Unclaimed, 3)
 		s.follow("a", "/claim=")
@@ -403,5 +416,124 @@ func TestAnOldBackupMakesRoomForALaterRunOfTheSameName(t *testing.T) {
 		s.follow("a", "/resume=")
 		s.expect("a", condition.Presumed, 3)
 		require.EqualValues(t, 6, s.founders.Load(), "each of the two databases was founded once")
+	})
+}
+
+func TestTheLeaderPutsADeletedIdentityBack(t *testing.T) {
+	t.Parallel()
+	withFleet(t, database, func(s *site) {
+		identity := s.secret("fleets-identity").Data
+		s.deleteSecret("fleets-identity")
+		time.Sleep(2 * time.Minute)
+		require.Equal(t, identity, s.secret("fleets-identity").Data)
+
+		s.deleteSecret("fleets-identity")
+		s.restart()
+		s.expectSoon("a", condition.Available, 3)
+		require.Equal(t, identity, s.secret("fleets-identity").Data)
+	})
+}
+
+func TestAStoreThatGoesBackInPlaceRentsNothing(t *testing.T) {
+	t.Parallel()
+	for name, isStopped := range map[string]bool{"under a leader": false, "while the operator is stopped": true} {
+		t.Run(name, func(t *testing.T) {
+			withFleet(t, plain, func(s *site) {
+				backup := s.secret("fleets-store").Data
+				s.erase("a")
+				if isStopped {
+					s.replica.Stop()
+				}
+				head := s.secret("fleets-store")
+				head.Data = backup
+				require.NoError(t, s.Update(t.Context(), head))
+				if isStopped {
+					s.start()
+				}
+				s.expectGone("a", 0)
+				require.True(t, s.replica.IsLeader())
+			})
+		})
+	}
+}
+
+func TestARestoredDatabaseWithoutMachinesIsDiscardedOnRequest(t *testing.T) {
+	t.Parallel()
+	withFleet(t, database, func(s *site) {
+		backup := s.Secrets("ops")
+		s.erase("a")
+		s.restoreSecrets(backup)
+		s.create("a", database)
+		s.expectAfter(2*settleTime, "a", kube.MachinesGone, 0) // One empty list proves nothing.
+		s.annotate("a", "resume="+string(s.secret("fleets-store").UID))
+		s.expectSoon("a", kube.MachinesGone, 0)
+		require.Len(t, s.notesOf("ActionRefused"), 1)
+
+		s.follow("a", "/discard=")
+		s.expect("a", condition.Available, 3)
+		require.EqualValues(t, 6, s.founders.Load(), "each of the two databases was founded once")
+	})
+}
+
+func TestARestoredDatabaseThatReportsIsNotDiscarded(t *testing.T) {
+	t.Parallel()
+	withFleet(t, database, func(s *site) {
+		s.useOtherAccount()
+		s.restoreSecrets(s.Secrets("ops"))
+		time.Sleep(5 * time.Minute)
+		s.annotate("a", "discard="+s.get("a").Annotations[kube.RunAnnotation])
+		s.expectSoon("a", condition.StoreOutdated, 3)
+		require.Len(t, s.notesOf("ActionRefused"), 1)
+		s.requireFirstMachines()
+	})
+}
+
+func TestALateLoadBalancerFoundsNoSecondDatabase(t *testing.T) {
+	t.Parallel()
+	withFleet(t, database, func(old *site) {
+		old.replica.Kill()
+		old.machines.Connect(nil)
+		s := old.newSite()
+		s.Restore(old.secret("fleets-identity"))
+		s.create("a", database)
+		s.install()
+		time.Sleep(4 * time.Minute)
+		s.moveHere()
+		s.expectSoon("a", condition.ForgottenRun, 6)
+		require.EqualValues(t, 3, s.founders.Load())
+	})
+}
+
+func TestAHeldClusterShowsTheRemedyOfItsPresentHold(t *testing.T) {
+	t.Parallel()
+	withFleet(t, database, func(old *site) {
+		backup := old.Secrets("ops")
+		old.edit("a", func(f *Fleet) { f.Spec.Count = 5 })
+		latest := old.expect("a", condition.Available, 5)
+		old.replica.Kill()
+
+		s := old.newSite()
+		s.Restore(append(backup, latest)...)
+		s.start()
+		require.Contains(t, s.Ready(s.expect("a", condition.StoreOutdated, 5)).Message, "/claim=")
+		s.moveHere()
+		require.Contains(t, s.Ready(s.expectSoon("a", condition.StoreOutdated, 5)).Message, "/resume=")
+	})
+}
+
+func TestMachinesThatBelongToNoQuorumAreGivenUpOnRequest(t *testing.T) {
+	t.Parallel()
+	withFleet(t, database, func(s *site) {
+		s.replica.Stop()
+		s.deleteSecret("fleets-store")
+		former := provisioning.ExternalKey{Run: s.cloud.Machines()[0].Key.Run, Node: "former-0", Attempt: 9}
+		s.cloud.Add(former) // It is off, so it cannot say whether it has data.
+		s.install()
+		s.expect("a", condition.StoreOutdated, 4)
+		s.follow("a", "/resume=")
+		s.expect("a", condition.DataRetained, 4)
+		s.follow("a", "/give-up=former-0/9")
+		s.expect("a", condition.Presumed, 3)
+		s.requireFirstMachines()
 	})
 }

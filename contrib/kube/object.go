@@ -30,13 +30,14 @@ const (
 	// RunAnnotation has the RunID of the object's cluster. Sync sets it. After a loss of the store, it leads to the machines.
 	RunAnnotation = prefix + "run"
 
-	// OwnerAnnotation has the UID of the object that has the run. Sync sets it. A copy of the object has another UID, and so
-	// cannot pass for the original.
+	// OwnerAnnotation has the UID of the object that has the run. Sync sets it once the Spec of the object has been accepted. A
+	// copy of the object has another UID, and so cannot pass for the original.
 	OwnerAnnotation = prefix + "owner"
 
 	// DeletionPolicyAnnotation says what the deletion of the object does to its machines. With "Delete", they are given back
 	// with their data. With "Retain", they keep running, and go to the next object of that name. Without the annotation, a
-	// cluster with a quorum waits for one of the two, and any other is deleted.
+	// cluster with a quorum waits for one of the two, and any other is deleted. Once the machines are being given back,
+	// "Retain" comes too late, and "Abandon" lets the object go before they are gone. Sync removes "Delete" from a copy.
 	DeletionPolicyAnnotation = prefix + "deletion-policy"
 )
 

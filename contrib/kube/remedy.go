@@ -4,6 +4,7 @@ package kube
 
 import (
 	"cmp"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -27,21 +28,32 @@ var groupActions = map[string]actionKey{
 	"Logs.Read":               actionLogs,
 }
 
+// checkAccount is for a list that lacks the machines of a run.
+var checkAccount = remedy{text: "check that the operator uses the right account and region"}
+
 // verdictOf returns the condition of a cluster.
 func (s *syncer) verdictOf(c clusters.Cluster) *verdict {
 	v := &verdict{Condition: c.Condition}
 	for _, r := range c.Condition.Remedies {
 		v.offer(s.translate(r, c))
 	}
-	if c.Deleting && v.isStalled() {
-		v.offer(s.annotateRemedy("let the object go before the deletion has ended", DeletionPolicyAnnotation+"="+policyRetain))
+	if !c.Deleting {
+		return v
+	}
+	v.Message += deletionIsFinal
+	if v.isStalled() || s.annotation(DeletionPolicyAnnotation) == policyRetain {
+		v.offer(s.annotateRemedy("let the object go before the deletion has ended, which keeps no machine", DeletionPolicyAnnotation+"="+policyAbandon))
 	}
 	return v
 }
 
 func (s *syncer) translate(r condition.Remedy, c clusters.Cluster) remedy {
-	if key, takesGroup := groupActions[r.Func]; takesGroup {
-		return s.actionRemedy(r.Text, key, cmp.Or(string(c.Condition.Group), "GROUP"))
+	key, takesGroup := groupActions[r.Func]
+	if key == actionErase && c.Condition.Group == "" { // The machines belong to no group that could be erased.
+		return s.actionRemedy("give those machines up, which erases their disks", actionGiveUp, machinesWithoutQuorum(c))
+	}
+	if takesGroup {
+		return s.actionRemedy(r.Text, key, groupAtFault(key, c))
 	}
 	switch r.Func {
 	case "Manager.Apply":
@@ -80,6 +92,48 @@ func (s *syncer) firstForgottenRun() string {
 	return "RUN"
 }
 
+// groupAtFault returns the group that a remedy is about. Where the condition names none, it guesses one only for the logs.
+func groupAtFault(key actionKey, c clusters.Cluster) string {
+	groups := slices.Sorted(maps.Keys(c.Spec.Groups))
+	switch {
+	case c.Condition.Group != "":
+		return string(c.Condition.Group)
+	case key == actionLogs && len(groups) > 0:
+		return string(groups[0])
+	}
+	return "GROUP"
+}
+
+// machinesWithoutQuorum returns the machines that are kept for their data, although they belong to no quorum of the Spec.
+func machinesWithoutQuorum(c clusters.Cluster) string {
+	var keys []provisioning.ExternalKey
+	if c.Controller != nil {
+		keys = billedWithData(c.Controller)
+	}
+	for _, id := range quorumsOf(c.Spec) {
+		keys = slices.DeleteFunc(keys, c.InGroup(id))
+	}
+	return cmp.Or(formatMachines(keys...), "SLOT/ATTEMPT")
+}
+
+func billedWithData(c *provisioning.Controller) (keys []provisioning.ExternalKey) {
+	state := c.Snapshot()
+	isOrphanWithData := make(map[provisioning.ExternalKey]bool)
+	for node := range state.All() {
+		if node.Record.Orphan != nil {
+			isOrphanWithData[*node.Record.Orphan] = node.Record.HasData
+		}
+	}
+	for _, slot := range c.Billed() {
+		node, hasSlot := state.Node(slot.Key.Node)
+		isInSlot := hasSlot && node.Attempt == slot.Key.Attempt
+		if isOrphanWithData[slot.Key] || isInSlot && node.Record.HasData {
+			keys = append(keys, slot.Key)
+		}
+	}
+	return keys
+}
+
 // machinesAtFault returns the machines that a remedy is about. Where the condition names no slot, those are the ones that are not
 // up. It never guesses a machine that works, unless a whole gang is to go.
 func machinesAtFault(r condition.Remedy, c clusters.Cluster) string {
@@ -111,28 +165,28 @@ func billedIn(c *provisioning.Controller, group provisioning.NodeGroupID) (keys 
 }
 
 func (s *syncer) editRemedy(text string) remedy {
-	return remedy{text, kubectl(s.tracked.key, "edit", s.resource())}
+	return remedy{text, kubectl(s.tracked.key, "edit", s.fleets.kindName())}
 }
 
 // annotateRemedy takes changes as kubectl does: KEY=VALUE sets an annotation, and KEY- removes it.
 func (s *syncer) annotateRemedy(text string, changes ...string) remedy {
-	return remedy{text, annotateCommand(s.resource(), s.tracked.key, changes...)}
+	return remedy{text, annotateCommand(s.fleets.kindName(), s.tracked.key, changes...)}
 }
 
-// actionRemedy also makes a copy the owner, because its actions would be dropped otherwise.
 func (s *syncer) actionRemedy(text string, key actionKey, value string) remedy {
-	request := string(key) + "=" + value
+	return s.ownerRemedy(text, string(key)+"="+value)
+}
+
+// ownerRemedy is for an annotation that only counts on the owner of a run. So it also makes any other object the owner.
+func (s *syncer) ownerRemedy(text, change string) remedy {
 	if !s.isOwner() {
-		return s.annotateRemedy(text, s.ownership(), request)
+		return s.annotateRemedy(text, s.ownership(), change)
 	}
-	return s.annotateRemedy(text, request)
+	return s.annotateRemedy(text, change)
 }
 
 // ownership is the annotation with which a person says that the object is the original.
 func (s *syncer) ownership() string { return OwnerAnnotation + "=" + string(s.object.GetUID()) }
-
-// resource names the kind in a form that kubectl resolves whatever its plural is.
-func (s *syncer) resource() string { return s.fleets.gvk.GroupKind().String() }
 
 func (f *Fleets) restoreRemedy(text string) remedy {
 	return remedy{text, "kubectl -n " + f.config.Namespace + " replace --force -f BACKUP.yaml"}

@@ -98,10 +98,11 @@ func unrecorded(s provisioning.Status) int { return s.Forgotten + s.Orphans + s.
 // reportObstacle is for a process that does not lead. Another one may have taken the lead since its last try, so it writes a
 // status only now and then. Otherwise the two would undo each other's writes as fast as they can.
 func (s *syncer) reportObstacle(ctx context.Context) (clusters.Cluster, error) {
-	v := s.fleets.obstacle.Load()
-	if v == nil {
+	obstacle := s.fleets.obstacle.Load()
+	if obstacle == nil {
 		return clusters.Cluster{}, nil
 	}
+	v := &verdict{Condition: obstacle.Condition, remedies: slices.Clone(obstacle.remedies)} // All objects share the obstacle.
 	if rest := reportGap - time.Since(s.tracked.reportedAt); rest > 0 {
 		s.wake(rest)
 		return clusters.Cluster{Condition: v.Condition}, nil
@@ -120,6 +121,10 @@ func (s *syncer) report(ctx context.Context, c clusters.Cluster, v *verdict) (cl
 	}
 	if c.RunID != "" && !s.hasFinalizer() {
 		v.offer(s.annotateRemedy("the finalizer was removed, so deleting the object would leave its machines running. To add it again", OwnerAnnotation+"-"))
+	}
+	s.offerWithdrawals(v)
+	if v.isStalled() { // No event says that only the message or the remedies have changed.
+		s.wake(recheckInterval)
 	}
 	c.Condition = v.Condition
 
@@ -171,6 +176,10 @@ func (s *syncer) writeStatus(ctx context.Context, next Status, v *verdict) error
 		s.fleets.emit(s.tracked, corev1.EventTypeNormal, is.reason, v.Message)
 	}
 	return nil
+}
+
+func (s *syncer) warn(reason, note string) {
+	s.fleets.emit(s.tracked, corev1.EventTypeWarning, reason, note)
 }
 
 // emit records an event of an object.

@@ -10,6 +10,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/controller/controllerutil"
 
@@ -47,6 +48,7 @@ func (f *Fleets) Sync(ctx context.Context, object Object, spec clusters.Spec) (c
 	if !f.isKind(object) {
 		return clusters.Cluster{}, configError("the object is a %T, but these fleets are for a %T", object, f.kind)
 	}
+	f.objects.noteOrphaning(object)
 	s := &syncer{fleets: f, term: f.currentTerm(), tracked: f.objects.track(object), object: object, spec: spec}
 	c, err := s.run(ctx)
 	if errors.Is(err, errSuperseded) {
@@ -62,6 +64,9 @@ type syncer struct {
 	tracked *tracked
 	object  Object
 	spec    clusters.Spec
+
+	// isClaimed says that this call has taken a claim for a cluster that has no controller to store it.
+	isClaimed bool
 }
 
 func (s *syncer) run(ctx context.Context) (clusters.Cluster, error) {
@@ -70,6 +75,7 @@ func (s *syncer) run(ctx context.Context) (clusters.Cluster, error) {
 		return clusters.Cluster{}, errSuperseded
 	}
 	s.tracked.replaced = nil
+	s.noteRequests()
 	if s.term == nil {
 		return s.reportObstacle(ctx)
 	}
@@ -86,6 +92,9 @@ func (s *syncer) run(ctx context.Context) (clusters.Cluster, error) {
 		s.tracked.failingSince = time.Time{}
 	} else if c.Err == nil { // Otherwise the condition of the cluster tells of it.
 		v = s.retrying(failure)
+	}
+	if v == nil && failure == nil {
+		v = s.vanishedVerdict(ctx, c)
 	}
 	s.tracked.noteVerdict(v)
 	c, err := s.report(ctx, c, v)
@@ -127,7 +136,10 @@ func (s *syncer) converge(ctx context.Context) (*verdict, error) {
 	if s.isDeleted() && !s.hasFinalizer() {
 		return nil, errSuperseded
 	}
-	if err := s.dropCopiedActions(ctx); err != nil {
+	if err := s.dropCopiedPolicy(ctx); err != nil {
+		return nil, err
+	}
+	if err := s.dropStaleActions(ctx); err != nil {
 		return nil, err
 	}
 	c, isStored := s.term.lookUp(s.tracked.cluster)
@@ -144,16 +156,15 @@ func (s *syncer) converge(ctx context.Context) (*verdict, error) {
 	case run != "" && run != c.RunID:
 		return s.otherRun(ctx, c)
 	}
-	return s.apply(ctx, c.RunID)
+	return s.take(ctx, c.RunID)
 }
 
 // create first stores a cluster without groups. So the object names its run before any machine is rented (O1), and yet a crash
 // cannot leave it with a run that the store lacks.
 func (s *syncer) create(ctx context.Context) (*verdict, error) {
 	name := s.tracked.cluster
-	if rest := hearingTime - time.Since(s.term.beganAt); rest > 0 && s.term.home != nil {
-		s.wake(rest)
-		return progressing(Listening, "the leader has just started, and first listens for machines that were rented under this name"), nil
+	if s.term.restOfHearing() > 0 {
+		return s.listen(), nil
 	}
 	if runs := s.forgottenRuns(); len(runs) > 0 {
 		return s.adopt(runs[0]), nil
@@ -169,31 +180,73 @@ func (s *syncer) create(ctx context.Context) (*verdict, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.apply(ctx, c.RunID)
+	if err := s.nameRun(ctx, c.RunID, s.object.GetUID()); err != nil { // The run has nothing that another object could miss.
+		return nil, err
+	}
+	return s.apply(ctx)
 }
 
-// apply makes the object the owner of a stored run, and puts its Spec in force.
-func (s *syncer) apply(ctx context.Context, run provisioning.RunID) (*verdict, error) {
-	// Somebody who removes only the finalizer means to keep the machines (O2). If it came back, their next step would erase them.
-	if s.namedRun() != run || !s.isOwner() {
-		err := s.patch(ctx, func() {
-			controllerutil.AddFinalizer(s.object, Finalizer)
-			setAnnotation(s.object, RunAnnotation, string(run))
-			setAnnotation(s.object, OwnerAnnotation, string(s.object.GetUID()))
-		})
+// restOfHearing returns how long it takes until each running machine has had the time to report to this leader.
+func (t *term) restOfHearing() time.Duration {
+	if t.home == nil {
+		return 0
+	}
+	return hearingTime - time.Since(t.beganAt)
+}
+
+func (s *syncer) listen() *verdict {
+	s.wake(s.term.restOfHearing())
+	return progressing(Listening, "the leader has just started, and first listens for machines that were rented under this name")
+}
+
+// take is for a stored run that the object names, or that it may inherit because it names none. An unrelated object may have
+// the name of a retained database, so the object becomes the owner only once its Spec has been accepted (O9).
+func (s *syncer) take(ctx context.Context, run provisioning.RunID) (*verdict, error) {
+	if s.namedRun() == "" {
+		_, err := s.term.Plan(ctx, s.tracked.cluster, s.spec)
 		if err != nil {
-			return nil, err
+			return s.refusal(err)
 		}
 	}
 
-	var refused *verdict
-	if err := s.term.Apply(ctx, s.tracked.cluster, s.spec); err != nil {
-		refused, err = s.refusal(err)
-		if err != nil {
+	// An owner without the finalizer means to keep the machines (O2). If it came back, the next deletion would erase them.
+	lacksFinalizer := !s.isOwner() && !s.hasFinalizer()
+	if s.namedRun() == "" || lacksFinalizer {
+		if err := s.nameRun(ctx, run, ""); err != nil {
 			return nil, err
 		}
 	}
-	return refused, s.runActions(ctx, refused == nil)
+	return s.apply(ctx)
+}
+
+// nameRun gives the object its finalizer, its run and its owner. That is empty while the object has yet to become it.
+func (s *syncer) nameRun(ctx context.Context, run provisioning.RunID, owner types.UID) error {
+	return s.patch(ctx, func() {
+		controllerutil.AddFinalizer(s.object, Finalizer)
+		setAnnotation(s.object, RunAnnotation, string(run))
+		if owner == "" {
+			removeAnnotation(s.object, OwnerAnnotation)
+		} else {
+			setAnnotation(s.object, OwnerAnnotation, string(owner))
+		}
+	})
+}
+
+// apply puts the Spec in force for the run that the object names, and carries out the actions.
+func (s *syncer) apply(ctx context.Context) (*verdict, error) {
+	if err := s.term.Apply(ctx, s.tracked.cluster, s.spec); err != nil {
+		refused, failure := s.refusal(err)
+		if failure != nil { // A pause must not wait for the end of that.
+			return nil, errors.Join(failure, s.runActions(ctx, specUndecided))
+		}
+		return refused, s.runActions(ctx, specNotInForce)
+	}
+	if !s.isOwner() {
+		if err := s.nameRun(ctx, s.namedRun(), s.object.GetUID()); err != nil {
+			return nil, err
+		}
+	}
+	return nil, s.runActions(ctx, specInForce)
 }
 
 // refusal tells a refused Spec from a failure.
@@ -202,13 +255,12 @@ func (s *syncer) refusal(err error) (*verdict, error) {
 	if !isRefusal || errors.Is(err, provisioning.ErrStore) {
 		return nil, err
 	}
-	s.wake(recheckInterval)
 	return blocked(SpecRefused, "the spec is refused, and has changed nothing: %v", err).offer(s.editRemedy("correct it")), nil
 }
 
 // otherRun leaves the choice between two runs to a person (O4), because either may have the data.
 func (s *syncer) otherRun(ctx context.Context, stored clusters.Cluster) (*verdict, error) {
-	if err := s.runActions(ctx, false); err != nil {
+	if err := s.runActions(ctx, specNotInForce); err != nil {
 		return nil, err
 	}
 	v := blocked(OtherRun, "the object names the run %.130q, but the store has the run %s under this name", s.namedRun(), stored.RunID)
@@ -216,7 +268,11 @@ func (s *syncer) otherRun(ctx context.Context, stored clusters.Cluster) (*verdic
 	if holdOf(stored) != "" {
 		v.offer(s.actionRemedy("the store is a copy or a backup. If no other operator has the stored run, claim it before you delete it", actionClaim, s.storeUID()))
 	}
-	return v.offer(s.actionRemedy("delete the stored run with its data, and adopt the one that the object names", actionAdopt, string(s.namedRun()))), nil
+	if s.term.home != nil && !s.isReporting(s.namedRun()) {
+		return v.offer(remedy{text: "no machine of the named run reports here. If it has any, switch them on, and this message will show how to adopt them"}), nil
+	}
+	const replace = "if the provider lists machines of the run that the object names, delete the stored run with its data, and adopt those"
+	return v.offer(s.actionRemedy(replace, actionAdopt, string(s.namedRun()))), nil
 }
 
 // patch writes a change of the metadata, unless the object has changed otherwise.

@@ -263,3 +263,44 @@ func TestWrongSettingsAreRefused(t *testing.T) {
 		require.ErrorIs(t, err, provisioning.ErrInvalidConfig)
 	})
 }
+
+func TestKindsThatWouldCollideInAManagerAreRefused(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newWorld(t, database, fakebackend.Config{}).newSite()
+		s.Start(func(mgr manager.Manager) error {
+			agents := kube.Config{Namespace: "ops", Name: "agents", Clusters: s.config.Clusters}
+			agents.Clusters.Backend = fakebackend.New(fakebackend.Config{})
+			_, err := kube.New(mgr, new(Fleet), agents)
+			require.NoError(t, err)
+			_, err = kube.New(mgr, new(Fleet), agents)
+			require.ErrorIs(t, err, provisioning.ErrInvalidConfig, "the name is taken")
+
+			_, err = setUp(mgr, s.config)
+			require.NoError(t, err)
+			second := s.config
+			second.Name = "caches"
+			_, err = kube.New(mgr, new(Fleet), second)
+			require.ErrorIs(t, err, provisioning.ErrInvalidConfig, "a second kind uses phonehome")
+			return nil
+		})
+		s.Confirm(kube.Config{Namespace: "ops", Name: "agents"})
+		s.Confirm(s.config)
+		s.create("a", database)
+		s.expect("a", condition.Available, 3)
+	})
+}
+
+func TestTheStoreOfAnotherKindIsRefused(t *testing.T) {
+	t.Parallel()
+	withFleet(t, plain, func(s *site) {
+		const kind = "provisioning.swactor.io/kind"
+		require.Equal(t, "Fleet.example.com", s.secret("fleets-store").Annotations[kind])
+		s.replica.Stop()
+		s.Kubectl("kubectl -n ops annotate secret fleets-store " + kind + "=Cache.example.com")
+		s.start()
+		s.expectSoon("a", kube.NoLeader, 3)
+		s.follow("a", "/kind=")
+		s.expectSoon("a", condition.Available, 3)
+	})
+}

@@ -12,9 +12,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/util/workqueue"
 	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/controller/controllerutil"
+	"sigs.k8s.io/controller-runtime/pkg/event"
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 
 	"github.com/swactor/provisioning"
@@ -45,6 +48,11 @@ type tracked struct {
 	failingSince time.Time          // when the present series of failures began, or zero
 	deleting     provisioning.RunID // the run that deletingIn has been seen to delete
 	deletingIn   *term
+	requests     map[actionKey]request // the actions that the object asks for
+	vanishing    vanishing
+	isWarned     bool // an event has said that the policy Retain came too late
+
+	isOrphaned atomic.Bool // the object was deleted with the propagation policy Orphan
 
 	adoption  atomic.Pointer[adoption]            // the last one, or nil
 	condition atomic.Pointer[condition.Condition] // what the object shows in place of the condition of its cluster, or nil
@@ -90,6 +98,19 @@ func (t *tracker) track(object client.Object) *tracked {
 		t.byCluster[name] = &tracked{key: key, uid: object.GetUID(), cluster: name}
 	}
 	return t.byCluster[name]
+}
+
+// noteUpdate sees each version of an object, which a Sync does not. It lets all updates pass.
+func (t *tracker) noteUpdate(update event.UpdateEvent) bool {
+	t.noteOrphaning(update.ObjectNew)
+	return true
+}
+
+// noteOrphaning remembers a deletion with --cascade=orphan, because the garbage collector removes its finalizer within moments.
+func (t *tracker) noteOrphaning(object client.Object) {
+	if object.GetDeletionTimestamp() != nil && controllerutil.ContainsFinalizer(object, metav1.FinalizerOrphanDependents) {
+		t.track(object).isOrphaned.Store(true)
+	}
 }
 
 func (t *tracker) drop(o *tracked) {

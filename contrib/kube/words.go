@@ -24,17 +24,17 @@ const (
 	NewStore        condition.Reason = "NewStore"        // the store is new, and no person has confirmed that yet
 	StoreUnreadable condition.Reason = "StoreUnreadable" // the store is damaged, or from a later release
 	IdentityLost    condition.Reason = "IdentityLost"    // the identity of package phonehome is missing or damaged
-	NoLeader        condition.Reason = "NoLeader"        // the API server, the provider or the port fails
+	NoLeader        condition.Reason = "NoLeader"        // the API server, the provider or the port fails, or the store is that of another kind
 )
 
 // With these reasons, one object is stalled until a person acts.
 const (
 	SpecRefused       condition.Reason = "SpecRefused"       // the Spec is invalid or too large, or a hook has refused it
-	DeletionProtected condition.Reason = "DeletionProtected" // the object is deleted, and its quorum has data
+	DeletionProtected condition.Reason = "DeletionProtected" // the object is deleted, and its quorum has data, or it does not own the cluster
 	Unclaimed         condition.Reason = "Unclaimed"         // the object is deleted, and another operator may have its machines
 	Unproven          condition.Reason = "Unproven"          // the store lacks the run, and the object is a copy
 	NotAdoptable      condition.Reason = "NotAdoptable"      // the store lacks the run, and its adoption fails
-	MachinesGone      condition.Reason = "MachinesGone"      // the store lacks the run, and the provider lists none of its machines
+	MachinesGone      condition.Reason = "MachinesGone"      // the store lacks the run or is a backup, and the provider lists no machine of it
 	OtherRun          condition.Reason = "OtherRun"          // the store has another run than the object names
 )
 
@@ -42,4 +42,7 @@ const (
 const (
 	policyDelete = "Delete"
 	policyRetain = "Retain"
+
+	// policyAbandon lets an object go while its cluster is still being deleted.
+	policyAbandon = "Abandon"
 )

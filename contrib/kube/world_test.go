@@ -4,6 +4,8 @@ package kube_test
 
 import (
 	"context"
+	"errors"
+	"iter"
 	"log/slog"
 	"sync/atomic"
 	"testing"
@@ -29,6 +31,7 @@ import (
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/members"
 	"github.com/swactor/provisioning/members/memberstest"
+	"github.com/swactor/provisioning/phonehome"
 )
 
 type Fleet struct {
@@ -217,6 +220,39 @@ func (s *site) install() {
 	s.Confirm(s.config)
 }
 
+func (s *site) restart() {
+	s.replica.Stop()
+	s.start()
+}
+
+// sealSecrets gives the next replica a hook for secrets, which fails while the result is true.
+func (s *site) sealSecrets() *atomic.Bool {
+	isSealed := new(atomic.Bool)
+	isSealed.Store(true)
+	s.config.Clusters.Secrets = func(context.Context, string, provisioning.NodeGroupID) (map[string]string, error) {
+		if isSealed.Load() {
+			return nil, errors.New("the vault is sealed")
+		}
+		return nil, nil
+	}
+	return isSealed
+}
+
+// otherAccount is a provider whose lists are empty, as with the wrong credentials.
+type otherAccount struct{ phonehome.Provider }
+
+func (otherAccount) ListMachines(context.Context, provisioning.RunID) iter.Seq2[provisioning.Machine, error] {
+	return func(func(provisioning.Machine, error) bool) {}
+}
+
+// useOtherAccount gives the next replica the wrong credentials.
+func (s *site) useOtherAccount() {
+	s.config.Phonehome.Provider = func(home *phonehome.Config) (phonehome.Provider, error) {
+		provider, err := s.machines.Open(home)
+		return otherAccount{provider}, err
+	}
+}
+
 func named(name string) *Fleet { return &Fleet{Namespace: "team", Name: name} }
 
 func (s *site) create(name string, spec FleetSpec) {
@@ -260,10 +296,29 @@ func (s *site) follow(name, text string) {
 	s.Follow(named(name), text)
 }
 
+// erase deletes a fleet with its data.
+func (s *site) erase(name string) {
+	s.Helper()
+	s.annotate(name, "deletion-policy=Delete")
+	s.delete(name)
+	s.expectGone(name, 0)
+}
+
 // expect lets everything come to rest, and checks the reason of a fleet and the bill of the whole account.
 func (s *site) expect(name string, reason condition.Reason, billed int) *Fleet {
 	s.Helper()
-	time.Sleep(settleTime)
+	return s.expectAfter(settleTime, name, reason, billed)
+}
+
+// expectSoon is a cheaper expect, for a step that rents nothing and waits for no timeout.
+func (s *site) expectSoon(name string, reason condition.Reason, billed int) *Fleet {
+	s.Helper()
+	return s.expectAfter(3*time.Minute, name, reason, billed)
+}
+
+func (s *site) expectAfter(wait time.Duration, name string, reason condition.Reason, billed int) *Fleet {
+	s.Helper()
+	time.Sleep(wait)
 	f := named(name)
 	ready := s.Ready(f)
 	require.EqualValues(s.T, reason, ready.Reason, ready.Message)

@@ -76,21 +76,25 @@ func (r *Replica) Kill() {
 // keep working, and it still reaches the provider.
 func (r *Replica) SetCutOff(isCutOff bool) { r.isCutOff.Store(isCutOff) }
 
-// IsLeader reports whether the replica looks after the clusters.
-func (r *Replica) IsLeader() bool { return r.leader() != nil }
+// fleets is what package kube adds to a manager.
+type fleets interface {
+	http.Handler
+	IsLeader() bool
+	ServesMachines() bool
+}
 
-// leader returns the Fleets of the replica if they lead, or nil.
-func (r *Replica) leader() http.Handler {
-	type fleets interface {
-		http.Handler
-		IsLeader() bool
-	}
+// IsLeader reports whether the replica looks after the clusters of some kind.
+func (r *Replica) IsLeader() bool { return len(r.leading()) > 0 }
+
+// leading returns the Fleets of the replica that lead.
+func (r *Replica) leading() (all []fleets) {
 	for _, runnable := range r.runnables {
-		if f, isFleets := runnable.(fleets); isFleets && f.IsLeader() {
-			return f
+		f, isFleets := runnable.(fleets)
+		if isFleets && f.IsLeader() {
+			all = append(all, f)
 		}
 	}
-	return nil
+	return all
 }
 
 // request makes a request unless it could not reach a real server.

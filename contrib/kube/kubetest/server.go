@@ -151,9 +151,11 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	replicas := slices.Clone(s.replicas)
 	s.mu.Unlock()
 	for _, replica := range replicas {
-		if leader := replica.leader(); leader != nil {
-			leader.ServeHTTP(w, r)
-			return
+		for _, leader := range replica.leading() {
+			if leader.ServesMachines() {
+				leader.ServeHTTP(w, r)
+				return
+			}
 		}
 	}
 	http.Error(w, "no replica leads", http.StatusServiceUnavailable)
