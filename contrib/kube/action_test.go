@@ -163,7 +163,7 @@ func TestTheTextOfAUserStaysTextInACommand(t *testing.T) {
 		s.edit("a", func(f *Fleet) { f.Annotations[kube.RunAnnotation] = "it's $(odd)\n  kubectl delete" })
 		commands := kubetest.Commands(s.Ready(s.expect("a", kube.OtherRun, 3)).Message)
 		require.Equal(t, []string{
-			"kubectl -n team annotate Fleet.example.com a --overwrite provisioning.swactor.io/run-",
+			"kubectl -n team annotate Fleet.example.com a --overwrite provisioning.swactor.io/run- provisioning.swactor.io/owner-",
 			`kubectl -n team annotate Fleet.example.com a --overwrite 'provisioning.swactor.io/adopt=it'\''s $(odd)?  kubectl delete'`,
 		}, commands)
 	})

@@ -170,9 +170,22 @@ func TestALostIdentityIsNotReplaced(t *testing.T) {
 		s.deleteSecret("fleets-identity")
 		s.start()
 		s.expect("a", kube.IdentityLost, 3)
+		require.Less(t, len(s.Secrets("ops")), 5, "the tries to lead leave no Secrets behind")
 		s.Restore(identity)
 		s.expect("a", condition.Available, 3)
 		s.requireFirstMachines()
+	})
+}
+
+func TestThePolicyOfAnotherRunErasesNoDatabase(t *testing.T) {
+	t.Parallel()
+	withFleet(t, database, func(s *site) {
+		s.annotate("a", "deletion-policy=Delete")
+		s.annotate("a", "run=run-other")
+		s.delete("a")
+		s.expect("a", kube.OtherRun, 3)
+		s.follow("a", "/run-")
+		s.expect("a", kube.DeletionProtected, 3)
 	})
 }
 

@@ -264,7 +264,11 @@ func (s *syncer) otherRun(ctx context.Context, stored clusters.Cluster) (*verdic
 		return nil, err
 	}
 	v := blocked(OtherRun, "the object names the run %.130q, but the store has the run %s under this name", s.namedRun(), stored.RunID)
-	v.offer(s.annotateRemedy("take the stored run", RunAnnotation+"-"))
+	if s.isDeleted() {
+		v.offer(s.retainRemedy())
+	}
+	// The ownership was that of the named run. If it stayed, a policy that was given for that run would erase the stored one.
+	v.offer(s.annotateRemedy("take the stored run", RunAnnotation+"-", OwnerAnnotation+"-"))
 	if holdOf(stored) != "" {
 		v.offer(s.actionRemedy("the store is a copy or a backup. If no other operator has the stored run, claim it before you delete it", actionClaim, s.storeUID()))
 	}

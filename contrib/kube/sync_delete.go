@@ -101,6 +101,9 @@ func (s *syncer) unclaimed(c clusters.Cluster) *verdict {
 		v.Message += fmt.Sprintf("; they cannot be heard until this is repaired: %v", c.Err)
 	}
 	v.offer(s.retainRemedy())
+	if c.Controller == nil && s.term.home == nil { // Only a controller can store the claim that such a backup needs.
+		return v
+	}
 	return v.offer(s.actionRemedy("if no other operator has the machines, claim them, which lets the deletion go on", actionClaim, s.storeUID()))
 }
 

@@ -101,7 +101,10 @@ func (s *syncer) vanishedVerdict(ctx context.Context, c clusters.Cluster) *verdi
 	if !last.hasVanished {
 		return nil
 	}
-	return blocked(MachinesGone, "the store is a backup with the run %s, but the provider lists none of its machines", c.RunID).
-		offer(checkAccount).
-		offer(s.actionRemedy("begin again with new machines and empty disks", actionDiscard, string(c.RunID)))
+	v := blocked(MachinesGone, "the store is a backup with the run %s, but the provider lists none of its machines", c.RunID)
+	v.offer(checkAccount)
+	if s.term.home == nil { // Without reports, only a person can say whose the run is.
+		v.offer(s.actionRemedy("if no other operator has the run, claim it before you begin again", actionClaim, s.storeUID()))
+	}
+	return v.offer(s.actionRemedy("begin again with new machines and empty disks", actionDiscard, string(c.RunID)))
 }

@@ -109,7 +109,7 @@ func (o *Opener) Open(ctx context.Context) (*Store, error) {
 		return nil, err
 	}
 	o.reached = max(o.reached, witnessed)
-	return o.takeOver(ctx, h, stored, append(unused, witnesses...))
+	return o.takeOver(ctx, h, stored, append(witnesses, unused...))
 }
 
 // observe reads or creates the head, and notes whether it has changed.
@@ -196,6 +196,7 @@ func (o *Opener) takeOver(ctx context.Context, h head, stored contents, unused [
 	}
 	s.confirmed.Store(state.Sequence)
 	o.last = s
+	s.collectGarbage(ctx) // An owner that cannot lead makes no further write, and its witnesses would pile up.
 	s.renewing.Go(s.keepLease)
 	return s, nil
 }
