@@ -110,7 +110,8 @@ func (w *world) carryOut(g *group, c conditions.Condition, r conditions.Remedy) 
 			return true
 		}
 	case reasons.Repair:
-		return onEach(w.endHang) || w.correctAll(g)
+		offersErasure := slices.Contains(c.Remedies, reasons.Erase)
+		return onEach(w.endHang) || w.correctAll(g) || !offersErasure && g.recoverFromSurvivors()
 	case reasons.Correct:
 		return w.correctAll(g)
 	case reasons.Restart, reasons.RestartTogether:
@@ -165,6 +166,19 @@ func (w *world) returnToImageOf(m *machine) bool {
 	w.putImage(g.spec, g.image)
 	w.reshaped(g)
 	return true
+}
+
+// recoverFromSurvivors repairs a database that has lost most of its disks, as etcd's --force-new-cluster does. No erasure is
+// offered while the survivors pass their checks, so this is then the only way on.
+func (g *group) recoverFromSurvivors() (hasRecovered bool) {
+	for _, db := range g.databases {
+		survivors := slices.DeleteFunc(slices.Clone(db.voters), func(m *machine) bool { return !m.hasDisk() })
+		if db.hasServed && !db.hasMostDisks() && len(survivors) > 0 {
+			db.voters = survivors
+			hasRecovered = true
+		}
+	}
+	return hasRecovered
 }
 
 func (w *world) endHang(m *machine) bool {
