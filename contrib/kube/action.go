@@ -241,7 +241,7 @@ func (s *syncer) proveRun(ctx context.Context, run provisioning.RunID) error {
 	case errors.Is(err, provisioning.ErrNoLister) && isReporting:
 		return nil
 	case errors.Is(err, provisioning.ErrNoLister):
-		return refuse("the backend is no Lister, so nothing shows that the run %.130q has machines", run)
+		return refuse("the backend cannot list machines, so nothing shows that the run %.130q has machines", run)
 	case err != nil:
 		return err
 	case !isListed:

@@ -22,10 +22,10 @@ func (f *Fleets) enroll() error {
 		switch {
 		case !f.sharesManagerWith(other):
 		case other.config.storeKey() == f.config.storeKey():
-			return configError("the kind %s already has the Name %q", other.kindName(), f.config.Name)
+			return configError("the kind %s already has the name %q", other.kindName(), f.config.Name)
 		case other.config.Phonehome != nil && f.config.Phonehome != nil:
 			// Each kind has its own lease, so their leaders may be different replicas. But a pod has only one readiness.
-			return configError("the kind %s already uses Phonehome in this manager; give each such kind its own Deployment", other.kindName())
+			return configError("the kind %s already uses phonehome in this manager; give each such kind its own Deployment", other.kindName())
 		}
 	}
 	enrolled.all = append(enrolled.all, f)

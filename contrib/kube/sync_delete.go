@@ -35,7 +35,7 @@ func (s *syncer) dropCopiedPolicy(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.warn("PolicyDropped", "the deletion policy Delete is removed, because this object is a copy of the one that had it")
+	s.warn("PolicyDropped", "the deletion policy "+policyDelete+" is removed, because this object is a copy of the one that had it")
 	return nil
 }
 

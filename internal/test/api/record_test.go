@@ -43,8 +43,9 @@ var (
 	// readsRecords has the directories of the packages to which the rule does not apply: the root, the reading of a node, and
 	// those that only show the record to a person. The quickstart also checks it against the provider. sshlink is in a
 	// module that may import nothing internal. It takes only what a look-up needs, and asks the provider whether the machine runs.
-	// dbaas is there to be copied, so the same holds for it. It takes only the age of a machine.
-	readsRecords = []string{".", "internal/core/lifecycle", "status", "examples/quickstart", "examples/sshfleet/internal/driving", "contrib/sshboot/sshlink", "examples/dbaas"}
+	// dbaas is there to be copied, so the same holds for it. It takes only the age of a machine. Module kube may import nothing
+	// internal either, and takes only the mark of a machine with data, to name it in a message.
+	readsRecords = []string{".", "internal/core/lifecycle", "status", "examples/quickstart", "examples/sshfleet/internal/driving", "contrib/sshboot/sshlink", "examples/dbaas", "contrib/kube"}
 	rawFields    = []string{"Record", "Retry", "Pending", "Intent"}
 	// memoOwners has the first word of the keys of memos, with the directories in or below which their owner is.
 	memoOwners = map[string][]string{
