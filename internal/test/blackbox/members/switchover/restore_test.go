@@ -119,6 +119,7 @@ func TestARestoreForgetsTheMembersThatHaveLeft(t *testing.T) {
 				w.put(c.to, image)
 				w.reach("a", c.to, image)
 			}
+			w.run(10 * time.Second) // All get the last list. Lists that disagree prove nothing, and the provider's then decide.
 			present := w.living("a")
 			w.restore(backup)
 			require.True(t, w.until(5*time.Minute, func() bool { return w.isDone("a", c.to, "v2") }), w.describe("a"))
