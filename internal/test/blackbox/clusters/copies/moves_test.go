@@ -307,7 +307,7 @@ func TestTheFirstReportAfterAMoveCondemnsNoOtherMachine(t *testing.T) {
 		w.setSilent(machines[:1], false)
 		time.Sleep(4 * time.Minute)
 		w.setSilent(machines[:3], false) // the last one has really frozen
-		time.Sleep(30 * time.Minute)
+		time.Sleep(time.Hour)            // its suspicion becomes final at a look-up, which may be 35 minutes away
 		require.True(t, w.exists(machines[:3]...))
 		require.False(t, w.exists(machines[3]))
 		require.EqualValues(t, 5, w.jobs.Load())

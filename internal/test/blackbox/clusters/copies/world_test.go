@@ -12,6 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/cryptotest"
 	"testing/synctest"
 	"time"
 
@@ -50,6 +51,7 @@ type world struct {
 // play tells a story whose service does not run yet.
 func play(t *testing.T, story func(*testing.T, *world)) {
 	verify.Slow(t)
+	cryptotest.SetGlobalRandom(t, verify.Seed()) // the jitter of each delay depends on the run ID
 	synctest.Test(t, func(t *testing.T) {
 		w := new(world)
 		w.World = clusterworld.New(t, w.answer)

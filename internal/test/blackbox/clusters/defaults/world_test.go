@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/cryptotest"
 	"testing/synctest"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"github.com/swactor/provisioning/clusters"
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/test/clusterworld"
+	"github.com/swactor/provisioning/internal/test/verify"
 	"github.com/swactor/provisioning/members"
 	"github.com/swactor/provisioning/members/memberstest"
 )
@@ -42,6 +44,7 @@ type world struct {
 
 // play tells a story whose service does not run yet.
 func play(t *testing.T, story func(*testing.T, *world)) {
+	cryptotest.SetGlobalRandom(t, verify.Seed()) // the jitter of each delay depends on the run ID
 	synctest.Test(t, func(t *testing.T) {
 		w := new(world)
 		w.World = clusterworld.New(t, w.answer)

@@ -5,6 +5,7 @@ package switchover_test
 import (
 	"fmt"
 	"testing"
+	"testing/cryptotest"
 	"testing/synctest"
 	"time"
 
@@ -21,6 +22,7 @@ import (
 // playUnfounded tells a story about a database whose machines fail their checks for as long as they have the image v1.
 func playUnfounded(t *testing.T, name string, count int, story func(*testing.T, *world)) {
 	t.Run(fmt.Sprint(name, " ", count), func(t *testing.T) {
+		cryptotest.SetGlobalRandom(t, verify.Seed())
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			w.with(func() { w.sickImage = "v1" })

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/cryptotest"
 	"testing/synctest"
 	"time"
 
@@ -22,6 +23,7 @@ import (
 // Each database needs one machine more for a while, and the quota has room for only a third of them at once.
 func TestAFleetIsPatchedWithOneApplyEach(t *testing.T) {
 	verify.Slow(t)
+	cryptotest.SetGlobalRandom(t, verify.Seed())
 	synctest.Test(t, func(t *testing.T) {
 		w, counts, machines := newWorld(t), map[string]int{}, 0
 		for i := range verify.Target(100, 6) {

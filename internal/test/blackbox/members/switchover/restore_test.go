@@ -10,6 +10,7 @@ import (
 	"maps"
 	"slices"
 	"testing"
+	"testing/cryptotest"
 	"testing/synctest"
 	"time"
 
@@ -240,6 +241,7 @@ var histories = []history{
 // Each restoring process is killed some records later than the one before, so the kills fall between all steps.
 func TestARestoreOfAFleet(t *testing.T) {
 	verify.Slow(t)
+	cryptotest.SetGlobalRandom(t, verify.Seed())
 	synctest.Test(t, func(t *testing.T) {
 		w, fleet := newWorld(t), make(map[string]history)
 		for i := range max(*fleetSize, len(histories)) {
