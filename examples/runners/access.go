@@ -3,82 +3,63 @@
 package main
 
 import (
+	"crypto/rand"
 	"crypto/subtle"
-	"log/slog"
-	"net"
+	"errors"
+	"fmt"
+	"io/fs"
 	"net/http"
-	"net/url"
+	"os"
 	"strings"
 )
 
-type access struct {
-	token  string // if set, every request of a user needs it
-	public bool   // the service listens beyond loopback
-}
-
-// open reports whether strangers can reach the API.
-func (a access) open() bool { return a.public && a.token == "" }
-
-func (a access) warn(log *slog.Logger) {
-	switch {
-	case a.open():
-		log.Warn("listening beyond loopback without $RUNNERS_TOKEN: anyone can change images and sizes, and jobs are refused")
-	case a.token == "":
-		log.Warn("$RUNNERS_TOKEN is not set: every account on this computer can run commands through this service")
+// tokenIn returns the token in a file that only this account can read, and makes one if there is none.
+func tokenIn(file string) (string, error) {
+	secret, err := secretIn(file)
+	token := strings.TrimSpace(string(secret))
+	if err == nil && token == "" {
+		err = fmt.Errorf("%s is empty; delete it to get a new token", file)
 	}
+	return token, err
 }
 
-// guard takes the token as a bearer token or, for browsers, as the password of any user.
-func (a access) guard(next http.Handler) http.Handler {
+// secretIn returns the secret in a file, and makes one if there is none. Otherwise it writes
+// nothing, so that the service starts on a full disk.
+func secretIn(file string) ([]byte, error) {
+	if secret, err := os.ReadFile(file); !errors.Is(err, fs.ErrNotExist) {
+		return secret, err
+	}
+	if err := writeWhole(file, rand.Text()+rand.Text(), os.Link); err != nil && !errors.Is(err, fs.ErrExist) { // another process was faster
+		return nil, err
+	}
+	return os.ReadFile(file)
+}
+
+// writeWhole writes a file so that no process sees a part of it.
+func writeWhole(file, text string, publish func(from, to string) error) error {
+	draft := file + "." + rand.Text()
+	defer os.Remove(draft)
+	if err := os.WriteFile(draft, []byte(text), 0o600); err != nil {
+		return err
+	}
+	return publish(draft, file)
+}
+
+// guard requires the token as a bearer token or, for browsers, as the password of any user. A service
+// without a token lets nobody in.
+func (s *Service) guard(next http.Handler) http.Handler {
 	return http.NewCrossOriginProtection().Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, token, basic := r.BasicAuth()
 		if !basic {
 			token = strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
 		}
-		if a.token != "" && subtle.ConstantTimeCompare([]byte(token), []byte(a.token)) == 0 {
+		if token == "" || subtle.ConstantTimeCompare([]byte(token), []byte(s.token)) == 0 {
 			w.Header().Set("WWW-Authenticate", `Basic realm="runners"`)
-			http.Error(w, "send the header Authorization: Bearer $RUNNERS_TOKEN", http.StatusUnauthorized)
+			http.Error(w, "send the header Authorization: Bearer TOKEN, with $RUNNERS_TOKEN or the token in the file that the log names", http.StatusUnauthorized)
 			return
 		}
 		next.ServeHTTP(w, r)
 	}))
-}
-
-// guardHost also keeps out web pages whose name resolves to 127.0.0.1. Their requests look like
-// those through a proxy with another name, so suspect chooses the ones that need a local name.
-func (a access) guardHost(next http.Handler, suspect func(*http.Request) bool) http.Handler {
-	return a.guard(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		host := (&url.URL{Host: r.Host}).Hostname()
-		if a.token == "" && !a.public && host != "localhost" && !net.ParseIP(host).IsLoopback() && suspect(r) {
-			http.Error(w, "use the host localhost, or set $RUNNERS_TOKEN", http.StatusForbidden)
-			return
-		}
-		next.ServeHTTP(w, r)
-	}))
-}
-
-// guardReads suspects browsers on plain HTTP, and so lets Prometheus and proxies with TLS pass.
-// A browser always sends Accept-Language. It sends Sec-Fetch-Mode only with TLS or to a local
-// name, and a page cannot set that header.
-func (a access) guardReads(next http.Handler) http.Handler {
-	return a.guardHost(next, func(r *http.Request) bool {
-		return r.Header["Accept-Language"] != nil && r.Header["Sec-Fetch-Mode"] == nil
-	})
-}
-
-// guardChanges suspects all browsers, which send an Origin with each PATCH.
-func (a access) guardChanges(next http.Handler) http.Handler {
-	return a.guardHost(next, func(r *http.Request) bool { return r.Method != http.MethodPatch || r.Header.Get("Origin") != "" })
-}
-
-// guardJobs never lets strangers in, because a job is a shell command.
-func (a access) guardJobs(next http.Handler) http.Handler {
-	if !a.open() {
-		return a.guardChanges(next)
-	}
-	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		http.Error(w, "jobs need $RUNNERS_TOKEN, because the service listens beyond loopback", http.StatusForbidden)
-	})
 }
 
 // onlyStatus reveals nothing of an answer but its status code. The reason for a failed health

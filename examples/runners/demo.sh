@@ -27,9 +27,10 @@ start() {
 	await grep -q msg=serving log
 	address=$(sed -n 's|.*page=http://\(.*\)/fleet/|\1|p' log)
 }
-call() { curl -fs --noproxy '*' -m 120 --retry 90 --retry-delay 1 --retry-all-errors --retry-max-time 120 -X "$1" "http://$address/groups/batch$2" -d "$3"; }
+call() { curl -fs --noproxy '*' -K curlrc -m 120 --retry 90 --retry-delay 1 --retry-all-errors --retry-max-time 120 -X "$1" "http://$address/groups/batch$2" -d "$3"; }
 
 start
+echo "oauth2-bearer = $(cat runners.db.token)" >curlrc
 echo "Sending three jobs to $address."
 clients=()
 for job in a b c; do

@@ -38,7 +38,7 @@ func newSite(t *testing.T, groups string) *site {
 	s := &site{t: t, dir: t.TempDir()}
 	// A machine ends within a second after its directory is removed. Until then it may write new files there, and TempDir tries only once.
 	t.Cleanup(func() { s.await(func() bool { return os.RemoveAll(s.dir) == nil }) })
-	s.config, s.listen = s.dir+"/runners.json", "127.0.0.1:0"
+	s.config, s.listen, s.token = s.dir+"/runners.json", "127.0.0.1:0", testToken
 	require.NoError(t, os.WriteFile(s.config, fmt.Appendf(nil, `{"store": %q, "groups": {%s}}`, s.dir+"/db", groups), 0o600))
 	return s
 }
@@ -151,7 +151,6 @@ func (p *process) longJob(name string) (finish func() string) {
 func TestJobs(t *testing.T) {
 	t.Parallel()
 	site := newSite(t, batch)
-	site.token = "sesame"
 	p := site.start()
 	const job, command = "/groups/batch/jobs/a", `echo "<b>"; exit 3`
 	result := p.call(http.StatusOK, "PUT", job, command)
@@ -171,9 +170,17 @@ func TestJobs(t *testing.T) {
 	site.await(func() bool { return len(site.machines()) == 0 })
 }
 
-// ask sends one GET without the token.
-func (p *process) ask(path string) string {
-	response, err := http.Get("http://" + p.address + path)
+// ask sends one GET.
+func (p *process) ask(path string) string { return p.askWith(p.token, path) }
+
+// askWith sends one GET with a token as the password, as a browser does.
+func (p *process) askWith(token, path string) string {
+	request, err := http.NewRequest("GET", "http://"+p.address+path, nil)
+	require.NoError(p.t, err)
+	if token != "" {
+		request.SetBasicAuth("", token)
+	}
+	response, err := http.DefaultClient.Do(request)
 	require.NoError(p.t, err)
 	defer response.Body.Close()
 	text, err := io.ReadAll(response.Body)
@@ -183,13 +190,39 @@ func (p *process) ask(path string) string {
 
 func TestOnlyHealthzNeedsNoToken(t *testing.T) {
 	t.Parallel()
-	site := newSite(t, batch)
-	site.token = "sesame"
-	p := site.start()
-	site.await(func() bool { return p.ask("/fleet/healthz") == "200 ok\n" })
-	for _, path := range []string{"/fleet/", "/fleet/status.json", "/fleet/healthz/", "/metrics", "/groups/batch/jobs"} {
-		require.Regexp(t, "^401 ", p.ask(path), path)
+	for _, token := range []string{testToken, ""} {
+		site := newSite(t, batch)
+		site.token = token
+		p := site.start()
+		site.await(func() bool { return p.askWith("", "/fleet/healthz") == "200 ok\n" })
+		for _, path := range []string{"/fleet/", "/fleet/status.json", "/fleet/healthz/", "/metrics", "/groups/batch/jobs"} {
+			require.Regexp(t, "^401 ", p.askWith("", path), path)
+			require.Regexp(t, "^401 ", p.askWith("wrong", path), path)
+		}
+		site.token = ""
+		p.call(http.StatusUnauthorized, "PUT", "/groups/batch/jobs/a", "true")
+		p.call(http.StatusUnauthorized, "DELETE", "/groups/batch/jobs/a", "")
+		p.call(http.StatusUnauthorized, "PATCH", "/groups/batch", `{"image": "v2"}`)
 	}
+}
+
+func TestTheDefaultTokenIsPrivateAndLasts(t *testing.T) {
+	t.Parallel()
+	site := newSite(t, batch)
+	site.token = ""
+	site.start().stop()
+	file := site.dir + "/db.token"
+	info, err := os.Stat(file)
+	require.NoError(t, err)
+	require.EqualValues(t, 0o600, info.Mode().Perm())
+	token, err := os.ReadFile(file)
+	require.NoError(t, err)
+	p := site.start()
+	require.Regexp(t, "^200 ", p.askWith(string(token), "/metrics"))
+	p.stop()
+
+	require.NoError(t, os.WriteFile(file, []byte("\n"), 0o600))
+	require.ErrorContains(t, run(t.Context(), site.options, slog.New(slog.DiscardHandler)), "db.token is empty")
 }
 
 func TestACanceledJobEndsButItsNeighborGoesOn(t *testing.T) {
@@ -259,60 +292,13 @@ func TestAConfigurationNeedsGroups(t *testing.T) {
 	require.NoFileExists(t, site.dir+"/db")
 }
 
-func TestAccess(t *testing.T) {
-	for _, test := range []struct {
-		access
-		host, sent    string
-		changes, jobs int
-	}{
-		{access{}, "localhost:8089", "", 200, 200},
-		{access{}, "other.example", "", 403, 403},
-		{access{public: true}, "other.example", "", 200, 403},
-		{access{token: "t", public: true}, "other.example", "t", 200, 200},
-		{access{token: "t"}, "localhost", "", 401, 401},
-		{access{token: "t"}, "localhost", "u", 401, 401},
-	} {
-		code := func(guard func(http.Handler) http.Handler) int {
-			w, r := httptest.NewRecorder(), httptest.NewRequest("PUT", "http://"+test.host, nil)
-			r.SetBasicAuth("", test.sent)
-			guard(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})).ServeHTTP(w, r)
-			return w.Code
-		}
-		require.Equal(t, []int{test.changes, test.jobs}, []int{code(test.guardChanges), code(test.guardJobs)}, "%+v", test)
-		var log strings.Builder
-		test.warn(slog.New(slog.NewTextHandler(&log, nil)))
-		require.Equal(t, test.token == "", strings.Contains(log.String(), "WARN"))
-		require.Equal(t, test.access == access{}, strings.Contains(log.String(), "every account"))
-	}
-}
-
-func TestPatchThroughAProxy(t *testing.T) {
-	for origin, want := range map[string]int{"": 200, "http://other.example": 403} {
-		w, r := httptest.NewRecorder(), httptest.NewRequest("PATCH", "http://other.example", nil)
-		r.Header.Set("Origin", origin)
-		access{}.guardChanges(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})).ServeHTTP(w, r)
-		require.Equal(t, want, w.Code, origin)
-	}
-}
-
-func TestAPageWhoseNameResolvesToLoopbackReadsNothing(t *testing.T) {
+// A browser that knows the password also sends it with the requests of other sites.
+func TestAnotherSiteChangesNothing(t *testing.T) {
 	handler := newNight(t).Handler()
-	for _, test := range []struct {
-		client, host string
-		header       http.Header
-		want         int
-	}{
-		{"such a page", "other.example", http.Header{"Accept-Language": {"en"}}, 403},
-		{"one that empties the header", "other.example", http.Header{"Accept-Language": {""}}, 403},
-		{"a browser", "localhost", http.Header{"Accept-Language": {"en"}}, 200},
-		{"a browser behind a proxy with TLS", "other.example", http.Header{"Accept-Language": {"en"}, "Sec-Fetch-Mode": {"navigate"}}, 200},
-		{"Prometheus behind a proxy", "other.example", http.Header{}, 200},
-	} {
-		for _, path := range []string{"/fleet/status.json", "/metrics"} {
-			w, r := httptest.NewRecorder(), httptest.NewRequest("GET", "http://"+test.host+path, nil)
-			r.Header = test.header
-			handler.ServeHTTP(w, r)
-			require.Equal(t, test.want, w.Code, "%s gets %s", test.client, path)
-		}
+	for origin, want := range map[string]int{"": http.StatusAccepted, "http://other.example": http.StatusForbidden} {
+		w, r := httptest.NewRecorder(), newRequest(t.Context(), "PATCH", "/groups/cpu", `{"size": 3}`)
+		r.Header.Set("Origin", origin)
+		handler.ServeHTTP(w, r)
+		require.Equal(t, want, w.Code, origin)
 	}
 }

@@ -29,7 +29,7 @@ type options struct {
 func main() {
 	o := options{token: os.Getenv("RUNNERS_TOKEN")}
 	flag.StringVar(&o.config, "config", "runners.json", "configuration `file`")
-	flag.StringVar(&o.listen, "listen", "127.0.0.1:8089", "`address` of the API; set $RUNNERS_TOKEN to keep others out")
+	flag.StringVar(&o.listen, "listen", "127.0.0.1:8089", "`address` of the API")
 	flag.StringVar(&o.etcd, "etcd", "", "`addresses` of etcd, to share the cluster with other processes")
 	flag.StringVar(&o.postgres, "postgres", "", "`URL` of PostgreSQL, to use it as the store; further processes stand by")
 	flag.BoolVar(&o.teardown, "teardown", false, "give all machines back and exit")
@@ -80,7 +80,13 @@ func run(ctx context.Context, o options, log *slog.Logger) error {
 	}
 	defer listener.Close()
 	address := listener.Addr().(*net.TCPAddr)
-	s.access = access{token: o.token, public: !address.IP.IsLoopback()}
+	if s.token = o.token; s.token == "" {
+		tokenFile := config.Store + ".token"
+		if s.token, err = tokenIn(tokenFile); err != nil {
+			return err
+		}
+		log.Info("$RUNNERS_TOKEN is not set, so requests need the token in a file", "file", tokenFile)
+	}
 	if err := s.rentLocally(machines, address); err != nil { // set s.backend with your provider instead
 		return err
 	}
@@ -102,7 +108,6 @@ func run(ctx context.Context, o options, log *slog.Logger) error {
 // machines report the end of their jobs.
 func (s *Service) serve(ctx context.Context, listener net.Listener, teardown bool) (err error) {
 	s.log.Info("listening", "address", listener.Addr())
-	s.access.warn(s.log)
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	server := &http.Server{Handler: s.Handler(), MaxHeaderBytes: 64 << 10,

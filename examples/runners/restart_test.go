@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -47,7 +46,7 @@ func (b *bubble) deploy(g Group) {
 	c, err := provisioning.NewController(s.Configure(provisioning.ControllerConfig{
 		Backend: fakebackend.Checker{Drainer: fakebackend.Drainer{Backend: b.fake}}, Store: &b.store}))
 	require.NoError(b.t, err)
-	s.Cluster = clusterOf(c)
+	s.Cluster, s.token = clusterOf(c), testToken
 	ctx, stop := context.WithCancel(b.t.Context())
 	b.Service, b.crash = s, func() { stop(); synctest.Wait(); c.Close(ctx) }
 	go s.Run(ctx)
@@ -64,7 +63,7 @@ func (b *bubble) call(method, job string) *httptest.ResponseRecorder {
 	ctx, stop := context.WithTimeout(b.t.Context(), patience)
 	defer stop()
 	w := httptest.NewRecorder()
-	b.Handler().ServeHTTP(withDeadline{w}, httptest.NewRequestWithContext(ctx, method, "http://localhost/groups/ci/jobs"+job, strings.NewReader("true")))
+	b.Handler().ServeHTTP(withDeadline{w}, newRequest(ctx, method, "/groups/ci/jobs"+job, "true"))
 	return w
 }
 

@@ -29,8 +29,8 @@ var agent string
 type Service struct {
 	Cluster
 	backend    Backend
-	onTakeover func() error // if not nil, called when this process begins to drive the cluster
-	access     access
+	onTakeover func() error                        // if not nil, called when this process begins to drive the cluster
+	token      string                              // every request of a user needs it
 	queues     map[provisioning.NodeGroupID]*queue // of the groups with a pool
 	groups     map[provisioning.NodeGroupID]Group
 	log        *slog.Logger

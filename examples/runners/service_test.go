@@ -21,6 +21,15 @@ import (
 
 var evening = time.Date(2026, 1, 1, 18, 0, 0, 0, time.UTC)
 
+const testToken = "sesame"
+
+// newRequest returns a request of a user who has the token.
+func newRequest(ctx context.Context, method, path, body string) *http.Request {
+	r := httptest.NewRequestWithContext(ctx, method, "http://localhost"+path, strings.NewReader(body))
+	r.Header.Set("Authorization", "Bearer "+testToken)
+	return r
+}
+
 // night is a service in virtual time. Its queue is measured every minute.
 type night struct {
 	*Service
@@ -53,6 +62,7 @@ func (n *night) deploy() {
 	var err error
 	n.Service, err = NewService(groups, slog.New(slog.DiscardHandler))
 	require.NoError(n.t, err)
+	n.token = testToken
 	n.now, n.backend = n.fake.Now, new(phonehome.Backend) // no machine reports
 	n.Controller, err = provisioning.NewController(n.Configure(provisioning.ControllerConfig{
 		Backend: fakebackend.Drainer{Backend: n.fake}, Store: &n.store, Clock: work.Clock(nil), Go: work.Go}))
@@ -216,7 +226,7 @@ func TestAPI(t *testing.T) {
 		{"GET", "/fleet/", "", http.StatusOK, "<html"},
 	} {
 		answer := httptest.NewRecorder()
-		handler.ServeHTTP(answer, httptest.NewRequest(test.method, "http://localhost"+test.path, strings.NewReader(test.body)))
+		handler.ServeHTTP(answer, newRequest(t.Context(), test.method, test.path, test.body))
 		require.Equal(t, test.status, answer.Code, "%v %s", test, answer.Body)
 		require.Contains(t, answer.Body.String(), test.answer)
 	}

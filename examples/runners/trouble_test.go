@@ -54,6 +54,7 @@ func (trusting) Authenticate(r *http.Request) (provisioning.ExternalKey, bool) {
 
 func (f *fleet) connect() {
 	f.backend = trusting{f.backend}
+	f.token = testToken
 	f.handler = f.Handler()
 }
 
@@ -78,7 +79,7 @@ func (f *fleet) ask(from provisioning.ExternalKey, method, path, body string) (a
 	ctx, stop := context.WithTimeout(context.WithValue(f.t.Context(), trusting{}, from), time.Millisecond)
 	defer stop()
 	w := httptest.NewRecorder()
-	f.handler.ServeHTTP(withDeadline{w}, httptest.NewRequestWithContext(ctx, method, "http://localhost"+path, strings.NewReader(body)))
+	f.handler.ServeHTTP(withDeadline{w}, newRequest(ctx, method, path, body))
 	return w.Body.String(), w.Code == http.StatusOK
 }
 

@@ -33,7 +33,7 @@ type runnersJobs struct {
 const runnersConfig = `{"run": "farm", "store": "fleet.db", "groups": {
 	"batch": {"image": "v1", "max": 1, "jobsPerRunner": 1, "pool": {"warm": 1, "maxUses": 10, "maxJobSeconds": 600}}}}`
 
-const jobsRoute = "/groups/batch/jobs/"
+const jobsRoute, runnersToken = "/groups/batch/jobs/", "sesame"
 
 var runnersCommands = map[string]string{"ended": "echo early; exit 3", "running": "sleep 60", "waiting": "echo 'é'"}
 
@@ -172,7 +172,7 @@ func startExample(t *testing.T, program, dir, machines string, flags ...string) 
 	defer log.Close()
 	command := exec.Command(program, append(flags, "-listen", e.address)...)
 	command.Dir = dir
-	command.Env = []string{"PATH=" + os.Getenv("PATH")}
+	command.Env = []string{"PATH=" + os.Getenv("PATH"), "RUNNERS_TOKEN=" + runnersToken}
 	command.Stderr = log
 	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	fixture.Must(t, command.Start())
@@ -196,6 +196,7 @@ func (e *example) send(method, path, body string) (status int, text string, err 
 	if err != nil {
 		return 0, "", err
 	}
+	request.Header.Set("Authorization", "Bearer "+runnersToken)
 	answer, err := (&http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true}}).Do(request)
 	if err != nil {
 		return 0, "", err
