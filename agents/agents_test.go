@@ -22,7 +22,7 @@ func TestInvalidConfigs(t *testing.T) {
 		"Max":            {func(c *agents.Config) { c.Max = 0 }},
 		"Warm":           {func(c *agents.Config) { c.Warm = 3 }, func(c *agents.Config) { c.Warm = -1 }},
 		"JobsPerMachine": {func(c *agents.Config) { c.JobsPerMachine = -1 }, func(c *agents.Config) { c.JobsPerMachine, c.SingleUse = 2, true }},
-		"MaxExits":       {func(c *agents.Config) { c.MaxExits = -1 }, func(c *agents.Config) { c.MaxExits, c.SingleUse = 1, true }},
+		"MaxExits":       {func(c *agents.Config) { c.MaxExits = -2 }, func(c *agents.Config) { c.MaxExits, c.SingleUse = 1, true }},
 		"MaxJobTime":     {func(c *agents.Config) { c.MaxJobTime = -1 }},
 		"IdleTime":       {func(c *agents.Config) { c.IdleTime = -1 }},
 		"Interval":       {func(c *agents.Config) { c.Interval = 10 }, func(c *agents.Config) { c.Interval = 61 * time.Second }},

@@ -39,6 +39,11 @@ func surveyOf(t *testing.T, command []string) (agents.Survey, error) {
 	return openSystem(t, commandprovisioning.SystemConfig{Survey: command}).Survey(t.Context())
 }
 
+func TestWorkersRestartByDefault(t *testing.T) {
+	system, tells := openSystem(t, commandprovisioning.SystemConfig{}).(interface{ CanRestart() bool })
+	require.True(t, tells && system.CanRestart())
+}
+
 func TestSurveyReadsALength(t *testing.T) {
 	for text, want := range map[string]int{
 		"0\n": 0, "7": 7, "7\r\n": 7, "       7\n": 7, "\n 7 \t\n\n": 7, "\ufeff7\r\n": 7, "+7": 7, "010": 10, `"7"` + "\n": 7,

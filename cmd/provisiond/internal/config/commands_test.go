@@ -37,7 +37,7 @@ func TestTheDefaultsOfRestartsAndDeploys(t *testing.T) {
 		{nil, agents.AutoExits},
 		{[]string{"max: 3", "max: 3, maxExits: 3"}, 3},
 		{[]string{"max: 3", "max: 3, maxExits: 1"}, 1},
-		{[]string{"max: 3", "max: 3, maxExits: 0"}, 0},
+		{[]string{"max: 3", "max: 3, maxExits: 0"}, -1},
 		{[]string{"max: 3", "max: 3, singleUse: true"}, 0},
 	} {
 		g := parsed(t, editedQueueFile(c.edits...)).Group("g")

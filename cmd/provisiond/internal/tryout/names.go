@@ -15,7 +15,7 @@ import (
 // OneWarmMachine makes a scaler rent one machine, whatever the queue needs.
 func OneWarmMachine(c *agents.Config) {
 	c.Max, c.Warm, c.Reserve, c.ZeroAfter = 1, 1, 0, 0
-	c.MaxExits = 0 // the first exit is the result of the tryout
+	c.MaxExits = -1 // the first exit is the result of the tryout
 	if namer, is := c.System.(agents.Namer); is {
 		c.System = &oneName{Namer: namer}
 	}

@@ -15,14 +15,19 @@ import (
 	"github.com/swactor/provisioning/internal/test/verify"
 )
 
+// restartingSystem makes AutoExits the default, as the system of contrib/command does.
+type restartingSystem struct{ system }
+
+func (restartingSystem) CanRestart() bool { return true }
+
 // playWorkers tells a story about five workers that have run for a while, for a queue with a list and for one without.
 func playWorkers(t *testing.T, config agents.Config, story func(t *testing.T, w *world, first []*machine)) {
 	verify.Slow(t)
 	for _, hasList := range []bool{false, true} {
 		t.Run(fmt.Sprint("list=", hasList), func(t *testing.T) {
 			play(t, func(w *world) {
-				config.MaxExits = agents.AutoExits
 				w.addQueue(config, hasList)
+				w.scaled.System = restartingSystem{system{w}}
 				w.canClose = hasList
 				w.Start()
 				w.submit(5, 2*minute)
@@ -60,6 +65,14 @@ func TestAnOutsideOutageCostsOneWorkerAtMost(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestWithoutRestartsEachExitCostsItsMachine(t *testing.T) {
+	playWorkers(t, agents.Config{Max: 5, Warm: 5, MaxExits: -1}, func(t *testing.T, w *world, first []*machine) {
+		w.exitIf(always)
+		w.Pass(3 * minute)
+		assert.Zero(t, kept(first))
+	})
 }
 
 func TestABrokenWorkerIsReplaced(t *testing.T) {
