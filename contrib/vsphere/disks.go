@@ -60,7 +60,7 @@ func splitDisks(config *types.VirtualMachineConfigInfo, name string) (own, attac
 	return own, attached
 }
 
-// recordDisks notes the disks of a new machine, unless an earlier create has done so.
+// recordDisks notes the disks and the origin of a new machine, unless an earlier create has done so.
 func (s *session) recordDisks(ctx context.Context, ref types.ManagedObjectReference, name string) error {
 	vm, err := s.withDisks(ctx, ref)
 	if err != nil || vm.Config == nil || len(recordedDisks(vm.Config)) > 0 {
@@ -72,7 +72,8 @@ func (s *session) recordDisks(ctx context.Context, ref types.ManagedObjectRefere
 		keys = append(keys, deviceKey(disk))
 	}
 	record := &types.OptionValue{Key: ownDisksOption, Value: cmp.Or(strings.Join(keys, " "), "none")} // vCenter drops an empty option
-	return s.reconfigure(ctx, ref, types.VirtualMachineConfigSpec{ExtraConfig: []types.BaseOptionValue{record}})
+	origin := &types.OptionValue{Key: originOption, Value: s.originOf(ref)}
+	return s.reconfigure(ctx, ref, types.VirtualMachineConfigSpec{ExtraConfig: []types.BaseOptionValue{record, origin}})
 }
 
 // detachDisks detaches the disks that were not made with a machine, and leaves their files.

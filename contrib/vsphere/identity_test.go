@@ -25,6 +25,43 @@ func TestRenamed(t *testing.T) {
 	}, func() int { return len(v.machines(t)) })
 }
 
+func TestMoved(t *testing.T) {
+	v := newVCenter(t)
+	p, req := v.open(t, v.url, time.Minute), providertest.Request(group.Shape)
+	providertest.DestroysRecorded(t, p, group.Shape, func(lease provisioning.ProviderLeaseID) {
+		require.Len(t, listed(t, p), 1)
+		parent, err := object.NewSearchIndex(v.client).FindByInventoryPath(t.Context(), "/DC0/vm")
+		require.NoError(t, err)
+		finish(t, func(ctx context.Context) (*object.Task, error) {
+			return parent.(*object.Folder).MoveInto(ctx, []types.ManagedObjectReference{v.machines(t)[0].Self})
+		})
+		restarted := v.open(t, v.url, time.Minute)
+		found := listed(t, restarted)
+		require.Len(t, found, 1)
+		require.Equal(t, lease, found[0].Lease)
+		_, err = restarted.LookupEndpoint(t.Context(), provisioning.LookupEndpointRequest{Key: req.Key, Lease: lease})
+		require.NoError(t, err)
+	}, func() int { return len(v.machines(t)) })
+}
+
+// A copy of a machine, such as a restored backup, has all its options.
+func TestCopyInAnotherFolderIsNotListed(t *testing.T) {
+	v := newVCenter(t)
+	p, req := v.open(t, v.url, time.Minute), providertest.Request(group.Shape)
+	made, err := p.CreateLease(t.Context(), req)
+	require.NoError(t, err)
+	s, original, err := p.find(t.Context(), req.Key, made.Lease)
+	require.NoError(t, err)
+	parent, err := s.at(t.Context(), "/DC0/vm")
+	require.NoError(t, err)
+	finish(t, func(ctx context.Context) (*object.Task, error) {
+		origin := &types.OptionValue{Key: originOption, Value: s.originOf(original.Self)}
+		return object.NewVirtualMachine(v.client, original.Self).Clone(ctx, object.NewFolder(v.client, parent), "copy", types.VirtualMachineCloneSpec{
+			Config: &types.VirtualMachineConfigSpec{Annotation: req.Key.Label(), ExtraConfig: []types.BaseOptionValue{origin}}})
+	})
+	require.Len(t, listed(t, p), 1)
+}
+
 // A copy has the notes of its original, and a run in another folder may have the same ID.
 func TestLookalikesStay(t *testing.T) {
 	v := newVCenter(t)

@@ -175,14 +175,59 @@ func (s *session) machines() types.PropertyFilterSpec {
 var properties = []string{"name", "config.uuid", "config.annotation", "config.createDate", "config.files.vmPathName",
 	"runtime.powerState", "runtime.connectionState"}
 
-// list returns all virtual machines in the folder.
+// list returns all virtual machines in the folder, and those that somebody has moved out of it.
 func (s *session) list(ctx context.Context) (found []mo.VirtualMachine, err error) {
 	answer, err := property.DefaultCollector(s.client).RetrieveProperties(ctx, types.RetrieveProperties{SpecSet: []types.PropertyFilterSpec{s.machines()}})
 	if err != nil {
 		return nil, err
 	}
-	err = mo.LoadObjectContent(answer.Returnval, &found)
-	return found, err
+	if err := mo.LoadObjectContent(answer.Returnval, &found); err != nil {
+		return nil, err
+	}
+	moved, err := s.moved(ctx, found)
+	return append(found, moved...), err
+}
+
+// originOption has the [session.originOf] of a machine.
+const originOption = "swactor.origin"
+
+// originOf marks a machine as a clone of this folder. Its name and its notes cannot, because a run in another folder may
+// have the same, and so has a copy. A copy has this mark too, but the mark does not fit the ID of the copy.
+func (s *session) originOf(vm types.ManagedObjectReference) string {
+	return s.folder.Value + "/" + vm.Value
+}
+
+// moved returns the machines of the resource pool that were cloned into the folder, and are no longer in it.
+func (s *session) moved(ctx context.Context, inFolder []mo.VirtualMachine) (found []mo.VirtualMachine, err error) {
+	origins := types.PropertyFilterSpec{
+		ObjectSet: []types.ObjectSpec{{Obj: s.pool, Skip: types.NewBool(true),
+			SelectSet: []types.BaseSelectionSpec{&types.TraversalSpec{Type: "ResourcePool", Path: "vm"}}}},
+		PropSet: []types.PropertySpec{{Type: "VirtualMachine", PathSet: []string{`config.extraConfig["` + originOption + `"]`}}},
+	}
+	answer, err := property.DefaultCollector(s.client).RetrieveProperties(ctx, types.RetrieveProperties{SpecSet: []types.PropertyFilterSpec{origins}})
+	if err != nil {
+		return nil, err
+	}
+	isInFolder := make(map[types.ManagedObjectReference]bool)
+	for _, vm := range inFolder {
+		isInFolder[vm.Self] = true
+	}
+	for _, content := range answer.Returnval {
+		if isInFolder[content.Obj] || len(content.PropSet) == 0 {
+			continue
+		}
+		if origin, _ := content.PropSet[0].Val.(types.OptionValue); origin.Value != s.originOf(content.Obj) {
+			continue
+		}
+		vm, err := s.machine(ctx, content.Obj)
+		if err != nil {
+			return nil, err
+		}
+		if vm != nil {
+			found = append(found, *vm)
+		}
+	}
+	return found, nil
 }
 
 // find returns a session, and the machine of an attempt or nil. Unless the machine is the
@@ -193,7 +238,7 @@ func (p *Provider) find(ctx context.Context, key provisioning.ExternalKey, lease
 		s = current
 		vm, err = s.named(ctx, name)
 		if err == nil && vm == nil && string(lease) == name {
-			vm, err = s.renamed(ctx, name)
+			vm, err = s.renamedOrMoved(ctx, name)
 		}
 		return err
 	})
@@ -212,14 +257,14 @@ func (s *session) named(ctx context.Context, name string) (*mo.VirtualMachine, e
 	return s.machine(ctx, found.Reference())
 }
 
-// renamed returns the machine in the folder that was cloned with a name, or nil.
-func (s *session) renamed(ctx context.Context, name string) (*mo.VirtualMachine, error) {
+// renamedOrMoved returns the machine of the list that was cloned with a name, or nil.
+func (s *session) renamedOrMoved(ctx context.Context, name string) (*mo.VirtualMachine, error) {
 	all, err := s.list(ctx)
 	if err != nil {
 		return nil, err
 	}
 	for _, vm := range all {
-		if clonedAs(&vm, name) {
+		if vm.Name == name || clonedAs(&vm, name) {
 			return s.machine(ctx, vm.Self)
 		}
 	}
