@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/core"
@@ -112,14 +113,42 @@ func (dr *drains) awaitProxies(m *machine.Machine) (waits bool) {
 }
 
 // takeDrainsBack lets the machines stay that a person has asked to leave, and to which nothing has been done yet.
-func (dr *drains) takeDrainsBack() {
+// It returns their keys.
+func (dr *drains) takeDrainsBack() (keys []provisioning.ExternalKey) {
 	if dr.IsFinite {
-		return
+		return nil
 	}
 	for _, m := range dr.Machines {
 		awaitsTurn := m.Leave.Held && dr.StageOf(m) <= group.AwaitsTurn && !m.Departure.IsUnlisted()
 		if m.Leave.Requested && awaitsTurn {
 			dr.deliver(m, core.TakeBack, "")
+			keys = append(keys, m.Key)
+		}
+	}
+	return keys
+}
+
+// awaitReturns waits until the store knows that some machines stay, whose drains have been taken back. The controller does not
+// store that order itself, but only the return of a machine, which has to wait for the end of a call that is under way.
+func awaitReturns(ctx context.Context, c *provisioning.Controller, keys []provisioning.ExternalKey) error {
+	if len(keys) == 0 {
+		return nil
+	}
+	awaitsCall := func(key provisioning.ExternalKey) bool {
+		record, exists := c.Driver().Node(key.Node)
+		return exists && record.Attempt == key.Attempt && record.Pending != nil && lifecycle.FromRecord(&record).Leave.Requested
+	}
+	for {
+		if err := c.WaitStored(ctx); err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(keys, awaitsCall) {
+			return c.WaitStored(ctx) // a return may have come since the last wait
+		}
+		select {
+		case <-time.After(lookInterval):
+		case <-ctx.Done():
+			return context.Cause(ctx)
 		}
 	}
 }

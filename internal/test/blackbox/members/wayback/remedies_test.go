@@ -146,3 +146,17 @@ func TestADatabaseThatHasGrownIsRepaired(t *testing.T) {
 		w.expectWell(3, 1)
 	})
 }
+
+// The drain is asked about every few seconds, and the member returns only between two of those calls.
+func TestADrainThatIsTakenBackStaysSoAfterACrash(t *testing.T) {
+	play(t, 1, func(w *world) {
+		for range 10 {
+			w.press("retire?id=db-0")
+			w.Pass(minute + second)
+			require.NoError(w.T, members.Retry(w.T.Context(), w.Controller, "db"))
+			w.restore(w.BackUp())
+			w.Pass(minute)
+			w.expectWell(1, 0)
+		}
+	})
+}
