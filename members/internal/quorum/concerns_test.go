@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/internal/core/lifecycle"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
@@ -161,4 +162,24 @@ func TestAQuorumWithoutMachinesDoesNotWaitForANeededGroup(t *testing.T) {
 	concerns := s.ConcernsOfGroup()
 	require.Len(t, concerns, 1)
 	require.Contains(t, concerns[0].Text, "waits for its machines")
+}
+
+// M6. A command that starts after a reboot may not found a database, so no program or restart can help these founders.
+func TestFoundersThatHaveRebootedAreToldToStartAfresh(t *testing.T) {
+	advice := func(s *scene) answer {
+		blame := group.Concern{Text: "the program fails", NeedsPerson: true, Reason: condition.ProgramFails}
+		first := s.AddAdvice([]group.Concern{blame})[0]
+		return answer{first.Text, first.NeedsPerson}
+	}
+	reboots := func(m member) step { return func(s *scene) { m.in(s).says.BootID = "second" } }
+	wasOff := func(m member) step { return all(reboots(m), m.leavesAs(lifecycle.Lost)) }
+	startAfresh, blamesProgram := callsPerson("erase the group, and raise the count"), callsPerson("the program fails")
+	check(t, advice, steps{neverUp, newProgram, onTrial, a.starts, b.starts, c.starts, tick}, rows[answer]{
+		{"all were off", steps{wasOff(a), wasOff(b), wasOff(c)}, startAfresh},
+		{"the rest is no majority", steps{wasOff(a), reboots(b)}, startAfresh},
+		{"a majority can still found", steps{wasOff(a)}, blamesProgram},
+		{"a drain can still replace them", steps{reboots(a), reboots(b), reboots(c)}, blamesProgram},
+		{"one has served", steps{wasOff(a), wasOff(b), c.serves}, blamesProgram},
+		{"a silent one may have served", steps{wasOff(a), wasOff(b), c.isSilent, soon}, blamesProgram},
+	})
 }
