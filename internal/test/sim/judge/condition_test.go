@@ -89,10 +89,13 @@ type conditionLedger struct {
 	answeredAt time.Duration  // with a remedy
 	drainedAt  time.Duration  // when the service last called for the drain of a machine that was already gone
 
+	hasFailedRetry bool // the operator's last one has returned an error, so it is worth repeating
+
 	leavesSince  map[*machine]time.Duration
 	firstDrainAt time.Duration // when a machine was last in the first drain of its slot
 
-	workedAt map[*machine]time.Duration // when each machine was last seen to work
+	workedAt     map[*machine]time.Duration // when each machine was last seen to work
+	restartingAt map[*machine]time.Duration // when each machine was last seen to start or stop its command
 }
 
 // noteDrainCall records a drain that no machine shows. The service cannot tell a machine that is gone from one that is
@@ -180,7 +183,7 @@ func (w *world) judgeProgress(g *group) {
 	}
 	g.stirredAt = max(g.stirredAt, g.drainedAt)
 	g.passing = passing
-	if needed := g.needs; needed != nil && g.shown.Group == needed.spec.GroupID || w.awaitsProgressingTask(g) {
+	if needed := g.needs; needed != nil && g.shown.Group == needed.spec.GroupID || w.awaitsProgressingTask(g) || w.awaitsDrainOfUser(g) {
 		g.stirredAt, g.gainedAt = w.now, w.now // that group is judged itself
 	}
 	steadyTime := time.Duration(g.spec.Rollout.MinReadySeconds) * time.Second // which is a step with a limit
@@ -194,18 +197,26 @@ func (w *world) judgeProgress(g *group) {
 }
 
 // awaitsTolerance reports whether a machine has stopped working less than its tolerance ago, while at least half of its group
-// works. The manual counts that as progress. A new process may have to begin the tolerance again.
+// works. The manual counts that as progress. A new process may have to begin the tolerance again. A machine is not suspected
+// for a restart of its command, so if it falls silent during one, its tolerance begins only with that silence.
 func (w *world) awaitsTolerance(g *group) (waits bool) {
 	if g.workedAt == nil {
-		g.workedAt = map[*machine]time.Duration{}
+		g.workedAt, g.restartingAt = map[*machine]time.Duration{}, map[*machine]time.Duration{}
 	}
 	working := 0
 	for _, m := range g.rented {
+		if w.reachable(m) && w.startsOrStopsCommand(m) {
+			g.restartingAt[m] = w.now
+		}
 		if w.passesCheck(m) && w.reachable(m) {
 			g.workedAt[m] = w.now
 			working++
 		} else if workedAt, hasWorked := g.workedAt[m]; hasWorked && w.process != nil {
-			waits = waits || w.now-max(workedAt, w.process.startedAt) <= tolerance+truthTime
+			since := max(workedAt, w.process.startedAt)
+			if !w.reachable(m) {
+				since = max(since, g.restartingAt[m])
+			}
+			waits = waits || w.now-since <= tolerance+truthTime
 		}
 	}
 	return waits && 2*working >= g.size()
@@ -245,6 +256,13 @@ func (w *world) awaitsProgressingTask(g *group) bool {
 	return task.needs == g && isProgressing && g.count(isDue) > 0
 }
 
+// awaitsDrainOfUser reports whether a group with a count of 0 has to wait for a machine of a group that needs it. That drain has
+// to be within its time limit.
+func (w *world) awaitsDrainOfUser(g *group) bool {
+	drains := func(user *group) bool { return user.needs == g && user.count(w.isInFirstDrain) > 0 }
+	return g.size() == 0 && slices.ContainsFunc(w.groups, drains)
+}
+
 // noteGains reports whether something has happened for the first time: a group has got new work or a new process, a command
 // works, or a machine that has worked is gone.
 func (w *world) noteGains(g *group) (isNews bool) {
@@ -273,10 +291,14 @@ func (w *world) runsTask() bool { return w.hasTask() && w.taskGroup().count(w.co
 
 // isAtStep reports whether a machine boots, sets up, copies, hands over, stops its command or drains.
 func (w *world) isAtStep(m *machine) bool {
+	vanishedInBoot := m.readyAt == 0 && slices.Contains(w.held, m) // which the service may learn only from its time limit
+	return vanishedInBoot || m.isBilled() && (m.seemsToBoot() || w.startsOrStopsCommand(m) || m.try != nil || m.draining || m.leaving)
+}
+
+func (w *world) startsOrStopsCommand(m *machine) bool {
 	starts := w.commandExists(m) && (!m.hasServed || m.command.setsUp || w.now-m.command.startedAt < truthTime)
 	stops := m.isStopping() && m.health == running
-	vanishedInBoot := m.readyAt == 0 && slices.Contains(w.held, m) // which the service may learn only from its time limit
-	return vanishedInBoot || m.isBilled() && (m.seemsToBoot() || starts || stops || m.try != nil || m.draining || m.leaving)
+	return starts || stops
 }
 
 // seemsToBoot reports whether a machine boots as far as the store knows, which may have been restored or lost.
@@ -311,6 +333,12 @@ func TestRareConditions(t *testing.T) {
 		"a member is lost while another one stops":            95400697,
 		"a restart works once a faulty machine is drained":    731100053,
 		"hung machines use up their boots and their drains":   731100080,
+		"only one of four members has an image that works":    1431393,
+		"a worker hangs while it starts a new program":        1431407,
+		"a program forgets a quorum in the wait for a turn":   1433010,
+		"the power fails before the founders have served":     1433102,
+		"a head waits for the drain of a hung worker":         1433127,
+		"a deploy comes just as a drain is taken back":        1433302,
 	} {
 		t.Run(name, func(t *testing.T) { require.Empty(t, play(t, conditionStories.Example(number), nil).first) })
 	}

@@ -28,7 +28,7 @@ func loss(line string) limit {
 
 // shortcomings are the limits that a better library could avoid. TestPromisesNameEachShortcoming demands their lines in the manual.
 var shortcomings = []limit{queuedCreate, forgottenShortage, staleAddress, serversOneByOne, keptOrphan, unheardAfterMove, blockedAfterRestore,
-	repeatedShrink}
+	repeatedShrink, unkeptLeaver}
 
 // These limits end jobs.
 var (
@@ -210,6 +210,8 @@ const (
 	serversOneByOne limit = "after a restore, a client can restart although its server works"
 	// The backup has a rank that has left since, and its departure ends a round.
 	repeatedShrink limit = "after a restore, a gang that has shrunk since the backup starts another round"
+	// Only the keeper of the quorum knows that the member has yet to take its turn, so it is listed as leaving.
+	unkeptLeaver limit = "a client can restart if your program forgets a quorum that has a member to replace"
 	// Its members have been listed as leaving, and are listed as up one by one.
 	returningQuorum limit = "a client can restart when its quorum is put back into the shape"
 	// A copy would hear just as little. The operator has to claim the machines.

@@ -75,7 +75,7 @@ func (w *world) followRemedies(g *group, c conditions.Condition) bool {
 func (w *world) carryOut(g *group, c conditions.Condition, r conditions.Remedy) bool {
 	p, id := w.process, g.spec.GroupID
 	isNamed := func(m *machine) bool { return c.Node == "" || c.Node == m.key.Node }
-	isMentioned := func(m *machine) bool { return strings.Contains(c.Message, string(m.key.Node)) }
+	isMentioned := func(m *machine) bool { return isMentionedIn(c, m) }
 	onEach := func(act func(*machine) bool) bool {
 		return g.count(func(m *machine) bool { return m.hasDisk() && act(m) }) > 0
 	}
@@ -104,9 +104,13 @@ func (w *world) carryOut(g *group, c conditions.Condition, r conditions.Remedy) 
 		}
 		return true
 	case reasons.Retry:
-		takesBack := c.Reason == conditions.NoSpareMember && onEach((*machine).takeDrainBack)
+		takesBack := c.Reason == conditions.NoSpareMember && (onEach((*machine).takeDrainBack) || g.hasFailedRetry)
 		if c.Reason != conditions.NoSpareMember || takesBack {
-			p.request(func() error { return members.Retry(p.ctx, p.controller, id) })
+			p.request(func() error {
+				err := members.Retry(p.ctx, p.controller, id)
+				g.hasFailedRetry = err != nil
+				return err
+			})
 			return true
 		}
 	case reasons.Repair:
@@ -136,11 +140,30 @@ func (w *world) carryOut(g *group, c conditions.Condition, r conditions.Remedy) 
 			isOnRecord := m.hasDisk() && (!m.forgotten || w.isListed(m))
 			isStuck := isOnRecord && isNamed(m) && (w.canNeverLeave(m) || w.wasAdoptedEmpty(m))
 			return (isStuck || w.isEmptyOrphan(m)) && w.giveUp(m, step{})
-		})
+		}) || w.giveUpAllButSurvivors(g, c)
 	case reasons.Erase:
 		return w.isBeyondRepair(g) && w.erase(g)
 	}
 	return false
+}
+
+func isMentionedIn(c conditions.Condition, m *machine) bool {
+	return strings.Contains(c.Message, string(m.key.Node))
+}
+
+// giveUpAllButSurvivors takes the last step that docs/members.md gives for a lost majority. While a member passes its check, the
+// condition offers no erasure, and asks to give up only the members that are down. The operator keeps those that could recover,
+// and gives up none for the sake of a member that is about to fail too.
+func (w *world) giveUpAllButSurvivors(g *group, c conditions.Condition) bool {
+	withholdsErasure := slices.Contains(reasons.Remedies(c.Reason), reasons.Erase) && !slices.Contains(c.Remedies, reasons.Erase)
+	isSurvivor := func(m *machine) bool { return w.passesCheck(m) && m.canRecover() }
+	if !withholdsErasure || g.count(isSurvivor) == 0 {
+		return false
+	}
+	return g.count(func(m *machine) bool {
+		isDownForGood := m.hasDisk() && !w.passesCheck(m) && !m.canRecover()
+		return isDownForGood && isMentionedIn(c, m) && w.isBeyondRepair(g) && w.giveUp(m, step{})
+	}) > 0
 }
 
 // correctAll replaces a bad image or program, and reports whether there was one.

@@ -211,6 +211,9 @@ func (w *world) mayRestartWorker(m *machine) bool {
 		if !w.hasReasonToLeave(server) {
 			return false
 		}
+		if w.accepts(unkeptLeaver, server.group.omission == omittedWithKeeper) {
+			continue
+		}
 		w.after(longestTurnDelay, func() {
 			if ran && w.process == p && w.serves() && w.isDependable(server) {
 				w.charge(stoppedCommand, "%v has restarted its command, but its server %v stays", m, server)
