@@ -216,6 +216,9 @@ func (w *world) awaitsTolerance(g *group) (waits bool) {
 			if !w.reachable(m) {
 				since = max(since, g.restartingAt[m])
 			}
+			if mayPassForWorking := !w.reachable(m) && !m.suspected && w.now-workedAt < checkTime; mayPassForWorking {
+				working++ // no check has shown its silence yet
+			}
 			waits = waits || w.now-since <= tolerance+truthTime
 		}
 	}
@@ -339,6 +342,8 @@ func TestRareConditions(t *testing.T) {
 		"the power fails before the founders have served":     1433102,
 		"a head waits for the drain of a hung worker":         1433127,
 		"a deploy comes just as a drain is taken back":        1433302,
+		"both ranks are gone, and one is missed only later":   1434091,
+		"founders are taken back before any has started":      1434468,
 	} {
 		t.Run(name, func(t *testing.T) { require.Empty(t, play(t, conditionStories.Example(number), nil).first) })
 	}

@@ -138,7 +138,8 @@ func (w *world) carryOut(g *group, c conditions.Condition, r conditions.Remedy) 
 	case reasons.GiveUp:
 		return slices.ContainsFunc(g.rented, func(m *machine) bool {
 			isOnRecord := m.hasDisk() && (!m.forgotten || w.isListed(m))
-			isStuck := isOnRecord && isNamed(m) && (w.canNeverLeave(m) || w.wasAdoptedEmpty(m))
+			blocksFounders := c.Reason == conditions.ForgottenMachine && m.wasAdopted && isMentioned(m) && m.hasEmptyDisk()
+			isStuck := isOnRecord && isNamed(m) && (w.canNeverLeave(m) || w.wasAdoptedEmpty(m) || w.accepts(keptOrphan, blocksFounders))
 			return (isStuck || w.isEmptyOrphan(m)) && w.giveUp(m, step{})
 		}) || w.giveUpAllButSurvivors(g, c)
 	case reasons.Erase:
