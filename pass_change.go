@@ -39,16 +39,28 @@ func (c *cluster) mayChange(n *node, now instant, apply func() bool) {
 		return
 	}
 
-	c.timers.recordChange(n)
-	c.recordProgress(n, progress, now)
-	c.recordReadiness(n, &before, now)
+	// This runs twice for most observations. The tests below save the calls that would have nothing to do.
+	if c.timers.hasDowntimes() {
+		c.timers.recordChange(n)
+	}
+	if n.lease != "" {
+		n.refusedByAlternative = false
+	}
+	if n.tracksProgress() {
+		c.recordProgress(n, progress, now)
+	}
+	if n.ready || before.ready || n.stage == StageFailed {
+		c.recordReadiness(n, &before, now)
+	}
 	c.inventory.recordChange(n, before.lease, now)
 	if n.pending == NoOperation {
 		c.gate.permits.release(n)
 	}
 	c.work.markDirty(n)
 	c.uncommitted.addNode(n)
-	c.brakes.recordChange(n, now)
+	if n.group.tracker.brake.inUse() {
+		c.brakes.recordChange(n, now)
+	}
 	if n.unreplaced || before.unreplaced {
 		n.group.tracker.unreplaced.update(n)
 	}
@@ -71,7 +83,9 @@ func (c *cluster) mayChange(n *node, now instant, apply func() bool) {
 	if before.ready && !n.ready {
 		c.lowerMostUp(n, wasSuspected)
 	}
-	c.recordSpecOutcome(n, priorHealth, now)
+	if n.maySaySomethingAboutSpec() {
+		c.recordSpecOutcome(n, priorHealth, now)
+	}
 }
 
 // A nodeBefore holds some values of a node from before a change, to tell what has happened.
@@ -174,6 +188,9 @@ func (n *node) nextWake(next decision, isBlocked bool, now instant) instant {
 		at = n.nextWakeWhileBlocked(now)
 	} else {
 		at = next.wakeAt(n, now)
+	}
+	if !n.ready { // Only a ready node has the three deadlines below.
+		return at.IfAhead(now)
 	}
 	return firstAhead(now, at, n.group.tracker.want.roleChangesAt(n, now), n.stableSuccessorAt(), n.nextDrainedReview(now))
 }

@@ -29,6 +29,9 @@ func (t *groupTimers) update(g *nodeGroup, now instant) {
 
 // next returns the earliest deadline, or 0.
 func (t *groupTimers) next() (first instant) {
+	if len(t.deadlines) == 0 { // Even an empty map takes long to range over.
+		return 0
+	}
 	for _, at := range t.deadlines {
 		first = earliest(first, at)
 	}
@@ -37,6 +40,9 @@ func (t *groupTimers) next() (first instant) {
 
 // wakeDueGroups has the rollouts and the brakes of the groups looked at whose deadline has come.
 func (c *cluster) wakeDueGroups(now instant) {
+	if !c.groupTimers.next().Due(now) {
+		return
+	}
 	var due []*nodeGroup
 	for g, at := range c.groupTimers.deadlines {
 		if at.Due(now) {

@@ -41,8 +41,11 @@ func (c *cluster) tearsDownAfterRollback() bool {
 
 // spareOrphansInTeardown turns the orphans that a pause has been holding back into strangers again.
 func (c *cluster) spareOrphansInTeardown(now instant) {
+	if !c.tearsDownAfterRollback() {
+		return
+	}
 	orphans := c.state.byID[orphanGroup]
-	if orphans == nil || !c.tearsDownAfterRollback() {
+	if orphans == nil {
 		return
 	}
 	for n := range orphans.between(0, orphans.end()) {

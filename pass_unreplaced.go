@@ -79,6 +79,9 @@ func (c *cluster) giveUpDrainedNodes(now instant) {
 			due = append(due, n)
 		}
 	}
+	if len(due) == 0 { // This is the usual case.
+		return
+	}
 	slices.SortFunc(due, compareNodes)
 	for _, n := range due {
 		if !n.group.isAtLimitFor(0) {

@@ -331,12 +331,16 @@ func (q *nodeQueue) search(class permitClass, group NodeGroupID) (index int, fou
 // share a machine, and deleting one would destroy the machine of the other. The zero value is an
 // empty index.
 type leaseIndex struct {
-	// owners has two levels, because a map whose key is a single string is smaller and faster than
-	// one whose key is a leaseKey.
-	owners map[ProviderKind]*leaseOwners
+	// owners has an element for each provider. A cluster has few of those, and a map whose key is a
+	// single string is smaller and faster than one whose key is a leaseKey.
+	owners []*leaseOwners
 }
 
-type leaseOwners = fit.Map[ProviderLeaseID, *node]
+// leaseOwners has the owners of the leases at one provider.
+type leaseOwners struct {
+	provider ProviderKind
+	fit.Map[ProviderLeaseID, *node]
+}
 
 // A leaseKey identifies a machine. It includes the provider, because two providers may use the same
 // ID.
@@ -349,7 +353,7 @@ func (n *node) leaseKey() leaseKey { return leaseKey{n.template.spec.Provider, n
 
 // owner returns the node that owns a lease, or nil.
 func (x *leaseIndex) owner(key leaseKey) *node {
-	if owners := x.owners[key.provider]; owners != nil {
+	if owners := x.findOwnersAt(key.provider); owners != nil {
 		return owners.Entries[key.lease]
 	}
 	return nil
@@ -396,13 +400,20 @@ func (x *leaseIndex) drop(n *node, lease ProviderLeaseID) {
 
 // ownersAt returns the owners of the leases at a provider, and adds an empty map if there is none.
 func (x *leaseIndex) ownersAt(provider ProviderKind) *leaseOwners {
-	owners := x.owners[provider]
+	owners := x.findOwnersAt(provider)
 	if owners == nil {
-		if x.owners == nil {
-			x.owners = make(map[ProviderKind]*leaseOwners)
-		}
-		owners = new(leaseOwners)
-		x.owners[provider] = owners
+		owners = &leaseOwners{provider: provider}
+		x.owners = append(x.owners, owners)
 	}
 	return owners
+}
+
+// findOwnersAt is like ownersAt, but returns nil for a provider that has had no lease.
+func (x *leaseIndex) findOwnersAt(provider ProviderKind) *leaseOwners {
+	for _, owners := range x.owners {
+		if owners.provider == provider {
+			return owners
+		}
+	}
+	return nil
 }

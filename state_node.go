@@ -364,12 +364,12 @@ func setFlag(flag *bool, value bool) int {
 }
 
 // countChange returns +1 if a flag goes from false to true, -1 for the opposite, and otherwise 0.
-func countChange(was, is bool) int {
-	switch {
-	case is && !was:
-		return +1
-	case was && !is:
-		return -1
+func countChange(was, is bool) int { return oneIf(is) - oneIf(was) }
+
+// oneIf compiles to a single instruction, without a branch.
+func oneIf(holds bool) int {
+	if holds {
+		return 1
 	}
 	return 0
 }
