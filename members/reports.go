@@ -167,6 +167,7 @@ func (re *reports) compose(m *machine.Machine, d machine.Decision) answer {
 		collect:  quoteAll(re.Collect),
 		inputs:   strings.Join(re.InputsOfSetup(re.secrets.variables), " "),
 		hasData:  re.KeepsData,
+		prompts:  m.Departure.IsReleased(),
 	}
 	amended := group.Amendment{Order: d.Order, Version: re.List.Version}
 	re.Kind.Amend(m, &amended)

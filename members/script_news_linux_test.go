@@ -3,6 +3,7 @@
 package members
 
 import (
+	"context"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -168,4 +169,16 @@ func TestScript_ACommandBehindSuGetsSIGTERMItself(t *testing.T) {
 
 	require.NoError(t, l.c.Retire(t.Context(), l.awaitUp("g", 1, 0).Key, "routine"))
 	l.awaitLine("g-1.terms", 1)
+}
+
+func TestScript_ADrainDoesNotWaitForTheIntervalOfPhonehome(t *testing.T) {
+	l := newLabWith(t, labTimes{isSleepy: true}, []Group{{ID: "job"}}, []int{1}, []Commands{{Command: commandOf("")}})
+	l.run()
+	l.awaitUp("job", 0, 0)
+	l.awaitLine("job-0.starts", 1)
+
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // a third of the interval
+	defer cancel()
+	require.NoError(t, l.c.Teardown(ctx))
+	require.Len(t, l.lines("job-0.terms"), 1)
 }

@@ -217,7 +217,7 @@ func TestScript_RepeatsAHandOverUntilItSucceedsInOneTurn(t *testing.T) {
 
 // By itself the script would call the machine ready after 120 intervals, which here take as long as the boot may.
 func TestScript_AMachineThatWaitsIsReadyBeforeItsBootTimesOut(t *testing.T) {
-	l := newLabWith(t, provisioning.RetryPolicy{BootstrapTimeout: 45 * time.Second},
+	l := newLabWith(t, labTimes{retry: provisioning.RetryPolicy{BootstrapTimeout: 45 * time.Second}},
 		[]Group{{ID: "worker", Needs: []provisioning.NodeGroupID{"head"}}}, []int{1}, []Commands{{Command: commandOf("")}})
 	l.run()
 	l.await("the worker is ready", func() bool { return l.c.Status().Ready == 1 })

@@ -39,8 +39,7 @@ type story struct {
 
 var stories = []story{
 	{"head-and-workers", "a head and three workers are up", 4, 6 * time.Second, (*cluster).comeUp},
-	// The workers go before the head, and each machine gets its order with one of its reports, which are 10 seconds apart.
-	{"head-and-workers", "they are torn down", 4, 25 * time.Second, (*cluster).tearDown},
+	{"head-and-workers", "they are torn down", 4, 10 * time.Second, (*cluster).tearDown},
 	{"etcd", "three members of etcd and their client are up", 4, 10 * time.Second, (*cluster).comeUp},
 	{"gang", "from a rank's crash until all four ranks run again", 4, 3 * time.Second, (*cluster).recoverFromCrash},
 }
