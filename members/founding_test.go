@@ -165,7 +165,18 @@ func TestFoundersThatAreReadyOnlyByWaitingCanBeReplaced(t *testing.T) {
 		require.True(w.t, w.in("q-0").Ready)
 
 		w.retireAll("q")
-		w.until(20*minute, func() bool { return w.hasNoneOf(old) })
+		w.pass(20 * minute)
+		require.Equal(w.t, old, w.live(), "their commands run, so they may have data")
+
+		crash := func() {
+			w.set(func() {
+				for _, p := range old {
+					p.crashes = true
+				}
+			})
+		}
+		w.pass(10*minute, crash)
+		w.until(10*minute, func() bool { return w.hasNoneOf(old) })
 	}, quorumOf(3))
 }
 

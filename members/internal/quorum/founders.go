@@ -25,7 +25,7 @@ func (q *Quorum) clearWayForFounders() []group.Verdict {
 	var spare, due []*machine.Machine
 	for _, m := range q.Machines {
 		switch {
-		case m.Leaves(), q.isKeptFromShape(m):
+		case m.Leaves(), q.isKeptUnchecked(m):
 			// It is on its way already, or may have data.
 		case m.Surge == seam.SpareStandIn && !m.Command.IsAdmitted():
 			spare = append(spare, m)

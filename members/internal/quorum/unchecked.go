@@ -1,4 +1,4 @@
-// This file keeps a new shape from erasing a database that has never passed a health check (M6).
+// This file keeps a new shape or a drain from erasing a database that has never passed a health check (M6).
 //
 // Founders have no majority with which to take turns, so a new image would replace them all at once. That is right if the image
 // lacks the database. But if their commands run, only the check may be wrong, and the disks may have the data of several hours.
@@ -31,7 +31,7 @@ func (q *Quorum) staysUnchecked(m *machine.Machine) bool {
 }
 
 // WhyRefuseShape says why the founders must not be replaced, or returns "". In their first minutes they are expected to become
-// healthy, and then to leave in turn, so a shape is accepted and isKeptFromShape protects them.
+// healthy, and then to leave in turn, so a shape is accepted and isKeptUnchecked protects them.
 func (q *Quorum) WhyRefuseShape() string {
 	if slices.ContainsFunc(q.Machines, func(m *machine.Machine) bool { return m.Command.Runs() && q.staysUnchecked(m) }) {
 		return whyKeepUnchecked
@@ -39,16 +39,16 @@ func (q *Quorum) WhyRefuseShape() string {
 	return ""
 }
 
-// isKeptFromShape reports whether a founder stays although the shape has no place for it. A person's drain still ends it.
-func (q *Quorum) isKeptFromShape(m *machine.Machine) bool {
-	isUnwanted := m.Outdated || !m.Desired
-	mayHaveData := m.Command.IsAdmitted() && !m.Leave.Requested
-	return isUnwanted && mayHaveData && slices.ContainsFunc(q.Machines, q.runsUnchecked)
+// isKeptUnchecked reports whether a founder stays although it is drained, or the shape has no place for it. A person can still
+// give it up.
+func (q *Quorum) isKeptUnchecked(m *machine.Machine) bool {
+	isUnwanted := m.Outdated || !m.Desired || m.Leave.Requested
+	return isUnwanted && m.Command.IsAdmitted() && slices.ContainsFunc(q.Machines, q.runsUnchecked)
 }
 
-// uncheckedConcerns calls a person once the founders that keep a shape waiting have had their time.
+// uncheckedConcerns calls a person once the founders that keep a shape or a drain waiting have had their time.
 func (q *Quorum) uncheckedConcerns() []group.Concern {
-	if !slices.ContainsFunc(q.Machines, q.staysUnchecked) || !slices.ContainsFunc(q.Machines, q.isKeptFromShape) {
+	if !slices.ContainsFunc(q.Machines, q.staysUnchecked) || !slices.ContainsFunc(q.Machines, q.isKeptUnchecked) {
 		return nil
 	}
 	text := fmt.Sprintf("The quorum %s keeps its old machines: %s", q.ID, whyKeepUnchecked)

@@ -142,6 +142,31 @@ func TestANewShapeErasesNoDatabaseWhoseCheckIsWrong(t *testing.T) {
 	}
 }
 
+func TestAPlainDrainErasesNoDatabaseWhoseCheckIsWrong(t *testing.T) {
+	for name, end := range map[string]func(*world, provisioning.ExternalKey){
+		"the check is corrected": func(w *world, _ provisioning.ExternalKey) { w.checksFail.Store(false) },
+		"the member is given up": func(w *world, key provisioning.ExternalKey) {
+			require.True(w.T, w.controller().Lost(key.Token(), "it is empty"))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, func(t *testing.T, w *world) {
+				w.foundWithWrongCheck(3)
+				drained := w.started("v1")[0].Key
+				require.NoError(t, w.controller().Retire(w.Process, drained, "maintenance"))
+				time.Sleep(2 * time.Hour)
+				w.requireNoneDestroyed()
+				c := w.Conditions()["c"]
+				require.Equal(t, condition.DataRetained, c.Reason, c.Message)
+				require.Contains(t, c.Message, "If only the check is wrong")
+				end(w, drained)
+				time.Sleep(10 * time.Minute)
+				require.NotZero(t, w.Cloud.DestroyedKey(drained))
+			})
+		})
+	}
+}
+
 func (w *world) requireNoneDestroyed() {
 	w.T.Helper()
 	for _, p := range w.started("v1") {
