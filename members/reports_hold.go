@@ -1,8 +1,9 @@
 // This file gets a new order to a machine without a wait for its next report.
 //
-// The answer to a machine that waits, or to a rank, has a ticket. While the machine has nothing else to do, it sends its
-// reports with that ticket, and the keeper holds each of them for an interval. A held report gets no order. It ends with
-// sameAnswer, or else the machine asks in the usual way. So a steady rank still sends one report in each interval.
+// The answer to a rank has a ticket, as has that to a machine that waits for its start or its drain. While the machine has
+// nothing else to do, it sends its reports with that ticket, and the keeper holds each of them for an interval. A held report
+// gets no order. It ends with sameAnswer, or else the machine asks in the usual way. So a steady rank still sends one report
+// in each interval.
 
 package members
 
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning/internal/supervise/membership"
+	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 	"github.com/swactor/provisioning/members/internal/task"
 )
@@ -38,12 +40,12 @@ type holding struct {
 type gist struct {
 	machine.Decision
 	version, leave, host string
-	ready                bool
+	ready, prompts       bool
 	term                 task.Term
 }
 
 func (a *answer) gist() gist {
-	return gist{a.Decision, a.version, a.leave, a.host, a.ready, a.limits.Term}
+	return gist{a.Decision, a.version, a.leave, a.host, a.ready, a.prompts, a.limits.Term}
 }
 
 // acceptTicket reports whether a report is to be taken. It then takes the place of the one that is held.
@@ -93,11 +95,17 @@ func (re *reports) giveTicket(m *machine.Machine, a *answer) string {
 	m.NoteAnswer(a.version, a.leave != "")
 	awaitsOrder := a.Order == machine.OrderWait && !m.Command.Runs() || re.StartsTogether
 	awaitsRestart := re.isHurried() && !re.IsFinite && m.Command.Runs() && re.Kind.IsBehind(m)
-	if (awaitsOrder || awaitsRestart) && !m.Leaves() {
+	awaitsStart := (awaitsOrder || awaitsRestart) && !m.Leaves()
+	if awaitsStart || re.awaitsRelease(m) {
 		re.tickets++
 		h.ticket = fmt.Sprintf("%x-%x", int64(re.Now), re.tickets) // the time tells it from those of an earlier process
 	}
 	return h.ticket
+}
+
+// awaitsRelease reports whether a machine only stays until the groups that need it have gone, as a head does in a teardown.
+func (re *reports) awaitsRelease(m *machine.Machine) bool {
+	return re.Ends && !re.KeepsData && m.Leaves() && re.StageOf(m) == group.AwaitsUsers
 }
 
 // awaitChange returns the answer to a held report, at the latest after an interval.
@@ -126,7 +134,7 @@ func (re *reports) reviewHolds() {
 }
 
 func (re *reports) endsHold(m *machine.Machine, h *holding) bool {
-	if !re.IsServed || m.Leaves() {
+	if !re.IsServed || m.Leaves() && !re.awaitsRelease(m) {
 		return true
 	}
 	d := re.Decide(m)
