@@ -14,7 +14,7 @@ import (
 
 var (
 	errAnswersAgain = errors.New("it passes its check again, and stays if it passes the next one too")
-	errSeemsOffline = errors.New("it is kept until its provider answers, because the fault may be in the service's own network")
+	errSeemsOffline = errors.New(seam.SeemsOffline)
 )
 
 // A revocableDrain is what a drainingBackend has to know about a node that may return.

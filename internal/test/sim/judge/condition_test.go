@@ -150,9 +150,15 @@ func (d defect) spoil(c conditions.Condition) conditions.Condition {
 func (w *world) judgeReadiness(g *group) {
 	if g.shown.State != conditions.Ready || w.doesAsTold(g) {
 		g.trueAt = w.now
-	} else if w.now-g.trueAt > truthTime {
+	} else if w.now-g.trueAt > truthTime && !w.awaitsFirstCheck(g) {
 		w.charge(falselyReady, "%s: %v", g.shown.Message, w.machines)
 	}
+}
+
+// awaitsFirstCheck reports whether a group has a silent machine that a new process may not have checked yet.
+func (w *world) awaitsFirstCheck(g *group) bool {
+	isSilent := func(m *machine) bool { return m.isBilled() && !w.reachable(m) }
+	return w.now-w.process.startedAt < checkTime && g.count(isSilent) > 0
 }
 
 // doesAsTold reports whether the commands of a group serve, or have ended if it is a task.
@@ -344,6 +350,9 @@ func TestRareConditions(t *testing.T) {
 		"a deploy comes just as a drain is taken back":        1433302,
 		"both ranks are gone, and one is missed only later":   1434091,
 		"founders are taken back before any has started":      1434468,
+		"a head is lost while the credentials have expired":   1435039,
+		"a worker is lost while the credentials have expired": 1435062,
+		"a restored store does not know that its head hangs":  1435193,
 	} {
 		t.Run(name, func(t *testing.T) { require.Empty(t, play(t, conditionStories.Example(number), nil).first) })
 	}
