@@ -54,6 +54,7 @@ func (s site) command(fsys fs.FS, code string) *exec.Cmd {
 	}
 	// A sync shows nothing here, and would wait for the writes of all other tests.
 	prologue := "set -f; umask 077; sync() { :; }; home=$PWD store=. files=$PWD/work program_files=" + digest + "\n"
+	prologue += `say() { printf 'said: %s\n' "$*"; }` + "\n"
 	cmd := exec.Command(s.shell[0], slices.Concat(s.shell[1:], []string{"-c", prologue + compact(installSource) + code})...)
 	cmd.Dir, cmd.SysProcAttr = s.dir, &syscall.SysProcAttr{Setpgid: true}
 	return cmd
@@ -65,6 +66,7 @@ func (s site) install(fsys fs.FS) string {
 	log, err := s.command(fsys, "install_files").CombinedOutput()
 	require.NoError(s.t, err, "%s", log)
 	assert.NoDirExists(s.t, filepath.Join(s.dir, ".swactor-stage"))
+	assert.NotContains(s.t, string(log), "members: ", "only say marks a line, which keeps it out of the output of a task")
 	return string(log)
 }
 
