@@ -5,7 +5,7 @@ go 1.27.0
 require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270109012040-3c4c97681c76
+	github.com/swactor/provisioning v0.0.0-20270109012721-36ad67dcfcb1
 	golang.org/x/time v0.16.0
 )
 
