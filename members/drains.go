@@ -135,8 +135,8 @@ func awaitReturns(ctx context.Context, c *provisioning.Controller, keys []provis
 		return nil
 	}
 	awaitsCall := func(key provisioning.ExternalKey) bool {
-		record, exists := c.Driver().Node(key.Node)
-		return exists && record.Attempt == key.Attempt && record.Pending != nil && lifecycle.FromRecord(&record).Leave.Requested
+		n := lifecycle.InSlot(c.Driver(), key.Node)
+		return n.Key == key && n.HasCall && n.Leave.Requested
 	}
 	for {
 		if err := c.WaitStored(ctx); err != nil {
