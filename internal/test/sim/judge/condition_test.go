@@ -353,6 +353,7 @@ func TestRareConditions(t *testing.T) {
 		"a head is lost while the credentials have expired":   1435039,
 		"a worker is lost while the credentials have expired": 1435062,
 		"a restored store does not know that its head hangs":  1435193,
+		"a member reboots with a list that lacks a new one":   1436048,
 	} {
 		t.Run(name, func(t *testing.T) { require.Empty(t, play(t, conditionStories.Example(number), nil).first) })
 	}

@@ -175,7 +175,8 @@ func (w *world) askAndObey(m *machine, report memberReport) time.Duration {
 
 func (w *world) beginChange(m *machine) {
 	if !w.cluster.hasChangeCommand(m.group.role) {
-		if m.applied = m.have; m.group.role == quorumRole { // its command watches the file
+		isFromEarlierBoot := strings.HasSuffix(m.have, "-disk")                   // and the manual says not to act on such a list
+		if m.applied = m.have; m.group.role == quorumRole && !isFromEarlierBoot { // its command watches the file
 			w.prune(m)
 		}
 	} else if m.command != nil && !m.setsUp() && m.applied != m.have {
