@@ -96,6 +96,7 @@ type conditionLedger struct {
 
 	workedAt     map[*machine]time.Duration // when each machine was last seen to work
 	restartingAt map[*machine]time.Duration // when each machine was last seen to start or stop its command
+	retainedAt   time.Duration              // when the shape in force last lacked the group
 }
 
 // noteDrainCall records a drain that no machine shows. The service cannot tell a machine that is gone from one that is
@@ -179,6 +180,8 @@ func (w *world) doesAsTold(g *group) bool {
 func (w *world) judgeProgress(g *group) {
 	if w.noteGains(g) || g.shown.State != conditions.Progressing || w.runsTask() {
 		g.gainedAt = w.now
+	} else if g.shown.Reason == conditions.ServiceOutage && w.during(networkCut) { // the time limit of a boot stands still
+		g.gainedAt += assess.Interval
 	}
 	passing := g.count(func(m *machine) bool { return w.passesCheck(m) && w.reachable(m) }) // so the end of a cut is a recovery
 	if g.gainedAt == w.now || passing > g.passing || g.count(w.isAtStep) > 0 {
@@ -203,11 +206,15 @@ func (w *world) judgeProgress(g *group) {
 }
 
 // awaitsTolerance reports whether a machine has stopped working less than its tolerance ago, while at least half of its group
-// works. The manual counts that as progress. A new process may have to begin the tolerance again. A machine is not suspected
-// for a restart of its command, so if it falls silent during one, its tolerance begins only with that silence.
+// works. The manual counts that as progress. A new process may have to begin the tolerance again, and so does a group that is
+// put back into the shape. A machine is not suspected for a restart of its command, so if it falls silent during one, its
+// tolerance begins only with that silence.
 func (w *world) awaitsTolerance(g *group) (waits bool) {
 	if g.workedAt == nil {
 		g.workedAt, g.restartingAt = map[*machine]time.Duration{}, map[*machine]time.Duration{}
+	}
+	if p := w.process; p != nil && p.controller.Driver().StatusOf(g.spec.GroupID).Retained {
+		g.retainedAt = w.now
 	}
 	working := 0
 	for _, m := range g.rented {
@@ -218,7 +225,7 @@ func (w *world) awaitsTolerance(g *group) (waits bool) {
 			g.workedAt[m] = w.now
 			working++
 		} else if workedAt, hasWorked := g.workedAt[m]; hasWorked && w.process != nil {
-			since := max(workedAt, w.process.startedAt)
+			since := max(workedAt, w.process.startedAt, g.retainedAt)
 			if !w.reachable(m) {
 				since = max(since, g.restartingAt[m])
 			}
@@ -354,6 +361,8 @@ func TestRareConditions(t *testing.T) {
 		"a worker is lost while the credentials have expired": 1435062,
 		"a restored store does not know that its head hangs":  1435193,
 		"a member reboots with a list that lacks a new one":   1436048,
+		"founders are cut off, and some never come back":      1437049,
+		"a member is gone when its group is put back":         1437249,
 	} {
 		t.Run(name, func(t *testing.T) { require.Empty(t, play(t, conditionStories.Example(number), nil).first) })
 	}
