@@ -11,8 +11,8 @@ require (
 	github.com/prometheus/common v0.75.0
 	github.com/prometheus/prometheus v0.317.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270109021106-81a9304ed189
-	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270109021106-81a9304ed189
+	github.com/swactor/provisioning v0.0.0-20270109060600-05094373ae6a
+	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270109060600-05094373ae6a
 )
 
 require (

@@ -4,7 +4,7 @@ go 1.27.0
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270109021106-81a9304ed189
+	github.com/swactor/provisioning v0.0.0-20270109060600-05094373ae6a
 	go.etcd.io/bbolt v1.5.1
 	golang.org/x/sys v0.51.0
 	pgregory.net/rapid v1.3.0

@@ -5,7 +5,7 @@ go 1.27.0
 require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270109021106-81a9304ed189
+	github.com/swactor/provisioning v0.0.0-20270109060600-05094373ae6a
 	golang.org/x/time v0.16.0
 )
 

@@ -4,8 +4,8 @@ go 1.27.0
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270109021106-81a9304ed189
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270109021106-81a9304ed189
+	github.com/swactor/provisioning v0.0.0-20270109060600-05094373ae6a
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270109060600-05094373ae6a
 )
 
 require (

@@ -8,8 +8,8 @@ replace github.com/swactor/provisioning/contrib/boltstore => ../../contrib/bolts
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270109021106-81a9304ed189
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270109021106-81a9304ed189
+	github.com/swactor/provisioning v0.0.0-20270109060600-05094373ae6a
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270109060600-05094373ae6a
 )
 
 require (
