@@ -33,25 +33,25 @@ func TestChangesOfAProgram(t *testing.T) {
 	head := clusterSetting{roles: []role{headRole, workerRole}, programs: bareBoots, restoresPrograms: true}
 	playDrills(t, []drill{
 		{
-			name: "a restore forgets that a bad program was taken back", cluster: quorum, size: 3, shows: olderProgram,
+			name: "a restore forgets that a bad program was taken back", story: clusterOf(quorum, 3), shows: []incident{olderProgram},
 			steps: []step{{incident: "program that exits at once", pick: 1, lasts: 2 * time.Minute},
 				{wait: time.Minute, incident: "restore", lasts: 3 * time.Minute}},
 		},
 		{
-			name: "a restore forgets a bad program", cluster: head, shows: confirmedProgram,
+			name: "a restore forgets a bad program", story: clusterOf(head, 1, 1), shows: []incident{confirmedProgram},
 			steps: []step{{incident: "restore", lasts: 2 * time.Minute}, {incident: "program that exits at once", pick: 4, lasts: 12 * time.Minute}},
 		},
 		{
-			name: "a correction needs a majority that has the bad program", cluster: quorum, size: 3, shows: correction,
+			name: "a correction needs a majority that has the bad program", story: clusterOf(quorum, 3), shows: []incident{correction},
 			steps: []step{{incident: "program that never serves", pick: 4, lasts: 6 * time.Minute},
 				{wait: time.Minute, incident: "restart together"}, {wait: 2 * time.Minute, incident: "reboot of all"}},
 		},
 		{
-			name: "a restart meets a check that has stopped working and a member that is off", cluster: quorum, size: 3, shows: restartInPlace,
+			name: "a restart meets a check that has stopped working and a member that is off", story: clusterOf(quorum, 3), shows: []incident{restartInPlace},
 			steps: []step{{incident: "one that is off", lasts: 4 * time.Minute}, {incident: "check that stops working", lasts: 4 * time.Minute}, {incident: "restart"}},
 		},
 		{
-			name: "a bad program meets a check that has stopped working", cluster: quorum, size: 3, shows: correction,
+			name: "a bad program meets a check that has stopped working", story: clusterOf(quorum, 3), shows: []incident{correction},
 			steps: []step{{incident: "check that stops working", lasts: time.Minute}, {incident: "program that exits at once", pick: 4, lasts: 10 * time.Minute}},
 		},
 	})

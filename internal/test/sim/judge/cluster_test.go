@@ -23,7 +23,7 @@ import (
 
 func TestProp_Clusters(t *testing.T) {
 	if *onlyStory == 0 && *storyCount == 0 {
-		t.Run("drills", func(t *testing.T) { playDrills(t, drills) })
+		t.Run("drills", func(t *testing.T) { playDrills(t, quorumDrills) })
 	}
 	t.Run("drawn", func(t *testing.T) {
 		played := judge(t, clusterStories, length{full: 1000, short: 7}, clusterOffences)

@@ -137,8 +137,8 @@ func (w *world) judgeFounderErased(m *machine) {
 func TestPlannedStopsBehindAProxy(t *testing.T) {
 	cluster := clusterSetting{roles: []role{quorumRole, workerRole}, workersReload: true, programs: bareBoots}
 	playDrills(t, []drill{
-		{name: "a drain", cluster: cluster, size: 3, shows: proxiedLeave, steps: []step{{wait: 10 * time.Minute, incident: "drain of a group"}}},
-		{name: "a new image", cluster: cluster, size: 3, shows: proxiedLeave, steps: []step{{wait: 10 * time.Minute, incident: "good image"}}},
+		{name: "a drain", story: clusterOf(cluster, 3, 1), shows: []incident{proxiedLeave}, steps: []step{{wait: 10 * time.Minute, incident: "drain of a group"}}},
+		{name: "a new image", story: clusterOf(cluster, 3, 1), shows: []incident{proxiedLeave}, steps: []step{{wait: 10 * time.Minute, incident: "good image"}}},
 	})
 }
 

@@ -19,7 +19,7 @@ import (
 
 func TestProp_WorkersThatNeedAHead(t *testing.T) {
 	if *onlyStory == 0 && *storyCount == 0 {
-		t.Run("drills", playHeadDrills)
+		t.Run("drills", func(t *testing.T) { playDrills(t, headDrills) })
 	}
 	t.Run("drawn", func(t *testing.T) {
 		played := judge(t, headStories, length{full: 1000, short: 5}, headOffences)

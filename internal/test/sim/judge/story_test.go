@@ -74,6 +74,7 @@ type step struct {
 	incident incident
 	pick     int // chooses a group, machine, count or variant
 	lasts    time.Duration
+	act      func(*world, step) bool // in a drill, for an incident that no list has
 }
 
 // groupStories have groups of a fixed size, whose agents find their own jobs.

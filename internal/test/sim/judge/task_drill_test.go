@@ -4,105 +4,83 @@
 
 package judge
 
-import (
-	"testing"
-	"time"
-
-	"github.com/stretchr/testify/require"
-
-	"github.com/swactor/provisioning"
-)
+import "time"
 
 // In these drills, three machines work for six minutes, and the first step comes in the middle of that.
-var taskDrills = []struct {
-	name string
-	task taskSetting
-	// isSlow gives the machines the script of an earlier release, which takes seconds to get an order.
-	isSlow bool
-	steps  []step
-	shows  incident // besides its steps
-}{
+var taskDrills = []drill{
 	{
-		name: "a drain of a gang that checkpoints", task: taskSetting{isGang: true, program: program{ending: succeeds, checkpoints: true}},
-		isSlow: true, steps: []step{{incident: "retire"}},
-		shows: checkpointExit,
+		name:  "a drain of a gang that checkpoints",
+		story: taskOf(taskSetting{isGang: true, program: program{ending: succeeds, checkpoints: true}}, 3).with(earlierScript),
+		steps: []step{{incident: "retire"}},
+		shows: []incident{checkpointExit},
 	},
 	{
-		name: "a drain beside a leader that checkpoints", task: taskSetting{isGang: true, hasLeader: true, program: program{ending: succeeds, checkpoints: true}},
-		isSlow: true, steps: []step{{incident: "retire"}},
-		shows: checkpointExit,
+		name:  "a drain beside a leader that checkpoints",
+		story: taskOf(taskSetting{isGang: true, hasLeader: true, program: program{ending: succeeds, checkpoints: true}}, 3).with(earlierScript),
+		steps: []step{{incident: "retire"}},
+		shows: []incident{checkpointExit},
 	},
 	{
-		name: "a deploy after the first share", task: taskSetting{program: program{ending: succeeds},
-			atExit: step{incident: "deploy", wait: 8 * time.Second, lasts: time.Minute}},
+		name: "a deploy after the first share",
+		story: taskOf(taskSetting{program: program{ending: succeeds},
+			atExit: step{incident: "deploy", wait: 8 * time.Second, lasts: time.Minute}}, 3),
 		steps: []step{{incident: "reload"}},
-		shows: sharesSuccess,
+		shows: []incident{sharesSuccess},
 	},
 	{
-		name: "a retry of shares that have failed in part", task: taskSetting{maxRestarts: 1, program: program{ending: failsInOneSlot}},
+		name:  "a retry of shares that have failed in part",
+		story: taskOf(taskSetting{maxRestarts: 1, program: program{ending: failsInOneSlot}}, 3),
 		steps: []step{{incident: "retry"}},
-		shows: keptShare,
+		shows: []incident{keptShare},
 	},
 	{
-		name: "a gang with a sidecar that fails", task: taskSetting{isGang: true, hasSidecar: true, maxRestarts: 1, program: program{ending: failsInOneSlot}},
-		shows: releasedHead,
+		name:  "a gang with a sidecar that fails",
+		story: taskOf(taskSetting{isGang: true, hasSidecar: true, maxRestarts: 1, program: program{ending: failsInOneSlot}}, 3),
+		shows: []incident{releasedHead},
 	},
 	{
-		name: "a drain of a sidecar", task: taskSetting{isGang: true, hasSidecar: true, program: program{ending: succeeds}},
+		name:  "a drain of a sidecar",
+		story: taskOf(taskSetting{isGang: true, hasSidecar: true, program: program{ending: succeeds}}, 3),
 		steps: []step{{incident: "drain of a group"}},
-		shows: gangSuccess,
+		shows: []incident{gangSuccess},
 	},
 	{
-		name: "a task that takes too long", task: taskSetting{maxDuration: 25 * time.Minute, program: program{ending: hangsInOneSlot}},
+		name:  "a task that takes too long",
+		story: taskOf(taskSetting{maxDuration: 25 * time.Minute, program: program{ending: hangsInOneSlot}}, 3),
 		steps: []step{{wait: 10 * time.Minute, incident: "deploy", lasts: time.Minute}},
-		shows: timeFailure,
+		shows: []incident{timeFailure},
 	},
 	{
-		name: "a share that lasts far longer than the others", task: taskSetting{maxDuration: 30 * time.Minute, program: program{ending: hangsInOneSlot}},
-		shows: timeFailure,
+		name:  "a share that lasts far longer than the others",
+		story: taskOf(taskSetting{maxDuration: 30 * time.Minute, program: program{ending: hangsInOneSlot}}, 3),
+		shows: []incident{timeFailure},
 	},
 	{
-		name: "a sidecar that ignores SIGTERM", task: taskSetting{isGang: true, hasSidecar: true, hasLeader: true, program: program{ending: succeeds},
-			atExit: step{incident: "sidecar that never stops"}},
-		shows: troubledExit,
+		name: "a sidecar that ignores SIGTERM",
+		story: taskOf(taskSetting{isGang: true, hasSidecar: true, hasLeader: true, program: program{ending: succeeds},
+			atExit: step{incident: "sidecar that never stops"}}, 3),
+		shows: []incident{troubledExit},
 	},
 	{
-		name: "a job that crashes its sidecar", task: taskSetting{isGang: true, hasSidecar: true, maxRestarts: 1, maxDuration: 20 * time.Minute, program: program{ending: crashesItsHead}},
-		shows: programFailure,
+		name:  "a job that crashes its sidecar",
+		story: taskOf(taskSetting{isGang: true, hasSidecar: true, maxRestarts: 1, maxDuration: 20 * time.Minute, program: program{ending: crashesItsHead}}, 3),
+		shows: []incident{programFailure},
 	},
 	{
-		name: "a head that nobody repairs", task: taskSetting{hasSidecar: true, headImage: refused, maxDuration: 6 * time.Minute, program: program{ending: succeeds}},
-		shows: timeFailure,
+		name:  "a head that nobody repairs",
+		story: taskOf(taskSetting{hasSidecar: true, headImage: refused, maxDuration: 6 * time.Minute, program: program{ending: succeeds}}, 3),
+		shows: []incident{timeFailure},
 	},
 	{
-		name: "a service that ends for good", task: taskSetting{hasSidecar: true, hasTimers: true, maxDuration: 6 * time.Minute, program: program{ending: succeeds}},
+		name:  "a service that ends for good",
+		story: taskOf(taskSetting{hasSidecar: true, hasTimers: true, maxDuration: 6 * time.Minute, program: program{ending: succeeds}}, 3),
 		steps: []step{{incident: endOfService}},
-		shows: unknownResult,
+		shows: []incident{unknownResult},
 	},
 	{
-		name: "a restore after the end", task: taskSetting{isGang: true, keepsResults: true, program: program{ending: succeeds}},
+		name:  "a restore after the end",
+		story: taskOf(taskSetting{isGang: true, keepsResults: true, program: program{ending: succeeds}}, 3),
 		steps: []step{{incident: "restore after the end"}},
-		shows: restoredResult,
+		shows: []incident{restoredResult},
 	},
-}
-
-func playTaskDrills(t *testing.T) {
-	for _, d := range taskDrills {
-		t.Run(d.name, func(t *testing.T) {
-			d.task.image, d.task.program.length = sound, 6*time.Minute
-			s := newTaskStory(setting{seed: 4, unreachable: provisioning.ClassNotStarted, expired: provisioning.ClassRejected, dialTimeout: time.Second},
-				&d.task, 3, d.task.hasSidecar)
-			s.cluster.warmUp, s.cluster.reportsNews, s.steps = 4*time.Minute, !d.isSlow, d.steps
-			s.incidents = boundIncidents
-			v := play(t, s, nil)
-			if *logs {
-				play(t, s, t.Output())
-			}
-			require.Empty(t, v.first)
-			require.Positive(t, v.seen[d.shows], d.shows)
-			for _, s := range d.steps {
-				require.Positive(t, v.seen[s.incident], s.incident)
-			}
-		})
-	}
 }

@@ -21,7 +21,7 @@ import (
 
 func TestProp_Tasks(t *testing.T) {
 	if *onlyStory == 0 && *storyCount == 0 {
-		t.Run("drills", playTaskDrills)
+		t.Run("drills", func(t *testing.T) { playDrills(t, taskDrills) })
 	}
 	t.Run("drawn", func(t *testing.T) {
 		played := judge(t, taskStories, length{full: 1000, short: 12}, taskOffences)
