@@ -59,7 +59,7 @@ PROOFS  := ./internal/test/sim/judge ./internal/test/sim/crash ./internal/test/s
 # whether the planted bugs still apply, and the judge with a group, a pool, a scaler and a cluster. The root package is
 # not among them, because its tests take a minute to compile with another tag.
 SAMPLES := ExampleTask_run TestExhaustiveStages TestCrashesCostNothing TestCrashesEndNoJob TestALostStoreCostsNoMember \
-           TestPlantedBugsAreFound TestProp_G16OverPhonehome TestProp_JobService TestProp_JobSystem TestProp_MembersThatReportNews
+           TestPlantedBugsAreFound TestProp_G16OverPhonehome TestProp_JobService TestProp_JobSystem TestProp_MembersWithAnEarlierScript
 SAMPLED := ./members ./members/internal/quorum $(PROOFS)
 # The shell files that make lint checks.
 SHELLCHECKED := .ci/run .ci/install $(wildcard phonehome/scripts/*.sh members/scripts/*.sh internal/supervise/shell/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh $(wildcard agents/*.sh) contrib/github/start.sh agents/gitea/start.sh \

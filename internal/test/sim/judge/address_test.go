@@ -64,7 +64,7 @@ func (w *world) machineAt(host string) *machine {
 
 // peersOf returns the machines in a member's list of its own group. A database knows them by name, whatever their addresses.
 func (w *world) peersOf(m *machine) []*machine {
-	peers := w.machinesIn(m.told["own"])
+	peers := w.machinesIn(m.model.Own)
 	for i, peer := range peers {
 		if peer.isFormerAddress() {
 			peers[i] = peer.movedTo
@@ -75,5 +75,5 @@ func (w *world) peersOf(m *machine) []*machine {
 
 // hasOldAddress reports whether the last list of a machine has an address that is no longer in use.
 func (w *world) hasOldAddress(m *machine) bool {
-	return slices.ContainsFunc(slices.Concat(w.machinesIn(m.told["own"]), w.machinesIn(m.told["needed"])), (*machine).isFormerAddress)
+	return slices.ContainsFunc(slices.Concat(w.machinesIn(m.model.Own), w.machinesIn(m.model.Needed)), (*machine).isFormerAddress)
 }

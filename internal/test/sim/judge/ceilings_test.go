@@ -61,7 +61,7 @@ var measured = map[string]measurement{
 	"G16OverPhonehome":           {120, nil},
 	"JobService":                 {120, counts{briefTrial: 7}},
 	"JobThatEndsEachAgent":       {40, counts{briefTrial: 2}},
-	"MembersThatReportNews":      {150, counts{slowCommand: 17, loneMember: 7, unseenFailure: 2, stuckShards: 1}},
+	"MembersWithAnEarlierScript": {150, counts{slowCommand: 17, loneMember: 7, unseenFailure: 2, stuckShards: 1}},
 	"NamedAgents":                {60, counts{briefTrial: 3}},
 	"PostponedStops/pool":        {25, nil},
 	"PostponedStops/scaler":      {25, counts{briefTrial: 4}},

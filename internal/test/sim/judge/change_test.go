@@ -180,7 +180,7 @@ var changeStories = rapid.Custom(func(t *rapid.T) story {
 
 func (s *story) usePrograms(origin programOrigin) {
 	s.incidents, s.abrupt = changeIncidents, false
-	s.cluster.programs, s.cluster.reportsNews = origin, true
+	s.cluster.programs = origin
 	for i := range s.groups {
 		if origin == bareBoots {
 			s.groups[i].Boot = members.Boot(members.Commands{})

@@ -29,24 +29,23 @@ func TestProp_Clusters(t *testing.T) {
 		played := judge(t, clusterStories, length{full: 1000, short: 7}, clusterOffences)
 		played.hasIncidents(oneIn(100), clusterIncidents)
 		played.noteCases(slices.Sorted(maps.Keys(diskIncidents))...)
-		played.hasCases(oneIn(5), foundedDatabase, memberTurn, gangRound, destroyedDisk, returnedDisk)
+		played.hasCases(oneIn(5), foundedDatabase, memberTurn, gangRound, destroyedDisk, returnedDisk, newsReport, earlyAnswer)
 		played.hasCases(func(runs int) int { return runs / 20 * 4 }, workerRestart)
 		played.hasCases(oneIn(50), sickTurn, lostMajority, gangGivenBack, memberRestart, goodHandOver, failedHandOver, crashedHandOver,
 			calledToSwitchOn, calledToGiveUp, singleDatabase)
-		played.noteCases(blindTurn)
+		played.noteCases(blindTurn, curedCommand)
 	})
 }
 
-// The other stories of clusters have the script of an earlier release, so that their numbers stay valid.
-func TestProp_MembersThatReportNews(t *testing.T) {
-	played := judge(t, newsStories, length{full: 300, short: 2}, clusterOffences)
-	played.hasCases(oneIn(5), newsReport, earlyAnswer, foundedDatabase, memberTurn, gangRound)
-	played.noteCases(curedCommand)
+// A machine keeps its script until it reboots, so a service has to work with that of an earlier release too.
+func TestProp_MembersWithAnEarlierScript(t *testing.T) {
+	played := judge(t, earlierScriptStories, length{full: 300, short: 2}, clusterOffences)
+	played.hasCases(oneIn(5), earlierReport, foundedDatabase, memberTurn, gangRound)
 }
 
-var newsStories = rapid.Custom(func(t *rapid.T) story {
+var earlierScriptStories = rapid.Custom(func(t *rapid.T) story {
 	s := oneOf(t, clusterStories, founderStories, clusterStories).Draw(t, "cluster")
-	s.cluster.reportsNews = true
+	s.cluster.earlierScript = true
 	return s
 })
 
@@ -120,7 +119,7 @@ type clusterSetting struct {
 	passesEarly      bool          // a new member passes its check for some seconds, until it learns what it has to copy
 	handsOver        bool          // each member of a quorum has data of its own, and a leave command
 	switchesOver     bool          // the quorum is a primary with standbys, and has Switchover
-	reportsNews      bool          // the machines run the present script, and not that of an earlier release
+	earlierScript    bool          // the machines run the script of an earlier release until they reboot
 	addressesChange  bool          // of a machine with data, at each boot
 	keepsBackup      bool          // from the middle of the warm-up
 	restoresPrograms bool          // a backup has the programs too

@@ -7,13 +7,14 @@ package judge
 import (
 	"slices"
 	"time"
+
+	"github.com/swactor/provisioning/internal/supervise/scriptmodel"
 )
 
 // A command is one run of the software on a machine.
 type command struct {
 	founding   bool
-	given      string     // the variable with the addresses of the needed group
-	servers    []*machine // at those addresses
+	servers    []*machine // at the addresses that it got for the needed group
 	peers      []*machine // of its own group, when it started
 	startedAt  time.Duration
 	blindUntil time.Duration // it passes its check until then, although it has no data
@@ -34,9 +35,10 @@ type software struct {
 	command  *command  // nil unless the script takes it to run
 	database *database // on its disk, or nil
 	copiedAt time.Duration
-	shards   []shard // on its disk
-	replica  replica // on its disk, in a quorum with switchover
-	disk     scriptFiles
+	shards   []shard          // on its disk
+	replica  replica          // on its disk, in a quorum with switchover
+	model    scriptmodel.Loop // of its script
+	disk     programFiles
 	hasQuit  bool // its image has made its command crash
 }
 
@@ -48,15 +50,15 @@ type database struct {
 }
 
 func (w *world) startCommand(m *machine) {
-	c := &command{founding: m.told["founding"] == "1" || w.cluster.defect == alwaysFounds, given: m.told["needed"],
-		servers: w.machinesIn(m.told["needed"]), peers: w.peersOf(m),
+	c := &command{founding: m.model.IsFounding() || w.cluster.defect == alwaysFounds,
+		servers: w.machinesIn(m.model.Needed), peers: w.peersOf(m),
 		startedAt: w.now, warmAt: w.now + m.between(time.Second, 20*time.Second)}
 	if w.cluster.passesEarly && m.group.role == quorumRole && m.database == nil && !c.founding {
 		c.blindUntil = c.warmAt + m.between(20*time.Second, 29*time.Second)
 	}
 	m.command = c
 	w.judgeStart(m)
-	w.logf("%v starts its command; founding: %t, round: %q, peers: %v, servers: %v", m, c.founding, m.round, c.peers, c.servers)
+	w.logf("%v starts its command; founding: %t, round: %q, peers: %v, servers: %v", m, c.founding, m.model.Round, c.peers, c.servers)
 	if m.group.role == gangRole && m.index == 0 {
 		w.verdict.seen[gangRound]++
 	}
@@ -106,9 +108,7 @@ func (w *world) exitCommand(m *machine, status int) bool {
 	if w.noteExit(m); m.part != nil {
 		w.noteProgramExit(m.part)
 	}
-	if m.loop.isIdle {
-		w.wakeLoop(m, 0)
-	}
+	w.wakeLoop(m)
 	return true
 }
 
@@ -146,7 +146,7 @@ func (w *world) attendCommand(m *machine) {
 	case m.group.role.keepsData():
 		w.attendDatabase(m)
 	case m.group.role == gangRole && w.cluster.ranksExit:
-		if slices.ContainsFunc(m.command.peers, func(rank *machine) bool { return rank.round == m.round && !w.commandExists(rank) }) {
+		if slices.ContainsFunc(m.command.peers, func(rank *machine) bool { return rank.model.Round == m.model.Round && !w.commandExists(rank) }) {
 			w.crashCommand(m)
 		}
 	}
@@ -231,7 +231,7 @@ func (w *world) findDatabase(m *machine) {
 		}
 		g.databases = append(g.databases, m.database)
 	default:
-		for _, peer := range w.machinesIn(m.told["own"]) {
+		for _, peer := range w.machinesIn(m.model.Own) {
 			if w.votes(peer) && w.hasMajority(peer.database) {
 				m.database, m.copiedAt = peer.database, w.now+m.between(time.Second, 3*time.Minute)
 				return
@@ -249,7 +249,7 @@ func (w *world) applyChange(m *machine) bool {
 		return w.promoteOrphan(m)
 	}
 	if m.group.role == workerRole {
-		m.command.servers = w.machinesIn(m.told["needed"])
+		m.command.servers = w.machinesIn(m.model.Needed)
 		return true
 	}
 	return w.now < m.command.blindUntil || w.prune(m) // a member that knows no database finds nothing to remove

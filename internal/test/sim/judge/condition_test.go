@@ -43,7 +43,7 @@ func TestProp_ConditionsAreTrue(t *testing.T) {
 }
 
 var conditionStories = rapid.Custom(func(t *rapid.T) story {
-	s := oneOf(t, deployStories, newsStories, taskStories, wayBackStories, clusterStories).Draw(t, "story")
+	s := oneOf(t, deployStories, earlierScriptStories, taskStories, wayBackStories, clusterStories).Draw(t, "story")
 	s.cluster.readsConditions = true
 	return s
 })
@@ -312,7 +312,7 @@ func (w *world) isAtStep(m *machine) bool {
 }
 
 func (w *world) startsOrStopsCommand(m *machine) bool {
-	starts := w.commandExists(m) && (!m.hasServed || m.command.setsUp || w.now-m.command.startedAt < truthTime)
+	starts := w.commandExists(m) && (!m.hasServed() || m.command.setsUp || w.now-m.command.startedAt < truthTime)
 	stops := m.isStopping() && m.health == running
 	return starts || stops
 }

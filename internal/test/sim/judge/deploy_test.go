@@ -34,7 +34,7 @@ const (
 	proxiedLeave  incident = "planned end of a machine behind a working proxy"
 )
 
-// flushTime is how long a slow command takes to stop. It is longer than stopLimit.
+// flushTime is how long a slow command takes to stop. It is longer than scriptmodel.StopLimit.
 const flushTime = 4 * time.Minute
 
 var deployIncidents = joined(incidents{killingProgram: shipCode(killsMachine)}, maps.Clone(changeIncidents))
@@ -75,8 +75,8 @@ func (w *world) judgeCanary(m *machine, next *code) {
 
 // timeToStop is called at the SIGTERM of a deploy or a round, and takes the time that the command would usually need.
 func (w *world) timeToStop(m *machine, usual time.Duration) time.Duration {
-	works := m.lastCheck == "passed" && w.passesCheck(m)
-	if m.command.flushes = works && m.round == "" && w.cluster.stopsSlowly; m.command.flushes {
+	works := m.hasPassed() && w.passesCheck(m)
+	if m.command.flushes = works && m.model.Round == "" && w.cluster.stopsSlowly; m.command.flushes {
 		w.verdict.seen[slowStop]++
 		return flushTime
 	}
@@ -128,7 +128,7 @@ func (w *world) judgeProxies(server *machine, kind incident) {
 // only an edit or a drain may cause that.
 func (w *world) judgeFounderErased(m *machine) {
 	isUnwanted := m.image != m.group.image || m.retired || !m.desired() || m.forgotten
-	if w.hasPrograms() && m.disk.fetched.digest != "" && !isUnwanted {
+	if w.hasPrograms() && m.model.HooksOf != "" && !isUnwanted {
 		w.charge(erasedByMistake, "%v is destroyed, and has data", m)
 	}
 }

@@ -87,7 +87,7 @@ var homePoolStories = poolStories.Filter(func(s story) bool { return s.phonesHom
 // doubtStories keep only the first steps of a story, because an outage makes it hours longer.
 var doubtStories = rapid.Custom(func(t *rapid.T) story {
 	random := rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "kind"), rapid.Uint64().Draw(t, "doubts"))) // rapid prefers the first values of a list
-	kind := anyOf(random, homeStories, homeStories, clusterStories, newsStories, switchoverStories, taskStories, homePoolStories, scalerStories, headStories)
+	kind := anyOf(random, homeStories, homeStories, clusterStories, earlierScriptStories, switchoverStories, taskStories, homePoolStories, scalerStories, headStories)
 	s := withDoubts(kind.Draw(t, "story"))
 	s.steps = s.steps[:min(len(s.steps), 8)]
 	for range 3 {

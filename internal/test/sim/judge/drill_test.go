@@ -86,7 +86,7 @@ func (s story) with(changes ...func(*story)) story {
 }
 
 // These are for story.with.
-func earlierScript(s *story) { s.cluster.reportsNews = false }
+func earlierScript(s *story) { s.cluster.earlierScript = true }
 
 func warmUpOf(d time.Duration) func(*story) { return func(s *story) { s.cluster.warmUp = d } }
 

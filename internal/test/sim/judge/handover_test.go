@@ -23,46 +23,24 @@ const (
 	newShard        incident = "shard that is created"
 )
 
-// A handOverState is what the script reports about the leave command.
-type handOverState string
-
-const (
-	handOverIdle    handOverState = "idle"
-	handOverRunning handOverState = "running"
-	handOverFailed  handOverState = "failed"
-	handOverDone    handOverState = "done"
-)
-
 // A handOverTry is one run of the leave command.
 type handOverTry struct {
-	from        *command // which has to run all the time
-	endsAt      time.Duration
-	isOvertaken bool // the turn in which it was started has ended
+	from   *command // which has to run all the time
+	endsAt time.Duration
 }
 
 // followTurn runs the leave command while it is this member's turn.
 func (w *world) followTurn(m *machine) {
-	switch {
-	case m.told["swactor_leave"] == "":
-		if m.try != nil {
-			m.try.isOvertaken = true
-		}
-		if m.handOver == handOverDone {
-			m.handOver = handOverIdle
-		}
-	case m.setsUp():
-	case m.command != nil && m.try == nil && m.handOver != handOverDone:
-		w.logf("%v begins its hand-over", m)
-		m.try = &handOverTry{from: m.command, endsAt: w.now + m.between(time.Second, longestHandOver)}
-		w.judgeBesideHandOver(m, "begins its hand-over")
-		if w.switchesOver() {
-			w.fence(m)
-		} else {
-			w.moveShard(m, m.try)
-		}
-		if m.handOver != handOverFailed {
-			m.handOver = handOverRunning
-		}
+	if !m.model.BeginHandover() {
+		return
+	}
+	w.logf("%v begins its hand-over", m)
+	m.try = &handOverTry{from: m.command, endsAt: w.now + m.between(time.Second, longestHandOver)}
+	w.judgeBesideHandOver(m, "begins its hand-over")
+	if w.switchesOver() {
+		w.fence(m)
+	} else {
+		w.moveShard(m, m.try)
 	}
 }
 
@@ -73,14 +51,8 @@ func (w *world) finishHandOver(m *machine) {
 	}
 	result := w.handOver(m)
 	w.logf("%v: a %s", m, result)
-	switch w.verdict.seen[result]++; {
-	case result != goodHandOver:
-		m.handOver = handOverFailed
-	case m.try.isOvertaken:
-		m.handOver = handOverIdle
-	default:
-		m.handOver = handOverDone
-	}
+	w.verdict.seen[result]++
+	m.model.FinishHandover(result == goodHandOver)
 	m.try = nil
 }
 
@@ -122,8 +94,8 @@ func (w *world) handOver(m *machine) incident {
 // fillShards creates shards on a member that serves and has few. A leave command stops that until the service takes its turn
 // back, and the member then has to hand over again.
 func (w *world) fillShards(m *machine) {
-	serves := m.group.handsOver && m.hasServed && w.votes(m)
-	isClosed := m.told["swactor_leave"] != "" || m.try != nil || m.leaving
+	serves := m.group.handsOver && m.hasServed() && w.votes(m)
+	isClosed := m.model.HasTurn() || m.try != nil || m.leaving
 	for serves && !isClosed && len(m.shards) < shardsPerMember {
 		w.verdict.seen[newShard]++
 		m.shards = append(m.shards, shard(w.verdict.seen[newShard]))

@@ -96,7 +96,7 @@ func (s *setting) generator(salt uint64) *rand.Rand { return rand.New(rand.NewPC
 func newHeadStory(setting setting, system *schedulerSetting, head role) story {
 	s := story{setting: setting, incidents: headIncidents}
 	s.phonesHome, s.checks, s.saysAlive, s.scheduler = true, true, true, system
-	s.cluster = &clusterSetting{roles: []role{scaledRole, head}, warmUp: 10 * time.Minute, reportsNews: true}
+	s.cluster = &clusterSetting{roles: []role{scaledRole, head}, warmUp: 10 * time.Minute}
 	s.pool = &poolSetting{jobGap: 8 * time.Minute, retry: provisioning.RetryPolicy{BootstrapTimeout: 10 * time.Minute, MaxRestartDelay: time.Minute}}
 	p := s.pool
 	p.Group, p.Max, p.JobsPerMachine, p.MaxJobTime, p.IdleTime = provisioning.NodeGroupID(scaledRole), 2, 1, time.Hour, 10*time.Minute

@@ -218,7 +218,7 @@ func explain(t *testing.T, s story, offences []offence) {
 
 func TestProp_StoriesRepeat(t *testing.T) {
 	for stories, runs := range map[*rapid.Generator[story]]int{groupStories: 5, homeStories: 1, poolStories: 2, agentStories: 1, capStories: 1, routedStories: 1,
-		namerStories: 1, imageStories(poolStories, flaky): 1, withReserve(poolStories): 1, clusterStories: 1, newsStories: 1, wayBackStories: 1, switchoverStories: 1, changeStories: 2, headStories: 2, taskStories: 3, boundStories: 1, queueStories(false): 1, queueStories(true): 1, doubtStories: 3} {
+		namerStories: 1, imageStories(poolStories, flaky): 1, withReserve(poolStories): 1, clusterStories: 1, earlierScriptStories: 1, wayBackStories: 1, switchoverStories: 1, changeStories: 2, headStories: 2, taskStories: 3, boundStories: 1, queueStories(false): 1, queueStories(true): 1, doubtStories: 3} {
 		for number := range cmp.Or(*storyCount, runs) {
 			var first, second strings.Builder
 			transcribe(t, stories.Example(number), &first)

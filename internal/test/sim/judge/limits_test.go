@@ -332,7 +332,7 @@ type rareLimit struct {
 var harmlessOffences = []offence{partialGang, purposeless, starvation, lostToTrouble, surplusRent}
 
 var rareLimits = []rareLimit{
-	{[]string{"MembersThatReportNews", "ConditionsAreTrue"}, []int{100115}, partialGang,
+	{[]string{"MembersWithAnEarlierScript", "ConditionsAreTrue"}, []int{100115}, partialGang,
 		"A rank vanishes as it boots. Lists can lag, so that shows only after 16 minutes. Three tries at a quota follow."},
 	{[]string{"FailingAgents"}, []int{200259}, purposeless,
 		"An agent lingers after its job while those of the new image never connect, so nothing settles the doubt."},

@@ -1,6 +1,6 @@
 //go:build proof
 
-// This file follows the part of the script that fetches a program, takes over its hooks, and installs it at a start.
+// This file has the programs on the disk of a member: it fetches and installs them for the script, and runs their code.
 
 package judge
 
@@ -10,7 +10,6 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"regexp"
-	"strconv"
 	"time"
 )
 
@@ -20,42 +19,25 @@ const (
 	refusedCheck incident = "new check that fails beside an old one that passes"
 )
 
-// A download is a build as a machine has fetched it. Its zero value stands for the commands of the BootSpec.
-type download struct {
-	build
-	digest string
-}
-
-// programFiles are what the script keeps on the disk about programs.
+// programFiles are the programs on the disk of a machine. An empty build stands for the commands of the BootSpec.
 type programFiles struct {
-	fetched   download // whose hooks are in force
-	checked   download // whose health check counts
-	release   string   // of the last start
-	installed *code    // likewise, or nil
-	setUp     *code    // whose setup has succeeded last, or nil
+	fetched   build // whose hooks are in force
+	checked   build // whose health check counts
+	installed *code // at the last start, or nil
+	setUp     *code // whose setup has succeeded last, or nil
 }
 
-// fetcher has the variables of the script that concern a fetch.
-type fetcher struct {
-	fetches       bool
-	failedFetches int // in a row
-}
-
-// beginFetch gets the program of the last answer in the background. A failure is repeated in the next interval.
+// beginFetch gets the program that the script wants in the background.
 func (w *world) beginFetch(m *machine) {
-	digest := m.told["swactor_program"]
-	if digest == "" || digest == m.disk.fetched.digest {
-		m.failedFetches = 0
-		return
-	}
-	if m.fetches || m.failedFetches > 0 && !m.loop.due {
+	digest := m.model.ProgramToFetch()
+	if digest == "" || m.fetches {
 		return
 	}
 	m.fetches = true
 	w.inThisBoot(m, m.between(time.Second, 15*time.Second), func() {
-		if m.fetches = false; w.loops(m) && digest == m.told["swactor_program"] {
+		if m.fetches = false; w.loops(m) && digest == m.model.Told["swactor_program"] {
 			w.finishFetch(m, digest)
-			w.wakeLoop(m, 0)
+			w.wakeLoop(m)
 		}
 	})
 }
@@ -70,11 +52,11 @@ func (w *world) finishFetch(m *machine, digest string) {
 	switch {
 	case status == http.StatusNotFound, status == http.StatusOK && w.cannotFetch(m):
 		w.verdict.seen[failedFetch]++
-		m.failedFetches++
+		m.model.FailedFetches++
 	case status == http.StatusOK:
-		m.disk.fetched, m.failedFetches, m.loop.tried = download{m.group.buildIn(words), digest}, 0, ""
-		w.logf("%v has fetched %v", m, m.disk.fetched.build)
-		if !m.hasStarted {
+		m.disk.fetched = m.group.buildIn(words)
+		w.logf("%v has fetched %v", m, m.disk.fetched)
+		if m.model.TakeHooks(digest); m.model.CheckOf == digest {
 			m.disk.checked = m.disk.fetched
 		}
 	}
@@ -103,13 +85,14 @@ func (w *world) hasWorkingCheck(m *machine) bool {
 	}
 	if !m.hooksOf(m.disk.fetched).failsCheck {
 		m.disk.checked = m.disk.fetched
+		m.model.TakeCheck()
 	} else if !m.hasBrokenCheck() {
 		w.verdict.seen[refusedCheck]++
 	}
 	return !m.hasBrokenCheck()
 }
 
-func (m *machine) hooksOf(d download) *hooks { return cmp.Or(d.hooks, m.group.hooks[0]) }
+func (m *machine) hooksOf(b build) *hooks { return cmp.Or(b.hooks, m.group.hooks[0]) }
 
 func (m *machine) hasBrokenCheck() bool { return m.hooksOf(m.disk.checked).failsCheck }
 
@@ -118,24 +101,26 @@ func (w *world) changeFails(m *machine) bool {
 	return w.during(failingChanges) || w.hasPrograms() && m.hooksOf(m.disk.fetched).failsChange
 }
 
-// hasNewRelease reports whether the next start installs the program that was fetched last.
-func (m *machine) hasNewRelease() bool {
-	release := m.told["swactor_release"]
-	return release != "" && release != m.disk.release && m.told["swactor_program"] == m.disk.fetched.digest
+// hasCommand is false for a machine that still waits for its first program.
+func (w *world) hasCommand(m *machine) bool {
+	return m.disk.installed != nil || w.cluster.programs != bareBoots
 }
 
-// install chooses the code for a start, and reports whether the machine has any.
-func (w *world) install(m *machine) bool {
-	switch {
-	case m.hasNewRelease():
-		w.judgeInstallation(m, m.disk.fetched.code)
-		m.disk.release, m.disk.installed = m.told["swactor_release"], m.disk.fetched.code
-		m.rest, m.wary = 0, 0
-	case m.disk.installed == nil && w.cluster.programs != bareBoots:
-		w.judgeInstallation(m, m.group.codes[0])
-		m.disk.installed = m.group.codes[0]
+// install chooses the code for a start.
+func (w *world) install(m *machine) {
+	next := m.group.codes[0]
+	if m.model.HasNewRelease() {
+		next = m.disk.fetched.code
+	} else if m.disk.installed != nil {
+		return
 	}
-	return m.disk.installed != nil
+	w.judgeInstallation(m, next)
+	m.disk.installed = next
+}
+
+func (m *machine) needsSetup() bool {
+	code := m.disk.installed
+	return code != nil && code.hasSetup && m.disk.setUp != code
 }
 
 // runCode lets a command that has just been started begin with its setup, and show its bug.
@@ -149,14 +134,14 @@ func (w *world) runCode(m *machine) {
 		})
 	}
 	var setup time.Duration
-	if c.bug = code.bugOn(m); code.hasSetup && m.disk.setUp != code {
+	if c.bug = code.bugOn(m); m.needsSetup() {
 		setup, c.setsUp = m.between(time.Second, 3*time.Minute), true
 		c.warmAt, c.blindUntil = c.warmAt+setup, 0
 	}
 	if c.setsUp && c.bug != failsSetup {
 		whileItRuns(setup, func() {
 			c.setsUp, m.disk.setUp = false, code
-			w.wakeLoop(m, 0)
+			w.wakeLoop(m)
 		})
 	}
 	switch exit := func() { w.exitCommand(m, 1) }; c.bug {
@@ -171,23 +156,3 @@ func (w *world) runCode(m *machine) {
 }
 
 func (m *machine) setsUp() bool { return m.command != nil && m.command.setsUp }
-
-// programNews has the fields of a report that concern programs.
-type programNews struct {
-	release, program, check string
-	setsUp                  bool
-	failed                  int
-}
-
-func (m *machine) programNews() programNews {
-	return programNews{m.disk.release, m.disk.fetched.digest, m.disk.checked.digest, m.setsUp(), m.failedFetches}
-}
-
-func (n programNews) addTo(form memberReport) {
-	form.Set("release", n.release)
-	form.Set("program", n.program)
-	form.Set("check", n.check)
-	if form.Set("failed", strconv.Itoa(n.failed)); n.setsUp {
-		form.Set("setup", "1")
-	}
-}

@@ -1,7 +1,7 @@
 //go:build proof
 
-// This file follows the script of package members line by line, and speaks to its real handler. It has the loop that
-// reports once in each interval, and member_loop_test.go has the present one.
+// This file runs the model of package scriptmodel on the machines of a cluster. The model decides what the script reports
+// and does, and the judge plays its processes and its network. The requests go to the real handler of package members.
 
 package judge
 
@@ -11,184 +11,107 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/internal/supervise/scriptmodel"
 )
 
+const memberInterval = scriptmodel.Interval
+
+// These are counted in verdict.seen.
 const (
-	memberInterval = 5 * time.Second
-	checkLimit     = 10 * time.Second // of a health command
-	stopLimit      = 2 * time.Minute  // from SIGTERM to SIGKILL
+	newsReport    incident = "report between two intervals"
+	earlyAnswer   incident = "held report that ends with a new order"
+	earlierReport incident = "report from the script of an earlier release"
+	curedCommand  incident = "restart of a command that fails its checks"
 )
 
-// member has the variables of the script. It counts time in reports.
+// member has the processes of the script other than its command. An instant of 0 means that the process does not run.
 type member struct {
-	loaded bool
-	told   map[string]string // the variables that the service has set
+	loaded bool // the script runs
+	isIdle bool // otherwise it waits for a check, or for its command to stop
+	idles  int  // counts its waits, so that only the last one is ended
 
-	hasStarted, hasServed bool
-	rebooted              bool // the command has been started in an earlier boot
-	lastCheck             string
-	exits, status         int
-	round, have, applied  string
-	changing              string // the version that the change command applies, or ""
-
-	handOver handOverState // empty until its first try
-	try      *handOverTry  // or nil
-
-	rest, wary, waited int
-
-	wasStopped bool // by an order, and has not passed a check since
-	loop       loop
-	fetcher
+	probeEndsAt, changeEndsAt time.Duration
+	try                       *handOverTry // or nil
+	fetches                   bool
 }
 
-// scriptFiles are what the script keeps on the disk.
-type scriptFiles struct {
-	hasStarted, hasServed bool
-	isDone                bool
-	hasData               bool // so it stays armed in a drain
-	round                 string
-	list                  string
-	programFiles
-}
-
-// recall continues where an earlier boot has ended.
-func (m *machine) recall() {
-	m.told = map[string]string{}
-	if !m.disk.hasStarted {
-		return
-	}
-	m.hasStarted, m.rebooted, m.hasServed, m.round = true, true, m.disk.hasServed, m.disk.round
-	if m.round != "" {
-		m.told["next"], m.loop.cause = "unknown", "reboot"
-	}
-	if m.disk.isDone {
-		m.exits, m.loop.cause = 1, "exit"
-	}
-	var own, needed []string
-	var newest int
-	for line := range strings.Lines(m.disk.list) {
-		fields := strings.Fields(line)
-		group, host, state := fields[0], fields[3], fields[4]
-		attempt, _ := strconv.Atoi(fields[2])
-		if newest = max(newest, attempt); group == string(m.group.spec.GroupID) {
-			own = append(own, host)
-		} else if state == "up" || state == "suspected" {
-			needed = append(needed, host)
-		}
-	}
-	m.told["own"] = "OWN=" + strings.Join(own, ",")
-	if needs := m.group.needs; needs != nil {
-		m.told["needed"] = "SWACTOR_HOSTS_" + strings.ToUpper(string(needs.spec.GroupID)) + "=" + strings.Join(needed, ",")
-	}
-	m.have = strconv.Itoa(newest) + "-disk"
-	m.applied = m.have
-}
-
-// hasPresentScript reports whether a machine runs the present script. A reboot fetches that, which only tasks and new
-// addresses rely on, so the other stories keep their script and their numbers.
-func (w *world) hasPresentScript(m *machine) bool {
-	return w.cluster.reportsNews || m.hasBooted && (w.hasTask() || w.cluster.addressesChange)
-}
-
-// runMember is one round of the script's loop.
+// runMember fetches the script, and starts it. A later boot has a copy, and gets the present script if the service answers.
 func (w *world) runMember(m *machine) {
-	if m.health != running || m.stopped || m.draining || w.over {
+	if !w.loops(m) {
 		return
 	}
-	if !m.loaded {
-		_, m.loaded = w.postToKeeper(m, url.Values{"script": {"1"}})
-		if m.loaded = m.loaded || m.hasBooted; m.loaded { // a later boot has a copy
-			m.recall()
-		}
-		w.inThisBoot(m, 2*time.Second, func() { w.runMember(m) })
+	next := w.runMember
+	if _, isFetched := w.postToKeeper(m, url.Values{"script": {"1"}}); isFetched || m.hasBooted {
+		m.loaded, next = true, w.runPass
+		m.model.IsEarlier, m.model.HasChange = w.cluster.earlierScript && !m.hasBooted, w.cluster.hasChangeCommand(m.group.role)
+		m.model.Recall(string(m.group.spec.GroupID))
+	}
+	w.inThisBoot(m, 2*time.Second, func() { next(m) })
+}
+
+// loops reports whether the script of a machine runs.
+func (w *world) loops(m *machine) bool {
+	return m.health == running && !m.stopped && !m.draining && !w.over
+}
+
+// runPass tells the script what has become of its command.
+func (w *world) runPass(m *machine) {
+	if !w.loops(m) {
 		return
 	}
-	if w.hasPresentScript(m) {
-		w.runLoop(m)
-		return
+	m.isIdle = false
+	if m.model.BeginPass(w.now); m.isStopping() {
+		w.followStop(m)
 	}
-	m.rest, m.wary = m.rest-1, m.wary-1
 	switch w.attendCommand(m); {
 	case m.command == nil:
 	case m.command.hasExited:
-		m.status = m.command.status
-		m.command, m.exits, m.lastCheck, m.rest = nil, m.exits+1, "failed", 1
-		if m.wary > 0 {
-			m.rest = 3
-		}
-		m.wary = calmRounds
+		w.noteEndOfCommand(m)
+	case m.setsUp():
+	case m.model.SetsUp:
+		m.model.FinishSetup(w.now)
+		w.beginProbe(m, m.model.FirstProbe())
+	case m.model.Probes:
+		w.followProbe(m)
+	case !m.model.Due:
 	case w.isHung(m):
-		m.lastCheck = "failed"
-		w.inThisBoot(m, checkLimit, func() { w.endRound(m, 0) })
+		m.model.Check(false, w.now)
+		w.inThisBoot(m, scriptmodel.CheckLimit, func() { w.talk(m) })
 		return
 	default:
 		w.check(m)
 	}
-	w.endRound(m, memberInterval)
+	w.talk(m)
 }
 
 func (w *world) check(m *machine) {
-	if m.setsUp() {
+	passes := w.passesCheck(m) && w.hasWorkingCheck(m)
+	if m.model.Check(passes, w.now); passes {
+		w.notePass(m)
+		w.createReady(m)
+	}
+}
+
+// beginProbe checks the command in the background, after a delay.
+func (w *world) beginProbe(m *machine, delay time.Duration) {
+	if m.probeEndsAt = w.now + delay; w.isHung(m) {
+		m.probeEndsAt += scriptmodel.CheckLimit
+	}
+}
+
+func (w *world) followProbe(m *machine) {
+	if w.now < m.probeEndsAt {
 		return
 	}
-	if !w.passesCheck(m) || !w.hasWorkingCheck(m) {
-		m.lastCheck = "failed"
-		return
+	if w.check(m); m.model.Probes {
+		w.beginProbe(m, time.Second)
 	}
-	m.lastCheck, m.hasServed, m.disk.hasServed, m.wasStopped = "passed", true, true, false
-	w.notePass(m)
-	w.createReady(m)
-}
-
-// endRound is the part of the loop after the health check.
-func (w *world) endRound(m *machine, pause time.Duration) {
-	if m.health != running || m.stopped || m.draining {
-		return
-	}
-	w.finishChange(m)
-	w.finishHandOver(m)
-	pause = max(pause, w.askAndObey(m, m.report()))
-	w.beginChange(m)
-	w.followTurn(m)
-	w.inThisBoot(m, pause, func() { w.runMember(m) })
-}
-
-// askAndObey sends a report, acts on the answer or its lack, and returns how long that takes.
-func (w *world) askAndObey(m *machine, report memberReport) time.Duration {
-	switch {
-	case w.askKeeper(m, report):
-		return w.obeyKeeper(m)
-	case m.command != nil && w.cluster.defect == stopsWhenAlone:
-		w.stopCommand(m, "the lack of an answer", false)
-	case m.hasStarted && m.command == nil && m.told["next"] == "" && m.rest <= 0:
-		m.told["founding"] = "0"
-		w.startMember(m)
-	}
-	return 0
-}
-
-func (w *world) beginChange(m *machine) {
-	if !w.cluster.hasChangeCommand(m.group.role) {
-		isFromEarlierBoot := strings.HasSuffix(m.have, "-disk")                   // and the manual says not to act on such a list
-		if m.applied = m.have; m.group.role == quorumRole && !isFromEarlierBoot { // its command watches the file
-			w.prune(m)
-		}
-	} else if m.command != nil && !m.setsUp() && m.applied != m.have {
-		m.changing = m.have
-	}
-}
-
-func (w *world) finishChange(m *machine) {
-	if m.changing != "" && w.applyChange(m) {
-		m.applied = m.changing
-	}
-	m.changing = ""
 }
 
 func (w *world) createReady(m *machine) {
@@ -199,41 +122,132 @@ func (w *world) createReady(m *machine) {
 	}
 }
 
+// talk is the part of a pass after the health check.
+func (w *world) talk(m *machine) {
+	if !w.loops(m) {
+		return
+	}
+	if m.changeEndsAt != 0 && w.now >= m.changeEndsAt {
+		m.changeEndsAt = 0
+		m.model.FinishChange(w.applyChange(m), "")
+	}
+	w.finishHandOver(m)
+	var took time.Duration
+	switch {
+	case !m.model.BeginReport():
+	case m.model.MayHold():
+		w.holdReport(m)
+		took = w.obeyKeeper(m)
+	case w.askKeeper(m), m.command == nil, w.cluster.defect != stopsWhenAlone:
+		took = w.obeyKeeper(m)
+	default:
+		w.stopCommand(m, "the lack of an answer", false)
+	}
+	if w.keepDeadline(m); took > 0 {
+		w.inThisBoot(m, took, func() { w.endPass(m) })
+		return
+	}
+	w.endPass(m)
+}
+
+// endPass starts what runs in the background, and waits until something ends.
+func (w *world) endPass(m *machine) {
+	if !w.loops(m) {
+		return
+	}
+	w.beginFetch(m)
+	w.beginChange(m)
+	w.followTurn(m)
+	next := m.model.NextPass(w.now)
+	if m.idles++; !m.model.IsEarlier {
+		next, m.isIdle = min(next, m.nextEndOfProcess()), true
+	}
+	w.passAfter(m, max(0, next-w.now))
+}
+
+// nextEndOfProcess returns the first instant at which a process of the script is known to end, or to have ended.
+func (m *machine) nextEndOfProcess() time.Duration {
+	next := cmp.Or(m.changeEndsAt, forever)
+	if m.try != nil {
+		next = min(next, m.try.endsAt)
+	}
+	if m.model.Probes && !m.model.SetsUp {
+		next = min(next, m.probeEndsAt)
+	}
+	if m.isStopping() {
+		next = min(next, m.command.stopsAt)
+	}
+	if m.command != nil && (m.command.hasExited || m.model.SetsUp && !m.command.setsUp) {
+		return 0
+	}
+	return next
+}
+
+// wakeLoop ends the wait of an idle script, because one of its processes has ended.
+func (w *world) wakeLoop(m *machine) {
+	if m.isIdle {
+		w.passAfter(m, 0)
+	}
+}
+
+func (w *world) passAfter(m *machine, delay time.Duration) {
+	idles := m.idles
+	w.inThisBoot(m, delay, func() {
+		if m.idles == idles {
+			m.idles++
+			w.runPass(m)
+		}
+	})
+}
+
+func (w *world) beginChange(m *machine) {
+	if m.model.BeginChange() {
+		m.changeEndsAt = w.now + time.Second
+	}
+	// Without a change command, a database watches the file. The manual says not to act on a list from an earlier boot.
+	if !m.model.HasChange && m.group.role == quorumRole && !strings.HasSuffix(m.model.Have, "-disk") {
+		w.prune(m)
+	}
+}
+
 // A memberReport is the form that the script posts.
 type memberReport = url.Values
 
-func (m *machine) report() memberReport {
-	flag := map[bool]string{true: "1"}
-	return memberReport{"started": {flag[m.hasStarted]}, "served": {flag[m.hasServed]}, "running": {flag[m.command != nil]},
-		"health": {m.lastCheck}, "exits": {strconv.Itoa(m.exits)}, "status": {strconv.Itoa(m.status)}, "round": {m.round}, "have": {m.have}, "applied": {m.applied},
-		"handover": {string(cmp.Or(m.handOver, handOverIdle))}}
+func (w *world) compose(m *machine) memberReport {
+	var timer *time.Duration
+	if m.hasTimer {
+		timer = new(max(m.timeLeft, 0))
+	}
+	const mostFields = 16
+	form, values := make(memberReport, mostFields), make([]string, 0, mostFields)
+	m.model.Compose(w.now, timer, func(name, value string) {
+		values = append(values, value)
+		form[name] = values[len(values)-1:]
+	})
+	if m.model.IsEarlier {
+		w.verdict.seen[earlierReport]++
+	} else if !m.model.Due {
+		w.verdict.seen[newsReport]++
+	}
+	return form
 }
 
 // askKeeper sends a report, and takes the answer if there is one.
-func (w *world) askKeeper(m *machine, report memberReport) bool {
-	delete(m.told, "swactor_release") // a start without an answer could have old secrets
-	answer, ok := w.postToKeeper(m, report)
-	if !ok {
-		return false
-	}
-	why := m.told["why"]
-	for _, name := range [...]string{"swactor_leave", "swactor_grace", "swactor_program", "swactor_ready"} {
-		delete(m.told, name)
-	}
-	if !readAssignments(answer, m.told) {
+func (w *world) askKeeper(m *machine) bool {
+	report, why := w.compose(m), m.model.Told["why"]
+	answer, isAnswered := w.postToKeeper(m, report)
+	if m.model.Hear(answer, w.now) != isAnswered {
 		require.FailNow(w.t, "the script could not read this answer", answer)
 	}
-	if m.rebooted {
-		m.told["founding"] = "0"
+	if !isAnswered {
+		return false
 	}
-	if m.have != m.told["version"] {
-		m.have, m.disk.list = m.told["version"], m.told["list"]
+	if now := m.model.Told["why"]; now != why && now != "" {
+		w.logf("%v: %s", m, now)
 	}
-	if m.told["why"] != why && m.told["why"] != "" {
-		w.logf("%v: %s", m, m.told["why"])
+	if left, isNew := m.model.Timer(); isNew {
+		m.timeLeft = left
 	}
-	m.disk.hasData = m.disk.hasData || m.told["swactor_data"] != "" && w.hasPresentScript(m)
-	w.takeLimits(m)
 	w.noteReport(m, report)
 	w.noteHeard(m, report)
 	w.noteReturn(m)
@@ -241,12 +255,16 @@ func (w *world) askKeeper(m *machine, report memberReport) bool {
 	return true
 }
 
+func (m *machine) request(form url.Values) *http.Request {
+	return &http.Request{Method: http.MethodPost, URL: new(url.URL), Header: m.header, Body: http.NoBody, Form: form, PostForm: form}
+}
+
 func (w *world) postToKeeper(m *machine, form url.Values) (string, bool) {
 	if w.process == nil || !w.reachable(m) {
 		return "", false
 	}
 	answer := httptest.NewRecorder()
-	w.process.members.ServeHTTP(answer, &http.Request{Method: http.MethodPost, URL: new(url.URL), Header: m.header, Body: http.NoBody, Form: form, PostForm: form})
+	w.process.members.ServeHTTP(answer, m.request(form))
 	synctest.Wait()
 	w.transcribeAnswer(m, answer)
 	lacksGroup := answer.Code == http.StatusNotFound && w.process.lacks[m.group]
@@ -256,103 +274,40 @@ func (w *world) postToKeeper(m *machine, form url.Values) (string, bool) {
 	return answer.Body.String(), answer.Code == http.StatusOK
 }
 
-// readAssignments sets the variables of an answer, as a shell would. It reports whether the answer is whole.
-func readAssignments(answer string, variables map[string]string) bool {
-	rest, ok := strings.CutPrefix(answer, "# members\n")
-	for ok && rest != "# end\n" {
-		var name string
-		name, rest, _ = strings.Cut(rest, "=")
-		end := "\n"
-		if strings.HasPrefix(rest, "'") {
-			rest, end = rest[1:], "'\n"
-		}
-		variables[name], rest, ok = strings.Cut(rest, end)
-	}
-	return ok
-}
-
-// obeyKeeper follows an order, and returns how long that takes.
-func (w *world) obeyKeeper(m *machine) time.Duration {
-	if m.told["swactor_ready"] != "" && w.hasPresentScript(m) {
-		w.createReady(m)
-	}
-	switch order := m.told["order"]; {
-	case m.isStopping():
-	case order == "stop" && m.command != nil && m.hasNewRelease():
-		w.judgeSwitch(m)
-		m.wasStopped = true
-		return w.stopCommand(m, "a new release", true)
-	case order == "stop" && m.command != nil && !m.group.role.hasRounds():
-		isJustified := w.mayCure(m)
-		m.wasStopped = true
-		return w.stopCommand(m, "its failed checks", isJustified)
-	case order == "stop" && m.command != nil:
-		m.wasStopped = true
-		return w.stopCommand(m, "the end of a round", w.mayEndRound(m))
-	case order == "run" && m.command != nil && w.isStranded(m):
-		w.judgeRestart(m)
-		return w.stopCommand(m, "new addresses", w.mayRestartWorker(m))
-	case order == "run" && m.isLateAt(w.now):
-	case order == "run" && m.command == nil && (m.rest <= 0 || m.hasNewRelease()):
-		w.startMember(m)
-	case order == "wait" && (m.loop.due || !w.hasPresentScript(m)):
-		if m.waited++; m.waited >= 120 {
-			w.createReady(m)
-		}
-	}
-	return 0
-}
-
-func (w *world) startMember(m *machine) {
-	if w.hasPrograms() && !w.install(m) {
+// holdReport sends a report in the background.
+func (w *world) holdReport(m *machine) {
+	form, p, boot := w.compose(m), w.process, m.stops
+	if p == nil || !w.reachable(m) {
+		m.model.Rouse()
 		return
 	}
-	if !m.hasStarted {
-		m.applied = m.have
-	}
-	m.hasStarted, m.round, m.lastCheck = true, m.told["next"], ""
-	m.disk.hasStarted, m.disk.isDone, m.disk.round, m.loop.cause = true, false, m.round, ""
-	w.startCommand(m)
+	w.noteReport(m, form)
+	spawn(func() {
+		answer := httptest.NewRecorder()
+		p.members.ServeHTTP(answer, m.request(form))
+		w.post("hold "+string(m.lease), func() {
+			w.transcribeAnswer(m, answer)
+			isSame := answer.Body.String() == "# same\n" && w.process == p
+			if isSame && m.stops == boot && form.Get("round") == string(m.model.Round) {
+				w.noteHeard(m, form)
+			}
+			if m.stops != boot || isSame && w.reachable(m) {
+				return
+			}
+			if answer.Code == http.StatusOK && w.process == p {
+				w.verdict.seen[earlyAnswer]++
+			}
+			m.model.Rouse()
+			w.wakeLoop(m)
+		})
+	})
 }
 
-// stopCommand is the script's stop. It returns how long that takes.
-func (w *world) stopCommand(m *machine, because string, isJustified bool) time.Duration {
-	w.logf("%v stops its command because of %s", m, because)
-	if !isJustified && w.commandRuns(m) {
-		w.charge(stoppedCommand, "%v stops its command because of %s", m, because)
-	}
-	if w.hasPresentScript(m) && (m.round != "" || m.hasNewRelease()) {
-		w.beginStop(m)
-		return 0
-	}
-	took := w.signalCommand(m)
-	if w.accepts(slowCommand, took > stopLimit) {
-		took = stopLimit
-	}
-	m.command, m.lastCheck = nil, ""
-	return took
-}
+// hasServed reports whether the script of a machine runs, and says that its command has passed a check.
+func (m *machine) hasServed() bool { return m.loaded && m.model.Served }
 
-// terminate is the SIGTERM of a drain. The script passes it on, and exits after the command.
-func (w *world) terminate(m *machine) {
-	if m.command != nil {
-		w.logf("%v gets SIGTERM", m)
-		m.busyUntil = w.now + w.signalCommand(m)
-	} else if m.disk.isDone && m.loaded && w.hasPresentScript(m) {
-		report := w.compose(m)
-		if _, isHeard := w.postToKeeper(m, report); isHeard {
-			w.noteHeard(m, report)
-		}
-	}
-}
-
-// isStranded reports whether the needed group is up, but at none of the addresses that the command got.
-func (w *world) isStranded(m *machine) bool {
-	if m.group.needs == nil || w.cluster.hasChangeCommand(m.group.role) || m.told["needed"] == m.command.given {
-		return false
-	}
-	return !slices.ContainsFunc(w.machinesIn(m.told["needed"]), func(server *machine) bool { return slices.Contains(m.command.servers, server) })
-}
+// hasPassed reports whether the last check of a machine has passed.
+func (m *machine) hasPassed() bool { return m.model.Health == scriptmodel.Passed }
 
 // machinesIn returns the machines whose addresses a variable has, including those that are gone.
 func (w *world) machinesIn(variable string) (found []*machine) {
@@ -366,7 +321,7 @@ func (w *world) machinesIn(variable string) (found []*machine) {
 
 // listedAsUp returns the members of its own group that the last list of a machine calls up.
 func (w *world) listedAsUp(m *machine) (up []*machine) {
-	for line := range strings.Lines(m.disk.list) {
+	for line := range strings.Lines(m.model.List) {
 		if fields := strings.Fields(line); fields[0] == string(m.group.spec.GroupID) && fields[4] == "up" {
 			up = append(up, w.machineAt(fields[3]))
 		}

@@ -150,7 +150,7 @@ func (w *world) phone(m *machine) {
 	if strings.HasPrefix(order, "every-boot\n") {
 		m.wasArmed, m.startsAtBoot, order = true, true, "run"
 	} else if order == "drain" || order == "stop" {
-		m.startsAtBoot = m.startsAtBoot && m.disk.hasData
+		m.startsAtBoot = m.startsAtBoot && m.model.HasData
 	}
 	// The order to drain a member may be withdrawn before it arrives, as in a network cut. That member counts for the majority
 	// again, and its next drain is judged like a first one.

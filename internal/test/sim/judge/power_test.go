@@ -120,6 +120,7 @@ func (w *world) halt(m *machine, h health) {
 	w.noteLostPart(m)
 	m.hasBooted = m.hasBooted || m.header != nil
 	m.health, m.agent, m.script, m.member, m.command = h, agent{}, script{}, member{}, nil
+	m.model.BeginBoot()
 	m.stops++
 }
 

@@ -46,7 +46,7 @@ var quorumDrills = []drill{
 		shows: []incident{movedShard},
 	},
 	{
-		name: "a loss beside a member that stops", story: clusterOf(clusterSetting{roles: []role{quorumRole}, reportsNews: true}, 3),
+		name: "a loss beside a member that stops", story: clusterOf(clusterSetting{roles: []role{quorumRole}}, 3),
 		steps: []step{{incident: "loss beside a member that stops"}},
 		shows: []incident{calledToSwitchOn},
 	},

@@ -208,7 +208,7 @@ func (w *world) canNeverLeave(m *machine) bool {
 // isEmptyOrphan reports whether a look at the disk of a forgotten machine shows that the database does not need it. That
 // includes a machine that was off before its address was on record, and so might have been a member.
 func (w *world) isEmptyOrphan(m *machine) bool {
-	isUnlocated := m.stops > 0 && !m.disk.hasStarted && !w.isListed(m)
+	isUnlocated := m.stops > 0 && !m.model.Started && !w.isListed(m)
 	if !m.hasDisk() || !m.forgotten && !isUnlocated {
 		return false
 	}
@@ -248,5 +248,5 @@ func (w *world) isBeyondRepair(g *group) bool {
 		return true
 	}
 	isSound := func(m *machine) bool { return m.hasDisk() && m.image.flaw == sound }
-	return w.accepts(brokenMajority, !mostAre(isSound)) || w.accepts(disarmedMember, !w.cluster.reportsNews)
+	return w.accepts(brokenMajority, !mostAre(isSound)) || w.accepts(disarmedMember, w.cluster.earlierScript)
 }

@@ -93,7 +93,7 @@ var switchoverStories = rapid.Custom(func(t *rapid.T) story {
 	random := s.generator(1087 + uint64(s.steps[0].pick)<<32 + uint64(s.steps[1].pick)<<40) // rapid prefers the first values of a list
 	c, g := s.cluster, &s.groups[0]
 	s.incidents, s.abrupt = switchoverIncidents, false
-	c.switchesOver, c.handsOver, c.reportsNews, c.keepsBackup = true, true, true, true
+	c.switchesOver, c.handsOver, c.keepsBackup = true, true, true
 	c.warmUp, c.passesEarly = 6*time.Minute, false
 	g.Count, g.Rollout.Surge, g.Capacity.KeepStandIns = anyOf(random, 1, 1, 1, 2, 2, 3), 1, true
 
@@ -138,7 +138,7 @@ func (w *world) repairReplicas(g *group) bool {
 	primary := g.primary()
 	for _, m := range slices.Backward(g.rented) {
 		isSpare := m != primary && (!m.replica.hasData || primary != nil && m.replica.log.isPrefixOf(primary.replica.log))
-		isDoubtful := m.forgotten || m.stops > 0 && !m.disk.hasStarted && !w.isListed(m)
+		isDoubtful := m.forgotten || m.stops > 0 && !m.model.Started && !w.isListed(m)
 		isStuck := !m.canRecover() || isDoubtful && isSpare
 		if m.hasDisk() && !m.givenUp && isStuck && w.accepts(brokenReplica, true) && w.giveUp(m, step{}) {
 			w.verdict.seen[calledToGiveUp]++

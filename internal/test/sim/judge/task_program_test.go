@@ -132,11 +132,11 @@ func (w *world) startProgram(m *machine) {
 // joinTry returns the try in which the other ranks wait for a machine, or a new one.
 func (w *world) joinTry(m *machine, run *taskRun) *taskTry {
 	for _, t := range run.tries {
-		if w.cluster.task.isGang && t.round == m.round && t.partOf(m.index) == nil {
+		if w.cluster.task.isGang && t.round == string(m.model.Round) && t.partOf(m.index) == nil {
 			return t
 		}
 	}
-	run.tries = append(run.tries, &taskTry{run: run, round: m.round})
+	run.tries = append(run.tries, &taskTry{run: run, round: string(m.model.Round)})
 	return run.tries[len(run.tries)-1]
 }
 

@@ -68,7 +68,7 @@ var taskStories = rapid.Custom(func(t *rapid.T) story {
 
 	s := newTaskStory(setting, task, anyOf(random, 1, 2, 3, 3, 4), hasHead)
 	s.abrupt, s.cluster.warmUp = random.IntN(8) == 0, anyOf[time.Duration](random, 0, 2, 4)*time.Minute
-	s.cluster.reportsNews, s.cluster.ranksExit = random.IntN(4) > 0, random.IntN(3) > 0
+	s.cluster.earlierScript, s.cluster.ranksExit = random.IntN(4) == 0, random.IntN(3) > 0
 	if random.IntN(3) == 0 {
 		withAlternatives(&s.groups[len(s.groups)-1], false)
 	}
@@ -91,7 +91,7 @@ var taskStories = rapid.Custom(func(t *rapid.T) story {
 func newTaskStory(setting setting, task *taskSetting, count int, hasHead bool) story {
 	s := story{setting: setting, incidents: taskIncidents}
 	s.phonesHome, s.checks = true, true
-	s.cluster = &clusterSetting{roles: []role{taskRole}, reportsNews: true, ranksExit: true, task: task}
+	s.cluster = &clusterSetting{roles: []role{taskRole}, ranksExit: true, task: task}
 	if hasHead {
 		s.cluster.roles = []role{headRole, taskRole}
 	}
@@ -181,7 +181,7 @@ func (w *world) keepTask(kept *members.Group) {
 // because it calls a machine that waits for others ready only after ten minutes.
 func (w *world) taskPolicy() provisioning.RetryPolicy {
 	bootTimeout := 10 * time.Minute
-	if !w.cluster.reportsNews {
+	if w.cluster.earlierScript {
 		bootTimeout = 15 * time.Minute
 	}
 	return provisioning.RetryPolicy{BootstrapTimeout: bootTimeout, DrainTimeout: w.cluster.task.drainTimeout}

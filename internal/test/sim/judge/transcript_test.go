@@ -29,7 +29,7 @@ var (
 // everyKindOfStory has each kind of group and of trouble. Clusters have the most rules, so they come several times.
 var everyKindOfStory = []*rapid.Generator[story]{
 	conditionStories, clusterStories, changeStories, taskStories, switchoverStories, doubtStories, headStories, groupStories,
-	conditionStories, newsStories, deployStories, boundStories, wayBackStories, poolStories, agentStories, queueStories(false),
+	conditionStories, earlierScriptStories, deployStories, boundStories, wayBackStories, poolStories, agentStories, queueStories(false),
 	conditionStories, homeStories, capStories, routedStories, namerStories, queueStories(true), withReserve(poolStories),
 	imageStories(poolStories, flaky),
 }

@@ -70,7 +70,7 @@ func (w *world) judgeReplacement(m *machine) {
 	if !w.suffersFromProgram(m) || isDown || isUnwanted || isSpareRank {
 		return
 	}
-	if !w.accepts(blamedImage, !m.disk.hasServed && m.image != g.rented[0].image) {
+	if !w.accepts(blamedImage, !m.model.Served && m.image != g.rented[0].image) {
 		w.charge(wastedMachine, "%v is ended, and has %v", m, m.disk.installed)
 	}
 }
@@ -91,7 +91,7 @@ func (w *world) judgeSwitch(m *machine) {
 	if g.role == quorumRole && w.votes(m) && w.hasMajority(m.database) {
 		w.judgeSwitchInQuorum(m)
 	}
-	if m.lastCheck == "passed" {
+	if m.hasPassed() {
 		w.judgeBatch(m, next)
 		w.judgeCanary(m, next)
 		w.judgeProxies(m, proxiedStop)
@@ -163,7 +163,7 @@ func (w *world) lacksWitness(g *group) bool {
 // judgeRound is called when a command has started. All ranks of a round need the same code.
 func (w *world) judgeRound(m *machine) {
 	for _, peer := range m.command.peers {
-		if m.round != "" && peer.round == m.round && peer.disk.installed != m.disk.installed {
+		if m.model.Round != "" && peer.model.Round == m.model.Round && peer.disk.installed != m.disk.installed {
 			w.charge(mismatch, "%v has %v, and %v has %v", m, m.disk.installed, peer, peer.disk.installed)
 		}
 	}
@@ -189,7 +189,7 @@ func (w *world) isPaused() bool { return w.serves() && w.process.told.pace != re
 // judgeChangeMinute is called once a minute.
 func (w *world) judgeChangeMinute() {
 	lasts(&w.pausedFor, w.isPaused(), forever)
-	passes := func(m *machine) bool { return m.lastCheck == "passed" && w.reachable(m) && w.votes(m) }
+	passes := func(m *machine) bool { return m.hasPassed() && w.reachable(m) && w.votes(m) }
 	for _, m := range w.members() {
 		lasts(&m.followedFor, w.followsList(m), forever)
 		hangsInSight := w.isHung(m) && w.serves() && w.reachable(m)

@@ -111,7 +111,7 @@ func (w *world) noteReport(m *machine, report memberReport) {
 			m.wasAdopted = true
 		}
 	}
-	if db := m.database; db != nil && db.knownAt == 0 && m.hasServed && m.readyAt != 0 && w.serves() {
+	if db := m.database; db != nil && db.knownAt == 0 && m.hasServed() && m.readyAt != 0 && w.serves() {
 		db.knownAt = w.now
 	}
 	switch {
@@ -156,7 +156,7 @@ func (w *world) noteAilment(m *machine) {
 // For example, it keeps calling a head that has been replaced. Its successor would start with the new address.
 func (w *world) failsToFollow(m *machine) bool {
 	changeFails := m.group.role == workerRole && w.cluster.workersReload && w.changeFails(m)
-	return changeFails && m.applied != m.have && slices.ContainsFunc(w.machinesIn(m.told["needed"]), w.passesCheck)
+	return changeFails && m.model.Applied != m.model.Have && slices.ContainsFunc(w.machinesIn(m.model.Needed), w.passesCheck)
 }
 
 // noteExit records a reason to end a machine at the third exit. That of a rank counts for its whole gang.
@@ -169,8 +169,8 @@ func (w *world) noteExit(m *machine) {
 		blamed = m.command.peers
 	}
 	for _, other := range blamed {
-		if m.round == "" || other.lastExit != m.round {
-			other.exitsSeen, other.lastExit = other.exitsSeen+1, m.round
+		if round := string(m.model.Round); round == "" || other.lastExit != round {
+			other.exitsSeen, other.lastExit = other.exitsSeen+1, round
 		}
 		if other.exitsSeen >= 3 {
 			other.dismissed, other.hasFailed = true, true
@@ -186,7 +186,9 @@ func (w *world) hasReasonToLeave(m *machine) bool {
 }
 
 // isNew reports whether the boot of a machine may have timed out.
-func (w *world) isNew(m *machine) bool { return m.readyAt == 0 || w.recent(m.readyAt) || !m.hasServed }
+func (w *world) isNew(m *machine) bool {
+	return m.readyAt == 0 || w.recent(m.readyAt) || !m.hasServed()
+}
 
 // isDependable reports whether the library has no cause to keep workers away from a server.
 func (w *world) isDependable(m *machine) bool {
@@ -230,7 +232,7 @@ func (w *world) judgeRestart(m *machine) {
 		return
 	}
 	w.verdict.seen[memberRestart]++
-	if w.judgeStop(m); m.lastCheck == "passed" && w.votes(m) && !w.isCondemned(m) && !w.accepts(smallQuorumRestart, len(m.database.voters) <= 2) {
+	if w.judgeStop(m); m.hasPassed() && w.votes(m) && !w.isCondemned(m) && !w.accepts(smallQuorumRestart, len(m.database.voters) <= 2) {
 		w.judgeQuorum(m)
 	}
 }
@@ -241,7 +243,7 @@ func (w *world) mayCure(m *machine) bool {
 	w.verdict.seen[curedCommand]++
 	hasFailedLong := m.ailingSince != 0 && w.now-m.ailingSince >= tolerance-time.Minute
 	hasFailedLong = hasFailedLong || w.hasPrograms() && w.now-m.passedAt >= tolerance-time.Minute
-	if !m.group.isPlain() || !hasFailedLong || m.wasStopped {
+	if !m.group.isPlain() || !hasFailedLong || m.model.Stopped {
 		w.charge(needlessCure, "%v has failed its checks since %v", m, m.ailingSince)
 	}
 	return hasFailedLong
@@ -251,7 +253,7 @@ func (w *world) mayCure(m *machine) bool {
 func (w *world) mayEndRound(m *machine) bool {
 	ranks := m.command.peers
 	return len(ranks) != w.process.gangSizes[m.group] || slices.ContainsFunc(ranks, func(rank *machine) bool {
-		hasEnded := rank.round == m.round && !w.commandExists(rank)
+		hasEnded := rank.model.Round == m.model.Round && !w.commandExists(rank)
 		return hasEnded || rank.health != running || rank.stopped || w.hasReasonToLeave(rank)
 	}) || w.accepts(repeatedShrink, m.group.count(func(rank *machine) bool { return rank.isBackOnRecord && !rank.desired() }) > 0)
 }
@@ -302,8 +304,8 @@ func (w *world) judgeMemberLeaving(m *machine) {
 func (w *world) awaitsServerFor(orphan *machine) func(*machine) bool {
 	return func(m *machine) bool {
 		isSuccessor := m.index == orphan.index && !m.forgotten && !m.leaving
-		waits := m.told["order"] == "wait" && !m.hasStarted && w.reachable(m)
-		return isSuccessor && waits && w.machinesIn(m.told["needed"]) == nil
+		waits := m.model.Order() == "wait" && !m.model.Started && w.reachable(m)
+		return isSuccessor && waits && w.machinesIn(m.model.Needed) == nil
 	}
 }
 
@@ -365,7 +367,7 @@ func (w *world) judgeClusterMinute() {
 
 // hasLostMajority reports whether all members of a database still exist, and at most half of them work.
 func (w *world) hasLostMajority(db *database) bool {
-	isLost := func(m *machine) bool { return !m.hasDisk() || m.leaving || m.forgotten || !m.disk.hasServed }
+	isLost := func(m *machine) bool { return !m.hasDisk() || m.leaving || m.forgotten || !m.model.Served }
 	return !db.isUnknown() && !w.hasMajority(db) && !slices.ContainsFunc(db.voters, isLost)
 }
 

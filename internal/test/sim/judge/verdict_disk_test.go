@@ -99,7 +99,7 @@ func (w *world) judgeBesideHandOver(m *machine, step string) {
 
 // noteReturn is called after each answer. A member that was let go is an ordinary one again if it has rebooted, and is listed as up.
 func (w *world) noteReturn(m *machine) {
-	if m.leaving && m.rebooted && m.group.role == quorumRole && slices.Contains(w.listedAsUp(m), m) {
+	if m.leaving && m.model.Rebooted && m.group.role == quorumRole && slices.Contains(w.listedAsUp(m), m) {
 		w.logf("%v is back", m)
 		m.leaving, m.letGoBy, m.dismissed = false, nil, true
 	}
@@ -140,7 +140,7 @@ func (w *world) judgeStart(m *machine) {
 // never started, or if it was told to end.
 func (w *world) judgeEmptyBoot(m *machine) {
 	w.logf("%v has no script for this boot", m)
-	if m.disk.hasStarted && !m.leaving && !w.operator.tearsDown {
+	if m.model.Started && !m.leaving && !w.operator.tearsDown {
 		w.charge(neverBack, "%v has started its command, but is not armed", m)
 	}
 }
@@ -149,7 +149,7 @@ func (w *world) judgeEmptyBoot(m *machine) {
 // machine. If it is healthy, the last healthy member that the service has stopped must be back, or its successor.
 func (w *world) judgeStop(m *machine) {
 	g := m.group
-	if !w.passesCheck(m) || !w.votes(m) || !w.reachable(m) || m.lastCheck != "passed" || m.forgotten || w.isCondemned(m) {
+	if !w.passesCheck(m) || !w.votes(m) || !w.reachable(m) || !m.hasPassed() || m.forgotten || w.isCondemned(m) {
 		return
 	}
 	if last := g.lastStopped; last != nil && last != m && (last.hasDisk() || last.desired()) && !last.forgotten {

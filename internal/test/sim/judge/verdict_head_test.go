@@ -240,7 +240,7 @@ func (w *world) mayEndOrphanedJob(m *machine) bool {
 
 // judgeAddresses demands one head that the service may take to be up.
 func (w *world) judgeAddresses(user string, heads []*machine) {
-	if !slices.ContainsFunc(heads, func(head *machine) bool { return head.hasDisk() && head.disk.hasServed || w.mayNotKnowLoss(head) }) {
+	if !slices.ContainsFunc(heads, func(head *machine) bool { return head.hasDisk() && head.model.Served || w.mayNotKnowLoss(head) }) {
 		w.charge(wrongAddresses, "%s gets %v", user, heads)
 	}
 }

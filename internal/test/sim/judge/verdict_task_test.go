@@ -205,7 +205,7 @@ func (w *world) isFinishedOn(p *part, counts func(*part) bool) bool {
 // stillTells reports whether a machine still reports the success of a part. The released script forgets it in a reboot.
 func (w *world) stillTells(p *part) bool {
 	stays := !p.try.has(func(rank *part) bool { return rank.machine.health == gone || w.mayBeLeaving(rank.machine) })
-	return p.machine.part == p && p.machine.exits > 0 && stays
+	return p.machine.part == p && p.machine.model.Exits > 0 && stays
 }
 
 // noteProgramExit is called when a program exits unasked.
@@ -302,7 +302,7 @@ func (m *machine) hadAccident() bool { return m.unlucky || m.hadTrouble || m.isB
 // hasBadLuck counts only the machines that have never worked.
 func (w *world) hasBadLuck(run *taskRun) bool {
 	if head := w.groups[0]; w.isSidecar(head) {
-		if head.count(func(m *machine) bool { return m.hadAccident() && !m.disk.hasServed }) >= haltAfter {
+		if head.count(func(m *machine) bool { return m.hadAccident() && !m.model.Served }) >= haltAfter {
 			return true
 		}
 	}
@@ -395,7 +395,7 @@ func (w *world) judgeFailure(run *taskRun, r members.Result) {
 		seen[rebootFailure]++
 	case isOther && w.hasBadMachines(run):
 		seen[imageFailure]++
-	case w.accepts(untimedExit, !w.cluster.reportsNews && w.hasNoRestartLeft(run, r.Status, (*part).hasFailed, forever)):
+	case w.accepts(untimedExit, w.cluster.earlierScript && w.hasNoRestartLeft(run, r.Status, (*part).hasFailed, forever)):
 	case w.accepts(unluckyTask, isOther && w.hasBadLuck(run)):
 	default:
 		w.charge(wrongResult, "nothing explains the result %+v", r)

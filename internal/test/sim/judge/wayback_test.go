@@ -68,7 +68,7 @@ var wayBackStories = rapid.Custom(func(t *rapid.T) story {
 	c := s.cluster
 	s.incidents, s.abrupt, c.keepsBackup = wayBackIncidents, false, true
 	c.warmUp = anyOf[time.Duration](random, 1, 4, 6, 6) * time.Minute
-	c.reportsNews, c.addressesChange = random.IntN(4) > 0, random.IntN(2) == 0
+	c.earlierScript, c.addressesChange = random.IntN(4) == 0, random.IntN(2) == 0
 
 	s.steps = s.steps[:6]
 	for i := range s.steps {
