@@ -18,6 +18,7 @@ var powerCuts = map[string]func(*lab){
 	"029b608a": recoverSetups,
 
 	"b6ea7df5-cluster-3": recoverCluster,
+	"0b19f77b-cluster-3": recoverCluster,
 }
 
 func TestPowerCut(t *testing.T) {

@@ -29,6 +29,9 @@ func TestRecord(t *testing.T) {
 		t.Skip("it needs -record and -provisiond")
 	}
 	for _, name := range slices.Sorted(maps.Keys(scenarios)) {
+		if scenarios[name].arrange == nil {
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			fixture := *recordedRelease + "-" + name

@@ -15,19 +15,22 @@ type scenario struct {
 	version int    // of the file; 0 leaves the key out
 	file    string // without fileHead. It has no deadline, which would pass while the fixture is kept
 	// arrange brings the release's service into the state to record. A machine that stays may start its command only once.
+	// It is nil if only earlier releases have the scenario, because all versions of a file are now read by the same rules.
 	arrange func(*lab)
 	// proceed runs after the takeover, and gives the old scripts work. Any slot that it disturbs unannounced fails the test.
 	proceed func(*lab)
 }
 
 var scenarios = map[string]scenario{
-	"runners":    {0, runnersFile, arrangeRunners, proceedRunners},
-	"cluster-1":  {0, clusterFile, arrangeCluster, proceedCluster},
-	"cluster-2":  {2, clusterFile, arrangeCluster, proceedCluster},
+	"runners":    {0, runnersFile, nil, proceedRunners},
+	"runners-3":  {3, strings.Replace(runnersFile, "env: {BROKEN", "inPlace: false, env: {BROKEN", 1), arrangeRunners, proceedRunners},
+	"cluster-1":  {0, clusterFile, nil, proceedCluster},
+	"cluster-2":  {2, clusterFile, nil, proceedCluster},
 	"cluster-3":  {3, clusterFile, arrangeCluster, proceedCluster},
-	"cloud-1":    {0, cloudFile, arrangeCloud, proceedCloud(publicNetwork)},
-	"cloud-2":    {2, cloudFile, arrangeCloud, proceedCloud(privateNetwork)},
-	"tasks-2":    {2, tasksFile + plainTasks, arrangeTasks, proceedTasks},
+	"cloud-1":    {0, cloudFile, nil, proceedCloud(publicNetwork)},
+	"cloud-2":    {2, cloudFile, nil, proceedCloud(privateNetwork)},
+	"cloud-3":    {3, strings.Replace(cloudFile, "task: {}", "task: {maxDuration: never}", 1), arrangeCloud, proceedCloud(privateNetwork)},
+	"tasks-2":    {2, tasksFile + plainTasks, nil, proceedTasks},
 	"tasks-3":    {3, tasksFile + tasksWithOutputs, arrangeTasks, proceedTasksWithOutputs},
 	"switchover": {3, switchoverFile, arrangeSwitchover, proceedSwitchover},
 	"unreplaced": {3, unreplacedFile, arrangeUnreplaced, proceedUnreplaced},

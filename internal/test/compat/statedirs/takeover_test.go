@@ -25,6 +25,7 @@ var fixtures = map[string][]string{
 	"ddca8b1e": {"cluster-3"},
 	"029b608a": {"cluster-3"},
 	"b6ea7df5": {"runners", "cluster-1", "cluster-3", "cloud-1", "cloud-2", "tasks-2", "tasks-3", "switchover", "unreplaced"},
+	"0b19f77b": {"runners-3", "cluster-3", "cloud-3", "tasks-3", "switchover", "unreplaced"},
 }
 
 // TestTakeover starts the checkout on the state directory of a release, beside machines that run the release's scripts.
@@ -98,7 +99,7 @@ func (l *lab) storedShape() provisioning.ClusterShape {
 // TestRestore does what the manual says after the loss of the state directory, with the backup of a release.
 func TestRestore(t *testing.T) {
 	t.Parallel()
-	for _, fixture := range []string{"85e4f813-cluster-1", "b6ea7df5-cluster-3"} {
+	for _, fixture := range []string{"85e4f813-cluster-1", "b6ea7df5-cluster-3", "0b19f77b-cluster-3"} {
 		t.Run(fixture, func(t *testing.T) {
 			t.Parallel()
 			l, recorded := open(t, fixture)
