@@ -24,16 +24,6 @@ type ailment struct {
 	offlineUntil time.Duration // it has no connection to the job system until then
 }
 
-// A partition cuts most agents off from the job system. Their jobs go on.
-type partition struct {
-	machines []*machine // whose agents are listed as offline, and show no job to a probe
-	largest  int        // the most machines that have been billed since it began
-
-	crowdedAt  time.Duration // when jobs were last seen to wait without room for another machine
-	yieldedAt  time.Duration // when the first of its machines went for such jobs
-	yieldCount int
-}
-
 // hangAgent stops an idle agent, whose script and shim go on reporting.
 func (w *world) hangAgent(m *machine, _ step) bool {
 	if !w.isConnected(m) || m.claims > 0 {
@@ -50,7 +40,7 @@ func (w *world) hang(m *machine) {
 		return
 	}
 	w.logf("the agent of %v hangs", m)
-	m.hangs, m.uselessFor = true, 0
+	m.hangs = true
 	for _, j := range w.jobsOn(m) {
 		w.endRun(j.run, m)
 		j.losses++
@@ -112,16 +102,13 @@ func (w *world) disconnectMost(s step) bool {
 		return false
 	}
 	spared, lasts := online[s.pick%len(online)], min(8*time.Minute+s.lasts/8, longestPartition)
-	w.system.partition = partition{largest: len(w.machines)}
 	for _, m := range online {
 		if m == spared {
 			continue
 		}
 		w.logf("the agent of %v is cut off", m)
 		w.noteBadLuckWithin(m, provingTime)
-		if m.offlineUntil = w.now + lasts; !w.scheduler.probes || m.claims == 0 {
-			w.system.partition.machines = append(w.system.partition.machines, m)
-		}
+		m.offlineUntil = w.now + lasts
 	}
 	w.after(lasts, w.attendAll)
 	return true

@@ -88,10 +88,7 @@ func (b backend) CreateLease(_ context.Context, req provisioning.CreateLeaseRequ
 	exists := slices.ContainsFunc(billed, func(m *machine) bool { return m.key == req.Key })
 	image := b.imageOf(req.Spec.Shape, req.Spec.Boot)
 	if !b.caller.dead && !isWitness(req.Key) {
-		defer func() {
-			b.noteCreate(req, err)
-			image.wasSoldOut = image.wasSoldOut || errors.Is(err, provisioning.ErrCapacity) || errors.Is(err, provisioning.ErrQuota)
-		}()
+		defer func() { b.noteCreate(req, err) }()
 	}
 	defer func() {
 		if err != nil && !b.caller.dead && isWitness(req.Key) {
@@ -118,9 +115,6 @@ func (b backend) CreateLease(_ context.Context, req provisioning.CreateLeaseRequ
 		case b.during(soldOut), b.isSoldOut(req.Spec.GroupID), b.lacks(req.Spec.Shape.Zone):
 			return provisioning.Rejected(provisioning.ErrCapacity)
 		case b.during(atQuota) && len(b.machines)+len(b.witnesses) >= b.quota:
-			if b.cluster != nil && b.cluster.defect == hidesTheRefusal {
-				return provisioning.Ambiguous(errSystem)
-			}
 			return provisioning.Rejected(provisioning.ErrQuota)
 		case isWitness(req.Key):
 			result.Lease = b.rentWitness(req, image).lease
@@ -143,10 +137,11 @@ func (w *world) rent(req provisioning.CreateLeaseRequest, image *image) *machine
 	m.price, m.zone = priceOf(req.Spec.Shape), req.Spec.Shape.Zone
 	m.failsToJoin = image.flaw == neverJoins || image.flaw == flaky && image.random.IntN(3) > 0
 	if w.phonesHome {
-		w.inThisBoot(m, m.between(10*time.Second, 40*time.Second), func() { w.runScript(m) })
+		w.inThisBoot(m, m.between(10*time.Second, 40*time.Second)+w.skew, func() { w.runScript(m) })
 	}
 	w.noteSilence(m)
 	w.logf("%v is rented", m)
+	w.verdict.spent[rents]++
 	w.judgeRent(m)
 	w.armTimer(m, req.EndAfter)
 	w.leases[m.lease], m.group.rented = m, append(m.group.rented, m)
@@ -159,10 +154,8 @@ func (w *world) rent(req provisioning.CreateLeaseRequest, image *image) *machine
 		return m
 	}
 	w.machines, w.held = append(w.machines, m), append(w.held, m)
-	w.system.partition.largest = max(w.system.partition.largest, len(w.machines))
 	m.wasUnwanted = w.isUnwanted(m)
 	if w.spoilsBoot {
-		m.isLoneBadBoot = !slices.ContainsFunc(m.group.rented, m.group.lastsAsBadBoot)
 		w.spoilsBoot, m.neverBoots = false, true
 		w.fail(m, hung)
 	}
@@ -195,7 +188,7 @@ func (b backend) StartBootstrap(_ context.Context, req provisioning.StartBootstr
 		m.sink, result.Session = req.Sink, m.session()
 		if !m.started {
 			m.started = true
-			b.after(m.between(20*time.Second, 4*time.Minute), func() { b.join(m) })
+			b.after(m.between(20*time.Second, 4*time.Minute)+b.skew, func() { b.join(m) })
 		}
 		if m.joined {
 			b.reportJoin(m) // B12
@@ -256,7 +249,6 @@ func (b backend) DestroyLease(_ context.Context, req provisioning.DestroyLeaseRe
 	}
 	if m := b.leases[req.Lease]; m != nil && b.pool != nil && !b.isHead(m) && b.caller.leads() {
 		b.judgeLeaving(m) // it gets no more jobs, even if the provider refuses
-		m.knownLost = true
 	} else if m != nil && m.group.role == quorumRole && m.hasDisk() && b.caller.leads() {
 		b.judgeLeaving(m) // its turn is judged now, even if the provider refuses for an hour
 	}
@@ -298,7 +290,6 @@ func (b backend) ListMachines(context.Context, provisioning.RunID) iter.Seq2[pro
 			return
 		}
 		b.noteList()
-		b.noteDead(list)
 		for _, m := range list {
 			if !yield(m, nil) {
 				return

@@ -89,6 +89,9 @@ var measured = map[string]measurement{
 	"LimitOnUnreplacedMachines/scaler":   {60, counts{briefTrial: 9, agedUnseen: 1}},
 }
 
+// capOfOtherLimits is the number of stories in 1,000 that may meet a limit which loses neither work nor data.
+const capOfOtherLimits = 200
+
 // caps has the number of stories in 1,000 that may meet a loss in any test, however short its measured run was.
 var caps = map[limit]int{
 	lossInTurn:        5,

@@ -20,7 +20,7 @@ import (
 )
 
 func TestProp_ProgramsChangeInPlace(t *testing.T) {
-	played := judge(t, deployStories, length{full: 1000, short: 8}, changeOffences)
+	played := judge(t, deployStories, length{full: 1000, short: 8})
 	played.hasIncidents(oneIn(1000), clusterIncidents)
 	played.hasCases(oneIn(200), slices.Concat(slices.Sorted(maps.Keys(changes)), []incident{failedFetch, refusedCheck, confirmedProgram, olderProgram, killedMachine, slowStop, proxiedStop})...)
 	played.hasCases(oneIn(2), deployedProgram, correction, restartInPlace)
@@ -336,26 +336,31 @@ func (w *world) backUpPrograms() (restore func()) {
 }
 
 // tendProgram makes sure that the service has the right program, and then does only what a call for a person names.
-func (w *world) tendProgram(g *group) {
+func (w *world) tendProgram(g *group) (hasActed bool) {
 	if w.correct(g); w.process == nil {
-		return
+		return false
 	}
 	p, id := w.process, g.spec.GroupID
 	for _, c := range members.Concerns(p.controller, id) {
 		switch w.logf("the operator reads: %s", c.Text); {
 		case !c.NeedsPerson:
+			continue
 		case strings.Contains(c.Text, `confirm it with "provisiond reload `) && w.operator.restored:
 			w.verdict.seen[confirmedProgram]++
 			p.request(func() error { return members.ConfirmProgram(p.ctx, p.controller, id) })
-		case w.accepts(unluckyProgram, strings.Contains(c.Text, `try again with "provisiond restart `)):
+		case strings.Contains(c.Text, `try again with "provisiond restart `):
 			w.restartGroup(g, false)
-		case w.accepts(unluckyProgram, strings.Contains(c.Text, `go on with "provisiond retry `)):
+		case strings.Contains(c.Text, `go on with "provisiond retry `):
 			p.request(func() error { return members.Retry(p.ctx, p.controller, id) })
 		case strings.Contains(c.Text, "drain this one if it is at fault"):
 			w.drainFaulty(g, c.Text)
 			w.backport(g)
+		default:
+			continue
 		}
+		hasActed = true
 	}
+	return hasActed
 }
 
 // backport corrects a program that needs a new image, once the service has called for that. A member cannot get
@@ -378,7 +383,7 @@ func (w *world) drainFaulty(g *group, call string) {
 	for _, m := range g.rented {
 		isAstray := m.database != nil && !m.database.hasServed && slices.ContainsFunc(g.databases, w.hasMajority)
 		isNamed := w.loops(m) && strings.Contains(call, string(m.key.Node))
-		if w.accepts(faultInTrial, isNamed && (m.image.flaw != sound || isAstray)) {
+		if isNamed && (m.image.flaw != sound || isAstray) {
 			w.retire(m, step{})
 		}
 	}

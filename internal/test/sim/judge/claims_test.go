@@ -14,12 +14,11 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A falseClaim is an incident, with the offences that it adds and the figures which show that it has hit.
+// A falseClaim is an incident, with the figures which show that it has hit.
 type falseClaim struct {
 	name        incident
 	hit         func(*world, step) bool
 	needsProbes bool
-	offences    []offence
 	figures     []incident
 }
 
@@ -40,15 +39,14 @@ func (c falseClaim) stories() *rapid.Generator[story] {
 }
 
 func (c falseClaim) judge(t *testing.T) {
-	played := judge(t, c.stories(), length{full: 200, short: 3}, slices.Concat(scalerOffences, c.offences))
+	played := judge(t, c.stories(), length{full: 200, short: 3})
 	played.hasCases(perStory(1), c.name)
 	played.hasCases(moreThanOneIn(10), c.figures...)
 }
 
-// isCalm reports whether nothing but a false claim keeps the scaler from serving its jobs.
-func (w *world) isCalm() bool {
-	return w.serves() && w.systemWorks() && !w.system.doubted && w.machinesAreToBeHad() && w.groups[0].image.flaw == sound
+// noteFalseClaims is called once a minute.
+func (w *world) noteFalseClaims() {
+	w.noteDeafAgents()
+	w.noteBlock()
+	w.verdict.seen[staleMinute] += w.groups[0].count(w.seemsBusy)
 }
-
-// isComing reports whether the agent of a machine has yet to connect.
-func (m *machine) isComing() bool { return m.connectedAt == 0 && !m.leaving }

@@ -26,7 +26,7 @@ func TestProp_Clusters(t *testing.T) {
 		t.Run("drills", func(t *testing.T) { playDrills(t, quorumDrills) })
 	}
 	t.Run("drawn", func(t *testing.T) {
-		played := judge(t, clusterStories, length{full: 1000, short: 7}, clusterOffences)
+		played := judge(t, clusterStories, length{full: 1000, short: 7})
 		played.hasIncidents(oneIn(100), clusterIncidents)
 		played.noteCases(slices.Sorted(maps.Keys(diskIncidents))...)
 		played.hasCases(oneIn(5), foundedDatabase, memberTurn, gangRound, destroyedDisk, returnedDisk, newsReport, earlyAnswer)
@@ -39,7 +39,7 @@ func TestProp_Clusters(t *testing.T) {
 
 // A machine keeps its script until it reboots, so a service has to work with that of an earlier release too.
 func TestProp_MembersWithAnEarlierScript(t *testing.T) {
-	played := judge(t, earlierScriptStories, length{full: 300, short: 2}, clusterOffences)
+	played := judge(t, earlierScriptStories, length{full: 300, short: 2})
 	played.hasCases(oneIn(5), earlierReport, foundedDatabase, memberTurn, gangRound)
 }
 
@@ -51,7 +51,7 @@ var earlierScriptStories = rapid.Custom(func(t *rapid.T) story {
 
 // Founders vote for some seconds before they are ready, and few other stories have trouble just then.
 func TestProp_Founders(t *testing.T) {
-	played := judge(t, founderStories, length{full: 500, short: 10}, clusterOffences)
+	played := judge(t, founderStories, length{full: 500, short: 10})
 	played.hasCases(oneIn(2), foundedDatabase)
 }
 
@@ -69,10 +69,9 @@ var founderStories = rapid.Custom(func(t *rapid.T) story {
 type defect string
 
 const (
-	takesNoTurns    defect = "drains bypass the keeper"
-	alwaysFounds    defect = "each machine is a founder"
-	stopsWhenAlone  defect = "the script stops its command without an answer"
-	hidesTheRefusal defect = "the provider leaves open whether a create over the quota has given a machine"
+	takesNoTurns   defect = "drains bypass the keeper"
+	alwaysFounds   defect = "each machine is a founder"
+	stopsWhenAlone defect = "the script stops its command without an answer"
 )
 
 func TestClusterOffencesAreNoticed(t *testing.T) {
@@ -85,12 +84,10 @@ func TestClusterOffencesAreNoticed(t *testing.T) {
 		{takesNoTurns, []role{quorumRole}, "drain of a group", brokenQuorum},
 		{alwaysFounds, []role{headRole, workerRole}, "drain of a group", foundedTwice},
 		{stopsWhenAlone, []role{headRole, workerRole}, "deploy", stoppedCommand},
-		{hidesTheRefusal, []role{gangRole}, "shortage", partialGang},
 	} {
 		t.Run(string(c.defect), func(t *testing.T) {
 			s := rapid.Custom(func(t *rapid.T) story { return drawCluster(t, c.layout) }).Example(1)
 			s.cluster.warmUp, s.abrupt = 10*time.Minute, false
-			s.groups[0].Capacity = provisioning.Capacity{} // a gang would notice a hidden refusal by its closed alternative
 			s.steps = []step{{incident: c.incident, lasts: 45 * time.Minute}}
 			require.Empty(t, play(t, s, nil).first)
 			s.cluster.defect = c.defect
@@ -452,45 +449,4 @@ func (w *world) beginShortage(s step) bool {
 	w.fail(w.machines[len(w.machines)-1], gone)
 	w.quota = len(w.machines)
 	return begin(atQuota)(w, s)
-}
-
-// convergeCluster ends the trouble, and waits until all groups work. The operator replaces bad images and programs
-// and ends halts, and repairs a quorum if the service calls for that.
-func (w *world) convergeCluster() {
-	w.run(max(0, slices.Max(w.until[:])-w.now, w.operator.restoredBy-w.now))
-	for _, g := range w.groups {
-		if g.image.flaw != sound {
-			w.newImage(g, sound)
-		}
-		if w.hasPrograms() && !g.wanted.isSound() {
-			w.correct(g)
-		}
-	}
-	unsettled := func(g *group) bool { return !w.hasSettled(g) }
-	for end := w.now + clusterConvergeTime; w.now < end && slices.ContainsFunc(w.groups, unsettled); {
-		w.run(5 * time.Minute)
-		for _, g := range w.groups {
-			if w.hasPrograms() {
-				w.tendProgram(g)
-			}
-			p := w.process
-			if p == nil || g.omission != notOmitted || w.hasSettled(g) {
-				continue
-			}
-			if g.role == quorumRole {
-				w.answerCall(g)
-				w.retirePresumed(g)
-			}
-			// The order that brings a group back may not have reached the service yet.
-			if shape := p.controller.Shape(); w.now%(30*time.Minute) < 5*time.Minute && shape.Group(g.spec.GroupID) != nil {
-				p.request(func() error { return p.controller.Retry(g.spec.GroupID) })
-				w.retireAgain(g)
-			}
-		}
-	}
-	for _, g := range w.groups {
-		if unsettled(g) {
-			w.judgeUnsettled(g)
-		}
-	}
 }

@@ -24,8 +24,6 @@ const (
 	uselessRemedy offence = "groups that their remedies do not make ready"
 )
 
-var conditionOffences = slices.Compact(slices.Sorted(slices.Values(slices.Concat(changeOffences, taskOffences, []offence{falselyReady, unnoticedHalt, uselessRemedy}))))
-
 const (
 	// truthTime is how long the truth has to hold before the condition must show it.
 	truthTime = 2 * time.Minute
@@ -37,7 +35,7 @@ const (
 )
 
 func TestProp_ConditionsAreTrue(t *testing.T) {
-	played := judge(t, conditionStories, length{full: 1000, short: 4}, conditionOffences)
+	played := judge(t, conditionStories, length{full: 1000, short: 4})
 	played.hasCases(oneIn(20), spellOf(conditions.Ready), spellOf(conditions.Stalled), spellOf(conditions.Blocked), followedRemedy)
 	played.noteCases(lastResort)
 }

@@ -12,8 +12,6 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-const heldByDeafAgent offence = "minutes in which a deaf agent holds a job"
-
 // These are counted in verdict.seen.
 const (
 	waitBesideDeaf incident = "minute in which a job waits beside a deaf agent"
@@ -24,7 +22,7 @@ const (
 const successorTime = 15 * time.Minute
 
 var deafAgents = falseClaim{name: "agents that take no job", hit: (*world).deafen,
-	offences: []offence{heldByDeafAgent}, figures: []incident{waitBesideDeaf, replacedDeaf}}
+	figures: []incident{waitBesideDeaf, replacedDeaf}}
 
 func TestProp_DeafAgents(t *testing.T) { deafAgents.judge(t) }
 
@@ -37,8 +35,7 @@ func TestADeafAgentGoesBesideARefusedSlot(t *testing.T) {
 }
 
 type deafness struct {
-	deafensNext bool          // the next agent that connects
-	besideDeaf  time.Duration // for so long, jobs have waited beside a deaf agent and no machine has been coming
+	deafensNext bool // the next agent that connects
 }
 
 // deafen hits one idle agent, all of them, or else the next one, and submits a job. It spares the successor of a deaf
@@ -66,16 +63,10 @@ func (w *world) makeDeaf(m *machine) {
 	m.deaf, w.deafensNext = true, false
 }
 
-// judgeDeafAgents is called once a minute. Unlike judgeQueue, it also demands a machine in a full group, unless a create
-// is in doubt. No successor might come then, so no machine yields.
-func (w *world) judgeDeafAgents() {
-	isDeaf := func(m *machine) bool { return m.deaf && w.isConnected(m) && w.fit(m) && !m.leaving }
-	holds := slices.ContainsFunc(w.machines, isDeaf) && w.waitingJobs() > 0 && w.isCalm() &&
-		!slices.ContainsFunc(w.machines, (*machine).isComing) && w.sleepingSlots() == 0 && len(w.doubts) == 0
-	if holds {
+// noteDeafAgents is called once a minute.
+func (w *world) noteDeafAgents() {
+	isDeaf := func(m *machine) bool { return m.deaf && w.isConnected(m) && !m.leaving }
+	if w.waitingJobs() > 0 && slices.ContainsFunc(w.machines, isDeaf) {
 		w.verdict.seen[waitBesideDeaf]++
-	}
-	if lasts(&w.besideDeaf, holds, offlineTime+reactionTime) {
-		w.charge(heldByDeafAgent, "%d jobs wait beside %v", w.waitingJobs(), w.machines)
 	}
 }

@@ -6,7 +6,6 @@
 package judge
 
 import (
-	"cmp"
 	"slices"
 	"testing"
 	"time"
@@ -69,24 +68,6 @@ func (w *world) bootLimit(m *machine) time.Duration {
 	return limit << min(timeouts, 3)
 }
 
-// mayBeKeptAtLimit reports whether Health.MaxUnreplaced may keep a machine that is down. That takes two others that were given up
-// since a new machine last stayed up, or one if it is the last of its group.
-func (w *world) mayBeKeptAtLimit(m *machine) bool {
-	var provenAt time.Duration
-	for _, other := range m.group.rented {
-		upUntil := min(cmp.Or(other.silentAt, w.now), cmp.Or(other.leftAt, w.now), w.now)
-		if other.readyAt != 0 && upUntil-other.bootedAt > tolerance+checkTime {
-			provenAt = max(provenAt, other.createdAt)
-		}
-	}
-	givenUp := m.group.count(func(other *machine) bool {
-		return other != m && other.leaving && other.readyAt != 0 && other.silentAt != 0 && other.leftAt > provenAt
-	})
-	isLast := m.group.count(func(other *machine) bool { return other.readyAt != 0 && !other.leaving && other.isBilled() }) == 1
-	hasLimit := m.group.spec.Health.MaxUnreplaced != provisioning.Percent(100)
-	return w.accepts(keptAtLimit, hasLimit && !m.leaving && m.isBilled() && (givenUp >= 2 || givenUp == 1 && isLast))
-}
-
 // withoutSettings takes all policies out of a story, and the time limits that the verdicts do not depend on.
 func withoutSettings(stories *rapid.Generator[story]) *rapid.Generator[story] {
 	return rapid.Custom(func(t *rapid.T) story {
@@ -106,18 +87,17 @@ func withoutSettings(stories *rapid.Generator[story]) *rapid.Generator[story] {
 
 func TestProp_Defaults(t *testing.T) {
 	for _, kind := range []struct {
-		name     string
-		stories  *rapid.Generator[story]
-		short    int
-		offences []offence
+		name    string
+		stories *rapid.Generator[story]
+		short   int
 	}{
-		{"fixed", groupStories, 15, groupOffences},
-		{"phonehome", homeStories, 3, groupOffences},
-		{"pool", poolStories, 4, poolOffences},
-		{"scaler", agentStories, 2, scalerOffences},
+		{"fixed", groupStories, 15},
+		{"phonehome", homeStories, 3},
+		{"pool", poolStories, 4},
+		{"scaler", agentStories, 2},
 	} {
 		t.Run(kind.name, func(t *testing.T) {
-			judge(t, withoutSettings(kind.stories), length{full: 200, short: kind.short}, kind.offences)
+			judge(t, withoutSettings(kind.stories), length{full: 200, short: kind.short})
 		})
 	}
 }
@@ -136,23 +116,22 @@ func withUnreplacedLimit(stories *rapid.Generator[story]) *rapid.Generator[story
 
 func TestProp_LimitOnUnreplacedMachines(t *testing.T) {
 	for _, kind := range []struct {
-		name     string
-		stories  *rapid.Generator[story]
-		short    int
-		offences []offence
+		name    string
+		stories *rapid.Generator[story]
+		short   int
 	}{
-		{"fixed", groupStories, 15, groupOffences},
-		{"pool", poolStories, 4, poolOffences},
-		{"scaler", agentStories, 2, scalerOffences},
-		{"programs", changeStories, 2, changeOffences},
+		{"fixed", groupStories, 15},
+		{"pool", poolStories, 4},
+		{"scaler", agentStories, 2},
+		{"programs", changeStories, 2},
 	} {
 		t.Run(kind.name, func(t *testing.T) {
-			judge(t, withUnreplacedLimit(kind.stories), length{full: 200, short: kind.short}, kind.offences)
+			judge(t, withUnreplacedLimit(kind.stories), length{full: 200, short: kind.short})
 		})
 	}
 }
 
 // A network cut holds up the drain of a rollout, and costs another node, which returns afterwards.
 func TestANodeThatReturnsDoesNotWidenTheBudget(t *testing.T) {
-	assert.Empty(t, playNumber(t, withoutSettings(homeStories), 1381099).counts)
+	assert.Empty(t, play(t, withoutSettings(homeStories).Example(1381099), nil).counts)
 }

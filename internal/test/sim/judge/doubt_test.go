@@ -21,13 +21,10 @@ import (
 )
 
 func TestProp_Doubts(t *testing.T) {
-	played := judge(t, doubtStories, length{full: 500, short: 20}, doubtOffences)
+	played := judge(t, doubtStories, length{full: 500, short: 20})
 	played.hasCases(oneIn(5), serviceOutage, copiedStore, movedStore, rentedWitness, keptInOutage)
 	played.hasCases(oneIn(10), markedBackup, loweredCopy, tornDownCopy, calledToResume, calledToClaim)
 }
-
-var doubtOffences = slices.Compact(slices.Sorted(slices.Values(slices.Concat(groupOffences, jobOffences, clusterOffences,
-	switchoverOffences, taskOffences, headOffences, []offence{lostInOutage, calledByCopy}))))
 
 // These are the steps that a story gets.
 const (
@@ -137,12 +134,6 @@ func (w *world) moveStore(s step) bool {
 	w.storeMoves++
 	w.deploy(step{lasts: min(s.lasts, 3*time.Minute)})
 	return true
-}
-
-// doubtsEmptyList reports whether a service still listens for machines of its store, although all of them are gone.
-func (w *world) doubtsEmptyList(*group) bool {
-	hasNoMachine := !slices.ContainsFunc(w.ownMachines(), (*machine).isBilled)
-	return w.doubting != nil && hasNoMachine && w.serves() && w.process.controller.Status().Hold == provisioning.HeldListening
 }
 
 // withMark gives a mark to the backup that a restore takes. restore is nil if the story cannot have one.

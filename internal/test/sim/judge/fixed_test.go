@@ -72,7 +72,7 @@ func storyNumbers(chosen results, runs int) []int {
 func (r results) judgeResult(t testing.TB, number int, met counts) {
 	t.Helper()
 	for _, l := range slices.Sorted(maps.Keys(met)) {
-		if l.hasCeiling() && !slices.Contains(r[number], l) {
+		if l.hasKnownResults() && !slices.Contains(r[number], l) {
 			t.Errorf("-story %d has a loss that fixed_test.go does not list: %s", number, l)
 		}
 	}
@@ -108,7 +108,7 @@ func TestAFixedStoryMayMeetOnlyItsKnownLosses(t *testing.T) {
 		results{1: {loneMember}}.judgeResult(c, number, met)
 		return c.failures
 	}
-	assert.Zero(t, failures(1, counts{loneMember: 1, slowRank: 1}))
+	assert.Zero(t, failures(1, counts{loneMember: 1, restingTask: 1}))
 	assert.Zero(t, failures(2, counts{}))
 	assert.Zero(t, failures(1, counts{}), "a loss has gone")
 	assert.Equal(t, 1, failures(1, counts{loneMember: 1, failedFounding: 1}))

@@ -22,7 +22,7 @@ func TestProp_WorkersThatNeedAHead(t *testing.T) {
 		t.Run("drills", func(t *testing.T) { playDrills(t, headDrills) })
 	}
 	t.Run("drawn", func(t *testing.T) {
-		played := judge(t, headStories, length{full: 1000, short: 5}, headOffences)
+		played := judge(t, headStories, length{full: 1000, short: 5})
 		played.atLeast("jobs", played.seen["job"], perStory(4))
 		played.hasCases(oneIn(200), slices.Concat(slices.Sorted(maps.Keys(headIncidents)), headCases)...)
 	})

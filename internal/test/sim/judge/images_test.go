@@ -53,16 +53,15 @@ const (
 
 // A groupKind is one of the worlds of the judge.
 type groupKind struct {
-	name     string
-	stories  *rapid.Generator[story]
-	offences []offence
-	flaws    []flaw // that only this kind of group knows
+	name    string
+	stories *rapid.Generator[story]
+	flaws   []flaw // that only this kind of group knows
 }
 
 var groupKinds = []groupKind{
-	{"fixed", fixedStories, groupOffences, nil},
-	{"pool", poolStories, poolOffences, []flaw{quits}},
-	{"scaler", agentStories, scalerOffences, []flaw{agentsHang, quits, neverConnects, doesNothing}},
+	{"fixed", fixedStories, nil},
+	{"pool", poolStories, []flaw{quits}},
+	{"scaler", agentStories, []flaw{agentsHang, quits, neverConnects, doesNothing}},
 }
 
 // fixedStories have one group of a fixed size. Some are large, so that a rollout outlasts the first deaths.
@@ -81,7 +80,7 @@ func TestProp_Images(t *testing.T) {
 				continue // the other tests draw those too
 			}
 			t.Run(kind.name+"/"+string(f), func(t *testing.T) {
-				played := judge(t, imageStories(kind.stories, f), length{full: 100, short: 1}, kind.offences)
+				played := judge(t, imageStories(kind.stories, f), length{full: 100, short: 1})
 				verify.Exactly(t, "images", played.seen[imageUnderTest], played.runs)
 				verify.Note(t, "images halted", played.seen[haltedImage])
 				verify.Note(t, "images that became the fallback", played.seen[fallbackImage])

@@ -88,7 +88,6 @@ func (w *world) arrive() {
 func (w *world) submit() {
 	random := w.jobs.random
 	w.jobs.total++
-	w.groups[0].noteArrival(w.now)
 	j := &job{id: fmt.Sprintf("job-%04d", w.jobs.total), length: between(random, 20*time.Second, 10*time.Minute), discards: random.IntN(20) == 0}
 	if random.IntN(10) < w.pool.longJobs {
 		j.length = between(random, 30*time.Minute, w.pool.MaxJobTime*3/4)
@@ -120,7 +119,6 @@ func (w *world) cancel(j *job) {
 	}
 	w.logf("%s is canceled", j.id)
 	w.verdict.seen["canceled job"]++
-	w.refusal.movedAt = w.now
 	w.endClaim(j, true)
 }
 
@@ -183,7 +181,6 @@ func (w *world) startJob(j *job) {
 		case !w.reachable(m):
 			w.after(w.until[networkCut]-w.now, finish)
 		default:
-			w.verdict.seen[finishedJob]++
 			r.succeeded, m.usefulFor = true, m.bootedAt-m.createdAt+j.length
 			w.endRun(r, m)
 			w.after(resultLag, func() { w.endClaim(j, true) })
@@ -250,7 +247,6 @@ func (p *process) hold(j *job, claim *pool.Claim) {
 		j.on, j.ending = m, j.over
 		m.claims++
 		m.uses++
-		m.uselessFor = 0
 		w.judgeClaim(j, claim.Resumed)
 		if w.judgeHandout(m); claim.Endpoint.Host != m.host() {
 			w.charge(misplacedJob, "%s gets the address %s, but %v has %s", j.id, claim.Endpoint.Host, m, m.host())

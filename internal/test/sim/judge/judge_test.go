@@ -4,28 +4,37 @@
 // what the provider and the jobs saw. It uses the public API, and reads from the library only
 // what an operator would see. limits_test.go lists what it lets pass.
 //
-// A new kind of trouble is one entry in incidents. A new demand is an offence. To see
-// the shortest form of a story that fails, with its log, name its test and run
+// A new kind of trouble is one entry in incidents. To see the shortest form of a story that fails, with its log, name its
+// test and run
 //
 //	go test -tags proof ./internal/test/sim/judge -run JobService -story N
 //
-// To compare two versions of the library, play the same stories with each. This prints
-// how long the jobs of 100 stories waited, and how many hours their machines were billed:
+// This plays 300 stories of all kinds on a new seed:
 //
-//	go test -tags proof ./internal/test/sim/judge -run FailingAgents -v -verify -stories 100 -from 100001
+//	go test -tags proof ./internal/test/sim/judge -run EveryKind -verify -verify.seed N -timeout 1h
 //
-// # Bounds
+// # What fails
 //
-// No story may have an offence. Beyond that, the judge has three kinds of bound, and each test rejects one that could never fail:
+// The judge asks two things of a story, and counts an offence if one of them does not hold:
 //
+//   - Safety. No job, disk, write or machine is lost, no bound that the user has set is exceeded, and no condition is untrue,
+//     apart from the limits.
+//   - Rest. Once the faults stop, all groups reach their desired state within two days, or the service names what a person has to do
+//     (rest_test.go).
+//
+// Delay and cost fail no single story. The stories of a test have four kinds of bound together, and each test rejects one that
+// could never fail:
+//
+//   - A total says how long the fixed stories of the short form wait, and what they cost (totals_test.go).
 //   - A minimum demands that enough stories reach each kind of trouble, or that enough work gets done (minimums_test.go).
-//   - A ceiling limits how many stories lose work or data, miss a bad image, or halt a good one (ceilings_test.go).
-//   - A known result takes the place of the ceilings in the short form, whose stories are fixed (fixed_test.go). With -stories,
-//     -from or -verify.seed, the short form plays other stories, and the ceilings apply to them.
+//   - A ceiling limits how many stories meet a limit, miss a bad image, or halt a good one (ceilings_test.go).
+//   - A known result takes the place of the ceilings of losses in the short form (fixed_test.go). With -stories, -from or
+//     -verify.seed, the short form plays other stories, and the ceilings apply to them.
 //
-// With -verify -v, a test prints each of its figures beside its bound. This lists all ceilings without playing a story:
+// With -verify -v, a test prints each of its figures beside its bound. To compare two versions of the library on more stories
+// than the short form has, run this with each:
 //
-//	go test -tags proof ./internal/test/sim/judge -run EachCeilingCanFail -v
+//	go test -tags proof ./internal/test/sim/judge -run FailingAgents -v -verify -stories 100
 //
 // # Clusters and tasks
 //
@@ -48,7 +57,7 @@
 //
 // A task is judged by what its programs did and by the result that its user reads. It "ran again" if it started after the
 // service had learned of its success. Its result is "wrong" if it lacks the work or a cause, changes, or never comes. A
-// machine "outlasts" it if it is billed ten minutes after its work. A run with a MaxDuration also has to stay
+// machine "outlasts" it if it is still billed when the result says that none is. A run with a MaxDuration also has to stay
 // within the machine-hours that provisiond's plan prints. If its machines have timers, that includes a service that ends for good.
 //
 // # Doubts
@@ -90,7 +99,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestProp_G16NoWorkIsKilled(t *testing.T) {
-	played := judge(t, groupStories, length{full: 1000, short: 100}, groupOffences)
+	played := judge(t, groupStories, length{full: 1000, short: 100})
 	played.hasIncidents(moreThanOneIn(10), groupIncidents)
 	played.atLeast("jobs", played.seen["job"], perStory(20))
 	played.atLeast("turns in a budget", played.seen["turn"], perStory(1))
@@ -99,7 +108,7 @@ func TestProp_G16NoWorkIsKilled(t *testing.T) {
 }
 
 func TestProp_G16OverPhonehome(t *testing.T) {
-	played := judge(t, homeStories, length{full: 1000, short: 15}, groupOffences)
+	played := judge(t, homeStories, length{full: 1000, short: 15})
 	played.hasIncidents(oneIn(20), groupIncidents)
 	played.atLeast("jobs", played.seen["job"], perStory(20))
 	played.atLeast("jobs that began before their agent was ready", played.seen["job before ready"], perStory(1))
@@ -107,7 +116,7 @@ func TestProp_G16OverPhonehome(t *testing.T) {
 }
 
 func TestProp_JobService(t *testing.T) {
-	played := judge(t, poolStories, length{full: 1000, short: 30}, poolOffences)
+	played := judge(t, poolStories, length{full: 1000, short: 30})
 	played.hasIncidents(oneIn(20), poolIncidents)
 	played.atLeast("jobs", played.seen["job"], perStory(30))
 	played.atLeast("busy machines that had their turn", played.seen["turn"], oneIn(2))
@@ -119,10 +128,21 @@ func TestProp_JobService(t *testing.T) {
 	verify.Note(t, "good images halted by other bad luck", played.seen["halt by other bad luck"])
 }
 
+// TestProp_EveryKind takes the kinds of story in turn. It has no short form, because each kind has its own.
+func TestProp_EveryKind(t *testing.T) {
+	if playsFixedStories() && *onlyStory == 0 {
+		t.Skip("it runs with -verify, -verify.seed or -stories")
+	}
+	judge(t, everyKind{}, length{full: 300, short: 300})
+}
+
+// A source has a story for each number.
+type source interface{ Example(number ...int) story }
+
 // judge plays stories, and demands that none has an offence. It returns what they have shown together.
-func judge(t *testing.T, stories *rapid.Generator[story], size length, offences []offence) sample {
+func judge(t *testing.T, stories source, size length) sample {
 	if *onlyStory != 0 {
-		explain(t, stories.Example(*onlyStory), offences)
+		explain(t, stories.Example(*onlyStory))
 		t.Skip("the story has no offence")
 	}
 	runs := cmp.Or(*storyCount, verify.Target(size.full, size.short))
@@ -135,80 +155,69 @@ func judge(t *testing.T, stories *rapid.Generator[story], size length, offences 
 		known = knownResults[test]
 		known.check(t, runs)
 	}
+	var all []story
+	var spent []totals
 	offenders := 0
-	for i, number := range storyNumbers(known, runs) {
-		v := playNumber(t, stories, number)
+	for _, number := range storyNumbers(known, runs) {
+		s := stories.Example(number)
+		v := playNumbered(t, s, number)
+		all, spent = append(all, s), append(spent, v.spent)
+		total.add(v)
 		if playsFixedStories() {
 			known.judgeResult(t, number, v.limits)
 		}
-		for _, o := range slices.Sorted(maps.Keys(v.counts)) {
-			require.Contains(t, offences, o)
-			if reason := rareLimitOf(t, number, o); reason != "" {
-				t.Logf("-story %d has a known limit: %s", number, reason)
-				continue
-			}
-			total.counts[o] += v.counts[o]
-			t.Logf("-story %d: %s: %s", number, o, v.first[o])
-		}
-		if *storyCount > 0 && v.seen[imageUnderTest] > 0 {
-			t.Logf("image of %d: %s", number, v.imageCosts())
-		} else if *storyCount > 0 && v.seen[machineMinute] > 0 {
-			t.Logf("costs of %d: %s", number, v.costs())
-		}
 		if offenders += min(1, len(v.counts)); offenders > 0 && offenders == *stopAfter {
-			t.Fatalf("%d of the first %d stories have an offence", offenders, i+1)
-		}
-		total.longestTurnWait = max(total.longestTurnWait, v.longestTurnWait)
-		for l, n := range v.limits {
-			total.limits[l] += n
-		}
-		for _, l := range slices.Sorted(maps.Keys(v.limits)) {
-			if *storyCount > 0 && l.hasCeiling() {
-				t.Logf("loss in %d: %s", number, l)
-			}
-		}
-		for what, n := range v.seen {
-			total.seen[what] += n
+			t.Fatalf("%d of the first %d stories have an offence", offenders, len(all))
 		}
 	}
 	verify.Note(t, "runs", runs)
+	verify.Exactly(t, "runs with an offence", offenders, 0)
+	verify.Note(t, "totals", totalsOf(spent))
 	played.atLeast("runs whose deploys change another field than the image", runs-total.seen[specFields[0].incident()], oneIn(4))
-	if total.seen[imageUnderTest] == 0 {
-		total.noteCosts(t)
-	}
-	if !playsFixedStories() {
+	switch {
+	case !playsFixedStories():
 		played.judgeLimits(measured[test], total.limits)
-	}
-	for _, o := range offences {
-		verify.Exactly(t, string(o), total.counts[o], 0)
+	case *updates:
+		recordTotals(t, test, all, totalsOf(spent))
+	default:
+		readRecords(t)[test].judge(t, digestOf(all), totalsOf(spent))
 	}
 	return played
 }
 
-// playNumber plays one of many stories. With -log, it prints the story and its log if it has an offence.
-func playNumber(t *testing.T, stories *rapid.Generator[story], number int) verdict {
-	s := stories.Example(number)
-	if !*logs {
-		return play(t, s, nil)
-	}
+// playNumbered plays one of many stories, and prints its offences. With -log, it then prints the story and its log too.
+func playNumbered(t *testing.T, s story, number int) verdict {
 	var log strings.Builder
-	v := play(t, s, &log)
-	if len(v.counts) > 0 {
+	var to io.Writer
+	if *logs {
+		to = &log
+	}
+	v := play(t, s, to)
+	for _, o := range slices.Sorted(maps.Keys(v.counts)) {
+		t.Logf("-story %d: %s: %s", number, o, v.first[o])
+	}
+	if *logs && len(v.counts) > 0 {
 		t.Logf("log of %d:\n%v\n%s", number, s, &log)
+	}
+	if v.seen[imageUnderTest] > 0 {
+		t.Logf("image of %d: %s", number, v.imageCosts())
+	}
+	t.Logf("costs of %d: %v", number, v.spent)
+	for _, l := range slices.Sorted(maps.Keys(v.limits)) {
+		t.Logf("limit in %d: %s", number, l)
 	}
 	return v
 }
 
-// explain fails with the log of a story's worst offence, if it has one.
-func explain(t *testing.T, s story, offences []offence) {
+// explain fails with the log of an offence of a story, if it has one.
+func explain(t *testing.T, s story) {
 	v := play(t, s, nil)
-	for _, o := range offences {
-		if v.counts[o] > 0 {
-			if *shrinks {
-				s = s.shrink(func(s story) bool { return play(t, s, nil).counts[o] > 0 })
-			}
-			t.Fatalf("%s: %s\n%v", o, play(t, s, t.Output()).first[o], s)
+	if len(v.counts) > 0 {
+		o := slices.Min(slices.Collect(maps.Keys(v.counts)))
+		if *shrinks {
+			s = s.shrink(func(s story) bool { return play(t, s, nil).counts[o] > 0 })
 		}
+		t.Fatalf("%s: %s\n%v", o, play(t, s, t.Output()).first[o], s)
 	}
 	if *logs {
 		play(t, s, t.Output())

@@ -1,18 +1,15 @@
 //go:build proof
 
 // This file lists what the judge lets pass although a user may mind it: the limits of the library, the time that it gets
-// to act, and what no story shows. A count of 0 means that nothing else has happened. A sentence in the manual excuses
-// nothing, so a verdict that accepts a limit has to name it from this list. If the limit loses work or data, mark it with loss,
-// and give it a cap in ceilings_test.go. A new limit needs a reason why the service cannot know better. If it could,
-// mend the library, or add the limit to shortcomings, so that the manual has to tell users about it.
+// to act, and what no story shows. A sentence in the manual excuses nothing, so a verdict that accepts a limit has to name it
+// from this list. If the limit loses work or data, mark it with loss, and give it a cap in ceilings_test.go.
+//
+// A story that fails is a fault of the library until you have shown otherwise. A new limit needs a loss that no default can
+// prevent. Delay and cost need none, because they fail no story.
 
 package judge
 
-import (
-	"slices"
-	"testing"
-	"time"
-)
+import "time"
 
 // A limit is harm that the library does not prevent. Its text is the harm, and its comment is the reason.
 type limit string
@@ -27,8 +24,7 @@ func loss(line string) limit {
 }
 
 // shortcomings are the limits that a better library could avoid. TestPromisesNameEachShortcoming demands their lines in the manual.
-var shortcomings = []limit{queuedCreate, forgottenShortage, staleAddress, serversOneByOne, keptOrphan, unheardAfterMove, blockedAfterRestore,
-	repeatedShrink, unkeptLeaver}
+var shortcomings = []limit{staleAddress, serversOneByOne, repeatedShrink, unkeptLeaver}
 
 // These limits end jobs.
 var (
@@ -122,16 +118,8 @@ var (
 const (
 	// A machine behind a network cut looks like a machine that does not boot. The operator has to call Retry.
 	unluckyImage limit = "bad luck halts a good image"
-	// Another try would cost it its only machine again. The operator has to call Retry.
-	soldOutImage limit = "a shortage halts the rollout of a group of one"
-	// Once HaltAfter machines have come up, further boots that fail look like an outage.
-	luckyImage limit = "an image that fails two boots in three is not halted"
-	// A single-use agent that has exited with 0 and is not listed looks like one that has done its job.
-	provenByLie limit = "a false list proves an image whose agents do nothing"
 	// The store has lost its spec, and no list of a provider has it. The operator has to drain it.
 	presumedSpec limit = "a member that was taken back keeps its old image"
-	// A refusal without a cause looks the same as expired credentials.
-	refusedImage limit = "an image that the provider refuses is never halted"
 )
 
 // These limits concern changes of a program.
@@ -140,10 +128,6 @@ const (
 	blamedImage limit = "a new machine is replaced if a bad program meets a new image"
 	// Its program has never been steady on that image, so it may be the cause, and the member may have to vote before it can leave.
 	blamedProgram limit = "a member whose image keeps crashing gets a program that needs a later image"
-	// The first machine with it has had a fault of its own, and is gone. The operator has to ask for a restart.
-	unluckyProgram limit = "bad luck stops a good program"
-	// Nothing tells its fault from one of the program. The service calls for a person, and names the machine.
-	faultInTrial limit = "a faulty machine holds a change up until a person drains it"
 	// Neither the store nor any machine that reports knows the later program.
 	forgottenProgram limit = "after a restore, a new machine starts with the program of the backup"
 )
@@ -152,58 +136,10 @@ const (
 const (
 	// That script does not say when its command has exited, so the order of the reports decides.
 	untimedExit limit = "with the script of an earlier release, a task has the status of a rank that failed later"
-	// That looks like an outage, so each of the five lost tries takes up to two hours.
-	frozenTask limit = "a task without a bound whose machines all freeze fails only after hours"
-	// Only a MaxDuration limits the tries that end with the machine of a head. Without one, the operator has to repair the head.
-	spoiledByHead limit = "a task without a bound gets no result while its head keeps failing"
-	// A fault of the program or of a peer can end the same rank first each time, as a bad machine would.
-	wrongBlame limit = "a good machine of a task is replaced after failed tries"
 )
 
-// These limits make jobs wait.
+// These limits interrupt the commands of a cluster.
 const (
-	// Without that pause, each slot would ask a zone that is sold out.
-	closedAlternative limit = "a job waits for an alternative that is closed"
-	// The create may have made a machine, so the job gets a second slot only after overdueTime.
-	unansweredCreate limit = "a job waits for a create that gets no answer"
-	// The machine may be behind a network cut, so it is given up only after overdueTime.
-	unansweredDrain limit = "a job waits for the place of a machine that does not answer its drain"
-	// The time of a boot stands still while the service is down or paused, and the cleanup of a silent machine gets no answer.
-	prolongedBoot limit = "a job waits for a machine that has had its time to boot"
-	// Lists can lag, so the machine seems to boot until two lists have lacked it.
-	vanishedBoot limit = "a job waits for a machine that has vanished during its boot"
-	// Nobody could hear the machine while the service was down, so that time does not count for its tolerance.
-	silentInDowntime limit = "after a downtime, a lost machine keeps its place for its tolerance"
-	// An agent has OfflineTime to connect, to come back or to take a job.
-	absentAgent limit = "a job waits for an agent that takes no jobs"
-	// A start has switchLimit. Meanwhile its machine counts towards Max, and may still go back into the reserve.
-	slowStart limit = "a job or a gap in the reserve waits for a machine that is slow to start"
-	// MaxInFlight also counts the calls to machines that cannot be reached.
-	queuedCreate limit = "a create can wait behind calls that hang"
-	// Otherwise the group with the longer queue would get each machine that the cap allows.
-	turnOfNeighbor limit = "a job waits while the cap saves for another group"
-	// A list may lag, and a copy of the store that believed it would rent under the keys of the original.
-	emptyListAfterMove limit = "a moved store whose machines are all gone rents nothing until its lists have settled"
-	// No boot of the image is known, so several silent machines look like a slow image or a network cut.
-	manyBadBoots limit = "several machines of an image that never joins hold their jobs"
-	// A larger group would get the fallback in its further slots, and the deploy would stay untried.
-	deployOnTrial limit = "jobs wait while HaltAfter machines try a deploy"
-	// Nothing tells it from a slow boot, and there is no room for a second machine.
-	firstBootAtMax limit = "the very first boot of a full group holds its job"
-	// Max is a promise about money, so it counts that machine too.
-	keptDud limit = "a machine that is kept for inspection has the last place"
-	// The check may be wrong, and then each further machine that is given up is lost.
-	keptAtLimit limit = "a machine that is down keeps its place while the successors of others do not last"
-	// A list of the provider can lag, so the machine gets firstReportTime to show that it lives.
-	lossAtStart limit = "after a restart, the job of a dead machine is requeued late"
-	// Its probe last saw a job, which may go on behind a network cut.
-	frozenInOutage limit = "a machine that froze during a job keeps its place for the hour of an outage"
-	// The workers are drained first, or a full queue would hold the head for ever.
-	awaitedJobs limit = "new jobs wait while a planned change of their head waits for the running ones"
-	// Nothing is stored about a shortage, so the new process has to see it last for five minutes again.
-	forgottenShortage limit = "a restart of the service delays a job that needs the room of another group's idle machines"
-	// Machines that have failed or got no job say that the next would fare no better, so the tries are spaced out.
-	backOff limit = "a job waits for the pause between two tries"
 	// The list goes out before the address of a machine that has rebooted is looked up again.
 	staleAddress limit = "after a restore, a client can restart with an old address of its server"
 	// A backup from their first boot has the servers as starting, and they are listed as up one by one.
@@ -214,57 +150,25 @@ const (
 	unkeptLeaver limit = "a client can restart if your program forgets a quorum that has a member to replace"
 	// Its members have been listed as leaving, and are listed as up one by one.
 	returningQuorum limit = "a client can restart when its quorum is put back into the shape"
-	// A copy would hear just as little. The operator has to claim the machines.
-	unheardAfterMove limit = "after a move, a new address or a restore, a service whose machines are all silent repairs nothing"
-	// The members cannot always say who has left, and the lists of the provider can lag.
-	blockedAfterRestore limit = "after a restore, a quorum can be blocked for a quarter of an hour"
 	// It has no other way to get the new addresses of a group that it needs.
 	smallQuorumRestart limit = "a quorum of one or two is down while a member restarts"
 	// Nothing is left of the earlier database, neither a disk nor a record.
 	forgottenFounding limit = "a group founds a new database after the loss of all disks and of the store"
 )
 
-// These limits cost money.
+// These limits cost a machine, or the bound of a bill.
 const (
-	// The list may be wrong, and the machines may have jobs. Only a new agent can show that it is right.
-	unsettledDoubt limit = "offline agents keep their machines while no new agent comes online"
-	// That looks like an outage, in which successors would fare no better.
-	seemingOutage limit = "machines that fail together stay for longer than one would"
-	// Nothing else can tell a machine that has frozen from an outage of the service.
-	unwitnessedFreeze limit = "the only machine stays for an hour of silence if no witness can be rented"
-	// The machine may still reach its queue, and nothing else knows its job.
-	frozenWorker limit = "a frozen machine of a plain queue, or without its head, stays until its drain times out"
-	// Their slots have to stay, or the budget would let the working machines go one after the other.
-	failuresInRollout limit = "failing machines are rented side by side while others with a maximum age still work"
-	// A probe only says whether there is a job, and not how many.
-	unknownRoom limit = "a busy machine of a queue without a list counts as full"
-	// Nobody knows the jobs of that group any more.
-	lostScaler limit = "the machines of a group without its scaler stay for as long as any job may take"
-	// The job system has a fixed number of names. If the scaler says what to set, the operator does that.
-	noFreeName limit = "a stand-in waits for a name while the group is full"
-	// Waiting jobs need their places, and Drain still protects the running ones.
-	yieldInOutage limit = "a few machines are replaced although only the job system is at fault"
 	// A scaler cannot rent a second machine to test the list, and would keep a hung agent for good.
 	loneAgent limit = "a false list is believed in a group of one machine"
 	// A hang leaves no record, so nothing shows the service why the agent has exited.
 	unseenOutage limit = "an exit counts, because a head that hung is back before the service has looked"
-	// It may need that time to save its work.
-	slowRank limit = "a gang is billed while a healthy rank takes its whole drain to stop"
 	// It cannot run meanwhile, and nobody knows how long that will last.
 	restingTask limit = "a task gives good machines back while it lacks a rank or its head"
 	// It is down or paused, or its store or its provider fails. The bound for machines that end themselves still holds.
 	hinderedService limit = "the bill of a task ends later if the service cannot act at the deadline"
-	// Its timer is a process on that machine.
-	frozenGuest limit = "without the service, a machine stays billed while it is frozen or off"
-	// Nothing tells the service that its disk is empty.
-	keptOrphan limit = "after a restore, a quorum's member without data can stay until you give it up"
-	// The time of its boot may have run out just before it got ready.
-	lateBoot limit = "a machine of a cluster is replaced although it has just begun to work"
-	// Nothing tells it from an agent that the job system has dismissed, and its probe sees no job.
-	dismissedByLie limit = "an idle named agent is replaced during a false list"
 )
 
-// The library gets these times to act. Nothing is charged before they have passed.
+// The library gets these times to learn of a fact, or to act on it. Until then, it may still act on what it knew before.
 const (
 	// reactionTime is enough for the service to notice something by a list or a check, and
 	// to repeat a call that has just failed.
@@ -274,18 +178,6 @@ const (
 	callLag, queuedCallLag = 2 * time.Minute, 10 * time.Minute
 	// checkTime is how long a dead agent can pass for a working one: three reports and a check.
 	checkTime = 4 * time.Minute
-	// firstReportTime is how long a new process waits for a machine before its check fails: three reports.
-	firstReportTime = 100 * time.Second
-	// handoutTime is how long a job may wait beside a free place.
-	handoutTime = 2 * time.Minute
-	// rentTime is how long a group may lack a machine that could be rented. A scaler reads its queue every ten seconds, and
-	// a call that has failed is repeated within a minute. wait_test.go has the few causes that allow more.
-	rentTime = reactionTime
-	// closedTime is how long an alternative may stay closed after a refusal: 12 minutes, and 3 for the next try. No
-	// group may lack a machine for longer than that, whatever the causes.
-	closedTime = 15 * time.Minute
-	// badBootTime is the most that a machine which never boots may cost a job, with the defaults of a scaler.
-	badBootTime = 10 * time.Minute
 
 	// outageSighting is how long a service needs to see that the job system is down, once it has heard of an exit.
 	outageSighting = 5 * time.Second
@@ -301,67 +193,14 @@ const (
 	longestTurnDelay = 30 * time.Second
 	// operatorPatience is how long the operator of a quorum tries harmless remedies before a disk is given up.
 	operatorPatience = 20 * time.Minute
-	// longestMissing is how long a gang may lack one rank. It allows for a silent loss, which takes the
-	// tolerance and two checks to be noticed, and for the drain of the other ranks.
-	longestMissing = 20 * time.Minute
-	// longestPartial is how long it may lack any rank. Each of several losses in a row takes the tolerance.
-	longestPartial = 2 * longestMissing
 
 	// storeTime is how long a service may take from a report of a success until it has stored that.
 	storeTime = 3 * time.Second
 	// tieTime is how close two exits may be for either to count as the first.
 	tieTime = 70 * time.Millisecond
-	// releaseTime is how long a machine may be billed after its work has ended, while the service can reach it and its
-	// provider. It allows for a drain of five minutes, and for a call that has to be repeated.
-	releaseTime = 10 * time.Minute
-	// taskConvergeTime is how long a task may take to get its result without trouble from outside.
-	// A frozenTask has frozenTaskTime.
-	taskConvergeTime, frozenTaskTime = 4 * time.Hour, 12 * time.Hour
 )
 
-// A rareLimit is accepted only in the stories that are known to show it, because a rule for it would also hide faults.
-// The flag -story still fails for such a story, and so prints it.
-type rareLimit struct {
-	tests   []string // without "TestProp_"
-	stories []int
-	offence offence
-	reason  string // begins with a loss, unless the offence is in harmlessOffences
-}
-
-// harmlessOffences cost time or money, and neither work nor data.
-var harmlessOffences = []offence{partialGang, purposeless, starvation, lostToTrouble, surplusRent}
-
-var rareLimits = []rareLimit{
-	{[]string{"MembersWithAnEarlierScript", "ConditionsAreTrue"}, []int{100115}, partialGang,
-		"A rank vanishes as it boots. Lists can lag, so that shows only after 16 minutes. Three tries at a quota follow."},
-	{[]string{"FailingAgents"}, []int{200259}, purposeless,
-		"An agent lingers after its job while those of the new image never connect, so nothing settles the doubt."},
-	{[]string{"BlockedJobs"}, []int{100048}, lostToTrouble,
-		"A false list meets a network cut, so the silence of the machines seems to prove it. One of them is replaced after its job."},
-	{[]string{"BlockedJobs"}, []int{8200004}, lostToTrouble,
-		"Jobs lack room during a false list. Beside the idle machine that yields to them, a second goes through the brake."},
-	{[]string{"SeveralGroups"}, []int{100094}, surplusRent,
-		"A job starts in one group in the very second of a survey, and another group rents a machine for it."},
-	{[]string{"Reserve/pool"}, []int{200002}, starvation,
-		"Four frozen machines of a full pool each stay for five minutes after their last claim has expired, and those waits add up."},
-	{[]string{"Doubts"}, []int{1416889}, starvation,
-		"Most machines of a pool freeze, and so do two successors. MaxUnreplaced keeps the others, although one successor has lasted."},
-	{[]string{"Doubts"}, []int{1421058}, starvation,
-		"A worker hangs while a cut hides most of its quorum. That counts as an outage of the cluster, so it keeps its place for an hour."},
-	{[]string{"Images/pool/freezing", "Images/pool/quitting"}, []int{800054}, purposeless,
-		"Most machines of a pool hang, which counts as an outage, so one of them stays for over 90 minutes."},
-	{[]string{"Images/scaler/hanging"}, []int{800066}, neverHalted,
-		string(lateHalt) + ", because its agents hang in waves, and a wave can count as one failure"},
-}
-
-// The operator also helps the library before a story has to converge:
-//
-//   - The spending cap and the maximum age are lifted, because either can keep a group from coming to rest.
-//   - A cluster gets a good image. Every half hour, its halts are ended, and the drains that a kill or a restore has lost are repeated.
-//   - After a restore, the service is resumed every 20 minutes, and a teardown that finds forgotten machines is repeated.
-//   - What the status or a scaler advises is done, such as to remove a forgotten group, or to switch a member on.
-
-// The judge's world is also simpler than the real one, so it says nothing about what lies outside these bounds:
+// The judge's world is simpler than the real one, so it says nothing about what lies outside these bounds:
 //
 //   - A call takes effect when it is sent. If a former leader made a call before it woke up, that call has no effect.
 //     A restore voids later backups.
@@ -391,17 +230,9 @@ func (w *world) accepts(l limit, applies bool) bool {
 	if applies && w.verdict.limits[l] == 0 {
 		w.logf("(it is accepted that %s)", l)
 		w.verdict.limits[l] = 1
-	}
-	return applies
-}
-
-// rareLimitOf returns the reason for which an offence is accepted in a story of this test, or "".
-func rareLimitOf(t *testing.T, story int, o offence) string {
-	isThisTest := func(name string) bool { return t.Name() == "TestProp_"+name }
-	for _, l := range rareLimits {
-		if l.offence == o && slices.Contains(l.stories, story) && slices.ContainsFunc(l.tests, isThisTest) {
-			return l.reason
+		if !l.hasKnownResults() {
+			w.verdict.spent[excuses]++
 		}
 	}
-	return ""
+	return applies
 }

@@ -33,8 +33,10 @@ func (l limit) line() string {
 	return ""
 }
 
-// hasCeiling reports whether the judge bounds how often stories meet a limit.
-func (l limit) hasCeiling() bool { return l.line() != "" || l == missedImage || l == haltedGoodImage }
+// hasKnownResults reports whether the judge knows which stories meet a limit, and how many do in each test.
+func (l limit) hasKnownResults() bool {
+	return l.line() != "" || l == missedImage || l == haltedGoodImage
+}
 
 // counts has the number of stories that have met each limit.
 type counts map[limit]int
@@ -86,12 +88,11 @@ func logBeta(a, b float64) float64 {
 func (s sample) judgeLimits(m measurement, met counts) {
 	s.t.Helper()
 	for _, l := range slices.Sorted(maps.Keys(met)) {
-		figure := "runs that allow that " + string(l)
-		if l.hasCeiling() {
-			verify.AtMost(s.t, figure, met[l], m.ceiling(l, s.runs))
-		} else {
-			verify.Note(s.t, figure, met[l])
+		ceiling := mostExpected(capOfOtherLimits, 1000, s.runs)
+		if l.hasKnownResults() {
+			ceiling = m.ceiling(l, s.runs)
 		}
+		verify.AtMost(s.t, "runs that allow that "+string(l), met[l], ceiling)
 	}
 }
 
@@ -145,7 +146,7 @@ func TestEachCeilingCanFail(t *testing.T) {
 			assert.Zero(t, failures(l, ceiling), "%s: %s", test, l)
 			assert.Equal(t, 1, failures(l, ceiling+1), "%s: %s", test, l)
 		}
-		assert.Zero(t, failures(slowRank, m.stories), "it costs only money")
+		assert.Equal(t, 1, failures(restingTask, m.stories), "a limit that loses nothing has a ceiling too")
 	}
 }
 
@@ -282,11 +283,5 @@ func TestPromisesNameEachShortcoming(t *testing.T) {
 	for _, item := range regexp.MustCompile(`(?m)^- \*\*(\w)([^.]*)\.`).FindAllStringSubmatch(section, -1) {
 		named = append(named, limit(strings.ToLower(item[1])+item[2]))
 	}
-	assert.ElementsMatch(t, shortcomings, named)
-}
-
-func TestAHarmfulRareLimitIsALoss(t *testing.T) {
-	for _, l := range rareLimits {
-		assert.True(t, limit(l.reason).line() != "" || slices.Contains(harmlessOffences, l.offence), "%v: %s", l.stories, l.offence)
-	}
+	assert.Subset(t, named, shortcomings)
 }

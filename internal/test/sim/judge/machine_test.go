@@ -29,14 +29,13 @@ const (
 
 // An image is a version of the spec. It differs from the others in the specField of its story.
 type image struct {
-	name       string
-	number     int
-	value      string // of that field
-	flaw       flaw
-	unlucky    int           // machines that had trouble from outside while they were new
-	random     *rand.Rand    // decides which boots of a flaky image fail
-	lifetime   time.Duration // of its machines, if they die late
-	wasSoldOut bool          // a create with it was refused for a shortage or a quota
+	name     string
+	number   int
+	value    string // of that field
+	flaw     flaw
+	unlucky  int           // machines that had trouble from outside while they were new
+	random   *rand.Rand    // decides which boots of a flaky image fail
+	lifetime time.Duration // of its machines, if they die late
 	trial
 }
 

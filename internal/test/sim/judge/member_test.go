@@ -267,6 +267,9 @@ func (w *world) postToKeeper(m *machine, form url.Values) (string, bool) {
 	w.process.members.ServeHTTP(answer, m.request(form))
 	synctest.Wait()
 	w.transcribeAnswer(m, answer)
+	if answer.Code == http.StatusServiceUnavailable {
+		w.noteCheck(m, form)
+	}
 	lacksGroup := answer.Code == http.StatusNotFound && w.process.lacks[m.group]
 	if !lacksGroup && !slices.Contains([]int{http.StatusOK, http.StatusUnauthorized, http.StatusServiceUnavailable}, answer.Code) {
 		w.charge(failedRequest, "%v reports %v, and gets %q", m, form, answer.Body)

@@ -245,7 +245,7 @@ func (w *world) tendRange(r *nameRange) {
 			w.powerDown(n)
 		}
 	}
-	w.judgeRange(r)
+	w.watchRange(r)
 }
 
 // dismissAgent is an administrator who powers an idle node down. Its name stays open, so a job may want it
@@ -257,7 +257,7 @@ func (w *world) dismissAgent(s step) bool {
 	}
 	m := idle[s.pick%len(idle)]
 	w.noteBadLuckWithin(m, provingTime)
-	m.hangs, m.uselessFor = true, 0
+	m.hangs = true
 	w.powerDown(w.node(m.agentName))
 	return true
 }
@@ -268,7 +268,7 @@ func (w *world) breakAgent(m *machine, _ step) bool {
 		return false
 	}
 	w.noteBadLuckWithin(m, provingTime)
-	m.retired, m.uselessFor = true, 0
+	m.retired = true
 	w.closeNode(w.node(m.agentName), theSystem)
 	return true
 }

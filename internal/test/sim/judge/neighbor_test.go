@@ -21,12 +21,6 @@ import (
 	"github.com/swactor/provisioning/pool"
 )
 
-const passedOver offence = "minutes in which a group gets no turn under the cap"
-
-// turnTime is how long a group may wait for a rent. Money is freed within longestCycle, and the
-// other group may be served first.
-const turnTime = 15 * time.Minute
-
 // These are counted in verdict.seen.
 const (
 	ownTurnWait      incident = "minute that the first group waits for its turn"
@@ -35,7 +29,7 @@ const (
 )
 
 func TestProp_SharedCap(t *testing.T) {
-	played := judge(t, capStories, length{full: 100, short: 3}, slices.Concat(jobOffences, []offence{passedOver}))
+	played := judge(t, capStories, length{full: 100, short: 3})
 	played.atLeast("jobs of the second group", played.seen[neighborJob], perStory(5))
 	played.atLeast("minutes that the first group waited for a turn", played.seen[ownTurnWait], perStory(1))
 	played.atLeast("minutes that the second group waited for a turn", played.seen[neighborTurnWait], perStory(1))
@@ -92,9 +86,6 @@ func (w *world) billed() []*machine {
 	return slices.Concat(w.machines, w.neighbor.machines, w.witnesses)
 }
 
-// neighborSpend returns what the second group takes of the cap.
-func (w *world) neighborSpend() float64 { return float64(len(w.billed())-len(w.machines)) * spotPrice }
-
 func (p *process) withNeighbor(config provisioning.ControllerConfig) provisioning.ControllerConfig {
 	settings := p.world.pool.Config
 	settings.Group, settings.Warm = p.world.neighborName, p.world.neighborWarm
@@ -132,7 +123,6 @@ func (w *world) fillNeighborQueue(s step) bool {
 func (w *world) submitToNeighbor() {
 	n := w.neighbor
 	n.total++
-	n.group.noteArrival(w.now)
 	j := &job{id: fmt.Sprintf("other-%04d", n.total), length: between(n.random, time.Minute, longestShortJob)}
 	n.jobs = append(n.jobs, j)
 	w.attendNeighbor(j)
@@ -186,26 +176,20 @@ func (w *world) startNeighborJob(j *job, m *machine) {
 	})
 }
 
-// judgeTurns is called once a minute.
-func (w *world) judgeTurns() {
-	n := w.neighbor
-	waiting := len(slices.DeleteFunc(slices.Clone(n.jobs), func(j *job) bool { return j.on != nil && (j.claim != nil || j.call == nil) }))
-	w.judgeWaitForTurn(w.groups[0], w.waitingJobs(), ownTurnWait)
-	w.judgeWaitForTurn(n.group, waiting, neighborTurnWait)
-	w.judgeWarmth(w.groups[0], w.waitingJobs())
-	w.judgeWarmth(n.group, waiting)
+func (n *neighbor) waitingJobs() int {
+	return len(slices.DeleteFunc(slices.Clone(n.jobs), func(j *job) bool { return j.on != nil && (j.claim != nil || j.call == nil) }))
 }
 
-// judgeWaitForTurn counts the time since the last rent of a group in which it could have used another.
-func (w *world) judgeWaitForTurn(g *group, waiting int, figure incident) {
-	unused := g.count((*machine).isUnused)
-	waits := waiting > unused && g.count((*machine).isBilled) < w.pool.Max && !w.operator.tearsDown
-	if waits {
+// noteTurns is called once a minute.
+func (w *world) noteTurns() {
+	w.noteTurn(w.groups[0], w.waitingJobs(), ownTurnWait)
+	w.noteTurn(w.neighbor.group, w.neighbor.waitingJobs(), neighborTurnWait)
+}
+
+// noteTurn counts a minute in which a group could have used another machine.
+func (w *world) noteTurn(g *group, waiting int, figure incident) {
+	if waiting > g.count((*machine).isUnused) && g.count((*machine).isBilled) < w.pool.Max && !w.operator.tearsDown {
 		w.verdict.seen[figure]++
 	}
-	waits = waits && !w.accepts(forgottenShortage, w.process == nil && w.warmOf(w.otherGroup(g)) > 0)
-	if lasts(&g.withoutTurn, waits, turnTime) {
-		w.charge(passedOver, "%s has got no machine for %v, and %d of its jobs wait: %v", g.spec.GroupID, g.withoutTurn, waiting, w.billed())
-	}
-	w.verdict.longestTurnWait = max(w.verdict.longestTurnWait, g.withoutTurn)
+	w.noteWarmth(g, waiting)
 }

@@ -135,18 +135,3 @@ func (w *world) operate() {
 		w.noteOrders(p)
 	}
 }
-
-// retry ends the halt of a good image that had enough bad luck to deserve one, or was sold out.
-func (w *world) retry() {
-	for _, g := range w.groups {
-		p := w.process
-		if p != nil && (w.accepts(unluckyImage, g.image.flaw == sound && g.image.unlucky >= haltAfter) || w.accepts(soldOutImage, w.awaitsRetryAfterShortage(g))) {
-			p.request(func() error { return p.controller.Retry(g.spec.GroupID) })
-		}
-	}
-}
-
-// awaitsRetryAfterShortage reports whether a group of one has gone back to its last image, because its new one was sold out.
-func (w *world) awaitsRetryAfterShortage(g *group) bool {
-	return g.size() == 1 && w.pool == nil && g.spec.Rollout.Surge == 0 && g.image.flaw == sound && g.image.wasSoldOut
-}

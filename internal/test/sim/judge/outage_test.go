@@ -140,12 +140,6 @@ func (w *world) isInOutage() bool {
 	return w.doubting != nil && w.during(networkCut) && w.cut.stride == 1
 }
 
-// mayReturnFromOutage reports whether an outage has ended so recently that silent machines still have time to report.
-func (w *world) mayReturnFromOutage() bool {
-	const returnTime = 6 * time.Minute
-	return w.doubting != nil && w.cut.stride == 1 && w.now < w.until[networkCut]+returnTime
-}
-
 // timeInOutage returns how long a machine has existed during the last outage. A boot gets that time back.
 func (w *world) timeInOutage(m *machine) time.Duration {
 	if w.doubting == nil || w.cut.stride != 1 {
@@ -154,16 +148,9 @@ func (w *world) timeInOutage(m *machine) time.Duration {
 	return max(min(w.now, w.until[networkCut])-max(m.createdAt, w.cut.beganAt), 0)
 }
 
-// canTellHealth reports whether the service can know if a machine works. In an outage, one that hangs is as silent as all others.
-func (w *world) canTellHealth(m *machine) bool {
-	isHiddenByOutage := m.health == hung && w.isInOutage()
-	return w.reachable(m) || m.health != running && !isHiddenByOutage
-}
-
 // noteRefusedWitness is called when a create for a witness has failed.
 func (w *world) noteRefusedWitness() {
 	w.cut.lacksWitness = true
-	w.cut.refusedAt = w.now
 }
 
 // mayLackWitness reports whether the provider or the spending cap may have denied the service its witness.

@@ -7,7 +7,6 @@
 package judge
 
 import (
-	"slices"
 	"testing"
 	"time"
 
@@ -16,8 +15,6 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/pool"
 )
-
-const belowPace offence = "half hours with less than 90% of the jobs that the boots allow"
 
 const (
 	pacePeriod      = 30 * time.Minute
@@ -39,14 +36,11 @@ const (
 )
 
 func TestProp_FullQueue(t *testing.T) {
-	played := judge(t, fullStories, length{full: 100, short: 3}, slices.Concat(jobOffences, []offence{belowPace}))
+	played := judge(t, fullStories, length{full: 100, short: 3})
 	for _, p := range []phase{atRest, inRollout, inHalt} {
 		played.atLeast("percent of the allowed jobs that are finished "+string(p), 100*played.seen[finishedIn+p]/max(1, played.seen[allowedIn+p]), always(90))
 	}
 }
-
-// jobOffences are those of a pool and those of a scaler.
-var jobOffences = slices.Compact(slices.Sorted(slices.Values(slices.Concat(poolOffences, scalerOffences))))
 
 // fullStories roll out a good image and a bad one, in either order. Nothing else goes wrong.
 var fullStories = rapid.Custom(func(t *rapid.T) story {
@@ -95,17 +89,14 @@ func (w *world) fillQueue(s step) bool {
 	return true
 }
 
-// judgePace waits for the outcome of the last step, and then judges each period since the queue was filled.
-func (w *world) judgePace() {
+// countPace waits for the outcome of the last step, and then counts the jobs of each period since the queue was filled.
+func (w *world) countPace() {
 	end := w.now + 2*pacePeriod
 	w.run(end + longestCycle - w.now)
 	for from := warmUp; from < end; from += pacePeriod {
 		finished, allowed, p := w.paceOf(from, from+pacePeriod)
 		w.verdict.seen[finishedIn+p] += int(1000 * finished)
 		w.verdict.seen[allowedIn+p] += int(1000 * allowed)
-		if finished < 0.9*allowed || finished == 0 {
-			w.charge(belowPace, "from %v, %s, %.1f jobs are finished of %.1f", from, p, finished, allowed)
-		}
 	}
 }
 

@@ -5,35 +5,25 @@
 package judge
 
 import (
-	"slices"
 	"testing"
 	"time"
 )
 
-const rentedForPoison offence = "machines rented without a pause for a job that ends each agent"
-
 // These are counted in verdict.seen.
 const (
 	crashedAgent  incident = "agent that a job ends"
-	pausedForRent incident = "rent after several crashed agents"
+	repeatedCrash incident = "agent that a job ends after several others"
 )
 
 func TestProp_JobThatEndsEachAgent(t *testing.T) {
 	falseClaim{name: "job that ends each agent", hit: (*world).submitPoison,
-		offences: []offence{rentedForPoison}, figures: []incident{crashedAgent, pausedForRent}}.judge(t)
+		figures: []incident{crashedAgent, repeatedCrash}}.judge(t)
 }
 
 // poison is the latest such job.
 type poison struct {
-	job       *job
-	since     time.Duration
-	crashedAt time.Duration
-	blamed    int // the jobs that were open then
-
-	// The evidence of the scaler, which trouble, another job and another process erase.
+	job     *job
 	crashes int
-	firstAt time.Duration
-	seenBy  *process
 }
 
 // submitPoison usually keeps other jobs away, because those would have a right to machines.
@@ -43,8 +33,7 @@ func (w *world) submitPoison(s step) bool {
 	}
 	j := &job{id: "poison", length: between(w.jobs.random, time.Minute, 3*time.Minute)}
 	w.jobs.total++
-	w.groups[0].noteArrival(w.now)
-	w.poison, w.jobs.open = poison{job: j, since: w.now}, append(w.jobs.open, j)
+	w.poison, w.jobs.open = poison{job: j}, append(w.jobs.open, j)
 	if s.pick%4 < 3 {
 		w.until[lull] = max(w.until[lull], w.now+2*s.lasts)
 	}
@@ -65,43 +54,8 @@ func (w *world) crashAgent(m *machine) {
 	m.agentExited, m.agentStatus = true, 137
 	w.reportAgent(m)
 	w.after(0, w.attendAll)
-
-	p := &w.poison
-	p.crashedAt, p.blamed = w.now, len(w.jobs.open)
-	if w.watchPoison(); m.uses > 1 || !w.reachable(m) {
-		p.crashes = 0
-	} else if p.crashes++; p.crashes == 1 {
-		p.firstAt = w.now
-	}
-}
-
-// watchPoison is called at least once a minute. The crashes of a later image may be left to its rollout.
-func (w *world) watchPoison() {
-	p, g := &w.poison, w.groups[0]
-	hasOthers := slices.ContainsFunc(w.jobs.open, func(j *job) bool { return j != p.job }) || !w.during(lull)
-	leftToRollout := g.image.setAt != 0 || g.ages
-	if !w.isCalm() || hasOthers || leftToRollout || p.seenBy != w.process {
-		p.crashes, p.seenBy = 0, w.process
-	}
-}
-
-// jobsBehindCrashes counts the waiting jobs that may have to wait for a pause. Further jobs end that.
-func (w *world) jobsBehindCrashes() int {
-	p := &w.poison
-	if p.job == nil || len(w.jobs.open) > p.blamed || w.now >= p.crashedAt+tryPause(p.crashedAt-p.since) {
-		return 0
-	}
-	return w.waitingJobs()
-}
-
-// judgeRentAfterCrashes allows for the time that the scaler needs to hear of a crash.
-func (w *world) judgeRentAfterCrashes(m *machine) {
-	p := &w.poison
-	if w.watchPoison(); p.crashes <= failuresInARow || p.job.over || m.standIn {
-		return
-	}
-	w.verdict.seen[pausedForRent]++
-	if rested := w.now - p.crashedAt; rested+time.Minute < tryPause(p.crashedAt-p.firstAt) {
-		w.charge(rentedForPoison, "%v is rented %v after crash number %d", m, rested, p.crashes)
+	w.poison.crashes++
+	if w.poison.crashes > failuresInARow {
+		w.verdict.seen[repeatedCrash]++
 	}
 }

@@ -14,8 +14,6 @@ import (
 	"pgregory.net/rapid"
 )
 
-const neverSignaled offence = "agents that stay open to jobs while they leave"
-
 // These are counted in verdict.seen.
 const (
 	signalInJob   incident = "SIGTERM during a job"
@@ -28,7 +26,7 @@ func TestProp_QueuesThatCannotClose(t *testing.T) { judgePlainQueue(t, false) }
 func TestProp_QueuesWithoutAList(t *testing.T)    { judgePlainQueue(t, true) }
 
 func judgePlainQueue(t *testing.T, unlisted bool) {
-	played := judge(t, queueStories(unlisted), length{full: 200, short: 2}, append(slices.Clone(scalerOffences), neverSignaled))
+	played := judge(t, queueStories(unlisted), length{full: 200, short: 2})
 	played.atLeast("jobs", played.seen["job"], perStory(30))
 	played.hasCases(perStory(1), signalInJob, signalInQueue, silentLastJob)
 	played.hasCases(oneIn(10), leavesInCut, "lower Max", "kill", "deploy")
@@ -98,18 +96,12 @@ func (w *world) signalWorker(m *machine) {
 
 // queueStanding is part of a machine.
 type queueStanding struct {
-	ranAt      time.Duration // in uptime; when it last ran
-	leftOnline bool          // it still ran shortly before it began to leave, so it may have got SIGTERM
-	outlasted  bool          // its drain has timed out in a cut, although the destroy may come later
-	openFor    time.Duration // it has been leaving for so long, and could have got SIGTERM
+	outlasted bool // its drain has timed out in a cut, although the destroy may come later
 }
 
-// judgeSignals is called once a minute.
-func (w *world) judgeSignals() {
+// noteSignals is called once a minute.
+func (w *world) noteSignals() {
 	for _, m := range w.machines {
-		if m.health == running {
-			m.ranAt = w.uptime
-		}
 		if !w.reachable(m) { // a loss counts against a new image for as long as its machine is on trial
 			w.noteBadLuckWithin(m, provingTime)
 		}
@@ -119,11 +111,6 @@ func (w *world) judgeSignals() {
 			w.verdict.seen[silentLastJob]++
 		case m.leaving && w.busy(m) && !w.reachable(m):
 			w.verdict.seen[leavesInCut]++
-		}
-		canSignal := w.serves() && w.systemWorks() && !w.system.doubted && w.mayCallProvider() && w.reachable(m)
-		if lasts(&m.openFor, canSignal && m.leaving && w.isConnected(m), 2*reactionTime) {
-			m.openFor = -convergeTime // so that it counts once
-			w.charge(neverSignaled, "%v began to leave at %v", m, m.leftAt)
 		}
 	}
 }
@@ -136,11 +123,4 @@ func (w *world) outlastsDrain(m *machine) bool {
 		leaves, since = w.operator.tearsDown, w.operator.teardownAt
 	}
 	return w.isPlainQueue() && leaves && !m.draining && (m.outlasted || inCut && w.now-since >= w.pool.MaxJobTime+drainMargin-time.Minute)
-}
-
-// mayWorkUnseen reports whether the scaler cannot tell a machine that has frozen from one that has a job. The
-// machine then keeps its place under Max until its drain times out.
-func (w *world) mayWorkUnseen(m *machine) bool {
-	lacksList := w.isUnlisted() || m.worker.headWent || m.worker.wasStranded && !w.scheduler.probes
-	return w.accepts(frozenWorker, m.health == hung && m.agentName != "" && (lacksList || w.isPlainQueue() && m.leftOnline))
 }

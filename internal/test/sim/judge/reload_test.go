@@ -14,12 +14,12 @@ import (
 const handedOver incident = "hand-over to the next controller"
 
 func TestProp_ReloadsDuringChanges(t *testing.T) {
-	played := judge(t, withReloads(changeStories), length{full: 300, short: 3}, changeOffences)
+	played := judge(t, withReloads(changeStories), length{full: 300, short: 3})
 	played.hasCases(perStory(1), handedOver)
 }
 
 func TestProp_ReloadsDuringTasks(t *testing.T) {
-	played := judge(t, withReloads(boundStories), length{full: 300, short: 3}, taskOffences)
+	played := judge(t, withReloads(boundStories), length{full: 300, short: 3})
 	played.hasCases(perStory(1), handedOver)
 }
 

@@ -22,32 +22,21 @@ const (
 	lastResort     incident = "last resort that the operator takes"
 )
 
-// convergeByRemedies takes the place of convergeCluster.
-func (w *world) convergeByRemedies() {
-	w.run(max(0, slices.Max(w.until[:])-w.now, w.operator.restoredBy-w.now))
-	calmAt := w.now
-	isOpen := func(g *group) bool { return !w.hasSettled(g) || g.shown.State != conditions.Ready }
-	for end := w.now + clusterConvergeTime; w.now < end && slices.ContainsFunc(w.groups, isOpen); {
-		w.run(5 * time.Minute)
-		for _, g := range w.groups {
-			switch c := g.shown; {
-			case w.process == nil || c.State == "" || g.omission != notOmitted:
-			case c.State != conditions.Blocked:
-				w.pursueWishes(g)
-			case c.Group == g.spec.GroupID:
-				if w.followRemedies(g, c) {
-					g.answeredAt = w.now
-				} else if min(time.Since(c.Since), w.now-max(calmAt, g.answeredAt)) > 2*operatorPatience {
-					end = w.now
-				}
-			}
-		}
+// answerBlock follows the condition of a group, and reports whether the operator has carried out a remedy. A condition is
+// untrue if it waits for a person, and that person can do nothing that it says.
+func (w *world) answerBlock(g *group) bool {
+	switch c := g.shown; {
+	case c.State == "" || g.omission != notOmitted:
+	case c.State != conditions.Blocked:
+		w.pursueWishes(g)
+	case c.Group != g.spec.GroupID:
+	case w.followRemedies(g, c):
+		g.answeredAt = w.now
+		return true
+	case min(time.Since(c.Since), w.now-max(w.calmSince, g.answeredAt)) > 2*operatorPatience:
+		w.charge(uselessRemedy, "%s (%s): %s: %v", c.State, c.Reason, c.Message, w.machines)
 	}
-	for _, g := range w.groups {
-		if isOpen(g) {
-			w.charge(uselessRemedy, "%s (%s): %s: %v", g.shown.State, g.shown.Reason, g.shown.Message, w.machines)
-		}
-	}
+	return false
 }
 
 // pursueWishes ends the mistakes of a story, and repeats the orders that a kill or a restore may have lost.
@@ -139,7 +128,7 @@ func (w *world) carryOut(g *group, c conditions.Condition, r conditions.Remedy) 
 		return slices.ContainsFunc(g.rented, func(m *machine) bool {
 			isOnRecord := m.hasDisk() && (!m.forgotten || w.isListed(m))
 			blocksFounders := c.Reason == conditions.ForgottenMachine && m.wasAdopted && isMentioned(m) && m.hasEmptyDisk()
-			isStuck := isOnRecord && isNamed(m) && (w.canNeverLeave(m) || w.wasAdoptedEmpty(m) || w.accepts(keptOrphan, blocksFounders))
+			isStuck := isOnRecord && isNamed(m) && (w.canNeverLeave(m) || w.wasAdoptedEmpty(m) || blocksFounders)
 			return (isStuck || w.isEmptyOrphan(m)) && w.giveUp(m, step{})
 		}) || w.giveUpAllButSurvivors(g, c)
 	case reasons.Erase:

@@ -59,7 +59,7 @@ func (w *world) beginAnew(g *group) {
 	}
 	w.reshaped(g)
 	for _, m := range w.machines {
-		m.wasUnwanted, m.uselessFor = true, min(m.uselessFor, 0) // it has been allowed its IdleTime until now
+		m.wasUnwanted = true
 		w.verdict.seen["job in a group that is removed"] += m.claims
 	}
 }

@@ -139,11 +139,11 @@ func (w *world) retirePresumed(g *group) {
 
 // answerCall acts only if the service says that a quorum needs a person, and tries the harmless remedy first.
 // A disk is given up only if the operator can see that nothing else helps, so a needless call does not converge.
-func (w *world) answerCall(g *group) {
+func (w *world) answerCall(g *group) (hasActed bool) {
 	concerns := members.Concerns(w.process.controller, g.spec.GroupID)
 	concerns = slices.DeleteFunc(concerns, func(c members.Concern) bool { return !c.NeedsPerson })
 	if len(concerns) == 0 {
-		return
+		return false
 	}
 	w.logf("the service calls for a person: %s", concerns[0].Text)
 	if g.calledAt == 0 {
@@ -151,15 +151,17 @@ func (w *world) answerCall(g *group) {
 	}
 	if w.now-g.calledAt >= operatorPatience && w.takeLastResort(g, concerns) {
 		g.calledAt = 0
-		return
+		return true
 	}
 	for _, m := range g.rented {
 		if m.hasDisk() && (m.health != running || m.stopped || m.draining) {
 			w.verdict.seen[calledToSwitchOn]++
 			w.reboot(m, step{})
 			w.switchOn(m)
+			hasActed = true
 		}
 	}
+	return hasActed
 }
 
 func (w *world) takeLastResort(g *group, concerns []members.Concern) bool {
@@ -212,12 +214,12 @@ func (w *world) isEmptyOrphan(m *machine) bool {
 	if !m.hasDisk() || !m.forgotten && !isUnlocated {
 		return false
 	}
-	return w.accepts(keptOrphan, m.hasEmptyDisk())
+	return m.hasEmptyDisk()
 }
 
 // wasAdoptedEmpty is isEmptyOrphan for a member that was taken back, and whose bad image has never let it join.
 func (w *world) wasAdoptedEmpty(m *machine) bool {
-	return w.accepts(keptOrphan, m.wasAdopted && m.image.flaw != sound && m.hasEmptyDisk())
+	return m.wasAdopted && m.image.flaw != sound && m.hasEmptyDisk()
 }
 
 func (m *machine) hasEmptyDisk() bool {

@@ -42,17 +42,16 @@ const (
 
 func TestProp_Reserve(t *testing.T) {
 	for _, kind := range []struct {
-		name     string
-		stories  *rapid.Generator[story]
-		length   length
-		offences []offence
+		name    string
+		stories *rapid.Generator[story]
+		length  length
 	}{
-		{"pool", poolStories, length{full: 300, short: 10}, poolOffences},
-		{"scaler", agentStories, length{full: 200, short: 3}, scalerOffences},
-		{"routed", routedStories, length{full: 60, short: 1}, slices.Concat(scalerOffences, []offence{surplusRent, dearRent})},
+		{"pool", poolStories, length{full: 300, short: 10}},
+		{"scaler", agentStories, length{full: 200, short: 3}},
+		{"routed", routedStories, length{full: 60, short: 1}},
 	} {
 		t.Run(kind.name, func(t *testing.T) {
-			played := judge(t, withReserve(kind.stories), kind.length, slices.Concat(kind.offences, reserveOffences))
+			played := judge(t, withReserve(kind.stories), kind.length)
 			played.hasIncidents(oneIn(50), reserveIncidents)
 			played.atLeast("jobs", played.seen["job"], perStory(30))
 			played.atLeast("stops", played.seen[finishedStop], perStory(3))
@@ -64,20 +63,20 @@ func TestProp_Reserve(t *testing.T) {
 }
 
 func TestProp_PostponedStops(t *testing.T) {
-	run := func(name string, stories *rapid.Generator[story], offences []offence) {
+	run := func(name string, stories *rapid.Generator[story]) {
 		t.Run(name, func(t *testing.T) {
 			slow := rapid.Custom(func(t *rapid.T) story {
 				s := withReserve(stories).Draw(t, "story")
 				s.setupTime = oneOf[time.Duration](t, 20, 60, 12) * time.Minute
 				return s
 			})
-			played := judge(t, slow, length{full: 50, short: 2}, slices.Concat(offences, reserveOffences, []offence{stopInSetup}))
+			played := judge(t, slow, length{full: 50, short: 2})
 			played.atLeast("postponed stops", played.seen[postponedStop], perStory(1))
 			played.atLeast("stops", played.seen[finishedStop], oneIn(2))
 		})
 	}
-	run("pool", poolStories, poolOffences)
-	run("scaler", agentStories, scalerOffences)
+	run("pool", poolStories)
+	run("scaler", agentStories)
 }
 
 // The machine is billed, is listed as running, and answers no drain.

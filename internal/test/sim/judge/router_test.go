@@ -21,11 +21,6 @@ import (
 	"github.com/swactor/provisioning/agents/ci"
 )
 
-const (
-	surplusRent offence = "machines rented for a job that had one"
-	dearRent    offence = "machines rented in a group that no job needed"
-)
-
 // These are counted in verdict.seen.
 const (
 	overflowAtMax   incident = "rent for a plain job while its first group is full"
@@ -33,7 +28,7 @@ const (
 )
 
 func TestProp_SeveralGroups(t *testing.T) {
-	played := judge(t, routedStories, length{full: 300, short: 4}, slices.Concat(scalerOffences, []offence{surplusRent, dearRent}))
+	played := judge(t, routedStories, length{full: 300, short: 4})
 	played.hasIncidents(oneIn(100), routedIncidents)
 	played.atLeast("jobs", played.seen["job"], perStory(30))
 	played.hasCases(oneIn(4), overflowAtMax, overflowSoldOut)
@@ -64,21 +59,13 @@ func (k jobKind) fits(m *machine) bool {
 // routerSetting describes a service with several groups.
 type routerSetting struct {
 	wakes bool // each job sends a webhook
-	// calm says that no machine fails or is replaced. Each rent then has to be for a job.
+	// calm says that no machine fails or is replaced.
 	calm bool
 }
 
 // routedLedger is what the verdict needs to know about such a service.
 type routedLedger struct {
 	soldOutUntil map[provisioning.NodeGroupID]time.Duration
-	allowances   []allowance   // the recent ones
-	firstFailsAt time.Duration // when the first group last was full or sold out, in uptime
-}
-
-// An allowance says how many machines the jobs justified at an instant of uptime, including all earlier ones.
-type allowance struct {
-	at               time.Duration
-	all, large, gpus int
 }
 
 var routedStories = rapid.Custom(func(t *rapid.T) story {
@@ -167,7 +154,6 @@ func (c serverClient) Survey(ctx context.Context) (ci.Survey, error) {
 	var queue []ci.Job
 	client := c.systemClient
 	client.onSurvey = func() {
-		c.noteAllowance()
 		for _, j := range c.jobs.open {
 			if j.on == nil && !j.over {
 				queue = append(queue, ci.Job{ID: j.id, Labels: slices.DeleteFunc([]string{"linux", string(j.kind)}, func(s string) bool { return s == "" })})
@@ -182,8 +168,8 @@ func (c serverClient) Enroll(ctx context.Context, name string, _ []string) (map[
 	return c.systemClient.Enroll(ctx, name)
 }
 
-// unserved returns the waiting jobs of each kind that no machine is left for.
-func (w *world) unserved(comes func(*machine) bool) (plain, large, gpus int) {
+// lacksRoomOnlyForPlainJobs reports whether a plain job waits for which no machine is left, and no large one does.
+func (w *world) lacksRoomOnlyForPlainJobs() bool {
 	waiting, room := map[jobKind]int{}, map[provisioning.NodeGroupID]int{}
 	for _, j := range w.jobs.open {
 		if j.on == nil && !j.over {
@@ -191,73 +177,23 @@ func (w *world) unserved(comes func(*machine) bool) (plain, large, gpus int) {
 		}
 	}
 	for _, m := range w.machines {
-		if comes(m) {
-			room[m.group.spec.GroupID] += w.room(m)
-		}
+		room[m.group.spec.GroupID] += w.room(m)
 	}
 	spareLarge := room["large"] - waiting[largeJob]
-	return max(0, waiting[plainJob]-room["w"]-max(0, spareLarge)), max(0, -spareLarge), max(0, waiting[gpuJob]-room["gpu"])
+	return spareLarge >= 0 && waiting[plainJob] > room["w"]+spareLarge
 }
 
 func (w *world) heldBy(g *group) int {
 	return len(slices.DeleteFunc(slices.Clone(w.held), func(m *machine) bool { return m.group != g }))
 }
 
-// noteAllowance is called at each survey, because only a survey gives a scaler a reason to rent.
-func (w *world) noteAllowance() {
-	r, first := &w.routed, w.groups[0]
-	// With a reserve, a new machine of the second group is not meant for plain jobs.
-	plain, large, gpus := w.unserved(func(m *machine) bool { return !w.hasReserve || m.group != w.groups[1] || m.connectedAt != 0 })
-	if w.isSoldOut("w") || w.during(soldOut) || w.during(atQuota) || w.heldBy(first)+plain > w.pool.Max {
-		r.firstFailsAt = w.uptime
-	}
-	overflow := min(plain, w.groups[1].count((*machine).isReserved)) // a start is quicker than a rent in the first group
-	if r.firstFailsAt != 0 && w.uptime-r.firstFailsAt <= recoveryTime {
-		overflow = plain
-	}
-	var refills [3]int
-	for i, g := range w.groups {
-		refills[i] = w.rentsForReserve(g)
-	}
-	plain, large, gpus = plain+refills[0], large+refills[1], gpus+refills[2]
-	r.allowances = append(slices.DeleteFunc(r.allowances, func(a allowance) bool { return !w.recent(a.at) }), allowance{at: w.uptime,
-		all: len(w.leases) + plain + large + gpus, large: len(w.groups[1].rented) + large + overflow, gpus: len(w.groups[2].rented) + gpus})
-}
-
-// recoveryTime is how long a group may get too few jobs after its trouble. It gets one after a minute, and all after five.
-const recoveryTime = 7 * time.Minute
-
-// judgeRoutedRent demands that a recent survey has shown a job for a new machine.
-func (w *world) judgeRoutedRent(m *machine) {
-	g := m.group
-	if plain, large, _ := w.unserved(func(*machine) bool { return true }); g == w.groups[1] && plain > 0 && large == 0 {
-		if w.isSoldOut("w") {
-			w.verdict.seen[overflowSoldOut]++
-		} else if w.heldBy(w.groups[0]) >= w.pool.Max {
-			w.verdict.seen[overflowAtMax]++
-		}
-	}
-	allowed := func(is func(allowance) bool) bool { return slices.ContainsFunc(w.routed.allowances, is) }
+// noteOverflow counts a new machine of the second group that is meant for a plain job.
+func (w *world) noteOverflow(m *machine) {
 	switch {
-	case !w.router.calm:
-	case !allowed(func(a allowance) bool { return a.all > len(w.leases) }):
-		w.charge(surplusRent, "%v is rented beside %v", m, w.machines)
-	case g == w.groups[1] && !allowed(func(a allowance) bool { return a.large > len(g.rented) }),
-		g == w.groups[2] && !allowed(func(a allowance) bool { return a.gpus > len(g.rented) }):
-		w.charge(dearRent, "%v is rented beside %v", m, w.machines)
-	}
-}
-
-// judgeRoutedQueue looks for jobs that wait although a group that they fit could rent a machine.
-func (w *world) judgeRoutedQueue() {
-	canRent := func(g *group) bool {
-		return !w.isSoldOut(g.spec.GroupID) && g.image.flaw == sound && g.image.unlucky < haltAfter && w.heldBy(g) < w.pool.Max
-	}
-	plain, large, gpus := w.unserved(func(m *machine) bool {
-		return w.boots(m) || m.readyAt != 0 && m.connectedAt == 0 && m.uselessFor < 2*offlineTime
-	})
-	short := plain > 0 && canRent(w.groups[0]) || plain+large > 0 && canRent(w.groups[1]) || gpus > 0 && canRent(w.groups[2])
-	if w.lacksTooLong(w.groups[0], &w.withoutRent, short && w.serves() && w.systemWorks() && w.machinesAreToBeHad()) {
-		w.charge(starvation, "%d plain, %d large and %d GPU jobs have no machine: %v", plain, large, gpus, w.machines)
+	case m.group != w.groups[1] || !w.lacksRoomOnlyForPlainJobs():
+	case w.isSoldOut("w"):
+		w.verdict.seen[overflowSoldOut]++
+	case w.heldBy(w.groups[0]) >= w.pool.Max:
+		w.verdict.seen[overflowAtMax]++
 	}
 }

@@ -20,7 +20,7 @@ import (
 )
 
 func TestProp_JobSystem(t *testing.T) {
-	played := judge(t, scalerStories, length{full: 250, short: 6}, scalerOffences)
+	played := judge(t, scalerStories, length{full: 250, short: 6})
 	played.hasIncidents(oneIn(50), scalerIncidents)
 	played.atLeast("jobs", played.seen["job"], perStory(30))
 	played.hasCases(oneIn(20), "stale survey", "lost answer of the job system", "lost variables", "drain of a busy agent",
@@ -28,11 +28,11 @@ func TestProp_JobSystem(t *testing.T) {
 }
 
 func TestProp_FailingAgents(t *testing.T) {
-	played := judge(t, agentStories, length{full: 1000, short: 5}, scalerOffences)
+	played := judge(t, agentStories, length{full: 1000, short: 5})
 	played.hasIncidents(oneIn(100), agentIncidents)
 	played.atLeast("jobs", played.seen["job"], perStory(30))
 	played.hasCases(oneIn(20), "slow call", "slow probe", "survey of a former leader", "job in a group that is removed",
-		"minute in which the brake must hold", "minute in which a job waits for a bad boot")
+		mostlyOffline, waitForBadBoot)
 }
 
 // The queue is full for six hours, and a new image arrives in the second.

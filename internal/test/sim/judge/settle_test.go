@@ -114,7 +114,7 @@ func (c *namerClient) apply(n *node, m move, isShort bool) {
 		return
 	case reopens:
 		c.logf("%s is reopened", n.name)
-		n.closedBy, n.closedFor = nobody, 0
+		n.closedBy = nobody
 		c.after(0, c.attendAll)
 		return
 	}

@@ -21,7 +21,6 @@ type shim struct {
 	agentName   string // empty until it has its variables
 	agentExited bool   // after its job, or at once if its image is bad
 	hangs       bool
-	hangsAlone  bool // no other agent was connected meanwhile
 	superseded  bool // an agent with another image has been connected in its lifetime
 	secrets     int  // answers with variables, including lost ones
 	reports     int  // that have begun; only the last has a successor
@@ -201,7 +200,7 @@ func (w *world) connect(m *machine) {
 		r.machine = m
 	}
 	w.logf("%v connects", m)
-	m.connectedAt, m.idleAt, m.uselessFor = w.now, w.now, 0
+	m.connectedAt, m.idleAt = w.now, w.now
 	if w.deafensNext {
 		w.makeDeaf(m)
 	}

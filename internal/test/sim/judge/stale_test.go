@@ -11,8 +11,6 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-const keptAsBusy offence = "machines kept for a job that their probe does not see"
-
 // These are counted in verdict.seen.
 const (
 	staleMinute   incident = "minute in which an agent only seems busy"
@@ -23,7 +21,7 @@ const (
 const staleTime = 9 * time.Hour
 
 var staleAgents = falseClaim{name: "agent that only seems busy", hit: (*world).staleNext, needsProbes: true,
-	offences: []offence{keptAsBusy}, figures: []incident{staleMinute, replacedStale}}
+	figures: []incident{staleMinute, replacedStale}}
 
 func TestProp_AgentsThatSeemBusy(t *testing.T) { staleAgents.judge(t) }
 
@@ -38,7 +36,6 @@ func TestAKeptStandInIsNoOutage(t *testing.T) {
 type staleness struct {
 	probeSawJob bool // and a process that serves has heard of it; another probe is no evidence against the list
 	staleUntil  time.Duration
-	staleFor    time.Duration // in which the scaler could act
 }
 
 // staleNext hits the next agent that ends its last job.
@@ -67,25 +64,4 @@ func (w *world) goesStale(m *machine) bool {
 
 func (w *world) seemsBusy(m *machine) bool {
 	return m != nil && w.now < m.staleUntil && w.isConnected(m)
-}
-
-// judgeStaleAgents is called once a minute. A machine has MaxJobTime until it is suspected. Its drain then takes as
-// long as any may, because the job system never confirms it. In an outage, such drains take turns.
-func (w *world) judgeStaleAgents() {
-	stale := w.groups[0].count(w.seemsBusy)
-	for _, m := range w.machines {
-		if !w.seemsBusy(m) {
-			continue
-		}
-		w.verdict.seen[staleMinute]++
-		drain := w.pool.MaxJobTime + drainMargin
-		stay := w.pool.MaxJobTime + drain + tolerance + reactionTime + m.group.keepTime()
-		if m.inOutage = m.inOutage || stale > 1; m.inOutage {
-			stay += outageTime + time.Duration(m.group.count(func(o *machine) bool { return o != m && o.staleUntil != 0 && o.leaving }))*drain
-		}
-		if lasts(&m.staleFor, w.serves() && w.systemWorks() && w.mayCallProvider() && w.reachable(m), stay) {
-			m.staleFor = -convergeTime // so that it counts once
-			w.charge(keptAsBusy, "%v has had no job for %v", m, stay)
-		}
-	}
 }

@@ -38,7 +38,8 @@ type story struct {
 
 // setting describes the service and its backend.
 type setting struct {
-	seed         uint64 // of boot times and jobs
+	seed         uint64        // of boot times and jobs
+	skew         time.Duration // makes each boot so much longer; see recordTotals
 	maxInFlight  int
 	unreachable  provisioning.FailureClass // of a call that does not reach its node
 	dialTimeout  time.Duration             // how long such a call takes

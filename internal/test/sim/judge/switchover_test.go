@@ -16,7 +16,7 @@ import (
 )
 
 func TestProp_Switchovers(t *testing.T) {
-	played := judge(t, switchoverStories, length{full: 500, short: 6}, switchoverOffences)
+	played := judge(t, switchoverStories, length{full: 500, short: 6})
 	played.hasIncidents(oneIn(250), switchoverIncidents)
 	played.atLeast("acknowledged writes", played.seen[acknowledgedWrite], perStory(100))
 	played.hasCases(oneIn(2), switchedPrimary)

@@ -26,7 +26,6 @@ type jobSystem struct {
 	troubledAt    time.Duration // when the present trouble began
 	stale         agents.Survey
 	staleAt       time.Duration
-	partition     partition    // the latest
 	ranges        []*nameRange // if it names its agents
 	database      *database    // that has the registrations, if it lives on a head
 }
@@ -119,12 +118,11 @@ func (w *world) assign(j *job, m *machine) {
 	if m.claims == 0 {
 		m.busySince = w.now
 	}
-	m.claims, m.running, m.uses, m.uselessFor = m.claims+1, m.running+1, m.uses+1, 0
+	m.claims, m.running, m.uses = m.claims+1, m.running+1, m.uses+1
 	if j.blocked {
 		j.blocked = false
 		w.verdict.seen[unblockedJob]++
 	}
-	w.refusal.noteStart(m, w.now)
 	for what, seen := range map[incident]bool{"job": true, "shared machine": m.claims > 1,
 		"job on a machine that leaves": m.leaving, "job on a silent machine": !w.reachable(m)} {
 		if seen {
@@ -135,7 +133,6 @@ func (w *world) assign(j *job, m *machine) {
 		if !run.ended && j == w.poison.job {
 			w.crashAgent(m)
 		} else if !run.ended {
-			w.verdict.seen[finishedJob]++
 			m.usefulFor = m.bootFor + j.length
 			w.endClaim(j, true)
 		}
@@ -160,11 +157,6 @@ func (w *world) takeSurvey() agents.Survey {
 		return agents.Survey{Waiting: w.waitingJobs(), Unlisted: true}
 	}
 	s := agents.Survey{Waiting: w.waitingJobs(), Agents: map[string]agents.State{}, Free: map[string]int{}, CannotClose: w.isPlainQueue()}
-	for _, m := range w.machines {
-		if m.image.flaw == doesNothing && m.agentExited && w.pool.MaxUses == 1 && w.accepts(provenByLie, w.suffers(listsNobody)) {
-			m.image.proven = true
-		}
-	}
 	for name, r := range w.system.registrations {
 		switch m := r.machine; {
 		case w.suffers(listsNobody):

@@ -15,7 +15,7 @@ import (
 )
 
 func TestProp_BillOfATaskEnds(t *testing.T) {
-	played := judge(t, boundStories, length{full: 1000, short: 8}, taskOffences)
+	played := judge(t, boundStories, length{full: 1000, short: 8})
 	played.hasCases(oneIn(30), endOfService, endedItself, keptDeadline, timeFailure)
 	played.hasCases(oneIn(100), crashedHead, sidecarFailure, canceledRun, unknownResult, nearBound)
 }

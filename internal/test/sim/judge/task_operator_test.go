@@ -206,32 +206,13 @@ func (w *world) beginRetry(last *taskRun) *taskRun {
 	return run
 }
 
-// convergeTask ends the trouble, and waits for the result and for the machines to go. Then it starts the service once
-// more, which must change nothing. The user only replaces what the library has said it cannot notice or repair.
-func (w *world) convergeTask() {
-	w.run(max(0, slices.Max(w.until[:])-w.now))
-	g, head := w.taskGroup(), w.taskGroup().needs
-	if head != nil && !w.isBounded() && w.accepts(spoiledByHead, head.image.flaw != sound) {
-		w.newImage(head, sound)
-	}
-	hasEnded := func() bool {
-		return w.wantedRun().result.Ended && !w.task.wantsRetry && !slices.ContainsFunc(w.machines, w.goesWithTask)
-	}
-	calmAt := w.now
-	hasTime := func() bool {
-		waited := w.now - max(calmAt, w.wantedRun().orderedAt)
-		return waited < taskConvergeTime || w.accepts(frozenTask, !w.isBounded() && g.image.flaw == freezes && waited < frozenTaskTime)
-	}
-	for !hasEnded() && hasTime() {
-		w.run(time.Minute)
-		run := w.wantedRun()
-		if !w.isBounded() && w.accepts(refusedImage, g.image.flaw == refused && !run.result.Ended && w.now-run.orderedAt > 45*time.Minute) {
-			w.newImage(g, sound)
-		}
-	}
-	if !w.wantedRun().result.Ended {
-		w.charge(wrongResult, "the task has no result, although the trouble has ended: %v", w.machines)
-	}
+// taskRests reports whether the last run has its result, and its machines are gone.
+func (w *world) taskRests() bool {
+	return w.wantedRun().result.Ended && !w.task.wantsRetry && !slices.ContainsFunc(w.machines, w.goesWithTask)
+}
+
+// judgeResultAfterRestart starts the service once more after the end of a task, which must change nothing.
+func (w *world) judgeResultAfterRestart() {
 	if w.operator.backups != nil { // the restore may still be to come
 		w.run(15 * time.Minute)
 	}

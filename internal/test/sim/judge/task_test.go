@@ -24,7 +24,7 @@ func TestProp_Tasks(t *testing.T) {
 		t.Run("drills", func(t *testing.T) { playDrills(t, taskDrills) })
 	}
 	t.Run("drawn", func(t *testing.T) {
-		played := judge(t, taskStories, length{full: 1000, short: 12}, taskOffences)
+		played := judge(t, taskStories, length{full: 1000, short: 12})
 		played.hasIncidents(oneIn(200), taskIncidents)
 		played.hasCases(oneIn(20), commonTaskCases...)
 		played.hasCases(oneIn(250), rareTaskCases...)

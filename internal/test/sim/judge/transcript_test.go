@@ -31,13 +31,16 @@ var everyKindOfStory = []*rapid.Generator[story]{
 	conditionStories, clusterStories, changeStories, taskStories, switchoverStories, doubtStories, headStories, groupStories,
 	conditionStories, earlierScriptStories, deployStories, boundStories, wayBackStories, poolStories, agentStories, queueStories(false),
 	conditionStories, homeStories, capStories, routedStories, namerStories, queueStories(true), withReserve(poolStories),
-	imageStories(poolStories, flaky),
+	imageStories(poolStories, flaky), founderStories, scalerStories, withReserve(agentStories), withoutSettings(agentStories),
+	withoutSettings(poolStories), withoutSettings(homeStories), warmCapStories, deafAgents.stories(), staleAgents.stories(),
 }
 
-// storyNumbered takes the kinds in turn.
-func storyNumbered(number int) story {
+// everyKind takes the kinds in turn.
+type everyKind struct{}
+
+func (everyKind) Example(number ...int) story {
 	kinds := len(everyKindOfStory)
-	return everyKindOfStory[number%kinds].Example(number / kinds)
+	return everyKindOfStory[number[0]%kinds].Example(number[0] / kinds)
 }
 
 // A transcript is a log that also gets each call of the provider, each answer to a machine, and each text of a condition.
@@ -55,11 +58,11 @@ func TestTranscripts(t *testing.T) {
 	}
 	for number := *firstStory; number < *transcriptsEnd; number++ {
 		if *printsTranscript {
-			transcribe(t, storyNumbered(number), os.Stdout)
+			transcribe(t, everyKind{}.Example(number), os.Stdout)
 			continue
 		}
 		hash := sha256.New()
-		transcribe(t, storyNumbered(number), hash)
+		transcribe(t, everyKind{}.Example(number), hash)
 		fmt.Printf("%d %x\n", number, hash.Sum(nil)[:12])
 	}
 }

@@ -96,7 +96,6 @@ func (w *world) addToBill(m *machine, run *taskRun) {
 		own.Count, own.Sidecars = 1, nil
 	}
 	if m.hasTimer {
-		w.accepts(frozenGuest, w.during(withoutService) && m.health != running)
 		w.judgeHours(m, "without a service, its run", run.billedAlive, whole.UnattendedMachineHours)
 		timed := age
 		if m.group.role != taskRole { // a sidecar gets the timer for the next run while the last one still clears

@@ -17,9 +17,6 @@ const (
 	lostChange    offence = "corrections that do not arrive"
 )
 
-var changeOffences = slices.Concat(clusterOffences, []offence{wastedMachine, wentBack, mismatch, lostChange,
-	spreadKiller, killedInStop, failedAtProxy, erasedByMistake})
-
 // restartInPlace is counted in verdict.seen.
 const restartInPlace incident = "restart of a working command for a program"
 

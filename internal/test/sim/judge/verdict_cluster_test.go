@@ -17,11 +17,7 @@ const (
 	foundedTwice   offence = "clusters founded twice"
 	stoppedCommand offence = "healthy commands stopped"
 	needlessCure   offence = "commands restarted too early or twice for their checks"
-	partialGang    offence = "minutes in which a partial gang is billed for too long"
 )
-
-var clusterOffences = []offence{lostDisks, lostShard, twoHandOvers, strandedDatabase, brokenQuorum, foundedTwice, stoppedTwice, neverBack, stoppedCommand, needlessCure,
-	partialGang, leakedMachine, rentedTwice, notConverged, failedRequest}
 
 // These are counted in verdict.seen.
 const (
@@ -35,8 +31,6 @@ const (
 	gangGivenBack   incident = "rank that is given back in a shortage"
 )
 
-const clusterConvergeTime = 8 * time.Hour
-
 const maxRanks = 4
 
 // clusterLedger is what the verdict needs to know about a group of a cluster.
@@ -48,8 +42,6 @@ type clusterLedger struct {
 	handsOver   bool
 	omission    omission
 	calledAt    time.Duration // since when the operator has been trying to repair it, or 0
-	partialFor  time.Duration
-	missingFor  [maxRanks]time.Duration // by rank, while the gang is partial
 	builds
 	changeLedger
 }
@@ -67,7 +59,6 @@ type memberStanding struct {
 	votedAt     time.Duration // when it was last seen to vote
 	passedAt    time.Duration // its last good check
 	letGoBy     *process      // the last process that has begun to end it
-	leftWell    bool          // its command had no fault when it was first let go
 	ailingSince time.Duration // since when the library may suspect it, or 0
 	ailedAt     time.Duration // in uptime
 	hasFailed   bool          // it has been off, has exited three times, or has ailed for its tolerance
@@ -114,6 +105,11 @@ func (w *world) noteReport(m *machine, report memberReport) {
 	if db := m.database; db != nil && db.knownAt == 0 && m.hasServed() && m.readyAt != 0 && w.serves() {
 		db.knownAt = w.now
 	}
+	w.noteCheck(m, report)
+}
+
+// noteCheck is called when the service has read a report, even if it has no answer yet, as for a member that it is taking back.
+func (w *world) noteCheck(m *machine, report memberReport) {
 	switch {
 	case report.Get("health") != "failed":
 	case w.suffersFromProgram(m):
@@ -283,7 +279,6 @@ func (w *world) judgeMemberLeaving(m *machine) {
 		w.charge(stoppedCommand, "%v is ended without a reason", m)
 	} else if w.passesCheck(m) && !m.dismissed {
 		w.accepts(forgottenMember, m.forgotten && (g.role == headRole || g.role == gangRole))
-		w.accepts(lateBoot, !m.forgotten && w.isNew(m))
 	}
 	if db := m.database; g.role == quorumRole && !m.givenUp && db != nil && db.hasServed && m.hasDisk() && slices.Contains(db.voters, m) {
 		if w.votes(m) {
@@ -296,7 +291,6 @@ func (w *world) judgeMemberLeaving(m *machine) {
 			w.judgeQuorum(m)
 		}
 	}
-	m.leftWell = m.leftWell || !m.leaving && w.commandRuns(m)
 	m.leaving, m.letGoBy = true, w.process
 }
 
@@ -355,41 +349,12 @@ func (w *world) judgeClusterMinute() {
 			m.ailingSince = 0
 		}
 	}
-	for _, g := range w.groups {
-		switch {
-		case g.role != gangRole || !w.isPartial(g) || w.operator.tearsDown:
-			g.partialFor, g.missingFor = 0, [maxRanks]time.Duration{}
-		case w.canActOnGang():
-			w.judgePartialGang(g)
-		}
-	}
 }
 
 // hasLostMajority reports whether all members of a database still exist, and at most half of them work.
 func (w *world) hasLostMajority(db *database) bool {
 	isLost := func(m *machine) bool { return !m.hasDisk() || m.leaving || m.forgotten || !m.model.Served }
 	return !db.isUnknown() && !w.hasMajority(db) && !slices.ContainsFunc(db.voters, isLost)
-}
-
-// judgePartialGang counts a minute in which a gang is billed and lacks ranks. A rank that was healthy
-// when it had to leave may take its whole drain to stop, for example to save its work, so that time is left out.
-func (w *world) judgePartialGang(g *group) {
-	if w.accepts(slowRank, g.count(func(m *machine) bool { return m.leftWell && m.draining && m.health == running && w.busy(m) }) > 0) {
-		return
-	}
-	tooLong := lasts(&g.partialFor, true, longestPartial)
-	for rank := range g.missingFor {
-		isThere := func(m *machine) bool { return m.index == rank && m.hasPower() && !m.forgotten }
-		tooLong = lasts(&g.missingFor[rank], rank < g.spec.Count && g.count(isThere) == 0, longestMissing) || tooLong
-	}
-	if tooLong {
-		w.charge(partialGang, "%s has lacked machines for %v, by rank %v: %v", g.spec.GroupID, g.partialFor, g.missingFor, w.machines)
-	}
-}
-
-// canActOnGang reports whether the service could complete a gang or give it back.
-func (w *world) canActOnGang() bool {
-	return w.serves() && !w.process.controller.Status().Paused && !slices.ContainsFunc([]spell{lockedOut, throttling, networkCut}, w.during)
 }
 
 // hasSettled reports whether a group has exactly its machines, and all of them work with the desired image.

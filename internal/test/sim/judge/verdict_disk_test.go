@@ -109,18 +109,6 @@ func (db *database) hasMostDisks() bool {
 	return db.hasServed && isMajority(db.voters, (*machine).hasDisk)
 }
 
-// judgeUnsettled is called for a group that has not come to rest in its time.
-func (w *world) judgeUnsettled(g *group) {
-	o := notConverged
-	isStranded := func(db *database) bool { return db.hasMostDisks() && !w.hasMajority(db) }
-	if g.role == quorumRole && slices.ContainsFunc(g.databases, isStranded) {
-		o = strandedDatabase
-	} else if g.count(w.lacksChange) > 0 {
-		o = lostChange
-	}
-	w.charge(o, "%s does not come to rest with %s: %v", g.spec.GroupID, g.image.name, w.machines)
-}
-
 // noteHalt is called before a machine loses its memory.
 func (w *world) noteHalt(m *machine) {
 	m.wasHalted = m.database != nil

@@ -12,17 +12,10 @@ import (
 
 const (
 	wrongAddresses offence = "starts and calls without the address of a head"
-	strandedWorker offence = "workers kept after their head has moved or is to go"
-	heldForNobody  offence = "heads held for nobody"
 	failedTooEarly offence = "machines failed before MaxExits"
 	failedTooLate  offence = "agents started again after MaxExits"
-	untriedDeploy  offence = "deploys that were not tried"
 	oldCode        offence = "machines that got the old image after a deploy"
 )
-
-var headOffences = slices.Concat(scalerOffences, []offence{neverSignaled,
-	wrongAddresses, strandedWorker, heldForNobody, failedTooEarly, failedTooLate, untriedDeploy, oldCode,
-	lostDisks, strandedDatabase, brokenQuorum, foundedTwice, stoppedTwice, neverBack, stoppedCommand, needlessCure})
 
 // These are counted in verdict.seen.
 const (
@@ -54,18 +47,15 @@ type headLedger struct {
 	endToldAt    time.Duration
 	calmAt       time.Duration // when the trouble ended, or 0
 
-	newAtZero  *image // the desired image of the workers, if TryDeploys has to try it
-	untriedFor time.Duration
+	newAtZero *image // the desired image of the workers, if TryDeploys has to try it
 }
 
 // workerStanding is what the verdict needs to know about a worker.
 type workerStanding struct {
-	wasStranded    bool          // its head has moved or was to go, which is a reason to end it
-	headWent       bool          // altogether, or was to
-	headStayedDown bool          // for its tolerance, when it was to go
-	headWasCutOff  bool          // for MaxJobTime, by an outage of the service, when it was to go
-	strandedFor    time.Duration // and the service could have begun to
-	idleInEnd      time.Duration // it has had no job while its head was to go
+	wasStranded    bool // its head has moved or was to go, which is a reason to end it
+	headWent       bool // altogether, or was to
+	headStayedDown bool // for its tolerance, when it was to go
+	headWasCutOff  bool // for MaxJobTime, by an outage of the service, when it was to go
 }
 
 // headStanding is what the verdict needs to know about a head.
@@ -76,7 +66,6 @@ type headStanding struct {
 	isReplaced   bool // it was let go for a reason of its own, which does not have to wait for jobs
 	hadBlindTurn bool // it was let go seconds after another member had failed
 	wasOff       bool // and has not served since
-	heldFor      time.Duration
 }
 
 // exitStanding is what the verdict needs to know about an exit of an agent.
@@ -107,7 +96,7 @@ func (w *world) noteHead() {
 		}
 	}
 	isReliable := func(head *machine) bool { return w.servesJobs(head) && !w.maySeemDown(head) }
-	drainsWorkers := w.headGoes() || w.accepts(awaitedJobs, slices.ContainsFunc(w.heads, w.awaitsJobs))
+	drainsWorkers := w.headGoes() || slices.ContainsFunc(w.heads, w.awaitsJobs)
 	if drainsWorkers || !slices.ContainsFunc(w.heads, isReliable) {
 		trouble(headUnreliable)(w, step{lasts: time.Minute})
 	}
@@ -302,7 +291,7 @@ func (w *world) judgeLastExit(m *machine) {
 // noteDeploy is called for each new image of the workers.
 func (w *world) noteDeploy() {
 	g := w.groups[0]
-	w.newAtZero, w.untriedFor = nil, 0
+	w.newAtZero = nil
 	isKnownEmpty := len(w.held) == 0 && len(w.doubts) == 0 && w.waitingJobs() == 0 && w.serves()
 	if w.scheduler.head.triesDeploys && !g.lacksFallback && g.image.flaw == sound && len(g.rented) > 0 && isKnownEmpty {
 		w.newAtZero = g.image
@@ -324,28 +313,9 @@ func (w *world) wasTried(image *image) bool {
 	return w.groups[0].count(func(m *machine) bool { return m.image == image }) > 0
 }
 
-// judgeHeadMinute is called once a minute, also in a teardown.
-func (w *world) judgeHeadMinute() {
-	canAct := w.serves() && w.mayCallProvider() && !w.during(networkCut)
+// noteHeadMinute is called once a minute, also in a teardown.
+func (w *world) noteHeadMinute() {
 	ends := w.endOrderedAt != 0
-	for _, m := range w.machines {
-		hasMoved := m.worker.starts > 0 && !m.hasHead() && w.systemWorks()
-		if lasts(&m.worker.strandedFor, canAct && (hasMoved || ends) && m.takesJobs() && !m.leaving && !w.operator.tearsDown, reactionTime) {
-			m.worker.strandedFor = -convergeTime // so that it counts once
-			w.charge(strandedWorker, "%v was started with %v", m, m.worker.heads)
-		}
-		canAsk := w.now >= slices.Max(w.system.until[:headUnreliable]) && (w.headServes() || len(w.heads) == 0)
-		if lasts(&m.worker.idleInEnd, canAct && canAsk && ends && m.takesJobs() && !w.busy(m), offlineTime+2*reactionTime) {
-			m.worker.idleInEnd = -convergeTime
-			w.charge(purposeless, "%v has no job, and its head is to go", m)
-		}
-	}
-	for _, head := range w.heads {
-		if lasts(&head.heldFor, canAct && ends && len(w.held) == 0 && len(w.doubts) == 0 && w.servesJobs(head), 2*reactionTime) {
-			head.heldFor = -convergeTime
-			w.charge(heldForNobody, "%v stays, although its group is to go", head)
-		}
-	}
 	if ends && w.serves() && len(w.workersInNeed()) > 0 {
 		if w.verdict.seen[heldMinute]++; w.process.startedAt > w.endOrderedAt {
 			w.verdict.seen[heldByNewProcess]++
@@ -356,10 +326,6 @@ func (w *world) judgeHeadMinute() {
 	}
 	if slices.ContainsFunc(w.workersInNeed(), func(m *machine) bool { return m.leaving && w.hasOnlyRetiringHead(m, w.servesJobs) }) {
 		w.verdict.seen[lastHeadMinute]++
-	}
-	isDue := w.newAtZero != nil && !w.groups[0].lacksFallback && !w.wasTried(w.newAtZero) && w.systemWorks() && w.machinesAreToBeHad()
-	if lasts(&w.untriedFor, canAct && isDue, reactionTime) {
-		w.charge(untriedDeploy, "no machine has got %s", w.newAtZero.name)
 	}
 }
 

@@ -13,7 +13,6 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/agents"
 )
 
@@ -21,16 +20,12 @@ const (
 	sharedName     offence = "names with two machines"
 	needlessLoss   offence = "jobs requeued although their machine lives or is coming"
 	closedInVain   offence = "agents closed although their machine stays"
-	stuckName      offence = "names that stay closed or lent without a machine"
-	lateRequeue    offence = "jobs left on a lost machine for over a minute"
 	openWithoutEnd offence = "names left open for a group that has ended"
 	emptyAdvice    offence = "advice to set what is set already"
 )
 
-var namerOffences = slices.Concat(scalerOffences, []offence{sharedName, needlessLoss, closedInVain, stuckName, lateRequeue, openWithoutEnd, emptyAdvice})
-
 func TestProp_NamedAgents(t *testing.T) {
-	played := judge(t, namerStories, length{full: 500, short: 5}, namerOffences)
+	played := judge(t, namerStories, length{full: 500, short: 5})
 	played.hasIncidents(oneIn(100), namerIncidents)
 	played.atLeast("jobs", played.seen["job"], perStory(30))
 	played.hasCases(oneIn(20), "job that was bound to a name", "name with a second holder", "job handed back in a shortage",
@@ -85,7 +80,6 @@ func (w *world) rollOutWhenFull(step) bool {
 // rangeStanding is what the verdict needs to know about the names of a group.
 type rangeStanding struct {
 	endedAt time.Duration // the last instant of uptime at which the operator wanted to be rid of the group, or 0
-	openFor time.Duration // a name has been open meanwhile
 
 	advisedAt time.Duration // in uptime; when the operator last followed the advice of the scaler, or 0
 }
@@ -95,8 +89,6 @@ type nodeStanding struct {
 	holder *machine // the last one that has got it
 	isLent bool     // by the last supply of a leader
 
-	closedFor, lentFor time.Duration // without a machine
-	lostFor            time.Duration // it has had the job of a machine whose loss the library knows
 }
 
 // judgeLoan judges the name that a machine has just got.
@@ -110,15 +102,6 @@ func (w *world) judgeLoan(m *machine, name string) {
 		w.charge(sharedName, "%v gets %s, which %v has", m, n.name, n.holder)
 	}
 	n.holder = m
-}
-
-// noteDead skips a machine whose last report is still fresh. Its word outranks the list, which may lag.
-func (b backend) noteDead(list []provisioning.Machine) {
-	for _, m := range list {
-		if m.Dead && b.caller.leads() && b.now >= b.leases[m.Lease].silentAt+3*home.Interval {
-			b.leases[m.Lease].knownLost = true
-		}
-	}
 }
 
 func (c *namerClient) noteSupply(supply agents.Supply) {
@@ -184,89 +167,27 @@ func (w *world) isComing(m *machine) bool {
 		m.silentAt == 0 && (m.readyAt != 0 || w.boots(m))
 }
 
-// awaitsName reports whether a machine has booted ahead of its name. No name is free, and either a machine that
-// leaves has yet to give one back, or this is a stand-in for one that is to leave.
-func (w *world) awaitsName(m *machine) bool {
-	if !w.namesAgents() || m.agentName != "" || m.spent || m.leaving {
-		return false
-	}
-	returns := false
-	for _, n := range w.rangeOf(m.group.spec.GroupID).nodes {
-		isHeld := slices.Contains(w.held, n.holder)
-		if !isHeld && n.isOpen() {
-			return false
-		}
-		returns = returns || !isHeld || n.holder.leaving || !w.isConnected(n.holder)
-	}
-	return returns || (m.standIn || m.group.floats()) && w.moves(m.group)
-}
-
-// lacksNames reports whether each name of the present group has a machine, so that another could take no job. A
-// machine that is kept for inspection stands for a name even if it never got one, because it has one of the slots.
-func (w *world) lacksNames() bool {
-	if !w.namesAgents() {
-		return false
-	}
-	g, free := w.groups[0], 0
-	for _, n := range w.rangeOf(g.spec.GroupID).nodes {
-		if !slices.Contains(w.held, n.holder) {
-			free++
-		}
-	}
-	return free <= g.count(func(m *machine) bool {
-		return m.agentName == "" && m.isBilled() && m.leaving && !m.standIn && w.now-m.leftAt < g.keepTime()
-	})
-}
-
-// namesPause reports whether the job system has closed names after a shortage, which hides their jobs from the scaler.
-func (w *world) namesPause() bool {
-	return w.nodeThat(func(r *nameRange, n *node) bool { return r.group == w.pool.Group && w.now < n.pausedUntil }) != nil
-}
-
-// doubtLacksAgent reports whether a hung agent looks like a lie of the job system, and no new agent can settle that,
-// because there is no machine or no name for it. The timeout of the job system ends the doubt.
-func (w *world) doubtLacksAgent() bool {
-	hangs := func(m *machine) bool { return m.hangs && m.health == running }
-	isOnline := func(m *machine) bool { return w.isConnected(m) && (m.claims > 0 || w.freePlaces(m) > 0) }
-	return w.namesAgents() && (w.lacksNames() || !w.machinesAreToBeHad()) &&
-		slices.ContainsFunc(w.machines, hangs) && !slices.ContainsFunc(w.machines, isOnline)
-}
-
 func (w *world) hasEnded(g *group) bool {
 	return w.operator.tearsDown || g.farewell != "" || w.during(groupRemoved)
 }
 
-// judgeRange is called once a minute. Each time begins anew whenever the scaler is unable to call Settle.
-func (w *world) judgeRange(r *nameRange) {
+// watchRange is called once a minute.
+func (w *world) watchRange(r *nameRange) {
 	g := w.group(r.group)
-	able := w.serves() && w.systemWorks() && !g.hasLostScaler() && !w.operator.tearsDown
 	if w.hasEnded(g) {
 		r.endedAt = w.uptime
 	}
-	isOpen := false
-	for _, n := range r.nodes {
-		// A machine that has not learned its name may have any.
-		mayBeHeld := slices.ContainsFunc(w.held, func(m *machine) bool {
-			return m == n.holder || m.group == g && m.readyAt != 0 && m.agentName == "" && n.isLent
-		})
-		if lasts(&n.closedFor, able && !mayBeHeld && !n.isOpen() && !w.hasEnded(g) && w.now >= n.pausedUntil, reactionTime) {
-			w.charge(stuckName, "%s stays closed", n.name)
-		}
-		if lasts(&n.lentFor, able && !mayBeHeld && n.isLent && w.mayCallProvider(), reactionTime) {
-			w.charge(stuckName, "%s stays lent after %v", n.name, n.holder)
-		}
-		m := w.agentOf(n)
-		isLost := m != nil && m.claims > 0 && m.knownLost && !w.busy(m)
-		isLost = isLost && able && !w.accepts(lossAtStart, w.now-w.process.startedAt < firstReportTime)
-		if lasts(&n.lostFor, isLost && w.now >= w.until[slowCalls]+2*time.Minute, time.Minute) {
-			w.charge(lateRequeue, "%s still has the job of %v", n.name, m)
-		}
-		isOpen = isOpen || !mayBeHeld && n.isOpen()
-	}
-	if lasts(&r.openFor, able && isOpen && w.hasEnded(g), reactionTime) {
-		w.charge(openWithoutEnd, "%s is removed, and jobs can still be bound to its names", r.group)
-	}
 	w.heedScaler(r, g)
+}
+
+// namesRest reports whether each name without a machine can be bound to a job, unless its group has ended, and then none can.
+func (w *world) namesRest() bool {
+	isStuck := func(r *nameRange, n *node) bool {
+		g := w.group(r.group)
+		isFree := !g.hasLostScaler() && !slices.Contains(w.held, n.holder)
+		return isFree && (n.isLent || n.isOpen() == w.hasEnded(g))
+	}
+	return !w.namesAgents() || w.nodeThat(isStuck) == nil
 }
 
 // heedScaler lets the operator follow the advice for a stand-in that finds no free name. The scaler gets some

@@ -41,7 +41,7 @@ func (w *world) judgeLoss(j *job) {
 	}
 }
 
-// judgePoolRent judges a new machine by the limits (P4, C7), its image and the demand.
+// judgePoolRent judges a new machine by the limits (P4, C7) and by its image.
 func (w *world) judgePoolRent(m *machine) {
 	g := m.group
 	w.judgeSpend(m)
@@ -51,27 +51,19 @@ func (w *world) judgePoolRent(m *machine) {
 	if w.mustHaveHalted(m.image, g) {
 		w.charge(neverHalted, "%v is rented after %d failures", m, m.image.failures)
 	}
-	w.noteDemand()
-	needed := slices.ContainsFunc(w.needs, func(n need) bool { return n.places > len(g.rented)*w.pool.places() })
-	if !needed && !m.standIn && !w.refills(m) && !w.operator.tearsDown {
-		w.charge(purposeless, "%v is rented for %d waiting jobs, beside %v", m, w.waitingJobs(), w.machines)
-	}
 }
 
-// mustHaveHalted reports whether an image has failed so often that no further machine may get it.
+// mustHaveHalted reports whether an image has failed so often that no further machine may get it. An image that ends
+// no job costs only time and money.
 func (w *world) mustHaveHalted(image *image, g *group) bool {
+	if image.flaw == flaky || image.flaw == doesNothing {
+		return false
+	}
 	limit := haltAfter + g.spec.Count + g.surge() // all machines that were rented before the halt fail, too
 	if w.accepts(deathsInWaves, image.flaw == diesLate && image.failures >= limit) {
 		limit = max(limit, haltAfter*(g.spec.Count+g.surge()))
 	}
 	limit += w.largestReserve // a stopped machine takes a failure off until it is started and fails too
-	if image.flaw == flaky {
-		// Each machine that comes up takes a failure off.
-		lucky := g.count(func(m *machine) bool { return m.image == image && m.readyAt != 0 })
-		if limit += lucky; w.accepts(luckyImage, lucky >= haltAfter) {
-			return false
-		}
-	}
 	return image.failures+image.forgiven >= limit && w.hasGoodFallback() && !w.accepts(briefTrial, image.failures < limit)
 }
 
@@ -88,35 +80,14 @@ func (w *world) noteSurvivors() {
 
 // judgeSpend judges a new machine by the cap.
 func (w *world) judgeSpend(m *machine) {
-	spend := m.price
-	for _, other := range w.billed() {
-		spend += other.price
-	}
+	spend := w.spend() + m.price
 	if limit := w.operator.shape.MaxSpendPerHour; limit > 0 && spend > limit {
 		w.charge(aboveLimit, "%v is rented beside %v, for %v in all", m, w.billed(), spend)
 	}
 }
 
-// refills reports whether a machine follows another one in a slot that the pool still keeps.
-// The controller refills such a slot. If its machine had room, the slot goes only once the pool
-// has lacked no place for IdleTime, or a rollout in an idle pool would never try its image.
-func (w *world) refills(m *machine) bool {
-	for _, other := range slices.Backward(m.group.rented) {
-		if other.index != m.index {
-			continue
-		}
-		neededAt := other.goneAt
-		if other.readyAt != 0 && !w.usedUp(other) && (w.due(other) || other.failed) {
-			neededAt = max(neededAt, w.shortAt)
-		}
-		return w.now-neededAt < w.pool.IdleTime+reactionTime
-	}
-	return false
-}
-
 // judgePoolLeaving judges the first call that is meant to end a machine of a pool.
 func (w *world) judgePoolLeaving(m *machine) {
-	m.uselessFor, m.relieved = 0, m.claims > 0 && w.due(m)
 	w.noteTrial(m)
 	switch silentFor := w.now - m.silentAt; {
 	case !m.takesJobs(), m.readyAt == 0, m.endsAt != 0, m.retired, w.usedUp(m), m.standIn, m.mayBeLost:
@@ -127,7 +98,7 @@ func (w *world) judgePoolLeaving(m *machine) {
 		if m.claims > 0 && m.silentAt == 0 {
 			w.judgeTurn(m)
 		}
-	case m.group.floats() && w.moves(m.group): // it may be a stand-in
+	case m.group.floats(): // it may be a stand-in
 	case m.spareAt != 0 && w.recent(m.spareAt):
 		if w.pool.BilledPer > 0 {
 			w.verdict.seen["end of a paid hour"]++
@@ -181,26 +152,23 @@ func (w *world) judgeTurn(m *machine) {
 	}
 }
 
-// poolUnrest returns what is wrong with a pool that gets no more jobs, or "". It has to finish
-// those that it has, and end with its warm machines on the desired image, if that is good.
-func (w *world) poolUnrest(g *group) offence {
-	wanted, _ := w.wanted()
-	isExact := func(m *machine) bool { return m.group == g && (w.fit(m) || m.isReserved()) && m.image == g.image }
-	isOdd := func(m *machine) bool { return !isExact(m) && (m.group == g || !m.isReserved()) }
-	switch {
-	case len(w.jobs.open) > 0:
-		return notConverged
-	case w.accepts(refusedImage, g.image.flaw == refused), !w.hasGoodFallback(): // it never halts, or a halt does not help
-	case w.now-g.changedAt < restTime, w.roomOn(w.fit) < wanted && len(w.machines) < w.pool.Max, g.image.flaw == sound && slices.ContainsFunc(w.machines, isOdd),
-		!w.reserveRests(g):
-		return notConverged
+// poolRests reports whether a group that gets no more jobs has finished those that it has, and has only its warm machines left.
+// They need the desired image, if that is good.
+func (w *world) poolRests(g *group) bool {
+	wanted := w.wanted()
+	room := w.roomOn(w.fit)
+	isOdd := func(m *machine) bool {
+		isOutdated := m.image != m.group.image && m.group.image.flaw == sound
+		isNeeded := w.fit(m) && room-w.room(m) < wanted
+		return isOutdated || !isNeeded && !m.isReserved()
 	}
-	return ""
+	isWarm := room >= wanted || len(w.machines) >= w.pool.Max
+	isQuiet := len(w.jobs.open) == 0 && w.now-g.changedAt >= quietTime
+	return isQuiet && isWarm && !slices.ContainsFunc(w.machines, isOdd) && w.reserveRests(g) && w.namesRest()
 }
 
 // countHalts notes how often a good image was halted. That is no offence, because the library
-// cannot tell bad luck from a bad image. Only a halt without enough of it is one, and shows as a
-// failure to converge; see retry.
+// cannot tell bad luck from a bad image, and its condition asks for a retry.
 func (w *world) countHalts() {
 	seen := w.verdict.seen
 	for _, image := range w.images {

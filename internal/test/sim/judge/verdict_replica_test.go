@@ -17,8 +17,6 @@ const (
 	twoAddresses offence = "moments at which a single database has two addresses"
 )
 
-var switchoverOffences = []offence{twoPrimaries, lostWrite, twoAddresses, neverBack, stoppedCommand, leakedMachine, rentedTwice, notConverged, failedRequest}
-
 // judgePromotion is called before a machine begins to take writes. A disk counts even while its machine is off.
 func (w *world) judgePromotion(m *machine) {
 	for _, other := range m.group.rented {

@@ -17,15 +17,11 @@ const (
 	// has learned of its success; see noteHeard.
 	ranAgain offence = "tasks that ran again"
 	// wrongResult is a success without all the work, a failure without a cause or with another status, a result that
-	// changes, or none within taskConvergeTime.
+	// changes, or none at all.
 	wrongResult offence = "wrong results"
-	// outlasted is a machine or a sidecar that is billed for releaseTime after its work has ended, or a machine that is
-	// billed when the result says that none is.
+	// outlasted is a machine or a sidecar that is billed when the result says that none is.
 	outlasted offence = "machines that outlast their task"
 )
-
-var taskOffences = []offence{ranAgain, wrongResult, outlasted, overBound, stoppedCommand, neverBack, foundedTwice, leakedMachine, rentedTwice,
-	notConverged, failedRequest}
 
 // These are counted in verdict.seen.
 const (
@@ -85,9 +81,8 @@ type partStanding struct {
 
 // taskStanding is what the verdict needs to know about a machine of a task, or a sidecar.
 type taskStanding struct {
-	hadTrouble bool          // of its own, for which it may be replaced
-	wasSpared  bool          // it had no such trouble when it was let go, and its gang was complete
-	spareFor   time.Duration // it has been billed without work, while the service could have given it back
+	hadTrouble bool // of its own, for which it may be replaced
+	wasSpared  bool // it had no such trouble when it was let go, and its gang was complete
 }
 
 // isFinished reports whether the work of a run is done by parts that count. All ranks of a gang have to be of one round.
@@ -419,15 +414,10 @@ func (w *world) isSpare(m *machine) bool {
 	return w.isSidecar(m.group) && w.isOver(w.wantedRun()) && w.taskGroup().count((*machine).isBilled) == 0
 }
 
-// judgeTaskMinute is called once a minute. A successor takes over the time of its slot, or renting in circles would pass.
-func (w *world) judgeTaskMinute() {
-	canAct := w.canActOnGang() && !w.during(losingAnswers) && !w.operator.tearsDown
+// noteTaskMinute is called once a minute.
+func (w *world) noteTaskMinute() {
 	for _, m := range w.machines {
 		m.hadTrouble = m.hadTrouble || !w.reachable(m) || m.stopped
-		if !lasts(&m.spareFor, canAct && w.isSpare(m), releaseTime) {
-			continue
-		}
-		w.charge(outlasted, "%v has had nothing to do for %v", m, m.spareFor)
 	}
 }
 
@@ -474,10 +464,7 @@ func (w *world) judgeSuccessor(m *machine) {
 			last = other
 		}
 	}
-	if last == nil {
-		return
-	}
-	if m.spareFor = last.spareFor; m.group.role != taskRole {
+	if last == nil || m.group.role != taskRole {
 		return
 	}
 	run := w.runOf(m.image)
@@ -493,9 +480,9 @@ func (w *world) judgeSuccessor(m *machine) {
 		if !w.accepts(restingTask, mayHaveRested) {
 			w.charge(stoppedCommand, "%v is replaced, although nothing has failed", last)
 		}
-	case w.accepts(wrongBlame, run.program.ending != succeeds || run.image.flaw != sound):
+	case run.program.ending != succeeds || run.image.flaw != sound:
 		seen[blamedForProgram]++
-	case w.accepts(wrongBlame, !slices.ContainsFunc(run.tries, failedOnIt)):
+	case !slices.ContainsFunc(run.tries, failedOnIt):
 		w.logf("%v was replaced for the fault of another", last)
 		seen[blamedForPeer]++
 	}

@@ -1,6 +1,6 @@
 //go:build proof
 
-// This file says what a user would not accept.
+// This file says what a user would not accept of any story. Delay and cost are no offence; see totals_test.go.
 
 package judge
 
@@ -27,16 +27,8 @@ const (
 	repeatedJob  offence = "jobs run again without a reason"
 	misplacedJob offence = "jobs given a machine that is full or closed"
 	aboveLimit   offence = "rents above Max or the cap"
-	starvation   offence = "minutes in which jobs wait although a machine could be had"
 	overBudget   offence = "machines closed to jobs beyond the budget"
 	hastyEnd     offence = "warm machines given up before their tolerance"
-	purposeless  offence = "machines billed without a purpose"
-)
-
-var (
-	groupOffences = []offence{killedJob, leakedMachine, rentedTwice, needlessEnd, neverHalted, belowBudget, notConverged, failedRequest}
-	poolOffences  = []offence{killedJob, leakedMachine, rentedTwice, needlessEnd, neverHalted, overBudget, notConverged, failedRequest,
-		repeatedJob, misplacedJob, aboveLimit, starvation, hastyEnd, purposeless}
 )
 
 type verdict struct {
@@ -44,12 +36,21 @@ type verdict struct {
 	first  map[offence]string
 	seen   map[incident]int
 	limits map[limit]int // the stories that have met each
-
-	longestTurnWait time.Duration // of a group under a shared cap
+	spent  totals
 }
 
 func newVerdict() verdict {
 	return verdict{counts: map[offence]int{}, first: map[offence]string{}, seen: map[incident]int{}, limits: map[limit]int{}}
+}
+
+// add counts the limits and the cases of another story.
+func (v *verdict) add(other verdict) {
+	for l, n := range other.limits {
+		v.limits[l] += n
+	}
+	for what, n := range other.seen {
+		v.seen[what] += n
+	}
 }
 
 func (w *world) charge(o offence, format string, args ...any) {
@@ -69,14 +70,12 @@ type group struct {
 	emptied   int                         // the machines that the library has chosen to end, less those that have joined since
 	overdrawn bool                        // the library took it below its budget, and it has not recovered
 
-	supplyLedger
 	reserveLedger
 	clusterLedger
 	conditionLedger
 	warmLedger
-	withoutTurn   time.Duration // since its last rent, it has needed another for so long
-	lacksFallback bool          // it has been removed or renamed
-	farewell      farewell      // empty unless this is the old name of a group
+	lacksFallback bool     // it has been removed or renamed
+	farewell      farewell // empty unless this is the old name of a group
 }
 
 type pastShape struct {
@@ -92,7 +91,6 @@ type standing struct {
 	dismissed bool // the service has given a reason to end it
 	forgotten bool // a restore has erased its record
 	suspected bool // the last report about its agent was bad
-	knownLost bool // a list has shown it as dead, or the library has asked for its destroy
 	unlucky   bool
 	leaving   bool // the library has begun to end it
 	chosen    bool // and nothing forced it to
@@ -200,7 +198,7 @@ func (w *world) noteRestore(takenAt time.Duration) {
 // judgeRent allows one machine in each slot, up to Count + Surge.
 func (w *world) judgeRent(m *machine) {
 	g := m.group
-	g.changedAt, g.withoutTurn, m.standIn = w.now, 0, !m.desired()
+	g.changedAt, m.standIn = w.now, !m.desired()
 	m.dismissed = w.isMember(m) && m.image != g.image
 	if w.isNeighbor(m) {
 		w.judgeSpend(m)
@@ -247,7 +245,7 @@ func (w *world) judgeLeaving(m *machine) {
 	if m.missedAt == 0 {
 		m.missedAt = w.uptime
 	}
-	if w.neighbor != nil && (w.judgeYield(m) || w.isNeighbor(m)) {
+	if w.neighbor != nil && (w.noteYield(m) || w.isNeighbor(m)) {
 		return
 	}
 	if m.errand != inService {
@@ -318,34 +316,27 @@ func (w *world) judgeMinute(g *group) {
 	}
 }
 
-// unrest returns what is wrong with a group whose trouble is over, or "".
+// unrest returns what is wrong with a group whose trouble is over, or "". A group with a bad image rests on its fallback.
 func (w *world) unrest(g *group) offence {
-	if w.pool != nil {
-		return w.poolUnrest(g)
-	}
-	billed := g.count(func(m *machine) bool { return m.health != gone })
+	billed := g.count((*machine).isBilled)
 	working := g.count(func(m *machine) bool { return m.takesJobs() && m.image.flaw == sound })
 	exact := g.count(func(m *machine) bool { return m.takesJobs() && (m.desired() || g.floats()) && m.image == g.image })
-	rests := w.now-g.changedAt >= restTime
-	least, most := g.size(), g.size()
-	if w.accepts(refusedImage, g.image.flaw == refused) {
-		least, most = g.budget(g.size()), g.size()+int(g.spec.Rollout.Surge)
-		if g.spec.Rollout.Surge == 0 {
-			least = 0 // every repair is a canary
-		}
-		// No successor comes up, so Health.MaxUnreplaced keeps machines that may only be cut off.
-		kept := g.count(func(m *machine) bool { return m.health == hung })
-		if w.accepts(keptAtLimit, kept > 0) {
-			billed -= kept
-		}
-	}
+	isQuiet := w.now-g.changedAt >= quietTime
 	switch {
-	case !rests && g.image.flaw != sound:
+	case !isQuiet && g.image.flaw != sound:
 		return neverHalted
-	case !rests, working < least, g.image.flaw == sound && exact < g.size():
+	case !isQuiet, working < g.size(), g.image.flaw == sound && exact < g.size():
 		return notConverged
-	case billed > min(working, most):
+	case billed > g.size():
 		return leakedMachine
 	}
 	return ""
+}
+
+// lasts adds a minute to d while a condition holds, and reports whether d is above the limit.
+func lasts(d *time.Duration, holds bool, limit time.Duration) bool {
+	if *d += time.Minute; !holds {
+		*d = 0
+	}
+	return *d > limit
 }

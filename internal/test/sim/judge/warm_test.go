@@ -1,21 +1,15 @@
 //go:build proof
 
 // This file lets the warm machines of two groups use up the cap that they share. A job of one group then gets
-// a machine only if the other makes room, which judgeTurns demands. The other has to get that room back.
+// a machine only if the other makes room. The other has to get that room back.
 
 package judge
 
 import (
-	"slices"
 	"testing"
 	"time"
 
 	"pgregory.net/rapid"
-)
-
-const (
-	yieldedInVain offence = "warm machines given up although no job needs their money"
-	staysCold     offence = "minutes in which a warm machine is missing although the cap has room"
 )
 
 // These are counted in verdict.seen.
@@ -25,15 +19,8 @@ const (
 	warmedUpAgain incident = "group that gets its warm machines back"
 )
 
-// These are the times of docs/capacity.md: how long jobs wait before a warm machine goes, and how long after
-// their wait it stays away.
-const (
-	yieldAfter  = 5 * time.Minute
-	returnAfter = 10 * time.Minute
-)
-
 func TestProp_WarmMachinesUnderACap(t *testing.T) {
-	played := judge(t, warmCapStories, length{full: 100, short: 4}, slices.Concat(jobOffences, []offence{passedOver, yieldedInVain, staysCold}))
+	played := judge(t, warmCapStories, length{full: 100, short: 4})
 	played.atLeast("minutes in which a job waited for the money of warm machines", played.seen[waitsForWarm], perStory(4))
 	played.atLeast("warm machines that made room", played.seen[madeRoom], perStory(1))
 	played.atLeast("groups that got their warm machines back", played.seen[warmedUpAgain], oneIn(2))
@@ -64,10 +51,7 @@ func (w *world) neighborBurst(s step) bool {
 
 // warmLedger is what the verdict needs to know about a group that shares a cap.
 type warmLedger struct {
-	waitsFor time.Duration // its jobs have waited without a break
-	waitedAt time.Duration
-	coldFor  time.Duration // it has lacked a warm machine that it could have
-	hasGiven bool          // it has made room, and has not had all its warm machines since
+	hasGiven bool // it has made room, and has not had all its warm machines since
 }
 
 func (w *world) otherGroup(g *group) *group {
@@ -88,20 +72,10 @@ func (m *machine) isUnused() bool {
 	return m.isBilled() && !m.leaving && m.uses == 0 && m.busyUntil == 0
 }
 
-// noteArrival sees the waits that are over before the next minute.
-func (g *group) noteArrival(now time.Duration) {
-	if g.count(func(m *machine) bool { return m.isUnused() && m.readyAt != 0 }) == 0 {
-		g.waitedAt = now
-	}
-}
-
-// judgeWarmth is called once a minute.
-func (w *world) judgeWarmth(g *group, waiting int) {
+// noteWarmth is called once a minute.
+func (w *world) noteWarmth(g *group, waiting int) {
 	other, unused := w.otherGroup(g), g.count((*machine).isUnused)
 	hasRoom := float64(len(w.billed())+1)*spotPrice <= w.pool.spendCap
-	if lasts(&g.waitsFor, waiting > 0, 0) {
-		g.waitedAt = w.now
-	}
 	if waiting > unused && !hasRoom && other.count((*machine).isUnused) > 0 {
 		w.verdict.seen[waitsForWarm]++
 	}
@@ -109,26 +83,17 @@ func (w *world) judgeWarmth(g *group, waiting int) {
 		g.hasGiven = false
 		w.verdict.seen[warmedUpAgain]++
 	}
-	cold := unused < w.warmOf(g) && hasRoom && g.count((*machine).isBilled) < w.pool.Max
-	if lasts(&g.coldFor, cold && w.now-other.waitedAt > returnAfter && w.serves() && !w.operator.tearsDown, reactionTime) {
-		w.charge(staysCold, "%s has %d of %d: %v", g.spec.GroupID, unused, w.warmOf(g), w.billed())
-	}
 }
 
-// judgeYield judges a machine that leaves a group with warm machines. It reports whether that machine makes room.
-func (w *world) judgeYield(m *machine) bool {
-	g, other := m.group, w.otherGroup(m.group)
+// noteYield reports whether a machine that leaves may be a warm one that makes room.
+func (w *world) noteYield(m *machine) bool {
+	g := m.group
 	if w.warmOf(g) == 0 || m.uses > 0 || m.busyUntil != 0 || m.standIn || m.image != g.image {
 		return false
 	}
-	if other.waitsFor >= yieldAfter-time.Minute {
+	if g.count((*machine).isUnused) < w.warmOf(g) {
 		w.verdict.seen[madeRoom]++
 		g.hasGiven = true
-		return true
 	}
-	// While a group yields, a machine that it has rented for a canceled job is not kept warm.
-	if g.count((*machine).isUnused) < w.warmOf(g) && m.readyAt != 0 && !g.hasGiven {
-		w.charge(yieldedInVain, "%v leaves %v", m, w.billed())
-	}
-	return false
+	return true
 }

@@ -41,7 +41,7 @@ func TestRareWaysBack(t *testing.T) {
 }
 
 func TestProp_KeptDisksServeAgain(t *testing.T) {
-	played := judge(t, wayBackStories, length{full: 1000, short: 2}, clusterOffences)
+	played := judge(t, wayBackStories, length{full: 1000, short: 2})
 	played.hasIncidents(oneIn(500), clusterIncidents)
 	played.hasCases(oneIn(50), slices.Concat(slices.Sorted(maps.Keys(lapses)), []incident{adoptedDisk, movedShard, newAddress})...)
 	played.noteCases(lostMajority, unrecordedShard)

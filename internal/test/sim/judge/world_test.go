@@ -17,13 +17,8 @@ import (
 	"github.com/swactor/provisioning"
 )
 
-const (
-	warmUp       = time.Hour      // proves the first image
-	aftermath    = 2 * time.Hour  // outlasts every incident but the longest spells
-	restTime     = time.Hour      // without a change, after which a group has converged
-	convergeTime = 24 * time.Hour // limits the wait for that
-	teardownTime = aftermath + 5*time.Hour
-)
+// warmUp proves the first image.
+const warmUp = time.Hour
 
 // world is the truth of one run.
 type world struct {
@@ -71,6 +66,7 @@ type world struct {
 	former      *process                 // a leader that has lost the run and still lives, or nil
 	records     map[string][]byte
 	uptime      time.Duration // in which the service ran, and its store worked
+	calmSince   time.Duration // when the faults stopped, or 0
 }
 
 // cut is the latest network cut.
@@ -81,7 +77,6 @@ type cut struct {
 	beganAt       time.Duration
 	beganInUptime time.Duration
 	lacksWitness  bool          // the provider has refused one
-	refusedAt     time.Duration // the last witness, also outside of a cut
 	jobsWaitedFor time.Duration // without a break, during the cut
 }
 
@@ -90,7 +85,7 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 	// scaler may read its supply before or after its next round. Both are right, but they lead to different logs, so a
 	// story needs a single thread to repeat. That also saves the cost of threads that wake each other.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	w := &world{setting: s.setting, log: log, random: rand.New(rand.NewPCG(s.seed, 0)), verdict: newVerdict(), field: s.deployedField(),
+	w := &world{setting: s.setting, log: log, random: rand.New(rand.NewPCG(s.seed, uint64(s.skew))), verdict: newVerdict(), field: s.deployedField(),
 		images: map[string]*image{}, leases: map[provisioning.ProviderLeaseID]*machine{}, records: map[string][]byte{}}
 	w.operator.shape = provisioning.ClusterShape{RunID: "run", Groups: slices.Clone(s.groups)}
 	w.logf("the images differ in the %s", w.field.name)
@@ -135,10 +130,10 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 			}
 		}
 		if s.paced {
-			w.judgePace()
+			w.countPace()
 		}
 		if !s.abrupt {
-			w.converge()
+			w.comeToRest()
 		}
 		if w.needsHead() {
 			w.troubleTeardown(s.incidents)
@@ -148,7 +143,6 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 			w.judgeRegistrations()
 		}
 		w.countHalts()
-		w.attributeCosts()
 		if w.tested != nil {
 			w.countImage()
 		}
@@ -160,7 +154,7 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 func (w *world) openService() {
 	w.pool = new(*w.pool) // incidents change it
 	w.operator.shape.MaxSpendPerHour = w.pool.spendCap
-	w.doubts = map[provisioning.ExternalKey]float64{}
+	w.doubts = map[provisioning.ExternalKey]bool{}
 	w.jobs = jobs{random: rand.New(rand.NewPCG(w.seed, 1)), open: []*job{{id: "first", length: 40 * time.Minute}}}
 	if w.needsHead() { // it is to outlast the first steps, and not the whole story
 		w.jobs.open[0].length = min(40*time.Minute, w.firstStepAt()+15*time.Minute)
@@ -213,31 +207,30 @@ func (w *world) everyMinute() {
 			w.listen(m)
 		}
 	}
+	w.countMinute()
 	if w.tested != nil {
 		w.watchImage()
 	}
 	if w.hasTask() {
-		w.judgeTaskMinute()
+		w.noteTaskMinute()
 	}
 	if w.cluster != nil {
 		if w.judgeClusterMinute(); !w.needsHead() {
 			return
 		}
-		w.judgeHeadMinute()
+		w.noteHeadMinute()
 	}
 	if w.pool != nil {
 		w.attendAll()
-		w.countCosts()
 		w.noteSurvivors()
-		w.noteWaits()
-		w.judgeReserveMinute()
+		w.noteReserveMinute()
 		if w.neighbor != nil {
-			w.judgeTurns()
+			w.noteTurns()
 		}
 		if w.scheduler != nil {
 			w.judgeScalerMinute()
-		} else {
-			w.judgePoolMinute()
+		} else if !w.operator.tearsDown {
+			w.notePoolMinute()
 		}
 		return
 	}
@@ -246,43 +239,12 @@ func (w *world) everyMinute() {
 	}
 }
 
-func (w *world) converge() {
-	if w.hasTask() {
-		w.convergeTask()
-		return
-	}
-	if w.cluster != nil && w.cluster.readsConditions {
-		w.convergeByRemedies()
-		return
-	}
-	if w.cluster != nil {
-		w.convergeCluster()
-		return
-	}
-	w.run(max(aftermath, slices.Max(w.until[:])-w.now))
-	w.jobs.stopped, w.operator.shape.MaxSpendPerHour = true, 0 // a cap may hold a rollout up for ever
-	for _, g := range w.groups {
-		g.spec.Health.MaxAgeSeconds = 0 // or it would never rest
-		w.reshaped(g)
-	}
-	unsettled := func(g *group) bool { return w.unrest(g) != "" }
-	for end := w.now + convergeTime; w.now < end && slices.ContainsFunc(w.groups, unsettled); {
-		w.retry()
-		w.run(30 * time.Minute)
-	}
-	for _, g := range w.groups {
-		if offence := w.unrest(g); offence != "" {
-			w.charge(offence, "%s does not come to rest with %s: %v", g.spec.GroupID, g.image.name, w.machines)
-		}
-	}
-}
-
 func (w *world) tearDown() {
 	w.awaitUnguardedJobs()
 	w.logf("== teardown")
 	w.verdict.seen[tornDownStopped] += len(w.stoppedMachines())
 	w.operator.tearsDown, w.operator.teardownAt, w.jobs.stopped = true, w.now, true
-	for end := max(w.now, slices.Max(w.until[:])) + teardownTime; w.now < end && !w.operator.tornDown; {
+	for end := max(w.now, slices.Max(w.until[:])) + restLimit; w.now < end && !w.operator.tornDown; {
 		w.run(time.Minute)
 	}
 	if !w.operator.tornDown {

@@ -11,7 +11,7 @@ import (
 	"github.com/swactor/provisioning/internal/test/verify"
 )
 
-// A judgedBug has the offence that it has to cause.
+// A judgedBug has the offence that it has to cause, or another text of the failure.
 type judgedBug struct {
 	bug
 	offence string
@@ -40,10 +40,7 @@ var quorumBugs = []judgedBug{
 }
 
 // maskedBugs cause no offence in the drills, because a second safeguard keeps the disk. So each has a test of its own.
-var maskedBugs = []struct {
-	bug
-	pkg, test string
-}{
+var maskedBugs = []testedBug{
 	// The disks are counted again before SIGTERM.
 	{bug{"a sick member leaves one less than a majority", "members/internal/quorum/stage.go",
 		"case c.steady < c.majority:", "case c.steady < c.majority-1:"},
@@ -56,7 +53,18 @@ var maskedBugs = []struct {
 
 func TestQuorumBugsAreFound(t *testing.T) {
 	findByJudge(t, "^TestProp_Clusters$/drills", "planted bugs of quorums that the judge finds", quorumBugs)
-	for _, b := range maskedBugs {
+	findByTests(t, maskedBugs)
+}
+
+// A testedBug has the test that has to fail.
+type testedBug struct {
+	bug
+	pkg, test string
+}
+
+// findByTests only checks in its short form that the bugs apply to the source.
+func findByTests(t *testing.T, bugs []testedBug) {
+	for _, b := range bugs {
 		t.Run(b.name, func(t *testing.T) {
 			if overlay := b.overlay(t); verify.Full() {
 				run := exec.Command("go", "test", "-vet=off", unoptimized, "-overlay", overlay, b.pkg, "-run", "^"+b.test+"$")
@@ -83,7 +91,7 @@ func findByJudge(t *testing.T, tests, figure string, bugs []judgedBug) {
 			run.Dir = root
 			out, err := run.CombinedOutput()
 			require.Error(t, err, "%s is not found", b.name)
-			require.Regexp(t, b.offence+`: ?"?at `, string(out))
+			require.Contains(t, string(out), b.offence)
 			found++
 		})
 	}

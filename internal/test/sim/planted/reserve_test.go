@@ -26,12 +26,6 @@ var reserveBugs = []struct {
 	{bug{"lists call stopped machines dead", "internal/scaling/reserve/hiding.go",
 		"listed.Dead, listed.Silent = false, false", "listed.Silent = false"},
 		"pool", "stopped machines given up without a reason"},
-	{bug{"a stopped machine that runs is kept", "internal/scaling/reserve/term.go",
-		"settled && !listed.Dead", "settled && !listed.Dead && listed.Silent"},
-		"pool", "stopped machines that run unnoticed"},
-	{bug{"failed stops never suspend the reserve", "internal/scaling/reserve/term.go",
-		"maxFailures = 3", "maxFailures = 3000"},
-		"pool", "stops within an hour after three have failed"},
 	{bug{"a start without capacity gives its machine up", "internal/scaling/reserve/calls.go",
 		"return errors.Is(err, provisioning.ErrRejected) && (", "return errors.Is(err, provisioning.ErrLeaseLost) && ("},
 		"pool", "stopped machines given up without a reason"},
@@ -40,8 +34,19 @@ var reserveBugs = []struct {
 		"scaler", "stopped machines with a secret or a registration"},
 }
 
+// dearReserveBugs cost only money, so the judge has no offence for them.
+var dearReserveBugs = []testedBug{
+	{bug{"a stopped machine that runs is kept", "internal/scaling/reserve/term.go",
+		"settled && !listed.Dead", "settled && !listed.Dead && listed.Silent"},
+		"./internal/scaling/reserve", "TestV4_SomebodyStartsOrDeletesAMachine"},
+	{bug{"failed stops never suspend the reserve", "internal/scaling/reserve/term.go",
+		"maxFailures = 3", "maxFailures = 3000"},
+		"./internal/scaling/reserve", "TestV6_MachinesThatCannotBeStopped"},
+}
+
 // TestReserveBugsAreFound only checks in its short form that the bugs apply to the source.
 func TestReserveBugsAreFound(t *testing.T) {
+	findByTests(t, dearReserveBugs)
 	found := 0
 	for _, b := range reserveBugs {
 		if overlay := b.overlay(t); verify.Full() {

@@ -27,7 +27,7 @@ var taskBugs = []judgedBug{
 	{bug{"a task gets one restart too few", "members/internal/task/try.go",
 		"count > t.settings.MaxRestarts", "count >= t.settings.MaxRestarts"}, wrongResult},
 	{bug{"a share that is done keeps its machine", "members/internal/task/size.go",
-		"t.StoredRun.isOver(i)", "false"}, outlasted},
+		"t.StoredRun.isOver(i)", "false"}, "this step does not apply: end of their bill"},
 	{bug{"a sidecar stays", "members/sizer.go",
 		"return sz.demandOfUsers()", "return group.Demand{Needs: true, IsDecided: true}"}, outlasted},
 	{bug{"a timer runs for too long", "members/internal/task/deadline.go",
@@ -37,5 +37,5 @@ var taskBugs = []judgedBug{
 }
 
 func TestTaskBugsAreFound(t *testing.T) {
-	findByJudge(t, "^TestProp_Tasks$/drills", "planted bugs of tasks that the judge finds", taskBugs)
+	findByJudge(t, "^TestProp_Tasks$/drills|^TestATaskGivesItsMachinesBackSoon$", "planted bugs of tasks that the judge finds", taskBugs)
 }
