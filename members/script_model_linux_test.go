@@ -124,7 +124,7 @@ func (w *twins) pass(answer string) url.Values {
 	}
 	require.True(w.t, m.BeginReport())
 	isHeld := m.MayHold()
-	if m.Compose(w.now, nil, report.Set); !isHeld {
+	if m.FillReport(w.now, nil, report.Set); !isHeld {
 		m.Hear(answer, w.now)
 	}
 	switch action := m.Obey(w.now, m.Release != ""); {

@@ -160,8 +160,8 @@ func (l *Loop) BeginReport() bool {
 	return false
 }
 
-// Compose calls add for each field of the report. timer is the time until the machine ends itself, or nil.
-func (l *Loop) Compose(now time.Duration, timer *time.Duration, add func(name, value string)) {
+// FillReport calls add for each field of the report. timer is the time until the machine ends itself, or nil.
+func (l *Loop) FillReport(now time.Duration, timer *time.Duration, add func(name, value string)) {
 	d := Details{IsRepeat: !l.fresh, Cause: l.cause, IsStopping: l.IsStopping, LeaverRuns: l.leaverRuns, Uptime: now, Timer: timer,
 		HooksOf: l.HooksOf, CheckOf: l.CheckOf, SetsUp: l.SetsUp, FailedTransfers: l.FailedFetches}
 	if l.cause == "exit" {

@@ -220,7 +220,7 @@ func (w *world) compose(m *machine) memberReport {
 	}
 	const mostFields = 16
 	form, values := make(memberReport, mostFields), make([]string, 0, mostFields)
-	m.model.Compose(w.now, timer, func(name, value string) {
+	m.model.FillReport(w.now, timer, func(name, value string) {
 		values = append(values, value)
 		form[name] = values[len(values)-1:]
 	})
