@@ -62,12 +62,12 @@ var changes = []change{
 	{"single", "a single etcd, until its new command starts", "etcd", 2, []edit{noteStarts, {configFile, "count: 3", "count: 1"}},
 		6 * time.Second, (*cluster).changeSingle},
 	{"task", "an edited task with `keepFor`, until its outputs have arrived", "task", 2,
-		[]edit{{configFile, ", interval: 1s", ""}, {configFile, "task: {", "task: {keepFor: 10m, "}, {"task/train.sh", "sleep 3\n", ""}},
+		[]edit{{configFile, ", interval: 1s", ""}, {configFile, "    task:\n", "    task:\n      keepFor: 10m\n"}, {"task/train.sh", "sleep 3\n", ""}},
 		6 * time.Second, (*cluster).changeTask},
 }
 
 // measureChanges prints the median run of each change. With "inPlace: false" it makes only one, which has no target.
-func measureChanges(ctx context.Context, binary string, names []string, runs int) error {
+func measureChanges(ctx context.Context, binary string, names []string, runs int, short bool) error {
 	table := "| change | in place | beyond restarts and waits for steadiness | target | `inPlace: false` |\n|---|---|---|---|---|\n"
 	var missed []error
 	for _, name := range names {
@@ -87,7 +87,7 @@ func measureChanges(ctx context.Context, binary string, names []string, runs int
 		slices.SortFunc(inPlace, func(a, b cost) int { return cmp.Compare(a.overhead(), b.overhead()) })
 		median := inPlace[runs/2]
 		table += fmt.Sprintf("| %s | %v | %.1f s | %.0f s | %v |\n", c.what, median, median.overhead().Seconds(), c.target.Seconds(), replacing)
-		if median.overhead() > c.target || slices.ContainsFunc(inPlace, func(c cost) bool { return c.machines+c.emptyDisks > 0 }) {
+		if median.overhead() > c.target && !short || slices.ContainsFunc(inPlace, func(c cost) bool { return c.machines+c.emptyDisks > 0 }) {
 			missed = append(missed, fmt.Errorf("%s misses its target", name))
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -87,12 +88,23 @@ func (c *cluster) writeExample(ctx context.Context, name string, edits []edit) e
 	if _, err := c.command(ctx, "init", name); err != nil {
 		return err
 	}
+	text, err := c.read(configFile)
+	if err != nil {
+		return err
+	}
+	home := homeAddress.FindString(text)
+	if home == "" {
+		return fmt.Errorf("%s has no address on loopback", configFile)
+	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
 	}
-	return errors.Join(l.Close(), c.apply(edit{configFile, "127.0.0.1:8443", l.Addr().String()}), c.apply(edits...))
+	return errors.Join(l.Close(), c.apply(edit{configFile, home, "https://" + l.Addr().String()}), c.apply(edits...))
 }
+
+// homeAddress matches the URL that init has written. Its port differs between the examples.
+var homeAddress = regexp.MustCompile(`https://127\.0\.0\.1:\d+`)
 
 // edit replaces the first occurrence of a text in a file. In the new text, {dir} stands for the directory of the example.
 type edit struct{ file, old, new string }

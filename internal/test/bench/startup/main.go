@@ -56,7 +56,11 @@ func benchmark() error {
 	examples := flag.String("examples", "head-and-workers,etcd,gang", "the examples to run")
 	changed := flag.String("changes", "", "measure these changes of a program instead: some of quorum,single,task")
 	runs := flag.Int("runs", 5, "how often to run each")
+	short := flag.Bool("short", false, "one run without limits on its time, to check that everything runs")
 	flag.Parse()
+	if *short {
+		*runs = 1
+	}
 	binary, err := filepath.Abs(*path)
 	if err != nil {
 		return err
@@ -76,7 +80,7 @@ func benchmark() error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if *changed != "" {
-		return measureChanges(ctx, binary, strings.Split(*changed, ","), *runs)
+		return measureChanges(ctx, binary, strings.Split(*changed, ","), *runs, *short)
 	}
 	table := "| on local machines | median | least to most | target |\n|---|---|---|---|\n"
 	var missed []error
@@ -92,7 +96,7 @@ func benchmark() error {
 		median := times[len(times)/2]
 		table += fmt.Sprintf("| %s | %.1f s | %.1f to %.1f s | %.0f s |\n",
 			s.what, median.Seconds(), times[0].Seconds(), times[len(times)-1].Seconds(), s.target.Seconds())
-		if median > s.target {
+		if median > s.target && !*short {
 			missed = append(missed, fmt.Errorf("%s misses its target", s.example))
 		}
 	}
