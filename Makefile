@@ -7,26 +7,36 @@ GO ?= go
 # The seed of every rapid property. make hunt draws its own.
 export RAPID_SEED ?= 1
 
+# .ci/run sets PASSED to a new directory with the program internal/tools/once. make test then notes there which tests
+# have passed, and the parts of make test-all leave those out. $(call once,MODE) is the flag of go test for that.
+PASSED :=
+once = $(if $(PASSED),-exec '$(PASSED)/once -$(1) $(PASSED)')
+
 # It has the flags of make test, which reuses its results.
 .PHONY: quick
 quick: ## test the core: the root package and the scenario files, in about a minute
 	GOGC=400 $(GO) test -vet=off -tags audit . ./internal/test/sim/scenario
 
-# The fast suite is go test ./... without a tag. The tag proof adds the slow tests, and the tag scripts those that run
+# The fast suite is the tests without a tag. The tag proof adds the slow tests, and the tag scripts those that run
 # the real scripts. GOGC=400 saves time because compilers and tests allocate much and keep little. make lint vets.
 # All packages get the audit, so that the library is compiled only once.
 .PHONY: test
-test: have-curl ## run the fast suite and a sample of each kind of slow test, in about five minutes
-	GOGC=400 $(GO) test -p 3 -vet=off -tags audit ./...
+test: have-curl ## run the fast suite and a sample of each kind of slow test, in about three minutes once compiled
+	GOGC=400 $(GO) test -p 3 -vet=off -tags audit $(call once,record) $$($(GO) list ./... | grep -vxF "$$($(GO) list $(SOURCE_TESTS))")
 	GOGC=400 $(GO) test -p 3 -vet=off -tags proof,scripts,audit -short -run '^($(subst $() ,|,$(SAMPLES)))$$' $(SAMPLED)
 
 .PHONY: lint
-lint: tidy-check ## run gofmt, go mod tidy, go vet, staticcheck and shellcheck on every module
+lint: tidy-check source-test ## run gofmt, go mod tidy, go vet, staticcheck, shellcheck and the tests of the source
 	shellcheck $(SHELLCHECKED)
 	@unformatted=$$(gofmt -l .); if [ -n "$$unformatted" ]; then echo "not formatted:"; echo "$$unformatted"; exit 1; fi
 	@staticcheck=$$($(GO) -C internal/tools tool -n staticcheck); for dir in . $(NESTED); do echo "== $$dir"; \
 		(cd "$$dir" && $(GO) vet -tags $(LINTED) ./... && "$$staticcheck" -tags $(LINTED) ./...); done; \
 		$(GO) vet -tags audit ./internal/core/audit; "$$staticcheck" -tags audit ./internal/core/audit
+
+# Go would not notice a change that only the go command of these tests reads, so no result is cached.
+.PHONY: source-test
+source-test:
+	GOGC=400 $(GO) test -count 1 -vet=off -tags proof,audit $(SOURCE_TESTS)
 
 .PHONY: demo
 demo: ## run provisiond with local machines: init, status, a reload and a teardown
@@ -53,6 +63,8 @@ PROVIDERS := $(patsubst %/go.mod,%,$(shell grep -l 'contrib/sshboot v' contrib/*
 # The build tags that make lint sets. "all" is for the large providers of cmd/provisiond. Their SDKs cost
 # no more time as long as it has the same versions as the modules of those providers.
 LINTED  := proof,scripts,planted,chromium,nova,moto,hcloud,apiserver,all
+# The packages whose tests start the go command. make lint runs them.
+SOURCE_TESTS := ./internal/test/api ./internal/test/seed ./examples/replay
 # The packages that have no tests without the tag proof.
 PROOFS  := ./internal/test/sim/judge ./internal/test/sim/crash ./internal/test/sim/planted ./internal/test/blackbox/members/wayback
 # What make test runs of the slow tests, and their packages: a story with the real scripts, an exhaustive search, crashes,

@@ -87,7 +87,7 @@ func costOf(t *testing.T, count int) (cpu, memory, apply float64) {
 
 		all["db"].Members.Program.Env = map[string]string{"FLAG": "new"}
 		var took []time.Duration
-		for i := range 50 {
+		for i := range min(count, 50) {
 			before := measure.CPUTime()
 			require.NoError(w.T, w.Put(fmt.Sprint(i), all))
 			synctest.Wait()
@@ -104,7 +104,8 @@ func costOf(t *testing.T, count int) (cpu, memory, apply float64) {
 
 func TestMeasureManyClusters(t *testing.T) {
 	if !*measures {
-		t.Skip("run make bench ONLY=clusters")
+		costOf(t, 2) // only check that the benchmark runs
+		return
 	}
 	cpu, memory, apply := costOf(t, 100)
 	moreCPU, moreMemory, laterApply := costOf(t, 1000)

@@ -4,14 +4,39 @@
 BENCHMARKS := scale stack peers pace capacity pool replicas pgstore service startup programs switchover clusters shard idle kube
 # -short is a smoke test, -write writes internal/test/bench/RESULTS.md
 BENCHFLAGS ?=
+# The packages of the root module that have Go benchmarks.
+BENCHMARKED = $(shell for dir in $$($(GO) list -f '{{.Dir}}' ./...); do if grep -qs '^func Benchmark' "$$dir"/*_test.go; then echo "$$dir"; fi; done)
 
 .PHONY: bench
 bench: ## run the Go benchmarks of the root module, or measure some of
 ifdef ONLY
 	@$(MAKE) --no-print-directory $(addprefix bench-,$(call chosen,$(BENCHMARKS)))
 else
-	$(GO) test -run '^$$' -bench . -benchmem ./...
+	$(GO) test -run '^$$' -bench . -benchmem $(BENCHMARKED)
 endif
+
+# Run the smallest case of each benchmark that needs no server, to check that it still works. No time or ratio has a limit here.
+# Those of capacity, pool, clusters and idle are ordinary tests, which make test-all runs.
+.PHONY: bench-test
+bench-test: computing-bench-test waiting-bench-test
+
+# The pattern leaves out the cases with 100,000 nodes or more, and three large benchmarks that the first command runs.
+.PHONY: computing-bench-test
+computing-bench-test:
+	$(GO) run ./internal/test/bench -short
+	$(GO) run ./internal/test/bench -short -stack
+	$(call unless-skipped,peers,$(GO) run ./internal/test/bench -short -peers)
+	$(GO) test -tags proof -run '^$$' -bench . -benchtime 1x -skip '/00000$$|//00000$$|^Benchmark(Rollout|Store|ChurnBounded)$$' $(BENCHMARKED)
+	$(GO) -C contrib/boltstore test -run '^$$' -bench . -benchtime 1x
+	$(GO) test -tags proof ./internal/test/bench/pace -run 'TestTable|TestDrawn' -seeds 1 -case ' 50 nodes' -drawn 1
+
+# It needs Linux and python3.
+.PHONY: waiting-bench-test
+waiting-bench-test:
+	$(GO) -C cmd/provisiond test -count 1 -run '^TestTheBenchmarkRunsToItsEnd$$' .
+	$(GO) -C cmd/provisiond build -o "$(CURDIR)/bin/provisiond" .
+	$(GO) run ./internal/test/bench/startup -short -examples head-and-workers,gang
+	$(GO) run ./internal/test/bench/startup -short -changes task
 
 # Check the whole stack, and the driver up to a million nodes, against their targets.
 .PHONY: bench-scale

@@ -1,25 +1,29 @@
 # Longer tests
 
 FUZZTIME ?= 10s
-# The large simulations. They use only virtual time, so CI can give them the CPU time that the other tests leave.
-SIMULATED := ./internal/test/sim/judge ./internal/test/blackbox/members/wayback ./internal/test/blackbox/core/leaving ./internal/test/sim/crash
+BLACKBOX := ./internal/test/blackbox
 # The packages that drive a cluster from outside. They are tested with the build tag audit,
 # which checks the invariants in pass_audit.go after each pass. Benchmarks, tests of memory and
 # the exhaustive search are in other packages, because the audit would distort them.
 # The slowest come first, so that no core is idle at the end.
-AUDITED := $(SIMULATED) ./agents ./pool ./internal/test/blackbox/core/basics ./internal/test/blackbox/core/rollouts ./internal/test/blackbox/core/unreplaced \
-           ./internal/test/sim/scenario ./internal/test/blackbox/core/capacity ./internal/scaling/reserve \
-           ./internal/test/blackbox/core/trouble ./internal/test/blackbox/core/timers ./internal/test/blackbox/core/protection ./internal/test/sim/trace ./internal/test/blackbox/core/embedding
+AUDITED := ./internal/test/sim/judge $(BLACKBOX)/members/wayback $(BLACKBOX)/core/leaving ./internal/test/sim/crash ./agents ./pool \
+           $(addprefix $(BLACKBOX)/core/,basics rollouts unreplaced capacity trouble timers protection embedding) \
+           ./internal/test/sim/scenario ./internal/scaling/reserve ./internal/test/sim/trace
+# The packages that use only virtual time, so CI can give them the CPU time that the other tests leave.
+SIMULATED := $(filter-out ./agents $(BLACKBOX)/core/basics $(BLACKBOX)/core/trouble,$(AUDITED)) \
+             $(addprefix $(BLACKBOX)/,core/defaults clusters/defaults members/tasks members/together members/switchover) ./internal/test/sim
 # The packages that run real scripts, and wait for them for minutes.
 WAITING := ./members ./phonehome ./members/memberstest
 # The slowest of the other packages, which start first.
-SLOWEST := . ./internal/test/blackbox/core/defaults ./internal/test/blackbox/clusters/defaults ./internal/test/blackbox/members/tasks ./agents/gitea ./fakebackend/... ./phonehome/localmachine ./internal/test/blackbox/members/together
+SLOWEST := . $(BLACKBOX)/clusters/fleet ./fakebackend/... ./phonehome/localmachine ./clusters
 # The packages that CI tests under the race detector.
-CONCURRENT := . ./fakebackend ./internal/test/blackbox/core/basics ./internal/test/blackbox/core/trouble ./examples/processes
+CONCURRENT := . ./fakebackend $(BLACKBOX)/core/basics $(BLACKBOX)/core/trouble ./examples/processes
 # $(call all-but,PACKAGES) is the rest of the root module.
 all-but = $$($(GO) list -tags proof ./... | grep -vxF "$$($(GO) list -tags proof $(1))")
 # The tests that make test-all leaves to make verify ONLY=long. It runs only a smaller form of the first two.
 LONG := TestExhaustiveOneSlot|TestProp_RandomTraces|TestProp_RandomStories|TestExhaustiveWithLists|TestLadderMutants|TestSoak|Test.*LeavesNothingOnTheHeap|TestFromJournal|TestProp_StoriesRepeat
+# The command for the tests that make test-all runs in their usual form.
+TEST_ALL = GOGC=400 $(GO) test $(call once,skip) -skip '^($(LONG))$$'
 
 .PHONY: test-all
 test-all: have-curl ## run the fast suite, the real scripts and the short form of the slow tests, as CI does
@@ -28,17 +32,18 @@ test-all: have-curl ## run the fast suite, the real scripts and the short form o
 # These packages share the cores with all others, so a slow computer may need more than Go's ten minutes.
 .PHONY: waiting-test
 waiting-test:
-	GOGC=400 $(GO) test -timeout 20m -tags proof,scripts -skip '^($(LONG))$$' $(WAITING)
+	$(TEST_ALL) -timeout 20m -tags proof,scripts $(WAITING)
 
 .PHONY: computing-test
 computing-test:
-	GOGC=400 $(GO) test -p 3 -timeout 20m -tags proof,scripts -skip '^($(LONG))$$' $(SLOWEST) $(call all-but,$(AUDITED) $(WAITING))
-	GOGC=400 $(GO) test -p 3 -timeout 20m -tags proof,scripts,audit -skip '^($(LONG))$$' $(filter-out $(SIMULATED),$(AUDITED))
+	$(TEST_ALL) -p 3 -timeout 20m -tags proof,scripts $(SLOWEST) $(call all-but,$(AUDITED) $(SIMULATED) $(WAITING) $(SOURCE_TESTS))
+	$(TEST_ALL) -p 3 -timeout 20m -tags proof,scripts,audit $(filter-out $(SIMULATED),$(AUDITED))
 
 # This includes the smaller forms of two long tests. The timeouts allow for the lowest priority.
 .PHONY: simulation-test
 simulation-test:
-	GOGC=400 $(GO) test -timeout 80m -tags proof,scripts,audit -skip '^($(LONG))$$' $(SIMULATED)
+	$(TEST_ALL) -timeout 80m -tags proof,scripts,audit $(filter $(AUDITED),$(SIMULATED))
+	$(TEST_ALL) -timeout 80m -tags proof,scripts $(filter-out $(AUDITED),$(SIMULATED))
 	GOGC=400 $(GO) test -timeout 80m -tags proof -short -run '^TestExhaustiveOneSlot$$' .
 	GOGC=400 $(GO) test -timeout 80m -tags proof,audit -run '^TestProp_RandomTraces$$' . -rapid.checks 50
 

@@ -14,11 +14,12 @@ import (
 
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/test/bench/jobtrace"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // This is a test and no benchmark, because synctest needs a testing.T.
 var (
-	measure = flag.Bool("measure", false, "run the tests of make bench ONLY=pool")
+	measure = flag.Bool("measure", false, "measure for make bench ONLY=pool, instead of running only the smallest case")
 	traces  = flag.String("traces", "", jobtrace.Usage)
 )
 
@@ -33,12 +34,13 @@ type figures struct {
 }
 
 func TestMeasureReserve(t *testing.T) {
-	if !*measure {
-		t.Skip("run make bench ONLY=pool")
-	}
+	verify.Slow(t)
 	all, err := jobtrace.Load(*traces)
 	require.NoError(t, err)
 	for _, trace := range all {
+		if !*measure {
+			trace = trace.Sample()
+		}
 		title := fmt.Sprintf("%s: %d jobs", trace.Name, len(trace.Jobs))
 		fmt.Println(title)
 		for _, row := range []settings{

@@ -21,7 +21,7 @@ import (
 func main() {
 	var c config
 	flag.IntVar(&c.rounds, "rounds", 5, "how often each subject runs")
-	flag.BoolVar(&c.short, "short", false, "few nodes and two rounds, to check that everything runs")
+	flag.BoolVar(&c.short, "short", false, "few nodes and one round, to check that everything runs")
 	flag.BoolVar(&c.peers, "peers", false, "compare with the peers in internal/test/bench/peers instead")
 	flag.BoolVar(&c.stack, "stack", false, "measure the whole stack in internal/test/e2e/stack instead")
 	flag.BoolVar(&c.write, "write", false, "write the results to internal/test/bench/RESULTS.md")
@@ -51,7 +51,7 @@ func run(c config) error {
 	}
 	sizes, stackSize, rounds := []int{1_000, 10_000, 100_000, 1_000_000}, 1_000, c.rounds
 	if c.short {
-		sizes, stackSize, rounds = sizes[:2], 100, 2
+		sizes, stackSize, rounds = sizes[:2], 100, 1
 	}
 	dir, err := os.MkdirTemp("", "bench")
 	if err != nil {

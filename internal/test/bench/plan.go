@@ -34,7 +34,7 @@ type binary struct {
 const peersDir = "internal/test/bench/peers"
 
 var (
-	ours       = binary{".", ".", ""}
+	ours       = binary{".", ".", "proof"} // the tag lets CI compile these tests only once
 	controller = binary{peersDir, "./controller", "peers"}
 )
 

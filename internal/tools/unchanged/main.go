@@ -66,6 +66,7 @@ var suites = []suite{
 	{"examples/runners", slices.Concat(exampleKit, []string{"pool"})},
 	{"examples/sshfleet", []string{"contrib/sshboot"}},
 	{"examples/survive", storeKit},
+	{"internal/test/bench/peers", []string{"internal/test/bench/measure"}},      // its benchmark takes minutes to build
 	{"internal/tools/userbuild", []string{"internal/tools/release", "*go.mod"}}, // it compiles the library anew for each module proxy
 }
 

@@ -171,6 +171,7 @@ func TestGangs(t *testing.T) {
 			s := playGang(t, tr)
 			table += fmt.Sprintf("| %s | %d | %d | %.1f | %.1f | %.1f | %.1f |\n",
 				tr.name, tr.count, len(tr.pools), tr.length().Hours()/24, 100*s.possible, 100*s.works, 100*s.idle)
+			assert.Positive(t, s.works)
 			if least, known := leastWork[tr.name]; known {
 				assert.GreaterOrEqual(t, s.works, least, "share of the time in which the gang works")
 				assert.LessOrEqual(t, s.idle, mostIdle, "share of the bill in which it idles")

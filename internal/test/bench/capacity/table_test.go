@@ -52,10 +52,11 @@ func TestInventedMarkets(t *testing.T) {
 	require.Less(t, ours.refused, 15.0)
 }
 
-// tracesToMeasure returns the traces that the flags name. It skips the test without -measure.
+// tracesToMeasure returns the traces that the flags name. Without -measure, it returns only four hours.
 func tracesToMeasure(t *testing.T) []*trace {
 	if !*measure {
-		t.Skip("run make bench ONLY=capacity")
+		verify.Slow(t)
+		return []*trace{{name: "four hours", step: time.Hour, count: 2, pools: [][]int{{2, 1, 0, 2}, {0, 2, 2, 2}, {2, 0, 0, 1}}}}
 	}
 	traces := invented()
 	if *traceDir != "" {
@@ -90,8 +91,9 @@ func TestTable(t *testing.T) {
 		{"alternatives, KeepStandIns", alternatives(true), usual},
 		{"alternatives, KeepStandIns, spot only", alternatives(true), spotOnly},
 	} {
-		t.Run(row.name, func(*testing.T) {
+		t.Run(row.name, func(t *testing.T) {
 			s := mean(row.policy, row.setting, traces, 3)
+			require.Positive(t, s.ready)
 			table += fmt.Sprintf("| %s | %.2f | %.2f | %.3f | %.1f | %.1f |\n", row.name, 100*s.ready, 100*s.full, s.cost, s.refused, s.ended)
 		})
 	}

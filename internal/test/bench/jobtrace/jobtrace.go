@@ -44,6 +44,9 @@ type Trace struct {
 	Jobs []Job
 }
 
+// Sample returns the first few jobs, which are enough to check that a benchmark runs.
+func (t Trace) Sample() Trace { return Trace{t.Name, t.Jobs[:min(len(t.Jobs), 5)]} }
+
 // Load reads the files in a directory, or those that match a pattern. For "" it returns one invented trace.
 func Load(pattern string) (traces []Trace, err error) {
 	if pattern == "" {

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 var measure = flag.Bool("measure", false, "run the twin tests with 1,000 machines")
@@ -88,9 +89,7 @@ func TestTwinsBehindALimiter(t *testing.T) {
 
 // The clusters have to find the limit first, so the times have no target.
 func TestTwinsWithoutALimiter(t *testing.T) {
-	if !*measure {
-		t.Skip("run make bench ONLY=clusters")
-	}
+	verify.Slow(t)
 	tw := newTwin(false)
 	one, many := tw.play(t, tw.machines), tw.play(t, twinSize)
 	t.Logf("the start: %v and %v; the repairs: %v and %v", one.start, many.start, one.repairs, many.repairs)
