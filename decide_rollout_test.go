@@ -358,7 +358,9 @@ func isFastSuite() bool { return !verify.Proof && !verify.Full() && !testing.Sho
 // limitChecks keeps 100 traces in the short form, of which rapid runs a fifth.
 func limitChecks(t *testing.T) {
 	verify.NotWithRace(t)
-	if testing.Short() {
+	if verify.Full() {
+		verify.Checks(t, 2_000)
+	} else if testing.Short() {
 		verify.Checks(t, 500)
 	} else if isFastSuite() {
 		verify.Checks(t, 50)

@@ -159,6 +159,7 @@ func inAnonymousEffect(e Effect) Effect {
 // are others or not, whatever happens to them. The plan for all slots is the sum
 // of their single plans.
 func TestProp_G10SlotsAreIndependent(t *testing.T) {
+	verify.Checks(t, verify.Target(20_000, 100))
 	compared := 0
 	rapid.Check(t, func(t *rapid.T) {
 		var slots []inSlot

@@ -329,7 +329,7 @@ func (s *rtSeen) reportCells(t *testing.T, least int, wanted func(trace.Cell) bo
 // run several times: to its two ends, and without its faults. They shrink as
 // well, because rapid draws the same slices of steps.
 func TestProp_RandomTraces(t *testing.T) {
-	checks := 400
+	checks := verify.Target(2_000, 400)
 	if verify.Race || strconv.IntSize == 32 {
 		checks = 50
 	}

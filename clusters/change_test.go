@@ -136,7 +136,7 @@ func playBeside(t clusterworld.T, kind members.Group, disturbances []disturbance
 
 func TestProp_AChangeOfOneGroupDisturbsNoOther(t *testing.T) {
 	verify.Slow(t)
-	verify.Checks(t, 4)
+	verify.Checks(t, verify.Target(100, 4))
 	var alone timeline
 	cryptotest.SetGlobalRandom(t, 1)
 	synctest.Test(t, func(t *testing.T) { alone = playBeside(t, plain, nil) })

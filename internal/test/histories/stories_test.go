@@ -25,6 +25,7 @@ func TestPlantedChangesShowInTheStories(t *testing.T) {
 	found, err := compare(base, base, count)
 	require.NoError(t, err)
 	require.Nil(t, found)
+	verify.Note(t, "stories that repeat without a change", count)
 
 	for name, change := range map[string]struct{ file, old, new string }{
 		"a time limit of members": {"members/internal/group/steady.go", "SickTime = 2 * time.Minute", "SickTime = 130 * time.Second"},

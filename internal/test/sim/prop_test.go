@@ -24,12 +24,12 @@ import (
 // it, and checks the general invariants after every pass. Each property adds its
 // own checks.
 
-// check tests a property with 25 traces, and make verify asks for more. With -short,
+// check tests a property with 25 traces, or with 200 in its full form. With -short,
 // rapid already draws only 20.
 func check(t *testing.T, property func(*rapid.T)) {
 	t.Helper()
 	if !testing.Short() {
-		verify.Checks(t, 25)
+		verify.Checks(t, verify.Target(200, 25))
 	}
 	traces := 0
 	rapid.Check(t, func(t *rapid.T) {
@@ -655,6 +655,7 @@ func TestProp_G11ClockTrouble(t *testing.T) {
 // the nanosecond, for decades.
 func TestProp_G11WrongReadings(t *testing.T) {
 	verify.Slow(t)
+	verify.Checks(t, verify.Target(200, 100))
 	refused := 0
 	rapid.Check(t, func(t *rapid.T) {
 		policy := provisioning.RetryPolicy{InitialDelay: time.Second, MaxDelay: 8 * time.Second, Jitter: -1,

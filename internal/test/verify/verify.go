@@ -51,11 +51,11 @@ func Target[N any](full, short N) N {
 	return short
 }
 
-// Checks sets the number of checks of a rapid property in its short form,
-// unless the command line sets it. For full forms, `make verify` sets it.
+// Checks sets the number of checks of a rapid property, unless the command line sets it.
+// The number is global, so a test that calls Checks must not be parallel.
 func Checks(t testing.TB, n int) {
 	t.Helper()
-	checks, given := flag.Lookup("rapid.checks"), Full()
+	checks, given := flag.Lookup("rapid.checks"), false
 	flag.Visit(func(f *flag.Flag) { given = given || f == checks })
 	if given {
 		return

@@ -62,7 +62,7 @@ type row struct {
 type runner func(out io.Writer, root string, s step, seed uint64) error
 
 // named returns the steps whose name contains a text. A whole name selects only its own step, because otherwise
-// "the judge" could not run without "the judge, with tasks" and all the others.
+// "long tests" could not run without "long tests of other modules".
 func named(all []step, text string) []step {
 	if i := slices.IndexFunc(all, func(s step) bool { return s.name == text }); i >= 0 {
 		return []step{all[i]}
@@ -100,7 +100,7 @@ func runSteps(out io.Writer, log io.Writer, root string, chosen []step, seed uin
 	)
 	problems = make([]error, len(chosen))
 	for i, s := range chosen {
-		if s.make != nil {
+		if s.runsAlone() {
 			running.Wait()
 		}
 		places <- struct{}{}
@@ -121,7 +121,7 @@ func runSteps(out io.Writer, log io.Writer, root string, chosen []step, seed uin
 			fmt.Fprintf(out, "%s ... %s after %v\n", s.name, verdict, took)
 			fmt.Fprintf(log, "=== %s\n%s", s.name, &output)
 		})
-		if s.make != nil {
+		if s.runsAlone() {
 			running.Wait()
 		}
 	}
@@ -135,18 +135,18 @@ func validate(s step, output string, took time.Duration, err error) ([]row, erro
 		output += fuzzFigure(s, output)
 	}
 	if s.suite && err == nil {
-		output += figure(step{tests: names("all")}, "properties", strings.Count(output, "[rapid] OK"), 1)
+		output += figure("all", "properties", strings.Count(output, "[rapid] OK"), 1)
 	}
 	found, missed := figures(s, output)
-	absent := notPassed(s, output)
+	skipped := skippedTests(output)
 	rows := append(found, row{s.name, "", "time", took.String(), "", ""})
 	switch {
 	case err != nil:
 		return rows, fmt.Errorf("%s: %w", s.name, err)
 	case missed > 0:
 		return rows, fmt.Errorf("%s: %d figures missed", s.name, missed)
-	case len(absent) > 0:
-		return rows, fmt.Errorf("%s: did not run or did not pass: %s", s.name, strings.Join(absent, ", "))
+	case len(skipped) > 0 && s.isFullForm():
+		return rows, fmt.Errorf("%s: skipped: %s", s.name, strings.Join(skipped, ", "))
 	case len(found) == 0 && s.make == nil:
 		return rows, fmt.Errorf("%s: no figure was reported", s.name)
 	}
@@ -170,15 +170,14 @@ func figures(s step, output string) (rows []row, missed int) {
 	return rows, missed
 }
 
-// notPassed returns those tests of the step that have not run and passed,
-// according to the output of go test -v.
-func notPassed(s step, output string) (absent []string) {
-	for _, name := range s.tests {
-		if !regexp.MustCompile(`(?m)^--- PASS: ` + name + ` `).MatchString(output) {
-			absent = append(absent, name)
-		}
+// skipLine matches what go test -v prints for a test that has skipped itself. The lines of subtests are indented.
+var skipLine = regexp.MustCompile(`(?m)^--- SKIP: (\S+) `)
+
+func skippedTests(output string) (names []string) {
+	for _, line := range skipLine.FindAllStringSubmatch(output, -1) {
+		names = append(names, line[1])
 	}
-	return absent
+	return names
 }
 
 // fuzzed matches the progress lines of a fuzz run, with the number of inputs so
@@ -198,16 +197,16 @@ func fuzzFigure(s step, output string) string {
 			inputs = max(inputs, n)
 		}
 	}
-	return figure(s, fmt.Sprintf("inputs in %v", s.fuzz), inputs, fewestInputs)
+	return figure(s.run, fmt.Sprintf("inputs in %v", s.fuzz), inputs, fewestInputs)
 }
 
 // figure returns a line as internal/test/verify writes it.
-func figure(s step, what string, got, target int) string {
+func figure(test, what string, got, target int) string {
 	verdict := "ok"
 	if got < target {
 		verdict = "MISSED"
 	}
-	return fmt.Sprintf("\nfigure\t%s\t%s\t%d\t>= %d\t%s\n", s.tests[0], what, got, target, verdict)
+	return fmt.Sprintf("\nfigure\t%s\t%s\t%d\t>= %d\t%s\n", test, what, got, target, verdict)
 }
 
 func printTable(out io.Writer, rows []row) {
@@ -251,19 +250,15 @@ func arguments(s step, seed uint64) []string {
 		return append([]string{"run", s.program[0], "-seed", strconv.FormatUint(seed, 10)}, s.program[1:]...)
 	}
 	if s.fuzz > 0 { // new inputs that fail are written to testdata/fuzz
-		return []string{"test", "-tags", "proof", "-v", "-run", "^$", "-fuzz", "^" + s.tests[0] + "$", "-fuzztime", s.fuzz.String(), "-fuzzminimizetime", "2s",
+		return []string{"test", "-tags", "proof", "-v", "-run", "^$", "-fuzz", "^" + s.run + "$", "-fuzztime", s.fuzz.String(), "-fuzzminimizetime", "2s",
 			"-timeout", s.timeout.String(), s.pkg}
 	}
-	args := []string{"test", "-tags", s.tags(), "-v", "-count=1", "-timeout", s.timeout.String(), "-run", "^(" + strings.Join(s.tests, "|") + ")$"}
-	if s.skip != "" {
-		args = append(args, "-skip", s.skip)
+	args := []string{"test", "-tags", s.tags(), "-v", "-count=1", "-timeout", s.timeout.String(), "-run", s.run, "-skip", s.skip}
+	if s.parallel > 0 {
+		args = append(args, "-parallel", strconv.Itoa(s.parallel))
 	}
 	if s.race {
 		args = append(args, "-race")
 	}
-	args = append(args, s.pkg, "-args", "-verify", "-verify.seed", strconv.FormatUint(seed, 10))
-	if s.checks > 0 {
-		args = append(args, "-rapid.checks", strconv.Itoa(s.checks), "-rapid.seed", strconv.FormatUint(seed, 10))
-	}
-	return args
+	return append(args, s.pkg, "-args", "-verify", "-verify.seed", strconv.FormatUint(seed, 10))
 }

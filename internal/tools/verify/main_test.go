@@ -15,13 +15,9 @@ import (
 )
 
 // TestFailsOnAnyMiss checks that the table shows every figure. The run must
-// fail if a step fails, misses a target, reports nothing or does not run.
+// fail if a step fails, misses a target, reports nothing or skips a test.
 func TestFailsOnAnyMiss(t *testing.T) {
-	passed := ""
-	for _, name := range steps[0].tests {
-		passed += "--- PASS: " + name + " (0.00s)\n"
-	}
-	last := steps[0].tests[len(steps[0].tests)-1]
+	const passed = "--- PASS: TestX (0.00s)\n"
 	const figure = "=== RUN   TestX\n\nfigure\tTestX\tworlds\t12\t>= 10\tok\n"
 	const bad = "\nfigure\tTestX\tworlds\t9\t>= 10\tMISSED\n"
 	good := figure + passed
@@ -34,10 +30,9 @@ func TestFailsOnAnyMiss(t *testing.T) {
 		{"a figure misses its target", good + bad, nil, "1 figures missed"},
 		{"a test fails", good, errors.New("exit status 1"), "exit status 1"},
 		{"nothing is reported", passed, nil, "no figure was reported"},
-		{"no test runs", figure, nil, "did not pass: " + strings.Join(steps[0].tests, ", ")},
-		{"one of the tests has another name", strings.Replace(good, last, last+"s", 1), nil, "did not pass: " + last},
-		{"one of the tests is skipped", strings.Replace(good, "PASS: "+last, "SKIP: "+last, 1), nil, "did not pass: " + last},
-		{"one is a part of another", strings.Replace(good, "--- PASS: "+last, "    --- PASS: TestX/"+last, 1), nil, "did not pass: " + last},
+		{"no test runs", "PASS\n", nil, "no figure was reported"},
+		{"tests are skipped", good + "--- SKIP: TestY (0.00s)\n--- SKIP: TestZ (0.00s)\n", nil, "skipped: TestY, TestZ"},
+		{"a subtest is skipped", good + "    --- SKIP: TestX/fish (0.00s)\n", nil, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var out strings.Builder
@@ -76,7 +71,7 @@ func TestStepsKeepTheirOrder(t *testing.T) {
 	rows, problems := runSteps(&out, &log, t.TempDir(), steps, 1, jobs, func(w io.Writer, _ string, s step, _ uint64) error {
 		mu.Lock()
 		together++
-		if s.make != nil && together > 1 {
+		if s.runsAlone() && together > 1 {
 			t.Errorf("%s does not run alone", s.name)
 		}
 		if most = max(most, together); most == jobs {
@@ -88,9 +83,6 @@ func TestStepsKeepTheirOrder(t *testing.T) {
 			<-ended[steps[4].name] // steps[4] may start before this one ends
 		}
 		fmt.Fprintf(w, "figure\tX\tof %s\t1\t\tok\n", s.name)
-		for _, name := range s.tests {
-			fmt.Fprintf(w, "--- PASS: %s (0.00s)\n", name)
-		}
 		mu.Lock()
 		defer mu.Unlock()
 		together--
@@ -123,7 +115,7 @@ func TestEachStepCanRunAlone(t *testing.T) {
 			t.Errorf("%q selects %d steps", s.name, len(got))
 		}
 	}
-	if got := named(steps, "judge"); len(got) < 2 {
+	if got := named(steps, "real"); len(got) < 2 {
 		t.Errorf("a part of several names selects %d steps", len(got))
 	}
 }
@@ -164,16 +156,53 @@ func TestVerifyDrawsNothingNew(t *testing.T) {
 	}
 }
 
-// TestStepsNameTests checks that every test named in a step exists.
+const root = "../../.."
+
+// testFiles returns the text of the test files in each directory of the root module, without its examples.
+func testFiles(t *testing.T) map[string]string {
+	texts := map[string]string{}
+	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if entry.IsDir() && path != root {
+			_, err := os.Stat(filepath.Join(path, "go.mod"))
+			if err == nil || strings.HasPrefix(entry.Name(), ".") || entry.Name() == "examples" || entry.Name() == "bin" {
+				return fs.SkipDir
+			}
+		}
+		if !strings.HasSuffix(path, "_test.go") {
+			return nil
+		}
+		text, err := os.ReadFile(path)
+		texts[filepath.Dir(path)] += string(text)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return texts
+}
+
+func TestEveryPackageWithAFullFormIsAStep(t *testing.T) {
+	hasFullForm := regexp.MustCompile(`verify\.(Full|Target)\(`)
+	for dir, text := range testFiles(t) {
+		isStep := slices.ContainsFunc(steps, func(s step) bool { return s.isFullForm() && s.run == "" && filepath.Join(root, s.dir, s.pkg) == dir })
+		if hasFullForm.MatchString(text) && !isStep {
+			t.Errorf("no step runs the tests of %s", dir)
+		}
+	}
+}
+
+// A step whose package has moved, or whose pattern names a test that is gone, would fail only after hours.
 func TestStepsNameTests(t *testing.T) {
-	const root = "../../.."
 	for _, s := range slices.Concat(steps, searches) {
-		if len(s.tests) == 0 && s.program == nil && s.make == nil && !s.suite {
-			t.Errorf("%s: no test is named", s.name)
+		if !s.isFullForm() && s.fuzz == 0 {
+			continue
 		}
 		files, err := filepath.Glob(filepath.Join(root, s.dir, s.pkg, "*_test.go"))
-		if err != nil {
-			t.Fatal(err)
+		if err != nil || len(files) == 0 {
+			t.Errorf("%s: there are no tests: %v", s.name, err)
 		}
 		var source strings.Builder
 		for _, file := range files {
@@ -183,9 +212,9 @@ func TestStepsNameTests(t *testing.T) {
 			}
 			source.Write(text)
 		}
-		for _, name := range s.tests {
-			if !strings.Contains(source.String(), "\nfunc "+name+"(") {
-				t.Errorf("%s: there is no %s", s.name, name)
+		for _, prefix := range regexp.MustCompile(`(Test|Fuzz)\w+`).FindAllString(s.run+" "+s.skip, -1) {
+			if !strings.Contains(source.String(), "\nfunc "+prefix) {
+				t.Errorf("%s: there is no %s", s.name, prefix)
 			}
 		}
 	}
@@ -197,8 +226,8 @@ func TestMutantsNameFiles(t *testing.T) {
 			continue
 		}
 		packages, files := s.program[slices.Index(s.program, "-also")+1], s.program[slices.Index(s.program, "-known")+2:]
-		for _, name := range append(names(packages), files...) {
-			if _, err := os.Stat(filepath.Join("../../..", name)); err != nil {
+		for _, name := range append(strings.Fields(packages), files...) {
+			if _, err := os.Stat(filepath.Join(root, name)); err != nil {
 				t.Errorf("%s: %v", s.name, err)
 			}
 		}
@@ -212,7 +241,7 @@ func TestStepsNameTargets(t *testing.T) {
 		}
 		s.make = append([]string{"--dry-run"}, s.make...)
 		var out strings.Builder
-		err := goTest(&out, "../../..", s, 1)
+		err := goTest(&out, root, s, 1)
 		if err != nil || !strings.Contains(out.String(), " test ") {
 			t.Errorf("%s runs no tests: %v\n%s", s.name, err, &out)
 		}
@@ -222,33 +251,15 @@ func TestStepsNameTargets(t *testing.T) {
 // TestEveryFuzzTargetIsAStep checks the fuzz targets of the root module. Those
 // of the examples run with their tests.
 func TestEveryFuzzTargetIsAStep(t *testing.T) {
-	const root = "../../.."
 	want := map[string]bool{}
-	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
-		if err != nil {
-			return err
+	for _, text := range testFiles(t) {
+		for _, found := range regexp.MustCompile(`(?m)^func (Fuzz\w*)\(`).FindAllStringSubmatch(text, -1) {
+			want[found[1]] = true
 		}
-		if entry.IsDir() && path != root {
-			_, err := os.Stat(filepath.Join(path, "go.mod"))
-			if err == nil || strings.HasPrefix(entry.Name(), ".") || entry.Name() == "examples" {
-				return fs.SkipDir
-			}
-		}
-		if !strings.HasSuffix(path, "_test.go") {
-			return nil
-		}
-		text, err := os.ReadFile(path)
-		for _, found := range regexp.MustCompile(`(?m)^func (Fuzz\w*)\(`).FindAllSubmatch(text, -1) {
-			want[string(found[1])] = true
-		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
 	}
 	for _, s := range huntSteps() {
 		if s.fuzz > 0 {
-			delete(want, s.tests[0])
+			delete(want, s.run)
 		}
 	}
 	for name := range want {

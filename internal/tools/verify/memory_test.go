@@ -25,8 +25,8 @@ func pass(step) (string, error) { return passingOutput, nil }
 
 func newProject(t *testing.T) *project {
 	p := &project{t: t, root: filepath.Join(t.TempDir(), "link"), seed: 1, play: pass, steps: []step{
-		{name: "a", pkg: "./a", tests: names("TestX")},
-		{name: "b", pkg: "./b", tests: names("TestX")},
+		{name: "a", pkg: "./a"},
+		{name: "b", pkg: "./b"},
 		target("make", "all"),
 	}}
 	p.must(os.Symlink(t.TempDir(), p.root)) // go list has to spell the paths as we do
@@ -70,7 +70,7 @@ func (p *project) expect(after, want string) string {
 	if err != nil {
 		out.WriteString(err.Error())
 	}
-	if !slices.Equal(ran, names(want)) {
+	if !slices.Equal(ran, strings.Fields(want)) {
 		p.t.Errorf("after %s, the steps %q ran, wanted %q\n%s", after, ran, want, &out)
 	}
 	return out.String()

@@ -198,7 +198,7 @@ func (s *telling) hasConverged() bool {
 
 func TestProp_NoDefaultHangs(t *testing.T) {
 	verify.Slow(t)
-	verify.Checks(t, 40)
+	verify.Checks(t, verify.Target(2_000, 40))
 	rapid.Check(t, func(r *rapid.T) {
 		s := telling{story: stories.Draw(r, "story")}
 		var hasConverged bool
