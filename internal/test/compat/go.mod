@@ -46,6 +46,7 @@ require (
 	github.com/swactor/provisioning/contrib/vsphere v0.0.0-20270109060600-05094373ae6a
 	github.com/vmware/govmomi v0.56.2
 	go.etcd.io/etcd/client/v3 v3.7.5
+	golang.org/x/crypto v0.62.0
 	google.golang.org/api v0.319.0
 )
 
@@ -130,7 +131,6 @@ require (
 	go.uber.org/zap v1.28.0 // indirect
 	go.yaml.in/yaml/v2 v2.4.5 // indirect
 	go.yaml.in/yaml/v3 v3.0.6 // indirect
-	golang.org/x/crypto v0.62.0 // indirect
 	golang.org/x/net v0.65.0 // indirect
 	golang.org/x/oauth2 v0.38.0 // indirect
 	golang.org/x/sync v0.25.0 // indirect

@@ -45,6 +45,8 @@ type lab struct {
 	service    *process
 	relay      *relay
 
+	identityDir string // below state; empty for that of the service
+
 	// steady has the slots that nothing may disturb. While it is set, each wait checks them.
 	steady map[string]occupant
 	// The exceptions; see allow and allowRestart.
@@ -172,10 +174,17 @@ func (l *lab) expect(want int, line string) string {
 // start runs the service, and returns once it leads. From then on, the machines reach it.
 func (l *lab) start() {
 	l.t.Helper()
+	l.spawn("run")
+	l.status()
+}
+
+// spawn runs a command line that serves the machines until it is killed.
+func (l *lab) spawn(line string) {
+	l.t.Helper()
 	output, err := os.OpenFile(l.dir+"/log", os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	must(l.t, err)
 	defer output.Close()
-	p := &process{l.command(context.Background(), "run"), make(chan struct{})}
+	p := &process{l.command(context.Background(), line), make(chan struct{})}
 	p.Stdout, p.Stderr = output, output
 	l.relay.connect()
 	must(l.t, p.Start())
@@ -184,7 +193,6 @@ func (l *lab) start() {
 		_ = p.Wait() // the error only repeats ProcessState
 	}()
 	l.service = p
-	l.status()
 }
 
 // kill ends the service without a warning.

@@ -6,6 +6,7 @@ package statedirs
 
 import (
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"encoding/base64"
 	"encoding/json"
@@ -31,7 +32,8 @@ const (
 	privateNetwork = "10.0.0."
 )
 
-// ec2 is a region whose instances are local machines. It is sold out while the lab has the file "sold-out".
+// ec2 is a region whose instances are local machines. It is sold out while the lab has the file "sold-out". A search
+// for an image finds the one in the file "newest-image", and "launched-image" has that of the last instance.
 type ec2 struct{ *lab }
 
 func (e ec2) instances() string { return e.state + "/machines/aws" }
@@ -56,7 +58,11 @@ func (e ec2) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (e ec2) perform(action string, r *http.Request) (string, error) {
 	switch action {
 	case "DescribeImages":
-		return "<imagesSet><item><imageId>ami-0a1b2c3d</imageId></item></imagesSet>", nil
+		image := cmp.Or(r.FormValue("ImageId.1"), e.read("newest-image"))
+		if image == "" {
+			return "<imagesSet/>", nil
+		}
+		return "<imagesSet><item><imageId>" + image + "</imageId></item></imagesSet>", nil
 	case "DescribeInstances":
 		return "<reservationSet><item>" + describe(e.find(r)...) + "</item></reservationSet>", nil
 	case "RunInstances":
@@ -101,6 +107,9 @@ func describe(keys ...provisioning.ExternalKey) string {
 }
 
 func (e ec2) launch(r *http.Request) (string, error) {
+	if err := os.WriteFile(e.dir+"/launched-image", []byte(r.FormValue("ImageId")), 0o600); err != nil {
+		return "", err
+	}
 	script, err := scriptIn(r.FormValue("UserData"))
 	if err != nil {
 		return "", err

@@ -28,10 +28,21 @@ func TestRecord(t *testing.T) {
 	if *recordedRelease == "" || *recordedProgram == "" {
 		t.Skip("it needs -record and -provisiond")
 	}
-	for _, name := range slices.Sorted(maps.Keys(scenarios)) {
-		if scenarios[name].arrange == nil {
-			continue
+	recorders := map[string]func(*lab) notes{}
+	for name, s := range scenarios {
+		if s.arrange != nil {
+			recorders[name] = func(l *lab) notes { return l.record(s) }
 		}
+	}
+	for name, s := range stoppedScenarios {
+		recorders[name] = func(l *lab) notes {
+			s.prepare(l)
+			l.writeFile(3, s.file)
+			s.record(l)
+			return notes{}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(recorders)) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			fixture := *recordedRelease + "-" + name
@@ -40,18 +51,23 @@ func TestRecord(t *testing.T) {
 				t.Skip(archive, "exists")
 			}
 			l := newLab(t, *recordedProgram, fixture)
-			l.pack(archive, l.record(scenarios[name]))
+			l.pack(archive, recorders[name](l))
 		})
 	}
 }
 
+// writeFile completes the file of a scenario. A version of 0 leaves that key out.
+func (l *lab) writeFile(version int, file string) {
+	key := ""
+	if version != 0 {
+		key = fmt.Sprintln("version:", version)
+	}
+	l.write("provisiond.yaml", fmt.Sprintf(fileHead, l.host, key)+strings.ReplaceAll(file, "@mocks", l.host+mocksPort))
+}
+
 // record plays a scenario, and then ends the service and the machines at once.
 func (l *lab) record(s scenario) (n notes) {
-	version := ""
-	if s.version != 0 {
-		version = fmt.Sprintln("version:", s.version)
-	}
-	l.write("provisiond.yaml", fmt.Sprintf(fileHead, l.host, version)+strings.ReplaceAll(s.file, "@mocks", l.host+mocksPort))
+	l.writeFile(s.version, s.file)
 	l.write("secret", "secret\n")
 	s.arrange(l)
 

@@ -18,6 +18,7 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -38,6 +39,7 @@ type relay struct {
 	played    tapes
 	heard     tapes    // since the service has started, or until then since the playback has begun
 	refusals  []string // the requests that the service has not understood
+	muted     string   // the token of a machine whose loop gets no answers
 }
 
 // identity lets the relay pass for the service, and call it.
@@ -62,7 +64,7 @@ func newRelay(l *lab) *relay {
 }
 
 func (l *lab) openIdentity() (identity, error) {
-	home, server, err := phonehome.OpenIdentity(l.state, "https://"+homeHost, true, l.host)
+	home, server, err := phonehome.OpenIdentity(filepath.Join(l.state, l.identityDir), "https://"+homeHost, true, l.host)
 	if err != nil {
 		return identity{}, err
 	}
@@ -82,6 +84,13 @@ func (r *relay) lock() func() { r.mu.Lock(); return r.mu.Unlock }
 func (r *relay) play(played tapes) { defer r.lock()(); r.played = played }
 
 func (r *relay) connect() { defer r.lock()(); r.connected, r.heard = true, tapes{} }
+
+// mute fails the reports that the loop of phonehome sends from a machine. Those of its other scripts still arrive.
+func (r *relay) mute(machine string) (unmute func()) {
+	defer r.lock()()
+	r.muted = machine
+	return func() { r.mute("") }
+}
 
 func (r *relay) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	body, err := io.ReadAll(request.Body)
@@ -116,7 +125,7 @@ func (r *relay) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 func (r *relay) playBack(c call) (answer []byte, isPlayed bool) {
 	defer r.lock()()
 	if r.connected {
-		return nil, false
+		return nil, c.route == "/" && c.machine == r.muted
 	}
 	r.heard.note(c, nil)
 	return r.played.answer(c), true

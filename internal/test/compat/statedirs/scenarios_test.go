@@ -34,6 +34,7 @@ var scenarios = map[string]scenario{
 	"tasks-3":    {3, tasksFile + tasksWithOutputs, arrangeTasks, proceedTasksWithOutputs},
 	"switchover": {3, switchoverFile, arrangeSwitchover, proceedSwitchover},
 	"unreplaced": {3, unreplacedFile, arrangeUnreplaced, proceedUnreplaced},
+	"choices":    {3, choicesFile, arrangeChoices, proceedChoices},
 }
 
 const localProvider = "providers:\n  here: {local: {}}\n"

@@ -152,11 +152,16 @@ func (l *lab) expectLog(slot string) {
 // expectOutputs expects that a task has had one run, which has the outputs of so many slots.
 func (l *lab) expectOutputs(group string, count int) {
 	l.t.Helper()
+	l.expectOutputsIn("results", group, count)
+}
+
+func (l *lab) expectOutputsIn(dir, group string, count int) {
+	l.t.Helper()
 	for i := range count {
-		got := l.read(fmt.Sprintf("results/%s/latest/%d/result", group, i))
+		got := l.read(fmt.Sprintf("%s/%s/latest/%d/result", dir, group, i))
 		l.assert(got == fmt.Sprintf("result of %s-%d\n", group, i), "slot %d of %s has its output: %q", i, group, got)
 	}
-	entries, err := filepath.Glob(filepath.Join(l.dir, "results", group, "*"))
+	entries, err := filepath.Glob(filepath.Join(l.dir, dir, group, "*"))
 	must(l.t, err)
 	l.assert(len(entries) == 2, "the outputs are one run and the link to it: %q", entries)
 }

@@ -25,7 +25,7 @@ var fixtures = map[string][]string{
 	"ddca8b1e": {"cluster-3"},
 	"029b608a": {"cluster-3"},
 	"b6ea7df5": {"runners", "cluster-1", "cluster-3", "cloud-1", "cloud-2", "tasks-2", "tasks-3", "switchover", "unreplaced"},
-	"0b19f77b": {"runners-3", "cluster-3", "cloud-3", "tasks-3", "switchover", "unreplaced"},
+	"0b19f77b": {"runners-3", "cluster-3", "cloud-3", "tasks-3", "switchover", "unreplaced", "choices"},
 }
 
 // TestTakeover starts the checkout on the state directory of a release, beside machines that run the release's scripts.
@@ -120,7 +120,7 @@ func TestEachArchiveIsTested(t *testing.T) {
 	for _, archive := range archives {
 		name, _, _ := strings.Cut(filepath.Base(archive), ".")
 		release, scenario, _ := strings.Cut(name, "-")
-		if !slices.Contains(fixtures[release], scenario) && powerCuts[name] == nil {
+		if !slices.Contains(slices.Concat(fixtures[release], stoppedFixtures[release]), scenario) && powerCuts[name] == nil {
 			t.Errorf("no test opens %s", archive)
 		}
 	}

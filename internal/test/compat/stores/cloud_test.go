@@ -49,6 +49,8 @@ const (
 	someAreSick     trouble = "the checks of w-0 to w-2 fail, and there is no capacity"
 	stopsAreSlow    trouble = "machines do not stop"
 	startsAreSlow   trouble = "stopped machines do not start"
+	databaseIsDown  trouble = "commands and agents keep exiting"
+	allIsDown       trouble = "commands and agents keep exiting, and there is no capacity"
 )
 
 const badImage = "bad" // it does not boot
@@ -164,7 +166,7 @@ func (c *cloud) CreateLease(ctx context.Context, req p.CreateLeaseRequest) (p.Cr
 		return p.CreateLeaseResult{}, p.ErrNothingToAdopt
 	case c.suffers(createsFail):
 		return p.CreateLeaseResult{}, p.Rejected(errors.New("the account is locked"))
-	case c.suffers(soldOut), c.suffers(someAreSick), c.suffers(spotIsSoldOut) && req.Spec.Shape.Interruptible:
+	case c.suffers(soldOut), c.suffers(someAreSick), c.suffers(allIsDown), c.suffers(spotIsSoldOut) && req.Spec.Shape.Interruptible:
 		return p.CreateLeaseResult{}, p.Rejected(fmt.Errorf("zone \xe4 <a>: %w", p.ErrCapacity))
 	default:
 		m = c.rent(req)

@@ -72,6 +72,15 @@ func (c *commands) exec(ctx context.Context, process *memberstest.Process) int {
 	case killsMachine:
 		time.Sleep(8 * time.Second)
 		c.cloud.vanish(process.Key.Node)
+	case needsDatabase:
+		return c.runWhileDatabaseIsUp(ctx)
+	case secondWrites:
+		if process.Key.Node == "w-1" {
+			return writeOutput(process)
+		}
+		if !c.cloud.suffers(nodesWork) {
+			return 0
+		}
 	case stopsSlowly:
 		defer time.Sleep(time.Hour)
 	}

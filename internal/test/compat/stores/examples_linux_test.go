@@ -42,10 +42,11 @@ func TestRunners(t *testing.T) {
 	program := buildExample(t, "runners")
 	start := func(t *testing.T, dir string) *example {
 		fixture.Must(t, os.WriteFile(filepath.Join(dir, "runners.json"), []byte(runnersConfig), 0o600))
-		e := startExample(t, program, dir, "fleet.db.machines")
+		e := startExample(t, program, dir, "fleet.db.machines", runnersToken)
 		e.await(jobsRoute+"none", http.StatusNotFound, "")
 		return e
 	}
+	t.Run("token", func(t *testing.T) { testRunnersToken(t, program) })
 	record := func(t *testing.T) runnersJobs {
 		dir := t.TempDir()
 		e := start(t, dir)
@@ -93,6 +94,39 @@ func TestRunners(t *testing.T) {
 	}
 }
 
+// Without a token in its environment, the example draws one, which the clients then keep.
+func testRunnersToken(t *testing.T, program string) {
+	start := func(t *testing.T, dir string) *example {
+		fixture.Must(t, os.WriteFile(filepath.Join(dir, "runners.json"), []byte(runnersConfig), 0o600))
+		e := startExample(t, program, dir, "fleet.db.machines", "")
+		e.await(jobsRoute+"none", http.StatusUnauthorized, "")
+		return e
+	}
+	type tokenFile struct{ Name, Text string }
+	record := func(t *testing.T) tokenFile {
+		dir := t.TempDir()
+		start(t, dir)
+		text, err := os.ReadFile(filepath.Join(dir, "fleet.db.token"))
+		fixture.Must(t, err)
+		return tokenFile{"fleet.db.token", string(text)}
+	}
+	fixture.Each(t, "runners-token.json", record, func(t *testing.T, kept tokenFile) {
+		dir := t.TempDir()
+		fixture.Must(t, os.WriteFile(filepath.Join(dir, kept.Name), []byte(kept.Text), 0o600))
+		e := start(t, dir)
+		e.token = strings.TrimSpace(kept.Text)
+		var status int
+		eventually(t, "the example leads", func() bool {
+			var err error
+			status, _, err = e.send(http.MethodGet, jobsRoute+"none", "")
+			return err == nil && status != http.StatusServiceUnavailable
+		})
+		if status != http.StatusNotFound {
+			t.Errorf("a request with the stored token has status %d, want %d", status, http.StatusNotFound)
+		}
+	})
+}
+
 // withoutReason removes why a job waits, which is not stored.
 func withoutReason(t *testing.T, answer string) json.RawMessage {
 	fields := fixture.Decode[map[string]any](t, []byte(answer))
@@ -109,7 +143,7 @@ func TestDBaaS(t *testing.T) {
 	const route, request = "/databases/acme", `{"size": 1, "quotaMB": 64, "image": "v1"}`
 	program := buildExample(t, "dbaas")
 	start := func(t *testing.T, dir string) *example {
-		e := startExample(t, program, dir, "machines", "-state", ".", "-home", freeAddress(t))
+		e := startExample(t, program, dir, "machines", runnersToken, "-state", ".", "-home", freeAddress(t))
 		e.await("/healthz", http.StatusOK, "")
 		return e
 	}
@@ -161,18 +195,20 @@ func freeAddress(t *testing.T) string {
 type example struct {
 	t       *testing.T
 	address string
+	token   string // of the requests
 	kill    func()
 }
 
-// startExample runs a program in a directory. Its local machines end when their subdirectory is removed.
-func startExample(t *testing.T, program, dir, machines string, flags ...string) *example {
-	e := &example{t: t, address: freeAddress(t)}
+// startExample runs a program in a directory. Its local machines end when their subdirectory is removed. The token
+// may be empty.
+func startExample(t *testing.T, program, dir, machines, token string, flags ...string) *example {
+	e := &example{t: t, address: freeAddress(t), token: token}
 	log, err := os.Create(filepath.Join(dir, "log")) // the machines would keep a pipe open
 	fixture.Must(t, err)
 	defer log.Close()
 	command := exec.Command(program, append(flags, "-listen", e.address)...)
 	command.Dir = dir
-	command.Env = []string{"PATH=" + os.Getenv("PATH"), "RUNNERS_TOKEN=" + runnersToken}
+	command.Env = []string{"PATH=" + os.Getenv("PATH"), "RUNNERS_TOKEN=" + token}
 	command.Stderr = log
 	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	fixture.Must(t, command.Start())
@@ -196,7 +232,7 @@ func (e *example) send(method, path, body string) (status int, text string, err 
 	if err != nil {
 		return 0, "", err
 	}
-	request.Header.Set("Authorization", "Bearer "+runnersToken)
+	request.Header.Set("Authorization", "Bearer "+e.token)
 	answer, err := (&http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true}}).Do(request)
 	if err != nil {
 		return 0, "", err

@@ -4,6 +4,7 @@ package stores
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"strings"
 	"time"
@@ -112,6 +113,8 @@ type agentHost struct {
 	authorization string
 	script        string // the state in its reports to phonehome
 	agent         string // its name, once the shim has started it
+	exits         int    // of that agent
+	isResting     bool   // the agent has exited, and the shim asks whether to start it again
 }
 
 // post returns the first word and the whole text of the answer, or nothing if the service has not taken the report.
@@ -145,11 +148,25 @@ func (h *agentHost) reportShim(ctx context.Context) {
 			_, name, _ := strings.Cut(text, "export AGENT_NAME='")
 			h.agent, _, _ = strings.Cut(name, "'")
 		}
+	case h.isResting, h.world.cloud.lacksDatabase():
+		h.reportExit(ctx)
 	case h.world.cloud.suffers(jobsAreStuck):
 		h.post(ctx, "/home/agents", "state=running")
 	case jobSystem{h.world}.takeJob(h.agent):
 		h.post(ctx, "/home/agents", "state=running&probe=0")
 	default:
 		h.post(ctx, "/home/agents", "state=running&probe=1")
+	}
+}
+
+// reportExit plays the part of the shim that starts an agent again.
+func (h *agentHost) reportExit(ctx context.Context) {
+	if !h.isResting {
+		h.exits++
+	}
+	order, _ := h.post(ctx, "/home/agents", fmt.Sprintf("state=running&start=%d&exits=%[1]d&status=1", h.exits))
+	h.isResting = order != "run"
+	if order == "exit" {
+		h.script = "ended"
 	}
 }

@@ -24,6 +24,8 @@ const (
 	fails              = "fail"
 	secondIsDone       = "succeed-on-w-1"
 	secondFailsOnce    = "fail-once-on-w-1"
+	needsDatabase      = "exit-without-database"
+	secondWrites       = "write-on-w-1"
 )
 
 // keeperProgram supervises the group "w", whose machines run a command.

@@ -61,8 +61,23 @@ func TestScenarios(t *testing.T) {
 	})
 }
 
-// releasedSnapshots returns the snapshots by the name of their scenario, and then by their release.
+// decoded has the result of releasedSnapshots, which takes seconds and which several tests need.
+var decoded struct {
+	sync.Mutex
+	snapshots map[string]map[string]snapshot
+}
+
+// releasedSnapshots returns the snapshots by the name of their scenario, and then by their release. Do not modify them.
 func releasedSnapshots(t *testing.T) map[string]map[string]snapshot {
+	decoded.Lock()
+	defer decoded.Unlock()
+	if decoded.snapshots == nil {
+		decoded.snapshots = decodeSnapshots(t)
+	}
+	return decoded.snapshots
+}
+
+func decodeSnapshots(t *testing.T) map[string]map[string]snapshot {
 	all := map[string]map[string]snapshot{}
 	for _, s := range scenarios {
 		all[s.name] = map[string]snapshot{}

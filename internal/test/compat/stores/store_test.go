@@ -41,3 +41,17 @@ func expectRecords(t *testing.T, store p.Store, want records) {
 	fixture.Whole(t, "keys", slices.Sorted(maps.Keys(want)), slices.Sorted(maps.Keys(got)))
 	fixture.Whole(t, "records", want, got)
 }
+
+// beforeBackup returns the records of a cluster whose machines report to nobody, and whose store has never been a backup.
+func beforeBackup(t *testing.T) records { return controllerScenarios[0].record(t).Records }
+
+// expectHeldAsBackup expects that a controller on those records sees the mark of a backup. Another place alone would not hold it.
+func expectHeldAsBackup(t *testing.T, store p.Store) {
+	t.Helper()
+	controller, err := p.NewController(p.ControllerConfig{Shape: firstShape(), Backend: new(cloud), Store: store})
+	fixture.Must(t, err)
+	defer controller.Close(t.Context()) // its error lists the machines that are left
+	if controller.Status().Hold == "" {
+		t.Error("a controller on the backup is not held")
+	}
+}

@@ -19,6 +19,10 @@ var scenarios = slices.Concat(
 	clusterScenarios,
 	troubleScenarios,
 	deployScenarios,
+	repairScenarios,
+	originScenarios,
+	blameScenarios,
+	outputScenarios,
 )
 
 // withLeases completes a snapshot of 029b608a, which has only the keys of its machines. They came from package fakebackend,
