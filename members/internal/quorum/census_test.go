@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning/members/internal/group"
+	"github.com/swactor/provisioning/members/internal/machine"
 )
 
 // M7. The list is not applied, so only a member that needs no turn can go.
@@ -38,6 +39,11 @@ func TestAFounderMayHaveDataBeforeItsGroupIsUp(t *testing.T) {
 	check(t, a.mayLeave, nil, rows[answer]{
 		{"it gets two minutes", steps{start, justBefore(2 * time.Minute)}, waits("it is a founder")},
 		{"it has failed for that long", steps{start, twoMinutes}, goes},
+		{"it is just back from a power cut", steps{start, justBefore(2 * time.Minute), a.hasRebooted, soon}, waits("it is a founder")},
+		{"that gives it only a moment", steps{start, justBefore(2 * time.Minute), a.hasRebooted, after(machine.SilentAfter)}, goes},
+		{"its setup has taken that long", steps{start, a.setsUp, twoMinutes, a.isSetUp, soon}, waits("it is a founder")},
+		{"the setup of another has", steps{newProgram, start, b.setsUp, twoMinutes, b.isSetUp, soon}, waits("it is a founder")},
+		{"that one has had its time too", steps{newProgram, start, b.setsUp, twoMinutes, b.isSetUp, twoMinutes}, goes},
 		{"it became ready only by waiting", steps{start, a.isUnproven, twoMinutes}, goes},
 		{"it is silent, and a majority has never been healthy", steps{start, a.isSilent, twoMinutes}, goes},
 		{"its silence is too short", steps{start, a.isSilent, justBefore(2 * time.Minute)}, waits("not healthy")},

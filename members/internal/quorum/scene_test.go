@@ -270,6 +270,10 @@ func (m member) lags(s *scene)     { m.in(s).says.Applied = "" }
 func (m member) ends(s *scene)     { m.in(s).says.Running = false }
 func (m member) copies(s *scene)   { s.play(m.isNew, m.starts, tick) }
 
+func (m member) setsUp(s *scene)      { m.in(s).says.SetsUp = true }
+func (m member) isSetUp(s *scene)     { m.in(s).says.SetsUp = false }
+func (m member) hasRebooted(s *scene) { m.in(s).says.Have += "-disk" }
+
 func (m member) starts(s *scene) {
 	r := &m.in(s).says
 	r.Started, r.Running, r.Health = true, true, machine.Failed
