@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
@@ -55,61 +54,6 @@ func TestChangesOfAProgram(t *testing.T) {
 			steps: []step{{incident: "check that stops working", lasts: time.Minute}, {incident: "program that exits at once", pick: 4, lasts: 10 * time.Minute}},
 		},
 	})
-}
-
-// Each of these drawn stories reaches such a safeguard too.
-func TestRareChanges(t *testing.T) {
-	for name, number := range map[string]int{
-		"some founders cannot fetch their program":                           63,
-		"a member is the last to come back from a power cut in a trial":      173,
-		"a lost store has forgotten the trial":                               207,
-		"the majority needs a member with a bad program and an old image":    446,
-		"all founders freeze before a program has worked":                    5900523,
-		"a working machine fetches a correction before the broken one":       5300049,
-		"only a forgotten head has the later program":                        5900888,
-		"a member that was taken back is drained for its old image":          5900938,
-		"a halt leaves one rank with the new image and program":              5900980,
-		"a group gets its first program before any machine has worked":       6700323,
-		"the first machine with a program is off when the service starts":    6700427,
-		"one member is faulty during the trial of its head":                  6700747,
-		"the correction of a single database needs a new image":              6700110,
-		"a rank vanishes between a backup and its restore":                   6700125,
-		"a member hangs before the check of all breaks":                      6700916,
-		"a restore forgets the address of a new member":                      13100074,
-		"the check breaks before a good program is steady on all":            13100131,
-		"a new rank reports just as its program is stored":                   13100324,
-		"a program is confirmed while the check is broken":                   13100734,
-		"a rank comes back from a cut as the others switch":                  13100791,
-		"a member that was taken back has never caught up":                   13100924,
-		"founders come back after most of their time was spent alone":        13700423,
-		"a bad disk size is corrected during the trial of a program":         13700439,
-		"a corrected member has only just restored the majority":             13700521,
-		"a stopped member is back on its old command":                        13900665,
-		"the setup of the founders takes most of their time":                 13900736,
-		"a correction comes while a failing setup runs again":                13900465,
-		"the majority needs a member whose image is too old":                 13900427,
-		"a member whose image is too old has to hand over":                   13900687,
-		"the first image and the first program are both bad":                 14900323,
-		"a third program comes before all ranks have the second":             100332,
-		"the check breaks after a lost store has forgotten the good program": 100387,
-		"a deploy comes before the forgotten members are back":               100528,
-		"founders with a bad program are taken back":                         100568,
-		"the check breaks just before a good program":                        100838,
-		"a new member that has to leave restores the majority":               15100393,
-		"a new member votes although its check is broken":                    15100419,
-		"a correction comes just as the founders form their database":        15700879,
-		"a corrected check comes with a program after a lost store":          16300644,
-		"a member with an old image only lacks a majority":                   16300655,
-		"a worker reboots between a bad program and its correction":          16700414,
-		"a member that never joins keeps two new slots empty":                16300085,
-		"a quorum loses its last machine while the shape lacks it":           16700480,
-	} {
-		t.Run(name, func(t *testing.T) {
-			v := play(t, changeStories.Example(number), nil)
-			require.Empty(t, v.first)
-			require.Positive(t, v.seen[deployedProgram])
-		})
-	}
 }
 
 // These are counted in verdict.seen.

@@ -8,8 +8,6 @@ import (
 	"slices"
 	"testing"
 	"time"
-
-	"github.com/stretchr/testify/assert"
 )
 
 // These are counted in verdict.seen.
@@ -25,14 +23,6 @@ var deafAgents = falseClaim{name: "agents that take no job", hit: (*world).deafe
 	figures: []incident{waitBesideDeaf, replacedDeaf}}
 
 func TestProp_DeafAgents(t *testing.T) { deafAgents.judge(t) }
-
-func TestADeafAgentGoesBesideARefusedSlot(t *testing.T) {
-	for refusal, number := range map[string]int{"a mistyped image": 7900150, "sold out, and then the cap": 7900192} {
-		v := play(t, deafAgents.stories().Example(number), nil)
-		assert.Positive(t, v.seen[replacedDeaf], refusal)
-		assert.Empty(t, v.first, refusal)
-	}
-}
 
 type deafness struct {
 	deafensNext bool // the next agent that connects

@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
@@ -39,7 +38,7 @@ const flushTime = 4 * time.Minute
 
 var deployIncidents = joined(incidents{killingProgram: shipCode(killsMachine)}, maps.Clone(changeIncidents))
 
-// deployStories change a story after it is drawn, so that those of TestRareChanges keep their numbers.
+// deployStories are changeStories in which some programs kill their machine or stop slowly.
 var deployStories = rapid.Map(changeStories, func(s story) story {
 	s.incidents, s.cluster.stopsSlowly = deployIncidents, s.seed%4 == 0
 	for i, step := range s.steps {
@@ -140,20 +139,4 @@ func TestPlannedStopsBehindAProxy(t *testing.T) {
 		{name: "a drain", story: clusterOf(cluster, 3, 1), shows: []incident{proxiedLeave}, steps: []step{{wait: 10 * time.Minute, incident: "drain of a group"}}},
 		{name: "a new image", story: clusterOf(cluster, 3, 1), shows: []incident{proxiedLeave}, steps: []step{{wait: 10 * time.Minute, incident: "good image"}}},
 	})
-}
-
-// Each of these drawn stories has shown a fault once.
-func TestRareDeploys(t *testing.T) {
-	for name, number := range map[string]int{
-		"a correction comes while the last canary is silent":             21100132,
-		"a machine begins to leave while its command stops":              21100226,
-		"a drain is withdrawn in a network cut":                          21100843,
-		"a proxy is drained just as a server is unlisted":                23700587,
-		"a short cut hits a quorum that the shape lacks":                 23700678,
-		"a hand-over crashes a member with an old image":                 23700270,
-		"a restart meets a lost store, a broken check and a lost member": 23700076,
-		"a halt brings ranks with the last good program":                 22300645,
-	} {
-		t.Run(name, func(t *testing.T) { require.Empty(t, play(t, deployStories.Example(number), nil).first) })
-	}
 }

@@ -38,7 +38,7 @@ func TestProp_FailingAgents(t *testing.T) {
 // The queue is full for six hours, and a new image arrives in the second.
 func TestSingleUseMachinesRunAtTheSpeedOfTheirBoot(t *testing.T) {
 	const slots, hours = 4, 6
-	s := scalerStories.Example(0)
+	var s story
 	s.setting = setting{seed: 1, phonesHome: true, checks: true, abrupt: true, scheduler: &schedulerSetting{drain: deletes, probes: true},
 		pool: &poolSetting{jobGap: time.Hour, retry: provisioning.RetryPolicy{MaxRestartDelay: time.Hour}}}
 	s.pool.Group, s.pool.Max, s.pool.MaxJobTime, s.pool.IdleTime, s.pool.JobsPerMachine, s.pool.MaxUses = "w", slots, time.Hour, 10*time.Minute, 1, 1

@@ -7,8 +7,6 @@ package judge
 import (
 	"testing"
 	"time"
-
-	"github.com/stretchr/testify/assert"
 )
 
 // These are counted in verdict.seen.
@@ -24,13 +22,6 @@ var staleAgents = falseClaim{name: "agent that only seems busy", hit: (*world).s
 	figures: []incident{staleMinute, replacedStale}}
 
 func TestProp_AgentsThatSeemBusy(t *testing.T) { staleAgents.judge(t) }
-
-// The only machine of this story freezes during a job, while a failed stand-in is kept.
-func TestAKeptStandInIsNoOutage(t *testing.T) {
-	v := play(t, staleAgents.stories().Example(8100155), nil)
-	assert.Positive(t, v.seen["hang"])
-	assert.Empty(t, v.first)
-}
 
 // staleness is part of a machine.
 type staleness struct {

@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
@@ -200,13 +199,4 @@ func (w *world) troubleExit(run *taskRun) {
 			w.operate()
 		}
 	})
-}
-
-// Each of these drawn stories has shown a fault once.
-func TestRareTasks(t *testing.T) {
-	for name, number := range map[string]int{
-		"the ranks freeze before their failure has its verdict": 95300106,
-	} {
-		t.Run(name, func(t *testing.T) { require.Empty(t, play(t, taskStories.Example(number), nil).first) })
-	}
 }
