@@ -5,6 +5,7 @@
 package planted
 
 import (
+	"cmp"
 	"encoding/json"
 	"os"
 	"os/exec"
@@ -28,43 +29,95 @@ type Break struct {
 	// Run selects the tests that have to fail, like the flag -run.
 	Run string
 
+	// Flags are further flags for those tests.
+	Flags []string
+
 	// Prints is a regular expression for their output, which shows that they fail for the right reason.
 	Prints string
 }
 
-// Check runs the tests of the current directory once for each break.
+// Check builds the tests of the current directory once for each break, and runs those that have to fail.
 //
 // The break reaches the go command through GOFLAGS, so it also applies to programs that those tests build.
 func Check(t *testing.T, breaks ...Break) {
-	root := goOutput(t, "list", "-m", "-f", "{{.Dir}}", "github.com/swactor/provisioning")
-	flags := goOutput(t, "env", "GOFLAGS")
 	for _, b := range breaks {
-		t.Run(b.Name, func(t *testing.T) {
-			suite := exec.CommandContext(t.Context(), "go", "test", "-count=1", "-vet=off", "-run", b.Run, ".")
-			suite.Env = append(os.Environ(), "GOFLAGS="+flags+" -overlay="+b.writeOverlay(t, root))
-			output, err := suite.CombinedOutput()
-			switch {
-			case err == nil:
-				t.Errorf("the suite does not notice the break:\n%s", output)
-			case !strings.Contains(string(output), "--- FAIL"):
-				t.Errorf("the suite did not run: %v\n%s", err, output)
-			case !regexp.MustCompile(b.Prints).Match(output):
-				t.Errorf("the suite fails, but does not print %q:\n%s", b.Prints, output)
-			}
-		})
+		t.Run(b.Name, func(t *testing.T) { build(t, b).expectFailure(t, b) })
 	}
 }
 
-// writeOverlay returns the path of a file for the flag -overlay.
-func (b Break) writeOverlay(t *testing.T, root string) string {
-	original, text := b.findFile(t, root)
-	dir := t.TempDir()
-	broken := filepath.Join(dir, filepath.Base(original))
-	must(t, os.WriteFile(broken, []byte(strings.ReplaceAll(text, b.Old, b.New)), 0o600))
+// CheckTogether is like [Check], but plants all breaks in one build, which takes most of the time. So no break may make the
+// tests of another print what that one expects.
+func CheckTogether(t *testing.T, breaks ...Break) {
+	suite := build(t, breaks...)
+	for _, b := range breaks {
+		t.Run(b.Name, func(t *testing.T) { suite.expectFailure(t, b) })
+	}
+}
 
-	replacements, err := json.Marshal(struct{ Replace map[string]string }{map[string]string{original: broken}})
+// A brokenSuite is the compiled tests, with the environment in which they build a broken product too.
+type brokenSuite struct {
+	program string
+	env     []string
+	results map[string]result // by the arguments, because several breaks may show in one run
+}
+
+type result struct {
+	output []byte
+	err    error
+}
+
+func build(t *testing.T, breaks ...Break) brokenSuite {
+	flags := goOutput(t, "env", "GOFLAGS") + " -overlay=" + writeOverlay(t, breaks)
+	suite := brokenSuite{filepath.Join(t.TempDir(), "suite"), append(os.Environ(), "GOFLAGS="+flags), map[string]result{}}
+	compile := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-o", suite.program, ".")
+	compile.Env = suite.env
+	if output, err := compile.CombinedOutput(); err != nil {
+		t.Fatalf("the suite does not compile: %v\n%s", err, output)
+	}
+	return suite
+}
+
+func (s brokenSuite) expectFailure(t *testing.T, b Break) {
+	output, err := s.run(t, append([]string{"-test.run", b.Run}, b.Flags...))
+	switch {
+	case err == nil:
+		t.Errorf("the suite does not notice the break:\n%s", output)
+	case !strings.Contains(string(output), "--- FAIL"):
+		t.Errorf("the suite did not run: %v\n%s", err, output)
+	case !regexp.MustCompile(b.Prints).Match(output):
+		t.Errorf("the suite fails, but does not print %q:\n%s", b.Prints, output)
+	}
+}
+
+func (s brokenSuite) run(t *testing.T, args []string) ([]byte, error) {
+	key := strings.Join(args, "\n")
+	r, isKnown := s.results[key]
+	if !isKnown {
+		tests := exec.CommandContext(t.Context(), s.program, args...)
+		tests.Env = s.env
+		r.output, r.err = tests.CombinedOutput()
+		s.results[key] = r
+	}
+	return r.output, r.err
+}
+
+// writeOverlay returns the path of a file for the flag -overlay.
+func writeOverlay(t *testing.T, breaks []Break) string {
+	root := goOutput(t, "list", "-m", "-f", "{{.Dir}}", "github.com/swactor/provisioning")
+	texts := map[string]string{} // by the path of the original
+	for _, b := range breaks {
+		original, text := b.findFile(t, root)
+		texts[original] = strings.ReplaceAll(cmp.Or(texts[original], text), b.Old, b.New)
+	}
+	broken := map[string]string{}
+	for original, text := range texts {
+		broken[original] = filepath.Join(t.TempDir(), filepath.Base(original))
+		must(t, os.WriteFile(broken[original], []byte(text), 0o600))
+	}
+
+	replacements, err := json.Marshal(struct{ Replace map[string]string }{broken})
 	must(t, err)
-	overlay := filepath.Join(dir, "overlay.json")
+	overlay := filepath.Join(t.TempDir(), "overlay.json")
 	must(t, os.WriteFile(overlay, replacements, 0o600))
 	return overlay
 }

@@ -22,3 +22,36 @@ func TestPlanted(t *testing.T) {
 		},
 	)
 }
+
+const (
+	fleet    = "cmd/provisiond/internal/fleet"
+	statedir = "cmd/provisiond/internal/statedir"
+)
+
+// Some breaks show only by a wait that never ends, and the others are quick.
+var impatient = []string{"-patience=90s"}
+
+func TestPlantedInNewFiles(t *testing.T) {
+	const choices, tryout, renamedRun = "TestTakeover/0b19f77b-choices", "TestStopped/0b19f77b-tryout", "TestStopped/0b19f77b-renamed-run"
+	for name, breaks := range map[string][]planted.Break{
+		"first": {
+			{Name: "git", Dir: fleet, Old: `json:"git,`, New: `json:"rule,`, Run: choices, Prints: `web-0 has had 4 starts`},
+			{Name: "withheld", Dir: statedir, Old: `"withheld.json"`, New: `"former.json"`, Run: choices, Prints: `files=old-token,page`},
+			{Name: "outputs", Dir: statedir, Old: `= "outputs"`, New: `= "results"`, Run: choices, Prints: `slot 0 of render has its output`},
+			{Name: "prompt", Dir: "members", Old: `"swactor_prompt=1`, New: `"swactor_hurry=1`, Run: choices, Prints: `prompts the loop`},
+			{Name: "timer", Dir: "members/scripts", Old: "1<>.swactor-timer", New: "1<>.swactor-request", Run: choices, Prints: `the timer has taken a request`},
+			{Name: "tryout-store", Dir: statedir, Old: `"check.db"`, New: `"tryout.db"`, Run: tryout, Prints: `the machine of the tryout is given back`},
+			{Name: "last-run", Dir: statedir, Old: `= "run" `, New: `= "last-run" `, Run: renamedRun, Prints: `"check" exits with 0, want 1`},
+		},
+		"second": {
+			{Name: "images", Dir: fleet, Old: `"provisiond/images"`, New: `"provisiond/pinned"`, Run: choices, Prints: `no available AMI`},
+			{Name: "tryout-identity", Dir: statedir, Old: `= "check" `, New: `= "tryout" `, Run: tryout, Prints: `"teardown -yes" exits with`},
+			{Name: "place-in-git", Dir: statedir, Old: `shelfName = "provisiond"`, New: `shelfName = "fleets"`, Run: renamedRun, Prints: `"check" exits with 0, want 1`},
+		},
+	} {
+		for i := range breaks {
+			breaks[i].Flags = impatient
+		}
+		t.Run(name, func(t *testing.T) { planted.CheckTogether(t, breaks...) })
+	}
+}
