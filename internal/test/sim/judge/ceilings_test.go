@@ -61,6 +61,7 @@ var measured = map[string]measurement{
 	"G16OverPhonehome":           {120, nil},
 	"JobService":                 {120, counts{briefTrial: 7}},
 	"JobThatEndsEachAgent":       {40, counts{briefTrial: 2}},
+	"Manager":                    {100, counts{slowCommand: 4, forgottenMember: 1, unreplicatedWrite: 1}},
 	"MembersWithAnEarlierScript": {150, counts{slowCommand: 17, loneMember: 7, unseenFailure: 2, stuckShards: 1}},
 	"NamedAgents":                {60, counts{briefTrial: 3}},
 	"PostponedStops/pool":        {25, nil},

@@ -139,7 +139,7 @@ func (g *group) openBuilds() {
 
 func (w *world) pickGroup(s step) *group { return w.groups[s.pick%len(w.groups)] }
 
-// ship starts the service again with another program.
+// ship gives the service another program.
 func (w *world) ship(g *group, b build) {
 	w.logf("%s is to run %v", g.spec.GroupID, b)
 	w.verdict.seen[deployedProgram]++
@@ -147,7 +147,7 @@ func (w *world) ship(g *group, b build) {
 		g.wanted.code.wantedUntil, b.code.wantedFrom, b.code.wantedUntil = w.now, w.now, forever
 	}
 	g.wanted, g.deployed = b, b
-	w.deploy(step{lasts: time.Second})
+	w.reconfigure(time.Second)
 }
 
 // try ships a build. If it is bad and still wanted at the end of the step, the operator takes it back or corrects it.

@@ -123,6 +123,7 @@ type clusterSetting struct {
 	stopsSlowly      bool          // a working command takes flushTime to stop for a deploy
 	reloads          bool          // a deploy keeps the process, whose next controller succeeds the last
 	readsConditions  bool          // they are judged, and the operator follows their remedies
+	isManaged        bool          // a clusters.Manager runs it, beside the clusters of other customers
 	programs         programOrigin
 	defect           defect       // or empty
 	task             *taskSetting // nil unless the last group is a task
@@ -223,6 +224,9 @@ func (w *world) openCluster() {
 	if w.cluster.readsConditions {
 		w.after(assess.Interval, w.watchConditions)
 	}
+	if w.isManaged() {
+		w.openCustomers()
+	}
 	if w.switchesOver() {
 		w.after(writeInterval, w.write)
 	}
@@ -252,30 +256,33 @@ func (g *group) isPlain() bool {
 func (w *world) newKeeper() *members.Keeper {
 	var groups []members.Group
 	for _, g := range w.groups {
-		if g.omission == omittedWithKeeper {
-			continue
+		if g.omission != omittedWithKeeper {
+			groups = append(groups, w.keptGroup(g))
 		}
-		kept := members.Group{ID: g.spec.GroupID, Sidecar: w.isSidecar(g), Program: w.programOf(g)}
-		switch {
-		case g.isPlain():
-		case g.role == quorumRole:
-			kept.Membership, kept.Switchover = members.Quorum, w.cluster.switchesOver
-			if g.handsOver {
-				kept.Leave = []string{"hand-over"}
-			}
-		case g.role == gangRole:
-			kept.Membership, kept.Count = members.Gang, g.spec.Count
-		case g.role == taskRole:
-			w.keepTask(&kept)
-		}
-		if g.needs != nil {
-			kept.Needs = []provisioning.NodeGroupID{g.needs.spec.GroupID}
-		}
-		groups = append(groups, kept)
 	}
 	keeper, err := members.New(groups...)
 	require.NoError(w.t, err)
 	return keeper
+}
+
+func (w *world) keptGroup(g *group) members.Group {
+	kept := members.Group{ID: g.spec.GroupID, Sidecar: w.isSidecar(g), Program: w.programOf(g)}
+	switch {
+	case g.isPlain():
+	case g.role == quorumRole:
+		kept.Membership, kept.Switchover = members.Quorum, w.cluster.switchesOver
+		if g.handsOver {
+			kept.Leave = []string{"hand-over"}
+		}
+	case g.role == gangRole:
+		kept.Membership, kept.Count = members.Gang, g.spec.Count
+	case g.role == taskRole:
+		w.keepTask(&kept)
+	}
+	if g.needs != nil {
+		kept.Needs = []provisioning.NodeGroupID{g.needs.spec.GroupID}
+	}
+	return kept
 }
 
 // writtenShape returns the operator's shape with its slips.
@@ -391,7 +398,7 @@ func (w *world) loseStore(step) bool {
 	return true
 }
 
-// resizeCluster sets another count. That of a gang is in the configuration, so it takes a deploy.
+// resizeCluster sets another count. That of a gang is in the configuration of the keeper.
 func (w *world) resizeCluster(s step) bool {
 	g := w.groups[s.pick%len(w.groups)]
 	others := slices.DeleteFunc(g.role.counts(), func(n int) bool { return n == g.spec.Count })
@@ -399,7 +406,7 @@ func (w *world) resizeCluster(s step) bool {
 		return false
 	}
 	if g.role == gangRole {
-		w.deploy(step{lasts: 10 * time.Second})
+		w.reconfigure(10 * time.Second)
 	}
 	g.spec.Count = others[s.pick/2%len(others)]
 	w.reshaped(g)

@@ -113,7 +113,9 @@ func (w *world) watchConditions() {
 	w.after(assess.Interval, w.watchConditions)
 	var report assess.Report
 	if p := w.process; p != nil && !w.operator.tearsDown {
-		if !p.observer.MaySkip() {
+		if p.manager != nil {
+			p.conditions = p.shownConditions()
+		} else if !p.observer.MaySkip() {
 			p.conditions = p.observer.Look(p.controller, assess.IntentOf(p.controller))
 		}
 		report = p.conditions

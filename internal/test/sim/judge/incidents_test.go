@@ -191,6 +191,7 @@ func (w *world) backUp() (restore func()) {
 		w.backupMark = mark
 		restorePrograms()
 		w.noteRestore(takenAt)
+		w.noteManagerRestore(takenAt)
 	}
 }
 

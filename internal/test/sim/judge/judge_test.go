@@ -65,6 +65,12 @@
 // One test adds the service's own trouble to the stories of the others. While the service hears no machine, it may destroy none
 // merely for its silence. A copy of its store may make no call that changes anything. After a move or a restore, its operator
 // ends a hold only when the status asks for that, and the story still has to converge.
+//
+// # Managers
+//
+// One test runs the stories of clusters and tasks under a clusters.Manager. Other customers share its store, its backend and its
+// handler, and come, change and leave meanwhile. None of them may lose a machine or a disk, and each has to come to rest. After
+// the last deletion, no machine and no record of a cluster may be left.
 package judge
 
 import (
@@ -227,7 +233,7 @@ func explain(t *testing.T, s story) {
 
 func TestProp_StoriesRepeat(t *testing.T) {
 	for stories, runs := range map[*rapid.Generator[story]]int{groupStories: 5, homeStories: 1, poolStories: 2, agentStories: 1, capStories: 1, routedStories: 1,
-		namerStories: 1, imageStories(poolStories, flaky): 1, withReserve(poolStories): 1, clusterStories: 1, earlierScriptStories: 1, wayBackStories: 1, switchoverStories: 1, changeStories: 2, headStories: 2, taskStories: 3, boundStories: 1, queueStories(false): 1, queueStories(true): 1, doubtStories: 3} {
+		namerStories: 1, imageStories(poolStories, flaky): 1, withReserve(poolStories): 1, clusterStories: 1, earlierScriptStories: 1, wayBackStories: 1, switchoverStories: 1, changeStories: 2, headStories: 2, taskStories: 3, boundStories: 1, queueStories(false): 1, queueStories(true): 1, doubtStories: 3, managerStories: 2} {
 		for number := range cmp.Or(*storyCount, runs) {
 			var first, second strings.Builder
 			transcribe(t, stories.Example(number), &first)

@@ -221,8 +221,10 @@ const (
 //   - A task has at most four machines and one head, and its spells take at most 15 minutes. Its store is restored only after
 //     its result was kept. A program exits with 0 before it is done only for a checkpoint, after a SIGTERM for one of its ranks.
 //     Only a task with a bound has a sidecar with a bad image, or harms its head. No task has outputs or keeps its machines.
-//   - Only the stories with doubts have outages of hours in every kind of group, and a store that knows its place. They have one
-//     controller, and no manager. A copy gets no report, lives for at most 25 minutes, and its calls have no effect.
+//   - Only the stories with doubts have outages of hours in every kind of group, and a store that knows its place. A copy has one
+//     controller and no manager. It gets no report, lives for at most 25 minutes, and its calls have no effect.
+//   - A manager has at most four clusters, and no secrets. Its store is never lost, copied or moved, and each backup has the judged
+//     cluster. The commands and the machines of the other customers never fail.
 //   - Of a scaler's rollout, the judge checks the canary, but not the rest of the budget.
 
 // accepts returns applies, and records that the story has met the limit.

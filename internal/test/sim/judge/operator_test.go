@@ -85,8 +85,14 @@ func (w *world) heedRefusal(err error) error {
 // operate tells the process what it does not know yet.
 func (w *world) operate() {
 	p, o := w.process, &w.operator
+	if p != nil && p.manager != nil {
+		defer p.operateCustomers()
+	}
 	if p == nil || w.during(storeFailing) {
 		return
+	}
+	if p.manager != nil {
+		p.operateJudged()
 	}
 	c := p.controller
 	w.heedStatus(p)
@@ -106,6 +112,7 @@ func (w *world) operate() {
 		w.answerStatus(p, want == resume)
 	}
 	switch {
+	case p.manager != nil:
 	case !o.tearsDown && p.told.revision != o.revision:
 		p.told.revision = o.revision
 		if w.pool != nil {

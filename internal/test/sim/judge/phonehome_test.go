@@ -140,7 +140,7 @@ func (w *world) phone(m *machine) {
 		m.announced = m.announced || m.joined
 	}
 	answer := httptest.NewRecorder()
-	w.process.home.ServeHTTP(answer, &http.Request{Method: http.MethodPost, Header: m.header, Body: io.NopCloser(strings.NewReader(body))})
+	w.process.homeHandler().ServeHTTP(answer, &http.Request{Method: http.MethodPost, Header: m.header, Body: io.NopCloser(strings.NewReader(body))})
 	synctest.Wait()
 	w.transcribeAnswer(m, answer)
 	if answer.Code != http.StatusOK {

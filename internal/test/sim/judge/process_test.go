@@ -40,6 +40,7 @@ type process struct {
 	nap          *nap // nil unless the loop sleeps
 	told         orders
 	keeping
+	managing
 
 	fuse     int           // records and calls until the process is killed; 0 means never
 	downtime time.Duration // after that
@@ -77,6 +78,10 @@ func (w *world) start() {
 	}
 	if w.hasDefect(lacksGrace) {
 		config.OutageGrace = -1
+	}
+	if w.isManaged() {
+		p.startManager(config)
+		return
 	}
 	if w.phonesHome {
 		config.Backend = p.newHomeBackend()
@@ -124,7 +129,9 @@ func (w *world) start() {
 // request calls a method of the controller that may wait for the loop.
 func (p *process) request(call func() error) {
 	spawn(func() {
-		if err := call(); err != nil && p.world.process == p && !errors.Is(err, errDiskFull) {
+		err := call()
+		isDeleted := p.manager != nil && p.world.operator.tearsDown && errors.Is(err, provisioning.ErrControllerClosed)
+		if err != nil && p.world.process == p && !errors.Is(err, errDiskFull) && !isDeleted {
 			p.world.charge(failedRequest, "%v", err)
 		}
 	})
@@ -133,10 +140,14 @@ func (p *process) request(call func() error) {
 // close ends the process in good order, or kills it after ten seconds.
 func (p *process) close(downtime time.Duration) {
 	p.world.process = nil
-	p.request(func() error {
-		_, err := p.controller.Close(p.ctx)
-		return err
-	})
+	if p.manager != nil {
+		spawn(p.stopRun)
+	} else {
+		p.request(func() error {
+			_, err := p.controller.Close(p.ctx)
+			return err
+		})
+	}
 	p.world.after(10*time.Second, func() { p.die(downtime) })
 }
 
@@ -211,17 +222,21 @@ func (p *process) Commit(ctx context.Context, changes []provisioning.Record) err
 		return errDiskFull
 	}
 	for _, c := range changes {
-		switch {
-		case p.dead:
+		if p.dead {
 			return errDown
-		case c.Value == nil:
-			delete(p.world.records, c.Key)
-		default:
-			p.world.records[c.Key] = slices.Clone(c.Value)
 		}
+		p.world.put(c)
 		p.burn()
 	}
 	return nil
+}
+
+func (w *world) put(change provisioning.Record) {
+	if change.Value == nil {
+		delete(w.records, change.Key)
+	} else {
+		w.records[change.Key] = slices.Clone(change.Value)
+	}
 }
 
 // onEvent adds the library's view to the log, and notes halts, which the tests of images count. No offence
@@ -230,11 +245,15 @@ func (p *process) onEvent(e provisioning.Event) {
 	if e.Kind == provisioning.EventRolloutHalted && len(p.world.groups) == 1 && p.leads() {
 		p.world.groups[0].image.halted = true
 	}
+	if p.leads() && p.world.log != nil && isWorthLogging(e) {
+		p.world.logf("    | %v", e)
+	}
+}
+
+func isWorthLogging(e provisioning.Event) bool {
 	switch e.Kind {
 	case provisioning.EventPass, provisioning.EventStage, provisioning.EventDispatch, provisioning.EventFollowFailed:
-	default:
-		if p.leads() && p.world.log != nil {
-			p.world.logf("    | %v", e)
-		}
+		return false
 	}
+	return true
 }

@@ -70,16 +70,16 @@ func (w *world) beginRun(p program) *taskRun {
 // noteVersion is called when the task has got a new image.
 func (w *world) noteVersion() {
 	if w.cluster.task.namesVersion {
-		w.deploy(step{lasts: 10 * time.Second})
+		w.reconfigure(10 * time.Second)
 	}
 	w.beginRun(drawProgram(w.taskGroup().image.random))
 }
 
-// newVersion sets a good image, and sometimes another count. That is in the configuration, so it takes a deploy.
+// newVersion sets a good image, and sometimes another count. That is in the configuration of the keeper.
 func (w *world) newVersion(s step) bool {
 	g := w.taskGroup()
 	if s.pick%3 == 0 {
-		w.deploy(step{lasts: 10 * time.Second})
+		w.reconfigure(10 * time.Second)
 		g.spec.Count = 1 + s.pick/3%maxRanks
 	}
 	w.newImage(g, sound)

@@ -33,6 +33,7 @@ var everyKindOfStory = []*rapid.Generator[story]{
 	conditionStories, homeStories, capStories, routedStories, namerStories, queueStories(true), withReserve(poolStories),
 	imageStories(poolStories, flaky), founderStories, scalerStories, withReserve(agentStories), withoutSettings(agentStories),
 	withoutSettings(poolStories), withoutSettings(homeStories), warmCapStories, deafAgents.stories(), staleAgents.stories(),
+	managerStories,
 }
 
 // everyKind takes the kinds in turn.

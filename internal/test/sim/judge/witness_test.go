@@ -53,7 +53,7 @@ func (w *world) runLoader(m *machine) {
 	}
 	answer := httptest.NewRecorder()
 	header := http.Header{"Authorization": {"Bearer " + home.Credential(m.key)}}
-	w.process.home.ServeHTTP(answer, &http.Request{Method: http.MethodPost, Header: header, Body: io.NopCloser(strings.NewReader("script=1"))})
+	w.process.homeHandler().ServeHTTP(answer, &http.Request{Method: http.MethodPost, Header: header, Body: io.NopCloser(strings.NewReader("script=1"))})
 	synctest.Wait()
 	if answer.Body.String() != "wait\n" {
 		w.charge(failedRequest, "%v asks for its script, and gets %.40q", m, answer.Body)

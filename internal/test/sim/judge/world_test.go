@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"slices"
 	"testing"
+	"testing/cryptotest"
 	"testing/synctest"
 	"time"
 
@@ -57,6 +58,7 @@ type world struct {
 	system   jobSystem
 	routed   routedLedger
 	task     taskUser
+	desk     desk      // under a manager
 	neighbor *neighbor // or nil
 
 	pausedFor   time.Duration // a cluster with programs
@@ -101,6 +103,9 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 			w.newImage(w.groups[i], sound)
 		}
 	}
+	if s.isManaged() { // it draws the ID of each run
+		cryptotest.SetGlobalRandom(t, s.seed)
+	}
 	synctest.Test(t, func(t *testing.T) {
 		w.t = t
 		w.open()
@@ -138,7 +143,9 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 		if w.needsHead() {
 			w.troubleTeardown(s.incidents)
 		}
-		w.tearDown()
+		if w.tearDown(); w.isManaged() {
+			w.closeCustomers()
+		}
 		if w.scheduler != nil && !w.needsHead() { // or the registrations have gone with the head
 			w.judgeRegistrations()
 		}
