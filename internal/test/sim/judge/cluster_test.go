@@ -86,8 +86,11 @@ func TestClusterOffencesAreNoticed(t *testing.T) {
 		{stopsWhenAlone, []role{headRole, workerRole}, "deploy", stoppedCommand},
 	} {
 		t.Run(string(c.defect), func(t *testing.T) {
-			s := rapid.Custom(func(t *rapid.T) story { return drawCluster(t, c.layout) }).Example(1)
-			s.cluster.warmUp, s.abrupt = 10*time.Minute, false
+			var counts []int
+			for _, r := range c.layout {
+				counts = append(counts, r.counts()[0])
+			}
+			s := clusterOf(clusterSetting{roles: c.layout}, counts...)
 			s.steps = []step{{incident: c.incident, lasts: 45 * time.Minute}}
 			require.Empty(t, play(t, s, nil).first)
 			s.cluster.defect = c.defect

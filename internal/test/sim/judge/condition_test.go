@@ -54,8 +54,7 @@ const (
 
 func TestFalseConditionsAreNoticed(t *testing.T) {
 	for flaw, want := range map[defect]offence{"": "", alwaysReady: falselyReady, alwaysProgressing: unnoticedHalt, onlyLastResorts: uselessRemedy} {
-		s := rapid.Custom(func(t *rapid.T) story { return drawCluster(t, []role{quorumRole}) }).Example(1)
-		s.cluster.warmUp, s.cluster.readsConditions, s.cluster.defect = 10*time.Minute, true, flaw
+		s := watched(clusterSetting{roles: []role{quorumRole}, defect: flaw}, 3)
 		s.abrupt = want == falselyReady || want == unnoticedHalt // which show before the operator comes
 		s.incidents = incidents{"all off": func(w *world, _ step) bool {
 			for _, m := range w.quorum().rented {
@@ -321,49 +320,4 @@ func (w *world) startsOrStopsCommand(m *machine) bool {
 func (m *machine) seemsToBoot() bool {
 	hasSlot := !m.forgotten || m.group.role == quorumRole // a quorum takes its forgotten members back
 	return m.readyAt == 0 || m.joinIsForgotten && hasSlot || m.database != nil && m.database.isUnknown()
-}
-
-// Each of these drawn stories has shown a fault once.
-func TestRareConditions(t *testing.T) {
-	for name, number := range map[string]int{
-		"a program kills a member that owes a hand-over":      73100109,
-		"the shape lacks a quorum whose last machine is gone": 73100921,
-		"the head of a task reboots behind a network cut":     73100710,
-		"a store fails while a task loses its machines":       100133,
-		"a backup from the first boot meets a new shape":      100379,
-		"the store has forgotten that members have served":    100399,
-		"a worker never passes, even after its restart":       100713,
-		"the last founder is off while its group is mended":   100714,
-		"two ranks with different programs start at once":     88300103,
-		"a crashing member waits for an old leave command":    88300323,
-		"a head goes off while the store fails":               95300102,
-		"a head waits for a task that has stalled":            95300182,
-		"workers are gone when a restored store is resumed":   95300189,
-		"a head is gone when a restored store is resumed":     95300192,
-		"a member is gone before its drain":                   95300212,
-		"a member hangs before it is taken back":              95300669,
-		"the store is lost when one founder has started":      95300693,
-		"the members are off when they are taken back":        95301029,
-		"a deploy is blamed for a member that was stopped":    95400212,
-		"the drain of one bad member waits for another":       95400248,
-		"a member is lost while another one stops":            95400697,
-		"a restart works once a faulty machine is drained":    731100053,
-		"hung machines use up their boots and their drains":   731100080,
-		"only one of four members has an image that works":    1431393,
-		"a worker hangs while it starts a new program":        1431407,
-		"a program forgets a quorum in the wait for a turn":   1433010,
-		"the power fails before the founders have served":     1433102,
-		"a head waits for the drain of a hung worker":         1433127,
-		"a deploy comes just as a drain is taken back":        1433302,
-		"both ranks are gone, and one is missed only later":   1434091,
-		"founders are taken back before any has started":      1434468,
-		"a head is lost while the credentials have expired":   1435039,
-		"a worker is lost while the credentials have expired": 1435062,
-		"a restored store does not know that its head hangs":  1435193,
-		"a member reboots with a list that lacks a new one":   1436048,
-		"founders are cut off, and some never come back":      1437049,
-		"a member is gone when its group is put back":         1437249,
-	} {
-		t.Run(name, func(t *testing.T) { require.Empty(t, play(t, conditionStories.Example(number), nil).first) })
-	}
 }

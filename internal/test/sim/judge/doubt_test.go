@@ -60,10 +60,8 @@ func TestDoubtOffencesAreNoticed(t *testing.T) {
 		{ignoresHolds, []step{{incident: markedBackup, lasts: 45 * time.Minute}, {incident: "silent loss"}, {wait: time.Hour, incident: "good image"}}, notConverged},
 	} {
 		t.Run(string(c.defect), func(t *testing.T) {
-			s := withDoubts(homeStories.Example(1))
-			s.steps, s.abrupt = c.steps, false
-			s.groups = s.groups[:1]
-			s.groups[0].Count = 2
+			s := withDoubts(groupOf(2))
+			s.steps = c.steps
 			require.Empty(t, play(t, s, nil).first)
 			s.doubting.defect = c.defect
 			require.Positive(t, play(t, s, nil).counts[c.want], c.want)

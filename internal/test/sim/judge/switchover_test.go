@@ -41,14 +41,20 @@ func TestSwitchoverOffencesAreNoticed(t *testing.T) {
 		{trustsStandby, "hand-overs that do nothing", lostWrite},
 	} {
 		t.Run(string(c.defect), func(t *testing.T) {
-			s := switchoverStories.Example(1)
-			s.groups[0].Count, s.cluster.warmUp, s.abrupt = 1, 5*time.Minute, false
+			s := switchoverOf(1)
 			s.steps = []step{{incident: c.incident, lasts: 20 * time.Minute}}
 			require.Empty(t, play(t, s, nil).first)
 			s.cluster.defect = c.defect
 			require.Positive(t, play(t, s, nil).counts[c.want], c.want)
 		})
 	}
+}
+
+// switchoverOf returns a story with a primary and its standbys, and without steps.
+func switchoverOf(count int) story {
+	s := clusterOf(clusterSetting{roles: []role{quorumRole}, handsOver: true, switchesOver: true}, count)
+	s.incidents, s.groups[0].Rollout.Surge, s.groups[0].Capacity.KeepStandIns = switchoverIncidents, 1, true
+	return s
 }
 
 // These are counted in verdict.seen.

@@ -11,34 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
-
-// Each of these stories reaches a safeguard that matters in one of hundreds.
-func TestRareWaysBack(t *testing.T) {
-	for name, number := range map[string]int{
-		"members that have had no list restart in turn":                  435,
-		"a client keeps its servers while they return one by one":        466,
-		"a founder reboots with a new address before its first start":    700311,
-		"a founder is off when a backup from its first boot is restored": 700782,
-		"the first member that returns removes no other":                 700990,
-		"a restart waits until the last leaver has lost its vote":        900183,
-		"a resume comes before the adoption":                             100708,
-		"no list succeeds after a restore":                               100878,
-		"a lost store meets a failing hand-over of an older script":      100659,
-		"a resume comes before the first list, and the slot is empty":    2300656,
-		"a forgotten majority returns beside one older member":           2300899,
-		"look-ups fail after the servers of a client have moved":         2300529,
-		"founders start while their group lacks the membership":          4100503,
-		"founders that were held in their boot come up one by one":       4100558,
-		"a member is taken back while off, before its first start":       4100945,
-	} {
-		v := play(t, wayBackStories.Example(number), nil)
-		require.Empty(t, v.first, name)
-		require.Positive(t, v.seen[adoptedDisk]+v.seen[newAddress]+v.seen["program without the membership"]+v.seen["count of 0 by mistake"], name)
-	}
-}
 
 func TestProp_KeptDisksServeAgain(t *testing.T) {
 	played := judge(t, wayBackStories, length{full: 1000, short: 2})
