@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/swactor/provisioning/internal/core"
+	"github.com/swactor/provisioning/internal/supervise/form"
 	"github.com/swactor/provisioning/members/internal/group"
 )
 
@@ -35,10 +36,10 @@ func (de *deploys) HearForgotten(token string, r *http.Request) {
 		return
 	}
 	r.Body = http.MaxBytesReader(nil, r.Body, maxReport)
-	if r.ParseForm() != nil {
+	if r.ParseForm() != nil { // It keeps the form for the other tenants.
 		return
 	}
-	if report, err := parseReport(r.PostForm); err == nil { // it may also be a request for the script
+	if report, err := parseReport(form.Of(r.PostForm)); err == nil { // it may also be a request for the script
 		de.keeper.mu.Lock()
 		defer de.keeper.mu.Unlock()
 		de.NotePrograms(&report)

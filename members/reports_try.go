@@ -3,8 +3,6 @@
 package members
 
 import (
-	"fmt"
-	"math"
 	"slices"
 	"strings"
 	"time"
@@ -37,13 +35,13 @@ func (re *reports) tryRulesOf(m *machine.Machine) tryRules {
 	}
 }
 
-// assignments returns the lines of an answer.
-func (r tryRules) assignments() (lines string) {
+// words returns the value of swactor_rules.
+func (r tryRules) words() string {
 	// The scripts and systemd units that earlier releases have left on running machines follow the first two only if told to.
-	words := []string{"whole-try", "unbuffered"}
+	words := "whole-try unbuffered"
 	add := func(holds bool, word string) {
 		if holds {
-			words = append(words, word)
+			words += " " + word
 		}
 	}
 	add(r.highLimits, "high-limits")
@@ -52,11 +50,7 @@ func (r tryRules) assignments() (lines string) {
 	add(r.ownDirectory, "own-directory")
 	add(r.changeInTurn, "change-in-turn")
 	add(r.allInputs, "all-inputs")
-	lines = assign("swactor_rules", strings.Join(words, " "))
-	if r.shutdown > 0 {
-		lines += fmt.Sprintf("swactor_shutdown=%.0f\n", math.Ceil(r.shutdown.Seconds()))
-	}
-	return lines
+	return words
 }
 
 func (re *reports) staysAtHome(m *machine.Machine) bool {

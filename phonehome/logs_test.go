@@ -339,9 +339,8 @@ func TestTheSecretsOfAMachineOutlastItsBackend(t *testing.T) {
 
 // authenticate returns what the handler of a scaler or a keeper gets.
 func (w *writer) authenticate() *bootlog.Log {
-	var call relay.Caller
-	r := request(config.Credential(w.key), "")
-	_, ok := w.backend.Authenticate(r.WithContext(relay.AskCaller(r.Context(), &call)))
+	r, call := relay.AskCaller(request(config.Credential(w.key), ""))
+	_, ok := w.backend.Authenticate(r)
 	require.True(w.t, ok)
 	return call.Log
 }

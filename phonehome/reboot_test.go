@@ -57,9 +57,7 @@ func TestTheLoopOfAnEarlierReleaseIsArmedOnlyWithConsent(t *testing.T) {
 		f := followSurvivor(t)
 		require.Equal(t, "run", f.report("ready&boot=1"))
 
-		r := request(config.Credential(key), "")
-		var caller relay.Caller
-		r = r.WithContext(relay.AskCaller(r.Context(), &caller))
+		r, caller := relay.AskCaller(request(config.Credential(key), ""))
 		_, ok := f.Authenticate(r)
 		require.True(t, ok)
 		caller.Consent.Give("the prologue, ")

@@ -30,7 +30,7 @@ func readSetupFailure(field string) setupFailure {
 	switch kind, detail, _ := strings.Cut(field, ":"); {
 	case field == "":
 		return ""
-	case kind == "exit" && detail != "" && exitStatus.MatchString(detail):
+	case kind == "exit" && detail != "" && isExitStatus(detail):
 		return setupFailure("the user data has exited with status " + detail)
 	case kind == "cloud-init" && moduleName.MatchString(detail):
 		return setupFailure("cloud-init reports an error in its module " + detail)

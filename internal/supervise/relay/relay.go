@@ -11,6 +11,7 @@ package relay
 
 import (
 	"context"
+	"net/http"
 	"sync/atomic"
 
 	"github.com/swactor/provisioning"
@@ -28,12 +29,32 @@ type Caller struct {
 
 type callerKey struct{}
 
-// AskCaller returns a context for the request of a machine. Authenticating the request then fills caller in.
-func AskCaller(ctx context.Context, caller *Caller) context.Context {
-	return context.WithValue(ctx, callerKey{}, caller)
+// askingContext holds a Caller, and the request whose context it is, so that all three take one allocation.
+type askingContext struct {
+	context.Context
+	caller  Caller
+	request http.Request
 }
 
-// CallerOf returns the value to fill in. Unless ctx comes from AskCaller, that is a new one which nobody reads.
+func (c *askingContext) Value(key any) any {
+	if key == (callerKey{}) {
+		return &c.caller
+	}
+	return c.Context.Value(key)
+}
+
+// AskCaller returns a copy of the request of a machine. Authenticating that copy fills the Caller in. A request that has come
+// from AskCaller is returned as it is, so a handler that passes it on also passes on the Caller.
+func AskCaller(r *http.Request) (*http.Request, *Caller) {
+	if c, isAsked := r.Context().(*askingContext); isAsked {
+		return r, &c.caller
+	}
+	c := &askingContext{Context: r.Context()}
+	c.request = *r.WithContext(c)
+	return &c.request, &c.caller
+}
+
+// CallerOf returns the value to fill in. Unless ctx is that of a request from AskCaller, that is a new one which nobody reads.
 func CallerOf(ctx context.Context) *Caller {
 	if asked, isAsked := ctx.Value(callerKey{}).(*Caller); isAsked {
 		return asked

@@ -51,7 +51,7 @@ func (g *Gang) SucceedKind(last group.Kind) {
 }
 
 // AfterReport notes the fault that a report shows, if any, and judges the round if that is over.
-func (g *Gang) AfterReport(m *machine.Machine, _ *machine.Report, _ bool) {
+func (g *Gang) AfterReport(m *machine.Machine, _ machine.Report, _ bool) {
 	g.NoteFault(m) // This comes first, because the verdict has to include the fault of m.
 	g.JudgeRound(m)
 }

@@ -89,8 +89,8 @@ func (q *Quorum) HearStranger(key provisioning.ExternalKey) {
 
 // Preview withholds the list if a report shows that its machine knows of a member that the provider has yet to tell us of, as
 // with expired credentials.
-func (q *Quorum) Preview(r *machine.Report) {
-	if q.KnowsAddress(r) || q.KnowsMore(r) && q.Records.AwaitsList(q.ID) {
+func (q *Quorum) Preview(r machine.Report) {
+	if q.KnowsAddress(&r) || q.KnowsMore(&r) && q.Records.AwaitsList(q.ID) {
 		q.expectReturns(machine.ReportLife)
 	}
 }
