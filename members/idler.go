@@ -29,6 +29,7 @@ type revision struct {
 // idler decides whether a tenant can skip a step.
 type idler struct {
 	*base
+	roster     *roster
 	complaints *complaints
 	deploys    *deploys
 	runs       *runs
@@ -71,6 +72,7 @@ func (idl *idler) planStep(isAskedFor bool) bool {
 		return true
 	}
 	idl.SkipLook()
+	idl.roster.dropRecords()
 	idl.isAudited = audit.Enabled
 	return audit.Enabled
 }

@@ -15,7 +15,9 @@ import (
 
 // IsIdle reports whether all machines work, and nothing is under way. It errs towards false, which costs only CPU time.
 func (p Plain) IsIdle() bool {
-	isInDoubt := p.Paused || p.Now < p.MendsUntil || p.Now.Since(max(p.ListensSince, p.resumedAt)) < ListingTime
+	// The longer waits after a start, such as ListingTime, matter only while a machine is missing, silent or unknown.
+	isNew := p.Now.Since(max(p.ListensSince, p.resumedAt)) < machine.SilentAfter
+	isInDoubt := isNew || p.Paused || p.Held || p.Now < p.MendsUntil
 	hasStrangers := len(p.Orphans) > 0 || len(p.Unlocated) > 0
 	isStored := p.Failure == nil && p.IsStored && p.Stored.Equal(p.Memo)
 	switch {

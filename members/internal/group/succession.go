@@ -6,7 +6,6 @@
 package group
 
 import (
-	"slices"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -26,7 +25,6 @@ func (v *View) HasProgramOf(other *View) bool {
 func (v *View) TakeOver(was *View) {
 	v.facts = was.facts
 	v.Program = was.Program.Clone()
-	v.platforms = slices.Clone(was.platforms)
 	if v.Own == nil {
 		v.programFacts = programFacts{Neighbors: was.Neighbors}
 	}
