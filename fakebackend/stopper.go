@@ -57,7 +57,7 @@ func (s Stopper) StopMachine(ctx context.Context, req provisioning.FollowRequest
 	return s.switchPower(ctx, req, s.OnStop, powerOff, func(a *account, m *Machine, p *power) {
 		if p.state == powerOn || p.state == powerStarting {
 			a.endJobs(m.Lease, JobKilled)
-			m.Dead = true
+			s.setDead(m, true)
 			s.transition(p, powerStopping, powerOff, s.StopDelay)
 		}
 	})
@@ -72,7 +72,7 @@ func (s Stopper) StartMachine(ctx context.Context, req provisioning.FollowReques
 	return s.switchPower(ctx, req, s.OnStart, powerOn, func(_ *account, m *Machine, p *power) {
 		if p.state == powerOff {
 			p.starts++
-			m.Dead = false
+			s.setDead(m, false)
 			m.Endpoint.Host = fmt.Sprintf("start-%d.%s", p.starts, s.addressOf(m.Key).Host)
 			s.transition(p, powerStarting, powerOn, s.StartDelay)
 		}

@@ -51,7 +51,10 @@ func (s *script) followInputs() {
 }
 
 func (s *script) writeInputs(names []string, known map[string]string) {
-	s.inputs = make(map[string]string)
+	s.inputs = nil
+	if len(names) > 0 {
+		s.inputs = make(map[string]string)
+	}
 	for _, name := range names {
 		input, isKnown := known[name]
 		if !isKnown {
@@ -82,17 +85,17 @@ func (s *script) prepare() {
 	env := map[string]string{"DEBIAN_FRONTEND": "noninteractive"}
 	maps.Copy(env, s.env)
 	s.isPreparing.Store(true)
-	s.job, s.preparing, s.waived = s.launch(s.command.setup, env, 0), true, false
+	s.job, s.preparing, s.waived = s.launch(s.command.setup, env), true, false
 }
 
 func (s *script) launchCommand() {
 	s.isPreparing.Store(false)
-	s.job, s.preparing, s.isFounder = s.launch(s.command.command, s.env, 0), false, false
+	s.job, s.preparing, s.isFounder = s.launch(s.command.command, s.env), false, false
 }
 
 func (s *script) finishSetup() {
 	switch {
-	case s.job.status == 0:
+	case s.job.status() == 0:
 		s.setUp, s.former = s.command.setupName(), ""
 		s.writeInputs(slices.AppendSeq(strings.Fields(s.Told["swactor_inputs"]), maps.Keys(s.inputs)), nil)
 		s.disk.noteBuilt(s.filesDir(), s.installed)
