@@ -18,7 +18,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	manager "github.com/swactor/provisioning/clusters"
 	"github.com/swactor/provisioning/internal/test/bench/measure"
 	"github.com/swactor/provisioning/internal/test/clusterworld"
 	"github.com/swactor/provisioning/phonehome"
@@ -56,7 +55,7 @@ func TestManagedHour(t *testing.T) {
 	slog.SetDefault(slog.New(slog.DiscardHandler))
 	clusterworld.Play(t, func(w *clusterworld.World) {
 		w.Start()
-		w.Reach("idle", manager.Groups{"db": clusterworld.Group(3, "db", clusterworld.Quorum), "app": clusterworld.Group(2, "app", clusterworld.Client)}, 5)
+		w.Reach("idle", quorumWithClients(), 5)
 		time.Sleep(10*time.Minute + time.Microsecond) // so that no request falls on an end of the recording
 		handler, answer := w.Handler(w.Config.Backend.(*phonehome.Backend)), &machine{header: make(http.Header)}
 		requests := recordMinute(w, handler)
