@@ -41,10 +41,11 @@ func (t *timeline) Pop() any {
 
 // schedule calls do after d, with the lock held. The caller holds the lock.
 func (b *Backend) schedule(d time.Duration, do func()) *event {
-	return b.push(&event{at: b.now.Add(d), do: do})
+	return b.push(&event{at: b.readClock().Add(d), do: do})
 }
 
 func (b *Backend) push(e *event) *event {
+	b.endRest()
 	b.order++
 	e.order = b.order
 	heap.Push(&b.timeline, e)
@@ -66,7 +67,7 @@ func (b *Backend) next() *event {
 func (b *Backend) Now() time.Time {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.now
+	return b.readClock()
 }
 
 // NextDue returns the time of the next event: a slow call returns, a late
