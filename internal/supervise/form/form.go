@@ -6,10 +6,8 @@ import (
 	"bytes"
 	"errors"
 	"io"
-	"iter"
 	"net/http"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -19,9 +17,10 @@ import (
 const ContentType = "application/x-www-form-urlencoded"
 
 // Form has the fields in the order in which they were sent. A look-up is linear, so limit the size of the text.
-type Form []field
+type Form []Field
 
-type field struct{ name, value string }
+// Field is a name with one of its values.
+type Field struct{ Name, Value string }
 
 // usualFields is enough for a routine report.
 const usualFields = 20
@@ -46,7 +45,7 @@ func posted(f Form, r *http.Request) (Form, error) {
 func Of(values url.Values) (f Form) {
 	for name, all := range values {
 		for _, value := range all {
-			f = append(f, field{name, value})
+			f = append(f, Field{name, value})
 		}
 	}
 	return f
@@ -66,11 +65,12 @@ func read(f Form, body io.Reader) (Form, error) {
 		return nil, errors.New("invalid semicolon separator in query")
 	}
 	hasEscapes := strings.Contains(text, "%") || strings.Contains(text, "+")
-	for pair := range strings.SplitSeq(text, "&") {
-		if pair == "" {
+	for text != "" {
+		var pair string
+		if pair, text = cut(text, '&'); pair == "" {
 			continue
 		}
-		name, value, _ := strings.Cut(pair, "=")
+		name, value := cut(pair, '=')
 		if hasEscapes {
 			var err error
 			if name, err = url.QueryUnescape(name); err != nil {
@@ -80,20 +80,16 @@ func read(f Form, body io.Reader) (Form, error) {
 				return nil, err
 			}
 		}
-		f = append(f, field{name, value})
+		f = append(f, Field{name, value})
 	}
 	return f, nil
 }
 
-// Backward returns the fields from the last to the first. A caller that assigns each value ends up with the one that Get returns.
-func (f Form) Backward() iter.Seq2[string, string] {
-	return func(yield func(name, value string) bool) {
-		for _, field := range slices.Backward(f) {
-			if !yield(field.name, field.value) {
-				return
-			}
-		}
+func cut(text string, separator byte) (before, after string) {
+	if i := strings.IndexByte(text, separator); i >= 0 {
+		return text[:i], text[i+1:]
 	}
+	return text, ""
 }
 
 // Get returns the first value of a field, or "".
@@ -110,8 +106,8 @@ func (f Form) Has(name string) bool {
 
 func (f Form) lookUp(name string) (value string, has bool) {
 	for i := range f {
-		if f[i].name == name {
-			return f[i].value, true
+		if f[i].Name == name {
+			return f[i].Value, true
 		}
 	}
 	return "", false

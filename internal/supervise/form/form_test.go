@@ -2,7 +2,6 @@ package form
 
 import (
 	"io"
-	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -29,12 +28,10 @@ func FuzzRead(f *testing.F) {
 		for _, form := range []Form{got, Of(want)} {
 			all := make(url.Values)
 			for _, field := range form {
-				all.Add(field.name, field.value)
+				all.Add(field.Name, field.Value)
 			}
 			require.Equal(t, want, all)
-			first := maps.Collect(form.Backward())
 			for name := range want {
-				require.Equal(t, want.Get(name), first[name])
 				require.True(t, form.Has(name))
 				require.Equal(t, want.Get(name), form.Get(name))
 				require.Equal(t, want.Has(name+"x"), form.Has(name+"x"))
