@@ -38,20 +38,7 @@ func (s *script) launch(args []string, env map[string]string) *job {
 	return j
 }
 
-// execute gives a job to a goroutine that has nothing to do, or else to a new one. The stack of a new goroutine would have to grow
-// in each health check.
-func (s *script) execute(j *job) {
-	select {
-	case s.jobs <- j:
-	default:
-		s.provider.running.Go(func() {
-			j.run(s.provider.config.Exec)
-			for next := range s.jobs {
-				next.run(s.provider.config.Exec)
-			}
-		})
-	}
-}
+func (s *script) execute(j *job) { s.provider.running.Go(func() { j.run(s.provider.config.Exec) }) }
 
 func (j *job) run(exec func(context.Context, *Process) int) {
 	defer j.kill()
@@ -61,6 +48,14 @@ func (j *job) run(exec func(context.Context, *Process) int) {
 }
 
 func (j *job) done() <-chan struct{} { return j.process.life.Done() }
+
+// await returns when the job has ended, or after d.
+func (j *job) await(d time.Duration) {
+	select {
+	case <-j.done():
+	case <-time.After(d):
+	}
+}
 
 // hasEnded accepts nil.
 func (j *job) hasEnded() bool { return j != nil && j.process.life.Err() != nil }

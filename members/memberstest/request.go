@@ -11,6 +11,14 @@ import (
 	"github.com/swactor/provisioning/internal/supervise/form"
 )
 
+// A link takes one request at a time, so it can use the same maps for the headers of all.
+type link struct {
+	boot                       *boot
+	formHeader, responseHeader http.Header
+}
+
+func newLink(b *boot) link { return link{b, make(http.Header), make(http.Header)} }
+
 // An exchange has the parts of a request and its response, so that they take one allocation.
 type exchange struct {
 	request             http.Request
@@ -21,18 +29,22 @@ type exchange struct {
 }
 
 // post returns the status 0 if the service cannot be reached. A nil header is that of a form.
-func (b *boot) post(to url.URL, text string, header http.Header) (answer string, status int) {
-	p := b.provider
+func (l *link) post(to url.URL, text string, header http.Header) (answer string, status int) {
+	b, p := l.boot, l.boot.provider
 	p.mu.Lock()
 	handler, isSilent := p.handler, b.isSilent
 	p.mu.Unlock()
 	if handler == nil || isSilent || b.power.Err() != nil {
 		return "", 0
 	}
-	e := &exchange{url: to, bearer: [1]string{b.bearer}, contentType: [1]string{form.ContentType}, response: response{status: http.StatusOK}}
+	e := &exchange{url: to, bearer: [1]string{b.bearer}, contentType: [1]string{form.ContentType}}
+	clear(l.responseHeader)
+	e.response = response{header: l.responseHeader, status: http.StatusOK}
 	e.body.Reset(text)
 	if header == nil {
-		header = http.Header{"Content-Type": e.contentType[:]}
+		header = l.formHeader
+		clear(header)
+		header["Content-Type"] = e.contentType[:]
 	}
 	header["Authorization"] = e.bearer[:]
 	r := http.Request{Method: http.MethodPost, URL: &e.url, Host: to.Host, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
@@ -56,13 +68,7 @@ type response struct {
 
 var _ io.StringWriter = (*response)(nil)
 
-func (r *response) Header() http.Header {
-	if r.header == nil {
-		r.header = make(http.Header)
-	}
-	return r.header
-}
-
+func (r *response) Header() http.Header    { return r.header }
 func (r *response) WriteHeader(status int) { r.status = status }
 
 func (r *response) Write(data []byte) (int, error) {

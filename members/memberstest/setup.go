@@ -74,7 +74,7 @@ func (s *script) compareInputs() {
 // prepare launches the setup, or the command if that counts as done.
 func (s *script) prepare() {
 	if s.isFounder {
-		s.Told["founding"] = "1"
+		s.setFounding("1")
 	}
 	s.env = s.environment(s.command, s.filesDir())
 	if len(s.command.setup) == 0 || s.setUp == s.command.setupName() {
