@@ -107,6 +107,7 @@ func (b *base) readClock() {
 	wallElapsed := wall.Round(0).Sub(b.wallAt)
 	lag := max(monotonicElapsed, wallElapsed) - b.Now.Since(b.activeAt)
 	if lag > group.MaxLag {
+		b.keeper.mu.endRests()
 		b.ListenAnew()
 	}
 	if core.Root.AwaitsFollows(b.controller) { // a machine is not silent before the backend takes its reports

@@ -27,7 +27,7 @@ func (ds *describer) Want(slots int) assess.Want {
 
 // Changes implements [assess.Keeper].
 func (ds *describer) Changes() uint64 {
-	ds.keeper.mu.Lock()
+	ds.keeper.mu.lockQuietly()
 	defer ds.keeper.mu.Unlock()
 	return ds.keeper.changes
 }

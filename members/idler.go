@@ -47,16 +47,19 @@ type idler struct {
 
 // noteChange has all tenants take their next steps, because they may need each other. Call it also after a write to the
 // store, during which the others may have gone idle. For example, a sidecar goes only once the store has the result of its task.
-func (k *shared) noteChange() { k.changes++ }
+func (k *shared) noteChange() {
+	k.changes++
+	k.mu.endRests()
+}
 
 func (idl *idler) readRevision() revision {
 	return revision{core.Root.Revision(idl.controller), idl.keeper.changes}
 }
 
-// planStep reports whether a step is due. It is called once in each lookInterval, and when somebody asks for a step. A tenant that
-// is not idle counts as a change, so it keeps all tenants of its keeper stepping.
-func (idl *idler) planStep(isAskedFor bool) bool {
-	idl.keeper.mu.Lock()
+// planStep reports whether a step is due. Otherwise it may begin a rest. It is called at each tick, and when somebody asks for a
+// step. A tenant that is not idle counts as a change, so it keeps all tenants of its keeper stepping.
+func (idl *idler) planStep(isAskedFor bool) (isDue bool, _ *rest) {
+	idl.keeper.mu.lockQuietly()
 	defer idl.keeper.mu.Unlock()
 	idl.readClock()
 	if isAskedFor || !idl.isIdle() {
@@ -69,12 +72,15 @@ func (idl *idler) planStep(isAskedFor bool) bool {
 	idl.steps++
 	idl.isAudited = false
 	if idl.steps <= settlingSteps {
-		return true
+		return true, nil
 	}
-	idl.SkipLook()
+	idl.SkipLook(idl.Now)
 	idl.roster.dropRecords()
-	idl.isAudited = audit.Enabled
-	return audit.Enabled
+	if audit.Enabled {
+		idl.isAudited = true
+		return true, nil
+	}
+	return false, idl.beginRest()
 }
 
 // isIdle adds to the answer of the kind what only the keeper knows.

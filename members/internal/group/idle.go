@@ -8,8 +8,10 @@ package group
 
 import (
 	"slices"
+	"time"
 
 	programs "github.com/swactor/provisioning/internal/supervise/program"
+	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
@@ -43,12 +45,19 @@ func (v *View) hasTimeRunning(m *machine.Machine) bool {
 	return !works || awaitsVerdict
 }
 
-// SkipLook takes the place of a look at an idle group whose records have not changed. It notes that they still hold at this time.
-func (v *View) SkipLook() {
+// SkipLook takes the place of a look at an idle group whose records have not changed. It notes that they still hold at its time.
+func (v *View) SkipLook(at clock.Instant) {
 	for _, m := range v.Machines {
-		m.Tries.NoteStay(v.Now)
+		m.Tries.NoteStay(at)
 		if !m.Scripted {
-			m.NoteHealth(true, v.Now)
+			m.NoteHealth(true, at)
 		}
 	}
+}
+
+// PutClocksTo sets Now and Wall, and returns what they were.
+func (v *View) PutClocksTo(now clock.Instant, wall time.Time) (clock.Instant, time.Time) {
+	v.Now, now = now, v.Now
+	v.Wall, wall = wall, v.Wall
+	return now, wall
 }
