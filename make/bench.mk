@@ -117,10 +117,11 @@ bench-clusters:
 bench-shard:
 	cd examples/dbaas && $(GO) test -run '^$$' -bench Shard -timeout 20m . $(BENCHFLAGS)
 
-# Measure the CPU time of an idle hour.
+# Measure the CPU time of an idle hour, and compare that on memberstest with an earlier commit (needs the history of git; BASE=commit).
 .PHONY: bench-idle
 bench-idle:
-	$(GO) test ./internal/test/bench/idle -count 5 -v -hours 5
+	$(GO) test ./internal/test/bench/idle -skip 'TestCompare|TestSimulatedHour' -count 5 -v -hours 5
+	$(GO) test ./internal/test/bench/idle -run TestCompare -count 1 -v -timeout 0 -hours 2 -base $(or $(BASE),0b19f77b)
 
 # Count the writes of an operator to the API server, and check that its cost is linear from 200 to 2,000 fleets (needs what make demo-operator needs).
 .PHONY: bench-kube
