@@ -70,6 +70,14 @@ func (de *deploys) ShapeIsSettled() {
 	de.rouse()
 }
 
+// ConfirmAhead implements [core.Members].
+func (de *deploys) ConfirmAhead(ctx context.Context, c *provisioning.Controller) error {
+	return changeRollout(ctx, c, de.ID, func(t *tenant) error {
+		t.ConfirmAllPrograms()
+		return nil
+	})
+}
+
 // changeRollout changes the memo of a group's program, and returns once that is stored.
 func changeRollout(ctx context.Context, c *provisioning.Controller, group provisioning.NodeGroupID, change func(*tenant) error) error {
 	if err := core.Root.AwaitSpec(ctx, c); err != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning/clusters"
+	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/members"
 	"github.com/swactor/provisioning/status"
 )
@@ -30,6 +31,7 @@ var deployScenarios = []scenario{
 	{name: "sick-quorum", program: manager, reach: deployToSickQuorum, then: keepOldTimers, underWay: []string{"stop db-0"}},
 	{name: "crashing-program", program: manager, reach: replaceCrashingProgram, then: keepPermitsOfTheDown},
 	{name: "corrected-program", program: manager, reach: correctProgram, then: endHalt, underWay: []string{"deploy web-?"}},
+	{name: "confirmed-ahead", program: manager, reach: resumeInSilence, then: keepConfirmation, underWay: []string{"deploy web-?"}},
 	{name: "troubled-setups", program: manager, reach: troubleSetups, then: explainSetups, underWay: []string{"deploy web-0"}},
 }
 
@@ -188,4 +190,27 @@ func explainSetups(w *world) {
 		page := answer.Body.Bytes()
 		w.assert(regexp.MustCompile(pattern).Match(page), fmt.Sprintf("the status of %s has %q: %s", name, pattern, page))
 	}
+}
+
+// resumeInSilence ends a restore while no machine is heard. The next process then finds a command that the backup lacks.
+func resumeInSilence(w *world) {
+	w.reach("shop", servers("serve"))
+	older := w.records()
+	w.reach("shop", servers("serve-better"))
+	w.stop()
+	w.store = new(fakebackend.Store)
+	older.commitTo(w.t, w.store)
+	w.start()
+	w.network.connect(nil)
+	w.must(w.get("shop").Controller.Pause(w.ctx))
+	w.apply("shop", servers("serve-best"))
+	w.must(w.manager().Resume(w.ctx))
+	w.start()
+	w.awaitRecord(time.Minute, webProgram, `"superseded"`)
+}
+
+// keepConfirmation expects that the hooks of that command, which the store does not know either, hold nothing.
+func keepConfirmation(w *world) {
+	w.wait(time.Minute)
+	w.assert(!strings.Contains(string(w.records()[webProgram]), `"unknown"`), "no program waits for a confirmation")
 }
