@@ -79,6 +79,9 @@ var measured = map[string]measurement{
 	"WarmMachinesUnderACap":      {40, nil},
 	"WorkersThatNeedAHead/drawn": {200, counts{replacedHead: 23, slowCommand: 9, orphanedJob: 6, briefTrial: 2, failedFounding: 1, unseenFailure: 1}},
 
+	// These are eight seeds together.
+	"EveryKind": {2400, counts{briefTrial: 104, slowCommand: 68, lateDeath: 30, loneMember: 19, missedImage: 12, forgottenMember: 10, brokenMajority: 8, unseenFailure: 7, agedUnseen: 5, replacedSidecar: 5, replacedHead: 4, unreplicatedWrite: 3, disarmedMember: 2, doneWhileLeaving: 2, orphanedJob: 2, stuckShards: 2, unluckyTask: 2, unstoredSuccess: 2, brokenReplica: 1, drainInOutage: 1, headIsOff: 1}},
+
 	"Defaults/fixed":     {150, nil},
 	"Defaults/phonehome": {150, nil},
 	"Defaults/pool":      {150, counts{briefTrial: 6}},
@@ -90,8 +93,11 @@ var measured = map[string]measurement{
 	"LimitOnUnreplacedMachines/scaler":   {60, counts{briefTrial: 9, agedUnseen: 1}},
 }
 
-// capOfOtherLimits is the number of stories in 1,000 that may meet a limit which loses neither work nor data.
-const capOfOtherLimits = 200
+// A limit that loses neither work nor data has only a cap, which is a number of stories in 1,000 too. Half of the tasks with a bound
+// meet a hindered service, and a fifth of the switchovers a presumed spec.
+const usualCap = 100
+
+var unusualCaps = map[limit]int{hinderedService: 550, presumedSpec: 250}
 
 // caps has the number of stories in 1,000 that may meet a loss in any test, however short its measured run was.
 var caps = map[limit]int{

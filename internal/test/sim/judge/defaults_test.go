@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning"
@@ -131,7 +130,28 @@ func TestProp_LimitOnUnreplacedMachines(t *testing.T) {
 	}
 }
 
-// A network cut holds up the drain of a rollout, and costs another node, which returns afterwards.
+// A network cut holds up the drain of a rollout, and costs another node, which returns afterwards. The rollout follows
+// a halt, so its canary is not all that limits it.
 func TestANodeThatReturnsDoesNotWidenTheBudget(t *testing.T) {
-	assert.Empty(t, play(t, withoutSettings(homeStories).Example(1381099), nil).counts)
+	slot := func(w *world, index int) *machine {
+		return w.machines[slices.IndexFunc(w.machines, func(m *machine) bool { return m.index == index })]
+	}
+	hasRecovered := func(w *world) bool {
+		works := func(m *machine) bool {
+			return m.takesJobs() && m.image.flaw == sound && w.now-m.createdAt > provingTime
+		}
+		return w.groups[0].image.halted && w.groups[0].count(works) == 3
+	}
+	drill{
+		story: groupOf(3).with(func(s *story) { s.groups[0].Rollout = defaultRollout }),
+		steps: []step{
+			{incident: "image that crashes"},
+			within(3*time.Hour, "return to the fallback", hasRecovered),
+			until("long job in the first slot", func(w *world) bool { return slot(w, 0).busyUntil > w.now+5*time.Minute }),
+			{incident: "good image"},
+			{wait: 3 * time.Minute, incident: "network cut", pick: 2, lasts: longestCut}, // of every second slot
+			until("two nodes that leave", func(w *world) bool { return slot(w, 0).leaving && slot(w, 2).leaving }),
+			until("return of the second", func(w *world) bool { return w.hasReturned(slot(w, 2)) }),
+		},
+	}.play(t)
 }

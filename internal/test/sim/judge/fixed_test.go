@@ -29,18 +29,13 @@ var knownResults = map[string]results{
 	"Clusters/drawn":       {100002: {slowCommand}, 100003: {slowCommand}, 100004: {slowCommand}},
 	"Doubts":               {100017: {copyOfIdleRun}, 100018: {slowCommand}},
 	"FailingAgents":        {100004: {briefTrial, agedUnseen}},
+	"Founders":             {100006: {slowCommand}},
 	"JobService":           {100011: {briefTrial}},
 	"JobThatEndsEachAgent": {100002: {briefTrial}},
 	"NamedAgents":          {100005: {briefTrial}},
 	"Reserve/pool":         {100002: {briefTrial}, 100007: {briefTrial}},
 	"Reserve/scaler":       {100003: {briefTrial}},
 	"Tasks/drawn":          {100012: {slowCommand}},
-
-	// In 100001, a quorum gets a count of 0 while it boots, and must not return as if it had served.
-	"WorkersThatNeedAHead/drawn": {100001: nil},
-
-	// In 100036, a founder is silent before any check has passed, and has to keep its disk.
-	"Founders": {100006: {slowCommand}, 100036: nil},
 
 	// These short forms play a single story, so it has to be one without a loss.
 	"Images/pool/flaky":         {100002: nil},

@@ -45,6 +45,12 @@ var headDrills = []drill{
 		shows: []incident{jobAtCountZero},
 	},
 	{
+		name:  "a count of 0 while a quorum boots",
+		story: workersOf(quorumRole, schedulerSetting{drain: closes, head: &headSetting{}}).with(warmUpOf(0), func(s *story) { s.abrupt = false }),
+		steps: []step{until("boot of the quorum", func(w *world) bool { return len(w.heads) == 3 }), {incident: "count of 0", lasts: 8 * time.Minute}},
+		shows: []incident{foundedDatabase},
+	},
+	{
 		name:  "a head that restarts in place",
 		story: workersOf(headRole, schedulerSetting{drain: closes, head: &headSetting{maxExits: 1, exitsAlone: true}}),
 		steps: []step{{incident: "head that restarts in place"}, {wait: 5 * time.Minute, incident: "cancel all"}},

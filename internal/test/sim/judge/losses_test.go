@@ -5,6 +5,7 @@
 package judge
 
 import (
+	"cmp"
 	"maps"
 	"math"
 	"os"
@@ -88,7 +89,7 @@ func logBeta(a, b float64) float64 {
 func (s sample) judgeLimits(m measurement, met counts) {
 	s.t.Helper()
 	for _, l := range slices.Sorted(maps.Keys(met)) {
-		ceiling := mostExpected(capOfOtherLimits, 1000, s.runs)
+		ceiling := mostExpected(cmp.Or(unusualCaps[l], usualCap), 1000, s.runs)
 		if l.hasKnownResults() {
 			ceiling = m.ceiling(l, s.runs)
 		}

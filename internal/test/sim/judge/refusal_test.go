@@ -53,6 +53,3 @@ func (w *world) refuses(m *machine) bool {
 	}
 	return true
 }
-
-// connects reports whether the agent of a machine can reach the job system.
-func (m *machine) connects() bool { return m.image.flaw.connects() && !m.refused }

@@ -35,6 +35,7 @@ type cost int
 
 const (
 	// waiting counts the minutes in which a job waits although Max has room, a group lacks a working machine, or a task its result.
+	// It leaves out those in which the service could rent nothing, because they follow from the story.
 	waiting cost = iota
 	// billing counts the minutes in which a machine is billed, and is neither at work nor wanted as a warm one. The rest of
 	// the bill follows from the story, and would only hide a change.
@@ -87,15 +88,27 @@ func (w *world) countMinute() {
 			spent[billing]++
 		}
 	}
+	waiters := 0
 	for _, g := range w.groups {
 		useful, lacking := w.useOf(g)
 		spent[billing] -= useful
-		spent[waiting] += lacking
+		waiters += lacking
 	}
 	if n := w.neighbor; n != nil {
 		spent[billing] -= w.usefulForJobs(n.group)
-		spent[waiting] += min(n.waitingJobs(), w.pool.Max-n.count(w.busy))
+		waiters += min(n.waitingJobs(), w.pool.Max-n.count(w.busy))
 	}
+	if w.machinesAreToBeHad() {
+		spent[waiting] += waiters
+	}
+}
+
+// machinesAreToBeHad reports whether the service could learn that it needs a machine, and rent one that joins.
+func (w *world) machinesAreToBeHad() bool {
+	isHindered := slices.ContainsFunc([]spell{paused, pausedAll, soldOut, lockedOut, networkCut, groupRemoved}, w.during)
+	isAtQuota := w.during(atQuota) && len(w.machines) >= w.quota
+	isRefused := slices.ContainsFunc(w.groups, func(g *group) bool { return g.image.flaw == refused })
+	return w.serves() && w.systemWorks() && !isHindered && !isAtQuota && !isRefused
 }
 
 // useOf returns how many machines of a group are useful at present, and how many of its machines or jobs have to wait.

@@ -55,7 +55,8 @@ type reserveStanding struct {
 	refusedAt  time.Duration // in uptime; when its start last found no capacity
 	ranUnasked bool
 
-	enrolled bool // Enroll was called for it
+	isDropped bool // a process without a reserve has found it, and has to give it up once its store works
+	enrolled  bool // Enroll was called for it
 }
 
 // reserveLedger is what the verdict needs to know about the reserve of a group.
@@ -159,7 +160,11 @@ func (w *world) noteTakeover() {
 			w.setErrand(m, abandoned)
 		case m.errand != inService && w.pool.Reserve == 0:
 			w.verdict.seen[droppedStopped]++
+			m.isDropped = m.isDropped || m.errand != abandoned
 			w.setErrand(m, abandoned)
+		case m.isDropped && !m.leaving: // that may not have been stored
+			m.isDropped, m.mayBeLost = false, true
+			w.setErrand(m, inReserve)
 		case m.errand == toStart: // it gets its time anew
 			w.setErrand(m, inReserve)
 		}

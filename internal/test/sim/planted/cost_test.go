@@ -13,7 +13,7 @@ const (
 var (
 	groupCostBugs = []judgedBug{
 		{bug{"the tolerance of a sick machine is doubled", "controller_defaults.go",
-			"ToleranceSeconds: int(math.Ceil(", "ToleranceSeconds: 2 * int(math.Ceil("}, moreWaiting},
+			"ToleranceSeconds: int(math.Ceil(", "ToleranceSeconds: 2 * int(math.Ceil("}, "the total of waiting-p90 has risen"},
 	}
 	poolCostBugs = []judgedBug{
 		{bug{"a spare machine is billed for an hour too long", "internal/scaling/sizing/spare.go",

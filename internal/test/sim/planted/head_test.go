@@ -16,9 +16,6 @@ var headBugs = []judgedBug{
 	{bug{"a head waits for nobody", "members/relations.go",
 		"if working != nil || isRemoving", "if false && isRemoving"},
 		"jobs killed"},
-	{bug{"a count of 0 is an ordinary drain", "members/relations.go",
-		"return isEmptied &&", "return false && isEmptied &&"},
-		"jobs killed"},
 	{bug{"an exit counts during an outage", "agents/restart.go",
 		"order: orderExcuse, pause: c.Interval", "order: orderExit, pause: c.Interval"},
 		"machines failed before MaxExits"},
@@ -36,6 +33,14 @@ var headBugs = []judgedBug{
 		"this step does not apply: machine with the new image"},
 }
 
+// maskedHeadBugs kill no job in the drills, because a head that works also waits in a planned change.
+var maskedHeadBugs = []testedBug{
+	{bug{"a count of 0 is an ordinary drain", "members/relations.go",
+		"return isEmptied &&", "return false && isEmptied &&"},
+		"./internal/test/blackbox/members/together", "TestABrokerThatGoesWaitsForTheJobsAndTheirRemoval"},
+}
+
 func TestHeadBugsAreFound(t *testing.T) {
+	findByTests(t, maskedHeadBugs)
 	findByJudge(t, "^TestProp_WorkersThatNeedAHead$/drills|^TestWorkersFollowTheirHeadSoon$", "planted bugs of workers with a head that the judge finds", headBugs)
 }

@@ -16,15 +16,11 @@ import (
 // lossBugs make a known loss more frequent. That loss is no offence, so the judge has to notice it by its bounds.
 var lossBugs = []struct {
 	bug
-	test, loss     string
-	exceedsCeiling bool // the loss becomes so frequent that the ceiling of the full form finds it too
+	test, loss string
 }{
-	{bug{"a silent founder loses its disk although no majority reports", "members/internal/quorum/census.go",
-		"reporting > q.Slots/2 &&", "reporting >= 0 &&"},
-		"^TestProp_Founders$", "a quorum's data is given up if no member has ever passed a check", false},
 	{bug{"an image is never halted", "decide_fallback.go",
 		"return r.canHalt(g) && int64(r.failureCount) >=", "return false && int64(r.failureCount) >="},
-		"^TestProp_Images$/^fixed$/^short-lived$", "a bad image is not halted within six hours", true},
+		"^TestProp_Images$/^fixed$/^short-lived$", "a bad image is not halted within six hours"},
 }
 
 // TestLossBugsAreFound only checks in its short form that the bugs apply to the source.
@@ -53,9 +49,7 @@ func TestLossBugsAreFound(t *testing.T) {
 				}
 			}
 			requireFailure("has a loss that fixed_test.go does not list: " + b.loss)
-			if b.exceedsCeiling {
-				requireFailure("runs that allow that "+b.loss+" is ", "-verify")
-			}
+			requireFailure("runs that allow that "+b.loss+" is ", "-verify")
 			found++
 		})
 	}

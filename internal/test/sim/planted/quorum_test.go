@@ -39,12 +39,16 @@ var quorumBugs = []judgedBug{
 		"majorities of disks destroyed"},
 }
 
-// maskedBugs cause no offence in the drills, because a second safeguard keeps the disk. So each has a test of its own.
+// maskedBugs cause no offence in the drills, mostly because a second safeguard keeps the disk. So each has a test of its own.
 var maskedBugs = []testedBug{
 	// The disks are counted again before SIGTERM.
 	{bug{"a sick member leaves one less than a majority", "members/internal/quorum/stage.go",
 		"case c.steady < c.majority:", "case c.steady < c.majority-1:"},
 		"./members/internal/quorum", "TestAMemberLeavesOnlyIfTheOthersCanSpareIt"},
+	// The loss of founders that have never passed a check is a known one, and few stories meet it.
+	{bug{"a silent founder loses its disk although no majority reports", "members/internal/quorum/census.go",
+		"reporting > q.Slots/2 &&", "reporting >= 0 &&"},
+		"./members", "TestSilentFoundersKeepTheirDisksWhenTheirBootsTimeOut"},
 	// The record of each machine also says that it has data.
 	{bug{"a program without a group forgets that it is retained", "driver_data.go",
 		"range stored.Retained {", "range stored.Retained[:0] {"},
