@@ -65,11 +65,11 @@ var plantedBreaks = []struct {
 	complaint string
 }{
 	{"go/pool", edit{"pool/example_test.go", "// Output:\n", "// Output:\n\t// planted\n"}, "want:\nplanted"},
-	{"go/examples/dbaas", edit{"examples/dbaas/restore.go", "m.Apply(", "m.Planted("}, "m.Planted undefined"},
+	{"go/examples/dbaas", edit{"examples/dbaas/restore.go", "m.Adopt(", "m.Planted("}, "m.Planted undefined"},
 	{"go/examples/host", edit{"examples/host/main.go", "func main() {", `func main() { log.Fatal("planted")`}, "planted"},
 	{"go/docs/start.md", edit{"docs/start.md", "boltstore.OpenWait(", "boltstore.Planted("}, "undefined: boltstore.Planted"},
 	{"fragment/docs/capacity.md", edit{"docs/capacity.md", "KeepStandIns:", "Planted:"}, "unknown field Planted"},
-	{"file/docs/web.md", edit{"docs/web.md", "changeInTurn: true", "planted: true"}, "planted: is not a known key"},
+	{"file/docs/web.md", edit{"docs/web.md", "changeCommand:", "planted:"}, "planted: is not a known key"},
 	{"file/docs/tasks.md", edit{"docs/tasks.md", "maxDuration:", "keepFor:"}, "maxDuration"},
 	{"file/docs/queues.md", edit{"docs/queues.md", `"waiting": 7`, `"waiting": "planted"`}, "the job system"},
 	{"command/status -planted", edit{commandsFile, "status -check\n", "status -planted\n"}, "-planted"},

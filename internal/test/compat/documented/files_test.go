@@ -31,6 +31,9 @@ home: {url: "https://10.0.0.5:8443"}
 providers: {here: {local: {}}}
 `
 
+// plainGroup completes an excerpt that has only keys of a group.
+const plainGroup = "groups:\n  web:\n    count: 1\n    command: serve\n    "
+
 // fileSubjects returns the files of provisiond init, and those of the pages. An excerpt replaces the groups of the last
 // whole file on its page.
 func fileSubjects(release docs, provisiond string) (subjects []subject) {
@@ -42,6 +45,9 @@ func fileSubjects(release docs, provisiond string) (subjects []subject) {
 	heads := map[string]string{}
 	for _, b := range release.blocks("yaml") {
 		text := b.text
+		if !strings.Contains("\n"+text, "\ngroups:") {
+			text = plainGroup + strings.ReplaceAll(strings.TrimSpace(text), "\n", "\n    ") + "\n"
+		}
 		if strings.Contains("\n"+text, "\nrun:") {
 			heads[b.page], _, _ = strings.Cut(text, "\ngroups:")
 		} else if head, ok := heads[b.page]; ok {

@@ -61,7 +61,7 @@ var pageVariables = map[string]string{
 	"docs/capacity.md":            "gpu provisioning.NodeGroupSpec",
 	"docs/embedding.md": `listener net.Listener, certificate *tls.Config,
 		reconcile func(context.Context, provisioning.EffectBackend, provisioning.Store, provisioning.ClusterShape) (bool, int, time.Time, error)`,
-	"docs/fleet.md":              "admit func(context.Context, string, clusters.Spec, map[string]clusters.Spec) error, logger *slog.Logger",
+	"docs/manager.md":            "admit func(context.Context, string, clusters.Spec, map[string]clusters.Spec) error, logger *slog.Logger",
 	"docs/jobs.md":               "system agents.System",
 	"examples/runners/README.md": "secret []byte, s struct{ backend *phonehome.Backend }",
 }
@@ -85,6 +85,9 @@ type Provider struct {
 }`,
 }
 
+// operatorPage has only excerpts of examples/operator, which is compiled as a whole.
+const operatorPage = "docs/kubernetes.md"
+
 // fragmentSubjects leaves out the blocks that are part of a page's program, or that mirror a frozen file.
 func fragmentSubjects(release docs, module string) (subjects []subject) {
 	var covered []block
@@ -95,7 +98,7 @@ func fragmentSubjects(release docs, module string) (subjects []subject) {
 	for _, b := range release.blocks("go") {
 		mark := strings.Fields(b.mark)
 		isMirror := len(mark) > 1 && (mark[0] == "example:" || mark[0] == "func:" && release[mark[1]] != nil)
-		if !isMirror && !slices.Contains(covered, b) {
+		if !isMirror && b.page != operatorPage && !slices.Contains(covered, b) {
 			subjects = append(subjects, subject{"fragment/" + b.String(), []string{b.page}, func(t *testing.T) error { return checker.check(t, b) }})
 		}
 	}
