@@ -161,3 +161,35 @@ func TestPlantedInFormat5(t *testing.T) {
 		)
 	})
 }
+
+func TestPlantedInKube(t *testing.T) {
+	const secretStore = "contrib/kube/internal/secretstore"
+	t.Run("first", func(t *testing.T) {
+		planted.CheckTogether(t,
+			planted.Break{
+				Name: "finalizer", Dir: "contrib/kube", Old: `prefix + "machines"`, New: `prefix + "fleet"`,
+				Run: "TestKube", Prints: `the fleet is still there`,
+			},
+			planted.Break{
+				Name: "witness", Dir: secretStore, Old: `swactor.io/witness"`, New: `swactor.io/reached"`,
+				Run: "TestKube", Prints: `the witness shows that the head has gone back`,
+			},
+			planted.Break{
+				Name: "kind", Dir: secretStore, Old: `swactor.io/kind"`, New: `swactor.io/type"`,
+				Run: "TestKube", Prints: `the store is refused to another kind`,
+			},
+		)
+	})
+	t.Run("second", func(t *testing.T) {
+		planted.CheckTogether(t,
+			planted.Break{
+				Name: "run", Dir: "contrib/kube", Old: `prefix + "run"`, New: `prefix + "cluster"`,
+				Run: "TestKube", Prints: `the annotation leads to the machines of the run`,
+			},
+			planted.Break{
+				Name: "owner", Dir: "contrib/kube", Old: `prefix + "owner"`, New: `prefix + "holder"`,
+				Run: "TestKube", Prints: `the annotation shows that the object is a copy`,
+			},
+		)
+	})
+}
