@@ -47,6 +47,7 @@ func subjectsOf(t *testing.T, release docs, provisiond string) []subject {
 	subjects := slices.Concat(
 		packageSubjects(release, module),
 		pageProgramSubjects(release, module),
+		operatorSubjects(release, module),
 		fragmentSubjects(release, module),
 		fileSubjects(release, provisiond),
 		commandSubjects(release, provisiond),
@@ -68,6 +69,7 @@ var plantedBreaks = []struct {
 	{"go/examples/dbaas", edit{"examples/dbaas/restore.go", "m.Adopt(", "m.Planted("}, "m.Planted undefined"},
 	{"go/examples/host", edit{"examples/host/main.go", "func main() {", `func main() { log.Fatal("planted")`}, "planted"},
 	{"go/docs/start.md", edit{"docs/start.md", "boltstore.OpenWait(", "boltstore.Planted("}, "undefined: boltstore.Planted"},
+	{"go/docs/kubernetes.md", edit{operatorPage, "leader.Kill()", "leader.Planted()"}, "leader.Planted undefined"},
 	{"fragment/docs/capacity.md", edit{"docs/capacity.md", "KeepStandIns:", "Planted:"}, "unknown field Planted"},
 	{"file/docs/web.md", edit{"docs/web.md", "changeCommand:", "planted:"}, "planted: is not a known key"},
 	{"file/docs/tasks.md", edit{"docs/tasks.md", "maxDuration:", "keepFor:"}, "maxDuration"},

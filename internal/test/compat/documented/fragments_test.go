@@ -85,10 +85,7 @@ type Provider struct {
 }`,
 }
 
-// operatorPage has only excerpts of examples/operator, which is compiled as a whole.
-const operatorPage = "docs/kubernetes.md"
-
-// fragmentSubjects leaves out the blocks that are part of a page's program, or that mirror a frozen file.
+// fragmentSubjects leaves out the blocks that are part of a page's program or of the operator, or that mirror a frozen file.
 func fragmentSubjects(release docs, module string) (subjects []subject) {
 	var covered []block
 	for _, program := range pagePrograms(release) {

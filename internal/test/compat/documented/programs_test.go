@@ -158,3 +158,48 @@ func pageProgramSubjects(release docs, module string) (subjects []subject) {
 	}
 	return subjects
 }
+
+// operatorPage has excerpts of examples/operator and of its test.
+const operatorPage = "docs/kubernetes.md"
+
+// operatorTestHead has the imports that the page leaves out.
+const operatorTestHead = `package main
+
+import (
+	"context"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	ctrl "sigs.k8s.io/controller-runtime"
+
+	"github.com/swactor/provisioning/contrib/kube"
+	"github.com/swactor/provisioning/contrib/kube/kubetest"
+	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/members/memberstest"
+)
+`
+
+// operatorSubjects compiles each block of the page as a test of the example, unless the example has all its paragraphs.
+func operatorSubjects(release docs, module string) (subjects []subject) {
+	sources := release.names(`^examples/operator/\w+\.go$`)
+	isNew := func(paragraph string) bool {
+		return !slices.ContainsFunc(sources, func(name string) bool { return strings.Contains(release.text(name), paragraph) })
+	}
+	for _, b := range release.blocks("go") {
+		if b.page != operatorPage || !slices.ContainsFunc(strings.Split(b.text, "\n\n"), isNew) {
+			continue
+		}
+		subjects = append(subjects, subject{"go/" + b.String(), append([]string{b.page}, sources...), func(t *testing.T) error {
+			dir := filepath.Join(module, fmt.Sprint("operator", b.line))
+			for _, name := range sources {
+				writeFile(t, filepath.Join(dir, path.Base(name)), release.text(name))
+			}
+			writeFile(t, filepath.Join(dir, "page_test.go"), operatorTestHead+b.text)
+			return compile(t, dir)
+		}})
+	}
+	return subjects
+}
