@@ -52,6 +52,7 @@ func TestScript_OnlyAnExitBeforeTheDeadlineIsAResult(t *testing.T) {
 			eachShellWith(t, Commands{Command: rankOf(":")}, func(t *testing.T, r *rig) {
 				r.beginRound()
 				r.answer("order=wait\n"+inRound+"swactor_left="+left+"\n", false)
+				r.answer("order=wait\n"+inRound+"swactor_left=keep\n", false) // each further answer would move the deadline
 				r.write("status", "0")
 				r.await("running", "")
 				r.answer("order=wait\n"+inRound+"swactor_left=-60\n", false)
