@@ -79,12 +79,12 @@ func (p *planner) misses(s *slot) bool {
 		// An unproven machine may never take a job, so its places cannot replace those of a working one.
 		return p.need() > 0 || s.unproven && p.demand.Hidden || !s.unproven && p.have.free-p.have.promised < p.wanted()
 	case doubtful:
-		// It stays while a machine is needed, because its successor would probably fare no better.
+		// It stays while the jobs or a rollout need a machine, because its successor would probably fare no better.
 		// A successor would if another machine has booted meanwhile, or if there is no room for it. That
 		// says nothing against an overdue create, though: where all creates are slow, it is nearly done.
 		overtaken := s.late && s.bootSince.Before(p.bootedAt)
 		blocks := s.condemned && p.jobsLackRoom() && !p.mustAsk(s)
-		needed := p.rents()
+		needed := p.startsWanted()
 		if s.condemned { // it is billed in full, so it does not stay for the reserve
 			needed = p.need()
 		}

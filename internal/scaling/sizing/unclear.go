@@ -62,5 +62,5 @@ func (g *Group) followCreate(s *slot, next *Node) {
 // isSuperseded reports whether other slots have got the machines for which a missing one was meant. If it stayed
 // until those are ready, it could rent again meanwhile.
 func (p *planner) isSuperseded(s *slot) bool {
-	return s.missing && p.have.Starting-p.have.unrented >= p.rents()
+	return s.missing && p.have.Starting-p.have.unrented >= p.startsWanted()
 }
