@@ -60,7 +60,8 @@ func (w *world) mustHaveHalted(image *image, g *group) bool {
 		return false
 	}
 	limit := haltAfter + g.spec.Count + g.surge() // all machines that were rented before the halt fail, too
-	if w.accepts(deathsInWaves, image.flaw == diesLate && image.failures >= limit) {
+	worksAtFirst := image.flaw == diesLate || image.flaw == agentsHang
+	if w.accepts(deathsInWaves, worksAtFirst && image.failures >= limit) {
 		limit = max(limit, haltAfter*(g.spec.Count+g.surge()))
 	}
 	limit += w.largestReserve // a stopped machine takes a failure off until it is started and fails too
