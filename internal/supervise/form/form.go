@@ -67,16 +67,19 @@ func read(f Form, body io.Reader) (Form, error) {
 	hasEscapes := strings.Contains(text, "%") || strings.Contains(text, "+")
 	for text != "" {
 		var pair string
-		if pair, text = cut(text, '&'); pair == "" {
+		pair, text = cut(text, '&')
+		if pair == "" {
 			continue
 		}
 		name, value := cut(pair, '=')
 		if hasEscapes {
 			var err error
-			if name, err = url.QueryUnescape(name); err != nil {
+			name, err = url.QueryUnescape(name)
+			if err != nil {
 				return nil, err
 			}
-			if value, err = url.QueryUnescape(value); err != nil {
+			value, err = url.QueryUnescape(value)
+			if err != nil {
 				return nil, err
 			}
 		}

@@ -76,10 +76,12 @@ func (l *Loop) BeginBoot() {
 
 // Recall continues where an earlier boot has ended. group is that of the machine.
 func (l *Loop) Recall(group string) {
-	if l.Rebooted = l.Started; !l.Started {
+	l.Rebooted = l.Started
+	if !l.Started {
 		return
 	}
-	if l.cause = choose(l.Round != "", "reboot", ""); l.isDone {
+	l.cause = choose(l.Round != "", "reboot", "")
+	if l.isDone {
 		l.Exits, l.cause, l.Health = 1, "exit", Failed
 	}
 	l.recallList(group)
@@ -124,10 +126,13 @@ func hostsVariable(group string) string {
 
 // BeginPass sets Due, and begins an interval if the last one is over.
 func (l *Loop) BeginPass(now time.Duration) {
-	if l.Due = now >= l.intervalEndsAt; !l.Due {
+	l.Due = now >= l.intervalEndsAt
+	if !l.Due {
 		return
 	}
-	if l.intervalEndsAt = now + Interval; !l.Told.Has("version") && !l.Started && l.hurried < hurriedTries && !l.IsEarlier {
+	l.intervalEndsAt = now + Interval
+	awaitsFirstList := !l.Told.Has("version") && !l.Started
+	if awaitsFirstList && l.hurried < hurriedTries && !l.IsEarlier {
 		l.hurried, l.intervalEndsAt = l.hurried+1, now+time.Second
 	}
 	l.Tick()
@@ -144,11 +149,20 @@ func (l *Loop) NextPass(now time.Duration) time.Duration {
 
 // MayHold reports whether the next report has a ticket. The script goes on with the last answer while the service holds it.
 func (l *Loop) MayHold() bool {
-	return !l.roused && !l.IsStopping && l.Ticket() != "" && l.Have == l.Told["version"]
+	if l.roused || l.IsStopping {
+		return false
+	}
+	return l.Ticket() != "" && l.Have == l.Told["version"]
 }
 
 func (l *Loop) hasNews() bool {
-	return !l.IsEarlier && l.extras < maxExtras && (l.condition() != l.reported || l.roused || l.MayHold() && l.held != l.Ticket())
+	if l.IsEarlier || l.extras >= maxExtras {
+		return false
+	}
+	if l.roused || l.condition() != l.reported {
+		return true
+	}
+	return l.MayHold() && l.held != l.Ticket()
 }
 
 // BeginReport reports whether this pass has a report.
@@ -188,7 +202,8 @@ func (l *Loop) Rouse() { l.roused = true }
 // Hear takes the answer to a report that was not held, and returns false if that is missing or cut off.
 func (l *Loop) Hear(answer string, now time.Duration) bool {
 	hadData := l.HasData
-	if l.roused = false; !l.State.Hear(answer) {
+	l.roused = false
+	if !l.State.Hear(answer) {
 		return false
 	}
 	if l.IsEarlier {

@@ -28,7 +28,8 @@ func (l *Loop) BeginChange() bool {
 
 // FinishChange takes the result of the change command.
 func (l *Loop) FinishChange(succeeded bool, output string) {
-	if l.changerRuns = false; !succeeded {
+	l.changerRuns = false
+	if !succeeded {
 		l.FailChange(output)
 		return
 	}
@@ -43,12 +44,14 @@ func (l *Loop) HasTurn() bool { return l.Told.Has("swactor_leave") }
 func (l *Loop) BeginHandover() bool {
 	switch {
 	case !l.HasTurn():
-		if l.overtaken = true; l.Handover == HandoverDone {
+		l.overtaken = true
+		if l.Handover == HandoverDone {
 			l.Handover = HandoverIdle
 		}
 	case !l.runsCommand(), l.leaverRuns, l.Handover == HandoverDone:
 	case l.Due || l.Handover != HandoverFailed:
-		if l.leaverRuns, l.overtaken = true, false; l.Handover != HandoverFailed {
+		l.leaverRuns, l.overtaken = true, false
+		if l.Handover != HandoverFailed {
 			l.Handover = HandoverRunning
 		}
 		return true
@@ -84,7 +87,8 @@ func (l *Loop) ProgramToFetch() string {
 
 // TakeHooks follows the fetch of a program. Once the command has been started, its health check counts only after TakeCheck.
 func (l *Loop) TakeHooks(digest string) {
-	if l.HooksOf, l.FailedFetches = digest, 0; !l.Started {
+	l.HooksOf, l.FailedFetches = digest, 0
+	if !l.Started {
 		l.TakeCheck()
 	}
 	if !l.changerRuns { // a change command that has failed need not wait for the next interval

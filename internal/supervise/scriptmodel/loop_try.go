@@ -79,7 +79,8 @@ func (l *Loop) Start(now time.Duration, setsUp bool) {
 	}
 	l.State.Start()
 	l.starts, l.cause, l.isDone = l.starts+1, "", false
-	if l.SetsUp, l.isUnready, l.Probes = setsUp, setsUp, !l.IsEarlier; !setsUp {
+	l.SetsUp, l.isUnready, l.Probes = setsUp, setsUp, !l.IsEarlier
+	if !setsUp {
 		l.beginChecks(now)
 	}
 }
