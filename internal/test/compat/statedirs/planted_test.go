@@ -47,6 +47,7 @@ func TestPlantedInNewFiles(t *testing.T) {
 			{Name: "images", Dir: fleet, Old: `"provisiond/images"`, New: `"provisiond/pinned"`, Run: choices, Prints: `no available AMI`},
 			{Name: "tryout-identity", Dir: statedir, Old: `= "check" `, New: `= "tryout" `, Run: tryout, Prints: `"teardown -yes" exits with`},
 			{Name: "place-in-git", Dir: statedir, Old: `shelfName = "provisiond"`, New: `shelfName = "fleets"`, Run: renamedRun, Prints: `"check" exits with 0, want 1`},
+			{Name: "link-port", Dir: "cmd/provisiond/internal/config", Old: "127.0.0.1:8481", New: "127.0.0.1:8482", Run: "TestStopped/0b19f77b-link", Prints: `"reload" exits with 1, want 0`},
 		},
 	} {
 		for i := range breaks {

@@ -1,12 +1,13 @@
 //go:build linux
 
-// This file has the fixtures that a command reads while no service runs. Each keeps a machine from being forgotten, and has no tape.
+// This file has the fixtures that need no running machine, and so have no tape. Each keeps machines from being forgotten or cut off.
 
 package statedirs
 
 import (
 	"maps"
 	"os"
+	"regexp"
 	"slices"
 	"testing"
 
@@ -26,11 +27,12 @@ type stoppedScenario struct {
 var stoppedScenarios = map[string]stoppedScenario{
 	"tryout":      {func(l *lab) { l.identityDir = "check" }, tryoutFile, killTryout, endTryout},
 	"renamed-run": {func(l *lab) { l.state = l.dir + "/.git/provisiond/provisiond.state" }, postgresFile, runOnPostgres, refuseNewName},
+	"link":        {func(*lab) {}, linkFile, runViaSSH, spellOutURL},
 }
 
 // stoppedFixtures has those scenarios for each release.
 var stoppedFixtures = map[string][]string{
-	"0b19f77b": {"tryout", "renamed-run"},
+	"0b19f77b": {"tryout", "renamed-run", "link"},
 }
 
 func TestStopped(t *testing.T) {
@@ -111,4 +113,28 @@ func refuseNewName(l *lab) {
 	l.expect(1, "check")
 	must(l.t, os.Remove(l.state+"/run"))
 	l.expect(0, "check")
+}
+
+// linkFile asks for no machine, because that would dial a fixed port of this computer.
+const linkFile = localProvider + `groups:
+  web: {count: 0, command: [member]}
+`
+
+// runViaSSH leaves home.url to its default, and keeps the URL that the service logs for its machines in the file "url".
+func runViaSSH(l *lab) {
+	l.edit(`url: "https://`+homeHost+homePort+`"`, "via: ssh")
+	l.start()
+	l.kill()
+	url := regexp.MustCompile(`https://127\.0\.0\.1:\d+`).FindString(l.read("log"))
+	l.assert(url != "", "the log names the URL of the machines")
+	l.write("url", url)
+}
+
+// spellOutURL expects that the default is still the URL of the release, because a reload refuses any other.
+func spellOutURL(l *lab) {
+	l.start()
+	l.edit("via: ssh", `via: ssh, url: "`+l.read("url")+`"`)
+	l.expect(0, "reload")
+	l.edit(l.read("url"), "https://127.0.0.1"+homePort)
+	l.expect(1, "reload")
 }

@@ -4,6 +4,7 @@ package stores
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -52,6 +53,9 @@ func (c *commands) exec(ctx context.Context, process *memberstest.Process) int {
 	case succeeds:
 		return 0
 	case fails:
+		return 1
+	case complains:
+		fmt.Fprintln(process, complaint)
 		return 1
 	}
 	c.mu.Lock()

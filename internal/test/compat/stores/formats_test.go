@@ -22,7 +22,6 @@ var fixturePlaces = []struct{ dir, ending string }{
 	{"testdata/*", ""},
 	{"labels/testdata/*", ""},
 	{"../statedirs/testdata", ".tar.*"},
-	{"../../../..", ""},
 }
 
 func TestEachFormatHasAFixture(t *testing.T) {
@@ -50,11 +49,19 @@ func TestEachFormatHasAFixture(t *testing.T) {
 	}
 }
 
+// hasFixtureFile also takes a path from the root of the repository, but only one that leads into a directory testdata. An ordinary
+// test is no fixture, because it is edited together with the code.
 func hasFixtureFile(t *testing.T, pattern string) bool {
-	return pattern != "" && slices.ContainsFunc(fixturePlaces, func(place struct{ dir, ending string }) bool {
-		found, err := filepath.Glob(filepath.Join(place.dir, pattern+place.ending))
+	exists := func(dir, pattern string) bool {
+		found, err := filepath.Glob(filepath.Join(dir, pattern))
 		fixture.Must(t, err)
 		return len(found) > 0
+	}
+	if strings.Contains(pattern, "/testdata/") {
+		return exists("../../../..", pattern)
+	}
+	return pattern != "" && slices.ContainsFunc(fixturePlaces, func(place struct{ dir, ending string }) bool {
+		return exists(place.dir, pattern+place.ending)
 	})
 }
 

@@ -22,6 +22,7 @@ const (
 	succeeds           = "succeed"
 	succeedsOnce       = "succeed-once"
 	fails              = "fail"
+	complains          = "complain-and-fail"
 	secondIsDone       = "succeed-on-w-1"
 	secondFailsOnce    = "fail-once-on-w-1"
 	needsDatabase      = "exit-without-database"

@@ -184,12 +184,17 @@ func troubleSetups(w *world) {
 func explainSetups(w *world) {
 	w.wait(2 * time.Minute)
 	for name, pattern := range map[string]string{"slow": "setup has not finished", "failed": "setup has exited|exited .* in its setup", "waived": "setup .* (undo|rollback)"} {
-		answer := httptest.NewRecorder()
-		request := httptest.NewRequest(http.MethodGet, "http://localhost/cluster="+name+"/status.json", nil)
-		status.ClustersHandler(w.manager(), 0).ServeHTTP(answer, request)
-		page := answer.Body.Bytes()
-		w.assert(regexp.MustCompile(pattern).Match(page), fmt.Sprintf("the status of %s has %q: %s", name, pattern, page))
+		w.expectInStatus(name, pattern)
 	}
+}
+
+func (w *world) expectInStatus(cluster, pattern string) {
+	w.t.Helper()
+	answer := httptest.NewRecorder()
+	request := httptest.NewRequest(http.MethodGet, "http://localhost/cluster="+cluster+"/status.json", nil)
+	status.ClustersHandler(w.manager(), 0).ServeHTTP(answer, request)
+	page := answer.Body.Bytes()
+	w.assert(regexp.MustCompile(pattern).Match(page), fmt.Sprintf("the status of %s has %q: %s", cluster, pattern, page))
 }
 
 // resumeInSilence ends a restore while no machine is heard. The next process then finds a command that the backup lacks.

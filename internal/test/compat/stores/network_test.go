@@ -21,6 +21,7 @@ import (
 
 const (
 	formType       = "application/x-www-form-urlencoded"
+	membersPath    = "/home/members"
 	reportInterval = 5 * time.Second
 )
 
@@ -104,6 +105,19 @@ func (n *network) hasTold(line string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.told[line]
+}
+
+// toldValues returns the values that the answers to stand-ins have given to a variable, in order and without quotes.
+func (n *network) toldValues(variable string) (values []string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for line := range n.told {
+		if value, isOfVariable := strings.CutPrefix(line, variable+"="); isOfVariable {
+			values = append(values, strings.Trim(value, "'"))
+		}
+	}
+	slices.Sort(values)
+	return values
 }
 
 // standIn repeats the reports of a machine until that is destroyed, or the test ends. It notes what would disturb a real one.

@@ -162,6 +162,50 @@ func TestPlantedInFormat5(t *testing.T) {
 	})
 }
 
+func TestPlantedInScripts(t *testing.T) {
+	const group, scripts, keptMachine = "members/internal/group", "members/scripts", "TestKeptMachine/0b19f77b/"
+	t.Run("first", func(t *testing.T) {
+		planted.CheckTogether(t,
+			planted.Break{
+				Name: "change_output", Dir: "members", Old: `"change_output"`, New: `"change_log"`,
+				Run: actionsOf("failing-hook"), Prints: `the status of shop has "the template is broken"`,
+			},
+			planted.Break{
+				Name: "ahead", Dir: group, Old: `"ahead"`, New: `"early"`,
+				Run: actionsOf("hook-went-ahead"), Prints: `the machines keep the marks`,
+			},
+			planted.Break{
+				Name: "all-inputs", Dir: "members", Old: `"all-inputs"`, New: `"every-input"`,
+				Run: "TestRules/0b19f77b", Prints: `no longer told the rule all-inputs`,
+			},
+			planted.Break{
+				Name: "reused", Dir: scripts, Old: "$store/.reused", New: "$store/.began",
+				Run: keptMachine + "reboot-in-delivery", Prints: `the start of the run is`,
+			},
+			planted.Break{
+				Name: "times", Dir: "members", Old: `Has("times")`, New: `Has("ages")`,
+				Run: keptMachine + "^delivery", Prints: `the service takes the delivery`,
+			},
+		)
+	})
+	t.Run("second", func(t *testing.T) {
+		planted.CheckTogether(t,
+			planted.Break{
+				Name: "old", Dir: group, Old: `= "old"`, New: `= "former"`,
+				Run: actionsOf("failing-hook"), Prints: `shop has the reason ProgramFails`,
+			},
+			planted.Break{
+				Name: "collected", Dir: scripts, Old: "$store/.collected", New: "$store/.patterns",
+				Run: keptMachine + "reboot-between-runs", Prints: `does not date the file of the first run`,
+			},
+			planted.Break{
+				Name: "reused-at", Dir: "members", Old: `Get("reused")`, New: `Get("began")`,
+				Run: keptMachine + "^delivery", Prints: `only the file of the second run may arrive`,
+			},
+		)
+	})
+}
+
 func TestPlantedInKube(t *testing.T) {
 	const secretStore = "contrib/kube/internal/secretstore"
 	t.Run("first", func(t *testing.T) {

@@ -19,6 +19,7 @@ var scenarios = slices.Concat(
 	clusterScenarios,
 	troubleScenarios,
 	deployScenarios,
+	hookScenarios,
 	repairScenarios,
 	originScenarios,
 	blameScenarios,
