@@ -39,7 +39,7 @@ var measured = map[string]measurement{
 	"Images/scaler/flaky":       {100, counts{lateDeath: 48, briefTrial: 20, missedImage: 17}},
 	"Images/scaler/freezing":    {100, counts{briefTrial: 10, missedImage: 2, agedUnseen: 1}},
 	"Images/scaler/good":        {100, counts{haltedGoodImage: 10}},
-	"Images/scaler/hanging":     {100, counts{briefTrial: 49, missedImage: 7, deathsInWaves: 1}},
+	"Images/scaler/hanging":     {100, counts{briefTrial: 49, missedImage: 7}},
 	"Images/scaler/idle":        {100, counts{briefTrial: 8, missedImage: 2}},
 	"Images/scaler/invalid":     {100, counts{missedImage: 1}},
 	"Images/scaler/mute":        {100, counts{missedImage: 1}},
