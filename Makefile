@@ -21,7 +21,7 @@ quick: ## test the core: the root package and the scenario files, in about a min
 # the real scripts. GOGC=400 saves time because compilers and tests allocate much and keep little. make lint vets.
 # All packages get the audit, so that the library is compiled only once.
 .PHONY: test
-test: have-curl ## run the fast suite and a sample of each kind of slow test, in about three minutes once compiled
+test: have-curl ## run the fast suite and a sample of each kind of slow test, in three to four minutes once compiled
 	GOGC=400 $(GO) test -p 3 -vet=off -tags audit $(call once,record) $$($(GO) list ./... | grep -vxF "$$($(GO) list $(SOURCE_TESTS))")
 	GOGC=400 $(GO) test -p 3 -vet=off -tags proof,scripts,audit -short -run '^($(subst $() ,|,$(SAMPLES)))$$' $(SAMPLED)
 
