@@ -187,3 +187,24 @@ func TestADeployGetsItsOwnTriesInAnOutage(t *testing.T) {
 		})
 	}
 }
+
+func TestASuccessorWhoseCreateIsUnclearHoldsTheNextTurnBack(t *testing.T) {
+	inWorld(t, agents.Config{Max: 6}, func(w *world) {
+		w.group.Rollout = p.Rollout{MaxUnavailable: 1}
+		w.setImage("v1")
+		w.submit(3, 50*time.Minute)
+		w.run(10 * time.Minute)
+		busy := w.live()
+		require.Len(w.t, busy, 3)
+		w.blurCreates(100, 20*time.Minute)
+		w.setImage("v2")
+		w.run(15 * time.Minute)
+		closed := 0
+		for _, h := range busy {
+			if node, _ := w.Controller().Explain(h.Key.Node); node.Intent != p.Active {
+				closed++
+			}
+		}
+		require.Equal(w.t, 1, closed, "no new machine has booted")
+	})
+}
