@@ -51,7 +51,7 @@ func (tw twin) play(t *testing.T, size int) (f fate) {
 		w.Start()
 		f.start = w.reach(web(size), names...)
 
-		lost := make(keys)
+		first, lost := w.billed(names...), make(keys)
 		for i := range tw.losses {
 			nth := i * tw.machines / tw.losses
 			key := w.get(names[nth/size]).Controller.Billed()[nth%size].Key
@@ -59,12 +59,22 @@ func (tw twin) play(t *testing.T, size int) (f fate) {
 			lost[key] = true
 		}
 		f.repairs = within(t, time.Hour, "the repairs", func() bool { return w.countUp(lost, names...) == tw.machines })
+		w.reach(web(size), names...) // until each stand-in has gone again
 
 		w.Start()
 		time.Sleep(time.Minute)
 		f.downAfterRestart = tw.machines - w.countUp(nil, names...)
 		f.requests, f.refused = account.count()
-		require.Equal(t, tw.machines+tw.losses, len(w.Started("web")))
+		require.Equal(t, tw.machines-tw.losses, w.survivors(first))
+
+		// A lost machine whose drain waits for the account gets a stand-in, which may come up before its successor.
+		started := make(keys)
+		for _, p := range w.Started("web") {
+			require.False(t, started[p.Key], "%v has started its command twice", p.Key)
+			started[p.Key] = true
+		}
+		require.LessOrEqual(t, len(started), tw.machines+2*tw.losses)
+		require.Equal(t, tw.machines, w.Cloud.LiveTotal())
 	})
 	t.Logf("%d x %d machines: %d of %d requests refused, %d down a minute after a restart", tw.machines/size, size, f.refused, f.requests, f.downAfterRestart)
 	assert.Zero(t, f.downAfterRestart)
