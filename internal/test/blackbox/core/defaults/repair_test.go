@@ -248,6 +248,8 @@ type failure struct {
 
 	// fixed and pool are the minutes that the repair of 40 machines may take.
 	fixed, pool int
+
+	hangs bool // the machines do not answer their drains
 }
 
 var failures = map[string]failure{
@@ -258,8 +260,8 @@ var failures = map[string]failure{
 		w.Cloud.SetQuota(w.Size)
 		w.infect(w.Size/2, crashed)
 	}},
-	"half hang":    {fixed: 118, pool: 58, happen: func(w *world) { w.infect(w.Size/2, hung) }},
-	"a zone hangs": {fixed: 107, pool: 50, edit: spreadOverZones, happen: func(w *world) { w.loseZone(hung) }},
+	"half hang":    {fixed: 118, pool: 58, hangs: true, happen: func(w *world) { w.infect(w.Size/2, hung) }},
+	"a zone hangs": {fixed: 107, pool: 50, hangs: true, edit: spreadOverZones, happen: func(w *world) { w.loseZone(hung) }},
 }
 
 func (w *world) loseHalf(lose func(provisioning.LogicalNodeID) int) {
@@ -301,6 +303,8 @@ func TestRealFailuresAreRepairedInTime(t *testing.T) {
 	}
 }
 
+// A success raises the limit only once the group has reached it. So if two successors come up in the very pass that
+// reaches it, the next round has one place less. That may cost one more round, and must not cost more.
 func TestTheLimitDoesNotSlowTheRepairOfALargeGroup(t *testing.T) {
 	verify.Slow(t)
 	for name, f := range failures {
@@ -309,7 +313,11 @@ func TestTheLimitDoesNotSlowTheRepairOfALargeGroup(t *testing.T) {
 				p := program{Kind: kind, Size: verify.Target(10_000, 60)}
 				unlimited := f.minutesToRepair(t, p, provisioning.Percent(100))
 				verify.Note(t, "minutes without a limit", unlimited)
-				verify.AtMost(t, "minutes", f.minutesToRepair(t, p, 0), unlimited+int(bootTime.Minutes())+1)
+				round := bootTime + time.Minute
+				if f.hangs && kind == warmPool {
+					round += 6 * time.Minute // A pool waits five minutes for an answer, and rents only then.
+				}
+				verify.AtMost(t, "minutes", f.minutesToRepair(t, p, 0), unlimited+int(round.Minutes()))
 			})
 		}
 	}
