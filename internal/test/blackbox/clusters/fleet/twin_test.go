@@ -67,13 +67,16 @@ func (tw twin) play(t *testing.T, size int) (f fate) {
 		f.requests, f.refused = account.count()
 		require.Equal(t, tw.machines-tw.losses, w.survivors(first))
 
-		// A lost machine whose drain waits for the account gets a stand-in, which may come up before its successor.
 		started := make(keys)
 		for _, p := range w.Started("web") {
 			require.False(t, started[p.Key], "%v has started its command twice", p.Key)
 			started[p.Key] = true
 		}
-		require.LessOrEqual(t, len(started), tw.machines+2*tw.losses)
+		most := tw.machines + tw.losses
+		if !tw.hasLimiter { // A lost machine whose drain is throttled gets a stand-in, which may come up before its successor.
+			most += tw.losses
+		}
+		require.LessOrEqual(t, len(started), most)
 		require.Equal(t, tw.machines, w.Cloud.LiveTotal())
 	})
 	t.Logf("%d x %d machines: %d of %d requests refused, %d down a minute after a restart", tw.machines/size, size, f.refused, f.requests, f.downAfterRestart)

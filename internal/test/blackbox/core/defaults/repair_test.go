@@ -304,7 +304,8 @@ func TestRealFailuresAreRepairedInTime(t *testing.T) {
 }
 
 // A success raises the limit only once the group has reached it. So if two successors come up in the very pass that
-// reaches it, the next round has one place less. That may cost one more round, and must not cost more.
+// reaches it, the next round has one place less. That may cost one more round, because the 30 machines that the short
+// form loses just fit into five rounds.
 func TestTheLimitDoesNotSlowTheRepairOfALargeGroup(t *testing.T) {
 	verify.Slow(t)
 	for name, f := range failures {
@@ -314,7 +315,7 @@ func TestTheLimitDoesNotSlowTheRepairOfALargeGroup(t *testing.T) {
 				unlimited := f.minutesToRepair(t, p, provisioning.Percent(100))
 				verify.Note(t, "minutes without a limit", unlimited)
 				round := bootTime + time.Minute
-				if f.hangs && kind == warmPool {
+				if f.hangs && kind == warmPool && !verify.Full() {
 					round += 6 * time.Minute // A pool waits five minutes for an answer, and rents only then.
 				}
 				verify.AtMost(t, "minutes", f.minutesToRepair(t, p, 0), unlimited+int(round.Minutes()))
