@@ -25,7 +25,7 @@ import (
 	"github.com/swactor/provisioning/service"
 )
 
-func serve(ctx context.Context, backend provisioning.EffectBackend, file, image string, teardown bool) error {
+func serve(ctx context.Context, backend provisioning.EffectBackend, file, image string, claim, teardown bool) error {
 	if _, err := os.Stat(file); teardown && err != nil {
 		return err // a new store would have nothing to give back, and report success
 	}
@@ -49,6 +49,11 @@ func serve(ctx context.Context, backend provisioning.EffectBackend, file, image 
 	if err != nil {
 		return err
 	}
+	if claim {
+		if err := controller.Claim(ctx); err != nil {
+			return err
+		}
+	}
 	run := controller.Run // until ctx ends; the machines keep running
 	if teardown {
 		run = controller.Teardown // until all machines are given back
@@ -63,6 +68,7 @@ func serve(ctx context.Context, backend provisioning.EffectBackend, file, image 
 
 func main() {
 	image := flag.String("image", "debian-12", "the image of the machines")
+	claim := flag.Bool("claim", false, "fleet.db has moved, and no other service has its machines")
 	teardown := flag.Bool("teardown", false, "give all machines back")
 	flag.Parse()
 
@@ -72,7 +78,7 @@ func main() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := serve(ctx, backend, "fleet.db", *image, *teardown); err != nil {
+	if err := serve(ctx, backend, "fleet.db", *image, *claim, *teardown); err != nil {
 		log.Fatal(err)
 	}
 }
@@ -102,7 +108,7 @@ func TestProductionConfiguration(t *testing.T) {
 		deploy := func(image string) []provisioning.BilledSlot {
 			ctx, stop := context.WithTimeout(t.Context(), 3*time.Hour)
 			defer stop()
-			require.NoError(t, serve(ctx, backend, file, image, false))
+			require.NoError(t, serve(ctx, backend, file, image, false, false))
 			billed, err := provisioning.BilledInStore(t.Context(), boltstore.ReadOnly(file))
 			require.NoError(t, err)
 			require.Len(t, billed, 3)
@@ -135,11 +141,16 @@ func TestProductionConfiguration(t *testing.T) {
 		starts := provider.CallTimes("worker-1", provisioning.StartBootstrap)
 		require.Greater(t, starts[len(starts)-1].Sub(starts[len(starts)-2]), 15*time.Minute, "the restart delay grows")
 
-		require.NoError(t, serve(t.Context(), backend, file, "v2", true))
+		moved := filepath.Join(t.TempDir(), "fleet.db")
+		require.NoError(t, os.Rename(file, moved))
+		file = moved
+		require.ErrorIs(t, serve(t.Context(), backend, file, "v2", false, true), provisioning.ErrUnclaimed)
+		require.Equal(t, 3, provider.LiveTotal())
+		require.NoError(t, serve(t.Context(), backend, file, "v2", true, true))
 		require.Zero(t, provider.LiveTotal())
 
 		require.NoError(t, os.Remove(file))
-		require.ErrorIs(t, serve(t.Context(), backend, file, "v2", true), os.ErrNotExist)
+		require.ErrorIs(t, serve(t.Context(), backend, file, "v2", false, true), os.ErrNotExist)
 		require.NotEqual(t, first[0].Key.Run, deploy("v1")[0].Key.Run, "each new store gets a run of its own")
 	})
 }
