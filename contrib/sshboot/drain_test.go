@@ -85,11 +85,30 @@ func TestCancelWaitsForAnAgentThatHasNotJoined(t *testing.T) {
 	l.finishesItsJob()
 }
 
-func TestDrainDoesNotWaitForAnAgentThatIgnoresSIGTERM(t *testing.T) {
-	l := live(t, provisioning.BootSpec{StartSwactorCommand: `sh -c 'trap "" TERM; echo joined a; sleep 23404'`}, provisioning.RetryPolicy{})
+// shieldingAgent ignores SIGTERM during its job, and takes it again while it waits for the next one.
+const shieldingAgent = `trap '' TERM
+echo joined a
+echo yes >~/begun
+until [ -e ~/finish ] || [ ! -d ~ ]; do sleep 0.05; done
+echo finished >~/job
+trap - TERM
+while [ -d ~ ]; do sleep 0.05; done
+`
+
+func TestDrainWaitsForAJobThatIgnoresSIGTERM(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "agent")
+	require.NoError(t, os.WriteFile(path, []byte(shieldingAgent), 0o600))
+	l := live(t, provisioning.BootSpec{StartSwactorCommand: "sh " + path}, provisioning.RetryPolicy{})
 	l.sees("Ready")
-	l.tearDown()()
-	require.True(t, l.machine().gone)
+	l.file("begun")
+	drain := provisioning.DrainNodeRequest{Key: keyOf(t), Endpoint: *l.machine().endpoint()}
+	require.ErrorIs(t, l.backend.DrainNode(t.Context(), drain), provisioning.ErrStillWorking, "the machine would be destroyed in its job")
+
+	wait := l.tearDown()
+	time.Sleep(time.Second)
+	runShell(t, l.machine().home, "touch finish", "")
+	wait()
+	require.Equal(t, "finished", l.file("job"))
 }
 
 func TestDrainTimeoutEndsTheWaitForAnAgent(t *testing.T) {
