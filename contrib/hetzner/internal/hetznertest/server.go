@@ -111,6 +111,10 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		respond(w)(refuse("unauthorized", "the token you have provided is invalid", nil))
 		return
 	}
+	if r.ContentLength == 0 && r.Header.Get("Content-Type") != "" {
+		respond(w)(refuse("invalid_input", "the request declares a body, and has none", nil))
+		return
+	}
 	var f fault
 	if i := slices.IndexFunc(s.faults, func(f fault) bool { return strings.HasPrefix(r.Method+" "+r.URL.Path, f.call) }); i >= 0 {
 		f = s.faults[i]
