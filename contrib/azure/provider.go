@@ -147,7 +147,7 @@ func (c *Config) validate() error {
 			return fmt.Errorf("%q in Plans is neither publisher:offer:sku nor an image", image)
 		}
 	}
-	_, err := c.customData(provisioning.ExternalKey{}, c.UserData)
+	_, err := c.customData(provisioning.ExternalKey{}, "", "")
 	return err
 }
 

@@ -77,7 +77,7 @@ func (p *Provider) addUserData(form url.Values, template, timer string, req prov
 // userData returns all parts as one message, compressed if it is too long otherwise. The
 // error is ErrConfig.
 func (p *Provider) userData(key provisioning.ExternalKey, launch, template, script, timer string) ([]byte, error) {
-	text, err := p.config.Secret.UserData(key, timer, launch, p.config.UserData, template, script, lifetimeHook(p.config.Lifetime))
+	text, err := p.config.Secret.UserDataOver(key, []string{timer, launch}, p.config.UserData, template, script, lifetimeHook(p.config.Lifetime))
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}

@@ -62,7 +62,7 @@ func (p *Provider) bootEntry(req provisioning.CreateLeaseRequest, wanted *instan
 	if timer != "" { // like a startup script, a boothook runs at each boot
 		timer = "#cloud-boothook\n" + shebang + timer
 	}
-	text, err = p.config.Secret.UserData(req.Key, timer, guestAgent, wanted.entry(entryUserData), p.config.UserData, script)
+	text, err = p.config.Secret.UserDataOver(req.Key, []string{timer, guestAgent, wanted.entry(entryUserData)}, p.config.UserData, script)
 	return entryUserData, text, err
 }
 

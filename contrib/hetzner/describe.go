@@ -66,11 +66,11 @@ func (p *Provider) userData(req provisioning.CreateLeaseRequest, own merged) (st
 	if p.config.Script != nil {
 		script = p.config.Script(req)
 	}
-	parts := []string{own.UserData, p.config.UserData, script}
+	first, last := []string{own.UserData}, []string{script}
 	if len(own.SSHKeys) == 0 {
-		parts = slices.Concat([]string{endExpiry}, parts, []string{noExpiry})
+		first, last = slices.Insert(first, 0, endExpiry), append(last, noExpiry)
 	}
-	data, err := p.config.Secret.UserData(req.Key, parts...)
+	data, err := p.config.Secret.UserDataOver(req.Key, first, p.config.UserData, last...)
 	if err != nil && p.config.UserData == "" && script == "" {
 		return own.UserData, nil // it is not for cloud-init, but for Ignition or the like, and brings its own keys
 	}

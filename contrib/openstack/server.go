@@ -92,7 +92,7 @@ func setDisks(server *servers.CreateOpts, shape provisioning.NodeShape) (warning
 
 // userData merges all user data with the seed. The error is ErrConfig.
 func (p *Provider) userData(key provisioning.ExternalKey, own, script string) ([]byte, error) {
-	text, err := p.config.Secret.UserData(key, own, p.config.UserData, script)
+	text, err := p.config.Secret.UserDataOver(key, []string{own}, p.config.UserData, script)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}

@@ -20,10 +20,14 @@ import (
 // the later one replaces them.
 const mergeType = "list(append)+dict(recurse_array,no_replace)+str()"
 
+// baseMergeType is that of a cloud-config whose lists go before those of the earlier ones.
+const baseMergeType = "list(prepend)+dict(recurse_array,no_replace)+str()"
+
 // The beginnings of the formats that cloud-init reads.
 var (
 	textFormat = regexp.MustCompile(`^(?i:#!|#cloud-config|#cloud-boothook|#include|#part-handler|## template: ?jinja)`)
 	mimeFormat = regexp.MustCompile(`^(?i:content-type|mime-version):`)
+	hasLists   = regexp.MustCompile(`^(?i:#cloud-config|## template: ?jinja)`)
 )
 
 // emptySeedKey matches a key of the seed that has no entries, or only those of a template, which
@@ -47,14 +51,31 @@ const seedKeys = "#cloud-config\nssh_authorized_keys: []\nssh_keys: {}\n"
 // attempt is a seed already, and is returned as it is. Equal arguments give equal
 // results (B2). The error is [ErrConfig] if cloud-init would ignore a part.
 func (s Secret) UserData(key provisioning.ExternalKey, parts ...string) (string, error) {
-	given := slices.DeleteFunc(slices.Clone(parts), func(part string) bool { return strings.TrimSpace(part) == "" })
-	var messages, texts []string
-	for _, part := range given {
+	return s.UserDataOver(key, nil, "", parts...)
+}
+
+// UserDataOver is [Secret.UserData] for a provider that has a base for all machines, and
+// parts of a single machine's own. The parts are own, base and rest, in this order, so the
+// values of own hold. But the lists of base come first: its runcmd runs before that of own,
+// and of two write_files for one path, that of own wins.
+func (s Secret) UserDataOver(key provisioning.ExternalKey, own []string, base string, rest ...string) (string, error) {
+	parts := slices.Concat(own, []string{base}, rest)
+	var given, messages, texts []string
+	var prepended string
+	for i, part := range parts {
+		if strings.TrimSpace(part) == "" {
+			continue
+		}
+		given = append(given, part)
 		text, err := unzip(part)
 		if err != nil {
 			return "", fmt.Errorf("%w: user data: %w", ErrConfig, err)
 		}
-		if text = strings.TrimLeft(text, "\ufeff \t\r\n"); mimeFormat.MatchString(text) {
+		text = strings.TrimLeft(text, "\ufeff \t\r\n")
+		if i == len(own) && slices.ContainsFunc(texts, hasLists.MatchString) {
+			prepended = text
+		}
+		if mimeFormat.MatchString(text) {
 			messages = append(messages, text)
 		} else {
 			texts = append(texts, text)
@@ -80,7 +101,7 @@ func (s Secret) UserData(key provisioning.ExternalKey, parts ...string) (string,
 	var b strings.Builder
 	fmt.Fprintf(&b, "Content-Type: multipart/mixed; boundary=%q\nMIME-Version: 1.0\n", boundary)
 	for _, part := range parts {
-		entity, err := mimeEntity(part)
+		entity, err := mimeEntity(part, part == prepended)
 		if err != nil {
 			return "", err
 		}
@@ -110,7 +131,7 @@ func (s Secret) isSeed(key provisioning.ExternalKey, text string) bool {
 }
 
 // mimeEntity returns a part of user data with its headers.
-func mimeEntity(part string) (string, error) {
+func mimeEntity(part string, isBase bool) (string, error) {
 	const contentType = "text/plain; charset=utf-8" // cloud-init tells the format by the first line
 	switch {
 	case mimeFormat.MatchString(part):
@@ -118,7 +139,11 @@ func mimeEntity(part string) (string, error) {
 	case !textFormat.MatchString(part):
 		return "", fmt.Errorf(`%w: user data must begin with "#cloud-config", "#!" or another header that cloud-init knows`, ErrConfig)
 	}
-	headers := "Content-Type: " + contentType + "\nMerge-Type: " + mergeType + "\n"
+	merge := mergeType
+	if isBase {
+		merge = baseMergeType
+	}
+	headers := "Content-Type: " + contentType + "\nMerge-Type: " + merge + "\n"
 	if strings.ContainsFunc(part, func(r rune) bool { return r > unicode.MaxASCII }) { // Python's MIME parser would garble it
 		return headers + "Content-Transfer-Encoding: base64\n\n" + base64.StdEncoding.EncodeToString([]byte(part)), nil
 	}

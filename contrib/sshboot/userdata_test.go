@@ -62,6 +62,17 @@ func TestUserDataThatIsNotMerged(t *testing.T) {
 	require.ErrorIs(t, err, ErrConfig)
 }
 
+func TestTheListsOfABaseComeFirst(t *testing.T) {
+	const own, base = "#cloud-config\nruncmd: [own]", "#cloud-config\nruncmd: [base]"
+	text, err := Secret(nil).UserDataOver(provisioning.ExternalKey{}, []string{own}, base)
+	require.NoError(t, err)
+	require.Regexp(t, `(?s)list\(append\).*\[own\].*list\(prepend\).*\[base\]`, text)
+
+	text, err = Secret(nil).UserDataOver(provisioning.ExternalKey{}, []string{"#!/bin/sh\nown"}, base)
+	require.NoError(t, err)
+	require.NotContains(t, text, "prepend", "other user data stays as it is, or a repeated create would differ")
+}
+
 func TestReadSecret(t *testing.T) {
 	file, text := filepath.Join(t.TempDir(), "secret"), strings.Repeat("s", minSecret)
 	_, err := ReadSecret(file)

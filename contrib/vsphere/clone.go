@@ -104,7 +104,7 @@ func (p *Provider) cloneSpec(req provisioning.CreateLeaseRequest, pool types.Man
 	if p.config.Script != nil {
 		script = p.config.Script(req)
 	}
-	data, err := p.config.Secret.UserData(req.Key, own, p.config.UserData, script)
+	data, err := p.config.Secret.UserDataOver(req.Key, []string{own}, p.config.UserData, script)
 	switch {
 	case err == nil:
 		setOption(&config, userDataOption, data)
